@@ -56,15 +56,11 @@ func (s *Store) FilesWith(ctx context.Context, match func(chunk fsapi.ChunkID, i
 	}
 	defer func() { err = errors.Join(err, snap.Close()) }()
 	var searches []*fileSearch
-	err = snap.Scan([]byte{tabVolume}, []byte{tabVolume + 1}, func(k, v []byte) (bool, error) {
-		if len(k) != volKeyLen {
-			return false, corrupt(k, "bad key")
-		}
-		rec, err := decodeVolume(k, v, keyVolume(k))
-		if err == nil && !rec.Deleting {
+	err = scanVolumes(snap, func(rec volumeRecord) (bool, error) {
+		if !rec.Deleting {
 			searches = append(searches, &fileSearch{s: s, r: snap, volume: rec, match: match, fn: fn})
 		}
-		return true, err
+		return true, nil
 	})
 	for _, step := range []func(*fileSearch, context.Context) error{(*fileSearch).searchLive, (*fileSearch).searchSnapshots} {
 		for _, f := range searches {
@@ -95,10 +91,7 @@ type fileSearch struct {
 
 // searchLive reports the affected files in the live tree and the trash.
 func (f *fileSearch) searchLive(ctx context.Context) error {
-	err := f.scanTable(ctx, tabChunk, func(k, v []byte) error {
-		if len(k) != chunkKeyLen {
-			return corrupt(k, "bad key")
-		}
+	err := scanAll(ctx, f.r, volKey(nil, tabChunk, f.volume.ID), func(k, v []byte) error {
 		c, err := decodeChunk(k, v)
 		if err == nil && f.match(c.ID, c.Loc.Segment) {
 			f.chunks = append(f.chunks, binary.BigEndian.Uint64(c.ID[:]))
@@ -109,7 +102,7 @@ func (f *fileSearch) searchLive(ctx context.Context) error {
 		return err
 	}
 	f.inodes = map[fsapi.Ino]bool{}
-	err = f.scanTable(ctx, tabExtent, func(k, v []byte) error {
+	err = scanAll(ctx, f.r, volKey(nil, tabExtent, f.volume.ID), func(k, v []byte) error {
 		e, err := decodeExtent(k, v)
 		if err == nil && f.mayMatch(&e) {
 			f.inodes[keyIno(k)] = true
@@ -127,7 +120,7 @@ func (f *fileSearch) searchSnapshots(ctx context.Context) error {
 	if len(f.chunks) == 0 {
 		return nil
 	}
-	err := f.scanTable(ctx, tabHistory, func(k, v []byte) error {
+	err := scanAll(ctx, f.r, volKey(nil, tabHistory, f.volume.ID), func(k, v []byte) error {
 		if len(k) <= snapKeyLen {
 			return corrupt(k, "bad key")
 		}
@@ -150,21 +143,6 @@ func (f *fileSearch) searchSnapshots(ctx context.Context) error {
 	return err
 }
 
-// scanTable calls fn for each of the volume's records in a table.
-func (f *fileSearch) scanTable(ctx context.Context, tab byte, fn func(k, v []byte) error) error {
-	from, n := volKey(nil, tab, f.volume.ID), 0
-	return f.r.Scan(from, prefixEnd(nil, from), func(k, v []byte) (bool, error) {
-		if n++; n%1024 == 0 && ctx.Err() != nil {
-			return false, errSearchEnded(ctx)
-		}
-		return true, fn(k, v)
-	})
-}
-
-func errSearchEnded(ctx context.Context) error {
-	return fsapi.Wrap(fsapi.KindOf(ctx.Err()), ctx.Err(), "find the files of segments")
-}
-
 // mayMatch reports whether an extent's chunk may match. It ignores the extent's location hint, which compaction does
 // not update.
 func (f *fileSearch) mayMatch(e *fsapi.Extent) bool {
@@ -176,7 +154,7 @@ func (f *fileSearch) mayMatch(e *fsapi.Extent) bool {
 func (f *fileSearch) reportFiles(ctx context.Context, at Snapshot) error {
 	for _, ino := range slices.Sorted(maps.Keys(f.inodes)) {
 		if ctx.Err() != nil {
-			return errSearchEnded(ctx)
+			return interrupted(ctx)
 		}
 		tx, err := f.s.newReadTx(f.volume.ID, f.r).At(at.ID)
 		if err == nil {
@@ -221,7 +199,7 @@ func (f *fileSearch) reportFile(tx *Tx, ino fsapi.Ino, at *Snapshot) error {
 // sumAffectedBytes fills in file.Bytes and file.Segments.
 func (f *fileSearch) sumAffectedBytes(tx *Tx, file *AffectedFile) error {
 	seen := map[fsapi.SegmentID]bool{}
-	return tx.scanExtents(file.Ino, 0, math.MaxInt64, false, func(e *fsapi.Extent) (bool, error) {
+	return tx.scanExtents(tx.r, file.Ino, 0, math.MaxInt64, func(e *fsapi.Extent) (bool, error) {
 		if !f.mayMatch(e) {
 			return true, nil
 		}
@@ -249,7 +227,7 @@ func (tx *Tx) pathsOf(in *Inode) (paths []string, err error) {
 		err = add(in.Parent, in.Name)
 		return paths, err
 	}
-	err = tx.scanPrefix(inoKey(nil, tabLink, tx.vol, in.Ino), func(k, _ []byte) (bool, error) {
+	err = scanPrefix(tx.peek, inoKey(nil, tabLink, tx.vol, in.Ino), func(k, _ []byte) (bool, error) {
 		if len(k) <= inoKeyLen+8 {
 			return false, corrupt(k, "bad key")
 		}

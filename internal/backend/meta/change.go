@@ -57,10 +57,7 @@ func appendChange(b []byte, c *fsapi.Change) []byte {
 }
 
 func decodeChanges(key, v []byte) ([]fsapi.Change, error) {
-	d := decoder{b: v}
-	if d.byte() != changesVersion {
-		return nil, corrupt(key, "unknown format version")
-	}
+	d := newDecoder(v, changesVersion)
 	var list []fsapi.Change
 	for len(d.b) > 0 {
 		list = append(list, fsapi.Change{
@@ -69,8 +66,8 @@ func decodeChanges(key, v []byte) ([]fsapi.Change, error) {
 			FromDir: fsapi.Ino(d.uint()), From: d.str(), Off: d.int(), Len: d.int(), Door: d.str(),
 		})
 	}
-	if !d.done() {
-		return nil, corrupt(key, "bad change")
+	if err := d.finish(key, "change"); err != nil {
+		return nil, err
 	}
 	return list, nil
 }

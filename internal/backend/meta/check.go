@@ -84,9 +84,7 @@ func (k *Checker) Check(ctx context.Context, vol fsapi.VolumeID, progress func(s
 		return err
 	}
 	defer func() { err = errors.Join(err, snap.Close()) }()
-	tx := &Tx{s: s}
-	tx.begin(vol, snap, nil)
-	c := newCheck(ctx, tx, progress, report)
+	c := newCheck(ctx, s.newReadTx(vol, snap), progress, report)
 	c.maxChunks, c.segments = k.maxChunks, &k.segments
 	if _, c.partial, err = snap.Get(namedKey(tabSetting, receivingSetting(vol))); err != nil {
 		return err
@@ -162,8 +160,7 @@ func (c *volumeCheck) reportCorrupt(err error) error {
 // scanTable calls fn for each of the volume's records in a table, and reports keys shorter than minLen as damaged. fn
 // must not retain the slices.
 func (c *volumeCheck) scanTable(tab byte, minLen int, fn func(k, v []byte) error) error {
-	from := volKey(nil, tab, c.tx.vol)
-	return c.tx.r.Scan(from, prefixEnd(nil, from), func(k, v []byte) (bool, error) {
+	return scanPrefix(c.tx.r, volKey(nil, tab, c.tx.vol), func(k, v []byte) (bool, error) {
 		if err := c.tick(); err != nil {
 			return false, err
 		}
@@ -176,19 +173,11 @@ func (c *volumeCheck) scanTable(tab byte, minLen int, fn func(k, v []byte) error
 }
 
 func (c *volumeCheck) countKeys(prefix []byte) (n int64, err error) {
-	err = c.tx.scanPrefix(prefix, func(_, _ []byte) (bool, error) {
+	err = scanPrefix(c.tx.peek, prefix, func(_, _ []byte) (bool, error) {
 		n++
 		return true, nil
 	})
 	return n, err
-}
-
-func (c *volumeCheck) hasPrefix(prefix []byte) (found bool, err error) {
-	err = c.tx.scanPrefix(prefix, func(_, _ []byte) (bool, error) {
-		found = true
-		return false, nil
-	})
-	return found, err
 }
 
 func (c *volumeCheck) hasKey(key []byte) (bool, error) {
@@ -234,18 +223,11 @@ func (c *volumeCheck) checkVolumeRecord() error {
 	if err := c.tx.readVolume(); err != nil {
 		return err
 	}
-	key := volKey(nil, tabNumber, c.tx.vol)
-	v, ok, err := c.tx.r.Get(key)
+	reserved, err := reservedNumbers(c.tx.r, c.tx.vol)
 	if err != nil {
 		return err
 	}
-	c.nextIno = firstNumber
-	if ok {
-		d := decoder{b: v}
-		if c.nextIno = d.uint(); !d.done() {
-			return corrupt(key, "bad number")
-		}
-	}
+	c.nextIno = cmp.Or(reserved, firstNumber)
 	for _, x := range []struct {
 		tab    byte
 		what   string

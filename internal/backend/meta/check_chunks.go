@@ -3,6 +3,7 @@ package meta
 import (
 	"hash/maphash"
 	"math"
+	"slices"
 
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -137,9 +138,7 @@ func (c *volumeCheck) checkChunks() error {
 		return err
 	}
 	fit := max(c.maxChunks*chunkSections/int(n), 1)
-	for len(suspect) > 0 {
-		some := suspect[:min(fit, len(suspect))]
-		suspect = suspect[len(some):]
+	for some := range slices.Chunk(suspect, fit) {
 		refs, err := c.countReferences(some)
 		if err != nil {
 			return err
@@ -302,7 +301,7 @@ type segmentIndex struct {
 
 func (g *segmentIndex) load(c *volumeCheck) error {
 	of := map[fsapi.VolumeID][]fsapi.SegmentID{}
-	err := c.tx.r.Scan([]byte{tabSegment}, []byte{tabSegment + 1}, func(k, v []byte) (bool, error) {
+	err := scanPrefix(c.tx.r, []byte{tabSegment}, func(k, v []byte) (bool, error) {
 		if err := c.tick(); err != nil {
 			return false, err
 		}

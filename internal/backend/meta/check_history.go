@@ -98,7 +98,7 @@ func (c *volumeCheck) checkSnapshotNames(known map[fsapi.SnapshotID]snapRef) err
 		ref, ok := known[fsapi.SnapshotID(d.u32())]
 		if ok = ok && d.done() && !ref.deleting; ok {
 			s, err := readSnapshot(c.tx.r, c.tx.vol, ref)
-			if err != nil && fsapi.KindOf(err) == fsapi.Corrupt {
+			if fsapi.KindOf(err) == fsapi.Corrupt {
 				return nil // reported before
 			}
 			if err != nil {
@@ -169,7 +169,7 @@ func (s *Store) CheckSnapshot(ctx context.Context, vol fsapi.VolumeID, id fsapi.
 		return err
 	}
 	tx := &Tx{s: s}
-	if err := tx.beginAt(rec, id, &snapshotReader{get: snap.Get, scan: snap.Scan, counter: snap.Counter}); err != nil {
+	if err := tx.beginAt(rec, id, snap); err != nil {
 		return err
 	}
 	c := newCheck(ctx, tx, progress, func(p Problem) {

@@ -91,7 +91,7 @@ func (c *volumeCheck) checkUnlinked(in *Inode, key []byte, where string) error {
 // checkHardLinks verifies an inode's link index, link count and primary name.
 func (c *volumeCheck) checkHardLinks(in *Inode) error {
 	names, primary := uint32(0), false
-	err := c.tx.scanPrefix(inoKey(nil, tabLink, c.tx.vol, in.Ino), func(k, _ []byte) (bool, error) {
+	err := scanPrefix(c.tx.peek, inoKey(nil, tabLink, c.tx.vol, in.Ino), func(k, _ []byte) (bool, error) {
 		if len(k) <= inoKeyLen+8 {
 			c.reportf(ProblemDamaged, deleteKey(k), "%v", corrupt(k, "bad key"))
 			return true, nil
@@ -129,10 +129,10 @@ func (c *volumeCheck) recountLinks(ino fsapi.Ino) func(tx *Tx) error {
 			return err
 		}
 		n, primary := uint32(0), false
-		err = tx.scanPrefix(inoKey(nil, tabLink, tx.vol, ino), func(k, _ []byte) (bool, error) {
+		err = tx.Links(ino, func(dir fsapi.Ino, name string) bool {
 			n++
-			primary = primary || in.Parent == fsapi.Ino(keyU64(k, inoKeyLen)) && in.Name == string(k[inoKeyLen+8:])
-			return true, nil
+			primary = primary || in.Parent == dir && in.Name == name
+			return true
 		})
 		if err != nil {
 			return err
@@ -166,7 +166,7 @@ func (c *volumeCheck) checkInodeRecords(in *Inode) error {
 			"symlink %d points to %d bytes and has size %d", in.Ino, len(in.Target), in.Size)
 	}
 	if in.Used > 0 {
-		ok, err := c.hasPrefix(inoKey(nil, tabExtent, c.tx.vol, in.Ino))
+		ok, err := hasPrefix(c.tx.r, inoKey(nil, tabExtent, c.tx.vol, in.Ino))
 		if err != nil {
 			return err
 		}
@@ -192,7 +192,7 @@ func (c *volumeCheck) checkInodeRecords(in *Inode) error {
 		if in.Flags&f.flag == 0 {
 			continue
 		}
-		ok, err := c.hasPrefix(f.key)
+		ok, err := hasPrefix(c.tx.r, f.key)
 		if err != nil {
 			return err
 		}

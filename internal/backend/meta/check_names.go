@@ -67,7 +67,7 @@ func (c *volumeCheck) checkEmbedded(name string, e *dentry) error {
 	g.usage.Inodes++
 	p, err := c.tx.readInodeValue(e.Ino)
 	switch {
-	case err != nil && fsapi.KindOf(err) == fsapi.Stale:
+	case fsapi.KindOf(err) == fsapi.Stale:
 		dir, ino := g.dir, e.Ino
 		c.reportf(ProblemIndex, func(tx *Tx) error {
 			tx.w.Put(inoKey(nil, tabInode, tx.vol, ino), appendPointer(nil, dir, name))
@@ -114,7 +114,7 @@ func (c *volumeCheck) checkLinkDentry(k []byte, name string, e *dentry) error {
 	g := &c.currentDir
 	p, err := c.tx.readInodeValue(e.Ino)
 	switch {
-	case err != nil && fsapi.KindOf(err) == fsapi.Stale:
+	case fsapi.KindOf(err) == fsapi.Stale:
 		c.reportf(ProblemName, deleteKey(k), "%q in directory %d names inode %d, which does not exist", name, g.dir, e.Ino)
 		return nil
 	case err != nil:
@@ -149,7 +149,7 @@ func (c *volumeCheck) finishDir() error {
 	}
 	in, err := c.tx.loadInode(g.dir)
 	switch {
-	case err != nil && fsapi.KindOf(err) == fsapi.Stale:
+	case fsapi.KindOf(err) == fsapi.Stale:
 		c.reportf(ProblemName, recreateInode(g.dir, fsapi.TypeDirectory, 0, 0), "there are names in directory %d, which does not exist", g.dir)
 		return nil
 	case err != nil:
@@ -184,7 +184,7 @@ func (c *volumeCheck) checkDirTotals(g dirTotals, links int64) error {
 
 // reportStraySubdirs reports stale entries in the subdirectory index of dir.
 func (c *volumeCheck) reportStraySubdirs(dir fsapi.Ino) error {
-	return c.tx.scanPrefix(inoKey(nil, tabSubdir, c.tx.vol, dir), func(k, _ []byte) (bool, error) {
+	return scanPrefix(c.tx.peek, inoKey(nil, tabSubdir, c.tx.vol, dir), func(k, _ []byte) (bool, error) {
 		if len(k) != inoKeyLen+8 {
 			c.reportf(ProblemDamaged, deleteKey(k), "%v", corrupt(k, "bad key"))
 			return true, nil

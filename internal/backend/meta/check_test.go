@@ -176,7 +176,7 @@ func TestRepairMendsWhatIsMissing(t *testing.T) {
 			f := newFixture(t)
 			f.furnish()
 			f.raw(func(w kv.Tx) { w.Delete(k) })
-			left, err := f.s.Repair(context.Background(), f.vol, nil, func(Problem) {})
+			left, err := f.s.Checker().Repair(context.Background(), f.vol, nil, func(Problem) {})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -261,7 +261,7 @@ func TestCheckContentBeyondTheEnd(t *testing.T) {
 	if found := f.problems(); len(found) != 1 {
 		t.Errorf("%d problems: %v", len(found), found)
 	}
-	if left, err := f.s.Repair(context.Background(), f.vol, nil, func(Problem) {}); err != nil || left != 0 {
+	if left, err := f.s.Checker().Repair(context.Background(), f.vol, nil, func(Problem) {}); err != nil || left != 0 {
 		t.Fatalf("%d problems are left, %v", left, err)
 	}
 	f.clean()

@@ -1,7 +1,6 @@
 package meta
 
 import (
-	"bytes"
 	"context"
 	"slices"
 
@@ -24,24 +23,13 @@ func decodeChunk(key, v []byte) (fsapi.Chunk, error) {
 		return c, corrupt(key, "bad key")
 	}
 	copy(c.ID[:], key[volKeyLen:])
-	d := decoder{b: v}
-	if d.byte() != chunkVersion {
-		return c, corrupt(key, "unknown format version")
-	}
+	d := newDecoder(v, chunkVersion)
 	c.Len, c.Loc = d.u32(), d.loc()
-	if !d.done() {
-		return c, corrupt(key, "bad chunk")
-	}
-	return c, nil
+	return c, d.finish(key, "chunk")
 }
 
 func getChunk(r kv.Reader, key []byte) (fsapi.Chunk, bool, error) {
-	v, ok, err := r.Get(key)
-	if err != nil || !ok {
-		return fsapi.Chunk{}, false, err
-	}
-	c, err := decodeChunk(key, v)
-	return c, err == nil, err
+	return getRecord(r, key, decodeChunk)
 }
 
 // readChunk does a tracked read of a chunk record, so that a concurrent sweep of the chunk conflicts with this
@@ -56,17 +44,13 @@ func (tx *Tx) readChunk(id *fsapi.ChunkID) (fsapi.Chunk, bool, error) {
 
 // Chunk returns a chunk's record, or fsapi.NotExist.
 func (s *Store) Chunk(ctx context.Context, vol fsapi.VolumeID, id fsapi.ChunkID) (fsapi.Chunk, error) {
-	var c fsapi.Chunk
-	err := s.engine.View(ctx, func(r kv.Reader) error {
-		var ok bool
-		var err error
-		c, ok, err = getChunk(r, chunkKey(make([]byte, 0, chunkKeyLen), tabChunk, vol, &id))
+	return view(ctx, s, func(r kv.Reader) (fsapi.Chunk, error) {
+		c, ok, err := getChunk(r, chunkKey(make([]byte, 0, chunkKeyLen), tabChunk, vol, &id))
 		if err == nil && !ok {
 			err = &chunkNotFoundError{id}
 		}
-		return err
+		return c, err
 	})
-	return c, err
 }
 
 // chunkNotFoundError formats its message lazily, because deduplication looks up every new chunk.
@@ -190,7 +174,7 @@ func (tx *Tx) moveChunk(m *fsapi.Moved) error {
 	if m.To.Segment.IsJournal() { // done by moveToJournal
 		return nil
 	}
-	from, err := wantedAt(tx.r.Get, tx.vol, m.From)
+	from, err := wantedAt(tx.r, tx.vol, m.From)
 	if err != nil {
 		return err
 	}
@@ -272,19 +256,8 @@ func (s *Store) SweepChunks(ctx context.Context, max int) (swept int, more bool,
 // sweepPage examines up to limit candidates starting at from. next is nil if there are no more.
 func (s *Store) sweepPage(ctx context.Context, from []byte, limit int) (swept int, next []byte, err error) {
 	err = s.update(ctx, kv.UpdateOptions{}, func(w kv.Tx) error {
-		swept, next = 0, nil
-		var keys [][]byte
-		err := w.PeekScan(from, []byte{tabSweep + 1}, func(k, _ []byte) (bool, error) {
-			if len(keys) == limit {
-				next = bytes.Clone(k)
-				return false, nil
-			}
-			if len(k) != chunkKeyLen {
-				return false, corrupt(k, "bad key")
-			}
-			keys = append(keys, bytes.Clone(k))
-			return true, nil
-		})
+		keys, rest, err := listKeys(peekReader{w}, from, []byte{tabSweep + 1}, limit)
+		swept, next = 0, rest
 		if err != nil {
 			return err
 		}
@@ -305,6 +278,9 @@ func (s *Store) sweepPage(ctx context.Context, from []byte, limit int) (swept in
 // sweepChunk dequeues a candidate and deletes its chunk record if it has no references. It cannot race with a new
 // reference: the sweep tracks the counter and the writer tracks the record, so whichever commits second retries.
 func sweepChunk(w kv.Tx, candidate []byte) (gone bool, err error) {
+	if len(candidate) != chunkKeyLen {
+		return false, corrupt(candidate, "bad key")
+	}
 	vol := keyVolume(candidate)
 	id := fsapi.ChunkID(candidate[volKeyLen:])
 	refsKey := chunkKey(nil, tabRefs, vol, &id)

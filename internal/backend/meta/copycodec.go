@@ -46,11 +46,7 @@ func (d *decoder) specs() []fsapi.CopySpec {
 		for _, p := range []*int{&c.Replicas, &c.K, &c.M, &c.Min} {
 			*p = int(d.u32())
 		}
-		bits := d.uint()
-		if bits&^specAll != 0 {
-			d.fail()
-		}
-		c.Evictable = bits&specEvictable != 0
+		c.Evictable = d.atMost(specAll)&specEvictable != 0
 		c.EvictAfter = time.Duration(d.int())
 	}
 	return list

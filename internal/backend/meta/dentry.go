@@ -85,12 +85,7 @@ func (tx *Tx) AssumeAbsent(dir fsapi.Ino, name string) { tx.absent = missingName
 
 func (tx *Tx) readDentry(dir fsapi.Ino, name string) (e dentry, ok bool, err error) {
 	tx.key = dentryKey(tx.key, tx.vol, dir, name)
-	v, ok, err := tx.r.Get(tx.key)
-	if err != nil || !ok {
-		return e, false, err
-	}
-	e, err = decodeDentry(tx.key, v)
-	return e, err == nil, err
+	return getRecord(tx.r, tx.key, decodeDentry)
 }
 
 // Lookup returns the inode of dir/name, or fsapi.NotExist.
@@ -143,13 +138,8 @@ func (tx *Tx) deleteDentry(dir fsapi.Ino, name string) {
 // Empty reports whether a directory has no names.
 func (tx *Tx) Empty(dir fsapi.Ino) (bool, error) {
 	tx.key = inoKey(tx.key, tabDentry, tx.vol, dir)
-	tx.end = prefixEnd(tx.end, tx.key)
-	empty := true
-	err := tx.r.Scan(tx.key, tx.end, func(_, _ []byte) (bool, error) {
-		empty = false
-		return false, nil
-	})
-	return empty, err
+	found, err := hasPrefix(tx.r, tx.key)
+	return !found, err
 }
 
 // ReadDir returns up to limit entries that sort after afterName, with attributes and cookies. "" starts at the beginning.
@@ -241,7 +231,7 @@ func (tx *Tx) NameAt(dir fsapi.Ino, cookie uint64) (string, error) {
 		return name, err
 	}
 	prefix := inoKey(nil, tabDentry, tx.vol, dir)
-	err = tx.scanPrefix(prefix, func(k, v []byte) (bool, error) {
+	err = scanPrefix(tx.peek, prefix, func(k, v []byte) (bool, error) {
 		e, err := decodeDentry(k, v)
 		if err == nil && e.cookie == cookie {
 			name = string(k[inoKeyLen:])
@@ -278,7 +268,7 @@ func (tx *Tx) findOriginalName(dir fsapi.Ino, cookie uint64) (string, error) {
 
 // Links calls fn for each name of a hard-linked inode, until fn returns false.
 func (tx *Tx) Links(ino fsapi.Ino, fn func(dir fsapi.Ino, name string) bool) error {
-	return tx.scanPrefix(inoKey(nil, tabLink, tx.vol, ino), func(k, _ []byte) (bool, error) {
+	return scanPrefix(tx.peek, inoKey(nil, tabLink, tx.vol, ino), func(k, _ []byte) (bool, error) {
 		if len(k) <= inoKeyLen+8 {
 			return false, corrupt(k, "bad key")
 		}

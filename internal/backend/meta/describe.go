@@ -18,83 +18,45 @@ func IsCounter(key []byte) bool {
 	return false
 }
 
-// describeTable returns a table's name and the layout of its keys, in the notation of describeKey.
-func describeTable(tab byte) (name, parts string) {
-	switch tab {
-	case tabFormat:
-		return "format", ""
-	case tabVolume:
-		return "volume", "v"
-	case tabVolName:
-		return "volume-name", "n"
-	case tabNumber:
-		return "number", "v"
-	case tabDrive:
-		return "drive", "i"
-	case tabSetting:
-		return "setting", "n"
-	case tabDentry:
-		return "dentry", "vin"
-	case tabInode:
-		return "inode", "vi"
-	case tabLink:
-		return "link", "viin"
-	case tabSubdir:
-		return "subdir", "vii"
-	case tabExtent:
-		return "extent", "vii"
-	case tabXattr:
-		return "xattr", "vin"
-	case tabPolicy:
-		return "policy", "vi"
-	case tabQuota:
-		return "quota", "vi"
-	case tabUsage:
-		return "usage", "vix"
-	case tabOrphan:
-		return "orphan", "vi"
-	case tabTrash:
-		return "trash", "vii"
-	case tabUnlinked:
-		return "unlinked", "viiin"
-	case tabReclaim:
-		return "reclaim", "vi"
-	case tabChunk:
-		return "chunk", "vx"
-	case tabRefs:
-		return "refs", "vx"
-	case tabSweep:
-		return "sweep", "vx"
-	case tabSegment:
-		return "segment", "x"
-	case tabLive:
-		return "live", "x"
-	case tabPending:
-		return "pending", "x"
-	case tabRecheck:
-		return "recheck", "vx"
-	case tabHeat:
-		return "heat", "x"
-	case tabJournal:
-		return "journal", "vx"
-	case tabJournalN:
-		return "journal-bytes", "v"
-	case tabRetention:
-		return "retention", "vii"
-	case tabCommit:
-		return "commit", "vii"
-	case tabSnapshot:
-		return "snapshot", "vs"
-	case tabSnapName:
-		return "snapshot-name", "vn"
-	case tabHistory:
-		return "history", "vsx"
-	case tabSnapBytes:
-		return "held", "vs"
-	case tabChanges:
-		return "changes", ""
-	}
-	return "", ""
+// tables lists every table that this release knows, with the layout of its keys in the notation of describeKey.
+// FramesKnown trusts this list: before adding a table that holds sealed frames, make key rotation reseal them.
+var tables = [256]struct{ name, parts string }{
+	tabFormat:    {"format", ""},
+	tabVolume:    {"volume", "v"},
+	tabVolName:   {"volume-name", "n"},
+	tabNumber:    {"number", "v"},
+	tabDrive:     {"drive", "i"},
+	tabSetting:   {"setting", "n"},
+	tabDentry:    {"dentry", "vin"},
+	tabInode:     {"inode", "vi"},
+	tabLink:      {"link", "viin"},
+	tabSubdir:    {"subdir", "vii"},
+	tabExtent:    {"extent", "vii"},
+	tabXattr:     {"xattr", "vin"},
+	tabPolicy:    {"policy", "vi"},
+	tabQuota:     {"quota", "vi"},
+	tabUsage:     {"usage", "vix"},
+	tabOrphan:    {"orphan", "vi"},
+	tabTrash:     {"trash", "vii"},
+	tabUnlinked:  {"unlinked", "viiin"},
+	tabReclaim:   {"reclaim", "vi"},
+	tabChunk:     {"chunk", "vx"},
+	tabRefs:      {"refs", "vx"},
+	tabSweep:     {"sweep", "vx"},
+	tabSegment:   {"segment", "x"},
+	tabLive:      {"live", "x"},
+	tabPending:   {"pending", "x"},
+	tabRecheck:   {"recheck", "vx"},
+	tabHeat:      {"heat", "x"},
+	tabJournal:   {"journal", "vx"},
+	tabJournalN:  {"journal-bytes", "v"},
+	tabRetention: {"retention", "vii"},
+	tabCommit:    {"commit", "vii"},
+	tabSnapshot:  {"snapshot", "vs"},
+	tabSnapName:  {"snapshot-name", "vn"},
+	tabHistory:   {"history", "vsx"},
+	tabSnapBytes: {"held", "vs"},
+	tabChanges:   {"changes", ""},
 }
 
 // Describe formats a raw record for debugging: the table's name, the key's fields, and the value in hexadecimal. It
@@ -103,11 +65,11 @@ func Describe(key, value []byte) (table, k, v string) {
 	if len(key) == 0 {
 		return "unknown", "", fmt.Sprintf("%x", value)
 	}
-	name, parts := describeTable(key[0])
-	if name == "" {
+	t := tables[key[0]]
+	if t.name == "" {
 		return "unknown", fmt.Sprintf("%x", key), fmt.Sprintf("%x", value)
 	}
-	return name, describeKey(parts, key[1:]), describeValue(key, value)
+	return t.name, describeKey(t.parts, key[1:]), describeValue(key, value)
 }
 
 // describeKey prints v as a 32-bit volume, s as a 32-bit snapshot, i as a 64-bit number, n as a name

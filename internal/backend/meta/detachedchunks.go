@@ -43,7 +43,6 @@ func (w *detachedWalk) visitUnlinked(ctx context.Context, tab byte, snap fsapi.S
 		var inos []fsapi.Ino
 		var next []byte
 		err := w.s.View(ctx, w.vol, func(tx *Tx) error {
-			inos = nil
 			return tx.r.Scan(from, end, func(k, _ []byte) (bool, error) {
 				if len(k) < inoKeyLen {
 					return false, corrupt(k, "bad key")

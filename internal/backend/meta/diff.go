@@ -6,6 +6,7 @@ import (
 	"errors"
 	"slices"
 
+	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -42,20 +43,14 @@ func (s *Store) Diff(ctx context.Context, vol fsapi.VolumeID, from, to fsapi.Sna
 		return err
 	}
 	defer func() { err = errors.Join(err, snap.Close()) }()
-	rec, err := readVolume(snap, vol)
-	if err != nil {
+	d, live := &differ{ctx: ctx, fn: fn, live: snap}, s.newReadTx(vol, snap)
+	if d.older, err = live.At(from); err != nil {
 		return err
 	}
-	d := &differ{ctx: ctx, fn: fn, scan: snap.Scan, older: &Tx{s: s}, newer: &Tx{s: s}}
-	if err := d.older.beginAt(rec, from, &snapshotReader{get: snap.Get, scan: snap.Scan, counter: snap.Counter}); err != nil {
+	if d.newer, err = live.At(to); err != nil {
 		return err
 	}
-	if to == 0 {
-		d.newer.begin(vol, snap, nil)
-	} else if err := d.newer.beginAt(rec, to, &snapshotReader{get: snap.Get, scan: snap.Scan, counter: snap.Counter}); err != nil {
-		return err
-	}
-	for _, ref := range rec.snaps {
+	for _, ref := range live.volume.snaps {
 		switch {
 		case ref.id == from:
 			d.limit = ref.limit
@@ -64,46 +59,32 @@ func (s *Store) Diff(ctx context.Context, vol fsapi.VolumeID, from, to fsapi.Sna
 			d.between = append(d.between, ref.id)
 		}
 	}
-	if err := d.eachChangedKey(volKey(nil, tabDentry, vol), d.diffDentry); err != nil {
+	if err := d.diffTable(tabDentry, d.diffDentry); err != nil {
 		return err
 	}
-	return d.eachChangedKey(volKey(nil, tabInode, vol), d.diffInode)
+	return d.diffTable(tabInode, d.diffInode)
 }
 
 // differ holds the state of one Diff.
 type differ struct {
 	ctx          context.Context
 	fn           func(Difference) error
-	scan         scanFunc
+	live         kv.Reader
 	older, newer *Tx
 	between      []fsapi.SnapshotID
 	limit        fsapi.Ino // inodes from this number up were created after older
 }
 
-// eachChangedKey calls fn, in order, for each key with a prefix that has a history entry between the two states.
-func (d *differ) eachChangedKey(prefix []byte, fn func(k []byte) error) error {
-	var m []mergeCursor
-	for _, id := range d.between {
-		m = append(m, historyCursor(id, prefix, nil))
-		c := &m[len(m)-1]
-		c.to = prefixEnd(nil, c.next)
-	}
-	p := &snapshotReader{scan: d.scan}
-	for d.ctx.Err() == nil {
-		k, _, _, err := p.popLowest(m)
-		if err != nil || k == nil {
+// diffTable calls fn, in order, for each key of an old inode that may have changed between the two states.
+func (d *differ) diffTable(tab byte, fn func(k []byte) error) error {
+	vol := d.older.vol
+	return eachChangedKey(d.live, d.between, volKey(nil, tab, vol), inoKey(nil, tab, vol, d.limit), func(k []byte) error {
+		if err := interrupted(d.ctx); err != nil {
 			return err
 		}
-		if len(k) < inoKeyLen || keyIno(k) >= d.limit {
-			continue
-		}
-		// Drop the loaded inodes to bound memory.
 		d.older.loaded, d.older.loadedMap, d.newer.loaded, d.newer.loadedMap = nil, nil, nil, nil
-		if err := fn(bytes.Clone(k)); err != nil {
-			return err
-		}
-	}
-	return d.ctx.Err()
+		return fn(k)
+	})
 }
 
 // diffDentry reports how the dentry with key k changed.
@@ -345,7 +326,7 @@ func (tx *Tx) encodeXattrsAndPolicy(ino fsapi.Ino) ([]byte, error) {
 		return nil, err
 	}
 	all := appendPolicy(nil, p)
-	err = tx.scanPrefix(inoKey(nil, tabXattr, tx.vol, ino), func(k, v []byte) (bool, error) {
+	err = scanPrefix(tx.peek, inoKey(nil, tabXattr, tx.vol, ino), func(k, v []byte) (bool, error) {
 		all = putStr(putStr(all, string(k[inoKeyLen:])), string(v))
 		return true, nil
 	})

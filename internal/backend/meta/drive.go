@@ -3,6 +3,7 @@ package meta
 import (
 	"bytes"
 	"context"
+	"slices"
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/kv"
@@ -68,10 +69,7 @@ func decodeDrive(key, v []byte) (DriveRecord, error) {
 		return r, corrupt(key, "bad key")
 	}
 	r.ID = fsapi.DriveID(keyU64(key, 1))
-	d := decoder{b: v}
-	if d.byte() != driveVersion {
-		return r, corrupt(key, "unknown format version")
-	}
+	d := newDecoder(v, driveVersion)
 	for _, s := range []*string{&r.Name, &r.Kind, &r.Where, &r.Tier, &r.Domain, &r.State} {
 		*s = d.str()
 	}
@@ -79,15 +77,8 @@ func decodeDrive(key, v []byte) (DriveRecord, error) {
 	r.Quota, r.Rate = d.size(), d.size()
 	r.Calls, r.Deadline = int(d.u32()), time.Duration(d.size())
 	r.Cache = d.size()
-	bits := d.uint()
-	r.Spindown = bits&driveSpindown != 0
-	if bits&^driveAll != 0 {
-		d.fail()
-	}
-	if !d.done() {
-		return r, corrupt(key, "bad drive")
-	}
-	return r, nil
+	r.Spindown = d.atMost(driveAll)&driveSpindown != 0
+	return r, d.finish(key, "drive")
 }
 
 func driveKey(id fsapi.DriveID) []byte { return be64([]byte{tabDrive}, uint64(id)) }
@@ -111,7 +102,7 @@ func IsDriveKey(key []byte) bool {
 
 // ReadDrives lists the drives by id, from metadata that need not be complete.
 func ReadDrives(r kv.Reader) (list []DriveRecord, err error) {
-	err = r.Scan([]byte{tabDrive}, []byte{tabDrive + 1}, func(k, v []byte) (bool, error) {
+	err = scanPrefix(r, []byte{tabDrive}, func(k, v []byte) (bool, error) {
 		d, err := decodeDrive(k, v)
 		list = append(list, d)
 		return true, err
@@ -141,12 +132,7 @@ func putDriveSetting(w kv.Tx, key []byte, value string) {
 
 // Drives lists the drives by id.
 func (s *Store) Drives(ctx context.Context) ([]DriveRecord, error) {
-	var list []DriveRecord
-	err := s.engine.View(ctx, func(r kv.Reader) (err error) {
-		list, err = ReadDrives(r)
-		return err
-	})
-	return list, err
+	return view(ctx, s, ReadDrives)
 }
 
 // PutDrive durably adds or updates a drive. It returns fsapi.Exist if another drive has the name.
@@ -166,7 +152,7 @@ func (s *Store) PutDrives(ctx context.Context, list ...DriveRecord) error {
 		names[d.Name], ids[d.ID] = d.ID, true
 	}
 	return s.update(ctx, kv.UpdateOptions{Sync: true}, func(w kv.Tx) error {
-		err := w.Scan([]byte{tabDrive}, []byte{tabDrive + 1}, func(k, v []byte) (bool, error) {
+		err := scanPrefix(w, []byte{tabDrive}, func(k, v []byte) (bool, error) {
 			o, err := decodeDrive(k, v)
 			if _, taken := names[o.Name]; err == nil && taken && !ids[o.ID] {
 				err = fsapi.Errorf(fsapi.Exist, "there is a drive %q already", o.Name)
@@ -197,16 +183,14 @@ func (s *Store) DeleteDrive(ctx context.Context, id fsapi.DriveID) error {
 		if !ok {
 			return fsapi.Errorf(fsapi.NotExist, "there is no drive %s", id)
 		}
-		err = w.Scan([]byte{tabSegment}, []byte{tabSegment + 1}, func(k, v []byte) (bool, error) {
+		err = scanPrefix(w, []byte{tabSegment}, func(k, v []byte) (bool, error) {
 			seg, err := decodeSegment(k, v)
 			if err != nil {
 				return false, err
 			}
 			for _, c := range seg.Copies {
-				for _, d := range c.Drives {
-					if d == id && id != 0 {
-						return false, fsapi.Errorf(fsapi.Busy, "drive %s holds a copy of segment %s", id, seg.ID)
-					}
+				if id != 0 && slices.Contains(c.Drives, id) {
+					return false, fsapi.Errorf(fsapi.Busy, "drive %s holds a copy of segment %s", id, seg.ID)
 				}
 			}
 			return true, nil

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"math"
 
+	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -76,16 +77,12 @@ func sliceExtent(e fsapi.Extent, off, end int64) fsapi.Extent {
 }
 
 // scanExtents calls fn for the extents that overlap [off, end), ascending. Inline is valid only during the call. Every
-// change of extents also writes the inode, so a transaction that tracks the inode may set peek.
-func (tx *Tx) scanExtents(ino fsapi.Ino, off, end int64, peek bool, fn func(e *fsapi.Extent) (bool, error)) error {
+// change of extents also writes the inode, so a transaction that tracks the inode may pass tx.peek.
+func (tx *Tx) scanExtents(r kv.Reader, ino fsapi.Ino, off, end int64, fn func(e *fsapi.Extent) (bool, error)) error {
 	tx.key = extentKey(tx.key, tx.vol, ino, off+1)
 	tx.end = inoKey(tx.end, tabExtent, tx.vol, ino)
 	tx.end = prefixEnd(nil, tx.end)
-	scan := tx.r.Scan
-	if peek {
-		scan = tx.peekScan
-	}
-	return scan(tx.key, tx.end, func(k, v []byte) (bool, error) {
+	return r.Scan(tx.key, tx.end, func(k, v []byte) (bool, error) {
 		e, err := decodeExtent(k, v)
 		if err != nil || e.Off >= end {
 			return false, err
@@ -109,7 +106,7 @@ func (tx *Tx) Extents(ino fsapi.Ino, off, end int64, limit int) ([]fsapi.Extent,
 		return nil, nil
 	}
 	var list []fsapi.Extent
-	err := tx.scanExtents(ino, off, end, false, func(e *fsapi.Extent) (bool, error) {
+	err := tx.scanExtents(tx.r, ino, off, end, func(e *fsapi.Extent) (bool, error) {
 		if list == nil {
 			list = make([]fsapi.Extent, 0, min(limit, 8))
 		}
@@ -124,7 +121,7 @@ func (tx *Tx) Extents(ino fsapi.Ino, off, end int64, limit int) ([]fsapi.Extent,
 // next call overwrites the list.
 func (tx *Tx) collectExtents(ino fsapi.Ino, off, end int64, limit int) (list []fsapi.Extent, all bool, err error) {
 	list, all = tx.extentBuf[:0], true
-	err = tx.scanExtents(ino, off, end, true, func(e *fsapi.Extent) (bool, error) {
+	err = tx.scanExtents(tx.peek, ino, off, end, func(e *fsapi.Extent) (bool, error) {
 		if limit > 0 && len(list) == limit {
 			all = false
 			return false, nil
@@ -412,7 +409,7 @@ func (tx *Tx) moveExtents(in *Inode, olds []fsapi.Extent, off, delta int64) erro
 // NextData implements SEEK_DATA within [off, end), and returns end if there is no data. Unwritten extents are holes.
 func (tx *Tx) NextData(ino fsapi.Ino, off, end int64) (int64, error) {
 	found := end
-	err := tx.scanExtents(ino, off, end, false, func(e *fsapi.Extent) (bool, error) {
+	err := tx.scanExtents(tx.r, ino, off, end, func(e *fsapi.Extent) (bool, error) {
 		if e.Kind == fsapi.ExtentUnwritten {
 			return true, nil
 		}
@@ -425,7 +422,7 @@ func (tx *Tx) NextData(ino fsapi.Ino, off, end int64) (int64, error) {
 // NextHole implements SEEK_HOLE within [off, end), and returns end if there is no hole. Unwritten extents are holes.
 func (tx *Tx) NextHole(ino fsapi.Ino, off, end int64) (int64, error) {
 	at := off
-	err := tx.scanExtents(ino, off, end, false, func(e *fsapi.Extent) (bool, error) {
+	err := tx.scanExtents(tx.r, ino, off, end, func(e *fsapi.Extent) (bool, error) {
 		if e.Kind == fsapi.ExtentUnwritten || e.Off > at {
 			return false, nil
 		}

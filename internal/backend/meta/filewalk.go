@@ -10,12 +10,11 @@ import (
 	"github.com/strakefs/strake/internal/core/policy"
 )
 
-// FileWant is a regular file with data, and the copies that its policies want.
+// FileWant is a regular file with data that FilesBelow visits.
 type FileWant struct {
 	Ino    fsapi.Ino
-	Copies []fsapi.CopySpec // must not be changed
-	Linked bool             // it has several names: the walk may meet it again
-	Bytes  int64            // of data
+	Linked bool  // it has several names: the walk may meet it again
+	Bytes  int64 // of data
 	// Next is the cursor that resumes FilesBelow after this file.
 	Next []byte
 }
@@ -46,8 +45,7 @@ func (s *Store) AcksRemote(ctx context.Context, vol fsapi.VolumeID) (remote bool
 		if remote || tx.volume.policies == 0 {
 			return nil
 		}
-		from := volKey(nil, tabPolicy, vol)
-		return tx.r.Scan(from, prefixEnd(nil, from), func(k, v []byte) (bool, error) {
+		return scanPrefix(tx.r, volKey(nil, tabPolicy, vol), func(k, v []byte) (bool, error) {
 			p, err := decodePolicy(k, v)
 			remote = p.Ack == policy.AckRemote
 			return !remote && err == nil, err
@@ -98,20 +96,16 @@ type walkLevel struct{ dir, last fsapi.Ino }
 
 // begin pushes top on the stack. If top is a file, it visits it and returns done.
 func (w *fileWalk) begin(ctx context.Context, top fsapi.Ino) (done bool, err error) {
-	var f *FileWant
-	err = w.s.View(ctx, w.vol, func(tx *Tx) error {
-		in, err := tx.Inode(top)
-		if err == nil && in.Type != fsapi.TypeDirectory {
-			f, err = fileWant(tx, top)
-			done = true
-		}
+	var in *Inode
+	err = w.s.View(ctx, w.vol, func(tx *Tx) (err error) {
+		in, err = tx.Inode(top)
 		return err
 	})
-	if err == nil && f != nil {
-		return true, w.fn(*f)
+	if err == nil && in.Type != fsapi.TypeDirectory {
+		return true, w.fn(FileWant{Ino: top, Linked: in.Nlink > 1, Bytes: in.Used})
 	}
 	w.stack = []walkLevel{{dir: top}}
-	return done, err
+	return false, err
 }
 
 // visitFiles calls fn for the files in the current directory.
@@ -146,26 +140,12 @@ func (w *fileWalk) readPage(ctx context.Context) (page []FileWant, more bool, er
 			if e.Type != fsapi.TypeRegular || e.Attr.Used == 0 {
 				continue
 			}
-			f, err := fileWant(tx, e.Ino)
-			if err != nil {
-				return err
-			}
-			f.Next = w.encodeCursor()
-			page = append(page, *f)
+			page = append(page, FileWant{Ino: e.Ino, Linked: e.Attr.Nlink > 1, Bytes: e.Attr.Used, Next: w.encodeCursor()})
 		}
 		more = len(list) == filesPage
 		return nil
 	})
 	return page, more, err
-}
-
-func fileWant(tx *Tx, ino fsapi.Ino) (*FileWant, error) {
-	in, err := tx.Inode(ino)
-	if err != nil {
-		return nil, err
-	}
-	want, err := tx.WantedCopies(in)
-	return &FileWant{Ino: ino, Copies: want, Linked: in.Nlink > 1, Bytes: in.Used}, err
 }
 
 // nextDir advances to the next directory in depth-first order.

@@ -73,7 +73,15 @@ func TestFilesBelow(t *testing.T) {
 			if _, twice := got[w.Ino]; twice {
 				t.Errorf("step %d: inode %d twice", step, w.Ino)
 			}
-			got[w.Ino] = w.Copies[0].Replicas
+			f.view(func(tx *Tx) error {
+				in, err := tx.Inode(w.Ino)
+				if err != nil {
+					return err
+				}
+				want, err := tx.WantedCopies(in)
+				got[w.Ino] = want[0].Replicas
+				return err
+			})
 		}
 		if len(got) != len(want) {
 			t.Errorf("step %d: %d files of %d", step, len(got), len(want))

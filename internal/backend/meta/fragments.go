@@ -120,7 +120,7 @@ func (tx *Tx) markFragmented(ino fsapi.Ino, off int64) error {
 		return nil
 	}
 	m, key := FragmentMark{Region: r, First: now, Last: now}, r.key()
-	v, ok, err := tx.peek(key)
+	v, ok, err := tx.peek.Get(key)
 	if err != nil {
 		return err
 	}
@@ -169,7 +169,6 @@ func (tx *Tx) markReplaced(ino fsapi.Ino, olds []fsapi.Extent, off, end int64, e
 // FragmentMarks lists up to limit marks that follow a region, in order. The zero Region starts.
 func (s *Store) FragmentMarks(ctx context.Context, from Region, limit int) (list []FragmentMark, err error) {
 	err = s.engine.View(ctx, func(r kv.Reader) error {
-		list = nil
 		return r.Scan(append(from.key(), 0), prefixEnd(nil, namedKey(tabSetting, markPrefix)), func(k, v []byte) (bool, error) {
 			if isMarkKey(k) {
 				list = append(list, decodeMark(k, v))

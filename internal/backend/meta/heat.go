@@ -24,19 +24,16 @@ func decodeHeat(key, v []byte) (fsapi.Heat, error) {
 		return h, corrupt(key, "bad key")
 	}
 	copy(h.Segment[:], key[1:])
-	d := decoder{b: v}
-	if d.byte() != heatVersion {
-		return h, corrupt(key, "unknown format version")
-	}
+	d := newDecoder(v, heatVersion)
 	h.Last = d.time(0)
 	h.Visit = d.time(h.Last.Unix())
 	if b := d.take(8); len(b) == 8 {
 		h.Count = math.Float64frombits(binary.BigEndian.Uint64(b))
 	}
-	if !d.done() || !(h.Count >= 0 && h.Count <= math.MaxFloat32) {
-		return h, corrupt(key, "bad accesses")
+	if !(h.Count >= 0 && h.Count <= math.MaxFloat32) {
+		d.fail()
 	}
-	return h, nil
+	return h, d.finish(key, "access statistics")
 }
 
 // PutHeats stores access statistics, skipping segments that no longer exist. They are durable after Sync.

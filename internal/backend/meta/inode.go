@@ -189,17 +189,12 @@ func (tx *Tx) readInodeValue(ino fsapi.Ino) (inodeValue, error) {
 // followPointer reads the inode embedded in the dentry that p points to.
 func (tx *Tx) followPointer(ino fsapi.Ino, p inodeValue) (*Inode, error) {
 	name := string(p.name)
-	tx.key = dentryKey(tx.key, tx.vol, p.dir, name)
-	v, ok, err := tx.r.Get(tx.key)
+	e, ok, err := tx.readDentry(p.dir, name)
 	if err != nil {
 		return nil, err
 	}
 	if !ok {
 		return nil, corrupt(tx.key, "an inode points to this name, which does not exist")
-	}
-	e, err := decodeDentry(tx.key, v)
-	if err != nil {
-		return nil, err
 	}
 	if !e.embedded || e.Ino != ino {
 		return nil, corrupt(tx.key, "an inode points to this name, which holds another")

@@ -3,6 +3,7 @@ package meta
 import (
 	"bytes"
 	"context"
+	"encoding/binary"
 	"slices"
 
 	"github.com/strakefs/strake/internal/backend/kv"
@@ -36,23 +37,14 @@ func decodeJournal(key, v []byte) (JournalChunk, error) {
 		return j, corrupt(key, "bad key")
 	}
 	copy(j.Loc.Segment[:], key[volKeyLen:])
-	d := decoder{b: key[volKeyLen+16:]}
-	for range 4 {
-		j.Loc.Offset = j.Loc.Offset<<8 | uint32(d.byte())
-	}
-	d = decoder{b: v}
-	if d.byte() != journalVersion {
-		return j, corrupt(key, "unknown format version")
-	}
+	j.Loc.Offset = binary.BigEndian.Uint32(key[volKeyLen+16:])
+	d := newDecoder(v, journalVersion)
 	copy(j.Chunk[:], d.take(len(j.Chunk)))
 	j.Ino, j.Off = fsapi.Ino(d.uint()), d.size()
 	j.Want = d.specs()
 	j.Loc.Length = d.u32()
 	j.Data = d.rest()
-	if !d.done() {
-		return j, corrupt(key, "bad journal frame")
-	}
-	return j, nil
+	return j, d.finish(key, "journal frame")
 }
 
 // putJournal stores a chunk's sealed frame in the journal.
@@ -67,7 +59,7 @@ func (tx *Tx) putJournal(id fsapi.ChunkID, f *fsapi.JournalFrame) {
 // moveToJournal points the recorded chunk c to its new frame f, if replace is set or its current location wants fewer
 // copies than f. The frame then wants the copies of both.
 func (tx *Tx) moveToJournal(c fsapi.Chunk, f *fsapi.JournalFrame, replace bool) error {
-	have, err := wantedAt(tx.r.Get, tx.vol, c.Loc)
+	have, err := wantedAt(tx.r, tx.vol, c.Loc)
 	if err != nil || !replace && fsapi.Covers(have, f.Want) {
 		return err
 	}
@@ -83,23 +75,13 @@ func (tx *Tx) moveToJournal(c fsapi.Chunk, f *fsapi.JournalFrame, replace bool) 
 }
 
 // wantedAt returns the wanted copies of the segment or journal frame at loc, or nil if it has no record.
-func wantedAt(get func(key []byte) ([]byte, bool, error), vol fsapi.VolumeID, loc fsapi.Location) ([]fsapi.CopySpec, error) {
-	if !loc.Segment.IsJournal() {
-		key := segmentKey(nil, tabSegment, loc.Segment)
-		v, ok, err := get(key)
-		if err != nil || !ok {
-			return nil, err
-		}
-		seg, err := decodeSegment(key, v)
-		return seg.Want, err
+func wantedAt(r kv.Reader, vol fsapi.VolumeID, loc fsapi.Location) ([]fsapi.CopySpec, error) {
+	if loc.Segment.IsJournal() {
+		j, _, err := getRecord(r, journalKey(nil, vol, loc), decodeJournal)
+		return j.Want, err
 	}
-	key := journalKey(nil, vol, loc)
-	v, ok, err := get(key)
-	if err != nil || !ok {
-		return nil, err
-	}
-	j, err := decodeJournal(key, v)
-	return j.Want, err
+	seg, _, err := getRecord(r, segmentKey(nil, tabSegment, loc.Segment), decodeSegment)
+	return seg.Want, err
 }
 
 // frameFinder finds frames by location. They usually come in the order they
@@ -127,21 +109,13 @@ func (f *frameFinder) find(loc fsapi.Location) *fsapi.JournalFrame {
 
 // JournalFrame returns a copy of a sealed frame, or fsapi.NotExist if it was packed or swept.
 func (s *Store) JournalFrame(ctx context.Context, vol fsapi.VolumeID, loc fsapi.Location) ([]byte, error) {
-	var data []byte
-	err := s.engine.View(ctx, func(r kv.Reader) error {
-		key := journalKey(nil, vol, loc)
-		v, ok, err := r.Get(key)
-		if err != nil {
-			return err
+	return view(ctx, s, func(r kv.Reader) ([]byte, error) {
+		j, ok, err := getRecord(r, journalKey(nil, vol, loc), decodeJournal)
+		if err == nil && !ok {
+			err = fsapi.Errorf(fsapi.NotExist, "frame %d of journal segment %s is no longer in the log", loc.Offset, loc.Segment)
 		}
-		if !ok {
-			return fsapi.Errorf(fsapi.NotExist, "frame %d of journal segment %s is no longer in the log", loc.Offset, loc.Segment)
-		}
-		j, err := decodeJournal(key, v)
-		data = bytes.Clone(j.Data)
-		return err
+		return bytes.Clone(j.Data), err
 	})
-	return data, err
 }
 
 // JournalFrames lists up to max journalled frames of a volume, oldest first,
@@ -149,10 +123,8 @@ func (s *Store) JournalFrame(ctx context.Context, vol fsapi.VolumeID, loc fsapi.
 func (s *Store) JournalFrames(ctx context.Context, vol fsapi.VolumeID, max int, maxBytes int64) ([]JournalChunk, error) {
 	var list []JournalChunk
 	err := s.engine.View(ctx, func(r kv.Reader) error {
-		list = nil
 		var size int64
-		from := volKey(nil, tabJournal, vol)
-		return r.Scan(from, prefixEnd(nil, from), func(k, v []byte) (bool, error) {
+		return scanPrefix(r, volKey(nil, tabJournal, vol), func(k, v []byte) (bool, error) {
 			if len(list) >= max || maxBytes > 0 && size >= maxBytes {
 				return false, nil
 			}
@@ -220,12 +192,8 @@ func (s *Store) RenewFrame(ctx context.Context, vol fsapi.VolumeID, loc fsapi.Lo
 
 func (tx *Tx) updateFrameCopies(loc fsapi.Location, fn func([]fsapi.CopySpec) []fsapi.CopySpec) (found bool, err error) {
 	key := journalKey(nil, tx.vol, loc)
-	v, ok, err := tx.r.Get(key)
-	if err != nil || !ok {
-		return false, err
-	}
-	j, err := decodeJournal(key, v)
-	if err != nil {
+	j, ok, err := getRecord(tx.r, key, decodeJournal)
+	if !ok {
 		return false, err
 	}
 	if want := fn(j.Want); !slices.Equal(j.Want, want) {
@@ -239,8 +207,7 @@ func (tx *Tx) updateFrameCopies(loc fsapi.Location, fn func([]fsapi.CopySpec) []
 func (s *Store) JournalBytes(ctx context.Context) (int64, error) {
 	var sum int64
 	err := s.engine.View(ctx, func(r kv.Reader) error {
-		sum = 0
-		return r.Scan([]byte{tabJournalN}, []byte{tabJournalN + 1}, func(_, v []byte) (bool, error) {
+		return scanPrefix(r, []byte{tabJournalN}, func(_, v []byte) (bool, error) {
 			sum += kv.DecodeCounter(v)
 			return true, nil
 		})

@@ -46,21 +46,6 @@ type ledgerState struct {
 
 const allCounted = fsapi.Ino(math.MaxUint64) // wraps to 0 in markCounted
 
-// reservedNumbers returns the limit of a volume's reserved inode numbers, or 0 if none were reserved.
-func reservedNumbers(r kv.Reader, vol fsapi.VolumeID) (uint64, error) {
-	key := volKey(nil, tabNumber, vol)
-	v, ok, err := r.Get(key)
-	if err != nil || !ok {
-		return 0, err
-	}
-	d := decoder{b: v}
-	n := d.uint()
-	if !d.done() {
-		return 0, corrupt(key, "bad number")
-	}
-	return n, nil
-}
-
 // readLedger reads the ledger's state. It treats the counters as invalid if an older release has changed the volume:
 // every process reserves numbers before its first change, and only putReserved advances the seal with them.
 func readLedger(r kv.Reader, vol fsapi.VolumeID) (l ledgerState, err error) {
@@ -138,7 +123,7 @@ func (tx *Tx) invalidateLedger() error {
 // ledgerValue reads a derived counter. It returns 0 while the ledger is invalid.
 func (tx *Tx) ledgerValue(which byte, id uint64) (int64, error) {
 	tx.key = ledgerKey(tx.key, tx.vol, which, id)
-	n, err := tx.peekCounter(tx.key)
+	n, err := tx.peek.Counter(tx.key)
 	if err != nil || n == 0 {
 		return 0, err
 	}
@@ -198,7 +183,7 @@ func (tx *Tx) accountedAttrs(in *Inode) (int64, error) {
 		return recordedAttrs(int64(len(in.Target))), nil
 	}
 	tx.key = ledgerKey(tx.key, tx.vol, ledgerInodeAttrs, uint64(in.Ino))
-	return tx.peekCounter(tx.key)
+	return tx.peek.Counter(tx.key)
 }
 
 // accountInode updates the ledger for an inode that is being stored or deleted.
@@ -293,7 +278,7 @@ func (tx *Tx) attrBytes(in *Inode, name string) (total, ofName int64, err error)
 	if in.Flags&HasXattr == 0 {
 		return total, 0, nil
 	}
-	err = tx.scanPrefix(inoKey(nil, tabXattr, tx.vol, in.Ino), func(k, v []byte) (bool, error) {
+	err = scanPrefix(tx.peek, inoKey(nil, tabXattr, tx.vol, in.Ino), func(k, v []byte) (bool, error) {
 		n := int64(len(k) - inoKeyLen + len(v))
 		if string(k[inoKeyLen:]) == fsapi.RetentionXattr {
 			return true, nil

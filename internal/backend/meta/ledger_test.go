@@ -190,7 +190,7 @@ func TestOwnerQuota(t *testing.T) {
 	if p := f.problems(); len(p) != 1 || p[0].Text != "use of user 7 in bytes is recorded as 605 but should be 600" {
 		t.Fatalf("the check finds %v", p)
 	}
-	_, err := f.s.Repair(t.Context(), f.vol, nil, func(Problem) {})
+	_, err := f.s.Checker().Repair(t.Context(), f.vol, nil, func(Problem) {})
 	f.is(err, nil)
 	f.clean()
 }

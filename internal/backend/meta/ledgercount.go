@@ -1,7 +1,6 @@
 package meta
 
 import (
-	"bytes"
 	"context"
 	"errors"
 
@@ -80,20 +79,9 @@ func isDamage(err error) bool { return errors.Is(err, fsapi.Corrupt) || errors.I
 
 // clearLedger deletes a batch of invalid counters, and starts the count after the last one.
 func (tx *Tx) clearLedger() error {
-	var keys [][]byte
 	from, to := usageKey(nil, tx.vol, 0, ledgerOwnerBytes), inoKey(nil, tabUsage, tx.vol, 1)
-	err := tx.peekScan(from, to, func(k, _ []byte) (bool, error) {
-		keys = append(keys, bytes.Clone(k))
-		return len(keys) < reclaimStep, nil
-	})
-	if err != nil {
+	if _, more, err := deleteRange(tx.w, tx.peek, from, to, reclaimStep); err != nil || more {
 		return err
-	}
-	for _, k := range keys {
-		tx.w.Delete(k)
-	}
-	if len(keys) == reclaimStep {
-		return nil
 	}
 	return tx.setCounted(fsapi.RootIno)
 }
@@ -108,7 +96,7 @@ type countedInode struct {
 func (tx *Tx) readUncounted(from fsapi.Ino) (list []countedInode, next fsapi.Ino, err error) {
 	next = allCounted
 	seen, read := 0, int64(0)
-	err = tx.peekScan(inoKey(nil, tabInode, tx.vol, from), prefixEnd(nil, volKey(nil, tabInode, tx.vol)), func(k, v []byte) (bool, error) {
+	err = tx.peek.Scan(inoKey(nil, tabInode, tx.vol, from), prefixEnd(nil, volKey(nil, tabInode, tx.vol)), func(k, v []byte) (bool, error) {
 		if len(k) != inoKeyLen {
 			return true, nil
 		}

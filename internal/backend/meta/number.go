@@ -1,6 +1,7 @@
 package meta
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"sync"
@@ -64,6 +65,29 @@ func (n *inoAllocator) extend(from, to uint64) {
 	n.limit = to
 }
 
+// reservedNumbers returns the limit of a volume's reserved inode numbers, or 0 if none were reserved.
+func reservedNumbers(r kv.Reader, vol fsapi.VolumeID) (uint64, error) {
+	n, _, err := getRecord(r, volKey(nil, tabNumber, vol), decodeNumber[uint64])
+	return n, err
+}
+
+// reserveBlock durably reserves count numbers at or above floor, and returns the first.
+// REQUIRES v.numbers.refill.
+func (s *Store) reserveBlock(ctx context.Context, v *volumeState, floor, count uint64) (from uint64, err error) {
+	err = s.update(ctx, kv.UpdateOptions{Sync: true}, func(w kv.Tx) error {
+		key := volKey(nil, tabNumber, v.id)
+		reserved, ok, err := getRecord(w, key, decodeNumber[uint64])
+		if err != nil || ok && reserved < firstNumber {
+			return cmp.Or(err, corrupt(key, "bad number"))
+		}
+		if from = max(reserved, floor, firstNumber); from+count > uint64(fsapi.MaxIno) {
+			return fsapi.Errorf(fsapi.NoSpace, "volume %d has used up its inode numbers", v.id)
+		}
+		return putReserved(w, v.id, from+count)
+	})
+	return from, err
+}
+
 // reserveNumbers reserves a block if fewer than need numbers remain. While some are left, one caller refills and the
 // others do not wait.
 func (s *Store) reserveNumbers(ctx context.Context, v *volumeState, need int) error {
@@ -83,28 +107,10 @@ func (s *Store) reserveNumbers(ctx context.Context, v *volumeState, need int) er
 	if n.remaining() >= need {
 		return nil
 	}
-	var from, to uint64
-	err := s.update(ctx, kv.UpdateOptions{Sync: true}, func(w kv.Tx) error {
-		key := volKey(nil, tabNumber, v.id)
-		val, ok, err := w.Get(key)
-		if err != nil {
-			return err
-		}
-		from = firstNumber
-		if ok {
-			d := decoder{b: val}
-			if from = d.uint(); !d.done() || from < firstNumber {
-				return corrupt(key, "bad number")
-			}
-		}
-		to = from + uint64(max(numberBlock, need))
-		if to > uint64(fsapi.MaxIno) {
-			return fsapi.Errorf(fsapi.NoSpace, "volume %d has used up its inode numbers", v.id)
-		}
-		return putReserved(w, v.id, to)
-	})
+	count := uint64(max(numberBlock, need))
+	from, err := s.reserveBlock(ctx, v, 0, count)
 	if err == nil {
-		n.extend(from, to)
+		n.extend(from, from+count)
 	}
 	return err
 }
@@ -161,4 +167,35 @@ func (tx *Tx) allocNumber() (uint64, error) {
 		return 0, errOutOfNumbers
 	}
 	return n, nil
+}
+
+// SkipNumbers durably ensures that no number below next is allocated from now on.
+func (s *Store) SkipNumbers(ctx context.Context, vol fsapi.VolumeID, next fsapi.Ino) error {
+	v, err := s.loadVolumeState(ctx, vol)
+	if err != nil {
+		return err
+	}
+	n := &v.numbers
+	n.refill.Lock()
+	defer n.refill.Unlock()
+	if uint64(next) <= n.peek() {
+		return nil
+	}
+	at, err := s.reserveBlock(ctx, v, uint64(next), 0)
+	if err != nil {
+		return err
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.next, n.limit = at, at
+	return nil
+}
+
+// InoLimit returns a number above all that the volume has allocated. It is valid after BeginChangeEpoch, and writes nothing.
+func (s *Store) InoLimit(ctx context.Context, vol fsapi.VolumeID) (fsapi.Ino, error) {
+	v, err := s.loadVolumeState(ctx, vol)
+	if err != nil {
+		return 0, err
+	}
+	return fsapi.Ino(v.numbers.peek()), nil
 }

@@ -48,7 +48,7 @@ func (tx *Tx) HasOwnerQuotas() (bool, error) { return hasOwnerQuotas(tx.r, tx.vo
 
 func (tx *Tx) ownerLimit(which byte, o fsapi.Owner) (int64, error) {
 	tx.key = ledgerKey(tx.key, tx.vol, which, ownerID(o))
-	return tx.peekCounter(tx.key)
+	return tx.peek.Counter(tx.key)
 }
 
 // OwnerQuota returns the quota (zero if there is none) and usage of a user or group.
@@ -63,7 +63,7 @@ func (tx *Tx) OwnerQuota(o fsapi.Owner) (OwnerQuota, error) {
 func (tx *Tx) ownerQuota(l ledgerState, o fsapi.Owner) (q OwnerQuota, err error) {
 	q.Owner = o
 	read := func(which byte) int64 {
-		n, readErr := tx.peekCounter(ledgerKey(nil, tx.vol, which, ownerID(o)))
+		n, readErr := tx.peek.Counter(ledgerKey(nil, tx.vol, which, ownerID(o)))
 		err = cmp.Or(err, readErr)
 		return n
 	}

@@ -39,19 +39,13 @@ func decodePending(key, v []byte) (Pending, error) {
 		return p, corrupt(key, "bad key")
 	}
 	copy(p.Segment[:], key[1:])
-	d := decoder{b: v}
-	if d.byte() != pendingVersion {
-		return p, corrupt(key, "unknown format version")
-	}
+	d := newDecoder(v, pendingVersion)
 	p.Size = d.size()
 	p.Since = d.time(0)
 	p.Attempts = int(d.u32())
 	p.Next = d.time(p.Since.Unix())
 	p.Err = d.str()
-	if !d.done() {
-		return p, corrupt(key, "bad pending entry")
-	}
-	return p, nil
+	return p, d.finish(key, "pending entry")
 }
 
 func putPending(w kv.Tx, p *Pending) {
@@ -67,10 +61,8 @@ func (s *Store) updatePending(w kv.Tx, seg *fsapi.Segment) error {
 	}
 	now := s.now()
 	p := Pending{Segment: seg.ID, Size: seg.Size, Since: now, Next: now}
-	v, ok, err := w.Get(key)
-	if err == nil && ok {
-		var old Pending
-		old, err = decodePending(key, v)
+	old, ok, err := getRecord(w, key, decodePending)
+	if ok {
 		p.Since = old.Since
 	}
 	putPending(w, &p)
@@ -80,13 +72,8 @@ func (s *Store) updatePending(w kv.Tx, seg *fsapi.Segment) error {
 // PendingFailed records a failed attempt and the time of the next one. It does nothing if the segment has no pending entry.
 func (s *Store) PendingFailed(ctx context.Context, id fsapi.SegmentID, next time.Time, why error) error {
 	return s.update(ctx, kv.UpdateOptions{}, func(w kv.Tx) error {
-		key := segmentKey(nil, tabPending, id)
-		v, ok, err := w.Get(key)
-		if err != nil || !ok {
-			return err
-		}
-		p, err := decodePending(key, v)
-		if err != nil {
+		p, ok, err := getRecord(w, segmentKey(nil, tabPending, id), decodePending)
+		if !ok {
 			return err
 		}
 		p.Attempts++
@@ -99,16 +86,11 @@ func (s *Store) PendingFailed(ctx context.Context, id fsapi.SegmentID, next time
 
 // PendingOf returns a segment's pending entry. If there is none, only Segment is set.
 func (s *Store) PendingOf(ctx context.Context, id fsapi.SegmentID) (Pending, error) {
-	p := Pending{Segment: id}
-	err := s.engine.View(ctx, func(r kv.Reader) error {
-		key := segmentKey(nil, tabPending, id)
-		v, ok, err := r.Get(key)
-		if err == nil && ok {
-			p, err = decodePending(key, v)
-		}
-		return err
+	return view(ctx, s, func(r kv.Reader) (Pending, error) {
+		p, _, err := getRecord(r, segmentKey(nil, tabPending, id), decodePending)
+		p.Segment = id
+		return p, err
 	})
-	return p, err
 }
 
 // Pending calls fn for the pending entries after afterID, oldest segment first, until fn returns false. Each page is

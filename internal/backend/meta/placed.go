@@ -69,12 +69,7 @@ func readPlaced(r kv.Reader, seg *fsapi.Segment) (*Placed, error) {
 	if p.Settled() || !p.Condemned.IsZero() {
 		return p, nil
 	}
-	key := segmentKey(nil, tabPending, seg.ID)
-	v, ok, err := r.Get(key)
-	if err != nil || !ok {
-		return p, err
-	}
-	pending, err := decodePending(key, v)
+	pending, _, err := getRecord(r, segmentKey(nil, tabPending, seg.ID), decodePending)
 	p.Since = pending.Since
 	return p, err
 }
@@ -88,7 +83,7 @@ func (s *Store) EachPlaced(ctx context.Context, begin func(kv.Seq), fn func(p *P
 	}
 	defer func() { _ = snap.Close() }() // it was only read
 	begin(snap.Seq())
-	return snap.Scan([]byte{tabSegment}, []byte{tabSegment + 1}, func(k, v []byte) (bool, error) {
+	return scanPrefix(snap, []byte{tabSegment}, func(k, v []byte) (bool, error) {
 		seg, err := decodeSegment(k, v)
 		if err != nil {
 			return false, err

@@ -70,10 +70,7 @@ func (d *decoder) policy() (p policy.Policy) {
 	if d.byte() != policyVersion {
 		d.fail()
 	}
-	bits := d.uint()
-	if bits&^polAll != 0 {
-		d.fail()
-	}
+	bits := d.atMost(polAll)
 	if bits&polCopies != 0 {
 		if p.Copies = d.specs(); len(p.Copies) == 0 {
 			d.fail()
@@ -113,11 +110,8 @@ func decodePolicy(key, v []byte) (policy.Policy, error) {
 // Policy returns an inode's own storage policy, or zero if it has none.
 func (tx *Tx) Policy(ino fsapi.Ino) (policy.Policy, error) {
 	tx.key = inoKey(tx.key, tabPolicy, tx.vol, ino)
-	v, ok, err := tx.r.Get(tx.key)
-	if err != nil || !ok {
-		return policy.Policy{}, err
-	}
-	return decodePolicy(tx.key, v)
+	p, _, err := getRecord(tx.r, tx.key, decodePolicy)
+	return p, err
 }
 
 // SetPolicy sets an inode's own storage policy; zero removes it. If the wanted copies change, it queues a Recheck in
@@ -226,9 +220,8 @@ type CopyPolicy struct {
 // without the root and the trash. It reads one record for each policy.
 func (s *Store) CopyPolicies(ctx context.Context, vol fsapi.VolumeID) (list []CopyPolicy, err error) {
 	err = s.View(ctx, vol, func(tx *Tx) error {
-		list = nil
 		seen := map[string]bool{}
-		return tx.scanPrefix(volKey(nil, tabPolicy, vol), func(k, v []byte) (bool, error) {
+		return scanPrefix(tx.peek, volKey(nil, tabPolicy, vol), func(k, v []byte) (bool, error) {
 			p, err := decodePolicy(k, v)
 			key := policy.Copies(p.Copies).String()
 			if err != nil || len(p.Copies) == 0 || seen[key] || keyIno(k) == fsapi.RootIno {
@@ -247,4 +240,17 @@ func (s *Store) CopyPolicies(ctx context.Context, vol fsapi.VolumeID) (list []Co
 		})
 	})
 	return list, err
+}
+
+// Policies returns the own policy of every inode that has one.
+func (s *Store) Policies(ctx context.Context, vol fsapi.VolumeID) (map[fsapi.Ino]policy.Policy, error) {
+	all := map[fsapi.Ino]policy.Policy{}
+	err := s.View(ctx, vol, func(tx *Tx) error {
+		return scanPrefix(tx.peek, volKey(nil, tabPolicy, tx.vol), func(k, v []byte) (bool, error) {
+			p, err := decodePolicy(k, v)
+			all[keyIno(k)] = p
+			return true, err
+		})
+	})
+	return all, err
 }

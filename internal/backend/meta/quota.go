@@ -1,8 +1,10 @@
 package meta
 
 import (
+	"context"
 	"strconv"
 
+	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -17,26 +19,15 @@ func appendQuota(b []byte, q Quota) []byte {
 func (d *decoder) quota() Quota { return Quota{Bytes: d.size(), Inodes: d.size()} }
 
 func decodeQuota(key, v []byte) (Quota, error) {
-	d := decoder{b: v}
-	if d.byte() != quotaVersion {
-		return Quota{}, corrupt(key, "unknown format version")
-	}
+	d := newDecoder(v, quotaVersion)
 	q := d.quota()
-	if !d.done() {
-		return q, corrupt(key, "bad quota")
-	}
-	return q, nil
+	return q, d.finish(key, "quota")
 }
 
 // ownQuota reads the quota record of a directory other than the root.
 func (tx *Tx) ownQuota(dir fsapi.Ino) (Quota, bool, error) {
 	tx.key = inoKey(tx.key, tabQuota, tx.vol, dir)
-	v, ok, err := tx.peek(tx.key)
-	if err != nil || !ok {
-		return Quota{}, false, err
-	}
-	q, err := decodeQuota(tx.key, v)
-	return q, err == nil, err
+	return getRecord(tx.peek, tx.key, decodeQuota)
 }
 
 // Quota returns a directory's quota, or zero if it has none. RootIno selects the volume quota.
@@ -139,4 +130,53 @@ func (tx *Tx) NearestQuota(in *Inode) (fsapi.Ino, Quota, error) {
 		return fsapi.RootIno, tx.volume.Quota, err
 	}
 	return list[0].dir, list[0].Quota, nil
+}
+
+// Quotas returns the quotas of all directories except the root.
+func (s *Store) Quotas(ctx context.Context, vol fsapi.VolumeID) (all map[fsapi.Ino]Quota, err error) {
+	err = s.View(ctx, vol, func(tx *Tx) (err error) {
+		all, err = tx.DirQuotas()
+		return err
+	})
+	return all, err
+}
+
+// DirQuotas returns the quotas of all directories except the root.
+func (tx *Tx) DirQuotas() (map[fsapi.Ino]Quota, error) {
+	all := map[fsapi.Ino]Quota{}
+	err := scanPrefix(tx.peek, volKey(nil, tabQuota, tx.vol), func(k, v []byte) (bool, error) {
+		q, err := decodeQuota(k, v)
+		all[keyIno(k)] = q
+		return true, err
+	})
+	return all, err
+}
+
+// DropQuotas durably removes all directory quotas without changing the directories' times. A replica cannot maintain
+// subtree usage while it receives entries.
+func (s *Store) DropQuotas(ctx context.Context, vol fsapi.VolumeID) error {
+	_, err := s.Update(ctx, vol, kv.UpdateOptions{Sync: true}, func(tx *Tx) error {
+		if tx.volume.quotas == 0 {
+			return nil
+		}
+		if err := tx.requireExclusive(); err != nil {
+			return err
+		}
+		all, err := tx.DirQuotas()
+		if err != nil {
+			return err
+		}
+		for dir := range all {
+			in, err := tx.Inode(dir)
+			if err != nil {
+				return err
+			}
+			change, ctime := in.Change, in.Ctime
+			tx.dropQuota(in)
+			in.Change, in.Ctime = change, ctime
+			tx.putInode(in)
+		}
+		return nil
+	})
+	return err
 }

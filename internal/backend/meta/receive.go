@@ -69,71 +69,6 @@ func (s *Store) reclaimAll(ctx context.Context, vol fsapi.VolumeID) error {
 	return nil
 }
 
-// SkipNumbers durably ensures that no number below next is allocated from now on.
-func (s *Store) SkipNumbers(ctx context.Context, vol fsapi.VolumeID, next fsapi.Ino) error {
-	v, err := s.loadVolumeState(ctx, vol)
-	if err != nil {
-		return err
-	}
-	n := &v.numbers
-	n.refill.Lock()
-	defer n.refill.Unlock()
-	if uint64(next) <= n.peek() {
-		return nil
-	}
-	var at uint64
-	err = s.update(ctx, kv.UpdateOptions{Sync: true}, func(w kv.Tx) error {
-		key := volKey(nil, tabNumber, vol)
-		val, ok, err := w.Get(key)
-		if err != nil {
-			return err
-		}
-		at = max(uint64(next), firstNumber)
-		if ok {
-			d := decoder{b: val}
-			if at = max(at, d.uint()); !d.done() {
-				return corrupt(key, "bad number")
-			}
-		}
-		if at > uint64(fsapi.MaxIno) {
-			return fsapi.Errorf(fsapi.NoSpace, "volume %d has used up its inode numbers", vol)
-		}
-		return putReserved(w, vol, at)
-	})
-	if err != nil {
-		return err
-	}
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	n.next, n.limit = at, at
-	return nil
-}
-
-// InoLimit returns a number above all that the volume has allocated. It is valid after BeginChangeEpoch, and writes nothing.
-func (s *Store) InoLimit(ctx context.Context, vol fsapi.VolumeID) (fsapi.Ino, error) {
-	v, err := s.loadVolumeState(ctx, vol)
-	if err != nil {
-		return 0, err
-	}
-	return fsapi.Ino(v.numbers.peek()), nil
-}
-
-// SnapshotInoLimit returns a number above all inodes in a snapshot, or fsapi.NotExist.
-func (s *Store) SnapshotInoLimit(ctx context.Context, vol fsapi.VolumeID, id fsapi.SnapshotID) (next fsapi.Ino, err error) {
-	err = s.engine.View(ctx, func(r kv.Reader) error {
-		rec, err := readVolume(r, vol)
-		if err != nil {
-			return err
-		}
-		i, err := rec.snapshotIndex(id)
-		if err == nil {
-			next = rec.snaps[i].limit
-		}
-		return err
-	})
-	return next, err
-}
-
 // Receive applies replicated entries. It returns fsapi.Conflict if an extent's chunk has not been recorded, earlier or
 // in this transaction.
 func (tx *Tx) Receive(list []Entry) error { return tx.receiveAll(list, false) }
@@ -201,17 +136,8 @@ func (tx *Tx) receiveEntry(e *Entry, trash bool) error {
 			}
 		}
 	}
-	tx.putOrDelete(k, e.Value)
+	putOrDelete(tx.w, k, e.Value)
 	return nil
-}
-
-// putOrDelete deletes the key if v is nil.
-func (tx *Tx) putOrDelete(k, v []byte) {
-	if v == nil {
-		tx.w.Delete(k)
-		return
-	}
-	tx.w.Put(k, v)
 }
 
 // chargeReceived adds (n = 1) or subtracts (n = -1) an inode in the usage of the volume and of dir.
@@ -261,7 +187,7 @@ func (tx *Tx) receiveDentry(k, old, v []byte) error {
 	if retired != 0 {
 		tx.putTombstone(dir, string(k[inoKeyLen:]), retired)
 	}
-	tx.putOrDelete(k, v)
+	putOrDelete(tx.w, k, v)
 	return nil
 }
 
@@ -365,11 +291,7 @@ func (tx *Tx) receiveInodeDeletion(k []byte, ino fsapi.Ino) error {
 		}
 	}
 	for _, tab := range []byte{tabExtent, tabXattr} {
-		found := false
-		err := tx.scanPrefix(inoKey(nil, tab, tx.vol, ino), func(_, _ []byte) (bool, error) {
-			found = true
-			return false, nil
-		})
+		found, err := hasPrefix(tx.peek, inoKey(nil, tab, tx.vol, ino))
 		if err != nil {
 			return err
 		}
@@ -513,66 +435,4 @@ func (s *Store) RetainedUntil(ctx context.Context, vol fsapi.VolumeID) (until ti
 		})
 	})
 	return until, err
-}
-
-// Quotas returns the quotas of all directories except the root.
-func (s *Store) Quotas(ctx context.Context, vol fsapi.VolumeID) (all map[fsapi.Ino]Quota, err error) {
-	err = s.View(ctx, vol, func(tx *Tx) (err error) {
-		all, err = tx.DirQuotas()
-		return err
-	})
-	return all, err
-}
-
-// Policies returns the own policy of every inode that has one.
-func (s *Store) Policies(ctx context.Context, vol fsapi.VolumeID) (map[fsapi.Ino]policy.Policy, error) {
-	all := map[fsapi.Ino]policy.Policy{}
-	err := s.View(ctx, vol, func(tx *Tx) error {
-		return tx.scanPrefix(volKey(nil, tabPolicy, tx.vol), func(k, v []byte) (bool, error) {
-			p, err := decodePolicy(k, v)
-			all[keyIno(k)] = p
-			return true, err
-		})
-	})
-	return all, err
-}
-
-// DirQuotas returns the quotas of all directories except the root.
-func (tx *Tx) DirQuotas() (map[fsapi.Ino]Quota, error) {
-	all := map[fsapi.Ino]Quota{}
-	err := tx.scanPrefix(volKey(nil, tabQuota, tx.vol), func(k, v []byte) (bool, error) {
-		q, err := decodeQuota(k, v)
-		all[keyIno(k)] = q
-		return true, err
-	})
-	return all, err
-}
-
-// DropQuotas durably removes all directory quotas without changing the directories' times. A replica cannot maintain
-// subtree usage while it receives entries.
-func (s *Store) DropQuotas(ctx context.Context, vol fsapi.VolumeID) error {
-	_, err := s.Update(ctx, vol, kv.UpdateOptions{Sync: true}, func(tx *Tx) error {
-		if tx.volume.quotas == 0 {
-			return nil
-		}
-		if err := tx.requireExclusive(); err != nil {
-			return err
-		}
-		all, err := tx.DirQuotas()
-		if err != nil {
-			return err
-		}
-		for dir := range all {
-			in, err := tx.Inode(dir)
-			if err != nil {
-				return err
-			}
-			change, ctime := in.Change, in.Ctime
-			tx.dropQuota(in)
-			in.Change, in.Ctime = change, ctime
-			tx.putInode(in)
-		}
-		return nil
-	})
-	return err
 }

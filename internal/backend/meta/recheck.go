@@ -67,30 +67,15 @@ func decodeRecheck(key, v []byte) (Recheck, error) {
 		return Recheck{}, corrupt(key, "bad key")
 	}
 	r := Recheck{Volume: keyVolume(key), Tree: key[volKeyLen] == recheckTree, Ino: fsapi.Ino(keyU64(key, volKeyLen+1))}
-	d := decoder{b: v}
-	if d.byte() != recheckVersion {
-		return r, corrupt(key, "unknown format version")
-	}
+	d := newDecoder(v, recheckVersion)
 	r.claim = Claimant(d.byte())
 	r.Policy = d.uint()&recheckPolicy != 0
-	if r.Since = d.time(0); !d.done() {
-		return r, corrupt(key, "bad recheck")
-	}
-	return r, nil
+	r.Since = d.time(0)
+	return r, d.finish(key, "recheck")
 }
 
 func treeRecheckPrefix(vol fsapi.VolumeID) []byte {
 	return append(volKey(nil, tabRecheck, vol), recheckTree)
-}
-
-// hasTreeRechecks reports whether some directory of a volume has a record.
-func hasTreeRechecks(scan scanFunc, vol fsapi.VolumeID) (found bool, err error) {
-	from := treeRecheckPrefix(vol)
-	err = scan(from, prefixEnd(nil, from), func(_, _ []byte) (bool, error) {
-		found = true
-		return false, nil
-	})
-	return found, err
 }
 
 // queueRecheck writes a record blindly, which also revokes any claim on it.
@@ -175,7 +160,7 @@ func (tx *Tx) inQueuedTree(dir fsapi.Ino) (bool, error) {
 		if depth == maxDepth {
 			return false, errDepth(dir)
 		}
-		_, ok, err := tx.peek((&Recheck{Volume: tx.vol, Ino: dir, Tree: true}).key())
+		_, ok, err := tx.peek.Get((&Recheck{Volume: tx.vol, Ino: dir, Tree: true}).key())
 		if err != nil || ok || dir == fsapi.RootIno {
 			return ok, err
 		}
@@ -191,7 +176,7 @@ func (tx *Tx) inQueuedTree(dir fsapi.Ino) (bool, error) {
 func (tx *Tx) recheckReceived(ino fsapi.Ino, dir bool) error {
 	others := tx.volume.policies
 	if others == 1 {
-		_, root, err := tx.peek(inoKey(nil, tabPolicy, tx.vol, fsapi.RootIno))
+		_, root, err := tx.peek.Get(inoKey(nil, tabPolicy, tx.vol, fsapi.RootIno))
 		if err != nil {
 			return err
 		}
@@ -358,7 +343,6 @@ func (s *Store) ForgetRechecked(ctx context.Context) error {
 // starts at the beginning.
 func (s *Store) Rechecks(ctx context.Context, from Recheck, limit int) (list []Recheck, err error) {
 	err = s.engine.View(ctx, func(r kv.Reader) error {
-		list = nil
 		return r.Scan(append(from.key(), 0), []byte{tabRecheck + 1}, func(k, v []byte) (bool, error) {
 			rec, err := decodeRecheck(k, v)
 			list = append(list, rec)
@@ -371,7 +355,7 @@ func (s *Store) Rechecks(ctx context.Context, from Recheck, limit int) (list []R
 // AwaitsRecheck reports whether a file, or an ancestor of its primary name, is queued.
 func (s *Store) AwaitsRecheck(ctx context.Context, vol fsapi.VolumeID, ino fsapi.Ino) (waits bool, err error) {
 	err = s.View(ctx, vol, func(tx *Tx) (err error) {
-		if _, waits, err = tx.peek((&Recheck{Volume: vol, Ino: ino}).key()); err == nil && !waits {
+		if _, waits, err = tx.peek.Get((&Recheck{Volume: vol, Ino: ino}).key()); err == nil && !waits {
 			waits, err = tx.inQueuedTree(ino)
 		}
 		return err
@@ -412,7 +396,7 @@ func (s *Store) ClearRechecks(ctx context.Context, vol fsapi.VolumeID, list []Re
 	v.mu.Lock() // excludes transactions that are about to queue a tree
 	defer v.mu.Unlock()
 	return s.engine.View(ctx, func(r kv.Reader) error {
-		some, err := hasTreeRechecks(r.Scan, vol)
+		some, err := hasPrefix(r, treeRecheckPrefix(vol))
 		v.treeRechecks.Store(some || err != nil)
 		return err
 	})
@@ -421,15 +405,12 @@ func (s *Store) ClearRechecks(ctx context.Context, vol fsapi.VolumeID, list []Re
 // eachRecheck calls fn with the current value of each listed record that exists.
 func (tx *Tx) eachRecheck(list []Recheck, fn func(Recheck)) error {
 	for _, r := range list {
-		key := r.key()
-		v, ok, err := tx.r.Get(key)
-		if err == nil && ok {
-			if r, err = decodeRecheck(key, v); err == nil {
-				fn(r)
-			}
-		}
+		stored, ok, err := getRecord(tx.r, r.key(), decodeRecheck)
 		if err != nil {
 			return err
+		}
+		if ok {
+			fn(stored)
 		}
 	}
 	return nil

@@ -1,9 +1,9 @@
 package meta
 
 import (
-	"bytes"
 	"math"
 
+	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -14,8 +14,7 @@ func (tx *Tx) Reclaim(limit int) (more bool, err error) {
 		return false, err
 	}
 	left := max(limit, 1)
-	var queue []fsapi.Ino
-	err = tx.scanInoIndex(tabReclaim, 0, left+1, func(ino fsapi.Ino) { queue = append(queue, ino) })
+	queue, err := listInos(tx.peek, tabReclaim, tx.vol, 0, left+1)
 	if err != nil {
 		return false, err
 	}
@@ -55,12 +54,12 @@ func (tx *Tx) reclaimInode(ino fsapi.Ino, max int) (n int, done bool, err error)
 	tx.cutExtents(ino, olds, 0, math.MaxInt64)
 	n = len(olds)
 	if all {
-		var xattrs int
-		xattrs, all, err = tx.deletePrefix(inoKey(nil, tabXattr, tx.vol, ino), max-n)
+		prefix := inoKey(nil, tabXattr, tx.vol, ino)
+		xattrs, more, err := deleteRange(tx.w, tx.peek, prefix, prefixEnd(nil, prefix), max-n)
 		if err != nil {
 			return n, false, err
 		}
-		n += xattrs
+		n, all = n+xattrs, !more
 	}
 	if all {
 		tx.w.Delete(key)
@@ -70,47 +69,21 @@ func (tx *Tx) reclaimInode(ino fsapi.Ino, max int) (n int, done bool, err error)
 	return n, all, nil
 }
 
-// deletePrefix deletes up to max keys and reports whether none remain.
-func (tx *Tx) deletePrefix(prefix []byte, max int) (n int, all bool, err error) {
-	var keys [][]byte
-	all = true
-	err = tx.scanPrefix(prefix, func(k, _ []byte) (bool, error) {
-		if len(keys) >= max {
-			all = false
-			return false, nil
-		}
-		keys = append(keys, bytes.Clone(k))
-		return true, nil
-	})
-	for _, k := range keys {
-		tx.w.Delete(k)
-	}
-	return len(keys), all, err
-}
-
 // Orphans returns up to limit orphans with numbers greater than after, ascending.
 func (tx *Tx) Orphans(after fsapi.Ino, limit int) ([]fsapi.Ino, error) {
-	var list []fsapi.Ino
-	err := tx.scanInoIndex(tabOrphan, after, limit, func(ino fsapi.Ino) { list = append(list, ino) })
-	return list, err
+	return listInos(tx.peek, tabOrphan, tx.vol, after, limit)
 }
 
-// scanInoIndex calls fn for up to limit inodes after afterIno in a table keyed by inode number. The scan is untracked.
-func (tx *Tx) scanInoIndex(tab byte, afterIno fsapi.Ino, limit int, fn func(fsapi.Ino)) error {
-	if limit <= 0 {
-		return nil
-	}
-	from := inoKey(nil, tab, tx.vol, afterIno+1)
-	to := prefixEnd(nil, volKey(nil, tab, tx.vol))
-	n := 0
-	return tx.peekScan(from, to, func(k, _ []byte) (bool, error) {
+// listInos returns up to limit inodes after afterIno in a table keyed by inode number.
+func listInos(r kv.Reader, tab byte, vol fsapi.VolumeID, afterIno fsapi.Ino, limit int) (list []fsapi.Ino, err error) {
+	keys, _, err := listKeys(r, inoKey(nil, tab, vol, afterIno+1), prefixEnd(nil, volKey(nil, tab, vol)), limit)
+	for _, k := range keys {
 		if len(k) != inoKeyLen {
-			return false, corrupt(k, "bad key")
+			return nil, corrupt(k, "bad key")
 		}
-		fn(keyIno(k))
-		n++
-		return n < limit, nil
-	})
+		list = append(list, keyIno(k))
+	}
+	return list, err
 }
 
 // DropOrphan deletes an orphan and leaves its data to Reclaim. It returns fsapi.Stale if ino is not an orphan.

@@ -23,14 +23,7 @@ func (s *Store) Referred(ctx context.Context, segments map[fsapi.SegmentID]bool)
 		tab byte
 		fn  func(k, v []byte) error
 	}{{tabChunk, f.visitChunk}, {tabExtent, f.visitExtent}, {tabHistory, f.visitHistory}} {
-		n := 0
-		err := snap.Scan([]byte{t.tab}, []byte{t.tab + 1}, func(k, v []byte) (bool, error) {
-			if n++; n%1024 == 0 && ctx.Err() != nil {
-				return false, fsapi.Wrap(fsapi.KindOf(ctx.Err()), ctx.Err(), "look for references to segments")
-			}
-			return true, t.fn(k, v)
-		})
-		if err != nil {
+		if err := scanAll(ctx, snap, []byte{t.tab}, t.fn); err != nil {
 			return nil, err
 		}
 	}
@@ -45,9 +38,6 @@ type referenceScan struct {
 }
 
 func (f *referenceScan) visitChunk(k, v []byte) error {
-	if len(k) != chunkKeyLen {
-		return corrupt(k, "bad key")
-	}
 	c, err := decodeChunk(k, v)
 	if err == nil && f.segments[c.Loc.Segment] {
 		f.found[c.Loc.Segment] = fmt.Sprintf("chunk %v of volume %d lies there", c.ID, keyVolume(k))

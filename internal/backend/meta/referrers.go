@@ -66,10 +66,8 @@ func (p *FileChunks) add(tx *Tx, list []fsapi.Extent) (err error) {
 // Referrers describes the references to a chunk.
 type Referrers struct {
 	ChunkRefs
-	Files   []FileReferrer // linked files: one per distinct list of wanted copies
-	Trashed fsapi.Ino      // a file in the trash; 0: none
-	Named   int64          // references from linked files
-	Removed int64          // references from unlinked files; snapshots hold the rest
+	Files []FileReferrer // linked files: one per distinct list of wanted copies
+	Named int64          // references from linked files; unlinked files and snapshots hold the rest
 }
 
 // FileReferrer is a file that references a chunk, with the copies that it wants.
@@ -81,7 +79,7 @@ type FileReferrer struct {
 // Holders returns the referrers of the given chunks, from one consistent view. There is no reverse index, so it scans
 // all extents of the volume. It omits chunks without a record.
 func (s *Store) Holders(ctx context.Context, vol fsapi.VolumeID, ids []fsapi.ChunkID) (found map[fsapi.ChunkID]*Referrers, err error) {
-	movedAt := s.inheritEpoch.Load()
+	epoch := s.inheritEpoch.Load()
 	snap, err := s.engine.Snapshot()
 	if err != nil {
 		return nil, err
@@ -98,60 +96,35 @@ func (s *Store) Holders(ctx context.Context, vol fsapi.VolumeID, ids []fsapi.Chu
 		}
 	}
 	tx := &Tx{s: s}
-	var file chunkUser
-	n, from := 0, volKey(nil, tabExtent, vol)
-	err = snap.Scan(from, prefixEnd(nil, from), func(k, v []byte) (bool, error) {
-		if n++; n%1024 == 0 && ctx.Err() != nil {
-			return false, fsapi.Wrap(fsapi.KindOf(ctx.Err()), ctx.Err(), "look for the files that share chunks")
-		}
+	var file FileReferrer
+	err = scanAll(ctx, snap, volKey(nil, tabExtent, vol), func(k, v []byte) error {
 		e, err := decodeExtent(k, v)
 		h := found[e.Chunk]
 		if err != nil || e.Kind != fsapi.ExtentData || h == nil {
-			return true, err
+			return err
 		}
 		if ino := keyIno(k); ino != file.Ino {
 			tx.begin(vol, snap, nil) // forgets the inodes read so far
-			tx.inheritEpoch = movedAt
-			if file, err = tx.readChunkUser(ino); err != nil {
-				return false, err
+			tx.inheritEpoch, file = epoch, FileReferrer{Ino: ino}
+			in, err := linkedInode(tx, ino)
+			if in != nil {
+				file.Copies, err = tx.WantedCopies(in)
+			}
+			if err != nil {
+				return err
 			}
 		}
-		h.add(&file)
-		return true, nil
+		if file.Copies != nil {
+			h.add(file)
+		}
+		return nil
 	})
 	return found, err
 }
 
-// chunkUser is a file that references a chunk. Copies is nil if it is unlinked.
-type chunkUser struct {
-	FileReferrer
-	trashed bool
-}
-
-func (tx *Tx) readChunkUser(ino fsapi.Ino) (chunkUser, error) {
-	file := chunkUser{FileReferrer: FileReferrer{Ino: ino}}
-	in, err := tx.Inode(ino)
-	switch {
-	case errors.Is(err, fsapi.Stale): // its extents wait to be reclaimed
-		return file, nil
-	case err != nil:
-	case in.Nlink == 0:
-		file.trashed = in.Flags&Trashed != 0
-	default:
-		file.Copies, err = tx.WantedCopies(in)
-	}
-	return file, err
-}
-
-func (h *Referrers) add(file *chunkUser) {
-	if file.Copies == nil {
-		if h.Removed++; file.trashed {
-			h.Trashed = file.Ino
-		}
-		return
-	}
+func (h *Referrers) add(file FileReferrer) {
 	h.Named++
 	if !slices.ContainsFunc(h.Files, func(f FileReferrer) bool { return slices.Equal(f.Copies, file.Copies) }) {
-		h.Files = append(h.Files, file.FileReferrer)
+		h.Files = append(h.Files, file)
 	}
 }

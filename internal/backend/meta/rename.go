@@ -118,12 +118,8 @@ func (tx *Tx) checkQuotaBoundary(from, in, to *Inode) error {
 	if in.Type != fsapi.TypeDirectory || from == to {
 		return nil
 	}
-	a, err := tx.nearestQuotaDir(from.Ino)
-	if err != nil {
-		return err
-	}
-	b, err := tx.nearestQuotaDir(to.Ino)
-	if err == nil && a != b {
+	crosses, err := tx.crossesQuota(from.Ino, to.Ino)
+	if crosses {
 		err = fsapi.Errorf(fsapi.CrossDevice, "directory %d cannot move to another quota; copy it", in.Ino)
 	}
 	return err
@@ -134,12 +130,7 @@ func (tx *Tx) checkMoveQuota(from, in, to *Inode) error {
 	if from == to || in.Type == fsapi.TypeDirectory || in.Parent != from.Ino {
 		return nil
 	}
-	a, err := tx.nearestQuotaDir(from.Ino)
-	if err != nil {
-		return err
-	}
-	b, err := tx.nearestQuotaDir(to.Ino)
-	if err != nil || a == b {
+	if crosses, err := tx.crossesQuota(from.Ino, to.Ino); !crosses {
 		return err
 	}
 	return tx.checkEntryQuota(to.Ino, in)

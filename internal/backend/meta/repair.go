@@ -2,6 +2,7 @@ package meta
 
 import (
 	"context"
+	"slices"
 
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -14,11 +15,6 @@ const (
 	repairBatch      = 256
 	repairRounds     = 8
 )
-
-// Repair is Checker.Repair for one volume.
-func (s *Store) Repair(ctx context.Context, vol fsapi.VolumeID, progress func(stage string, done int64), report func(Problem)) (left int, err error) {
-	return s.Checker().Repair(ctx, vol, progress, report)
-}
 
 // Repair runs Check and applies the repairs until no repairable problem remains. The caller must exclude all other
 // writers. report receives the problems of the first check and then, if anything was repaired, the first 1000 that
@@ -57,9 +53,7 @@ func (k *Checker) Repair(ctx context.Context, vol fsapi.VolumeID, progress func(
 }
 
 func (s *Store) applyRepairs(ctx context.Context, vol fsapi.VolumeID, repairs []func(tx *Tx) error) error {
-	for len(repairs) > 0 {
-		batch := repairs[:min(len(repairs), repairBatch)]
-		repairs = repairs[len(batch):]
+	for batch := range slices.Chunk(repairs, repairBatch) {
 		_, err := s.Update(ctx, vol, kv.UpdateOptions{}, func(tx *Tx) error {
 			tx.SkipQuotas()
 			for _, m := range batch {

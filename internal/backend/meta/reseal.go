@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"strings"
 
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -161,7 +160,7 @@ func (tx *Tx) replaceInline(in *Inline) (int, error) {
 		return 0, err
 	}
 	var found fsapi.Extent
-	err = tx.scanExtents(in.At.Ino, in.At.End-1, in.At.End, true, func(e *fsapi.Extent) (bool, error) {
+	err = tx.scanExtents(tx.peek, in.At.Ino, in.At.End-1, in.At.End, func(e *fsapi.Extent) (bool, error) {
 		if e.End() == in.At.End && in.matches(e) {
 			found = *e
 		}
@@ -202,20 +201,12 @@ func (tx *Tx) replaceInlineInHistory(in *Inline) (int, error) {
 // valid only during the call.
 func (s *Store) EachJournalFrame(ctx context.Context, vol fsapi.VolumeID, fn func(frame []byte) bool) error {
 	return s.engine.View(ctx, func(r kv.Reader) error {
-		from := volKey(nil, tabJournal, vol)
-		return r.Scan(from, prefixEnd(nil, from), func(k, v []byte) (bool, error) {
+		return scanPrefix(r, volKey(nil, tabJournal, vol), func(k, v []byte) (bool, error) {
 			j, err := decodeJournal(k, v)
 			return err == nil && fn(j.Data), err
 		})
 	})
 }
-
-var knownTables = string([]byte{
-	tabFormat, tabVolume, tabVolName, tabNumber, tabDrive, tabSetting, tabDentry, tabInode, tabLink, tabSubdir,
-	tabExtent, tabXattr, tabPolicy, tabQuota, tabUsage, tabOrphan, tabTrash, tabUnlinked, tabReclaim, tabChunk, tabRefs, tabSweep,
-	tabSegment, tabLive, tabPending, tabHeat, tabJournal, tabJournalN, tabRetention, tabCommit, tabSnapshot, tabSnapName,
-	tabHistory, tabSnapBytes, tabChanges, tabRecheck,
-})
 
 // FramesKnown returns fsapi.NotSupported if the metadata has an unknown table, which could hold sealed frames that
 // InlineFrames and EachJournalFrame miss. Call it before dropping a data key.
@@ -231,7 +222,7 @@ func (s *Store) FramesKnown(ctx context.Context) error {
 			if err != nil || !found {
 				return err
 			}
-			if strings.IndexByte(knownTables, tab) < 0 {
+			if tables[tab].name == "" {
 				return fsapi.Errorf(fsapi.NotSupported, "the metadata has a table %q that this program does not know, which may need any key", tab)
 			}
 			if tab == 0xff {

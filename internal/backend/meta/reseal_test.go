@@ -27,12 +27,18 @@ func TestTablesOfFramesAreKnown(t *testing.T) {
 			return true
 		}
 		n++
-		if tab, _, _, err := strconv.UnquoteChar(lit.Value[1:], '\''); err != nil || !strings.ContainsRune(knownTables, tab) {
-			t.Errorf("%s is not among the tables in reseal.go: does it hold frames?", v.Names[0].Name)
+		if tab, _, _, err := strconv.UnquoteChar(lit.Value[1:], '\''); err != nil || tables[tab].name == "" {
+			t.Errorf("%s is not among the tables in describe.go: does it hold frames?", v.Names[0].Name)
 		}
 		return true
 	})
-	if n != len(knownTables) {
-		t.Errorf("keys.go has %d tables, reseal.go %d", n, len(knownTables))
+	known := 0
+	for _, table := range tables {
+		if table.name != "" {
+			known++
+		}
+	}
+	if n != known {
+		t.Errorf("keys.go has %d tables, describe.go %d", n, known)
 	}
 }

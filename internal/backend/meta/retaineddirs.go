@@ -1,10 +1,10 @@
 package meta
 
 import (
-	"bytes"
 	"math"
 	"sync"
 
+	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -70,7 +70,7 @@ func (f *retainedFilter) invalidate() {
 // ancestors collects the directories above inodes, by all their names.
 type ancestors struct {
 	tx   *Tx
-	get  func(key []byte) ([]byte, bool, error)
+	r    kv.Reader
 	dirs map[fsapi.Ino]bool
 }
 
@@ -93,7 +93,7 @@ func (a *ancestors) add(ino fsapi.Ino) error {
 
 func (a *ancestors) parents(ino fsapi.Ino) (dirs []fsapi.Ino, err error) {
 	key := inoKey(nil, tabInode, a.tx.vol, ino)
-	v, ok, err := a.get(key)
+	v, ok, err := a.r.Get(key)
 	if err != nil || !ok {
 		return nil, err
 	}
@@ -122,7 +122,7 @@ func (f *retainedFilter) addLocked(dirs map[fsapi.Ino]bool) {
 // markRetained adds the directories above an inode to the filter. to is the directory that the inode is
 // about to move to, or 0. The reads are tracked, so a concurrent rename of one of them is noticed.
 func (tx *Tx) markRetained(ino, to fsapi.Ino) error {
-	a := ancestors{tx, tx.r.Get, map[fsapi.Ino]bool{}}
+	a := ancestors{tx, tx.r, map[fsapi.Ino]bool{}}
 	err := a.add(ino)
 	if err == nil && to != 0 {
 		a.dirs[to] = true
@@ -148,27 +148,18 @@ func (tx *Tx) IndexRetained() (complete bool, err error) {
 	if f.next != nil {
 		from = f.next
 	}
-	var files []fsapi.Ino
-	var next []byte
-	err = tx.peekScan(from, to, func(k, _ []byte) (bool, error) {
-		switch {
-		case len(k) != retentionKeyLen:
-			return false, corrupt(k, "bad key")
-		case len(files) == filterStep:
-			next = bytes.Clone(k)
-			return false, nil
-		}
-		files = append(files, fsapi.Ino(keyU64(k, volKeyLen+8)))
-		return true, nil
-	})
-	a := ancestors{tx, tx.peek, map[fsapi.Ino]bool{}}
-	for _, ino := range files {
-		if err == nil {
-			err = a.add(ino)
-		}
-	}
+	keys, next, err := listKeys(tx.peek, from, to, filterStep)
 	if err != nil {
 		return false, err
+	}
+	a := ancestors{tx, tx.peek, map[fsapi.Ino]bool{}}
+	for _, k := range keys {
+		if len(k) != retentionKeyLen {
+			return false, corrupt(k, "bad key")
+		}
+		if err := a.add(fsapi.Ino(keyU64(k, volKeyLen+8))); err != nil {
+			return false, err
+		}
 	}
 	f.addLocked(a.dirs)
 	f.next, f.complete = next, next == nil
@@ -208,7 +199,7 @@ func (tx *Tx) searchRetained(top fsapi.Ino, enter func(dir fsapi.Ino) bool, limi
 	for len(todo) > 0 && err == nil && limit >= 0 {
 		dir := todo[len(todo)-1]
 		todo = todo[:len(todo)-1]
-		err = tx.scanPrefix(inoKey(nil, tabDentry, tx.vol, dir), func(k, v []byte) (bool, error) {
+		err = scanPrefix(tx.peek, inoKey(nil, tabDentry, tx.vol, dir), func(k, v []byte) (bool, error) {
 			limit--
 			e, err := decodeDentry(k, v)
 			switch {

@@ -53,15 +53,11 @@ func RetainedLost(ctx context.Context, present, older kv.Engine) (loss RetainedL
 			return err
 		}
 		return older.View(ctx, func(then kv.Reader) error {
-			return now.Scan([]byte{tabVolume}, []byte{tabVolume + 1}, func(k, v []byte) (bool, error) {
-				if len(k) != volKeyLen {
-					return false, corrupt(k, "bad key")
+			return scanVolumes(now, func(rec volumeRecord) (bool, error) {
+				if rec.Deleting {
+					return true, nil
 				}
-				rec, err := decodeVolume(k, v, keyVolume(k))
-				if err != nil || rec.Deleting {
-					return true, err
-				}
-				err = s.compareRetained(ctx, now, &rec, &loss, func() (*Tx, error) { return was.newReadTx(rec.ID, then), nil })
+				err := s.compareRetained(ctx, now, &rec, &loss, func() (*Tx, error) { return was.newReadTx(rec.ID, then), nil })
 				return true, cmp.Or(err, s.compareLockedSnapshots(now, then, &rec, &loss))
 			})
 		})
@@ -85,13 +81,6 @@ func (s *Store) RetainedSince(ctx context.Context, vol fsapi.VolumeID, snapshot 
 		})
 	})
 	return loss, err
-}
-
-// newReadTx returns a read-only Tx on r. A Tx holds every inode that it loads, so long scans use one per file.
-func (s *Store) newReadTx(vol fsapi.VolumeID, r kv.Reader) *Tx {
-	tx := &Tx{s: s}
-	tx.begin(vol, r, nil)
-	return tx
 }
 
 // compareRetained adds the retained files of a volume that an older state lacks. older returns a

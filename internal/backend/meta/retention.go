@@ -136,11 +136,7 @@ func (tx *Tx) unindexRetention(in *Inode) error {
 
 // updateXattrFlag clears HasXattr if the inode has no xattrs left.
 func (tx *Tx) updateXattrFlag(in *Inode) error {
-	left := false
-	err := tx.scanPrefix(inoKey(nil, tabXattr, tx.vol, in.Ino), func(_, _ []byte) (bool, error) {
-		left = true
-		return false, nil
-	})
+	left, err := hasPrefix(tx.peek, inoKey(nil, tabXattr, tx.vol, in.Ino))
 	if err == nil && !left {
 		in.Flags &^= HasXattr
 	}
@@ -224,16 +220,7 @@ type retentionClock struct {
 
 // RetentionNow returns the time of the retention clock. It never goes backwards.
 func (s *Store) RetentionNow() time.Time {
-	n := s.worm.base.Add(s.clock.Now().Sub(s.worm.start)).UnixNano()
-	for {
-		last := s.wormLast.Load()
-		if n <= last {
-			return timeOf(last)
-		}
-		if s.wormLast.CompareAndSwap(last, n) {
-			return timeOf(n)
-		}
-	}
+	return advanceTime(&s.wormLast, s.worm.base.Add(s.clock.Now().Sub(s.worm.start)))
 }
 
 func (s *Store) startRetentionClock(r kv.Reader) error {
@@ -258,11 +245,7 @@ func (s *Store) startRetentionClock(r kv.Reader) error {
 // SaveRetentionClock stores the retention clock for the next start, if any file has a retention. Call it periodically.
 func (s *Store) SaveRetentionClock(ctx context.Context) error {
 	return s.update(ctx, kv.UpdateOptions{}, func(w kv.Tx) error {
-		found := false
-		err := w.PeekScan([]byte{tabRetention}, []byte{tabRetention + 1}, func(_, _ []byte) (bool, error) {
-			found = true
-			return false, nil
-		})
+		found, err := hasPrefix(peekReader{w}, []byte{tabRetention})
 		if err == nil && found {
 			w.Put(namedKey(tabSetting, retentionClockSetting), putUint(nil, uint64(s.RetentionNow().UnixNano())))
 		}

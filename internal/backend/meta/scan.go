@@ -8,6 +8,98 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
+// This file holds the access patterns that all tables share. Each takes a kv.Reader, so the caller decides whether
+// the read is tracked (the kv.Tx itself) or not (a peekReader).
+
+// peekReader reads a transaction without conflict detection.
+type peekReader struct{ w kv.Tx }
+
+// Get implements kv.Reader.
+func (p peekReader) Get(key []byte) ([]byte, bool, error) { return p.w.Peek(key) }
+
+// Counter implements kv.Reader.
+func (p peekReader) Counter(key []byte) (int64, error) { return p.w.PeekCounter(key) }
+
+// Scan implements kv.Reader.
+func (p peekReader) Scan(from, to []byte, fn func(k, v []byte) (bool, error)) error {
+	return p.w.PeekScan(from, to, fn)
+}
+
+// view returns the result of read on one consistent view of the store.
+func view[T any](ctx context.Context, s *Store, read func(r kv.Reader) (T, error)) (v T, err error) {
+	err = s.engine.View(ctx, func(r kv.Reader) (err error) {
+		v, err = read(r)
+		return err
+	})
+	return v, err
+}
+
+// getRecord reads and decodes a key. A missing key yields the zero T; ok is false then, and after any error.
+func getRecord[T any](r kv.Reader, key []byte, decode func(k, v []byte) (T, error)) (rec T, ok bool, err error) {
+	v, ok, err := r.Get(key)
+	if err != nil || !ok {
+		return rec, false, err
+	}
+	rec, err = decode(key, v)
+	return rec, err == nil, err
+}
+
+// scanPrefix scans the keys with a prefix, which fn must not modify.
+func scanPrefix(r kv.Reader, prefix []byte, fn func(k, v []byte) (bool, error)) error {
+	return r.Scan(prefix, prefixEnd(nil, prefix), fn)
+}
+
+func hasPrefix(r kv.Reader, prefix []byte) (found bool, err error) {
+	err = scanPrefix(r, prefix, func(_, _ []byte) (bool, error) {
+		found = true
+		return false, nil
+	})
+	return found, err
+}
+
+// scanAll calls fn for every key with a prefix. It returns nil only if it reached the end; it stops at fn's first
+// error, and soon after ctx ends.
+func scanAll(ctx context.Context, r kv.Reader, prefix []byte, fn func(k, v []byte) error) error {
+	n := 0
+	return scanPrefix(r, prefix, func(k, v []byte) (bool, error) {
+		if n++; n%1024 == 0 && ctx.Err() != nil {
+			return false, interrupted(ctx)
+		}
+		return true, fn(k, v)
+	})
+}
+
+// listKeys returns copies of the first limit keys in [from, to), and of the key after them, if there is one.
+func listKeys(r kv.Reader, from, to []byte, limit int) (keys [][]byte, next []byte, err error) {
+	err = r.Scan(from, to, func(k, _ []byte) (bool, error) {
+		if len(keys) >= limit {
+			next = bytes.Clone(k)
+			return false, nil
+		}
+		keys = append(keys, bytes.Clone(k))
+		return true, nil
+	})
+	return keys, next, err
+}
+
+// deleteRange deletes the first limit keys that r has in [from, to), and reports whether more remain.
+func deleteRange(w kv.Tx, r kv.Reader, from, to []byte, limit int) (n int, more bool, err error) {
+	keys, next, err := listKeys(r, from, to, limit)
+	for _, k := range keys {
+		w.Delete(k)
+	}
+	return len(keys), next != nil, err
+}
+
+// putOrDelete deletes the key if v is nil.
+func putOrDelete(w kv.Tx, k, v []byte) {
+	if v == nil {
+		w.Delete(k)
+	} else {
+		w.Put(k, v)
+	}
+}
+
 // interrupted returns fsapi.Interrupted or TimedOut if ctx has ended, or nil.
 func interrupted(ctx context.Context) error {
 	err := ctx.Err()

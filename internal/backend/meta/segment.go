@@ -34,10 +34,7 @@ func decodeSegment(key, v []byte) (fsapi.Segment, error) {
 		return s, corrupt(key, "bad key")
 	}
 	copy(s.ID[:], key[1:])
-	d := decoder{b: v}
-	if d.byte() != segmentVersion {
-		return s, corrupt(key, "unknown format version")
-	}
+	d := newDecoder(v, segmentVersion)
 	s.Volume = fsapi.VolumeID(d.u32())
 	s.Size, s.Payload, s.Frames = d.size(), d.size(), d.u32()
 	s.Created = d.time(0)
@@ -46,10 +43,7 @@ func decodeSegment(key, v []byte) (fsapi.Segment, error) {
 		s.Copies = append(s.Copies, d.copyPlace())
 	}
 	s.Condemned = d.optionalTime()
-	if !d.done() {
-		return s, corrupt(key, "bad segment")
-	}
-	return s, nil
+	return s, d.finish(key, "segment")
 }
 
 func putSegment(w kv.Tx, s *fsapi.Segment) {
@@ -65,25 +59,16 @@ func putNewSegment(w kv.Tx, s *fsapi.Segment) {
 }
 
 func getSegment(r kv.Reader, id fsapi.SegmentID) (fsapi.Segment, error) {
-	key := segmentKey(nil, tabSegment, id)
-	v, ok, err := r.Get(key)
-	if err != nil {
-		return fsapi.Segment{}, err
+	seg, ok, err := getRecord(r, segmentKey(nil, tabSegment, id), decodeSegment)
+	if err == nil && !ok {
+		err = fsapi.Errorf(fsapi.NotExist, "segment %s is not recorded", id)
 	}
-	if !ok {
-		return fsapi.Segment{}, fsapi.Errorf(fsapi.NotExist, "segment %s is not recorded", id)
-	}
-	return decodeSegment(key, v)
+	return seg, err
 }
 
 // Segment returns a segment's record, or fsapi.NotExist.
 func (s *Store) Segment(ctx context.Context, id fsapi.SegmentID) (fsapi.Segment, error) {
-	var seg fsapi.Segment
-	err := s.engine.View(ctx, func(r kv.Reader) (err error) {
-		seg, err = getSegment(r, id)
-		return err
-	})
-	return seg, err
+	return view(ctx, s, func(r kv.Reader) (fsapi.Segment, error) { return getSegment(r, id) })
 }
 
 // Segments calls fn for the segments after afterID in id order, until fn returns false. Each page is read from a

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 
+	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -39,15 +40,15 @@ func (s *Store) Entries(ctx context.Context, vol fsapi.VolumeID, between Between
 	if err != nil {
 		return nil, nil, err
 	}
-	w := &entryWalk{ctx: ctx, vol: vol, maxBytes: maxBytes, scan: snap.Scan}
+	w := &entryWalk{ctx: ctx, vol: vol, maxBytes: maxBytes, live: snap}
 	state := func(id fsapi.SnapshotID) (*Tx, error) {
 		tx := &Tx{s: s}
-		return tx, tx.beginAt(rec, id, &snapshotReader{get: snap.Get, scan: snap.Scan, counter: snap.Counter})
+		return tx, tx.beginAt(rec, id, snap)
 	}
 	if w.new.tx, err = state(between.To); err != nil {
 		return nil, nil, err
 	}
-	w.scanNewer = w.new.tx.r.Scan
+	w.newer = w.new.tx.r
 	if w.old.trash, w.new.trash = between.Trash, between.Trash; between.Trash {
 		if w.removals, err = newRemovalWalk(snap, vol, between.From); err != nil {
 			return nil, nil, err
@@ -61,7 +62,7 @@ func (s *Store) Entries(ctx context.Context, vol fsapi.VolumeID, between Between
 	}
 	older, newer := between.From, between.To
 	if older > newer {
-		older, newer, w.scanNewer = newer, older, w.old.tx.r.Scan
+		older, newer, w.newer = newer, older, w.old.tx.r
 	}
 	for _, ref := range rec.snaps {
 		if ref.id == older {
@@ -146,8 +147,8 @@ type entryWalk struct {
 	old, new  treeState
 	histories []fsapi.SnapshotID // snapshots whose history holds the changes to inodes below limit
 	limit     fsapi.Ino          // inodes from here up are in one of the states only
-	scan      scanFunc           // scans the engine
-	scanNewer scanFunc           // scans the newer snapshot
+	live      kv.Reader
+	newer     kv.Reader // the newer of the two snapshots
 	maxBytes  int
 	removals  *removalWalk // nil unless the trash is replicated
 
@@ -212,36 +213,15 @@ func (w *entryWalk) runPass(at *scanCursor) error {
 	}
 	edge := inoKey(nil, tab, w.vol, w.limit)
 	if w.limit > 0 && bytes.Compare(from, edge) < 0 {
-		if err := w.eachChangedKey(from, edge, step); err != nil {
+		if err := eachChangedKey(w.live, w.histories, from, edge, step); err != nil {
 			return err
 		}
 		from = edge
 	}
-	return w.scanNewer(from, prefixEnd(nil, prefix), func(k, _ []byte) (bool, error) {
+	return w.newer.Scan(from, prefixEnd(nil, prefix), func(k, _ []byte) (bool, error) {
 		err := step(k)
 		return err == nil, err
 	})
-}
-
-// eachChangedKey calls fn, in order, for each key in [from, to) that has a history entry.
-func (w *entryWalk) eachChangedKey(from, to []byte, fn func(k []byte) error) error {
-	m := make([]mergeCursor, len(w.histories))
-	for i, id := range w.histories {
-		m[i] = mergeCursor{next: historyKey(nil, id, from), to: historyKey(nil, id, to), history: true}
-	}
-	p := &snapshotReader{scan: w.scan}
-	for {
-		k, _, _, err := p.popLowest(m)
-		if err != nil || k == nil {
-			return err
-		}
-		if len(k) < inoKeyLen {
-			return corrupt(k, "bad key")
-		}
-		if err := fn(k); err != nil {
-			return err
-		}
-	}
 }
 
 // addIfChanged adds an entry if the key's value differs between the snapshots.

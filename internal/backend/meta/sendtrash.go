@@ -55,7 +55,7 @@ func (w *entryWalk) addRemovedLinks(at scanCursor) (_ []Entry, next Mark, err er
 	if at.key != nil {
 		from = append(append(bytes.Clone(prefix), at.key...), 0)
 	}
-	err = w.scan(from, prefixEnd(nil, prefix), func(k, v []byte) (bool, error) {
+	err = w.live.Scan(from, prefixEnd(nil, prefix), func(k, v []byte) (bool, error) {
 		if w.add(k, v); w.full() {
 			next = scanCursor{pass: len(entryPasses), key: k[volKeyLen:]}.encode()
 		}

@@ -56,10 +56,7 @@ func (s *Store) lastCall(ctx context.Context, c *fsapi.Call) (number uint64, mad
 		}
 		d := decoder{b: v}
 		number, made = d.uint(), fsapi.Ino(d.uint())
-		if !d.done() {
-			return corrupt(key, "bad call of a session")
-		}
-		return nil
+		return d.finish(key, "call of a session")
 	})
 	return number, made, err
 }
@@ -88,21 +85,14 @@ func (tx *Tx) SetAppliedWrites(id fsapi.SessionID, ino fsapi.Ino, l fsapi.Landed
 
 // AppliedWrites returns which of a session's writes a file contains, or zero if there is no record.
 func (tx *Tx) AppliedWrites(id fsapi.SessionID, ino fsapi.Ino) (l fsapi.Landed, err error) {
-	key := appliedWritesKey(tx.vol, id, ino)
-	v, found, err := tx.peek(key)
-	if err != nil || !found {
-		return l, err
-	}
-	return decodeAppliedWrites(key, v)
+	l, _, err = getRecord(tx.peek, appliedWritesKey(tx.vol, id, ino), decodeAppliedWrites)
+	return l, err
 }
 
 func decodeAppliedWrites(key, v []byte) (fsapi.Landed, error) {
 	d := decoder{b: v}
 	l := fsapi.Landed{Below: d.uint(), Also: d.uint(), Append: d.uint(), At: d.size()}
-	if !d.done() {
-		return l, corrupt(key, "bad writes of a session")
-	}
-	return l, nil
+	return l, d.finish(key, "writes of a session")
 }
 
 // TrimSession deletes the per-file records that cover only writes numbered less than below. The client must never
@@ -173,21 +163,11 @@ const deleteBatch = 1000
 func (s *Store) EndSession(ctx context.Context, id fsapi.SessionID) error {
 	own := namedKey(tabSetting, sessionName(id))
 	for more := true; more; {
-		err := s.update(ctx, kv.UpdateOptions{}, func(w kv.Tx) error {
+		err := s.update(ctx, kv.UpdateOptions{}, func(w kv.Tx) (err error) {
 			w.Delete(own)
-			var keys [][]byte
-			from := append(own[:len(own):len(own)], '/')
-			if err := w.PeekScan(from, prefixEnd(nil, from), func(k, _ []byte) (bool, error) {
-				keys = append(keys, append([]byte{}, k...))
-				return len(keys) < deleteBatch, nil
-			}); err != nil {
-				return err
-			}
-			for _, k := range keys {
-				w.Delete(k)
-			}
-			more = len(keys) == deleteBatch
-			return nil
+			from := append(slices.Clip(own), '/')
+			_, more, err = deleteRange(w, peekReader{w}, from, prefixEnd(nil, from), deleteBatch)
+			return err
 		})
 		if err != nil {
 			return err
@@ -213,7 +193,6 @@ func (s *Store) SessionRecords(ctx context.Context, id fsapi.SessionID, last []b
 
 func (s *Store) readReplayRecords(ctx context.Context, prefix, last []byte, limit int) (list []ReplayRecord, err error) {
 	err = s.engine.View(ctx, func(r kv.Reader) error {
-		list = nil
 		return r.Scan(slices.Concat(prefix, last, []byte{0}), prefixEnd(nil, prefix), func(k, v []byte) (bool, error) {
 			list = append(list, ReplayRecord{slices.Clone(k[len(prefix):]), slices.Clone(v)})
 			return len(list) < limit, nil

@@ -42,11 +42,7 @@ func changeSettings(w kv.Tx, settings map[string][]byte) error {
 		if err := checkSetting(name, value); err != nil {
 			return err
 		}
-		if value == nil {
-			w.Delete(namedKey(tabSetting, name))
-		} else {
-			w.Put(namedKey(tabSetting, name), value)
-		}
+		putOrDelete(w, namedKey(tabSetting, name), value)
 	}
 	return nil
 }
@@ -102,8 +98,7 @@ func (s *Store) DeleteSetting(ctx context.Context, name string) error {
 // until fn returns false. value belongs to fn.
 func (s *Store) Settings(ctx context.Context, prefix string, fn func(name string, value []byte) bool) error {
 	return s.engine.View(ctx, func(r kv.Reader) error {
-		from := namedKey(tabSetting, prefix)
-		return r.Scan(from, prefixEnd(nil, from), func(k, v []byte) (bool, error) {
+		return scanPrefix(r, namedKey(tabSetting, prefix), func(k, v []byte) (bool, error) {
 			return fn(string(k[1:]), bytes.Clone(v)), nil
 		})
 	})

@@ -88,11 +88,7 @@ func appendSnapshot(b []byte, s *Snapshot) []byte {
 		bits |= snapshotAuto
 	}
 	b = putTime(putStr(append(b, snapshotVersion), s.Name), 0, s.Created)
-	b = putUint(b, bits)
-	if s.Until.IsZero() {
-		return append(b, 0)
-	}
-	return putTime(append(b, 1), 0, s.Until)
+	return putOptionalTime(putUint(b, bits), s.Until)
 }
 
 func decodeSnapshot(key, v []byte) (Snapshot, error) {
@@ -101,25 +97,12 @@ func decodeSnapshot(key, v []byte) (Snapshot, error) {
 		return s, corrupt(key, "bad key")
 	}
 	s.ID = keySnapshot(key)
-	d := decoder{b: v}
-	if d.byte() != snapshotVersion {
-		return s, corrupt(key, "unknown format version")
-	}
+	d := newDecoder(v, snapshotVersion)
 	s.Name = d.str()
 	s.Created = d.time(0)
-	bits := d.uint()
-	s.Auto = bits&snapshotAuto != 0
-	switch d.byte() {
-	case 0:
-	case 1:
-		s.Until = d.time(0)
-	default:
-		d.fail()
-	}
-	if !d.done() || bits&^snapshotAuto != 0 {
-		return s, corrupt(key, "bad snapshot")
-	}
-	return s, nil
+	s.Auto = d.atMost(snapshotAuto) != 0
+	s.Until = d.optionalTime()
+	return s, d.finish(key, "snapshot")
 }
 
 func checkSnapshotName(name string) error {
@@ -179,12 +162,7 @@ func (s *Store) ImportSnapshot(ctx context.Context, vol fsapi.VolumeID, snap Sna
 // Snapshots lists the snapshots of a volume, the oldest first, those being
 // deleted included.
 func (s *Store) Snapshots(ctx context.Context, vol fsapi.VolumeID) ([]Snapshot, error) {
-	var list []Snapshot
-	err := s.engine.View(ctx, func(r kv.Reader) (err error) {
-		list, err = readSnapshots(r, vol)
-		return err
-	})
-	return list, err
+	return view(ctx, s, func(r kv.Reader) ([]Snapshot, error) { return readSnapshots(r, vol) })
 }
 
 func readSnapshots(r kv.Reader, vol fsapi.VolumeID) ([]Snapshot, error) {
@@ -205,16 +183,9 @@ func readSnapshots(r kv.Reader, vol fsapi.VolumeID) ([]Snapshot, error) {
 
 func readSnapshot(r kv.Reader, vol fsapi.VolumeID, ref snapRef) (Snapshot, error) {
 	key := snapKey(nil, tabSnapshot, vol, ref.id)
-	v, ok, err := r.Get(key)
-	if err != nil {
-		return Snapshot{}, err
-	}
+	s, ok, err := getRecord(r, key, decodeSnapshot)
 	if !ok {
-		return Snapshot{}, corrupt(key, "the volume lists this snapshot, which has no record")
-	}
-	s, err := decodeSnapshot(key, v)
-	if err != nil {
-		return s, err
+		return s, cmp.Or(err, corrupt(key, "the volume lists this snapshot, which has no record"))
 	}
 	s.Deleting = ref.deleting
 	s.Held, err = r.Counter(snapKey(nil, tabSnapBytes, vol, ref.id))
@@ -223,35 +194,18 @@ func readSnapshot(r kv.Reader, vol fsapi.VolumeID, ref snapRef) (Snapshot, error
 
 // SnapshotByName returns a snapshot, or fsapi.NotExist if it is missing or being deleted.
 func (s *Store) SnapshotByName(ctx context.Context, vol fsapi.VolumeID, name string) (Snapshot, error) {
-	var snap Snapshot
-	err := s.engine.View(ctx, func(r kv.Reader) error {
-		key := snapNameKey(vol, name)
-		v, ok, err := r.Get(key)
-		if err != nil {
-			return err
-		}
+	return view(ctx, s, func(r kv.Reader) (Snapshot, error) {
+		id, ok, err := getRecord(r, snapNameKey(vol, name), decodeNumber[fsapi.SnapshotID])
 		if !ok {
-			return fsapi.Errorf(fsapi.NotExist, "there is no snapshot %q of this volume (strake snapshot list shows them)", name)
+			return Snapshot{}, cmp.Or(err, fsapi.Errorf(fsapi.NotExist, "there is no snapshot %q of this volume (strake snapshot list shows them)", name))
 		}
-		d := decoder{b: v}
-		id := fsapi.SnapshotID(d.u32())
-		if !d.done() {
-			return corrupt(key, "bad snapshot number")
-		}
-		snap, err = snapshotByID(r, vol, id)
-		return err
+		return snapshotByID(r, vol, id)
 	})
-	return snap, err
 }
 
 // SnapshotByID returns a snapshot, or fsapi.NotExist if it is missing or being deleted.
 func (s *Store) SnapshotByID(ctx context.Context, vol fsapi.VolumeID, id fsapi.SnapshotID) (Snapshot, error) {
-	var snap Snapshot
-	err := s.engine.View(ctx, func(r kv.Reader) (err error) {
-		snap, err = snapshotByID(r, vol, id)
-		return err
-	})
-	return snap, err
+	return view(ctx, s, func(r kv.Reader) (Snapshot, error) { return snapshotByID(r, vol, id) })
 }
 
 func snapshotByID(r kv.Reader, vol fsapi.VolumeID, id fsapi.SnapshotID) (Snapshot, error) {
@@ -301,4 +255,20 @@ func (s *Store) DeleteSnapshot(ctx context.Context, vol fsapi.VolumeID, id fsapi
 		w.Delete(snapNameKey(vol, snap.Name))
 		return nil
 	})
+}
+
+// SnapshotInoLimit returns a number above all inodes in a snapshot, or fsapi.NotExist.
+func (s *Store) SnapshotInoLimit(ctx context.Context, vol fsapi.VolumeID, id fsapi.SnapshotID) (next fsapi.Ino, err error) {
+	err = s.engine.View(ctx, func(r kv.Reader) error {
+		rec, err := readVolume(r, vol)
+		if err != nil {
+			return err
+		}
+		i, err := rec.snapshotIndex(id)
+		if err == nil {
+			next = rec.snaps[i].limit
+		}
+		return err
+	})
+	return next, err
 }

@@ -111,21 +111,14 @@ var errNotEmpty = errors.New("the history of the snapshot is not empty")
 // dropSnapshotRecord deletes a snapshot's records if its history is empty.
 func (s *Store) dropSnapshotRecord(ctx context.Context, vol fsapi.VolumeID, id fsapi.SnapshotID) (more bool, err error) {
 	err = s.changeVolume(ctx, vol, func(w kv.Tx, rec *volumeRecord) error {
-		from := snapKey(nil, tabHistory, vol, id)
-		err := w.Scan(from, prefixEnd(nil, from), func(_, _ []byte) (bool, error) { return false, errNotEmpty })
+		err := scanPrefix(w, snapKey(nil, tabHistory, vol, id), func(_, _ []byte) (bool, error) { return false, errNotEmpty })
 		if err != nil {
 			return err
 		}
-		var left []snapRef
-		for _, ref := range rec.snaps {
-			if ref.id != id {
-				left = append(left, ref)
-			}
-		}
-		rec.snaps = left
+		rec.snaps = slices.DeleteFunc(slices.Clone(rec.snaps), func(ref snapRef) bool { return ref.id == id })
 		w.Delete(snapKey(nil, tabSnapshot, vol, id))
 		w.Delete(snapKey(nil, tabSnapBytes, vol, id))
-		more = oldestDeleting(left) >= 0
+		more = oldestDeleting(rec.snaps) >= 0
 		return nil
 	})
 	if errors.Is(err, errNotEmpty) {

@@ -12,28 +12,24 @@ import (
 // snapshot or a later one, or else its live value. Unversioned tables show their live values. Reads are untracked,
 // because a snapshot never changes.
 type snapshotReader struct {
-	get     func(key []byte) ([]byte, bool, error)
-	scan    scanFunc
-	counter func(key []byte) (int64, error)
-	snaps   []snapRef // from the snapshot on, ascending
-	key     []byte    // scratch
+	live  kv.Reader
+	snaps []snapRef // from the snapshot on, ascending
+	key   []byte    // scratch
 }
-
-type scanFunc func(from, to []byte, fn func(k, v []byte) (bool, error)) error
 
 var _ kv.Reader = (*snapshotReader)(nil)
 
 // Get implements kv.Reader.
 func (p *snapshotReader) Get(key []byte) ([]byte, bool, error) {
 	if len(key) == 0 || !versioned(key[0]) {
-		return p.get(key)
+		return p.live.Get(key)
 	}
 	if !p.isVisible(key) {
 		return nil, false, nil
 	}
 	for _, s := range p.snaps {
 		p.key = historyKey(p.key, s.id, key)
-		v, ok, err := p.get(p.key)
+		v, ok, err := p.live.Get(p.key)
 		if err != nil {
 			return nil, false, err
 		}
@@ -41,7 +37,7 @@ func (p *snapshotReader) Get(key []byte) ([]byte, bool, error) {
 			return decodeHistory(p.key, v)
 		}
 	}
-	return p.get(key)
+	return p.live.Get(key)
 }
 
 // isVisible reports whether a versioned key belongs to an inode older than the snapshot.
@@ -50,13 +46,13 @@ func (p *snapshotReader) isVisible(key []byte) bool {
 }
 
 // Counter implements kv.Reader. Counters are not versioned.
-func (p *snapshotReader) Counter(key []byte) (int64, error) { return p.counter(key) }
+func (p *snapshotReader) Counter(key []byte) (int64, error) { return p.live.Counter(key) }
 
 // Scan implements kv.Reader by merging the live keys with each snapshot's history. A range that starts in a versioned
 // table must stay within that table and volume.
 func (p *snapshotReader) Scan(from, to []byte, fn func(k, v []byte) (bool, error)) error {
 	if len(from) < volKeyLen || !versioned(from[0]) {
-		return p.scan(from, to, fn)
+		return p.live.Scan(from, to, fn)
 	}
 	m := make([]mergeCursor, 0, len(p.snaps)+1)
 	for _, s := range p.snaps {
@@ -64,7 +60,7 @@ func (p *snapshotReader) Scan(from, to []byte, fn func(k, v []byte) (bool, error
 	}
 	m = append(m, mergeCursor{next: bytes.Clone(from), to: to})
 	for {
-		k, v, exists, err := p.popLowest(m)
+		k, v, exists, err := popLowest(p.live, m)
 		if err != nil || k == nil {
 			return err
 		}
@@ -79,11 +75,11 @@ func (p *snapshotReader) Scan(from, to []byte, fn func(k, v []byte) (bool, error
 
 // popLowest removes the lowest key from all cursors, and returns its value in the first cursor that has it. k is nil at
 // the end.
-func (p *snapshotReader) popLowest(m []mergeCursor) (k, v []byte, exists bool, err error) {
+func popLowest(r kv.Reader, m []mergeCursor) (k, v []byte, exists bool, err error) {
 	var at *mergeCursor
 	for i := range m {
 		c := &m[i]
-		if err := c.fill(p.scan); err != nil {
+		if err := c.fill(r); err != nil {
 			return nil, nil, false, err
 		}
 		if len(c.page) > 0 && (at == nil || bytes.Compare(c.page[0].k, at.page[0].k) < 0) {
@@ -135,14 +131,14 @@ func historyCursor(id fsapi.SnapshotID, from, to []byte) mergeCursor {
 }
 
 // fill reads the next page if the buffer is empty.
-func (c *mergeCursor) fill(scan scanFunc) error {
+func (c *mergeCursor) fill(r kv.Reader) error {
 	if len(c.page) > 0 || c.next == nil {
 		return nil
 	}
 	c.size = min(max(4*c.size, minCursorPage), maxCursorPage)
 	c.page = make([]keyValue, 0, c.size)
 	var last []byte
-	err := scan(c.next, c.to, func(k, v []byte) (bool, error) {
+	err := r.Scan(c.next, c.to, func(k, v []byte) (bool, error) {
 		e := keyValue{v: bytes.Clone(v)}
 		if c.history {
 			e.k = liveKey(k)
@@ -176,7 +172,7 @@ func (s *Store) ViewAt(ctx context.Context, vol fsapi.VolumeID, id fsapi.Snapsho
 		if err != nil {
 			return err
 		}
-		if err := tx.beginAt(rec, id, &snapshotReader{get: r.Get, scan: r.Scan, counter: r.Counter}); err != nil {
+		if err := tx.beginAt(rec, id, r); err != nil {
 			return err
 		}
 		return fn(tx)
@@ -192,24 +188,39 @@ func (tx *Tx) At(id fsapi.SnapshotID) (*Tx, error) {
 		return nil, err
 	}
 	old := &Tx{s: tx.s}
-	p := &snapshotReader{get: tx.r.Get, scan: tx.r.Scan, counter: tx.r.Counter}
-	if tx.w != nil {
-		p.get, p.scan, p.counter = tx.w.Peek, tx.w.PeekScan, tx.w.PeekCounter
-	}
-	return old, old.beginAt(tx.volume, id, p)
+	return old, old.beginAt(tx.volume, id, tx.peek)
 }
 
 // beginAt prepares tx to read a snapshot.
-func (tx *Tx) beginAt(rec volumeRecord, id fsapi.SnapshotID, p *snapshotReader) error {
+func (tx *Tx) beginAt(rec volumeRecord, id fsapi.SnapshotID, live kv.Reader) error {
 	i, err := rec.snapshotIndex(id)
 	if err != nil {
 		return err
 	}
-	tx.begin(rec.ID, p, nil)
-	p.snaps = rec.snaps[i:]
+	tx.begin(rec.ID, &snapshotReader{live: live, snaps: rec.snaps[i:]}, nil)
 	tx.inSnapshotView = true
 	tx.inheritanceChanged() // bypass the caches, which describe the live tree
 	tx.volume, tx.haveVolume = rec, true
 	tx.volume.policies, tx.volume.quotas = 1, 0 // there may have been policies
 	return nil
+}
+
+// eachChangedKey calls fn, in order, for each live key in [from, to) that has an entry in the history of any of ids.
+func eachChangedKey(r kv.Reader, ids []fsapi.SnapshotID, from, to []byte, fn func(k []byte) error) error {
+	m := make([]mergeCursor, len(ids))
+	for i, id := range ids {
+		m[i] = historyCursor(id, from, to)
+	}
+	for {
+		k, _, _, err := popLowest(r, m)
+		if err != nil || k == nil {
+			return err
+		}
+		if len(k) < inoKeyLen {
+			return corrupt(k, "bad key")
+		}
+		if err := fn(k); err != nil {
+			return err
+		}
+	}
 }

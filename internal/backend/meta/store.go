@@ -222,14 +222,17 @@ func (s *Store) update(ctx context.Context, o kv.UpdateOptions, fn func(w kv.Tx)
 }
 
 // now returns the wall clock time, clamped so that it never goes backwards.
-func (s *Store) now() time.Time {
-	n := s.clock.Now().UnixNano()
+func (s *Store) now() time.Time { return advanceTime(&s.lastTime, s.clock.Now()) }
+
+// advanceTime raises latest (Unix nanoseconds) to t, and returns the later of the two.
+func advanceTime(latest *atomic.Int64, t time.Time) time.Time {
+	n := t.UnixNano()
 	for {
-		last := s.lastTime.Load()
+		last := latest.Load()
 		if n <= last {
 			return timeOf(last)
 		}
-		if s.lastTime.CompareAndSwap(last, n) {
+		if latest.CompareAndSwap(last, n) {
 			return timeOf(n)
 		}
 	}

@@ -39,10 +39,8 @@ func (s *Store) FileRange(ctx context.Context, r Region, off, maxBytes int64, ma
 		if err != nil {
 			return err
 		}
-		if s.full != nil { // the remaining space is reserved for deletions
-			if err := s.full(); err != nil {
-				return err
-			}
+		if err := s.Full(); err != nil { // the remaining space is reserved for deletions
+			return err
 		}
 		f = &FileRange{Chunks: map[fsapi.ChunkID]*RangeChunk{}, End: r.Off + RegionBytes}
 		if f.Policy, err = tx.EffectivePolicy(in); err != nil {
@@ -77,7 +75,7 @@ func (tx *Tx) loadSwappable(ino fsapi.Ino) (*Inode, error) {
 func (f *FileRange) readExtents(tx *Tx, ino fsapi.Ino, off, maxBytes int64, maxExtents int) error {
 	var inner []fsapi.Extent
 	lo, hi := int64(fsapi.MaxFileSize), int64(0) // the file range that the complete chunks would cover
-	err := tx.scanExtents(ino, off, f.End, false, func(e *fsapi.Extent) (bool, error) {
+	err := tx.scanExtents(tx.r, ino, off, f.End, func(e *fsapi.Extent) (bool, error) {
 		if e.Kind != fsapi.ExtentData {
 			return true, nil
 		}
@@ -95,7 +93,7 @@ func (f *FileRange) readExtents(tx *Tx, ino fsapi.Ino, off, maxBytes int64, maxE
 	}
 	near := func(off, end int64) error {
 		left := maxExtents
-		return tx.scanExtents(ino, off, end, false, func(e *fsapi.Extent) (bool, error) {
+		return tx.scanExtents(tx.r, ino, off, end, func(e *fsapi.Extent) (bool, error) {
 			if _, ok := f.Chunks[e.Chunk]; ok && e.Kind == fsapi.ExtentData {
 				f.Extents = append(f.Extents, *e)
 			}
@@ -150,7 +148,7 @@ func (tx *Tx) inSnapshot(ino fsapi.Ino, e *fsapi.Extent) (bool, error) {
 	}
 	key := extentKey(nil, tx.vol, ino, e.End())
 	for _, s := range snaps[at:] {
-		if _, kept, err := tx.peek(historyKey(nil, s.id, key)); err != nil || kept {
+		if _, kept, err := tx.peek.Get(historyKey(nil, s.id, key)); err != nil || kept {
 			return false, err
 		}
 	}
@@ -248,13 +246,8 @@ func (tx *Tx) maySwap(s *Swap, p *SwapPart) (bool, error) {
 
 // hasUnsharedExtent reports whether a file has exactly this extent, and no snapshot sees it.
 func (tx *Tx) hasUnsharedExtent(ino fsapi.Ino, e *fsapi.Extent) (bool, error) {
-	key := extentKey(nil, tx.vol, ino, e.End())
-	v, ok, err := tx.peek(key) // the inode was read with tracking
-	if err != nil || !ok {
-		return false, err
-	}
-	now, err := decodeExtent(key, v)
-	if err != nil || !sameExtent(now, *e) {
+	now, ok, err := getRecord(tx.peek, extentKey(nil, tx.vol, ino, e.End()), decodeExtent) // the inode is tracked
+	if !ok || !sameExtent(now, *e) {
 		return false, err
 	}
 	seen, err := tx.inSnapshot(ino, e)

@@ -15,24 +15,19 @@ const maxTierPolicies = 1 << 14
 // there are too many policies to check.
 func (s *Store) UsesTier(ctx context.Context, tier string) (used bool, err error) {
 	err = s.engine.View(ctx, func(r kv.Reader) error {
-		used = false
 		seen := 0
 		visit := func(p policy.Policy, err error) (more bool, _ error) {
 			seen++
 			used = seen > maxTierPolicies || slices.ContainsFunc(p.Copies, func(c policy.Copy) bool { return c.Tier == tier })
 			return !used && err == nil, err
 		}
-		err := r.Scan([]byte{tabVolume}, []byte{tabVolume + 1}, func(k, val []byte) (bool, error) {
-			if len(k) != volKeyLen {
-				return false, corrupt(k, "bad key")
-			}
-			v, err := decodeVolume(k, val, keyVolume(k))
-			return visit(v.Policy.Or(policy.Default()), err)
+		err := scanVolumes(r, func(v volumeRecord) (bool, error) {
+			return visit(v.Policy.Or(policy.Default()), nil)
 		})
 		if used || err != nil {
 			return err
 		}
-		return r.Scan([]byte{tabPolicy}, []byte{tabPolicy + 1}, func(k, val []byte) (bool, error) {
+		return scanPrefix(r, []byte{tabPolicy}, func(k, val []byte) (bool, error) {
 			return visit(decodePolicy(k, val))
 		})
 	})

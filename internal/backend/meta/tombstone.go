@@ -78,7 +78,7 @@ func (tx *Tx) findTombstone(dir fsapi.Ino, cookie uint64) (name string, err erro
 	for next := keyIn(0); next != nil && err == nil; {
 		from := next
 		next = nil
-		err = tx.peekScan(from, end, func(k, v []byte) (bool, error) {
+		err = tx.peek.Scan(from, end, func(k, v []byte) (bool, error) {
 			if !isTombstoneKey(k) {
 				return true, nil
 			}
@@ -121,13 +121,9 @@ func (s *Store) ExpireTombstones(ctx context.Context, vol fsapi.VolumeID) error 
 // deleteTombstones deletes the keys in [from, to) in short transactions, as long as more returns true.
 func (s *Store) deleteTombstones(ctx context.Context, t *tombstoneState, from, to []byte, more func() bool) error {
 	for more() {
-		var keys [][]byte
-		err := s.engine.View(ctx, func(r kv.Reader) error {
-			keys = nil
-			return r.Scan(from, to, func(k, _ []byte) (bool, error) {
-				keys = append(keys, slices.Clone(k))
-				return len(keys) < reclaimStep, nil
-			})
+		keys, err := view(ctx, s, func(r kv.Reader) ([][]byte, error) {
+			keys, _, err := listKeys(r, from, to, reclaimStep)
+			return keys, err
 		})
 		if err != nil || len(keys) == 0 {
 			return err

@@ -113,27 +113,19 @@ func (tx *Tx) relativePath(in fsapi.Ino, name string) (string, error) {
 // TrashDrop permanently deletes a trashed inode and leaves its data to Reclaim. It returns fsapi.NotExist if ino is not
 // in the trash.
 func (tx *Tx) TrashDrop(ino fsapi.Ino) error {
-	in, err := tx.unindexTrashed(ino)
-	if err != nil {
-		return err
-	}
-	return tx.releaseInode(in)
-}
-
-func (tx *Tx) unindexTrashed(ino fsapi.Ino) (*Inode, error) {
 	if err := tx.checkWritable(); err != nil {
-		return nil, err
+		return err
 	}
 	in, err := tx.loadTrashed(ino)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	if err := tx.Mutable(in); err != nil {
-		return nil, err
+		return err
 	}
 	tx.key = trashKey(tx.key, tx.vol, in.deleted, in.Ino)
 	tx.w.Delete(tx.key)
-	return in, nil
+	return tx.releaseInode(in)
 }
 
 // RestoreTrash links a trashed inode as dir/name. dir must come from this transaction. A directory is restored empty.

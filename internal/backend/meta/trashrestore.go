@@ -65,7 +65,7 @@ func (b *TrashIterator) Next(tx *Tx, limit int) ([]TrashEntry, error) {
 func (tx *Tx) trashSpan(end int64) (low, high int64, err error) {
 	low, high = math.MaxInt64, end-1
 	for _, tab := range []byte{tabTrash, tabUnlinked} {
-		err := tx.scanPrefix(volKey(nil, tab, tx.vol), func(k, _ []byte) (bool, error) {
+		err := scanPrefix(tx.peek, volKey(nil, tab, tx.vol), func(k, _ []byte) (bool, error) {
 			if len(k) < trashKeyLen {
 				return false, corrupt(k, "bad key")
 			}
@@ -116,7 +116,7 @@ func (tx *Tx) trashBetween(from, to int64, limit int) (list []TrashEntry, all bo
 
 func (tx *Tx) trashRange(tab byte, from, to int64, fn func(k, v []byte) (bool, error)) error {
 	low := volKey(nil, tab, tx.vol)
-	return tx.peekScan(be64(bytes.Clone(low), uint64(from)), be64(low, uint64(to)), fn)
+	return tx.peek.Scan(be64(bytes.Clone(low), uint64(from)), be64(low, uint64(to)), fn)
 }
 
 // fillTrash completes entries from their inodes, drops stale ones, and sorts the rest newest first.
@@ -124,7 +124,7 @@ func (tx *Tx) fillTrash(raw []TrashEntry) ([]TrashEntry, error) {
 	list := raw[:0]
 	for _, e := range raw {
 		in, err := tx.Inode(e.Ino)
-		if fsapi.KindOf(err) == fsapi.Stale && err != nil {
+		if fsapi.KindOf(err) == fsapi.Stale {
 			continue
 		}
 		if err != nil {
@@ -244,7 +244,7 @@ func (tx *Tx) prepareRestore(e *TrashEntry) (*Inode, error) {
 
 // Unlinked returns up to limit removed hard links that pick accepts, oldest first, without Path and Attr.
 func (tx *Tx) Unlinked(limit int, pick func(*TrashEntry) bool) (list []TrashEntry, err error) {
-	err = tx.scanPrefix(volKey(nil, tabUnlinked, tx.vol), func(k, v []byte) (bool, error) {
+	err = scanPrefix(tx.peek, volKey(nil, tabUnlinked, tx.vol), func(k, v []byte) (bool, error) {
 		e, err := decodeUnlinked(k, v)
 		if err == nil && pick(&e) {
 			list = append(list, e)
@@ -271,7 +271,7 @@ func (tx *Tx) TrashEntry(ino fsapi.Ino) (*TrashEntry, error) {
 	if err != nil {
 		return nil, err
 	}
-	v, _, err := tx.peek(trashKey(nil, tx.vol, in.deleted, ino))
+	v, _, err := tx.peek.Get(trashKey(nil, tx.vol, in.deleted, ino))
 	if err != nil {
 		return nil, err
 	}

@@ -12,11 +12,13 @@ import (
 // after an error from a mutating method the caller must abort. It updates the Store's caches only after it succeeds.
 // Not for concurrent use.
 type Tx struct {
-	s   *Store
-	vol fsapi.VolumeID
-	r   kv.Reader
-	w   kv.Tx // nil in a View; &tx.hist if the volume has snapshots
+	s    *Store
+	vol  fsapi.VolumeID
+	r    kv.Reader // tracked in an Update
+	peek kv.Reader // never tracked
+	w    kv.Tx     // nil in a View; &tx.hist if the volume has snapshots
 
+	peeker         peekReader // backs peek, to save an allocation
 	hist           historyTx
 	inSnapshotView bool // see ViewAt
 
@@ -71,6 +73,10 @@ const fewInodes = 12
 // begin resets tx for one attempt.
 func (tx *Tx) begin(vol fsapi.VolumeID, r kv.Reader, w kv.Tx) {
 	tx.vol, tx.r, tx.w, tx.inSnapshotView = vol, r, w, false
+	tx.peek, tx.peeker = r, peekReader{w}
+	if w != nil {
+		tx.peek = &tx.peeker
+	}
 	tx.now, tx.door, tx.user = time.Time{}, "", 0
 	tx.call, tx.result = fsapi.Call{}, 0
 	tx.volume, tx.haveVolume, tx.numbers, tx.state = volumeRecord{}, false, nil, nil
@@ -186,29 +192,9 @@ func (tx *Tx) dropLoaded(ino fsapi.Ino) {
 	}
 }
 
-// peek reads a key without taking part in conflict detection.
-func (tx *Tx) peek(key []byte) ([]byte, bool, error) {
-	if tx.w != nil {
-		return tx.w.Peek(key)
-	}
-	return tx.r.Get(key)
-}
-
-func (tx *Tx) peekCounter(key []byte) (int64, error) {
-	if tx.w != nil {
-		return tx.w.PeekCounter(key)
-	}
-	return tx.r.Counter(key)
-}
-
-func (tx *Tx) peekScan(from, to []byte, fn func(k, v []byte) (bool, error)) error {
-	if tx.w != nil {
-		return tx.w.PeekScan(from, to, fn)
-	}
-	return tx.r.Scan(from, to, fn)
-}
-
-// scanPrefix does an untracked scan of the keys with a prefix. fn must not modify prefix.
-func (tx *Tx) scanPrefix(prefix []byte, fn func(k, v []byte) (bool, error)) error {
-	return tx.peekScan(prefix, prefixEnd(nil, prefix), fn)
+// newReadTx returns a read-only Tx on r. A Tx holds every inode that it loads, so long scans use one per file.
+func (s *Store) newReadTx(vol fsapi.VolumeID, r kv.Reader) *Tx {
+	tx := &Tx{s: s}
+	tx.begin(vol, r, nil)
+	return tx
 }

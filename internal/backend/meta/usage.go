@@ -87,13 +87,14 @@ func (tx *Tx) quotaChain(dir fsapi.Ino) ([]dirQuota, error) {
 	}.resolve(tx, dir)
 }
 
-// nearestQuotaDir returns the innermost directory with a quota at or above dir, or 0.
-func (tx *Tx) nearestQuotaDir(dir fsapi.Ino) (fsapi.Ino, error) {
-	list, err := tx.quotaChain(dir)
-	if err != nil || len(list) == 0 {
-		return 0, err
+// crossesQuota reports whether two directories are under different quotas.
+func (tx *Tx) crossesQuota(from, to fsapi.Ino) (bool, error) {
+	a, err := tx.quotaChain(from)
+	if err != nil {
+		return false, err
 	}
-	return list[0].dir, nil
+	b, err := tx.quotaChain(to)
+	return err == nil && !slices.Equal(a, b), err
 }
 
 // chargeVolume adds to the volume's usage.
@@ -226,7 +227,7 @@ func (tx *Tx) treeUsage(dir fsapi.Ino) (u fsapi.Usage, err error) {
 
 func (tx *Tx) usageCounter(dir fsapi.Ino, which byte) (int64, error) {
 	tx.key = usageKey(tx.key, tx.vol, dir, which)
-	return tx.peekCounter(tx.key)
+	return tx.peek.Counter(tx.key)
 }
 
 // sumTree sums the counters of dir and all directories below it. It returns the charged attribute bytes separately.
@@ -286,7 +287,7 @@ func (tx *Tx) walkDirs(dir fsapi.Ino, fn func(fsapi.Ino) error) error {
 func (tx *Tx) nextSubdir(dir, last fsapi.Ino) (child fsapi.Ino, err error) {
 	tx.end = prefixEnd(tx.end, inoKey(tx.key, tabSubdir, tx.vol, dir))
 	tx.key = subdirKey(tx.key, tx.vol, dir, last+1)
-	err = tx.peekScan(tx.key, tx.end, func(k, _ []byte) (bool, error) {
+	err = tx.peek.Scan(tx.key, tx.end, func(k, _ []byte) (bool, error) {
 		if len(k) != inoKeyLen+8 {
 			return false, corrupt(k, "bad key")
 		}

@@ -2,8 +2,10 @@ package meta
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
+	"math"
 	"slices"
 	"strings"
 	"sync"
@@ -96,10 +98,7 @@ func decodeVolume(key, val []byte, id fsapi.VolumeID) (volumeRecord, error) {
 		v.snaps = d.snapRefs(v.lastSnap)
 	}
 	v.Policy = d.policy()
-	if !d.done() {
-		return v, corrupt(key, "bad volume")
-	}
-	return v, nil
+	return v, d.finish(key, "volume")
 }
 
 func errNoVolume(id fsapi.VolumeID) error {
@@ -121,7 +120,7 @@ func (s *Store) loadVolumeState(ctx context.Context, id fsapi.VolumeID) (*volume
 			rec.ledger, err = readLedger(r, id)
 		}
 		if err == nil {
-			trees, err = hasTreeRechecks(r.Scan, id)
+			trees, err = hasPrefix(r, treeRecheckPrefix(id))
 		}
 		return err
 	})
@@ -228,19 +227,13 @@ func checkVolumeName(name string) error {
 // nextVolumeID allocates a volume id. The counter is the tabNumber record of volume 0.
 func nextVolumeID(w kv.Tx) (fsapi.VolumeID, error) {
 	key := volKey(nil, tabNumber, 0)
-	val, ok, err := w.Get(key)
-	if err != nil {
-		return 0, err
+	id, ok, err := getRecord(w, key, decodeNumber[fsapi.VolumeID])
+	if err != nil || ok && (id == 0 || id == math.MaxUint32) {
+		return 0, cmp.Or(err, corrupt(key, "bad number"))
 	}
-	id := uint32(1)
-	if ok {
-		d := decoder{b: val}
-		if id = d.u32(); !d.done() || id == 0 || id == 1<<32-1 {
-			return 0, corrupt(key, "bad number")
-		}
-	}
+	id = max(id, 1)
 	w.Put(key, putUint(nil, uint64(id)+1))
-	return fsapi.VolumeID(id), nil
+	return id, nil
 }
 
 func reserveVolumeName(w kv.Tx, name string, id fsapi.VolumeID) error {
@@ -256,18 +249,27 @@ func reserveVolumeName(w kv.Tx, name string, id fsapi.VolumeID) error {
 	return nil
 }
 
+// scanVolumes calls fn for every volume record in id order, until fn returns false or an error.
+func scanVolumes(r kv.Reader, fn func(volumeRecord) (bool, error)) error {
+	return scanPrefix(r, []byte{tabVolume}, func(k, v []byte) (bool, error) {
+		if len(k) != volKeyLen {
+			return false, corrupt(k, "bad key")
+		}
+		rec, err := decodeVolume(k, v, keyVolume(k))
+		if err != nil {
+			return false, err
+		}
+		return fn(rec)
+	})
+}
+
 // Volumes lists all volumes by number, those being deleted included.
 func (s *Store) Volumes(ctx context.Context) ([]Volume, error) {
 	var list []Volume
 	err := s.engine.View(ctx, func(r kv.Reader) error {
-		list = nil
-		return r.Scan([]byte{tabVolume}, []byte{tabVolume + 1}, func(k, val []byte) (bool, error) {
-			if len(k) != volKeyLen {
-				return false, corrupt(k, "bad key")
-			}
-			v, err := decodeVolume(k, val, keyVolume(k))
+		return scanVolumes(r, func(v volumeRecord) (bool, error) {
 			list = append(list, v.Volume)
-			return true, err
+			return true, nil
 		})
 	})
 	return list, err
@@ -275,11 +277,7 @@ func (s *Store) Volumes(ctx context.Context) ([]Volume, error) {
 
 // Volume returns a volume's record, or fsapi.NotExist.
 func (s *Store) Volume(ctx context.Context, id fsapi.VolumeID) (Volume, error) {
-	var rec volumeRecord
-	err := s.engine.View(ctx, func(r kv.Reader) (err error) {
-		rec, err = readVolume(r, id)
-		return err
-	})
+	rec, err := view(ctx, s, func(r kv.Reader) (volumeRecord, error) { return readVolume(r, id) })
 	return rec.Volume, err
 }
 
@@ -306,25 +304,14 @@ func readVolume(r kv.Reader, id fsapi.VolumeID) (volumeRecord, error) {
 
 // VolumeByName returns a volume's record, or fsapi.NotExist if it is missing or being deleted.
 func (s *Store) VolumeByName(ctx context.Context, name string) (Volume, error) {
-	var rec volumeRecord
-	err := s.engine.View(ctx, func(r kv.Reader) error {
-		key := namedKey(tabVolName, name)
-		val, ok, err := r.Get(key)
-		if err != nil {
-			return err
-		}
+	return view(ctx, s, func(r kv.Reader) (Volume, error) {
+		id, ok, err := getRecord(r, namedKey(tabVolName, name), decodeNumber[fsapi.VolumeID])
 		if !ok {
-			return fsapi.Errorf(fsapi.NotExist, "there is no volume %q", name)
+			return Volume{}, cmp.Or(err, fsapi.Errorf(fsapi.NotExist, "there is no volume %q", name))
 		}
-		d := decoder{b: val}
-		id := d.u32()
-		if !d.done() {
-			return corrupt(key, "bad volume number")
-		}
-		rec, err = readVolume(r, fsapi.VolumeID(id))
-		return err
+		rec, err := readVolume(r, id)
+		return rec.Volume, err
 	})
-	return rec.Volume, err
 }
 
 // SetVolume durably updates a volume's Name, Quota and Policy; unset policy fields get the default. It returns
@@ -450,7 +437,7 @@ func (s *Store) ReclaimVolume(ctx context.Context, id fsapi.VolumeID, max int) (
 			}
 		}
 		for _, prefix := range [][]byte{requestsKey(nil, id), tombstonesKey(nil, id)} {
-			n, err := reclaimPrefix(w, prefix, left)
+			n, _, err := deleteRange(w, w, prefix, prefixEnd(nil, prefix), left)
 			if more = n >= left; err != nil || more {
 				return err
 			}
@@ -470,25 +457,11 @@ func (s *Store) ReclaimVolume(ctx context.Context, id fsapi.VolumeID, max int) (
 	return more, err
 }
 
-// reclaimPrefix deletes up to limit keys with a prefix.
-func reclaimPrefix(w kv.Tx, prefix []byte, limit int) (int, error) {
-	var keys [][]byte
-	err := w.Scan(prefix, prefixEnd(nil, prefix), func(k, _ []byte) (bool, error) {
-		keys = append(keys, slices.Clone(k))
-		return len(keys) < limit, nil
-	})
-	for _, k := range keys {
-		w.Delete(k)
-	}
-	return len(keys), err
-}
-
 // reclaimTable deletes up to max records of one table. The scan is tracked, so concurrent calls conflict.
 func reclaimTable(w kv.Tx, tab byte, vol fsapi.VolumeID, max int) (int, error) {
 	var keys [][]byte
 	var chunks []fsapi.Location
-	prefix := volKey(nil, tab, vol)
-	err := w.Scan(prefix, prefixEnd(nil, prefix), func(k, v []byte) (bool, error) {
+	err := scanPrefix(w, volKey(nil, tab, vol), func(k, v []byte) (bool, error) {
 		if len(keys) == max {
 			return false, nil
 		}

@@ -151,8 +151,7 @@ func (tx *Tx) RemoveXattr(in *Inode, name string) error {
 // Xattrs lists the names of an inode's extended attributes, sorted.
 func (tx *Tx) Xattrs(ino fsapi.Ino) ([]string, error) {
 	var names []string
-	prefix := inoKey(nil, tabXattr, tx.vol, ino)
-	err := tx.r.Scan(prefix, prefixEnd(nil, prefix), func(k, _ []byte) (bool, error) {
+	err := scanPrefix(tx.r, inoKey(nil, tabXattr, tx.vol, ino), func(k, _ []byte) (bool, error) {
 		names = append(names, string(k[inoKeyLen:]))
 		return true, nil
 	})
