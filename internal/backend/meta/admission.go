@@ -8,13 +8,13 @@ import (
 
 // SkipQuotas exempts the transaction from quotas and from Options.Full. Write-back uses it, because its data was
 // already checked and acknowledged at write time. Usage is still counted and may exceed a quota.
-func (tx *Tx) SkipQuotas() { tx.skipQuotas = true }
+func (tx *Tx) SkipQuotas() { tx.acct.skipQuotas = true }
 
 // SkipQuotasOf exempts the transaction from the quotas that apply to in. Use it to copy the data of a file that the
 // caller is about to remove. Usage is still counted.
 func (tx *Tx) SkipQuotasOf(in *Inode) {
 	if in.Nlink > 0 {
-		tx.accounting.exempt = in
+		tx.acct.exempt = in
 	}
 }
 

@@ -168,7 +168,7 @@ func (s *Store) CheckSnapshot(ctx context.Context, vol fsapi.VolumeID, id fsapi.
 	if err != nil {
 		return err
 	}
-	tx := &Tx{s: s}
+	tx := newTx(s)
 	if err := tx.beginAt(rec, id, snap); err != nil {
 		return err
 	}

@@ -25,7 +25,7 @@ type ledgerCounter struct {
 func (c *volumeCheck) beginLedger() (err error) {
 	c.ledger = ledgerCheck{want: map[ledgerCounter]int64{}}
 	if !c.tx.inSnapshotView { // counters are not versioned
-		c.ledger.ledgerState, err = c.tx.readLedgerState()
+		c.ledger.ledgerState, err = c.tx.acct.readLedgerState()
 	}
 	return err
 }
@@ -36,7 +36,7 @@ func (c *volumeCheck) addToLedgerSums(in *Inode) error {
 	if in.Ino >= l.counted {
 		return nil
 	}
-	attrs, _, err := c.tx.attrBytes(in, "")
+	attrs, _, err := c.tx.acct.attrBytes(in, "")
 	if err != nil {
 		return err
 	}
@@ -70,7 +70,7 @@ func (c *volumeCheck) checkLedger() error {
 	}
 	err := c.scanTable(tabQuota, inoKeyLen, func(k, _ []byte) error {
 		sum := int64(0)
-		err := c.tx.walkDirs(keyIno(k), func(dir fsapi.Ino) error {
+		err := walkDirs(c.tx.peek, c.tx.vol, keyIno(k), func(dir fsapi.Ino) error {
 			sum += l.want[ledgerCounter{ledgerDirAttrs, uint64(dir)}]
 			return nil
 		})

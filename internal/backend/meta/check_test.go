@@ -23,9 +23,9 @@ func (f *fixture) furnish() {
 	hard := f.make(d, "hard", fsapi.TypeRegular)
 	f.write(hard, 100, 50, 2)
 	f.make(fsapi.RootIno, "link", fsapi.TypeSymlink)
-	for name, keep := range map[string]Keep{"orphan": KeepOrphan, "trash": KeepTrash, "gone": KeepNone} {
+	for keep, name := range []string{KeepNone: "gone", KeepOrphan: "orphan", KeepTrash: "trash"} {
 		f.write(f.make(d, name, fsapi.TypeRegular), 0, 10, 3)
-		if err := f.remove(d, name, keep); err != nil {
+		if err := f.remove(d, name, Keep(keep)); err != nil {
 			f.t.Fatal(err)
 		}
 	}

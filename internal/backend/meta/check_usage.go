@@ -9,7 +9,7 @@ func (c *volumeCheck) checkUsage() error {
 		return err
 	}
 	reached := int64(0)
-	err := c.tx.walkDirs(fsapi.RootIno, func(fsapi.Ino) error {
+	err := walkDirs(c.tx.peek, c.tx.vol, fsapi.RootIno, func(fsapi.Ino) error {
 		reached++
 		return c.tick()
 	})
@@ -21,7 +21,7 @@ func (c *volumeCheck) checkUsage() error {
 	}
 	err = c.scanTable(tabQuota, inoKeyLen, func(k, _ []byte) error {
 		dir := keyIno(k)
-		sum, _, err := c.tx.sumTree(dir)
+		sum, _, err := c.tx.acct.sumTree(dir)
 		if err != nil {
 			return c.reportCorrupt(err)
 		}

@@ -35,7 +35,7 @@ func getChunk(r kv.Reader, key []byte) (fsapi.Chunk, bool, error) {
 // readChunk does a tracked read of a chunk record, so that a concurrent sweep of the chunk conflicts with this
 // transaction (D1).
 func (tx *Tx) readChunk(id *fsapi.ChunkID) (fsapi.Chunk, bool, error) {
-	if f := tx.findNewChunk(id); f != nil {
+	if f := tx.newChunks.find(id); f != nil {
 		return f.Chunk, true, nil
 	}
 	tx.key = chunkKey(tx.key, tabChunk, tx.vol, id)
@@ -65,17 +65,25 @@ type newChunk struct {
 	used bool
 }
 
-// findNewChunk returns the chunk if this transaction recorded it, or nil. The search resumes at the last hit, because
-// extents usually come in chunk order.
-func (tx *Tx) findNewChunk(id *fsapi.ChunkID) *newChunk {
-	for i := range tx.newChunks {
-		at := tx.newChunkAt + i
-		if at >= len(tx.newChunks) {
-			at -= len(tx.newChunks)
+// newChunks holds the chunks that one transaction recorded.
+type newChunks struct {
+	list []newChunk
+	at   int // see findFrom
+}
+
+func (n *newChunks) find(id *fsapi.ChunkID) *newChunk {
+	return findFrom(n.list, &n.at, func(c *newChunk) bool { return c.ID == *id })
+}
+
+// findFrom returns an element that matches, or nil. It searches from index *at, wraps around, and leaves *at on the hit,
+// so lookups in list order take constant time.
+func findFrom[T any](list []T, at *int, match func(*T) bool) *T {
+	for range list {
+		if match(&list[*at]) {
+			return &list[*at]
 		}
-		if f := &tx.newChunks[at]; f.ID == *id {
-			tx.newChunkAt = at
-			return f
+		if *at++; *at == len(list) {
+			*at = 0
 		}
 	}
 	return nil
@@ -95,7 +103,7 @@ func (tx *Tx) addChunkRefs(e *fsapi.Extent, n int64) {
 		}
 		return
 	}
-	if f := tx.findNewChunk(&e.Chunk); f != nil {
+	if f := tx.newChunks.find(&e.Chunk); f != nil {
 		f.used = true
 	}
 }
@@ -107,8 +115,8 @@ func (tx *Tx) queueSweep(id *fsapi.ChunkID) {
 
 // queueUnusedChunks queues chunks that were recorded but never referenced, as when a file is truncated during write-back.
 func (tx *Tx) queueUnusedChunks() {
-	for i := range tx.newChunks {
-		if f := &tx.newChunks[i]; !f.used {
+	for i := range tx.newChunks.list {
+		if f := &tx.newChunks.list[i]; !f.used {
 			tx.queueSweep(&f.ID)
 		}
 	}
@@ -125,7 +133,7 @@ func (tx *Tx) Record(st *fsapi.Stored) error {
 		putNewSegment(tx.w, &st.Segments[i])
 	}
 	tx.placed = append(tx.placed, newPlaced(st.Segments)...)
-	frames := framesOf(st.Journal)
+	frameAt := 0
 	for i := range st.Chunks {
 		c := &st.Chunks[i]
 		tx.key = chunkKey(tx.key, tabChunk, tx.vol, &c.ID)
@@ -135,7 +143,8 @@ func (tx *Tx) Record(st *fsapi.Stored) error {
 		}
 		var frame *fsapi.JournalFrame
 		if c.Loc.Segment.IsJournal() {
-			if frame = frames.find(c.Loc); frame == nil {
+			frame = findFrom(st.Journal, &frameAt, func(f *fsapi.JournalFrame) bool { return f.Loc == c.Loc })
+			if frame == nil {
 				return fsapi.Errorf(fsapi.Invalid, "chunk %s lies in the journal without a frame", c.ID)
 			}
 		}
@@ -157,7 +166,7 @@ func (tx *Tx) Record(st *fsapi.Stored) error {
 		tx.key = chunkKey(tx.key, tabChunk, tx.vol, &c.ID)
 		tx.val = appendChunk(tx.val[:0], c)
 		tx.w.Put(tx.key, tx.val)
-		tx.newChunks = append(tx.newChunks, newChunk{Chunk: *c})
+		tx.newChunks.list = append(tx.newChunks.list, newChunk{Chunk: *c})
 	}
 	for i := range st.Moves {
 		if err := tx.moveChunk(&st.Moves[i]); err != nil {

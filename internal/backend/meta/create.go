@@ -23,10 +23,10 @@ func (tx *Tx) Create(dir *Inode, name string, n NewInode) (*Inode, error) {
 		}
 	}
 	target := attrCharge(int64(len(n.Target)), 0)
-	if err := tx.checkVolumeQuota(target, 1); err != nil {
+	if err := tx.acct.checkVolumeQuota(target, 1); err != nil {
 		return nil, err
 	}
-	if err := tx.checkDirQuotas(dir.Ino, target, 1); err != nil {
+	if err := tx.acct.checkDirQuotas(dir.Ino, target, 1); err != nil {
 		return nil, err
 	}
 	in, err := tx.newInode(n)
@@ -34,13 +34,13 @@ func (tx *Tx) Create(dir *Inode, name string, n NewInode) (*Inode, error) {
 		return nil, err
 	}
 	tx.embedInode(in, dir.Ino, name, uint64(in.Ino)) // the cookie equals the inode number, which NameAt exploits
-	tx.addLoaded(in)
+	tx.loaded.add(in)
 	tx.result = uint64(in.Ino)
 	if isDir {
 		tx.putSubdir(dir, in)
 	}
-	tx.chargeVolume(0, 1)
-	if err := tx.chargeDir(dir.Ino, 0, 1); err != nil {
+	tx.acct.chargeVolume(0, 1)
+	if err := tx.acct.chargeDir(dir.Ino, 0, 1); err != nil {
 		return nil, err
 	}
 	tx.touchDir(dir)
@@ -183,7 +183,7 @@ func (tx *Tx) deleteLink(ino, dir fsapi.Ino, name string) {
 
 // relinkUnlinked gives an orphan or trashed inode a name.
 func (tx *Tx) relinkUnlinked(dir *Inode, name string, in *Inode) error {
-	if err := tx.checkEntryQuota(dir.Ino, in); err != nil {
+	if err := tx.acct.checkEntryQuota(dir.Ino, in); err != nil {
 		return err
 	}
 	cookie, err := tx.allocNumber()
@@ -211,7 +211,7 @@ func (tx *Tx) relinkUnlinked(dir *Inode, name string, in *Inode) error {
 	}
 	tx.touchCtime(in)
 	tx.embedInode(in, dir.Ino, name, cookie)
-	return tx.chargeDir(dir.Ino, in.Used, 1)
+	return tx.acct.chargeDir(dir.Ino, in.Used, 1)
 }
 
 // invalidateInheritance invalidates the cached policies and quota chains, because a trashed directory may be restored

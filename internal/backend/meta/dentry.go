@@ -98,14 +98,14 @@ func (tx *Tx) Lookup(dir fsapi.Ino, name string) (*Inode, error) {
 		tx.absent = missingName{dir, name}
 		return nil, &missingName{dir, name}
 	}
-	if in := tx.findLoaded(e.Ino); in != nil {
+	if in := tx.loaded.find(e.Ino); in != nil {
 		return in, nil
 	}
 	if !e.embedded {
 		return tx.Inode(e.Ino)
 	}
 	in := e.inode(dir, name)
-	tx.addLoaded(in)
+	tx.loaded.add(in)
 	return in, nil
 }
 

@@ -82,7 +82,8 @@ func (d *differ) diffTable(tab byte, fn func(k []byte) error) error {
 		if err := interrupted(d.ctx); err != nil {
 			return err
 		}
-		d.older.loaded, d.older.loadedMap, d.newer.loaded, d.newer.loadedMap = nil, nil, nil, nil
+		d.older.loaded.reset()
+		d.newer.loaded.reset()
 		return fn(k)
 	})
 }
@@ -234,7 +235,8 @@ func (d *differ) reportNewName(e *dentry, dir fsapi.Ino, name string) error {
 				return err
 			}
 		}
-		d.older.loaded, d.older.loadedMap, d.newer.loaded, d.newer.loadedMap = nil, nil, nil, nil
+		d.older.loaded.reset()
+		d.newer.loaded.reset()
 	}
 	return d.ctx.Err()
 }

@@ -164,7 +164,7 @@ func (tx *Tx) cutExtents(ino fsapi.Ino, olds []fsapi.Extent, off, end int64) (re
 }
 
 func (tx *Tx) putExtent(ino fsapi.Ino, e *fsapi.Extent) {
-	tx.raiseExtentEnd(ino, e.End())
+	tx.extentEnds.raise(ino, e.End())
 	tx.key = extentKey(tx.key, tx.vol, ino, e.End())
 	tx.val = appendExtent(tx.val[:0], e)
 	tx.w.Put(tx.key, tx.val)
@@ -195,7 +195,7 @@ func (tx *Tx) SetExtents(in *Inode, off, end int64, ext []fsapi.Extent) error {
 	for i := range olds {
 		grow -= min(olds[i].End(), end) - max(olds[i].Off, off)
 	}
-	if err := tx.checkGrowthQuota(in, grow); err != nil {
+	if err := tx.acct.checkGrowthQuota(in, grow); err != nil {
 		return err
 	}
 	tx.cutExtents(in.Ino, olds, off, end)
@@ -278,27 +278,16 @@ func (tx *Tx) addExtent(ino fsapi.Ino, e fsapi.Extent) (c fsapi.Chunk, err error
 	return c, nil
 }
 
-// checkGrowthQuota returns an error if the volume or directory quotas do not let in grow by bytes.
-func (tx *Tx) checkGrowthQuota(in *Inode, bytes int64) error {
-	if bytes <= 0 || tx.skipQuotas {
-		return nil
-	}
-	if err := tx.checkVolumeQuota(bytes, 0); err != nil {
-		return err
-	}
-	return tx.checkDirQuotas(in.quotaDir(), bytes, 0)
-}
-
 // addUsed adds bytes to in.Used and to the usage counters, and stores in.
 func (tx *Tx) addUsed(in *Inode, bytes int64) error {
 	in.Used += bytes
 	in.Change++
 	tx.putInode(in)
-	tx.chargeVolume(bytes, 0)
+	tx.acct.chargeVolume(bytes, 0)
 	if in.Nlink == 0 {
 		return nil
 	}
-	return tx.chargeDir(in.Parent, bytes, 0)
+	return tx.acct.chargeDir(in.Parent, bytes, 0)
 }
 
 // TruncateExtents removes up to limit extents beyond size, from the end of the file. It returns the offset above which

@@ -69,7 +69,7 @@ type txExtentEnd struct {
 // isBeyondExtents reports whether no extent of in ends above off. On a cache miss it scans only if off is at or beyond
 // the file's size, and otherwise returns false.
 func (tx *Tx) isBeyondExtents(in *Inode, off int64) (bool, error) {
-	if f := tx.findExtentEnd(in.Ino); f != nil {
+	if f := tx.extentEnds.find(in.Ino); f != nil {
 		return off >= f.end, nil
 	}
 	end, ok := tx.s.extentEnds.get(fileKey{tx.vol, in.Ino}, in.Change)
@@ -86,32 +86,35 @@ func (tx *Tx) isBeyondExtents(in *Inode, off int64) (bool, error) {
 	return off >= end, nil
 }
 
-func (tx *Tx) findExtentEnd(ino fsapi.Ino) *txExtentEnd {
-	for i := range tx.extentEnds {
-		if tx.extentEnds[i].ino == ino {
-			return &tx.extentEnds[i]
+// txExtentEnds holds the bounds of the files that one transaction appends to.
+type txExtentEnds []txExtentEnd
+
+func (ends txExtentEnds) find(ino fsapi.Ino) *txExtentEnd {
+	for i := range ends {
+		if ends[i].ino == ino {
+			return &ends[i]
 		}
 	}
 	return nil
 }
 
-func (tx *Tx) raiseExtentEnd(ino fsapi.Ino, end int64) {
-	if f := tx.findExtentEnd(ino); f != nil {
+func (ends txExtentEnds) raise(ino fsapi.Ino, end int64) {
+	if f := ends.find(ino); f != nil {
 		f.end = max(f.end, end)
 	}
 }
 
-// stampExtentEnd ties the bound to the change counter of the inode being stored.
-func (tx *Tx) stampExtentEnd(in *Inode) {
-	if f := tx.findExtentEnd(in.Ino); f != nil {
+// stamp ties the bound to the change counter of the inode being stored.
+func (ends txExtentEnds) stamp(in *Inode) {
+	if f := ends.find(in.Ino); f != nil {
 		f.change, f.stored = in.Change, true
 	}
 }
 
-func (tx *Tx) publishExtentEnds() {
-	for i := range tx.extentEnds {
-		if f := &tx.extentEnds[i]; f.stored {
-			tx.s.extentEnds.put(fileKey{tx.vol, f.ino}, f.extentEnd)
+func (ends txExtentEnds) publish(cache *extentEndCache, vol fsapi.VolumeID) {
+	for i := range ends {
+		if f := &ends[i]; f.stored {
+			cache.put(fileKey{vol, f.ino}, f.extentEnd)
 		}
 	}
 }

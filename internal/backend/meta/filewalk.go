@@ -154,7 +154,7 @@ func (w *fileWalk) nextDir(ctx context.Context) error {
 	err := w.s.View(ctx, w.vol, func(tx *Tx) error {
 		for len(w.stack) > 0 {
 			top := &w.stack[len(w.stack)-1]
-			child, err := tx.nextSubdir(top.dir, top.last)
+			child, err := nextSubdir(tx.peek, tx.vol, top.dir, top.last)
 			if err != nil {
 				return err
 			}
@@ -236,3 +236,44 @@ func chunkRefs(r kv.Reader, vol fsapi.VolumeID, id *fsapi.ChunkID) (ChunkRefs, e
 
 // extentPage is how many extents of a file are read at once.
 const extentPage = 4096
+
+// walkDirs calls fn for dir and every directory below it. Its memory use depends only on the depth.
+func walkDirs(r kv.Reader, vol fsapi.VolumeID, dir fsapi.Ino, fn func(fsapi.Ino) error) error {
+	stack := []walkLevel{{dir: dir}}
+	if err := fn(dir); err != nil {
+		return err
+	}
+	for len(stack) > 0 {
+		top := &stack[len(stack)-1]
+		child, err := nextSubdir(r, vol, top.dir, top.last)
+		if err != nil {
+			return err
+		}
+		if child == 0 {
+			stack = stack[:len(stack)-1]
+			continue
+		}
+		top.last = child
+		if len(stack) == maxDepth {
+			return errDepth(child)
+		}
+		if err := fn(child); err != nil {
+			return err
+		}
+		stack = append(stack, walkLevel{dir: child})
+	}
+	return nil
+}
+
+// nextSubdir returns the subdirectory of dir with the lowest number above last, or 0.
+func nextSubdir(r kv.Reader, vol fsapi.VolumeID, dir, last fsapi.Ino) (child fsapi.Ino, err error) {
+	from := subdirKey(make([]byte, 0, inoKeyLen+8), vol, dir, last+1)
+	err = r.Scan(from, prefixEnd(nil, from[:inoKeyLen]), func(k, _ []byte) (bool, error) {
+		if len(k) != inoKeyLen+8 {
+			return false, corrupt(k, "bad key")
+		}
+		child = fsapi.Ino(keyU64(k, inoKeyLen))
+		return false, nil
+	})
+	return child, err
+}

@@ -41,8 +41,8 @@ func (l inheritedValue[T]) resolve(tx *Tx, dir fsapi.Ino) (v T, err error) {
 	return v, err
 }
 
-// dirCache caches inherited values. Entries are keyed by the Store.inheritEpoch at which their transaction began, so
-// advancing the epoch invalidates them all. Safe for concurrent use.
+// dirCache caches inherited values. Each key includes an epoch (Store.inheritEpoch, or the volume record's for quotas),
+// so advancing the epoch invalidates all entries. Safe for concurrent use.
 type dirCache[T any] struct {
 	mu sync.RWMutex
 	m  map[dirKey]T // guarded by mu; cleared when it grows over dirCacheMax
@@ -51,35 +51,41 @@ type dirCache[T any] struct {
 type dirKey struct {
 	vol   fsapi.VolumeID
 	dir   fsapi.Ino
-	epoch int64
+	epoch uint64
 }
 
 const dirCacheMax = 1 << 15
 
 // dirMemo holds the values that one transaction has derived.
-type dirMemo[T any] map[fsapi.Ino]T
+type dirMemo[T any] map[dirKey]T
 
-// get looks in the transaction's memo, then in the cache unless the transaction has outdated it.
-func (c *dirCache[T]) get(tx *Tx, memo dirMemo[T], dir fsapi.Ino) (T, bool) {
-	if v, ok := memo[dir]; ok || tx.changesInheritance {
-		return v, ok && (!tx.changesInheritance || tx.memoValid)
-	}
+func (c *dirCache[T]) get(k dirKey) (T, bool) {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
-	v, ok := c.m[dirKey{tx.vol, dir, tx.inheritEpoch}]
+	v, ok := c.m[k]
 	return v, ok
 }
 
-func (m *dirMemo[T]) put(dir fsapi.Ino, v T) {
+// cachedInherited looks for a policy or depth in the transaction's memo, then in the cache unless the transaction has
+// outdated it.
+func cachedInherited[T any](tx *Tx, c *dirCache[T], memo dirMemo[T], dir fsapi.Ino) (T, bool) {
+	k := dirKey{tx.vol, dir, tx.inheritEpoch}
+	if v, ok := memo[k]; ok || tx.changesInheritance {
+		return v, ok && (!tx.changesInheritance || tx.memoValid)
+	}
+	return c.get(k)
+}
+
+func (m *dirMemo[T]) put(k dirKey, v T) {
 	if *m == nil {
 		*m = dirMemo[T]{}
 	}
-	(*m)[dir] = v
+	(*m)[k] = v
 }
 
-// publish adds the memo of a successful transaction, unless it is already outdated.
-func (c *dirCache[T]) publish(tx *Tx, memo dirMemo[T]) {
-	if len(memo) == 0 || tx.changesInheritance || tx.s.inheritEpoch.Load() != tx.inheritEpoch {
+// publish adds the values that a successful transaction derived in the current epoch.
+func (c *dirCache[T]) publish(memo dirMemo[T], epoch uint64) {
+	if len(memo) == 0 {
 		return
 	}
 	c.mu.Lock()
@@ -87,8 +93,10 @@ func (c *dirCache[T]) publish(tx *Tx, memo dirMemo[T]) {
 	if c.m == nil || len(c.m)+len(memo) > dirCacheMax {
 		c.m = make(map[dirKey]T)
 	}
-	for dir, v := range memo {
-		c.m[dirKey{tx.vol, dir, tx.inheritEpoch}] = v
+	for k, v := range memo {
+		if k.epoch == epoch {
+			c.m[k] = v
+		}
 	}
 }
 
@@ -105,10 +113,10 @@ func (tx *Tx) Depth(dir fsapi.Ino) (int, error) {
 			if d <= fsapi.RootIno {
 				return 0, true
 			}
-			return tx.s.depths.get(tx, tx.foundDepths, d)
+			return cachedInherited(tx, &tx.s.depths, tx.foundDepths, d)
 		},
 		derive: func(d fsapi.Ino, parent int) (int, error) {
-			tx.foundDepths.put(d, parent+1)
+			tx.foundDepths.put(dirKey{tx.vol, d, tx.inheritEpoch}, parent+1)
 			return parent + 1, nil
 		},
 	}.resolve(tx, dir)

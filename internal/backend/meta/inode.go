@@ -130,12 +130,12 @@ func decodeInode(key, v []byte, ino fsapi.Ino) (inodeValue, error) {
 
 // Inode returns an inode, or fsapi.Stale if it does not exist. Repeated calls in one transaction return the same pointer.
 func (tx *Tx) Inode(ino fsapi.Ino) (*Inode, error) {
-	if in := tx.findLoaded(ino); in != nil {
+	if in := tx.loaded.find(ino); in != nil {
 		return in, nil
 	}
 	in, err := tx.loadInode(ino)
 	if err == nil {
-		tx.addLoaded(in)
+		tx.loaded.add(in)
 	}
 	return in, err
 }
@@ -204,7 +204,7 @@ func (tx *Tx) followPointer(ino fsapi.Ino, p inodeValue) (*Inode, error) {
 
 // parentOf returns the directory of an inode's primary name, or 0 for the root and orphans. It is cheaper than Inode.
 func (tx *Tx) parentOf(ino fsapi.Ino) (fsapi.Ino, error) {
-	if in := tx.findLoaded(ino); in != nil {
+	if in := tx.loaded.find(ino); in != nil {
 		return in.Parent, nil
 	}
 	p, err := tx.readInodeValue(ino)
@@ -212,7 +212,7 @@ func (tx *Tx) parentOf(ino fsapi.Ino) (fsapi.Ino, error) {
 		return 0, err
 	}
 	if p.in != nil {
-		tx.addLoaded(p.in)
+		tx.loaded.add(p.in)
 		return p.in.Parent, nil
 	}
 	return p.dir, nil
@@ -220,8 +220,8 @@ func (tx *Tx) parentOf(ino fsapi.Ino) (fsapi.Ino, error) {
 
 // putInode writes an inode's record and updates the ledger.
 func (tx *Tx) putInode(in *Inode) {
-	tx.accountInode(in, in.accountedState())
-	tx.stampExtentEnd(in)
+	tx.acct.accountInode(in, in.accountedState())
+	tx.extentEnds.stamp(in)
 	tx.val = appendStored(tx.val[:0], in)
 	tx.key = tx.recordKey(tx.key, in)
 	tx.w.Put(tx.key, tx.val)

@@ -84,29 +84,6 @@ func wantedAt(r kv.Reader, vol fsapi.VolumeID, loc fsapi.Location) ([]fsapi.Copy
 	return seg.Want, err
 }
 
-// frameFinder finds frames by location. They usually come in the order they
-// are asked for.
-type frameFinder struct {
-	list []fsapi.JournalFrame
-	at   int
-}
-
-func framesOf(list []fsapi.JournalFrame) *frameFinder { return &frameFinder{list: list} }
-
-func (f *frameFinder) find(loc fsapi.Location) *fsapi.JournalFrame {
-	for range f.list {
-		if f.at == len(f.list) {
-			f.at = 0
-		}
-		j := &f.list[f.at]
-		f.at++
-		if j.Loc == loc {
-			return j
-		}
-	}
-	return nil
-}
-
 // JournalFrame returns a copy of a sealed frame, or fsapi.NotExist if it was packed or swept.
 func (s *Store) JournalFrame(ctx context.Context, vol fsapi.VolumeID, loc fsapi.Location) ([]byte, error) {
 	return view(ctx, s, func(r kv.Reader) ([]byte, error) {

@@ -90,11 +90,11 @@ func setCounter(w kv.Tx, key []byte, n int64) {
 	}
 }
 
-func (tx *Tx) readLedgerState() (ledgerState, error) {
-	if tx.state != nil {
-		return tx.volume.ledger, nil
+func (a *accountant) readLedgerState() (ledgerState, error) {
+	if a.w != nil {
+		return a.volume.ledger, nil
 	}
-	return readLedger(tx.r, tx.vol)
+	return readLedger(a.r, a.vol)
 }
 
 // setCounted stores how far the ledger is counted, and seals it.
@@ -121,23 +121,23 @@ func (tx *Tx) invalidateLedger() error {
 }
 
 // ledgerValue reads a derived counter. It returns 0 while the ledger is invalid.
-func (tx *Tx) ledgerValue(which byte, id uint64) (int64, error) {
-	tx.key = ledgerKey(tx.key, tx.vol, which, id)
-	n, err := tx.peek.Counter(tx.key)
+func (a *accountant) ledgerValue(which byte, id uint64) (int64, error) {
+	a.key = ledgerKey(a.key, a.vol, which, id)
+	n, err := a.r.Counter(a.key)
 	if err != nil || n == 0 {
 		return 0, err
 	}
-	l, err := tx.readLedgerState()
+	l, err := a.readLedgerState()
 	if err != nil || l.counted == 0 {
 		return 0, err
 	}
 	return n, nil
 }
 
-func (tx *Tx) addLedger(which byte, id uint64, n int64) {
+func (a *accountant) addLedger(which byte, id uint64, n int64) {
 	if n != 0 {
-		tx.key = ledgerKey(tx.key, tx.vol, which, id)
-		tx.w.Add(tx.key, n)
+		a.key = ledgerKey(a.key, a.vol, which, id)
+		a.w.Add(a.key, n)
 	}
 }
 
@@ -158,13 +158,6 @@ func (in *Inode) accountedState() accountedState {
 	return b
 }
 
-// ledgerChanges collects the accounting of one transaction.
-type ledgerChanges struct {
-	owners []ownerUsage // net changes; chargeOwners checks and writes them
-	exempt *Inode       // see Tx.SkipQuotasOf
-	err    error        // first accounting error; fails the transaction
-}
-
 // attrCharge returns the attribute bytes that count towards quotas.
 func attrCharge(attrs, used int64) int64 { return max(attrs-fsapi.FreeAttrBytes(used), 0) }
 
@@ -178,66 +171,66 @@ func recordedAttrs(attrs int64) int64 {
 
 // accountedAttrs returns the attribute bytes currently in the ledger for in. A peek suffices, because they change only
 // together with the tracked inode.
-func (tx *Tx) accountedAttrs(in *Inode) (int64, error) {
+func (a *accountant) accountedAttrs(in *Inode) (int64, error) {
 	if in.Flags&HasXattr == 0 {
 		return recordedAttrs(int64(len(in.Target))), nil
 	}
-	tx.key = ledgerKey(tx.key, tx.vol, ledgerInodeAttrs, uint64(in.Ino))
-	return tx.peek.Counter(tx.key)
+	a.key = ledgerKey(a.key, a.vol, ledgerInodeAttrs, uint64(in.Ino))
+	return a.r.Counter(a.key)
 }
 
 // accountInode updates the ledger for an inode that is being stored or deleted.
-func (tx *Tx) accountInode(in *Inode, now accountedState) {
+func (a *accountant) accountInode(in *Inode, now accountedState) {
 	was := in.accounted
 	if was == now {
 		return
 	}
 	in.accounted = now
-	if in.Ino < tx.volume.ledger.counted && tx.accounting.err == nil {
-		tx.accounting.err = tx.applyLedgerChange(in, was, now)
+	if in.Ino < a.volume.ledger.counted && a.err == nil {
+		a.err = a.applyLedgerChange(in, was, now)
 	}
 }
 
-func (tx *Tx) applyLedgerChange(in *Inode, was, now accountedState) error {
+func (a *accountant) applyLedgerChange(in *Inode, was, now accountedState) error {
 	samePlace := was.exists == now.exists && was.named == now.named && was.dir == now.dir
-	if !tx.volume.ledger.owners && samePlace && fsapi.FreeAttrBytes(was.used) == fsapi.FreeAttrBytes(now.used) {
+	if !a.volume.ledger.owners && samePlace && fsapi.FreeAttrBytes(was.used) == fsapi.FreeAttrBytes(now.used) {
 		return nil
 	}
-	attrs, err := tx.accountedAttrs(in)
+	attrs, err := a.accountedAttrs(in)
 	if err != nil {
 		return err
 	}
-	if err := cmp.Or(tx.chargeLedger(in, was, attrs, -1), tx.chargeLedger(in, now, attrs, 1)); err != nil {
+	if err := cmp.Or(a.chargeLedger(in, was, attrs, -1), a.chargeLedger(in, now, attrs, 1)); err != nil {
 		return err
 	}
 	switch {
 	case attrs != 0 && !was.exists:
-		tx.addLedger(ledgerInodeAttrs, uint64(in.Ino), attrs)
+		a.addLedger(ledgerInodeAttrs, uint64(in.Ino), attrs)
 	case attrs != 0 && !now.exists:
-		tx.w.Delete(ledgerKey(nil, tx.vol, ledgerInodeAttrs, uint64(in.Ino)))
+		a.w.Delete(ledgerKey(nil, a.vol, ledgerInodeAttrs, uint64(in.Ino)))
 	}
 	if in.Type == fsapi.TypeDirectory && was.named && !now.named {
-		tx.key = ledgerKey(tx.key, tx.vol, ledgerDirAttrs, uint64(in.Ino))
-		tx.w.Delete(tx.key)
+		a.key = ledgerKey(a.key, a.vol, ledgerDirAttrs, uint64(in.Ino))
+		a.w.Delete(a.key)
 	}
 	return nil
 }
 
 // chargeLedger adds an inode to the counters, or subtracts it if sign is -1. A directory's attributes also count
 // towards its own quota, because users who may fill it can usually set them.
-func (tx *Tx) chargeLedger(in *Inode, b accountedState, attrs, sign int64) error {
+func (a *accountant) chargeLedger(in *Inode, b accountedState, attrs, sign int64) error {
 	if !b.exists {
 		return nil
 	}
 	charge := sign * attrCharge(attrs, b.used)
-	tx.addLedger(ledgerTreeAttrs, 0, charge)
+	a.addLedger(ledgerTreeAttrs, 0, charge)
 	if !b.named {
 		return nil
 	}
-	if tx.volume.ledger.owners {
+	if a.volume.ledger.owners {
 		u := fsapi.Usage{Bytes: sign*b.used + charge, Inodes: sign}
-		tx.accounting.add(fsapi.Owner{ID: b.uid}, u)
-		tx.accounting.add(fsapi.Owner{Group: true, ID: b.gid}, u)
+		a.addOwner(fsapi.Owner{ID: b.uid}, u)
+		a.addOwner(fsapi.Owner{Group: true, ID: b.gid}, u)
 	}
 	if charge == 0 {
 		return nil
@@ -246,39 +239,39 @@ func (tx *Tx) chargeLedger(in *Inode, b accountedState, attrs, sign int64) error
 	if in.Type == fsapi.TypeDirectory {
 		dir = in.Ino
 	}
-	tx.addLedger(ledgerDirAttrs, uint64(dir), charge)
+	a.addLedger(ledgerDirAttrs, uint64(dir), charge)
 	if in.Flags&HasQuota != 0 {
-		tx.addLedger(ledgerTreeAttrs, uint64(in.Ino), charge)
+		a.addLedger(ledgerTreeAttrs, uint64(in.Ino), charge)
 	}
-	list, err := tx.quotaChain(b.dir)
+	list, err := a.quotaChain(b.dir)
 	for _, q := range list {
-		tx.addLedger(ledgerTreeAttrs, uint64(q.dir), charge)
+		a.addLedger(ledgerTreeAttrs, uint64(q.dir), charge)
 	}
 	return err
 }
 
 // accountAttrs updates the ledger for a change of attribute bytes from was to now. Call it before changing HasXattr.
-func (tx *Tx) accountAttrs(in *Inode, was, now int64) error {
-	tx.accountInode(in, in.accountedState())
-	if now = recordedAttrs(now); in.Ino >= tx.volume.ledger.counted || recordedAttrs(was) == now {
+func (a *accountant) accountAttrs(in *Inode, was, now int64) error {
+	a.accountInode(in, in.accountedState())
+	if now = recordedAttrs(now); in.Ino >= a.volume.ledger.counted || recordedAttrs(was) == now {
 		return nil
 	}
-	was, err := tx.accountedAttrs(in)
+	was, err := a.accountedAttrs(in)
 	if err != nil {
 		return err
 	}
-	setCounter(tx.w, ledgerKey(nil, tx.vol, ledgerInodeAttrs, uint64(in.Ino)), now)
-	return cmp.Or(tx.chargeLedger(in, in.accounted, was, -1), tx.chargeLedger(in, in.accounted, now, 1))
+	setCounter(a.w, ledgerKey(nil, a.vol, ledgerInodeAttrs, uint64(in.Ino)), now)
+	return cmp.Or(a.chargeLedger(in, in.accounted, was, -1), a.chargeLedger(in, in.accounted, now, 1))
 }
 
 // attrBytes returns the total size of an inode's symlink target and xattr names and values, and the size of the xattr
 // called name. The retention xattr is not charged.
-func (tx *Tx) attrBytes(in *Inode, name string) (total, ofName int64, err error) {
+func (a *accountant) attrBytes(in *Inode, name string) (total, ofName int64, err error) {
 	total = int64(len(in.Target))
 	if in.Flags&HasXattr == 0 {
 		return total, 0, nil
 	}
-	err = scanPrefix(tx.peek, inoKey(nil, tabXattr, tx.vol, in.Ino), func(k, v []byte) (bool, error) {
+	err = scanPrefix(a.r, inoKey(nil, tabXattr, a.vol, in.Ino), func(k, v []byte) (bool, error) {
 		n := int64(len(k) - inoKeyLen + len(v))
 		if string(k[inoKeyLen:]) == fsapi.RetentionXattr {
 			return true, nil
@@ -289,16 +282,4 @@ func (tx *Tx) attrBytes(in *Inode, name string) (total, ofName int64, err error)
 		return true, nil
 	})
 	return total, ofName, err
-}
-
-// checkEntryQuota returns fsapi.Quota if in does not fit in the quotas at and above dir.
-func (tx *Tx) checkEntryQuota(dir fsapi.Ino, in *Inode) error {
-	if tx.volume.quotas == 0 {
-		return nil
-	}
-	attrs, _, err := tx.attrBytes(in, "")
-	if err != nil {
-		return err
-	}
-	return tx.checkDirQuotas(dir, in.Used+attrCharge(attrs, in.Used), 1)
 }

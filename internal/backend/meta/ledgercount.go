@@ -17,7 +17,7 @@ const (
 // UsageCounted reports whether the usage of a volume is complete. Until it is, some attributes and
 // some files of users and groups are missing from it, and quotas admit that much more.
 func (tx *Tx) UsageCounted() (bool, error) {
-	l, err := tx.readLedgerState()
+	l, err := tx.acct.readLedgerState()
 	return l.counted == allCounted, err
 }
 
@@ -26,7 +26,7 @@ func (tx *Tx) UsageCounted() (bool, error) {
 // it, and after its first user or group quota is set. It does nothing during an incomplete replication pass.
 func (s *Store) CountUsage(ctx context.Context, vol fsapi.VolumeID) (more bool, err error) {
 	err = s.View(ctx, vol, func(tx *Tx) error {
-		l, err := tx.readLedgerState()
+		l, err := tx.acct.readLedgerState()
 		if more = l.counted != allCounted; err != nil || !more || l.counted == 0 {
 			return err
 		}
@@ -66,8 +66,8 @@ func (tx *Tx) countStep() error {
 	}
 	for _, c := range list {
 		attrs := recordedAttrs(c.attrs)
-		tx.addLedger(ledgerInodeAttrs, uint64(c.in.Ino), attrs)
-		if err := tx.chargeLedger(c.in, c.in.accountedState(), attrs, 1); err != nil && !isDamage(err) {
+		tx.acct.addLedger(ledgerInodeAttrs, uint64(c.in.Ino), attrs)
+		if err := tx.acct.chargeLedger(c.in, c.in.accountedState(), attrs, 1); err != nil && !isDamage(err) {
 			return err
 		}
 	}
@@ -115,7 +115,7 @@ func (tx *Tx) readUncounted(from fsapi.Ino) (list []countedInode, next fsapi.Ino
 			}
 			return false, err
 		}
-		attrs, _, err := tx.attrBytes(p.in, "")
+		attrs, _, err := tx.acct.attrBytes(p.in, "")
 		read += attrs
 		list = append(list, countedInode{p.in, attrs})
 		return true, err

@@ -57,7 +57,7 @@ func (c *cachedReads) xattrsOf(entries []fsapi.Dirent, noXattrs []bool) ([][]byt
 			wanted = append(wanted, xattrWanted{entries[i].Ino, &values[i]})
 		}
 	}
-	if err := c.tx.readXattrs(wanted, c.xattr); err != nil {
+	if err := c.readXattrs(wanted); err != nil {
 		return nil, err
 	}
 	for _, w := range wanted {
@@ -82,7 +82,8 @@ const nearInodes = 8
 
 // readXattrs sorts wanted and reads one xattr of each inode. Files created together have nearby numbers, so one scan
 // serves many.
-func (tx *Tx) readXattrs(wanted []xattrWanted, name string) (err error) {
+func (c *cachedReads) readXattrs(wanted []xattrWanted) (err error) {
+	tx, name := c.tx, c.xattr
 	slices.SortFunc(wanted, func(a, b xattrWanted) int { return cmp.Compare(a.ino, b.ino) })
 	for len(wanted) > 0 && err == nil {
 		n := 1
@@ -92,7 +93,7 @@ func (tx *Tx) readXattrs(wanted []xattrWanted, name string) (err error) {
 		if n == 1 {
 			*wanted[0].value, err = tx.storedXattr(wanted[0].ino, name)
 		} else {
-			n, err = tx.scanXattrs(wanted[:n], name)
+			n, err = c.scanXattrs(wanted[:n])
 		}
 		wanted = wanted[n:]
 	}
@@ -101,7 +102,8 @@ func (tx *Tx) readXattrs(wanted []xattrWanted, name string) (err error) {
 
 // scanXattrs reads the xattrs with one scan, and returns how many inodes it completed, at least one. It stops early if
 // it has to skip many other keys.
-func (tx *Tx) scanXattrs(wanted []xattrWanted, name string) (done int, err error) {
+func (c *cachedReads) scanXattrs(wanted []xattrWanted) (done int, err error) {
+	tx, name := c.tx, c.xattr
 	tx.key = xattrKey(tx.key, tx.vol, wanted[0].ino, name)
 	tx.end = append(xattrKey(tx.end, tx.vol, wanted[len(wanted)-1].ino, name), 0)
 	skipped, gaveUp := 0, false

@@ -11,7 +11,7 @@ func (tx *Tx) CloneAsOrphan(in *Inode, newBytes int64, maxExtents int) (*Inode, 
 	if err := tx.checkWritable(); err != nil {
 		return nil, err
 	}
-	if err := tx.checkVolumeQuota(newBytes, 1); err != nil {
+	if err := tx.acct.checkVolumeQuota(newBytes, 1); err != nil {
 		return nil, err
 	}
 	exts, err := tx.Extents(in.Ino, 0, fsapi.MaxFileSize, maxExtents+1)
@@ -31,7 +31,7 @@ func (tx *Tx) CloneAsOrphan(in *Inode, newBytes int64, maxExtents int) (*Inode, 
 		}
 	}
 	clone.Size, clone.Used = in.Size, in.Used
-	tx.addLoaded(clone)
-	tx.chargeVolume(clone.Used, 1)
+	tx.loaded.add(clone)
+	tx.acct.chargeVolume(clone.Used, 1)
 	return clone, tx.disposeUnlinked(clone, KeepOrphan)
 }

@@ -46,24 +46,24 @@ func hasOwnerQuotas(r kv.Reader, vol fsapi.VolumeID) (found bool, err error) {
 // HasOwnerQuotas reports whether any user or group has a quota in the volume.
 func (tx *Tx) HasOwnerQuotas() (bool, error) { return hasOwnerQuotas(tx.r, tx.vol) }
 
-func (tx *Tx) ownerLimit(which byte, o fsapi.Owner) (int64, error) {
-	tx.key = ledgerKey(tx.key, tx.vol, which, ownerID(o))
-	return tx.peek.Counter(tx.key)
+func (a *accountant) ownerLimit(which byte, o fsapi.Owner) (int64, error) {
+	a.key = ledgerKey(a.key, a.vol, which, ownerID(o))
+	return a.r.Counter(a.key)
 }
 
 // OwnerQuota returns the quota (zero if there is none) and usage of a user or group.
 func (tx *Tx) OwnerQuota(o fsapi.Owner) (OwnerQuota, error) {
-	l, err := tx.readLedgerState()
+	l, err := tx.acct.readLedgerState()
 	if err != nil {
 		return OwnerQuota{}, err
 	}
-	return tx.ownerQuota(l, o)
+	return tx.acct.ownerQuota(l, o)
 }
 
-func (tx *Tx) ownerQuota(l ledgerState, o fsapi.Owner) (q OwnerQuota, err error) {
+func (a *accountant) ownerQuota(l ledgerState, o fsapi.Owner) (q OwnerQuota, err error) {
 	q.Owner = o
 	read := func(which byte) int64 {
-		n, readErr := tx.peek.Counter(ledgerKey(nil, tx.vol, which, ownerID(o)))
+		n, readErr := a.r.Counter(ledgerKey(nil, a.vol, which, ownerID(o)))
 		err = cmp.Or(err, readErr)
 		return n
 	}
@@ -84,12 +84,12 @@ func (tx *Tx) OwnerQuotas() (list []OwnerQuota, err error) {
 	if err != nil || len(ids) == 0 {
 		return nil, err
 	}
-	l, err := tx.readLedgerState()
+	l, err := tx.acct.readLedgerState()
 	if err != nil {
 		return nil, err
 	}
 	for _, id := range slices.Sorted(maps.Keys(ids)) {
-		q, err := tx.ownerQuota(l, ownerOf(id))
+		q, err := tx.acct.ownerQuota(l, ownerOf(id))
 		if err != nil {
 			return nil, err
 		}
@@ -126,53 +126,53 @@ type ownerUsage struct {
 	fsapi.Usage
 }
 
-func (b *ledgerChanges) add(o fsapi.Owner, u fsapi.Usage) {
-	for i := range b.owners {
-		if sum := &b.owners[i]; sum.owner == o {
+func (a *accountant) addOwner(o fsapi.Owner, u fsapi.Usage) {
+	for i := range a.owners {
+		if sum := &a.owners[i]; sum.owner == o {
 			sum.Bytes += u.Bytes
 			sum.Inodes += u.Inodes
 			return
 		}
 	}
-	b.owners = append(b.owners, ownerUsage{o, u})
+	a.owners = append(a.owners, ownerUsage{o, u})
 }
 
 // chargeOwners checks and writes the owners' usage at the end of a transaction. It checks the net change, so that
 // replacing a file needs quota only for the difference.
-func (tx *Tx) chargeOwners() error {
-	if tx.accounting.err != nil {
-		return tx.accounting.err
+func (a *accountant) chargeOwners() error {
+	if a.err != nil {
+		return a.err
 	}
-	for _, u := range tx.accounting.owners {
-		if !tx.skipQuotas && !tx.accounting.isExempt(u.owner) {
-			err := cmp.Or(tx.checkOwnerQuota(u.owner, ledgerLimitBytes, ledgerOwnerBytes, u.Bytes),
-				tx.checkOwnerQuota(u.owner, ledgerLimitInodes, ledgerOwnerInodes, u.Inodes))
+	for _, u := range a.owners {
+		if !a.skipQuotas && !a.isExempt(u.owner) {
+			err := cmp.Or(a.checkOwnerQuota(u.owner, ledgerLimitBytes, ledgerOwnerBytes, u.Bytes),
+				a.checkOwnerQuota(u.owner, ledgerLimitInodes, ledgerOwnerInodes, u.Inodes))
 			if err != nil {
 				return err
 			}
 		}
-		tx.addLedger(ledgerOwnerBytes, ownerID(u.owner), u.Bytes)
-		tx.addLedger(ledgerOwnerInodes, ownerID(u.owner), u.Inodes)
+		a.addLedger(ledgerOwnerBytes, ownerID(u.owner), u.Bytes)
+		a.addLedger(ledgerOwnerInodes, ownerID(u.owner), u.Inodes)
 	}
 	return nil
 }
 
-func (b *ledgerChanges) isExempt(o fsapi.Owner) bool {
-	in := b.exempt
+func (a *accountant) isExempt(o fsapi.Owner) bool {
+	in := a.exempt
 	return in != nil && (o == fsapi.Owner{ID: in.Uid} || o == fsapi.Owner{Group: true, ID: in.Gid})
 }
 
 // checkOwnerQuota returns fsapi.Quota if adding more would exceed one of an owner's limits. Concurrent transactions may
 // together exceed it.
-func (tx *Tx) checkOwnerQuota(o fsapi.Owner, limitAt, usedAt byte, more int64) error {
+func (a *accountant) checkOwnerQuota(o fsapi.Owner, limitAt, usedAt byte, more int64) error {
 	if more <= 0 {
 		return nil
 	}
-	limit, err := tx.ownerLimit(limitAt, o)
+	limit, err := a.ownerLimit(limitAt, o)
 	if err != nil || limit == 0 {
 		return err
 	}
-	used, err := tx.ledgerValue(usedAt, ownerID(o))
+	used, err := a.ledgerValue(usedAt, ownerID(o))
 	switch {
 	case err != nil:
 		return err
@@ -181,7 +181,7 @@ func (tx *Tx) checkOwnerQuota(o fsapi.Owner, limitAt, usedAt byte, more int64) e
 	case used+more > limit:
 		return ErrOwnerQuota(o, used, limit, "inodes")
 	case usedAt == ledgerOwnerBytes:
-		tx.s.grants.forOwner(tx.vol, o).Add(more)
+		a.grants.forOwner(a.vol, o).Add(more)
 	}
 	return nil
 }

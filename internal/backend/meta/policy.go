@@ -197,12 +197,12 @@ func (tx *Tx) inheritedPolicy(dir fsapi.Ino) (policy.Policy, error) {
 			if d == 0 {
 				return policy.Policy{}, true
 			}
-			return tx.s.policies.get(tx, tx.foundPolicies, d)
+			return cachedInherited(tx, &tx.s.policies, tx.foundPolicies, d)
 		},
 		derive: func(d fsapi.Ino, above policy.Policy) (policy.Policy, error) {
 			own, err := tx.Policy(d)
 			if own = own.Or(above); err == nil {
-				tx.foundPolicies.put(d, own)
+				tx.foundPolicies.put(dirKey{tx.vol, d, tx.inheritEpoch}, own)
 			}
 			return own, err
 		},

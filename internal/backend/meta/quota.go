@@ -2,6 +2,7 @@ package meta
 
 import (
 	"context"
+	"slices"
 	"strconv"
 
 	"github.com/strakefs/strake/internal/backend/kv"
@@ -86,13 +87,13 @@ func (tx *Tx) SetQuota(dir *Inode, q Quota) error {
 
 // beginQuota initializes the subtree counters of a directory that had no quota.
 func (tx *Tx) beginQuota(dir *Inode) error {
-	sum, attrs, err := tx.sumTree(dir.Ino)
+	sum, attrs, err := tx.acct.sumTree(dir.Ino)
 	if err != nil {
 		return err
 	}
 	setCounter(tx.w, ledgerKey(nil, tx.vol, ledgerTreeAttrs, uint64(dir.Ino)), attrs)
-	tx.setUsage(dir.Ino, usageTreeBytes, sum.Bytes)
-	tx.setUsage(dir.Ino, usageTreeInodes, sum.Inodes)
+	tx.acct.setUsage(dir.Ino, usageTreeBytes, sum.Bytes)
+	tx.acct.setUsage(dir.Ino, usageTreeInodes, sum.Inodes)
 	dir.Flags |= HasQuota
 	tx.touchCtime(dir)
 	tx.putInode(dir)
@@ -100,17 +101,12 @@ func (tx *Tx) beginQuota(dir *Inode) error {
 	return nil
 }
 
-func (tx *Tx) setUsage(dir fsapi.Ino, which byte, n int64) {
-	tx.key = usageKey(tx.key, tx.vol, dir, which)
-	setCounter(tx.w, tx.key, n)
-}
-
 // dropQuota removes a directory's quota; the caller stores the directory.
 func (tx *Tx) dropQuota(dir *Inode) {
 	tx.key = inoKey(tx.key, tabQuota, tx.vol, dir.Ino)
 	tx.w.Delete(tx.key)
-	tx.setUsage(dir.Ino, usageTreeBytes, 0)
-	tx.setUsage(dir.Ino, usageTreeInodes, 0)
+	tx.acct.setUsage(dir.Ino, usageTreeBytes, 0)
+	tx.acct.setUsage(dir.Ino, usageTreeInodes, 0)
 	tx.w.Delete(ledgerKey(nil, tx.vol, ledgerTreeAttrs, uint64(dir.Ino)))
 	dir.Flags &^= HasQuota
 	tx.touchCtime(dir)
@@ -179,4 +175,64 @@ func (s *Store) DropQuotas(ctx context.Context, vol fsapi.VolumeID) error {
 		return nil
 	})
 	return err
+}
+
+// quotaChain returns the quotas at and above a directory, innermost first. A directory cannot be renamed across a quota
+// boundary, so its chain changes only when a quota is set or removed, or when it is restored from the trash. These
+// advance the volume record's epoch, under which chains are cached.
+func (tx *Tx) quotaChain(dir fsapi.Ino) ([]dirQuota, error) {
+	if err := tx.readVolume(); err != nil {
+		return nil, err
+	}
+	if tx.volume.quotas == 0 || dir == 0 {
+		return nil, nil
+	}
+	return inheritedValue[[]dirQuota]{
+		cached: func(d fsapi.Ino) ([]dirQuota, bool) {
+			key := dirKey{tx.vol, d, tx.volume.epoch}
+			if list, ok := tx.foundChains[key]; ok || d <= fsapi.RootIno {
+				return list, true
+			}
+			return tx.s.quotaChains.get(key)
+		},
+		derive: func(d fsapi.Ino, list []dirQuota) ([]dirQuota, error) {
+			q, ok, err := tx.ownQuota(d)
+			if err != nil {
+				return nil, err
+			}
+			if ok {
+				list = append([]dirQuota{{d, q}}, list...)
+			}
+			tx.foundChains.put(dirKey{tx.vol, d, tx.volume.epoch}, list)
+			return list, nil
+		},
+	}.resolve(tx, dir)
+}
+
+// crossesQuota reports whether two directories are under different quotas.
+func (tx *Tx) crossesQuota(from, to fsapi.Ino) (bool, error) {
+	a, err := tx.quotaChain(from)
+	if err != nil {
+		return false, err
+	}
+	b, err := tx.quotaChain(to)
+	return err == nil && !slices.Equal(a, b), err
+}
+
+// Usage returns the usage of the tree below dir, or of the whole volume for RootIno. It takes constant time for the
+// root and for a directory with a quota, and otherwise walks the subdirectories.
+func (tx *Tx) Usage(dir fsapi.Ino) (fsapi.Usage, error) {
+	if dir == fsapi.RootIno {
+		return tx.acct.treeUsage(0)
+	}
+	_, ok, err := tx.ownQuota(dir)
+	if err != nil {
+		return fsapi.Usage{}, err
+	}
+	if ok {
+		return tx.acct.treeUsage(dir)
+	}
+	u, attrs, err := tx.acct.sumTree(dir)
+	u.Bytes += attrs
+	return u, err
 }

@@ -71,12 +71,8 @@ func (s *Store) reclaimAll(ctx context.Context, vol fsapi.VolumeID) error {
 
 // Receive applies replicated entries. It returns fsapi.Conflict if an extent's chunk has not been recorded, earlier or
 // in this transaction.
-func (tx *Tx) Receive(list []Entry) error { return tx.receiveAll(list, false) }
-
-// ReceiveWithTrash is like Receive for a stream made with Between.Trash. The volume's trash then mirrors the sender's.
-func (tx *Tx) ReceiveWithTrash(list []Entry) error { return tx.receiveAll(list, true) }
-
-func (tx *Tx) receiveAll(list []Entry, trash bool) error {
+// trash is the stream's Between.Trash; with it, the volume's trash mirrors the sender's.
+func (tx *Tx) Receive(list []Entry, trash bool) error {
 	if err := tx.checkWritable(); err != nil {
 		return err
 	}
@@ -140,15 +136,6 @@ func (tx *Tx) receiveEntry(e *Entry, trash bool) error {
 	return nil
 }
 
-// chargeReceived adds (n = 1) or subtracts (n = -1) an inode in the usage of the volume and of dir.
-func (tx *Tx) chargeReceived(dir fsapi.Ino, used, n int64) {
-	tx.chargeVolume(n*used, n)
-	if dir != 0 {
-		tx.addUsage(dir, usageBytes, n*used)
-		tx.addUsage(dir, usageInodes, n)
-	}
-}
-
 func (tx *Tx) receiveDentry(k, old, v []byte) error {
 	dir := keyIno(k)
 	var named fsapi.Ino
@@ -160,7 +147,7 @@ func (tx *Tx) receiveDentry(k, old, v []byte) error {
 		}
 		named, retired = e.Ino, e.cookie
 		if e.embedded {
-			tx.chargeReceived(dir, e.Used, -1)
+			tx.acct.chargeReceived(dir, e.Used, -1)
 		}
 	}
 	if v != nil {
@@ -180,7 +167,7 @@ func (tx *Tx) receiveDentry(k, old, v []byte) error {
 			if e.flags, err = tx.withLocalFlags(e.Ino, e.flags); err != nil {
 				return err
 			}
-			tx.chargeReceived(dir, e.Used, 1)
+			tx.acct.chargeReceived(dir, e.Used, 1)
 			v = appendDentry(nil, e.inode(dir, string(k[inoKeyLen:])))
 		}
 	}
@@ -243,7 +230,7 @@ func (tx *Tx) receiveInode(k, old, v []byte, trash bool) error {
 			dir, is.in.Flags = 0, is.in.Flags|Trashed
 			tx.w.Put(trashKey(nil, tx.vol, is.in.deleted, ino), nil) // the next entry says how it was removed
 		}
-		tx.chargeReceived(dir, is.in.Used, 1)
+		tx.acct.chargeReceived(dir, is.in.Used, 1)
 		v = appendInode(nil, is.in)
 	}
 	tx.w.Put(k, v)
@@ -256,7 +243,7 @@ func (tx *Tx) unaccountStandalone(was *Inode) {
 	if was.Nlink == 0 {
 		dir = 0
 	}
-	tx.chargeReceived(dir, was.Used, -1)
+	tx.acct.chargeReceived(dir, was.Used, -1)
 	switch {
 	case was.Flags&Orphan != 0:
 		tx.w.Delete(inoKey(nil, tabOrphan, tx.vol, was.Ino))
@@ -268,7 +255,7 @@ func (tx *Tx) unaccountStandalone(was *Inode) {
 // receiveInodeDeletion deletes an inode and queues its extents and xattrs for Reclaim.
 func (tx *Tx) receiveInodeDeletion(k []byte, ino fsapi.Ino) error {
 	tx.w.Delete(k)
-	tx.dropLoaded(ino)
+	tx.loaded.remove(ino)
 	if tx.volume.policies > 0 {
 		own := inoKey(nil, tabPolicy, tx.vol, ino)
 		_, ok, err := tx.r.Get(own)
@@ -309,8 +296,8 @@ func (tx *Tx) receiveDirDeletion(ino fsapi.Ino) error {
 	if err != nil || exists {
 		return err
 	}
-	tx.setUsage(ino, usageBytes, 0)
-	tx.setUsage(ino, usageInodes, 0)
+	tx.acct.setUsage(ino, usageBytes, 0)
+	tx.acct.setUsage(ino, usageInodes, 0)
 	return nil
 }
 

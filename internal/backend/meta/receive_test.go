@@ -68,7 +68,7 @@ func (s *sites) apply(f *fixture, list []Entry) {
 		if err := tx.Record(&st); err != nil {
 			return err
 		}
-		return tx.Receive(list)
+		return tx.Receive(list, false)
 	}); err != nil {
 		s.t.Fatal(err)
 	}
@@ -264,7 +264,7 @@ func TestRetentionTravels(t *testing.T) {
 	if err := b.s.SkipNumbers(ctx, b.vol, 1000); err != nil {
 		t.Fatal(err)
 	}
-	b.do(func(tx *Tx) error { return tx.Receive(list) })
+	b.do(func(tx *Tx) error { return tx.Receive(list, false) })
 	if err := b.remove(fsapi.RootIno, "held", KeepNone); fsapi.KindOf(err) != fsapi.Immutable {
 		t.Fatalf("a file under retention at its site can be removed at the other: %v", err)
 	}

@@ -266,7 +266,7 @@ func (c *copyCheck) checkChunk(chunk *fsapi.Chunk) (err error) {
 		return err
 	}
 	enough := fsapi.Covers(have, c.want)
-	if guards := &tx.state.guards; enough && guards.open.Load() && tx.findNewChunk(&chunk.ID) == nil {
+	if guards := &tx.state.guards; enough && guards.open.Load() && tx.newChunks.find(&chunk.ID) == nil {
 		enough = guards.rely(nil, loc, c.want)
 	}
 	switch {

@@ -28,7 +28,7 @@ func TestReceivedContentIsRechecked(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				b.do(func(tx *Tx) error { return cmp.Or(tx.Record(stored), tx.Receive(list)) })
+				b.do(func(tx *Tx) error { return cmp.Or(tx.Record(stored), tx.Receive(list, false)) })
 			}
 			send("first", &fsapi.Stored{})
 			if ino, ok := map[string]fsapi.Ino{"/": fsapi.RootIno, "dir": dir}[c.at]; ok {

@@ -95,7 +95,7 @@ func (s *Store) Holders(ctx context.Context, vol fsapi.VolumeID, ids []fsapi.Chu
 			found[c.ID] = &Referrers{ChunkRefs: c}
 		}
 	}
-	tx := &Tx{s: s}
+	tx := newTx(s)
 	var file FileReferrer
 	err = scanAll(ctx, snap, volKey(nil, tabExtent, vol), func(k, v []byte) error {
 		e, err := decodeExtent(k, v)

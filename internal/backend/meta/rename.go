@@ -133,7 +133,7 @@ func (tx *Tx) checkMoveQuota(from, in, to *Inode) error {
 	if crosses, err := tx.crossesQuota(from.Ino, to.Ino); !crosses {
 		return err
 	}
-	return tx.checkEntryQuota(to.Ino, in)
+	return tx.acct.checkEntryQuota(to.Ino, in)
 }
 
 // moveName writes the new dentry and moves the indexes and usage. The caller removes the old dentry and stores both
@@ -167,8 +167,8 @@ func (tx *Tx) moveName(from *Inode, fromName string, in, to *Inode, toName strin
 	if !primary || from == to {
 		return nil
 	}
-	if err := tx.chargeDir(from.Ino, -in.Used, -1); err != nil {
+	if err := tx.acct.chargeDir(from.Ino, -in.Used, -1); err != nil {
 		return err
 	}
-	return tx.chargeDir(to.Ino, in.Used, 1)
+	return tx.acct.chargeDir(to.Ino, in.Used, 1)
 }

@@ -94,8 +94,8 @@ func TestRenameOfLargeTreeStaysCheap(t *testing.T) {
 	check := func(name string) (keys int, err error) {
 		err = f.try(func(tx *Tx) error {
 			c := &countingTx{Tx: tx.w}
-			tx.w = c
-			defer func() { keys, tx.w = c.keys, c.Tx }()
+			tx.peeker.w = c
+			defer func() { keys, tx.peeker.w = c.keys, c.Tx }()
 			return tx.MutableBelow(dirs[name])
 		})
 		return keys, err

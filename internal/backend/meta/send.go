@@ -15,7 +15,7 @@ type Between struct {
 	From fsapi.SnapshotID
 	// To is the snapshot to send. It may be older than From.
 	To fsapi.SnapshotID
-	// Trash also replicates the trash. The receiver must use Tx.ReceiveWithTrash.
+	// Trash also replicates the trash. The receiver must pass it to Tx.Receive.
 	Trash bool
 }
 
@@ -42,7 +42,7 @@ func (s *Store) Entries(ctx context.Context, vol fsapi.VolumeID, between Between
 	}
 	w := &entryWalk{ctx: ctx, vol: vol, maxBytes: maxBytes, live: snap}
 	state := func(id fsapi.SnapshotID) (*Tx, error) {
-		tx := &Tx{s: s}
+		tx := newTx(s)
 		return tx, tx.beginAt(rec, id, snap)
 	}
 	if w.new.tx, err = state(between.To); err != nil {
@@ -269,7 +269,7 @@ func (w *entryWalk) addRelinkedOrDeleted(k []byte, at *scanCursor) error {
 	case is:
 		return nil
 	}
-	w.old.tx.loaded, w.old.tx.loadedMap = nil, nil
+	w.old.tx.loaded.reset()
 	in, err := w.old.tx.Inode(ino)
 	if fsapi.KindOf(err) == fsapi.Corrupt {
 		// A snapshot of an interrupted replication pass may have a dangling inode pointer. The entry is harmless if the

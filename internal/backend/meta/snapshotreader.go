@@ -187,7 +187,7 @@ func (tx *Tx) At(id fsapi.SnapshotID) (*Tx, error) {
 	if err := tx.readVolume(); err != nil {
 		return nil, err
 	}
-	old := &Tx{s: tx.s}
+	old := newTx(tx.s)
 	return old, old.beginAt(tx.volume, id, tx.peek)
 }
 

@@ -30,10 +30,10 @@ type Store struct {
 	marks        markCache
 	full         func() error // Options.Full
 	grants       grantCounters
-	quotaChains  quotaChainCache                    // quotas above directories
+	quotaChains  dirCache[[]dirQuota]               // quotas above directories
 	depths       dirCache[int]                      // of directories
 	policies     dirCache[policy.Policy]            // policies of directories
-	inheritEpoch atomic.Int64                       // advances when an inherited policy or a depth may have changed
+	inheritEpoch atomic.Uint64                      // advances when an inherited policy or a depth may have changed
 	onPlaced     atomic.Pointer[func(PlacedChange)] // see WatchPlaced
 
 	defaultVolume string // Options.DefaultVolume
@@ -81,7 +81,7 @@ func newStore(e kv.Engine, o Options) *Store {
 	if !o.After.IsZero() {
 		s.lastTime.Store(o.After.UnixNano())
 	}
-	s.txs.New = func() any { return &Tx{s: s} }
+	s.txs.New = func() any { return newTx(s) }
 	return s
 }
 
@@ -197,7 +197,7 @@ func (tx *Tx) runAttempt(v *volumeState, w kv.Tx, fn func(tx *Tx) error) error {
 	case err != nil:
 		return err
 	}
-	if err := tx.chargeOwners(); err != nil {
+	if err := tx.acct.chargeOwners(); err != nil {
 		return err
 	}
 	if err := tx.finish(); err != nil {

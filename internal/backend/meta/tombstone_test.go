@@ -98,6 +98,6 @@ func TestReceivedRemovalLeavesTombstone(t *testing.T) {
 	f := newFixture(t)
 	ino := f.make(fsapi.RootIno, "name", fsapi.TypeRegular)
 	key := append(be64([]byte{tabDentry}, uint64(fsapi.RootIno)), "name"...)
-	f.do(func(tx *Tx) error { return tx.Receive([]Entry{{Key: key}}) })
+	f.do(func(tx *Tx) error { return tx.Receive([]Entry{{Key: key}}, false) })
 	wantName(f, uint64(ino), "name")
 }

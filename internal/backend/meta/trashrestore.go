@@ -1,12 +1,12 @@
 package meta
 
 import (
-	"bytes"
 	"cmp"
 	"math"
 	"slices"
 	"time"
 
+	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -37,7 +37,7 @@ func (b *TrashIterator) Next(tx *Tx, limit int) ([]TrashEntry, error) {
 			return nil, err
 		}
 		b.end = min(b.end, high+1)
-		raw, all, err := tx.trashBetween(max(low, b.end-b.width), b.end, limit)
+		raw, all, err := trashBetween(tx.peek, tx.vol, max(low, b.end-b.width), b.end, limit)
 		if err != nil {
 			return nil, err
 		}
@@ -46,7 +46,7 @@ func (b *TrashIterator) Next(tx *Tx, limit int) ([]TrashEntry, error) {
 			continue
 		}
 		if !all {
-			if raw, _, err = tx.trashBetween(b.end-1, b.end, math.MaxInt); err != nil {
+			if raw, _, err = trashBetween(tx.peek, tx.vol, b.end-1, b.end, math.MaxInt); err != nil {
 				return nil, err
 			}
 		}
@@ -78,7 +78,7 @@ func (tx *Tx) trashSpan(end int64) (low, high int64, err error) {
 	}
 	// Removals are dated in the future only if the clock was set back.
 	if now := tx.s.now().UnixNano(); high > now {
-		later, _, err := tx.trashBetween(now+1, end, 1)
+		later, _, err := trashBetween(tx.peek, tx.vol, now+1, end, 1)
 		if err != nil {
 			return 0, 0, err
 		}
@@ -90,8 +90,9 @@ func (tx *Tx) trashSpan(end int64) (low, high int64, err error) {
 }
 
 // trashBetween returns the removals in the time range [from, to). If there are more than limit, it stops and all is false.
-func (tx *Tx) trashBetween(from, to int64, limit int) (list []TrashEntry, all bool, err error) {
-	err = tx.trashRange(tabTrash, from, to, func(k, v []byte) (bool, error) {
+func trashBetween(r kv.Reader, vol fsapi.VolumeID, from, to int64, limit int) (list []TrashEntry, all bool, err error) {
+	at := func(tab byte, nanos int64) []byte { return be64(volKey(nil, tab, vol), uint64(nanos)) }
+	err = r.Scan(at(tabTrash, from), at(tabTrash, to), func(k, v []byte) (bool, error) {
 		if len(k) != trashKeyLen {
 			return false, corrupt(k, "bad key")
 		}
@@ -106,17 +107,12 @@ func (tx *Tx) trashBetween(from, to int64, limit int) (list []TrashEntry, all bo
 	if err != nil || len(list) > limit {
 		return list, false, err
 	}
-	err = tx.trashRange(tabUnlinked, from, to, func(k, v []byte) (bool, error) {
+	err = r.Scan(at(tabUnlinked, from), at(tabUnlinked, to), func(k, v []byte) (bool, error) {
 		e, err := decodeUnlinked(k, v)
 		list = append(list, e)
 		return len(list) <= limit, err
 	})
 	return list, len(list) <= limit, err
-}
-
-func (tx *Tx) trashRange(tab byte, from, to int64, fn func(k, v []byte) (bool, error)) error {
-	low := volKey(nil, tab, tx.vol)
-	return tx.peek.Scan(be64(bytes.Clone(low), uint64(from)), be64(low, uint64(to)), fn)
 }
 
 // fillTrash completes entries from their inodes, drops stale ones, and sorts the rest newest first.

@@ -37,38 +37,39 @@ type Tx struct {
 	exclusive     bool         // holds the volume lock exclusively
 	needExclusive bool         // changes the volume's record
 
-	loaded    []*Inode             // inodes read or created, up to fewInodes
-	loadedMap map[fsapi.Ino]*Inode // replaces loaded beyond that
-	absent    missingName          // a name known not to exist, from the last failed Lookup
+	loaded inodeSet
+	absent missingName // a name known not to exist, from the last failed Lookup
 
-	accounting ledgerChanges
+	acct accountant
 
-	changes    []fsapi.Change
-	placed     []PlacedChange // segments recorded in this transaction
-	newChunks  []newChunk     // chunks recorded in this transaction
-	newChunkAt int            // index of the last hit in newChunks
+	changes   []fsapi.Change
+	placed    []PlacedChange // segments recorded in this transaction
+	newChunks newChunks
 
 	lastMarked Region // saves looking at the same FragmentMark for each extent
 
 	// For the caches of Store; published when the transaction has committed.
 	written            []Inode // inodes as they were stored
-	foundChains        map[chainKey][]dirQuota
+	foundChains        dirMemo[[]dirQuota]
 	foundPolicies      dirMemo[policy.Policy]
 	foundDepths        dirMemo[int]
-	extentEnds         []txExtentEnd
+	extentEnds         txExtentEnds
 	marked             []FragmentMark
 	changesInheritance bool // bypasses the shared policy and depth caches
 	memoValid          bool // the memos were emptied at the last such change
 	anyDepth           bool // see AnyDepth
 	moveRetained       bool // see MoveRetained
-	skipQuotas         bool // see SkipQuotas
-	inheritEpoch       int64
+	inheritEpoch       uint64
 
 	key, end, val []byte // scratch
 	extentBuf     []fsapi.Extent
 }
 
-const fewInodes = 12
+func newTx(s *Store) *Tx {
+	tx := &Tx{s: s}
+	tx.acct = accountant{volume: &tx.volume, quotaChain: tx.quotaChain, full: s.Full, grants: &s.grants}
+	return tx
+}
 
 // begin resets tx for one attempt.
 func (tx *Tx) begin(vol fsapi.VolumeID, r kv.Reader, w kv.Tx) {
@@ -80,20 +81,19 @@ func (tx *Tx) begin(vol fsapi.VolumeID, r kv.Reader, w kv.Tx) {
 	tx.now, tx.door, tx.user = time.Time{}, "", 0
 	tx.call, tx.result = fsapi.Call{}, 0
 	tx.volume, tx.haveVolume, tx.numbers, tx.state = volumeRecord{}, false, nil, nil
-	clear(tx.loaded)
-	tx.loaded, tx.loadedMap, tx.absent = tx.loaded[:0], nil, missingName{}
+	tx.loaded.reset()
+	tx.absent = missingName{}
 	clear(tx.placed)
 	tx.placed = tx.placed[:0]
 	clear(tx.changes)
-	tx.changes, tx.newChunks, tx.newChunkAt = tx.changes[:0], tx.newChunks[:0], 0
+	tx.changes, tx.newChunks = tx.changes[:0], newChunks{list: tx.newChunks.list[:0]}
 	clear(tx.written)
 	tx.written = tx.written[:0]
 	tx.foundChains, tx.foundPolicies, tx.foundDepths, tx.extentEnds = nil, nil, nil, tx.extentEnds[:0]
 	tx.memoValid, tx.anyDepth = false, false
 	tx.changesInheritance, tx.moveRetained, tx.inheritEpoch = false, false, tx.s.inheritEpoch.Load()
-	tx.skipQuotas = false
 	tx.lastMarked, tx.marked = Region{}, tx.marked[:0]
-	tx.accounting = ledgerChanges{owners: tx.accounting.owners[:0]}
+	tx.acct.begin(vol, tx.peek, w)
 	clear(tx.extentBuf)
 	tx.extentBuf = tx.extentBuf[:0]
 }
@@ -111,11 +111,13 @@ func (tx *Tx) finish() error {
 func (tx *Tx) publish(seq kv.Seq) {
 	if tx.changesInheritance {
 		tx.s.inheritEpoch.Add(1)
+	} else {
+		epoch := tx.s.inheritEpoch.Load()
+		tx.s.policies.publish(tx.foundPolicies, epoch)
+		tx.s.depths.publish(tx.foundDepths, epoch)
 	}
-	tx.publishChains()
-	tx.s.policies.publish(tx, tx.foundPolicies)
-	tx.s.depths.publish(tx, tx.foundDepths)
-	tx.publishExtentEnds()
+	tx.s.quotaChains.publish(tx.foundChains, tx.volume.epoch)
+	tx.extentEnds.publish(&tx.s.extentEnds, tx.vol)
 	tx.s.marks.add(tx.marked)
 	tx.publishInodes(seq)
 	tx.publishRequest()
@@ -153,48 +155,9 @@ func (tx *Tx) checkWritable() error {
 	return nil
 }
 
-// findLoaded returns the inode if this transaction has already loaded it, or nil.
-func (tx *Tx) findLoaded(ino fsapi.Ino) *Inode {
-	if tx.loadedMap != nil {
-		return tx.loadedMap[ino]
-	}
-	for _, in := range tx.loaded {
-		if in.Ino == ino {
-			return in
-		}
-	}
-	return nil
-}
-
-func (tx *Tx) addLoaded(in *Inode) {
-	switch {
-	case tx.loadedMap != nil:
-		tx.loadedMap[in.Ino] = in
-	case len(tx.loaded) < fewInodes:
-		tx.loaded = append(tx.loaded, in)
-	default:
-		tx.loadedMap = make(map[fsapi.Ino]*Inode, 4*fewInodes)
-		for _, f := range tx.loaded {
-			tx.loadedMap[f.Ino] = f
-		}
-		tx.loadedMap[in.Ino] = in
-	}
-}
-
-func (tx *Tx) dropLoaded(ino fsapi.Ino) {
-	delete(tx.loadedMap, ino)
-	for i, in := range tx.loaded {
-		if in.Ino == ino {
-			tx.loaded[i] = tx.loaded[len(tx.loaded)-1]
-			tx.loaded = tx.loaded[:len(tx.loaded)-1]
-			return
-		}
-	}
-}
-
 // newReadTx returns a read-only Tx on r. A Tx holds every inode that it loads, so long scans use one per file.
 func (s *Store) newReadTx(vol fsapi.VolumeID, r kv.Reader) *Tx {
-	tx := &Tx{s: s}
+	tx := newTx(s)
 	tx.begin(vol, r, nil)
 	return tx
 }

@@ -74,7 +74,7 @@ func (tx *Tx) dropName(dir *Inode, name string, in *Inode, keep Keep) error {
 		}
 		return tx.dropLink(dir.Ino, name, in)
 	}
-	if err := tx.chargeDir(in.Parent, -in.Used, -1); err != nil {
+	if err := tx.acct.chargeDir(in.Parent, -in.Used, -1); err != nil {
 		return err
 	}
 	return tx.disposeUnlinked(in, keep)
@@ -89,12 +89,12 @@ func (tx *Tx) dropDir(dir, in *Inode, keep Keep) error {
 	if !empty {
 		return fsapi.Errorf(fsapi.NotEmpty, "directory %d is not empty", in.Ino)
 	}
-	if err := tx.chargeDir(dir.Ino, 0, -1); err != nil {
+	if err := tx.acct.chargeDir(dir.Ino, 0, -1); err != nil {
 		return err
 	}
 	tx.dropSubdir(dir, in)
-	tx.setUsage(in.Ino, usageBytes, 0)
-	tx.setUsage(in.Ino, usageInodes, 0)
+	tx.acct.setUsage(in.Ino, usageBytes, 0)
+	tx.acct.setUsage(in.Ino, usageInodes, 0)
 	if in.Flags&HasQuota != 0 {
 		tx.dropQuota(in)
 	}
@@ -121,10 +121,10 @@ func (tx *Tx) dropLink(dir fsapi.Ino, name string, in *Inode) error {
 		return err
 	}
 	if other != was {
-		if err := tx.chargeDir(was, -in.Used, -1); err != nil {
+		if err := tx.acct.chargeDir(was, -in.Used, -1); err != nil {
 			return err
 		}
-		if err := tx.chargeDir(other, in.Used, 1); err != nil {
+		if err := tx.acct.chargeDir(other, in.Used, 1); err != nil {
 			return err
 		}
 	}
@@ -198,8 +198,8 @@ func (tx *Tx) releaseInode(in *Inode) error {
 		tx.key = inoKey(tx.key, tabReclaim, tx.vol, in.Ino)
 		tx.w.Put(tx.key, nil)
 	}
-	tx.chargeVolume(-in.Used, -1)
-	tx.accountInode(in, accountedState{})
-	tx.dropLoaded(in.Ino)
+	tx.acct.chargeVolume(-in.Used, -1)
+	tx.acct.accountInode(in, accountedState{})
+	tx.loaded.remove(in.Ino)
 	return nil
 }

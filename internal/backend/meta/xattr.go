@@ -77,7 +77,7 @@ func (tx *Tx) checkXattr(name string, value []byte) error {
 }
 
 func (tx *Tx) putXattr(in *Inode, name string, value []byte, bounded bool) error {
-	was, old, err := tx.attrBytes(in, name)
+	was, old, err := tx.acct.attrBytes(in, name)
 	if err != nil {
 		return err
 	}
@@ -85,10 +85,10 @@ func (tx *Tx) putXattr(in *Inode, name string, value []byte, bounded bool) error
 	if bounded && now > was && now > fsapi.MaxXattrTotal {
 		return fsapi.Errorf(fsapi.NoSpace, "inode %d has %d bytes of extended attributes, and the limit is %d: remove some first", in.Ino, was, fsapi.MaxXattrTotal)
 	}
-	if err := tx.checkGrowthQuota(in, attrCharge(now, in.Used)-attrCharge(was, in.Used)); err != nil {
+	if err := tx.acct.checkGrowthQuota(in, attrCharge(now, in.Used)-attrCharge(was, in.Used)); err != nil {
 		return err
 	}
-	if err := tx.accountAttrs(in, was, now); err != nil {
+	if err := tx.acct.accountAttrs(in, was, now); err != nil {
 		return err
 	}
 	tx.key = xattrKey(tx.key, tx.vol, in.Ino, name)
@@ -125,9 +125,9 @@ func (tx *Tx) RemoveXattr(in *Inode, name string) error {
 	if !ok {
 		return errNoXattr(in.Ino, name)
 	}
-	was, old, err := tx.attrBytes(in, name)
+	was, old, err := tx.acct.attrBytes(in, name)
 	if err == nil {
-		err = tx.accountAttrs(in, was, was-old)
+		err = tx.acct.accountAttrs(in, was, was-old)
 	}
 	if err != nil {
 		return err

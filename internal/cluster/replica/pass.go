@@ -360,10 +360,7 @@ func (f *Follower) commitEntries(ctx context.Context, stored *fsapi.Stored, list
 				return err
 			}
 		}
-		if f.state.History {
-			return tx.ReceiveWithTrash(list)
-		}
-		return tx.Receive(list)
+		return tx.Receive(list, f.state.History)
 	})
 	if err != nil || f.touched == nil {
 		return err
