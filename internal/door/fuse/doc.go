@@ -47,5 +47,5 @@
 //
 // None is held while calling vfs or the kernel, but dirHandle.mu, which makes
 // readers of one open directory take turns, raw.scanning and raw.syncing. invalidator.mu,
-// raw.locks and table.mu are leaves, but for absent.mu below invalidator.mu.
+// raw.locks, renameLog.mu and table.mu are leaves, but for absent.mu below invalidator.mu.
 package fuse

@@ -88,6 +88,10 @@ func (r *raw) Rename(_ <-chan struct{}, in *fuse.RenameIn, from, to string) fuse
 	err := r.fs.Rename(r.patient(h), r.creds.of(h), ino(h), from, toDir, to, flags)
 	if err == nil {
 		r.inval.absent.drop(toDir, to)
+		r.inval.renames.add(entry{ino(h), from}, entry{toDir, to})
+		if flags&vfs.RenameExchange != 0 {
+			r.inval.renames.add(entry{toDir, to}, entry{ino(h), from})
+		}
 	}
 	return r.published("rename", h, toDir, err)
 }

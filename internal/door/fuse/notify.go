@@ -70,14 +70,15 @@ type entry struct {
 // drops is a set of things to invalidate. names maps to the directory that was
 // removed, or to 0.
 type drops struct {
-	inodes map[fsapi.Ino]span
-	names  map[entry]fsapi.Ino
-	doors  []string // that changed something which the kernel may know
-	all    bool     // some were lost (K3)
+	inodes  map[fsapi.Ino]span
+	names   map[entry]fsapi.Ino
+	rebound map[entry]bool // those of names that now lead to another file: see renameLog
+	doors   []string       // that changed something which the kernel may know
+	all     bool           // some were lost (K3)
 }
 
 func newDrops() drops {
-	return drops{inodes: map[fsapi.Ino]span{}, names: map[entry]fsapi.Ino{}}
+	return drops{inodes: map[fsapi.Ino]span{}, names: map[entry]fsapi.Ino{}, rebound: map[entry]bool{}}
 }
 
 func (d *drops) size() int { return len(d.inodes) + len(d.names) }
@@ -98,6 +99,9 @@ func (d *drops) name(dir fsapi.Ino, name string, removedDir fsapi.Ino) {
 
 // add takes in what c changed.
 func (d *drops) add(c *fsapi.Change) {
+	if (c.Kind == fsapi.ChangeCreate || c.Kind == fsapi.ChangeRename) && c.Type != fsapi.TypeDirectory {
+		d.rebound[entry{c.Dir, c.Name}] = true
+	}
 	switch c.Kind {
 	case fsapi.ChangeContent:
 		s := span{c.Off, toEnd}
@@ -127,14 +131,15 @@ func (d *drops) add(c *fsapi.Change) {
 // invalidator collects what other doors changed and tells the kernel, from a
 // goroutine of its own. Safe for concurrent use.
 type invalidator struct {
-	k      kernel
-	door   string // ours: the kernel knows already
-	max    int    // bound of drops waiting
-	after  func(time.Duration) <-chan time.Time
-	now    func() time.Time
-	open   func() []fsapi.Ino // the files that are open
-	past   *history
-	absent absent
+	k       kernel
+	door    string // ours: the kernel knows already
+	max     int    // bound of drops waiting
+	after   func(time.Duration) <-chan time.Time
+	now     func() time.Time
+	open    func() []fsapi.Ino // the files that are open
+	past    *history
+	absent  absent
+	renames renameLog
 
 	// replying counts the replies under way that the kernel will cache.
 	replying atomic.Int64
@@ -271,6 +276,9 @@ func (v *invalidator) deliver() (repeat bool) {
 	}
 	for e, child := range v.sending.names {
 		v.sendName(e, child)
+		if v.sending.rebound[e] {
+			v.followRenames(e)
+		}
 	}
 
 	v.mu.Lock()
