@@ -98,24 +98,7 @@ func Begin(ctx context.Context, o Options, state State, source Source) (*Followe
 	if err := o.Meta.DeleteSetting(ctx, handOverSetting(vol)); err != nil {
 		return f, err
 	}
-	return f, o.FS.ServeSnapshot(ctx, f.shownSnapshot(), nil)
-}
-
-// shownSnapshot returns the snapshot that readers see, or 0 for the still empty live tree.
-func (f *Follower) shownSnapshot() fsapi.SnapshotID {
-	if last := f.state.lastSyncPoint(); last.Snapshot != 0 {
-		return last.Snapshot
-	}
-	if f.state.Rollback != nil {
-		return f.state.Rollback.From
-	}
-	return f.state.Start
-}
-
-// ShownSnapshot returns the snapshot that readers of the replica see.
-func (s *State) ShownSnapshot() fsapi.SnapshotID {
-	f := Follower{state: *s}
-	return f.shownSnapshot()
+	return f, o.FS.ServeSnapshot(ctx, f.state.ShownSnapshot(), nil)
 }
 
 // State returns the current state, and the error that stalls replication, if any.

@@ -288,7 +288,7 @@ func (s *Origin) deleteSnapshots(ctx context.Context, names, keep []string) erro
 	return nil
 }
 
-// Forget implements Source.
+// Forget deletes a replica's record and sync points.
 func (s *Origin) Forget(ctx context.Context, replica string) error {
 	s.syncPointMu.Lock()
 	defer s.syncPointMu.Unlock()
@@ -491,7 +491,8 @@ func (s *Origin) FrozenAt(ctx context.Context, replica, syncPoint string) (bool,
 
 func handOverSetting(vol fsapi.VolumeID) string { return fmt.Sprintf("handed-over/%d", vol) }
 
-// Freeze implements Source.
+// Freeze flushes the volume and makes it read-only, so that the replica can take over. With undo it makes the volume
+// writable again.
 func (s *Origin) Freeze(ctx context.Context, replica string, undo bool) error {
 	if err := checkReplicaName(replica); err != nil {
 		return err

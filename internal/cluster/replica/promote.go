@@ -274,6 +274,7 @@ func (f *Follower) Promote(ctx context.Context) (LocalSyncPoint, error) {
 	if err := putStandby(ctx, f.o.Meta, &sb); err != nil {
 		return last, err
 	}
+	ctx = context.WithoutCancel(ctx) // cancellation must not leave it half done
 	for dir, q := range f.state.Quotas {
 		_, err := f.o.Meta.Update(ctx, f.state.Volume, kv.UpdateOptions{}, func(tx *meta.Tx) error {
 			in, err := tx.Inode(dir)
@@ -282,14 +283,10 @@ func (f *Follower) Promote(ctx context.Context) (LocalSyncPoint, error) {
 			}
 			return tx.SetQuota(in, q)
 		})
-		if ctx.Err() != nil {
-			return last, err
-		}
 		if err != nil && !errors.Is(err, fsapi.Stale) {
 			f.o.Log.Warn("the quota of a directory could not be set again", "inode", dir, "err", err)
 		}
 	}
-	ctx = context.WithoutCancel(ctx) // cancellation must not leave it half done
 	for _, name := range []string{handOverSetting(f.state.Volume), stateSetting(f.state.Volume)} {
 		if err := f.o.Meta.DeleteSetting(ctx, name); err != nil {
 			return last, err

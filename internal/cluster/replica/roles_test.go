@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"context"
 	"encoding/json"
 	"math"
 	"math/rand/v2"
@@ -68,6 +69,19 @@ func TestAnotherVolumeHasTheName(t *testing.T) {
 	b.same(a.look(moment.Name), b.look(""))
 }
 
+// cancelledWhen is a context that counts as cancelled while a condition holds.
+type cancelledWhen struct {
+	context.Context
+	holds func() bool
+}
+
+func (c cancelledWhen) Err() error {
+	if c.holds() {
+		return context.Canceled
+	}
+	return nil
+}
+
 func TestQuotasComeBack(t *testing.T) {
 	a, b := newSite(t, "a"), newSite(t, "b")
 	dir, err := a.fs.Mknod(t.Context(), fsapi.Root, fsapi.RootIno, "dir", vfs.NewNode{Type: fsapi.TypeDirectory, Mode: 0o755})
@@ -80,8 +94,14 @@ func TestQuotasComeBack(t *testing.T) {
 	b.ok(err)
 	f = a.follows(b.origin)
 	a.arrive(f)
-	_, err = f.Promote(t.Context())
-	a.ok(err)
+	// The caller hangs up just when the quota is back. A promotion that reports success must be complete.
+	_, err = f.Promote(cancelledWhen{t.Context(), func() bool {
+		all, _ := a.meta.Quotas(t.Context(), a.vol)
+		return len(all) > 0
+	}})
+	if a.ok(err); a.fs.Frozen() {
+		t.Error("the promoted volume is read-only")
+	}
 	all, err := a.meta.Quotas(t.Context(), a.vol)
 	a.ok(err)
 	if len(all) != 1 || all[dir.Ino] != want {

@@ -24,11 +24,6 @@ type Source interface {
 	Chunks(ctx context.Context, ids []fsapi.ChunkID, fn func(data []byte) error) error
 	// Changed is a long poll: it blocks until the volume has changed since token was issued, or until a timeout.
 	Changed(ctx context.Context, replica, token string) (PollResult, error)
-	// Freeze flushes the volume and makes it read-only, so that the replica can take over. With undo it makes the
-	// volume writable again.
-	Freeze(ctx context.Context, replica string, undo bool) error
-	// Forget deletes a replica's record and sync points.
-	Forget(ctx context.Context, replica string) error
 }
 
 // Description describes a source volume.

@@ -76,6 +76,17 @@ func (s *State) lastSyncPoint() LocalSyncPoint {
 	return s.SyncPoints[len(s.SyncPoints)-1]
 }
 
+// ShownSnapshot returns the snapshot that readers of the replica see, or 0 for the still empty live tree.
+func (s *State) ShownSnapshot() fsapi.SnapshotID {
+	if last := s.lastSyncPoint(); last.Snapshot != 0 {
+		return last.Snapshot
+	}
+	if s.Rollback != nil {
+		return s.Rollback.From
+	}
+	return s.Start
+}
+
 const stateSettings = "replica/"
 
 func stateSetting(vol fsapi.VolumeID) string { return fmt.Sprintf("%s%d", stateSettings, vol) }

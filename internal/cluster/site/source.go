@@ -132,13 +132,13 @@ func (s *source) Changed(ctx context.Context, as, seen string) (replica.PollResu
 	return replica.PollResult{Seen: q.Seen, For: time.Duration(q.Millis) * time.Millisecond}, err
 }
 
-// Freeze implements replica.Source.
+// Freeze calls replica.Origin.Freeze at the source.
 func (s *source) Freeze(ctx context.Context, as string, undo bool) error {
 	_, err := call[api.Empty](ctx, s, ReplicationFreeze, api.ReplicationFreeze{Volume: s.volume, As: as, Undo: undo})
 	return err
 }
 
-// Forget implements replica.Source.
+// Forget calls replica.Origin.Forget at the source.
 func (s *source) Forget(ctx context.Context, as string) error {
 	_, err := call[api.Empty](ctx, s, ReplicationForget, api.ReplicaForget{Volume: s.volume, As: as})
 	return err
