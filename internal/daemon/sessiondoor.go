@@ -97,7 +97,7 @@ func (d *sessionDoor) FreeLocks(client string) (int, bool) {
 	host, _, _ := strings.Cut(client, ":")
 	locks := 0
 	for _, v := range d.s.store.Volumes.All() {
-		for _, held := range v.Local.HeldLocks() {
+		for _, held := range v.Local.Locks().Held() {
 			for i := range held {
 				if h, _, _ := strings.Cut(d.srv.Holder(held[i].Owner), ":"); h == host && h != "" {
 					locks++

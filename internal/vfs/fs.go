@@ -251,7 +251,7 @@ type Lock struct {
 	End   int64
 	Pid   uint32
 	// Reclaim says that the owner had the lock before the server was restarted. Such a lock is
-	// taken while locks are reserved (local.FS.ReserveLocks).
+	// taken while locks are reserved (local.LockTable.Reserve).
 	Reclaim bool
 }
 

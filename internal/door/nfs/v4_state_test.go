@@ -211,7 +211,7 @@ func TestV4NoGraceWithoutLocks(t *testing.T) {
 	s.until("a power cut would start no grace period", func() bool {
 		after := stack.Start(t, stack.Options{FS: s.crashed()})
 		defer func() { ok(t, after.Close()) }()
-		return !after.Local.LocksReserved()
+		return !after.Local.Locks().HasReservations()
 	})
 	s.powerCut()
 	ok(t, s.lockLocally("/f"))

@@ -21,7 +21,7 @@
 // # Restarts
 //
 // A record of each host that has locks is made durable before it gets the first one. When the
-// server starts and there are such records, the locks are reserved (local.FS.ReserveLocks), the
+// server starts and there are such records, the locks are reserved (local.LockTable.Reserve), the
 // hosts are told, and they reclaim what they had. A server that stopped in peace left in the
 // records which locks those were: the others are free, and the reservation ends with the last
 // of them. After a crash it covers all files of the volumes concerned, for the whole grace

@@ -36,7 +36,7 @@ type Options struct {
 	// Find is the file of a filehandle, for the client that sent it: fsapi.Stale,
 	// fsapi.BadHandle, fsapi.Access.
 	Find func(ctx context.Context, r *oncrpc.Request, filehandle []byte) (vfs.FS, fsapi.VolumeID, fsapi.Ino, error)
-	// Reserve is local.FS.ReserveLocks of a volume; release may be nil where that is gone.
+	// Reserve is local.LockTable.Reserve of a volume; release may be nil where that is gone.
 	Reserve func(volume fsapi.VolumeID, inodes map[fsapi.Ino]bool) (release func())
 	// Records tell which hosts have locks; nil: nobody can reclaim any after a restart.
 	Records Records

@@ -313,7 +313,7 @@ func TestFree(t *testing.T) {
 	r := newRig(t)
 	f := r.file("f")
 	r.want("a lock", r.lock(nlm.LockArgs{Exclusive: true, Lock: of(f, 1)}), nlm.Granted)
-	for _, locks := range r.fs.HeldLocks() {
+	for _, locks := range r.fs.Locks().Held() {
 		if c := r.door.Client(locks[0].Owner); c != "127.0.0.1" {
 			t.Errorf("the lock is of %q", c)
 		}

@@ -117,7 +117,7 @@ func (r *rig) start() {
 			}
 			return r.fs, r.vol.ID, fsapi.Ino(binary.BigEndian.Uint64(h)), nil
 		},
-		Reserve: func(_ fsapi.VolumeID, inodes map[fsapi.Ino]bool) func() { return r.fs.ReserveLocks(inodes) },
+		Reserve: func(_ fsapi.VolumeID, inodes map[fsapi.Ino]bool) func() { return r.fs.Locks().Reserve(inodes) },
 		Records: r.meta, Grace: r.grace, Name: "server", Elsewhere: r.by, Clock: r.clock,
 		Locate: func(_ context.Context, _ oncrpc.Caller, network string, _ netip.Addr, _, _ uint32) (netip.AddrPort, error) {
 			return r.at[network], nil

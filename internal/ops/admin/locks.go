@@ -72,7 +72,7 @@ func locksOf(ctx context.Context, v *volumes.Volume, name string, lockers []Lock
 		return path
 	}
 	holders := v.Local.NFSClients()
-	for ino, locks := range v.Local.HeldLocks() {
+	for ino, locks := range v.Local.Locks().Held() {
 		path := pathOf(ino)
 		for _, l := range locks {
 			x := describeLock(name, path, &l, lockers)

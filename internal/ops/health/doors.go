@@ -39,7 +39,7 @@ func (n *Doors) States() []api.Door {
 	}
 	locks := map[string]int{}
 	for _, v := range n.Volumes.All() {
-		for owner, n := range v.Local.LocksBy() {
+		for owner, n := range v.Local.Locks().CountByDoor() {
 			name, _, _ := strings.Cut(session.InnerDoor(owner), ":")
 			if name == "nfs4" { // one door serves all versions
 				name = "nfs"

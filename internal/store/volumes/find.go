@@ -120,7 +120,7 @@ func (vs *Table) Place(_ context.Context, req api.VolumeNumber) (api.VolumePlace
 // ReserveLocks implements nlm.Options.ReserveLocks. It returns nil for a volume that is not local.
 func (vs *Table) ReserveLocks(id fsapi.VolumeID, inodes map[fsapi.Ino]bool) (release func()) {
 	if _, _, v := vs.locate(id); v != nil {
-		return v.Local.ReserveLocks(inodes)
+		return v.Local.Locks().Reserve(inodes)
 	}
 	return nil
 }

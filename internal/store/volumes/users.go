@@ -26,10 +26,10 @@ func (v *Volume) RefuseUsers(ctx context.Context, srv *session.Server, to uint32
 			return fsapi.Errorf(fsapi.WouldBlock, "a program has a deleted file open at %s of %s, which cannot go along: 'lsof +L1' there shows it", c.Dir, c.Host)
 		}
 	}
-	if v.Local.LocksReserved() {
+	if v.Local.Locks().HasReservations() {
 		return fsapi.Errorf(fsapi.WouldBlock, "a server was restarted, and NFS clients may still reclaim their locks")
 	}
-	for ino, locks := range v.Local.HeldLocks() {
+	for ino, locks := range v.Local.Locks().Held() {
 		for i := range locks {
 			if by := srv.Holder(locks[i].Owner); by == "" || !SessionMoves(by, to) {
 				path, _ := vfs.PathOf(ctx, v.Local, ino) // it may have none

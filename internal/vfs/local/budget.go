@@ -3,7 +3,9 @@ package local
 import (
 	"context"
 	"errors"
+	"maps"
 	"math/bits"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -83,7 +85,7 @@ func (b *Budget) admit(ctx context.Context, n int64) error {
 			return b.lastErr
 		}
 		wake := b.wake.Next()
-		wakers := b.wakersLocked()
+		wakers := slices.Collect(maps.Values(b.wakers))
 		b.mu.Unlock()
 		for _, k := range wakers {
 			k()
@@ -122,14 +124,6 @@ func (b *Budget) overLimitError() error {
 		return nil
 	}
 	return b.overLimitErr
-}
-
-func (b *Budget) wakersLocked() []func() {
-	ks := make([]func(), 0, len(b.wakers))
-	for _, k := range b.wakers {
-		ks = append(ks, k)
-	}
-	return ks
 }
 
 func waitFor(ctx context.Context, ch <-chan struct{}) error {

@@ -18,7 +18,7 @@ import (
 // This file grants NFSv4 share reservations and delegations, together called claims (vfs.Claim). claimwait.go enforces
 // them on other callers.
 //
-//   - C1: a grant holds gate and node.ns shared, lockTable.mu and node.mu. A call that may conflict with a claim either checks
+//   - C1: a grant holds gate and node.ns shared, LockTable.mu and node.mu. A call that may conflict with a claim either checks
 //     under one of these locks, held exclusively, or runs between beginUse and endUse. So no grant slips in after a check.
 //   - C2: a delegation belongs to a client at one door. A client that mounts two nodes has two caches, so its calls
 //     through the other door recall the delegation. Share reservations restrict only other clients.
@@ -176,17 +176,17 @@ func isUpgrade(c, old vfs.Claim) bool { return c.Deny&^old.Deny != 0 || c.Delega
 type claimRequest struct {
 	vfs.Claim
 	fs      *FS
-	owner   *claimOwner
+	client  *clientHandle
+	owner   *claimOwner // of client
 	n       *node
 	reclaim bool
 
-	contested    bool // it is reclaimed although others use the file
-	precondition func(*node) error
+	contested bool // it is reclaimed although others use the file
 }
 
-// setClaim replaces the owner's claim on a file. An upgrade must pass precondition, which runs under the locks of C1
-// that also cover the grant. For a virtual file it gets a nil node, under lockTable.mu only.
-func (fs *FS) setClaim(ctx context.Context, owner *claimOwner, ino fsapi.Ino, c vfs.Claim, reclaim bool, precondition func(*node) error) error {
+// Claim implements vfs.NFSClient.
+func (h *clientHandle) Claim(ctx context.Context, ino fsapi.Ino, c vfs.Claim, reclaim bool) error {
+	fs, owner := h.table.fs, &h.owner
 	if c.Deny&^(vfs.OpenRead|vfs.OpenWrite) != 0 || c.Delegation > vfs.LockWrite {
 		return fsapi.Errorf(fsapi.Invalid, "claim that denies %#x, with a delegation of type %d", uint32(c.Deny), c.Delegation)
 	}
@@ -198,7 +198,7 @@ func (fs *FS) setClaim(ctx context.Context, owner *claimOwner, ino fsapi.Ino, c 
 	case ino >= fsapi.VirtualIno:
 		fs.locks.mu.Lock()
 		defer fs.locks.mu.Unlock()
-		return precondition(nil) // the file is read-only, and no client may deny others a snapshot
+		return h.checkUpgradeLocked(ino, reclaim) // the file is read-only, and no client may deny others a snapshot
 	}
 	n, err := fs.names.recallAndGet(ctx, ino)
 	if err != nil {
@@ -208,7 +208,7 @@ func (fs *FS) setClaim(ctx context.Context, owner *claimOwner, ino fsapi.Ino, c 
 	if n.typ != fsapi.TypeRegular {
 		return fsapi.Errorf(fsapi.Invalid, "inode %d is not a regular file", ino)
 	}
-	return (&claimRequest{Claim: c, fs: fs, owner: owner, n: n, reclaim: reclaim, precondition: precondition}).acquire(ctx)
+	return (&claimRequest{Claim: c, fs: fs, client: h, owner: owner, n: n, reclaim: reclaim}).acquire(ctx)
 }
 
 func errCannotDelegate(ino fsapi.Ino, why string) error {
@@ -257,8 +257,11 @@ func (q *claimRequest) tryGrant() (old vfs.Claim, err error) {
 		return old, errGone(n.ino)
 	}
 	old = n.claimStateLocked().claimOf(q.owner)
-	if err := q.precondition(n); err != nil {
+	if err := q.client.checkUpgradeLocked(n.ino, q.reclaim); err != nil {
 		return old, err
+	}
+	if q.reclaim && !q.client.resumed && q.Delegation > old.Delegation && n.attrLocked().Ctime.After(q.client.entry.lostAt) {
+		return old, errCannotDelegate(n.ino, "it was changed while the client was disconnected")
 	}
 	if err := q.checkDenyLocked(q.Deny &^ old.Deny); err != nil {
 		return old, err

@@ -50,7 +50,7 @@
 //	namespace.renameMu
 //	node.ns of directories  ancestors first, then by inode number
 //	node.ns of others       by inode number
-//	lockTable.mu
+//	LockTable.mu
 //	node.mu                 of a file before that of its clone: see stable.go
 //	cacheShard.mu, Budget.mu, the mutexes of the dirty queue and of the delegations
 //

@@ -417,7 +417,7 @@ func (f *file) Flush(_ context.Context, owner vfs.LockOwner) error {
 	if err := f.checkUsable(0); err != nil {
 		return err
 	}
-	f.fs.locks.releaseOwner(f.n, owner, false)
+	f.fs.locks.releaseOwner(f.n.ino, owner, false)
 	return f.takeWritebackError()
 }
 

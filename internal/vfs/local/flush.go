@@ -212,13 +212,8 @@ func (fs *writeback) abortBatch(n *node, f *flushBatch, err error) {
 	if f.prev != nil {
 		<-f.prev.done
 	}
-	f.err = err
-	fs.stats.countFlush(f)
 	n.prevBatch, n.lastBatch = nil, nil
-	for _, l := range f.inodes {
-		fs.completeFlush(l, 0, err)
-	}
-	close(f.done)
+	f.complete(0, err)
 }
 
 // flushNode stores all data and attributes of n that are dirty or staged at the call. It does not sync the metadata log.
@@ -514,12 +509,7 @@ func (g *smallFileBatcher) abort(err error) {
 	f := g.batch
 	g.seal()
 	f.blobs.Abort()
-	f.err = err
-	g.fs.stats.countFlush(f)
-	for _, l := range f.inodes {
-		g.fs.completeFlush(l, 0, err)
-	}
-	close(f.done)
+	f.complete(0, err)
 	g.finishBatch()
 }
 

@@ -1,6 +1,7 @@
 package local
 
 import (
+	"cmp"
 	"errors"
 	"math"
 	"slices"
@@ -95,7 +96,7 @@ func (l *inodeFlush) collectLocked(ps *pagePool, maxBytes int64) (pieces []flush
 		l.truncateAt, d.truncateAt = min(l.truncateAt, d.truncateAt), noTruncate
 	}
 	blocks := d.takeDirtyBlocks()
-	s := pieceBuilder{l: l, ps: ps, max: maxBytes}
+	s := pieceBuilder{ps: ps, max: maxBytes}
 	i := 0
 	for ; i < len(blocks); i++ {
 		b := blocks[i]
@@ -125,7 +126,6 @@ func (l *inodeFlush) collectLocked(ps *pagePool, maxBytes int64) (pieces []flush
 // pieceBuilder joins adjacent block spans into pieces, because the chunker needs each file range as one slice. It
 // copies only spans that are not already contiguous in memory.
 type pieceBuilder struct {
-	l        *inodeFlush
 	ps       *pagePool
 	max      int64
 	out      []flushPiece
@@ -345,6 +345,11 @@ func (f *flushBatch) run(mode blob.Mode) {
 	if err == nil {
 		seq, err = f.commitWithRetry(stored, mode)
 	}
+	f.complete(seq, err)
+}
+
+// complete records the outcome of the batch in each of its inodes, and wakes its waiters.
+func (f *flushBatch) complete(seq kv.Seq, err error) {
 	f.err = err
 	f.fs.stats.countFlush(f)
 	for _, l := range f.inodes {
@@ -460,7 +465,7 @@ func (fs *writeback) commitInode(tx *meta.Tx, l *inodeFlush, exts []fsapi.Extent
 		in.Size = min(in.Size, l.truncateAt)
 	}
 	ranges := l.ranges()
-	slices.SortFunc(exts, func(a, b fsapi.Extent) int { return int(min(max(a.Off-b.Off, -1), 1)) })
+	slices.SortFunc(exts, func(a, b fsapi.Extent) int { return cmp.Compare(a.Off, b.Off) })
 	for _, r := range ranges {
 		i := 0
 		for i < len(exts) && exts[i].Off < r.end {
@@ -508,7 +513,7 @@ func (l *inodeFlush) ranges() []byteRange {
 	for _, p := range l.pieces {
 		rs = append(rs, byteRange{p.off, p.end()})
 	}
-	slices.SortFunc(rs, func(a, b byteRange) int { return int(min(max(a.off-b.off, -1), 1)) })
+	slices.SortFunc(rs, func(a, b byteRange) int { return cmp.Compare(a.off, b.off) })
 	out := rs[:0]
 	for _, r := range rs {
 		out = appendRange(out, r)

@@ -41,7 +41,7 @@ func (hs *NFSClients) beginGraceLocked(en *clientEntry) {
 	}
 	g := &gracePeriod{ended: make(chan struct{})}
 	if en.Phase != phaseLate {
-		g.reserved = fs.locks.reserve(nil)
+		g.reserved = fs.locks.reserveLocked(nil)
 	}
 	hs.endGraceLocked(en)
 	en.grace = g
@@ -74,7 +74,7 @@ func (hs *NFSClients) storeLostTime(en *clientEntry, g *gracePeriod) {
 func (hs *NFSClients) endGraceLocked(en *clientEntry) {
 	if g := en.grace; g != nil {
 		en.grace = nil
-		hs.fs.locks.unreserve(g.reserved)
+		hs.fs.locks.unreserveLocked(g.reserved)
 		close(g.ended)
 	}
 }

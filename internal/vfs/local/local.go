@@ -28,7 +28,7 @@ type FS struct {
 	freezeMu      sync.Mutex // serializes Freeze and Thaw
 
 	holders NFSClients
-	locks   lockTable
+	locks   LockTable
 	virt    *virtualTree
 }
 

@@ -17,9 +17,9 @@ import (
 // lockEnd is the End of a lock that reaches to the end of any file.
 const lockEnd = math.MaxInt64
 
-// lockTable holds the POSIX byte-range locks and flocks of a volume, for all doors. No two owners hold conflicting
-// locks of the same kind. It lives in memory only: clients reclaim their locks after a restart.
-type lockTable struct {
+// LockTable holds the POSIX byte-range locks and flocks of a volume, for all doors. No two owners hold conflicting
+// locks of the same kind. It lives in memory only: clients reclaim their locks after a restart. Safe for concurrent use.
+type LockTable struct {
 	mu         sync.Mutex
 	inodes     map[fsapi.Ino]*inodeLocks
 	waiting    map[vfs.LockOwner][]*lockWaiter // of POSIX locks, for finding deadlocks
@@ -28,9 +28,9 @@ type lockTable struct {
 	onConflict func(vfs.LockOwner, fsapi.Ino) // Options.OnLockConflict; may be nil
 }
 
-// inodeLocks holds the locks of one inode, and pins its node.
+// inodeLocks holds the locks of one inode.
 type inodeLocks struct {
-	n       *node
+	ino     fsapi.Ino
 	posix   []vfs.Lock // sorted by Start; those of one owner do not overlap
 	flock   []flock    // at most one per owner
 	wake    chans.Broadcast
@@ -51,15 +51,18 @@ type lockWaiter struct {
 	ino fsapi.Ino
 }
 
-func (t *lockTable) init(onConflict func(vfs.LockOwner, fsapi.Ino)) {
+func (t *LockTable) init(onConflict func(vfs.LockOwner, fsapi.Ino)) {
 	t.onConflict = onConflict
 	t.reserved = map[*lockReservation]struct{}{}
 	t.inodes = map[fsapi.Ino]*inodeLocks{}
 	t.waiting = map[vfs.LockOwner][]*lockWaiter{}
 }
 
+// Locks returns the volume's lock table.
+func (fs *FS) Locks() *LockTable { return &fs.locks }
+
 // close fails all waiting and future lock requests.
-func (t *lockTable) close() {
+func (t *LockTable) close() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.closed = true
@@ -68,22 +71,20 @@ func (t *lockTable) close() {
 	}
 }
 
-// getOrCreate returns the locks of n. REQUIRES t.mu.
-func (t *lockTable) getOrCreate(n *node) *inodeLocks {
-	il := t.inodes[n.ino]
+// getOrCreate returns the locks of an inode. REQUIRES t.mu.
+func (t *LockTable) getOrCreate(ino fsapi.Ino) *inodeLocks {
+	il := t.inodes[ino]
 	if il == nil {
-		n.pin()
-		il = &inodeLocks{n: n}
-		t.inodes[n.ino] = il
+		il = &inodeLocks{ino: ino}
+		t.inodes[ino] = il
 	}
 	return il
 }
 
 // removeIfUnused removes an entry without locks or waiters. REQUIRES t.mu.
-func (t *lockTable) removeIfUnused(il *inodeLocks) {
+func (t *LockTable) removeIfUnused(il *inodeLocks) {
 	if len(il.posix) == 0 && len(il.flock) == 0 && il.waiters == 0 {
-		delete(t.inodes, il.n.ino)
-		il.n.unpin()
+		delete(t.inodes, il.ino)
 	}
 }
 
@@ -174,7 +175,7 @@ func subtractLock(h vfs.Lock, l *vfs.Lock) []vfs.Lock {
 }
 
 // wouldDeadlock reports whether waiting for the owners in todo would close a cycle in the wait-for graph. REQUIRES t.mu.
-func (t *lockTable) wouldDeadlock(l *vfs.Lock, todo []vfs.LockOwner) bool {
+func (t *LockTable) wouldDeadlock(l *vfs.Lock, todo []vfs.LockOwner) bool {
 	seen := map[vfs.LockOwner]bool{}
 	for len(todo) > 0 {
 		o := todo[len(todo)-1]
@@ -199,11 +200,11 @@ func (t *lockTable) wouldDeadlock(l *vfs.Lock, todo []vfs.LockOwner) bool {
 
 // set acquires or releases a lock. On a conflict it blocks if wait is set, and otherwise returns fsapi.WouldBlock or
 // vfs.ErrGrace.
-func (t *lockTable) set(ctx context.Context, handle *file, l vfs.Lock, wait bool) error {
+func (t *LockTable) set(ctx context.Context, handle *file, l vfs.Lock, wait bool) error {
 	n := handle.n
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	il := t.getOrCreate(n)
+	il := t.getOrCreate(n.ino)
 	defer func() { t.removeIfUnused(il) }()
 	for {
 		if t.closed {
@@ -253,8 +254,8 @@ func (il *inodeLocks) wakeAll() {
 }
 
 // awaitChange blocks until il's locks change or retry fires. REQUIRES t.mu, which it releases meanwhile.
-func (t *lockTable) awaitChange(ctx context.Context, il *inodeLocks, l vfs.Lock, retry <-chan time.Time) error {
-	w := &lockWaiter{l: l, ino: il.n.ino}
+func (t *LockTable) awaitChange(ctx context.Context, il *inodeLocks, l vfs.Lock, retry <-chan time.Time) error {
+	w := &lockWaiter{l: l, ino: il.ino}
 	if !l.Flock {
 		t.waiting[l.Owner] = append(t.waiting[l.Owner], w)
 	}
@@ -280,7 +281,7 @@ func (t *lockTable) awaitChange(ctx context.Context, il *inodeLocks, l vfs.Lock,
 }
 
 // get returns a lock that would block l, or l with type LockNone.
-func (t *lockTable) get(handle *file, l vfs.Lock) vfs.Lock {
+func (t *LockTable) get(handle *file, l vfs.Lock) vfs.Lock {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if il := t.inodes[handle.n.ino]; il != nil {
@@ -293,24 +294,24 @@ func (t *lockTable) get(handle *file, l vfs.Lock) vfs.Lock {
 	return l
 }
 
-// releaseOwner releases everything an owner holds of n: its flock or its POSIX locks.
-func (t *lockTable) releaseOwner(n *node, o vfs.LockOwner, isFlock bool) {
-	t.updateAndWake(n, func(il *inodeLocks) {
+// releaseOwner releases everything an owner holds of an inode: its flock or its POSIX locks.
+func (t *LockTable) releaseOwner(ino fsapi.Ino, o vfs.LockOwner, isFlock bool) {
+	t.updateAndWake(ino, func(il *inodeLocks) {
 		il.apply(vfs.Lock{Owner: o, Flock: isFlock, Type: vfs.LockNone, End: lockEnd}, nil)
 	})
 }
 
 // releaseFlocks releases the flocks that were taken through a handle.
-func (t *lockTable) releaseFlocks(f *file) {
-	t.updateAndWake(f.n, func(il *inodeLocks) {
+func (t *LockTable) releaseFlocks(f *file) {
+	t.updateAndWake(f.n.ino, func(il *inodeLocks) {
 		il.flock = slices.DeleteFunc(il.flock, func(h flock) bool { return h.handle == f })
 	})
 }
 
-func (t *lockTable) updateAndWake(n *node, fn func(il *inodeLocks)) {
+func (t *LockTable) updateAndWake(ino fsapi.Ino, fn func(il *inodeLocks)) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	il := t.inodes[n.ino]
+	il := t.inodes[ino]
 	if il == nil {
 		return
 	}
@@ -320,8 +321,8 @@ func (t *lockTable) updateAndWake(n *node, fn func(il *inodeLocks)) {
 }
 
 // revoke releases every lock of an inode whose owner's door begins with a prefix.
-func (t *lockTable) revoke(n *node, doors string) {
-	t.updateAndWake(n, func(il *inodeLocks) {
+func (t *LockTable) revoke(ino fsapi.Ino, doors string) {
+	t.updateAndWake(ino, func(il *inodeLocks) {
 		il.posix = slices.DeleteFunc(il.posix, func(h vfs.Lock) bool { return strings.HasPrefix(h.Owner.Door, doors) })
 		il.flock = slices.DeleteFunc(il.flock, func(h flock) bool { return strings.HasPrefix(h.Owner.Door, doors) })
 	})
@@ -349,7 +350,7 @@ func (il *inodeLocks) recordClient(l *vfs.Lock, client fsapi.ClientID) {
 }
 
 // revokeClient releases every byte-range lock of a client of NFSv4. REQUIRES t.mu.
-func (t *lockTable) revokeClient(client fsapi.ClientID) {
+func (t *LockTable) revokeClient(client fsapi.ClientID) {
 	for _, il := range t.inodes {
 		if il.clients != nil {
 			il.posix = slices.DeleteFunc(il.posix, func(h vfs.Lock) bool { return il.clients[h.Owner] == client })
@@ -359,15 +360,41 @@ func (t *lockTable) revokeClient(client fsapi.ClientID) {
 	}
 }
 
-func (t *lockTable) hasWaiters(ino fsapi.Ino) bool {
+func (t *LockTable) hasWaiters(ino fsapi.Ino) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	il := t.inodes[ino]
 	return il != nil && il.waiters > 0
 }
 
+// Held returns a copy of all held locks.
+func (t *LockTable) Held() map[fsapi.Ino][]vfs.Lock {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	held := map[fsapi.Ino][]vfs.Lock{}
+	for ino, il := range t.inodes {
+		locks := slices.Clone(il.posix)
+		for _, l := range il.flock {
+			locks = append(locks, l.Lock)
+		}
+		held[ino] = locks
+	}
+	return held
+}
+
+// CountByDoor counts the held locks by LockOwner.Door.
+func (t *LockTable) CountByDoor() map[string]int {
+	by := map[string]int{}
+	for _, locks := range t.Held() {
+		for i := range locks {
+			by[locks[i].Owner.Door]++
+		}
+	}
+	return by
+}
+
 // count returns the number of held locks.
-func (t *lockTable) count() (n int) {
+func (t *LockTable) count() (n int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, il := range t.inodes {
@@ -404,7 +431,7 @@ func (f *file) SetLock(ctx context.Context, l vfs.Lock, wait bool) error {
 	// An flock is converted by giving it up first (flock(2)); a wait for the
 	// new one must not hold the old.
 	if l.Flock && l.Type != vfs.LockNone && wait {
-		f.fs.locks.releaseBeforeConvert(f.n, l)
+		f.fs.locks.releaseBeforeConvert(f.n.ino, l)
 	}
 	if l.Flock {
 		f.flocked.Store(true)
@@ -417,12 +444,12 @@ func (f *file) SetLock(ctx context.Context, l vfs.Lock, wait bool) error {
 }
 
 // releaseBeforeConvert releases the owner's flock if converting it to l would block.
-func (t *lockTable) releaseBeforeConvert(n *node, l vfs.Lock) {
+func (t *LockTable) releaseBeforeConvert(ino fsapi.Ino, l vfs.Lock) {
 	t.mu.Lock()
-	il := t.inodes[n.ino]
+	il := t.inodes[ino]
 	refused := il != nil && il.findConflict(&l) != nil
 	t.mu.Unlock()
 	if refused {
-		t.releaseOwner(n, l.Owner, true)
+		t.releaseOwner(ino, l.Owner, true)
 	}
 }

@@ -14,7 +14,7 @@ func TestLockRangesAgainstBytes(t *testing.T) {
 	const size, owners = 40, 3
 	for seed := range uint64(200) {
 		rnd := rand.New(rand.NewPCG(seed, 1))
-		il := &inodeLocks{n: &node{ino: 5}}
+		il := &inodeLocks{}
 		var bytes [owners][size]vfs.LockType
 		for range 60 {
 			l := vfs.Lock{Owner: vfs.LockOwner{Door: "t", Owner: rnd.Uint64N(owners)}, Type: vfs.LockType(rnd.IntN(3)), Start: rnd.Int64N(size)}
@@ -100,17 +100,17 @@ func TestDeadlockAcrossFilesAndReaders(t *testing.T) {
 	if fsapi.KindOf(err) != fsapi.Deadlock {
 		t.Fatalf("got %v, want a deadlock", err)
 	}
-	tab.releaseOwner(b, vfs.LockOwner{Door: "t", Owner: 3}, false)
+	tab.releaseOwner(b.ino, vfs.LockOwner{Door: "t", Owner: 3}, false)
 	must(<-waiting)
-	tab.releaseOwner(a, vfs.LockOwner{Door: "t", Owner: 1}, false)
-	tab.releaseOwner(a, vfs.LockOwner{Door: "t", Owner: 2}, false)
-	tab.releaseOwner(b, vfs.LockOwner{Door: "t", Owner: 2}, false)
+	tab.releaseOwner(a.ino, vfs.LockOwner{Door: "t", Owner: 1}, false)
+	tab.releaseOwner(a.ino, vfs.LockOwner{Door: "t", Owner: 2}, false)
+	tab.releaseOwner(b.ino, vfs.LockOwner{Door: "t", Owner: 2}, false)
 	if n := tab.count(); n != 0 || len(tab.inodes) != 0 || a.refs.Load() != 0 || b.refs.Load() != 0 {
 		t.Fatalf("%d locks of %d inodes are left", n, len(tab.inodes))
 	}
 }
 
-func (t *lockTable) waits() int {
+func (t *LockTable) waits() int {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return len(t.waiting)

@@ -39,19 +39,6 @@ func (h *clientHandle) Reclaiming() bool {
 	return h.entry.live == h && h.entry.mayReclaimLocked()
 }
 
-// Claim implements vfs.NFSClient.
-func (h *clientHandle) Claim(ctx context.Context, ino fsapi.Ino, c vfs.Claim, reclaim bool) error {
-	return h.table.fs.setClaim(ctx, &h.owner, ino, c, reclaim, func(n *node) error {
-		if err := h.checkUpgradeLocked(ino, reclaim); err != nil || !reclaim || n == nil {
-			return err
-		}
-		if !h.resumed && c.Delegation > n.claimStateLocked().claimOf(&h.owner).Delegation && n.attrLocked().Ctime.After(h.entry.lostAt) {
-			return errCannotDelegate(ino, "it was changed while the client was disconnected")
-		}
-		return nil
-	})
-}
-
 // checkUpgradeLocked returns an error unless the client may acquire or upgrade a claim now. REQUIRES table.mu, until
 // the claim is granted.
 func (h *clientHandle) checkUpgradeLocked(ino fsapi.Ino, reclaim bool) error {

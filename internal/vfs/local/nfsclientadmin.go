@@ -89,7 +89,7 @@ func (hs *NFSClients) Free(ctx context.Context, name string) (freed int, known b
 			freed++
 		}
 	}
-	for ino, locks := range hs.fs.HeldLocks() {
+	for ino, locks := range hs.fs.Locks().Held() {
 		freed += len(slices.DeleteFunc(locks, func(l vfs.Lock) bool { return l.Flock || hs.NameOf(ino, l.Owner) != name }))
 	}
 	for _, en := range list {

@@ -33,7 +33,7 @@ type NFSClients struct {
 	// door is called.
 	clientMu keymutex.Mutex
 
-	mu      *sync.Mutex                       // lockTable.mu
+	mu      *sync.Mutex                       // LockTable.mu
 	clients map[fsapi.ClientID][]*clientEntry // one for each host; guarded by mu
 	count   int                               // of records; guarded by mu
 }
@@ -310,7 +310,7 @@ func (hs *NFSClients) notifyBlockersLocked(il *inodeLocks, l *vfs.Lock) bool {
 		notified = append(notified, client)
 		for _, en := range hs.clients[client] {
 			if en.live != nil {
-				go en.live.notifyConflict(il.n.ino) // the door may be calling the lock table under its own lock
+				go en.live.notifyConflict(il.ino) // the door may be calling the lock table under its own lock
 			}
 		}
 	}

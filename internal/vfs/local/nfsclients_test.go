@@ -70,7 +70,7 @@ func (r *graceRig) pass() {
 	}
 	r.time.due = nil
 	r.time.mu.Unlock()
-	for r.fs.LocksReserved() {
+	for r.fs.Locks().HasReservations() {
 		runtime.Gosched()
 	}
 }
@@ -125,7 +125,7 @@ func TestReclaimAfterRestarts(t *testing.T) {
 	r.is(r.lock(7, false, false), vfs.ErrGrace)
 	r.ok(r.lock(7, true, false))
 	r.ok(r.fs.ReclaimComplete(r.ctx, r.e))
-	if h.Reclaiming() || r.fs.LocksReserved() {
+	if h.Reclaiming() || r.fs.Locks().HasReservations() {
 		t.Fatal("the grace period outlasts ReclaimComplete")
 	}
 	r.is(r.lock(7, true, false), vfs.ErrNoGrace)
@@ -183,15 +183,15 @@ func TestClientChangesItsDoor(t *testing.T) {
 	var first vfs.NFSClient
 	evicted := false
 	r.e.Evict = func() {
-		evicted = r.fs.LocksReserved() && first.Withdraw(r.ctx) == nil
+		evicted = r.fs.Locks().HasReservations() && first.Withdraw(r.ctx) == nil
 	}
 	first = r.enroll(false)
 	r.ok(first.Claim(r.ctx, r.ino, vfs.Claim{Delegation: vfs.LockWrite}, false))
 	r.ok(r.lock(7, false, false))
 	r.e.Host, r.e.Former, r.e.Evict = 2, []vfs.HostID{1}, nil
 	second := r.enroll(true)
-	if !evicted || r.records() != 1 || len(r.fs.HeldLocks())+len(r.fs.NFSClients().Claims()) != 0 {
-		t.Fatalf("evicted in its grace period: %v; %d records, locks %v", evicted, r.records(), r.fs.HeldLocks())
+	if !evicted || r.records() != 1 || len(r.fs.Locks().Held())+len(r.fs.NFSClients().Claims()) != 0 {
+		t.Fatalf("evicted in its grace period: %v; %d records, locks %v", evicted, r.records(), r.fs.Locks().Held())
 	}
 	first.Abandon()
 	r.fails(fsapi.Stale, first.Claim(r.ctx, r.ino, vfs.Claim{Deny: vfs.OpenWrite}, true))
@@ -269,8 +269,8 @@ func TestResume(t *testing.T) {
 	resume := func(arrived, reclaiming bool) {
 		t.Helper()
 		h, err := r.fs.NFSClients().Resume(r.ctx, r.e, arrived)
-		if r.ok(err); h.Reclaiming() != reclaiming || r.fs.LocksReserved() != reclaiming {
-			t.Fatalf("Reclaiming: %v, reserved: %v", h.Reclaiming(), r.fs.LocksReserved())
+		if r.ok(err); h.Reclaiming() != reclaiming || r.fs.Locks().HasReservations() != reclaiming {
+			t.Fatalf("Reclaiming: %v, reserved: %v", h.Reclaiming(), r.fs.Locks().HasReservations())
 		}
 		r.ok(h.Claim(r.ctx, r.ino, vfs.Claim{Deny: vfs.OpenWrite}, true))
 		r.ok(r.lock(7, true, false))
@@ -291,9 +291,9 @@ func TestResume(t *testing.T) {
 func TestReservationsOfBothVersions(t *testing.T) {
 	r := newGraceRig(t)
 	r.enroll(false).Abandon()
-	r.fs.ReserveLocks(nil)()
+	r.fs.Locks().Reserve(nil)()
 	r.is(r.lock(0, false, false), vfs.ErrGrace)
-	release := r.fs.ReserveLocks(nil)
+	release := r.fs.Locks().Reserve(nil)
 	r.ok(r.lock(0, true, false))
 	f, err := r.fs.Open(r.ctx, fsapi.Root, r.ino, vfs.OpenRead)
 	r.ok(err)
@@ -331,7 +331,7 @@ func TestWantedAndFreed(t *testing.T) {
 		t.Fatalf("wanted %d and %d, held by %q", a, b, r.fs.NFSClients().NameOf(r.ino, l.Owner))
 	}
 	n, _, err := r.fs.NFSClients().Free(r.ctx, r.e.Name)
-	if r.ok(err); n != 1 || !evicted || r.records() != 0 || r.fs.LocksReserved() {
+	if r.ok(err); n != 1 || !evicted || r.records() != 0 || r.fs.Locks().HasReservations() {
 		t.Fatalf("freed %d, evicted: %v, %d records", n, evicted, r.records())
 	}
 }

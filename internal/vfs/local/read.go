@@ -101,11 +101,11 @@ func (fs *FS) tryRead(ctx context.Context, n *node, p []byte, off int64, seq boo
 	if fs.readOnly() && !n.hasChangeCounter(counter) {
 		return 0, false, errChanged
 	}
-	return len(p), len(gaps) > 0, fs.readStaged(ctx, n, staged, p, off)
+	return len(p), len(gaps) > 0, n.readStaged(ctx, staged, p, off)
 }
 
 // readStaged fills the staged parts of p, which starts at off. It returns errStaged if one was flushed meanwhile.
-func (fs *FS) readStaged(ctx context.Context, n *node, staged []vfs.StagedRange, p []byte, off int64) error {
+func (n *node) readStaged(ctx context.Context, staged []vfs.StagedRange, p []byte, off int64) error {
 	for _, h := range staged {
 		err := h.Bytes.ReadAt(ctx, p[h.Off-off:h.End()-off], h.Skip)
 		if err == nil {

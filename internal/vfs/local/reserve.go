@@ -12,7 +12,7 @@ type lockReservation struct {
 }
 
 // isReserved reports whether an inode is reserved. REQUIRES t.mu.
-func (t *lockTable) isReserved(ino fsapi.Ino) bool {
+func (t *LockTable) isReserved(ino fsapi.Ino) bool {
 	for r := range t.reserved {
 		if r.inodes == nil || r.inodes[ino] {
 			return true
@@ -22,12 +22,12 @@ func (t *lockTable) isReserved(ino fsapi.Ino) bool {
 }
 
 // blockedByGrace reports whether l is a new lock on a reserved inode. REQUIRES t.mu.
-func (t *lockTable) blockedByGrace(il *inodeLocks, l *vfs.Lock) bool {
-	return len(t.reserved) > 0 && !l.Flock && !l.Reclaim && l.Type != vfs.LockNone && t.isReserved(il.n.ino) && !il.alreadyHeld(l)
+func (t *LockTable) blockedByGrace(il *inodeLocks, l *vfs.Lock) bool {
+	return len(t.reserved) > 0 && !l.Flock && !l.Reclaim && l.Type != vfs.LockNone && t.isReserved(il.ino) && !il.alreadyHeld(l)
 }
 
 // alreadyHeld reports whether a POSIX lock adds nothing to what its owner has. A grace period may begin while others hold locks, and
-// programs do not expect that making one shared can fail. REQUIRES lockTable.mu.
+// programs do not expect that making one shared can fail. REQUIRES LockTable.mu.
 func (il *inodeLocks) alreadyHeld(l *vfs.Lock) bool {
 	missing := vfs.Spans{{Start: l.Start, End: l.End}}
 	for i := range il.posix {
@@ -38,15 +38,15 @@ func (il *inodeLocks) alreadyHeld(l *vfs.Lock) bool {
 	return len(missing) == 0
 }
 
-// reserve adds a reservation. REQUIRES t.mu.
-func (t *lockTable) reserve(inodes map[fsapi.Ino]bool) *lockReservation {
+// reserveLocked adds a reservation. REQUIRES t.mu.
+func (t *LockTable) reserveLocked(inodes map[fsapi.Ino]bool) *lockReservation {
 	r := &lockReservation{inodes}
 	t.reserved[r] = struct{}{}
 	return r
 }
 
-// unreserve ends a reservation. It is idempotent. REQUIRES t.mu.
-func (t *lockTable) unreserve(r *lockReservation) {
+// unreserveLocked ends a reservation. It is idempotent. REQUIRES t.mu.
+func (t *LockTable) unreserveLocked(r *lockReservation) {
 	if _, ok := t.reserved[r]; !ok {
 		return
 	}
@@ -58,23 +58,21 @@ func (t *lockTable) unreserve(r *lockReservation) {
 	}
 }
 
-// ReserveLocks allows only reclaims (Lock.Reclaim) of POSIX locks on inodes, or on all inodes if it is nil, until
+// Reserve allows only reclaims (Lock.Reclaim) of POSIX locks on inodes, or on all inodes if it is nil, until
 // release is called. Other requests wait or get vfs.ErrGrace. The caller must not modify the map afterwards.
-func (fs *FS) ReserveLocks(inodes map[fsapi.Ino]bool) (release func()) {
-	t := &fs.locks
+func (t *LockTable) Reserve(inodes map[fsapi.Ino]bool) (release func()) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	r := t.reserve(inodes)
+	r := t.reserveLocked(inodes)
 	return func() {
 		t.mu.Lock()
 		defer t.mu.Unlock()
-		t.unreserve(r)
+		t.unreserveLocked(r)
 	}
 }
 
-// LocksReserved reports whether the volume has a reservation.
-func (fs *FS) LocksReserved() bool {
-	t := &fs.locks
+// HasReservations reports whether the volume has a reservation.
+func (t *LockTable) HasReservations() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return len(t.reserved) > 0

@@ -10,7 +10,7 @@ import (
 func TestReservedLocks(t *testing.T) {
 	fs := &FS{}
 	fs.locks.init(nil)
-	release := fs.ReserveLocks(map[fsapi.Ino]bool{1: true})
+	release := fs.Locks().Reserve(map[fsapi.Ino]bool{1: true})
 	reserved, other := &node{ino: 1}, &node{ino: 2}
 	lock := func(n *node, owner uint64, l vfs.Lock, wait bool) error {
 		l.Owner, l.End = vfs.LockOwner{Door: "t", Owner: owner}, lockEnd
@@ -35,7 +35,7 @@ func TestReservedLocks(t *testing.T) {
 			t.Errorf("%s: %v", c.name, err)
 		}
 	}
-	fs.locks.releaseOwner(reserved, vfs.LockOwner{Door: "t", Owner: 1}, false)
+	fs.locks.releaseOwner(reserved.ino, vfs.LockOwner{Door: "t", Owner: 1}, false)
 	done := make(chan error)
 	go func() { done <- lock(reserved, 2, vfs.Lock{Type: vfs.LockWrite}, true) }()
 	for fs.locks.waits() == 0 {

@@ -148,7 +148,7 @@ func (fs *FS) handOverLocked(ctx context.Context, n *node, s fsapi.SessionID) er
 	return nil
 }
 
-// AppliedCalls returns the stored record of which calls of a session an inode already contains.
+// AppliedWrites returns the stored record of which calls of a session an inode already contains.
 func (fs *FS) AppliedWrites(ctx context.Context, s fsapi.SessionID, ino fsapi.Ino) (l fsapi.Landed, err error) {
 	err = fs.view(ctx, func(tx *meta.Tx) (err error) {
 		l, err = tx.AppliedWrites(s, ino)
@@ -157,7 +157,7 @@ func (fs *FS) AppliedWrites(ctx context.Context, s fsapi.SessionID, ino fsapi.In
 	return l, err
 }
 
-// ForgetReplayable records that a session will not replay its calls on ino with numbers less than below.
+// ForgetWrites records that a session will not replay its calls on ino with numbers less than below.
 func (fs *FS) ForgetWrites(s fsapi.SessionID, ino fsapi.Ino, below uint64) {
 	n := fs.names.nodes.pinCached(ino)
 	if n == nil {
@@ -194,7 +194,7 @@ func (fs *FS) Commit(ctx context.Context, ino fsapi.Ino) error {
 	return fs.o.Meta.Sync(ctx)
 }
 
-// SyncMetadata blocks until earlier changes to the names and attributes of inos are durable. Call it before replying
+// AwaitDurable blocks until earlier changes to the names and attributes of inos are durable. Call it before replying
 // with them (D9).
 func (fs *FS) AwaitDurable(ctx context.Context, inos ...fsapi.Ino) error {
 	if fs.o.ReadOnly || fs.o.Meta.Durable(fs.o.Meta.LastSeq()) {
@@ -219,7 +219,7 @@ func (fs *FS) AwaitDurable(ctx context.Context, inos ...fsapi.Ino) error {
 	return nil
 }
 
-// Durable reports, without blocking, whether SyncMetadata is known to be unnecessary for ino.
+// Durable reports, without blocking, whether AwaitDurable is known to be unnecessary for ino.
 func (fs *FS) Durable(ino fsapi.Ino) bool {
 	n := fs.names.nodes.pinCached(ino)
 	if n == nil {
@@ -258,17 +258,12 @@ func (fs *FS) Reopen(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vf
 }
 
 // RevokeLocks releases every lock on ino whose LockOwner.Door has the prefix doors.
-func (fs *FS) RevokeLocks(ino fsapi.Ino, doors string) {
-	if n := fs.names.nodes.pinCached(ino); n != nil { // a locked inode is always cached
-		defer n.unpin()
-		fs.locks.revoke(n, doors)
-	}
-}
+func (fs *FS) RevokeLocks(ino fsapi.Ino, doors string) { fs.locks.revoke(ino, doors) }
 
 // LockAwaited reports whether a request is waiting for a lock on ino.
 func (fs *FS) LockAwaited(ino fsapi.Ino) bool { return fs.locks.hasWaiters(ino) }
 
-// TouchAtime updates the access time after a client has read ino from its cache.
+// NoteRead updates the access time after a client has read ino from its cache.
 func (fs *FS) NoteRead(ino fsapi.Ino) {
 	if n := fs.names.nodes.pinCached(ino); n != nil {
 		defer n.unpin()

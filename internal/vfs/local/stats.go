@@ -3,13 +3,11 @@ package local
 import (
 	"context"
 	"fmt"
-	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/vfs"
 )
 
 // volumeCounters back Stats. All but handles only grow.
@@ -63,32 +61,6 @@ func (fs *FS) Stats() Stats {
 		Syncs: s.syncs.Load(), SyncTime: time.Duration(s.syncNanos.Load()),
 		Flushes: s.flushes.Load(), Flushed: s.flushedFiles.Load(), Stored: s.flushedBytes.Load(), Failures: s.failures.Load(),
 	}
-}
-
-// LocksBy counts the locks held now by LockOwner.Door.
-func (fs *FS) LocksBy() map[string]int {
-	by := map[string]int{}
-	for _, locks := range fs.HeldLocks() {
-		for i := range locks {
-			by[locks[i].Owner.Door]++
-		}
-	}
-	return by
-}
-
-// HeldLocks returns a copy of all held locks.
-func (fs *FS) HeldLocks() map[fsapi.Ino][]vfs.Lock {
-	t, held := &fs.locks, map[fsapi.Ino][]vfs.Lock{}
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	for ino, il := range t.inodes {
-		locks := slices.Clone(il.posix)
-		for _, l := range il.flock {
-			locks = append(locks, l.Lock)
-		}
-		held[ino] = locks
-	}
-	return held
 }
 
 // statsText is the content of .strake/stats.

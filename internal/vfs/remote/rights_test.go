@@ -128,7 +128,7 @@ func TestRevocationEndsSession(t *testing.T) {
 		f.ok(held.SetLock(ctx, lock, false))
 
 		f.ok(f.access.Revoke(ctx, func() error { return f.users.DeleteKey(ctx, f.key.ID) }))
-		if list, locks := f.server.List(), f.local.HeldLocks(); len(list)+len(locks) > 0 {
+		if list, locks := f.server.List(), f.local.Locks().Held(); len(list)+len(locks) > 0 {
 			t.Errorf("sessions %v and locks %v are left", list, locks)
 		}
 		_, err = m.Lookup(ctx, kernel, f.ann, "a")
