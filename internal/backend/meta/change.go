@@ -27,6 +27,9 @@ func (tx *Tx) emitRename(in *Inode, from fsapi.Ino, fromName string, to fsapi.In
 	})
 }
 
+// Changes returns the changes that the transaction has logged so far. The slice is valid until it ends.
+func (tx *Tx) Changes() []fsapi.Change { return tx.changes }
+
 // putChanges writes the transaction's events under a single key that every batch overwrites. Followers of the log thus
 // see every event, atomically with its change, while the database stores only the last batch's.
 func (tx *Tx) putChanges() {

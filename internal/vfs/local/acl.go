@@ -17,27 +17,6 @@ const (
 // aclPair holds an inode's access ACL and default ACL. Either may be nil.
 type aclPair struct{ access, def vfs.ACL }
 
-// loadACL reads n's ACLs from the metadata, and caches them unless n has changed meanwhile.
-func (fs *volume) loadACL(ctx context.Context, n *node) (*aclPair, error) {
-	var p *aclPair
-	n.mu.RLock()
-	seq := n.seq
-	n.mu.RUnlock()
-	err := fs.view(ctx, func(tx *meta.Tx) (err error) {
-		p, err = readACLs(tx, n.ino)
-		return err
-	})
-	if err != nil {
-		return nil, err
-	}
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if n.seq == seq {
-		n.acl = p
-	}
-	return p, nil
-}
-
 func readACLs(tx *meta.Tx, ino fsapi.Ino) (*aclPair, error) {
 	p := &aclPair{}
 	for name, to := range map[string]*vfs.ACL{accessACL: &p.access, defaultACL: &p.def} {
@@ -52,16 +31,41 @@ func readACLs(tx *meta.Tx, ino fsapi.Ino) (*aclPair, error) {
 	return p, nil
 }
 
-// aclsOf returns n's ACLs, from the cache if possible.
+// aclsOf returns n's ACLs. It caches what it reads, unless n has changed meanwhile.
 func (fs *volume) aclsOf(ctx context.Context, n *node) (*aclPair, error) {
 	n.mu.RLock()
-	flags, p := n.in.Flags, n.acl
+	cached, seq := n.acl, n.seq
 	n.mu.RUnlock()
-	switch {
-	case flags&(meta.HasACL|meta.HasDefACL) == 0:
-		return &aclPair{}, nil
-	case p != nil:
-		return p, nil
+	if cached != nil {
+		return cached, nil
 	}
-	return fs.loadACL(ctx, n)
+	var p *aclPair
+	err := fs.view(ctx, func(tx *meta.Tx) (err error) {
+		p, err = readACLs(tx, n.ino)
+		return err
+	})
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if err == nil && n.seq == seq {
+		n.acl = p
+	}
+	return p, err
+}
+
+// aclsOf returns an inode's ACLs as the transaction has them.
+func (x *txOp) aclsOf(in *meta.Inode) (p *aclPair, err error) {
+	u := x.m.findUse(in.Ino)
+	if !u.cacheIsCurrent() {
+		return readACLs(x.tx, in.Ino)
+	}
+	u.n.mu.RLock()
+	p = u.n.acl
+	u.n.mu.RUnlock()
+	if p == nil {
+		p, err = readACLs(x.tx, in.Ino)
+		u.n.mu.Lock()
+		u.n.acl = p
+		u.n.mu.Unlock()
+	}
+	return p, err
 }

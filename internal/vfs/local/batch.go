@@ -5,11 +5,8 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strings"
 
 	"github.com/strakefs/strake/internal/backend/blob"
-	"github.com/strakefs/strake/internal/backend/kv"
-	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
 )
@@ -21,13 +18,28 @@ const (
 	maxBatchData = 8 << 20 // bytes of all
 )
 
-// errNotQuiesced says that a batch came upon a file that it has not quieted: one that
-// came to its path meanwhile, or by an operation of the batch.
-var errNotQuiesced = errors.New("another file has the name now")
+// maxJournaledData is how many bytes certainly fit into the default blob.Options.JournalMax. They are stored by the
+// transaction itself. More may be written to segments before it, which a refused batch would leave to the orphan sweep.
+const maxJournaledData = 480 << 10
 
-// Batch implements vfs.FS. The data of all operations is stored first; then the
-// whole volume stands still for one transaction. A file whose content a batch
-// sets is quieted before: nothing of it is dirty or in flight until the end.
+// batch is one Batch in progress: a mutation whose operations name their inodes by path, and may carry file content.
+type batch struct {
+	m      *mutation
+	ops    []vfs.Op
+	puts   []putData // by operation
+	stored []*fsapi.Stored
+	attrs  []fsapi.Attr  // the results, by operation
+	quotas []*quotaLimit // that apply to the data
+}
+
+// putData is the content of an OpPut.
+type putData struct {
+	ino     fsapi.Ino // under which it is stored; also the number of the file, if that is new
+	policy  *effectivePolicy
+	extents []fsapi.Extent
+}
+
+// Batch implements vfs.FS. It stores the data of all operations first (D1), and then commits them in one transaction.
 func (fs *FS) Batch(ctx context.Context, c *fsapi.Cred, ops []vfs.Op) ([]fsapi.Attr, error) {
 	if fs.closed.Load() {
 		return nil, fs.errClosed()
@@ -35,32 +47,23 @@ func (fs *FS) Batch(ctx context.Context, c *fsapi.Cred, ops []vfs.Op) ([]fsapi.A
 	if err := checkBatch(ops); err != nil {
 		return nil, err
 	}
-	return batch{fs: fs, c: c, ops: ops}.execute(ctx)
-}
-
-// execute runs a batch, again while it comes upon files that it has not quieted.
-func (b batch) execute(ctx context.Context) (attrs []fsapi.Attr, err error) {
-	err = b.fs.retryAfterRecalls(ctx, b.c, func() (err error) {
-		attrs, err = b.runQuiesced(ctx)
-		return err
-	})
-	return attrs, err
-}
-
-// runQuiesced is complete where no directory lease or claim is in the way.
-func (b batch) runQuiesced(ctx context.Context) ([]fsapi.Attr, error) {
-	for {
-		try := b
-		try.paths, try.quiesced = pathCache{ctx: ctx}, map[fsapi.Ino]*node{}
-		attrs, err := try.run(ctx)
-		if err == nil {
-			err = try.commitRetention(ctx)
-		}
-		if !errors.Is(err, errNotQuiesced) {
-			return attrs, err
-		}
-		b.toQuiesce = append(b.toQuiesce, try.notQuiesced...)
+	if fs.readOnly() {
+		return nil, fs.errReadOnly()
 	}
+	b := &batch{m: fs.newMutation(ctx, c, 0), ops: ops, puts: make([]putData, len(ops)), attrs: make([]fsapi.Attr, len(ops))}
+	defer b.m.close()
+	if err := b.prepare(); err != nil {
+		return nil, err
+	}
+	b.m.installed = b.updateCounters
+	err := b.commit(BlobBatch.Add)
+	for try := 0; fsapi.KindOf(err) == fsapi.Conflict && try < 3; try++ { // a duplicate chunk has been collected meanwhile
+		err = b.commit(BlobBatch.AddNew)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return b.attrs, b.retainReadOnly()
 }
 
 func checkBatch(ops []vfs.Op) error {
@@ -77,155 +80,116 @@ func checkBatch(ops []vfs.Op) error {
 	return checkPaths(ops)
 }
 
-// batch is one Batch in progress.
-type batch struct {
-	fs          *FS
-	c           *fsapi.Cred
-	ops         []vfs.Op
-	paths       pathCache
-	toQuiesce   []fsapi.Ino         // to be quieted besides those at the operations' paths
-	notQuiesced []fsapi.Ino         // that errNotQuiesced is about
-	quiesced    map[fsapi.Ino]*node // regular files that are locked and not dirty
-	held        []*node             // of quiet, those whose io and fl are held
-	locked      map[fsapi.Ino]*node // whose ns is held: they lose a name or their content, or their names change
-
-	overwritten map[fsapi.Ino]*node // of quiet, those that an OpPut found in the rehearsal
-
-	// alone, where set, is done in place of the only operation: see runAsBatch.
-	alone func(x *txOp) (*meta.Inode, error)
-
-	dry        bool // data is not stored yet, and nothing is to last
-	stored     []*fsapi.Stored
-	putInos    []fsapi.Ino      // by operation: the number its data was stored under
-	putExtents [][]fsapi.Extent // by operation
-
-	// What one run of the transaction did.
-	changed  map[fsapi.Ino]*meta.Inode
-	created  map[fsapi.Ino]bool
-	unlinked map[fsapi.Ino]meta.Keep
-	events   []fsapi.Change
-	attrs    []fsapi.Attr
-}
-
-func (b *batch) run(ctx context.Context) ([]fsapi.Attr, error) {
-	fs := b.fs
-	defer b.resumeFiles()
-	if err := b.quiesceFiles(ctx); err != nil {
-		return nil, err
-	}
-	if err := b.dryRun(); err != nil {
-		return nil, err
-	}
-	if err := b.storeData(ctx); err != nil {
-		return nil, err
-	}
-	fs.gate.Lock()
-	defer fs.gate.Unlock()
-	b.locked = map[fsapi.Ino]*node{}
-	defer func() {
-		for _, n := range b.locked {
-			n.ns.Unlock()
-			n.unpin()
-		}
-	}()
-	b.cloneForReaders()
-	seq, err := fs.update(b.transact)
-	for try := 0; fsapi.KindOf(err) == fsapi.Conflict && try < 3; try++ {
-		if err = b.storeAll(ctx, BlobBatch.AddNew); err == nil {
-			seq, err = fs.update(b.transact)
-		}
-	}
-	if err != nil {
-		return nil, err
-	}
-	b.publish(seq)
-	return b.attrs, nil
-}
-
-// commitRetention puts under retention what the batch has made read-only.
-func (b *batch) commitRetention(ctx context.Context) error {
+// prepare declares the inodes that the operations are expected to change, and admits their data.
+func (b *batch) prepare() error {
+	m := b.m
 	for i := range b.ops {
-		if op := &b.ops[i]; op.Kind != vfs.OpSetattr || !makesReadOnly(&op.Set) {
-			continue
+		if b.ops[i].Kind == vfs.OpPut {
+			m.putBytes += int64(len(b.ops[i].Data))
 		}
-		n, err := b.fs.names.pinNode(ctx, b.attrs[i].Ino)
-		if fsapi.KindOf(err) == fsapi.Stale {
-			continue // a later operation removed it
-		}
-		if err != nil {
-			return err
-		}
-		err = b.fs.applyDefaultRetention(ctx, b.c, n)
-		n.unpin()
-		if err != nil {
+	}
+	for i := range b.ops {
+		if err := b.prepareOp(&b.ops[i], &b.puts[i]); err != nil {
 			return err
 		}
 	}
-	return nil
-}
-
-// dryRun runs the transaction without data and drops it, so that no data is
-// stored for a batch that fails.
-func (b *batch) dryRun() error {
-	b.putInos = make([]fsapi.Ino, len(b.ops))
-	if b.alone != nil { // it has no data
+	for _, limit := range b.quotas {
+		m.underQuota = true
+		if err := m.fs.admission.flushIfNearLimit(m.ctx, limit, m.putBytes); err != nil {
+			return err
+		}
+	}
+	if m.putBytes <= maxJournaledData {
 		return nil
 	}
-	b.dry = true
-	defer func() { b.dry = false }()
-	_, err := b.fs.updateShared(func(tx *meta.Tx) error {
-		return cmp.Or(b.transact(tx), errRollback)
-	})
-	if errors.Is(err, errRollback) {
+	m.dryRun = true
+	err := m.run(b.apply)
+	if m.dryRun = false; errors.Is(err, errRollback) {
 		return nil
 	}
 	return err
 }
 
-// storeData makes the data of all operations durable, or ready to be.
-func (b *batch) storeData(ctx context.Context) error {
-	for i := range b.ops {
-		if b.ops[i].Kind != vfs.OpPut {
-			continue
+func (b *batch) prepareOp(op *vfs.Op, put *putData) error {
+	m := b.m
+	dir, n, err := m.guessPath(op.Path)
+	if err != nil {
+		return err
+	}
+	switch op.Kind {
+	case vfs.OpMkdir, vfs.OpSymlink, vfs.OpMknod:
+		if n == nil {
+			m.willChange(dir)
 		}
-		ino, err := b.fs.o.Meta.NewIno(ctx, b.fs.vol)
+	case vfs.OpPut:
+		m.willChange(cmp.Or(n, dir))
+		return b.preparePut(op, put, cmp.Or(n, dir))
+	case vfs.OpSetattr, vfs.OpXattr:
+		if n != nil && (op.Kind == vfs.OpXattr || op.Set != vfs.SetAttr{}) {
+			m.willChange(n)
+		}
+	case vfs.OpRemove:
+		m.willChange(dir, n)
+	case vfs.OpLink, vfs.OpRename:
+		to, victim, err := m.guessPath(op.To)
 		if err != nil {
 			return err
 		}
-		b.putInos[i] = ino
+		if m.willChange(n, to, victim); op.Kind == vfs.OpRename {
+			m.willChange(dir)
+			m.prepareMove(dir, n, to)
+		}
 	}
-	return b.storeAll(ctx, BlobBatch.Add)
+	return nil
 }
 
-type adder func(bb BlobBatch, ctx context.Context, ino fsapi.Ino, off int64, data []byte, hold bool) (int, error)
+// preparePut finds the policy and the quotas for the data of an OpPut. at is its file, or the nearest existing directory.
+func (b *batch) preparePut(op *vfs.Op, put *putData, at *node) (err error) {
+	m, fs := b.m, b.m.fs
+	if put.ino, err = fs.o.Meta.NewIno(m.ctx, fs.vol); err != nil || len(op.Data) == 0 {
+		return err
+	}
+	if put.policy, err = fs.inherited.policyOf(m.ctx, at); err == nil {
+		b.quotas, err = fs.admission.appendLimits(m.ctx, b.quotas, m.c, at)
+	}
+	if err == nil && m.putBytes > maxJournaledData { // must not take the space that buffered writes have reserved
+		err = fs.admission.space.reserve(m.ctx, &fs.admission, at, int64(len(op.Data)))
+	}
+	if fsapi.KindOf(err) != fsapi.Stale {
+		return err
+	}
+	at.ns.RLock() // at has just been removed: wait until the caches show that
+	gone := at.isGone()
+	at.ns.RUnlock()
+	if !gone {
+		return err
+	}
+	return b.prepareOp(op, put)
+}
 
-func (b *batch) storeAll(ctx context.Context, add adder) error {
-	fs := b.fs
-	batches := map[string]BlobBatch{}
-	defer func() {
-		for _, bb := range batches {
-			bb.Abort()
-		}
-	}()
-	b.stored, b.putExtents = nil, make([][]fsapi.Extent, len(b.ops))
-	for i := range b.ops {
-		if b.putInos[i] == 0 || len(b.ops[i].Data) == 0 {
+type addFunc func(bb BlobBatch, ctx context.Context, ino fsapi.Ino, off int64, data []byte, hold bool) (int, error)
+
+// commit stores the data, in one blob batch for each policy, and runs the transaction.
+func (b *batch) commit(add addFunc) error {
+	ctx, fs := b.m.ctx, b.m.fs
+	batches, byIno := map[string]BlobBatch{}, map[fsapi.Ino]*putData{}
+	for i := range b.puts {
+		put := &b.puts[i]
+		if put.policy == nil {
 			continue
 		}
-		class, err := b.classOf(ctx, b.ops[i].Path)
-		if err != nil {
-			return err
-		}
-		bb := batches[class.key]
+		bb := batches[put.policy.key]
 		if bb == nil {
-			bb = fs.o.Blob.NewBatch(ctx, fs.vol, class.class)
-			batches[class.key] = bb
+			bb = fs.o.Blob.NewBatch(ctx, fs.vol, put.policy.class)
+			defer bb.Abort()
+			batches[put.policy.key] = bb
 		}
-		if _, err := add(bb, ctx, b.putInos[i], 0, b.ops[i].Data, false); err != nil {
+		if _, err := add(bb, ctx, put.ino, 0, b.ops[i].Data, false); err != nil {
 			return err
 		}
+		put.extents, byIno[put.ino] = nil, put
 	}
-	byIno := map[fsapi.Ino][]fsapi.Extent{}
+	b.stored = nil
 	for _, bb := range batches {
 		st, err := bb.Finish(ctx, blob.Auto)
 		if err != nil {
@@ -233,246 +197,65 @@ func (b *batch) storeAll(ctx context.Context, add adder) error {
 		}
 		b.stored = append(b.stored, st)
 		for _, e := range st.Extents {
-			byIno[e.Ino] = append(byIno[e.Ino], e.Extent)
+			byIno[e.Ino].extents = append(byIno[e.Ino].extents, e.Extent)
 		}
 	}
-	for i, ino := range b.putInos {
-		b.putExtents[i] = byIno[ino]
-		slices.SortFunc(b.putExtents[i], func(x, y fsapi.Extent) int { return cmp.Compare(x.Off, y.Off) })
+	for _, put := range byIno {
+		slices.SortFunc(put.extents, func(x, y fsapi.Extent) int { return cmp.Compare(x.Off, y.Off) })
+	}
+	return b.m.run(b.apply)
+}
+
+// apply runs all operations in the transaction.
+func (b *batch) apply(x *txOp) error {
+	for _, st := range b.stored {
+		if err := x.tx.Record(st); err != nil {
+			return err
+		}
+	}
+	x.hasSiblings = len(b.ops) > 1
+	for i := range b.ops {
+		x.op, x.newIno = &b.ops[i], b.puts[i].ino
+		in, err := x.applyPathOp(b.puts[i].extents)
+		if err == nil && x.v.role == fsapi.RoleVersionOwner {
+			err = x.v.undeleteParents(in)
+		}
+		if err != nil {
+			return fsapi.Wrap(fsapi.KindOf(err), err, x.op.Path)
+		}
+		if b.attrs[i] = (fsapi.Attr{}); in != nil {
+			b.attrs[i] = x.visibleAttr(in)
+		}
 	}
 	return nil
 }
 
-// classOf is the policy that holds at a path as far as it is there now.
-func (b *batch) classOf(ctx context.Context, path string) (*effectivePolicy, error) {
-	n, err := b.walk(ctx, path)
-	if err != nil {
-		return nil, err
-	}
-	defer n.unpin()
-	return b.fs.inherited.policyOf(ctx, n)
-}
-
-// walk goes down a path as far as there is something, without permission
-// checks: the transaction makes them. The result is held.
-func (b *batch) walk(ctx context.Context, path string) (*node, error) {
-	n, err := b.fs.names.pinNode(ctx, fsapi.RootIno)
-	if err != nil {
-		return nil, err
-	}
-	for _, name := range strings.Split(strings.Trim(path, "/"), "/") {
-		if !n.isDir() || checkName(name) != nil {
-			break
-		}
-		if err := b.paths.checkCancelled(); err != nil {
-			n.unpin()
-			return nil, err
-		}
-		next, err := b.fs.names.pinChild(ctx, n, name)
-		if k := fsapi.KindOf(err); k == fsapi.NotExist || k == fsapi.Stale {
-			break
-		}
-		if err != nil {
-			n.unpin()
-			return nil, err
-		}
-		n.unpin()
-		n = next
-	}
-	return n, nil
-}
-
-// quiesceFiles stops reads and writes of the files whose content the batch sets, in
-// order of their numbers, and stores what they have.
-func (b *batch) quiesceFiles(ctx context.Context) error {
-	for i := range b.ops {
-		if !needsQuiesce(&b.ops[i]) {
-			continue
-		}
-		n, err := b.walk(ctx, b.ops[i].Path)
-		if err != nil {
-			return err
-		}
-		b.addQuiesced(n)
-	}
-	for _, ino := range b.toQuiesce {
-		n, err := b.fs.names.pinNode(ctx, ino)
-		if fsapi.KindOf(err) == fsapi.Stale {
-			continue
-		}
-		if err != nil {
-			return err
-		}
-		b.addQuiesced(n)
-	}
-	ns := make([]*node, 0, len(b.quiesced))
-	for _, n := range b.quiesced {
-		ns = append(ns, n)
-	}
-	slices.SortFunc(ns, func(x, y *node) int { return cmp.Compare(x.ino, y.ino) })
-	var first error
-	for _, n := range ns {
-		n.io.Lock()
-		if first == nil {
-			first = b.fs.handOverLocked(ctx, n, b.c.Call.Session)
-		}
-		n.flushMu.Lock()
-		b.held = append(b.held, n)
-		if first == nil {
-			first = b.fs.writeback.flushNodeLocked(n)
-		}
-	}
-	return first
-}
-
-// addQuiesced takes over a held node.
-func (b *batch) addQuiesced(n *node) {
-	if n.typ != fsapi.TypeRegular || b.quiesced[n.ino] != nil {
-		n.unpin()
-		return
-	}
-	b.quiesced[n.ino] = n
-}
-
-// needsQuiesce reports whether o sets what a file may have unsaved in memory, or fails
-// unless the file is in a certain state, which nobody may change then before the end.
-func needsQuiesce(o *vfs.Op) bool {
-	return o.Kind == vfs.OpPut || o.IfChange != 0 || o.Kind == vfs.OpSetattr && (o.Set.Size != nil || setsTimes(&o.Set))
-}
-
-func (b *batch) resumeFiles() {
-	for _, n := range b.held {
-		n.flushMu.Unlock()
-		n.io.Unlock()
-	}
-	for _, n := range b.quiesced {
-		n.unpin()
-	}
-}
-
-// transact is the transaction. REQUIRES gate, exclusively.
-func (b *batch) transact(tx *meta.Tx) error {
-	ends := b.fs.leases.endSeq.Load()
-	err := b.applyOps(tx)
-	if err := cmp.Or(b.checkLeases(ends), err); err != nil { // an error may rest on a leased inode, too
-		return err
-	}
-	if !b.dry {
-		b.holdLookups()
-	}
-	return b.checkClaims()
-}
-
-// holdLookups locks the directories in which an existing inode gets a name. Between commit and publish, a lookup
-// would find the new name with the node as it was before the batch: an upload without its time or its S3 record.
-func (b *batch) holdLookups() {
-	for _, e := range b.events {
-		if e.Kind != fsapi.ChangeRename && e.Kind != fsapi.ChangeCreate || b.created[e.Ino] || b.locked[e.Dir] != nil {
-			continue
-		}
-		if d := b.fs.names.nodes.pinCached(e.Dir); d != nil {
-			d.ns.Lock()
-			b.locked[e.Dir] = d
-		}
-	}
-}
-
-// applyOps carries out the operations in a transaction.
-func (b *batch) applyOps(tx *meta.Tx) error {
-	tx.SetCaller(b.c)
-	tx.SetUser(b.c.Uid)
-	b.paths.reset()
-	b.changed, b.unlinked, b.created = map[fsapi.Ino]*meta.Inode{}, map[fsapi.Ino]meta.Keep{}, map[fsapi.Ino]bool{}
-	b.notQuiesced, b.events, b.attrs = nil, nil, make([]fsapi.Attr, len(b.ops))
-	for _, st := range b.stored {
-		if err := tx.Record(st); err != nil {
-			return err
-		}
-	}
-	ins := make([]*meta.Inode, len(b.ops))
-	v := &versionTx{role: b.c.Door.Role}
-	for i := range b.ops {
-		v.cur = &txOp{b: b, tx: tx, op: &b.ops[i], i: i, v: v}
-		in, err := v.cur.run()
-		if err != nil && len(b.notQuiesced) > 0 {
-			return errNotQuiesced
-		}
-		if errors.Is(err, errNotQuiesced) || fsapi.KindOf(err) == fsapi.Conflict && err != nil {
-			return err
-		}
-		if err != nil {
-			return fsapi.Wrap(fsapi.KindOf(err), err, b.ops[i].Path)
-		}
-		ins[i] = in
-		if in != nil {
-			b.attrs[i] = b.visibleAttr(in)
-			if b.alone != nil && b.ops[i].Kind == vfs.OpMkdir { // it may revive a directory, or make others too
-				tx.SetResultIno(in.Ino)
-			}
-		}
-	}
-	if len(b.notQuiesced) > 0 {
-		return errNotQuiesced
-	}
-	return v.applyDefaultRetention()
-}
-
-// visibleAttr is an inode's attributes with what is newer in memory.
-func (b *batch) visibleAttr(in *meta.Inode) fsapi.Attr {
-	a := in.Attr
-	if n := b.fs.names.nodes.pinCached(in.Ino); n != nil {
-		n.mu.RLock()
-		overlayAttrs(&a, &n.in.Attr, n.unflushedFields())
-		n.mu.RUnlock()
-		n.unpin()
-	}
-	return a
-}
-
-// noteCounter makes change the counter that the last operation on ino is answered with.
-func (b *batch) noteCounter(ino fsapi.Ino, change uint64) {
+// updateCounters gives the last result for each inode its final change counter, on which ETags rest.
+func (b *batch) updateCounters() {
+	done := map[fsapi.Ino]bool{}
 	for i := len(b.attrs) - 1; i >= 0; i-- {
-		if b.attrs[i].Ino == ino {
-			b.attrs[i].Change = change
-			return
+		a := &b.attrs[i]
+		if u := b.m.findUse(a.Ino); u != nil && u.n != nil && u.isChanged() && !done[a.Ino] {
+			a.Change, done[a.Ino] = u.n.attr().Change, true
 		}
 	}
 }
 
-// publish takes over what was committed.
-func (b *batch) publish(seq kv.Seq) {
-	fs := b.fs
-	for ino, in := range b.changed {
-		n := fs.names.nodes.pinCached(ino)
-		if n == nil {
+// retainReadOnly applies the default retention to the files that the batch has made read-only.
+func (b *batch) retainReadOnly() error {
+	m := b.m
+	for i := range b.ops {
+		if op := &b.ops[i]; op.Kind != vfs.OpSetattr || !makesReadOnly(&op.Set) {
 			continue
 		}
-		if n.isDir() && b.locked[ino] == nil { // a lookup that began before the commit must not cache its name after this
-			n.ns.Lock()
-			n.pin()
-			b.locked[ino] = n
+		n, err := m.fs.names.pinNode(m.ctx, b.attrs[i].Ino)
+		if err == nil {
+			err = m.fs.applyDefaultRetention(m.ctx, m.c, n)
+			n.unpin()
 		}
-		if keep, ok := b.unlinked[ino]; ok {
-			fs.reclaimer.installUnlinked(n, in, keep, seq)
+		if err != nil && fsapi.KindOf(err) != fsapi.Stale { // a later operation may have removed it
+			return err
 		}
-		n.mu.Lock()
-		if !n.gone {
-			n.policy, n.quota, n.acl = nil, nil, nil
-			n.installLocked(in, seq)
-			b.noteCounter(ino, n.in.Change)
-			n.extents.clear()
-			fs.names.nameCount.Add(-int64(n.entryCount.Swap(0)))
-			n.entries = nil
-		}
-		n.mu.Unlock()
-		n.unpin()
 	}
-	fs.inherited.policies.gen.Add(1) // directories may have moved
-	fs.admission.quotas.gen.Add(1)
-	if len(b.unlinked) > 0 {
-		fs.reclaimer.wakeReclaim()
-	}
-	for _, c := range b.events {
-		fs.notify(c)
-	}
+	return nil
 }

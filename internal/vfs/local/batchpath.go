@@ -31,26 +31,22 @@ func checkPaths(ops []vfs.Op) error {
 // pathCache holds the directories of the last path that a batch resolved. Operations mostly come in tree order, so only
 // the part after the common prefix is looked up.
 type pathCache struct {
-	ctx                     context.Context
 	dirs                    []*meta.Inode // by level
 	steps, lookups, missing int
 }
 
-// reset begins a run of the transaction.
-func (t *pathCache) reset() { *t = pathCache{ctx: t.ctx} }
-
 // checkCancelled counts a step, and periodically checks the caller's context.
-func (t *pathCache) checkCancelled() error {
+func (t *pathCache) checkCancelled(ctx context.Context) error {
 	if t.steps++; t.steps%vfs.CancelEvery != 0 {
 		return nil
 	}
-	return vfs.Interrupted(t.ctx)
+	return vfs.Interrupted(ctx)
 }
 
 // lookupComponent is a cached lookup for one component of a path. Level 0 is an entry of the root.
 func (x *txOp) lookupComponent(level int, dir *meta.Inode, name string) (*meta.Inode, error) {
-	t := &x.b.paths
-	if err := t.checkCancelled(); err != nil {
+	t := &x.m.paths
+	if err := t.checkCancelled(x.m.ctx); err != nil {
 		return nil, err
 	}
 	if level < len(t.dirs) { // a transaction changes inodes in place, so a move or removal shows
@@ -72,4 +68,76 @@ func (x *txOp) lookupComponent(level int, dir *meta.Inode, name string) (*meta.I
 		return nil, fsapi.Errorf(fsapi.TooBig, "a batch looks up at most %d directories and creates at most %d missing parents: sort its operations by path, or split it", maxBatchLookups, maxBatchParents)
 	}
 	return in, nil
+}
+
+// resolvePath returns the parent directory and the last component of a path; that of the root is "". It checks search
+// permission, follows no symlinks, and creates missing directories if the operation has Parents.
+func (x *txOp) resolvePath(path string) (*meta.Inode, string, error) {
+	dir, err := x.loadInode(fsapi.RootIno)
+	if err != nil {
+		return nil, "", err
+	}
+	x.deletedDirs = nil
+	path = strings.Trim(path, "/")
+	if path == "" {
+		return dir, "", nil
+	}
+	names := strings.Split(path, "/")
+	for i, name := range names {
+		if err := checkName(name); err != nil {
+			return nil, "", err
+		}
+		if dir.Type != fsapi.TypeDirectory {
+			return nil, "", fsapi.Errorf(fsapi.NotDir, "%s is not a directory", strings.Join(names[:i], "/"))
+		}
+		if err := x.checkAccess(dir, mayExec); err != nil {
+			return nil, "", err
+		}
+		if i == 0 && name == vfs.VirtualName {
+			return nil, "", fsapi.Errorf(fsapi.NotPermitted, "the name %s is reserved by Strake", name)
+		}
+		if i == len(names)-1 {
+			break
+		}
+		next, err := x.lookupComponent(i, dir, name)
+		switch {
+		case err != nil:
+			return nil, "", err
+		case next == nil && !x.op.Parents:
+			return nil, "", fsapi.Errorf(fsapi.NotExist, "%s is not there", strings.Join(names[:i+1], "/"))
+		case next == nil:
+			if next, err = x.create(dir, name, vfs.NewNode{Type: fsapi.TypeDirectory, Mode: x.op.ParentMode()}, 0); err != nil {
+				return nil, "", err
+			}
+		}
+		if dir = next; dir.Rdev != 0 {
+			x.deletedDirs = append(x.deletedDirs, dir)
+		}
+	}
+	return dir, names[len(names)-1], nil
+}
+
+// guessPath is guessChild for a path, without permission checks. It returns the deepest existing directory above the
+// path, and the path's own node or nil.
+func (m *mutation) guessPath(path string) (dir, n *node, err error) {
+	if dir, err = m.fs.names.pinNode(m.ctx, fsapi.RootIno); err != nil {
+		return nil, nil, err
+	}
+	n = m.pin(dir).n
+	dir.unpin()
+	for name := range strings.FieldsFuncSeq(path, func(r rune) bool { return r == '/' }) {
+		if n == nil || !n.isDir() || checkName(name) != nil || len(m.uses) > maxBatchLookups+2*maxOps {
+			n = nil
+			break
+		}
+		dir = n
+		if n, err = m.guessChild(dir, name); err == nil {
+			err = m.paths.checkCancelled(m.ctx)
+		}
+		if err != nil {
+			return nil, nil, err
+		}
+	}
+	_, _ = m.fs.inherited.zoneOf(m.ctx, dir) // only fills the cache for the transaction
+	return dir, n, nil
 }

@@ -249,3 +249,33 @@ func BenchmarkReaddir(b *testing.B) {
 		}
 	}
 }
+
+func BenchmarkRenameChmod(b *testing.B) {
+	engines(b, func(b *testing.B, r *rig) {
+		f := r.create("0")
+		r.ok(f.Close())
+		b.ReportAllocs()
+		for i := 0; b.Loop(); i++ {
+			r.ok(r.fs.Rename(r.ctx, fsapi.Root, fsapi.RootIno, fmt.Sprint(i), fsapi.RootIno, fmt.Sprint(i+1), 0))
+			_, err := r.fs.Setattr(r.ctx, fsapi.Root, f.Ino(), vfs.SetAttr{Mode: new(uint32(0o600))})
+			r.ok(err)
+		}
+	})
+}
+
+// BenchmarkBatchPut is the batch of a small S3 upload.
+func BenchmarkBatchPut(b *testing.B) {
+	engines(b, func(b *testing.B, r *rig) {
+		data := noise(1, 1024)
+		b.ReportAllocs()
+		for i := 0; b.Loop(); i++ {
+			path := fmt.Sprint("bucket/dir/", i)
+			binary.LittleEndian.PutUint64(data, uint64(i))
+			_, err := r.fs.Batch(r.ctx, fsapi.Root, []vfs.Op{
+				{Kind: vfs.OpPut, Path: path, Data: data, Parents: true},
+				{Kind: vfs.OpXattr, Path: path, To: vfs.ObjectXattr, Data: []byte("{}"), Stamped: true},
+			})
+			r.ok(err)
+		}
+	})
+}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/strakefs/strake/internal/core/chans"
@@ -229,37 +230,27 @@ func (conflict *claimConflict) merge(err error) error {
 	if !ok || other.denied {
 		return err
 	}
-	conflict.claims = append(conflict.claims, other.claims...)
+	for _, w := range other.claims {
+		if !slices.Contains(conflict.claims, w) {
+			conflict.claims = append(conflict.claims, w)
+		}
+	}
 	return nil
 }
 
-// checkClaims checks every inode that the batch changed, and recalls all conflicting delegations at once.
-func (b *batch) checkClaims() error {
-	t := &b.fs.claims
-	if t.count.Load() == 0 || b.c.Call.Data.IsReplay() {
+// checkClaims checks every inode that the transaction has changed, and recalls all conflicting delegations at once.
+func (m *mutation) checkClaims() error {
+	t := &m.fs.claims
+	if t.count.Load() == 0 || m.c.Call.Data.IsReplay() {
 		return nil
 	}
-	uses := map[fsapi.Ino]vfs.OpenFlags{}
-	for _, c := range b.events {
-		access := uses[c.Ino]
-		if c.Kind == fsapi.ChangeContent {
-			access = vfs.OpenWrite
-		}
-		uses[c.Ino] = access
-	}
-	for i := range b.ops {
-		if op := &b.ops[i]; op.Kind == vfs.OpSetattr && op.Set.Size != nil {
-			uses[b.attrs[i].Ino] = vfs.OpenWrite
-		}
-	}
 	all := &claimConflict{}
-	for ino, access := range uses {
-		n := b.fs.names.nodes.pinCached(ino) // a claim pins its node
-		if n == nil {
-			continue
+	for _, c := range m.events {
+		use := fileUse{changes: true}
+		if c.Kind == fsapi.ChangeContent {
+			use.access = vfs.OpenWrite
 		}
-		err := all.merge(t.check(b.c, n, fileUse{access: access, changes: true}))
-		if n.unpin(); err != nil {
+		if err := all.merge(t.check(m.c, m.lockedNode(c.Ino), use)); err != nil {
 			all.notifyOwners() // their recall timeouts are already running
 			return err
 		}
@@ -268,13 +259,4 @@ func (b *batch) checkClaims() error {
 		return nil
 	}
 	return all
-}
-
-// checkClaims checks the source and the replaced inode of a rename. REQUIRES node.ns of both.
-func (m *renameCall) checkClaims() error {
-	t, u := &m.fs.claims, fileUse{changes: true}
-	if err := t.check(m.c, m.n, u); err != nil {
-		return err
-	}
-	return t.check(m.c, m.victim, u)
 }

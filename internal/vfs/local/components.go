@@ -22,7 +22,7 @@ type volume struct {
 	claims claimTable
 
 	// gate is held shared by every change of the volume's metadata, and exclusively to block all changes: while a new
-	// quota's subtree is counted, and by batches.
+	// quota's subtree is counted, and while a directory moves (M3).
 	gate sync.RWMutex
 	// firstIno is greater than all inode numbers allocated before this start; 0 if unknown.
 	firstIno atomic.Uint64
@@ -43,9 +43,8 @@ type volume struct {
 type namespace struct {
 	*volume
 	nodes     *nodeCache
-	nameCount atomic.Int64 // directory entries cached in all nodes
-	// renameMu is held by a rename between two directories, so that no directory's ancestors change meanwhile.
-	renameMu  sync.Mutex
+	nameCount atomic.Int64  // directory entries cached in all nodes
+	mutations sync.Pool     // of *mutation
 	moveCount atomic.Uint64 // see Moves
 	listings  cookieCache
 }
@@ -79,6 +78,9 @@ type admission struct {
 	reclaimer *reclaimer
 	quotas    quotaCache
 	space     freeSpaceCache
+	// commitMu serializes the mutations that bring data under a byte quota, because transactions read usage without
+	// conflict detection.
+	commitMu sync.Mutex
 }
 
 // reclaimer frees the storage of removed files, expired trash and deleted snapshots.

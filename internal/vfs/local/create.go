@@ -3,8 +3,8 @@ package local
 import (
 	"cmp"
 	"context"
+	"errors"
 
-	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
@@ -51,12 +51,8 @@ func (fs *FS) Mknod(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name stri
 		return fsapi.Attr{}, err
 	}
 	defer d.unpin()
-	n, _, err := fs.create(ctx, c, d, name, nn, nil)
-	if err != nil {
-		return fsapi.Attr{}, err
-	}
-	defer n.unpin()
-	return n.attr(), nil
+	a, _, err := fs.create(ctx, c, d, name, nn, nil)
+	return a, err
 }
 
 // checkNewNode validates the type and the symlink target.
@@ -93,10 +89,9 @@ func (fs *FS) Create(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name str
 	}
 	defer d.unpin()
 	for {
-		n, f, err := fs.create(ctx, c, d, name, nn, &flags)
+		a, f, err := fs.create(ctx, c, d, name, nn, &flags)
 		if err == nil {
-			defer n.unpin()
-			return n.attr(), f, nil
+			return a, f, nil
 		}
 		if flags&vfs.OpenExcl != 0 || fsapi.KindOf(err) != fsapi.Exist {
 			return fsapi.Attr{}, nil, err
@@ -125,119 +120,116 @@ func (fs *FS) openChild(ctx context.Context, c *fsapi.Cred, d *node, name string
 	return n.attr(), f, nil
 }
 
-// create makes an inode with a name in d, held for the caller, and opens it
-// where flags are given. fsapi.Exist comes before fsapi.Access, and that before
-// fsapi.NotPermitted, as in Linux.
-func (fs *FS) create(ctx context.Context, c *fsapi.Cred, d *node, name string, nn vfs.NewNode, flags *vfs.OpenFlags) (*node, *file, error) {
-	n, f, err := fs.createOnce(ctx, c, d, name, nn, flags)
-	if fsapi.KindOf(err) == fsapi.Quota { // perhaps of removed files that were closed
-		fs.reclaimer.orphans.dropAll(&fs.reclaimer)
-		return fs.createOnce(ctx, c, d, name, nn, flags)
-	}
-	if fsapi.KindOf(err) == fsapi.Exist && hasDeletedDir(ctx, fs, c, d, name) {
-		n, err = createOverDeleted(ctx, fs, c, d, name, nn)
-	}
-	return n, f, err
-}
-
-func (fs *FS) createOnce(ctx context.Context, c *fsapi.Cred, d *node, name string, nn vfs.NewNode, flags *vfs.OpenFlags) (*node, *file, error) {
-	if err := cmp.Or(fs.checkAccess(ctx, c, d, mayWrite), mayMakeDevice(&nn, c)); err != nil {
-		if n, lookErr := fs.names.pinChild(ctx, d, name); lookErr == nil {
-			n.unpin()
-			return nil, nil, errExist(name)
+// create creates an inode in d, and opens it if flags is not nil.
+func (fs *FS) create(ctx context.Context, c *fsapi.Cred, d *node, name string, nn vfs.NewNode, flags *vfs.OpenFlags) (fsapi.Attr, *file, error) {
+	m := fs.newMutation(ctx, c, vfs.OpMknod)
+	defer m.close()
+	if fs.readOnly() { // as in Linux, fsapi.Exist comes first
+		if n, _ := m.guessChild(d, name); n != nil {
+			return fsapi.Attr{}, nil, errExist(name)
 		}
-		return nil, nil, err
 	}
-	acls, err := fs.aclsOf(ctx, d)
-	if err != nil {
-		return nil, nil, err
+	if _, err := fs.inherited.policyOf(ctx, d); err != nil { // the new node inherits it from the cache
+		return fsapi.Attr{}, nil, err
 	}
-	holds, err := fs.inherited.policyOf(ctx, d)
-	if err != nil {
-		return nil, nil, err
+	var created struct {
+		in *meta.Inode
+		f  *file
 	}
-	above, err := fs.inherited.zoneOf(ctx, d)
-	if err != nil {
-		return nil, nil, err
-	}
-	fs.gate.RLock()
-	defer fs.gate.RUnlock()
-	d.ns.Lock()
-	defer d.ns.Unlock()
-	if _, ok := d.cachedEntry(name); ok {
-		return nil, nil, errExist(name)
-	}
-	lacks := d.entriesComplete()
-	var dir, in *meta.Inode
-	spec, acl, def := newInode(c, d.attr(), &nn, acls.def)
-	preset := c.Call.Preset
-	spec.Ino = preset.Ino
-	seq, err := fs.update(func(tx *meta.Tx) (err error) {
-		tx.SetCaller(c)
-		tx.SetTime(preset.At)
-		if err := fs.checkPreset(ctx, tx, preset.Ino); err != nil {
-			return err
+	if m.willChange(d); flags != nil {
+		m.installed = func() { // before anybody can remove it
+			created.f = fs.openNode(c, m.use(created.in.Ino).n, *flags)
+			created.f.versionSaved.Store(created.f.singleVersion) // it has no earlier version
 		}
-		if lacks {
-			tx.AssumeAbsent(d.ino, name)
-		}
-		if dir, in, err = createIn(tx, d.ino, name, spec, acl, def); err != nil {
-			return err
-		}
-		return cmp.Or(fs.scheduleRetention(tx, &holds.Policy, in), above.child(name).scheduleRetention(tx, fs.o.Meta, in))
+	}
+	err := m.run(func(x *txOp) (err error) {
+		created.in, err = x.createPreset(d.ino, name, nn, c.Call.Preset)
+		return err
 	})
 	if err != nil {
-		return nil, nil, err
+		return fsapi.Attr{}, nil, err
 	}
-	n := fs.installCreated(d, dir, in, name, seq)
-	var f *file
-	if flags != nil {
-		f = fs.openNode(c, n, *flags)
-		f.versionSaved.Store(f.singleVersion) // there is nothing to keep
+	return created.in.Attr, created.f, nil
+}
+
+// createPreset is create with the number and time, if any, that the holder of a directory lease has chosen.
+func (x *txOp) createPreset(dirIno fsapi.Ino, name string, nn vfs.NewNode, preset fsapi.Preset) (*meta.Inode, error) {
+	x.tx.SetTime(preset.At)
+	dir, err := x.loadDir(dirIno)
+	if err != nil {
+		return nil, err
 	}
-	fs.notify(fsapi.Change{Kind: fsapi.ChangeCreate, Ino: in.Ino, Dir: d.ino, Name: name, Type: in.Type, Door: c.Door.Name})
-	return n, f, nil
+	presetErr := x.m.fs.checkPreset(x.m.ctx, x.tx, preset.Ino)
+	if presetErr != nil {
+		_, err := x.mayAddEntry(dir, name)
+		return nil, cmp.Or(err, presetErr)
+	}
+	return x.create(dir, name, nn, preset.Ino)
+}
+
+// create implements mknod(2), mkdir(2) and symlink(2). ino is a reserved inode number, or 0.
+func (x *txOp) create(dir *meta.Inode, name string, nn vfs.NewNode, ino fsapi.Ino) (in *meta.Inode, err error) {
+	overDeleted, err := x.mayAddEntry(dir, name)
+	if err := cmp.Or(checkNewNode(&nn), err, mayMakeDevice(&nn, x.c)); err != nil {
+		return nil, err
+	}
+	var inherited vfs.ACL
+	if dir.Flags&meta.HasDefACL != 0 {
+		acls, err := x.aclsOf(dir)
+		if err != nil {
+			return nil, err
+		}
+		inherited = acls.def
+	}
+	spec, acl, def := newInode(x.c, dir.Attr, &nn, inherited)
+	if spec.Ino = ino; overDeleted {
+		in, err = x.v.takeOverName(dir, name, nn.Type, func() (*meta.Inode, error) { return x.createInode(dir, name, spec) })
+	} else {
+		in, err = x.createInode(dir, name, spec)
+	}
+	if err == nil && acl != nil {
+		err = x.tx.SetXattr(in, accessACL, acl.Bytes())
+	}
+	if err == nil && def != nil {
+		err = x.tx.SetXattr(in, defaultACL, def.Bytes())
+	}
+	if err != nil {
+		return nil, err
+	}
+	x.notifyCreate(dir, name, in)
+	return in, cmp.Or(x.scheduleRetention(dir, in), x.v.scheduleRetention(dir, name, in))
+}
+
+// mayAddEntry checks that name is unused and that the caller may add it, in this order, as Linux does. It reports
+// whether a deleted directory has the name (V3).
+func (x *txOp) mayAddEntry(dir *meta.Inode, name string) (overDeleted bool, err error) {
+	if err := x.v.checkNotHistory(linkName{dir.Ino, name}); err != nil {
+		return false, err
+	}
+	old, err := x.lookupRaw(dir, name)
+	if overDeleted = old != nil; overDeleted {
+		old, err = x.lookup(dir, name)
+	}
+	if err != nil || old != nil {
+		return false, cmp.Or(err, errExist(name))
+	}
+	return overDeleted, x.checkAccess(dir, mayWrite|mayExec)
+}
+
+// createInode creates an inode exactly as specified, without checks or notification.
+func (x *txOp) createInode(dir *meta.Inode, name string, spec meta.NewInode) (*meta.Inode, error) {
+	in, err := x.tx.Create(dir, name, spec)
+	if err == nil {
+		x.m.use(in.Ino).inodeState = inodeState{in: in, created: true}
+	}
+	return in, err
+}
+
+func (x *txOp) notifyCreate(dir *meta.Inode, name string, in *meta.Inode) {
+	x.notify(fsapi.Change{Kind: fsapi.ChangeCreate, Ino: in.Ino, Dir: dir.Ino, Name: name, Type: in.Type})
 }
 
 func errExist(name string) error { return fsapi.Errorf(fsapi.Exist, "%q already exists", name) }
-
-// createIn makes an inode with its ACLs in a transaction.
-func createIn(tx *meta.Tx, ino fsapi.Ino, name string, spec meta.NewInode, acl, def vfs.ACL) (dir, in *meta.Inode, err error) {
-	if dir, err = tx.Inode(ino); err != nil {
-		return nil, nil, err
-	}
-	if in, err = tx.Create(dir, name, spec); err != nil {
-		return nil, nil, err
-	}
-	if acl != nil {
-		if err := tx.SetXattr(in, accessACL, acl.Bytes()); err != nil {
-			return nil, nil, err
-		}
-	}
-	if def != nil {
-		if err := tx.SetXattr(in, defaultACL, def.Bytes()); err != nil {
-			return nil, nil, err
-		}
-	}
-	return dir, in, nil
-}
-
-// installCreated caches a newly committed inode and its entry in d, and returns its node pinned.
-func (fs *FS) installCreated(d *node, dir, in *meta.Inode, name string, seq kv.Seq) *node {
-	n := fs.names.nodes.addCommitted(in, seq)
-	d.installDir(dir, seq)
-	d.mu.RLock()
-	pol, quota := d.policy, d.quota
-	d.mu.RUnlock()
-	n.mu.Lock()
-	n.policy, n.quota = pol, quota
-	if n.isDir() && n.entries == nil && n.in.Change == in.Change { // else it has been changed already
-		n.entries, n.completeAt = map[string]fsapi.Ino{}, n.in.Change
-	}
-	n.mu.Unlock()
-	fs.names.cacheEntry(d, name, in.Ino)
-	return n
-}
 
 // newInode returns the inode to create, with what it inherits from its directory: the group and setgid bit (Linux's
 // inode_init_owner and, before the umask, mode_strip_sgid), and the default ACL in place of the umask (posix_acl_create).
@@ -285,60 +277,43 @@ func (fs *FS) Link(ctx context.Context, c *fsapi.Cred, ino, dir fsapi.Ino, name 
 		return fsapi.Attr{}, err
 	}
 	defer d.unpin()
-	if err := cmp.Or(fs.mayLink(ctx, c, n, d, name), checkNotHistory(ctx, fs, c, n)); err != nil {
-		return fsapi.Attr{}, err
-	}
-	above, err := fs.inherited.zoneOf(ctx, d)
-	if err != nil {
-		return fsapi.Attr{}, err
-	}
-	if err := fs.claims.beginUse(ctx, c, n, fileUse{changes: true}); err != nil {
-		return fsapi.Attr{}, err
-	}
-	defer n.endUse()
-	fs.gate.RLock()
-	defer fs.gate.RUnlock()
-	d.ns.Lock()
-	defer d.ns.Unlock()
-	n.ns.Lock()
-	defer n.ns.Unlock()
-	if a := n.attr(); n.isGone() || a.Nlink == 0 {
-		return fsapi.Attr{}, fsapi.Errorf(fsapi.NotExist, "inode %d no longer has a name", ino)
-	}
-	var dirIn, in *meta.Inode
-	seq, err := fs.update(func(tx *meta.Tx) (err error) {
-		tx.SetCaller(c)
-		if dirIn, err = tx.Inode(dir); err != nil {
+	m := fs.newMutation(ctx, c, vfs.OpLink)
+	defer m.close()
+	m.willChange(d, n)
+	err = m.run(func(x *txOp) error {
+		to, err := x.loadDir(dir)
+		if err != nil {
 			return err
 		}
-		if in, err = n.loadForUpdate(tx); err != nil {
+		in, err := x.loadInode(ino)
+		if errors.Is(err, fsapi.Stale) {
+			return errNoLinks(ino)
+		} else if err != nil {
 			return err
 		}
-		return cmp.Or(tx.Link(dirIn, name, in), above.child(name).scheduleRetention(tx, fs.o.Meta, in))
+		return x.link(primaryName(in), in, to, name)
 	})
 	if err != nil {
 		return fsapi.Attr{}, err
 	}
-	d.installDir(dirIn, seq)
-	n.install(in, seq)
-	fs.names.cacheEntry(d, name, ino)
-	fs.notify(fsapi.Change{Kind: fsapi.ChangeCreate, Ino: ino, Dir: dir, Name: name, Type: in.Type, Door: c.Door.Name})
 	return n.attr(), nil
 }
 
-// mayLink checks a link in the order of Linux's vfs_link.
-func (fs *FS) mayLink(ctx context.Context, c *fsapi.Cred, n, d *node, name string) error {
-	if old, err := fs.names.pinChild(ctx, d, name); err == nil {
-		old.unpin()
-		return errExist(name)
-	} else if fsapi.KindOf(err) != fsapi.NotExist {
+func errNoLinks(ino fsapi.Ino) error {
+	return fsapi.Errorf(fsapi.NotExist, "inode %d no longer has a name", ino)
+}
+
+// link implements link(2), with the checks in the order of Linux's vfs_link.
+func (x *txOp) link(from linkName, in, to *meta.Inode, name string) error {
+	_, err := x.mayAddEntry(to, name)
+	switch err = cmp.Or(err, x.v.checkNotHistory(from)); {
+	case err != nil:
 		return err
+	case in.Type == fsapi.TypeDirectory:
+		return fsapi.Errorf(fsapi.NotPermitted, "inode %d is a directory: it can have one name only", in.Ino)
+	case in.Nlink == 0:
+		return errNoLinks(in.Ino)
 	}
-	if err := fs.checkAccess(ctx, c, d, mayWrite|mayExec); err != nil {
-		return err
-	}
-	if n.typ == fsapi.TypeDirectory {
-		return fsapi.Errorf(fsapi.NotPermitted, "inode %d is a directory: it can have one name only", n.ino)
-	}
-	return nil
+	x.notifyCreate(to, name, in)
+	return cmp.Or(x.tx.Link(to, name, in), x.v.scheduleRetention(to, name, in))
 }

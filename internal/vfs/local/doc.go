@@ -11,6 +11,11 @@
 // inode has at most one node. Every mutation pins the node and installs its committed result there, in sequence order,
 // so a node is never older than the stored inode. Unpinned nodes are evicted when the cache is full.
 //
+// # Namespace operations
+//
+// Each operation is implemented once, as a method of txOp that runs inside a transaction. A single call and a Batch
+// differ only in how they name their inodes. Both run as a mutation (mutation.go), which locks and updates the caches.
+//
 // # Write-back
 //
 // Writes go into dirty blocks (W1, W2 in dirty.go). A flush batch is one blob batch followed by one metadata
@@ -47,9 +52,8 @@
 //	offloads.mu
 //	a fetch slot            its holder takes no other node.flushMu
 //	volume.gate
-//	namespace.renameMu
-//	node.ns of directories  ancestors first, then by inode number
-//	node.ns of others       by inode number
+//	admission.commitMu
+//	node.ns                 several: by inode number, or TryLock
 //	LockTable.mu
 //	node.mu                 of a file before that of its clone: see stable.go
 //	cacheShard.mu, Budget.mu, the mutexes of the dirty queue and of the delegations

@@ -362,11 +362,8 @@ func (fs *FS) truncate(ctx context.Context, c *fsapi.Cred, n *node, size int64, 
 
 // tryTruncate is one attempt of truncate. It returns errOtherSession if the file must be handed over first.
 func (fs *FS) tryTruncate(ctx context.Context, c *fsapi.Cred, n *node, size int64, touch bool) error {
-	if size < 0 {
-		return fsapi.Errorf(fsapi.Invalid, "size %d is negative", size)
-	}
-	if size > fsapi.MaxFileSize {
-		return fsapi.Errorf(fsapi.FileTooBig, "size %d is over %d", size, int64(fsapi.MaxFileSize))
+	if err := checkFileSize(size); err != nil {
+		return err
 	}
 	if err := fs.writeback.dropPrivilegesBeforeWrite(c, n); err != nil {
 		return err

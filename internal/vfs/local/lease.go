@@ -188,14 +188,6 @@ type leaseError fsapi.Ino
 
 func (leaseError) Error() string { return "a directory lease must be recalled first" }
 
-// check returns a leaseError if ino must be recalled. It is for callers that hold locks and run under retryAfterRecall.
-func (t *dirLeases) check(ctx context.Context, ino fsapi.Ino) error {
-	if ino == anyIno && t.count.Load() > 0 || t.leasedToOther(ctx, ino) {
-		return leaseError(ino)
-	}
-	return nil
-}
-
 // retryAfterRecall calls try, and after each leaseError recalls that lease and calls it again.
 func (t *dirLeases) retryAfterRecall(ctx context.Context, try func() error) error {
 	err := try()
@@ -243,11 +235,9 @@ func (fs *FS) GrantLease(ctx context.Context, h *vfs.LeaseHolder, dir fsapi.Ino,
 	if err != nil || !fs.leases.add(leasedRange{first, first + fsapi.Ino(n), h}) {
 		return 0
 	}
-	// Once these locks are free, a concurrent directory rename has either seen the lease or finished.
+	// Once the gate is free, a concurrent directory rename has either seen the lease or finished.
 	fs.gate.RLock()
-	fs.names.renameMu.Lock()
-	fs.names.renameMu.Unlock() //nolint:staticcheck // it waits for a move
-	fs.gate.RUnlock()
+	fs.gate.RUnlock() //nolint:staticcheck // it waits for a move
 	if !fs.MayLease(ctx, dir) {
 		fs.EndLease(h, first, first+1)
 		return 0
@@ -344,47 +334,20 @@ func (fs *volume) checkPreset(ctx context.Context, tx *meta.Tx, ino fsapi.Ino) e
 	return fsapi.Errorf(fsapi.Invalid, "inode number %d is in use, or not of this client's lease", ino)
 }
 
-// checkLeases returns a leaseError if an inode that the batch changed is leased, or was since endSeq was read.
-func (b *batch) checkLeases(endSeq uint64) error {
-	t, ctx := &b.fs.leases, b.paths.ctx
+// checkLeases returns a leaseError if an inode that the transaction has read is leased, or was since endSeq was read. A
+// change of inheritance recalls all leases, because other quotas and policies may apply afterwards (L3).
+func (m *mutation) checkLeases(endSeq uint64) error {
+	t := &m.fs.leases
 	if t.count.Load() == 0 && t.endSeq.Load() == endSeq {
 		return nil
 	}
-	for ino := range b.changed {
-		if err := t.check(ctx, ino); err != nil {
-			return err
-		}
-		if t.endedSince(endSeq, ino) {
-			return leaseError(ino)
+	for _, u := range m.uses {
+		if u.in != nil && !u.created && (t.leasedToOther(m.ctx, u.ino) || t.endedSince(endSeq, u.ino)) {
+			return leaseError(u.ino)
 		}
 	}
-	inherits := slices.ContainsFunc(b.events, func(c fsapi.Change) bool {
-		return c.Kind == fsapi.ChangeRename && c.Type == fsapi.TypeDirectory && c.Dir != c.FromDir
-	})
-	for i := range b.ops {
-		inherits = inherits || b.ops[i].Kind == vfs.OpXattr && b.ops[i].To == vfs.BucketXattr && !b.created[b.attrs[i].Ino]
-	}
-	if inherits {
-		return t.check(ctx, anyIno)
-	}
-	return nil
-}
-
-// checkLeases returns a leaseError if a rename affects leased inodes. Moving a directory recalls all leases, because
-// other quotas and policies may apply at its target.
-func (m *renameCall) checkLeases(ctx context.Context) error {
-	t := &m.fs.leases
-	for _, n := range [...]*node{m.n, m.victim} {
-		if n == nil {
-			continue
-		}
-		ino := n.ino
-		if n.isDir() && m.from != m.to {
-			ino = anyIno
-		}
-		if err := t.check(ctx, ino); err != nil {
-			return err
-		}
+	if m.inheritanceChanged && t.count.Load() > 0 {
+		return leaseError(anyIno)
 	}
 	return nil
 }

@@ -117,11 +117,6 @@ func (fs *namespace) uncacheEntry(n *node, name string) {
 func (fs *namespace) pinChild(ctx context.Context, d *node, name string) (*node, error) {
 	d.ns.RLock()
 	defer d.ns.RUnlock()
-	return fs.pinChildLocked(ctx, d, name)
-}
-
-// pinChildLocked is pinChild for a caller that holds d.ns.
-func (fs *namespace) pinChildLocked(ctx context.Context, d *node, name string) (*node, error) {
 	if ino, ok := d.cachedEntry(name); ok {
 		return fs.pinNode(ctx, ino)
 	}
@@ -144,7 +139,8 @@ func (fs *namespace) pinChildLocked(ctx context.Context, d *node, name string) (
 	return fs.pinNode(ctx, in.Ino)
 }
 
-// entriesComplete reports whether all entries of the directory are cached, so that a miss proves absence. REQUIRES n.ns.
+// entriesComplete reports whether all entries of the directory are cached, so that a miss proves absence.
+// Without n.ns the result is only a hint.
 func (n *node) entriesComplete() bool {
 	n.mu.RLock()
 	defer n.mu.RUnlock()

@@ -367,20 +367,22 @@ func (t *nodeCache) countEviction(n *node) {
 	t.fs.nameCount.Add(-int64(n.entryCount.Swap(0)))
 }
 
-// entriesCompleteLocked reports whether all entries of the directory are cached. REQUIRES n.mu and n.ns.
+// entriesCompleteLocked reports whether all entries of the directory are cached. REQUIRES n.mu.
 func (n *node) entriesCompleteLocked() bool {
 	return n.entries != nil && n.completeAt != 0 && n.completeAt == n.in.Change
 }
 
-// installDir is install for a directory whose entry cache the caller updates too, so that a complete cache stays
-// complete. REQUIRES n.ns, exclusively.
-func (n *node) installDir(in *meta.Inode, seq kv.Seq) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	all := n.entriesCompleteLocked()
-	if n.installLocked(in, seq); all {
-		n.completeAt = n.in.Change
-	}
+func (n *node) isDir() bool { return n.typ == fsapi.TypeDirectory }
+
+// hasUncommittedData reports whether the file's content or size is newer than in the metadata.
+func (n *node) hasUncommittedData() bool {
+	n.mu.RLock()
+	defer n.mu.RUnlock()
+	return n.hasUncommittedDataLocked()
+}
+
+func (n *node) hasUncommittedDataLocked() bool {
+	return n.pending&fSize != 0 || len(n.staged) > 0 || n.data != nil && !n.data.isEmpty() || len(n.flushes) > 0
 }
 
 // addCommitted caches an inode that the caller has just committed, and returns its node pinned.

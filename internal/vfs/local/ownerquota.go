@@ -10,7 +10,6 @@ import (
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/vfs"
 )
 
 // ownerQuotas caches the quotas of users and groups. It is replaced as a whole when any of them changes.
@@ -72,30 +71,6 @@ func (fs *admission) admitOwners(ctx context.Context, n *node, off, length int64
 		}
 		if err != nil {
 			return err
-		}
-	}
-	return nil
-}
-
-// flushBeforeChown stores the unsaved data of a file that is about to come under the quota of
-// another user or group, which must see its size.
-func (fs *admission) flushBeforeChown(ctx context.Context, n *node, s *vfs.SetAttr) error {
-	if n.typ != fsapi.TypeRegular || s.Uid == nil && s.Gid == nil {
-		return nil
-	}
-	a := n.attr()
-	was := ownersOf(&a)
-	a.Uid, a.Gid = *cmp.Or(s.Uid, &a.Uid), *cmp.Or(s.Gid, &a.Gid)
-	for i, o := range ownersOf(&a) {
-		if o == was[i] {
-			continue
-		}
-		r, err := fs.ownerLimit(ctx, o)
-		if err != nil {
-			return err
-		}
-		if r != nil {
-			return fs.writeback.flushNode(n)
 		}
 	}
 	return nil

@@ -16,30 +16,32 @@ const (
 	mayRead  uint32 = 4
 )
 
-// checkAccess returns fsapi.Access unless c has all permissions in want on n. It follows acl(5), and Linux's
-// generic_permission for the superuser.
+// checkAccess checks c's permissions on a cached inode.
 func (fs *volume) checkAccess(ctx context.Context, c *fsapi.Cred, n *node, want uint32) error {
-	if c.Checked || want == 0 {
+	if c.Checked {
 		return nil
 	}
 	n.mu.RLock()
-	in := permInode{n.typ, n.in.Mode, n.in.Uid, n.in.Gid, n.in.Flags}
-	acl := n.acl
+	in := permsOf(&n.in)
 	n.mu.RUnlock()
-	var entries vfs.ACL
-	if in.flags&meta.HasACL != 0 && c.Uid != 0 {
-		if acl == nil {
-			var err error
-			if acl, err = fs.loadACL(ctx, n); err != nil {
-				return err
-			}
-		}
-		entries = acl.access
+	return in.check(c, want, func() (*aclPair, error) { return fs.aclsOf(ctx, n) })
+}
+
+// checkAccess checks the caller's permissions on an inode as the transaction has it.
+func (x *txOp) checkAccess(in *meta.Inode, want uint32) error {
+	err := permsOf(in).check(x.c, want, func() (*aclPair, error) { return x.aclsOf(in) })
+	if err == nil || x.v.role != fsapi.RoleVersionOwner || in.Type != fsapi.TypeDirectory {
+		return err
 	}
-	if !in.allows(c, entries, want) {
-		return fsapi.Errorf(fsapi.Access, "uid %d may not %s inode %d", c.Uid, permissionNames(want), n.ino)
+	// Permission on a folder extends to its history, whichever user created that.
+	if z, zoneErr := x.v.zoneOf(in); zoneErr != nil || !z.history {
+		return err
 	}
-	return nil
+	parent, err := x.tx.Inode(in.Parent)
+	if err != nil {
+		return err
+	}
+	return x.checkAccess(parent, want)
 }
 
 func permissionNames(want uint32) string {
@@ -52,15 +54,40 @@ func permissionNames(want uint32) string {
 	return strings.Join(s, " and ")
 }
 
-// permInode is what a permission check looks at.
+// permInode holds the fields of an inode that decide about access.
 type permInode struct {
+	ino      fsapi.Ino
 	typ      fsapi.FileType
 	mode     uint32
 	uid, gid uint32
-	flags    meta.Flags
+	hasACL   bool
 }
 
-func (in *permInode) allows(c *fsapi.Cred, entries vfs.ACL, want uint32) bool {
+func permsOf(in *meta.Inode) permInode {
+	return permInode{in.Ino, in.Type, in.Mode, in.Uid, in.Gid, in.Flags&meta.HasACL != 0}
+}
+
+// check returns fsapi.Access unless c has all permissions in want. It follows acl(5), and Linux's generic_permission
+// for the superuser. It calls loadACLs only if an ACL matters.
+func (in permInode) check(c *fsapi.Cred, want uint32, loadACLs func() (*aclPair, error)) error {
+	if c.Checked || want == 0 {
+		return nil
+	}
+	var acl vfs.ACL
+	if in.hasACL && c.Uid != 0 {
+		acls, err := loadACLs()
+		if err != nil {
+			return err
+		}
+		acl = acls.access
+	}
+	if !in.allows(c, acl, want) {
+		return fsapi.Errorf(fsapi.Access, "uid %d may not %s inode %d", c.Uid, permissionNames(want), in.ino)
+	}
+	return nil
+}
+
+func (in permInode) allows(c *fsapi.Cred, entries vfs.ACL, want uint32) bool {
 	if c.Uid == 0 {
 		return want&mayExec == 0 || in.typ == fsapi.TypeDirectory || in.mode&0o111 != 0
 	}
@@ -78,38 +105,39 @@ func (in *permInode) allows(c *fsapi.Cred, entries vfs.ACL, want uint32) bool {
 	return have&want == want
 }
 
-// isOwner reports whether c is n's owner or the superuser.
-func (n *node) isOwner(c *fsapi.Cred) bool {
-	if c.Checked || c.Uid == 0 {
-		return true
-	}
-	n.mu.RLock()
-	defer n.mu.RUnlock()
-	return c.Uid == n.in.Uid
-}
+// isOwner reports whether c has the rights of an inode's owner.
+func isOwner(c *fsapi.Cred, a *fsapi.Attr) bool { return c.Checked || c.Uid == 0 || c.Uid == a.Uid }
 
-func (fs *volume) checkOwner(c *fsapi.Cred, n *node) error {
-	if n.isOwner(c) {
+func checkOwner(c *fsapi.Cred, a *fsapi.Attr) error {
+	if isOwner(c, a) {
 		return nil
 	}
-	return fsapi.Errorf(fsapi.NotPermitted, "only its owner may do this to inode %d", n.ino)
+	return fsapi.Errorf(fsapi.NotPermitted, "only its owner may do this to inode %d", a.Ino)
 }
 
-// mayDelete checks that c may take child's name out of dir, or replace it: write
-// and search permission, and with the sticky bit ownership (Linux's
-// may_delete).
-func (fs *volume) mayDelete(ctx context.Context, c *fsapi.Cred, dir, child *node) error {
-	if err := fs.checkAccess(ctx, c, dir, mayWrite|mayExec); err != nil {
+func (fs *volume) checkOwner(c *fsapi.Cred, n *node) error { return checkOwner(c, new(n.attr())) }
+
+// checkNotTrashed refuses to change the attributes of an inode that is deleted, or in the trash and not open.
+func (n *node) checkNotTrashed() error {
+	switch {
+	case n.isGone():
+		return errGone(n.ino)
+	case n.isPurgeable():
+		return fsapi.Errorf(fsapi.ReadOnly, "inode %d is in the trash: restore it first", n.ino)
+	}
+	return nil
+}
+
+// mayDelete checks that the caller may remove or replace the entry of in, which is nil for an unused name: write and
+// search permission, and ownership in a sticky directory (Linux's may_delete).
+func (x *txOp) mayDelete(dir, in *meta.Inode) error {
+	if err := x.checkAccess(dir, mayWrite|mayExec); err != nil {
 		return err
 	}
-	if c.Checked || c.Uid == 0 {
+	if in == nil || dir.Mode&fsapi.ModeSticky == 0 || isOwner(x.c, &dir.Attr) || isOwner(x.c, &in.Attr) {
 		return nil
 	}
-	d := dir.attr()
-	if d.Mode&fsapi.ModeSticky == 0 || d.Uid == c.Uid || child.attr().Uid == c.Uid {
-		return nil
-	}
-	return fsapi.Errorf(fsapi.NotPermitted, "directory %d is sticky and inode %d belongs to another", dir.ino, child.ino)
+	return fsapi.Errorf(fsapi.NotPermitted, "directory %d is sticky and inode %d belongs to another", dir.Ino, in.Ino)
 }
 
 // checkName validates the name of a directory entry.

@@ -1,6 +1,7 @@
 package local
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync"
@@ -179,6 +180,32 @@ func (fs *admission) chargeQuota(ctx context.Context, r *quotaLimit, n *node, of
 	}
 	r.headroom -= length
 	return nil
+}
+
+// appendLimits adds the byte quotas that may apply when c writes to n or creates a file in it, unless list has them.
+func (fs *admission) appendLimits(ctx context.Context, list []*quotaLimit, c *fsapi.Cred, n *node) ([]*quotaLimit, error) {
+	add := func(r *quotaLimit, err error) error {
+		for ; r != nil && r.limit > 0 && !slices.Contains(list, r); r = r.outer {
+			list = append(list, r)
+		}
+		return err
+	}
+	err, owners := add(fs.quotaOf(ctx, n)), ownersOf(new(n.attr()))
+	for _, o := range [...]fsapi.Owner{owners[0], owners[1], {ID: c.Uid}, {Group: true, ID: c.Gid}} {
+		err = cmp.Or(err, add(fs.ownerLimit(ctx, o)))
+	}
+	return list, err
+}
+
+// flushIfNearLimit flushes the dirty data if bytes may not fit into a quota, so that the transaction that adds them
+// checks the quota against all accepted writes.
+func (fs *admission) flushIfNearLimit(ctx context.Context, r *quotaLimit, bytes int64) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.headroom-(fs.grantedBytes(r)-r.granted) >= bytes {
+		return nil
+	}
+	return fs.measureHeadroom(ctx, r)
 }
 
 // unallocatedBytes returns how many bytes of a range of n lie in no stored extent.

@@ -134,11 +134,15 @@ func (fs *FS) applyDefaultRetention(ctx context.Context, c *fsapi.Cred, n *node)
 }
 
 // scheduleRetention queues a new file for automatic retention after the grace period of its directory's policy.
-func (fs *FS) scheduleRetention(tx *meta.Tx, dir *policy.Policy, in *meta.Inode) error {
-	if in.Type != fsapi.TypeRegular || !dir.Retention.On() {
+func (x *txOp) scheduleRetention(dir, in *meta.Inode) error {
+	if in.Type != fsapi.TypeRegular {
 		return nil
 	}
-	return tx.AddAutoCommit(meta.AutoCommit{Ino: in.Ino, Due: fs.o.Meta.RetentionNow().Add(dir.Retention.Grace)})
+	p, err := x.tx.EffectivePolicy(dir)
+	if err != nil || !p.Retention.On() {
+		return err
+	}
+	return x.tx.AddAutoCommit(meta.AutoCommit{Ino: in.Ino, Due: x.m.fs.o.Meta.RetentionNow().Add(p.Retention.Grace)})
 }
 
 // retentionPage is how many queued files are read at a time.

@@ -1,7 +1,10 @@
 package local
 
 import (
+	"cmp"
 	"context"
+	"math"
+	"slices"
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/meta"
@@ -9,8 +12,8 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// updateInode commits a change of one inode's attributes that fn makes in what is
-// stored.
+// updateInode commits fn's change of a policy, a retention or the privileges of one inode. Unlike a mutation it waits for
+// no recall and no flush, so the caller may hold node.io.
 func (fs *namespace) updateInode(c *fsapi.Cred, n *node, fn func(tx *meta.Tx, in *meta.Inode) error) error {
 	fs.gate.RLock()
 	defer fs.gate.RUnlock()
@@ -39,12 +42,12 @@ func (fs *namespace) updateInode(c *fsapi.Cred, n *node, fn func(tx *meta.Tx, in
 		return err
 	}
 	n.install(stored, seq)
-	fs.claims.recallNoWait(c, n, fileUse{changes: true}) // some callers do not wait for holders: a retention that is due
+	fs.claims.recallNoWait(c, n, fileUse{changes: true}) // automatic retention does not wait for delegations
 	fs.notify(event)
 	return nil
 }
 
-// Setattr implements vfs.FS.
+// Setattr implements vfs.FS. It buffers the size and times of a regular file like a write, and commits the rest.
 func (fs *FS) Setattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, s vfs.SetAttr) (fsapi.Attr, error) {
 	if needsDedup(c) {
 		return fs.requests.runOnce(ctx, c, ino, 0, func(c *fsapi.Cred) (fsapi.Attr, error) { return fs.Setattr(ctx, c, ino, s) })
@@ -57,135 +60,115 @@ func (fs *FS) Setattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, s vfs.S
 		return fsapi.Attr{}, err
 	}
 	defer n.unpin()
-	if err := fs.maySet(ctx, c, n, &s); err != nil {
+	check := func() error {
+		return cmp.Or(n.checkNotTrashed(), maySetattr(c, new(n.attr()), &s, fs.checkMutable(ctx, n), func() error { return fs.checkAccess(ctx, c, n, mayWrite) }))
+	}
+	if err := check(); err != nil {
 		return fsapi.Attr{}, err
 	}
-	if err := fs.claims.beginUse(ctx, c, n, fileUse{access: accessToSet(&s), changes: true}); err != nil {
+	use := fileUse{changes: true}
+	if s.Size != nil {
+		use.access = vfs.OpenWrite
+	}
+	if err := fs.claims.beginUse(ctx, c, n, use); err != nil {
 		return fsapi.Attr{}, err
 	}
 	defer n.endUse()
-	if n.claims.Load() != nil { // a holder may have changed the file before it returned its delegation
-		if err := fs.maySet(ctx, c, n, &s); err != nil {
-			return fsapi.Attr{}, err
-		}
+	if n.claims.Load() != nil { // a client may have changed the file before it returned its delegation
+		err = check()
 	}
-	return fs.setattr(ctx, c, n, s)
-}
-
-// accessToSet is the access to the content that s needs.
-func accessToSet(s *vfs.SetAttr) vfs.OpenFlags {
-	if s.Size != nil {
-		return vfs.OpenWrite
+	if err == nil {
+		err = preserveBeforeSetattr(ctx, fs, c, n, &s)
 	}
-	return 0
-}
-
-// setattr is Setattr after its checks.
-func (fs *FS) setattr(ctx context.Context, c *fsapi.Cred, n *node, s vfs.SetAttr) (fsapi.Attr, error) {
-	if err := preserveBeforeSetattr(ctx, fs, c, n, &s); err != nil {
-		return fsapi.Attr{}, err
+	if err == nil {
+		err = fs.setattrInSteps(ctx, c, n, &s)
 	}
-	if err := fs.admission.flushBeforeChown(ctx, n, &s); err != nil {
-		return fsapi.Attr{}, err
-	}
-	if err := setInSteps(ctx, fs, c, n, &s); err != nil {
+	if err != nil {
 		return fsapi.Attr{}, err
 	}
 	return n.attr(), nil
 }
 
-// setInSteps makes the changes of a Setattr. Its request must not be stored before any of them, or a repeat after a crash would
-// leave that one out. If the last step is no transaction, requests.runOnce stores it.
-func setInSteps(ctx context.Context, fs *FS, last *fsapi.Cred, n *node, s *vfs.SetAttr) error {
-	c := last
-	stored := s.Mode != nil || s.Uid != nil || s.Gid != nil || n.typ != fsapi.TypeRegular && setsTimes(s)
-	times := n.typ == fsapi.TypeRegular && setsTimes(s)
-	// Without a step, the caller has changed the size through a handle.
-	flush := last.Call.Record != nil && n.typ == fsapi.TypeRegular && (s.Size != nil || times || !stored)
-	if flush || last.Call.Record != nil && makesReadOnly(s) && n.typ == fsapi.TypeRegular {
+// setattrInSteps applies a Setattr that has passed its checks. Only the last step may record the caller's request, or a
+// retransmission after a crash would skip the others. If that step is no transaction, requests.runOnce records it.
+func (fs *FS) setattrInSteps(ctx context.Context, last *fsapi.Cred, n *node, s *vfs.SetAttr) (err error) {
+	c, committed, isFile := last, *s, n.typ == fsapi.TypeRegular
+	if isFile {
+		committed = vfs.SetAttr{Mode: s.Mode, Uid: s.Uid, Gid: s.Gid, Ctime: s.Ctime}
+	}
+	commits := setsModeOrOwner(s) || !isFile && setsTimes(s)
+	buffersTimes := isFile && setsTimes(s)
+	// If there is no step at all, the caller has changed the size through a handle.
+	flush := last.Call.Record != nil && isFile && (s.Size != nil || buffersTimes || !commits)
+	if flush || last.Call.Record != nil && isFile && makesReadOnly(s) {
 		c = withoutRequest(last)
 	}
-	if stored {
-		if err := fs.setStored(ctx, c, n, s); err != nil {
-			return err
-		}
+	if commits {
+		err = fs.mutateInode(ctx, c, n, func(x *txOp, in *meta.Inode) error { return x.setattr(primaryName(in), in, &committed) })
 	}
-	if s.Size != nil {
-		if err := fs.truncate(ctx, c, n, *s.Size, false); err != nil {
-			return err
-		}
+	if err == nil && s.Size != nil {
+		err = fs.truncate(ctx, c, n, *s.Size, false)
 	}
-	if times {
-		if err := fs.setTimes(ctx, c, n, s); err != nil {
-			return err
-		}
+	if err == nil && buffersTimes {
+		err = fs.setTimes(ctx, c, n, s)
 	}
-	if makesReadOnly(s) {
-		if err := fs.applyDefaultRetention(ctx, last, n); err != nil {
-			return err
-		}
+	if err == nil && makesReadOnly(s) {
+		err = fs.applyDefaultRetention(ctx, last, n)
 	}
-	if flush {
-		return fs.writeback.flushNode(n)
+	if err == nil && flush {
+		err = fs.writeback.flushNode(n)
+	}
+	return err
+}
+
+// maySetattr holds the rules for changing attributes. immutable is the result of the inode's retention check, and
+// checkWrite checks write permission.
+func maySetattr(c *fsapi.Cred, a *fsapi.Attr, s *vfs.SetAttr, immutable error, checkWrite func() error) (err error) {
+	switch {
+	case immutable != nil && setsMoreThanAtime(s):
+		return immutable
+	case s.Size == nil:
+	case a.Type == fsapi.TypeDirectory:
+		return fsapi.Errorf(fsapi.IsDir, "inode %d is a directory", a.Ino)
+	case a.Type != fsapi.TypeRegular:
+		return fsapi.Errorf(fsapi.Invalid, "inode %d has no size to set", a.Ino)
+	default:
+		err = cmp.Or(checkWrite(), checkFileSize(*s.Size))
+	}
+	switch err = cmp.Or(err, mayChown(c, a, s)); {
+	case err != nil:
+		return err
+	case s.Mode != nil || s.Atime != nil || s.Mtime != nil || s.Ctime != nil:
+		return checkOwner(c, a)
+	case (s.TouchAtime || s.TouchMtime) && !isOwner(c, a):
+		return checkWrite()
 	}
 	return nil
 }
+
+func checkFileSize(size int64) error {
+	if size < 0 {
+		return fsapi.Errorf(fsapi.Invalid, "size %d is negative", size)
+	}
+	if size > fsapi.MaxFileSize {
+		return fsapi.Errorf(fsapi.FileTooBig, "size %d is over %d", size, int64(fsapi.MaxFileSize))
+	}
+	return nil
+}
+
+func setsModeOrOwner(s *vfs.SetAttr) bool { return s.Mode != nil || s.Uid != nil || s.Gid != nil }
 
 func setsTimes(s *vfs.SetAttr) bool {
 	return s.Atime != nil || s.Mtime != nil || s.TouchAtime || s.TouchMtime || s.Ctime != nil
 }
 
-// setsMoreThanAtime reports whether more is set than what reading sets too.
+// setsMoreThanAtime reports whether s changes more than a read would.
 func setsMoreThanAtime(s *vfs.SetAttr) bool {
 	return s.Mode != nil || s.Uid != nil || s.Gid != nil || s.Size != nil || s.Mtime != nil || s.TouchMtime || s.Ctime != nil
 }
 
 // makesReadOnly reports whether s takes the last write permission away.
 func makesReadOnly(s *vfs.SetAttr) bool { return s.Mode != nil && *s.Mode&0o222 == 0 }
-
-// maySet checks everything before anything is done.
-func (fs *FS) maySet(ctx context.Context, c *fsapi.Cred, n *node, s *vfs.SetAttr) error {
-	n.mu.RLock()
-	in, opens, gone := n.in.Attr, n.opens, n.gone
-	trashed := n.in.Flags&meta.Trashed != 0
-	n.mu.RUnlock()
-	switch {
-	case gone:
-		return errGone(n.ino)
-	case trashed && opens == 0:
-		return fsapi.Errorf(fsapi.ReadOnly, "inode %d is in the trash: restore it first", n.ino)
-	}
-	if setsMoreThanAtime(s) {
-		if err := fs.checkMutable(ctx, n); err != nil {
-			return err
-		}
-	}
-	if s.Size != nil {
-		if err := fs.mayResize(ctx, c, n, in.Type); err != nil {
-			return err
-		}
-	}
-	if err := mayChown(c, &in, s); err != nil {
-		return err
-	}
-	if s.Mode != nil || s.Atime != nil || s.Mtime != nil || s.Ctime != nil {
-		return fs.checkOwner(c, n)
-	}
-	if (s.TouchAtime || s.TouchMtime) && !n.isOwner(c) {
-		return fs.checkAccess(ctx, c, n, mayWrite)
-	}
-	return nil
-}
-
-func (fs *FS) mayResize(ctx context.Context, c *fsapi.Cred, n *node, t fsapi.FileType) error {
-	switch t {
-	case fsapi.TypeRegular:
-		return fs.checkAccess(ctx, c, n, mayWrite)
-	case fsapi.TypeDirectory:
-		return fsapi.Errorf(fsapi.IsDir, "inode %d is a directory", n.ino)
-	}
-	return fsapi.Errorf(fsapi.Invalid, "inode %d has no size to set", n.ino)
-}
 
 // mayChown is Linux's chown_ok and chgrp_ok.
 func mayChown(c *fsapi.Cred, in *fsapi.Attr, s *vfs.SetAttr) error {
@@ -202,78 +185,119 @@ func mayChown(c *fsapi.Cred, in *fsapi.Attr, s *vfs.SetAttr) error {
 	return nil
 }
 
-// setStored commits mode and owner, and the times of what has no data.
-func (fs *FS) setStored(ctx context.Context, c *fsapi.Cred, n *node, s *vfs.SetAttr) error {
-	acls, err := fs.aclsOf(ctx, n)
+// setattr implements chown(2), chmod(2), truncate(2) and utimensat(2), in this order.
+func (x *txOp) setattr(at linkName, in *meta.Inode, s *vfs.SetAttr) error {
+	err := maySetattr(x.c, &in.Attr, s, x.tx.Mutable(in), func() error { return x.checkAccess(in, mayWrite) })
 	if err != nil {
 		return err
 	}
-	err = fs.names.updateInode(c, n, func(tx *meta.Tx, in *meta.Inode) error {
-		in.Ctime = tx.Now()
-		if s.Ctime != nil {
-			in.Ctime = *s.Ctime
-		}
-		if err := setOwner(s, tx, c, in); err != nil {
-			return err
-		}
-		if s.Mode != nil {
-			if err := setMode(s, tx, c, in, acls); err != nil {
-				return err
-			}
-		}
-		if in.Type != fsapi.TypeRegular {
-			in.Atime, in.Mtime = timesAfter(s, in.Atime, in.Mtime, tx.Now())
-		}
-		return nil
-	})
-	if err != nil {
+	setsAtime, setsMtime := s.Atime != nil || s.TouchAtime, s.Mtime != nil || s.TouchMtime
+	if s.Size != nil || setsAtime || setsMtime { // a later flush would overwrite them
+		x.requestQuiesce(in)
+	}
+	if s.Size != nil && *s.Size != in.Size {
+		err = x.v.beforeOverwrite(at, in)
+	} else if setsMoreThanAtime(s) {
+		err = x.v.checkNotHistory(at)
+	}
+	if err == nil && (s.Uid != nil || s.Gid != nil) {
+		err = x.chown(in, *cmp.Or(s.Uid, &in.Uid), *cmp.Or(s.Gid, &in.Gid))
+	}
+	if err == nil && s.Mode != nil {
+		err = x.chmod(in, *s.Mode)
+	}
+	if err == nil && s.Size != nil {
+		err = x.truncate(in, *s.Size)
+	}
+	if err != nil || !setsModeOrOwner(s) && !setsTimes(s) {
 		return err
 	}
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if s.Mode != nil {
-		n.acl = nil
+	if setsAtime || setsMtime {
+		in.SetTimes(timesAfter(s, in.Atime, in.Mtime, x.tx.Now()))
 	}
-	if n.typ != fsapi.TypeRegular && (s.Atime != nil || s.TouchAtime) {
-		n.in.Atime, _ = timesAfter(s, n.in.Atime, n.in.Mtime, n.in.Ctime)
-		n.pending &^= fAtime
+	if in.Ctime = x.tx.Now(); s.Ctime != nil {
+		in.Ctime = *s.Ctime
 	}
-	return nil
+	if setsAtime {
+		x.m.use(in.Ino).atimeSet = true
+	}
+	return x.storeInode(in, fsapi.ChangeAttr)
 }
 
-func setOwner(s *vfs.SetAttr, tx *meta.Tx, c *fsapi.Cred, in *meta.Inode) error {
-	if s.Uid == nil && s.Gid == nil {
-		return nil
-	}
+// chown changes the owner and drops privileges. A dirty file is flushed first if a new owner's quota must see its size.
+func (x *txOp) chown(in *meta.Inode, uid, gid uint32) error {
 	if in.Type != fsapi.TypeDirectory {
-		in.Mode = clearSetID(c, in.Mode, in.Gid)
-		if err := dropCapability(tx, in); err != nil {
+		in.Mode = clearSetID(x.c, in.Mode, in.Gid)
+		if err := dropCapability(x.tx, in); err != nil {
 			return err
 		}
 	}
-	if s.Uid != nil {
-		in.Uid = *s.Uid
-	}
-	if s.Gid != nil {
-		in.Gid = *s.Gid
+	before := ownersOf(&in.Attr)
+	in.Uid, in.Gid = uid, gid
+	for i, owner := range ownersOf(&in.Attr) {
+		if owner == before[i] || !x.hasUncommittedData(in) || x.m.fs.admission.quotas.owners.Load().none.Load() {
+			continue
+		}
+		q, err := x.tx.OwnerQuota(owner)
+		if err != nil {
+			return err
+		}
+		if q.Quota.Bytes > 0 {
+			x.requestFlush(in)
+		}
 	}
 	return nil
 }
 
-func setMode(s *vfs.SetAttr, tx *meta.Tx, c *fsapi.Cred, in *meta.Inode, acls *aclPair) error {
-	in.Mode = *s.Mode & fsapi.ModeMask
-	if c.Uid != 0 && !c.Checked && !c.InGroup(in.Gid) {
-		in.Mode &^= fsapi.ModeSetgid
-	}
-	if in.Flags&meta.HasACL == 0 {
+// chmod changes the mode, and the access ACL with it.
+func (x *txOp) chmod(in *meta.Inode, mode uint32) error {
+	if in.Mode = permittedMode(x.c, mode, in.Gid); in.Flags&meta.HasACL == 0 {
 		return nil
 	}
-	acl := append(vfs.ACL(nil), acls.access...)
+	acls, err := x.aclsOf(in)
+	if err != nil {
+		return err
+	}
+	acl := slices.Clone(acls.access)
 	acl.Chmod(in.Mode)
-	return tx.SetXattr(in, accessACL, acl.Bytes())
+	return x.tx.SetXattr(in, accessACL, acl.Bytes())
 }
 
-// timesAfter are the access and modification times after s.
+// permittedMode returns mode without the setgid bit if c is not in the file's group.
+func permittedMode(c *fsapi.Cred, mode, gid uint32) uint32 {
+	if c.Uid != 0 && !c.Checked && !c.InGroup(gid) {
+		mode &^= fsapi.ModeSetgid
+	}
+	return mode & fsapi.ModeMask
+}
+
+// truncate sets the size of a quiesced file. Like truncate(2), it leaves the times alone if the size stays.
+func (x *txOp) truncate(in *meta.Inode, size int64) error {
+	mode, change := in.Mode, in.Change
+	err := dropPrivileges(x.tx, x.c, in)
+	if err == nil && (in.Mode != mode || in.Change != change) {
+		in.Ctime = x.tx.Now()
+		err = x.storeInode(in, fsapi.ChangeAttr)
+	}
+	if err != nil || size == in.Size {
+		return err
+	}
+	if size < in.Size {
+		if _, err := x.tx.TruncateExtents(in, size, math.MaxInt); err != nil {
+			return err
+		}
+	}
+	return x.storeContent(in, size)
+}
+
+// storeContent writes back a file whose content has changed.
+func (x *txOp) storeContent(in *meta.Inode, size int64) error {
+	in.Size, in.Ctime = size, x.tx.Now()
+	in.Modified(x.tx.Now())
+	return x.storeInode(in, fsapi.ChangeContent)
+}
+
+// timesAfter returns the access and modification times that result from s.
 func timesAfter(s *vfs.SetAttr, atime, mtime, now time.Time) (a, m time.Time) {
 	switch {
 	case s.TouchAtime:
@@ -290,8 +314,7 @@ func timesAfter(s *vfs.SetAttr, atime, mtime, now time.Time) (a, m time.Time) {
 	return atime, mtime
 }
 
-// setTimes sets the times of a regular file in memory: they are stored with its
-// data, which would change them otherwise.
+// setTimes buffers the times of a regular file. They are flushed with its dirty data, which would otherwise overwrite them.
 func (fs *FS) setTimes(ctx context.Context, c *fsapi.Cred, n *node, s *vfs.SetAttr) error {
 	now := c.Call.Data.Now(fs.now())
 	for n.mu.Lock(); n.ownedByOtherLocked(c.Call.Session); n.mu.Lock() {

@@ -76,25 +76,10 @@ func (p snapshotView) getattr(ctx context.Context, ino fsapi.Ino) (a fsapi.Attr,
 
 // checkAccess checks the mode and ACL that the inode has in the snapshot, and refuses write access.
 func (p snapshotView) checkAccess(tx *meta.Tx, c *fsapi.Cred, in *meta.Inode, want uint32) error {
-	switch {
-	case want&mayWrite != 0:
+	if want&mayWrite != 0 {
 		return fsapi.Errorf(fsapi.ReadOnly, "inode %d belongs to a snapshot, which is read-only", in.Ino)
-	case c.Checked || want == 0:
-		return nil
 	}
-	var acl vfs.ACL
-	if in.Flags&meta.HasACL != 0 && c.Uid != 0 {
-		acls, err := readACLs(tx, in.Ino)
-		if err != nil {
-			return err
-		}
-		acl = acls.access
-	}
-	i := permInode{in.Type, in.Mode, in.Uid, in.Gid, in.Flags}
-	if !i.allows(c, acl, want) {
-		return fsapi.Errorf(fsapi.Access, "uid %d may not %s inode %d of a snapshot", c.Uid, permissionNames(want), in.Ino)
-	}
-	return nil
+	return permsOf(in).check(c, want, func() (*aclPair, error) { return readACLs(tx, in.Ino) })
 }
 
 func (p snapshotView) access(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, want uint32) error {
@@ -157,26 +142,9 @@ func (p snapshotView) parent(ctx context.Context, ino fsapi.Ino) (dir fsapi.Ino,
 	return dir, name, err
 }
 
-// mayReadXattr checks that c may read an extended attribute.
-func (p snapshotView) mayReadXattr(tx *meta.Tx, c *fsapi.Cred, in *meta.Inode, name string) error {
-	space, err := xattrSpace(name)
-	switch {
-	case err != nil:
-		return err
-	case space == trustedSpace && c.Uid != 0:
-		return errNoAttr(in.Ino, name)
-	case space == userSpace:
-		if in.Type != fsapi.TypeRegular && in.Type != fsapi.TypeDirectory {
-			return errNoAttr(in.Ino, name)
-		}
-		return p.checkAccess(tx, c, in, mayRead)
-	}
-	return nil
-}
-
 func (p snapshotView) getxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name string) (value []byte, err error) {
 	err = p.withInode(ctx, ino, func(tx *meta.Tx, in *meta.Inode) error {
-		if err := p.mayReadXattr(tx, c, in, name); err != nil {
+		if err := mayReadXattr(c, in.Ino, in.Type, name, func() error { return p.checkAccess(tx, c, in, mayRead) }); err != nil {
 			return err
 		}
 		if name == vfs.PolicyXattr {

@@ -149,43 +149,21 @@ func (f *file) unaffectedBy(ctx context.Context, p []byte, off int64) (list []*s
 	return list
 }
 
-// noteOverwrite records for cloneForReaders that the batch may replace the content of a file.
-func (b *batch) noteOverwrite(ino fsapi.Ino) {
-	if n := b.quiesced[ino]; n != nil && b.dry {
-		if b.overwritten == nil {
-			b.overwritten = map[fsapi.Ino]*node{}
-		}
-		b.overwritten[ino] = n
-	}
+// hasStableReaders reports whether overwriting n would fail a stable handle.
+func (n *node) hasStableReaders() bool {
+	n.mu.RLock()
+	defer n.mu.RUnlock()
+	return slices.ContainsFunc(n.stable, (*stableFile).isCurrent)
 }
 
-// cloneForReaders moves the stable handles of the files that the batch overwrites to clones, and holds further opens
-// back until the batch has ended. REQUIRES gate, exclusively.
-func (b *batch) cloneForReaders() {
-	for ino, n := range b.overwritten {
-		n.ns.Lock()
-		n.pin()
-		b.locked[ino] = n
-		n.mu.RLock()
-		wanted := slices.ContainsFunc(n.stable, (*stableFile).isCurrent)
-		n.mu.RUnlock()
-		if !wanted {
-			continue
-		}
-		if err := b.moveToClone(n); err != nil { // a reader must not fail a writer
-			b.fs.o.Log.Warn("the old content of an overwritten file cannot be kept: its downloads will fail", "inode", ino, "err", err)
-		}
-	}
-}
-
-// moveToClone is cloneForReaders for one quiesced file.
-func (b *batch) moveToClone(n *node) error {
-	var newBytes int64
-	for i := range b.ops {
-		newBytes += int64(len(b.ops[i].Data))
+// cloneForReaders moves the stable handles of a quiesced file to a clone, before it is overwritten with newBytes. It only
+// logs a failure: a reader must not fail a writer. REQUIRES gate, and n.ns exclusively.
+func (fs *FS) cloneForReaders(n *node, newBytes int64) {
+	if !n.hasStableReaders() {
+		return
 	}
 	var stored *meta.Inode
-	seq, err := b.fs.update(func(tx *meta.Tx) error {
+	seq, err := fs.update(func(tx *meta.Tx) error {
 		in, err := n.loadStored(tx)
 		if err == nil {
 			stored, err = tx.CloneAsOrphan(in, newBytes, maxClonedExtents)
@@ -193,17 +171,18 @@ func (b *batch) moveToClone(n *node) error {
 		return err
 	})
 	if err != nil {
-		return err
+		fs.o.Log.Warn("the old content of an overwritten file cannot be kept: its downloads will fail", "inode", n.ino, "err", err)
+		return
 	}
-	clone := b.fs.names.nodes.addCommitted(stored, seq)
+	clone := fs.names.nodes.addCommitted(stored, seq)
 	defer clone.unpin()
-	own := b.fs.openNode(fsapi.Root, clone, vfs.OpenRead) // its Close drops the orphan if all readers have left
+	own := fs.openNode(fsapi.Root, clone, vfs.OpenRead) // its Close drops the orphan if all readers have left
 	n.mu.Lock()
 	for _, s := range n.stable {
 		if s.isCurrent() {
-			s.clone = b.fs.openNode(&s.cred, clone, s.flags|vfs.OpenNoTime)
+			s.clone = fs.openNode(&s.cred, clone, s.flags|vfs.OpenNoTime)
 		}
 	}
 	n.mu.Unlock()
-	return own.Close()
+	_ = own.Close() // only a second Close fails
 }

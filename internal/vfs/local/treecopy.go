@@ -11,7 +11,6 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/vfs"
 )
 
@@ -365,60 +364,38 @@ func (t *treeCopy) createCopy(ctx context.Context, dir fsapi.Ino, name string, i
 		a, err := fs.Mknod(ctx, t.c, dir, name, vfs.NewNode{Type: in.Type, Mode: in.Mode, Target: in.Target})
 		return a.Ino, err
 	}
-	dirPolicy, err := fs.inherited.policyOf(ctx, d)
-	if err != nil {
-		return 0, err
-	}
-	n, err := t.commitCopy(d, name, in, &dirPolicy.Policy)
-	if err != nil {
-		return 0, err
-	}
-	defer n.unpin()
-	return n.ino, nil
-}
-
-func (t *treeCopy) commitCopy(d *node, name string, in *meta.Inode, dirPolicy *policy.Policy) (*node, error) {
-	fs := t.fs
-	fs.gate.RLock()
-	defer fs.gate.RUnlock()
-	d.ns.Lock()
-	defer d.ns.Unlock()
-	var dirIn, created *meta.Inode
-	seq, err := fs.update(func(tx *meta.Tx) (err error) {
-		tx.SetCaller(t.c)
-		if dirIn, err = tx.Inode(d.ino); err != nil {
-			return err
-		}
-		tx.AnyDepth()
-		created, err = tx.Create(dirIn, name, meta.NewInode{
-			Type: in.Type, Mode: in.Mode, Uid: in.Uid, Gid: in.Gid, Rdev: in.Rdev, Target: in.Target,
-		})
-		if err != nil || in.Type == fsapi.TypeDirectory {
-			return err
-		}
-		if err := fs.scheduleRetention(tx, dirPolicy, created); err != nil {
-			return err
-		}
-		snap, err := tx.At(t.id)
+	m := fs.newMutation(ctx, t.c, vfs.OpMknod)
+	defer m.close()
+	m.willChange(d)
+	var ino fsapi.Ino
+	err = m.run(func(x *txOp) error {
+		parent, err := x.loadDir(dir)
 		if err != nil {
 			return err
 		}
-		if _, err := t.copyAttrs(tx, snap, created, in); err != nil {
+		x.tx.AnyDepth()
+		created, err := x.createInode(parent, name, meta.NewInode{
+			Type: in.Type, Mode: in.Mode, Uid: in.Uid, Gid: in.Gid, Rdev: in.Rdev, Target: in.Target,
+		})
+		if err != nil {
 			return err
 		}
-		end, err := cloneExtents(tx, snap, created, in, 0)
+		ino = created.Ino
+		if x.notifyCreate(parent, name, created); in.Type == fsapi.TypeDirectory {
+			return nil
+		}
+		snap, err := x.tx.At(t.id)
+		if err := cmp.Or(err, x.scheduleRetention(parent, created)); err != nil {
+			return err
+		}
+		if _, err := t.copyAttrs(x.tx, snap, created, in); err != nil {
+			return err
+		}
+		end, err := cloneExtents(x.tx, snap, created, in, 0)
 		t.lastComplete = end == fsapi.MaxFileSize
-		return cmp.Or(err, tx.SetInode(created))
+		return cmp.Or(err, x.tx.SetInode(created))
 	})
-	if err != nil {
-		return nil, err
-	}
-	n := fs.installCreated(d, dirIn, created, name, seq)
-	if created.Flags&meta.HasPolicy != 0 {
-		fs.inherited.policies.gen.Add(1)
-	}
-	fs.notify(fsapi.Change{Kind: fsapi.ChangeCreate, Ino: created.Ino, Dir: d.ino, Name: name, Type: created.Type, Door: t.c.Door.Name})
-	return n, nil
+	return ino, err
 }
 
 // cloneExtents replaces a bounded number of the live file's extents, starting at from, with those of the source, and

@@ -520,51 +520,32 @@ func (fs *FS) relinkInode(ctx context.Context, c *fsapi.Cred, n *node, dir fsapi
 	})
 }
 
-// relink checks permissions, commits attach, which links n into dir, and updates the caches.
+// relink checks permissions and commits attach, which links n into dir.
 func (fs *FS) relink(ctx context.Context, c *fsapi.Cred, n *node, dir fsapi.Ino, name string, attach func(*meta.Tx, *meta.Inode) (*meta.Inode, error)) error {
 	d, err := fs.dirForChange(ctx, c, dir, name)
 	if err != nil {
 		return err
 	}
 	defer d.unpin()
-	if err := fs.checkAccess(ctx, c, d, mayWrite|mayExec); err != nil {
-		return err
-	}
-	if hasDeletedDir(ctx, fs, c, d, name) {
-		return reviveOverDeleted(ctx, fs, c, n, d, name, attach)
-	}
-	fs.gate.RLock()
-	defer fs.gate.RUnlock()
-	d.ns.Lock()
-	defer d.ns.Unlock()
-	n.ns.Lock()
-	defer n.ns.Unlock()
-	var dirIn, in *meta.Inode
-	seq, err := fs.update(func(tx *meta.Tx) (err error) {
-		tx.SetCaller(c)
-		if dirIn, err = tx.Inode(dir); err != nil {
+	m := fs.newMutation(ctx, c, vfs.OpLink)
+	defer m.close()
+	m.willChange(d, n)
+	m.exclusive = n.isDir()
+	return m.run(func(x *txOp) error {
+		parent, errDir := x.loadDir(dir)
+		in, err := x.loadInode(n.ino)
+		if err := cmp.Or(errDir, err); err != nil {
 			return err
 		}
-		if _, err = n.loadForUpdate(tx); err != nil {
+		overDeleted, err := x.mayAddEntry(parent, name)
+		if err != nil {
 			return err
 		}
-		in, err = attach(tx, dirIn)
+		if x.notifyCreate(parent, name, in); overDeleted && n.isDir() {
+			_, err = x.v.takeOverName(parent, name, n.typ, func() (*meta.Inode, error) { return attach(x.tx, parent) })
+		} else {
+			_, err = attach(x.tx, parent)
+		}
 		return err
 	})
-	if err != nil {
-		return err
-	}
-	d.installDir(dirIn, seq)
-	n.mu.Lock()
-	n.installLocked(in, seq)
-	n.policy, n.quota = nil, nil
-	n.mu.Unlock()
-	if n.isDir() { // its ancestors may have changed
-		fs.inherited.policies.gen.Add(1)
-		fs.admission.quotas.gen.Add(1)
-	}
-	fs.names.cacheEntry(d, name, n.ino)
-	fs.claims.recallNoWait(c, n, fileUse{changes: true})
-	fs.notify(fsapi.Change{Kind: fsapi.ChangeCreate, Ino: n.ino, Dir: dir, Name: name, Type: n.typ, Door: c.Door.Name})
-	return nil
 }

@@ -28,7 +28,7 @@ func historyTempName() string { return fsapi.TempPrefix + "history-" + rand.Text
 
 // mkdirLike creates a directory for history with the owner, mode and ACL of like. mark is its Rdev: 0, or the deletedMark.
 func (v *versionTx) mkdirLike(dir *meta.Inode, name string, like *meta.Inode, mark uint32) (*meta.Inode, error) {
-	in, err := v.createUnchecked(dir, name, meta.NewInode{Type: fsapi.TypeDirectory, Mode: like.Mode | 0o700, Uid: like.Uid, Gid: like.Gid, Rdev: mark})
+	in, err := v.cur.createInode(dir, name, meta.NewInode{Type: fsapi.TypeDirectory, Mode: like.Mode | 0o700, Uid: like.Uid, Gid: like.Gid, Rdev: mark})
 	if err == nil {
 		err = v.copyXattrs(like, in, accessACL)
 	}
@@ -126,11 +126,7 @@ func (v *versionTx) mergeHistory(dir *meta.Inode, name string, old, into *meta.I
 	if err != nil {
 		return err
 	}
-	if err := v.cur.tx.Rmdir(dir, name, old, meta.KeepNone); err != nil {
-		return err
-	}
-	v.cur.noteUnlinked(old, meta.KeepNone)
-	return nil
+	return v.cur.tx.Rmdir(dir, name, old, meta.KeepNone)
 }
 
 // undeleteParents turns the deleted directories on the operation's path into ordinary ones if S3 has created a key below them.
@@ -209,7 +205,7 @@ func (v *versionTx) renameDir(from *vacatedPath, target zone, to *meta.Inode, to
 		if err != nil {
 			return err
 		}
-		if own.bucket != nil && own.bucket.ino == from.moved.Ino && (!isAdmin(v.cur.b.c) || to.Ino != fsapi.RootIno || strings.HasPrefix(toName, ".")) {
+		if own.bucket != nil && own.bucket.ino == from.moved.Ino && (!isAdmin(v.cur.m.c) || to.Ino != fsapi.RootIno || strings.HasPrefix(toName, ".")) {
 			return fsapi.Errorf(fsapi.NotPermitted, "%q is a bucket with versioning: only an administrator renames it, and only to the name of another bucket", from.name)
 		}
 	}

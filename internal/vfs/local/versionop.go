@@ -46,6 +46,9 @@ func (v *versionTx) zoneOf(dir *meta.Inode) (z zone, err error) {
 	if z, ok := v.zones[dir.Ino]; ok || dir.Nlink == 0 {
 		return z, nil
 	}
+	if z, ok := v.cachedZone(dir.Ino); ok {
+		return z, nil
+	}
 	if dir.Parent != 0 {
 		parent, err := v.cur.tx.Inode(dir.Parent)
 		if err != nil {
@@ -214,7 +217,7 @@ func (v *versionTx) isWritableElsewhere(in *meta.Inode) bool {
 
 // hasWriters reports whether a file is open for writing.
 func (v *versionTx) hasWriters(in *meta.Inode) bool {
-	n := v.cur.b.fs.names.nodes.pinCached(in.Ino)
+	n := v.cur.m.fs.names.nodes.pinCached(in.Ino)
 	if n == nil {
 		return false
 	}
@@ -227,19 +230,10 @@ func (v *versionTx) hasWriters(in *meta.Inode) bool {
 // moveRetained renames within history or into it. Retention does not prevent that, because the file remains a version
 // of its key.
 func (v *versionTx) moveRetained(dir *meta.Inode, name string, in, to *meta.Inode, toName string) error {
-	v.cur.b.fs.names.moveCount.Add(1)
+	v.cur.m.fs.names.moveCount.Add(1)
 	v.cur.tx.MoveRetained(true)
 	defer v.cur.tx.MoveRetained(false)
 	return v.cur.tx.Rename(dir, name, in, to, toName, nil, false, meta.KeepNone)
-}
-
-// createUnchecked creates an inode without checking the caller's permissions.
-func (v *versionTx) createUnchecked(dir *meta.Inode, name string, spec meta.NewInode) (*meta.Inode, error) {
-	in, err := v.cur.tx.Create(dir, name, spec)
-	if err == nil {
-		v.cur.b.changed[in.Ino], v.cur.b.created[in.Ino] = in, true
-	}
-	return in, err
 }
 
 // copyXattrs copies the named extended attributes, or all of them without names. It never copies retention.
@@ -280,7 +274,7 @@ func (v *versionTx) copyPolicy(from, to *meta.Inode) error {
 
 // createLike makes an empty file with the owner, mode, attributes and policy of another. ino may be 0.
 func (v *versionTx) createLike(dir *meta.Inode, name string, like *meta.Inode, ino fsapi.Ino) (*meta.Inode, error) {
-	in, err := v.createUnchecked(dir, name, meta.NewInode{Type: like.Type, Mode: like.Mode, Uid: like.Uid, Gid: like.Gid, Ino: ino})
+	in, err := v.cur.createInode(dir, name, meta.NewInode{Type: like.Type, Mode: like.Mode, Uid: like.Uid, Gid: like.Gid, Ino: ino})
 	if err != nil {
 		return nil, err
 	}
@@ -318,7 +312,7 @@ func (v *versionTx) cloneVersion(in, dir *meta.Inode, name string) (bool, error)
 
 // putMarker stores a delete marker. If space or quota is exhausted it does nothing, and the key has an implicit marker.
 func (v *versionTx) putMarker(history *meta.Inode, name string, at time.Time) error {
-	in, err := v.createUnchecked(history, name, meta.NewInode{Type: fsapi.TypeRegular, Mode: 0o644, Uid: v.cur.b.c.Uid, Gid: v.cur.b.c.Gid, Mtime: &at})
+	in, err := v.cur.createInode(history, name, meta.NewInode{Type: fsapi.TypeRegular, Mode: 0o644, Uid: v.cur.m.c.Uid, Gid: v.cur.m.c.Gid, Mtime: &at})
 	if isOutOfSpace(err) {
 		return nil
 	}
@@ -439,7 +433,7 @@ func (v *versionTx) makeCurrent(k objectKey, in *meta.Inode, wasVersion, replace
 	case k.temp: // renamed to a temporary name; its old key has preserved it
 		return v.assignVersionID(k, in, false)
 	case v.role == fsapi.RoleMount && !wasVersion:
-		return k.scheduleRetention(v.cur.tx, v.cur.b.fs.o.Meta, in)
+		return k.scheduleRetention(v.cur.tx, v.cur.m.fs.o.Meta, in)
 	case !replaced:
 		if err := v.storeImplicitMarker(k); err != nil {
 			return err
@@ -458,7 +452,7 @@ func (v *versionTx) applyDefaultRetention() error {
 		if w.in.Nlink == 0 {
 			continue
 		}
-		now := v.cur.b.fs.o.Meta.RetentionNow()
+		now := v.cur.m.fs.o.Meta.RetentionNow()
 		r := w.zone.defaultRetention(now)
 		if err := v.cur.tx.SetRetention(w.in, policy.Retained{Mode: r.Mode, Until: now.Add(r.Period)}, false); err != nil {
 			return err
@@ -482,7 +476,7 @@ func (v *versionTx) beforeWrite(dir *meta.Inode, name string, in *meta.Inode) er
 	if err := v.cloneToHistory(k, in); err != nil {
 		return err
 	}
-	if err := k.scheduleRetention(v.cur.tx, v.cur.b.fs.o.Meta, in); err != nil {
+	if err := k.scheduleRetention(v.cur.tx, v.cur.m.fs.o.Meta, in); err != nil {
 		return err
 	}
 	return v.assignVersionID(k, in, v.role != fsapi.RoleMount)
@@ -500,21 +494,6 @@ func (v *versionTx) beforeWriteByLink(dir *meta.Inode, name string, in *meta.Ino
 	return v.beforeWrite(primary, in.Name, in)
 }
 
-// beforeChange applies the rules to an OpSetattr or OpXattr. name is "" for the root.
-func (v *versionTx) beforeChange(dir *meta.Inode, name string, in *meta.Inode) error {
-	op := v.cur.op
-	switch {
-	case op.Kind == vfs.OpXattr && op.To == vfs.BucketXattr && in.Type == fsapi.TypeDirectory:
-		z, err := v.zoneOf(in)
-		clear(v.zones)
-		return cmp.Or(err, z.maySetBucket(v.cur.b.c, v.role, in.Ino, op.Data))
-	case op.Kind == vfs.OpXattr && op.To == vfs.ObjectXattr, op.Kind == vfs.OpSetattr && op.Set.Size != nil && *op.Set.Size != in.Size:
-		return cmp.Or(v.beforeWrite(dir, name, in), v.beforeWriteByLink(dir, name, in))
-	}
-	_, err := v.keyOf(dir, name)
-	return err
-}
-
 // beforePut preserves the version that an OpPut replaces. It returns the file to write to: in, or an empty replacement.
 func (v *versionTx) beforePut(k objectKey, dir *meta.Inode, name string, in *meta.Inode) (*meta.Inode, error) {
 	if err := v.beforeWriteByLink(dir, name, in); err != nil {
@@ -529,7 +508,7 @@ func (v *versionTx) beforePut(k objectKey, dir *meta.Inode, name string, in *met
 		}
 		// Writes in flight have already passed beforeWrite, and must not modify the new version.
 		temp := historyTempName()
-		created, err := v.createLike(dir, temp, in, v.cur.b.putInos[v.cur.i])
+		created, err := v.createLike(dir, temp, in, v.cur.newIno)
 		if err != nil {
 			return nil, err
 		}
@@ -538,7 +517,7 @@ func (v *versionTx) beforePut(k objectKey, dir *meta.Inode, name string, in *met
 	if moved, err := v.moveToHistory(k, dir, name, in); err != nil || !moved {
 		return in, err
 	}
-	return v.createLike(dir, name, in, v.cur.b.putInos[v.cur.i])
+	return v.createLike(dir, name, in, v.cur.newIno)
 }
 
 // remove unlinks a name, preserving its version and adding a delete marker where the rules require.
@@ -549,7 +528,7 @@ func (v *versionTx) remove(dir *meta.Inode, name string, in *meta.Inode) error {
 	}
 	// A clone replaces its file, and each file leaves one marker, so a removal is exempt from byte and owner quotas.
 	// Other operations in a batch must not share that exemption.
-	if k.hasKeys() && len(v.cur.b.ops) == 1 && (in.Nlink == 1 || in.Type == fsapi.TypeDirectory) {
+	if k.hasKeys() && !v.cur.hasSiblings && (in.Nlink == 1 || in.Type == fsapi.TypeDirectory) {
 		v.cur.tx.SkipQuotas()
 	}
 	moved, version, err := v.preserveEntry(k, dir, name, in)
@@ -594,7 +573,6 @@ func (v *versionTx) renameFrom(source objectKey, dir *meta.Inode, name string, i
 	}
 	replaced := victim != nil
 	if replaced {
-		v.cur.requestQuiesce(in) // D2
 		moved, _, err := v.preserveEntry(target, to, toName, victim)
 		if err != nil {
 			return err

@@ -144,18 +144,20 @@ func (t *treeCopy) publish(ctx context.Context, dir fsapi.Ino, part, name string
 		return err
 	}
 	// Retention may have begun for the first files of a slow copy. It is meant for their final paths.
-	_, err = runAsBatch(ctx, t.fs, t.c, vfs.Op{Kind: vfs.OpRename, Path: name, Retained: true}, nil, func(x *txOp) (*meta.Inode, error) {
+	m := t.fs.newMutation(ctx, t.c, vfs.OpRename)
+	defer m.close()
+	m.op.Retained = true
+	return m.run(func(x *txOp) error {
 		d, in, err := x.lookupExisting(dir, part)
 		if err != nil {
-			return nil, err
+			return err
 		}
 		if old, err := x.lookup(d, name); err != nil || old != nil {
-			return nil, cmp.Or(err, errExist(name))
+			return cmp.Or(err, errExist(name))
 		}
 		if z.bucket == nil {
-			return in, x.moveName(d, part, in, d, name, nil)
+			return x.moveName(d, part, in, d, name, nil)
 		}
-		return in, x.v.renameFrom(objectKey{}, d, part, in, d, name, nil)
+		return x.v.renameFrom(objectKey{}, d, part, in, d, name, nil)
 	})
-	return err
 }

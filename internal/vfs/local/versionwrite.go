@@ -3,36 +3,24 @@ package local
 import (
 	"cmp"
 	"context"
-	"errors"
 
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// This file connects the single calls of vfs.FS to the versioning rules in versionzone.go.
+// This file applies the versioning rules (versionzone.go) to changes in place: buffered writes, attributes and links.
 
-// errVersioned tells the caller to repeat the operation as a batch.
-var errVersioned = errors.New("the rules of versioning apply")
-
-// runAsBatch runs do as a batch of one operation that addresses inodes by number. op supplies its kind and the text for
-// errors. quiesce lists files that are known to need flushing first.
-func runAsBatch(ctx context.Context, fs *FS, c *fsapi.Cred, op vfs.Op, quiesce []fsapi.Ino, do func(x *txOp) (*meta.Inode, error)) (fsapi.Attr, error) {
-	attrs, err := batch{fs: fs, c: c, ops: []vfs.Op{op}, toQuiesce: quiesce, alone: do}.execute(ctx)
-	if err != nil {
-		return fsapi.Attr{}, err
-	}
-	return attrs[0], nil
+// isHistoryProtected reports whether V2 and V3 keep a role from adding to the history and changing attributes in it.
+func isHistoryProtected(r fsapi.Role) bool {
+	return r != fsapi.RoleVersionOwner && r != fsapi.RoleServer
 }
 
 // checkNameWritable refuses a change of a name in history (V2), or in a deleted directory (V3).
 func checkNameWritable(ctx context.Context, fs *FS, c *fsapi.Cred, d *node, name string) error {
 	z, err := fs.inherited.zoneOf(ctx, d)
-	if err != nil || z.bucket == nil {
+	if err != nil || z.bucket == nil || !isHistoryProtected(c.Door.Role) {
 		return err
-	}
-	if r := c.Door.Role; r == fsapi.RoleVersionOwner || r == fsapi.RoleServer {
-		return nil
 	}
 	if a := d.attr(); z.isDeletedDir(&a) {
 		return fsapi.Errorf(fsapi.NotExist, "directory %d was removed", d.ino)
@@ -46,11 +34,8 @@ func checkNameWritable(ctx context.Context, fs *FS, c *fsapi.Cred, d *node, name
 // checkNotHistory refuses a change of an inode in history (V2).
 func checkNotHistory(ctx context.Context, fs *FS, c *fsapi.Cred, n *node) error {
 	z, err := fs.inherited.zoneAt(ctx, n)
-	if err != nil || !z.history {
+	if err != nil || !z.history || !isHistoryProtected(c.Door.Role) {
 		return err
-	}
-	if r := c.Door.Role; r == fsapi.RoleVersionOwner || r == fsapi.RoleServer {
-		return nil
 	}
 	return errHistory()
 }
@@ -73,18 +58,7 @@ func preserveBeforeWrite(ctx context.Context, fs *FS, c *fsapi.Cred, n *node) er
 	}
 	by := *c
 	by.Call = fsapi.Call{Session: c.Call.Session, Data: c.Call.Data} // the caller's own call must not be recorded as executed yet
-	_, err = runAsBatch(ctx, fs, &by, vfs.Op{Kind: vfs.OpSetattr, Path: "keep the current version"}, []fsapi.Ino{n.ino}, func(x *txOp) (*meta.Inode, error) {
-		in, err := x.loadInode(n.ino)
-		if err != nil || in.Nlink == 0 {
-			return in, err
-		}
-		dir, err := x.loadInode(in.Parent)
-		if err != nil {
-			return nil, err
-		}
-		return in, x.v.beforeWrite(dir, in.Name, in)
-	})
-	return err
+	return fs.mutateInode(ctx, &by, n, func(x *txOp, in *meta.Inode) error { return x.v.beforeOverwrite(primaryName(in), in) })
 }
 
 // beforeWrite is preserveBeforeWrite for a handle. All writes of a fsapi.RoleRequest handle form one version.
@@ -110,24 +84,97 @@ func preserveBeforeSetattr(ctx context.Context, fs *FS, c *fsapi.Cred, n *node, 
 	return nil
 }
 
-// preserveBeforeXattr applies the rules to an extended attribute change that has passed its other checks; value is nil
-// for a removal. Changing the object record counts as a write. On success the caller must call done after the change.
-func preserveBeforeXattr(ctx context.Context, fs *FS, c *fsapi.Cred, n *node, name string, value []byte) (done func(), err error) {
-	switch {
-	case name == vfs.ObjectXattr && !n.isDir():
-		return func() {}, preserveBeforeWrite(ctx, fs, c, n)
-	case name == vfs.BucketXattr && n.isDir():
-		z, err := fs.inherited.zoneAt(ctx, n)
-		if err := cmp.Or(err, z.maySetBucket(c, c.Door.Role, n.ino, value)); err != nil {
-			return nil, err
-		}
-		resume, err := fs.leases.suspend(ctx)
-		return func() {
-			fs.inherited.policies.gen.Add(1)
-			resume()
-		}, err
+// cachedZone returns the zone that a directory's node has cached, if it is current (M3).
+func (v *versionTx) cachedZone(dir fsapi.Ino) (zone, bool) {
+	m := v.cur.m
+	d := m.fs.names.nodes.pinCached(dir)
+	if d == nil {
+		return zone{}, false
 	}
-	return func() {}, checkNotHistory(ctx, fs, c, n)
+	defer d.unpin()
+	if z := d.zone.Load(); z != nil && !m.exclusive && z.gen == m.fs.inherited.policies.gen.Load() {
+		return z.zone, true
+	}
+	return zone{}, false
+}
+
+// zoneAt returns the zone of an entry. It avoids reading the directory, which would conflict with all changes in it.
+func (v *versionTx) zoneAt(at linkName) (zone, error) {
+	if z, ok := v.cachedZone(at.dir); ok || at.dir == 0 {
+		return z.child(at.name), nil
+	}
+	dir, err := v.cur.tx.Inode(at.dir)
+	if err != nil {
+		return zone{}, err
+	}
+	z, err := v.zoneOf(dir)
+	return z.child(at.name), err
+}
+
+// checkNotHistory refuses a change of an entry in history (V2).
+func (v *versionTx) checkNotHistory(at linkName) error {
+	if !isHistoryProtected(v.role) {
+		return nil
+	}
+	z, err := v.zoneAt(at)
+	if err == nil && z.history {
+		return errHistory()
+	}
+	return err
+}
+
+// scheduleRetention queues a new entry for the default retention of its bucket. S3 applies that itself, and so does
+// makeCurrent for a file that is created with its content.
+func (v *versionTx) scheduleRetention(dir *meta.Inode, name string, in *meta.Inode) error {
+	if v.role == fsapi.RoleVersionOwner || v.cur.op.Kind == vfs.OpPut {
+		return nil
+	}
+	z, err := v.zoneOf(dir)
+	return cmp.Or(err, z.child(name).scheduleRetention(v.cur.tx, v.cur.m.fs.o.Meta, in))
+}
+
+// beforeOverwrite saves the current version of a file that is about to change in place (V1).
+func (v *versionTx) beforeOverwrite(at linkName, in *meta.Inode) error {
+	if at.dir == 0 || v.role == fsapi.RoleVersionOwner {
+		return nil
+	}
+	dir, err := v.cur.loadInode(at.dir)
+	if err != nil {
+		return err
+	}
+	return cmp.Or(v.beforeWrite(dir, at.name, in), v.beforeWriteByLink(dir, at.name, in))
+}
+
+// beforeXattr applies the rules to a change of an extended attribute; value is nil for a removal. Changing the object
+// record counts as a write.
+func (v *versionTx) beforeXattr(at linkName, in *meta.Inode, name string, value []byte) error {
+	switch m, isDir := v.cur.m, in.Type == fsapi.TypeDirectory; {
+	case name == vfs.ObjectXattr && !isDir:
+		return v.beforeOverwrite(at, in)
+	case name == vfs.BucketXattr && isDir:
+		z, err := v.zoneOf(in)
+		if err := cmp.Or(err, z.maySetBucket(m.c, v.role, in.Ino, value)); err != nil {
+			return err
+		}
+		defer func() { v.zones = nil }()
+		m.inheritanceChanged = m.inheritanceChanged || !m.use(in.Ino).created
+	}
+	return v.checkNotHistory(at)
+}
+
+// exchangeAffectsVersions reports whether the rules would have to act if other took the entry of in.
+func (v *versionTx) exchangeAffectsVersions(dir *meta.Inode, name string, in, other *meta.Inode) (bool, error) {
+	k, err := v.keyOf(dir, name)
+	switch {
+	case err != nil || v.role == fsapi.RoleVersionOwner:
+		return false, err
+	case in.Type == fsapi.TypeDirectory: // in a bucket, or a bucket itself
+		z, err := v.zoneOf(in)
+		return z.bucket != nil, err
+	case k.bucket != nil && (v.role != fsapi.RoleMount || other.Type == fsapi.TypeDirectory || k.hasDefaultRetention()):
+		return true, nil
+	}
+	return k.isVersion(v.cur.tx, in, v.role)
 }
 
 // maySetBucket lets only S3 and administrators' requests change the BucketXattr of a versioned bucket, which protects
@@ -138,94 +185,6 @@ func (z zone) maySetBucket(c *fsapi.Cred, r fsapi.Role, dir fsapi.Ino, value []b
 		return nil
 	}
 	return fsapi.Errorf(fsapi.NotPermitted, "%s holds the settings of a bucket with versioning: change them through S3", vfs.BucketXattr)
-}
-
-// checkVersioned returns errVersioned if removing n's name from d may affect versions. REQUIRES gate, so that no batch
-// makes n a version before the caller commits.
-func checkVersioned(ctx context.Context, fs *FS, c *fsapi.Cred, d *node, name string, n *node) error {
-	z, err := fs.inherited.zoneOf(ctx, d)
-	if err != nil || z.bucket == nil {
-		return err
-	}
-	r, at := c.Door.Role, z.child(name)
-	if r == fsapi.RoleVersionOwner {
-		return nil
-	}
-	is, err := fs.inherited.isVersion(ctx, at, n, r)
-	if err == nil && (is || at.history || n.isDir()) {
-		return errVersioned
-	}
-	return err
-}
-
-// checkVersioned fails with errVersioned where the rename may touch versions. REQUIRES gate.
-func (m *renameCall) checkVersioned(ctx context.Context) error {
-	fs := m.fs
-	if err := checkVersioned(ctx, fs, m.c, m.from, m.fromName, m.n); err != nil {
-		return err
-	}
-	if m.victim != nil {
-		if err := checkVersioned(ctx, fs, m.c, m.to, m.toName, m.victim); err != nil {
-			return err
-		}
-	}
-	to, err := fs.inherited.zoneOf(ctx, m.to)
-	if err != nil {
-		return err
-	}
-	r := m.c.Door.Role
-	if r == fsapi.RoleVersionOwner {
-		return nil
-	}
-	if to.bucket != nil && (r != fsapi.RoleMount || m.n.isDir() || to.hasDefaultRetention()) {
-		return errVersioned
-	}
-	for _, n := range []*node{m.n, m.victim} {
-		if n == nil || !n.isDir() || n.parent() != fsapi.RootIno {
-			continue
-		}
-		if z, err := fs.inherited.zoneOf(ctx, n); err != nil || z.bucket != nil { // a whole bucket
-			return cmp.Or(err, errVersioned)
-		}
-	}
-	return nil
-}
-
-// renameVersioned runs the rename as a batch.
-func (m *renameCall) renameVersioned(ctx context.Context) error {
-	if m.flags&vfs.RenameExchange != 0 {
-		return fsapi.Errorf(fsapi.Invalid, "%q and %q cannot be exchanged in a bucket with versioning: rename one after the other", m.fromName, m.toName)
-	}
-	_, err := runAsBatch(ctx, m.fs, m.c, vfs.Op{Kind: vfs.OpRename, Path: m.fromName}, nil, func(x *txOp) (*meta.Inode, error) {
-		dir, in, err := x.lookupExisting(m.from.ino, m.fromName)
-		if err != nil {
-			return nil, err
-		}
-		to, err := x.loadInode(m.to.ino)
-		if err != nil {
-			return nil, staleIsNotExist(err)
-		}
-		if victim, err := x.lookup(to, m.toName); err != nil || victim != nil && m.flags&vfs.RenameNoReplace != 0 {
-			return nil, cmp.Or(err, errExist(m.toName))
-		}
-		return in, x.renameTo(dir, m.fromName, in, to, m.toName)
-	})
-	return err
-}
-
-// removeVersioned is Unlink or Rmdir as a batch.
-func removeVersioned(ctx context.Context, fs *FS, c *fsapi.Cred, ino fsapi.Ino, name string, rmdir bool) error {
-	_, err := runAsBatch(ctx, fs, c, vfs.Op{Kind: vfs.OpRemove, Path: name}, nil, func(x *txOp) (*meta.Inode, error) {
-		dir, in, err := x.lookupExisting(ino, name)
-		if err != nil {
-			return nil, err
-		}
-		if err := cmp.Or(x.mayDelete(dir, in), checkRemovedType(name, in.Type, rmdir)); err != nil {
-			return nil, err
-		}
-		return nil, x.remove(dir, name, in)
-	})
-	return err
 }
 
 // hasDeletedDir reports whether name in d is a deleted directory.
@@ -241,41 +200,4 @@ func hasDeletedDir(ctx context.Context, fs *FS, c *fsapi.Cred, d *node, name str
 	a := n.attr()
 	deleted, _ := fs.inherited.isDeleted(ctx, c, d, &a) // as above
 	return deleted
-}
-
-// createOverDeleted creates a directory at the name of a deleted one. The caller must release the node.
-func createOverDeleted(ctx context.Context, fs *FS, c *fsapi.Cred, d *node, name string, nn vfs.NewNode) (*node, error) {
-	if nn.Type != fsapi.TypeDirectory {
-		return nil, errFileOverHistory(name)
-	}
-	a, err := runAsBatch(ctx, fs, c, vfs.Op{Kind: vfs.OpMkdir, Path: name}, nil, func(x *txOp) (*meta.Inode, error) {
-		dir, err := x.loadInode(d.ino)
-		if err != nil {
-			return nil, staleIsNotExist(err)
-		}
-		return x.create(dir, name, nn)
-	})
-	if err != nil {
-		return nil, err
-	}
-	return fs.names.pinNode(ctx, a.Ino)
-}
-
-// reviveOverDeleted restores a directory from the trash to the name of a deleted one.
-func reviveOverDeleted(ctx context.Context, fs *FS, c *fsapi.Cred, n, d *node, name string, bring func(*meta.Tx, *meta.Inode) (*meta.Inode, error)) error {
-	if !n.isDir() {
-		return errExist(name)
-	}
-	_, err := runAsBatch(ctx, fs, c, vfs.Op{Kind: vfs.OpMkdir, Path: name}, nil, func(x *txOp) (*meta.Inode, error) {
-		dir, err := x.loadInode(d.ino)
-		if err != nil {
-			return nil, err
-		}
-		if _, err := x.loadInode(n.ino); err != nil {
-			return nil, err
-		}
-		x.notify(fsapi.Change{Kind: fsapi.ChangeCreate, Ino: n.ino, Dir: dir.Ino, Name: name, Type: n.typ})
-		return x.v.takeOverName(dir, name, n.typ, func() (*meta.Inode, error) { return bring(x.tx, dir) })
-	})
-	return err
 }

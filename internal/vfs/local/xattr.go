@@ -1,6 +1,7 @@
 package local
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -40,69 +41,46 @@ func xattrSpace(name string) (string, error) {
 	return "", fsapi.Errorf(fsapi.NotSupported, "extended attribute %q: its name space is not known", name)
 }
 
-// mayXattr checks name and permission, as Linux's xattr_permission.
-func (fs *volume) mayXattr(ctx context.Context, c *fsapi.Cred, n *node, name string, write bool) error {
+// mayReadXattr is Linux's xattr_permission for reading. checkRead checks read permission on the inode.
+func mayReadXattr(c *fsapi.Cred, ino fsapi.Ino, typ fsapi.FileType, name string, checkRead func() error) error {
 	space, err := xattrSpace(name)
-	if err != nil && fsapi.KindOf(err) != fsapi.NotSupported {
-		return err
-	}
-	want := mayRead
-	if write {
-		want = mayWrite
-		n.mu.RLock()
-		trashed := n.in.Flags&meta.Trashed != 0 && n.opens == 0
-		n.mu.RUnlock()
-		if trashed {
-			return fsapi.Errorf(fsapi.ReadOnly, "inode %d is in the trash: restore it first", n.ino)
-		}
-		if name == vfs.RetentionXattr {
-			return fs.checkOwner(c, n)
-		}
-		if err := fs.checkMutable(ctx, n); err != nil {
-			return err
-		}
-	}
-	switch space {
-	case aclSpace:
-		if n.typ == fsapi.TypeSymlink && write {
-			return fsapi.Errorf(fsapi.NotSupported, "symlinks have no ACL")
-		}
-		if write {
-			return fs.checkOwner(c, n)
-		}
-		return nil
-	case securitySpace:
-		if write && c.Uid != 0 {
-			return fsapi.Errorf(fsapi.NotPermitted, "only the superuser sets %s", name)
-		}
-		return nil
-	case trustedSpace:
-		if c.Uid == 0 {
-			return nil
-		}
-		if write {
-			return fsapi.Errorf(fsapi.NotPermitted, "only the superuser sets %s", name)
-		}
-		return errNoAttr(n.ino, name)
-	case userSpace:
-		return fs.mayUserXattr(ctx, c, n, name, want)
+	switch {
+	case space == trustedSpace && c.Uid != 0, space == userSpace && typ != fsapi.TypeRegular && typ != fsapi.TypeDirectory:
+		return errNoAttr(ino, name)
+	case space == userSpace:
+		return checkRead()
 	}
 	return err
 }
 
-func (fs *volume) mayUserXattr(ctx context.Context, c *fsapi.Cred, n *node, name string, want uint32) error {
-	if n.typ != fsapi.TypeRegular && n.typ != fsapi.TypeDirectory {
-		if want == mayWrite {
-			return fsapi.Errorf(fsapi.NotPermitted, "%s: user attributes are for files and directories", name)
-		}
-		return errNoAttr(n.ino, name)
+// mayChangeXattr is Linux's xattr_permission for writing. immutable and checkWrite are as for maySetattr.
+func mayChangeXattr(c *fsapi.Cred, a *fsapi.Attr, ch *xattrChange, immutable error, checkWrite func() error) error {
+	if len(ch.value) > fsapi.MaxXattr {
+		return fsapi.Errorf(fsapi.TooBig, "extended attribute %s of %d bytes: the maximum is %d", ch.name, len(ch.value), fsapi.MaxXattr)
 	}
-	if want == mayWrite && n.isDir() && n.attr().Mode&fsapi.ModeSticky != 0 {
-		if err := fs.checkOwner(c, n); err != nil {
-			return err
+	switch space, err := xattrSpace(ch.name); {
+	case err != nil:
+		return err
+	case ch.name == vfs.RetentionXattr: // it may be extended
+		return checkOwner(c, a)
+	case immutable != nil:
+		return immutable
+	case space == aclSpace && a.Type == fsapi.TypeSymlink:
+		return fsapi.Errorf(fsapi.NotSupported, "symlinks have no ACL")
+	case space == aclSpace:
+		return checkOwner(c, a)
+	case space != userSpace:
+		// A client's kernel removes the capabilities on behalf of any writer.
+		if c.Uid == 0 || ch.remove && ch.name == vfs.CapabilityXattr && (isOwner(c, a) || checkWrite() == nil) {
+			return nil
 		}
+		return fsapi.Errorf(fsapi.NotPermitted, "only the superuser sets %s", ch.name)
+	case a.Type != fsapi.TypeRegular && a.Type != fsapi.TypeDirectory:
+		return fsapi.Errorf(fsapi.NotPermitted, "%s: user attributes are for files and directories", ch.name)
+	case a.Type == fsapi.TypeDirectory && a.Mode&fsapi.ModeSticky != 0 && !isOwner(c, a):
+		return checkOwner(c, a)
 	}
-	return fs.checkAccess(ctx, c, n, want)
+	return checkWrite()
 }
 
 // noAttrError reports a missing attribute. It formats its message lazily, because Linux asks for security.capability
@@ -130,7 +108,7 @@ func (fs *FS) Getxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name s
 		return nil, err
 	}
 	defer n.unpin()
-	if err := fs.mayXattr(ctx, c, n, name, false); err != nil {
+	if err := mayReadXattr(c, ino, n.typ, name, func() error { return fs.checkAccess(ctx, c, n, mayRead) }); err != nil {
 		return nil, err
 	}
 	n.mu.RLock()
@@ -171,63 +149,104 @@ func (fs *inheritance) policyText(ctx context.Context, n *node, flags meta.Flags
 	return []byte(p.String()), err
 }
 
+// xattrChange sets or removes one extended attribute.
+type xattrChange struct {
+	name   string
+	value  []byte
+	flags  vfs.XattrFlags
+	remove bool
+}
+
 // Setxattr implements vfs.FS.
 func (fs *FS) Setxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name string, value []byte, flags vfs.XattrFlags) error {
-	if needsDedup(c) {
-		return fs.requests.runOnceNoAttr(ctx, c, func(c *fsapi.Cred) error { return fs.Setxattr(ctx, c, ino, name, value, flags) })
-	}
 	if flags&^(vfs.XattrCreate|vfs.XattrReplace) != 0 {
 		return fsapi.Errorf(fsapi.Invalid, "setxattr flags %#x", uint32(flags))
 	}
-	if len(value) > fsapi.MaxXattr {
-		return fsapi.Errorf(fsapi.TooBig, "extended attribute %s of %d bytes: the maximum is %d", name, len(value), fsapi.MaxXattr)
+	return fs.changeXattr(ctx, c, ino, xattrChange{name: name, value: value, flags: flags})
+}
+
+// Removexattr implements vfs.FS.
+func (fs *FS) Removexattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name string) error {
+	return fs.changeXattr(ctx, c, ino, xattrChange{name: name, remove: true})
+}
+
+func (fs *FS) changeXattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, ch xattrChange) error {
+	if needsDedup(c) {
+		return fs.requests.runOnceNoAttr(ctx, c, func(c *fsapi.Cred) error { return fs.changeXattr(ctx, c, ino, ch) })
 	}
 	n, err := fs.names.recallAndGet(ctx, ino)
 	if err != nil {
 		return err
 	}
 	defer n.unpin()
-	if err := fs.mayXattr(ctx, c, n, name, true); err != nil {
+	if err := n.checkNotTrashed(); err != nil {
+		return err
+	}
+	if ch.name == vfs.PolicyXattr || ch.name == vfs.RetentionXattr {
+		return fs.changeSettingXattr(ctx, c, n, ch)
+	}
+	return fs.mutateInode(ctx, c, n, func(x *txOp, in *meta.Inode) error { return x.changeXattr(primaryName(in), in, ch) })
+}
+
+// changeSettingXattr changes the storage policy or the retention, which appear as extended attributes.
+func (fs *FS) changeSettingXattr(ctx context.Context, c *fsapi.Cred, n *node, ch xattrChange) error {
+	err := mayChangeXattr(c, new(n.attr()), &ch, fs.checkMutable(ctx, n), func() error { return fs.checkAccess(ctx, c, n, mayWrite) })
+	if err := cmp.Or(err, checkNotHistory(ctx, fs, c, n)); err != nil {
 		return err
 	}
 	if err := fs.claims.beginUse(ctx, c, n, fileUse{changes: true}); err != nil {
 		return err
 	}
 	defer n.endUse()
-	done, err := preserveBeforeXattr(ctx, fs, c, n, name, value)
+	change, retained := policy.Replace(policy.Policy{}), policy.Retained{}
+	switch isPolicy := ch.name == vfs.PolicyXattr; {
+	case !ch.remove && isPolicy:
+		change, err = policy.ParseChange(string(ch.value))
+	case !ch.remove:
+		retained, err = policy.ParseRetained(string(ch.value))
+	case isPolicy && n.flags()&meta.HasPolicy == 0, !isPolicy && n.flags()&meta.HasRetention == 0:
+		err = errNoAttr(n.ino, ch.name)
+	}
+	if err := cmp.Or(err, fs.checkOwner(c, n)); err != nil {
+		return err
+	}
+	if ch.name == vfs.PolicyXattr {
+		return fs.setPolicy(ctx, c, n, change)
+	}
+	return fs.setRetention(ctx, c, n, false, func(policy.Retained) (policy.Retained, error) { return retained, nil })
+}
+
+// changeXattr implements setxattr(2) and removexattr(2).
+func (x *txOp) changeXattr(at linkName, in *meta.Inode, ch xattrChange) error {
+	retainedRecord := ch.name == vfs.ObjectXattr && !ch.remove && x.v.role == fsapi.RoleVersionOwner && in.Flags&meta.HasRetention != 0
+	var immutable error
+	if !retainedRecord {
+		immutable = x.tx.Mutable(in)
+	}
+	err := mayChangeXattr(x.c, &in.Attr, &ch, immutable, func() error { return x.checkAccess(in, mayWrite) })
+	if err == nil {
+		err = x.v.beforeXattr(at, in, ch.name, ch.value)
+	}
+	switch {
+	case err != nil:
+	case ch.remove:
+		err = x.tx.RemoveXattr(in, ch.name)
+	case ch.name == accessACL || ch.name == defaultACL:
+		return x.setACL(in, ch.name, ch.value)
+	default:
+		if err := cmp.Or(checkXattrFlags(x.tx, in.Ino, ch.name, ch.flags), checkXattrListSize(x.tx, in, ch.name)); err != nil {
+			return err
+		}
+		if retainedRecord {
+			err = setRetainedObjectRecord(x.tx, in, ch.value)
+		} else {
+			err = x.tx.SetXattr(in, ch.name, ch.value)
+		}
+	}
 	if err != nil {
 		return err
 	}
-	defer done()
-	switch name {
-	case accessACL, defaultACL:
-		return fs.setACL(c, n, name, value)
-	case vfs.PolicyXattr:
-		change, err := policy.ParseChange(string(value))
-		if err != nil {
-			return err
-		}
-		if err := fs.checkOwner(c, n); err != nil {
-			return err
-		}
-		return fs.setPolicy(ctx, c, n, change)
-	case vfs.RetentionXattr:
-		r, err := policy.ParseRetained(string(value))
-		if err != nil {
-			return err
-		}
-		return fs.setRetention(ctx, c, n, false, func(policy.Retained) (policy.Retained, error) { return r, nil })
-	}
-	return fs.names.updateInode(c, n, func(tx *meta.Tx, in *meta.Inode) error {
-		if err := checkXattrFlags(tx, ino, name, flags); err != nil {
-			return err
-		}
-		if err := checkXattrListSize(tx, in, name); err != nil {
-			return err
-		}
-		in.Ctime = tx.Now()
-		return tx.SetXattr(in, name, value)
-	})
+	return x.storeInode(in, fsapi.ChangeAttr)
 }
 
 // reservedXattrs are the attributes that Strake interprets. Space for them is reserved in the list of names, so that
@@ -278,42 +297,31 @@ func checkXattrFlags(tx *meta.Tx, ino fsapi.Ino, name string, flags vfs.XattrFla
 
 // setACL sets an ACL, or removes it if value is empty or equivalent to the mode, as Linux's posix_acl_xattr_set and
 // posix_acl_update_mode do.
-func (fs *FS) setACL(c *fsapi.Cred, n *node, name string, value []byte) error {
+func (x *txOp) setACL(in *meta.Inode, name string, value []byte) error {
 	acl, err := vfs.ParseACL(value)
-	if err != nil {
+	switch {
+	case err != nil:
 		return err
-	}
-	if name == defaultACL && !n.isDir() {
+	case name == defaultACL && in.Type != fsapi.TypeDirectory:
 		if acl == nil {
 			return nil
 		}
-		return fsapi.Errorf(fsapi.Access, "inode %d is not a directory and has no default ACL", n.ino)
+		return fsapi.Errorf(fsapi.Access, "inode %d is not a directory and has no default ACL", in.Ino)
+	case name == accessACL && acl != nil:
+		bits, minimal := acl.Mode()
+		if in.Mode = permittedMode(x.c, in.Mode&^0o777|bits, in.Gid); minimal {
+			acl = nil
+		}
 	}
-	err = fs.names.updateInode(c, n, func(tx *meta.Tx, in *meta.Inode) error {
-		acl := acl
-		if name == accessACL && acl != nil {
-			bits, minimal := acl.Mode()
-			in.Mode = in.Mode&^0o777 | bits
-			if c.Uid != 0 && !c.Checked && !c.InGroup(in.Gid) {
-				in.Mode &^= fsapi.ModeSetgid
-			}
-			if minimal {
-				acl = nil
-			}
-		}
-		in.Ctime = tx.Now()
-		if acl != nil {
-			return tx.SetXattr(in, name, acl.Bytes())
-		}
-		if err := tx.RemoveXattr(in, name); err != nil && fsapi.KindOf(err) != fsapi.NoAttr {
-			return err
-		}
-		return nil
-	})
-	n.mu.Lock()
-	n.acl = nil
-	n.mu.Unlock()
-	return err
+	if in.Ctime = x.tx.Now(); acl != nil {
+		err = x.tx.SetXattr(in, name, acl.Bytes())
+	} else {
+		err = x.tx.RemoveXattr(in, name)
+	}
+	if err != nil && fsapi.KindOf(err) != fsapi.NoAttr {
+		return err
+	}
+	return x.storeInode(in, fsapi.ChangeAttr)
 }
 
 // Listxattr implements vfs.FS.
@@ -351,66 +359,6 @@ func visibleXattrs(c *fsapi.Cred, names []string, flags meta.Flags) []string {
 		names = append(names, vfs.PolicyXattr)
 	}
 	return names
-}
-
-// Removexattr implements vfs.FS.
-func (fs *FS) Removexattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name string) error {
-	if needsDedup(c) {
-		return fs.requests.runOnceNoAttr(ctx, c, func(c *fsapi.Cred) error { return fs.Removexattr(ctx, c, ino, name) })
-	}
-	n, err := fs.names.recallAndGet(ctx, ino)
-	if err != nil {
-		return err
-	}
-	defer n.unpin()
-	by := c
-	if name == vfs.CapabilityXattr && (n.isOwner(c) || fs.checkAccess(ctx, c, n, mayWrite) == nil) {
-		by = fsapi.Root // a client's kernel removes it on behalf of any writer
-	}
-	if err := fs.mayXattr(ctx, by, n, name, true); err != nil {
-		return err
-	}
-	if err := fs.claims.beginUse(ctx, c, n, fileUse{changes: true}); err != nil {
-		return err
-	}
-	defer n.endUse()
-	done, err := preserveBeforeXattr(ctx, fs, c, n, name, nil)
-	if err != nil {
-		return err
-	}
-	defer done()
-	switch name {
-	case accessACL, defaultACL:
-		return fs.removeACL(c, n, name)
-	case vfs.PolicyXattr:
-		if n.flags()&meta.HasPolicy == 0 {
-			return errNoAttr(ino, name)
-		}
-		if err := fs.checkOwner(c, n); err != nil {
-			return err
-		}
-		return fs.setPolicy(ctx, c, n, policy.Replace(policy.Policy{}))
-	case vfs.RetentionXattr:
-		if n.flags()&meta.HasRetention == 0 {
-			return errNoAttr(ino, name)
-		}
-		return fs.setRetention(ctx, c, n, false, func(policy.Retained) (policy.Retained, error) { return policy.Retained{}, nil })
-	}
-	return fs.names.updateInode(c, n, func(tx *meta.Tx, in *meta.Inode) error {
-		in.Ctime = tx.Now()
-		return tx.RemoveXattr(in, name)
-	})
-}
-
-func (fs *FS) removeACL(c *fsapi.Cred, n *node, name string) error {
-	has := meta.HasACL
-	if name == defaultACL {
-		has = meta.HasDefACL
-	}
-	if n.flags()&has == 0 {
-		return errNoAttr(n.ino, name)
-	}
-	return fs.setACL(c, n, name, nil)
 }
 
 func (n *node) flags() meta.Flags {
