@@ -127,14 +127,15 @@ var layers = []layer{
 	{pkg: "vfs/trace", imports: "vfs vfs/live"},
 	{pkg: "vfs/model", imports: "vfs", support: true},
 	{pkg: "vfs/vfstest", imports: "vfs vfs/model", support: true},
-	{pkg: "vfs/local", imports: "vfs backend/meta backend/blob backend/kv"}, // of kv only what words says
+	{pkg: "vfs/objectmeta", imports: "vfs transport/wire/checksum"},
+	{pkg: "vfs/local", imports: "vfs vfs/objectmeta backend/meta backend/blob backend/kv"}, // of kv only what words says
 
 	// Who a caller is, and what it may do.
 	{pkg: "auth/oidc"},
 	{pkg: "auth/oidc/oidctest", support: true},
 	{pkg: "auth/authority", imports: "core/osfs"},
 	{pkg: "auth/audit", imports: "core/osfs"},
-	{pkg: "auth/access", imports: "auth/iam vfs"},
+	{pkg: "auth/access", imports: "auth/iam vfs vfs/objectmeta"},
 	{pkg: "auth/iam"},
 	{pkg: "auth/minio", imports: "auth/iam"},
 	{pkg: "auth/pairing"},
@@ -152,7 +153,8 @@ var layers = []layer{
 	{pkg: "door/nfs/acl", imports: "vfs transport/wire/nfs4"},
 	{pkg: "door/nfs/state", imports: "door/nfs/fsal vfs transport/wire/* transport/oncrpc"},
 	{pkg: "door/nfs/compound", imports: "door/nfs/* door/export vfs transport/wire/* transport/oncrpc"},
-	{pkg: "door/s3", imports: "door/httpdoor door/s3/md5lanes door/s3/ssec vfs transport/wire/* auth/iam auth/access auth/audit"},
+	{pkg: "door/s3", imports: "door/httpdoor door/s3/keyspace door/s3/md5lanes door/s3/ssec vfs vfs/objectmeta transport/wire/* auth/iam auth/access auth/audit"},
+	{pkg: "door/s3/keyspace", imports: "vfs vfs/objectmeta"},
 	{pkg: "door/s3/md5lanes"},
 	{pkg: "door/s3/ssec", std: true},
 	{pkg: "door/thumbnail", imports: "vfs core/osfs"},

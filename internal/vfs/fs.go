@@ -273,6 +273,23 @@ const (
 	OpXattr OpKind = 9
 )
 
+// The version operations change the versions of the S3 key at the path To, by the rules of package objectmeta. Target
+// is a version id. The conditions apply to the version that is replaced or deleted. Only the S3 door may use them.
+//
+// Path is empty, so that a server of an earlier release returns fsapi.Invalid whatever the state of the key.
+const (
+	// OpPutVersion prepares the key for the version Target, whose file the following operations write. It moves the
+	// current version into history, unless both are the null version.
+	OpPutVersion OpKind = 10
+	// OpPutDeleteMarker adds the delete marker Target, with the record Data and optionally the time Set.Mtime.
+	OpPutDeleteMarker OpKind = 11
+	// OpDeleteVersion deletes the version Target, if it exists, and makes the newest remaining one current.
+	OpDeleteVersion OpKind = 12
+)
+
+// IsVersionOp reports whether k is a version operation.
+func (k OpKind) IsVersionOp() bool { return k >= OpPutVersion && k <= OpDeleteVersion }
+
 // Op is one operation of a Batch. Paths are slash-separated from the root.
 type Op struct {
 	Kind    OpKind

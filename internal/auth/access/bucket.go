@@ -12,6 +12,7 @@ import (
 	"github.com/strakefs/strake/internal/auth/iam"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
+	"github.com/strakefs/strake/internal/vfs/objectmeta"
 )
 
 // The extended attributes in which S3 keeps rules.
@@ -20,22 +21,6 @@ const (
 	BucketXattr = vfs.BucketXattr  // there too: Rules and the other settings, as one JSON object
 	ObjectXattr = vfs.ObjectXattr  // on a file: a number, a space, and JSON with its ACL and tags
 )
-
-// The groups that an ACL can name, by their URIs.
-const (
-	Everybody = "http://acs.amazonaws.com/groups/global/AllUsers"
-	SignedIn  = "http://acs.amazonaws.com/groups/global/AuthenticatedUsers"
-)
-
-// ACLEntry is one grant of the S3 ACL of a bucket or an object. A nil list is the private ACL.
-type ACLEntry struct {
-	To   string `json:"to"` // canonical id of a user, or URI of a group
-	Name string `json:"name,omitempty"`
-	May  string `json:"may"` // READ, WRITE, READ_ACP, WRITE_ACP or FULL_CONTROL
-}
-
-// Public reports whether the entry is for a group, and not for one user.
-func (e ACLEntry) Public() bool { return e.To == Everybody || e.To == SignedIn }
 
 // PublicBlock keeps a bucket from being public, whatever ACLs and policies say.
 type PublicBlock struct {
@@ -47,12 +32,12 @@ type PublicBlock struct {
 
 // Rules are the fields of BucketXattr that decide about access.
 type Rules struct {
-	Owner         string       `json:"owner,omitempty"`         // an iam.Identity.Account
-	Grants        []ACLEntry   `json:"grants,omitzero"`         // see ACL
-	Public        *PublicBlock `json:"public,omitempty"`        // see SetPublicBlock
-	PublicSet     *PublicBlock `json:"public_set,omitempty"`    // the same
-	Owning        Ownership    `json:"ownership,omitempty"`     // see SetOwnership
-	PolicyWritten time.Time    `json:"policy_written,omitzero"` // see iam.Document.WrittenAt
+	Owner         string             `json:"owner,omitempty"`         // an iam.Identity.Account
+	Grants        []objectmeta.Grant `json:"grants,omitzero"`         // see ACL
+	Public        *PublicBlock       `json:"public,omitempty"`        // see SetPublicBlock
+	PublicSet     *PublicBlock       `json:"public_set,omitempty"`    // the same
+	Owning        Ownership          `json:"ownership,omitempty"`     // see SetOwnership
+	PolicyWritten time.Time          `json:"policy_written,omitzero"` // see iam.Document.WrittenAt
 }
 
 // Block is the public access block; zero where there is none.
@@ -122,17 +107,17 @@ func needs(action string) (onBucket, onObject string) {
 	return "", ""
 }
 
-func (b *Bucket) has(acl []ACLEntry, who *iam.Identity, need string) bool {
-	return need != "" && !b.ACLsOff() && slices.ContainsFunc(acl, func(e ACLEntry) bool {
+func (b *Bucket) has(acl []objectmeta.Grant, who *iam.Identity, need string) bool {
+	return need != "" && !b.ACLsOff() && slices.ContainsFunc(acl, func(e objectmeta.Grant) bool {
 		if e.May != need && e.May != "FULL_CONTROL" || e.Public() && b.Block().IgnoreACLs {
 			return false
 		}
-		return e.To == Everybody || who.Name != "" && (e.To == SignedIn || e.To == who.ID())
+		return e.To == objectmeta.AllUsers || who.Name != "" && (e.To == objectmeta.AuthenticatedUsers || e.To == who.ID())
 	})
 }
 
 // ObjectGrants reports whether the ACL of an object in the bucket allows an action.
-func (b *Bucket) ObjectGrants(who *iam.Identity, action string, acl []ACLEntry) bool {
+func (b *Bucket) ObjectGrants(who *iam.Identity, action string, acl []objectmeta.Grant) bool {
 	_, need := needs(action)
 	return b.has(acl, who, need)
 }
@@ -291,27 +276,6 @@ func (c *Checker) find(ctx context.Context, in, bucket string, rules *vfs.Xattrs
 	}
 	root, err = fs.Getattr(ctx, fsapi.RootIno)
 	return fs, volume, root, err
-}
-
-// objectRules are the fields of ObjectXattr that decide about access.
-type objectRules struct {
-	Grants []ACLEntry `json:"grants"`
-	Tags   []struct {
-		Key   string `json:"key"`
-		Value string `json:"value"`
-	} `json:"tags"`
-}
-
-// objectRulesOf reads them. A record that is not understood is as none, as it is for S3.
-func objectRulesOf(record []byte) (r objectRules) {
-	if !bytes.Contains(record, []byte(`"grants"`)) && !bytes.Contains(record, []byte(`"tags"`)) {
-		return r // most have neither, and this is asked for every read
-	}
-	_, text, _ := bytes.Cut(record, []byte(" "))
-	if json.Unmarshal(text, &r) != nil {
-		return objectRules{}
-	}
-	return r
 }
 
 // tagCondition is the key by which policies ask for a tag of an object.

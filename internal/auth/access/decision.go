@@ -9,6 +9,7 @@ import (
 	"github.com/strakefs/strake/internal/auth/iam"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
+	"github.com/strakefs/strake/internal/vfs/objectmeta"
 )
 
 // ownPrefix begins the names under which S3 keeps noncurrent versions, uploads, and keys that are no paths.
@@ -213,7 +214,7 @@ func (d *decision) willOwn(b *Bucket) bool {
 }
 
 // object reads the ACL and the tags of the file at a path, if one is there.
-func (d *decision) object(path string) (objectRules, error) {
+func (d *decision) object(path string) (objectmeta.Record, error) {
 	var record []byte
 	var err error
 	if path != d.at {
@@ -229,7 +230,7 @@ func (d *decision) object(path string) (objectRules, error) {
 			err = nil
 		}
 	}
-	return objectRulesOf(record), err
+	return objectmeta.Parse(record), err
 }
 
 // place checks that something new may get a path. The right to create buckets gives none to those that

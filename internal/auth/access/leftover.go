@@ -7,6 +7,7 @@ import (
 
 	"github.com/strakefs/strake/internal/auth/iam"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/vfs/objectmeta"
 )
 
 // Recorded reports whether a bucket of the default volume has an account as its owner or in its ACL.
@@ -25,7 +26,7 @@ func (c *Checker) Recorded(ctx context.Context, account string) (found bool, err
 	err = root.ReadNames(ctx, "", BucketXattr, func(_ fsapi.Dirent, value []byte) bool {
 		var r Rules
 		if json.Unmarshal(value, &r) == nil {
-			found = r.Owner == account || slices.ContainsFunc(r.Grants, func(e ACLEntry) bool { return e.To == id })
+			found = r.Owner == account || slices.ContainsFunc(r.Grants, func(e objectmeta.Grant) bool { return e.To == id })
 		}
 		return !found
 	})

@@ -1,5 +1,7 @@
 package access
 
+import "github.com/strakefs/strake/internal/vfs/objectmeta"
+
 // Ownership is the object ownership of a bucket. Empty, it has no such controls: ACLs count, and the bucket's
 // owner owns every object.
 type Ownership string
@@ -38,13 +40,13 @@ func (r *Rules) SetOwnership(o Ownership) {
 	block := r.PublicBlock()
 	r.Owning, r.Grants = o, r.ACL()
 	if o == OwnerEnforced {
-		r.Grants = []ACLEntry{{To: aclsOff, May: "FULL_CONTROL"}}
+		r.Grants = []objectmeta.Grant{{To: aclsOff, May: "FULL_CONTROL"}}
 	}
 	r.SetPublicBlock(block)
 }
 
 // ACL is the list of the bucket as clients see it; nil: private.
-func (r *Rules) ACL() []ACLEntry {
+func (r *Rules) ACL() []objectmeta.Grant {
 	if r.ACLsOff() {
 		return nil
 	}

@@ -1,7 +1,6 @@
 package access
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -12,6 +11,7 @@ import (
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
+	"github.com/strakefs/strake/internal/vfs/objectmeta"
 )
 
 // The past of a path: what was deleted there, and the earlier versions of its file. A user reaches it with the
@@ -143,7 +143,7 @@ func (d *decision) noncurrent(c *fsapi.Cred, path string) (ids []string, err err
 	}
 	defer h.Close()
 	err = h.ReadNames(d.ctx, "", ObjectXattr, func(e fsapi.Dirent, record []byte) bool {
-		if marker := e.Attr.Size == 0 && bytes.Contains(record, []byte(`"deleted":true`)); !marker {
+		if marker := e.Attr.Size == 0 && objectmeta.Parse(record).Deleted; !marker {
 			ids = append(ids, s3ID+e.Name)
 		}
 		return len(ids) < mostVersions

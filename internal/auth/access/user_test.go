@@ -11,6 +11,7 @@ import (
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
+	"github.com/strakefs/strake/internal/vfs/objectmeta"
 )
 
 // unsaved are records that last as long as their table.
@@ -141,7 +142,7 @@ func TestCreatorOwnsTheBucket(t *testing.T) {
 
 func TestACLsTagsAndPublicBlock(t *testing.T) {
 	r, ctx := newRig(t), t.Context()
-	grants := `"grants":[{"to":"` + access.Everybody + `","may":"READ"}]`
+	grants := `"grants":[{"to":"` + objectmeta.AllUsers + `","may":"READ"}]`
 	r.has(put("/b/d/public"), put("/b/d/tagged"), xattr("/b/d/public", access.ObjectXattr, "1 {"+grants+"}"),
 		xattr("/b/d/tagged", access.ObjectXattr, `1 {"tags":[{"key":"Class","value":"secret"}]}`))
 	nobody := r.with(access.Grant{User: iam.Nobody()})

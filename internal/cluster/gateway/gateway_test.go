@@ -22,6 +22,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/vfs"
+	"github.com/strakefs/strake/internal/vfs/objectmeta"
 )
 
 func TestChangesHoldWhenTheyReturn(t *testing.T) {
@@ -173,7 +174,7 @@ func TestRetainOldVersion(t *testing.T) {
 		{Kind: vfs.OpMkdir, Path: "/box"},
 		{Kind: vfs.OpXattr, Path: "/box", To: vfs.BucketXattr, Data: []byte(`{"versioning":"Enabled"}`)},
 		{Kind: vfs.OpMkdir, Path: shelf, Parents: true},
-		{Kind: vfs.OpPut, Path: shelf + "/" + vfs.NewVersionName(time.Now(), "", false), Data: []byte("old")},
+		{Kind: vfs.OpPut, Path: shelf + "/" + objectmeta.NewVersionName(time.Now(), "", false), Data: []byte("old")},
 	})
 	r.ok(err)
 	old := attrs[len(attrs)-1].Ino

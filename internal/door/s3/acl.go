@@ -7,48 +7,39 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/strakefs/strake/internal/auth/access"
 	"github.com/strakefs/strake/internal/auth/iam"
+	"github.com/strakefs/strake/internal/vfs/objectmeta"
 )
-
-// URIs of the groups that an ACL can name.
-const (
-	allUsers           = access.Everybody
-	authenticatedUsers = access.SignedIn
-)
-
-// grant is one entry of a bucket or object ACL. A nil ACL means private: only the owner has access.
-type grant = access.ACLEntry
 
 // grantTo returns a grant of permission to an account.
-func grantTo(account, permission string) grant {
-	return grant{To: iam.CanonicalID(account), Name: iam.AccountName(account), May: permission}
+func grantTo(account, permission string) objectmeta.Grant {
+	return objectmeta.Grant{To: iam.CanonicalID(account), Name: iam.AccountName(account), May: permission}
 }
 
 // cannedACL expands the name of a canned ACL. It reports false for an unknown name.
-func cannedACL(name, owner, bucketOwner string) ([]grant, bool) {
+func cannedACL(name, owner, bucketOwner string) ([]objectmeta.Grant, bool) {
 	own := grantTo(owner, "FULL_CONTROL")
 	switch name {
 	case "private":
 		return nil, true
 	case "public-read":
-		return []grant{{To: allUsers, May: "READ"}, own}, true
+		return []objectmeta.Grant{{To: objectmeta.AllUsers, May: "READ"}, own}, true
 	case "public-read-write":
-		return []grant{{To: allUsers, May: "READ"}, {To: allUsers, May: "WRITE"}, own}, true
+		return []objectmeta.Grant{{To: objectmeta.AllUsers, May: "READ"}, {To: objectmeta.AllUsers, May: "WRITE"}, own}, true
 	case "authenticated-read":
-		return []grant{{To: authenticatedUsers, May: "READ"}, own}, true
+		return []objectmeta.Grant{{To: objectmeta.AuthenticatedUsers, May: "READ"}, own}, true
 	case "bucket-owner-read":
-		return []grant{own, grantTo(bucketOwner, "READ")}, true
+		return []objectmeta.Grant{own, grantTo(bucketOwner, "READ")}, true
 	case "bucket-owner-full-control":
-		return []grant{own, grantTo(bucketOwner, "FULL_CONTROL")}, true
+		return []objectmeta.Grant{own, grantTo(bucketOwner, "FULL_CONTROL")}, true
 	}
 	return nil, false
 }
 
 // parseACLHeaders returns the ACL in the request's headers, or nil if there is none.
-func (q *request) parseACLHeaders(owner, bucketOwner string) ([]grant, error) {
+func (q *request) parseACLHeaders(owner, bucketOwner string) ([]objectmeta.Grant, error) {
 	name := q.r.Header.Get("X-Amz-Acl")
-	var list []grant
+	var list []objectmeta.Grant
 	for _, permission := range []string{"READ", "WRITE", "READ_ACP", "WRITE_ACP", "FULL_CONTROL"} {
 		header := "X-Amz-Grant-" + strings.ReplaceAll(permission, "_", "-")
 		for grantee := range strings.SplitSeq(strings.Join(q.r.Header.Values(header), ","), ",") {
@@ -56,7 +47,7 @@ func (q *request) parseACLHeaders(owner, bucketOwner string) ([]grant, error) {
 			if !ok {
 				continue
 			}
-			g := grant{To: strings.Trim(value, `"`), May: permission}
+			g := objectmeta.Grant{To: strings.Trim(value, `"`), May: permission}
 			if err := q.resolveGrantee(&g, kind); err != nil {
 				return nil, err
 			}
@@ -77,7 +68,7 @@ func (q *request) parseACLHeaders(owner, bucketOwner string) ([]grant, error) {
 }
 
 // resolveGrantee rejects a grant to an unknown user or group, and fills in the user's name.
-func (q *request) resolveGrantee(g *grant, kind string) error {
+func (q *request) resolveGrantee(g *objectmeta.Grant, kind string) error {
 	switch kind {
 	case "id", "CanonicalUser":
 		for _, u := range q.o.Users.Users() {
@@ -88,7 +79,7 @@ func (q *request) resolveGrantee(g *grant, kind string) error {
 		}
 		return apiErrorf("InvalidArgument", "Invalid id: no user has the canonical id %s", g.To)
 	case "uri", "Group":
-		if g.To == allUsers || g.To == authenticatedUsers {
+		if g.To == objectmeta.AllUsers || g.To == objectmeta.AuthenticatedUsers {
 			return nil
 		}
 		return apiErrorf("InvalidArgument", "Invalid group uri: %s", g.To)
@@ -125,14 +116,14 @@ type (
 	}
 )
 
-func (q *request) replyACL(owner string, list []grant) error {
+func (q *request) replyACL(owner string, list []objectmeta.Grant) error {
 	if list == nil {
-		list = []grant{grantTo(owner, "FULL_CONTROL")}
+		list = []objectmeta.Grant{grantTo(owner, "FULL_CONTROL")}
 	}
 	out := aclXML{NS: namespace, Owner: ownerOf(owner)}
 	for _, g := range list {
 		x := grantXML{Permission: g.May, Grantee: granteeXML{XSI: "http://www.w3.org/2001/XMLSchema-instance", Type: "CanonicalUser", ID: g.To, DisplayName: g.Name}}
-		if g.To == allUsers || g.To == authenticatedUsers {
+		if g.To == objectmeta.AllUsers || g.To == objectmeta.AuthenticatedUsers {
 			x.Grantee.Type, x.Grantee.ID, x.Grantee.URI = "Group", "", g.To
 		}
 		out.Grants = append(out.Grants, x)
@@ -141,7 +132,7 @@ func (q *request) replyACL(owner string, list []grant) error {
 }
 
 // readACL parses and validates the ACL in the headers or, failing that, in the body.
-func (q *request) readACL(owner string) ([]grant, error) {
+func (q *request) readACL(owner string) ([]objectmeta.Grant, error) {
 	if q.b.settings.ACLsOff() {
 		return nil, errACLsDisabled()
 	}
@@ -168,12 +159,12 @@ func (q *request) readACL(owner string) ([]grant, error) {
 	if in.Owner.ID != "" && in.Owner.ID != iam.CanonicalID(owner) {
 		return nil, apiErrorf("AccessDenied", "The owner cannot be changed")
 	}
-	list = []grant{}
+	list = []objectmeta.Grant{}
 	for _, g := range in.List.Grant {
 		if !slices.Contains([]string{"READ", "WRITE", "READ_ACP", "WRITE_ACP", "FULL_CONTROL"}, g.Permission) {
 			return nil, apiErrorf("MalformedACLError", "There is no permission %q", g.Permission)
 		}
-		entry := grant{To: g.Grantee.ID + g.Grantee.URI, May: g.Permission}
+		entry := objectmeta.Grant{To: g.Grantee.ID + g.Grantee.URI, May: g.Permission}
 		if err := q.resolveGrantee(&entry, g.Grantee.Type); err != nil {
 			return nil, err
 		}
@@ -211,7 +202,7 @@ func (q *request) getObjectACL() error {
 	if q.b.settings.ACLsOff() {
 		return q.replyACL(q.bucketOwner(q.b), nil)
 	}
-	return q.replyACL(q.objectOwner(&o.rec), o.rec.Grants)
+	return q.replyACL(q.objectOwner(&o.Record), o.Record.Grants)
 }
 
 func (q *request) putObjectACL() error {
@@ -219,11 +210,11 @@ func (q *request) putObjectACL() error {
 	if err != nil {
 		return err
 	}
-	list, err := q.readACL(q.objectOwner(&o.rec))
+	list, err := q.readACL(q.objectOwner(&o.Record))
 	if err != nil {
 		return err
 	}
-	if err := q.updateRecord(o, "s3:PutObjectAcl", func(r *record) { r.setACL(list) }); err != nil {
+	if err := q.updateRecord(o, "s3:PutObjectAcl", func(r *objectmeta.Record) { setACL(r, list) }); err != nil {
 		return err
 	}
 	return q.replyEmpty(http.StatusOK)

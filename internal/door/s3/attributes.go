@@ -5,12 +5,14 @@ import (
 	"net/http"
 	"strconv"
 	"strings"
+
+	"github.com/strakefs/strake/internal/vfs/objectmeta"
 )
 
 // getAttributes implements GetObjectAttributes.
 func (q *request) getAttributes() error {
-	var o *object
-	err := readObject(q, "s3:GetObjectAttributes", func(found *object) error {
+	var o *objectReader
+	err := readObject(q, "s3:GetObjectAttributes", func(found *objectReader) error {
 		o = found
 		return o.unlockRequested(q)
 	})
@@ -27,7 +29,7 @@ func (q *request) getAttributes() error {
 		}
 	}
 	type checksum struct {
-		Sum  *sumRecord
+		Sum  *objectmeta.Checksum
 		Kind string `xml:"ChecksumType"`
 	}
 	var out struct {
@@ -39,25 +41,25 @@ func (q *request) getAttributes() error {
 		ObjectSize   *int64
 	}
 	if requested["ETag"] {
-		out.ETag = o.rec.etag(&o.attr)
+		out.ETag = o.ETag()
 	}
-	fresh := o.rec.describes(&o.attr)
-	if s := o.rec.Sum; requested["Checksum"] && s != nil && fresh {
-		out.Checksum = &checksum{s, s.checksumType(len(o.rec.Parts) > 0)}
+	fresh := o.Record.Describes(&o.Attr)
+	if s := o.Record.Sum; requested["Checksum"] && s != nil && fresh {
+		out.Checksum = &checksum{s, s.Type(len(o.Record.Parts) > 0)}
 	}
-	if requested["ObjectParts"] && len(o.rec.Parts) > 0 && fresh {
+	if requested["ObjectParts"] && len(o.Record.Parts) > 0 && fresh {
 		if out.ObjectParts, err = q.pageOfParts(o); err != nil {
 			return err
 		}
 	}
 	if requested["StorageClass"] {
-		out.StorageClass = o.rec.storageClass()
+		out.StorageClass = o.Record.StorageClass()
 	}
 	if requested["ObjectSize"] {
-		out.ObjectSize = new(o.size())
+		out.ObjectSize = new(o.Size())
 	}
-	q.w.Header().Set("Last-Modified", httpTime(o.attr.Mtime))
-	q.setVersionHeader(o.versionID())
+	q.w.Header().Set("Last-Modified", httpTime(o.Attr.Mtime))
+	q.setVersionHeader(o.ID)
 	return q.replyXML(http.StatusOK, out)
 }
 
@@ -74,11 +76,11 @@ type partsXML struct {
 type partXML struct {
 	PartNumber int
 	Size       int64
-	Sum        *sumRecord
+	Sum        *objectmeta.Checksum
 }
 
-func (q *request) pageOfParts(o *object) (*partsXML, error) {
-	parts := o.rec.expandParts()
+func (q *request) pageOfParts(o *objectReader) (*partsXML, error) {
+	parts := o.Record.ExpandParts()
 	out := &partsXML{PartsCount: len(parts), MaxParts: maxKeys}
 	for name, n := range map[string]*int{"X-Amz-Part-Number-Marker": &out.PartNumberMarker, "X-Amz-Max-Parts": &out.MaxParts} {
 		text := q.r.Header.Get(name)

@@ -2,6 +2,7 @@ package s3
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"encoding/xml"
 	"errors"
@@ -17,8 +18,10 @@ import (
 	"github.com/strakefs/strake/internal/auth/access"
 	"github.com/strakefs/strake/internal/auth/iam"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/door/s3/keyspace"
 	"github.com/strakefs/strake/internal/transport/wire/s3import"
 	"github.com/strakefs/strake/internal/vfs"
+	"github.com/strakefs/strake/internal/vfs/objectmeta"
 )
 
 // bucketXattr holds the JSON of bucketSettings.
@@ -38,19 +41,19 @@ type bucket struct {
 // bucketSettings is the stored configuration of a bucket.
 type bucketSettings struct {
 	access.Rules
-	Created    time.Time       `json:"created,omitzero"`
-	Versioning string          `json:"versioning,omitempty"` // Enabled or Suspended; "" if never enabled
-	Lock       *lockRule       `json:"lock,omitempty"`       // nil: objects cannot be locked
-	Tags       []tag           `json:"tags,omitempty"`
-	CORS       []corsRule      `json:"cors,omitempty"`
-	SSE        string          `json:"sse,omitempty"` // default encryption algorithm reported for new objects
-	SSERule    encryptionRule  `json:"sse_rule,omitzero"`
-	Lifecycle  []lifecycleRule `json:"life,omitempty"`
-	MoveSmall  bool            `json:"move_small,omitempty"` // lifecycles move small objects to the cold tier
-	MFADelete  string          `json:"mfa_delete,omitempty"` // Disabled, once a client has set it
-	Hooks      []hookRule      `json:"hooks,omitempty"`
-	Website    *website        `json:"website,omitempty"`
-	Region     string          `json:"region,omitempty"` // location constraint; "" for the server's region
+	Created    time.Time        `json:"created,omitzero"`
+	Versioning string           `json:"versioning,omitempty"` // Enabled or Suspended; "" if never enabled
+	Lock       *lockRule        `json:"lock,omitempty"`       // nil: objects cannot be locked
+	Tags       []objectmeta.Tag `json:"tags,omitempty"`
+	CORS       []corsRule       `json:"cors,omitempty"`
+	SSE        string           `json:"sse,omitempty"` // default encryption algorithm reported for new objects
+	SSERule    encryptionRule   `json:"sse_rule,omitzero"`
+	Lifecycle  []lifecycleRule  `json:"life,omitempty"`
+	MoveSmall  bool             `json:"move_small,omitempty"` // lifecycles move small objects to the cold tier
+	MFADelete  string           `json:"mfa_delete,omitempty"` // Disabled, once a client has set it
+	Hooks      []hookRule       `json:"hooks,omitempty"`
+	Website    *website         `json:"website,omitempty"`
+	Region     string           `json:"region,omitempty"` // location constraint; "" for the server's region
 
 	Import s3import.State `json:"import,omitzero"`
 }
@@ -70,11 +73,11 @@ func errNoSuchBucket() error {
 }
 
 // openBucket looks up a bucket and parses its settings. It returns NoSuchBucket if there is none.
-func (q *request) openBucket(name string) (*bucket, error) {
+func (d *Door) openBucket(ctx context.Context, name string) (*bucket, error) {
 	if strings.HasPrefix(name, ".") {
 		return nil, errNoSuchBucket()
 	}
-	found, err := q.o.Access.Bucket(q.ctx, name)
+	found, err := d.o.Access.Bucket(ctx, name)
 	if errors.Is(err, fsapi.NotExist) {
 		return nil, errNoSuchBucket()
 	}
@@ -88,10 +91,28 @@ func (q *request) openBucket(name string) (*bucket, error) {
 	if len(found.Settings) == 0 {
 		return b, nil
 	}
-	if err := q.settingsCache.parse(name, found.Settings, &b.settings); err != nil {
+	if err := d.settingsCache.parse(name, found.Settings, &b.settings); err != nil {
 		return nil, fsapi.Wrap(fsapi.Corrupt, err, "read the settings of bucket "+name)
 	}
 	return b, nil
+}
+
+// keysOf returns the keys of b as a user sees them.
+func (d *Door) keysOf(b *bucket, user *fsapi.Cred) *keyspace.Bucket {
+	return &keyspace.Bucket{FS: b.fs, Root: &b.root, Path: b.path, Versioned: b.settings.Versioning != "", User: user, Server: d.root}
+}
+
+// keys returns the keys of the request's bucket. Do not keep the result: authorization can change the credentials.
+func (q *request) keys() *keyspace.Bucket {
+	keys := q.keysOf(q.b, q.cred)
+	keys.Ahead = q.ahead
+	return keys
+}
+
+// iterate lists the keys of the request's bucket. The caller must close the iterator.
+func (q *request) iterate(o keyspace.ListOptions) *keyspace.Iterator {
+	o.Now, o.Pool = q.o.Clock.Now(), &q.pages
+	return q.keys().List(q.ctx, o)
 }
 
 // settingsCache caches parsed bucket settings. Every request still fetches the JSON and compares it with the cached
@@ -121,7 +142,7 @@ func (p *settingsCache) parse(bucket string, text []byte, s *bucketSettings) err
 // reloadBucket rereads the settings, since versioning may have been enabled during the request. It returns NoSuchBucket
 // if the bucket was deleted or recreated.
 func (q *request) reloadBucket() error {
-	current, err := q.openBucket(q.b.name)
+	current, err := q.openBucket(q.ctx, q.b.name)
 	if err == nil && (current.root.Ino != q.b.root.Ino || current.volume != q.b.volume) {
 		err = errNoSuchBucket()
 	}
@@ -222,7 +243,7 @@ func (q *request) createBucket() error {
 	if err := s.initOwnership(q.r.Header); err != nil {
 		return err
 	}
-	if b, err := q.openBucket(q.bucketName); err == nil {
+	if b, err := q.openBucket(q.ctx, q.bucketName); err == nil {
 		if q.b = b; q.bucketOwner(b) == q.user.Account() {
 			if !mayCreateAgain(q, &s) {
 				return apiErrorf("BucketAlreadyOwnedByYou", "Your previous request to create the named bucket succeeded and you already own it.")
@@ -283,14 +304,15 @@ func (q *request) deleteBucket() error {
 		return apiErrorf("AccessDenied", "The bucket %s is a volume: strake volume delete removes it", q.b.name)
 	}
 	q.cred = q.root // keys that the user cannot list also block the deletion
-	w := q.newKeyIterator(&keyIterator{versions: true})
-	if _, ok, err := w.next(); err != nil || ok {
+	w := q.iterate(keyspace.ListOptions{Versions: true})
+	defer w.Close()
+	if _, ok, err := w.Next(); err != nil || ok {
 		if err == nil {
 			err = apiErrorf("BucketNotEmpty", "The bucket you tried to delete is not empty")
 		}
 		return err
 	}
-	if err := q.removeLeftovers(q.b.root.Ino, false); err != nil {
+	if err := q.keys().RemoveLeftovers(q.ctx); err != nil {
 		return err
 	}
 	if err := q.b.fs.Rmdir(q.ctx, q.root, fsapi.RootIno, q.b.name); err != nil {
@@ -303,35 +325,6 @@ func (q *request) deleteBucket() error {
 		return err
 	}
 	return q.replyEmpty(204)
-}
-
-// removeLeftovers removes empty directories and unfinished uploads below dir, or every file if all is set. Otherwise an
-// object that was written concurrently stays, along with its parents.
-func (q *request) removeLeftovers(dir fsapi.Ino, all bool) error {
-	h, err := q.b.fs.OpenDir(q.ctx, q.root, dir)
-	if err != nil {
-		return err
-	}
-	defer h.Close()
-	var entries []fsapi.Dirent
-	if err := h.ReadNames(q.ctx, "", "", func(e fsapi.Dirent, _ []byte) bool { entries = append(entries, e); return true }); err != nil {
-		return err
-	}
-	for _, e := range entries {
-		internal := all || e.Name == uploadsName || strings.HasPrefix(e.Name, tmpPrefix)
-		switch {
-		case e.Type == fsapi.TypeDirectory:
-			if err = q.removeLeftovers(e.Ino, internal); err == nil {
-				err = q.b.fs.Rmdir(q.ctx, q.root, dir, e.Name)
-			}
-		case internal:
-			err = q.b.fs.Unlink(q.ctx, q.root, dir, e.Name)
-		}
-		if err != nil && !errors.Is(err, fsapi.NotExist) && !errors.Is(err, fsapi.NotEmpty) {
-			return err
-		}
-	}
-	return nil
 }
 
 // listBuckets implements ListBuckets. It lists the buckets that the user owns, may list or has a shared folder in.

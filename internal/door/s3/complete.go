@@ -13,37 +13,18 @@ import (
 	"strings"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/door/s3/keyspace"
 	"github.com/strakefs/strake/internal/transport/wire/checksum"
 	"github.com/strakefs/strake/internal/vfs"
+	"github.com/strakefs/strake/internal/vfs/objectmeta"
 )
 
-// storedPart is an uploaded part.
-type storedPart struct {
-	number int
-	attr   fsapi.Attr
-	rec    record
-}
-
-// size returns the part's plaintext size in bytes.
-func (p *storedPart) size() int64 { return p.rec.size(&p.attr) }
-
 // storedParts lists the parts of u whose numbers are greater than after.
-func (q *request) storedParts(u *upload, after int) (list []storedPart, err error) {
-	h, err := q.b.fs.OpenDir(q.ctx, q.root, u.dir.Ino)
-	if err != nil {
-		return nil, err
+func (q *request) storedParts(u *upload, after int) ([]keyspace.Part, error) {
+	list, err := q.keys().Parts(q.ctx, u.dir, after)
+	for i := range list {
+		decryptSums(&list[i].Record, u.Record.key)
 	}
-	defer h.Close()
-	err = h.ReadNames(q.ctx, partName(after), objectXattr, func(e fsapi.Dirent, v []byte) bool {
-		n, err := strconv.Atoi(e.Name)
-		if rec := readRecord(v); err == nil && rec.describes(&e.Attr) { // a part modified through another door must be uploaded again
-			if rec.isSSEC() {
-				rec.decryptSums(u.Record.key)
-			}
-			list = append(list, storedPart{n, e.Attr, rec})
-		}
-		return true
-	})
 	return list, err
 }
 
@@ -90,16 +71,13 @@ func (q *request) completeUpload() error {
 	if err := combineRecords(&rec, u, chosen); err != nil {
 		return err
 	}
-	if want := q.r.Header.Get(u.Sum.Header()); rec.Sum != nil && want != "" && !rec.Sum.matches(want) {
+	if want := q.r.Header.Get(u.Sum.Header()); rec.Sum != nil && want != "" && !rec.Sum.Matches(want) {
 		return apiErrorf("BadDigest", "The %s you specified did not match the calculated checksum.", u.Sum)
 	}
-	if want := q.r.Header.Get("X-Amz-Mp-Object-Size"); want != "" && want != itoa(mergeParts(rec.Parts)[0].Size) {
+	if want := q.r.Header.Get("X-Amz-Mp-Object-Size"); want != "" && want != itoa(objectmeta.TotalSize(rec.Parts)) {
 		return apiErrorf("InvalidRequest", "The provided 'x-amz-mp-object-size' header value does not match what was computed.")
 	}
-	t, err := q.resolveTarget(q.key)
-	if err == nil {
-		err = checkWrite(q.r.Header, t.current)
-	}
+	t, err := q.resolveForWrite()
 	if err != nil {
 		return err
 	}
@@ -123,12 +101,6 @@ func (q *request) completeUpload() error {
 	return q.replyCompleted(&rec)
 }
 
-// matches compares s with a client's checksum, which may omit the part count.
-func (s *sumRecord) matches(sent string) bool {
-	digest, _, _ := strings.Cut(s.Value, "-") // Base64 has no hyphen
-	return sent == s.Value || sent == digest
-}
-
 // lockUpload serializes the completion and abortion of an upload. Otherwise a slow duplicate completion could overwrite
 // a newer object.
 func (q *request) lockUpload(id string) (done func(), err error) {
@@ -149,14 +121,12 @@ func (q *request) replyIfCompleted(parts []completedPart, missing error) error {
 		}
 		tags.Write(raw)
 	}
-	o, err := q.findCurrent(q.key)
-	if err != nil || o.rec.etag(&o.attr) != hex.EncodeToString(tags.Sum(nil))+"-"+strconv.Itoa(len(parts)) {
+	o, err := q.keys().Find(q.ctx, q.key)
+	if err != nil || o.ETag() != hex.EncodeToString(tags.Sum(nil))+"-"+strconv.Itoa(len(parts)) {
 		return missing
 	}
-	if o.rec.isSSEC() {
-		o.rec.decryptSums(nil)
-	}
-	return q.replyCompleted(&o.rec)
+	decryptSums(&o.Record, nil)
+	return q.replyCompleted(&record{Record: o.Record})
 }
 
 func (q *request) replyCompleted(rec *record) error {
@@ -168,17 +138,17 @@ func (q *request) replyCompleted(rec *record) error {
 		Bucket   string
 		Key      string
 		ETag     string
-		Sum      *sumRecord
+		Sum      *objectmeta.Checksum
 		Kind     string `xml:"ChecksumType,omitempty"`
 	}{Location: q.absoluteURL(q.r.URL.EscapedPath()), Bucket: q.b.name, Key: q.key, ETag: `"` + rec.ETag + `"`, Sum: rec.Sum}
 	if rec.Sum != nil {
-		out.Kind = rec.Sum.checksumType(true)
+		out.Kind = rec.Sum.Type(true)
 	}
 	return q.replyXML(http.StatusOK, out)
 }
 
 // selectParts returns the stored parts that the client lists, after checking their order, ETags, checksums and sizes.
-func (q *request) selectParts(u *upload, wanted []completedPart) ([]storedPart, error) {
+func (q *request) selectParts(u *upload, wanted []completedPart) ([]keyspace.Part, error) {
 	if len(wanted) == 0 {
 		return nil, apiErrorf("MalformedXML", "The XML you provided was not well-formed or did not validate against our published schema: it names no part")
 	}
@@ -186,21 +156,21 @@ func (q *request) selectParts(u *upload, wanted []completedPart) ([]storedPart, 
 	if err != nil {
 		return nil, err
 	}
-	byNumber := map[int]storedPart{}
+	byNumber := map[int]keyspace.Part{}
 	for _, p := range stored {
-		byNumber[p.number] = p
+		byNumber[p.Number] = p
 	}
-	var chosen []storedPart
+	var chosen []keyspace.Part
 	for i, w := range wanted {
 		if i > 0 && w.PartNumber <= wanted[i-1].PartNumber {
 			return nil, apiErrorf("InvalidPartOrder", "The list of parts was not in ascending order. The parts list must be specified in order by part number.")
 		}
 		p, ok := byNumber[w.PartNumber]
-		if !ok || strings.Trim(w.ETag, `"`) != p.rec.ETag || !w.hasSum(&p.rec) {
+		if !ok || strings.Trim(w.ETag, `"`) != p.Record.ETag || !w.hasSum(&p.Record) {
 			return nil, apiErrorf("InvalidPart", "One or more of the specified parts could not be found. The part may not have been uploaded, or the specified entity tag may not match the part's entity tag: part %d", w.PartNumber)
 		}
-		if i < len(wanted)-1 && p.size() < minPart {
-			return nil, apiErrorf("EntityTooSmall", "Your proposed upload is smaller than the minimum allowed size: part %d has %d bytes, and all but the last have at least %d", w.PartNumber, p.size(), minPart)
+		if i < len(wanted)-1 && p.Size() < minPart {
+			return nil, apiErrorf("EntityTooSmall", "Your proposed upload is smaller than the minimum allowed size: part %d has %d bytes, and all but the last have at least %d", w.PartNumber, p.Size(), minPart)
 		}
 		chosen = append(chosen, p)
 	}
@@ -208,10 +178,10 @@ func (q *request) selectParts(u *upload, wanted []completedPart) ([]storedPart, 
 }
 
 // hasSum reports whether rec agrees with the checksums that the client listed.
-func (w *completedPart) hasSum(rec *record) bool {
+func (w *completedPart) hasSum(rec *objectmeta.Record) bool {
 	for _, s := range w.Sums {
 		name, ok := strings.CutPrefix(s.XMLName.Local, "Checksum")
-		if stored := rec.sum(checksum.Parse(name)); ok && stored != nil && strings.TrimSpace(s.Text) != stored.Value {
+		if stored := rec.Checksum(checksum.Parse(name)); ok && stored != nil && strings.TrimSpace(s.Text) != stored.Value {
 			return false
 		}
 	}
@@ -219,28 +189,28 @@ func (w *completedPart) hasSum(rec *record) bool {
 }
 
 // combineRecords sets the ETag, checksum and part list of rec from the parts.
-func combineRecords(rec *record, u *upload, parts []storedPart) (err error) {
+func combineRecords(rec *record, u *upload, parts []keyspace.Part) (err error) {
 	tags := md5.New() //nolint:gosec // as above
 	for i, p := range parts {
-		raw, err := hex.DecodeString(p.rec.ETag)
+		raw, err := hex.DecodeString(p.Record.ETag)
 		if err != nil {
 			return fsapi.Wrap(fsapi.Corrupt, err, "read the tag of a part")
 		}
 		tags.Write(raw)
-		part := partRecord{Size: p.size(), Sum: p.rec.sum(u.Sum)}
-		if p.number != i+1 {
-			part.Number = p.number
+		part := objectmeta.Part{Size: p.Size(), Sum: p.Record.Checksum(u.Sum)}
+		if p.Number != i+1 {
+			part.Number = p.Number
 		}
 		rec.Parts = append(rec.Parts, part)
 	}
 	rec.ETag = hex.EncodeToString(tags.Sum(nil)) + "-" + strconv.Itoa(len(parts))
 	rec.Sum, err = u.combineChecksums(rec.Parts)
-	rec.Parts = packParts(rec.Parts)
+	rec.Parts = objectmeta.PackParts(rec.Parts)
 	return err
 }
 
 // combineChecksums computes the object's checksum. It returns nil if any part lacks one.
-func (u *upload) combineChecksums(parts []partRecord) (*sumRecord, error) {
+func (u *upload) combineChecksums(parts []objectmeta.Part) (*objectmeta.Checksum, error) {
 	var all, whole []byte
 	for i, p := range parts {
 		if p.Sum == nil {
@@ -260,11 +230,11 @@ func (u *upload) combineChecksums(parts []partRecord) (*sumRecord, error) {
 		}
 	}
 	if u.FullObject {
-		return &sumRecord{Kind: u.Sum, Whole: true, Value: checksum.Text(whole)}, nil
+		return &objectmeta.Checksum{Kind: u.Sum, Whole: true, Value: checksum.Text(whole)}, nil
 	}
 	h := u.Sum.New()
 	h.Write(all)
-	return &sumRecord{Kind: u.Sum, Value: checksum.Text(h.Sum(nil)) + "-" + strconv.Itoa(len(parts))}, nil
+	return &objectmeta.Checksum{Kind: u.Sum, Value: checksum.Text(h.Sum(nil)) + "-" + strconv.Itoa(len(parts))}, nil
 }
 
 // recordSlack bounds the bytes that the attribute name, stamp and version add to a stored record.
@@ -273,16 +243,20 @@ const recordSlack = 128
 // reserveRecord charges a large record to the quotas in advance. After concatParts the data briefly counts twice, and a
 // quota might reject the record.
 func (q *request) reserveRecord(f vfs.File, rec *record) error {
-	text, err := rec.encode()
-	n := len(text) + recordSlack
-	if err != nil || int64(n) <= fsapi.FreeAttrBytes(mergeParts(rec.Parts)[0].Size) {
+	stored, err := rec.forStorage()
+	if err != nil {
 		return err
 	}
-	return q.b.fs.Setxattr(q.ctx, q.root, f.Ino(), objectXattr, make([]byte, min(n, fsapi.MaxXattr)), 0)
+	text, err := stored.JSON()
+	n := len(text) + recordSlack
+	if err != nil || int64(n) <= fsapi.FreeAttrBytes(objectmeta.TotalSize(rec.Parts)) {
+		return err
+	}
+	return q.b.fs.Setxattr(q.ctx, q.root, f.Ino(), vfs.ObjectXattr, make([]byte, min(n, fsapi.MaxXattr)), 0)
 }
 
 // concatParts writes header, which may be empty, and then clones the parts into f. Only the header needs free quota.
-func (q *request) concatParts(f vfs.File, header []byte, parts []storedPart) error {
+func (q *request) concatParts(f vfs.File, header []byte, parts []keyspace.Part) error {
 	at := int64(len(header))
 	if at > 0 {
 		if _, err := f.WriteAt(q.ctx, header, 0); err != nil {
@@ -290,18 +264,18 @@ func (q *request) concatParts(f vfs.File, header []byte, parts []storedPart) err
 		}
 	}
 	for _, p := range parts {
-		from, err := q.b.fs.Open(q.ctx, q.root, p.attr.Ino, vfs.OpenRead|vfs.OpenSuperseded)
+		from, err := q.b.fs.Open(q.ctx, q.root, p.Attr.Ino, vfs.OpenRead|vfs.OpenSuperseded)
 		if isStale(err) {
-			return apiErrorf("InvalidPart", "Part %d was uploaded again while the upload was completed", p.number)
+			return apiErrorf("InvalidPart", "Part %d was uploaded again while the upload was completed", p.Number)
 		}
 		if err != nil {
 			return err
 		}
-		err = vfs.CopyContent(q.ctx, from, 0, f, at, p.attr.Size)
+		err = vfs.CopyContent(q.ctx, from, 0, f, at, p.Attr.Size)
 		if err = errors.Join(err, from.Close()); err != nil {
 			return err
 		}
-		at += p.attr.Size
+		at += p.Attr.Size
 	}
 	return nil
 }
@@ -315,14 +289,14 @@ func (s *copySource) hashRange(q *request, part byteRange, kind checksum.Algorit
 		sum = kind.New()
 		to = io.MultiWriter(tag, sum, also)
 	}
-	if !s.o.rec.Folder { // which has no file
+	if !s.o.Record.Folder { // which has no file
 		if err := s.copyPlaintext(q, part, to); err != nil {
 			return err
 		}
 	}
 	rec.setETag(tag.Sum(nil))
 	if kind != "" {
-		rec.Sum = &sumRecord{Kind: kind, Value: checksum.Text(sum.Sum(nil))}
+		rec.Sum = &objectmeta.Checksum{Kind: kind, Value: checksum.Text(sum.Sum(nil))}
 	}
 	return nil
 }

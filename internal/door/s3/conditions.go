@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/door/s3/keyspace"
 )
 
 // preconditions holds the conditional headers of a read.
@@ -35,12 +36,12 @@ func errPrecondition(which string) error {
 }
 
 // check evaluates the preconditions of a read in the order of RFC 9110, 13.2.2.
-func (c *preconditions) check(o *object) error {
+func (c *preconditions) check(o *objectReader) error {
 	if *c == (preconditions{}) {
 		return nil
 	}
-	tag := `"` + o.rec.etag(&o.attr) + `"`
-	changed := o.lastModified()
+	tag := `"` + o.ETag() + `"`
+	changed := lastModified(o.Object)
 	if c.match != "" && !etagMatches(c.match, tag) {
 		return errPrecondition("If-Match")
 	}
@@ -57,14 +58,14 @@ func (c *preconditions) check(o *object) error {
 }
 
 // checkWrite evaluates the preconditions of a write. o is nil if the key does not exist.
-func checkWrite(h http.Header, o *object) error {
+func checkWrite(h http.Header, o *keyspace.Object) error {
 	match, none := h.Get("If-Match"), h.Get("If-None-Match")
 	switch {
 	case match != "" && o == nil:
 		return apiErrorf("NoSuchKey", "The specified key does not exist, and If-Match wants it to")
-	case match != "" && !etagMatches(match, `"`+o.rec.etag(&o.attr)+`"`):
+	case match != "" && !etagMatches(match, `"`+o.ETag()+`"`):
 		return errPrecondition("If-Match")
-	case none != "" && o != nil && etagMatches(none, `"`+o.rec.etag(&o.attr)+`"`):
+	case none != "" && o != nil && etagMatches(none, `"`+o.ETag()+`"`):
 		return errPrecondition("If-None-Match")
 	}
 	return checkUnmodified(h, o)
@@ -77,27 +78,29 @@ func isConditional(h http.Header) bool {
 }
 
 // lastModified returns the modification time that clients see: whole seconds, clamped to the range of HTTP dates.
-func (o *object) lastModified() time.Time { return api.ClampTime(o.attr.Mtime).Truncate(time.Second) }
+func lastModified(o *keyspace.Object) time.Time {
+	return api.ClampTime(o.Attr.Mtime).Truncate(time.Second)
+}
 
 // checkUnmodified evaluates If-Unmodified-Since, which applies only to an existing object and without If-Match (RFC
 // 9110, 13.2.2).
-func checkUnmodified(h http.Header, o *object) error {
+func checkUnmodified(h http.Header, o *keyspace.Object) error {
 	at, err := http.ParseTime(h.Get("If-Unmodified-Since"))
-	if err == nil && o != nil && h.Get("If-Match") == "" && o.lastModified().After(at) {
+	if err == nil && o != nil && h.Get("If-Match") == "" && lastModified(o).After(at) {
 		return errPrecondition("If-Unmodified-Since")
 	}
 	return nil
 }
 
 // checkDelete evaluates the preconditions of a deletion. A missing object (nil) passes.
-func checkDelete(h http.Header, o *object) error {
+func checkDelete(h http.Header, o *keyspace.Object) error {
 	if o == nil {
 		return nil
 	}
-	if v := h.Get("If-Match"); v != "" && !etagMatches(v, `"`+o.rec.etag(&o.attr)+`"`) {
+	if v := h.Get("If-Match"); v != "" && !etagMatches(v, `"`+o.ETag()+`"`) {
 		return errPrecondition("If-Match")
 	}
-	if v := h.Get("X-Amz-If-Match-Size"); v != "" && v != itoa(o.size()) {
+	if v := h.Get("X-Amz-If-Match-Size"); v != "" && v != itoa(o.Size()) {
 		return errPrecondition("x-amz-if-match-size")
 	}
 	if v := h.Get("X-Amz-If-Match-Last-Modified-Time"); v != "" {
@@ -107,7 +110,7 @@ func checkDelete(h http.Header, o *object) error {
 				return apiErrorf("InvalidArgument", "x-amz-if-match-last-modified-time is not a valid time: %q", v)
 			}
 		}
-		if !at.Truncate(time.Second).Equal(o.lastModified()) {
+		if !at.Truncate(time.Second).Equal(lastModified(o)) {
 			return errPrecondition("x-amz-if-match-last-modified-time")
 		}
 	}

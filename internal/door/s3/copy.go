@@ -11,14 +11,16 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/door/s3/keyspace"
 	"github.com/strakefs/strake/internal/transport/wire/checksum"
 	"github.com/strakefs/strake/internal/vfs"
+	"github.com/strakefs/strake/internal/vfs/objectmeta"
 )
 
 // copySource is the object that a copy reads.
 type copySource struct {
 	from *request // for the bucket and key of the source
-	o    *object
+	o    *objectReader
 }
 
 // withCopySource authorizes the object named by x-amz-copy-source, checks its preconditions and calls use. It calls use
@@ -34,14 +36,14 @@ func (q *request) withCopySource(use func(*copySource) error) error {
 	}
 	from := *q
 	from.bucketName, from.key, from.query = bucket, key, values
-	if from.b, err = q.openBucket(bucket); err != nil {
+	if from.b, err = q.openBucket(q.ctx, bucket); err != nil {
 		return err
 	}
 	if want := q.r.Header.Get("X-Amz-Source-Expected-Bucket-Owner"); want != "" && want != ownerOf(q.bucketOwner(from.b)).ID {
 		return apiErrorf("AccessDenied", "The bucket %s is not owned by %s", bucket, want)
 	}
 	attempts := 0
-	return readObject(&from, "s3:GetObject", func(o *object) error {
+	return readObject(&from, "s3:GetObject", func(o *objectReader) error {
 		secret, err := sourceKeyOf(q.r)
 		if err == nil {
 			err = o.unlock(&from, secret)
@@ -78,11 +80,8 @@ func (q *request) copyOnce(s *copySource) error {
 	if q.retention, err = q.requestedRetention(); err != nil {
 		return err
 	}
-	t, err := q.resolveTarget(q.key)
+	t, err := q.resolveForWrite()
 	if err != nil {
-		return err
-	}
-	if err := checkWrite(q.r.Header, t.current); err != nil {
 		return err
 	}
 	a, err := q.putCopy(t, s, &rec)
@@ -92,19 +91,19 @@ func (q *request) copyOnce(s *copySource) error {
 	rec.setEncryptionHeaders(q.w.Header())
 	q.setNewVersionHeader(&rec)
 	if s.from.b.settings.Versioning != "" {
-		q.w.Header().Set("X-Amz-Copy-Source-Version-Id", s.o.versionID())
+		q.w.Header().Set("X-Amz-Copy-Source-Version-Id", s.o.ID)
 	}
 	out := newCopyResult("CopyObjectResult", &rec, a.Mtime)
 	if rec.Sum != nil {
-		out.Kind = rec.Sum.checksumType(len(rec.Parts) > 0)
+		out.Kind = rec.Sum.Type(len(rec.Parts) > 0)
 	}
 	return q.replyXML(http.StatusOK, out)
 }
 
 // putCopy stores the source at t. The copy shares the source's extents unless the SSE-C key changes.
-func (q *request) putCopy(t *writeTarget, s *copySource, rec *record) (fsapi.Attr, error) {
-	whole := byteRange{0, s.o.size()}
-	if s.o.rec.Folder { // which has no file
+func (q *request) putCopy(t *keyspace.Target, s *copySource, rec *record) (fsapi.Attr, error) {
+	whole := byteRange{0, s.o.Size()}
+	if s.o.Record.Folder { // which has no file
 		if err := s.addRequestedChecksum(q, whole, rec); err != nil {
 			return fsapi.Attr{}, err
 		}
@@ -118,9 +117,9 @@ func (q *request) putCopy(t *writeTarget, s *copySource, rec *record) (fsapi.Att
 			return s.reencrypt(q, f, rec)
 		}
 		if rec.key != nil { // the copy shares the ciphertext
-			rec.key, rec.SSE = s.o.rec.key, s.o.rec.SSE
+			rec.key, rec.SSE = s.o.sseKey, s.o.Record.SSE
 		}
-		if err := vfs.CopyContent(q.ctx, s.o.content, 0, f, 0, s.o.attr.Size); err != nil {
+		if err := vfs.CopyContent(q.ctx, s.o.content, 0, f, 0, s.o.Attr.Size); err != nil {
 			return err
 		}
 		return s.addRequestedChecksum(q, whole, rec)
@@ -137,7 +136,7 @@ func (s *copySource) addRequestedChecksum(q *request, whole byteRange, rec *reco
 	if kind == "" {
 		return errUnknownChecksum()
 	}
-	if rec.Sum != nil && rec.Sum.Kind == kind && rec.Sum.checksumType(len(rec.Parts) > 0) == "FULL_OBJECT" {
+	if rec.Sum != nil && rec.Sum.Kind == kind && rec.Sum.Type(len(rec.Parts) > 0) == "FULL_OBJECT" {
 		return nil
 	}
 	var read record
@@ -153,7 +152,7 @@ type copyResult struct {
 	XMLName      xml.Name
 	LastModified string
 	ETag         string
-	Sum          *sumRecord
+	Sum          *objectmeta.Checksum
 	Kind         string `xml:"ChecksumType,omitempty"`
 }
 
@@ -167,7 +166,7 @@ func (q *request) copiedRecord(s *copySource) (record, error) {
 	if err != nil {
 		return rec, err
 	}
-	old := &s.o.rec
+	old := &s.o.Record
 	directive, tagging := q.r.Header.Get("X-Amz-Metadata-Directive"), q.r.Header.Get("X-Amz-Tagging-Directive")
 	for _, d := range []string{directive, tagging} {
 		if d != "" && d != "COPY" && d != "REPLACE" {
@@ -176,17 +175,17 @@ func (q *request) copiedRecord(s *copySource) (record, error) {
 	}
 	if directive != "REPLACE" {
 		redirect := rec.Headers[redirectHeader]
-		same := tagging != "REPLACE" && redirect == "" && rec.Class == old.Class && q.r.Header.Get(sseHeader) == "" && rec.key == nil && old.key == nil
-		if s.from.b.name == q.b.name && s.o.key == q.key && same && !s.from.query.Has("versionId") {
+		same := tagging != "REPLACE" && redirect == "" && rec.Class == old.Class && q.r.Header.Get(sseHeader) == "" && rec.key == nil && s.o.sseKey == nil
+		if s.from.b.name == q.b.name && s.o.Key == q.key && same && !s.from.query.Has("versionId") {
 			return rec, apiErrorf("InvalidRequest", "This copy request is illegal because it is trying to copy an object to itself without changing the object's metadata, storage class, website redirect location or encryption attributes.")
 		}
-		rec.Type, rec.Headers, rec.Meta = s.o.mediaType(), withRedirect(old.Headers, redirect), old.Meta
+		rec.Type, rec.Headers, rec.Meta = mediaType(s.o.Object), withRedirect(old.Headers, redirect), old.Meta
 	}
 	if tagging != "REPLACE" {
 		rec.Tags = old.Tags
 	}
-	rec.ETag = old.etag(&s.o.attr)
-	if old.describes(&s.o.attr) {
+	rec.ETag = old.ETagOf(&s.o.Attr)
+	if old.Describes(&s.o.Attr) {
 		rec.Sum, rec.Parts = old.Sum, old.Parts
 	}
 	return rec, nil
@@ -196,7 +195,7 @@ func (q *request) copiedRecord(s *copySource) (record, error) {
 func (q *request) copySourceRange(s *copySource) (byteRange, error) {
 	text := q.r.Header.Get("X-Amz-Copy-Source-Range")
 	if text == "" {
-		return byteRange{0, s.o.size()}, nil
+		return byteRange{0, s.o.Size()}, nil
 	}
 	rest, ok := strings.CutPrefix(text, "bytes=")
 	from, to, _ := strings.Cut(rest, "-")
@@ -205,8 +204,8 @@ func (q *request) copySourceRange(s *copySource) (byteRange, error) {
 	if !ok || errors.Join(err, err2) != nil || first > last || first < 0 {
 		return byteRange{}, apiErrorf("InvalidArgument", "The x-amz-copy-source-range value must be of the form bytes=first-last where first and last are the zero-based offsets of the first and last bytes to copy")
 	}
-	if last >= s.o.size() {
-		return byteRange{}, apiErrorf("InvalidRange", "Range specified is not valid for source object of size: %d", s.o.size())
+	if last >= s.o.Size() {
+		return byteRange{}, apiErrorf("InvalidRange", "Range specified is not valid for source object of size: %d", s.o.Size())
 	}
 	return byteRange{first, last - first + 1}, nil
 }

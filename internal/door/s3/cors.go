@@ -155,7 +155,7 @@ func (q *request) servePreflight() error {
 	var b *bucket
 	var err error
 	if q.bucketName != "" {
-		b, err = q.openBucket(q.bucketName)
+		b, err = q.openBucket(q.ctx, q.bucketName)
 	}
 	rules := q.o.corsOf(b)
 	if err != nil && (rules == nil || toAPIError(err).Code != "NoSuchBucket") { // a script may be about to create it

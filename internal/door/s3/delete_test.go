@@ -62,8 +62,7 @@ func TestEmptyVersionedBucket(t *testing.T) {
 	}
 	for way, remove := range ways {
 		for _, size := range []int32{1, 2, 1000} {
-			t.Run(fmt.Sprint(way, size), func(t *testing.T) {
-				r := newRig(t)
+			test := func(t *testing.T, r *rig) {
 				r.mixedHistory()
 				for pages := s3.NewListObjectVersionsPaginator(r, &s3.ListObjectVersionsInput{Bucket: box(), MaxKeys: &size}); pages.HasMorePages(); {
 					out, err := pages.NextPage(t.Context())
@@ -79,7 +78,8 @@ func TestEmptyVersionedBucket(t *testing.T) {
 				}
 				_, err = r.DeleteBucket(t.Context(), &s3.DeleteBucketInput{Bucket: box()})
 				must(t, err)
-			})
+			}
+			t.Run(fmt.Sprint(way, size), func(t *testing.T) { onBothServers(t, test) })
 		}
 	}
 }
@@ -112,8 +112,9 @@ func TestTwoDeletionsUncoverAVersion(t *testing.T) {
 	}
 }
 
-func TestRepeatedConditionalDelete(t *testing.T) {
-	r := newRig(t)
+func TestRepeatedConditionalDelete(t *testing.T) { onBothServers(t, testRepeatedConditionalDelete) }
+
+func testRepeatedConditionalDelete(t *testing.T, r *rig) {
 	r.versioning(types.BucketVersioningStatusEnabled)
 	in := &s3.DeleteObjectInput{Bucket: box(), Key: aws.String("k"), IfMatch: r.put("k", "v").ETag}
 	_, err := r.DeleteObject(t.Context(), in)
@@ -126,7 +127,10 @@ func TestRepeatedConditionalDelete(t *testing.T) {
 }
 
 func TestDeletedImplicitMarkerStaysDeleted(t *testing.T) {
-	r := newRig(t)
+	onBothServers(t, testDeletedImplicitMarkerStaysDeleted)
+}
+
+func testDeletedImplicitMarkerStaysDeleted(t *testing.T, r *rig) {
 	r.versioning(types.BucketVersioningStatusEnabled)
 	oldest := *r.put("k", "v").VersionId
 	r.put("k", "w")

@@ -1,73 +1,25 @@
-// Package s3 serves volumes by the protocol of Amazon S3.
+// Package s3 serves volumes through the Amazon S3 API.
 //
-// It owns: how requests, keys and what S3 knows of objects map to files. It must not know
-// drives, nor hold anything that is not in the volume: a server that starts anew, or another
-// one, goes on where this one ended.
+// It owns: authentication, authorization and the HTTP and XML of each operation, and the settings of buckets. It must
+// not know drives, or keep state outside the volumes: any server can continue where another one stopped.
 //
-// # Buckets and keys
+// A bucket is a top directory of the default volume, or another volume (see package access). Package keyspace maps its
+// keys to files, and package objectmeta defines their records and versions.
 //
-// A bucket is a directory at the root of the default volume, or another volume (see package
-// access). A key is a path in it, so that an object is a file, and a file an object. Names
-// that begin with ".s3~" are this package's; no key shows them:
+// # Bucket settings
 //
-//	.s3~self       in a directory: the object whose key is the directory's path, as when
-//	               there are keys a and a/b
-//	.s3~0 .s3~1 .s3~2
-//	               the parts "", "." and ".." of a key, as in a//b
-//	.s3~qNAME      the part NAME, which begins with .s3~ itself, or is .strake
-//	.s3~lHASH      a part that is too long for a name, or has a zero byte: the first 40
-//	               digits of its SHA-256; the attribute user.s3.name has it whole
-//	.s3~versions/NAME/VERSION
-//	               the versions of the key NAME beside it that are not the present one
-//	.s3~uploads/ID/NUMBER
-//	               the parts of an upload: in the innermost directory of its key that has a quota,
-//	               else at the root of the bucket. In the first case an empty .s3~uploads/ID at
-//	               the root has that directory's path in the attribute user.s3.upload-in
-//	.s3~tmp-…      an object that is still being received
+// The extended attribute user.s3.bucket holds the settings as JSON, and user.s3.policy the bucket policy. Owners are iam
+// accounts. policy_written is the time of the policy: a user created later under a deleted name is not the principal
+// that it names. The region, and a webhook's ARN in MinIO's format, are only labels; an earlier release may drop them.
 //
-// The empty object whose key ends in a slash, with which clients make folders, is a directory
-// with a record. Symbolic links and special files are no objects: a link could lead out of
-// what a policy allows.
+// While ACLs are disabled, "grants" holds only a marker and "public" ignores public ACLs; the block that the client set
+// is in "public_set". Earlier releases preserve both (see access.Rules.SetOwnership).
 //
-// # Records
-//
-// The extended attribute user.s3.object has what S3 knows of an object: the stamp of its content
-// (fsapi.Attr.ContentStamp) in decimal digits, a space, and a record as JSON. Where the content
-// was changed through another door since, its entity tag and checksums are not those of the
-// record: the tag is then made of the file's number, size and content version. The stamp 1 says
-// that a mount wrote the content, and "arrived" when another door brought the file to its key. The
-// attribute user.s3.bucket has the settings of a bucket, as JSON, and user.s3.policy its policy.
-// A bucket's region, and the ARN of a webhook in MinIO's form, are only shown: an earlier release may drop them.
-// Owners in the settings are iam accounts, and policy_written is the time of the policy: a user who
-// was made later under a deleted name is not the principal that it names.
-//
-// While a bucket's ACLs are off, its "grants" hold only a marker, and "public" ignores public ACLs, with the block
-// that was put in "public_set": earlier releases keep both (see access.Rules.SetOwnership). A record has an "owner" if
-// that is not the bucket's. Of a retained file's record, only "tags" and "grants" can change, which package local enforces.
+// "import" is an s3import.State. If an earlier release has dropped it, or a record's "origin", a migration assumes that a
+// client wrote the setting or version and leaves it alone.
 //
 // # Encryption
 //
-// The file of an object with a client's key (SSE-C) is ciphertext, in the format of package ssec. Its
-// record has "sse" as SSE-C/STORED/PLAIN, the sizes of the file and of the object, and its checksums
-// encrypted. Otherwise "sse" and "kms_key" only say by which name the volume's encryption was asked for.
-//
-// # Versions
-//
-// VERSION begins with 16 hexadecimal digits that sort the newest version first. Then come 16 more,
-// and the whole name is the version's id; or "null"; or a dot and the id, where the id itself would
-// not sort first. The id of the present version is in its record; without one it is null.
-//
-// An imported version keeps the id that another server gave it. Its VERSION and its record have the
-// digits, a dot and that id. The record's "origin" and "origin_tags" are hashes of where it came from
-// and of the tags that it came with, and the bucket's "import" is a s3import.State. Without them, as after an
-// earlier release has rewritten either, a migration takes the version or setting for a client's, and leaves it.
-//
-// This package writes versions itself. For all other doors package vfs does, which also has the
-// names and ids. A directory that they have removed stays for the versions below it, marked by its
-// Rdev; only this door sees it.
-//
-// A mount can put any file at a key, or none. So two things are derived when a key is read. A present
-// file whose id a kept version has gets an id that is made of its number. A key without a file whose
-// newest kept version is no delete marker has an implicit marker. Both are stored before a version
-// of the key is deleted, so that no id changes by that.
+// The file of an SSE-C object is ciphertext in the format of package ssec, and the checksums in its record are encrypted.
+// For other objects, "sse" and "kms_key" only record under which name the client asked for the volume's encryption.
 package s3

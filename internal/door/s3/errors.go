@@ -12,8 +12,10 @@ import (
 	"strconv"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/door/s3/keyspace"
 	"github.com/strakefs/strake/internal/transport/wire/sigv4"
 	"github.com/strakefs/strake/internal/vfs"
+	"github.com/strakefs/strake/internal/vfs/objectmeta"
 )
 
 // apiError is an S3 error code with its message.
@@ -70,6 +72,12 @@ func toAPIError(err error) *apiError {
 	}
 	if sig, ok := errors.AsType[*sigv4.Error](err); ok {
 		return &apiError{Code: sig.Code, Message: sig.Message}
+	}
+	if key, ok := errors.AsType[*keyspace.Error](err); ok {
+		return &apiError{Code: key.Code, Message: key.Message}
+	}
+	if errors.Is(err, objectmeta.ErrTooLarge) {
+		return &apiError{Code: "MetadataTooLarge", Message: "Your metadata headers exceed the maximum allowed metadata size"}
 	}
 	if errors.Is(err, os.ErrDeadlineExceeded) {
 		return &apiError{Code: "RequestTimeout", Message: "Your socket connection to the server was not read from or written to within the timeout period."}

@@ -4,17 +4,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
-	"net/url"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/strakefs/strake/internal/auth/access"
-	"github.com/strakefs/strake/internal/auth/iam"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/door/s3/keyspace"
 	"github.com/strakefs/strake/internal/transport/wire/sigv4"
 	"github.com/strakefs/strake/internal/vfs"
+	"github.com/strakefs/strake/internal/vfs/objectmeta"
 )
 
 // The supported event names, without the "s3:" prefix.
@@ -30,10 +29,10 @@ const (
 type objectEvent struct {
 	name        string // of the event
 	b           *bucket
-	tree        []string  // path of a moved directory; replaces name and o
-	o           *object   // has an empty key in a bucket event
-	dir         fsapi.Ino // nearest ancestor that still exists; 0 if none
-	modeUnknown bool      // another door removed the object and its directory, so access cannot be checked
+	tree        []string         // path of a moved directory; replaces name and o
+	o           *keyspace.Object // has an empty key in a bucket event
+	dir         fsapi.Ino        // nearest ancestor that still exists; 0 if none
+	modeUnknown bool             // another door removed the object and its directory, so access cannot be checked
 }
 
 // pathChange is a change with the file's path, as names relative to dir.
@@ -80,13 +79,12 @@ func (t *eventTranslator) translate(ctx context.Context, seq uint64, changes []f
 	seen := map[[3]string]bool{}
 	for i := range changes {
 		for _, tr := range t.affectedPaths(&changes[i]) {
-			q := &request{Door: t.d, ctx: ctx, r: &http.Request{Header: http.Header{}, URL: &url.URL{}}, user: iam.Nobody(), cred: t.d.root}
-			found, err := t.eventsOf(q, &tr)
+			found, err := t.eventsOf(ctx, &tr)
 			if err != nil {
 				return nil, err
 			}
 			for _, h := range found {
-				if id := [3]string{h.name, h.b.name, h.o.key}; !seen[id] {
+				if id := [3]string{h.name, h.b.name, h.o.Key}; !seen[id] {
 					seen[id], list = true, append(list, h)
 				}
 			}
@@ -98,13 +96,13 @@ func (t *eventTranslator) translate(ctx context.Context, seq uint64, changes []f
 	return list, ctx.Err()
 }
 
-func (t *eventTranslator) eventsOf(q *request, tr *pathChange) (list []objectEvent, err error) {
-	h, err := t.resolveEvent(q, tr)
+func (t *eventTranslator) eventsOf(ctx context.Context, tr *pathChange) (list []objectEvent, err error) {
+	h, err := t.resolveEvent(ctx, tr)
 	switch {
 	case err != nil:
 		return nil, ifTransient(err)
 	case h.tree != nil:
-		w := movedTree{q: q, kind: tr.Kind, left: t.limit, base: h}
+		w := movedTree{ctx: ctx, keys: t.d.keysOf(h.b, t.d.root), kind: tr.Kind, left: t.limit, base: h}
 		err = w.walk(tr.Ino, h.tree)
 		return w.found, err
 	case h.o != nil:
@@ -123,7 +121,8 @@ func ifTransient(err error) error {
 
 // movedTree collects the events for the objects below a renamed directory.
 type movedTree struct {
-	q     *request
+	ctx   context.Context
+	keys  *keyspace.Bucket
 	kind  fsapi.ChangeKind
 	base  objectEvent
 	left  int // entries that may still be read
@@ -140,7 +139,7 @@ func (w *movedTree) walk(dir fsapi.Ino, names []string) error {
 	}
 	for _, e := range entries {
 		below := append(slices.Clip(names), e.Name)
-		if e.Type == fsapi.TypeDirectory && e.Name != versionsName {
+		if e.Type == fsapi.TypeDirectory && e.Name != vfs.VersionsName {
 			err = w.walk(e.Ino, below)
 		} else if e.Type == fsapi.TypeRegular {
 			err = w.add(dir, e.Ino, below)
@@ -153,12 +152,12 @@ func (w *movedTree) walk(dir fsapi.Ino, names []string) error {
 }
 
 func (w *movedTree) readDir(dir fsapi.Ino) (entries []fsapi.Dirent, err error) {
-	h, err := w.q.b.fs.OpenDir(w.q.ctx, &fsapi.Cred{Door: fsapi.ParseDoor(door), NoTime: true}, dir)
+	h, err := w.keys.FS.OpenDir(w.ctx, &fsapi.Cred{Door: fsapi.ParseDoor(door), NoTime: true}, dir)
 	if err != nil {
 		return nil, err
 	}
 	defer h.Close()
-	err = h.ReadNames(w.q.ctx, "", "", func(e fsapi.Dirent, _ []byte) bool {
+	err = h.ReadNames(w.ctx, "", "", func(e fsapi.Dirent, _ []byte) bool {
 		entries = append(entries, e)
 		w.left--
 		return w.left >= 0
@@ -173,7 +172,7 @@ func (w *movedTree) add(dir, file fsapi.Ino, names []string) (err error) {
 	} else {
 		h.dir = dir
 	}
-	if h.name, h.o, err = classifyChange(w.q, &fsapi.Change{Kind: w.kind, Ino: file}, names); err == nil && h.o != nil {
+	if h.name, h.o, err = classifyChange(w.ctx, w.keys, &fsapi.Change{Kind: w.kind, Ino: file}, names); err == nil && h.o != nil {
 		w.found = append(w.found, h)
 	}
 	return ifTransient(err)
@@ -241,18 +240,18 @@ func (t *eventTranslator) sweep(seq uint64) {
 	}
 }
 
-// resolveEvent maps tr to an event and sets q.b. h.o is nil if there is no event or tr was deferred.
-func (t *eventTranslator) resolveEvent(q *request, tr *pathChange) (h objectEvent, err error) {
-	fs, volume, err := q.o.Volumes.Volume(q.o.Feed.VolumeName(tr.Volume))
-	if err != nil || q.o.Feed.VolumeName(tr.Volume) == "" { // a deleted volume has no name, and is not the default one
+// resolveEvent maps tr to an event. h.o is nil if there is no event or tr was deferred.
+func (t *eventTranslator) resolveEvent(ctx context.Context, tr *pathChange) (h objectEvent, err error) {
+	fs, volume, err := t.d.o.Volumes.Volume(t.d.o.Feed.VolumeName(tr.Volume))
+	if err != nil || t.d.o.Feed.VolumeName(tr.Volume) == "" { // a deleted volume has no name, and is not the default one
 		return h, err
 	}
 	if tr.Kind == fsapi.ChangeContent {
-		if tr.dir, tr.names[0], err = fs.Parent(q.ctx, tr.Ino); err != nil {
+		if tr.dir, tr.names[0], err = fs.Parent(ctx, tr.Ino); err != nil {
 			return h, err
 		}
 	}
-	path, err := vfs.PathOf(q.ctx, fs, tr.dir)
+	path, err := vfs.PathOf(ctx, fs, tr.dir)
 	if tr.Kind == fsapi.ChangeRemove && (errors.Is(err, fsapi.NotExist) || isStale(err)) {
 		t.deferRemoval(tr)
 		return h, nil
@@ -262,31 +261,32 @@ func (t *eventTranslator) resolveEvent(q *request, tr *pathChange) (h objectEven
 	}
 	names := slices.Concat(strings.FieldsFunc(path, func(c rune) bool { return c == '/' }), tr.names)
 	name := volume
-	if _, first, err := q.o.Volumes.Volume(""); err == nil && first == volume {
+	if _, first, err := t.d.o.Volumes.Volume(""); err == nil && first == volume {
 		if name, names = names[0], names[1:]; len(names) == 0 && tr.Type == fsapi.TypeDirectory {
-			return t.bucketEvent(q, tr, name)
+			return t.bucketEvent(ctx, tr, name)
 		}
 	}
 	moved := tr.Type == fsapi.TypeDirectory && tr.From != ""
 	if len(names) == 0 || tr.Type != fsapi.TypeRegular && !moved {
 		return h, nil
 	}
-	if q.b, err = q.openBucket(name); err != nil || q.b.volume != volume || !t.wanted(q.b) {
+	b, err := t.d.openBucket(ctx, name)
+	if err != nil || b.volume != volume || !t.wanted(b) {
 		return h, err
 	}
-	h = objectEvent{b: q.b, dir: tr.dir, modeUnknown: tr.removedDirs > 0 && !madeByS3(&tr.Change)}
+	h = objectEvent{b: b, dir: tr.dir, modeUnknown: tr.removedDirs > 0 && !madeByS3(&tr.Change)}
 	if moved {
 		h.tree = names
 		return h, nil
 	}
-	h.name, h.o, err = classifyChange(q, &tr.Change, names)
+	h.name, h.o, err = classifyChange(ctx, t.d.keysOf(b, t.d.root), &tr.Change, names)
 	return h, err
 }
 
 // bucketEvent is resolveEvent for a top directory of the default volume.
-func (t *eventTranslator) bucketEvent(q *request, tr *pathChange, name string) (h objectEvent, err error) {
+func (t *eventTranslator) bucketEvent(ctx context.Context, tr *pathChange, name string) (h objectEvent, err error) {
 	h.name = bucketCreated
-	h.b, err = q.openBucket(name)
+	h.b, err = t.d.openBucket(ctx, name)
 	if tr.Kind == fsapi.ChangeRemove {
 		if err == nil || toAPIError(err).Code != "NoSuchBucket" || strings.HasPrefix(name, ".") {
 			return h, err
@@ -294,24 +294,25 @@ func (t *eventTranslator) bucketEvent(q *request, tr *pathChange, name string) (
 		h.name, h.b, err = bucketRemoved, &bucket{name: name, rules: &access.Bucket{Name: name}}, nil
 	}
 	if err == nil && t.wanted(h.b) {
-		h.o = &object{}
+		h.o = &keyspace.Object{}
 	}
 	return h, err
 }
 
 // classifyChange returns the event name and object for a change of the file at names in the bucket. The object is nil
 // if there is no event.
-func classifyChange(q *request, c *fsapi.Change, names []string) (string, *object, error) {
-	if n := len(names); n > 2 && names[n-3] == versionsName { // in history, only a new delete marker is an event
-		attr, err := q.b.fs.Getattr(q.ctx, c.Ino)
+func classifyChange(ctx context.Context, keys *keyspace.Bucket, c *fsapi.Change, names []string) (string, *keyspace.Object, error) {
+	if n := len(names); n > 2 && names[n-3] == vfs.VersionsName { // in history, only a new delete marker is an event
+		attr, err := keys.FS.Getattr(ctx, c.Ino)
 		if err != nil || c.Kind == fsapi.ChangeRemove {
 			return "", nil, err
 		}
-		o := &object{attr: attr, historyName: names[n-1]}
-		if err := q.loadRecord(o); err != nil || !o.rec.Deleted {
+		value, err := keys.FS.Getxattr(ctx, keys.Server, c.Ino, vfs.ObjectXattr)
+		o := &keyspace.Object{Version: objectmeta.Version{Attr: attr, Record: objectmeta.Parse(value), ID: objectmeta.VersionID(names[n-1]), Noncurrent: true}}
+		if err != nil || !o.Record.Deleted {
 			return "", nil, err
 		}
-		if o.key, err = keyOf(q, append(names[:n-3:n-3], names[n-2])); o.key == "" {
+		if o.Key, err = keys.KeyOf(ctx, append(names[:n-3:n-3], names[n-2])); o.Key == "" {
 			return "", nil, err
 		}
 		return markerCreated, o, err
@@ -319,46 +320,18 @@ func classifyChange(q *request, c *fsapi.Change, names []string) (string, *objec
 	if strings.HasPrefix(names[len(names)-1], fsapi.TempPrefix) { // an unfinished upload of another door
 		return "", nil, nil
 	}
-	key, err := keyOf(q, names)
+	key, err := keys.KeyOf(ctx, names)
 	if err != nil || key == "" {
 		return "", nil, err
 	}
-	o, err := q.findCurrent(key)
+	o, err := keys.Find(ctx, key)
 	switch {
 	case c.Kind != fsapi.ChangeRemove:
 		return objectCreated, o, err
 	case isMissing(err):
-		return objectRemoved, &object{keyLocation: keyLocation{key: key}}, nil
+		return objectRemoved, &keyspace.Object{Location: keyspace.Location{Key: key}, Version: objectmeta.Version{ID: objectmeta.NullVersion}}, nil
 	}
 	return "", nil, err // replaced since; another event reports that
-}
-
-// keyOf decodes a path into a key, or returns "" if it is not a key. It looks up only hashed names, because the files
-// of a removed key may be gone.
-func keyOf(q *request, names []string) (string, error) {
-	if names[len(names)-1] == selfName {
-		names = names[:len(names)-1]
-	}
-	parts := make([]string, len(names))
-	for i, name := range names {
-		part, ok := decodeName(name)
-		if isHash(name) {
-			a, err := vfs.Walk(q.ctx, q.b.fs, q.root, q.b.path+"/"+strings.Join(names[:i+1], "/"), false)
-			if err != nil {
-				return "", err
-			}
-			v, err := q.b.fs.Getxattr(q.ctx, q.root, a.Ino, nameXattr)
-			if err != nil {
-				return "", err
-			}
-			part, ok = string(v), true
-		}
-		if !ok {
-			return "", nil
-		}
-		parts[i] = part
-	}
-	return strings.Join(parts, "/"), nil
 }
 
 // eventRecord is the JSON of an S3 event notification.
@@ -392,12 +365,12 @@ func (h *objectEvent) toRecord(opts *Options) eventRecord {
 	e := eventRecord{Version: "2.1", Source: "strake:s3", Region: opts.regionOf(&b.settings), Time: opts.Clock.Now().UTC(), Name: h.name}
 	e.S3.Schema = "1.0"
 	e.S3.Bucket.Name, e.S3.Bucket.ARN = b.name, "arn:aws:s3:::"+b.name
-	e.S3.Object.Key, e.S3.Object.Sequencer = sigv4.Escape(o.key, true), fmt.Sprintf("%016X", o.attr.Change)
+	e.S3.Object.Key, e.S3.Object.Sequencer = sigv4.Escape(o.Key, true), fmt.Sprintf("%016X", o.Attr.Change)
 	if h.name == objectCreated {
-		e.S3.Object.Size, e.S3.Object.ETag = o.size(), o.rec.etag(&o.attr)
+		e.S3.Object.Size, e.S3.Object.ETag = o.Size(), o.ETag()
 	}
-	if b.settings.Versioning != "" && o.key != "" {
-		e.S3.Object.Version = o.versionID()
+	if b.settings.Versioning != "" && o.Key != "" {
+		e.S3.Object.Version = o.ID
 	}
 	return e
 }

@@ -11,6 +11,8 @@ import (
 	"github.com/strakefs/strake/internal/auth/iam"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/door/s3/keyspace"
+	"github.com/strakefs/strake/internal/vfs/objectmeta"
 )
 
 const lifecycleInterval = time.Hour
@@ -36,7 +38,7 @@ func (d *Door) Expire(ctx context.Context) {
 		if a := remote[name]; a != nil && !a.mayHaveLifecycle() {
 			continue
 		}
-		if q.b, err = q.openBucket(name); err != nil || len(q.b.settings.Lifecycle) == 0 {
+		if q.b, err = q.openBucket(q.ctx, name); err != nil || len(q.b.settings.Lifecycle) == 0 {
 			err = nil // removed meanwhile, or without a lifecycle
 			continue
 		}
@@ -69,45 +71,44 @@ type lifecyclePass struct {
 }
 
 func (e *lifecyclePass) applyToKeys() error {
-	w := e.q.newKeyIterator(&keyIterator{versions: e.q.b.settings.Versioning != ""})
-	defer w.close()
-	last := ""
+	versioned := e.q.b.settings.Versioning != ""
+	w := e.q.iterate(keyspace.ListOptions{Versions: versioned})
+	defer w.Close()
 	for e.q.ctx.Err() == nil {
-		k, ok, err := w.next()
+		k, ok, err := w.Next()
 		if err != nil || !ok {
 			return err
 		}
-		if !k.noncurrent {
+		if !k.Deleted {
 			if err := e.applyToCurrent(&k); err != nil {
 				return err
 			}
 		}
-		if w.versions && k.key != last && !k.rec.Folder {
-			if err := e.applyToNoncurrent(k.key); err != nil {
+		if versioned && !k.Record.Folder {
+			if err := e.applyToNoncurrent(k.Key); err != nil {
 				return err
 			}
 		}
-		last = k.key
 	}
 	return nil
 }
 
 // applyToCurrent expires or transitions the current version of a key if a rule is due.
-func (e *lifecyclePass) applyToCurrent(k *keyEntry) error {
+func (e *lifecyclePass) applyToCurrent(k *keyspace.Entry) error {
 	for i := range e.rules {
 		r := &e.rules[i]
-		old := r.Days != 0 && !e.now.Before(dueDate(k.attr.Mtime, r.Days)) || validDate(r.Date) && !e.now.Before(r.Date)
-		if !old || !r.appliesTo(k.key, &k.attr, &k.rec) {
+		old := r.Days != 0 && !e.now.Before(dueDate(k.Attr.Mtime, r.Days)) || validDate(r.Date) && !e.now.Before(r.Date)
+		if !old || !r.appliesTo(k.Key, &k.Attr, &k.Record) {
 			continue
 		}
-		return e.deleteIfUnchanged(k.key, "", &k.attr, &k.rec)
+		return e.deleteIfUnchanged(k.Key, "", &k.Attr, &k.Record)
 	}
 	return e.transitionCurrent(k)
 }
 
 // deleteIfUnchanged deletes a key or version, unless it no longer matches a and rec or is locked.
-func (e *lifecyclePass) deleteIfUnchanged(key, id string, a *fsapi.Attr, rec *record) error {
-	h := http.Header{"If-Match": {rec.etag(a)}}
+func (e *lifecyclePass) deleteIfUnchanged(key, id string, a *fsapi.Attr, rec *objectmeta.Record) error {
+	h := http.Header{"If-Match": {rec.ETagOf(a)}}
 	if !rec.Folder { // a directory's mtime changes with its entries
 		h.Set("X-Amz-If-Match-Last-Modified-Time", httpTime(a.Mtime))
 	}
@@ -121,35 +122,26 @@ func (e *lifecyclePass) deleteIfUnchanged(key, id string, a *fsapi.Attr, rec *re
 // applyToNoncurrent expires or transitions the noncurrent versions of a key, and removes a delete marker that is its
 // only version.
 func (e *lifecyclePass) applyToNoncurrent(key string) error {
-	p, err := locateKey(key)
-	if err != nil {
+	list, err := e.q.keys().Versions(e.q.ctx, key)
+	if err != nil || len(list) == 0 {
 		return err
 	}
-	var list []*object
+	alone := len(list) == 1
 	since := time.Time{} // when the next version in list became noncurrent
-	current, err := e.q.findCurrent(key)
-	if err == nil {
-		since = current.becameCurrent()
-	} else if !isMissing(err) {
-		return err
-	}
-	if err := e.q.noncurrent(&p, current == nil, func(o *object) bool { list = append(list, o); return true }); err != nil {
-		return err
-	}
-	newer := 0 // number of newer noncurrent versions
-	if current == nil {
-		newer = -1 // the first entry is the current delete marker
+	newer := -1          // number of newer noncurrent versions; a delete marker at the top is not one
+	if !list[0].Noncurrent {
+		since, newer, list = becameCurrent(list[0]), 0, list[1:]
 	}
 	for _, o := range list {
-		if e.isExpired(o, newer, since, current == nil && len(list) == 1) {
-			err = e.deleteIfUnchanged(key, o.versionID(), &o.attr, &o.rec)
+		if e.isExpired(o, newer, since, alone) {
+			err = e.deleteIfUnchanged(key, o.ID, &o.Attr, &o.Record)
 		} else {
 			err = e.transitionNoncurrent(o, newer, since)
 		}
 		if err != nil {
 			return err
 		}
-		since = o.becameCurrent()
+		since = becameCurrent(o)
 		newer++
 	}
 	return nil
@@ -157,23 +149,23 @@ func (e *lifecyclePass) applyToNoncurrent(key string) error {
 
 // becameCurrent returns a time no earlier than when o replaced its predecessor. The mtime is not enough, because
 // programs on a mount can set it back.
-func (o *object) becameCurrent() time.Time {
-	times := []time.Time{o.attr.Mtime, o.attr.Btime, o.rec.Arrived}
-	if !o.rec.Deleted && !o.rec.describes(&o.attr) { // it may be an old file that was renamed to the key
-		times = append(times, o.attr.Ctime)
+func becameCurrent(o *keyspace.Object) time.Time {
+	times := []time.Time{o.Attr.Mtime, o.Attr.Btime, o.Record.Arrived}
+	if !o.Record.Deleted && !o.Record.Describes(&o.Attr) { // it may be an old file that was renamed to the key
+		times = append(times, o.Attr.Ctime)
 	}
 	return slices.MaxFunc(times, time.Time.Compare)
 }
 
 // isExpired reports whether a rule deletes o. newer counts the newer noncurrent versions. since is when o became
 // noncurrent, or zero for a current delete marker. alone means that the key has no other version.
-func (e *lifecyclePass) isExpired(o *object, newer int, since time.Time, alone bool) bool {
+func (e *lifecyclePass) isExpired(o *keyspace.Object, newer int, since time.Time, alone bool) bool {
 	for i := range e.rules {
 		r := &e.rules[i]
-		if !r.appliesTo(o.key, &o.attr, &o.rec) {
+		if !r.appliesTo(o.Key, &o.Attr, &o.Record) {
 			continue
 		}
-		if o.rec.Deleted && alone && (r.Markers || r.Days != 0 && !e.now.Before(dueDate(o.attr.Mtime, r.Days))) {
+		if o.Record.Deleted && alone && (r.Markers || r.Days != 0 && !e.now.Before(dueDate(o.Attr.Mtime, r.Days))) {
 			return true
 		}
 		if r.NoncurrentDays != 0 && !since.IsZero() && newer >= r.NoncurrentKeep && !e.now.Before(dueDate(since, r.NoncurrentDays)) {
@@ -191,8 +183,8 @@ func (e *lifecyclePass) abortOldUploads() error {
 	for _, u := range list {
 		for i := range e.rules {
 			r := &e.rules[i]
-			if r.AbortDays != 0 && !e.now.Before(dueDate(u.dir.Btime, r.AbortDays)) && r.appliesTo(u.Key, &fsapi.Attr{}, &u.Record) {
-				done, terr := e.q.lockUpload(u.id)
+			if r.AbortDays != 0 && !e.now.Before(dueDate(u.dir.Created, r.AbortDays)) && r.appliesTo(u.Key, &fsapi.Attr{}, &u.Record.Record) {
+				done, terr := e.q.lockUpload(u.dir.ID)
 				if terr != nil {
 					return terr
 				}

@@ -103,7 +103,7 @@ func (q *request) postForm() error {
 	if err := q.authenticateForm(f); err != nil {
 		return err
 	}
-	if q.b, err = q.openBucket(q.bucketName); err != nil {
+	if q.b, err = q.openBucket(q.ctx, q.bucketName); err != nil {
 		return err
 	}
 	q.setCORSHeaders()

@@ -10,6 +10,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/httpdoor"
 	"github.com/strakefs/strake/internal/vfs"
+	"github.com/strakefs/strake/internal/vfs/objectmeta"
 )
 
 // readSize is the size of one read from an object, in bytes.
@@ -20,7 +21,7 @@ func (q *request) getObject() error {
 	h := q.w.Header()
 	before := h.Clone()
 	var failed error // after the header was sent
-	err := readObject(q, "s3:GetObject", func(o *object) error {
+	err := readObject(q, "s3:GetObject", func(o *objectReader) error {
 		err := q.sendObject(o)
 		if q.sent {
 			failed = err
@@ -35,7 +36,7 @@ func (q *request) getObject() error {
 
 type byteRange struct{ off, n int64 }
 
-func (q *request) sendObject(o *object) error {
+func (q *request) sendObject(o *objectReader) error {
 	if err := o.unlockRequested(q); err != nil {
 		return err
 	}
@@ -50,8 +51,8 @@ func (q *request) sendObject(o *object) error {
 	h := q.w.Header()
 	o.setHeaders(h)
 	h.Set("Accept-Ranges", "bytes")
-	q.setVersionHeader(o.versionID())
-	q.setLockHeaders(o)
+	q.setVersionHeader(o.ID)
+	q.setLockHeaders(o.Object)
 	if strings.EqualFold(q.r.Header.Get("X-Amz-Checksum-Mode"), "ENABLED") {
 		o.setChecksumHeaders(h, part)
 	}
@@ -60,7 +61,7 @@ func (q *request) sendObject(o *object) error {
 	}
 	httpdoor.SetType(h, h.Get("Content-Type"))
 	if status == http.StatusPartialContent {
-		h.Set("Content-Range", "bytes "+itoa(part.off)+"-"+itoa(part.off+part.n-1)+"/"+itoa(o.size()))
+		h.Set("Content-Range", "bytes "+itoa(part.off)+"-"+itoa(part.off+part.n-1)+"/"+itoa(o.Size()))
 	}
 	if q.r.Method == http.MethodHead || part.n == 0 {
 		setContentLength(h, part.n)
@@ -71,7 +72,7 @@ func (q *request) sendObject(o *object) error {
 
 // sendContent sends a range of o. It writes the header after the first read, so that an early failure still gets an
 // error response.
-func (q *request) sendContent(o *object, part byteRange, status int) error {
+func (q *request) sendContent(o *objectReader, part byteRange, status int) error {
 	buf, release := httpdoor.Borrow(q.ctx, int(min(readSize, part.n)))
 	defer release()
 	ctx := vfs.WithReadEnd(q.ctx, part.off+part.n)
@@ -116,8 +117,8 @@ func (q *request) sendContent(o *object, part byteRange, status int) error {
 func isStale(err error) bool { return fsapi.KindOf(err) == fsapi.Stale }
 
 // requestedRange evaluates Range, If-Range and partNumber, and returns the bytes to send and the HTTP status.
-func (q *request) requestedRange(o *object) (byteRange, int, error) {
-	whole := byteRange{0, o.size()}
+func (q *request) requestedRange(o *objectReader) (byteRange, int, error) {
+	whole := byteRange{0, o.Size()}
 	wanted, ranged := q.r.Header.Get("Range"), q.r.Header.Get("Range") != ""
 	if q.query.Get("partNumber") != "" {
 		n, err := q.partNumber()
@@ -132,17 +133,17 @@ func (q *request) requestedRange(o *object) (byteRange, int, error) {
 	if !ranged {
 		return whole, http.StatusOK, nil
 	}
-	if v := q.r.Header.Get("If-Range"); v != "" && !etagMatches(v, `"`+o.rec.etag(&o.attr)+`"`) {
+	if v := q.r.Header.Get("If-Range"); v != "" && !etagMatches(v, `"`+o.ETag()+`"`) {
 		return whole, http.StatusOK, nil
 	}
-	s, ok := parseRange(wanted, o.size())
+	s, ok := parseRange(wanted, o.Size())
 	switch {
 	case !ok: // an invalid Range is ignored (RFC 9110, 14.2)
 		return whole, http.StatusOK, nil
 	case s.n <= 0:
 		return whole, 0, &apiError{
 			Code: "InvalidRange", Message: "The requested range is not satisfiable",
-			header: http.Header{"Content-Range": {"bytes */" + itoa(o.size())}},
+			header: http.Header{"Content-Range": {"bytes */" + itoa(o.Size())}},
 		}
 	}
 	return s, http.StatusPartialContent, nil
@@ -176,11 +177,11 @@ func parseRange(text string, size int64) (byteRange, bool) {
 }
 
 // partRange returns the range of part n of a multipart object.
-func (q *request) partRange(o *object, n int) (byteRange, int, error) {
-	parts := o.rec.expandParts()
-	if len(parts) == 0 || !o.rec.describes(&o.attr) {
+func (q *request) partRange(o *objectReader, n int) (byteRange, int, error) {
+	parts := o.Record.ExpandParts()
+	if len(parts) == 0 || !o.Record.Describes(&o.Attr) {
 		if n == 1 {
-			return byteRange{0, o.size()}, http.StatusOK, nil
+			return byteRange{0, o.Size()}, http.StatusOK, nil
 		}
 		return byteRange{}, 0, apiErrorf("InvalidPartNumber", "The requested partnumber is not satisfiable")
 	}
@@ -216,37 +217,29 @@ func (q *request) applyHeaderOverrides(h http.Header) error {
 
 // setChecksumHeaders reports the checksum if sent is the whole object or exactly one part. Clients verify it against
 // the bytes they receive, so other ranges get none.
-func (o *object) setChecksumHeaders(h http.Header, sent byteRange) {
-	s := o.rec.Sum
-	if s == nil || !o.rec.describes(&o.attr) {
+func (o *objectReader) setChecksumHeaders(h http.Header, sent byteRange) {
+	s := o.Record.Sum
+	if s == nil || !o.Record.Describes(&o.Attr) {
 		return
 	}
 	value := s.Value
-	if sent.n != o.size() {
-		if value = o.rec.partSum(sent); value == "" {
+	if sent.n != o.Size() {
+		if value = partSum(&o.Record, sent); value == "" {
 			return
 		}
 	}
 	h.Set(s.Kind.Header(), value)
-	h.Set("X-Amz-Checksum-Type", s.checksumType(len(o.rec.Parts) > 0))
+	h.Set("X-Amz-Checksum-Type", s.Type(len(o.Record.Parts) > 0))
 }
 
 // partSum returns the checksum of the part that covers exactly sent, or "".
-func (r *record) partSum(sent byteRange) string {
+func partSum(r *objectmeta.Record, sent byteRange) string {
 	at := int64(0)
-	for _, p := range r.expandParts() {
+	for _, p := range r.ExpandParts() {
 		if at == sent.off && p.Size == sent.n && p.Sum != nil && p.Sum.Kind == r.Sum.Kind {
 			return p.Sum.Value
 		}
 		at += p.Size
 	}
 	return ""
-}
-
-// checksumType returns the value of x-amz-checksum-type.
-func (s *sumRecord) checksumType(multipart bool) string {
-	if multipart && !s.Whole {
-		return "COMPOSITE"
-	}
-	return "FULL_OBJECT"
 }

@@ -14,8 +14,8 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
+	"github.com/strakefs/strake/internal/vfs/objectmeta"
 	"github.com/strakefs/strake/test/harness"
 )
 
@@ -25,10 +25,10 @@ func (r *rig) versioning(status types.BucketVersioningStatus) {
 	must(r.t, err)
 }
 
-// mounted changes files as another door does.
+// mounted changes files as a mount does where it creates no versions.
 func (r *rig) mounted(ops ...vfs.Op) {
 	r.t.Helper()
-	_, err := r.fs.Batch(r.t.Context(), fsapi.Root, ops)
+	_, err := r.fs.Batch(r.t.Context(), r.door.root, ops)
 	must(r.t, err)
 }
 
@@ -113,6 +113,9 @@ func TestVersionsAndOtherDoors(t *testing.T) {
 	for seed := range uint64(8) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			r, random := newRig(t), rand.New(rand.NewPCG(seed, 0))
+			if seed%2 == 1 {
+				r = newUnversionedRig(t).rig
+			}
 			r.put("a", "before versioning")
 			r.put("b", "also before")
 			r.versioning(types.BucketVersioningStatusEnabled)
@@ -130,7 +133,7 @@ func TestVersionsAndOtherDoors(t *testing.T) {
 				case op < 3:
 					r.put(key, body)
 					if !enabled {
-						all = slices.DeleteFunc(all, func(v listedVersion) bool { return v.ID == nullVersion })
+						all = slices.DeleteFunc(all, func(v listedVersion) bool { return v.ID == objectmeta.NullVersion })
 					}
 					if diff := cmp.Diff(all, r.history(key)[1:]); len(all) > 0 && diff != "" {
 						t.Fatalf("step %d: a PUT changed other versions (-want +got):\n%s", step, diff)
@@ -172,14 +175,15 @@ func TestVersionsAndOtherDoors(t *testing.T) {
 }
 
 // Earlier releases kept a second null version when a file was edited on a mount and then replaced.
-func TestSeveralStoredNullVersions(t *testing.T) {
-	r := newRig(t)
+func TestSeveralStoredNullVersions(t *testing.T) { onBothServers(t, testSeveralStoredNullVersions) }
+
+func testSeveralStoredNullVersions(t *testing.T, r *rig) {
 	r.versioning(types.BucketVersioningStatusEnabled)
 	r.put("doc", "latest")
-	const dir = "/box/" + versionsName + "/doc"
+	const dir = "/box/" + vfs.VersionsName + "/doc"
 	r.mounted(vfs.Op{Kind: vfs.OpMkdir, Path: dir, Parents: true})
 	for i := range 3 {
-		r.mounted(vfs.Op{Kind: vfs.OpPut, Path: dir + "/" + vfs.NewVersionName(time.Unix(int64(1e9+i), 0), "", true), Data: fmt.Append(nil, i)})
+		r.mounted(vfs.Op{Kind: vfs.OpPut, Path: dir + "/" + objectmeta.NewVersionName(time.Unix(int64(1e9+i), 0), "", true), Data: fmt.Append(nil, i)})
 	}
 	if got := bodies(r.history("doc")); !slices.Equal(got, []string{"latest", "2", "1", "0"}) {
 		t.Fatalf("the versions are %q", got)
@@ -206,7 +210,7 @@ func TestEditedPartIsMissing(t *testing.T) {
 	must(t, err)
 	p, err := r.UploadPart(t.Context(), &s3.UploadPartInput{Bucket: box(), Key: key, UploadId: u.UploadId, PartNumber: aws.Int32(1), Body: strings.NewReader("one")})
 	must(t, err)
-	r.mounted(vfs.Op{Kind: vfs.OpPut, Path: "/box/" + uploadsName + "/" + *u.UploadId + "/" + partName(1), Data: []byte("two")})
+	r.mounted(vfs.Op{Kind: vfs.OpPut, Path: "/box/" + vfs.UploadsName + "/" + *u.UploadId + "/00001", Data: []byte("two")})
 	_, err = r.CompleteMultipartUpload(t.Context(), &s3.CompleteMultipartUploadInput{
 		Bucket: box(), Key: key, UploadId: u.UploadId,
 		MultipartUpload: &types.CompletedMultipartUpload{Parts: []types.CompletedPart{{PartNumber: aws.Int32(1), ETag: p.ETag}}},

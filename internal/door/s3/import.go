@@ -6,16 +6,16 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
-	"slices"
 	"strings"
 	"time"
 
 	"github.com/strakefs/strake/internal/auth/access"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
+	"github.com/strakefs/strake/internal/door/s3/keyspace"
 	"github.com/strakefs/strake/internal/transport/wire/s3import"
 	"github.com/strakefs/strake/internal/transport/wire/sigv4"
-	"github.com/strakefs/strake/internal/vfs"
+	"github.com/strakefs/strake/internal/vfs/objectmeta"
 )
 
 // importer applies one s3import.Change for strake migrate. New versions go through putObject or putDeleteMarker, which take their
@@ -96,7 +96,7 @@ func (m *importer) addObject(q *request) (err error) {
 	if err != nil {
 		return err
 	}
-	if t.current == nil { // the precondition fails the commit if a client writes the key after checkOrder
+	if t.Current == nil { // the precondition fails the commit if a client writes the key after checkOrder
 		q.r.Header.Set("If-None-Match", "*")
 	} else {
 		q.r.Header.Set("If-Match", "*")
@@ -121,17 +121,17 @@ func (m *importer) addMarker(q *request) error {
 }
 
 // resolveTarget validates the new version, finds its target and marks the request as an import.
-func (m *importer) resolveTarget(q *request) (*writeTarget, error) {
+func (m *importer) resolveTarget(q *request) (*keyspace.Target, error) {
 	if err := q.authorize("s3:PutObject", q.key); err != nil {
 		return nil, err
 	}
-	if id := m.Version.ID; !vfs.ImportableID(id) {
+	if id := m.Version.ID; !objectmeta.ImportableID(id) {
 		return nil, apiErrorf("InvalidArgument", "The version id %q cannot be stored", id)
 	}
 	if year := m.Version.Modified.Year(); year < 1970 || year > 2200 {
 		return nil, apiErrorf("InvalidArgument", "The date %s cannot be stored", m.Version.Modified)
 	}
-	t, err := q.resolveTarget(q.key)
+	t, err := q.keys().Resolve(q.ctx, q.key)
 	if err != nil {
 		return nil, err
 	}
@@ -141,13 +141,13 @@ func (m *importer) resolveTarget(q *request) (*writeTarget, error) {
 
 // checkOrder checks that the version may become the newest of t. It also sets the request's view of versioning to the
 // state in which the source wrote it: suspended for a null version, otherwise enabled.
-func (m *importer) checkOrder(q *request, t *writeTarget) error {
+func (m *importer) checkOrder(q *request, t *keyspace.Target) error {
 	id, s := m.Version.ID, &q.b.settings
 	switch {
-	case s.Versioning == "" && id != nullVersion:
+	case s.Versioning == "" && id != objectmeta.NullVersion:
 		return apiErrorf("InvalidBucketState", "The bucket has no versioning, and so no version ids")
 	case s.Versioning == "":
-	case id == nullVersion:
+	case id == objectmeta.NullVersion:
 		s.Versioning = "Suspended"
 	default:
 		s.Versioning = "Enabled"
@@ -158,43 +158,45 @@ func (m *importer) checkOrder(q *request, t *writeTarget) error {
 		return err
 	case newest != m.After:
 		return errPrecondition(fmt.Sprintf("the newest version is %q, not %q", newest, m.After))
-	case t.current != nil && t.current.rec.Folder && (id != nullVersion || m.Version.Marker):
+	case t.HasFolder() && (id != objectmeta.NullVersion || m.Version.Marker):
 		return errPrecondition("the key is a folder, which keeps no versions")
 	case existing == nil:
 		return nil
-	case id != nullVersion:
+	case id != objectmeta.NullVersion:
 		return errPrecondition("the key has version " + id + " already")
 	}
 	return m.mayReplace(existing)
 }
 
 // newestAndNamed returns the id of t's newest version and the version with the given id. Either may be zero.
-func newestAndNamed(q *request, t *writeTarget, id string) (newest string, named *object, err error) {
-	visit := func(o *object) bool {
-		if newest = cmp.Or(newest, o.versionID()); o.versionID() == id {
+func newestAndNamed(q *request, t *keyspace.Target, id string) (newest string, named *keyspace.Object, err error) {
+	visit := func(o *keyspace.Object) bool {
+		if newest = cmp.Or(newest, o.ID); o.ID == id {
 			named = o
 		}
 		return named == nil
 	}
-	if (t.current == nil || visit(t.current)) && q.b.settings.Versioning != "" {
-		err = q.noncurrent(&t.keyLocation, t.current == nil, visit)
+	if q.b.settings.Versioning != "" {
+		err = q.keys().EachVersion(q.ctx, t.Key, t.Current, visit)
+	} else if t.Current != nil {
+		visit(t.Current)
 	}
 	return newest, named, err
 }
 
 // mayReplace protects versions that clients wrote.
-func (m *importer) mayReplace(o *object) error {
-	if m.Overwrite || o.importedFrom(m.Source) {
+func (m *importer) mayReplace(o *keyspace.Object) error {
+	if m.Overwrite || importedFrom(o, m.Source) {
 		return nil
 	}
-	return errPrecondition("version " + o.versionID() + " was not imported from this source")
+	return errPrecondition("version " + o.ID + " was not imported from this source")
 }
 
 // store is request.storeBytes for an import.
-func (m *importer) store(q *request, t *writeTarget, rec *record, data []byte) (fsapi.Attr, error) {
-	plain := len(data) == 0 && m.Version.ID == nullVersion && m.lock == policy.Retained{}
-	if !m.Version.Folder || !plain || !t.isFolder() || t.current != nil && !t.current.rec.Folder {
-		return q.commit(t, rec, newContent{data: data})
+func (m *importer) store(q *request, t *keyspace.Target, rec *record, data []byte) (fsapi.Attr, error) {
+	plain := len(data) == 0 && m.Version.ID == objectmeta.NullVersion && m.lock == policy.Retained{}
+	if !m.Version.Folder || !plain || !t.IsFolder() || t.Current != nil && !t.Current.Record.Folder {
+		return q.commit(t, rec, keyspace.NewVersion{Data: data})
 	}
 	rec.Folder = true
 	if err := m.prepare(q, t, rec); err != nil {
@@ -203,11 +205,8 @@ func (m *importer) store(q *request, t *writeTarget, rec *record, data []byte) (
 	return q.putFolder(t, rec)
 }
 
-// prepare completes the record of an object that is about to be committed. m may be nil.
-func (m *importer) prepare(q *request, t *writeTarget, rec *record) error {
-	if m == nil {
-		return nil
-	}
+// prepare completes the record of an object that is about to be committed.
+func (m *importer) prepare(q *request, t *keyspace.Target, rec *record) error {
 	if rec.key != nil {
 		return apiErrorf("InvalidRequest", "An import takes no customer-provided key")
 	}
@@ -215,34 +214,21 @@ func (m *importer) prepare(q *request, t *writeTarget, rec *record) error {
 		return err
 	}
 	m.content.fillRecord(rec)
-	m.assignVersion(t, rec)
+	m.assignVersion(t, &rec.Record)
 	return nil
 }
 
-// assignVersion sets the id and origin in rec, and returns the version's file name.
-func (m *importer) assignVersion(t *writeTarget, rec *record) string {
+// assignVersion sets the id and origin in rec.
+func (m *importer) assignVersion(t *keyspace.Target, rec *objectmeta.Record) {
 	v := &m.Version
-	name := vfs.ImportedVersionName(v.Modified, t.newest, v.ID)
-	if rec.Version = name; v.ID == nullVersion {
-		rec.Version = ""
-	}
-	rec.Origin, rec.OriginTags = originOf(m.Source, t.key, v.ID, v.Modified, rec), hashTags(rec.Tags)
-	return name
-}
-
-// withMtime inserts an operation that sets the version's mtime before its record is stamped. m may be nil.
-func (m *importer) withMtime(ops []vfs.Op) []vfs.Op {
-	if m == nil {
-		return ops
-	}
-	i := slices.IndexFunc(ops, func(op vfs.Op) bool { return op.Stamped })
-	return slices.Insert(ops, i, vfs.Op{Kind: vfs.OpSetattr, Path: ops[i].Path, Set: vfs.SetAttr{Mtime: &m.Version.Modified}})
+	rec.SetVersion(objectmeta.NameForID(v.Modified, t.Newest, v.ID))
+	rec.Origin, rec.OriginTags = originOf(m.Source, t.Key, v.ID, v.Modified, rec), hashTags(rec.Tags)
 }
 
 // findVersion returns the version to change, provided that it still has the expected ETag.
-func (m *importer) findVersion(q *request) (*object, error) {
-	o, err := q.anyVersion(q.key, m.Version.ID)
-	if err == nil && !o.rec.Deleted && o.rec.etag(&o.attr) != m.Version.ETag {
+func (m *importer) findVersion(q *request) (*keyspace.Object, error) {
+	o, err := q.keys().FindVersion(q.ctx, q.key, m.Version.ID)
+	if err == nil && !o.Record.Deleted && o.ETag() != m.Version.ETag {
 		err = errPrecondition("the version has other content")
 	}
 	return o, err
@@ -260,7 +246,7 @@ func (m *importer) update(q *request) error {
 	}
 	defer done()
 	o, err := m.findVersion(q)
-	if err == nil && encodeTags(tags) != encodeTags(o.rec.Tags) {
+	if err == nil && encodeTags(tags) != encodeTags(o.Record.Tags) {
 		err = m.retag(q, o, tags)
 	}
 	if err != nil || m.lock == (policy.Retained{}) {
@@ -269,18 +255,18 @@ func (m *importer) update(q *request) error {
 	return m.extendLock(q, o)
 }
 
-func (m *importer) retag(q *request, o *object, tags []tag) error {
+func (m *importer) retag(q *request, o *keyspace.Object, tags []objectmeta.Tag) error {
 	if err := q.authorize("s3:PutObjectVersionTagging", q.key); err != nil {
 		return err
 	}
-	if !m.Overwrite && (!o.importedFrom(m.Source) || o.retagged()) {
+	if !m.Overwrite && (!importedFrom(o, m.Source) || retagged(o)) {
 		return errPrecondition("the tags were set by a client")
 	}
-	return q.updateRecordOnce(o, func(r *record) { r.Tags, r.OriginTags = tags, hashTags(tags) })
+	return q.updateRecordOnce(o, func(r *objectmeta.Record) { r.Tags, r.OriginTags = tags, hashTags(tags) })
 }
 
 // extendLock never releases a hold, and leaves it to Retain to refuse a shorter retention (D19).
-func (m *importer) extendLock(q *request, o *object) error {
+func (m *importer) extendLock(q *request, o *keyspace.Object) error {
 	old, err := q.retentionOf(o)
 	if err != nil {
 		return err
@@ -293,7 +279,7 @@ func (m *importer) extendLock(q *request, o *object) error {
 		r = old
 	}
 	r.Hold = old.Hold || m.lock.Hold
-	return q.o.Retain(q.ctx, q.b.volume, o.attr.Ino, r, false)
+	return q.o.Retain(q.ctx, q.b.volume, o.Attr.Ino, r, false)
 }
 
 // remove deletes a version, unless it is locked.
@@ -309,17 +295,17 @@ func (m *importer) remove(q *request) error {
 		return err
 	}
 	q.r.Header.Del("X-Amz-Bypass-Governance-Retention")
-	h := http.Header{"If-Match": {o.rec.etag(&o.attr)}}
-	if !o.rec.Folder {
-		h.Set("X-Amz-If-Match-Last-Modified-Time", httpTime(o.attr.Mtime))
+	h := http.Header{"If-Match": {o.ETag()}}
+	if !o.Record.Folder {
+		h.Set("X-Amz-If-Match-Last-Modified-Time", httpTime(o.Attr.Mtime))
 	}
-	_, err = q.authorizeAndDelete(q.key, m.Version.ID, !o.rec.Folder, h)
+	_, err = q.authorizeAndDelete(q.key, m.Version.ID, !o.Record.Folder, h)
 	return err
 }
 
 // originOf returns the hash that marks a version as imported. Records survive copies, renames and writes through other
 // doors, so the hash covers the key, id and date.
-func originOf(source, key, id string, modified time.Time, rec *record) string {
+func originOf(source, key, id string, modified time.Time, rec *objectmeta.Record) string {
 	if rec.Folder {
 		modified = time.Unix(0, 0)
 	}
@@ -327,7 +313,7 @@ func originOf(source, key, id string, modified time.Time, rec *record) string {
 	return fmt.Sprintf("%x", sum[:8])
 }
 
-func hashTags(list []tag) string {
+func hashTags(list []objectmeta.Tag) string {
 	if len(list) == 0 {
 		return ""
 	}
@@ -335,7 +321,7 @@ func hashTags(list []tag) string {
 	return fmt.Sprintf("%x", sum[:4])
 }
 
-func encodeTags(list []tag) string {
+func encodeTags(list []objectmeta.Tag) string {
 	values := url.Values{}
 	for _, t := range list {
 		values.Set(t.Key, t.Value)
@@ -344,9 +330,9 @@ func encodeTags(list []tag) string {
 }
 
 // importedFrom reports whether a version is still what an import from a source stored.
-func (o *object) importedFrom(source string) bool {
-	return o.rec.Origin != "" && o.rec.describes(&o.attr) && o.rec.Origin == originOf(source, o.key, o.versionID(), o.attr.Mtime, &o.rec)
+func importedFrom(o *keyspace.Object, source string) bool {
+	return o.Record.Origin != "" && o.Record.Describes(&o.Attr) && o.Record.Origin == originOf(source, o.Key, o.ID, o.Attr.Mtime, &o.Record)
 }
 
 // retagged reports whether the tags of an imported version were changed by a client.
-func (o *object) retagged() bool { return o.rec.OriginTags != hashTags(o.rec.Tags) }
+func retagged(o *keyspace.Object) bool { return o.Record.OriginTags != hashTags(o.Record.Tags) }

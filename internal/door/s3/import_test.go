@@ -36,7 +36,7 @@ type migration struct {
 }
 
 func newMigration(t *testing.T) *migration {
-	m := &migration{t: t, from: newRig(t), to: newRig(t)}
+	m := &migration{t: t, from: newRig(t), to: newUnversionedRig(t).rig}
 	serve := func(r *rig, filter *atomic.Pointer[func(http.ResponseWriter, *http.Request) bool]) string {
 		s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 			if r == m.from && req.Method != http.MethodGet && req.Method != http.MethodHead {

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/door/s3/keyspace"
 	"github.com/strakefs/strake/internal/transport/wire/s3import"
 )
 
@@ -56,41 +57,28 @@ func listImported(q *request) error {
 }
 
 func fillImported(q *request, page *s3import.Page) error {
-	last := q.query.Get("after")
-	w := q.newKeyIterator(&keyIterator{after: last, versions: true})
-	defer w.close()
+	w := q.iterate(keyspace.ListOptions{After: q.query.Get("after"), Versions: true})
+	defer w.Close()
 	for count := 0; ; {
-		e, ok, err := w.next()
+		e, ok, err := w.Next()
 		if err != nil || !ok {
 			return err
-		}
-		if e.key == last { // the iterator repeats a key that also has noncurrent versions
-			continue
 		}
 		if page.More = count >= maxKeys; page.More {
 			return nil
 		}
-		n, err := appendImported(q, page, e.key)
+		n, err := appendImported(q, page, e.Key)
 		if err != nil {
 			return err
 		}
-		last, count = e.key, count+n
+		count += n
 	}
 }
 
 // appendImported adds a key to a page, if it has versions, and returns their number.
 func appendImported(q *request, page *s3import.Page, key string) (int, error) {
-	p, err := locateKey(key)
-	if err != nil {
-		return 0, err
-	}
-	var all []*object
-	if current, err := q.findCurrent(key); err == nil {
-		all = append(all, current)
-	} else if !isMissing(err) {
-		return 0, err
-	}
-	if err := q.noncurrent(&p, len(all) == 0, func(o *object) bool { all = append(all, o); return true }); err != nil || len(all) == 0 {
+	all, err := q.keys().Versions(q.ctx, key)
+	if err != nil || len(all) == 0 {
 		return 0, err
 	}
 	k := s3import.Key{Name: []byte(key), Versions: make([]s3import.Version, len(all))}
@@ -103,12 +91,12 @@ func appendImported(q *request, page *s3import.Page, key string) (int, error) {
 	return len(all), nil
 }
 
-func importedVersion(q *request, o *object) (s3import.Version, error) {
-	v := s3import.Version{ID: o.versionID(), Modified: o.attr.Mtime.UTC(), Marker: o.rec.Deleted, Folder: o.rec.Folder, Imported: o.importedFrom(q.query.Get("source"))}
+func importedVersion(q *request, o *keyspace.Object) (s3import.Version, error) {
+	v := s3import.Version{ID: o.ID, Modified: o.Attr.Mtime.UTC(), Marker: o.Record.Deleted, Folder: o.Record.Folder, Imported: importedFrom(o, q.query.Get("source"))}
 	if v.Marker {
 		return v, nil
 	}
-	v.Size, v.ETag, v.Tags, v.Retagged = o.size(), o.rec.etag(&o.attr), encodeTags(o.rec.Tags), o.retagged()
+	v.Size, v.ETag, v.Tags, v.Retagged = o.Size(), o.ETag(), encodeTags(o.Record.Tags), retagged(o)
 	if q.b.settings.Lock == nil || v.Folder {
 		return v, nil
 	}

@@ -11,8 +11,10 @@ import (
 	"net/http"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/door/s3/keyspace"
 	"github.com/strakefs/strake/internal/transport/wire/checksum"
 	"github.com/strakefs/strake/internal/transport/wire/s3import"
+	"github.com/strakefs/strake/internal/vfs/objectmeta"
 )
 
 // importedContent is the request body of an imported object. It returns an error instead of io.EOF if the bytes do not
@@ -27,9 +29,9 @@ type importedContent struct {
 
 	// For multipart objects only.
 	upload   upload
-	parts    []storedPart // read completely
-	inPart   int64        // bytes read of the current part
-	md5, sum hash.Hash    // of the current part
+	parts    []keyspace.Part // read completely
+	inPart   int64           // bytes read of the current part
+	md5, sum hash.Hash       // of the current part
 	joined   record
 }
 
@@ -92,8 +94,8 @@ func (c *importedContent) hashParts(p []byte) {
 		if p, c.inPart = p[n:], c.inPart+n; c.inPart < size {
 			return
 		}
-		rec := record{ETag: hex.EncodeToString(c.md5.Sum(nil)), Sum: &sumRecord{Kind: c.upload.Sum, Value: checksum.Text(c.sum.Sum(nil))}}
-		c.parts, c.inPart = append(c.parts, storedPart{number: len(c.parts) + 1, attr: fsapi.Attr{Size: size}, rec: rec}), 0
+		rec := objectmeta.Record{ETag: hex.EncodeToString(c.md5.Sum(nil)), Sum: &objectmeta.Checksum{Kind: c.upload.Sum, Value: checksum.Text(c.sum.Sum(nil))}}
+		c.parts, c.inPart = append(c.parts, keyspace.Part{Number: len(c.parts) + 1, Attr: fsapi.Attr{Size: size}, Record: rec}), 0
 		c.md5.Reset()
 		c.sum.Reset()
 	}
@@ -118,7 +120,7 @@ func (c *importedContent) finish() error {
 	switch {
 	case !c.want.OpaqueETag && c.joined.ETag != c.want.Version.ETag:
 		return apiErrorf("BadDigest", "The parts have the entity tag %s, not %s", c.joined.ETag, c.want.Version.ETag)
-	case c.want.SumKind != "" && !c.joined.Sum.matches(c.want.Sum):
+	case c.want.SumKind != "" && !c.joined.Sum.Matches(c.want.Sum):
 		return apiErrorf("BadDigest", "The %s you specified did not match the calculated checksum.", c.upload.Sum)
 	}
 	return io.EOF

@@ -10,22 +10,23 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/vfs/objectmeta"
 )
 
 // lifecycleRule is a stored rule that expires old objects or moves them to slower tiers. Zero fields are unset.
 type lifecycleRule struct {
-	ID             string    `json:"id,omitempty"`
-	Disabled       bool      `json:"off,omitempty"`
-	Prefix         string    `json:"prefix,omitempty"`
-	Tags           []tag     `json:"tags,omitempty"`
-	Larger         int64     `json:"larger,omitempty"`   // matches objects larger than this many bytes
-	Smaller        int64     `json:"smaller,omitempty"`  // matches objects smaller than this many bytes
-	Days           int       `json:"days,omitempty"`     // age at which the current version expires
-	Date           time.Time `json:"date,omitzero"`      // when all current versions expire
-	Markers        bool      `json:"markers,omitempty"`  // remove delete markers that hide no version
-	NoncurrentDays int       `json:"old_days,omitempty"` // until a noncurrent version expires
-	NoncurrentKeep int       `json:"old_keep,omitempty"` // number of newest noncurrent versions that are exempt
-	AbortDays      int       `json:"uploads,omitempty"`  // until an incomplete upload is aborted
+	ID             string           `json:"id,omitempty"`
+	Disabled       bool             `json:"off,omitempty"`
+	Prefix         string           `json:"prefix,omitempty"`
+	Tags           []objectmeta.Tag `json:"tags,omitempty"`
+	Larger         int64            `json:"larger,omitempty"`   // matches objects larger than this many bytes
+	Smaller        int64            `json:"smaller,omitempty"`  // matches objects smaller than this many bytes
+	Days           int              `json:"days,omitempty"`     // age at which the current version expires
+	Date           time.Time        `json:"date,omitzero"`      // when all current versions expire
+	Markers        bool             `json:"markers,omitempty"`  // remove delete markers that hide no version
+	NoncurrentDays int              `json:"old_days,omitempty"` // until a noncurrent version expires
+	NoncurrentKeep int              `json:"old_keep,omitempty"` // number of newest noncurrent versions that are exempt
+	AbortDays      int              `json:"uploads,omitempty"`  // until an incomplete upload is aborted
 
 	Transitions           []transition `json:"moves,omitempty"`
 	NoncurrentTransitions []transition `json:"old_moves,omitempty"`
@@ -54,7 +55,7 @@ type (
 	}
 	lifecycleFilterXML struct {
 		Prefix  *string             `xml:",omitempty"`
-		Tag     []tag               `xml:",omitempty"`
+		Tag     []objectmeta.Tag    `xml:",omitempty"`
 		Larger  *int64              `xml:"ObjectSizeGreaterThan,omitempty"`
 		Smaller *int64              `xml:"ObjectSizeLessThan,omitempty"`
 		And     *lifecycleFilterXML `xml:",omitempty"`
@@ -249,8 +250,8 @@ func dueDate(since time.Time, days int) time.Time {
 }
 
 // appliesTo reports whether the rule is enabled and its filter matches an object.
-func (r *lifecycleRule) appliesTo(key string, a *fsapi.Attr, rec *record) bool {
-	if size := rec.size(a); r.Disabled || !strings.HasPrefix(key, r.Prefix) || r.Larger != 0 && size <= r.Larger || r.Smaller != 0 && size >= r.Smaller {
+func (r *lifecycleRule) appliesTo(key string, a *fsapi.Attr, rec *objectmeta.Record) bool {
+	if size := rec.SizeOf(a); r.Disabled || !strings.HasPrefix(key, r.Prefix) || r.Larger != 0 && size <= r.Larger || r.Smaller != 0 && size >= r.Smaller {
 		return false
 	}
 	if r.Syntax.has(syntaxLarger) && a.Size == 0 && a.Type != 0 && !rec.Deleted { // uploads and delete markers have no size

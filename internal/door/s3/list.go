@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/strakefs/strake/internal/door/s3/keyspace"
 	"github.com/strakefs/strake/internal/transport/wire/sigv4"
 )
 
@@ -70,37 +71,37 @@ func (l *listPage) encodeKey(key string) string {
 
 // fill reads keys until the page is full, grouping them into common prefixes, and closes w. add appends one key and
 // returns how many entries it used.
-func (l *listPage) fill(w *keyIterator, add func(e *keyEntry) (int, error)) error {
-	defer w.close()
+func (l *listPage) fill(w *keyspace.Iterator, add func(e *keyspace.Entry) (int, error)) error {
+	defer w.Close()
 	if l.max == 0 {
 		return nil
 	}
 	if l.delimiter != "" && strings.HasPrefix(l.after, l.prefix) {
 		if rest := l.after[len(l.prefix):]; strings.Index(rest, l.delimiter) == len(rest)-len(l.delimiter) && strings.Contains(rest, l.delimiter) {
-			w.skipped = l.after // a common prefix of the previous page
+			w.Skip(l.after) // a common prefix of the previous page
 		}
 	}
-	w.delimiter = l.delimiter
-	e := new(keyEntry) // reused for every key
+	w.Delimiter = l.delimiter
+	e := new(keyspace.Entry) // reused for every key
 	for {
 		var ok bool
 		var err error
-		w.remaining = l.max - l.count + 1 // one more shows whether the page is the last
-		if *e, ok, err = w.next(); err != nil || !ok {
+		w.Remaining = l.max - l.count + 1 // one more shows whether the page is the last
+		if *e, ok, err = w.Next(); err != nil || !ok {
 			return err
 		}
 		if l.count >= l.max {
 			l.truncated = true
 			return nil
 		}
-		if i := strings.Index(e.key[len(l.prefix):], l.delimiter); l.delimiter != "" && i >= 0 {
-			l.last = e.key[:len(l.prefix)+i+len(l.delimiter)]
+		if i := strings.Index(e.Key[len(l.prefix):], l.delimiter); l.delimiter != "" && i >= 0 {
+			l.last = e.Key[:len(l.prefix)+i+len(l.delimiter)]
 			l.prefixes = append(l.prefixes, l.encodeKey(l.last))
 			l.count++
-			w.skip(l.last)
+			w.Skip(l.last)
 			continue
 		}
-		l.last = e.key
+		l.last = e.Key
 		n, err := add(e)
 		if err != nil {
 			return err
@@ -109,28 +110,28 @@ func (l *listPage) fill(w *keyIterator, add func(e *keyEntry) (int, error)) erro
 	}
 }
 
-func (l *listPage) appendObject(q *request, e *keyEntry) {
+func (l *listPage) appendObject(q *request, e *keyspace.Entry) {
 	b := append(l.contents, "<Contents><Key>"...)
-	b = appendText(b, l.encodeKey(e.key))
+	b = appendText(b, l.encodeKey(e.Key))
 	b = append(b, "</Key><LastModified>"...)
-	b = appendXMLTime(b, e.attr.Mtime)
+	b = appendXMLTime(b, e.Attr.Mtime)
 	b = append(b, "</LastModified><ETag>&#34;"...)
-	b = append(b, e.rec.etag(&e.attr)...)
+	b = append(b, e.Record.ETagOf(&e.Attr)...)
 	b = append(b, "&#34;</ETag>"...)
-	if s := e.rec.Sum; s != nil && e.rec.describes(&e.attr) {
+	if s := e.Record.Sum; s != nil && e.Record.Describes(&e.Attr) {
 		b = append(append(append(b, "<ChecksumAlgorithm>"...), s.Kind...), "</ChecksumAlgorithm><ChecksumType>"...)
-		b = append(append(b, s.checksumType(len(e.rec.Parts) > 0)...), "</ChecksumType>"...)
+		b = append(append(b, s.Type(len(e.Record.Parts) > 0)...), "</ChecksumType>"...)
 	}
 	b = append(b, "<Size>"...)
-	b = strconv.AppendInt(b, e.rec.size(&e.attr), 10)
+	b = strconv.AppendInt(b, e.Record.SizeOf(&e.Attr), 10)
 	b = append(b, "</Size>"...)
 	if l.metadata {
-		b = appendMetadata(b, q, &object{keyLocation: keyLocation{key: e.key}, attr: e.attr, rec: e.rec})
+		b = appendMetadata(b, q, e.Current())
 	}
 	if l.owners {
-		b = appendOwner(b, q.objectOwner(&e.rec))
+		b = appendOwner(b, q.objectOwner(&e.Record))
 	}
-	b = append(append(b, "<StorageClass>"...), e.rec.storageClass()...)
+	b = append(append(b, "<StorageClass>"...), e.Record.StorageClass()...)
 	l.contents = append(b, "</StorageClass></Contents>"...)
 }
 
@@ -255,8 +256,8 @@ func (q *request) listKeys(l *listPage) error {
 		l.fillPrefixes(q.visiblePrefixes)
 		return nil
 	}
-	w := q.newKeyIterator(&keyIterator{prefix: l.prefix, after: l.after})
-	return l.fill(w, func(e *keyEntry) (int, error) {
+	w := q.iterate(keyspace.ListOptions{Prefix: l.prefix, After: l.after})
+	return l.fill(w, func(e *keyspace.Entry) (int, error) {
 		l.appendObject(q, e)
 		return 1, nil
 	})

@@ -13,6 +13,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/strakefs/strake/internal/door/s3/keyspace"
 	"github.com/strakefs/strake/test/harness"
 )
 
@@ -71,7 +72,7 @@ func TestKeys(t *testing.T) {
 		for range rnd.IntN(4) {
 			key += "/" + parts[rnd.IntN(len(parts))]
 		}
-		if key == "" || len(key) > maxKey || strings.HasPrefix(key, "/") && rnd.IntN(2) == 0 {
+		if key == "" || len(key) > keyspace.MaxKey || strings.HasPrefix(key, "/") && rnd.IntN(2) == 0 {
 			continue
 		}
 		if rnd.IntN(3) == 0 {

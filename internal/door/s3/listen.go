@@ -191,9 +191,9 @@ func (l *listener) sendEvents(list []objectEvent) error {
 			continue
 		}
 		e := h.toRecord(&l.q.o)
-		e.Name, e.S3.Object.Key = "s3:"+e.Name, h.o.key // unlike in S3's messages
+		e.Name, e.S3.Object.Key = "s3:"+e.Name, h.o.Key // unlike in S3's messages
 		if h.name == objectCreated && mayReadMetadata(l.q, user, h.b, h.o) {
-			e.S3.Object.Type, e.S3.Object.Meta = h.o.rec.Type, h.o.rec.userMetadata()
+			e.S3.Object.Type, e.S3.Object.Meta = h.o.Record.Type, userMetadata(&h.o.Record)
 		}
 		line, err := json.Marshal(struct{ Records []eventRecord }{[]eventRecord{e}})
 		if err != nil {
@@ -209,7 +209,7 @@ func (l *listener) sendEvents(list []objectEvent) error {
 
 // isVisible reports whether the client wants an event, and a listing would show its key to the user.
 func (l *listener) isVisible(user *iam.Identity, h *objectEvent) (bool, error) {
-	if !l.rule.matches(h.name, h.o.key) {
+	if !l.rule.matches(h.name, h.o.Key) {
 		return false, nil
 	}
 	may := func(action, prefix string) bool {
@@ -217,11 +217,11 @@ func (l *listener) isVisible(user *iam.Identity, h *objectEvent) (bool, error) {
 		r.Context["s3:prefix"] = []string{prefix}
 		return h.b.rules.May(user, r, action == listenToBucket) == nil
 	}
-	if !may(access.ListBucket, l.rule.Prefix) && !may(access.ListBucket, h.o.key) || !may(listenToBucket, l.rule.Prefix) {
+	if !may(access.ListBucket, l.rule.Prefix) && !may(access.ListBucket, h.o.Key) || !may(listenToBucket, l.rule.Prefix) {
 		return false, nil
 	}
 	cred := user.As(door)
-	if cred.Uid == 0 || h.o.key == "" {
+	if cred.Uid == 0 || h.o.Key == "" {
 		return true, nil
 	}
 	if h.modeUnknown {

@@ -3,13 +3,12 @@ package s3
 import (
 	"cmp"
 	"encoding/xml"
-	"errors"
 	"net/http"
 	"slices"
 	"strconv"
 	"strings"
 
-	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/vfs/objectmeta"
 )
 
 // listParts implements ListParts.
@@ -36,7 +35,7 @@ func (q *request) listParts() error {
 		LastModified string
 		ETag         string
 		Size         int64
-		Sum          *sumRecord
+		Sum          *objectmeta.Checksum
 	}
 	out := struct {
 		XMLName              xml.Name `xml:"http://s3.amazonaws.com/doc/2006-03-01/ ListPartsResult"`
@@ -52,47 +51,32 @@ func (q *request) listParts() error {
 		IsTruncated          bool
 		Part                 []part
 	}{
-		Bucket: q.b.name, Key: u.Key, UploadID: u.id, Initiator: ownerOf(u.Owner), Owner: ownerOf(q.objectOwner(&u.Record)), StorageClass: u.Record.storageClass(),
+		Bucket: q.b.name, Key: u.Key, UploadID: u.dir.ID, Initiator: ownerOf(u.Owner), Owner: ownerOf(q.objectOwner(&u.Record.Record)), StorageClass: u.Record.StorageClass(),
 		PartNumberMarker: after, MaxParts: limit, IsTruncated: len(list) > limit,
 	}
 	for _, p := range list[:min(limit, len(list))] {
-		one := part{PartNumber: p.number, LastModified: xmlTime(p.attr.Mtime), ETag: `"` + p.rec.ETag + `"`, Size: p.size(), Sum: p.rec.Sum}
+		one := part{PartNumber: p.Number, LastModified: xmlTime(p.Attr.Mtime), ETag: `"` + p.Record.ETag + `"`, Size: p.Size(), Sum: p.Record.Sum}
 		out.Part = append(out.Part, one)
-		out.NextPartNumberMarker = p.number
+		out.NextPartNumberMarker = p.Number
 	}
 	return q.replyXML(http.StatusOK, out)
 }
 
 // activeUploads returns the bucket's incomplete uploads, sorted by key and then by age.
 func (q *request) activeUploads() (list []*upload, err error) {
-	at, err := q.b.fs.Lookup(q.ctx, q.root, q.b.root.Ino, uploadsName)
-	if errors.Is(err, fsapi.NotExist) {
-		return nil, nil
-	}
+	dirs, err := q.keys().Uploads(q.ctx)
 	if err != nil {
 		return nil, err
 	}
-	h, err := q.b.fs.OpenDir(q.ctx, q.root, at.Ino)
-	if err != nil {
-		return nil, err
-	}
-	defer h.Close()
-	var dirs []fsapi.Dirent
-	if err := h.ReadNames(q.ctx, "", "", func(e fsapi.Dirent, _ []byte) bool { dirs = append(dirs, e); return true }); err != nil {
-		return nil, err
-	}
-	for _, e := range dirs {
-		u, err := q.readUpload(e.Name, e.Attr)
-		if isMissing(err) || err != nil && toAPIError(err).Code == "NoSuchUpload" {
-			continue // completed or aborted concurrently
-		}
+	for _, dir := range dirs {
+		u, err := parseUpload(dir)
 		if err != nil {
 			return nil, err
 		}
 		list = append(list, u)
 	}
 	slices.SortFunc(list, func(a, b *upload) int {
-		return cmp.Or(strings.Compare(a.Key, b.Key), a.dir.Btime.Compare(b.dir.Btime))
+		return cmp.Or(strings.Compare(a.Key, b.Key), a.dir.Created.Compare(b.dir.Created))
 	})
 	return list, nil
 }
@@ -103,7 +87,7 @@ func uploadsAfter(all []*upload, key, id string) []*upload {
 	if key == "" {
 		return all
 	}
-	if i := slices.IndexFunc(all, func(u *upload) bool { return u.Key == key && u.id == id }); i >= 0 {
+	if i := slices.IndexFunc(all, func(u *upload) bool { return u.Key == key && u.dir.ID == id }); i >= 0 {
 		return all[i+1:]
 	}
 	i := slices.IndexFunc(all, func(u *upload) bool { return u.Key > key || u.Key == key && id != "" })
@@ -162,15 +146,15 @@ func (q *request) listUploads() error {
 			if n := len(out.CommonPrefixes); n == 0 || out.CommonPrefixes[n-1].Prefix != p {
 				out.CommonPrefixes = append(out.CommonPrefixes, commonPrefix{p})
 			}
-			out.NextKeyMarker, out.NextUploadIDMarker = l.encodeKey(u.Key), u.id
+			out.NextKeyMarker, out.NextUploadIDMarker = l.encodeKey(u.Key), u.dir.ID
 			continue
 		}
 		if len(out.Upload) == l.max {
 			out.IsTruncated = true
 			break
 		}
-		out.Upload = append(out.Upload, uploadXML{l.encodeKey(u.Key), u.id, ownerOf(u.Owner), ownerOf(u.Owner), u.Record.storageClass(), xmlTime(u.dir.Btime)})
-		out.NextKeyMarker, out.NextUploadIDMarker = l.encodeKey(u.Key), u.id
+		out.Upload = append(out.Upload, uploadXML{l.encodeKey(u.Key), u.dir.ID, ownerOf(u.Owner), ownerOf(u.Owner), u.Record.StorageClass(), xmlTime(u.dir.Created)})
+		out.NextKeyMarker, out.NextUploadIDMarker = l.encodeKey(u.Key), u.dir.ID
 	}
 	if !out.IsTruncated {
 		out.NextKeyMarker, out.NextUploadIDMarker = "", ""

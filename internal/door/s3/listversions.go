@@ -1,11 +1,11 @@
 package s3
 
 import (
-	"cmp"
 	"encoding/xml"
 	"strconv"
 
-	"github.com/strakefs/strake/internal/vfs"
+	"github.com/strakefs/strake/internal/door/s3/keyspace"
+	"github.com/strakefs/strake/internal/vfs/objectmeta"
 )
 
 // listVersions implements ListObjectVersions. It lists each key's versions newest first.
@@ -20,7 +20,7 @@ func (q *request) listVersions() error {
 		return apiErrorf("InvalidArgument", "A version-id marker cannot be specified without a key marker.")
 	}
 	v.pastMarker = v.marker == ""
-	w := q.newKeyIterator(&keyIterator{prefix: l.prefix, after: l.after, inclusive: v.marker != "", versions: true})
+	w := q.iterate(keyspace.ListOptions{Prefix: l.prefix, After: l.after, Inclusive: v.marker != "", Versions: true})
 	if err := l.fill(w, v.appendKey); err != nil {
 		return err
 	}
@@ -51,30 +51,26 @@ func (q *request) listVersions() error {
 	return q.replyListing(out, l)
 }
 
-// versionPage builds one page of versions. It resumes correctly even if the marker's version has been deleted.
+// versionPage builds one page of versions. It resumes correctly even if the marker's version has been deleted:
+// within a key the marker is a version's name, which unlike the id "null" says where to continue.
 type versionPage struct {
 	*listPage
 	q          *request
-	marker     string // id or position of the previous page's last version; may be ""
+	marker     string // id or name of the previous page's last version; may be ""
 	pastMarker bool
 	nextMarker string
-	lastKey    string
 }
 
 // appendKey appends as many versions of a key as fit, and returns their number.
-func (v *versionPage) appendKey(e *keyEntry) (int, error) {
-	if v.lastKey == e.key && v.lastKey != "" { // the iterator repeats a key that also has noncurrent versions
-		return 0, nil
-	}
-	v.lastKey = e.key
-	if v.marker != "" && e.key != v.after { // the marker's key has gone
+func (v *versionPage) appendKey(e *keyspace.Entry) (int, error) {
+	if v.marker != "" && e.Key != v.after { // the marker's key has gone
 		v.pastMarker = true
 	}
 	n, first, position := 0, true, ""
-	visit := func(o *object) bool {
-		id := o.versionID()
+	visit := func(o *keyspace.Object) bool {
+		id := o.ID
 		if !v.pastMarker {
-			if v.pastMarker = o.position() > v.marker && !v.isMarker(o); !v.pastMarker { // the marker's version may be deleted by now
+			if v.pastMarker = o.Name > v.marker && !v.isMarker(o); !v.pastMarker { // the marker's version may be deleted by now
 				v.pastMarker, first = v.isMarker(o), false
 				return true
 			}
@@ -84,57 +80,39 @@ func (v *versionPage) appendKey(e *keyEntry) (int, error) {
 			return false
 		}
 		v.appendVersion(o, id, first)
-		v.nextMarker, position, first = id, o.position(), false
+		v.nextMarker, position, first = id, o.Name, false
 		n++
 		return true
 	}
-	current := &object{attr: e.attr, rec: e.rec, keyLocation: keyLocation{key: e.key}}
-	p, err := locateKey(e.key)
-	if err != nil {
-		return n, err
-	}
-	h, err := v.q.openHistory(&p)
-	if err != nil {
-		return n, err
-	}
-	defer h.close()
-	if e.noncurrent {
-		err = h.each(true, visit)
-	} else if err = h.identify(current); err == nil && visit(current) {
-		err = h.each(false, func(o *object) bool { return o.versionID() == current.versionID() || visit(o) }) // it may have been replaced meanwhile
-	}
+	err := v.q.keys().EachVersion(v.q.ctx, e.Key, e.Current(), visit)
 	return n, err
 }
 
 // isMarker reports whether o was the last version of the previous page.
-func (v *versionPage) isMarker(o *object) bool {
-	return o.versionID() == v.marker || o.position() == v.marker || o.historyName == "" && o.versionID() == vfs.VersionID(v.marker)
+func (v *versionPage) isMarker(o *keyspace.Object) bool {
+	return o.ID == v.marker || o.Name == v.marker || !o.Noncurrent && o.ID == objectmeta.VersionID(v.marker)
 }
 
-// position returns a sort key for the versions of a key, newest first. It usually equals the id. Page markers use it
-// because the id "null" does not say where to resume once that version is deleted.
-func (o *object) position() string { return cmp.Or(o.historyName, o.retiredName) }
-
-func (v *versionPage) appendVersion(o *object, id string, latest bool) {
+func (v *versionPage) appendVersion(o *keyspace.Object, id string, latest bool) {
 	b, name := v.contents, "Version"
-	if o.rec.Deleted {
+	if o.Record.Deleted {
 		name = "DeleteMarker"
 	}
 	b = append(append(append(b, '<'), name...), "><Key>"...)
-	b = appendText(b, v.encodeKey(o.key))
+	b = appendText(b, v.encodeKey(o.Key))
 	b = append(append(append(b, "</Key><VersionId>"...), id...), "</VersionId><IsLatest>"...)
 	b = strconv.AppendBool(b, latest)
 	b = append(b, "</IsLatest><LastModified>"...)
-	b = appendXMLTime(b, o.attr.Mtime)
+	b = appendXMLTime(b, o.Attr.Mtime)
 	b = append(b, "</LastModified>"...)
-	if !o.rec.Deleted {
-		b = append(append(append(b, "<ETag>&#34;"...), o.rec.etag(&o.attr)...), "&#34;</ETag><Size>"...)
-		b = strconv.AppendInt(b, o.size(), 10)
-		b = append(append(append(b, "</Size><StorageClass>"...), o.rec.storageClass()...), "</StorageClass>"...)
+	if !o.Record.Deleted {
+		b = append(append(append(b, "<ETag>&#34;"...), o.ETag()...), "&#34;</ETag><Size>"...)
+		b = strconv.AppendInt(b, o.Size(), 10)
+		b = append(append(append(b, "</Size><StorageClass>"...), o.Record.StorageClass()...), "</StorageClass>"...)
 	}
-	if v.metadata && !o.rec.Deleted {
+	if v.metadata && !o.Record.Deleted {
 		b = appendMetadata(b, v.q, o)
 	}
-	b = appendOwner(b, v.q.objectOwner(&o.rec))
+	b = appendOwner(b, v.q.objectOwner(&o.Record))
 	v.contents = append(append(append(b, "</"...), name...), '>')
 }

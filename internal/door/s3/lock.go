@@ -4,12 +4,12 @@ import (
 	"encoding/xml"
 	"errors"
 	"net/http"
-	"slices"
 	"strings"
 	"time"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
+	"github.com/strakefs/strake/internal/door/s3/keyspace"
 	"github.com/strakefs/strake/internal/vfs"
 )
 
@@ -132,25 +132,8 @@ func (q *request) parseRetention(mode, until string) (r policy.Retained, err err
 	return r, nil
 }
 
-// batchWithRetention runs ops and sets q.retention on path in the same transaction, so that no crash leaves the object unlocked. A
-// leader of an earlier release rejects that and needs two calls; the second is made even if the client has disconnected.
-func (q *request) batchWithRetention(durable *vfs.DirSync, ops []vfs.Op, path string) ([]fsapi.Attr, error) {
-	if q.retention == (policy.Retained{}) {
-		return durable.Batch(q.ctx, q.b.fs, q.cred, ops)
-	}
-	lock := vfs.Op{Kind: vfs.OpXattr, Path: path, To: vfs.RetentionXattr, Data: []byte(q.retention.String())}
-	attrs, err := durable.Batch(q.ctx, q.b.fs, q.cred, append(slices.Clip(ops), lock))
-	if !errors.Is(err, fsapi.Invalid) {
-		return attrs, err
-	}
-	if attrs, err = q.b.fs.Batch(q.ctx, q.cred, ops); err != nil {
-		return nil, err
-	}
-	return attrs, q.o.Retain(q.detachedCtx(), q.b.volume, attrs[len(attrs)-1].Ino, q.retention, false)
-}
-
-func (q *request) retentionOf(o *object) (r policy.Retained, err error) {
-	v, err := q.b.fs.Getxattr(q.ctx, q.root, o.attr.Ino, vfs.RetentionXattr)
+func (q *request) retentionOf(o *keyspace.Object) (r policy.Retained, err error) {
+	v, err := q.b.fs.Getxattr(q.ctx, q.root, o.Attr.Ino, vfs.RetentionXattr)
 	if errors.Is(err, fsapi.NoAttr) {
 		return r, nil
 	}
@@ -160,7 +143,7 @@ func (q *request) retentionOf(o *object) (r policy.Retained, err error) {
 	return policy.ParseRetained(string(v))
 }
 
-func (q *request) setLockHeaders(o *object) {
+func (q *request) setLockHeaders(o *keyspace.Object) {
 	if q.b.settings.Lock == nil {
 		return
 	}
@@ -186,7 +169,7 @@ type retentionXML struct {
 }
 
 // findWithRetention returns the requested version and its retention. The bucket must have Object Lock.
-func (q *request) findWithRetention() (*object, policy.Retained, error) {
+func (q *request) findWithRetention() (*keyspace.Object, policy.Retained, error) {
 	if q.b.settings.Lock == nil {
 		return nil, policy.Retained{}, apiErrorf("InvalidRequest", "Bucket is missing Object Lock Configuration")
 	}
@@ -232,11 +215,11 @@ func (q *request) putRetention() error {
 			return err
 		}
 	}
-	if old.Mode == policy.Governance && old.Timed(q.o.Clock.Now()) && r.Mode != old.Mode && !q.mayBypass(o.key) {
+	if old.Mode == policy.Governance && old.Timed(q.o.Clock.Now()) && r.Mode != old.Mode && !q.mayBypass(o.Key) {
 		return apiErrorf("AccessDenied", "The object is under governance retention: changing its mode needs x-amz-bypass-governance-retention")
 	}
 	r.Hold = old.Hold
-	if err := q.o.Retain(q.ctx, q.b.volume, o.attr.Ino, r, q.mayBypass(o.key)); err != nil {
+	if err := q.o.Retain(q.ctx, q.b.volume, o.Attr.Ino, r, q.mayBypass(o.Key)); err != nil {
 		return err
 	}
 	if err := q.syncBucket(); err != nil {
@@ -251,15 +234,15 @@ func (q *request) mayBypass(key string) bool {
 }
 
 // releaseGovernance clears the governance retention of a version before its deletion, if mayBypass allows it.
-func (q *request) releaseGovernance(o *object) error {
-	if q.b.settings.Lock == nil || o.implicit || !q.mayBypass(o.key) {
+func (q *request) releaseGovernance(o *keyspace.Object) error {
+	if q.b.settings.Lock == nil || o.Hides != nil || !q.mayBypass(o.Key) {
 		return nil
 	}
 	r, err := q.retentionOf(o)
 	if err != nil || r.Mode != policy.Governance || r.Hold {
 		return err
 	}
-	return q.o.Retain(q.ctx, q.b.volume, o.attr.Ino, policy.Retained{}, true)
+	return q.o.Retain(q.ctx, q.b.volume, o.Attr.Ino, policy.Retained{}, true)
 }
 
 type legalHoldXML struct {
@@ -294,7 +277,7 @@ func (q *request) putLegalHold() error {
 		return err
 	}
 	r.Hold = in.Status == "ON"
-	if err := q.o.Retain(q.ctx, q.b.volume, o.attr.Ino, r, false); err != nil {
+	if err := q.o.Retain(q.ctx, q.b.volume, o.Attr.Ino, r, false); err != nil {
 		return err
 	}
 	if err := q.syncBucket(); err != nil {

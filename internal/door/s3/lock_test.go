@@ -116,10 +116,10 @@ func TestLabelsOfLocked(t *testing.T) {
 	r.has("k", "new old")
 
 	ino, keeper := r.mount.ino("k"), otherDoor{t, r.local, &fsapi.Cred{Door: fsapi.ParseDoor(door)}}
-	stored, err := r.local.Getxattr(ctx, fsapi.Root, ino, objectXattr)
+	stored, err := r.local.Getxattr(ctx, fsapi.Root, ino, vfs.ObjectXattr)
 	must(t, err)
 	set := func(d otherDoor, from, to string) error {
-		return d.batch(vfs.Op{Kind: vfs.OpXattr, Path: "/box/k", To: objectXattr, Data: []byte(strings.Replace(string(stored), from, to, 1))})
+		return d.batch(vfs.Op{Kind: vfs.OpXattr, Path: "/box/k", To: vfs.ObjectXattr, Data: []byte(strings.Replace(string(stored), from, to, 1))})
 	}
 	const tags = `{"tags":[{"key":"a","value":"b"}],`
 	fails(t, fsapi.Immutable, set(r.mount, "{", tags))
@@ -127,6 +127,6 @@ func TestLabelsOfLocked(t *testing.T) {
 	for from, to := range map[string]string{"{": tags + `"meta":{"a":"c"},`, " ": "0 ", `"etag":"`: `"etag":"0`, `"version"`: `"tags"`, "}": ""} {
 		fails(t, fsapi.Immutable, set(keeper, from, to))
 	}
-	fails(t, fsapi.Immutable, r.local.Removexattr(ctx, keeper.c, ino, objectXattr))
+	fails(t, fsapi.Immutable, r.local.Removexattr(ctx, keeper.c, ino, vfs.ObjectXattr))
 	must(t, set(keeper, "{", tags))
 }

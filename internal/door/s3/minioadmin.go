@@ -71,7 +71,7 @@ func minioCall(q *request) string {
 		return ""
 	}
 	if !strings.Contains(q.r.UserAgent(), "madmin") {
-		if _, err := q.openBucket(minioBucket); err == nil || toAPIError(err).Code != "NoSuchBucket" {
+		if _, err := q.openBucket(q.ctx, minioBucket); err == nil || toAPIError(err).Code != "NoSuchBucket" {
 			return ""
 		}
 	}

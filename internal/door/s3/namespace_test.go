@@ -46,6 +46,19 @@ type otherDoor struct {
 
 func newVolumeRig(t *testing.T) *volumeRig {
 	t.Helper()
+	r := newUnversionedRig(t)
+	r.versioning(types.BucketVersioningStatusEnabled)
+	return r
+}
+
+// onBothServers runs a test on a real volume, and on the model, which like an earlier release has no version operations.
+func onBothServers(t *testing.T, test func(*testing.T, *rig)) {
+	t.Run("volume", func(t *testing.T) { test(t, newUnversionedRig(t).rig) })
+	t.Run("model", func(t *testing.T) { test(t, newRig(t)) })
+}
+
+func newUnversionedRig(t *testing.T) *volumeRig {
+	t.Helper()
 	engine, err := mem.Open(mem.Options{})
 	must(t, err)
 	r := &volumeRig{rig: newRig(t)}
@@ -70,7 +83,6 @@ func newVolumeRig(t *testing.T) *volumeRig {
 	r.web, r.mount = otherDoor{t, r.local, &fsapi.Cred{Door: fsapi.ParseDoor("webdav"), Unprivileged: true}}, otherDoor{t, r.local, &fsapi.Cred{Door: fsapi.ParseDoor("fuse:/mnt")}}
 	_, err = r.CreateBucket(t.Context(), &s3.CreateBucketInput{Bucket: box()})
 	must(t, err)
-	r.versioning(types.BucketVersioningStatusEnabled)
 	return r
 }
 
@@ -229,7 +241,7 @@ func TestMountsKeepVersions(t *testing.T) {
 	r.has("linked", "new mnt web s3")
 
 	must(t, r.web.put("web", "web"))
-	must(t, r.local.Removexattr(t.Context(), r.mount.c, r.mount.ino("web"), objectXattr))
+	must(t, r.local.Removexattr(t.Context(), r.mount.c, r.mount.ino("web"), vfs.ObjectXattr))
 	must(t, r.mount.remove("web"))
 	r.has("web", "- web")
 }
@@ -238,7 +250,7 @@ func TestHistoryIsReadOnly(t *testing.T) {
 	r := newVolumeRig(t)
 	r.put("d/k", "one")
 	r.put("d/k", "two")
-	ctx, shelf := t.Context(), "d/"+versionsName+"/k"
+	ctx, shelf := t.Context(), "d/"+vfs.VersionsName+"/k"
 	for _, d := range []otherDoor{r.web, r.mount} {
 		old := shelf + "/" + d.list(shelf)[0]
 		_, link := r.local.Link(ctx, d.c, d.ino(old), fsapi.RootIno, "link")
@@ -246,10 +258,10 @@ func TestHistoryIsReadOnly(t *testing.T) {
 		_, truncate := r.local.Setattr(ctx, d.c, d.ino(old), vfs.SetAttr{Size: new(int64(0))})
 		_, open := r.local.Open(ctx, d.c, d.ino(old), vfs.OpenWrite)
 		for i, err := range []error{
-			link, chmod, truncate, open, d.put(old, "x"), d.put(shelf+"/new", "x"), d.write(old, "x", 0), d.remove(old), d.remove("d/" + versionsName),
-			d.rename(old, "out"), d.rename("d/k", old), d.rename("d/"+versionsName, "out"), d.mkdir(versionsName),
+			link, chmod, truncate, open, d.put(old, "x"), d.put(shelf+"/new", "x"), d.write(old, "x", 0), d.remove(old), d.remove("d/" + vfs.VersionsName),
+			d.rename(old, "out"), d.rename("d/k", old), d.rename("d/"+vfs.VersionsName, "out"), d.mkdir(vfs.VersionsName),
 			d.batch(vfs.Op{Kind: vfs.OpRemove, Path: inBox(old)}), d.batch(vfs.Op{Kind: vfs.OpLink, Path: inBox(old), To: "/link"}),
-			r.local.Setxattr(ctx, d.c, d.ino(old), objectXattr, []byte(`1 {"deleted":true}`), 0),
+			r.local.Setxattr(ctx, d.c, d.ino(old), vfs.ObjectXattr, []byte(`1 {"deleted":true}`), 0),
 			r.local.Removexattr(ctx, d.c, d.ino(""), bucketXattr), d.batch(vfs.Op{Kind: vfs.OpXattr, Path: "/box", To: bucketXattr}),
 			r.local.Rename(ctx, d.c, fsapi.RootIno, "box", fsapi.RootIno, ".box", 0),
 		} {
@@ -305,7 +317,7 @@ func TestUsersShareAHistory(t *testing.T) {
 	r.put("d/k", "one")
 	r.put("d/k", "two")
 	other := otherDoor{t, r.local, &fsapi.Cred{Uid: 7, Gid: 7, Door: fsapi.ParseDoor(door)}}
-	marker := "d/" + versionsName + "/k/0"
+	marker := "d/" + vfs.VersionsName + "/k/0"
 	fails(t, fsapi.Access, other.put(marker, ""))
 	must(t, r.mount.batch(vfs.Op{Kind: vfs.OpSetattr, Path: "/box/d", Set: vfs.SetAttr{Mode: new(uint32(0o777))}}))
 	must(t, other.put(marker, ""))
@@ -384,7 +396,7 @@ func TestRestoresKeepHistory(t *testing.T) {
 	}
 	r.has("copy/k", "- one - one")
 	r.has(".copy.part", "")
-	_, err = r.local.Clone(ctx, fsapi.Root, "/box/k", "/box/"+versionsName+"/k/0", nil)
+	_, err = r.local.Clone(ctx, fsapi.Root, "/box/k", "/box/"+vfs.VersionsName+"/k/0", nil)
 	fails(t, fsapi.NotPermitted, err)
 
 	must(t, r.mount.write("d/draft", "draft", 0))

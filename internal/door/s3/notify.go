@@ -155,7 +155,7 @@ func (n *notifier) matchingRecords(list []objectEvent) (events []eventRecord) {
 	for i := range list {
 		h := &list[i]
 		for j := range h.b.settings.Hooks {
-			if r := &h.b.settings.Hooks[j]; r.Hook == n.name && r.matches(h.name, h.o.key) {
+			if r := &h.b.settings.Hooks[j]; r.Hook == n.name && r.matches(h.name, h.o.Key) {
 				e := h.toRecord(&n.d.o)
 				e.S3.Rule = r.ID
 				events = append(events, e)

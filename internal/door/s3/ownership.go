@@ -8,6 +8,7 @@ import (
 
 	"github.com/strakefs/strake/internal/auth/access"
 	"github.com/strakefs/strake/internal/auth/iam"
+	"github.com/strakefs/strake/internal/vfs/objectmeta"
 )
 
 // Ownership controls decide who owns new objects and whether ACLs apply. An owner other than the bucket's is stored both in the
@@ -80,12 +81,14 @@ func (s *bucketSettings) initOwnership(h http.Header) error {
 }
 
 // grantsOthers reports whether a list names anybody but the owners of an object and its bucket.
-func grantsOthers(list []grant, owner, bucketOwner string) bool {
-	return slices.ContainsFunc(list, func(g grant) bool { return g.To != iam.CanonicalID(bucketOwner) && g.To != iam.CanonicalID(owner) })
+func grantsOthers(list []objectmeta.Grant, owner, bucketOwner string) bool {
+	return slices.ContainsFunc(list, func(g objectmeta.Grant) bool {
+		return g.To != iam.CanonicalID(bucketOwner) && g.To != iam.CanonicalID(owner)
+	})
 }
 
 // objectOwner returns the account that owns an object.
-func (q *request) objectOwner(r *record) string {
+func (q *request) objectOwner(r *objectmeta.Record) string {
 	if r.Owner == "" || q.b.settings.ACLsOff() {
 		return q.bucketOwner(q.b)
 	}
@@ -93,14 +96,14 @@ func (q *request) objectOwner(r *record) string {
 }
 
 // setACL sets the object's ACL. A private ACL is stored as nil only if the bucket owner owns the object.
-func (r *record) setACL(list []grant) {
+func setACL(r *objectmeta.Record, list []objectmeta.Grant) {
 	if r.Grants = list; list == nil && r.Owner != "" {
-		r.Grants = []grant{grantTo(r.Owner, "FULL_CONTROL")}
+		r.Grants = []objectmeta.Grant{grantTo(r.Owner, "FULL_CONTROL")}
 	}
 }
 
 // assignOwner gives a new object its owner, and the ACL of the request's headers.
-func (q *request) assignOwner(r *record) error {
+func (q *request) assignOwner(r *objectmeta.Record) error {
 	bucketOwner, name := q.bucketOwner(q.b), q.r.Header.Get("X-Amz-Acl")
 	fullControl := name == "bucket-owner-full-control"
 	o := q.b.settings.Ownership()
@@ -118,7 +121,7 @@ func (q *request) assignOwner(r *record) error {
 		}
 		return nil
 	}
-	r.setACL(list)
+	setACL(r, list)
 	if err := q.mayGrant(list); err != nil || !grantsOthers(list, owner, bucketOwner) {
 		return err
 	}

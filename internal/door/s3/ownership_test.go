@@ -13,6 +13,7 @@ import (
 	"github.com/strakefs/strake/internal/auth/iam"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
+	"github.com/strakefs/strake/internal/vfs/objectmeta"
 )
 
 func (r *rig) ownership(o types.ObjectOwnership) error {
@@ -46,7 +47,7 @@ func (r *rig) reads(k iam.AccessKey, key string, want bool) {
 func TestOwnerEnforced(t *testing.T) {
 	r, ctx := newRig(t), t.Context()
 	ann := r.user("ann")
-	for key, to := range map[string]string{"hers": "id=" + iam.CanonicalID(r.users.Account("ann")), "public": "uri=" + allUsers} {
+	for key, to := range map[string]string{"hers": "id=" + iam.CanonicalID(r.users.Account("ann")), "public": "uri=" + objectmeta.AllUsers} {
 		_, err := r.PutObject(ctx, &s3.PutObjectInput{Bucket: box(), Key: &key, GrantRead: &to})
 		must(t, err)
 	}
@@ -94,7 +95,7 @@ func TestOwnerEnforced(t *testing.T) {
 	must(t, err)
 	var earlier struct {
 		Owner  string             `json:"owner"`
-		Grants []grant            `json:"grants"`
+		Grants []objectmeta.Grant `json:"grants"`
 		Public access.PublicBlock `json:"public"`
 	}
 	must(t, json.Unmarshal(text, &earlier))

@@ -6,7 +6,9 @@ import (
 	"testing"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/door/s3/keyspace"
 	"github.com/strakefs/strake/internal/transport/wire/checksum"
+	"github.com/strakefs/strake/internal/vfs/objectmeta"
 )
 
 // An object of as many parts as there may be has a record, whatever its checksums and sizes.
@@ -17,28 +19,28 @@ func TestManyParts(t *testing.T) {
 		size  func(i int) int64
 		known int // parts that the record tells apart
 	}{
-		{"plain", "", func(int) int64 { return minPart }, maxParts},
-		{"with checksums", checksum.SHA256, func(int) int64 { return minPart }, maxParts},
+		{"plain", "", func(int) int64 { return minPart }, objectmeta.MaxParts},
+		{"with checksums", checksum.SHA256, func(int) int64 { return minPart }, objectmeta.MaxParts},
 		{"of any sizes", checksum.CRC32, func(i int) int64 { return minPart + int64(i) }, 1},
 	} {
-		u, parts, total := &upload{Sum: c.sum}, []storedPart{}, int64(0)
-		for i := range maxParts {
+		u, parts, total := &upload{Sum: c.sum}, []keyspace.Part{}, int64(0)
+		for i := range objectmeta.MaxParts {
 			sum := md5.Sum([]byte{byte(i)})
-			p := storedPart{number: i + 1, attr: fsapi.Attr{Size: c.size(i)}, rec: record{ETag: hex.EncodeToString(sum[:])}}
+			p := keyspace.Part{Number: i + 1, Attr: fsapi.Attr{Size: c.size(i)}, Record: objectmeta.Record{ETag: hex.EncodeToString(sum[:])}}
 			if c.sum != "" {
-				p.rec.Sum = &sumRecord{Kind: c.sum, Value: checksum.Text(c.sum.New().Sum(nil))}
+				p.Record.Sum = &objectmeta.Checksum{Kind: c.sum, Value: checksum.Text(c.sum.New().Sum(nil))}
 			}
-			parts, total = append(parts, p), total+p.attr.Size
+			parts, total = append(parts, p), total+p.Attr.Size
 		}
 		rec := record{}
 		must(t, combineRecords(&rec, u, parts))
-		text, err := rec.encode()
+		text, err := rec.JSON()
 		if err != nil {
 			t.Errorf("%s: %v", c.name, err)
 			continue
 		}
-		back := readRecord(append([]byte("1 "), text...))
-		got, size := back.expandParts(), int64(0)
+		back := objectmeta.Parse(append([]byte("1 "), text...))
+		got, size := back.ExpandParts(), int64(0)
 		for _, p := range got {
 			size += p.Size
 		}

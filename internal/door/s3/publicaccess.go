@@ -7,6 +7,7 @@ import (
 
 	"github.com/strakefs/strake/internal/auth/access"
 	"github.com/strakefs/strake/internal/auth/iam"
+	"github.com/strakefs/strake/internal/vfs/objectmeta"
 )
 
 type publicXML struct {
@@ -50,8 +51,8 @@ func (b *bucket) publicBlock() access.PublicBlock {
 }
 
 // mayGrant rejects a public ACL if the bucket blocks those.
-func (q *request) mayGrant(list []grant) error {
-	if q.b.publicBlock().BlockACLs && slices.ContainsFunc(list, grant.Public) {
+func (q *request) mayGrant(list []objectmeta.Grant) error {
+	if q.b.publicBlock().BlockACLs && slices.ContainsFunc(list, objectmeta.Grant.Public) {
 		return apiErrorf("AccessDenied", "The bucket blocks public access control lists")
 	}
 	return nil

@@ -123,7 +123,7 @@ func TestPartsCountToQuotas(t *testing.T) {
 			if got := len(r.get(*kept.key)); got != minPart+last {
 				t.Fatalf("the object has %d bytes", got)
 			}
-			_, err = r.local.Lookup(t.Context(), fsapi.Root, r.ann, uploadsName)
+			_, err = r.local.Lookup(t.Context(), fsapi.Root, r.ann, vfs.UploadsName)
 			if fsapi.KindOf(err) != fsapi.NotExist {
 				t.Fatalf("looking for what is left of the uploads: %v", err)
 			}

@@ -88,7 +88,7 @@ func TestSettingsAtATime(t *testing.T) {
 func TestTagsWhileReplaced(t *testing.T) {
 	r := newRig(t)
 	r.put("f", "old")
-	called := r.once(func(op vfs.Op) bool { return op.To == objectXattr }, func() {
+	called := r.once(func(op vfs.Op) bool { return op.To == vfs.ObjectXattr }, func() {
 		_, err := r.PutObject(t.Context(), &s3.PutObjectInput{Bucket: box(), Key: aws.String("f"), Body: strings.NewReader("new"), Metadata: map[string]string{"of": "new"}})
 		must(t, err)
 	})
@@ -117,8 +117,9 @@ func TestMarkerGoesWhileWritten(t *testing.T) {
 }
 
 // A version is deleted, at whichever moment it becomes the present one because the newer one goes.
-func TestVersionGoesWhilePromoted(t *testing.T) {
-	r := newRig(t)
+func TestVersionGoesWhilePromoted(t *testing.T) { onBothServers(t, testVersionGoesWhilePromoted) }
+
+func testVersionGoesWhilePromoted(t *testing.T, r *rig) {
 	r.versions(true)
 	node := r.otherNode()
 	remove := func(r *rig, version *string) {

@@ -4,19 +4,30 @@ import (
 	"context"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/door/s3/keyspace"
+	"github.com/strakefs/strake/internal/door/s3/ssec"
 	"github.com/strakefs/strake/internal/vfs"
 )
 
+// objectReader reads the content of one version, and decrypts it if it uses SSE-C.
+type objectReader struct {
+	*keyspace.Object
+	content   vfs.File     // set by open
+	encrypted *ssec.Object // set by unlock, for SSE-C
+	sseKey    *objectKey   // likewise
+}
+
 // readObject looks up and authorizes the requested object and calls read, which may open it. It starts over if the
 // object is replaced during the call (vfs.ReadCurrent).
-func readObject(q *request, action string, read func(*object) error) error {
-	var o *object
+func readObject(q *request, action string, read func(*objectReader) error) error {
+	var found *keyspace.Object
 	return vfs.ReadCurrent(q.ctx, func() (_ fsapi.Attr, err error) {
-		if o, err = q.findAuthorized(action); err != nil {
+		if found, err = q.findAuthorized(action); err != nil {
 			return fsapi.Attr{}, err
 		}
-		return o.attr, nil
+		return found.Attr, nil
 	}, func(*fsapi.Attr) error {
+		o := &objectReader{Object: found}
 		defer o.close()
 		return read(o)
 	})
@@ -24,24 +35,24 @@ func readObject(q *request, action string, read func(*object) error) error {
 
 // open sets o.content, unless it is set or o is a folder. It fails with fsapi.Stale if the file no longer has the
 // content that o describes.
-func (o *object) open(ctx context.Context, q *request) error {
+func (o *objectReader) open(ctx context.Context, q *request) error {
 	_, err := o.openAndRead(ctx, q, nil, 0)
 	return err
 }
 
 // openAndRead is open that may also read n stored bytes at off into p: see vfs.Combiner.
-func (o *object) openAndRead(ctx context.Context, q *request, p []byte, off int64) (n int, err error) {
-	if o.content != nil || o.attr.Type == fsapi.TypeDirectory {
+func (o *objectReader) openAndRead(ctx context.Context, q *request, p []byte, off int64) (n int, err error) {
+	if o.content != nil || o.Attr.Type == fsapi.TypeDirectory {
 		return 0, nil
 	}
-	f, n, err := vfs.OpenAndRead(ctx, q.b.fs, q.cred, o.attr.Ino, p, off)
+	f, n, err := vfs.OpenAndRead(ctx, q.b.fs, q.cred, o.Attr.Ino, p, off)
 	if err != nil {
 		return 0, err
 	}
 	o.content = f
 	a, err := f.Attr(ctx)
-	if err == nil && !vfs.SameContent(&a, &o.attr) {
-		err = o.errReplaced()
+	if err == nil && !vfs.SameContent(&a, &o.Attr) {
+		err = o.Replaced()
 	}
 	if err != nil {
 		o.close()
@@ -49,13 +60,9 @@ func (o *object) openAndRead(ctx context.Context, q *request, p []byte, off int6
 	return n, err
 }
 
-func (o *object) close() {
+func (o *objectReader) close() {
 	if o.content != nil {
 		_ = o.content.Close() // it was only read
 		o.content = nil
 	}
-}
-
-func (o *object) errReplaced() error {
-	return fsapi.Errorf(fsapi.Stale, "%s was replaced meanwhile", o.path)
 }

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"encoding/xml"
 	"regexp"
+
+	"github.com/strakefs/strake/internal/vfs/objectmeta"
 )
 
 // usEast1 is the region in which AWS lets an owner create an existing bucket again.
@@ -17,7 +19,7 @@ func (o *Options) regionOf(s *bucketSettings) string { return cmp.Or(s.Region, o
 // creationXML is the body of CreateBucket.
 type creationXML struct {
 	LocationConstraint string
-	Tags               []tag `xml:"Tags>Tag"`
+	Tags               []objectmeta.Tag `xml:"Tags>Tag"`
 	// Location and Bucket ask for a directory bucket.
 	Location, Bucket *struct{ XMLName xml.Name }
 }

@@ -57,7 +57,7 @@ func (q *request) bucketForListing(name string, remote map[string]*RemoteBucket)
 	if a := remote[name]; a != nil {
 		return a.unopened()
 	}
-	return q.openBucket(name)
+	return q.openBucket(q.ctx, name)
 }
 
 // UnmovableFeature names a bucket feature that works only in the first metadata group, or returns "" if the bucket uses

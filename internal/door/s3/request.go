@@ -21,6 +21,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/door/httpdoor"
+	"github.com/strakefs/strake/internal/door/s3/keyspace"
 	"github.com/strakefs/strake/internal/transport/wire/sigv4"
 	"github.com/strakefs/strake/internal/vfs"
 )
@@ -109,7 +110,7 @@ func (q *request) serve() error {
 		q.lookAhead(q.key)
 	}
 	if q.bucketName != "" && !op.createsBucket {
-		if q.b, err = q.openBucket(q.bucketName); err != nil {
+		if q.b, err = q.openBucket(q.ctx, q.bucketName); err != nil {
 			return err
 		}
 		q.setCORSHeaders()
@@ -137,8 +138,8 @@ func (q *request) lookAhead(key string) {
 	if q.ahead == nil {
 		return
 	}
-	if p, err := locateKey(key); err == nil {
-		q.ahead.Begin(vfs.PathAhead{Cred: q.cred, Names: slices.Concat([]string{q.bucketName}, p.dirs, []string{p.name}), Xattrs: []string{objectXattr}})
+	if p, err := keyspace.Locate(key); err == nil {
+		q.ahead.Begin(vfs.PathAhead{Cred: q.cred, Names: slices.Concat([]string{q.bucketName}, p.Dirs, []string{p.Base}), Xattrs: []string{vfs.ObjectXattr}})
 	}
 }
 
@@ -172,7 +173,7 @@ func (q *request) authenticate() error {
 		q.setUser(iam.Nobody())
 		return nil
 	}
-	sig.Keys = &q.keys
+	sig.Keys = &q.signingKeys
 	if q.hosted {
 		sig.Bucket = q.bucketName
 	}

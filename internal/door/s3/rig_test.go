@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -96,7 +97,9 @@ func (h *hooked) before(ops ...vfs.Op) {
 }
 
 func (h *hooked) Batch(ctx context.Context, c *fsapi.Cred, ops []vfs.Op) ([]fsapi.Attr, error) {
-	h.before(ops...)
+	if _, old := h.FS.(*model.FS); !old || !slices.ContainsFunc(ops, func(op vfs.Op) bool { return op.Kind.IsVersionOp() }) {
+		h.before(ops...) // the model refuses version operations, so the race is with the batch that replaces them
+	}
 	return h.FS.Batch(ctx, c, ops)
 }
 

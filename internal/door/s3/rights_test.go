@@ -15,6 +15,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 
 	"github.com/strakefs/strake/internal/transport/wire/sigv4"
+	"github.com/strakefs/strake/internal/vfs/objectmeta"
 )
 
 // Who may only write objects lets nobody else in thereby, and gives them no tags.
@@ -123,7 +124,7 @@ func TestEndlessDocument(t *testing.T) {
 	r := newRig(t)
 	_, err := r.PutBucketAcl(t.Context(), &s3.PutBucketAclInput{Bucket: box(), ACL: "public-read-write"}) // or the body is not read at all
 	must(t, err)
-	resp, answer := r.do("POST", "/box?delete", "<Delete>"+strings.Repeat("<Object/>", maxParts+1))
+	resp, answer := r.do("POST", "/box?delete", "<Delete>"+strings.Repeat("<Object/>", objectmeta.MaxParts+1))
 	if resp.StatusCode != http.StatusBadRequest || !strings.Contains(answer, "more than 10000 elements") {
 		t.Errorf("%s: %s", resp.Status, answer)
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/strakefs/strake/internal/core/keymutex"
 	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/door/httpdoor"
+	"github.com/strakefs/strake/internal/door/s3/keyspace"
 	"github.com/strakefs/strake/internal/door/s3/md5lanes"
 	"github.com/strakefs/strake/internal/transport/wire/sigv4"
 )
@@ -76,10 +77,10 @@ type Door struct {
 	listeners listenerLimiter
 
 	md5           *md5lanes.Hasher
-	keys          sigv4.Keys
+	signingKeys   sigv4.Keys
 	settingsCache settingsCache
 	xmlBuffers    sync.Pool // *[]byte: the XML of listings
-	pages         sync.Pool // *[]named: see dirReader.page
+	pages         keyspace.Pool
 }
 
 // New returns a Door that serves o.Volumes.
@@ -87,7 +88,6 @@ func New(o Options) *Door {
 	d := &Door{o: o, ops: operations(), root: &fsapi.Cred{Door: fsapi.ParseDoor(door)}, md5: md5lanes.New(runtime.GOMAXPROCS(0))}
 	d.extensions = newExtensionFilter(d.ops)
 	d.xmlBuffers.New = func() any { return new([]byte) }
-	d.pages.New = func() any { return new([]dirEntry) }
 	return d
 }
 

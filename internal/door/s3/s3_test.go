@@ -359,21 +359,3 @@ func TestForm(t *testing.T) {
 		t.Errorf("a file against the policy: %d: %s", status, answer)
 	}
 }
-
-func FuzzName(f *testing.F) {
-	for _, part := range []string{"", ".", "..", "a", ".s3~self", ".s3~0", ".s3~qx", ".strake", strings.Repeat("é", 200)} {
-		f.Add(part)
-	}
-	f.Fuzz(func(t *testing.T, part string) {
-		if strings.Contains(part, "/") {
-			return
-		}
-		name := fileName(part)
-		if name == "" || name == "." || name == ".." || len(name) > fsapi.MaxName || strings.ContainsAny(name, "/\x00") || name == selfName || name == versionsName || name == uploadsName {
-			t.Fatalf("%q is stored as %q", part, name)
-		}
-		if back, ok := decodeName(name); ok && back != part || !ok && !isHash(name) {
-			t.Fatalf("%q is stored as %q, which is read as %q", part, name, back)
-		}
-	})
-}

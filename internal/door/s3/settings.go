@@ -10,6 +10,7 @@ import (
 	"github.com/strakefs/strake/internal/auth/access"
 	"github.com/strakefs/strake/internal/auth/iam"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/vfs/objectmeta"
 )
 
 func (q *request) getLocation() error {
@@ -115,7 +116,7 @@ func (q *request) getPolicyStatus() error {
 	if err != nil {
 		return err
 	}
-	public := isPublic(policy, q.b.name) || slices.ContainsFunc(q.b.settings.Grants, grant.Public)
+	public := isPublic(policy, q.b.name) || slices.ContainsFunc(q.b.settings.Grants, objectmeta.Grant.Public)
 	return q.replyXML(http.StatusOK, struct {
 		XMLName  xml.Name `xml:"http://s3.amazonaws.com/doc/2006-03-01/ PolicyStatus"`
 		IsPublic bool

@@ -14,6 +14,7 @@ import (
 	"github.com/strakefs/strake/internal/auth/iam"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/httpdoor"
+	"github.com/strakefs/strake/internal/door/s3/keyspace"
 	"github.com/strakefs/strake/internal/transport/wire/sigv4"
 )
 
@@ -97,7 +98,7 @@ func (v *siteRequest) serve() (err error) {
 	if q.r.Method != http.MethodGet && q.r.Method != http.MethodHead {
 		return &apiError{Code: "MethodNotAllowed", header: http.Header{"Allow": {"GET, HEAD, OPTIONS"}}}
 	}
-	if q.b, err = q.openBucket(q.bucketName); err != nil {
+	if q.b, err = q.openBucket(q.ctx, q.bucketName); err != nil {
 		return err
 	}
 	site := q.b.settings.Website
@@ -145,7 +146,7 @@ func (v *siteRequest) servePage(site *website) error {
 		}
 		return v.redirect(http.StatusFound, sitePath(key+"/")+v.query)
 	}
-	if to := o.rec.Headers[redirectHeader]; to != "" && checkRedirect(to) == nil { // earlier releases stored any value
+	if to := o.Record.Headers[redirectHeader]; to != "" && checkRedirect(to) == nil { // earlier releases stored any value
 		return v.redirect(http.StatusMovedPermanently, to)
 	}
 	return v.q.getObject()
@@ -153,12 +154,12 @@ func (v *siteRequest) servePage(site *website) error {
 
 // findPublic sets the request's key and returns its object if that is public. A missing key that would be public gives
 // NoSuchKey even if the bucket cannot be listed.
-func (v *siteRequest) findPublic(key string) (*object, error) {
+func (v *siteRequest) findPublic(key string) (*keyspace.Object, error) {
 	q := v.q
 	q.key, q.cred = key, v.anonymous
-	o, err := q.findCurrent(key)
+	o, err := q.keys().Find(q.ctx, key)
 	if err == nil {
-		return o, q.authorizeWith("s3:GetObject", key, existingTags(o.rec.Tags), q.b.rules.ObjectGrants(q.user, "s3:GetObject", o.rec.Grants))
+		return o, q.authorizeWith("s3:GetObject", key, existingTags(o.Record.Tags), q.b.rules.ObjectGrants(q.user, "s3:GetObject", o.Record.Grants))
 	}
 	if isMissing(err) && q.authorize("s3:GetObject", key) != nil && q.authorizeWith("s3:ListBucket", "", map[string][]string{"s3:prefix": {key}}, false) != nil {
 		err = apiErrorf("AccessDenied", "Access Denied")

@@ -133,7 +133,7 @@ func (r *record) setEncryptionHeaders(h http.Header) {
 	case r.key != nil:
 		h.Set(customerAlgorithmHeader, sseS3)
 		h.Set(customerDigestHeader, r.key.client.digest())
-	case r.SSE != "" && !r.isSSEC():
+	case r.SSE != "" && !r.IsSSEC():
 		h.Set(sseHeader, r.SSE)
 		if r.KMSKey != "" {
 			h.Set(kmsKeyHeader, r.KMSKey)

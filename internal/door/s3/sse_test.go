@@ -111,7 +111,7 @@ func (r sseRig) stored(name string) (content, record []byte) {
 	content = make([]byte, a.Size)
 	_, err = f.ReadAt(r.t.Context(), content, 0)
 	must(r.t, err)
-	record, err = r.local.Getxattr(r.t.Context(), fsapi.Root, a.Ino, objectXattr)
+	record, err = r.local.Getxattr(r.t.Context(), fsapi.Root, a.Ino, vfs.ObjectXattr)
 	must(r.t, err)
 	return content, record
 }
@@ -223,10 +223,10 @@ func TestClientKeysOfUploads(t *testing.T) {
 		tags = append(tags, h.Get("ETag"))
 	}
 	r.ok("PUT", u+"&partNumber=2", parts[1], withKey("a", checksum.CRC32.Header(), sumOf(checksum.CRC32, parts[1]))...) // it keeps its tag
-	dir := uploadsName + "/" + between(u, "=", "&")
+	dir := vfs.UploadsName + "/" + between(u, "=", "&")
 	r.hides(dir+"/00002", parts[1])
 	var earlier struct{ Key string }
-	kept, err := r.local.Getxattr(t.Context(), fsapi.Root, r.mount.ino(dir), uploadXattr)
+	kept, err := r.local.Getxattr(t.Context(), fsapi.Root, r.mount.ino(dir), "user.s3.upload")
 	must(t, err)
 	if must(t, json.Unmarshal(kept, &earlier)); earlier.Key != "" {
 		t.Error("an earlier release finds the upload, and would store plaintext")
@@ -296,7 +296,7 @@ func TestClientKeysThroughOtherDoors(t *testing.T) {
 		t.Errorf("a copy without its record has %d bytes", len(got))
 	}
 	r.holds("bare", "", string(content))
-	must(t, r.mount.batch(vfs.Op{Kind: vfs.OpXattr, Path: inBox("bare"), To: objectXattr, Data: record})) // as cp -a does
+	must(t, r.mount.batch(vfs.Op{Kind: vfs.OpXattr, Path: inBox("bare"), To: vfs.ObjectXattr, Data: record})) // as cp -a does
 	r.holds("bare", "a", text)
 
 	content[len(content)-1] ^= 1

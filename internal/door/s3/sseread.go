@@ -8,6 +8,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/s3/ssec"
 	"github.com/strakefs/strake/internal/vfs"
+	"github.com/strakefs/strake/internal/vfs/objectmeta"
 )
 
 func errKeyRequired(what string) error {
@@ -23,7 +24,7 @@ func errWrongKey(what string) error {
 }
 
 // unlockRequested calls unlock with the SSE-C key in the request's headers.
-func (o *object) unlockRequested(q *request) error {
+func (o *objectReader) unlockRequested(q *request) error {
 	if q.r.Header[sseHeader] != nil {
 		return apiErrorf("InvalidArgument", "The header %s is for requests that write an object: leave it out", sseHeader)
 	}
@@ -37,14 +38,14 @@ func (o *object) unlockRequested(q *request) error {
 // unlock verifies the SSE-C key for o or, if key is nil, that o needs none. Afterwards o describes the plaintext, and
 // its record must not be saved. With a key it trusts the file's header rather than the record, so the client gets
 // authenticated bytes or an error. It may open o.
-func (o *object) unlock(q *request, key customerKey) error {
+func (o *objectReader) unlock(q *request, key customerKey) error {
 	if key == nil {
-		if _, encrypted := o.rec.plainSize(&o.attr); encrypted {
+		if _, encrypted := o.Record.PlainSize(&o.Attr); encrypted {
 			return errKeyRequired("object")
 		}
 		return nil
 	}
-	if o.rec.Folder { // a folder has no content, but clients send their key for it too
+	if o.Record.Folder { // a folder has no content, but clients send their key for it too
 		return nil
 	}
 	opened, err := o.readHeader(q, key)
@@ -56,20 +57,20 @@ func (o *object) unlock(q *request, key customerKey) error {
 	case err != nil:
 		return asCorrupt(err)
 	}
-	o.encrypted = opened
-	o.rec.markSSEC(o.attr.Size, opened.Size)
-	o.rec.decryptSums(&objectKey{opened.Key, key})
-	if mergeParts(o.rec.Parts)[0].Size != opened.Size { // the ciphertext was uploaded as an ordinary object
-		o.rec.Parts = nil
+	o.encrypted, o.sseKey = opened, &objectKey{opened.Key, key}
+	o.Record.MarkSSEC(o.Attr.Size, opened.Size)
+	decryptSums(&o.Record, o.sseKey)
+	if objectmeta.TotalSize(o.Record.Parts) != opened.Size { // the ciphertext was uploaded as an ordinary object
+		o.Record.Parts = nil
 	}
 	return nil
 }
 
-func (o *object) readHeader(q *request, key customerKey) (*ssec.Object, error) {
+func (o *objectReader) readHeader(q *request, key customerKey) (*ssec.Object, error) {
 	if err := o.open(q.ctx, q); err != nil {
 		return nil, err
 	}
-	return ssec.Open(fileReader{vfs.WithReadEnd(q.ctx, ssec.HeaderSize(1)), o.content}, o.attr.Size, key)
+	return ssec.Open(fileReader{vfs.WithReadEnd(q.ctx, ssec.HeaderSize(1)), o.content}, o.Attr.Size, key)
 }
 
 func asCorrupt(err error) error {
@@ -80,7 +81,7 @@ func asCorrupt(err error) error {
 }
 
 // plaintext returns a view of the open object that decrypts if needed. wanted is the range that will be read.
-func (o *object) plaintext(wanted byteRange) vfs.File {
+func (o *objectReader) plaintext(wanted byteRange) vfs.File {
 	if o.encrypted == nil {
 		return o.content
 	}

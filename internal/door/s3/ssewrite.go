@@ -8,9 +8,11 @@ import (
 	"net/http"
 	"slices"
 
+	"github.com/strakefs/strake/internal/door/s3/keyspace"
 	"github.com/strakefs/strake/internal/door/s3/ssec"
 	"github.com/strakefs/strake/internal/transport/wire/checksum"
 	"github.com/strakefs/strake/internal/vfs"
+	"github.com/strakefs/strake/internal/vfs/objectmeta"
 )
 
 // smallEncryptedPut replaces smallPut for SSE-C, whose ciphertext is longer and needs a second buffer.
@@ -26,7 +28,7 @@ func (r *record) encryptBytes(data []byte) ([]byte, error) {
 	_, _ = w.Write(data) // a Buffer never fails
 	part, err := w.Finish()
 	copy(file.Bytes(), r.key.Signer().Header(part))
-	r.markSSEC(int64(file.Len()), part.Size)
+	r.MarkSSEC(int64(file.Len()), part.Size)
 	return file.Bytes(), err
 }
 
@@ -48,7 +50,7 @@ func (r *record) encryptPart(ctx context.Context, f vfs.File, fill func(vfs.File
 		return fill(f)
 	}
 	part, err := r.encryptAt(ctx, f, 0, fill)
-	r.Cipher.Part = part
+	r.Cipher.ID, r.Cipher.Size = part.ID, part.Size
 	return err
 }
 
@@ -58,7 +60,7 @@ func (r *record) encryptAt(ctx context.Context, f vfs.File, at int64, fill func(
 		return ssec.Part{}, err
 	}
 	part, err := w.Finish()
-	r.markSSEC(at+part.Stored(), part.Size)
+	r.MarkSSEC(at+part.Stored(), part.Size)
 	return part, err
 }
 
@@ -88,7 +90,7 @@ func (w *fileWriter) Write(p []byte) (int, error) {
 
 // sameKey reports whether a copy can share the file of its source: both have the same client's key, or none.
 func (s *copySource) sameKey(rec *record) bool {
-	from := s.o.rec.key
+	from := s.o.sseKey
 	if from == nil || rec.key == nil {
 		return from == rec.key
 	}
@@ -107,7 +109,7 @@ func (s *copySource) reencrypt(q *request, f vfs.File, rec *record) error {
 	}
 	rec.Parts = nil
 	return rec.encryptObject(q.ctx, f, func(f vfs.File) error {
-		return s.hashRange(q, byteRange{0, s.o.size()}, kind, rec, &fileWriter{ctx: q.ctx, file: f})
+		return s.hashRange(q, byteRange{0, s.o.Size()}, kind, rec, &fileWriter{ctx: q.ctx, file: f})
 	})
 }
 
@@ -116,12 +118,6 @@ func (s *copySource) reencrypt(q *request, f vfs.File, rec *record) error {
 type encryptedUpload struct {
 	Key    string       `json:"key"`
 	Signer *ssec.Signer `json:"signer"`
-}
-
-// encryptedPart is what the record of a part of such an upload has.
-type encryptedPart struct {
-	ssec.Part
-	Summed bool `json:"summed,omitempty"` // it came with a checksum
 }
 
 // forStorage returns u in the form described at encryptedUpload.
@@ -162,28 +158,29 @@ func (u *upload) newPart(summed bool) (record, error) {
 	if u.Record.key == nil {
 		return record{}, nil
 	}
-	return record{key: u.Record.key, Cipher: &encryptedPart{Summed: summed}}, nil
+	return record{objectmeta.Record{Cipher: &objectmeta.EncryptedPart{Summed: summed}}, u.Record.key}, nil
 }
 
 // encryptionHeader returns the SSE-C header that precedes the parts, or nil, and marks rec. As at AWS, only checksums
 // need the customer key here: without it the object gets none.
-func (u *upload) encryptionHeader(h http.Header, rec *record, chosen []storedPart) ([]byte, error) {
+func (u *upload) encryptionHeader(h http.Header, rec *record, chosen []keyspace.Part) ([]byte, error) {
 	if u.Encrypted.Signer == nil {
 		return nil, nil
 	}
 	var parts []ssec.Part
 	stored, plain := ssec.HeaderSize(len(chosen)), int64(0)
 	for _, p := range chosen {
-		if p.rec.Cipher == nil || !p.rec.Cipher.Fits(p.attr.Size) {
-			return nil, apiErrorf("InvalidPart", "Part %d is not encrypted with the key of the upload: send it again", p.number)
+		c := p.Record.Cipher
+		if c == nil || !(ssec.Part{ID: c.ID, Size: c.Size}).Fits(p.Attr.Size) {
+			return nil, apiErrorf("InvalidPart", "Part %d is not encrypted with the key of the upload: send it again", p.Number)
 		}
-		parts = append(parts, p.rec.Cipher.Part)
-		stored, plain = stored+p.attr.Size, plain+p.rec.Cipher.Size
+		parts = append(parts, ssec.Part{ID: c.ID, Size: c.Size})
+		stored, plain = stored+p.Attr.Size, plain+c.Size
 	}
-	summed := slices.ContainsFunc(chosen, func(p storedPart) bool { return p.rec.Cipher.Summed })
+	summed := slices.ContainsFunc(chosen, func(p keyspace.Part) bool { return p.Record.Cipher.Summed })
 	if u.lacksKey() && (summed || !u.AnyChecksum || h.Get(u.Sum.Header()) != "") {
 		return nil, errKeyRequired("upload has checksums, and")
 	}
-	rec.markSSEC(stored, plain)
+	rec.MarkSSEC(stored, plain)
 	return u.Encrypted.Signer.Header(parts...), nil
 }

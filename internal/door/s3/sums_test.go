@@ -227,9 +227,9 @@ func TestUploadOfEarlierVersion(t *testing.T) {
 	r := newRig(t)
 	r.openBox()
 	id := r.begin("/box/f")
-	up, err := vfs.Walk(t.Context(), r.fs, r.door.root, "box/"+uploadsName+"/"+id, true)
+	up, err := vfs.Walk(t.Context(), r.fs, r.door.root, "box/"+vfs.UploadsName+"/"+id, true)
 	must(t, err)
-	must(t, r.fs.Setxattr(t.Context(), r.door.root, up.Ino, uploadXattr, []byte(`{"key":"f","owner":"","record":{}}`), 0))
+	must(t, r.fs.Setxattr(t.Context(), r.door.root, up.Ino, "user.s3.upload", []byte(`{"key":"f","owner":"","record":{}}`), 0))
 	resp, answer := r.do("PUT", "/box/f?partNumber=1&uploadId="+id, "hello")
 	if resp.StatusCode != http.StatusOK {
 		t.Fatal(answer)

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"unicode/utf8"
+
+	"github.com/strakefs/strake/internal/vfs/objectmeta"
 )
 
 // taggingXML is a document of tags.
@@ -14,7 +16,7 @@ type taggingXML struct {
 	XMLName xml.Name `xml:"Tagging"`
 	NS      string   `xml:"xmlns,attr,omitempty"`
 	TagSet  struct {
-		Tag []tag
+		Tag []objectmeta.Tag
 	}
 }
 
@@ -26,7 +28,7 @@ const (
 	maxTagValue   = 256
 )
 
-func checkTags(list []tag, limit int) error {
+func checkTags(list []objectmeta.Tag, limit int) error {
 	if len(list) > limit {
 		return apiErrorf("InvalidTag", "Object tags cannot be greater than %d", limit)
 	}
@@ -46,8 +48,8 @@ func checkTags(list []tag, limit int) error {
 }
 
 // tagsOfHeader reads the header x-amz-tagging.
-func tagsOfHeader(text string) ([]tag, error) {
-	var list []tag
+func tagsOfHeader(text string) ([]objectmeta.Tag, error) {
+	var list []objectmeta.Tag
 	for pair := range strings.SplitSeq(text, "&") {
 		if pair == "" {
 			continue
@@ -58,17 +60,19 @@ func tagsOfHeader(text string) ([]tag, error) {
 		if err != nil || err2 != nil {
 			return nil, apiErrorf("InvalidArgument", "The header 'x-amz-tagging' shall be encoded as UTF-8 then URLEncoded URL query parameters without tag name duplicates.")
 		}
-		list = append(list, tag{k, v})
+		list = append(list, objectmeta.Tag{Key: k, Value: v})
 	}
-	slices.SortFunc(list, func(a, b tag) int { return strings.Compare(a.Key, b.Key) })
+	slices.SortFunc(list, func(a, b objectmeta.Tag) int { return strings.Compare(a.Key, b.Key) })
 	return list, checkTags(list, maxTags)
 }
 
 // existingTags returns the policy condition keys for the tags of a stored object.
-func existingTags(list []tag) map[string][]string { return tagContext("s3:existingobjecttag/", list) }
+func existingTags(list []objectmeta.Tag) map[string][]string {
+	return tagContext("s3:existingobjecttag/", list)
+}
 
 // requestTags returns the policy condition keys for the tags in a request.
-func requestTags(list []tag) map[string][]string {
+func requestTags(list []objectmeta.Tag) map[string][]string {
 	c := tagContext("s3:requestobjecttag/", list)
 	for _, t := range list {
 		c["s3:requestobjecttagkeys"] = append(c["s3:requestobjecttagkeys"], t.Key)
@@ -76,7 +80,7 @@ func requestTags(list []tag) map[string][]string {
 	return c
 }
 
-func tagContext(prefix string, list []tag) map[string][]string {
+func tagContext(prefix string, list []objectmeta.Tag) map[string][]string {
 	c := map[string][]string{}
 	for _, t := range list {
 		c[prefix+strings.ToLower(t.Key)] = []string{t.Value}
@@ -84,13 +88,13 @@ func tagContext(prefix string, list []tag) map[string][]string {
 	return c
 }
 
-func (q *request) replyTags(list []tag) error {
+func (q *request) replyTags(list []objectmeta.Tag) error {
 	out := taggingXML{NS: namespace}
 	out.TagSet.Tag = list
 	return q.replyXML(http.StatusOK, out)
 }
 
-func (q *request) readTags(limit int) ([]tag, error) {
+func (q *request) readTags(limit int) ([]objectmeta.Tag, error) {
 	var in taggingXML
 	if err := q.readXML(&in); err != nil {
 		return nil, err
@@ -103,8 +107,8 @@ func (q *request) getTags() error {
 	if err != nil {
 		return err
 	}
-	q.setVersionHeader(o.versionID())
-	return q.replyTags(o.rec.Tags)
+	q.setVersionHeader(o.ID)
+	return q.replyTags(o.Record.Tags)
 }
 
 func (q *request) putTags() error { return q.changeTags("s3:PutObjectTagging", http.StatusOK) }
@@ -118,16 +122,16 @@ func (q *request) changeTags(action string, status int) error {
 	if err != nil {
 		return err
 	}
-	var list []tag
+	var list []objectmeta.Tag
 	if status == http.StatusOK {
 		if list, err = q.readTags(maxTags); err != nil {
 			return err
 		}
 	}
-	if err := q.updateRecord(o, action, func(r *record) { r.Tags = list }); err != nil {
+	if err := q.updateRecord(o, action, func(r *objectmeta.Record) { r.Tags = list }); err != nil {
 		return err
 	}
-	q.setVersionHeader(o.versionID())
+	q.setVersionHeader(o.ID)
 	return q.replyEmpty(status)
 }
 

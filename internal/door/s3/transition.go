@@ -3,9 +3,12 @@ package s3
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/door/s3/keyspace"
+	"github.com/strakefs/strake/internal/vfs/objectmeta"
 )
 
 // Tiers moves objects to slower drives, for the transitions of lifecycles.
@@ -32,12 +35,6 @@ type transitionXML struct {
 	OldDays *int   `xml:"NoncurrentDays,omitempty"`
 	Keep    int    `xml:"NewerNoncurrentVersions,omitempty"`
 	Class   string `xml:"StorageClass"`
-}
-
-// movedRecord says that an object was moved, and which content.
-type movedRecord struct {
-	Tier string `json:"tier"`
-	Of   int64  `json:"of"` // its fsapi.Attr.ContentStamp
 }
 
 // The header that chooses whether small objects transition to the cold tier, its values, and the size threshold in
@@ -147,7 +144,7 @@ func (q *request) setMinSizeHeader(small bool) {
 // checkTransitions rejects transitions that the bucket's storage policy would never allow.
 func (q *request) checkTransitions(rules []lifecycleRule) error {
 	for i := range rules {
-		for _, t := range append(rules[i].Transitions[:len(rules[i].Transitions):len(rules[i].Transitions)], rules[i].NoncurrentTransitions...) {
+		for _, t := range slices.Concat(rules[i].Transitions, rules[i].NoncurrentTransitions) {
 			if err := q.o.Tiers.MayLeave(q.ctx, q.b.volume, q.b.root.Ino, tierOf(t.Class)); err != nil {
 				return apiErrorf("InvalidRequest", "Objects cannot move to %s: %v", t.Class, err)
 			}
@@ -157,13 +154,13 @@ func (q *request) checkTransitions(rules []lifecycleRule) error {
 }
 
 // transitionCurrent moves the current version of a key if a rule is due.
-func (e *lifecyclePass) transitionCurrent(k *keyEntry) error {
-	class := e.dueClass(k.key, &k.attr, &k.rec, k.attr.Mtime, -1)
-	if class == "" || k.rec.Folder {
+func (e *lifecyclePass) transitionCurrent(k *keyspace.Entry) error {
+	class := e.dueClass(k.Key, &k.Attr, &k.Record, k.Attr.Mtime, -1)
+	if class == "" || k.Record.Folder {
 		return nil
 	}
-	o, err := e.q.findCurrent(k.key)
-	if err != nil || o.attr.Ino != k.attr.Ino || o.attr.Change != k.attr.Change { // changed meanwhile
+	o, err := e.q.keys().Find(e.q.ctx, k.Key)
+	if err != nil || o.Attr.Ino != k.Attr.Ino || o.Attr.Change != k.Attr.Change { // changed meanwhile
 		if isMissing(err) {
 			err = nil
 		}
@@ -173,8 +170,8 @@ func (e *lifecyclePass) transitionCurrent(k *keyEntry) error {
 }
 
 // transitionNoncurrent moves a noncurrent version if a rule is due. See isExpired for newer and since.
-func (e *lifecyclePass) transitionNoncurrent(o *object, newer int, since time.Time) error {
-	if class := e.dueClass(o.key, &o.attr, &o.rec, since, newer); class != "" && newer >= 0 && !o.rec.Deleted {
+func (e *lifecyclePass) transitionNoncurrent(o *keyspace.Object, newer int, since time.Time) error {
+	if class := e.dueClass(o.Key, &o.Attr, &o.Record, since, newer); class != "" && newer >= 0 && !o.Record.Deleted {
 		return e.moveTo(o, class)
 	}
 	return nil
@@ -183,12 +180,12 @@ func (e *lifecyclePass) transitionNoncurrent(o *object, newer int, since time.Ti
 // dueClass returns the coldest storage class that is due for an object, or "". Content moves to a tier only once, so
 // that data promoted by reads stays promoted. since is when the version was written or became noncurrent. newer counts
 // the newer noncurrent versions, and is -1 for the current one.
-func (e *lifecyclePass) dueClass(key string, a *fsapi.Attr, rec *record, since time.Time, newer int) (class string) {
+func (e *lifecyclePass) dueClass(key string, a *fsapi.Attr, rec *objectmeta.Record, since time.Time, newer int) (class string) {
 	if since.IsZero() {
 		return ""
 	}
 	coldest := 0 // rank of the tier
-	if m := rec.Moved; m != nil && a.HasContent(m.Of) {
+	if m := rec.Moved; m != nil && a.HasContent(m.Stamp) {
 		coldest = fsapi.TierRank(m.Tier)
 	}
 	for i := range e.rules {
@@ -209,7 +206,7 @@ func (e *lifecyclePass) dueClass(key string, a *fsapi.Attr, rec *record, since t
 				due = t.Date
 			}
 			rank := fsapi.TierRank(tierOf(t.Class))
-			if rank > coldest && !e.now.Before(due) && (newer < 0 || newer >= t.Keep) && e.isLargeEnough(r, t.Class, rec.size(a)) {
+			if rank > coldest && !e.now.Before(due) && (newer < 0 || newer >= t.Keep) && e.isLargeEnough(r, t.Class, rec.SizeOf(a)) {
 				class, coldest = t.Class, rank
 			}
 		}
@@ -222,14 +219,16 @@ func (e *lifecyclePass) isLargeEnough(r *lifecycleRule, class string, size int64
 }
 
 // moveTo moves an object to the tier of class and records that. The next pass retries data that cannot move yet.
-func (e *lifecyclePass) moveTo(o *object, class string) error {
-	tier, at := tierOf(class), o.attr.ContentStamp()
-	gone, err := e.q.o.Tiers.Leave(e.q.ctx, e.q.b.volume, o.attr.Ino, tier)
+func (e *lifecyclePass) moveTo(o *keyspace.Object, class string) error {
+	tier, at := tierOf(class), o.Attr.ContentStamp()
+	gone, err := e.q.o.Tiers.Leave(e.q.ctx, e.q.b.volume, o.Attr.Ino, tier)
 	if err != nil || !gone {
 		return err
 	}
-	err = e.q.updateRecordOnce(o, func(r *record) { r.Class, r.Moved = reportedClass(class), &movedRecord{tier, at} })
-	if lostRace(err) || errors.Is(err, fsapi.Immutable) { // a locked object keeps the class it had
+	err = e.q.updateRecordOnce(o, func(r *objectmeta.Record) {
+		r.Class, r.Moved = reportedClass(class), &objectmeta.Transition{Tier: tier, Stamp: at}
+	})
+	if keyspace.LostRace(err) || errors.Is(err, fsapi.Immutable) { // a locked object keeps the class it had
 		return nil
 	}
 	return err

@@ -2,39 +2,28 @@ package s3
 
 import (
 	"cmp"
-	"crypto/rand"
 	"encoding/json"
 	"encoding/xml"
-	"errors"
-	"fmt"
 	"io"
 	"net/http"
-	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
+	"github.com/strakefs/strake/internal/door/s3/keyspace"
 	"github.com/strakefs/strake/internal/transport/wire/checksum"
 	"github.com/strakefs/strake/internal/vfs"
+	"github.com/strakefs/strake/internal/vfs/objectmeta"
 )
 
-// uploadXattr holds the JSON of an upload, on its directory.
-const uploadXattr = "user.s3.upload"
-
-// Limits on multipart uploads, as at AWS.
-const (
-	maxParts = 10_000
-	minPart  = 5 << 20 // bytes, of all but the last
-)
+// minPart is the minimum size in bytes of every part but the last, as at AWS.
+const minPart = 5 << 20
 
 // upload is a multipart upload in progress: a hidden directory with one file per part. Each part is durable before it
 // is acknowledged.
 type upload struct {
-	id     string
-	dir    fsapi.Attr
-	path   string   // from the volume's root
-	parent []string // the directory that contains its uploadsName, relative to the bucket
+	dir *keyspace.Upload
 
 	Key         string             `json:"key"`
 	Owner       string             `json:"owner"`
@@ -48,11 +37,11 @@ type upload struct {
 }
 
 func (q *request) createUpload() error {
-	p, err := locateKey(q.key)
+	p, err := keyspace.Locate(q.key)
 	if err != nil {
 		return err
 	}
-	u := upload{id: rand.Text(), Key: q.key, Owner: q.user.Account()}
+	u := upload{Key: q.key, Owner: q.user.Account()}
 	if u.Record, err = q.recordFromHeaders(); err != nil {
 		return err
 	}
@@ -68,10 +57,7 @@ func (q *request) createUpload() error {
 	if err != nil {
 		return fsapi.Wrap(fsapi.Other, err, "encode an upload")
 	}
-	ops, err := q.createUploadOps(u.id, &p, text)
-	if err == nil {
-		_, err = q.b.fs.Batch(q.ctx, q.root, ops)
-	}
+	id, err := q.keys().CreateUpload(q.ctx, &p, text)
 	if err == nil {
 		err = q.syncBucket()
 	}
@@ -81,14 +67,14 @@ func (q *request) createUpload() error {
 	u.Record.setEncryptionHeaders(q.w.Header())
 	if !u.AnyChecksum {
 		q.w.Header().Set("X-Amz-Checksum-Algorithm", string(u.Sum))
-		q.w.Header().Set("X-Amz-Checksum-Type", (&sumRecord{Whole: u.FullObject}).checksumType(true))
+		q.w.Header().Set("X-Amz-Checksum-Type", (&objectmeta.Checksum{Whole: u.FullObject}).Type(true))
 	}
 	return q.replyXML(http.StatusOK, struct {
 		XMLName  xml.Name `xml:"http://s3.amazonaws.com/doc/2006-03-01/ InitiateMultipartUploadResult"`
 		Bucket   string
 		Key      string
 		UploadID string `xml:"UploadId"`
-	}{Bucket: q.b.name, Key: q.key, UploadID: u.id})
+	}{Bucket: q.b.name, Key: q.key, UploadID: id})
 }
 
 // parseChecksumHeaders sets the upload's checksum algorithm and type.
@@ -115,23 +101,15 @@ func errUnknownChecksum() error {
 	return apiErrorf("InvalidRequest", "Checksum algorithm provided is unsupported. Please try again with any of the valid types: %s", checksum.All())
 }
 
-func errNoSuchUpload() error {
-	return apiErrorf("NoSuchUpload", "The specified upload does not exist. The upload ID may be invalid, or the upload may have been aborted or completed.")
-}
-
 // openUpload finds the requested upload and verifies the SSE-C key, if the request has one.
 func (q *request) openUpload() (*upload, error) {
-	id := q.query.Get("uploadId")
-	if id == "" || strings.ContainsAny(id, "/.\x00") {
-		return nil, errNoSuchUpload()
-	}
-	at, err := q.lookupPath([]string{uploadsName, id})
+	dir, err := q.keys().FindUpload(q.ctx, q.query.Get("uploadId"))
 	if err != nil {
-		return nil, asNoUpload(err)
+		return nil, err
 	}
-	u, err := q.readUpload(id, at)
+	u, err := parseUpload(dir)
 	if err == nil && u.Key != q.key {
-		err = errNoSuchUpload()
+		err = keyspace.ErrNoSuchUpload
 	}
 	if err == nil {
 		err = u.unlock(q.r)
@@ -139,33 +117,21 @@ func (q *request) openUpload() (*upload, error) {
 	return u, err
 }
 
-// readUpload reads an upload by its entry in the bucket's directory of uploads.
-func (q *request) readUpload(id string, dir fsapi.Attr) (*upload, error) {
-	var in []string
-	text, err := q.b.fs.Getxattr(q.ctx, q.root, dir.Ino, uploadXattr)
-	if errors.Is(err, fsapi.NoAttr) {
-		if dir, in, err = q.followUpload(id, dir.Ino); err == nil {
-			text, err = q.b.fs.Getxattr(q.ctx, q.root, dir.Ino, uploadXattr)
-		}
-	}
-	if err != nil {
-		return nil, asNoUpload(err)
-	}
-	u := &upload{id: id, dir: dir, parent: in, path: q.uploadsPath(in) + "/" + id}
-	err = json.Unmarshal(text, u)
+// parseUpload decodes the state that createUpload stored.
+func parseUpload(dir *keyspace.Upload) (*upload, error) {
+	u := &upload{dir: dir}
+	err := json.Unmarshal(dir.State, u)
 	u.Key = cmp.Or(u.Key, u.Encrypted.Key)
-	return u, fsapi.Wrap(fsapi.Corrupt, err, "read the upload "+id)
+	return u, fsapi.Wrap(fsapi.Corrupt, err, "read the upload "+dir.ID)
 }
 
 func (q *request) partNumber() (int, error) {
 	n, err := strconv.Atoi(q.query.Get("partNumber"))
-	if err != nil || n < 1 || n > maxParts {
-		return 0, apiErrorf("InvalidArgument", "Part number must be an integer between 1 and %d, inclusive", maxParts)
+	if err != nil || n < 1 || n > objectmeta.MaxParts {
+		return 0, apiErrorf("InvalidArgument", "Part number must be an integer between 1 and %d, inclusive", objectmeta.MaxParts)
 	}
 	return n, nil
 }
-
-func partName(n int) string { return fmt.Sprintf("%05d", n) }
 
 // putPart implements UploadPart. It replaces any part with the same number.
 func (q *request) putPart() error {
@@ -206,34 +172,19 @@ func (q *request) putPart() error {
 
 // storePart atomically stores the output of fill as part n. See putViaTempFile for fill and synced.
 func (q *request) storePart(u *upload, n int, rec *record, fill func(f vfs.File) error, synced func()) error {
-	tmp := tmpPrefix + rand.Text()
-	sender := &fsapi.Cred{Uid: q.cred.Uid, Gid: q.cred.Gid, Checked: true, Door: fsapi.ParseDoor(door)} // the part counts to the sender's quotas
-	_, f, err := q.b.fs.Create(q.ctx, sender, u.dir.Ino, tmp, vfs.NewNode{Type: fsapi.TypeRegular, Mode: 0o600}, vfs.OpenWrite|vfs.OpenExcl)
-	if err != nil {
-		if errors.Is(err, fsapi.Stale) || errors.Is(err, fsapi.NotExist) {
-			err = errNoSuchUpload()
+	err := q.keys().PutPart(q.ctx, u.dir, n, func(f vfs.File) (*objectmeta.Record, error) {
+		if err := rec.encryptPart(q.ctx, f, fill); err != nil {
+			return nil, err
 		}
-		return err
-	}
-	err = rec.encryptPart(q.ctx, f, fill)
-	if err == nil {
-		err = f.Sync(q.ctx, false)
-	}
-	if err = errors.Join(err, f.Close()); err == nil {
+		if err := f.Sync(q.ctx, false); err != nil {
+			return nil, err
+		}
 		if synced != nil {
 			synced()
 		}
-		var text []byte
-		if text, err = rec.encode(); err == nil {
-			path := u.path + "/" + partName(n)
-			_, err = q.b.fs.Batch(q.ctx, q.root, []vfs.Op{{Kind: vfs.OpRename, Path: u.path + "/" + tmp, To: path}, {Kind: vfs.OpXattr, Path: path, To: objectXattr, Data: text, Stamped: true}})
-		}
-	}
+		return rec.forStorage()
+	})
 	if err != nil {
-		_ = q.b.fs.Unlink(q.detachedCtx(), q.root, u.dir.Ino, tmp)
-		if lostRace(err) { // the upload was aborted or completed
-			err = errNoSuchUpload()
-		}
 		return err
 	}
 	return q.syncBucket()
@@ -277,7 +228,7 @@ func (q *request) copyPartOnce(u *upload, n int, s *copySource) error {
 		return err
 	}
 	if s.from.b.settings.Versioning != "" {
-		q.w.Header().Set("X-Amz-Copy-Source-Version-Id", s.o.versionID())
+		q.w.Header().Set("X-Amz-Copy-Source-Version-Id", s.o.ID)
 	}
 	u.Record.setEncryptionHeaders(q.w.Header())
 	return q.replyXML(http.StatusOK, newCopyResult("CopyPartResult", &rec, q.o.Clock.Now()))
@@ -309,21 +260,8 @@ func (q *request) abortUpload() error {
 
 // dropUpload removes an upload with its parts.
 func (q *request) dropUpload(u *upload) error {
-	for {
-		if err := q.removeLeftovers(u.dir.Ino, true); err != nil && !errors.Is(err, fsapi.Stale) {
-			return err
-		}
-		err := q.removeEmptyDir(slices.Concat(u.parent, []string{uploadsName, u.id})...)
-		if errors.Is(err, fsapi.NotEmpty) { // a part arrived concurrently
-			continue
-		}
-		if err == nil && len(u.parent) > 0 {
-			_ = q.removeEmptyDir(slices.Concat(u.parent, []string{uploadsName})...) // it stays while it holds other uploads
-			err = q.removeEmptyDir(uploadsName, u.id)
-		}
-		if err != nil {
-			return err
-		}
-		return q.syncBucket()
+	if err := q.keys().RemoveUpload(q.ctx, u.dir); err != nil {
+		return err
 	}
+	return q.syncBucket()
 }

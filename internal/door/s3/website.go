@@ -9,6 +9,8 @@ import (
 	"strconv"
 	"strings"
 	"unicode"
+
+	"github.com/strakefs/strake/internal/door/s3/keyspace"
 )
 
 // website is the configuration of a bucket as a static website. site.go serves it.
@@ -109,9 +111,9 @@ func (w *website) check() error {
 		return checkOrigin(w.All.Protocol, w.All.Host)
 	case w.Index == nil:
 		return apiErrorf("InvalidArgument", "A value for IndexDocument Suffix must be provided if RedirectAllRequestsTo is empty")
-	case w.Index.Suffix == "" || strings.Contains(w.Index.Suffix, "/") || len(w.Index.Suffix) > maxKey:
+	case w.Index.Suffix == "" || strings.Contains(w.Index.Suffix, "/") || len(w.Index.Suffix) > keyspace.MaxKey:
 		return apiErrorf("InvalidArgument", "The IndexDocument Suffix is not well formed: give a name without a slash, such as index.html")
-	case w.Error != nil && (w.Error.Key == "" || len(w.Error.Key) > maxKey):
+	case w.Error != nil && (w.Error.Key == "" || len(w.Error.Key) > keyspace.MaxKey):
 		return apiErrorf("InvalidArgument", "The ErrorDocument Key is not well formed: give the key of an object")
 	case len(w.rules()) > maxRoutingRules:
 		return apiErrorf("InvalidRequest", "%d routing rules provided, the number of routing rules in a website configuration is limited to %d.", len(w.rules()), maxRoutingRules)

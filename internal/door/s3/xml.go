@@ -7,6 +7,7 @@ import (
 
 	"github.com/strakefs/strake/internal/auth/iam"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/vfs/objectmeta"
 )
 
 // namespace is the XML namespace of S3.
@@ -39,13 +40,13 @@ func ownerOf(account string) ownerXML {
 	return ownerXML{iam.CanonicalID(account), iam.AccountName(account)}
 }
 
-// boundedList decodes repeated XML elements. It rejects more than maxParts of them, to bound memory.
+// boundedList decodes repeated XML elements. It rejects more than objectmeta.MaxParts of them, to bound memory.
 type boundedList[T any] []T
 
 // UnmarshalXML implements xml.Unmarshaler; it is called for each element.
 func (s *boundedList[T]) UnmarshalXML(d *xml.Decoder, start xml.StartElement) error {
-	if len(*s) == maxParts {
-		return apiErrorf("MalformedXML", "there are more than %d elements %s", maxParts, start.Name.Local)
+	if len(*s) == objectmeta.MaxParts {
+		return apiErrorf("MalformedXML", "there are more than %d elements %s", objectmeta.MaxParts, start.Name.Local)
 	}
 	var one T
 	if err := d.DecodeElement(&one, &start); err != nil {

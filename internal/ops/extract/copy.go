@@ -13,8 +13,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/door/s3"
 	"github.com/strakefs/strake/internal/vfs"
+	"github.com/strakefs/strake/internal/vfs/objectmeta"
 )
 
 // Bounds of a batch. An interruption loses one batch, so the first ones are small.
@@ -149,7 +149,8 @@ func (c *copier) idOf(e *entry) string {
 
 func (c *copier) plan(ctx context.Context, f *file) error {
 	in, _ := c.v.inode(ctx, f.Ino) // finish reports the error, if the file has to be copied
-	f.ciphertext = s3.ClientEncrypted(&f.Attr, in.xattrs[vfs.ObjectXattr])
+	record := objectmeta.Parse(in.xattrs[vfs.ObjectXattr])
+	_, f.ciphertext = record.PlainSize(&f.Attr)
 	s, err := c.dest.slot(c.pathOf(&f.entry))
 	switch {
 	case err != nil:

@@ -112,7 +112,7 @@ func (b *batch) prepare() error {
 
 func (b *batch) prepareOp(op *vfs.Op, put *putData) error {
 	m := b.m
-	dir, n, err := m.guessPath(op.Path)
+	dir, n, err := m.guessPath(cmp.Or(op.Path, op.To))
 	if err != nil {
 		return err
 	}
@@ -128,7 +128,7 @@ func (b *batch) prepareOp(op *vfs.Op, put *putData) error {
 		if n != nil && (op.Kind == vfs.OpXattr || op.Set != vfs.SetAttr{}) {
 			m.willChange(n)
 		}
-	case vfs.OpRemove:
+	case vfs.OpRemove, vfs.OpPutVersion, vfs.OpPutDeleteMarker, vfs.OpDeleteVersion:
 		m.willChange(dir, n)
 	case vfs.OpLink, vfs.OpRename:
 		to, victim, err := m.guessPath(op.To)
@@ -221,7 +221,7 @@ func (b *batch) apply(x *txOp) error {
 			err = x.v.undeleteParents(in)
 		}
 		if err != nil {
-			return fsapi.Wrap(fsapi.KindOf(err), err, x.op.Path)
+			return fsapi.Wrap(fsapi.KindOf(err), err, cmp.Or(x.op.Path, x.op.To))
 		}
 		if b.attrs[i] = (fsapi.Attr{}); in != nil {
 			b.attrs[i] = x.visibleAttr(in)

@@ -17,6 +17,9 @@ import (
 // single calls use too. It returns the inode that was created or changed; nil for OpRemove. extents are those of an OpPut.
 func (x *txOp) applyPathOp(extents []fsapi.Extent) (*meta.Inode, error) {
 	op := x.op
+	if op.Kind.IsVersionOp() {
+		return nil, x.v.applyVersionOp()
+	}
 	if strings.Trim(op.Path, "/") == "" && op.Kind != vfs.OpSetattr {
 		return nil, fsapi.Errorf(fsapi.Invalid, "the root cannot be made, moved or removed")
 	}

@@ -50,7 +50,7 @@ func (v *versionTx) moveEntry(from *meta.Inode, name string, to *meta.Inode) err
 // other directory it does nothing and reports false.
 func (v *versionTx) replaceWithTombstone(z zone, dir *meta.Inode, name string, in *meta.Inode) (bool, error) {
 	history := false
-	err := v.forEachEntry(in, func(e *fsapi.Dirent) (bool, error) {
+	err := v.forEachEntry(in, "", func(e *fsapi.Dirent) (bool, error) {
 		history = z.isHistoryEntry(e)
 		return history, nil
 	})
@@ -63,7 +63,7 @@ func (v *versionTx) replaceWithTombstone(z zone, dir *meta.Inode, name string, i
 	temp := historyTempName()
 	deleted, err := v.mkdirLike(dir, temp, in, z.bucket.deletedMark())
 	if err == nil {
-		err = v.forEachEntry(in, func(e *fsapi.Dirent) (bool, error) { return true, v.moveEntry(in, e.Name, deleted) })
+		err = v.forEachEntry(in, "", func(e *fsapi.Dirent) (bool, error) { return true, v.moveEntry(in, e.Name, deleted) })
 	}
 	if err == nil {
 		err = v.cur.unlink(dir, name, in)
@@ -106,7 +106,7 @@ func (v *versionTx) takeOverName(dir *meta.Inode, name string, t fsapi.FileType,
 
 // mergeHistory recursively moves the history in old, the entry name of dir, to into, and removes old.
 func (v *versionTx) mergeHistory(dir *meta.Inode, name string, old, into *meta.Inode) error {
-	err := v.forEachEntry(old, func(e *fsapi.Dirent) (bool, error) {
+	err := v.forEachEntry(old, "", func(e *fsapi.Dirent) (bool, error) {
 		in, err := v.cur.lookupRaw(old, e.Name)
 		if err != nil {
 			return false, err
@@ -146,6 +146,11 @@ func (v *versionTx) undeleteParents(changed *meta.Inode) error {
 	if len(dirs) == 0 || strings.Contains(path, "/"+vfs.VersionsName+"/") {
 		return nil
 	}
+	return v.undelete(dirs)
+}
+
+// undelete turns deleted directories into ordinary ones.
+func (v *versionTx) undelete(dirs []*meta.Inode) error {
 	for _, in := range dirs {
 		in.Rdev = 0
 		v.cur.notify(fsapi.Change{Kind: fsapi.ChangeCreate, Ino: in.Ino, Dir: in.Parent, Name: in.Name, Type: in.Type})
@@ -239,7 +244,7 @@ func (t *treeMove) vacateDir(p *vacatedPath) error {
 		}
 	}
 	var rest []string
-	err := t.v.forEachEntry(p.moved, func(e *fsapi.Dirent) (bool, error) {
+	err := t.v.forEachEntry(p.moved, "", func(e *fsapi.Dirent) (bool, error) {
 		if t.entries++; t.entries > maxMovedEntries {
 			return false, errTreeTooLarge()
 		}

@@ -2,13 +2,12 @@ package local
 
 import (
 	"cmp"
-	"encoding/json"
-	"time"
 
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/vfs"
+	"github.com/strakefs/strake/internal/vfs/objectmeta"
 )
 
 const (
@@ -88,7 +87,7 @@ func (v *versionTx) keyOf(dir *meta.Inode, name string) (k objectKey, err error)
 }
 
 // historyDir returns the directory with the noncurrent versions of k. If there is none it returns nil or, if create is
-// set, creates it with the hashed name's attribute from file.
+// set, creates it with the hashed name's attribute from file, which may be nil.
 func (v *versionTx) historyDir(k objectKey, create bool, file *meta.Inode) (*meta.Inode, error) {
 	at := k.dir
 	for _, name := range []string{vfs.VersionsName, k.name} {
@@ -98,7 +97,7 @@ func (v *versionTx) historyDir(k objectKey, create bool, file *meta.Inode) (*met
 			return nil, err
 		case next == nil:
 			next, err = v.mkdirLike(at, name, k.dir, 0)
-			if err == nil && name != vfs.VersionsName {
+			if err == nil && name != vfs.VersionsName && file != nil {
 				err = v.copyXattrs(file, next, vfs.KeyXattr)
 			}
 		case next.Type != fsapi.TypeDirectory:
@@ -112,10 +111,10 @@ func (v *versionTx) historyDir(k objectKey, create bool, file *meta.Inode) (*met
 	return at, nil
 }
 
-// forEachEntry calls fn for the entries of dir in name order until fn returns false or an error. dir may be nil, and fn
-// may modify it.
-func (v *versionTx) forEachEntry(dir *meta.Inode, fn func(e *fsapi.Dirent) (bool, error)) error {
-	for after, n := "", 1; dir != nil; n = min(8*n, dirPage) { // the first is often enough
+// forEachEntry calls fn for the entries of dir that follow after, in name order, until fn returns false or an error.
+// dir may be nil, and fn may modify it.
+func (v *versionTx) forEachEntry(dir *meta.Inode, after string, fn func(e *fsapi.Dirent) (bool, error)) error {
+	for n := 1; dir != nil; n = min(8*n, dirPage) { // the first is often enough
 		page, err := v.cur.tx.ReadDir(dir.Ino, after, n)
 		if err != nil {
 			return err
@@ -133,33 +132,14 @@ func (v *versionTx) forEachEntry(dir *meta.Inode, fn func(e *fsapi.Dirent) (bool
 	return nil
 }
 
-// newestNoncurrent returns the history of k and its newest entry, whose Name is empty if there is none.
-func (v *versionTx) newestNoncurrent(k objectKey) (history *meta.Inode, first fsapi.Dirent, err error) {
-	if history, err = v.historyDir(k, false, nil); err == nil {
-		err = v.forEachEntry(history, func(e *fsapi.Dirent) (bool, error) { first = *e; return false, nil })
-	}
-	return history, first, err
-}
-
 // historyName returns the name that the current version gets in history. It returns "" for the null version of a
 // suspended bucket, which is not preserved.
 func (v *versionTx) historyName(k objectKey, in *meta.Inode) (string, error) {
-	rec, err := readObjectRecord(v.cur.tx, in)
-	if err != nil {
+	current, err := v.currentVersion(k, in)
+	if err != nil || !current.Preserved(k.bucket.suspended()) {
 		return "", err
 	}
-	history, err := v.historyDir(k, false, nil)
-	if err != nil {
-		return "", err
-	}
-	id, name, err := vfs.IdentifyVersion(&in.Attr, rec.text("version"), func(fn func(id, name string, a *fsapi.Attr) bool) error {
-		var ids vfs.VersionIDs
-		return v.forEachEntry(history, func(e *fsapi.Dirent) (bool, error) { return fn(ids.Next(e.Name), e.Name, &e.Attr), nil })
-	})
-	if id == vfs.NullVersion && k.bucket.suspended() {
-		name = ""
-	}
-	return name, err
+	return current.Name, nil
 }
 
 // cloneToHistory preserves the current version of k and leaves its file in place.
@@ -199,6 +179,12 @@ func (v *versionTx) moveToHistory(k objectKey, dir *meta.Inode, name string, in 
 	if err != nil {
 		return false, err
 	}
+	return v.retire(keyFile{dir, name, in}, history, oldName)
+}
+
+// retire moves the file of a key into history or, if it can still be written to, clones it. moved reports the former.
+func (v *versionTx) retire(f keyFile, history *meta.Inode, oldName string) (moved bool, err error) {
+	dir, name, in := f.dir, f.name, f.in
 	if v.isWritableElsewhere(in) {
 		if cloned, err := v.cloneVersion(in, history, oldName); err != nil || cloned {
 			return false, err
@@ -304,27 +290,9 @@ func (v *versionTx) cloneVersion(in, dir *meta.Inode, name string) (bool, error)
 	if err != nil {
 		return false, err
 	}
-	if rec.restamp(&in.Attr); rec.text("etag") == "" { // a derived ETag depends on the inode number
-		rec.setText("etag", vfs.DerivedETag(&in.Attr))
-	}
-	return true, cmp.Or(rec.store(v.cur.tx, created), v.cur.tx.SetInode(created))
-}
-
-// putMarker stores a delete marker. If space or quota is exhausted it does nothing, and the key has an implicit marker.
-func (v *versionTx) putMarker(history *meta.Inode, name string, at time.Time) error {
-	in, err := v.cur.createInode(history, name, meta.NewInode{Type: fsapi.TypeRegular, Mode: 0o644, Uid: v.cur.m.c.Uid, Gid: v.cur.m.c.Gid, Mtime: &at})
-	if isOutOfSpace(err) {
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	v.cur.notify(fsapi.Change{Kind: fsapi.ChangeCreate, Ino: in.Ino, Dir: history.Ino, Name: name, Type: in.Type})
-	rec := objectRecord{stamp: in.ContentStamp(), fields: map[string]json.RawMessage{"deleted": []byte("true")}}
-	if vfs.VersionID(name) != vfs.NullVersion {
-		rec.setText("version", name)
-	}
-	return rec.store(v.cur.tx, in)
+	rec.Restamp(&in.Attr)
+	rec.ETag = rec.ETagOf(&in.Attr) // a derived ETag depends on the inode number
+	return true, cmp.Or(v.storeRecord(created, &rec), v.cur.tx.SetInode(created))
 }
 
 func isOutOfSpace(err error) bool {
@@ -343,85 +311,33 @@ func (v *versionTx) markDeleted(k objectKey, file *meta.Inode) error {
 	if err != nil {
 		return err
 	}
-	_, newest, err := v.newestNoncurrent(k)
-	if err == nil && k.bucket.suspended() {
-		err = v.removeNullVersion(history)
-	}
+	name, err := v.supersede(k, false)
 	if err != nil {
 		return err
 	}
-	return v.putMarker(history, vfs.NewVersionName(v.cur.tx.Now(), newest.Name, k.bucket.suspended()), v.cur.tx.Now())
-}
-
-// storeImplicitMarker stores the implicit delete marker of k, if it has one, so that it survives the next version.
-func (v *versionTx) storeImplicitMarker(k objectKey) error {
-	history, newest, err := v.newestNoncurrent(k)
-	if err != nil || newest.Name == "" {
+	if err := v.putMarker(history, objectmeta.NewMarker(name, v.cur.tx.Now(), objectmeta.Record{})); !isOutOfSpace(err) {
 		return err
 	}
-	in, err := v.cur.tx.Lookup(history.Ino, newest.Name)
-	if err != nil {
-		return err
-	}
-	if rec, err := readObjectRecord(v.cur.tx, in); err != nil || rec.isMarker() {
-		return err
-	}
-	return v.putMarker(history, vfs.ImplicitMarkerName(newest.Name, in.Btime), in.Ctime)
-}
-
-// removeNullVersion removes the noncurrent null version, since a key has at most one. Older null versions, which
-// earlier releases left, are renamed to their derived ids so that those do not change.
-func (v *versionTx) removeNullVersion(history *meta.Inode) error {
-	var ids vfs.VersionIDs
-	var nulls [][2]string // names and ids
-	err := v.forEachEntry(history, func(e *fsapi.Dirent) (bool, error) {
-		if id := ids.Next(e.Name); vfs.VersionID(e.Name) == vfs.NullVersion {
-			nulls = append(nulls, [2]string{e.Name, id})
-		}
-		return true, nil
-	})
-	for _, null := range nulls {
-		var in *meta.Inode
-		if err == nil {
-			in, err = v.cur.lookupRaw(history, null[0])
-		}
-		switch {
-		case err != nil:
-		case null[1] == vfs.NullVersion:
-			err = v.cur.unlink(history, null[0], in)
-		default:
-			err = v.moveRetained(history, null[0], in, history, null[1])
-		}
-	}
-	return err
+	return nil // the key has an implicit marker
 }
 
 // assignVersionID records a new version id for the file of k. Unless version is set, a mount may later overwrite the
-// file without preserving it.
-func (v *versionTx) assignVersionID(k objectKey, in *meta.Inode, version bool) error {
-	v.cur.requestQuiesce(in)
+// file without preserving it. wasDeleted means that k had no file before.
+func (v *versionTx) assignVersionID(k objectKey, in *meta.Inode, version, wasDeleted bool) error {
 	rec, err := readObjectRecord(v.cur.tx, in)
 	if err != nil {
 		return err
 	}
-	if rec.restamp(&in.Attr); !version {
-		rec.stamp = vfs.NoContent
-	}
-	history, newest, err := v.newestNoncurrent(k)
+	name, err := v.supersede(k, wasDeleted)
 	if err != nil {
 		return err
 	}
-	rec.setText("arrived", v.cur.tx.Now().UTC().Format(time.RFC3339Nano))
-	delete(rec.fields, "version")
-	if !k.bucket.suspended() {
-		rec.setText("version", vfs.NewVersionName(v.cur.tx.Now(), newest.Name, false))
-	} else if v.role == fsapi.RoleRequest {
-		if err := v.removeNullVersion(history); err != nil {
-			return err
-		}
+	if rec.Restamp(&in.Attr); !version {
+		rec.Stamp = objectmeta.NoContent
 	}
-	v.cur.notify(fsapi.Change{Kind: fsapi.ChangeAttr, Ino: in.Ino, Type: in.Type})
-	return rec.store(v.cur.tx, in)
+	rec.Arrived = v.cur.tx.Now().UTC()
+	rec.SetVersion(name)
+	return v.storeRecord(in, &rec)
 }
 
 // makeCurrent makes a file that was just created or renamed the current version of k. wasVersion means that it was a
@@ -431,18 +347,14 @@ func (v *versionTx) makeCurrent(k objectKey, in *meta.Inode, wasVersion, replace
 	case !k.hasKeys() || in.Type != fsapi.TypeRegular || k.temp && !wasVersion:
 		return nil
 	case k.temp: // renamed to a temporary name; its old key has preserved it
-		return v.assignVersionID(k, in, false)
+		return v.assignVersionID(k, in, false, false)
 	case v.role == fsapi.RoleMount && !wasVersion:
 		return k.scheduleRetention(v.cur.tx, v.cur.m.fs.o.Meta, in)
-	case !replaced:
-		if err := v.storeImplicitMarker(k); err != nil {
-			return err
-		}
 	}
 	if k.hasDefaultRetention() {
 		v.written = append(v.written, newVersion{in, k.zone})
 	}
-	return v.assignVersionID(k, in, true)
+	return v.assignVersionID(k, in, true, !replaced)
 }
 
 // applyDefaultRetention locks the new versions. It runs last, because later operations could not set the times of a
@@ -479,7 +391,7 @@ func (v *versionTx) beforeWrite(dir *meta.Inode, name string, in *meta.Inode) er
 	if err := k.scheduleRetention(v.cur.tx, v.cur.m.fs.o.Meta, in); err != nil {
 		return err
 	}
-	return v.assignVersionID(k, in, v.role != fsapi.RoleMount)
+	return v.assignVersionID(k, in, v.role != fsapi.RoleMount, false)
 }
 
 // beforeWriteByLink calls beforeWrite for the primary name of a file that is modified through another hard link.
@@ -556,7 +468,7 @@ func (v *versionTx) preserveEntry(k objectKey, dir *meta.Inode, name string, in 
 // rename applies the rules to a rename that has passed all other checks. victim may be nil.
 func (v *versionTx) rename(dir *meta.Inode, name string, in, to *meta.Inode, toName string, victim *meta.Inode) error {
 	if v.role == fsapi.RoleVersionOwner {
-		return v.renameForKeeper(dir, name, in, to, toName, victim)
+		return v.renameForS3(dir, name, in, to, toName, victim)
 	}
 	source, err := v.keyOf(dir, name)
 	if err != nil {
@@ -609,8 +521,9 @@ func (v *versionTx) deleteSourceKey(k objectKey, in *meta.Inode) error {
 	return v.markDeleted(k, in)
 }
 
-// renameForKeeper is a plain rename, except that a shared file goes into history as a clone.
-func (v *versionTx) renameForKeeper(dir *meta.Inode, name string, in, to *meta.Inode, toName string, victim *meta.Inode) error {
+// renameForS3 is a plain rename, except that a shared file goes into history as a clone. The S3 door of an
+// earlier release retires versions this way.
+func (v *versionTx) renameForS3(dir *meta.Inode, name string, in, to *meta.Inode, toName string, victim *meta.Inode) error {
 	if v.cur.op.Retained && victim == nil && v.isWritableElsewhere(in) {
 		from, errFrom := v.zoneOf(dir)
 		into, errInto := v.zoneOf(to)

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
-	"strconv"
 	"strings"
 	"time"
 
@@ -130,9 +129,9 @@ func (z zone) isVersion(tx *meta.Tx, in *meta.Inode, r fsapi.Role) (bool, error)
 	}
 	rec, err := readObjectRecord(tx, in)
 	if z.temp { // S3 allows any key; a real temporary file has at most a copy of another file's record
-		return rec.describes(&in.Attr), err
+		return rec.Describes(&in.Attr), err
 	}
-	return rec.stamp != 0 && rec.stamp != vfs.NoContent, err
+	return rec.Stamped(), err
 }
 
 func errHistory() error {
@@ -256,76 +255,4 @@ func (fs *inheritance) isHistoryEntry(ctx context.Context, d *node, e *fsapi.Dir
 	}
 	z, err := fs.zoneOf(ctx, d)
 	return err == nil && z.isHistoryEntry(e), err
-}
-
-// objectRecord is the ObjectXattr of a file. Fields that the rules do not know are carried along.
-type objectRecord struct {
-	stamp  int64 // 0: the file has no record
-	fields map[string]json.RawMessage
-}
-
-// readObjectRecord takes a record that is not understood for none, as S3 does.
-func readObjectRecord(tx *meta.Tx, in *meta.Inode) (objectRecord, error) {
-	none := objectRecord{fields: map[string]json.RawMessage{}}
-	if in.Flags&meta.HasXattr == 0 {
-		return none, nil
-	}
-	value, err := tx.Xattr(in.Ino, vfs.ObjectXattr)
-	if err != nil && fsapi.KindOf(err) != fsapi.NoAttr {
-		return none, err
-	}
-	r, _ := parseObjectRecord(value)
-	return r, nil
-}
-
-// parseObjectRecord returns an empty record where the value is not understood.
-func parseObjectRecord(value []byte) (r objectRecord, understood bool) {
-	stamp, text, _ := bytes.Cut(value, []byte(" "))
-	n, err := strconv.ParseInt(string(stamp), 10, 64)
-	if err != nil || json.Unmarshal(text, &r.fields) != nil || r.fields == nil {
-		return objectRecord{fields: map[string]json.RawMessage{}}, false
-	}
-	r.stamp = n
-	return r, true
-}
-
-// describes reports whether the record was made for the content that a file has.
-func (r *objectRecord) describes(a *fsapi.Attr) bool {
-	return r.stamp != 0 && r.stamp != vfs.NoContent && a.HasContent(r.stamp)
-}
-
-// restamp makes the record one of a file's content, without what it says of other content.
-func (r *objectRecord) restamp(a *fsapi.Attr) {
-	if !r.describes(a) {
-		for _, name := range []string{"etag", "sum", "crc", "parts", "moved", "deleted", "folder"} {
-			delete(r.fields, name)
-		}
-	}
-	r.stamp = a.ContentStamp()
-}
-
-func (r *objectRecord) text(name string) (s string) {
-	_ = json.Unmarshal(r.fields[name], &s) // what is no text is none
-	return s
-}
-
-// setText takes printable ASCII.
-func (r *objectRecord) setText(name, s string) { r.fields[name] = strconv.AppendQuote(nil, s) }
-
-func (r *objectRecord) isMarker() bool { return string(r.fields["deleted"]) == "true" }
-
-func (r *objectRecord) encode() ([]byte, error) {
-	text, err := json.Marshal(r.fields)
-	if err != nil {
-		return nil, fsapi.Wrap(fsapi.Other, err, "encode the record of an object")
-	}
-	return append(append(strconv.AppendInt(nil, r.stamp, 10), ' '), text...), nil
-}
-
-func (r *objectRecord) store(tx *meta.Tx, in *meta.Inode) error {
-	value, err := r.encode()
-	if err != nil {
-		return err
-	}
-	return tx.SetXattr(in, vfs.ObjectXattr, value)
 }

@@ -77,6 +77,7 @@ func mayChangeXattr(c *fsapi.Cred, a *fsapi.Attr, ch *xattrChange, immutable err
 		return fsapi.Errorf(fsapi.NotPermitted, "only the superuser sets %s", ch.name)
 	case a.Type != fsapi.TypeRegular && a.Type != fsapi.TypeDirectory:
 		return fsapi.Errorf(fsapi.NotPermitted, "%s: user attributes are for files and directories", ch.name)
+	case ch.name == vfs.KeyXattr && c.Door.Role == fsapi.RoleVersionOwner: // history in a sticky folder is sticky too
 	case a.Type == fsapi.TypeDirectory && a.Mode&fsapi.ModeSticky != 0 && !isOwner(c, a):
 		return checkOwner(c, a)
 	}

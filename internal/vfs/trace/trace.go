@@ -7,6 +7,7 @@
 package trace
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -580,7 +581,7 @@ func batchCall(ops []vfs.Op) live.Call {
 			return live.Call{Name: strings.Trim(o.Path, "/"), ToDir: fsapi.RootIno, To: strings.Trim(o.To, "/")}
 		}
 	}
-	return live.Call{Name: strings.Trim(ops[0].Path, "/")}
+	return live.Call{Name: strings.Trim(cmp.Or(ops[0].Path, ops[0].To), "/")}
 }
 
 // Syncfs is of vfs.FS.

@@ -1,4 +1,4 @@
-package s3
+package objectmeta
 
 import (
 	"strings"
@@ -9,7 +9,7 @@ import (
 // readPlain is a fast path for parsing typical records, several times faster than encoding/json: a listing parses one
 // per key. It accepts only the common fields, in their written order, with unescaped ASCII strings. For anything else
 // it returns false, and r must be discarded.
-func (r *record) readPlain(text string) bool {
+func (r *Record) readPlain(text string) bool {
 	p := plainJSON(text)
 	if !p.readString(`{"etag":`, &r.ETag) {
 		return false
@@ -32,7 +32,7 @@ func (r *record) readPlain(text string) bool {
 		if !p.readString(`,"value":`, &value) {
 			return false
 		}
-		r.Sum = &sumRecord{Kind: checksum.Algorithm(kind), Value: value, Whole: p.skip(`,"whole":true`)}
+		r.Sum = &Checksum{Kind: checksum.Algorithm(kind), Value: value, Whole: p.skip(`,"whole":true`)}
 		if !p.skip("}") {
 			return false
 		}

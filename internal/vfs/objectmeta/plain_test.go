@@ -1,20 +1,19 @@
-package s3
+package objectmeta
 
 import (
 	"encoding/json"
 	"reflect"
 	"testing"
-	"time"
 )
 
 // FuzzPlainRecord: what readPlain takes, it reads as encoding/json does.
 func FuzzPlainRecord(f *testing.F) {
-	for _, r := range []record{
+	for _, r := range []Record{
 		{ETag: "e"},
-		{ETag: "e", Type: "text/plain", Meta: map[string]string{"a": "1", "b": ""}, Class: "C", SSE: "AES256", Sum: &sumRecord{"CRC32", "AA==", true}, Version: "v"},
+		{ETag: "e", Type: "text/plain", Meta: map[string]string{"a": "1", "b": ""}, Class: "C", SSE: "AES256", Sum: &Checksum{"CRC32", "AA==", true}, Version: "v"},
 	} {
-		text, err := r.encode()
-		if err != nil || !new(record).readPlain(string(text)) {
+		text, err := r.JSON()
+		if err != nil || !new(Record).readPlain(string(text)) {
 			f.Fatalf("%s is not read as a plain record: %v", text, err)
 		}
 		f.Add(string(text))
@@ -26,7 +25,7 @@ func FuzzPlainRecord(f *testing.F) {
 		f.Add(text)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
-		var got, want record
+		var got, want Record
 		if !got.readPlain(text) {
 			return
 		}
@@ -34,12 +33,4 @@ func FuzzPlainRecord(f *testing.F) {
 			t.Errorf("%q: %+v, want %+v: %v", text, got, want, err)
 		}
 	})
-}
-
-func TestStamp(t *testing.T) {
-	for _, at := range []time.Time{{}, time.Unix(1e9, 7e6), time.Unix(-1, 999999999), time.Unix(2e9, 120e6).In(time.FixedZone("", 3600))} {
-		if got, want := xmlTime(at), at.UTC().Format("2006-01-02T15:04:05.000Z"); got != want {
-			t.Errorf("%s, want %s", got, want)
-		}
-	}
 }

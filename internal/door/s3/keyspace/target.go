@@ -1,0 +1,155 @@
+package keyspace
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"path"
+
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/vfs"
+)
+
+// Target is the state of a key that is about to be written. A change that depends on it fails with a LostRace error
+// if it no longer holds.
+type Target struct {
+	Location
+	Current *Object // nil if the key has none
+	Newest  string  // in a versioned bucket, the Name of the key's newest version, if it has any
+
+	path     string    // of the file to write
+	dir      fsapi.Ino // its parent directory; 0 if mkdirOps must create it
+	mkdirOps []vfs.Op
+}
+
+// Resolve looks up the target of a key. It returns InvalidArgument if a symbolic link or special file is in the way.
+func (b *Bucket) Resolve(ctx context.Context, key string) (t *Target, err error) {
+	for range MaxTries {
+		if t, err = b.resolveOnce(ctx, key); !isStale(err) {
+			break
+		}
+	}
+	return t, err
+}
+
+func (b *Bucket) resolveOnce(ctx context.Context, key string) (*Target, error) {
+	defer b.Ahead.End()
+	p, err := Locate(key)
+	if err != nil {
+		return nil, err
+	}
+	t := &Target{Location: p, path: b.filePath(&p)}
+	at, dirPath := *b.Root, b.Path
+	for i, name := range p.Dirs {
+		dirPath += "/" + name
+		switch at, err = b.FS.Lookup(ctx, b.User, at.Ino, name); {
+		case errors.Is(err, fsapi.NotExist):
+			t.createDirs(b.Path, i)
+			return t, nil
+		case err != nil:
+			return nil, err
+		case at.Type == fsapi.TypeRegular:
+			t.convertToDir(dirPath, at.Ino)
+			t.createDirs(b.Path, i+1)
+			return t, nil
+		case at.Type != fsapi.TypeDirectory:
+			return nil, errorf("InvalidArgument", "%s is a symbolic link or a special file, which no key leads through", dirPath)
+		}
+	}
+	current, occupant, err := b.findIn(ctx, at, p)
+	switch {
+	case err != nil && !IsMissing(err):
+		return nil, err
+	case occupant == fsapi.TypeDirectory:
+		t.path += "/" + vfs.SelfName
+	case occupant != 0 && occupant != fsapi.TypeRegular:
+		return nil, errorf("InvalidArgument", "%s is a symbolic link or a special file, which is not replaced by an object", t.path)
+	}
+	t.dir, t.Current = at.Ino, current
+	newest := current
+	if newest == nil && b.Versioned {
+		if newest, err = b.DeleteMarker(ctx, key); err != nil {
+			return nil, err
+		}
+	}
+	if newest != nil {
+		t.Newest = newest.Name
+	}
+	return t, nil
+}
+
+// createDirs plans the creation of t.Dirs[from:] in the bucket at dir.
+func (t *Target) createDirs(dir string, from int) {
+	for i, name := range t.Dirs {
+		if dir += "/" + name; i >= from {
+			t.mkdirOps = append(t.mkdirOps, vfs.Op{Kind: vfs.OpMkdir, Path: dir, Parents: true})
+			t.mkdirOps = append(t.mkdirOps, hashedNameOps(dir, name, t.parts[i])...)
+		}
+	}
+}
+
+// hashedNameOps stores the key component part on a file, if its encoded name is a hash.
+func hashedNameOps(file, name, part string) []vfs.Op {
+	if !isHash(name) {
+		return nil
+	}
+	return []vfs.Op{{Kind: vfs.OpXattr, Path: file, To: vfs.KeyXattr, Data: []byte(part)}}
+}
+
+// convertToDir plans to replace an object's file with a directory that contains it as vfs.SelfName. A retained file
+// refuses that, because its path would change.
+func (t *Target) convertToDir(file string, ino fsapi.Ino) {
+	temp := path.Join(path.Dir(file), vfs.S3TempPrefix+rand.Text())
+	t.mkdirOps = append(t.mkdirOps,
+		vfs.Op{Kind: vfs.OpRename, Path: file, To: temp, IfIno: ino},
+		vfs.Op{Kind: vfs.OpMkdir, Path: file, IfAbsent: true},
+		vfs.Op{Kind: vfs.OpRename, Path: temp, To: file + "/" + vfs.SelfName},
+	)
+}
+
+// HasFolder reports whether the current version is a folder object.
+func (t *Target) HasFolder() bool { return t.Current != nil && t.Current.Record.Folder }
+
+// TempFile is an open file that receives an object next to its key.
+type TempFile struct {
+	vfs.File
+	Name string
+
+	dir  fsapi.Ino
+	dirs []string // of its key
+}
+
+// CreateTemp creates a temporary file in the target's directory, and that directory if needed.
+func (b *Bucket) CreateTemp(ctx context.Context, t *Target, mode uint32) (*TempFile, error) {
+	name := vfs.S3TempPrefix + rand.Text()
+	for try := 0; ; try++ {
+		dir, err := fsapi.Attr{Ino: t.dir}, error(nil)
+		if t.dir == 0 {
+			if _, err = b.FS.Batch(ctx, b.User, t.mkdirOps); err == nil || LostRace(err) {
+				dir, err = b.parentDir(ctx, &t.Location)
+			}
+		}
+		var f vfs.File
+		if err == nil {
+			_, f, err = b.FS.Create(ctx, b.User, dir.Ino, name, vfs.NewNode{Type: fsapi.TypeRegular, Mode: mode}, vfs.OpenWrite|vfs.OpenExcl)
+		}
+		if err == nil {
+			return &TempFile{f, name, dir.Ino, t.Dirs}, nil
+		}
+		if !IsMissing(err) && !LostRace(err) || try == MaxTries {
+			return nil, err
+		}
+		if t, err = b.Resolve(ctx, t.Key); err != nil { // the directory was pruned with its last object
+			return nil, err
+		}
+	}
+}
+
+// Discard removes a temporary file, if it still exists, and the directories that this leaves empty.
+func (b *Bucket) Discard(ctx context.Context, f *TempFile) error {
+	if err := b.FS.Unlink(ctx, b.Server, f.dir, f.Name); err != nil && !errors.Is(err, fsapi.NotExist) {
+		return err
+	}
+	b.pruneEmptyDirs(ctx, f.dirs)
+	return nil
+}
