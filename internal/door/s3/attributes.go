@@ -1,9 +1,9 @@
 package s3
 
 import (
+	"cmp"
 	"encoding/xml"
 	"net/http"
-	"strconv"
 	"strings"
 
 	"github.com/strakefs/strake/internal/vfs/objectmeta"
@@ -81,18 +81,12 @@ type partXML struct {
 
 func (q *request) pageOfParts(o *objectReader) (*partsXML, error) {
 	parts := o.Record.ExpandParts()
-	out := &partsXML{PartsCount: len(parts), MaxParts: maxKeys}
-	for name, n := range map[string]*int{"X-Amz-Part-Number-Marker": &out.PartNumberMarker, "X-Amz-Max-Parts": &out.MaxParts} {
-		text := q.r.Header.Get(name)
-		if text == "" {
-			continue
-		}
-		v, err := strconv.Atoi(text)
-		if err != nil || v < 0 {
-			return nil, apiErrorf("InvalidArgument", "%s must be an integer that is not negative", name)
-		}
-		*n = v
+	after, errAfter := parseCount(q.r.Header.Get, "X-Amz-Part-Number-Marker", 0)
+	limit, errLimit := parseCount(q.r.Header.Get, "X-Amz-Max-Parts", maxKeys)
+	if err := cmp.Or(errAfter, errLimit); err != nil {
+		return nil, err
 	}
+	out := &partsXML{PartsCount: len(parts), PartNumberMarker: after, MaxParts: limit}
 	for _, p := range parts {
 		if p.Number <= out.PartNumberMarker {
 			continue

@@ -24,9 +24,6 @@ import (
 	"github.com/strakefs/strake/internal/vfs/objectmeta"
 )
 
-// bucketXattr holds the JSON of bucketSettings.
-const bucketXattr = access.BucketXattr
-
 // bucket is a directory or volume opened as a bucket, with its settings as of the start of the request.
 type bucket struct {
 	name     string
@@ -169,7 +166,7 @@ func (q *request) updateSettings(change func(*bucketSettings)) error {
 	if err != nil {
 		return fsapi.Wrap(fsapi.Other, err, "encode the settings of a bucket")
 	}
-	if err := q.b.fs.Setxattr(q.ctx, q.root, q.b.root.Ino, bucketXattr, text, 0); err != nil {
+	if err := q.b.fs.Setxattr(q.ctx, q.root, q.b.root.Ino, vfs.BucketXattr, text, 0); err != nil {
 		return err
 	}
 	q.b.settings = s
@@ -270,7 +267,7 @@ func (q *request) createBucket() error {
 	attrs, err := fs.Batch(q.ctx, q.root, []vfs.Op{
 		{Kind: vfs.OpMkdir, Path: path, Mode: q.o.Access.DirMode(), IfAbsent: true},
 		{Kind: vfs.OpSetattr, Path: path, Set: vfs.SetAttr{Uid: &q.cred.Uid, Gid: &q.cred.Gid}},
-		{Kind: vfs.OpXattr, Path: path, To: bucketXattr, Data: text},
+		{Kind: vfs.OpXattr, Path: path, To: vfs.BucketXattr, Data: text},
 	})
 	if errors.Is(err, fsapi.Precondition) {
 		return apiErrorf("BucketAlreadyExists", "The requested bucket name is not available.")

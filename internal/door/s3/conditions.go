@@ -40,7 +40,7 @@ func (c *preconditions) check(o *objectReader) error {
 	if *c == (preconditions{}) {
 		return nil
 	}
-	tag := `"` + o.ETag() + `"`
+	tag := o.ETag()
 	changed := lastModified(o.Object)
 	if c.match != "" && !etagMatches(c.match, tag) {
 		return errPrecondition("If-Match")
@@ -63,9 +63,9 @@ func checkWrite(h http.Header, o *keyspace.Object) error {
 	switch {
 	case match != "" && o == nil:
 		return apiErrorf("NoSuchKey", "The specified key does not exist, and If-Match wants it to")
-	case match != "" && !etagMatches(match, `"`+o.ETag()+`"`):
+	case match != "" && !etagMatches(match, o.ETag()):
 		return errPrecondition("If-Match")
-	case none != "" && o != nil && etagMatches(none, `"`+o.ETag()+`"`):
+	case none != "" && o != nil && etagMatches(none, o.ETag()):
 		return errPrecondition("If-None-Match")
 	}
 	return checkUnmodified(h, o)
@@ -97,7 +97,7 @@ func checkDelete(h http.Header, o *keyspace.Object) error {
 	if o == nil {
 		return nil
 	}
-	if v := h.Get("If-Match"); v != "" && !etagMatches(v, `"`+o.ETag()+`"`) {
+	if v := h.Get("If-Match"); v != "" && !etagMatches(v, o.ETag()) {
 		return errPrecondition("If-Match")
 	}
 	if v := h.Get("X-Amz-If-Match-Size"); v != "" && v != itoa(o.Size()) {
@@ -115,6 +115,15 @@ func checkDelete(h http.Header, o *keyspace.Object) error {
 		}
 	}
 	return checkUnmodified(h, o)
+}
+
+// ifUnchanged returns the preconditions that limit a deletion to the content of o.
+func ifUnchanged(o *keyspace.Object) http.Header {
+	h := http.Header{"If-Match": {o.ETag()}}
+	if !o.Record.Folder { // a directory's mtime changes with its entries
+		h.Set("X-Amz-If-Match-Last-Modified-Time", httpTime(o.Attr.Mtime))
+	}
+	return h
 }
 
 // etagMatches reports whether list contains tag or *. It ignores quotes, which some clients omit.

@@ -140,7 +140,7 @@ func (q *request) deleteObjects() error {
 	}
 	type objectID struct {
 		Key       string
-		VersionID *string `xml:"VersionId"`
+		VersionID string `xml:"VersionId"`
 		ETag      string
 		Size      string
 		Modified  string `xml:"LastModifiedTime"`
@@ -176,17 +176,9 @@ func (q *request) deleteObjects() error {
 		Error   []errorXML
 	}
 	for _, item := range in.Object {
-		h := http.Header{}
-		for name, v := range map[string]string{"If-Match": item.ETag, "X-Amz-If-Match-Size": item.Size, "X-Amz-If-Match-Last-Modified-Time": item.Modified} {
-			if v != "" {
-				h.Set(name, v)
-			}
-		}
-		id := ""
-		if item.VersionID != nil {
-			id = *item.VersionID
-		}
-		r, err := q.authorizeAndDelete(item.Key, id, item.VersionID != nil && id != "", h)
+		h := http.Header{"If-Match": {item.ETag}, "X-Amz-If-Match-Size": {item.Size}, "X-Amz-If-Match-Last-Modified-Time": {item.Modified}}
+		id := item.VersionID
+		r, err := q.authorizeAndDelete(item.Key, id, id != "", h)
 		if err != nil {
 			e := toAPIError(err)
 			out.Error = append(out.Error, errorXML{item.Key, id, e.Code, e.Message})

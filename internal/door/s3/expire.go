@@ -12,7 +12,6 @@ import (
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/s3/keyspace"
-	"github.com/strakefs/strake/internal/vfs/objectmeta"
 )
 
 const lifecycleInterval = time.Hour
@@ -80,7 +79,7 @@ func (e *lifecyclePass) applyToKeys() error {
 			return err
 		}
 		if !k.Deleted {
-			if err := e.applyToCurrent(&k); err != nil {
+			if err := e.applyToCurrent(k.Current()); err != nil {
 				return err
 			}
 		}
@@ -94,25 +93,21 @@ func (e *lifecyclePass) applyToKeys() error {
 }
 
 // applyToCurrent expires or transitions the current version of a key if a rule is due.
-func (e *lifecyclePass) applyToCurrent(k *keyspace.Entry) error {
+func (e *lifecyclePass) applyToCurrent(k *keyspace.Object) error {
 	for i := range e.rules {
 		r := &e.rules[i]
 		old := r.Days != 0 && !e.now.Before(dueDate(k.Attr.Mtime, r.Days)) || validDate(r.Date) && !e.now.Before(r.Date)
 		if !old || !r.appliesTo(k.Key, &k.Attr, &k.Record) {
 			continue
 		}
-		return e.deleteIfUnchanged(k.Key, "", &k.Attr, &k.Record)
+		return e.deleteIfUnchanged(k, "")
 	}
 	return e.transitionCurrent(k)
 }
 
-// deleteIfUnchanged deletes a key or version, unless it no longer matches a and rec or is locked.
-func (e *lifecyclePass) deleteIfUnchanged(key, id string, a *fsapi.Attr, rec *objectmeta.Record) error {
-	h := http.Header{"If-Match": {rec.ETagOf(a)}}
-	if !rec.Folder { // a directory's mtime changes with its entries
-		h.Set("X-Amz-If-Match-Last-Modified-Time", httpTime(a.Mtime))
-	}
-	_, err := e.q.deleteKey(key, id, id != "", h)
+// deleteIfUnchanged deletes the key of o, or its version id, unless o has changed or is locked.
+func (e *lifecyclePass) deleteIfUnchanged(o *keyspace.Object, id string) error {
+	_, err := e.q.deleteKey(o.Key, id, id != "", ifUnchanged(o))
 	if err == nil || errors.Is(err, fsapi.Immutable) || toAPIError(err).Code == "PreconditionFailed" {
 		return nil
 	}
@@ -134,7 +129,7 @@ func (e *lifecyclePass) applyToNoncurrent(key string) error {
 	}
 	for _, o := range list {
 		if e.isExpired(o, newer, since, alone) {
-			err = e.deleteIfUnchanged(key, o.ID, &o.Attr, &o.Record)
+			err = e.deleteIfUnchanged(o, o.ID)
 		} else {
 			err = e.transitionNoncurrent(o, newer, since)
 		}

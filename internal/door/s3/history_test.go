@@ -244,7 +244,7 @@ func TestLifecycleDates(t *testing.T) {
 	r := newRig(t)
 	r.put("doc", strings.Repeat("x", minTransitionSize))
 	store := func(rule string) { // as an earlier release did
-		r.mounted(vfs.Op{Kind: vfs.OpXattr, Path: "/box", To: bucketXattr, Data: []byte(`{"life":[` + rule + `]}`)})
+		r.mounted(vfs.Op{Kind: vfs.OpXattr, Path: "/box", To: vfs.BucketXattr, Data: []byte(`{"life":[` + rule + `]}`)})
 		r.door.Expire(t.Context())
 	}
 	for _, text := range []string{"1970-08-23T22:55:01Z", "1970-08-23T00:00:00Z", "2020-01-01T12:00:00Z", "2020-01-01T00:00:00.5Z"} {

@@ -295,11 +295,7 @@ func (m *importer) remove(q *request) error {
 		return err
 	}
 	q.r.Header.Del("X-Amz-Bypass-Governance-Retention")
-	h := http.Header{"If-Match": {o.ETag()}}
-	if !o.Record.Folder {
-		h.Set("X-Amz-If-Match-Last-Modified-Time", httpTime(o.Attr.Mtime))
-	}
-	_, err = q.authorizeAndDelete(q.key, m.Version.ID, !o.Record.Folder, h)
+	_, err = q.authorizeAndDelete(q.key, m.Version.ID, !o.Record.Folder, ifUnchanged(o))
 	return err
 }
 

@@ -21,45 +21,43 @@ type listPage struct {
 	prefix, delimiter string
 	after             string // exclusive start
 	max               int
-	escaped           bool // URL-encode the keys
+	escaped           bool // URL-encode the keys, because XML cannot represent some characters
 	owners            bool
 	metadata          bool // MinIO's extension: each key has its metadata and tags
 
 	contents  []byte  // XML of the keys
 	buffer    *[]byte // backs contents; from Door.xmlBuffers
-	prefixes  []string
+	prefixes  []commonPrefix
 	count     int
 	last      string // the last key or prefix
 	truncated bool
 }
 
-func (q *request) newListPage() (*listPage, error) {
-	l := &listPage{prefix: q.query.Get("prefix"), delimiter: q.query.Get("delimiter"), max: maxKeys}
-	if text := q.query.Get("max-keys"); q.query.Has("max-keys") && text != "" {
-		n, err := strconv.Atoi(text)
-		if err != nil || n < 0 {
-			return nil, apiErrorf("InvalidArgument", "Argument max-keys must be an integer between 0 and 2147483647: %q", text)
-		}
-		l.max = min(n, maxKeys)
+// newListPage parses the common parameters of a listing. limit names the one with the page size.
+func (q *request) newListPage(limit string) (*listPage, error) {
+	n, err := parseCount(q.query.Get, limit, maxKeys)
+	encoding := q.query.Get("encoding-type")
+	if err == nil && encoding != "" && encoding != "url" {
+		err = apiErrorf("InvalidArgument", "Invalid Encoding Method specified in Request: %q", encoding)
 	}
-	l.metadata = q.query.Get("metadata") == "true"
-	l.buffer = q.xmlBuffers.Get().(*[]byte)
-	l.contents = (*l.buffer)[:0]
-	var err error
-	l.escaped, err = q.wantsEscaped()
-	return l, err
+	buffer := q.xmlBuffers.Get().(*[]byte)
+	return &listPage{
+		prefix: q.query.Get("prefix"), delimiter: q.query.Get("delimiter"), max: min(n, maxKeys),
+		escaped: encoding == "url", metadata: q.query.Get("metadata") == "true", buffer: buffer, contents: (*buffer)[:0],
+	}, err
 }
 
-// wantsEscaped reports whether the client wants URL-encoded keys. XML cannot represent some characters.
-func (q *request) wantsEscaped() (bool, error) {
-	switch text := q.query.Get("encoding-type"); text {
-	case "":
-		return false, nil
-	case "url":
-		return true, nil
-	default:
-		return false, apiErrorf("InvalidArgument", "Invalid Encoding Method specified in Request: %q", text)
+// parseCount parses an optional parameter or header with a non-negative integer.
+func parseCount(get func(string) string, name string, fallback int) (int, error) {
+	text := get(name)
+	if text == "" {
+		return fallback, nil
 	}
+	n, err := strconv.Atoi(text)
+	if err != nil || n < 0 {
+		return 0, apiErrorf("InvalidArgument", "Argument %s must be an integer between 0 and 2147483647: %q", name, text)
+	}
+	return n, nil
 }
 
 func (l *listPage) encodeKey(key string) string {
@@ -96,7 +94,7 @@ func (l *listPage) fill(w *keyspace.Iterator, add func(e *keyspace.Entry) (int, 
 		}
 		if i := strings.Index(e.Key[len(l.prefix):], l.delimiter); l.delimiter != "" && i >= 0 {
 			l.last = e.Key[:len(l.prefix)+i+len(l.delimiter)]
-			l.prefixes = append(l.prefixes, l.encodeKey(l.last))
+			l.prefixes = append(l.prefixes, commonPrefix{l.encodeKey(l.last)})
 			l.count++
 			w.Skip(l.last)
 			continue
@@ -164,16 +162,8 @@ type rawXML struct {
 
 type commonPrefix struct{ Prefix string }
 
-func prefixesOf(list []string) []commonPrefix {
-	out := make([]commonPrefix, len(list))
-	for i, p := range list {
-		out[i].Prefix = p
-	}
-	return out
-}
-
 func (q *request) listV1() error {
-	l, err := q.newListPage()
+	l, err := q.newListPage("max-keys")
 	if err != nil {
 		return err
 	}
@@ -195,7 +185,7 @@ func (q *request) listV1() error {
 		CommonPrefixes []commonPrefix
 	}
 	out.Name, out.Prefix, out.Marker, out.Delimiter = q.b.name, l.encodeKey(l.prefix), l.encodeKey(l.after), l.encodeKey(l.delimiter)
-	out.MaxKeys, out.EncodingType, out.IsTruncated, out.CommonPrefixes = l.max, q.query.Get("encoding-type"), l.truncated, prefixesOf(l.prefixes)
+	out.MaxKeys, out.EncodingType, out.IsTruncated, out.CommonPrefixes = l.max, q.query.Get("encoding-type"), l.truncated, l.prefixes
 	if l.truncated && l.delimiter != "" {
 		out.NextMarker = l.encodeKey(l.last)
 	}
@@ -206,7 +196,7 @@ func (q *request) listV2() error {
 	if q.query.Get("list-type") != "2" {
 		return apiErrorf("InvalidArgument", "Invalid List Type specified in Request")
 	}
-	l, err := q.newListPage()
+	l, err := q.newListPage("max-keys")
 	if err != nil {
 		return err
 	}
@@ -244,7 +234,7 @@ func (q *request) listV2() error {
 	if q.query.Has("continuation-token") {
 		out.ContinuationToken = &token
 	}
-	out.EncodingType, out.IsTruncated, out.CommonPrefixes = q.query.Get("encoding-type"), l.truncated, prefixesOf(l.prefixes)
+	out.EncodingType, out.IsTruncated, out.CommonPrefixes = q.query.Get("encoding-type"), l.truncated, l.prefixes
 	if l.truncated {
 		out.NextContinuationToken = base64.RawURLEncoding.EncodeToString([]byte(l.last))
 	}

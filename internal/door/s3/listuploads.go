@@ -5,7 +5,6 @@ import (
 	"encoding/xml"
 	"net/http"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/strakefs/strake/internal/vfs/objectmeta"
@@ -17,13 +16,10 @@ func (q *request) listParts() error {
 	if err != nil {
 		return err
 	}
-	after, limit := 0, maxKeys
-	for name, n := range map[string]*int{"part-number-marker": &after, "max-parts": &limit} {
-		if text := q.query.Get(name); text != "" {
-			if *n, err = strconv.Atoi(text); err != nil || *n < 0 {
-				return apiErrorf("InvalidArgument", "Argument %s must be an integer between 0 and 2147483647", name)
-			}
-		}
+	after, errAfter := parseCount(q.query.Get, "part-number-marker", 0)
+	limit, errLimit := parseCount(q.query.Get, "max-parts", maxKeys)
+	if err := cmp.Or(errAfter, errLimit); err != nil {
+		return err
 	}
 	limit = min(limit, maxKeys)
 	list, err := q.storedParts(u, after)
@@ -102,14 +98,8 @@ func (q *request) listUploads() error {
 	if err != nil {
 		return err
 	}
-	l := &listPage{prefix: q.query.Get("prefix"), delimiter: q.query.Get("delimiter"), max: maxKeys}
-	if text := q.query.Get("max-uploads"); text != "" {
-		if l.max, err = strconv.Atoi(text); err != nil || l.max < 0 {
-			return apiErrorf("InvalidArgument", "Argument max-uploads must be an integer between 0 and 2147483647")
-		}
-		l.max = min(l.max, maxKeys)
-	}
-	if l.escaped, err = q.wantsEscaped(); err != nil {
+	l, err := q.newListPage("max-uploads")
+	if err != nil {
 		return err
 	}
 	type uploadXML struct {

@@ -10,7 +10,7 @@ import (
 
 // listVersions implements ListObjectVersions. It lists each key's versions newest first.
 func (q *request) listVersions() error {
-	l, err := q.newListPage()
+	l, err := q.newListPage("max-keys")
 	if err != nil {
 		return err
 	}
@@ -41,10 +41,10 @@ func (q *request) listVersions() error {
 	}
 	out.Name, out.Prefix, out.KeyMarker, out.VersionIDMarker = q.b.name, l.encodeKey(l.prefix), l.encodeKey(l.after), v.marker
 	out.MaxKeys, out.Delimiter, out.EncodingType = l.max, l.encodeKey(l.delimiter), q.query.Get("encoding-type")
-	out.IsTruncated, out.CommonPrefixes = l.truncated, prefixesOf(l.prefixes)
+	out.IsTruncated, out.CommonPrefixes = l.truncated, l.prefixes
 	if l.truncated {
 		out.NextKeyMarker = l.encodeKey(l.last)
-		if len(l.prefixes) == 0 || l.encodeKey(l.last) != l.prefixes[len(l.prefixes)-1] {
+		if len(l.prefixes) == 0 || l.encodeKey(l.last) != l.prefixes[len(l.prefixes)-1].Prefix {
 			out.NextVersionIDMarker = v.nextMarker
 		}
 	}

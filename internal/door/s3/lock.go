@@ -197,32 +197,41 @@ func (q *request) putRetention() error {
 	if err := q.readXML(&in); err != nil {
 		return err
 	}
+	bypass := q.mayBypass(q.key)
+	return q.changeRetention(bypass, func(old policy.Retained) (r policy.Retained, err error) {
+		if in.Mode != "" || in.Until != "" {
+			if in.Mode != "GOVERNANCE" && in.Mode != "COMPLIANCE" || in.Until == "" {
+				return r, apiErrorf("MalformedXML", "The XML you provided was not well-formed or did not validate against our published schema: give Mode, GOVERNANCE or COMPLIANCE, and RetainUntilDate")
+			}
+			r, err = q.parseRetention(in.Mode, in.Until)
+		}
+		if err == nil && old.Mode == policy.Governance && old.Timed(q.o.Clock.Now()) && r.Mode != old.Mode && !bypass {
+			err = apiErrorf("AccessDenied", "The object is under governance retention: changing its mode needs x-amz-bypass-governance-retention")
+		}
+		r.Hold = old.Hold
+		return r, err
+	})
+}
+
+// changeRetention durably updates the retention of the requested version, and replies. It holds a lock so that a new
+// date and a legal hold cannot undo each other.
+func (q *request) changeRetention(bypass bool, change func(old policy.Retained) (policy.Retained, error)) error {
 	done, err := q.locks.LockContext(q.ctx, "lock/"+q.b.name+"/"+q.key)
 	if err != nil {
 		return err
 	}
 	defer done()
-	o, old, err := q.findWithRetention()
+	o, r, err := q.findWithRetention()
+	if err == nil {
+		r, err = change(r)
+	}
+	if err == nil {
+		err = q.o.Retain(q.ctx, q.b.volume, o.Attr.Ino, r, bypass)
+	}
+	if err == nil {
+		err = q.syncBucket()
+	}
 	if err != nil {
-		return err
-	}
-	r := policy.Retained{}
-	if in.Mode != "" || in.Until != "" {
-		if in.Mode != "GOVERNANCE" && in.Mode != "COMPLIANCE" || in.Until == "" {
-			return apiErrorf("MalformedXML", "The XML you provided was not well-formed or did not validate against our published schema: give Mode, GOVERNANCE or COMPLIANCE, and RetainUntilDate")
-		}
-		if r, err = q.parseRetention(in.Mode, in.Until); err != nil {
-			return err
-		}
-	}
-	if old.Mode == policy.Governance && old.Timed(q.o.Clock.Now()) && r.Mode != old.Mode && !q.mayBypass(o.Key) {
-		return apiErrorf("AccessDenied", "The object is under governance retention: changing its mode needs x-amz-bypass-governance-retention")
-	}
-	r.Hold = old.Hold
-	if err := q.o.Retain(q.ctx, q.b.volume, o.Attr.Ino, r, q.mayBypass(o.Key)); err != nil {
-		return err
-	}
-	if err := q.syncBucket(); err != nil {
 		return err
 	}
 	return q.replyEmpty(http.StatusOK)
@@ -267,21 +276,8 @@ func (q *request) putLegalHold() error {
 	if in.Status != "ON" && in.Status != "OFF" {
 		return apiErrorf("MalformedXML", "The XML you provided was not well-formed or did not validate against our published schema: Status is ON or OFF")
 	}
-	done, err := q.locks.LockContext(q.ctx, "lock/"+q.b.name+"/"+q.key) // a new date and a hold must not undo each other
-	if err != nil {
-		return err
-	}
-	defer done()
-	o, r, err := q.findWithRetention()
-	if err != nil {
-		return err
-	}
-	r.Hold = in.Status == "ON"
-	if err := q.o.Retain(q.ctx, q.b.volume, o.Attr.Ino, r, false); err != nil {
-		return err
-	}
-	if err := q.syncBucket(); err != nil {
-		return err
-	}
-	return q.replyEmpty(http.StatusOK)
+	return q.changeRetention(false, func(r policy.Retained) (policy.Retained, error) {
+		r.Hold = in.Status == "ON"
+		return r, nil
+	})
 }

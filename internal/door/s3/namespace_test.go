@@ -262,7 +262,7 @@ func TestHistoryIsReadOnly(t *testing.T) {
 			d.rename(old, "out"), d.rename("d/k", old), d.rename("d/"+vfs.VersionsName, "out"), d.mkdir(vfs.VersionsName),
 			d.batch(vfs.Op{Kind: vfs.OpRemove, Path: inBox(old)}), d.batch(vfs.Op{Kind: vfs.OpLink, Path: inBox(old), To: "/link"}),
 			r.local.Setxattr(ctx, d.c, d.ino(old), vfs.ObjectXattr, []byte(`1 {"deleted":true}`), 0),
-			r.local.Removexattr(ctx, d.c, d.ino(""), bucketXattr), d.batch(vfs.Op{Kind: vfs.OpXattr, Path: "/box", To: bucketXattr}),
+			r.local.Removexattr(ctx, d.c, d.ino(""), vfs.BucketXattr), d.batch(vfs.Op{Kind: vfs.OpXattr, Path: "/box", To: vfs.BucketXattr}),
 			r.local.Rename(ctx, d.c, fsapi.RootIno, "box", fsapi.RootIno, ".box", 0),
 		} {
 			if err == nil || fsapi.KindOf(err) != fsapi.NotPermitted {
@@ -275,7 +275,7 @@ func TestHistoryIsReadOnly(t *testing.T) {
 	r.has("d/k", "- two one")
 
 	admin := otherDoor{t, r.local, &fsapi.Cred{Door: fsapi.ParseDoor("rest")}}
-	must(t, r.local.Removexattr(ctx, admin.c, admin.ino(""), bucketXattr))
+	must(t, r.local.Removexattr(ctx, admin.c, admin.ino(""), vfs.BucketXattr))
 	must(t, admin.remove(""))
 }
 

@@ -91,7 +91,7 @@ func TestOwnerEnforced(t *testing.T) {
 
 	// An earlier release ignores the public ACLs, and keeps only the fields that it knows.
 	must(t, r.ownership(types.ObjectOwnershipBucketOwnerEnforced))
-	text, err := r.fs.Getxattr(ctx, fsapi.Root, r.bucketDir(), bucketXattr)
+	text, err := r.fs.Getxattr(ctx, fsapi.Root, r.bucketDir(), vfs.BucketXattr)
 	must(t, err)
 	var earlier struct {
 		Owner  string             `json:"owner"`
@@ -104,7 +104,7 @@ func TestOwnerEnforced(t *testing.T) {
 	}
 	text, err = json.Marshal(earlier)
 	must(t, err)
-	r.mounted(vfs.Op{Kind: vfs.OpXattr, Path: "/box", To: bucketXattr, Data: text})
+	r.mounted(vfs.Op{Kind: vfs.OpXattr, Path: "/box", To: vfs.BucketXattr, Data: text})
 	counts(false)
 }
 

@@ -42,17 +42,9 @@ func (q *request) deletePublicBlock() error {
 	return q.replyEmpty(http.StatusNoContent)
 }
 
-// publicBlock returns the effective public access block. b may be nil.
-func (b *bucket) publicBlock() access.PublicBlock {
-	if b == nil {
-		return access.PublicBlock{}
-	}
-	return b.settings.Block()
-}
-
 // mayGrant rejects a public ACL if the bucket blocks those.
 func (q *request) mayGrant(list []objectmeta.Grant) error {
-	if q.b.publicBlock().BlockACLs && slices.ContainsFunc(list, objectmeta.Grant.Public) {
+	if q.b.settings.Block().BlockACLs && slices.ContainsFunc(list, objectmeta.Grant.Public) {
 		return apiErrorf("AccessDenied", "The bucket blocks public access control lists")
 	}
 	return nil

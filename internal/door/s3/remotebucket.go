@@ -8,15 +8,12 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// SettingsXattr is the extended attribute that holds the bucket settings of a directory.
-const SettingsXattr = bucketXattr
-
 // RemoteBucket describes a bucket in another metadata group. There may be thousands of them, mostly idle, so
 // ListBuckets and the lifecycle scan use this summary and do not open them.
 type RemoteBucket struct {
 	Name     string
 	Created  time.Time
-	Settings []byte // the value of SettingsXattr; may be empty
+	Settings []byte // the value of vfs.BucketXattr; may be empty
 }
 
 // unopened returns a bucket that has settings and access rules, but no file system.
@@ -61,7 +58,7 @@ func (q *request) bucketForListing(name string, remote map[string]*RemoteBucket)
 }
 
 // UnmovableFeature names a bucket feature that works only in the first metadata group, or returns "" if the bucket uses
-// none. settings is the value of SettingsXattr and may be empty.
+// none. settings is the value of vfs.BucketXattr and may be empty.
 func UnmovableFeature(settings []byte) (string, error) {
 	b, err := (&RemoteBucket{Settings: settings}).unopened()
 	if err != nil {

@@ -18,7 +18,7 @@ func (q *request) getLocation() error {
 		XMLName xml.Name `xml:"http://s3.amazonaws.com/doc/2006-03-01/ LocationConstraint"`
 		Region  string   `xml:",chardata"`
 	}{Region: q.o.regionOf(&q.b.settings)}
-	if out.Region == "us-east-1" { // AWS reports it as empty
+	if out.Region == usEast1 { // AWS reports it as empty
 		out.Region = ""
 	}
 	return q.replyXML(http.StatusOK, out)
@@ -64,9 +64,7 @@ func (q *request) getPolicy() error {
 		return err
 	}
 	q.w.Header().Set("Content-Type", "application/json")
-	q.sent = true
-	_, err = q.w.Write(text)
-	return err
+	return q.writeBytes(text)
 }
 
 func (q *request) putPolicy() error {
@@ -82,7 +80,7 @@ func (q *request) putPolicy() error {
 	if err != nil {
 		return apiErrorf("MalformedPolicy", "%v", err)
 	}
-	if q.b.publicBlock().BlockPolicy && isPublic(policy, q.b.name) {
+	if q.b.settings.Block().BlockPolicy && isPublic(policy, q.b.name) {
 		return apiErrorf("AccessDenied", "The bucket blocks public policies")
 	}
 	err = q.o.Access.Revoke(q.ctx, func() error {

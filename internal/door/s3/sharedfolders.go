@@ -32,7 +32,7 @@ func (l *listPage) fillPrefixes(prefixes []string) {
 			l.truncated = l.max > 0
 			return
 		}
-		l.last, l.prefixes = prefix, append(l.prefixes, l.encodeKey(prefix))
+		l.last, l.prefixes = prefix, append(l.prefixes, commonPrefix{l.encodeKey(prefix)})
 		l.count++
 	}
 }

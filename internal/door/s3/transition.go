@@ -154,8 +154,8 @@ func (q *request) checkTransitions(rules []lifecycleRule) error {
 }
 
 // transitionCurrent moves the current version of a key if a rule is due.
-func (e *lifecyclePass) transitionCurrent(k *keyspace.Entry) error {
-	class := e.dueClass(k.Key, &k.Attr, &k.Record, k.Attr.Mtime, -1)
+func (e *lifecyclePass) transitionCurrent(k *keyspace.Object) error {
+	class := e.dueClass(k, k.Attr.Mtime, -1)
 	if class == "" || k.Record.Folder {
 		return nil
 	}
@@ -171,7 +171,7 @@ func (e *lifecyclePass) transitionCurrent(k *keyspace.Entry) error {
 
 // transitionNoncurrent moves a noncurrent version if a rule is due. See isExpired for newer and since.
 func (e *lifecyclePass) transitionNoncurrent(o *keyspace.Object, newer int, since time.Time) error {
-	if class := e.dueClass(o.Key, &o.Attr, &o.Record, since, newer); class != "" && newer >= 0 && !o.Record.Deleted {
+	if class := e.dueClass(o, since, newer); class != "" && newer >= 0 && !o.Record.Deleted {
 		return e.moveTo(o, class)
 	}
 	return nil
@@ -180,12 +180,12 @@ func (e *lifecyclePass) transitionNoncurrent(o *keyspace.Object, newer int, sinc
 // dueClass returns the coldest storage class that is due for an object, or "". Content moves to a tier only once, so
 // that data promoted by reads stays promoted. since is when the version was written or became noncurrent. newer counts
 // the newer noncurrent versions, and is -1 for the current one.
-func (e *lifecyclePass) dueClass(key string, a *fsapi.Attr, rec *objectmeta.Record, since time.Time, newer int) (class string) {
+func (e *lifecyclePass) dueClass(o *keyspace.Object, since time.Time, newer int) (class string) {
 	if since.IsZero() {
 		return ""
 	}
 	coldest := 0 // rank of the tier
-	if m := rec.Moved; m != nil && a.HasContent(m.Stamp) {
+	if m := o.Record.Moved; m != nil && o.Attr.HasContent(m.Stamp) {
 		coldest = fsapi.TierRank(m.Tier)
 	}
 	for i := range e.rules {
@@ -194,7 +194,7 @@ func (e *lifecyclePass) dueClass(key string, a *fsapi.Attr, rec *objectmeta.Reco
 		if newer >= 0 {
 			list = r.NoncurrentTransitions
 		}
-		if len(list) == 0 || !r.appliesTo(key, a, rec) {
+		if len(list) == 0 || !r.appliesTo(o.Key, &o.Attr, &o.Record) {
 			continue
 		}
 		for _, t := range list {
@@ -206,7 +206,7 @@ func (e *lifecyclePass) dueClass(key string, a *fsapi.Attr, rec *objectmeta.Reco
 				due = t.Date
 			}
 			rank := fsapi.TierRank(tierOf(t.Class))
-			if rank > coldest && !e.now.Before(due) && (newer < 0 || newer >= t.Keep) && e.isLargeEnough(r, t.Class, rec.SizeOf(a)) {
+			if rank > coldest && !e.now.Before(due) && (newer < 0 || newer >= t.Keep) && e.isLargeEnough(r, t.Class, o.Size()) {
 				class, coldest = t.Class, rank
 			}
 		}

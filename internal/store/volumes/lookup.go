@@ -8,7 +8,6 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/door/s3"
 	"github.com/strakefs/strake/internal/vfs"
 )
 
@@ -36,7 +35,7 @@ func (v *Volume) PathOf(ctx context.Context, ino fsapi.Ino) string {
 // cannot be read.
 func (vs *Table) BucketSettings(ctx context.Context, id fsapi.VolumeID) (settings []byte) {
 	err := vs.o.Meta.View(ctx, id, func(tx *meta.Tx) (err error) {
-		settings, err = tx.Xattr(fsapi.RootIno, s3.SettingsXattr)
+		settings, err = tx.Xattr(fsapi.RootIno, vfs.BucketXattr)
 		return err
 	})
 	if err != nil && !errors.Is(err, fsapi.NoAttr) {
