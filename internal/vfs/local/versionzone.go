@@ -23,7 +23,7 @@ import (
 //   - V3: history stays at its key. A removed or renamed directory leaves a "deleted directory" with the history, which
 //     only S3 sees. A new directory of the same name inherits it.
 //
-// Operations outside such buckets only check a cached zone. Those that the rules affect run as a batch.
+// Operations outside such buckets only check a cached zone.
 
 // versionedBucket holds the bucket settings that the rules need. It is immutable.
 type versionedBucket struct {
