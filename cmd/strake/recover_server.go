@@ -32,10 +32,6 @@ func (c *recoverCmd) Run(g *globals) error {
 	if err != nil {
 		return err
 	}
-	groups, err := agent.GroupsIn(cfg.Data.Dir, nil)
-	if err != nil {
-		return err
-	}
 	v := &verdict{g: g, bar: newProgress(g)}
 	defer v.bar.clear()
 	k, err := c.begin(g, cfg, v)
@@ -44,6 +40,10 @@ func (c *recoverCmd) Run(g *globals) error {
 	}
 	if c.DryRun {
 		return tryKit(g, k, v)
+	}
+	groups, err := agent.GroupsIn(cfg.Data.Dir, nil)
+	if err != nil {
+		return err
 	}
 	done, err := k.ResetPassword(g.ctx, groups)
 	if !done && err == nil {
