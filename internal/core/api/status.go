@@ -163,7 +163,8 @@ type Redundancy struct {
 	Paths int64 `json:"pending_paths,omitempty"`
 
 	State string `json:"state"`
-	// Stale means that a drive has just come or gone and the amounts do not reflect that yet.
+	// Stale means that a drive has just come or gone and the amounts do not reflect that yet, or that
+	// the record of a damaged segment cannot be read.
 	Stale    bool   `json:"behind,omitempty"`
 	Stored   Amount `json:"stored"`
 	Lost     Amount `json:"lost"`                  // cannot be read now

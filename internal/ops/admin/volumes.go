@@ -85,11 +85,11 @@ func (h *Volumes) describeVolume(ctx context.Context, rec meta.Volume) (api.Volu
 		return v, nil
 	}
 	err = h.meta.View(ctx, rec.ID, func(tx *meta.Tx) error {
-		v.Normalization = string(vfs.NormalizeNone)
+		// An unreadable form is left out: status lists the volumes, and must work on damaged metadata.
 		if form, err := tx.Xattr(fsapi.RootIno, vfs.NormalizationXattr); err == nil {
 			v.Normalization = string(form)
-		} else if !errors.Is(err, fsapi.NoAttr) {
-			return err
+		} else if errors.Is(err, fsapi.NoAttr) {
+			v.Normalization = string(vfs.NormalizeNone)
 		}
 		u, err := tx.Usage(fsapi.RootIno)
 		v.Bytes, v.Inodes = u.Bytes, u.Inodes

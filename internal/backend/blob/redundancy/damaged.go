@@ -42,7 +42,7 @@ func (t *Tally) withoutDamaged(ctx context.Context, s Summary) Summary {
 		delta.count(-1, p, at)
 		delta.count(1, &left, at)
 	})
-	s.Ready = err == nil // an incomplete list of damage would overstate the redundancy (D16)
+	s.Behind = s.Behind || err != nil // an incomplete list of damage would overstate the redundancy (D16)
 	for c, d := range delta.classes {
 		s.Classes[Class(c)] = s.Classes[Class(c)].plus(d)
 	}

@@ -54,10 +54,10 @@ const (
 
 // Summary is a copy of the counters.
 type Summary struct {
-	// Ready is set once the first count is complete. Until then the other fields are zero. It is also unset while
-	// the records of damaged segments cannot be read.
+	// Ready is set once the first count is complete. Until then the other fields are zero.
 	Ready bool
-	// Behind is set if a drive's status has changed and the counters predate that.
+	// Behind is set if a drive's status has changed and the counters predate that, or if the record of a damaged
+	// segment cannot be read. What the counters show as lost or reduced must still be reported.
 	Behind bool
 	// Seq is the newest batch that the counts depend on. Metadata without it may not know
 	// of a copy that is counted here.
@@ -250,7 +250,7 @@ func (t *Tally) Summary(ctx context.Context) (Summary, error) {
 // Wait blocks until the first count is complete. It returns errors of ctx and of the metadata.
 func (t *Tally) Wait(ctx context.Context) error {
 	for {
-		if _, err := t.Summary(ctx); err != nil || t.summary(false).Ready {
+		if s, err := t.Summary(ctx); err != nil || s.Ready {
 			return err
 		}
 	}

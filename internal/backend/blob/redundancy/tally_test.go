@@ -282,7 +282,7 @@ func TestUnverifiedIsNotLost(t *testing.T) {
 	want(t, y, "after it", 0, 0, 0, 200, 200, 200)
 }
 
-func TestUnreadableDamageIsNotReady(t *testing.T) {
+func TestUnreadableDamageIsBehind(t *testing.T) {
 	r := newRig(t, 1)
 	r.add(1, 1)
 	y := redundancy.New(redundancy.Options{Meta: r.meta, Drives: r.places, BadParts: func(context.Context, func(*meta.Placed, []fsapi.DriveID)) error {
@@ -291,7 +291,7 @@ func TestUnreadableDamageIsNotReady(t *testing.T) {
 	if err := y.Wait(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if s, err := y.Summary(t.Context()); err != nil || s.Ready {
-		t.Errorf("Ready is %v, error %v", s.Ready, err)
+	if s, err := y.Summary(t.Context()); err != nil || !s.Ready || !s.Behind {
+		t.Errorf("Ready is %v, Behind %v, error %v", s.Ready, s.Behind, err)
 	}
 }
