@@ -23,8 +23,8 @@ const (
 
 // driveSelector decides which drives receive the metadata. Guarded by Shipper.logMu.
 type driveSelector struct {
-	drives  func() []drive.Drive   // Options.Drives
-	unnamed func(drive.Drive) bool // Options.Unnamed
+	drives  func() []drive.Drive                      // Options.Drives
+	unnamed func(drive.Drive) (unnamed, certain bool) // Options.Unnamed
 	probes  map[fsapi.DriveID]probeResult
 }
 
@@ -46,21 +46,24 @@ func (s *driveSelector) hasCopy(ctx context.Context, d drive.Drive, current driv
 	return p.has
 }
 
-// selectDrives returns the drives that receive the metadata, and the set for which Options.Unnamed is true. An unnamed
+// selectDrives returns the drives that receive the metadata, and which are certainly unnamed (see Options). An unnamed
 // drive is selected only if it already has a copy or all drives are unnamed.
 func (s *driveSelector) selectDrives(ctx context.Context, current driveStates) (drives []drive.Drive, unnamed map[fsapi.DriveID]bool) {
 	all := s.drives()
+	if s.unnamed == nil {
+		return all, nil
+	}
 	unnamed = map[fsapi.DriveID]bool{}
 	for _, d := range all {
-		if s.unnamed != nil && s.unnamed(d) {
-			unnamed[d.Info().ID] = true
+		if is, certain := s.unnamed(d); is {
+			unnamed[d.Info().ID] = certain
 		}
 	}
 	if len(unnamed) == len(all) { // the metadata must be somewhere
 		return all, nil
 	}
 	for _, d := range all {
-		if !unnamed[d.Info().ID] || s.hasCopy(ctx, d, current) {
+		if _, is := unnamed[d.Info().ID]; !is || s.hasCopy(ctx, d, current) {
 			drives = append(drives, d)
 		}
 	}

@@ -65,8 +65,8 @@ type Options struct {
 	Capacity func(fsapi.DriveID) (drive.Capacity, bool)
 	// Unnamed reports whether no storage policy puts file data on a drive. The metadata contains small files, so such a
 	// drive gets no copy while another drive exists. An existing copy is kept current, without history. If nil, every
-	// drive gets a copy.
-	Unnamed func(drive.Drive) bool
+	// drive gets a copy. Unless the answer is certain, an existing copy also keeps its history.
+	Unnamed func(drive.Drive) (unnamed, certain bool)
 	// Transient returns the size of the short-lived metadata, that is, the journal. When it shrinks, the next
 	// checkpoint is due earlier because it will be smaller. It must be fast. May be nil.
 	Transient func() int64

@@ -136,8 +136,8 @@ func TestOutdatedCopyMakesRoomForTheCurrentOne(t *testing.T) {
 
 func TestUnnamedDrive(t *testing.T) {
 	w := newWorld(t, 2).fork(1)
-	bucket, named := w.drives[1], false
-	o := Options{CheckpointBytes: 6 << 10, Keep: time.Hour, Unnamed: func(d drive.Drive) bool { return d == drive.Drive(bucket) && !named }}
+	bucket, named, certain := w.drives[1], false, false
+	o := Options{CheckpointBytes: 6 << 10, Keep: time.Hour, Unnamed: func(d drive.Drive) (bool, bool) { return d == drive.Drive(bucket) && !named, certain }}
 	run := func() {
 		s := w.shipper(o)
 		for range 8 {
@@ -147,13 +147,20 @@ func TestUnnamedDrive(t *testing.T) {
 		s.Close()
 	}
 	run()
+	certain = true
+	run()
 	if list := bucket.names(Prefix); len(list) > 0 {
 		t.Fatalf("a drive that no policy names got %q", list)
 	}
 	named = true
 	run()
 	w.check(w.drives[1:], w.last())
-	named = false
+	named, certain = false, false
+	run()
+	if list := bucket.names(prefixCheckpoint); len(list) < 2 {
+		t.Fatalf("a drive that may hold data lost its history: %q", list)
+	}
+	certain = true
 	run()
 	w.check(w.drives[1:], w.last()) // a copy that exists never becomes stale
 	if list := bucket.names(prefixCheckpoint); len(list) != 1 {

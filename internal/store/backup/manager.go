@@ -172,19 +172,21 @@ func (b *Manager) salvageKeys(ctx context.Context, found []byte) error {
 }
 
 // unusedBucket implements checkpoint.Options.Unnamed: a bucket drive that holds no data,
-// on a tier that no policy names. In doubt a drive gets the metadata.
-func (b *Manager) unusedBucket(d drive.Drive) bool {
+// on a tier that no policy names. If the policies cannot be read, the drive gets the metadata. Until the data has
+// been counted, as after a start, the answer is uncertain.
+func (b *Manager) unusedBucket(d drive.Drive) (unused, certain bool) {
 	in := d.Info()
 	if b.o.Drives.Kind(in.ID) != drives.KindBucket {
-		return false
+		return false, true
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), drives.CapacityTimeout)
 	defer cancel()
-	if held, err := b.o.Tally.Summary(ctx); err == nil && held.Drives[in.ID].Parts.Segments > 0 {
-		return false
+	held, _ := b.o.Tally.Summary(ctx) // not Ready after an error
+	if held.Drives[in.ID].Parts.Segments > 0 {
+		return false, true
 	}
 	named, err := b.o.Meta.UsesTier(context.WithoutCancel(ctx), in.Tier)
-	return err == nil && !named
+	return err == nil && !named, held.Ready
 }
 
 // CopyAfterTool copies the metadata to the drives after an offline tool has found the store sound. The tool
