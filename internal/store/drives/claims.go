@@ -176,12 +176,12 @@ func (c *claims) knows(ctx context.Context, id fsapi.DriveID, found identity.Inc
 
 // takesAny reports whether a drive may be taken over from any copy of the store, because the metadata
 // was restored.
-func (c *claims) takesAny(ctx context.Context, id fsapi.DriveID) bool {
-	if rec, err := c.get(ctx, id); err == nil {
-		return rec.Any
+func (c *claims) takesAny(ctx context.Context, id fsapi.DriveID) (bool, error) {
+	rec, err := c.get(ctx, id)
+	if errors.Is(err, fsapi.NotExist) {
+		return c.restored(ctx)
 	}
-	restored, err := c.restored(ctx)
-	return err == nil && restored
+	return err == nil && rec.Any, err
 }
 
 // finishRestore ends the period after a restore. It records that unreachable drives are taken over when
@@ -263,7 +263,11 @@ func (t *Table) renewIncarnation(id fsapi.DriveID) {
 func (m *Manager) claiming(rec meta.DriveRecord, mine identity.Incarnation, takeOver bool) identity.Claiming {
 	return func(ctx context.Context, found identity.Owner) error {
 		c := m.claims
-		if err := m.Table.Guard.admit(ctx, rec, found, takeOver || c.takesAny(ctx, rec.ID)); err != nil {
+		restored, err := c.takesAny(ctx, rec.ID)
+		if err != nil {
+			return err
+		}
+		if err := m.Table.Guard.admit(ctx, rec, found, takeOver || restored); err != nil {
 			return err
 		}
 		c.mu.Lock()

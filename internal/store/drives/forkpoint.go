@@ -36,7 +36,11 @@ func (g *Guard) recordLoad(ctx context.Context, recs []meta.DriveRecord) error {
 	}
 	var missing []fsapi.DriveID
 	for _, d := range recs {
-		if r := g.ledger.Record(d.ID); r.Fork.Stamp == 0 && !r.Dismissed && !r.Preserved() && g.m.claims.takesAny(ctx, d.ID) {
+		unclaimed, err := g.m.claims.takesAny(ctx, d.ID)
+		if err != nil {
+			return err
+		}
+		if r := g.ledger.Record(d.ID); r.Fork.Stamp == 0 && !r.Dismissed && !r.Preserved() && unclaimed {
 			missing = append(missing, d.ID)
 		}
 	}

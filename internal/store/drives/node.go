@@ -116,9 +116,9 @@ func (m *Manager) openOnNode(ctx context.Context, rec meta.DriveRecord, owner *i
 	if m.Table.Guard.hold != nil || m.Table.Guard.Preserved(rec.ID) {
 		return remote.Inspect(o.Node, o.Info), nil
 	}
-	mine := takeOver || m.claims.takesAny(ctx, rec.ID)
+	restored, _ := m.claims.takesAny(ctx, rec.ID) // in doubt the fence holds
 	d, err := remote.Open(ctx, o)
-	if errors.Is(err, fsapi.Fenced) && mine {
+	if errors.Is(err, fsapi.Fenced) && (takeOver || restored) {
 		var seen fsapi.Fence
 		if seen, err = remote.HighestTerm(ctx, conn, rec.ID); err == nil {
 			err = ns.BeginTerm(ctx, seen)

@@ -60,8 +60,9 @@ func (g *Guard) Claimed() []drive.Drive {
 func (g *Guard) compareHistory(ctx context.Context, rec meta.DriveRecord, d drive.Drive, owner identity.Owner, m rollback.Mark, known bool) error {
 	last, r, key := g.ledger.Recovery(), g.ledger.Record(rec.ID), g.n.Keys.StoreKey()
 	lostVoters := g.o.Voter != nil && r.Fork.Stamp != 0 // 'cluster recover' keeps the lost leader's claims
-	if g.o.Shared || owner.Store != g.n.Owner().Store || known && !lostVoters && !g.m.claims.takesAny(ctx, rec.ID) {
-		return nil
+	restored, err := g.m.claims.takesAny(ctx, rec.ID)
+	if err != nil || g.o.Shared || owner.Store != g.n.Owner().Store || known && !lostVoters && !restored {
+		return err
 	}
 	usedLater := r.Age(m.For(g.store()), true) == rollback.Newer && !r.Dismissed
 	if last.Form == 0 { // earlier releases recorded only which drives a recovery missed

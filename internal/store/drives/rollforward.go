@@ -40,7 +40,8 @@ func (g *Guard) surveyAll(ctx context.Context, recs []meta.DriveRecord) []rollba
 	seen := make([]rollback.Sighting, len(recs))
 	var all sync.WaitGroup
 	for i, rec := range recs {
-		if WantedState(rec) == drive.Retired || g.Preserved(rec.ID) || g.m.claims.takesAny(ctx, rec.ID) {
+		restored, _ := g.m.claims.takesAny(ctx, rec.ID) // in doubt the drive is surveyed
+		if WantedState(rec) == drive.Retired || g.Preserved(rec.ID) || restored {
 			continue
 		}
 		all.Go(func() {
