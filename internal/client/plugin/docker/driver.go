@@ -178,7 +178,10 @@ func (d *Driver) Get(q *volume.GetRequest) (*volume.GetResponse, error) {
 		panic(http.ErrAbortHandler)
 	}
 	v := d.describe(mountinfo.Table("self"), p)
-	v.Status = map[string]any{"volume": p.volume, "path": p.path, "containers": len(d.users.of(p.name, 0))}
+	v.Status = map[string]any{"volume": p.volume, "path": p.path}
+	if n, err := d.users.count(p.name, 0); err == nil {
+		v.Status["containers"] = n
+	}
 	if u, err := d.catalog.c.Quota(ctx, p.volume, p.path); err == nil {
 		v.Status["used_bytes"], v.Status["quota_bytes"] = u.UsedBytes, u.Bytes
 	}
@@ -204,7 +207,11 @@ func (d *Driver) Remove(q *volume.RemoveRequest) error {
 	if err != nil {
 		return err
 	}
-	if n := d.inUse(q.Name, starting); n > 0 {
+	n, err := d.inUse(q.Name, starting)
+	if err != nil {
+		return err
+	}
+	if n > 0 {
 		return fsapi.Errorf(fsapi.Busy, "volume %s is in use by %d container(s) of this machine: remove them first", q.Name, n)
 	}
 	if err := d.unmount(ctx, q.Name); err != nil {
@@ -226,24 +233,28 @@ func (d *Driver) Remove(q *volume.RemoveRequest) error {
 
 // inUse counts the containers of this machine that have a volume, or for which it was mounted
 // within a time.
-func (d *Driver) inUse(name string, lately time.Duration) int {
+func (d *Driver) inUse(name string, lately time.Duration) (int, error) {
 	if !seesAll() { // then Docker is believed
-		return len(d.users.of(name, 0))
+		return d.users.count(name, 0)
 	}
-	n := len(d.users.of(name, lately))
+	n, err := d.users.count(name, lately)
 	if m, ok := mountinfo.At(mountinfo.Table("self"), filepath.Join(d.o.Mounts, name)); ok {
 		n = max(n, len(d.having(m)))
 	}
-	return n
+	return n, err
 }
 
 // tell tells other machines what this one uses.
 func (d *Driver) tell(ctx context.Context) (time.Time, error) {
 	d.telling.Lock()
 	defer d.telling.Unlock()
+	used, err := d.users.volumes()
+	if err != nil {
+		return time.Time{}, err
+	}
 	names := []string{}
 	table := mountinfo.Table("self")
-	for _, name := range d.users.volumes() {
+	for _, name := range used {
 		if d.mountpoint(table, name) != "" {
 			names = append(names, name)
 		}
@@ -303,7 +314,10 @@ func (d *Driver) Unmount(q *volume.UnmountRequest) error {
 
 // leave forgets a user of a volume, and with the last one ends the mount.
 func (d *Driver) leave(ctx context.Context, name, id string) error {
-	if err := d.users.remove(name, id); err != nil || len(d.users.of(name, 0)) > 0 {
+	if err := d.users.remove(name, id); err != nil {
+		return err
+	}
+	if n, err := d.users.count(name, 0); err != nil || n > 0 {
 		return err
 	}
 	return d.unmount(ctx, name)
@@ -314,7 +328,7 @@ func (d *Driver) Tend(ctx context.Context) {
 	told := time.Time{}
 	for {
 		d.mend(ctx)
-		if names := d.users.volumes(); time.Since(told) > renewal && len(names) > 0 {
+		if names, err := d.users.volumes(); err == nil && time.Since(told) > renewal && len(names) > 0 {
 			for _, name := range names {
 				d.prune(ctx, name)
 			}
@@ -332,7 +346,7 @@ func (d *Driver) Tend(ctx context.Context) {
 // was killed, too.
 func (d *Driver) prune(ctx context.Context, name string) {
 	defer d.locks.Lock(name)()
-	if d.inUse(name, gone) > 0 {
+	if n, err := d.inUse(name, gone); err != nil || n > 0 {
 		return
 	}
 	if err := d.unmount(ctx, name); err != nil {

@@ -69,30 +69,32 @@ func (u users) remove(volume, id string) error {
 
 func (u users) forget(volume string) error { return os.RemoveAll(filepath.Join(u.dir, volume)) }
 
-// of are the ids that use a volume. With within, only those that came so lately.
-func (u users) of(volume string, within time.Duration) (ids []string) {
-	list, _ := os.ReadDir(filepath.Join(u.dir, volume)) // none is nobody
+// count returns the number of a volume's users. Unless within is 0, it omits those known to be older than that.
+func (u users) count(volume string, within time.Duration) (n int, err error) {
+	list, err := os.ReadDir(filepath.Join(u.dir, volume))
+	if errors.Is(err, os.ErrNotExist) {
+		return 0, nil
+	}
 	for _, e := range list {
-		i, err := e.Info()
-		if err != nil || within > 0 && time.Since(i.ModTime()) > within {
-			continue
-		}
-		if id, err := url.QueryUnescape(e.Name()); err == nil {
-			ids = append(ids, strings.TrimPrefix(id, "id-"))
+		if i, err := e.Info(); err != nil || within == 0 || time.Since(i.ModTime()) <= within {
+			n++
 		}
 	}
-	return ids
+	return n, err
 }
 
-// volumes are those with users.
-func (u users) volumes() (names []string) {
-	list, _ := os.ReadDir(u.dir) // none is none
+// volumes returns the volumes that have users, or whose users cannot be read.
+func (u users) volumes() (names []string, err error) {
+	list, err := os.ReadDir(u.dir)
+	if errors.Is(err, os.ErrNotExist) {
+		return nil, nil
+	}
 	for _, e := range list {
-		if len(u.of(e.Name(), 0)) > 0 {
+		if n, err := u.count(e.Name(), 0); err != nil || n > 0 {
 			names = append(names, e.Name())
 		}
 	}
-	return names
+	return names, err
 }
 
 // machinesDir is the directory in catalog.dir with a file of each machine that uses volumes.
