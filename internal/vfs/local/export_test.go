@@ -2,3 +2,6 @@ package local
 
 // Gathered is how many bytes were copied to lie side by side for blob.
 func (fs *FS) Gathered() int64 { return fs.writeback.pages.copied.Load() }
+
+// ResumeAndExpire runs the janitor's pass over the trash.
+func (fs *FS) ResumeAndExpire() { fs.trashRestorer.resumeAndExpire(fs) }

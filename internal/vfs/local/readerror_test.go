@@ -2,12 +2,15 @@ package local_test
 
 import (
 	"context"
+	"fmt"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/kv/mem"
 	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/core/clock/clocktest"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
 	"github.com/strakefs/strake/internal/vfs/local"
@@ -63,6 +66,48 @@ func TestTrashReportsReadErrors(t *testing.T) {
 				}
 				return err
 			}))
+		}
+	}
+}
+
+func TestUnreadablePlanSuspendsExpiry(t *testing.T) {
+	c := new(clocktest.Skewed)
+	r := newRig(t, rigOptions{options: func(o *local.Options) { o.Clock = c }, policy: withTrash})
+	_, err := r.fs.Mknod(r.ctx, fsapi.Root, fsapi.RootIno, "d", vfs.NewNode{Type: fsapi.TypeDirectory, Mode: 0o755})
+	r.ok(err)
+	r.rmr("d")
+	plan := fmt.Sprintf("undelete/%d/2", r.vol.ID)
+	r.ok(r.meta.PutSetting(r.ctx, plan, []byte("{")))
+	c.Advance(2 * time.Hour)
+	r.fs.ResumeAndExpire()
+	if left, _, err := r.fs.Trash(r.ctx, 0); err != nil || len(left) != 1 {
+		t.Errorf("%d entries are left, %v", len(left), err)
+	}
+}
+
+// Whichever read fails, the retry of a completed restore does not bring back an earlier deletion.
+func TestRetriedUndeleteRestoresNothingElse(t *testing.T) {
+	for n, failed := int64(1), true; failed; n++ {
+		base, err := mem.Open(mem.Options{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		e := &flakyEngine{Engine: base}
+		r := newRig(t, rigOptions{engine: e, options: idle, policy: withTrash})
+		dir := vfs.NewNode{Type: fsapi.TypeDirectory, Mode: 0o755}
+		top, err := r.fs.Mknod(r.ctx, fsapi.Root, fsapi.RootIno, "d", dir)
+		r.ok(err)
+		_, err = r.fs.Mknod(r.ctx, fsapi.Root, top.Ino, "earlier", dir)
+		r.ok(err)
+		r.rmr("d/earlier")
+		plan := map[string]any{"top": top.Ino, "from": []byte("/d"), "path": []byte("/d"), "ended": time.Now()}
+		r.ok(r.meta.PutSettingJSON(r.ctx, fmt.Sprintf("undelete/%d/%d", r.vol.ID, top.Ino), plan))
+		r.ok(r.fs.Close(r.ctx))
+		r.open(idle) // with an empty inode cache
+		e.left.Store(n)
+		done, err := r.fs.Undelete(r.ctx, fsapi.Root, local.Undelete{Path: "/d"})
+		if failed = e.left.Swap(0) <= 0; done.Entries != 0 || err != nil && !failed {
+			t.Errorf("with read %d failing: %+v, %v", n, done, err)
 		}
 	}
 }

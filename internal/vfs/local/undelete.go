@@ -130,7 +130,10 @@ func (u *trashRestorer) resumeAndExpire(fs *FS) {
 		return
 	}
 	defer u.mu.Unlock()
-	plans := u.resumePlansLocked(fs)
+	plans, complete := u.resumePlansLocked(fs)
+	if !complete { // any entry may belong to an unfinished restore
+		return
+	}
 	if _, err := fs.reclaimer.expireTrash(fs.ctx, fs.now(), plans); err != nil {
 		fs.o.Log.Warn("the trash could not be expired; retrying", "err", err)
 	}
@@ -143,11 +146,11 @@ func (u *trashRestorer) resumePlans(fs *FS) {
 	u.resumePlansLocked(fs)
 }
 
-// resumePlansLocked returns the plans that could not be completed yet.
-func (u *trashRestorer) resumePlansLocked(fs *FS) (left []undeletePlan) {
+// resumePlansLocked returns the plans that could not be completed yet, and whether all plans could be read.
+func (u *trashRestorer) resumePlansLocked(fs *FS) (left []undeletePlan, complete bool) {
 	plans, err := u.loadPlans(fs)
-	if err != nil {
-		fs.o.Log.Warn("cannot read the record of an interrupted trash restore", "err", err)
+	if complete = err == nil; !complete {
+		fs.o.Log.Warn("cannot read the record of an interrupted trash restore; the trash does not expire meanwhile", "err", err)
 	}
 	for i := range plans {
 		p := &plans[i]
@@ -169,7 +172,7 @@ func (u *trashRestorer) resumePlansLocked(fs *FS) (left []undeletePlan) {
 			left = append(left, *p)
 		}
 	}
-	return left
+	return left, complete
 }
 
 // Undelete restores a file or a directory tree from the trash. It returns fsapi.Exist if the destination exists, and
@@ -221,6 +224,9 @@ func (u *trashRestorer) resumeMatching(ctx context.Context, fs *FS, q *Undelete)
 		}
 		if !p.Ended.IsZero() {
 			a, err := vfs.Walk(ctx, fs, fsapi.Root, string(p.Path), false)
+			if k := fsapi.KindOf(err); err != nil && k != fsapi.NotExist && k != fsapi.NotDir && k != fsapi.Stale && k != fsapi.Loop {
+				return Undeleted{}, true, err
+			}
 			if err != nil || a.Ino != p.Top { // it was deleted again
 				continue
 			}
