@@ -469,6 +469,7 @@ func (w *world) lean() error {
 			return fmt.Errorf("checkpoint when all is well: %w", err)
 		}
 	}
+	tables := g.engine.CheckpointTables()
 	st, err := g.bucket.Open(provider.Options{})
 	if err != nil {
 		return err
@@ -482,7 +483,6 @@ func (w *world) lean() error {
 		keys = append(keys, o.Key)
 		return nil
 	})
-	tables := g.engine.CheckpointTables()
 	w.say("the metadata's bucket has %v, of bytes %v; %d tables count", count, bytes, tables)
 	// A request that arrives later than garbage may stay makes an object of the journal
 	// again which was removed, and which only a process that comes later looks for.
