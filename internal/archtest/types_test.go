@@ -12,27 +12,32 @@ import (
 // maxMethods is how many methods a type may have without a reason, promoted ones included.
 const maxMethods = 60
 
-// largeTypes are those that have more, with the reason. The name is that of the type's
-// folder, a dot and its own.
-var largeTypes = map[string]string{
-	"internal/backend/meta.Tx":            "one language over one state: most of its methods touch the same few fields, and the others only call those",
-	"internal/backend/meta.Store":         "nearly every method is one transaction on one engine",
-	"internal/vfs/local.FS":               "it implements vfs.FS, and the administration of a volume, over one cache of inodes and one lock order",
-	"internal/vfs/local.writeback":        "write-back is one state machine under one lock order",
-	"internal/door/s3.request":            "one method for each S3 operation, and their helpers, over the state of one request",
-	"internal/backend/blob.Store":         "the whole data path: write, read, copy and repair",
-	"internal/backend/blob/upkeep.Upkeep": "it embeds ten components, each with its own state (components.go)",
-	"internal/backend/blob/upkeep.copyManager": "the only place that creates and removes copies",
-	"internal/vfs/vfstest.keepEnv":        "it embeds env",
-	"internal/vfs/vfstest.locker":         "it embeds env",
-	"internal/vfs/vfstest.snapEnv":        "it embeds env",
-	"internal/vfs/vfstest.watcher":        "it embeds env",
-	"internal/door/fuse.raw":              "the kernel's interface decides",
-	"internal/vfs/model.FS":               "it is all of vfs.FS, as simple as can be",
-	"internal/vfs/vfstest.env":            "the vocabulary of its tests",
-	"test/chaos.world":                    "the vocabulary of its scripts",
-	"test/history.world":                  "the vocabulary of its scripts",
-	"test/workload.Client":                "the vocabulary of its scripts",
+// exemption lets a type have up to limit methods. Lower the limit when the type shrinks; do not raise it.
+type exemption struct {
+	limit  int
+	reason string
+}
+
+// largeTypes are the types with more than maxMethods, by "folder.Name".
+var largeTypes = map[string]exemption{
+	"internal/backend/meta.Tx":                 {236, "one language over one state: most of its methods touch the same few fields, and the others only call those"},
+	"internal/backend/meta.Store":              {158, "nearly every method is one transaction on one engine"},
+	"internal/vfs/local.FS":                    {186, "it implements vfs.FS, and the administration of a volume, over one cache of inodes and one lock order"},
+	"internal/vfs/local.writeback":             {92, "write-back is one state machine under one lock order"},
+	"internal/door/s3.request":                 {198, "one method for each S3 operation, and their helpers, over the state of one request"},
+	"internal/backend/blob.Store":              {104, "the whole data path: write, read, copy and repair"},
+	"internal/backend/blob/upkeep.Upkeep":      {256, "it embeds ten components, each with its own state (components.go)"},
+	"internal/backend/blob/upkeep.copyManager": {68, "the only place that creates and removes copies"},
+	"internal/vfs/vfstest.keepEnv":             {69, "it embeds env"},
+	"internal/vfs/vfstest.locker":              {73, "it embeds env"},
+	"internal/vfs/vfstest.snapEnv":             {70, "it embeds env"},
+	"internal/vfs/vfstest.watcher":             {70, "it embeds env"},
+	"internal/door/fuse.raw":                   {95, "the kernel's interface decides"},
+	"internal/vfs/model.FS":                    {76, "it is all of vfs.FS, as simple as can be"},
+	"internal/vfs/vfstest.env":                 {68, "the vocabulary of its tests"},
+	"test/chaos.world":                         {118, "the vocabulary of its scripts"},
+	"test/history.world":                       {75, "the vocabulary of its scripts"},
+	"test/workload.Client":                     {70, "the vocabulary of its scripts"},
 }
 
 // typeSet is what the types of a tree declare, by "folder.Name". Test files are left out.
@@ -138,18 +143,17 @@ func methods(t *tree) map[string]int {
 	return n
 }
 
-// tooLarge says which types have more methods than maxMethods, and which reasons are of no
-// use any more.
-func tooLarge(t *tree, reasons map[string]string) (problems []string) {
+// tooLarge reports the types that exceed their limit, and the exemptions that are no longer needed.
+func tooLarge(t *tree, exempt map[string]exemption) (problems []string) {
 	all := methods(t)
 	for _, name := range sortedKeys(all) {
-		if all[name] > maxMethods && reasons[name] == "" {
-			problems = append(problems, fmt.Sprintf("%s has %d methods: look for two things in it, by the fields that they use", name, all[name]))
+		if limit := max(maxMethods, exempt[name].limit); all[name] > limit {
+			problems = append(problems, fmt.Sprintf("%s has %d methods, and may have %d: look for two things in it, by the fields that they use", name, all[name], limit))
 		}
 	}
-	for _, name := range sortedKeys(reasons) {
+	for _, name := range sortedKeys(exempt) {
 		if all[name] <= maxMethods {
-			problems = append(problems, fmt.Sprintf("%s has %d methods: take its reason out", name, all[name]))
+			problems = append(problems, fmt.Sprintf("%s has %d methods: remove its exemption", name, all[name]))
 		}
 	}
 	return problems
@@ -160,13 +164,14 @@ func TestMethods(t *testing.T) { report(t, tooLarge(whole(t), largeTypes)) }
 func TestMethodsRule(t *testing.T) {
 	large := func(name string) string {
 		text := "package a\n"
-		for i := range maxMethods + 1 {
+		for i := range maxMethods + 2 {
 			text += fmt.Sprintf("func (x *%s[T]) M%d() {}\n", name, i)
 		}
 		return text
 	}
-	tr := sample(t, "a/a.go", large("A"), "a/b.go", large("B"), "a/c.go", "package a\nfunc (c C) m() {}\n", "a/a_test.go", large("C"))
-	expect(t, tooLarge(tr, map[string]string{"a.B": "x", "a.C": "y"}), "a.A has 61 methods", "a.C has 1 methods: take its reason out")
+	tr := sample(t, "a/a.go", large("A"), "a/b.go", large("B"), "a/c.go", "package a\nfunc (c C) m() {}\n", "a/a_test.go", large("C"), "a/d.go", large("D"))
+	expect(t, tooLarge(tr, map[string]exemption{"a.B": {62, "x"}, "a.C": {62, "y"}, "a.D": {61, "z"}}),
+		"a.A has 62 methods, and may have 60", "a.D has 62 methods, and may have 61", "a.C has 1 methods: remove its exemption")
 }
 
 func TestPromotedMethodsCount(t *testing.T) {
