@@ -23,7 +23,7 @@ type replayBuffer struct {
 	wakeup chan struct{} // capacity 1; wakes run
 
 	mu        sync.Mutex
-	freed     sync.Cond
+	freed     chans.Broadcast         // guarded by mu
 	bytes     int64                   // reserved; guarded by mu
 	err       error                   // of the last background commit; guarded by mu
 	committed []message.CommittedFile // to report to the server; guarded by mu
@@ -64,11 +64,10 @@ const (
 func (k *replayBuffer) init(fs *FS) {
 	k.fs, k.wakeup = fs, make(chan struct{}, 1)
 	k.limit = int64(fs.o.Scale.Buffer(128<<20, 16<<20))
-	k.freed.L = &k.mu
 }
 
-// reserve waits for n bytes of space. While the buffer is full, it fails if commits fail or the server is unreachable
-// for Options.Timeout.
+// reserve waits for n bytes of space. While the buffer is full, it fails if commits fail, if the server is unreachable
+// for Options.Timeout, and as waitOrPoll does.
 func (k *replayBuffer) reserve(ctx context.Context, n int64) error {
 	p := deadlineOf(ctx, k.fs)
 	k.mu.Lock()
@@ -83,13 +82,13 @@ func (k *replayBuffer) reserve(ctx context.Context, n int64) error {
 			}
 		}
 		k.wake()
-		if p == nil {
-			k.freed.Wait()
-			continue
+		freed := k.freed.Next()
+		k.mu.Unlock()
+		err := k.fs.waitOrPoll(ctx, freed)
+		k.mu.Lock()
+		if err != nil {
+			return err
 		}
-		poll := time.AfterFunc(maxBackoff, k.freed.Broadcast)
-		k.freed.Wait()
-		poll.Stop()
 	}
 	k.bytes += n
 	k.fs.o.Memory.add(n)
@@ -113,7 +112,7 @@ func (k *replayBuffer) release(n int64) {
 	defer k.mu.Unlock()
 	k.bytes -= n
 	k.fs.o.Memory.add(-n)
-	k.freed.Broadcast()
+	k.freed.Notify()
 }
 
 // noteCommitted records that an inode's writes below a number will not be replayed.
@@ -127,7 +126,7 @@ func (k *replayBuffer) setCommitError(err error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.err = err
-	k.freed.Broadcast()
+	k.freed.Notify()
 }
 
 // run commits old writes, or all under memory pressure, until the FS is closed.
