@@ -2,7 +2,8 @@ package remote
 
 import (
 	"context"
-	"math/rand/v2"
+	"crypto/rand"
+	"encoding/binary"
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/drive"
@@ -14,6 +15,13 @@ import (
 type Permit struct {
 	Drive  fsapi.DriveID `json:"drive,string"`
 	Number uint64        `json:"number,string"` // random and unguessable
+}
+
+// newCapability returns an unguessable, nonzero number for a permit, ticket or handle.
+func newCapability() uint64 {
+	var b [8]byte
+	rand.Read(b[:])
+	return binary.BigEndian.Uint64(b[:]) | 1
 }
 
 // permitTTL is how long a permit allows new blobs. Open writers may continue.
@@ -49,7 +57,7 @@ func (l *Server) issuePermit(d *servedDrive, q *request) (*response, error) {
 			delete(l.permits, n)
 		}
 	}
-	a := &response{Open: rand.Uint64() | 1}
+	a := &response{Open: newCapability()}
 	l.permits[a.Open] = permitState{d, q.Term, now.Add(permitTTL)}
 	return a, nil
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"maps"
-	"math/rand/v2"
 	"slices"
 	"sync"
 	"time"
@@ -167,7 +166,7 @@ func (l *Server) attach(d *servedDrive, o Offer, q *request) (*response, error) 
 	if err != nil {
 		return nil, err
 	}
-	out := &response{Open: rand.Uint64() | 1}
+	out := &response{Open: newCapability()}
 	if out.Owner, err = l.ownerRecord(o); err != nil {
 		return nil, errors.Join(err, open.Close())
 	}

@@ -3,7 +3,6 @@ package remote
 import (
 	"context"
 	"maps"
-	"math/rand/v2"
 
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/drive/dir"
@@ -29,7 +28,7 @@ func (s *leaderConn) issueTicket(_ context.Context, open *dir.Drive, q *request,
 	if err != nil {
 		return nil, nil, err
 	}
-	a := &response{Ticket: rand.Uint64() | 1}
+	a := &response{Ticket: newCapability()}
 	s.l.mu.Lock()
 	defer s.l.mu.Unlock()
 	s.l.tickets[drive.Ticket{Drive: q.Drive, Number: a.Ticket}] = &ticketState{

@@ -3,7 +3,6 @@ package remote
 import (
 	"context"
 	"io"
-	"math/rand/v2"
 	"sync"
 
 	"github.com/strakefs/strake/internal/backend/drive"
@@ -29,7 +28,7 @@ func (ws *writerTable) add(w drive.Writer) (*response, error) {
 	if ws.all == nil {
 		ws.all = map[uint64]drive.Writer{}
 	}
-	id := rand.Uint64() | 1
+	id := newCapability()
 	ws.all[id] = w
 	return &response{Writer: id}, nil
 }
