@@ -1,6 +1,7 @@
 package local
 
 import (
+	"cmp"
 	"context"
 	"sort"
 	"strconv"
@@ -20,7 +21,7 @@ type extentCache struct {
 	generation  uint64 // counts clears, so that a lookup that raced with one is not cached
 	windows     []*extentWindow
 	nextVictim  int // the window to be replaced next
-	randomLimit int // extents to load for a random read; shrinks while the cache thrashes
+	randomLimit int // extents to load for a random read, or 0 for extentsPerWindow; shrinks while the cache thrashes
 }
 
 // extentWindow holds all stored extents of [off, end), sorted. It is immutable.
@@ -61,7 +62,7 @@ func (w *extentCache) add(x *extentWindow) {
 	}
 	w.windows[w.nextVictim] = x
 	if w.nextVictim = (w.nextVictim + 1) % maxExtentWindows; w.nextVictim == 0 {
-		w.randomLimit = max(w.randomLimit/2, 8)
+		w.randomLimit = max(cmp.Or(w.randomLimit, extentsPerWindow)/2, 8)
 	}
 }
 
@@ -81,9 +82,6 @@ func (fs *volume) extentsAt(ctx context.Context, n *node, off, limit int64, seq 
 		}
 		n.mu.Lock()
 		if n.extents.generation == generation {
-			if n.extents.randomLimit == 0 {
-				n.extents.randomLimit = extentsPerWindow
-			}
 			n.extents.add(w)
 		}
 		n.mu.Unlock()

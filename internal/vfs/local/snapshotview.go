@@ -321,7 +321,6 @@ func (f *snapshotFile) extentsAt(ctx context.Context, off, limit int64, seq bool
 			return nil, 0, err
 		}
 		w = newExtentWindow(off, exts, count)
-		f.extents.randomLimit = max(f.extents.randomLimit, extentsPerWindow)
 		f.extents.add(w)
 	}
 	end := min(w.end, limit)
