@@ -186,7 +186,7 @@ func (k *KitRecovery) sightAll(ctx context.Context, places []string, keys func(i
 		probes = append(probes, func() (a attempt) {
 			a.sighting, a.err = sight(ctx, k.kit.Store, where, try...)
 			if keysRefused(where, a.err) {
-				a.err = fsapi.Errorf(fsapi.KindOf(a.err), "%w; give the bucket's current keys with --access-key", a.err)
+				a.err = fsapi.Codef(fsapi.KindOf(a.err), fsapi.CodeBucketKeys, "%w; give the bucket's current keys with --access-key", a.err)
 			}
 			return a
 		})
