@@ -326,13 +326,13 @@ func TestSourceRefuses(t *testing.T) {
 	_, err := call[api.Volume](t.Context(), p.a, "POST", "/v1/admin/volumes/set", api.VolumeSet{Name: volume, Rename: &name})
 	p.ok(err)
 	promote := func(anyway bool) error {
-		_, err := call[api.ReplicaPromoted](t.Context(), p.b, "POST", "/v1/admin/replicas/promote", api.ReplicaPromote{Volume: volume, Anyway: anyway})
+		_, err := call[api.ReplicaPromoted](t.Context(), p.b, "POST", "/v1/admin/replicas/promote", api.ReplicaPromote{Volume: volume, Switch: anyway, Anyway: anyway})
 		return err
 	}
 	if err := promote(false); err == nil || !strings.Contains(err.Error(), "--anyway") {
 		t.Errorf("promoted beside a source that lives: %v", err)
 	}
-	p.ok(promote(true))
+	p.ok(promote(true)) // although the switchover fails
 }
 
 // TestSourceBreaksOff promotes a replica whose source ends a connection, as a cluster does whose home moves: that is no
@@ -345,6 +345,13 @@ func TestSourceBreaksOff(t *testing.T) {
 	if out, err := p.b.try(t.Context(), "replica", "promote", volume); err == nil || !strings.Contains(out, "--switch") {
 		t.Errorf("promoted beside a source that lives: %s", out)
 	}
+
+	// Anyway does not cancel a switchover that is possible.
+	p.put(p.a, "last", 1)
+	_, err := call[api.ReplicaPromoted](t.Context(), p.b, "POST", "/v1/admin/replicas/promote", api.ReplicaPromote{Volume: volume, Switch: true, Anyway: true})
+	p.ok(err)
+	p.same(p.look(p.a, ""), p.look(p.b, ""))
+	p.run(p.a, "replica", "promote", volume) // it fails unless the source is frozen
 }
 
 // TestSourceHasNewAddress tells a replica where its source is now.

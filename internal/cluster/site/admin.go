@@ -188,9 +188,12 @@ func (r *Replicas) promote(ctx context.Context, req api.ReplicaPromote) (out api
 		return out, r.unfreeze(ctx, v, &out)
 	}
 	s, _ := f.State()
-	if !s.Promoting {
+	if !s.Promoting && (req.Switch || !req.Anyway) {
 		if err := r.prepareSource(ctx, f, &s, &req); err != nil {
-			return out, err
+			if !req.Anyway || ctx.Err() != nil {
+				return out, err
+			}
+			r.o.Log.Warn("the switchover failed: the replica is promoted without the source's last changes", "volume", out.Volume, "err", err)
 		}
 	}
 	moment, err := f.Promote(ctx)
@@ -226,11 +229,8 @@ func (r *Replicas) unfreeze(ctx context.Context, v *volumes.Volume, out *api.Rep
 // prepareSource makes sure that the source takes no more writes before its replica is promoted.
 func (r *Replicas) prepareSource(ctx context.Context, f *replica.Follower, s *replica.State, req *api.ReplicaPromote) error {
 	src, err := r.dialSource(s)
-	if err != nil && !req.Anyway {
+	if err != nil {
 		return err
-	}
-	if req.Anyway {
-		return nil
 	}
 	err = r.probe(ctx, src)
 	switch {

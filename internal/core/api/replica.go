@@ -74,7 +74,7 @@ type VolumeReplicas struct {
 }
 
 // ReplicaPromote turns a replica into an independent volume. Switch first freezes the source and fetches its last
-// changes. Anyway skips that even though the source is reachable.
+// changes. Anyway promotes although the source is reachable or, with Switch, although that step has failed.
 type ReplicaPromote struct {
 	Volume string `json:"volume"`
 	Switch bool   `json:"switch,omitempty"`
