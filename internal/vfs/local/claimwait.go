@@ -238,14 +238,21 @@ func (conflict *claimConflict) merge(err error) error {
 	return nil
 }
 
-// checkClaims checks every inode that the transaction has changed, and recalls all conflicting delegations at once.
+// checkClaims checks every inode that the transaction has changed or truncated, and recalls all conflicting
+// delegations at once.
 func (m *mutation) checkClaims() error {
 	t := &m.fs.claims
 	if t.count.Load() == 0 || m.c.Call.Data.IsReplay() {
 		return nil
 	}
 	all := &claimConflict{}
-	for _, c := range m.events {
+	changes := slices.Clip(m.events)
+	for _, u := range m.uses {
+		if u.truncated { // the holder of a delegation may have changed the size
+			changes = append(changes, fsapi.Change{Kind: fsapi.ChangeContent, Ino: u.ino})
+		}
+	}
+	for _, c := range changes {
 		use := fileUse{changes: true}
 		if c.Kind == fsapi.ChangeContent {
 			use.access = vfs.OpenWrite

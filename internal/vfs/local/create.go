@@ -124,8 +124,9 @@ func (fs *FS) openChild(ctx context.Context, c *fsapi.Cred, d *node, name string
 func (fs *FS) create(ctx context.Context, c *fsapi.Cred, d *node, name string, nn vfs.NewNode, flags *vfs.OpenFlags) (fsapi.Attr, *file, error) {
 	m := fs.newMutation(ctx, c, vfs.OpMknod)
 	defer m.close()
-	if fs.readOnly() { // as in Linux, fsapi.Exist comes first
-		if n, _ := m.guessChild(d, name); n != nil {
+	// As in Linux, fsapi.Exist comes before a failure to write.
+	if _, cached := d.cachedEntry(name); cached || fs.readOnly() {
+		if n, _ := m.guessChild(d, name); n != nil && !hasDeletedDir(ctx, fs, c, d, name) {
 			return fsapi.Attr{}, nil, errExist(name)
 		}
 	}

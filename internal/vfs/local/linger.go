@@ -4,6 +4,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -34,33 +35,29 @@ type lingeringFile struct {
 	close func(*node)
 }
 
-// linger keeps a file open that is about to be replaced. closeNode is called when its time is up. REQUIRES n.ns, exclusively.
-func (fs *reclaimer) linger(n *node, closeNode func(*node)) {
-	if fs.o.Linger <= 0 || n.typ != fsapi.TypeRegular || fs.lingering.has(n.ino) {
-		return
-	}
-	n.mu.Lock()
-	last := n.in.Nlink == 1 && !n.gone
-	if last {
-		n.opens++
-	}
-	n.mu.Unlock()
-	if !last {
-		return
-	}
-	n.pin()
-	if fs.lingering.add(lingeringFile{n.ino, n, fs.now().Add(fs.o.Linger), closeNode}) {
-		fs.wakeReclaim()
-	}
+// lingers reports whether an inode lingers if it loses its last link.
+func (m *mutation) lingers(u *inodeUse) bool {
+	return u.replaced && !u.created && u.in.Type == fsapi.TypeRegular && m.fs.o.Linger > 0
 }
 
-// lingerInTrash is linger for a file that goes to the trash, and so need not be held open.
-func (fs *reclaimer) lingerInTrash(a *fsapi.Attr) {
-	if fs.o.Linger <= 0 || a.Type != fsapi.TypeRegular || a.Nlink != 1 {
-		return
-	}
-	if fs.lingering.add(lingeringFile{ino: a.Ino, until: fs.now().Add(fs.o.Linger)}) {
-		fs.wakeReclaim()
+// lingerReplaced queues the files that the transaction replaces, once it has passed its checks.
+func (m *mutation) lingerReplaced() {
+	r := &m.fs.reclaimer
+	for _, u := range m.uses {
+		if !m.lingers(u) || u.in.Nlink > 0 || r.lingering.has(u.ino) { // the transaction may run again
+			continue
+		}
+		e := lingeringFile{ino: u.ino, until: r.now().Add(r.o.Linger)}
+		if u.keep == meta.KeepOrphan {
+			e.n, e.close = u.n, m.fs.closeNode
+			u.n.pin()
+			u.n.mu.Lock()
+			u.n.opens++
+			u.n.mu.Unlock()
+		}
+		if r.lingering.add(e) {
+			r.wakeReclaim()
+		}
 	}
 }
 
@@ -68,9 +65,6 @@ func (fs *reclaimer) lingerInTrash(a *fsapi.Attr) {
 func (l *lingerQueue) add(e lingeringFile) (wake bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if _, ok := l.inos[e.ino]; ok && e.n == nil { // its transaction runs again
-		return false
-	}
 	if l.inos == nil {
 		l.inos = map[fsapi.Ino]*node{}
 	}

@@ -82,12 +82,15 @@ type inodeState struct {
 	in *meta.Inode // nil: not read
 
 	// As first read.
-	change uint64
-	parent fsapi.Ino
-	name   string
-	nlink  uint32
+	storedChange uint64 // in the snapshot of the transaction
+	change       uint64 // with the unflushed changes
+	parent       fsapi.Ino
+	name         string
+	nlink        uint32
 
 	created, attrsSet, atimeSet, overwritten bool
+	truncated                                bool      // even to the size that it had
+	replaced                                 bool      // another inode has taken one of its names
 	keep                                     meta.Keep // if it has lost its last link
 }
 
@@ -293,15 +296,18 @@ func (m *mutation) unlockNodes() {
 	}
 }
 
-// tryLock takes node.ns during the transaction. If it returns false, the transaction will be restarted.
+// tryLock takes node.ns during the transaction. If it returns false, the transaction will be restarted: it never tries
+// again, because the caller has gone on without the lock.
 func (u *inodeUse) tryLock() bool {
-	if u.want |= needLock; u.have&needLock == 0 && u.n != nil && u.n.ns.TryLock() {
+	if u.want&needLock == 0 && u.n != nil && u.n.ns.TryLock() {
 		u.have |= needLock
 	}
+	u.want |= needLock
 	return u.have&needLock != 0
 }
 
 // tryQuiesce quiesces a clean and idle file during the transaction. For any other, the transaction will be restarted.
+// That includes a file flushed since the snapshot: the engine detects no conflict if the transaction writes nothing.
 func (u *inodeUse) tryQuiesce(session fsapi.SessionID) {
 	n := u.n
 	if u.want |= needQuiesce; u.have&needQuiesce != 0 || n == nil || !n.io.TryLock() {
@@ -309,7 +315,7 @@ func (u *inodeUse) tryQuiesce(session fsapi.SessionID) {
 	}
 	if n.flushMu.TryLock() {
 		n.mu.RLock()
-		clean := !n.dirtyLocked() && !n.hasUncommittedDataLocked() && !n.ownedByOtherLocked(session) && n.in.Change <= u.change
+		clean := !n.dirtyLocked() && !n.hasUncommittedDataLocked() && !n.ownedByOtherLocked(session) && n.in.Change <= u.storedChange
 		n.mu.RUnlock()
 		if clean {
 			u.have |= needQuiesce | needFlush
@@ -345,6 +351,7 @@ func (m *mutation) transact(tx *meta.Tx, apply func(x *txOp) error) error {
 	if err := m.checkClaims(); err != nil || m.dryRun {
 		return cmp.Or(err, errRollback)
 	}
+	m.lingerReplaced()
 	m.logged = append(m.logged[:0], tx.Changes()...)
 	return nil
 }
@@ -355,7 +362,7 @@ func (m *mutation) checkNeeds(commits bool) (err error) {
 		if u.in == nil || u.created {
 			continue
 		}
-		if commits && (u.isChanged() || m.runs > maxOptimisticRuns && u.in.Nlink > 0) {
+		if commits && (u.isChanged() || u.truncated || m.runs > maxOptimisticRuns && u.in.Nlink > 0) {
 			if u.tryLock() && u.overwritten && !m.dryRun && u.n.hasStableReaders() {
 				u.want |= needClone
 			}

@@ -1,6 +1,7 @@
 package local_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -10,6 +11,7 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/kv/mem"
@@ -18,17 +20,39 @@ import (
 	"github.com/strakefs/strake/internal/vfs/local"
 )
 
-// txSpy is an engine that counts transactions, and can call a hook once between the run of one and its commit.
+// txSpy is an engine that counts transactions, and calls each hook once.
 type txSpy struct {
 	kv.Engine
-	runs, views  atomic.Int64
-	beforeCommit atomic.Pointer[func()]
+	runs, views   atomic.Int64
+	afterSnapshot atomic.Pointer[func()]
+	atMarker      atomic.Pointer[func()] // when the name "marker" is stored
+	beforeCommit  atomic.Pointer[func()]
+}
+
+type spiedTx struct {
+	kv.Tx
+	spy *txSpy
+}
+
+func (tx spiedTx) Put(key, value []byte) {
+	if bytes.HasSuffix(key, []byte("marker")) {
+		if hook := tx.spy.atMarker.Swap(nil); hook != nil {
+			(*hook)()
+		}
+	}
+	tx.Tx.Put(key, value)
 }
 
 func (e *txSpy) Update(ctx context.Context, o kv.UpdateOptions, fn func(kv.Tx) error) (kv.Seq, error) {
 	return e.Engine.Update(ctx, o, func(tx kv.Tx) error {
 		e.runs.Add(1)
-		err := fn(tx)
+		if hook := e.afterSnapshot.Swap(nil); hook != nil {
+			if err := tx.PeekScan([]byte{1}, []byte{0xf0}, func(_, _ []byte) (bool, error) { return false, nil }); err != nil {
+				return err
+			}
+			(*hook)()
+		}
+		err := fn(spiedTx{tx, e})
 		if hook := e.beforeCommit.Swap(nil); hook != nil {
 			(*hook)()
 		}
@@ -41,6 +65,15 @@ func (e *txSpy) View(ctx context.Context, fn func(kv.Reader) error) error {
 	return e.Engine.View(ctx, fn)
 }
 
+func newSpiedRig(t *testing.T) (*rig, *txSpy) {
+	e, err := mem.Open(mem.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	spy := &txSpy{Engine: e}
+	return newRig(t, rigOptions{engine: spy, options: idle}), spy
+}
+
 func (r *rig) tryBatch(ops ...vfs.Op) error {
 	_, err := r.fs.Batch(r.ctx, byRequest, ops)
 	return err
@@ -48,12 +81,7 @@ func (r *rig) tryBatch(ops ...vfs.Op) error {
 
 func TestBatchLeavesTheRestOfTheVolumeAlone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		e, err := mem.Open(mem.Options{})
-		if err != nil {
-			t.Fatal(err)
-		}
-		spy := &txSpy{Engine: e}
-		r := newRig(t, rigOptions{engine: spy, options: idle})
+		r, spy := newSpiedRig(t)
 		r.bucket("Enabled", local.Quota{})
 		r.upload("/b/f", "first")
 		f := r.createIn(r.quotaDir(fsapi.RootIno, "other", local.Quota{Bytes: 1 << 20}), "f", rw)
@@ -103,6 +131,105 @@ func TestBatchFlushesBeforeItChangesQuotas(t *testing.T) {
 			r.fails(fsapi.Quota, r.tryBatch(ops...))
 		})
 	}
+}
+
+// The snapshot still has the size 0, and the engine does not validate a transaction that writes nothing.
+func TestBatchTruncatesAFileThatIsFlushedMeanwhile(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, spy := newSpiedRig(t)
+		f := r.create("f")
+		defer f.Close()
+		r.write(f, []byte("dirty"), 0)
+		synctest.Wait()
+		spy.afterSnapshot.Store(new(func() { r.ok(f.Sync(r.ctx, false)) }))
+		r.batch(vfs.Op{Kind: vfs.OpSetattr, Path: "f", Set: vfs.SetAttr{Size: new(int64(0))}})
+		r.wants(f, nil)
+	})
+}
+
+// Only the holder of a write delegation knows the size.
+func TestBatchRecallsBeforeItTruncatesToTheSameSize(t *testing.T) {
+	r := newClaimRig(t, time.Hour)
+	r.ok(r.delegate(r.ino, vfs.LockWrite))
+	done := r.recalls(func() error {
+		return r.tryBatch(vfs.Op{Kind: vfs.OpSetattr, Path: "f", Set: vfs.SetAttr{Size: new(int64(len("old")))}})
+	})
+	f, err := r.fs.Open(r.ctx, &fsapi.Cred{Client: 1}, r.ino, rw)
+	r.ok(err)
+	r.write(f, []byte("new and longer"), 0)
+	r.ok(f.Close())
+	r.ok(r.delegate(r.ino, vfs.LockNone))
+	r.ok(<-done)
+	r.holdsText("/f", "new")
+}
+
+// The file is locked when the batch removes it, and free again before the batch ends.
+func TestOpenFileSurvivesAContendedRemoval(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, spy := newSpiedRig(t)
+		r.mkdir("/d")
+		r.upload("/d/f", "still needed")
+		f := r.createIn(r.path("/d").Ino, "f", rw)
+		defer f.Close()
+		synctest.Wait()
+
+		release, released := make(chan struct{}), make(chan error)
+		spy.beforeCommit.Store(new(func() { <-release }))
+		go func() { released <- r.fs.Removexattr(r.ctx, fsapi.Root, f.Ino(), "user.missing") }()
+		synctest.Wait()
+		spy.atMarker.Store(new(func() {
+			close(release)
+			r.fails(fsapi.NoAttr, <-released)
+		}))
+		r.batch(
+			vfs.Op{Kind: vfs.OpRename, Path: "d", To: "e"}, // so that the file is not locked in advance
+			vfs.Op{Kind: vfs.OpRemove, Path: "e/f"},
+			vfs.Op{Kind: vfs.OpMkdir, Path: "marker"},
+		)
+		time.Sleep(time.Hour) // for the janitor
+		r.wants(f, []byte("still needed"))
+	})
+}
+
+func TestCloseDuringUnlinkLeavesNoOrphan(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, spy := newSpiedRig(t)
+		f := r.create("f")
+		synctest.Wait()
+		spy.beforeCommit.Store(new(func() { r.ok(f.Close()) }))
+		r.ok(r.fs.Unlink(r.ctx, fsapi.Root, fsapi.RootIno, "f"))
+		time.Sleep(time.Minute)
+		if _, u, err := r.fs.Quota(r.ctx, fsapi.RootIno); err != nil || u.Inodes != 1 {
+			t.Errorf("only the root is left, and the usage is %+v, %v", u, err)
+		}
+	})
+}
+
+func TestRefusedBatchMakesNothingLinger(t *testing.T) {
+	r := newRig(t, rigOptions{options: func(o *local.Options) { o.Linger = time.Hour }})
+	r.upload("/f", "old")
+	r.upload("/g", "new")
+	ino := r.path("/f").Ino
+	r.fails(fsapi.NotExist, r.tryBatch(vfs.Op{Kind: vfs.OpRename, Path: "g", To: "f"}, vfs.Op{Kind: vfs.OpRemove, Path: "missing"}))
+	r.rm("/f")
+	_, err := r.fs.Open(r.ctx, fsapi.Root, ino, vfs.OpenRead|vfs.OpenReplaced)
+	r.fails(fsapi.Stale, err)
+}
+
+// Programs such as SQLite pass O_CREAT even if they only read.
+func TestCreateOpensAnExistingFileWhileWritesFail(t *testing.T) {
+	e, err := mem.Open(mem.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	failing := &countdownEngine{Engine: e}
+	failing.left.Store(1 << 30)
+	r := newRig(t, rigOptions{engine: failing, options: idle})
+	r.upload("/f", "text")
+	failing.left.Store(0)
+	f := r.createIn(fsapi.RootIno, "f", vfs.OpenRead)
+	defer f.Close()
+	r.wants(f, []byte("text"))
 }
 
 // Batches and single calls race on a few names, with evictions. Afterwards the caches must agree with the metadata.

@@ -105,6 +105,11 @@ func (m *mutation) installChanged(u *inodeUse, seq kv.Seq) {
 			}
 			return
 		}
+		if u.keep == meta.KeepOrphan && n.opens == 0 && !n.gone && !m.fs.reclaiming.Load() { // closed since chooseKeep
+			m.fs.writeback.markDeletedLocked(n)
+			m.fs.reclaimer.orphans.add(&m.fs.reclaimer, n.ino)
+			return
+		}
 	}
 	if u.atimeSet {
 		n.in.Atime, n.pending = in.Atime, n.pending&^fAtime

@@ -80,20 +80,15 @@ func (x *txOp) chooseKeep(name string, in *meta.Inode) (meta.Keep, error) {
 		return 0, err
 	}
 	fs, u := x.m.fs, x.m.use(in.Ino)
-	replaced := (x.op.Kind == vfs.OpRename || x.op.Kind == vfs.OpPut) && !x.m.dryRun
+	u.replaced = x.op.Kind == vfs.OpRename || x.op.Kind == vfs.OpPut
 	abandonedUpload := in.Type == fsapi.TypeRegular && strings.HasPrefix(name, fsapi.TempPrefix) && x.visibleAttr(in).Size == 0
 	u.keep = meta.KeepNone
 	switch {
 	case p.Trash > 0 && !abandonedUpload:
-		if u.keep = meta.KeepTrash; replaced {
-			fs.reclaimer.lingerInTrash(&in.Attr)
-		}
+		u.keep = meta.KeepTrash
 	case !u.created && u.tryLock(): // now nobody can open it
-		if replaced {
-			fs.reclaimer.linger(u.n, fs.closeNode)
-		}
 		u.n.mu.RLock()
-		if u.n.opens > 0 || fs.reclaiming.Load() { // in the grace period, a session may still reopen it
+		if u.n.opens > 0 || x.m.lingers(u) || fs.reclaiming.Load() { // in the grace period, a session may still reopen it
 			u.keep = meta.KeepOrphan
 		}
 		u.n.mu.RUnlock()

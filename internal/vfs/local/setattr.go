@@ -273,6 +273,7 @@ func permittedMode(c *fsapi.Cred, mode, gid uint32) uint32 {
 
 // truncate sets the size of a quiesced file. Like truncate(2), it leaves the times alone if the size stays.
 func (x *txOp) truncate(in *meta.Inode, size int64) error {
+	x.m.use(in.Ino).truncated = true
 	mode, change := in.Mode, in.Change
 	err := dropPrivileges(x.tx, x.c, in)
 	if err == nil && (in.Mode != mode || in.Change != change) {

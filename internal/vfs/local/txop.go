@@ -34,12 +34,13 @@ func (x *txOp) trackInode(in *meta.Inode) *meta.Inode {
 	if u.n == nil {
 		u.n = x.m.fs.names.nodes.pinCached(in.Ino)
 	}
+	stored := in.Change
 	if u.n != nil {
 		u.n.mu.RLock()
 		in.Change = max(in.Change, u.n.in.Change)
 		u.n.mu.RUnlock()
 	}
-	u.inodeState = inodeState{in: in, change: in.Change, parent: in.Parent, name: in.Name, nlink: in.Nlink}
+	u.inodeState = inodeState{in: in, storedChange: stored, change: in.Change, parent: in.Parent, name: in.Name, nlink: in.Nlink}
 	return in
 }
 
