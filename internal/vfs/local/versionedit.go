@@ -130,7 +130,7 @@ func (v *versionTx) applyEdits(k objectKey, f keyFile, edits []objectmeta.Edit) 
 			at.in, err = v.cur.lookupRaw(history, e.Name)
 		}
 		if err == nil {
-			err = v.permitEdit(e, at, history, f.dir)
+			err = v.permitEdit(e, at, k.dir, f.dir)
 		}
 		if err == nil {
 			err = v.applyEdit(e, at, history, f)
@@ -144,17 +144,18 @@ func (v *versionTx) applyEdits(k objectKey, f keyFile, edits []objectmeta.Edit) 
 }
 
 // permitEdit checks the file modes for an edit of the entry at. Other doors have been checked for their own operation.
-func (v *versionTx) permitEdit(e objectmeta.Edit, at keyFile, history, keyDir *meta.Inode) error {
+// A change of history needs write permission on its folder: its own mode is a copy, which a later chmod does not reach.
+func (v *versionTx) permitEdit(e objectmeta.Edit, at keyFile, folder, keyDir *meta.Inode) error {
 	switch x := v.cur; {
 	case v.role != fsapi.RoleVersionOwner:
-	case e.Action == objectmeta.Remove:
+	case e.Action == objectmeta.Remove && !e.Noncurrent:
 		return x.mayDelete(at.dir, at.in)
-	case e.Action == objectmeta.Retire:
-		return cmp.Or(x.mayDelete(at.dir, at.in), x.checkAccess(history, mayWrite|mayExec))
+	case e.Action == objectmeta.Remove, e.Action == objectmeta.Retire:
+		return cmp.Or(x.mayDelete(at.dir, at.in), x.checkAccess(folder, mayWrite|mayExec))
 	case e.Action == objectmeta.Promote:
 		return x.checkAccess(keyDir, mayWrite|mayExec)
 	case e.Action == objectmeta.StoreMarker:
-		return x.checkAccess(history, mayWrite|mayExec)
+		return x.checkAccess(folder, mayWrite|mayExec)
 	}
 	return nil
 }

@@ -200,12 +200,28 @@ func (b *Bucket) EachVersion(ctx context.Context, key string, current *Object, f
 	})
 }
 
-// Versions returns all versions of a key, newest first.
+// Versions returns all versions of a key, newest first. If the current one is replaced meanwhile, its successors are
+// omitted: they would appear to be older than it.
 func (b *Bucket) Versions(ctx context.Context, key string) (all []*Object, err error) {
-	current, err := b.Find(ctx, key)
-	if err == nil || IsMissing(err) {
-		err = b.EachVersion(ctx, key, current, func(o *Object) bool { all = append(all, o); return true })
+	current, err := b.findIdentified(ctx, key)
+	if err != nil {
+		return nil, err
 	}
+	if current == nil {
+		err = b.EachVersion(ctx, key, nil, func(o *Object) bool { all = append(all, o); return true })
+		return all, err
+	}
+	all = []*Object{current}
+	err = b.withHistory(ctx, &current.Location, func(h objectmeta.History) error {
+		return h.Each(false, func(v *objectmeta.Version) bool {
+			if v.ID != current.ID {
+				all = append(all, b.noncurrentObject(&current.Location, v))
+			} else if !current.Record.Folder { // which never enters history
+				all = all[:1]
+			}
+			return true
+		})
+	})
 	return all, err
 }
 

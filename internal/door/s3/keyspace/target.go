@@ -50,7 +50,7 @@ func (b *Bucket) resolveOnce(ctx context.Context, key string) (*Target, error) {
 			return nil, err
 		case at.Type == fsapi.TypeRegular:
 			t.convertToDir(dirPath, at.Ino)
-			t.createDirs(b.Path, i+1)
+			t.createDirs(b.Path, i) // from i, whose name may be hashed
 			return t, nil
 		case at.Type != fsapi.TypeDirectory:
 			return nil, errorf("InvalidArgument", "%s is a symbolic link or a special file, which no key leads through", dirPath)

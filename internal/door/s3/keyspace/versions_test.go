@@ -33,6 +33,15 @@ type server struct {
 	vfs.FS
 	t   *testing.T
 	old bool
+
+	beforeOpenDir func()
+}
+
+func (s *server) OpenDir(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) (vfs.Dir, error) {
+	if s.beforeOpenDir != nil {
+		s.beforeOpenDir()
+	}
+	return s.FS.OpenDir(ctx, c, ino)
 }
 
 func (s *server) Batch(ctx context.Context, c *fsapi.Cred, ops []vfs.Op) ([]fsapi.Attr, error) {
@@ -249,4 +258,44 @@ func TestEmptyHistoryIsRemoved(t *testing.T) {
 		}
 	}
 	r.expectKeys()
+}
+
+// History keeps the mode that its folder had when it was created.
+func TestReadOnlyFolderProtectsHistory(t *testing.T) {
+	r := newRig(t)
+	chmod := func(mode uint32) {
+		_, err := r.Batch(t.Context(), r.Server, []vfs.Op{{Kind: vfs.OpSetattr, Path: "/box", Set: vfs.SetAttr{Mode: &mode}}})
+		must(t, err)
+	}
+	chmod(0o777)
+	old, marker := r.add("k", 1), r.add("k", 0)
+	chmod(0o755)
+	r.User = &fsapi.Cred{Uid: 7, Gid: 7, Door: r.Server.Door}
+	_, errMark := r.write(r.resolve("k"), 0, false)
+	if err := r.remove("k", old.id); !errors.Is(err, fsapi.Access) || !errors.Is(errMark, fsapi.Access) {
+		t.Errorf("deleting a version: %v; adding a marker: %v", err, errMark)
+	}
+	r.expect("k", marker, old)
+}
+
+// A lifecycle rule ages a version from the time of the one listed before it, so a newer one there would expire at once.
+func TestVersionsWhileReplaced(t *testing.T) {
+	for n := range 2 {
+		r := newRig(t)
+		old, current := r.add("k", 1), r.add("k", 2)
+		r.beforeOpenDir = func() {
+			if n--; n == -1 {
+				r.add("k", 3)
+				r.add("k", 0)
+			}
+		}
+		r.expect("k", current, old)
+	}
+}
+
+func TestLongKeyBecomesPrefix(t *testing.T) {
+	r, long := newRig(t), strings.Repeat("l", 300)
+	r.add(long, 1)
+	r.add(long+"/k", 1)
+	r.expectKeys(long, long+"/k")
 }
