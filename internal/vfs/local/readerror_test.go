@@ -83,6 +83,14 @@ func TestUnreadablePlanSuspendsExpiry(t *testing.T) {
 	if left, _, err := r.fs.Trash(r.ctx, 0); err != nil || len(left) != 1 {
 		t.Errorf("%d entries are left, %v", len(left), err)
 	}
+	if _, err := r.fs.Undelete(r.ctx, fsapi.Root, local.Undelete{Path: "/other"}); fsapi.KindOf(err) != fsapi.NotExist {
+		t.Errorf("another restore: %v", err)
+	}
+	c.Advance(31 * 24 * time.Hour)
+	r.fs.ResumeAndExpire()
+	if left, _, err := r.fs.Trash(r.ctx, 0); err != nil || len(left) != 0 {
+		t.Errorf("%d entries are left after a month, %v", len(left), err)
+	}
 }
 
 // Whichever read fails, the retry of a completed restore does not bring back an earlier deletion.

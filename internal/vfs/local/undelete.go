@@ -71,9 +71,15 @@ type undeletePlan struct {
 // completedPlanTTL is how long a completed plan is kept to answer a retried request.
 const completedPlanTTL = time.Hour
 
+// lostPlanTTL is how long the entries that a malformed plan may have covered stay in the trash, for a new restore.
+const lostPlanTTL = 30 * 24 * time.Hour
+
+// isLost reports whether p stands in for a malformed plan. It restores nothing, and covers all earlier deletions.
+func (p *undeletePlan) isLost() bool { return !p.Ended.IsZero() && len(p.Path) == 0 }
+
 func (p *undeletePlan) covers(e *TrashEntry) bool {
 	at := e.Deleted.UnixNano()
-	return p.Ended.IsZero() && p.Since <= at && at <= p.Until
+	return p.Since <= at && at <= p.Until
 }
 
 func (p *undeletePlan) cred() *fsapi.Cred { return &fsapi.Cred{Door: fsapi.ParseDoor(p.Door)} }
@@ -110,18 +116,25 @@ func (u *trashRestorer) deletePlan(ctx context.Context, fs *FS, p *undeletePlan)
 	return fs.o.Meta.DeleteSetting(ctx, u.planKey(fs, p.Top))
 }
 
+// loadPlans returns the stored plans, after replacing malformed ones: see isLost.
 func (u *trashRestorer) loadPlans(fs *FS) (list []undeletePlan, err error) {
-	var bad error
+	lost := map[string]undeletePlan{}
 	err = fs.o.Meta.Settings(fs.ctx, u.planPrefix(fs), func(name string, value []byte) bool {
 		var p undeletePlan
 		if e := json.Unmarshal(value, &p); e != nil {
-			bad = fsapi.Wrap(fsapi.Corrupt, e, "setting "+name)
-			return false
+			top, _ := strconv.ParseUint(strings.TrimPrefix(name, u.planPrefix(fs)), 10, 64) // only needed to delete it
+			p = undeletePlan{Top: fsapi.Ino(top), Until: fs.now().UnixNano(), Ended: fs.now()}
+			lost[name] = p
+			fs.o.Log.Error("the record of an interrupted trash restore is corrupt; repeat the restore before the trash expires",
+				"ino", top, "until", p.Ended.Add(lostPlanTTL), "err", e)
 		}
 		list = append(list, p)
 		return true
 	})
-	return list, cmp.Or(err, bad)
+	for name, p := range lost {
+		err = cmp.Or(err, fs.o.Meta.PutSettingJSON(fs.ctx, name, p))
+	}
+	return list, err
 }
 
 // resumeAndExpire completes interrupted restores and expires the trash. It does nothing while a restore is running.
@@ -155,7 +168,9 @@ func (u *trashRestorer) resumePlansLocked(fs *FS) (left []undeletePlan, complete
 	for i := range plans {
 		p := &plans[i]
 		if !p.Ended.IsZero() {
-			if fs.now().Sub(p.Ended) > completedPlanTTL {
+			if age := fs.now().Sub(p.Ended); p.isLost() && age <= lostPlanTTL {
+				left = append(left, *p)
+			} else if age > completedPlanTTL {
 				_ = u.deletePlan(fs.ctx, fs, p) // retried on the janitor's next pass
 			}
 			continue
@@ -219,7 +234,7 @@ func (u *trashRestorer) resumeMatching(ctx context.Context, fs *FS, q *Undelete)
 	}
 	for i := range plans {
 		p := &plans[i]
-		if !p.matches(q) {
+		if p.isLost() || !p.matches(q) {
 			continue
 		}
 		if !p.Ended.IsZero() {
