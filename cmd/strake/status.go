@@ -266,7 +266,7 @@ func redundancyLines(r *api.Redundancy) []string {
 		}
 	}
 	if r.Stale {
-		line += " (a drive was added or lost: recounting)"
+		line += " (may be out of date: recounting after a drive change, or a metadata record is unreadable)"
 	}
 	lines := []string{line}
 	if len(r.Failures) > 0 {

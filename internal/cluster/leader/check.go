@@ -80,7 +80,8 @@ func (a *Admin) check(ctx context.Context, _ api.Empty) (out api.ClusterCheck, e
 		found = append(found, p)
 	}
 	if sum.Behind {
-		found = append(found, problem.New("counting", problem.Warning, "", "a drive came or went, and the copies are being counted again").WithAdvice("Run the check again in a moment."))
+		found = append(found, problem.New("counting", problem.Warning, "", "the count of copies may be out of date: a drive came or went, or a metadata record is unreadable").
+			WithAdvice("Run the check again in a moment. If this remains, the metadata may be damaged."))
 	}
 	slices.SortStableFunc(found, func(x, y problem.Problem) int {
 		switch {
