@@ -41,8 +41,9 @@ func childMain() {
 	if err := isolate(r.Root, r.Program, r.S3Program); err != nil {
 		log.Fatal(err)
 	}
-	w := &world{program: r.Program, s3Program: r.S3Program, root: r.Root}
-	w.doors, w.userMount = newDoors(w), &mount{w: w, name: "user-mount", remote: true, byUser: true}
+	w := &world{program: r.Program, s3Program: r.S3Program, root: r.Root, volume: &volume{volumeName: mainVolume}}
+	w.volumes = map[string]*volume{mainVolume: w.volume}
+	w.doors, w.userMount = newDoors(w, w.volume), &mount{w: w, volume: mainVolume, name: "user-mount", remote: true, byUser: true}
 	steps := generate(w, r)
 	if r.Story != "" {
 		st, err := parseStory(r.Story)
@@ -82,6 +83,7 @@ func play(w *world, steps iter.Seq[step], r request) outcome {
 			fmt.Fprintf(os.Stderr, "%6d ms  %s\n", time.Since(began).Milliseconds(), s)
 		}
 		took = append(took, s)
+		w.played++
 		if err != nil {
 			v := &violation{check: s.op + " failed"}
 			errors.As(err, &v)

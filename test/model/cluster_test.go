@@ -116,7 +116,7 @@ func awaitVoters(w *world) {
 				return err
 			}
 		}
-		return nil
+		return groupsReady(w)
 	})
 }
 

@@ -6,6 +6,9 @@
 // steps ask the status what would survive, destroy that, and read everything back. Others
 // destroy more than that: the store is recovered, gets the lost content again, and goes on.
 //
+// Steps run one after the other, each in one volume. The steps named race-… have two clients
+// work at once, and those named dirty-… change a file before its write-back.
+//
 // A seed generates a story. A step that does not apply in the state it meets is skipped, so
 // every part of a story is a story, and a failing one shrinks by dropping lines.
 //

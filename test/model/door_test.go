@@ -20,21 +20,26 @@ type door interface {
 	read(p string) ([]byte, error)
 }
 
-func newDoors(w *world) map[string]door {
-	return map[string]door{
-		"mount1":  &mount{w: w, name: "mount1"},
-		"mount2":  &mount{w: w, name: "mount2"},
-		"remote1": &mount{w: w, name: "remote1", remote: true},
-		"remote2": &mount{w: w, name: "remote2", remote: true},
-		"rest":    restDoor{w},
-		"cli":     cliDoor{w},
-		"s3":      s3Door{w},
-		"webdav":  davDoor{w},
-		"nfs":     netDoor{netfs.NFS{Export: w.export("2049")}},
-		"nfs4":    newNFS4Door(w),
-		"9p":      newNinepDoor(w),
-		"nbd":     nbdDoor{w},
+// newDoors returns the clients of a volume. Use them only while it is the current one.
+func newDoors(w *world, v *volume) map[string]door {
+	root := v.prefix("/")
+	doors := map[string]door{
+		"rest":   restDoor{w},
+		"cli":    cliDoor{w},
+		"s3":     s3Door{w},
+		"webdav": davDoor{w},
+		"nfs":    netDoor{netfs.NFS{Export: w.export("2049", root)}, root},
+		"9p":     newNinepDoor(w, root),
 	}
+	mounts := []string{"mount1", "remote1"}
+	if v.volumeName == mainVolume {
+		doors["nfs4"], doors["nbd"] = newNFS4Door(w), nbdDoor{w}
+		mounts = append(mounts, "mount2", "remote2")
+	}
+	for _, name := range mounts {
+		doors[name] = &mount{w: w, volume: v.volumeName, name: name + v.prefix("-"), remote: strings.HasPrefix(name, "remote")}
+	}
+	return doors
 }
 
 type (
@@ -63,6 +68,20 @@ type (
 	copier interface{ copy(from, to string) error }
 	opener interface {
 		open(p string) (handle, error)
+	}
+	attributeReader interface {
+		attributes(p string) (attributes, error)
+	}
+	chmodder interface {
+		chmod(p string, mode uint32) error
+	}
+	// xattrSetter removes the attribute if value is empty.
+	xattrSetter interface {
+		setXattr(p, name, value string) error
+	}
+	symlinker  interface{ symlink(target, p string) error }
+	linkReader interface {
+		readlink(p string) (string, error)
 	}
 )
 

@@ -3,9 +3,11 @@
 package model
 
 import (
+	"errors"
 	"os"
 	"os/exec"
-	"slices"
+
+	"golang.org/x/sys/unix"
 )
 
 // extract copies the volume, or the snapshot s.name, out of the drives: with the kit if s.how says so, otherwise with the password or key file.
@@ -41,21 +43,13 @@ func extract(w *world, s step) error {
 func checkExtract(w *world, want tree, args []string) error {
 	out := localDir(w.root + "/extracted")
 	defer os.RemoveAll(string(out))
-	if err := run(exec.Command(w.program, append([]string{"extract", "-V", "main", "--to", string(out)}, args...)...)); err != nil {
+	if err := run(exec.Command(w.program, append([]string{"extract", "-V", mainVolume, "--to", string(out)}, args...)...)); err != nil {
 		return err
 	}
-	for _, dir := range topDirs {
-		got, err := out.list(dir)
-		if slices.Sort(got); err != nil || !slices.Equal(got, want.under(dir)) {
-			return violated("name", "extract writes %v in %s, want %v (%v)", got, dir, want.under(dir), err)
-		}
+	if err := compareListings(out, "extract", want); err != nil {
+		return err
 	}
-	for _, p := range sorted(want.files) {
-		if err := compare(out, "extract", p, want.files[p]); err != nil {
-			return err
-		}
-	}
-	return nil
+	return compareTree(out, "extract", "", want)
 }
 
 // localDir is a copy of the volume in a directory.
@@ -72,4 +66,19 @@ func (d localDir) list(dir string) ([]string, error) {
 		}
 		return list, err
 	})
+}
+
+func (d localDir) readlink(p string) (string, error) { return os.Readlink(string(d) + p) }
+
+func (d localDir) attributes(p string) (attributes, error) {
+	var st unix.Stat_t
+	err := unix.Stat(string(d)+p, &st)
+	a, value := attributes{mode: st.Mode & 0o7777}, make([]byte, 100)
+	for _, name := range xattrNames {
+		n, getErr := unix.Getxattr(string(d)+p, name, value)
+		if a = a.withXattr(name, string(value[:max(n, 0)])); !errors.Is(getErr, unix.ENODATA) {
+			err = errors.Join(err, getErr)
+		}
+	}
+	return a, err
 }

@@ -49,7 +49,9 @@ func runJob(w *world, kind string) error {
 	return nil
 }
 
-func evict(w *world, _ step) error { return post(w.front, "/v1/admin/evict", api.Evict{Path: "/"}) }
+func evict(w *world, _ step) error {
+	return post(w.front, "/v1/admin/evict", api.Evict{Volume: w.volumeName, Path: "/"})
+}
 
 func setPolicy(w *world, s step) error {
 	if s.path != "/" {
@@ -58,12 +60,12 @@ func setPolicy(w *world, s step) error {
 		}
 	}
 	w.policies[s.path] = s.name
-	return post(w.front, "/v1/admin/policy", api.PolicySet{Path: s.path, Policy: "copies=" + s.name})
+	return post(w.front, "/v1/admin/policy", api.PolicySet{Volume: w.volumeName, Path: s.path, Policy: "copies=" + s.name})
 }
 
 func setQuota(w *world, s step) error {
 	w.quota = s.size
-	return post(w.front, "/v1/admin/quota", api.QuotaSet{Path: quotaDir, Bytes: int64(s.size)})
+	return post(w.front, "/v1/admin/quota", api.QuotaSet{Volume: w.volumeName, Path: quotaDir, Bytes: int64(s.size)})
 }
 
 // setRetention leaves out versionsDir, where S3 may put a new version over a retained one.
@@ -94,7 +96,7 @@ func snapshot(w *world, s step) error {
 		return errSkip
 	}
 	w.snapshots[s.name] = w.clone()
-	if err := post(w.front, "/v1/admin/snapshots", api.SnapshotCreate{Name: s.name}); err != nil {
+	if err := post(w.front, "/v1/admin/snapshots", api.SnapshotCreate{Volume: w.volumeName, Name: s.name}); err != nil {
 		return err
 	}
 	for p, f := range w.snapshots[s.name].files {
@@ -112,7 +114,7 @@ func deleteSnapshot(w *world, s step) error {
 		return errSkip
 	}
 	delete(w.snapshots, s.name)
-	return post(w.front, "/v1/admin/snapshots/delete", api.SnapshotReq{Name: s.name})
+	return post(w.front, "/v1/admin/snapshots/delete", api.SnapshotReq{Volume: w.volumeName, Name: s.name})
 }
 
 func copyFromSnapshot(w *world, s step) error {
@@ -122,9 +124,9 @@ func copyFromSnapshot(w *world, s step) error {
 	}
 	return w.change(s, change{
 		do: func() error {
-			return post(w.front, "/v1/admin/snapshots/restore", api.SnapshotRestore{Name: s.name, Path: s.path, To: s.to})
+			return post(w.front, "/v1/admin/snapshots/restore", api.SnapshotRestore{Volume: w.volumeName, Name: s.name, Path: s.path, To: s.to})
 		},
-		apply:  func() { w.write(s.to, f.data, false) },
+		apply:  func() { w.writeCopy(s.to, f.data, f.attributes) },
 		target: s.to, adds: len(f.data), partial: true,
 	})
 }
@@ -141,7 +143,7 @@ func restoreSnapshot(w *world, s step) error {
 	before := w.tree
 	w.tree = old.clone()
 	clear(w.trash) // some of it has come out
-	if err := post(w.front, "/v1/admin/snapshots/restore", api.SnapshotRestore{Name: s.name}); err != nil {
+	if err := post(w.front, "/v1/admin/snapshots/restore", api.SnapshotRestore{Volume: w.volumeName, Name: s.name}); err != nil {
 		return err
 	}
 	if err := keepHistory(w, before); err != nil {
@@ -155,7 +157,7 @@ func restoreSnapshot(w *world, s step) error {
 
 func setTrash(w *world, s step) error {
 	w.trashOff = s.how == "off"
-	return post(w.front, "/v1/admin/policy", api.PolicySet{Path: "/", Policy: "trash=" + s.how})
+	return post(w.front, "/v1/admin/policy", api.PolicySet{Volume: w.volumeName, Path: "/", Policy: "trash=" + s.how})
 }
 
 func restoreTrash(w *world, s step) error {
@@ -165,7 +167,7 @@ func restoreTrash(w *world, s step) error {
 	}
 	return w.change(s, change{
 		do: func() error {
-			return post(w.front, "/v1/admin/trash/restore", api.TrashRestore{Ino: old.ino, To: s.to})
+			return post(w.front, "/v1/admin/trash/restore", api.TrashRestore{Volume: w.volumeName, Ino: old.ino, To: s.to})
 		},
 		apply: func() {
 			delete(w.trash, s.path)
@@ -177,12 +179,14 @@ func restoreTrash(w *world, s step) error {
 
 func emptyTrash(w *world, _ step) error {
 	clear(w.trash)
-	return post(w.front, "/v1/admin/trash/empty", api.TrashEmpty{})
+	return post(w.front, "/v1/admin/trash/empty", api.TrashEmpty{Volume: w.volumeName})
 }
 
 // syncAll makes the model's state durable as a program can, with fsync. Unlike a flush, that
 // leaves data in the journal, copies pending, and the drives' copies of the metadata behind.
-func syncAll(w *world) error {
+func syncAll(w *world) error { return w.inEachVolume(func() error { return syncVolume(w) }) }
+
+func syncVolume(w *world) error {
 	for _, p := range sorted(w.files) {
 		if f := w.files[p]; f.unsynced {
 			if err := w.doors["mount1"].(*mount).fsync(p); err != nil {

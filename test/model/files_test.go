@@ -35,6 +35,8 @@ type change struct {
 	adds   int
 	// partial says that a refusal by a quota may leave some of the change done.
 	partial bool
+	// overQuota says that the quota must refuse the change.
+	overQuota bool
 }
 
 // change makes a change, and has the door s.via look at its paths: before, which fills its
@@ -68,6 +70,8 @@ func (w *world) change(s step, c change) error {
 		if !isRetained(err) && (!charged || !isOverQuota(err)) {
 			return fmt.Errorf("refused, but not because of retention: %w", err)
 		}
+	case err == nil && c.overQuota:
+		return violated("quota", "%d bytes got into a quota of %d", c.adds, w.quota)
 	case err == nil:
 		c.apply()
 	case !isOverQuota(err):
@@ -107,6 +111,9 @@ func adopt(w *world, p string) error {
 	if isMissing(err) && w.files[p] == nil {
 		return nil
 	}
+	if w.files[p] == nil {
+		w.put(p, &file{}) // with any attributes
+	}
 	w.write(p, data, false)
 	return err
 }
@@ -114,9 +121,14 @@ func adopt(w *world, p string) error {
 // write changes the model's file in place, or makes it.
 func (w *world) write(p string, data []byte, sync bool) {
 	if w.files[p] == nil {
-		w.put(p, &file{})
+		w.put(p, &file{attributes: defaultAttributes()})
 	}
 	w.files[p].data, w.files[p].unsynced, w.files[p].writer = data, !sync, unknownWriter
+}
+
+// writeCopy adds a copied file to the model.
+func (w *world) writeCopy(p string, data []byte, a attributes) {
+	w.put(p, &file{attributes: a, data: data, unsynced: true})
 }
 
 // rewrite is write for a step that changes a file in place. One that changes nothing need not make a version.
@@ -143,7 +155,7 @@ func putData(w *world, s step, data []byte) error {
 		},
 		apply: func() {
 			w.supersede(s.door, s.path, false)
-			w.put(s.path, &file{data: data, writer: w.writerAt(s.door, s.path)})
+			w.put(s.path, &file{attributes: attributesAfterPut(s.door, w.files[s.path]), data: data, writer: w.writerAt(s.door, s.path)})
 		},
 		protected: []string{s.path}, target: s.path, adds: len(data),
 	})
@@ -218,6 +230,7 @@ func rename(w *world, s step) error {
 	if !w.ordinary(s.path) || w.files[s.to] == f || below(s.to, versionsDir) && len(w.names(f)) > 1 {
 		return errSkip
 	}
+	entersQuota := w.quota > 0 && below(s.to, quotaDir) && w.files[s.to] == nil && !f.charged && len(w.names(f)) == 1
 	return w.change(s, change{
 		do: func() error { return w.doors[s.door].(renamer).rename(s.path, s.to) },
 		apply: func() {
@@ -230,21 +243,8 @@ func rename(w *world, s step) error {
 			w.put(s.to, f)
 		},
 		protected: []string{s.path, s.to}, target: s.to, adds: len(f.data),
+		overQuota: entersQuota && len(f.data)-bytes.Count(f.data, []byte{0}) > w.quota, // zeros may be holes
 	})
-}
-
-// createAndRename moves a file whose data the server has not stored yet.
-func createAndRename(w *world, s step) error {
-	if w.files[s.path] != nil {
-		return errSkip
-	}
-	if err := create(w, step{door: s.door, path: s.path, size: s.size, salt: s.salt}); err != nil {
-		return err
-	}
-	if err := rename(w, step{door: s.door, path: s.path, to: s.to}); err != nil {
-		return err
-	}
-	return errors.Join(look(w, s.via, s.path, s.to), flush(w, s))
 }
 
 // link leaves out versionsDir: the model does not know versions that change through another name.
@@ -267,14 +267,14 @@ func copyFile(w *world, s step) error {
 	}
 	return w.change(s, change{
 		do:     func() error { return w.doors[s.door].(copier).copy(s.path, s.to) },
-		apply:  func() { w.write(s.to, f.data, false) },
+		apply:  func() { w.writeCopy(s.to, f.data, attributesOfCopy(s.door, f)) },
 		target: s.to, adds: len(f.data), partial: true,
 	})
 }
 
 // changeDir makes the directory s.to from s.path, with the files and policies of from.
 func changeDir(w *world, s step, do func() error, from tree, keep bool) error {
-	sources := w.under(s.path)
+	sources := append(w.under(s.path), w.symlinksUnder(s.path)...)
 	if s.path == "" || s.to == "" || len(sources) == 0 || len(w.under(s.to)) > 0 {
 		return errSkip
 	}
@@ -282,6 +282,7 @@ func changeDir(w *world, s step, do func() error, from tree, keep bool) error {
 		return err
 	}
 	maps.DeleteFunc(w.policies, func(p, _ string) bool { return below(p, s.to) })
+	maps.DeleteFunc(w.symlinks, func(p, _ string) bool { return below(p, s.to) })
 	paths := slices.Clone(sources)
 	for _, p := range sources {
 		paths = append(paths, s.to+strings.TrimPrefix(p, s.path))
@@ -299,8 +300,13 @@ func changeDir(w *world, s step, do func() error, from tree, keep bool) error {
 		return err
 	}
 	for i, p := range sources {
-		w.put(paths[len(sources)+i], from.files[p])
+		if to := paths[len(sources)+i]; isSymlink(p) {
+			w.symlinks[to] = from.symlinks[p]
+		} else {
+			w.put(to, from.files[p])
+		}
 		if !keep {
+			delete(w.symlinks, p)
 			delete(w.files, p)
 		}
 	}
@@ -325,17 +331,23 @@ func createDisk(w *world, _ step) error {
 	if w.files[diskPath] != nil {
 		return errSkip
 	}
-	w.write(diskPath, make([]byte, diskSize), false)
+	w.put(diskPath, &file{attributes: attributes{mode: 0o600}, data: make([]byte, diskSize), unsynced: true})
 	return post(w.front, "/v1/admin/devices", api.DeviceChange{Name: path.Base(diskPath), Size: diskSize})
 }
 
 // look compares what a door shows at some paths with the model. Without a door it does nothing.
 func look(w *world, via string, paths ...string) error {
 	for _, p := range paths {
-		if d := w.doors[via]; d != nil && d.reaches(p) {
-			if err := compare(d, via, p, w.files[p]); err != nil {
-				return err
-			}
+		var err error
+		switch d := w.doors[via]; {
+		case d == nil || !d.reaches(p):
+		case isSymlink(p):
+			err = compareSymlink(d, via, "", p, w.tree)
+		default:
+			err = compare(d, via, p, w.files[p])
+		}
+		if err != nil {
+			return err
 		}
 		if via != "" && below(p, versionsDir) {
 			if _, err := checkVersions(w, p); err != nil {
@@ -346,7 +358,7 @@ func look(w *world, via string, paths ...string) error {
 	return nil
 }
 
-// compare reads a path that must have the content of want, or if that is nil, be missing.
+// compare reads a path that must have the content and attributes of want, or if that is nil, be missing.
 func compare(d door, via, p string, want *file) error {
 	data, err := d.read(p)
 	switch {
@@ -363,7 +375,7 @@ func compare(d door, via, p string, want *file) error {
 	case !bytes.Equal(data, want.data):
 		return violated("content", "through %s, %s has %s", via, p, difference(data, want.data))
 	}
-	return nil
+	return compareAttributes(d, via, p, want.attributes)
 }
 
 func difference(got, want []byte) string {
@@ -378,23 +390,50 @@ func difference(got, want []byte) string {
 // snapshots, and through S3 the versions.
 func readAll(w *world, s step) error {
 	via := cmp.Or(s.door, "rest")
-	for _, dir := range topDirs {
-		got, err := w.doors[via].(lister).list(dir)
-		if slices.Sort(got); err != nil || !slices.Equal(got, w.under(dir)) {
-			return violated("name", "%s lists %v in %s, want %v (%v)", via, got, dir, w.under(dir), err)
-		}
+	if err := compareListings(w.doors[via], via, w.tree); err != nil {
+		return err
 	}
-	if err := errors.Join(look(w, via, sorted(w.files)...), look(w, via, sorted(w.versions)...), look(w, "nbd", diskPath)); err != nil {
+	if err := errors.Join(look(w, via, slices.Concat(sorted(w.files), sorted(w.symlinks), sorted(w.versions))...), look(w, "nbd", diskPath)); err != nil {
 		return err
 	}
 	for _, name := range sorted(w.snapshots) {
-		files := w.snapshots[name].files
-		for _, p := range sorted(files) {
-			if old := snapshotsDir + name + p; w.doors[via].reaches(old) {
-				if err := compare(w.doors[via], via, old, files[p]); err != nil {
-					return err
-				}
+		if root := snapshotsDir + name; w.doors[via].reaches(root) {
+			if err := compareTree(w.doors[via], via, root, w.snapshots[name]); err != nil {
+				return err
 			}
+		}
+	}
+	return nil
+}
+
+// compareListings checks that a door lists the names of a tree, and no others.
+func compareListings(d door, via string, t tree) error {
+	for _, dir := range topDirs {
+		want := t.under(dir)
+		for _, link := range t.symlinksUnder(dir) {
+			if can[linkReader](d) || can[davDoor](d) && t.files[t.resolve(link)] != nil {
+				want = append(want, link)
+			}
+		}
+		slices.Sort(want)
+		got, err := d.(lister).list(dir)
+		if slices.Sort(got); err != nil || !slices.Equal(got, want) {
+			return violated("name", "%s lists %v in %s, want %v (%v)", via, got, dir, want, err)
+		}
+	}
+	return nil
+}
+
+// compareTree reads the files and links of a tree that a door shows below root.
+func compareTree(d door, via, root string, t tree) error {
+	for _, p := range sorted(t.files) {
+		if err := compare(d, via, root+p, t.files[p]); err != nil {
+			return err
+		}
+	}
+	for _, p := range sorted(t.symlinks) {
+		if err := compareSymlink(d, via, root, p, t); err != nil {
+			return err
 		}
 	}
 	return nil

@@ -86,23 +86,71 @@ func generate(w *world, r request) iter.Seq[step] {
 		if !yield(first) {
 			return
 		}
-		for _, name := range g.plot(r.Steps) {
-			op, fixed := operationNamed(name)
-			if !fixed {
-				op = pick(g, weighted)
+		play := func(plot []string) bool {
+			for _, name := range plot {
+				op, fixed := operationNamed(name)
+				if !fixed {
+					op = pick(g, weighted)
+				}
+				if (features[op.feature] || name == "complete") && !yield(g.draw(op, pick(g, []string{"", "", g.furtherVolume()}))) {
+					return false
+				}
 			}
-			if (features[op.feature] || name == "complete") && !yield(g.draw(op)) {
-				return
-			}
+			return true
+		}
+		var tour []string
+		if r.Features == "" && r.Doors == "" {
+			tour = tourOf(r.Seed, kind)
+		}
+		n := max(r.Steps-len(tour), 0)
+		guide := &generator{Rand: g.Rand, w: w, doors: sorted(w.doors), dirs: append(subdirs(), plainDirs...)}
+		if play(make([]string, n/3)) && guide.playTour(tour, yield) {
+			play(g.plot(n - n/3))
 		}
 	}
 }
 
-// plot is the operations of a story, with "" for each of the n that are drawn by weight. Half of these come before
-// the first disaster. The others mix with what operators do after it, and after the second.
+// tourOf returns operations that a seed's story runs in this order, whatever its features and doors. Chance alone
+// would rarely bring them together.
+func tourOf(seed int, kind string) []string {
+	const fillVolume = "volume-create put create put chmod setxattr symlink snapshot remove "
+	if kind == cluster && seed%32 == 16 {
+		return strings.Fields(fillVolume + "group-add volume-move trash-restore dirty-rename race-writes group-remove")
+	}
+	return strings.Fields([]string{
+		fillVolume + "restart trash-restore",
+		fillVolume + "evacuate replace-drive volume-delete",
+		"dirty-rename dirty-link dirty-copy dirty-put dirty-truncate dirty-chmod dirty-remove dirty-snapshot dirty-over-quota dirty-chown",
+		"create race-writes race-names race-writes race-names",
+		"create chmod setxattr setxattr symlink symlink snapshot symlink-rename removexattr chmod symlink-remove",
+	}[seed%5])
+}
+
+// playTour draws each operation until a step applies. A tour that creates a volume continues there. It reports whether
+// to go on.
+func (g *generator) playTour(tour []string, yield func(step) bool) bool {
+	const maxDraws = 50
+	volume := ""
+	for _, name := range tour {
+		op, _ := operationNamed(name)
+		for before, draws := g.w.played, 0; g.w.played == before && draws < maxDraws; draws++ {
+			s := g.draw(op, volume)
+			if name == "volume-create" {
+				volume = s.name
+			}
+			if !yield(s) {
+				return false
+			}
+		}
+	}
+	return true
+}
+
+// plot is the rest of a story, with "" for each of the n operations that are drawn by weight. A quarter of these come
+// before the first disaster. The others mix with what operators do after it, and after the second.
 func (g *generator) plot(n int) []string {
-	plot := make([]string, n/2)
-	for _, steps := range []int{n / 3, n - n/2 - n/3} {
+	plot := make([]string, n/4)
+	for _, steps := range []int{n / 2, n - n/2 - n/4} {
 		after := make([]string, steps)
 		for _, name := range []string{"add-drive", "add-node", "rotate-key", "old-disk", "old-node"} {
 			if g.IntN(3) == 0 {
@@ -119,8 +167,12 @@ func (g *generator) plot(n int) []string {
 	return append(plot, "complete", "destroy", "read-all", "fsck", "extract")
 }
 
-func (g *generator) draw(op operation) step {
+func (g *generator) draw(op operation, volume string) step {
 	s := step{op: op.name}
+	if v := g.w.volumes[volume]; v != nil && op.anyVolume {
+		defer g.w.use(v)()
+		s.volume = volume
+	}
 	if op.draw != nil {
 		op.draw(g, &s)
 	}
@@ -265,9 +317,70 @@ func drawForUser(draw func(*generator, *step)) func(*generator, *step) {
 
 func drawQuota(g *generator, s *step) { s.size = pick(g, []int{0, 50_000, 500_000, 2_000_000}) }
 
-func drawCreateRename(g *generator, s *step) {
-	s.path, s.to, s.size, s.salt = pick(g, plainDirs)+"/new", quotaDir+"/"+path.Base(g.anyPath()), g.size(), g.salt()
+func drawContent(g *generator, s *step) { s.size, s.salt = max(g.size(), 70_000), g.salt() }
+
+func drawDirty(g *generator, s *step) {
+	s.path, s.size, s.salt = g.target(), max(g.size(), 100), g.salt()
 }
+
+func drawDirtyTo(g *generator, s *step) {
+	drawDirty(g, s)
+	s.to = g.anyPath()
+}
+
+func drawDirtySnapshot(g *generator, s *step) {
+	drawDirty(g, s)
+	s.name = pick(g, []string{"monday", "friday"})
+}
+
+func drawOverQuota(g *generator, s *step) {
+	drawContent(g, s)
+	s.path, s.to = pick(g, plainDirs)+"/new", quotaDir+"/new"
+}
+
+func drawChmod(g *generator, s *step) { s.path, s.n = g.oldPath(), g.IntN(len(modes)) }
+
+func drawSetXattr(g *generator, s *step) {
+	s.path, s.name, s.salt = g.oldPath(), pick(g, xattrNames), g.salt()
+}
+
+func drawRemoveXattr(g *generator, s *step) {
+	s.name = pick(g, xattrNames)
+	s.path = pick(g, slices.DeleteFunc(sorted(g.w.files), func(p string) bool { return g.w.files[p].xattrs[s.name] == "" }))
+}
+
+// symlinkPath prefers a directory that has files.
+func (g *generator) symlinkPath() string {
+	dirs := append(subdirs(), plainDirs...)
+	if dir := path.Dir(g.oldPath()); slices.Contains(dirs, dir) {
+		return dir + "/" + symlinkName
+	}
+	return pick(g, dirs) + "/" + symlinkName
+}
+
+func drawSymlink(g *generator, s *step) {
+	s.path, s.name = g.symlinkPath(), pick(g, []string{"f", "g", "../f", "d/g"})
+}
+
+func drawOldSymlink(g *generator, s *step) { s.path = pick(g, sorted(g.w.symlinks)) }
+
+func drawSymlinkRename(g *generator, s *step) {
+	drawOldSymlink(g, s)
+	s.to = g.symlinkPath()
+}
+
+func drawRaceWrites(g *generator, s *step) {
+	drawPatch(g, s)
+	s.size, s.n, s.how = pick(g, []int{100, 4096, 10_000}), 20, ""
+}
+
+func drawRaceNames(g *generator, s *step) { s.salt, s.n = g.IntN(1000), 10 }
+func drawNewVolume(g *generator, s *step) { s.name = pick(g, []string{"photos", "videos"}) }
+func drawOldVolume(g *generator, s *step) { s.name = g.furtherVolume() }
+func drawHotDrive(g *generator, s *step)  { s.name = pick(g, []string{"a", "b", "c"}) }
+
+// furtherVolume picks a volume other than the default one; "" if there is none.
+func (g *generator) furtherVolume() string { return pick(g, except(sorted(g.w.volumes), mainVolume)) }
 
 func drawRetention(g *generator, s *step) {
 	s.path, s.how = g.oldPath(), "governance"

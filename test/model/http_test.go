@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"net/http"
 	"net/url"
@@ -29,7 +30,13 @@ type restDoor struct{ w *world }
 func (restDoor) reaches(string) bool { return true }
 
 func (d restDoor) do(method, p string, query url.Values, body []byte) ([]byte, error) {
-	resp, err := d.w.front.api.Do(context.Background(), method, client.FilePath("/v1/files", p), query, nil, bytes.NewReader(body))
+	return d.call(method, client.FilePath("/v1/files", p), query, body)
+}
+
+func (d restDoor) call(method, route string, query url.Values, body []byte) ([]byte, error) {
+	inVolume := url.Values{"volume": {d.w.volumeName}}
+	maps.Copy(inVolume, query)
+	resp, err := d.w.front.api.Do(context.Background(), method, route, inVolume, nil, bytes.NewReader(body))
 	if err != nil {
 		return nil, err
 	}
@@ -41,7 +48,7 @@ func (d restDoor) read(p string) ([]byte, error) { return d.do(http.MethodGet, p
 
 func (d restDoor) list(dir string) ([]string, error) {
 	return walk(dir, func(dir string) (list []entry, err error) {
-		page, err := get[api.Listing](d.w, client.FilePath("/v1/ls", dir), api.Empty{})
+		page, err := get[api.Listing](d.w, client.FilePath("/v1/ls", dir), api.VolumeReq{Volume: d.w.volumeName})
 		for _, e := range page.Entries {
 			list = append(list, entry{e.Name, e.Type == "directory"})
 		}
@@ -77,7 +84,38 @@ func (d restDoor) link(from, to string) error {
 }
 
 func (d restDoor) copy(from, to string) error {
-	return post(d.w.front, "/v1/admin/clone", api.Clone{From: from, To: to})
+	return post(d.w.front, "/v1/admin/clone", api.Clone{Volume: d.w.volumeName, From: from, To: to})
+}
+
+func (d restDoor) chmod(p string, mode uint32) error {
+	return d.w.batch(api.BatchOp{Op: "setattr", Path: p, Mode: &mode})
+}
+
+func (d restDoor) setXattr(p, name, value string) error {
+	method := http.MethodPut
+	if value == "" {
+		method = http.MethodDelete
+	}
+	_, err := d.call(method, client.FilePath("/v1/xattr", p), url.Values{"name": {name}}, []byte(value))
+	return err
+}
+
+func (d restDoor) attributes(p string) (attributes, error) {
+	meta, err := d.w.stat(p)
+	a := attributes{mode: meta.Mode}
+	for _, name := range xattrNames {
+		a = a.withXattr(name, string(meta.Xattrs[name]))
+	}
+	return a, err
+}
+
+func (d restDoor) symlink(target, p string) error {
+	return d.w.batch(api.BatchOp{Op: "symlink", Path: p, Target: target})
+}
+
+func (d restDoor) readlink(p string) (string, error) {
+	meta, err := d.w.stat(p)
+	return meta.Target, err
 }
 
 // cliDoor is the commands of the program.
@@ -86,7 +124,7 @@ type cliDoor struct{ w *world }
 func (cliDoor) reaches(string) bool { return true }
 
 func (d cliDoor) run(args ...string) error {
-	if err := d.w.front.command(args...); err != nil {
+	if err := d.w.front.command(append(args, "--volume", d.w.volumeName)...); err != nil {
 		return streamError(err.Error())
 	}
 	return nil
@@ -103,8 +141,9 @@ func (d cliDoor) read(p string) ([]byte, error) {
 	return os.ReadFile(local)
 }
 
-func (d cliDoor) remove(p string) error      { return d.run("rm", p) }
-func (d cliDoor) copy(from, to string) error { return d.run("cp", from, to) }
+func (d cliDoor) remove(p string) error        { return d.run("rm", p) }
+func (d cliDoor) rename(from, to string) error { return d.run("mv", from, to) }
+func (d cliDoor) copy(from, to string) error   { return d.run("cp", from, to) }
 
 // exchange sends a request to a port of the node that clients use. A status that stands for an
 // errno comes back as that.
@@ -142,12 +181,12 @@ func exchange(m *machine, req *http.Request) ([]byte, http.Header, error) {
 // davDoor is the WebDAV door.
 type davDoor struct{ w *world }
 
-const davURL = "http://127.0.0.1:7422"
+func (d davDoor) url(p string) string { return "http://127.0.0.1:7422" + d.w.prefix("/@") + p }
 
 func (davDoor) reaches(p string) bool { return !strings.HasPrefix(p, "/.") }
 
 func (d davDoor) do(method, p string, header http.Header, body []byte) ([]byte, error) {
-	req, err := http.NewRequest(method, davURL+p, bytes.NewReader(body))
+	req, err := http.NewRequest(method, d.url(p), bytes.NewReader(body))
 	if err != nil {
 		return nil, err
 	}
@@ -174,7 +213,7 @@ func (d davDoor) list(dir string) ([]string, error) {
 		}
 		err = xml.Unmarshal(body, &found)
 		for _, href := range found.Hrefs {
-			if path.Clean(href) != dir {
+			if path.Clean(href) != d.w.prefix("/@")+dir {
 				list = append(list, entry{path.Base(href), strings.HasSuffix(href, "/")})
 			}
 		}
@@ -193,11 +232,11 @@ func (d davDoor) remove(p string) error {
 }
 
 func (d davDoor) rename(from, to string) error {
-	_, err := d.do("MOVE", from, http.Header{"Destination": {davURL + to}}, nil)
+	_, err := d.do("MOVE", from, http.Header{"Destination": {d.url(to)}}, nil)
 	return err
 }
 
 func (d davDoor) copy(from, to string) error {
-	_, err := d.do("COPY", from, http.Header{"Destination": {davURL + to}}, nil)
+	_, err := d.do("COPY", from, http.Header{"Destination": {d.url(to)}}, nil)
 	return err
 }

@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -45,7 +46,7 @@ func TestMain(m *testing.M) {
 func TestSeeds(t *testing.T) {
 	harness.Slow(t)
 	t.Parallel()
-	seeds := []int{1, 2, 3, 4, 8, 16} // every kind of store: see storeOf
+	seeds := []int{1, 2, 4, 8, 16} // every kind of store, and every operation of the tours: see storeOf and tourOf
 	if *seedsFlag != "" {
 		var from, to int
 		if n, _ := fmt.Sscan(*seedsFlag, &from, &to); n == 0 {
@@ -60,7 +61,15 @@ func TestSeeds(t *testing.T) {
 	for _, seed := range seeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel() // stories share nothing, and mostly wait
-			check(t, request{Program: bin, Seed: seed, Steps: *stepsFlag, Store: *storeFlag, Features: *featuresFlag, Doors: *doorsFlag})
+			took := check(t, request{Program: bin, Seed: seed, Steps: *stepsFlag, Store: *storeFlag, Features: *featuresFlag, Doors: *doorsFlag})
+			if t.Failed() || *seedsFlag+*storeFlag+*featuresFlag+*doorsFlag != "" {
+				return
+			}
+			for _, name := range tourOf(seed, storeOf(seed)) {
+				if !slices.ContainsFunc(took, func(s step) bool { return s.op == name }) {
+					t.Errorf("the story no longer covers %s:\n%s", name, took)
+				}
+			}
 		})
 	}
 }
@@ -171,7 +180,7 @@ func runChild(t *testing.T, r request) (o outcome) {
 		t.Fatal(err)
 	}
 	cmd := exec.Command("/proc/self/exe")
-	cmd.Env = []string{childEnv + "=1", "PATH=" + os.Getenv("PATH"), "HOME=" + r.Root, "GOGC=400", "GODEBUG=madvdontneed=0",
+	cmd.Env = []string{childEnv + "=1", "PATH=" + os.Getenv("PATH"), "HOME=" + r.Root, "GOGC=400", "GODEBUG=madvdontneed=0", "GORACE=" + os.Getenv("GORACE"),
 		"AWS_EC2_METADATA_DISABLED=true", "AWS_ACCESS_KEY_ID=" + bucketKey, "AWS_SECRET_ACCESS_KEY=" + bucketKey}
 	cmd.Stdin, cmd.Stderr = bytes.NewReader(in), os.Stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNET | syscall.CLONE_NEWNS | syscall.CLONE_NEWPID, Pdeathsig: syscall.SIGKILL}

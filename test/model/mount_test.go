@@ -18,6 +18,7 @@ import (
 // another machine. It is mounted when it is first used.
 type mount struct {
 	w      *world
+	volume string
 	name   string
 	remote bool
 	byUser bool     // it is remote, with the user's key
@@ -42,7 +43,7 @@ func (m *mount) attach() (err error) {
 		return err
 	}
 	startClient := func(args ...string) (err error) {
-		cmd := exec.Command(m.w.program, append([]string{"mount", m.dir(), "--foreground"}, args...)...)
+		cmd := exec.Command(m.w.program, append([]string{"mount", m.dir(), "--foreground", "--volume", m.volume}, args...)...)
 		m.client, err = m.w.processes.start(cmd, m.dir()+".log")
 		return err
 	}
@@ -61,7 +62,7 @@ func (m *mount) attach() (err error) {
 		err = front.inside(func() error { return startClient("--data", front.data()) })
 	default:
 		m.host = front
-		return post(front, "/v1/admin/mount", api.MountReq{Dir: m.dir()})
+		return post(front, "/v1/admin/mount", api.MountReq{Volume: m.volume, Dir: m.dir()})
 	}
 	if err != nil {
 		return err
@@ -96,9 +97,11 @@ func (w *world) detach(which func(*mount) bool) {
 	if which(w.userMount) {
 		w.userMount.detach()
 	}
-	for _, d := range w.doors {
-		if m, ok := d.(*mount); ok && which(m) {
-			m.detach()
+	for _, v := range w.volumes {
+		for _, d := range v.doors {
+			if m, ok := d.(*mount); ok && which(m) {
+				m.detach()
+			}
 		}
 	}
 }
@@ -165,6 +168,39 @@ func (m *mount) rename(from, to string) error {
 
 func (m *mount) link(from, to string) error {
 	return m.at(from, func(local string) error { return os.Link(local, m.dir()+to) })
+}
+
+func (m *mount) chmod(p string, mode uint32) error {
+	return m.at(p, func(local string) error { return unix.Chmod(local, mode) })
+}
+
+func (m *mount) setXattr(p, name, value string) error {
+	return m.at(p, func(local string) error {
+		if value == "" {
+			return unix.Removexattr(local, name)
+		}
+		return unix.Setxattr(local, name, []byte(value), 0)
+	})
+}
+
+func (m *mount) attributes(p string) (a attributes, err error) {
+	err = m.at("", func(root string) error {
+		a, err = localDir(root).attributes(p)
+		return err
+	})
+	return a, err
+}
+
+func (m *mount) symlink(target, p string) error {
+	return m.at(p, func(local string) error { return os.Symlink(target, local) })
+}
+
+func (m *mount) readlink(p string) (target string, err error) {
+	err = m.at(p, func(local string) error {
+		target, err = os.Readlink(local)
+		return err
+	})
+	return target, err
 }
 
 // copy does as cp: io.Copy between files uses copy_file_range(2), which clones.

@@ -21,7 +21,7 @@ type nfs4Door struct {
 
 func newNFS4Door(w *world) nfs4Door {
 	c := netfs.NewNFS4(netfs.Export{Root: "/", Dial: w.floating.dial}, "model")
-	return nfs4Door{netDoor{c}, c}
+	return nfs4Door{netDoor{c: c}, c}
 }
 
 // floating is a virtual address of the NFS door: it stays at a machine until that does not answer. Safe for concurrent use.
@@ -61,6 +61,24 @@ func (d nfs4Door) copy(from, to string) error { return d.client.Copy(from, to) }
 func (d nfs4Door) open(p string) (handle, error) {
 	f, err := d.client.Open(p, nfs4.ShareBoth)
 	return netFile{f}, err
+}
+
+func (d nfs4Door) attributes(p string) (attributes, error) {
+	a, err := d.netDoor.attributes(p)
+	for _, name := range xattrNames {
+		value, getErr := d.client.Getxattr(p, name)
+		if a = a.withXattr(name, string(value)); !errors.Is(getErr, nfs4.ErrNoXattr) {
+			err = errors.Join(err, getErr)
+		}
+	}
+	return a, err
+}
+
+func (d nfs4Door) setXattr(p, name, value string) error {
+	if value == "" {
+		return d.client.Removexattr(p, name)
+	}
+	return d.client.Setxattr(p, name, []byte(value))
 }
 
 // punch makes a hole in a file.

@@ -3,6 +3,7 @@
 package model
 
 import (
+	"cmp"
 	"slices"
 )
 
@@ -12,6 +13,8 @@ type operation struct {
 	feature string   // a story uses some of the features; empty: every story has it
 	weight  int      // how often the generator picks it, relative to the others; 0: only where the plot has it, or in testdata
 	stores  []string // kinds of store that it applies to; nil: all
+	// anyVolume says that a step may name a volume. Otherwise it runs with the default one.
+	anyVolume bool
 	// door and via say which doors can be the step's; nil: it has none.
 	door, via func(door) bool
 	// draw chooses the other arguments; nil: it has none.
@@ -31,40 +34,70 @@ var (
 var operations = []operation{
 	{name: "store", run: makeStore},
 
-	{name: "put", weight: 14, door: can[putter], via: anyDoor, draw: drawPut, run: put},
-	{name: "create", weight: 14, door: can[creator], via: anyDoor, draw: drawCreate, run: create},
-	{name: "patch", weight: 10, door: can[patcher], via: anyDoor, draw: drawPatch, run: patch},
-	{name: "truncate", weight: 3, door: can[truncater], via: anyDoor, draw: drawTruncate, run: truncate},
+	{name: "put", weight: 14, door: can[putter], via: anyDoor, draw: drawPut, run: put, anyVolume: true},
+	{name: "create", weight: 14, door: can[creator], via: anyDoor, draw: drawCreate, run: create, anyVolume: true},
+	{name: "patch", weight: 10, door: can[patcher], via: anyDoor, draw: drawPatch, run: patch, anyVolume: true},
+	{name: "truncate", weight: 3, door: can[truncater], via: anyDoor, draw: drawTruncate, run: truncate, anyVolume: true},
 	{name: "punch", weight: 2, door: can[nfs4Door], via: anyDoor, draw: drawPatch, run: punch},
-	{name: "remove", weight: 6, door: can[remover], via: anyDoor, draw: drawRemove, run: remove},
-	{name: "rename", weight: 10, door: can[renamer], via: anyDoor, draw: drawRename, run: rename},
-	{name: "rename-dir", weight: 4, door: can[renamer], via: anyDoor, draw: drawDirs, run: renameDir},
-	{name: "read-all", weight: 2, door: can[lister], run: readAll},
+	{name: "remove", weight: 6, door: can[remover], via: anyDoor, draw: drawRemove, run: remove, anyVolume: true},
+	{name: "rename", weight: 10, door: can[renamer], via: anyDoor, draw: drawRename, run: rename, anyVolume: true},
+	{name: "rename-dir", weight: 4, door: can[renamer], via: anyDoor, draw: drawDirs, run: renameDir, anyVolume: true},
+	{name: "read-all", weight: 2, door: can[lister], run: readAll, anyVolume: true},
 	{name: "gc", weight: 2, run: collect},
 	{name: "fsck", weight: 1, run: fsck},
 	{name: "flush", weight: 2, run: flush},
 
-	{name: "link", feature: "links", weight: 6, door: can[linker], via: anyDoor, draw: drawTwoPaths, run: link},
-	{name: "copy", feature: "clones", weight: 8, door: can[copier], via: anyDoor, draw: drawTwoPaths, run: copyFile},
-	{name: "clone-dir", feature: "clones", weight: 3, via: anyDoor, draw: drawDirs, run: cloneDir},
+	{name: "link", feature: "links", weight: 6, door: can[linker], via: anyDoor, draw: drawTwoPaths, run: link, anyVolume: true},
+	{name: "copy", feature: "clones", weight: 8, door: can[copier], via: anyDoor, draw: drawTwoPaths, run: copyFile, anyVolume: true},
+	{name: "clone-dir", feature: "clones", weight: 3, via: anyDoor, draw: drawDirs, run: cloneDir, anyVolume: true},
 	{name: "splice", feature: "clones", weight: 3, door: can[nfs4Door], via: anyDoor, draw: drawSplice, run: splice},
 	{name: "disk", feature: "disks", weight: 4, run: createDisk},
+
+	{name: "chmod", feature: "attributes", weight: 5, door: can[chmodder], via: can[attributeReader], draw: drawChmod, run: chmod, anyVolume: true},
+	{name: "setxattr", feature: "attributes", weight: 6, door: can[xattrSetter], via: can[xattrSetter], draw: drawSetXattr, run: setXattr, anyVolume: true},
+	{name: "removexattr", feature: "attributes", weight: 2, door: can[xattrSetter], via: can[xattrSetter], draw: drawRemoveXattr, run: removeXattr, anyVolume: true},
+	{name: "symlink", feature: "attributes", weight: 4, door: can[symlinker], via: can[lister], draw: drawSymlink, run: symlink, anyVolume: true},
+	{name: "symlink-rename", feature: "attributes", weight: 2, door: can[symlinker], via: can[lister], draw: drawSymlinkRename, run: renameSymlink, anyVolume: true},
+	{name: "symlink-remove", feature: "attributes", weight: 1, door: can[symlinker], via: can[lister], draw: drawOldSymlink, run: removeSymlink, anyVolume: true},
+
+	{name: "dirty-rename", feature: "dirty", weight: 3, door: can[creator], via: can[renamer], draw: drawDirtyTo, run: beforeWriteBack(rename), anyVolume: true},
+	{name: "dirty-link", feature: "dirty", weight: 1, door: can[creator], via: can[linker], draw: drawDirtyTo, run: beforeWriteBack(link), anyVolume: true},
+	{name: "dirty-copy", feature: "dirty", weight: 2, door: can[creator], via: can[copier], draw: drawDirtyTo, run: beforeWriteBack(copyFile), anyVolume: true},
+	{name: "dirty-put", feature: "dirty", weight: 2, door: can[creator], via: can[putter], draw: drawDirty, run: beforeWriteBack(put), anyVolume: true},
+	{name: "dirty-truncate", feature: "dirty", weight: 2, door: can[creator], via: can[truncater], draw: drawDirty, run: beforeWriteBack(truncate), anyVolume: true},
+	{name: "dirty-chmod", feature: "dirty", weight: 1, door: can[creator], via: can[chmodder], draw: drawDirty, run: beforeWriteBack(chmod), anyVolume: true},
+	{name: "dirty-remove", feature: "dirty", weight: 2, door: can[creator], via: can[remover], draw: drawDirty, run: beforeWriteBack(remove), anyVolume: true},
+	{name: "dirty-snapshot", feature: "dirty", weight: 1, door: can[creator], via: anyDoor, draw: drawDirtySnapshot, run: snapshotDirty, anyVolume: true},
+	{name: "dirty-over-quota", feature: "dirty", weight: 2, door: can[creator], via: can[renamer], draw: drawOverQuota, run: renameIntoFullQuota, anyVolume: true},
+	{name: "dirty-chown", feature: "dirty", weight: 1, door: can[creator], draw: drawContent, run: chownIntoFullQuota},
+
+	{name: "race-writes", feature: "races", weight: 3, door: can[patcher], via: can[patcher], draw: drawRaceWrites, run: raceWrites, anyVolume: true},
+	{name: "race-names", feature: "races", weight: 3, door: can[lister], via: can[lister], draw: drawRaceNames, run: raceNames, anyVolume: true},
+
+	{name: "volume-create", feature: "volumes", weight: 4, draw: drawNewVolume, run: createVolume},
+	{name: "volume-delete", feature: "volumes", weight: 1, draw: drawOldVolume, run: deleteVolume},
+	{name: "group-add", feature: "volumes", stores: []string{cluster}, run: addGroup},
+	{name: "volume-move", feature: "volumes", stores: []string{cluster}, door: canStore, via: can[lister], run: moveVolume, anyVolume: true},
+	{name: "group-remove", feature: "volumes", stores: []string{cluster}, run: removeGroup},
+
+	{name: "evacuate", feature: "maintenance", weight: 1, stores: oneMachine, door: canStore, draw: drawHotDrive, run: evacuate},
+	{name: "replace-drive", feature: "maintenance", weight: 1, stores: oneMachine, door: canStore, draw: drawHotDrive, run: replaceLiveDrive},
 
 	{name: "fragment", feature: "defrag", weight: 4, door: can[patcher], via: anyDoor, draw: drawPatch, run: fragment},
 	{name: "defrag", feature: "defrag", weight: 3, run: defrag},
 
-	{name: "policy", feature: "policies", weight: 6, draw: drawPolicy, run: setPolicy},
-	{name: "evict", feature: "policies", weight: 2, stores: oneMachine, run: evict},
+	{name: "policy", feature: "policies", weight: 6, draw: drawPolicy, run: setPolicy, anyVolume: true},
+	{name: "evict", feature: "policies", weight: 2, stores: oneMachine, run: evict, anyVolume: true},
 	{name: "complete", feature: "policies", weight: 4, run: complete},
 
-	{name: "snapshot", feature: "snapshots", weight: 3, draw: drawSnapshot, run: snapshot},
-	{name: "snapshot-delete", feature: "snapshots", weight: 1, draw: drawSnapshot, run: deleteSnapshot},
-	{name: "snapshot-copy", feature: "snapshots", weight: 4, via: anyDoor, draw: drawFromSnapshot, run: copyFromSnapshot},
-	{name: "snapshot-restore", feature: "snapshots", weight: 2, via: can[lister], draw: drawSnapshot, run: restoreSnapshot},
+	{name: "snapshot", feature: "snapshots", weight: 3, draw: drawSnapshot, run: snapshot, anyVolume: true},
+	{name: "snapshot-delete", feature: "snapshots", weight: 1, draw: drawSnapshot, run: deleteSnapshot, anyVolume: true},
+	{name: "snapshot-copy", feature: "snapshots", weight: 4, via: anyDoor, draw: drawFromSnapshot, run: copyFromSnapshot, anyVolume: true},
+	{name: "snapshot-restore", feature: "snapshots", weight: 2, via: can[lister], draw: drawSnapshot, run: restoreSnapshot, anyVolume: true},
 
-	{name: "trash", feature: "trash", weight: 1, draw: drawHow("off", "24h"), run: setTrash},
-	{name: "trash-restore", feature: "trash", weight: 6, via: anyDoor, draw: drawFromTrash, run: restoreTrash},
-	{name: "trash-empty", feature: "trash", weight: 1, run: emptyTrash},
+	{name: "trash", feature: "trash", weight: 1, draw: drawHow("off", "24h"), run: setTrash, anyVolume: true},
+	{name: "trash-restore", feature: "trash", weight: 6, via: anyDoor, draw: drawFromTrash, run: restoreTrash, anyVolume: true},
+	{name: "trash-empty", feature: "trash", weight: 1, run: emptyTrash, anyVolume: true},
 
 	{name: "versioning", feature: "versions", weight: 8, run: enableVersioning},
 	{name: "version-put", feature: "versions", weight: 8, via: anyDoor, draw: drawVersionPut, run: putVersion},
@@ -72,8 +105,7 @@ var operations = []operation{
 	{name: "version-undo", feature: "versions", weight: 2, via: anyDoor, draw: drawVersioned, run: undoVersion},
 	{name: "lifecycle", feature: "versions", weight: 1, run: refuseLifecycleDate},
 
-	{name: "quota", feature: "quotas", weight: 3, draw: drawQuota, run: setQuota},
-	{name: "create-rename", feature: "quotas", weight: 4, door: can[*mount], via: anyDoor, draw: drawCreateRename, run: createAndRename},
+	{name: "quota", feature: "quotas", weight: 3, draw: drawQuota, run: setQuota, anyVolume: true},
 	{name: "chown", feature: "quotas", weight: 2, draw: drawOld, run: chown},
 	{name: "user-quota", feature: "quotas", weight: 2, door: can[patcher], via: anyDoor, draw: drawOld, run: exceedUserQuota},
 	{name: "retention", feature: "retention", weight: 4, draw: drawRetention, run: setRetention},
@@ -94,7 +126,7 @@ var operations = []operation{
 	{name: "user-remove", feature: "users", weight: 2, door: userDoor(can[remover]), via: anyDoor, draw: drawForUser(drawRemove), run: asUser(remove)},
 	{name: "user-rename", feature: "users", weight: 2, door: userDoor(can[renamer]), via: anyDoor, draw: drawForUser(drawRename), run: asUser(rename)},
 
-	{name: "take-turns", feature: "locks", weight: 2, door: can[opener], via: can[opener], draw: drawRepeated, run: takeTurns},
+	{name: "take-turns", feature: "locks", weight: 2, door: can[opener], via: can[opener], draw: drawRepeated, run: takeTurns, anyVolume: true},
 	{name: "lock-through-restart", feature: "crashes", weight: 1, door: can[nfs4Door], via: can[opener], draw: drawLocked, run: lockThroughRestart},
 	{name: "recall", door: can[patcher], via: can[nfs4Door], run: recall},
 	{name: "flicker", feature: "locks", weight: 1, door: can[creator], via: can[*mount], draw: drawRepeated, run: flicker},
@@ -135,10 +167,18 @@ func (op operation) appliesTo(kind string) bool {
 	return op.stores == nil || slices.Contains(op.stores, kind)
 }
 
-// perform runs a step if its store and its doors fit. A step may leave out via.
+// singleGroupFeatures lose or copy disks. The model does not say what that does to a further metadata group.
+var singleGroupFeatures = []string{"losses", "rollbacks", "disasters"}
+
+// perform runs a step in its volume, if its store and its doors fit. A step may leave out via.
 func (op operation) perform(w *world, s step) error {
-	if !op.appliesTo(w.kind) ||
-		op.door != nil && !fits(w.doors[s.door], op.door, s) ||
+	v := w.volumes[cmp.Or(s.volume, mainVolume)]
+	if v == nil || s.volume != "" && !op.anyVolume || !op.appliesTo(w.kind) ||
+		w.furtherGroup != 0 && slices.Contains(singleGroupFeatures, op.feature) {
+		return errSkip
+	}
+	defer w.use(v)()
+	if op.door != nil && !fits(w.doors[s.door], op.door, s) ||
 		s.via != "" && (op.via == nil || !fits(w.doors[s.via], op.via, s)) {
 		return errSkip
 	}

@@ -45,7 +45,7 @@ func readBack(w *world) error {
 	if err := dropCaches(w); err != nil {
 		return err
 	}
-	return readAll(w, step{})
+	return readAllVolumes(w)
 }
 
 func restart(w *world, s step) error {
@@ -56,7 +56,7 @@ func restart(w *world, s step) error {
 	if err := start(w, m); err != nil {
 		return err
 	}
-	return readAll(w, step{})
+	return readAllVolumes(w)
 }
 
 // destroy asks the status what may be lost, and destroys one such thing: while the server is
@@ -120,11 +120,16 @@ func suffer(w *world, l loss, off bool) error {
 	return readBack(w)
 }
 
-// replaceDrives puts an empty disk, or the emptied bucket, in the place of each destroyed one.
-func replaceDrives(w *world, drives []drive) (err error) {
+// dropFromBackup records that drives which the backup of the data directory knows are gone.
+func (w *world) dropFromBackup(drives ...drive) {
 	if w.backedUp = except(w.backedUp, drives...); len(w.backedUp) == 0 && len(drives) > 0 {
 		delete(w.images, w.front.disk) // it has no drive to roll forward from
 	}
+}
+
+// replaceDrives puts an empty disk, or the emptied bucket, in the place of each destroyed one.
+func replaceDrives(w *world, drives []drive) (err error) {
+	w.dropFromBackup(drives...)
 	for _, d := range drives {
 		if d.bucket {
 			err = wipe(d.disk)
@@ -204,7 +209,7 @@ func restoreImage(w *world, m *machine, disks []string, mayAsk bool) error {
 			return violated("rollback", "%s: that fails: %v", advice, err)
 		}
 	}
-	if err := readAll(w, step{}); err != nil {
+	if err := readAllVolumes(w); err != nil {
 		return violated("rollback", "after the old copy came back: %v", err)
 	}
 	if err := errors.Join(collect(w, step{}), complete(w, step{})); err != nil {

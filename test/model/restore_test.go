@@ -50,7 +50,8 @@ func removeTree(w *world, dir string) error {
 }
 
 func lostFiles(w *world) (api.LostFiles, error) {
-	return get[api.LostFiles](w, "/v1/admin/lost", api.LostReq{Limit: 1000})
+	list, err := get[api.LostFiles](w, "/v1/admin/lost", api.LostReq{Limit: 1000})
+	return inMainVolume(list), err
 }
 
 // restore is the day after a disaster. The store must name just the expected files as lost. It gets new
@@ -79,6 +80,9 @@ func restore(w *world, s step, expected damage, lose bool) error {
 		err = regrow(w)
 	} else {
 		err = replaceDrives(w, expected.drives)
+	}
+	if err == nil {
+		err = dropDamagedVolumes(w)
 	}
 	if err == nil && lose {
 		err = forgetLost(w, true)

@@ -17,13 +17,13 @@ import (
 	"github.com/strakefs/strake/test/s3sign"
 )
 
-// s3Door is the S3 door. The path of an object is its bucket and key.
+// s3Door is the S3 door. The path of an object is its bucket and key; in a further volume, which is one bucket, its key.
 type s3Door struct{ w *world }
 
 func (s3Door) reaches(p string) bool { return !strings.HasPrefix(p, "/.") }
 
 func (d s3Door) do(method, target string, header http.Header, body []byte) ([]byte, http.Header, error) {
-	req, err := http.NewRequest(method, "http://127.0.0.1:7421"+target, bytes.NewReader(body))
+	req, err := http.NewRequest(method, "http://127.0.0.1:7421"+d.w.prefix("/")+target, bytes.NewReader(body))
 	if err != nil {
 		return nil, nil, err
 	}
@@ -64,7 +64,11 @@ func (d s3Door) read(target string) ([]byte, error) {
 }
 
 func (d s3Door) list(dir string) (files []string, err error) {
-	body, _, err := d.do(http.MethodGet, dir+"?list-type=2", nil, nil)
+	bucket, query := dir, "?list-type=2"
+	if d.w.volumeName != mainVolume {
+		bucket, query = "", query+"&prefix="+dir[1:]+"%2F"
+	}
+	body, _, err := d.do(http.MethodGet, bucket+query, nil, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -74,7 +78,7 @@ func (d s3Door) list(dir string) (files []string, err error) {
 	err = xml.Unmarshal(body, &page)
 	for _, key := range page.Keys {
 		if !strings.HasSuffix(key, "/") {
-			files = append(files, dir+"/"+key)
+			files = append(files, bucket+"/"+key)
 		}
 	}
 	return files, err
@@ -118,7 +122,7 @@ func (d s3Door) remove(target string) error {
 }
 
 func (d s3Door) copy(from, to string) error {
-	_, _, err := d.do(http.MethodPut, to, http.Header{"X-Amz-Copy-Source": {from}}, nil)
+	_, _, err := d.do(http.MethodPut, to, http.Header{"X-Amz-Copy-Source": {d.w.prefix("/") + from}}, nil)
 	return err
 }
 

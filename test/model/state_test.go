@@ -26,6 +26,7 @@ var (
 
 // file is an inode. Hard links share one.
 type file struct {
+	attributes
 	data     []byte // is replaced, never changed in place
 	retained bool
 	unsynced bool // written without fsync: a crash may lose that
@@ -52,6 +53,7 @@ type noncurrent struct {
 // tree is what a snapshot keeps. Directories are implied by the paths.
 type tree struct {
 	files    map[string]*file
+	symlinks map[string]string       // targets
 	policies map[string]string       // copies that a directory asks for itself
 	versions map[string][]noncurrent // noncurrent S3 versions of a path, the oldest first
 	// versioning says that versionsDir keeps versions.
@@ -65,7 +67,7 @@ type trashed struct {
 	file *file
 }
 
-// state is the reference model.
+// state is the reference model of a volume.
 type state struct {
 	tree
 	snapshots map[string]tree
@@ -80,7 +82,7 @@ type state struct {
 
 func newState(copies string) *state {
 	return &state{
-		tree:      tree{files: map[string]*file{}, policies: map[string]string{"/": copies}, versions: map[string][]noncurrent{}},
+		tree:      tree{files: map[string]*file{}, symlinks: map[string]string{}, policies: map[string]string{"/": copies}, versions: map[string][]noncurrent{}},
 		snapshots: map[string]tree{}, trash: map[string]trashed{}, etags: map[string][]byte{},
 	}
 }
@@ -98,11 +100,12 @@ func (s *state) withSnapshots() map[string]*file {
 
 // clone copies the tree with its hard links.
 func (t tree) clone() tree {
-	c := tree{files: map[string]*file{}, policies: maps.Clone(t.policies), versions: map[string][]noncurrent{}, versioning: t.versioning, trashOff: t.trashOff}
+	c := t
+	c.files, c.symlinks, c.policies, c.versions = map[string]*file{}, maps.Clone(t.symlinks), maps.Clone(t.policies), map[string][]noncurrent{}
 	copies := map[*file]*file{}
 	for p, f := range t.files {
 		if copies[f] == nil {
-			copies[f] = &file{data: f.data, charged: f.charged}
+			copies[f] = &file{attributes: f.attributes, data: f.data, charged: f.charged}
 		}
 		c.files[p] = copies[f]
 	}
@@ -119,6 +122,11 @@ func below(p, dir string) bool { return p == dir || strings.HasPrefix(p, dir+"/"
 // under lists the files below a directory.
 func (t tree) under(dir string) []string {
 	return slices.DeleteFunc(sorted(t.files), func(p string) bool { return !below(p, dir) })
+}
+
+// symlinksUnder lists the symbolic links below a directory.
+func (t tree) symlinksUnder(dir string) []string {
+	return slices.DeleteFunc(sorted(t.symlinks), func(p string) bool { return !below(p, dir) })
 }
 
 // names lists the hard links of a file.

@@ -28,7 +28,7 @@ func awaitStatus(w *world, what string, wanted func(api.Status) bool) (status ap
 }
 
 func explain(w *world, p string) (api.Explain, error) {
-	return get[api.Explain](w, "/v1/admin/explain", api.PathReq{Path: p})
+	return get[api.Explain](w, "/v1/admin/explain", api.PathReq{Volume: w.volumeName, Path: p})
 }
 
 func chunksOf(file api.Explain) (ids []string) {
@@ -47,8 +47,13 @@ func complete(w *world, _ step) error {
 	status := awaitStatus(w, "the status says complete", func(s api.Status) bool {
 		return s.Redundancy.State == api.RedundancyFull && s.Backlog.Segments == 0
 	})
-	if err := checkPromise(w, status.Survival); err != nil {
-		return err
+	return w.inEachVolume(func() error { return errors.Join(checkPromise(w, status.Survival), checkCopies(w)) })
+}
+
+// checkCopies looks for the copies of the current volume's files on the disks.
+func checkCopies(w *world) error {
+	if w.group != 0 { // a further group has its own names for the drives
+		return nil
 	}
 	blobs := map[string]string{}
 	for _, p := range sorted(w.files) {

@@ -13,18 +13,19 @@ import (
 
 // step is one line of a story: the name of an operation, and KEY=VALUE for each field that is set.
 type step struct {
-	op   string
-	door string // does the operation
-	via  string // a second door, which looks at the result or takes turns with the first
-	path string
-	to   string
-	name string // of a snapshot, drive, policy or kind of store
-	how  string // a variant of the operation
-	keys string // what opens the keyring of a new store: "file", or by default a password
-	off  int    // bytes
-	size int    // bytes
-	salt int    // chooses the content: see content
-	n    int    // a count, or the index of a node or of a choice
+	op     string
+	volume string // empty: the default one
+	door   string // does the operation
+	via    string // a second door, which looks at the result or takes turns with the first
+	path   string
+	to     string
+	name   string // of a snapshot, drive, policy, volume, attribute or kind of store; a link's target
+	how    string // a variant of the operation
+	keys   string // what opens the keyring of a new store: "file", or by default a password
+	off    int    // bytes
+	size   int    // bytes
+	salt   int    // chooses the content: see content
+	n      int    // a count, or the index of a node or of a choice
 
 	byUser bool // the operation runs as the user; its name says so in the text
 }
@@ -38,6 +39,7 @@ type field struct {
 
 func (s *step) fields() []field {
 	return []field{
+		{key: "volume", text: &s.volume},
 		{key: "door", text: &s.door}, {key: "path", text: &s.path}, {key: "to", text: &s.to}, {key: "name", text: &s.name},
 		{key: "how", text: &s.how}, {key: "off", number: &s.off}, {key: "size", number: &s.size},
 		{key: "salt", number: &s.salt}, {key: "n", number: &s.n}, {key: "via", text: &s.via}, {key: "keys", text: &s.keys},

@@ -146,13 +146,7 @@ func exceedUserQuota(w *world, s step) error {
 	if err := chown(w, s); err != nil {
 		return err
 	}
-	w.await("the owner's use is counted", func() error {
-		quota, err := get[api.OwnerQuota](w, "/v1/admin/quota/owner", api.OwnerQuotaReq{User: strconv.Itoa(quotaUID)})
-		if err == nil && quota.Counting {
-			err = errors.New("it is being counted")
-		}
-		return err
-	})
+	awaitOwnerUsage(w)
 	s.off, s.size, s.salt, s.how = len(w.files[s.path].data), 300_000, 1, synced
 	if err := errors.Join(syncAll(w), setUserQuota(w, 4096)); err != nil {
 		return err
@@ -164,4 +158,14 @@ func exceedUserQuota(w *world, s step) error {
 		return err
 	}
 	return patch(w, s)
+}
+
+func awaitOwnerUsage(w *world) {
+	w.await("the owner's use is counted", func() error {
+		quota, err := get[api.OwnerQuota](w, "/v1/admin/quota/owner", api.OwnerQuotaReq{User: strconv.Itoa(quotaUID)})
+		if err == nil && quota.Counting {
+			err = errors.New("it is being counted")
+		}
+		return err
+	})
 }

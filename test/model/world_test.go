@@ -32,7 +32,11 @@ const (
 
 // world is the real store of a story, and the model of it.
 type world struct {
-	*state
+	*volume      // the current one: that of the running step
+	volumes      map[string]*volume
+	furtherGroup uint32 // the second metadata group of a cluster; 0: none
+	played       int    // steps that were not skipped
+
 	program   string
 	s3Program string
 	root      string
@@ -43,7 +47,6 @@ type world struct {
 	floating  floating
 	midway    func() // runs once, between the header and the body of the next HTTP response
 	machines  int    // made so far
-	doors     map[string]door
 	userMount *mount
 	processes processes
 	waiting   waiting
@@ -220,9 +223,18 @@ func makeStore(w *world, s step) error {
 	} else if err := post(w.front, "/v1/admin/policy", api.PolicySet{Path: "/", Policy: "copies=" + copies}); err != nil {
 		return err
 	}
+	return makeTopDirs(w)
+}
+
+func makeTopDirs(w *world) error {
 	for _, dir := range topDirs {
 		if err := w.mkdirAll(dir); err != nil {
 			return err
+		}
+		if w.volumeName != mainVolume { // the directory is no bucket there, and S3 keeps an empty one only if it has attributes
+			if err := (restDoor{w}).setXattr(dir, "user.keep", "yes"); err != nil {
+				return err
+			}
 		}
 	}
 	return nil
@@ -266,12 +278,12 @@ func makeFirstMachine(w *world) error {
 
 // batch does one operation of the REST door's batches.
 func (w *world) batch(op api.BatchOp) error {
-	return post(w.front, "/v1/batch", api.Batch{Ops: []api.BatchOp{op}})
+	return post(w.front, "/v1/batch", api.Batch{Volume: w.volumeName, Ops: []api.BatchOp{op}})
 }
 
 // stat is what REST says of a path.
 func (w *world) stat(p string) (api.Meta, error) {
-	return get[api.Meta](w, client.FilePath("/v1/meta", p), api.Empty{})
+	return get[api.Meta](w, client.FilePath("/v1/meta", p), api.VolumeReq{Volume: w.volumeName})
 }
 
 // mkdirAll makes a directory that may be missing: S3 removes a directory with its last object.

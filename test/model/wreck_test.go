@@ -150,7 +150,7 @@ func (d damage) checkPredictions(w *world) error {
 	if err != nil {
 		return err
 	}
-	return d.checkList(w, "'drive only'", only)
+	return d.checkList(w, "'drive only'", inMainVolume(only))
 }
 
 // checkList wants a list to name the damaged files of the volume, and no others.
@@ -197,7 +197,7 @@ func (d damage) checkReads(w *world, via string) error {
 func drill(w *world, without []drive) (paths []string, err error) {
 	req := api.Drill{DrillLoss: api.DrillLoss{Without: driveNames(without), Alone: true}, All: true}
 	err = client.Follow(context.Background(), w.front.api, http.MethodPost, "/v1/admin/drill", req, func(e api.DrillEvent) error {
-		if e.File != nil && !e.File.Trashed {
+		if e.File != nil && !e.File.Trashed && e.File.Volume == mainVolume {
 			paths = append(paths, e.File.Path)
 		}
 		switch {

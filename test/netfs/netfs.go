@@ -44,6 +44,10 @@ type Client interface {
 	Rename(from, to string) error
 	Link(from, to string) error
 	Mkdir(p string) error
+	Mode(p string) (uint32, error)
+	Chmod(p string, mode uint32) error
+	Symlink(target, p string) error
+	Readlink(p string) (string, error)
 }
 
 // Handle is what File and File4 have in common.
