@@ -270,7 +270,7 @@ func (w *world) lookSnapshot() error {
 
 func (w *world) checkSnapshot(name string) error {
 	for i, c := range w.clients {
-		at, err := w.s.Local.Resolve(w.ctx, fsapi.Root, path.Join("/", vfs.VirtualName, "snapshots", name, c.Top()), false)
+		at, err := vfs.Walk(w.ctx, w.s.Local, fsapi.Root, path.Join("/", vfs.VirtualName, "snapshots", name, c.Top()), false)
 		if err == nil {
 			err = w.snaps[name][i].Check(w.ctx, w.s.Local, at.Ino)
 		}

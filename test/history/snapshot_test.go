@@ -100,7 +100,7 @@ func (p *past) play(ops int) {
 
 func (p *past) image(path string) map[string]string {
 	p.t.Helper()
-	a, err := p.s.Local.Resolve(p.ctx, fsapi.Root, path, false)
+	a, err := vfs.Walk(p.ctx, p.s.Local, fsapi.Root, path, false)
 	p.ok(err)
 	m, err := stack.Image(p.ctx, p.s.Local, a.Ino)
 	p.ok(err)

@@ -574,7 +574,7 @@ func (c *Client) restore() error {
 		return nil
 	}
 	o := c.begin("restore ino %d to %s", n.ino, c.path(p))
-	if _, err := c.fs.RestoreTrash(c.ctx, fsapi.Root, n.ino, c.path(p)); err != nil {
+	if _, err := c.fs.Undelete(c.ctx, fsapi.Root, local.Undelete{Ino: n.ino, To: c.path(p)}); err != nil {
 		return c.fail(o, err)
 	}
 	n.trashed, n.nlink = false, 1

@@ -33,9 +33,6 @@ func isRequestKey(k []byte) bool {
 	return len(k) == requestKeyLen && k[0] == tabSetting && string(k[1:1+len(requestPrefix)]) == requestPrefix
 }
 
-// SetResultIno sets the inode that is recorded as the call's result. The default is the last one created.
-func (tx *Tx) SetResultIno(ino fsapi.Ino) { tx.result = uint64(ino) }
-
 // replyIno returns the inode that the reply to the request describes.
 func (tx *Tx) replyIno() fsapi.Ino {
 	if r := tx.call.Record; r.Ino != 0 || r.Type == 0 {

@@ -10,6 +10,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
+	"github.com/strakefs/strake/internal/vfs/local"
 	"github.com/strakefs/strake/test/sites"
 )
 
@@ -121,7 +122,7 @@ func TestRestoredAfterFailedSwitch(t *testing.T) {
 	a.ok(err)
 	var restored int64
 	for _, e := range list {
-		_, err := a.fs.RestoreTrash(t.Context(), fsapi.Root, e.Ino, fmt.Sprint("restored-", e.Ino))
+		_, err := a.fs.Undelete(t.Context(), fsapi.Root, local.Undelete{Ino: e.Ino, To: fmt.Sprint("restored-", e.Ino)})
 		a.ok(err)
 		restored += e.Attr.Used
 	}

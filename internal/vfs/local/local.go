@@ -101,9 +101,6 @@ func (fs *FS) Close(ctx context.Context) error {
 
 func (fs *volume) now() time.Time { return fs.o.Clock.Now() }
 
-// Volume returns the volume's ID.
-func (fs *volume) Volume() fsapi.VolumeID { return fs.vol }
-
 func (fs *volume) errClosed() error {
 	return fsapi.Errorf(fsapi.Closed, "volume %d is closed", fs.vol)
 }

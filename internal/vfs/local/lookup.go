@@ -232,11 +232,6 @@ func (fs *FS) Parent(ctx context.Context, ino fsapi.Ino) (fsapi.Ino, string, err
 	return n.in.Parent, n.in.Name, nil
 }
 
-// Resolve walks a slash-separated path from the root. It follows symlinks, but a final one only if follow is set.
-func (fs *FS) Resolve(ctx context.Context, c *fsapi.Cred, path string, follow bool) (fsapi.Attr, error) {
-	return vfs.Walk(ctx, fs, c, path, follow)
-}
-
 // splitPath returns the components of a path, without "." and empty ones.
 func splitPath(path string) []string {
 	parts := strings.Split(path, "/")

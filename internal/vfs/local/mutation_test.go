@@ -13,9 +13,11 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/kv/mem"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/vfs"
 	"github.com/strakefs/strake/internal/vfs/local"
 )
@@ -27,6 +29,7 @@ type txSpy struct {
 	afterSnapshot atomic.Pointer[func()]
 	atMarker      atomic.Pointer[func()] // when the name "marker" is stored
 	beforeCommit  atomic.Pointer[func()]
+	afterCommit   atomic.Pointer[func()]
 }
 
 type spiedTx struct {
@@ -44,6 +47,11 @@ func (tx spiedTx) Put(key, value []byte) {
 }
 
 func (e *txSpy) Update(ctx context.Context, o kv.UpdateOptions, fn func(kv.Tx) error) (kv.Seq, error) {
+	defer func() {
+		if hook := e.afterCommit.Swap(nil); hook != nil {
+			(*hook)()
+		}
+	}()
 	return e.Engine.Update(ctx, o, func(tx kv.Tx) error {
 		e.runs.Add(1)
 		if hook := e.afterSnapshot.Swap(nil); hook != nil {
@@ -77,6 +85,47 @@ func newSpiedRig(t *testing.T) (*rig, *txSpy) {
 func (r *rig) tryBatch(ops ...vfs.Op) error {
 	_, err := r.fs.Batch(r.ctx, byRequest, ops)
 	return err
+}
+
+// Another call can change a new file, and its node be evicted, before the creator has cached it.
+func TestLateCreatorCachesNoOutdatedInode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, spy := newSpiedRig(t)
+		r.mkdir("/d")
+		synctest.Wait() // for the janitor
+		spy.afterCommit.Store(new(func() {
+			r.ok(r.tryBatch(vfs.Op{Kind: vfs.OpSetattr, Path: "/d/f", Set: vfs.SetAttr{Size: new(int64(3))}}))
+			r.ok(r.fs.DropCaches(r.ctx))
+		}))
+		r.upload("/d/f", "first")
+		r.holdsText("/d/f", "fir")
+	})
+}
+
+// blobSpy counts the blob batches that are begun.
+type blobSpy struct {
+	local.Blob
+	batches int
+}
+
+func (b *blobSpy) NewBatch(ctx context.Context, vol fsapi.VolumeID, c blob.Class) local.BlobBatch {
+	b.batches++
+	return b.Blob.NewBatch(ctx, vol, c)
+}
+
+func TestRefusedBatchWritesNoSegment(t *testing.T) {
+	spy := &blobSpy{}
+	r := newRig(t, rigOptions{options: func(o *local.Options) {
+		spy.Blob, o.Blob = o.Blob, spy
+		o.Available = func(context.Context, []policy.Copy) (local.FreeSpace, error) {
+			return local.FreeSpace{AllCopies: 2 << 20, MinCopies: 2 << 20}, nil
+		}
+	}})
+	r.fails(fsapi.NotExist, r.tryBatch(vfs.Op{Kind: vfs.OpPut, Path: "missing/f", Data: noise(1, 600<<10)}))
+	r.fails(fsapi.NoSpace, r.tryBatch(vfs.Op{Kind: vfs.OpPut, Path: "f", Data: noise(1, 1<<20)}))
+	if spy.batches != 0 {
+		t.Errorf("%d blob batches were begun", spy.batches)
+	}
 }
 
 func TestBatchLeavesTheRestOfTheVolumeAlone(t *testing.T) {

@@ -217,6 +217,8 @@ type cacheShard struct {
 	mu    sync.RWMutex
 	nodes map[fsapi.Ino]*node
 	loads map[fsapi.Ino]*inodeLoad
+	// evictedSeq is the highest node.seq that was evicted. An inode that was committed before may have changed since.
+	evictedSeq kv.Seq
 }
 
 // inodeLoad is a read of an inode in progress, which concurrent callers share.
@@ -349,6 +351,7 @@ func (t *nodeCache) evictLocked(b *cacheShard) {
 		if n.refs.Load() == 0 {
 			if !n.referenced.Load() {
 				delete(b.nodes, ino)
+				b.evictedSeq = max(b.evictedSeq, n.seq)
 				t.countEviction(n)
 				if len(b.nodes) <= t.perShard {
 					return
@@ -389,6 +392,13 @@ func (n *node) hasUncommittedDataLocked() bool {
 func (t *nodeCache) addCommitted(in *meta.Inode, seq kv.Seq) *node {
 	b := t.shardOf(in.Ino)
 	b.mu.Lock()
+	if b.evictedSeq > seq {
+		b.mu.Unlock()
+		if n, err := t.pinOrLoad(t.fs.ctx, in.Ino); err == nil { // else it is an orphan, or the metadata has failed
+			return n
+		}
+		b.mu.Lock()
+	}
 	n := b.nodes[in.Ino]
 	if n == nil {
 		n = t.addLocked(b, in)
@@ -437,6 +447,7 @@ func (t *nodeCache) evictUnpinned() {
 		for ino, n := range b.nodes {
 			if n.refs.Load() == 0 {
 				delete(b.nodes, ino)
+				b.evictedSeq = max(b.evictedSeq, n.seq)
 				t.countEviction(n)
 			}
 		}

@@ -22,7 +22,7 @@ import (
 func (r *rig) image(root string) map[string]string {
 	r.Helper()
 	out := map[string]string{}
-	a, err := r.fs.Resolve(r.ctx, fsapi.Root, root, false)
+	a, err := vfs.Walk(r.ctx, r.fs, fsapi.Root, root, false)
 	r.ok(err)
 	linked := map[fsapi.Ino]string{}
 	r.imageOf(out, linked, a, "")
@@ -88,7 +88,7 @@ func fnv(p []byte) uint64 {
 
 func (r *rig) path(p string) fsapi.Attr {
 	r.Helper()
-	a, err := r.fs.Resolve(r.ctx, fsapi.Root, p, false)
+	a, err := vfs.Walk(r.ctx, r.fs, fsapi.Root, p, false)
 	r.ok(err)
 	return a
 }
@@ -284,7 +284,7 @@ func TestRestoreSizeOfHoles(t *testing.T) {
 	at := time.Unix(1_700_000_000, 0)
 	sizes := func(sizes map[string]int64) {
 		for name, size := range sizes {
-			f, err := r.fs.Resolve(r.ctx, fsapi.Root, "/"+name, true)
+			f, err := vfs.Walk(r.ctx, r.fs, fsapi.Root, "/"+name, true)
 			r.ok(err)
 			_, err = r.fs.Setattr(r.ctx, fsapi.Root, f.Ino, vfs.SetAttr{Size: &size, Mtime: &at})
 			r.ok(err)

@@ -17,10 +17,10 @@ const maxEdge = 8 << 20
 
 // scanRegions are the parts of a file that scans read: [0, head) and [tail, size). At least a quarter of the file lies
 // between them, so a full read always counts as an access.
-type scanRegions struct{ head, tail, size int64 }
+type scanRegions struct{ head, tail int64 }
 
 func scanRegionsOf(size int64) scanRegions {
-	return scanRegions{head: min(size/2, maxEdge), tail: size - min(size/4, maxEdge), size: size}
+	return scanRegions{head: min(size/2, maxEdge), tail: size - min(size/4, maxEdge)}
 }
 
 // contain reports whether a read of [off, end) stays within the head or the tail.

@@ -119,14 +119,14 @@ func TestTrashKeepsListsAndRestores(t *testing.T) {
 	_, err = r.fs.Setattr(r.ctx, fsapi.Root, a.Ino, vfs.SetAttr{Size: &size})
 	r.fails(fsapi.ReadOnly, err)
 
-	to, err := r.fs.RestoreTrash(r.ctx, fsapi.Root, a.Ino, "")
+	to, err := r.fs.Undelete(r.ctx, fsapi.Root, local.Undelete{Ino: a.Ino})
 	r.ok(err)
-	at, err := r.fs.Resolve(r.ctx, fsapi.Root, to, true)
+	at, err := vfs.Walk(r.ctx, r.fs, fsapi.Root, to.Path, true)
 	r.ok(err)
 	if at.Ino != a.Ino || at.Nlink != 1 {
 		t.Fatalf("restored %+v", at)
 	}
-	_, err = r.fs.RestoreTrash(r.ctx, fsapi.Root, a.Ino, "")
+	_, err = r.fs.Undelete(r.ctx, fsapi.Root, local.Undelete{Ino: a.Ino})
 	if err == nil {
 		t.Fatal("restored twice")
 	}
@@ -189,7 +189,7 @@ func TestVirtualFiles(t *testing.T) {
 	if st.Ino < fsapi.VirtualIno || st.Type != fsapi.TypeDirectory {
 		t.Fatalf("%+v", st)
 	}
-	a, err := r.fs.Resolve(r.ctx, fsapi.Root, ".strake/stats", true)
+	a, err := vfs.Walk(r.ctx, r.fs, fsapi.Root, ".strake/stats", true)
 	r.ok(err)
 	f, err := r.fs.Open(r.ctx, fsapi.Root, a.Ino, vfs.OpenRead)
 	r.ok(err)
@@ -203,7 +203,7 @@ func TestVirtualFiles(t *testing.T) {
 	r.fails(fsapi.NotPermitted, err)
 	r.fails(fsapi.Exist, r.fs.Rename(r.ctx, fsapi.Root, fsapi.RootIno, "x", fsapi.RootIno, vfs.VirtualName, 0))
 
-	log, err := r.fs.Resolve(r.ctx, fsapi.Root, ".strake/accesslog", true)
+	log, err := vfs.Walk(r.ctx, r.fs, fsapi.Root, ".strake/accesslog", true)
 	r.ok(err)
 	_, err = r.fs.Open(r.ctx, &fsapi.Cred{Uid: 7}, log.Ino, vfs.OpenRead)
 	r.fails(fsapi.Access, err)

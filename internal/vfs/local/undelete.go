@@ -515,13 +515,6 @@ func (fs *FS) trashEntry(ctx context.Context, ino fsapi.Ino) (*TrashEntry, error
 	return e, err
 }
 
-// RestoreTrash restores an entry to the path to, or to its original path if that is empty, and returns the path. It
-// creates missing directories, and returns fsapi.Exist if the path is taken.
-func (fs *FS) RestoreTrash(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, to string) (string, error) {
-	r, err := fs.Undelete(ctx, c, Undelete{Ino: ino, To: to})
-	return r.Path, err
-}
-
 // relinkEntry links a trash entry into dir.
 func (fs *FS) relinkEntry(ctx context.Context, c *fsapi.Cred, e *TrashEntry, dir fsapi.Ino, name string, undo bool) error {
 	n, err := fs.names.pinNode(ctx, e.Ino)

@@ -597,7 +597,7 @@ func TestCutBehindAStream(t *testing.T) {
 				o.FlushAge, o.Segment, o.DirtyMax = time.Hour, 8<<20, 24<<20
 			}})
 			look := func() {
-				r.ok(r.meta.Check(r.ctx, r.fs.Volume(), nil, func(p meta.Problem) { t.Error(p) }))
+				r.ok(r.meta.Check(r.ctx, r.vol.ID, nil, func(p meta.Problem) { t.Error(p) }))
 			}
 			e.look.Store(&look)
 			f := r.create("f")
