@@ -102,6 +102,24 @@ func TestLateCreatorCachesNoOutdatedInode(t *testing.T) {
 	})
 }
 
+// The janitor can free a removed file before the removal has updated the caches.
+func TestRemovedFileIsStaleNotBare(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, spy := newSpiedRig(t)
+		r.upload("/f", "content")
+		r.setxattr("/f", "user.tag", "x")
+		ino := r.path("/f").Ino
+		synctest.Wait() // for the janitor
+		var err error
+		spy.afterCommit.Store(new(func() {
+			r.fs.ReclaimNow()
+			_, err = r.fs.Getxattr(r.ctx, fsapi.Root, ino, "user.tag")
+		}))
+		r.ok(r.tryBatch(vfs.Op{Kind: vfs.OpRemove, Path: "f"}))
+		r.fails(fsapi.Stale, err)
+	})
+}
+
 // blobSpy counts the blob batches that are begun.
 type blobSpy struct {
 	local.Blob

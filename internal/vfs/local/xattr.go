@@ -132,10 +132,22 @@ func (fs *FS) Getxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name s
 		value, err = tx.CachedXattr(ino, name)
 		return err
 	})
-	if err != nil && n.isGone() { // deleted meanwhile, with its attributes
+	if err != nil && fs.names.wasDeleted(ctx, n) { // its attributes went with it
 		return nil, errGone(ino)
 	}
 	return value, err
+}
+
+// wasDeleted is node.isGone that also sees a removal that is committed, but not yet published (M1).
+func (fs *namespace) wasDeleted(ctx context.Context, n *node) bool {
+	if n.ns.TryRLock() {
+		defer n.ns.RUnlock()
+		return n.isGone()
+	}
+	return fsapi.KindOf(fs.view(ctx, func(tx *meta.Tx) error {
+		_, err := tx.Inode(n.ino)
+		return err
+	})) == fsapi.Stale
 }
 
 func (fs *inheritance) policyText(ctx context.Context, n *node, flags meta.Flags) ([]byte, error) {
