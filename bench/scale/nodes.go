@@ -162,7 +162,7 @@ func (s *server) well(ctx context.Context) error {
 		l, gerr := client.Call[api.ClusterGroups](ctx, s.client, "GET", "/v1/cluster/groups", nil)
 		for _, g := range l.Groups {
 			if g.State != "online" {
-				return fmt.Errorf("group %d is %s: %s", g.Number, g.State, g.Note)
+				return fmt.Errorf("group %d is %s: %s", g.GroupID, g.State, g.Note)
 			}
 		}
 		return errors.Join(err, gerr)

@@ -63,7 +63,7 @@ type clusterInviteCmd struct {
 
 func (c *clusterInviteCmd) Run(g *globals) error {
 	v, err := client.Call[api.ClusterInvited](g.ctx, g.client(), "POST", "/v1/cluster/invite", api.ClusterInvite{
-		For: c.For, Addresses: c.Address, Role: c.Role, Replace: c.Replace, OneCopy: c.OneCopy,
+		Lifetime: c.For, Addresses: c.Address, Role: c.Role, Replace: c.Replace, OneCopy: c.OneCopy,
 	})
 	if err != nil {
 		return err
@@ -100,7 +100,7 @@ func (c *clusterStatusCmd) Run(g *globals) error {
 		err = g.out.value(v, func(w io.Writer) { printCluster(w, &v) })
 	}
 	if err == nil && v.Outage != nil {
-		return fsapi.Errorf(fsapi.NoDevice, "%s\n%s", v.Outage.Text, v.Outage.Todo)
+		return fsapi.Errorf(fsapi.NoDevice, "%s\n%s", v.Outage.Text, v.Outage.Remedy)
 	}
 	return err
 }
@@ -154,7 +154,7 @@ func printCluster(w io.Writer, v *api.Cluster) {
 	rows(w, []any{"NODE", "ROLE", "STATE", "SINCE", "DRIVES", "ADDRESS", "PLACE", "VERSION"}, t)
 	for i := range v.Nodes {
 		n := &v.Nodes[i]
-		if n.Error != "" && !n.Idle && (v.Outage == nil || !strings.Contains(v.Outage.Text, n.Error)) {
+		if n.Error != "" && !n.Drained && (v.Outage == nil || !strings.Contains(v.Outage.Text, n.Error)) {
 			fmt.Fprintf(w, "%s: %s\n", n.Name, n.Error)
 		}
 		if n.ClockAhead.Abs() >= time.Minute {
@@ -250,7 +250,7 @@ type clusterRemoveCmd struct {
 }
 
 func (c *clusterRemoveCmd) Run(g *globals) error {
-	v, err := client.Call[api.ClusterLeft](g.ctx, g.client(), "POST", "/v1/cluster/remove", api.ClusterRemove{Name: c.Name, Lose: c.Lose})
+	v, err := client.Call[api.ClusterLeft](g.ctx, g.client(), "POST", "/v1/cluster/remove", api.ClusterRemove{Name: c.Name, AcceptLoss: c.Lose})
 	if err != nil {
 		return err
 	}
@@ -258,7 +258,7 @@ func (c *clusterRemoveCmd) Run(g *globals) error {
 }
 
 func printLeft(g *globals, v *api.ClusterLeft, done string) error {
-	if !v.Left {
+	if !v.HasLeft {
 		return g.out.done(v, "node %s has not left yet: %s", v.Name, v.Note)
 	}
 	return g.out.done(v, "node %s %s%s", v.Name, done, noteText(v.Note))

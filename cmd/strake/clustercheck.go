@@ -37,7 +37,7 @@ func printClusterCheck(w io.Writer, v *api.ClusterCheck) {
 		if f.Level == "info" {
 			mark = "note"
 		}
-		inert.Fprintf(w, "\n%s: %s\n  %s\n", mark, f.Text, f.Todo)
+		inert.Fprintf(w, "\n%s: %s\n  %s\n", mark, f.Text, f.Remedy)
 	}
 	if len(v.Losses) == 0 { // only the leader knows them
 		return
@@ -46,7 +46,7 @@ func printClusterCheck(w io.Writer, v *api.ClusterCheck) {
 	for i := range v.Losses {
 		l := &v.Losses[i]
 		files := "available"
-		if l.Stops {
+		if l.CausesOutage {
 			files = "unavailable"
 		}
 		again := "yes"

@@ -69,7 +69,7 @@ func (c *clusterDrainCmd) follow(g *globals) error {
 		case err != nil && time.Since(moves) > failoverTimeout:
 			return err
 		case err != nil: // the leader is on its way to another node
-		case n.Idle:
+		case n.Drained:
 			bar.clear()
 			return g.out.done(n, "node %s: %s", c.Name, n.Note)
 		case n.Leader:

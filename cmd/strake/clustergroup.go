@@ -22,7 +22,7 @@ func (c *clusterGroupAddCmd) Run(g *globals) error {
 	if err != nil {
 		return err
 	}
-	return g.out.done(v, "group %d is being created. 'strake cluster group list' shows when it is ready for volumes", v.Number)
+	return g.out.done(v, "group %d is being created. 'strake cluster group list' shows when it is ready for volumes", v.GroupID)
 }
 
 type clusterGroupListCmd struct{}
@@ -31,12 +31,12 @@ func (c *clusterGroupListCmd) Run(g *globals) error {
 	return report(g, "GET", "/v1/cluster/groups", nil, func(w io.Writer, v api.ClusterGroups) {
 		var t [][]any
 		for _, r := range v.Groups {
-			t = append(t, []any{r.Number, r.State, r.Leader, r.Volumes, r.Data})
+			t = append(t, []any{r.GroupID, r.State, r.Leader, r.Volumes, r.DataDir})
 		}
 		rows(w, []any{"GROUP", "STATE", "LEADER", "VOLUMES", "DATA"}, t)
 		for _, r := range v.Groups {
 			if r.Note != "" {
-				fmt.Fprintf(w, "group %d: %s\n", r.Number, r.Note)
+				fmt.Fprintf(w, "group %d: %s\n", r.GroupID, r.Note)
 			}
 		}
 	})
@@ -47,7 +47,7 @@ type clusterGroupRemoveCmd struct {
 }
 
 func (c *clusterGroupRemoveCmd) Run(g *globals) error {
-	v, err := client.Call[api.Empty](g.ctx, g.client(), "POST", "/v1/cluster/groups/remove", api.ClusterGroupRemove{Number: c.Number})
+	v, err := client.Call[api.Empty](g.ctx, g.client(), "POST", "/v1/cluster/groups/remove", api.ClusterGroupRemove{GroupID: c.Number})
 	if err != nil {
 		return err
 	}

@@ -97,7 +97,7 @@ func (c *configShowCmd) Run(g *globals) error {
 	}
 	if !c.All {
 		l.Settings = slices.DeleteFunc(l.Settings, func(s api.Setting) bool {
-			return s.Default && !s.Overrides && s.Origin != string(config.FromShared)
+			return s.IsDefault && !s.Overrides && s.Origin != string(config.FromShared)
 		})
 	}
 	return g.out.value(l, func(w io.Writer) {

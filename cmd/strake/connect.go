@@ -164,10 +164,10 @@ func privateFolder(ctx context.Context, s *connection.Server) string {
 	c := s.Client()
 	defer c.CloseIdle()
 	me, err := client.Call[api.Me](ctx, c, "GET", "/v1/me", struct{}{})
-	if err != nil || me.Home == "" { // it is only a hint
+	if err != nil || me.HomeDir == "" { // it is only a hint
 		return ""
 	}
-	return filepath.Join(s.Dir, me.Home)
+	return filepath.Join(s.Dir, me.HomeDir)
 }
 
 // ownProgram is the path at which this program is found after an upgrade, too: a package manager's link stays, while

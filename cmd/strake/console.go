@@ -14,7 +14,7 @@ type consoleCmd struct{}
 func (c *consoleCmd) Run(g *globals) error {
 	return report(g, "POST", "/v1/admin/console/link", api.Empty{}, func(w io.Writer, v api.ConsoleLink) {
 		inert.Fprintf(w, "%s\n", v.URL)
-		for _, other := range v.Others {
+		for _, other := range v.OtherURLs {
 			inert.Fprintf(os.Stderr, "or: %s\n", other)
 		}
 		inert.Fprintf(os.Stderr, "The link signs in once, until %s.\n", v.Expires.Local().Format("15:04"))

@@ -43,7 +43,7 @@ func (c *deviceListCmd) Run(g *globals) error {
 	return report(g, "GET", "/v1/admin/devices", api.Named{Name: c.Volume}, func(w io.Writer, l api.Devices) {
 		var t [][]any
 		for _, d := range l.Devices {
-			t = append(t, []any{d.Export, size(d.Size), size(d.Used), cmp.Or(d.Use, "-")})
+			t = append(t, []any{d.Export, size(d.Size), size(d.UsedBytes), cmp.Or(d.OpenMode, "-")})
 		}
 		rows(w, []any{"DISK", "SIZE", "USED", "IN USE"}, t)
 		if l.Socket != "" && len(l.Devices) > 0 {

@@ -42,8 +42,8 @@ func (c *devicesCmd) Run(g *globals) error {
 
 // seenText is when a client was there last.
 func seenText(d *api.Client) string {
-	if d.SilentFor == 0 {
+	if d.SilentSeconds == 0 {
 		return "now"
 	}
-	return (time.Duration(d.SilentFor) * time.Second).String() + " ago"
+	return (time.Duration(d.SilentSeconds) * time.Second).String() + " ago"
 }

@@ -61,7 +61,7 @@ func (c *drillCmd) Run(g *globals) error {
 }
 
 func (c *drillCmd) request() (req api.Drill, err error) {
-	req = api.Drill{DrillLoss: api.DrillLoss{Without: c.Without, Keep: c.Keep, Alone: c.Alone}, All: c.All, Sample: int64(c.Sample)}
+	req = api.Drill{DrillLoss: api.DrillLoss{Failed: c.Without, Spared: c.Keep, OnlyNamed: c.Alone}, ReadAll: c.All, SampleBytes: int64(c.Sample)}
 	switch {
 	case c.KeyFile != "":
 		if req.Key, err = os.ReadFile(c.KeyFile); err == nil && len(req.Key) == 0 {
@@ -171,7 +171,7 @@ func printDrillPlan(w io.Writer, p *api.DrillPlan) {
 	if slices.ContainsFunc(p.Lost, func(at api.DrillPlace) bool { return strings.HasPrefix(at.Why, "on the same disk") }) {
 		fmt.Fprintln(w, "               (--alone loses only what you name)")
 	}
-	side("taken as left", p.Left)
+	side("taken as left", p.Surviving)
 	fmt.Fprintln(w)
 }
 
@@ -243,5 +243,5 @@ func drillText(d *api.DrillSummary) string {
 	if d == nil {
 		return "not yet; 'strake drill --without machine' tries a recovery"
 	}
-	return fmt.Sprintf("without %s at %s: %s", strings.Join(d.Without, " and "), when(d.Ended), drillOutcome(d))
+	return fmt.Sprintf("without %s at %s: %s", strings.Join(d.Failed, " and "), when(d.Ended), drillOutcome(d))
 }

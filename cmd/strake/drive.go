@@ -61,7 +61,7 @@ func (c *driveAddCmd) Run(g *globals) error {
 		return err
 	}
 	d, err := client.Call[api.Drive](g.ctx, g.client(), "POST", "/v1/admin/drives", api.DriveAdd{
-		Name: c.Name, Path: path, Keys: keys, Tier: c.Tier, Domain: c.Domain, Reserve: int64(c.Reserve), TakeOver: c.TakeOver,
+		Name: c.Name, Path: path, Keys: keys, Tier: c.Tier, Domain: c.Domain, ReserveBytes: int64(c.Reserve), TakeOver: c.TakeOver,
 		DriveLimits: api.DriveLimits{
 			Quota: int64(c.Quota), Rate: int64(c.Rate), RateSchedule: c.RateSchedule, Calls: c.Calls, Deadline: c.Deadline, Spindown: c.Spindown, Cache: int64(c.Cache),
 		},
@@ -69,7 +69,7 @@ func (c *driveAddCmd) Run(g *globals) error {
 	if err != nil {
 		return err
 	}
-	return g.out.done(d, "added drive %s at %s with %s available%s", d.Name, d.Location, size(d.Avail), noteText(d.Note))
+	return g.out.done(d, "added drive %s at %s with %s available%s", d.Name, d.Location, size(d.AvailBytes), noteText(d.Note))
 }
 
 // onNode is a directory of another node, as in nas2:/mnt/disk1.
@@ -99,7 +99,7 @@ type driveSettings struct {
 
 func (s *driveSettings) asked() api.DriveSettings {
 	return api.DriveSettings{
-		Tier: s.Tier, Domain: s.Domain, Reserve: (*int64)(s.Reserve), Quota: (*int64)(s.Quota), Rate: (*int64)(s.Rate),
+		Tier: s.Tier, Domain: s.Domain, ReserveBytes: (*int64)(s.Reserve), Quota: (*int64)(s.Quota), Rate: (*int64)(s.Rate),
 		Calls: s.Calls, Deadline: s.Deadline, Spindown: s.Spindown, Cache: (*int64)(s.Cache), RateSchedule: s.RateSchedule,
 	}
 }
@@ -144,7 +144,7 @@ func (c *driveSetCmd) Run(g *globals) error {
 	if err != nil {
 		return err
 	}
-	return g.out.done(d, "drive %s is %s on tier %s, %s available%s", d.Name, d.State, d.Tier, size(d.Avail), noteText(d.Note))
+	return g.out.done(d, "drive %s is %s on tier %s, %s available%s", d.Name, d.State, d.Tier, size(d.AvailBytes), noteText(d.Note))
 }
 
 type driveListCmd struct{}
@@ -156,7 +156,7 @@ func (c *driveListCmd) Run(g *globals) error {
 func printDrives(w io.Writer, ds []api.Drive) {
 	var t [][]any
 	for _, d := range ds {
-		t = append(t, []any{d.Name, d.Tier, d.State, size(d.Bytes), size(d.Avail), size(d.Total), d.Domain, d.Location})
+		t = append(t, []any{d.Name, d.Tier, d.State, size(d.Bytes), size(d.AvailBytes), size(d.TotalBytes), d.Domain, d.Location})
 	}
 	rows(w, []any{"DRIVE", "TIER", "STATE", "SEGMENTS", "AVAIL", "SIZE", "DOMAIN", "WHERE"}, t)
 	said := map[string]bool{} // what is so of several drives
@@ -181,12 +181,12 @@ type driveShowCmd struct {
 func (c *driveShowCmd) Run(g *globals) error {
 	return report(g, "GET", "/v1/admin/drives/show", api.Named{Name: c.Name}, func(w io.Writer, d api.Drive) {
 		fmt.Fprintf(w, "name      %s\nid        %s\nkind      %s\nwhere     %s\ntier      %s\ndomain    %s\nstate     %s\nsegments  %d, %s\ncapacity  %s used of %s, %s available, %s reserved\n",
-			d.Name, d.ID, d.Kind, d.Location, d.Tier, d.Domain, strings.TrimSpace(d.State+" "+d.Error), d.Segments, size(d.Bytes), size(d.Used), size(d.Total), size(d.Avail), size(d.Reserve))
+			d.Name, d.ID, d.Kind, d.Location, d.Tier, d.Domain, strings.TrimSpace(d.State+" "+d.Error), d.Segments, size(d.Bytes), size(d.UsedBytes), size(d.TotalBytes), size(d.AvailBytes), size(d.ReserveBytes))
 		if d.StoredKeys {
 			fmt.Fprintln(w, "keys      stored in the server")
 		}
 		if d.Cache > 0 {
-			fmt.Fprintf(w, "cache     %s of %s\n", size(d.Cached), size(d.Cache))
+			fmt.Fprintf(w, "cache     %s of %s\n", size(d.CachedBytes), size(d.Cache))
 		}
 		for _, l := range [][2]string{{"latency", latencyText(d.Latency)}, {"limits", limitsText(d.DriveLimits)}, {"schedule", scheduleText(&d)}, {"note", d.Note}} {
 			if l[1] != "" {
@@ -250,7 +250,7 @@ type driveRemoveCmd struct {
 }
 
 func (c *driveRemoveCmd) Run(g *globals) error {
-	d, err := client.Call[api.Drive](g.ctx, g.client(), "POST", "/v1/admin/drives/remove", api.DriveRemove{Name: c.Name, Lose: c.Lose})
+	d, err := client.Call[api.Drive](g.ctx, g.client(), "POST", "/v1/admin/drives/remove", api.DriveRemove{Name: c.Name, AcceptLoss: c.Lose})
 	if err != nil {
 		return err
 	}
@@ -291,7 +291,7 @@ func (c *driveReplicasCmd) Run(g *globals) error {
 	return g.out.value(l, func(w io.Writer) {
 		var t [][]any
 		for _, r := range l.Replicas {
-			t = append(t, []any{r.Blob, size(r.Bytes), size(r.Live), survivesText(r.Survives)})
+			t = append(t, []any{r.Blob, size(r.Bytes), size(r.LiveBytes), survivesText(r.ToleratedFailures)})
 		}
 		rows(w, []any{"BLOB", "SIZE", "LIVE IN SEGMENT", "SURVIVES LOSS OF"}, t)
 		if l.More {

@@ -38,7 +38,7 @@ func (c *driveReplaceCmd) Run(g *globals) error {
 		return g.out.value(r, nil)
 	}
 	if !g.JSON {
-		fmt.Fprintf(g.out.w, "drive %s is now %s, with %s available%s\n", r.Drive.Name, r.Drive.Location, size(r.Drive.Avail), noteText(r.Drive.Note))
+		fmt.Fprintf(g.out.w, "drive %s is now %s, with %s available%s\n", r.Drive.Name, r.Drive.Location, size(r.Drive.AvailBytes), noteText(r.Drive.Note))
 		if r.Old.Name != "" {
 			fmt.Fprintf(g.out.w, "the old disk is drive %s until all is copied: %s\n", r.Old.Name, r.Old.Note)
 		}
@@ -48,7 +48,7 @@ func (c *driveReplaceCmd) Run(g *globals) error {
 		return nil
 	}
 	j, err := c.follow(g, r.Job)
-	for _, id := range r.Job.Others {
+	for _, id := range r.Job.SiblingIDs {
 		if err == nil {
 			_, err = c.follow(g, api.Job{ID: id})
 		}

@@ -34,7 +34,7 @@ func (c *explainCmd) Run(g *globals) error {
 
 func printExplain(w io.Writer, x api.Explain, chunks bool) {
 	inert.Fprintf(w, "%s: inode %d, %s, %s used, %s not stored yet\npolicy %s\n", x.Path, x.Ino, size(x.Size), size(x.Used), size(x.Dirty), x.Policy)
-	if x.Recheck {
+	if x.PolicyPending {
 		fmt.Fprintln(w, "its copies are being matched to this policy: some may be missing below")
 	}
 	fmt.Fprintln(w)
@@ -54,10 +54,10 @@ func printExplain(w io.Writer, x api.Explain, chunks bool) {
 			copies = append(copies, copyText(c))
 		}
 		toCome := stillToCome(s.Pending)
-		if x.Recheck && s.Pending == nil {
+		if x.PolicyPending && s.Pending == nil {
 			toCome = "not known yet"
 		}
-		t = append(t, []any{s.ID, size(s.Size), size(s.Live), strings.Join(copies, "; "), survivesText(s.Survives), toCome})
+		t = append(t, []any{s.ID, size(s.Size), size(s.LiveBytes), strings.Join(copies, "; "), survivesText(s.ToleratedFailures), toCome})
 	}
 	rows(w, []any{"SEGMENT", "SIZE", "LIVE", "COPIES", "SURVIVES LOSS OF", "STILL TO COME"}, t)
 }
@@ -81,7 +81,7 @@ func printRuns(w io.Writer, extents []api.ExplainExtent) {
 		}
 		first, last := extents[0], extents[n-1]
 		run := first
-		run.Stored = last.SegOff + last.Stored - first.SegOff
+		run.StoredLen = last.SegOff + last.StoredLen - first.SegOff
 		chunks := ""
 		if first.Chunk != "" {
 			chunks = fmt.Sprint(n)
@@ -95,7 +95,7 @@ func printRuns(w io.Writer, extents []api.ExplainExtent) {
 // follows reports whether b goes on where a ends.
 func follows(a, b api.ExplainExtent) bool {
 	return a.Off+a.Len == b.Off && a.Kind == b.Kind && a.Journal == b.Journal && a.Segment == b.Segment && (a.Chunk == "") == (b.Chunk == "") &&
-		(a.Journal || a.Segment == "" || a.SegOff+a.Stored == b.SegOff)
+		(a.Journal || a.Segment == "" || a.SegOff+a.StoredLen == b.SegOff)
 }
 
 // copyText is one copy: its tier, its layout where that is shards, its drives.
@@ -139,7 +139,7 @@ func where(e api.ExplainExtent) string {
 	case e.Segment == "":
 		return "metadata"
 	}
-	return fmt.Sprintf("%s+%d (%d bytes)", e.Segment, e.SegOff, e.Stored)
+	return fmt.Sprintf("%s+%d (%d bytes)", e.Segment, e.SegOff, e.StoredLen)
 }
 
 func short(id string) string {

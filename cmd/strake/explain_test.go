@@ -11,11 +11,11 @@ import (
 // TestExplainRuns: what lies side by side is one line, and nothing else is.
 func TestExplainRuns(t *testing.T) {
 	x := api.Explain{Extents: []api.ExplainExtent{
-		{Off: 0, Len: 100, Kind: "data", Chunk: "a", Segment: "s1", SegOff: 64, Stored: 120},
-		{Off: 100, Len: 50, Kind: "data", Chunk: "b", Segment: "s1", SegOff: 184, Stored: 60},
-		{Off: 150, Len: 10, Kind: "data", Chunk: "c", Segment: "s1", SegOff: 1000, Stored: 20},
-		{Off: 160, Len: 10, Kind: "data", Chunk: "d", Segment: "s2", SegOff: 1020, Stored: 20},
-		{Off: 180, Len: 10, Kind: "data", Chunk: "e", Segment: "s2", SegOff: 1040, Stored: 20}, // behind a hole
+		{Off: 0, Len: 100, Kind: "data", Chunk: "a", Segment: "s1", SegOff: 64, StoredLen: 120},
+		{Off: 100, Len: 50, Kind: "data", Chunk: "b", Segment: "s1", SegOff: 184, StoredLen: 60},
+		{Off: 150, Len: 10, Kind: "data", Chunk: "c", Segment: "s1", SegOff: 1000, StoredLen: 20},
+		{Off: 160, Len: 10, Kind: "data", Chunk: "d", Segment: "s2", SegOff: 1020, StoredLen: 20},
+		{Off: 180, Len: 10, Kind: "data", Chunk: "e", Segment: "s2", SegOff: 1040, StoredLen: 20}, // behind a hole
 		{Off: 190, Len: 5, Kind: "inline"},
 	}}
 	for chunks, want := range map[bool][]string{

@@ -66,10 +66,10 @@ func (r remote) follow(ctx context.Context, p string) (api.Meta, error) {
 }
 
 // nameOf is the name of an entry, byte for byte.
-func nameOf(m api.Meta) string { return api.Text(m.Name, m.RawName) }
+func nameOf(m api.Meta) string { return api.TextOrRaw(m.Name, m.RawName) }
 
 // targetOf is where a symlink leads, byte for byte.
-func targetOf(m api.Meta) string { return api.Text(m.Target, m.RawTarget) }
+func targetOf(m api.Meta) string { return api.TextOrRaw(m.Target, m.RawTarget) }
 
 func decode[T any](resp *http.Response, err error) (T, error) {
 	var v T

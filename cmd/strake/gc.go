@@ -15,8 +15,8 @@ type gcCmd struct {
 }
 
 func (c *gcCmd) Run(g *globals) error {
-	return report(g, "POST", "/v1/admin/gc", api.GC{Now: c.Now, Unreadable: c.Unreadable}, func(w io.Writer, r api.GCReport) {
-		fmt.Fprintf(w, "freed %s\n", size(r.Freed))
+	return report(g, "POST", "/v1/admin/gc", api.GC{SkipDelay: c.Now, Unreadable: c.Unreadable}, func(w io.Writer, r api.GCReport) {
+		fmt.Fprintf(w, "freed %s\n", size(r.FreedBytes))
 		if r.Condemned > 0 && !c.Now {
 			fmt.Fprintln(w, "more will be freed after gc.delay; --now does not wait")
 		}
@@ -25,7 +25,7 @@ func (c *gcCmd) Run(g *globals) error {
 		if r.Unreadable > 0 {
 			fmt.Fprintf(w, "%d of them could not be read\n", r.Unreadable)
 		}
-		for _, k := range r.Kept {
+		for _, k := range r.SkipReasons {
 			inert.Fprintf(w, "kept: %s\n", k)
 		}
 	})

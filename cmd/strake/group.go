@@ -53,7 +53,7 @@ func (c *groupSetCmd) Run(g *globals) error {
 	if c.GID == nil && !c.NoGID && len(c.Policy)+len(c.NoPolicy) == 0 {
 		return fsapi.Errorf(fsapi.Invalid, "nothing to change: see 'strake help group set'")
 	}
-	req := api.GroupSet{Name: c.Name, GID: c.GID, NoGID: c.NoGID, Policies: c.Policy, NoPolicies: c.NoPolicy}
+	req := api.GroupSet{Name: c.Name, GID: c.GID, NoGID: c.NoGID, Policies: c.Policy, RemovePolicies: c.NoPolicy}
 	return change(g, "/v1/admin/groups/set", req, c.Name, "changed group %s")
 }
 

@@ -42,8 +42,8 @@ func (c *jobListCmd) Run(g *globals) error {
 		l.Jobs = slices.DeleteFunc(l.Jobs, func(j api.Job) bool { return j.Ended != nil })
 	}
 	return g.out.value(l, func(w io.Writer) {
-		if l.Missing != "" {
-			inert.Fprintf(w, "not listed: %s\n", l.Missing)
+		if l.GroupErrors != "" {
+			inert.Fprintf(w, "not listed: %s\n", l.GroupErrors)
 		}
 		if len(l.Jobs) == 0 {
 			fmt.Fprintln(w, "no jobs (--all shows those that have ended)")
@@ -83,7 +83,7 @@ func jobRate(j api.Job) string {
 	if j.State != "running" {
 		return ""
 	}
-	return size(j.Rate) + "/s"
+	return size(j.BytesPerSecond) + "/s"
 }
 
 type jobShowCmd struct {
@@ -141,11 +141,11 @@ func (c *jobStartCmd) Run(g *globals) error {
 	if err != nil {
 		return err
 	}
-	others := j.Others
+	others := j.SiblingIDs
 	if j, err = c.await(g, j); err != nil {
 		return err
 	}
-	j.Others = others
+	j.SiblingIDs = others
 	var failed error
 	var notes string
 	for _, id := range others {

@@ -110,8 +110,8 @@ func printKeys(w io.Writer, l api.Keys) {
 	rows(w, []any{"VOLUME", "VERSION", "CIPHER", "CREATED", ""}, t)
 	for _, r := range l.Reencrypt {
 		fmt.Fprintf(w, "\n%s is being re-encrypted for version %d: %s, %s of %s checked, %s encrypted\n", r.Volume, r.To, r.Phase, size(r.Done), size(r.Total), size(r.Moved))
-		if r.Needed != "" {
-			fmt.Fprintf(w, "old versions are needed by: %s\n", r.Needed)
+		if r.BlockedBy != "" {
+			fmt.Fprintf(w, "old versions are needed by: %s\n", r.BlockedBy)
 		}
 	}
 	t = nil
@@ -169,7 +169,7 @@ func (c *keyRotateCmd) Run(g *globals) error {
 	if c.Now && !c.Prune {
 		return fsapi.Errorf(fsapi.Invalid, "--now goes with --prune, which makes no new key")
 	}
-	r, err := client.Call[api.KeyRotated](g.ctx, g.client(), "POST", "/v1/admin/keys/rotate", api.KeyRotate{Volume: c.Volume, Prune: c.Prune, Now: c.Now})
+	r, err := client.Call[api.KeyRotated](g.ctx, g.client(), "POST", "/v1/admin/keys/rotate", api.KeyRotate{Volume: c.Volume, Prune: c.Prune, SkipDelay: c.Now})
 	if err != nil {
 		return err
 	}

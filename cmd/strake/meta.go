@@ -54,7 +54,7 @@ func (c *metaBackupCmd) Run(g *globals) error {
 	event := func(e api.MetaBackupEvent) error {
 		last = e
 		if !e.End {
-			bar.show(e.Phase, e.Done, 0, size)
+			bar.show(e.Phase, e.DoneBytes, 0, size)
 		}
 		return nil
 	}

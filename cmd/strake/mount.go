@@ -92,7 +92,7 @@ func (c *mountCmd) Run(g *globals) error {
 	if err != nil {
 		return err
 	}
-	return c.mounted(g, m.Hides)
+	return c.mounted(g, m.HidesFiles)
 }
 
 // otherMounts says what to type on a system on which no server runs.

@@ -34,7 +34,7 @@ func (c *noticeListCmd) Run(g *globals) error {
 	if !c.Since.IsZero() {
 		since = c.Since.Format(time.RFC3339Nano)
 	}
-	return report(g, "GET", "/v1/admin/notices", api.NoticesReq{Since: since, Limit: c.Limit, Open: c.Open}, func(w io.Writer, l api.Notices) { printNotices(w, l.Notices, c.Open) })
+	return report(g, "GET", "/v1/admin/notices", api.NoticesReq{Since: since, Limit: c.Limit, OnlyActive: c.Open}, func(w io.Writer, l api.Notices) { printNotices(w, l.Notices, c.Open) })
 }
 
 func printNotices(w io.Writer, list []api.Notice, open bool) {
@@ -49,12 +49,12 @@ func printNotices(w io.Writer, list []api.Notice, open bool) {
 		switch {
 		case n.Ended != nil:
 			state = " (over since " + when(*n.Ended) + ")"
-		case n.Lasts:
+		case n.IsCondition:
 			state = " (now)"
 		}
 		inert.Fprintf(w, "%s  %-8s  %s%s\n", when(n.Time), n.Level, n.Text, state)
-		if n.Todo != "" && n.Ended == nil {
-			inert.Fprintf(w, "%31s%s\n", "", n.Todo)
+		if n.Remedy != "" && n.Ended == nil {
+			inert.Fprintf(w, "%31s%s\n", "", n.Remedy)
 		}
 	}
 }

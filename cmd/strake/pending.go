@@ -79,7 +79,7 @@ func printPending(w io.Writer, l api.PendingList) {
 		if len(p.Surplus) > 0 {
 			what = strings.TrimPrefix(what+"; to go: "+strings.Join(p.Surplus, ", "), "; ")
 		}
-		t = append(t, []any{p.Segment, size(p.Size), what, when(p.Since), p.Attempts, when(p.Next), p.BlockedBy, p.Error})
+		t = append(t, []any{p.Segment, size(p.Size), what, when(p.Since), p.Attempts, when(p.NextAttempt), p.BlockedBy, p.Error})
 	}
 	if len(t) > 0 {
 		rows(w, []any{"SEGMENT", "SIZE", "OWED", "SINCE", "FAILED", "NEXT", "WAITS FOR", "LAST ERROR"}, t)
@@ -101,8 +101,8 @@ func troubleLine(d api.DriveTrouble) string {
 	if d.Error != "" {
 		line += ": " + strings.TrimPrefix(d.Error, "drive "+d.Name+": ")
 	}
-	if d.Next != nil {
-		line += "; it is tried at " + when(*d.Next)
+	if d.NextProbe != nil {
+		line += "; it is tried at " + when(*d.NextProbe)
 	}
 	return line
 }

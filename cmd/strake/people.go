@@ -23,9 +23,9 @@ func (c *userAddCmd) Run(g *globals) error {
 	if err != nil {
 		return err
 	}
-	req := api.PersonAdd{Name: c.Name, Password: password, QuotaBytes: int64(c.Quota), Admin: c.Admin, KeepFolder: c.KeepFolder}
+	req := api.PersonAdd{Name: c.Name, Password: password, QuotaBytes: int64(c.Quota), Admin: c.Admin, ReuseFolder: c.KeepFolder}
 	return report(g, "POST", "/v1/admin/people", req, func(w io.Writer, p api.Person) {
-		fmt.Fprintf(w, "added %s, with the private folder %s\n", p.Name, p.Home)
+		fmt.Fprintf(w, "added %s, with the private folder %s\n", p.Name, p.HomeDir)
 	})
 }
 

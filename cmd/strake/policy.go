@@ -38,7 +38,7 @@ func setPolicy(g *globals, t target, text string) error {
 }
 
 func printPolicy(w io.Writer, p api.Policy) {
-	inert.Fprintf(w, "path     %s\nown      %s\nholds    %s\n", p.Path, cmp.Or(p.Own, "(none)"), p.Effective)
+	inert.Fprintf(w, "path     %s\nown      %s\nholds    %s\n", p.Path, cmp.Or(p.Explicit, "(none)"), p.Effective)
 	if p.Note != "" {
 		fmt.Fprintf(w, "note     %s\n", p.Note)
 	}

@@ -33,7 +33,7 @@ type sourceFlags struct {
 }
 
 func (f *sourceFlags) request(volume string) (api.ReplicaCreate, error) {
-	req := api.ReplicaCreate{Volume: volume, Server: f.From, Source: f.Source, As: f.As, MaxLag: int64(time.Duration(f.MaxLag) / time.Second)}
+	req := api.ReplicaCreate{Volume: volume, Server: f.From, Source: f.Source, ReplicaName: f.As, MaxLagSeconds: int64(time.Duration(f.MaxLag) / time.Second)}
 	b, err := os.ReadFile(f.FromToken)
 	if err != nil {
 		return req, fsapi.Wrap(fsapi.Invalid, err, "read the token")
@@ -76,13 +76,13 @@ func (c *replicaFollowCmd) Run(g *globals) error {
 	if err != nil {
 		return err
 	}
-	req.Follow, req.MoveRetained = true, c.MoveRetained
+	req.DemoteExisting, req.MoveRetained = true, c.MoveRetained
 	r, err := client.Call[api.VolumeReplica](g.ctx, g.client(), "POST", "/v1/admin/replicas", req)
 	if err != nil {
 		return err
 	}
-	if r.Diverged != "" {
-		return g.out.done(r, "%s follows %s. Changes that never reached the source are in its snapshot %s", r.Volume, r.From, r.Diverged)
+	if r.DivergedSnapshot != "" {
+		return g.out.done(r, "%s follows %s. Changes that never reached the source are in its snapshot %s", r.Volume, r.From, r.DivergedSnapshot)
 	}
 	return g.out.done(r, "%s follows %s, which has all of its changes", r.Volume, r.From)
 }
@@ -111,7 +111,7 @@ func (c *replicaListCmd) Run(g *globals) error {
 				if s.Frozen {
 					note = "takes over: the volume is read-only"
 				}
-				t = append(t, []any{s.Volume, s.As, when(s.Seen), size(s.Retained), note})
+				t = append(t, []any{s.Volume, s.ReplicaName, when(s.LastContact), size(s.PinnedBytes), note})
 			}
 			rows(w, []any{"VOLUME", "FOLLOWED BY", "SEEN", "HOLDS", ""}, t)
 		}
@@ -119,10 +119,10 @@ func (c *replicaListCmd) Run(g *globals) error {
 }
 
 func lagText(r *api.VolumeReplica) string {
-	if r.Lag == nil {
+	if r.LagSeconds == nil {
 		return "nothing whole yet"
 	}
-	return (time.Duration(*r.Lag) * time.Second).String()
+	return (time.Duration(*r.LagSeconds) * time.Second).String()
 }
 
 func comingText(r *api.VolumeReplica) string {
@@ -130,7 +130,7 @@ func comingText(r *api.VolumeReplica) string {
 		return ""
 	}
 	more := ""
-	if r.More {
+	if r.TotalIsPartial {
 		more = " or more"
 	}
 	return fmt.Sprintf("%s of %s%s", size(r.BytesDone), size(r.BytesTotal), more)
@@ -143,7 +143,7 @@ type replicaPromoteCmd struct {
 }
 
 func (c *replicaPromoteCmd) Run(g *globals) error {
-	p, err := client.Call[api.ReplicaPromoted](g.ctx, g.client(), "POST", "/v1/admin/replicas/promote", api.ReplicaPromote{Volume: c.Volume, Switch: c.Switch, Anyway: c.Anyway})
+	p, err := client.Call[api.ReplicaPromoted](g.ctx, g.client(), "POST", "/v1/admin/replicas/promote", api.ReplicaPromote{Volume: c.Volume, Switchover: c.Switch, Force: c.Anyway})
 	if err != nil {
 		return err
 	}
@@ -156,7 +156,7 @@ type replicaForgetCmd struct {
 }
 
 func (c *replicaForgetCmd) Run(g *globals) error {
-	e, err := client.Call[api.Empty](g.ctx, g.client(), "POST", "/v1/admin/replicas/forget", api.ReplicaForget{Volume: c.Volume, As: c.As})
+	e, err := client.Call[api.Empty](g.ctx, g.client(), "POST", "/v1/admin/replicas/forget", api.ReplicaForget{Volume: c.Volume, ReplicaName: c.As})
 	if err != nil {
 		return err
 	}

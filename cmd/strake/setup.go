@@ -153,7 +153,7 @@ func (s *setupSteps) folder(path string, nas bool) (err error) {
 	}
 	d, err := client.Call[api.Drive](s.g.ctx, s.g.client(), "POST", "/v1/admin/setup/disks", api.SetupFolder{Path: path, NAS: nas})
 	if err == nil {
-		s.say("Drive %s is at %s, with %s free.%s", d.Name, d.Location, size(d.Avail), noteText(d.Note))
+		s.say("Drive %s is at %s, with %s free.%s", d.Name, d.Location, size(d.AvailBytes), noteText(d.Note))
 	}
 	return err
 }
@@ -189,7 +189,7 @@ func (s *setupSteps) link() error {
 		return err
 	}
 	s.say("\nOpen this link in a browser to go on. It signs you in once, until %s:\n\n  %s", when(l.Expires), l.URL)
-	for _, other := range l.Others {
+	for _, other := range l.OtherURLs {
 		s.say("  or %s", other)
 	}
 	return nil
@@ -203,7 +203,7 @@ func (s *setupSteps) person(name, password string) error {
 	case err != nil:
 		return err
 	default:
-		s.say("%s can sign in now, and has the private folder %s.", p.Name, p.Home)
+		s.say("%s can sign in now, and has the private folder %s.", p.Name, p.HomeDir)
 	}
 	return s.mark(api.SetupMark{Step: api.StepPeople})
 }
@@ -229,7 +229,7 @@ func (s *setupSteps) overview(keepSystemDisk bool) (err error) {
 	if o.Setup, err = s.state(); err != nil {
 		return err
 	}
-	if o.Refused == "" {
+	if o.UnavailableReason == "" {
 		if o.Disks, err = s.disks(); err != nil {
 			return err
 		}
@@ -241,8 +241,8 @@ func (s *setupSteps) overview(keepSystemDisk bool) (err error) {
 	}
 	return s.g.out.value(o, func(w io.Writer) {
 		printSetupDrives(w, &o.Setup)
-		if o.Refused != "" {
-			s.say("%s", o.Refused)
+		if o.UnavailableReason != "" {
+			s.say("%s", o.UnavailableReason)
 			return
 		}
 		fmt.Fprintln(w, "\nDisks of the server:")
@@ -258,21 +258,21 @@ func (s *setupSteps) overview(keepSystemDisk bool) (err error) {
 func printSetupDrives(w io.Writer, st *api.Setup) {
 	var t [][]any
 	for _, d := range st.Drives {
-		free := size(d.Avail)
-		if d.Kind == api.PlaceBucket && d.Avail == 0 {
+		free := size(d.AvailBytes)
+		if d.Kind == api.SetupDriveBucket && d.AvailBytes == 0 {
 			free = "-"
 		}
 		t = append(t, []any{d.Name, d.Kind, d.State, free, d.Location})
 	}
 	rows(w, []any{"DRIVE", "KIND", "STATE", "FREE", "WHERE"}, t)
-	if st.SystemDisk != "" {
-		inert.Fprintf(w, "%s\n", st.SystemDisk)
+	if st.SystemDiskWarning != "" {
+		inert.Fprintf(w, "%s\n", st.SystemDiskWarning)
 	}
 }
 
 func printDisks(w io.Writer, disks []api.Disk) {
 	for i, d := range disks {
-		line := fmt.Sprintf("%s free of %s, %s, %s", size(d.Avail), size(d.Total), d.Kind, d.Source)
+		line := fmt.Sprintf("%s free of %s, %s, %s", size(d.AvailBytes), size(d.TotalBytes), d.Kind, d.Source)
 		if d.Drive != "" {
 			line += ", has drive " + d.Drive
 		}

@@ -44,8 +44,8 @@ func (d *setupDialog) run() error {
 	}
 	printSetupDrives(d.w, &st)
 	steps := []func() error{d.askDisks, d.askNAS, func() error { return d.askBucket(&st) }, d.askCopies, d.askNetwork, d.askPeople, func() error { return d.askKit(&st) }}
-	if st.Refused != "" {
-		d.say("%s", st.Refused)
+	if st.UnavailableReason != "" {
+		d.say("%s", st.UnavailableReason)
 		steps = slices.Concat(steps[2:3], steps[4:])
 	}
 	for _, step := range steps {
@@ -243,7 +243,7 @@ func (d *setupDialog) askCopies() error {
 	}
 	printProposals(d.w, &l)
 	usual := 0 // the recommended one, unless the owner has chosen before: Enter must not undo that
-	if !st.Show || slices.Contains(st.Done, api.StepCopies) {
+	if !st.Show || slices.Contains(st.DoneSteps, api.StepCopies) {
 		usual = slices.IndexFunc(l.Proposals, func(p api.Proposal) bool { return p.Current })
 	}
 	for {
@@ -292,7 +292,7 @@ func (d *setupDialog) askPeople() error {
 
 func (d *setupDialog) askKit(st *api.Setup) error {
 	d.say("\nRecovery kit: everything that you need when this machine is gone")
-	for usual := !slices.Contains(st.Done, api.StepKit); d.confirm("Make a kit now?", usual); usual = false {
+	for usual := !slices.Contains(st.DoneSteps, api.StepKit); d.confirm("Make a kit now?", usual); usual = false {
 		file := d.ask("File to save it in (Enter for one in this folder):")
 		if d.ended != nil || d.accepted(d.kit(file)) {
 			break

@@ -82,7 +82,7 @@ func (c *shareListCmd) Run(g *globals) error {
 func shareAllows(s *api.Share) string {
 	var list []string
 	u := s.Uploads
-	if u == nil || !u.Only {
+	if u == nil || !u.UploadOnly {
 		list = append(list, "read")
 	}
 	if u != nil {
@@ -117,7 +117,7 @@ func (c *auditCmd) Run(g *globals) error {
 	if err != nil {
 		return err
 	}
-	if l.Off && !g.JSON {
+	if l.Disabled && !g.JSON {
 		return g.out.done(l, "the audit log is disabled: users.audit is off in the server's configuration")
 	}
 	return g.out.value(l, func(w io.Writer) {

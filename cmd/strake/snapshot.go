@@ -65,7 +65,7 @@ func (c *snapshotListCmd) Run(g *globals) error {
 	return report(g, "GET", "/v1/admin/snapshots", api.VolumeReq{Volume: c.Volume}, func(w io.Writer, l api.Snapshots) {
 		var t [][]any
 		for _, s := range l.Snapshots {
-			t = append(t, []any{s.Name, when(s.Created), size(s.Retained), when(s.Until), snapshotState(s)})
+			t = append(t, []any{s.Name, when(s.Created), size(s.PinnedBytes), when(s.Until), snapshotState(s)})
 		}
 		rows(w, []any{"NAME", "CREATED", "HOLDS", "KEPT UNTIL", ""}, t)
 	})
@@ -89,7 +89,7 @@ type snapshotShowCmd struct {
 func (c *snapshotShowCmd) Run(g *globals) error {
 	return report(g, "GET", "/v1/admin/snapshots/show", api.SnapshotReq{Volume: c.Volume, Name: c.Name}, func(w io.Writer, s api.Snapshot) {
 		fmt.Fprintf(w, "name        %s\nnumber      %d\ncreated     %s\nholds       %s that the volume does not have any more\nkept until  %s\n",
-			s.Name, s.ID, when(s.Created), size(s.Retained), when(s.Until))
+			s.Name, s.ID, when(s.Created), size(s.PinnedBytes), when(s.Until))
 	})
 }
 
@@ -111,7 +111,7 @@ func (c *snapshotDiffCmd) Run(g *globals) error {
 		case d.End:
 			return nil
 		}
-		d.Path, d.From = api.Text(d.Path, d.RawPath), api.Text(d.From, d.RawFrom)
+		d.Path, d.From = api.TextOrRaw(d.Path, d.RawPath), api.TextOrRaw(d.From, d.RawFrom)
 		slash := ""
 		if d.Type == "directory" && d.Path != "/" {
 			slash = "/"
@@ -155,7 +155,7 @@ func followCopy(g *globals, path string, req any) error {
 		if g.JSON {
 			return json.NewEncoder(g.out.w).Encode(e)
 		}
-		bar.show("inodes", e.Seen, 0, count)
+		bar.show("inodes", e.Examined, 0, count)
 		return nil
 	})
 	bar.clear()
@@ -167,11 +167,11 @@ func followCopy(g *globals, path string, req any) error {
 	case g.JSON:
 		return nil
 	}
-	fmt.Fprintf(g.out.w, "made or changed %d, removed %d, unchanged %d\n", last.Changed, last.Removed, max(0, last.Seen-last.Changed))
-	if last.Before != "" {
-		fmt.Fprintf(g.out.w, "to undo this: strake snapshot restore %s\n", last.Before)
+	fmt.Fprintf(g.out.w, "made or changed %d, removed %d, unchanged %d\n", last.Changed, last.Removed, max(0, last.Examined-last.Changed))
+	if last.UndoSnapshot != "" {
+		fmt.Fprintf(g.out.w, "to undo this: strake snapshot restore %s\n", last.UndoSnapshot)
 	}
-	for _, p := range last.Kept {
+	for _, p := range last.Skipped {
 		inert.Fprintf(g.out.w, "under retention, left unchanged: %s\n", p)
 	}
 	return nil

@@ -78,7 +78,7 @@ func printRisks(w io.Writer, s *api.Status) {
 	}
 	for _, k := range s.Survival.Weaknesses {
 		if !slices.ContainsFunc(s.Problems, func(p string) bool { return strings.Contains(strings.ToLower(p), strings.ToLower(k.Text)) }) {
-			inert.Fprintf(w, "risk: %s. %s\n", k.Text, k.Todo)
+			inert.Fprintf(w, "risk: %s. %s\n", k.Text, k.Remedy)
 		}
 	}
 	for _, text := range s.Survival.Assumptions {
@@ -125,7 +125,7 @@ func survivalLines(s *api.Status) (lines []string) {
 			continue
 		}
 		drives = drives && (f.Survives || f.Kind == api.LossMachine || len(f.Drives) == 0)
-		if f.DataDir && s.Nodes == nil {
+		if f.LosesDataDir && s.Nodes == nil {
 			what := "the disk of the data directory"
 			if f.Kind == api.LossMachine {
 				what = f.Name
@@ -223,7 +223,7 @@ func printLending(w io.Writer, s *api.Status) {
 		called = "last heartbeat at " + when(*s.StorageNode.LastHeartbeat)
 	}
 	// With failover, these are the addresses of all voters.
-	fmt.Fprintf(w, "node   %s is in a cluster, and does not lead it\nleader at %s; %s\n", s.StorageNode.Node, strings.Join(s.StorageNode.Leader, " or "), called)
+	fmt.Fprintf(w, "node   %s is in a cluster, and does not lead it\nleader at %s; %s\n", s.StorageNode.Node, strings.Join(s.StorageNode.LeaderAddresses, " or "), called)
 	printNodeCount(w, s.Nodes)
 	if s.Redundancy.State != "" {
 		fmt.Fprintf(w, "copies %s\n", strings.Join(append(redundancyLines(&s.Redundancy), survivalLines(s)...), "\n       "))
@@ -244,8 +244,8 @@ func redundancyLines(r *api.Redundancy) []string {
 		line += "no segments yet; small data is on the drives with the metadata"
 	case r.State == api.RedundancyFull:
 		line += "all " + size(r.Stored.Bytes) + " have every copy they should have"
-	case r.Paths > 0 && r.Lost.Segments+r.Unverified.Segments+r.Critical.Segments+r.Degraded.Segments+r.Writing.Segments == 0:
-		line += pendingPaths(r.Paths)
+	case r.PendingPaths > 0 && r.Lost.Segments+r.Unverified.Segments+r.Critical.Segments+r.Degraded.Segments+r.Writing.Segments == 0:
+		line += pendingPaths(r.PendingPaths)
 	default:
 		var parts []string
 		for _, p := range []struct {

@@ -23,7 +23,7 @@ func (c *warmupCmd) Run(g *globals) error {
 	p := newProgress(g)
 	err := client.Follow(g.ctx, g.client(), "POST", "/v1/admin/warmup", api.Warmup{Volume: at.Volume, Path: at.Path, Tier: c.Tier}, func(ev api.WarmupEvent) error {
 		last = ev
-		p.show(fmt.Sprintf("%d files, %d segments", ev.Files, ev.Segments), ev.Promoted+ev.Cached, 0, size)
+		p.show(fmt.Sprintf("%d files, %d segments", ev.Files, ev.Segments), ev.PromotedBytes+ev.CachedBytes, 0, size)
 		if ev.Problem != "" {
 			p.clear()
 			inert.Fprintf(os.Stderr, "%s\n", ev.Problem)
@@ -41,7 +41,7 @@ func (c *warmupCmd) Run(g *globals) error {
 		return err
 	}
 	if err := g.out.value(last, func(w io.Writer) {
-		fmt.Fprintf(w, "%s in %s: %s promoted, %s cached\n", number(last.Files, "file"), number(last.Segments, "segment"), size(last.Promoted), size(last.Cached))
+		fmt.Fprintf(w, "%s in %s: %s promoted, %s cached\n", number(last.Files, "file"), number(last.Segments, "segment"), size(last.PromotedBytes), size(last.CachedBytes))
 	}); err != nil {
 		return err
 	}
@@ -64,13 +64,13 @@ func (c *evictCmd) Run(g *globals) error {
 	return report(g, "POST", "/v1/admin/evict", api.Evict{Volume: c.Volume, Path: c.Path, Tier: c.Tier}, func(w io.Writer, r api.EvictReport) {
 		fmt.Fprintf(w, "evicted %s (%s)\n", number(r.Copies, "copy"), size(r.Bytes))
 		switch {
-		case r.Copies > 0 || len(r.Kept) > 0:
+		case r.Copies > 0 || len(r.SkipReasons) > 0:
 		case r.Evictable:
 			fmt.Fprintln(w, "nothing is left to evict: the data was evicted before, or is so small or so new that it is kept with the metadata")
 		default:
 			fmt.Fprintln(w, "nothing there has an evictable copy: a policy marks it, as in copies=hot:1:evictable,cold:1")
 		}
-		for _, k := range counted(r.Kept) {
+		for _, k := range counted(r.SkipReasons) {
 			inert.Fprintf(w, "kept: %s\n", k)
 		}
 	})

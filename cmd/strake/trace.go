@@ -53,7 +53,7 @@ func (c *traceCmd) Run(g *globals) error {
 	}
 	req := api.TraceReq{
 		Layers: strings.Join(c.Layer, ","), Operations: strings.Join(c.Op, ","), Path: c.Path, Volume: c.Volume,
-		User: c.User, Client: c.Client, Door: c.Door, Drive: c.Drive, Slower: int64(c.Slower), Errors: c.Errors,
+		User: c.User, Client: c.Client, Door: c.Door, Drive: c.Drive, MinDurationNanos: int64(c.Slower), OnlyErrors: c.Errors,
 	}
 	ctx, cancel := context.WithCancel(g.ctx)
 	defer cancel()
@@ -160,9 +160,9 @@ func traceParts(e *api.TraceEvent) (parts []string) {
 	case e.Path == "":
 		parts = append(parts, fmt.Sprintf("%s: inode %d, deleted", printable(e.Volume), e.Ino))
 	default:
-		where := printable(e.Volume) + ":" + printable(api.Text(e.Path, e.RawPath))
+		where := printable(e.Volume) + ":" + printable(api.TextOrRaw(e.Path, e.RawPath))
 		if e.To != "" {
-			where += " -> " + printable(api.Text(e.To, e.RawTo))
+			where += " -> " + printable(api.TextOrRaw(e.To, e.RawTo))
 		}
 		parts = append(parts, where)
 	}

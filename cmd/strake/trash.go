@@ -108,8 +108,8 @@ func (c *trashRestoreCmd) Run(g *globals) error {
 			fmt.Fprintf(w, " (%d files and directories)", r.Entries)
 		}
 		fmt.Fprintln(w)
-		if r.Left > 0 {
-			inert.Fprintf(w, "%d stay in the trash because their names are taken: strake trash list %s\n", r.Left, r.Path)
+		if r.Skipped > 0 {
+			inert.Fprintf(w, "%d stay in the trash because their names are taken: strake trash list %s\n", r.Skipped, r.Path)
 		}
 	})
 }

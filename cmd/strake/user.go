@@ -55,7 +55,7 @@ func (c *userListCmd) Run(g *globals) error {
 	return report(g, "GET", "/v1/admin/users", nil, func(w io.Writer, l api.Users) {
 		var t [][]any
 		for _, u := range l.Users {
-			t = append(t, []any{u.Name, u.UID, u.GID, joined(u.Groups), joined(u.Policies), u.Keys, state(u.Disabled)})
+			t = append(t, []any{u.Name, u.UID, u.GID, joined(u.Groups), joined(u.Policies), u.KeyCount, state(u.Disabled)})
 		}
 		rows(w, []any{"USER", "UID", "GID", "GROUPS", "POLICIES", "KEYS", ""}, t)
 	})
@@ -115,7 +115,7 @@ type userSetCmd struct {
 }
 
 func (c *userSetCmd) Run(g *globals) error {
-	req := api.UserSet{Name: c.Name, UID: c.UID, GID: c.GID, Groups: c.Group, LeaveGroups: c.NoGroup, Policies: c.Policy, NoPolicies: c.NoPolicy}
+	req := api.UserSet{Name: c.Name, UID: c.UID, GID: c.GID, Groups: c.Group, LeaveGroups: c.NoGroup, Policies: c.Policy, RemovePolicies: c.NoPolicy}
 	if c.Disable || c.Enable {
 		req.Disabled = &c.Disable
 	}

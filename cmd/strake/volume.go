@@ -44,7 +44,7 @@ func (c *volumeCreateCmd) Run(g *globals) error {
 
 // warnHidden says so if a bucket has the name of a volume.
 func warnHidden(w io.Writer, v *api.Volume) {
-	if v.Hidden {
+	if v.ShadowedInS3 {
 		fmt.Fprintf(w, "warning: the bucket %s exists already, as a directory of the default volume, and S3 serves it in place of this volume: rename the directory with 'strake mv', or the volume with 'strake volume set %s --rename NEW'\n", v.Name, v.Name)
 	}
 }
@@ -134,8 +134,8 @@ func (c *volumeShowCmd) Run(g *globals) error {
 		if v.Error != "" {
 			fmt.Fprintf(w, "error       %s\n", v.Error)
 		}
-		if err == nil && root.Own != "" {
-			fmt.Fprintf(w, "but at /    %s\n", root.Own)
+		if err == nil && root.Explicit != "" {
+			fmt.Fprintf(w, "but at /    %s\n", root.Explicit)
 		}
 		if v.QuotaBytes > 0 {
 			fmt.Fprintf(w, "quota       %s\n", size(v.QuotaBytes))
@@ -170,8 +170,8 @@ func (c *volumeSetCmd) Run(g *globals) error {
 	return g.out.value(v, func(w io.Writer) {
 		fmt.Fprintf(w, "changed volume %s\n", v.Name)
 		warnHidden(w, &v)
-		if c.Policy != nil && err == nil && root.Own != "" {
-			fmt.Fprintf(w, "its top directory has a policy of its own, which wins: %s; 'strake policy unset /' removes it\n", root.Own)
+		if c.Policy != nil && err == nil && root.Explicit != "" {
+			fmt.Fprintf(w, "its top directory has a policy of its own, which wins: %s; 'strake policy unset /' removes it\n", root.Explicit)
 		}
 	})
 }

@@ -65,10 +65,10 @@ func TestGCFreesWhatWasJustDeleted(t *testing.T) {
 			ok(errors.Join(err, f.Sync(ctx, false), f.Close()))
 
 			ok(remove(n, v))
-			r, err := s.admin.Metadata.GC(ctx, api.GC{Now: true})
+			r, err := s.admin.Metadata.GC(ctx, api.GC{SkipDelay: true})
 			ok(err)
-			if r.Freed < size {
-				t.Errorf("%d bytes were freed of %d: %+v", r.Freed, size, r)
+			if r.FreedBytes < size {
+				t.Errorf("%d bytes were freed of %d: %+v", r.FreedBytes, size, r)
 			}
 		})
 	}

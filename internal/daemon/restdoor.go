@@ -31,11 +31,11 @@ type restSocket struct {
 func openRestSocket(_ context.Context, s *server, _ *config.Config) (door, error) {
 	s.pages.links = &admin.SignInLinks{Settings: s.live, Clock: s.store.Clock, Listen: s.restAddress, URLs: s.restURLs}
 	s.rest = rest.New(rest.Options{
-		Pages:   &s.pages,
+		Console: &s.pages,
 		Volumes: s.store.Volumes, Tokens: s.store.Tokens, Users: s.store.Users, Access: s.store.Access, Feed: s.store.Volumes.Feed(), Endpoints: s.endpoints(),
 		Tiers: s.store.Volumes.Tiers, Snapshots: s.store.Volumes.Snapshots, UpstreamOf: s.stack.routes.Elsewhere, Thumbnails: s.newThumbnails(),
 		Metrics: s.store.Metrics.Handler(), Ready: s.mayServe, Log: s.log, Version: api.Version(), Audit: s.audit,
-		Publish: s.leases.Publish, Store: s.store.Owner().Store.String(),
+		Publish: s.leases.Publish, StoreID: s.store.Owner().Store.String(),
 	})
 	s.background("binding of links", s.store.Shares.BindAll)
 	own, err := s.listenOwn()
@@ -65,7 +65,7 @@ func openNodeRest(_ context.Context, h *doorHost) (door, error) {
 	}
 	d := rest.New(rest.Options{
 		Volumes: h.volumes, Tokens: h.tokens, Users: h.users, Access: h.access, Log: h.log, Version: api.Version(), Audit: h.audit,
-		Store: datadir.StoreID(h.storeKey).String(),
+		StoreID: datadir.StoreID(h.storeKey).String(),
 	})
 	return webDoor{d.Serve(l, false, secure)}, nil
 }
@@ -143,10 +143,10 @@ type pages struct {
 	links   *admin.SignInLinks
 }
 
-// Routes implements rest.Pages.
+// Routes implements rest.Console.
 func (p *pages) Routes() map[string]http.Handler { return p.console.Load().Routes() }
 
-// Principal implements rest.Pages.
+// Principal implements rest.Console.
 func (p *pages) Principal(r *http.Request) (*access.Principal, bool, error) {
 	if c := p.console.Load(); c != nil {
 		return c.Principal(r)

@@ -234,7 +234,7 @@ func TestKeyAndPolicyChangesEndTransfers(t *testing.T) {
 		"S3 with the new key": r.open(r.presign(r.s3Client(key.ID, key.Secret, ""), "box", "big"), ""),
 		"S3 with the other":   r.open(ofOther, ""), "WebDAV": r.open(r.dav+"/box/big", basic(other.ID, other.Secret)),
 	}
-	command[api.User](r, r.admin, "users/set", api.UserSet{Name: "ann", Policies: []string{"writeonly"}, NoPolicies: []string{"readwrite"}})
+	command[api.User](r, r.admin, "users/set", api.UserSet{Name: "ann", Policies: []string{"writeonly"}, RemovePolicies: []string{"readwrite"}})
 	r.broken(running)
 }
 

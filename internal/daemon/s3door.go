@@ -45,9 +45,9 @@ func openS3(_ context.Context, s *server, c *config.Config) (door, error) {
 		return nil, errors.Join(err, l.Close())
 	}
 	o := h.s3Options()
-	o.Names, o.RemoteBuckets, o.Retain, o.Encrypted, o.CheckFeed = vols.otherVolumes, vols.away, vols.retain, vols.encrypted, vols.silent
+	o.VolumeNames, o.RemoteBuckets, o.SetRetention, o.IsEncrypted, o.CheckFeed = vols.otherVolumes, vols.away, vols.retain, vols.encrypted, vols.silent
 	o.Tiers, o.WebIdentity = s.stack.admin.Tiers, s.stack.admin.SignIn.Session
-	o.Hooks, o.Feed, o.Cursors = hooks, s.store.Volumes.Feed(), s.store.Meta
+	o.Webhooks, o.Feed, o.Cursors = hooks, s.store.Volumes.Feed(), s.store.Meta
 	o.Health = func(ctx context.Context, p httpdoor.Probe) error {
 		return leader.Prober{Admin: s.clusterAdmin(), Doors: s.live.Trouble, Unsaved: func() error { return s.unsaved().Failed }}.Check(ctx, p)
 	}
@@ -57,7 +57,7 @@ func openS3(_ context.Context, s *server, c *config.Config) (door, error) {
 	if !s.store.Drives.Guard.ReadOnly() {
 		loops.Go(func() { d.RunLifecycles(ctx) })
 		for name := range hooks {
-			loops.Go(func() { d.Notify(ctx, name) })
+			loops.Go(func() { d.RunWebhook(ctx, name) })
 		}
 	}
 	return &s3Door{d.Serve(l, secure), url, l.Addr().String(), func() { cancel(); loops.Wait() }}, nil
@@ -75,7 +75,7 @@ func openNodeS3(_ context.Context, h *doorHost) (door, error) {
 		return nil, err
 	}
 	o := h.s3Options()
-	o.Retain, o.Encrypted, o.Remote = h.node.Volumes.Retain, h.node.Volumes.Encrypted, true
+	o.SetRetention, o.IsEncrypted, o.RemoteVolumes = h.node.Volumes.Retain, h.node.Volumes.Encrypted, true
 	return &s3Door{s3.New(o).Serve(l, secure), url, l.Addr().String(), func() {}}, nil
 }
 
@@ -88,7 +88,7 @@ func (h *doorHost) s3Options() s3.Options {
 	c := &h.cfg.S3
 	return s3.Options{
 		Volumes: h.volumes, Access: h.access, Users: h.users, Region: c.Region, Domains: c.Domains, Clock: h.clock, Log: h.log, Audit: h.audit,
-		KMSKeyIDs: c.KMSKeyIDs, WebsiteDomains: c.WebsiteDomains, Origins: func() []string { return h.live.Now().S3.CORSOrigins },
+		KMSKeyIDs: c.KMSKeyIDs, WebsiteDomains: c.WebsiteDomains, CORSOrigins: func() []string { return h.live.Now().S3.CORSOrigins },
 	}
 }
 
@@ -106,10 +106,10 @@ type bucketVolumes struct {
 }
 
 // hooks are the webhooks of the configuration.
-func (n *bucketVolumes) hooks() (map[string]s3.Hook, error) {
-	hooks := map[string]s3.Hook{}
+func (n *bucketVolumes) hooks() (map[string]s3.Webhook, error) {
+	hooks := map[string]s3.Webhook{}
 	for _, w := range n.cfg.Webhooks {
-		h := s3.Hook{URL: w.URL}
+		h := s3.Webhook{URL: w.URL}
 		if w.TokenFile != "" {
 			b, err := os.ReadFile(w.TokenFile)
 			if err != nil {
@@ -164,7 +164,7 @@ func (n *bucketVolumes) away(ctx context.Context) (list []s3.RemoteBucket) {
 	}
 	for _, v := range n.routes.List(ctx, api.VolumesReq{Brief: true, Buckets: true}, func(string) error { return nil }) {
 		if !v.Deleting {
-			list = append(list, s3.RemoteBucket{Name: v.Name, Created: v.Created, Settings: v.Bucket})
+			list = append(list, s3.RemoteBucket{Name: v.Name, Created: v.Created, Settings: v.BucketSettings})
 		}
 	}
 	return list

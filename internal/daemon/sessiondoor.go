@@ -35,11 +35,11 @@ func (s *server) openSessions(ctx context.Context) error {
 	key := hmac.New(sha256.New, n.Keys.StoreKey())
 	key.Write([]byte("tickets of sessions"))
 	o := session.Options{
-		Volume: n.Volumes.ForSession, VolumeByID: n.Volumes.ForSessionOf, Records: n.Meta, Key: key.Sum(nil), Version: api.Version(), Reclaimed: n.Volumes.EndGrace,
-		VolumeName: n.Volumes.NameOf, Access: n.Access, Yield: s.stack.guests.Yield, Scale: n.Config.Scale(), Clock: n.Clock, Log: n.Log,
+		Volume: n.Volumes.ForSession, VolumeByID: n.Volumes.ForSessionOf, Records: n.Meta, Key: key.Sum(nil), Version: api.Version(), OnGraceEnd: n.Volumes.EndGrace,
+		VolumeName: n.Volumes.NameOf, Access: n.Access, Yield: s.stack.guests.Yield, MemoryScale: n.Config.Scale(), Clock: n.Clock, Log: n.Log,
 	}
 	if s.term != nil {
-		o.Confirm, o.ReclaimTimeout, o.Staging = s.term.Engine.Call, failoverGrace, s.stack.staging
+		o.ConfirmLeadership, o.ReclaimTimeout, o.Staging = s.term.Engine.BeginRequest, failoverGrace, s.stack.staging
 		o.Unreachable = func(node string) bool { return leader.Away(s.stack.nodes, node) }
 		o.MayLease = func() bool { return s.stack.nodes.Table.Level() >= member.LevelRoles }
 	}
@@ -81,7 +81,7 @@ func (d *sessionDoor) State() api.Door {
 	_, listen := d.s.restAddress()
 	out := api.Door{Name: "remote", Listen: listen, Socket: d.s.store.Dir.Socket()}
 	for _, c := range d.srv.Mounts() {
-		if c.Silent == 0 {
+		if c.SilentFor == 0 {
 			out.Connections++
 		}
 		out.Mounts = append(out.Mounts, api.DoorMount{Client: c.Host, Path: c.Volume, Dir: c.Dir})
@@ -90,7 +90,7 @@ func (d *sessionDoor) State() api.Door {
 }
 
 // Holder implements admin.Locker.
-func (d *sessionDoor) Holder(o vfs.LockOwner) string { return d.srv.Holder(o) }
+func (d *sessionDoor) Holder(o vfs.LockOwner) string { return d.srv.LockHolder(o) }
 
 // FreeLocks implements admin.Locker: the client loses its session.
 func (d *sessionDoor) FreeLocks(client string) (int, bool) {
@@ -99,7 +99,7 @@ func (d *sessionDoor) FreeLocks(client string) (int, bool) {
 	for _, v := range d.s.store.Volumes.All() {
 		for _, held := range v.Local.Locks().Held() {
 			for i := range held {
-				if h, _, _ := strings.Cut(d.srv.Holder(held[i].Owner), ":"); h == host && h != "" {
+				if h, _, _ := strings.Cut(d.srv.LockHolder(held[i].Owner), ":"); h == host && h != "" {
 					locks++
 				}
 			}
@@ -118,8 +118,8 @@ func (s *server) sessionEndpoints() []rest.Endpoint {
 		}
 	}
 	return append([]rest.Endpoint{
-		rest.Upgrade("/v1/remote", rest.RoleWrite, "The connections of strake mount --server. A token that may write does so as any user.", api.SessionProtocol, serve(false)).AsGranted().ThroughView().WithAuth(mountToken(s.store.Tokens)),
-		rest.Upgrade("/v1/remote/read", rest.RoleRead, "The same for a client that may only read.", api.SessionProtocol, serve(true)).AsGranted().ThroughView().WithAuth(mountToken(s.store.Tokens)),
+		rest.Upgrade("/v1/remote", rest.RoleWrite, "The connections of strake mount --server. A token that may write does so as any user.", api.SessionProtocol, serve(false)).ChecksOwnVolumes().AllowConfined().WithAuth(mountToken(s.store.Tokens)),
+		rest.Upgrade("/v1/remote/read", rest.RoleRead, "The same for a client that may only read.", api.SessionProtocol, serve(true)).ChecksOwnVolumes().AllowConfined().WithAuth(mountToken(s.store.Tokens)),
 		rest.JSON("GET", "/v1/devices", rest.RoleRead, "Who is connected: mounts on this machine and others.", s.listClients),
 	}, userMountEndpoints(s.store.Users, func() (api.Cluster, error) { return s.stack.nodes.Describe() }, s.serveMount)...)
 }
@@ -150,7 +150,7 @@ func (s *server) listClients(ctx context.Context, _ api.Empty) (api.Clients, err
 			since := c.Since
 			out.Clients = append(out.Clients, api.Client{
 				Door: "remote", Host: c.Host, Address: c.Address, Volume: c.Volume, Dir: c.Dir, ID: c.ID.String(), Since: &since,
-				ReadOnly: c.ReadOnly, Open: c.Files, SilentFor: int64((c.Silent + time.Second - 1) / time.Second),
+				ReadOnly: c.ReadOnly, OpenHandles: c.Files, SilentSeconds: int64((c.SilentFor + time.Second - 1) / time.Second),
 			})
 		}
 	}
@@ -174,10 +174,10 @@ func (s *server) listClients(ctx context.Context, _ api.Empty) (api.Clients, err
 func (s *server) refuseConnected(ctx context.Context, volume string) error {
 	srv := s.store.Sessions.Load()
 	v, err := s.store.Volumes.Get(volume)
-	if srv == nil || err != nil || v.Local.Moving() {
+	if srv == nil || err != nil || v.Local.Migrating() {
 		return nil //nolint:nilerr // its clients are in another group, if there is such a volume
 	}
-	if list := slices.DeleteFunc(srv.Users(ctx, v.ID), func(u session.User) bool { return u.Node }); len(list) > 0 {
+	if list := slices.DeleteFunc(srv.MoveCandidates(ctx, v.ID), func(u session.MoveCandidate) bool { return u.IsNode }); len(list) > 0 {
 		c := &list[0]
 		return fsapi.Errorf(fsapi.Busy, "volume %s is mounted at %s of %s: unmount it there first. If that machine is gone for good, 'strake lock free %s' ends its session", volume, c.Dir, c.Host, c.Host)
 	}

@@ -102,7 +102,7 @@ func (s *stack) storeLeader() *store.Leader {
 }
 
 func (s *stack) configureVolume(ctx context.Context, o *local.Options) error {
-	o.Virtual = s.metrics.Files()
+	o.VirtualFiles = s.metrics.Files()
 	if s.term != nil {
 		o.StoreStaged, o.Locate = s.staging.Flush, s.staging.Locate
 	}

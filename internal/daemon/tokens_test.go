@@ -101,7 +101,7 @@ func (r *tokenRig) mount(token, volume string) error {
 		Dial: func(ctx context.Context) (net.Conn, error) {
 			return client.Dial(r.s.restURL(), token, "").Upgrade(ctx, mount.SessionPath(false), api.SessionProtocol)
 		},
-		Volume: volume, Host: "test", Dir: "/test", Version: api.Version(), Door: "fuse", Awake: host.Uptime, Log: slog.New(slog.DiscardHandler),
+		Volume: volume, Host: "test", Dir: "/test", Version: api.Version(), QuietDoor: "fuse", SinceBoot: host.Uptime, Log: slog.New(slog.DiscardHandler),
 	})
 	if err == nil {
 		r.must(fs.Close(r.t.Context()))

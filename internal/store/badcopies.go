@@ -9,13 +9,13 @@ import (
 
 // openDamage loads the register of damaged copies.
 func (n *Store) openDamage(ctx context.Context) *damage.Register {
-	r := damage.New(damage.Options{Meta: n.Meta, Volatile: n.Follower != nil || n.Drives.Guard.ReadOnly(), Clock: n.Clock, Log: n.Log})
+	r := damage.New(damage.Options{Meta: n.Meta, MemoryOnly: n.Follower != nil || n.Drives.Guard.ReadOnly(), Clock: n.Clock, Log: n.Log})
 	r.Load(ctx)
 	return r
 }
 
 // noteBadCopy is blob.Options.OnBadPart.
-func (n *Store) noteBadCopy(b blob.BadReplica) {
+func (n *Store) noteBadCopy(b blob.BadPart) {
 	n.Log.Error("a stored replica is bad", "segment", b.Segment, "drive", b.Drive, "repaired", b.Repaired, "err", b.Err)
 	ctx := context.Background() // the register bounds its writes
 	if !b.Repaired {

@@ -70,7 +70,7 @@ type Leader struct {
 	Leave func() error
 	// Confirm checks that the term has not ended.
 	Confirm func(context.Context) error
-	// After is meta.Options.After, and Apart blob.Options.Apart.
+	// After is meta.Options.After, and Apart blob.Options.MinNodes.
 	After func() time.Time
 	Apart func(tier string) int
 	// StepDown asks another voter to take over, and reports whether one will. hadRoom: the disk was
@@ -163,10 +163,10 @@ func (n *Store) OpenMeta(ctx context.Context, mode datadir.Mode) (err error) {
 		return err
 	}
 	n.Space = n.newSpace()
-	o := meta.Options{Clock: n.Clock, Full: n.Space.MetaFull, DefaultVolume: n.Config.Volume.Name}
-	o.ReadCache = int(n.Config.Buffer(meta.DefaultReadCache, 1<<20))
+	o := meta.Options{Clock: n.Clock, CheckDiskSpace: n.Space.MetaFull, DefaultVolume: n.Config.Volume.Name}
+	o.ReadCacheBytes = int(n.Config.Buffer(meta.DefaultReadCacheBytes, 1<<20))
 	if l := n.o.Leader; l != nil {
-		o.After = l.After()
+		o.MinTime = l.After()
 	}
 	openMeta := meta.Open
 	if n.Follower != nil {
@@ -243,11 +243,11 @@ func (n *Store) OpenData(ctx context.Context, mode datadir.Mode, nodes drives.No
 	sizes := n.Config.MemorySizes()
 	o := blob.Options{
 		Index: n.Meta, Keys: n.blobKeys(), Drives: n.Drives.Set,
-		CacheBytes: sizes.Chunks, SegmentBytes: sizes.Segment, JournalMax: int(n.Config.Journal.Max),
-		InlineMax: int(n.Config.Write.Inline), Workers: sizes.Workers, Prefetch: sizes.Prefetch, Images: segmentBuffers(&n.Config),
-		GatherBytes: n.Config.Buffer(blob.DefaultGatherBytes, 16<<20), ErasureBytes: n.Config.Buffer(erasure.DefaultMemory, 4<<20),
-		Clock: n.Clock, Log: n.Log, Await: n.Drives.AwaitArrival, OnBadPart: n.noteBadCopy, Damaged: n.Damage.Has, Heat: n.heat, OnTierFull: n.noRoom, JournalFull: n.Space.JournalFull,
-		Admit: func(ctx context.Context) error { return n.Upkeep.Admit(ctx) },
+		CacheBytes: sizes.Chunks, SegmentBytes: sizes.Segment, JournalMaxBytes: int(n.Config.Journal.Max),
+		InlineMaxBytes: int(n.Config.Write.Inline), Workers: sizes.Workers, PrefetchBytes: sizes.Prefetch, MaxImages: segmentBuffers(&n.Config),
+		ShardBufferBytes: n.Config.Buffer(blob.DefaultShardBufferBytes, 16<<20), ErasureBytes: n.Config.Buffer(erasure.DefaultMemory, 4<<20),
+		Clock: n.Clock, Log: n.Log, AwaitDrive: n.Drives.AwaitArrival, OnBadPart: n.noteBadCopy, IsDamaged: n.Damage.Has, Heat: n.heat, OnTierFull: n.noRoom, JournalFull: n.Space.JournalFull,
+		AdmitWrite: func(ctx context.Context) error { return n.Upkeep.AdmitWrite(ctx) },
 	}
 	backups := backup.Options{
 		Node: &n.Node, Engine: n.Engine, Meta: n.Meta, Drives: n.Drives, Space: n.Space, Shared: n.SharedEngine, Follower: n.Follower != nil,

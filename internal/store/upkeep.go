@@ -18,16 +18,16 @@ import (
 
 func (n *Store) newUpkeep() (*upkeep.Upkeep, error) {
 	return upkeep.New(upkeep.Options{
-		Store: n.Blob, Meta: n.Meta, Drives: n.Drives.Set, Keys: upkeepKeys{n}, FlushVolume: n.settle, Moves: n.volumeMoves, Successor: n.Drives.Successor, Forget: n.DriveManager.ForgetReplaced,
-		ScrubMeta: n.MetaScrub.Scrub, Damage: n.Damage, Retain: n.Drives.Guard.OtherHistoryNeeds,
-		Delay: n.Config.GC.Delay, GCEvery: n.Config.GC.Interval, LiveRatio: cmp.Or(n.Config.GC.Ratio, -1),
-		JournalMax: int64(n.Config.Journal.Pack), JournalAge: n.Config.Journal.PackAge,
-		GatherBytes: int64(n.Config.Tiering.Gather), GatherTime: n.Config.Tiering.GatherAge, Tiering: n.tiering(),
-		ScrubEvery: orNever(n.Config.Scrub.Shallow), DeepEvery: orNever(n.Config.Scrub.Deep), OrphanEvery: orNever(n.Config.Jobs.Orphans),
-		RepairAfter: orNever(n.Config.Repair.After), Jobs: n.Config.Jobs.Running, Rate: orNever(int64(n.Config.Jobs.Rate)),
+		Store: n.Blob, Meta: n.Meta, Drives: n.Drives.Set, Keys: upkeepKeys{n}, FlushVolume: n.settle, RenameCount: n.volumeMoves, ReplacementOf: n.Drives.Successor, OnReplaced: n.DriveManager.ForgetReplaced,
+		ScrubMeta: n.MetaScrub.Scrub, Damage: n.Damage, MustKeep: n.Drives.Guard.OtherHistoryNeeds,
+		DeleteDelay: n.Config.GC.Delay, GCEvery: n.Config.GC.Interval, LiveRatio: cmp.Or(n.Config.GC.Ratio, -1),
+		JournalMaxBytes: int64(n.Config.Journal.Pack), JournalAge: n.Config.Journal.PackAge,
+		SpindownBatchBytes: int64(n.Config.Tiering.Gather), SpindownMaxDelay: n.Config.Tiering.GatherAge, Tiering: n.tiering(),
+		ScrubEvery: orNever(n.Config.Scrub.Shallow), DeepScrubEvery: orNever(n.Config.Scrub.Deep), OrphanEvery: orNever(n.Config.Jobs.Orphans),
+		RepairAfter: orNever(n.Config.Repair.After), MaxJobs: n.Config.Jobs.Running, BytesPerSecond: orNever(int64(n.Config.Jobs.Rate)),
 		RebalanceAfter: n.Config.Jobs.Rebalance,
 		BatchBytes:     n.Config.Buffer(64<<20, 8<<20),
-		Defrag:         upkeep.Defrag{Volume: n.openVolume, Ship: n.shipMeta, After: orNever(n.Config.GC.DefragAfter)},
+		Defrag:         upkeep.Defrag{Volume: n.openVolume, BackUpMetadata: n.shipMeta, IdleTime: orNever(n.Config.GC.DefragAfter)},
 		Copiers:        2 * segmentBuffers(&n.Config),
 		Clock:          n.Clock, Log: n.Log,
 	})
@@ -60,7 +60,7 @@ func (n *Store) shipMeta(ctx context.Context) error {
 // volumeMoves returns a volume's count of moves; 0 for a deleted volume.
 func (n *Store) volumeMoves(vol fsapi.VolumeID) uint64 {
 	if v := n.Volumes.ByID(vol); v != nil {
-		return v.Local.Moves()
+		return v.Local.MoveCount()
 	}
 	return 0
 }
@@ -93,11 +93,11 @@ func (n *Store) newMetaScrubber() *metascrub.Scrubber {
 // newTally returns the counter of available copies for each segment.
 func (n *Store) newTally() *redundancy.Tally {
 	o := redundancy.Options{Meta: n.Meta, Drives: n.Drives.Places, Clock: n.Clock, Log: n.Log}
-	o.BadParts = func(ctx context.Context, fn func(*meta.Placed, []fsapi.DriveID)) error {
+	o.BadParts = func(ctx context.Context, fn func(*meta.SegmentState, []fsapi.DriveID)) error {
 		return n.Upkeep.EachBad(ctx, fn) // upkeep is created later
 	}
 	if n.Follower != nil {
-		o.Newest = func() kv.Seq { return n.Engine.LastSeq() }
+		o.LatestSeq = func() kv.Seq { return n.Engine.LastSeq() }
 	}
 	return redundancy.New(o)
 }
@@ -105,7 +105,7 @@ func (n *Store) newTally() *redundancy.Tally {
 // newHeat returns the access statistics for tiering.
 func (n *Store) newHeat() *heat.Table {
 	t := &n.Config.Tiering
-	return heat.New(heat.Options{Segments: int(n.Config.Buffer(64<<20, 4<<20) / 64), Reads: t.PromoteReads, Window: t.PromoteWindow, AccessInterval: t.PromoteApart, Clock: n.Clock})
+	return heat.New(heat.Options{MaxSegments: int(n.Config.Buffer(64<<20, 4<<20) / 64), MinAccesses: t.PromoteReads, Window: t.PromoteWindow, AccessInterval: t.PromoteApart, Clock: n.Clock})
 }
 
 // tiering converts the configuration for upkeep.
@@ -115,7 +115,7 @@ func (n *Store) tiering() upkeep.Tiering {
 		return upkeep.Watermarks{High: cmp.Or(high, t.High), Low: cmp.Or(low, t.Low)}
 	}
 	return upkeep.Tiering{
-		Marks: own(0, 0), Tiers: map[string]upkeep.Watermarks{
+		Watermarks: own(0, 0), TierWatermarks: map[string]upkeep.Watermarks{
 			"hot": own(t.HotHigh, t.HotLow), "warm": own(t.WarmHigh, t.WarmLow), "cold": own(t.ColdHigh, t.ColdLow),
 		},
 		Weights: heat.Weights{Recency: t.RecencyWeight, Frequency: t.FrequencyWeight},

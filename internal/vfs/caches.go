@@ -10,7 +10,7 @@ import (
 // Cache holds names and attributes of a volume on this machine, as the kernel does for a mount. It learns of changes
 // through FS.Watch and applies them a moment later.
 type Cache struct {
-	// Door is the door whose cache it is.
+	// Door names the protocol frontend that owns the cache.
 	Door string
 	// Await returns when the cache has applied the changes that a door made before the call, or when ctx ends. It must
 	// not wait without a bound.

@@ -10,7 +10,7 @@ type Caller struct {
 	Door    string // Cred.Door.Name; empty: not known
 	Address string // of the client, without its port; empty: on this machine
 	Uid     uint32
-	Known   bool   // Uid is valid
+	HasUid  bool
 	Pid     uint32 // of the calling thread on this machine; 0: unknown
 }
 

@@ -6,8 +6,9 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Cacheable reports whether a cache may give c the result of an earlier Lookup by any caller. Only S3
-// finds deleted directories, and history moves between directories without a Change.
+// Cacheable reports whether a cache may give c the result of another caller's Lookup. Two results are excluded because
+// of S3 versioning: a miss, for the S3 door, which alone sees deleted directories; and a directory that is marked in
+// Rdev or holds noncurrent versions, which can move without a Change.
 func Cacheable(c *fsapi.Cred, name string, a *fsapi.Attr, err error) bool {
 	if err != nil {
 		return c.Door.Role != fsapi.RoleVersionOwner
@@ -15,9 +16,9 @@ func Cacheable(c *fsapi.Cred, name string, a *fsapi.Attr, err error) bool {
 	return a.Type != fsapi.TypeDirectory || a.Rdev == 0 && name != VersionsName
 }
 
-// ShownDoor is a door of a change or call as people know it. The session through which another server's door
-// came is left out; a remote mount stays as it is.
-func ShownDoor(door string) string {
+// DoorDisplayName returns a door's name for display. It strips the session prefix from a door of another node, but not
+// from a remote mount.
+func DoorDisplayName(door string) string {
 	if words := strings.SplitN(door, ":", 3); len(words) == 3 && words[0] == "remote" { // remote:SESSION:DOOR
 		switch name, _, _ := strings.Cut(words[2], ":"); name {
 		case "s3", "webdav", "rest", "nfs", "9p", "nbd":

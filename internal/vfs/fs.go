@@ -17,7 +17,7 @@ import (
 // fsapi.Invalid, over 255 bytes fsapi.NameTooLong. Slices passed in belong to
 // the caller again when the call returns. Implementations pass vfstest.
 //
-// Every call checks permissions by POSIX.1-2017 and acl(5) unless c.Checked.
+// Every call checks permissions by POSIX.1-2017 and acl(5) unless c.KernelChecked.
 // Errors are of fsapi kinds as errno(3) of the system call of the same name.
 //
 // The arguments decide what a call does; c also has the caller's role (Cred.Door) and the identity of the change
@@ -44,8 +44,8 @@ type FS interface {
 	Link(ctx context.Context, c *fsapi.Cred, ino, dir fsapi.Ino, name string) (fsapi.Attr, error)
 	Unlink(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string) error
 	Rmdir(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string) error
-	// Rename is renameat2(2). Replacing a regular file first makes the data
-	// of the source durable as its policy's class says (D2).
+	// Rename is renameat2(2). Before it replaces a regular file, it makes the source's data durable as its ack policy
+	// requires (durability, D2).
 	Rename(ctx context.Context, c *fsapi.Cred, fromDir fsapi.Ino, from string, toDir fsapi.Ino, to string, flags RenameFlags) error
 
 	// Open is open(2) of a regular file.
@@ -66,19 +66,20 @@ type FS interface {
 	Statfs(ctx context.Context, ino fsapi.Ino) (fsapi.StatFS, error)
 	// Batch does all of ops or none, in one transaction, in order.
 	Batch(ctx context.Context, c *fsapi.Cred, ops []Op) ([]fsapi.Attr, error)
-	// Replay returns the result of an executed request once that is durable, or ErrNotExecuted. It changes nothing.
+	// CachedResult looks a request up in the volume's duplicate request cache, and changes nothing. It returns the
+	// result once that is durable, or ErrNotExecuted.
 	//
-	// Mknod, Link, Unlink, Rmdir, Rename, Setattr, Setxattr and Removexattr store c.Call.Request with their change, unless
-	// they fail. If it is stored already, they act as Replay, whatever their arguments: so they happen once, also across a
-	// crash or failover. Other calls ignore it, and so does a session that is not a node's. Setattr may have made some of
-	// its changes if it fails; it stores the request last, after writing a file back whose size or times it sets.
+	// Mknod, Link, Unlink, Rmdir, Rename, Setattr, Setxattr and Removexattr store c.Call.Request with their change, unless they
+	// fail. If it is stored already, they return the cached result, whatever their arguments: so they happen once, also across a
+	// crash or failover. Other calls ignore it, and so does a session that is not a node's. Setattr may have made some of its
+	// changes if it fails; it stores the request last, after writing a file back whose size or times it sets.
 	//
-	// The result of Mknod, Link and Setattr is the inode's current attributes; if it is gone, only Ino and Type (after Link
-	// and Setattr always TypeRegular).
+	// The result of Mknod, Link and Setattr is the inode's current attributes; if it is gone, only Ino and Type (after
+	// Link and Setattr always TypeRegular).
 	//
-	// A volume keeps requests for an hour, or for five minutes if they have no Slot, and for an hour after a start. Beyond
-	// 65,536 it evicts the oldest of the more common kind. A leader of an earlier release fails every Replay.
-	Replay(ctx context.Context, r fsapi.Request) (fsapi.Attr, error)
+	// A volume keeps requests for an hour, or for five minutes if they have no Slot, and for an hour after a start. Beyond 65,536
+	// it evicts the oldest of the more common kind. A leader of an earlier release fails every CachedResult.
+	CachedResult(ctx context.Context, r fsapi.RequestID) (fsapi.Attr, error)
 	// Syncfs is syncfs(2): everything written before the call is durable.
 	Syncfs(ctx context.Context) error
 	// Watch calls fn for every change after it happened, in order per inode,
@@ -104,7 +105,7 @@ type File interface {
 	// Flush is what close(2) of one descriptor does: POSIX locks of owner end,
 	// and a write-back error not reported yet is returned, once.
 	Flush(ctx context.Context, owner LockOwner) error
-	// Sync is fsync(2), or fdatasync(2) with dataOnly (D2, D6).
+	// Sync is fsync(2), or fdatasync(2) with dataOnly. It waits as the ack policy requires (D2), and reports lost writes (D6).
 	Sync(ctx context.Context, dataOnly bool) error
 	// Allocate is fallocate(2).
 	Allocate(ctx context.Context, mode AllocMode, off, n int64) error
@@ -168,16 +169,16 @@ type OpenFlags uint32
 
 // The open flags, as of open(2).
 const (
-	OpenRead   OpenFlags = 1 << 0
-	OpenWrite  OpenFlags = 1 << 1
-	OpenAppend OpenFlags = 1 << 2
-	OpenTrunc  OpenFlags = 1 << 3
-	OpenExcl   OpenFlags = 1 << 4
-	OpenSync   OpenFlags = 1 << 5 // each write is as if followed by fsync
-	OpenDsync  OpenFlags = 1 << 6
-	OpenDirect OpenFlags = 1 << 7 // do not keep read bytes in the chunk cache
-	OpenExec   OpenFlags = 1 << 8 // by execve(2): needs execute, not read, permission
-	OpenNoTime OpenFlags = 1 << 9 // O_NOATIME
+	OpenRead    OpenFlags = 1 << 0
+	OpenWrite   OpenFlags = 1 << 1
+	OpenAppend  OpenFlags = 1 << 2
+	OpenTrunc   OpenFlags = 1 << 3
+	OpenExcl    OpenFlags = 1 << 4
+	OpenSync    OpenFlags = 1 << 5 // each write is as if followed by fsync
+	OpenDsync   OpenFlags = 1 << 6
+	OpenDirect  OpenFlags = 1 << 7 // do not keep read bytes in the chunk cache
+	OpenExec    OpenFlags = 1 << 8 // by execve(2): needs execute, not read, permission
+	OpenNoAtime OpenFlags = 1 << 9 // O_NOATIME
 	// OpenReplaced refuses a file without a name (fsapi.Stale), unless a rename replaced it within Options.Linger. It is
 	// for doors whose clients keep file handles, which must not reach deleted files.
 	OpenReplaced OpenFlags = 1 << 10
@@ -302,12 +303,12 @@ type Op struct {
 	Rdev    uint32
 	Parents bool
 	Set     SetAttr
-	// Retained lets an OpRename move a file under retention, which stays as it is: for doors
+	// MayMoveRetained lets an OpRename move a file under retention, which stays as it is: for doors
 	// that keep versions, never for what a client asks for.
-	Retained bool
-	// Stamped prefixes the value of an OpXattr with the file's fsapi.Attr.ContentStamp in decimal and a space, so that
+	MayMoveRetained bool
+	// WithContentStamp prefixes the value of an OpXattr with the file's fsapi.Attr.ContentStamp in decimal and a space, so that
 	// a reader can detect later changes of the content.
-	Stamped bool
+	WithContentStamp bool
 	// IfChange and IfIno, where not 0, are the Change and number the inode at
 	// Path must have (fsapi.Precondition); IfAbsent asks that Path does not
 	// exist. An OpSetattr with nothing in Set only checks.
@@ -357,11 +358,11 @@ func CheckLock(l *Lock, flags OpenFlags) error {
 	return nil
 }
 
-// CounterStep is how far one write, truncation or change of times advances Attr.Change.
-const CounterStep = 16
+// ChangeCounterStep is how far one write, truncation or change of times advances Attr.Change.
+const ChangeCounterStep = 16
 
 // WroteOnce reports whether the caller's one write, truncation or change of times is certainly the only change between
 // two values of a regular file's Attr.Change.
 func WroteOnce(before, after uint64) bool {
-	return before%CounterStep == 0 && after == before+CounterStep
+	return before%ChangeCounterStep == 0 && after == before+ChangeCounterStep
 }

@@ -64,8 +64,8 @@ func (l *Lookahead) Begin(p PathAhead) {
 // End makes further lookups ordinary ones.
 func (l *Lookahead) End() { l.Begin(PathAhead{}) }
 
-// Below returns the rest of the path after name, for an FS that is about to look name up at its server.
-func (l *Lookahead) Below(c *fsapi.Cred, name string) (p PathAhead) {
+// PathAfter returns the rest of the path after name, for an FS that is about to look name up at its server.
+func (l *Lookahead) PathAfter(c *fsapi.Cred, name string) (p PathAhead) {
 	if l == nil {
 		return p
 	}
@@ -85,7 +85,7 @@ func (l *Lookahead) Below(c *fsapi.Cred, name string) (p PathAhead) {
 	return p
 }
 
-// Store saves the results for the names that Below returned.
+// Store saves the results for the names that PathAfter returned.
 func (l *Lookahead) Store(steps []LookupStep) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -14,14 +14,14 @@ import (
 // door of a single server or of the leader.
 type HostID uint32
 
-// Enrollment describes a client at its door.
+// Enrollment registers an NFSv4 client with a volume's lock service, like a server's client record on stable storage.
 type Enrollment struct {
 	Client fsapi.ClientID
 	Host   HostID
-	// Boot differs after each restart of the client, which then reclaims nothing.
-	Boot uint64
-	// Former are other doors that the client has left for this one.
-	Former []HostID
+	// BootVerifier differs after each restart of the client, which then reclaims nothing.
+	BootVerifier uint64
+	// FormerHosts are other doors that the client has left for this one.
+	FormerHosts []HostID
 	// Session is the fsapi.Call.Session of the door's calls; package door/session sets it. Calls of the client through
 	// another door recall its delegations, as it has another cache there.
 	Session fsapi.SessionID
@@ -38,23 +38,24 @@ type Enrollment struct {
 	// Evict is called when the client has switched to another door, or the volume has revoked all its state. The NFSClient is
 	// unusable then. Evict returns when the door has released the client's locks in this volume. It may call the FS.
 	Evict func()
-	// Stop is called before Evict if others may have the client's locks already, as its door's session has ended. It cancels the
+	// CancelCalls is called before Evict if others may have the client's locks already, as its door's session has ended. It cancels the
 	// contexts of the client's calls, those to come included. It must return at once, and not call the FS. It may be nil.
-	Stop func()
+	CancelCalls func()
 }
 
 // Enroller is a volume that keeps the state of NFSv4 clients.
 type Enroller interface {
-	// Enroll stores a record of the client, and returns when that is durable. From then on, the loss of the door or of the
-	// server starts a grace period for the client. It replaces the client's records at Host and at Former, after their doors
-	// have evicted it; the client may then reclaim what it had there. fsapi.NotSupported: the leader is of an earlier release.
+	// Enroll stores a record of the client, and returns when that is durable. From then on, the loss of the door or of
+	// the server starts a grace period for the client. It replaces the client's records at Host and FormerHosts, after
+	// their doors have evicted it; the client may then reclaim what it had there. It returns fsapi.NotSupported if the
+	// leader runs an earlier release.
 	Enroll(ctx context.Context, e Enrollment) (NFSClient, error)
-	// ReclaimComplete ends the grace periods of the client's records at Host and at Former, in all volumes of this one's
-	// store, and deletes those that Enroll has not replaced. It returns when that is durable. The functions of e are not used.
+	// ReclaimComplete ends the grace periods of the client's records at Host and FormerHosts, in all volumes of the store, and
+	// deletes those that Enroll has not replaced. It returns when that is durable. It ignores the callbacks of e.
 	ReclaimComplete(ctx context.Context, e Enrollment) error
 }
 
-// Claim is what a client holds of a regular file besides byte-range locks. The zero Claim is nothing.
+// Claim is a client's share reservation and delegation of one regular file. The zero Claim has neither.
 type Claim struct {
 	// Deny is its share reservation: the ways in which others may not open the file, of OpenRead and OpenWrite.
 	Deny OpenFlags

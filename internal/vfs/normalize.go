@@ -43,15 +43,15 @@ func (n Normalization) Set(ctx context.Context, fs FS) error {
 	return nil
 }
 
-// HasSpellings reports whether Spelling may give another name for this one.
-func HasSpellings(name string) bool {
+// HasUnicodeVariants reports whether name differs from its NFC or NFD form.
+func HasUnicodeVariants(name string) bool {
 	return utf8.ValidString(name) && (!norm.NFC.IsNormalString(name) || !norm.NFD.IsNormalString(name))
 }
 
-// Spelling is the name that a door uses in dir for one that a client sent. With NormalizeNFC it is the first
+// NormalizedName is the name that a door uses in dir for one that a client sent. With NormalizeNFC it is the first
 // that exists of the name itself, its NFC and its NFD form, or else the NFC form. fs must reach the volume's root.
-func Spelling(ctx context.Context, fs FS, dir fsapi.Ino, name string) (string, error) {
-	if !HasSpellings(name) {
+func NormalizedName(ctx context.Context, fs FS, dir fsapi.Ino, name string) (string, error) {
+	if !HasUnicodeVariants(name) {
 		return name, nil
 	}
 	form, err := fs.Getxattr(ctx, fsapi.Root, fsapi.RootIno, NormalizationXattr)

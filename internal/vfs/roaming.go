@@ -11,24 +11,24 @@ import (
 
 // Arrival announces a client's connection that is about to change a volume.
 type Arrival struct {
-	// Subject is the same for all connections whose changes must stay in order: it names a client, or a disk.
-	Subject string
-	// Shares says that a flush on this connection must cover the writes of the subject's other connections.
-	Shares bool
+	// OrderingKey is the same for all connections whose changes must stay in order: it names a client, or a disk.
+	OrderingKey string
+	// MultiConn means that a flush on this connection must cover the writes of the other connections with its key, as in NBD.
+	MultiConn bool
 }
 
 // Admission answers an Arrival.
 type Admission struct {
-	// Session is the one that the connection's changes are confined to (SessionFence); 0: the FS is local.
+	// Session is the only session in which the connection may make changes (SessionFence); 0: the FS is local.
 	Session fsapi.SessionID
-	// Shared says that another node has a connection of the subject that Shares, too.
-	Shared bool
+	// MultiConnElsewhere means that another node also has a MultiConn connection with this key.
+	MultiConnElsewhere bool
 }
 
 // Arriver is an FS whose volume other nodes may serve, too.
 type Arriver interface {
-	// Arrive returns when every other node has finished the changes that it was making for the subject, or
-	// has lost its session. That takes up to a session's lease if a node does not answer.
+	// Arrive blocks until every other node has finished its changes for the OrderingKey, or has lost its session. That
+	// takes up to a session's lease if a node does not respond.
 	Arrive(ctx context.Context, a Arrival) (Admission, error)
 }
 
@@ -50,7 +50,7 @@ func SessionFence(ctx context.Context) fsapi.SessionID {
 	return id
 }
 
-// ErrNotExecuted is the result of FS.Replay for a request that is not stored.
+// ErrNotExecuted is the result of FS.CachedResult for a request that is not stored.
 var ErrNotExecuted = fsapi.Errorf(fsapi.Precondition, "the request was not carried out before")
 
 // ErrSessionEnded refuses a change whose SessionFence has ended. The change may have been made before that.

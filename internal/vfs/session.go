@@ -19,15 +19,15 @@ const (
 // Mutation is a session's change of an open file.
 type Mutation struct {
 	Kind MutationKind
-	// Call identifies it: a write or truncation by Data, an allocation by Slot and Number. The session is the opener's.
+	// Call identifies it: a write or truncation by Write, an allocation by Slot and Seq. The session is the opener's.
 	Call   fsapi.Call
 	Data   []byte
 	Off, N int64
 	Mode   AllocMode
 }
 
-// SessionFile is a File that records which changes of a session it has applied (D12). Every decorator between a
-// session and its volume must implement it.
+// SessionFile is a File that records which changes of a session it has applied, so that a replay skips them (one owner
+// of unsynced data, D12). Every decorator between a session and its volume must implement it.
 type SessionFile interface {
 	// Mutate applies m. For a write it returns the bytes written and their offset, which an append does not know before.
 	Mutate(ctx context.Context, m *Mutation) (n int, off int64, err error)

@@ -6,9 +6,9 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// UploadTemp reports whether a name is one that a door or strake sync has made up for an upload or copy that is
+// IsUploadTemp reports whether a name is one that a door or strake sync has made up for an upload or copy that is
 // not finished. Copies of a tree leave these out, so it does not match just any name with fsapi.TempPrefix.
-func UploadTemp(name string) bool {
+func IsUploadTemp(name string) bool {
 	for _, prefix := range [...]string{S3TempPrefix, fsapi.TempPrefix + "put-", fsapi.TempPrefix + "link-", fsapi.TempPrefix + "copy-"} {
 		if id, ok := strings.CutPrefix(name, prefix); ok {
 			return len(id) == 26 && strings.Trim(id, "ABCDEFGHIJKLMNOPQRSTUVWXYZ234567") == "" || // of rand.Text

@@ -56,7 +56,7 @@ func (w *walker) resolve(at fsapi.Attr, path string, follow bool) (fsapi.Attr, e
 			return at, fsapi.Errorf(fsapi.NotDir, "%q is not a directory", strings.Join(parts[:i], "/"))
 		}
 		next, err := w.fs.Lookup(w.ctx, w.c, at.Ino, name)
-		if w.steps++; err == nil && w.steps%CancelEvery == 0 { // cached lookups do not heed the context
+		if w.steps++; err == nil && w.steps%CancelCheckSteps == 0 { // cached lookups do not heed the context
 			err = Interrupted(w.ctx)
 		}
 		if err != nil {
@@ -96,7 +96,7 @@ func PathOf(ctx context.Context, fs FS, ino fsapi.Ino) (string, error) {
 	var names []string
 	for ino != fsapi.RootIno {
 		dir, name, err := fs.Parent(ctx, ino)
-		if names = append(names, name); err == nil && len(names)%CancelEvery == 0 {
+		if names = append(names, name); err == nil && len(names)%CancelCheckSteps == 0 {
 			err = Interrupted(ctx)
 		}
 		if err != nil {
@@ -108,9 +108,9 @@ func PathOf(ctx context.Context, fs FS, ino fsapi.Ino) (string, error) {
 	return "/" + strings.Join(names, "/"), nil
 }
 
-// CancelEvery is the number of steps of a path walk between checks of the context, so that
+// CancelCheckSteps is the number of steps of a path walk between checks of the context, so that
 // small requests are never cut short.
-const CancelEvery = 256
+const CancelCheckSteps = 256
 
 // Interrupted returns an fsapi.Interrupted error if ctx has ended, and nil otherwise.
 func Interrupted(ctx context.Context) error {

@@ -86,7 +86,7 @@ func (w *world) bearable(hit func(part) bool) (bool, error) {
 // moving reports whether what segments should have may be another before the next
 // step ends.
 func (w *world) moving() (bool, error) {
-	if b, err := w.s.Upkeep.BacklogNow(w.ctx); err != nil || b.Paths > 0 {
+	if b, err := w.s.Upkeep.BacklogNow(w.ctx); err != nil || b.PendingPaths > 0 {
 		return true, err
 	}
 	jobs, err := w.s.Upkeep.Runner.Jobs(w.ctx)
@@ -104,7 +104,7 @@ func (w *world) survives(s *fsapi.Segment, hit func(part) bool) (ok, sure bool) 
 	sure = true
 	for i := range s.Copies {
 		c := &s.Copies[i]
-		at := slices.IndexFunc(s.Want, func(want fsapi.CopySpec) bool { return c.Is(want) })
+		at := slices.IndexFunc(s.Want, func(want fsapi.CopySpec) bool { return c.MatchesLayout(want) })
 		pinned := at >= 0 && !s.Want[at].Evictable
 		good := 0
 		for n, d := range c.Drives {
@@ -190,7 +190,7 @@ func (w *world) audit() error {
 	return errors.Join(errs...)
 }
 
-func (w *world) auditCopy(s *fsapi.Segment, c *fsapi.CopyPlace) error {
+func (w *world) auditCopy(s *fsapi.Segment, c *fsapi.Placement) error {
 	for n, d := range c.Drives {
 		p := w.place(d)
 		if d == 0 || p == nil || p.gone {
@@ -239,12 +239,12 @@ func (w *world) born(check bool) error {
 		}
 		w.seen[s.ID] = true
 		if check && !w.shared(s) && !slices.ContainsFunc(s.Want, func(want fsapi.CopySpec) bool {
-			c := s.Copy(want)
+			c := s.FindCopy(want)
 			if c == nil && want.K > 0 && want.Min == 0 { // two replicas stand in for shards without parity
-				c = s.Copy(fsapi.CopySpec{Tier: want.Tier, Replicas: 2})
+				c = s.FindCopy(fsapi.CopySpec{Tier: want.Tier, Replicas: 2})
 				return c != nil && c.Count() == 2
 			}
-			return c != nil && c.Count() >= want.Need()
+			return c != nil && c.Count() >= want.WriteQuorum()
 		}) {
 			return fmt.Errorf("segment %v was acknowledged with %+v, which is less than %+v ask for", s.ID, s.Copies, s.Want)
 		}
@@ -260,7 +260,7 @@ func (w *world) explain(err error) {
 		if !strings.Contains(err.Error(), s.ID.String()) {
 			continue
 		}
-		w.say("segment %v wants %+v, live %d, condemned %v", s.ID, s.Want, s.Live, s.Condemned)
+		w.say("segment %v wants %+v, live %d, condemned %v", s.ID, s.Want, s.LiveBytes, s.Condemned)
 		for n := range s.Copies {
 			c := &s.Copies[n]
 			w.say("      tier %s %d+%d, verified %v", c.Tier, c.K, c.M, c.Verified)

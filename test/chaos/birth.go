@@ -88,7 +88,7 @@ func (w *world) birth() error {
 	}
 	bs := &births{segment: id, disk: w.disk, left: 1 + w.rng.IntN(3), done: map[part][]byte{}}
 	w.eachPlace(func(p *place) { p.births.Store(bs) })
-	err = w.s.Upkeep.Attempt(w.ctx, p)
+	err = w.s.Upkeep.AttemptPending(w.ctx, p)
 	w.quiet()
 	w.eachPlace(func(p *place) { p.births.Store(nil) })
 	bs.mu.Lock()

@@ -91,12 +91,12 @@ func (w *world) oneKey() error {
 		if w.keys.one() {
 			return nil
 		}
-		if _, err := w.s.Upkeep.GC(w.ctx, upkeep.GCOptions{Now: true}); err != nil {
+		if _, err := w.s.Upkeep.GC(w.ctx, upkeep.GCOptions{SkipDelay: true}); err != nil {
 			return fmt.Errorf("gc with all drives well: %w", err)
 		}
 		w.run(10 * time.Minute)
 	}
-	c, err := w.s.Upkeep.Reencrypting(w.ctx, w.s.Volume)
+	c, err := w.s.Upkeep.ReencryptProgress(w.ctx, w.s.Volume)
 	return errors.Join(fmt.Errorf("after hours with all drives well old keys are still needed: %+v", c), err)
 }
 
@@ -127,7 +127,7 @@ func (w *world) calm() error {
 		return err
 	}
 	for _, b := range r.Bad {
-		err = errors.Join(err, fmt.Errorf("segment %v on drive %s, after a scrub that repairs: %w (repair: %w)", b.Segment, w.place(b.Drive), b.Err, b.Repair))
+		err = errors.Join(err, fmt.Errorf("segment %v on drive %s, after a scrub that repairs: %w (repair: %w)", b.Segment, w.place(b.Drive), b.Err, b.RepairErr))
 	}
 	return errors.Join(err, w.sound())
 }
@@ -183,7 +183,7 @@ func (w *world) owed() error {
 	errs = append(errs, err)
 	for i := range list {
 		s := &list[i]
-		if s.Condemned.IsZero() && !s.Settled() {
+		if s.Condemned.IsZero() && !s.MatchesPolicy() {
 			errs = append(errs, fmt.Errorf("segment %v has %+v and wants %+v", s.ID, s.Copies, s.Want))
 		}
 		for _, c := range s.Copies {
@@ -331,7 +331,7 @@ func (w *world) empty() error {
 	list, err := w.segments()
 	errs = append(errs, err)
 	for _, s := range list {
-		errs = append(errs, fmt.Errorf("segment %v is recorded, with %d live bytes", s.ID, s.Live))
+		errs = append(errs, fmt.Errorf("segment %v is recorded, with %d live bytes", s.ID, s.LiveBytes))
 	}
 	for _, d := range w.s.Set.All() {
 		for _, prefix := range prefixes {

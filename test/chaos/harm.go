@@ -170,7 +170,7 @@ func (w *world) remove() error {
 		if !p.gone {
 			continue
 		}
-		n, _, err := w.s.Upkeep.HeldBy(w.ctx, p.id)
+		n, _, err := w.s.Upkeep.CountSegmentsOn(w.ctx, p.id)
 		if err != nil || n > 0 {
 			return err
 		}

@@ -52,16 +52,16 @@ const cacheDir = "/cache"
 func newLedger(r *rand.Rand, seed uint64, timely bool) *ledger {
 	g := &ledger{bucket: objmem.New(objmem.Options{Name: "metadata", Page: 20}), disk: osfstest.NewMem(osfstest.MemOptions{}), seed: seed, timely: timely}
 	g.options = bucket.Options{
-		Dir: cacheDir, Holder: "a life",
+		Dir: cacheDir, WriterName: "a life",
 		DiskBytes:       pick(r, []int64{70 << 10, 300 << 10, 4 << 20}),
 		CacheBytes:      pick(r, []int64{16 << 10, 1 << 20}),
 		MemTableBytes:   pick(r, []int64{64 << 10, 256 << 10}),
 		PendingBytes:    pick(r, []int64{4 << 10, 64 << 10, 1 << 20}),
 		ObjectBytes:     pick(r, []int64{1 << 10, 16 << 10, 256 << 10}),
 		CheckpointBytes: pick(r, []int64{8 << 10, 64 << 10, 512 << 10}), CheckpointObjects: pick(r, []int64{3, 10, 100}),
-		ReadTimeout: pick(r, []time.Duration{2 * time.Second, 20 * time.Second}),
-		FenceCheck:  pick(r, []time.Duration{time.Minute, 10 * time.Minute}),
-		GarbageAge:  pick(r, []time.Duration{-1, time.Millisecond, time.Minute, time.Hour}),
+		ReadTimeout:        pick(r, []time.Duration{2 * time.Second, 20 * time.Second}),
+		FenceCheckInterval: pick(r, []time.Duration{time.Minute, 10 * time.Minute}),
+		GarbageAge:         pick(r, []time.Duration{-1, time.Millisecond, time.Minute, time.Hour}),
 	}
 	if timely {
 		g.pace = pick(r, []time.Duration{0, 10 * time.Millisecond, 300 * time.Millisecond})

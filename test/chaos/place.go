@@ -239,8 +239,8 @@ func (p *place) open(disk osfs.FS, l *life) (drive.Drive, error) {
 	}
 	p.base = base
 	p.watch = watch.New(fault.New(&sized{Drive: base, p: p}, l.all.drive(p.String(), p.rule(l)), nil), watch.Options{
-		Failures: watchFailures, OfflineAfter: 10 * time.Second, MaxCoolDown: 8 * time.Second, MaxStuck: 8,
-		Read: patience, Write: patience, Commit: patience, Other: patience, ReadWhileSuspect: p.bucket == nil,
+		MaxFailures: watchFailures, OfflineAfter: 10 * time.Second, MaxCoolDown: 8 * time.Second, MaxStuck: 8,
+		ReadTimeout: patience, WriteTimeout: patience, CommitTimeout: patience, OtherTimeout: patience, ReadWhileSuspect: p.bucket == nil,
 	})
 	return p.watch, nil
 }

@@ -288,7 +288,7 @@ func (w *world) restore() error {
 		return nil
 	}
 	i := w.rng.IntN(len(w.clients))
-	r := local.RestoreSnapshot{Snapshot: name, Path: "/" + w.clients[i].Top()}
+	r := local.RestoreRequest{Snapshot: name, Path: "/" + w.clients[i].Top()}
 	if w.chance(3) {
 		return w.putBack(r, i)
 	}
@@ -302,7 +302,7 @@ func (w *world) restore() error {
 	return w.fails("sync", w.s.Local.Syncfs(w.ctx))
 }
 
-func (w *world) putBack(r local.RestoreSnapshot, i int) error {
+func (w *world) putBack(r local.RestoreRequest, i int) error {
 	c := w.clients[i]
 	if err := c.CloseAll(); err != nil {
 		return err
@@ -315,7 +315,7 @@ func (w *world) putBack(r local.RestoreSnapshot, i int) error {
 		}
 		return w.adoptPart(c)
 	}
-	if err := w.s.Local.DeleteSnapshot(w.ctx, fsapi.Root, before.Before); err != nil {
+	if err := w.s.Local.DeleteSnapshot(w.ctx, fsapi.Root, before.SafetySnapshot); err != nil {
 		return err
 	}
 	at, err := w.s.Local.Lookup(w.ctx, fsapi.Root, fsapi.RootIno, c.Top())
@@ -416,7 +416,7 @@ func (w *world) pending() error {
 		return err
 	}
 	for _, p := range list {
-		if err := w.s.Upkeep.Attempt(w.ctx, p); err != nil && !w.attemptFails(err) {
+		if err := w.s.Upkeep.AttemptPending(w.ctx, p); err != nil && !w.attemptFails(err) {
 			return err
 		}
 	}
@@ -434,7 +434,7 @@ func (w *world) pack() error {
 }
 
 func (w *world) gc() error {
-	r, err := w.s.Upkeep.GC(w.ctx, upkeep.GCOptions{Now: w.chance(2), Defrag: w.chance(2)})
+	r, err := w.s.Upkeep.GC(w.ctx, upkeep.GCOptions{SkipDelay: w.chance(2), Defrag: w.chance(2)})
 	if d := r.Skipped(); err == nil && len(d) > 0 && !w.hurt() {
 		err = fmt.Errorf("it has doubts: %+v", d)
 	}
@@ -442,7 +442,7 @@ func (w *world) gc() error {
 }
 
 func (w *world) orphans() error {
-	_, err := w.s.Upkeep.SweepOrphans(w.ctx, upkeep.GCOptions{Now: w.chance(2)})
+	_, err := w.s.Upkeep.SweepOrphans(w.ctx, upkeep.GCOptions{SkipDelay: w.chance(2)})
 	return w.fails("sweep orphans", err)
 }
 
@@ -509,7 +509,7 @@ func (w *world) evict() error {
 // lost reports whether anything of a segment is on record on a drive that is gone.
 func (w *world) lost(id fsapi.SegmentID) (bool, error) {
 	s, err := w.s.Meta.Segment(w.ctx, id)
-	return slices.ContainsFunc(s.Copies, func(c fsapi.CopyPlace) bool {
+	return slices.ContainsFunc(s.Copies, func(c fsapi.Placement) bool {
 		return slices.ContainsFunc(c.Drives, func(d fsapi.DriveID) bool {
 			p := w.place(d)
 			return p != nil && p.gone

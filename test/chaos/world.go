@@ -162,18 +162,18 @@ func (w *world) choose(r *rand.Rand) {
 		OpenDrives:    w.openDrives,
 		PebbleOptions: func(o *pebble.Options) { o.MemTableBytes, o.Rand = memtable, w.jitter },
 		BlobOptions: func(o *blob.Options) {
-			o.SegmentBytes, o.JournalMax, o.CacheBytes, o.Workers, o.Prefetch = segment, journal, 128<<10, 1, -1
+			o.SegmentBytes, o.JournalMaxBytes, o.CacheBytes, o.Workers, o.PrefetchBytes = segment, journal, 128<<10, 1, -1
 			o.Rand = w.ids()
 		},
 		UpkeepOptions: func(o *upkeep.Options) {
-			o.BatchBytes, o.Copiers, o.Jobs, o.Keys, o.Rate, o.Tiering.PromoteRate = batch, 1, 1, w.keys, -1, -1
-			o.Tiering.Marks, o.Tiering.MinAge = upkeep.Watermarks{High: 0.05, Low: 0.01}, time.Minute
-			o.RepairAfter, o.GatherBytes = 10*time.Minute, 1<<20
-			o.Defrag.After, o.Defrag.MinDead, o.Defrag.MinExtents = time.Minute, 1, 1 // the files are small
+			o.BatchBytes, o.Copiers, o.MaxJobs, o.Keys, o.BytesPerSecond, o.Tiering.PromoteRate = batch, 1, 1, w.keys, -1, -1
+			o.Tiering.Watermarks, o.Tiering.MinAge = upkeep.Watermarks{High: 0.05, Low: 0.01}, time.Minute
+			o.RepairAfter, o.SpindownBatchBytes = 10*time.Minute, 1<<20
+			o.Defrag.IdleTime, o.Defrag.MinDeadBytes, o.Defrag.MinExtents = time.Minute, 1, 1 // the files are small
 			o.Clock, o.Rand = lazy{}, w.jitter
 		},
 		VFSOptions: func(o *local.Options) {
-			o.DirtyMax, o.InlineMax, o.Segment, o.Nodes = 8<<20, inline, max(segment, 128<<10), 30
+			o.MaxDirtyBytes, o.MaxInlineBytes, o.SegmentBytes, o.CachedInodes = 8<<20, inline, max(segment, 128<<10), 30
 		},
 	}
 	if r.IntN(4) == 0 {
@@ -215,7 +215,7 @@ func (l *locked) Read(p []byte) (int, error) {
 // luck decides between drives, by what is wanted and when.
 func (w *world) luck(wish *blob.PlacementRequest, id fsapi.DriveID) float64 {
 	h := fnv.New64a()
-	fmt.Fprint(h, w.seed, time.Now().UnixNano(), wish.Tier, wish.Size, wish.Avoid, wish.SameCopy, id)
+	fmt.Fprint(h, w.seed, time.Now().UnixNano(), wish.Tier, wish.BytesPerDrive, wish.Avoid, wish.SameCopy, id)
 	return rand.New(rand.NewPCG(h.Sum64(), 1)).Float64()
 }
 

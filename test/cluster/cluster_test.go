@@ -86,7 +86,7 @@ func TestLife(t *testing.T) {
 
 	home.run("policy", "set", "/", "copies=hot:1")
 	two.until("n2 leaves when its drives are empty", func() string {
-		if v := told[api.ClusterLeft](two, "cluster", "leave"); !v.Left {
+		if v := told[api.ClusterLeft](two, "cluster", "leave"); !v.HasLeft {
 			return v.Note
 		}
 		return ""

@@ -85,7 +85,7 @@ func TestGroup(t *testing.T) {
 	if len(drives) != 3 || !slices.ContainsFunc(drives, func(d api.Drive) bool { return d.Segments > 0 }) {
 		t.Errorf("the drives are %+v", drives)
 	}
-	if j := told[api.Job](home, "job", "start", "scrub", "deep", drives[0].Name, "--wait"); len(j.Others) != 1 {
+	if j := told[api.Job](home, "job", "start", "scrub", "deep", drives[0].Name, "--wait"); len(j.SiblingIDs) != 1 {
 		t.Errorf("the scrub is %+v", j)
 	}
 	home.prints("photos", "volume", "list", "--group", "1")

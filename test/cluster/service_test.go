@@ -88,7 +88,7 @@ func TestService(t *testing.T) {
 		if next, _ = n.home(all...); next == home {
 			return "the home is where it was"
 		}
-		if node := next.on(home.host); !node.Idle {
+		if node := next.on(home.host); !node.Drained {
 			return fmt.Sprintf("%+v", node)
 		}
 		return ""
@@ -133,7 +133,7 @@ func TestCheck(t *testing.T) {
 	})
 	v, _ := home.check()
 	for _, l := range v.Losses {
-		if l.Unreadable.Bytes != 0 || l.Unprotected.Bytes < 20<<20 || l.Stops || l.Obstacle == "" {
+		if l.Unreadable.Bytes != 0 || l.Unprotected.Bytes < 20<<20 || l.CausesOutage || l.Obstacle == "" {
 			t.Errorf("%+v", l)
 		}
 	}
@@ -146,7 +146,7 @@ func TestCheck(t *testing.T) {
 	home.until("the next failure would cost all", func() string {
 		v, code := home.check()
 		for _, l := range v.Losses {
-			if l.Name != other.host && (l.Unreadable.Bytes < 20<<20 || !l.Stops) || code != "1" {
+			if l.Name != other.host && (l.Unreadable.Bytes < 20<<20 || !l.CausesOutage) || code != "1" {
 				return fmt.Sprintf("%s %+v", code, l)
 			}
 		}

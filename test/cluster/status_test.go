@@ -103,7 +103,7 @@ func replaceDeadVoter(leader, dead, spare *machine) *machine {
 		leader.until("the advice for a dead voter", func() string {
 			v, _ := leader.check()
 			for _, f := range v.Findings {
-				if todo = f.Todo; f.Kind == "node_away" && f.Subject == dead.host && strings.Contains(todo, want) {
+				if todo = f.Remedy; f.Kind == "node_away" && f.Subject == dead.host && strings.Contains(todo, want) {
 					return ""
 				}
 			}

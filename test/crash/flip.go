@@ -35,7 +35,7 @@ func newBitStore(ctx context.Context, replicas int) (*bitStore, error) {
 			Policy: policy.Policy{
 				Copies: []policy.Copy{{Tier: "hot", Replicas: replicas}}, Chunking: policy.Chunking{Fixed: 4096}, Compression: "none",
 			},
-			BlobOptions: func(o *blob.Options) { o.SegmentBytes, o.JournalMax = 64<<10, 32<<10 },
+			BlobOptions: func(o *blob.Options) { o.SegmentBytes, o.JournalMaxBytes = 64<<10, 32<<10 },
 		},
 	}
 	o := b.options

@@ -51,11 +51,11 @@ func configure(seed uint64) stack.Options {
 	batch := pick(r, []int64{64 << 10, 4 << 20})
 	o.PebbleOptions = func(p *pebble.Options) { p.MemTableBytes = memtable }
 	o.BlobOptions = func(b *blob.Options) {
-		b.SegmentBytes, b.JournalMax, b.CacheBytes = segment, journal, 256<<10
+		b.SegmentBytes, b.JournalMaxBytes, b.CacheBytes = segment, journal, 256<<10
 	}
 	o.UpkeepOptions = func(u *upkeep.Options) { u.BatchBytes = batch }
 	o.VFSOptions = func(v *local.Options) {
-		v.FlushAge, v.DirtyMax, v.InlineMax, v.Segment, v.Nodes = age, dirty, inline, max(segment, 128<<10), 30
+		v.FlushAge, v.MaxDirtyBytes, v.MaxInlineBytes, v.SegmentBytes, v.CachedInodes = age, dirty, inline, max(segment, 128<<10), 30
 	}
 	return o
 }
@@ -151,7 +151,7 @@ func begin(seed uint64, f *faults) (*history, *osfstest.Mem, *osfstest.Fault, er
 
 func shipper(s *stack.Stack) (*checkpoint.Shipper, error) {
 	return checkpoint.New(checkpoint.Options{
-		Engine: s.KV, Drives: s.Set.All, Key: s.Keys.StoreKey(), IsCounter: meta.IsCounter, GroupBytes: 64 << 10, CheckpointBytes: 256 << 10,
+		Engine: s.KV, Drives: s.Set.All, StoreKey: s.Keys.StoreKey(), IsCounter: meta.IsCounter, GroupBytes: 64 << 10, CheckpointBytes: 256 << 10,
 	})
 }
 
@@ -257,7 +257,7 @@ func (h *history) upkeepStep(ctx context.Context, n int) (err error) {
 		_, err = h.s.Upkeep.Pack(ctx)
 	case 3, 4, 5:
 		what = "gc"
-		_, err = h.s.Upkeep.GC(ctx, upkeep.GCOptions{Now: true})
+		_, err = h.s.Upkeep.GC(ctx, upkeep.GCOptions{SkipDelay: true})
 	case 6:
 		what = "compact"
 		_, err = h.s.Upkeep.Compact(ctx, true)

@@ -191,7 +191,7 @@ func deleteAll(ctx context.Context, s *stack.Stack, want map[string][]byte) erro
 func empty(ctx context.Context, s *stack.Stack) error {
 	var errs []error
 	err := s.Meta.Segments(ctx, fsapi.SegmentID{}, func(u meta.SegmentUse) bool {
-		errs = append(errs, fmt.Errorf("everything is deleted, but segment %v is recorded, with %d live bytes", u.ID, u.Live))
+		errs = append(errs, fmt.Errorf("everything is deleted, but segment %v is recorded, with %d live bytes", u.ID, u.LiveBytes))
 		return true
 	})
 	errs = append(errs, err)

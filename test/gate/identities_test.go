@@ -155,5 +155,5 @@ func disableUser(r *rig, who *identity) {
 }
 
 func takePolicy(r *rig, who *identity) {
-	post(r, "/v1/admin/users/set", api.UserSet{Name: who.user, NoPolicies: []string{"team"}})
+	post(r, "/v1/admin/users/set", api.UserSet{Name: who.user, RemovePolicies: []string{"team"}})
 }

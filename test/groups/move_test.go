@@ -311,8 +311,8 @@ func TestMoveLateRequests(t *testing.T) {
 	for path, req := range map[string]any{
 		"/v1/replication/sessions/dismiss": api.ReplicationUsers{Volume: there, Fence: 1},
 		"/v1/replication/sessions/expect":  api.ReplicationSession{Volume: there, ID: 1, State: []byte("{}"), Fence: 1},
-		"/v1/replication/freeze":           api.ReplicationFreeze{Volume: there, As: "moving-to-group-0", Undo: true, Fence: 1},
-		"/v1/admin/replicas":               api.ReplicaCreate{Volume: there, Follow: true, Group: new(uint32(0)), Source: "v", As: "moving-to-group-1"},
+		"/v1/replication/freeze":           api.ReplicationFreeze{Volume: there, ReplicaName: "moving-to-group-0", Unfreeze: true, Fence: 1},
+		"/v1/admin/replicas":               api.ReplicaCreate{Volume: there, DemoteExisting: true, Group: new(uint32(0)), Source: "v", ReplicaName: "moving-to-group-1"},
 	} {
 		if _, err := client.Call[api.Empty](t.Context(), group, http.MethodPost, path, req); !errors.Is(err, fsapi.Stale) {
 			t.Errorf("%s: %v", path, err)

@@ -84,7 +84,7 @@ func sweep(ctx context.Context, s *stack.Stack) error {
 	if _, err := s.Upkeep.Pack(ctx); err != nil {
 		return fmt.Errorf("pack: %w", err)
 	}
-	if _, err := s.Upkeep.GC(ctx, upkeep.GCOptions{Now: true}); err != nil {
+	if _, err := s.Upkeep.GC(ctx, upkeep.GCOptions{SkipDelay: true}); err != nil {
 		return fmt.Errorf("gc: %w", err)
 	}
 	return nil

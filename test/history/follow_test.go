@@ -80,7 +80,7 @@ func startFollower(t *testing.T, c config) *follower {
 		}
 		return bucket.Options{
 			Objects: s, Key: make([]byte, 32), FS: osfstest.NewMem(osfstest.MemOptions{}), Dir: "/cache", MemTableBytes: 256 << 10,
-			CheckpointBytes: 256 << 10, FenceCheck: -1, PollMin: time.Hour, PollMax: time.Hour, Log: slog.New(slog.DiscardHandler),
+			CheckpointBytes: 256 << 10, FenceCheckInterval: -1, PollMin: time.Hour, PollMax: time.Hour, Log: slog.New(slog.DiscardHandler),
 		}
 	}
 	c.o.OpenEngine = func() (kv.Engine, error) { return bucket.Open(t.Context(), engine()) }
@@ -97,7 +97,7 @@ func startFollower(t *testing.T, c config) *follower {
 	f.ok(err)
 	t.Cleanup(func() { f.ok(blobs.Close()) })
 	f.local, err = local.New(local.Options{
-		Meta: f.meta, Blob: local.FromStore(blobs), Volume: f.writer.Volume, Nodes: 20, ReadOnly: true,
+		Meta: f.meta, Blob: local.AdaptBlobStore(blobs), Volume: f.writer.Volume, CachedInodes: 20, ReadOnly: true,
 		CatchUp: f.engine.CatchUp, Log: slog.New(slog.DiscardHandler),
 	})
 	f.ok(err)
@@ -217,7 +217,7 @@ func (f *follower) lag(w *world) {
 		if n.typ != fsapi.TypeRegular {
 			continue
 		}
-		h, err := f.local.Open(f.ctx, fsapi.Root, n.ino[subject], vfs.OpenRead|vfs.OpenNoTime)
+		h, err := f.local.Open(f.ctx, fsapi.Root, n.ino[subject], vfs.OpenRead|vfs.OpenNoAtime)
 		if err != nil {
 			f.checkGone(err)
 			continue

@@ -62,15 +62,15 @@ func (c *config) small(i int) {
 	c.o.BlobOptions = func(o *blob.Options) {
 		o.SegmentBytes = 256 << 10
 		o.CacheBytes = 256 << 10
-		o.JournalMax = []int{1 << 10, 16 << 10, 512 << 10}[i%3]
+		o.JournalMaxBytes = []int{1 << 10, 16 << 10, 512 << 10}[i%3]
 	}
 	c.o.VFSOptions = func(o *local.Options) {
-		o.DirtyMax = []int64{1 << 20, 4 << 20, 256 << 20}[i/3%3]
+		o.MaxDirtyBytes = []int64{1 << 20, 4 << 20, 256 << 20}[i/3%3]
 		o.FlushAge = []time.Duration{5 * time.Millisecond, 100 * time.Millisecond, 5 * time.Second}[i/2%3]
-		o.Segment = 128 << 10
-		o.Nodes = 20
+		o.SegmentBytes = 128 << 10
+		o.CachedInodes = 20
 		if i%2 == 0 {
-			o.InlineMax = -1
+			o.MaxInlineBytes = -1
 		}
 	}
 	if i%5 == 1 {

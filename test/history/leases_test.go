@@ -19,7 +19,7 @@ func TestLeasedPowerCuts(t *testing.T) {
 	const files = 300
 	h, ctx := newHome(t, 9), t.Context()
 	h.start()
-	fs, err := remote.Open(ctx, remote.Options{Dial: h.dial, DirLeases: true, Awake: func() time.Duration { return time.Hour + time.Since(began) }})
+	fs, err := remote.Open(ctx, remote.Options{Dial: h.dial, DirLeases: true, SinceBoot: func() time.Duration { return time.Hour + time.Since(began) }})
 	h.ok(err)
 	const rounds = 8
 	for round := range rounds {

@@ -63,9 +63,9 @@ func (h *home) start() {
 	o.VFSOptions = func(v *local.Options) {
 		there, err := v.Meta.Sessions(context.Background())
 		h.ok(err)
-		v.Reclaim = len(there) > 0
+		v.StartInGrace = len(there) > 0
 		v.OnLockConflict = func(l vfs.LockOwner, ino fsapi.Ino) { h.srv.NoteLockContention(l, ino) }
-		v.StoreStaged = func(ctx context.Context, vol fsapi.VolumeID, c blob.Class, pieces []vfs.StagedRange) (*fsapi.Stored, error) {
+		v.StoreStaged = func(ctx context.Context, vol fsapi.VolumeID, c blob.Class, pieces []vfs.StagedRange) (*fsapi.StoredData, error) {
 			return h.node.Store(h.s.Blob)(ctx, vol, c, pieces)
 		}
 	}
@@ -78,7 +78,7 @@ func (h *home) start() {
 		Volume: func(string) (session.Volume, error) {
 			return session.Volume{ID: volume, Name: stack.VolumeName, FS: local, Local: local}, nil
 		},
-		Records: h.s.Meta, Key: []byte("key"), Reclaimed: local.EndReclaim, Staging: h.node,
+		Records: h.s.Meta, Key: []byte("key"), OnGraceEnd: local.EndGrace, Staging: h.node,
 	})
 	if err != nil {
 		h.Fatal(err)
@@ -150,7 +150,7 @@ func (h *home) client(name string) *remote.FS {
 	if h.near = !h.near; h.near {
 		dial = h.dialNear
 	}
-	fs, err := remote.Open(context.Background(), remote.Options{Dial: dial, Host: name, Awake: func() time.Duration { return time.Hour + time.Since(began) }})
+	fs, err := remote.Open(context.Background(), remote.Options{Dial: dial, Host: name, SinceBoot: func() time.Duration { return time.Hour + time.Since(began) }})
 	if err != nil {
 		h.Fatal(err)
 	}

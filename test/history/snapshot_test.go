@@ -159,7 +159,7 @@ func (p *past) restoreAside() {
 		return
 	}
 	name := names[p.rnd.IntN(len(names))]
-	_, err := p.s.Local.RestoreSnapshot(p.ctx, fsapi.Root, local.RestoreSnapshot{Snapshot: name, Path: "/work", To: "/aside"}, nil)
+	_, err := p.s.Local.RestoreSnapshot(p.ctx, fsapi.Root, local.RestoreRequest{Snapshot: name, Path: "/work", To: "/aside"}, nil)
 	p.ok(err)
 	timeless := func(m map[string]string) map[string]string {
 		out := map[string]string{}
@@ -238,7 +238,7 @@ func (p *past) release() {
 	p.ok(p.s.CheckSpace(p.ctx))
 	p.ok(p.s.Check(p.ctx))
 	var live int64
-	p.ok(p.s.Meta.Segments(p.ctx, fsapi.SegmentID{}, func(u meta.SegmentUse) bool { live += u.Live; return true }))
+	p.ok(p.s.Meta.Segments(p.ctx, fsapi.SegmentID{}, func(u meta.SegmentUse) bool { live += u.LiveBytes; return true }))
 	journal, err := p.s.Meta.JournalBytes(p.ctx)
 	p.ok(err)
 	if live != 0 || journal != 0 {

@@ -294,7 +294,7 @@ func (w *world) compareNode(n *node, path string, seen map[*node]bool) error {
 func (w *world) compareContent(n *node, path string, size int64) error {
 	var f [2]vfs.File
 	for s := range f {
-		h, err := w.fs[s].Open(w.ctx, fsapi.Root, n.ino[s], vfs.OpenRead|vfs.OpenNoTime)
+		h, err := w.fs[s].Open(w.ctx, fsapi.Root, n.ino[s], vfs.OpenRead|vfs.OpenNoAtime)
 		if err != nil {
 			return differ("open of %q: %v", path, err)
 		}

@@ -287,7 +287,7 @@ func cred(r uint32) *fsapi.Cred {
 	case 8:
 		return &fsapi.Cred{Uid: 1001, Gid: 1001, Groups: []uint32{7, 50}}
 	case 9:
-		return &fsapi.Cred{Uid: 1000, Gid: 1000, Checked: true}
+		return &fsapi.Cred{Uid: 1000, Gid: 1000, KernelChecked: true}
 	}
 	return fsapi.Root
 }

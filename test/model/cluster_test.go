@@ -109,7 +109,7 @@ func awaitVoters(w *world) {
 			return err
 		}
 		for _, m := range w.nodes {
-			if !slices.ContainsFunc(check.Losses, func(l api.ClusterLoss) bool { return l.Name == m.member && !l.Stops }) {
+			if !slices.ContainsFunc(check.Losses, func(l api.ClusterLoss) bool { return l.Name == m.member && !l.CausesOutage }) {
 				return fmt.Errorf("the check says %+v", check)
 			}
 			if err := online(w, m); err != nil {
@@ -209,7 +209,7 @@ func removeLostNodes(w *world, lose bool) error {
 	c, err := get[api.Cluster](w, "/v1/cluster", api.Empty{})
 	for _, n := range c.Nodes {
 		if n.State != "removed" && !slices.ContainsFunc(w.nodes, func(m *machine) bool { return m.member == n.Name }) {
-			err = errors.Join(err, post(w.front, "/v1/cluster/remove", api.ClusterRemove{Name: n.Name, Lose: lose}))
+			err = errors.Join(err, post(w.front, "/v1/cluster/remove", api.ClusterRemove{Name: n.Name, AcceptLoss: lose}))
 		}
 	}
 	return err

@@ -26,7 +26,7 @@ func (w *world) nextDriveName() string { return string(rune('a' + len(w.front.dr
 // attachDrive adds a drive, with --take-over if the store asks for that: restored metadata may not know the mark on an old disk.
 func attachDrive(w *world, d drive) error {
 	w.front.drives = append(w.front.drives, d)
-	req := api.DriveAdd{Name: d.name, Path: d.path(), Tier: d.tier, Reserve: 2 << 20}
+	req := api.DriveAdd{Name: d.name, Path: d.path(), Tier: d.tier, ReserveBytes: 2 << 20}
 	err := post(w.front, "/v1/admin/drives", req)
 	if req.TakeOver = errors.Is(err, fsapi.Busy); req.TakeOver {
 		err = post(w.front, "/v1/admin/drives", req)

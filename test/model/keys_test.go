@@ -50,7 +50,7 @@ func rotateKey(w *world, s step) error {
 	if err := post(w.front, "/v1/admin/keys/rotate", api.KeyRotate{Volume: "main"}); err != nil || s.how != "prune" || w.kind == cluster {
 		return err
 	}
-	if err := post(w.front, "/v1/admin/keys/rotate", api.KeyRotate{Volume: "main", Prune: true, Now: true}); err != nil {
+	if err := post(w.front, "/v1/admin/keys/rotate", api.KeyRotate{Volume: "main", Prune: true, SkipDelay: true}); err != nil {
 		return err
 	}
 	return readBack(w)

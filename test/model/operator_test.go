@@ -344,7 +344,7 @@ func cloneMachine(w *world, s step) error {
 		return err
 	}
 	if ready && w.kind != cluster {
-		_ = post(twin, "/v1/admin/gc", api.GC{Now: true}) // it should refuse
+		_ = post(twin, "/v1/admin/gc", api.GC{SkipDelay: true}) // it should refuse
 	}
 	err = errors.Join(newer(2), readBack(w))
 	twin.stop(syscall.SIGKILL)

@@ -211,7 +211,7 @@ func forgetLost(w *world, lose bool) error {
 			case d.State == "online": // a recovery has added it for a policy that had no drive left
 				err = errors.Join(err, post(w.front, "/v1/admin/drives/evacuate", api.Named{Name: d.Name}), errors.New(d.Name+" is in use"))
 			case lose: // the drive may stay for the rebuild of its other segments, which the answer reports
-				if failed := post(w.front, "/v1/admin/drives/remove", api.DriveRemove{Name: d.Name, Lose: true}); !says(failed, "it is retired") {
+				if failed := post(w.front, "/v1/admin/drives/remove", api.DriveRemove{Name: d.Name, AcceptLoss: true}); !says(failed, "it is retired") {
 					err = errors.Join(err, failed)
 				}
 			default:

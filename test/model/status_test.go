@@ -165,7 +165,7 @@ func survivable(w *world) (losses []loss) {
 	for _, f := range status.Survival.Failures {
 		if f.Survives {
 			drives := slices.DeleteFunc(slices.Clone(w.front.drives), func(d drive) bool { return !slices.Contains(f.Drives, d.name) })
-			losses = append(losses, loss{drives, f.DataDir})
+			losses = append(losses, loss{drives, f.LosesDataDir})
 		}
 	}
 	return losses
@@ -177,11 +177,11 @@ func expendableNodes(w *world) ([]*machine, error) {
 	check, err := get[api.ClusterCheck](w, "/v1/cluster/check", api.Empty{})
 	expendable := map[string]bool{}
 	for _, l := range check.Losses {
-		expendable[l.Name] = l.Kind == api.LossNode && !l.Stops && l.Unreadable.Segments == 0
+		expendable[l.Name] = l.Kind == api.LossNode && !l.CausesOutage && l.Unreadable.Segments == 0
 	}
 	if status.Survival != nil {
 		for _, f := range status.Survival.Failures {
-			expendable[f.Name] = expendable[f.Name] || f.Kind == api.LossNode && f.Survives && !f.Stops
+			expendable[f.Name] = expendable[f.Name] || f.Kind == api.LossNode && f.Survives && !f.CausesOutage
 		}
 	}
 	return slices.DeleteFunc(slices.Clone(w.nodes), func(m *machine) bool { return !expendable[m.member] }), err

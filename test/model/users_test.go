@@ -66,7 +66,7 @@ func revoke(w *world, s step) error {
 	case "disable":
 		return post(w.front, "/v1/admin/users/set", api.UserSet{Name: userName, Disabled: new(true)})
 	case "policy":
-		return post(w.front, "/v1/admin/users/set", api.UserSet{Name: userName, NoPolicies: []string{userName}})
+		return post(w.front, "/v1/admin/users/set", api.UserSet{Name: userName, RemovePolicies: []string{userName}})
 	}
 	return post(w.front, "/v1/admin/users/delete", api.Named{Name: userName})
 }

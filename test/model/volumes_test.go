@@ -128,7 +128,7 @@ func addGroup(w *world, _ step) error {
 	if err != nil {
 		return err
 	}
-	w.furtherGroup = group.Number
+	w.furtherGroup = group.GroupID
 	awaitVoters(w)
 	return nil
 }
@@ -139,7 +139,7 @@ func groupsReady(w *world) error {
 	leader, leaderErr := w.leaderName()
 	for _, g := range list.Groups {
 		// The cluster separates two leaders on one node by a transfer, which would cut a request off.
-		if g.Number != w.furtherGroup || g.State != "online" || g.Note != "" || g.Leader == leader {
+		if g.GroupID != w.furtherGroup || g.State != "online" || g.Note != "" || g.Leader == leader {
 			return fmt.Errorf("group %+v", g)
 		}
 	}
@@ -160,7 +160,7 @@ func removeGroup(w *world, _ step) error {
 	if err != nil {
 		return err
 	}
-	if err := post(w.front, "/v1/cluster/groups/remove", api.ClusterGroupRemove{Number: w.furtherGroup}); err != nil {
+	if err := post(w.front, "/v1/cluster/groups/remove", api.ClusterGroupRemove{GroupID: w.furtherGroup}); err != nil {
 		return err
 	}
 	w.furtherGroup = 0

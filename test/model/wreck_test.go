@@ -195,7 +195,7 @@ func (d damage) checkReads(w *world, via string) error {
 
 // drill returns the paths that a drill would lose with some drives.
 func drill(w *world, without []drive) (paths []string, err error) {
-	req := api.Drill{DrillLoss: api.DrillLoss{Without: driveNames(without), Alone: true}, All: true}
+	req := api.Drill{DrillLoss: api.DrillLoss{Failed: driveNames(without), OnlyNamed: true}, ReadAll: true}
 	err = client.Follow(context.Background(), w.front.api, http.MethodPost, "/v1/admin/drill", req, func(e api.DrillEvent) error {
 		if e.File != nil && !e.File.Trashed && e.File.Volume == mainVolume {
 			paths = append(paths, e.File.Path)

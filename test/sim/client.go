@@ -75,9 +75,9 @@ func (cl *client) mount(ctx context.Context) (err error) {
 	start := time.Now()
 	for {
 		cl.fs, err = remote.Open(ctx, remote.Options{
-			Dial:    func(ctx context.Context) (net.Conn, error) { return cl.c.dial(ctx, cl.site) },
-			Silence: func() time.Duration { return 2500 * time.Millisecond }, // as `strake mount` where there are several servers
-			Host:    fmt.Sprint("client", cl.id), Dir: "/mnt", Selective: true, Awake: func() time.Duration { return time.Hour + time.Since(start) },
+			Dial:        func(ctx context.Context) (net.Conn, error) { return cl.c.dial(ctx, cl.site) },
+			IdleTimeout: func() time.Duration { return 2500 * time.Millisecond }, // as `strake mount` where there are several servers
+			Host:        fmt.Sprint("client", cl.id), Dir: "/mnt", SelectiveNotices: true, SinceBoot: func() time.Duration { return time.Hour + time.Since(start) },
 		})
 		if err == nil || ctx.Err() != nil {
 			break

@@ -66,7 +66,7 @@ func newCluster(ctx context.Context, o clusterOptions) (*cluster, error) {
 		voters = append(voters, id)
 	}
 	first := c.at(1).node
-	if _, err := first.Lead(ctx); err != nil {
+	if _, err := first.AwaitLeadership(ctx); err != nil {
 		return nil, err
 	}
 	if err := first.Reconfigure(ctx, raft.Members{Voters: voters[:1], Learners: voters[1:]}); err != nil {

@@ -36,7 +36,7 @@ func newCrew(ds *disks, images int) (*crew, error) {
 			if err != nil {
 				return nil, err
 			}
-			c.nodes[node], c.hands = &hand{worker: w, card: d.card}, append(c.hands, blob.WorkerNode{Node: node, Keys: true})
+			c.nodes[node], c.hands = &hand{worker: w, card: d.card}, append(c.hands, blob.WorkerNode{Node: node, HasKeys: true})
 		}
 		c.nodes[node].disks = append(c.nodes[node].disks, d)
 	}
@@ -72,7 +72,7 @@ func (c *crew) NodeOf(d drive.Info) string { return d.Node }
 const taskTrips = 4
 
 // Send implements blob.WorkerPool.
-func (c *crew) Send(ctx context.Context, node string, e *blob.Task) (blob.Report, error) {
+func (c *crew) Send(ctx context.Context, node string, e *blob.Task) (blob.TaskReport, error) {
 	time.Sleep(time.Duration(taskTrips * float64(c.disks.trip) * c.disks.calls))
 	h := c.nodes[node]
 	return h.worker.Run(ctx, e, blobtest.Keys{}, func(p *blob.Part) drive.Drive {
@@ -80,8 +80,8 @@ func (c *crew) Send(ctx context.Context, node string, e *blob.Task) (blob.Report
 	})
 }
 
-// Ticket implements drive.Ticketer.
-func (d *disk) Ticket(context.Context, drive.Access) (drive.Ticket, func(bool), error) {
+// Ticket implements drive.TicketIssuer.
+func (d *disk) Ticket(context.Context, drive.BlobAccess) (drive.Ticket, func(bool), error) {
 	return drive.Ticket{Drive: d.Info().ID}, func(bool) {}, d.away()
 }
 

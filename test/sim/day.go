@@ -135,7 +135,7 @@ func (d *day) whole(ctx context.Context) error {
 			return nil
 		}
 		if waited > 60 {
-			return fmt.Errorf("%d of %d segments lack copies half an hour after all is well, %d of them cannot be read: %w", st.lacking, st.all, st.lost, errors.Join(err, h.upkeep.Drain(ctx)))
+			return fmt.Errorf("%d of %d segments lack copies half an hour after all is well, %d of them cannot be read: %w", st.lacking, st.all, st.lost, errors.Join(err, h.upkeep.AwaitCopies(ctx)))
 		}
 		time.Sleep(30 * time.Second)
 	}

@@ -65,14 +65,14 @@ func (c *cluster) open(m *machine, e *raft.Leader) (h *home, err error) {
 	apart := (len(c.machines)-1)/2 + 1
 	b := blob.Options{
 		Index: h.meta, Keys: blobtest.Keys{}, Drives: h.set, Clock: m, Log: log, CacheBytes: 8 << 20, Workers: 1,
-		MinNodes: func(string) int { return apart },
-		Admit:    func(ctx context.Context) error { return h.upkeep.Admit(ctx) },
+		MinNodes:   func(string) int { return apart },
+		AdmitWrite: func(ctx context.Context) error { return h.upkeep.AdmitWrite(ctx) },
 	}
 	u := upkeep.Options{Meta: h.meta, Drives: h.set, Clock: m, Log: log, Rand: m.luck.below}
 	if c.o.small {
-		b.JournalMax, b.SegmentBytes = 8<<10, 64<<10
-		u.JournalMax, u.JournalAge, u.GCEvery, u.Delay, u.RepairAfter = 32<<10, 5*time.Second, 5*time.Second, time.Minute, 10*time.Second
-		u.ScrubEvery, u.DeepEvery, u.SpreadEvery = 20*time.Second, time.Minute, 30*time.Second
+		b.JournalMaxBytes, b.SegmentBytes = 8<<10, 64<<10
+		u.JournalMaxBytes, u.JournalAge, u.GCEvery, u.DeleteDelay, u.RepairAfter = 32<<10, 5*time.Second, 5*time.Second, time.Minute, 10*time.Second
+		u.ScrubEvery, u.DeepScrubEvery, u.SpreadEvery = 20*time.Second, time.Minute, 30*time.Second
 	}
 	if h.blob, err = blob.New(b); err != nil {
 		return nil, err
@@ -86,7 +86,7 @@ func (c *cluster) open(m *machine, e *raft.Leader) (h *home, err error) {
 		return nil, err
 	}
 	if h.local, err = local.New(local.Options{
-		Meta: h.meta, Blob: local.FromStore(h.blob), Volume: vol.ID, Reclaim: len(there) > 0, Clock: m, Log: log,
+		Meta: h.meta, Blob: local.AdaptBlobStore(h.blob), Volume: vol.ID, StartInGrace: len(there) > 0, Clock: m, Log: log,
 		OnLockConflict: func(o vfs.LockOwner, ino fsapi.Ino) { h.srv.NoteLockContention(o, ino) },
 	}); err != nil {
 		return nil, err
@@ -95,7 +95,7 @@ func (c *cluster) open(m *machine, e *raft.Leader) (h *home, err error) {
 		Volume: func(string) (session.Volume, error) {
 			return session.Volume{ID: vol.ID, Name: volumeName, FS: h.local, Local: h.local}, nil
 		},
-		Records: h.meta, Key: []byte("key"), Reclaimed: h.local.EndReclaim, Confirm: e.Call, ReclaimTimeout: 2 * session.ReclaimTimeout, Clock: m, Log: log,
+		Records: h.meta, Key: []byte("key"), OnGraceEnd: h.local.EndGrace, ConfirmLeadership: e.BeginRequest, ReclaimTimeout: 2 * session.ReclaimTimeout, Clock: m, Log: log,
 	}); err != nil {
 		return nil, err
 	}

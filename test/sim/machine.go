@@ -92,7 +92,7 @@ func (c *cluster) start(id raft.NodeID, disk *osfstest.Mem) (*machine, error) {
 // lead makes the machine the home in each of its terms.
 func (m *machine) lead(ctx context.Context) {
 	for ctx.Err() == nil {
-		e, err := m.node.Lead(ctx)
+		e, err := m.node.AwaitLeadership(ctx)
 		if err != nil {
 			return
 		}
@@ -163,7 +163,7 @@ func (w wire) Send(msg raft.Message) {
 }
 
 // Fetch implements raft.Transport.
-func (w wire) Fetch(ctx context.Context, from raft.NodeID, f raft.File, offset int64) (io.ReadCloser, error) {
+func (w wire) Fetch(ctx context.Context, from raft.NodeID, f raft.CheckpointFile, offset int64) (io.ReadCloser, error) {
 	c := w.from.c
 	to := c.at(from)
 	if to == nil || to.dead.Load() || c.parted(w.from.site, to.site) {

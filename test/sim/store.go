@@ -117,14 +117,14 @@ func newStore(ctx context.Context, o storeOptions) (s *store, err error) {
 	}
 	log := slog.New(slog.DiscardHandler)
 	if s.blob, err = blob.New(blob.Options{
-		Index: s.meta, Keys: blobtest.Keys{}, Drives: drives, WorkerPool: s.crew, SegmentBytes: 1, CacheBytes: 1 << 20, Images: o.images, Log: log,
+		Index: s.meta, Keys: blobtest.Keys{}, Drives: drives, WorkerPool: s.crew, SegmentBytes: 1, CacheBytes: 1 << 20, MaxImages: o.images, Log: log,
 	}); err != nil {
 		return nil, err
 	}
 	u := upkeep.Options{
 		Store: s.blob, Meta: s.meta, Drives: s.set, Log: log, Rand: luck.below, Copiers: 2 * o.images,
 		// What else upkeep does at these times is no part of a repair.
-		Tick: time.Minute, GCEvery: 24 * time.Hour, OrphanEvery: -1, SpreadEvery: -1, ScrubEvery: -1, DeepEvery: -1,
+		Tick: time.Minute, GCEvery: 24 * time.Hour, OrphanEvery: -1, SpreadEvery: -1, ScrubEvery: -1, DeepScrubEvery: -1,
 	}
 	if s.upkeep, err = upkeep.New(u); err != nil {
 		return nil, err
@@ -194,7 +194,7 @@ func (s *store) write(ctx context.Context, name string, data []byte) error {
 		if err != nil {
 			return err
 		}
-		if err := tx.Record(st); err != nil {
+		if err := tx.RecordStored(st); err != nil {
 			return err
 		}
 		var exts []fsapi.Extent
@@ -238,7 +238,7 @@ func lookAt(ctx context.Context, m *meta.Store, set *blob.DriveSet, enough int) 
 	there := blob.AvailableDrives(set, 0)
 	err = m.Segments(ctx, fsapi.SegmentID{}, func(u meta.SegmentUse) bool {
 		st.all++
-		short := len(u.Owed()) > 0
+		short := len(u.PendingCopies()) > 0
 		for i := range u.Copies {
 			for _, id := range u.Copies[i].Drives {
 				if _, ok := there(id); !ok {
@@ -248,7 +248,7 @@ func lookAt(ctx context.Context, m *meta.Store, set *blob.DriveSet, enough int) 
 		}
 		if short && u.Condemned.IsZero() {
 			st.lacking++
-			switch n := blob.Survives(&u.Segment, there); {
+			switch n := blob.DiskTolerance(&u.Segment, there); {
 			case n < 0:
 				st.lost++
 			case n == 0:

@@ -95,7 +95,7 @@ func (y *years) whole(ctx context.Context) error {
 	}
 	for s := range y.segs {
 		n := y.o.copies.Width()
-		ds, err := y.set.Place(ctx, blob.PlacementRequest{Tier: "hot", N: n, Min: n, Size: 1})
+		ds, err := y.set.Place(ctx, blob.PlacementRequest{Tier: "hot", Desired: n, Min: n, BytesPerDrive: 1})
 		if err != nil {
 			return err
 		}
@@ -244,7 +244,7 @@ func (y *years) place(ctx context.Context, l lack) error {
 			beside = append(beside, fsapi.DriveID(p.drive+1))
 		}
 	}
-	ds, err := y.set.Place(ctx, blob.PlacementRequest{Tier: "hot", N: 1, Min: 1, Size: 1, SameCopy: beside})
+	ds, err := y.set.Place(ctx, blob.PlacementRequest{Tier: "hot", Desired: 1, Min: 1, BytesPerDrive: 1, SameCopy: beside})
 	if err != nil {
 		return err
 	}

@@ -166,7 +166,7 @@ func (p *pair) underWay(source, replica *server, r *rand.Rand) {
 	p.until("a round", func() error {
 		l, err := call[api.VolumeReplicas](p.Context(), replica, "GET", "/v1/admin/replicas", nil)
 		for _, x := range l.Replicas {
-			if x.BytesTotal > 0 || x.Lag != nil && time.Duration(*x.Lag+1)*time.Second < time.Since(since) {
+			if x.BytesTotal > 0 || x.LagSeconds != nil && time.Duration(*x.LagSeconds+1)*time.Second < time.Since(since) {
 				p.Logf("%d bytes of %d have come", x.BytesDone, x.BytesTotal)
 				return nil
 			}
@@ -180,7 +180,7 @@ func (p *pair) waits(s *server) {
 	p.Helper()
 	p.until("the replica waits", func() error {
 		l, err := call[api.VolumeReplicas](p.Context(), s, "GET", "/v1/admin/replicas", nil)
-		if len(l.Replicas) != 1 || l.Replicas[0].State != api.ReplicaWaiting || l.Replicas[0].Lag == nil {
+		if len(l.Replicas) != 1 || l.Replicas[0].State != api.ReplicaWaiting || l.Replicas[0].LagSeconds == nil {
 			return errors.Join(err, fmt.Errorf("%+v", l))
 		}
 		return nil

@@ -106,7 +106,7 @@ func (s *server) mount(ctx context.Context, volume string) (*remote.FS, error) {
 		Dial: func(ctx context.Context) (net.Conn, error) {
 			return client.Dial("", "", s.dir).Upgrade(ctx, mount.SessionPath(false), api.SessionProtocol)
 		},
-		Volume: volume, Host: "tester", Dir: "/", Awake: func() time.Duration { return time.Since(began) },
+		Volume: volume, Host: "tester", Dir: "/", SinceBoot: func() time.Duration { return time.Since(began) },
 	})
 }
 

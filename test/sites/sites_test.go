@@ -79,7 +79,7 @@ func (p *pair) follow(replica, source *server, exists bool) api.VolumeReplica {
 	token, err := source.token()
 	p.ok(err)
 	r, err := call[api.VolumeReplica](p.Context(), replica, "POST", "/v1/admin/replicas", api.ReplicaCreate{
-		Volume: volume, Follow: exists, Server: source.way.address(), Token: token, As: filepath.Base(replica.dir),
+		Volume: volume, DemoteExisting: exists, Server: source.way.address(), Token: token, ReplicaName: filepath.Base(replica.dir),
 	})
 	p.ok(err)
 	return r
@@ -100,7 +100,7 @@ func (p *pair) caughtUp(s *server) {
 		passed := time.Since(since)
 		l, err := call[api.VolumeReplicas](p.Context(), s, "GET", "/v1/admin/replicas", nil)
 		for _, r := range l.Replicas {
-			if r.Lag != nil && time.Duration(*r.Lag+1)*time.Second < passed {
+			if r.LagSeconds != nil && time.Duration(*r.LagSeconds+1)*time.Second < passed {
 				return nil
 			}
 		}
@@ -245,8 +245,8 @@ func lostSite(t *testing.T, seed uint64) {
 	p.ok(p.a.start(t.Context()))
 	p.same(p.look(p.a, done.Snapshot), promoted)
 	left := p.look(p.a, "")
-	if back := p.follow(p.a, p.b, true); back.Diverged != "" {
-		p.same(left, p.look(p.a, back.Diverged))
+	if back := p.follow(p.a, p.b, true); back.DivergedSnapshot != "" {
+		p.same(left, p.look(p.a, back.DivergedSnapshot))
 	} else {
 		p.same(left, promoted)
 	}
@@ -256,7 +256,7 @@ func lostSite(t *testing.T, seed uint64) {
 	// A planned switch loses nothing.
 	p.work(p.b, r, 100, nil)
 	last := p.look(p.b, "")
-	_, err = call[api.ReplicaPromoted](t.Context(), p.a, "POST", "/v1/admin/replicas/promote", api.ReplicaPromote{Volume: volume, Switch: true})
+	_, err = call[api.ReplicaPromoted](t.Context(), p.a, "POST", "/v1/admin/replicas/promote", api.ReplicaPromote{Volume: volume, Switchover: true})
 	p.ok(err)
 	p.same(last, p.look(p.a, ""))
 	p.work(p.a, r, 20, nil)
@@ -303,7 +303,7 @@ func TestRefusals(t *testing.T) {
 		"wrong token":          {api.ReplicaCreate{Volume: volume, Server: p.a.way.address(), Token: token}, "does not know this token"},
 		"no such volume":       {api.ReplicaCreate{Volume: "other", Server: p.b.way.address(), Token: token}, "no volume \"other\""},
 		"it exists":            {api.ReplicaCreate{Volume: "main", Server: p.b.way.address(), Token: token}, "already"},
-		"another volume":       {api.ReplicaCreate{Volume: "main", Follow: true, Server: p.b.way.address(), Token: token}, "was not made from"},
+		"another volume":       {api.ReplicaCreate{Volume: "main", DemoteExisting: true, Server: p.b.way.address(), Token: token}, "was not made from"},
 		"plain HTTP":           {api.ReplicaCreate{Volume: volume, Server: "https://" + p.b.way.address(), Token: token}, "does not speak HTTPS"},
 		"nobody there":         {api.ReplicaCreate{Volume: volume, Server: "127.0.0.1:1", Token: token}, "no server answers"},
 	} {
@@ -326,7 +326,7 @@ func TestSourceRefuses(t *testing.T) {
 	_, err := call[api.Volume](t.Context(), p.a, "POST", "/v1/admin/volumes/set", api.VolumeSet{Name: volume, Rename: &name})
 	p.ok(err)
 	promote := func(anyway bool) error {
-		_, err := call[api.ReplicaPromoted](t.Context(), p.b, "POST", "/v1/admin/replicas/promote", api.ReplicaPromote{Volume: volume, Switch: anyway, Anyway: anyway})
+		_, err := call[api.ReplicaPromoted](t.Context(), p.b, "POST", "/v1/admin/replicas/promote", api.ReplicaPromote{Volume: volume, Switchover: anyway, Force: anyway})
 		return err
 	}
 	if err := promote(false); err == nil || !strings.Contains(err.Error(), "--anyway") {
@@ -348,7 +348,7 @@ func TestSourceBreaksOff(t *testing.T) {
 
 	// Anyway does not cancel a switchover that is possible.
 	p.put(p.a, "last", 1)
-	_, err := call[api.ReplicaPromoted](t.Context(), p.b, "POST", "/v1/admin/replicas/promote", api.ReplicaPromote{Volume: volume, Switch: true, Anyway: true})
+	_, err := call[api.ReplicaPromoted](t.Context(), p.b, "POST", "/v1/admin/replicas/promote", api.ReplicaPromote{Volume: volume, Switchover: true, Force: true})
 	p.ok(err)
 	p.same(p.look(p.a, ""), p.look(p.b, ""))
 	p.run(p.a, "replica", "promote", volume) // it fails unless the source is frozen

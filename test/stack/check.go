@@ -66,7 +66,7 @@ func (s *Stack) GC(ctx context.Context) error {
 		return fmt.Errorf("pack: %w", err)
 	}
 	for range 10 {
-		r, err := s.Upkeep.GC(ctx, upkeep.GCOptions{Now: true})
+		r, err := s.Upkeep.GC(ctx, upkeep.GCOptions{SkipDelay: true})
 		if err != nil {
 			return fmt.Errorf("gc: %w", err)
 		}
@@ -107,8 +107,8 @@ func (s *Stack) CheckSpace(ctx context.Context) error {
 	var errs []error
 	err := s.Meta.Segments(ctx, fsapi.SegmentID{}, func(u meta.SegmentUse) bool {
 		known[blob.SegmentName(u.ID)] = true
-		if u.Live <= 0 {
-			errs = append(errs, fmt.Errorf("segment %v has %d live bytes", u.ID, u.Live))
+		if u.LiveBytes <= 0 {
+			errs = append(errs, fmt.Errorf("segment %v has %d live bytes", u.ID, u.LiveBytes))
 		}
 		return true
 	})

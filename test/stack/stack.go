@@ -306,7 +306,7 @@ func (s *Stack) openBlob() (err error) {
 }
 
 func (s *Stack) openUpkeep() (err error) {
-	o := upkeep.Options{Store: s.Blob, Meta: s.Meta, Drives: s.Set, Rate: -1, Clock: s.Clock, Log: s.Log}
+	o := upkeep.Options{Store: s.Blob, Meta: s.Meta, Drives: s.Set, BytesPerSecond: -1, Clock: s.Clock, Log: s.Log}
 	o.Defrag.Volume = func(fsapi.VolumeID) upkeep.Volume { return s.Local }
 	if s.UpkeepOptions != nil {
 		s.UpkeepOptions(&o)
@@ -331,7 +331,7 @@ func (s *Stack) openVolume() error {
 }
 
 func (s *Stack) openVFS() (err error) {
-	o := local.Options{Meta: s.Meta, Blob: local.FromStore(s.Blob), Volume: s.Volume, Clock: s.Clock, Log: s.Log}
+	o := local.Options{Meta: s.Meta, Blob: local.AdaptBlobStore(s.Blob), Volume: s.Volume, Clock: s.Clock, Log: s.Log}
 	if s.VFSOptions != nil {
 		s.VFSOptions(&o)
 	}

@@ -34,7 +34,7 @@ func (v *Verdict) Contents(ctx context.Context, fs *local.FS) error {
 
 // ReadAll is what a file holds.
 func ReadAll(ctx context.Context, fs vfs.FS, ino fsapi.Ino) ([]byte, error) {
-	f, err := fs.Open(ctx, fsapi.Root, ino, vfs.OpenRead|vfs.OpenNoTime)
+	f, err := fs.Open(ctx, fsapi.Root, ino, vfs.OpenRead|vfs.OpenNoAtime)
 	if err != nil {
 		return nil, err
 	}

@@ -299,7 +299,7 @@ func List(ctx context.Context, fs *local.FS, dir fsapi.Ino) (list []fsapi.Dirent
 	}
 	defer h.Close()
 	err = h.Read(ctx, 0, true, func(e fsapi.Dirent) bool {
-		if e.Name != "." && e.Name != ".." && e.Ino < fsapi.VirtualIno {
+		if e.Name != "." && e.Name != ".." && e.Ino < fsapi.FirstVirtualIno {
 			list = append(list, e)
 		}
 		return true

@@ -83,7 +83,7 @@ func (b *batchCheck) replacement(c *fsapi.Cred, ops []vfs.Op) bool {
 
 func (b *batchCheck) check(op vfs.Op) error {
 	path, to := b.v.clean(op.Path), b.v.clean(op.To)
-	if op.Retained {
+	if op.MayMoveRetained {
 		return fsapi.Errorf(fsapi.NotPermitted, "%s: only the server moves a retained file", op.Path)
 	}
 	if b.Confined() && (dotted(path) || dotted(to) && op.Kind != vfs.OpXattr) {

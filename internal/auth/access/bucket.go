@@ -109,10 +109,10 @@ func needs(action string) (onBucket, onObject string) {
 
 func (b *Bucket) has(acl []objectmeta.Grant, who *iam.Identity, need string) bool {
 	return need != "" && !b.ACLsOff() && slices.ContainsFunc(acl, func(e objectmeta.Grant) bool {
-		if e.May != need && e.May != "FULL_CONTROL" || e.Public() && b.Block().IgnoreACLs {
+		if e.Permission != need && e.Permission != "FULL_CONTROL" || e.Public() && b.Block().IgnoreACLs {
 			return false
 		}
-		return e.To == objectmeta.AllUsers || who.Name != "" && (e.To == objectmeta.AuthenticatedUsers || e.To == who.ID())
+		return e.Grantee == objectmeta.AllUsers || who.Name != "" && (e.Grantee == objectmeta.AuthenticatedUsers || e.Grantee == who.ID())
 	})
 }
 
@@ -266,7 +266,7 @@ func (c *Checker) find(ctx context.Context, in, bucket string, rules *vfs.Xattrs
 		}
 		root, *rules, err = vfs.LookupXattrs(ctx, fs, fsapi.Root, fsapi.RootIno, bucket, BucketXattr, PolicyXattr)
 		if errors.Is(err, fsapi.NotExist) || errors.Is(err, fsapi.Invalid) || errors.Is(err, fsapi.NameTooLong) ||
-			err == nil && (root.Type != fsapi.TypeDirectory || root.Ino >= fsapi.VirtualIno || root.Ino == fsapi.RootIno) {
+			err == nil && (root.Type != fsapi.TypeDirectory || root.Ino >= fsapi.FirstVirtualIno || root.Ino == fsapi.RootIno) {
 			err = none()
 		}
 		return fs, volume, root, err

@@ -60,7 +60,7 @@ func hidden(path string) bool {
 
 // hidden is the same, but that a grant which was made for a place in a snapshot reaches that place.
 func (d *decision) hidden(path string) bool {
-	if d.Dir >= fsapi.SnapshotIno && below(path, d.top) {
+	if d.Dir >= fsapi.FirstSnapshotIno && below(path, d.top) {
 		return strings.Contains(path, "/"+ownPrefix)
 	}
 	return hidden(path)

@@ -40,9 +40,9 @@ func (v *View) Open(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs
 		return nil, err
 	}
 	f, err := v.fs.Open(ctx, d.cred(c), ino, flags)
-	if d.User != nil && flags&vfs.OpenNoTime != 0 && fsapi.KindOf(err) == fsapi.NotPermitted {
+	if d.User != nil && flags&vfs.OpenNoAtime != 0 && fsapi.KindOf(err) == fsapi.NotPermitted {
 		// Only the owner may leave the access time alone. Mounts ask that for their own reads of anybody's file.
-		f, err = v.fs.Open(ctx, d.cred(c), ino, flags&^vfs.OpenNoTime)
+		f, err = v.fs.Open(ctx, d.cred(c), ino, flags&^vfs.OpenNoAtime)
 	}
 	if err != nil {
 		return nil, err
@@ -62,7 +62,7 @@ func (v *View) OpenToLock(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) (vf
 	if err != nil {
 		return nil, err
 	}
-	f, err := v.fs.Open(ctx, asServer(c), ino, vfs.OpenRead|vfs.OpenNoTime)
+	f, err := v.fs.Open(ctx, asServer(c), ino, vfs.OpenRead|vfs.OpenNoAtime)
 	if err != nil {
 		return nil, err
 	}

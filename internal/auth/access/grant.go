@@ -87,7 +87,7 @@ type Principal struct {
 func (g *Grant) cred(c *fsapi.Cred) *fsapi.Cred {
 	out := *cmp.Or(c, fsapi.Root)
 	if u := g.User; u != nil {
-		out.Uid, out.Gid, out.Groups, out.Checked = u.Cred.Uid, u.Cred.Gid, u.Cred.Groups, false
+		out.Uid, out.Gid, out.Groups, out.KernelChecked = u.Cred.Uid, u.Cred.Gid, u.Cred.Groups, false
 	}
 	out.Unprivileged = out.Unprivileged || !g.Administers()
 	return &out

@@ -26,7 +26,7 @@ func (c *Checker) Recorded(ctx context.Context, account string) (found bool, err
 	err = root.ReadNames(ctx, "", BucketXattr, func(_ fsapi.Dirent, value []byte) bool {
 		var r Rules
 		if json.Unmarshal(value, &r) == nil {
-			found = r.Owner == account || slices.ContainsFunc(r.Grants, func(e objectmeta.Grant) bool { return e.To == id })
+			found = r.Owner == account || slices.ContainsFunc(r.Grants, func(e objectmeta.Grant) bool { return e.Grantee == id })
 		}
 		return !found
 	})

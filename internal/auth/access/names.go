@@ -47,9 +47,9 @@ func (v *View) Lookup(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name st
 	return a, nil
 }
 
-// Spelling is vfs.Spelling. It checks no right: the operation on the name does.
+// Spelling is vfs.NormalizedName. It checks no right: the operation on the name does.
 func (v *View) Spelling(ctx context.Context, dir fsapi.Ino, name string) (string, error) {
-	return vfs.Spelling(ctx, v.fs, dir, name)
+	return vfs.NormalizedName(ctx, v.fs, dir, name)
 }
 
 // Find is the regular file at a path without symbolic links, if the principal may read it. Unlike a walk
@@ -174,7 +174,7 @@ func (d *decision) asOwnerOfFinal(c *fsapi.Cred, dir fsapi.Ino, temp string) *fs
 		return c
 	}
 	owner := *c
-	owner.Uid, owner.Gid, owner.Groups, owner.Checked = old.Uid, old.Gid, nil, true
+	owner.Uid, owner.Gid, owner.Groups, owner.KernelChecked = old.Uid, old.Gid, nil, true
 	return &owner
 }
 

@@ -24,7 +24,7 @@ const aclsOff = "strake:BucketOwnerEnforced"
 
 // ACLsOff reports whether the ownership is OwnerEnforced.
 func (r *Rules) ACLsOff() bool {
-	return r.Owning == OwnerEnforced || len(r.Grants) == 1 && r.Grants[0].To == aclsOff
+	return r.Owning == OwnerEnforced || len(r.Grants) == 1 && r.Grants[0].Grantee == aclsOff
 }
 
 // Ownership is what SetOwnership has set.
@@ -40,7 +40,7 @@ func (r *Rules) SetOwnership(o Ownership) {
 	block := r.PublicBlock()
 	r.Owning, r.Grants = o, r.ACL()
 	if o == OwnerEnforced {
-		r.Grants = []objectmeta.Grant{{To: aclsOff, May: "FULL_CONTROL"}}
+		r.Grants = []objectmeta.Grant{{Grantee: aclsOff, Permission: "FULL_CONTROL"}}
 	}
 	r.SetPublicBlock(block)
 }

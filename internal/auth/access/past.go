@@ -143,7 +143,7 @@ func (d *decision) noncurrent(c *fsapi.Cred, path string) (ids []string, err err
 	}
 	defer h.Close()
 	err = h.ReadNames(d.ctx, "", ObjectXattr, func(e fsapi.Dirent, record []byte) bool {
-		if marker := e.Attr.Size == 0 && objectmeta.Parse(record).Deleted; !marker {
+		if marker := e.Attr.Size == 0 && objectmeta.Parse(record).IsDeleteMarker; !marker {
 			ids = append(ids, s3ID+e.Name)
 		}
 		return len(ids) < mostVersions

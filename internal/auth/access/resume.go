@@ -95,14 +95,14 @@ func (v *View) SetattrAgain(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, s
 			return fsapi.Attr{}, err
 		}
 	}
-	c.Checked = true
+	c.KernelChecked = true
 	return v.fs.Setattr(ctx, c, ino, s)
 }
 
-// Replay implements vfs.FS. It checks only the credential: the paths of the request were checked when it was executed.
-func (v *View) Replay(ctx context.Context, r fsapi.Request) (fsapi.Attr, error) {
+// CachedResult implements vfs.FS. It checks only the credential: the paths of the request were checked when it was executed.
+func (v *View) CachedResult(ctx context.Context, r fsapi.RequestID) (fsapi.Attr, error) {
 	if _, err := v.grant(); err != nil {
 		return fsapi.Attr{}, err
 	}
-	return v.fs.Replay(ctx, r)
+	return v.fs.CachedResult(ctx, r)
 }

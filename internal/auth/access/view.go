@@ -82,7 +82,7 @@ func (v *View) found(dir fsapi.Ino, name string, a *fsapi.Attr) {
 // pathOf is the path of an inode as policies see it: /a/b, or "" for the root. fsapi.NotExist for
 // one without a name.
 func (v *View) pathOf(ctx context.Context, ino fsapi.Ino) (string, error) {
-	if ino >= fsapi.VirtualIno && ino < fsapi.SnapshotIno {
+	if ino >= fsapi.FirstVirtualIno && ino < fsapi.FirstSnapshotIno {
 		return "/" + vfs.VirtualName, nil
 	}
 	var names []string

@@ -51,7 +51,7 @@ type Keys interface {
 type Drives interface {
 	// Drive returns a drive, or fsapi.NotExist.
 	Drive(id fsapi.DriveID) (drive.Drive, error)
-	// Place picks w.Min to w.N drives for replicas or shards, spread over as many failure domains as possible and
+	// Place picks w.Min to w.Desired drives for replicas or shards, spread over as many failure domains as possible and
 	// weighted by free space. If fewer than w.Min are eligible, it returns fsapi.NoSpace with the reasons.
 	Place(ctx context.Context, w PlacementRequest) ([]drive.Drive, error)
 	// State returns a drive's state, or drive.Offline if it is not attached.
@@ -60,9 +60,9 @@ type Drives interface {
 
 // PlacementRequest is the argument of Drives.Place.
 type PlacementRequest struct {
-	Tier   string
-	N, Min int   // desired and minimum number of drives; Min ≥ 1
-	Size   int64 // bytes per drive
+	Tier          string
+	Desired, Min  int // desired and minimum number of drives; Min ≥ 1
+	BytesPerDrive int64
 	// Avoid lists drives to exclude. SameCopy lists drives that already store parts of this copy: they are excluded
 	// too, and their failure domains are avoided.
 	Avoid, SameCopy []fsapi.DriveID
@@ -73,9 +73,9 @@ type PlacementRequest struct {
 	PreferNode string
 	// RoundRobin replaces the random choice with weighted round robin: an upkeep job takes as long as its busiest target.
 	RoundRobin bool
-	// Busy counts the segments in transit to each node. Among equally well separated drives, those of busy nodes are
+	// InboundByNode counts the segments in transit to each node. Among equally well separated drives, those of busy nodes are
 	// picked less often.
-	Busy map[string]int
+	InboundByNode map[string]int
 }
 
 // Class is the part of a storage policy that determines how a batch is stored.
@@ -83,12 +83,12 @@ type Class struct {
 	Copies      []policy.Copy // wanted; the first that can be placed is written at once
 	Compression policy.Compression
 	Chunking    policy.Chunking
-	Remote      bool `json:"-"` // the acknowledgement class is remote; only the leader needs to know
+	AckRemote   bool `json:"-"` // ack=remote: fsync waits for pending copies; only the leader needs to know
 }
 
 // ClassOf returns the Class of a policy. They share slices.
 func ClassOf(p policy.Policy) Class {
-	return Class{Copies: p.Copies, Compression: p.Compression, Chunking: p.Chunking, Remote: p.Ack == policy.AckRemote}
+	return Class{Copies: p.Copies, Compression: p.Compression, Chunking: p.Chunking, AckRemote: p.Ack == policy.AckRemote}
 }
 
 // MaxChunk is the largest chunk in bytes.
@@ -99,7 +99,7 @@ type Mode uint8
 
 // The modes.
 const (
-	// Auto journals what is small (at most Options.JournalMax sealed bytes)
+	// Auto journals what is small (at most Options.JournalMaxBytes sealed bytes)
 	// and makes a segment of the rest.
 	Auto Mode = iota
 	// Segment always makes segments (bulk write-back, packing, compaction).

@@ -15,26 +15,26 @@ import (
 	"github.com/strakefs/strake/internal/core/policy"
 )
 
-// Batch stores data of one volume. Nothing in it may be recorded in the metadata before Finish succeeds (D1). Not for
-// concurrent use. Internally, chunks are hashed, compressed and sealed in parallel, but get their locations in the
-// order in which they were added.
+// Batch stores data of one volume. Nothing in it may be recorded in the metadata before Finish succeeds (data before
+// metadata, D1). Not for concurrent use. Internally, chunks are hashed, compressed and sealed in parallel, but get
+// their locations in the order in which they were added.
 type Batch struct {
-	st     *Store
-	ctx    context.Context // ends with Abort, Finish, or Close of the store
-	cancel context.CancelFunc
-	unhook func() bool
+	store         *Store
+	ctx           context.Context // ends with Abort, Finish, or Close of the store
+	cancel        context.CancelFunc
+	stopCloseHook func() bool
 
-	vol       fsapi.VolumeID
-	class     Class
-	repack    bool     // existing data is being rewritten in the background
-	plan      *Offload // the unused part of the leader's plan; nil if the batch chooses ids and drives itself
-	dedup     *Dedup
-	hash      *hasher
-	cut       *chunker.Cutter
-	comp      *frame.Compressor
-	version   fsapi.KeyVersion
-	cipher    fsapi.Cipher
-	keyPinned bool // counted in Store.versions; guarded by its mu
+	vol        fsapi.VolumeID
+	class      Class
+	repack     bool     // existing data is being rewritten in the background
+	plan       *Offload // the unused part of the leader's plan; nil if the batch chooses ids and drives itself
+	dedup      *Dedup
+	hash       *hasher
+	cutter     *chunker.Cutter
+	comp       *frame.Compressor
+	keyVersion fsapi.KeyVersion
+	cipher     fsapi.Cipher
+	keyPinned  bool // counted in Store.versions; guarded by its mu
 
 	items         []*pendingChunk
 	deferred      []*pendingChunk // the newest chunks, not yet started: Finish processes them without a goroutine
@@ -65,12 +65,12 @@ type pendingChunk struct {
 	noExtent       bool
 	keepZeros      bool
 
-	loc         fsapi.Location
-	oldLoc      fsapi.Location   // the location of an existing duplicate that is not reusable
-	oldCopies   []fsapi.CopySpec // the copies that oldLoc's segment should have
-	inline      []byte
-	duplicateOf *pendingChunk // another chunk of this batch with the same id
-	stored      bool          // deduplicated: loc comes from the index
+	loc          fsapi.Location
+	oldLoc       fsapi.Location   // the location of an existing duplicate that is not reusable
+	oldCopies    []fsapi.CopySpec // the copies that oldLoc's segment should have
+	inline       []byte
+	duplicateOf  *pendingChunk // another chunk of this batch with the same id
+	deduplicated bool          // loc comes from the index
 
 	body    []byte // compressed
 	codec   frame.Codec
@@ -95,11 +95,11 @@ func (s *Store) NewRepack(ctx context.Context, vol fsapi.VolumeID, c Class) *Bat
 }
 
 func (s *Store) newBatch(ctx context.Context, vol fsapi.VolumeID, c Class, repack bool) *Batch {
-	b := &Batch{st: s, vol: vol, class: c, repack: repack, dedup: s.NewDedup(vol, c), firstByID: make(map[fsapi.ChunkID]*pendingChunk), inflight: make(chan struct{}, 2*s.o.Workers+2)}
+	b := &Batch{store: s, vol: vol, class: c, repack: repack, dedup: s.NewDedup(vol, c), firstByID: make(map[fsapi.ChunkID]*pendingChunk), inflight: make(chan struct{}, 2*s.o.Workers+2)}
 	var cancel context.CancelFunc
 	b.ctx, cancel = context.WithCancel(ctx)
 	b.cancel = func() { cancel(); b.unpinKeyVersion() }
-	b.unhook = context.AfterFunc(s.ctx, func() {
+	b.stopCloseHook = context.AfterFunc(s.ctx, func() {
 		b.fail(closedError("store data"))
 		b.cancel()
 	})
@@ -112,7 +112,7 @@ func (s *Store) newBatch(ctx context.Context, vol fsapi.VolumeID, c Class, repac
 }
 
 func (b *Batch) setup(repack bool) (err error) {
-	s := b.st
+	s := b.store
 	if s.ctx.Err() != nil {
 		return closedError("store data")
 	}
@@ -125,7 +125,7 @@ func (b *Batch) setup(repack bool) (err error) {
 	if b.hash, err = s.hasherFor(b.vol); err != nil {
 		return err
 	}
-	if b.cut, err = s.cutterFor(b.vol, b.class.Chunking); err != nil {
+	if b.cutter, err = s.cutterFor(b.vol, b.class.Chunking); err != nil {
 		return err
 	}
 	b.comp, err = s.codecs.Compressor(b.class.Compression, repack)
@@ -168,13 +168,13 @@ func (b *Batch) AddChunk(ctx context.Context, id fsapi.ChunkID, ino fsapi.Ino, o
 	return b.enqueueChunk(ctx, &pendingChunk{ino: ino, off: off, id: id, verifyID: true, skipLookup: b.repack, storeDuplicate: true, noExtent: true, data: data})
 }
 
-// AddInlineChunk is like AddChunk for the only chunk of a small file. If the frame fits Options.InlineMax, it becomes
+// AddInlineChunk is like AddChunk for the only chunk of a small file. If the frame fits Options.InlineMaxBytes, it becomes
 // an inline extent in the result.
 func (b *Batch) AddInlineChunk(ctx context.Context, id fsapi.ChunkID, ino fsapi.Ino, data []byte) error {
 	if err := b.checkOpen(ctx); err != nil {
 		return err
 	}
-	if len(data) > 0 && len(data) <= 64*b.st.o.InlineMax {
+	if len(data) > 0 && len(data) <= 64*b.store.o.InlineMaxBytes {
 		it := &pendingChunk{ino: ino, data: data}
 		ok, err := b.tryInline(it)
 		if err == nil && it.id != id {
@@ -199,15 +199,15 @@ func (b *Batch) cutAndAdd(ctx context.Context, template pendingChunk, data []byt
 	}
 	for n < len(data) {
 		rest := data[n:]
-		cut := b.cut.Cut(rest)
-		if hold && cut == len(rest) && cut < b.cut.Max() {
+		cut := b.cutter.Cut(rest)
+		if hold && cut == len(rest) && cut < b.cutter.Max() {
 			break
 		}
 		it := template
 		it.off, it.data = template.off+int64(n), rest[:cut:cut]
-		b.st.stats.bytesAdded.Add(uint64(cut))
+		b.store.stats.bytesAdded.Add(uint64(cut))
 		if !it.keepZeros && isZero(it.data) {
-			b.st.stats.bytesZero.Add(uint64(cut))
+			b.store.stats.bytesZero.Add(uint64(cut))
 		} else if err := b.enqueueChunk(ctx, &it); err != nil {
 			return n, err
 		}
@@ -221,12 +221,12 @@ func isZero(data []byte) bool {
 	return len(data) > 0 && data[0] == 0 && bytes.Equal(data[1:], data[:len(data)-1])
 }
 
-// AddInline stores a whole small file as an inline frame. It falls back to Add if the frame exceeds Options.InlineMax.
+// AddInline stores a whole small file as an inline frame. It falls back to Add if the frame exceeds Options.InlineMaxBytes.
 func (b *Batch) AddInline(ctx context.Context, ino fsapi.Ino, data []byte) error {
 	if err := b.checkOpen(ctx); err != nil || len(data) == 0 {
 		return err
 	}
-	if len(data) <= policy.MaxChunk && len(data) <= 64*b.st.o.InlineMax && !isZero(data) {
+	if len(data) <= policy.MaxChunk && len(data) <= 64*b.store.o.InlineMaxBytes && !isZero(data) {
 		it := &pendingChunk{ino: ino, data: data}
 		ok, err := b.tryInline(it)
 		if err != nil {
@@ -250,7 +250,7 @@ func (b *Batch) checkOpen(ctx context.Context) error {
 	if err := ctx.Err(); err != nil {
 		return fsapi.Wrap(fsapi.KindOf(err), err, "store data")
 	}
-	if b.st.ctx.Err() != nil { // the AfterFunc hook may not have run yet
+	if b.store.ctx.Err() != nil { // the AfterFunc hook may not have run yet
 		return closedError("store data")
 	}
 	return b.firstError()
@@ -299,10 +299,10 @@ func (b *Batch) takeDeferred() chunkGroup {
 // Size returns the bytes of the frames placed so far.
 func (b *Batch) Size() int64 { return b.size.Load() }
 
-// Remaining returns how many more frame bytes certainly fit into one segment with everything added so far, or 0. Chunks
+// RemainingBytes returns how many more frame bytes certainly fit into one segment with everything added so far, or 0. Chunks
 // in flight count as incompressible and unique.
-func (b *Batch) Remaining() int64 {
-	return max(0, b.st.o.SegmentBytes-segment.HeaderSize-b.size.Load()-b.unplacedBytes.Load()-tailSize(len(b.items)))
+func (b *Batch) RemainingBytes() int64 {
+	return max(0, b.store.o.SegmentBytes-segment.HeaderSize-b.size.Load()-b.unplacedBytes.Load()-tailSize(len(b.items)))
 }
 
 // fail records the batch's first error.

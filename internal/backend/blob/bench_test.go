@@ -54,7 +54,7 @@ func BenchmarkDir(b *testing.B) {
 		r := newRig(b, fsapi.CipherAES256GCM, 0, func(o *blob.Options) { o.Workers = 0 })
 		r.set.Add(openDir(b, osfs.OS{}, b.TempDir(), 9, true))
 		data := bytesOf(9, 64<<20, kind)
-		var st *fsapi.Stored
+		var st *fsapi.StoredData
 		b.Run(kind+"/write", func(b *testing.B) {
 			b.SetBytes(int64(len(data)))
 			start := cpuSeconds()
@@ -145,7 +145,7 @@ func BenchmarkPlace(b *testing.B) {
 			}
 			b.ReportAllocs()
 			for b.Loop() {
-				if _, err := set.Place(b.Context(), blob.PlacementRequest{Tier: "hot", N: 3, Min: 2, Size: 1000}); err != nil {
+				if _, err := set.Place(b.Context(), blob.PlacementRequest{Tier: "hot", Desired: 3, Min: 2, BytesPerDrive: 1000}); err != nil {
 					b.Fatal(err)
 				}
 			}

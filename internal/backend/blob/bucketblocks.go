@@ -55,7 +55,7 @@ func bucketBlockKey(id fsapi.SegmentID, block int64) cache.Key {
 func (k *bucketBlockCache) borrow(n int64) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if k.debt+n > min(k.s.o.Prefetch, k.s.o.CacheBytes/2) {
+	if k.debt+n > min(k.s.o.PrefetchBytes, k.s.o.CacheBytes/2) {
 		return false
 	}
 	k.debt += n
@@ -121,7 +121,7 @@ func (k *bucketBlockCache) planLoads(segments []*segmentRead) (steps []readStep)
 	slices.SortStableFunc(touched, func(a, b touchedBlock) int { return cmp.Compare(b.requests, a.requests) })
 	for _, b := range touched {
 		key, off := bucketBlockKey(b.segment.id, b.block), b.block*bucketBlockStride
-		size := min(bucketBlockBytes, b.segment.at.size-off)
+		size := min(bucketBlockBytes, b.segment.location.size-off)
 		again := k.markTouched(key) || b.requests > 1 && small >= manyRequests
 		if !again || size <= 0 || !k.s.needsLoad(key) || !k.borrow(size) {
 			continue
@@ -141,7 +141,7 @@ func (k *bucketBlockCache) planLoads(segments []*segmentRead) (steps []readStep)
 
 // loadBlock fetches a block into the cache. It ignores errors, which the reads of its frames will report.
 func (k *bucketBlockCache) loadBlock(ctx context.Context, g *segmentRead, key cache.Key, off, size int64) {
-	src, buf := k.s.sources(g.id, g.at, 0)[0], k.s.pool.Get(int(size))
+	src, buf := k.s.sources(g.id, g.location, 0)[0], k.s.pool.Get(int(size))
 	if readLong(ctx, src, off, buf.B) != nil {
 		k.s.pool.Put(buf)
 		return

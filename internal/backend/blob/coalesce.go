@@ -27,10 +27,10 @@ const (
 
 // requestBytes returns maxRequest, or less if the prefetch budget is small.
 func (o *Options) requestBytes() int64 {
-	if o.Prefetch <= 0 {
+	if o.PrefetchBytes <= 0 {
 		return maxRequest
 	}
-	return min(max(o.Prefetch/2, 512<<10), maxRequest)
+	return min(max(o.PrefetchBytes/2, 512<<10), maxRequest)
 }
 
 // readCost is what a request costs at a source.

@@ -45,7 +45,7 @@ func (r *billed) cost(fn func()) (requests, bytes int64) {
 }
 
 // shuffled is the extents of a file whose pieces were written in random order.
-func shuffled(st *fsapi.Stored) []fsapi.Extent {
+func shuffled(st *fsapi.StoredData) []fsapi.Extent {
 	exts := dataOf(st)
 	rand.New(rand.NewPCG(1, 2)).Shuffle(len(exts), func(i, j int) { exts[i], exts[j] = exts[j], exts[i] })
 	return exts
@@ -96,7 +96,7 @@ func TestRequestsDoNotFollowFragments(t *testing.T) {
 					"verify": func() error { return r.VerifyCopy(t.Context(), seg, &seg.Copies[0]) },
 					"compact": func() error {
 						some := slices.DeleteFunc(chunksOf(dataOf(st)), func(c fsapi.Chunk) bool { return piece < 1<<20 && c.ID[0] > 64 })
-						return r.SweepChunks(t.Context(), vol, some, func(_ int, _ []byte, err error) error { return err })
+						return r.ScanChunks(t.Context(), vol, some, func(_ int, _ []byte, err error) error { return err })
 					},
 					"rewrite": func() error {
 						return r.ReadChunks(t.Context(), vol, chunksOf(dataOf(st)), func(_ int, _ []byte, err error) error { return err })
@@ -149,7 +149,7 @@ func TestMovedChunksAreReadTogether(t *testing.T) {
 // Readers who do not go on make a bucket send no more than a bounded amount in vain.
 func TestScatteredReadsFetchLittleInVain(t *testing.T) {
 	const allowed = 6 << 20
-	r := newBilled(t, "bucket", 1, func(o *blob.Options) { o.Prefetch = allowed })
+	r := newBilled(t, "bucket", 1, func(o *blob.Options) { o.PrefetchBytes = allowed })
 	exts := shuffled(r.store(t, class(1, "none", policy.Chunking{Fixed: 8 << 10}), blob.Segment, bytesOf(1, 16<<20, "random")))
 	if _, n := r.cost(func() { r.Prefetch(vol, exts[:4]) }); n > 2*4*9<<10+256<<10 {
 		t.Errorf("four pages cost %d bytes", n)

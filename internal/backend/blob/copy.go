@@ -16,22 +16,22 @@ import (
 // FillCopy writes the missing parts of a wanted copy to drives that store no part of it and are not in avoid. It
 // returns only the new parts, possibly together with an error if some are still missing. It records nothing: the caller
 // must record the parts or remove them with RemovePart.
-func (s *partIO) FillCopy(ctx context.Context, seg *fsapi.Segment, spec fsapi.CopySpec, avoid []fsapi.DriveID) (fsapi.CopyPlace, error) {
-	c := seg.Copy(spec)
+func (s *partIO) FillCopy(ctx context.Context, seg *fsapi.Segment, spec fsapi.CopySpec, avoid []fsapi.DriveID) (fsapi.Placement, error) {
+	c := seg.FindCopy(spec)
 	if c == nil {
-		c = &fsapi.CopyPlace{Tier: spec.Tier, K: spec.K, M: spec.M, Drives: make([]fsapi.DriveID, spec.K+spec.M)}
+		c = &fsapi.Placement{Tier: spec.Tier, K: spec.K, M: spec.M, Drives: make([]fsapi.DriveID, spec.K+spec.M)}
 	}
 	slots := missingSlots(c, spec)
-	none := fsapi.CopyPlace{Tier: spec.Tier, K: spec.K, M: spec.M}
+	none := fsapi.Placement{Tier: spec.Tier, K: spec.K, M: spec.M}
 	if len(slots) == 0 {
 		return none, nil
 	}
 	drives, err := s.o.Drives.Place(ctx, PlacementRequest{
-		Tier: spec.Tier, N: len(slots), Min: 1, Size: driveBytes(spec, seg.Size), SameCopy: drivesOfCopy(c), OtherTiers: drivesOnOtherTiers(seg, c.Tier), Avoid: avoid,
+		Tier: spec.Tier, Desired: len(slots), Min: 1, BytesPerDrive: driveBytes(spec, seg.Size), SameCopy: drivesOfCopy(c), OtherTiers: drivesOnOtherTiers(seg, c.Tier), Avoid: avoid,
 		RoundRobin: len(s.dispatch.workersFor(ctx)) > 0,
 	})
 	if err == nil {
-		err = s.checkReplaces(seg, spec, c, drives)
+		err = s.checkShardsCanReplace(seg, spec, c, drives)
 	}
 	if err != nil {
 		return none, err
@@ -39,12 +39,12 @@ func (s *partIO) FillCopy(ctx context.Context, seg *fsapi.Segment, spec fsapi.Co
 	want := len(slots)
 	slots, drives = matchSlots(seg, c, slots, drives)
 	short := want - len(drives)
-	reps, err := s.writeParts(ctx, seg, c, slots, drives, false)
+	writers, err := s.writeParts(ctx, seg, c, slots, drives, false)
 	if err != nil {
 		return none, err
 	}
-	added := writtenCopy(spec, reps)
-	err = joinPartErrors(reps)
+	added := writtenCopy(spec, writers)
+	err = joinPartErrors(writers)
 	if err == nil && short > 0 {
 		err = fsapi.Errorf(fsapi.NoSpace, "segment %v should have %d more drives of tier %s than can take it", seg.ID, short, spec.Tier)
 	}
@@ -53,14 +53,14 @@ func (s *partIO) FillCopy(ctx context.Context, seg *fsapi.Segment, spec fsapi.Co
 
 // matchSlots assigns each drive a slot of a copy, so that no shard's name collides with a shard of another layout of
 // the segment on that drive. It omits drives that fit no slot.
-func matchSlots(seg *fsapi.Segment, c *fsapi.CopyPlace, slots []int, drives []drive.Drive) ([]int, []drive.Drive) {
+func matchSlots(seg *fsapi.Segment, c *fsapi.Placement, slots []int, drives []drive.Drive) ([]int, []drive.Drive) {
 	if !c.Sharded() {
 		return slots[:len(drives)], drives
 	}
 	taken := make([]int, len(slots)) // index of the drive plus one; 0 if free
 	for i := range drives {
 		augmentMatching(i, make([]bool, len(slots)), taken, func(drive, slot int) bool {
-			return !seg.Names(true, slots[slot], drives[drive].Info().ID)
+			return !seg.HasPartOn(true, slots[slot], drives[drive].Info().ID)
 		})
 	}
 	var n []int
@@ -89,7 +89,7 @@ func augmentMatching(i int, seen []bool, taken []int, fits func(drive, slot int)
 }
 
 // missingSlots returns the indexes of a copy's missing shards, or one arbitrary number per missing replica.
-func missingSlots(c *fsapi.CopyPlace, spec fsapi.CopySpec) []int {
+func missingSlots(c *fsapi.Placement, spec fsapi.CopySpec) []int {
 	var slots []int
 	if !c.Sharded() {
 		for i := c.Count(); i < spec.Replicas; i++ {
@@ -105,7 +105,7 @@ func missingSlots(c *fsapi.CopyPlace, spec fsapi.CopySpec) []int {
 	return slots
 }
 
-func drivesOfCopy(c *fsapi.CopyPlace) []fsapi.DriveID {
+func drivesOfCopy(c *fsapi.Placement) []fsapi.DriveID {
 	var ids []fsapi.DriveID
 	for _, d := range c.Drives {
 		if d != 0 {
@@ -120,7 +120,7 @@ func drivesOnOtherTiers(seg *fsapi.Segment, tier string) (ids []fsapi.DriveID) {
 	for i := range seg.Copies {
 		if c := &seg.Copies[i]; c.Tier != tier {
 			on := drivesOfCopy(c)
-			if w := slices.IndexFunc(seg.Want, c.Is); w >= 0 {
+			if w := slices.IndexFunc(seg.Want, c.MatchesLayout); w >= 0 {
 				on = on[:min(len(on), seg.Want[w].Width())]
 			}
 			ids = append(ids, on...)
@@ -129,9 +129,9 @@ func drivesOnOtherTiers(seg *fsapi.Segment, tier string) (ids []fsapi.DriveID) {
 	return ids
 }
 
-func joinPartErrors(reps []*partWriter) error {
+func joinPartErrors(writers []*partWriter) error {
 	var errs []error
-	for _, r := range reps {
+	for _, r := range writers {
 		if r != nil && r.err != nil {
 			errs = append(errs, r.err)
 		}
@@ -144,32 +144,32 @@ func joinPartErrors(reps []*partWriter) error {
 
 // CopyPart writes the n-th replica or shard of a copy from the best source to a drive that stores no part of the copy.
 // It records nothing.
-func (s *partIO) CopyPart(ctx context.Context, seg *fsapi.Segment, c *fsapi.CopyPlace, n int, to drive.Drive) error {
-	reps, err := s.writeParts(ctx, seg, c, []int{n}, []drive.Drive{to}, false)
+func (s *partIO) CopyPart(ctx context.Context, seg *fsapi.Segment, c *fsapi.Placement, n int, to drive.Drive) error {
+	writers, err := s.writeParts(ctx, seg, c, []int{n}, []drive.Drive{to}, false)
 	if err != nil {
 		return err
 	}
-	return joinPartErrors(reps)
+	return joinPartErrors(writers)
 }
 
 // replacePart is like CopyPart, but overwrites a bad part. The old blob is deleted only after all new bytes are written.
-func (s *partIO) replacePart(ctx context.Context, seg *fsapi.Segment, c *fsapi.CopyPlace, n int, on drive.Drive) error {
-	reps, err := s.writeParts(ctx, seg, c, []int{n}, []drive.Drive{on}, true)
+func (s *partIO) replacePart(ctx context.Context, seg *fsapi.Segment, c *fsapi.Placement, n int, on drive.Drive) error {
+	writers, err := s.writeParts(ctx, seg, c, []int{n}, []drive.Drive{on}, true)
 	if err != nil {
 		return err
 	}
-	return joinPartErrors(reps)
+	return joinPartErrors(writers)
 }
 
-// Place picks a new drive for a part that must leave a drive in avoid, separated from the copy's other parts.
-func (s *partIO) Place(ctx context.Context, seg *fsapi.Segment, c *fsapi.CopyPlace, avoid []fsapi.DriveID) (drive.Drive, error) {
+// ChooseNewDrive picks a new drive for a part that must leave a drive in avoid, separated from the copy's other parts.
+func (s *partIO) ChooseNewDrive(ctx context.Context, seg *fsapi.Segment, c *fsapi.Placement, avoid []fsapi.DriveID) (drive.Drive, error) {
 	spec := fsapi.CopySpec{Tier: c.Tier, K: c.K, M: c.M, Replicas: 1}
 	if c.Sharded() {
 		spec.Replicas = 0
 	}
 	others := slices.DeleteFunc(drivesOfCopy(c), func(d fsapi.DriveID) bool { return slices.Contains(avoid, d) })
 	ds, err := s.o.Drives.Place(ctx, PlacementRequest{
-		Tier: c.Tier, N: 1, Min: 1, Size: driveBytes(spec, seg.Size), SameCopy: others, OtherTiers: drivesOnOtherTiers(seg, c.Tier), Avoid: avoid,
+		Tier: c.Tier, Desired: 1, Min: 1, BytesPerDrive: driveBytes(spec, seg.Size), SameCopy: others, OtherTiers: drivesOnOtherTiers(seg, c.Tier), Avoid: avoid,
 		RoundRobin: len(s.dispatch.workersFor(ctx)) > 0,
 	})
 	if err != nil {
@@ -179,7 +179,7 @@ func (s *partIO) Place(ctx context.Context, seg *fsapi.Segment, c *fsapi.CopyPla
 }
 
 // RemovePart deletes the n-th replica or shard of a copy from its drive. A missing blob is not an error.
-func (s *partIO) RemovePart(ctx context.Context, id fsapi.SegmentID, c *fsapi.CopyPlace, n int) error {
+func (s *partIO) RemovePart(ctx context.Context, id fsapi.SegmentID, c *fsapi.Placement, n int) error {
 	d, err := s.o.Drives.Drive(c.Drives[n])
 	if err == nil {
 		err = d.Delete(ctx, PartName(id, c, n))
@@ -191,12 +191,12 @@ func (s *partIO) RemovePart(ctx context.Context, id fsapi.SegmentID, c *fsapi.Co
 }
 
 // PartName returns the blob name of the n-th replica or shard of a copy.
-func PartName(id fsapi.SegmentID, c *fsapi.CopyPlace, n int) string {
+func PartName(id fsapi.SegmentID, c *fsapi.Placement, n int) string {
 	return blobName(id, c.Sharded(), n)
 }
 
 // PartSize returns the blob size in bytes of the n-th replica or shard of a copy, for a segment of size bytes.
-func PartSize(size int64, c *fsapi.CopyPlace, n int) int64 {
+func PartSize(size int64, c *fsapi.Placement, n int) int64 {
 	if !c.Sharded() {
 		return size
 	}
@@ -204,43 +204,43 @@ func PartSize(size int64, c *fsapi.CopyPlace, n int) int64 {
 }
 
 // writeParts writes slots of a copy to drives. Shards are rebuilt from the copy's other shards if enough exist;
-// anything else is written from an in-memory image whose frames have all been verified (D8). The result has each part's
-// outcome; an error means that no source was usable. The work is delegated to a node if possible, except for
-// replacements: no ticket allows a deletion.
-func (s *partIO) writeParts(ctx context.Context, seg *fsapi.Segment, c *fsapi.CopyPlace, slots []int, drives []drive.Drive, replace bool) ([]*partWriter, error) {
+// anything else is written from an in-memory image whose frames have all been verified (verified reads, D8). The result
+// has each part's outcome; an error means that no source was usable. The work is delegated to a node if possible,
+// except for replacements: no ticket allows a deletion.
+func (s *partIO) writeParts(ctx context.Context, seg *fsapi.Segment, c *fsapi.Placement, slots []int, drives []drive.Drive, replace bool) ([]*partWriter, error) {
 	if !replace && s.dispatch.delegate(ctx, seg, func(p *taskPlanner) *taskDraft { return p.planWrite(c, slots, drives) }) {
 		return writtenTo(c, slots, drives), nil
 	}
 	if c.Sharded() && c.Readable() {
-		reps, err := s.rebuildShards(ctx, seg, c, slots, drives, replace)
+		writers, err := s.rebuildShards(ctx, seg, c, slots, drives, replace)
 		if err == nil {
-			s.adoptExistingParts(ctx, seg, c, reps)
+			s.adoptExistingParts(ctx, seg, c, writers)
 		}
 		if err == nil || ctx.Err() != nil {
-			return reps, err
+			return writers, err
 		}
 		s.o.Log.Warn("shards cannot be rebuilt from the others; trying other copies", "segment", seg.ID, "err", err)
 	}
-	reps, err := s.copyImage(ctx, seg, c, slots, drives, replace)
-	s.adoptExistingParts(ctx, seg, c, reps)
-	return reps, err
+	writers, err := s.copyImage(ctx, seg, c, slots, drives, replace)
+	s.adoptExistingParts(ctx, seg, c, writers)
+	return writers, err
 }
 
 // writtenTo builds the result of a writeParts that fully succeeded.
-func writtenTo(c *fsapi.CopyPlace, slots []int, drives []drive.Drive) []*partWriter {
-	reps := make([]*partWriter, max(len(drives), c.K+c.M))
+func writtenTo(c *fsapi.Placement, slots []int, drives []drive.Drive) []*partWriter {
+	writers := make([]*partWriter, max(len(drives), c.K+c.M))
 	for i, d := range drives {
 		if c.Sharded() {
 			i = slots[i]
 		}
-		reps[i] = &partWriter{d: d}
+		writers[i] = &partWriter{d: d}
 	}
-	return reps
+	return writers
 }
 
 // copyImage loads and verifies the whole segment, and writes the parts from it.
-func (s *partIO) copyImage(ctx context.Context, seg *fsapi.Segment, c *fsapi.CopyPlace, slots []int, drives []drive.Drive, replace bool) ([]*partWriter, error) {
-	release, err := s.dispatch.acquireLocalSlot(ctx, s.dispatch.copying)
+func (s *partIO) copyImage(ctx context.Context, seg *fsapi.Segment, c *fsapi.Placement, slots []int, drives []drive.Drive, replace bool) ([]*partWriter, error) {
+	release, err := s.dispatch.acquireLocalSlot(ctx, s.dispatch.copySlots)
 	if err != nil {
 		return nil, err
 	}
@@ -254,11 +254,11 @@ func (s *partIO) copyImage(ctx context.Context, seg *fsapi.Segment, c *fsapi.Cop
 		spec := fsapi.CopySpec{Tier: c.Tier, K: c.K, M: c.M}
 		return s.writeShards(ctx, seg.ID, img, spec, drives, slots, replace), nil
 	}
-	reps := make([]*partWriter, len(drives))
+	writers := make([]*partWriter, len(drives))
 	var wg sync.WaitGroup
 	for i, d := range drives {
 		r := s.newPartWriter(ctx, d, SegmentName(seg.ID), seg.Size, replace)
-		reps[i] = r
+		writers[i] = r
 		wg.Go(func() {
 			if r.err == nil {
 				r.err = img.writeTo(r.w)
@@ -267,17 +267,17 @@ func (s *partIO) copyImage(ctx context.Context, seg *fsapi.Segment, c *fsapi.Cop
 		})
 	}
 	wg.Wait()
-	return reps, nil
+	return writers, nil
 }
 
 // adoptExistingParts counts a part as written if its blob already existed and verifies: an earlier attempt ended before
 // recording it. Blobs that do not verify are left to the orphan sweep.
-func (s *partIO) adoptExistingParts(ctx context.Context, seg *fsapi.Segment, c *fsapi.CopyPlace, reps []*partWriter) {
-	for n, r := range reps {
+func (s *partIO) adoptExistingParts(ctx context.Context, seg *fsapi.Segment, c *fsapi.Placement, writers []*partWriter) {
+	for n, r := range writers {
 		if r == nil || r.err == nil || !errors.Is(r.err, fsapi.Exist) {
 			continue
 		}
-		existing := fsapi.CopyPlace{Tier: c.Tier, K: c.K, M: c.M, Drives: make([]fsapi.DriveID, max(len(reps), c.K+c.M))}
+		existing := fsapi.Placement{Tier: c.Tier, K: c.K, M: c.M, Drives: make([]fsapi.DriveID, max(len(writers), c.K+c.M))}
 		existing.Drives[n] = r.d.Info().ID
 		if s.VerifyPart(ctx, seg, &existing, n) == nil {
 			r.err = nil
@@ -292,37 +292,37 @@ func (s *partIO) newPartWriter(ctx context.Context, d drive.Drive, name string, 
 		r.w = nil
 	}
 	if replace {
-		r.replace = name
+		r.replacedBlob = name
 	}
 	return r
 }
 
 // rebuildShards reconstructs shards from the other shards of their copy.
-func (s *partIO) rebuildShards(ctx context.Context, seg *fsapi.Segment, c *fsapi.CopyPlace, slots []int, drives []drive.Drive, replace bool) ([]*partWriter, error) {
+func (s *partIO) rebuildShards(ctx context.Context, seg *fsapi.Segment, c *fsapi.Placement, slots []int, drives []drive.Drive, replace bool) ([]*partWriter, error) {
 	src := s.shardSource(seg.ID, seg.Size, c)
 	if src.openErr != nil {
 		return nil, src.openErr
 	}
-	release, err := s.dispatch.acquireLocalSlot(ctx, s.dispatch.checking)
+	release, err := s.dispatch.acquireLocalSlot(ctx, s.dispatch.checkSlots)
 	if err != nil {
 		return nil, err
 	}
 	defer release()
-	reps := make([]*partWriter, c.K+c.M)
+	writers := make([]*partWriter, c.K+c.M)
 	out := make([]io.Writer, c.K+c.M)
 	for i, n := range slots {
-		reps[n] = s.newPartWriter(ctx, drives[i], ShardName(seg.ID, n), PartSize(seg.Size, c, n), replace)
-		out[n] = reps[n]
+		writers[n] = s.newPartWriter(ctx, drives[i], ShardName(seg.ID, n), PartSize(seg.Size, c, n), replace)
+		out[n] = writers[n]
 	}
 	_, err = src.r.Rebuild(ctx, out)
-	finishAll(ctx, reps, err == nil)
-	return reps, err
+	finishAll(ctx, writers, err == nil)
+	return writers, err
 }
 
 // finishAll commits or aborts all parts in parallel.
-func finishAll(ctx context.Context, reps []*partWriter, commit bool) {
+func finishAll(ctx context.Context, writers []*partWriter, commit bool) {
 	var wg sync.WaitGroup
-	for _, r := range reps {
+	for _, r := range writers {
 		if r != nil {
 			wg.Go(func() { r.finish(ctx, commit) })
 		}
@@ -398,7 +398,7 @@ func (m *imageSource) stream(context.Context, int64, int64) (drive.Stream, error
 
 func (m *imageSource) size(context.Context) (int64, error) { return m.img.size, nil }
 func (m *imageSource) cost() readCost                      { return costOf(nil) }
-func (m *imageSource) faults() []BadReplica                { return nil }
+func (m *imageSource) faults() []BadPart                   { return nil }
 func (m *imageSource) markBad(error)                       {}
 func (m *imageSource) String() string                      { return fmt.Sprintf("segment %v", m.id) }
 
@@ -412,11 +412,11 @@ func (m *bufferedSource) String() string { return m.from.String() }
 
 // VerifyPart reads back the n-th part of a copy, bypassing caches, and verifies every frame of a replica or every block of a shard.
 // It returns fsapi.Corrupt or fsapi.NotExist if the part is bad. Any other error leaves its state unknown.
-func (s *partIO) VerifyPart(ctx context.Context, seg *fsapi.Segment, c *fsapi.CopyPlace, n int) error {
+func (s *partIO) VerifyPart(ctx context.Context, seg *fsapi.Segment, c *fsapi.Placement, n int) error {
 	if s.dispatch.delegate(ctx, seg, func(p *taskPlanner) *taskDraft { return p.planCheck(c, n) }) {
 		return nil
 	}
-	release, err := s.dispatch.acquireLocalSlot(ctx, s.dispatch.checking)
+	release, err := s.dispatch.acquireLocalSlot(ctx, s.dispatch.checkSlots)
 	if err != nil {
 		return err
 	}
@@ -429,10 +429,10 @@ func (s *partIO) VerifyPart(ctx context.Context, seg *fsapi.Segment, c *fsapi.Co
 	if c.Sharded() {
 		return s.verifyShard(ctx, seg, c, n, d)
 	}
-	return s.verifySource(ctx, seg, &replicaSource{id: seg.ID, on: d.Info().ID, d: d})
+	return s.verifySource(ctx, seg, &replicaSource{id: seg.ID, driveID: d.Info().ID, d: d})
 }
 
-func (s *partIO) verifyShard(ctx context.Context, seg *fsapi.Segment, c *fsapi.CopyPlace, n int, d drive.Drive) error {
+func (s *partIO) verifyShard(ctx context.Context, seg *fsapi.Segment, c *fsapi.Placement, n int, d drive.Drive) error {
 	name := ShardName(seg.ID, n)
 	wrap := func(err error) error {
 		i := d.Info()
@@ -458,8 +458,8 @@ func (s *partIO) verifyShard(ctx context.Context, seg *fsapi.Segment, c *fsapi.C
 }
 
 // VerifyCopy reads back every replica of a copy, or every shard and the frames in them. It returns nil only if the copy
-// is complete and intact (D5).
-func (s *partIO) VerifyCopy(ctx context.Context, seg *fsapi.Segment, c *fsapi.CopyPlace) error {
+// is complete and intact (verify before evicting, D5).
+func (s *partIO) VerifyCopy(ctx context.Context, seg *fsapi.Segment, c *fsapi.Placement) error {
 	ctx = drive.Uncached(ctx)
 	for n, id := range c.Drives {
 		if id == 0 {
@@ -476,8 +476,8 @@ func (s *partIO) VerifyCopy(ctx context.Context, seg *fsapi.Segment, c *fsapi.Co
 }
 
 // verifyFrames opens every frame that a copy's shards hold.
-func (s *partIO) verifyFrames(ctx context.Context, seg *fsapi.Segment, c *fsapi.CopyPlace) error {
-	release, err := s.dispatch.acquireLocalSlot(ctx, s.dispatch.checking)
+func (s *partIO) verifyFrames(ctx context.Context, seg *fsapi.Segment, c *fsapi.Placement) error {
+	release, err := s.dispatch.acquireLocalSlot(ctx, s.dispatch.checkSlots)
 	if err != nil {
 		return err
 	}

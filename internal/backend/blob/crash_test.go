@@ -52,13 +52,13 @@ func crashOnce(t *testing.T, seed uint64) {
 	fs := osfstest.NewMem(osfstest.MemOptions{})
 	set := blob.NewDriveSet(openDir(t, fs, "/a", 1, true), openDir(t, fs, "/b", 2, true))
 	x, keys := newIndex(), blobtest.Keys{Cipher: fsapi.CipherAES256GCM}
-	s, err := blob.New(blob.Options{Index: x, Keys: keys, Drives: set, SegmentBytes: 300 << 10, JournalMax: 16 << 10, Workers: 2})
+	s, err := blob.New(blob.Options{Index: x, Keys: keys, Drives: set, SegmentBytes: 300 << 10, JournalMaxBytes: 16 << 10, Workers: 2})
 	if err != nil {
 		t.Fatal(err)
 	}
 	type done struct {
 		data []byte
-		st   *fsapi.Stored
+		st   *fsapi.StoredData
 	}
 	var mu sync.Mutex
 	var finished []done

@@ -14,9 +14,9 @@ import (
 // probeTimeout bounds the check of one segment. After it, the write stores its own bytes.
 const probeTimeout = 5 * time.Second
 
-// Dedup decides which stored chunks one write may refer to instead of storing their bytes (D21).
-// A new chunk costs one lookup in the index. A segment with duplicates is probed once and the
-// result is kept, so a Dedup must not outlive its write. Safe for concurrent use.
+// Dedup decides which stored chunks one write may refer to instead of storing their bytes (safe deduplication, D21). A
+// new chunk costs one lookup in the index. A segment with duplicates is probed once and the result is kept, so a Dedup
+// must not outlive its write. Safe for concurrent use.
 type Dedup struct {
 	s     *Store
 	vol   fsapi.VolumeID
@@ -86,7 +86,9 @@ func (d *Dedup) checkOf(id fsapi.SegmentID) (check *segmentCheck, first bool) {
 	return check, true
 }
 
-// checkSegment decides whether a chunk's segment is reusable. It reads the record, since the location cache may be stale.
+// checkSegment decides whether a chunk's segment is reusable: all its wanted parts must be reachable, or as many as
+// would acknowledge a new write, and a frame must decrypt if that is cheap to test. It reads the record, since the
+// location cache may be stale.
 func (d *Dedup) checkSegment(ctx context.Context, c fsapi.Chunk) (want []fsapi.CopySpec, reusable bool, err error) {
 	s := d.s
 	seg, err := s.o.Index.Segment(ctx, c.Loc.Segment)
@@ -98,35 +100,35 @@ func (d *Dedup) checkSegment(ctx context.Context, c fsapi.Chunk) (want []fsapi.C
 	}
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	complete, cheap := len(seg.Owed()) == 0, false
+	complete, cheapToRead := len(seg.PendingCopies()) == 0, false
 	for i := range seg.Copies {
 		cp := &seg.Copies[i]
 		on := s.reachableParts(ctx, &seg, cp)
 		complete = complete && len(on) == cp.Count()
 		// A segment written since the store opened has a key in the keyring, so it is not worth a read from another node.
-		remote := seg.Created.After(s.opened) && slices.ContainsFunc(on, s.onOtherNode)
-		cheap = cheap || len(on) >= max(1, cp.K) && !remote && !slices.ContainsFunc(on, costlyToProbe)
+		remote := seg.Created.After(s.openedAt) && slices.ContainsFunc(on, s.onOtherNode)
+		cheapToRead = cheapToRead || len(on) >= max(1, cp.K) && !remote && !slices.ContainsFunc(on, costlyToProbe)
 		for _, spec := range d.class.Copies {
 			switch spare := len(on) - max(1, cp.K); {
 			case spec.Tier != cp.Tier:
-			case spare >= spec.Need()-max(1, spec.K):
+			case spare >= spec.WriteQuorum()-max(1, spec.K):
 				nodes := nodeTolerance(fsapi.CopySpec{K: cp.K}, partsByNode(on))
 				survives := nodes >= s.nodesToSurvive(cp.Tier) || nodes >= s.promisedTolerance(d.class.Copies, cp.Tier)
 				reusable = reusable || survives && !lacksParity(spec, spec.K+spare)
-			case d.class.Remote && !spec.Evictable: // its fsync waits for pending copies, not for those on record
+			case d.class.AckRemote && !spec.Evictable: // its fsync waits for pending copies, not for those on record
 				return seg.Want, false, nil
 			}
 		}
 	}
-	return seg.Want, (reusable || complete) && (!cheap || s.canDecrypt(ctx, d.vol, c)), nil
+	return seg.Want, (reusable || complete) && (!cheapToRead || s.canDecrypt(ctx, d.vol, c)), nil
 }
 
 // reachableParts returns the drives that have their replica or shard of a copy now. A drive's state
 // lags behind its failure, and says nothing of single blobs, so the drive is asked where that is cheap.
-func (s *Store) reachableParts(ctx context.Context, seg *fsapi.Segment, c *fsapi.CopyPlace) (on []drive.Drive) {
+func (s *Store) reachableParts(ctx context.Context, seg *fsapi.Segment, c *fsapi.Placement) (on []drive.Drive) {
 	for n, id := range c.Drives {
 		d, err := s.o.Drives.Drive(id)
-		if st := s.o.Drives.State(id); err != nil || !st.Readable() || st == drive.Suspect || s.o.Damaged != nil && s.o.Damaged(seg.ID, id) {
+		if st := s.o.Drives.State(id); err != nil || !st.Readable() || st == drive.Suspect || s.o.IsDamaged != nil && s.o.IsDamaged(seg.ID, id) {
 			continue
 		}
 		if set, ok := s.o.Drives.(reconciler); !costlyToProbe(d) || ok && !set.Reconciled(id) {
@@ -139,7 +141,7 @@ func (s *Store) reachableParts(ctx context.Context, seg *fsapi.Segment, c *fsapi
 	return on
 }
 
-// reconciler is implemented by Drives that know which drives may have been rolled back (D17).
+// reconciler is implemented by Drives that know which drives may have been rolled back (rollback detection, D17).
 type reconciler interface {
 	Reconciled(id fsapi.DriveID) bool
 }

@@ -31,7 +31,7 @@ type dispatcher struct {
 
 	// Upkeep's concurrency grows with the number of nodes. These semaphores bound the work that falls back on the
 	// leader: copies, which need a segment image, and checks and rebuilds.
-	copying, checking chan struct{}
+	copySlots, checkSlots chan struct{}
 
 	active            atomic.Int64 // tasks that are assigned and have not ended
 	succeeded, failed atomic.Uint64
@@ -53,14 +53,14 @@ type laneKey struct {
 
 func newDispatcher(o *Options) *dispatcher {
 	return &dispatcher{
-		o: o, copying: make(chan struct{}, 2*o.Images), checking: make(chan struct{}, 2*o.Images),
+		o: o, copySlots: make(chan struct{}, 2*o.MaxImages), checkSlots: make(chan struct{}, 2*o.MaxImages),
 		load:         workload{sending: map[string]int64{}, running: map[string]int64{}},
 		backoffUntil: map[nodeRoute]time.Time{}, lanes: map[laneKey]chan struct{}{},
 	}
 }
 
-// Tasks returns the number of worker nodes, and of tasks that are waiting or running.
-func (s *Store) Tasks() (nodes, tasks int) {
+// TaskCounts returns the number of worker nodes, and of tasks that are waiting or running.
+func (s *Store) TaskCounts() (nodes, tasks int) {
 	if s.o.WorkerPool == nil {
 		return 0, 0
 	}
@@ -101,7 +101,7 @@ func (x *dispatcher) delegate(ctx context.Context, seg *fsapi.Segment, plan func
 	return err == nil
 }
 
-// acquireLocalSlot waits until the leader may do work itself. slots is x.copying or x.checking.
+// acquireLocalSlot waits until the leader may do work itself. slots is copySlots or checkSlots.
 func (x *dispatcher) acquireLocalSlot(ctx context.Context, slots chan struct{}) (release func(), err error) {
 	if len(x.workersFor(ctx)) == 0 {
 		return func() {}, nil
@@ -183,8 +183,8 @@ func (x *dispatcher) sendTask(ctx context.Context, node string, e *Task) error {
 	case r.Done:
 		return nil
 	}
-	if slices.ContainsFunc(slices.Concat(e.From.Parts, e.To.Parts), func(p Part) bool { return p.Node == r.Unreached }) {
-		x.backOffRoute(nodeRoute{node, r.Unreached}, r.Failure)
+	if slices.ContainsFunc(slices.Concat(e.From.Parts, e.To.Parts), func(p Part) bool { return p.Node == r.UnreachableNode }) {
+		x.backOffRoute(nodeRoute{node, r.UnreachableNode}, r.Failure)
 	}
 	return fsapi.Errorf(fsapi.IO, "%s", r.Failure)
 }
@@ -249,7 +249,7 @@ func issueTickets(ctx context.Context, planned []plannedPart) (parts []Part, end
 	parts, ends := make([]Part, len(planned)), make([]func(bool), len(planned))
 	err = forEachPart(planned, func(i int, s *plannedPart) (err error) {
 		parts[i] = Part{Shard: s.shard, Node: s.node, Drive: s.d.Info().Name}
-		parts[i].Ticket, ends[i], err = drive.IssueTicket(ctx, s.d, s.Access)
+		parts[i].Ticket, ends[i], err = drive.IssueTicket(ctx, s.d, s.BlobAccess)
 		return err
 	})
 	return parts, func(used bool) {
@@ -263,8 +263,8 @@ func issueTickets(ctx context.Context, planned []plannedPart) (parts []Part, end
 	}, err
 }
 
-// confirmWritten checks that the target drives have the blobs which a node reported as written (D1). It ignores
-// cancellation, which would leave them as orphans.
+// confirmWritten checks that the target drives have the blobs which a node reported as written (data before metadata,
+// D1). It ignores cancellation, which would leave them as orphans.
 func confirmWritten(ctx context.Context, targets []plannedPart) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
 	defer cancel()

@@ -213,7 +213,7 @@ func (s *DriveSet) Place(ctx context.Context, w PlacementRequest) ([]drive.Drive
 	cands, rejected := s.eligibleDrives(ctx, w)
 	if len(cands) < w.Min {
 		why, advice := s.explainShortage(ctx, w, rejected)
-		return nil, fsapi.Errorf(rejected.kind, "a segment needs %d drives of tier %s with room for %d bytes each, and %d can take it%s: %s", w.Min, w.Tier, w.Size, len(cands), why, advice)
+		return nil, fsapi.Errorf(rejected.kind, "a segment needs %d drives of tier %s with room for %d bytes each, and %d can take it%s: %s", w.Min, w.Tier, w.BytesPerDrive, len(cands), why, advice)
 	}
 	used := newDomainUsage(s.infos(slices.Concat(w.SameCopy, w.OtherTiers)))
 	if w.RoundRobin {
@@ -222,7 +222,7 @@ func (s *DriveSet) Place(ctx context.Context, w PlacementRequest) ([]drive.Drive
 		s.scheduler.assignKeys(cands, w.Tier, func(m *driveEntry) float64 { return s.random(&w, m.id) })
 	}
 	var picked []drive.Drive
-	for len(picked) < w.N && len(cands) > 0 {
+	for len(picked) < w.Desired && len(cands) > 0 {
 		i := -1
 		if len(picked) == 0 {
 			i = bestOnNode(cands, w.PreferNode)
@@ -233,8 +233,8 @@ func (s *DriveSet) Place(ctx context.Context, w PlacementRequest) ([]drive.Drive
 		if w.RoundRobin {
 			s.scheduler.advance(&cands[i], w.Tier)
 		}
-		cands[i].m.chargeCapacity(w.Size)
-		picked = append(picked, cands[i].m.Drive)
+		cands[i].entry.chargeCapacity(w.BytesPerDrive)
+		picked = append(picked, cands[i].entry.Drive)
 		used.add(cands[i].topology.domains)
 		cands[i] = cands[len(cands)-1]
 		cands = cands[:len(cands)-1]
@@ -298,7 +298,7 @@ func (s *DriveSet) rebalanceWouldHelp(ctx context.Context, w PlacementRequest) b
 		if m == nil || m.Info().Tier != w.Tier || !drive.State(m.state.Load()).Writable() {
 			continue
 		}
-		if c, err := m.capacityFor(ctx, s.clock.Now(), w.Size); err == nil && c.Avail >= w.Size {
+		if c, err := m.capacityFor(ctx, s.clock.Now(), w.BytesPerDrive); err == nil && c.Avail >= w.BytesPerDrive {
 			return true
 		}
 	}
@@ -309,14 +309,14 @@ func (s *DriveSet) rebalanceWouldHelp(ctx context.Context, w PlacementRequest) b
 func (s *DriveSet) infos(ids []fsapi.DriveID) (list []drive.Info) {
 	for _, id := range ids {
 		if d, err := s.Drive(id); err == nil {
-			list = append(list, s.Grouped(d.Info()))
+			list = append(list, s.WithDiskGroup(d.Info()))
 		}
 	}
 	return list
 }
 
-// Grouped returns a drive's Info with its failure domain as Disk, so that drives whose disks overlap have the same.
-func (s *DriveSet) Grouped(i drive.Info) drive.Info {
+// WithDiskGroup returns a drive's Info with its failure domain as Disk, so that drives whose disks overlap have the same.
+func (s *DriveSet) WithDiskGroup(i drive.Info) drive.Info {
 	groups := s.groups.Load()
 	if groups == nil {
 		s.mu.RLock()
@@ -342,7 +342,7 @@ func domainOf(i drive.Info) string {
 
 // candidate is an eligible drive. Of two equally well separated candidates, the one with the lower key wins.
 type candidate struct {
-	m        *driveEntry
+	entry    *driveEntry
 	topology *driveTopology
 	key      float64
 
@@ -355,7 +355,7 @@ type candidate struct {
 func (s *DriveSet) eligibleDrives(ctx context.Context, w PlacementRequest) (cands []candidate, rejected rejections) {
 	rejected.kind = fsapi.NoSpace
 	for _, m := range s.members() {
-		i := m.topologyFor(s.Grouped(m.Info()))
+		i := m.topologyFor(s.WithDiskGroup(m.Info()))
 		if i.Tier != w.Tier || slices.Contains(w.Avoid, i.ID) || slices.Contains(w.SameCopy, i.ID) {
 			continue
 		}
@@ -364,9 +364,9 @@ func (s *DriveSet) eligibleDrives(ctx context.Context, w PlacementRequest) (cand
 			rejected.unreachable = rejected.unreachable || st == drive.Suspect || st == drive.Offline
 			continue
 		}
-		cands = append(cands, candidate{m: m, topology: i})
+		cands = append(cands, candidate{entry: m, topology: i})
 	}
-	results := s.measureAll(ctx, cands, w.Size)
+	results := s.measureAll(ctx, cands, w.BytesPerDrive)
 	fit := cands[:0]
 	for n, c := range cands {
 		avail, err := results[n].Avail, results[n].err
@@ -376,13 +376,13 @@ func (s *DriveSet) eligibleDrives(ctx context.Context, w PlacementRequest) (cand
 			if k := fsapi.KindOf(err); k != fsapi.Other {
 				rejected.kind = k
 			}
-		case avail < w.Size:
-			rejected.full = rejected.full || results[n].Used >= w.Size
+		case avail < w.BytesPerDrive:
+			rejected.full = rejected.full || results[n].Used >= w.BytesPerDrive
 			rejected.reasons = append(rejected.reasons, fmt.Sprintf("%s has %d bytes left", c.topology.Name, avail))
 		default:
 			u := 1 - s.random(&w, c.topology.ID) // not 0
 			c.key, c.stride = -math.Log(u)/float64(avail), 1/float64(max(avail, 1))
-			busy := float64(1 + w.Busy[c.topology.Node])
+			busy := float64(1 + w.InboundByNode[c.topology.Node])
 			c.key *= busy * busy * busy
 			c.free = float64(avail) / float64(max(results[n].Total, avail))
 			fit = append(fit, c)
@@ -406,13 +406,15 @@ func (s *DriveSet) measureAll(ctx context.Context, cands []candidate, need int64
 	stale := make([]int, 0, 8)
 	now, usesReserve := s.clock.Now(), drive.IsReclaiming(ctx)
 	for i := range cands {
-		if last := cands[i].m.sample.Load(); !usesReserve && last.isFresh(now, capacityTTL) && last.Avail >= need {
+		if last := cands[i].entry.sample.Load(); !usesReserve && last.isFresh(now, capacityTTL) && last.Avail >= need {
 			results[i].Capacity = last.Capacity
 		} else {
 			stale = append(stale, i)
 		}
 	}
-	measure := func(i int) { results[i].Capacity, results[i].err = cands[i].m.capacityFor(ctx, s.clock.Now(), need) }
+	measure := func(i int) {
+		results[i].Capacity, results[i].err = cands[i].entry.capacityFor(ctx, s.clock.Now(), need)
+	}
 	if len(stale) == 1 {
 		measure(stale[0])
 		return results
@@ -486,5 +488,5 @@ func (m *driveEntry) chargeCapacity(n int64) {
 func (s *DriveSet) SetReconciled(reconciled func(id fsapi.DriveID) bool) { s.reconciled = reconciled }
 
 // Reconciled returns false for a drive that responds but may have been rolled back, and so may lack recorded parts. No
-// other copy may be deleted on the strength of those parts (D17).
+// other copy may be deleted on the strength of those parts (rollback detection, D17).
 func (s *DriveSet) Reconciled(id fsapi.DriveID) bool { return s.reconciled == nil || s.reconciled(id) }

@@ -51,13 +51,13 @@ func (b *Batch) sealAll(list []sealJob) {
 
 // withCPU runs fn while holding one of the store's CPU tokens.
 func (b *Batch) withCPU(fn func()) {
-	b.st.cpu <- struct{}{}
+	b.store.cpu <- struct{}{}
 	fn()
-	<-b.st.cpu
+	<-b.store.cpu
 }
 
 func (b *Batch) releaseScratch(it *pendingChunk) {
-	b.st.pool.Put(it.scratch)
+	b.store.pool.Put(it.scratch)
 	it.scratch = nil
 }
 
@@ -71,11 +71,11 @@ func (b *Batch) encodeChunk(it *pendingChunk) error {
 		}
 		it.id = id
 	}
-	if b.dedupWithinBatch(it) || it.stored {
+	if b.dedupWithinBatch(it) || it.deduplicated {
 		return nil
 	}
-	if b.size.Load() > int64(b.st.o.JournalMax) {
-		if err := b.dedupAgainstIndex(it); err != nil || it.stored {
+	if b.size.Load() > int64(b.store.o.JournalMaxBytes) {
+		if err := b.dedupAgainstIndex(it); err != nil || it.deduplicated {
 			return err
 		}
 	}
@@ -114,14 +114,14 @@ func (b *Batch) dedupAgainstIndex(it *pendingChunk) error {
 	case !dup.Reusable:
 		it.oldLoc, it.oldCopies = dup.Loc, dup.Want
 	case !it.storeDuplicate:
-		it.loc, it.stored = dup.Loc, true
+		it.loc, it.deduplicated = dup.Loc, true
 		b.countDup(it)
 	}
 	return nil
 }
 
 func (b *Batch) countDup(it *pendingChunk) {
-	b.st.stats.bytesDup.Add(uint64(len(it.data)))
+	b.store.stats.bytesDup.Add(uint64(len(it.data)))
 }
 
 // compress sets a chunk's body, which is its data if compression saves too little.
@@ -131,7 +131,7 @@ func (b *Batch) compress(it *pendingChunk) {
 		it.body, it.codec = it.data, frame.CodecNone
 		return
 	}
-	it.scratch = b.st.pool.Get(n)
+	it.scratch = b.store.pool.Get(n)
 	it.body, it.codec = b.comp.Compress(it.scratch.B, it.data)
 	if it.codec == frame.CodecNone {
 		b.releaseScratch(it)
@@ -148,7 +148,7 @@ func (b *Batch) detachBody(it *pendingChunk) {
 
 func (b *Batch) frameHeader(it *pendingChunk, seg fsapi.SegmentID, index uint32) frame.Header {
 	return frame.Header{
-		Codec: it.codec, Volume: b.vol, Key: b.version, Index: index,
+		Codec: it.codec, Volume: b.vol, Key: b.keyVersion, Index: index,
 		Len: uint32(len(it.data)), Segment: seg, Chunk: it.id,
 	}
 }
@@ -164,16 +164,16 @@ func (b *Batch) maxFrameSize(it *pendingChunk) int64 {
 }
 
 func (b *Batch) countSealed(n int) {
-	b.st.stats.bytesSealed.Add(uint64(n))
+	b.store.stats.bytesSealed.Add(uint64(n))
 }
 
 // sealJournal seals a chunk as a frame that is stored in the metadata.
 func (b *Batch) sealJournal(it *pendingChunk) ([]byte, error) {
-	loc, err := b.st.journal.nextLocation(b.frameSize(it))
+	loc, err := b.store.journal.nextLocation(b.frameSize(it))
 	if err != nil {
 		return nil, err
 	}
-	k, err := b.st.keys.get(keyName{loc.Segment, b.vol, b.version, b.cipher})
+	k, err := b.store.keys.get(keyName{loc.Segment, b.vol, b.keyVersion, b.cipher})
 	if err != nil {
 		return nil, err
 	}
@@ -185,12 +185,12 @@ func (b *Batch) sealJournal(it *pendingChunk) ([]byte, error) {
 	return data, nil
 }
 
-// tryInline seals a chunk as an inline frame if that fits Options.InlineMax.
+// tryInline seals a chunk as an inline frame if that fits Options.InlineMaxBytes.
 func (b *Batch) tryInline(it *pendingChunk) (bool, error) {
 	it.id = b.hash.sum(it.data)
 	b.compress(it)
 	defer b.releaseScratch(it)
-	if b.frameSize(it) > b.st.o.InlineMax {
+	if b.frameSize(it) > b.store.o.InlineMaxBytes {
 		it.body = nil
 		return false, nil
 	}
@@ -200,6 +200,6 @@ func (b *Batch) tryInline(it *pendingChunk) (bool, error) {
 	}
 	it.body = nil
 	b.size.Add(int64(len(it.inline)))
-	b.st.stats.bytesAdded.Add(uint64(len(it.data)))
+	b.store.stats.bytesAdded.Add(uint64(len(it.data)))
 	return true, nil
 }

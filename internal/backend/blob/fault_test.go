@@ -226,7 +226,7 @@ func TestPlaceUsesDomainsAndSaysWhatIsMissing(t *testing.T) {
 	}
 	r.drives[5].With("cold", "z")
 	for range 50 {
-		ds, err := r.set.Place(t.Context(), blob.PlacementRequest{Tier: "hot", N: 3, Min: 3, Size: 1000})
+		ds, err := r.set.Place(t.Context(), blob.PlacementRequest{Tier: "hot", Desired: 3, Min: 3, BytesPerDrive: 1000})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -238,11 +238,11 @@ func TestPlaceUsesDomainsAndSaysWhatIsMissing(t *testing.T) {
 			t.Fatalf("3 replicas in domains %v", seen)
 		}
 	}
-	if ds, err := r.set.Place(t.Context(), blob.PlacementRequest{Tier: "hot", N: 5, Min: 5, Size: 1000}); err != nil || len(ds) != 5 {
+	if ds, err := r.set.Place(t.Context(), blob.PlacementRequest{Tier: "hot", Desired: 5, Min: 5, BytesPerDrive: 1000}); err != nil || len(ds) != 5 {
 		t.Errorf("domains must be shared when there are too few: %v", err)
 	}
 	r.set.SetUnreachable(func(string) []string { return []string{"nas"} })
-	_, err := r.set.Place(t.Context(), blob.PlacementRequest{Tier: "hot", N: 6, Min: 6, Size: 1000})
+	_, err := r.set.Place(t.Context(), blob.PlacementRequest{Tier: "hot", Desired: 6, Min: 6, BytesPerDrive: 1000})
 	if !errors.Is(err, fsapi.NoSpace) || !strings.Contains(err.Error(), "needs 6 drives of tier hot") || !strings.Contains(err.Error(), "nas is unreachable") || !strings.Contains(err.Error(), "bring back") {
 		t.Errorf("Place: %v", err)
 	}
@@ -264,7 +264,7 @@ func TestPlaceSaysThatRebalancingHelps(t *testing.T) {
 		r.drives[0].SetAvail(0)
 		r.drives[1].SetAvail(0)
 		r.drives[2].SetAvail(room)
-		_, err := r.set.Place(t.Context(), blob.PlacementRequest{Tier: "hot", N: 1, Min: 1, Size: 1000, SameCopy: []fsapi.DriveID{r.drives[2].Info().ID}})
+		_, err := r.set.Place(t.Context(), blob.PlacementRequest{Tier: "hot", Desired: 1, Min: 1, BytesPerDrive: 1000, SameCopy: []fsapi.DriveID{r.drives[2].Info().ID}})
 		if !errors.Is(err, fsapi.NoSpace) || !strings.Contains(err.Error(), want) {
 			t.Errorf("the drive that has a part has room for %d bytes: %v", room, err)
 		}
@@ -277,7 +277,7 @@ func TestPlacePrefersRoom(t *testing.T) {
 	r.drives[1].SetAvail(9 << 30)
 	n := 0
 	for range 2000 {
-		ds, err := r.set.Place(t.Context(), blob.PlacementRequest{Tier: "hot", N: 1, Min: 1, Size: 1000})
+		ds, err := r.set.Place(t.Context(), blob.PlacementRequest{Tier: "hot", Desired: 1, Min: 1, BytesPerDrive: 1000})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -291,7 +291,7 @@ func TestPlacePrefersRoom(t *testing.T) {
 }
 
 func TestPrefetch(t *testing.T) {
-	r := newRig(t, fsapi.CipherAES256GCM, 1, func(o *blob.Options) { o.Prefetch = 1 << 20 })
+	r := newRig(t, fsapi.CipherAES256GCM, 1, func(o *blob.Options) { o.PrefetchBytes = 1 << 20 })
 	data := bytesOf(1, 4<<20, "random")
 	st := r.store(t, class(1, "auto", policy.Chunking{Fixed: 64 << 10}), blob.Segment, data)
 	var exts []fsapi.Extent

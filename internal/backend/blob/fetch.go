@@ -17,8 +17,9 @@ import (
 // maxMoves is how often a chunk may move while it is being read.
 const maxMoves = 8
 
-// fetchChunk fills out with a chunk's verified plaintext (D8). It tries the extent's location hint, then the location in the
-// chunk's record: the segment may have been compacted, and D4's delay protects only reads that have already begun.
+// fetchChunk fills out with a chunk's plaintext, which is always verified (promise D8). It tries the extent's location
+// hint, then the location in the chunk's record: the segment may have been compacted, and GC's deletion delay protects
+// only reads that have already begun.
 func (s *Store) fetchChunk(ctx context.Context, vol fsapi.VolumeID, ext *fsapi.Extent, out []byte) error {
 	loc := ext.Loc
 	var first error
@@ -88,7 +89,7 @@ func (s *Store) fetchAt(ctx context.Context, vol fsapi.VolumeID, ext *fsapi.Exte
 
 // awaitDrives waits for a detached drive of a segment, and reports whether one was attached.
 func (s *Store) awaitDrives(ctx context.Context, id fsapi.SegmentID) bool {
-	if s.o.Await == nil {
+	if s.o.AwaitDrive == nil {
 		return false
 	}
 	at, err := s.lookupSegment(ctx, id)
@@ -103,7 +104,7 @@ func (s *Store) awaitDrives(ctx context.Context, id fsapi.SegmentID) bool {
 			}
 		}
 	}
-	return len(gone) > 0 && s.o.Await(ctx, gone)
+	return len(gone) > 0 && s.o.AwaitDrive(ctx, gone)
 }
 
 // fetchCopies tries a segment's sources in order, and reports the bad parts.
@@ -113,7 +114,7 @@ func (s *Store) fetchCopies(ctx context.Context, loc fsapi.Location, w expectedF
 		return err
 	}
 	var first error
-	var bad []BadReplica
+	var bad []BadPart
 	for _, src := range s.sources(loc.Segment, at, int(w.chunk[0])) {
 		err := s.fetchFrom(ctx, src, loc, w, out)
 		if ctx.Err() != nil {
@@ -139,7 +140,7 @@ func (s *Store) fetchCopies(ctx context.Context, loc fsapi.Location, w expectedF
 // drive.
 func (s *Store) fetchFrom(ctx context.Context, src segmentSource, loc fsapi.Location, w expectedFrame, out []byte) error {
 	if loc.Length >= minUncachedRead && s.isLocalReplica(src) {
-		if lent, err := s.fetchZeroCopy(ctx, src, loc, w, out); lent {
+		if handled, err := s.fetchZeroCopy(ctx, src, loc, w, out); handled {
 			return err
 		}
 	}
@@ -147,7 +148,7 @@ func (s *Store) fetchFrom(ctx context.Context, src segmentSource, loc fsapi.Loca
 	defer s.pool.Put(sealed)
 	if src.cost().bucket {
 		s.bucketBlocks.repay(len(sealed.B))
-		// A kept frame that is bad is read again: the drive may have been repaired since.
+		// A bad cached frame is read again: the drive may have been repaired since.
 		if s.bucketBlocks.read(ctx, loc.Segment, int64(loc.Offset), sealed.B) && s.decodeFrame(sealed.B, w, out) == nil {
 			return nil
 		}
@@ -179,8 +180,8 @@ const maxCachedLocations = 8192
 // segmentLocation is the cached part of a segment's record. It is immutable, except for decrypts.
 type segmentLocation struct {
 	size       int64
-	copies     []fsapi.CopyPlace // hottest tier first
-	fromLeader bool              // set by Learn: the local index does not have it
+	copies     []fsapi.Placement // hottest tier first
+	fromLeader bool              // set by CacheLocation: the local index does not have it
 
 	decrypts atomic.Bool // see Store.canDecrypt
 }
@@ -191,7 +192,7 @@ type locationCache struct {
 	m  map[fsapi.SegmentID]*segmentLocation // guarded by mu
 }
 
-// invalidate removes an entry, unless it came from Learn and so cannot be reloaded.
+// invalidate removes an entry, unless it came from CacheLocation and so cannot be reloaded.
 func (p *locationCache) invalidate(id fsapi.SegmentID) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -200,8 +201,8 @@ func (p *locationCache) invalidate(id fsapi.SegmentID) {
 	}
 }
 
-// Forget invalidates the cached locations of a segment's copies. Call it after changing them.
-func (s *Store) Forget(id fsapi.SegmentID) { s.locations.invalidate(id) }
+// InvalidateLocation invalidates the cached locations of a segment's copies. Call it after changing them.
+func (s *Store) InvalidateLocation(id fsapi.SegmentID) { s.locations.invalidate(id) }
 
 // lookupSegment returns a segment's location from the cache or the index.
 func (s *Store) lookupSegment(ctx context.Context, id fsapi.SegmentID) (*segmentLocation, error) {
@@ -235,7 +236,7 @@ func (p *locationCache) put(id fsapi.SegmentID, at *segmentLocation) {
 
 func locationOf(seg *fsapi.Segment) *segmentLocation {
 	at := &segmentLocation{size: seg.Size, copies: fsapi.CloneCopies(seg.Copies)}
-	slices.SortStableFunc(at.copies, func(a, b fsapi.CopyPlace) int {
+	slices.SortStableFunc(at.copies, func(a, b fsapi.Placement) int {
 		if c := cmp.Compare(fsapi.TierRank(a.Tier), fsapi.TierRank(b.Tier)); c != 0 {
 			return c
 		}

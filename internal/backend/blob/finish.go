@@ -9,10 +9,10 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Finish makes the batch's segments durable (D1), or returns journal frames and inline extents that become durable with
-// the caller's transaction. After an error the caller must record nothing; the orphan sweep removes what was written.
-// The caller owns the result. The batch is finished either way.
-func (b *Batch) Finish(ctx context.Context, mode Mode) (*fsapi.Stored, error) {
+// Finish makes the batch's segments durable (data before metadata, D1), or returns journal frames and inline extents
+// that become durable with the caller's transaction. After an error the caller must record nothing; the orphan sweep
+// removes what was written. The caller owns the result. The batch is finished either way.
+func (b *Batch) Finish(ctx context.Context, mode Mode) (*fsapi.StoredData, error) {
 	if err := b.checkOpen(ctx); err != nil {
 		b.Abort()
 		return nil, err
@@ -21,10 +21,10 @@ func (b *Batch) Finish(ctx context.Context, mode Mode) (*fsapi.Stored, error) {
 	defer unhook()
 	defer b.Abort()
 	b.drain()
-	if full := b.st.o.JournalFull; mode == Auto && full != nil && full() {
+	if full := b.store.o.JournalFull; mode == Auto && full != nil && full() {
 		mode = Segment
 	}
-	st := &fsapi.Stored{}
+	st := &fsapi.StoredData{}
 	if err := b.flushOutput(mode, st); err != nil {
 		b.fail(err)
 		if e := ctx.Err(); e != nil {
@@ -46,7 +46,7 @@ func (b *Batch) drain() {
 }
 
 // flushOutput sends the staged chunks to the journal or to a segment, and waits for all segments.
-func (b *Batch) flushOutput(mode Mode, st *fsapi.Stored) error {
+func (b *Batch) flushOutput(mode Mode, st *fsapi.StoredData) error {
 	if err := b.firstError(); err != nil {
 		return err
 	}
@@ -62,7 +62,7 @@ func (b *Batch) flushOutput(mode Mode, st *fsapi.Stored) error {
 	for i, w := range b.out.segs {
 		err := w.wait()
 		if err == nil {
-			err = lostParity(w)
+			err = parityLossError(w)
 		}
 		if err != nil {
 			if w, err = b.retrySegment(w, err); err != nil {
@@ -86,9 +86,9 @@ func (b *Batch) preserveRedundancy(w *segWriter, seg *fsapi.Segment) {
 		if i < 0 || meetsMinimum(seg, w.oldCopies) {
 			return
 		}
-		added, err := b.st.FillCopy(b.ctx, seg, seg.Want[i], nil)
+		added, err := b.store.FillCopy(b.ctx, seg, seg.Want[i], nil)
 		if err != nil {
-			b.st.o.Log.Warn("deduplicated data has less redundancy than another file's policy requires until its pending copies are written", "segment", seg.ID, "err", err)
+			b.store.o.Log.Warn("deduplicated data has less redundancy than another file's policy requires until its pending copies are written", "segment", seg.ID, "err", err)
 		}
 		if added.Count() > 0 {
 			addParts(seg, seg.Want[i], added)
@@ -101,7 +101,7 @@ func meetsMinimum(seg *fsapi.Segment, want []fsapi.CopySpec) bool {
 	for i := range seg.Copies {
 		c := &seg.Copies[i]
 		spare := c.Count() - max(1, c.K)
-		if slices.ContainsFunc(want, func(w fsapi.CopySpec) bool { return spare >= w.Need()-max(1, w.K) }) {
+		if slices.ContainsFunc(want, func(w fsapi.CopySpec) bool { return spare >= w.WriteQuorum()-max(1, w.K) }) {
 			return true
 		}
 	}
@@ -109,8 +109,8 @@ func meetsMinimum(seg *fsapi.Segment, want []fsapi.CopySpec) bool {
 }
 
 // addParts merges the result of FillCopy into seg.
-func addParts(seg *fsapi.Segment, spec fsapi.CopySpec, added fsapi.CopyPlace) {
-	c := seg.Copy(spec)
+func addParts(seg *fsapi.Segment, spec fsapi.CopySpec, added fsapi.Placement) {
+	c := seg.FindCopy(spec)
 	switch {
 	case c == nil:
 		seg.Copies = append(seg.Copies, added)
@@ -125,7 +125,7 @@ func addParts(seg *fsapi.Segment, spec fsapi.CopySpec, added fsapi.CopyPlace) {
 	}
 }
 
-func (b *Batch) journalStaged(st *fsapi.Stored) error {
+func (b *Batch) journalStaged(st *fsapi.StoredData) error {
 	for _, it := range b.out.staged {
 		it.storeDuplicate = true // the transaction drops the frame of a reusable duplicate, and needs no retry after a sweep
 		if err := b.dedupAgainstIndex(it); err != nil {
@@ -136,7 +136,7 @@ func (b *Batch) journalStaged(st *fsapi.Stored) error {
 			return err
 		}
 		st.Journal = append(st.Journal, fsapi.JournalFrame{Loc: it.loc, Data: data, Want: b.class.Copies, Ino: it.ino, Off: it.off})
-		b.st.countJournalBytes(len(data))
+		b.store.countJournalBytes(len(data))
 	}
 	return nil
 }
@@ -152,7 +152,7 @@ func (b *Batch) retrySegment(old *segWriter, cause error) (*segWriter, error) {
 			bad = append(bad, r.d.Info().ID)
 		}
 	}
-	b.st.o.Log.Warn("a drive failed while a segment was written; writing it again elsewhere", "segment", old.id, "err", cause)
+	b.store.o.Log.Warn("a drive failed while a segment was written; writing it again elsewhere", "segment", old.id, "err", cause)
 	w, err := b.beginSegment(old.off, bad)
 	if err != nil {
 		return nil, errors.Join(cause, err)
@@ -176,24 +176,24 @@ func (b *Batch) retrySegment(old *segWriter, cause error) (*segWriter, error) {
 func (b *Batch) discardSegment(ctx context.Context, w *segWriter) {
 	for i, r := range w.parts {
 		if r != nil && r.err == nil {
-			if err := r.d.Delete(ctx, blobName(w.id, w.to.spec.K > 0, i)); err != nil && !errors.Is(err, fsapi.NotExist) {
-				b.st.o.Log.Info("cannot delete an unrecorded replica; the orphan sweep will remove it", "segment", w.id, "err", err)
+			if err := r.d.Delete(ctx, blobName(w.id, w.target.spec.K > 0, i)); err != nil && !errors.Is(err, fsapi.NotExist) {
+				b.store.o.Log.Info("cannot delete an unrecorded replica; the orphan sweep will remove it", "segment", w.id, "err", err)
 			}
 		}
 	}
 }
 
 // buildResult lists chunks and extents in the order in which they were added.
-func (b *Batch) buildResult(st *fsapi.Stored) {
+func (b *Batch) buildResult(st *fsapi.StoredData) {
 	for _, it := range b.items {
 		loc := it.loc
 		switch {
 		case it.duplicateOf != nil:
 			loc = it.duplicateOf.loc
-		case it.inline == nil && !it.stored:
+		case it.inline == nil && !it.deduplicated:
 			st.Chunks = append(st.Chunks, fsapi.Chunk{ID: it.id, Len: uint32(len(it.data)), Loc: loc})
 			if !it.oldLoc.IsZero() {
-				st.Moves = append(st.Moves, fsapi.Moved{Chunk: it.id, From: it.oldLoc, To: loc})
+				st.Moves = append(st.Moves, fsapi.ChunkMove{Chunk: it.id, From: it.oldLoc, To: loc})
 			}
 		}
 		if it.noExtent {
@@ -217,7 +217,7 @@ func (b *Batch) Abort() {
 	}
 	b.done = true
 	b.cancel()
-	b.unhook()
+	b.stopCloseHook()
 	b.fail(fsapi.Errorf(fsapi.Interrupted, "store data: the batch was aborted"))
 	b.wg.Wait()
 	if b.out.cur != nil {

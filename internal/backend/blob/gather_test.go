@@ -13,7 +13,7 @@ import (
 // waits for those before it, in which chunks lie that it has placed and not yet
 // sealed: it seals them first.
 func TestGatherWithoutRoom(t *testing.T) {
-	r := newRig(t, fsapi.CipherAES256GCM, 3, func(o *blob.Options) { o.GatherBytes, o.SegmentBytes = 1, 100_000 })
+	r := newRig(t, fsapi.CipherAES256GCM, 3, func(o *blob.Options) { o.ShardBufferBytes, o.SegmentBytes = 1, 100_000 })
 	c := blob.Class{Copies: []policy.Copy{{Tier: "hot", K: 2, M: 1}}, Compression: "none", Chunking: policy.Chunking{Fixed: 4096}}
 	data := bytesOf(1, 4<<20, "random")
 	st := r.store(t, c, blob.Segment, data)

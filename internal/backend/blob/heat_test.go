@@ -30,9 +30,9 @@ func TestCountingReadsAllocatesNothing(t *testing.T) {
 			}
 		}
 		cold := testing.AllocsPerRun(500, read(e.Len)) // whole chunks pass the cache by
-		seen, _ := tab.Of(e.Loc.Segment)
+		seen, _ := tab.Lookup(e.Loc.Segment)
 		warm := testing.AllocsPerRun(500, read(100))
-		again, _ := tab.Of(e.Loc.Segment)
+		again, _ := tab.Lookup(e.Loc.Segment)
 		allocs[counted] = [2]float64{cold, warm}
 		if counted && (seen.Count != 1 || again.Count != 1) {
 			t.Errorf("counted %+v, then %+v", seen, again)

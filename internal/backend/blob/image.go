@@ -56,7 +56,7 @@ func (m *segmentImage) ReadAt(p []byte, off int64) (n int, err error) {
 func (m *segmentImage) writeTo(w drive.Writer) error {
 	for _, b := range m.blocks {
 		m.inUse.Add(1)
-		if err := drive.Give(w, b.buf.B[:b.n], func() { m.inUse.Add(-1) }); err != nil {
+		if err := drive.WriteNoCopy(w, b.buf.B[:b.n], func() { m.inUse.Add(-1) }); err != nil {
 			return err
 		}
 	}
@@ -74,10 +74,10 @@ func (m *segmentImage) free() {
 	m.onFree()
 }
 
-// newImage waits for memory for a segment of size bytes (see Options.Images). A segment larger than
+// newImage waits for memory for a segment of size bytes (see Options.MaxImages). A segment larger than
 // Options.SegmentBytes counts as several. The caller must free the image.
 func (s *partIO) newImage(ctx context.Context, size int64) (*segmentImage, error) {
-	n := max(1, min(size/max(s.o.SegmentBytes, 1), int64(s.o.Images)))
+	n := max(1, min(size/max(s.o.SegmentBytes, 1), int64(s.o.MaxImages)))
 	if err := s.images.Acquire(ctx, n); err != nil {
 		return nil, fsapi.Wrap(fsapi.KindOf(err), err, "wait for memory")
 	}

@@ -36,7 +36,7 @@ func newIndex() *memIndex {
 }
 
 // Record records what a batch stored.
-func (x *memIndex) Record(vol fsapi.VolumeID, st *fsapi.Stored) {
+func (x *memIndex) Record(vol fsapi.VolumeID, st *fsapi.StoredData) {
 	x.Mu.Lock()
 	defer x.Mu.Unlock()
 	for _, s := range st.Segments {

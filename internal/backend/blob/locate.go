@@ -8,8 +8,8 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// A node that has the keys can read drives directly. The leader tells it where frames are (Locate, then Learn on the
-// node), and verifies the node's reports of bad parts before acting on them (Recheck).
+// A node that has the keys can read drives directly. The leader tells it where frames are (Locate, then CacheLocation
+// on the node), and verifies the node's reports of bad parts before acting on them (VerifyReportedPart).
 
 // Locate returns the ID, size and copies (hottest first) of the segment that now has an extent's frame, and updates ext.Loc if the
 // frame has moved. The copies are read-only. It returns fsapi.NotSupported if the frame is in the journal.
@@ -35,25 +35,25 @@ func (s *Store) lookupStoredSegment(ctx context.Context, id fsapi.SegmentID) (*s
 	return s.lookupSegment(ctx, id)
 }
 
-// Learn caches a result of the leader's Locate, to be used instead of the local index.
-func (s *Store) Learn(seg *fsapi.Segment) {
+// CacheLocation caches a result of the leader's Locate, to be used instead of the local index.
+func (s *Store) CacheLocation(seg *fsapi.Segment) {
 	at := locationOf(seg)
 	at.fromLeader = true
 	s.locations.put(seg.ID, at)
 }
 
-// maxRechecks bounds concurrent rechecks. Further reports are dropped; the next read repeats them.
-const maxRechecks = 4
+// maxReportChecks bounds the concurrent work of VerifyReportedPart. Further reports are dropped; the next read repeats them.
+const maxReportChecks = 4
 
-// Recheck verifies in the background a part that another node reported as bad. If it is, the part is reported and
+// VerifyReportedPart verifies in the background a part that another node reported as bad. If it is, the part is reported and
 // repaired as after a local read.
-func (s *Store) Recheck(n PartRef) {
-	if !s.rechecks.begin(n, maxRechecks) {
+func (s *Store) VerifyReportedPart(n PartRef) {
+	if !s.reportChecks.begin(n, maxReportChecks) {
 		return
 	}
 	s.locations.invalidate(n.Segment) // the copy may only have moved
 	started := s.goBackground(func() {
-		defer s.rechecks.end(n)
+		defer s.reportChecks.end(n)
 		seg, err := s.o.Index.Segment(s.ctx, n.Segment)
 		if err != nil || !seg.Condemned.IsZero() {
 			return
@@ -65,15 +65,15 @@ func (s *Store) Recheck(n PartRef) {
 				continue
 			}
 			if err := s.VerifyPart(s.ctx, &seg, c, part); err != nil && s.ctx.Err() == nil {
-				bad := BadReplica{Segment: n.Segment, Drive: n.Drive, Err: err}
+				bad := BadPart{Segment: n.Segment, Drive: n.Drive, Err: err}
 				if c.Sharded() {
 					bad.Shard = part
 				}
-				s.reportBadParts([]BadReplica{bad}, true)
+				s.reportBadParts([]BadPart{bad}, true)
 			}
 		}
 	})
 	if !started {
-		s.rechecks.end(n)
+		s.reportChecks.end(n)
 	}
 }

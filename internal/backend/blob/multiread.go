@@ -31,15 +31,15 @@ func (s *Store) ReadChunks(ctx context.Context, vol fsapi.VolumeID, chunks []fsa
 	return s.readInWindows(ctx, vol, chunks, false, fn)
 }
 
-// SweepChunks is ReadChunks for a single pass through a segment, by ascending offset. To save
+// ScanChunks is ReadChunks for a single pass through a segment, by ascending offset. To save
 // requests it may read all of the segment, however few of its chunks are wanted.
-func (s *Store) SweepChunks(ctx context.Context, vol fsapi.VolumeID, chunks []fsapi.Chunk, fn ChunkFunc) error {
+func (s *Store) ScanChunks(ctx context.Context, vol fsapi.VolumeID, chunks []fsapi.Chunk, fn ChunkFunc) error {
 	return s.readInWindows(ctx, vol, chunks, true, fn)
 }
 
 // readInWindows holds one window of chunks in memory at a time. No request is in flight while fn runs, so fn may write
 // to the same drive.
-func (s *Store) readInWindows(ctx context.Context, vol fsapi.VolumeID, chunks []fsapi.Chunk, sweep bool, fn ChunkFunc) error {
+func (s *Store) readInWindows(ctx context.Context, vol fsapi.VolumeID, chunks []fsapi.Chunk, sequential bool, fn ChunkFunc) error {
 	type result struct {
 		data []byte
 		err  error
@@ -50,7 +50,7 @@ func (s *Store) readInWindows(ctx context.Context, vol fsapi.VolumeID, chunks []
 		}
 		window := slices.Clone(nextWindow(chunks[first:], s.o.requestBytes()))
 		results := make([]result, len(window))
-		m := multiRead{s: s, vol: vol, chunks: window, sweep: sweep, done: func(n int, plain *slab.Buf, err error) {
+		m := multiRead{s: s, vol: vol, chunks: window, sequential: sequential, done: func(n int, plain *slab.Buf, err error) {
 			if results[n].err = err; err == nil {
 				results[n].data = plain.B
 			}
@@ -86,9 +86,9 @@ type multiRead struct {
 	s      *Store
 	vol    fsapi.VolumeID
 	chunks []fsapi.Chunk // the most urgent first; run corrects their Loc
-	// sweep is set for a single pass through a segment, whose size then bounds the gaps. Otherwise the gaps total at
+	// sequential is set for a single pass through a segment, whose size then bounds the gaps. Otherwise the gaps total at
 	// most the frames plus gapSlack.
-	sweep bool
+	sequential bool
 	// done receives ownership of each chunk's plaintext, or its error. It is called concurrently and must not block.
 	done func(n int, plain *slab.Buf, err error)
 }
@@ -96,7 +96,7 @@ type multiRead struct {
 // segmentRead is the part of a multiRead that concerns one segment.
 type segmentRead struct {
 	id         fsapi.SegmentID
-	at         *segmentLocation
+	location   *segmentLocation
 	cost       readCost       // of the preferred source
 	frames     []frameRange   // ascending
 	requests   []rangeRequest // of frames
@@ -144,7 +144,7 @@ func (m *multiRead) planSteps(ctx context.Context) []readStep {
 	}
 	group()
 	var blocks []readStep
-	if !m.sweep {
+	if !m.sequential {
 		blocks = m.s.bucketBlocks.planLoads(segments)
 	}
 	if len(blocks) > 0 {
@@ -169,7 +169,7 @@ func (r rangeRequest) priority() int {
 // limitsFor returns the limits for g, which shares gapSlack with the other segments.
 func (m *multiRead) limitsFor(g *segmentRead, segments int) coalesceLimits {
 	l := coalesceLimits{gap: g.cost.gap, totalGap: math.MaxInt64, size: m.s.o.requestBytes()}
-	if !m.sweep {
+	if !m.sequential {
 		l.totalGap = gapSlack / int64(segments)
 		for _, f := range g.frames {
 			l.totalGap += f.end - f.off
@@ -224,7 +224,7 @@ func (m *multiRead) newSegmentRead(ctx context.Context, id fsapi.SegmentID) *seg
 	if len(all) == 0 {
 		return nil
 	}
-	return &segmentRead{id: id, at: at, cost: all[0].cost()}
+	return &segmentRead{id: id, location: at, cost: all[0].cost()}
 }
 
 // splitOffCached removes from g the frames whose block is cached, and returns steps for them.
@@ -270,7 +270,7 @@ func (m *multiRead) readCoalesced(ctx context.Context, g *segmentRead, r rangeRe
 		m.readSingle(ctx, r[0].n)
 		return
 	}
-	src := m.s.sources(g.id, g.at, int(m.chunks[r[0].n].ID[0]))[0]
+	src := m.s.sources(g.id, g.location, int(m.chunks[r[0].n].ID[0]))[0]
 	var failed rangeRequest
 	rest, err := r.read(ctx, src, m.s.pool, func(f frameRange, sealed []byte) {
 		if err := m.decodeAndDeliver(g, f.n, sealed); err != nil {

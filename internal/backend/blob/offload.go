@@ -14,7 +14,7 @@ import (
 )
 
 // In an offloaded flush, a node that has the data and the keys writes segments itself, so the bytes bypass the leader.
-// The leader chooses ids and drives (NewOffload), and records the result only after validating it (Accept).
+// The leader chooses ids and drives (NewOffload), and records the result only after validating it (ValidateOffload).
 
 // Offload is the plan of an offloaded flush: what the leader chose for data that a node has staged.
 type Offload struct {
@@ -23,19 +23,19 @@ type Offload struct {
 	Drives       []drive.Drive     // for its replicas or shards
 	Segments     []fsapi.SegmentID // enough ids for all the data
 	SegmentBytes int64             // size limit of a segment
-	Version      fsapi.KeyVersion  // the key version to seal with
+	KeyVersion   fsapi.KeyVersion  // the key version to seal with
 }
 
 // offloadTTL is how long the ids of an Offload are accepted. It is far below the age at which an unrecorded segment
-// counts as an orphan (D4).
+// counts as an orphan (deletion fails closed, D4).
 const offloadTTL = 5 * time.Minute
 
 // NewOffload plans the flush of size bytes that are staged on a node (drive.Info.Node). Call end once the node has
 // replied or was abandoned; until then the key version stays pinned.
-func (s *Store) NewOffload(ctx context.Context, vol fsapi.VolumeID, c Class, size int64, node string) (e Offload, end func(), err error) {
-	if s.o.Admit != nil {
-		if err := s.o.Admit(ctx); err != nil {
-			return e, nil, err
+func (s *Store) NewOffload(ctx context.Context, vol fsapi.VolumeID, c Class, size int64, node string) (plan Offload, end func(), err error) {
+	if s.o.AdmitWrite != nil {
+		if err := s.o.AdmitWrite(ctx); err != nil {
+			return plan, nil, err
 		}
 	}
 	b := s.NewBatch(ctx, vol, c) // stays empty: it only pins the key version
@@ -45,22 +45,22 @@ func (s *Store) NewOffload(ctx context.Context, vol fsapi.VolumeID, c Class, siz
 		}
 	}()
 	if err := b.firstError(); err != nil {
-		return e, nil, err
+		return plan, nil, err
 	}
 	to, err := s.placeSegment(ctx, c.Copies, min(size, s.o.SegmentBytes), nil, node)
 	if err != nil {
-		return e, nil, err
+		return plan, nil, err
 	}
-	e = Offload{Class: c, Copy: to.spec, Drives: to.drives, SegmentBytes: s.segmentLimit(c.Copies), Version: b.version}
-	for range size/(e.SegmentBytes/2) + 2 {
+	plan = Offload{Class: c, Copy: to.spec, Drives: to.drives, SegmentBytes: s.segmentLimit(c.Copies), KeyVersion: b.keyVersion}
+	for range size/(plan.SegmentBytes/2) + 2 {
 		id, err := s.ids.next(false)
 		if err != nil {
-			return e, nil, err
+			return plan, nil, err
 		}
-		e.Segments = append(e.Segments, id)
+		plan.Segments = append(plan.Segments, id)
 	}
 	s.inbound.add(to.drives, node, 1)
-	return e, func() {
+	return plan, func() {
 		s.inbound.add(to.drives, node, -1)
 		b.Abort()
 	}, nil
@@ -87,7 +87,7 @@ func (in *inboundCounter) add(to []drive.Drive, from string, n int) {
 	}
 }
 
-// snapshot returns the counts for PlacementRequest.Busy.
+// snapshot returns the counts for PlacementRequest.InboundByNode.
 func (in *inboundCounter) snapshot() map[string]int {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -97,31 +97,32 @@ func (in *inboundCounter) snapshot() map[string]int {
 	return maps.Clone(in.m)
 }
 
-// Accept validates the result of an offloaded flush. It returns fsapi.Invalid if the result deviates from the plan,
+// ValidateOffload validates the result of an offloaded flush. It returns fsapi.Invalid if the result deviates from the plan,
 // fsapi.NoDevice if too few drives have it, and fsapi.TimedOut if the plan has expired.
-func (s *Store) Accept(e *Offload, st *fsapi.Stored) error {
+func (s *Store) ValidateOffload(plan *Offload, st *fsapi.StoredData) error {
 	if len(st.Journal)+len(st.Moves) > 0 {
 		return fsapi.Errorf(fsapi.Invalid, "a node stored data elsewhere than in new segments")
 	}
 	for i := range st.Segments {
 		g := &st.Segments[i]
-		if !slices.Contains(e.Segments, g.ID) || len(g.Copies) != 1 || !g.Copies[0].Is(e.Copy) {
+		if !slices.Contains(plan.Segments, g.ID) || len(g.Copies) != 1 || !g.Copies[0].MatchesLayout(plan.Copy) {
 			return fsapi.Errorf(fsapi.Invalid, "a node wrote segment %v, which was not requested", g.ID)
 		}
 		if made, ok := s.IssuedAt(g.ID); !ok || s.o.Clock.Now().Sub(made) > offloadTTL {
 			return fsapi.Errorf(fsapi.TimedOut, "segment %v was not written within %v", g.ID, offloadTTL)
 		}
-		on := slices.DeleteFunc(slices.Clone(e.Drives), func(d drive.Drive) bool { return !slices.Contains(g.Copies[0].Drives, d.Info().ID) })
-		if len(on) != g.Copies[0].Count() || !s.meetsWriteQuorum(e.Copy, on) {
+		on := slices.DeleteFunc(slices.Clone(plan.Drives), func(d drive.Drive) bool { return !slices.Contains(g.Copies[0].Drives, d.Info().ID) })
+		if len(on) != g.Copies[0].Count() || !s.meetsWriteQuorum(plan.Copy, on) {
 			return fsapi.Errorf(fsapi.NoDevice, "segment %v is on %d drives, which are too few", g.ID, len(on))
 		}
 	}
 	return nil
 }
 
-// AcceptDuplicates refuses the result of an offloaded flush with fsapi.NotSupported if it has a chunk whose record
-// points to data that is not reusable (D21). A node cannot know: its metadata may lag, and it does not track drives.
-func (s *Store) AcceptDuplicates(ctx context.Context, vol fsapi.VolumeID, c Class, st *fsapi.Stored) error {
+// ValidateDuplicates refuses the result of an offloaded flush with fsapi.NotSupported if it has a chunk whose record
+// points to data that is not reusable (safe deduplication, D21). A node cannot know: its metadata may lag, and it does
+// not track drives.
+func (s *Store) ValidateDuplicates(ctx context.Context, vol fsapi.VolumeID, c Class, st *fsapi.StoredData) error {
 	dedup := s.NewDedup(vol, c)
 	for i := range st.Extents {
 		dup, found, err := dedup.Find(ctx, st.Extents[i].Chunk)
@@ -169,24 +170,24 @@ type Piece struct {
 	Data []byte
 }
 
-// Finder is FindDuplicates for the volume and class of an offload.
-type Finder func(ctx context.Context, ids []fsapi.ChunkID) ([]fsapi.Chunk, error)
+// DuplicateFinder is FindDuplicates for the volume and class of an offload.
+type DuplicateFinder func(ctx context.Context, ids []fsapi.ChunkID) ([]fsapi.Chunk, error)
 
 // offloadStep is about how many bytes are hashed and looked up with one call before they are written.
 const offloadStep = 8 << 20
 
 // StoreOffload writes pieces as segments according to the leader's plan. Adjacent pieces are chunked as one. It returns
 // fsapi.Busy if this node has another version of the volume's key.
-func (s *Store) StoreOffload(ctx context.Context, vol fsapi.VolumeID, e Offload, pieces []Piece, find Finder) (*fsapi.Stored, error) {
-	b := s.NewBatch(ctx, vol, e.Class)
+func (s *Store) StoreOffload(ctx context.Context, vol fsapi.VolumeID, plan Offload, pieces []Piece, find DuplicateFinder) (*fsapi.StoredData, error) {
+	b := s.NewBatch(ctx, vol, plan.Class)
 	defer b.Abort()
 	if err := b.firstError(); err != nil {
 		return nil, err
 	}
-	if b.version != e.Version {
-		return nil, fsapi.Errorf(fsapi.Busy, "this node has version %d of the volume's key, and the leader %d", b.version, e.Version)
+	if b.keyVersion != plan.KeyVersion {
+		return nil, fsapi.Errorf(fsapi.Busy, "this node has version %d of the volume's key, and the leader %d", b.keyVersion, plan.KeyVersion)
 	}
-	b.plan = &e
+	b.plan = &plan
 	for pieces = slices.Clone(pieces); len(pieces) > 0; {
 		var items []*pendingChunk
 		for bytes := 0; len(pieces) > 0 && bytes < offloadStep; {
@@ -208,7 +209,7 @@ func (b *Batch) cutAdjacent(items []*pendingChunk, pieces []Piece) (more []*pend
 	adjoins := func() bool {
 		return n < len(pieces) && pieces[n].Ino == run.Ino && pieces[n].Off == run.Off+int64(size)
 	}
-	for ; adjoins() && size < offloadStep+b.cut.Max(); n++ {
+	for ; adjoins() && size < offloadStep+b.cutter.Max(); n++ {
 		size += len(pieces[n].Data)
 	}
 	if n > 1 {
@@ -219,8 +220,8 @@ func (b *Batch) cutAdjacent(items []*pendingChunk, pieces []Piece) (more []*pend
 	}
 	for consumed < size {
 		rest := run.Data[consumed:]
-		cut := b.cut.Cut(rest)
-		if cut == len(rest) && cut < b.cut.Max() && adjoins() { // the chunk goes on in the next piece
+		cut := b.cutter.Cut(rest)
+		if cut == len(rest) && cut < b.cutter.Max() && adjoins() { // the chunk goes on in the next piece
 			n--
 			pieces[n] = Piece{run.Ino, run.Off + int64(consumed), rest}
 			break
@@ -234,13 +235,13 @@ func (b *Batch) cutAdjacent(items []*pendingChunk, pieces []Piece) (more []*pend
 }
 
 // dedupAndEnqueue hashes chunks, looks them up with one call, and adds them to the batch.
-func (b *Batch) dedupAndEnqueue(ctx context.Context, items []*pendingChunk, find Finder) error {
+func (b *Batch) dedupAndEnqueue(ctx context.Context, items []*pendingChunk, find DuplicateFinder) error {
 	if len(items) == 0 {
 		return nil
 	}
 	ids := make([]fsapi.ChunkID, len(items))
 	var hashing sync.WaitGroup
-	workers := min(b.st.o.Workers, len(items))
+	workers := min(b.store.o.Workers, len(items))
 	for first := range workers {
 		hashing.Go(func() {
 			for i := first; i < len(items); i += workers {
@@ -263,7 +264,7 @@ func (b *Batch) dedupAndEnqueue(ctx context.Context, items []*pendingChunk, find
 			if int(c.Len) != len(it.data) {
 				return fsapi.Errorf(fsapi.Corrupt, "chunk %v of volume %d: its record says %d bytes, its id was made of %d: run fsck", it.id, b.vol, c.Len, len(it.data))
 			}
-			it.loc, it.stored = c.Loc, true
+			it.loc, it.deduplicated = c.Loc, true
 		}
 		if err := b.enqueueChunk(ctx, it); err != nil {
 			return err

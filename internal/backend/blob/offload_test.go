@@ -17,7 +17,7 @@ import (
 
 // other is the store of another machine, which has the keys and reaches the drives, and has no metadata.
 func (r *rig) other(t *testing.T) *blob.Store {
-	s, err := blob.New(blob.Options{Index: newIndex(), Keys: r.keys, Drives: r.set, ReportToLeader: r.Recheck})
+	s, err := blob.New(blob.Options{Index: newIndex(), Keys: r.keys, Drives: r.set, ReportToLeader: r.VerifyReportedPart})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -26,7 +26,7 @@ func (r *rig) other(t *testing.T) *blob.Store {
 }
 
 // offload has another machine store data as rig.store does, from pieces of an odd size.
-func (r *rig) offload(t *testing.T, c blob.Class, data []byte) (*blob.Offload, *fsapi.Stored, error) {
+func (r *rig) offload(t *testing.T, c blob.Class, data []byte) (*blob.Offload, *fsapi.StoredData, error) {
 	plan, end, err := r.NewOffload(t.Context(), vol, c, int64(len(data)), "")
 	if err != nil {
 		t.Fatal(err)
@@ -52,7 +52,7 @@ func (r *rig) readAt(t *testing.T, s *blob.Store, exts []fsapi.FileExtent, want 
 		if err != nil {
 			t.Fatal(err)
 		}
-		s.Learn(&seg)
+		s.CacheLocation(&seg)
 	}
 	if got, err := (&rig{Store: s}).read(t.Context(), exts, len(want)); err != nil || !bytes.Equal(got, want) {
 		t.Fatalf("what was read differs: %v", err)
@@ -68,7 +68,7 @@ func TestOffload(t *testing.T) {
 		data := bytesOf(1, 11<<20, "random")
 		plan, st, err := r.offload(t, c, data)
 		if err == nil {
-			err = r.Accept(plan, st)
+			err = r.ValidateOffload(plan, st)
 		}
 		if err != nil {
 			t.Fatal(err)
@@ -97,16 +97,16 @@ func TestOffloadRefused(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		few := fsapi.Stored{Segments: slices.Clone(st.Segments)}
-		few.Segments[0].Copies = []fsapi.CopyPlace{{Tier: "hot", Drives: st.Segments[0].Copies[0].Drives[:1]}}
-		if err := r.Accept(plan, &few); !errors.Is(err, fsapi.NoDevice) {
+		few := fsapi.StoredData{Segments: slices.Clone(st.Segments)}
+		few.Segments[0].Copies = []fsapi.Placement{{Tier: "hot", Drives: st.Segments[0].Copies[0].Drives[:1]}}
+		if err := r.ValidateOffload(plan, &few); !errors.Is(err, fsapi.NoDevice) {
 			t.Errorf("one replica of three: %v", err)
 		}
-		if err := r.Accept(&blob.Offload{Copy: plan.Copy, Drives: plan.Drives}, st); !errors.Is(err, fsapi.Invalid) {
+		if err := r.ValidateOffload(&blob.Offload{Copy: plan.Copy, Drives: plan.Drives}, st); !errors.Is(err, fsapi.Invalid) {
 			t.Errorf("another id: %v", err)
 		}
 		time.Sleep(10 * time.Minute)
-		if err := r.Accept(plan, st); !errors.Is(err, fsapi.TimedOut) {
+		if err := r.ValidateOffload(plan, st); !errors.Is(err, fsapi.TimedOut) {
 			t.Errorf("late: %v", err)
 		}
 		r.store(t, class(1, "none", cdc), blob.Segment, data)
@@ -123,7 +123,7 @@ func TestRecheck(t *testing.T) {
 		data := bytesOf(1, 4<<20, "random")
 		st := r.store(t, class(2, "none", cdc), blob.Segment, data)
 		name := blob.SegmentName(st.Segments[0].ID)
-		r.Recheck(blob.PartRef{Segment: st.Segments[0].ID, Drive: 1})
+		r.VerifyReportedPart(blob.PartRef{Segment: st.Segments[0].ID, Drive: 1})
 		if synctest.Wait(); len(r.bad) > 0 {
 			t.Fatalf("reported: %+v", <-r.bad)
 		}
@@ -163,7 +163,7 @@ func TestOwnDriveFirst(t *testing.T) {
 	drives[0].SetAvail(1 << 20)
 	own, set := 0, blob.NewDriveSet(drives[0], drives[1], drives[2], drives[3])
 	for range 20 {
-		if ds, err := set.Place(t.Context(), blob.PlacementRequest{Tier: "hot", N: 1, Min: 1, Size: 1000, PreferNode: "//a"}); err != nil || ds[0].Info().ID == 1 {
+		if ds, err := set.Place(t.Context(), blob.PlacementRequest{Tier: "hot", Desired: 1, Min: 1, BytesPerDrive: 1000, PreferNode: "//a"}); err != nil || ds[0].Info().ID == 1 {
 			own++
 		}
 	}

@@ -29,12 +29,12 @@ type frameSlot struct {
 // placeChunk returns the slot to seal a chunk into, or nil if it is a duplicate or was staged. Errors fail the batch.
 func (o *batchOutput) placeChunk(it *pendingChunk) *frameSlot {
 	o.b.unplacedBytes.Add(-o.b.maxFrameSize(it))
-	if it.duplicateOf != nil || it.stored {
+	if it.duplicateOf != nil || it.deduplicated {
 		return nil
 	}
 	n := int64(o.b.frameSize(it))
 	o.b.size.Add(n)
-	if o.cur == nil && it.oldLoc.IsZero() && o.bytes+n <= int64(o.b.st.o.JournalMax) {
+	if o.cur == nil && it.oldLoc.IsZero() && o.bytes+n <= int64(o.b.store.o.JournalMaxBytes) {
 		o.b.detachBody(it)
 		o.staged = append(o.staged, it)
 		o.bytes += n
@@ -70,7 +70,7 @@ func (o *batchOutput) spillStaged() error {
 
 // reserveUnlessStored does a chunk's outstanding dedup lookup. It returns a slot, or nil for a duplicate.
 func (o *batchOutput) reserveUnlessStored(it *pendingChunk) (*frameSlot, error) {
-	if err := o.b.dedupAgainstIndex(it); err != nil || it.stored {
+	if err := o.b.dedupAgainstIndex(it); err != nil || it.deduplicated {
 		return nil, err
 	}
 	return o.reserveSlot(it)
@@ -107,9 +107,9 @@ func (o *batchOutput) closeSegment() error {
 // sizeHint estimates the next segment's size in bytes, for placement.
 func (b *Batch) sizeHint() int64 {
 	if drive.IsReclaiming(b.ctx) { // compaction of a full drive must accept little free space
-		return min(b.size.Load(), b.st.o.SegmentBytes/minSegmentDivisor)
+		return min(b.size.Load(), b.store.o.SegmentBytes/minSegmentDivisor)
 	}
-	return min(max(b.size.Load(), 1<<20), b.st.o.SegmentBytes)
+	return min(max(b.size.Load(), 1<<20), b.store.o.SegmentBytes)
 }
 
 // seal fills the slot.
@@ -133,5 +133,5 @@ func (w *segWriter) isFull(n int) bool {
 		return true
 	}
 	// Close the segment early if too much memory is buffered for erasure coding.
-	return w.img != nil && w.blk.used+n > len(w.blk.buf.B) && w.b.st.gathered.Load() > w.b.st.o.GatherBytes
+	return w.img != nil && w.blk.used+n > len(w.blk.buf.B) && w.b.store.shardBuffered.Load() > w.b.store.o.ShardBufferBytes
 }

@@ -21,7 +21,7 @@ type copyTarget struct {
 func (s *Store) placeSegment(ctx context.Context, want []policy.Copy, size int64, bad []fsapi.DriveID, near string) (copyTarget, error) {
 	var errs []error
 	for _, c := range want {
-		to, err := s.placeCopy(ctx, want, c, size, PlacementRequest{Avoid: bad, PreferNode: near, Busy: s.inbound.snapshot()})
+		to, err := s.placeCopy(ctx, want, c, size, PlacementRequest{Avoid: bad, PreferNode: near, InboundByNode: s.inbound.snapshot()})
 		if err == nil {
 			return to, nil
 		}
@@ -37,7 +37,7 @@ func (s *Store) placeSegment(ctx context.Context, want []policy.Copy, size int64
 // failures or have no parity. w has the preferences.
 func (s *Store) placeCopy(ctx context.Context, want []policy.Copy, c policy.Copy, size int64, w PlacementRequest) (copyTarget, error) {
 	pick := func(c policy.Copy) (to copyTarget, tolerance int, err error) {
-		w.Tier, w.N, w.Min, w.Size = c.Tier, c.Width(), c.Need(), driveBytes(c, size)
+		w.Tier, w.Desired, w.Min, w.BytesPerDrive = c.Tier, c.Width(), c.WriteQuorum(), driveBytes(c, size)
 		drives, err := s.o.Drives.Place(ctx, w)
 		return copyTarget{c, drives}, nodeTolerance(c, partsByNode(drives)), err
 	}

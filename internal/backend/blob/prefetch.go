@@ -15,7 +15,7 @@ const (
 	prefetchWidth = 32
 )
 
-// Prefetch starts loading the chunks of extents into the cache, in order, up to Options.Prefetch bytes in flight. It
+// Prefetch starts loading the chunks of extents into the cache, in order, up to Options.PrefetchBytes bytes in flight. It
 // never blocks, and returns how many leading extents it accepted. Neighbours in a segment share a request whatever
 // their order, so one long list needs fewer requests than several short ones.
 func (s *Store) Prefetch(vol fsapi.VolumeID, exts []fsapi.Extent) int {
@@ -85,7 +85,7 @@ type prefetchBudget struct {
 // reserve adds to p as many leading missing extents as the budget allows, and returns their number. Unless that is 0,
 // the caller must call end. A small remainder of the budget stays unused, since it would cause many small requests.
 func (a *prefetchBudget) reserve(p *prefetchJob, exts []fsapi.Extent, missing []int) int {
-	limit := p.s.o.Prefetch
+	limit := p.s.o.PrefetchBytes
 	var need int64
 	for _, i := range missing {
 		need += memoryOf(exts[i].ChunkLen)

@@ -26,7 +26,7 @@ func counting(d *blobtest.Drive) *atomic.Int64 {
 	return n
 }
 
-func dataOf(st *fsapi.Stored) (exts []fsapi.Extent) {
+func dataOf(st *fsapi.StoredData) (exts []fsapi.Extent) {
 	for _, e := range st.Extents {
 		exts = append(exts, e.Extent)
 	}
@@ -57,7 +57,7 @@ func TestPrefetchReadsManyChunksAtOnce(t *testing.T) {
 
 // What does not fit is left out, and said so.
 func TestPrefetchSaysHowFarItGot(t *testing.T) {
-	r := newRig(t, fsapi.CipherAES256GCM, 1, func(o *blob.Options) { o.Prefetch = 1 << 20 })
+	r := newRig(t, fsapi.CipherAES256GCM, 1, func(o *blob.Options) { o.PrefetchBytes = 1 << 20 })
 	st := r.store(t, class(1, "auto", policy.Chunking{Fixed: 64 << 10}), blob.Segment, bytesOf(1, 4<<20, "random"))
 	release := make(chan struct{})
 	r.drives[0].Fail = func(op, _ string) error {

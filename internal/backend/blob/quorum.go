@@ -9,19 +9,19 @@ import (
 	"github.com/strakefs/strake/internal/core/policy"
 )
 
-// A write in a cluster is acknowledged only when it survives the loss of a minority of the voters (D14). Where the
-// first copy of its policy would not, as k shards without parity, the segment is written as interim replicas on that
-// tier. They are surplus to its wanted copies, so the queue removes them once those are complete and verified.
+// A write in a cluster is acknowledged only when it survives the loss of a minority of the voters (write quorum, D14).
+// Where the first copy of its policy would not, as k shards without parity, the segment is written as interim replicas
+// on that tier. They are surplus to its wanted copies, so the queue removes them once those are complete and verified.
 // A store without voters does the same for shards without parity, where two replicas fit.
 
 // lacksParity reports whether n shards of c survive no drive failure, although two replicas would. It returns false if
 // the policy sets its own minimum.
 func lacksParity(c policy.Copy, n int) bool { return c.K > 1 && c.M > 0 && c.Min == 0 && n <= c.K }
 
-// lostParity returns the errors of the drives whose failure left a written segment without parity, or nil. An
+// parityLossError returns the errors of the drives whose failure left a written segment without parity, or nil. An
 // offloaded flush cannot choose other drives, so the leader judges it.
-func lostParity(w *segWriter) error {
-	if written := writtenCopy(w.to.spec, w.parts); w.b.plan != nil || !lacksParity(w.to.spec, written.Count()) {
+func parityLossError(w *segWriter) error {
+	if written := writtenCopy(w.target.spec, w.parts); w.b.plan != nil || !lacksParity(w.target.spec, written.Count()) {
 		return nil
 	}
 	return joinPartErrors(w.parts)
@@ -29,7 +29,7 @@ func lostParity(w *segWriter) error {
 
 // meetsWriteQuorum reports whether a copy counts as written with one part on each of the given drives.
 func (s *partIO) meetsWriteQuorum(c policy.Copy, on []drive.Drive) bool {
-	return len(on) >= c.Need() && s.survivesNodes(c, on, s.nodesToSurvive(c.Tier))
+	return len(on) >= c.WriteQuorum() && s.survivesNodes(c, on, s.nodesToSurvive(c.Tier))
 }
 
 // nodesToSurvive is how many node failures a new segment of a tier should survive; 0 without voters.
@@ -72,7 +72,7 @@ func nodeTolerance(c policy.Copy, perNode []int) int {
 func (s *partIO) bestTolerance(c policy.Copy) int {
 	set, ok := s.o.Drives.(*DriveSet)
 	if !ok || c.K == 0 {
-		return c.Tolerates()
+		return c.FaultTolerance()
 	}
 	drives := partsByNode(slices.DeleteFunc(set.All(), func(d drive.Drive) bool {
 		return d.Info().Tier != c.Tier || set.State(d.Info().ID).Leaving()
@@ -111,15 +111,15 @@ func (s *partIO) promisedTolerance(want []policy.Copy, tier string) int {
 // interimReplicas returns replicas that stand in for c. They survive n node failures, and as many drive failures as c's
 // minimum.
 func interimReplicas(c policy.Copy, n int) policy.Copy {
-	need := c.Need() - max(1, c.K) + 1
+	need := c.WriteQuorum() - max(1, c.K) + 1
 	return policy.Copy{Tier: c.Tier, Replicas: max(n+1, need), Min: need}
 }
 
-// checkReplaces returns fsapi.NoSpace if the shards, including new ones on to, would be lost with one drive or node
+// checkShardsCanReplace returns fsapi.NoSpace if the shards, including new ones on to, would be lost with one drive or node
 // while the replicas that they replace would not.
-func (s *partIO) checkReplaces(seg *fsapi.Segment, spec policy.Copy, shards *fsapi.CopyPlace, to []drive.Drive) error {
+func (s *partIO) checkShardsCanReplace(seg *fsapi.Segment, spec policy.Copy, shards *fsapi.Placement, to []drive.Drive) error {
 	replica := policy.Copy{Tier: spec.Tier, Replicas: 1}
-	replicas := seg.Copy(replica)
+	replicas := seg.FindCopy(replica)
 	if spec.K == 0 || replicas == nil {
 		return nil
 	}
@@ -133,7 +133,7 @@ func (s *partIO) checkReplaces(seg *fsapi.Segment, spec policy.Copy, shards *fsa
 		seg.ID, policy.Copies{spec})
 }
 
-func (s *partIO) readableDrives(c *fsapi.CopyPlace) (list []drive.Drive) {
+func (s *partIO) readableDrives(c *fsapi.Placement) (list []drive.Drive) {
 	for _, id := range drivesOfCopy(c) {
 		if d, err := s.o.Drives.Drive(id); err == nil && s.o.Drives.State(id).Readable() {
 			list = append(list, d)

@@ -74,7 +74,7 @@ func TestOffloadWithoutParityIsRefused(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := r.Accept(plan, st); !errors.Is(err, fsapi.NoDevice) {
+	if err := r.ValidateOffload(plan, st); !errors.Is(err, fsapi.NoDevice) {
 		t.Errorf("two shards of 2+1 were accepted: %v", err)
 	}
 }
@@ -96,7 +96,7 @@ func TestInterimReplicasWaitForSafeShards(t *testing.T) {
 func TestCompleteShardsAreWrittenAtOnce(t *testing.T) {
 	for _, copies := range []string{"hot:2+1", "hot:4+2", "hot:4+1"} {
 		r, class := quorumRig(t, "aabbcc", copies)
-		if seg := r.store(t, class, blob.Segment, bytesOf(1, 300_000, "random")).Segments[0]; !seg.Settled() {
+		if seg := r.store(t, class, blob.Segment, bytesOf(1, 300_000, "random")).Segments[0]; !seg.MatchesPolicy() {
 			t.Errorf("%s: %+v", copies, seg.Copies)
 		}
 	}

@@ -13,8 +13,8 @@ import (
 const minUncachedRead = 64 << 10
 
 // ReadExtent fills p from offset off of a data or inline extent; the range must lie within [0, ext.Len). It returns
-// only verified bytes (D8). It skips a bad replica and repairs it in the background. If the frame has left ext.Loc, it
-// follows the chunk's record.
+// only verified bytes (verified reads, D8). It skips a bad replica and repairs it in the background. If the frame has
+// left ext.Loc, it follows the chunk's record.
 //
 // It returns fsapi.NotExist if the chunk is gone, which means that the extent has been replaced, and fsapi.Closed after
 // Close. fsapi.Corrupt names chunk, segment and drive; fsapi.IO and fsapi.TimedOut come from drives.
@@ -31,7 +31,7 @@ func (s *Store) ReadExtent(ctx context.Context, vol fsapi.VolumeID, ext *fsapi.E
 	err := s.readThroughCache(ctx, vol, ext, int(ext.ChunkOff)+int(off), p)
 	if err == nil {
 		s.stats.bytesServed.Add(uint64(len(p)))
-		s.Used(ctx, vol, ext)
+		s.RecordAccess(ctx, vol, ext)
 	}
 	return err
 }

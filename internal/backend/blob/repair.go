@@ -18,7 +18,7 @@ type PartRef struct {
 	Drive   fsapi.DriveID
 }
 
-// activeParts is the set of parts that are being repaired or rechecked.
+// activeParts is the set of parts that are being repaired or verified in the background.
 type activeParts struct {
 	mu   sync.Mutex
 	busy map[PartRef]bool // guarded by mu
@@ -42,7 +42,7 @@ func (r *activeParts) end(n PartRef) {
 
 // reportBadParts handles the parts that a read found bad. It ignores unreachable drives, whose parts may be intact. If
 // another copy served the read (repairable), it first repairs the part in the background.
-func (s *Store) reportBadParts(bad []BadReplica, repairable bool) {
+func (s *Store) reportBadParts(bad []BadPart, repairable bool) {
 	for _, b := range bad {
 		if st := s.o.Drives.State(b.Drive); !st.Readable() || st == drive.Suspect || IsUnavailable(b.Err) {
 			continue
@@ -78,12 +78,12 @@ func (s *Store) reportBadParts(bad []BadReplica, repairable bool) {
 }
 
 // dropDriveCache evicts a bad part from the drive's cache, so that the next read reaches the drive.
-func (s *Store) dropDriveCache(b BadReplica) {
+func (s *Store) dropDriveCache(b BadPart) {
 	d, err := s.o.Drives.Drive(b.Drive)
 	if err != nil {
 		return
 	}
-	if f, ok := d.(drive.Forgetter); ok {
+	if f, ok := d.(drive.CacheEvicter); ok {
 		f.Forget(SegmentName(b.Segment))
 		f.Forget(ShardName(b.Segment, b.Shard))
 	}
@@ -99,7 +99,7 @@ func IsUnavailable(err error) bool {
 	return false
 }
 
-func (s *Store) notifyBadPart(b BadReplica) {
+func (s *Store) notifyBadPart(b BadPart) {
 	s.o.Log.Warn("bad replica", "segment", b.Segment, "drive", b.Drive, "repaired", b.Repaired, "err", b.Err)
 	if s.o.OnBadPart != nil {
 		s.o.OnBadPart(b)

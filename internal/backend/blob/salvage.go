@@ -17,12 +17,12 @@ import (
 // and Volume; Record and Size are meaningless. Frames are still verified when read. The reader is valid only during fn.
 // Salvage returns fn's error, fsapi.Corrupt if it finds no frame, or the errors of OpenSegment.
 func (s *partIO) Salvage(ctx context.Context, d drive.Drive, id fsapi.SegmentID, fn func(*SegmentReader) error) error {
-	return s.salvage(ctx, &replicaSource{id: id, on: d.Info().ID, d: d}, id, sectorSize, fn)
+	return s.salvage(ctx, &replicaSource{id: id, driveID: d.Info().ID, d: d}, id, sectorSize, fn)
 }
 
 // SalvageShards is like Salvage for a sharded segment of size bytes. Damaged blocks are reconstructed individually, so
 // c may include shards that are wholly damaged or foreign.
-func (s *partIO) SalvageShards(ctx context.Context, id fsapi.SegmentID, size int64, c *fsapi.CopyPlace, fn func(*SegmentReader) error) error {
+func (s *partIO) SalvageShards(ctx context.Context, id fsapi.SegmentID, size int64, c *fsapi.Placement, fn func(*SegmentReader) error) error {
 	return s.salvage(ctx, s.shardSource(id, size, c), id, int64(erasure.For(c.K, c.M, size).BlockSize), fn)
 }
 

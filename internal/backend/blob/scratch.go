@@ -9,7 +9,7 @@ import (
 )
 
 // A full drive regains space only after all live data of one segment has been rewritten. Segments are therefore no
-// larger than their drives' scratch space, the reserve kept for that (drive.Scratch).
+// larger than their drives' scratch space, the reserve kept for that (drive.ScratchBytes).
 
 // The limit is at least Options.SegmentBytes/minSegmentDivisor: compaction would merge smaller segments endlessly.
 const minSegmentDivisor = 8
@@ -43,16 +43,16 @@ func (s *DriveSet) NearlyFull(ctx context.Context, c policy.Copy, size int64) bo
 	var cands []candidate
 	for _, m := range s.members() {
 		if m.Info().Tier == c.Tier && drive.State(m.state.Load()).Writable() {
-			cands = append(cands, candidate{m: m})
+			cands = append(cands, candidate{entry: m})
 		}
 	}
 	size = driveBytes(c, size)
 	capacities := slices.DeleteFunc(s.measureAll(ctx, cands, size), func(r capacityResult) bool { return r.err != nil })
 	withSpace := 0
 	for _, r := range capacities {
-		if r.Avail >= drive.LowSpace(size, r.Total) {
+		if r.Avail >= drive.LowSpaceThreshold(size, r.Total) {
 			withSpace++
 		}
 	}
-	return len(capacities) >= c.Need() && withSpace < c.Need()
+	return len(capacities) >= c.WriteQuorum() && withSpace < c.WriteQuorum()
 }

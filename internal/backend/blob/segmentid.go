@@ -11,8 +11,8 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// segmentIDs generates segment ids from a timestamp and 79 random bits. An id is never reused (D3): it determines the
-// segment's key. The lowest bit marks journal ids. Safe for concurrent use.
+// segmentIDs generates segment ids from a timestamp and 79 random bits. An id is never reused (immutable segments, D3):
+// it determines the segment's key. The lowest bit marks journal ids. Safe for concurrent use.
 type segmentIDs struct {
 	clock    clock.Clock
 	mu       sync.Mutex

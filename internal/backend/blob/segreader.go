@@ -44,11 +44,11 @@ const maxDirectory = segment.MaxFrames*segment.EntrySize + 64
 // OpenSegment reads and verifies a segment's header, footer and directory on one drive. It returns fsapi.NotExist,
 // fsapi.Corrupt naming segment and drive, or the drive's error.
 func (s *partIO) OpenSegment(ctx context.Context, d drive.Drive, id fsapi.SegmentID) (*SegmentReader, error) {
-	return s.openSegment(ctx, &replicaSource{id: id, on: d.Info().ID, d: d}, id)
+	return s.openSegment(ctx, &replicaSource{id: id, driveID: d.Info().ID, d: d}, id)
 }
 
 // OpenShards is OpenSegment for a segment of size bytes in shards.
-func (s *partIO) OpenShards(ctx context.Context, id fsapi.SegmentID, size int64, c *fsapi.CopyPlace) (*SegmentReader, error) {
+func (s *partIO) OpenShards(ctx context.Context, id fsapi.SegmentID, size int64, c *fsapi.Placement) (*SegmentReader, error) {
 	return s.openSegment(ctx, s.shardSource(id, size, c), id)
 }
 

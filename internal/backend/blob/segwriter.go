@@ -18,24 +18,24 @@ import (
 // segment is gathered in memory first. The segment may be recorded only after wait has confirmed a write quorum. Only
 // the owner of the batch's output calls reserve and close.
 type segWriter struct {
-	b         *Batch
-	id        fsapi.SegmentID
-	head      segment.Header
-	headCRC   uint32
-	key       *frame.Key
-	off       int64 // bytes so far
-	limit     int64 // bytes at which it is full
-	blk       *writeBlock
-	entries   []segment.Entry
-	items     []*pendingChunk // parallel to entries, for a retry
-	to        copyTarget
-	want      []fsapi.CopySpec // the copies it should have
-	oldCopies []fsapi.CopySpec // the copies that chunks which moved here had to have before
-	img       *segmentImage    // nil unless the copy is sharded
-	gather    []*writeBlock    // the blocks of img, in order
-	parts     []*partWriter
-	wg        sync.WaitGroup // of the goroutines that write
-	closed    bool
+	b           *Batch
+	id          fsapi.SegmentID
+	head        segment.Header
+	headCRC     uint32
+	key         *frame.Key
+	off         int64 // bytes so far
+	limit       int64 // bytes at which it is full
+	blk         *writeBlock
+	entries     []segment.Entry
+	items       []*pendingChunk // parallel to entries, for a retry
+	target      copyTarget
+	want        []fsapi.CopySpec // the copies it should have
+	oldCopies   []fsapi.CopySpec // the copies that chunks which moved here had to have before
+	img         *segmentImage    // nil unless the copy is sharded
+	imageBlocks []*writeBlock    // the blocks of img, in order
+	parts       []*partWriter
+	wg          sync.WaitGroup // of the goroutines that write
+	closed      bool
 }
 
 // partWriter writes one replica or shard to its drive. Each replica has its own goroutine, so a slow drive may lag by
@@ -45,9 +45,9 @@ type partWriter struct {
 	w      drive.Writer // nil if Create failed
 	blocks chan *writeBlock
 	commit bool // set before blocks is closed
-	// replace names a bad blob to delete just before the commit.
-	replace string
-	err     error
+	// replacedBlob names a bad blob to delete just before the commit.
+	replacedBlob string
+	err          error
 }
 
 // beginSegment chooses drives, leaving out bad ones, and starts a segment.
@@ -57,11 +57,11 @@ func (b *Batch) beginSegment(size int64, bad []fsapi.DriveID) (*segWriter, error
 	if err != nil {
 		return nil, err
 	}
-	if w.key, err = b.st.keys.get(keyName{w.id, b.vol, b.version, b.cipher}); err != nil {
+	if w.key, err = b.store.keys.get(keyName{w.id, b.vol, b.keyVersion, b.cipher}); err != nil {
 		return nil, err
 	}
-	if w.to.spec.K > 0 {
-		w.img = b.newGather()
+	if w.target.spec.K > 0 {
+		w.img = b.newShardImage()
 	} else {
 		w.startReplicas()
 	}
@@ -71,14 +71,14 @@ func (b *Batch) beginSegment(size int64, bad []fsapi.DriveID) (*segWriter, error
 
 // chooseTarget sets the segment's id, drives and limit.
 func (w *segWriter) chooseTarget(size int64, bad []fsapi.DriveID) (err error) {
-	b, s := w.b, w.b.st
+	b, s := w.b, w.b.store
 	if b.plan != nil {
 		w.limit = b.plan.SegmentBytes
-		w.id, w.to, err = b.plan.nextSegment(bad)
+		w.id, w.target, err = b.plan.nextSegment(bad)
 		return err
 	}
-	if s.o.Admit != nil && !b.repack {
-		if err := s.o.Admit(b.ctx); err != nil {
+	if s.o.AdmitWrite != nil && !b.repack {
+		if err := s.o.AdmitWrite(b.ctx); err != nil {
 			return err
 		}
 	}
@@ -89,7 +89,7 @@ func (w *segWriter) chooseTarget(size int64, bad []fsapi.DriveID) (err error) {
 	if b.repack || drive.IsBackground(b.ctx) { // else all data would end up on the leader
 		near = ""
 	}
-	w.to, err = s.placeSegment(b.ctx, b.class.Copies, size, bad, near)
+	w.target, err = s.placeSegment(b.ctx, b.class.Copies, size, bad, near)
 	w.limit = s.segmentLimit(b.class.Copies)
 	return err
 }
@@ -97,8 +97,8 @@ func (w *segWriter) chooseTarget(size int64, bad []fsapi.DriveID) (err error) {
 // startReplicas creates the replicas' blobs. Errors surface in Finish, which retries on other drives.
 func (w *segWriter) startReplicas() {
 	name := SegmentName(w.id)
-	for _, d := range w.to.drives {
-		r := w.b.st.newPartWriter(w.b.ctx, d, name, 0, false)
+	for _, d := range w.target.drives {
+		r := w.b.store.newPartWriter(w.b.ctx, d, name, 0, false)
 		r.blocks = make(chan *writeBlock, maxBlocks)
 		w.parts = append(w.parts, r)
 		w.wg.Go(func() { r.writeBlocks(w.b.ctx) })
@@ -110,7 +110,7 @@ func (r *partWriter) writeBlocks(ctx context.Context) {
 	for blk := range r.blocks {
 		<-blk.ready
 		if r.err == nil {
-			r.err = drive.Give(r.w, blk.buf.B[:blk.used], blk.release)
+			r.err = drive.WriteNoCopy(r.w, blk.buf.B[:blk.used], blk.release)
 		} else {
 			blk.release()
 		}
@@ -124,8 +124,8 @@ func (r *partWriter) finish(ctx context.Context, commit bool) {
 	switch {
 	case r.w == nil:
 	case r.err == nil && commit:
-		if r.replace != "" {
-			if err := r.d.Delete(ctx, r.replace); err != nil && !errors.Is(err, fsapi.NotExist) {
+		if r.replacedBlob != "" {
+			if err := r.d.Delete(ctx, r.replacedBlob); err != nil && !errors.Is(err, fsapi.NotExist) {
 				r.err = err
 				r.w.Abort()
 				return
@@ -146,9 +146,9 @@ func (r *partWriter) Write(p []byte) (int, error) {
 }
 
 func (w *segWriter) putHeader() {
-	kind, lo, avg, hi := w.b.cut.Kind()
+	kind, lo, avg, hi := w.b.cutter.Kind()
 	w.head = segment.Header{
-		ID: w.id, Volume: w.b.vol, Key: w.b.version, Cipher: w.b.cipher, Hash: segment.SHA256, Created: w.b.st.o.Clock.Now(),
+		ID: w.id, Volume: w.b.vol, Key: w.b.keyVersion, Cipher: w.b.cipher, Hash: segment.SHA256, Created: w.b.store.o.Clock.Now(),
 		Chunker: kind, Min: uint32(lo), Avg: uint32(avg), Max: uint32(hi),
 	}
 	if w.b.hash.keyed {
@@ -170,11 +170,11 @@ func (w *segWriter) reserveBytes(n int) []byte {
 		w.flushBlock()
 	}
 	if w.img != nil {
-		w.blk = newBlock(w.b.st.pool, nil, n, 0)
-		w.gather = append(w.gather, w.blk)
-		w.b.st.gathered.Add(int64(len(w.blk.buf.B)))
+		w.blk = newBlock(w.b.store.pool, nil, n, 0)
+		w.imageBlocks = append(w.imageBlocks, w.blk)
+		w.b.store.shardBuffered.Add(int64(len(w.blk.buf.B)))
 	} else {
-		w.blk = newBlock(w.b.st.pool, w.b.out.tokens, n, len(w.parts))
+		w.blk = newBlock(w.b.store.pool, w.b.out.tokens, n, len(w.parts))
 	}
 	p, _ := w.blk.reserve(n)
 	w.off += int64(n)
@@ -215,7 +215,7 @@ func (w *segWriter) reserve(it *pendingChunk, n int) *frameSlot {
 // close writes directory and footer and lets the replicas commit. wait must
 // follow.
 func (w *segWriter) close() error {
-	key, c, err := directoryKey(w.b.st.o.Keys, w.id)
+	key, c, err := directoryKey(w.b.store.o.Keys, w.id)
 	if err != nil {
 		w.abort()
 		return err
@@ -256,35 +256,35 @@ func (w *segWriter) endWrites(commit bool) {
 	}
 }
 
-// newGather returns an empty image for a sharded segment. Above Options.GatherBytes it first waits for this batch's
-// earlier segments, never for other batches, which may be waiting for the same caller. It seals the caller's placed
-// chunks first, since those segments may need them.
-func (b *Batch) newGather() *segmentImage {
-	if b.st.gathered.Load() > b.st.o.GatherBytes {
+// newShardImage returns an empty image for a sharded segment. Above Options.ShardBufferBytes it first waits for this
+// batch's earlier segments, never for other batches, which may be waiting for the same caller. It seals the caller's
+// placed chunks first, since those segments may need them.
+func (b *Batch) newShardImage() *segmentImage {
+	if b.store.shardBuffered.Load() > b.store.o.ShardBufferBytes {
 		b.sealAll(b.out.unsealed)
 		b.out.unsealed = nil
 		for _, w := range b.out.segs {
 			w.wg.Wait()
 		}
 	}
-	return &segmentImage{st: &b.st.partIO}
+	return &segmentImage{st: &b.store.partIO}
 }
 
 // encodeShards writes the gathered segment as shards.
 func (w *segWriter) encodeShards(commit bool) {
 	buffered := int64(0)
-	for _, blk := range w.gather {
+	for _, blk := range w.imageBlocks {
 		<-blk.ready
 		w.img.append(blk.buf, blk.used)
 		buffered += int64(len(blk.buf.B))
 	}
-	w.img.onFree = func() { w.b.st.gathered.Add(-buffered) }
+	w.img.onFree = func() { w.b.store.shardBuffered.Add(-buffered) }
 	defer w.img.free()
-	w.gather = nil
+	w.imageBlocks = nil
 	if !commit || w.b.ctx.Err() != nil {
 		return
 	}
-	w.parts = w.b.st.writeShards(w.b.ctx, w.id, w.img, w.to.spec, w.to.drives, nil, false)
+	w.parts = w.b.store.writeShards(w.b.ctx, w.id, w.img, w.target.spec, w.target.drives, nil, false)
 }
 
 // wait blocks until all parts are finished, and returns an error unless a write quorum is durable.
@@ -301,17 +301,17 @@ func (w *segWriter) wait() error {
 			written = append(written, r.d)
 		}
 	}
-	if !w.b.st.meetsWriteQuorum(w.to.spec, written) {
+	if !w.b.store.meetsWriteQuorum(w.target.spec, written) {
 		if len(errs) == 0 {
 			errs = append(errs, closedError("store data"))
 		}
 		return fsapi.Wrap(fsapi.KindOf(errs[0]), errors.Join(errs...), "write segment "+w.id.String())
 	}
 	for _, err := range errs {
-		w.b.st.o.Log.Warn("a drive failed while a segment was written; its copy will be written later", "segment", w.id, "err", err)
+		w.b.store.o.Log.Warn("a drive failed while a segment was written; its copy will be written later", "segment", w.id, "err", err)
 	}
-	w.b.st.stats.segments.Add(1)
-	w.b.st.stats.segmentBytes.Add(uint64(driveBytes(w.to.spec, w.off)) * uint64(len(written)))
+	w.b.store.stats.segments.Add(1)
+	w.b.store.stats.segmentBytes.Add(uint64(driveBytes(w.target.spec, w.off)) * uint64(len(written)))
 	return nil
 }
 
@@ -321,17 +321,17 @@ func (w *segWriter) record() fsapi.Segment {
 	return fsapi.Segment{
 		ID: w.id, Volume: w.b.vol, Size: w.off, Payload: int64(last.Offset+last.Length) - segment.HeaderSize,
 		Frames: uint32(len(w.entries)), Created: w.head.Created,
-		Want: slices.Clone(w.want), Copies: []fsapi.CopyPlace{writtenCopy(w.to.spec, w.parts)},
+		Want: slices.Clone(w.want), Copies: []fsapi.Placement{writtenCopy(w.target.spec, w.parts)},
 	}
 }
 
 // writtenCopy returns the copy that the successful parts form.
-func writtenCopy(spec policy.Copy, reps []*partWriter) fsapi.CopyPlace {
-	p := fsapi.CopyPlace{Tier: spec.Tier, K: spec.K, M: spec.M}
+func writtenCopy(spec policy.Copy, writers []*partWriter) fsapi.Placement {
+	p := fsapi.Placement{Tier: spec.Tier, K: spec.K, M: spec.M}
 	if spec.K > 0 {
 		p.Drives = make([]fsapi.DriveID, spec.K+spec.M)
 	}
-	for i, r := range reps {
+	for i, r := range writers {
 		switch {
 		case r == nil || r.err != nil:
 		case spec.K > 0:

@@ -47,24 +47,24 @@ func blobName(id fsapi.SegmentID, sharded bool, i int) string {
 // failing drive does not stop the others. The result is indexed by shard, with nil for those not requested.
 func (s *partIO) writeShards(ctx context.Context, id fsapi.SegmentID, img *segmentImage, spec policy.Copy, drives []drive.Drive, slots []int, replace bool) []*partWriter {
 	l := erasure.For(spec.K, spec.M, img.size)
-	reps := make([]*partWriter, l.Shards())
+	writers := make([]*partWriter, l.Shards())
 	out := make([]io.Writer, l.Shards())
 	for i, d := range drives {
 		n := i
 		if slots != nil {
 			n = slots[i]
 		}
-		reps[n] = s.newPartWriter(ctx, d, ShardName(id, n), l.BlobSize(n), replace)
-		out[n] = reps[n]
+		writers[n] = s.newPartWriter(ctx, d, ShardName(id, n), l.BlobSize(n), replace)
+		out[n] = writers[n]
 	}
 	err := s.coder.Encode(ctx, id, l, img, out)
-	for _, r := range reps {
+	for _, r := range writers {
 		if r != nil && r.err == nil {
 			r.err = err
 		}
 	}
-	finishAll(ctx, reps, true)
-	return reps
+	finishAll(ctx, writers, true)
+	return writers
 }
 
 // IdentifyShard reads a shard's segment, layout and index from its blob. It returns fsapi.Corrupt if neither header nor
@@ -82,8 +82,8 @@ func (s *partIO) IdentifyShard(ctx context.Context, d drive.Drive, b drive.Blob)
 	return h, nil
 }
 
-// ShardNames returns the common name prefix of a segment's shards.
-func ShardNames(id fsapi.SegmentID) string {
+// ShardNamePrefix returns the common name prefix of a segment's shards.
+func ShardNamePrefix(id fsapi.SegmentID) string {
 	name := ShardName(id, 0)
 	return name[:len(name)-2]
 }

@@ -30,8 +30,8 @@ func TestSharedDataStaysAsSafe(t *testing.T) {
 				t.Fatal("nothing moved")
 			}
 			for _, s := range st.Segments {
-				hot := s.Copy(safe[0])
-				if hot == nil || hot.Count() < safe[0].Need() {
+				hot := s.FindCopy(safe[0])
+				if hot == nil || hot.Count() < safe[0].WriteQuorum() {
 					t.Errorf("segment %v is recorded with %+v", s.ID, s.Copies)
 				}
 				for i := range s.Copies {

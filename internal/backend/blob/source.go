@@ -26,7 +26,7 @@ type segmentSource interface {
 	// cost returns the cost of one request.
 	cost() readCost
 	// faults returns the replicas and shards found bad so far.
-	faults() []BadReplica
+	faults() []BadPart
 	// markBad records that bytes from this source failed verification.
 	markBad(err error)
 	// String names segment and drive.
@@ -35,10 +35,10 @@ type segmentSource interface {
 
 // replicaSource reads a replica.
 type replicaSource struct {
-	id fsapi.SegmentID
-	on fsapi.DriveID
-	d  drive.Drive // nil if the drive is not attached; see err
-	mu sync.Mutex
+	id      fsapi.SegmentID
+	driveID fsapi.DriveID
+	d       drive.Drive // nil if the drive is not attached; see err
+	mu      sync.Mutex
 	// err is the first failure; guarded by mu.
 	err error
 }
@@ -79,18 +79,18 @@ func (r *replicaSource) markBad(err error) {
 	}
 }
 
-func (r *replicaSource) faults() []BadReplica {
+func (r *replicaSource) faults() []BadPart {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.err == nil {
 		return nil
 	}
-	return []BadReplica{{Segment: r.id, Drive: r.on, Err: r.err}}
+	return []BadPart{{Segment: r.id, Drive: r.driveID, Err: r.err}}
 }
 
 func (r *replicaSource) String() string {
 	if r.d == nil {
-		return fmt.Sprintf("segment %v on drive %v", r.id, r.on)
+		return fmt.Sprintf("segment %v on drive %v", r.id, r.driveID)
 	}
 	i := r.d.Info()
 	return fmt.Sprintf("segment blob %s on drive %s (%v)", SegmentName(r.id), i.Name, i.ID)
@@ -110,7 +110,7 @@ type shardSource struct {
 	s       *partIO
 	id      fsapi.SegmentID
 	bytes   int64
-	c       *fsapi.CopyPlace
+	c       *fsapi.Placement
 	r       *erasure.Reader
 	openErr error // set if r is nil
 
@@ -118,14 +118,14 @@ type shardSource struct {
 	bad map[int]error // by shard; guarded by mu
 }
 
-func (s *partIO) shardSource(id fsapi.SegmentID, size int64, c *fsapi.CopyPlace) *shardSource {
+func (s *partIO) shardSource(id fsapi.SegmentID, size int64, c *fsapi.Placement) *shardSource {
 	h := &shardSource{s: s, id: id, bytes: size, c: c}
 	h.r, h.openErr = s.coder.Open(id, erasure.For(c.K, c.M, size), s.shardOrder(c), h.readShard)
 	return h
 }
 
 // shardOrder returns the indexes of a copy's shards, those on healthy drives first.
-func (s *partIO) shardOrder(c *fsapi.CopyPlace) []int {
+func (s *partIO) shardOrder(c *fsapi.Placement) []int {
 	var healthy, unhealthy []int
 	for i, d := range c.Drives {
 		switch st := s.o.Drives.State(d); {
@@ -185,7 +185,7 @@ func (h *shardSource) size(context.Context) (int64, error) { return h.bytes, h.o
 func (h *shardSource) cost() readCost { return h.s.copyCost(h.c) }
 
 // copyCost returns the request cost of a copy's first attached drive.
-func (s *partIO) copyCost(c *fsapi.CopyPlace) readCost {
+func (s *partIO) copyCost(c *fsapi.Placement) readCost {
 	for _, on := range c.Drives {
 		if d, err := s.o.Drives.Drive(on); err == nil {
 			return costOf(d)
@@ -197,14 +197,14 @@ func (s *partIO) copyCost(c *fsapi.CopyPlace) readCost {
 // markBad cannot blame a shard, since every block matched its checksum.
 func (h *shardSource) markBad(error) {}
 
-func (h *shardSource) faults() []BadReplica {
+func (h *shardSource) faults() []BadPart {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	var list []BadReplica
+	var list []BadPart
 	for shard, err := range h.bad {
-		list = append(list, BadReplica{Segment: h.id, Drive: h.c.Drives[shard], Shard: shard, Err: err})
+		list = append(list, BadPart{Segment: h.id, Drive: h.c.Drives[shard], Shard: shard, Err: err})
 	}
-	slices.SortFunc(list, func(a, b BadReplica) int { return a.Shard - b.Shard })
+	slices.SortFunc(list, func(a, b BadPart) int { return a.Shard - b.Shard })
 	return list
 }
 
@@ -230,7 +230,7 @@ func (s *partIO) sources(id fsapi.SegmentID, at *segmentLocation, seed int) []se
 		}
 		for n := range c.Drives {
 			on := c.Drives[(n+rotation)%len(c.Drives)]
-			r := &replicaSource{id: id, on: on}
+			r := &replicaSource{id: id, driveID: on}
 			if r.d, r.err = s.o.Drives.Drive(on); r.err != nil {
 				r.err = unreachableError(on, r.err)
 			}
@@ -258,8 +258,8 @@ func (s *partIO) preferFastest(replicas []segmentSource) {
 		r, cost := src.(*replicaSource), int64(0)
 		if r.d.Info().Node == s.o.Node {
 			cost = -1
-		} else if s.o.Pending != nil {
-			cost = s.o.Pending(r.on)
+		} else if s.o.PendingReadBytes != nil {
+			cost = s.o.PendingReadBytes(r.driveID)
 		}
 		if cost < least {
 			best, least = i, cost

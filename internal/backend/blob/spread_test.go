@@ -23,7 +23,7 @@ func nodesOf(t *testing.T, n int, drives ...string) (nodes []string) {
 			t.Fatal(err)
 		}
 	}
-	list, err := s.Place(t.Context(), PlacementRequest{Tier: "hot", N: n, Min: n, Size: 1})
+	list, err := s.Place(t.Context(), PlacementRequest{Tier: "hot", Desired: n, Min: n, BytesPerDrive: 1})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -90,7 +90,7 @@ func TestDepthOfDomainDoesNotDecide(t *testing.T) {
 	}
 	second := map[fsapi.DriveID]int{}
 	for range 100 {
-		list, err := s.Place(t.Context(), PlacementRequest{Tier: "hot", N: 2, Min: 2, Size: 1, PreferNode: "//n2"})
+		list, err := s.Place(t.Context(), PlacementRequest{Tier: "hot", Desired: 2, Min: 2, BytesPerDrive: 1, PreferNode: "//n2"})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -111,7 +111,7 @@ func TestSpreadOverOverlappingDisks(t *testing.T) {
 		s.Add(mem.New(mem.Options{Info: drive.Info{ID: fsapi.DriveID(i + 1), Tier: "hot", Disk: disk}}))
 	}
 	for range 50 {
-		list, err := s.Place(t.Context(), PlacementRequest{Tier: "hot", N: 2, Min: 2, Size: 1})
+		list, err := s.Place(t.Context(), PlacementRequest{Tier: "hot", Desired: 2, Min: 2, BytesPerDrive: 1})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -25,8 +25,8 @@ import (
 	"github.com/strakefs/strake/internal/core/policy"
 )
 
-// DefaultGatherBytes is the default of Options.GatherBytes.
-const DefaultGatherBytes = 256 << 20
+// DefaultShardBufferBytes is the default of Options.ShardBufferBytes.
+const DefaultShardBufferBytes = 256 << 20
 
 // Options of New. Index, Keys and Drives must be set; zero fields of the rest
 // take the defaults named.
@@ -38,13 +38,13 @@ type Options struct {
 	CacheBytes   int64 // decoded chunks kept in memory; 128 MiB
 	SegmentBytes int64 // sealed bytes after which a segment is closed and the next begun; 64 MiB, at most 512 MiB
 	// JournalFull reports whether Auto batches must make segments, however small; nil: never.
-	JournalFull func() bool
-	JournalMax  int   // sealed bytes that one Auto batch may journal; 512 KiB
-	InlineMax   int   // sealed bytes of an inline frame; 2048
-	Workers     int   // goroutines that hash, compress or seal at a time; GOMAXPROCS
-	GatherBytes int64 // bytes of segments gathered to be written as shards, beyond one block for each batch; 256 MiB
-	Prefetch    int64 // bytes of chunks being prefetched at one time; 32 MiB; negative: none
-	Images      int   // segments in memory for copying; without a WorkerPool this bounds the repair rate; 2
+	JournalFull      func() bool
+	JournalMaxBytes  int   // sealed bytes that one Auto batch may journal; 512 KiB
+	InlineMaxBytes   int   // sealed bytes of an inline frame; 2048
+	Workers          int   // goroutines that hash, compress or seal at a time; GOMAXPROCS
+	ShardBufferBytes int64 // of segments buffered for erasure coding, beyond one block per batch; 256 MiB
+	PrefetchBytes    int64 // bytes of chunks being prefetched at one time; 32 MiB; negative: none
+	MaxImages        int   // segments in memory for copying; without a WorkerPool this bounds the repair rate; 2
 
 	ErasureBytes int64 // buffers of one call that encodes or rebuilds shards; erasure.DefaultMemory
 
@@ -52,12 +52,12 @@ type Options struct {
 	Rand  io.Reader    // crypto/rand.Reader
 	Log   *slog.Logger // discards
 
-	// Admit, if set, is called before a batch other than a repack begins a segment. It blocks while too many copies are
+	// AdmitWrite, if set, is called before a batch other than a repack begins a segment. It blocks while too many copies are
 	// pending.
-	Admit func(ctx context.Context) error
+	AdmitWrite func(ctx context.Context) error
 
-	// MinNodes, if set, returns on how many nodes a new segment of a tier must be before it counts as written (D14), as
-	// far as its copies allow.
+	// MinNodes, if set, returns on how many nodes a new segment of a tier must be before it counts as written (write
+	// quorum, D14), as far as its copies allow.
 	MinNodes func(tier string) int
 
 	// WorkerPool, if set, has the nodes that copy, rebuild and check parts for upkeep (drive.Background).
@@ -65,30 +65,30 @@ type Options struct {
 
 	// Node, if set, is this machine's drive.Info.Node. Its drives are preferred for reads and for client writes.
 	Node string
-	// Pending, if set, returns the bytes of this machine's outstanding reads from a drive. Among remote replicas, the
+	// PendingReadBytes, if set, returns the bytes of this machine's outstanding reads from a drive. Among remote replicas, the
 	// least busy is read.
-	Pending func(fsapi.DriveID) int64
+	PendingReadBytes func(fsapi.DriveID) int64
 	// ReportToLeader is set on nodes that do not own the drives. It receives the parts that reads found bad, and
 	// replaces OnBadPart and read repair. It must not block.
 	ReportToLeader func(PartRef)
 
-	// Heat, if set, counts the uses of segments: see Store.Used. Cache hits count too, so that the data is on a fast
+	// Heat, if set, counts the uses of segments: see Store.RecordAccess. Cache hits count too, so that the data is on a fast
 	// drive once it is evicted.
 	Heat *heat.Table
 	// OnTierFull, if set, is called when a tier has no space for a new segment. It must not block.
 	OnTierFull func(tier string)
-	// Await, if set, is called when a read fails and drives with the data are detached. It waits for one of them and
+	// AwaitDrive, if set, is called when a read fails and drives with the data are detached. It waits for one of them and
 	// reports whether one was attached. It returns false at once if none is expected.
-	Await func(ctx context.Context, drives []fsapi.DriveID) bool
+	AwaitDrive func(ctx context.Context, drives []fsapi.DriveID) bool
 	// OnBadPart, if set, receives each bad part that a read met, after the attempt to repair it. It must not block.
-	OnBadPart func(BadReplica)
-	// Damaged, if set, reports whether a drive's part of a segment is known to be missing or damaged. No write relies
-	// on such a part (D21). It must not block.
-	Damaged func(fsapi.SegmentID, fsapi.DriveID) bool
+	OnBadPart func(BadPart)
+	// IsDamaged, if set, reports whether a drive's part of a segment is known to be missing or damaged. No write relies
+	// on such a part (safe deduplication, D21). It must not block.
+	IsDamaged func(fsapi.SegmentID, fsapi.DriveID) bool
 }
 
-// BadReplica is a replica or shard that could not be read or verified.
-type BadReplica struct {
+// BadPart is a replica or shard that could not be read or verified.
+type BadPart struct {
 	Segment  fsapi.SegmentID
 	Drive    fsapi.DriveID
 	Shard    int // index, if the part is a shard
@@ -96,11 +96,11 @@ type BadReplica struct {
 	Repaired bool
 }
 
-// Store writes and reads all file data. It only reads metadata: callers record what a Batch has made durable (D1).
-// Every read is verified (D8). Safe for concurrent use.
+// Store writes and reads all file data. It only reads metadata: callers record what a Batch has made durable (data
+// before metadata, D1). Every read is verified (verified reads, D8). Safe for concurrent use.
 type Store struct {
 	partIO
-	opened    time.Time
+	openedAt  time.Time
 	ids       segmentIDs
 	journal   journalAllocator
 	keys      *keyCache
@@ -111,16 +111,16 @@ type Store struct {
 	stats     counters
 	uses      accessSampler
 
-	rechecks activeParts
-	inbound  inboundCounter
-	versions keyVersionUsage
+	reportChecks activeParts
+	inbound      inboundCounter
+	versions     keyVersionUsage
 
 	prefetching  prefetchBudget
 	bucketBlocks bucketBlockCache
 
-	cpu      chan struct{} // one token for each goroutine that computes
-	gathered atomic.Int64  // bytes of segments being gathered
-	helpers  chan struct{} // one token for each goroutine that helps a multiRead
+	cpu           chan struct{} // one token for each goroutine that computes
+	shardBuffered atomic.Int64  // bytes of segments buffered for erasure coding
+	helpers       chan struct{} // one token for each goroutine that helps a multiRead
 
 	ctx    context.Context // for background goroutines; cancelled by Close
 	cancel context.CancelFunc
@@ -166,19 +166,19 @@ func New(o Options) (*Store, error) {
 		return nil, err
 	}
 	s := &Store{
-		partIO: partIO{o: o, codecs: codecs, pool: &slab.Pool{}, coder: erasure.New(erasure.Config{Workers: o.Workers, Memory: o.ErasureBytes}), images: semaphore.NewWeighted(int64(o.Images))},
+		partIO: partIO{o: o, codecs: codecs, pool: &slab.Pool{}, coder: erasure.New(erasure.Config{Workers: o.Workers, Memory: o.ErasureBytes}), images: semaphore.NewWeighted(int64(o.MaxImages))},
 		keys:   newKeyCache(o.Keys), cpu: make(chan struct{}, o.Workers), helpers: make(chan struct{}, maxHelpers),
 		hashers: make(map[fsapi.VolumeID]*hasher), cutters: make(map[cutterName]*chunker.Cutter),
 	}
 	s.ids.clock, s.ids.rand, s.ids.issuedAt = o.Clock, o.Rand, make(map[fsapi.SegmentID]time.Time)
 	s.journal.ids, s.journal.grew, s.dispatch = &s.ids, make(chan struct{}, 1), newDispatcher(&s.o)
 	s.cache = cache.New(o.CacheBytes, s.pool)
-	s.opened = o.Clock.Now()
+	s.openedAt = o.Clock.Now()
 	s.bucketBlocks.s = s
 	s.loads.m = make(map[cache.Key]*pendingLoad)
 	s.locations.m = make(map[fsapi.SegmentID]*segmentLocation)
 	s.versions.open, s.versions.last = make(map[versionName]int), make(map[versionName]time.Time)
-	s.repairs.busy, s.rechecks.busy = make(map[PartRef]bool), make(map[PartRef]bool)
+	s.repairs.busy, s.reportChecks.busy = make(map[PartRef]bool), make(map[PartRef]bool)
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	return s, nil
 }
@@ -186,12 +186,12 @@ func New(o Options) (*Store, error) {
 func (o *Options) setDefaults() {
 	o.CacheBytes = cmp.Or(o.CacheBytes, 128<<20)
 	o.SegmentBytes = cmp.Or(o.SegmentBytes, 64<<20)
-	o.JournalMax = cmp.Or(o.JournalMax, 512<<10)
-	o.InlineMax = cmp.Or(o.InlineMax, 2048)
+	o.JournalMaxBytes = cmp.Or(o.JournalMaxBytes, 512<<10)
+	o.InlineMaxBytes = cmp.Or(o.InlineMaxBytes, 2048)
 	o.Workers = cmp.Or(o.Workers, runtime.GOMAXPROCS(0))
-	o.Images = cmp.Or(o.Images, 2)
-	o.GatherBytes = cmp.Or(o.GatherBytes, DefaultGatherBytes)
-	o.Prefetch = cmp.Or(o.Prefetch, 32<<20)
+	o.MaxImages = cmp.Or(o.MaxImages, 2)
+	o.ShardBufferBytes = cmp.Or(o.ShardBufferBytes, DefaultShardBufferBytes)
+	o.PrefetchBytes = cmp.Or(o.PrefetchBytes, 32<<20)
 	o.Clock = cmp.Or(o.Clock, clock.Real)
 	o.Rand = cmp.Or(o.Rand, rand.Reader)
 	o.Log = cmp.Or(o.Log, slog.New(slog.DiscardHandler))

@@ -25,18 +25,18 @@ type rig struct {
 	keys   blobtest.Keys
 	set    *blob.DriveSet
 	drives []*blobtest.Drive
-	bad    chan blob.BadReplica
+	bad    chan blob.BadPart
 }
 
 func newRig(t testing.TB, cipher fsapi.Cipher, drives int, change func(*blob.Options)) *rig {
 	t.Helper()
-	r := &rig{x: newIndex(), keys: blobtest.Keys{Cipher: cipher}, set: blob.NewDriveSet(), bad: make(chan blob.BadReplica, 1000)}
+	r := &rig{x: newIndex(), keys: blobtest.Keys{Cipher: cipher}, set: blob.NewDriveSet(), bad: make(chan blob.BadPart, 1000)}
 	for i := range drives {
 		d := blobtest.NewDrive(fsapi.DriveID(i + 1))
 		r.drives = append(r.drives, d)
 		r.set.Add(d)
 	}
-	o := blob.Options{Index: r.x, Keys: r.keys, Drives: r.set, Workers: 4, OnBadPart: func(b blob.BadReplica) {
+	o := blob.Options{Index: r.x, Keys: r.keys, Drives: r.set, Workers: 4, OnBadPart: func(b blob.BadPart) {
 		select {
 		case r.bad <- b:
 		default:
@@ -77,7 +77,7 @@ func bytesOf(seed uint64, n int, kind string) []byte {
 }
 
 // store puts data as a file and records it.
-func (r *rig) store(t testing.TB, c blob.Class, mode blob.Mode, data []byte) *fsapi.Stored {
+func (r *rig) store(t testing.TB, c blob.Class, mode blob.Mode, data []byte) *fsapi.StoredData {
 	t.Helper()
 	b := r.NewBatch(t.Context(), vol, c)
 	if n, err := b.Add(t.Context(), 5, 1000, data, false); err != nil || n != len(data) {
@@ -109,7 +109,7 @@ func TestRoundTrip(t *testing.T) {
 		comp := rapid.SampledFrom([]policy.Compression{"auto", "none", "s2", "zstd-1", "zstd-19"}).Draw(rt, "compression")
 		ch := rapid.SampledFrom([]policy.Chunking{cdc, {Min: 4 << 10, Avg: 16 << 10, Max: 64 << 10}, {Fixed: 4096}, {Fixed: 1 << 20}}).Draw(rt, "chunking")
 		mode := rapid.SampledFrom([]blob.Mode{blob.Auto, blob.Segment}).Draw(rt, "mode")
-		r := newRig(t, cipher, 2, func(o *blob.Options) { o.SegmentBytes, o.JournalMax, o.CacheBytes = 1<<20, 128<<10, 4<<20 })
+		r := newRig(t, cipher, 2, func(o *blob.Options) { o.SegmentBytes, o.JournalMaxBytes, o.CacheBytes = 1<<20, 128<<10, 4<<20 })
 		defer r.Close()
 		var data []byte
 		for range rapid.IntRange(1, 5).Draw(rt, "pieces") {

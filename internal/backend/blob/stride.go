@@ -19,10 +19,10 @@ func (r *strideScheduler) assignKeys(cands []candidate, tier string, random func
 	now := r.virtualTime[tier]
 	for i := range cands {
 		c := &cands[i]
-		if c.m.nextPass == 0 || math.Abs(c.m.nextPass-now) > 2*c.stride {
-			c.m.nextPass = now + (1-random(c.m))*c.stride
+		if c.entry.nextPass == 0 || math.Abs(c.entry.nextPass-now) > 2*c.stride {
+			c.entry.nextPass = now + (1-random(c.entry))*c.stride
 		}
-		c.key = c.m.nextPass
+		c.key = c.entry.nextPass
 	}
 }
 
@@ -31,6 +31,6 @@ func (r *strideScheduler) advance(c *candidate, tier string) {
 	if r.virtualTime == nil {
 		r.virtualTime = map[string]float64{}
 	}
-	r.virtualTime[tier] = max(r.virtualTime[tier], c.m.nextPass)
-	c.m.nextPass += c.stride
+	r.virtualTime[tier] = max(r.virtualTime[tier], c.entry.nextPass)
+	c.entry.nextPass += c.stride
 }

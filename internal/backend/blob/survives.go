@@ -7,9 +7,9 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Survives returns how many arbitrary disk failures a segment tolerates, or -1 if it is already unreadable. All drives
-// on a disk fail together. available returns the Info of each drive that may be counted.
-func Survives(seg *fsapi.Segment, available func(id fsapi.DriveID) (drive.Info, bool)) int {
+// DiskTolerance returns how many arbitrary disk failures a segment tolerates, or -1 if it is already unreadable. All
+// drives on a disk fail together. available returns the Info of each drive that may be counted.
+func DiskTolerance(seg *fsapi.Segment, available func(id fsapi.DriveID) (drive.Info, bool)) int {
 	lost := map[string]bool{} // a worst-case set of disks whose loss makes it unreadable
 	for i := range seg.Copies {
 		if c := &seg.Copies[i]; !c.Sharded() {
@@ -42,7 +42,7 @@ func Survives(seg *fsapi.Segment, available func(id fsapi.DriveID) (drive.Info, 
 }
 
 // partsByDisk counts a copy's available parts per disk.
-func partsByDisk(c *fsapi.CopyPlace, available func(id fsapi.DriveID) (drive.Info, bool)) map[string]int {
+func partsByDisk(c *fsapi.Placement, available func(id fsapi.DriveID) (drive.Info, bool)) map[string]int {
 	n := map[string]int{}
 	for _, id := range c.Drives {
 		if id == 0 {
@@ -55,7 +55,7 @@ func partsByDisk(c *fsapi.CopyPlace, available func(id fsapi.DriveID) (drive.Inf
 	return n
 }
 
-// AvailableDrives returns an argument for Survives that accepts all readable, reconciled drives except without.
+// AvailableDrives returns an argument for DiskTolerance that accepts all readable, reconciled drives except without.
 func AvailableDrives(drives *DriveSet, without fsapi.DriveID) func(id fsapi.DriveID) (drive.Info, bool) {
 	return func(id fsapi.DriveID) (drive.Info, bool) {
 		if id == without || !drives.State(id).Readable() || !drives.Reconciled(id) {
@@ -65,6 +65,6 @@ func AvailableDrives(drives *DriveSet, without fsapi.DriveID) func(id fsapi.Driv
 		if err != nil {
 			return drive.Info{}, false
 		}
-		return drives.Grouped(d.Info()), true
+		return drives.WithDiskGroup(d.Info()), true
 	}
 }

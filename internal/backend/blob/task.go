@@ -15,11 +15,11 @@ import (
 //
 //   - Only success is trusted. After any failure the store does the work itself, so another node's report never marks a
 //     part or a drive as bad.
-//   - A frame's only checksum is its seal. So only nodes with keys copy and check replicas or first encode shards (D8),
+//   - A frame's only checksum is its seal. So only nodes with keys copy and check replicas or first encode shards (verified reads, D8),
 //     preferably the node of the source or the target.
 //   - Shards have their own checksums. A node without keys rebuilds and checks only those on its own drives, which it
 //     could lose anyway.
-//   - Tickets never allow a deletion, and expire with the task and with the term (D7).
+//   - Tickets never allow a deletion, and expire with the task and with the term (fencing, D7).
 
 // WorkerPool is the nodes that run tasks. Safe for concurrent use.
 type WorkerPool interface {
@@ -28,13 +28,13 @@ type WorkerPool interface {
 	// NodeOf returns the name of the node that serves a drive, or "".
 	NodeOf(d drive.Info) string
 	// Send runs a task on a node. An error means that the node cannot run tasks now.
-	Send(ctx context.Context, node string, e *Task) (Report, error)
+	Send(ctx context.Context, node string, e *Task) (TaskReport, error)
 }
 
 // WorkerNode is a node that runs tasks.
 type WorkerNode struct {
-	Node string
-	Keys bool // the node is trusted with the keys
+	Node    string
+	HasKeys bool // the node is trusted with the keys
 }
 
 // TaskKind is what a task does. The values are sent between nodes.
@@ -58,7 +58,7 @@ type Task struct {
 
 // PartSet lists the parts of one copy that a task reads or writes.
 type PartSet struct {
-	K     int    `json:"k,omitempty"` // as in fsapi.CopyPlace
+	K     int    `json:"k,omitempty"` // as in fsapi.Placement
 	M     int    `json:"m,omitempty"`
 	Parts []Part `json:"parts"`
 }
@@ -74,11 +74,11 @@ type Part struct {
 // Info returns the id and name of the part's drive.
 func (p *Part) Info() drive.Info { return drive.Info{ID: p.Ticket.Drive, Name: p.Drive} }
 
-// Report is the outcome of a task.
-type Report struct {
-	Done      bool   `json:"done,omitempty"`      // everything was verified, and all writes are durable
-	Failure   string `json:"failure,omitempty"`   // the error message
-	Unreached string `json:"unreached,omitempty"` // a node whose drive did not respond
+// TaskReport is the outcome of a task.
+type TaskReport struct {
+	Done            bool   `json:"done,omitempty"`      // everything was verified, and all writes are durable
+	Failure         string `json:"failure,omitempty"`   // the error message
+	UnreachableNode string `json:"unreached,omitempty"` // a node whose drive did not respond
 }
 
 // NeedsKeys reports whether the task opens frames.
@@ -127,8 +127,8 @@ func (s *PartSet) validate(size int64) error {
 }
 
 // asCopy returns a copy that consists of only these parts.
-func (s *PartSet) asCopy() *fsapi.CopyPlace {
-	c := &fsapi.CopyPlace{K: s.K, M: s.M, Drives: make([]fsapi.DriveID, s.K+s.M)}
+func (s *PartSet) asCopy() *fsapi.Placement {
+	c := &fsapi.Placement{K: s.K, M: s.M, Drives: make([]fsapi.DriveID, s.K+s.M)}
 	for _, p := range s.Parts {
 		if c.Sharded() {
 			c.Drives[p.Shard] = p.Ticket.Drive

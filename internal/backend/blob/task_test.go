@@ -28,10 +28,10 @@ type crew struct {
 	keyless func(node string) bool
 	old     func(node string) bool
 	cut     func(from, to string) bool
-	forge   func(node string) *blob.Report // what a node answers without doing anything; nil: it works
+	forge   func(node string) *blob.TaskReport // what a node answers without doing anything; nil: it works
 
 	mu      sync.Mutex
-	tickets map[drive.Ticket]drive.Access
+	tickets map[drive.Ticket]drive.BlobAccess
 	issued  uint64
 	sent    []sentTask
 }
@@ -47,8 +47,8 @@ func newCrew(t *testing.T, nodes int) *crew {
 	t.Helper()
 	never := func(string) bool { return false }
 	c := &crew{
-		t: t, keyless: never, old: never, tickets: map[drive.Ticket]drive.Access{},
-		cut: func(_, _ string) bool { return false }, forge: func(string) *blob.Report { return nil },
+		t: t, keyless: never, old: never, tickets: map[drive.Ticket]drive.BlobAccess{},
+		cut: func(_, _ string) bool { return false }, forge: func(string) *blob.TaskReport { return nil },
 	}
 	c.rig = newRig(t, fsapi.CipherAES256GCM, 0, func(o *blob.Options) { o.WorkerPool = c })
 	for i := range nodes {
@@ -86,12 +86,12 @@ func (d nodeDrive) Create(ctx context.Context, name string, size int64) (drive.W
 	return d.Drive.Create(ctx, name, size)
 }
 
-func (d nodeDrive) Ticket(_ context.Context, a drive.Access) (drive.Ticket, func(bool), error) {
+func (d nodeDrive) Ticket(_ context.Context, a drive.BlobAccess) (drive.Ticket, func(bool), error) {
 	c := d.c
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.issued++
-	t := drive.Ticket{Drive: d.Info().ID, Number: c.issued}
+	t := drive.Ticket{Drive: d.Info().ID, Token: c.issued}
 	c.tickets[t] = a
 	return t, func(bool) {
 		c.mu.Lock()
@@ -103,7 +103,7 @@ func (d nodeDrive) Ticket(_ context.Context, a drive.Access) (drive.Ticket, func
 // bearer is a drive as a node has it with a ticket.
 type bearer struct {
 	drive.Drive
-	may drive.Access
+	may drive.BlobAccess
 	cut bool
 }
 
@@ -134,7 +134,7 @@ func (d bearer) Create(ctx context.Context, name string, size int64) (drive.Writ
 func (c *crew) Workers() (list []blob.WorkerNode) {
 	for _, d := range c.drives {
 		if node := nodeOf(d.Info().ID); !c.old(node) {
-			list = append(list, blob.WorkerNode{Node: node, Keys: !c.keyless(node)})
+			list = append(list, blob.WorkerNode{Node: node, HasKeys: !c.keyless(node)})
 		}
 	}
 	return list
@@ -142,7 +142,7 @@ func (c *crew) Workers() (list []blob.WorkerNode) {
 
 func (c *crew) NodeOf(d drive.Info) string { return nodeOf(d.ID) }
 
-func (c *crew) Send(ctx context.Context, node string, sent *blob.Task) (blob.Report, error) {
+func (c *crew) Send(ctx context.Context, node string, sent *blob.Task) (blob.TaskReport, error) {
 	var e blob.Task
 	text, err := json.Marshal(sent)
 	if err = errors.Join(err, json.Unmarshal(text, &e)); err != nil {
@@ -313,9 +313,9 @@ func TestDamageIsNeverCopied(t *testing.T) {
 func TestReportsAreNotBelieved(t *testing.T) {
 	c := newCrew(t, 3)
 	seg := c.segment(1, twoReplicas)
-	c.forge = func(string) *blob.Report { return &blob.Report{Done: true} }
+	c.forge = func(string) *blob.TaskReport { return &blob.TaskReport{Done: true} }
 	c.lose(seg)
-	c.forge = func(string) *blob.Report { return &blob.Report{Failure: "it is damaged"} }
+	c.forge = func(string) *blob.TaskReport { return &blob.TaskReport{Failure: "it is damaged"} }
 	if err := c.VerifyPart(c.upkeep(), seg, &seg.Copies[0], 0); err != nil {
 		t.Error(err)
 	}
@@ -350,7 +350,7 @@ func TestTargetsTakeTurns(t *testing.T) {
 	c := newCrew(t, 6)
 	got := map[fsapi.DriveID]int{}
 	for range 60 {
-		ds, err := c.set.Place(t.Context(), blob.PlacementRequest{Tier: "hot", N: 1, Min: 1, Size: 1, RoundRobin: true})
+		ds, err := c.set.Place(t.Context(), blob.PlacementRequest{Tier: "hot", Desired: 1, Min: 1, BytesPerDrive: 1, RoundRobin: true})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -366,7 +366,7 @@ func TestTargetsTakeTurns(t *testing.T) {
 // FuzzTask: no task makes a worker panic, or succeed with drives that hold nothing.
 func FuzzTask(f *testing.F) {
 	part := func(shard int) blob.Part {
-		return blob.Part{Shard: shard, Node: "n", Ticket: drive.Ticket{Drive: fsapi.DriveID(shard + 1), Number: 1}}
+		return blob.Part{Shard: shard, Node: "n", Ticket: drive.Ticket{Drive: fsapi.DriveID(shard + 1), Token: 1}}
 	}
 	shards := blob.PartSet{K: 2, M: 1, Parts: []blob.Part{part(0), part(1)}}
 	one := blob.PartSet{Parts: []blob.Part{part(0)}}

@@ -10,7 +10,7 @@ import (
 
 // plannedPart is a replica or shard that a task may read or write.
 type plannedPart struct {
-	drive.Access
+	drive.BlobAccess
 	d     drive.Drive
 	node  string // "" if its drive issues no tickets now
 	shard int
@@ -33,8 +33,8 @@ type taskPlanner struct {
 	seg     *fsapi.Segment
 }
 
-func (p *taskPlanner) planPart(c *fsapi.CopyPlace, n int, d drive.Drive) plannedPart {
-	s := plannedPart{Access: drive.Access{Name: PartName(p.seg.ID, c, n), Size: PartSize(p.seg.Size, c, n)}, d: d}
+func (p *taskPlanner) planPart(c *fsapi.Placement, n int, d drive.Drive) plannedPart {
+	s := plannedPart{BlobAccess: drive.BlobAccess{Name: PartName(p.seg.ID, c, n), Size: PartSize(p.seg.Size, c, n)}, d: d}
 	if c.Sharded() {
 		s.shard = n
 	}
@@ -45,7 +45,7 @@ func (p *taskPlanner) planPart(c *fsapi.CopyPlace, n int, d drive.Drive) planned
 }
 
 // healthyParts returns the wanted parts of a copy that are on healthy drives.
-func (p *taskPlanner) healthyParts(c *fsapi.CopyPlace, wanted func(n int) bool) (list []plannedPart) {
+func (p *taskPlanner) healthyParts(c *fsapi.Placement, wanted func(n int) bool) (list []plannedPart) {
 	for n, id := range c.Drives {
 		if st := p.drives.State(id); id == 0 || !wanted(n) || !st.Readable() || st == drive.Suspect {
 			continue
@@ -64,7 +64,7 @@ func lacksTickets(s plannedPart) bool { return s.node == "" }
 func spinsDown(s plannedPart) bool { return s.d.Info().Spindown }
 
 // newDraft drafts a task that reads need of the sources. It returns nil if too few of their drives issue tickets.
-func (p *taskPlanner) newDraft(kind TaskKind, from *fsapi.CopyPlace, sources []plannedPart, need int) *taskDraft {
+func (p *taskPlanner) newDraft(kind TaskKind, from *fsapi.Placement, sources []plannedPart, need int) *taskDraft {
 	if sources = slices.DeleteFunc(sources, lacksTickets); len(sources) < need {
 		return nil
 	}
@@ -74,7 +74,7 @@ func (p *taskPlanner) newDraft(kind TaskKind, from *fsapi.CopyPlace, sources []p
 }
 
 // planWrite drafts the work of partIO.writeParts.
-func (p *taskPlanner) planWrite(c *fsapi.CopyPlace, slots []int, drives []drive.Drive) *taskDraft {
+func (p *taskPlanner) planWrite(c *fsapi.Placement, slots []int, drives []drive.Drive) *taskDraft {
 	var targets []plannedPart
 	for i, d := range drives {
 		t := p.planPart(c, slots[i], d)
@@ -95,7 +95,7 @@ func (p *taskPlanner) planWrite(c *fsapi.CopyPlace, slots []int, drives []drive.
 }
 
 // planRebuild drafts copying the shards themselves if they are readable, or else reconstructing them.
-func (p *taskPlanner) planRebuild(c *fsapi.CopyPlace, slots []int) *taskDraft {
+func (p *taskPlanner) planRebuild(c *fsapi.Placement, slots []int) *taskDraft {
 	if !c.Sharded() {
 		return nil
 	}
@@ -130,12 +130,12 @@ func (p *taskPlanner) planCopy() *taskDraft {
 }
 
 // planCheck drafts the work of partIO.VerifyPart.
-func (p *taskPlanner) planCheck(c *fsapi.CopyPlace, part int) *taskDraft {
+func (p *taskPlanner) planCheck(c *fsapi.Placement, part int) *taskDraft {
 	return p.newDraft(TaskCheck, c, p.healthyParts(c, func(n int) bool { return n == part }), 1)
 }
 
 // planCheckFrames drafts the work of partIO.verifyFrames.
-func (p *taskPlanner) planCheckFrames(c *fsapi.CopyPlace) *taskDraft {
+func (p *taskPlanner) planCheckFrames(c *fsapi.Placement) *taskDraft {
 	return p.newDraft(TaskCheckFrames, c, p.healthyParts(c, func(n int) bool { return n < c.K }), c.K)
 }
 
@@ -197,7 +197,7 @@ func (d *taskDraft) assign(workers []WorkerNode, w *workload, reaches func(from,
 
 // mayRunOn reports whether a node may run the task. A node without keys is trusted only about its own drives.
 func (d *taskDraft) mayRunOn(h WorkerNode, sources []plannedPart) bool {
-	if h.Keys {
+	if h.HasKeys {
 		return true
 	}
 	vouched := d.targets

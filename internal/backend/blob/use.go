@@ -48,9 +48,9 @@ func (u *accessSampler) mayLookUp(second int64) bool {
 	return u.lookups.Add(1) <= maxUseLookups
 }
 
-// Used counts a use of the segment that has an extent's frame now, for tiering, unless ctx came from
+// RecordAccess counts a use of the segment that has an extent's frame now, for tiering, unless ctx came from
 // Scanning. ReadExtent calls it.
-func (s *Store) Used(ctx context.Context, vol fsapi.VolumeID, ext *fsapi.Extent) {
+func (s *Store) RecordAccess(ctx context.Context, vol fsapi.VolumeID, ext *fsapi.Extent) {
 	if s.o.Heat == nil || ext.Kind != fsapi.ExtentData || IsScanning(ctx) {
 		return
 	}

@@ -25,7 +25,7 @@ func (s *Store) Warm(ctx context.Context, seg *fsapi.Segment) (int64, error) {
 }
 
 // warmParts warms the first n replicas or shards whose drives are readable.
-func (s *Store) warmParts(ctx context.Context, seg *fsapi.Segment, c *fsapi.CopyPlace, n int) (fetched int64, err error) {
+func (s *Store) warmParts(ctx context.Context, seg *fsapi.Segment, c *fsapi.Placement, n int) (fetched int64, err error) {
 	for i, id := range c.Drives {
 		d, derr := s.o.Drives.Drive(id)
 		if id == 0 || derr != nil || n == 0 || !s.o.Drives.State(id).Readable() {

@@ -43,19 +43,19 @@ func (w *Worker) Close() error {
 
 // Run runs a task. open returns a part's drive without I/O. keys may be nil unless the task NeedsKeys. An error means
 // that this node could not attempt the task: fsapi.Invalid, fsapi.NotSupported, ErrNoKey, or ctx's error.
-func (w *Worker) Run(ctx context.Context, e *Task, keys Keys, open func(p *Part) drive.Drive) (Report, error) {
+func (w *Worker) Run(ctx context.Context, e *Task, keys Keys, open func(p *Part) drive.Drive) (TaskReport, error) {
 	if err := e.validate(); err != nil {
-		return Report{}, err
+		return TaskReport{}, err
 	}
 	if keys == nil && e.NeedsKeys() {
-		return Report{}, missingKeyError(fsapi.Errorf(fsapi.NotExist, "this node has no keys"))
+		return TaskReport{}, missingKeyError(fsapi.Errorf(fsapi.NotExist, "this node has no keys"))
 	}
 	need := min(e.Segment.Size, w.budget)
 	if e.Kind != TaskCopy { // only a copy holds the whole segment in memory
 		need = min(need, erasure.DefaultMemory)
 	}
 	if err := w.memory.Acquire(ctx, need); err != nil {
-		return Report{}, fsapi.Wrap(fsapi.KindOf(err), err, "wait for memory")
+		return TaskReport{}, fsapi.Wrap(fsapi.KindOf(err), err, "wait for memory")
 	}
 	defer w.memory.Release(need)
 	drives := newTaskDrives(e, open)
@@ -64,22 +64,22 @@ func (w *Worker) Run(ctx context.Context, e *Task, keys Keys, open func(p *Part)
 	s.dispatch = newDispatcher(&s.o) // has no WorkerPool, so it never delegates
 	switch err := s.runTask(drive.Background(ctx), e, drives.targets); {
 	case err == nil:
-		return Report{Done: true}, nil
+		return TaskReport{Done: true}, nil
 	case errors.Is(err, ErrNoKey):
-		return Report{}, err
+		return TaskReport{}, err
 	default:
-		return Report{Failure: err.Error(), Unreached: drives.unreachedNode()}, nil
+		return TaskReport{Failure: err.Error(), UnreachableNode: drives.unreachedNode()}, nil
 	}
 }
 
 func (s *partIO) runTask(ctx context.Context, e *Task, targets []drive.Drive) error {
 	seg, from := e.Segment, e.From.asCopy()
-	seg.Copies = []fsapi.CopyPlace{*from}
+	seg.Copies = []fsapi.Placement{*from}
 	slots := make([]int, len(e.To.Parts))
 	for i, p := range e.To.Parts {
 		slots[i] = p.Shard
 	}
-	var reps []*partWriter
+	var writers []*partWriter
 	var err error
 	switch e.Kind {
 	case TaskCheck:
@@ -87,14 +87,14 @@ func (s *partIO) runTask(ctx context.Context, e *Task, targets []drive.Drive) er
 	case TaskCheckFrames:
 		return s.verifyFrames(drive.Uncached(ctx), &seg, from)
 	case TaskRebuild:
-		reps, err = s.rebuildShards(ctx, &seg, from, slots, targets, false)
+		writers, err = s.rebuildShards(ctx, &seg, from, slots, targets, false)
 	case TaskCopy:
-		reps, err = s.copyImage(ctx, &seg, e.To.asCopy(), slots, targets, false)
+		writers, err = s.copyImage(ctx, &seg, e.To.asCopy(), slots, targets, false)
 	}
 	if err != nil {
 		return err
 	}
-	return joinPartErrors(reps)
+	return joinPartErrors(writers)
 }
 
 // taskDrives holds the drives of one task. It implements Drives over the sources.

@@ -95,7 +95,7 @@ func away(t *testing.T, fn func(w *world, s *Shipper, h *absentee)) {
 		w := newWorld(t, 3)
 		h := absent(w.drives[1])
 		s, err := New(Options{
-			Engine: w.e, Key: storeKey, IsCounter: isCounter,
+			Engine: w.e, StoreKey: storeKey, IsCounter: isCounter,
 			Drives:     func() []drive.Drive { return []drive.Drive{w.drives[0], h, w.drives[2]} },
 			GroupBytes: 4 << 10, GroupAge: 10 * time.Second, CheckpointBytes: 16 << 10, StragglerTimeout: 5 * time.Second,
 		})
@@ -150,13 +150,13 @@ func TestDriveHangs(t *testing.T) {
 			later(11 * time.Second) // GroupAge alone
 			others(t, w, s)
 		}
-		was := s.Status().Checkpoint
+		was := s.Status().CheckpointSeq
 		for range 10 {
 			w.commits(100)
 			later(time.Minute)
 			others(t, w, s)
 		}
-		if is := s.Status().Checkpoint; is <= was {
+		if is := s.Status().CheckpointSeq; is <= was {
 			t.Errorf("no checkpoint since batch %d", was)
 		}
 

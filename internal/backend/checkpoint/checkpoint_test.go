@@ -82,7 +82,7 @@ func TestRun(t *testing.T) {
 		go func() { done <- s.Run(ctx) }()
 		time.Sleep(time.Minute)
 		synctest.Wait()
-		if got := w.check(w.drives, 0); got.Checkpoint != 0 || got.Epoch == 0 || !s.Status().HasBase {
+		if got := w.check(w.drives, 0); got.CheckpointSeq != 0 || got.Epoch == 0 || !s.Status().HasBase {
 			t.Errorf("at the start: %+v", got)
 		}
 
@@ -176,7 +176,7 @@ func TestCheckpointReplaces(t *testing.T) {
 			w.commits(20)
 			time.Sleep(time.Second)
 			synctest.Wait()
-			if c := s.Status().Checkpoint; !slices.Contains(seen, c) {
+			if c := s.Status().CheckpointSeq; !slices.Contains(seen, c) {
 				seen = append(seen, c)
 			}
 			for _, d := range w.drives {
@@ -209,7 +209,7 @@ func TestResume(t *testing.T) {
 		s = w.shipper(Options{})
 		must(t, s.Flush(t.Context()))
 		st := s.Status()
-		if st.Epoch != first.Epoch || st.Checkpoint != first.Checkpoint || st.Seq != w.last() {
+		if st.Epoch != first.Epoch || st.CheckpointSeq != first.CheckpointSeq || st.Seq != w.last() {
 			t.Errorf("resumed as %+v, was %+v", st, first)
 		}
 		w.check(w.drives, w.last())
@@ -270,7 +270,7 @@ func (w *world) copied(d *fakeDrive, epoch uint64, from, to kv.Seq) {
 	other.drives = nil
 	other.commits(int(to))
 	c := other.shipper(Options{})
-	c.resumed, c.epoch, c.last, c.gap = true, epoch, from, from
+	c.resumed, c.epoch, c.lastBuffered, c.gapEnd = true, epoch, from, from
 	must(w.t, c.readTailTo(w.t.Context(), to))
 	o := blobID{kindGroup, c.epoch, from + 1, to}
 	must(w.t, createBlob(w.t.Context(), d, o, c.sealGroup(o, c.pending)))
@@ -289,7 +289,7 @@ func TestAnew(t *testing.T) {
 	w.commits(3)
 	must(t, s.Flush(t.Context()))
 	w.drives = both
-	s.NewEpoch("a copy had the drive")
+	s.RequestNewEpoch("a copy had the drive")
 	w.commits(3)
 	must(t, s.Flush(t.Context()))
 	if s.Status().Epoch <= was {
@@ -302,7 +302,7 @@ func TestAnew(t *testing.T) {
 
 	was = s.Status().Epoch
 	s = w.shipper(Options{})
-	s.NewEpoch("it was restored")
+	s.RequestNewEpoch("it was restored")
 	w.commits(1)
 	must(t, s.Flush(t.Context()))
 	if s.Status().Epoch <= was {
@@ -427,7 +427,7 @@ func TestTailLost(t *testing.T) {
 	w.commits(300)
 	must(t, s.Flush(t.Context()))
 	r := w.check(w.drives, w.last())
-	if r.Checkpoint != w.last() {
+	if r.CheckpointSeq != w.last() {
 		t.Errorf("%+v", r)
 	}
 	w.commits(300)
@@ -681,8 +681,8 @@ func TestDumpIsBounded(t *testing.T) {
 		largest = max(largest, len(b))
 		return nil
 	}))
-	if blocks < 20 || cap(seal.packed) > 8<<20 || largest > 4<<20 {
-		t.Errorf("%d blocks, the largest of %d bytes, %d bytes of scratch", blocks, largest, cap(seal.packed))
+	if blocks < 20 || cap(seal.compressed) > 8<<20 || largest > 4<<20 {
+		t.Errorf("%d blocks, the largest of %d bytes, %d bytes of scratch", blocks, largest, cap(seal.compressed))
 	}
 }
 
@@ -766,8 +766,8 @@ func TestRenew(t *testing.T) {
 	w.commits(10)
 	must(t, s.Flush(t.Context()))
 	w.commits(10)
-	must(t, s.Renew(t.Context()))
-	if st := s.Status(); st.Checkpoint != w.last() || st.Since != 0 {
+	must(t, s.ReplaceLog(t.Context()))
+	if st := s.Status(); st.CheckpointSeq != w.last() || st.BytesSinceCheckpoint != 0 {
 		t.Errorf("%+v after batch %d", st, w.last())
 	}
 	for _, d := range w.drives {
@@ -777,13 +777,13 @@ func TestRenew(t *testing.T) {
 	}
 	w.check(w.drives, w.last())
 	made := w.drives[0].ops["Create"]
-	must(t, s.Renew(t.Context())) // nothing is older
+	must(t, s.ReplaceLog(t.Context())) // nothing is older
 	if w.drives[0].ops["Create"] != made {
 		t.Error("a checkpoint was made again though nothing changed")
 	}
 	w.commits(1)
 	w.drives[1].fail = func(op, _ string) error { return fsapi.Errorf(fsapi.IO, "broken") }
-	if err := s.Renew(t.Context()); err == nil {
+	if err := s.ReplaceLog(t.Context()); err == nil {
 		t.Error("a drive failed, and nobody said so")
 	}
 }

@@ -48,7 +48,7 @@ func TestPowerCutOnDirectories(t *testing.T) {
 		points := make(chan point, 4096)
 		flushed := kv.Seq(0)
 		o := Options{
-			Engine: w.e, Key: storeKey, IsCounter: isCounter, GroupBytes: 2 << 10, CheckpointBytes: 6 << 10,
+			Engine: w.e, StoreKey: storeKey, IsCounter: isCounter, GroupBytes: 2 << 10, CheckpointBytes: 6 << 10,
 			Drives: func() []drive.Drive { return drives }, Keyring: func() []byte { return fmt.Appendf(nil, "keyring at %d", w.last()) },
 		}
 		s, err := New(o)
@@ -109,7 +109,7 @@ func TestPowerCutOnDirectories(t *testing.T) {
 func TestOnMemDrive(t *testing.T) {
 	w := newWorld(t, 0)
 	d := mem.New(mem.Options{})
-	s, err := New(Options{Engine: w.e, Key: storeKey, IsCounter: isCounter, Drives: func() []drive.Drive { return []drive.Drive{d} }})
+	s, err := New(Options{Engine: w.e, StoreKey: storeKey, IsCounter: isCounter, Drives: func() []drive.Drive { return []drive.Drive{d} }})
 	must(t, err)
 	w.commits(100)
 	must(t, s.Flush(t.Context()))

@@ -16,7 +16,7 @@
 //
 // # History
 //
-// Superseded checkpoints and groups are kept for Options.Keep, so that RestoreAt can restore any point in time. A
+// Superseded checkpoints and groups are kept for Options.HistoryAge, so that RestoreAt can restore any point in time. A
 // lagging drive receives the current log, not the history that it missed.
 //
 // The history uses at most a sixteenth of a drive and half of its free space, and is dropped when the drive is full. A

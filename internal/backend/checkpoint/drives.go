@@ -16,6 +16,9 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
+// This file keeps each drive's copy of the log current. The log is a checkpoint of the metadata (the base) and groups:
+// blobs of the batches committed since. A slow or failed drive is marked as behind, and catches up from the others.
+
 // refreshDrives updates s.drives after drives were added, removed or reopened. REQUIRES logMu.
 func (s *Shipper) refreshDrives() {
 	present := map[fsapi.DriveID]bool{}
@@ -23,10 +26,10 @@ func (s *Shipper) refreshDrives() {
 	for _, d := range drives {
 		id := d.Info().ID
 		present[id] = true
-		if p := s.drives[id]; p == nil || p.d != d { // new, or opened again
+		if state := s.drives[id]; state == nil || state.d != d { // new, or opened again
 			s.drives[id] = &driveState{d: d, behind: true}
 		}
-		s.drives[id].unnamed = unnamed[id]
+		s.drives[id].unusedByPolicy = unnamed[id]
 	}
 	for id := range s.drives {
 		if !present[id] {
@@ -42,7 +45,7 @@ func (s *Shipper) sortedDrives() []*driveState {
 
 // inSyncDrives returns the drives that have the whole log and no call in flight. REQUIRES logMu.
 func (s *Shipper) inSyncDrives() []*driveState {
-	return slices.DeleteFunc(s.sortedDrives(), func(p *driveState) bool { return p.behind || !p.isIdle() })
+	return slices.DeleteFunc(s.sortedDrives(), func(state *driveState) bool { return state.behind || !state.isIdle() })
 }
 
 // runOnDrives calls fn for the drives concurrently, marks the failed ones as behind and returns the others. After the
@@ -56,9 +59,9 @@ func (s *Shipper) runOnDrives(ctx context.Context, list []*driveState, fn func(c
 	}
 	results := make(chan result, len(list))
 	waiting := map[*driveState]bool{}
-	for _, p := range list {
-		waiting[p] = true
-		p.startCall(&s.jobs, func() { results <- result{p, fn(limited, p)} })
+	for _, state := range list {
+		waiting[state] = true
+		state.startCall(&s.jobs, func() { results <- result{state, fn(limited, state)} })
 	}
 	var timeout <-chan time.Time
 	for len(waiting) > 0 {
@@ -75,8 +78,8 @@ func (s *Shipper) runOnDrives(ctx context.Context, list []*driveState, fn func(c
 				timeout = time.After(s.o.StragglerTimeout)
 			}
 		case <-timeout:
-			for p := range waiting {
-				p.markFailed(slowDriveError(p.d))
+			for state := range waiting {
+				state.markFailed(slowDriveError(state.d))
 			}
 			return good
 		}
@@ -89,9 +92,9 @@ func slowDriveError(d drive.Drive) error {
 }
 
 // startCall runs fn in a goroutine. No other call is made to the drive until it returns. REQUIRES logMu.
-func (p *driveState) startCall(jobs *sync.WaitGroup, fn func()) {
+func (state *driveState) startCall(jobs *sync.WaitGroup, fn func()) {
 	done := make(chan struct{})
-	p.running = done
+	state.running = done
 	jobs.Go(func() {
 		defer close(done)
 		fn()
@@ -99,17 +102,17 @@ func (p *driveState) startCall(jobs *sync.WaitGroup, fn func()) {
 }
 
 // isIdle reports whether the drive has no call in flight. REQUIRES logMu.
-func (p *driveState) isIdle() bool { return p.running == nil || chans.IsClosed(p.running) }
+func (state *driveState) isIdle() bool { return state.running == nil || chans.IsClosed(state.running) }
 
-func (p *driveState) markFailed(err error) {
-	p.behind, p.err = true, err
-	p.full = p.full || errors.Is(err, fsapi.NoSpace)
-	p.backoff = min(max(2*p.backoff, minBackoff), maxBackoff)
-	p.retry = time.Now().Add(p.backoff)
+func (state *driveState) markFailed(err error) {
+	state.behind, state.err = true, err
+	state.full = state.full || errors.Is(err, fsapi.NoSpace)
+	state.backoff = min(max(2*state.backoff, minBackoff), maxBackoff)
+	state.retryAt = time.Now().Add(state.backoff)
 }
 
-func (p *driveState) markInSync() {
-	p.behind, p.err, p.backoff, p.retry = false, nil, 0, time.Time{}
+func (state *driveState) markInSync() {
+	state.behind, state.err, state.backoff, state.retryAt = false, nil, 0, time.Time{}
 }
 
 // catchUp starts a catchUpJob for each lagging drive whose backoff has expired. It waits for them only if no drive is
@@ -119,12 +122,12 @@ func (s *Shipper) catchUp(ctx context.Context) {
 	for again := true; again; {
 		wait := len(s.inSyncDrives()) == 0
 		var running []*driveState
-		for _, p := range s.sortedDrives() {
-			if p.behind && p.isIdle() && !time.Now().Before(p.retry) {
-				s.launchCatchUp(p)
+		for _, state := range s.sortedDrives() {
+			if state.behind && state.isIdle() && !time.Now().Before(state.retryAt) {
+				s.launchCatchUp(state)
 			}
-			if p.job != nil {
-				running = append(running, p)
+			if state.job != nil {
+				running = append(running, state)
 			}
 		}
 		if wait {
@@ -132,7 +135,7 @@ func (s *Shipper) catchUp(ctx context.Context) {
 		}
 		s.collectCatchUps()
 		// A job may have caught up with an older state of the log.
-		again = wait && len(s.inSyncDrives()) == 0 && ctx.Err() == nil && slices.ContainsFunc(running, func(p *driveState) bool { return p.isIdle() && p.err == nil })
+		again = wait && len(s.inSyncDrives()) == 0 && ctx.Err() == nil && slices.ContainsFunc(running, func(state *driveState) bool { return state.isIdle() && state.err == nil })
 	}
 }
 
@@ -142,20 +145,20 @@ func (s *Shipper) awaitCatchUps(ctx context.Context, list []*driveState) {
 	results := make(chan *driveState, len(list))
 	stop := make(chan struct{})
 	defer close(stop)
-	for _, p := range list {
-		done := p.running
+	for _, state := range list {
+		done := state.running
 		s.jobs.Go(func() {
 			select {
 			case <-done:
-				results <- p
+				results <- state
 			case <-stop:
 			}
 		})
 	}
 	for range list {
 		select {
-		case p := <-results:
-			if timeout == nil && p.job.err == nil {
+		case state := <-results:
+			if timeout == nil && state.job.err == nil {
 				timeout = time.After(s.o.StragglerTimeout)
 			}
 		case <-timeout:
@@ -168,47 +171,47 @@ func (s *Shipper) awaitCatchUps(ctx context.Context, list []*driveState) {
 
 // collectCatchUps applies the results of finished jobs. It resets the log if no drive has one of its blobs. REQUIRES logMu.
 func (s *Shipper) collectCatchUps() {
-	for _, p := range s.sortedDrives() {
-		if p.job == nil || !p.isIdle() {
+	for _, state := range s.sortedDrives() {
+		if state.job == nil || !state.isIdle() {
 			continue
 		}
-		j := p.job
-		p.job = nil
+		j := state.job
+		state.job = nil
 		if j.keyring != nil {
-			p.keyring = string(j.keyring)
+			state.keyring = string(j.keyring)
 		}
-		p.measured = j.measured
+		state.measured = j.measured
 		want := s.logBlobs()
 		lost := errors.Is(j.err, errLost) || errors.Is(j.err, errUnreachable)
 		switch {
 		case lost && !slices.Contains(want, j.lost): // it was replaced meanwhile
-			p.retry = time.Time{}
+			state.retryAt = time.Time{}
 		case errors.Is(j.err, errLost):
 			s.resetLog("no drive has " + j.lost.name() + " whole")
-			p.retry = time.Time{}
+			state.retryAt = time.Time{}
 		case lost && !slices.ContainsFunc(s.sortedDrives(), func(o *driveState) bool { return !o.behind || o.job != nil }): // and no other drive will have it soon
 			s.resetLog("the drives that have " + j.lost.name() + " are unreachable")
-			p.retry = time.Time{}
+			state.retryAt = time.Time{}
 		case j.err != nil:
-			p.markFailed(j.err)
+			state.markFailed(j.err)
 			if j.retryAtOnce {
-				p.retry = time.Time{}
+				state.retryAt = time.Time{}
 			}
-			if !p.lagLogged {
-				p.lagLogged = true
-				s.o.Log.Warn("the metadata's copy on a drive is behind; retrying", "drive", p.d.Info().Name, "err", j.err)
+			if !state.lagLogged {
+				state.lagLogged = true
+				s.o.Log.Warn("the metadata's copy on a drive is behind; retrying", "drive", state.d.Info().Name, "err", j.err)
 			}
 		default:
-			p.history = j.history
+			state.history = j.history
 			if j.hasBase {
-				p.seq = j.seq
+				state.seq = j.seq
 			}
-			if p.lagLogged {
-				p.lagLogged = false
-				s.o.Log.Info("the metadata's copy on a drive has caught up", "drive", p.d.Info().Name)
+			if state.lagLogged {
+				state.lagLogged = false
+				s.o.Log.Info("the metadata's copy on a drive has caught up", "drive", state.d.Info().Name)
 			}
-			p.markInSync()
-			p.behind = !slices.Equal(want, j.want)
+			state.markInSync()
+			state.behind = !slices.Equal(want, j.want)
 		}
 	}
 }
@@ -228,19 +231,19 @@ func (s *Shipper) logBlobs() []blobID {
 // catchUpJob brings one drive up to the log as of the job's start. It copies missing blobs from other drives and only then, if
 // there is a checkpoint, deletes expired ones. The fields down to putKeyring are inputs; the others are set while it runs.
 type catchUpJob struct {
-	key        []byte
-	d          drive.Drive
-	others     []drive.Drive
-	want       []blobID
-	hasBase    bool
-	seq        kv.Seq // the newest batch in want
-	keep       retention
-	epoch      uint64
-	size       int64 // bytes of want
-	full       bool  // the last attempt failed with fsapi.NoSpace
-	measure    bool  // its capacity is not known otherwise
-	keyringWas string
-	putKeyring func(context.Context, drive.Drive, string) ([]byte, error) // Options.putKeyring; nil: there is no keyring
+	key           []byte
+	d             drive.Drive
+	others        []drive.Drive
+	want          []blobID
+	hasBase       bool
+	seq           kv.Seq // the newest batch in want
+	retention     retention
+	epoch         uint64
+	wantBytes     int64 // bytes of want
+	full          bool  // the last attempt failed with fsapi.NoSpace
+	needsCapacity bool  // its capacity is not known otherwise
+	lastKeyring   string
+	putKeyring    func(context.Context, drive.Drive, string) ([]byte, error) // Options.putKeyring; nil: there is no keyring
 
 	retryAtOnce bool   // Flush was called while it ran, so a failure skips the backoff
 	keyring     []byte // the keyring now on the drive
@@ -251,25 +254,25 @@ type catchUpJob struct {
 }
 
 // launchCatchUp starts the job of an idle drive. REQUIRES logMu.
-func (s *Shipper) launchCatchUp(p *driveState) {
+func (s *Shipper) launchCatchUp(state *driveState) {
 	j := &catchUpJob{
-		key: s.o.Key, d: p.d, want: s.logBlobs(), hasBase: s.base != nil, seq: s.lastShipped(), keep: s.retentionFor(p),
-		keyringWas: p.keyring, history: maps.Clone(p.history), epoch: s.epoch, size: s.baseBytes + s.groupBytes, full: errors.Is(p.err, fsapi.NoSpace),
+		key: s.o.StoreKey, d: state.d, want: s.logBlobs(), hasBase: s.base != nil, seq: s.lastShipped(), retention: s.retentionFor(state),
+		lastKeyring: state.keyring, history: maps.Clone(state.history), epoch: s.epoch, wantBytes: s.baseBytes + s.groupBytes, full: errors.Is(state.err, fsapi.NoSpace),
 	}
-	if in := p.d.Info(); s.o.Capacity != nil && in.Kind == "dir" { // measuring a bucket may list it
+	if in := state.d.Info(); s.o.Capacity != nil && in.Kind == "dir" { // measuring a bucket may list it
 		_, known := s.o.Capacity(in.ID)
-		j.measure = !known
+		j.needsCapacity = !known
 	}
 	if s.o.Keyring != nil {
 		j.putKeyring = s.o.putKeyring
 	}
 	for _, o := range s.sortedDrives() {
-		if o != p {
+		if o != state {
 			j.others = append(j.others, o.d)
 		}
 	}
-	p.job, p.keyring = j, ""
-	p.startCall(&s.jobs, func() { j.err = j.run(drive.Essential(s.ctx)) })
+	state.job, state.keyring = j, ""
+	state.startCall(&s.jobs, func() { j.err = j.run(drive.Essential(s.ctx)) })
 }
 
 func (j *catchUpJob) run(ctx context.Context) (err error) {
@@ -288,16 +291,16 @@ func (j *catchUpJob) run(ctx context.Context) (err error) {
 			continue
 		}
 		err := j.fetchBlob(ctx, o)
-		if j.full && j.hasBase && o == *j.keep.base && errors.Is(err, fsapi.NoSpace) && j.dropOutdatedLog(ctx, have) {
+		if j.full && j.hasBase && o == *j.retention.base && errors.Is(err, fsapi.NoSpace) && j.dropOutdatedLog(ctx, have) {
 			err = j.fetchBlob(ctx, o)
 		}
 		if err != nil {
 			return err
 		}
 	}
-	if j.measure {
+	if j.needsCapacity {
 		if c, err := j.d.Capacity(ctx); err == nil {
-			j.measured, j.keep.bytes = c, capHistory(j.keep.bytes, c)
+			j.measured, j.retention.maxBytes = c, capHistory(j.retention.maxBytes, c)
 		}
 	}
 	if j.hasBase {
@@ -306,7 +309,7 @@ func (j *catchUpJob) run(ctx context.Context) (err error) {
 		}
 	}
 	if j.putKeyring != nil {
-		j.keyring, err = j.putKeyring(ctx, j.d, j.keyringWas)
+		j.keyring, err = j.putKeyring(ctx, j.d, j.lastKeyring)
 	}
 	return err
 }
@@ -318,12 +321,12 @@ func (j *catchUpJob) deleteExpired(ctx context.Context, unwanted map[blobID]int6
 		h, known := j.history[o]
 		if !known {
 			h = historyBlob{size: size}
-			if !j.keep.keepsNothing() {
+			if !j.retention.keepsNothing() {
 				r, err := openBlob(ctx, j.d, o, j.key)
 				if err != nil && fsapi.KindOf(err) != fsapi.Corrupt {
 					return err
 				}
-				if h.bad = err != nil; !h.bad {
+				if h.damaged = err != nil; !h.damaged {
 					h.stamp = r.stamp
 				}
 			}
@@ -331,7 +334,7 @@ func (j *catchUpJob) deleteExpired(ctx context.Context, unwanted map[blobID]int6
 		history[o] = h
 	}
 	j.history = history
-	return deleteBlobs(ctx, j.d, history, j.keep.expiredBlobs(history))
+	return deleteBlobs(ctx, j.d, history, j.retention.expiredBlobs(history))
 }
 
 // fetchBlob copies a blob from any other drive on which it verifies. It returns errLost if no drive has it, which

@@ -31,7 +31,7 @@ func TestNextMachine(t *testing.T) {
 	w.commits(10)
 	s = w.shipper(Options{Epochs: epochs})
 	_ = s.Flush(t.Context()) // one drive lacks something
-	if st := s.Status(); st.Epoch != first.Epoch || st.Checkpoint != first.Checkpoint {
+	if st := s.Status(); st.Epoch != first.Epoch || st.CheckpointSeq != first.CheckpointSeq {
 		t.Errorf("went on as %+v, was %+v", st, first)
 	}
 	w.check(w.drives[1:], w.last())
@@ -41,7 +41,7 @@ func TestNextMachine(t *testing.T) {
 	away(1, gone)
 	away(2, gone)
 	s = w.shipper(Options{Epochs: epochs})
-	s.NewEpoch("for a test")
+	s.RequestNewEpoch("for a test")
 	w.commits(10)
 	_ = s.Flush(t.Context())
 	later := s.Status().Epoch

@@ -43,7 +43,7 @@ func (s *Shipper) newFanoutWriter(ctx context.Context, m *writtenCheckpoint) *fa
 		f.uploads = append(f.uploads, up)
 		s.jobs.Go(func() {
 			defer close(up.ended)
-			up.err = up.run(ctx, d, m.blobID, s.o.Key)
+			up.err = up.run(ctx, d, m.blobID, s.o.StoreKey)
 		})
 	}
 	return f

@@ -13,12 +13,15 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
+// A group is one blob of consecutive metadata batches. The groups continue the newest checkpoint without a gap;
+// together they are the log. History is the superseded blobs that are kept for point-in-time restores.
+
 // lastShipped returns the newest batch that is in a group. REQUIRES logMu.
 func (s *Shipper) lastShipped() kv.Seq {
 	if len(s.pending.data) > 0 {
 		return s.pending.first - 1
 	}
-	return s.last
+	return s.lastBuffered
 }
 
 // maintainDrives catches up lagging drives, updates the keyring copies and expires history. It writes no group, because
@@ -42,13 +45,13 @@ func (s *Shipper) shipPending(ctx context.Context) error {
 		return err
 	}
 	run, merged := s.mergePending()
-	o := blobID{kindGroup, s.epoch, run.first, run.last}
-	blob := s.sealGroup(o, run)
-	good := s.runOnDrives(ctx, s.inSyncDrives(), func(ctx context.Context, p *driveState) error { return s.putGroup(ctx, p.d, o, run.stamp, blob) })
-	if len(good) == 0 {
+	id := blobID{kindGroup, s.epoch, run.first, run.last}
+	blob := s.sealGroup(id, run)
+	succeeded := s.runOnDrives(ctx, s.inSyncDrives(), func(ctx context.Context, p *driveState) error { return s.putGroup(ctx, p.d, id, run.stamp, blob) })
+	if len(succeeded) == 0 {
 		return s.noGroupError()
 	}
-	s.commitGroup(ctx, good, o, run, merged, int64(len(blob)))
+	s.commitGroup(ctx, succeeded, id, run, merged, int64(len(blob)))
 	return nil
 }
 
@@ -93,9 +96,9 @@ func (s *Shipper) expireHistory(ctx context.Context) {
 	var list []*driveState
 	for _, p := range s.inSyncDrives() {
 		keep := s.retentionFor(p)
-		for _, o := range keep.expiredBlobs(p.history) {
-			names[p] = append(names[p], o.name())
-			delete(p.history, o)
+		for _, id := range keep.expiredBlobs(p.history) {
+			names[p] = append(names[p], id.name())
+			delete(p.history, id)
 		}
 		if len(names[p]) > 0 {
 			list = append(list, p)
@@ -124,14 +127,14 @@ func (s *Shipper) mergePending() (run batchRun, merged int) {
 }
 
 // commitGroup adds a written group to the log and deletes the groups merged into it. REQUIRES logMu.
-func (s *Shipper) commitGroup(ctx context.Context, good []*driveState, o blobID, run batchRun, merged int, size int64) {
+func (s *Shipper) commitGroup(ctx context.Context, succeeded []*driveState, id blobID, run batchRun, merged int, size int64) {
 	n := len(s.groups) - merged
 	var names []string
 	for _, g := range s.groups[n:] {
 		names = append(names, g.name())
 		s.groupBytes -= g.size
 	}
-	s.groups = append(s.groups[:n], storedGroup{o, size, run.stamp})
+	s.groups = append(s.groups[:n], storedGroup{id, size, run.stamp})
 	s.mergeable = append(s.mergeable[:len(s.mergeable)-merged], run)
 	s.groupBytes += size
 	if int64(len(run.data)) >= s.o.GroupBytes {
@@ -141,48 +144,48 @@ func (s *Shipper) commitGroup(ctx context.Context, good []*driveState, o blobID,
 		}
 	}
 	s.pending = batchRun{}
-	for _, p := range s.runOnDrives(ctx, good, func(ctx context.Context, p *driveState) error { return drive.DeleteMany(ctx, p.d, names) }) {
-		p.seq = s.last
+	for _, p := range s.runOnDrives(ctx, succeeded, func(ctx context.Context, p *driveState) error { return drive.DeleteMany(ctx, p.d, names) }) {
+		p.seq = s.lastBuffered
 		p.markInSync()
 	}
 }
 
 // sealGroup compresses and encrypts a group.
-func (s *Shipper) sealGroup(o blobID, p batchRun) []byte {
-	h := newHeader(o, p.stamp)
-	w := newSealer(s.o.Key, &h)
-	w.packed = s.packed
+func (s *Shipper) sealGroup(id blobID, p batchRun) []byte {
+	h := newHeader(id, p.stamp)
+	w := newSealer(s.o.StoreKey, &h)
+	w.compressed = s.compressed
 	blob := w.appendBlock(make([]byte, 0, headerLen+blockHeader+len(p.data)+len(p.data)/16+1024), p.data, true)
-	if s.packed = w.packed; cap(s.packed) > 8*int(s.o.GroupBytes) {
-		s.packed = nil
+	if s.compressed = w.compressed; cap(s.compressed) > 8*int(s.o.GroupBytes) {
+		s.compressed = nil
 	}
 	return blob
 }
 
-func newHeader(o blobID, stamp clock.Stamp) header {
-	h := header{blobID: o, stamp: stamp}
+func newHeader(id blobID, stamp clock.Stamp) header {
+	h := header{blobID: id, stamp: stamp}
 	rand.Read(h.salt[:])
 	return h
 }
 
 // putGroup writes a group to a drive. It accepts an existing blob from an earlier attempt if that verifies and has the
 // same stamp. The name determines the content, unless a clone of the store wrote it.
-func (s *Shipper) putGroup(ctx context.Context, d drive.Drive, o blobID, stamp clock.Stamp, blob []byte) error {
-	err := createBlob(ctx, d, o, blob)
+func (s *Shipper) putGroup(ctx context.Context, d drive.Drive, id blobID, stamp clock.Stamp, blob []byte) error {
+	err := createBlob(ctx, d, id, blob)
 	if !errors.Is(err, fsapi.Exist) {
 		return err
 	}
-	if r, err := openBlob(ctx, d, o, s.o.Key); err == nil && r.stamp == stamp && r.forEachBatch(ctx, func(kv.Batch) error { return nil }) == nil {
+	if r, err := openBlob(ctx, d, id, s.o.StoreKey); err == nil && r.stamp == stamp && r.forEachBatch(ctx, func(kv.Batch) error { return nil }) == nil {
 		return nil
 	}
-	if err := drive.DeleteMany(ctx, d, []string{o.name()}); err != nil {
+	if err := drive.DeleteMany(ctx, d, []string{id.name()}); err != nil {
 		return err
 	}
-	return createBlob(ctx, d, o, blob)
+	return createBlob(ctx, d, id, blob)
 }
 
-func createBlob(ctx context.Context, d drive.Drive, o blobID, blob []byte) error {
-	w, err := d.Create(ctx, o.name(), int64(len(blob)))
+func createBlob(ctx context.Context, d drive.Drive, id blobID, blob []byte) error {
+	w, err := d.Create(ctx, id.name(), int64(len(blob)))
 	if err != nil {
 		return err
 	}

@@ -11,7 +11,10 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Position identifies a batch in the copies of the metadata. The zero Position is none.
+// This file finds where the metadata backup on a drive ends. The backup is a checkpoint and a gapless chain of groups
+// (blobs of later batches) of one epoch. A new epoch starts when the history breaks, as after a restore or a crash.
+
+// Position identifies a batch in the metadata backup. Stamp is its hybrid logical time. The zero Position is none.
 type Position struct {
 	Epoch uint64      `json:"epoch,string"`
 	Seq   kv.Seq      `json:"seq,string"`
@@ -25,10 +28,10 @@ func Head(ctx context.Context, d drive.Drive, storeKey []byte) (Position, error)
 	if len(c.errs) > 0 {
 		return Position{}, c.errs[0]
 	}
-	for _, o := range slices.Backward(c.currentLog()) {
-		b, err := openBlob(ctx, d, o, storeKey)
+	for _, id := range slices.Backward(c.currentLog()) {
+		b, err := openBlob(ctx, d, id, storeKey)
 		if err == nil {
-			return Position{Epoch: o.epoch, Seq: o.last, Stamp: b.stamp}, nil
+			return Position{Epoch: id.epoch, Seq: id.last, Stamp: b.stamp}, nil
 		}
 		if !errors.Is(err, fsapi.Corrupt) {
 			return Position{}, err
@@ -48,9 +51,9 @@ func (c *catalog) currentLog() []blobID {
 	return append([]blobID{base}, chain...)
 }
 
-// Unchanged reports whether a drive proves that no batch after from, up to its Head, changed a key
+// UnchangedSince reports whether a drive proves that no batch after from, up to its Head, changed a key
 // for which matters is true. It is false if any of these batches is missing or unreadable.
-func Unchanged(ctx context.Context, d drive.Drive, storeKey []byte, from, head Position, matters func(key []byte) bool) bool {
+func UnchangedSince(ctx context.Context, d drive.Drive, storeKey []byte, from, head Position, matters func(key []byte) bool) bool {
 	if from.Epoch != head.Epoch {
 		return false
 	}
@@ -64,8 +67,8 @@ func Unchanged(ctx context.Context, d drive.Drive, storeKey []byte, from, head P
 		}
 		return nil
 	}
-	for _, o := range chain {
-		if r, err := openBlob(ctx, d, o, storeKey); err != nil || r.forEachBatch(ctx, check) != nil {
+	for _, id := range chain {
+		if r, err := openBlob(ctx, d, id, storeKey); err != nil || r.forEachBatch(ctx, check) != nil {
 			return false
 		}
 	}

@@ -6,7 +6,7 @@ import "testing"
 func TestStaysAboveAbandoned(t *testing.T) {
 	w := newWorld(t, 1)
 	var abandoned uint64
-	o := Options{Abandoned: func() uint64 { return abandoned }}
+	o := Options{AbandonedEpoch: func() uint64 { return abandoned }}
 	flush := func(s *Shipper) uint64 {
 		w.commits(3)
 		must(t, s.Flush(t.Context()))

@@ -9,7 +9,8 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Span is a time range within which a drive can restore the metadata to any point.
+// Span is a time range within which a drive can restore the metadata to any point: a checkpoint, and a gapless chain of
+// groups (blobs of later batches) of the same epoch.
 type Span struct {
 	Epoch    uint64
 	From, To clock.Stamp // of its first checkpoint and of its last batch
@@ -25,8 +26,8 @@ func History(ctx context.Context, d drive.Drive, storeKey []byte) ([]Span, error
 		return nil, c.errs[0]
 	}
 	var spans []Span
-	for _, o := range c.checkpoints() {
-		b, err := openBlob(ctx, d, o, storeKey)
+	for _, id := range c.checkpoints() {
+		b, err := openBlob(ctx, d, id, storeKey)
 		if fsapi.KindOf(err) == fsapi.Corrupt {
 			continue
 		}
@@ -34,12 +35,12 @@ func History(ctx context.Context, d drive.Drive, storeKey []byte) ([]Span, error
 			return nil, err
 		}
 		// A checkpoint that the previous span reaches belongs to that span.
-		if n := len(spans); n > 0 && spans[n-1].Epoch == o.epoch && spans[n-1].Seq >= o.last {
-			spans[n-1].Bytes += c.sizes[o]
+		if n := len(spans); n > 0 && spans[n-1].Epoch == id.epoch && spans[n-1].Seq >= id.last {
+			spans[n-1].Bytes += c.sizes[id]
 			continue
 		}
-		s := Span{Epoch: o.epoch, From: b.stamp, To: b.stamp, Seq: o.last, Bytes: c.sizes[o]}
-		chain, _ := chainFrom(o.last, c.groupsOf(o.epoch))
+		s := Span{Epoch: id.epoch, From: b.stamp, To: b.stamp, Seq: id.last, Bytes: c.sizes[id]}
+		chain, _ := chainFrom(id.last, c.groupsOf(id.epoch))
 		for _, g := range chain {
 			r, err := openBlob(ctx, d, g, storeKey)
 			if fsapi.KindOf(err) == fsapi.Corrupt {

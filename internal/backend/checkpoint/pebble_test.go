@@ -92,7 +92,7 @@ func TestCrashAfterStart(t *testing.T) {
 		w.e = openPebble(t, disk)
 		s := w.shipper(Options{})
 		must(t, s.Flush(t.Context()))
-		if st := s.Status(); st.Epoch != was.Epoch || st.Checkpoint != was.Checkpoint || st.Seq != w.last() {
+		if st := s.Status(); st.Epoch != was.Epoch || st.CheckpointSeq != was.CheckpointSeq || st.Seq != w.last() {
 			t.Fatalf("round %d: went on as %+v, was %+v", round, st, was)
 		}
 		w.check(w.drives, w.last())

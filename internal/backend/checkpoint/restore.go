@@ -18,10 +18,10 @@ import (
 
 // Restored is the result of Restore.
 type Restored struct {
-	Epoch      uint64
-	Checkpoint kv.Seq      // the batch of the checkpoint that was taken
-	Seq        kv.Seq      // the last batch that was applied
-	Stamp      clock.Stamp // its stamp
+	Epoch         uint64
+	CheckpointSeq kv.Seq      // the batch of the checkpoint that was used
+	Seq           kv.Seq      // the last batch that was applied
+	Stamp         clock.Stamp // its stamp
 	// Problems describes, for users, the damaged, missing and unreadable blobs and any lost batches.
 	Problems []string
 }
@@ -30,8 +30,8 @@ type Restored struct {
 // later batches from any drive. apply first receives the checkpoint as several batches with its sequence number, meant
 // for an empty engine. A batch and its slices are valid only during the call.
 //
-// Only verified data is applied (D8). If a group is damaged on every drive, Restore applies the longest valid prefix
-// and reports the loss in Problems. A nil apply only verifies.
+// Only verified data is applied (verified reads, D8). If a group is damaged on every drive, Restore applies the longest
+// valid prefix and reports the loss in Problems. A nil apply only verifies.
 //
 // It returns fsapi.NotExist if no drive has a checkpoint, fsapi.Corrupt if none verifies, fsapi.IO if drives are
 // unreadable, or the error of apply.
@@ -46,19 +46,19 @@ func RestoreAt(ctx context.Context, drives []drive.Drive, storeKey []byte, at ti
 }
 
 func restoreTo(ctx context.Context, drives []drive.Drive, storeKey []byte, until clock.Stamp, apply func(kv.Batch) error) (Restored, error) {
-	r := restorer{key: storeKey, until: until, apply: apply, c: readCatalog(ctx, drives)}
+	r := restorer{key: storeKey, until: until, apply: apply, catalog: readCatalog(ctx, drives)}
 	if apply == nil {
 		r.apply = func(kv.Batch) error { return nil }
 	}
-	for _, err := range r.c.errs {
+	for _, err := range r.catalog.errs {
 		r.addProblem("%v", err)
 	}
-	d, o, err := r.chooseCheckpoint(ctx)
+	d, id, err := r.chooseCheckpoint(ctx)
 	if err != nil {
 		return r.Restored, err
 	}
-	r.Epoch, r.Checkpoint, r.Seq = o.epoch, o.last, o.last
-	if err := r.applyCheckpoint(ctx, d, o); err != nil {
+	r.Epoch, r.CheckpointSeq, r.Seq = id.epoch, id.last, id.last
+	if err := r.applyCheckpoint(ctx, d, id); err != nil {
 		return r.Restored, err
 	}
 	err = r.applyGroups(ctx)
@@ -71,7 +71,7 @@ type restorer struct {
 	key          []byte
 	until        clock.Stamp // nothing later is applied
 	apply        func(kv.Batch) error
-	c            *catalog
+	catalog      *catalog
 	reachedUntil bool // there was a batch after until
 }
 
@@ -81,22 +81,22 @@ func (r *restorer) addProblem(format string, args ...any) {
 
 // chooseCheckpoint finds the newest checkpoint that verifies, and a drive where it does.
 func (r *restorer) chooseCheckpoint(ctx context.Context) (drive.Drive, blobID, error) {
-	all, tooNew := r.c.checkpoints(), 0
-	for _, o := range slices.Backward(all) {
-		for _, d := range r.c.locations[o] {
-			after, err := r.isTooNew(ctx, d, o)
+	all, tooNew := r.catalog.checkpoints(), 0
+	for _, id := range slices.Backward(all) {
+		for _, d := range r.catalog.locations[id] {
+			after, err := r.isTooNew(ctx, d, id)
 			if err == nil && after {
 				tooNew++
 				break
 			}
 			if err == nil {
-				err = verifyBlob(ctx, d, o, r.key)
+				err = verifyBlob(ctx, d, id, r.key)
 			}
 			if err == nil {
-				return d, o, nil
+				return d, id, nil
 			}
 			if ctx.Err() != nil {
-				return nil, o, err
+				return nil, id, err
 			}
 			r.addProblem("checkpoint cannot be used: %v", err)
 		}
@@ -106,23 +106,23 @@ func (r *restorer) chooseCheckpoint(ctx context.Context) (drive.Drive, blobID, e
 		return nil, blobID{}, fsapi.Errorf(fsapi.NotExist, "no drive keeps the metadata as of %v: the %d checkpoints that there are come later", r.until.Time().Format(time.RFC3339), tooNew)
 	case len(all) > 0:
 		return nil, blobID{}, fsapi.Errorf(fsapi.Corrupt, "none of the %d metadata checkpoints verifies: is this the right keyring? Otherwise rebuild from the segments alone", len(all))
-	case len(r.c.errs) > 0:
-		return nil, blobID{}, fsapi.Wrap(fsapi.IO, errors.Join(r.c.errs...), "no metadata checkpoint was found, but not every drive could be read")
+	case len(r.catalog.errs) > 0:
+		return nil, blobID{}, fsapi.Wrap(fsapi.IO, errors.Join(r.catalog.errs...), "no metadata checkpoint was found, but not every drive could be read")
 	}
 	return nil, blobID{}, fsapi.Errorf(fsapi.NotExist, "no drive has a metadata checkpoint: rebuild from the segments alone")
 }
 
 // isTooNew reports whether a checkpoint is later than r.until.
-func (r *restorer) isTooNew(ctx context.Context, d drive.Drive, o blobID) (bool, error) {
+func (r *restorer) isTooNew(ctx context.Context, d drive.Drive, id blobID) (bool, error) {
 	if r.until == math.MaxUint64 {
 		return false, nil
 	}
-	b, err := openBlob(ctx, d, o, r.key)
+	b, err := openBlob(ctx, d, id, r.key)
 	return err == nil && b.stamp > r.until, err
 }
 
-func (r *restorer) applyCheckpoint(ctx context.Context, d drive.Drive, o blobID) error {
-	b, err := openBlob(ctx, d, o, r.key)
+func (r *restorer) applyCheckpoint(ctx context.Context, d drive.Drive, id blobID) error {
+	b, err := openBlob(ctx, d, id, r.key)
 	if err != nil {
 		return err
 	}
@@ -130,9 +130,9 @@ func (r *restorer) applyCheckpoint(ctx context.Context, d drive.Drive, o blobID)
 	return b.forEachBatch(ctx, r.apply)
 }
 
-// applyGroups applies groups while there is one that holds the next batch.
+// applyGroups applies groups (blobs of consecutive batches) while there is one that holds the next batch.
 func (r *restorer) applyGroups(ctx context.Context) error {
-	groups := r.c.groupsOf(r.Epoch)
+	groups := r.catalog.groupsOf(r.Epoch)
 	slices.SortFunc(groups, func(a, b blobID) int { return cmp.Compare(b.last, a.last) }) // the furthest first
 	for {
 		more, err := r.applyNextGroup(ctx, groups)
@@ -152,12 +152,12 @@ func (r *restorer) applyGroups(ctx context.Context) error {
 // applyNextGroup applies a group that contains the next batch and reports whether it found one. Only apply and ctx
 // cause errors.
 func (r *restorer) applyNextGroup(ctx context.Context, groups []blobID) (bool, error) {
-	for _, o := range groups {
-		if o.first > r.Seq+1 || o.last <= r.Seq {
+	for _, id := range groups {
+		if id.first > r.Seq+1 || id.last <= r.Seq {
 			continue
 		}
-		for _, d := range r.c.locations[o] {
-			batches, err := r.loadGroup(ctx, d, o)
+		for _, d := range r.catalog.locations[id] {
+			batches, err := r.loadGroup(ctx, d, id)
 			if ctx.Err() != nil {
 				return false, err
 			}
@@ -167,14 +167,14 @@ func (r *restorer) applyNextGroup(ctx context.Context, groups []blobID) (bool, e
 			}
 			return true, r.applyBatches(batches)
 		}
-		r.c.locations[o] = nil // do not try again
+		r.catalog.locations[id] = nil // do not try again
 	}
 	return false, nil
 }
 
 // loadGroup reads a whole group first, so that no batch of a corrupt group is applied.
-func (r *restorer) loadGroup(ctx context.Context, d drive.Drive, o blobID) ([]kv.Batch, error) {
-	b, err := openBlob(ctx, d, o, r.key)
+func (r *restorer) loadGroup(ctx context.Context, d drive.Drive, id blobID) ([]kv.Batch, error) {
+	b, err := openBlob(ctx, d, id, r.key)
 	if err != nil {
 		return nil, err
 	}
@@ -258,9 +258,9 @@ func readSmall(ctx context.Context, d drive.Drive, name string) ([]byte, error) 
 	return b, nil
 }
 
-// Newest returns the stamp of the last batch that Restore would apply, or 0 without a checkpoint. It reads one header,
+// NewestStamp returns the stamp of the last batch that Restore would apply, or 0 without a checkpoint. It reads one header,
 // so it does not detect damaged blobs. It fails if a drive cannot be listed.
-func Newest(ctx context.Context, drives []drive.Drive, storeKey []byte) (clock.Stamp, error) {
+func NewestStamp(ctx context.Context, drives []drive.Drive, storeKey []byte) (clock.Stamp, error) {
 	c := readCatalog(ctx, drives)
 	if len(c.errs) > 0 {
 		return 0, errors.Join(c.errs...)

@@ -12,22 +12,25 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
+// This file decides whether a Shipper continues the log on the drives (a checkpoint, and groups of later batches) or
+// starts a new epoch. An epoch is one unbroken history: a batch number in it never stands for two different batches.
+
 // catalog lists the metadata blobs on a set of drives.
 type catalog struct {
-	locations map[blobID][]drive.Drive
-	sizes     map[blobID]int64
-	epoch     uint64 // the highest
-	errs      []error
+	locations    map[blobID][]drive.Drive
+	sizes        map[blobID]int64
+	highestEpoch uint64
+	errs         []error
 }
 
 // readCatalog lists drives. Those that cannot be listed are in errs.
 func readCatalog(ctx context.Context, drives []drive.Drive) *catalog {
 	c := &catalog{locations: map[blobID][]drive.Drive{}, sizes: map[blobID]int64{}}
 	for _, d := range drives {
-		err := listBlobs(ctx, d, func(o blobID, size int64) {
-			c.locations[o] = append(c.locations[o], d)
-			c.sizes[o] = size
-			c.epoch = max(c.epoch, o.epoch)
+		err := listBlobs(ctx, d, func(id blobID, size int64) {
+			c.locations[id] = append(c.locations[id], d)
+			c.sizes[id] = size
+			c.highestEpoch = max(c.highestEpoch, id.epoch)
 		})
 		if err != nil {
 			c.errs = append(c.errs, fsapi.Wrap(fsapi.KindOf(err), err, "list drive "+d.Info().Name))
@@ -38,9 +41,9 @@ func readCatalog(ctx context.Context, drives []drive.Drive) *catalog {
 
 func (c *catalog) groupsOf(epoch uint64) []blobID {
 	var list []blobID
-	for o := range c.locations {
-		if o.kind == kindGroup && o.epoch == epoch {
-			list = append(list, o)
+	for id := range c.locations {
+		if id.kind == kindGroup && id.epoch == epoch {
+			list = append(list, id)
 		}
 	}
 	return list
@@ -49,21 +52,21 @@ func (c *catalog) groupsOf(epoch uint64) []blobID {
 // checkpoints returns the checkpoints of all epochs, oldest first.
 func (c *catalog) checkpoints() []blobID {
 	all := slices.SortedFunc(maps.Keys(c.locations), compareByEnd)
-	return slices.DeleteFunc(all, func(o blobID) bool { return o.kind != kindCheckpoint })
+	return slices.DeleteFunc(all, func(id blobID) bool { return id.kind != kindCheckpoint })
 }
 
 // newestCheckpoint returns nil if the highest epoch has no checkpoint.
 func (c *catalog) newestCheckpoint() *blobID {
-	if all := c.checkpoints(); len(all) > 0 && all[len(all)-1].epoch == c.epoch {
+	if all := c.checkpoints(); len(all) > 0 && all[len(all)-1].epoch == c.highestEpoch {
 		return &all[len(all)-1]
 	}
 	return nil
 }
 
-// NewEpoch makes the next operation start an epoch above all those on the drives. Call it after a clone of the store
+// RequestNewEpoch makes the next operation start an epoch above all those on the drives. Call it after a clone of the store
 // used a drive, since the clone may have written different batches under the same epoch and numbers. If an unreachable
-// drive has a still higher epoch, that is deleted when the drive catches up. NewEpoch does no I/O.
-func (s *Shipper) NewEpoch(why string) {
+// drive has a still higher epoch, that is deleted when the drive catches up. RequestNewEpoch does no I/O.
+func (s *Shipper) RequestNewEpoch(why string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.newEpochReason = why
@@ -88,8 +91,8 @@ func (s *Shipper) clearEpochRequest(why string) {
 // own history, and otherwise starts a new epoch. REQUIRES logMu.
 func (s *Shipper) resume(ctx context.Context) error {
 	why, abandoned := s.requestedEpochReason(), uint64(0)
-	if s.o.Abandoned != nil {
-		abandoned = s.o.Abandoned()
+	if s.o.AbandonedEpoch != nil {
+		abandoned = s.o.AbandonedEpoch()
 	}
 	if s.resumed && why == "" && s.epoch > abandoned {
 		return nil
@@ -103,7 +106,7 @@ func (s *Shipper) resume(ctx context.Context) error {
 	if len(c.errs) == len(drives) {
 		return errors.Join(c.errs...)
 	}
-	if requested == "" && abandoned != 0 && (s.resumed || c.epoch <= abandoned) {
+	if requested == "" && abandoned != 0 && (s.resumed || c.highestEpoch <= abandoned) {
 		why = "a drive has another history with a higher epoch"
 	}
 	if why == "" {
@@ -115,10 +118,10 @@ func (s *Shipper) resume(ctx context.Context) error {
 			}
 		}
 		why = s.continueEpoch(ctx, c, last)
-		c.epoch = max(c.epoch, last)
+		c.highestEpoch = max(c.highestEpoch, last)
 	}
 	if why != "" {
-		if err := s.beginEpoch(ctx, max(s.epoch, c.epoch, abandoned), why); err != nil {
+		if err := s.beginEpoch(ctx, max(s.epoch, c.highestEpoch, abandoned), why); err != nil {
 			return err
 		}
 	}
@@ -138,7 +141,7 @@ func (s *Shipper) continueEpoch(ctx context.Context, c *catalog, last uint64) (w
 	switch {
 	case s.o.Epochs != nil && last == 0:
 		return "an unreachable drive may have a newer one"
-	case s.o.Epochs != nil && last != c.epoch:
+	case s.o.Epochs != nil && last != c.highestEpoch:
 		return "the newest one is on unreachable drives"
 	case s.o.Epochs == nil && len(c.errs) > 0:
 		// An unlisted drive may have a later epoch.
@@ -148,7 +151,7 @@ func (s *Shipper) continueEpoch(ctx context.Context, c *catalog, last uint64) (w
 	if base == nil {
 		return "the drives have none"
 	}
-	chain, end := chainFrom(base.last, c.groupsOf(c.epoch))
+	chain, end := chainFrom(base.last, c.groupsOf(c.highestEpoch))
 	newest := *base
 	if len(chain) > 0 {
 		newest = chain[len(chain)-1]
@@ -163,20 +166,20 @@ func (s *Shipper) continueEpoch(ctx context.Context, c *catalog, last uint64) (w
 	if s.baseStamp, err = s.stampOf(ctx, *base, c.locations[*base]); err != nil {
 		return err.Error()
 	}
-	s.epoch, s.base, s.baseBytes = c.epoch, base, c.sizes[*base]
-	s.last = end
-	for _, o := range chain {
-		s.groups = append(s.groups, storedGroup{blobID: o, size: c.sizes[o]})
-		s.groupBytes += c.sizes[o]
+	s.epoch, s.base, s.baseBytes = c.highestEpoch, base, c.sizes[*base]
+	s.lastBuffered = end
+	for _, id := range chain {
+		s.groups = append(s.groups, storedGroup{blobID: id, size: c.sizes[id]})
+		s.groupBytes += c.sizes[id]
 	}
 	return ""
 }
 
 // stampOf returns the authenticated stamp of the last batch in a blob.
-func (s *Shipper) stampOf(ctx context.Context, o blobID, drives []drive.Drive) (clock.Stamp, error) {
+func (s *Shipper) stampOf(ctx context.Context, id blobID, drives []drive.Drive) (clock.Stamp, error) {
 	var errs []error
 	for _, d := range drives {
-		r, err := openBlob(ctx, d, o, s.o.Key)
+		r, err := openBlob(ctx, d, id, s.o.StoreKey)
 		if err == nil {
 			_, err = r.nextBlock(ctx) // authenticates the header
 		}

@@ -9,27 +9,27 @@ import (
 	"github.com/strakefs/strake/internal/core/clock"
 )
 
-// historyBlob describes a superseded checkpoint or group that a drive still stores.
+// historyBlob describes a superseded checkpoint or group (a blob of consecutive batches) that a drive still stores.
 type historyBlob struct {
-	stamp clock.Stamp // of its last batch; 0 before the first
-	size  int64
-	bad   bool // its header is damaged
+	stamp   clock.Stamp // of its last batch; 0 before the first
+	size    int64
+	damaged bool // its header is damaged
 }
 
 // retention decides which history a drive keeps, so that the metadata can be restored to any point since from.
 type retention struct {
-	from  clock.Stamp // math.MaxUint64 keeps no history
-	bytes int64       // size limit; 0: none
-	base  *blobID     // the newest checkpoint
-	stamp clock.Stamp // of base
-	floor *blobID     // nothing before it is kept; may be nil
+	from      clock.Stamp // math.MaxUint64 keeps no history
+	maxBytes  int64       // size limit; 0: none
+	base      *blobID     // the newest checkpoint
+	baseStamp clock.Stamp // of base
+	floor     *blobID     // nothing before it is kept; may be nil
 }
 
 // retentionFor returns a drive's current retention. REQUIRES logMu.
 func (s *Shipper) retentionFor(p *driveState) retention {
-	r := retention{from: math.MaxUint64, bytes: s.budget.historyLimit(p), base: s.base, stamp: s.baseStamp, floor: s.floor}
-	if s.o.Keep > 0 {
-		r.from = stampAt(time.Now().Add(-s.o.Keep))
+	r := retention{from: math.MaxUint64, maxBytes: s.budget.historyLimit(p), base: s.base, baseStamp: s.baseStamp, floor: s.historyFloor}
+	if s.o.HistoryAge > 0 {
+		r.from = stampAt(time.Now().Add(-s.o.HistoryAge))
 	}
 	return r
 }
@@ -55,7 +55,7 @@ func (r *retention) expiredBlobs(history map[blobID]historyBlob) []blobID {
 	checkpoints := []blobID{*r.base}
 	total := int64(0)
 	for o, h := range history {
-		if o.kind == kindCheckpoint && !h.bad && o.epoch <= r.base.epoch {
+		if o.kind == kindCheckpoint && !h.damaged && o.epoch <= r.base.epoch {
 			checkpoints = append(checkpoints, o)
 		}
 		total += h.size
@@ -63,7 +63,7 @@ func (r *retention) expiredBlobs(history map[blobID]historyBlob) []blobID {
 	slices.SortFunc(checkpoints, compareByEnd)
 	first := 0
 	for i, c := range checkpoints {
-		old := c == *r.base && r.stamp <= r.from || history[c].stamp <= r.from && c != *r.base
+		old := c == *r.base && r.baseStamp <= r.from || history[c].stamp <= r.from && c != *r.base
 		if old || r.floor != nil && supersededBy(c, *r.floor) || r.floor != nil && c == *r.floor {
 			first = i
 		}
@@ -74,7 +74,7 @@ func (r *retention) expiredBlobs(history map[blobID]historyBlob) []blobID {
 		for _, o := range expired {
 			left -= history[o].size
 		}
-		if r.bytes == 0 || left <= r.bytes || first == len(checkpoints)-1 {
+		if r.maxBytes == 0 || left <= r.maxBytes || first == len(checkpoints)-1 {
 			return expired
 		}
 		first++
@@ -86,7 +86,7 @@ func (r *retention) expiredBlobs(history map[blobID]historyBlob) []blobID {
 func (r *retention) obsoleteAt(history map[blobID]historyBlob, c blobID) (expired []blobID) {
 	for o, h := range history {
 		merged := o.epoch == r.base.epoch && o.last > r.base.last
-		if merged || h.bad || o.epoch > r.base.epoch || supersededBy(o, c) {
+		if merged || h.damaged || o.epoch > r.base.epoch || supersededBy(o, c) {
 			expired = append(expired, o)
 		}
 	}

@@ -18,7 +18,7 @@ import (
 func TestPastGoes(t *testing.T) {
 	for _, keep := range []time.Duration{time.Hour, 0} {
 		w := newWorld(t, 1)
-		s := w.shipper(Options{GroupBytes: 2 << 10, CheckpointBytes: 6 << 10, Keep: keep})
+		s := w.shipper(Options{GroupBytes: 2 << 10, CheckpointBytes: 6 << 10, HistoryAge: keep})
 		must(t, s.Flush(t.Context()))
 		for range 12 {
 			w.commits(20)
@@ -41,7 +41,7 @@ func TestPastGoes(t *testing.T) {
 func TestRestoreAtEachBatch(t *testing.T) {
 	w := newWorld(t, 1)
 	f := w.fork(5)
-	s := f.shipper(Options{GroupBytes: 2 << 10, CheckpointBytes: 6 << 10, Keep: time.Hour})
+	s := f.shipper(Options{GroupBytes: 2 << 10, CheckpointBytes: 6 << 10, HistoryAge: time.Hour})
 	must(t, s.Flush(t.Context()))
 	stamps := []clock.Stamp{0}
 	for range 60 {

@@ -12,6 +12,9 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
+// This file is the Shipper's main loop. It copies committed metadata batches to the drives in blobs called groups,
+// which continue the newest checkpoint. After a gap in the batches it writes a new checkpoint.
+
 // Run tails the engine until ctx ends or the engine closes. It ships the pending batches when they reach GroupBytes or
 // the oldest reaches GroupAge. Failures are logged, shown in Status and retried; Run always returns nil.
 func (s *Shipper) Run(ctx context.Context) error {
@@ -100,7 +103,7 @@ func (s *Shipper) prepareTail(ctx context.Context) (kv.Seq, error) {
 	}
 	s.refreshDrives()
 	s.catchUp(ctx)
-	return s.last + 1, nil
+	return s.lastBuffered + 1, nil
 }
 
 // resetAfterGap resets the log after the engine discarded unshipped batches.
@@ -120,7 +123,7 @@ func (s *Shipper) bufferAvailable(ctx context.Context, tail kv.Tail, b kv.Batch)
 		return false, err
 	}
 	defer unlock(s.logMu)
-	if b.Seq > s.last+1 {
+	if b.Seq > s.lastBuffered+1 {
 		s.resetLog("batches are missing in the engine's tail")
 	}
 	for newest := s.o.Engine.LastSeq(); ; {
@@ -196,8 +199,8 @@ func (s *Shipper) nextWakeup() (at time.Time) {
 // none. REQUIRES logMu.
 func (s *Shipper) retryAt() (at time.Time, ok bool) {
 	for _, p := range s.drives {
-		if p.behind && p.isIdle() && (!ok || p.retry.Before(at)) {
-			at, ok = p.retry, true
+		if p.behind && p.isIdle() && (!ok || p.retryAt.Before(at)) {
+			at, ok = p.retryAt, true
 		}
 	}
 	return at, ok

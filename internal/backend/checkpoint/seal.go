@@ -17,9 +17,9 @@ import (
 	"github.com/strakefs/strake/internal/core/sealed"
 )
 
-// maxPlain bounds a block's plaintext in bytes: a group and the largest batch
+// maxPlaintextBytes bounds a block's plaintext in bytes: a group and the largest batch
 // fit.
-const maxPlain = 512 << 20
+const maxPlaintextBytes = 512 << 20
 
 // aeadOf derives a blob's cipher.
 func aeadOf(storeKey []byte, h *header) cipher.AEAD {
@@ -29,10 +29,10 @@ func aeadOf(storeKey []byte, h *header) cipher.AEAD {
 // sealer compresses and encrypts a blob block by block. Each block authenticates the header, its index and whether it
 // is the last, so that reordering and truncation are detected.
 type sealer struct {
-	aead   cipher.AEAD
-	header []byte
-	index  uint64
-	packed []byte // scratch
+	aead       cipher.AEAD
+	header     []byte
+	index      uint64
+	compressed []byte // scratch
 }
 
 func newSealer(storeKey []byte, h *header) *sealer {
@@ -44,14 +44,14 @@ func (s *sealer) appendBlock(dst, plain []byte, final bool) []byte {
 	if s.index == 0 {
 		dst = append(dst, s.header...)
 	}
-	s.packed = s2.Encode(s.packed[:cap(s.packed)], plain)
-	dst = binary.LittleEndian.AppendUint32(dst, uint32(len(s.packed)+s.aead.Overhead()))
-	dst = s.aead.Seal(dst, sealed.Nonce(s.index, final), s.packed, s.header)
+	s.compressed = s2.Encode(s.compressed[:cap(s.compressed)], plain)
+	dst = binary.LittleEndian.AppendUint32(dst, uint32(len(s.compressed)+s.aead.Overhead()))
+	dst = s.aead.Seal(dst, sealed.Nonce(s.index, final), s.compressed, s.header)
 	s.index++
 	return dst
 }
 
-// blobReader reads a blob of a drive, block by block, verifying all of it (D8).
+// blobReader reads a blob of a drive, block by block, verifying all of it (verified reads, D8).
 type blobReader struct {
 	header
 	d       drive.Drive
@@ -118,7 +118,7 @@ func (r *blobReader) nextBlock(ctx context.Context) ([]byte, error) {
 	}
 	n := int64(binary.LittleEndian.Uint32(r.ahead))
 	end := r.off + blockHeader + n
-	if end > r.size || n > maxPlain+maxPlain/4 {
+	if end > r.size || n > maxPlaintextBytes+maxPlaintextBytes/4 {
 		return nil, r.corruptf("block %d is cut short", r.index)
 	}
 	if err := r.readAhead(ctx, blockHeader+n); err != nil {
@@ -130,7 +130,7 @@ func (r *blobReader) nextBlock(ctx context.Context) ([]byte, error) {
 	if err != nil {
 		return nil, r.corruptf("block %d does not verify", r.index)
 	}
-	if size, err := s2.DecodedLen(packed); err != nil || size > maxPlain {
+	if size, err := s2.DecodedLen(packed); err != nil || size > maxPlaintextBytes {
 		return nil, r.corruptf("block %d does not decompress", r.index)
 	}
 	if r.noReuse {

@@ -16,6 +16,9 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
+// The log on each drive is a checkpoint of all keys (the base) and groups: blobs of the batches committed since. An
+// epoch is one unbroken history of batches. See the package comment.
+
 // Defaults of Options.
 const (
 	DefaultGroupBytes       = 4 << 20
@@ -30,13 +33,13 @@ const (
 	maxBackoff = 5 * time.Minute
 )
 
-// Options configures New. Engine, Drives, Key and IsCounter are required; other zero fields take their defaults.
+// Options configures New. Engine, Drives, StoreKey and IsCounter are required; other zero fields take their defaults.
 type Options struct {
 	Engine kv.Engine
 	// Drives returns the available drives. It is called before each write.
 	Drives func() []drive.Drive
-	// Key is the store key, 32 bytes; copied.
-	Key []byte
+	// StoreKey has 32 bytes. It is copied.
+	StoreKey []byte
 	// IsCounter distinguishes counters from values, which look alike in a snapshot.
 	IsCounter func(key []byte) bool
 	// Keyring returns the current wrapped keyring, which is copied to each drive. May be nil.
@@ -47,34 +50,34 @@ type Options struct {
 	// Epochs records the latest epoch when several machines ship one history in turn, since the newest may be on an
 	// unreachable drive. If nil, the available drives decide.
 	Epochs Epochs
-	// Abandoned is the highest epoch of another history on a drive that Drives leaves out, or 0.
+	// AbandonedEpoch is the highest epoch of another history on a drive that Drives leaves out, or 0.
 	// The Shipper stays above it, so that Restore prefers this history. It must be fast. Nil: none.
-	Abandoned func() uint64
+	AbandonedEpoch func() uint64
 
 	GroupBytes      int64         // bytes of batches written together; DefaultGroupBytes
 	GroupAge        time.Duration // age at which fewer are written; DefaultGroupAge
 	CheckpointBytes int64         // bytes of batches, or the size of the last checkpoint if that is more, after which a new one is made; DefaultCheckpointBytes
 
-	// Keep is how long history is kept for point-in-time restores; 0 keeps none.
-	Keep time.Duration
-	// KeepBytes limits the history on each drive; 0: no limit.
-	KeepBytes int64
+	// HistoryAge is how long history is kept for point-in-time restores; 0 keeps none.
+	HistoryAge time.Duration
+	// MaxHistoryBytes limits the history on each drive; 0: no limit.
+	MaxHistoryBytes int64
 	// Capacity returns a drive's last known capacity without blocking. History and groups are then also limited to a
 	// fraction of each drive, and history shrinks as the drive fills. Unknown directory drives are measured at each
 	// checkpoint. May be nil.
 	Capacity func(fsapi.DriveID) (drive.Capacity, bool)
-	// Unnamed reports whether no storage policy puts file data on a drive. The metadata contains small files, so such a
+	// UnusedByPolicy reports whether no storage policy puts file data on a drive. The metadata contains small files, so such a
 	// drive gets no copy while another drive exists. An existing copy is kept current, without history. If nil, every
 	// drive gets a copy. Unless the answer is certain, an existing copy also keeps its history.
-	Unnamed func(drive.Drive) (unnamed, certain bool)
-	// Transient returns the size of the short-lived metadata, that is, the journal. When it shrinks, the next
+	UnusedByPolicy func(drive.Drive) (unused, certain bool)
+	// JournalBytes returns the size of the short-lived metadata, that is, the journal. When it shrinks, the next
 	// checkpoint is due earlier because it will be smaller. It must be fast. May be nil.
-	Transient func() int64
+	JournalBytes func() int64
 	// StragglerTimeout is how long to wait for the other drives after one has finished a write. Slower drives catch up
 	// in the background. The default is DefaultStragglerTimeout.
 	StragglerTimeout time.Duration
 
-	Log *slog.Logger // discards
+	Log *slog.Logger // nil discards the messages
 }
 
 // Epochs stores the latest epoch of a history for all machines that ship it.
@@ -86,10 +89,10 @@ type Epochs interface {
 }
 
 func (o *Options) setDefaults() error {
-	if o.Engine == nil || o.Drives == nil || o.IsCounter == nil || len(o.Key) != 32 {
-		return fsapi.Errorf(fsapi.Invalid, "checkpoint: Engine, Drives, IsCounter and a Key of 32 bytes must be set")
+	if o.Engine == nil || o.Drives == nil || o.IsCounter == nil || len(o.StoreKey) != 32 {
+		return fsapi.Errorf(fsapi.Invalid, "checkpoint: Engine, Drives, IsCounter and a StoreKey of 32 bytes must be set")
 	}
-	o.Key = bytes.Clone(o.Key) // its owner may wipe it before the last Flush
+	o.StoreKey = bytes.Clone(o.StoreKey) // its owner may wipe it before the last Flush
 	if o.GroupBytes <= 0 {
 		o.GroupBytes = DefaultGroupBytes
 	}
@@ -113,23 +116,23 @@ type Shipper struct {
 	checkpointMu chan struct{} // held while a checkpoint is written
 	logMu        chan struct{} // guards the fields down to checkpointRetry
 
-	resumed    bool
-	epoch      uint64
-	base       *blobID // the newest verified checkpoint of the epoch; nil: one must be made
-	baseBytes  int64
-	baseStamp  clock.Stamp
-	floor      *blobID       // no history before it is kept; may be nil
-	nextExpiry time.Time     // of history
-	groups     []storedGroup // that continue base, or will continue the checkpoint being made
-	groupBytes int64         // total size of groups
-	mergeable  []batchRun    // plaintext of the newest groups, while they are small
-	spare      []byte        // reusable buffer for pending.data
-	packed     []byte        // scratch buffer of sealGroup
-	pending    batchRun      // batches in no group yet
-	last       kv.Seq        // the newest batch in pending or a group
-	gap        kv.Seq        // batches up to it may be missing from the groups
-	drives     driveStates
-	minBase    kv.Seq // set by Renew: an older checkpoint must be replaced
+	resumed      bool
+	epoch        uint64
+	base         *blobID // the newest verified checkpoint of the epoch; nil: one must be made
+	baseBytes    int64
+	baseStamp    clock.Stamp
+	historyFloor *blobID       // no history before it is kept; may be nil
+	nextExpiry   time.Time     // of history
+	groups       []storedGroup // that continue base, or will continue the checkpoint being made
+	groupBytes   int64         // total size of groups
+	mergeable    []batchRun    // plaintext of the newest groups, while they are small
+	spare        []byte        // reusable buffer for pending.data
+	compressed   []byte        // scratch buffer of sealGroup
+	pending      batchRun      // batches in no group yet
+	lastBuffered kv.Seq        // the newest batch in pending or a group
+	gapEnd       kv.Seq        // batches up to it may be missing from the groups
+	drives       driveStates
+	minBase      kv.Seq // set by ReplaceLog: an older checkpoint must be replaced
 
 	selector driveSelector
 	budget   spaceBudget
@@ -144,7 +147,7 @@ type Shipper struct {
 
 	mu             sync.Mutex
 	status         Status // guarded by mu
-	newEpochReason string // set by NewEpoch; guarded by mu
+	newEpochReason string // set by RequestNewEpoch; guarded by mu
 }
 
 // storedGroup is a group on the drives.
@@ -174,11 +177,11 @@ type driveState struct {
 	err       error  // of the last attempt
 	lagLogged bool
 	backoff   time.Duration
-	retry     time.Time // no attempt before
+	retryAt   time.Time // no attempt before
 
-	unnamed  bool           // see Options.Unnamed
-	full     bool           // it ran out of space since its last checkpoint
-	measured drive.Capacity // by its last catchUpJob; zero: not known
+	unusedByPolicy bool           // see Options.UnusedByPolicy
+	full           bool           // it ran out of space since its last checkpoint
+	measured       drive.Capacity // by its last catchUpJob; zero: not known
 
 	running chan struct{} // closed when the call in flight returns; never nil while job is set
 	job     *catchUpJob   // until its result is collected
@@ -187,15 +190,15 @@ type driveState struct {
 
 // Status reports how current the metadata copies are.
 type Status struct {
-	Epoch      uint64
-	Seq        kv.Seq // every drive has all batches up to here
-	HasBase    bool   // the log starts at a verified checkpoint
-	Checkpoint kv.Seq // the batch of that checkpoint
-	Size       int64  // bytes of that checkpoint
-	Since      int64  // bytes of groups after it
-	Making     bool   // a checkpoint is being written
-	Err        error  // the last error of shipping; nil if healthy
-	Drives     []DriveStatus
+	Epoch                uint64
+	Seq                  kv.Seq // every drive has all batches up to here
+	HasBase              bool   // the log starts at a verified checkpoint
+	CheckpointSeq        kv.Seq // the batch of that checkpoint
+	CheckpointBytes      int64  // bytes of that checkpoint
+	BytesSinceCheckpoint int64  // bytes of groups after it
+	WritingCheckpoint    bool   // a checkpoint is being written
+	Err                  error  // the last error of shipping; nil if healthy
+	Drives               []DriveStatus
 }
 
 // DriveStatus reports how current one drive's copy is.
@@ -216,7 +219,7 @@ func New(o Options) (*Shipper, error) {
 	}
 	s := &Shipper{
 		o: o, checkpointMu: make(chan struct{}, 1), logMu: make(chan struct{}, 1),
-		drives: driveStates{}, selector: driveSelector{drives: o.Drives, unnamed: o.Unnamed, probes: map[fsapi.DriveID]probeResult{}},
+		drives: driveStates{}, selector: driveSelector{drives: o.Drives, unusedByPolicy: o.UnusedByPolicy, probes: map[fsapi.DriveID]probeResult{}},
 	}
 	s.budget = spaceBudget{o: &s.o, drives: s.drives}
 	s.ctx, s.stop = context.WithCancel(context.Background())
@@ -245,7 +248,7 @@ func (s *Shipper) Flush(ctx context.Context) error {
 		return err
 	}
 	err := s.flushLocked(ctx)
-	lowOnSpace := s.base != nil && s.last > s.base.last && s.budget.dueForSpace()
+	lowOnSpace := s.base != nil && s.lastBuffered > s.base.last && s.budget.dueForSpace()
 	unlock(s.logMu)
 	if lowOnSpace && s.catchUpAll(ctx) == nil && s.checkpointIfDue(ctx) == nil { // a checkpoint may fit where the groups do not
 		if err = lock(ctx, s.logMu); err == nil {
@@ -320,9 +323,9 @@ func (s *Shipper) Backup(ctx context.Context) error {
 	return s.laggingError()
 }
 
-// Renew is like Flush, but also replaces the log and its history with a fresh checkpoint, so that deleted metadata no
+// ReplaceLog is like Flush, but also replaces the log and its history with a fresh checkpoint, so that deleted metadata no
 // longer remains on the drives. Unavailable drives keep their copies.
-func (s *Shipper) Renew(ctx context.Context) error {
+func (s *Shipper) ReplaceLog(ctx context.Context) error {
 	if err := s.Flush(ctx); err != nil {
 		return err
 	}
@@ -339,7 +342,7 @@ func (s *Shipper) Renew(ctx context.Context) error {
 		if err := s.catchUpAll(ctx); err != nil {
 			return err
 		}
-		if st := s.Status(); st.HasBase && st.Checkpoint >= want {
+		if st := s.Status(); st.HasBase && st.CheckpointSeq >= want {
 			return s.laggingError()
 		}
 	}
@@ -357,7 +360,7 @@ func (s *Shipper) flushLocked(ctx context.Context) error {
 	}
 	s.collectCatchUps()
 	for _, p := range s.drives {
-		p.retry = time.Time{}
+		p.retryAt = time.Time{}
 		if p.job != nil {
 			p.job.retryAtOnce = true
 		}
@@ -375,15 +378,15 @@ func (s *Shipper) flushLocked(ctx context.Context) error {
 
 // readTailTo buffers the batches up to target, shipping each full group. REQUIRES logMu.
 func (s *Shipper) readTailTo(ctx context.Context, target kv.Seq) error {
-	if s.last >= target {
+	if s.lastBuffered >= target {
 		return nil
 	}
-	tail, err := s.o.Engine.Tail(s.last + 1)
+	tail, err := s.o.Engine.Tail(s.lastBuffered + 1)
 	if err != nil {
 		return err
 	}
 	defer tail.Close()
-	for s.last < target {
+	for s.lastBuffered < target {
 		b, err := tail.Next(ctx)
 		if err != nil {
 			return err
@@ -400,7 +403,7 @@ func (s *Shipper) readTailTo(ctx context.Context, target kv.Seq) error {
 
 // bufferBatch appends b to the pending batches, ignoring duplicates. REQUIRES logMu.
 func (s *Shipper) bufferBatch(b kv.Batch) {
-	if b.Seq <= s.last {
+	if b.Seq <= s.lastBuffered {
 		return
 	}
 	if len(s.pending.data) == 0 {
@@ -413,7 +416,7 @@ func (s *Shipper) bufferBatch(b kv.Batch) {
 	}
 	s.pending.data = kv.AppendBatch(s.pending.data, b)
 	s.pending.last, s.pending.stamp = b.Seq, b.Stamp
-	s.last = b.Seq
+	s.lastBuffered = b.Seq
 }
 
 // resetLog abandons the current log after batches were missed. Later batches are usable only with a new checkpoint.
@@ -422,8 +425,8 @@ func (s *Shipper) resetLog(why string) {
 	s.o.Log.Info("metadata checkpoint needed", "why", why, "epoch", s.epoch)
 	s.base, s.groups, s.mergeable, s.groupBytes = nil, nil, nil, 0
 	s.pending = batchRun{}
-	s.last = s.o.Engine.LastSeq()
-	s.gap = s.last
+	s.lastBuffered = s.o.Engine.LastSeq()
+	s.gapEnd = s.lastBuffered
 }
 
 // beginEpoch starts an epoch that is greater than above and at least the engine's newest stamp. So it also exceeds this
@@ -450,9 +453,9 @@ func (s *Shipper) beginEpoch(ctx context.Context, above uint64, why string) erro
 
 // publishStatus updates the result of Status. REQUIRES logMu.
 func (s *Shipper) publishStatus(err error) {
-	st := Status{Epoch: s.epoch, Size: s.baseBytes, Since: s.groupBytes, Err: err}
+	st := Status{Epoch: s.epoch, CheckpointBytes: s.baseBytes, BytesSinceCheckpoint: s.groupBytes, Err: err}
 	if s.base != nil {
-		st.HasBase, st.Checkpoint, st.Seq = true, s.base.last, s.lastShipped()
+		st.HasBase, st.CheckpointSeq, st.Seq = true, s.base.last, s.lastShipped()
 	}
 	for _, p := range s.sortedDrives() {
 		in := p.d.Info()
@@ -464,7 +467,7 @@ func (s *Shipper) publishStatus(err error) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	st.Making = s.status.Making
+	st.WritingCheckpoint = s.status.WritingCheckpoint
 	s.status = st
 }
 

@@ -10,6 +10,9 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
+// This file keeps the metadata backup from filling a drive. It limits the groups (blobs of the batches after the newest
+// checkpoint) and the history (superseded checkpoints and groups).
+
 // Fractions of a drive that the metadata may use, as divisors.
 const (
 	historyOfTotal = 16 // history, of the drive's size
@@ -24,9 +27,9 @@ const spaceEvery = time.Minute
 
 // spaceBudget limits the metadata copies by the capacity of their drives. Guarded by Shipper.logMu.
 type spaceBudget struct {
-	o         *Options
-	drives    driveStates
-	transient int64 // Options.Transient when the newest checkpoint was made; 0: not known
+	o            *Options
+	drives       driveStates
+	journalBytes int64 // Options.JournalBytes when the newest checkpoint was made; 0: not known
 
 	fullBackoff time.Duration
 	fullRetry   time.Time // earliest next checkpoint on behalf of a full drive
@@ -45,11 +48,11 @@ func (b *spaceBudget) capacity(p *driveState) (drive.Capacity, bool) {
 
 // historyLimit returns the bytes of history that a drive may keep; 0 means no limit.
 func (b *spaceBudget) historyLimit(p *driveState) int64 {
-	if p.unnamed {
+	if p.unusedByPolicy {
 		return 1
 	}
 	c, _ := b.capacity(p)
-	return capHistory(b.o.KeepBytes, c)
+	return capHistory(b.o.MaxHistoryBytes, c)
 }
 
 // capHistory lowers a history limit (0: none) to fit a drive's capacity.
@@ -74,7 +77,7 @@ func (p *driveState) historyBytes() (sum int64) {
 
 // overHistoryLimit reports whether the drive must and can delete history. REQUIRES logMu.
 func (p *driveState) overHistoryLimit(keep retention) bool {
-	return keep.base != nil && keep.bytes > 0 && p.historyBytes() > keep.bytes && len(keep.expiredBlobs(p.history)) > 0
+	return keep.base != nil && keep.maxBytes > 0 && p.historyBytes() > keep.maxBytes && len(keep.expiredBlobs(p.history)) > 0
 }
 
 // groupLimit returns the bytes of groups after which a checkpoint is due, unless the last one is larger. The smallest
@@ -93,8 +96,8 @@ func (b *spaceBudget) groupLimit() int64 {
 // that has since been packed.
 func (b *spaceBudget) checkpointPaysOff(baseBytes, groupBytes int64) bool {
 	limit, gone := b.groupLimit(), int64(0)
-	if b.transient > 0 && groupBytes+b.transient >= limit {
-		gone = max(b.transient-b.o.Transient(), 0)
+	if b.journalBytes > 0 && groupBytes+b.journalBytes >= limit {
+		gone = max(b.journalBytes-b.o.JournalBytes(), 0)
 	}
 	return groupBytes+gone >= max(limit, baseBytes-gone)
 }
@@ -155,12 +158,12 @@ func (j *catchUpJob) dropHistory(ctx context.Context, have map[blobID]int64) err
 // dropOutdatedLog deletes a full drive's outdated log if that makes the current one fit, and reports whether it did.
 // The caller has just verified the current checkpoint on another drive.
 func (j *catchUpJob) dropOutdatedLog(ctx context.Context, have map[blobID]int64) bool {
-	old := j.blobsOutsideLog(have, func(o blobID) bool { return supersededBy(o, *j.keep.base) })
+	old := j.blobsOutsideLog(have, func(o blobID) bool { return supersededBy(o, *j.retention.base) })
 	c, err := j.d.Capacity(ctx)
 	for _, o := range old {
 		c.Avail += have[o]
 	}
-	return err == nil && len(old) > 0 && c.Avail > j.size && deleteBlobs(ctx, j.d, have, old) == nil
+	return err == nil && len(old) > 0 && c.Avail > j.wantBytes && deleteBlobs(ctx, j.d, have, old) == nil
 }
 
 func (j *catchUpJob) blobsOutsideLog(have map[blobID]int64, match func(blobID) bool) (list []blobID) {

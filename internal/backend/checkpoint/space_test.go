@@ -58,7 +58,7 @@ func onSized(t *testing.T, drives int, known bool, o Options, test func(w *world
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, drives).fork(1) // whose stamps are not too old to be kept
 		d := &sized{fakeDrive: w.drives[0], total: 1 << 20}
-		o.Keep = time.Hour
+		o.HistoryAge = time.Hour
 		o.Capacity = func(id fsapi.DriveID) (drive.Capacity, bool) {
 			c, _ := d.Capacity(t.Context())
 			return c, known && id == d.info.ID
@@ -137,7 +137,7 @@ func TestOutdatedCopyMakesRoomForTheCurrentOne(t *testing.T) {
 func TestUnnamedDrive(t *testing.T) {
 	w := newWorld(t, 2).fork(1)
 	bucket, named, certain := w.drives[1], false, false
-	o := Options{CheckpointBytes: 6 << 10, Keep: time.Hour, Unnamed: func(d drive.Drive) (bool, bool) { return d == drive.Drive(bucket) && !named, certain }}
+	o := Options{CheckpointBytes: 6 << 10, HistoryAge: time.Hour, UnusedByPolicy: func(d drive.Drive) (bool, bool) { return d == drive.Drive(bucket) && !named, certain }}
 	run := func() {
 		s := w.shipper(o)
 		for range 8 {

@@ -10,8 +10,9 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Verify reads the newest checkpoint of one drive and the groups after it, which must reach batch want. If want is 0, the drive may
-// have none. It returns fsapi.Corrupt if a blob is damaged or missing. It may run concurrently with a Shipper.
+// Verify reads the newest checkpoint of one drive and the groups of batches after it, which must reach batch want. If
+// want is 0, the drive may have none. It returns fsapi.Corrupt if a blob is damaged or missing. It may run concurrently
+// with a Shipper.
 func Verify(ctx context.Context, d drive.Drive, storeKey []byte, want kv.Seq) (err error) {
 	for range verifyAttempts {
 		if err = verifyChain(ctx, d, storeKey, want); !errors.Is(err, fsapi.NotExist) {
@@ -41,7 +42,7 @@ func verifyChain(ctx context.Context, d drive.Drive, storeKey []byte, want kv.Se
 	var blobs []blobID
 	var end kv.Seq
 	if base := c.newestCheckpoint(); base != nil {
-		blobs, end = chainFrom(base.last, c.groupsOf(c.epoch))
+		blobs, end = chainFrom(base.last, c.groupsOf(c.highestEpoch))
 		slices.Reverse(blobs) // the newest are replaced soonest
 		blobs = append(blobs, *base)
 	}

@@ -76,7 +76,7 @@ func (w *world) shipper(o Options) *Shipper {
 	if w.former != nil {
 		w.former.Close()
 	}
-	o.Engine, o.Key, o.IsCounter = w.e, storeKey, isCounter
+	o.Engine, o.StoreKey, o.IsCounter = w.e, storeKey, isCounter
 	o.Drives = func() []drive.Drive {
 		w.mu.Lock()
 		defer w.mu.Unlock()

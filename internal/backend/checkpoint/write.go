@@ -12,13 +12,16 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
+// This file writes checkpoints. A verified one becomes the base of the log, and supersedes the groups (blobs of
+// batches) before it.
+
 // blockBytes is how much of a checkpoint is sealed at a time.
 const blockBytes = 1 << 20
 
 // checkpointDue reports whether a checkpoint is needed. Normally that is once the groups are at least as large as the
 // checkpoint would be. REQUIRES logMu.
 func (s *Shipper) checkpointDue() bool {
-	return s.resumed && (s.base == nil || s.base.last < s.minBase || s.budget.checkpointPaysOff(s.baseBytes, s.groupBytes) || s.last > s.base.last && s.budget.dueForSpace())
+	return s.resumed && (s.base == nil || s.base.last < s.minBase || s.budget.checkpointPaysOff(s.baseBytes, s.groupBytes) || s.lastBuffered > s.base.last && s.budget.dueForSpace())
 }
 
 // checkpointIfDue writes a due checkpoint to every drive, verifies each copy, and only then deletes the blobs that it
@@ -36,8 +39,8 @@ func (s *Shipper) checkpointIfDue(ctx context.Context) error {
 	if !due {
 		return nil
 	}
-	s.setMaking(true)
-	defer s.setMaking(false)
+	s.setWritingCheckpoint(true)
+	defer s.setWritingCheckpoint(false)
 	m, err := s.writeCheckpoint(ctx, epoch, drives)
 	if err != nil && (m == nil || !errors.Is(err, fsapi.NoSpace)) {
 		return err
@@ -60,20 +63,20 @@ func (s *Shipper) selectedDrives() []drive.Drive {
 	return list
 }
 
-func (s *Shipper) setMaking(on bool) {
+func (s *Shipper) setWritingCheckpoint(on bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.status.Making = on
+	s.status.WritingCheckpoint = on
 }
 
 // writtenCheckpoint is the result of writeCheckpoint.
 type writtenCheckpoint struct {
 	blobID
-	stamp     clock.Stamp
-	size      int64
-	transient int64 // Options.Transient
-	drives    []drive.Drive
-	errs      []error // by drive; nil if stored and verified
+	stamp        clock.Stamp
+	size         int64
+	journalBytes int64 // Options.JournalBytes
+	drives       []drive.Drive
+	errs         []error // by drive; nil if stored and verified
 }
 
 // writeCheckpoint writes and verifies a snapshot of the engine. Drive errors are in m.errs. It returns an error if the
@@ -89,13 +92,13 @@ func (s *Shipper) writeCheckpoint(ctx context.Context, epoch uint64, drives []dr
 		return nil, err
 	}
 	m = &writtenCheckpoint{blobID: blobID{kindCheckpoint, epoch, snap.Seq(), snap.Seq()}, stamp: snap.Stamp(), drives: drives}
-	if s.o.Transient != nil {
-		m.transient = s.o.Transient()
+	if s.o.JournalBytes != nil {
+		m.journalBytes = s.o.JournalBytes()
 	}
 	f := s.newFanoutWriter(ctx, m)
 	defer f.cancel()
 	h := newHeader(m.blobID, snap.Stamp())
-	if err := dumpSnapshot(snap, newSealer(s.o.Key, &h), h.stamp, s.o.IsCounter, func(b []byte) error { return f.write(ctx, b) }); err != nil {
+	if err := dumpSnapshot(snap, newSealer(s.o.StoreKey, &h), h.stamp, s.o.IsCounter, func(b []byte) error { return f.write(ctx, b) }); err != nil {
 		if len(f.activeUploads()) == 0 {
 			return m, err
 		}
@@ -178,18 +181,18 @@ func (s *Shipper) installCheckpoint(ctx context.Context, m *writtenCheckpoint) e
 		case m.errs[i] != nil:
 			p.markFailed(m.errs[i])
 			if errors.Is(m.errs[i], fsapi.NoSpace) { // retry at once, after dropping its history
-				p.retry = time.Time{}
+				p.retryAt = time.Time{}
 			}
 			errs = append(errs, m.errs[i])
 		default:
 			good++
-			p.err, p.retry, p.full = nil, time.Time{}, false
+			p.err, p.retryAt, p.full = nil, time.Time{}, false
 		}
 	}
 	switch {
 	case good == 0:
 		return noCheckpointError(errs)
-	case m.epoch != s.epoch || m.last < s.gap:
+	case m.epoch != s.epoch || m.last < s.gapEnd:
 		return nil // useless, since later batches were missed meanwhile
 	}
 	s.setBase(m)
@@ -205,9 +208,9 @@ func (s *Shipper) installCheckpoint(ctx context.Context, m *writtenCheckpoint) e
 // setBase sets the base and drops the groups before it. REQUIRES logMu.
 func (s *Shipper) setBase(m *writtenCheckpoint) {
 	s.moveToHistory(m.last)
-	s.base, s.baseBytes, s.baseStamp, s.budget.transient = &m.blobID, m.size, m.stamp, m.transient
+	s.base, s.baseBytes, s.baseStamp, s.budget.journalBytes = &m.blobID, m.size, m.stamp, m.journalBytes
 	if m.last >= s.minBase && s.minBase > 0 {
-		s.floor = s.base
+		s.historyFloor = s.base
 	}
 	s.groups = slices.DeleteFunc(s.groups, func(g storedGroup) bool { return g.last <= m.last })
 	s.mergeable = slices.DeleteFunc(s.mergeable, func(p batchRun) bool { return p.last <= m.last })
@@ -218,7 +221,7 @@ func (s *Shipper) setBase(m *writtenCheckpoint) {
 	if s.pending.last <= m.last {
 		s.pending = batchRun{}
 	}
-	s.last = max(s.last, m.last)
+	s.lastBuffered = max(s.lastBuffered, m.last)
 }
 
 // moveToHistory adds the blobs that a checkpoint at seq supersedes to each drive's history, which saves reading their

@@ -43,9 +43,9 @@ func LastResort(ctx context.Context) context.Context { return Reclaiming(Essenti
 // maxScratch bounds the scratch space in bytes: one segment of the default size.
 const maxScratch = 64 << 20
 
-// Scratch returns the part of a reserve that only LastResort may use, on a disk of total bytes. It is 0 if the reserve
+// ScratchBytes returns the part of a reserve that only LastResort may use, on a disk of total bytes. It is 0 if the reserve
 // takes the whole disk.
-func Scratch(reserve, total int64) int64 {
+func ScratchBytes(reserve, total int64) int64 {
 	if reserve >= total {
 		return 0
 	}
@@ -56,9 +56,9 @@ func Scratch(reserve, total int64) int64 {
 func EffectiveReserve(ctx context.Context, reserve, total int64) int64 {
 	switch reclaiming, essential := IsReclaiming(ctx), IsEssential(ctx); {
 	case reclaiming && essential:
-		return Scratch(reserve, total) / 8 // the metadata may be on the same disk
+		return ScratchBytes(reserve, total) / 8 // the metadata may be on the same disk
 	case essential:
-		return Scratch(reserve, total)
+		return ScratchBytes(reserve, total)
 	case reclaiming:
 		return reserve / 2
 	}
@@ -81,9 +81,9 @@ func EffectiveQuota(ctx context.Context, quota int64) int64 {
 	return quota
 }
 
-// LowSpace returns the free bytes below which drives of total bytes (0 if unknown) count as nearly full: one segment,
+// LowSpaceThreshold returns the free bytes below which drives of total bytes (0 if unknown) count as nearly full: one segment,
 // or less for small drives.
-func LowSpace(segment, total int64) int64 {
+func LowSpaceThreshold(segment, total int64) int64 {
 	if total <= 0 {
 		return segment
 	}
@@ -92,7 +92,8 @@ func LowSpace(segment, total int64) int64 {
 
 type uncachedKey struct{}
 
-// Uncached marks reads that must bypass all caches, to verify what the drive really stores (D5, scrub).
+// Uncached marks reads that must bypass all caches to verify what the drive really stores: in a scrub, and before an
+// eviction (promise D5).
 func Uncached(ctx context.Context) context.Context {
 	return context.WithValue(ctx, uncachedKey{}, true)
 }

@@ -70,8 +70,8 @@ type Warmer interface {
 	Warm(ctx context.Context, name string) (int64, error)
 }
 
-// Forgetter is a Drive whose cache can be invalidated.
-type Forgetter interface {
+// CacheEvicter is a Drive whose cache can be invalidated.
+type CacheEvicter interface {
 	// Forget evicts a blob from the cache.
 	Forget(name string)
 }
@@ -86,17 +86,17 @@ type Writer interface {
 	Abort()
 }
 
-// Taker is a Writer that can take ownership of a buffer instead of copying it.
-type Taker interface {
-	// Take is like Write, but the caller must not modify p until done is called. That happens at most once, possibly
+// NoCopyWriter is a Writer that can take ownership of a buffer instead of copying it.
+type NoCopyWriter interface {
+	// WriteNoCopy is like Write, but the caller must not modify p until done is called. That happens at most once, possibly
 	// after Commit, and possibly never after an error or an abandoned call.
-	Take(p []byte, done func()) error
+	WriteNoCopy(p []byte, done func()) error
 }
 
-// Give writes p with Take if w is a Taker, or else with Write.
-func Give(w Writer, p []byte, done func()) error {
-	if t, ok := w.(Taker); ok {
-		return t.Take(p, done)
+// WriteNoCopy passes ownership of p to w if that is a NoCopyWriter, and otherwise calls Write.
+func WriteNoCopy(w Writer, p []byte, done func()) error {
+	if t, ok := w.(NoCopyWriter); ok {
+		return t.WriteNoCopy(p, done)
 	}
 	defer done()
 	_, err := w.Write(p)
@@ -160,12 +160,12 @@ type Capacity struct {
 // CrashTracker is a Drive that records whether it was detached cleanly. After a crash even synced data may be lost,
 // since some disks ignore flushes.
 type CrashTracker interface {
-	// AtRisk returns the time from which writes before this open may be damaged or missing: roughly the last clean
+	// UncleanSince returns the time from which writes before this open may be damaged or missing: roughly the last clean
 	// detach. ok is false if the drive was detached cleanly or has no marker.
-	AtRisk() (since time.Time, ok bool)
-	// AcknowledgeRisk declares that the data at risk will be verified, even after another crash. Only then may Close
+	UncleanSince() (since time.Time, ok bool)
+	// AcknowledgeUnclean declares that the data at risk will be verified, even after another crash. Only then may Close
 	// mark the drive clean.
-	AcknowledgeRisk()
+	AcknowledgeUnclean()
 }
 
 // OwnerChecker is a Drive that belongs to one store, and that another store can take over.

@@ -175,14 +175,14 @@ func (r *OpReader) Next() bool {
 		return false
 	}
 	kind := OpKind(r.rest[0])
-	key, rest, ok := cutBytes(r.rest[1:], MaxKey)
+	key, rest, ok := cutBytes(r.rest[1:], MaxKeyBytes)
 	if !ok || len(key) == 0 {
 		return r.corrupt("key")
 	}
 	r.Op = Op{Kind: kind, Key: key}
 	switch kind {
 	case OpPut:
-		if r.Op.Value, rest, ok = cutBytes(rest, MaxValue); !ok {
+		if r.Op.Value, rest, ok = cutBytes(rest, MaxValueBytes); !ok {
 			return r.corrupt("value")
 		}
 	case OpDelete:

@@ -14,7 +14,7 @@ import (
 type versionTable struct {
 	seed  maphash.Seed
 	slots [1 << 16]atomic.Uint64
-	// groups tracks key prefixes of GroupLen bytes in the same way: see Marker.
+	// groups tracks key prefixes of GroupPrefixLen bytes in the same way: see CacheValidator.
 	groups [1 << 15]atomic.Uint64
 }
 
@@ -24,16 +24,16 @@ func (s *versionTable) hash(key []byte) uint64 { return maphash.Bytes(s.seed, ke
 
 func (s *versionTable) slot(hash uint64) *atomic.Uint64 { return &s.slots[hash%uint64(len(s.slots))] }
 
-// groupSlot returns the slot of key's group. key must have at least GroupLen bytes.
+// groupSlot returns the slot of key's group. key must have at least GroupPrefixLen bytes.
 func (s *versionTable) groupSlot(key []byte) *atomic.Uint64 {
-	return &s.groups[s.hash(key[:GroupLen])%uint64(len(s.groups))]
+	return &s.groups[s.hash(key[:GroupPrefixLen])%uint64(len(s.groups))]
 }
 
 func (s *versionTable) recordWrites(ws *writeSet, seq Seq) {
 	for i := range ws.keys {
 		w := &ws.keys[i]
 		s.slot(w.hash).Store(uint64(seq))
-		if key := w.key.of(ws.enc); len(key) >= GroupLen {
+		if key := w.key.slice(ws.enc); len(key) >= GroupPrefixLen {
 			s.groupSlot(key).Store(uint64(seq))
 		}
 	}
@@ -111,7 +111,7 @@ func (r *readSet) conflictsWith(s *versionTable, ops []byte, suspects int) bool 
 			return true
 		}
 		for _, kr := range r.ranges {
-			if bytes.Compare(it.Op.Key, kr.from.of(r.arena)) >= 0 && bytes.Compare(it.Op.Key, kr.to.of(r.arena)) < 0 {
+			if bytes.Compare(it.Op.Key, kr.from.slice(r.arena)) >= 0 && bytes.Compare(it.Op.Key, kr.to.slice(r.arena)) < 0 {
 				return true
 			}
 		}

@@ -20,8 +20,8 @@ type Config struct {
 	// Recovered seeds the history, so that a Tail can start before Last. If not empty, the batches must be consecutive
 	// and end at Last.
 	Recovered []Batch
-	// Before is the position preceding Recovered[0], or zero if its stamp is unknown.
-	Before Position
+	// BeforeRecovered is the position preceding Recovered[0], or zero if its stamp is unknown.
+	BeforeRecovered Position
 	// TailBytes limits the committed batches kept in memory. They serve tails, conflict detection and, for a Recoverer,
 	// replay after a log failure. With a Recoverer, Update syncs first once half of the limit is unsynced. Concurrent
 	// Updates may exceed the limit. 0 means DefaultTailBytes.
@@ -29,8 +29,8 @@ type Config struct {
 	// SlowSync indicates that Store.Sync may block for long, as over a network. It then always runs in its own
 	// goroutine, so that callers can cancel their wait.
 	SlowSync bool
-	// Syncs limits concurrent calls of Store.Sync; 0 means 1. It must not exceed 1 for a Recoverer.
-	Syncs int
+	// MaxConcurrentSyncs limits concurrent calls of Store.Sync; 0 means 1. It must not exceed 1 for a Recoverer.
+	MaxConcurrentSyncs int
 	// Clock stamps batches and waits; nil is clock.Real.
 	Clock clock.Clock
 	// Rand jitters retries; nil is the runtime's source. Concurrent.
@@ -101,8 +101,8 @@ func newEngine(s Store, c *Config) *engine {
 		retrySem: make(chan struct{}, 1), calls: newCallTracker(), recovery: newRecovery(),
 	}
 	e.txs.New = func() any { return &tx{view: view{e: e}} }
-	e.views.New = func() any { return &view{e: e, hasMarks: !e.isFollower} }
-	e.syncGroup.syncLog, e.syncGroup.detached, e.syncGroup.maxRunning = e.syncStore, c.SlowSync, max(c.Syncs, 1)
+	e.views.New = func() any { return &view{e: e, issuesTokens: !e.isFollower} }
+	e.syncGroup.syncLog, e.syncGroup.detached, e.syncGroup.maxRunning = e.syncStore, c.SlowSync, max(c.MaxConcurrentSyncs, 1)
 	return e
 }
 
@@ -110,8 +110,8 @@ func newEngine(s Store, c *Config) *engine {
 func (e *engine) loadHistory(c Config) error {
 	base := c.Last
 	if n := len(c.Recovered); n > 0 {
-		if base = (Position{Seq: c.Recovered[0].Seq - 1}); c.Before.Seq == base.Seq {
-			base = c.Before
+		if base = (Position{Seq: c.Recovered[0].Seq - 1}); c.BeforeRecovered.Seq == base.Seq {
+			base = c.BeforeRecovered
 		}
 	}
 	_, retainUnsynced := e.store.(Recoverer)
@@ -226,7 +226,7 @@ func (e *engine) admit(ctx context.Context) error {
 	if err := e.store.Admit(ctx); err != nil {
 		return err
 	}
-	if e.history.retainUnsynced && e.history.unsyncedBytes() > e.history.limit/2 {
+	if e.history.retainUnsynced && e.history.unsyncedBytes() > e.history.maxBytes/2 {
 		return e.syncGroup.wait(ctx)
 	}
 	return nil
@@ -337,7 +337,7 @@ func (e *engine) awaitDurable(ctx context.Context, seq Seq) error {
 	return e.syncGroup.wait(ctx)
 }
 
-// syncStore makes all committed batches durable. Up to Config.Syncs calls run concurrently.
+// syncStore makes all committed batches durable. Up to Config.MaxConcurrentSyncs calls run concurrently.
 func (e *engine) syncStore() error {
 	if err := e.failure(); err != nil {
 		return err

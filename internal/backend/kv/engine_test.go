@@ -351,7 +351,7 @@ func TestManyKeys(t *testing.T) {
 			for i := range n + 1 {
 				k := fmt.Appendf(nil, "k%d", i)
 				got := w.find(s.hash(k), k)
-				if (got != nil) != (i < n) || got != nil && string(got.val.of(w.enc)) != fmt.Sprintf("v%d", i) {
+				if (got != nil) != (i < n) || got != nil && string(got.val.slice(w.enc)) != fmt.Sprintf("v%d", i) {
 					t.Fatalf("%d keys: key %d is %v", n, i, got)
 				}
 			}
@@ -364,7 +364,7 @@ func TestManyKeys(t *testing.T) {
 		w.put(7, k, k)
 		for j := range i + 1 {
 			k := fmt.Appendf(nil, "k%d", j)
-			if got := w.find(7, k); got == nil || string(got.val.of(w.enc)) != string(k) {
+			if got := w.find(7, k); got == nil || string(got.val.slice(w.enc)) != string(k) {
 				t.Fatalf("%d keys of one hash: key %d is %v", i+1, j, got)
 			}
 		}
@@ -425,7 +425,7 @@ func TestUnwrittenSinceBeforeOpening(t *testing.T) {
 	}
 	for since, want := range map[Seq]bool{0: false, 9: false, 10: false, 11: true, 12: false} {
 		_, err := e.Update(t.Context(), UpdateOptions{}, func(tx Tx) error {
-			if got := tx.Unwritten([]byte("another"), since); got != want {
+			if got := tx.UnchangedSince([]byte("another"), since); got != want {
 				t.Errorf("unwritten since batch %d: %v", since, got)
 			}
 			return nil

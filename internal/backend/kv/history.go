@@ -37,7 +37,7 @@ func (e *historyEntry) successor() (next *historyEntry, ops []byte, ok bool) {
 // history retains the most recent batches, without gaps, up to a byte limit. The engine's commit lock serializes
 // appends; traversal takes no lock.
 type history struct {
-	limit          int64
+	maxBytes       int64
 	retainUnsynced bool                         // never trim unsynced batches: they are replayed after a log failure
 	head           atomic.Pointer[historyEntry] // newest visible
 	durable        atomic.Pointer[historyEntry] // newest durable
@@ -53,7 +53,7 @@ type history struct {
 const entryOverhead = 128
 
 func newHistory(limit int64, retainUnsynced bool, base Position) *history {
-	h := &history{limit: limit, retainUnsynced: retainUnsynced}
+	h := &history{maxBytes: limit, retainUnsynced: retainUnsynced}
 	e := &historyEntry{Position: base}
 	h.oldest = e
 	h.head.Store(e)
@@ -135,7 +135,7 @@ func (h *history) skipTo(p Position) {
 // retainUnsynced. REQUIRES h.mu.
 func (h *history) trimLocked() {
 	newest, durable := h.head.Load(), h.durable.Load().Seq
-	for h.bytes.Load() > h.limit {
+	for h.bytes.Load() > h.maxBytes {
 		before, victim := h.oldest, h.oldest.next.Load()
 		if victim == nil || victim == newest || h.retainUnsynced && victim.Seq > durable {
 			return

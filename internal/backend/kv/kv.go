@@ -8,7 +8,7 @@
 // writes in encoded form. At commit, it validates the read set against the batches committed since. A table of the last
 // write per key hash usually decides; otherwise the batches in the history are compared. Most validation happens before
 // the commit lock is taken. The same table lets callers validate cached values without opening a snapshot
-// (Tx.Unwritten), and a second one does so for groups of keys (Marker).
+// (Tx.UnchangedSince), and a second one does so for groups of keys (CacheValidator).
 //
 // Keys that start with Reserved belong to the engine.
 //
@@ -118,10 +118,10 @@ type Tx interface {
 	// Peek and PeekCounter read without taking part in conflict detection.
 	Peek(key []byte) (value []byte, ok bool, err error)
 	PeekCounter(key []byte) (int64, error)
-	// Unwritten reports whether key is certainly unchanged since the given batch, so that the caller can use a cached
+	// UnchangedSince reports whether key is certainly unchanged since the given batch, so that the caller can use a cached
 	// value. If so, it adds key to the read set. It may return false spuriously, and always does for a batch from
 	// before the engine was opened; the caller must then read the key.
-	Unwritten(key []byte, since Seq) bool
+	UnchangedSince(key []byte, since Seq) bool
 	// PeekScan is Scan without conflict detection.
 	PeekScan(from, to []byte, fn func(key, value []byte) (more bool, err error)) error
 }
@@ -161,7 +161,7 @@ type Op struct {
 	Delta int64
 }
 
-// Batch is one committed transaction.
+// Batch is one committed transaction. Stamp is its commit time on a hybrid logical clock.
 type Batch struct {
 	Seq   Seq
 	Stamp clock.Stamp

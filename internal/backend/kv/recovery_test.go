@@ -124,7 +124,7 @@ func TestFailedBatchLeavesNoMark(t *testing.T) {
 		time.Sleep(time.Second)
 		runs := 0
 		_, err = e.Update(t.Context(), UpdateOptions{}, func(tx Tx) error {
-			if runs++; !tx.Unwritten([]byte("k"), seq) {
+			if runs++; !tx.UnchangedSince([]byte("k"), seq) {
 				t.Error("what failed counts as written")
 			}
 			_, _, err := tx.Get([]byte("other"))

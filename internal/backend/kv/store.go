@@ -10,14 +10,14 @@ import (
 )
 
 // Reserved is the first byte of the keys that belong to the engine. A user key
-// is 1 to MaxKey bytes and does not start with it; Scan never shows such keys.
+// is 1 to MaxKeyBytes bytes and does not start with it; Scan never shows such keys.
 const Reserved = 0xff
 
 // Size limits of a key, a value and a transaction, in bytes.
 const (
-	MaxKey   = 16 << 10
-	MaxValue = 32 << 20
-	MaxBatch = 64 << 20
+	MaxKeyBytes   = 16 << 10
+	MaxValueBytes = 32 << 20
+	MaxBatchBytes = 64 << 20
 )
 
 // Store is the storage backend below the transaction layer: it applies batches in order and provides snapshots.
@@ -34,7 +34,7 @@ type Store interface {
 	// Apply, concurrently and without locks.
 	Admit(ctx context.Context) error
 	// Sync returns when every batch whose Apply returned before the call is
-	// durable. One call at a time, or Config.Syncs, concurrent with Apply. After an error the
+	// durable. One call at a time, or Config.MaxConcurrentSyncs, concurrent with Apply. After an error the
 	// engine does not call Sync again unless the store recovers.
 	Sync() error
 	// Stats fills DiskBytes, LogBytes and Damage. Concurrent.

@@ -29,11 +29,11 @@ func (a *arena) copy(b []byte) []byte {
 
 // view implements Reader over a store snapshot, which it opens on the first read.
 type view struct {
-	e        *engine
-	r        StoreReader
-	minSeq   Seq  // r contains at least the batches up to this one
-	hasMarks bool // see Marker
-	arena    arena
+	e            *engine
+	r            StoreReader
+	minSeq       Seq  // r contains at least the batches up to this one
+	issuesTokens bool // see CacheValidator
+	arena        arena
 }
 
 var _ Reader = (*view)(nil)
@@ -118,7 +118,7 @@ type tx struct {
 	reads     readSet
 	writes    writeSet
 	scanning  int  // Scans in progress
-	staleRead bool // a key accepted by Unwritten may have changed before the snapshot was opened
+	staleRead bool // a key accepted by UnchangedSince may have changed before the snapshot was opened
 }
 
 var _ Tx = (*tx)(nil)
@@ -141,7 +141,7 @@ func (t *tx) setBase() {
 	}
 }
 
-// open opens the snapshot and checks that the keys accepted by Unwritten are still unchanged since base. The check is
+// open opens the snapshot and checks that the keys accepted by UnchangedSince are still unchanged since base. The check is
 // sound because a batch updates the version table before it becomes visible.
 func (t *tx) open() error {
 	if t.r == nil {
@@ -157,8 +157,8 @@ func (t *tx) open() error {
 	return nil
 }
 
-// Unwritten implements Tx.
-func (t *tx) Unwritten(key []byte, since Seq) bool {
+// UnchangedSince implements Tx.
+func (t *tx) UnchangedSince(key []byte, since Seq) bool {
 	hash := t.e.versions.hash(key)
 	if t.writes.find(hash, key) != nil {
 		return false
@@ -188,7 +188,7 @@ func (t *tx) get(key []byte, track bool) ([]byte, bool, error) {
 	if w := t.writes.find(hash, key); w != nil {
 		switch w.kind {
 		case OpPut:
-			return w.val.of(t.writes.enc), true, nil
+			return w.val.slice(t.writes.enc), true, nil
 		case OpDelete:
 			return nil, false, nil
 		default:
@@ -210,17 +210,17 @@ func (t *tx) get(key []byte, track bool) ([]byte, bool, error) {
 
 func (t *tx) counter(key []byte, track bool) (int64, error) {
 	hash := t.e.versions.hash(key)
-	var own int64
+	var bufferedDelta int64
 	if w := t.writes.find(hash, key); w != nil {
 		switch {
 		case w.kind == OpPut:
-			return DecodeCounter(w.val.of(t.writes.enc)), nil
+			return DecodeCounter(w.val.slice(t.writes.enc)), nil
 		case w.kind == OpDelete:
 			return 0, nil
 		case w.afterDelete:
 			return t.writes.delta(w), nil
 		}
-		own = t.writes.delta(w)
+		bufferedDelta = t.writes.delta(w)
 	}
 	if err := t.open(); err != nil {
 		return 0, err
@@ -229,7 +229,7 @@ func (t *tx) counter(key []byte, track bool) (int64, error) {
 		t.reads.addKey(hash)
 	}
 	n, err := t.view.Counter(key)
-	return n + own, err
+	return n + bufferedDelta, err
 }
 
 // Scan implements Reader.
@@ -290,7 +290,7 @@ func (m *scanMerger) emitStored(key, value []byte) (bool, error) {
 	}
 	if len(m.buffered) > 0 {
 		w := &m.w.keys[m.buffered[0]]
-		if k := w.key.of(m.w.enc); bytes.Equal(k, key) {
+		if k := w.key.slice(m.w.enc); bytes.Equal(k, key) {
 			m.buffered = m.buffered[1:]
 			err := m.emitBuffered(w, value)
 			return !m.stopped, err
@@ -304,7 +304,7 @@ func (m *scanMerger) emitStored(key, value []byte) (bool, error) {
 func (m *scanMerger) emitBufferedBefore(limit []byte) error {
 	for len(m.buffered) > 0 && !m.stopped {
 		w := &m.w.keys[m.buffered[0]]
-		if limit != nil && bytes.Compare(w.key.of(m.w.enc), limit) >= 0 {
+		if limit != nil && bytes.Compare(w.key.slice(m.w.enc), limit) >= 0 {
 			return nil
 		}
 		m.buffered = m.buffered[1:]
@@ -319,14 +319,14 @@ func (m *scanMerger) emitBufferedBefore(limit []byte) error {
 func (m *scanMerger) emitBuffered(w *keyWrite, stored []byte) error {
 	switch w.kind {
 	case OpPut:
-		return m.emit(w.key.of(m.w.enc), w.val.of(m.w.enc))
+		return m.emit(w.key.slice(m.w.enc), w.val.slice(m.w.enc))
 	case OpAdd:
 		n := m.w.delta(w)
 		if !w.afterDelete {
 			n += DecodeCounter(stored)
 		}
 		if n != 0 {
-			return m.emit(w.key.of(m.w.enc), AppendCounter(nil, n))
+			return m.emit(w.key.slice(m.w.enc), AppendCounter(nil, n))
 		}
 	}
 	return nil

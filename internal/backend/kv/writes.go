@@ -11,16 +11,16 @@ import (
 // keyWrite locates a transaction's latest operation on one key in writeSet.enc.
 type keyWrite struct {
 	hash        uint64
-	op          int // offset of the operation
+	opOffset    int
 	key, val    span
-	delta       int // position of the 8 bytes of an add
+	deltaOffset int // position of the 8 bytes of an add
 	kind        OpKind
 	afterDelete bool // an add that follows a delete in this transaction, so it starts from zero
 }
 
 type span struct{ off, end int }
 
-func (s span) of(b []byte) []byte { return b[s.off:s.end:s.end] }
+func (s span) slice(b []byte) []byte { return b[s.off:s.end:s.end] }
 
 // Limits of a transaction's buffer, in bytes: the largest that is reused, and the largest speculative growth.
 const (
@@ -59,13 +59,13 @@ func (w *writeSet) find(hash uint64, key []byte) *keyWrite {
 		if !ok {
 			return nil
 		}
-		if k := &w.keys[i]; bytes.Equal(k.key.of(w.enc), key) {
+		if k := &w.keys[i]; bytes.Equal(k.key.slice(w.enc), key) {
 			return k
 		}
 	}
 	for i := range w.keys {
 		k := &w.keys[i]
-		if k.hash == hash && bytes.Equal(k.key.of(w.enc), key) {
+		if k.hash == hash && bytes.Equal(k.key.slice(w.enc), key) {
 			return k
 		}
 	}
@@ -121,20 +121,20 @@ func (w *writeSet) add(hash uint64, key []byte, delta int64) {
 		w.fail("kv: key %q is put and added to in one transaction", key)
 		return
 	case existed && k.kind == OpAdd:
-		at := w.enc[k.delta:]
+		at := w.enc[k.deltaOffset:]
 		binary.LittleEndian.PutUint64(at, binary.LittleEndian.Uint64(at)+uint64(delta))
 		return
 	}
 	w.beginOp(k, OpAdd, key, 8)
 	k.afterDelete = existed
-	k.delta = len(w.enc)
+	k.deltaOffset = len(w.enc)
 	w.enc = binary.LittleEndian.AppendUint64(w.enc, uint64(delta))
 }
 
 // beginOp encodes an operation's kind and key, and points k at them.
 func (w *writeSet) beginOp(k *keyWrite, kind OpKind, key []byte, size int) {
 	w.grow(len(key) + size + 2*binary.MaxVarintLen32)
-	k.kind, k.op, k.afterDelete = kind, len(w.enc), false
+	k.kind, k.opOffset, k.afterDelete = kind, len(w.enc), false
 	w.enc = append(w.enc, byte(kind))
 	w.enc = binary.AppendUvarint(w.enc, uint64(len(key)))
 	k.key.off = len(w.enc)
@@ -151,7 +151,7 @@ func (w *writeSet) grow(n int) {
 }
 
 func (w *writeSet) delta(k *keyWrite) int64 {
-	return int64(binary.LittleEndian.Uint64(w.enc[k.delta:]))
+	return int64(binary.LittleEndian.Uint64(w.enc[k.deltaOffset:]))
 }
 
 func (w *writeSet) checkLimits(key []byte, size int) bool {
@@ -160,10 +160,10 @@ func (w *writeSet) checkLimits(key []byte, size int) bool {
 		return false
 	case !validKey(key):
 		w.err = errInvalidKey(key)
-	case size > MaxValue:
-		w.err = fsapi.Errorf(fsapi.TooBig, "kv: value of %d bytes is over the limit of %d", size, MaxValue)
-	case len(w.enc)+len(key)+size > MaxBatch:
-		w.err = fsapi.Errorf(fsapi.TooBig, "kv: transaction writes more than %d bytes; split it", MaxBatch)
+	case size > MaxValueBytes:
+		w.err = fsapi.Errorf(fsapi.TooBig, "kv: value of %d bytes is over the limit of %d", size, MaxValueBytes)
+	case len(w.enc)+len(key)+size > MaxBatchBytes:
+		w.err = fsapi.Errorf(fsapi.TooBig, "kv: transaction writes more than %d bytes; split it", MaxBatchBytes)
 	}
 	return w.err == nil
 }
@@ -181,7 +181,7 @@ func (w *writeSet) sortKeys() {
 	if old == len(w.keys) {
 		return
 	}
-	key := func(i int32) []byte { return w.keys[i].key.of(w.enc) }
+	key := func(i int32) []byte { return w.keys[i].key.slice(w.enc) }
 	w.unsorted = w.unsorted[:0]
 	for i := old; i < len(w.keys); i++ {
 		w.unsorted = append(w.unsorted, int32(i))
@@ -209,7 +209,7 @@ func (w *writeSet) sortedRange(from, to []byte) []int32 {
 		return nil
 	}
 	w.sortKeys()
-	key := func(i int32) []byte { return w.keys[i].key.of(w.enc) }
+	key := func(i int32) []byte { return w.keys[i].key.slice(w.enc) }
 	lo, hi := lowerBound(w.order, from, key), len(w.order)
 	if to != nil {
 		hi = lowerBound(w.order, to, key)
@@ -218,11 +218,11 @@ func (w *writeSet) sortedRange(from, to []byte) []int32 {
 }
 
 func validKey(key []byte) bool {
-	return len(key) > 0 && len(key) <= MaxKey && key[0] != Reserved
+	return len(key) > 0 && len(key) <= MaxKeyBytes && key[0] != Reserved
 }
 
 func errInvalidKey(key []byte) error {
-	return fsapi.Errorf(fsapi.Invalid, "kv: key %.32q of %d bytes is empty, over %d bytes or in the reserved range", key, len(key), MaxKey)
+	return fsapi.Errorf(fsapi.Invalid, "kv: key %.32q of %d bytes is empty, over %d bytes or in the reserved range", key, len(key), MaxKeyBytes)
 }
 
 // end returns the offset just past k's operation.
@@ -231,7 +231,7 @@ func (k *keyWrite) end() int {
 	case OpPut:
 		return k.val.end
 	case OpAdd:
-		return k.delta + 8
+		return k.deltaOffset + 8
 	}
 	return k.key.end
 }
@@ -242,9 +242,9 @@ func (w *writeSet) encodeBatch() []byte {
 	size := stateOpSize
 	for i := range w.keys {
 		k := &w.keys[i]
-		size += k.end() - k.op
+		size += k.end() - k.opOffset
 		if k.afterDelete {
-			size += k.key.end - k.op
+			size += k.key.end - k.opOffset
 		}
 	}
 	b := make([]byte, 0, size)
@@ -264,7 +264,7 @@ func (w *writeSet) encodeBatch() []byte {
 // appendOp appends k's operation, preceded by a delete if k.afterDelete is set.
 func (w *writeSet) appendOp(b []byte, k *keyWrite) []byte {
 	if k.afterDelete {
-		b = appendKey(b, OpDelete, k.key.of(w.enc))
+		b = appendKey(b, OpDelete, k.key.slice(w.enc))
 	}
-	return append(b, w.enc[k.op:k.end()]...)
+	return append(b, w.enc[k.opOffset:k.end()]...)
 }

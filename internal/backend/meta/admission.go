@@ -6,7 +6,9 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// SkipQuotas exempts the transaction from quotas and from Options.Full. Write-back uses it, because its data was
+// This file lets write-back check quotas when it accepts a write, before any transaction stores the data.
+
+// SkipQuotas exempts the transaction from quotas and from Options.CheckDiskSpace. Write-back uses it, because its data was
 // already checked and acknowledged at write time. Usage is still counted and may exceed a quota.
 func (tx *Tx) SkipQuotas() { tx.acct.skipQuotas = true }
 
@@ -18,12 +20,12 @@ func (tx *Tx) SkipQuotasOf(in *Inode) {
 	}
 }
 
-// Full returns the error of Options.Full if the metadata disk is too full to add data, or nil.
-func (s *Store) Full() error {
-	if s.full == nil {
+// CheckDiskSpace returns the error of Options.CheckDiskSpace if the metadata disk is too full to add data, or nil.
+func (s *Store) CheckDiskSpace() error {
+	if s.checkDiskSpace == nil {
 		return nil
 	}
-	return s.full()
+	return s.checkDiskSpace()
 }
 
 // ByteLimit is a quota on bytes. Dir is RootIno for the volume's.
@@ -58,9 +60,9 @@ func (g *grantCounters) forDir(vol fsapi.VolumeID, dir fsapi.Ino) *atomic.Int64 
 	return &g[(uint64(vol)*31+uint64(max(dir, fsapi.RootIno)))%uint64(len(g))]
 }
 
-// Granted returns a monotonic counter that grows by at least the bytes added under the quota of dir (RootIno for the volume),
+// GrantedBytes returns a monotonic counter that grows by at least the bytes added under the quota of dir (RootIno for the volume),
 // except by transactions that call SkipQuotas. Callers use it to estimate the remaining quota without reading the usage.
-func (s *Store) Granted(vol fsapi.VolumeID, dir fsapi.Ino) int64 {
+func (s *Store) GrantedBytes(vol fsapi.VolumeID, dir fsapi.Ino) int64 {
 	return s.grants.forDir(vol, dir).Load()
 }
 
@@ -68,7 +70,7 @@ func (g *grantCounters) forOwner(vol fsapi.VolumeID, o fsapi.Owner) *atomic.Int6
 	return g.forDir(vol, fsapi.RootIno+1+fsapi.Ino(ownerID(o)))
 }
 
-// GrantedTo is Granted for the quota of a user or group.
-func (s *Store) GrantedTo(vol fsapi.VolumeID, o fsapi.Owner) int64 {
+// GrantedBytesOfOwner is GrantedBytes for the quota of a user or group.
+func (s *Store) GrantedBytesOfOwner(vol fsapi.VolumeID, o fsapi.Owner) int64 {
 	return s.grants.forOwner(vol, o).Load()
 }

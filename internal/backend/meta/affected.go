@@ -13,7 +13,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// AffectedFile is one path of a file that has data in the segments given to FilesIn.
+// AffectedFile is one path of a file that has data in the segments given to FilesInSegments.
 type AffectedFile struct {
 	Volume string
 	Ino    fsapi.Ino
@@ -35,21 +35,21 @@ func (f AffectedFile) String() string {
 	return fmt.Sprintf("%s (volume %s)", f.Path, f.Volume)
 }
 
-// FilesIn calls fn for every path of every file that has data in one of the segments, until fn returns false. It covers
+// FilesInSegments calls fn for every path of every file that has data in one of the segments, until fn returns false. It covers
 // hard links, clones, the trash and snapshots; live files of all volumes come before any snapshot's. It reads one
 // consistent view of the metadata only, so the segments may be lost.
 //
 // It scans all chunk records and the extents of each affected volume, and uses 8 bytes of memory per matching chunk. It
 // returns fsapi.Interrupted or TimedOut if ctx ends.
-func (s *Store) FilesIn(ctx context.Context, segments map[fsapi.SegmentID]bool, fn func(AffectedFile) bool) error {
+func (s *Store) FilesInSegments(ctx context.Context, segments map[fsapi.SegmentID]bool, fn func(AffectedFile) bool) error {
 	if len(segments) == 0 {
 		return nil
 	}
-	return s.FilesWith(ctx, func(_ fsapi.ChunkID, in fsapi.SegmentID) bool { return segments[in] }, fn)
+	return s.FilesWithChunks(ctx, func(_ fsapi.ChunkID, in fsapi.SegmentID) bool { return segments[in] }, fn)
 }
 
-// FilesWith is FilesIn for single chunks: those for which match returns true.
-func (s *Store) FilesWith(ctx context.Context, match func(chunk fsapi.ChunkID, in fsapi.SegmentID) bool, fn func(AffectedFile) bool) (err error) {
+// FilesWithChunks is FilesInSegments for single chunks: those for which match returns true.
+func (s *Store) FilesWithChunks(ctx context.Context, match func(chunk fsapi.ChunkID, in fsapi.SegmentID) bool, fn func(AffectedFile) bool) (err error) {
 	snap, err := s.engine.Snapshot()
 	if err != nil {
 		return err
@@ -77,7 +77,7 @@ func (s *Store) FilesWith(ctx context.Context, match func(chunk fsapi.ChunkID, i
 
 var errSearchStopped = errors.New("the caller wants no more files")
 
-// fileSearch holds the state of FilesWith for one volume.
+// fileSearch holds the state of FilesWithChunks for one volume.
 type fileSearch struct {
 	s      *Store
 	r      kv.Reader
@@ -156,7 +156,7 @@ func (f *fileSearch) reportFiles(ctx context.Context, at Snapshot) error {
 		if ctx.Err() != nil {
 			return interrupted(ctx)
 		}
-		tx, err := f.s.newReadTx(f.volume.ID, f.r).At(at.ID)
+		tx, err := f.s.newReadTx(f.volume.ID, f.r).AtSnapshot(at.ID)
 		if err == nil {
 			err = f.reportFile(tx, ino, &at)
 		}
@@ -183,7 +183,7 @@ func (f *fileSearch) reportFile(tx *Tx, ino fsapi.Ino, at *Snapshot) error {
 	if err := f.sumAffectedBytes(tx, &file); err != nil || file.Bytes == 0 {
 		return err
 	}
-	file.Retained = f.s.RetentionNow().Before(at.Until) || snapshot == "" && errors.Is(tx.Mutable(in), fsapi.Immutable)
+	file.Retained = f.s.RetentionNow().Before(at.Until) || snapshot == "" && errors.Is(tx.CheckMutable(in), fsapi.Immutable)
 	paths, err := tx.pathsOf(in)
 	for _, path := range paths {
 		if file.Path = path; snapshot != "" {

@@ -15,7 +15,7 @@ func TestFilesIn(t *testing.T) {
 	want := func(when string, segment fsapi.SegmentID, paths ...string) {
 		t.Helper()
 		var got []string
-		err := f.s.FilesIn(t.Context(), map[fsapi.SegmentID]bool{segment: true}, func(a AffectedFile) bool {
+		err := f.s.FilesInSegments(t.Context(), map[fsapi.SegmentID]bool{segment: true}, func(a AffectedFile) bool {
 			if a.Bytes != 4096 || !slices.Equal(a.Segments, []fsapi.SegmentID{segment}) {
 				t.Errorf("%s: %#v", when, a)
 			}
@@ -44,7 +44,7 @@ func TestFilesIn(t *testing.T) {
 	}
 	want("written", segID(1), "/a", "/link")
 
-	moves := []fsapi.Moved{{Chunk: fsapi.ChunkID{1, 1}, From: fsapi.Location{Segment: segID(1), Offset: 64, Length: 1000}, To: fsapi.Location{Segment: segID(2), Offset: 64, Length: 1000}}}
+	moves := []fsapi.ChunkMove{{Chunk: fsapi.ChunkID{1, 1}, From: fsapi.Location{Segment: segID(1), Offset: 64, Length: 1000}, To: fsapi.Location{Segment: segID(2), Offset: 64, Length: 1000}}}
 	if n, err := f.s.Relocate(t.Context(), f.vol, []fsapi.Segment{testSegment(f.vol, 2)}, moves); n != 1 || err != nil {
 		t.Fatal(n, err)
 	}

@@ -56,7 +56,7 @@ func BenchmarkUnlink(b *testing.B) {
 		b.ReportAllocs()
 		b.ResetTimer()
 		for i := range b.N {
-			if err := f.remove(dir, fmt.Sprintf("file-%09d", i), KeepNone); err != nil {
+			if err := f.remove(dir, fmt.Sprintf("file-%09d", i), UnlinkDelete); err != nil {
 				b.Fatal(err)
 			}
 		}
@@ -134,14 +134,14 @@ func BenchmarkSetExtents(b *testing.B) {
 		for i := 0; b.Loop(); i++ {
 			off := int64(i*7919%(1<<18)) << 12
 			id := fsapi.ChunkID{byte(i), byte(i >> 8), byte(i >> 16), byte(i >> 24)}
-			st := fsapi.Stored{Chunks: []fsapi.Chunk{{ID: id, Len: 4096, Loc: fsapi.Location{Segment: segID(1), Offset: uint32(i), Length: 4100}}}}
+			st := fsapi.StoredData{Chunks: []fsapi.Chunk{{ID: id, Len: 4096, Loc: fsapi.Location{Segment: segID(1), Offset: uint32(i), Length: 4100}}}}
 			ext := [1]fsapi.Extent{{Off: off, Len: 4096, Kind: fsapi.ExtentData, Chunk: id}}
 			_, err := f.s.Update(ctx, f.vol, kv.UpdateOptions{}, func(tx *Tx) error {
 				in, err := tx.Inode(ino)
 				if err != nil {
 					return err
 				}
-				if err := tx.Record(&st); err != nil {
+				if err := tx.RecordStored(&st); err != nil {
 					return err
 				}
 				return tx.SetExtents(in, off, off+4096, ext[:])

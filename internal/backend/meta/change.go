@@ -5,6 +5,8 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
+// Change events tell watchers and caches what a transaction did. They are committed in the same batch as the change.
+
 const changesVersion = 1
 
 // Emit adds a change event to the transaction. It sets c.Volume, and c.Door if that is empty.

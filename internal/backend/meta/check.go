@@ -40,13 +40,13 @@ const (
 // repair as a function. Memory use depends on the depth of the tree, the number of segments and maxCountedChunks, not
 // on the number of inodes and extents.
 type volumeCheck struct {
-	ctx      context.Context
-	tx       *Tx // reads the snapshot
-	progress func(stage string, done int64)
-	report   func(Problem)
-	stage    string
-	done     int64
-	partial  bool // a replication pass into this volume is incomplete
+	ctx            context.Context
+	tx             *Tx // reads the snapshot
+	progress       func(stage string, done int64)
+	report         func(Problem)
+	stage          string
+	done           int64
+	midReplication bool // a replication pass into this volume is incomplete
 
 	maxChunks int           // see Checker
 	segments  *segmentIndex // shared with Checker
@@ -86,10 +86,10 @@ func (k *Checker) Check(ctx context.Context, vol fsapi.VolumeID, progress func(s
 	defer func() { err = errors.Join(err, snap.Close()) }()
 	c := newCheck(ctx, s.newReadTx(vol, snap), progress, report)
 	c.maxChunks, c.segments = k.maxChunks, &k.segments
-	if _, c.partial, err = snap.Get(namedKey(tabSetting, receivingSetting(vol))); err != nil {
+	if _, c.midReplication, err = snap.Get(namedKey(tabSetting, receivingSetting(vol))); err != nil {
 		return err
 	}
-	if c.partial {
+	if c.midReplication {
 		// The namespace is inconsistent, and hidden from clients, until the replication pass ends.
 		return c.run([]checkStep{{"volume", c.tx.readVolume}, {"extents", c.checkExtents}, {"history", c.checkHistory}, {"chunks", c.checkChunks}, {"segments", c.checkJournal}})
 	}
@@ -131,8 +131,8 @@ func (c *volumeCheck) run(steps []checkStep) error {
 	return nil
 }
 
-// tick counts a record. Periodically it reports progress and returns the context's error.
-func (c *volumeCheck) tick() error {
+// countRecord counts a record. Periodically it reports progress and returns the context's error.
+func (c *volumeCheck) countRecord() error {
 	if c.done++; c.done%4096 != 0 {
 		return nil
 	}
@@ -161,7 +161,7 @@ func (c *volumeCheck) reportCorrupt(err error) error {
 // must not retain the slices.
 func (c *volumeCheck) scanTable(tab byte, minLen int, fn func(k, v []byte) error) error {
 	return scanPrefix(c.tx.r, volKey(nil, tab, c.tx.vol), func(k, v []byte) (bool, error) {
-		if err := c.tick(); err != nil {
+		if err := c.countRecord(); err != nil {
 			return false, err
 		}
 		if len(k) < minLen {
@@ -234,8 +234,8 @@ func (c *volumeCheck) checkVolumeRecord() error {
 		got    uint64
 		repair func(v *volumeRecord, n uint64)
 	}{
-		{tabQuota, "quotas", c.tx.volume.quotas, func(v *volumeRecord, n uint64) { v.quotas = n; v.epoch++ }},
-		{tabPolicy, "policies", c.tx.volume.policies, func(v *volumeRecord, n uint64) { v.policies = n }},
+		{tabQuota, "quotas", c.tx.volume.quotaCount, func(v *volumeRecord, n uint64) { v.quotaCount = n; v.quotaEpoch++ }},
+		{tabPolicy, "policies", c.tx.volume.policyCount, func(v *volumeRecord, n uint64) { v.policyCount = n }},
 	} {
 		n, err := c.countKeys(volKey(nil, x.tab, c.tx.vol))
 		if err != nil {

@@ -9,6 +9,9 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
+// This part of fsck checks the chain from extents to chunks to segments. A segment's live bytes are those that chunk
+// records point to. The sweep deletes the records of unreferenced chunks.
+
 // maxCountedChunks limits the chunks whose references are counted in memory at once (about 60 bytes each).
 const maxCountedChunks = 1 << 20
 
@@ -18,31 +21,31 @@ const chunkSections = 1 << 16
 // checkExtents verifies that each file's extents do not overlap, have chunk records and agree with the inode.
 func (c *volumeCheck) checkExtents() error {
 	var ino fsapi.Ino
-	var at, used, content int64
-	end := func() error {
-		if ino == 0 || c.partial {
+	var lastEnd, used, dataEnd int64
+	finishFile := func() error {
+		if ino == 0 || c.midReplication {
 			return nil
 		}
-		return c.checkFileTotals(ino, at, used, content)
+		return c.checkFileTotals(ino, lastEnd, used, dataEnd)
 	}
 	err := c.scanTable(tabExtent, extentKeyLen, func(k, v []byte) error {
 		if n := keyIno(k); n != ino {
-			if err := end(); err != nil {
+			if err := finishFile(); err != nil {
 				return err
 			}
-			ino, at, used, content = n, 0, 0, 0
+			ino, lastEnd, used, dataEnd = n, 0, 0, 0
 		}
 		e, err := decodeExtent(k, v)
 		if err != nil {
 			return c.reportCorrupt(err)
 		}
-		if e.Off < at && !c.partial {
+		if e.Off < lastEnd && !c.midReplication {
 			c.reportf(ProblemExtent, nil, "inode %d: the extent from %d to %d overlaps the one before it", ino, e.Off, e.End())
 		}
-		at = e.End()
+		lastEnd = e.End()
 		used += e.Len
 		if e.Kind != fsapi.ExtentUnwritten {
-			content = at
+			dataEnd = lastEnd
 		}
 		if e.Kind != fsapi.ExtentData {
 			return nil
@@ -52,7 +55,7 @@ func (c *volumeCheck) checkExtents() error {
 	if err != nil {
 		return err
 	}
-	return end()
+	return finishFile()
 }
 
 // truncateToSize returns a repair that removes the extents beyond the end of a file.
@@ -137,8 +140,8 @@ func (c *volumeCheck) checkChunks() error {
 	if err := c.checkTrustedSections(suspect, live); err != nil {
 		return err
 	}
-	fit := max(c.maxChunks*chunkSections/int(n), 1)
-	for some := range slices.Chunk(suspect, fit) {
+	sectionsPerScan := max(c.maxChunks*chunkSections/int(n), 1)
+	for some := range slices.Chunk(suspect, sectionsPerScan) {
 		refs, err := c.countReferences(some)
 		if err != nil {
 			return err
@@ -270,7 +273,7 @@ func (c *volumeCheck) scanSections(tab byte, lo, hi int, fn func(k, v []byte) er
 		to = prefixEnd(nil, volKey(nil, tab, c.tx.vol))
 	}
 	return c.tx.r.Scan(from, to, func(k, v []byte) (bool, error) {
-		if err := c.tick(); err != nil {
+		if err := c.countRecord(); err != nil {
 			return false, err
 		}
 		if len(k) != chunkKeyLen {
@@ -300,20 +303,20 @@ type segmentIndex struct {
 }
 
 func (g *segmentIndex) load(c *volumeCheck) error {
-	of := map[fsapi.VolumeID][]fsapi.SegmentID{}
+	byVolume := map[fsapi.VolumeID][]fsapi.SegmentID{}
 	err := scanPrefix(c.tx.r, []byte{tabSegment}, func(k, v []byte) (bool, error) {
-		if err := c.tick(); err != nil {
+		if err := c.countRecord(); err != nil {
 			return false, err
 		}
 		seg, err := decodeSegment(k, v)
 		if err != nil {
 			return true, c.reportCorrupt(err)
 		}
-		of[seg.Volume] = append(of[seg.Volume], seg.ID)
+		byVolume[seg.Volume] = append(byVolume[seg.Volume], seg.ID)
 		return true, nil
 	})
 	if err == nil {
-		g.byVolume = of
+		g.byVolume = byVolume
 	}
 	return err
 }
@@ -360,7 +363,7 @@ func (c *volumeCheck) checkSegment(id fsapi.SegmentID, live int64) (ok bool, err
 	if err := c.checkPending(&seg); err != nil {
 		return true, err
 	}
-	return true, c.checkCounter(ProblemLive, segmentKey(nil, tabLive, seg.ID), live, "the live size of segment "+seg.ID.String())
+	return true, c.checkCounter(ProblemLive, segmentKey(nil, tabLiveBytes, seg.ID), live, "the live size of segment "+seg.ID.String())
 }
 
 // checkPending verifies that a segment has a pending entry exactly if its copies differ from the wanted ones.
@@ -370,9 +373,9 @@ func (c *volumeCheck) checkPending(seg *fsapi.Segment) error {
 	if err != nil {
 		return err
 	}
-	switch due := !seg.Settled() && seg.Condemned.IsZero(); {
+	switch due := !seg.MatchesPolicy() && seg.Condemned.IsZero(); {
 	case due && !has:
-		p := Pending{Segment: seg.ID, Size: seg.Size, Since: seg.Created, Next: seg.Created}
+		p := Pending{Segment: seg.ID, Size: seg.Size, Since: seg.Created, NextAttempt: seg.Created}
 		c.reportf(ProblemIndex, func(tx *Tx) error {
 			putPending(tx.w, &p)
 			return nil
@@ -408,5 +411,5 @@ func (c *volumeCheck) checkJournal() error {
 	if err != nil {
 		return err
 	}
-	return c.checkCounter(ProblemLive, volKey(nil, tabJournalN, c.tx.vol), sum, "the size of the journal")
+	return c.checkCounter(ProblemLive, volKey(nil, tabJournalBytes, c.tx.vol), sum, "the size of the journal")
 }

@@ -7,6 +7,9 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
+// This part of fsck checks snapshots. A snapshot's history holds the old values of the keys that changed after it (see
+// historyTx).
+
 // checkHistory verifies that every snapshot has its records, that every history entry belongs to a snapshot, and each
 // snapshot's byte counter.
 func (c *volumeCheck) checkHistory() error {
@@ -116,11 +119,11 @@ func (c *volumeCheck) checkSnapshotNames(known map[fsapi.SnapshotID]snapRef) err
 // checkHistoryEntry verifies one history entry, and adds the length of its extent to preserved.
 func (c *volumeCheck) checkHistoryEntry(ref snapRef, k, v []byte, preserved map[fsapi.SnapshotID]int64) error {
 	key := liveKey(k)
-	if len(key) < inoKeyLen || !versioned(key[0]) {
+	if len(key) < inoKeyLen || !isVersioned(key[0]) {
 		c.reportf(ProblemDamaged, nil, "%v", corrupt(k, "bad key"))
 		return nil
 	}
-	if keyIno(key) >= ref.limit {
+	if keyIno(key) >= ref.inoLimit {
 		c.reportf(ProblemHistory, nil, "inode %d has a history entry in snapshot %d, which predates it", keyIno(key), ref.id)
 	}
 	e, err := historyExtent(k, key, v)

@@ -6,6 +6,10 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
+// This part of fsck checks that link counts, flags and indexes agree with the inodes. An inode with one name is
+// embedded in its dentry; any other is standalone. The ledger counts usage by user and group, and of attributes
+// (ledger.go).
+
 // checkInodes verifies every record of the inode table, and sums the volume's usage for later stages.
 func (c *volumeCheck) checkInodes() error {
 	if err := c.beginLedger(); err != nil {
@@ -65,7 +69,7 @@ func (c *volumeCheck) checkStandalone(in *Inode) error {
 	case in.Flags&Orphan != 0:
 		return c.checkUnlinked(in, inoKey(nil, tabOrphan, c.tx.vol, in.Ino), "orphans")
 	case in.Flags&Trashed != 0:
-		return c.checkUnlinked(in, trashKey(nil, c.tx.vol, in.deleted, in.Ino), "trash")
+		return c.checkUnlinked(in, trashKey(nil, c.tx.vol, in.deletedAt, in.Ino), "trash")
 	case in.Type == fsapi.TypeDirectory:
 		c.reportf(ProblemInode, nil, "directory %d has no name", in.Ino)
 		return nil
@@ -144,6 +148,7 @@ func (c *volumeCheck) recountLinks(ino fsapi.Ino) func(tx *Tx) error {
 			in.Parent, in.Name = 0, ""
 			tx.w.Put(inoKey(nil, tabOrphan, tx.vol, ino), nil)
 		case n == 1:
+			// Drop a fictitious link, which embeds the inode in its last dentry.
 			in.Nlink++
 			return tx.dropLink(0, "", in)
 		case !primary:
@@ -197,7 +202,7 @@ func (c *volumeCheck) checkInodeRecords(in *Inode) error {
 			return err
 		}
 		if !ok {
-			c.reportf(ProblemInode, c.setFlags(in.Ino, f.flag, 0), "inode %d is flagged as having %s, but the record is missing", in.Ino, f.what)
+			c.reportf(ProblemInode, c.clearAndSetFlags(in.Ino, f.flag, 0), "inode %d is flagged as having %s, but the record is missing", in.Ino, f.what)
 		}
 	}
 	return c.checkRetentionIndexed(in)
@@ -231,7 +236,7 @@ func (c *volumeCheck) checkAttributes() error {
 			if err != nil {
 				return c.reportCorrupt(err)
 			}
-			return c.checkOwnerFlags(k, want, t.what)
+			return c.checkFlagsForRecord(k, want, t.what)
 		})
 		if err != nil {
 			return err
@@ -240,13 +245,13 @@ func (c *volumeCheck) checkAttributes() error {
 	return nil
 }
 
-// checkOwnerFlags verifies that the inode of record k has the flags in want, or is queued for reclaim.
-func (c *volumeCheck) checkOwnerFlags(k []byte, want Flags, what string) error {
+// checkFlagsForRecord verifies that the inode of record k has the flags in want, or is queued for reclaim.
+func (c *volumeCheck) checkFlagsForRecord(k []byte, want Flags, what string) error {
 	ino := keyIno(k)
 	in, err := c.tx.loadInode(ino)
 	switch {
 	case err == nil && in.Flags&want != want:
-		c.reportf(ProblemInode, c.setFlags(ino, 0, want), "inode %d has %s but lacks the flag", ino, what)
+		c.reportf(ProblemInode, c.clearAndSetFlags(ino, 0, want), "inode %d has %s but lacks the flag", ino, what)
 		return nil
 	case err == nil:
 		return nil
@@ -269,7 +274,7 @@ func (c *volumeCheck) checkIndexes() error {
 		if err != nil && fsapi.KindOf(err) != fsapi.Stale {
 			return c.reportCorrupt(err)
 		}
-		if err != nil || in.Flags&flag == 0 || flag == Trashed && in.deleted != int64(keyU64(k, volKeyLen)) {
+		if err != nil || in.Flags&flag == 0 || flag == Trashed && in.deletedAt != int64(keyU64(k, volKeyLen)) {
 			c.reportf(ProblemIndex, deleteKey(k), "inode %d is listed in the %s and does not belong there", ino, where)
 		}
 		return nil

@@ -9,16 +9,16 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// ledgerCheck recomputes the ledger's counters (see ledger.go) from the inodes. Its memory grows with the number of
-// owners, and of directories that hold inodes with charged attributes.
+// ledgerCheck is the part of fsck that recomputes the ledger (usage by user and group, and of attributes; see ledger.go) from the
+// inodes. Its memory grows with the number of owners, and of directories that hold inodes with charged attributes.
 type ledgerCheck struct {
 	ledgerState
 	want map[ledgerCounter]int64 // without ledgerInodeAttrs
 }
 
 type ledgerCounter struct {
-	which byte
-	id    uint64
+	kind byte
+	id   uint64
 }
 
 // beginLedger reads how far the ledger has been counted. Counters that await a recount are not checked.
@@ -33,7 +33,7 @@ func (c *volumeCheck) beginLedger() (err error) {
 // addToLedgerSums verifies an inode's attribute byte counter and adds the inode to the expected sums.
 func (c *volumeCheck) addToLedgerSums(in *Inode) error {
 	l := &c.ledger
-	if in.Ino >= l.counted {
+	if in.Ino >= l.countedBelow {
 		return nil
 	}
 	attrs, _, err := c.tx.acct.attrBytes(in, "")
@@ -45,12 +45,12 @@ func (c *volumeCheck) addToLedgerSums(in *Inode) error {
 			return err
 		}
 	}
-	charge := attrCharge(attrs, in.Used)
+	charge := chargedAttrBytes(attrs, in.Used)
 	l.want[ledgerCounter{ledgerTreeAttrs, 0}] += charge
 	if in.Nlink == 0 {
 		return nil
 	}
-	if l.owners {
+	if l.hasOwnerQuotas {
 		for _, o := range []fsapi.Owner{{ID: in.Uid}, {Group: true, ID: in.Gid}} {
 			l.want[ledgerCounter{ledgerOwnerBytes, ownerID(o)}] += in.Used + charge
 			l.want[ledgerCounter{ledgerOwnerInodes, ownerID(o)}]++
@@ -65,7 +65,7 @@ func (c *volumeCheck) addToLedgerSums(in *Inode) error {
 // checkLedger compares every ledger counter with the sum computed from the inodes.
 func (c *volumeCheck) checkLedger() error {
 	l := &c.ledger
-	if l.counted == 0 {
+	if l.countedBelow == 0 {
 		return nil
 	}
 	err := c.scanTable(tabQuota, inoKeyLen, func(k, _ []byte) error {
@@ -86,13 +86,13 @@ func (c *volumeCheck) checkLedger() error {
 			c.reportf(ProblemDamaged, deleteKey(k), "%v", corrupt(k, "bad key"))
 			return true, nil
 		}
-		return true, cmp.Or(c.visitStoredCounter(ledgerCounter{k[inoKeyLen], keyU64(k, inoKeyLen+1)}), c.tick())
+		return true, cmp.Or(c.visitStoredCounter(ledgerCounter{k[inoKeyLen], keyU64(k, inoKeyLen+1)}), c.countRecord())
 	})
 	if err != nil {
 		return err
 	}
-	for _, at := range slices.SortedFunc(maps.Keys(l.want), ledgerCounter.compare) {
-		if err := c.checkLedgerCounter(at, l.want[at]); err != nil {
+	for _, counter := range slices.SortedFunc(maps.Keys(l.want), ledgerCounter.compare) {
+		if err := c.checkLedgerCounter(counter, l.want[counter]); err != nil {
 			return err
 		}
 	}
@@ -100,44 +100,44 @@ func (c *volumeCheck) checkLedger() error {
 }
 
 // visitStoredCounter ensures that a stored counter is checked even if no inode contributes to it.
-func (c *volumeCheck) visitStoredCounter(at ledgerCounter) error {
-	switch at.which {
+func (c *volumeCheck) visitStoredCounter(counter ledgerCounter) error {
+	switch counter.kind {
 	case ledgerInodeAttrs:
-		in, err := c.tx.loadInode(fsapi.Ino(at.id))
+		in, err := c.tx.loadInode(fsapi.Ino(counter.id))
 		if err != nil && !isDamage(err) {
 			return err
 		}
 		if err == nil && (in.Flags&HasXattr != 0 || recordedAttrs(int64(len(in.Target))) != 0) {
 			return nil // checked by addToLedgerSums
 		}
-		return c.checkLedgerCounter(at, 0)
+		return c.checkLedgerCounter(counter, 0)
 	case ledgerOwnerBytes, ledgerOwnerInodes:
-		if !c.ledger.owners { // left over from removed quotas; setting a new one clears them
+		if !c.ledger.hasOwnerQuotas { // left over from removed quotas; setting a new one clears them
 			return nil
 		}
 	}
-	c.ledger.want[at] += 0
+	c.ledger.want[counter] += 0
 	return nil
 }
 
-func (c *volumeCheck) checkLedgerCounter(at ledgerCounter, want int64) error {
-	return c.checkCounter(ProblemUsage, ledgerKey(nil, c.tx.vol, at.which, at.id), want, at.String())
+func (c *volumeCheck) checkLedgerCounter(counter ledgerCounter, want int64) error {
+	return c.checkCounter(ProblemUsage, ledgerKey(nil, c.tx.vol, counter.kind, counter.id), want, counter.String())
 }
 
 func (a ledgerCounter) compare(b ledgerCounter) int {
-	return slices.Compare([]uint64{uint64(a.which), a.id}, []uint64{uint64(b.which), b.id})
+	return slices.Compare([]uint64{uint64(a.kind), a.id}, []uint64{uint64(b.kind), b.id})
 }
 
 // String describes the counter for messages.
 func (a ledgerCounter) String() string {
 	switch {
-	case a.which == ledgerOwnerBytes:
+	case a.kind == ledgerOwnerBytes:
 		return fmt.Sprintf("use of %s in bytes", ownerOf(a.id))
-	case a.which == ledgerOwnerInodes:
+	case a.kind == ledgerOwnerInodes:
 		return fmt.Sprintf("use of %s in inodes", ownerOf(a.id))
-	case a.which == ledgerInodeAttrs:
+	case a.kind == ledgerInodeAttrs:
 		return fmt.Sprintf("size of the attributes of inode %d", a.id)
-	case a.which == ledgerDirAttrs:
+	case a.kind == ledgerDirAttrs:
 		return fmt.Sprintf("use of directory %d by attributes", a.id)
 	case a.id == 0:
 		return "use of the volume by attributes"

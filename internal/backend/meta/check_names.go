@@ -6,6 +6,9 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
+// This part of fsck checks directories. An inode with one name is embedded in its dentry; a hard-linked one is
+// standalone, in the inode table. A cookie is an entry's readdir position.
+
 // dirTotals sums the entries of one directory.
 type dirTotals struct {
 	dir     fsapi.Ino
@@ -41,7 +44,7 @@ func (c *volumeCheck) checkDentries() error {
 	if err := c.finishDir(); err != nil {
 		return err
 	}
-	if none, err := c.tx.Empty(fsapi.RootIno); err != nil || !none {
+	if none, err := c.tx.IsEmptyDir(fsapi.RootIno); err != nil || !none {
 		return err
 	}
 	c.currentDir = dirTotals{dir: fsapi.RootIno}
@@ -62,24 +65,24 @@ func (c *volumeCheck) checkNameAndCookie(dir fsapi.Ino, name string, e *dentry) 
 
 // checkEmbedded verifies a dentry that embeds its inode.
 func (c *volumeCheck) checkEmbedded(name string, e *dentry) error {
-	g := &c.currentDir
-	g.usage.Bytes += e.Used
-	g.usage.Inodes++
+	totals := &c.currentDir
+	totals.usage.Bytes += e.Used
+	totals.usage.Inodes++
 	p, err := c.tx.readInodeValue(e.Ino)
 	switch {
 	case fsapi.KindOf(err) == fsapi.Stale:
-		dir, ino := g.dir, e.Ino
+		dir, ino := totals.dir, e.Ino
 		c.reportf(ProblemIndex, func(tx *Tx) error {
 			tx.w.Put(inoKey(nil, tabInode, tx.vol, ino), appendPointer(nil, dir, name))
 			return nil
-		}, "inode %d, %q in directory %d, is missing from the inode table", e.Ino, name, g.dir)
+		}, "inode %d, %q in directory %d, is missing from the inode table", e.Ino, name, totals.dir)
 	case err != nil:
 		return c.reportCorrupt(err)
-	case p.in != nil || p.dir != g.dir || string(p.name) != name:
-		c.reportf(ProblemInode, nil, "inode %d is in the dentry %q of directory %d and also elsewhere", e.Ino, name, g.dir)
+	case p.in != nil || p.dir != totals.dir || string(p.name) != name:
+		c.reportf(ProblemInode, nil, "inode %d is in the dentry %q of directory %d and also elsewhere", e.Ino, name, totals.dir)
 	}
 	if e.flags&(Orphan|Trashed) != 0 {
-		c.reportf(ProblemInode, c.setFlags(e.Ino, Orphan|Trashed, 0), "inode %d has a name and is marked as having none", e.Ino)
+		c.reportf(ProblemInode, c.clearAndSetFlags(e.Ino, Orphan|Trashed, 0), "inode %d has a name and is marked as having none", e.Ino)
 	}
 	if e.Type != fsapi.TypeDirectory {
 		if e.Nlink != 1 {
@@ -87,7 +90,7 @@ func (c *volumeCheck) checkEmbedded(name string, e *dentry) error {
 		}
 		return nil
 	}
-	g.subdirs++
+	totals.subdirs++
 	return c.checkSubdir(e)
 }
 
@@ -102,7 +105,7 @@ func (c *volumeCheck) checkSubdir(e *dentry) error {
 	if !ok {
 		c.reportf(ProblemIndex, putKey(key), "directory %d is not listed in directory %d", e.Ino, c.currentDir.dir)
 	}
-	empty, err := c.tx.Empty(e.Ino)
+	empty, err := c.tx.IsEmptyDir(e.Ino)
 	if err != nil || !empty {
 		return err
 	}
@@ -111,75 +114,75 @@ func (c *volumeCheck) checkSubdir(e *dentry) error {
 
 // checkLinkDentry verifies a dentry that refers to a standalone inode.
 func (c *volumeCheck) checkLinkDentry(k []byte, name string, e *dentry) error {
-	g := &c.currentDir
+	totals := &c.currentDir
 	p, err := c.tx.readInodeValue(e.Ino)
 	switch {
 	case fsapi.KindOf(err) == fsapi.Stale:
-		c.reportf(ProblemName, deleteKey(k), "%q in directory %d names inode %d, which does not exist", name, g.dir, e.Ino)
+		c.reportf(ProblemName, deleteKey(k), "%q in directory %d names inode %d, which does not exist", name, totals.dir, e.Ino)
 		return nil
 	case err != nil:
 		return c.reportCorrupt(err)
 	case p.in == nil:
-		c.reportf(ProblemInode, nil, "%q in directory %d names inode %d, whose only name is %q in directory %d", name, g.dir, e.Ino, p.name, p.dir)
+		c.reportf(ProblemInode, nil, "%q in directory %d names inode %d, whose only name is %q in directory %d", name, totals.dir, e.Ino, p.name, p.dir)
 		return nil
 	}
 	if p.in.Type != e.Type || e.Type == fsapi.TypeDirectory {
-		c.reportf(ProblemName, nil, "%q in directory %d has type %d, its inode %d has %d", name, g.dir, e.Type, e.Ino, p.in.Type)
+		c.reportf(ProblemName, nil, "%q in directory %d has type %d, its inode %d has %d", name, totals.dir, e.Type, e.Ino, p.in.Type)
 	}
 	if p.in.Nlink == 0 {
-		c.reportf(ProblemInode, nil, "%q in directory %d names inode %d, which has no name", name, g.dir, e.Ino)
+		c.reportf(ProblemInode, nil, "%q in directory %d names inode %d, which has no name", name, totals.dir, e.Ino)
 	}
-	if p.in.Parent == g.dir && p.in.Name == name {
-		g.usage.Bytes += p.in.Used
-		g.usage.Inodes++
+	if p.in.Parent == totals.dir && p.in.Name == name {
+		totals.usage.Bytes += p.in.Used
+		totals.usage.Inodes++
 	}
-	key := linkKey(nil, c.tx.vol, e.Ino, g.dir, name)
+	key := linkKey(nil, c.tx.vol, e.Ino, totals.dir, name)
 	ok, err := c.hasKey(key)
 	if err == nil && !ok {
-		c.reportf(ProblemIndex, putKey(key), "%q in directory %d is not among the names of inode %d", name, g.dir, e.Ino)
+		c.reportf(ProblemIndex, putKey(key), "%q in directory %d is not among the names of inode %d", name, totals.dir, e.Ino)
 	}
 	return err
 }
 
 // finishDir checks the directory whose entries were just scanned.
 func (c *volumeCheck) finishDir() error {
-	g := c.currentDir
-	if g.dir == 0 {
+	totals := c.currentDir
+	if totals.dir == 0 {
 		return nil
 	}
-	in, err := c.tx.loadInode(g.dir)
+	in, err := c.tx.loadInode(totals.dir)
 	switch {
 	case fsapi.KindOf(err) == fsapi.Stale:
-		c.reportf(ProblemName, recreateInode(g.dir, fsapi.TypeDirectory, 0, 0), "there are names in directory %d, which does not exist", g.dir)
+		c.reportf(ProblemName, recreateInode(totals.dir, fsapi.TypeDirectory, 0, 0), "there are names in directory %d, which does not exist", totals.dir)
 		return nil
 	case err != nil:
 		return c.reportCorrupt(err)
 	case in.Type != fsapi.TypeDirectory || in.Nlink == 0:
-		c.reportf(ProblemName, nil, "there are names in inode %d, which is not a directory with a name", g.dir)
+		c.reportf(ProblemName, nil, "there are names in inode %d, which is not a directory with a name", totals.dir)
 		return nil
 	}
-	return c.checkDirTotals(g, int64(in.Nlink))
+	return c.checkDirTotals(totals, int64(in.Nlink))
 }
 
 // checkDirTotals compares a directory's link count, subdirectory index and usage counters with g.
-func (c *volumeCheck) checkDirTotals(g dirTotals, links int64) error {
-	if want := 2 + g.subdirs; links != want {
-		c.reportf(ProblemLinks, c.setLinks(g.dir, uint32(want)), "directory %d holds %d directories and has %d links", g.dir, g.subdirs, links)
+func (c *volumeCheck) checkDirTotals(totals dirTotals, links int64) error {
+	if want := 2 + totals.subdirs; links != want {
+		c.reportf(ProblemLinks, c.setLinks(totals.dir, uint32(want)), "directory %d holds %d directories and has %d links", totals.dir, totals.subdirs, links)
 	}
-	n, err := c.countKeys(inoKey(nil, tabSubdir, c.tx.vol, g.dir))
+	n, err := c.countKeys(inoKey(nil, tabSubdir, c.tx.vol, totals.dir))
 	if err != nil {
 		return err
 	}
-	if n > g.subdirs {
-		if err := c.reportStraySubdirs(g.dir); err != nil {
+	if n > totals.subdirs {
+		if err := c.reportStraySubdirs(totals.dir); err != nil {
 			return err
 		}
 	}
-	err = c.checkCounter(ProblemUsage, usageKey(nil, c.tx.vol, g.dir, usageBytes), g.usage.Bytes, "use of directory "+utoa(uint64(g.dir))+" in bytes")
+	err = c.checkCounter(ProblemUsage, usageKey(nil, c.tx.vol, totals.dir, usageBytes), totals.usage.Bytes, "use of directory "+utoa(uint64(totals.dir))+" in bytes")
 	if err != nil {
 		return err
 	}
-	return c.checkCounter(ProblemUsage, usageKey(nil, c.tx.vol, g.dir, usageInodes), g.usage.Inodes, "use of directory "+utoa(uint64(g.dir))+" in inodes")
+	return c.checkCounter(ProblemUsage, usageKey(nil, c.tx.vol, totals.dir, usageInodes), totals.usage.Inodes, "use of directory "+utoa(uint64(totals.dir))+" in inodes")
 }
 
 // reportStraySubdirs reports stale entries in the subdirectory index of dir.
@@ -205,7 +208,7 @@ func (c *volumeCheck) setLinks(ino fsapi.Ino, n uint32) func(tx *Tx) error {
 	return c.updateInode(ino, func(in *Inode) { in.Nlink = n })
 }
 
-func (c *volumeCheck) setFlags(ino fsapi.Ino, mask, flags Flags) func(tx *Tx) error {
+func (c *volumeCheck) clearAndSetFlags(ino fsapi.Ino, mask, flags Flags) func(tx *Tx) error {
 	return c.updateInode(ino, func(in *Inode) { in.Flags = in.Flags&^mask | flags })
 }
 

@@ -30,7 +30,7 @@ func (c *volumeCheck) checkRetentionIndex() error {
 	if err != nil {
 		return err
 	}
-	return c.scanTable(tabCommit, retentionKeyLen, func(_, _ []byte) error { return nil })
+	return c.scanTable(tabAutoCommit, retentionKeyLen, func(_, _ []byte) error { return nil })
 }
 
 // checkRetentionIndexed verifies that an inode with a retention record is in the retention index.

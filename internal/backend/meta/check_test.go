@@ -23,9 +23,9 @@ func (f *fixture) furnish() {
 	hard := f.make(d, "hard", fsapi.TypeRegular)
 	f.write(hard, 100, 50, 2)
 	f.make(fsapi.RootIno, "link", fsapi.TypeSymlink)
-	for keep, name := range []string{KeepNone: "gone", KeepOrphan: "orphan", KeepTrash: "trash"} {
+	for keep, name := range []string{UnlinkDelete: "gone", UnlinkToOrphan: "orphan", UnlinkToTrash: "trash"} {
 		f.write(f.make(d, name, fsapi.TypeRegular), 0, 10, 3)
-		if err := f.remove(d, name, Keep(keep)); err != nil {
+		if err := f.remove(d, name, UnlinkMode(keep)); err != nil {
 			f.t.Fatal(err)
 		}
 	}
@@ -47,7 +47,7 @@ func (f *fixture) furnish() {
 			}
 		}
 		loc := fsapi.Location{Segment: fsapi.SegmentID{9, 15: 1}, Length: 5}
-		if err := tx.Record(&fsapi.Stored{
+		if err := tx.RecordStored(&fsapi.StoredData{
 			Chunks:  []fsapi.Chunk{{ID: fsapi.ChunkID{77}, Len: 9, Loc: loc}, {ID: fsapi.ChunkID{78}, Len: 9, Loc: fsapi.Location{Segment: segID(1), Length: 1}}},
 			Journal: []fsapi.JournalFrame{{Loc: loc, Data: []byte("12345")}},
 		}); err != nil {
@@ -56,7 +56,7 @@ func (f *fixture) furnish() {
 		in.Size = 8201
 		return tx.SetExtents(in, 8192, 8201, []fsapi.Extent{{Off: 8192, Len: 9, Kind: fsapi.ExtentData, Chunk: fsapi.ChunkID{77}}})
 	})
-	if err := f.remove(fsapi.RootIno, "third", KeepTrash); err != nil {
+	if err := f.remove(fsapi.RootIno, "third", UnlinkToTrash); err != nil {
 		f.t.Fatal(err)
 	}
 	kept := f.make(fsapi.RootIno, "kept", fsapi.TypeRegular)
@@ -64,7 +64,7 @@ func (f *fixture) furnish() {
 		r := policy.Retained{Mode: policy.Compliance, Until: startOfTests().Add(time.Hour)}
 		return cmp.Or(tx.SetRetention(in, r, false), tx.AddAutoCommit(AutoCommit{Ino: a, Due: startOfTests()}))
 	})
-	if err := f.s.Recheck(context.Background(), f.vol, d); err != nil {
+	if err := f.s.QueueRechecks(context.Background(), f.vol, d); err != nil {
 		f.t.Fatal(err)
 	}
 	f.snapshot("before")
@@ -117,7 +117,7 @@ func TestCheckSeesEveryMissingRecord(t *testing.T) {
 		found := f.problems()
 		// That a file had another mode, or less, nothing else knows.
 		// A file that is to be looked at may have gone, too, and a name that was removed.
-		benign := k[0] == tabCommit || k[0] == tabRecheck || k[0] == tabUnlinked || k[0] == tabSweep && f.refs(k) > 0 || k[0] == tabHistory && (k[snapKeyLen] != tabExtent || values[i][0] == historyAbsent)
+		benign := k[0] == tabAutoCommit || k[0] == tabRecheck || k[0] == tabRemovedLink || k[0] == tabSweep && f.refs(k) > 0 || k[0] == tabHistory && (k[snapKeyLen] != tabExtent || values[i][0] == historyAbsent)
 		if len(found) == 0 && !benign {
 			t.Errorf("nobody missed %s", keyText(k))
 		}
@@ -213,7 +213,7 @@ func TestDamageNeverPanics(t *testing.T) {
 					_, _ = tx.ReadDir(ino, "", 10)
 					_, _ = tx.Extents(ino, 0, fsapi.MaxFileSize, 10)
 				}
-				_, err := tx.Trash(nil, 10)
+				_, err := tx.ListTrash(nil, 10)
 				return err
 			})
 		}
@@ -235,7 +235,7 @@ func TestDescribeKnowsEveryTable(t *testing.T) {
 	f.furnish()
 	keys, values := f.records()
 	for i, k := range keys {
-		if table, key, _ := Describe(k, values[i]); table == "unknown" || key == "" {
+		if table, key, _ := DescribeRecord(k, values[i]); table == "unknown" || key == "" {
 			t.Errorf("%s is %s, %q", keyText(k), table, key)
 		}
 	}

@@ -11,7 +11,7 @@ func (c *volumeCheck) checkUsage() error {
 	reached := int64(0)
 	err := walkDirs(c.tx.peek, c.tx.vol, fsapi.RootIno, func(fsapi.Ino) error {
 		reached++
-		return c.tick()
+		return c.countRecord()
 	})
 	if err != nil {
 		return c.reportCorrupt(err)

@@ -8,6 +8,9 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
+// A chunk record says where a chunk's frame is stored, and a counter how many extents refer to it. Only the sweep
+// deletes the records of a live volume, and only at a count of zero.
+
 const chunkVersion = 1
 
 func appendChunk(b []byte, c *fsapi.Chunk) []byte {
@@ -33,7 +36,7 @@ func getChunk(r kv.Reader, key []byte) (fsapi.Chunk, bool, error) {
 }
 
 // readChunk does a tracked read of a chunk record, so that a concurrent sweep of the chunk conflicts with this
-// transaction (D1).
+// transaction (no reference to missing data, D1).
 func (tx *Tx) readChunk(id *fsapi.ChunkID) (fsapi.Chunk, bool, error) {
 	if f := tx.newChunks.find(id); f != nil {
 		return f.Chunk, true, nil
@@ -67,12 +70,12 @@ type newChunk struct {
 
 // newChunks holds the chunks that one transaction recorded.
 type newChunks struct {
-	list []newChunk
-	at   int // see findFrom
+	list    []newChunk
+	lastHit int // see findFrom
 }
 
 func (n *newChunks) find(id *fsapi.ChunkID) *newChunk {
-	return findFrom(n.list, &n.at, func(c *newChunk) bool { return c.ID == *id })
+	return findFrom(n.list, &n.lastHit, func(c *newChunk) bool { return c.ID == *id })
 }
 
 // findFrom returns an element that matches, or nil. It searches from index *at, wraps around, and leaves *at on the hit,
@@ -122,17 +125,17 @@ func (tx *Tx) queueUnusedChunks() {
 	}
 }
 
-// Record writes the segment, chunk and journal records of newly stored data. Call SetExtents in the same transaction. A
-// chunk that already has a record keeps its location, and its new frame is garbage, unless st.Moves lists it or it now
-// needs more copies. Record returns fsapi.Conflict if the caller must store the data again.
-func (tx *Tx) Record(st *fsapi.Stored) error {
+// RecordStored writes the segment, chunk and journal records of newly stored data. Call SetExtents in the same
+// transaction. A chunk that already has a record keeps its location, and its new frame is garbage, unless st.Moves
+// lists it or it now needs more copies. It returns fsapi.Conflict if the caller must store the data again.
+func (tx *Tx) RecordStored(st *fsapi.StoredData) error {
 	if err := tx.checkWritable(); err != nil {
 		return err
 	}
 	for i := range st.Segments {
 		putNewSegment(tx.w, &st.Segments[i])
 	}
-	tx.placed = append(tx.placed, newPlaced(st.Segments)...)
+	tx.segmentChanges = append(tx.segmentChanges, newSegmentChanges(st.Segments)...)
 	frameAt := 0
 	for i := range st.Chunks {
 		c := &st.Chunks[i]
@@ -150,7 +153,7 @@ func (tx *Tx) Record(st *fsapi.Stored) error {
 		}
 		switch {
 		case ok && frame != nil:
-			replace := slices.Contains(st.Moves, fsapi.Moved{Chunk: c.ID, From: known.Loc, To: c.Loc})
+			replace := slices.Contains(st.Moves, fsapi.ChunkMove{Chunk: c.ID, From: known.Loc, To: c.Loc})
 			if err := tx.moveToJournal(known, frame, replace); err != nil {
 				return err
 			}
@@ -160,7 +163,7 @@ func (tx *Tx) Record(st *fsapi.Stored) error {
 		case frame != nil:
 			tx.putJournal(c.ID, frame)
 		default:
-			tx.key = segmentKey(tx.key, tabLive, c.Loc.Segment)
+			tx.key = segmentKey(tx.key, tabLiveBytes, c.Loc.Segment)
 			tx.w.Add(tx.key, int64(c.Loc.Length))
 		}
 		tx.key = chunkKey(tx.key, tabChunk, tx.vol, &c.ID)
@@ -178,16 +181,16 @@ func (tx *Tx) Record(st *fsapi.Stored) error {
 
 // moveChunk points a chunk to the segment in which a writer has stored it again. It returns fsapi.Conflict if the old
 // location now wants copies that the new one does not: moving would take them from other files, and not moving could
-// leave the writer relying on lost data (D21).
-func (tx *Tx) moveChunk(m *fsapi.Moved) error {
+// leave the writer relying on lost data (safe deduplication, D21).
+func (tx *Tx) moveChunk(m *fsapi.ChunkMove) error {
 	if m.To.Segment.IsJournal() { // done by moveToJournal
 		return nil
 	}
-	from, err := wantedAt(tx.r, tx.vol, m.From)
+	from, err := wantedCopiesAt(tx.r, tx.vol, m.From)
 	if err != nil {
 		return err
 	}
-	to, err := wantedAt(tx.peek, tx.vol, m.To)
+	to, err := wantedCopiesAt(tx.peek, tx.vol, m.To)
 	if err != nil {
 		return err
 	}
@@ -200,9 +203,9 @@ func (tx *Tx) moveChunk(m *fsapi.Moved) error {
 
 // Relocate atomically records new segments and points each chunk that is still at From to To, deleting any journal frame at From.
 // It skips chunks that have moved meanwhile, and returns the number moved. The change is durable after Sync.
-func (s *Store) Relocate(ctx context.Context, vol fsapi.VolumeID, segs []fsapi.Segment, moves []fsapi.Moved) (int, error) {
+func (s *Store) Relocate(ctx context.Context, vol fsapi.VolumeID, segs []fsapi.Segment, moves []fsapi.ChunkMove) (int, error) {
 	moved := 0
-	err := s.updatePlaced(ctx, func(w kv.Tx) ([]PlacedChange, error) {
+	err := s.updateSegments(ctx, func(w kv.Tx) ([]SegmentChange, error) {
 		moved = 0
 		for i := range segs {
 			putNewSegment(w, &segs[i])
@@ -216,13 +219,13 @@ func (s *Store) Relocate(ctx context.Context, vol fsapi.VolumeID, segs []fsapi.S
 				moved++
 			}
 		}
-		return newPlaced(segs), nil
+		return newSegmentChanges(segs), nil
 	})
 	return moved, err
 }
 
 // relocateChunk points a chunk record to m.To if it is still at m.From.
-func relocateChunk(w kv.Tx, vol fsapi.VolumeID, m *fsapi.Moved) (bool, error) {
+func relocateChunk(w kv.Tx, vol fsapi.VolumeID, m *fsapi.ChunkMove) (bool, error) {
 	key := chunkKey(make([]byte, 0, chunkKeyLen), tabChunk, vol, &m.Chunk)
 	c, ok, err := getChunk(w, key)
 	if err != nil || !ok || c.Loc != m.From {
@@ -231,18 +234,18 @@ func relocateChunk(w kv.Tx, vol fsapi.VolumeID, m *fsapi.Moved) (bool, error) {
 	c.Loc = m.To
 	w.Put(key, appendChunk(nil, &c))
 	releaseFrame(w, vol, m.From)
-	w.Add(segmentKey(nil, tabLive, m.To.Segment), int64(m.To.Length))
+	w.Add(segmentKey(nil, tabLiveBytes, m.To.Segment), int64(m.To.Length))
 	return true, nil
 }
 
 // releaseFrame subtracts a frame from its segment's live bytes, or deletes it from the journal.
 func releaseFrame(w kv.Tx, vol fsapi.VolumeID, loc fsapi.Location) {
 	if !loc.Segment.IsJournal() {
-		w.Add(segmentKey(nil, tabLive, loc.Segment), -int64(loc.Length))
+		w.Add(segmentKey(nil, tabLiveBytes, loc.Segment), -int64(loc.Length))
 		return
 	}
 	w.Delete(journalKey(nil, vol, loc))
-	w.Add(volKey(nil, tabJournalN, vol), -int64(loc.Length))
+	w.Add(volKey(nil, tabJournalBytes, vol), -int64(loc.Length))
 }
 
 // sweepBatch bounds the chunks of one transaction of a sweep, so that it

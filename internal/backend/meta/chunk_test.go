@@ -16,7 +16,7 @@ func TestSweepAndDuplicateConflict(t *testing.T) {
 	a := f.make(fsapi.RootIno, "a", fsapi.TypeRegular)
 	b := f.make(fsapi.RootIno, "b", fsapi.TypeRegular)
 	f.write(a, 0, 4096, 1)
-	if err := f.remove(fsapi.RootIno, "a", KeepNone); err != nil {
+	if err := f.remove(fsapi.RootIno, "a", UnlinkDelete); err != nil {
 		t.Fatal(err)
 	}
 	f.reclaim()
@@ -49,7 +49,7 @@ func TestSweepLosesAgainstNewReference(t *testing.T) {
 	f, ctx := newFixture(t), context.Background()
 	a := f.make(fsapi.RootIno, "a", fsapi.TypeRegular)
 	f.write(a, 0, 4096, 1)
-	if err := f.remove(fsapi.RootIno, "a", KeepNone); err != nil {
+	if err := f.remove(fsapi.RootIno, "a", UnlinkDelete); err != nil {
 		t.Fatal(err)
 	}
 	f.reclaim()
@@ -83,17 +83,17 @@ func TestSegmentGoesOnlyWhenNothingLives(t *testing.T) {
 		t.Errorf("condemning a live segment: %v", err)
 	}
 	var uses []SegmentUse
-	if err := f.s.Segments(ctx, fsapi.SegmentID{}, func(u SegmentUse) bool { uses = append(uses, u); return true }); err != nil || len(uses) != 1 || uses[0].Live != 1000 {
+	if err := f.s.Segments(ctx, fsapi.SegmentID{}, func(u SegmentUse) bool { uses = append(uses, u); return true }); err != nil || len(uses) != 1 || uses[0].LiveBytes != 1000 {
 		t.Errorf("segments: %+v, %v", uses, err)
 	}
 	to := fsapi.Location{Segment: segID(2), Offset: 3, Length: 900}
 	chunk := fsapi.ChunkID{1, 1}
-	moves := []fsapi.Moved{{Chunk: chunk, From: fsapi.Location{Segment: id, Offset: 64, Length: 1000}, To: to}, {Chunk: fsapi.ChunkID{5}, To: to}}
+	moves := []fsapi.ChunkMove{{Chunk: chunk, From: fsapi.Location{Segment: id, Offset: 64, Length: 1000}, To: to}, {Chunk: fsapi.ChunkID{5}, To: to}}
 	if n, err := f.s.Relocate(ctx, f.vol, []fsapi.Segment{testSegment(f.vol, 2)}, moves); n != 1 || err != nil {
 		t.Errorf("relocated %d, %v", n, err)
 	}
 	// Another moved it first: it stays there.
-	late := []fsapi.Moved{{Chunk: chunk, From: moves[0].From, To: fsapi.Location{Segment: segID(3), Offset: 3, Length: 900}}}
+	late := []fsapi.ChunkMove{{Chunk: chunk, From: moves[0].From, To: fsapi.Location{Segment: segID(3), Offset: 3, Length: 900}}}
 	if n, err := f.s.Relocate(ctx, f.vol, nil, late); n != 0 || err != nil {
 		t.Errorf("relocated %d from where it lay, %v", n, err)
 	}
@@ -109,7 +109,7 @@ func TestSegmentGoesOnlyWhenNothingLives(t *testing.T) {
 	if s, err := f.s.Segment(ctx, id); err != nil || s.Condemned.IsZero() {
 		t.Errorf("condemned: %+v, %v", s, err)
 	}
-	if err := f.s.Absolve(ctx, id); err != nil {
+	if err := f.s.Uncondemn(ctx, id); err != nil {
 		t.Error(err)
 	}
 	if err := f.s.DropSegment(ctx, id, nil); !errors.Is(err, fsapi.Busy) {
@@ -136,7 +136,7 @@ func TestSegmentGoesOnlyWhenNothingLives(t *testing.T) {
 		}
 	}()
 	count := func(n int64) {
-		if err := f.s.update(ctx, kv.UpdateOptions{}, func(w kv.Tx) error { w.Add(segmentKey(nil, tabLive, id), n); return nil }); err != nil {
+		if err := f.s.update(ctx, kv.UpdateOptions{}, func(w kv.Tx) error { w.Add(segmentKey(nil, tabLiveBytes, id), n); return nil }); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -167,7 +167,7 @@ func TestJournalFramesUntilPacked(t *testing.T) {
 	if data, err := f.s.JournalFrame(ctx, f.vol, list[0].Loc); err != nil || string(data) != "12345" {
 		t.Errorf("frame: %q, %v", data, err)
 	}
-	_, err = f.s.Relocate(ctx, f.vol, []fsapi.Segment{testSegment(f.vol, 9)}, []fsapi.Moved{{Chunk: list[0].Chunk, From: list[0].Loc, To: fsapi.Location{Segment: segID(9), Length: 5}}})
+	_, err = f.s.Relocate(ctx, f.vol, []fsapi.Segment{testSegment(f.vol, 9)}, []fsapi.ChunkMove{{Chunk: list[0].Chunk, From: list[0].Loc, To: fsapi.Location{Segment: segID(9), Length: 5}}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -184,7 +184,7 @@ func TestJournalFramesUntilPacked(t *testing.T) {
 func TestUnusedChunkIsSwept(t *testing.T) {
 	f, ctx := newFixture(t), context.Background()
 	f.do(func(tx *Tx) error {
-		return tx.Record(&fsapi.Stored{
+		return tx.RecordStored(&fsapi.StoredData{
 			Segments: []fsapi.Segment{testSegment(f.vol, 1)},
 			Chunks:   []fsapi.Chunk{{ID: fsapi.ChunkID{3}, Len: 4, Loc: fsapi.Location{Segment: segID(1), Length: 10}}},
 		})

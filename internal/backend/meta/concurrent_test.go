@@ -55,7 +55,7 @@ func (f *fixture) step(ctx context.Context, r *rand.Rand, dirs []fsapi.Ino) erro
 	}
 	a, b := dirs[r.IntN(len(dirs))], dirs[r.IntN(len(dirs))]
 	fn, tn := fmt.Sprint(r.IntN(8)), fmt.Sprint(r.IntN(8))
-	op, seed, keep := r.IntN(8), byte(r.IntN(5)), Keep(r.IntN(3))
+	op, seed, keep := r.IntN(8), byte(r.IntN(5)), UnlinkMode(r.IntN(3))
 	_, err := f.s.Update(ctx, f.vol, kv.UpdateOptions{}, func(tx *Tx) error {
 		da, err := tx.Inode(a)
 		if err != nil {
@@ -97,11 +97,11 @@ func (f *fixture) step(ctx context.Context, r *rand.Rand, dirs []fsapi.Ino) erro
 			id := fsapi.ChunkID{seed, 9}
 			off := int64(r.IntN(100))
 			if seed > 1 {
-				st := &fsapi.Stored{
+				st := &fsapi.StoredData{
 					Segments: []fsapi.Segment{testSegment(f.vol, seed)},
 					Chunks:   []fsapi.Chunk{{ID: id, Len: 100, Loc: fsapi.Location{Segment: segID(seed), Length: 50}}},
 				}
-				if err := tx.Record(st); err != nil {
+				if err := tx.RecordStored(st); err != nil {
 					return err
 				}
 			}

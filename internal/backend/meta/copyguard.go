@@ -9,9 +9,10 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// CopyGuard keeps a relayout from dropping copies that another file needs. Between the relayout's read and its commit,
-// another file may start to share the same chunks and find their copies sufficient. Both sides therefore register here,
-// and the later one yields: either the relayout keeps those copies, or the file gets a Recheck.
+// CopyGuard keeps a relayout (the job that gives data the copies that its policy now wants) from dropping copies that
+// another file needs. Between the relayout's read and its commit, another file may start to share the same chunks and
+// find their copies sufficient. Both sides therefore register here, and the later one yields: either the relayout keeps
+// those copies, or the file gets a Recheck.
 //
 // Guards are not persistent, because an interrupted relayout starts over. Safe for concurrent use.
 type CopyGuard struct {
@@ -21,7 +22,7 @@ type CopyGuard struct {
 	relied         map[fsapi.Location][]fsapi.CopySpec // copies that others rely on, by copyUnit
 	reliedOverflow []fsapi.CopySpec                    // applies to all locations once relied is full
 	changes        map[fsapi.Location][][]fsapi.CopySpec
-	earlier        map[fsapi.Location][][]fsapi.CopySpec // changes of guards that were closed while this one was open
+	closedChanges  map[fsapi.Location][][]fsapi.CopySpec // changes of guards that were closed while this one was open
 }
 
 // reliedMax limits the size of CopyGuard.relied.
@@ -29,9 +30,9 @@ const reliedMax = 1 << 16
 
 // copyGuards are the open guards of a volume.
 type copyGuards struct {
-	open atomic.Bool // len(all) > 0
-	mu   sync.Mutex
-	all  []*CopyGuard // guarded by mu
+	anyOpen atomic.Bool // len(all) > 0
+	mu      sync.Mutex
+	all     []*CopyGuard // guarded by mu
 }
 
 // copyUnit returns the unit that has one list of wanted copies: a whole segment, or a journal frame.
@@ -51,14 +52,14 @@ func (s *Store) GuardCopies(ctx context.Context, vol fsapi.VolumeID) (*CopyGuard
 	}
 	g := &CopyGuard{
 		v: v, relied: map[fsapi.Location][]fsapi.CopySpec{},
-		changes: map[fsapi.Location][][]fsapi.CopySpec{}, earlier: map[fsapi.Location][][]fsapi.CopySpec{},
+		changes: map[fsapi.Location][][]fsapi.CopySpec{}, closedChanges: map[fsapi.Location][][]fsapi.CopySpec{},
 	}
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.guards.mu.Lock()
 	defer v.guards.mu.Unlock()
 	v.guards.all = append(v.guards.all, g)
-	v.guards.open.Store(true)
+	v.guards.anyOpen.Store(true)
 	return g, nil
 }
 
@@ -70,17 +71,17 @@ func (g *CopyGuard) Close() {
 	gs.mu.Lock()
 	defer gs.mu.Unlock()
 	gs.all = slices.DeleteFunc(gs.all, func(o *CopyGuard) bool { return o == g })
-	gs.open.Store(len(gs.all) > 0)
+	gs.anyOpen.Store(len(gs.all) > 0)
 	for _, o := range gs.all {
 		for at, list := range g.changes {
-			o.earlier[at] = append(o.earlier[at], list...)
+			o.closedChanges[at] = append(o.closedChanges[at], list...)
 		}
 	}
 }
 
-// Change announces that the data at loc, or part of its segment, is about to get different copies. It returns the
+// AnnounceChange announces that the data at loc, or part of its segment, is about to get different copies. It returns the
 // copies to use: want plus those that others now rely on.
-func (g *CopyGuard) Change(loc fsapi.Location, want []fsapi.CopySpec) []fsapi.CopySpec {
+func (g *CopyGuard) AnnounceChange(loc fsapi.Location, want []fsapi.CopySpec) []fsapi.CopySpec {
 	at := copyUnit(loc)
 	g.v.guards.mu.Lock()
 	defer g.v.guards.mu.Unlock()
@@ -91,19 +92,19 @@ func (g *CopyGuard) Change(loc fsapi.Location, want []fsapi.CopySpec) []fsapi.Co
 	return want
 }
 
-// Rely announces that a file relies on the data at loc having the copies in want. It returns false if another relayout
+// RelyOnCopies announces that a file relies on the data at loc having the copies in want. It returns false if another relayout
 // may drop them; the file must then be rechecked.
-func (g *CopyGuard) Rely(loc fsapi.Location, want []fsapi.CopySpec) bool {
-	return g.v.guards.rely(g, loc, want)
+func (g *CopyGuard) RelyOnCopies(loc fsapi.Location, want []fsapi.CopySpec) bool {
+	return g.v.guards.relyOnCopies(g, loc, want)
 }
 
-// rely implements Rely. by is nil for an ordinary transaction.
-func (gs *copyGuards) rely(by *CopyGuard, loc fsapi.Location, want []fsapi.CopySpec) bool {
+// relyOnCopies implements RelyOnCopies. by is nil for an ordinary transaction.
+func (gs *copyGuards) relyOnCopies(by *CopyGuard, loc fsapi.Location, want []fsapi.CopySpec) bool {
 	at := copyUnit(loc)
 	fewer := func(c []fsapi.CopySpec) bool { return !fsapi.Covers(c, want) }
 	gs.mu.Lock()
 	defer gs.mu.Unlock()
-	sure := by == nil || !slices.ContainsFunc(by.earlier[at], fewer)
+	sure := by == nil || !slices.ContainsFunc(by.closedChanges[at], fewer)
 	for _, g := range gs.all {
 		if g == by {
 			continue

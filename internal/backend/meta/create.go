@@ -6,6 +6,9 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
+// This file adds names. An inode with one name is embedded in its dentry, and moves to the inode table with its second. Link counts
+// and usage change in the same transaction. A Recheck makes upkeep compare a file's copies with its policy.
+
 // Create creates an inode and links it as dir/name. dir must come from this transaction; Create updates and stores its
 // times, link count and Change. It returns fsapi.Exist, Quota, TooManyLinks, NameTooLong beyond fsapi.MaxDepth, or
 // NotExist if dir was removed.
@@ -18,24 +21,25 @@ func (tx *Tx) Create(dir *Inode, name string, n NewInode) (*Inode, error) {
 		return nil, fsapi.Errorf(fsapi.TooManyLinks, "directory %d holds %d directories already", dir.Ino, dir.Nlink-2)
 	}
 	if isDir {
-		if err := cmp.Or(tx.checkDepth(dir.Ino), tx.checkTopName(dir, name, n.Type)); err != nil {
+		if err := cmp.Or(tx.checkDepth(dir.Ino), tx.checkTopLevelName(dir, name, n.Type)); err != nil {
 			return nil, err
 		}
 	}
-	target := attrCharge(int64(len(n.Target)), 0)
-	if err := tx.acct.checkVolumeQuota(target, 1); err != nil {
+	// A long symlink target counts towards quotas. It is checked here and charged by accountInode.
+	targetCharge := chargedAttrBytes(int64(len(n.Target)), 0)
+	if err := tx.acct.checkVolumeQuota(targetCharge, 1); err != nil {
 		return nil, err
 	}
-	if err := tx.acct.checkDirQuotas(dir.Ino, target, 1); err != nil {
+	if err := tx.acct.checkDirQuotas(dir.Ino, targetCharge, 1); err != nil {
 		return nil, err
 	}
 	in, err := tx.newInode(n)
 	if err != nil {
 		return nil, err
 	}
-	tx.embedInode(in, dir.Ino, name, uint64(in.Ino)) // the cookie equals the inode number, which NameAt exploits
+	tx.embedInode(in, dir.Ino, name, uint64(in.Ino)) // the cookie equals the inode number, which NameAtCookie exploits
 	tx.loaded.add(in)
-	tx.result = uint64(in.Ino)
+	tx.resultIno = uint64(in.Ino)
 	if isDir {
 		tx.putSubdir(dir, in)
 	}
@@ -118,7 +122,7 @@ func (tx *Tx) touchDir(dir *Inode) {
 	dir.Mtime = tx.Now()
 	tx.touchCtime(dir)
 	tx.putInode(dir)
-	tx.absent = missingName{}
+	tx.knownAbsent = missingName{}
 }
 
 // Link adds the name dir/name to in. It also relinks an orphan or trashed inode; only then may in be a directory. It
@@ -127,7 +131,7 @@ func (tx *Tx) Link(dir *Inode, name string, in *Inode) error {
 	if err := tx.checkNewName(dir, name); err != nil {
 		return err
 	}
-	if err := cmp.Or(tx.Mutable(in), tx.checkTopName(dir, name, in.Type)); err != nil {
+	if err := cmp.Or(tx.CheckMutable(in), tx.checkTopLevelName(dir, name, in.Type)); err != nil {
 		return err
 	}
 	switch {
@@ -155,7 +159,7 @@ func (tx *Tx) addLink(dir *Inode, name string, in *Inode) error {
 	if err != nil {
 		return err
 	}
-	if err := tx.recheckMove(in, in.Parent, dir.Ino); err != nil {
+	if err := tx.recheckCopiesAfterMove(in, in.Parent, dir.Ino); err != nil {
 		return err
 	}
 	if in.embedded {
@@ -195,7 +199,7 @@ func (tx *Tx) relinkUnlinked(dir *Inode, name string, in *Inode) error {
 		tx.key = inoKey(tx.key, tabOrphan, tx.vol, in.Ino)
 		tx.w.Delete(tx.key)
 	case in.Flags&Trashed != 0:
-		tx.key = trashKey(tx.key, tx.vol, in.deleted, in.Ino)
+		tx.key = trashKey(tx.key, tx.vol, in.deletedAt, in.Ino)
 		tx.w.Delete(tx.key)
 	default:
 		return fsapi.Errorf(fsapi.Stale, "inode %d is gone", in.Ino)
@@ -218,15 +222,15 @@ func (tx *Tx) relinkUnlinked(dir *Inode, name string, in *Inode) error {
 // under another parent.
 func (tx *Tx) invalidateInheritance() {
 	tx.inheritanceChanged()
-	if tx.volume.quotas > 0 {
-		tx.volume.epoch++
+	if tx.volume.quotaCount > 0 {
+		tx.volume.quotaEpoch++
 		tx.putVolume()
 	}
 }
 
-// checkTopName rejects a new top-level directory of the default volume that is named like another volume, local or not.
+// checkTopLevelName rejects a new top-level directory of the default volume that is named like another volume, local or not.
 // Both would map to the same S3 bucket, and the directory would hide the volume.
-func (tx *Tx) checkTopName(dir *Inode, name string, t fsapi.FileType) error {
+func (tx *Tx) checkTopLevelName(dir *Inode, name string, t fsapi.FileType) error {
 	def := tx.s.defaultVolume
 	if dir.Ino != fsapi.RootIno || t != fsapi.TypeDirectory || def == "" || name == def {
 		return nil

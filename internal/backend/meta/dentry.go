@@ -81,7 +81,7 @@ func ErrMissing(dir fsapi.Ino, name string) error { return &missingName{dir, nam
 
 // AssumeAbsent declares that dir/name does not exist, so that creating it next skips the lookup. The caller must
 // exclude concurrent creation.
-func (tx *Tx) AssumeAbsent(dir fsapi.Ino, name string) { tx.absent = missingName{dir, name} }
+func (tx *Tx) AssumeAbsent(dir fsapi.Ino, name string) { tx.knownAbsent = missingName{dir, name} }
 
 func (tx *Tx) readDentry(dir fsapi.Ino, name string) (e dentry, ok bool, err error) {
 	tx.key = dentryKey(tx.key, tx.vol, dir, name)
@@ -95,7 +95,7 @@ func (tx *Tx) Lookup(dir fsapi.Ino, name string) (*Inode, error) {
 		return nil, err
 	}
 	if !ok {
-		tx.absent = missingName{dir, name}
+		tx.knownAbsent = missingName{dir, name}
 		return nil, &missingName{dir, name}
 	}
 	if in := tx.loaded.find(e.Ino); in != nil {
@@ -111,7 +111,7 @@ func (tx *Tx) Lookup(dir fsapi.Ino, name string) (*Inode, error) {
 
 // checkNameFree returns fsapi.Exist if dir/name exists.
 func (tx *Tx) checkNameFree(dir fsapi.Ino, name string) error {
-	if tx.absent.dir == dir && tx.absent.name == name {
+	if tx.knownAbsent.dir == dir && tx.knownAbsent.name == name {
 		return nil
 	}
 	tx.key = dentryKey(tx.key, tx.vol, dir, name)
@@ -127,7 +127,7 @@ func (tx *Tx) putLinkDentry(dir fsapi.Ino, name string, in *Inode, cookie uint64
 	tx.key = dentryKey(tx.key, tx.vol, dir, name)
 	tx.val = appendDentryRef(tx.val[:0], in.Type, in.Ino, cookie)
 	tx.w.Put(tx.key, tx.val)
-	tx.absent = missingName{}
+	tx.knownAbsent = missingName{}
 }
 
 func (tx *Tx) deleteDentry(dir fsapi.Ino, name string) {
@@ -135,8 +135,8 @@ func (tx *Tx) deleteDentry(dir fsapi.Ino, name string) {
 	tx.w.Delete(tx.key)
 }
 
-// Empty reports whether a directory has no names.
-func (tx *Tx) Empty(dir fsapi.Ino) (bool, error) {
+// IsEmptyDir reports whether a directory has no names.
+func (tx *Tx) IsEmptyDir(dir fsapi.Ino) (bool, error) {
 	tx.key = inoKey(tx.key, tabDentry, tx.vol, dir)
 	found, err := hasPrefix(tx.r, tx.key)
 	return !found, err
@@ -178,7 +178,7 @@ func (tx *Tx) readDirPage(dir fsapi.Ino, afterName string, limit int) (*dirPage,
 			return false, err
 		}
 		if !e.embedded {
-			p.linked = true
+			p.hasHardLink = true
 			if err := tx.loadLinkedAttr(&e); err != nil {
 				return false, err
 			}
@@ -200,7 +200,7 @@ func (tx *Tx) readDirPage(dir fsapi.Ino, afterName string, limit int) (*dirPage,
 		list[i].Name = all[at:end]
 		at = end
 	}
-	p.entries, p.end, p.bytes = list, len(list) < limit, len(all)
+	p.entries, p.isLast, p.bytes = list, len(list) < limit, len(all)
 	return p, nil
 }
 
@@ -220,9 +220,9 @@ func (tx *Tx) loadLinkedAttr(e *dentry) error {
 	return nil
 }
 
-// NameAt returns the name that has, or recently had, a readdir cookie, so that a listing can resume there. For a name
+// NameAtCookie returns the name that has, or recently had, a readdir cookie, so that a listing can resume there. For a name
 // created by link or rename it scans the directory. It returns fsapi.NotExist for an unknown cookie.
-func (tx *Tx) NameAt(dir fsapi.Ino, cookie uint64) (string, error) {
+func (tx *Tx) NameAtCookie(dir fsapi.Ino, cookie uint64) (string, error) {
 	name, err := tx.findOriginalName(dir, cookie)
 	if err != nil || name != "" {
 		return name, err

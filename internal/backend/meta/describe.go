@@ -12,56 +12,56 @@ func IsCounter(key []byte) bool {
 		return false
 	}
 	switch key[0] {
-	case tabUsage, tabRefs, tabLive, tabJournalN, tabSnapBytes:
+	case tabUsage, tabRefs, tabLiveBytes, tabJournalBytes, tabSnapBytes:
 		return true
 	}
 	return false
 }
 
 // tables lists every table that this release knows, with the layout of its keys in the notation of describeKey.
-// FramesKnown trusts this list: before adding a table that holds sealed frames, make key rotation reseal them.
-var tables = [256]struct{ name, parts string }{
-	tabFormat:    {"format", ""},
-	tabVolume:    {"volume", "v"},
-	tabVolName:   {"volume-name", "n"},
-	tabNumber:    {"number", "v"},
-	tabDrive:     {"drive", "i"},
-	tabSetting:   {"setting", "n"},
-	tabDentry:    {"dentry", "vin"},
-	tabInode:     {"inode", "vi"},
-	tabLink:      {"link", "viin"},
-	tabSubdir:    {"subdir", "vii"},
-	tabExtent:    {"extent", "vii"},
-	tabXattr:     {"xattr", "vin"},
-	tabPolicy:    {"policy", "vi"},
-	tabQuota:     {"quota", "vi"},
-	tabUsage:     {"usage", "vix"},
-	tabOrphan:    {"orphan", "vi"},
-	tabTrash:     {"trash", "vii"},
-	tabUnlinked:  {"unlinked", "viiin"},
-	tabReclaim:   {"reclaim", "vi"},
-	tabChunk:     {"chunk", "vx"},
-	tabRefs:      {"refs", "vx"},
-	tabSweep:     {"sweep", "vx"},
-	tabSegment:   {"segment", "x"},
-	tabLive:      {"live", "x"},
-	tabPending:   {"pending", "x"},
-	tabRecheck:   {"recheck", "vx"},
-	tabHeat:      {"heat", "x"},
-	tabJournal:   {"journal", "vx"},
-	tabJournalN:  {"journal-bytes", "v"},
-	tabRetention: {"retention", "vii"},
-	tabCommit:    {"commit", "vii"},
-	tabSnapshot:  {"snapshot", "vs"},
-	tabSnapName:  {"snapshot-name", "vn"},
-	tabHistory:   {"history", "vsx"},
-	tabSnapBytes: {"held", "vs"},
-	tabChanges:   {"changes", ""},
+// CheckAllTablesKnown trusts this list: before adding a table that holds sealed frames, make key rotation reseal them.
+var tables = [256]struct{ name, keyLayout string }{
+	tabFormat:       {"format", ""},
+	tabVolume:       {"volume", "v"},
+	tabVolName:      {"volume-name", "n"},
+	tabNumber:       {"number", "v"},
+	tabDrive:        {"drive", "i"},
+	tabSetting:      {"setting", "n"},
+	tabDentry:       {"dentry", "vin"},
+	tabInode:        {"inode", "vi"},
+	tabLink:         {"link", "viin"},
+	tabSubdir:       {"subdir", "vii"},
+	tabExtent:       {"extent", "vii"},
+	tabXattr:        {"xattr", "vin"},
+	tabPolicy:       {"policy", "vi"},
+	tabQuota:        {"quota", "vi"},
+	tabUsage:        {"usage", "vix"},
+	tabOrphan:       {"orphan", "vi"},
+	tabTrash:        {"trash", "vii"},
+	tabRemovedLink:  {"unlinked", "viiin"},
+	tabReclaim:      {"reclaim", "vi"},
+	tabChunk:        {"chunk", "vx"},
+	tabRefs:         {"refs", "vx"},
+	tabSweep:        {"sweep", "vx"},
+	tabSegment:      {"segment", "x"},
+	tabLiveBytes:    {"live", "x"},
+	tabPending:      {"pending", "x"},
+	tabRecheck:      {"recheck", "vx"},
+	tabHeat:         {"heat", "x"},
+	tabJournal:      {"journal", "vx"},
+	tabJournalBytes: {"journal-bytes", "v"},
+	tabRetention:    {"retention", "vii"},
+	tabAutoCommit:   {"commit", "vii"},
+	tabSnapshot:     {"snapshot", "vs"},
+	tabSnapName:     {"snapshot-name", "vn"},
+	tabHistory:      {"history", "vsx"},
+	tabSnapBytes:    {"held", "vs"},
+	tabChanges:      {"changes", ""},
 }
 
-// Describe formats a raw record for debugging: the table's name, the key's fields, and the value in hexadecimal. It
+// DescribeRecord formats a raw record for debugging: the table's name, the key's fields, and the value in hexadecimal. It
 // accepts damaged records.
-func Describe(key, value []byte) (table, k, v string) {
+func DescribeRecord(key, value []byte) (table, k, v string) {
 	if len(key) == 0 {
 		return "unknown", "", fmt.Sprintf("%x", value)
 	}
@@ -69,7 +69,7 @@ func Describe(key, value []byte) (table, k, v string) {
 	if t.name == "" {
 		return "unknown", fmt.Sprintf("%x", key), fmt.Sprintf("%x", value)
 	}
-	return t.name, describeKey(t.parts, key[1:]), describeValue(key, value)
+	return t.name, describeKey(t.keyLayout, key[1:]), describeValue(key, value)
 }
 
 // describeKey prints v as a 32-bit volume, s as a 32-bit snapshot, i as a 64-bit number, n as a name

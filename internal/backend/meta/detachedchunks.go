@@ -8,10 +8,10 @@ import (
 	"github.com/strakefs/strake/internal/core/policy"
 )
 
-// KeptChunks is like FileChunks for the data that FilesBelow cannot reach: that of trashed files, open unlinked files
+// DetachedChunks is like FileChunks for the data that FilesBelow cannot reach: that of trashed files, open unlinked files
 // and snapshots. It covers the files that are or were at or below top. Their wanted copies follow the current policies
 // along their last path. It may report a chunk more than once.
-func (s *Store) KeptChunks(ctx context.Context, vol fsapi.VolumeID, top fsapi.Ino, fn func(*FileChunks) error) error {
+func (s *Store) DetachedChunks(ctx context.Context, vol fsapi.VolumeID, top fsapi.Ino, fn func(*FileChunks) error) error {
 	w := detachedWalk{s: s, vol: vol, top: top, fn: fn}
 	for _, tab := range []byte{tabOrphan, tabTrash} {
 		if err := w.visitUnlinked(ctx, tab, 0); err != nil {
@@ -28,7 +28,7 @@ func (s *Store) KeptChunks(ctx context.Context, vol fsapi.VolumeID, top fsapi.In
 	return err
 }
 
-// detachedWalk holds the state of one KeptChunks call.
+// detachedWalk holds the state of one DetachedChunks call.
 type detachedWalk struct {
 	s   *Store
 	vol fsapi.VolumeID
@@ -147,7 +147,7 @@ func (w *detachedWalk) wantedCopies(tx *Tx, ino fsapi.Ino, snap fsapi.SnapshotID
 
 // policyAndParent returns an inode's own policy and its directory, in a snapshot or (snap 0) in the live tree.
 func (tx *Tx) policyAndParent(ino fsapi.Ino, snap fsapi.SnapshotID) (own policy.Policy, parent fsapi.Ino, err error) {
-	at, err := tx.At(snap)
+	at, err := tx.AtSnapshot(snap)
 	if err != nil {
 		return own, 0, err
 	}

@@ -44,19 +44,19 @@ func (s *Store) Diff(ctx context.Context, vol fsapi.VolumeID, from, to fsapi.Sna
 	}
 	defer func() { err = errors.Join(err, snap.Close()) }()
 	d, live := &differ{ctx: ctx, fn: fn, live: snap}, s.newReadTx(vol, snap)
-	if d.older, err = live.At(from); err != nil {
+	if d.older, err = live.AtSnapshot(from); err != nil {
 		return err
 	}
-	if d.newer, err = live.At(to); err != nil {
+	if d.newer, err = live.AtSnapshot(to); err != nil {
 		return err
 	}
 	for _, ref := range live.volume.snaps {
 		switch {
 		case ref.id == from:
-			d.limit = ref.limit
+			d.inoLimit = ref.inoLimit
 			fallthrough
 		case ref.id > from && (to == 0 || ref.id < to):
-			d.between = append(d.between, ref.id)
+			d.histories = append(d.histories, ref.id)
 		}
 	}
 	if err := d.diffTable(tabDentry, d.diffDentry); err != nil {
@@ -71,14 +71,14 @@ type differ struct {
 	fn           func(Difference) error
 	live         kv.Reader
 	older, newer *Tx
-	between      []fsapi.SnapshotID
-	limit        fsapi.Ino // inodes from this number up were created after older
+	histories    []fsapi.SnapshotID
+	inoLimit     fsapi.Ino // inodes from this number up were created after older
 }
 
 // diffTable calls fn, in order, for each key of an old inode that may have changed between the two states.
 func (d *differ) diffTable(tab byte, fn func(k []byte) error) error {
 	vol := d.older.vol
-	return eachChangedKey(d.live, d.between, volKey(nil, tab, vol), inoKey(nil, tab, vol, d.limit), func(k []byte) error {
+	return eachChangedKey(d.live, d.histories, volKey(nil, tab, vol), inoKey(nil, tab, vol, d.inoLimit), func(k []byte) error {
 		if err := interrupted(d.ctx); err != nil {
 			return err
 		}
@@ -168,7 +168,7 @@ func linkedInode(tx *Tx, ino fsapi.Ino) (*Inode, error) {
 // detectRename reports whether an inode lost its old primary name and has a new one that it did not have before. was
 // and is are nil if it has no name in that state.
 func (d *differ) detectRename(ino fsapi.Ino) (was, is *Inode, moved bool, err error) {
-	if ino >= d.limit || ino == fsapi.RootIno {
+	if ino >= d.inoLimit || ino == fsapi.RootIno {
 		return nil, nil, false, nil
 	}
 	if was, err = linkedInode(d.older, ino); err != nil || was == nil {
@@ -221,7 +221,7 @@ func (d *differ) reportNewName(e *dentry, dir fsapi.Ino, name string) error {
 	if err := d.fn(Difference{Kind: DiffCreated, Ino: e.Ino, Type: e.Type, Path: path}); err != nil {
 		return err
 	}
-	if e.Type != fsapi.TypeDirectory || e.Ino < d.limit {
+	if e.Type != fsapi.TypeDirectory || e.Ino < d.inoLimit {
 		return nil
 	}
 	for last := ""; d.ctx.Err() == nil; {

@@ -95,7 +95,7 @@ func TestDiff(t *testing.T) {
 		if err != nil {
 			return err
 		}
-		return tx.Rename(d, "replaced.new", in, d, "replaced", old, false, KeepTrash)
+		return tx.Rename(d, "replaced.new", in, d, "replaced", old, false, UnlinkToTrash)
 	})
 	b := f.snapshot("b")
 	first := []string{"modified /dir/hard", "modified /dir/labelled", "modified /dir/replaced", "modified /dir/written"}
@@ -118,7 +118,7 @@ func TestDiff(t *testing.T) {
 	f.link(written, dir, "second")
 	f.make(dir, "came and went", fsapi.TypeRegular)
 	for _, name := range []string{"came and went", "gone"} {
-		if err := f.remove(dir, name, KeepTrash); err != nil {
+		if err := f.remove(dir, name, UnlinkToTrash); err != nil {
 			t.Fatal(err)
 		}
 	}

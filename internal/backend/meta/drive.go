@@ -33,7 +33,7 @@ type DriveLimits struct {
 	Calls    int           // concurrent calls
 	Deadline time.Duration // of one call
 	Spindown bool          // the disk may spin down while idle
-	Cache    int64         // size of its cache on a local disk, in bytes
+	Cache    int64         // bytes of this drive that may be cached on a local disk
 	// RateSchedule is the text of a units.Timetable. It is stored in a separate setting, so that older releases can
 	// still decode the record.
 	RateSchedule string

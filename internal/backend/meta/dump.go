@@ -105,8 +105,8 @@ func (s *Store) Dump(ctx context.Context, w io.Writer) (err error) {
 	return out.Flush()
 }
 
-// loadBatch limits the bytes that Load writes per transaction.
-const loadBatch = 4 << 20
+// loadBatchBytes limits the bytes that Load writes per transaction.
+const loadBatchBytes = 4 << 20
 
 // Load fills an empty engine from a dump and verifies it by reading it back. Call it before Open. It returns fsapi.Exist if the
 // engine is not empty, NotSupported for a newer dump version, and Corrupt for a damaged or truncated dump; the caller must then
@@ -122,10 +122,10 @@ func Load(ctx context.Context, e kv.Engine, r io.Reader) error {
 	}
 	sum := l.sum.sum()
 	switch {
-	case *end.End != l.n || l.format == nil:
-		return fsapi.Errorf(fsapi.Corrupt, "the dump has %d records and should have %d, the format among them", l.n, *end.End)
+	case *end.End != l.records || l.format == nil:
+		return fsapi.Errorf(fsapi.Corrupt, "the dump has %d records and should have %d, the format among them", l.records, *end.End)
 	case l.version > 1 && !bytes.Equal(end.Sum, sum):
-		return fsapi.Errorf(fsapi.Corrupt, "the dump is damaged: its %d records do not make the checksum at its end", l.n)
+		return fsapi.Errorf(fsapi.Corrupt, "the dump is damaged: its %d records do not make the checksum at its end", l.records)
 	}
 	_, err = e.Update(ctx, kv.UpdateOptions{Sync: true}, func(w kv.Tx) error {
 		w.Put([]byte{tabFormat}, l.format)
@@ -137,7 +137,7 @@ func Load(ctx context.Context, e kv.Engine, r io.Reader) error {
 	if l.version == 1 { // its records may have been reordered
 		sum = nil
 	}
-	return verifyLoaded(ctx, e, l.n, sum)
+	return verifyLoaded(ctx, e, l.records, sum)
 }
 
 // dumpLoader holds the state of one Load.
@@ -146,7 +146,7 @@ type dumpLoader struct {
 	dec     *json.Decoder
 	version int
 	format  []byte // the format record; nil: not seen yet
-	n       int64  // records read
+	records int64  // records read
 	sum     dumpSum
 
 	batch []dumpLine // for the next transaction
@@ -156,7 +156,7 @@ type dumpLoader struct {
 func (l *dumpLoader) readLine() (line dumpLine, err error) {
 	err = l.dec.Decode(&line)
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-		return line, fsapi.Errorf(fsapi.Corrupt, "the dump is cut short after %d records", l.n)
+		return line, fsapi.Errorf(fsapi.Corrupt, "the dump is cut short after %d records", l.records)
 	}
 	if err != nil {
 		kind := fsapi.KindOf(err)
@@ -201,9 +201,9 @@ func (l *dumpLoader) checkHeader(line *dumpLine) error {
 }
 
 func (l *dumpLoader) addRecord(ctx context.Context, line dumpLine) error {
-	l.n++
+	l.records++
 	if len(line.Key) == 0 || line.Key[0] == kv.Reserved || line.Table != string(line.Key[:1]) || IsCounter(line.Key) != (line.N != nil) {
-		return fsapi.Errorf(fsapi.Corrupt, "record %d of the dump is damaged", l.n)
+		return fsapi.Errorf(fsapi.Corrupt, "record %d of the dump is damaged", l.records)
 	}
 	l.sum.addLine(&line)
 	if bytes.Equal(line.Key, []byte{tabFormat}) {
@@ -211,7 +211,7 @@ func (l *dumpLoader) addRecord(ctx context.Context, line dumpLine) error {
 		return checkFormat(line.Key, line.Value)
 	}
 	l.batch = append(l.batch, line)
-	if l.size += len(line.Key) + len(line.Value); l.size < loadBatch {
+	if l.size += len(line.Key) + len(line.Value); l.size < loadBatchBytes {
 		return nil
 	}
 	return l.flush(ctx)

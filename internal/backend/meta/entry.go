@@ -33,7 +33,7 @@ func (e *Entry) valid() bool {
 		return rest == 8
 	case tabTrash:
 		return rest == 8 && e.Value != nil
-	case tabUnlinked:
+	case tabRemovedLink:
 		return rest > 16 && rest <= 16+fsapi.MaxName && e.Value != nil
 	case tabUsage:
 		return rest == 0 && e.Value == nil
@@ -116,32 +116,33 @@ func ReadEntries(b []byte) ([]Entry, error) {
 	return list, nil
 }
 
-// Mark is an opaque resume token for Entries; nil starts at the beginning. It is valid as long as both snapshots exist.
-type Mark []byte
+// Cursor is an opaque resume token for ReplicationEntries; nil starts at the beginning. It is valid as long as both
+// snapshots exist.
+type Cursor []byte
 
-// scanCursor is a decoded Mark: the index into entryPasses, the last key visited (without table and volume), and the
+// scanCursor is a decoded Cursor: the index into entryPasses, the last key visited (without table and volume), and the
 // last record sent of a relinked inode.
 type scanCursor struct {
-	pass int
-	key  []byte
-	sub  []byte
+	pass       int
+	key        []byte
+	lastRecord []byte
 }
 
-func (m Mark) decode() (p scanCursor, err error) {
+func (m Cursor) decode() (p scanCursor, err error) {
 	if len(m) == 0 {
 		return p, nil
 	}
 	d := decoder{b: m}
-	p = scanCursor{pass: int(d.byte()), key: d.bytes(), sub: d.bytes()}
+	p = scanCursor{pass: int(d.byte()), key: d.bytes(), lastRecord: d.bytes()}
 	if !d.done() || p.pass > len(entryPasses) {
 		return p, fsapi.Errorf(fsapi.Invalid, "%x is not a valid replication resume token", []byte(m))
 	}
 	return p, nil
 }
 
-func (p scanCursor) encode() Mark {
+func (p scanCursor) encode() Cursor {
 	b := append(putUint([]byte{byte(p.pass)}, uint64(len(p.key))), p.key...)
-	return append(putUint(b, uint64(len(p.sub))), p.sub...)
+	return append(putUint(b, uint64(len(p.lastRecord))), p.lastRecord...)
 }
 
 // sameValue reports whether two values of a key are equal, ignoring chunk locations.

@@ -8,6 +8,9 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
+// A file's extents never overlap. Each is keyed by its end offset, so that a forward scan finds the one that covers an offset, and
+// each data extent holds one reference on its chunk. tx.r reads with conflict detection ("tracked"), tx.peek without.
+
 func putLoc(b []byte, l fsapi.Location) []byte {
 	return putUint(putUint(append(b, l.Segment[:]...), uint64(l.Offset)), uint64(l.Length))
 }
@@ -140,9 +143,9 @@ func (tx *Tx) extentsAfter(ino fsapi.Ino, off int64, limit int) ([]fsapi.Extent,
 }
 
 // cutExtents removes [off, end) from olds, keeps the parts outside it, adjusts reference counts and returns the bytes removed.
-func (tx *Tx) cutExtents(ino fsapi.Ino, olds []fsapi.Extent, off, end int64) (removed int64) {
-	for i := range olds {
-		e := &olds[i]
+func (tx *Tx) cutExtents(ino fsapi.Ino, existing []fsapi.Extent, off, end int64) (removed int64) {
+	for i := range existing {
+		e := &existing[i]
 		refs := int64(-1)
 		removed += min(e.End(), end) - max(e.Off, off)
 		if e.Off < off {
@@ -175,7 +178,7 @@ func (tx *Tx) putExtent(ino fsapi.Ino, e *fsapi.Extent) {
 // usage, in.Used and in.Change. The caller updates in.Size and the times.
 //
 // It returns fsapi.Quota, or Conflict if a chunk has no record: it was swept after deduplication found it, and must be stored
-// again. One transaction can replace about 200,000 extents (kv.MaxBatch); split larger ranges at extent boundaries.
+// again. One transaction can replace about 200,000 extents (kv.MaxBatchBytes); split larger ranges at extent boundaries.
 func (tx *Tx) SetExtents(in *Inode, off, end int64, ext []fsapi.Extent) error {
 	if err := tx.checkWritable(); err != nil {
 		return err
@@ -184,22 +187,22 @@ func (tx *Tx) SetExtents(in *Inode, off, end int64, ext []fsapi.Extent) error {
 	if err != nil {
 		return err
 	}
-	if err := tx.Mutable(in); err != nil {
+	if err := tx.CheckMutable(in); err != nil {
 		return err
 	}
-	olds, err := tx.overlappingExtents(in, off, end)
+	existing, err := tx.overlappingExtents(in, off, end)
 	if err != nil {
 		return err
 	}
 	grow := added
-	for i := range olds {
-		grow -= min(olds[i].End(), end) - max(olds[i].Off, off)
+	for i := range existing {
+		grow -= min(existing[i].End(), end) - max(existing[i].Off, off)
 	}
 	if err := tx.acct.checkGrowthQuota(in, grow); err != nil {
 		return err
 	}
-	tx.cutExtents(in.Ino, olds, off, end)
-	if err := tx.markReplaced(in.Ino, olds, off, end, ext); err != nil {
+	tx.cutExtents(in.Ino, existing, off, end)
+	if err := tx.markReplaced(in.Ino, existing, off, end, ext); err != nil {
 		return err
 	}
 	if err := tx.addExtents(&copyCheck{tx: tx, in: in}, ext); err != nil {
@@ -230,8 +233,8 @@ func (tx *Tx) overlappingExtents(in *Inode, off, end int64) ([]fsapi.Extent, err
 	if above, err := tx.isBeyondExtents(in, off); above || err != nil {
 		return nil, err
 	}
-	olds, _, err := tx.collectExtents(in.Ino, off, end, 0)
-	return olds, err
+	existing, _, err := tx.collectExtents(in.Ino, off, end, 0)
+	return existing, err
 }
 
 // checkExtents validates the arguments of SetExtents and returns the total length of ext.
@@ -299,24 +302,24 @@ func (tx *Tx) TruncateExtents(in *Inode, size int64, limit int) (int64, error) {
 	if err := checkRange(size, size); err != nil {
 		return 0, err
 	}
-	if err := tx.Mutable(in); err != nil {
+	if err := tx.CheckMutable(in); err != nil {
 		return 0, err
 	}
-	olds, last, err := tx.lastExtents(in.Ino, size, min(max(limit, 1), 1<<30))
-	if err != nil || len(olds) == 0 {
+	existing, last, err := tx.lastExtents(in.Ino, size, min(max(limit, 1), 1<<30))
+	if err != nil || len(existing) == 0 {
 		return size, err
 	}
-	down := size
+	truncatedTo := size
 	if !last {
-		down = max(olds[0].Off, size)
+		truncatedTo = max(existing[0].Off, size)
 	}
-	removed := tx.cutExtents(in.Ino, olds, down, math.MaxInt64)
-	if last && size > 0 && splitsChunk(olds, size, math.MaxInt64) {
+	removed := tx.cutExtents(in.Ino, existing, truncatedTo, math.MaxInt64)
+	if last && size > 0 && splitsChunk(existing, size, math.MaxInt64) {
 		if err := tx.markFragmented(in.Ino, size-1); err != nil {
 			return 0, err
 		}
 	}
-	return down, tx.addUsed(in, -removed)
+	return truncatedTo, tx.addUsed(in, -removed)
 }
 
 // lastExtents returns the last n or fewer extents that end above size, and whether those are all. The engine scans only
@@ -353,44 +356,44 @@ func (tx *Tx) ShiftExtents(in *Inode, off, delta int64) error {
 	if err := checkRange(min(off, off+delta), max(off, off+delta)); err != nil {
 		return err
 	}
-	if err := tx.Mutable(in); err != nil {
+	if err := tx.CheckMutable(in); err != nil {
 		return err
 	}
 	if delta < 0 {
-		olds, _, err := tx.collectExtents(in.Ino, off+delta, off, 1)
+		existing, _, err := tx.collectExtents(in.Ino, off+delta, off, 1)
 		if err != nil {
 			return err
 		}
-		if len(olds) > 0 {
+		if len(existing) > 0 {
 			return fsapi.Errorf(fsapi.Invalid, "inode %d: %d to %d is not a hole", in.Ino, off+delta, off)
 		}
 	}
-	olds, all, err := tx.extentsAfter(in.Ino, off, shiftMax)
+	existing, all, err := tx.extentsAfter(in.Ino, off, shiftMax)
 	switch {
-	case err != nil || len(olds) == 0:
+	case err != nil || len(existing) == 0:
 		return err
 	case !all:
 		return fsapi.Errorf(fsapi.TooBig, "inode %d has more than %d extents after %d to move", in.Ino, shiftMax, off)
-	case olds[len(olds)-1].End() > fsapi.MaxFileSize-delta:
+	case existing[len(existing)-1].End() > fsapi.MaxFileSize-delta:
 		return fsapi.Errorf(fsapi.FileTooBig, "inode %d would reach beyond %d", in.Ino, int64(fsapi.MaxFileSize))
 	}
-	return tx.moveExtents(in, olds, off, delta)
+	return tx.moveExtents(in, existing, off, delta)
 }
 
-func (tx *Tx) moveExtents(in *Inode, olds []fsapi.Extent, off, delta int64) error {
-	for i := range olds {
-		tx.key = extentKey(tx.key, tx.vol, in.Ino, olds[i].End())
+func (tx *Tx) moveExtents(in *Inode, existing []fsapi.Extent, off, delta int64) error {
+	for i := range existing {
+		tx.key = extentKey(tx.key, tx.vol, in.Ino, existing[i].End())
 		tx.w.Delete(tx.key)
 	}
-	if e := &olds[0]; e.Off < off {
+	if e := &existing[0]; e.Off < off {
 		left := sliceExtent(*e, e.Off, off)
 		tx.putExtent(in.Ino, &left)
 		*e = sliceExtent(*e, off, e.End())
 		tx.addChunkRefs(e, 1)
 	}
-	for i := range olds {
-		olds[i].Off += delta
-		tx.putExtent(in.Ino, &olds[i])
+	for i := range existing {
+		existing[i].Off += delta
+		tx.putExtent(in.Ino, &existing[i])
 	}
 	return tx.addUsed(in, 0)
 }

@@ -10,13 +10,13 @@ import (
 	"github.com/strakefs/strake/internal/core/policy"
 )
 
-// FileWant is a regular file with data that FilesBelow visits.
-type FileWant struct {
-	Ino    fsapi.Ino
-	Linked bool  // it has several names: the walk may meet it again
-	Bytes  int64 // of data
-	// Next is the cursor that resumes FilesBelow after this file.
-	Next []byte
+// WalkedFile is a regular file with data that FilesBelow visits.
+type WalkedFile struct {
+	Ino        fsapi.Ino
+	HardLinked bool  // it has several names: the walk may meet it again
+	Bytes      int64 // of data
+	// Cursor is the cursor that resumes FilesBelow after this file.
+	Cursor []byte
 }
 
 // UniformCopies returns the copies that the volume's policy wants. ok is false if any inode has its own policy.
@@ -25,7 +25,7 @@ func (s *Store) UniformCopies(ctx context.Context, vol fsapi.VolumeID) (copies [
 		if err := tx.readVolume(); err != nil {
 			return err
 		}
-		copies, ok = tx.volume.Policy.Or(policy.Default()).Copies, tx.volume.policies == 0
+		copies, ok = tx.volume.Policy.Or(policy.Default()).Copies, tx.volume.policyCount == 0
 		return nil
 	})
 	return copies, ok, err
@@ -41,8 +41,8 @@ func (s *Store) AcksRemote(ctx context.Context, vol fsapi.VolumeID) (remote bool
 		if err := tx.readVolume(); err != nil {
 			return err
 		}
-		remote = tx.volume.Policy.Or(policy.Default()).Ack == policy.AckRemote || tx.volume.policies > maxAckPolicies
-		if remote || tx.volume.policies == 0 {
+		remote = tx.volume.Policy.Or(policy.Default()).Ack == policy.AckRemote || tx.volume.policyCount > maxAckPolicies
+		if remote || tx.volume.policyCount == 0 {
 			return nil
 		}
 		return scanPrefix(tx.r, volKey(nil, tabPolicy, vol), func(k, v []byte) (bool, error) {
@@ -59,9 +59,9 @@ func (s *Store) AcksRemote(ctx context.Context, vol fsapi.VolumeID) (remote bool
 const filesPage = 256
 
 // FilesBelow calls fn for each regular file with data at or below top, and returns fn's first error. after is a
-// FileWant.Next to resume from, or nil. Files that move during the walk may be visited twice or missed. A directory
+// WalkedFile.Cursor to resume from, or nil. Files that move during the walk may be visited twice or missed. A directory
 // more than 1024 levels below top is skipped and gets a Recheck. It returns fsapi.Stale if top does not exist.
-func (s *Store) FilesBelow(ctx context.Context, vol fsapi.VolumeID, top fsapi.Ino, after []byte, fn func(FileWant) error) error {
+func (s *Store) FilesBelow(ctx context.Context, vol fsapi.VolumeID, top fsapi.Ino, after []byte, fn func(WalkedFile) error) error {
 	w := &fileWalk{s: s, vol: vol, fn: fn}
 	if len(after) > 0 {
 		if err := w.decodeCursor(after); err != nil {
@@ -86,7 +86,7 @@ func (s *Store) FilesBelow(ctx context.Context, vol fsapi.VolumeID, top fsapi.In
 type fileWalk struct {
 	s     *Store
 	vol   fsapi.VolumeID
-	fn    func(FileWant) error
+	fn    func(WalkedFile) error
 	stack []walkLevel
 	name  string
 }
@@ -102,7 +102,7 @@ func (w *fileWalk) begin(ctx context.Context, top fsapi.Ino) (done bool, err err
 		return err
 	})
 	if err == nil && in.Type != fsapi.TypeDirectory {
-		return true, w.fn(FileWant{Ino: top, Linked: in.Nlink > 1, Bytes: in.Used})
+		return true, w.fn(WalkedFile{Ino: top, HardLinked: in.Nlink > 1, Bytes: in.Used})
 	}
 	w.stack = []walkLevel{{dir: top}}
 	return false, err
@@ -127,7 +127,7 @@ func (w *fileWalk) visitFiles(ctx context.Context) error {
 }
 
 // readPage reads the next entries of the current directory.
-func (w *fileWalk) readPage(ctx context.Context) (page []FileWant, more bool, err error) {
+func (w *fileWalk) readPage(ctx context.Context) (page []WalkedFile, more bool, err error) {
 	at := w.name
 	err = w.s.View(ctx, w.vol, func(tx *Tx) error {
 		page, w.name = nil, at
@@ -140,7 +140,7 @@ func (w *fileWalk) readPage(ctx context.Context) (page []FileWant, more bool, er
 			if e.Type != fsapi.TypeRegular || e.Attr.Used == 0 {
 				continue
 			}
-			page = append(page, FileWant{Ino: e.Ino, Linked: e.Attr.Nlink > 1, Bytes: e.Attr.Used, Next: w.encodeCursor()})
+			page = append(page, WalkedFile{Ino: e.Ino, HardLinked: e.Attr.Nlink > 1, Bytes: e.Attr.Used, Cursor: w.encodeCursor()})
 		}
 		more = len(list) == filesPage
 		return nil
@@ -173,7 +173,7 @@ func (w *fileWalk) nextDir(ctx context.Context) error {
 	})
 	for part := range slices.Chunk(deep, filesPage) {
 		if err == nil {
-			err = w.s.Recheck(ctx, w.vol, part...)
+			err = w.s.QueueRechecks(ctx, w.vol, part...)
 		}
 	}
 	return err

@@ -12,14 +12,14 @@ import (
 
 // walkFiles lists the files below a directory, stopping after each `step` files
 // to go on from where it was.
-func (f *fixture) walkFiles(top fsapi.Ino, step int) (list []FileWant) {
+func (f *fixture) walkFiles(top fsapi.Ino, step int) (list []WalkedFile) {
 	f.t.Helper()
 	stop := errors.New("stop")
 	var after []byte
 	for {
 		n := 0
-		err := f.s.FilesBelow(f.t.Context(), f.vol, top, after, func(w FileWant) error {
-			list, after = append(list, w), w.Next
+		err := f.s.FilesBelow(f.t.Context(), f.vol, top, after, func(w WalkedFile) error {
+			list, after = append(list, w), w.Cursor
 			if n++; n == step {
 				return stop
 			}

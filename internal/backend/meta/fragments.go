@@ -13,11 +13,14 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
+// This file keeps the defragmentation queue: one FragmentMark for each region of a file that may need it. A survey is a
+// one-time scan that adds missing marks.
+
 const (
 	// RegionBytes is the size of the aligned part of a file that one FragmentMark stands for.
 	RegionBytes = 64 << 20
-	// SmallExtent is the length in bytes below which an extent counts as a fragment.
-	SmallExtent = 64 << 10
+	// SmallExtentBytes is the length in bytes below which an extent counts as a fragment.
+	SmallExtentBytes = 64 << 10
 
 	// Marks are stored as settings, because an older release refuses to drop a data key while the metadata has a table
 	// that it does not know.
@@ -37,12 +40,12 @@ type Region struct {
 }
 
 // FragmentMark queues a region for defragmentation: it may have small extents or partly dead chunks. The transaction
-// that fragments a region writes the mark, so that upkeep need not search (D20). A mark is only a hint.
+// that fragments a region writes the mark, so that upkeep need not search (bounded cost, D20). A mark is only a hint.
 type FragmentMark struct {
 	Region
-	First time.Time // oldest change that upkeep has not examined
-	Last  time.Time // latest change, up to ten seconds early
-	Next  time.Time // upkeep has postponed the region until then; zero if it has not
+	FirstChange    time.Time // oldest change that upkeep has not examined
+	LastChange     time.Time // latest change, up to ten seconds early
+	PostponedUntil time.Time // upkeep has postponed the region until then; zero if it has not
 }
 
 func (r Region) key() []byte {
@@ -58,7 +61,7 @@ func isMarkKey(k []byte) bool {
 }
 
 func putMark(w kv.Tx, m *FragmentMark) {
-	w.Put(m.key(), putOptionalTime(putTime(putTime([]byte{markVersion}, 0, m.First), 0, m.Last), m.Next))
+	w.Put(m.key(), putOptionalTime(putTime(putTime([]byte{markVersion}, 0, m.FirstChange), 0, m.LastChange), m.PostponedUntil))
 }
 
 // decodeMark treats an undecodable value as a very old mark. REQUIRES isMarkKey(k).
@@ -66,10 +69,10 @@ func decodeMark(k, v []byte) FragmentMark {
 	at := len(markPrefix) // keyVolume and keyIno skip one byte
 	r := Region{keyVolume(k[at:]), keyIno(k[at:]), int64(keyU64(k, at+inoKeyLen))}
 	d := decoder{b: v}
-	form := d.byte()
-	m := FragmentMark{Region: r, First: d.time(0), Last: d.time(0), Next: d.optionalTime()}
-	if form != markVersion || !d.done() {
-		return FragmentMark{Region: r, First: timeOf(0), Last: timeOf(0)}
+	version := d.byte()
+	m := FragmentMark{Region: r, FirstChange: d.time(0), LastChange: d.time(0), PostponedUntil: d.optionalTime()}
+	if version != markVersion || !d.done() {
+		return FragmentMark{Region: r, FirstChange: timeOf(0), LastChange: timeOf(0)}
 	}
 	return m
 }
@@ -98,7 +101,7 @@ func (c *markCache) add(list []FragmentMark) {
 		c.at = map[Region]time.Time{}
 	}
 	for i := range list {
-		c.at[list[i].Region] = list[i].Last
+		c.at[list[i].Region] = list[i].LastChange
 	}
 }
 
@@ -116,21 +119,21 @@ func (tx *Tx) markFragmented(ino fsapi.Ino, off int64) error {
 	}
 	tx.lastMarked = r
 	now := tx.s.now()
-	if tx.s.marks.has(r, now) {
+	if tx.s.fragmentMarks.has(r, now) {
 		return nil
 	}
-	m, key := FragmentMark{Region: r, First: now, Last: now}, r.key()
+	m, key := FragmentMark{Region: r, FirstChange: now, LastChange: now}, r.key()
 	v, ok, err := tx.peek.Get(key)
 	if err != nil {
 		return err
 	}
 	if ok {
-		if old := decodeMark(key, v); old.Next.IsZero() {
-			m.First = old.First
+		if old := decodeMark(key, v); old.PostponedUntil.IsZero() {
+			m.FirstChange = old.FirstChange
 		}
 	}
 	putMark(tx.w, &m)
-	tx.marked = append(tx.marked, m)
+	tx.fragmentMarks = append(tx.fragmentMarks, m)
 	return nil
 }
 
@@ -138,19 +141,19 @@ func isPartial(e *fsapi.Extent) bool {
 	return e.Kind == fsapi.ExtentData && e.Len < int64(e.ChunkLen)
 }
 
-func isSmall(e *fsapi.Extent) bool { return e.Kind == fsapi.ExtentData && e.Len < SmallExtent }
+func isSmall(e *fsapi.Extent) bool { return e.Kind == fsapi.ExtentData && e.Len < SmallExtentBytes }
 
 // splitsChunk reports whether cutting [off, end) out of some extents may leave a part of a chunk.
-func splitsChunk(olds []fsapi.Extent, off, end int64) bool {
-	return slices.ContainsFunc(olds, func(e fsapi.Extent) bool {
+func splitsChunk(existing []fsapi.Extent, off, end int64) bool {
+	return slices.ContainsFunc(existing, func(e fsapi.Extent) bool {
 		return isPartial(&e) || e.Kind == fsapi.ExtentData && (e.Off < off || e.End() > end)
 	})
 }
 
 // markReplaced marks the regions that replacing olds with ext in [off, end) fragments. A file written in one piece is
 // not marked, even though its last chunk is small.
-func (tx *Tx) markReplaced(ino fsapi.Ino, olds []fsapi.Extent, off, end int64, ext []fsapi.Extent) error {
-	if splitsChunk(olds, off, end) {
+func (tx *Tx) markReplaced(ino fsapi.Ino, existing []fsapi.Extent, off, end int64, ext []fsapi.Extent) error {
+	if splitsChunk(existing, off, end) {
 		if err := errors.Join(tx.markFragmented(ino, max(off-1, 0)), tx.markFragmented(ino, end)); err != nil {
 			return err
 		}
@@ -179,10 +182,10 @@ func (s *Store) FragmentMarks(ctx context.Context, from Region, limit int) (list
 	return list, err
 }
 
-// SettleMark deletes the mark of an examined region or, with keep, postpones it until next. A mark that was rewritten
+// FinishFragmentMark deletes the mark of an examined region or, with keep, postpones it until next. A mark that was rewritten
 // since it was listed stays due.
-func (s *Store) SettleMark(ctx context.Context, was FragmentMark, keep bool, next time.Time) error {
-	defer s.marks.forget(was.Region)
+func (s *Store) FinishFragmentMark(ctx context.Context, was FragmentMark, keep bool, next time.Time) error {
+	defer s.fragmentMarks.forget(was.Region)
 	return s.update(ctx, kv.UpdateOptions{}, func(w kv.Tx) error {
 		key := was.key()
 		v, ok, err := w.Get(key)
@@ -190,11 +193,11 @@ func (s *Store) SettleMark(ctx context.Context, was FragmentMark, keep bool, nex
 			return err
 		}
 		m := decodeMark(key, v)
-		m.First = s.now()
+		m.FirstChange = s.now()
 		switch {
-		case !m.Last.Equal(was.Last):
+		case !m.LastChange.Equal(was.LastChange):
 		case keep:
-			m.Next = next
+			m.PostponedUntil = next
 		default:
 			w.Delete(key)
 			return nil
@@ -237,7 +240,7 @@ func (s *Store) SurveyFragments(ctx context.Context, vol fsapi.VolumeID, limit i
 				return err
 			}
 			if !ok {
-				putMark(w, &FragmentMark{Region: r, First: now, Last: now})
+				putMark(w, &FragmentMark{Region: r, FirstChange: now, LastChange: now})
 			}
 		}
 		w.Put(key, next)
@@ -272,7 +275,7 @@ func surveyPage(r kv.Reader, from, to []byte, limit int) (found []Region, next [
 	return found, next, err
 }
 
-// RestartSurvey makes SurveyFragments begin again.
-func (s *Store) RestartSurvey(ctx context.Context, vol fsapi.VolumeID) error {
+// RestartFragmentSurvey makes SurveyFragments begin again.
+func (s *Store) RestartFragmentSurvey(ctx context.Context, vol fsapi.VolumeID) error {
 	return s.DeleteSetting(ctx, surveySetting(vol))
 }

@@ -71,7 +71,7 @@ func FuzzDentry(f *testing.F) {
 }
 
 func FuzzInode(f *testing.F) {
-	trashed := &Inode{Attr: seedAttr(fsapi.TypeRegular), Parent: 5, Name: "old", Flags: Trashed | HasXattr, deleted: 1 << 60, expires: 1<<60 + 5}
+	trashed := &Inode{Attr: seedAttr(fsapi.TypeRegular), Parent: 5, Name: "old", Flags: Trashed | HasXattr, deletedAt: 1 << 60, expiresAt: 1<<60 + 5}
 	seeds := []inodeValue{
 		{in: trashed},
 		{in: &Inode{Attr: seedAttr(fsapi.TypeSymlink), Target: "t", Parent: 1, Name: "n"}},
@@ -104,17 +104,17 @@ func FuzzSegment(f *testing.F) {
 	seg := testSegment(3, 4)
 	seg.Condemned = startOfTests()
 	seg.Want = append(seg.Want, fsapi.CopySpec{Tier: "cold", K: 2, M: 1, Min: 2}, fsapi.CopySpec{Tier: "warm", Replicas: 2, Evictable: true, EvictAfter: time.Hour})
-	seg.Copies = append(seg.Copies, fsapi.CopyPlace{Tier: "cold", K: 2, M: 1, Drives: []fsapi.DriveID{3, 0, 4}, Verified: startOfTests()})
+	seg.Copies = append(seg.Copies, fsapi.Placement{Tier: "cold", K: 2, M: 1, Drives: []fsapi.DriveID{3, 0, 4}, Verified: startOfTests()})
 	fuzzRecord(f, segmentKey(nil, tabSegment, seg.ID), []fsapi.Segment{seg}, appendSegment, decodeSegment)
 }
 
 func FuzzHeat(f *testing.F) {
-	seed := fsapi.Heat{Segment: segID(1), Last: startOfTests(), Visit: startOfTests().Add(-time.Minute), Count: 2.5}
-	fuzzRecord(f, segmentKey(nil, tabHeat, seed.Segment), []fsapi.Heat{seed, {Segment: segID(1), Last: startOfTests(), Visit: startOfTests()}}, appendHeat, decodeHeat)
+	seed := fsapi.Heat{Segment: segID(1), LastRead: startOfTests(), BurstStart: startOfTests().Add(-time.Minute), Count: 2.5}
+	fuzzRecord(f, segmentKey(nil, tabHeat, seed.Segment), []fsapi.Heat{seed, {Segment: segID(1), LastRead: startOfTests(), BurstStart: startOfTests()}}, appendHeat, decodeHeat)
 }
 
 func FuzzPending(f *testing.F) {
-	seed := Pending{Segment: segID(1), Size: 5, Since: startOfTests(), Attempts: 3, Next: startOfTests().Add(time.Minute), Err: "gone"}
+	seed := Pending{Segment: segID(1), Size: 5, Since: startOfTests(), Attempts: 3, NextAttempt: startOfTests().Add(time.Minute), Err: "gone"}
 	fuzzRecord(f, segmentKey(nil, tabPending, seed.Segment), []Pending{seed}, appendPending, decodePending)
 }
 
@@ -128,8 +128,8 @@ func FuzzJournal(f *testing.F) {
 
 func FuzzVolume(f *testing.F) {
 	seeds := []volumeRecord{{
-		Volume: Volume{ID: 9, Name: "v", Created: startOfTests(), Encrypted: true, Policy: policy.Default(), Quota: Quota{1, 2}, Deleting: true},
-		epoch:  5, quotas: 6, policies: 7,
+		Volume:     Volume{ID: 9, Name: "v", Created: startOfTests(), Encrypted: true, Policy: policy.Default(), Quota: Quota{1, 2}, Deleting: true},
+		quotaEpoch: 5, quotaCount: 6, policyCount: 7,
 	}, {
 		Volume:   Volume{ID: 9, Name: "v", Created: startOfTests(), Policy: policy.Default()},
 		lastSnap: 12, snaps: []snapRef{{3, 70, true}, {12, 1 << 40, false}},

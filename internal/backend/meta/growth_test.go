@@ -51,7 +51,7 @@ func TestNameAtDoesNotSearch(t *testing.T) {
 		}
 		for i := 0; i < len(list); i += 99 {
 			if n := c.Reads(func() {
-				if name, err := tx.NameAt(d, list[i].Cookie); err != nil || name != list[i].Name {
+				if name, err := tx.NameAtCookie(d, list[i].Cookie); err != nil || name != list[i].Name {
 					t.Errorf("name at the cookie of %q: %q, %v", list[i].Name, name, err)
 				}
 			}); n > 2*(maxCookieLead+1) {

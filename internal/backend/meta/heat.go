@@ -13,8 +13,8 @@ const heatVersion = 1
 
 // appendHeat encodes a segment's access statistics. Tiering uses them as a hint; they may be stale or missing.
 func appendHeat(b []byte, h *fsapi.Heat) []byte {
-	b = putTime(append(b, heatVersion), 0, h.Last)
-	b = putTime(b, h.Last.Unix(), h.Visit)
+	b = putTime(append(b, heatVersion), 0, h.LastRead)
+	b = putTime(b, h.LastRead.Unix(), h.BurstStart)
 	return be64(b, math.Float64bits(h.Count))
 }
 
@@ -25,8 +25,8 @@ func decodeHeat(key, v []byte) (fsapi.Heat, error) {
 	}
 	copy(h.Segment[:], key[1:])
 	d := newDecoder(v, heatVersion)
-	h.Last = d.time(0)
-	h.Visit = d.time(h.Last.Unix())
+	h.LastRead = d.time(0)
+	h.BurstStart = d.time(h.LastRead.Unix())
 	if b := d.take(8); len(b) == 8 {
 		h.Count = math.Float64frombits(binary.BigEndian.Uint64(b))
 	}

@@ -11,7 +11,7 @@ import (
 // records are not versioned.
 const versionedTables = "DILdEXYq"
 
-func versioned(tab byte) bool { return strings.IndexByte(versionedTables, tab) >= 0 }
+func isVersioned(tab byte) bool { return strings.IndexByte(versionedTables, tab) >= 0 }
 
 // The first byte of a history entry.
 const (
@@ -40,9 +40,9 @@ type historyTx struct {
 	target int // index in snaps of the history to save to; -1 for none
 	err    error
 
-	last     fsapi.ChunkID // chunk of the last saved extent
-	haveLast bool
-	key, val []byte // scratch
+	lastChunk fsapi.ChunkID // chunk of the last saved extent
+	haveLast  bool
+	key, val  []byte // scratch
 }
 
 // begin resets h for one attempt of a transaction, and reports whether the volume has a live snapshot.
@@ -76,7 +76,7 @@ func (h *historyTx) Delete(key []byte) {
 // preserve saves a key's current value for the target snapshot, unless that or a later snapshot already has an entry,
 // or the inode is newer than the snapshot.
 func (h *historyTx) preserve(key []byte) {
-	if h.target < 0 || h.err != nil || !versioned(key[0]) || keyIno(key) >= h.snaps[h.target].limit {
+	if h.target < 0 || h.err != nil || !isVersioned(key[0]) || keyIno(key) >= h.snaps[h.target].inoLimit {
 		return
 	}
 	for i := len(h.snaps) - 1; i >= h.target; i-- {
@@ -113,15 +113,15 @@ func (h *historyTx) countSavedExtent(key, v []byte) {
 	h.Add(snapKey(nil, tabSnapBytes, vol, h.snaps[h.target].id), e.Len)
 	if e.Kind == fsapi.ExtentData {
 		h.Add(chunkKey(nil, tabRefs, vol, &e.Chunk), 1)
-		h.last, h.haveLast = e.Chunk, true
+		h.lastChunk, h.haveLast = e.Chunk, true
 	}
 }
 
 // justReferenced reports whether the last saved extent references a chunk, which then needs no sweep.
-func (h *historyTx) justReferenced(id *fsapi.ChunkID) bool { return h.haveLast && h.last == *id }
+func (h *historyTx) justReferenced(id *fsapi.ChunkID) bool { return h.haveLast && h.lastChunk == *id }
 
-// setTarget redirects saved values to snaps[at] until restore is called. -1 disables saving.
-func (h *historyTx) setTarget(at int) (restore func()) {
+// preserveInto redirects saved values to snaps[at] until restore is called. -1 disables saving.
+func (h *historyTx) preserveInto(at int) (restore func()) {
 	was := h.target
 	h.target = at
 	return func() { h.target = was }

@@ -122,8 +122,8 @@ func (tx *Tx) Depth(dir fsapi.Ino) (int, error) {
 	}.resolve(tx, dir)
 }
 
-// AnyDepth exempts the transaction from fsapi.MaxDepth. It is for restoring a tree as it was.
-func (tx *Tx) AnyDepth() { tx.anyDepth = true }
+// AllowAnyDepth exempts the transaction from fsapi.MaxDepth. It is for restoring a tree as it was.
+func (tx *Tx) AllowAnyDepth() { tx.anyDepth = true }
 
 // checkDepth refuses a new directory in dir beyond fsapi.MaxDepth.
 func (tx *Tx) checkDepth(dir fsapi.Ino) error {

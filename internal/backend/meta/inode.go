@@ -6,6 +6,9 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
+// An inode with exactly one name is embedded in its dentry, and the inode table points there. Any other inode is
+// standalone: the table holds its record. Either way the record exists once.
+
 // The layouts of a value in the inode table. A changed layout needs a new number.
 const (
 	inodePointer = 1 // directory and name of the dentry that holds the record
@@ -84,7 +87,7 @@ func appendInode(b []byte, in *Inode) []byte {
 	b = appendAttr(append(b, inodeRecord, byte(in.Type)), in)
 	b = putStr(putUint(b, uint64(in.Parent)), in.Name)
 	if in.Flags&Trashed != 0 {
-		b = putInt(putInt(b, in.deleted), in.expires)
+		b = putInt(putInt(b, in.deletedAt), in.expiresAt)
 	}
 	return b
 }
@@ -99,7 +102,7 @@ type inodeValue struct {
 
 func decodeInode(key, v []byte, ino fsapi.Ino) (inodeValue, error) {
 	d := decoder{b: v}
-	switch form := d.byte(); form {
+	switch layout := d.byte(); layout {
 	case inodePointer:
 		p := inodeValue{dir: fsapi.Ino(d.uint())}
 		p.name = d.rest()
@@ -116,7 +119,7 @@ func decodeInode(key, v []byte, ino fsapi.Ino) (inodeValue, error) {
 		in.Parent = fsapi.Ino(d.uint())
 		in.Name = d.str()
 		if in.Flags&Trashed != 0 {
-			in.deleted, in.expires = d.int(), d.int()
+			in.deletedAt, in.expiresAt = d.int(), d.int()
 		}
 		if !d.done() {
 			return inodeValue{}, corrupt(key, "bad inode")
@@ -248,7 +251,7 @@ func (tx *Tx) embedInode(in *Inode, dir fsapi.Ino, name string, cookie uint64) {
 // touchCtime sets Ctime and advances the change counter.
 func (tx *Tx) touchCtime(in *Inode) {
 	in.Ctime = tx.Now()
-	in.Change = max(in.Change, MinChange(fsapi.Ino(tx.numbers.first.Load()), in.Ino)) + 1
+	in.Change = max(in.Change, MinChange(fsapi.Ino(tx.numbers.changeEpochStart.Load()), in.Ino)) + 1
 }
 
 // SetInode stores Mode, Uid, Gid, Rdev, Skew, Size, the times and Flags of an inode read in this transaction, and

@@ -53,7 +53,7 @@ func (tx *Tx) useCachedValue(h *cachedInode) *Inode {
 		return nil
 	}
 	tx.key = tx.recordKey(tx.key, &h.in)
-	if !tx.w.Unwritten(tx.key, h.seq) {
+	if !tx.w.UnchangedSince(tx.key, h.seq) {
 		return nil
 	}
 	in := h.in

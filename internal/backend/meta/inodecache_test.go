@@ -23,7 +23,7 @@ func TestLeftIsWhatIsStored(t *testing.T) {
 			return err
 		}
 		gone = first.Ino
-		if err := tx.Unlink(root, "name", first, KeepNone); err != nil {
+		if err := tx.Unlink(root, "name", first, UnlinkDelete); err != nil {
 			return err
 		}
 		second, err := tx.Create(root, "name", file)

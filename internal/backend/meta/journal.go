@@ -52,14 +52,14 @@ func (tx *Tx) putJournal(id fsapi.ChunkID, f *fsapi.JournalFrame) {
 	tx.key = journalKey(tx.key, tx.vol, f.Loc)
 	tx.val = appendJournal(tx.val[:0], &JournalChunk{Chunk: id, JournalFrame: *f})
 	tx.w.Put(tx.key, tx.val)
-	tx.key = volKey(tx.key, tabJournalN, tx.vol)
+	tx.key = volKey(tx.key, tabJournalBytes, tx.vol)
 	tx.w.Add(tx.key, int64(f.Loc.Length))
 }
 
 // moveToJournal points the recorded chunk c to its new frame f, if replace is set or its current location wants fewer
 // copies than f. The frame then wants the copies of both.
 func (tx *Tx) moveToJournal(c fsapi.Chunk, f *fsapi.JournalFrame, replace bool) error {
-	have, err := wantedAt(tx.r, tx.vol, c.Loc)
+	have, err := wantedCopiesAt(tx.r, tx.vol, c.Loc)
 	if err != nil || !replace && fsapi.Covers(have, f.Want) {
 		return err
 	}
@@ -74,8 +74,8 @@ func (tx *Tx) moveToJournal(c fsapi.Chunk, f *fsapi.JournalFrame, replace bool) 
 	return nil
 }
 
-// wantedAt returns the wanted copies of the segment or journal frame at loc, or nil if it has no record.
-func wantedAt(r kv.Reader, vol fsapi.VolumeID, loc fsapi.Location) ([]fsapi.CopySpec, error) {
+// wantedCopiesAt returns the wanted copies of the segment or journal frame at loc, or nil if it has no record.
+func wantedCopiesAt(r kv.Reader, vol fsapi.VolumeID, loc fsapi.Location) ([]fsapi.CopySpec, error) {
 	if loc.Segment.IsJournal() {
 		j, _, err := getRecord(r, journalKey(nil, vol, loc), decodeJournal)
 		return j.Want, err
@@ -118,11 +118,11 @@ func (s *Store) JournalFrames(ctx context.Context, vol fsapi.VolumeID, max int, 
 	return list, err
 }
 
-// renewBytes bounds how much of the journal one transaction of RenewJournal writes again.
-const renewBytes = 4 << 20
+// journalRewriteBytes bounds how much of the journal one transaction of SetJournalCopies writes again.
+const journalRewriteBytes = 4 << 20
 
-// RenewJournal sets the wanted copies of all of a volume's journal frames. The caller must prevent concurrent packing.
-func (s *Store) RenewJournal(ctx context.Context, vol fsapi.VolumeID, want []fsapi.CopySpec) error {
+// SetJournalCopies sets the wanted copies of all of a volume's journal frames. The caller must prevent concurrent packing.
+func (s *Store) SetJournalCopies(ctx context.Context, vol fsapi.VolumeID, want []fsapi.CopySpec) error {
 	from := volKey(nil, tabJournal, vol)
 	end := prefixEnd(nil, from)
 	for more := true; more; {
@@ -131,7 +131,7 @@ func (s *Store) RenewJournal(ctx context.Context, vol fsapi.VolumeID, want []fsa
 			size := 0
 			page, more = nil, false
 			return r.Scan(from, end, func(k, v []byte) (bool, error) {
-				if more = size >= renewBytes; more {
+				if more = size >= journalRewriteBytes; more {
 					return false, nil
 				}
 				j, err := decodeJournal(k, v)
@@ -158,8 +158,8 @@ func (s *Store) RenewJournal(ctx context.Context, vol fsapi.VolumeID, want []fsa
 	return nil
 }
 
-// RenewFrame replaces one frame's wanted copies with fn's result. found is false if the frame has left the journal.
-func (s *Store) RenewFrame(ctx context.Context, vol fsapi.VolumeID, loc fsapi.Location, fn func(have []fsapi.CopySpec) []fsapi.CopySpec) (found bool, err error) {
+// ChangeFrameCopies replaces one frame's wanted copies with fn's result. found is false if the frame has left the journal.
+func (s *Store) ChangeFrameCopies(ctx context.Context, vol fsapi.VolumeID, loc fsapi.Location, fn func(have []fsapi.CopySpec) []fsapi.CopySpec) (found bool, err error) {
 	_, err = s.Update(ctx, vol, kv.UpdateOptions{}, func(tx *Tx) (err error) {
 		found, err = tx.updateFrameCopies(loc, fn)
 		return err
@@ -184,7 +184,7 @@ func (tx *Tx) updateFrameCopies(loc fsapi.Location, fn func([]fsapi.CopySpec) []
 func (s *Store) JournalBytes(ctx context.Context) (int64, error) {
 	var sum int64
 	err := s.engine.View(ctx, func(r kv.Reader) error {
-		return scanPrefix(r, []byte{tabJournalN}, func(_, v []byte) (bool, error) {
+		return scanPrefix(r, []byte{tabJournalBytes}, func(_, v []byte) (bool, error) {
 			sum += kv.DecodeCounter(v)
 			return true, nil
 		})

@@ -9,42 +9,42 @@ import (
 
 // The tables: the first byte of every key. KEYS.md describes them.
 const (
-	tabFormat    = 'F' // format record
-	tabVolume    = 'V' // vol: volume record
-	tabVolName   = 'v' // name: volume id
-	tabNumber    = 'N' // vol: next number to reserve
-	tabDrive     = 'W' // drive: drive record
-	tabSetting   = 'p' // name: bytes
-	tabDentry    = 'D' // vol dir name: dentry; embeds the inode if this is its only name
-	tabInode     = 'I' // vol ino: pointer to the embedding dentry, or the inode record
-	tabLink      = 'L' // vol ino dir name: index of hard links
-	tabSubdir    = 'd' // vol dir ino: index of subdirectories
-	tabExtent    = 'E' // vol ino end: extent
-	tabXattr     = 'X' // vol ino name: bytes
-	tabPolicy    = 'Y' // vol ino: policy
-	tabQuota     = 'q' // vol dir: quota
-	tabUsage     = 'u' // vol dir which: counter
-	tabOrphan    = 'O' // vol ino
-	tabTrash     = 'T' // vol time ino: how it was removed
-	tabUnlinked  = 't' // vol time ino dir name: a removed name of an inode that had others
-	tabReclaim   = 'Q' // vol ino
-	tabChunk     = 'C' // vol chunk: chunk record
-	tabRefs      = 'c' // vol chunk: counter of extents
-	tabSweep     = 'Z' // vol chunk: queue of chunks that may be unreferenced
-	tabSegment   = 'S' // segment: segment record
-	tabLive      = 's' // segment: counter of live bytes
-	tabPending   = 'P' // segment: queue of segments whose copies differ from the wanted ones
-	tabRecheck   = 'M' // vol kind ino: queue of files and trees whose copies need checking
-	tabHeat      = 'a' // segment: access statistics
-	tabJournal   = 'J' // vol segment index: journal frame
-	tabJournalN  = 'j' // vol: counter of journal bytes
-	tabRetention = 'R' // vol until ino: under retention
-	tabCommit    = 'K' // vol due ino: queue of files awaiting automatic retention
-	tabSnapshot  = 'G' // vol snapshot: snapshot record
-	tabSnapName  = 'g' // vol name: snapshot of that name
-	tabHistory   = 'H' // vol snapshot table rest: a key's value at the time of the snapshot
-	tabSnapBytes = 'h' // vol snapshot: counter of bytes of extents in its history
-	tabChanges   = 'e' // the changes of the last batch that had any
+	tabFormat       = 'F' // format record
+	tabVolume       = 'V' // vol: volume record
+	tabVolName      = 'v' // name: volume id
+	tabNumber       = 'N' // vol: next number to reserve
+	tabDrive        = 'W' // drive: drive record
+	tabSetting      = 'p' // name: bytes
+	tabDentry       = 'D' // vol dir name: dentry; embeds the inode if this is its only name
+	tabInode        = 'I' // vol ino: pointer to the embedding dentry, or the inode record
+	tabLink         = 'L' // vol ino dir name: index of hard links
+	tabSubdir       = 'd' // vol dir ino: index of subdirectories
+	tabExtent       = 'E' // vol ino end: extent
+	tabXattr        = 'X' // vol ino name: bytes
+	tabPolicy       = 'Y' // vol ino: policy
+	tabQuota        = 'q' // vol dir: quota
+	tabUsage        = 'u' // vol dir which: counter
+	tabOrphan       = 'O' // vol ino
+	tabTrash        = 'T' // vol time ino: how it was removed
+	tabRemovedLink  = 't' // vol time ino dir name: a removed name of an inode that had others
+	tabReclaim      = 'Q' // vol ino
+	tabChunk        = 'C' // vol chunk: chunk record
+	tabRefs         = 'c' // vol chunk: counter of extents
+	tabSweep        = 'Z' // vol chunk: queue of chunks that may be unreferenced
+	tabSegment      = 'S' // segment: segment record
+	tabLiveBytes    = 's' // segment: counter of live bytes
+	tabPending      = 'P' // segment: queue of segments whose copies differ from the wanted ones
+	tabRecheck      = 'M' // vol kind ino: queue of files and trees whose copies need checking
+	tabHeat         = 'a' // segment: access statistics
+	tabJournal      = 'J' // vol segment index: journal frame
+	tabJournalBytes = 'j' // vol: counter of journal bytes
+	tabRetention    = 'R' // vol until ino: under retention
+	tabAutoCommit   = 'K' // vol due ino: queue of files awaiting automatic retention
+	tabSnapshot     = 'G' // vol snapshot: snapshot record
+	tabSnapName     = 'g' // vol name: snapshot of that name
+	tabHistory      = 'H' // vol snapshot table rest: a key's value at the time of the snapshot
+	tabSnapBytes    = 'h' // vol snapshot: counter of bytes of extents in its history
+	tabChanges      = 'e' // the changes of the last batch that had any
 )
 
 // The usage counters of a directory. Directory 0 stands for the volume.
@@ -97,8 +97,8 @@ func trashKey(b []byte, vol fsapi.VolumeID, deleted int64, ino fsapi.Ino) []byte
 	return be64(be64(volKey(b, tabTrash, vol), uint64(deleted)), uint64(ino))
 }
 
-func unlinkedKey(b []byte, vol fsapi.VolumeID, deleted int64, ino, dir fsapi.Ino, name string) []byte {
-	return append(be64(be64(be64(volKey(b, tabUnlinked, vol), uint64(deleted)), uint64(ino)), uint64(dir)), name...)
+func removedLinkKey(b []byte, vol fsapi.VolumeID, deleted int64, ino, dir fsapi.Ino, name string) []byte {
+	return append(be64(be64(be64(volKey(b, tabRemovedLink, vol), uint64(deleted)), uint64(ino)), uint64(dir)), name...)
 }
 
 func chunkKey(b []byte, tab byte, vol fsapi.VolumeID, id *fsapi.ChunkID) []byte {

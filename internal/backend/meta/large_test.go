@@ -49,7 +49,7 @@ func TestLargeDirectory(t *testing.T) {
 	start = time.Now()
 	for i := range 1000 {
 		f.make(dir, fmt.Sprint("new", i), fsapi.TypeRegular)
-		if err := f.remove(dir, fmt.Sprintf("file-%09d", i*(n/1000)), KeepNone); err != nil {
+		if err := f.remove(dir, fmt.Sprintf("file-%09d", i*(n/1000)), UnlinkDelete); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -28,20 +28,20 @@ const (
 
 // The ids of ledgerMark.
 const (
-	markSeal    = 0 // copy of the volume's tabNumber value; older releases do not update it
-	markCounted = 1 // ledgerState.counted + 1, so that 0 means allCounted
+	markSeal    = 0 // the seal: a copy of the volume's tabNumber value, which older releases do not update
+	markCounted = 1 // ledgerState.countedBelow + 1, so that 0 means allCounted
 )
 
 const ledgerKeyLen = inoKeyLen + 1 + 8
 
-func ledgerKey(b []byte, vol fsapi.VolumeID, which byte, id uint64) []byte {
-	return be64(usageKey(b, vol, 0, which), id)
+func ledgerKey(b []byte, vol fsapi.VolumeID, kind byte, id uint64) []byte {
+	return be64(usageKey(b, vol, 0, kind), id)
 }
 
 // ledgerState describes a volume's ledger. It changes only under the exclusive volume lock.
 type ledgerState struct {
-	counted fsapi.Ino // the counters cover the inodes below it; 0: they are invalid
-	owners  bool      // a user or group has a quota, so all are counted
+	countedBelow   fsapi.Ino // the counters cover the inodes below it; 0: they are invalid
+	hasOwnerQuotas bool      // a user or group has a quota, so all are counted
 }
 
 const allCounted = fsapi.Ino(math.MaxUint64) // wraps to 0 in markCounted
@@ -49,19 +49,19 @@ const allCounted = fsapi.Ino(math.MaxUint64) // wraps to 0 in markCounted
 // readLedger reads the ledger's state. It treats the counters as invalid if an older release has changed the volume:
 // every process reserves numbers before its first change, and only putReserved advances the seal with them.
 func readLedger(r kv.Reader, vol fsapi.VolumeID) (l ledgerState, err error) {
-	if l.owners, err = hasOwnerQuotas(r, vol); err != nil {
+	if l.hasOwnerQuotas, err = hasOwnerQuotas(r, vol); err != nil {
 		return l, err
 	}
-	sealed, err := isSealed(r, vol)
+	sealed, err := isLedgerSealIntact(r, vol)
 	if err != nil || !sealed {
 		return l, err
 	}
 	n, err := r.Counter(ledgerKey(nil, vol, ledgerMark, markCounted))
-	l.counted = fsapi.Ino(n) - 1
+	l.countedBelow = fsapi.Ino(n) - 1
 	return l, err
 }
 
-func isSealed(r kv.Reader, vol fsapi.VolumeID) (bool, error) {
+func isLedgerSealIntact(r kv.Reader, vol fsapi.VolumeID) (bool, error) {
 	reserved, err := reservedNumbers(r, vol)
 	if isDamage(err) { // reported by the next reservation
 		return false, nil
@@ -75,7 +75,7 @@ func isSealed(r kv.Reader, vol fsapi.VolumeID) (bool, error) {
 
 // putReserved stores the limit of reserved numbers, and advances the seal if it is intact.
 func putReserved(w kv.Tx, vol fsapi.VolumeID, below uint64) error {
-	sealed, err := isSealed(w, vol)
+	sealed, err := isLedgerSealIntact(w, vol)
 	if sealed {
 		setCounter(w, ledgerKey(nil, vol, ledgerMark, markSeal), int64(below))
 	}
@@ -106,7 +106,7 @@ func (tx *Tx) setCounted(below fsapi.Ino) error {
 	if err != nil {
 		return err
 	}
-	tx.volume.ledger.counted = below
+	tx.volume.ledger.countedBelow = below
 	setCounter(tx.w, ledgerKey(nil, tx.vol, ledgerMark, markSeal), int64(reserved))
 	setCounter(tx.w, ledgerKey(nil, tx.vol, ledgerMark, markCounted), int64(below+1))
 	return nil
@@ -114,29 +114,29 @@ func (tx *Tx) setCounted(below fsapi.Ino) error {
 
 // invalidateLedger makes CountUsage recount the ledger.
 func (tx *Tx) invalidateLedger() error {
-	if tx.volume.ledger.counted == 0 {
+	if tx.volume.ledger.countedBelow == 0 {
 		return nil
 	}
 	return tx.setCounted(0)
 }
 
 // ledgerValue reads a derived counter. It returns 0 while the ledger is invalid.
-func (a *accountant) ledgerValue(which byte, id uint64) (int64, error) {
-	a.key = ledgerKey(a.key, a.vol, which, id)
+func (a *accountant) ledgerValue(kind byte, id uint64) (int64, error) {
+	a.key = ledgerKey(a.key, a.vol, kind, id)
 	n, err := a.r.Counter(a.key)
 	if err != nil || n == 0 {
 		return 0, err
 	}
 	l, err := a.readLedgerState()
-	if err != nil || l.counted == 0 {
+	if err != nil || l.countedBelow == 0 {
 		return 0, err
 	}
 	return n, nil
 }
 
-func (a *accountant) addLedger(which byte, id uint64, n int64) {
+func (a *accountant) addLedger(kind byte, id uint64, n int64) {
 	if n != 0 {
-		a.key = ledgerKey(a.key, a.vol, which, id)
+		a.key = ledgerKey(a.key, a.vol, kind, id)
 		a.w.Add(a.key, n)
 	}
 }
@@ -144,26 +144,26 @@ func (a *accountant) addLedger(which byte, id uint64, n int64) {
 // accountedState holds the fields of an inode that the ledger depends on, other than attribute bytes. The zero value
 // stands for no inode.
 type accountedState struct {
-	used          int64
-	dir           fsapi.Ino // of the primary name; 0: it has none
-	uid, gid      uint32
-	exists, named bool
+	used           int64
+	dir            fsapi.Ino // of the primary name; 0: it has none
+	uid, gid       uint32
+	exists, linked bool
 }
 
 func (in *Inode) accountedState() accountedState {
 	b := accountedState{used: in.Used, uid: in.Uid, gid: in.Gid, exists: true}
 	if in.Nlink > 0 {
-		b.dir, b.named = in.Parent, true
+		b.dir, b.linked = in.Parent, true
 	}
 	return b
 }
 
-// attrCharge returns the attribute bytes that count towards quotas.
-func attrCharge(attrs, used int64) int64 { return max(attrs-fsapi.FreeAttrBytes(used), 0) }
+// chargedAttrBytes returns the attribute bytes that count towards quotas.
+func chargedAttrBytes(attrs, used int64) int64 { return max(attrs-fsapi.FreeAttrBytes(used), 0) }
 
 // recordedAttrs returns the value of ledgerInodeAttrs for an inode with attrs attribute bytes.
 func recordedAttrs(attrs int64) int64 {
-	if attrCharge(attrs, 0) == 0 {
+	if chargedAttrBytes(attrs, 0) == 0 {
 		return 0
 	}
 	return attrs
@@ -186,14 +186,14 @@ func (a *accountant) accountInode(in *Inode, now accountedState) {
 		return
 	}
 	in.accounted = now
-	if in.Ino < a.volume.ledger.counted && a.err == nil {
+	if in.Ino < a.volume.ledger.countedBelow && a.err == nil {
 		a.err = a.applyLedgerChange(in, was, now)
 	}
 }
 
 func (a *accountant) applyLedgerChange(in *Inode, was, now accountedState) error {
-	samePlace := was.exists == now.exists && was.named == now.named && was.dir == now.dir
-	if !a.volume.ledger.owners && samePlace && fsapi.FreeAttrBytes(was.used) == fsapi.FreeAttrBytes(now.used) {
+	samePlace := was.exists == now.exists && was.linked == now.linked && was.dir == now.dir
+	if !a.volume.ledger.hasOwnerQuotas && samePlace && fsapi.FreeAttrBytes(was.used) == fsapi.FreeAttrBytes(now.used) {
 		return nil
 	}
 	attrs, err := a.accountedAttrs(in)
@@ -209,7 +209,7 @@ func (a *accountant) applyLedgerChange(in *Inode, was, now accountedState) error
 	case attrs != 0 && !now.exists:
 		a.w.Delete(ledgerKey(nil, a.vol, ledgerInodeAttrs, uint64(in.Ino)))
 	}
-	if in.Type == fsapi.TypeDirectory && was.named && !now.named {
+	if in.Type == fsapi.TypeDirectory && was.linked && !now.linked {
 		a.key = ledgerKey(a.key, a.vol, ledgerDirAttrs, uint64(in.Ino))
 		a.w.Delete(a.key)
 	}
@@ -222,12 +222,12 @@ func (a *accountant) chargeLedger(in *Inode, b accountedState, attrs, sign int64
 	if !b.exists {
 		return nil
 	}
-	charge := sign * attrCharge(attrs, b.used)
+	charge := sign * chargedAttrBytes(attrs, b.used)
 	a.addLedger(ledgerTreeAttrs, 0, charge)
-	if !b.named {
+	if !b.linked {
 		return nil
 	}
-	if a.volume.ledger.owners {
+	if a.volume.ledger.hasOwnerQuotas {
 		u := fsapi.Usage{Bytes: sign*b.used + charge, Inodes: sign}
 		a.addOwner(fsapi.Owner{ID: b.uid}, u)
 		a.addOwner(fsapi.Owner{Group: true, ID: b.gid}, u)
@@ -253,7 +253,7 @@ func (a *accountant) chargeLedger(in *Inode, b accountedState, attrs, sign int64
 // accountAttrs updates the ledger for a change of attribute bytes from was to now. Call it before changing HasXattr.
 func (a *accountant) accountAttrs(in *Inode, was, now int64) error {
 	a.accountInode(in, in.accountedState())
-	if now = recordedAttrs(now); in.Ino >= a.volume.ledger.counted || recordedAttrs(was) == now {
+	if now = recordedAttrs(now); in.Ino >= a.volume.ledger.countedBelow || recordedAttrs(was) == now {
 		return nil
 	}
 	was, err := a.accountedAttrs(in)

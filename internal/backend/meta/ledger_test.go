@@ -109,7 +109,7 @@ func TestAttributesCountToQuotas(t *testing.T) {
 	f.holds(d, 5000)
 	f.is(f.setAttr(f.make(d, "small", fsapi.TypeRegular), attrName, charged(0)), nil)
 	f.is(f.setAttr(a, attrName, charged(1000)), nil) // in a full quota
-	f.is(f.remove(sub, "l", KeepTrash), nil)
+	f.is(f.remove(sub, "l", UnlinkToTrash), nil)
 	f.holds(d, 1000)
 	f.holds(fsapi.RootIno, 1000+2000+2001)
 	f.clean()
@@ -178,7 +178,7 @@ func TestOwnerQuota(t *testing.T) {
 	if got, want := f.owns(ann), (fsapi.Usage{Bytes: 600, Inodes: 1}); got != want {
 		t.Fatalf("ann owns %+v, want %+v", got, want)
 	}
-	f.is(f.remove(fsapi.RootIno, "b", KeepTrash), nil)
+	f.is(f.remove(fsapi.RootIno, "b", UnlinkToTrash), nil)
 	f.is(f.chown(a, 7, 7), nil)
 	f.is(f.tryOn(b, func(tx *Tx, in *Inode) error {
 		root, err := tx.Inode(fsapi.RootIno)
@@ -228,7 +228,7 @@ func TestUsageIsCountedWhileTheVolumeChanges(t *testing.T) {
 		case op == 4:
 			f.is(f.symlink(to, fresh, 1+r.IntN(3000)), nil)
 		case op == 5:
-			if err := f.remove(n.dir, n.name, Keep(r.IntN(3))); !errors.Is(err, fsapi.NotEmpty) {
+			if err := f.remove(n.dir, n.name, UnlinkMode(r.IntN(3))); !errors.Is(err, fsapi.NotEmpty) {
 				f.is(err, nil)
 				dirs = slices.DeleteFunc(dirs, func(d fsapi.Ino) bool { return d == n.ino })
 				names = slices.Delete(names, i, i+1)

@@ -8,6 +8,9 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
+// This file recounts the ledger (usage by user and group, and of attributes; see ledger.go) in inode order while the
+// volume is in use. The counters cover exactly the inodes below ledgerState.countedBelow.
+
 // Limits of one step of CountUsage, which blocks all other Updates of the volume.
 const (
 	countStepInodes = 256
@@ -18,7 +21,7 @@ const (
 // some files of users and groups are missing from it, and quotas admit that much more.
 func (tx *Tx) UsageCounted() (bool, error) {
 	l, err := tx.acct.readLedgerState()
-	return l.counted == allCounted, err
+	return l.countedBelow == allCounted, err
 }
 
 // CountUsage runs one short step of recounting a volume's ledger, and reports whether more remain. The volume may change between
@@ -27,10 +30,10 @@ func (tx *Tx) UsageCounted() (bool, error) {
 func (s *Store) CountUsage(ctx context.Context, vol fsapi.VolumeID) (more bool, err error) {
 	err = s.View(ctx, vol, func(tx *Tx) error {
 		l, err := tx.acct.readLedgerState()
-		if more = l.counted != allCounted; err != nil || !more || l.counted == 0 {
+		if more = l.countedBelow != allCounted; err != nil || !more || l.countedBelow == 0 {
 			return err
 		}
-		_, _, err = tx.readUncounted(l.counted) // warms the engine's cache before taking the lock
+		_, _, err = tx.readUncounted(l.countedBelow) // warms the engine's cache before taking the lock
 		return err
 	})
 	if err != nil || !more {
@@ -46,14 +49,14 @@ func (s *Store) CountUsage(ctx context.Context, vol fsapi.VolumeID) (more bool, 
 		}
 		tx.SkipQuotas()
 		err := tx.countStep()
-		more = tx.volume.ledger.counted != allCounted
+		more = tx.volume.ledger.countedBelow != allCounted
 		return err
 	})
 	return more && err == nil, err
 }
 
 func (tx *Tx) countStep() error {
-	from := tx.volume.ledger.counted
+	from := tx.volume.ledger.countedBelow
 	switch from {
 	case allCounted:
 		return nil

@@ -10,12 +10,12 @@ import (
 
 // dirPage is a page of directory entries. It is immutable once cached.
 type dirPage struct {
-	entries  []fsapi.Dirent
-	noXattrs []bool // per entry: known to have no xattrs
-	end      bool   // last page of the directory
-	linked   bool   // has a hard link, whose attributes can change without its dentry: not cacheable
-	bytes    int    // size of the names; once cached, of the whole page
-	mark     kv.Mark
+	entries     []fsapi.Dirent
+	noXattrs    []bool // per entry: known to have no xattrs
+	isLast      bool   // last page of the directory
+	hasHardLink bool   // has a hard link, whose attributes can change without its dentry: not cacheable
+	bytes       int    // size of the names; once cached, of the whole page
+	mark        kv.CacheToken
 }
 
 // ListDir is like ReadDir, and also returns each entry's value of one xattr (nil if it has none), unless xattr is "". It serves
@@ -23,11 +23,11 @@ type dirPage struct {
 func (tx *Tx) ListDir(dir fsapi.Ino, afterName string, limit int, xattr string) (entries []fsapi.Dirent, values [][]byte, err error) {
 	c, key := tx.cachedReads(xattr), pageKey{tx.vol, dir, afterName}
 	p := tx.s.reads.getPage(key)
-	if p == nil || len(p.entries) < limit && !p.end || !c.unchanged(tabDentry, dir, p.mark) {
+	if p == nil || len(p.entries) < limit && !p.isLast || !c.unchanged(tabDentry, dir, p.mark) {
 		if p, err = tx.readDirPage(dir, afterName, limit); err != nil {
 			return nil, nil, err
 		}
-		if p.mark = c.mark; c.marker != nil && !p.linked {
+		if p.mark = c.mark; c.marker != nil && !p.hasHardLink {
 			tx.s.reads.putPage(key, p)
 		}
 	}

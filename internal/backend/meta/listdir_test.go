@@ -36,7 +36,7 @@ func compareListDir(tx *Tx, after string, limit int) error {
 
 // TestListDirIsNeverStale changes a directory in all ways, and compares after each change and beside them.
 func TestListDirIsNeverStale(t *testing.T) {
-	for _, bytes := range []int{DefaultReadCache, 64 << 10} {
+	for _, bytes := range []int{DefaultReadCacheBytes, 64 << 10} {
 		f, r := newFixture(t), rand.New(rand.NewPCG(1, uint64(bytes)))
 		f.s.reads = newReadCache(bytes)
 		other := f.make(fsapi.RootIno, "other", fsapi.TypeDirectory)
@@ -60,8 +60,8 @@ func TestListDirIsNeverStale(t *testing.T) {
 			compare(past, r)
 		}
 		readers.Wait()
-		if c := f.s.reads; c.free < 0 || len(c.pages) == 0 {
-			t.Errorf("%d pages, and room for %d bytes", len(c.pages), c.free)
+		if c := f.s.reads; c.freeBytes < 0 || len(c.pages) == 0 {
+			t.Errorf("%d pages, and room for %d bytes", len(c.pages), c.freeBytes)
 		}
 	}
 }

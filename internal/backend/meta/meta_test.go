@@ -84,7 +84,7 @@ func (f *fixture) make(dir fsapi.Ino, name string, t fsapi.FileType) (ino fsapi.
 }
 
 // remove unlinks or rmdirs a name.
-func (f *fixture) remove(dir fsapi.Ino, name string, keep Keep) error {
+func (f *fixture) remove(dir fsapi.Ino, name string, keep UnlinkMode) error {
 	return f.try(func(tx *Tx) error {
 		d, err := tx.Inode(dir)
 		if err != nil {
@@ -110,11 +110,11 @@ func (f *fixture) write(ino fsapi.Ino, off, n int64, seed byte) {
 			return err
 		}
 		id := fsapi.ChunkID{seed, 1}
-		st := &fsapi.Stored{
+		st := &fsapi.StoredData{
 			Segments: []fsapi.Segment{testSegment(f.vol, seed)},
 			Chunks:   []fsapi.Chunk{{ID: id, Len: 1 << 20, Loc: fsapi.Location{Segment: segID(seed), Offset: 64, Length: 1000}}},
 		}
-		if err := tx.Record(st); err != nil {
+		if err := tx.RecordStored(st); err != nil {
 			return err
 		}
 		err = tx.SetExtents(in, off, off+n, []fsapi.Extent{{Off: off, Len: n, Kind: fsapi.ExtentData, Chunk: id}})
@@ -132,7 +132,7 @@ func testSegment(vol fsapi.VolumeID, seed byte) fsapi.Segment {
 	return fsapi.Segment{
 		ID: segID(seed), Volume: vol, Size: 4096, Payload: 2000, Frames: 2, Created: startOfTests(),
 		Want:   []fsapi.CopySpec{{Tier: "hot", Replicas: 1}},
-		Copies: []fsapi.CopyPlace{{Tier: "hot", Drives: []fsapi.DriveID{7}}},
+		Copies: []fsapi.Placement{{Tier: "hot", Drives: []fsapi.DriveID{7}}},
 	}
 }
 

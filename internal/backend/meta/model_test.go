@@ -95,8 +95,8 @@ func (x *machine) name() string {
 	return rapid.SampledFrom([]string{"a", "b", "c", "d", "e\x80", "long name with spaces"}).Draw(x.t, "name")
 }
 
-func (x *machine) keep() Keep {
-	return rapid.SampledFrom([]Keep{KeepNone, KeepOrphan, KeepTrash}).Draw(x.t, "keep")
+func (x *machine) keep() UnlinkMode {
+	return rapid.SampledFrom([]UnlinkMode{UnlinkDelete, UnlinkToOrphan, UnlinkToTrash}).Draw(x.t, "keep")
 }
 
 // agree compares the outcome of an operation with what the model says.
@@ -176,7 +176,7 @@ func (x *machine) link() {
 }
 
 // lose takes a name from a node of the model.
-func (x *machine) lose(ino, dir fsapi.Ino, keep Keep) {
+func (x *machine) lose(ino, dir fsapi.Ino, keep UnlinkMode) {
 	n := x.m.nodes[ino]
 	n.links--
 	if n.typ == fsapi.TypeDirectory {
@@ -187,11 +187,11 @@ func (x *machine) lose(ino, dir fsapi.Ino, keep Keep) {
 		return
 	}
 	switch keep {
-	case KeepNone:
+	case UnlinkDelete:
 		delete(x.m.nodes, ino)
-	case KeepOrphan:
+	case UnlinkToOrphan:
 		n.orphan = true
-	case KeepTrash:
+	case UnlinkToTrash:
 		n.trashed = true
 	}
 }
@@ -290,7 +290,7 @@ func (x *machine) quotas() bool {
 	n := uint64(0)
 	x.f.view(func(tx *Tx) error {
 		err := tx.readVolume()
-		n = tx.volume.quotas
+		n = tx.volume.quotaCount
 		return err
 	})
 	return n > 0
@@ -303,7 +303,7 @@ func (x *machine) extents() {
 	off := rapid.Int64Range(0, modelCells-1).Draw(x.t, "off")
 	end := rapid.Int64Range(off, modelCells).Draw(x.t, "end")
 	var ext []fsapi.Extent
-	var st fsapi.Stored
+	var st fsapi.StoredData
 	cells := n.cells
 	for at := off; at < end; {
 		l := rapid.Int64Range(1, end-at).Draw(x.t, "len")
@@ -339,7 +339,7 @@ func (x *machine) extents() {
 		if err != nil {
 			return err
 		}
-		if err := tx.Record(&st); err != nil {
+		if err := tx.RecordStored(&st); err != nil {
 			return err
 		}
 		in.Size = modelCells // of which the model knows nothing: content may be anywhere
@@ -349,7 +349,7 @@ func (x *machine) extents() {
 }
 
 // stored adds a chunk to what blob would have stored.
-func (x *machine) stored(st *fsapi.Stored, id fsapi.ChunkID, seed byte, journal bool) {
+func (x *machine) stored(st *fsapi.StoredData, id fsapi.ChunkID, seed byte, journal bool) {
 	for _, c := range st.Chunks {
 		if c.ID == id {
 			return
@@ -507,11 +507,11 @@ func (x *machine) pack() {
 	if err != nil {
 		x.t.Fatal(err)
 	}
-	var moves []fsapi.Moved
+	var moves []fsapi.ChunkMove
 	seg := testSegment(x.f.vol, 200)
 	for _, j := range frames {
 		to := fsapi.Location{Segment: seg.ID, Offset: 4, Length: 9}
-		moves = append(moves, fsapi.Moved{Chunk: j.Chunk, From: j.Loc, To: to})
+		moves = append(moves, fsapi.ChunkMove{Chunk: j.Chunk, From: j.Loc, To: to})
 	}
 	n, err := x.f.s.Relocate(ctx, x.f.vol, []fsapi.Segment{seg}, moves)
 	if err != nil || n != len(moves) {

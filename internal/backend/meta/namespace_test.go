@@ -34,7 +34,7 @@ func TestCreateLookupReadDir(t *testing.T) {
 		if err != nil || len(ents) != 1 || ents[0].Name != "b" || ents[0].Attr.Ino != ents[0].Ino {
 			t.Errorf("page after a: %+v, %v", ents, err)
 		}
-		name, err := tx.NameAt(d, ents[0].Cookie)
+		name, err := tx.NameAtCookie(d, ents[0].Cookie)
 		if err != nil || name != "b" {
 			t.Errorf("name at cookie of b: %q, %v", name, err)
 		}
@@ -48,7 +48,7 @@ func TestCreateLookupReadDir(t *testing.T) {
 	if !errors.Is(err, fsapi.Exist) {
 		t.Errorf("second create: %v", err)
 	}
-	if err := f.remove(fsapi.RootIno, "dir", KeepNone); !errors.Is(err, fsapi.NotEmpty) {
+	if err := f.remove(fsapi.RootIno, "dir", UnlinkDelete); !errors.Is(err, fsapi.NotEmpty) {
 		t.Errorf("rmdir of a directory with names: %v", err)
 	}
 }
@@ -73,7 +73,7 @@ func TestLinkKeepsOnePrimaryName(t *testing.T) {
 		}
 		return nil
 	})
-	if err := f.remove(fsapi.RootIno, "a", KeepNone); err != nil {
+	if err := f.remove(fsapi.RootIno, "a", UnlinkDelete); err != nil {
 		t.Fatal(err)
 	}
 	f.view(func(tx *Tx) error {
@@ -105,7 +105,7 @@ func TestRenameReplacesAndExchanges(t *testing.T) {
 			if err != nil && !errors.Is(err, fsapi.NotExist) {
 				return err
 			}
-			return tx.Rename(fd, fn, in, td, tn, victim, exchange, KeepNone)
+			return tx.Rename(fd, fn, in, td, tn, victim, exchange, UnlinkDelete)
 		})
 	}
 	if err := rename(d, "a", e, "b", false); err != nil {
@@ -142,7 +142,7 @@ func TestOrphanLivesUntilDropped(t *testing.T) {
 	f := newFixture(t)
 	a := f.make(fsapi.RootIno, "a", fsapi.TypeRegular)
 	f.write(a, 0, 4096, 1)
-	if err := f.remove(fsapi.RootIno, "a", KeepOrphan); err != nil {
+	if err := f.remove(fsapi.RootIno, "a", UnlinkToOrphan); err != nil {
 		t.Fatal(err)
 	}
 	f.write(a, 4096, 4096, 1)
@@ -185,20 +185,20 @@ func TestTrashRemembersWhereThingsWere(t *testing.T) {
 		dir  fsapi.Ino
 		name string
 	}{{e, "a"}, {d, "e"}, {fsapi.RootIno, "d"}} {
-		if err := f.remove(x.dir, x.name, KeepTrash); err != nil {
+		if err := f.remove(x.dir, x.name, UnlinkToTrash); err != nil {
 			t.Fatal(err)
 		}
 	}
 	f.clean()
 	f.view(func(tx *Tx) error {
-		list, err := tx.Trash(nil, 10)
+		list, err := tx.ListTrash(nil, 10)
 		if err != nil || len(list) != 3 || list[0].Path != "d/e/a" || list[2].Path != "d" {
 			t.Fatalf("trash: %+v, %v", list, err)
 		}
 		if !list[0].Expires.After(list[0].Deleted) {
 			t.Errorf("expires %v, deleted %v", list[0].Expires, list[0].Deleted)
 		}
-		rest, err := tx.Trash(&list[0], 10)
+		rest, err := tx.ListTrash(&list[0], 10)
 		if err != nil || len(rest) != 2 || rest[0].Ino != e {
 			t.Errorf("after the first: %+v, %v", rest, err)
 		}

@@ -24,8 +24,8 @@ var errOutOfNumbers = errors.New("out of reserved numbers")
 
 // inoAllocator hands out a volume's reserved numbers.
 type inoAllocator struct {
-	refill sync.Mutex    // held while a block is reserved; before mu
-	first  atomic.Uint64 // result of the last BeginChangeEpoch, or 0
+	refill           sync.Mutex    // held while a block is reserved; before mu
+	changeEpochStart atomic.Uint64 // result of the last BeginChangeEpoch, or 0
 
 	mu          sync.Mutex
 	next, limit uint64 // guarded by mu
@@ -146,7 +146,7 @@ func (s *Store) BeginChangeEpoch(ctx context.Context, vol fsapi.VolumeID) (first
 	if first, err = s.NewIno(ctx, vol); err != nil {
 		return 0, err
 	}
-	v.numbers.first.Store(uint64(first))
+	v.numbers.changeEpochStart.Store(uint64(first))
 	return first, s.Sync(ctx) // otherwise a restart after a power cut could reuse the number
 }
 
@@ -169,8 +169,8 @@ func (tx *Tx) allocNumber() (uint64, error) {
 	return n, nil
 }
 
-// SkipNumbers durably ensures that no number below next is allocated from now on.
-func (s *Store) SkipNumbers(ctx context.Context, vol fsapi.VolumeID, next fsapi.Ino) error {
+// SkipInodeNumbers durably ensures that no number below next is allocated from now on.
+func (s *Store) SkipInodeNumbers(ctx context.Context, vol fsapi.VolumeID, next fsapi.Ino) error {
 	v, err := s.loadVolumeState(ctx, vol)
 	if err != nil {
 		return err

@@ -33,5 +33,5 @@ func (tx *Tx) CloneAsOrphan(in *Inode, newBytes int64, maxExtents int) (*Inode, 
 	clone.Size, clone.Used = in.Size, in.Used
 	tx.loaded.add(clone)
 	tx.acct.chargeVolume(clone.Used, 1)
-	return clone, tx.disposeUnlinked(clone, KeepOrphan)
+	return clone, tx.disposeUnlinked(clone, UnlinkToOrphan)
 }

@@ -9,6 +9,8 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
+// This file enforces the quotas of users and groups ("owners"). Their limits and usage are counters in the ledger (ledger.go).
+
 // OwnerQuota is the quota and usage of a user or group in a volume. Used covers the owner's linked inodes, and is
 // maintained only while some owner has a quota.
 type OwnerQuota struct {
@@ -68,7 +70,7 @@ func (a *accountant) ownerQuota(l ledgerState, o fsapi.Owner) (q OwnerQuota, err
 		return n
 	}
 	q.Quota = Quota{Bytes: read(ledgerLimitBytes), Inodes: read(ledgerLimitInodes)}
-	if l.owners && l.counted != 0 {
+	if l.hasOwnerQuotas && l.countedBelow != 0 {
 		q.Used = fsapi.Usage{Bytes: read(ledgerOwnerBytes), Inodes: read(ledgerOwnerInodes)}
 	}
 	return q, err
@@ -112,9 +114,9 @@ func (tx *Tx) SetOwnerQuota(o fsapi.Owner, q Quota) error {
 	}
 	setCounter(tx.w, ledgerKey(nil, tx.vol, ledgerLimitBytes, ownerID(o)), q.Bytes)
 	setCounter(tx.w, ledgerKey(nil, tx.vol, ledgerLimitInodes, ownerID(o)), q.Inodes)
-	had := tx.volume.ledger.owners
+	had := tx.volume.ledger.hasOwnerQuotas
 	has, err := tx.HasOwnerQuotas()
-	if tx.volume.ledger.owners = has; err != nil || had || !has {
+	if tx.volume.ledger.hasOwnerQuotas = has; err != nil || had || !has {
 		return err
 	}
 	return tx.invalidateLedger()
@@ -164,23 +166,23 @@ func (a *accountant) isExempt(o fsapi.Owner) bool {
 
 // checkOwnerQuota returns fsapi.Quota if adding more would exceed one of an owner's limits. Concurrent transactions may
 // together exceed it.
-func (a *accountant) checkOwnerQuota(o fsapi.Owner, limitAt, usedAt byte, more int64) error {
+func (a *accountant) checkOwnerQuota(o fsapi.Owner, limitKind, usedKind byte, more int64) error {
 	if more <= 0 {
 		return nil
 	}
-	limit, err := a.ownerLimit(limitAt, o)
+	limit, err := a.ownerLimit(limitKind, o)
 	if err != nil || limit == 0 {
 		return err
 	}
-	used, err := a.ledgerValue(usedAt, ownerID(o))
+	used, err := a.ledgerValue(usedKind, ownerID(o))
 	switch {
 	case err != nil:
 		return err
-	case used+more > limit && usedAt == ledgerOwnerBytes:
+	case used+more > limit && usedKind == ledgerOwnerBytes:
 		return ErrOwnerQuota(o, used, limit, "bytes")
 	case used+more > limit:
 		return ErrOwnerQuota(o, used, limit, "inodes")
-	case usedAt == ledgerOwnerBytes:
+	case usedKind == ledgerOwnerBytes:
 		a.grants.forOwner(a.vol, o).Add(more)
 	}
 	return nil

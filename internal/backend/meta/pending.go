@@ -11,12 +11,12 @@ import (
 // Pending queues a segment whose copies differ from the wanted ones, so that upkeep adds or removes some. Every such
 // segment has exactly one entry, written in the transaction that caused the difference.
 type Pending struct {
-	Segment  fsapi.SegmentID
-	Size     int64     // bytes of the segment
-	Since    time.Time // when the difference arose
-	Attempts int       // failures since the last progress
-	Next     time.Time // when to try again
-	Err      string    // error of the last attempt, if any
+	Segment     fsapi.SegmentID
+	Size        int64     // bytes of the segment
+	Since       time.Time // when the difference arose
+	Attempts    int       // failures since the last progress
+	NextAttempt time.Time // when to try again
+	Err         string    // error of the last attempt, if any
 }
 
 const (
@@ -29,7 +29,7 @@ func appendPending(b []byte, p *Pending) []byte {
 	b = putUint(append(b, pendingVersion), uint64(p.Size))
 	b = putTime(b, 0, p.Since)
 	b = putUint(b, uint64(p.Attempts))
-	b = putTime(b, p.Since.Unix(), p.Next)
+	b = putTime(b, p.Since.Unix(), p.NextAttempt)
 	return putStr(b, p.Err)
 }
 
@@ -43,7 +43,7 @@ func decodePending(key, v []byte) (Pending, error) {
 	p.Size = d.size()
 	p.Since = d.time(0)
 	p.Attempts = int(d.u32())
-	p.Next = d.time(p.Since.Unix())
+	p.NextAttempt = d.time(p.Since.Unix())
 	p.Err = d.str()
 	return p, d.finish(key, "pending entry")
 }
@@ -55,12 +55,12 @@ func putPending(w kv.Tx, p *Pending) {
 // updatePending deletes a segment's pending entry if no work remains. Otherwise it makes the entry due now and keeps its age.
 func (s *Store) updatePending(w kv.Tx, seg *fsapi.Segment) error {
 	key := segmentKey(nil, tabPending, seg.ID)
-	if seg.Settled() || !seg.Condemned.IsZero() {
+	if seg.MatchesPolicy() || !seg.Condemned.IsZero() {
 		w.Delete(key)
 		return nil
 	}
 	now := s.now()
-	p := Pending{Segment: seg.ID, Size: seg.Size, Since: now, Next: now}
+	p := Pending{Segment: seg.ID, Size: seg.Size, Since: now, NextAttempt: now}
 	old, ok, err := getRecord(w, key, decodePending)
 	if ok {
 		p.Since = old.Since
@@ -69,15 +69,15 @@ func (s *Store) updatePending(w kv.Tx, seg *fsapi.Segment) error {
 	return err
 }
 
-// PendingFailed records a failed attempt and the time of the next one. It does nothing if the segment has no pending entry.
-func (s *Store) PendingFailed(ctx context.Context, id fsapi.SegmentID, next time.Time, why error) error {
+// RecordPendingFailure records a failed attempt and the time of the next one. It does nothing if the segment has no pending entry.
+func (s *Store) RecordPendingFailure(ctx context.Context, id fsapi.SegmentID, next time.Time, why error) error {
 	return s.update(ctx, kv.UpdateOptions{}, func(w kv.Tx) error {
 		p, ok, err := getRecord(w, segmentKey(nil, tabPending, id), decodePending)
 		if !ok {
 			return err
 		}
 		p.Attempts++
-		p.Next, p.Err = next, why.Error()
+		p.NextAttempt, p.Err = next, why.Error()
 		p.Err = p.Err[:min(len(p.Err), maxPendingErr)]
 		putPending(w, &p)
 		return nil

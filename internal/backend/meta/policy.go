@@ -10,6 +10,9 @@ import (
 	"github.com/strakefs/strake/internal/core/policy"
 )
 
+// This file stores storage policies. An inode inherits each field that it does not set from its directories, then from
+// the volume.
+
 const policyVersion = 1
 
 // Presence bits of a policy record's fields, in encoding order.
@@ -115,12 +118,12 @@ func (tx *Tx) Policy(ino fsapi.Ino) (policy.Policy, error) {
 }
 
 // SetPolicy sets an inode's own storage policy; zero removes it. If the wanted copies change, it queues a Recheck in
-// the same transaction (D15).
+// the same transaction (copies follow the policy, D15).
 func (tx *Tx) SetPolicy(in *Inode, p policy.Policy) error {
 	if err := tx.checkWritable(); err != nil {
 		return err
 	}
-	if err := tx.Mutable(in); err != nil {
+	if err := tx.CheckMutable(in); err != nil {
 		return err
 	}
 	if err := tx.requireExclusive(); err != nil {
@@ -157,11 +160,11 @@ func (tx *Tx) SetPolicy(in *Inode, p policy.Policy) error {
 	return nil
 }
 
-func (tx *Tx) countPolicy(more bool) {
-	if more {
-		tx.volume.policies++
+func (tx *Tx) countPolicy(added bool) {
+	if added {
+		tx.volume.policyCount++
 	} else {
-		tx.volume.policies--
+		tx.volume.policyCount--
 	}
 	tx.putVolume()
 }
@@ -172,7 +175,7 @@ func (tx *Tx) EffectivePolicy(in *Inode) (policy.Policy, error) {
 	if err := tx.readVolume(); err != nil {
 		return policy.Policy{}, err
 	}
-	if tx.volume.policies == 0 {
+	if tx.volume.policyCount == 0 {
 		return tx.volume.Policy, nil
 	}
 	var own policy.Policy

@@ -9,6 +9,8 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
+// This file stores the quotas of directories and of the volume. usage.go enforces them.
+
 func utoa(n uint64) string { return strconv.FormatUint(n, 10) }
 
 const quotaVersion = 1
@@ -80,7 +82,7 @@ func (tx *Tx) SetQuota(dir *Inode, q Quota) error {
 	tx.key = inoKey(tx.key, tabQuota, tx.vol, dir.Ino)
 	tx.val = appendQuota(append(tx.val[:0], quotaVersion), q)
 	tx.w.Put(tx.key, tx.val)
-	tx.volume.epoch++
+	tx.volume.quotaEpoch++
 	tx.putVolume()
 	return nil
 }
@@ -97,7 +99,7 @@ func (tx *Tx) beginQuota(dir *Inode) error {
 	dir.Flags |= HasQuota
 	tx.touchCtime(dir)
 	tx.putInode(dir)
-	tx.volume.quotas++
+	tx.volume.quotaCount++
 	return nil
 }
 
@@ -110,8 +112,8 @@ func (tx *Tx) dropQuota(dir *Inode) {
 	tx.w.Delete(ledgerKey(nil, tx.vol, ledgerTreeAttrs, uint64(dir.Ino)))
 	dir.Flags &^= HasQuota
 	tx.touchCtime(dir)
-	tx.volume.epoch++
-	tx.volume.quotas--
+	tx.volume.quotaEpoch++
+	tx.volume.quotaCount--
 	tx.putVolume()
 }
 
@@ -152,7 +154,7 @@ func (tx *Tx) DirQuotas() (map[fsapi.Ino]Quota, error) {
 // subtree usage while it receives entries.
 func (s *Store) DropQuotas(ctx context.Context, vol fsapi.VolumeID) error {
 	_, err := s.Update(ctx, vol, kv.UpdateOptions{Sync: true}, func(tx *Tx) error {
-		if tx.volume.quotas == 0 {
+		if tx.volume.quotaCount == 0 {
 			return nil
 		}
 		if err := tx.requireExclusive(); err != nil {
@@ -184,12 +186,12 @@ func (tx *Tx) quotaChain(dir fsapi.Ino) ([]dirQuota, error) {
 	if err := tx.readVolume(); err != nil {
 		return nil, err
 	}
-	if tx.volume.quotas == 0 || dir == 0 {
+	if tx.volume.quotaCount == 0 || dir == 0 {
 		return nil, nil
 	}
 	return inheritedValue[[]dirQuota]{
 		cached: func(d fsapi.Ino) ([]dirQuota, bool) {
-			key := dirKey{tx.vol, d, tx.volume.epoch}
+			key := dirKey{tx.vol, d, tx.volume.quotaEpoch}
 			if list, ok := tx.foundChains[key]; ok || d <= fsapi.RootIno {
 				return list, true
 			}
@@ -203,7 +205,7 @@ func (tx *Tx) quotaChain(dir fsapi.Ino) ([]dirQuota, error) {
 			if ok {
 				list = append([]dirQuota{{d, q}}, list...)
 			}
-			tx.foundChains.put(dirKey{tx.vol, d, tx.volume.epoch}, list)
+			tx.foundChains.put(dirKey{tx.vol, d, tx.volume.quotaEpoch}, list)
 			return list, nil
 		},
 	}.resolve(tx, dir)

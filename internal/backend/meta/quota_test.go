@@ -41,7 +41,7 @@ func (f *fixture) rename(from fsapi.Ino, fn string, to fsapi.Ino, tn string) err
 		if err != nil {
 			return err
 		}
-		return tx.Rename(fd, fn, in, td, tn, nil, false, KeepNone)
+		return tx.Rename(fd, fn, in, td, tn, nil, false, UnlinkDelete)
 	})
 }
 
@@ -123,7 +123,7 @@ func TestVolumeQuotaCountsTrash(t *testing.T) {
 	if err := f.fallocate(a, 900); err != nil {
 		t.Fatal(err)
 	}
-	if err := f.remove(fsapi.RootIno, "a", KeepTrash); err != nil {
+	if err := f.remove(fsapi.RootIno, "a", UnlinkToTrash); err != nil {
 		t.Fatal(err)
 	}
 	if err := f.fallocate(b, 200); !errors.Is(err, fsapi.Quota) {
@@ -144,10 +144,10 @@ func TestRestoredDirectoryGetsTheQuotaOfItsNewPlace(t *testing.T) {
 	e := f.make(d, "e", fsapi.TypeDirectory)
 	f.setQuota(d, Quota{Inodes: 100})
 	f.make(e, "x", fsapi.TypeFIFO)
-	if err := f.remove(e, "x", KeepNone); err != nil {
+	if err := f.remove(e, "x", UnlinkDelete); err != nil {
 		t.Fatal(err)
 	}
-	if err := f.remove(d, "e", KeepTrash); err != nil {
+	if err := f.remove(d, "e", UnlinkToTrash); err != nil {
 		t.Fatal(err)
 	}
 	f.do(func(tx *Tx) error {

@@ -11,10 +11,10 @@ import (
 )
 
 // Assert that the keys of one inode in one table form one kv key group.
-var _ [kv.GroupLen]byte = [inoKeyLen]byte{}
+var _ [kv.GroupPrefixLen]byte = [inoKeyLen]byte{}
 
-// DefaultReadCache is the default of Options.ReadCache.
-const DefaultReadCache = 8 << 20
+// DefaultReadCacheBytes is the default of Options.ReadCacheBytes.
+const DefaultReadCacheBytes = 8 << 20
 
 // Sizes in bytes.
 const (
@@ -30,10 +30,10 @@ type readCache struct {
 	seed   maphash.Seed
 	xattrs []atomic.Pointer[cachedXattr] // direct-mapped
 
-	mu      sync.Mutex
-	pages   map[pageKey]*dirPage // guarded by mu
-	free    int                  // bytes left for pages; guarded by mu
-	maxPage int                  // largest cacheable page, in bytes
+	mu           sync.Mutex
+	pages        map[pageKey]*dirPage // guarded by mu
+	freeBytes    int                  // bytes left for pages; guarded by mu
+	maxPageBytes int                  // largest cacheable page, in bytes
 }
 
 // cachedXattr is not changed once it is in the cache.
@@ -42,7 +42,7 @@ type cachedXattr struct {
 	ino   fsapi.Ino
 	name  string
 	value []byte // nil: the inode has none of that name
-	mark  kv.Mark
+	mark  kv.CacheToken
 }
 
 type pageKey struct {
@@ -55,7 +55,7 @@ func newReadCache(bytes int) *readCache {
 	pages := bytes / 4
 	return &readCache{
 		seed: maphash.MakeSeed(), xattrs: make([]atomic.Pointer[cachedXattr], max((bytes-pages)/xattrSlotCost, 1)),
-		pages: map[pageKey]*dirPage{}, free: pages, maxPage: pages / 8,
+		pages: map[pageKey]*dirPage{}, freeBytes: pages, maxPageBytes: pages / 8,
 	}
 }
 
@@ -68,7 +68,7 @@ func (c *readCache) getPage(k pageKey) *dirPage {
 
 // putPage caches a page, evicting random ones as needed.
 func (c *readCache) putPage(k pageKey, p *dirPage) {
-	if p.bytes += pageCost + len(k.after) + cap(p.entries)*direntCost; p.bytes > c.maxPage {
+	if p.bytes += pageCost + len(k.after) + cap(p.entries)*direntCost; p.bytes > c.maxPageBytes {
 		return
 	}
 	k.after = strings.Clone(k.after) // it may be part of a request, or of another page
@@ -76,19 +76,19 @@ func (c *readCache) putPage(k pageKey, p *dirPage) {
 	defer c.mu.Unlock()
 	c.dropPage(k)
 	for other := range c.pages {
-		if c.free >= p.bytes {
+		if c.freeBytes >= p.bytes {
 			break
 		}
 		c.dropPage(other)
 	}
 	c.pages[k] = p
-	c.free -= p.bytes
+	c.freeBytes -= p.bytes
 }
 
 // dropPage REQUIRES c.mu.
 func (c *readCache) dropPage(k pageKey) {
 	if p := c.pages[k]; p != nil {
-		c.free += p.bytes
+		c.freeBytes += p.bytes
 		delete(c.pages, k)
 	}
 }
@@ -96,16 +96,16 @@ func (c *readCache) dropPage(k pageKey) {
 // cachedReads is one transaction's handle on the readCache.
 type cachedReads struct {
 	tx     *Tx
-	marker kv.Marker // nil disables the cache, as in an Update or a volume snapshot
-	mark   kv.Mark
+	marker kv.CacheValidator // nil disables the cache, as in an Update or a volume snapshot
+	mark   kv.CacheToken
 	xattr  string // the name that is asked for
 	hash   uint64 // of the volume and that name
 }
 
 func (tx *Tx) cachedReads(xattr string) cachedReads {
 	c := cachedReads{tx: tx, xattr: xattr, hash: maphash.String(tx.s.reads.seed, xattr)>>1 + uint64(tx.vol)*0x9e3779b9}
-	if m, ok := tx.r.(kv.Marker); ok {
-		if c.mark, ok = m.Mark(); ok {
+	if m, ok := tx.r.(kv.CacheValidator); ok {
+		if c.mark, ok = m.CacheToken(); ok {
 			c.marker = m
 		}
 	}
@@ -113,7 +113,7 @@ func (tx *Tx) cachedReads(xattr string) cachedReads {
 }
 
 // unchanged reports whether the keys of an inode in a table are as they were at a mark.
-func (c *cachedReads) unchanged(tab byte, ino fsapi.Ino, since kv.Mark) bool {
+func (c *cachedReads) unchanged(tab byte, ino fsapi.Ino, since kv.CacheToken) bool {
 	c.tx.key = inoKey(c.tx.key, tab, c.tx.vol, ino)
 	return c.marker != nil && c.marker.Unchanged(c.tx.key, since)
 }

@@ -26,7 +26,7 @@ func (s *Store) BeginReceive(ctx context.Context, vol fsapi.VolumeID, next fsapi
 	if err := s.reclaimAll(ctx, vol); err != nil {
 		return err
 	}
-	if err := s.SkipNumbers(ctx, vol, next); err != nil {
+	if err := s.SkipInodeNumbers(ctx, vol, next); err != nil {
 		return err
 	}
 	return s.PutSetting(ctx, receivingSetting(vol), []byte{1})
@@ -69,9 +69,8 @@ func (s *Store) reclaimAll(ctx context.Context, vol fsapi.VolumeID) error {
 	return nil
 }
 
-// Receive applies replicated entries. It returns fsapi.Conflict if an extent's chunk has not been recorded, earlier or
-// in this transaction.
-// trash is the stream's Between.Trash; with it, the volume's trash mirrors the sender's.
+// Receive applies replicated entries. It returns fsapi.Conflict if an extent's chunk has not been recorded, earlier or in this
+// transaction. trash is the stream's SnapshotRange.WithTrash; with it, the volume's trash mirrors the sender's.
 func (tx *Tx) Receive(list []Entry, trash bool) error {
 	if err := tx.checkWritable(); err != nil {
 		return err
@@ -119,8 +118,8 @@ func (tx *Tx) receiveEntry(e *Entry, trash bool) error {
 		if !exists { // receiveInode creates and deletes this key
 			return nil
 		}
-	case tabUnlinked:
-		if _, err := decodeUnlinked(k, e.Value); err != nil {
+	case tabRemovedLink:
+		if _, err := decodeRemovedLink(k, e.Value); err != nil {
 			return err
 		}
 	case tabExtent:
@@ -181,7 +180,7 @@ func (tx *Tx) receiveDentry(k, old, v []byte) error {
 // withLocalFlags replaces the flags that are not replicated with this store's.
 func (tx *Tx) withLocalFlags(ino fsapi.Ino, f Flags) (Flags, error) {
 	f &^= localFlags | Orphan | Trashed
-	if tx.volume.policies > 0 {
+	if tx.volume.policyCount > 0 {
 		_, ok, err := tx.r.Get(inoKey(nil, tabPolicy, tx.vol, ino))
 		if err != nil {
 			return f, err
@@ -228,7 +227,7 @@ func (tx *Tx) receiveInode(k, old, v []byte, trash bool) error {
 		dir := is.in.Parent
 		if is.in.Nlink == 0 {
 			dir, is.in.Flags = 0, is.in.Flags|Trashed
-			tx.w.Put(trashKey(nil, tx.vol, is.in.deleted, ino), nil) // the next entry says how it was removed
+			tx.w.Put(trashKey(nil, tx.vol, is.in.deletedAt, ino), nil) // the next entry says how it was removed
 		}
 		tx.acct.chargeReceived(dir, is.in.Used, 1)
 		v = appendInode(nil, is.in)
@@ -248,7 +247,7 @@ func (tx *Tx) unaccountStandalone(was *Inode) {
 	case was.Flags&Orphan != 0:
 		tx.w.Delete(inoKey(nil, tabOrphan, tx.vol, was.Ino))
 	case was.Flags&Trashed != 0:
-		tx.w.Delete(trashKey(nil, tx.vol, was.deleted, was.Ino))
+		tx.w.Delete(trashKey(nil, tx.vol, was.deletedAt, was.Ino))
 	}
 }
 
@@ -256,7 +255,7 @@ func (tx *Tx) unaccountStandalone(was *Inode) {
 func (tx *Tx) receiveInodeDeletion(k []byte, ino fsapi.Ino) error {
 	tx.w.Delete(k)
 	tx.loaded.remove(ino)
-	if tx.volume.policies > 0 {
+	if tx.volume.policyCount > 0 {
 		own := inoKey(nil, tabPolicy, tx.vol, ino)
 		_, ok, err := tx.r.Get(own)
 		if err != nil {
@@ -346,9 +345,10 @@ func (tx *Tx) receiveExtent(k, old, v []byte) error {
 	return err
 }
 
-// Surplus supports a full resync without a common snapshot. It returns up to limit deletions for the keys that this
-// volume has between two marks and that page, the sender's complete list for that range, lacks. trash is Between.Trash.
-func (s *Store) Surplus(ctx context.Context, vol fsapi.VolumeID, from, to Mark, page []Entry, limit int, trash bool) (list []Entry, err error) {
+// SurplusEntries supports a full resync without a common snapshot. It returns up to limit deletions for the keys that
+// this volume has between two cursors and that page, the sender's complete list for that range, lacks. trash is
+// SnapshotRange.WithTrash.
+func (s *Store) SurplusEntries(ctx context.Context, vol fsapi.VolumeID, from, to Cursor, page []Entry, limit int, trash bool) (list []Entry, err error) {
 	at, err := from.decode()
 	if err != nil {
 		return nil, err
@@ -365,7 +365,7 @@ func (s *Store) Surplus(ctx context.Context, vol fsapi.VolumeID, from, to Mark, 
 		keep[string(page[i].Key)] = true
 	}
 	err = s.View(ctx, vol, func(tx *Tx) error {
-		state := treeState{tx: tx, trash: trash}
+		state := treeState{tx: tx, withTrash: trash}
 		for ; at.pass <= end.pass && at.pass < len(entryPasses) && len(list) < limit; at = (scanCursor{pass: at.pass + 1}) {
 			tab := entryPasses[at.pass]
 			if tab == tabUsage {
@@ -397,7 +397,7 @@ func (t *treeState) appendSurplus(lo, hi, last []byte, keep map[string]bool, lim
 				return true, err
 			}
 		}
-		if v, err := replicatedValue(k, v, t.trash); err != nil || v == nil {
+		if v, err := replicatedValue(k, v, t.withTrash); err != nil || v == nil {
 			return true, err
 		}
 		*list = append(*list, e)

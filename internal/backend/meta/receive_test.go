@@ -27,7 +27,7 @@ type sites struct {
 	// A round that was broken off: what it was to bring, and how far it is.
 	to     fsapi.SnapshotID
 	toWas  model
-	at     Mark
+	at     Cursor
 	going  bool
 	common bool // there is a moment that both have
 }
@@ -54,7 +54,7 @@ func must[T any](t *rapid.T) func(v T, err error) T {
 func (s *sites) apply(f *fixture, list []Entry) {
 	s.t.Helper()
 	list = must[[]Entry](s.t)(ReadEntries(AppendEntries(nil, list)))
-	var st fsapi.Stored
+	var st fsapi.StoredData
 	for i := range list {
 		e, ok, err := list[i].Extent()
 		if err != nil {
@@ -65,7 +65,7 @@ func (s *sites) apply(f *fixture, list []Entry) {
 		}
 	}
 	if err := f.try(func(tx *Tx) error {
-		if err := tx.Record(&st); err != nil {
+		if err := tx.RecordStored(&st); err != nil {
 			return err
 		}
 		return tx.Receive(list, false)
@@ -86,18 +86,18 @@ func (s *sites) round() {
 			s.t.Fatal(err)
 		}
 	}
-	between := Between{To: s.to}
+	between := SnapshotRange{To: s.to}
 	if s.common {
 		between.From = s.here
 	}
 	for pages := rapid.IntRange(1, 40).Draw(s.t, "pages"); pages > 0; pages-- {
-		list, next, err := s.f.s.Entries(ctx, s.f.vol, between, s.at, rapid.SampledFrom([]int{1, 100, 1000}).Draw(s.t, "page"))
+		list, next, err := s.f.s.ReplicationEntries(ctx, s.f.vol, between, s.at, rapid.SampledFrom([]int{1, 100, 1000}).Draw(s.t, "page"))
 		if err != nil {
 			s.t.Fatal(err)
 		}
 		if !s.common {
 			for {
-				more := must[[]Entry](s.t)(s.other.s.Surplus(ctx, s.other.vol, s.at, next, list, 2, false))
+				more := must[[]Entry](s.t)(s.other.s.SurplusEntries(ctx, s.other.vol, s.at, next, list, 2, false))
 				if len(more) == 0 {
 					break
 				}
@@ -158,8 +158,8 @@ func (s *sites) back(f *fixture, moment fsapi.SnapshotID) fsapi.SnapshotID {
 	if err := f.s.BeginReceive(ctx, f.vol, 0); err != nil {
 		s.t.Fatal(err)
 	}
-	for at := Mark(nil); ; {
-		list, next, err := f.s.Entries(ctx, f.vol, Between{From: before.ID, To: moment}, at, 200)
+	for at := Cursor(nil); ; {
+		list, next, err := f.s.ReplicationEntries(ctx, f.vol, SnapshotRange{From: before.ID, To: moment}, at, 200)
 		if err != nil {
 			s.t.Fatal(err)
 		}
@@ -183,7 +183,7 @@ func (s *sites) swap() {
 	ctx := context.Background()
 	s.back(s.other, s.there)
 	next := must[fsapi.Ino](s.t)(s.other.s.SnapshotInoLimit(ctx, s.other.vol, s.there))
-	if err := s.other.s.SkipNumbers(ctx, s.other.vol, next+1<<30); err != nil {
+	if err := s.other.s.SkipInodeNumbers(ctx, s.other.vol, next+1<<30); err != nil {
 		s.t.Fatal(err)
 	}
 	if err := s.f.s.DropQuotas(ctx, s.f.vol); err != nil {
@@ -257,18 +257,18 @@ func TestRetentionTravels(t *testing.T) {
 		return tx.SetRetention(in, policy.Retained{Mode: policy.Compliance, Until: a.s.RetentionNow().AddDate(1, 0, 0)}, false)
 	})
 	id := a.snapshot("moment")
-	list, next, err := a.s.Entries(ctx, a.vol, Between{To: id}, nil, 1<<20)
+	list, next, err := a.s.ReplicationEntries(ctx, a.vol, SnapshotRange{To: id}, nil, 1<<20)
 	if err != nil || next != nil {
 		t.Fatal(next, err)
 	}
-	if err := b.s.SkipNumbers(ctx, b.vol, 1000); err != nil {
+	if err := b.s.SkipInodeNumbers(ctx, b.vol, 1000); err != nil {
 		t.Fatal(err)
 	}
 	b.do(func(tx *Tx) error { return tx.Receive(list, false) })
-	if err := b.remove(fsapi.RootIno, "held", KeepNone); fsapi.KindOf(err) != fsapi.Immutable {
+	if err := b.remove(fsapi.RootIno, "held", UnlinkDelete); fsapi.KindOf(err) != fsapi.Immutable {
 		t.Fatalf("a file under retention at its site can be removed at the other: %v", err)
 	}
-	if err := b.s.MayDeleteVolume(ctx, b.vol); fsapi.KindOf(err) != fsapi.Immutable {
+	if err := b.s.CheckVolumeDeletable(ctx, b.vol); fsapi.KindOf(err) != fsapi.Immutable {
 		t.Fatalf("the volume can be deleted: %v", err)
 	}
 	until, err := b.s.RetainedUntil(ctx, b.vol)

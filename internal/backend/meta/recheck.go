@@ -11,16 +11,16 @@ import (
 	"github.com/strakefs/strake/internal/core/policy"
 )
 
-// Recheck queues a file or a tree whose data may lack the copies that its policies want (D15). The transaction that
-// causes this writes one record, whatever the size of the tree. Upkeep claims the record, walks the files, and clears
-// it unless it was rewritten meanwhile.
+// Recheck queues a file or a tree whose data may lack the copies that its policies want (copies follow the policy,
+// D15). The transaction that causes this writes one record, whatever the size of the tree. Upkeep claims the record,
+// walks the files, and clears it unless it was rewritten meanwhile.
 type Recheck struct {
-	Volume fsapi.VolumeID
-	Ino    fsapi.Ino
-	Tree   bool      // Ino is a directory
-	Policy bool      // a policy was changed; otherwise content arrived under one
-	Since  time.Time // when it was last written
-	claim  Claimant
+	Volume        fsapi.VolumeID
+	Ino           fsapi.Ino
+	IsTree        bool      // Ino is a directory
+	PolicyChanged bool      // a policy was changed; otherwise content arrived under one
+	Since         time.Time // when it was last written
+	claimedBy     Claimant
 }
 
 // Claimant identifies the worker that processes a Recheck. The values are stored.
@@ -28,9 +28,9 @@ type Claimant uint8
 
 // The claimants.
 const (
-	unclaimed Claimant = iota
-	ByQueue            // the queue, which takes small ones in batches
-	ByJob              // a relayout job
+	unclaimed      Claimant = iota
+	ClaimedByQueue          // the queue, which takes small ones in batches
+	ClaimedByJob            // a relayout job
 )
 
 const (
@@ -48,7 +48,7 @@ const recheckedSetting = "copies.rechecked"
 
 func (r *Recheck) key() []byte {
 	kind := byte(recheckFile)
-	if r.Tree {
+	if r.IsTree {
 		kind = recheckTree
 	}
 	return be64(append(volKey(make([]byte, 0, recheckKeyLen), tabRecheck, r.Volume), kind), uint64(r.Ino))
@@ -56,20 +56,20 @@ func (r *Recheck) key() []byte {
 
 func putRecheck(w kv.Tx, r *Recheck) {
 	var bits uint64
-	if r.Policy {
+	if r.PolicyChanged {
 		bits |= recheckPolicy
 	}
-	w.Put(r.key(), putTime(putUint([]byte{recheckVersion, byte(r.claim)}, bits), 0, r.Since))
+	w.Put(r.key(), putTime(putUint([]byte{recheckVersion, byte(r.claimedBy)}, bits), 0, r.Since))
 }
 
 func decodeRecheck(key, v []byte) (Recheck, error) {
 	if len(key) != recheckKeyLen || key[volKeyLen] != recheckFile && key[volKeyLen] != recheckTree {
 		return Recheck{}, corrupt(key, "bad key")
 	}
-	r := Recheck{Volume: keyVolume(key), Tree: key[volKeyLen] == recheckTree, Ino: fsapi.Ino(keyU64(key, volKeyLen+1))}
+	r := Recheck{Volume: keyVolume(key), IsTree: key[volKeyLen] == recheckTree, Ino: fsapi.Ino(keyU64(key, volKeyLen+1))}
 	d := newDecoder(v, recheckVersion)
-	r.claim = Claimant(d.byte())
-	r.Policy = d.uint()&recheckPolicy != 0
+	r.claimedBy = Claimant(d.byte())
+	r.PolicyChanged = d.uint()&recheckPolicy != 0
 	r.Since = d.time(0)
 	return r, d.finish(key, "recheck")
 }
@@ -80,7 +80,7 @@ func treeRecheckPrefix(vol fsapi.VolumeID) []byte {
 
 // queueRecheck writes a record blindly, which also revokes any claim on it.
 func (v *volumeState) queueRecheck(w kv.Tx, r Recheck) {
-	if r.Volume = v.id; r.Tree {
+	if r.Volume = v.id; r.IsTree {
 		v.treeRechecks.Store(true)
 	}
 	putRecheck(w, &r)
@@ -90,7 +90,7 @@ func (v *volumeState) queueRecheck(w kv.Tx, r Recheck) {
 func (v *volumeState) queueVolumeRecheck(w kv.Tx, r Recheck) error {
 	used, err := w.PeekCounter(usageKey(nil, v.id, 0, usageTreeBytes))
 	if err == nil && used > 0 {
-		r.Ino, r.Tree = fsapi.RootIno, true
+		r.Ino, r.IsTree = fsapi.RootIno, true
 		v.queueRecheck(w, r)
 	}
 	return err
@@ -104,7 +104,7 @@ func holdsData(t fsapi.FileType, used int64) bool {
 // queueRecheck queues an inode if it may hold data.
 func (tx *Tx) queueRecheck(in *Inode) {
 	if holdsData(in.Type, in.Used) {
-		tx.state.queueRecheck(tx.w, Recheck{Ino: in.Ino, Tree: in.Type == fsapi.TypeDirectory, Since: tx.Now()})
+		tx.state.queueRecheck(tx.w, Recheck{Ino: in.Ino, IsTree: in.Type == fsapi.TypeDirectory, Since: tx.Now()})
 	}
 }
 
@@ -112,19 +112,19 @@ func (tx *Tx) queueRecheck(in *Inode) {
 func (tx *Tx) recheckPolicy(in *Inode) error {
 	dir := in.Type == fsapi.TypeDirectory
 	if dir {
-		if empty, err := tx.Empty(in.Ino); err != nil || empty {
+		if empty, err := tx.IsEmptyDir(in.Ino); err != nil || empty {
 			return err
 		}
 	}
 	if holdsData(in.Type, in.Used) {
-		tx.state.queueRecheck(tx.w, Recheck{Ino: in.Ino, Tree: dir, Policy: true, Since: tx.Now()})
+		tx.state.queueRecheck(tx.w, Recheck{Ino: in.Ino, IsTree: dir, PolicyChanged: true, Since: tx.Now()})
 	}
 	return nil
 }
 
-// recheckMove queues an inode that is moved or linked from one directory to another, if the two want different copies
+// recheckCopiesAfterMove queues an inode that is moved or linked from one directory to another, if the two want different copies
 // or a pending walk above from would now miss it. It reads nothing in a volume without policies and queued trees.
-func (tx *Tx) recheckMove(in *Inode, from, to fsapi.Ino) error {
+func (tx *Tx) recheckCopiesAfterMove(in *Inode, from, to fsapi.Ino) error {
 	dir := in.Type == fsapi.TypeDirectory
 	if !holdsData(in.Type, in.Used) || dir && from == to { // directories are walked by number, files by name
 		return nil
@@ -143,7 +143,7 @@ func (tx *Tx) recheckMove(in *Inode, from, to fsapi.Ino) error {
 
 // copiesDiffer reports whether two directories ask for different copies.
 func (tx *Tx) copiesDiffer(a, b fsapi.Ino) (bool, error) {
-	if a == b || tx.volume.policies == 0 {
+	if a == b || tx.volume.policyCount == 0 {
 		return false, nil
 	}
 	pa, err := tx.inheritedPolicy(a)
@@ -160,7 +160,7 @@ func (tx *Tx) inQueuedTree(dir fsapi.Ino) (bool, error) {
 		if depth == maxDepth {
 			return false, errDepth(dir)
 		}
-		_, ok, err := tx.peek.Get((&Recheck{Volume: tx.vol, Ino: dir, Tree: true}).key())
+		_, ok, err := tx.peek.Get((&Recheck{Volume: tx.vol, Ino: dir, IsTree: true}).key())
 		if err != nil || ok || dir == fsapi.RootIno {
 			return ok, err
 		}
@@ -174,7 +174,7 @@ func (tx *Tx) inQueuedTree(dir fsapi.Ino) (bool, error) {
 // recheckReceived queues an inode after replication delivered one of its names or extents. Received data is stored
 // under the root's policy, so this is unnecessary if no other inode has a policy and no tree is queued.
 func (tx *Tx) recheckReceived(ino fsapi.Ino, dir bool) error {
-	others := tx.volume.policies
+	others := tx.volume.policyCount
 	if others == 1 {
 		_, root, err := tx.peek.Get(inoKey(nil, tabPolicy, tx.vol, fsapi.RootIno))
 		if err != nil {
@@ -185,7 +185,7 @@ func (tx *Tx) recheckReceived(ino fsapi.Ino, dir bool) error {
 		}
 	}
 	if others > 0 || tx.state.treeRechecks.Load() {
-		tx.state.queueRecheck(tx.w, Recheck{Ino: ino, Tree: dir, Since: tx.Now()})
+		tx.state.queueRecheck(tx.w, Recheck{Ino: ino, IsTree: dir, Since: tx.Now()})
 	}
 	return nil
 }
@@ -215,7 +215,7 @@ func (tx *Tx) WantedCopies(in *Inode) ([]fsapi.CopySpec, error) {
 	if len(want) == 0 {
 		want = policy.Default().Copies
 	}
-	if in.Type == fsapi.TypeDirectory || in.Nlink < 2 || tx.volume.policies == 0 {
+	if in.Type == fsapi.TypeDirectory || in.Nlink < 2 || tx.volume.policyCount == 0 {
 		return want, nil
 	}
 	if in.Flags&HasPolicy != 0 {
@@ -261,13 +261,13 @@ func (c *copyCheck) checkChunk(chunk *fsapi.Chunk) (err error) {
 			return err
 		}
 	}
-	have, err := wantedAt(tx.peek, tx.vol, loc)
+	have, err := wantedCopiesAt(tx.peek, tx.vol, loc)
 	if err != nil || len(have) == 0 {
 		return err
 	}
 	enough := fsapi.Covers(have, c.want)
-	if guards := &tx.state.guards; enough && guards.open.Load() && tx.newChunks.find(&chunk.ID) == nil {
-		enough = guards.rely(nil, loc, c.want)
+	if guards := &tx.state.guards; enough && guards.anyOpen.Load() && tx.newChunks.find(&chunk.ID) == nil {
+		enough = guards.relyOnCopies(nil, loc, c.want)
 	}
 	switch {
 	case !enough:
@@ -279,8 +279,8 @@ func (c *copyCheck) checkChunk(chunk *fsapi.Chunk) (err error) {
 	return nil
 }
 
-// Recheck queues the given inodes, skipping those that are deleted or hold no data.
-func (s *Store) Recheck(ctx context.Context, vol fsapi.VolumeID, inos ...fsapi.Ino) error {
+// QueueRechecks queues the given inodes, skipping those that are deleted or hold no data.
+func (s *Store) QueueRechecks(ctx context.Context, vol fsapi.VolumeID, inos ...fsapi.Ino) error {
 	_, err := s.Update(ctx, vol, kv.UpdateOptions{}, func(tx *Tx) error {
 		for _, ino := range inos {
 			in, err := tx.Inode(ino)
@@ -314,7 +314,7 @@ func (s *Store) RecheckOnce(ctx context.Context) error {
 		uniform[v.ID], suspect[v.ID] = want, !same
 	}
 	err = s.Segments(ctx, fsapi.SegmentID{}, func(seg SegmentUse) bool {
-		if seg.Live > 0 && !fsapi.Covers(seg.Want, uniform[seg.Volume]) {
+		if seg.LiveBytes > 0 && !fsapi.Covers(seg.Want, uniform[seg.Volume]) {
 			suspect[seg.Volume] = true
 		}
 		return true
@@ -369,7 +369,7 @@ func (s *Store) ClaimRechecks(ctx context.Context, vol fsapi.VolumeID, list []Re
 	_, err = s.Update(ctx, vol, kv.UpdateOptions{}, func(tx *Tx) error {
 		claimed = nil
 		return tx.eachRecheck(list, func(r Recheck) {
-			r.claim = by
+			r.claimedBy = by
 			putRecheck(tx.w, &r)
 			claimed = append(claimed, r)
 		})
@@ -381,7 +381,7 @@ func (s *Store) ClaimRechecks(ctx context.Context, vol fsapi.VolumeID, list []Re
 func (s *Store) ClearRechecks(ctx context.Context, vol fsapi.VolumeID, list []Recheck, by Claimant) error {
 	_, err := s.Update(ctx, vol, kv.UpdateOptions{}, func(tx *Tx) error {
 		return tx.eachRecheck(list, func(r Recheck) {
-			if r.claim == by {
+			if r.claimedBy == by {
 				tx.w.Delete(r.key())
 			}
 		})
@@ -390,7 +390,7 @@ func (s *Store) ClearRechecks(ctx context.Context, vol fsapi.VolumeID, list []Re
 		return err
 	}
 	v, err := s.loadVolumeState(ctx, vol)
-	if err != nil || !v.treeRechecks.Load() || !slices.ContainsFunc(list, func(r Recheck) bool { return r.Tree }) {
+	if err != nil || !v.treeRechecks.Load() || !slices.ContainsFunc(list, func(r Recheck) bool { return r.IsTree }) {
 		return err
 	}
 	v.mu.Lock() // excludes transactions that are about to queue a tree

@@ -20,23 +20,23 @@ func TestReceivedContentIsRechecked(t *testing.T) {
 			a, b := newFixture(t), newFixture(t)
 			ctx := t.Context()
 			dir := a.make(fsapi.RootIno, "dir", fsapi.TypeDirectory)
-			if err := b.s.SkipNumbers(ctx, b.vol, 1000); err != nil {
+			if err := b.s.SkipInodeNumbers(ctx, b.vol, 1000); err != nil {
 				t.Fatal(err)
 			}
-			send := func(moment string, stored *fsapi.Stored) {
-				list, _, err := a.s.Entries(ctx, a.vol, Between{To: a.snapshot(moment)}, nil, 1<<20)
+			send := func(moment string, stored *fsapi.StoredData) {
+				list, _, err := a.s.ReplicationEntries(ctx, a.vol, SnapshotRange{To: a.snapshot(moment)}, nil, 1<<20)
 				if err != nil {
 					t.Fatal(err)
 				}
-				b.do(func(tx *Tx) error { return cmp.Or(tx.Record(stored), tx.Receive(list, false)) })
+				b.do(func(tx *Tx) error { return cmp.Or(tx.RecordStored(stored), tx.Receive(list, false)) })
 			}
-			send("first", &fsapi.Stored{})
+			send("first", &fsapi.StoredData{})
 			if ino, ok := map[string]fsapi.Ino{"/": fsapi.RootIno, "dir": dir}[c.at]; ok {
 				b.change(ino, func(tx *Tx, in *Inode) error { return tx.SetPolicy(in, two) })
 			}
 			file := a.make(dir, "file", fsapi.TypeRegular)
 			a.write(file, 0, 4096, 1)
-			send("second", &fsapi.Stored{
+			send("second", &fsapi.StoredData{
 				Segments: []fsapi.Segment{testSegment(b.vol, 1)},
 				Chunks:   []fsapi.Chunk{{ID: fsapi.ChunkID{1, 1}, Len: 1 << 20, Loc: fsapi.Location{Segment: segID(1), Offset: 64, Length: 1000}}},
 			})

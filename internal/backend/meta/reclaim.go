@@ -37,22 +37,23 @@ func (tx *Tx) Reclaim(limit int) (more bool, err error) {
 
 // reclaimInode deletes up to max records of one inode. It returns their number and whether none remain.
 func (tx *Tx) reclaimInode(ino fsapi.Ino, max int) (n int, done bool, err error) {
-	// The tracked read and the write of the queue key keep two transactions from releasing the same extents twice.
+	// Reading the queue key with conflict detection, and writing it, keeps two transactions from releasing the same
+	// extents twice.
 	key := inoKey(nil, tabReclaim, tx.vol, ino)
 	if _, ok, err := tx.r.Get(key); err != nil || !ok {
 		return 0, true, err
 	}
-	at, err := tx.newestSnapshotWith(ino)
+	snapshotIndex, err := tx.newestSnapshotWith(ino)
 	if err != nil {
 		return 0, false, err
 	}
-	defer tx.hist.setTarget(at)()
-	olds, all, err := tx.extentsAfter(ino, 0, max)
+	defer tx.hist.preserveInto(snapshotIndex)()
+	extents, all, err := tx.extentsAfter(ino, 0, max)
 	if err != nil {
 		return 0, false, err
 	}
-	tx.cutExtents(ino, olds, 0, math.MaxInt64)
-	n = len(olds)
+	tx.cutExtents(ino, extents, 0, math.MaxInt64)
+	n = len(extents)
 	if all {
 		prefix := inoKey(nil, tabXattr, tx.vol, ino)
 		xattrs, more, err := deleteRange(tx.w, tx.peek, prefix, prefixEnd(nil, prefix), max-n)

@@ -9,10 +9,11 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Referred returns those of the segments that are still referenced, each with a description of one reference. A reference is a
-// chunk record of any volume, or the location hint of a live or snapshot extent whose chunk record is missing. It scans all chunks
-// and extents in one consistent view. A damaged record is an error, because it may hide a reference (D4).
-func (s *Store) Referred(ctx context.Context, segments map[fsapi.SegmentID]bool) (found map[fsapi.SegmentID]string, err error) {
+// ReferencedSegments returns those of the segments that are still referenced, each with a description of one reference.
+// A reference is a chunk record of any volume, or the location hint of a live or snapshot extent whose chunk record is
+// missing. It scans all chunks and extents in one consistent view. A damaged record is an error, because it may hide a
+// reference (deletion fails closed, D4).
+func (s *Store) ReferencedSegments(ctx context.Context, segments map[fsapi.SegmentID]bool) (found map[fsapi.SegmentID]string, err error) {
 	snap, err := s.engine.Snapshot()
 	if err != nil {
 		return nil, err
@@ -30,7 +31,7 @@ func (s *Store) Referred(ctx context.Context, segments map[fsapi.SegmentID]bool)
 	return f.found, nil
 }
 
-// referenceScan holds the state of one Referred call.
+// referenceScan holds the state of one ReferencedSegments call.
 type referenceScan struct {
 	r        kv.Reader
 	segments map[fsapi.SegmentID]bool

@@ -15,7 +15,7 @@ func TestReferred(t *testing.T) {
 	of := map[fsapi.SegmentID]bool{segID(1): true, segID(9): true}
 	want := func(when, what string) {
 		t.Helper()
-		found, err := f.s.Referred(ctx, of)
+		found, err := f.s.ReferencedSegments(ctx, of)
 		if err != nil || !strings.Contains(found[segID(1)], what) || what == "" && len(found) > 0 {
 			t.Errorf("%s: %v, %v; want %q", when, found, err, what)
 		}
@@ -55,7 +55,7 @@ func TestReferred(t *testing.T) {
 	f.write(a, 0, 4096, 1)
 	take(&lies)
 	want("a chunk lies there", "chunk")
-	moves := []fsapi.Moved{{Chunk: fsapi.ChunkID{1, 1}, From: fsapi.Location{Segment: segID(1), Offset: 64, Length: 1000}, To: fsapi.Location{Segment: segID(2), Offset: 64, Length: 1000}}}
+	moves := []fsapi.ChunkMove{{Chunk: fsapi.ChunkID{1, 1}, From: fsapi.Location{Segment: segID(1), Offset: 64, Length: 1000}, To: fsapi.Location{Segment: segID(2), Offset: 64, Length: 1000}}}
 	if n, err := f.s.Relocate(ctx, f.vol, []fsapi.Segment{testSegment(f.vol, 2)}, moves); n != 1 || err != nil {
 		t.Fatal(n, err)
 	}
@@ -71,7 +71,7 @@ func TestReferred(t *testing.T) {
 	put(moved)
 	want("for a snapshot the chunk has moved", "")
 	put(lies[:len(lies)-1])
-	if found, err := f.s.Referred(ctx, of); err == nil {
+	if found, err := f.s.ReferencedSegments(ctx, of); err == nil {
 		t.Errorf("a damaged record of a chunk says nothing: %v", found)
 	}
 }

@@ -8,6 +8,8 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
+// This file maps files to chunks and back, so that upkeep can give a shared chunk the copies that all its files want.
+
 // FileChunks is a consistent page of a file's data extents, their chunk records and the copies that the file wants.
 type FileChunks struct {
 	Ino     fsapi.Ino
@@ -66,8 +68,8 @@ func (p *FileChunks) add(tx *Tx, list []fsapi.Extent) (err error) {
 // Referrers describes the references to a chunk.
 type Referrers struct {
 	ChunkRefs
-	Files []FileReferrer // linked files: one per distinct list of wanted copies
-	Named int64          // references from linked files; unlinked files and snapshots hold the rest
+	Files      []FileReferrer // linked files: one per distinct list of wanted copies
+	LinkedRefs int64          // references from linked files; unlinked files and snapshots hold the rest
 }
 
 // FileReferrer is a file that references a chunk, with the copies that it wants.
@@ -76,9 +78,9 @@ type FileReferrer struct {
 	Copies []fsapi.CopySpec // must not be changed
 }
 
-// Holders returns the referrers of the given chunks, from one consistent view. There is no reverse index, so it scans
+// ChunkReferrers returns the referrers of the given chunks, from one consistent view. There is no reverse index, so it scans
 // all extents of the volume. It omits chunks without a record.
-func (s *Store) Holders(ctx context.Context, vol fsapi.VolumeID, ids []fsapi.ChunkID) (found map[fsapi.ChunkID]*Referrers, err error) {
+func (s *Store) ChunkReferrers(ctx context.Context, vol fsapi.VolumeID, ids []fsapi.ChunkID) (found map[fsapi.ChunkID]*Referrers, err error) {
 	epoch := s.inheritEpoch.Load()
 	snap, err := s.engine.Snapshot()
 	if err != nil {
@@ -123,7 +125,7 @@ func (s *Store) Holders(ctx context.Context, vol fsapi.VolumeID, ids []fsapi.Chu
 }
 
 func (h *Referrers) add(file FileReferrer) {
-	h.Named++
+	h.LinkedRefs++
 	if !slices.ContainsFunc(h.Files, func(f FileReferrer) bool { return slices.Equal(f.Copies, file.Copies) }) {
 		h.Files = append(h.Files, file)
 	}

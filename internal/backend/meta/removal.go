@@ -4,6 +4,8 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
+// This file encodes the trash's records of who removed a name, and of removed hard links whose file lives on.
+
 // removalVersion starts an encoded Removal. Newer releases may append fields, which older ones ignore.
 const removalVersion = 1
 
@@ -49,9 +51,9 @@ func (d *decoder) removal() (r Removal) {
 
 // newRemoval describes this transaction's removal of a name from dir.
 func (tx *Tx) newRemoval(dir fsapi.Ino) (Removal, error) {
-	r := Removal{Door: tx.door, HasUser: tx.user != 0}
+	r := Removal{Door: tx.door, HasUser: tx.uidPlusOne != 0}
 	if r.HasUser {
-		r.User = uint32(tx.user - 1)
+		r.User = uint32(tx.uidPlusOne - 1)
 	}
 	d, err := tx.Inode(dir)
 	if err == nil {
@@ -72,35 +74,35 @@ func (tx *Tx) trashLink(dir *Inode, name string, in *Inode) error {
 	if err != nil {
 		return err
 	}
-	tx.putUnlinked(&TrashEntry{
+	tx.putRemovedLink(&TrashEntry{
 		Ino: in.Ino, Parent: dir.Ino, Name: name, Deleted: tx.Now(), Expires: tx.Now().Add(max(p.Trash, 0)), Removal: r,
 	})
 	return nil
 }
 
-func (tx *Tx) putUnlinked(e *TrashEntry) {
-	tx.key = unlinkedKey(tx.key, tx.vol, e.Deleted.UnixNano(), e.Ino, e.Parent, e.Name)
+func (tx *Tx) putRemovedLink(e *TrashEntry) {
+	tx.key = removedLinkKey(tx.key, tx.vol, e.Deleted.UnixNano(), e.Ino, e.Parent, e.Name)
 	tx.val = appendRemoval(putInt(tx.val[:0], e.Expires.UnixNano()), &e.Removal)
 	tx.w.Put(tx.key, tx.val)
 }
 
-func (tx *Tx) deleteUnlinked(e *TrashEntry) {
-	tx.key = unlinkedKey(tx.key, tx.vol, e.Deleted.UnixNano(), e.Ino, e.Parent, e.Name)
+func (tx *Tx) deleteRemovedLink(e *TrashEntry) {
+	tx.key = removedLinkKey(tx.key, tx.vol, e.Deleted.UnixNano(), e.Ino, e.Parent, e.Name)
 	tx.w.Delete(tx.key)
 }
 
-const unlinkedKeyLen = trashKeyLen + 8
+const removedLinkKeyLen = trashKeyLen + 8
 
-// decodeUnlinked reads the record of a removed name. Path and Attr are left to
+// decodeRemovedLink reads the record of a removed name. Path and Attr are left to
 // the caller.
-func decodeUnlinked(k, v []byte) (TrashEntry, error) {
-	if len(k) <= unlinkedKeyLen {
+func decodeRemovedLink(k, v []byte) (TrashEntry, error) {
+	if len(k) <= removedLinkKeyLen {
 		return TrashEntry{}, corrupt(k, "bad key")
 	}
 	d := decoder{b: v}
 	e := TrashEntry{
-		Ino: fsapi.Ino(keyU64(k, volKeyLen+8)), Parent: fsapi.Ino(keyU64(k, trashKeyLen)), Name: string(k[unlinkedKeyLen:]),
-		Deleted: timeOf(int64(keyU64(k, volKeyLen))), Expires: timeOf(d.int()), Unlinked: true, Removal: d.removal(),
+		Ino: fsapi.Ino(keyU64(k, volKeyLen+8)), Parent: fsapi.Ino(keyU64(k, trashKeyLen)), Name: string(k[removedLinkKeyLen:]),
+		Deleted: timeOf(int64(keyU64(k, volKeyLen))), Expires: timeOf(d.int()), IsRemovedLink: true, Removal: d.removal(),
 	}
 	if d.bad {
 		return e, corrupt(k, "bad removed name")

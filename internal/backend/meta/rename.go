@@ -7,12 +7,12 @@ import (
 )
 
 // Rename moves in from from/fromName to to/toName; from and to may be the same. victim is the inode now at to/toName,
-// or nil. It is unlinked according to keep or, with exchange, moved to the old name. As in POSIX, nothing happens if
+// or nil. It is unlinked according to mode or, with exchange, moved to the old name. As in POSIX, nothing happens if
 // both names refer to the same inode.
 //
 // The caller must have checked types and cycles. Rename returns fsapi.CrossDevice if a directory would cross a quota
 // boundary, NotEmpty if it would replace a non-empty directory, or Quota.
-func (tx *Tx) Rename(from *Inode, fromName string, in *Inode, to *Inode, toName string, victim *Inode, exchange bool, keep Keep) error {
+func (tx *Tx) Rename(from *Inode, fromName string, in *Inode, to *Inode, toName string, victim *Inode, exchange bool, mode UnlinkMode) error {
 	if from.Ino == to.Ino {
 		to = from
 	}
@@ -22,11 +22,11 @@ func (tx *Tx) Rename(from *Inode, fromName string, in *Inode, to *Inode, toName 
 	if err := tx.checkRename(from, fromName, in, to, toName, victim, exchange); err != nil {
 		return err
 	}
-	if err := tx.checkTopName(to, toName, in.Type); err != nil {
+	if err := tx.checkTopLevelName(to, toName, in.Type); err != nil {
 		return err
 	}
 	if exchange {
-		if err := tx.checkTopName(from, fromName, victim.Type); err != nil {
+		if err := tx.checkTopLevelName(from, fromName, victim.Type); err != nil {
 			return err
 		}
 	}
@@ -39,7 +39,7 @@ func (tx *Tx) Rename(from *Inode, fromName string, in *Inode, to *Inode, toName 
 		}
 	}
 	if victim != nil && !exchange {
-		if err := tx.dropName(to, toName, victim, keep); err != nil {
+		if err := tx.dropName(to, toName, victim, mode); err != nil {
 			return err
 		}
 		tx.emitChange(fsapi.ChangeRemove, victim, to.Ino, toName)
@@ -82,7 +82,7 @@ func (tx *Tx) checkRename(from *Inode, fromName string, in, to *Inode, toName st
 		return err
 	}
 	if victim != nil {
-		err := tx.Mutable(victim)
+		err := tx.CheckMutable(victim)
 		if err == nil && exchange {
 			err = tx.checkMovable(victim, from)
 		}
@@ -143,7 +143,7 @@ func (tx *Tx) moveName(from *Inode, fromName string, in, to *Inode, toName strin
 	if err != nil {
 		return err
 	}
-	if err := tx.recheckMove(in, from.Ino, to.Ino); err != nil {
+	if err := tx.recheckCopiesAfterMove(in, from.Ino, to.Ino); err != nil {
 		return err
 	}
 	tx.touchCtime(in)

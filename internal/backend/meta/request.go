@@ -38,7 +38,7 @@ func (tx *Tx) replyIno() fsapi.Ino {
 	if r := tx.call.Record; r.Ino != 0 || r.Type == 0 {
 		return r.Ino
 	}
-	return fsapi.Ino(tx.result)
+	return fsapi.Ino(tx.resultIno)
 }
 
 // putRequest stores the request that the transaction executes.

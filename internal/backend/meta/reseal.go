@@ -9,26 +9,29 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// InlineAt identifies an inline extent by snapshot history, inode and end offset. Live extents sort first, and the zero
+// This file lets key rotation find and re-encrypt ("reseal") the file data that is stored in the metadata: inline
+// extents and journal frames.
+
+// InlinePosition identifies an inline extent by snapshot history, inode and end offset. Live extents sort first, and the zero
 // value sorts before all.
-type InlineAt struct {
+type InlinePosition struct {
 	Snapshot fsapi.SnapshotID // 0 for a live extent
 	Ino      fsapi.Ino
 	End      int64
 }
 
-// Inline is the sealed frame of an inline extent. Key rotation must reseal every such frame, including those in
+// InlineFrame is the sealed frame of an inline extent. Key rotation must reseal every such frame, including those in
 // snapshots, before it drops a data key. The caller owns the bytes.
-type Inline struct {
-	At    InlineAt
-	Chunk fsapi.ChunkID
-	Frame []byte
-	Fresh []byte // the resealed frame, for ReplaceInline
+type InlineFrame struct {
+	Position InlinePosition
+	Chunk    fsapi.ChunkID
+	Frame    []byte
+	Resealed []byte // the resealed frame, for ReplaceInline
 }
 
 // InlineFrames examines up to limit extents after a position, and returns the inline ones: first live extents, including those that
 // await Reclaim, then snapshot history. next is the position to resume from, and more reports whether any may remain.
-func (s *Store) InlineFrames(ctx context.Context, vol fsapi.VolumeID, after InlineAt, limit int) (list []Inline, next InlineAt, more bool, err error) {
+func (s *Store) InlineFrames(ctx context.Context, vol fsapi.VolumeID, after InlinePosition, limit int) (list []InlineFrame, next InlinePosition, more bool, err error) {
 	err = s.engine.View(ctx, func(r kv.Reader) error {
 		f := inlineFinder{r: r, vol: vol, budget: limit, at: after}
 		err := f.run()
@@ -43,8 +46,8 @@ type inlineFinder struct {
 	r      kv.Reader
 	vol    fsapi.VolumeID
 	budget int // extents left to examine
-	at     InlineAt
-	list   []Inline
+	at     InlinePosition
+	list   []InlineFrame
 }
 
 func (f *inlineFinder) run() error {
@@ -99,7 +102,7 @@ func (f *inlineFinder) scanNextHistory() (found bool, err error) {
 		return f.visitExtent(id, liveKey(k), old)
 	})
 	if err == nil && f.budget > 0 { // on to the next snapshot
-		f.at = InlineAt{Snapshot: id + 1}
+		f.at = InlinePosition{Snapshot: id + 1}
 	}
 	return true, err
 }
@@ -113,7 +116,7 @@ func (f *inlineFinder) visitExtent(id fsapi.SnapshotID, k, v []byte) (bool, erro
 	if len(k) != extentKeyLen {
 		return false, corrupt(k, "bad key")
 	}
-	f.at = InlineAt{id, keyIno(k), int64(keyU64(k, inoKeyLen))}
+	f.at = InlinePosition{id, keyIno(k), int64(keyU64(k, inoKeyLen))}
 	if v == nil {
 		return true, nil
 	}
@@ -122,21 +125,21 @@ func (f *inlineFinder) visitExtent(id fsapi.SnapshotID, k, v []byte) (bool, erro
 		return false, err
 	}
 	if e.Kind == fsapi.ExtentInline {
-		f.list = append(f.list, Inline{At: f.at, Chunk: e.Chunk, Frame: bytes.Clone(e.Inline)})
+		f.list = append(f.list, InlineFrame{Position: f.at, Chunk: e.Chunk, Frame: bytes.Clone(e.Inline)})
 	}
 	return true, nil
 }
 
-// ReplaceInline atomically replaces Frame with Fresh in each extent that still holds Frame, and returns how many it
+// ReplaceInline atomically replaces Frame with Resealed in each extent that still holds Frame, and returns how many it
 // changed. It skips the extents of deleted files. The change is durable after Sync.
-func (s *Store) ReplaceInline(ctx context.Context, vol fsapi.VolumeID, list []Inline) (int, error) {
+func (s *Store) ReplaceInline(ctx context.Context, vol fsapi.VolumeID, list []InlineFrame) (int, error) {
 	changed := 0
 	_, err := s.Update(ctx, vol, kv.UpdateOptions{}, func(tx *Tx) error {
 		changed = 0
-		defer tx.hist.setTarget(-1)() // snapshots may see the new frame, too: the bytes are the same
+		defer tx.hist.preserveInto(-1)() // snapshots may see the new frame, too: the bytes are the same
 		for i := range list {
 			replace := tx.replaceInline
-			if list[i].At.Snapshot != 0 {
+			if list[i].Position.Snapshot != 0 {
 				replace = tx.replaceInlineInHistory
 			}
 			n, err := replace(&list[i])
@@ -151,8 +154,8 @@ func (s *Store) ReplaceInline(ctx context.Context, vol fsapi.VolumeID, list []In
 }
 
 // replaceInline also rewrites the unchanged inode, to conflict with transactions that peeked at its extents.
-func (tx *Tx) replaceInline(in *Inline) (int, error) {
-	file, err := tx.Inode(in.At.Ino)
+func (tx *Tx) replaceInline(in *InlineFrame) (int, error) {
+	file, err := tx.Inode(in.Position.Ino)
 	if errors.Is(err, fsapi.Stale) {
 		return 0, nil
 	}
@@ -160,8 +163,8 @@ func (tx *Tx) replaceInline(in *Inline) (int, error) {
 		return 0, err
 	}
 	var found fsapi.Extent
-	err = tx.scanExtents(tx.peek, in.At.Ino, in.At.End-1, in.At.End, func(e *fsapi.Extent) (bool, error) {
-		if e.End() == in.At.End && in.matches(e) {
+	err = tx.scanExtents(tx.peek, in.Position.Ino, in.Position.End-1, in.Position.End, func(e *fsapi.Extent) (bool, error) {
+		if e.End() == in.Position.End && in.matches(e) {
 			found = *e
 		}
 		return false, nil
@@ -169,21 +172,21 @@ func (tx *Tx) replaceInline(in *Inline) (int, error) {
 	if err != nil || found.Len == 0 {
 		return 0, err
 	}
-	found.Inline = in.Fresh
-	tx.putExtent(in.At.Ino, &found)
+	found.Inline = in.Resealed
+	tx.putExtent(in.Position.Ino, &found)
 	tx.putInode(file)
 	return 1, nil
 }
 
 // matches reports whether e is still the extent that was listed.
-func (in *Inline) matches(e *fsapi.Extent) bool {
+func (in *InlineFrame) matches(e *fsapi.Extent) bool {
 	return e.Kind == fsapi.ExtentInline && e.Chunk == in.Chunk && bytes.Equal(e.Inline, in.Frame)
 }
 
 // replaceInlineInHistory uses a tracked read, to conflict with a concurrent ReclaimSnapshots.
-func (tx *Tx) replaceInlineInHistory(in *Inline) (int, error) {
-	key := extentKey(nil, tx.vol, in.At.Ino, in.At.End)
-	histKey := historyKey(nil, in.At.Snapshot, key)
+func (tx *Tx) replaceInlineInHistory(in *InlineFrame) (int, error) {
+	key := extentKey(nil, tx.vol, in.Position.Ino, in.Position.End)
+	histKey := historyKey(nil, in.Position.Snapshot, key)
 	v, ok, err := tx.r.Get(histKey)
 	if err != nil || !ok {
 		return 0, err
@@ -192,7 +195,7 @@ func (tx *Tx) replaceInlineInHistory(in *Inline) (int, error) {
 	if err != nil || e == nil || !in.matches(e) {
 		return 0, err
 	}
-	e.Inline = in.Fresh
+	e.Inline = in.Resealed
 	tx.w.Put(histKey, appendExtent([]byte{historyValue}, e))
 	return 1, nil
 }
@@ -208,9 +211,9 @@ func (s *Store) EachJournalFrame(ctx context.Context, vol fsapi.VolumeID, fn fun
 	})
 }
 
-// FramesKnown returns fsapi.NotSupported if the metadata has an unknown table, which could hold sealed frames that
+// CheckAllTablesKnown returns fsapi.NotSupported if the metadata has an unknown table, which could hold sealed frames that
 // InlineFrames and EachJournalFrame miss. Call it before dropping a data key.
-func (s *Store) FramesKnown(ctx context.Context) error {
+func (s *Store) CheckAllTablesKnown(ctx context.Context) error {
 	return s.engine.View(ctx, func(r kv.Reader) error {
 		for at := []byte{0}; ; {
 			var tab byte

@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// Every table is among those that FramesKnown knows: whoever adds one says
+// Every table is among those that CheckAllTablesKnown knows: whoever adds one says
 // there, and in InlineFrames, whether sealed frames are kept in it.
 func TestTablesOfFramesAreKnown(t *testing.T) {
 	f, err := parser.ParseFile(token.NewFileSet(), "keys.go", nil, 0)

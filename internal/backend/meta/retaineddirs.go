@@ -8,9 +8,9 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// A directory above a retained file cannot be renamed. To find such a file without reading the
-// whole tree, the store keeps a filter in memory of the directories that may have one below them.
-// It is derived from the list of retained files, so stores and leaders of any version agree.
+// A directory above a retained (WORM) file cannot be renamed. To find such a file without reading the whole tree, the
+// store keeps a filter in memory of the directories that may have one below them. It is derived from the list of
+// retained files, so stores and leaders of any version agree.
 
 const (
 	// filterWords bounds a volume's filter: 16 Mi bits, about 6 MiB when all are in use.
@@ -23,20 +23,20 @@ const (
 
 // retainedFilters holds the filter of each volume. Safe for concurrent use.
 type retainedFilters struct {
-	mu sync.Mutex
-	of map[fsapi.VolumeID]*retainedFilter
+	mu       sync.Mutex
+	byVolume map[fsapi.VolumeID]*retainedFilter
 }
 
 func (fs *retainedFilters) get(vol fsapi.VolumeID) *retainedFilter {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
-	if fs.of == nil {
-		fs.of = map[fsapi.VolumeID]*retainedFilter{}
+	if fs.byVolume == nil {
+		fs.byVolume = map[fsapi.VolumeID]*retainedFilter{}
 	}
-	if fs.of[vol] == nil {
-		fs.of[vol] = &retainedFilter{bits: map[uint32]uint64{}}
+	if fs.byVolume[vol] == nil {
+		fs.byVolume[vol] = &retainedFilter{bits: map[uint32]uint64{}}
 	}
-	return fs.of[vol]
+	return fs.byVolume[vol]
 }
 
 // retainedFilter has a bit set for every directory above a retained file, once it is complete.
@@ -166,9 +166,9 @@ func (tx *Tx) IndexRetained() (complete bool, err error) {
 	return f.complete, nil
 }
 
-// MutableBelow returns fsapi.Immutable if any file below dir is under retention. Once the filter is complete, it reads
+// CheckMutableBelow returns fsapi.Immutable if any file below dir is under retention. Once the filter is complete, it reads
 // only directories that have, or had, such a file below them.
-func (tx *Tx) MutableBelow(dir fsapi.Ino) error {
+func (tx *Tx) CheckMutableBelow(dir fsapi.Ino) error {
 	// SetRetention writes this key, so one that commits during the search makes it run again.
 	if _, _, err := tx.r.Get(namedKey(tabSetting, retentionClockSetting)); err != nil {
 		return err
@@ -215,7 +215,7 @@ func (tx *Tx) searchRetained(top fsapi.Ino, enter func(dir fsapi.Ino) bool, limi
 	return err != nil || limit >= 0, err
 }
 
-// checkEntryMutable calls Mutable for a dentry's file.
+// checkEntryMutable calls CheckMutable for a dentry's file.
 func (tx *Tx) checkEntryMutable(e *dentry) error {
 	switch {
 	case !e.embedded:
@@ -223,19 +223,19 @@ func (tx *Tx) checkEntryMutable(e *dentry) error {
 		if err != nil || p.in == nil {
 			return err
 		}
-		return tx.Mutable(p.in)
+		return tx.CheckMutable(p.in)
 	case e.flags&HasRetention == 0:
 		return nil
 	}
-	return tx.Mutable(e.inode(0, ""))
+	return tx.CheckMutable(e.inode(0, ""))
 }
 
-// checkMovable returns fsapi.Immutable if moving in would change the path of a retained file, unless MoveRetained allows that.
+// checkMovable returns fsapi.Immutable if moving in would change the path of a retained file, unless AllowMovingRetained allows that.
 func (tx *Tx) checkMovable(in, to *Inode) error {
 	isDir := in.Type == fsapi.TypeDirectory
-	err := tx.Mutable(in)
+	err := tx.CheckMutable(in)
 	if isDir {
-		err = tx.MutableBelow(in.Ino)
+		err = tx.CheckMutableBelow(in.Ino)
 	}
 	switch {
 	case err == nil || fsapi.KindOf(err) != fsapi.Immutable:

@@ -48,15 +48,15 @@ func TestDirectoriesAboveRetainedFilesStay(t *testing.T) {
 		renames(root, "linked", false)
 		renames(a, "free", true)
 		renames(root, "shelf", true)
-		f.s.retainedDirs.of = nil // as after a restart
+		f.s.retainedDirs.byVolume = nil // as after a restart
 	}
 
 	renames(root, "shelf", true)
 	f.change(b, func(tx *Tx, in *Inode) error {
 		from, errFrom := tx.Inode(a)
 		to, errTo := tx.Inode(shelf)
-		tx.MoveRetained(true)
-		return errors.Join(errFrom, errTo, tx.Rename(from, "b", in, to, "b", nil, false, KeepNone))
+		tx.AllowMovingRetained(true)
+		return errors.Join(errFrom, errTo, tx.Rename(from, "b", in, to, "b", nil, false, UnlinkDelete))
 	})
 	renames(root, "shelf", false)
 	renames(root, "a", true)
@@ -96,11 +96,11 @@ func TestRenameOfLargeTreeStaysCheap(t *testing.T) {
 			c := &countingTx{Tx: tx.w}
 			tx.peeker.w = c
 			defer func() { keys, tx.peeker.w = c.keys, c.Tx }()
-			return tx.MutableBelow(dirs[name])
+			return tx.CheckMutableBelow(dirs[name])
 		})
 		return keys, err
 	}
-	f.s.retainedDirs.of = nil // as after a restart
+	f.s.retainedDirs.byVolume = nil // as after a restart
 	if keys, err := check("small"); err != nil || keys > 2*filterStep {
 		t.Errorf("a small directory after a restart: %d keys read, %v", keys, err)
 	}

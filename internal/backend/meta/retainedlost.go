@@ -44,9 +44,9 @@ func (l *RetainedLoss) add(path, volume, protection string) {
 	}
 }
 
-// RetainedLost compares two copies of a store's metadata, and lists what replacing present with
+// RetainedLostByRestore compares two copies of a store's metadata, and lists what replacing present with
 // older would lose. It changes neither.
-func RetainedLost(ctx context.Context, present, older kv.Engine) (loss RetainedLoss, err error) {
+func RetainedLostByRestore(ctx context.Context, present, older kv.Engine) (loss RetainedLoss, err error) {
 	s, was := newStore(present, Options{}), newStore(older, Options{})
 	err = present.View(ctx, func(now kv.Reader) error {
 		if err := s.startRetentionClock(now); err != nil {
@@ -65,9 +65,9 @@ func RetainedLost(ctx context.Context, present, older kv.Engine) (loss RetainedL
 	return loss, err
 }
 
-// RetainedSince lists the files that taking a volume back to one of its snapshots would lose. With
+// RetainedLostByRollback lists the files that taking a volume back to one of its snapshots would lose. With
 // snapshot 0 it lists all retained files of the volume.
-func (s *Store) RetainedSince(ctx context.Context, vol fsapi.VolumeID, snapshot fsapi.SnapshotID) (loss RetainedLoss, err error) {
+func (s *Store) RetainedLostByRollback(ctx context.Context, vol fsapi.VolumeID, snapshot fsapi.SnapshotID) (loss RetainedLoss, err error) {
 	err = s.engine.View(ctx, func(r kv.Reader) error {
 		rec, err := readVolume(r, vol)
 		if err != nil {
@@ -77,7 +77,7 @@ func (s *Store) RetainedSince(ctx context.Context, vol fsapi.VolumeID, snapshot 
 			if snapshot == 0 {
 				return nil, nil
 			}
-			return s.newReadTx(vol, r).At(snapshot)
+			return s.newReadTx(vol, r).AtSnapshot(snapshot)
 		})
 	})
 	return loss, err

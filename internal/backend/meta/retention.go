@@ -30,8 +30,8 @@ func (tx *Tx) Retention(in *Inode) (policy.Retained, error) {
 	return r, err
 }
 
-// Mutable returns fsapi.Immutable if an inode is under retention or legal hold.
-func (tx *Tx) Mutable(in *Inode) error {
+// CheckMutable returns fsapi.Immutable if an inode is under retention or legal hold.
+func (tx *Tx) CheckMutable(in *Inode) error {
 	r, err := tx.Retention(in)
 	if err != nil || !r.Active(tx.s.RetentionNow()) {
 		return err
@@ -187,7 +187,7 @@ func (tx *Tx) DropAutoCommit(c AutoCommit) error {
 }
 
 func commitKey(vol fsapi.VolumeID, c AutoCommit) []byte {
-	return be64(be64(volKey(nil, tabCommit, vol), uint64(max(c.Due.UnixNano(), 0))), uint64(c.Ino))
+	return be64(be64(volKey(nil, tabAutoCommit, vol), uint64(max(c.Due.UnixNano(), 0))), uint64(c.Ino))
 }
 
 // DueAutoCommits returns up to limit queued files that are due by a time, earliest first.
@@ -196,8 +196,8 @@ func (tx *Tx) DueAutoCommits(by time.Time, limit int) ([]AutoCommit, error) {
 		return nil, nil
 	}
 	var list []AutoCommit
-	from := volKey(nil, tabCommit, tx.vol)
-	to := be64(volKey(nil, tabCommit, tx.vol), uint64(max(by.UnixNano(), 0))+1)
+	from := volKey(nil, tabAutoCommit, tx.vol)
+	to := be64(volKey(nil, tabAutoCommit, tx.vol), uint64(max(by.UnixNano(), 0))+1)
 	err := tx.r.Scan(from, to, func(k, _ []byte) (bool, error) {
 		if len(k) != retentionKeyLen {
 			return false, corrupt(k, "bad key")
@@ -220,12 +220,12 @@ type retentionClock struct {
 
 // RetentionNow returns the time of the retention clock. It never goes backwards.
 func (s *Store) RetentionNow() time.Time {
-	return advanceTime(&s.wormLast, s.worm.base.Add(s.clock.Now().Sub(s.worm.start)))
+	return advanceTime(&s.lastRetentionTime, s.retentionClock.base.Add(s.clock.Now().Sub(s.retentionClock.start)))
 }
 
 func (s *Store) startRetentionClock(r kv.Reader) error {
-	s.worm.start = s.clock.Now()
-	s.worm.base = s.worm.start
+	s.retentionClock.start = s.clock.Now()
+	s.retentionClock.base = s.retentionClock.start
 	key := namedKey(tabSetting, retentionClockSetting)
 	v, ok, err := r.Get(key)
 	if err != nil || !ok {
@@ -236,8 +236,8 @@ func (s *Store) startRetentionClock(r kv.Reader) error {
 	if !d.done() || n > math.MaxInt64 {
 		return corrupt(key, "bad time")
 	}
-	if stored := timeOf(int64(n)); stored.After(s.worm.base) {
-		s.worm.base = stored
+	if stored := timeOf(int64(n)); stored.After(s.retentionClock.base) {
+		s.retentionClock.base = stored
 	}
 	return nil
 }

@@ -76,15 +76,15 @@ func TestRetentionRefusesEveryChange(t *testing.T) {
 		t.Fatal(err)
 	}
 	for name, fn := range map[string]func(tx *Tx, root, in, o *Inode) error{
-		"unlink": func(tx *Tx, root, in, _ *Inode) error { return tx.Unlink(root, "f", in, KeepTrash) },
+		"unlink": func(tx *Tx, root, in, _ *Inode) error { return tx.Unlink(root, "f", in, UnlinkToTrash) },
 		"rename": func(tx *Tx, root, in, _ *Inode) error {
-			return tx.Rename(root, "f", in, root, "g", nil, false, KeepNone)
+			return tx.Rename(root, "f", in, root, "g", nil, false, UnlinkDelete)
 		},
 		"rename over": func(tx *Tx, root, in, o *Inode) error {
-			return tx.Rename(root, "other", o, root, "f", in, false, KeepNone)
+			return tx.Rename(root, "other", o, root, "f", in, false, UnlinkDelete)
 		},
 		"exchange": func(tx *Tx, root, in, o *Inode) error {
-			return tx.Rename(root, "other", o, root, "f", in, true, KeepNone)
+			return tx.Rename(root, "other", o, root, "f", in, true, UnlinkDelete)
 		},
 		"link":     func(tx *Tx, root, in, _ *Inode) error { return tx.Link(root, "g", in) },
 		"write":    func(tx *Tx, _, in, _ *Inode) error { return tx.SetExtents(in, 0, 10, nil) },
@@ -118,7 +118,7 @@ func TestRetentionRefusesEveryChange(t *testing.T) {
 	}
 	f.allClean()
 	f.clock.Advance(2 * time.Hour)
-	if err := f.remove(fsapi.RootIno, "f", KeepNone); err != nil {
+	if err := f.remove(fsapi.RootIno, "f", UnlinkDelete); err != nil {
 		t.Errorf("after its time: %v", err)
 	}
 	f.do(func(tx *Tx) error { _, err := tx.Reclaim(100); return err })

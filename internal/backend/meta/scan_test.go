@@ -107,7 +107,7 @@ func TestCheckReportsReadErrors(t *testing.T) {
 		seg := fsapi.Segment{ID: fsapi.SegmentID{1}, Volume: f.vol, Payload: 9}
 		c := fsapi.Chunk{ID: fsapi.ChunkID{1}, Len: 9, Loc: fsapi.Location{Segment: seg.ID, Length: 9}}
 		in.Size = 9
-		return errors.Join(tx.Record(&fsapi.Stored{Segments: []fsapi.Segment{seg}, Chunks: []fsapi.Chunk{c}}),
+		return errors.Join(tx.RecordStored(&fsapi.StoredData{Segments: []fsapi.Segment{seg}, Chunks: []fsapi.Chunk{c}}),
 			tx.SetExtents(in, 0, 9, []fsapi.Extent{{Kind: fsapi.ExtentData, Len: 9, Chunk: c.ID}}))
 	})
 	e := &flakyEngine{Engine: f.e}

@@ -8,6 +8,9 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
+// A segment record lists the copies that a segment should have (Want) and where they are (Copies). A Pending entry
+// queues it for upkeep while they differ. Its live bytes are those that chunk records point to.
+
 const (
 	segmentVersion = 2
 	segmentKeyLen  = 1 + 16
@@ -53,8 +56,8 @@ func putSegment(w kv.Tx, s *fsapi.Segment) {
 // putNewSegment records a segment, and a pending entry if it lacks wanted copies.
 func putNewSegment(w kv.Tx, s *fsapi.Segment) {
 	putSegment(w, s)
-	if !s.Settled() {
-		putPending(w, &Pending{Segment: s.ID, Size: s.Size, Since: s.Created, Next: s.Created})
+	if !s.MatchesPolicy() {
+		putPending(w, &Pending{Segment: s.ID, Size: s.Size, Since: s.Created, NextAttempt: s.Created})
 	}
 }
 
@@ -80,16 +83,16 @@ func (s *Store) Segments(ctx context.Context, afterID fsapi.SegmentID, fn func(S
 
 func readSegmentUse(r kv.Reader, k, v []byte) (u SegmentUse, err error) {
 	if u.Segment, err = decodeSegment(k, v); err == nil {
-		u.Live, err = r.Counter(segmentKey(nil, tabLive, u.ID))
+		u.LiveBytes, err = r.Counter(segmentKey(nil, tabLiveBytes, u.ID))
 	}
 	return u, err
 }
 
-// Condemn marks a segment without live data for deletion, the first of two steps (D4); DropSegment is the second. An
-// existing mark keeps its time. It returns fsapi.Busy if the segment has live bytes, or NotExist.
+// Condemn marks a segment without live data for deletion, the first of two steps (deletion fails closed, D4); DropSegment is the
+// second. An existing mark keeps its time. It returns fsapi.Busy if the segment has live bytes, or NotExist.
 func (s *Store) Condemn(ctx context.Context, id fsapi.SegmentID) error {
 	return s.changeSegment(ctx, id, func(w kv.Tx, seg *fsapi.Segment) (bool, error) {
-		live, err := w.Counter(segmentKey(nil, tabLive, id))
+		live, err := w.Counter(segmentKey(nil, tabLiveBytes, id))
 		if err != nil {
 			return false, err
 		}
@@ -105,8 +108,8 @@ func (s *Store) Condemn(ctx context.Context, id fsapi.SegmentID) error {
 	})
 }
 
-// Absolve undoes Condemn. It returns fsapi.NotExist for an unknown segment.
-func (s *Store) Absolve(ctx context.Context, id fsapi.SegmentID) error {
+// Uncondemn undoes Condemn. It returns fsapi.NotExist for an unknown segment.
+func (s *Store) Uncondemn(ctx context.Context, id fsapi.SegmentID) error {
 	return s.changeSegment(ctx, id, func(w kv.Tx, seg *fsapi.Segment) (bool, error) {
 		had := !seg.Condemned.IsZero()
 		seg.Condemned = time.Time{}
@@ -129,12 +132,12 @@ func (s *Store) ChangeSegment(ctx context.Context, id fsapi.SegmentID, fn func(s
 }
 
 func (s *Store) changeSegment(ctx context.Context, id fsapi.SegmentID, fn func(w kv.Tx, seg *fsapi.Segment) (bool, error)) error {
-	return s.updatePlaced(ctx, func(w kv.Tx) ([]PlacedChange, error) {
+	return s.updateSegments(ctx, func(w kv.Tx) ([]SegmentChange, error) {
 		seg, err := getSegment(w, id)
 		if err != nil {
 			return nil, err
 		}
-		was, err := readPlaced(w, &seg)
+		was, err := readSegmentState(w, &seg)
 		if err != nil {
 			return nil, err
 		}
@@ -143,15 +146,15 @@ func (s *Store) changeSegment(ctx context.Context, id fsapi.SegmentID, fn func(w
 			return nil, err
 		}
 		putSegment(w, &seg)
-		is, err := readPlaced(w, &seg)
-		return []PlacedChange{{Was: was, Is: is}}, err
+		is, err := readSegmentState(w, &seg)
+		return []SegmentChange{{Old: was, New: is}}, err
 	})
 }
 
 // DropSegment deletes a segment's record. It returns fsapi.Busy unless the segment is condemned, has no live bytes, and
 // none of chunks (the contents of the segment) still points to it.
 func (s *Store) DropSegment(ctx context.Context, id fsapi.SegmentID, chunks []fsapi.ChunkID) error {
-	return s.updatePlaced(ctx, func(w kv.Tx) ([]PlacedChange, error) {
+	return s.updateSegments(ctx, func(w kv.Tx) ([]SegmentChange, error) {
 		seg, err := getSegment(w, id)
 		if err != nil {
 			return nil, err
@@ -159,7 +162,7 @@ func (s *Store) DropSegment(ctx context.Context, id fsapi.SegmentID, chunks []fs
 		if seg.Condemned.IsZero() {
 			return nil, fsapi.Errorf(fsapi.Busy, "segment %s is not condemned", id)
 		}
-		liveKey := segmentKey(nil, tabLive, id)
+		liveKey := segmentKey(nil, tabLiveBytes, id)
 		live, err := w.Counter(liveKey)
 		if err != nil {
 			return nil, err
@@ -182,6 +185,6 @@ func (s *Store) DropSegment(ctx context.Context, id fsapi.SegmentID, chunks []fs
 		w.Delete(segmentKey(nil, tabPending, id))
 		w.Delete(segmentKey(nil, tabHeat, id))
 		w.Delete(liveKey)
-		return []PlacedChange{{Was: &Placed{Segment: seg}}}, nil
+		return []SegmentChange{{Old: &SegmentState{Segment: seg}}}, nil
 	})
 }

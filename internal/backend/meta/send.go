@@ -9,24 +9,24 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Between selects the two snapshots that Entries compares.
-type Between struct {
+// SnapshotRange selects the two snapshots that ReplicationEntries compares.
+type SnapshotRange struct {
 	// From is the snapshot that the receiver has. 0 sends all of To.
 	From fsapi.SnapshotID
 	// To is the snapshot to send. It may be older than From.
 	To fsapi.SnapshotID
-	// Trash also replicates the trash. The receiver must pass it to Tx.Receive.
-	Trash bool
+	// WithTrash also replicates the trash. The receiver must pass it to Tx.Receive.
+	WithTrash bool
 }
 
 // entryPasses lists the tables in the order in which they are sent. The last pass (tabUsage) sends the xattrs and
 // extents of relinked inodes, which are unchanged but unknown to the receiver, and lists the deleted directories.
 var entryPasses = []byte{tabDentry, tabInode, tabLink, tabSubdir, tabXattr, tabExtent, tabUsage}
 
-// Entries returns one page of the replication stream that turns one snapshot into another, like an incremental ZFS
+// ReplicationEntries returns one page of the replication stream that turns one snapshot into another, like an incremental ZFS
 // send. The page starts after from and has about maxBytes; next is nil after the last page. It reads only the history
 // between the snapshots and the newer inodes. It returns fsapi.NotExist if a snapshot was deleted.
-func (s *Store) Entries(ctx context.Context, vol fsapi.VolumeID, between Between, from Mark, maxBytes int) (list []Entry, next Mark, err error) {
+func (s *Store) ReplicationEntries(ctx context.Context, vol fsapi.VolumeID, between SnapshotRange, from Cursor, maxBytes int) (list []Entry, next Cursor, err error) {
 	at, err := from.decode()
 	if err != nil {
 		return nil, nil, err
@@ -49,7 +49,7 @@ func (s *Store) Entries(ctx context.Context, vol fsapi.VolumeID, between Between
 		return nil, nil, err
 	}
 	w.newer = w.new.tx.r
-	if w.old.trash, w.new.trash = between.Trash, between.Trash; between.Trash {
+	if w.old.withTrash, w.new.withTrash = between.WithTrash, between.WithTrash; between.WithTrash {
 		if w.removals, err = newRemovalWalk(snap, vol, between.From); err != nil {
 			return nil, nil, err
 		}
@@ -66,7 +66,7 @@ func (s *Store) Entries(ctx context.Context, vol fsapi.VolumeID, between Between
 	}
 	for _, ref := range rec.snaps {
 		if ref.id == older {
-			w.limit = ref.limit
+			w.inoLimit = ref.inoLimit
 		}
 		if ref.id >= older && ref.id < newer {
 			w.histories = append(w.histories, ref.id)
@@ -77,25 +77,25 @@ func (s *Store) Entries(ctx context.Context, vol fsapi.VolumeID, between Between
 
 // treeState reads one of the two snapshots. A nil tx is the empty tree.
 type treeState struct {
-	tx      *Tx
-	ino     fsapi.Ino // the inode last passed to hasInode
-	alive   bool      // ino is replicated
-	trashed bool      // ino is in the trash
-	trash   bool      // trashed inodes are replicated
+	tx         *Tx
+	ino        fsapi.Ino // the inode last passed to hasInode
+	replicated bool      // ino is replicated
+	trashed    bool      // ino is in the trash
+	withTrash  bool      // trashed inodes are replicated
 }
 
 // hasInode reports whether an inode exists and is replicated.
 func (t *treeState) hasInode(ino fsapi.Ino) (bool, error) {
 	if t.tx == nil || ino == t.ino {
-		return t.alive, nil
+		return t.replicated, nil
 	}
 	p, err := t.tx.readInodeValue(ino)
 	if err != nil && fsapi.KindOf(err) != fsapi.Stale {
 		return false, err
 	}
-	t.ino, t.alive = ino, err == nil && (p.in == nil || isReplicated(p.in, t.trash))
-	t.trashed = t.alive && p.in != nil && p.in.Nlink == 0
-	return t.alive, nil
+	t.ino, t.replicated = ino, err == nil && (p.in == nil || isReplicated(p.in, t.withTrash))
+	t.trashed = t.replicated && p.in != nil && p.in.Nlink == 0
+	return t.replicated, nil
 }
 
 // value returns the replicated value of a key, or nil.
@@ -107,7 +107,7 @@ func (t *treeState) value(k []byte) ([]byte, error) {
 	if err != nil || !ok {
 		return nil, err
 	}
-	return replicatedValue(k, v, t.trash)
+	return replicatedValue(k, v, t.withTrash)
 }
 
 // localFlags are not replicated, because each store has its own policies and quotas.
@@ -145,8 +145,8 @@ type entryWalk struct {
 	ctx       context.Context
 	vol       fsapi.VolumeID
 	old, new  treeState
-	histories []fsapi.SnapshotID // snapshots whose history holds the changes to inodes below limit
-	limit     fsapi.Ino          // inodes from here up are in one of the states only
+	histories []fsapi.SnapshotID // snapshots whose history holds the changes to inodes below inoLimit
+	inoLimit  fsapi.Ino          // inodes from here up are in one of the states only
 	live      kv.Reader
 	newer     kv.Reader // the newer of the two snapshots
 	maxBytes  int
@@ -158,7 +158,7 @@ type entryWalk struct {
 
 var errPageFull = errors.New("the page is full")
 
-func (w *entryWalk) run(at scanCursor) ([]Entry, Mark, error) {
+func (w *entryWalk) run(at scanCursor) ([]Entry, Cursor, error) {
 	for ; at.pass < len(entryPasses); at = (scanCursor{pass: at.pass + 1}) {
 		err := w.runPass(&at)
 		if errors.Is(err, errPageFull) {
@@ -191,7 +191,7 @@ func (w *entryWalk) runPass(at *scanCursor) error {
 	from := prefix
 	if at.key != nil {
 		from = append(volKey(nil, tab, w.vol), at.key...)
-		if at.sub == nil {
+		if at.lastRecord == nil {
 			from = append(from, 0)
 		}
 	}
@@ -200,19 +200,19 @@ func (w *entryWalk) runPass(at *scanCursor) error {
 			return fsapi.Wrap(fsapi.Interrupted, err, "compare states of a volume")
 		}
 		if !bytes.Equal(at.key, k[volKeyLen:]) {
-			at.key, at.sub = bytes.Clone(k[volKeyLen:]), nil
+			at.key, at.lastRecord = bytes.Clone(k[volKeyLen:]), nil
 		}
 		if err := visit(k, at); err != nil {
 			return err
 		}
-		at.sub = nil
+		at.lastRecord = nil
 		if w.full() {
 			return errPageFull
 		}
 		return nil
 	}
-	edge := inoKey(nil, tab, w.vol, w.limit)
-	if w.limit > 0 && bytes.Compare(from, edge) < 0 {
+	edge := inoKey(nil, tab, w.vol, w.inoLimit)
+	if w.inoLimit > 0 && bytes.Compare(from, edge) < 0 {
 		if err := eachChangedKey(w.live, w.histories, from, edge, step); err != nil {
 			return err
 		}
@@ -264,7 +264,7 @@ func (w *entryWalk) addRelinkedOrDeleted(k []byte, at *scanCursor) error {
 		return w.addInodeRecords(ino, at)
 	case err != nil || was == is:
 		return err
-	case is && ino < w.limit:
+	case is && ino < w.inoLimit:
 		return w.addInodeRecords(ino, at)
 	case is:
 		return nil
@@ -282,23 +282,23 @@ func (w *entryWalk) addRelinkedOrDeleted(k []byte, at *scanCursor) error {
 	return err
 }
 
-// addInodeRecords adds all xattrs and extents of an inode, resuming after at.sub.
+// addInodeRecords adds all xattrs and extents of an inode, resuming after at.lastRecord.
 func (w *entryWalk) addInodeRecords(ino fsapi.Ino, at *scanCursor) error {
 	for _, tab := range []byte{tabXattr, tabExtent} {
 		prefix := inoKey(nil, tab, w.vol, ino)
 		from := prefix
-		if at.sub != nil {
-			if at.sub[0] != tab {
+		if at.lastRecord != nil {
+			if at.lastRecord[0] != tab {
 				continue
 			}
-			from = append(append(volKey(nil, tab, w.vol), at.sub[1:]...), 0)
+			from = append(append(volKey(nil, tab, w.vol), at.lastRecord[1:]...), 0)
 		}
 		err := w.new.tx.r.Scan(from, prefixEnd(nil, prefix), func(k, v []byte) (bool, error) {
 			if v == nil {
 				v = []byte{}
 			}
 			w.add(k, v)
-			at.sub = append([]byte{tab}, k[volKeyLen:]...)
+			at.lastRecord = append([]byte{tab}, k[volKeyLen:]...)
 			if w.full() {
 				return false, errPageFull
 			}
@@ -307,7 +307,7 @@ func (w *entryWalk) addInodeRecords(ino fsapi.Ino, at *scanCursor) error {
 		if err != nil {
 			return err
 		}
-		at.sub = nil
+		at.lastRecord = nil
 	}
 	return nil
 }

@@ -8,14 +8,14 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// This file replicates the trash. Trashed inodes are versioned, so Entries sends them like any other. Removal records
-// are not versioned, so they are read from the live tables.
+// This file replicates the trash. Snapshots preserve trashed inodes, so ReplicationEntries sends them like any other.
+// They do not preserve removal records (who removed a name), so those are read from the live tables.
 
-// isReplicated reports whether an inode is sent to the replica. trash is Between.Trash.
+// isReplicated reports whether an inode is sent to the replica. trash is SnapshotRange.WithTrash.
 func isReplicated(in *Inode, trash bool) bool { return in.Nlink > 0 || trash && in.Flags&Trashed != 0 }
 
 // IsRemoval reports whether an entry is the record of a removal. Ino has no meaning for it.
-func (e *Entry) IsRemoval() bool { return e.Key[0] == tabTrash || e.Key[0] == tabUnlinked }
+func (e *Entry) IsRemoval() bool { return e.Key[0] == tabTrash || e.Key[0] == tabRemovedLink }
 
 // removalWalk reads the records of removals for an entryWalk.
 type removalWalk struct {
@@ -40,7 +40,7 @@ func (w *entryWalk) addRemoval(k, v []byte) error {
 	if err != nil || p.in == nil || p.in.Flags&Trashed == 0 {
 		return err
 	}
-	key := trashKey(nil, w.vol, p.in.deleted, keyIno(k))
+	key := trashKey(nil, w.vol, p.in.deletedAt, keyIno(k))
 	removal, _, err := w.removals.live.Get(key)
 	if len(removal) > 0 {
 		w.add(key, removal)
@@ -49,8 +49,8 @@ func (w *entryWalk) addRemoval(k, v []byte) error {
 }
 
 // addRemovedLinks runs the last pass, which sends the hard links in the trash.
-func (w *entryWalk) addRemovedLinks(at scanCursor) (_ []Entry, next Mark, err error) {
-	prefix := volKey(nil, tabUnlinked, w.vol)
+func (w *entryWalk) addRemovedLinks(at scanCursor) (_ []Entry, next Cursor, err error) {
+	prefix := volKey(nil, tabRemovedLink, w.vol)
 	from := be64(bytes.Clone(prefix), uint64(w.removals.since))
 	if at.key != nil {
 		from = append(append(bytes.Clone(prefix), at.key...), 0)

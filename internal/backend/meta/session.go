@@ -27,18 +27,18 @@ func callKey(b []byte, c *fsapi.Call) []byte {
 
 // putCall records the call that the transaction executes.
 func (tx *Tx) putCall() {
-	if tx.call.Number == 0 {
+	if tx.call.Seq == 0 {
 		return
 	}
 	tx.key = callKey(tx.key, &tx.call)
-	tx.val = putUint(putUint(tx.val[:0], tx.call.Number), tx.result)
+	tx.val = putUint(putUint(tx.val[:0], tx.call.Seq), tx.resultIno)
 	tx.w.Put(tx.key, tx.val)
 }
 
-// Executed reports whether a call was already committed, and returns the inode that it created, or 0.
-func (s *Store) Executed(ctx context.Context, c fsapi.Call) (made fsapi.Ino, ok bool, err error) {
-	number, made, err := s.lastCall(ctx, &c)
-	return made, number == c.Number && number != 0, err
+// WasExecuted reports whether a call was already committed, and returns the inode that it created, or 0.
+func (s *Store) WasExecuted(ctx context.Context, c fsapi.Call) (created fsapi.Ino, ok bool, err error) {
+	number, created, err := s.lastCall(ctx, &c)
+	return created, number == c.Seq && number != 0, err
 }
 
 // LastCall returns the number of the last mutating call in a session's slot, or 0.
@@ -47,7 +47,7 @@ func (s *Store) LastCall(ctx context.Context, id fsapi.SessionID, slot uint32) (
 	return number, err
 }
 
-func (s *Store) lastCall(ctx context.Context, c *fsapi.Call) (number uint64, made fsapi.Ino, err error) {
+func (s *Store) lastCall(ctx context.Context, c *fsapi.Call) (number uint64, created fsapi.Ino, err error) {
 	key := callKey(nil, c)
 	err = s.engine.View(ctx, func(r kv.Reader) error {
 		v, found, err := r.Get(key)
@@ -55,10 +55,10 @@ func (s *Store) lastCall(ctx context.Context, c *fsapi.Call) (number uint64, mad
 			return err
 		}
 		d := decoder{b: v}
-		number, made = d.uint(), fsapi.Ino(d.uint())
+		number, created = d.uint(), fsapi.Ino(d.uint())
 		return d.finish(key, "call of a session")
 	})
-	return number, made, err
+	return number, created, err
 }
 
 func appliedWritesKey(vol fsapi.VolumeID, id fsapi.SessionID, ino fsapi.Ino) []byte {
@@ -67,31 +67,31 @@ func appliedWritesKey(vol fsapi.VolumeID, id fsapi.SessionID, ino fsapi.Ino) []b
 }
 
 // SetAppliedWrites records which of a session's writes a file contains. Zero fields keep their stored values.
-func (tx *Tx) SetAppliedWrites(id fsapi.SessionID, ino fsapi.Ino, l fsapi.Landed) error {
+func (tx *Tx) SetAppliedWrites(id fsapi.SessionID, ino fsapi.Ino, l fsapi.AppliedWrites) error {
 	old, err := tx.AppliedWrites(id, ino)
 	if err != nil {
 		return err
 	}
 	if l.Below == 0 {
-		l.Below, l.Also = old.Below, old.Also
+		l.Below, l.Bitmap = old.Below, old.Bitmap
 	}
-	if l.Append == 0 {
-		l.Append, l.At = old.Append, old.At
+	if l.AppendSeq == 0 {
+		l.AppendSeq, l.AppendOff = old.AppendSeq, old.AppendOff
 	}
-	v := putUint(putUint(putUint(putUint(nil, l.Below), l.Also), l.Append), uint64(l.At))
+	v := putUint(putUint(putUint(putUint(nil, l.Below), l.Bitmap), l.AppendSeq), uint64(l.AppendOff))
 	tx.w.Put(appliedWritesKey(tx.vol, id, ino), v)
 	return nil
 }
 
 // AppliedWrites returns which of a session's writes a file contains, or zero if there is no record.
-func (tx *Tx) AppliedWrites(id fsapi.SessionID, ino fsapi.Ino) (l fsapi.Landed, err error) {
+func (tx *Tx) AppliedWrites(id fsapi.SessionID, ino fsapi.Ino) (l fsapi.AppliedWrites, err error) {
 	l, _, err = getRecord(tx.peek, appliedWritesKey(tx.vol, id, ino), decodeAppliedWrites)
 	return l, err
 }
 
-func decodeAppliedWrites(key, v []byte) (fsapi.Landed, error) {
+func decodeAppliedWrites(key, v []byte) (fsapi.AppliedWrites, error) {
 	d := decoder{b: v}
-	l := fsapi.Landed{Below: d.uint(), Also: d.uint(), Append: d.uint(), At: d.size()}
+	l := fsapi.AppliedWrites{Below: d.uint(), Bitmap: d.uint(), AppendSeq: d.uint(), AppendOff: d.size()}
 	return l, d.finish(key, "writes of a session")
 }
 
@@ -122,7 +122,7 @@ func trimWritesPage(w kv.Tx, from, to []byte, below uint64) (next []byte, err er
 			return false, nil
 		}
 		l, err := decodeAppliedWrites(k, v)
-		if err == nil && l.Within(below) && l.Append < below {
+		if err == nil && l.AllBelow(below) && l.AppendSeq < below {
 			keys = append(keys, slices.Clone(k))
 		}
 		return true, err
@@ -159,7 +159,7 @@ func (s *Store) Sessions(ctx context.Context) (map[fsapi.SessionID][]byte, error
 // deleteBatch limits the session or request records deleted per transaction.
 const deleteBatch = 1000
 
-// EndSession durably deletes a session and all its records (D13).
+// EndSession durably deletes a session and all its records. That must precede the release of its locks (promise D13).
 func (s *Store) EndSession(ctx context.Context, id fsapi.SessionID) error {
 	own := namedKey(tabSetting, sessionName(id))
 	for more := true; more; {
@@ -176,8 +176,8 @@ func (s *Store) EndSession(ctx context.Context, id fsapi.SessionID) error {
 	return s.Sync(ctx)
 }
 
-// Durable reports whether a batch is durable, as far as is known without waiting.
-func (s *Store) Durable(seq kv.Seq) bool { return s.engine.DurableSeq() >= seq }
+// IsDurable reports whether a batch is durable, as far as is known without waiting.
+func (s *Store) IsDurable(seq kv.Seq) bool { return s.engine.DurableSeq() >= seq }
 
 // LastSeq returns the sequence number of the newest batch.
 func (s *Store) LastSeq() kv.Seq { return s.engine.LastSeq() }

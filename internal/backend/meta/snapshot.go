@@ -38,7 +38,7 @@ const (
 // snapRef is a snapshot's entry in the volume record.
 type snapRef struct {
 	id       fsapi.SnapshotID
-	limit    fsapi.Ino // inodes from here up were made after it
+	inoLimit fsapi.Ino // inodes from here up were made after it
 	deleting bool
 }
 
@@ -51,7 +51,7 @@ func appendSnapRefs(b []byte, list []snapRef) []byte {
 		if s.deleting {
 			bits = 1
 		}
-		b = putUint(putUint(putUint(b, uint64(s.id-last)), uint64(s.limit)), bits)
+		b = putUint(putUint(putUint(b, uint64(s.id-last)), uint64(s.inoLimit)), bits)
 		last = s.id
 	}
 	return b
@@ -148,7 +148,7 @@ func (s *Store) ImportSnapshot(ctx context.Context, vol fsapi.VolumeID, snap Sna
 		}
 		rec.lastSnap++
 		snap.ID = rec.lastSnap
-		rec.snaps = append(rec.snaps[:len(rec.snaps):len(rec.snaps)], snapRef{id: snap.ID, limit: limit})
+		rec.snaps = append(rec.snaps[:len(rec.snaps):len(rec.snaps)], snapRef{id: snap.ID, inoLimit: limit})
 		w.Put(name, putUint(nil, uint64(snap.ID)))
 		w.Put(snapKey(nil, tabSnapshot, vol, snap.ID), appendSnapshot(nil, &snap))
 		return nil
@@ -266,7 +266,7 @@ func (s *Store) SnapshotInoLimit(ctx context.Context, vol fsapi.VolumeID, id fsa
 		}
 		i, err := rec.snapshotIndex(id)
 		if err == nil {
-			next = rec.snaps[i].limit
+			next = rec.snaps[i].inoLimit
 		}
 		return err
 	})

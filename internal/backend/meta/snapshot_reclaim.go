@@ -10,6 +10,9 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
+// A snapshot's history holds the old values of the keys that changed after it. Older snapshots read it too, so deleting
+// a snapshot moves the entries that they need and frees the rest.
+
 // reclaimBytes limits the bytes that ReclaimSnapshots moves per transaction.
 const reclaimBytes = 4 << 20
 
@@ -75,7 +78,7 @@ func (tx *Tx) releaseHistoryEntry(i int, e keyValue) error {
 	if extent != nil {
 		tx.w.Add(snapKey(nil, tabSnapBytes, tx.vol, id), -extent.Len)
 	}
-	if i > 0 && len(key) >= inoKeyLen && keyIno(key) < tx.volume.snaps[i-1].limit {
+	if i > 0 && len(key) >= inoKeyLen && keyIno(key) < tx.volume.snaps[i-1].inoLimit {
 		before := tx.volume.snaps[i-1].id
 		k := historyKey(nil, before, key)
 		_, has, err := tx.r.Get(k)
@@ -135,10 +138,10 @@ func (tx *Tx) newestSnapshotWith(ino fsapi.Ino) (int, error) {
 		if snaps[i].deleting {
 			continue
 		}
-		if ino >= snaps[i].limit {
+		if ino >= snaps[i].inoLimit {
 			return -1, nil
 		}
-		old, err := tx.At(snaps[i].id)
+		old, err := tx.AtSnapshot(snaps[i].id)
 		if err != nil {
 			return 0, err
 		}

@@ -90,7 +90,7 @@ func TestSnapshotListsLargeDirectories(t *testing.T) {
 		if i%3 == 0 {
 			continue
 		}
-		if err := f.remove(dir, fmt.Sprintf("%04d-%d", i, i%3), KeepNone); err != nil {
+		if err := f.remove(dir, fmt.Sprintf("%04d-%d", i, i%3), UnlinkDelete); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -127,7 +127,7 @@ func TestSnapshotHoldsOnlyWhatHasAName(t *testing.T) {
 	ino := f.make(fsapi.RootIno, "f", fsapi.TypeRegular)
 	f.write(ino, 0, 4096, 1)
 	old := f.snapshot("named")
-	if err := f.remove(fsapi.RootIno, "f", KeepTrash); err != nil {
+	if err := f.remove(fsapi.RootIno, "f", UnlinkToTrash); err != nil {
 		t.Fatal(err)
 	}
 	young := f.snapshot("trashed")
@@ -168,7 +168,7 @@ func TestSnapshotDeletionGoesOnAfterRestart(t *testing.T) {
 	f.write(files[1], 500, 1000, 52)
 	f.write(files[2], 0, 10, 53)
 	newest := f.snapshot("newest")
-	if err := f.remove(fsapi.RootIno, "3", KeepNone); err != nil {
+	if err := f.remove(fsapi.RootIno, "3", UnlinkDelete); err != nil {
 		t.Fatal(err)
 	}
 	f.do(func(tx *Tx) error { _, err := tx.Reclaim(100); return err })

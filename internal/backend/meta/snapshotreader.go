@@ -21,7 +21,7 @@ var _ kv.Reader = (*snapshotReader)(nil)
 
 // Get implements kv.Reader.
 func (p *snapshotReader) Get(key []byte) ([]byte, bool, error) {
-	if len(key) == 0 || !versioned(key[0]) {
+	if len(key) == 0 || !isVersioned(key[0]) {
 		return p.live.Get(key)
 	}
 	if !p.isVisible(key) {
@@ -42,7 +42,7 @@ func (p *snapshotReader) Get(key []byte) ([]byte, bool, error) {
 
 // isVisible reports whether a versioned key belongs to an inode older than the snapshot.
 func (p *snapshotReader) isVisible(key []byte) bool {
-	return len(key) >= inoKeyLen && keyIno(key) < p.snaps[0].limit
+	return len(key) >= inoKeyLen && keyIno(key) < p.snaps[0].inoLimit
 }
 
 // Counter implements kv.Reader. Counters are not versioned.
@@ -51,7 +51,7 @@ func (p *snapshotReader) Counter(key []byte) (int64, error) { return p.live.Coun
 // Scan implements kv.Reader by merging the live keys with each snapshot's history. A range that starts in a versioned
 // table must stay within that table and volume.
 func (p *snapshotReader) Scan(from, to []byte, fn func(k, v []byte) (bool, error)) error {
-	if len(from) < volKeyLen || !versioned(from[0]) {
+	if len(from) < volKeyLen || !isVersioned(from[0]) {
 		return p.live.Scan(from, to, fn)
 	}
 	m := make([]mergeCursor, 0, len(p.snaps)+1)
@@ -179,8 +179,8 @@ func (s *Store) ViewAt(ctx context.Context, vol fsapi.VolumeID, id fsapi.Snapsho
 	})
 }
 
-// At returns a read-only view of a snapshot that is valid until tx ends, or fsapi.NotExist. For id 0 it returns tx.
-func (tx *Tx) At(id fsapi.SnapshotID) (*Tx, error) {
+// AtSnapshot returns a read-only view of a snapshot that is valid until tx ends, or fsapi.NotExist. For id 0 it returns tx.
+func (tx *Tx) AtSnapshot(id fsapi.SnapshotID) (*Tx, error) {
 	if id == 0 {
 		return tx, nil
 	}
@@ -201,7 +201,7 @@ func (tx *Tx) beginAt(rec volumeRecord, id fsapi.SnapshotID, live kv.Reader) err
 	tx.inSnapshotView = true
 	tx.inheritanceChanged() // bypass the caches, which describe the live tree
 	tx.volume, tx.haveVolume = rec, true
-	tx.volume.policies, tx.volume.quotas = 1, 0 // there may have been policies
+	tx.volume.policyCount, tx.volume.quotaCount = 1, 0 // there may have been policies
 	return nil
 }
 

@@ -24,22 +24,22 @@ type Store struct {
 	mu      sync.Mutex
 	volumes map[fsapi.VolumeID]*volumeState // guarded by mu
 
-	inodes       *inodeCache
-	reads        *readCache
-	extentEnds   extentEndCache
-	marks        markCache
-	full         func() error // Options.Full
-	grants       grantCounters
-	quotaChains  dirCache[[]dirQuota]               // quotas above directories
-	depths       dirCache[int]                      // of directories
-	policies     dirCache[policy.Policy]            // policies of directories
-	inheritEpoch atomic.Uint64                      // advances when an inherited policy or a depth may have changed
-	onPlaced     atomic.Pointer[func(PlacedChange)] // see WatchPlaced
+	inodes          *inodeCache
+	reads           *readCache
+	extentEnds      extentEndCache
+	fragmentMarks   markCache
+	checkDiskSpace  func() error // Options.CheckDiskSpace
+	grants          grantCounters
+	quotaChains     dirCache[[]dirQuota]                // quotas above directories
+	depths          dirCache[int]                       // of directories
+	policies        dirCache[policy.Policy]             // policies of directories
+	inheritEpoch    atomic.Uint64                       // advances when an inherited policy or a depth may have changed
+	onSegmentChange atomic.Pointer[func(SegmentChange)] // see WatchSegments
 
 	defaultVolume string // Options.DefaultVolume
 
-	worm     retentionClock // set by Open
-	wormLast atomic.Int64   // latest result of RetentionNow, in Unix nanoseconds
+	retentionClock    retentionClock // set by Open
+	lastRetentionTime atomic.Int64   // latest result of RetentionNow, in Unix nanoseconds
 
 	retainedDirs retainedFilters
 }
@@ -76,10 +76,10 @@ func Open(ctx context.Context, e kv.Engine, o Options) (*Store, error) {
 
 func newStore(e kv.Engine, o Options) *Store {
 	o.Clock = cmp.Or(o.Clock, clock.Real)
-	s := &Store{inodes: new(inodeCache), engine: e, clock: o.Clock, full: o.Full, defaultVolume: o.DefaultVolume, volumes: map[fsapi.VolumeID]*volumeState{}}
-	s.reads = newReadCache(cmp.Or(o.ReadCache, DefaultReadCache))
-	if !o.After.IsZero() {
-		s.lastTime.Store(o.After.UnixNano())
+	s := &Store{inodes: new(inodeCache), engine: e, clock: o.Clock, checkDiskSpace: o.CheckDiskSpace, defaultVolume: o.DefaultVolume, volumes: map[fsapi.VolumeID]*volumeState{}}
+	s.reads = newReadCache(cmp.Or(o.ReadCacheBytes, DefaultReadCacheBytes))
+	if !o.MinTime.IsZero() {
+		s.lastTime.Store(o.MinTime.UnixNano())
 	}
 	s.txs.New = func() any { return newTx(s) }
 	return s
@@ -167,7 +167,7 @@ func (tx *Tx) tryCommit(ctx context.Context, v *volumeState, fn func(tx *Tx) err
 		defer v.mu.RUnlock()
 	}
 	seq, err := tx.s.engine.Update(ctx, kv.UpdateOptions{}, func(w kv.Tx) error { return tx.runAttempt(v, w, fn) })
-	tx.s.notifyPlaced(seq, tx.placed)
+	tx.s.notifySegmentChanges(seq, tx.segmentChanges)
 	if err != nil {
 		return seq, err
 	}

@@ -21,7 +21,7 @@ type FileRange struct {
 // RangeChunk is a chunk of a FileRange.
 type RangeChunk struct {
 	ChunkRefs
-	Live int64 // bytes that the extents use
+	LiveBytes int64 // bytes that the extents use
 	// Shared is set if a snapshot, another file or another range of this file references the chunk. Replacing the
 	// extents would then not free it, or would store data twice.
 	Shared bool
@@ -31,15 +31,15 @@ type RangeChunk struct {
 }
 
 // FileRange reads a region from off, up to about maxBytes of data or maxExtents. It returns fsapi.Stale or NotExist if
-// the file or volume is deleted, Busy for an unlinked file, Immutable under retention, or the error of Options.Full.
+// the file or volume is deleted, Busy for an unlinked file, Immutable under retention, or the error of Options.CheckDiskSpace.
 func (s *Store) FileRange(ctx context.Context, r Region, off, maxBytes int64, maxExtents int) (f *FileRange, err error) {
-	s.marks.forget(r) // a change after this read must write the mark again
+	s.fragmentMarks.forget(r) // a change after this read must write the mark again
 	err = s.View(ctx, r.Volume, func(tx *Tx) error {
 		in, err := tx.loadSwappable(r.Ino)
 		if err != nil {
 			return err
 		}
-		if err := s.Full(); err != nil { // the remaining space is reserved for deletions
+		if err := s.CheckDiskSpace(); err != nil { // the remaining space is reserved for deletions
 			return err
 		}
 		f = &FileRange{Chunks: map[fsapi.ChunkID]*RangeChunk{}, End: r.Off + RegionBytes}
@@ -69,7 +69,7 @@ func (tx *Tx) loadSwappable(ino fsapi.Ino) (*Inode, error) {
 	if in.Nlink == 0 {
 		return nil, fsapi.Errorf(fsapi.Busy, "inode %d is deleted", ino)
 	}
-	return in, tx.Mutable(in)
+	return in, tx.CheckMutable(in)
 }
 
 func (f *FileRange) readExtents(tx *Tx, ino fsapi.Ino, off, maxBytes int64, maxExtents int) error {
@@ -130,7 +130,7 @@ func (f *FileRange) readChunks(tx *Tx, ino fsapi.Ino) error {
 			return err
 		}
 		c.Shared = c.Shared || seen || int64(e.ChunkOff) < c.usedTo
-		c.extents, c.Live, c.usedTo = c.extents+1, c.Live+e.Len, int64(e.ChunkOff)+e.Len
+		c.extents, c.LiveBytes, c.usedTo = c.extents+1, c.LiveBytes+e.Len, int64(e.ChunkOff)+e.Len
 	}
 	for _, c := range f.Chunks {
 		c.Shared = c.Shared || c.Refs != c.extents
@@ -143,7 +143,7 @@ func (f *FileRange) readChunks(tx *Tx, ino fsapi.Ino) error {
 func (tx *Tx) inSnapshot(ino fsapi.Ino, e *fsapi.Extent) (bool, error) {
 	snaps := tx.volume.snaps
 	at := newestLive(snaps)
-	if at < 0 || ino >= snaps[at].limit {
+	if at < 0 || ino >= snaps[at].inoLimit {
 		return false, nil
 	}
 	key := extentKey(nil, tx.vol, ino, e.End())
@@ -158,9 +158,9 @@ func (tx *Tx) inSnapshot(ino fsapi.Ino, e *fsapi.Extent) (bool, error) {
 // Swap replaces ranges of a file with defragmented chunks that hold the same bytes.
 type Swap struct {
 	Ino    fsapi.Ino
-	Copies []fsapi.CopySpec // that the file wanted when Stored was made
-	Stored *fsapi.Stored    // durable (D1)
-	Parts  []SwapPart       // disjoint
+	Copies []fsapi.CopySpec  // that the file wanted when Stored was made
+	Stored *fsapi.StoredData // already durable (data before metadata, D1)
+	Parts  []SwapPart        // disjoint
 	// Verified lists the chunks of Stored that already had a record and that the caller found safe to reuse.
 	Verified map[fsapi.ChunkID]bool
 }
@@ -200,7 +200,7 @@ func (tx *Tx) Swap(s *Swap) (done []int, err error) {
 	if len(done) == 0 {
 		return nil, nil
 	}
-	if err := tx.Record(s.Stored); err != nil {
+	if err := tx.RecordStored(s.Stored); err != nil {
 		return nil, err
 	}
 	copies := copyCheck{tx: tx, in: in}

@@ -12,9 +12,9 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// A directory is ordered by name, but a client continues a listing with a 64-bit cookie, too short for a name.
-// So the transaction that removes or replaces a dentry leaves a tombstone, which maps its cookie to its name. The
-// listing then finds its position on any server that has the metadata (D23).
+// A directory is ordered by name, but a client continues a listing with a 64-bit cookie, too short for a name. So the
+// transaction that removes or replaces a dentry leaves a tombstone, which maps its cookie to its name. The listing then
+// finds its position on any server that has the metadata (each untouched name is listed once, D23).
 //
 // Tombstones are settings, which earlier releases ignore. Their keys start with the minute of the removal, so that
 // expiry reads only what it deletes.

@@ -13,7 +13,7 @@ import (
 func removed(f *fixture, name string) uint64 {
 	f.t.Helper()
 	ino := f.make(fsapi.RootIno, name, fsapi.TypeRegular)
-	f.is(f.remove(fsapi.RootIno, name, KeepTrash), nil)
+	f.is(f.remove(fsapi.RootIno, name, UnlinkToTrash), nil)
 	return uint64(ino)
 }
 
@@ -22,7 +22,7 @@ func wantName(f *fixture, cookie uint64, want string) {
 	f.t.Helper()
 	var got string
 	f.view(func(tx *Tx) (err error) {
-		if got, err = tx.NameAt(fsapi.RootIno, cookie); errors.Is(err, fsapi.NotExist) {
+		if got, err = tx.NameAtCookie(fsapi.RootIno, cookie); errors.Is(err, fsapi.NotExist) {
 			return nil
 		}
 		return err

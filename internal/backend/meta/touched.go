@@ -47,8 +47,8 @@ type Touched struct {
 	Names   map[Name]bool      // dentries
 	Changes []fsapi.Change     // change events, in order
 
-	Inherited bool            // a policy or quota changed, of a directory or of the volume
-	Snapshots map[string]bool // names of snapshots that were taken or deleted
+	InheritanceChanged bool            // a policy or quota changed, of a directory or of the volume
+	Snapshots          map[string]bool // names of snapshots that were taken or deleted
 }
 
 // TouchedBy returns what a batch from the log changed, by ascending volume. store reports whether it changed volume
@@ -74,7 +74,7 @@ func TouchedBy(b kv.Batch) (vols []*Touched, store bool, err error) {
 			if len(op.Key) != volKeyLen {
 				return nil, false, corrupt(op.Key, "bad key")
 			}
-			store, of(op.Key).Inherited = true, true
+			store, of(op.Key).InheritanceChanged = true, true
 		case tabSnapName:
 			if len(op.Key) <= volKeyLen {
 				return nil, false, corrupt(op.Key, "bad key")
@@ -134,7 +134,7 @@ func (t *Touched) addOp(op *kv.Op) error {
 		}
 		t.touch(e.Ino, false)
 	case tabPolicy, tabQuota:
-		t.Inherited = true
+		t.InheritanceChanged = true
 		t.touch(ino, false)
 	default:
 		t.touch(ino, op.Key[0] == tabExtent)

@@ -22,13 +22,13 @@ func (tx *Tx) moveToTrash(in *Inode) error {
 		p = own.Or(p)
 	}
 	in.Flags |= Trashed
-	in.deleted = tx.Now().UnixNano()
-	in.expires = tx.Now().Add(max(p.Trash, 0)).UnixNano()
+	in.deletedAt = tx.Now().UnixNano()
+	in.expiresAt = tx.Now().Add(max(p.Trash, 0)).UnixNano()
 	r, err := tx.newRemoval(in.Parent)
 	if err != nil {
 		return err
 	}
-	tx.key = trashKey(tx.key, tx.vol, in.deleted, in.Ino)
+	tx.key = trashKey(tx.key, tx.vol, in.deletedAt, in.Ino)
 	tx.val = appendRemoval(tx.val[:0], &r)
 	tx.w.Put(tx.key, tx.val)
 	return nil
@@ -36,8 +36,8 @@ func (tx *Tx) moveToTrash(in *Inode) error {
 
 const trashKeyLen = volKeyLen + 16
 
-// Trash returns up to limit entries after afterEntry, oldest deletion first. nil starts at the beginning.
-func (tx *Tx) Trash(afterEntry *TrashEntry, limit int) ([]TrashEntry, error) {
+// ListTrash returns up to limit entries after afterEntry, oldest deletion first. nil starts at the beginning.
+func (tx *Tx) ListTrash(afterEntry *TrashEntry, limit int) ([]TrashEntry, error) {
 	if limit <= 0 {
 		return nil, nil
 	}
@@ -64,7 +64,7 @@ func (tx *Tx) Trash(afterEntry *TrashEntry, limit int) ([]TrashEntry, error) {
 		if err != nil {
 			return nil, err
 		}
-		e.Parent, e.Name, e.Deleted, e.Expires, e.Attr = in.Parent, in.Name, timeOf(in.deleted), timeOf(in.expires), in.Attr
+		e.Parent, e.Name, e.Deleted, e.Expires, e.Attr = in.Parent, in.Name, timeOf(in.deletedAt), timeOf(in.expiresAt), in.Attr
 		if e.Path, err = tx.TrashPath(e); err != nil {
 			return nil, err
 		}
@@ -120,10 +120,10 @@ func (tx *Tx) TrashDrop(ino fsapi.Ino) error {
 	if err != nil {
 		return err
 	}
-	if err := tx.Mutable(in); err != nil {
+	if err := tx.CheckMutable(in); err != nil {
 		return err
 	}
-	tx.key = trashKey(tx.key, tx.vol, in.deleted, in.Ino)
+	tx.key = trashKey(tx.key, tx.vol, in.deletedAt, in.Ino)
 	tx.w.Delete(tx.key)
 	return tx.releaseInode(in)
 }

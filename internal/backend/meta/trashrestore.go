@@ -19,8 +19,8 @@ type TrashIterator struct {
 	begun bool
 }
 
-// Before makes a scan begin at the newest removal that is no later than t.
-func (b *TrashIterator) Before(t time.Time) { b.end, b.begun = t.UnixNano()+1, true }
+// StartAt makes a scan begin at the newest removal that is no later than t.
+func (b *TrashIterator) StartAt(t time.Time) { b.end, b.begun = t.UnixNano()+1, true }
 
 const firstWidth = int64(time.Second)
 
@@ -64,7 +64,7 @@ func (b *TrashIterator) Next(tx *Tx, limit int) ([]TrashEntry, error) {
 // trashSpan returns the time of the oldest removal, and an upper bound on the times of those before end.
 func (tx *Tx) trashSpan(end int64) (low, high int64, err error) {
 	low, high = math.MaxInt64, end-1
-	for _, tab := range []byte{tabTrash, tabUnlinked} {
+	for _, tab := range []byte{tabTrash, tabRemovedLink} {
 		err := scanPrefix(tx.peek, volKey(nil, tab, tx.vol), func(k, _ []byte) (bool, error) {
 			if len(k) < trashKeyLen {
 				return false, corrupt(k, "bad key")
@@ -107,8 +107,8 @@ func trashBetween(r kv.Reader, vol fsapi.VolumeID, from, to int64, limit int) (l
 	if err != nil || len(list) > limit {
 		return list, false, err
 	}
-	err = r.Scan(at(tabUnlinked, from), at(tabUnlinked, to), func(k, v []byte) (bool, error) {
-		e, err := decodeUnlinked(k, v)
+	err = r.Scan(at(tabRemovedLink, from), at(tabRemovedLink, to), func(k, v []byte) (bool, error) {
+		e, err := decodeRemovedLink(k, v)
 		list = append(list, e)
 		return len(list) <= limit, err
 	})
@@ -127,11 +127,11 @@ func (tx *Tx) fillTrash(raw []TrashEntry) ([]TrashEntry, error) {
 			return nil, err
 		}
 		e.Attr = in.Attr
-		if !e.Unlinked {
-			if in.Flags&Trashed == 0 || in.deleted != e.Deleted.UnixNano() {
+		if !e.IsRemovedLink {
+			if in.Flags&Trashed == 0 || in.deletedAt != e.Deleted.UnixNano() {
 				continue
 			}
-			e.Expires, e.Parent, e.Name = timeOf(in.expires), in.Parent, in.Name
+			e.Expires, e.Parent, e.Name = timeOf(in.expiresAt), in.Parent, in.Name
 		}
 		list = append(list, e)
 	}
@@ -209,39 +209,39 @@ func (tx *Tx) RestoreEntry(e *TrashEntry, dir *Inode, name string, undo bool) (*
 
 // prepareRestore returns an entry's inode. For a removed hard link it deletes the trash record.
 func (tx *Tx) prepareRestore(e *TrashEntry) (*Inode, error) {
-	if !e.Unlinked {
+	if !e.IsRemovedLink {
 		return tx.loadTrashed(e.Ino)
 	}
 	in, err := tx.Inode(e.Ino)
 	if err != nil && fsapi.KindOf(err) != fsapi.Stale {
 		return nil, err
 	}
-	key := unlinkedKey(nil, tx.vol, e.Deleted.UnixNano(), e.Ino, e.Parent, e.Name)
+	key := removedLinkKey(nil, tx.vol, e.Deleted.UnixNano(), e.Ino, e.Parent, e.Name)
 	_, ok, err2 := tx.r.Get(key)
 	if err != nil || err2 != nil || !ok {
 		return nil, cmp.Or(err2, fsapi.Errorf(fsapi.NotExist, "%q of inode %d is not in the trash", e.Name, e.Ino))
 	}
-	tx.deleteUnlinked(e)
+	tx.deleteRemovedLink(e)
 	if in.Flags&Trashed == 0 {
 		return in, nil
 	}
 	// The inode leaves the trash, so keep its last name there as a removed hard link.
 	r := Removal{}
-	v, _, err := tx.r.Get(trashKey(nil, tx.vol, in.deleted, in.Ino))
+	v, _, err := tx.r.Get(trashKey(nil, tx.vol, in.deletedAt, in.Ino))
 	if err == nil {
 		d := decoder{b: v}
 		r = d.removal()
 	}
-	tx.putUnlinked(&TrashEntry{
-		Ino: in.Ino, Parent: in.Parent, Name: in.Name, Deleted: timeOf(in.deleted), Expires: timeOf(in.expires), Removal: r,
+	tx.putRemovedLink(&TrashEntry{
+		Ino: in.Ino, Parent: in.Parent, Name: in.Name, Deleted: timeOf(in.deletedAt), Expires: timeOf(in.expiresAt), Removal: r,
 	})
 	return in, err
 }
 
-// Unlinked returns up to limit removed hard links that pick accepts, oldest first, without Path and Attr.
-func (tx *Tx) Unlinked(limit int, pick func(*TrashEntry) bool) (list []TrashEntry, err error) {
-	err = scanPrefix(tx.peek, volKey(nil, tabUnlinked, tx.vol), func(k, v []byte) (bool, error) {
-		e, err := decodeUnlinked(k, v)
+// RemovedLinks returns up to limit removed hard links that pick accepts, oldest first, without Path and Attr.
+func (tx *Tx) RemovedLinks(limit int, pick func(*TrashEntry) bool) (list []TrashEntry, err error) {
+	err = scanPrefix(tx.peek, volKey(nil, tabRemovedLink, tx.vol), func(k, v []byte) (bool, error) {
+		e, err := decodeRemovedLink(k, v)
 		if err == nil && pick(&e) {
 			list = append(list, e)
 		}
@@ -250,13 +250,13 @@ func (tx *Tx) Unlinked(limit int, pick func(*TrashEntry) bool) (list []TrashEntr
 	return list, err
 }
 
-// DropUnlinked deletes removed hard links from the trash. Missing ones are ignored.
-func (tx *Tx) DropUnlinked(list []TrashEntry) error {
+// DropRemovedLinks deletes removed hard links from the trash. Missing ones are ignored.
+func (tx *Tx) DropRemovedLinks(list []TrashEntry) error {
 	if err := tx.checkWritable(); err != nil {
 		return err
 	}
 	for i := range list {
-		tx.deleteUnlinked(&list[i])
+		tx.deleteRemovedLink(&list[i])
 	}
 	return nil
 }
@@ -267,13 +267,13 @@ func (tx *Tx) TrashEntry(ino fsapi.Ino) (*TrashEntry, error) {
 	if err != nil {
 		return nil, err
 	}
-	v, _, err := tx.peek.Get(trashKey(nil, tx.vol, in.deleted, ino))
+	v, _, err := tx.peek.Get(trashKey(nil, tx.vol, in.deletedAt, ino))
 	if err != nil {
 		return nil, err
 	}
 	d := decoder{b: v}
 	e := &TrashEntry{
-		Ino: ino, Parent: in.Parent, Name: in.Name, Deleted: timeOf(in.deleted), Expires: timeOf(in.expires), Attr: in.Attr, Removal: d.removal(),
+		Ino: ino, Parent: in.Parent, Name: in.Name, Deleted: timeOf(in.deletedAt), Expires: timeOf(in.expiresAt), Attr: in.Attr, Removal: d.removal(),
 	}
 	e.Path, err = tx.TrashPath(e)
 	return e, err

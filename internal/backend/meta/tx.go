@@ -14,7 +14,7 @@ import (
 type Tx struct {
 	s    *Store
 	vol  fsapi.VolumeID
-	r    kv.Reader // tracked in an Update
+	r    kv.Reader // tracked in an Update: it retries if another transaction changes a key that it read
 	peek kv.Reader // never tracked
 	w    kv.Tx     // nil in a View; &tx.hist if the volume has snapshots
 
@@ -22,12 +22,12 @@ type Tx struct {
 	hist           historyTx
 	inSnapshotView bool // see ViewAt
 
-	now  time.Time // of the transaction; zero until asked for
-	door string
-	user uint64 // the caller's uid + 1; 0 if unknown
+	now        time.Time // of the transaction; zero until asked for
+	door       string
+	uidPlusOne uint64 // the caller's uid + 1; 0 if unknown
 
-	call   fsapi.Call // the call being executed; not recorded if Number is 0
-	result uint64     // the inode that call created
+	call      fsapi.Call // the call being executed; not recorded if Number is 0
+	resultIno uint64     // the inode that call created
 
 	volume        volumeRecord
 	haveVolume    bool
@@ -37,14 +37,14 @@ type Tx struct {
 	exclusive     bool         // holds the volume lock exclusively
 	needExclusive bool         // changes the volume's record
 
-	loaded inodeSet
-	absent missingName // a name known not to exist, from the last failed Lookup
+	loaded      inodeSet
+	knownAbsent missingName // a name known not to exist, from the last failed Lookup
 
 	acct accountant
 
-	changes   []fsapi.Change
-	placed    []PlacedChange // segments recorded in this transaction
-	newChunks newChunks
+	changes        []fsapi.Change
+	segmentChanges []SegmentChange // segments recorded in this transaction
+	newChunks      newChunks
 
 	lastMarked Region // saves looking at the same FragmentMark for each extent
 
@@ -54,11 +54,11 @@ type Tx struct {
 	foundPolicies      dirMemo[policy.Policy]
 	foundDepths        dirMemo[int]
 	extentEnds         txExtentEnds
-	marked             []FragmentMark
+	fragmentMarks      []FragmentMark
 	changesInheritance bool // bypasses the shared policy and depth caches
 	memoValid          bool // the memos were emptied at the last such change
-	anyDepth           bool // see AnyDepth
-	moveRetained       bool // see MoveRetained
+	anyDepth           bool // see AllowAnyDepth
+	moveRetained       bool // see AllowMovingRetained
 	inheritEpoch       uint64
 
 	key, end, val []byte // scratch
@@ -67,7 +67,7 @@ type Tx struct {
 
 func newTx(s *Store) *Tx {
 	tx := &Tx{s: s}
-	tx.acct = accountant{volume: &tx.volume, quotaChain: tx.quotaChain, full: s.Full, grants: &s.grants}
+	tx.acct = accountant{volume: &tx.volume, quotaChain: tx.quotaChain, checkDiskSpace: s.CheckDiskSpace, grants: &s.grants}
 	return tx
 }
 
@@ -78,13 +78,13 @@ func (tx *Tx) begin(vol fsapi.VolumeID, r kv.Reader, w kv.Tx) {
 	if w != nil {
 		tx.peek = &tx.peeker
 	}
-	tx.now, tx.door, tx.user = time.Time{}, "", 0
-	tx.call, tx.result = fsapi.Call{}, 0
+	tx.now, tx.door, tx.uidPlusOne = time.Time{}, "", 0
+	tx.call, tx.resultIno = fsapi.Call{}, 0
 	tx.volume, tx.haveVolume, tx.numbers, tx.state = volumeRecord{}, false, nil, nil
 	tx.loaded.reset()
-	tx.absent = missingName{}
-	clear(tx.placed)
-	tx.placed = tx.placed[:0]
+	tx.knownAbsent = missingName{}
+	clear(tx.segmentChanges)
+	tx.segmentChanges = tx.segmentChanges[:0]
 	clear(tx.changes)
 	tx.changes, tx.newChunks = tx.changes[:0], newChunks{list: tx.newChunks.list[:0]}
 	clear(tx.written)
@@ -92,7 +92,7 @@ func (tx *Tx) begin(vol fsapi.VolumeID, r kv.Reader, w kv.Tx) {
 	tx.foundChains, tx.foundPolicies, tx.foundDepths, tx.extentEnds = nil, nil, nil, tx.extentEnds[:0]
 	tx.memoValid, tx.anyDepth = false, false
 	tx.changesInheritance, tx.moveRetained, tx.inheritEpoch = false, false, tx.s.inheritEpoch.Load()
-	tx.lastMarked, tx.marked = Region{}, tx.marked[:0]
+	tx.lastMarked, tx.fragmentMarks = Region{}, tx.fragmentMarks[:0]
 	tx.acct.begin(vol, tx.peek, w)
 	clear(tx.extentBuf)
 	tx.extentBuf = tx.extentBuf[:0]
@@ -116,9 +116,9 @@ func (tx *Tx) publish(seq kv.Seq) {
 		tx.s.policies.publish(tx.foundPolicies, epoch)
 		tx.s.depths.publish(tx.foundDepths, epoch)
 	}
-	tx.s.quotaChains.publish(tx.foundChains, tx.volume.epoch)
+	tx.s.quotaChains.publish(tx.foundChains, tx.volume.quotaEpoch)
 	tx.extentEnds.publish(&tx.s.extentEnds, tx.vol)
-	tx.s.marks.add(tx.marked)
+	tx.s.fragmentMarks.add(tx.fragmentMarks)
 	tx.publishInodes(seq)
 	tx.publishRequest()
 }
@@ -143,10 +143,10 @@ func (tx *Tx) Now() time.Time {
 func (tx *Tx) SetCaller(c *fsapi.Cred) { tx.door, tx.call = c.Door.Name, c.Call }
 
 // SetUser sets the user that subsequent removals record in the trash.
-func (tx *Tx) SetUser(uid uint32) { tx.user = uint64(uid) + 1 }
+func (tx *Tx) SetUser(uid uint32) { tx.uidPlusOne = uint64(uid) + 1 }
 
-// MoveRetained sets whether Rename may move retained files. Object versioning needs that to archive the current version.
-func (tx *Tx) MoveRetained(may bool) { tx.moveRetained = may }
+// AllowMovingRetained sets whether Rename may move retained files. Object versioning needs that to archive the current version.
+func (tx *Tx) AllowMovingRetained(may bool) { tx.moveRetained = may }
 
 func (tx *Tx) checkWritable() error {
 	if tx.w == nil {

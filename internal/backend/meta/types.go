@@ -34,12 +34,12 @@ type Inode struct {
 	Target string // TypeSymlink
 	Flags  Flags
 
-	embedded bool   // stored in the dentry Parent/Name, its only name, rather than in the inode table
-	cookie   uint64 // of that dentry
-	deleted  int64  // Trashed: when, Unix nanoseconds
-	expires  int64  // Trashed: until when it is kept, Unix nanoseconds
+	embedded  bool   // stored in the dentry Parent/Name, its only name, rather than in the inode table
+	cookie    uint64 // of that dentry
+	deletedAt int64  // Trashed: when, Unix nanoseconds
+	expiresAt int64  // Trashed: until when it is kept, Unix nanoseconds
 
-	accounted accountedState // as it was read or last stored
+	accounted accountedState // what the usage ledger has charged for it, as of its last read or store
 }
 
 // quotaDir returns the innermost directory whose quota can apply to in: itself, or its parent. It returns 0 for an
@@ -68,14 +68,14 @@ type NewInode struct {
 	Ino fsapi.Ino
 }
 
-// Keep selects what happens to a file when its last name is removed.
-type Keep uint8
+// UnlinkMode selects what happens to a file when its last name is removed.
+type UnlinkMode uint8
 
-// The values of Keep.
+// The values of UnlinkMode.
 const (
-	KeepNone   Keep = iota // its storage is released (in steps, by Reclaim)
-	KeepOrphan             // a handle is open: it lives until DropOrphan
-	KeepTrash              // it goes to the trash
+	UnlinkDelete   UnlinkMode = iota // its storage is released (in steps, by Reclaim)
+	UnlinkToOrphan                   // a handle is open: it lives until DropOrphan
+	UnlinkToTrash                    // it goes to the trash
 )
 
 // Volume is the record of a volume.
@@ -105,8 +105,8 @@ type TrashEntry struct {
 
 	Parent fsapi.Ino // the directory it was in, which may be in the trash, or gone
 	Name   string
-	// Unlinked is set if the entry is only a removed hard link. The file is still linked, or has its own entry.
-	Unlinked bool
+	// IsRemovedLink is set if the entry is only a removed hard link. The file is still linked, or has its own entry.
+	IsRemovedLink bool
 	Removal
 }
 
@@ -121,21 +121,21 @@ type Removal struct {
 // SegmentUse is a stored segment and how much of it is live.
 type SegmentUse struct {
 	fsapi.Segment
-	Live int64 // bytes of frames that chunk records point to
+	LiveBytes int64 // bytes of frames that chunk records point to
 }
 
 // Options of Open.
 type Options struct {
 	Clock clock.Clock
-	// After is an optional lower bound for timestamps: the time of the last change by another machine, whose clock may
+	// MinTime is an optional lower bound for timestamps: the time of the last change by another machine, whose clock may
 	// be ahead.
-	After time.Time
-	// Full returns an error while the metadata disk is so full that the remaining space is reserved for deletions. It
+	MinTime time.Time
+	// CheckDiskSpace returns an error while the metadata disk is so full that the remaining space is reserved for deletions. It
 	// may be nil. It runs inside transactions and must be fast.
-	Full func() error
+	CheckDiskSpace func() error
 	// DefaultVolume names the volume whose top-level directories cannot take the names of other
 	// volumes. Empty: none.
 	DefaultVolume string
-	// ReadCache bounds the bytes that are kept for ListDir and CachedXattr. 0: DefaultReadCache.
-	ReadCache int
+	// ReadCacheBytes bounds the bytes that are kept for ListDir and CachedXattr. 0: DefaultReadCacheBytes.
+	ReadCacheBytes int
 }

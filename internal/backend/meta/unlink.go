@@ -2,25 +2,25 @@ package meta
 
 import "github.com/strakefs/strake/internal/core/fsapi"
 
-// Unlink removes a name of a non-directory, and updates and stores dir. If it was the last name, keep decides what
+// Unlink removes a name of a non-directory, and updates and stores dir. If it was the last name, mode decides what
 // happens to the inode.
-func (tx *Tx) Unlink(dir *Inode, name string, in *Inode, keep Keep) error {
+func (tx *Tx) Unlink(dir *Inode, name string, in *Inode, mode UnlinkMode) error {
 	if in.Type == fsapi.TypeDirectory {
 		return fsapi.Errorf(fsapi.IsDir, "inode %d is a directory", in.Ino)
 	}
-	return tx.removeName(dir, name, in, keep)
+	return tx.removeName(dir, name, in, mode)
 }
 
-// Rmdir removes a directory and its quota, or returns fsapi.NotEmpty. KeepTrash preserves the inode, so that paths
+// Rmdir removes a directory and its quota, or returns fsapi.NotEmpty. UnlinkToTrash preserves the inode, so that paths
 // below it can be restored.
-func (tx *Tx) Rmdir(dir *Inode, name string, in *Inode, keep Keep) error {
+func (tx *Tx) Rmdir(dir *Inode, name string, in *Inode, mode UnlinkMode) error {
 	if in.Type != fsapi.TypeDirectory {
 		return fsapi.Errorf(fsapi.NotDir, "inode %d is not a directory", in.Ino)
 	}
-	return tx.removeName(dir, name, in, keep)
+	return tx.removeName(dir, name, in, mode)
 }
 
-func (tx *Tx) removeName(dir *Inode, name string, in *Inode, keep Keep) error {
+func (tx *Tx) removeName(dir *Inode, name string, in *Inode, mode UnlinkMode) error {
 	if err := tx.checkWritable(); err != nil {
 		return err
 	}
@@ -31,7 +31,7 @@ func (tx *Tx) removeName(dir *Inode, name string, in *Inode, keep Keep) error {
 		return err
 	}
 	tx.deleteDentry(dir.Ino, name)
-	if err := tx.dropName(dir, name, in, keep); err != nil {
+	if err := tx.dropName(dir, name, in, mode); err != nil {
 		return err
 	}
 	tx.touchDir(dir)
@@ -59,15 +59,15 @@ func (tx *Tx) checkIsNameOf(dir fsapi.Ino, name string, in *Inode) error {
 
 // dropName updates an inode and the usage counters for the loss of one name. The caller deletes or overwrites the
 // dentry, and stores dir.
-func (tx *Tx) dropName(dir *Inode, name string, in *Inode, keep Keep) error {
-	if err := tx.Mutable(in); err != nil {
+func (tx *Tx) dropName(dir *Inode, name string, in *Inode, mode UnlinkMode) error {
+	if err := tx.CheckMutable(in); err != nil {
 		return err
 	}
 	if in.Type == fsapi.TypeDirectory {
-		return tx.dropDir(dir, in, keep)
+		return tx.dropDir(dir, in, mode)
 	}
 	if in.Nlink > 1 {
-		if keep == KeepTrash {
+		if mode == UnlinkToTrash {
 			if err := tx.trashLink(dir, name, in); err != nil {
 				return err
 			}
@@ -77,12 +77,12 @@ func (tx *Tx) dropName(dir *Inode, name string, in *Inode, keep Keep) error {
 	if err := tx.acct.chargeDir(in.Parent, -in.Used, -1); err != nil {
 		return err
 	}
-	return tx.disposeUnlinked(in, keep)
+	return tx.disposeUnlinked(in, mode)
 }
 
 // dropDir implements dropName for a directory, which must be empty.
-func (tx *Tx) dropDir(dir, in *Inode, keep Keep) error {
-	empty, err := tx.Empty(in.Ino)
+func (tx *Tx) dropDir(dir, in *Inode, mode UnlinkMode) error {
+	empty, err := tx.IsEmptyDir(in.Ino)
 	if err != nil {
 		return err
 	}
@@ -98,7 +98,7 @@ func (tx *Tx) dropDir(dir, in *Inode, keep Keep) error {
 	if in.Flags&HasQuota != 0 {
 		tx.dropQuota(in)
 	}
-	return tx.disposeUnlinked(in, keep)
+	return tx.disposeUnlinked(in, mode)
 }
 
 // dropLink removes one of several hard links. If it was the primary name, the first remaining link becomes primary. If
@@ -110,14 +110,14 @@ func (tx *Tx) dropLink(dir fsapi.Ino, name string, in *Inode) error {
 	primary := in.Parent == dir && in.Name == name
 	if in.Nlink > 1 && !primary {
 		tx.putInode(in)
-		return tx.recheckMove(in, dir, in.Parent)
+		return tx.recheckCopiesAfterMove(in, dir, in.Parent)
 	}
 	was := in.Parent
 	other, otherName, err := tx.firstLink(in.Ino)
 	if err != nil {
 		return err
 	}
-	if err := tx.recheckMove(in, dir, other); err != nil {
+	if err := tx.recheckCopiesAfterMove(in, dir, other); err != nil {
 		return err
 	}
 	if other != was {
@@ -158,17 +158,17 @@ func (tx *Tx) firstLink(ino fsapi.Ino) (dir fsapi.Ino, name string, err error) {
 }
 
 // disposeUnlinked orphans, trashes or deletes an inode that has no names left.
-func (tx *Tx) disposeUnlinked(in *Inode, keep Keep) error {
+func (tx *Tx) disposeUnlinked(in *Inode, mode UnlinkMode) error {
 	in.Nlink = 0
 	in.embedded = false
 	tx.touchCtime(in)
-	switch keep {
-	case KeepOrphan:
+	switch mode {
+	case UnlinkToOrphan:
 		in.Flags |= Orphan
 		in.Parent, in.Name = 0, ""
 		tx.key = inoKey(tx.key, tabOrphan, tx.vol, in.Ino)
 		tx.w.Put(tx.key, nil)
-	case KeepTrash:
+	case UnlinkToTrash:
 		if err := tx.moveToTrash(in); err != nil {
 			return err
 		}
@@ -181,7 +181,7 @@ func (tx *Tx) disposeUnlinked(in *Inode, keep Keep) error {
 
 // releaseInode deletes an inode and subtracts it from the usage. It queues the extents and xattrs for Reclaim.
 func (tx *Tx) releaseInode(in *Inode) error {
-	if err := tx.Mutable(in); err != nil {
+	if err := tx.CheckMutable(in); err != nil {
 		return err
 	}
 	if err := tx.unindexRetention(in); err != nil {

@@ -17,10 +17,10 @@ type dirQuota struct {
 // on them. It adds to counters blindly and reads them untracked, so accounting never makes transactions conflict. Of the
 // tree's shape it knows only the quota chains and the subdirectory index.
 type accountant struct {
-	volume     *volumeRecord // in a View it may be unread
-	quotaChain func(dir fsapi.Ino) ([]dirQuota, error)
-	full       func() error // see Options.Full
-	grants     *grantCounters
+	volume         *volumeRecord // in a View it may be unread
+	quotaChain     func(dir fsapi.Ino) ([]dirQuota, error)
+	checkDiskSpace func() error // see Options.CheckDiskSpace
+	grants         *grantCounters
 
 	// Set by begin.
 	vol        fsapi.VolumeID
@@ -62,9 +62,9 @@ func (a *accountant) chargeDir(dir fsapi.Ino, bytes, inodes int64) error {
 	return err
 }
 
-func (a *accountant) addUsage(dir fsapi.Ino, which byte, n int64) {
+func (a *accountant) addUsage(dir fsapi.Ino, kind byte, n int64) {
 	if n != 0 {
-		a.key = usageKey(a.key, a.vol, dir, which)
+		a.key = usageKey(a.key, a.vol, dir, kind)
 		a.w.Add(a.key, n)
 	}
 }
@@ -72,7 +72,7 @@ func (a *accountant) addUsage(dir fsapi.Ino, which byte, n int64) {
 // checkVolumeQuota returns an error if the store is full or the addition exceeds the volume quota. It peeks at the
 // counters, so concurrent transactions may together exceed a quota.
 func (a *accountant) checkVolumeQuota(bytes, inodes int64) error {
-	if err := a.full(); err != nil || a.exempt != nil {
+	if err := a.checkDiskSpace(); err != nil || a.exempt != nil {
 		return err
 	}
 	return a.checkQuota(dirQuota{0, a.volume.Quota}, bytes, inodes)
@@ -108,22 +108,22 @@ func (a *accountant) checkQuota(q dirQuota, bytes, inodes int64) error {
 	return a.checkLimit(q.dir, usageTreeInodes, inodes, q.Inodes)
 }
 
-func (a *accountant) checkLimit(dir fsapi.Ino, which byte, more, limit int64) error {
+func (a *accountant) checkLimit(dir fsapi.Ino, kind byte, more, limit int64) error {
 	if limit <= 0 || more <= 0 {
 		return nil
 	}
-	used, err := a.treeCounter(dir, which)
+	used, err := a.treeCounter(dir, kind)
 	if err != nil {
 		return err
 	}
 	if used+more <= limit {
-		if which == usageTreeBytes {
+		if kind == usageTreeBytes {
 			a.grants.forDir(a.vol, dir).Add(more)
 		}
 		return nil
 	}
 	what, where := "bytes", "the volume"
-	if which == usageTreeInodes {
+	if kind == usageTreeInodes {
 		what = "inodes"
 	}
 	if dir != 0 {
@@ -133,9 +133,9 @@ func (a *accountant) checkLimit(dir fsapi.Ino, which byte, more, limit int64) er
 }
 
 // treeCounter returns the bytes (including attributes) or inodes charged to a quota.
-func (a *accountant) treeCounter(dir fsapi.Ino, which byte) (int64, error) {
-	n, err := a.usageCounter(dir, which)
-	if err != nil || which != usageTreeBytes {
+func (a *accountant) treeCounter(dir fsapi.Ino, kind byte) (int64, error) {
+	n, err := a.usageCounter(dir, kind)
+	if err != nil || kind != usageTreeBytes {
 		return n, err
 	}
 	attrs, err := a.ledgerValue(ledgerTreeAttrs, uint64(dir))
@@ -150,8 +150,8 @@ func (a *accountant) treeUsage(dir fsapi.Ino) (u fsapi.Usage, err error) {
 	return u, err
 }
 
-func (a *accountant) usageCounter(dir fsapi.Ino, which byte) (int64, error) {
-	a.key = usageKey(a.key, a.vol, dir, which)
+func (a *accountant) usageCounter(dir fsapi.Ino, kind byte) (int64, error) {
+	a.key = usageKey(a.key, a.vol, dir, kind)
 	return a.r.Counter(a.key)
 }
 
@@ -181,18 +181,18 @@ func (a *accountant) sumTree(dir fsapi.Ino) (sum fsapi.Usage, attrs int64, err e
 
 // checkEntryQuota returns fsapi.Quota if in does not fit in the quotas at and above dir.
 func (a *accountant) checkEntryQuota(dir fsapi.Ino, in *Inode) error {
-	if a.volume.quotas == 0 {
+	if a.volume.quotaCount == 0 {
 		return nil
 	}
 	attrs, _, err := a.attrBytes(in, "")
 	if err != nil {
 		return err
 	}
-	return a.checkDirQuotas(dir, in.Used+attrCharge(attrs, in.Used), 1)
+	return a.checkDirQuotas(dir, in.Used+chargedAttrBytes(attrs, in.Used), 1)
 }
 
-func (a *accountant) setUsage(dir fsapi.Ino, which byte, n int64) {
-	a.key = usageKey(a.key, a.vol, dir, which)
+func (a *accountant) setUsage(dir fsapi.Ino, kind byte, n int64) {
+	a.key = usageKey(a.key, a.vol, dir, kind)
 	setCounter(a.w, a.key, n)
 }
 

@@ -14,7 +14,7 @@ func TestAccountantEnforcesNestedQuotas(t *testing.T) {
 	outer, inner := dirQuota{10, Quota{Bytes: 150}}, dirQuota{20, Quota{Bytes: 100}}
 	chains := map[fsapi.Ino][]dirQuota{10: {outer}, 20: {inner, outer}}
 	a := accountant{
-		volume: &volumeRecord{}, grants: new(grantCounters), full: func() error { return nil },
+		volume: &volumeRecord{}, grants: new(grantCounters), checkDiskSpace: func() error { return nil },
 		quotaChain: func(dir fsapi.Ino) ([]dirQuota, error) { return chains[dir], nil },
 	}
 	fileIn := func(dir fsapi.Ino) *Inode { return &Inode{Attr: fsapi.Attr{Nlink: 1}, Parent: dir} }

@@ -20,14 +20,14 @@ import (
 // volumeRecord is a Volume plus the volume-wide state that transactions need.
 type volumeRecord struct {
 	Volume
-	epoch    uint64 // counts changes of directory quotas
-	quotas   uint64 // directories with a quota
-	policies uint64 // inodes with a policy of their own
+	quotaEpoch  uint64 // counts changes of directory quotas
+	quotaCount  uint64 // directories with a quota
+	policyCount uint64 // inodes with a policy of their own
 
 	snaps    []snapRef // ascending; replaced, never changed in place
 	lastSnap fsapi.SnapshotID
 
-	ledger ledgerState // stored apart from the record, and set only in an Update: see Tx.readLedgerState
+	ledger ledgerState // stored apart from the record, and set only in an Update: see accountant.readLedgerState
 }
 
 // volumeState is the in-memory state of a volume. Every Update holds mu: shared, or exclusively if it changes the
@@ -66,15 +66,15 @@ func appendVolume(b []byte, v *volumeRecord) []byte {
 	if v.Deleting {
 		bits |= volumeDeleting
 	}
-	form := byte(volumeVersion)
+	version := byte(volumeVersion)
 	if v.lastSnap > 0 {
-		form = volumeSnapVersion
+		version = volumeSnapVersion
 	}
-	b = putStr(append(b, form), v.Name)
+	b = putStr(append(b, version), v.Name)
 	b = putUint(putTime(b, 0, v.Created), bits)
 	b = appendQuota(b, v.Quota)
-	b = putUint(putUint(putUint(b, v.epoch), v.quotas), v.policies)
-	if form == volumeSnapVersion {
+	b = putUint(putUint(putUint(b, v.quotaEpoch), v.quotaCount), v.policyCount)
+	if version == volumeSnapVersion {
 		b = appendSnapRefs(putUint(b, uint64(v.lastSnap)), v.snaps)
 	}
 	return appendPolicy(b, v.Policy)
@@ -83,8 +83,8 @@ func appendVolume(b []byte, v *volumeRecord) []byte {
 func decodeVolume(key, val []byte, id fsapi.VolumeID) (volumeRecord, error) {
 	v := volumeRecord{Volume: Volume{ID: id}}
 	d := decoder{b: val}
-	form := d.byte()
-	if form != volumeVersion && form != volumeSnapVersion {
+	version := d.byte()
+	if version != volumeVersion && version != volumeSnapVersion {
 		return v, corrupt(key, "unknown format version")
 	}
 	v.Name = d.str()
@@ -92,8 +92,8 @@ func decodeVolume(key, val []byte, id fsapi.VolumeID) (volumeRecord, error) {
 	bits := d.uint()
 	v.Encrypted, v.Deleting = bits&volumeEncrypted != 0, bits&volumeDeleting != 0
 	v.Quota = d.quota()
-	v.epoch, v.quotas, v.policies = d.uint(), d.uint(), d.uint()
-	if form == volumeSnapVersion {
+	v.quotaEpoch, v.quotaCount, v.policyCount = d.uint(), d.uint(), d.uint()
+	if version == volumeSnapVersion {
 		v.lastSnap = fsapi.SnapshotID(d.u32())
 		v.snaps = d.snapRefs(v.lastSnap)
 	}
@@ -345,8 +345,8 @@ func (s *Store) DeleteVolume(ctx context.Context, id fsapi.VolumeID) error {
 	})
 }
 
-// MayDeleteVolume returns the error that DeleteVolume would return.
-func (s *Store) MayDeleteVolume(ctx context.Context, id fsapi.VolumeID) error {
+// CheckVolumeDeletable returns the error that DeleteVolume would return.
+func (s *Store) CheckVolumeDeletable(ctx context.Context, id fsapi.VolumeID) error {
 	return s.engine.View(ctx, func(r kv.Reader) error {
 		rec, err := readVolume(r, id)
 		if err != nil {
@@ -400,7 +400,7 @@ func (s *Store) changeVolume(ctx context.Context, id fsapi.VolumeID, fn func(w k
 		if slices.Equal(rec.Policy.Copies, v.rec.Policy.Copies) {
 			return nil
 		}
-		return v.queueVolumeRecheck(w, Recheck{Policy: true, Since: s.now()})
+		return v.queueVolumeRecheck(w, Recheck{PolicyChanged: true, Since: s.now()})
 	})
 	if err != nil {
 		return err
@@ -444,7 +444,7 @@ func (s *Store) ReclaimVolume(ctx context.Context, id fsapi.VolumeID, max int) (
 			left -= n
 		}
 		w.Delete(namedKey(tabSetting, surveySetting(id))) // upkeep drops the volume's marks
-		for _, tab := range []byte{tabVolume, tabNumber, tabJournalN} {
+		for _, tab := range []byte{tabVolume, tabNumber, tabJournalBytes} {
 			w.Delete(volKey(nil, tab, id))
 		}
 		return nil
@@ -483,7 +483,7 @@ func reclaimTable(w kv.Tx, tab byte, vol fsapi.VolumeID, max int) (int, error) {
 	}
 	for _, loc := range chunks {
 		if !loc.Segment.IsJournal() {
-			w.Add(segmentKey(nil, tabLive, loc.Segment), -int64(loc.Length))
+			w.Add(segmentKey(nil, tabLiveBytes, loc.Segment), -int64(loc.Length))
 		}
 	}
 	return len(keys), nil

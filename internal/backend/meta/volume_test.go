@@ -81,7 +81,7 @@ func TestDeletedVolumeLeavesNothing(t *testing.T) {
 			continue
 		}
 		n := int64(1)
-		if k[0] == tabLive {
+		if k[0] == tabLiveBytes {
 			n = f.live(k)
 		}
 		if n != 0 {
@@ -184,7 +184,7 @@ func TestEffectivePolicyFollowsTheTree(t *testing.T) {
 		from, _ := tx.Inode(d)
 		root, _ := tx.Inode(fsapi.RootIno)
 		in, _ := tx.Inode(e)
-		return tx.Rename(from, "e", in, root, "e", nil, false, KeepNone)
+		return tx.Rename(from, "e", in, root, "e", nil, false, UnlinkDelete)
 	})
 	if p := effective(); p.Ack != policy.AckLocal {
 		t.Errorf("after moving away: %+v", p)
@@ -225,7 +225,7 @@ func TestChangesTravelWithTheBatch(t *testing.T) {
 		}
 		ino = in.Ino
 		tx.Emit(fsapi.Change{Kind: fsapi.ChangeContent, Ino: ino, Off: 5, Len: -1, Door: "nfs"})
-		return tx.Rename(root, "a", in, root, "b", nil, false, KeepNone)
+		return tx.Rename(root, "a", in, root, "b", nil, false, UnlinkDelete)
 	})
 	want := []fsapi.Change{
 		{Kind: fsapi.ChangeCreate, Volume: f.vol, Ino: ino, Dir: 1, Name: "a", Type: fsapi.TypeRegular, Door: "fuse"},

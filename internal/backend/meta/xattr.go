@@ -56,7 +56,7 @@ func (tx *Tx) setXattr(in *Inode, name string, value []byte, bounded bool) error
 	if err := tx.checkXattr(name, value); err != nil {
 		return err
 	}
-	if err := tx.Mutable(in); err != nil {
+	if err := tx.CheckMutable(in); err != nil {
 		return err
 	}
 	return tx.putXattr(in, name, value, bounded)
@@ -85,7 +85,7 @@ func (tx *Tx) putXattr(in *Inode, name string, value []byte, bounded bool) error
 	if bounded && now > was && now > fsapi.MaxXattrTotal {
 		return fsapi.Errorf(fsapi.NoSpace, "inode %d has %d bytes of extended attributes, and the limit is %d: remove some first", in.Ino, was, fsapi.MaxXattrTotal)
 	}
-	if err := tx.acct.checkGrowthQuota(in, attrCharge(now, in.Used)-attrCharge(was, in.Used)); err != nil {
+	if err := tx.acct.checkGrowthQuota(in, chargedAttrBytes(now, in.Used)-chargedAttrBytes(was, in.Used)); err != nil {
 		return err
 	}
 	if err := tx.acct.accountAttrs(in, was, now); err != nil {
@@ -114,7 +114,7 @@ func (tx *Tx) RemoveXattr(in *Inode, name string) error {
 	if name == fsapi.RetentionXattr {
 		return fsapi.Errorf(fsapi.NotPermitted, "attribute %q is removed as retention", name)
 	}
-	if err := tx.Mutable(in); err != nil {
+	if err := tx.CheckMutable(in); err != nil {
 		return err
 	}
 	tx.key = xattrKey(tx.key, tx.vol, in.Ino, name)

@@ -63,7 +63,7 @@ func SessionPath(readOnly bool) string {
 }
 
 // kernelCacheTimeout is how long the kernel caches names and attributes. Most changes invalidate them sooner.
-// remote.Options.Selective relies on its being short.
+// remote.Options.SelectiveNotices relies on its being short.
 const kernelCacheTimeout = time.Second
 
 // FailoverTimeout is how long a server may be silent before the mount dials again, if there are several.
@@ -101,14 +101,14 @@ func Run(ctx context.Context, again <-chan struct{}, a Options, ready func(hides
 			}
 			return nil
 		},
-		Silence: func() time.Duration {
+		IdleTimeout: func() time.Duration {
 			if a.HasFailover() {
 				return FailoverTimeout
 			}
 			return 0
 		},
 		Dial: func(ctx context.Context) (net.Conn, error) { return a.Dial(ctx, o.ReadOnly) }, Volume: a.Volume, Host: machine, Dir: dir, Version: api.Version(),
-		LocalUser: a.LocalUser, Awake: host.Uptime, Log: log, ServersChanged: a.ServersChanged, Revoked: a.Revoked, Scale: a.Scale,
+		LocalUser: a.LocalUser, SinceBoot: host.Uptime, Log: log, ServersChanged: a.ServersChanged, OnRevoked: a.Revoked, MemoryScale: a.Scale,
 	}
 	localmount.Suit(&session, &o)
 	fs, err := remote.Open(ctx, session)

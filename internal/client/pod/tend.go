@@ -109,7 +109,7 @@ func (p *Pod) invite(ctx context.Context, c *api.Cluster) error {
 		case i >= 0 && c.Nodes[i].State == api.NodeOnline:
 			want[name] = ""
 		case i < 0 && (s[name] == "" || time.Since(p.invited[name]) > inviteAgain):
-			v, err := client.Call[api.ClusterInvited](ctx, p.o.Server, http.MethodPost, "/v1/cluster/invite", api.ClusterInvite{For: 2 * inviteAgain})
+			v, err := client.Call[api.ClusterInvited](ctx, p.o.Server, http.MethodPost, "/v1/cluster/invite", api.ClusterInvite{Lifetime: 2 * inviteAgain})
 			if err != nil {
 				return err
 			}

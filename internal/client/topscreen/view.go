@@ -88,7 +88,7 @@ func topJob(j *api.Job) string {
 	case j.Total > 0:
 		part = fmt.Sprintf("%d of %d", j.Done, j.Total)
 	}
-	line := fmt.Sprintf("%6d  %-9s %9s/s  %-16s  %s %s", j.ID, j.State, units.Size(j.Rate).Short(), part, j.Kind, inert.Name(strings.Join(j.Args, " ")))
+	line := fmt.Sprintf("%6d  %-9s %9s/s  %-16s  %s %s", j.ID, j.State, units.Size(j.BytesPerSecond).Short(), part, j.Kind, inert.Name(strings.Join(j.Args, " ")))
 	if j.Error != "" {
 		line += "  " + inert.Name(j.Error)
 	}

@@ -58,7 +58,7 @@ func (r *Run) dir(ctx context.Context, wg *sync.WaitGroup, s Source, p string) {
 }
 
 // Unfinished reports whether a name is that of an upload under way, which the copy of a tree leaves out.
-func Unfinished(name string) bool { return vfs.UploadTemp(name) }
+func Unfinished(name string) bool { return vfs.IsUploadTemp(name) }
 
 // list is Tree.List without the uploads that are under way.
 func (s Source) list(ctx context.Context, dir string) ([]Entry, error) {

@@ -123,7 +123,7 @@ func (r *Remote) Above(ctx context.Context) (list []Place, err error) {
 func entryFrom(p string, m *api.Meta) Entry {
 	e := Entry{
 		Path: p, Type: api.TypeNamed(m.Type), Mode: m.Mode, Uid: m.Uid, Gid: m.Gid, Nlink: m.Nlink, Rdev: m.Rdev,
-		Atime: m.Atime, Mtime: m.Mtime, Ctime: m.Ctime, Target: api.Text(m.Target, m.RawTarget), ID: strconv.FormatUint(m.Ino, 10),
+		Atime: m.Atime, Mtime: m.Mtime, Ctime: m.Ctime, Target: api.TextOrRaw(m.Target, m.RawTarget), ID: strconv.FormatUint(m.Ino, 10),
 	}
 	if e.Type == fsapi.TypeRegular {
 		e.Size = m.Size

@@ -58,21 +58,21 @@ func (l *Agent) status() api.Status {
 	out := api.Status{
 		Version: api.Version(), Started: l.started, DataDir: l.Dir.Path, Ready: true, Health: api.HealthOK,
 		Problems: l.problems(), Volumes: []api.Volume{}, Drives: []api.Drive{}, Scrubs: []api.Scrub{}, Doors: []api.Door{}, Overhead: store.LocalOverhead(&l.Node),
-		StorageNode: &api.Lending{Node: l.member.Name(), Leader: l.member.LeaderAddresses()},
+		StorageNode: &api.Lending{Node: l.member.Name(), LeaderAddresses: l.member.LeaderAddresses()},
 	}
 	if at := l.heartbeatTime(); !at.IsZero() {
 		out.StorageNode.LastHeartbeat = &at
 	}
 	for _, o := range l.lender.Offers() {
-		d := api.Drive{ID: o.ID.String(), Name: o.Name, Kind: drives.KindDir, Location: o.Path, Tier: o.Tier, Domain: o.Domain, State: "online", Error: o.Error}
+		d := api.Drive{ID: o.ID.String(), Name: o.Name, Kind: drives.KindDir, Location: o.Path, Tier: o.Tier, Domain: o.FailureDomain, State: "online", Error: o.Error}
 		switch {
 		case o.ID == 0:
 			d.State = "offline"
-		case !l.lender.Used(o.ID):
+		case !l.lender.IsOpen(o.ID):
 			d.Note = "the leader does not use it now"
 		}
 		if c, err := l.FS.StatFS(o.Path); err == nil && o.ID != 0 {
-			d.Total, d.Used, d.Avail = c.Total, c.Total-c.Free, c.Avail
+			d.TotalBytes, d.UsedBytes, d.AvailBytes = c.Total, c.Total-c.Free, c.Avail
 		}
 		out.Drives = append(out.Drives, d)
 	}
@@ -119,7 +119,7 @@ func (l *Agent) problems() []string {
 }
 
 // leader is the leader's number; 0: there is none, or it is not known.
-func (v *replica) leader() member.Number {
+func (v *replica) leader() member.NodeID {
 	r := v.running()
 	if r == nil {
 		return 0
@@ -196,11 +196,11 @@ func (l *Agent) show(context.Context, api.Empty) (api.Cluster, error) {
 		return api.Cluster{}, err
 	}
 	me := api.ClusterNode{
-		Number: uint32(l.member.Number), Name: l.member.Name(), Voter: l.replica != nil, Address: ":" + l.port, Site: l.Config.Cluster.Site, Rack: l.Config.Cluster.Rack, State: api.NodeOnline,
+		NodeID: uint32(l.member.NodeID), Name: l.member.Name(), Voter: l.replica != nil, Address: ":" + l.port, Site: l.Config.Cluster.Site, Rack: l.Config.Cluster.Rack, State: api.NodeOnline,
 		Since: &l.started, Version: api.Version(), CertificateExpires: &cert.Leaf.NotAfter, Problems: l.problems(),
 	}
 	for _, o := range l.lender.Offers() {
-		if l.lender.Used(o.ID) {
+		if l.lender.IsOpen(o.ID) {
 			me.Drives++
 		}
 	}
@@ -212,7 +212,7 @@ func (l *Agent) leave(ctx context.Context, _ api.Empty) (api.ClusterLeft, error)
 	link := l.leaderLink()
 	defer link.Close()
 	out, err := peer.Call[api.ClusterLeft](ctx, link, peer.OpLeave, api.Empty{})
-	if err != nil || !out.Left {
+	if err != nil || !out.HasLeft {
 		return out, err
 	}
 	if err := l.member.Forget(); err != nil {

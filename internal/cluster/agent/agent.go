@@ -106,7 +106,7 @@ func New(cfg config.Config, log *slog.Logger) (*Agent, error) {
 	l.member = m
 	shareMemory(&l.Node)
 	l.Settings = openSettings(&l.Node, l.leaderLink, l.term.Load)
-	l.lender = remote.NewServer(remote.ServerOptions{FS: l.FS, Terms: l.termsDir(), Clock: l.Clock, Buffer: int(l.Config.NodeBuffer(dir.DefaultBuffer, dir.LeastBuffer))})
+	l.lender = remote.NewServer(remote.ServerOptions{FS: l.FS, FallbackTermDir: l.termsDir(), Clock: l.Clock, Buffer: int(l.Config.NodeBuffer(dir.DefaultBuffer, dir.LeastBuffer))})
 	if book != nil {
 		l.replica = newReplica(&l.Node, m, book, l.restart)
 	}
@@ -154,10 +154,10 @@ func (l *Agent) Run(ctx context.Context, again <-chan struct{}, out io.Writer, l
 	if err != nil {
 		return errors.Join(err, at.Close())
 	}
-	o := member.ServerOptions{Identity: l.member.Identity, Log: l.Log, Memory: int(l.Config.NodeBuffer(member.DefaultMemory, 16<<20)), Services: []member.Service{{
-		Name: peer.DriveService, For: member.LeaderOnly, Open: func(member.Caller) (rpc.Handler, error) { return &leaderCalls{l.lender.Handler(), l}, nil },
+	o := member.ServerOptions{Identity: l.member.Identity, Log: l.Log, MaxInFlightBytes: int(l.Config.NodeBuffer(member.DefaultMaxInFlightBytes, 16<<20)), Services: []member.Service{{
+		Name: peer.DriveService, AllowedCallers: member.LeaderOnly, Open: func(member.Caller) (rpc.Handler, error) { return &leaderCalls{l.lender.Handler(), l}, nil },
 	}, l.direct.service(), l.search.finder.Service()}}
-	o.Receive, o.ReceiveFrom = l.proxy.Receive, member.Anybody
+	o.AcceptForwarded, o.AllowedForwarders = l.proxy.Receive, member.Anybody
 	if l.replica != nil {
 		l.OnClose(l.replica.close)
 		o.Admit, o.Services = l.replica.book.Admit, append(o.Services, l.replica.links.Service())
@@ -298,7 +298,7 @@ func (c *leaderCalls) Call(ctx context.Context, q *rpc.Call) (rpc.Reply, error) 
 		}
 		c.l.onHeartbeat(&g)
 		conf := &c.l.Config.Cluster
-		about := peer.NodeStatus{Version: api.Version(), Site: conf.Site, Rack: conf.Rack, Now: c.l.Clock.Now().UnixMilli(), Level: member.Newest, Started: c.l.started.UnixMilli()}
+		about := peer.NodeStatus{Version: api.Version(), Site: conf.Site, Rack: conf.Rack, Now: c.l.Clock.Now().UnixMilli(), Level: member.NewestLevel, Started: c.l.started.UnixMilli()}
 		about.Groups, about.Tasks, about.NFS4 = c.l.parts.states(), true, true
 		about.Settings = new(c.l.Settings.State())
 		if c.l.replica != nil {
@@ -355,7 +355,7 @@ func (l *Agent) onHeartbeat(g *peer.Heartbeat) {
 	l.term.Store(g.Term)
 	l.direct.onHeartbeat(g)
 	l.proxy.Spread(g.Hosts)
-	if err := l.search.heartbeat(l.member.Number, g); err != nil {
+	if err := l.search.heartbeat(l.member.NodeID, g); err != nil {
 		l.Log.Warn("cannot record which network interface this node has", "err", err)
 	}
 	l.mountFiles()
@@ -369,7 +369,7 @@ func (l *Agent) onHeartbeat(g *peer.Heartbeat) {
 
 // leaderLink returns a link to the leader, which the caller closes.
 func (l *Agent) leaderLink() *member.Link {
-	return member.NewLink(member.LinkOptions{Identity: l.member.Identity, Service: peer.MemberService, To: func() ([]string, member.Number) {
+	return member.NewLink(member.LinkOptions{Identity: l.member.Identity, Service: peer.MemberService, Target: func() ([]string, member.NodeID) {
 		at, _ := l.leaderAddress()
 		if len(at) == 0 {
 			at = l.member.LeaderAddresses()
@@ -414,7 +414,7 @@ func (l *Agent) leaderAddress() (at []string, id string) {
 		return at, fmt.Sprint(l.term.Load(), at)
 	}
 	leader := l.replica.leader()
-	if leader == 0 || leader == l.member.Number {
+	if leader == 0 || leader == l.member.NodeID {
 		return nil, ""
 	}
 	if m := l.replica.book.Member(leader); m.Address != "" {

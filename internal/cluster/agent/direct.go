@@ -51,7 +51,7 @@ func newDirectIO(l *Agent) *directIO {
 func (x *directIO) relayOptions(dial func(context.Context) (net.Conn, error)) relay.Options {
 	return relay.Options{
 		Pool: x.pool, Dial: dial, Silence: mount.FailoverTimeout, Open: x.reader, Ahead: min(x.node.Config.MemorySizes().Ahead, maxDirectAhead),
-		Staging: x.staged, Node: uint32(x.member.Number), HoldLeast: relay.HoldLeast,
+		Staging: x.staged, Node: uint32(x.member.NodeID), HoldLeast: relay.HoldLeast,
 	}
 }
 
@@ -62,7 +62,7 @@ func (x *directIO) onHeartbeat(g *peer.Heartbeat) {
 		return
 	}
 	x.staged.Lead(g.Term)
-	self := x.roster.member(x.member.Number)
+	self := x.roster.member(x.member.NodeID)
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	if x.current != nil && (x.current.term != g.Term || !self.Trusted()) {
@@ -98,7 +98,7 @@ func (x *directIO) store(ctx context.Context, generation uint64) (*termStore, er
 	if s != nil {
 		return s, s.open(ctx, generation)
 	}
-	if self := x.roster.member(x.member.Number); self.Number != 0 && !self.Trusted() {
+	if self := x.roster.member(x.member.NodeID); self.NodeID != 0 && !self.Trusted() {
 		return nil, fsapi.Errorf(fsapi.Unauthorized, "node %s is not trusted with the keys of the store", self.Name)
 	}
 	return nil, fsapi.Errorf(fsapi.NoDevice, "this node has had no heartbeat from a leader with voters")
@@ -106,15 +106,15 @@ func (x *directIO) store(ctx context.Context, generation uint64) (*termStore, er
 
 // admit refuses a node that may not read and write this one's drives: fsapi.Access. Without heartbeats, nobody may.
 func (x *directIO) admit(c member.Caller) error {
-	if m := x.roster.member(c.Number); m.Number == 0 || m.Key != c.Key || !m.Trusted() || !x.roster.fresh() {
-		return fsapi.Errorf(fsapi.Access, "node %d may not use the drives of this node, as far as the last heartbeat says", c.Number)
+	if m := x.roster.member(c.NodeID); m.NodeID == 0 || m.KeyFingerprint != c.KeyFingerprint || !m.Trusted() || !x.roster.fresh() {
+		return fsapi.Errorf(fsapi.Access, "node %d may not use the drives of this node, as far as the last heartbeat says", c.NodeID)
 	}
 	return nil
 }
 
 // service is where other nodes read and write this one's drives.
 func (x *directIO) service() member.Service {
-	return member.Service{Name: peer.DirectService, For: member.Anybody, Open: func(c member.Caller) (rpc.Handler, error) {
+	return member.Service{Name: peer.DirectService, AllowedCallers: member.Anybody, Open: func(c member.Caller) (rpc.Handler, error) {
 		return x.lender.DirectHandler(func() error { return x.admit(c) }), x.admit(c)
 	}}
 }

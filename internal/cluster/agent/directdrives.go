@@ -22,7 +22,7 @@ type nodeDrives struct {
 
 	mu     sync.Mutex
 	known  map[fsapi.DriveID]knownDrive // guarded by mu
-	links  map[member.Number]nodeLink   // guarded by mu
+	links  map[member.NodeID]nodeLink   // guarded by mu
 	closed bool                         // guarded by mu
 }
 
@@ -41,11 +41,11 @@ type nodeLink struct {
 var _ blob.Drives = (*nodeDrives)(nil)
 
 func newNodeDrives(x *directIO) *nodeDrives {
-	return &nodeDrives{x: x, known: map[fsapi.DriveID]knownDrive{}, links: map[member.Number]nodeLink{}}
+	return &nodeDrives{x: x, known: map[fsapi.DriveID]knownDrive{}, links: map[member.NodeID]nodeLink{}}
 }
 
 // nodeLabel is drive.Info.Node of the drives that are read.
-func nodeLabel(n member.Number) string { return strconv.FormatUint(uint64(n), 10) }
+func nodeLabel(n member.NodeID) string { return strconv.FormatUint(uint64(n), 10) }
 
 // learn notes where drives are.
 func (ds *nodeDrives) learn(places []vfs.DriveLocation) {
@@ -71,12 +71,12 @@ func (ds *nodeDrives) Drive(id fsapi.DriveID) (d drive.Drive, err error) {
 	if k.pace == nil {
 		return nil, fsapi.Errorf(fsapi.NotExist, "the leader has not said where drive %v is", id)
 	}
-	node := member.Number(k.Node)
+	node := member.NodeID(k.Node)
 	info := drive.Info{ID: id, Node: nodeLabel(node), Spindown: k.Spindown}
-	if node == ds.x.member.Number {
+	if node == ds.x.member.NodeID {
 		d, err = ds.x.lender.ReadOnlyDrive(id)
 	} else if link, lerr := ds.link(node); lerr == nil {
-		d = remote.Pull(link, info)
+		d = remote.DirectReader(link, info)
 	} else {
 		err = lerr
 	}
@@ -102,7 +102,7 @@ func (ds *nodeDrives) State(id fsapi.DriveID) drive.State {
 	return drive.ReadOnly
 }
 
-// pending is blob.Options.Pending.
+// pending is blob.Options.PendingReadBytes.
 func (ds *nodeDrives) pending(id fsapi.DriveID) int64 {
 	if k := ds.get(id); k.pace != nil {
 		return k.pace.Pending()
@@ -112,34 +112,34 @@ func (ds *nodeDrives) pending(id fsapi.DriveID) int64 {
 
 // target returns a drive that a flush may write to.
 func (ds *nodeDrives) target(d *peer.FlushDrive) (drive.Drive, error) {
-	if d.Node == ds.x.member.Number {
-		return ds.x.lender.Permitted(d.Permit)
+	if d.Node == ds.x.member.NodeID {
+		return ds.x.lender.DriveForPermit(d.Permit)
 	}
 	link, err := ds.link(d.Node)
 	if err != nil {
 		return nil, err
 	}
-	return remote.Push(link, d.Info, d.Permit), nil
+	return remote.DirectWriter(link, d.Info, d.Permit), nil
 }
 
 // link returns the link to a member: fsapi.NoDevice.
-func (ds *nodeDrives) link(n member.Number) (*member.Link, error) {
+func (ds *nodeDrives) link(n member.NodeID) (*member.Link, error) {
 	m := ds.x.roster.member(n)
 	ds.mu.Lock()
 	defer ds.mu.Unlock()
-	if m.Number == 0 || ds.closed {
+	if m.NodeID == 0 || ds.closed {
 		return nil, fsapi.Errorf(fsapi.NoDevice, "this node does not know where node %d is", n)
 	}
 	l, ok := ds.links[n]
-	if ok && l.key == m.Key {
+	if ok && l.key == m.KeyFingerprint {
 		return l.Link, nil
 	}
 	if ok {
 		go l.Close()
 	}
-	l = nodeLink{key: m.Key, Link: member.NewLink(member.LinkOptions{
-		Identity: ds.x.member.Identity, Service: peer.DirectService, Key: m.Key,
-		To: func() ([]string, member.Number) { return []string{ds.x.roster.member(n).Address}, n },
+	l = nodeLink{key: m.KeyFingerprint, Link: member.NewLink(member.LinkOptions{
+		Identity: ds.x.member.Identity, Service: peer.DirectService, KeyFingerprint: m.KeyFingerprint,
+		Target: func() ([]string, member.NodeID) { return []string{ds.x.roster.member(n).Address}, n },
 	})}
 	ds.links[n] = l
 	return l.Link, nil

@@ -33,12 +33,12 @@ func (x *directIO) answer(ctx context.Context, c *rpc.Call) (rpc.Reply, error) {
 }
 
 // flush makes segments of what is here.
-func (x *directIO) flush(ctx context.Context, q *peer.FlushRequest) (*fsapi.Stored, error) {
+func (x *directIO) flush(ctx context.Context, q *peer.FlushRequest) (*fsapi.StoredData, error) {
 	s, err := x.store(ctx, q.Keys)
 	if err != nil {
 		return nil, err
 	}
-	plan := blob.Offload{Class: q.Class, Copy: q.Copy, Segments: q.Segments, SegmentBytes: q.SegmentBytes, Version: q.Version}
+	plan := blob.Offload{Class: q.Class, Copy: q.Copy, Segments: q.Segments, SegmentBytes: q.SegmentBytes, KeyVersion: q.Version}
 	for i := range q.Drives {
 		d, err := s.drives.target(&q.Drives[i])
 		if err != nil {

@@ -13,13 +13,13 @@ import (
 
 // reader is relay.Options.Open.
 func (x *directIO) reader(ctx context.Context, at *vfs.Layout) (relay.Reader, error) {
-	s, err := x.store(ctx, at.Keys)
+	s, err := x.store(ctx, at.KeyringGeneration)
 	if err != nil {
 		return nil, err
 	}
 	s.drives.learn(at.Drives)
 	for _, g := range at.Segments {
-		s.Learn(&fsapi.Segment{ID: g.ID, Size: g.Size, Copies: g.Copies})
+		s.CacheLocation(&fsapi.Segment{ID: g.ID, Size: g.Size, Copies: g.Copies})
 	}
 	return s, nil
 }

@@ -38,7 +38,7 @@ const anyGeneration = 1
 func newTermStore(x *directIO, term uint64) *termStore {
 	return &termStore{x: x, term: term, drives: newNodeDrives(x), suspects: make(chan struct{}, maxSuspects), turn: make(chan struct{}, 1), leader: member.NewLink(member.LinkOptions{
 		Identity: x.member.Identity, Service: peer.MemberService,
-		To: func() ([]string, member.Number) { return []string{x.roster.leader().Address}, 0 },
+		Target: func() ([]string, member.NodeID) { return []string{x.roster.leader().Address}, 0 },
 	})}
 }
 
@@ -87,9 +87,9 @@ func (s *termStore) openBlob(ctx context.Context, keys *keyring.Keyring) (err er
 	cacheBytes := func() int64 { return n.Config.MemorySizes().Chunks / 2 }
 	sizes := n.Config.MemorySizes()
 	s.Store, err = blob.New(blob.Options{
-		Index: noIndex{}, Keys: keys, Drives: s.drives, Node: nodeLabel(s.x.member.Number), Pending: s.drives.pending, ReportToLeader: s.suspect,
-		CacheBytes: cacheBytes(), Prefetch: sizes.Prefetch / 2, Workers: sizes.Workers, Clock: n.Clock, Log: n.Log,
-		GatherBytes: n.Config.Buffer(blob.DefaultGatherBytes, 16<<20), ErasureBytes: n.Config.Buffer(erasure.DefaultMemory, 4<<20),
+		Index: noIndex{}, Keys: keys, Drives: s.drives, Node: nodeLabel(s.x.member.NodeID), PendingReadBytes: s.drives.pending, ReportToLeader: s.suspect,
+		CacheBytes: cacheBytes(), PrefetchBytes: sizes.Prefetch / 2, Workers: sizes.Workers, Clock: n.Clock, Log: n.Log,
+		ShardBufferBytes: n.Config.Buffer(blob.DefaultShardBufferBytes, 16<<20), ErasureBytes: n.Config.Buffer(erasure.DefaultMemory, 4<<20),
 	})
 	if err != nil {
 		return err

@@ -33,7 +33,7 @@ func newAddressSearch(l *Agent) *addressSearch {
 		Identity: l.member.Identity, Config: &conf, Clock: l.Clock, Log: l.Log,
 		Self:     func() locate.Greeting { return greetingOf(l) },
 		Seeds:    func() ([]string, bool) { return seedsOf(l) },
-		Redirect: func(n member.Number, address string) { l.replica.links.Redirect(n, address) }, // only on a voter
+		Redirect: func(n member.NodeID, address string) { l.replica.links.Redirect(n, address) }, // only on a voter
 		LeaderFound: func() {
 			chans.Wake(s.found)
 		},
@@ -44,7 +44,7 @@ func newAddressSearch(l *Agent) *addressSearch {
 func greetingOf(l *Agent) locate.Greeting {
 	g := locate.Greeting{Name: l.member.Name(), Version: api.Version(), Started: l.started.UnixMilli()}
 	if v := l.replica; v != nil {
-		g.Leads, g.Trouble, g.Members, g.Was = v.leader() == l.member.Number, v.failureText(), v.book.Members(), l.search.machine.Was()
+		g.Leads, g.Trouble, g.Members, g.Was = v.leader() == l.member.NodeID, v.failureText(), v.book.Members(), l.search.machine.Was()
 	}
 	return g
 }
@@ -68,9 +68,9 @@ func seedsOf(l *Agent) (addresses []string, confirmed bool) {
 }
 
 // heartbeat notes that the leader has reached this node. The file is new with member.LevelRoles.
-func (s *addressSearch) heartbeat(self member.Number, g *peer.Heartbeat) error {
+func (s *addressSearch) heartbeat(self member.NodeID, g *peer.Heartbeat) error {
 	s.finder.Heartbeat(g.Members)
-	if i := slices.IndexFunc(g.Members, func(m member.Member) bool { return m.Number == self && m.Voter }); i >= 0 {
+	if i := slices.IndexFunc(g.Members, func(m member.Member) bool { return m.NodeID == self && m.Voter }); i >= 0 {
 		return s.machine.Reached(g.Members[i].Address, g.Level >= member.LevelRoles)
 	}
 	return nil

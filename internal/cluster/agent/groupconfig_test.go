@@ -171,7 +171,7 @@ func TestGroupDiskAway(t *testing.T) {
 	if err := os.MkdirAll(n.Dir.Cluster(), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	p, err := newDriveDirs(&n, remote.NewServer(remote.ServerOptions{FS: n.FS, Terms: t.TempDir(), Clock: n.Clock}), true)
+	p, err := newDriveDirs(&n, remote.NewServer(remote.ServerOptions{FS: n.FS, FallbackTermDir: t.TempDir(), Clock: n.Clock}), true)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -83,7 +83,7 @@ func (l *Agent) storeStatus(ctx context.Context, _ api.Empty) (api.Status, error
 	default:
 		f := cmp.Or(o, &outage{err: err}).finding(l.member.Name())
 		out.Health = api.HealthLost
-		out.Problems = append([]string{f.Text + ". " + f.Todo}, out.Problems...)
+		out.Problems = append([]string{f.Text + ". " + f.Remedy}, out.Problems...)
 	}
 	l.reportClone(&out)
 	return out, nil

@@ -77,12 +77,12 @@ func Join(ctx context.Context, cfg config.Config, invite string) (out Joined, er
 	}
 	m, err := joinPatiently(ctx, member.JoinOptions{
 		FS: n.FS, Dir: n.Dir.Cluster(), Invite: i, Name: forward.NodeName(c), Address: address, Site: c.Site, Rack: c.Rack, Clock: n.Clock,
-		Drives: len(cfg.Drives) > 0,
+		HasDrives: len(cfg.Drives) > 0,
 	})
 	if err != nil {
 		return out, err
 	}
-	return Joined{Node: m.Name(), Number: uint32(m.Number), ID: m.Cluster.String(), Data: n.Dir.Path, Role: m.Role().Name(), Notes: fetchSettings(ctx, &n, m)}, nil
+	return Joined{Node: m.Name(), Number: uint32(m.NodeID), ID: m.Cluster.String(), Data: n.Dir.Path, Role: m.Role().Name(), Notes: fetchSettings(ctx, &n, m)}, nil
 }
 
 // Unused reports whether the data directory holds neither a store nor a node of a cluster.

@@ -91,14 +91,14 @@ func (o *outage) finding(self string) api.ClusterFinding {
 	f.Text = "the leader of the cluster cannot be reached from node " + self + ", so that nobody here knows how the whole store is: " + problem.OneLine(o.err)
 	switch _, voters := o.survey.Votes(); {
 	case o.survey.Leader != "":
-		f.Todo = "The leader runs at " + o.survey.Leader + ", and may be starting: try again soon, or read its log."
+		f.Remedy = "The leader runs at " + o.survey.Leader + ", and may be starting: try again soon, or read its log."
 	case o.survey.Hopeful():
 		f.Text = "the cluster has no leader, though enough voters answer node " + self
-		f.Todo = "An election may be under way: try again soon. Otherwise check that the voters reach each other, and read their logs."
+		f.Remedy = "An election may be under way: try again soon. Otherwise check that the voters reach each other, and read their logs."
 	case voters > 0:
-		f.Text, f.Todo = o.survey.Outage()
+		f.Text, f.Remedy = o.survey.Outage()
 	default:
-		f.Todo = "Start the leader. If its address has changed, run 'strake cluster find ADDRESS' with the new one."
+		f.Remedy = "Start the leader. If its address has changed, run 'strake cluster find ADDRESS' with the new one."
 	}
 	return f
 }
@@ -108,7 +108,7 @@ func (o *outage) nodes() (list []api.ClusterNode) {
 	for i := range o.survey.Nodes {
 		n := &o.survey.Nodes[i]
 		v := api.ClusterNode{
-			Number: uint32(n.Number), Name: n.Name, Voter: n.Voter, Role: n.Role.Name(), Address: cmp.Or(n.At, n.Address), Site: n.Site, Rack: n.Rack,
+			NodeID: uint32(n.NodeID), Name: n.Name, Voter: n.Voter, Role: n.Role.Name(), Address: cmp.Or(n.At, n.Address), Site: n.Site, Rack: n.Rack,
 			State: api.NodeOnline, Version: n.Greeting.Version, AdminState: string(n.AdminState),
 		}
 		if n.At == "" || n.Unconfirmed {

@@ -102,8 +102,8 @@ func readJSON(fsys osfs.FS, path string, v any) error {
 
 func offerOf(d *config.Drive) remote.Offer {
 	return remote.Offer{
-		Name: d.Name, Path: filepath.Clean(d.Path), Tier: d.Tier, Domain: d.Domain, Reserve: int64(d.Reserve), Quota: int64(d.Quota), Rate: int64(d.Rate),
-		Calls: d.Calls, Deadline: d.Deadline, Spindown: d.Spindown, Cache: int64(d.Cache), RateSchedule: d.RateSchedule,
+		Name: d.Name, Path: filepath.Clean(d.Path), Tier: d.Tier, FailureDomain: d.Domain, ReserveBytes: int64(d.Reserve), QuotaBytes: int64(d.Quota), BytesPerSecond: int64(d.Rate),
+		MaxInFlight: d.Calls, Timeout: d.Deadline, Spindown: d.Spindown, ReadCacheBytes: int64(d.Cache), RateSchedule: d.RateSchedule,
 	}
 }
 

@@ -34,7 +34,7 @@ func TestLentPlaces(t *testing.T) {
 		return lender.Offers()[0]
 	}
 	first := open()
-	if first.ID == 0 || first.Error != "" || first.Path != disk || first.Reserve != 1<<30 {
+	if first.ID == 0 || first.Error != "" || first.Path != disk || first.ReserveBytes != 1<<30 {
 		t.Fatalf("offered %+v", first)
 	}
 	if err := os.Rename(disk, disk+".away"); err != nil {

@@ -53,7 +53,7 @@ func Recover(_ context.Context, cfg config.Config, alone bool) (out Remains, err
 		return out, err
 	}
 	defer func() { err = errors.Join(err, lock.Close()) }()
-	r, err := raft.Examine(l.replica.options())
+	r, err := raft.SummarizeLog(l.replica.options())
 	if err != nil {
 		return out, err
 	}
@@ -64,7 +64,7 @@ func Recover(_ context.Context, cfg config.Config, alone bool) (out Remains, err
 	if !alone {
 		return out, nil
 	}
-	if err := l.replica.book.Alone(l.member.Number); err != nil {
+	if err := l.replica.book.Alone(l.member.NodeID); err != nil {
 		return out, err
 	}
 	out.Alone = true

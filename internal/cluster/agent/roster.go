@@ -53,8 +53,8 @@ func (r *roster) find(match func(member.Member) bool) member.Member {
 	return member.Member{}
 }
 
-func (r *roster) member(n member.Number) member.Member {
-	return r.find(func(m member.Member) bool { return m.Number == n })
+func (r *roster) member(n member.NodeID) member.Member {
+	return r.find(func(m member.Member) bool { return m.NodeID == n })
 }
 
 func (r *roster) leader() member.Member {

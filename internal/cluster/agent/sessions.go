@@ -17,7 +17,7 @@ import (
 )
 
 // Number is this node's number in the cluster.
-func (l *Agent) Number() member.Number { return l.member.Number }
+func (l *Agent) Number() member.NodeID { return l.member.NodeID }
 
 // Name is this node's name in the cluster.
 func (l *Agent) Name() string { return l.member.Name() }
@@ -28,9 +28,9 @@ func (l *Agent) Proxy() *forward.Proxy { return l.proxy }
 // Trusted reports whether this node may have the keys, and so serve clients itself. A node that is not a voter
 // learns it from heartbeats: it is false before the first one, and in a cluster without voters.
 func (l *Agent) Trusted() bool {
-	m := l.roster.member(l.member.Number)
-	if m.Number == 0 && l.replica != nil {
-		m = l.replica.book.Member(l.member.Number)
+	m := l.roster.member(l.member.NodeID)
+	if m.NodeID == 0 && l.replica != nil {
+		m = l.replica.book.Member(l.member.NodeID)
 	}
 	return m.Trusted()
 }

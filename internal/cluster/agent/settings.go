@@ -57,7 +57,7 @@ func fetchSettings(ctx context.Context, n *datadir.Node, m *member.Membership) (
 	ctx, cancel := context.WithTimeout(ctx, healthTimeout)
 	defer cancel()
 	link := member.NewLink(member.LinkOptions{
-		Identity: m.Identity, Service: peer.MemberService, To: func() ([]string, member.Number) { return m.LeaderAddresses(), 0 },
+		Identity: m.Identity, Service: peer.MemberService, Target: func() ([]string, member.NodeID) { return m.LeaderAddresses(), 0 },
 	})
 	defer link.Close()
 	s, _ := peer.Call[peer.Settings](ctx, link, peer.OpFetchSettings, api.Empty{}) // none replace those of an earlier cluster, too

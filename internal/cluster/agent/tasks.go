@@ -24,7 +24,7 @@ type tasks struct {
 	worker *blob.Worker
 
 	mu    sync.Mutex
-	links map[member.Number]ticketLink // guarded by mu
+	links map[member.NodeID]ticketLink // guarded by mu
 }
 
 // ticketLink leads to the peer.TicketService of a node.
@@ -39,12 +39,12 @@ func newTasks(l *Agent) (*tasks, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &tasks{member: l.member, lender: l.lender, direct: l.direct, worker: w, links: map[member.Number]ticketLink{}}, nil
+	return &tasks{member: l.member, lender: l.lender, direct: l.direct, worker: w, links: map[member.NodeID]ticketLink{}}, nil
 }
 
 // service is where other nodes redeem tickets for this node's drives.
 func (t *tasks) service() member.Service {
-	return member.Service{Name: peer.TicketService, For: member.Anybody, Open: func(member.Caller) (rpc.Handler, error) { return t.lender.TicketHandler(), nil }}
+	return member.Service{Name: peer.TicketService, AllowedCallers: member.Anybody, Open: func(member.Caller) (rpc.Handler, error) { return t.lender.TicketHandler(), nil }}
 }
 
 // answer answers peer.OpTask.
@@ -73,8 +73,8 @@ func (t *tasks) answer(ctx context.Context, c *rpc.Call) (rpc.Reply, error) {
 
 // drive is that of a part, as it is reached from here.
 func (t *tasks) drive(p *blob.Part, on peer.TaskNode) drive.Drive {
-	if on.Number == t.member.Number {
-		return t.lender.Ticketed(p.Info(), p.Ticket)
+	if on.Number == t.member.NodeID {
+		return t.lender.DriveForTicket(p.Info(), p.Ticket)
 	}
 	return remote.Redeem(t.link(on), p.Info(), p.Ticket)
 }
@@ -90,7 +90,7 @@ func (t *tasks) link(to peer.TaskNode) *member.Link {
 		go l.Close()
 	}
 	l = ticketLink{to: to, Link: member.NewLink(member.LinkOptions{
-		Identity: t.member.Identity, Service: peer.TicketService, Key: to.Key, To: func() ([]string, member.Number) { return []string{to.Address}, to.Number },
+		Identity: t.member.Identity, Service: peer.TicketService, KeyFingerprint: to.Key, Target: func() ([]string, member.NodeID) { return []string{to.Address}, to.Number },
 	})}
 	t.links[to.Number] = l
 	return l.Link

@@ -34,12 +34,12 @@ type Term struct {
 	server    *member.Server
 	parts     *groupParts
 	leaveOpen *atomic.Bool
-	successor func() member.Number // nil before the store is open
+	successor func() member.NodeID // nil before the store is open
 	begun     time.Time
 }
 
 // Number is this node's number in the cluster.
-func (t *Term) Number() member.Number { return t.v.member.Number }
+func (t *Term) Number() member.NodeID { return t.v.member.NodeID }
 
 // Name is this node's name in the cluster.
 func (t *Term) Name() string { return t.v.member.Name() }
@@ -51,7 +51,7 @@ func (t *Term) RaftNode() *raft.Node { return t.raft }
 func (t *Term) Alone() bool { return t.v.book.IsAlone() }
 
 // Moved returns the new address at which a voter was found before the election; "": it has not moved.
-func (t *Term) Moved(n member.Number) string { return t.v.links.Redirected(n) }
+func (t *Term) Moved(n member.NodeID) string { return t.v.links.Redirected(n) }
 
 // NodeClock is this node's clock, with its known skew.
 func (t *Term) NodeClock() *leader.Clock { return t.v.clock }
@@ -63,14 +63,14 @@ func (t *Term) Server() *member.Server { return t.server }
 func (t *Term) GroupClient(number uint32) *client.Client { return t.parts.Client(number) }
 
 // SetSuccessor sets how Leave chooses the next leader; 0 means that there is no candidate.
-func (t *Term) SetSuccessor(choose func() member.Number) { t.successor = choose }
+func (t *Term) SetSuccessor(choose func() member.NodeID) { t.successor = choose }
 
 // LeaveFilesOpen notes that files are still open on drives that hang: the process must not wait
 // for them when it exits.
 func (t *Term) LeaveFilesOpen() { t.leaveOpen.Store(true) }
 
 // RaftID is the Raft id of a voter; 0 if the node is not one.
-func (t *Term) RaftID(n member.Number) raft.NodeID {
+func (t *Term) RaftID(n member.NodeID) raft.NodeID {
 	all := t.raft.Status().Members.Voters
 	if i := slices.IndexFunc(all, func(id raft.NodeID) bool { return voter.Number(id) == n }); i >= 0 {
 		return all[i]
@@ -92,7 +92,7 @@ func (t *Term) Leave() error {
 		if to := t.successor(); to != 0 {
 			ctx, cancel := context.WithTimeout(context.Background(), transferTimeout)
 			defer cancel()
-			if err := t.raft.Transfer(ctx, t.RaftID(to)); err != nil {
+			if err := t.raft.TransferLeadership(ctx, t.RaftID(to)); err != nil {
 				t.v.node.Log.Warn("leadership transfer failed: the other voters will hold an election", "err", err)
 			}
 		}
@@ -122,7 +122,7 @@ func (t *Term) OpenNode(ctx context.Context, n *datadir.Node, mode datadir.Mode)
 	return n.Open(ctx, mode)
 }
 
-// After is meta.Options.After: no file gets a time before those that the previous leader gave,
+// After is meta.Options.MinTime: no file gets a time before those that the previous leader gave,
 // whose clock may have been ahead.
 func (t *Term) After() time.Time {
 	s, err := t.Engine.Snapshot()

@@ -57,7 +57,7 @@ const leastTail = 16 << 20
 func (v *replica) options() raft.Options {
 	m := datadir.EngineMemoryOf(&v.node.Config)
 	return raft.Options{
-		ID: voter.ID(&member.Member{Number: v.member.Number, Incarnation: v.book.Incarnation()}), MustExist: v.book.Begun(),
+		ID: voter.ID(&member.Member{NodeID: v.member.NodeID, Incarnation: v.book.Incarnation()}), MustExist: v.book.Begun(),
 		FS: v.node.FS, Dir: v.node.Dir.Raft(), Transport: v.links, Clock: v.clock, Log: v.node.Log,
 		CacheBytes: m.Cache, MaxMemTableBytes: m.MemTable, TailBytes: max(m.Tail, leastTail),
 		PendingBytes: v.node.Config.NodeBuffer(raft.DefaultPendingBytes, 16<<20), BufferBytes: v.node.Config.NodeBuffer(raft.DefaultBufferBytes, 16<<20),
@@ -89,7 +89,7 @@ func (v *replica) lead(ctx context.Context, serve func(*Term) error) error {
 	defer scrubs.Wait()
 	defer stop()
 	for {
-		e, err := r.Lead(ctx)
+		e, err := r.AwaitLeadership(ctx)
 		if ctx.Err() != nil {
 			return nil
 		}
@@ -146,8 +146,8 @@ func (v *replica) onHeartbeat(g *peer.Heartbeat) {
 		}
 		return
 	}
-	switch m := v.book.Member(v.member.Number); {
-	case m.Number == 0 || v.book.Ended():
+	switch m := v.book.Member(v.member.NodeID); {
+	case m.NodeID == 0 || v.book.Ended():
 	case !m.Voter:
 		v.retire("this node is no longer a voter", false)
 	case m.Incarnation > v.book.Incarnation():
@@ -221,7 +221,7 @@ func (l *Agent) becomeVoter(ctx context.Context, q *peer.VoterKeys) error {
 		return err
 	}
 	if l.replica == nil {
-		if err := voter.CreateState(l.FS, l.Dir.Voter(), l.member.Number, false, q.Members); err != nil {
+		if err := voter.CreateState(l.FS, l.Dir.Voter(), l.member.NodeID, false, q.Members); err != nil {
 			return err
 		}
 		defer l.restart()

@@ -31,7 +31,7 @@ func (l *Agent) becomeWitness(members []member.Member) error {
 	if l.replica != nil {
 		return nil
 	}
-	if err := voter.CreateState(l.FS, l.Dir.Voter(), l.member.Number, false, members); err != nil {
+	if err := voter.CreateState(l.FS, l.Dir.Voter(), l.member.NodeID, false, members); err != nil {
 		return err
 	}
 	l.restart()

@@ -15,20 +15,20 @@ import (
 const CallbackPort = "call"
 
 // ReceiveCallback connects the leader to an NFS client of this node. It is a node's
-// member.ServerOptions.Receive.
+// member.ServerOptions.AcceptForwarded.
 func ReceiveCallback(_ member.Caller, v *member.ForwardedClient) (enter func(net.Conn), err error) {
 	if v.Door != CallbackPort {
 		return nil, fsapi.Errorf(fsapi.NoDevice, "this node is not the leader")
 	}
-	at, err := netip.ParseAddrPort(v.At)
+	at, err := netip.ParseAddrPort(v.LocalAddress)
 	if err != nil {
-		return nil, fsapi.Errorf(fsapi.Invalid, "%q is not an address", v.At)
+		return nil, fsapi.Errorf(fsapi.Invalid, "%q is not an address", v.LocalAddress)
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), dialTimeout)
 	defer cancel()
-	c, err := oncrpc.Caller{Local: at.Addr(), Reserved: true}.Connect(ctx, "tcp", v.Client)
+	c, err := oncrpc.Caller{Local: at.Addr(), Reserved: true}.Connect(ctx, "tcp", v.ClientAddress)
 	if err != nil {
-		return nil, fsapi.Errorf(fsapi.NoDevice, "call %s: %w", v.Client, err)
+		return nil, fsapi.Errorf(fsapi.NoDevice, "call %s: %w", v.ClientAddress, err)
 	}
 	return func(leader net.Conn) { go Splice(leader, c) }, nil
 }

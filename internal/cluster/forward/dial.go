@@ -44,7 +44,7 @@ func Dial(ctx context.Context, dataDir string, readOnly bool) (net.Conn, error) 
 	}
 	var others []string
 	for _, v := range b.Members() {
-		if v.Voter && v.Number != m.Number {
+		if v.Voter && v.NodeID != m.NodeID {
 			others = append(others, v.Address)
 		}
 	}

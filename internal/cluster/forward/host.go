@@ -62,9 +62,9 @@ func (x *Proxy) passHost(section string, c net.Conn) bool {
 	return g != nil && g.Pass(c)
 }
 
-// Receive is the member.ServerOptions.Receive of a node that does not lead. It checks its callers itself.
+// Receive is the member.ServerOptions.AcceptForwarded of a node that does not lead. It checks its callers itself.
 func (x *Proxy) Receive(from member.Caller, v *member.ForwardedClient) (enter func(net.Conn), err error) {
-	if from.Leader {
+	if from.IsLeader {
 		return ReceiveCallback(from, v)
 	}
 	h := x.host.Load()
@@ -83,9 +83,9 @@ func (x *Proxy) Receive(from member.Caller, v *member.ForwardedClient) (enter fu
 }
 
 // Spread names the nodes to which this one, which has no keys, forwards its clients; none: to the leader.
-func (x *Proxy) Spread(hosts []member.Host) { x.hosts.Store(&hosts) }
+func (x *Proxy) Spread(hosts []member.DoorHost) { x.hosts.Store(&hosts) }
 
-func (x *Proxy) spreadOver() []member.Host {
+func (x *Proxy) spreadOver() []member.DoorHost {
 	if hosts := x.hosts.Load(); hosts != nil {
 		return *hosts
 	}
@@ -99,37 +99,37 @@ func (x *Proxy) dialDoor(ctx context.Context, v member.ForwardedClient) (*proxie
 	if len(hosts) == 0 {
 		return x.dialLeader(ctx, v)
 	}
-	var to member.Host
+	var to member.DoorHost
 	if isHTTP(v.Door) {
 		to = hosts[x.turn.Add(1)%uint32(len(hosts))]
 	} else {
-		client, _, _ := net.SplitHostPort(v.Client)
+		client, _, _ := net.SplitHostPort(v.ClientAddress)
 		to = hostFor(client, hosts)
 	}
-	if g, err := x.dialHost(ctx, to.Number, v); err == nil {
+	if g, err := x.dialHost(ctx, to.NodeID, v); err == nil {
 		return g, nil
 	}
 	return x.dialLeader(ctx, v)
 }
 
 // hostsOf returns the nodes that serve the door of a section.
-func (x *Proxy) hostsOf(section string) []member.Host {
-	return slices.DeleteFunc(slices.Clone(x.spreadOver()), func(h member.Host) bool { return !slices.Contains(h.Doors, section) })
+func (x *Proxy) hostsOf(section string) []member.DoorHost {
+	return slices.DeleteFunc(slices.Clone(x.spreadOver()), func(h member.DoorHost) bool { return !slices.Contains(h.Doors, section) })
 }
 
 // hostFor chooses by rendezvous hashing: alike on every node, and a host that comes or goes moves only its own clients.
-func hostFor(client string, hosts []member.Host) member.Host {
-	weight := func(h member.Host) uint64 {
-		sum := sha256.Sum256(binary.BigEndian.AppendUint32([]byte(client), uint32(h.Number)))
+func hostFor(client string, hosts []member.DoorHost) member.DoorHost {
+	weight := func(h member.DoorHost) uint64 {
+		sum := sha256.Sum256(binary.BigEndian.AppendUint32([]byte(client), uint32(h.NodeID)))
 		return binary.BigEndian.Uint64(sum[:])
 	}
-	return slices.MaxFunc(hosts, func(a, b member.Host) int { return cmp.Compare(weight(a), weight(b)) })
+	return slices.MaxFunc(hosts, func(a, b member.DoorHost) int { return cmp.Compare(weight(a), weight(b)) })
 }
 
 // dialHost connects a client to a door of a node: fsapi.NoDevice unless the leader lists that door.
-func (x *Proxy) dialHost(ctx context.Context, n member.Number, v member.ForwardedClient) (*proxiedConn, error) {
+func (x *Proxy) dialHost(ctx context.Context, n member.NodeID, v member.ForwardedClient) (*proxiedConn, error) {
 	hosts := x.hostsOf(v.Door)
-	i := slices.IndexFunc(hosts, func(h member.Host) bool { return h.Number == n })
+	i := slices.IndexFunc(hosts, func(h member.DoorHost) bool { return h.NodeID == n })
 	if i < 0 {
 		return nil, fsapi.Errorf(fsapi.NoDevice, "node %d does not serve %s now", n, v.Door)
 	}

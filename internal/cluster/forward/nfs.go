@@ -30,11 +30,11 @@ const (
 
 // nfsClient names the client of a connection.
 type nfsClient struct {
-	via     member.Number // the node without keys that has brought it, and vouches for the address; 0: it came here
+	via     member.NodeID // the node without keys that has brought it, and vouches for the address; 0: it came here
 	address string
 }
 
-func nfsClientAt(via member.Number, hostPort string) nfsClient {
+func nfsClientAt(via member.NodeID, hostPort string) nfsClient {
 	address, _, _ := net.SplitHostPort(hostPort) // clients without one count as one
 	return nfsClient{via, address}
 }
@@ -43,7 +43,7 @@ func nfsClientAt(via member.Number, hostPort string) nfsClient {
 type nfsDoor struct {
 	gate      *Gate // of a door on this node
 	forwarded bool  // else: the door that a proxiedConn with these fields leads to
-	host      member.Number
+	host      member.NodeID
 	leader    string
 }
 

@@ -45,8 +45,8 @@ func newTestCluster(t *testing.T) *testCluster {
 	c.door(gates, "leader")
 	r := &Receiver{Gates: gates, Config: config.NewLive(config.Default()), Ready: func() bool { return true }}
 	c.leader = c.listen(member.ServerOptions{
-		Identity: table.Identity(), Admit: table.Admit, Services: []member.Service{table.JoinService(func(member.Number) {}, nil)}, ReceiveFrom: member.Members,
-		Receive: func(from member.Caller, v *member.ForwardedClient) (func(net.Conn), error) {
+		Identity: table.Identity(), Admit: table.Admit, Services: []member.Service{table.JoinService(func(member.NodeID) {}, nil)}, AllowedForwarders: member.MembersOnly,
+		AcceptForwarded: func(from member.Caller, v *member.ForwardedClient) (func(net.Conn), error) {
 			return r.Receive(from, true, v)
 		},
 	})
@@ -84,7 +84,7 @@ type testNode struct {
 	*Proxy
 	c              *testCluster
 	port           string // for NFS
-	as             member.Host
+	as             member.DoorHost
 	opened, leased atomic.Bool
 	term           atomic.Pointer[Receiver] // nil: it does not lead
 }
@@ -107,8 +107,8 @@ func (c *testCluster) node(name string, serves bool) *testNode {
 	n.leased.Store(serves)
 	gates, _ := n.Host(n)
 	c.door(gates, name)
-	n.as = member.Host{Number: m.Number, Doors: []string{nfsSection}, Address: c.listen(member.ServerOptions{
-		Identity: m.Identity, ReceiveFrom: member.Anybody, Receive: func(from member.Caller, v *member.ForwardedClient) (func(net.Conn), error) {
+	n.as = member.DoorHost{NodeID: m.NodeID, Doors: []string{nfsSection}, Address: c.listen(member.ServerOptions{
+		Identity: m.Identity, AllowedForwarders: member.Anybody, AcceptForwarded: func(from member.Caller, v *member.ForwardedClient) (func(net.Conn), error) {
 			if r := n.term.Load(); r != nil {
 				return r.Receive(from, false, v)
 			}
@@ -191,11 +191,11 @@ func TestNFSClientOfNodeWithoutKeys(t *testing.T) {
 	c := newTestCluster(t)
 	n, hosts := c.node("keyless", false), map[string]*testNode{"a": c.node("a", true), "b": c.node("b", true)}
 	n.hostWait = time.Hour
-	both, best, other := []member.Host{hosts["a"].as, hosts["b"].as}, "a", "b"
-	if hostFor("127.0.0.1", both).Number != hosts[best].as.Number {
+	both, best, other := []member.DoorHost{hosts["a"].as, hosts["b"].as}, "a", "b"
+	if hostFor("127.0.0.1", both).NodeID != hosts[best].as.NodeID {
 		best, other = other, best
 	}
-	n.Spread([]member.Host{hosts[other].as})
+	n.Spread([]member.DoorHost{hosts[other].as})
 	first := c.reaches(n.dial(), other)
 	n.Spread(both)
 	c.reaches(n.dial(), other)
@@ -210,20 +210,20 @@ func TestNFSClientOfNodeWithoutKeys(t *testing.T) {
 
 	n = c.node("impatient", false)
 	n.hostWait = 0
-	n.Spread([]member.Host{hosts[other].as})
+	n.Spread([]member.DoorHost{hosts[other].as})
 	first = c.reaches(n.dial(), other)
-	n.Spread([]member.Host{hosts[best].as})
+	n.Spread([]member.DoorHost{hosts[best].as})
 	c.reaches(n.dial(), best)
 	c.closed(first)
 }
 
 // A host that leaves moves only its own clients.
 func TestHostFor(t *testing.T) {
-	hosts, count := []member.Host{{Number: 1}, {Number: 2}, {Number: 3}}, map[member.Number]int{}
+	hosts, count := []member.DoorHost{{NodeID: 1}, {NodeID: 2}, {NodeID: 3}}, map[member.NodeID]int{}
 	for i := range 240 {
 		client := fmt.Sprint("10.0.0.", i)
-		was := hostFor(client, hosts).Number
-		if count[was]++; was != 3 && hostFor(client, []member.Host{hosts[1], hosts[0]}).Number != was {
+		was := hostFor(client, hosts).NodeID
+		if count[was]++; was != 3 && hostFor(client, []member.DoorHost{hosts[1], hosts[0]}).NodeID != was {
 			t.Errorf("%s has moved", client)
 		}
 	}

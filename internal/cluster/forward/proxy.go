@@ -24,11 +24,11 @@ import (
 // this node. The ports stay open during a failover. Safe for concurrent use.
 type Proxy struct {
 	o       ProxyOptions
-	local   atomic.Pointer[localLeader]   // nil: this node does not lead
-	host    atomic.Pointer[hosted]        // nil: this node runs no doors of its own
-	hosts   atomic.Pointer[[]member.Host] // see Spread
-	turn    atomic.Uint32                 // counts the clients that were spread
-	ctx     context.Context               // ends when the proxy closes
+	local   atomic.Pointer[localLeader]       // nil: this node does not lead
+	host    atomic.Pointer[hosted]            // nil: this node runs no doors of its own
+	hosts   atomic.Pointer[[]member.DoorHost] // see Spread
+	turn    atomic.Uint32                     // counts the clients that were spread
+	ctx     context.Context                   // ends when the proxy closes
 	end     context.CancelFunc
 	running sync.WaitGroup // accept loops and clients
 
@@ -74,7 +74,7 @@ type proxiedConn struct {
 	net.Conn
 	proxy  *Proxy
 	leader string        // ID from ProxyOptions.Leader
-	host   member.Number // the node that it leads to instead; 0: the leader
+	host   member.NodeID // the node that it leads to instead; 0: the leader
 }
 
 // Close implements net.Conn.
@@ -353,7 +353,7 @@ func (x *Proxy) dropStale() {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	for g := range x.conns {
-		serves := slices.ContainsFunc(x.spreadOver(), func(h member.Host) bool { return h.Number == g.host })
+		serves := slices.ContainsFunc(x.spreadOver(), func(h member.DoorHost) bool { return h.NodeID == g.host })
 		if g.host == 0 && g.leader != at || g.host != 0 && !serves {
 			_ = g.Conn.Close()
 		}
@@ -393,11 +393,11 @@ func pipe(to, from net.Conn) {
 func visitOf(c *config.Config, section string, client net.Conn) member.ForwardedClient {
 	level, key := c.SecurityOf(section)
 	v := member.ForwardedClient{
-		Door: section, Client: client.RemoteAddr().String(), At: client.LocalAddr().String(),
-		Security: uint8(level), OwnTLS: key == "tls.mode" && c.TLS.Mode == "own",
+		Door: section, ClientAddress: client.RemoteAddr().String(), LocalAddress: client.LocalAddr().String(),
+		Security: uint8(level), UsesStoreCA: key == "tls.mode" && c.TLS.Mode == "own",
 	}
 	proxies := config.Networks(c.HTTP.TrustedProxies)
-	if at, err := netip.ParseAddrPort(v.Client); err == nil && httpdoor.Trusts(proxies, at.Addr()) {
+	if at, err := netip.ParseAddrPort(v.ClientAddress); err == nil && httpdoor.Trusts(proxies, at.Addr()) {
 		v.Proxies = proxies
 	}
 	return v

@@ -23,7 +23,7 @@ type Receiver struct {
 // Receive admits a client that the node from forwards, and returns the function that takes its connection.
 // fsapi.NoDevice tells the proxy to try again.
 func (r *Receiver) Receive(from member.Caller, trusted bool, v *member.ForwardedClient) (enter func(net.Conn), err error) {
-	who := nfsClientAt(from.Number, v.Client)
+	who := nfsClientAt(from.NodeID, v.ClientAddress)
 	if err := restrict(from, trusted, v); err != nil {
 		return nil, err
 	}
@@ -60,12 +60,12 @@ func restrict(from member.Caller, trusted bool, v *member.ForwardedClient) error
 		}
 		return nil
 	}
-	at, err := netip.ParseAddrPort(v.Client)
+	at, err := netip.ParseAddrPort(v.ClientAddress)
 	if err != nil { // a client without an address would count as local
-		return fsapi.Errorf(fsapi.Invalid, "%q is not a client address", v.Client)
+		return fsapi.Errorf(fsapi.Invalid, "%q is not a client address", v.ClientAddress)
 	}
 	if !trusted {
-		v.Client = net.JoinHostPort(from.Address, strconv.Itoa(int(at.Port())))
+		v.ClientAddress = net.JoinHostPort(from.Address, strconv.Itoa(int(at.Port())))
 		v.Proxies = nil // or a header could name any address
 	}
 	return nil
@@ -78,7 +78,7 @@ func (r *Receiver) addedTLS(v *member.ForwardedClient) (*tls.Config, error) {
 	if have, _ := r.Config.Now().SecurityOf(v.Door); have >= want {
 		return nil, nil //nolint:nilnil // the door's own is enough
 	}
-	if v.OwnTLS && isHTTP(v.Door) {
+	if v.UsesStoreCA && isHTTP(v.Door) {
 		return r.OwnTLS()
 	}
 	key := "tls.mode or " + v.Door + ".tls_cert"

@@ -9,24 +9,24 @@ import (
 
 // A node without keys cannot pass for another machine, nor for this one.
 func TestRestrict(t *testing.T) {
-	from := member.Caller{Number: 4, Address: "10.0.0.4"}
+	from := member.Caller{NodeID: 4, Address: "10.0.0.4"}
 	for _, c := range []struct {
 		voter  bool
 		v      member.ForwardedClient
 		client string // "": refused
 	}{
-		{true, member.ForwardedClient{Door: "nfs", Client: "127.0.0.1:700"}, "127.0.0.1:700"},
-		{false, member.ForwardedClient{Door: "nfs", Client: "127.0.0.1:700"}, "10.0.0.4:700"},
-		{false, member.ForwardedClient{Door: "nfs", Client: "[::1]:700"}, "10.0.0.4:700"},
+		{true, member.ForwardedClient{Door: "nfs", ClientAddress: "127.0.0.1:700"}, "127.0.0.1:700"},
+		{false, member.ForwardedClient{Door: "nfs", ClientAddress: "127.0.0.1:700"}, "10.0.0.4:700"},
+		{false, member.ForwardedClient{Door: "nfs", ClientAddress: "[::1]:700"}, "10.0.0.4:700"},
 		{false, member.ForwardedClient{Door: "nfs"}, ""},
-		{false, member.ForwardedClient{Door: "nfs", Client: "127.0.0.1:"}, ""},
+		{false, member.ForwardedClient{Door: "nfs", ClientAddress: "127.0.0.1:"}, ""},
 		{true, member.ForwardedClient{Door: "nfs"}, ""},
 		{false, member.ForwardedClient{Door: SocketPort}, ""},
 	} {
 		v := c.v
 		err := restrict(from, c.voter, &v)
-		if c.client == "" && err == nil || c.client != "" && (err != nil || v.Client != c.client) {
-			t.Errorf("%+v of a voter (%v): %q, %v (%v)", c.v, c.voter, v.Client, err, fsapi.KindOf(err))
+		if c.client == "" && err == nil || c.client != "" && (err != nil || v.ClientAddress != c.client) {
+			t.Errorf("%+v of a voter (%v): %q, %v (%v)", c.v, c.voter, v.ClientAddress, err, fsapi.KindOf(err))
 		}
 	}
 	if err := restrict(from, true, &member.ForwardedClient{Door: SocketPort}); err != nil {

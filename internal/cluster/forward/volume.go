@@ -64,10 +64,10 @@ func (r *VolumeDialer) Dial(ctx context.Context, readOnly bool) (net.Conn, error
 		deleted = errors.Is(answer.Err, fsapi.NotExist)
 	case <-time.After(placeWait):
 	}
-	dir, to := r.dir, remote.RoutedConn{Volume: r.name, Number: fsapi.VolumeID(r.number)}
+	dir, to := r.dir, remote.RoutedConn{Volume: r.name, VolumeID: fsapi.VolumeID(r.number)}
 	if at := r.place.Load(); at.Group != 0 {
 		if made, _ := r.dir.Group(at.Group).Exists(osfs.OS{}); made {
-			dir, to = r.dir.Group(at.Group), remote.RoutedConn{Volume: at.NameInGroup, Unsure: !deleted}
+			dir, to = r.dir.Group(at.Group), remote.RoutedConn{Volume: at.NameInGroup, MayBeStale: !deleted}
 		}
 	}
 	var err error

@@ -35,7 +35,7 @@ type round uint64
 
 // renewal asks for a lease, and says how the node is.
 type renewal struct {
-	Node     member.Number    `json:"node"`
+	Node     member.NodeID    `json:"node"`
 	Process  string           `json:"process"`            // differs after each start of the node
 	Have     round            `json:"have,omitempty"`     // of its catalog
 	Done     round            `json:"done,omitempty"`     // no request goes on with rights from before it
@@ -84,7 +84,7 @@ func (v *volume) original() fsapi.VolumeID { return v.Numbers[len(v.Numbers)-1] 
 
 // peer is a member that may forward clients to a node.
 type peer struct {
-	Number  member.Number `json:"number"`
+	Number  member.NodeID `json:"number"`
 	Key     string        `json:"key"`
 	Trusted bool          `json:"trusted,omitempty"`
 }

@@ -61,7 +61,7 @@ type Leases struct {
 	records   [2]uint64                 // generations of users and tokens; guarded by mu
 	recordsAt round                     // guarded by mu
 	looked    time.Time                 // last for changes; guarded by mu
-	holders   map[member.Number]*holder // guarded by mu
+	holders   map[member.NodeID]*holder // guarded by mu
 	begun     chans.Broadcast           // notified when a round begins
 	reported  chans.Broadcast           // notified when a node has reported
 }
@@ -79,12 +79,12 @@ func NewLeases(o LeaderOptions) *Leases {
 	first := round(rand.Uint64()>>2 + 1)
 	l := &Leases{
 		o: o, first: first, round: first, layoutAt: first, recordsAt: first,
-		holders: map[member.Number]*holder{},
+		holders: map[member.NodeID]*holder{},
 	}
 	l.layout, l.records = l.read()
 	for _, m := range o.Members() {
 		if m.Trusted() {
-			l.holders[m.Number] = &holder{renewal: renewal{Done: first}, name: m.Name, until: time.Now().Add(leaseTerm + leaseSlack)}
+			l.holders[m.NodeID] = &holder{renewal: renewal{Done: first}, name: m.Name, until: time.Now().Add(leaseTerm + leaseSlack)}
 		}
 	}
 	return l
@@ -99,7 +99,7 @@ func (l *Leases) read() (*layout, [2]uint64) {
 	members := l.o.Members()
 	now.NFS4 = member.AllServeNFS4(members)
 	for _, m := range members {
-		now.Nodes = append(now.Nodes, peer{Number: m.Number, Key: m.Key, Trusted: m.Trusted()})
+		now.Nodes = append(now.Nodes, peer{Number: m.NodeID, Key: m.KeyFingerprint, Trusted: m.Trusted()})
 	}
 	return now, [2]uint64{l.o.Users.Generation(), l.o.Tokens.Generation()}
 }
@@ -172,13 +172,13 @@ func (l *Leases) behind(wanted round) (name string, left time.Duration, reported
 // renew answers a renewal.
 func (l *Leases) renew(ctx context.Context, q renewal) (grant, error) {
 	members := l.o.Members()
-	i := slices.IndexFunc(members, func(m member.Member) bool { return m.Number == q.Node })
+	i := slices.IndexFunc(members, func(m member.Member) bool { return m.NodeID == q.Node })
 	if i < 0 || !members[i].Trusted() {
 		return grant{}, fsapi.Errorf(fsapi.Unauthorized, "node %d is not trusted with the keys", q.Node)
 	}
 	h, started, news := l.report(&members[i], &q)
 	if started {
-		l.o.Started(session.NodeHost+members[i].Name, q.Process)
+		l.o.Started(session.NodeHostPrefix+members[i].Name, q.Process)
 	}
 	if q.End {
 		return grant{}, nil
@@ -216,9 +216,9 @@ func (l *Leases) report(m *member.Member, q *renewal) (h *holder, started bool, 
 			*r = 0
 		}
 	}
-	if h = l.holders[m.Number]; h == nil {
+	if h = l.holders[m.NodeID]; h == nil {
 		h = &holder{}
-		l.holders[m.Number] = h
+		l.holders[m.NodeID] = h
 	}
 	started = h.Process != q.Process
 	if h.renewal, h.name, h.address = *q, m.Name, m.Address; q.End {
@@ -250,15 +250,15 @@ func (l *Leases) extend(h *holder, have round) grant {
 }
 
 // Serving lists the nodes whose doors take clients now, by number.
-func (l *Leases) Serving() (list []member.Host) {
+func (l *Leases) Serving() (list []member.DoorHost) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for number, h := range l.holders {
 		if len(h.Doors) > 0 && time.Now().Before(h.until) {
-			list = append(list, member.Host{Number: number, Address: h.address, Doors: h.Doors})
+			list = append(list, member.DoorHost{NodeID: number, Address: h.address, Doors: h.Doors})
 		}
 	}
-	slices.SortFunc(list, func(a, b member.Host) int { return cmp.Compare(a.Number, b.Number) })
+	slices.SortFunc(list, func(a, b member.DoorHost) int { return cmp.Compare(a.NodeID, b.NodeID) })
 	return list
 }
 
@@ -283,7 +283,7 @@ func (l *Leases) Samples() (out []telemetry.Sample) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for i := range members {
-		h := l.holders[members[i].Number]
+		h := l.holders[members[i].NodeID]
 		if h == nil || !time.Now().Before(h.until) {
 			continue
 		}

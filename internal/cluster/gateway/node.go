@@ -142,7 +142,7 @@ func (n *Node) Serves(section string) bool {
 func (n *Node) Opened(section string) bool { return slices.Contains(n.doors(), section) }
 
 // Number is that of the node in its cluster.
-func (n *Node) Number() member.Number { return n.o.Number }
+func (n *Node) Number() member.NodeID { return n.o.Number }
 
 // AllServeNFS4 is member.AllServeNFS4, as the leader said last. It needs no lease, so an election does not change it.
 func (n *Node) AllServeNFS4() bool { return n.layout.Load().NFS4 }
@@ -150,11 +150,11 @@ func (n *Node) AllServeNFS4() bool { return n.layout.Load().NFS4 }
 // Admit implements forward.Host.
 func (n *Node) Admit(c member.Caller) (trusted bool, err error) {
 	for _, p := range n.layout.Load().Nodes {
-		if p.Number == c.Number && p.Key == c.Key && c.Number != 0 {
+		if p.Number == c.NodeID && p.Key == c.KeyFingerprint && c.NodeID != 0 {
 			return p.Trusted, nil
 		}
 	}
-	return false, fsapi.Errorf(fsapi.Unauthorized, "node %d is not a member, as far as this node knows", c.Number)
+	return false, fsapi.Errorf(fsapi.Unauthorized, "node %d is not a member, as far as this node knows", c.NodeID)
 }
 
 // Dial connects to a gate of the leader whose name begins with forward.NodeGate. It waits for an election, and

@@ -91,7 +91,7 @@ func newRig(t *testing.T) *rig {
 	v, err := r.meta.CreateVolume(t.Context(), meta.Volume{Name: "main", Encrypted: true, Policy: policy.Default()})
 	r.ok(err)
 	r.volume = v.ID
-	r.fs, err = local.New(local.Options{Meta: r.meta, Blob: local.FromStore(blobs), Volume: v.ID, Locate: relaytest.Locate(blobs)})
+	r.fs, err = local.New(local.Options{Meta: r.meta, Blob: local.AdaptBlobStore(blobs), Volume: v.ID, Locate: relaytest.Locate(blobs)})
 	r.drives = blobs
 	r.ok(err)
 	r.users, err = iam.Open(t.Context(), r.meta, storeKey, clock.Real)
@@ -102,8 +102,8 @@ func newRig(t *testing.T) *rig {
 		Volume: func(string) (session.Volume, error) {
 			return session.Volume{ID: v.ID, Name: "main", FS: hookedFS{r.fs, r}, Local: r.fs}, nil
 		},
-		Records: r.meta, Key: storeKey, Reclaimed: r.fs.EndReclaim,
-		Confirm: func() func(context.Context) error {
+		Records: r.meta, Key: storeKey, OnGraceEnd: r.fs.EndGrace,
+		ConfirmLeadership: func() func(context.Context) error {
 			r.calls.Add(1)
 			return func(context.Context) error { return nil }
 		},
@@ -130,7 +130,7 @@ func (r *rig) lead() {
 	r.leases = NewLeases(LeaderOptions{
 		Config: func() *config.Config { return &r.cfg }, Settings: r.meta, Users: r.users, Tokens: r.tokens,
 		Volumes: func() []volumes.Entry { return []volumes.Entry{{Name: "main", Numbers: []fsapi.VolumeID{r.volume}}} },
-		Members: func() []member.Member { return []member.Member{{Number: 2, Name: "two", Role: member.RoleGateway}} },
+		Members: func() []member.Member { return []member.Member{{NodeID: 2, Name: "two", Role: member.RoleGateway}} },
 		Confirm: func(context.Context) error { return nil }, Started: r.sessions.NodeStarted, Clock: clock.Real,
 	})
 	gate := forward.NewForwardedGate(&net.TCPAddr{})
@@ -179,7 +179,7 @@ func (r *rig) open(_ context.Context, n *Node) Doors {
 	if err != nil {
 		panic(err)
 	}
-	server := s3.New(s3.Options{Volumes: n.Volumes, Access: n.Access, Users: n.Users, Clock: clock.Real, Log: n.o.Log, Remote: true}).Serve(l, nil)
+	server := s3.New(s3.Options{Volumes: n.Volumes, Access: n.Access, Users: n.Users, Clock: clock.Real, Log: n.o.Log, RemoteVolumes: true}).Serve(l, nil)
 	r.url = "http://" + l.Addr().String()
 	r.opened <- n
 	return Doors{Shut: func() error { return server.Shutdown(context.Background()) }, States: func() []api.Door { return nil }}

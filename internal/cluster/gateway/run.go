@@ -23,7 +23,7 @@ import (
 
 // Options of Run. All are required.
 type Options struct {
-	Number member.Number
+	Number member.NodeID
 	Name   string
 	Config func() *config.Config // as it holds now
 	Dir    datadir.Layout

@@ -31,8 +31,8 @@ import (
 // concurrent use.
 type Volumes struct {
 	n       *Node
-	home    string         // name of the default volume
-	memory  *remote.Memory // for unsynced writes to all of them
+	home    string               // name of the default volume
+	memory  *remote.ReplayBudget // for unsynced writes to all of them
 	trace   *trace.Log
 	closing sync.WaitGroup // sessions of deleted volumes; run waits for them
 
@@ -53,7 +53,7 @@ type nodeVolume struct {
 const dirtyLimit = 128 << 20
 
 func newVolumes(n *Node, home string) *Volumes {
-	return &Volumes{n: n, home: home, memory: remote.NewMemory(n.o.Config().Buffer(dirtyLimit, 8<<20)), trace: trace.NewLog()}
+	return &Volumes{n: n, home: home, memory: remote.NewReplayBudget(n.o.Config().Buffer(dirtyLimit, 8<<20)), trace: trace.NewLog()}
 }
 
 // update replaces the list of volumes, and closes those that were deleted.
@@ -174,7 +174,7 @@ func (vs *Volumes) Names() (names []string) {
 	return slices.Insert(names, 0, vs.home)
 }
 
-// Encrypted implements s3.Options.Encrypted.
+// Encrypted implements s3.Options.IsEncrypted.
 func (vs *Volumes) Encrypted(name string) bool {
 	v, err := vs.named(name)
 	return err == nil && v.now.Load().Encrypted
@@ -238,10 +238,10 @@ func (v *nodeVolume) close(why error) {
 func (v *nodeVolume) open(ctx context.Context) (ondemand.Volume, error) {
 	n := v.vs.n
 	fs, err := remote.Open(ctx, remote.Options{
-		Dial: v.dial, Silence: func() time.Duration { return mount.FailoverTimeout },
-		Volume: v.name(), Host: session.NodeHost + n.o.Name, Dir: n.process, Version: api.Version(), ClosedWithVolume: true,
-		Yield: n.Guests.Yield, Memory: v.vs.memory, Scale: n.o.Config().Scale(), Timeout: forward.LeaderWait, NoTimeout: n.o.Patient,
-		Awake: host.Uptime, Clock: n.o.Clock, Log: n.o.Log.With("volume", v.name()),
+		Dial: v.dial, IdleTimeout: func() time.Duration { return mount.FailoverTimeout },
+		Volume: v.name(), Host: session.NodeHostPrefix + n.o.Name, Dir: n.process, Version: api.Version(), ClosedWithVolume: true,
+		Yield: n.Guests.Yield, ReplayBudget: v.vs.memory, MemoryScale: n.o.Config().Scale(), Timeout: forward.LeaderWait, NoTimeout: n.o.Patient,
+		SinceBoot: host.Uptime, Clock: n.o.Clock, Log: n.o.Log.With("volume", v.name()),
 	})
 	if err != nil {
 		return nil, err
@@ -260,14 +260,14 @@ func (v *nodeVolume) dial(ctx context.Context) (net.Conn, error) {
 			if err != nil {
 				return nil, err
 			}
-			return remote.RoutedConn{Conn: c, Volume: now.There, Unsure: true}, nil
+			return remote.RoutedConn{Conn: c, Volume: now.There, MayBeStale: true}, nil
 		}
 	}
 	c, err := o.DialSession(ctx, false)
 	if err != nil {
 		return nil, err
 	}
-	return remote.RoutedConn{Conn: c, Volume: string(now.Name), Number: now.Numbers[0]}, nil
+	return remote.RoutedConn{Conn: c, Volume: string(now.Name), VolumeID: now.Numbers[0]}, nil
 }
 
 // nodeSession is a session that tries to reach the leader before it ends. One that is left behind delays the next

@@ -31,8 +31,8 @@ func (gs *Groups) listGroups(ctx context.Context, _ api.Empty) (out api.ClusterG
 	list, err := gs.List(ctx)
 	for i := range list {
 		st := &list[i]
-		v := api.ClusterGroup{Number: st.Number, Leader: st.Leader, State: api.GroupOnline, Volumes: st.Volumes, Note: st.Pending}
-		if v.Data, err = filepath.Rel(gs.o.Dir.Path, st.Dir.Path); err != nil {
+		v := api.ClusterGroup{GroupID: st.Number, Leader: st.Leader, State: api.GroupOnline, Volumes: st.Volumes, Note: st.Pending}
+		if v.DataDir, err = filepath.Rel(gs.o.Dir.Path, st.Dir.Path); err != nil {
 			return out, err
 		}
 		switch {
@@ -92,13 +92,13 @@ func (gs *Groups) addGroup(ctx context.Context, _ api.Empty) (out api.ClusterGro
 	if err != nil {
 		return out, fsapi.Errorf(fsapi.Busy, "no node can lead another group now: 'strake cluster status' says why")
 	}
-	r := Record{Number: number, Created: gs.o.Clock.Now().UTC(), Founder: uint32(founder.Number)}
+	r := Record{Number: number, Created: gs.o.Clock.Now().UTC(), Founder: uint32(founder.NodeID)}
 	if err := gs.put(ctx, &r); err != nil {
 		return out, err
 	}
 	gs.o.Log.Info("creating a group", "group", number, "first_on", founder.Name)
 	gs.Wake()
-	return api.ClusterGroup{Number: number, State: api.GroupCreating, Data: fmt.Sprintf("groups/%d", number)}, nil
+	return api.ClusterGroup{GroupID: number, State: api.GroupCreating, DataDir: fmt.Sprintf("groups/%d", number)}, nil
 }
 
 // checkMemory refuses another group that memory.limit has no room for.
@@ -139,7 +139,7 @@ func (gs *Groups) removeGroup(ctx context.Context, req api.ClusterGroupRemove) (
 	}
 	for i := range recs {
 		r := &recs[i]
-		if r.Number != req.Number {
+		if r.Number != req.GroupID {
 			continue
 		}
 		if r.Removed {
@@ -159,7 +159,7 @@ func (gs *Groups) removeGroup(ctx context.Context, req api.ClusterGroupRemove) (
 		gs.Wake()
 		return out, nil
 	}
-	return out, fsapi.Errorf(fsapi.NotExist, "there is no group %d: 'strake cluster group list' shows them", req.Number)
+	return out, fsapi.Errorf(fsapi.NotExist, "there is no group %d: 'strake cluster group list' shows them", req.GroupID)
 }
 
 // refuseVolumes refuses to remove a group that has volumes. One that is still being created has none.

@@ -174,7 +174,7 @@ func (gs *Groups) Wake() { chans.Wake(gs.wake) }
 
 // peer returns a node by its number. It may be this node.
 func (gs *Groups) peer(number uint32) (*leader.Peer, error) {
-	if p := gs.o.Nodes.Peer(member.Number(number)); p != nil {
+	if p := gs.o.Nodes.Peer(member.NodeID(number)); p != nil {
 		return p, nil
 	}
 	return nil, fsapi.Errorf(fsapi.NotExist, "node %d is no longer in the cluster", number)

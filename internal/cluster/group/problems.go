@@ -26,8 +26,8 @@ func (gs *Groups) Problems(ctx context.Context) (out []problem.Problem) {
 		st := &list[i]
 		out = append(out, gs.ownProblems(st)...)
 		for _, q := range st.problems {
-			if q.Lasts && q.Ended == nil {
-				out = append(out, gs.relay(st, q.Kind, q.Level, q.Subject, q.Text, q.Todo)...)
+			if q.IsCondition && q.Ended == nil {
+				out = append(out, gs.relay(st, q.Kind, q.Level, q.Subject, q.Text, q.Remedy)...)
 			}
 		}
 	}
@@ -96,7 +96,7 @@ func (gs *Groups) Check(ctx context.Context) (out []problem.Problem, lost bool) 
 			lost = lost || err != nil || c.Health == api.HealthLost
 			out = append(out, gs.ownProblems(st)...)
 			for _, f := range c.Findings {
-				out = append(out, gs.relay(st, f.Kind, f.Level, f.Subject, f.Text, f.Todo)...)
+				out = append(out, gs.relay(st, f.Kind, f.Level, f.Subject, f.Text, f.Remedy)...)
 			}
 		})
 	}

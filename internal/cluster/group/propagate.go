@@ -61,7 +61,7 @@ func (gs *Groups) DrainBlocker(ctx context.Context, name string) string {
 		switch {
 		case v.AdminState != string(member.Draining):
 			why = append(why, fmt.Sprintf("leave it on: group %d was not told yet", number))
-		case !v.Idle:
+		case !v.Drained:
 			why = append(why, fmt.Sprintf("group %d: %s", number, v.Note))
 		}
 	}
@@ -75,7 +75,7 @@ func (gs *Groups) RemovalBlocker(ctx context.Context, name string) string {
 		return why
 	}
 	for number, v := range gs.nodeStates(name) {
-		if !v.Idle {
+		if !v.Drained {
 			return fmt.Sprintf("it has a part in group %d, too. Run 'strake cluster drain %s'; when that says that nothing is on it, run this command again", number, name)
 		}
 	}
@@ -88,7 +88,7 @@ func (gs *Groups) RemoveNode(ctx context.Context, req api.ClusterRemove) error {
 	if err != nil {
 		return err
 	}
-	if why := gs.unresponsive(ctx); why != "" && !req.Lose {
+	if why := gs.unresponsive(ctx); why != "" && !req.AcceptLoss {
 		return fsapi.Errorf(fsapi.Busy, "%s", why)
 	}
 	on := gs.nodeStates(req.Name)

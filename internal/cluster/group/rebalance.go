@@ -46,7 +46,7 @@ func leastLoaded(may []string, n map[string]int) (name string) {
 // candidates returns the names of the reachable nodes that can lead a group.
 func (gs *Groups) candidates() (names []string) {
 	for _, m := range gs.voters() {
-		if p, err := gs.peer(uint32(m.Number)); err == nil && p.Unreachable() == nil && m.AdminState == member.InService && m.Role != member.RoleWitness {
+		if p, err := gs.peer(uint32(m.NodeID)); err == nil && p.Unreachable() == nil && m.AdminState == member.InService && m.Role != member.RoleWitness {
 			names = append(names, m.Name)
 		}
 	}
@@ -63,7 +63,7 @@ func (gs *Groups) leaders(recs []Record) (names []string) {
 	for i := range recs {
 		name := gs.seen[recs[i].Number].Leader
 		if name == "" && !recs[i].Settled {
-			name = gs.o.Nodes.Member(member.Number(recs[i].Founder)).Name
+			name = gs.o.Nodes.Member(member.NodeID(recs[i].Founder)).Name
 		}
 		names = append(names, name)
 	}

@@ -108,7 +108,7 @@ func (gs *Groups) poll(ctx context.Context, r *Record, st *State) {
 		st.Err = fsapi.Errorf(fsapi.NoDevice, "group %d is being created", r.Number)
 		return
 	}
-	told, err := call[api.Notices](ctx, gs, r, "GET", "/v1/admin/notices", api.NoticesReq{Open: true})
+	told, err := call[api.Notices](ctx, gs, r, "GET", "/v1/admin/notices", api.NoticesReq{OnlyActive: true})
 	st.problems, st.Err = told.Notices, err
 	if now := gs.o.Clock.Now(); err == nil && now.Sub(st.counted) > countInterval {
 		if st.Volumes, st.Err = gs.countVolumes(ctx, r); st.Err == nil {
@@ -254,7 +254,7 @@ func (gs *Groups) syncMembers(ctx context.Context, r *Record, st *State) error {
 // lostPart reports whether a node says that it has no data of a group, and has not just joined it. since is when the
 // group's leader lost contact with the node.
 func (gs *Groups) lostPart(r *Record, m member.Member, since *time.Time) bool {
-	p, err := gs.peer(uint32(m.Number))
+	p, err := gs.peer(uint32(m.NodeID))
 	if err != nil || since == nil || gs.o.Clock.Now().Sub(*since) < joinTimeout {
 		return false
 	}
@@ -266,7 +266,7 @@ func (gs *Groups) lostPart(r *Record, m member.Member, since *time.Time) bool {
 // replaced reports whether a node has replaced the one that a group knows by its name: it never had a part in the
 // group.
 func (gs *Groups) replaced(r *Record, m member.Member, since *time.Time) bool {
-	p, err := gs.peer(uint32(m.Number))
+	p, err := gs.peer(uint32(m.NodeID))
 	if err != nil || since == nil {
 		return false
 	}
@@ -277,14 +277,14 @@ func (gs *Groups) replaced(r *Record, m member.Member, since *time.Time) bool {
 
 // invite makes a node join a group, with replace in the place of the group's dead node of that name.
 func (gs *Groups) invite(ctx context.Context, r *Record, m member.Member, replace bool) error {
-	p, err := gs.peer(uint32(m.Number))
+	p, err := gs.peer(uint32(m.NodeID))
 	if err == nil {
 		err = p.Unreachable()
 	}
 	if err != nil {
 		return fsapi.Errorf(fsapi.NoDevice, "node %s must join, but is unreachable: %w", m.Name, err)
 	}
-	req := api.ClusterInvite{For: inviteLifetime}
+	req := api.ClusterInvite{Lifetime: inviteLifetime}
 	switch {
 	case replace:
 		req.Replace = m.Name
@@ -409,7 +409,7 @@ func (gs *Groups) addBuckets(ctx context.Context, r *Record) error {
 			return err
 		}
 		_, err = call[api.Drive](ctx, gs, r, "POST", "/v1/admin/drives", api.DriveAdd{
-			Name: rec.Name, Path: at, Keys: keys, Tier: rec.Tier, Domain: rec.Domain, Reserve: rec.Reserve, DriveLimits: api.DriveLimits(rec.DriveLimits),
+			Name: rec.Name, Path: at, Keys: keys, Tier: rec.Tier, Domain: rec.Domain, ReserveBytes: rec.Reserve, DriveLimits: api.DriveLimits(rec.DriveLimits),
 		})
 		if err != nil && !errors.Is(err, fsapi.Exist) {
 			return fsapi.Wrap(fsapi.KindOf(err), err, "add bucket drive "+rec.Name)

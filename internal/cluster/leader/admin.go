@@ -105,7 +105,7 @@ func (a *Admin) Endpoints() []rest.Endpoint {
 	return []rest.Endpoint{
 		rest.JSON("GET", "/v1/admin/config", rest.RoleAdmin, "The effective configuration.", a.ns.settings.node.Show),
 		rest.JSON("POST", "/v1/admin/config", rest.RoleAdmin, "Change shared settings on all nodes; refused if a node cannot honour them.", a.ns.settings.change),
-		rest.JSON("GET", "/v1/cluster", rest.RoleRead, "The nodes of the cluster and their state; 404 where there is none.", a.show).AsGranted().ThroughView(),
+		rest.JSON("GET", "/v1/cluster", rest.RoleRead, "The nodes of the cluster and their state; 404 where there is none.", a.show).ChecksOwnVolumes().AllowConfined(),
 		rest.JSON("GET", peer.StoreStatusPath, rest.RoleRead, "The status of the server. Any node of a cluster can be asked: the health is that of the whole store.", a.o.Status),
 		rest.JSON("GET", "/v1/cluster/check", rest.RoleRead, "What the next failure would cost: of each node, and of each rack and site.", a.check),
 		rest.JSON("POST", "/v1/cluster/init", rest.RoleAdmin, "Make a cluster, with this server as its first node.", a.create),
@@ -124,10 +124,10 @@ func (a *Admin) Endpoints() []rest.Endpoint {
 }
 
 func (a *Admin) show(ctx context.Context, _ api.Empty) (api.Cluster, error) {
-	if rest.IsMember(ctx) { // the route admits confined grants for the mounts of tokens; those of users have their own
+	if rest.IsNonAdminUser(ctx) { // the route admits confined grants for the mounts of tokens; those of users have their own
 		return api.Cluster{}, fsapi.Errorf(fsapi.Access, "you may not do this")
 	}
-	if rest.IsMember(ctx) { // their mounts learn the addresses elsewhere
+	if rest.IsNonAdminUser(ctx) { // their mounts learn the addresses elsewhere
 		return api.Cluster{}, fsapi.Errorf(fsapi.Access, "only an administrator may see the cluster")
 	}
 	c, err := a.ns.Describe()
@@ -136,10 +136,10 @@ func (a *Admin) show(ctx context.Context, _ api.Empty) (api.Cluster, error) {
 	}
 	for i := range c.Nodes {
 		v := &c.Nodes[i]
-		m := a.ns.Member(member.Number(v.Number))
+		m := a.ns.Member(member.NodeID(v.NodeID))
 		_, v.StoredBytes = a.ns.usage(ctx, m)
 		v.AdminState = string(m.AdminState)
-		v.Note, v.Idle = a.adminStateNote(ctx, m)
+		v.Note, v.Drained = a.adminStateNote(ctx, m)
 	}
 	if advice := a.ns.Auto.Advice(); advice != "" {
 		c.Notes = append(c.Notes, "The cluster has no failover. "+advice)
@@ -180,7 +180,7 @@ func (a *Admin) decommission(ctx context.Context, m member.Member) (out api.Clus
 	if _, err := a.releaseVote(ctx, m, true); err != nil {
 		return out, err
 	}
-	if a.ns.Member(m.Number).Voter {
+	if a.ns.Member(m.NodeID).Voter {
 		return out, fsapi.Errorf(fsapi.Invalid, "%s is a voter: first name other voters on the leader, with 'strake cluster voters'", m.Name)
 	}
 	out.Name = m.Name
@@ -190,7 +190,7 @@ func (a *Admin) decommission(ctx context.Context, m member.Member) (out api.Clus
 	var left []string
 	var bytes int64
 	for _, rec := range a.drives.OnNode(m.Name) {
-		held, size, err := a.upkeep.HeldBy(ctx, rec.ID)
+		held, size, err := a.upkeep.CountSegmentsOn(ctx, rec.ID)
 		if err != nil {
 			return out, err
 		}
@@ -203,7 +203,7 @@ func (a *Admin) decommission(ctx context.Context, m member.Member) (out api.Clus
 			}
 		}
 		if held == 0 { // data may have arrived before the drive began to drain
-			if held, size, err = a.upkeep.HeldBy(ctx, rec.ID); err != nil {
+			if held, size, err = a.upkeep.CountSegmentsOn(ctx, rec.ID); err != nil {
 				return out, err
 			}
 		}
@@ -219,7 +219,7 @@ func (a *Admin) decommission(ctx context.Context, m member.Member) (out api.Clus
 		out.Note = fmt.Sprintf("Strake moves %s to other drives, from %s. 'strake drive list' on the leader shows the progress: run this command again when it is done", units.FormatSize(bytes), strings.Join(left, ", "))
 		return out, nil
 	}
-	if p := a.ns.Peer(m.Number); p != nil {
+	if p := a.ns.Peer(m.NodeID); p != nil {
 		if _, status, _, _ := p.Status(); status.Votes { // it must hear that it is to remove its metadata and keys
 			out.Note = "its vote is moving to another node: run this command again in some seconds"
 			return out, nil
@@ -230,12 +230,12 @@ func (a *Admin) decommission(ctx context.Context, m member.Member) (out api.Clus
 			return out, err
 		}
 	}
-	if err := a.ns.Table.Remove(ctx, m.Number); err != nil {
+	if err := a.ns.Table.Remove(ctx, m.NodeID); err != nil {
 		return out, err
 	}
-	a.ns.membersChanged(m.Number)
+	a.ns.membersChanged(m.NodeID)
 	a.n.Log.Info("a node has left the cluster", "node", m.Name)
-	out.Left = true
+	out.HasLeft = true
 	return out, nil
 }
 
@@ -253,11 +253,11 @@ func (a *Admin) remove(ctx context.Context, req api.ClusterRemove) (out api.Clus
 	}
 	var only api.LostFiles
 	if !m.Leader {
-		if only, err = a.o.Drives.FilesOf(ctx, drives.MaxFilesInMessage, a.onlyOnNode(ctx, ids)); err != nil && !req.Lose {
+		if only, err = a.o.Drives.FilesOf(ctx, drives.MaxFilesInMessage, a.onlyOnNode(ctx, ids)); err != nil && !req.AcceptLoss {
 			return out, err
 		}
 	}
-	if only.Segments > 0 && !req.Lose {
+	if only.Segments > 0 && !req.AcceptLoss {
 		return out, fsapi.Errorf(fsapi.Busy, "node %s has the only copy of %s of data:%s\nRun 'strake cluster leave' on it, which moves them first; or bring it or other nodes back. 'strake cluster remove %[1]s --lose' gives them up",
 			m.Name, units.FormatSize(only.Bytes), drives.FileLines(&only, "strake drive only NAME"))
 	}
@@ -275,29 +275,29 @@ func (a *Admin) remove(ctx context.Context, req api.ClusterRemove) (out api.Clus
 	if vote != "" && grouped {
 		return out, fsapi.Errorf(fsapi.Busy, "%s is not removed yet: %s, and the further groups follow. Run this command again when 'strake cluster group list' shows no change under way", m.Name, vote)
 	}
-	if !m.Leader && !a.ns.Member(m.Number).Voter {
+	if !m.Leader && !a.ns.Member(m.NodeID).Voter {
 		if err := a.o.Groups.RemoveNode(ctx, req); err != nil {
 			return out, err
 		}
 	}
-	if err := a.ns.Table.Remove(ctx, m.Number); err != nil {
+	if err := a.ns.Table.Remove(ctx, m.NodeID); err != nil {
 		return out, err
 	}
-	a.ns.membersChanged(m.Number)
-	a.ns.disconnect(m.Number)
+	a.ns.membersChanged(m.NodeID)
+	a.ns.disconnect(m.NodeID)
 	a.n.Log.Warn("a node was removed from the cluster", "node", m.Name)
-	out.Name, out.Left = m.Name, true
+	out.Name, out.HasLeft = m.Name, true
 	var bytes int64
 	for _, rec := range recs {
 		if _, err := a.o.Drives.Leave(ctx, rec.Name, drive.Retired); err != nil {
 			return out, err
 		}
-		if req.Lose {
-			if _, _, err := a.upkeep.GiveUp(ctx, rec.ID); err != nil {
+		if req.AcceptLoss {
+			if _, _, err := a.upkeep.AcceptDriveLoss(ctx, rec.ID); err != nil {
 				return out, err
 			}
 		}
-		_, size, err := a.upkeep.HeldBy(ctx, rec.ID)
+		_, size, err := a.upkeep.CountSegmentsOn(ctx, rec.ID)
 		if err != nil {
 			return out, err
 		}
@@ -307,7 +307,7 @@ func (a *Admin) remove(ctx context.Context, req api.ClusterRemove) (out api.Clus
 		out.Note = fmt.Sprintf("Strake rebuilds the %s that it held on other drives: 'strake status' shows the progress", units.FormatSize(bytes))
 	}
 	out.Note = problem.Lines(out.Note, vote, drives.GivenUpText(&only, retained))
-	a.ns.membersChanged(m.Number) // to forget its drives when they are empty
+	a.ns.membersChanged(m.NodeID) // to forget its drives when they are empty
 	return out, nil
 }
 
@@ -323,8 +323,8 @@ func (a *Admin) onlyOnNode(ctx context.Context, drives []fsapi.DriveID) func(fun
 	}
 	return func(fn func(meta.SegmentUse) bool) error {
 		return a.meta.Segments(ctx, fsapi.SegmentID{}, func(s meta.SegmentUse) bool {
-			held := slices.ContainsFunc(s.Copies, func(c fsapi.CopyPlace) bool { return slices.ContainsFunc(c.Drives, mine) })
-			if held && s.Live > 0 && blob.Survives(&s.Segment, without) < 0 {
+			held := slices.ContainsFunc(s.Copies, func(c fsapi.Placement) bool { return slices.ContainsFunc(c.Drives, mine) })
+			if held && s.LiveBytes > 0 && blob.DiskTolerance(&s.Segment, without) < 0 {
 				return fn(s)
 			}
 			return true

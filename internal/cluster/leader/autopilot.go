@@ -26,11 +26,11 @@ type Autopilot struct {
 
 	mu         sync.Mutex             // held while the voters are changed; taken before the member table's lock
 	converting bool                   // this server is about to restart under Raft; guarded by mu
-	leaving    map[member.Number]bool // nodes that gave their vote up, to leave; guarded by mu
+	leaving    map[member.NodeID]bool // nodes that gave their vote up, to leave; guarded by mu
 }
 
 func newAutopilot(ns *Nodes) *Autopilot {
-	return &Autopilot{ns: ns, wake: make(chan struct{}, 1), leaving: map[member.Number]bool{}}
+	return &Autopilot{ns: ns, wake: make(chan struct{}, 1), leaving: map[member.NodeID]bool{}}
 }
 
 const (
@@ -137,7 +137,7 @@ func (p *Autopilot) settled(voters []member.Member) bool {
 		return false
 	}
 	return !slices.ContainsFunc(voters, func(m member.Member) bool {
-		peer := p.ns.Peer(m.Number)
+		peer := p.ns.Peer(m.NodeID)
 		return peer == nil || !p.ns.inSync(peer)
 	})
 }
@@ -148,8 +148,8 @@ func mayVote(m member.Member) bool { return m.Role == member.RoleFull || m.Role 
 // spareLocked returns the nodes that could become voters now. REQUIRES p.mu.
 func (p *Autopilot) spareLocked() []member.Member {
 	return slices.DeleteFunc(p.ns.Table.Members(), func(m member.Member) bool {
-		peer := p.ns.Peer(m.Number)
-		if peer == nil || m.Leader || m.Voter && p.ns.o.Term != nil || !mayVote(m) || m.AdminState != member.InService || p.leaving[m.Number] {
+		peer := p.ns.Peer(m.NodeID)
+		if peer == nil || m.Leader || m.Voter && p.ns.o.Term != nil || !mayVote(m) || m.AdminState != member.InService || p.leaving[m.NodeID] {
 			return true
 		}
 		if _, status, _, err := peer.Status(); err != nil || status.Votes { // a former voter has not removed its metadata yet
@@ -214,7 +214,7 @@ func (a *Admin) automate(ctx context.Context, req api.ClusterAuto) (out api.Clus
 	if a.n.Config.Group != 0 {
 		return out, fsapi.Errorf(fsapi.Invalid, "group %d has the voters of the first group: run this command there", a.n.Config.Group)
 	}
-	if err := a.ns.Table.CheckUse(member.LevelRoles, a.ns.Versions()); err != nil {
+	if err := a.ns.Table.CheckRaiseLevel(member.LevelRoles, a.ns.Versions()); err != nil {
 		return out, err
 	}
 	trust, err := a.namedForTrust(req.Names)
@@ -253,7 +253,7 @@ func (a *Admin) namedForTrust(names []string) (trust []member.Member, err error)
 }
 
 // enable makes the cluster automatic, and full nodes of those in trust.
-func (p *Autopilot) enable(ctx context.Context, trust []member.Number) error {
+func (p *Autopilot) enable(ctx context.Context, trust []member.NodeID) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if err := p.ns.RequireVersion(ctx, member.LevelRoles); err != nil {
@@ -276,11 +276,11 @@ func (a *Admin) releaseVote(ctx context.Context, m member.Member, needSpare bool
 	case !m.Voter || m.Leader || p.converting:
 		return "", nil
 	case a.term == nil: // its vote is from before a rebuild
-		return "", a.ns.Table.Update(ctx, m.Number, func(m *member.Member) { m.Voter = false })
+		return "", a.ns.Table.Update(ctx, m.NodeID, func(m *member.Member) { m.Voter = false })
 	case !a.ns.Table.Rules().ChoosesVoters():
 		return "", nil
 	}
-	is := func(o member.Member) bool { return o.Number == m.Number }
+	is := func(o member.Member) bool { return o.NodeID == m.NodeID }
 	if left, need := a.ns.VotesWithout(is); left < need {
 		return "", fsapi.Errorf(fsapi.Busy, "%s is a voter, and without it %d of the voters are in sync where %d must be: first bring the others back, add a node, or name voters with 'strake cluster voters'", m.Name, left, need)
 	}
@@ -294,6 +294,6 @@ func (a *Admin) releaseVote(ctx context.Context, m member.Member, needSpare bool
 	default:
 		want, note = rest, fmt.Sprintf("%d voters are left: add a node with 'strake cluster invite', and Strake makes it a voter", len(rest))
 	}
-	p.leaving[m.Number] = true
+	p.leaving[m.NodeID] = true
 	return note, a.changeVotersLocked(ctx, numbersOf(want))
 }

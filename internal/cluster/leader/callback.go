@@ -26,8 +26,8 @@ func virtualDialer(ns *Nodes, local netip.Addr) (dial func(ctx context.Context, 
 			if m.Leader || p.Unreachable() != nil {
 				continue
 			}
-			v := member.ForwardedClient{Door: forward.CallbackPort, Client: address, At: netip.AddrPortFrom(local, 0).String()}
-			c, err := ns.Table.Identity().Forward(ctx, []string{m.Address}, m.Number, v)
+			v := member.ForwardedClient{Door: forward.CallbackPort, ClientAddress: address, LocalAddress: netip.AddrPortFrom(local, 0).String()}
+			c, err := ns.Table.Identity().Forward(ctx, []string{m.Address}, m.NodeID, v)
 			if err == nil {
 				return c, nil
 			}

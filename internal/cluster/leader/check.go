@@ -55,7 +55,7 @@ func (a *Admin) check(ctx context.Context, _ api.Empty) (out api.ClusterCheck, e
 		a.checkRebuild(&units[i], &sum, wanted)
 		loss := units[i].ClusterLoss
 		o := TakeoverObstacle(a.ns, func(m member.Member) bool { return PlaceOfMember(m)[units[i].of] == loss.Name })
-		loss.Stops = loss.Stops || o != nil && o.Stops
+		loss.CausesOutage = loss.CausesOutage || o != nil && o.Stops
 		out.Losses = append(out.Losses, loss)
 	}
 	found, err := a.o.Problems(ctx)
@@ -79,7 +79,7 @@ func (a *Admin) check(ctx context.Context, _ api.Empty) (out api.ClusterCheck, e
 	if p, ok := oneCopyFinding(a.ns); ok && p.Level == problem.Info { // a warning is among the problems
 		found = append(found, p)
 	}
-	if sum.Behind {
+	if sum.Stale {
 		found = append(found, problem.New("counting", problem.Warning, "", "the count of copies may be out of date: a drive came or went, or a metadata record is unreadable").
 			WithAdvice("Run the check again in a moment. If this remains, the metadata may be damaged."))
 	}
@@ -95,7 +95,7 @@ func (a *Admin) check(ctx context.Context, _ api.Empty) (out api.ClusterCheck, e
 	out.Findings = []api.ClusterFinding{}
 	out.Health = api.HealthOK
 	for _, p := range found {
-		out.Findings = append(out.Findings, api.ClusterFinding{Kind: p.Kind, Level: string(p.Level), Subject: p.Subject, Text: p.Text, Todo: p.Todo})
+		out.Findings = append(out.Findings, api.ClusterFinding{Kind: p.Kind, Level: string(p.Level), Subject: p.Subject, Text: p.Text, Remedy: p.Todo})
 		if p.Level != problem.Info && out.Health == api.HealthOK {
 			out.Health = api.HealthAttention
 		}
@@ -124,8 +124,8 @@ func (a *Admin) policyFindings(ctx context.Context, found []problem.Problem) (ou
 
 // WeaknessProblem reports a weakness as a problem.
 func WeaknessProblem(w api.Weakness) problem.Problem {
-	p := problem.New(w.Kind, problem.Warning, w.Subject, "%s", w.Text).WithAdvice("%s", w.Todo)
-	p.Line = w.Text + ". " + w.Todo
+	p := problem.New(w.Kind, problem.Warning, w.Subject, "%s", w.Text).WithAdvice("%s", w.Remedy)
+	p.Line = w.Text + ". " + w.Remedy
 	return p
 }
 
@@ -137,7 +137,7 @@ func (a *Admin) pendingVoters() (names []string) {
 		}
 	}
 	for _, m := range a.ns.Table.Members() {
-		if m.Voter && !m.Leader && !a.ns.isVoter(m.Number) {
+		if m.Voter && !m.Leader && !a.ns.isVoter(m.NodeID) {
 			names = append(names, "node "+m.Name)
 		}
 	}
@@ -184,7 +184,7 @@ func (a *Admin) failureDomains(sum *redundancy.Summary) (list []failureDomain) {
 			loss := sum.Units[of][name]
 			left, need := a.ns.VotesWithout(func(o member.Member) bool { return PlaceOfMember(o)[of] == name })
 			list = append(list, failureDomain{
-				ClusterLoss: api.ClusterLoss{Kind: kind, Name: name, Stops: left < need, Unreadable: api.Amount(loss.Unreadable), Unprotected: api.Amount(loss.Unprotected)},
+				ClusterLoss: api.ClusterLoss{Kind: kind, Name: name, CausesOutage: left < need, Unreadable: api.Amount(loss.Unreadable), Unprotected: api.Amount(loss.Unprotected)},
 				of:          redundancy.Unit(of), all: names[name] == len(members),
 			})
 			delete(names, name)
@@ -225,7 +225,7 @@ func (a *Admin) checkRebuild(u *failureDomain, sum *redundancy.Summary, wanted [
 // informative, and left out if a single node has the same effect: of two racks, one always has a majority.
 // coming means that new voters are catching up.
 func (a *Admin) lossFindings(domains []failureDomain, sum *redundancy.Summary, coming bool) (out []problem.Problem) {
-	stops := func(u *failureDomain) bool { return u.Stops }
+	stops := func(u *failureDomain) bool { return u.CausesOutage }
 	loses := func(u *failureDomain) bool { return u.Unreadable.Segments > 0 }
 	if which := failing(domains, stops, api.LossNode); which != "" {
 		out = append(out, a.stopFinding(which, coming))
@@ -343,7 +343,7 @@ func (a *Admin) keyFindings(ctx context.Context) (out []problem.Problem) {
 	for _, p := range a.ns.Peers() {
 		m := a.ns.Member(p.Number)
 		_, status, _, err := p.Status()
-		if err != nil || m.Leader || m.Role == member.RoleWitness || !a.ns.isVoter(m.Number) {
+		if err != nil || m.Leader || m.Role == member.RoleWitness || !a.ns.isVoter(m.NodeID) {
 			continue
 		}
 		asked.Go(func() {

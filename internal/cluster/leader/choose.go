@@ -77,9 +77,9 @@ func witnesses(voters []member.Member) (n int) {
 	return n
 }
 
-func numbersOf(list []member.Member) (numbers []member.Number) {
+func numbersOf(list []member.Member) (numbers []member.NodeID) {
 	for i := range list {
-		numbers = append(numbers, list[i].Number)
+		numbers = append(numbers, list[i].NodeID)
 	}
 	return numbers
 }

@@ -12,7 +12,7 @@ import (
 // refuseClone keeps the address of a node for the process that answers there (D17): fsapi.Exist if
 // the caller, which has the node's key and was started at started, is another process.
 func refuseClone(ctx context.Context, ns *Nodes, from member.Caller, started int64) error {
-	m := ns.Member(from.Number)
+	m := ns.Member(from.NodeID)
 	p, _, err := ns.peerByName(m.Name)
 	if err != nil || started == 0 { // an older release does not say which process it is
 		return nil

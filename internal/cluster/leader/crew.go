@@ -20,12 +20,12 @@ func (ns *Nodes) Crew() blob.WorkerPool { return crew{ns} }
 // member table says, not what a node claims; without voters, no node gets them.
 func (c crew) Workers() (list []blob.WorkerNode) {
 	for _, m := range c.ns.Table.Members() {
-		p := c.ns.Peer(m.Number)
+		p := c.ns.Peer(m.NodeID)
 		if p == nil {
 			continue
 		}
 		if offers, status, _, err := p.Status(); err == nil && status.Tasks && len(offers) > 0 {
-			list = append(list, blob.WorkerNode{Node: m.Name, Keys: m.Trusted() && c.ns.o.Term != nil})
+			list = append(list, blob.WorkerNode{Node: m.Name, HasKeys: m.Trusted() && c.ns.o.Term != nil})
 		}
 	}
 	return list
@@ -41,18 +41,18 @@ func (c crew) NodeOf(d drive.Info) string {
 }
 
 // Send implements blob.WorkerPool.
-func (c crew) Send(ctx context.Context, node string, e *blob.Task) (blob.Report, error) {
+func (c crew) Send(ctx context.Context, node string, e *blob.Task) (blob.TaskReport, error) {
 	p, _, err := c.ns.peerByName(node)
 	if err != nil {
-		return blob.Report{}, err
+		return blob.TaskReport{}, err
 	}
 	q := peer.TaskRequest{Task: *e, Nodes: map[string]peer.TaskNode{}, Keys: c.ns.n.Keys.Generation()}
 	for _, part := range slices.Concat(e.From.Parts, e.To.Parts) {
 		m, err := c.ns.Table.ByName(part.Node)
 		if err != nil {
-			return blob.Report{Failure: err.Error()}, nil //nolint:nilerr // the node that was to run it is not to blame
+			return blob.TaskReport{Failure: err.Error()}, nil //nolint:nilerr // the node that was to run it is not to blame
 		}
-		q.Nodes[part.Node] = peer.TaskNode{Number: m.Number, Address: m.Address, Key: m.Key}
+		q.Nodes[part.Node] = peer.TaskNode{Number: m.NodeID, Address: m.Address, Key: m.KeyFingerprint}
 	}
-	return peer.Call[blob.Report](ctx, p.Link, peer.OpTask, q)
+	return peer.Call[blob.TaskReport](ctx, p.Link, peer.OpTask, q)
 }

@@ -14,8 +14,8 @@ import (
 // answerTrusted answers the calls that only nodes with the keys may make. A node may lose that right while
 // its connection lasts, so each call is checked.
 func (ns *Nodes) answerTrusted(ctx context.Context, from member.Caller, c *rpc.Call) (rpc.Reply, error) {
-	if m := ns.Member(from.Number); !m.Trusted() {
-		return rpc.Reply{}, fsapi.Errorf(fsapi.Unauthorized, "node %d is not trusted with the keys of the store", from.Number)
+	if m := ns.Member(from.NodeID); !m.Trusted() {
+		return rpc.Reply{}, fsapi.Errorf(fsapi.Unauthorized, "node %d is not trusted with the keys of the store", from.NodeID)
 	}
 	switch c.Op {
 	case peer.OpDuplicates:
@@ -27,7 +27,7 @@ func (ns *Nodes) answerTrusted(ctx context.Context, from member.Caller, c *rpc.C
 	case peer.OpSuspect:
 		bad, err := peer.DecodeRequest[blob.PartRef](c)
 		if err == nil {
-			ns.o.Blob().Recheck(bad)
+			ns.o.Blob().VerifyReportedPart(bad)
 		}
 		return peer.EncodeReply(api.Empty{}, err)
 	}

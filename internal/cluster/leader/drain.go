@@ -67,7 +67,7 @@ func (a *Admin) setAdminState(ctx context.Context, name string, d member.AdminSt
 			return out, err
 		}
 	}
-	if err := a.ns.Table.Update(ctx, m.Number, func(m *member.Member) { m.AdminState = d }); err != nil {
+	if err := a.ns.Table.Update(ctx, m.NodeID, func(m *member.Member) { m.AdminState = d }); err != nil {
 		return out, err
 	}
 	for _, rec := range a.ns.drivesOf(m) {
@@ -183,7 +183,7 @@ func (a *Admin) localAdminStateNote(ctx context.Context, m member.Member) (note 
 		return fmt.Sprintf("nothing new is stored on it, and its data stays. 'strake cluster uncordon %s' ends that", m.Name), false
 	}
 	if m.Leader {
-		if to := a.ns.handoverTarget(); to.Number != 0 {
+		if to := a.ns.handoverTarget(); to.NodeID != 0 {
 			return fmt.Sprintf("%s takes over as leader, which takes some seconds. 'strake cluster status' shows the progress", to.Name), false
 		}
 		return "leave it on: it is the leader, and no other node can take over now. 'strake cluster check' says why", false
@@ -198,9 +198,9 @@ func (a *Admin) localAdminStateNote(ctx context.Context, m member.Member) (note 
 		}
 		return text, false
 	}
-	if left, need := a.ns.VotesWithout(func(o member.Member) bool { return o.Number == m.Number }); left < need {
+	if left, need := a.ns.VotesWithout(func(o member.Member) bool { return o.NodeID == m.NodeID }); left < need {
 		return fmt.Sprintf("nothing is on it, but leave it on: without it %d of the voters are in sync, and %d must be", left, need), false
-	} else if left == need && need > 1 && a.ns.isVoter(m.Number) {
+	} else if left == need && need > 1 && a.ns.isVoter(m.NodeID) {
 		return "it may be switched off: nothing is on it. Until it is back, no other voter may fail", true
 	}
 	return "it may be switched off: nothing is on it", true

@@ -93,14 +93,14 @@ func (a *adopter) add(ctx context.Context, m member.Member, o *remote.Offer) {
 		name += "-" + o.ID.String()[:4]
 	}
 	domain := ""
-	if o.Domain != "" {
-		domain = m.Name + "/" + o.Domain
+	if o.FailureDomain != "" {
+		domain = m.Name + "/" + o.FailureDomain
 	}
 	limited, cancel := context.WithTimeout(ctx, drives.OpenTimeout)
 	defer cancel()
 	_, err := a.ns.o.Drives().Add(limited, api.DriveAdd{
-		Name: name, Path: m.Name + ":" + o.Path, Tier: o.Tier, Domain: domain, Reserve: o.Reserve,
-		DriveLimits: api.DriveLimits{Quota: o.Quota, Rate: o.Rate, Calls: o.Calls, Deadline: o.Deadline, Spindown: o.Spindown, Cache: o.Cache, RateSchedule: o.RateSchedule},
+		Name: name, Path: m.Name + ":" + o.Path, Tier: o.Tier, Domain: domain, ReserveBytes: o.ReserveBytes,
+		DriveLimits: api.DriveLimits{Quota: o.QuotaBytes, Rate: o.BytesPerSecond, Calls: o.MaxInFlight, Deadline: o.Timeout, Spindown: o.Spindown, Cache: o.ReadCacheBytes, RateSchedule: o.RateSchedule},
 	})
 	if err == nil {
 		a.ns.n.Log.Info("added a drive of another node", "drive", name, "where", m.Name+":"+o.Path)
@@ -170,7 +170,7 @@ func (a *adopter) forgetRemoved(ctx context.Context) (left bool) {
 			left = true
 			continue
 		}
-		held, _, err := a.ns.o.Upkeep().HeldBy(ctx, rec.ID)
+		held, _, err := a.ns.o.Upkeep().CountSegmentsOn(ctx, rec.ID)
 		if err == nil && held == 0 {
 			_, err = a.ns.o.Drives().Forget(ctx, rec.ID)
 		}

@@ -14,7 +14,7 @@ import (
 )
 
 // isVoter reports whether a node has a vote in Raft now.
-func (ns *Nodes) isVoter(n member.Number) bool {
+func (ns *Nodes) isVoter(n member.NodeID) bool {
 	return ns.o.Term != nil && ns.o.Term.RaftID(n) != 0
 }
 
@@ -29,7 +29,7 @@ func (ns *Nodes) VotesWithout(gone func(member.Member) bool) (left, need int) {
 		return left, 1
 	}
 	for _, p := range ns.Peers() {
-		if p.Number != self.Number && ns.inSync(p) && !gone(ns.Member(p.Number)) {
+		if p.Number != self.NodeID && ns.inSync(p) && !gone(ns.Member(p.Number)) {
 			left++
 		}
 	}
@@ -57,13 +57,13 @@ func (a *Admin) transferLeadership(ctx context.Context, req api.Named) (out api.
 	if m.AdminState == member.Draining {
 		return out, fsapi.Errorf(fsapi.Busy, "%s is drained, and would step down again: first run 'strake cluster uncordon %[1]s'", m.Name)
 	}
-	if !a.ns.isVoter(m.Number) {
+	if !a.ns.isVoter(m.NodeID) {
 		return out, fsapi.Errorf(fsapi.Busy, "%s does not have the metadata yet: 'strake status' says why", m.Name)
 	}
 	if err := checkSuccessor(ctx, a.ns, p); err != nil {
 		return out, fsapi.Errorf(fsapi.Busy, "%s cannot take over: %v. Choose another voter, or see 'strake status'", m.Name, err)
 	}
-	a.term.SetSuccessor(func() member.Number { return m.Number })
+	a.term.SetSuccessor(func() member.NodeID { return m.NodeID })
 	a.ns.stepDown()
 	out.Note = "everything that was written is stored first, then " + m.Name + " is the leader"
 	return out, nil
@@ -103,8 +103,8 @@ func (ns *Nodes) inSync(p *Peer) bool {
 
 // successors returns the voters that could lead next: they are in sync and have a good clock, and are not draining
 // unless all such are.
-func successors(ns *Nodes) []member.Number {
-	var fit, draining []member.Number
+func successors(ns *Nodes) []member.NodeID {
+	var fit, draining []member.NodeID
 	now := time.Now()
 	is := ns.clocks().cluster(now)
 	for _, p := range ns.Peers() {
@@ -125,7 +125,7 @@ func successors(ns *Nodes) []member.Number {
 }
 
 // successor chooses the next leader for a planned failover; 0: there is none.
-func (ns *Nodes) successor() member.Number {
+func (ns *Nodes) successor() member.NodeID {
 	if list := successors(ns); len(list) > 0 {
 		return list[0]
 	}
@@ -161,7 +161,7 @@ func (v *voterSync) stepDownIfDrained() {
 	if self, _ := v.ns.Table.Leader(); self.AdminState != member.Draining {
 		return
 	}
-	if to := v.ns.handoverTarget(); to.Number != 0 {
+	if to := v.ns.handoverTarget(); to.NodeID != 0 {
 		v.ns.n.Log.Info("this node is drained: stepping down as leader", "next", to.Name)
 		v.ns.stepDown()
 	}

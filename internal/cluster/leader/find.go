@@ -28,11 +28,11 @@ func locateService(ns *Nodes) member.Service {
 // it would begin without their drives, and so with fewer copies of new data.
 func recordMoves(ctx context.Context, ns *Nodes) error {
 	for _, m := range ns.Table.Members() {
-		to := ns.o.Term.Moved(m.Number)
+		to := ns.o.Term.Moved(m.NodeID)
 		if to == "" || to == m.Address {
 			continue
 		}
-		if err := ns.Table.Update(ctx, m.Number, func(m *member.Member) { m.Address = to }); err != nil {
+		if err := ns.Table.Update(ctx, m.NodeID, func(m *member.Member) { m.Address = to }); err != nil {
 			return err
 		}
 		ns.n.Log.Info("a node has a new address", "node", m.Name, "was", m.Address, "address", to)

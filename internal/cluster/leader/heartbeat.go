@@ -134,7 +134,7 @@ func (ns *Nodes) sendHeartbeat(ctx context.Context, p *Peer, timeout time.Durati
 	}
 	switch {
 	case changed && err != nil:
-		p.Link.Drop() // fails the calls that wait for it
+		p.Link.DropConnections() // fails the calls that wait for it
 		ns.n.Log.Warn("node is unreachable", "node", m.Name, "address", m.Address, "err", err)
 	case changed:
 		ns.n.Log.Info("node is reachable", "node", m.Name, "address", m.Address, "version", status.Version)
@@ -152,7 +152,7 @@ func (ns *Nodes) sendHeartbeat(ctx context.Context, p *Peer, timeout time.Durati
 		_, err := peer.Call[api.Empty](limited, p.Link, peer.OpCertificate, leaf)
 		return err
 	}
-	if err := ns.Table.Renew(p.Number, p.Link, send); err != nil {
+	if err := ns.Table.RenewCertificate(p.Number, p.Link, send); err != nil {
 		ns.n.Log.Error("cannot renew the certificate of a node; retrying", "node", m.Name, "err", err)
 	}
 }
@@ -177,7 +177,7 @@ func (ns *Nodes) reconcile(ctx context.Context, p *Peer) {
 		return
 	}
 	if m.NFS4 != status.NFS4 {
-		if err := ns.Table.Update(ctx, m.Number, func(m *member.Member) { m.NFS4 = status.NFS4 }); err != nil && ctx.Err() == nil {
+		if err := ns.Table.Update(ctx, m.NodeID, func(m *member.Member) { m.NFS4 = status.NFS4 }); err != nil && ctx.Err() == nil {
 			ns.n.Log.Warn("cannot record whether a node has NFS version 4; retrying", "node", m.Name, "err", err)
 		}
 	}
@@ -197,7 +197,7 @@ func (ns *Nodes) reconcile(ctx context.Context, p *Peer) {
 // updateLocation records a node's new site or rack, and reopens its drives: the location of an open drive is
 // fixed.
 func (ns *Nodes) updateLocation(ctx context.Context, m member.Member, status peer.NodeStatus) {
-	if err := ns.Table.Update(ctx, m.Number, func(m *member.Member) { m.Site, m.Rack = status.Site, status.Rack }); err != nil {
+	if err := ns.Table.Update(ctx, m.NodeID, func(m *member.Member) { m.Site, m.Rack = status.Site, status.Rack }); err != nil {
 		ns.n.Log.Error("cannot record the site and rack of a node; retrying", "node", m.Name, "err", err)
 		return
 	}
@@ -231,7 +231,7 @@ func (ns *Nodes) heartbeatMembers() []member.Member {
 	now := ns.o.Term.RaftNode().Status().Members
 	list := ns.Table.Members()
 	for i := range list {
-		is := func(id raft.NodeID) bool { return voter.Number(id) == list[i].Number }
+		is := func(id raft.NodeID) bool { return voter.Number(id) == list[i].NodeID }
 		list[i].Voter = list[i].Voter || slices.ContainsFunc(now.Voters, is) || slices.ContainsFunc(now.Learners, is)
 	}
 	return list
@@ -258,13 +258,13 @@ func (ns *Nodes) register(ctx context.Context, from member.Caller, here peer.Reg
 	if err := refuseClone(ctx, ns, from, here.Started); err != nil {
 		return err
 	}
-	was := ns.Member(from.Number).Address
-	if err := ns.Table.Update(ctx, from.Number, func(m *member.Member) { m.Address = address }); err != nil {
+	was := ns.Member(from.NodeID).Address
+	if err := ns.Table.Update(ctx, from.NodeID, func(m *member.Member) { m.Address = address }); err != nil {
 		return err
 	}
-	ns.membersChanged(from.Number)
+	ns.membersChanged(from.NodeID)
 	if was != address {
-		ns.n.Log.Info("a node has a new address", "node", ns.Member(from.Number).Name, "was", was, "address", address)
+		ns.n.Log.Info("a node has a new address", "node", ns.Member(from.NodeID).Name, "was", was, "address", address)
 		ns.o.ServersChanged()
 	}
 	return nil

@@ -19,17 +19,17 @@ const (
 
 func (a *Admin) invite(ctx context.Context, req api.ClusterInvite) (out api.ClusterInvited, err error) {
 	switch {
-	case req.For == 0:
-		req.For = defaultInviteTTL
-	case req.For < time.Second || req.For > maxInviteTTL:
-		return out, fsapi.Errorf(fsapi.Invalid, "an invite is valid for 1s to 720h, not %v", req.For)
+	case req.Lifetime == 0:
+		req.Lifetime = defaultInviteTTL
+	case req.Lifetime < time.Second || req.Lifetime > maxInviteTTL:
+		return out, fsapi.Errorf(fsapi.Invalid, "an invite is valid for 1s to 720h, not %v", req.Lifetime)
 	}
 	if len(req.Addresses) == 0 {
 		req.Addresses = a.ns.leaderAddresses()
 	}
 	for _, at := range req.Addresses {
 		if host, _, ok := strings.Cut(at, ":"); !ok || host == "" || strings.ContainsAny(at, " \n") {
-			return out, fsapi.Errorf(fsapi.Invalid, "%q is not an address: want HOST:PORT, as in nas.lan:%d", at, member.Port)
+			return out, fsapi.Errorf(fsapi.Invalid, "%q is not an address: want HOST:PORT, as in nas.lan:%d", at, member.DefaultPort)
 		}
 	}
 	grant := grantRole
@@ -43,7 +43,7 @@ func (a *Admin) invite(ctx context.Context, req api.ClusterInvite) (out api.Clus
 	if err := a.ns.Auto.expectJoin(); err != nil {
 		return out, err
 	}
-	i, ends, err := a.ns.Table.Invite(ctx, req.For, req.Addresses, g)
+	i, ends, err := a.ns.Table.Invite(ctx, req.Lifetime, req.Addresses, g)
 	if err != nil {
 		return out, err
 	}
@@ -87,11 +87,11 @@ func grantPlace(ctx context.Context, ns *Nodes, req *api.ClusterInvite) (g membe
 		return g, "", err
 	case req.Role != "" || req.OneCopy != "":
 		return g, "", fsapi.Errorf(fsapi.Invalid, "a replacement has the role of the node that it replaces: give --replace alone")
-	case m.Leader || ns.replacer.running(ctx, m.Number):
-		return g, "", member.ErrRunning(&m)
+	case m.Leader || ns.replacer.running(ctx, m.NodeID):
+		return g, "", member.ErrNodeRunning(&m)
 	}
 	note = fmt.Sprintf("The machine takes the name and the place of node %s, which is refused from then on. It %s", m.Name, trustNote(&m))
-	return member.Grant{Role: m.Role, Replaces: m.Number}, note, nil
+	return member.Grant{Role: m.Role, Replaces: m.NodeID}, note, nil
 }
 
 // trustNote says what a node is trusted with, as the end of a sentence about it.

@@ -25,13 +25,13 @@ func (s *Staging) Locate(ctx context.Context, l *vfs.Layout) bool {
 			heat.Touch(l.Segments[i].ID)
 		}
 	}
-	for i := range l.Ahead {
-		if !s.locate(ctx, l, &l.Ahead[i]) {
-			l.Ahead = l.Ahead[:i]
+	for i := range l.ReadAhead {
+		if !s.locate(ctx, l, &l.ReadAhead[i]) {
+			l.ReadAhead = l.ReadAhead[:i]
 			break
 		}
 	}
-	l.Keys = s.nodes().n.Keys.Generation()
+	l.KeyringGeneration = s.nodes().n.Keys.Generation()
 	return true
 }
 
@@ -46,8 +46,8 @@ func (s *Staging) locate(ctx context.Context, l *vfs.Layout, e *fsapi.Extent) bo
 			return true
 		}
 	}
-	copies := fsapi.Left(seg.Copies, func(id fsapi.DriveID) bool { return !s.addDrive(l, id) })
-	if copies = slices.DeleteFunc(copies, func(c fsapi.CopyPlace) bool { return !c.Readable() }); len(copies) == 0 {
+	copies := fsapi.SurvivingCopies(seg.Copies, func(id fsapi.DriveID) bool { return !s.addDrive(l, id) })
+	if copies = slices.DeleteFunc(copies, func(c fsapi.Placement) bool { return !c.Readable() }); len(copies) == 0 {
 		return false
 	}
 	if fsapi.TierRank(copies[0].Tier) > fsapi.TierRank(seg.Copies[0].Tier) { // the leader may reach a faster copy

@@ -36,20 +36,20 @@ import (
 // Term is this node's Raft state during one term as leader, in a cluster with voters.
 type Term interface {
 	// Number is this node's member number.
-	Number() member.Number
+	Number() member.NodeID
 	// RaftID is a member's ID in Raft; 0 if it is not a voter.
-	RaftID(member.Number) raft.NodeID
+	RaftID(member.NodeID) raft.NodeID
 	// RaftNode is this node's Raft member.
 	RaftNode() *raft.Node
 	// Alone reports whether all other voters were declared lost for good, and none has been heard of since.
 	Alone() bool
 	// Moved is the new address at which a voter was found before the election; "": it has not moved.
-	Moved(member.Number) string
+	Moved(member.NodeID) string
 	// NodeClock is this node's guarded clock.
 	NodeClock() *Clock
 	// SetSuccessor sets the function that chooses the next leader when this one steps down; it returns 0 to
 	// leave the choice to an election.
-	SetSuccessor(func() member.Number)
+	SetSuccessor(func() member.NodeID)
 	// Server is the node's own cluster port, which outlives the term.
 	Server() *member.Server
 }
@@ -85,7 +85,7 @@ type Nodes struct {
 	wake  chan struct{} // holds a token when the members may have changed
 
 	stepDown func()                              // see OnStepDown
-	cut      atomic.Pointer[func(member.Number)] // closes the connections from a node; nil until the Server starts
+	cut      atomic.Pointer[func(member.NodeID)] // closes the connections from a node; nil until the Server starts
 
 	voterErr atomic.Pointer[string] // why Raft's voters differ from the member table's; nil: they match
 
@@ -96,13 +96,13 @@ type Nodes struct {
 	settings *sharedSettings
 
 	mu    sync.Mutex
-	peers map[member.Number]*Peer // guarded by mu
+	peers map[member.NodeID]*Peer // guarded by mu
 }
 
 // Peer is the leader's connection to a node, and the result of its last heartbeat. With voters, the leader's
 // own node is a peer too. Safe for concurrent use.
 type Peer struct {
-	Number member.Number
+	Number member.NodeID
 	Link   *member.Link
 
 	restarted atomic.Pointer[time.Time] // when it was told to restart as a voter; nil: never
@@ -132,7 +132,7 @@ type Peer struct {
 // node's clock is too skewed to lead. It registers its close with o.Node.
 func Open(ctx context.Context, o Options) (_ *Nodes, err error) {
 	n := o.Node
-	ns := &Nodes{n: n, o: o, wake: make(chan struct{}, 1), peers: map[member.Number]*Peer{}}
+	ns := &Nodes{n: n, o: o, wake: make(chan struct{}, 1), peers: map[member.NodeID]*Peer{}}
 	ns.beacon = newBeacon(n)
 	ns.adopter = adopter{ns: ns, refused: map[fsapi.DriveID]refusedOffer{}}
 	ns.Auto, ns.replacer = newAutopilot(ns), replacer{ns}
@@ -146,7 +146,7 @@ func Open(ctx context.Context, o Options) (_ *Nodes, err error) {
 			err = recordMoves(ctx, ns)
 		}
 		if err == nil && o.Term.Alone() {
-			err = ns.Table.SetVoters(ctx, []member.Number{o.Term.Number()})
+			err = ns.Table.SetVoters(ctx, []member.NodeID{o.Term.Number()})
 		}
 		if err != nil {
 			return nil, err
@@ -157,7 +157,7 @@ func Open(ctx context.Context, o Options) (_ *Nodes, err error) {
 		if !slices.Contains(ns.addresses(), self.Address) && len(ns.Table.Members()) > 1 {
 			ns.beacon.Announce(self.Address) // for mounts
 		}
-		err := ns.Table.Update(ctx, self.Number, func(m *member.Member) {
+		err := ns.Table.Update(ctx, self.NodeID, func(m *member.Member) {
 			m.Address, m.Site, m.Rack = ns.addresses()[0], c.Site, c.Rack
 			m.NFS4 = true // no heartbeat says so, and the next leader must know it while this node is down
 		})
@@ -190,14 +190,14 @@ func (ns *Nodes) OnStepDown(stop func()) { ns.stepDown = stop }
 func (ns *Nodes) Fence() uint64 { return ns.term.Load() }
 
 // Peer returns a node; nil if it is not a member.
-func (ns *Nodes) Peer(n member.Number) *Peer {
+func (ns *Nodes) Peer(n member.NodeID) *Peer {
 	ns.mu.Lock()
 	defer ns.mu.Unlock()
 	return ns.peers[n]
 }
 
 // disconnect closes the connections from a node that was removed or is lost.
-func (ns *Nodes) disconnect(n member.Number) {
+func (ns *Nodes) disconnect(n member.NodeID) {
 	if cut := ns.cut.Load(); cut != nil {
 		(*cut)(n)
 	}
@@ -231,31 +231,31 @@ func (ns *Nodes) syncPeers() {
 	ns.mu.Lock()
 	defer ns.mu.Unlock()
 	for number, p := range ns.peers {
-		if !slices.ContainsFunc(members, func(m member.Member) bool { return m.Number == number }) {
+		if !slices.ContainsFunc(members, func(m member.Member) bool { return m.NodeID == number }) {
 			delete(ns.peers, number)
 			go p.Link.Close()
 		}
 	}
 	for _, m := range members {
-		if m.Leader && ns.o.Term == nil || ns.peers[m.Number] != nil {
+		if m.Leader && ns.o.Term == nil || ns.peers[m.NodeID] != nil {
 			continue
 		}
-		number := m.Number
+		number := m.NodeID
 		ns.peers[number] = &Peer{Number: number, Link: member.NewLink(member.LinkOptions{
-			Identity: ns.Table.Identity(), Service: peer.DriveService, Key: m.Key,
-			To: func() ([]string, member.Number) { return []string{ns.Member(number).Address}, number },
+			Identity: ns.Table.Identity(), Service: peer.DriveService, KeyFingerprint: m.KeyFingerprint,
+			Target: func() ([]string, member.NodeID) { return []string{ns.Member(number).Address}, number },
 		})}
 	}
 }
 
 // Member returns a node's entry in the member table; only Number is set if the node was removed.
-func (ns *Nodes) Member(n member.Number) member.Member {
+func (ns *Nodes) Member(n member.NodeID) member.Member {
 	for _, m := range ns.Table.Members() {
-		if m.Number == n {
+		if m.NodeID == n {
 			return m
 		}
 	}
-	return member.Member{Number: n}
+	return member.Member{NodeID: n}
 }
 
 // Peers returns all peers, by member number.
@@ -273,7 +273,7 @@ func (ns *Nodes) close() error {
 }
 
 // membersChanged is called after a node has joined, left or moved. It triggers a heartbeat.
-func (ns *Nodes) membersChanged(member.Number) {
+func (ns *Nodes) membersChanged(member.NodeID) {
 	ns.syncPeers()
 	chans.Wake(ns.wake)
 }
@@ -281,13 +281,13 @@ func (ns *Nodes) membersChanged(member.Number) {
 // RequireVersion raises the cluster version to l. Call it before using a feature that came with l:
 // fsapi.NotSupported while a node does not support it.
 func (ns *Nodes) RequireVersion(ctx context.Context, l member.Level) error {
-	return ns.Table.Use(ctx, l, ns.Versions(), api.Version())
+	return ns.Table.RaiseLevel(ctx, l, ns.Versions(), api.Version())
 }
 
 // Versions returns the newest cluster version that each reachable node supports.
-func (ns *Nodes) Versions() map[member.Number]member.Level {
+func (ns *Nodes) Versions() map[member.NodeID]member.Level {
 	self, _ := ns.Table.Leader()
-	known := map[member.Number]member.Level{self.Number: member.Newest}
+	known := map[member.NodeID]member.Level{self.NodeID: member.NewestLevel}
 	for _, p := range ns.Peers() {
 		if _, status, _, err := p.Status(); err == nil {
 			known[p.Number] = status.Level
@@ -302,7 +302,7 @@ func (ns *Nodes) peerByName(name string) (*Peer, member.Member, error) {
 	if err != nil {
 		return nil, m, err
 	}
-	if p := ns.Peer(m.Number); p != nil {
+	if p := ns.Peer(m.NodeID); p != nil {
 		return p, m, nil
 	}
 	return nil, m, fsapi.Errorf(fsapi.Invalid, "%s is this machine: give the path alone", name)
@@ -378,11 +378,11 @@ func (p *Peer) Status() (offers []remote.Offer, status peer.NodeStatus, since ti
 func (ns *Nodes) CallbackDialer(local netip.Addr) (dial func(ctx context.Context, address string) (net.Conn, error), name string) {
 	self, _ := ns.Table.Leader()
 	for _, m := range ns.Table.Members() {
-		if at, err := netip.ParseAddrPort(m.Address); err != nil || at.Addr() != local || m.Number == self.Number {
+		if at, err := netip.ParseAddrPort(m.Address); err != nil || at.Addr() != local || m.NodeID == self.NodeID {
 			continue
 		}
 		return func(ctx context.Context, address string) (net.Conn, error) {
-			return ns.Table.Identity().Forward(ctx, []string{m.Address}, m.Number, member.ForwardedClient{Door: forward.CallbackPort, Client: address, At: m.Address})
+			return ns.Table.Identity().Forward(ctx, []string{m.Address}, m.NodeID, member.ForwardedClient{Door: forward.CallbackPort, ClientAddress: address, LocalAddress: m.Address})
 		}, m.Name
 	}
 	return virtualDialer(ns, local)

@@ -16,7 +16,7 @@ import (
 
 // Flush implements local.Options.StoreStaged: the node that staged the pieces writes them to the drives.
 // fsapi.NotSupported means that the leader must do it.
-func (s *Staging) Flush(ctx context.Context, vol fsapi.VolumeID, c blob.Class, pieces []vfs.StagedRange) (*fsapi.Stored, error) {
+func (s *Staging) Flush(ctx context.Context, vol fsapi.VolumeID, c blob.Class, pieces []vfs.StagedRange) (*fsapi.StoredData, error) {
 	q := peer.FlushRequest{Volume: vol, Class: c}
 	size, node := int64(0), uint32(0)
 	for _, p := range pieces {
@@ -26,10 +26,10 @@ func (s *Staging) Flush(ctx context.Context, vol fsapi.VolumeID, c blob.Class, p
 		}
 		node = on
 		size += p.N
-		q.Pieces = append(q.Pieces, peer.StagedPiece{ID: id, Skip: p.Skip, Ino: p.Ino, Off: p.Off, N: p.N})
+		q.Pieces = append(q.Pieces, peer.StagedPiece{ID: id, Skip: p.DataOff, Ino: p.Ino, Off: p.Off, N: p.N})
 	}
 	ns, p := s.nodes(), s.peer(node)
-	if p == nil || size <= int64(s.blob().Options().JournalMax) {
+	if p == nil || size <= int64(s.blob().Options().JournalMaxBytes) {
 		return nil, fsapi.Errorf(fsapi.NotSupported, "%d bytes on node %d", size, node)
 	}
 	e, end, err := s.blob().NewOffload(ctx, vol, c, size, relativePosition(ns.Member(ns.o.Term.Number()), ns.Member(p.Number)))
@@ -37,7 +37,7 @@ func (s *Staging) Flush(ctx context.Context, vol fsapi.VolumeID, c blob.Class, p
 		return nil, err
 	}
 	defer end()
-	q.Copy, q.Segments, q.SegmentBytes, q.Version, q.Keys = e.Copy, e.Segments, e.SegmentBytes, e.Version, ns.n.Keys.Generation()
+	q.Copy, q.Segments, q.SegmentBytes, q.Version, q.Keys = e.Copy, e.Segments, e.SegmentBytes, e.KeyVersion, ns.n.Keys.Generation()
 	var targets []*Peer
 	for _, d := range e.Drives {
 		on, _ := servedBy(ns, d.Info().ID)
@@ -52,13 +52,13 @@ func (s *Staging) Flush(ctx context.Context, vol fsapi.VolumeID, c blob.Class, p
 	}
 	st, err := callFlush(ctx, p, &q, size, targets)
 	if err == nil {
-		err = s.blob().Accept(&e, &st)
+		err = s.blob().ValidateOffload(&e, &st)
 	}
 	if err != nil || slices.ContainsFunc(st.Segments, func(g fsapi.Segment) bool { return g.Copies[0].Count() < len(e.Drives) }) {
 		s.forgetPermits(q.Drives)
 	}
 	if err == nil {
-		err = s.blob().AcceptDuplicates(ctx, vol, c, &st)
+		err = s.blob().ValidateDuplicates(ctx, vol, c, &st)
 	}
 	return &st, err
 }
@@ -68,7 +68,7 @@ const shortFlush = 16 << 20
 
 // callFlush has a node flush. It gives up when the node of one of the drives becomes unreachable: the leader knows that
 // sooner, and has other drives.
-func callFlush(ctx context.Context, p *Peer, q *peer.FlushRequest, size int64, targets []*Peer) (fsapi.Stored, error) {
+func callFlush(ctx context.Context, p *Peer, q *peer.FlushRequest, size int64, targets []*Peer) (fsapi.StoredData, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	go func() {
@@ -83,7 +83,7 @@ func callFlush(ctx context.Context, p *Peer, q *peer.FlushRequest, size int64, t
 	if size > shortFlush {
 		connect = p.Link.Bulk
 	}
-	return peer.CallOver[fsapi.Stored](ctx, connect, peer.OpStagedFlush, q)
+	return peer.CallOver[fsapi.StoredData](ctx, connect, peer.OpStagedFlush, q)
 }
 
 // heldPermit is a permit that serves many flushes.

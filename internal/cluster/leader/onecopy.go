@@ -122,7 +122,7 @@ func oneCopyFinding(ns *Nodes) (p problem.Problem, ok bool) {
 	for _, m := range storing {
 		if m.AdminState != member.InService {
 			p = problem.New(kindOneCopy, problem.Warning, "", "until node %s is uncordoned, %s", m.Name, oneCopyEffect(rules))
-		} else if peer := ns.Peer(m.Number); peer != nil && peer.Unreachable() != nil {
+		} else if peer := ns.Peer(m.NodeID); peer != nil && peer.Unreachable() != nil {
 			p = problem.New(kindOneCopy, problem.Warning, "", "until node %s is back, %s", m.Name, oneCopyEffect(rules))
 		}
 	}

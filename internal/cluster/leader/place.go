@@ -11,7 +11,7 @@ import (
 )
 
 // PlaceOfMember returns the machine, rack and site of a member.
-func PlaceOfMember(m member.Member) (in [redundancy.Units]string) {
+func PlaceOfMember(m member.Member) (in [redundancy.UnitCount]string) {
 	in[redundancy.Machine], in[redundancy.Site] = cmp.Or(m.Name, drives.ThisMachine), m.Site
 	if m.Rack != "" {
 		in[redundancy.Rack] = strings.TrimPrefix(m.Site+"/"+m.Rack, "/") // racks of two sites may have one name
@@ -33,7 +33,7 @@ func relativePosition(self, m member.Member) string {
 
 // Within implements drives.Nodes. A remote bucket is in no machine, rack or site. A local directory counts as
 // the leader's, though it may be on a NAS.
-func (ns *Nodes) Within(rec *meta.DriveRecord) (in [redundancy.Units]string) {
+func (ns *Nodes) Within(rec *meta.DriveRecord) (in [redundancy.UnitCount]string) {
 	self, _ := ns.Table.Leader()
 	m := self
 	switch {

@@ -188,7 +188,7 @@ func ownProblems(name string, status *peer.NodeStatus) (out []problem.Problem) {
 	if status.Starved {
 		out = append(out, problem.New("node_starved", problem.Warning, name, "voter %s is slow: %s", name, status.Strain).WithAdvice(processor))
 	}
-	if strings.Contains(status.Trouble, raft.Overloaded) {
+	if strings.Contains(status.Trouble, raft.OverloadedText) {
 		advice = processor
 	}
 	if status.Trouble != "" {

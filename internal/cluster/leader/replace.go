@@ -20,7 +20,7 @@ import (
 type replacer struct{ ns *Nodes }
 
 // running reports whether a node answers now. Its last heartbeat may be a second old.
-func (r replacer) running(ctx context.Context, n member.Number) bool {
+func (r replacer) running(ctx context.Context, n member.NodeID) bool {
 	p := r.ns.Peer(n)
 	if p == nil {
 		return false
@@ -32,7 +32,7 @@ func (r replacer) running(ctx context.Context, n member.Number) bool {
 }
 
 // joined is called after a machine has joined.
-func (r replacer) joined(n member.Number) {
+func (r replacer) joined(n member.NodeID) {
 	r.ns.Auto.invited.Store(nil)
 	r.ns.membersChanged(n)
 	if m := r.ns.Member(n); m.Replaces != 0 {
@@ -55,14 +55,14 @@ func (r replacer) settle(ctx context.Context, m member.Member, offers []remote.O
 		}
 	}
 	if len(gone) == 0 {
-		return r.ns.Table.Update(ctx, m.Number, func(m *member.Member) { m.Replaces = 0 })
+		return r.ns.Table.Update(ctx, m.NodeID, func(m *member.Member) { m.Replaces = 0 })
 	}
 	sum, err := r.ns.o.Tally().Summary(ctx)
 	if err != nil {
 		return err
 	}
 	// A disk may only be slow or not mounted yet. It is not given up while it might have the only copy of something.
-	expendable := sum.Ready && !sum.Behind && sum.Classes[redundancy.Lost].Segments+sum.Classes[redundancy.Unverified].Segments == 0 &&
+	expendable := sum.Ready && !sum.Stale && sum.Classes[redundancy.Lost].Segments+sum.Classes[redundancy.Unverified].Segments == 0 &&
 		!slices.ContainsFunc(offers, func(o remote.Offer) bool { return o.ID == 0 })
 	for _, rec := range gone {
 		if err := r.freeName(ctx, m, rec, offers); err != nil {
@@ -91,10 +91,10 @@ func (r replacer) freeName(ctx context.Context, m member.Member, rec meta.DriveR
 }
 
 func (r replacer) forgetIfEmpty(ctx context.Context, rec meta.DriveRecord) error {
-	if err := r.ns.o.Upkeep().ReleaseDead(ctx, rec.ID); err != nil {
+	if err := r.ns.o.Upkeep().UnrecordDeadParts(ctx, rec.ID); err != nil {
 		return err
 	}
-	held, _, err := r.ns.o.Upkeep().HeldBy(ctx, rec.ID)
+	held, _, err := r.ns.o.Upkeep().CountSegmentsOn(ctx, rec.ID)
 	if err == nil && held == 0 {
 		_, err = r.ns.o.Drives().Forget(ctx, rec.ID)
 	}

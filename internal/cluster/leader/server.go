@@ -58,19 +58,19 @@ func (d *Server) Start() error {
 func (d *Server) options() member.ServerOptions {
 	t := d.ns.Table
 	return member.ServerOptions{
-		Identity: t.Identity(), Admit: t.Admit, Receive: d.receive, ReceiveFrom: member.Members, Log: d.ns.n.Log,
-		Memory: int(d.ns.n.Config.NodeBuffer(member.DefaultMemory, 16<<20)),
+		Identity: t.Identity(), Admit: t.Admit, AcceptForwarded: d.receive, AllowedForwarders: member.MembersOnly, Log: d.ns.n.Log,
+		MaxInFlightBytes: int(d.ns.n.Config.NodeBuffer(member.DefaultMaxInFlightBytes, 16<<20)),
 		Services: []member.Service{
 			locateService(d.ns),
 			t.JoinService(d.ns.replacer.joined, d.ns.replacer.running),
-			{Name: peer.MemberService, For: member.Members, Open: func(c member.Caller) (rpc.Handler, error) { return &memberCalls{d.admin, c}, nil }},
+			{Name: peer.MemberService, AllowedCallers: member.MembersOnly, Open: func(c member.Caller) (rpc.Handler, error) { return &memberCalls{d.admin, c}, nil }},
 		},
 	}
 }
 
 // receive takes a client that another node forwards.
 func (d *Server) receive(from member.Caller, v *member.ForwardedClient) (enter func(net.Conn), err error) {
-	m := d.ns.Member(from.Number)
+	m := d.ns.Member(from.NodeID)
 	return d.receiver.Receive(from, m.Trusted(), v)
 }
 
@@ -88,7 +88,7 @@ func (d *Server) serve(l net.Listener) {
 }
 
 // cut closes the connections from a node.
-func (d *Server) cut(n member.Number) {
+func (d *Server) cut(n member.NodeID) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	switch {
@@ -176,16 +176,16 @@ func (m *memberCalls) Call(ctx context.Context, c *rpc.Call) (rpc.Reply, error) 
 	case peer.OpHealth:
 		return peer.EncodeReply(m.health(ctx, c))
 	case peer.OpFetchSettings:
-		return peer.EncodeReply(m.a.ns.settings.fetch(m.from.Number))
+		return peer.EncodeReply(m.a.ns.settings.fetch(m.from.NodeID))
 	case peer.OpAuthority:
-		if node := m.a.ns.Member(m.from.Number); !node.Trusted() {
+		if node := m.a.ns.Member(m.from.NodeID); !node.Trusted() {
 			return rpc.Reply{}, fsapi.Errorf(fsapi.Unauthorized, "only a node that is trusted with the keys may sign certificates")
 		}
 		return peer.EncodeReply(m.a.o.Authority(ctx))
 	case peer.OpReady:
 		return peer.EncodeReply(api.Empty{}, m.a.o.MayServe(ctx))
 	case peer.OpLeave:
-		return peer.EncodeReply(m.a.decommission(ctx, m.a.ns.Member(m.from.Number)))
+		return peer.EncodeReply(m.a.decommission(ctx, m.a.ns.Member(m.from.NodeID)))
 	}
 	return rpc.Reply{}, fsapi.Errorf(fsapi.NotSupported, "the leader runs an older version of strake, which does not know call %d: install the same on all nodes", c.Op)
 }

@@ -8,14 +8,14 @@ import (
 
 // Serving knows which nodes serve clients themselves. Nodes without keys forward to these. Safe for concurrent use.
 type Serving struct {
-	list atomic.Pointer[func() []member.Host]
+	list atomic.Pointer[func() []member.DoorHost]
 }
 
 // Set sets what lists those nodes.
-func (s *Serving) Set(list func() []member.Host) { s.list.Store(&list) }
+func (s *Serving) Set(list func() []member.DoorHost) { s.list.Store(&list) }
 
 // hostsFor returns peer.Heartbeat.Hosts for a node. One with keys forwards to the leader, if at all.
-func (s *Serving) hostsFor(m member.Member) []member.Host {
+func (s *Serving) hostsFor(m member.Member) []member.DoorHost {
 	if list := s.list.Load(); list != nil && !m.Trusted() {
 		return (*list)()
 	}

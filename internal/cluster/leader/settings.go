@@ -74,7 +74,7 @@ func (s *sharedSettings) of(m *member.Member, values config.Shared) peer.Setting
 }
 
 // fetch answers peer.OpFetchSettings.
-func (s *sharedSettings) fetch(n member.Number) (peer.Settings, error) {
+func (s *sharedSettings) fetch(n member.NodeID) (peer.Settings, error) {
 	values, m := s.values.Load(), s.ns.Member(n)
 	if values == nil {
 		return peer.Settings{}, fsapi.Errorf(fsapi.NotExist, "the leader has no shared settings that it can read")
@@ -130,7 +130,7 @@ func (s *sharedSettings) ask(ctx context.Context, op uint16, values config.Share
 		a, q := &answers[i], s.of(&m, values)
 		a.Member = m
 		asked.Go(func() {
-			switch p := s.ns.Peer(m.Number); {
+			switch p := s.ns.Peer(m.NodeID); {
 			case m.Leader && op == peer.OpSettings:
 				a.State = s.node.Apply(ctx, q)
 			case m.Leader:
@@ -186,7 +186,7 @@ func (s *sharedSettings) check(ctx context.Context, values config.Shared) ([]ans
 		return nil, err
 	}
 	if s.ns.Table.Identity() != nil && len(values) > 0 {
-		if err := s.ns.Table.CheckUse(member.LevelRoles, s.ns.Versions()); err != nil {
+		if err := s.ns.Table.CheckRaiseLevel(member.LevelRoles, s.ns.Versions()); err != nil {
 			return nil, err
 		}
 	}
@@ -206,7 +206,7 @@ func (s *sharedSettings) check(ctx context.Context, values config.Shared) ([]ans
 
 // title names the node in a sentence.
 func (a *answer) title() string {
-	if a.Number == 0 {
+	if a.NodeID == 0 {
 		return a.Name
 	}
 	return "node " + a.Name
@@ -234,7 +234,7 @@ func newTrouble(before, after []answer) error {
 	var errs []error
 	for i := range after {
 		a := &after[i]
-		was := slices.IndexFunc(before, func(b answer) bool { return b.Number == a.Number && b.err == nil })
+		was := slices.IndexFunc(before, func(b answer) bool { return b.NodeID == a.NodeID && b.err == nil })
 		for _, text := range a.State.Trouble {
 			if was >= 0 && !slices.Contains(before[was].State.Trouble, text) {
 				errs = append(errs, fmt.Errorf("%s cannot use these settings: %s", a.title(), text))
@@ -254,7 +254,7 @@ func (s *sharedSettings) describe(out *api.SettingsChanged, after []answer, valu
 			}
 			continue
 		}
-		if a.Number != 0 {
+		if a.NodeID != 0 {
 			out.Nodes = append(out.Nodes, a.Name)
 		}
 		out.Notes = append(out.Notes, a.Overridden(s.of(&a.Member, values).Values, set)...)
@@ -314,7 +314,7 @@ func (s *sharedSettings) reports() []settings.Report {
 			nodes = append(nodes, settings.Report{Member: m, State: *status.Settings})
 		}
 	}
-	slices.SortFunc(nodes, func(a, b settings.Report) int { return int(a.Number) - int(b.Number) })
+	slices.SortFunc(nodes, func(a, b settings.Report) int { return int(a.NodeID) - int(b.NodeID) })
 	return nodes
 }
 

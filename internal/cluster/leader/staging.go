@@ -20,21 +20,21 @@ type Staging struct {
 	blob  func() *blob.Store
 
 	mu       sync.Mutex
-	released map[member.Number][]uint64   // IDs that each node has yet to be told of; an entry has a goroutine; guarded by mu
+	released map[member.NodeID][]uint64   // IDs that each node has yet to be told of; an entry has a goroutine; guarded by mu
 	permits  map[fsapi.DriveID]heldPermit // guarded by mu
 }
 
 // NewStaging returns a Staging. It is needed before the nodes and the blob store are open, so it takes them
 // as functions.
 func NewStaging(nodes func() *Nodes, blobs func() *blob.Store) *Staging {
-	return &Staging{nodes: nodes, blob: blobs, released: map[member.Number][]uint64{}, permits: map[fsapi.DriveID]heldPermit{}}
+	return &Staging{nodes: nodes, blob: blobs, released: map[member.NodeID][]uint64{}, permits: map[fsapi.DriveID]heldPermit{}}
 }
 
 var _ session.StagingBuffers = (*Staging)(nil)
 
 // peer returns a node; nil if it is unknown or unreachable.
 func (s *Staging) peer(node uint32) *Peer {
-	p := s.nodes().Peer(member.Number(node))
+	p := s.nodes().Peer(member.NodeID(node))
 	if p == nil || p.Unreachable() != nil {
 		return nil
 	}
@@ -67,7 +67,7 @@ func (s *Staging) Read(ctx context.Context, node uint32, id uint64, p []byte, of
 
 // Done implements session.StagingBuffers. A node that misses the release drops the bytes when they are old.
 func (s *Staging) Done(node uint32, id uint64) {
-	number := member.Number(node)
+	number := member.NodeID(node)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	_, busy := s.released[number]
@@ -78,7 +78,7 @@ func (s *Staging) Done(node uint32, id uint64) {
 }
 
 // sendReleases tells a node which staged writes it may drop, until none are left.
-func (s *Staging) sendReleases(number member.Number) {
+func (s *Staging) sendReleases(number member.NodeID) {
 	for {
 		s.mu.Lock()
 		ids := s.released[number]

@@ -19,12 +19,12 @@ func (ns *Nodes) Describe() (api.Cluster, error) {
 	if !ok {
 		return api.Cluster{Nodes: []api.ClusterNode{}}, fsapi.Errorf(fsapi.NotExist, "this server is in no cluster: 'strake cluster init' makes one")
 	}
-	out := api.Cluster{ID: ns.Table.Identity().Cluster.String(), Self: self.Name, Nodes: []api.ClusterNode{}, Authority: ns.Table.Identity().Authority()}
+	out := api.Cluster{ID: ns.Table.Identity().Cluster.String(), Self: self.Name, Nodes: []api.ClusterNode{}, Authority: ns.Table.Identity().CAFingerprint()}
 	rules := ns.Table.Rules()
 	out.Automatic, out.OneCopy = rules.Automatic, string(rules.OneCopy)
 	for _, m := range ns.Table.Members() {
-		v := api.ClusterNode{Number: uint32(m.Number), Name: m.Name, Leader: m.Leader, Address: m.Address, Site: m.Site, Rack: m.Rack, State: api.NodeOnline, Version: api.Version()}
-		v.Voter, v.Role = ns.isVoter(m.Number), m.Role.Name()
+		v := api.ClusterNode{NodeID: uint32(m.NodeID), Name: m.Name, Leader: m.Leader, Address: m.Address, Site: m.Site, Rack: m.Rack, State: api.NodeOnline, Version: api.Version()}
+		v.Voter, v.Role = ns.isVoter(m.NodeID), m.Role.Name()
 		if m.Leader && ns.o.Term == nil {
 			v.Drives = len(ns.o.Drives().Table.OnNode(""))
 		} else {
@@ -52,7 +52,7 @@ func (ns *Nodes) Count() *api.NodeCount {
 
 func (ns *Nodes) describePeer(v *api.ClusterNode) {
 	v.Drives = len(ns.o.Drives().Table.OnNode(v.Name))
-	p := ns.Peer(member.Number(v.Number))
+	p := ns.Peer(member.NodeID(v.NodeID))
 	if p == nil {
 		return // just removed
 	}
@@ -94,8 +94,8 @@ func (ns *Nodes) Samples() (out []telemetry.Sample) {
 	counted := err == nil && s.Ready
 	for i := range c.Nodes {
 		v := &c.Nodes[i]
-		m := ns.Member(member.Number(v.Number))
-		left, need := ns.VotesWithout(func(o member.Member) bool { return o.Number == m.Number })
+		m := ns.Member(member.NodeID(v.NodeID))
+		left, need := ns.VotesWithout(func(o member.Member) bool { return o.NodeID == m.NodeID })
 		out = append(out,
 			telemetry.Gauge("node_up", "1 while a node of the cluster answers.", is(v.State == api.NodeOnline), "node", v.Name),
 			telemetry.Gauge("node_resting", "1 while a node is cordoned or drained.", is(m.AdminState != member.InService), "node", v.Name),

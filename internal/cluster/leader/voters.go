@@ -68,7 +68,7 @@ func (a *Admin) namedVoters(names []string) (want []member.Member, err error) {
 		if err != nil {
 			return nil, err
 		}
-		if slices.Contains(numbersOf(want), m.Number) {
+		if slices.Contains(numbersOf(want), m.NodeID) {
 			return nil, fsapi.Errorf(fsapi.Invalid, "%s is named twice", name)
 		}
 		if err := a.ns.checkVoter(self, m); err != nil {
@@ -82,7 +82,7 @@ func (a *Admin) namedVoters(names []string) (want []member.Member, err error) {
 		return nil, fsapi.Errorf(fsapi.Invalid, "name three nodes, or five: three voters survive one failure, five survive two. An even number survives no more than the odd number below it")
 	case a.term == nil && len(mounted) > 0:
 		return nil, fsapi.Errorf(fsapi.Busy, "the files are mounted at %s by this server, and that mount would not survive a failover: run 'strake umount %s', then this again. What the configuration mounts comes back by itself, the rest by 'strake mount'", mounted[0], mounted[0])
-	case !slices.Contains(numbersOf(want), self.Number):
+	case !slices.Contains(numbersOf(want), self.NodeID):
 		return nil, fsapi.Errorf(fsapi.Invalid, "%s is the leader: name it, too, or make another node the leader first, with 'strake cluster move'", self.Name)
 	case witnesses(want)*2 > len(want):
 		return nil, fsapi.Errorf(fsapi.Invalid, "a witness cannot lead, so most voters must be other nodes: name at most one witness among three, or two among five")
@@ -92,10 +92,10 @@ func (a *Admin) namedVoters(names []string) (want []member.Member, err error) {
 
 // changeVotersLocked records the voters in the member table. If this machine had the metadata alone, its server
 // restarts under Raft. REQUIRES Autopilot.mu.
-func (a *Admin) changeVotersLocked(ctx context.Context, want []member.Number) error {
+func (a *Admin) changeVotersLocked(ctx context.Context, want []member.NodeID) error {
 	if p := a.ns.Auto; a.term == nil && !p.converting {
 		self, _ := a.ns.Table.Leader()
-		if err := a.convertToRaft(ctx, self.Number, want); err != nil {
+		if err := a.convertToRaft(ctx, self.NodeID, want); err != nil {
 			return err
 		}
 		p.converting = true
@@ -107,8 +107,8 @@ func (a *Admin) changeVotersLocked(ctx context.Context, want []member.Number) er
 		return err
 	}
 	for _, m := range before {
-		if now := a.ns.Member(m.Number); m.Trusted() && !now.Trusted() { // it may no longer forward administrators
-			a.ns.disconnect(m.Number)
+		if now := a.ns.Member(m.NodeID); m.Trusted() && !now.Trusted() { // it may no longer forward administrators
+			a.ns.disconnect(m.NodeID)
 		}
 	}
 	a.o.Groups.Wake()
@@ -143,7 +143,7 @@ func (ns *Nodes) checkVoter(self, m member.Member) error {
 	case m.Role.HasDrives() && len(ns.drivesOf(m)) == 0:
 		return fsapi.Errorf(fsapi.Invalid, "node %s has no drive of the store: a voter must store data, too", m.Name)
 	}
-	if m.Number == self.Number || m.Voter && ns.o.Term != nil { // without Raft, m.Voter is left over from before a rebuild
+	if m.NodeID == self.NodeID || m.Voter && ns.o.Term != nil { // without Raft, m.Voter is left over from before a rebuild
 		return nil
 	}
 	p, _, err := ns.peerByName(m.Name)
@@ -161,8 +161,8 @@ func (ns *Nodes) checkVoter(self, m member.Member) error {
 
 // convertToRaft prepares this machine to be one of several voters. The voter state (voter.State) is written
 // last: it commits the change, which the next start carries out.
-func (a *Admin) convertToRaft(ctx context.Context, self member.Number, want []member.Number) error {
-	if err := a.ns.Table.Enroll(ctx, a.n.FS, a.n.Dir.Cluster()); err != nil {
+func (a *Admin) convertToRaft(ctx context.Context, self member.NodeID, want []member.NodeID) error {
+	if err := a.ns.Table.WriteLeaderMembership(ctx, a.n.FS, a.n.Dir.Cluster()); err != nil {
 		return err
 	}
 	if err := a.dropLoggedKeyring(ctx); err != nil {
@@ -203,7 +203,7 @@ func (a *Admin) convertToRaft(ctx context.Context, self member.Number, want []me
 		return err
 	}
 	for _, m := range past {
-		if err := a.ns.Table.NewIncarnation(ctx, m.Number, m.Incarnation); err != nil {
+		if err := a.ns.Table.NewIncarnation(ctx, m.NodeID, m.Incarnation); err != nil {
 			return err
 		}
 	}
@@ -243,12 +243,12 @@ const (
 // voterSync makes Raft's configuration match the member table. It belongs to the goroutine of RunVoters.
 type voterSync struct {
 	ns           *Nodes
-	reincarnated map[member.Number]time.Time // when each node last got a new incarnation
+	reincarnated map[member.NodeID]time.Time // when each node last got a new incarnation
 }
 
 // RunVoters adds and removes Raft voters as the member table says, until ctx ends. It needs a Term.
 func (ns *Nodes) RunVoters(ctx context.Context) error {
-	v := &voterSync{ns: ns, reincarnated: map[member.Number]time.Time{}}
+	v := &voterSync{ns: ns, reincarnated: map[member.NodeID]time.Time{}}
 	for {
 		v.stepDownIfDrained()
 		err := v.reconcile(ctx)
@@ -279,8 +279,8 @@ func (v *voterSync) reconcile(ctx context.Context) error {
 		if !m.Voter {
 			continue
 		}
-		if m.Number == h.Number() {
-			want = append(want, h.RaftID(m.Number))
+		if m.NodeID == h.Number() {
+			want = append(want, h.RaftID(m.NodeID))
 			continue
 		}
 		if err := v.reincarnate(ctx, &m, now); err != nil {
@@ -328,18 +328,18 @@ func (v *voterSync) reincarnate(ctx context.Context, m *member.Member, now raft.
 	_, status, _, err := p.Status()
 	id := voter.ID(m)
 	forgot := !status.Votes && (slices.Contains(now.Voters, id) || slices.Contains(now.Learners, id))
-	if err != nil || !forgot && (!status.Lost || status.Incarnation < m.Incarnation) || v.ns.n.Clock.Now().Sub(v.reincarnated[m.Number]) < minIncarnationAge {
+	if err != nil || !forgot && (!status.Lost || status.Incarnation < m.Incarnation) || v.ns.n.Clock.Now().Sub(v.reincarnated[m.NodeID]) < minIncarnationAge {
 		return nil //nolint:nilerr // an unreachable node is reported elsewhere
 	}
 	if err := v.ns.RequireVersion(ctx, member.LevelIncarnation); err != nil {
 		return err
 	}
-	if err := v.ns.Table.NewIncarnation(ctx, m.Number, max(m.Incarnation, status.Incarnation)); err != nil {
+	if err := v.ns.Table.NewIncarnation(ctx, m.NodeID, max(m.Incarnation, status.Incarnation)); err != nil {
 		return err
 	}
 	v.ns.n.Log.Warn("a voter has lost its metadata, and gets a new copy", "node", m.Name, "err", status.Trouble)
-	v.reincarnated[m.Number] = v.ns.n.Clock.Now()
-	m.Incarnation = v.ns.Member(m.Number).Incarnation
+	v.reincarnated[m.NodeID] = v.ns.n.Clock.Now()
+	m.Incarnation = v.ns.Member(m.NodeID).Incarnation
 	return nil
 }
 
@@ -414,7 +414,7 @@ func (ns *Nodes) sendKeys(ctx context.Context, m member.Member, p *Peer, status 
 
 // replaceVoters records the voters. Until all nodes support incarnations, a node that becomes a voter again
 // must not have lost its Raft state in between.
-func (a *Admin) replaceVoters(ctx context.Context, want []member.Number) error {
+func (a *Admin) replaceVoters(ctx context.Context, want []member.NodeID) error {
 	if err := a.ns.RequireVersion(ctx, member.LevelIncarnation); err != nil {
 		a.n.Log.Info("nodes that become voters again keep their old incarnation", "err", err)
 	}

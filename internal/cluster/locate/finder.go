@@ -40,7 +40,7 @@ type Options struct {
 	// Seeds returns further addresses to try, and whether they count as confirmed.
 	Seeds func() (addresses []string, confirmed bool)
 	// Redirect says that Raft is to reach a voter at an address; "": at the recorded one again.
-	Redirect func(n member.Number, address string)
+	Redirect func(n member.NodeID, address string)
 	// LeaderFound is called when another node leads, but sends this one no heartbeats. It must not block.
 	LeaderFound func()
 }
@@ -55,13 +55,13 @@ type Finder struct {
 	heartbeat  time.Time                  // the last one; guarded by mu
 	members    []member.Member            // as heard last, for a node that stores none; guarded by mu
 	candidates map[string]candidate       // by address; guarded by mu
-	redirects  map[member.Number]redirect // guarded by mu
+	redirects  map[member.NodeID]redirect // guarded by mu
 	clone      error                      // this node is one; guarded by mu
 
 	surveyed time.Time               // when the last round ended; guarded by mu
 	leader   string                  // its Survey.Leader; guarded by mu
 	known    []string                // its Greeting.Known; not changed in place; guarded by mu
-	sees     map[member.Number]int64 // its Greeting.Sees; not changed in place; guarded by mu
+	sees     map[member.NodeID]int64 // its Greeting.Sees; not changed in place; guarded by mu
 }
 
 type candidate struct {
@@ -78,7 +78,7 @@ type redirect struct {
 func NewFinder(o Options) *Finder {
 	return &Finder{
 		o: o, beacon: NewBeacon(o.Config, o.Clock, o.Log), wake: make(chan struct{}, 1),
-		candidates: map[string]candidate{}, redirects: map[member.Number]redirect{},
+		candidates: map[string]candidate{}, redirects: map[member.NodeID]redirect{},
 	}
 }
 
@@ -110,7 +110,7 @@ func (f *Finder) Clone() error {
 func (f *Finder) Address(m *member.Member) string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if r, ok := f.redirects[m.Number]; ok {
+	if r, ok := f.redirects[m.NodeID]; ok {
 		return r.address
 	}
 	return m.Address
@@ -178,7 +178,7 @@ func (f *Finder) multicast(ctx context.Context, s *Survey) {
 	if !f.beacon.Announce(missing...) || s.Hopeful() {
 		return
 	}
-	found, err := search(ctx, f.o.Identity.Authority())
+	found, err := search(ctx, f.o.Identity.CAFingerprint())
 	if err != nil {
 		f.o.Log.Debug("cannot look for nodes in the local network", "err", err)
 	}
@@ -209,7 +209,7 @@ func (f *Finder) consider(addresses []string, confirmed bool) {
 // expire forgets old candidates and redirections.
 func (f *Finder) expire() {
 	now := f.o.Clock.Now()
-	var ended []member.Number
+	var ended []member.NodeID
 	f.mu.Lock()
 	maps.DeleteFunc(f.candidates, func(_ string, c candidate) bool { return now.After(c.until) })
 	for n, r := range f.redirects {
@@ -242,11 +242,11 @@ func (f *Finder) greeted(from member.Caller, g *Greeting) (Greeting, error) {
 		return Greeting{}, fsapi.Errorf(fsapi.Exist, "the machine there is a refused clone of a node")
 	}
 	own := f.greeting()
-	i := slices.IndexFunc(own.Members, func(m member.Member) bool { return m.Number == from.Number && m.Key == from.Key })
+	i := slices.IndexFunc(own.Members, func(m member.Member) bool { return m.NodeID == from.NodeID && m.KeyFingerprint == from.KeyFingerprint })
 	if i < 0 {
 		own.Members = nil
 	}
-	f.consider(append([]string{g.Address}, g.Known...), g.Confirmed && (from.Leader || i >= 0 && own.Members[i].Voter))
+	f.consider(append([]string{g.Address}, g.Known...), g.Confirmed && (from.IsLeader || i >= 0 && own.Members[i].Voter))
 	return own, nil
 }
 
@@ -267,7 +267,7 @@ func (f *Finder) Find(ctx context.Context, req api.ClusterFind) (api.ClusterFoun
 // Survey greets all nodes, which takes up to four seconds. While this node has no leader, it acts on the answers.
 func (f *Finder) Survey(ctx context.Context) Survey {
 	f.consider(f.o.Seeds())
-	r := round{self: f.o.Identity.Number, own: f.greeting(), redirects: map[member.Number]string{}}
+	r := round{self: f.o.Identity.NodeID, own: f.greeting(), redirects: map[member.NodeID]string{}}
 	r.members, r.own.Members = r.own.Members, nil
 	votes := len(r.members) > 0
 
@@ -313,20 +313,20 @@ func (f *Finder) learn(r *round, s *Survey, votes bool) {
 	}
 	var known []string
 	for i := range r.answers {
-		if a := &r.answers[i]; a.from.Number != 0 && a.err == nil {
+		if a := &r.answers[i]; a.from.NodeID != 0 && a.err == nil {
 			known = append(known, a.address)
 			f.consider(a.Known, false)
 		}
 	}
-	sees := map[member.Number]int64{}
+	sees := map[member.NodeID]int64{}
 	for i := range s.Nodes {
 		n := &s.Nodes[i]
-		if n.At == "" || n.Number == r.self {
+		if n.At == "" || n.NodeID == r.self {
 			continue
 		}
-		sees[n.Number] = n.Greeting.Started
+		sees[n.NodeID] = n.Greeting.Started
 		// With a leader, it is for that to accept a new address.
-		if votes && n.Voter && !n.Unconfirmed && (s.Leader == "" && !r.own.Leads || n.At == r.redirects[n.Number] || n.At == n.Address) {
+		if votes && n.Voter && !n.Unconfirmed && (s.Leader == "" && !r.own.Leads || n.At == r.redirects[n.NodeID] || n.At == n.Address) {
 			f.redirect(n)
 		}
 	}
@@ -342,16 +342,16 @@ func (f *Finder) learn(r *round, s *Survey, votes bool) {
 func (f *Finder) redirect(n *Node) {
 	to := n.At
 	f.mu.Lock()
-	was := f.redirects[n.Number].address
+	was := f.redirects[n.NodeID].address
 	if to == n.Address {
 		to = ""
-		delete(f.redirects, n.Number)
+		delete(f.redirects, n.NodeID)
 	} else {
-		f.redirects[n.Number] = redirect{to, f.o.Clock.Now().Add(redirectLife)}
+		f.redirects[n.NodeID] = redirect{to, f.o.Clock.Now().Add(redirectLife)}
 	}
 	f.mu.Unlock()
 	if to != was {
 		f.o.Log.Info("a voter answers at another address", "node", n.Name, "recorded", n.Address, "address", n.At)
-		f.o.Redirect(n.Number, to)
+		f.o.Redirect(n.NodeID, to)
 	}
 }

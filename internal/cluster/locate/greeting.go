@@ -44,7 +44,7 @@ type Greeting struct {
 	Known     []string `json:"known,omitempty"`
 	Confirmed bool     `json:"confirmed,omitempty"`
 	// Sees are the processes that have just answered, by Started.
-	Sees map[member.Number]int64 `json:"sees,omitempty"`
+	Sees map[member.NodeID]int64 `json:"sees,omitempty"`
 	// Members is the member table as a voter knows it; in answers only.
 	Members []member.Member `json:"members,omitempty"`
 }
@@ -64,7 +64,7 @@ func OwnAddress(c *config.Cluster) string {
 // Service returns what a node with a configuration offers. greeted answers the greeting of a caller that has a
 // certificate of the cluster; the greeting's Address has a host.
 func Service(c *config.Cluster, greeted func(member.Caller, *Greeting) (Greeting, error)) member.Service {
-	return member.Service{Name: service, For: member.Anybody, Open: func(from member.Caller) (rpc.Handler, error) {
+	return member.Service{Name: service, AllowedCallers: member.Anybody, Open: func(from member.Caller) (rpc.Handler, error) {
 		return &calls{c, from, greeted}, nil
 	}}
 }
@@ -86,7 +86,7 @@ func (c *calls) Call(_ context.Context, q *rpc.Call) (rpc.Reply, error) {
 		return peer.EncodeReply(hostsOf(forward.NodeAddresses(c.config)), nil)
 	case q.Op != callGreet:
 		return rpc.Reply{}, fsapi.Errorf(fsapi.NotSupported, "there is no call %d", q.Op)
-	case c.from.Number == 0:
+	case c.from.NodeID == 0:
 		return rpc.Reply{}, fsapi.Errorf(fsapi.Unauthorized, "this machine is not a node of the cluster")
 	}
 	g, err := peer.DecodeRequest[Greeting](q)
@@ -142,7 +142,7 @@ func greetOne(ctx context.Context, id *member.Identity, address string, hello *G
 	case a.err != nil && ctx.Err() != nil:
 		a.err = member.ErrNoResponse(address)
 	}
-	a.Leads = a.Leads || a.from.Leader
+	a.Leads = a.Leads || a.from.IsLeader
 	return a
 }
 
@@ -193,11 +193,11 @@ func withPorts(addresses []string) ([]string, error) {
 	for i, at := range addresses {
 		host, port, err := net.SplitHostPort(at)
 		if err != nil {
-			host, port = strings.Trim(at, "[]"), strconv.Itoa(member.Port)
+			host, port = strings.Trim(at, "[]"), strconv.Itoa(member.DefaultPort)
 		}
 		n, err := strconv.ParseUint(port, 10, 16)
 		if err != nil || n == 0 || host == "" || strings.ContainsAny(host, "/, \t\n") || strings.Contains(host, ":") && net.ParseIP(host) == nil {
-			return nil, fsapi.Errorf(fsapi.Invalid, "%q is not an address: want HOST or HOST:PORT, as in 192.168.1.12:%d", at, member.Port)
+			return nil, fsapi.Errorf(fsapi.Invalid, "%q is not an address: want HOST or HOST:PORT, as in 192.168.1.12:%d", at, member.DefaultPort)
 		}
 		list[i] = net.JoinHostPort(host, port)
 	}

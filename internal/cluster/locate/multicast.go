@@ -107,8 +107,8 @@ func (b *Beacon) announce(ctx context.Context, id *member.Identity) {
 	interfaces := &config.Cluster{Listen: b.config.Listen}
 	addresses := forward.NodeAddresses(interfaces)
 	running.Go(func() {
-		name := fmt.Sprintf("strake-%d-%s", id.Number, rand.Text()[:8]) // unique, also among clones
-		if err := discovery.AnnounceNode(ctx, discovery.Node{Name: name, Address: b.config.Listen, Cluster: tag(id.Authority())}); err != nil {
+		name := fmt.Sprintf("strake-%d-%s", id.NodeID, rand.Text()[:8]) // unique, also among clones
+		if err := discovery.AnnounceNode(ctx, discovery.Node{Name: name, Address: b.config.Listen, Cluster: tag(id.CAFingerprint())}); err != nil {
 			b.log.Warn("cannot announce this node in the local network: if addresses have changed, use 'strake cluster find'", "err", err)
 		}
 	})

@@ -8,7 +8,7 @@ import (
 )
 
 // Unreachable returns those of some nodes that fail to answer this one twice in a row, at their recorded addresses.
-func (f *Finder) Unreachable(ctx context.Context, nodes []member.Member) (list []member.Number) {
+func (f *Finder) Unreachable(ctx context.Context, nodes []member.Member) (list []member.NodeID) {
 	hello := f.greeting()
 	hello.Members, nodes = nil, slices.Clone(nodes)
 	for range 2 {
@@ -17,7 +17,7 @@ func (f *Finder) Unreachable(ctx context.Context, nodes []member.Member) (list [
 		}
 	}
 	for i := range nodes {
-		list = append(list, nodes[i].Number)
+		list = append(list, nodes[i].NodeID)
 	}
 	return list
 }

@@ -66,18 +66,18 @@ func (s *Survey) Outage() (text, todo string) {
 
 // round is the answers that a node has got, and what it needs to judge them.
 type round struct {
-	self      member.Number
+	self      member.NodeID
 	own       Greeting
 	members   []member.Member
 	answers   []answer
-	redirects map[member.Number]string // that are in use
+	redirects map[member.NodeID]string // that are in use
 	confirmed func(address string) bool
 }
 
 // of returns the answers of a member. The leader of a cluster without voters has no key on record.
 func (r *round) of(m *member.Member) (list []*answer) {
 	for i := range r.answers {
-		if a := &r.answers[i]; a.from.Number == m.Number && (a.from.Key == m.Key || a.from.Leader) && a.err == nil {
+		if a := &r.answers[i]; a.from.NodeID == m.NodeID && (a.from.KeyFingerprint == m.KeyFingerprint || a.from.IsLeader) && a.err == nil {
 			list = append(list, a)
 		}
 	}
@@ -88,7 +88,7 @@ func (r *round) of(m *member.Member) (list []*answer) {
 func (r *round) original() string {
 	for i := range r.members {
 		m := &r.members[i]
-		if m.Number == r.self && slices.ContainsFunc(r.of(m), func(a *answer) bool { return a.address == m.Address && a.Started != r.own.Started }) {
+		if m.NodeID == r.self && slices.ContainsFunc(r.of(m), func(a *answer) bool { return a.address == m.Address && a.Started != r.own.Started }) {
 			return m.Address
 		}
 	}
@@ -105,14 +105,14 @@ func (r *round) judge() (s Survey) {
 	voters, silent := 0, 0
 	for i := range r.members {
 		if m := &r.members[i]; m.Voter {
-			if voters++; m.Number != r.self && len(r.of(m)) == 0 {
+			if voters++; m.NodeID != r.self && len(r.of(m)) == 0 {
 				silent++
 			}
 		}
 	}
 	for i := range r.members {
 		n := r.find(&r.members[i])
-		moved := n.At != "" && n.At != n.Address && n.At != r.redirects[n.Number] && n.Number != r.self
+		moved := n.At != "" && n.At != n.Address && n.At != r.redirects[n.NodeID] && n.NodeID != r.self
 		switch {
 		case n.Err != nil || !n.Voter:
 		case moved && n.Greeting.Address == n.Address && !r.confirmed(n.At):
@@ -129,11 +129,11 @@ func (r *round) judge() (s Survey) {
 
 // find returns where a member answers: at its recorded address, else at the one in use, else at another.
 func (r *round) find(m *member.Member) Node {
-	if m.Number == r.self {
+	if m.NodeID == r.self {
 		return Node{Member: *m, Greeting: r.own, At: m.Address}
 	}
 	list := r.of(m)
-	for _, at := range []string{m.Address, r.redirects[m.Number]} {
+	for _, at := range []string{m.Address, r.redirects[m.NodeID]} {
 		if i := slices.IndexFunc(list, func(a *answer) bool { return a.address == at }); i >= 0 {
 			return Node{Member: *m, Greeting: list[i].Greeting, At: at}
 		}
@@ -147,8 +147,8 @@ func (r *round) find(m *member.Member) Node {
 	}
 	best := list[max(slices.IndexFunc(list, func(a *answer) bool { return r.confirmed(a.address) }), 0)]
 	twice := slices.ContainsFunc(r.answers, func(a answer) bool {
-		seen, ok := a.Sees[m.Number]
-		return ok && seen != best.Started || a.from.Number == m.Number && a.err == nil && a.Started != best.Started
+		seen, ok := a.Sees[m.NodeID]
+		return ok && seen != best.Started || a.from.NodeID == m.NodeID && a.err == nil && a.Started != best.Started
 	})
 	if twice {
 		return Node{Member: *m, Err: fsapi.Errorf(fsapi.Exist, "two machines answer as this node, one of them at %s: stop the clone", best.address)}

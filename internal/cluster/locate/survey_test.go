@@ -16,20 +16,20 @@ import (
 func roundOf(voters int, confirmed string, answers ...answer) *round {
 	r := &round{self: 1, own: Greeting{Started: 1}, answers: answers, confirmed: func(at string) bool { return at == confirmed }}
 	for n := 1; n <= voters; n++ {
-		r.members = append(r.members, member.Member{Number: member.Number(n), Name: fmt.Sprint("n", n), Address: fmt.Sprint("old", n), Key: "key", Voter: true})
+		r.members = append(r.members, member.Member{NodeID: member.NodeID(n), Name: fmt.Sprint("n", n), Address: fmt.Sprint("old", n), KeyFingerprint: "key", Voter: true})
 	}
 	return r
 }
 
-func from(n member.Number, address string, g Greeting) answer {
-	return answer{address: address, from: member.Caller{Number: n, Key: "key"}, Greeting: g}
+func from(n member.NodeID, address string, g Greeting) answer {
+	return answer{address: address, from: member.Caller{NodeID: n, KeyFingerprint: "key"}, Greeting: g}
 }
 
 // A new address is used only where a clone could not complete a second majority (D17).
 func TestWhereAVoterIsReached(t *testing.T) {
 	moved, third := from(2, "new2", Greeting{Started: 2}), from(3, "new3", Greeting{Started: 3})
 	otherKey := moved
-	otherKey.from.Key = "other"
+	otherKey.from.KeyFingerprint = "other"
 	for name, c := range map[string]struct {
 		r    *round
 		want string // the address of node 2, or a part of its error
@@ -38,7 +38,7 @@ func TestWhereAVoterIsReached(t *testing.T) {
 		"the original answers":        {roundOf(3, "new2", moved, third, from(2, "old2", Greeting{Started: 9})), "old2"},
 		"two at new addresses":        {roundOf(3, "", moved, third, from(2, "other2", Greeting{Started: 9})), "stop the clone"},
 		"one at two addresses":        {roundOf(3, "", moved, third, from(2, "other2", Greeting{Started: 2})), "new2"},
-		"another voter sees another":  {roundOf(3, "", moved, from(3, "old3", Greeting{Sees: map[member.Number]int64{2: 9}})), "stop the clone"},
+		"another voter sees another":  {roundOf(3, "", moved, from(3, "old3", Greeting{Sees: map[member.NodeID]int64{2: 9}})), "stop the clone"},
 		"the third is silent":         {roundOf(3, "", moved), "may be a clone"},
 		"but it is the same machine":  {roundOf(3, "", from(2, "new2", Greeting{Was: "old2"})), "new2"},
 		"a machine that was replaced": {roundOf(3, "", from(2, "new2", Greeting{Was: "older2"})), "may be a clone"},

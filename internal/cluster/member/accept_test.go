@@ -21,11 +21,11 @@ func (h *home) granting(g Grant) *Invite {
 func TestRoleIsTheInvites(t *testing.T) {
 	ctx, h := t.Context(), newHome(t)
 	o := h.joining("n2", h.granting(Grant{Role: RoleWitness}))
-	o.Drives = true
+	o.HasDrives = true
 	if _, err := Join(ctx, o); !errors.Is(err, fsapi.Invalid) || len(h.table.Members()) != 1 {
 		t.Fatalf("a witness with drives: %v", err)
 	}
-	o.Drives = false
+	o.HasDrives = false
 	for _, i := range []*Invite{o.Invite, h.granting(Grant{Role: RoleFull})} {
 		o.Invite = i
 		m, err := Join(ctx, o)
@@ -39,10 +39,10 @@ func TestRoleIsTheInvites(t *testing.T) {
 func TestReplaceMember(t *testing.T) {
 	ctx, h := t.Context(), newHome(t)
 	var running atomic.Bool
-	_, h.address = listen(t, h.table.Identity(), h.table.Admit, h.table.JoinService(func(Number) {}, func(context.Context, Number) bool { return running.Load() }))
+	_, h.address = listen(t, h.table.Identity(), h.table.Admit, h.table.JoinService(func(NodeID) {}, func(context.Context, NodeID) bool { return running.Load() }))
 	_, err := Join(ctx, h.joining("n2", h.granting(Grant{Role: RoleFull})))
 	must(t, err)
-	must(t, h.table.SetVoters(ctx, []Number{1, 2}))
+	must(t, h.table.SetVoters(ctx, []NodeID{1, 2}))
 	old, _ := h.table.ByName("n2")
 	o, second := h.joining("localhost", h.granting(Grant{Replaces: 2})), h.granting(Grant{Replaces: 2})
 
@@ -54,11 +54,11 @@ func TestReplaceMember(t *testing.T) {
 	for range 2 { // the first answer may be lost
 		m, err := Join(ctx, o)
 		must(t, err)
-		if got, _ := h.table.ByName("n2"); m.Name() != "n2" || m.Number != 3 || got.Number != 3 || !got.Voter || got.Role != RoleFull || got.Replaces != 2 || len(h.table.Members()) != 2 {
-			t.Errorf("node %d, %s, joined; the members are %+v", m.Number, m.Name(), h.table.Members())
+		if got, _ := h.table.ByName("n2"); m.Name() != "n2" || m.NodeID != 3 || got.NodeID != 3 || !got.Voter || got.Role != RoleFull || got.Replaces != 2 || len(h.table.Members()) != 2 {
+			t.Errorf("node %d, %s, joined; the members are %+v", m.NodeID, m.Name(), h.table.Members())
 		}
 	}
-	if err := h.table.Admit(Caller{Number: 2, Key: old.Key}); !errors.Is(err, fsapi.Unauthorized) {
+	if err := h.table.Admit(Caller{NodeID: 2, KeyFingerprint: old.KeyFingerprint}); !errors.Is(err, fsapi.Unauthorized) {
 		t.Errorf("the replaced node: %v", err)
 	}
 	if _, err := Join(ctx, h.joining("n2", second)); !errors.Is(err, fsapi.NotExist) {
@@ -73,7 +73,7 @@ func TestMakeAutomatic(t *testing.T) {
 		_, err := Join(ctx, h.joining(name, h.invite()))
 		must(t, err)
 	}
-	must(t, h.table.MakeAutomatic(ctx, []Number{3}))
+	must(t, h.table.MakeAutomatic(ctx, []NodeID{3}))
 	again, err := OpenTable(ctx, h.records, []byte(storeKey), h.clock)
 	must(t, err)
 	if all := again.Members(); !again.Rules().ChoosesVoters() || all[0].Role != RoleFull || all[1].Trusted() || all[2].Role != RoleFull {
@@ -95,9 +95,9 @@ func TestAllServeNFS4(t *testing.T) {
 		}
 	}
 	check(true)
-	must(t, h.table.Update(t.Context(), m.Number, func(m *Member) { m.NFS4 = false }))
+	must(t, h.table.Update(t.Context(), m.NodeID, func(m *Member) { m.NFS4 = false }))
 	check(false)
-	must(t, h.table.Remove(t.Context(), m.Number))
+	must(t, h.table.Remove(t.Context(), m.NodeID))
 	check(true)
 	if !new(Table).AllServeNFS4() {
 		t.Error("a single server lacks it")

@@ -22,41 +22,41 @@ import (
 // a clear error.
 const certBackdate = 48 * time.Hour
 
-// ID uniquely identifies a cluster.
-type ID [16]byte
+// ClusterID uniquely identifies a cluster.
+type ClusterID [16]byte
 
 // String is the id in 32 hexadecimal digits.
-func (id ID) String() string { return hex.EncodeToString(id[:]) }
+func (id ClusterID) String() string { return hex.EncodeToString(id[:]) }
 
 // MarshalText implements encoding.TextMarshaler.
-func (id ID) MarshalText() ([]byte, error) { return []byte(id.String()), nil }
+func (id ClusterID) MarshalText() ([]byte, error) { return []byte(id.String()), nil }
 
 // UnmarshalText implements encoding.TextUnmarshaler.
-func (id *ID) UnmarshalText(text []byte) error {
+func (id *ClusterID) UnmarshalText(text []byte) error {
 	b, err := hex.DecodeString(string(text))
 	if err != nil || len(b) != len(id) {
 		return fsapi.Errorf(fsapi.Corrupt, "%q is not a cluster id", text)
 	}
-	*id = ID(b)
+	*id = ClusterID(b)
 	return nil
 }
 
-// Number identifies a node within its cluster. 0 means none.
-type Number uint32
+// NodeID identifies a node within its cluster. 0 means none.
+type NodeID uint32
 
-func nodeName(id ID, n Number) string { return fmt.Sprintf("node-%d.%s.strake", n, id) }
+func nodeCertName(id ClusterID, n NodeID) string { return fmt.Sprintf("node-%d.%s.strake", n, id) }
 
 // leaderPrefix begins the name that only the serving leader has a certificate for.
 const leaderPrefix = "home."
 
-func leaderName(id ID) string { return leaderPrefix + id.String() + ".strake" }
+func leaderCertName(id ClusterID) string { return leaderPrefix + id.String() + ".strake" }
 
 // certNodeNumber returns the node that a certificate names in this cluster, or 0.
-func certNodeNumber(c *x509.Certificate, id ID) Number {
+func certNodeNumber(c *x509.Certificate, id ClusterID) NodeID {
 	for _, name := range c.DNSNames {
 		if text, ok := strings.CutSuffix(name, "."+id.String()+".strake"); ok {
 			if n, err := strconv.ParseUint(strings.TrimPrefix(text, "node-"), 10, 32); err == nil {
-				return Number(n)
+				return NodeID(n)
 			}
 		}
 	}
@@ -79,18 +79,18 @@ func fingerprint(public any) (string, error) {
 	return hex.EncodeToString(sum[:]), nil
 }
 
-func newAuthority(id ID, now time.Time) (*authority, error) {
+func newAuthority(id ClusterID, now time.Time) (*authority, error) {
 	cert, key, err := certificates.NewRoot("Strake cluster "+id.String()[:8], now, certBackdate)
 	return &authority{cert, key}, err
 }
 
 // issueCert returns a node's certificate in DER. If leader is set, it also carries the leader's name.
-func (a *authority) issueCert(id ID, n Number, public crypto.PublicKey, leader bool, now time.Time) ([]byte, error) {
+func (a *authority) issueCert(id ClusterID, n NodeID, public crypto.PublicKey, leader bool, now time.Time) ([]byte, error) {
 	t := certificates.Leaf(a.cert, now, certBackdate, x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth)
 	t.Subject = pkix.Name{CommonName: fmt.Sprintf("node %d", n), Organization: []string{"Strake"}}
-	t.DNSNames = []string{nodeName(id, n)}
+	t.DNSNames = []string{nodeCertName(id, n)}
 	if leader {
-		t.DNSNames = append(t.DNSNames, leaderName(id))
+		t.DNSNames = append(t.DNSNames, leaderCertName(id))
 	}
 	raw, err := x509.CreateCertificate(rand.Reader, t, a.cert, public, a.key)
 	return raw, fsapi.Wrap(fsapi.Other, err, "make the certificate of a node")

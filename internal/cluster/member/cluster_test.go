@@ -32,13 +32,13 @@ func must(t testing.TB, err error) {
 type echo struct{ Caller }
 
 func (e echo) Call(_ context.Context, c *rpc.Call) (rpc.Reply, error) {
-	return rpc.Reply{Head: fmt.Appendf(nil, "%s from %d", c.Head, e.Number)}, nil
+	return rpc.Reply{Head: fmt.Appendf(nil, "%s from %d", c.Head, e.NodeID)}, nil
 }
 
 func (e echo) Notice(uint16, []byte) {}
 
 func echoes(name string, who Callers) Service {
-	return Service{Name: name, For: who, Open: func(c Caller) (rpc.Handler, error) { return echo{c}, nil }}
+	return Service{Name: name, AllowedCallers: who, Open: func(c Caller) (rpc.Handler, error) { return echo{c}, nil }}
 }
 
 const storeKey = "0123456789abcdef0123456789abcdef"
@@ -60,7 +60,7 @@ func newHome(t testing.TB) *home {
 	must(t, err)
 	h.table = table
 	must(t, h.table.Create(t.Context(), Member{Name: "n1", Address: "127.0.0.1:1"}))
-	h.server, h.address = listen(t, h.table.Identity(), h.table.Admit, h.table.JoinService(func(Number) {}, nil), echoes("members", Members), echoes("home", LeaderOnly))
+	h.server, h.address = listen(t, h.table.Identity(), h.table.Admit, h.table.JoinService(func(NodeID) {}, nil), echoes("members", MembersOnly), echoes("home", LeaderOnly))
 	return h
 }
 
@@ -90,8 +90,8 @@ func (h *home) joining(name string, i *Invite) JoinOptions {
 }
 
 // call says hello to an address.
-func call(ctx context.Context, i *Identity, address, service string, n Number) (string, error) {
-	l := NewLink(LinkOptions{Identity: i, Service: service, To: func() ([]string, Number) { return []string{address}, n }})
+func call(ctx context.Context, i *Identity, address, service string, n NodeID) (string, error) {
+	l := NewLink(LinkOptions{Identity: i, Service: service, Target: func() ([]string, NodeID) { return []string{address}, n }})
 	defer l.Close()
 	c, err := l.Control(ctx)
 	if err != nil {
@@ -106,7 +106,7 @@ func TestJoin(t *testing.T) {
 	o := h.joining("n2", h.invite())
 	m, err := Join(ctx, o)
 	must(t, err)
-	if got := h.table.Members(); len(got) != 2 || got[1].Address != "127.0.0.1:7425" || got[1].Number != 2 || m.Number != 2 {
+	if got := h.table.Members(); len(got) != 2 || got[1].Address != "127.0.0.1:7425" || got[1].NodeID != 2 || m.NodeID != 2 {
 		t.Errorf("members %+v", got)
 	}
 	// Both reach each other, also after both were started again.
@@ -117,7 +117,7 @@ func TestJoin(t *testing.T) {
 	if got, err := call(ctx, m.Identity, h.address, "members", 0); err != nil || got != "hello from 2" {
 		t.Errorf("node to home: %q, %v", got, err)
 	}
-	_, at := listen(t, m.Identity, nil, echoes("home", LeaderOnly), echoes("members", Members))
+	_, at := listen(t, m.Identity, nil, echoes("home", LeaderOnly), echoes("members", MembersOnly))
 	if got, err := call(ctx, reopened.Identity(), at, "home", 2); err != nil || got != "hello from 1" {
 		t.Errorf("home to node: %q, %v", got, err)
 	}
@@ -180,7 +180,7 @@ func TestRefused(t *testing.T) {
 		o.Clock = &clocktest.Skewed{}
 		m, err := Join(ctx, o) // the same invite still holds
 		must(t, err)
-		must(t, h.table.Remove(ctx, m.Number))
+		must(t, h.table.Remove(ctx, m.NodeID))
 	}
 	if diff := cmp.Diff(before, h.table.Members()); diff != "" {
 		t.Errorf("who was refused changed the members: %s", diff)
@@ -195,8 +195,8 @@ func TestJoinAgain(t *testing.T) {
 	must(t, err)
 	second, err := Join(ctx, o)
 	must(t, err)
-	if first.Number != second.Number || len(h.table.Members()) != 2 {
-		t.Errorf("joined as %d and %d: %+v", first.Number, second.Number, h.table.Members())
+	if first.NodeID != second.NodeID || len(h.table.Members()) != 2 {
+		t.Errorf("joined as %d and %d: %+v", first.NodeID, second.NodeID, h.table.Members())
 	}
 }
 
@@ -206,7 +206,7 @@ func TestRemove(t *testing.T) {
 	o := h.joining("n2", h.invite())
 	m, err := Join(ctx, o)
 	must(t, err)
-	l := NewLink(LinkOptions{Identity: m.Identity, Service: "members", To: func() ([]string, Number) { return []string{h.address}, 0 }})
+	l := NewLink(LinkOptions{Identity: m.Identity, Service: "members", Target: func() ([]string, NodeID) { return []string{h.address}, 0 }})
 	defer l.Close()
 	c, err := l.Control(ctx)
 	must(t, err)
@@ -222,14 +222,14 @@ func TestRemove(t *testing.T) {
 	}
 	o.Invite = h.invite()
 	again, err := Join(ctx, o)
-	if err != nil || again.Number != 3 {
+	if err != nil || again.NodeID != 3 {
 		t.Errorf("joined again: %+v, %v", again, err)
 	}
 	if err := h.table.Remove(ctx, 1); fsapi.KindOf(err) != fsapi.Invalid {
 		t.Errorf("the home was removed: %v", err)
 	}
 	// Metadata that was set back knows neither the node nor the number that was given since.
-	if err := h.table.Admit(Caller{Number: 3, Key: "another"}); fsapi.KindOf(err) != fsapi.Unauthorized {
+	if err := h.table.Admit(Caller{NodeID: 3, KeyFingerprint: "another"}); fsapi.KindOf(err) != fsapi.Unauthorized {
 		t.Errorf("another key with the number of a member: %v", err)
 	}
 }
@@ -242,20 +242,20 @@ func TestRenewal(t *testing.T) {
 	m, err := Join(ctx, o)
 	must(t, err)
 	_, at := listen(t, m.Identity, nil, echoes("home", LeaderOnly))
-	l := NewLink(LinkOptions{Identity: h.table.Identity(), Service: "home", To: func() ([]string, Number) { return []string{at}, 2 }})
+	l := NewLink(LinkOptions{Identity: h.table.Identity(), Service: "home", Target: func() ([]string, NodeID) { return []string{at}, 2 }})
 	defer l.Close()
 	renewed := 0
 	look := func() {
 		t.Helper()
 		_, err := l.Control(ctx)
 		must(t, err)
-		must(t, h.table.Renew(2, l, func(leaf []byte) error { renewed++; return m.Renew(leaf) }))
+		must(t, h.table.RenewCertificate(2, l, func(leaf []byte) error { renewed++; return m.Renew(leaf) }))
 	}
 	for range 8 { // 200 days
 		look()
 		look()
 		h.clock.Advance(25 * 24 * time.Hour)
-		l.Drop()
+		l.DropConnections()
 	}
 	look()
 	if renewed != 2 {
@@ -281,7 +281,7 @@ func TestStrangers(t *testing.T) {
 	m, err := Join(ctx, other.joining("n2", other.invite()))
 	must(t, err)
 	stranger := &Identity{
-		Cluster: h.table.Identity().Cluster, Number: m.Number, root: h.table.Identity().root, clock: m.clock, cert: m.cert,
+		Cluster: h.table.Identity().Cluster, NodeID: m.NodeID, root: h.table.Identity().root, clock: m.clock, cert: m.cert,
 	}
 	if _, err := call(ctx, stranger, h.address, "members", 0); fsapi.KindOf(err) != fsapi.Unauthorized || !strings.Contains(err.Error(), "another cluster") {
 		t.Errorf("a node of another cluster: %v", err)
@@ -353,22 +353,22 @@ func TestLevel(t *testing.T) {
 	m, err := Join(t.Context(), h.joining("n2", h.invite()))
 	must(t, err)
 	use := func(two Level) error {
-		return h.table.Use(t.Context(), Newest, map[Number]Level{1: Newest, m.Number: two}, "v9")
+		return h.table.RaiseLevel(t.Context(), NewestLevel, map[NodeID]Level{1: NewestLevel, m.NodeID: two}, "v9")
 	}
-	if err := use(Newest - 1); fsapi.KindOf(err) != fsapi.NotSupported || !strings.Contains(err.Error(), "on n2") {
+	if err := use(NewestLevel - 1); fsapi.KindOf(err) != fsapi.NotSupported || !strings.Contains(err.Error(), "on n2") {
 		t.Errorf("while n2 does not know it: %v", err)
 	}
-	if err := h.table.CheckNodeLevel(Newest - 1); err != nil {
+	if err := h.table.CheckNodeLevel(NewestLevel - 1); err != nil {
 		t.Errorf("before it is used: %v", err)
 	}
-	must(t, use(Newest))
-	must(t, use(Newest-1)) // it never falls
+	must(t, use(NewestLevel))
+	must(t, use(NewestLevel-1)) // it never falls
 	again, err := OpenTable(t.Context(), h.records, []byte(storeKey), h.clock)
 	must(t, err)
-	if err := again.CheckNodeLevel(Newest - 1); again.Level() != Newest || fsapi.KindOf(err) != fsapi.Invalid || !strings.Contains(err.Error(), "v9") {
+	if err := again.CheckNodeLevel(NewestLevel - 1); again.Level() != NewestLevel || fsapi.KindOf(err) != fsapi.Invalid || !strings.Contains(err.Error(), "v9") {
 		t.Errorf("after a restart the level is %d, and older nodes hear %v", again.Level(), err)
 	}
-	must(t, h.records.PutSetting(t.Context(), levelSetting, fmt.Appendf(nil, `{"level":%d,"release":"v10"}`, Newest+1)))
+	must(t, h.records.PutSetting(t.Context(), levelSetting, fmt.Appendf(nil, `{"level":%d,"release":"v10"}`, NewestLevel+1)))
 	if _, err := OpenTable(t.Context(), h.records, []byte(storeKey), h.clock); err == nil || !strings.Contains(err.Error(), "v10") {
 		t.Errorf("a home that is too old: %v", err)
 	}

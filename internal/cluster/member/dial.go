@@ -103,10 +103,10 @@ type Link struct {
 type LinkOptions struct {
 	Identity *Identity
 	Service  string
-	// To returns the peer's addresses and number. Number 0 means the current leader.
-	To func() (addresses []string, n Number)
-	// Key is the fingerprint that the node's key must have; "": any.
-	Key string
+	// Target returns the peer's addresses and node id. 0 means the current leader.
+	Target func() (addresses []string, n NodeID)
+	// KeyFingerprint is the fingerprint that the node's key must have; "": any.
+	KeyFingerprint string
 }
 
 // lazyConn is one connection of a Link.
@@ -173,18 +173,18 @@ func (l *Link) getOrDial(ctx context.Context, c *lazyConn) (*rpc.Client, error) 
 }
 
 func (l *Link) dial(ctx context.Context) (*rpc.Client, error) {
-	addresses, n := l.o.To()
+	addresses, n := l.o.Target()
 	i := l.o.Identity
-	name := nodeName(i.Cluster, n)
+	name := nodeCertName(i.Cluster, n)
 	if n == 0 {
-		name = leaderName(i.Cluster)
+		name = leaderCertName(i.Cluster)
 	}
 	conf := i.clientTLS(name)
 	conf.VerifyConnection = func(s tls.ConnectionState) error {
-		if l.o.Key == "" {
+		if l.o.KeyFingerprint == "" {
 			return nil
 		}
-		if key, err := fingerprint(s.PeerCertificates[0].PublicKey); err != nil || key != l.o.Key {
+		if key, err := fingerprint(s.PeerCertificates[0].PublicKey); err != nil || key != l.o.KeyFingerprint {
 			return fsapi.Errorf(fsapi.NoDevice, "the node has another key than when it joined: join it again, with an invite of 'strake cluster invite --replace NAME'")
 		}
 		return nil
@@ -249,9 +249,9 @@ func (l *Link) PeerCertificate() *x509.Certificate {
 	return l.leaf
 }
 
-// Drop closes the connections and fails their calls, for a node that is found unresponsive before they time out. The
+// DropConnections closes the connections and fails their calls, for a node that is found unresponsive before they time out. The
 // next call reconnects.
-func (l *Link) Drop() { l.disconnect(false) }
+func (l *Link) DropConnections() { l.disconnect(false) }
 
 // Close ends the connections for good.
 func (l *Link) Close() { l.disconnect(true) }

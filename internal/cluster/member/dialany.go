@@ -12,8 +12,8 @@ import (
 	"github.com/strakefs/strake/internal/transport/rpc"
 )
 
-// Authority is the SHA-256 of the certificate of the cluster's authority, in hexadecimal.
-func (i *Identity) Authority() string {
+// CAFingerprint is the SHA-256 of the certificate of the cluster's authority, in hexadecimal.
+func (i *Identity) CAFingerprint() string {
 	sum := sha256.Sum256(i.root.Raw)
 	return hex.EncodeToString(sum[:])
 }
@@ -36,7 +36,7 @@ func (i *Identity) DialAny(ctx context.Context, address, service string) (_ *rpc
 	return cl, peer, err
 }
 
-// DialPinned is DialAny for a machine that is not a member, and knows only the hash from Identity.Authority.
+// DialPinned is DialAny for a machine that is not a member, and knows only the hash from Identity.CAFingerprint.
 func DialPinned(ctx context.Context, address, service, authority string) (*rpc.Client, error) {
 	pin, err := hex.DecodeString(authority)
 	if err != nil || len(pin) != sha256.Size {
@@ -53,7 +53,8 @@ func DialPinned(ctx context.Context, address, service, authority string) (*rpc.C
 	return cl, err
 }
 
-// ErrClone returns the error for a machine whose data directory is a copy of a running node's (D17).
+// ErrClone returns the error for a machine whose data directory is a copy of a running node's (rollback and clone
+// detection, D17).
 func ErrClone(name, address string) error {
 	return fsapi.Errorf(fsapi.Exist, "node %s is running at %s, and this machine has a copy of its data directory. Stop this server. "+
 		"To add this machine as a new node, empty its data directory and run 'strake cluster join'. To replace %[1]s, stop that one and restart this one", name, address)

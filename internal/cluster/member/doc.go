@@ -41,7 +41,7 @@
 //
 // Nodes of different releases work together, for rolling upgrades. Each feature that an older release would not
 // understand has a Level, the cluster version that it needs. The leader raises the cluster version when such a feature
-// is first used, provided that every node supports it (Table.Use). It never falls. From then on an older node cannot
+// is first used, provided that every node supports it (Table.RaiseLevel). It never falls. From then on an older node cannot
 // join, lead or serve drives. Until then every node can be downgraded.
 //
 // # Goroutines

@@ -22,21 +22,21 @@ const forwardProtocol = "strake-visit-1"
 
 // ForwardedClient describes a client connection that one node proxies to a door of another.
 type ForwardedClient struct {
-	Door   string `json:"door"`   // the door's section in the configuration
-	Client string `json:"client"` // HOST:PORT
-	At     string `json:"at"`     // HOST:PORT that the client connected to
+	Door          string `json:"door"`   // the door's section in the configuration
+	ClientAddress string `json:"client"` // HOST:PORT
+	LocalAddress  string `json:"at"`     // HOST:PORT that the client connected to
 
 	// Security is the TLS that the node's configuration demands at this door, as in config.Security.
 	Security uint8 `json:"security,omitempty"`
-	// OwnTLS says that it wants a certificate of the store's own authority.
-	OwnTLS bool `json:"own_tls,omitempty"`
+	// UsesStoreCA says that it wants a certificate of the store's own authority.
+	UsesStoreCA bool `json:"own_tls,omitempty"`
 	// Proxies are the node's trusted proxies, if the client is one of them.
 	Proxies []netip.Prefix `json:"proxies,omitempty"`
 }
 
-// Host is a node that serves clients itself, including those forwarded by nodes without keys.
-type Host struct {
-	Number  Number   `json:"number"`
+// DoorHost is a node that serves clients itself, including those forwarded by nodes without keys.
+type DoorHost struct {
+	NodeID  NodeID   `json:"number"`
 	Address string   `json:"address"`
 	Doors   []string `json:"doors"` // as ForwardedClient.Door
 }
@@ -55,14 +55,14 @@ type forwardReply struct {
 
 // Forward opens a connection for a client to a door of node n, or of the leader if n is 0, trying addresses in order.
 // It returns the node's refusal, or fsapi.NoDevice if the node is unreachable.
-func (i *Identity) Forward(ctx context.Context, addresses []string, n Number, v ForwardedClient) (net.Conn, error) {
+func (i *Identity) Forward(ctx context.Context, addresses []string, n NodeID, v ForwardedClient) (net.Conn, error) {
 	text, err := json.Marshal(v)
 	if err != nil {
 		return nil, err
 	}
-	name := nodeName(i.Cluster, n)
+	name := nodeCertName(i.Cluster, n)
 	if n == 0 {
-		name = leaderName(i.Cluster)
+		name = leaderCertName(i.Cluster)
 	}
 	errs := make([]error, 0, len(addresses))
 	for _, at := range addresses {
@@ -144,7 +144,7 @@ func (a *serverConn) serveForwarded(c *tls.Conn) error {
 		return errors.Join(err, werr)
 	}
 	_ = c.SetDeadline(time.Time{})
-	in := &forwardedConn{Conn: c, closed: make(chan struct{}), client: parseTCPAddr(v.Client), local: parseTCPAddr(v.At), proxies: v.Proxies}
+	in := &forwardedConn{Conn: c, closed: make(chan struct{}), client: parseTCPAddr(v.ClientAddress), local: parseTCPAddr(v.LocalAddress), proxies: v.Proxies}
 	enter(in)
 	<-in.closed
 	return nil
@@ -162,18 +162,18 @@ func (a *serverConn) authorizeForward(state tls.ConnectionState, v *ForwardedCli
 	if opts == nil {
 		opts = &s.o
 	}
-	if opts.Receive == nil {
+	if opts.AcceptForwarded == nil {
 		return nil, fsapi.Errorf(fsapi.NoDevice, "this node is not the leader")
 	}
 	a.caller.Store(&peer)
 	a.servedBy.Store(opts)
-	if err := opts.authorize(&Service{For: opts.ReceiveFrom}, peer); err != nil {
+	if err := opts.authorize(&Service{AllowedCallers: opts.AllowedForwarders}, peer); err != nil {
 		return nil, err
 	}
 	if opts != &s.o && s.leader.Load() != opts {
 		return nil, fsapi.Errorf(fsapi.NoDevice, "this node is no longer the leader")
 	}
-	return opts.Receive(peer, v)
+	return opts.AcceptForwarded(peer, v)
 }
 
 // forwardedConn presents a forwarded client to a door, with the addresses of the original connection. It hides the TLS

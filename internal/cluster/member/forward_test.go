@@ -14,7 +14,7 @@ import (
 func TestVisit(t *testing.T) {
 	h := newHome(t)
 	var from Caller
-	h.server.o.Receive = func(c Caller, v *ForwardedClient) (func(net.Conn), error) {
+	h.server.o.AcceptForwarded = func(c Caller, v *ForwardedClient) (func(net.Conn), error) {
 		if from = c; v.Door != "echo" {
 			return nil, fsapi.Errorf(fsapi.NotExist, "no door %s", v.Door)
 		}
@@ -29,25 +29,25 @@ func TestVisit(t *testing.T) {
 			}()
 		}, nil
 	}
-	h.server.o.ReceiveFrom = Members
+	h.server.o.AllowedForwarders = MembersOnly
 	m, err := Join(t.Context(), h.joining("n2", h.invite()))
 	must(t, err)
 
-	visit := ForwardedClient{Door: "echo", Client: "10.0.0.9:700", At: "10.0.0.2:2049"}
+	visit := ForwardedClient{Door: "echo", ClientAddress: "10.0.0.9:700", LocalAddress: "10.0.0.2:2049"}
 	c, err := m.Forward(t.Context(), []string{"127.0.0.1:1", h.address}, 0, visit)
 	must(t, err)
 	defer c.Close()
 	_, err = io.WriteString(c, "hello")
 	must(t, err)
 	must(t, c.(interface{ CloseWrite() error }).CloseWrite())
-	if got, err := io.ReadAll(c); string(got) != "10.0.0.9:700 at 10.0.0.2:2049: hello" || err != nil || from.Number != m.Number {
+	if got, err := io.ReadAll(c); string(got) != "10.0.0.9:700 at 10.0.0.2:2049: hello" || err != nil || from.NodeID != m.NodeID {
 		t.Errorf("%q from %+v: %v", got, from, err)
 	}
 
 	if _, err := m.Forward(t.Context(), []string{h.address}, 0, ForwardedClient{Door: "none"}); fsapi.KindOf(err) != fsapi.NotExist || err.Error() != "no door none" {
 		t.Errorf("a door that is not there: %v", err)
 	}
-	must(t, h.table.Remove(t.Context(), m.Number))
+	must(t, h.table.Remove(t.Context(), m.NodeID))
 	if _, err := m.Forward(t.Context(), []string{h.address}, 0, visit); fsapi.KindOf(err) != fsapi.Unauthorized {
 		t.Errorf("a removed node: %v", err)
 	}

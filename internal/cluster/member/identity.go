@@ -15,8 +15,8 @@ import (
 
 // Identity holds a node's credentials for mutual TLS. It trusts only the cluster's CA. Safe for concurrent use.
 type Identity struct {
-	Cluster ID
-	Number  Number
+	Cluster ClusterID
+	NodeID  NodeID
 
 	root  *x509.Certificate
 	clock clock.Clock
@@ -71,10 +71,10 @@ func (i *Identity) clientTLS(name string) *tls.Config {
 
 // Caller identifies the peer of a connection.
 type Caller struct {
-	Number  Number // 0: it presented no certificate
-	Leader  bool
-	Key     string // fingerprint of its key
-	Address string // its IP address, without a port
+	NodeID         NodeID // 0: it presented no certificate
+	IsLeader       bool
+	KeyFingerprint string // fingerprint of its key
+	Address        string // its IP address, without a port
 }
 
 // authenticate identifies a peer by its certificates. It returns fsapi.Unauthorized if they are not valid in this
@@ -94,10 +94,10 @@ func (i *Identity) authenticate(chain []*x509.Certificate) (c Caller, err error)
 	case err != nil:
 		return c, fsapi.Errorf(fsapi.Unauthorized, "this node belongs to another cluster: its certificate was not issued by cluster %s", i.Cluster)
 	}
-	if c.Number = certNodeNumber(leaf, i.Cluster); c.Number == 0 {
+	if c.NodeID = certNodeNumber(leaf, i.Cluster); c.NodeID == 0 {
 		return c, fsapi.Errorf(fsapi.Unauthorized, "the certificate does not belong to a node")
 	}
-	c.Leader = slices.Contains(leaf.DNSNames, leaderName(i.Cluster))
-	c.Key, err = fingerprint(leaf.PublicKey)
+	c.IsLeader = slices.Contains(leaf.DNSNames, leaderCertName(i.Cluster))
+	c.KeyFingerprint, err = fingerprint(leaf.PublicKey)
 	return c, err
 }

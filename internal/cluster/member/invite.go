@@ -9,12 +9,12 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Invite is a token that lets one machine join. Secret authenticates the machine, and Pin the cluster. The package
+// Invite is a token that lets one machine join. Secret authenticates the machine, and CAHash the cluster. The package
 // comment gives the encoding.
 type Invite struct {
 	ID        [8]byte
 	Secret    [16]byte
-	Pin       [32]byte // SHA-256 of the authority's certificate
+	CAHash    [32]byte // SHA-256 of the authority's certificate
 	Addresses []string // of the leader
 }
 
@@ -27,7 +27,7 @@ func checksum(b []byte) uint32 { return crc32.Checksum(b, crc32.MakeTable(crc32.
 
 // String is the text to paste.
 func (i *Invite) String() string {
-	b := append(append(append(make([]byte, 0, 128), i.ID[:]...), i.Secret[:]...), i.Pin[:]...)
+	b := append(append(append(make([]byte, 0, 128), i.ID[:]...), i.Secret[:]...), i.CAHash[:]...)
 	b = append(b, strings.Join(i.Addresses, " ")...)
 	return invitePrefix + base64.RawURLEncoding.EncodeToString(binary.BigEndian.AppendUint32(b, checksum(b)))
 }
@@ -44,7 +44,7 @@ func ParseInvite(text string) (*Invite, error) {
 	if err != nil || len(b) < inviteHead+4 || binary.BigEndian.Uint32(b[len(b)-4:]) != checksum(b[:len(b)-4]) {
 		return nil, fsapi.Errorf(fsapi.Invalid, "the invite is incomplete, or was changed: copy all of the text that 'strake cluster invite' printed")
 	}
-	i := &Invite{ID: [8]byte(b), Secret: [16]byte(b[8:]), Pin: [32]byte(b[24:])}
+	i := &Invite{ID: [8]byte(b), Secret: [16]byte(b[8:]), CAHash: [32]byte(b[24:])}
 	i.Addresses = strings.Fields(string(b[inviteHead : len(b)-4]))
 	if len(i.Addresses) == 0 {
 		return nil, fsapi.Errorf(fsapi.Invalid, "the invite names no address")

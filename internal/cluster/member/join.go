@@ -31,26 +31,26 @@ const maxSkew = 5 * time.Minute
 
 // joinRequest asks to be let in, as JSON.
 type joinRequest struct {
-	Invite  [8]byte  `json:"invite"`
-	Secret  [16]byte `json:"secret"`
-	Request []byte   `json:"csr"`  // PKCS #10 (RFC 2986), of the node's key
-	Name    string   `json:"name"` // that the node wants
-	Address string   `json:"address"`
-	Site    string   `json:"site,omitempty"`
-	Rack    string   `json:"rack,omitempty"`
-	Now     int64    `json:"now"` // milliseconds since the Unix epoch
-	Level   Level    `json:"level,omitempty"`
-	Drives  bool     `json:"drives,omitempty"` // its configuration lists drives
-	NFS4    bool     `json:"nfs4,omitempty"`   // as Member.NFS4
+	Invite    [8]byte  `json:"invite"`
+	Secret    [16]byte `json:"secret"`
+	CSR       []byte   `json:"csr"`  // PKCS #10 (RFC 2986), of the node's key
+	Name      string   `json:"name"` // that the node wants
+	Address   string   `json:"address"`
+	Site      string   `json:"site,omitempty"`
+	Rack      string   `json:"rack,omitempty"`
+	Now       int64    `json:"now"` // milliseconds since the Unix epoch
+	Level     Level    `json:"level,omitempty"`
+	HasDrives bool     `json:"drives,omitempty"` // its configuration lists drives
+	NFS4      bool     `json:"nfs4,omitempty"`   // as Member.NFS4
 }
 
 // joinReply is sent as JSON.
 type joinReply struct {
-	Cluster     ID     `json:"cluster"`
-	Number      Number `json:"number"`
-	Certificate []byte `json:"certificate"`    // DER
-	Name        string `json:"name,omitempty"` // not the one asked for, if the node replaces another
-	Role        Role   `json:"role,omitempty"`
+	Cluster     ClusterID `json:"cluster"`
+	NodeID      NodeID    `json:"number"`
+	Certificate []byte    `json:"certificate"`    // DER
+	Name        string    `json:"name,omitempty"` // not the one asked for, if the node replaces another
+	Role        Role      `json:"role,omitempty"`
 }
 
 // JoinOptions configure Join.
@@ -63,7 +63,7 @@ type JoinOptions struct {
 	// calls now.
 	Address    string
 	Site, Rack string
-	Drives     bool // its configuration lists drives
+	HasDrives  bool // its configuration lists drives
 	Clock      clock.Clock
 }
 
@@ -89,10 +89,10 @@ func Join(ctx context.Context, o JoinOptions) (*Membership, error) {
 	if err != nil {
 		return nil, fsapi.Wrap(fsapi.Other, err, "ask for a certificate")
 	}
-	q := &joinRequest{Invite: o.Invite.ID, Secret: o.Invite.Secret, Request: csr, Name: o.Name, Address: o.Address, Site: o.Site, Rack: o.Rack, Level: Newest, Drives: o.Drives, NFS4: true}
+	req := &joinRequest{Invite: o.Invite.ID, Secret: o.Invite.Secret, CSR: csr, Name: o.Name, Address: o.Address, Site: o.Site, Rack: o.Rack, Level: NewestLevel, HasDrives: o.HasDrives, NFS4: true}
 	var errs []error
 	for _, at := range o.Invite.Addresses {
-		a, root, err := sendJoinRequest(ctx, at, q, o)
+		a, root, err := sendJoinRequest(ctx, at, req, o)
 		if (errors.Is(err, fsapi.NoDevice) || errors.Is(err, fsapi.NotSupported)) && ctx.Err() == nil { // unreachable, or not the leader now
 			errs = append(errs, err)
 			continue
@@ -100,7 +100,7 @@ func Join(ctx context.Context, o JoinOptions) (*Membership, error) {
 		if err != nil {
 			return nil, err
 		}
-		rec.Cluster, rec.Number, rec.Name, rec.Authority, rec.Certificate, rec.Leader = a.Cluster, a.Number, cmp.Or(a.Name, o.Name), root.Raw, a.Certificate, o.Invite.Addresses
+		rec.Cluster, rec.NodeID, rec.Name, rec.Authority, rec.Certificate, rec.LeaderAddresses = a.Cluster, a.NodeID, cmp.Or(a.Name, o.Name), root.Raw, a.Certificate, o.Invite.Addresses
 		rec.Role = a.Role
 		m, err := newMembership(o.FS, o.Dir, rec, key, o.Clock)
 		if err != nil {
@@ -108,17 +108,17 @@ func Join(ctx context.Context, o JoinOptions) (*Membership, error) {
 		}
 		return m, writeMember(o.FS, o.Dir, &rec)
 	}
-	return nil, fsapi.Errorf(fsapi.NoDevice, "the cluster cannot be reached from here:\n%w\nIf the leader has another address, make an invite there with 'strake cluster invite --address HOST:%d'", errors.Join(errs...), Port)
+	return nil, fsapi.Errorf(fsapi.NoDevice, "the cluster cannot be reached from here:\n%w\nIf the leader has another address, make an invite there with 'strake cluster invite --address HOST:%d'", errors.Join(errs...), DefaultPort)
 }
 
 // sendJoinRequest calls the leader at address. It sends the secret only after verifying the server against the invite's
 // CA hash.
-func sendJoinRequest(ctx context.Context, address string, q *joinRequest, o JoinOptions) (a joinReply, root *x509.Certificate, err error) {
+func sendJoinRequest(ctx context.Context, address string, req *joinRequest, o JoinOptions) (a joinReply, root *x509.Certificate, err error) {
 	conf := &tls.Config{
 		MinVersion: tls.VersionTLS13, Time: o.Clock.Now,
 		InsecureSkipVerify: true, // the authority is not known yet: VerifyConnection finds it by its hash
 		VerifyConnection: func(s tls.ConnectionState) error {
-			root, err = verifyPinnedCA(s.PeerCertificates, o.Invite.Pin, o.Clock.Now())
+			root, err = verifyPinnedCA(s.PeerCertificates, o.Invite.CAHash, o.Clock.Now())
 			if err != nil {
 				return fsapi.Errorf(fsapi.Unauthorized, "the server at %s is not in the cluster that the invite is for: nothing was sent to it. Check that the invite is the right one (%w)", address, err)
 			}
@@ -134,8 +134,8 @@ func sendJoinRequest(ctx context.Context, address string, q *joinRequest, o Join
 	if err := checkClockSkew(localTime.Sub(now)); err != nil {
 		return a, nil, err
 	}
-	q.Now = localTime.UnixMilli()
-	text, err := json.Marshal(q)
+	req.Now = localTime.UnixMilli()
+	text, err := json.Marshal(req)
 	if err != nil {
 		return a, nil, err
 	}
@@ -177,8 +177,8 @@ func verifyPinnedCA(chain []*x509.Certificate, pin [32]byte, now time.Time) (*x5
 
 // JoinService returns the service that admits invited machines, and calls onJoin for each. running, if set, reports
 // whether a member is alive and so must not be replaced.
-func (t *Table) JoinService(onJoin func(Number), running func(context.Context, Number) bool) Service {
-	return Service{Name: joinService, For: Anybody, Open: func(c Caller) (rpc.Handler, error) {
+func (t *Table) JoinService(onJoin func(NodeID), running func(context.Context, NodeID) bool) Service {
+	return Service{Name: joinService, AllowedCallers: Anybody, Open: func(c Caller) (rpc.Handler, error) {
 		return &joinHandler{t: t, from: c, onJoin: onJoin, running: running}, nil
 	}}
 }
@@ -187,48 +187,48 @@ func (t *Table) JoinService(onJoin func(Number), running func(context.Context, N
 type joinHandler struct {
 	t       *Table
 	from    Caller
-	onJoin  func(Number)
-	running func(context.Context, Number) bool
+	onJoin  func(NodeID)
+	running func(context.Context, NodeID) bool
 }
 
 // Call implements rpc.Handler.
 func (j *joinHandler) Call(ctx context.Context, c *rpc.Call) (rpc.Reply, error) {
-	var q joinRequest
+	var req joinRequest
 	if c.Op != opJoin {
 		return rpc.Reply{}, fsapi.Errorf(fsapi.NotSupported, "there is no call %d", c.Op)
 	}
-	if err := json.Unmarshal(c.Head, &q); err != nil {
+	if err := json.Unmarshal(c.Head, &req); err != nil {
 		return rpc.Reply{}, fsapi.Errorf(fsapi.Invalid, "the request to join cannot be read: %w", err)
 	}
-	if err := checkClockSkew(time.UnixMilli(q.Now).Sub(j.t.clock.Now())); err != nil {
+	if err := checkClockSkew(time.UnixMilli(req.Now).Sub(j.t.clock.Now())); err != nil {
 		return rpc.Reply{}, err
 	}
-	csr, err := x509.ParseCertificateRequest(q.Request)
+	csr, err := x509.ParseCertificateRequest(req.CSR)
 	if err == nil {
 		err = csr.CheckSignature()
 	}
 	if err != nil {
 		return rpc.Reply{}, fsapi.Errorf(fsapi.Invalid, "the request for a certificate is damaged: %w", err)
 	}
-	host, port, err := net.SplitHostPort(q.Address)
+	host, port, err := net.SplitHostPort(req.Address)
 	if err != nil {
-		return rpc.Reply{}, fsapi.Errorf(fsapi.Invalid, "%q is not an address: want HOST:PORT or :PORT", q.Address)
+		return rpc.Reply{}, fsapi.Errorf(fsapi.Invalid, "%q is not an address: want HOST:PORT or :PORT", req.Address)
 	}
 	if host == "" {
-		q.Address = net.JoinHostPort(j.from.Address, port)
+		req.Address = net.JoinHostPort(j.from.Address, port)
 	}
 	key, err := fingerprint(csr.PublicKey)
 	if err != nil {
 		return rpc.Reply{}, err
 	}
-	if old := j.t.memberToReplace(&q, key); old.Number != 0 && j.running != nil && j.running(ctx, old.Number) {
-		return rpc.Reply{}, ErrRunning(&old)
+	if old := j.t.memberToReplace(&req, key); old.NodeID != 0 && j.running != nil && j.running(ctx, old.NodeID) {
+		return rpc.Reply{}, ErrNodeRunning(&old)
 	}
-	a, err := j.t.acceptJoin(ctx, &q, key, csr.PublicKey)
+	a, err := j.t.acceptJoin(ctx, &req, key, csr.PublicKey)
 	if err != nil {
 		return rpc.Reply{}, err
 	}
-	j.onJoin(a.Number)
+	j.onJoin(a.NodeID)
 	text, err := json.Marshal(a)
 	return rpc.Reply{Head: text}, err
 }

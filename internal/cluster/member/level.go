@@ -15,17 +15,17 @@ import (
 type Level uint32
 
 // The levels. For a new call between nodes, or a new kind of metadata record, that an older release must not see: add a
-// level, make it Newest, and call Table.Use before the first use.
+// level, make it NewestLevel, and call Table.RaiseLevel before the first use.
 const (
 	LevelAdminState  Level = 1 // Member.AdminState: a leader that does not know it stores data on nodes that are to have none
 	LevelIncarnation Level = 2 // Member.Incarnation: a node that does not know it cannot talk to one in a later incarnation
-	LevelGroups      Level = 3 // further groups: a node that does not know them has no part in any
+	LevelGroups      Level = 3 // further metadata groups: a node that does not know them cannot be a member of one
 	LevelMoves       Level = 4 // sessions move with their volume, and volumes into the first group: a leader that does not know it loses both
 
 	LevelOwnerQuotas Level = 5 // quotas of users and groups: a leader that does not know them does not enforce them
 	LevelRoles       Level = 6 // Member.Role and shared settings: a leader that does not know them forgets both
 
-	Newest = LevelRoles // that this release knows
+	NewestLevel = LevelRoles // that this release knows
 )
 
 // levelSetting names the stored levelRecord. It is separate from the table, which an older leader rewrites without
@@ -58,7 +58,7 @@ func (t *Table) readLevel(ctx context.Context) error {
 	if err := json.Unmarshal(b, &r); err != nil {
 		return fsapi.Wrap(fsapi.Corrupt, err, "read the cluster version")
 	}
-	if err := r.checkSupported(Newest); err != nil {
+	if err := r.checkSupported(NewestLevel); err != nil {
 		return fsapi.Wrap(fsapi.Invalid, err, "this machine cannot be the leader")
 	}
 	t.level.Store(&r)
@@ -80,8 +80,8 @@ func (t *Table) CheckNodeLevel(supported Level) error {
 	return t.currentLevel().checkSupported(supported)
 }
 
-// CheckUse returns the error that Use would return, without raising the cluster version.
-func (t *Table) CheckUse(l Level, supported map[Number]Level) error {
+// CheckRaiseLevel returns the error that RaiseLevel would return, without raising the cluster version.
+func (t *Table) CheckRaiseLevel(l Level, supported map[NodeID]Level) error {
 	now := t.current.Load()
 	if now == nil {
 		return errNoCluster
@@ -91,7 +91,7 @@ func (t *Table) CheckUse(l Level, supported map[Number]Level) error {
 	}
 	var old []string
 	for i := range now.Members {
-		if m := &now.Members[i]; supported[m.Number] < l {
+		if m := &now.Members[i]; supported[m.NodeID] < l {
 			old = append(old, m.Name)
 		}
 	}
@@ -101,12 +101,12 @@ func (t *Table) CheckUse(l Level, supported map[Number]Level) error {
 	return nil
 }
 
-// Use raises the cluster version to at least l. supported holds the levels that the members reported; it returns
+// RaiseLevel raises the cluster version to at least l. supported holds the levels that the members reported; it returns
 // fsapi.NotSupported if one is lower or missing. release is this program's version.
-func (t *Table) Use(ctx context.Context, l Level, supported map[Number]Level, release string) error {
+func (t *Table) RaiseLevel(ctx context.Context, l Level, supported map[NodeID]Level, release string) error {
 	t.updateMu.Lock() // blocks joins
 	defer t.updateMu.Unlock()
-	if err := t.CheckUse(l, supported); err != nil || t.Level() >= l {
+	if err := t.CheckRaiseLevel(l, supported); err != nil || t.Level() >= l {
 		return err
 	}
 	r := &levelRecord{Level: l, Release: release}

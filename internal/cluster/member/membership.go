@@ -27,13 +27,13 @@ type memberRecord struct {
 	FormatVersion int    `json:"form"` // 1
 	Key           []byte `json:"key"`  // PKCS #8
 	// The rest is there once the node has joined.
-	Cluster     ID       `json:"cluster"`
-	Number      Number   `json:"number,omitempty"`
-	Name        string   `json:"name,omitempty"`
-	Role        Role     `json:"role,omitempty"`        // with which it joined
-	Authority   []byte   `json:"authority,omitempty"`   // its certificate, DER
-	Certificate []byte   `json:"certificate,omitempty"` // DER
-	Leader      []string `json:"home,omitempty"`        // where the leader was reached last
+	Cluster         ClusterID `json:"cluster"`
+	NodeID          NodeID    `json:"number,omitempty"`
+	Name            string    `json:"name,omitempty"`
+	Role            Role      `json:"role,omitempty"`        // with which it joined
+	Authority       []byte    `json:"authority,omitempty"`   // its certificate, DER
+	Certificate     []byte    `json:"certificate,omitempty"` // DER
+	LeaderAddresses []string  `json:"home,omitempty"`        // where the leader was reached last
 }
 
 // Membership is a node's stored identity and the leader's last known addresses. Each change replaces the file
@@ -55,7 +55,7 @@ func OpenMembership(fsys osfs.FS, dir string, c clock.Clock) (*Membership, error
 	if err != nil {
 		return nil, err
 	}
-	if rec.Number == 0 {
+	if rec.NodeID == 0 {
 		return nil, fsapi.Errorf(fsapi.NotExist, "this machine has not joined a cluster")
 	}
 	return newMembership(fsys, dir, rec, key, c)
@@ -71,7 +71,7 @@ func newMembership(fsys osfs.FS, dir string, rec memberRecord, key *ecdsa.Privat
 		return nil, err
 	}
 	m := &Membership{fs: fsys, dir: dir, key: key, root: root, rec: rec}
-	m.Identity = &Identity{Cluster: rec.Cluster, Number: rec.Number, root: root, clock: c, cert: cert}
+	m.Identity = &Identity{Cluster: rec.Cluster, NodeID: rec.NodeID, root: root, clock: c, cert: cert}
 	return m, nil
 }
 
@@ -132,18 +132,18 @@ func (m *Membership) Role() Role {
 func (m *Membership) LeaderAddresses() []string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.rec.Leader
+	return m.rec.LeaderAddresses
 }
 
 // MatchesInvite reports whether an invite is for the cluster that this node is in.
-func (m *Membership) MatchesInvite(i *Invite) bool { return sha256.Sum256(m.root.Raw) == i.Pin }
+func (m *Membership) MatchesInvite(i *Invite) bool { return sha256.Sum256(m.root.Raw) == i.CAHash }
 
 // SetLeaderAddresses stores the leader's addresses. It ignores an empty list.
 func (m *Membership) SetLeaderAddresses(addresses []string) error {
 	if len(addresses) == 0 || slices.Equal(addresses, m.LeaderAddresses()) {
 		return nil
 	}
-	return m.update(func(r *memberRecord) { r.Leader = addresses }, nil)
+	return m.update(func(r *memberRecord) { r.LeaderAddresses = addresses }, nil)
 }
 
 // Renew stores and uses a new certificate. It returns fsapi.Invalid unless the CA issued it for this node.
@@ -152,7 +152,7 @@ func (m *Membership) Renew(leaf []byte) error {
 	if err != nil {
 		return err
 	}
-	if certNodeNumber(cert.Leaf, m.Cluster) != m.Number || cert.Leaf.CheckSignatureFrom(m.root) != nil {
+	if certNodeNumber(cert.Leaf, m.Cluster) != m.NodeID || cert.Leaf.CheckSignatureFrom(m.root) != nil {
 		return fsapi.Errorf(fsapi.Invalid, "the certificate does not belong to this node")
 	}
 	return m.update(func(r *memberRecord) { r.Certificate = leaf }, cert)

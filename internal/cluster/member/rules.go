@@ -19,8 +19,9 @@ type Rules struct {
 // ChoosesVoters reports whether Strake chooses the voters.
 func (r Rules) ChoosesVoters() bool { return r.Automatic && !r.NamedVoters }
 
-// OneCopy says whether a write is acknowledged while too few of the nodes that could store it are reachable (D14).
-// The zero value, no choice, acts as OneCopyAccept for nodes that are unreachable, but not for failed disks.
+// OneCopy says whether a write is acknowledged while too few of the nodes that could store it are reachable
+// (acknowledged data survives the loss of a minority, D14). The zero value, no choice, acts as OneCopyAccept for nodes
+// that are unreachable, but not for failed disks.
 type OneCopy string
 
 // The choices.
@@ -54,12 +55,12 @@ func (t *Table) ChangeRules(ctx context.Context, fn func(*Rules)) error {
 }
 
 // MakeAutomatic has Strake choose voters and copies, and makes full nodes of the storage nodes that have the keys
-// already or are in trust. REQUIRES that LevelRoles is in use.
-func (t *Table) MakeAutomatic(ctx context.Context, trust []Number) error {
+// already or are listed in trust. REQUIRES that LevelRoles is in use.
+func (t *Table) MakeAutomatic(ctx context.Context, trust []NodeID) error {
 	return t.updateRecord(ctx, func(r *tableRecord) error {
 		r.Rules.Automatic, r.Rules.NamedVoters = true, false
 		for i := range r.Members {
-			if m := &r.Members[i]; m.Role == RoleStorage && (m.Trusted() || slices.Contains(trust, m.Number)) {
+			if m := &r.Members[i]; m.Role == RoleStorage && (m.Trusted() || slices.Contains(trust, m.NodeID)) {
 				m.Role, m.Keyless = RoleFull, false
 			}
 		}

@@ -18,8 +18,8 @@ import (
 	"github.com/strakefs/strake/internal/transport/stream"
 )
 
-// Port is the default port for connections between nodes.
-const Port = 7425
+// DefaultPort is the default port for connections between nodes.
+const DefaultPort = 7425
 
 // versions is the supported range of the node protocol, for the handshake and all services.
 var versions = rpc.Versions{Min: 1, Max: 1}
@@ -40,15 +40,15 @@ type Callers int
 
 // The callers.
 const (
-	Anybody    Callers = iota // needs no certificate
-	Members                   // nodes of the cluster, as its table has them now
-	LeaderOnly                // the leader
+	Anybody     Callers = iota // needs no certificate
+	MembersOnly                // nodes of the cluster, as its table has them now
+	LeaderOnly                 // the leader
 )
 
 // Service is a named RPC service. Each connection uses one.
 type Service struct {
-	Name string
-	For  Callers
+	Name           string
+	AllowedCallers Callers
 	// Open returns the handler for a connection. If that is an io.Closer, it is closed once the connection and all its
 	// calls have ended.
 	Open func(c Caller) (rpc.Handler, error)
@@ -57,19 +57,19 @@ type Service struct {
 // ServerOptions configure NewServer.
 type ServerOptions struct {
 	Identity *Identity
-	// Admit returns an error unless the caller is a current member. If it is nil, services for Members are refused.
+	// Admit returns an error unless the caller is a current member. If it is nil, MembersOnly services are refused.
 	Admit    func(Caller) error
 	Services []Service
-	// Receive returns the function that hands a forwarded client to its door, and may modify v. It is nil on a node
-	// without doors. ReceiveFrom selects the nodes that may forward.
-	Receive     func(from Caller, v *ForwardedClient) (enter func(net.Conn), err error)
-	ReceiveFrom Callers
-	Memory      int // bytes of data in flight, of all accepted connections; 0: DefaultMemory
-	Log         *slog.Logger
+	// AcceptForwarded returns the function that hands a forwarded client to its door, and may modify v. It is nil on a
+	// node without doors. AllowedForwarders selects the nodes that may forward.
+	AcceptForwarded   func(from Caller, v *ForwardedClient) (enter func(net.Conn), err error)
+	AllowedForwarders Callers
+	MaxInFlightBytes  int // bytes of data in flight, of all accepted connections; 0: DefaultMaxInFlightBytes
+	Log               *slog.Logger
 }
 
-// DefaultMemory is the default of ServerOptions.Memory.
-const DefaultMemory = 64 << 20
+// DefaultMaxInFlightBytes is the default of ServerOptions.MaxInFlightBytes.
+const DefaultMaxInFlightBytes = 64 << 20
 
 // Server accepts connections from other nodes, and authorizes each for one service before any call. Safe for concurrent use.
 type Server struct {
@@ -91,15 +91,15 @@ type serverConn struct {
 // limitedConn limits the bytes read from an unauthenticated peer, which needs only a join request. One goroutine reads it.
 type limitedConn struct {
 	net.Conn
-	remaining int  // bytes
-	member    bool // lifts the limit
+	remaining     int  // bytes
+	authenticated bool // lifts the limit
 }
 
 const maxAnonymousBytes = 64 << 10
 
 // Read implements io.Reader.
 func (g *limitedConn) Read(p []byte) (int, error) {
-	if g.member {
+	if g.authenticated {
 		return g.Conn.Read(p)
 	}
 	if g.remaining == 0 {
@@ -112,10 +112,10 @@ func (g *limitedConn) Read(p []byte) (int, error) {
 
 // NewServer makes a server that listens nowhere yet.
 func NewServer(o ServerOptions) *Server {
-	s := &Server{o: o, tls: o.Identity.serverTLS(), pool: rpc.NewPool(cmp.Or(o.Memory, DefaultMemory))}
+	s := &Server{o: o, tls: o.Identity.serverTLS(), pool: rpc.NewPool(cmp.Or(o.MaxInFlightBytes, DefaultMaxInFlightBytes))}
 	s.tls.NextProtos = []string{forwardProtocol} // RPC clients offer none
 	s.tls.GetCertificate = func(q *tls.ClientHelloInfo) (*tls.Certificate, error) {
-		if h := s.leader.Load(); h != nil && q.ServerName == leaderName(h.Identity.Cluster) {
+		if h := s.leader.Load(); h != nil && q.ServerName == leaderCertName(h.Identity.Cluster) {
 			return h.Identity.Certificate()
 		}
 		return o.Identity.Certificate()
@@ -143,9 +143,9 @@ func (s *Server) Lead(o ServerOptions) (end func()) {
 }
 
 // Disconnect closes the connections from a removed or lost node.
-func (s *Server) Disconnect(n Number) {
+func (s *Server) Disconnect(n NodeID) {
 	for _, a := range s.clients.All() {
-		if c := a.caller.Load(); c != nil && c.Number == n {
+		if c := a.caller.Load(); c != nil && c.NodeID == n {
 			_ = a.raw.Close()
 		}
 	}
@@ -177,7 +177,7 @@ func (a *serverConn) Serve() error {
 	r, h, err := rpc.Accept(in, versions, a.s.pool, func(_ *rpc.Server, text []byte) (rpc.Handler, []byte, error) {
 		h, reply, err := a.openService(c.ConnectionState(), text)
 		peer := a.caller.Load()
-		in.member = err == nil && peer != nil && peer.Number != 0
+		in.authenticated = err == nil && peer != nil && peer.NodeID != 0
 		return h, reply, err
 	})
 	if err != nil {
@@ -215,7 +215,7 @@ func (a *serverConn) openService(state tls.ConnectionState, text []byte) (rpc.Ha
 		}
 		a.caller.Store(&peer)
 		a.servedBy.Store(opts)
-		if v.For == Members { // check again: a concurrent Disconnect may have missed this connection
+		if v.AllowedCallers == MembersOnly { // check again: a concurrent Disconnect may have missed this connection
 			if err := opts.authorize(v, peer); err != nil {
 				return nil, nil, err
 			}
@@ -235,11 +235,11 @@ func (a *serverConn) openService(state tls.ConnectionState, text []byte) (rpc.Ha
 
 func (o *ServerOptions) authorize(v *Service, c Caller) error {
 	switch {
-	case v.For == LeaderOnly && !c.Leader:
+	case v.AllowedCallers == LeaderOnly && !c.IsLeader:
 		return fsapi.Errorf(fsapi.Unauthorized, "only the leader of the cluster may ask for this")
-	case v.For == Members && o.Admit != nil:
+	case v.AllowedCallers == MembersOnly && o.Admit != nil:
 		return o.Admit(c)
-	case v.For == Members:
+	case v.AllowedCallers == MembersOnly:
 		return fsapi.Errorf(fsapi.NotSupported, "only the leader knows the members")
 	}
 	return nil

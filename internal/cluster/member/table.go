@@ -45,11 +45,11 @@ const (
 // tableRecord is the table as it is stored, as JSON. It is not changed in place.
 type tableRecord struct {
 	FormatVersion int            `json:"form"` // 1
-	ID            ID             `json:"id"`
+	ID            ClusterID      `json:"id"`
 	Authority     []byte         `json:"authority"` // its certificate, DER
 	Key           []byte         `json:"key"`       // PKCS #8, sealed: 16 bytes of salt, then AES-256-GCM with package sealed's Cipher
 	Term          uint64         `json:"term"`      // of the current or last leader
-	LastNumber    Number         `json:"last"`      // highest node number assigned
+	LastNodeID    NodeID         `json:"last"`      // highest node number assigned
 	Members       []Member       `json:"members"`
 	Removed       []Member       `json:"gone,omitempty"` // newest last; kept to give them a clear error
 	Invites       []inviteRecord `json:"invites,omitempty"`
@@ -60,19 +60,19 @@ const recordVersion = 1
 
 // Member is a node of the cluster.
 type Member struct {
-	Number     Number     `json:"number"`
-	Name       string     `json:"name"`
-	Leader     bool       `json:"home,omitempty"`
-	Voter      bool       `json:"voter,omitempty"` // it replicates the metadata, and can lead
-	Address    string     `json:"address"`         // HOST:PORT where it is reached
-	Site       string     `json:"site,omitempty"`
-	Rack       string     `json:"rack,omitempty"`
-	Key        string     `json:"key,omitempty"` // fingerprint; empty for a leader without a Membership
-	Role       Role       `json:"role,omitempty"`
-	Keyless    bool       `json:"keyless,omitempty"` // it was invited as a storage node, and cannot be named as a voter
-	AdminState AdminState `json:"duty,omitempty"`
+	NodeID         NodeID     `json:"number"`
+	Name           string     `json:"name"`
+	Leader         bool       `json:"home,omitempty"`
+	Voter          bool       `json:"voter,omitempty"` // it replicates the metadata, and can lead
+	Address        string     `json:"address"`         // HOST:PORT where it is reached
+	Site           string     `json:"site,omitempty"`
+	Rack           string     `json:"rack,omitempty"`
+	KeyFingerprint string     `json:"key,omitempty"` // fingerprint; empty for a leader without a Membership
+	Role           Role       `json:"role,omitempty"`
+	Keyless        bool       `json:"keyless,omitempty"` // it was invited as a storage node, and cannot be named as a voter
+	AdminState     AdminState `json:"duty,omitempty"`
 	// Replaces is the node whose name this one took, until the drives that did not survive that node are forgotten.
-	Replaces Number `json:"replaces,omitempty"`
+	Replaces NodeID `json:"replaces,omitempty"`
 	// Incarnation counts how often the node had to rejoin Raft with empty state, after losing its metadata or its vote.
 	// It only grows.
 	Incarnation uint32    `json:"life,omitempty"`
@@ -84,11 +84,11 @@ type Member struct {
 
 // inviteRecord is the stored state of an Invite.
 type inviteRecord struct {
-	ID      string    `json:"id"`     // hexadecimal
-	Secret  string    `json:"secret"` // SHA-256 of it, hexadecimal
-	Expires time.Time `json:"ends"`
-	UsedBy  Number    `json:"by,omitempty"`  // the node that joined with it
-	Key     string    `json:"key,omitempty"` // fingerprint of that node's key
+	ID             string    `json:"id"`     // hexadecimal
+	SecretHash     string    `json:"secret"` // SHA-256 of it, hexadecimal
+	Expires        time.Time `json:"ends"`
+	UsedBy         NodeID    `json:"by,omitempty"`  // the node that joined with it
+	KeyFingerprint string    `json:"key,omitempty"` // fingerprint of that node's key
 	Grant
 }
 
@@ -136,13 +136,13 @@ func OpenTable(ctx context.Context, r Records, storeKey []byte, c clock.Clock) (
 
 // install publishes a record and its CA, and derives the leader's identity from them.
 func (t *Table) install(r *tableRecord, a *authority) {
-	i := &Identity{Cluster: r.ID, Number: r.leader().Number, root: a.cert, clock: t.clock}
+	i := &Identity{Cluster: r.ID, NodeID: r.leader().NodeID, root: a.cert, clock: t.clock}
 	i.issue = func() (*tls.Certificate, error) {
 		key, err := certificates.NewKey()
 		if err != nil {
 			return nil, err
 		}
-		leaf, err := a.issueCert(i.Cluster, i.Number, key.Public(), true, t.clock.Now())
+		leaf, err := a.issueCert(i.Cluster, i.NodeID, key.Public(), true, t.clock.Now())
 		if err != nil {
 			return nil, err
 		}
@@ -222,8 +222,8 @@ func (t *Table) Create(ctx context.Context, first Member) error {
 		return fsapi.Errorf(fsapi.Exist, "this server is the leader of a cluster already: 'strake cluster invite' lets other machines join")
 	}
 	now := t.clock.Now()
-	first.Number, first.Leader, first.NFS4, first.Joined = 1, true, true, now.UTC().Truncate(time.Second)
-	r := &tableRecord{FormatVersion: recordVersion, LastNumber: 1, Term: 1, Members: []Member{first}}
+	first.NodeID, first.Leader, first.NFS4, first.Joined = 1, true, true, now.UTC().Truncate(time.Second)
+	r := &tableRecord{FormatVersion: recordVersion, LastNodeID: 1, Term: 1, Members: []Member{first}}
 	rand.Read(r.ID[:])
 	a, err := newAuthority(r.ID, now)
 	if err != nil {
@@ -289,20 +289,20 @@ func (t *Table) Admit(c Caller) error {
 	if r == nil {
 		return errNoCluster
 	}
-	is := func(m Member) bool { return m.Number == c.Number && m.Key == c.Key }
+	is := func(m Member) bool { return m.NodeID == c.NodeID && m.KeyFingerprint == c.KeyFingerprint }
 	switch {
-	case c.Number == 0:
+	case c.NodeID == 0:
 		return fsapi.Errorf(fsapi.Unauthorized, "this machine is not a node of the cluster: join it with 'strake cluster join'")
 	case slices.ContainsFunc(r.Members, is):
 		return nil
 	case slices.ContainsFunc(r.Removed, is):
 		return fsapi.Errorf(fsapi.Unauthorized, "this node was removed from the cluster: to rejoin, run 'strake cluster join' with a new invite")
 	}
-	return fsapi.Errorf(fsapi.Unauthorized, "the cluster does not know this node (number %d): join again with a new invite", c.Number)
+	return fsapi.Errorf(fsapi.Unauthorized, "the cluster does not know this node (number %d): join again with a new invite", c.NodeID)
 }
 
 // RaiseTerm stores and returns a fencing term greater than both the last term and above. A drive that has seen it
-// refuses older terms (D7). It returns 0 if there is no cluster.
+// refuses older terms (fencing, D7). It returns 0 if there is no cluster.
 func (t *Table) RaiseTerm(ctx context.Context, above uint64) (term uint64, err error) {
 	if t.current.Load() == nil {
 		return 0, nil
@@ -324,10 +324,10 @@ func (t *Table) Term() uint64 {
 }
 
 // Update applies fn to a member, and stores the table if that changed it.
-func (t *Table) Update(ctx context.Context, n Number, fn func(m *Member)) error {
+func (t *Table) Update(ctx context.Context, n NodeID, fn func(m *Member)) error {
 	errUnchanged := errors.New("nothing changed")
 	err := t.updateRecord(ctx, func(r *tableRecord) error {
-		i := slices.IndexFunc(r.Members, func(m Member) bool { return m.Number == n })
+		i := slices.IndexFunc(r.Members, func(m Member) bool { return m.NodeID == n })
 		if i < 0 {
 			return fsapi.Errorf(fsapi.NotExist, "node %d is not a member", n)
 		}
@@ -344,9 +344,9 @@ func (t *Table) Update(ctx context.Context, n Number, fn func(m *Member)) error 
 }
 
 // Remove removes a member that is neither leader nor voter. The caller must close its connections.
-func (t *Table) Remove(ctx context.Context, n Number) error {
+func (t *Table) Remove(ctx context.Context, n NodeID) error {
 	return t.updateRecord(ctx, func(r *tableRecord) error {
-		i := slices.IndexFunc(r.Members, func(m Member) bool { return m.Number == n })
+		i := slices.IndexFunc(r.Members, func(m Member) bool { return m.NodeID == n })
 		switch {
 		case i < 0:
 			return fsapi.Errorf(fsapi.NotExist, "node %d is not a member", n)
@@ -375,13 +375,13 @@ func (t *Table) Invite(ctx context.Context, lifetime time.Duration, addresses []
 	rand.Read(i.ID[:])
 	rand.Read(i.Secret[:])
 	err := t.updateRecord(ctx, func(r *tableRecord) error {
-		i.Pin = sha256.Sum256(r.Authority)
+		i.CAHash = sha256.Sum256(r.Authority)
 		// Keep expired invites for a day, to report them as expired rather than unknown.
 		r.Invites = slices.DeleteFunc(r.Invites, func(o inviteRecord) bool { return now.Sub(o.Expires) > 24*time.Hour })
 		if len(r.Invites) >= maxInvites {
 			r.Invites = r.Invites[1:]
 		}
-		r.Invites = append(r.Invites, inviteRecord{ID: hex.EncodeToString(i.ID[:]), Secret: hashSecret(i.Secret), Expires: expires, Grant: g})
+		r.Invites = append(r.Invites, inviteRecord{ID: hex.EncodeToString(i.ID[:]), SecretHash: hashSecret(i.Secret), Expires: expires, Grant: g})
 		return nil
 	})
 	return i, expires, err
@@ -392,8 +392,8 @@ func hashSecret(secret [16]byte) string {
 	return hex.EncodeToString(sum[:])
 }
 
-// Renew issues a new certificate if a node's expires soon. deliver sends it to the node, which calls Membership.Renew.
-func (t *Table) Renew(n Number, l *Link, deliver func(leaf []byte) error) error {
+// RenewCertificate issues a new certificate if a node's expires soon. deliver sends it to the node, which calls Membership.Renew.
+func (t *Table) RenewCertificate(n NodeID, l *Link, deliver func(leaf []byte) error) error {
 	current := l.PeerCertificate()
 	now := t.clock.Now()
 	if current == nil || !certificates.Renewable(current, now) {

@@ -14,16 +14,16 @@ import (
 // The leader derives a second Identity from the table.
 
 // SetLeader records that member n, which is this node, now leads.
-func (t *Table) SetLeader(ctx context.Context, n Number) error {
-	if leader, ok := t.Leader(); !ok || leader.Number == n {
+func (t *Table) SetLeader(ctx context.Context, n NodeID) error {
+	if leader, ok := t.Leader(); !ok || leader.NodeID == n {
 		return nil
 	}
 	err := t.updateRecord(ctx, func(r *tableRecord) error {
-		if !slices.ContainsFunc(r.Members, func(m Member) bool { return m.Number == n }) {
+		if !slices.ContainsFunc(r.Members, func(m Member) bool { return m.NodeID == n }) {
 			return fsapi.Errorf(fsapi.NotExist, "node %d is not a member", n)
 		}
 		for i := range r.Members {
-			r.Members[i].Leader = r.Members[i].Number == n
+			r.Members[i].Leader = r.Members[i].NodeID == n
 		}
 		return nil
 	})
@@ -35,12 +35,12 @@ func (t *Table) SetLeader(ctx context.Context, n Number) error {
 
 // SetVoters records which members should vote. With LevelIncarnation, a member that joins existing voters gets a new
 // incarnation, because it may have voted before.
-func (t *Table) SetVoters(ctx context.Context, want []Number) error {
+func (t *Table) SetVoters(ctx context.Context, want []NodeID) error {
 	return t.updateRecord(ctx, func(r *tableRecord) error {
 		first := !slices.ContainsFunc(r.Members, func(m Member) bool { return m.Voter }) || t.Level() < LevelIncarnation
 		for i := range r.Members {
 			m := &r.Members[i]
-			is := slices.Contains(want, m.Number)
+			is := slices.Contains(want, m.NodeID)
 			if is && !m.Voter && !first {
 				m.Incarnation++
 			}
@@ -51,12 +51,12 @@ func (t *Table) SetVoters(ctx context.Context, want []Number) error {
 }
 
 // NewIncarnation raises a voter's incarnation above the one whose state it has lost. REQUIRES that LevelIncarnation is in use.
-func (t *Table) NewIncarnation(ctx context.Context, n Number, lost uint32) error {
+func (t *Table) NewIncarnation(ctx context.Context, n NodeID, lost uint32) error {
 	return t.Update(ctx, n, func(m *Member) { m.Incarnation = max(m.Incarnation, lost+1) })
 }
 
-// Enroll writes a Membership for the leader to dir, so that it can also run as a follower.
-func (t *Table) Enroll(ctx context.Context, fsys osfs.FS, dir string) error {
+// WriteLeaderMembership writes a Membership for the leader to dir, so that it can also run as a follower.
+func (t *Table) WriteLeaderMembership(ctx context.Context, fsys osfs.FS, dir string) error {
 	leader, ok := t.Leader()
 	if !ok {
 		return errNoCluster
@@ -65,19 +65,19 @@ func (t *Table) Enroll(ctx context.Context, fsys osfs.FS, dir string) error {
 	if err != nil {
 		return err
 	}
-	rec := memberRecord{FormatVersion: recordVersion, Cluster: t.Identity().Cluster, Number: leader.Number, Name: leader.Name, Role: leader.Role, Authority: t.ca.Load().cert.Raw, Leader: []string{leader.Address}}
+	rec := memberRecord{FormatVersion: recordVersion, Cluster: t.Identity().Cluster, NodeID: leader.NodeID, Name: leader.Name, Role: leader.Role, Authority: t.ca.Load().cert.Raw, LeaderAddresses: []string{leader.Address}}
 	if rec.Key, err = x509.MarshalPKCS8PrivateKey(key); err != nil {
 		return fsapi.Wrap(fsapi.Other, err, "encode the key of this node")
 	}
-	if rec.Certificate, err = t.ca.Load().issueCert(rec.Cluster, rec.Number, key.Public(), false, t.clock.Now()); err != nil {
+	if rec.Certificate, err = t.ca.Load().issueCert(rec.Cluster, rec.NodeID, key.Public(), false, t.clock.Now()); err != nil {
 		return err
 	}
-	print, err := fingerprint(key.Public())
+	keyFingerprint, err := fingerprint(key.Public())
 	if err != nil {
 		return err
 	}
 	if err := writeMember(fsys, dir, &rec); err != nil {
 		return err
 	}
-	return t.Update(ctx, leader.Number, func(m *Member) { m.Key = print })
+	return t.Update(ctx, leader.NodeID, func(m *Member) { m.KeyFingerprint = keyFingerprint })
 }

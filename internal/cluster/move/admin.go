@@ -154,7 +154,7 @@ func (mv *Mover) checkMove(ctx context.Context, req *api.VolumeMove, rec *record
 		}
 	}
 	if o.Replicated { // first, because older nodes do not understand the requests below
-		if err := o.Nodes.Table.CheckUse(member.LevelMoves, o.Nodes.Versions()); err != nil {
+		if err := o.Nodes.Table.CheckRaiseLevel(member.LevelMoves, o.Nodes.Versions()); err != nil {
 			return err
 		}
 	}
@@ -167,7 +167,7 @@ func (mv *Mover) checkMove(ctx context.Context, req *api.VolumeMove, rec *record
 		return fsapi.Errorf(fsapi.NotSupported, "volume %s is a replica, and stays in its group: make another replica in group %d", req.Name, rec.To)
 	}
 	if i := slices.IndexFunc(list.Standbys, func(s api.Standby) bool { return s.Volume == rec.Source }); i >= 0 {
-		return fsapi.Errorf(fsapi.NotSupported, "replica %s follows volume %s, and would lose it: delete that replica first, and make it again after the move", list.Standbys[i].As, req.Name)
+		return fsapi.Errorf(fsapi.NotSupported, "replica %s follows volume %s, and would lose it: delete that replica first, and make it again after the move", list.Standbys[i].ReplicaName, req.Name)
 	}
 	if err := mv.checkSource(ctx, rec); err != nil && !errors.Is(err, fsapi.WouldBlock) { // the switch waits for that
 		return err
@@ -218,7 +218,7 @@ func (mv *Mover) movesHistory() error {
 	if !mv.o.Replicated {
 		return nil
 	}
-	return mv.o.Nodes.Table.CheckUse(member.LevelRoles, mv.o.Nodes.Versions())
+	return mv.o.Nodes.Table.CheckRaiseLevel(member.LevelRoles, mv.o.Nodes.Versions())
 }
 
 // refuseHistory refuses a move that would lose snapshots or trash.

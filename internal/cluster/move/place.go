@@ -58,15 +58,15 @@ func (p place) delete(ctx context.Context) error {
 
 // forget drops the snapshots that are kept for a replica.
 func (p place) forget(ctx context.Context, as string) error {
-	return volumes.IgnoreNotExist(p.do(ctx, site.ReplicationForget, api.ReplicaForget{Volume: p.volume, As: as}))
+	return volumes.IgnoreNotExist(p.do(ctx, site.ReplicationForget, api.ReplicaForget{Volume: p.volume, ReplicaName: as}))
 }
 
 // follow creates the volume as a replica of from, or makes it follow from again.
 func (p place) follow(ctx context.Context, from place, group uint32, as string, history bool) error {
-	req := api.ReplicaCreate{Volume: p.volume, Group: &group, Source: from.volume, As: as, Fence: p.fence, History: history}
+	req := api.ReplicaCreate{Volume: p.volume, Group: &group, Source: from.volume, ReplicaName: as, Fence: p.fence, WithHistory: history}
 	_, err := call[api.VolumeReplica](ctx, p, http.MethodPost, "/v1/admin/replicas", req)
 	if errors.Is(err, fsapi.Exist) {
-		req.Follow = true
+		req.DemoteExisting = true
 		_, err = call[api.VolumeReplica](ctx, p, http.MethodPost, "/v1/admin/replicas", req)
 		if errors.Is(err, fsapi.Invalid) { // a crash came before it had the source's keys
 			return errors.Join(err, p.delete(ctx))
@@ -98,14 +98,14 @@ func (p place) copySettings(ctx context.Context, from place, check bool) error {
 			own.Rules, err = p.withRemovedRules(ctx, own.Rules)
 		}
 		if err == nil {
-			whole.Owners, err = p.replacingOwners(ctx, own.Owners)
+			whole.OwnerQuotas, err = p.replacingOwners(ctx, own.OwnerQuotas)
 		}
 	}
 	if err != nil {
 		return err
 	}
 	for part := range slices.Chunk(own.Rules, rulesPerRequest) { // first: the root must not fall back to fewer copies meanwhile
-		if err := p.do(ctx, site.ReplicationRules, api.ReplicationRules{Volume: p.volume, Rules: part, Check: check, Fence: p.fence}); err != nil {
+		if err := p.do(ctx, site.ReplicationRules, api.ReplicationRules{Volume: p.volume, Rules: part, ValidateOnly: check, Fence: p.fence}); err != nil {
 			return err
 		}
 	}
@@ -135,7 +135,7 @@ func (p place) withRemovedRules(ctx context.Context, rules []api.ReplicationRule
 // leader of an earlier release.
 func (p place) replacingOwners(ctx context.Context, owners []api.OwnerQuota) (*[]api.OwnerQuota, error) {
 	has, err := p.own(ctx, true)
-	if err != nil || len(owners)+len(has.Owners) == 0 {
+	if err != nil || len(owners)+len(has.OwnerQuotas) == 0 {
 		return nil, err
 	}
 	owners = append([]api.OwnerQuota{}, owners...) // never null in JSON
@@ -167,7 +167,7 @@ func policyAtRoot(volume string, rules []api.ReplicationRule) (string, error) {
 func (p place) promote(ctx context.Context, from place, as string) error {
 	r, err := p.replica(ctx)
 	if err == nil && r != nil {
-		_, err = call[api.ReplicaPromoted](ctx, p, http.MethodPost, "/v1/admin/replicas/promote", api.ReplicaPromote{Volume: p.volume, Switch: true})
+		_, err = call[api.ReplicaPromoted](ctx, p, http.MethodPost, "/v1/admin/replicas/promote", api.ReplicaPromote{Volume: p.volume, Switchover: true})
 	}
 	if err != nil {
 		return err
@@ -182,8 +182,8 @@ func (p place) verify(ctx context.Context, from place, as string) error {
 	if err != nil {
 		return err
 	}
-	is, err := call[api.ReplicationEqual](ctx, from, http.MethodPost, site.ReplicationSame, api.ReplicationSame{Volume: from.volume, As: as, SyncPoint: own.SyncPoint})
-	if err == nil && !is.Same {
+	is, err := call[api.ReplicationEqual](ctx, from, http.MethodPost, site.ReplicationSame, api.ReplicationSame{Volume: from.volume, ReplicaName: as, SyncPoint: own.SyncPoint})
+	if err == nil && !is.Unchanged {
 		err = fsapi.Errorf(fsapi.Busy, "the volume has changed since it was copied: copying the difference")
 	}
 	return err
@@ -201,7 +201,7 @@ func (p place) requireSnapshots(ctx context.Context, from place) error {
 	}
 	for _, s := range want.Snapshots {
 		copied := slices.ContainsFunc(have.Snapshots, func(c api.Snapshot) bool { return c.Name == s.Name && c.Created.Equal(s.Created) && !c.Deleting })
-		if !copied && !s.Deleting && !replica.Temporary(s.Name, s.Auto, site.MovingAs) {
+		if !copied && !s.Deleting && !replica.IsTemporarySnapshot(s.Name, s.Auto, site.MovingAs) {
 			return fsapi.Errorf(fsapi.Busy, "snapshot %s is new: copying it", s.Name)
 		}
 	}

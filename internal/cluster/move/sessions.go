@@ -31,7 +31,7 @@ const (
 	sessionWorkers  = 16 // sessions copied in parallel, to share log flushes
 )
 
-// requestsID stands for a session whose notes are the volume's stored requests (fsapi.Request). No session has it. A group of an
+// requestsID stands for a session whose notes are the volume's stored requests (fsapi.RequestID). No session has it. A group of an
 // earlier release has no notes for it, and refuses them with fsapi.NotExist.
 const requestsID = 0
 
@@ -79,7 +79,7 @@ func (u sessionMover) export(ctx context.Context, req api.ReplicationUsers) (out
 	if err != nil {
 		return out, err
 	}
-	if !v.Local.Moving() {
+	if !v.Local.Migrating() {
 		return out, fsapi.Errorf(fsapi.Invalid, "volume %s is not frozen for a move", req.Volume)
 	}
 	if _, err := u.check(ctx, req); err != nil { // doors without a session kept working until the freeze
@@ -134,7 +134,7 @@ func (u sessionMover) expect(ctx context.Context, req api.ReplicationSession) (o
 				return err
 			}
 		}
-		if !srv.Knows(id) {
+		if !srv.HasSession(id) {
 			return fsapi.Errorf(fsapi.NotExist, "there is no session %v", id)
 		}
 		return u.o.Meta.PutSessionRecords(ctx, id, v.ID, list)
@@ -146,7 +146,7 @@ func (u sessionMover) dismiss(ctx context.Context, req api.ReplicationUsers) (ou
 	if err != nil {
 		return out, err
 	}
-	return out, v.Fenced(ctx, u.o.Meta, req.Fence, func() error { return srv.Forget(ctx, v.ID) })
+	return out, v.Fenced(ctx, u.o.Meta, req.Fence, func() error { return srv.EndVolumeSessions(ctx, v.ID) })
 }
 
 // copySessions copies the sessions of a frozen source to this volume, which is in the given group.

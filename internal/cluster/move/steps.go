@@ -79,7 +79,7 @@ func (m *move) thaw(ctx context.Context, rec *record) error {
 	if err := m.renew(ctx, rec); err != nil {
 		return err
 	}
-	return from.do(ctx, site.ReplicationFreeze, api.ReplicationFreeze{Volume: from.volume, As: rec.as(), Undo: true, Fence: rec.Fence})
+	return from.do(ctx, site.ReplicationFreeze, api.ReplicationFreeze{Volume: from.volume, ReplicaName: rec.as(), Unfreeze: true, Fence: rec.Fence})
 }
 
 // copy makes sure that the replica follows. level reports that it is close enough for the switch.
@@ -104,12 +104,12 @@ func (m *move) copy(ctx context.Context) (level bool, err error) {
 	m.mover.mu.Unlock()
 	switch {
 	case r.State == api.ReplicaPromoting: // finish the promotion; the next step follows again
-		return false, to.do(ctx, "/v1/admin/replicas/promote", api.ReplicaPromote{Volume: rec.Target, Anyway: true})
-	case rec.History && !r.History && m.mover.movesHistory() == nil: // a leader of an earlier release left the trash out
+		return false, to.do(ctx, "/v1/admin/replicas/promote", api.ReplicaPromote{Volume: rec.Target, Force: true})
+	case rec.History && !r.WithHistory && m.mover.movesHistory() == nil: // a leader of an earlier release left the trash out
 		return false, errors.Join(to.delete(ctx), from.forget(ctx, rec.as()))
 	case r.Error != "":
 		return false, fsapi.Errorf(fsapi.NoDevice, "%s", r.Error)
-	case r.Lag == nil || *r.Lag > maxSwitchLag:
+	case r.LagSeconds == nil || *r.LagSeconds > maxSwitchLag:
 		return false, nil
 	}
 	if err := m.mover.checkSource(ctx, &rec); err != nil {

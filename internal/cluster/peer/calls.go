@@ -27,7 +27,7 @@ const (
 	OpMakeVoter     = 103 // VoterKeys
 	OpStagedRead    = 104 // StagedRead, answered with the data
 	OpStagedRelease = 105 // IDs of staged writes that are no longer needed
-	OpStagedFlush   = 135 // FlushRequest, answered with fsapi.Stored; 106 was that for one file
+	OpStagedFlush   = 135 // FlushRequest, answered with fsapi.StoredData; 106 was that for one file
 	OpGroup         = 107 // GroupOrder (member.LevelGroups)
 	OpGroupRequest  = 108 // GroupRequest, answered with the server's response (member.LevelGroups)
 )
@@ -47,12 +47,12 @@ const StoreStatusPath = "/v1/cluster/status"
 
 // Heartbeat is what the leader sends to every node once a second.
 type Heartbeat struct {
-	Leader  []string        `json:"home"`              // addresses of the leader, and of the voters that may succeed it
-	Members []member.Member `json:"members,omitempty"` // empty in a cluster without voters
-	Term    uint64          `json:"term,omitempty"`    // of the leader
-	Clock   []int64         `json:"clock,omitempty"`   // the cluster's time, earliest and latest, in Unix milliseconds
-	Level   member.Level    `json:"level,omitempty"`   // the cluster version
-	Hosts   []member.Host   `json:"hosts,omitempty"`   // to which a node without keys forwards its clients
+	Leader  []string          `json:"home"`              // addresses of the leader, and of the voters that may succeed it
+	Members []member.Member   `json:"members,omitempty"` // empty in a cluster without voters
+	Term    uint64            `json:"term,omitempty"`    // of the leader
+	Clock   []int64           `json:"clock,omitempty"`   // the cluster's time, earliest and latest, in Unix milliseconds
+	Level   member.Level      `json:"level,omitempty"`   // the cluster version
+	Hosts   []member.DoorHost `json:"hosts,omitempty"`   // to which a node without keys forwards its clients
 }
 
 // NodeStatus is a node's reply to a Heartbeat.

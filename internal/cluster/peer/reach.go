@@ -24,6 +24,6 @@ type ReachBucket struct {
 
 // Reach lists what a voter could not reach.
 type Reach struct {
-	Nodes   []member.Number   `json:"nodes,omitempty"`
+	Nodes   []member.NodeID   `json:"nodes,omitempty"`
 	Buckets map[string]string `json:"buckets,omitempty"` // the cause, by ReachBucket.Where
 }

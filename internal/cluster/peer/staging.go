@@ -44,5 +44,5 @@ type StagedPiece struct {
 type FlushDrive struct {
 	Permit remote.Permit `json:"permit"`
 	Info   drive.Info    `json:"info"`
-	Node   member.Number `json:"node"`
+	Node   member.NodeID `json:"node"`
 }

@@ -9,7 +9,7 @@ import (
 // connections of its own, so that clients do not wait behind upkeep.
 const TicketService = "tickets"
 
-// OpTask is a call of DriveService: a TaskRequest, answered with blob.Report. Only a node that says
+// OpTask is a call of DriveService: a TaskRequest, answered with blob.TaskReport. Only a node that says
 // NodeStatus.Tasks knows it.
 const OpTask = 140
 
@@ -22,7 +22,7 @@ type TaskRequest struct {
 
 // TaskNode is how a node is reached and recognised.
 type TaskNode struct {
-	Number  member.Number `json:"number"`
+	Number  member.NodeID `json:"number"`
 	Address string        `json:"address"`
 	Key     string        `json:"key"`
 }

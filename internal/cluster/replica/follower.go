@@ -14,19 +14,23 @@ import (
 	"github.com/strakefs/strake/internal/vfs/local"
 )
 
+// This file runs the replica's side of asynchronous volume replication (unrelated to Raft). A pass transfers the
+// difference between two sync points: snapshots with the same name at both ends. Readers never see a partial pass.
+
 // Options configure a Follower. All fields but the flags must be set.
 type Options struct {
-	// MoveRetained lets Begin move retained files that the source lacks from the volume into a snapshot.
+	// MoveRetained lets Begin move files under WORM retention that the source lacks from the volume into a snapshot.
 	MoveRetained bool
 
-	Meta  *meta.Store
-	Blob  *blob.Store
-	FS    *local.FS // frozen
-	Store string    // names this store, as OriginOptions.Store does
-	Clock clock.Clock
-	Log   *slog.Logger
-	// Moves means that the volume is promoted only after it has received every change of its source.
-	Moves bool
+	Meta    *meta.Store
+	Blob    *blob.Store
+	FS      *local.FS // frozen
+	StoreID string    // as OriginOptions.StoreID
+	Clock   clock.Clock
+	Log     *slog.Logger
+	// Migration means that the volume is promoted only after it has received every change of its source, so the
+	// promotion skips fewer inode numbers.
+	Migration bool
 }
 
 // Follower runs the replication passes of one volume, and retries after errors. It stores its State after each step, so
@@ -38,14 +42,14 @@ type Follower struct {
 	workMu sync.Mutex // held while the volume is changed
 
 	mu          sync.Mutex
-	state       State  // guarded by mu; changed under workMu
+	state       State  // guarded by mu; changed under workMu, except AsOf
 	err         error  // why replication is stalled; guarded by mu
-	changeToken string // of the last sync point, for Source.Changed; guarded by mu
+	changeToken string // of the last sync point, for Source.AwaitChange; guarded by mu
 	cancel      context.CancelFunc
 	done        chan struct{} // closed when the loop has ended
 	closed      bool          // guarded by mu
 
-	quotasDropped bool          // guarded by workMu
+	quotasDropped bool          // the directory quotas, which a replica cannot maintain, were removed; guarded by workMu
 	cachesStale   bool          // the invalidation for the last sync point failed; guarded by workMu
 	pageProgress  int64         // bytes of the current page that Pass.Done includes; guarded by workMu
 	touched       *meta.Touched // by this pass; nil: unknown; guarded by workMu
@@ -65,26 +69,26 @@ func New(o Options, state State, source Source) *Follower {
 }
 
 // Begin durably turns a volume into a replica of source. Local changes that the source lacks are preserved in a
-// snapshot, which the state names. The volume is then frozen, and shows the last common sync point. If it returns both
-// a Follower and an error, the volume is a replica nonetheless.
+// snapshot, which the state names. The volume is then frozen, and shows the last common sync point or, without one, its
+// former content. If it returns both a Follower and an error, the volume is a replica nonetheless.
 func Begin(ctx context.Context, o Options, state State, source Source) (*Follower, error) {
 	if err := checkReplicaName(state.Name); err != nil {
 		return nil, err
 	}
 	vol := state.Volume
-	d, err := source.Describe(ctx)
+	described, err := source.Describe(ctx)
 	if err != nil {
 		return nil, err
 	}
-	state.SourceID = d.Of
+	state.SourceID = described.SourceID
 	wasFrozen := o.FS.Frozen()
 	if err := o.FS.Freeze(ctx); err != nil {
 		return nil, err
 	}
 	ctx = context.WithoutCancel(ctx) // cancellation must not leave it half done
 	f := New(o, state, source)
-	if err = f.demote(ctx, d.Moments); err == nil {
-		err = o.Meta.SkipNumbers(ctx, vol, d.Next) // it may be promoted before the first pass
+	if err = f.demote(ctx, described.SyncPoints); err == nil {
+		err = o.Meta.SkipInodeNumbers(ctx, vol, described.InoLimit) // it may be promoted before the first pass
 	}
 	if err == nil {
 		err = f.state.save(ctx, o.Meta)
@@ -95,7 +99,7 @@ func Begin(ctx context.Context, o Options, state State, source Source) (*Followe
 		}
 		return nil, err
 	}
-	if err := o.Meta.DeleteSetting(ctx, handOverSetting(vol)); err != nil {
+	if err := o.Meta.DeleteSetting(ctx, frozenForSetting(vol)); err != nil {
 		return f, err
 	}
 	return f, o.FS.ServeSnapshot(ctx, f.state.ShownSnapshot(), nil)
@@ -166,7 +170,7 @@ func (f *Follower) Redirect(ctx context.Context, source Source, from string, acc
 	defer f.Start()
 	f.workMu.Lock()
 	defer f.workMu.Unlock()
-	if err := f.updateState(ctx, func(s *State) { s.From, s.Access = from, access }); err != nil {
+	if err := f.updateState(ctx, func(s *State) { s.SourceLabel, s.SourceAccess = from, access }); err != nil {
 		return err
 	}
 	f.source = source
@@ -187,13 +191,13 @@ func (f *Follower) run(ctx context.Context) {
 		}
 		fails++
 		pause := min(retryMax, retryMin<<min(fails-1, 10))
-		if Refused(err) {
+		if IsRefusal(err) {
 			pause = retryRefused
 		}
 		_ = clock.Sleep(ctx, f.o.Clock, pause)
 		if errors.Is(err, ErrFull) && ctx.Err() == nil {
 			if err := f.reclaimSpace(ctx); err != nil && ctx.Err() == nil {
-				f.o.Log.Warn("the replica could not release data that it does not need", "from", f.state.From, "err", err)
+				f.o.Log.Warn("the replica could not release data that it does not need", "from", f.state.SourceLabel, "err", err)
 			}
 		}
 	}
@@ -204,7 +208,7 @@ func (f *Follower) setError(err error) (wasHealthy bool) {
 	f.mu.Lock()
 	was := f.err
 	f.err = err
-	from := f.state.From
+	from := f.state.SourceLabel
 	f.mu.Unlock()
 	switch {
 	case errors.Is(err, ErrFull) && errors.Is(was, ErrFull): // each names another segment
@@ -216,9 +220,9 @@ func (f *Follower) setError(err error) (wasHealthy bool) {
 	return was == nil
 }
 
-// Refused reports whether the source rejected a request, as for an expired token or a renamed volume. Such an error
+// IsRefusal reports whether the source rejected a request, as for an expired token or a renamed volume. Such an error
 // needs an operator.
-func Refused(err error) bool {
+func IsRefusal(err error) bool {
 	switch fsapi.KindOf(err) {
 	case fsapi.Invalid, fsapi.NotSupported, fsapi.Access, fsapi.Unauthorized, fsapi.NotExist:
 		return true
@@ -237,16 +241,16 @@ func (f *Follower) syncAndWait(ctx context.Context) error {
 	f.mu.Unlock()
 	for {
 		requested := f.o.Clock.Now()
-		q, err := f.source.Changed(ctx, f.state.Name, token)
+		poll, err := f.source.AwaitChange(ctx, f.state.Name, token)
 		if err != nil {
 			return err
 		}
-		if q.For > 0 {
+		if poll.UnchangedFor > 0 {
 			f.mu.Lock()
-			f.state.AsOf = requested.Add(q.For)
+			f.state.AsOf = requested.Add(poll.UnchangedFor)
 			f.mu.Unlock()
 		}
-		if q.Seen != token {
+		if poll.ChangeToken != token {
 			break
 		}
 	}
@@ -279,7 +283,7 @@ const finalSyncAttempts = 5
 func (f *Follower) syncWithRetry(ctx context.Context) error {
 	for try := 1; ; try++ {
 		err := f.Sync(ctx)
-		if err == nil || try == finalSyncAttempts || ctx.Err() != nil || Refused(err) {
+		if err == nil || try == finalSyncAttempts || ctx.Err() != nil || IsRefusal(err) {
 			return err
 		}
 		if clock.Sleep(ctx, f.o.Clock, retryMin) != nil {

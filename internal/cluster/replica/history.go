@@ -14,9 +14,10 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// A replica with State.History receives each snapshot of its source in a pass of its own, oldest first, and recreates
-// it under the same name. So the copies share chunks as the originals do. The sync point of such a pass is named after
-// the snapshot's number, because a user may delete the snapshot and reuse its name meanwhile.
+// A replica with State.WithHistory receives each snapshot of its source in a replication pass of its own, oldest first,
+// and recreates it under the same name. So the copies share chunks as the originals do. The sync point (the snapshot
+// that both ends keep) of such a pass is named after the snapshot's number, because a user may delete the snapshot and
+// reuse its name meanwhile.
 
 // Snapshot is a snapshot of the source that is copied. Name and Created identify it.
 type Snapshot struct {
@@ -38,37 +39,37 @@ func isHistoryPointName(name, replica string) bool {
 	return strings.HasPrefix(name, "replica-"+replica+copyInfix)
 }
 
-// Temporary reports whether a snapshot exists only for a replica whose name has that prefix. It is not copied.
-func Temporary(name string, auto bool, replica string) bool {
+// IsTemporarySnapshot reports whether a snapshot exists only for a replica whose name has that prefix. It is not copied.
+func IsTemporarySnapshot(name string, auto bool, replica string) bool {
 	return auto && (strings.HasPrefix(name, "replica-"+replica) || strings.HasPrefix(name, unfinishedPrefix))
 }
 
 // nextSyncPoint returns the target of the next pass, under its sync point's name: the oldest snapshot in have that the
-// replica lacks, or else a new one. It fills in m.Copy and m.Deleted.
+// replica lacks, or else a new one. It fills in m.Copy and m.DeletedSnapshots.
 func (s *Origin) nextSyncPoint(ctx context.Context, r *Request, have []vfs.Snapshot, m *SyncPoint) (vfs.Snapshot, error) {
-	if !r.History {
-		return s.createSyncPoint(ctx, r.As)
+	if !r.WithHistory {
+		return s.createSyncPoint(ctx, r.ReplicaName)
 	}
-	copies := make(map[string]time.Time, len(r.Copies))
-	for _, c := range r.Copies {
+	copies := make(map[string]time.Time, len(r.CopiedSnapshots))
+	for _, c := range r.CopiedSnapshots {
 		copies[c.Name] = c.Created
 	}
 	var next vfs.Snapshot
 	for _, sn := range have {
 		switch created, copied := copies[sn.Name]; {
-		case sn.Deleting || Temporary(sn.Name, sn.Auto, r.As):
+		case sn.Deleting || IsTemporarySnapshot(sn.Name, sn.Auto, r.ReplicaName):
 		case copied && created.Equal(sn.Created):
 			delete(copies, sn.Name)
 		case next.ID == 0:
 			next = sn
 		}
 	}
-	m.Deleted = slices.AppendSeq(m.Deleted, maps.Keys(copies))
+	m.DeletedSnapshots = slices.AppendSeq(m.DeletedSnapshots, maps.Keys(copies))
 	if next.ID == 0 {
-		return s.createSyncPoint(ctx, r.As)
+		return s.createSyncPoint(ctx, r.ReplicaName)
 	}
 	m.Copy = &Snapshot{Name: next.Name, Created: next.Created, Until: next.Until, Auto: next.Auto, Newest: uint32(have[len(have)-1].ID)}
-	next.Name = historyPointName(r.As, next.ID)
+	next.Name = historyPointName(r.ReplicaName, next.ID)
 	return next, nil
 }
 
@@ -83,13 +84,13 @@ func (s *Origin) findSyncPoint(ctx context.Context, name string, history bool) (
 
 // copiedSnapshots lists the source's snapshots that the replica has. REQUIRES workMu, and no pending rollback.
 func (f *Follower) copiedSnapshots(ctx context.Context) (list []Snapshot, err error) {
-	if !f.state.History {
+	if !f.state.WithHistory {
 		return nil, nil
 	}
 	all, err := f.o.Meta.Snapshots(ctx, f.state.Volume)
 	for _, s := range all {
-		needed := s.ID == f.state.Start || slices.ContainsFunc(f.state.SyncPoints, func(m LocalSyncPoint) bool { return m.Snapshot == s.ID })
-		if !s.Deleting && !needed && !Temporary(s.Name, s.Auto, f.state.Name) {
+		needed := s.ID == f.state.InitialSnapshot || slices.ContainsFunc(f.state.SyncPoints, func(m LocalSyncPoint) bool { return m.Snapshot == s.ID })
+		if !s.Deleting && !needed && !IsTemporarySnapshot(s.Name, s.Auto, f.state.Name) {
 			list = append(list, Snapshot{Name: s.Name, Created: s.Created})
 		}
 	}

@@ -21,7 +21,7 @@ func (s *site) history() map[string]string {
 	snaps, err := s.fs.Snapshots(s.Context())
 	s.ok(err)
 	for _, sn := range snaps {
-		if !sn.Deleting && !Temporary(sn.Name, sn.Auto, "") {
+		if !sn.Deleting && !IsTemporarySnapshot(sn.Name, sn.Auto, "") {
 			all["order"] += sn.Name + " "
 			all[sn.Name] = fmt.Sprint(sn.Created.UnixNano(), sn.Auto)
 			for path, text := range s.look(sn.Name) {
@@ -30,9 +30,9 @@ func (s *site) history() map[string]string {
 		}
 	}
 	s.ok(s.meta.View(s.Context(), s.vol, func(tx *meta.Tx) error {
-		list, err := tx.Trash(nil, 1<<20)
+		list, err := tx.ListTrash(nil, 1<<20)
 		s.ok(err)
-		names, err := tx.Unlinked(1<<20, func(*meta.TrashEntry) bool { return true })
+		names, err := tx.RemovedLinks(1<<20, func(*meta.TrashEntry) bool { return true })
 		for _, e := range append(list, names...) {
 			all[fmt.Sprint("trash ", e.Ino, e.Deleted.UnixNano(), e.Name)] = fmt.Sprint(e.Path, e.Expires.UnixNano(), e.Attr.Size, e.Door, e.User, e.DirMtime.UnixNano())
 		}
@@ -63,7 +63,7 @@ func moveHistory(t *testing.T, r *rand.Rand) {
 	snapshot("first")
 	snapshot("daily")
 	snapshot("again")
-	f, err := Begin(t.Context(), b.options(), State{Volume: b.vol, Name: b.name, History: true}, &shaky{a.origin, r})
+	f, err := Begin(t.Context(), b.options(), State{Volume: b.vol, Name: b.name, WithHistory: true}, &shaky{a.origin, r})
 	b.ok(err)
 	b.arrive(f)
 	b.sound()
@@ -72,7 +72,7 @@ func moveHistory(t *testing.T, r *rand.Rand) {
 	a.ok(a.fs.DeleteSnapshot(t.Context(), fsapi.Root, "again"))
 	snapshot("again")
 	_, err = a.meta.Update(t.Context(), a.vol, kv.UpdateOptions{}, func(tx *meta.Tx) error {
-		list, err := tx.Trash(nil, 2)
+		list, err := tx.ListTrash(nil, 2)
 		if len(list) == 0 {
 			t.Fatalf("the trash has %v, %v", list, err)
 		}
@@ -94,7 +94,7 @@ func moveHistory(t *testing.T, r *rand.Rand) {
 	// The switch has failed, and the replica follows again.
 	snapshot("later")
 	a.work(w, 60)
-	f, err = Begin(t.Context(), b.options(), State{Volume: b.vol, Name: b.name, History: true}, &shaky{a.origin, r})
+	f, err = Begin(t.Context(), b.options(), State{Volume: b.vol, Name: b.name, WithHistory: true}, &shaky{a.origin, r})
 	b.ok(err)
 	promote()
 }
@@ -108,7 +108,7 @@ func TestRestoredAfterFailedSwitch(t *testing.T) {
 	a.ok(a.meta.SetVolume(t.Context(), v))
 	a.work(&sites.Worker{FS: a.fs, Rand: rand.New(rand.NewPCG(1, 0))}, 300)
 	move := func() {
-		f, err := Begin(t.Context(), b.options(), State{Volume: b.vol, Name: b.name, History: true}, a.origin)
+		f, err := Begin(t.Context(), b.options(), State{Volume: b.vol, Name: b.name, WithHistory: true}, a.origin)
 		b.ok(err)
 		b.arrive(f)
 		_, err = f.Promote(t.Context())

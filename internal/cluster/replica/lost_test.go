@@ -69,7 +69,7 @@ type dying struct {
 	calls int
 }
 
-func (s *dying) Entries(ctx context.Context, round Span, from meta.Mark, most int) ([]meta.Entry, meta.Mark, error) {
+func (s *dying) Entries(ctx context.Context, round Span, from meta.Cursor, most int) ([]meta.Entry, meta.Cursor, error) {
 	if s.calls--; s.calls < 0 {
 		return nil, nil, fsapi.Errorf(fsapi.IO, "the source is lost")
 	}

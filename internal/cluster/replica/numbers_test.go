@@ -120,7 +120,7 @@ func TestMoveKeepsNumbers(t *testing.T) {
 	a, b := newSite(t, "a"), newSite(t, "b")
 	old := a.make(fsapi.RootIno, "old", fsapi.TypeRegular)
 	f := b.follows(a.origin)
-	f.o.Moves = true
+	f.o.Migration = true
 	b.arrive(f)
 	b.promote(f)
 	b.same(a.look(""), b.look(""))

@@ -20,8 +20,8 @@ import (
 	"github.com/strakefs/strake/internal/vfs/local"
 )
 
-// Origin implements Source for a local volume. It keeps the base and target snapshots of each replica's current pass,
-// so that the next pass is incremental. Safe for concurrent use.
+// Origin implements Source for a local volume. It keeps the base and target snapshots (sync points) of each replica's
+// current pass, so that the next pass is incremental. Safe for concurrent use.
 type Origin struct {
 	o OriginOptions
 
@@ -41,7 +41,7 @@ type OriginOptions struct {
 	Keys     blob.Keys
 	FS       *local.FS
 	Volume   fsapi.VolumeID
-	Store    string // names this store
+	StoreID  string // unique id of this store
 	Instance string // identifies this process, so that a restart invalidates change tokens
 	Clock    clock.Clock
 }
@@ -52,7 +52,7 @@ var _ Source = (*Origin)(nil)
 func NewOrigin(o OriginOptions) *Origin {
 	s := &Origin{o: o, lastPoll: map[string]time.Time{}}
 	s.stop = o.FS.Watch(func(c fsapi.Change) {
-		if c.Ino >= fsapi.VirtualIno {
+		if c.Ino >= fsapi.FirstVirtualIno {
 			return // a snapshot was taken
 		}
 		s.mu.Lock()
@@ -70,7 +70,7 @@ func (s *Origin) Close() { s.stop() }
 type Standby struct {
 	Volume    fsapi.VolumeID `json:"-"`
 	Name      string         `json:"as"`
-	ReplicaID string         `json:"who,omitempty"` // Request.Who
+	ReplicaID string         `json:"who,omitempty"` // Request.ReplicaID
 	// SyncPoints are the snapshots that are kept for it, the oldest first.
 	SyncPoints  []string  `json:"moments"`
 	LastContact time.Time `json:"seen"` // may lag by some minutes
@@ -137,14 +137,14 @@ func (s *Origin) Describe(ctx context.Context) (d Description, err error) {
 	if err != nil {
 		return d, err
 	}
-	d = Description{Name: v.Name, Store: s.o.Store, Of: volumeIdentity(&v)}
+	d = Description{Name: v.Name, StoreID: s.o.StoreID, SourceID: volumeIdentity(&v)}
 	if _, d.Cipher, err = s.o.Keys.Current(s.o.Volume); err != nil {
 		return d, err
 	}
-	if d.Next, err = s.o.Meta.InoLimit(ctx, s.o.Volume); err != nil {
+	if d.InoLimit, err = s.o.Meta.InoLimit(ctx, s.o.Volume); err != nil {
 		return d, err
 	}
-	if d.IDKey, err = s.o.Keys.IDKey(s.o.Volume); err != nil {
+	if d.ChunkIDKey, err = s.o.Keys.IDKey(s.o.Volume); err != nil {
 		return d, err
 	}
 	all, err := Standbys(ctx, s.o.Meta, s.o.Volume)
@@ -152,7 +152,7 @@ func (s *Origin) Describe(ctx context.Context) (d Description, err error) {
 		return d, err
 	}
 	for _, sb := range all {
-		d.Moments = append(d.Moments, sb.SyncPoints...)
+		d.SyncPoints = append(d.SyncPoints, sb.SyncPoints...)
 	}
 	d.Bytes, d.Inodes, err = s.usage(ctx)
 	return d, err
@@ -167,89 +167,89 @@ func (s *Origin) usage(ctx context.Context) (bytes, inodes int64, err error) {
 	return bytes, inodes, err
 }
 
-// volumeIdentity returns Description.Of. It survives renames and restores.
+// volumeIdentity returns Description.SourceID. It survives renames and restores.
 func volumeIdentity(v *meta.Volume) string { return fmt.Sprintf("%d-%d", v.ID, v.Created.UnixNano()) }
 
-// Begin implements Source.
-func (s *Origin) Begin(ctx context.Context, r Request) (m SyncPoint, err error) {
-	if err := checkReplicaName(r.As); err != nil {
-		return m, err
+// BeginPass implements Source.
+func (s *Origin) BeginPass(ctx context.Context, r Request) (point SyncPoint, err error) {
+	if err := checkReplicaName(r.ReplicaName); err != nil {
+		return point, err
 	}
 	if err := s.checkNotReplica(); err != nil {
-		return m, err
+		return point, err
 	}
 	v, err := s.o.Meta.Volume(ctx, s.o.Volume)
 	if err != nil {
-		return m, err
+		return point, err
 	}
-	if r.Of != "" && r.Of != volumeIdentity(&v) {
-		return m, fsapi.Errorf(fsapi.Invalid, "%s is another volume here than the one that this replica was made of, which was renamed or deleted: make a new replica of it, and promote or delete the old one", v.Name)
+	if r.SourceID != "" && r.SourceID != volumeIdentity(&v) {
+		return point, fsapi.Errorf(fsapi.Invalid, "%s is another volume here than the one that this replica was made of, which was renamed or deleted: make a new replica of it, and promote or delete the old one", v.Name)
 	}
 	s.syncPointMu.Lock()
 	defer s.syncPointMu.Unlock()
 	have, err := s.o.FS.Snapshots(ctx)
 	if err != nil {
-		return m, err
+		return point, err
 	}
 	exists := func(name string) bool {
 		return slices.ContainsFunc(have, func(sn vfs.Snapshot) bool {
-			return (sn.Name == name || r.History && historyPointName(r.As, sn.ID) == name) && !sn.Deleting
+			return (sn.Name == name || r.WithHistory && historyPointName(r.ReplicaName, sn.ID) == name) && !sn.Deleting
 		})
 	}
-	if i := slices.IndexFunc(r.Have, exists); i >= 0 {
-		m.Base = r.Have[i]
+	if i := slices.IndexFunc(r.SyncPoints, exists); i >= 0 {
+		point.Base = r.SyncPoints[i]
 	}
 	all, err := Standbys(ctx, s.o.Meta, s.o.Volume)
 	if err != nil {
-		return m, err
+		return point, err
 	}
-	sb := Standby{Volume: s.o.Volume, Name: r.As, ReplicaID: r.Who, LastContact: s.o.Clock.Now()}
+	sb := Standby{Volume: s.o.Volume, Name: r.ReplicaName, ReplicaID: r.ReplicaID, LastContact: s.o.Clock.Now()}
 	var old []string
-	if i := slices.IndexFunc(all, func(o Standby) bool { return o.Name == r.As }); i >= 0 {
-		if all[i].ReplicaID != "" && all[i].ReplicaID != r.Who {
-			return m, fsapi.Errorf(fsapi.Invalid, "another replica of this volume is called %s, and last connected at %s: give this one another name with --as, or release that one here with 'strake replica forget %s'",
-				r.As, all[i].LastContact.UTC().Format(time.RFC3339), r.As)
+	if i := slices.IndexFunc(all, func(o Standby) bool { return o.Name == r.ReplicaName }); i >= 0 {
+		if all[i].ReplicaID != "" && all[i].ReplicaID != r.ReplicaID {
+			return point, fsapi.Errorf(fsapi.Invalid, "another replica of this volume is called %s, and last connected at %s: give this one another name with --as, or release that one here with 'strake replica forget %s'",
+				r.ReplicaName, all[i].LastContact.UTC().Format(time.RFC3339), r.ReplicaName)
 		}
 		old = all[i].SyncPoints
 	}
 	for _, sn := range have { // including leftovers of a crash
-		if sn.Auto && !sn.Deleting && isSyncPointName(sn.Name, r.As) {
+		if sn.Auto && !sn.Deleting && isSyncPointName(sn.Name, r.ReplicaName) {
 			old = append(old, sn.Name)
 		}
 	}
-	if m.Base != "" {
-		sb.SyncPoints = []string{m.Base}
+	if point.Base != "" {
+		sb.SyncPoints = []string{point.Base}
 	}
-	m.Seen, _ = s.changeToken()
-	snap, err := s.nextSyncPoint(ctx, &r, have, &m)
+	point.ChangeToken, _ = s.changeToken()
+	snap, err := s.nextSyncPoint(ctx, &r, have, &point)
 	if err != nil {
-		return m, err
+		return point, err
 	}
-	m.Name, m.Taken = snap.Name, snap.Created
-	sb.SyncPoints = append(sb.SyncPoints, m.Name)
-	if m.Bytes, _, err = s.usage(ctx); err != nil {
-		return m, err
+	point.Name, point.Taken = snap.Name, snap.Created
+	sb.SyncPoints = append(sb.SyncPoints, point.Name)
+	if point.Bytes, _, err = s.usage(ctx); err != nil {
+		return point, err
 	}
-	if m.Next, err = s.o.Meta.SnapshotInoLimit(ctx, s.o.Volume, snap.ID); err != nil {
-		return m, err
+	if point.InoLimit, err = s.o.Meta.SnapshotInoLimit(ctx, s.o.Volume, snap.ID); err != nil {
+		return point, err
 	}
 	if err := putStandby(ctx, s.o.Meta, &sb); err != nil {
-		return m, err
+		return point, err
 	}
 	// Keep the sync points of other replicas, including the one for a former source.
 	for _, o := range all {
 		switch {
-		case o.Name == r.As:
-		case o.Name == FormerSource && slices.Contains(o.SyncPoints, m.Base):
+		case o.Name == r.ReplicaName:
+		case o.Name == FormerSource && slices.Contains(o.SyncPoints, point.Base):
 			// The caller is the former source.
 			if err := s.o.Meta.DeleteSetting(ctx, standbySetting(s.o.Volume, o.Name)); err != nil {
-				return m, err
+				return point, err
 			}
 		default:
 			sb.SyncPoints = append(sb.SyncPoints, o.SyncPoints...)
 		}
 	}
-	return m, s.deleteSnapshots(ctx, old, sb.SyncPoints)
+	return point, s.deleteSnapshots(ctx, old, sb.SyncPoints)
 }
 
 const syncPointTimeLayout = "2006-01-02T15:04:05.000Z"
@@ -315,26 +315,26 @@ func (s *Origin) Forget(ctx context.Context, replica string) error {
 }
 
 // resolveSpan converts the names in a span to snapshot ids.
-func (s *Origin) resolveSpan(ctx context.Context, span Span) (b meta.Between, err error) {
+func (s *Origin) resolveSpan(ctx context.Context, span Span) (b meta.SnapshotRange, err error) {
 	if span.From != "" {
-		from, err := s.findSyncPoint(ctx, span.From, span.History)
+		from, err := s.findSyncPoint(ctx, span.From, span.WithHistory)
 		if err != nil {
 			return b, err
 		}
 		b.From = from.ID
 	}
-	to, err := s.findSyncPoint(ctx, span.To, span.History)
-	b.To, b.Trash = to.ID, span.History
+	to, err := s.findSyncPoint(ctx, span.To, span.WithHistory)
+	b.To, b.WithTrash = to.ID, span.WithHistory
 	return b, err
 }
 
 // Entries implements Source.
-func (s *Origin) Entries(ctx context.Context, span Span, from meta.Mark, maxBytes int) ([]meta.Entry, meta.Mark, error) {
+func (s *Origin) Entries(ctx context.Context, span Span, from meta.Cursor, maxBytes int) ([]meta.Entry, meta.Cursor, error) {
 	b, err := s.resolveSpan(ctx, span)
 	if err != nil {
 		return nil, nil, err
 	}
-	list, next, err := s.o.Meta.Entries(ctx, s.o.Volume, b, from, maxBytes)
+	list, next, err := s.o.Meta.ReplicationEntries(ctx, s.o.Volume, b, from, maxBytes)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -354,14 +354,14 @@ func (s *Origin) Entries(ctx context.Context, span Span, from meta.Mark, maxByte
 	return list, next, nil
 }
 
-// How long Size counts, and by how much at a time.
+// How long EstimateSize counts, and how many bytes of entries it reads at a time.
 const (
-	sizeTime = 3 * time.Second
-	sizePage = 4 << 20
+	estimateTimeout   = 3 * time.Second
+	estimatePageBytes = 4 << 20
 )
 
-// Size implements Source.
-func (s *Origin) Size(ctx context.Context, span Span) (a Amount, err error) {
+// EstimateSize implements Source.
+func (s *Origin) EstimateSize(ctx context.Context, span Span) (a Amount, err error) {
 	if span.From == "" {
 		d, err := s.Describe(ctx)
 		return Amount{Bytes: d.Bytes, Entries: d.Inodes}, err
@@ -371,8 +371,8 @@ func (s *Origin) Size(ctx context.Context, span Span) (a Amount, err error) {
 		return a, err
 	}
 	start := s.o.Clock.Now()
-	for at := meta.Mark(nil); ; {
-		list, next, err := s.o.Meta.Entries(ctx, s.o.Volume, b, at, sizePage)
+	for at := meta.Cursor(nil); ; {
+		list, next, err := s.o.Meta.ReplicationEntries(ctx, s.o.Volume, b, at, estimatePageBytes)
 		if err != nil {
 			return a, err
 		}
@@ -385,7 +385,7 @@ func (s *Origin) Size(ctx context.Context, span Span) (a Amount, err error) {
 		if at = next; at == nil {
 			return a, nil
 		}
-		if s.o.Clock.Now().Sub(start) > sizeTime {
+		if s.o.Clock.Now().Sub(start) > estimateTimeout {
 			a.More = true
 			return a, nil
 		}
@@ -433,33 +433,33 @@ func (s *Origin) changeToken() (text string, changed <-chan struct{}) {
 	return fmt.Sprintf("%s-%d", s.o.Instance, s.changes), s.changed.Next()
 }
 
-// pollTimeout is how long Changed waits. It is also the largest lag that an idle replica reports.
+// pollTimeout is how long AwaitChange waits. It is also the largest lag that an idle replica reports.
 const pollTimeout = 5 * time.Second
 
-// Changed implements Source.
-func (s *Origin) Changed(ctx context.Context, replica, token string) (PollResult, error) {
+// AwaitChange implements Source.
+func (s *Origin) AwaitChange(ctx context.Context, replica, token string) (PollResult, error) {
 	start := s.o.Clock.Now()
 	s.mu.Lock()
 	s.lastPoll[replica] = start
 	s.mu.Unlock()
 	now, changed := s.changeToken()
 	if now != token {
-		return PollResult{Seen: now}, nil
+		return PollResult{ChangeToken: now}, nil
 	}
 	select {
 	case <-ctx.Done():
 		return PollResult{}, fsapi.Wrap(fsapi.Interrupted, ctx.Err(), "wait for a change")
 	case <-changed:
 		now, _ = s.changeToken()
-		return PollResult{Seen: now}, nil
+		return PollResult{ChangeToken: now}, nil
 	case <-s.o.Clock.After(pollTimeout):
-		return PollResult{Seen: now, For: s.o.Clock.Now().Sub(start)}, nil
+		return PollResult{ChangeToken: now, UnchangedFor: s.o.Clock.Now().Sub(start)}, nil
 	}
 }
 
-// HandedOver returns the name of the replica for which a volume was frozen, or "".
-func HandedOver(ctx context.Context, m *meta.Store, vol fsapi.VolumeID) (replica string, err error) {
-	b, err := m.Setting(ctx, handOverSetting(vol))
+// FrozenFor returns the name of the replica for which a volume was frozen, or "".
+func FrozenFor(ctx context.Context, m *meta.Store, vol fsapi.VolumeID) (replica string, err error) {
+	b, err := m.Setting(ctx, frozenForSetting(vol))
 	if errors.Is(err, fsapi.NotExist) {
 		return "", nil
 	}
@@ -470,7 +470,7 @@ func HandedOver(ctx context.Context, m *meta.Store, vol fsapi.VolumeID) (replica
 func (s *Origin) FrozenAt(ctx context.Context, replica, syncPoint string) (bool, error) {
 	s.syncPointMu.Lock()
 	defer s.syncPointMu.Unlock()
-	frozenFor, err := HandedOver(ctx, s.o.Meta, s.o.Volume)
+	frozenFor, err := FrozenFor(ctx, s.o.Meta, s.o.Volume)
 	if err != nil || frozenFor != replica || !s.o.FS.Frozen() {
 		return false, err
 	}
@@ -485,11 +485,11 @@ func (s *Origin) FrozenAt(ctx context.Context, replica, syncPoint string) (bool,
 	if err != nil {
 		return false, err
 	}
-	list, next, err := s.o.Meta.Entries(ctx, s.o.Volume, meta.Between{From: then.ID, To: now.ID}, nil, sizePage)
+	list, next, err := s.o.Meta.ReplicationEntries(ctx, s.o.Volume, meta.SnapshotRange{From: then.ID, To: now.ID}, nil, estimatePageBytes)
 	return len(list) == 0 && next == nil, errors.Join(err, s.deleteSnapshots(ctx, []string{now.Name}, nil))
 }
 
-func handOverSetting(vol fsapi.VolumeID) string { return fmt.Sprintf("handed-over/%d", vol) }
+func frozenForSetting(vol fsapi.VolumeID) string { return fmt.Sprintf("handed-over/%d", vol) }
 
 // Freeze flushes the volume and makes it read-only, so that the replica can take over. With undo it makes the volume
 // writable again.
@@ -503,7 +503,7 @@ func (s *Origin) Freeze(ctx context.Context, replica string, undo bool) error {
 	s.syncPointMu.Lock()
 	defer s.syncPointMu.Unlock()
 	ctx = context.WithoutCancel(ctx) // a replica that disconnects must not leave it half done
-	to, err := HandedOver(ctx, s.o.Meta, s.o.Volume)
+	to, err := FrozenFor(ctx, s.o.Meta, s.o.Volume)
 	if err != nil {
 		return err
 	}
@@ -511,7 +511,7 @@ func (s *Origin) Freeze(ctx context.Context, replica string, undo bool) error {
 		return fsapi.Errorf(fsapi.Invalid, "this volume was made read-only for another replica, %s, which may have taken its place: follow that one. 'strake replica promote' here lets this volume be changed again", to)
 	}
 	if undo {
-		if err := s.o.Meta.DeleteSetting(ctx, handOverSetting(s.o.Volume)); err != nil {
+		if err := s.o.Meta.DeleteSetting(ctx, frozenForSetting(s.o.Volume)); err != nil {
 			return err
 		}
 		return s.o.FS.Thaw(ctx)
@@ -520,7 +520,7 @@ func (s *Origin) Freeze(ctx context.Context, replica string, undo bool) error {
 	if err := s.o.FS.Freeze(ctx); err != nil {
 		return err
 	}
-	err = s.o.Meta.PutSetting(ctx, handOverSetting(s.o.Volume), []byte(replica))
+	err = s.o.Meta.PutSetting(ctx, frozenForSetting(s.o.Volume), []byte(replica))
 	if err != nil && !wasFrozen {
 		err = errors.Join(err, s.o.FS.Thaw(ctx))
 	}
@@ -533,5 +533,5 @@ func ForgetAll(ctx context.Context, m *meta.Store, vol fsapi.VolumeID) error {
 	for _, sb := range all {
 		err = errors.Join(err, m.DeleteSetting(ctx, standbySetting(vol, sb.Name)))
 	}
-	return errors.Join(err, m.DeleteSetting(ctx, handOverSetting(vol)))
+	return errors.Join(err, m.DeleteSetting(ctx, frozenForSetting(vol)))
 }

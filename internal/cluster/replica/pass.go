@@ -13,6 +13,8 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
+// A pass brings the replica's hidden live tree from one sync point (a snapshot that both ends keep) to the next.
+
 // Limits on one step of a pass.
 const (
 	pageBytes    = 1 << 20  // of metadata records per request
@@ -22,7 +24,7 @@ const (
 	touchedMax   = 50_000   // changed inodes and names above which all caches are invalidated
 )
 
-// Sync runs or resumes one replication pass. With State.History, passes for all missing snapshots come first. Chunks
+// Sync runs or resumes one replication pass. With State.WithHistory, passes for all missing snapshots come first. Chunks
 // are durable before the records that refer to them, and readers see a pass only once it is complete.
 func (f *Follower) Sync(ctx context.Context) error {
 	f.workMu.Lock()
@@ -65,7 +67,7 @@ func (f *Follower) runPass(ctx context.Context) error {
 
 // beginPass requests a sync point from the source and stores the new pass.
 func (f *Follower) beginPass(ctx context.Context) error {
-	r := Pass{Started: f.o.Clock.Now()}
+	pass := Pass{Started: f.o.Clock.Now()}
 	var have []string
 	for _, m := range slices.Backward(f.state.SyncPoints) {
 		_, err := f.o.Meta.SnapshotByID(ctx, f.state.Volume, m.Snapshot)
@@ -82,46 +84,46 @@ func (f *Follower) beginPass(ctx context.Context) error {
 		return err
 	}
 	// Two replicas with one name would delete each other's sync points, even within one store.
-	replicaID := fmt.Sprintf("%s/%d", f.o.Store, f.state.Volume)
-	if r.SyncPoint, err = f.source.Begin(ctx, Request{As: f.state.Name, Who: replicaID, Of: f.state.SourceID, Have: have, History: f.state.History, Copies: copies}); err != nil {
+	replicaID := fmt.Sprintf("%s/%d", f.o.StoreID, f.state.Volume)
+	if pass.SyncPoint, err = f.source.BeginPass(ctx, Request{ReplicaName: f.state.Name, ReplicaID: replicaID, SourceID: f.state.SourceID, SyncPoints: have, WithHistory: f.state.WithHistory, CopiedSnapshots: copies}); err != nil {
 		return err
 	}
-	for _, name := range r.Deleted {
+	for _, name := range pass.DeletedSnapshots {
 		if err := f.dropSnapshot(ctx, name); err != nil {
 			return err
 		}
 	}
-	if r.Total, err = f.source.Size(ctx, Span{From: r.Base, To: r.Name, History: f.state.History}); err != nil {
+	if pass.Total, err = f.source.EstimateSize(ctx, Span{From: pass.Base, To: pass.Name, WithHistory: f.state.WithHistory}); err != nil {
 		return err
 	}
 	var rollback *Rollback
-	if r.Base != "" && r.Base != f.state.lastSyncPoint().Name {
+	if pass.Base != "" && pass.Base != f.state.lastSyncPoint().Name {
 		// The source has lost the newest sync point, so the pass is based on an older one. The volume must roll back to
 		// that first. One state update records both.
-		if rollback, err = f.planRollback(ctx, r.Base); err != nil {
+		if rollback, err = f.planRollback(ctx, pass.Base); err != nil {
 			return err
 		}
 	}
 	f.touched, f.pageProgress = meta.NewTouched(f.state.Volume), 0
-	return f.updateState(ctx, func(s *State) { s.Pass, s.Rollback = &r, rollback })
+	return f.updateState(ctx, func(s *State) { s.Pass, s.Rollback = &pass, rollback })
 }
 
 // transferPages fetches and applies the remaining pages of records, and stores its position after each.
 func (f *Follower) transferPages(ctx context.Context) error {
-	if err := f.o.Meta.BeginReceive(ctx, f.state.Volume, f.state.Pass.Next); err != nil {
+	if err := f.o.Meta.BeginReceive(ctx, f.state.Volume, f.state.Pass.InoLimit); err != nil {
 		return err
 	}
 	for !f.state.Pass.Received {
-		r := *f.state.Pass
-		list, next, err := f.source.Entries(ctx, Span{From: r.Base, To: r.Name, History: f.state.History}, r.Mark, pageBytes)
+		pass := *f.state.Pass
+		list, next, err := f.source.Entries(ctx, Span{From: pass.Base, To: pass.Name, WithHistory: f.state.WithHistory}, pass.Cursor, pageBytes)
 		if errors.Is(err, fsapi.NotExist) {
 			return f.abortLostPass(ctx, err)
 		}
 		if err != nil {
 			return err
 		}
-		if r.Base == "" {
-			if err := f.deleteSurplus(ctx, r.Mark, next, list); err != nil {
+		if pass.Base == "" {
+			if err := f.deleteSurplus(ctx, pass.Cursor, next, list); err != nil {
 				return err
 			}
 		}
@@ -134,7 +136,7 @@ func (f *Follower) transferPages(ctx context.Context) error {
 		}
 		err = f.updateState(ctx, func(s *State) {
 			now := *f.state.Pass // includes the progress from storePage
-			now.Mark, now.Received = next, next == nil
+			now.Cursor, now.Received = next, next == nil
 			now.Done.Entries += int64(len(list))
 			s.Pass = &now
 		})
@@ -157,9 +159,9 @@ func (f *Follower) abortLostPass(ctx context.Context, err error) error {
 }
 
 // deleteSurplus deletes the local records in a page's key range that the source does not have.
-func (f *Follower) deleteSurplus(ctx context.Context, from, to meta.Mark, page []meta.Entry) error {
+func (f *Follower) deleteSurplus(ctx context.Context, from, to meta.Cursor, page []meta.Entry) error {
 	for {
-		list, err := f.o.Meta.Surplus(ctx, f.state.Volume, from, to, page, surplusStep, f.state.History)
+		list, err := f.o.Meta.SurplusEntries(ctx, f.state.Volume, from, to, page, surplusStep, f.state.WithHistory)
 		if err != nil || len(list) == 0 {
 			return err
 		}
@@ -175,12 +177,12 @@ func (f *Follower) storePage(ctx context.Context, list []meta.Entry) error {
 		var err error
 		tries := 0
 		for {
-			var p *entryBatch
-			if p, err = f.planBatch(ctx, list); err != nil {
+			var batch *entryBatch
+			if batch, err = f.planBatch(ctx, list); err != nil {
 				return err
 			}
-			if err = f.storeBatch(ctx, p); err == nil {
-				list = list[len(p.entries):]
+			if err = f.storeBatch(ctx, batch); err == nil {
+				list = list[len(batch.entries):]
 				break
 			}
 			// fsapi.Conflict: garbage collection removed a chunk that planBatch had found here.
@@ -219,13 +221,13 @@ func (f *Follower) planBatch(ctx context.Context, list []meta.Entry) (*entryBatc
 	if err != nil {
 		return nil, err
 	}
-	p := &entryBatch{entries: list, class: class}
+	batch := &entryBatch{entries: list, class: class}
 	dedup := f.o.Blob.NewDedup(f.state.Volume, class)
 	seen := map[fsapi.ChunkID]bool{}
 	size := int64(0)
 	for i := range list {
 		if i == batchEntries || size >= batchBytes {
-			p.entries = list[:i]
+			batch.entries = list[:i]
 			break
 		}
 		e, ok, err := list[i].Extent()
@@ -235,10 +237,10 @@ func (f *Follower) planBatch(ctx context.Context, list []meta.Entry) (*entryBatc
 		if !ok {
 			continue
 		}
-		p.bytes += e.Len
+		batch.bytes += e.Len
 		switch e.Kind {
 		case fsapi.ExtentInline:
-			p.inline = append(p.inline, inlineEntry{i, e})
+			batch.inline = append(batch.inline, inlineEntry{i, e})
 			size += int64(len(e.Inline))
 		case fsapi.ExtentData:
 			if seen[e.Chunk] {
@@ -252,29 +254,29 @@ func (f *Follower) planBatch(ctx context.Context, list []meta.Entry) (*entryBatc
 			if dup.Reusable {
 				continue
 			}
-			p.chunks = append(p.chunks, missingChunk{e.Chunk, list[i].Ino(), e.Off})
+			batch.chunks = append(batch.chunks, missingChunk{e.Chunk, list[i].Ino(), e.Off})
 			size += int64(e.ChunkLen)
 		}
 	}
-	return p, nil
+	return batch, nil
 }
 
-func (f *Follower) storeBatch(ctx context.Context, p *entryBatch) error {
-	entries := p.entries
-	var stored *fsapi.Stored
-	if len(p.chunks)+len(p.inline) > 0 {
+func (f *Follower) storeBatch(ctx context.Context, batch *entryBatch) error {
+	entries := batch.entries
+	var stored *fsapi.StoredData
+	if len(batch.chunks)+len(batch.inline) > 0 {
 		var err error
-		if stored, err = f.fetchChunks(ctx, p); err != nil {
+		if stored, err = f.fetchChunks(ctx, batch); err != nil {
 			return err
 		}
 		entries = slices.Clone(entries)
-		setInlineFrames(entries, p.inline, stored)
+		setInlineFrames(entries, batch.inline, stored)
 	}
 	if err := f.commitEntries(ctx, stored, entries); err != nil {
 		return err
 	}
-	f.addProgress(p.bytes)
-	if len(p.chunks) > 0 { // clear an earlier error now: the pass may take hours
+	f.addProgress(batch.bytes)
+	if len(batch.chunks) > 0 { // clear an earlier error now: the pass may take hours
 		f.setError(nil)
 	}
 	return nil
@@ -286,9 +288,9 @@ func (f *Follower) addProgress(bytes int64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.state.Pass != nil {
-		r := *f.state.Pass
-		r.Done.Bytes += bytes
-		f.state.Pass = &r
+		pass := *f.state.Pass
+		pass.Done.Bytes += bytes
+		f.state.Pass = &pass
 	}
 }
 
@@ -308,22 +310,22 @@ func (f *Follower) storageClass(ctx context.Context) (blob.Class, error) {
 }
 
 // fetchChunks downloads and stores the missing chunks of a batch.
-func (f *Follower) fetchChunks(ctx context.Context, p *entryBatch) (*fsapi.Stored, error) {
-	b := f.o.Blob.NewBatch(ctx, f.state.Volume, p.class)
+func (f *Follower) fetchChunks(ctx context.Context, batch *entryBatch) (*fsapi.StoredData, error) {
+	b := f.o.Blob.NewBatch(ctx, f.state.Volume, batch.class)
 	defer b.Abort()
-	for _, s := range p.inline {
-		if err := b.AddInlineChunk(ctx, s.Chunk, p.entries[s.index].Ino(), s.Inline); err != nil {
+	for _, s := range batch.inline {
+		if err := b.AddInlineChunk(ctx, s.Chunk, batch.entries[s.index].Ino(), s.Inline); err != nil {
 			return nil, err
 		}
 	}
-	ids := make([]fsapi.ChunkID, len(p.chunks))
+	ids := make([]fsapi.ChunkID, len(batch.chunks))
 	for i := range ids {
-		ids[i] = p.chunks[i].id
+		ids[i] = batch.chunks[i].id
 	}
 	if len(ids) > 0 {
 		next := 0
 		err := f.source.Chunks(ctx, ids, func(data []byte) error {
-			c := p.chunks[next]
+			c := batch.chunks[next]
 			next++
 			return b.AddChunk(ctx, c.id, c.ino, c.off, data)
 		})
@@ -338,7 +340,7 @@ func (f *Follower) fetchChunks(ctx context.Context, p *entryBatch) (*fsapi.Store
 }
 
 // setInlineFrames replaces the plain data of inline entries with this store's frames.
-func setInlineFrames(entries []meta.Entry, list []inlineEntry, stored *fsapi.Stored) {
+func setInlineFrames(entries []meta.Entry, list []inlineEntry, stored *fsapi.StoredData) {
 	frames := map[fsapi.ChunkID][]byte{}
 	for i := range stored.Extents {
 		frames[stored.Extents[i].Chunk] = stored.Extents[i].Inline
@@ -353,14 +355,14 @@ func setInlineFrames(entries []meta.Entry, list []inlineEntry, stored *fsapi.Sto
 }
 
 // commitEntries commits entries and their new chunks in one transaction.
-func (f *Follower) commitEntries(ctx context.Context, stored *fsapi.Stored, list []meta.Entry) error {
+func (f *Follower) commitEntries(ctx context.Context, stored *fsapi.StoredData, list []meta.Entry) error {
 	_, err := f.o.Meta.Update(ctx, f.state.Volume, kv.UpdateOptions{}, func(tx *meta.Tx) error {
 		if stored != nil {
-			if err := tx.Record(stored); err != nil {
+			if err := tx.RecordStored(stored); err != nil {
 				return err
 			}
 		}
-		return tx.Receive(list, f.state.History)
+		return tx.Receive(list, f.state.WithHistory)
 	})
 	if err != nil || f.touched == nil {
 		return err
@@ -378,38 +380,38 @@ func (f *Follower) commitEntries(ctx context.Context, stored *fsapi.Stored, list
 
 // publishPass snapshots a complete pass, switches readers to it and deletes obsolete sync points.
 func (f *Follower) publishPass(ctx context.Context) error {
-	r := f.state.Pass
+	pass := f.state.Pass
 	if err := f.o.Meta.EndReceive(ctx, f.state.Volume); err != nil {
 		return err
 	}
-	if err := f.importSnapshot(ctx, r.Copy); err != nil {
+	if err := f.importSnapshot(ctx, pass.Copy); err != nil {
 		return err
 	}
-	snap, err := f.o.Meta.CreateSnapshot(ctx, f.state.Volume, meta.Snapshot{Name: r.Name, Auto: true})
+	snap, err := f.o.Meta.CreateSnapshot(ctx, f.state.Volume, meta.Snapshot{Name: pass.Name, Auto: true})
 	if errors.Is(err, fsapi.Exist) { // from an interrupted attempt
-		snap, err = f.o.Meta.SnapshotByName(ctx, f.state.Volume, r.Name)
+		snap, err = f.o.Meta.SnapshotByName(ctx, f.state.Volume, pass.Name)
 	}
 	if err != nil {
 		return err
 	}
 	var old []LocalSyncPoint
-	if f.state.Start != 0 && f.state.Diverged == "" {
-		old = append(old, LocalSyncPoint{Name: f.state.StartName})
+	if f.state.InitialSnapshot != 0 && f.state.DivergedSnapshot == "" {
+		old = append(old, LocalSyncPoint{Name: f.state.InitialSnapshotName})
 	}
 	err = f.updateState(ctx, func(s *State) {
 		// Keep the previous sync point for reads in progress.
 		keep := s.SyncPoints[max(0, len(s.SyncPoints)-1):]
 		old = append(old, s.SyncPoints[:len(s.SyncPoints)-len(keep)]...)
-		s.SyncPoints = append(slices.Clone(keep), LocalSyncPoint{Name: r.Name, Snapshot: snap.ID, Taken: r.Taken})
-		if s.Pass, s.Start, s.StartName = nil, 0, ""; r.Copy == nil {
-			s.AsOf = r.Started
+		s.SyncPoints = append(slices.Clone(keep), LocalSyncPoint{Name: pass.Name, Snapshot: snap.ID, Taken: pass.Taken})
+		if s.Pass, s.InitialSnapshot, s.InitialSnapshotName = nil, 0, ""; pass.Copy == nil {
+			s.AsOf = pass.Started
 		}
 	})
 	if err != nil {
 		return err
 	}
 	f.mu.Lock()
-	f.changeToken = r.Seen
+	f.changeToken = pass.ChangeToken
 	f.mu.Unlock()
 	touched := f.touched
 	f.touched = nil

@@ -13,6 +13,9 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
+// This file turns a volume into a replica and back. Both may roll the live tree back to a sync point: a snapshot that
+// both ends keep. A pass is the transfer of one sync point.
+
 // promotionInoGap is how many inode numbers a promoted volume skips at least: more than the source can have allocated
 // since the last sync point.
 const promotionInoGap = 1 << 30
@@ -45,7 +48,7 @@ func (f *Follower) demote(ctx context.Context, common []string) error {
 	}
 	empty := false
 	err = f.o.Meta.View(ctx, s.Volume, func(tx *meta.Tx) (err error) {
-		empty, err = tx.Empty(fsapi.RootIno)
+		empty, err = tx.IsEmptyDir(fsapi.RootIno)
 		return err
 	})
 	if err != nil {
@@ -73,24 +76,24 @@ func (f *Follower) demote(ctx context.Context, common []string) error {
 	}
 	name := snap.Name
 	if len(s.SyncPoints) == 0 {
-		if s.Start, s.StartName = snap.ID, name; !empty {
-			s.Diverged = name
+		if s.InitialSnapshot, s.InitialSnapshotName = snap.ID, name; !empty {
+			s.DivergedSnapshot = name
 		}
 		return nil
 	}
 	s.Rollback = &Rollback{From: snap.ID, To: s.lastSyncPoint().Snapshot}
-	list, next, err := f.o.Meta.Entries(ctx, s.Volume, meta.Between{From: snap.ID, To: s.lastSyncPoint().Snapshot}, nil, pageBytes)
+	list, next, err := f.o.Meta.ReplicationEntries(ctx, s.Volume, meta.SnapshotRange{From: snap.ID, To: s.lastSyncPoint().Snapshot}, nil, pageBytes)
 	if err != nil {
 		return err
 	}
 	switch {
 	case next == nil && len(list) == 0:
-		s.Rollback.Drop = name
+		s.Rollback.SnapshotToDrop = name
 	case until.IsZero():
-		s.Diverged = name
+		s.DivergedSnapshot = name
 	default:
-		s.Rollback.Drop, s.Diverged = name, name+"-retained"
-		_, err = f.o.Meta.CreateSnapshot(ctx, s.Volume, meta.Snapshot{Name: s.Diverged, Auto: true, Until: until})
+		s.Rollback.SnapshotToDrop, s.DivergedSnapshot = name, name+"-retained"
+		_, err = f.o.Meta.CreateSnapshot(ctx, s.Volume, meta.Snapshot{Name: s.DivergedSnapshot, Auto: true, Until: until})
 	}
 	return err
 }
@@ -103,7 +106,7 @@ func (f *Follower) checkRetained(ctx context.Context) error {
 	if f.o.MoveRetained {
 		return nil
 	}
-	loss, err := f.o.Meta.RetainedSince(ctx, f.state.Volume, f.state.lastSyncPoint().Snapshot)
+	loss, err := f.o.Meta.RetainedLostByRollback(ctx, f.state.Volume, f.state.lastSyncPoint().Snapshot)
 	if err != nil || loss.Count == 0 {
 		return err
 	}
@@ -169,7 +172,7 @@ func (f *Follower) runRollback(ctx context.Context) error {
 	}
 	for {
 		b := *f.state.Rollback
-		list, next, err := f.o.Meta.Entries(ctx, f.state.Volume, meta.Between{From: b.From, To: b.To, Trash: f.state.History}, b.Mark, pageBytes)
+		list, next, err := f.o.Meta.ReplicationEntries(ctx, f.state.Volume, meta.SnapshotRange{From: b.From, To: b.To, WithTrash: f.state.WithHistory}, b.Cursor, pageBytes)
 		if err != nil {
 			return err
 		}
@@ -181,7 +184,7 @@ func (f *Follower) runRollback(ctx context.Context) error {
 		if next == nil {
 			break
 		}
-		b.Mark = next
+		b.Cursor = next
 		if err := f.updateState(ctx, func(s *State) { s.Rollback = &b }); err != nil {
 			return err
 		}
@@ -189,7 +192,7 @@ func (f *Follower) runRollback(ctx context.Context) error {
 	if err := f.o.Meta.EndReceive(ctx, f.state.Volume); err != nil {
 		return err
 	}
-	drop := f.state.Rollback.Drop
+	drop := f.state.Rollback.SnapshotToDrop
 	if err := f.updateState(ctx, func(s *State) { s.Rollback = nil }); err != nil {
 		return err
 	}
@@ -236,7 +239,7 @@ func (f *Follower) planRollback(ctx context.Context, name string) (*Rollback, er
 	if err != nil {
 		return nil, err
 	}
-	return &Rollback{From: snap.ID, To: f.state.SyncPoints[i].Snapshot, Drop: snap.Name}, nil
+	return &Rollback{From: snap.ID, To: f.state.SyncPoints[i].Snapshot, SnapshotToDrop: snap.Name}, nil
 }
 
 // Promote stops replication and makes the volume writable at its last complete sync point, which it returns. It does
@@ -287,7 +290,7 @@ func (f *Follower) Promote(ctx context.Context) (LocalSyncPoint, error) {
 			f.o.Log.Warn("the quota of a directory could not be set again", "inode", dir, "err", err)
 		}
 	}
-	for _, name := range []string{handOverSetting(f.state.Volume), stateSetting(f.state.Volume)} {
+	for _, name := range []string{frozenForSetting(f.state.Volume), stateSetting(f.state.Volume)} {
 		if err := f.o.Meta.DeleteSetting(ctx, name); err != nil {
 			return last, err
 		}
@@ -311,11 +314,11 @@ func (f *Follower) skipInodeNumbers(ctx context.Context) error {
 		return err
 	}
 	gap := fsapi.Ino(moveInoGap)
-	if !f.o.Moves {
+	if !f.o.Migration {
 		// Another replica may be promoted from the same sync point, without coordination.
 		gap = promotionInoGap + rand.N[fsapi.Ino](promotionInoGap)
 	}
-	return f.o.Meta.SkipNumbers(ctx, f.state.Volume, next+gap)
+	return f.o.Meta.SkipInodeNumbers(ctx, f.state.Volume, next+gap)
 }
 
 // FormerSource is the Standby name under which a promoted volume keeps a sync point for its old source.

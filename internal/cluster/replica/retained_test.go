@@ -37,7 +37,7 @@ func TestRetainedFilesAcrossSites(t *testing.T) {
 		t.Errorf("rename of a directory that arrived with a retained file: %v", err)
 	}
 
-	o, state := a.options(), State{Volume: a.vol, Name: a.name, From: "the test"}
+	o, state := a.options(), State{Volume: a.vol, Name: a.name, SourceLabel: "the test"}
 	_, err = Begin(t.Context(), o, state, b.origin)
 	if !errors.Is(err, fsapi.Immutable) || !strings.Contains(err.Error(), "/late/f") || strings.Contains(err.Error(), "/arrived/f") {
 		t.Fatalf("following: %v; want a refusal that names /late/f only", err)
@@ -47,6 +47,6 @@ func TestRetainedFilesAcrossSites(t *testing.T) {
 	a.ok(err)
 	a.arrive(f)
 	s, _ := f.State()
-	_, err = vfs.Walk(t.Context(), a.fs, fsapi.Root, "/.strake/snapshots/"+s.Diverged+"/late/f", true)
+	_, err = vfs.Walk(t.Context(), a.fs, fsapi.Root, "/.strake/snapshots/"+s.DivergedSnapshot+"/late/f", true)
 	a.ok(err)
 }

@@ -145,7 +145,7 @@ func TestNothingIsLeftBehind(t *testing.T) {
 
 func TestStateFitsIntoSetting(t *testing.T) {
 	a := newSite(t, "a")
-	s := State{Volume: a.vol, Access: json.RawMessage(`"` + strings.Repeat("x", 16<<10) + `"`), Quotas: map[fsapi.Ino]meta.Quota{}}
+	s := State{Volume: a.vol, SourceAccess: json.RawMessage(`"` + strings.Repeat("x", 16<<10) + `"`), Quotas: map[fsapi.Ino]meta.Quota{}}
 	for i := range maxQuotas {
 		s.Quotas[fsapi.MaxIno-fsapi.Ino(i)] = meta.Quota{Bytes: math.MaxInt64, Inodes: math.MaxInt64}
 	}

@@ -46,9 +46,9 @@ func newSite(t testing.TB, name string) *site {
 	v, err := s.meta.CreateVolume(t.Context(), meta.Volume{Name: "v", Encrypted: true})
 	s.ok(err)
 	s.vol = v.ID
-	s.fs, err = local.New(local.Options{Meta: s.meta, Blob: local.FromStore(s.blob), Volume: v.ID})
+	s.fs, err = local.New(local.Options{Meta: s.meta, Blob: local.AdaptBlobStore(s.blob), Volume: v.ID})
 	s.ok(err)
-	s.origin = NewOrigin(OriginOptions{Meta: s.meta, Blob: s.blob, Keys: keys, FS: s.fs, Volume: v.ID, Store: name, Instance: name, Clock: clock.Real})
+	s.origin = NewOrigin(OriginOptions{Meta: s.meta, Blob: s.blob, Keys: keys, FS: s.fs, Volume: v.ID, StoreID: name, Instance: name, Clock: clock.Real})
 	t.Cleanup(func() {
 		s.origin.Close()
 		s.ok(errors.Join(s.fs.Close(context.Background()), s.blob.Close(), e.Close()))
@@ -64,13 +64,13 @@ func (s *site) ok(err error) {
 }
 
 func (s *site) options() Options {
-	return Options{Meta: s.meta, Blob: s.blob, FS: s.fs, Store: s.name, Clock: clock.Real, Log: slog.New(slog.DiscardHandler)}
+	return Options{Meta: s.meta, Blob: s.blob, FS: s.fs, StoreID: s.name, Clock: clock.Real, Log: slog.New(slog.DiscardHandler)}
 }
 
 // follows makes this site's volume one that follows another's.
 func (s *site) follows(src Source) *Follower {
 	s.Helper()
-	f, err := Begin(s.Context(), s.options(), State{Volume: s.vol, Name: s.name, From: "the test"}, src)
+	f, err := Begin(s.Context(), s.options(), State{Volume: s.vol, Name: s.name, SourceLabel: "the test"}, src)
 	s.ok(err)
 	return f
 }
@@ -122,12 +122,12 @@ func (s *shaky) cut(err error) error {
 	return err
 }
 
-func (s *shaky) Begin(ctx context.Context, r Request) (SyncPoint, error) {
-	m, err := s.Source.Begin(ctx, r)
+func (s *shaky) BeginPass(ctx context.Context, r Request) (SyncPoint, error) {
+	m, err := s.Source.BeginPass(ctx, r)
 	return m, s.cut(err)
 }
 
-func (s *shaky) Entries(ctx context.Context, round Span, from meta.Mark, most int) ([]meta.Entry, meta.Mark, error) {
+func (s *shaky) Entries(ctx context.Context, round Span, from meta.Cursor, most int) ([]meta.Entry, meta.Cursor, error) {
 	list, next, err := s.Source.Entries(ctx, round, from, min(most, 1<<uint(6+s.r.IntN(8))))
 	return list, next, s.cut(err)
 }
@@ -184,8 +184,8 @@ func TestSitesStayEqual(t *testing.T) {
 		w = &sites.Worker{FS: b.fs, Rand: r}
 		b.work(w, 50)
 		f = a.follows(&shaky{b.origin, r})
-		if st, _ := f.State(); st.Diverged != "" {
-			a.same(left, a.look(st.Diverged))
+		if st, _ := f.State(); st.DivergedSnapshot != "" {
+			a.same(left, a.look(st.DivergedSnapshot))
 		}
 		moment = a.arrive(f)
 		a.same(b.look(moment.Name), a.look(""))

@@ -13,68 +13,69 @@ import (
 type Source interface {
 	// Describe returns the volume's identity, keys and size.
 	Describe(ctx context.Context) (Description, error)
-	// Begin creates the sync point for a replica's next pass, and deletes those that the replica no longer needs.
-	Begin(ctx context.Context, r Request) (SyncPoint, error)
-	// Size estimates how much a pass transfers.
-	Size(ctx context.Context, span Span) (Amount, error)
-	// Entries is meta.Store.Entries, with small files as plain bytes.
-	Entries(ctx context.Context, span Span, from meta.Mark, maxBytes int) ([]meta.Entry, meta.Mark, error)
+	// BeginPass creates the sync point (a snapshot that both ends keep) for a replica's next pass, and deletes those
+	// that the replica no longer needs.
+	BeginPass(ctx context.Context, r Request) (SyncPoint, error)
+	// EstimateSize estimates how much a pass transfers.
+	EstimateSize(ctx context.Context, span Span) (Amount, error)
+	// Entries is meta.Store.ReplicationEntries, with small files as plain bytes.
+	Entries(ctx context.Context, span Span, from meta.Cursor, maxBytes int) ([]meta.Entry, meta.Cursor, error)
 	// Chunks calls fn with the data of each chunk, in order; fn may keep it. A chunk exists as long as a sync point
 	// refers to it.
 	Chunks(ctx context.Context, ids []fsapi.ChunkID, fn func(data []byte) error) error
-	// Changed is a long poll: it blocks until the volume has changed since token was issued, or until a timeout.
-	Changed(ctx context.Context, replica, token string) (PollResult, error)
+	// AwaitChange is a long poll: it blocks until the volume has changed since token was issued, or until a timeout.
+	AwaitChange(ctx context.Context, replica, token string) (PollResult, error)
 }
 
 // Description describes a source volume.
 type Description struct {
-	Name   string
-	Store  string // unique id of its store
-	Of     string // unique id of the volume in that store; survives a rename
-	Cipher fsapi.Cipher
-	// IDKey is the key of the chunk id hash, or nil if the volume is not encrypted.
-	IDKey  []byte
-	Bytes  int64
-	Inodes int64
-	Next   fsapi.Ino // above all inode numbers so far; 0: not reported
-	// Moments names the sync points that the source keeps for its replicas.
-	Moments []string
+	Name     string
+	StoreID  string // unique id of its store
+	SourceID string // unique id of the volume in that store; survives a rename
+	Cipher   fsapi.Cipher
+	// ChunkIDKey is the key of the chunk id hash, or nil if the volume is not encrypted.
+	ChunkIDKey []byte
+	Bytes      int64
+	Inodes     int64
+	InoLimit   fsapi.Ino // above all inode numbers so far; 0: not reported
+	// SyncPoints names the sync points that the source keeps for its replicas.
+	SyncPoints []string
 }
 
-// Request is the argument of Source.Begin.
+// Request is the argument of Source.BeginPass.
 type Request struct {
-	As  string // the replica's name, unique for the volume
-	Who string // identifies the replica's store and volume
-	// Of is the expected Description.Of, in case another volume has taken the name.
-	Of string
-	// Have lists the replica's complete sync points, newest first. The first that the source also has becomes the base
+	ReplicaName string // the replica's name, unique for the volume
+	ReplicaID   string // identifies the replica's store and volume
+	// SourceID is the expected Description.SourceID, in case another volume has taken the name.
+	SourceID string
+	// SyncPoints lists the replica's complete sync points, newest first. The first that the source also has becomes the base
 	// of the pass.
-	Have []string
-	// History requests the volume's snapshots before its live tree. Copies lists those that the replica has.
-	History bool
-	Copies  []Snapshot
+	SyncPoints []string
+	// WithHistory requests the volume's snapshots before its live tree. CopiedSnapshots lists those that the replica has.
+	WithHistory     bool
+	CopiedSnapshots []Snapshot
 }
 
 // SyncPoint describes the source snapshot that a pass transfers.
 type SyncPoint struct {
-	Name  string
-	Taken time.Time // by the clock of the source
-	Base  string    // one of Request.Have; "" for a full transfer
-	Next  fsapi.Ino // above all its inode numbers
-	Seen  string    // token for Changed
-	Bytes int64     // approximate size; 0: not reported
+	Name        string
+	Taken       time.Time // by the clock of the source
+	Base        string    // one of Request.SyncPoints; "" for a full transfer
+	InoLimit    fsapi.Ino `json:"Next"` // above all its inode numbers
+	ChangeToken string    `json:"Seen"` // for Source.AwaitChange
+	Bytes       int64     // approximate size; 0: not reported
 
-	// With Request.History:
-	Copy    *Snapshot `json:",omitempty"` // the snapshot being copied; nil for the live tree
-	Deleted []string  `json:"-"`          // names of those of Request.Copies that the source does not have
+	// With Request.WithHistory:
+	Copy             *Snapshot `json:",omitempty"` // the snapshot being copied; nil for the live tree
+	DeletedSnapshots []string  `json:"-"`          // names of those of Request.CopiedSnapshots that the source does not have
 }
 
 // Span names the two sync points whose difference a pass transfers.
 type Span struct {
 	From string // "": everything
 	To   string
-	// History includes the trash, and lets From and To be sync points that have a Copy.
-	History bool
+	// WithHistory includes the trash, and lets From and To be sync points that have a Copy.
+	WithHistory bool
 }
 
 // Amount is an upper bound on the size of a pass: it includes chunks that the replica already has.
@@ -85,8 +86,8 @@ type Amount struct {
 	More bool
 }
 
-// PollResult is the result of Source.Changed. Seen is the volume's current token.
+// PollResult is the result of Source.AwaitChange. ChangeToken stands for the volume's current state.
 type PollResult struct {
-	Seen string
-	For  time.Duration // how long after the call arrived the volume was still unchanged
+	ChangeToken  string
+	UnchangedFor time.Duration // how long after the call arrived the volume was still unchanged
 }

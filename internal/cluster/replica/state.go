@@ -15,30 +15,31 @@ import (
 // State is a replica's durable progress, stored as one JSON setting. It suffices to resume a pass, rollback or
 // promotion after a crash.
 type State struct {
-	Volume   fsapi.VolumeID `json:"-"`
-	Name     string         `json:"as"`   // of the replica, at the source
-	From     string         `json:"from"` // the source volume and server, for display
-	SourceID string         `json:"of"`   // Description.Of of that volume
-	// Access holds the source's address and credentials. It is opaque to this package.
-	Access json.RawMessage `json:"access"`
+	Volume      fsapi.VolumeID `json:"-"`
+	Name        string         `json:"as"`   // of the replica, at the source
+	SourceLabel string         `json:"from"` // the source volume and server, for display
+	SourceID    string         `json:"of"`   // Description.SourceID of that volume
+	// SourceAccess holds the source's address and credentials. It is opaque to this package.
+	SourceAccess json.RawMessage `json:"access"`
 
-	// SyncPoints lists the complete sync points, oldest first. Readers see the last.
+	// SyncPoints lists the snapshots of the source that were received completely, oldest first. Readers see the last.
 	SyncPoints []LocalSyncPoint `json:"moments,omitempty"`
 	// AsOf is the local time up to which the replica has all changes of the source.
 	AsOf     time.Time `json:"as_of"`
 	Pass     *Pass     `json:"round,omitempty"`
 	Rollback *Rollback `json:"back,omitempty"`
-	// Start is the snapshot that readers see until the first pass completes, and StartName its name.
-	Start     fsapi.SnapshotID `json:"start,omitempty"`
-	StartName string           `json:"start_name,omitempty"`
-	// Diverged names the snapshot that preserves the local changes from before the volume followed, or is empty if
+	// InitialSnapshot holds the volume's content from before it followed, if it shares no sync point with the source.
+	// Readers see it until the first pass completes.
+	InitialSnapshot     fsapi.SnapshotID `json:"start,omitempty"`
+	InitialSnapshotName string           `json:"start_name,omitempty"`
+	// DivergedSnapshot names the snapshot that preserves the local changes from before the volume followed, or is empty if
 	// there were none.
-	Diverged string `json:"left,omitempty"`
+	DivergedSnapshot string `json:"left,omitempty"`
 	// Quotas are those of directories that the volume had when it began to follow. They come back when
 	// it is promoted.
 	Quotas map[fsapi.Ino]meta.Quota `json:"quotas,omitempty"`
-	// History says that the replica gets the snapshots and the trash of its source, too.
-	History bool `json:"history,omitempty"`
+	// WithHistory says that the replica gets the snapshots and the trash of its source, too.
+	WithHistory bool `json:"history,omitempty"`
 	// Promoting is set while a promotion is incomplete.
 	Promoting bool `json:"promoting,omitempty"`
 }
@@ -53,19 +54,19 @@ type LocalSyncPoint struct {
 // Pass is the progress of the transfer of one sync point.
 type Pass struct {
 	SyncPoint
-	Started  time.Time `json:"asked"`          // by the local clock
-	Mark     meta.Mark `json:"mark,omitempty"` // where to resume
-	Received bool      `json:"come,omitempty"` // all pages are stored
-	Done     Amount    `json:"done"`
-	Total    Amount    `json:"all"`
+	Started  time.Time   `json:"asked"`          // by the local clock
+	Cursor   meta.Cursor `json:"mark,omitempty"` // where to resume
+	Received bool        `json:"come,omitempty"` // all pages are stored
+	Done     Amount      `json:"done"`
+	Total    Amount      `json:"all"`
 }
 
 // Rollback is the progress of reverting the live tree to a sync point.
 type Rollback struct {
-	From fsapi.SnapshotID `json:"from"` // snapshot of the live tree at the start
-	To   fsapi.SnapshotID `json:"to"`
-	Drop string           `json:"drop,omitempty"` // the name of From, if it is to be deleted afterwards
-	Mark meta.Mark        `json:"mark,omitempty"`
+	From           fsapi.SnapshotID `json:"from"` // snapshot of the live tree at the start
+	To             fsapi.SnapshotID `json:"to"`
+	SnapshotToDrop string           `json:"drop,omitempty"` // the name of From, if it is to be deleted afterwards
+	Cursor         meta.Cursor      `json:"mark,omitempty"`
 }
 
 // lastSyncPoint returns the newest complete sync point, or the zero value.
@@ -76,7 +77,8 @@ func (s *State) lastSyncPoint() LocalSyncPoint {
 	return s.SyncPoints[len(s.SyncPoints)-1]
 }
 
-// ShownSnapshot returns the snapshot that readers of the replica see, or 0 for the still empty live tree.
+// ShownSnapshot returns the snapshot that readers of the replica see: the last sync point, or else its content from
+// before it followed. It returns 0, the live tree, if there is neither.
 func (s *State) ShownSnapshot() fsapi.SnapshotID {
 	if last := s.lastSyncPoint(); last.Snapshot != 0 {
 		return last.Snapshot
@@ -84,7 +86,7 @@ func (s *State) ShownSnapshot() fsapi.SnapshotID {
 	if s.Rollback != nil {
 		return s.Rollback.From
 	}
-	return s.Start
+	return s.InitialSnapshot
 }
 
 const stateSettings = "replica/"

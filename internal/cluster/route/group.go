@@ -125,9 +125,9 @@ func (rt *Route) open(ctx context.Context) (ondemand.Volume, error) {
 		return nil, err
 	}
 	return remote.Open(ctx, remote.Options{
-		Dial:    rt.dial,
-		Silence: func() time.Duration { return mount.FailoverTimeout }, Volume: rec.There, Host: rt.table.host, Dir: rec.Name, Version: api.Version(),
-		Yield: o.Yield, Memory: rt.table.memory, Scale: o.Scale, Timeout: forward.LeaderWait, Awake: host.Uptime, Clock: o.Clock, Log: o.Log.With("volume", rec.Name),
+		Dial:        rt.dial,
+		IdleTimeout: func() time.Duration { return mount.FailoverTimeout }, Volume: rec.There, Host: rt.table.host, Dir: rec.Name, Version: api.Version(),
+		Yield: o.Yield, ReplayBudget: rt.table.memory, MemoryScale: o.Scale, Timeout: forward.LeaderWait, SinceBoot: host.Uptime, Clock: o.Clock, Log: o.Log.With("volume", rec.Name),
 	})
 }
 

@@ -25,8 +25,8 @@ import (
 // routeOfMount returns the route that a mount asks for; nil if this group has the volume. A reconnecting mount sends the
 // volume's number. One of an older release sends the name that the volume had when it was mounted.
 func (t *Table) routeOfMount(ctx context.Context, hello *message.Hello) *Route {
-	if hello.Number != 0 {
-		return t.numbered(t.o.Volumes.Numbers.Current(hello.Number))
+	if hello.VolumeID != 0 {
+		return t.numbered(t.o.Volumes.Numbers.Current(hello.VolumeID))
 	}
 	if hello.Session == 0 {
 		return t.Named(hello.Volume)
@@ -111,7 +111,7 @@ func (m *forwardedMount) forward() (err error) {
 		m.greeting.Refuse(err)
 		return err
 	}
-	m.hello.Delegation, m.hello.Direct = access.Delegate(who, m.grant, m.rec.Name), false
+	m.hello.ForwardedRights, m.hello.RightsPreserved = access.Delegate(who, m.grant, m.rec.Name), false
 	held, done := o.Access.HoldAsIs(o.Background(), who, m.grant, m.rec.Name, func() string { return m.route.Record().Name })
 	defer done()
 	err = m.introduce(held)
@@ -119,7 +119,7 @@ func (m *forwardedMount) forward() (err error) {
 	if why == nil || m.session == 0 {
 		return err
 	}
-	leases := o.Clock.After(session.CacheLeaseTerm)
+	leases := o.Clock.After(session.CacheLeaseDuration)
 	if errors.Is(why, fsapi.Unauthorized) {
 		ctx, cancel := context.WithTimeout(o.Background(), connectTimeout)
 		defer cancel()
@@ -142,7 +142,7 @@ func (m *forwardedMount) introduce(until context.Context) error {
 	cut := func() { _, _ = m.conn.Close(), upstream.Close() }
 	defer cut()
 	defer context.AfterFunc(until, cut)()
-	m.hello.Volume, m.hello.Number = m.rec.There, 0
+	m.hello.Volume, m.hello.VolumeID = m.rec.There, 0
 	m.greeting.Message = message.Marshal(&m.hello)
 	var refused error
 	err = m.greeting.Forward(upstream, func(welcome []byte) []byte {
@@ -179,7 +179,7 @@ func (m *forwardedMount) translateWelcome(w *message.Welcome) error {
 			}
 		}
 	}
-	m.session, w.Volume, w.Number, w.Forwarded = w.Session, name, m.rec.ID, true
+	m.session, w.Volume, w.VolumeID, w.Forwarded = w.Session, name, m.rec.ID, true
 	return nil
 }
 
@@ -189,7 +189,7 @@ const connectTimeout = 10 * time.Second
 // sessionOwner finds the volume of a reconnecting mount when several have or had its name. here means that this group
 // has the session. If both results are zero, the session was not found.
 func (t *Table) sessionOwner(ctx context.Context, hello *message.Hello) (rt *Route, here bool) {
-	if srv := t.o.Sessions(); srv != nil && srv.Knows(hello.Session) {
+	if srv := t.o.Sessions(); srv != nil && srv.HasSession(hello.Session) {
 		return nil, true
 	}
 	may := t.withName(hello.Volume)

@@ -126,8 +126,8 @@ type Options struct {
 // Table holds the routes to all volumes of further groups. Safe for concurrent use.
 type Table struct {
 	o      Options
-	memory *remote.Memory // for unsynced writes to all routed volumes
-	host   string         // see Host
+	memory *remote.ReplayBudget // for unsynced writes to all routed volumes
+	host   string               // see Host
 
 	mu     sync.RWMutex
 	byID   map[fsapi.VolumeID]*Route // guarded by mu
@@ -142,7 +142,7 @@ const dirtyLimit = 64 << 20
 // New returns an empty table.
 func New(o Options) *Table {
 	return &Table{
-		o: o, memory: remote.NewMemory(int64(cmp.Or(o.Scale, 1).Buffer(dirtyLimit, 8<<20))), host: newDoorsHost(o.Started),
+		o: o, memory: remote.NewReplayBudget(int64(cmp.Or(o.Scale, 1).Buffer(dirtyLimit, 8<<20))), host: newDoorsHost(o.Started),
 		byID: map[fsapi.VolumeID]*Route{}, byName: map[string]*Route{}, count: map[uint32]int{}, groups: map[uint32]*groupClient{},
 	}
 }

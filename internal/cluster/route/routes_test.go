@@ -77,7 +77,7 @@ func TestMountComesBack(t *testing.T) {
 	if got := table.routeOfMount(t.Context(), &message.Hello{Volume: "a", Session: session}); got != old {
 		t.Errorf("the mount comes to %v", got)
 	}
-	if got := table.routeOfMount(t.Context(), &message.Hello{Volume: "a", Number: 1, Session: session + 2}); got != old {
+	if got := table.routeOfMount(t.Context(), &message.Hello{Volume: "a", VolumeID: 1, Session: session + 2}); got != old {
 		t.Errorf("a mount whose session no group tells of comes to %v", got)
 	}
 	if got := table.routeOfMount(t.Context(), &message.Hello{Volume: "a"}); got != now {

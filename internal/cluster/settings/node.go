@@ -172,7 +172,7 @@ func (x *Node) Show(context.Context, api.Empty) (api.Settings, error) {
 				overrides = s.Origin != config.FromShared && now.Text(key) != text
 			}
 		}
-		one := api.Setting{Key: s.Key, Value: s.Value, Default: s.Default, Doc: s.Doc, Origin: string(s.Origin), Overrides: overrides}
+		one := api.Setting{Key: s.Key, Value: s.Value, IsDefault: s.Default, Doc: s.Doc, Origin: string(s.Origin), Overrides: overrides}
 		if slices.Contains(live, s.Key) {
 			one.Live, one.Secret, one.FixedBy = true, config.IsSecret(s.Key), own.Overrides(shared, s.Key)
 			if text := usual.Text(s.Key); text != "[]" {

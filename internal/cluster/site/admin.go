@@ -46,7 +46,7 @@ func (r *Replicas) create(ctx context.Context, req api.ReplicaCreate) (out api.V
 	if out, routed, err := r.o.Routes.CreateReplica(ctx, req); routed {
 		return out, err
 	}
-	if v, verr := r.o.Volumes.Get(req.Volume); verr == nil && req.Follow && strings.HasPrefix(req.As, MovingAs) {
+	if v, verr := r.o.Volumes.Get(req.Volume); verr == nil && req.DemoteExisting && strings.HasPrefix(req.ReplicaName, MovingAs) {
 		err = v.Fenced(ctx, r.o.Meta, req.Fence, func() (err error) {
 			out, _, err = r.follow(ctx, &req)
 			return err
@@ -67,14 +67,14 @@ func (r *Replicas) follow(ctx context.Context, req *api.ReplicaCreate) (out api.
 	if req.Server == "" && req.Group == nil || req.Volume == "" {
 		return out, false, fsapi.Errorf(fsapi.Invalid, "say which volume is to be the replica, and which server has its source, as in: strake replica create photos --from https://nas.example.org:7420 --token-file FILE")
 	}
-	if req.History && (req.Group == nil || !strings.HasPrefix(req.As, MovingAs)) {
+	if req.WithHistory && (req.Group == nil || !strings.HasPrefix(req.ReplicaName, MovingAs)) {
 		return out, false, fsapi.Errorf(fsapi.Invalid, "snapshots and trash are copied only by 'strake volume move'")
 	}
-	if req.MaxLag < 0 {
-		return out, false, fsapi.Errorf(fsapi.Invalid, "a replica cannot be %d seconds behind", req.MaxLag)
+	if req.MaxLagSeconds < 0 {
+		return out, false, fsapi.Errorf(fsapi.Invalid, "a replica cannot be %d seconds behind", req.MaxLagSeconds)
 	}
 	a := sourceAccess{
-		Server: req.Server, Volume: cmp.Or(req.Source, req.Volume), CA: req.CA, MaxLag: cmp.Or(req.MaxLag, int64(defaultMaxLag/time.Second)),
+		Server: req.Server, Volume: cmp.Or(req.Source, req.Volume), CA: req.CA, MaxLag: cmp.Or(req.MaxLagSeconds, int64(defaultMaxLag/time.Second)),
 		Group: req.Group,
 	}
 	var src *source
@@ -90,7 +90,7 @@ func (r *Replicas) follow(ctx context.Context, req *api.ReplicaCreate) (out api.
 	if err != nil {
 		return out, false, err
 	}
-	if d.Store == r.o.StoreID {
+	if d.StoreID == r.o.StoreID {
 		return out, false, fsapi.Errorf(fsapi.Invalid, "%s is this server: a replica belongs on another one. 'strake clone' copies within a volume", req.Server)
 	}
 	v, made, err := r.volumeFor(ctx, req, &d)
@@ -101,16 +101,16 @@ func (r *Replicas) follow(ctx context.Context, req *api.ReplicaCreate) (out api.
 	if a.Group != nil {
 		from = fmt.Sprint("group ", *a.Group)
 	}
-	s := replica.State{Volume: v.ID, Name: cmp.Or(req.As, datadir.Hostname()), From: a.Volume + " at " + from, History: req.History}
+	s := replica.State{Volume: v.ID, Name: cmp.Or(req.ReplicaName, datadir.Hostname()), SourceLabel: a.Volume + " at " + from, WithHistory: req.WithHistory}
 	f := r.follower(v.ID)
-	if f != nil && req.MaxLag == 0 {
-		a.MaxLag = r.show(v, f).MaxLag
+	if f != nil && req.MaxLagSeconds == 0 {
+		a.MaxLag = r.show(v, f).MaxLagSeconds
 	}
-	if s.Access, err = json.Marshal(a); err != nil {
+	if s.SourceAccess, err = json.Marshal(a); err != nil {
 		return out, made, fsapi.Wrap(fsapi.Other, err, "encode a replica")
 	}
 	if f != nil {
-		err = f.Redirect(ctx, src, s.From, s.Access)
+		err = f.Redirect(ctx, src, s.SourceLabel, s.SourceAccess)
 		return r.show(v, f), false, err
 	}
 	o := r.options(v, &s)
@@ -129,16 +129,16 @@ func (r *Replicas) follow(ctx context.Context, req *api.ReplicaCreate) (out api.
 func (r *Replicas) volumeFor(ctx context.Context, req *api.ReplicaCreate, d *replica.Description) (v *volumes.Volume, made bool, err error) {
 	v, err = r.o.Volumes.Get(req.Volume)
 	switch {
-	case err != nil && req.Follow:
+	case err != nil && req.DemoteExisting:
 		return nil, false, err
 	case err != nil:
 		v, err = r.createVolume(ctx, req.Volume, d)
 		return v, err == nil, err
-	case !req.Follow:
+	case !req.DemoteExisting:
 		return nil, false, fsapi.Errorf(fsapi.Exist, "there is a volume %s already: choose another name (--source says what it is called there). If it should follow the other one, 'strake replica follow %s' keeps what it has in a snapshot", req.Volume, req.Volume)
 	}
 	if f := r.follower(v.ID); f != nil {
-		if s, _ := f.State(); s.SourceID != d.Of || s.Promoting || req.Group != nil {
+		if s, _ := f.State(); s.SourceID != d.SourceID || s.Promoting || req.Group != nil {
 			return nil, false, fsapi.Errorf(fsapi.Exist, "volume %s is a replica already: promote it first", req.Volume)
 		}
 	}
@@ -146,7 +146,7 @@ func (r *Replicas) volumeFor(ctx context.Context, req *api.ReplicaCreate, d *rep
 	if err != nil {
 		return nil, false, err
 	}
-	if string(id) != string(d.IDKey) {
+	if string(id) != string(d.ChunkIDKey) {
 		return nil, false, fsapi.Errorf(fsapi.Invalid, "volume %s was not made from %s, nor that from it: make a replica with another name", req.Volume, d.Name)
 	}
 	return v, false, nil
@@ -163,7 +163,7 @@ func (r *Replicas) createVolume(ctx context.Context, name string, d *replica.Des
 	if err != nil {
 		return nil, err
 	}
-	if err := o.Keys.AddVolumeLike(rec.ID, d.Cipher, d.IDKey); err != nil {
+	if err := o.Keys.AddVolumeLike(rec.ID, d.Cipher, d.ChunkIDKey); err != nil {
 		return nil, errors.Join(err, o.Meta.DeleteVolume(ctx, rec.ID))
 	}
 	if err := o.Meta.Sync(ctx); err != nil {
@@ -188,9 +188,9 @@ func (r *Replicas) promote(ctx context.Context, req api.ReplicaPromote) (out api
 		return out, r.unfreeze(ctx, v, &out)
 	}
 	s, _ := f.State()
-	if !s.Promoting && (req.Switch || !req.Anyway) {
+	if !s.Promoting && (req.Switchover || !req.Force) {
 		if err := r.prepareSource(ctx, f, &s, &req); err != nil {
-			if !req.Anyway || ctx.Err() != nil {
+			if !req.Force || ctx.Err() != nil {
 				return out, err
 			}
 			r.o.Log.Warn("the switchover failed: the replica is promoted without the source's last changes", "volume", out.Volume, "err", err)
@@ -211,7 +211,7 @@ func (r *Replicas) promote(ctx context.Context, req api.ReplicaPromote) (out api
 
 // unfreeze makes a volume writable again that was handed over to a replica.
 func (r *Replicas) unfreeze(ctx context.Context, v *volumes.Volume, out *api.ReplicaPromoted) error {
-	as, err := replica.HandedOver(ctx, r.o.Meta, v.ID)
+	as, err := replica.FrozenFor(ctx, r.o.Meta, v.ID)
 	if err != nil {
 		return err
 	}
@@ -234,17 +234,17 @@ func (r *Replicas) prepareSource(ctx context.Context, f *replica.Follower, s *re
 	}
 	err = r.probe(ctx, src)
 	switch {
-	case err != nil && req.Switch:
+	case err != nil && req.Switchover:
 		return fsapi.Errorf(fsapi.KindOf(err), "the source cannot be made read-only, so nothing was changed. If it is lost, promote without --switch: %w", err)
-	case err != nil && replica.Refused(err):
-		return fsapi.Errorf(fsapi.Busy, "the source %s refuses the request, but is running and may still take writes. If nobody changes it any more, give --anyway: %w", s.From, err)
+	case err != nil && replica.IsRefusal(err):
+		return fsapi.Errorf(fsapi.Busy, "the source %s refuses the request, but is running and may still take writes. If nobody changes it any more, give --anyway: %w", s.SourceLabel, err)
 	case err != nil:
 		return nil // the source is lost
-	case !req.Switch:
-		return fsapi.Errorf(fsapi.Busy, "the source %s answers, and would keep taking writes. 'strake replica promote %s --switch' makes it read-only and brings its last changes; --anyway leaves it as it is", s.From, req.Volume)
+	case !req.Switchover:
+		return fsapi.Errorf(fsapi.Busy, "the source %s answers, and would keep taking writes. 'strake replica promote %s --switch' makes it read-only and brings its last changes; --anyway leaves it as it is", s.SourceLabel, req.Volume)
 	}
 	if err := src.Freeze(ctx, s.Name, false); err != nil {
-		if !replica.Refused(err) { // the freeze may have happened anyway
+		if !replica.IsRefusal(err) { // the freeze may have happened anyway
 			_ = src.Freeze(context.WithoutCancel(ctx), s.Name, true)
 		}
 		return err
@@ -268,7 +268,7 @@ func (r *Replicas) probe(ctx context.Context, src *source) error {
 	defer cancel()
 	for try := 1; ; try++ {
 		_, err := src.Describe(ctx)
-		if err == nil || replica.Refused(err) || try == probeTries {
+		if err == nil || replica.IsRefusal(err) || try == probeTries {
 			return err
 		}
 		if clock.Sleep(ctx, r.o.Clock, probePause) != nil {
@@ -298,24 +298,24 @@ func (r *Replicas) list(ctx context.Context, _ api.Empty) (api.VolumeReplicas, e
 func (r *Replicas) show(v *volumes.Volume, f *replica.Follower) api.VolumeReplica {
 	s, err := f.State()
 	a, _ := accessOf(&s)
-	out := api.VolumeReplica{Volume: v.Name(), From: s.From, As: s.Name, State: api.ReplicaFollowing, MaxLag: a.MaxLag, Diverged: s.Diverged, History: s.History}
+	out := api.VolumeReplica{Volume: v.Name(), From: s.SourceLabel, ReplicaName: s.Name, State: api.ReplicaFollowing, MaxLagSeconds: a.MaxLag, DivergedSnapshot: s.DivergedSnapshot, WithHistory: s.WithHistory}
 	if len(s.SyncPoints) > 0 {
 		last := s.SyncPoints[len(s.SyncPoints)-1]
 		out.SyncPoint = &last.Taken
 	}
 	if !s.AsOf.IsZero() {
 		lag := max(0, int64(r.o.Clock.Now().Sub(s.AsOf)/time.Second))
-		out.Lag = &lag
+		out.LagSeconds = &lag
 	}
 	if s.Pass != nil {
-		out.BytesDone, out.BytesTotal, out.More = s.Pass.Done.Bytes, max(s.Pass.Total.Bytes, s.Pass.Done.Bytes), s.Pass.Total.More
+		out.BytesDone, out.BytesTotal, out.TotalIsPartial = s.Pass.Done.Bytes, max(s.Pass.Total.Bytes, s.Pass.Done.Bytes), s.Pass.Total.More
 	}
 	switch {
 	case s.Promoting:
 		out.State = api.ReplicaPromoting
 	case err != nil:
-		out.State, out.Error, out.Full = api.ReplicaWaiting, problem.OneLine(err), errors.Is(err, replica.ErrFull)
-	case out.Lag == nil:
+		out.State, out.Error, out.OutOfSpace = api.ReplicaWaiting, problem.OneLine(err), errors.Is(err, replica.ErrFull)
+	case out.LagSeconds == nil:
 		out.State = api.ReplicaCopying
 	}
 	return out
@@ -341,15 +341,15 @@ func (r *Replicas) standbys(ctx context.Context, v *volumes.Volume) ([]api.Stand
 	for _, s := range snaps {
 		held[s.Name] = s.Held
 	}
-	frozen, err := replica.HandedOver(ctx, r.o.Meta, v.ID)
+	frozen, err := replica.FrozenFor(ctx, r.o.Meta, v.ID)
 	if err != nil {
 		return nil, err
 	}
 	out := make([]api.Standby, len(list))
 	for i, s := range list {
-		out[i] = api.Standby{Volume: v.Name(), As: s.Name, Seen: s.LastContact, Frozen: frozen == s.Name}
+		out[i] = api.Standby{Volume: v.Name(), ReplicaName: s.Name, LastContact: s.LastContact, Frozen: frozen == s.Name}
 		for _, name := range s.SyncPoints {
-			out[i].Retained += held[name]
+			out[i].PinnedBytes += held[name]
 		}
 	}
 	return out, nil

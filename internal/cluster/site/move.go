@@ -58,7 +58,7 @@ func (r *Replicas) own(ctx context.Context, req api.ReplicationOwn) (out api.Rep
 	if err != nil {
 		return out, err
 	}
-	if out.FrozenFor, err = replica.HandedOver(ctx, r.o.Meta, v.ID); err != nil {
+	if out.FrozenFor, err = replica.FrozenFor(ctx, r.o.Meta, v.ID); err != nil {
 		return out, err
 	}
 	standbys, err := replica.Standbys(ctx, r.o.Meta, v.ID)
@@ -70,7 +70,7 @@ func (r *Replicas) own(ctx context.Context, req api.ReplicationOwn) (out api.Rep
 			out.SyncPoint = s.SyncPoints[len(s.SyncPoints)-1]
 		}
 	}
-	if err := r.o.Meta.MayDeleteVolume(ctx, v.ID); err != nil {
+	if err := r.o.Meta.CheckVolumeDeletable(ctx, v.ID); err != nil {
 		out.Undeletable = err.Error()
 	}
 	quotas, err := v.Local.Quotas(ctx)
@@ -78,7 +78,7 @@ func (r *Replicas) own(ctx context.Context, req api.ReplicationOwn) (out api.Rep
 		return out, err
 	}
 	for _, q := range quotas.Owners {
-		out.Owners = append(out.Owners, r.o.DescribeQuota(q, quotas.Counting))
+		out.OwnerQuotas = append(out.OwnerQuotas, r.o.DescribeQuota(q, quotas.Counting))
 	}
 	if req.Brief {
 		return out, nil
@@ -116,12 +116,12 @@ func (r *Replicas) setRules(ctx context.Context, req api.ReplicationRules) (api.
 	}
 	return api.Empty{}, v.Fenced(ctx, r.o.Meta, req.Fence, func() error {
 		for _, rule := range req.Rules {
-			if err := r.setRule(ctx, v, &rule, req.Check); err != nil {
+			if err := r.setRule(ctx, v, &rule, req.ValidateOnly); err != nil {
 				return err
 			}
 		}
-		if req.Owners != nil {
-			if err := r.o.ReplaceQuotas(ctx, v.Local, *req.Owners); err != nil {
+		if req.OwnerQuotas != nil {
+			if err := r.o.ReplaceQuotas(ctx, v.Local, *req.OwnerQuotas); err != nil {
 				return err
 			}
 		}
@@ -179,6 +179,6 @@ func (r *Replicas) same(ctx context.Context, req api.ReplicationSame) (api.Repli
 	if err != nil {
 		return api.ReplicationEqual{}, err
 	}
-	same, err := o.FrozenAt(ctx, req.As, req.SyncPoint)
-	return api.ReplicationEqual{Same: same}, err
+	same, err := o.FrozenAt(ctx, req.ReplicaName, req.SyncPoint)
+	return api.ReplicationEqual{Unchanged: same}, err
 }

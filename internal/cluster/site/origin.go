@@ -18,14 +18,14 @@ import (
 func (r *Replicas) sourceEndpoints() []rest.Endpoint {
 	const admin = rest.RoleAdmin
 	return []rest.Endpoint{
-		rest.JSON("POST", replicationVolume, admin, "For replicas: what a volume is.", r.describe).InVolume(),
-		rest.JSON("POST", replicationBegin, admin, "For replicas: take a snapshot to bring next, and give up those that are not needed any more.", r.begin).InVolume(),
-		rest.JSON("POST", replicationSize, admin, "For replicas: about how much differs between two snapshots.", r.size).InVolume(),
-		rest.Raw("POST", replicationEntries, admin, "For replicas: a page of the records that differ between two snapshots.", r.entries).InVolume(),
-		rest.Raw("POST", replicationChunks, admin, "For replicas: the bytes of chunks.", r.chunks).InVolume(),
-		rest.JSON("POST", replicationChanged, admin, "For replicas: wait for a change of a volume.", r.changed).InVolume(),
-		rest.JSON("POST", ReplicationFreeze, admin, "For replicas: make a volume read-only, since the replica takes its place.", r.freeze).InVolume(),
-		rest.JSON("POST", ReplicationForget, admin, "Give up what is kept for a replica.", r.forgetStandby).InVolume(),
+		rest.JSON("POST", replicationVolume, admin, "For replicas: what a volume is.", r.describe).VolumeScoped(),
+		rest.JSON("POST", replicationBegin, admin, "For replicas: take a snapshot to bring next, and give up those that are not needed any more.", r.begin).VolumeScoped(),
+		rest.JSON("POST", replicationSize, admin, "For replicas: about how much differs between two snapshots.", r.size).VolumeScoped(),
+		rest.Raw("POST", replicationEntries, admin, "For replicas: a page of the records that differ between two snapshots.", r.entries).VolumeScoped(),
+		rest.Raw("POST", replicationChunks, admin, "For replicas: the bytes of chunks.", r.chunks).VolumeScoped(),
+		rest.JSON("POST", replicationChanged, admin, "For replicas: wait for a change of a volume.", r.changed).VolumeScoped(),
+		rest.JSON("POST", ReplicationFreeze, admin, "For replicas: make a volume read-only, since the replica takes its place.", r.freeze).VolumeScoped(),
+		rest.JSON("POST", ReplicationForget, admin, "Give up what is kept for a replica.", r.forgetStandby).VolumeScoped(),
 	}
 }
 
@@ -35,7 +35,7 @@ func (r *Replicas) describe(ctx context.Context, req api.VolumeReq) (api.Replica
 		return api.ReplicationVolume{}, err
 	}
 	d, err := o.Describe(ctx)
-	return api.ReplicationVolume{Name: d.Name, Store: d.Store, SourceID: d.Of, Cipher: d.Cipher.String(), IDKey: d.IDKey, Bytes: d.Bytes, Inodes: d.Inodes, NextIno: uint64(d.Next), SyncPoints: d.Moments}, err
+	return api.ReplicationVolume{Name: d.Name, Store: d.StoreID, SourceID: d.SourceID, Cipher: d.Cipher.String(), ChunkIDKey: d.ChunkIDKey, Bytes: d.Bytes, Inodes: d.Inodes, NextIno: uint64(d.InoLimit), SyncPoints: d.SyncPoints}, err
 }
 
 func (r *Replicas) begin(ctx context.Context, req api.ReplicationBegin) (api.ReplicationMoment, error) {
@@ -43,13 +43,13 @@ func (r *Replicas) begin(ctx context.Context, req api.ReplicationBegin) (api.Rep
 	if err != nil {
 		return api.ReplicationMoment{}, err
 	}
-	q := replica.Request{As: req.As, Who: req.ReplicaID, Of: req.SourceID, Have: req.Have, History: req.History}
-	for _, s := range req.Copies {
-		q.Copies = append(q.Copies, replica.Snapshot(s))
+	q := replica.Request{ReplicaName: req.ReplicaName, ReplicaID: req.ReplicaID, SourceID: req.SourceID, SyncPoints: req.SyncPoints, WithHistory: req.WithHistory}
+	for _, s := range req.CopiedSnapshots {
+		q.CopiedSnapshots = append(q.CopiedSnapshots, replica.Snapshot(s))
 	}
-	m, err := o.Begin(ctx, q)
+	m, err := o.BeginPass(ctx, q)
 	return api.ReplicationMoment{
-		Name: m.Name, Taken: m.Taken, Base: m.Base, NextIno: uint64(m.Next), Seen: m.Seen, Bytes: m.Bytes, Copy: (*api.ReplicationSnapshot)(m.Copy), Deleted: m.Deleted,
+		Name: m.Name, Taken: m.Taken, Base: m.Base, NextIno: uint64(m.InoLimit), ChangeToken: m.ChangeToken, Bytes: m.Bytes, UserSnapshot: (*api.ReplicationSnapshot)(m.Copy), DeletedSnapshots: m.DeletedSnapshots,
 	}, err
 }
 
@@ -58,7 +58,7 @@ func (r *Replicas) size(ctx context.Context, req api.ReplicationSpan) (api.Repli
 	if err != nil {
 		return api.ReplicationSize{}, err
 	}
-	a, err := o.Size(ctx, replica.Span{From: req.From, To: req.To, History: req.History})
+	a, err := o.EstimateSize(ctx, replica.Span{From: req.From, To: req.To, WithHistory: req.WithHistory})
 	return api.ReplicationSize(a), err
 }
 
@@ -67,7 +67,7 @@ func (r *Replicas) entries(ctx context.Context, req api.ReplicationEntries, w io
 	if err != nil {
 		return err
 	}
-	list, next, err := o.Entries(ctx, replica.Span{From: req.From, To: req.To, History: req.History}, req.Cursor, min(max(req.MaxBytes, 1), 8<<20))
+	list, next, err := o.Entries(ctx, replica.Span{From: req.From, To: req.To, WithHistory: req.WithHistory}, req.Cursor, min(max(req.MaxBytes, 1), 8<<20))
 	if err != nil {
 		return err
 	}
@@ -98,8 +98,8 @@ func (r *Replicas) changed(ctx context.Context, req api.ReplicationChanged) (api
 	if err != nil {
 		return api.ReplicationQuiet{}, err
 	}
-	q, err := o.Changed(ctx, req.As, req.Seen)
-	return api.ReplicationQuiet{Seen: q.Seen, Millis: q.For.Milliseconds()}, err
+	q, err := o.AwaitChange(ctx, req.ReplicaName, req.ChangeToken)
+	return api.ReplicationQuiet{ChangeToken: q.ChangeToken, UnchangedMillis: q.UnchangedFor.Milliseconds()}, err
 }
 
 func (r *Replicas) freeze(ctx context.Context, req api.ReplicationFreeze) (api.Empty, error) {
@@ -107,16 +107,16 @@ func (r *Replicas) freeze(ctx context.Context, req api.ReplicationFreeze) (api.E
 	if err != nil {
 		return api.Empty{}, err
 	}
-	to, moves := movingTo(req.As)
+	to, moves := movingTo(req.ReplicaName)
 	if !moves {
-		return api.Empty{}, o.Freeze(ctx, req.As, req.Undo)
+		return api.Empty{}, o.Freeze(ctx, req.ReplicaName, req.Unfreeze)
 	}
 	v, err := r.o.Volumes.Get(req.Volume)
 	if err != nil {
 		return api.Empty{}, err
 	}
-	if req.Undo {
-		err := v.Fenced(ctx, r.o.Meta, req.Fence, func() error { return o.Freeze(ctx, req.As, true) })
+	if req.Unfreeze {
+		err := v.Fenced(ctx, r.o.Meta, req.Fence, func() error { return o.Freeze(ctx, req.ReplicaName, true) })
 		if req.Fence == 0 && errors.Is(err, volumes.ErrOutdated) { // the target gave up: the mover thaws this volume
 			err = nil
 		}
@@ -126,7 +126,7 @@ func (r *Replicas) freeze(ctx context.Context, req api.ReplicationFreeze) (api.E
 		if !v.Local.Frozen() {
 			v.Local.SetFrozenError(volumes.ErrMoving)
 		}
-		err := o.Freeze(ctx, req.As, false)
+		err := o.Freeze(ctx, req.ReplicaName, false)
 		if !v.Local.Frozen() {
 			v.Local.SetFrozenError(nil)
 		}
@@ -139,5 +139,5 @@ func (r *Replicas) forgetStandby(ctx context.Context, req api.ReplicaForget) (ap
 	if err != nil {
 		return api.Empty{}, err
 	}
-	return api.Empty{}, o.Forget(ctx, req.As)
+	return api.Empty{}, o.Forget(ctx, req.ReplicaName)
 }

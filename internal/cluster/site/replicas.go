@@ -88,14 +88,14 @@ func ConfigureVolume(ctx context.Context, m *meta.Store, o *local.Options) error
 	if o.ReadOnly {
 		return nil
 	}
-	as, err := replica.HandedOver(ctx, m, o.Volume)
+	as, err := replica.FrozenFor(ctx, m, o.Volume)
 	if err != nil {
 		return err
 	}
 	o.Frozen, o.FrozenErr = as != "", frozenWith(as)
 	s, follows, err := replica.StateOf(ctx, m, o.Volume)
 	if follows {
-		o.Frozen, o.ShownSnapshot = true, s.ShownSnapshot()
+		o.Frozen, o.ServedSnapshot = true, s.ShownSnapshot()
 	}
 	return err
 }
@@ -139,7 +139,7 @@ func (r *Replicas) Run(ctx context.Context) error {
 	r.changing.Unlock()
 	for _, s := range promoting {
 		if err := r.resumePromotion(ctx, &s); err != nil && ctx.Err() == nil {
-			r.o.Log.Error("the promotion of a replica was interrupted and cannot be resumed: 'strake replica promote' tries again", "from", s.From, "err", err)
+			r.o.Log.Error("the promotion of a replica was interrupted and cannot be resumed: 'strake replica promote' tries again", "from", s.SourceLabel, "err", err)
 		}
 	}
 	<-ctx.Done()
@@ -191,8 +191,8 @@ func (r *Replicas) promoted(ctx context.Context, id fsapi.VolumeID) {
 
 func (r *Replicas) options(v *volumes.Volume, s *replica.State) replica.Options {
 	return replica.Options{
-		Meta: r.o.Meta, Blob: r.o.Blob, FS: v.Local, Store: r.o.StoreID, Clock: r.o.Clock, Log: r.o.Log.With("volume", v.Name()),
-		Moves: strings.HasPrefix(s.Name, MovingAs),
+		Meta: r.o.Meta, Blob: r.o.Blob, FS: v.Local, StoreID: r.o.StoreID, Clock: r.o.Clock, Log: r.o.Log.With("volume", v.Name()),
+		Migration: strings.HasPrefix(s.Name, MovingAs),
 	}
 }
 
@@ -240,7 +240,7 @@ func (r *Replicas) origin(name string) (*replica.Origin, error) {
 	}
 	o := replica.NewOrigin(replica.OriginOptions{
 		Meta: r.o.Meta, Blob: r.o.Blob, Keys: r.o.Keys, FS: v.Local, Volume: v.ID,
-		Store: r.o.StoreID, Instance: r.o.Instance, Clock: r.o.Clock,
+		StoreID: r.o.StoreID, Instance: r.o.Instance, Clock: r.o.Clock,
 	})
 	r.origins[v] = o
 	return o, nil
@@ -275,11 +275,11 @@ func (r *Replicas) releaseSource(ctx context.Context, v *volumes.Volume, s *repl
 		err = src.Forget(asking, s.Name)
 	}
 	if err != nil && !errors.Is(err, fsapi.NotExist) {
-		r.o.Log.Warn("the source of a deleted replica keeps a snapshot for it: 'strake replica forget' there gives it up", "volume", v.Name(), "from", s.From, "as", s.Name, "err", err)
+		r.o.Log.Warn("the source of a deleted replica keeps a snapshot for it: 'strake replica forget' there gives it up", "volume", v.Name(), "from", s.SourceLabel, "as", s.Name, "err", err)
 	}
 }
 
-// sourceAccess says how a replica reaches its source. It is stored in replica.State.Access.
+// sourceAccess says how a replica reaches its source. It is stored in replica.State.SourceAccess.
 type sourceAccess struct {
 	Server string `json:"server"`
 	// Group is set for a source in the same cluster, which needs no server and no token.
@@ -304,7 +304,7 @@ func (r *Replicas) sealToken(server, token string) []byte {
 }
 
 func accessOf(s *replica.State) (a sourceAccess, err error) {
-	if err = json.Unmarshal(s.Access, &a); err != nil {
+	if err = json.Unmarshal(s.SourceAccess, &a); err != nil {
 		err = fsapi.Wrap(fsapi.Corrupt, err, "read how the source of volume "+strconv.Itoa(int(s.Volume))+" is reached")
 	}
 	return a, err

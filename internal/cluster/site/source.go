@@ -64,32 +64,32 @@ func (s *source) Describe(ctx context.Context) (d replica.Description, err error
 	if err != nil {
 		return d, err
 	}
-	d = replica.Description{Name: v.Name, Store: v.Store, Of: v.SourceID, IDKey: v.IDKey, Bytes: v.Bytes, Inodes: v.Inodes, Next: fsapi.Ino(v.NextIno), Moments: v.SyncPoints}
+	d = replica.Description{Name: v.Name, StoreID: v.Store, SourceID: v.SourceID, ChunkIDKey: v.ChunkIDKey, Bytes: v.Bytes, Inodes: v.Inodes, InoLimit: fsapi.Ino(v.NextIno), SyncPoints: v.SyncPoints}
 	d.Cipher, err = fsapi.ParseCipher(v.Cipher)
 	return d, err
 }
 
-// Begin implements replica.Source.
-func (s *source) Begin(ctx context.Context, r replica.Request) (replica.SyncPoint, error) {
-	q := api.ReplicationBegin{Volume: s.volume, As: r.As, ReplicaID: r.Who, SourceID: r.Of, Have: r.Have, History: r.History}
-	for _, c := range r.Copies {
-		q.Copies = append(q.Copies, api.ReplicationSnapshot(c))
+// BeginPass implements replica.Source.
+func (s *source) BeginPass(ctx context.Context, r replica.Request) (replica.SyncPoint, error) {
+	q := api.ReplicationBegin{Volume: s.volume, ReplicaName: r.ReplicaName, ReplicaID: r.ReplicaID, SourceID: r.SourceID, SyncPoints: r.SyncPoints, WithHistory: r.WithHistory}
+	for _, c := range r.CopiedSnapshots {
+		q.CopiedSnapshots = append(q.CopiedSnapshots, api.ReplicationSnapshot(c))
 	}
 	m, err := call[api.ReplicationMoment](ctx, s, replicationBegin, q)
 	return replica.SyncPoint{
-		Name: m.Name, Taken: m.Taken, Base: m.Base, Next: fsapi.Ino(m.NextIno), Seen: m.Seen, Bytes: m.Bytes, Copy: (*replica.Snapshot)(m.Copy), Deleted: m.Deleted,
+		Name: m.Name, Taken: m.Taken, Base: m.Base, InoLimit: fsapi.Ino(m.NextIno), ChangeToken: m.ChangeToken, Bytes: m.Bytes, Copy: (*replica.Snapshot)(m.UserSnapshot), DeletedSnapshots: m.DeletedSnapshots,
 	}, err
 }
 
-// Size implements replica.Source.
-func (s *source) Size(ctx context.Context, round replica.Span) (replica.Amount, error) {
-	a, err := call[api.ReplicationSize](ctx, s, replicationSize, api.ReplicationSpan{Volume: s.volume, From: round.From, To: round.To, History: round.History})
+// EstimateSize implements replica.Source.
+func (s *source) EstimateSize(ctx context.Context, round replica.Span) (replica.Amount, error) {
+	a, err := call[api.ReplicationSize](ctx, s, replicationSize, api.ReplicationSpan{Volume: s.volume, From: round.From, To: round.To, WithHistory: round.WithHistory})
 	return replica.Amount(a), err
 }
 
 // Entries implements replica.Source.
-func (s *source) Entries(ctx context.Context, round replica.Span, from meta.Mark, most int) (list []meta.Entry, next meta.Mark, err error) {
-	err = s.stream(ctx, replicationEntries, api.ReplicationEntries{Volume: s.volume, From: round.From, To: round.To, Cursor: from, MaxBytes: most, History: round.History}, func(r *bufio.Reader) error {
+func (s *source) Entries(ctx context.Context, round replica.Span, from meta.Cursor, most int) (list []meta.Entry, next meta.Cursor, err error) {
+	err = s.stream(ctx, replicationEntries, api.ReplicationEntries{Volume: s.volume, From: round.From, To: round.To, Cursor: from, MaxBytes: most, WithHistory: round.WithHistory}, func(r *bufio.Reader) error {
 		if next, err = readPart(r); err != nil {
 			return err
 		}
@@ -126,21 +126,21 @@ func (s *source) Chunks(ctx context.Context, ids []fsapi.ChunkID, fn func(data [
 	})
 }
 
-// Changed implements replica.Source.
-func (s *source) Changed(ctx context.Context, as, seen string) (replica.PollResult, error) {
-	q, err := call[api.ReplicationQuiet](ctx, s, replicationChanged, api.ReplicationChanged{Volume: s.volume, As: as, Seen: seen})
-	return replica.PollResult{Seen: q.Seen, For: time.Duration(q.Millis) * time.Millisecond}, err
+// AwaitChange implements replica.Source.
+func (s *source) AwaitChange(ctx context.Context, as, seen string) (replica.PollResult, error) {
+	q, err := call[api.ReplicationQuiet](ctx, s, replicationChanged, api.ReplicationChanged{Volume: s.volume, ReplicaName: as, ChangeToken: seen})
+	return replica.PollResult{ChangeToken: q.ChangeToken, UnchangedFor: time.Duration(q.UnchangedMillis) * time.Millisecond}, err
 }
 
 // Freeze calls replica.Origin.Freeze at the source.
 func (s *source) Freeze(ctx context.Context, as string, undo bool) error {
-	_, err := call[api.Empty](ctx, s, ReplicationFreeze, api.ReplicationFreeze{Volume: s.volume, As: as, Undo: undo})
+	_, err := call[api.Empty](ctx, s, ReplicationFreeze, api.ReplicationFreeze{Volume: s.volume, ReplicaName: as, Unfreeze: undo})
 	return err
 }
 
 // Forget calls replica.Origin.Forget at the source.
 func (s *source) Forget(ctx context.Context, as string) error {
-	_, err := call[api.Empty](ctx, s, ReplicationForget, api.ReplicaForget{Volume: s.volume, As: as})
+	_, err := call[api.Empty](ctx, s, ReplicationForget, api.ReplicaForget{Volume: s.volume, ReplicaName: as})
 	return err
 }
 

@@ -36,15 +36,15 @@ func (r *Replicas) Problems(ctx context.Context) (out []problem.Problem, err err
 	for _, x := range r.local() {
 		why := x.Error
 		switch {
-		case x.Full:
+		case x.OutOfSpace:
 			out = append(out, problem.New("replica_behind", problem.Warning, x.Volume, "replica %s has no room for what changed in %s", x.Volume, x.From).
 				WithAdvice("Add a drive here, or delete files at the source and empty its trash. Strake goes on by itself then."))
-		case x.Lag == nil && why != "":
+		case x.LagSeconds == nil && why != "":
 			out = append(out, problem.New("replica_behind", problem.Warning, x.Volume, "replica %s has nothing whole yet from %s: %s", x.Volume, x.From, why).
 				WithAdvice("Strake tries again by itself. 'strake replica list' shows how far it is."))
-		case x.Lag != nil && *x.Lag > x.MaxLag:
+		case x.LagSeconds != nil && *x.LagSeconds > x.MaxLagSeconds:
 			why = cmp.Or(why, "much has changed, or the network is slow")
-			behind := time.Duration(*x.Lag) * time.Second
+			behind := time.Duration(*x.LagSeconds) * time.Second
 			out = append(out, problem.New("replica_behind", problem.Warning, x.Volume, "replica %s is %v behind %s: %s", x.Volume, behind, x.From, why).
 				WithAdvice("Strake goes on by itself when it can. If the source is lost, 'strake replica promote %s' makes this one the volume.", x.Volume))
 		}
@@ -58,20 +58,20 @@ func (r *Replicas) Problems(ctx context.Context) (out []problem.Problem, err err
 			return out, err
 		}
 		for _, s := range list {
-			seen := s.Seen
+			seen := s.LastContact
 			if seen.Before(r.o.Started) {
 				seen = r.o.Started
 			}
 			if r.o.Clock.Now().Sub(seen) < standbyTimeout {
 				continue
 			}
-			what := fmt.Sprintf("replica %s of volume %s", s.As, s.Volume)
-			if s.As == replica.FormerSource {
+			what := fmt.Sprintf("replica %s of volume %s", s.ReplicaName, s.Volume)
+			if s.ReplicaName == replica.FormerSource {
 				what = "the former source of volume " + s.Volume
 			}
-			out = append(out, problem.New("standby_gone", problem.Warning, s.Volume+"/"+s.As, "%s has not asked since %s, and %s are kept for it",
-				what, s.Seen.UTC().Format(time.RFC3339), units.FormatSize(s.Retained)).
-				WithAdvice("See that it runs and reaches this server. If it is gone for good, 'strake replica forget --volume %s \"%s\"' releases the space.", s.Volume, s.As))
+			out = append(out, problem.New("standby_gone", problem.Warning, s.Volume+"/"+s.ReplicaName, "%s has not asked since %s, and %s are kept for it",
+				what, s.LastContact.UTC().Format(time.RFC3339), units.FormatSize(s.PinnedBytes)).
+				WithAdvice("See that it runs and reaches this server. If it is gone for good, 'strake replica forget --volume %s \"%s\"' releases the space.", s.Volume, s.ReplicaName))
 		}
 	}
 	return out, nil
@@ -80,8 +80,8 @@ func (r *Replicas) Problems(ctx context.Context) (out []problem.Problem, err err
 // Samples returns the metrics of the replicas of all groups.
 func (r *Replicas) Samples(ctx context.Context) (list []telemetry.Sample) {
 	for _, x := range r.All(ctx) {
-		if x.Lag != nil {
-			list = append(list, telemetry.Gauge("replica_lag_seconds", "Seconds since a replica was last known to have all data of its source.", *x.Lag, "volume", x.Volume))
+		if x.LagSeconds != nil {
+			list = append(list, telemetry.Gauge("replica_lag_seconds", "Seconds since a replica was last known to have all data of its source.", *x.LagSeconds, "volume", x.Volume))
 		}
 		working := 1
 		if x.State == api.ReplicaWaiting {

@@ -15,7 +15,7 @@ import (
 // an old vote may matter, does not bring back the changes. To take only its vote from it, until it has
 // everything again, needs the same two steps as a new number, and late messages to the old one could
 // still reach the new.
-func ID(m *member.Member) raft.NodeID { return raft.NodeID(m.Incarnation)<<32 | raft.NodeID(m.Number) }
+func ID(m *member.Member) raft.NodeID { return raft.NodeID(m.Incarnation)<<32 | raft.NodeID(m.NodeID) }
 
 // Number is the member that an ID is of.
-func Number(id raft.NodeID) member.Number { return member.Number(id & 0xffffffff) }
+func Number(id raft.NodeID) member.NodeID { return member.NodeID(id & 0xffffffff) }

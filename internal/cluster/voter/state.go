@@ -63,14 +63,14 @@ func OpenState(fsys osfs.FS, file string) (*State, error) {
 	if s.rec.Form != stateForm {
 		return nil, fsapi.Errorf(fsapi.NotSupported, "%s has format version %d, which this release does not know; use a newer one", file, s.rec.Form)
 	}
-	if s.rec.Level > member.Newest {
+	if s.rec.Level > member.NewestLevel {
 		return nil, fsapi.Errorf(fsapi.NotSupported, "the other nodes of this cluster have a newer strake, whose records this one cannot read: install the same here")
 	}
 	return s, nil
 }
 
 // CreateState makes this node one that keeps the metadata from its next start on. first: it had it alone.
-func CreateState(fsys osfs.FS, file string, self member.Number, first bool, members []member.Member) error {
+func CreateState(fsys osfs.FS, file string, self member.NodeID, first bool, members []member.Member) error {
 	s := &State{fs: fsys, file: file}
 	s.rec = stateRecord{Form: stateForm, First: first, Members: members}
 	s.rec.Incarnation = s.Member(self).Incarnation
@@ -189,13 +189,13 @@ func (s *State) End(aside bool) error {
 }
 
 // Alone notes that all others that kept the metadata are lost for good.
-func (s *State) Alone(self member.Number) error {
+func (s *State) Alone(self member.NodeID) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	next := s.rec
 	next.Members = slices.Clone(next.Members)
 	for i := range next.Members {
-		next.Members[i].Voter = next.Members[i].Number == self
+		next.Members[i].Voter = next.Members[i].NodeID == self
 	}
 	next.Alone = true
 	return s.changeLocked(next)
@@ -230,9 +230,9 @@ func (s *State) Members() []member.Member {
 }
 
 // Member is a node; nothing where there is none with that number.
-func (s *State) Member(n member.Number) (m member.Member) {
+func (s *State) Member(n member.NodeID) (m member.Member) {
 	all := s.Members()
-	if i := slices.IndexFunc(all, func(m member.Member) bool { return m.Number == n }); i >= 0 {
+	if i := slices.IndexFunc(all, func(m member.Member) bool { return m.NodeID == n }); i >= 0 {
 		return all[i]
 	}
 	return m
@@ -240,8 +240,8 @@ func (s *State) Member(n member.Number) (m member.Member) {
 
 // Admit lets in who keeps the metadata, too: fsapi.Unauthorized.
 func (s *State) Admit(c member.Caller) error {
-	if m := s.Member(c.Number); m.Number == 0 || !m.Voter || m.Key != c.Key {
-		return fsapi.Errorf(fsapi.Unauthorized, "node %d is not a voter, as far as this node knows", c.Number)
+	if m := s.Member(c.NodeID); m.NodeID == 0 || !m.Voter || m.KeyFingerprint != c.KeyFingerprint {
+		return fsapi.Errorf(fsapi.Unauthorized, "node %d is not a voter, as far as this node knows", c.NodeID)
 	}
 	return nil
 }

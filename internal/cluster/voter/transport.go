@@ -42,7 +42,7 @@ type Transport struct {
 
 	mu    sync.Mutex
 	peers map[raft.NodeID]*peer    // guarded by mu
-	moved map[member.Number]string // see Redirect; guarded by mu
+	moved map[member.NodeID]string // see Redirect; guarded by mu
 }
 
 // peer is another node.
@@ -56,7 +56,7 @@ var _ raft.Transport = (*Transport)(nil)
 
 // NewTransport makes a transport, to which Run gives the node that it is of.
 func NewTransport(i *member.Identity, b *State) *Transport {
-	t := &Transport{identity: i, state: b, peers: map[raft.NodeID]*peer{}, moved: map[member.Number]string{}}
+	t := &Transport{identity: i, state: b, peers: map[raft.NodeID]*peer{}, moved: map[member.NodeID]string{}}
 	t.ctx, t.stop = context.WithCancel(context.Background())
 	return t
 }
@@ -76,7 +76,7 @@ func (t *Transport) Close() {
 }
 
 // Redirect has a node reached at another address than the recorded one; "" ends that.
-func (t *Transport) Redirect(n member.Number, address string) {
+func (t *Transport) Redirect(n member.NodeID, address string) {
 	var stale []*member.Link
 	t.mu.Lock()
 	t.moved[n] = address
@@ -87,18 +87,18 @@ func (t *Transport) Redirect(n member.Number, address string) {
 	}
 	t.mu.Unlock()
 	for _, l := range stale {
-		l.Drop()
+		l.DropConnections()
 	}
 }
 
 // Redirected returns the address of Redirect; "": there is none.
-func (t *Transport) Redirected(n member.Number) string {
+func (t *Transport) Redirected(n member.NodeID) string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.moved[n]
 }
 
-func (t *Transport) address(n member.Number) string {
+func (t *Transport) address(n member.NodeID) string {
 	return cmp.Or(t.Redirected(n), t.state.Member(n).Address)
 }
 
@@ -109,13 +109,13 @@ func (t *Transport) peer(id raft.NodeID) *peer {
 		return p
 	}
 	number := Number(id)
-	key := t.state.Member(number).Key
+	key := t.state.Member(number).KeyFingerprint
 	if key == "" {
 		return nil // it is not known here yet
 	}
 	p := &peer{id: id, control: make(chan []byte, queued), bulk: make(chan []byte, queued), link: member.NewLink(member.LinkOptions{
-		Identity: t.identity, Service: service, Key: key,
-		To: func() ([]string, member.Number) { return []string{t.address(number)}, number },
+		Identity: t.identity, Service: service, KeyFingerprint: key,
+		Target: func() ([]string, member.NodeID) { return []string{t.address(number)}, number },
 	})}
 	t.peers[id] = p
 	t.work.Go(func() { t.carry(p, p.control, p.link.Control) })
@@ -161,7 +161,7 @@ func (t *Transport) carry(p *peer, q chan []byte, connect func(context.Context) 
 			<-q
 		}
 		if n := t.node.Load(); n != nil {
-			n.Unreachable(p.id)
+			n.ReportUnreachable(p.id)
 			wait = n.Status().Strain.Stretch(patience) // starved nodes need longer for a handshake
 		}
 	}
@@ -185,7 +185,7 @@ type fileRequest struct {
 }
 
 // Fetch implements raft.Transport.
-func (t *Transport) Fetch(ctx context.Context, from raft.NodeID, f raft.File, offset int64) (io.ReadCloser, error) {
+func (t *Transport) Fetch(ctx context.Context, from raft.NodeID, f raft.CheckpointFile, offset int64) (io.ReadCloser, error) {
 	p := t.peer(from)
 	if p == nil {
 		return nil, fsapi.Errorf(fsapi.NoDevice, "node %d is not known here yet", from)
@@ -245,18 +245,18 @@ func (r *fetched) Close() error { return nil }
 
 // Service is what this node offers to the others.
 func (t *Transport) Service() member.Service {
-	return member.Service{Name: service, For: member.Members, Open: func(c member.Caller) (rpc.Handler, error) {
+	return member.Service{Name: service, AllowedCallers: member.MembersOnly, Open: func(c member.Caller) (rpc.Handler, error) {
 		if t.node.Load() == nil {
 			return nil, fsapi.Errorf(fsapi.Busy, "this node is starting")
 		}
-		return &received{t: t, from: c.Number}, nil
+		return &received{t: t, from: c.NodeID}, nil
 	}}
 }
 
 // received is a connection from another node. One goroutine calls Notice.
 type received struct {
 	t     *Transport
-	from  member.Number
+	from  member.NodeID
 	parts []byte
 }
 
@@ -284,7 +284,7 @@ func (r *received) Call(_ context.Context, c *rpc.Call) (rpc.Reply, error) {
 	if err := json.Unmarshal(c.Head, &q); err != nil {
 		return rpc.Reply{}, fsapi.Wrap(fsapi.Invalid, err, "read a message from another node")
 	}
-	f, err := r.t.node.Load().ReadFile(raft.File{Checkpoint: q.Checkpoint, Name: q.Name}, q.Offset)
+	f, err := r.t.node.Load().ReadFile(raft.CheckpointFile{Checkpoint: q.Checkpoint, Name: q.Name}, q.Offset)
 	if err != nil {
 		return rpc.Reply{}, err
 	}

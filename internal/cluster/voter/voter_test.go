@@ -45,7 +45,7 @@ func members(t *testing.T) []*node {
 	must(t, table.Create(t.Context(), member.Member{Name: "n1", Address: "127.0.0.1:1"}))
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	must(t, err)
-	home := member.NewServer(member.ServerOptions{Identity: table.Identity(), Services: []member.Service{table.JoinService(func(member.Number) {}, nil)}})
+	home := member.NewServer(member.ServerOptions{Identity: table.Identity(), Services: []member.Service{table.JoinService(func(member.NodeID) {}, nil)}})
 	home.Serve(l)
 	at0 := l.Addr().String()
 	defer func() { must(t, home.Shutdown(context.Background())) }()
@@ -59,7 +59,7 @@ func members(t *testing.T) []*node {
 		listeners = append(listeners, l)
 		at := filepath.Join(n.dir, "cluster")
 		if i == 0 {
-			must(t, table.Enroll(t.Context(), osfs.OS{}, at))
+			must(t, table.WriteLeaderMembership(t.Context(), osfs.OS{}, at))
 			must(t, table.Update(t.Context(), 1, func(m *member.Member) { m.Address = l.Addr().String() }))
 		} else {
 			invite, _, err := table.Invite(t.Context(), time.Minute, []string{at0}, member.Grant{})
@@ -73,10 +73,10 @@ func members(t *testing.T) []*node {
 		must(t, err)
 		all = append(all, n)
 	}
-	must(t, table.SetVoters(t.Context(), []member.Number{1, 2, 3}))
+	must(t, table.SetVoters(t.Context(), []member.NodeID{1, 2, 3}))
 	for i, n := range all {
 		file := filepath.Join(n.dir, "cluster", "voter")
-		must(t, voter.CreateState(osfs.OS{}, file, n.Number, i == 0, table.Members()))
+		must(t, voter.CreateState(osfs.OS{}, file, n.NodeID, i == 0, table.Members()))
 		n.book, err = voter.OpenState(osfs.OS{}, file)
 		must(t, err)
 		n.transport = voter.NewTransport(n.Identity, n.book)
@@ -95,7 +95,7 @@ func members(t *testing.T) []*node {
 
 func (n *node) open(t *testing.T) {
 	t.Helper()
-	o := raft.Options{ID: raft.NodeID(n.Number), FS: osfs.OS{}, Dir: filepath.Join(n.dir, "raft"), Transport: n.transport, LogBytes: 1 << 20}
+	o := raft.Options{ID: raft.NodeID(n.NodeID), FS: osfs.OS{}, Dir: filepath.Join(n.dir, "raft"), Transport: n.transport, LogBytes: 1 << 20}
 	if n.book.First() {
 		must(t, raft.Bootstrap(o, ""))
 	}
@@ -115,7 +115,7 @@ func TestTransport(t *testing.T) {
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
-	home, err := all[0].raft.Lead(ctx)
+	home, err := all[0].raft.AwaitLeadership(ctx)
 	must(t, err)
 	large := bytes.Repeat([]byte("0123456789abcdef"), 9<<16) // more than a part
 	put := func(key string, value []byte) {
@@ -144,7 +144,7 @@ func TestTransport(t *testing.T) {
 				}
 				select {
 				case <-ctx.Done():
-					t.Fatalf("node %d has %d bytes of %s: %v", n.Number, len(got), key, err)
+					t.Fatalf("node %d has %d bytes of %s: %v", n.NodeID, len(got), key, err)
 				case <-time.After(20 * time.Millisecond):
 				}
 			}
@@ -158,23 +158,23 @@ func TestBook(t *testing.T) {
 	if _, err := voter.OpenState(osfs.OS{}, file); fsapi.KindOf(err) != fsapi.NotExist {
 		t.Fatalf("a book that is not there: %v", err)
 	}
-	must(t, voter.CreateState(osfs.OS{}, file, 1, false, []member.Member{{Number: 1, Voter: true, Key: "a"}}))
+	must(t, voter.CreateState(osfs.OS{}, file, 1, false, []member.Member{{NodeID: 1, Voter: true, KeyFingerprint: "a"}}))
 	b, err := voter.OpenState(osfs.OS{}, file)
 	must(t, err)
-	must(t, b.Heard(7, 0, []member.Member{{Number: 1, Voter: true, Key: "a"}, {Number: 2, Voter: true, Key: "b"}}))
-	must(t, b.Heard(6, 0, []member.Member{{Number: 1, Voter: true, Key: "a"}, {Number: 2, Key: "b"}}))
+	must(t, b.Heard(7, 0, []member.Member{{NodeID: 1, Voter: true, KeyFingerprint: "a"}, {NodeID: 2, Voter: true, KeyFingerprint: "b"}}))
+	must(t, b.Heard(6, 0, []member.Member{{NodeID: 1, Voter: true, KeyFingerprint: "a"}, {NodeID: 2, KeyFingerprint: "b"}}))
 	must(t, b.Heard(8, 0, nil))
 	b, err = voter.OpenState(osfs.OS{}, file)
 	must(t, err)
 	for _, c := range []struct {
 		who member.Caller
 		ok  bool
-	}{{member.Caller{Number: 2, Key: "b"}, true}, {member.Caller{Number: 2, Key: "a"}, false}, {member.Caller{Number: 3}, false}, {member.Caller{}, false}} {
+	}{{member.Caller{NodeID: 2, KeyFingerprint: "b"}, true}, {member.Caller{NodeID: 2, KeyFingerprint: "a"}, false}, {member.Caller{NodeID: 3}, false}, {member.Caller{}, false}} {
 		if err := b.Admit(c.who); (err == nil) != c.ok {
 			t.Errorf("%+v: %v", c.who, err)
 		}
 	}
-	must(t, b.Heard(9, member.Newest, b.Members()))
+	must(t, b.Heard(9, member.NewestLevel, b.Members()))
 	if _, err := voter.OpenState(osfs.OS{}, file); err != nil {
 		t.Errorf("a book of the newest level: %v", err)
 	}
@@ -182,7 +182,7 @@ func TestBook(t *testing.T) {
 	if b, err = voter.OpenState(osfs.OS{}, file); err != nil || !b.Ended() || b.First() {
 		t.Errorf("a book that has ended: %v", err)
 	}
-	must(t, b.Heard(9, member.Newest+1, b.Members()))
+	must(t, b.Heard(9, member.NewestLevel+1, b.Members()))
 	if _, err := voter.OpenState(osfs.OS{}, file); fsapi.KindOf(err) != fsapi.NotSupported {
 		t.Errorf("a book of nodes that know more: %v", err)
 	}
@@ -191,7 +191,7 @@ func TestBook(t *testing.T) {
 // A node that is reset while it opens its old metadata still removes that.
 func TestRenewWhileOpening(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "voter")
-	must(t, voter.CreateState(osfs.OS{}, file, 2, false, []member.Member{{Number: 2, Name: "n2"}}))
+	must(t, voter.CreateState(osfs.OS{}, file, 2, false, []member.Member{{NodeID: 2, Name: "n2"}}))
 	b, err := voter.OpenState(osfs.OS{}, file)
 	must(t, err)
 	opening := b.Incarnation()

@@ -28,11 +28,11 @@ type MetaBackedUp struct {
 
 // MetaBackupEvent is one line of a backup's progress stream. The last line has End, and Backup on success.
 type MetaBackupEvent struct {
-	Phase  string        `json:"phase,omitempty"`
-	Done   int64         `json:"done_bytes,omitempty"`
-	Backup *MetaBackedUp `json:"backup,omitempty"`
-	End    bool          `json:"end,omitempty"`
-	Error  string        `json:"error,omitempty"`
+	Phase     string        `json:"phase,omitempty"`
+	DoneBytes int64         `json:"done_bytes,omitempty"`
+	Backup    *MetaBackedUp `json:"backup,omitempty"`
+	End       bool          `json:"end,omitempty"`
+	Error     string        `json:"error,omitempty"`
 }
 
 // MetaDump requests a dump of all metadata. Encrypt seals it with the store's key.
@@ -63,10 +63,10 @@ type Volume struct {
 	Error string `json:"error,omitempty"`
 	// Moving is set while the volume moves to another group.
 	Moving *Moving `json:"moving,omitempty"`
-	// Hidden means that S3 serves a directory of the default volume under this name instead. Lists do not set it.
-	Hidden bool `json:"hidden,omitempty"`
-	// Bucket holds the volume's S3 bucket settings, if VolumesReq.Buckets requested them.
-	Bucket json.RawMessage `json:"bucket,omitempty"`
+	// ShadowedInS3 means that S3 serves a directory of the default volume under this name instead. Lists do not set it.
+	ShadowedInS3 bool `json:"hidden,omitempty"`
+	// BucketSettings holds the volume's S3 bucket settings, if VolumesReq.Buckets requested them.
+	BucketSettings json.RawMessage `json:"bucket,omitempty"`
 }
 
 // VolumesReq selects the details in a list of volumes.
@@ -135,13 +135,13 @@ type Drive struct {
 	// RateNow is display text for a RateSchedule: the current rate, and the server's time and zone.
 	RateNow string `json:"rate_now,omitempty"`
 
-	Total    int64 `json:"total"`
-	Used     int64 `json:"used"`
-	Avail    int64 `json:"avail"`
-	Reserve  int64 `json:"reserve"`
-	Segments int64 `json:"segments"`
-	Bytes    int64 `json:"bytes"`            // of segments on it
-	Cached   int64 `json:"cached,omitempty"` // bytes of it in the disk cache
+	TotalBytes   int64 `json:"total"`
+	UsedBytes    int64 `json:"used"`
+	AvailBytes   int64 `json:"avail"`
+	ReserveBytes int64 `json:"reserve"`
+	Segments     int64 `json:"segments"`
+	Bytes        int64 `json:"bytes"`            // of segments on it
+	CachedBytes  int64 `json:"cached,omitempty"` // bytes of it in the disk cache
 	// Latency is the moving average for each class of call (read, write, commit, …) since the drive was opened.
 	Latency map[string]time.Duration `json:"latency_ns,omitempty"`
 	// Errors counts unexpected failures since the drive was opened. LastError is the newest.
@@ -157,8 +157,8 @@ type DriveLimits struct {
 	Rate     int64         `json:"rate,omitempty" unit:"bytes"`  // bytes per second
 	Calls    int           `json:"calls,omitempty"`              // concurrent calls
 	Deadline time.Duration `json:"deadline_ns,omitempty"`        // of one call, nanoseconds
-	Spindown bool          `json:"spindown,omitempty"`           // upkeep touches it in batches only
-	Cache    int64         `json:"cache,omitempty" unit:"bytes"` // bytes of it to keep on a local disk
+	Spindown bool          `json:"spindown,omitempty"`           // background jobs batch their I/O, so that it can sleep
+	Cache    int64         `json:"cache,omitempty" unit:"bytes"` // bytes of this drive to cache on a local disk
 	// RateSchedule sets rates by the server's time of day, as in "08:00,512KiB 23:00,off". A lower Rate takes precedence.
 	RateSchedule string `json:"rate_schedule,omitempty"`
 }
@@ -166,11 +166,11 @@ type DriveLimits struct {
 // DriveAdd adds a directory or a bucket as a drive. Domain defaults to the
 // name.
 type DriveAdd struct {
-	Name    string `json:"name"`
-	Path    string `json:"path"` // absolute path, or URL of a bucket
-	Tier    string `json:"tier,omitempty"`
-	Domain  string `json:"domain,omitempty"`
-	Reserve int64  `json:"reserve,omitempty" unit:"bytes"`
+	Name         string `json:"name"`
+	Path         string `json:"path"` // absolute path, or URL of a bucket
+	Tier         string `json:"tier,omitempty"`
+	Domain       string `json:"domain,omitempty"`
+	ReserveBytes int64  `json:"reserve,omitempty" unit:"bytes"`
 	// Keys of a bucket are tested, and stored. Without them the server looks in its environment.
 	Keys *BucketKeys `json:"keys,omitempty"`
 	// TakeOver claims a location that belongs to another store, or to a copy of this one.
@@ -178,10 +178,10 @@ type DriveAdd struct {
 	DriveLimits
 }
 
-// DriveRemove removes a drive from the store. Lose accepts the loss of data that only it has.
+// DriveRemove removes a drive from the store. With AcceptLoss it does so even if the drive has the only copy of some data.
 type DriveRemove struct {
-	Name string `json:"name"`
-	Lose bool   `json:"lose,omitempty"`
+	Name       string `json:"name"`
+	AcceptLoss bool   `json:"lose,omitempty"`
 }
 
 // ReplicasReq lists at most Limit replicas on a drive, starting after the segment After.
@@ -199,26 +199,26 @@ type Replicas struct {
 
 // Replica is a replica or shard of a segment on a drive.
 type Replica struct {
-	Segment string `json:"segment"`
-	Blob    string `json:"blob"` // its name on the drive
-	Bytes   int64  `json:"bytes"`
-	Live    int64  `json:"live"` // bytes of the segment that are in use
-	// Survives is how many drives of the segment may fail without loss; -1: it
+	Segment   string `json:"segment"`
+	Blob      string `json:"blob"` // its name on the drive
+	Bytes     int64  `json:"bytes"`
+	LiveBytes int64  `json:"live"` // bytes of the segment that are in use
+	// ToleratedFailures is how many drives of the segment may fail without loss; -1: it
 	// cannot be read now.
-	Survives int `json:"survives"`
+	ToleratedFailures int `json:"survives"`
 }
 
 // DriveSettings holds changes to the settings of DriveAdd. Nil fields are unchanged, and 0 removes a limit.
 type DriveSettings struct {
-	Tier     *string        `json:"tier,omitempty"`
-	Domain   *string        `json:"domain,omitempty"`
-	Reserve  *int64         `json:"reserve,omitempty" unit:"bytes"`
-	Quota    *int64         `json:"quota,omitempty" unit:"bytes"`
-	Rate     *int64         `json:"rate,omitempty" unit:"bytes"`
-	Calls    *int           `json:"calls,omitempty"`
-	Deadline *time.Duration `json:"deadline_ns,omitempty"`
-	Spindown *bool          `json:"spindown,omitempty"`
-	Cache    *int64         `json:"cache,omitempty" unit:"bytes"`
+	Tier         *string        `json:"tier,omitempty"`
+	Domain       *string        `json:"domain,omitempty"`
+	ReserveBytes *int64         `json:"reserve,omitempty" unit:"bytes"`
+	Quota        *int64         `json:"quota,omitempty" unit:"bytes"`
+	Rate         *int64         `json:"rate,omitempty" unit:"bytes"`
+	Calls        *int           `json:"calls,omitempty"`
+	Deadline     *time.Duration `json:"deadline_ns,omitempty"`
+	Spindown     *bool          `json:"spindown,omitempty"`
+	Cache        *int64         `json:"cache,omitempty" unit:"bytes"`
 	// RateSchedule is removed by an empty text.
 	RateSchedule *string `json:"rate_schedule,omitempty"`
 }
@@ -258,7 +258,7 @@ type PolicySet struct {
 // Policy is the storage policy set on a path, and the effective one after inheritance.
 type Policy struct {
 	Path      string `json:"path"`
-	Own       string `json:"own"`
+	Explicit  string `json:"own"`
 	Effective string `json:"effective"`
 	// Relayouts lists the unfinished jobs that apply a changed policy to the path, its ancestors or its descendants,
 	// newest first.
@@ -323,13 +323,13 @@ type Wrapping struct {
 
 // Rekeying is the progress of re-encrypting a volume with its current key, in stored bytes.
 type Rekeying struct {
-	Volume string `json:"volume"`
-	To     uint32 `json:"to"`    // the version that is current
-	Phase  string `json:"phase"` // journal, segments, inline, waiting
-	Done   int64  `json:"done"`
-	Total  int64  `json:"total"`
-	Moved  int64  `json:"moved"`            // the part of Done that was re-encrypted
-	Needed string `json:"needed,omitempty"` // why old key versions were still needed at the last check
+	Volume    string `json:"volume"`
+	To        uint32 `json:"to"`    // the version that is current
+	Phase     string `json:"phase"` // journal, segments, inline, waiting
+	Done      int64  `json:"done"`
+	Total     int64  `json:"total"`
+	Moved     int64  `json:"moved"`            // the part of Done that was re-encrypted
+	BlockedBy string `json:"needed,omitempty"` // why old key versions were still needed at the last check
 }
 
 // KeyWrap adds a key that opens the keyring: password, file, or the name of a
@@ -340,12 +340,12 @@ type KeyWrap struct {
 	Password string `json:"password,omitempty"`
 }
 
-// KeyRotate creates a new data key for a volume. Prune instead drops unused key versions, and Now skips the safety
+// KeyRotate creates a new data key for a volume. Prune instead drops unused key versions, and SkipDelay skips the safety
 // delay for that.
 type KeyRotate struct {
-	Volume string `json:"volume"`
-	Prune  bool   `json:"prune,omitempty"`
-	Now    bool   `json:"now,omitempty"`
+	Volume    string `json:"volume"`
+	Prune     bool   `json:"prune,omitempty"`
+	SkipDelay bool   `json:"now,omitempty"`
 }
 
 // KeyRotated is the outcome: the current version, and those that were dropped.
@@ -366,11 +366,11 @@ type Count struct {
 	Count int64 `json:"count"`
 }
 
-// GC runs one pass of garbage collection. Now skips the deletion delays, which is safe only if no reader can hold an
+// GC runs one pass of garbage collection. SkipDelay skips the deletion delays, which is safe only if no reader can hold an
 // old location. Unreadable also deletes dead or orphaned segments that are too damaged to list their content, after a
 // scan of all metadata has found no reference to them.
 type GC struct {
-	Now        bool `json:"now,omitempty"`
+	SkipDelay  bool `json:"now,omitempty"`
 	Unreadable bool `json:"unreadable,omitempty"`
 }
 
@@ -382,11 +382,11 @@ type Evict struct {
 	Tier   string `json:"tier,omitempty"`
 }
 
-// EvictReport counts the evicted copies. Kept has up to 100 reasons why evictable copies stayed.
+// EvictReport counts the evicted copies. SkipReasons has up to 100 reasons why evictable copies stayed.
 type EvictReport struct {
-	Copies int64    `json:"copies"`
-	Bytes  int64    `json:"bytes"` // of their segments
-	Kept   []string `json:"kept"`
+	Copies      int64    `json:"copies"`
+	Bytes       int64    `json:"bytes"` // of their segments
+	SkipReasons []string `json:"kept"`
 	// Evictable means that a storage policy at the path allows eviction.
 	Evictable bool `json:"evictable,omitempty"`
 }
@@ -400,28 +400,28 @@ type Warmup struct {
 
 // WarmupEvent is one line of a warmup's progress stream. Counts are cumulative.
 type WarmupEvent struct {
-	Files    int64  `json:"files"`
-	Segments int64  `json:"segments"`
-	Promoted int64  `json:"promoted"` // bytes written to a hotter tier
-	Cached   int64  `json:"cached"`   // bytes brought into a disk cache
-	Failed   int64  `json:"failed"`   // segments that stay where they are
-	Problem  string `json:"problem,omitempty"`
-	End      bool   `json:"end,omitempty"`
-	Error    string `json:"error,omitempty"`
+	Files         int64  `json:"files"`
+	Segments      int64  `json:"segments"`
+	PromotedBytes int64  `json:"promoted"` // bytes written to a hotter tier
+	CachedBytes   int64  `json:"cached"`   // bytes brought into a disk cache
+	Failed        int64  `json:"failed"`   // segments that stay where they are
+	Problem       string `json:"problem,omitempty"`
+	End           bool   `json:"end,omitempty"`
+	Error         string `json:"error,omitempty"`
 }
 
 // GCReport is the result of a GC pass.
 type GCReport struct {
-	Packed    int64 `json:"packed_frames"`
-	Swept     int64 `json:"swept_chunks"`
-	Compacted int64 `json:"compacted_segments"`
-	Condemned int64 `json:"condemned_segments"`
-	Deleted   int64 `json:"deleted_segments"`
-	Freed     int64 `json:"freed_bytes"`
-	Orphans   int64 `json:"orphan_files"`
+	Packed     int64 `json:"packed_frames"`
+	Swept      int64 `json:"swept_chunks"`
+	Compacted  int64 `json:"compacted_segments"`
+	Condemned  int64 `json:"condemned_segments"`
+	Deleted    int64 `json:"deleted_segments"`
+	FreedBytes int64 `json:"freed_bytes"`
+	Orphans    int64 `json:"orphan_files"`
 	// Unreadable counts the deleted files whose content could not be listed.
-	Unreadable int64    `json:"unreadable_files"`
-	Kept       []string `json:"kept"` // skipped or postponed deletions, with reasons
+	Unreadable  int64    `json:"unreadable_files"`
+	SkipReasons []string `json:"kept"` // skipped or postponed deletions, with reasons
 }
 
 // Fsck runs a consistency check. Deep reads every byte; Repair fixes what it can.
@@ -479,7 +479,7 @@ type DurabilityOf struct {
 	Nines        *float64          `json:"nines,omitempty"`    // -log10 of loss; absent where nothing can be lost
 	BytesLost    float64           `json:"bytes_lost"`         // on average
 	Error        string            `json:"error,omitempty"`    // why there is no estimate
-	Needs        string            `json:"needs,omitempty"`    // with Error: the field of the request that must be given
+	MissingField string            `json:"needs,omitempty"`    // with Error: the field of the request that must be given
 	Terms        []DurabilityTerm  `json:"terms"`              // the ways to lose data, the likeliest first
 	Inputs       []DurabilityInput `json:"inputs"`
 }
@@ -511,35 +511,35 @@ type Explain struct {
 	Dirty    int64            `json:"dirty_bytes"` // written, not yet stored
 	Extents  []ExplainExtent  `json:"extents"`
 	Segments []ExplainSegment `json:"segments"`
-	// Recheck means that the file's storage policy changed and its copies may not match yet.
-	Recheck bool `json:"recheck,omitempty"`
+	// PolicyPending means that the file's storage policy changed and its copies may not match yet.
+	PolicyPending bool `json:"recheck,omitempty"`
 }
 
 // ExplainExtent is one range of a file.
 type ExplainExtent struct {
-	Off      int64  `json:"off"`
-	Len      int64  `json:"len"`
-	Kind     string `json:"kind"` // data, inline, unwritten
-	Chunk    string `json:"chunk,omitempty"`
-	ChunkOff uint32 `json:"chunk_off"`
-	ChunkLen uint32 `json:"chunk_len"`
-	Segment  string `json:"segment,omitempty"`
-	SegOff   uint32 `json:"segment_off"`
-	Stored   uint32 `json:"stored_len"`
-	Journal  bool   `json:"journal,omitempty"`
+	Off       int64  `json:"off"`
+	Len       int64  `json:"len"`
+	Kind      string `json:"kind"` // data, inline, unwritten
+	Chunk     string `json:"chunk,omitempty"`
+	ChunkOff  uint32 `json:"chunk_off"`
+	ChunkLen  uint32 `json:"chunk_len"`
+	Segment   string `json:"segment,omitempty"`
+	SegOff    uint32 `json:"segment_off"`
+	StoredLen uint32 `json:"stored_len"`
+	Journal   bool   `json:"journal,omitempty"`
 }
 
 // ExplainSegment is one segment that holds part of a file.
 type ExplainSegment struct {
-	ID     string        `json:"id"`
-	Size   int64         `json:"size"`
-	Live   int64         `json:"live"`
-	Want   string        `json:"want"` // the copies it should have, as in a policy
-	Copies []ExplainCopy `json:"copies"`
-	// Survives is how many of its drives may fail, whichever they are, without
+	ID           string        `json:"id"`
+	Size         int64         `json:"size"`
+	LiveBytes    int64         `json:"live"`
+	WantedCopies string        `json:"want"` // the copies it should have, as in a policy
+	Copies       []ExplainCopy `json:"copies"`
+	// ToleratedFailures is how many of its drives may fail, whichever they are, without
 	// loss: -1 where it cannot be read now.
-	Survives int      `json:"survives"`
-	Pending  *Pending `json:"pending,omitempty"` // set if copies must be written or removed
+	ToleratedFailures int      `json:"survives"`
+	Pending           *Pending `json:"pending,omitempty"` // set if copies must be written or removed
 }
 
 // ExplainCopy is one copy of a segment.
@@ -550,18 +550,18 @@ type ExplainCopy struct {
 	Verified *time.Time `json:"verified,omitempty"`
 }
 
-// Pending is a segment whose copies do not match its policy. Since is when that began, and Next is the next attempt.
+// Pending is a segment whose copies do not match its storage policy. Since is when that began.
 type Pending struct {
-	Segment   string    `json:"segment"`
-	Size      int64     `json:"size"`
-	Missing   []string  `json:"owed"` // copies to be written
-	Surplus   []string  `json:"surplus,omitempty"`
-	Since     time.Time `json:"since"`
-	Attempts  int       `json:"attempts"` // that failed
-	Next      time.Time `json:"next"`
-	Error     string    `json:"error,omitempty"` // of the last attempt
-	BlockedBy string    `json:"waits,omitempty"` // current reason for waiting
-	Job       uint64    `json:"job,omitempty"`   // the job that rebuilds an unreachable drive's copy; 0: none
+	Segment     string    `json:"segment"`
+	Size        int64     `json:"size"`
+	Missing     []string  `json:"owed"` // copies to be written
+	Surplus     []string  `json:"surplus,omitempty"`
+	Since       time.Time `json:"since"`
+	Attempts    int       `json:"attempts"` // that failed
+	NextAttempt time.Time `json:"next"`
+	Error       string    `json:"error,omitempty"` // of the last attempt
+	BlockedBy   string    `json:"waits,omitempty"` // current reason for waiting
+	Job         uint64    `json:"job,omitempty"`   // the job that rebuilds an unreachable drive's copy; 0: none
 }
 
 // PendingReq lists at most Limit pending segments, starting after the segment After.
@@ -583,12 +583,12 @@ type PendingList struct {
 
 // DriveTrouble explains why a drive accepts no copies.
 type DriveTrouble struct {
-	Name  string     `json:"name"`
-	Tier  string     `json:"tier"`
-	State string     `json:"state"`           // as in Drive
-	Since *time.Time `json:"since,omitempty"` // of a state that was observed
-	Error string     `json:"error,omitempty"` // the last one
-	Next  *time.Time `json:"next,omitempty"`  // next probe; nil if an administrator set the state
+	Name      string     `json:"name"`
+	Tier      string     `json:"tier"`
+	State     string     `json:"state"`           // as in Drive
+	Since     *time.Time `json:"since,omitempty"` // of a state that was observed
+	Error     string     `json:"error,omitempty"` // the last one
+	NextProbe *time.Time `json:"next,omitempty"`  // nil if an administrator set the state
 }
 
 // Backlog is a recent summary of the pending copies.
@@ -692,21 +692,21 @@ type MountReq struct {
 
 // Mounted is the response to a MountReq.
 type Mounted struct {
-	// Hides says that the directory had files, which are hidden until it is
+	// HidesFiles says that the directory had files, which are hidden until it is
 	// unmounted.
-	Hides bool `json:"hides,omitempty"`
+	HidesFiles bool `json:"hides,omitempty"`
 }
 
-// Snapshot is a point-in-time image of a volume. Retained counts the bytes that it, and possibly older snapshots,
-// retain after the volume dropped them.
+// Snapshot is a point-in-time image of a volume. PinnedBytes counts the data that the volume has dropped and that this
+// snapshot, possibly with older ones, keeps from being freed.
 type Snapshot struct {
-	ID       uint32    `json:"id"`
-	Name     string    `json:"name"`
-	Created  time.Time `json:"created"`
-	Until    time.Time `json:"until,omitzero"` // not deleted before
-	Auto     bool      `json:"auto,omitempty"`
-	Deleting bool      `json:"deleting,omitempty"`
-	Retained int64     `json:"held_bytes"`
+	ID          uint32    `json:"id"`
+	Name        string    `json:"name"`
+	Created     time.Time `json:"created"`
+	Until       time.Time `json:"until,omitzero"` // not deleted before
+	Auto        bool      `json:"auto,omitempty"`
+	Deleting    bool      `json:"deleting,omitempty"`
+	PinnedBytes int64     `json:"held_bytes"`
 }
 
 // Snapshots is a list of snapshots, the oldest first.
@@ -775,13 +775,13 @@ type Clone struct {
 
 // CopyEvent is a line of a running restore or clone: progress, or the end.
 type CopyEvent struct {
-	Seen    int64    `json:"seen"`             // inodes examined
-	Changed int64    `json:"changed"`          // created, moved or updated
-	Removed int64    `json:"removed"`          // names removed
-	Kept    []string `json:"kept,omitempty"`   // left unchanged because of retention
-	Before  string   `json:"before,omitempty"` // snapshot of the state before the restore
-	End     bool     `json:"end,omitempty"`
-	Error   string   `json:"error,omitempty"`
+	Examined     int64    `json:"seen"`             // inodes
+	Changed      int64    `json:"changed"`          // created, moved or updated
+	Removed      int64    `json:"removed"`          // names removed
+	Skipped      []string `json:"kept,omitempty"`   // left unchanged because of retention
+	UndoSnapshot string   `json:"before,omitempty"` // snapshot of the state before the restore
+	End          bool     `json:"end,omitempty"`
+	Error        string   `json:"error,omitempty"`
 }
 
 // Schedule is the number of automatic snapshots to keep for each period. Zero takes none.
@@ -829,25 +829,24 @@ type Retention struct {
 
 // Job is a long-running maintenance task. Args are as on the command line.
 type Job struct {
-	ID         uint64     `json:"id"`
-	Kind       string     `json:"kind"`
-	Args       []string   `json:"args"`
-	State      string     `json:"state"` // queued, running, paused, done, failed, cancelled
-	Done       int64      `json:"done"`  // segments, files or blobs
-	Total      int64      `json:"total"` // 0: not known
-	DoneBytes  int64      `json:"done_bytes"`
-	TotalBytes int64      `json:"total_bytes"` // 0: not known
-	Rate       int64      `json:"rate"`        // bytes per second lately
-	Created    time.Time  `json:"created"`
-	Started    *time.Time `json:"started,omitempty"`
-	Updated    time.Time  `json:"updated"`
-	Ended      *time.Time `json:"ended,omitempty"`
-	Error      string     `json:"error,omitempty"`
-	Note       string     `json:"note,omitempty"`
-	// Group is the metadata group that runs it. Others are the IDs of the jobs that the same request started in
-	// further groups.
-	Group  uint32   `json:"group,omitempty"`
-	Others []uint64 `json:"others,omitempty"`
+	ID             uint64     `json:"id"`
+	Kind           string     `json:"kind"`
+	Args           []string   `json:"args"`
+	State          string     `json:"state"` // queued, running, paused, done, failed, cancelled
+	Done           int64      `json:"done"`  // segments, files or blobs
+	Total          int64      `json:"total"` // 0: not known
+	DoneBytes      int64      `json:"done_bytes"`
+	TotalBytes     int64      `json:"total_bytes"` // 0: not known
+	BytesPerSecond int64      `json:"rate"`        // recent average
+	Created        time.Time  `json:"created"`
+	Started        *time.Time `json:"started,omitempty"`
+	Updated        time.Time  `json:"updated"`
+	Ended          *time.Time `json:"ended,omitempty"`
+	Error          string     `json:"error,omitempty"`
+	Note           string     `json:"note,omitempty"`
+	// Group is the metadata group that runs it. SiblingIDs are the jobs that the same request started in further groups.
+	Group      uint32   `json:"group,omitempty"`
+	SiblingIDs []uint64 `json:"others,omitempty"`
 }
 
 // Jobs lists the jobs, newest first, and the available kinds.
@@ -855,8 +854,8 @@ type Jobs struct {
 	Jobs  []Job     `json:"jobs"`
 	Kinds []JobKind `json:"kinds"`
 	Rate  int64     `json:"rate"` // read limit of all jobs in bytes per second; negative: none
-	// Missing says which metadata groups did not list their jobs, and why.
-	Missing string `json:"missing,omitempty"`
+	// GroupErrors says which metadata groups did not list their jobs, and why.
+	GroupErrors string `json:"missing,omitempty"`
 }
 
 // JobKind is a kind of job.

@@ -14,11 +14,11 @@ type Client struct {
 	Path    string `json:"path,omitempty"` // the export that it requested
 	Dir     string `json:"dir,omitempty"`  // its mount point, if known
 	// The remaining fields are set only for the remote door.
-	ID        string     `json:"id,omitempty"`
-	Since     *time.Time `json:"since,omitempty"`
-	ReadOnly  bool       `json:"read_only,omitempty"`
-	Open      int        `json:"open,omitempty"`           // files and directories
-	SilentFor int64      `json:"silent_seconds,omitempty"` // 0 while the client responds
+	ID            string     `json:"id,omitempty"`
+	Since         *time.Time `json:"since,omitempty"`
+	ReadOnly      bool       `json:"read_only,omitempty"`
+	OpenHandles   int        `json:"open,omitempty"`           // files and directories
+	SilentSeconds int64      `json:"silent_seconds,omitempty"` // 0 while the client responds
 }
 
 // Clients is a list of clients.

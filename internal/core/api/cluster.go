@@ -73,7 +73,7 @@ const (
 
 // ClusterNode is a node of a cluster.
 type ClusterNode struct {
-	Number  uint32 `json:"number"`
+	NodeID  uint32 `json:"number"`
 	Name    string `json:"name"`
 	Leader  bool   `json:"home,omitempty"`
 	Voter   bool   `json:"voter,omitempty"` // it replicates the metadata and votes in elections
@@ -97,8 +97,8 @@ type ClusterNode struct {
 	AdminState string `json:"duty,omitempty"`
 	// StoredBytes is the data on its drives, as far as the leader has counted it.
 	StoredBytes int64 `json:"held_bytes"`
-	// Idle means that it is drained and may be switched off.
-	Idle bool `json:"idle,omitempty"`
+	// Drained means that the node may be switched off.
+	Drained bool `json:"idle,omitempty"`
 	// Strain says why a voter's election timeout is longer than usual.
 	Strain string `json:"strain,omitempty"`
 	// Note describes the progress or effect of AdminState.
@@ -107,7 +107,7 @@ type ClusterNode struct {
 
 // ClusterInvite asks for an invite. Zero fields have defaults.
 type ClusterInvite struct {
-	For       time.Duration `json:"for_ns,omitempty"`
+	Lifetime  time.Duration `json:"for_ns,omitempty"`
 	Addresses []string      `json:"addresses,omitempty"` // HOST:PORT of the leader
 	// Role is that of the new node: full, storage, gateway or witness. The default is full in an automatic cluster.
 	Role string `json:"role,omitempty"`
@@ -126,10 +126,10 @@ type ClusterInvited struct {
 	Note      string    `json:"note,omitempty"` // what the new node is trusted with
 }
 
-// ClusterRemove removes a node. Lose: even if data is lost with it.
+// ClusterRemove removes a node. With AcceptLoss it does so even if data is lost with it.
 type ClusterRemove struct {
-	Name string `json:"name"`
-	Lose bool   `json:"lose,omitempty"`
+	Name       string `json:"name"`
+	AcceptLoss bool   `json:"lose,omitempty"`
 }
 
 // ClusterVoters sets the nodes that replicate the metadata.
@@ -144,9 +144,9 @@ type ClusterChanged struct {
 
 // ClusterLeft reports whether a node has left, or what must finish first.
 type ClusterLeft struct {
-	Name string `json:"name"`
-	Left bool   `json:"left"`
-	Note string `json:"note,omitempty"`
+	Name    string `json:"name"`
+	HasLeft bool   `json:"left"`
+	Note    string `json:"note,omitempty"`
 }
 
 // ClusterCheck says what the next failure would cost a cluster.
@@ -169,9 +169,9 @@ const (
 type ClusterLoss struct {
 	Kind string `json:"kind"`
 	Name string `json:"name"`
-	// Stops means that all files would be unavailable until it returns.
-	Stops      bool   `json:"stops"`
-	Unreadable Amount `json:"unreadable"`
+	// CausesOutage means that all files would be unavailable until it returns.
+	CausesOutage bool   `json:"stops"`
+	Unreadable   Amount `json:"unreadable"`
 	// Unprotected would have no redundancy until its copies are rebuilt.
 	Unprotected Amount `json:"without_redundancy"`
 	// RebuildBytes would have to be written to other drives. Obstacle, if set, explains why that would not be possible.
@@ -185,7 +185,7 @@ type ClusterFinding struct {
 	Level   string `json:"level"`             // info, warning, critical
 	Subject string `json:"subject,omitempty"` // what it is about
 	Text    string `json:"text"`
-	Todo    string `json:"todo"`
+	Remedy  string `json:"todo"`
 }
 
 // States of a ClusterGroup.
@@ -198,12 +198,12 @@ const (
 
 // ClusterGroup is a further metadata group: a separate store on the same nodes that owns some of the volumes.
 type ClusterGroup struct {
-	Number  uint32 `json:"number"`
+	GroupID uint32 `json:"number"`
 	Leader  string `json:"home,omitempty"` // node name
 	State   string `json:"state"`
 	Volumes int    `json:"volumes"`
-	// Data is the group's data directory on each of its nodes, relative to the node's own.
-	Data string `json:"data"`
+	// DataDir is the group's data directory on each of its nodes, relative to the node's own.
+	DataDir string `json:"data"`
 	// Note describes the operation in progress, or what blocks it.
 	Note string `json:"note,omitempty"`
 }
@@ -215,5 +215,5 @@ type ClusterGroups struct {
 
 // ClusterGroupRemove removes a group, which must have no volumes.
 type ClusterGroupRemove struct {
-	Number uint32 `json:"number"`
+	GroupID uint32 `json:"number"`
 }

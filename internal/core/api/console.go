@@ -19,11 +19,11 @@ type ShareCreate struct {
 
 // ShareUploads holds the upload limits and usage of a link.
 type ShareUploads struct {
-	Only     bool  `json:"only,omitempty"` // visitors see nothing
-	MaxBytes int64 `json:"max_bytes"`
-	MaxFiles int64 `json:"max_files"`
-	Bytes    int64 `json:"bytes"`
-	Files    int64 `json:"files"`
+	UploadOnly bool  `json:"only,omitempty"` // visitors see nothing
+	MaxBytes   int64 `json:"max_bytes"`
+	MaxFiles   int64 `json:"max_files"`
+	Bytes      int64 `json:"bytes"`
+	Files      int64 `json:"files"`
 }
 
 // Share is a link to a file or directory. Link, the path of its address on the HTTP server, is
@@ -76,17 +76,17 @@ type Audited struct {
 
 // AuditLog is a page of the audit log, the newest first.
 type AuditLog struct {
-	Events []Audited `json:"events"`
-	Off    bool      `json:"off,omitempty"` // auditing is disabled: see users.audit
+	Events   []Audited `json:"events"`
+	Disabled bool      `json:"off,omitempty"` // auditing is disabled: see users.audit
 }
 
 // Setting is a configuration key with its effective value.
 type Setting struct {
-	Key     string `json:"key"`
-	Value   string `json:"value"`
-	Default bool   `json:"default"` // Value is the default
-	Doc     string `json:"doc"`
-	Origin  string `json:"origin,omitempty"` // default, shared, file or flag; of memory also machine, cgroup or derived
+	Key       string `json:"key"`
+	Value     string `json:"value"`
+	IsDefault bool   `json:"default"` // Value is the default
+	Doc       string `json:"doc"`
+	Origin    string `json:"origin,omitempty"` // default, shared, file or flag; of memory also machine, cgroup or derived
 	// Overrides means that this node overrides a shared setting for the key.
 	Overrides bool `json:"overrides,omitempty"`
 	// Live says that the key is one of the shared settings, which change without a restart. Only such keys have

@@ -2,12 +2,12 @@ package api
 
 // Device is a file that the NBD door serves as a block device. Export is its NBD export name.
 type Device struct {
-	Volume string `json:"volume"`
-	Name   string `json:"name"`
-	Export string `json:"export"`
-	Size   int64  `json:"size"`
-	Used   int64  `json:"used"`          // bytes written and not discarded
-	Use    string `json:"use,omitempty"` // shared or exclusive, while it is in use
+	Volume    string `json:"volume"`
+	Name      string `json:"name"`
+	Export    string `json:"export"`
+	Size      int64  `json:"size"`
+	UsedBytes int64  `json:"used"`          // bytes written and not discarded
+	OpenMode  string `json:"use,omitempty"` // shared or exclusive, while it is in use
 }
 
 // Devices is a list of devices. Socket is the local NBD socket, if there is one.

@@ -2,28 +2,28 @@ package api
 
 import "time"
 
-// DrillMachine is the name, in DrillLoss.Without, of the machine that the server runs on: in a
+// DrillMachine is the name, in DrillLoss.Failed, of the machine that the server runs on: in a
 // cluster, the leader's.
 const DrillMachine = "machine"
 
-// DrillLoss is the failure that a drill assumes.
+// DrillLoss is the failure that a drill assumes. A drill is a simulated recovery: it reads only what would survive.
 type DrillLoss struct {
-	// Without names the failed drives, backup locations and nodes, or DrillMachine.
-	Without []string `json:"without"`
-	// Keep names drives and backup locations to treat as surviving, although they would fail too.
-	Keep []string `json:"keep,omitempty"`
-	// Alone spares everything that merely shares a disk, failure domain or machine with Without.
-	Alone bool `json:"alone,omitempty"`
+	// Failed names the failed drives, backup locations and nodes, or DrillMachine.
+	Failed []string `json:"without"`
+	// Spared names drives and backup locations to treat as surviving, although they would fail too.
+	Spared []string `json:"keep,omitempty"`
+	// OnlyNamed spares everything that merely shares a disk, failure domain or machine with those in Failed.
+	OnlyNamed bool `json:"alone,omitempty"`
 }
 
 // Drill simulates a failure and reports what would be lost. It unlocks the keyring with Password or Key if one is set,
 // and otherwise with the server's surviving keys.
 type Drill struct {
 	DrillLoss
-	All      bool   `json:"all,omitempty"`    // read every file, not a sample
-	Sample   int64  `json:"sample,omitempty"` // about how many bytes to read; 0: drill.sample of the configuration
-	Password string `json:"password,omitempty"`
-	Key      []byte `json:"key,omitempty"` // the content of a key file
+	ReadAll     bool   `json:"all,omitempty"`    // read every file, not a sample
+	SampleBytes int64  `json:"sample,omitempty"` // about how many bytes to read; 0: drill.sample of the configuration
+	Password    string `json:"password,omitempty"`
+	Key         []byte `json:"key,omitempty"` // the content of a key file
 }
 
 // DrillEvent is one line of a running drill: a plan, a lost file, progress, or the end.
@@ -44,8 +44,8 @@ type DrillEvent struct {
 
 // DrillPlan lists the locations that a drill treats as lost and as surviving.
 type DrillPlan struct {
-	Lost []DrillPlace `json:"lost"`
-	Left []DrillPlace `json:"left"`
+	Lost      []DrillPlace `json:"lost"`
+	Surviving []DrillPlace `json:"left"`
 }
 
 // DrillPlace is a storage location: a drive, a backup, a data directory or the metadata bucket.

@@ -2,7 +2,8 @@ package api
 
 import "time"
 
-// States of the recovery kits of a store.
+// States of a store's recovery kits. A kit is a text to keep elsewhere, with a key and the locations needed to recover
+// the store after the loss of its machine.
 const (
 	KitNone     = "none"     // no kit opens the keyring
 	KitUnsaved  = "unsaved"  // a kit exists, but has not been confirmed as saved

@@ -106,14 +106,14 @@ type TraceReq struct {
 	Operations string `json:"operations,omitempty"` // separated by commas; empty: all
 	// Path is a file, or a directory with all in it, or a pattern with * ? [] for the whole
 	// path or, without a slash, for the last name.
-	Path   string `json:"path,omitempty"`
-	Volume string `json:"volume,omitempty"`
-	User   string `json:"user,omitempty"`      // uid or user name
-	Client string `json:"client,omitempty"`    // address, or program
-	Door   string `json:"door,omitempty"`      // fuse, nfs, s3, …
-	Drive  string `json:"drive,omitempty"`     // calls of this drive, and requests to its bucket
-	Slower int64  `json:"slower_ns,omitempty"` // nanoseconds that a call took at least
-	Errors bool   `json:"errors,omitempty"`    // only calls that failed
+	Path             string `json:"path,omitempty"`
+	Volume           string `json:"volume,omitempty"`
+	User             string `json:"user,omitempty"`   // uid or user name
+	Client           string `json:"client,omitempty"` // address, or program
+	Door             string `json:"door,omitempty"`   // fuse, nfs, s3, …
+	Drive            string `json:"drive,omitempty"`  // calls of this drive, and requests to its bucket
+	MinDurationNanos int64  `json:"slower_ns,omitempty"`
+	OnlyErrors       bool   `json:"errors,omitempty"`
 }
 
 // TraceEvent is a completed call. The first line of a trace has only Began. A line that only reports Missed has no Operation.

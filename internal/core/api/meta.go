@@ -11,6 +11,8 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
+// This file carries values through JSON that it cannot represent: extreme times, and names that are not valid UTF-8.
+
 // FarTimes holds, by JSON field name, the times outside the range of RFC 3339 (years 0 to 9999). The fields themselves are clamped
 // to that range. A value is Unix time as SECONDS.NANOSECONDS, as `date +%s.%N` prints it and `touch -d @` accepts it.
 type FarTimes map[string]string
@@ -90,16 +92,16 @@ func ParseTime(text string) (time.Time, error) {
 	return parseFar(text)
 }
 
-// Raw returns the bytes of s if it is not valid UTF-8, and nil otherwise.
-func Raw(s string) []byte {
+// RawIfNotUTF8 returns the bytes of s if it is not valid UTF-8, and nil otherwise.
+func RawIfNotUTF8(s string) []byte {
 	if utf8.ValidString(s) {
 		return nil
 	}
 	return []byte(s)
 }
 
-// Text is the inverse of Raw: it returns raw if that is set, and s otherwise.
-func Text(s string, raw []byte) string {
+// TextOrRaw is the inverse of RawIfNotUTF8: it returns raw if that is set, and s otherwise.
+func TextOrRaw(s string, raw []byte) string {
 	if raw != nil {
 		return string(raw)
 	}

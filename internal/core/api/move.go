@@ -2,7 +2,8 @@ package api
 
 import "time"
 
-// VolumeMove moves a volume to another metadata group. Repeating the request resumes the move, and may add WithoutHistory.
+// VolumeMove moves a volume to another metadata group: the destination replicates it, the source is frozen, and the
+// replica is promoted. Repeating the request resumes the move, and may add WithoutHistory.
 type VolumeMove struct {
 	Name  string `json:"name"`
 	Group uint32 `json:"group"`
@@ -49,7 +50,7 @@ type ReplicationOwned struct {
 	SyncPoint   string            `json:"moment,omitempty"`     // at which it was promoted, if it still has that snapshot
 	Undeletable string            `json:"kept,omitempty"`       // why the volume cannot be deleted, if so
 	Rules       []ReplicationRule `json:"rules,omitempty"`
-	Owners      []OwnerQuota      `json:"owners,omitempty"` // quotas of users and groups; also where Brief
+	OwnerQuotas []OwnerQuota      `json:"owners,omitempty"` // of users and groups; set even with Brief
 }
 
 // ReplicationRule is the policy and the quota of an inode.
@@ -60,28 +61,28 @@ type ReplicationRule struct {
 	QuotaInodes int64  `json:"quota_inodes,omitempty"`
 }
 
-// ReplicationRules replaces the storage policies and quotas of the listed inodes. Check only validates Rules. Set and
-// Schedule are applied afterwards, even with Check, and always to Volume.
+// ReplicationRules replaces the storage policies and quotas of the listed inodes, unless ValidateOnly is set. Set and
+// Schedule are applied afterwards in either case, and always to Volume.
 type ReplicationRules struct {
-	Volume   string            `json:"volume"`
-	Rules    []ReplicationRule `json:"rules"`
-	Check    bool              `json:"check,omitempty"`
-	Set      *VolumeSet        `json:"set,omitempty"`
-	Schedule *ScheduleSet      `json:"schedule,omitempty"`
-	Owners   *[]OwnerQuota     `json:"owners,omitempty"` // replace the quotas of users and groups
-	Fence    uint64            `json:"fence,omitempty"`  // fence token of a move between groups
+	Volume       string            `json:"volume"`
+	Rules        []ReplicationRule `json:"rules"`
+	ValidateOnly bool              `json:"check,omitempty"`
+	Set          *VolumeSet        `json:"set,omitempty"`
+	Schedule     *ScheduleSet      `json:"schedule,omitempty"`
+	OwnerQuotas  *[]OwnerQuota     `json:"owners,omitempty"` // replace the quotas of users and groups
+	Fence        uint64            `json:"fence,omitempty"`  // fence token of a move between groups
 }
 
-// ReplicationSame asks whether a volume that is frozen for the replica As is unchanged since a sync point.
+// ReplicationSame asks whether a volume that is frozen for a replica is unchanged since a sync point.
 type ReplicationSame struct {
-	Volume    string `json:"volume"`
-	As        string `json:"as"`
-	SyncPoint string `json:"moment"`
+	Volume      string `json:"volume"`
+	ReplicaName string `json:"as"`
+	SyncPoint   string `json:"moment"`
 }
 
 // ReplicationEqual is the response to a ReplicationSame.
 type ReplicationEqual struct {
-	Same bool `json:"same"`
+	Unchanged bool `json:"same"`
 }
 
 // VolumeNumber names a volume by its number, or by one that it had before it moved into the first group.

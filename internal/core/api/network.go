@@ -26,7 +26,7 @@ type NetworkChange struct {
 
 // ConsoleLink signs in to the console once, as an administrator.
 type ConsoleLink struct {
-	URL     string    `json:"url"`
-	Others  []string  `json:"others"` // the same link at the server's other addresses
-	Expires time.Time `json:"expires"`
+	URL       string    `json:"url"`
+	OtherURLs []string  `json:"others"` // the same link at the server's other addresses
+	Expires   time.Time `json:"expires"`
 }

@@ -4,15 +4,15 @@ import "time"
 
 // Notice is an alert: a single event, or a condition that lasts until Ended.
 type Notice struct {
-	ID      uint64     `json:"id"`
-	Time    time.Time  `json:"time"`
-	Kind    string     `json:"kind"`              // stable, such as drive_away
-	Level   string     `json:"level"`             // info, warning, critical
-	Subject string     `json:"subject,omitempty"` // name of the drive, volume or job
-	Text    string     `json:"text"`              // a whole sentence, for people
-	Todo    string     `json:"todo,omitempty"`    // what to do, with the command
-	Ended   *time.Time `json:"ended,omitempty"`   // when a lasting condition ended
-	Lasts   bool       `json:"lasts,omitempty"`
+	ID          uint64     `json:"id"`
+	Time        time.Time  `json:"time"`
+	Kind        string     `json:"kind"`              // stable, such as drive_away
+	Level       string     `json:"level"`             // info, warning, critical
+	Subject     string     `json:"subject,omitempty"` // name of the drive, volume or job
+	Text        string     `json:"text"`              // a whole sentence, for people
+	Remedy      string     `json:"todo,omitempty"`    // what to do, with the command
+	Ended       *time.Time `json:"ended,omitempty"`   // when a lasting condition ended
+	IsCondition bool       `json:"lasts,omitempty"`
 }
 
 // Notices lists notices, newest first.
@@ -22,9 +22,9 @@ type Notices struct {
 
 // NoticesReq filters notices.
 type NoticesReq struct {
-	Since string `json:"since"` // only those that began or ended after this time
-	Limit int    `json:"limit"` // 0: 100
-	Open  bool   `json:"open"`  // only conditions that still hold
+	Since      string `json:"since"` // only those that began or ended after this time
+	Limit      int    `json:"limit"` // 0: 100
+	OnlyActive bool   `json:"open"`  // only conditions that still hold
 }
 
 // NoticeTest is the result of sending a test message to every receiver.

@@ -4,18 +4,18 @@ import "time"
 
 // PersonAdd asks for a user with a password and the private folder /home/NAME in the default volume.
 type PersonAdd struct {
-	Name       string `json:"name" doc:"As typed: it is written in lower case, and ä as ae."`
-	Password   string `json:"password"`
-	QuotaBytes int64  `json:"quota_bytes,omitempty" unit:"bytes" doc:"Of the private folder. Default: no limit."`
-	Admin      bool   `json:"admin,omitempty" doc:"May administer the server, and read all files."`
-	KeepFolder bool   `json:"keep_folder,omitempty" doc:"Gives the person a folder of that name that is there already, with all in it."`
+	Name        string `json:"name" doc:"As typed: it is written in lower case, and ä as ae."`
+	Password    string `json:"password"`
+	QuotaBytes  int64  `json:"quota_bytes,omitempty" unit:"bytes" doc:"Of the private folder. Default: no limit."`
+	Admin       bool   `json:"admin,omitempty" doc:"May administer the server, and read all files."`
+	ReuseFolder bool   `json:"keep_folder,omitempty" doc:"Gives the person a folder of that name that is there already, with all in it."`
 }
 
 // Person is a user with a private folder.
 type Person struct {
-	Name  string `json:"name"`
-	Home  string `json:"home"`
-	Admin bool   `json:"admin,omitempty"`
+	Name    string `json:"name"`
+	HomeDir string `json:"home"`
+	Admin   bool   `json:"admin,omitempty"`
 }
 
 // PasswordChange sets a password. Only an administrator may name another User, or leave Old out.
@@ -29,7 +29,7 @@ type PasswordChange struct {
 type Me struct {
 	User        string        `json:"user,omitempty"`
 	Admin       bool          `json:"admin"`
-	Home        string        `json:"home,omitempty"` // the private folder, in the default volume
+	HomeDir     string        `json:"home,omitempty"` // the private folder, in the default volume
 	HasPassword bool          `json:"has_password"`
 	Guest       bool          `json:"guest,omitempty"` // signed in with another service, and has no user here
 	Volumes     []string      `json:"volumes"`         // that the caller reaches, the default one first

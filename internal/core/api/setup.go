@@ -24,16 +24,16 @@ const (
 // Setup is the progress of the set-up guide.
 type Setup struct {
 	// Show says that the guide should open by itself: the store is new, and the guide is not finished.
-	Show     bool     `json:"show"`
-	Finished bool     `json:"finished"`
-	Done     []string `json:"done"` // steps
-	// Refused says why disks and copies are not set up by the guide here, and what to use instead.
-	Refused string `json:"refused,omitempty"`
-	// SystemDisk is a warning, if files are stored on the disk of the operating system.
-	SystemDisk string       `json:"system_disk,omitempty"`
-	Copies     string       `json:"copies"` // of the default volume
-	Drives     []SetupDrive `json:"drives"`
-	Providers  []Provider   `json:"providers"`
+	Show      bool     `json:"show"`
+	Finished  bool     `json:"finished"`
+	DoneSteps []string `json:"done"`
+	// UnavailableReason says why disks and copies are not set up by the guide here, and what to use instead.
+	UnavailableReason string `json:"refused,omitempty"`
+	// SystemDiskWarning is a warning, if files are stored on the disk of the operating system.
+	SystemDiskWarning string       `json:"system_disk,omitempty"`
+	Copies            string       `json:"copies"` // of the default volume
+	Drives            []SetupDrive `json:"drives"`
+	Providers         []Provider   `json:"providers"`
 }
 
 // SetupMark records that a step is done, or that the guide is finished or is to show again.
@@ -44,21 +44,21 @@ type SetupMark struct {
 
 // The kinds of a SetupDrive.
 const (
-	PlaceDisk   = "disk"
-	PlaceNAS    = "nas"
-	PlaceBucket = "bucket"
-	PlaceNode   = "node"
+	SetupDriveDisk   = "disk"
+	SetupDriveNAS    = "nas"
+	SetupDriveBucket = "bucket"
+	SetupDriveNode   = "node"
 )
 
 // SetupDrive is a drive as the guide shows it.
 type SetupDrive struct {
-	Name       string `json:"name"`
-	Location   string `json:"where"`
-	Kind       string `json:"kind"` // disk, nas, bucket or node
-	State      string `json:"state"`
-	Avail      int64  `json:"avail"`  // bytes; 0 for a bucket without a quota
-	System     bool   `json:"system"` // it is on the disk of the operating system
-	StoredKeys bool   `json:"stored_keys"`
+	Name         string `json:"name"`
+	Location     string `json:"where"`
+	Kind         string `json:"kind"` // disk, nas, bucket or node
+	State        string `json:"state"`
+	AvailBytes   int64  `json:"avail"`  // bytes; 0 for a bucket without a quota
+	OnSystemDisk bool   `json:"system"` // it is on the disk of the operating system
+	StoredKeys   bool   `json:"stored_keys"`
 }
 
 // Provider is a bucket service, with the fields of SetupBucket that it needs.
@@ -88,16 +88,16 @@ const (
 
 // Disk is a mounted file system of the server's machine.
 type Disk struct {
-	Mount  string `json:"mount"`
-	Path   string `json:"path"` // the folder that a drive there would use
-	Source string `json:"source"`
-	Type   string `json:"type"` // of the file system
-	Kind   string `json:"kind"` // local, removable or nas
-	Disk   string `json:"disk"` // the physical disks below it
-	Total  int64  `json:"total"`
-	Avail  int64  `json:"avail"`
-	System bool   `json:"system"`          // it is on the disk of the operating system
-	Drive  string `json:"drive,omitempty"` // a drive that is on it
+	Mount        string `json:"mount"`
+	Path         string `json:"path"` // the folder that a drive there would use
+	Source       string `json:"source"`
+	Type         string `json:"type"` // of the file system
+	Kind         string `json:"kind"` // local, removable or nas
+	Disk         string `json:"disk"` // the physical disks below it
+	TotalBytes   int64  `json:"total"`
+	AvailBytes   int64  `json:"avail"`
+	OnSystemDisk bool   `json:"system"`          // it is on the disk of the operating system
+	Drive        string `json:"drive,omitempty"` // a drive that is on it
 	// SameDisk are the mount points of other file systems that fail together with this one.
 	SameDisk []string `json:"same_disk,omitempty"`
 	Problem  string   `json:"problem,omitempty"` // why it cannot be used, and what to do
@@ -141,7 +141,7 @@ type ProposalsReq struct {
 type Survives struct {
 	Disk    bool `json:"disk"` // any one disk or NAS
 	Machine bool `json:"machine"`
-	House   bool `json:"house"`
+	Site    bool `json:"house"`
 }
 
 // Proposal is a suggested redundancy scheme, described for non-experts.

@@ -60,9 +60,9 @@ type NodeCount struct {
 
 // Lending is the status of a node that serves its drives to the leader.
 type Lending struct {
-	Node          string     `json:"node"`
-	Leader        []string   `json:"home"`             // addresses
-	LastHeartbeat *time.Time `json:"called,omitempty"` // from the leader
+	Node            string     `json:"node"`
+	LeaderAddresses []string   `json:"home"`
+	LastHeartbeat   *time.Time `json:"called,omitempty"` // from the leader
 }
 
 // Doors lists the protocol frontends.
@@ -159,8 +159,8 @@ const (
 // Redundancy classifies the stored data by its available copies. Stored is the total; the classes of missing redundancy
 // are disjoint.
 type Redundancy struct {
-	// Paths is Backlog.Paths. While there are some, State is not "complete".
-	Paths int64 `json:"pending_paths,omitempty"`
+	// PendingPaths is Backlog.Paths. While there are some, State is not "complete".
+	PendingPaths int64 `json:"pending_paths,omitempty"`
 
 	State string `json:"state"`
 	// Stale means that a drive has just come or gone and the amounts do not reflect that yet, or that
@@ -228,16 +228,16 @@ const (
 
 // SurvivalFailure is what one failure would do to the data that is stored now.
 type SurvivalFailure struct {
-	Kind    string   `json:"kind"`
-	Name    string   `json:"name"`
-	Drives  []string `json:"drives"`   // that fail with it
-	DataDir bool     `json:"data_dir"` // the data directory of the server, or of the leader, goes with it
+	Kind         string   `json:"kind"`
+	Name         string   `json:"name"`
+	Drives       []string `json:"drives"`   // that fail with it
+	LosesDataDir bool     `json:"data_dir"` // the data directory of the server, or of the leader, goes with it
 	// Survives means that no synced data would be lost.
 	Survives bool `json:"survives"`
-	// Stops says that no file could be reached until it is back, or the store is recovered.
-	Stops      bool   `json:"stops"`
-	Unreadable Amount `json:"unreadable"`
-	Why        string `json:"why,omitempty"` // why it is not survived, or what recovery takes
+	// CausesOutage says that no file could be reached until it is back, or the store is recovered.
+	CausesOutage bool   `json:"stops"`
+	Unreadable   Amount `json:"unreadable"`
+	Why          string `json:"why,omitempty"` // why it is not survived, or what recovery takes
 }
 
 // Kinds of Weakness. They are also the kinds of its notice and its ClusterFinding.
@@ -257,5 +257,5 @@ type Weakness struct {
 	Failure string `json:"failure"`           // LossDisk or LossNode
 	Subject string `json:"subject,omitempty"` // the copies of the policy
 	Text    string `json:"text"`
-	Todo    string `json:"todo"`
+	Remedy  string `json:"todo"`
 }

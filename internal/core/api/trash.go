@@ -46,12 +46,12 @@ type TrashRestore struct {
 	All    bool      `json:"all,omitempty"`
 }
 
-// TrashRestored is the result of a restore. Left counts entries that stay in the trash because their names are taken.
+// TrashRestored is the result of a restore. Skipped counts entries that stay in the trash because their names are taken.
 type TrashRestored struct {
 	Volume  string `json:"volume,omitempty"`
 	Path    string `json:"path"`
 	Entries int64  `json:"entries"`
-	Left    int64  `json:"left"`
+	Skipped int64  `json:"left"`
 }
 
 // TrashEmpty purges the entries deleted before Before (zero: all), or only the tree Ino, or the last one deleted from Path.

@@ -11,10 +11,10 @@ type User struct {
 	Policies []string  `json:"policies"`
 	Disabled bool      `json:"disabled,omitempty"`
 	Created  time.Time `json:"created"`
-	Keys     int       `json:"access_keys"` // how many there are
+	KeyCount int       `json:"access_keys"`
 
 	HasPassword bool   `json:"has_password,omitempty"`
-	Home        string `json:"home,omitempty"` // the private folder
+	HomeDir     string `json:"home,omitempty"` // the private folder
 }
 
 // Users is a list of users, by name.
@@ -41,14 +41,14 @@ type UserCreated struct {
 
 // UserSet changes a user. Unset fields are unchanged.
 type UserSet struct {
-	Name        string   `json:"name"`
-	UID         *uint32  `json:"uid,omitempty"`
-	GID         *uint32  `json:"gid,omitempty"`
-	Groups      []string `json:"groups,omitempty"`       // to join
-	LeaveGroups []string `json:"leave_groups,omitempty"` // to leave
-	Policies    []string `json:"policies,omitempty"`     // to add
-	NoPolicies  []string `json:"no_policies,omitempty"`  // to remove
-	Disabled    *bool    `json:"disabled,omitempty"`
+	Name           string   `json:"name"`
+	UID            *uint32  `json:"uid,omitempty"`
+	GID            *uint32  `json:"gid,omitempty"`
+	Groups         []string `json:"groups,omitempty"`       // to join
+	LeaveGroups    []string `json:"leave_groups,omitempty"` // to leave
+	Policies       []string `json:"policies,omitempty"`     // to add
+	RemovePolicies []string `json:"no_policies,omitempty"`
+	Disabled       *bool    `json:"disabled,omitempty"`
 }
 
 // Group is a user group. It gives its members access policies and, optionally, a GID. Members is set only in responses.
@@ -74,11 +74,11 @@ type GroupCreate struct {
 
 // GroupSet changes a user group. Unset fields are unchanged.
 type GroupSet struct {
-	Name       string   `json:"name"`
-	GID        *uint32  `json:"gid,omitempty"`
-	NoGID      bool     `json:"no_gid,omitempty"`      // remove the GID
-	Policies   []string `json:"policies,omitempty"`    // to add
-	NoPolicies []string `json:"no_policies,omitempty"` // to remove
+	Name           string   `json:"name"`
+	GID            *uint32  `json:"gid,omitempty"`
+	NoGID          bool     `json:"no_gid,omitempty"`   // remove the GID
+	Policies       []string `json:"policies,omitempty"` // to add
+	RemovePolicies []string `json:"no_policies,omitempty"`
 }
 
 // AccessKey is a name and a secret with which a user signs in. Secret is shown once, when

@@ -27,8 +27,8 @@ const (
 	ModeMask   uint32 = 0o7777
 )
 
-// TempPrefix begins the names of files that a door, a copy or a restore has not finished. They
-// are no news to programs that hear of changes.
+// TempPrefix begins the names of files that a door, a copy or a restore has not finished. Consumers of change events
+// can ignore them.
 const TempPrefix = ".strake-"
 
 // Bounds of the namespace.
@@ -42,7 +42,7 @@ const (
 	MaxFileSize  = 1<<62 - 1 // bytes in a file
 )
 
-// Attr is what stat(2) says of an inode.
+// Attr holds an inode's attributes, as in stat(2).
 type Attr struct {
 	Ino    Ino
 	Type   FileType
@@ -71,28 +71,28 @@ type Dirent struct {
 	Attr   Attr   // set where the reader asked for attributes
 }
 
-// Cred is who asks: the effective ids of the calling process. Groups are the
-// supplementary groups. The slice belongs to the caller and is not changed.
+// Cred holds the effective ids of the caller, and the options and identity of its call. Groups are the supplementary
+// groups; the slice belongs to the caller and is not modified.
 type Cred struct {
 	Uid    uint32
 	Gid    uint32
 	Groups []uint32
-	// Checked says that the client, a kernel mounted with default_permissions,
+	// KernelChecked says that the client, a kernel mounted with default_permissions,
 	// has applied mode bits, ACLs, the sticky bit and ownership rules already.
-	Checked bool
+	KernelChecked bool
 	// Unprivileged says that the caller does not administer the server, even with uid 0: a write
 	// token, or a user without a uid. Package access and network exports set it.
 	Unprivileged bool
 	// FSetID lets an Unprivileged uid 0 write to a program without clearing its set-ID bits, as
 	// CAP_FSETID does. It does not cross the wire.
 	FSetID bool
-	// NoTime lets directories keep the time at which they were read (O_NOATIME).
-	NoTime bool
-	// Door is the door that makes the call; zero: the server itself.
+	// NoAtime keeps a listing from updating the directory's access time (O_NOATIME).
+	NoAtime bool
+	// Door is the protocol frontend that makes the call; zero: the server itself.
 	Door Door
 	// Call identifies the change. A decorator that derives other credentials for the same call must keep it.
 	Call Call
-	// Client is the NFSv4 client that asks; 0: another caller. Its own delegations and share reservations do not hinder it.
+	// Client is the calling NFSv4 client, or 0. Its own delegations and share reservations do not conflict with the call.
 	Client ClientID
 	// NoWait has a call wait about a second at most for the recall of a delegation. Then it fails with vfs.ErrRecalling.
 	NoWait bool
@@ -129,7 +129,7 @@ type Extent struct {
 	Chunk    ChunkID
 	ChunkOff uint32
 	ChunkLen uint32   // plaintext length of the whole chunk
-	Loc      Location // where the chunk lay when the extent was written: right, or its segment is gone
+	Loc      Location // of the chunk when the extent was written; valid as long as that segment exists
 	Inline   []byte   // ExtentInline: the sealed frame
 }
 

@@ -12,10 +12,9 @@ import "time"
 // in it; any other two are equal in it with a chance of about one in 2^31.
 type ContentVersion uint32
 
-// ContentSkew is how a ContentVersion is kept: as its distance from the modification time,
-// times two, plus one if the file was written since the version has been kept. So a file of an
-// earlier release (0) has a version, too, and a write by such a release, which moves only the
-// time, moves the version.
+// ContentSkew is the stored form of a ContentVersion: twice its distance from the modification time, plus one if a
+// release that tracks versions has written the file. So a file of an earlier release (0) has a version too, and a write
+// by such a release changes the version by changing the time.
 type ContentSkew uint32
 
 const (
@@ -24,7 +23,7 @@ const (
 	clockLag = 1 << 12
 )
 
-// ContentVersion is that of a regular file.
+// ContentVersion returns the version of a regular file's content.
 func (a *Attr) ContentVersion() ContentVersion { return ContentVersion(a.ContentStamp() & versionMask) }
 
 // ContentStamp is a number whose low bits are the ContentVersion. Until somebody sets the
@@ -41,8 +40,8 @@ func (a *Attr) SetContentVersion(v ContentVersion) {
 	}
 }
 
-// Modified notes that the content was changed at a time.
-func (a *Attr) Modified(now time.Time) {
+// MarkModified sets Mtime and advances the ContentVersion after a change of the content.
+func (a *Attr) MarkModified(now time.Time) {
 	// A file that is made with its content has no version before. Its stamp is then its time, which
 	// is what earlier releases compare a stamp with.
 	was, first := a.ContentVersion(), a.Skew == 0 && a.Btime.Equal(now)

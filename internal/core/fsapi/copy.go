@@ -11,37 +11,36 @@ const (
 	MaxShards   = 32 // data and parity shards of one copy together
 )
 
-// CopySpec is one copy that a policy asks for: a full representation of a
-// segment on one tier, as whole replicas or, where K is not 0, as K data and M
-// parity shards (Reed-Solomon), each replica or shard on a drive of its own.
+// CopySpec is one copy that a storage policy requires. A copy stores a whole segment on one tier: as a set of replicas
+// or, if K is not 0, as a Reed-Solomon stripe of K data and M parity shards, each on its own drive. A copy that is not
+// Evictable is pinned.
 type CopySpec struct {
 	Tier     string // hot, warm, cold
 	Replicas int    // 1 to MaxReplicas; 0 for shards
 	K, M     int    // K ≥ 1, K+M ≤ MaxShards; 0 for replicas
-	// Min is how many replicas or shards must be durable before the copy counts
-	// as written; 0 is DefaultMin. The rest is owed.
+	// Min is how many replicas or shards must be durable before the copy counts as written; 0: DefaultMin. The rest
+	// stay pending.
 	Min int
-	// Evictable: the copy may go from its tier, for room or by EvictAfter, while
-	// a colder pinned copy has been read back and verified (D5).
+	// Evictable lets the copy be removed to free space or after EvictAfter, once a colder pinned copy has been read
+	// back and verified (safe eviction, D5).
 	Evictable bool
-	// EvictAfter is how long after its last access an evictable copy goes; 0:
-	// only when its drive needs room.
+	// EvictAfter is the time after the last access at which the copy is evicted; 0: only when its drive needs space.
 	EvictAfter time.Duration
 }
 
-// Width is how many drives the copy wants.
+// Width returns the number of drives of a complete copy.
 func (c CopySpec) Width() int { return c.Replicas + c.K + c.M }
 
-// Need is how many replicas or shards make the copy count as written.
-func (c CopySpec) Need() int {
+// WriteQuorum is how many replicas or shards make the copy count as written.
+func (c CopySpec) WriteQuorum() int {
 	if c.Min > 0 {
 		return c.Min
 	}
 	return c.DefaultMin()
 }
 
-// DefaultMin is Need where Min is 0: all but one of several replicas, so that
-// one lost drive stops nobody; K shards, so that M lost ones do not.
+// DefaultMin is the WriteQuorum if Min is 0: all but one of several replicas, or K shards. Writes thus continue after
+// the loss of one drive, or of M.
 func (c CopySpec) DefaultMin() int {
 	if c.K > 0 {
 		return c.K
@@ -49,9 +48,9 @@ func (c CopySpec) DefaultMin() int {
 	return max(1, c.Replicas-1)
 }
 
-// Tolerates is how many drives of a complete copy may be lost without loss of
+// FaultTolerance is how many drives of a complete copy may be lost without loss of
 // data.
-func (c CopySpec) Tolerates() int {
+func (c CopySpec) FaultTolerance() int {
 	if c.K > 0 {
 		return c.M
 	}
@@ -69,23 +68,21 @@ func Tiers() []string { return []string{"hot", "warm", "cold"} }
 // TierRank orders tiers from hot, 0, to cold, 2; -1 is none of them.
 func TierRank(tier string) int { return slices.Index(Tiers(), tier) }
 
-// CopyPlace is one copy of a segment as it is.
-type CopyPlace struct {
+// Placement records where one copy of a segment is stored: a whole replica set or erasure stripe.
+type Placement struct {
 	Tier string
 	K, M int // shards; both 0: replicas
-	// Drives hold one whole replica each; or, of shards, Drives[i] holds shard
-	// i, and is 0 where that shard is not there: always K+M of them.
+	// Drives hold one replica each. For a stripe there are always K+M: Drives[i] holds shard i, or is 0 if that is missing.
 	Drives []DriveID
-	// Verified is when the whole copy was last read back and found right; zero:
-	// never since it was last changed.
+	// Verified is when the whole copy was last read back intact; zero: not since its last change.
 	Verified time.Time
 }
 
 // Sharded reports whether the copy is laid out as shards.
-func (c *CopyPlace) Sharded() bool { return c.K > 0 }
+func (c *Placement) Sharded() bool { return c.K > 0 }
 
 // Count is how many replicas or shards there are.
-func (c *CopyPlace) Count() int {
+func (c *Placement) Count() int {
 	n := 0
 	for _, d := range c.Drives {
 		if d != 0 {
@@ -95,12 +92,11 @@ func (c *CopyPlace) Count() int {
 	return n
 }
 
-// Readable reports whether the replicas or shards there are suffice to read the
-// segment.
-func (c *CopyPlace) Readable() bool { return c.Count() >= max(1, c.K) }
+// Readable reports whether enough replicas or shards exist to read the segment.
+func (c *Placement) Readable() bool { return c.Count() >= max(1, c.K) }
 
-// Is reports whether the copy is laid out as s asks, complete or not.
-func (c *CopyPlace) Is(s CopySpec) bool {
+// MatchesLayout reports whether the copy is laid out as s asks, complete or not.
+func (c *Placement) MatchesLayout(s CopySpec) bool {
 	if c.Tier != s.Tier || c.K != s.K || c.M != s.M {
 		return false
 	}
@@ -108,26 +104,26 @@ func (c *CopyPlace) Is(s CopySpec) bool {
 }
 
 // Complete reports whether the copy has all that s asks for.
-func (c *CopyPlace) Complete(s CopySpec) bool { return c.Is(s) && c.Count() >= s.Width() }
+func (c *Placement) Complete(s CopySpec) bool { return c.MatchesLayout(s) && c.Count() >= s.Width() }
 
 // Clone is a copy of c that shares nothing with it.
-func (c CopyPlace) Clone() CopyPlace {
+func (c Placement) Clone() Placement {
 	c.Drives = slices.Clone(c.Drives)
 	return c
 }
 
 // CloneCopies clones a list of copies.
-func CloneCopies(list []CopyPlace) []CopyPlace {
-	out := make([]CopyPlace, len(list))
+func CloneCopies(list []Placement) []Placement {
+	out := make([]Placement, len(list))
 	for i := range list {
 		out[i] = list[i].Clone()
 	}
 	return out
 }
 
-// Left are copies without what lies on drives that are away. A copy of which nothing is left is none.
-func Left(copies []CopyPlace, away func(DriveID) bool) (left []CopyPlace) {
-	gone := func(id DriveID) bool { return id == 0 || away(id) }
+// SurvivingCopies returns copies without their replicas and shards on unavailable drives. It omits copies that become empty.
+func SurvivingCopies(copies []Placement, unavailable func(DriveID) bool) (surviving []Placement) {
+	gone := func(id DriveID) bool { return id == 0 || unavailable(id) }
 	for i := range copies {
 		c := copies[i].Clone()
 		if c.Sharded() {
@@ -140,25 +136,25 @@ func Left(copies []CopyPlace, away func(DriveID) bool) (left []CopyPlace) {
 			c.Drives = slices.DeleteFunc(c.Drives, gone)
 		}
 		if c.Count() > 0 {
-			left = append(left, c)
+			surviving = append(surviving, c)
 		}
 	}
-	return left
+	return surviving
 }
 
-// Copy is the place that is laid out as spec asks, nil where there is none.
-func (s *Segment) Copy(spec CopySpec) *CopyPlace {
+// FindCopy returns the copy with the layout of spec, or nil.
+func (s *Segment) FindCopy(spec CopySpec) *Placement {
 	for i := range s.Copies {
-		if s.Copies[i].Is(spec) {
+		if s.Copies[i].MatchesLayout(spec) {
 			return &s.Copies[i]
 		}
 	}
 	return nil
 }
 
-// Names reports whether some copy has a replica on a drive, or with shard its n-th
-// shard. Shards of two layouts with one number have one name there.
-func (s *Segment) Names(shard bool, n int, on DriveID) bool {
+// HasPartOn reports whether a copy has a replica on a drive or, with shard, its n-th shard. It ignores K and M, as blob
+// names do.
+func (s *Segment) HasPartOn(shard bool, n int, on DriveID) bool {
 	for i := range s.Copies {
 		c := &s.Copies[i]
 		for k, d := range c.Drives {
@@ -170,51 +166,51 @@ func (s *Segment) Names(shard bool, n int, on DriveID) bool {
 	return false
 }
 
-// Owed are the wanted copies that are not complete. An evictable copy of which
-// nothing is there is not owed while a pinned one is complete: it was evicted.
-func (s *Segment) Owed() []CopySpec {
-	var owed []CopySpec
+// PendingCopies returns the required copies that are incomplete. An absent evictable copy is not pending while a pinned
+// one is complete: it was evicted.
+func (s *Segment) PendingCopies() []CopySpec {
+	var pending []CopySpec
 	for _, w := range s.Want {
-		c := s.Copy(w)
-		if c != nil && c.Complete(w) || c == nil && w.Evictable && s.pinned() {
+		c := s.FindCopy(w)
+		if c != nil && c.Complete(w) || c == nil && w.Evictable && s.hasPinnedCopy() {
 			continue
 		}
-		owed = append(owed, w)
+		pending = append(pending, w)
 	}
-	return owed
+	return pending
 }
 
-// pinned reports whether a pinned copy is complete.
-func (s *Segment) pinned() bool {
+// hasPinnedCopy reports whether a pinned copy is complete.
+func (s *Segment) hasPinnedCopy() bool {
 	return slices.ContainsFunc(s.Want, func(w CopySpec) bool {
-		c := s.Copy(w)
+		c := s.FindCopy(w)
 		return !w.Evictable && c != nil && c.Complete(w)
 	})
 }
 
-// Surplus are the places that no wanted copy asks for, or with more replicas
-// than it asks for: what a changed policy leaves.
-func (s *Segment) Surplus() []CopyPlace {
-	var list []CopyPlace
+// SurplusCopies returns the copies that are not required or have too many replicas, as after a change of policy.
+func (s *Segment) SurplusCopies() []Placement {
+	var list []Placement
 	for i := range s.Copies {
 		c := &s.Copies[i]
-		if !slices.ContainsFunc(s.Want, func(w CopySpec) bool { return c.Is(w) && c.Count() <= w.Width() }) {
+		if !slices.ContainsFunc(s.Want, func(w CopySpec) bool { return c.MatchesLayout(w) && c.Count() <= w.Width() }) {
 			list = append(list, *c)
 		}
 	}
 	return list
 }
 
-// Settled reports whether the segment's copies are what is wanted.
-func (s *Segment) Settled() bool { return len(s.Owed()) == 0 && len(s.Surplus()) == 0 }
+// MatchesPolicy reports whether the segment has exactly the copies in Want.
+func (s *Segment) MatchesPolicy() bool {
+	return len(s.PendingCopies()) == 0 && len(s.SurplusCopies()) == 0
+}
 
-// Covers reports whether data stored with `have` is as safe as `want` asks: for
-// each wanted copy there is one on the same tier that outlives as many lost
-// drives, and is pinned if that is.
+// Covers reports whether have is at least as safe as want: for each wanted copy it has one on the same tier that
+// tolerates as many drive failures, and is pinned if the wanted one is.
 func Covers(have, want []CopySpec) bool {
 	for _, w := range want {
 		if !slices.ContainsFunc(have, func(h CopySpec) bool {
-			return h.Tier == w.Tier && h.Tolerates() >= w.Tolerates() && (w.Evictable || !h.Evictable)
+			return h.Tier == w.Tier && h.FaultTolerance() >= w.FaultTolerance() && (w.Evictable || !h.Evictable)
 		}) {
 			return false
 		}
@@ -222,8 +218,7 @@ func Covers(have, want []CopySpec) bool {
 	return true
 }
 
-// JoinCopies is a list of copies that covers two others: of each tier the one that
-// outlives more lost drives, and pinned if one of them is.
+// JoinCopies returns copies that cover both a and b: for each tier the more fault-tolerant one, pinned if either is.
 func JoinCopies(a, b []CopySpec) []CopySpec {
 	out := slices.Clone(a)
 	for _, w := range b {
@@ -233,7 +228,7 @@ func JoinCopies(a, b []CopySpec) []CopySpec {
 			continue
 		}
 		pinned := !out[i].Evictable || !w.Evictable
-		if w.Tolerates() > out[i].Tolerates() {
+		if w.FaultTolerance() > out[i].FaultTolerance() {
 			out[i] = w
 		}
 		if pinned {

@@ -4,7 +4,7 @@ import "strings"
 
 // Door is the protocol frontend through which a call came. Use ParseDoor: the zero Role is the server's own.
 type Door struct {
-	Name string // comes back in Change.Door
+	Name string // reported in Change.Door
 	Role Role   // does not cross the wire
 }
 
@@ -13,10 +13,10 @@ type Role uint8
 
 // The roles.
 const (
-	RoleServer       Role = iota // restores and administration: as a request, but it lists history and sets its policies
-	RoleRequest                  // writes whole files
+	RoleServer       Role = iota // restores and administration: like RoleRequest, but it lists noncurrent versions and sets their policies
+	RoleRequest                  // writes a whole file per request, as REST and WebDAV do
 	RoleMount                    // programs that save a file in many steps
-	RoleVersionOwner             // changes create no implicit versions; it may change the tags and ACL of a retained object
+	RoleVersionOwner             // S3: its changes create no implicit versions; it may change the tags and ACL of an object under retention
 )
 
 // ParseDoor returns the door of a name, which is a protocol with an optional instance, as in "fuse:/mnt". An unknown

@@ -53,7 +53,7 @@ const (
 	Closed       Kind = 35 // EIO: the store is shutting down
 	Unauthorized Kind = 36 // EACCES: no or wrong credentials of a door
 	Precondition Kind = 37 // EAGAIN: a condition given with the request does not hold
-	Archived     Kind = 38 // EIO: the object store has it in an archive, which must give it back first
+	Archived     Kind = 38 // EIO: the object must first be restored from an archive storage class
 
 	// KindCount is one past the last kind. Tests of door tables range over it.
 	KindCount = 39
@@ -156,9 +156,8 @@ func Wrap(k Kind, err error, msg string) error {
 	return &Error{Kind: k, Msg: inert.Line(msg), Err: err}
 }
 
-// Transient reports whether another attempt of a drive or an object store may do
-// better, by the kind that the layer which knows has given the error: no answer
-// in time, a failure of the place, too many requests, a race left undecided.
+// Transient reports whether a failed call to a drive or object store is worth retrying: after a timeout, an I/O error,
+// throttling or a conflict.
 func Transient(err error) bool {
 	switch KindOf(err) {
 	case TimedOut, IO, Busy, Conflict:

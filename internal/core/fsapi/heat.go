@@ -2,12 +2,10 @@ package fsapi
 
 import "time"
 
-// Heat is what is remembered of the accesses to one segment. A visit is a span
-// of reads that lie close together; it counts as one access, however many reads
-// it has.
+// Heat holds a segment's access statistics for tiering. A burst of reads that are close in time counts as one access.
 type Heat struct {
-	Segment SegmentID
-	Last    time.Time // of the newest read, whole seconds
-	Visit   time.Time // when the newest visit began, whole seconds
-	Count   float64   // visits as of Visit, those long ago counted for less; ≥ 0
+	Segment    SegmentID
+	LastRead   time.Time // in whole seconds
+	BurstStart time.Time // of the newest burst, in whole seconds
+	Count      float64   // bursts as of BurstStart, decayed by age; ≥ 0
 }

@@ -13,14 +13,13 @@ type Ino uint64
 // RootIno is the inode of a volume's root directory.
 const RootIno Ino = 1
 
-// VirtualIno is the first inode number of the virtual .strake tree. Numbers
+// FirstVirtualIno is the first inode number of the virtual .strake tree. Numbers
 // from here up are never stored.
-const VirtualIno Ino = 1 << 63
+const FirstVirtualIno Ino = 1 << 63
 
-// SnapshotIno is the first number of an inode of a snapshot's tree, among those
-// of the virtual tree. What such a number stands for never changes until its
-// snapshot is deleted, and no other takes the number after that.
-const SnapshotIno Ino = 3 << 62
+// FirstSnapshotIno starts the part of the virtual range that numbers the inodes of snapshots. Such an inode is
+// immutable, and its number is not reused after the snapshot is deleted.
+const FirstSnapshotIno Ino = 3 << 62
 
 // SnapshotID is the number of a snapshot, from 1 up within its volume, never
 // reused. Zero is no snapshot: the volume as it is.
@@ -71,7 +70,7 @@ type DriveID uint64
 // String is the id as 16 hexadecimal digits.
 func (d DriveID) String() string { return fmt.Sprintf("%016x", uint64(d)) }
 
-// ParseDriveID reads what String wrote: Invalid.
+// ParseDriveID is the inverse of DriveID.String. It returns Invalid for malformed input.
 func ParseDriveID(s string) (DriveID, error) {
 	n, err := strconv.ParseUint(s, 16, 64)
 	if err != nil || n == 0 || len(s) != 16 {
@@ -83,8 +82,7 @@ func ParseDriveID(s string) (DriveID, error) {
 // KeyVersion counts a volume's data keys from 1. Zero is no encryption.
 type KeyVersion uint32
 
-// Fence is a fence token: a number that only grows and that storage checks
-// (D7).
+// Fence is a fencing token. It only grows, and storage refuses writers with an old one (fencing, D7).
 type Fence uint64
 
 // Location says where a frame lies. In a stored segment Offset is the byte of
@@ -97,5 +95,5 @@ type Location struct {
 	Length  uint32
 }
 
-// IsZero reports whether l is no place.
+// IsZero reports whether l is unset.
 func (l Location) IsZero() bool { return l == Location{} }

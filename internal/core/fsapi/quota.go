@@ -2,12 +2,12 @@ package fsapi
 
 import "strconv"
 
-// MaxXattrTotal is the most bytes in the names and values of all extended attributes of an inode.
+// MaxXattrTotal limits the total bytes in the names and values of an inode's extended attributes.
 const MaxXattrTotal = 4 << 20
 
-// FreeAttrBytes is how many bytes of extended attributes and symlink target count to no quota, for
-// an inode with used bytes of data. It has room for the records that doors keep with a file, of
-// which that of an S3 object grows with the number of its parts. Stored usage depends on it.
+// FreeAttrBytes returns how many bytes of extended attributes and symlink target are exempt from quotas, for an inode
+// with used bytes of data. The allowance covers the records that doors keep with a file; that of an S3 object grows
+// with its parts. Stored usage depends on this formula.
 func FreeAttrBytes(used int64) int64 { return 1<<10 + used>>15 }
 
 // Owner is a user or a group that files belong to.

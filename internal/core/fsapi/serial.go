@@ -2,41 +2,34 @@ package fsapi
 
 import "time"
 
-// MaxSerial bounds what Serial gives: programs that keep numbers in a double, as
-// all that speak JSON by JavaScript do, know each up to here from the next.
+// MaxSerial bounds the inode numbers that clients see (Ino.Serial), so that JavaScript's doubles represent them exactly.
 const MaxSerial = 1<<53 - 1
 
-// MaxIno is the highest number of an inode of a volume that is ever given out, so
-// that Serial can keep it.
+// MaxIno is the highest inode number that a volume allocates. Serial leaves numbers up to it unchanged.
 const MaxIno Ino = 1<<51 - 1
 
-// SnapshotShift is how many low bits of the number of an inode of a snapshot's
-// tree are its number in the volume. Those above it, up to the bits of
-// SnapshotIno, are the snapshot's.
+// SnapshotShift is how many low bits of a snapshot's Ino hold the inode's number in the volume. The bits between them
+// and those of FirstSnapshotIno identify the snapshot.
 const SnapshotShift = 41
 
-// Where Serial puts what is not of the volume as it is.
+// The ranges of serial numbers outside the live volume.
 const (
 	virtualSerial  = 1 << 51 // the virtual tree
 	snapshotSerial = 1 << 52 // the trees of snapshots
 )
 
-// Serial is the number by which people and programs know an inode: st_ino of
-// stat(2), and "ino" in JSON. It is at most MaxSerial. A program that backs up
-// snapshots one after the other tells by it what it has saved already, so that it
-// is the same in every snapshot, and differs from that of the file as it is now,
-// which may have other content.
+// Serial returns the inode number that clients see: st_ino of stat(2), and "ino" in JSON. It is at most MaxSerial. A
+// file has the same serial in every snapshot, so that a backup program recognizes files that it has saved. The live
+// file has another, since its content may differ.
 //
-// That two snapshots have one number for a file could be mended by a mount, and so
-// a device number, for each snapshot. It is not done: a user could not unmount the
-// volume before all of these, other mount namespaces would not have them, and there
-// may be thousands.
+// A mount per snapshot, with its own device number, would make serials unique. But users would have to unmount those
+// first, other mount namespaces would lack them, and there may be thousands.
 func (i Ino) Serial() uint64 {
 	switch {
-	case i >= SnapshotIno:
+	case i >= FirstSnapshotIno:
 		return snapshotSerial | uint64(i)&(1<<SnapshotShift-1)
-	case i >= VirtualIno:
-		return virtualSerial | uint64(i-VirtualIno)
+	case i >= FirstVirtualIno:
+		return virtualSerial | uint64(i-FirstVirtualIno)
 	}
 	return uint64(i)
 }
@@ -45,20 +38,18 @@ func (i Ino) Serial() uint64 {
 // snapshotSerial.
 const versionBits = 52 - SnapshotShift
 
-// Serial is Ino.Serial, but that a file of a snapshot with several names has
-// another number once it was changed. Programs that copy several snapshots at once
-// (cp -a, tar, rsync -H) make links of all names that have one number, and so would
-// give the content of one snapshot to another.
+// Serial is Ino.Serial, except that the number of a hard-linked file in a snapshot also depends on its ctime. Otherwise
+// cp -a, tar and rsync -H, when copying several snapshots, would link different versions of the file together.
 func (a *Attr) Serial() uint64 {
 	n := a.Ino.Serial()
-	if a.Ino < SnapshotIno || a.Nlink < 2 || a.Type == TypeDirectory {
+	if a.Ino < FirstSnapshotIno || a.Nlink < 2 || a.Type == TypeDirectory {
 		return n
 	}
-	return n | version(a.Ctime)<<SnapshotShift
+	return n | hashCtime(a.Ctime)<<SnapshotShift
 }
 
-// version is versionBits made of t.
-func version(t time.Time) uint64 {
+// hashCtime hashes t to versionBits bits.
+func hashCtime(t time.Time) uint64 {
 	const odd = 0x9e3779b97f4a7c15 // 2^64 by the golden ratio, which spreads neighbours
 	return (uint64(t.Unix())*1e9 + uint64(t.Nanosecond())) * odd >> (64 - versionBits)
 }

@@ -8,10 +8,10 @@ import (
 // TestSerial gives every kind of inode at the ends of its range a number that a
 // double keeps and that no other has.
 func TestSerial(t *testing.T) {
-	in := func(snapshot, ino Ino) Ino { return SnapshotIno | snapshot<<SnapshotShift | ino }
+	in := func(snapshot, ino Ino) Ino { return FirstSnapshotIno | snapshot<<SnapshotShift | ino }
 	const last = 1<<SnapshotShift - 1
 	seen := map[uint64]Ino{}
-	for _, i := range []Ino{RootIno, 16, last, MaxIno, VirtualIno, VirtualIno + 1, VirtualIno + 1000, in(1, RootIno), in(1, 16), in(1, last)} {
+	for _, i := range []Ino{RootIno, 16, last, MaxIno, FirstVirtualIno, FirstVirtualIno + 1, FirstVirtualIno + 1000, in(1, RootIno), in(1, 16), in(1, last)} {
 		n := i.Serial()
 		if n > MaxSerial || uint64(float64(n)) != n {
 			t.Errorf("inode %#x is shown as %#x", uint64(i), n)
@@ -29,7 +29,7 @@ func TestSerial(t *testing.T) {
 // TestSerialOfLinks keeps versions of a file with several names apart.
 func TestSerialOfLinks(t *testing.T) {
 	at := func(snapshot Ino, links uint32, ctime int64) uint64 {
-		a := Attr{Ino: SnapshotIno | snapshot<<SnapshotShift | 16, Type: TypeRegular, Nlink: links, Ctime: time.Unix(1e9, ctime)}
+		a := Attr{Ino: FirstSnapshotIno | snapshot<<SnapshotShift | 16, Type: TypeRegular, Nlink: links, Ctime: time.Unix(1e9, ctime)}
 		return a.Serial()
 	}
 	if at(1, 2, 5) != at(2, 2, 5) {

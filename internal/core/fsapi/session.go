@@ -13,7 +13,7 @@ type SessionID uint64
 // String is the id as 16 hexadecimal digits.
 func (s SessionID) String() string { return fmt.Sprintf("%016x", uint64(s)) }
 
-// ParseSessionID reads what String wrote: Invalid.
+// ParseSessionID is the inverse of SessionID.String. It returns Invalid for malformed input.
 func ParseSessionID(s string) (SessionID, error) {
 	n, err := strconv.ParseUint(s, 16, 64)
 	if err != nil || n == 0 || len(s) != 16 {
@@ -27,28 +27,29 @@ func ParseSessionID(s string) (SessionID, error) {
 type Call struct {
 	Session SessionID // through which the call came; 0: none
 	Slot    uint32    // a session has one call in flight per slot
-	Number  uint64    // increases within a slot; 0: the change may be made twice
-	Data    DataCall
+	Seq     uint64    // increases within a slot; 0: the change may be made twice
+	Write   WriteSeq
 	Preset  Preset
-	Request Request
+	Request RequestID
 	// Record is stored with the change; nil: none. Only the volume sets it, in place of Request.
 	Record *RequestRecord
 }
 
-// DataCall identifies a change of a regular file's data, size or times that a session may replay (D12).
-type DataCall struct {
-	Number     uint64    // increases with the session's changes of the file; 0: it will not be replayed
+// WriteSeq identifies a change of a regular file's data, size or times, which a session replays after a failover unless
+// it is durable (one owner of unsynced data, D12).
+type WriteSeq struct {
+	Seq        uint64    // increases with the session's changes of the file; 0: it will not be replayed
 	AckedBelow uint64    // the session has the replies to all changes with lower numbers
-	At         time.Time // when the change was first acknowledged; zero: it is new
+	AckedAt    time.Time // when the change was first acknowledged; zero: it is new
 }
 
 // IsReplay reports whether the change was acknowledged before, by an earlier server or under a directory lease.
-func (d *DataCall) IsReplay() bool { return d.Number != 0 && !d.At.IsZero() }
+func (d *WriteSeq) IsReplay() bool { return d.Seq != 0 && !d.AckedAt.IsZero() }
 
-// Now returns the time stamp for the change: At for a replay, and otherwise now.
-func (d *DataCall) Now(now time.Time) time.Time {
+// Timestamp returns the time stamp for the change: AckedAt for a replay, and otherwise now.
+func (d *WriteSeq) Timestamp(now time.Time) time.Time {
 	if d.IsReplay() {
-		return d.At
+		return d.AckedAt
 	}
 	return now
 }
@@ -59,8 +60,9 @@ type Preset struct {
 	At  time.Time // the time stamp of the change; zero: now
 }
 
-// Request identifies a request of a door's client, which may send it again to another node. See vfs.FS.Replay.
-type Request struct {
+// RequestID is a key of the duplicate request cache. It identifies a request of a door's client, which may resend it to
+// another node. See vfs.FS.CachedResult.
+type RequestID struct {
 	// ID is the same in every retransmission. Empty: there is no request.
 	ID string
 	// Slot names a sequence of requests of which the client has one in flight at a time: a request replaces the last one
@@ -68,10 +70,10 @@ type Request struct {
 	Slot string
 }
 
-// MaxRequestName is the maximum length of Request.ID and of Request.Slot, in bytes.
-const MaxRequestName = 32
+// MaxRequestIDLen is the maximum length of each field of a RequestID, in bytes.
+const MaxRequestIDLen = 32
 
-// RequestRecord is a Request as the transaction that executes it stores it.
+// RequestRecord is an entry of the duplicate request cache. The transaction that executes the request stores it.
 type RequestRecord struct {
 	// Index is where it is stored. It replaces the volume's request that had this index.
 	Index    uint32

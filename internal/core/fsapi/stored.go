@@ -2,14 +2,14 @@ package fsapi
 
 import "time"
 
-// Chunk is the record of a chunk: where its frame lies now.
+// Chunk is the metadata record of a chunk. It has the current location of the chunk's frame: its encoded, stored form.
 type Chunk struct {
 	ID  ChunkID
 	Len uint32 // plaintext bytes
 	Loc Location
 }
 
-// Segment is the record of a stored segment.
+// Segment is the metadata record of a segment: an immutable container of frames on drives.
 type Segment struct {
 	ID        SegmentID
 	Volume    VolumeID
@@ -18,8 +18,8 @@ type Segment struct {
 	Frames    uint32
 	Created   time.Time
 	Want      []CopySpec  // the copies it should have
-	Copies    []CopyPlace // those it has
-	Condemned time.Time   // when nothing live was found in it; zero while it is in use (D4)
+	Copies    []Placement // those it has
+	Condemned time.Time   // when GC found no live data in it, which starts the delay before deletion (safe deletion, D4); zero: in use
 }
 
 // JournalFrame is a sealed frame that travels in the metadata log until it is
@@ -27,8 +27,7 @@ type Segment struct {
 type JournalFrame struct {
 	Loc  Location // in a journal segment
 	Data []byte   // the sealed frame
-	// Want are the copies its segment is to have, and Ino and Off the first owner,
-	// for when it is packed.
+	// Want are the copies that its segment will need. Ino and Off are the first file range that refers to it.
 	Want []CopySpec
 	Ino  Ino
 	Off  int64
@@ -40,19 +39,19 @@ type FileExtent struct {
 	Extent
 }
 
-// Moved says that a chunk's frame was written anew.
-type Moved struct {
+// ChunkMove records that a chunk's frame was rewritten at another location.
+type ChunkMove struct {
 	Chunk ChunkID
 	From  Location
 	To    Location
 }
 
-// Stored is what must be recorded, in one transaction, for data that blob made
-// durable (or, for Journal, that the transaction itself makes durable).
-type Stored struct {
+// StoredData is the metadata to commit, in one transaction, for data that package blob has made durable. The
+// transaction itself makes the Journal frames durable.
+type StoredData struct {
 	Segments []Segment
-	Chunks   []Chunk // new ones; a chunk found as a duplicate is not here
-	Moves    []Moved // known chunks that were stored anew, since what there was of them is not as safe as asked
+	Chunks   []Chunk     // new ones; a chunk found as a duplicate is not here
+	Moves    []ChunkMove // known chunks that were stored again, because their copies were less safe than required
 	Journal  []JournalFrame
 	Extents  []FileExtent // in the order they were added
 }
@@ -62,15 +61,15 @@ type ChangeKind uint8
 
 // The kinds of change.
 const (
-	ChangeCreate  ChangeKind = 1 // a name came to be, by create, link, mkdir, restore
-	ChangeRemove  ChangeKind = 2 // a name went, by unlink or rmdir
+	ChangeCreate  ChangeKind = 1 // a name was added by create, link, mkdir or restore
+	ChangeRemove  ChangeKind = 2 // a name was removed by unlink or rmdir
 	ChangeRename  ChangeKind = 3 // a name moved
 	ChangeContent ChangeKind = 4 // bytes or size of a file
 	ChangeAttr    ChangeKind = 5 // mode, owner, times, extended attributes, policy
 	ChangeUnknown ChangeKind = 6 // changes were missed: anything may have happened; never stored
 )
 
-// Change is one thing that happened to the namespace.
+// Change is a notification that a name or an inode has changed.
 type Change struct {
 	Kind    ChangeKind
 	Volume  VolumeID
@@ -82,5 +81,5 @@ type Change struct {
 	Type    FileType
 	Off     int64  // ChangeContent: first byte changed
 	Len     int64  // ChangeContent: bytes changed; <0 to the end
-	Door    string // who did it: a door leaves out its own
+	Door    string // the protocol frontend that made the change, so that it can skip its own
 }

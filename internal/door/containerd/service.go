@@ -138,7 +138,7 @@ func (v *service) Read(q *content.ReadContentRequest, out content.Content_ReadSe
 	if at > a.Size {
 		return fail(fsapi.Errorf(fsapi.Range, "blob %s has %d bytes: there is none at %d", d, a.Size, at))
 	}
-	f, err := fs.Open(ctx, cred, a.Ino, vfs.OpenRead|vfs.OpenNoTime)
+	f, err := fs.Open(ctx, cred, a.Ino, vfs.OpenRead|vfs.OpenNoAtime)
 	if err != nil {
 		return fail(err)
 	}

@@ -42,7 +42,7 @@ func (x *Rule) Mount(ctx context.Context, in Volumes, path string) (fs vfs.FS, v
 // whole reports whether a client that has mounted root needs no view. Nothing can be moved out of a
 // snapshot, and Lookup stops at root.
 func (x *Rule) whole(root fsapi.Ino) bool {
-	return x.Path == "/" || root == fsapi.RootIno || root >= fsapi.VirtualIno
+	return x.Path == "/" || root == fsapi.RootIno || root >= fsapi.FirstVirtualIno
 }
 
 // lookAgain is Open by what is at the export's path now.

@@ -34,7 +34,7 @@ func (x *Rule) Find(ctx context.Context, in Volumes, path string) (volume fsapi.
 		return 0, a, err
 	}
 	for name := range strings.FieldsFuncSeq(path[from+len(exported):], func(r rune) bool { return r == '/' }) {
-		if name, err = vfs.Spelling(ctx, fs, a.Ino, name); err != nil {
+		if name, err = vfs.NormalizedName(ctx, fs, a.Ino, name); err != nil {
 			return 0, a, err
 		}
 		if a, err = fs.Lookup(ctx, fsapi.Root, a.Ino, name); err != nil {

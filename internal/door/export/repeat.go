@@ -7,13 +7,13 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// A view judges a call by paths, which may have gone or left the export since a fsapi.Request was carried out. So the volume
+// A view judges a call by paths, which may have gone or left the export since a fsapi.RequestID was carried out. So the volume
 // decides whether a refused call is a repeat.
 
 // unlessRepeat returns the result of a call of the view, or the stored one if the view has refused a retransmission.
 func (c *confined) unlessRepeat(ctx context.Context, who *fsapi.Cred, a fsapi.Attr, err error) (fsapi.Attr, error) {
 	if k := fsapi.KindOf(err); k == fsapi.Stale || k == fsapi.NotExist || k == fsapi.Access {
-		if stored, replayErr := c.Replay(ctx, who.Call.Request); replayErr == nil {
+		if stored, replayErr := c.CachedResult(ctx, who.Call.Request); replayErr == nil {
 			return stored, nil
 		}
 	}

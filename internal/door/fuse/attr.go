@@ -78,7 +78,7 @@ func sxTime(t time.Time) fuse.SxTime {
 // cached reports whether the kernel may cache what it is told of an inode: not
 // of virtual ones, which are new at every look, but of those of snapshots, which
 // never change.
-func cached(i fsapi.Ino) bool { return i < fsapi.VirtualIno || i >= fsapi.SnapshotIno }
+func cached(i fsapi.Ino) bool { return i < fsapi.FirstVirtualIno || i >= fsapi.FirstSnapshotIno }
 
 // fillEntry answers a lookup. What raced with another door's change is not to
 // be cached (K1).
@@ -111,8 +111,8 @@ func (r *raw) undisputed(t time.Duration, i fsapi.Ino) time.Duration {
 
 // disputed reports whether others change an inode now.
 func (r *raw) disputed(i fsapi.Ino) bool {
-	fs, ok := r.fs.(interface{ Disputed(ino fsapi.Ino) bool })
-	return ok && fs.Disputed(i)
+	fs, ok := r.fs.(interface{ Contended(ino fsapi.Ino) bool })
+	return ok && fs.Contended(i)
 }
 
 // fillAttrOut answers a question for attributes.

@@ -19,7 +19,7 @@ func (r *raw) OpenDir(_ <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fus
 	cred := r.creds.of(h)
 	if r.o.NoAtime || r.o.NoDirAtime || in.Flags&unix.O_NOATIME != 0 {
 		quiet := *cred
-		quiet.NoTime = true
+		quiet.NoAtime = true
 		cred = &quiet
 	}
 	d, err := r.fs.OpenDir(r.patient(&in.InHeader), cred, ino(h))

@@ -32,7 +32,7 @@
 //     kernel has the locked file's size (D18): see size.go. Pages that the kernel holds
 //     back are written before a write lock ends.
 //
-// Virtual inodes (fsapi.VirtualIno) are neither cached nor mapped; those of
+// Virtual inodes (fsapi.FirstVirtualIno) are neither cached nor mapped; those of
 // snapshots, which never change, are, until their snapshot is deleted.
 //
 // # Goroutines

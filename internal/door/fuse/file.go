@@ -30,7 +30,7 @@ func (r *raw) openFlags(f uint32) vfs.OpenFlags {
 		o = vfs.OpenRead | vfs.OpenWrite
 	}
 	if r.o.NoAtime {
-		o |= vfs.OpenNoTime
+		o |= vfs.OpenNoAtime
 	}
 	if r.o.Sync {
 		o |= vfs.OpenSync
@@ -44,7 +44,7 @@ func (r *raw) openFlags(f uint32) vfs.OpenFlags {
 		{unix.O_SYNC &^ unix.O_DSYNC, vfs.OpenSync},
 		{unix.O_DSYNC, vfs.OpenDsync},
 		{unix.O_DIRECT, vfs.OpenDirect},
-		{unix.O_NOATIME, vfs.OpenNoTime},
+		{unix.O_NOATIME, vfs.OpenNoAtime},
 	} {
 		if f&m.bits != 0 {
 			o |= m.flag

@@ -247,7 +247,7 @@ func (f *foldedNames) read(ctx context.Context, h vfs.Dir, ino fsapi.Ino, d *fol
 	}
 	d.missed, d.names, d.many = nil, all.names, all.many
 	// Virtual directories change without a word.
-	virtual := ino >= fsapi.VirtualIno && ino < fsapi.SnapshotIno
+	virtual := ino >= fsapi.FirstVirtualIno && ino < fsapi.FirstSnapshotIno
 	switch {
 	case f.dirs[ino] != d: // forgotten meanwhile
 		d.failed = true

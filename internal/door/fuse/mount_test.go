@@ -320,7 +320,7 @@ type changing struct {
 	looks int
 }
 
-const changingIno = fsapi.VirtualIno + 5
+const changingIno = fsapi.FirstVirtualIno + 5
 
 func (c *changing) Lookup(ctx context.Context, cr *fsapi.Cred, dir fsapi.Ino, name string) (fsapi.Attr, error) {
 	if name == "virtual" {

@@ -86,7 +86,7 @@ func (r *raw) by(c requestCtx, h *fuse.InHeader) context.Context {
 	if h == nil || r.o.Watched == nil || !r.o.Watched() {
 		return c
 	}
-	return vfs.WithCaller(c, vfs.Caller{Door: r.o.Door, Uid: h.Uid, Known: true, Pid: h.Pid})
+	return vfs.WithCaller(c, vfs.Caller{Door: r.o.Door, Uid: h.Uid, HasUid: true, Pid: h.Pid})
 }
 
 // status answers err and logs what a user would not expect: an errno of EIO

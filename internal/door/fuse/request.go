@@ -123,7 +123,7 @@ func (c *creds) of(h *fuse.InHeader) *fsapi.Cred {
 	if v, ok := c.m.Load(key); ok {
 		return v.(*fsapi.Cred)
 	}
-	cred := &fsapi.Cred{Uid: h.Uid, Gid: h.Gid, Checked: true, Door: c.door}
+	cred := &fsapi.Cred{Uid: h.Uid, Gid: h.Gid, KernelChecked: true, Door: c.door}
 	if c.n.Load() < maxCreds {
 		if _, loaded := c.m.LoadOrStore(key, cred); !loaded {
 			c.n.Add(1)

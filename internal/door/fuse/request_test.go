@@ -65,7 +65,7 @@ func TestCredsAreRemembered(t *testing.T) {
 	h := &fuse.InHeader{}
 	h.Uid, h.Gid = 1001, 2002
 	a := c.of(h)
-	if a.Uid != 1001 || a.Gid != 2002 || !a.Checked || a.Door.Name != "fuse:test" {
+	if a.Uid != 1001 || a.Gid != 2002 || !a.KernelChecked || a.Door.Name != "fuse:test" {
 		t.Errorf("%+v", a)
 	}
 	if c.of(h) != a {

@@ -109,7 +109,7 @@ func (r *raw) sizeOnOpen(f *fileHandle) {
 func (r *raw) extend(f *fileHandle, end int64) (err error) {
 	ctx, file := r.patient(nil), f.file
 	if f.flags&vfs.OpenRead == 0 {
-		if file, err = r.fs.Open(ctx, f.cred, f.ino, vfs.OpenRead|vfs.OpenNoTime|vfs.OpenScan); err != nil {
+		if file, err = r.fs.Open(ctx, f.cred, f.ino, vfs.OpenRead|vfs.OpenNoAtime|vfs.OpenScan); err != nil {
 			return err
 		}
 		defer func() { _ = file.Close() }()

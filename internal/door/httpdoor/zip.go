@@ -40,7 +40,7 @@ type zipper struct {
 
 // Own reports whether an inode is one with which the server shows something of itself, such as
 // .strake, and not one that users made.
-func Own(ino fsapi.Ino) bool { return ino >= fsapi.VirtualIno && ino < fsapi.SnapshotIno }
+func Own(ino fsapi.Ino) bool { return ino >= fsapi.FirstVirtualIno && ino < fsapi.FirstSnapshotIno }
 
 // Temporary reports whether a name is that of an upload or a copy that is still being written.
 func Temporary(name string) bool { return strings.HasPrefix(name, fsapi.TempPrefix) }
@@ -83,7 +83,7 @@ func (z *zipper) directory(a *fsapi.Attr, path string) error {
 	}
 	var failed error
 	err = d.Read(z.ctx, 0, true, func(e fsapi.Dirent) bool {
-		if e.Name == "." || e.Name == ".." || Own(e.Attr.Ino) || Temporary(e.Name) || vfs.UploadTemp(e.Name) {
+		if e.Name == "." || e.Name == ".." || Own(e.Attr.Ino) || Temporary(e.Name) || vfs.IsUploadTemp(e.Name) {
 			return true
 		}
 		switch e.Attr.Type {

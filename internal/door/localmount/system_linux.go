@@ -15,6 +15,6 @@ func mount(o *Options) (Server, error) {
 
 // Suit sets the options of a session that depend on how it is mounted.
 func Suit(r *remote.Options, o *Options) {
-	r.Door, r.Selective, r.DirLeases = "fuse", true, !o.NoDirLeases
-	r.Dying, r.DependsOnLock = fuse.Dying, fuse.Descends
+	r.QuietDoor, r.SelectiveNotices, r.DirLeases = "fuse", true, !o.NoDirLeases
+	r.IsExiting, r.DependsOnLock = fuse.Dying, fuse.Descends
 }

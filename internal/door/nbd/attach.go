@@ -103,13 +103,13 @@ func (c *conn) open(ctx context.Context, t target) (*attached, error) {
 	}
 	dev := &attached{fs: fs, attr: a, durable: t.durable, about: fmt.Sprintf("%s/%s of volume %s", Dir, t.name, volume), export: nbd.Export{Size: uint64(a.Size), Flags: c.flags(t)}}
 	if !t.readOnly && a.Mode&0o222 != 0 {
-		dev.file, err = fs.Open(ctx, cred, a.Ino, vfs.OpenRead|vfs.OpenWrite|vfs.OpenNoTime)
+		dev.file, err = fs.Open(ctx, cred, a.Ino, vfs.OpenRead|vfs.OpenWrite|vfs.OpenNoAtime)
 		if !errors.Is(err, fsapi.ReadOnly) && !errors.Is(err, fsapi.Immutable) {
 			return dev, err
 		}
 	}
 	dev.export.Flags |= nbd.ReadOnly
-	dev.file, err = fs.Open(ctx, cred, a.Ino, vfs.OpenRead|vfs.OpenNoTime)
+	dev.file, err = fs.Open(ctx, cred, a.Ino, vfs.OpenRead|vfs.OpenNoAtime)
 	return dev, err
 }
 

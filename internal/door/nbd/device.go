@@ -92,7 +92,7 @@ func Describe(ctx context.Context, fs vfs.FS, name string) (Device, error) {
 	if err != nil {
 		return Device{}, err
 	}
-	f, err := fs.Open(ctx, cred, a.Ino, vfs.OpenRead|vfs.OpenNoTime)
+	f, err := fs.Open(ctx, cred, a.Ino, vfs.OpenRead|vfs.OpenNoAtime)
 	if err != nil {
 		return Device{}, err
 	}
@@ -161,7 +161,7 @@ func alone(ctx context.Context, fs vfs.FS, name string, may func(*fsapi.Attr) bo
 	if err != nil {
 		return err
 	}
-	f, err := fs.Open(ctx, cred, a.Ino, vfs.OpenRead|vfs.OpenWrite|vfs.OpenNoTime)
+	f, err := fs.Open(ctx, cred, a.Ino, vfs.OpenRead|vfs.OpenWrite|vfs.OpenNoAtime)
 	if err != nil {
 		return err
 	}

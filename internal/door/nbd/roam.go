@@ -26,7 +26,7 @@ func (c *conn) arrive(dev *attached, t target) error {
 	ctx, cancel := context.WithTimeout(c.ctx, handshakeTime)
 	defer cancel()
 	in, err := g.Arrive(ctx, dev.fs)
-	if in.Shared {
+	if in.MultiConnElsewhere {
 		dev.shared.Store(true)
 	}
 	return err

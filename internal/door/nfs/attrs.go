@@ -39,7 +39,7 @@ func (c *call) setattr() {
 
 func (c *call) set(t *fsal.Target, args *nfs3.SetattrArgs) error {
 	if args.Guard != nil && *args.Guard != nfs3.TimeOf(t.Was.Ctime) {
-		if _, err := t.FS.Replay(c, c.request()); err == nil { // this very call has changed it
+		if _, err := t.FS.CachedResult(c, c.request()); err == nil { // this very call has changed it
 			return c.fsal.Keep(t)
 		}
 		return fsapi.Errorf(fsapi.Precondition, "inode %d was changed", t.Ino)

@@ -211,4 +211,4 @@ func (c *call) settle(t *fsal.Target, err error) error {
 }
 
 // request identifies the one change of the call that must not happen twice (N4). The call's hash needs no slot.
-func (c *call) request() fsapi.Request { return fsapi.Request{ID: string(c.key[:])} }
+func (c *call) request() fsapi.RequestID { return fsapi.RequestID{ID: string(c.key[:])} }

@@ -428,7 +428,7 @@ func (c *client) Batch(context.Context, *fsapi.Cred, []vfs.Op) ([]fsapi.Attr, er
 	return nil, c.p.lacks("batches")
 }
 
-func (c *client) Replay(context.Context, fsapi.Request) (fsapi.Attr, error) {
+func (c *client) CachedResult(context.Context, fsapi.RequestID) (fsapi.Attr, error) {
 	return fsapi.Attr{}, vfs.ErrNotExecuted
 }
 

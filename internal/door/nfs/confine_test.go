@@ -94,7 +94,7 @@ func stored(t *testing.T) vfs.FS {
 	t.Cleanup(func() { ok(t, b.Close()) })
 	v, err := m.CreateVolume(t.Context(), meta.Volume{Name: "v", Encrypted: true, Policy: policy.Default()})
 	ok(t, err)
-	local, err := local.New(local.Options{Meta: m, Blob: local.FromStore(b), Volume: v.ID})
+	local, err := local.New(local.Options{Meta: m, Blob: local.AdaptBlobStore(b), Volume: v.ID})
 	ok(t, err)
 	t.Cleanup(func() { ok(t, local.Close(context.Background())) })
 	return trace.Wrap(local, trace.NewLog())

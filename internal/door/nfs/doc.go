@@ -17,7 +17,7 @@
 //     replaced can be read, but not changed, while it lingers (local.Options.Linger) and then until
 //     its readers pause for a few seconds.
 //   - N4: a call that makes, renames or deletes something happens once, though the client
-//     calls again when it hears no reply. The volume stores the call with its change (fsapi.Request), so this
+//     calls again when it hears no reply. The volume stores the call with its change (fsapi.RequestID), so this
 //     holds after a power cut too, and at another node or leader. So it does for a SETATTR with a guard, or of
 //     mode and owner alone. Other repeats, and those of calls that failed, get the first reply from the same door only.
 //   - N5: a call that a client has repeated at another node is not carried out after the

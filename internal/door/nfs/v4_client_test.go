@@ -290,7 +290,7 @@ func (m *mounted4) Batch(context.Context, *fsapi.Cred, []vfs.Op) ([]fsapi.Attr, 
 	return nil, m.lacks("batches")
 }
 
-func (m *mounted4) Replay(context.Context, fsapi.Request) (fsapi.Attr, error) {
+func (m *mounted4) CachedResult(context.Context, fsapi.RequestID) (fsapi.Attr, error) {
 	return fsapi.Attr{}, vfs.ErrNotExecuted
 }
 

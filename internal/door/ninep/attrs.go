@@ -43,7 +43,7 @@ func qidOf(a *fsapi.Attr) ninep.Qid { return ninep.Qid{Type: qidType(a.Type), Pa
 
 // generation tells inodes apart that have one serial number: those of several snapshots.
 func generation(i fsapi.Ino) uint64 {
-	if i < fsapi.SnapshotIno {
+	if i < fsapi.FirstSnapshotIno {
 		return 0
 	}
 	return uint64(uint32(i >> fsapi.SnapshotShift))

@@ -72,7 +72,7 @@ func flagsOf(f ninep.OpenFlags) (out vfs.OpenFlags) {
 		ours   vfs.OpenFlags
 	}{
 		{ninep.OpenAppend, vfs.OpenAppend}, {ninep.OpenTrunc, vfs.OpenTrunc}, {ninep.OpenExcl, vfs.OpenExcl}, {ninep.OpenSync, vfs.OpenSync},
-		{ninep.OpenDsync, vfs.OpenDsync}, {ninep.OpenDirect, vfs.OpenDirect}, {ninep.OpenNoTime, vfs.OpenNoTime},
+		{ninep.OpenDsync, vfs.OpenDsync}, {ninep.OpenDirect, vfs.OpenDirect}, {ninep.OpenNoTime, vfs.OpenNoAtime},
 	} {
 		if f&x.theirs != 0 {
 			out |= x.ours
@@ -110,7 +110,7 @@ func (r *request) open(in *ninep.Tlopen) (ninep.Message, error) {
 		case o.writes || flags&vfs.OpenTrunc != 0:
 			return fsapi.Errorf(fsapi.IsDir, "inode %d is a directory", p.ino)
 		default:
-			c.NoTime = flags&vfs.OpenNoTime != 0
+			c.NoAtime = flags&vfs.OpenNoAtime != 0
 			o.dir, err = p.fs.OpenDir(r, c, p.ino)
 		}
 		return err

@@ -272,7 +272,7 @@ func openFlags(f vfs.OpenFlags) (out ninep.OpenFlags) {
 		out = ninep.OpenReadWrite
 	}
 	for ours, theirs := range map[vfs.OpenFlags]ninep.OpenFlags{
-		vfs.OpenAppend: ninep.OpenAppend, vfs.OpenTrunc: ninep.OpenTrunc, vfs.OpenExcl: ninep.OpenExcl, vfs.OpenSync: ninep.OpenSync, vfs.OpenNoTime: ninep.OpenNoTime,
+		vfs.OpenAppend: ninep.OpenAppend, vfs.OpenTrunc: ninep.OpenTrunc, vfs.OpenExcl: ninep.OpenExcl, vfs.OpenSync: ninep.OpenSync, vfs.OpenNoAtime: ninep.OpenNoTime,
 	} {
 		if f&ours != 0 {
 			out |= theirs
@@ -366,7 +366,7 @@ func (r *remote) OpenDir(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) (vfs
 		return nil, err
 	}
 	flags := ninep.OpenDirectory
-	if c.NoTime {
+	if c.NoAtime {
 		flags |= ninep.OpenNoTime
 	}
 	if err := r.call(ctx, &ninep.Tlopen{Fid: n, Flags: flags}, &ninep.Rlopen{}); err != nil {

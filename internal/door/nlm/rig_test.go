@@ -108,7 +108,7 @@ func listen(t *testing.T, s *oncrpc.Server) (tcp, udp netip.AddrPort) {
 func (r *rig) start() {
 	r.Helper()
 	var err error
-	r.fs, err = local.New(local.Options{Meta: r.meta, Blob: local.FromStore(r.blob), Volume: r.vol.ID})
+	r.fs, err = local.New(local.Options{Meta: r.meta, Blob: local.AdaptBlobStore(r.blob), Volume: r.vol.ID})
 	must(r, err)
 	r.door, err = New(Options{
 		Find: func(_ context.Context, _ *oncrpc.Request, h []byte) (vfs.FS, fsapi.VolumeID, fsapi.Ino, error) {

@@ -43,20 +43,20 @@ const (
 // An Endpoint is one operation of the API. Its request and response types drive both the handler and the OpenAPI
 // document, so the two cannot diverge.
 type Endpoint struct {
-	Method       string
-	Path         string // an http.ServeMux pattern
-	Summary      string
-	Role         Role
-	Req          reflect.Type // struct; from the query for GET and DELETE, else a JSON body
-	Resp         reflect.Type
-	Stream       bool // the response is one JSON value a line
-	Raw          bool // the response is bytes
-	http         httpSpec
-	scope        endpointScope
-	throughView  bool // see ThroughView
-	forMembers   bool // see ForMembers
-	neverForward bool // see NeverForward
-	serve        func(w http.ResponseWriter, r *http.Request) error
+	Method        string
+	Path          string // an http.ServeMux pattern
+	Summary       string
+	Role          Role
+	Req           reflect.Type // struct; from the query for GET and DELETE, else a JSON body
+	Resp          reflect.Type
+	Stream        bool // the response is one JSON value a line
+	Raw           bool // the response is bytes
+	http          httpSpec
+	scope         endpointScope
+	allowConfined bool // see AllowConfined
+	allowUsers    bool // see AllowUsers
+	neverForward  bool // see NeverForward
+	serve         func(w http.ResponseWriter, r *http.Request) error
 }
 
 // httpSpec describes, for the OpenAPI document, an endpoint whose handler reads and writes HTTP directly.

@@ -25,7 +25,7 @@ const keepAlive = 15 * time.Second
 // serveEvents streams changes as server-sent events (WHATWG HTML, 9.2). An event's id is its transaction's sequence
 // number. Delivery is at least once: a client that resumes may see the last transaction again.
 func (d *Door) serveEvents(w http.ResponseWriter, r *http.Request, q eventsQuery) error {
-	if IsMember(r.Context()) { // an event is not checked against the modes of directories
+	if IsNonAdminUser(r.Context()) { // an event is not checked against the modes of directories
 		return fsapi.Errorf(fsapi.Access, "the feed of changes is for tokens and administrators")
 	}
 	from, err := d.firstEventSeq(r, q)
@@ -127,8 +127,8 @@ func (d *Door) firstEventSeq(r *http.Request, q eventsQuery) (uint64, error) {
 
 func (d *Door) eventOf(seq uint64, c *fsapi.Change) api.Event {
 	return api.Event{
-		Seq: seq, Kind: changeNames[c.Kind], Ino: c.Ino.Serial(), Dir: c.Dir.Serial(), Name: c.Name, RawName: api.Raw(c.Name),
-		FromDir: c.FromDir.Serial(), From: c.From, RawFrom: api.Raw(c.From), Door: vfs.ShownDoor(c.Door), Type: api.TypeName(c.Type), Volume: d.o.Feed.VolumeName(c.Volume),
+		Seq: seq, Kind: changeNames[c.Kind], Ino: c.Ino.Serial(), Dir: c.Dir.Serial(), Name: c.Name, RawName: api.RawIfNotUTF8(c.Name),
+		FromDir: c.FromDir.Serial(), From: c.From, RawFrom: api.RawIfNotUTF8(c.From), Door: vfs.DoorDisplayName(c.Door), Type: api.TypeName(c.Type), Volume: d.o.Feed.VolumeName(c.Volume),
 	}
 }
 

@@ -97,25 +97,25 @@ var (
 func (d *Door) endpoints() []Endpoint {
 	return []Endpoint{
 		httpEndpoint[volumeQuery, api.Empty]("GET", "/v1/files/{path...}", RoleRead, "Read a file, or parts of it. HEAD likewise.",
-			httpSpec{headers: readHeaders, response: "*/*", statuses: []int{http.StatusOK, http.StatusPartialContent, http.StatusNotModified}}, d.serveGet).InVolume().ThroughView(),
+			httpSpec{headers: readHeaders, response: "*/*", statuses: []int{http.StatusOK, http.StatusPartialContent, http.StatusNotModified}}, d.serveGet).VolumeScoped().AllowConfined(),
 		httpEndpoint[putQuery, api.Meta]("PUT", "/v1/files/{path...}", RoleWrite, "Write a file whole; it is replaced at once when all of the body has arrived and is durable. Missing directories are made. With Content-Range only that part of it, which must begin where the file has bytes or ends. Strake-Mtime is the time of its last change in RFC 3339, or as SECONDS.NANOSECONDS since 1970 (nine digits after the point).",
-			httpSpec{headers: append([]string{api.MtimeHeader}, writeHeaders...), body: "*/*", statuses: []int{http.StatusOK, http.StatusCreated}}, d.servePut).InVolume().ThroughView(),
+			httpSpec{headers: append([]string{api.MtimeHeader}, writeHeaders...), body: "*/*", statuses: []int{http.StatusOK, http.StatusCreated}}, d.servePut).VolumeScoped().AllowConfined(),
 		httpEndpoint[patchQuery, api.Meta]("PATCH", "/v1/files/{path...}", RoleWrite, "Write the body into an existing file, which then may have gaps. With a condition, all of the body is written or nothing.",
-			httpSpec{headers: writeHeaders, body: "*/*"}, d.servePatch).InVolume().ThroughView(),
+			httpSpec{headers: writeHeaders, body: "*/*"}, d.servePatch).VolumeScoped().AllowConfined(),
 		httpEndpoint[deleteQuery, api.Empty]("DELETE", "/v1/files/{path...}", RoleWrite, "Remove a file, symlink or empty directory (to the trash where the policy keeps one).",
-			httpSpec{headers: conditionalHeaders, statuses: noContentStatuses}, d.serveDelete).InVolume().ThroughView(),
-		httpEndpoint[volumeQuery, api.Meta]("GET", "/v1/meta/{path...}", RoleRead, "What stat(2) says, with extended attributes, and of a file the tiers it can be read from.", httpSpec{}, d.serveMeta).InVolume().ThroughView(),
-		httpEndpoint[volumeQuery, api.Rights]("GET", "/v1/rights/{path...}", RoleRead, "What the caller may do with a file, or with the things in a directory.", httpSpec{}, d.serveRights).InVolume().ThroughView(),
-		httpEndpoint[rangesQuery, api.Ranges]("GET", "/v1/ranges/{path...}", RoleRead, "Where a file holds data, and where holes.", httpSpec{}, d.serveRanges).InVolume().ThroughView(),
+			httpSpec{headers: conditionalHeaders, statuses: noContentStatuses}, d.serveDelete).VolumeScoped().AllowConfined(),
+		httpEndpoint[volumeQuery, api.Meta]("GET", "/v1/meta/{path...}", RoleRead, "What stat(2) says, with extended attributes, and of a file the tiers it can be read from.", httpSpec{}, d.serveMeta).VolumeScoped().AllowConfined(),
+		httpEndpoint[volumeQuery, api.Rights]("GET", "/v1/rights/{path...}", RoleRead, "What the caller may do with a file, or with the things in a directory.", httpSpec{}, d.serveRights).VolumeScoped().AllowConfined(),
+		httpEndpoint[rangesQuery, api.Ranges]("GET", "/v1/ranges/{path...}", RoleRead, "Where a file holds data, and where holes.", httpSpec{}, d.serveRanges).VolumeScoped().AllowConfined(),
 		httpEndpoint[xattrQuery, api.Empty]("PUT", "/v1/xattr/{path...}", RoleWrite, "Set an extended attribute to the body; ACLs are in the kernel's binary form. A symlink at the end is not followed.",
-			httpSpec{headers: conditionalHeaders, body: bytesType, statuses: noContentStatuses}, d.setXattr).InVolume().ThroughView(),
+			httpSpec{headers: conditionalHeaders, body: bytesType, statuses: noContentStatuses}, d.setXattr).VolumeScoped().AllowConfined(),
 		httpEndpoint[xattrQuery, api.Empty]("DELETE", "/v1/xattr/{path...}", RoleWrite, "Remove an extended attribute.",
-			httpSpec{headers: conditionalHeaders, statuses: noContentStatuses}, d.removeXattr).InVolume().ThroughView(),
-		httpEndpoint[listQuery, api.Listing]("GET", "/v1/ls/{path...}", RoleRead, "A page of a directory in order of name.", httpSpec{}, d.serveList).InVolume().ThroughView(),
-		httpEndpoint[volumeQuery, api.Empty]("GET", "/v1/archive/{path...}", RoleRead, "A directory with all in it as a zip file, but for symlinks and special files.", httpSpec{response: "application/zip"}, d.serveArchive).InVolume().ThroughView(),
-		JSON("POST", "/v1/batch", RoleWrite, "Several operations in one transaction: all happen, in order, or none.", d.serveBatch).InVolume().ThroughView(),
+			httpSpec{headers: conditionalHeaders, statuses: noContentStatuses}, d.removeXattr).VolumeScoped().AllowConfined(),
+		httpEndpoint[listQuery, api.Listing]("GET", "/v1/ls/{path...}", RoleRead, "A page of a directory in order of name.", httpSpec{}, d.serveList).VolumeScoped().AllowConfined(),
+		httpEndpoint[volumeQuery, api.Empty]("GET", "/v1/archive/{path...}", RoleRead, "A directory with all in it as a zip file, but for symlinks and special files.", httpSpec{response: "application/zip"}, d.serveArchive).VolumeScoped().AllowConfined(),
+		JSON("POST", "/v1/batch", RoleWrite, "Several operations in one transaction: all happen, in order, or none.", d.serveBatch).VolumeScoped().AllowConfined(),
 		httpEndpoint[eventsQuery, api.Event]("GET", "/v1/events", RoleRead, "The feed of changes as server-sent events, whose data this is in JSON. 404 says that what was asked for is no longer retained.",
-			httpSpec{headers: []string{"Last-Event-ID"}, response: "text/event-stream"}, d.serveEvents).AsGranted().ThroughView(),
+			httpSpec{headers: []string{"Last-Event-ID"}, response: "text/event-stream"}, d.serveEvents).ChecksOwnVolumes().AllowConfined(),
 		httpEndpoint[noQuery, api.Empty]("GET", "/v1/openapi.json", RoleNone, "This document.", httpSpec{response: jsonType}, d.serveOpenAPI),
 		httpEndpoint[noQuery, api.Empty]("GET", "/healthz", RoleNone, "200 while the process lives.", httpSpec{response: textType}, d.serveHealth),
 		httpEndpoint[noQuery, api.Empty]("GET", "/readyz", RoleNone, "200 while every door answers.", httpSpec{response: textType}, d.serveReady),
@@ -270,7 +270,7 @@ func (t *target) removeIf(ctx context.Context, dir fsapi.Ino, name string, cond 
 
 // mayRemove checks that policies let the caller remove a directory itself.
 func (t *target) mayRemove(ctx context.Context, dir fsapi.Ino) error {
-	if !IsMember(ctx) {
+	if !IsNonAdminUser(ctx) {
 		return nil
 	}
 	path, err := vfs.PathOf(ctx, t.fs, dir)
@@ -354,7 +354,7 @@ func parseSpecialType(name string) fsapi.FileType {
 
 func metaOf(name string, a *fsapi.Attr) api.Meta {
 	return api.Meta{
-		RawName: api.Raw(name),
+		RawName: api.RawIfNotUTF8(name),
 		Name:    name, Ino: a.Serial(), Type: api.TypeName(a.Type), Mode: a.Mode, Uid: a.Uid, Gid: a.Gid, Nlink: a.Nlink,
 		Size: a.Size, Used: a.Used, Rdev: a.Rdev, Atime: a.Atime, Mtime: a.Mtime, Ctime: a.Ctime, Btime: a.Btime, ETag: httpdoor.ETag(a),
 	}
@@ -374,17 +374,17 @@ func (d *Door) sendMeta(ctx context.Context, w http.ResponseWriter, t *target, a
 	if m.Path, err = vfs.PathOf(ctx, t.fs, a.Ino); err != nil && !errors.Is(err, fsapi.NotExist) {
 		return err
 	}
-	m.RawPath = api.Raw(m.Path)
+	m.RawPath = api.RawIfNotUTF8(m.Path)
 	if a.Type == fsapi.TypeSymlink {
 		if m.Target, err = t.fs.Readlink(ctx, a.Ino); err != nil {
 			return err
 		}
-		m.RawTarget = api.Raw(m.Target)
+		m.RawTarget = api.RawIfNotUTF8(m.Target)
 	}
 	if m.Xattrs, err = readXattrs(ctx, t.fs, a.Ino); err != nil {
 		return err
 	}
-	if a.Type == fsapi.TypeRegular && d.o.Tiers != nil && a.Ino < fsapi.VirtualIno && !d.inOtherGroup(t.volume) { // not for snapshots
+	if a.Type == fsapi.TypeRegular && d.o.Tiers != nil && a.Ino < fsapi.FirstVirtualIno && !d.inOtherGroup(t.volume) { // not for snapshots
 		tiers, err := d.o.Tiers(ctx, t.volume, a.Ino)
 		if err != nil {
 			return err

@@ -17,8 +17,8 @@ import (
 
 // Limits of one search request. At either, it returns the matches so far and a continuation token.
 const (
-	findTime  = time.Second
-	findBytes = 4 << 20 // total length of the paths in a response
+	maxFindPageTime  = time.Second
+	maxFindPageBytes = 4 << 20 // total length of the paths in a response
 )
 
 const (
@@ -43,7 +43,7 @@ func (d *Door) findEndpoints() []Endpoint {
 		}
 		return d.serveFind(w, r, q)
 	}
-	return []Endpoint{get.InVolume().ThroughView(), post.InVolume().ThroughView()}
+	return []Endpoint{get.VolumeScoped().AllowConfined(), post.VolumeScoped().AllowConfined()}
 }
 
 // serveFind returns one page of a search. The continuation token is the path of the last entry visited, so the server
@@ -57,7 +57,7 @@ func (d *Door) serveFind(w http.ResponseWriter, r *http.Request, q api.Find) err
 	if err != nil {
 		return err
 	}
-	s := search{target: t, levels: []dirCursor{{dir: top}}, internal: q.Internal, cred: &fsapi.Cred{Door: fsapi.ParseDoor(door), NoTime: true}}
+	s := search{target: t, levels: []dirCursor{{dir: top}}, showInternal: q.Internal, cred: &fsapi.Cred{Door: fsapi.ParseDoor(door), NoAtime: true}}
 	if s.pattern, err = parsePattern(q.Name); err != nil {
 		return fsapi.InField("name", err)
 	}
@@ -94,10 +94,10 @@ func (d *Door) withSearchSlot(ctx context.Context, fn func(context.Context) (api
 // search walks a tree depth first, each directory in the order of its names. It follows no symlink.
 type search struct {
 	target
-	cred     *fsapi.Cred
-	pattern  namePattern
-	internal bool
-	levels   []dirCursor // from the top directory to the one that is being read
+	cred         *fsapi.Cred
+	pattern      namePattern
+	showInternal bool
+	levels       []dirCursor // from the top directory to the one that is being read
 }
 
 // dirCursor is the position in one directory.
@@ -144,11 +144,11 @@ func isSkippable(err error) bool {
 }
 
 func (s *search) isHidden(name string) bool {
-	return !s.internal && (strings.HasPrefix(name, vfs.S3Prefix) || httpdoor.Temporary(name))
+	return !s.showInternal && (strings.HasPrefix(name, vfs.S3Prefix) || httpdoor.Temporary(name))
 }
 
 func (s *search) nextPage(ctx context.Context, limit int) (api.Found, error) {
-	found, size, end := api.Found{Entries: []api.Meta{}}, 0, time.Now().Add(findTime)
+	found, size, end := api.Found{Entries: []api.Meta{}}, 0, time.Now().Add(maxFindPageTime)
 	for {
 		e, err := s.next(ctx)
 		if e == nil || err != nil {
@@ -160,10 +160,10 @@ func (s *search) nextPage(ctx context.Context, limit int) (api.Found, error) {
 				return found, err
 			}
 			m.Path = path.Join("/", s.path, s.position())
-			m.RawPath = api.Raw(m.Path)
+			m.RawPath = api.RawIfNotUTF8(m.Path)
 			found.Entries, size = append(found.Entries, m), size+len(m.Path)
 		}
-		if len(found.Entries) == limit || size > findBytes || time.Now().After(end) {
+		if len(found.Entries) == limit || size > maxFindPageBytes || time.Now().After(end) {
 			found.Next = base64.RawURLEncoding.EncodeToString([]byte(s.position()))
 			return found, nil
 		}

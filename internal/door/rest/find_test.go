@@ -44,7 +44,7 @@ func (r *rig) found(query string, between func()) (paths []string) {
 	r.t.Helper()
 	for page := answerOf[api.Found](r, "GET", query, ""); ; page = answerOf[api.Found](r, "GET", query+"&after="+page.Next, "") {
 		for _, m := range page.Entries {
-			paths = append(paths, api.Text(m.Path, m.RawPath))
+			paths = append(paths, api.TextOrRaw(m.Path, m.RawPath))
 		}
 		if between(); page.Next == "" {
 			return paths
@@ -128,7 +128,7 @@ func TestNaturalOrder(t *testing.T) {
 				t.Fatalf("a page of %d of %d in the order %q", len(page.Entries), page.Total, page.Order)
 			}
 			for _, m := range page.Entries {
-				got = append(got, api.Text(m.Name, m.RawName)+map[string]string{"directory": "/"}[m.Type])
+				got = append(got, api.TextOrRaw(m.Name, m.RawName)+map[string]string{"directory": "/"}[m.Type])
 			}
 			after, more = page.Next, page.Next != ""
 		}

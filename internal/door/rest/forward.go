@@ -36,7 +36,7 @@ type upstreamKey struct{}
 
 // allowForwarding marks r as forwardable if the endpoint and the caller's grant permit that.
 func (d *Door) allowForwarding(r *http.Request, e *Endpoint) *http.Request {
-	// The upstream cannot check a confined grant, so this server's view accesses the volume remotely.
+	// The upstream cannot check a grant that is confined to a user or directory, so this server accesses the volume remotely.
 	if d.o.UpstreamOf == nil || e.neverForward || callerOf(r.Context()).grant.Confined() {
 		return r
 	}

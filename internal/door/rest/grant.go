@@ -27,8 +27,8 @@ const (
 	scopeGrant                // the handler calls CheckVolume itself
 )
 
-// InVolume opens the endpoint to volume-limited tokens. Its requests must affect only the volume in their Volume field.
-func (e Endpoint) InVolume() Endpoint {
+// VolumeScoped opens the endpoint to volume-limited tokens. Its requests must affect only the volume in their Volume field.
+func (e Endpoint) VolumeScoped() Endpoint {
 	if f, ok := e.Req.FieldByName("Volume"); !ok || f.Type.Kind() != reflect.String {
 		panic(fmt.Sprintf("requests of %s %s name no volume", e.Method, e.Path))
 	}
@@ -36,24 +36,24 @@ func (e Endpoint) InVolume() Endpoint {
 	return e
 }
 
-// AsGranted opens the endpoint to volume-limited tokens. Its handler must call CheckVolume for every volume that it
+// ChecksOwnVolumes opens the endpoint to volume-limited tokens. Its handler must call CheckVolume for every volume that it
 // changes or reveals.
-func (e Endpoint) AsGranted() Endpoint {
+func (e Endpoint) ChecksOwnVolumes() Endpoint {
 	e.scope = scopeGrant
 	return e
 }
 
-// ThroughView opens the endpoint to confined grants, such as a token for one directory. Its handler must reach files
+// AllowConfined opens the endpoint to confined grants, such as a token for one directory. Its handler must reach files
 // only through an access.View of PrincipalOf(ctx).
-func (e Endpoint) ThroughView() Endpoint {
-	e.throughView = true
+func (e Endpoint) AllowConfined() Endpoint {
+	e.allowConfined = true
 	return e
 }
 
 // checkGrant returns fsapi.Access if a grant may not use the endpoint at all.
 func (e *Endpoint) checkGrant(g *Grant) error {
 	switch {
-	case g.User != nil && (g.Administers() || e.forMembers || e.throughView && e.Role < RoleAdmin): // the handler or the view checks the access policies
+	case g.User != nil && (g.Administers() || e.allowUsers || e.allowConfined && e.Role < RoleAdmin): // the handler or the view checks the access policies
 	case g.User != nil:
 		return fsapi.Errorf(fsapi.Access, "you may not do this: it is for administrators")
 	case g.Role == RoleNone:
@@ -63,7 +63,7 @@ func (e *Endpoint) checkGrant(g *Grant) error {
 	case g.Role < e.Role:
 		return fsapi.Errorf(fsapi.Access, "this token may not do this: use one that was made with --role write")
 	}
-	if g.Dir != 0 && !e.throughView {
+	if g.Dir != 0 && !e.allowConfined {
 		return fsapi.Errorf(fsapi.Access, "this token is for one directory, and %s %s is not limited to it: use a token that was made without --path", e.Method, e.Path)
 	}
 	if g.Within != nil && e.scope == scopeServer {
@@ -87,8 +87,8 @@ type callerKey struct{}
 const roleHeader = "Strake-Role"
 
 // authorize authenticates a request and checks that the caller may use the endpoint.
-func (d *Door) authorize(r *http.Request, e *Endpoint, trusted bool) (*caller, error) {
-	credential, err := d.authenticate(r, trusted)
+func (d *Door) authorize(r *http.Request, e *Endpoint, onSocket bool) (*caller, error) {
+	credential, err := d.authenticate(r, onSocket)
 	if err != nil {
 		return nil, err
 	}
@@ -113,16 +113,16 @@ func (d *Door) authorize(r *http.Request, e *Endpoint, trusted bool) (*caller, e
 	if first.User != nil {
 		principal.Conditions = httpdoor.Conditions(r)
 	}
-	return &caller{principal, g, first.User, e.scope, trusted}, e.checkGrant(g)
+	return &caller{principal, g, first.User, e.scope, onSocket}, e.checkGrant(g)
 }
 
-func (d *Door) authenticate(r *http.Request, trusted bool) (access.Credential, error) {
-	if trusted {
+func (d *Door) authenticate(r *http.Request, onSocket bool) (access.Credential, error) {
+	if onSocket {
 		return access.Fixed(Grant{Role: RoleAdmin}), nil
 	}
 	scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " ")
-	if scheme == "" && d.o.Pages != nil {
-		if p, ok, err := d.o.Pages.Principal(r); err != nil {
+	if scheme == "" && d.o.Console != nil {
+		if p, ok, err := d.o.Console.Principal(r); err != nil {
 			return nil, err
 		} else if ok {
 			return p.Credential, nil

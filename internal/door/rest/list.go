@@ -70,7 +70,7 @@ func (t *target) resolveDir(ctx context.Context) (fsapi.Ino, error) {
 func (t *target) entryMeta(ctx context.Context, e *fsapi.Dirent) (m api.Meta, err error) {
 	if m = metaOf(e.Name, &e.Attr); e.Attr.Type == fsapi.TypeSymlink {
 		m.Target, err = t.fs.Readlink(ctx, e.Attr.Ino)
-		m.RawTarget = api.Raw(m.Target)
+		m.RawTarget = api.RawIfNotUTF8(m.Target)
 	}
 	return m, err
 }

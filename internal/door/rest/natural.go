@@ -12,8 +12,9 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// maxNatural is the size limit of a directory that is listed in natural order, because each page reads all its entries.
-const maxNatural = 200_000
+// maxNaturalEntries limits a directory that is listed in natural order (img2 before img10), because each page reads all
+// its entries.
+const maxNaturalEntries = 200_000
 
 // naturalToken is the prefix of continuation tokens in natural order. The rest is the last entry's sort key in base64.
 const naturalToken = "n"
@@ -29,7 +30,7 @@ func naturalPage(ctx context.Context, dh vfs.Dir, token string, limit int) (p di
 	if err != nil {
 		return p, false, badToken(token)
 	}
-	maxEntries := maxNatural
+	maxEntries := maxNaturalEntries
 	if natural { // a listing that has begun survives some growth
 		maxEntries *= 2
 	}

@@ -28,7 +28,7 @@ func TestRolesOfPages(t *testing.T) {
 		http.StatusOK: {role: RoleRead}, http.StatusForbidden: {role: RoleNone},
 		http.StatusUnauthorized: {err: fsapi.Errorf(fsapi.Unauthorized, "sign in")},
 	} {
-		d := New(Options{Volumes: one{model.New(model.Options{})}, Tokens: tokens{}, Log: slog.New(slog.DiscardHandler), Pages: who})
+		d := New(Options{Volumes: one{model.New(model.Options{})}, Tokens: tokens{}, Log: slog.New(slog.DiscardHandler), Console: who})
 		w := httptest.NewRecorder()
 		d.Handler(false).ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/v1/ls/", nil))
 		if w.Code != want {

@@ -63,16 +63,16 @@ type Options struct {
 	Audit   *audit.Log   // nil: none
 	Log     *slog.Logger
 	Version string
-	Store   string // the store's id, for api.StoreHeader; "" omits the header
-	Pages   Pages  // on the network; nil: none
+	StoreID string  // the store's id, for api.StoreHeader; "" omits the header
+	Console Console // on the network; nil: none
 	// Thumbnails renders previews of pictures; nil disables them.
 	Thumbnails *thumbnail.Maker
 	// Publish, if set, blocks until an administrative change has reached all nodes. The response waits for it.
 	Publish func(context.Context) error
 }
 
-// Pages is the web console.
-type Pages interface {
+// Console is the web console.
+type Console interface {
 	// Routes returns the handlers by http.ServeMux pattern.
 	Routes() map[string]http.Handler
 	// Principal authenticates a browser's session; ok is false without one. It returns fsapi.Unauthorized for a
@@ -98,19 +98,19 @@ func New(o Options) *Door {
 	return d
 }
 
-// Handler serves requests; with trusted, every request is an administrator's.
-func (d *Door) Handler(trusted bool) http.Handler {
+// Handler returns the HTTP handler. With onSocket, every request is an administrator's.
+func (d *Door) Handler(onSocket bool) http.Handler {
 	mux := http.NewServeMux()
 	for _, e := range d.table {
-		mux.Handle(e.Method+" "+e.Path, d.endpointHandler(e, trusted))
+		mux.Handle(e.Method+" "+e.Path, d.endpointHandler(e, onSocket))
 		if root, ok := strings.CutSuffix(e.Path, "/{path...}"); ok {
-			mux.Handle(e.Method+" "+root, d.endpointHandler(e, trusted))
+			mux.Handle(e.Method+" "+root, d.endpointHandler(e, onSocket))
 		}
 	}
-	if trusted {
+	if onSocket {
 		registerProfiles(mux)
-	} else if d.o.Pages != nil {
-		for pattern, h := range d.o.Pages.Routes() {
+	} else if d.o.Console != nil {
+		for pattern, h := range d.o.Console.Routes() {
 			mux.Handle(pattern, h)
 		}
 	}
@@ -170,20 +170,20 @@ func registerProfiles(mux *http.ServeMux) {
 
 // endpointHandler authorizes a request, serves or forwards it, and writes any error. It aborts the request if its
 // credential is revoked meanwhile.
-func (d *Door) endpointHandler(e Endpoint, trusted bool) http.Handler {
+func (d *Door) endpointHandler(e Endpoint, onSocket bool) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		audit.Note(r.Context(), func(a *audit.Event) {
 			a.Action = e.Method + " " + strings.TrimSuffix(e.Path, "/{path...}")
-			if a.Resource = r.PathValue("path"); trusted {
+			if a.Resource = r.PathValue("path"); onSocket {
 				a.User, a.Address = "local/socket", ""
 			}
 		})
 		w.Header().Set("Cache-Control", "no-cache") // prevents heuristic freshness (RFC 9111, 4.2.2)
-		if d.o.Store != "" {
-			w.Header().Set(api.StoreHeader, d.o.Store)
+		if d.o.StoreID != "" {
+			w.Header().Set(api.StoreHeader, d.o.StoreID)
 		}
 		if e.Role > RoleNone {
-			c, err := d.authorize(r, &e, trusted)
+			c, err := d.authorize(r, &e, onSocket)
 			if err != nil {
 				if fsapi.KindOf(err) == fsapi.Unauthorized {
 					w.Header().Set("WWW-Authenticate", `Bearer realm="strake"`)
@@ -192,7 +192,7 @@ func (d *Door) endpointHandler(e Endpoint, trusted bool) http.Handler {
 				return
 			}
 			ctx := context.WithValue(r.Context(), callerKey{}, c)
-			if !trusted {
+			if !onSocket {
 				var done func()
 				ctx, done = d.o.Access.HoldWhile(ctx, c.principal, func(_ context.Context, g *Grant) error { return e.checkGrant(g) })
 				defer done()
@@ -200,7 +200,7 @@ func (d *Door) endpointHandler(e Endpoint, trusted bool) http.Handler {
 			}
 			r = r.WithContext(ctx)
 		}
-		if r = d.allowForwarding(r, &e); d.o.Publish != nil && (e.Role == RoleAdmin || e.forMembers) && e.Method != http.MethodGet {
+		if r = d.allowForwarding(r, &e); d.o.Publish != nil && (e.Role == RoleAdmin || e.allowUsers) && e.Method != http.MethodGet {
 			r = r.WithContext(context.WithValue(r.Context(), publishKey{}, d.o.Publish))
 		}
 		if err := e.serve(w, r); err != nil {
@@ -263,10 +263,10 @@ func (s *statusError) Unwrap() error { return s.err }
 type Server = httpdoor.Server
 
 // Serve serves l in the background until Shutdown. It uses TLS if secure is not nil, and takes ownership of secure.
-func (d *Door) Serve(l net.Listener, trusted bool, secure *tls.Config) *Server {
+func (d *Door) Serve(l net.Listener, onSocket bool, secure *tls.Config) *Server {
 	return httpdoor.Serve(l, httpdoor.Options{
-		Protocol: "HTTP", Door: door, Handler: d.Handler(trusted), TLS: secure, Log: httpdoor.ErrorLog(d.o.Log, slog.LevelWarn),
-		Anywhere: servableByAnyNode, Browsers: d.o.Pages != nil,
+		Protocol: "HTTP", Door: door, Handler: d.Handler(onSocket), TLS: secure, Log: httpdoor.ErrorLog(d.o.Log, slog.LevelWarn),
+		Anywhere: servableByAnyNode, Browsers: d.o.Console != nil,
 	})
 }
 
@@ -289,4 +289,5 @@ func awaitPublish(ctx context.Context, err error) error {
 	return err
 }
 
+// cred is passed to an access.View, which applies the caller's own permissions.
 var cred = &fsapi.Cred{Door: fsapi.ParseDoor(door)}

@@ -31,7 +31,7 @@ func (d *Door) serveRights(w http.ResponseWriter, r *http.Request, q volumeQuery
 	if err != nil {
 		return err
 	}
-	if a.Ino >= fsapi.VirtualIno { // a snapshot does not change
+	if a.Ino >= fsapi.FirstVirtualIno { // a snapshot does not change
 		return writeJSON(w, http.StatusOK, api.Rights{List: a.Type == fsapi.TypeDirectory, Read: true})
 	}
 	path, err := vfs.PathOf(ctx, t.fs, a.Ino)

@@ -44,7 +44,7 @@ func (d *Door) servePut(w http.ResponseWriter, r *http.Request, q putQuery) erro
 	return writeJSON(w, status, metaOf(baseName(t.path), &a))
 }
 
-// upload is one PUT, or a PATCH that has conditions.
+// upload is one PUT or PATCH.
 type upload struct {
 	target
 	ctx       context.Context
@@ -60,8 +60,8 @@ type upload struct {
 	mtime     *time.Time // nil: now
 }
 
-// smallPut is the size up to which a PUT is one transaction, in bytes.
-const smallPut = 256 << 10
+// smallPutBytes is the size up to which a PUT is one transaction, in bytes.
+const smallPutBytes = 256 << 10
 
 // prepare parses the request, creates missing parents, and checks the preconditions before the body is read. The
 // transaction checks them again.
@@ -164,7 +164,7 @@ func (p *upload) isExclusiveCreate() bool {
 
 func (p *upload) store() (fsapi.Attr, error) {
 	// storeSmall overwrites the existing inode, which would change its other hard links too.
-	if n := p.r.ContentLength; n >= 0 && n <= smallPut && p.part == nil && p.old.Nlink <= 1 {
+	if n := p.r.ContentLength; n >= 0 && n <= smallPutBytes && p.part == nil && p.old.Nlink <= 1 {
 		// Whether a file keeps its inode must not depend on the load.
 		if release, ok := httpdoor.Reserve(p.r.Context(), n); ok || p.old.Ino != 0 {
 			defer release()

@@ -116,7 +116,7 @@ func TestConditionsOfWrites(t *testing.T) {
 			done               int
 		}{
 			{"PUT", "/v1/files/f", "new", 200},
-			{"PUT", "/v1/files/f", strings.Repeat("n", smallPut+1), 200},
+			{"PUT", "/v1/files/f", strings.Repeat("n", smallPutBytes+1), 200},
 			{"PATCH", "/v1/files/f?offset=1", "new", 200},
 			{"PUT", "/v1/xattr/f?name=user.a", "new", 204},
 			{"DELETE", "/v1/files/f", "", 204},
@@ -212,7 +212,7 @@ func TestChunkedBodyBreaksOff(t *testing.T) {
 // A body that is not what the request says of it changes nothing.
 func TestDigests(t *testing.T) {
 	r := newRig(t)
-	for _, size := range []int{0, 10, smallPut + 1} {
+	for _, size := range []int{0, 10, smallPutBytes + 1} {
 		body := strings.Repeat("n", size)
 		md, sha := md5.Sum([]byte(body)), sha256.Sum256([]byte(body))
 		for header, status := range map[string]int{

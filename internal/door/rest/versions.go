@@ -14,10 +14,10 @@ import (
 // versionEndpoints returns the endpoints that list, read and restore earlier versions of a file.
 func (d *Door) versionEndpoints() []Endpoint {
 	return []Endpoint{
-		JSON("GET", "/v1/versions", RoleRead, "The earlier versions of a file, from snapshots and from S3's versioning, the newest first.", d.listVersions).InVolume().ThroughView(),
+		JSON("GET", "/v1/versions", RoleRead, "The earlier versions of a file, from snapshots and from S3's versioning, the newest first.", d.listVersions).VolumeScoped().AllowConfined(),
 		httpEndpoint[api.FileVersionReq, api.Empty]("GET", "/v1/versions/content", RoleRead, "Read an earlier version of a file, or parts of it.",
-			httpSpec{headers: readHeaders, response: "*/*", statuses: []int{http.StatusOK, http.StatusPartialContent, http.StatusNotModified}}, d.getVersion).InVolume().ThroughView(),
-		JSON("POST", "/v1/versions/restore", RoleWrite, "Restore an earlier version as a copy beside the file, with its date in the name.", d.restoreVersion).InVolume().ThroughView(),
+			httpSpec{headers: readHeaders, response: "*/*", statuses: []int{http.StatusOK, http.StatusPartialContent, http.StatusNotModified}}, d.getVersion).VolumeScoped().AllowConfined(),
+		JSON("POST", "/v1/versions/restore", RoleWrite, "Restore an earlier version as a copy beside the file, with its date in the name.", d.restoreVersion).VolumeScoped().AllowConfined(),
 	}
 }
 

@@ -31,7 +31,7 @@ type Guest struct {
 // ErrCut refuses a change of a connection that was closed. Nobody gets it as an answer.
 var ErrCut = fsapi.Errorf(fsapi.Interrupted, "the client has left this connection")
 
-// Join adds a connection until Guest.Leave. A share that is not nil means vfs.Arrival.Shares. It is called when such a
+// Join adds a connection until Guest.Leave. A share that is not nil means vfs.Arrival.MultiConn. It is called when such a
 // connection of the subject arrives at another node, and must make all writes of conn durable, past and future. If it fails,
 // conn is closed.
 func (t *Table) Join(subject string, conn net.Conn, share func(context.Context) error) *Guest {
@@ -48,10 +48,10 @@ func (t *Table) Join(subject string, conn net.Conn, share func(context.Context) 
 	return g
 }
 
-// Yield makes way for a connection that arrives at another node. shared is vfs.Admission.Shared. It fails only when ctx ends.
+// Yield makes way for a connection that arrives at another node. shared is vfs.Admission.MultiConnElsewhere. It fails only when ctx ends.
 func (t *Table) Yield(ctx context.Context, a vfs.Arrival) (shared bool, err error) {
 	t.mu.Lock()
-	guests := slices.Collect(maps.Keys(t.guests[a.Subject]))
+	guests := slices.Collect(maps.Keys(t.guests[a.OrderingKey]))
 	t.mu.Unlock()
 	for _, g := range guests {
 		if abandoned(g.conn) {
@@ -62,7 +62,7 @@ func (t *Table) Yield(ctx context.Context, a vfs.Arrival) (shared bool, err erro
 		if err := g.drain(ctx); err != nil {
 			return false, err
 		}
-		if !a.Shares || g.share == nil || g.cut.Load() {
+		if !a.MultiConn || g.share == nil || g.cut.Load() {
 			continue
 		}
 		shared = true
@@ -91,7 +91,7 @@ func (g *Guest) drain(ctx context.Context) error {
 
 // Arrive must succeed before the connection's first change of a volume. No change of it may wait for that call.
 func (g *Guest) Arrive(ctx context.Context, fs vfs.FS) (vfs.Admission, error) {
-	in, err := vfs.Arrive(ctx, fs, vfs.Arrival{Subject: g.subject, Shares: g.share != nil})
+	in, err := vfs.Arrive(ctx, fs, vfs.Arrival{OrderingKey: g.subject, MultiConn: g.share != nil})
 	if err == nil && in.Session != 0 && abandoned(g.conn) { // the request may be older than the client's arrival elsewhere
 		g.Cut()
 		err = ErrCut

@@ -37,7 +37,7 @@ func TestYield(t *testing.T) {
 	defer g.Leave()
 	yield := func(subject string, want bool) {
 		t.Helper()
-		if shared, err := table.Yield(t.Context(), vfs.Arrival{Subject: subject, Shares: true}); shared != want || err != nil {
+		if shared, err := table.Yield(t.Context(), vfs.Arrival{OrderingKey: subject, MultiConn: true}); shared != want || err != nil {
 			t.Fatalf("%s is shared: %v, %v", subject, shared, err)
 		}
 	}

@@ -11,27 +11,29 @@ import (
 	"github.com/strakefs/strake/internal/vfs/objectmeta"
 )
 
+// An ACL is a list of grants, stored in the bucket's settings or the object's record. A nil list means private.
+
 // grantTo returns a grant of permission to an account.
 func grantTo(account, permission string) objectmeta.Grant {
-	return objectmeta.Grant{To: iam.CanonicalID(account), Name: iam.AccountName(account), May: permission}
+	return objectmeta.Grant{Grantee: iam.CanonicalID(account), Name: iam.AccountName(account), Permission: permission}
 }
 
 // cannedACL expands the name of a canned ACL. It reports false for an unknown name.
 func cannedACL(name, owner, bucketOwner string) ([]objectmeta.Grant, bool) {
-	own := grantTo(owner, "FULL_CONTROL")
+	ownerGrant := grantTo(owner, "FULL_CONTROL")
 	switch name {
 	case "private":
 		return nil, true
 	case "public-read":
-		return []objectmeta.Grant{{To: objectmeta.AllUsers, May: "READ"}, own}, true
+		return []objectmeta.Grant{{Grantee: objectmeta.AllUsers, Permission: "READ"}, ownerGrant}, true
 	case "public-read-write":
-		return []objectmeta.Grant{{To: objectmeta.AllUsers, May: "READ"}, {To: objectmeta.AllUsers, May: "WRITE"}, own}, true
+		return []objectmeta.Grant{{Grantee: objectmeta.AllUsers, Permission: "READ"}, {Grantee: objectmeta.AllUsers, Permission: "WRITE"}, ownerGrant}, true
 	case "authenticated-read":
-		return []objectmeta.Grant{{To: objectmeta.AuthenticatedUsers, May: "READ"}, own}, true
+		return []objectmeta.Grant{{Grantee: objectmeta.AuthenticatedUsers, Permission: "READ"}, ownerGrant}, true
 	case "bucket-owner-read":
-		return []objectmeta.Grant{own, grantTo(bucketOwner, "READ")}, true
+		return []objectmeta.Grant{ownerGrant, grantTo(bucketOwner, "READ")}, true
 	case "bucket-owner-full-control":
-		return []objectmeta.Grant{own, grantTo(bucketOwner, "FULL_CONTROL")}, true
+		return []objectmeta.Grant{ownerGrant, grantTo(bucketOwner, "FULL_CONTROL")}, true
 	}
 	return nil, false
 }
@@ -47,7 +49,7 @@ func (q *request) parseACLHeaders(owner, bucketOwner string) ([]objectmeta.Grant
 			if !ok {
 				continue
 			}
-			g := objectmeta.Grant{To: strings.Trim(value, `"`), May: permission}
+			g := objectmeta.Grant{Grantee: strings.Trim(value, `"`), Permission: permission}
 			if err := q.resolveGrantee(&g, kind); err != nil {
 				return nil, err
 			}
@@ -71,18 +73,18 @@ func (q *request) parseACLHeaders(owner, bucketOwner string) ([]objectmeta.Grant
 func (q *request) resolveGrantee(g *objectmeta.Grant, kind string) error {
 	switch kind {
 	case "id", "CanonicalUser":
-		for _, u := range q.o.Users.Users() {
-			if iam.CanonicalID(q.o.Users.Account(u.Name)) == g.To {
+		for _, u := range q.opts.Users.Users() {
+			if iam.CanonicalID(q.opts.Users.Account(u.Name)) == g.Grantee {
 				g.Name = u.Name
 				return nil
 			}
 		}
-		return apiErrorf("InvalidArgument", "Invalid id: no user has the canonical id %s", g.To)
+		return apiErrorf("InvalidArgument", "Invalid id: no user has the canonical id %s", g.Grantee)
 	case "uri", "Group":
-		if g.To == objectmeta.AllUsers || g.To == objectmeta.AuthenticatedUsers {
+		if g.Grantee == objectmeta.AllUsers || g.Grantee == objectmeta.AuthenticatedUsers {
 			return nil
 		}
-		return apiErrorf("InvalidArgument", "Invalid group uri: %s", g.To)
+		return apiErrorf("InvalidArgument", "Invalid group uri: %s", g.Grantee)
 	case "emailAddress", "AmazonCustomerByEmail":
 		return apiErrorf("UnresolvableGrantByEmailAddress", "The email address you provided does not match any account on record.")
 	}
@@ -122,9 +124,9 @@ func (q *request) replyACL(owner string, list []objectmeta.Grant) error {
 	}
 	out := aclXML{NS: namespace, Owner: ownerOf(owner)}
 	for _, g := range list {
-		x := grantXML{Permission: g.May, Grantee: granteeXML{XSI: "http://www.w3.org/2001/XMLSchema-instance", Type: "CanonicalUser", ID: g.To, DisplayName: g.Name}}
-		if g.To == objectmeta.AllUsers || g.To == objectmeta.AuthenticatedUsers {
-			x.Grantee.Type, x.Grantee.ID, x.Grantee.URI = "Group", "", g.To
+		x := grantXML{Permission: g.Permission, Grantee: granteeXML{XSI: "http://www.w3.org/2001/XMLSchema-instance", Type: "CanonicalUser", ID: g.Grantee, DisplayName: g.Name}}
+		if g.Grantee == objectmeta.AllUsers || g.Grantee == objectmeta.AuthenticatedUsers {
+			x.Grantee.Type, x.Grantee.ID, x.Grantee.URI = "Group", "", g.Grantee
 		}
 		out.Grants = append(out.Grants, x)
 	}
@@ -133,12 +135,12 @@ func (q *request) replyACL(owner string, list []objectmeta.Grant) error {
 
 // readACL parses and validates the ACL in the headers or, failing that, in the body.
 func (q *request) readACL(owner string) ([]objectmeta.Grant, error) {
-	if q.b.settings.ACLsOff() {
+	if q.bucket.settings.ACLsOff() {
 		return nil, errACLsDisabled()
 	}
-	list, err := q.parseACLHeaders(owner, q.bucketOwner(q.b))
+	list, err := q.parseACLHeaders(owner, q.bucketOwner(q.bucket))
 	if err != nil || list != nil || q.r.Header.Get("X-Amz-Acl") != "" {
-		return list, errors.Join(err, q.mayGrant(list))
+		return list, errors.Join(err, q.checkPublicACL(list))
 	}
 	var in struct {
 		XMLName xml.Name `xml:"AccessControlPolicy"`
@@ -164,19 +166,21 @@ func (q *request) readACL(owner string) ([]objectmeta.Grant, error) {
 		if !slices.Contains([]string{"READ", "WRITE", "READ_ACP", "WRITE_ACP", "FULL_CONTROL"}, g.Permission) {
 			return nil, apiErrorf("MalformedACLError", "There is no permission %q", g.Permission)
 		}
-		entry := objectmeta.Grant{To: g.Grantee.ID + g.Grantee.URI, May: g.Permission}
+		entry := objectmeta.Grant{Grantee: g.Grantee.ID + g.Grantee.URI, Permission: g.Permission}
 		if err := q.resolveGrantee(&entry, g.Grantee.Type); err != nil {
 			return nil, err
 		}
 		list = append(list, entry)
 	}
-	return list, q.mayGrant(list)
+	return list, q.checkPublicACL(list)
 }
 
-func (q *request) getBucketACL() error { return q.replyACL(q.bucketOwner(q.b), q.b.settings.ACL()) }
+func (q *request) getBucketACL() error {
+	return q.replyACL(q.bucketOwner(q.bucket), q.bucket.settings.ACL())
+}
 
 func (q *request) putBucketACL() error {
-	list, err := q.readACL(q.bucketOwner(q.b))
+	list, err := q.readACL(q.bucketOwner(q.bucket))
 	if err != nil {
 		return err
 	}
@@ -188,7 +192,7 @@ func (q *request) putBucketACL() error {
 	if err != nil {
 		return err
 	}
-	if q.b.settings.ACLsOff() {
+	if q.bucket.settings.ACLsOff() {
 		return errACLsDisabled()
 	}
 	return q.replyEmpty(http.StatusOK)
@@ -199,8 +203,8 @@ func (q *request) getObjectACL() error {
 	if err != nil {
 		return err
 	}
-	if q.b.settings.ACLsOff() {
-		return q.replyACL(q.bucketOwner(q.b), nil)
+	if q.bucket.settings.ACLsOff() {
+		return q.replyACL(q.bucketOwner(q.bucket), nil)
 	}
 	return q.replyACL(q.objectOwner(&o.Record), o.Record.Grants)
 }

@@ -14,7 +14,7 @@ func (q *request) getAttributes() error {
 	var o *objectReader
 	err := readObject(q, "s3:GetObjectAttributes", func(found *objectReader) error {
 		o = found
-		return o.unlockRequested(q)
+		return o.applyRequestKey(q)
 	})
 	if err != nil {
 		return err
@@ -43,11 +43,11 @@ func (q *request) getAttributes() error {
 	if requested["ETag"] {
 		out.ETag = o.ETag()
 	}
-	fresh := o.Record.Describes(&o.Attr)
-	if s := o.Record.Sum; requested["Checksum"] && s != nil && fresh {
+	recordIsCurrent := o.Record.Describes(&o.Attr)
+	if s := o.Record.Sum; requested["Checksum"] && s != nil && recordIsCurrent {
 		out.Checksum = &checksum{s, s.Type(len(o.Record.Parts) > 0)}
 	}
-	if requested["ObjectParts"] && len(o.Record.Parts) > 0 && fresh {
+	if requested["ObjectParts"] && len(o.Record.Parts) > 0 && recordIsCurrent {
 		if out.ObjectParts, err = q.pageOfParts(o); err != nil {
 			return err
 		}

@@ -22,25 +22,25 @@ import (
 // requestBody reads a request's payload, removing aws-chunked framing and hashing as it goes. The payload must not be
 // committed until it has been read to the end and verify has succeeded.
 type requestBody struct {
-	in     io.Reader
-	chunks *sigv4.Chunks // nil if the payload is not chunked
-	header http.Header
-	size   int64 // declared length in bytes; -1 if unknown
-	read   int64
-	conn   *http.ResponseController
+	in        io.Reader
+	chunks    *sigv4.Chunks // nil if the payload is not chunked
+	header    http.Header
+	size      int64 // declared length in bytes; -1 if unknown
+	bytesRead int64
+	conn      *http.ResponseController
 
 	asyncMD5 *md5lanes.Stream // replaces md5 in request.streamToFile
 
 	md5       hash.Hash
 	sha       hash.Hash // nil if the payload is unsigned
 	signedSHA string    // in hexadecimal
-	kind      checksum.Algorithm
+	algorithm checksum.Algorithm
 	sum       hash.Hash // nil if no checksum is needed
-	crc       hash.Hash // computes defaultSum in addition to sum; may be nil
+	extraCRC  hash.Hash // computes defaultChecksum in addition to sum; may be nil
 }
 
-// defaultSum is the checksum algorithm for objects uploaded without one, as at AWS.
-const defaultSum = checksum.CRC64NVME
+// defaultChecksum is the checksum algorithm for objects uploaded without one, as at AWS.
+const defaultChecksum = checksum.CRC64NVME
 
 // newBody validates the payload headers and returns a reader for the payload.
 func (q *request) newBody() (*requestBody, error) {
@@ -88,33 +88,33 @@ func (b *requestBody) selectChecksum(r *http.Request) error {
 		if b.header.Get(a.Header()) == "" && trailer != a.Header() {
 			continue
 		}
-		if b.kind != "" {
+		if b.algorithm != "" {
 			return apiErrorf("InvalidRequest", "Expecting a single x-amz-checksum- header. Multiple checksum Types are not allowed.")
 		}
-		b.kind = a
+		b.algorithm = a
 	}
 	requested := b.header.Get("X-Amz-Sdk-Checksum-Algorithm")
 	switch a := checksum.Parse(requested); {
-	case requested == "" || b.kind == a && a != "":
-	case a == "" || b.kind != "":
+	case requested == "" || b.algorithm == a && a != "":
+	case a == "" || b.algorithm != "":
 		return apiErrorf("InvalidRequest", "Value for x-amz-sdk-checksum-algorithm header is invalid.")
 	default:
-		b.kind = a
+		b.algorithm = a
 	}
-	if b.kind != "" {
-		b.sum = b.kind.New()
+	if b.algorithm != "" {
+		b.sum = b.algorithm.New()
 	}
 	return nil
 }
 
 // requireChecksum computes checksum a even if the client sent none. If the client chose another algorithm, a must be
-// defaultSum.
+// defaultChecksum.
 func (b *requestBody) requireChecksum(a checksum.Algorithm) {
 	switch {
 	case b.sum == nil:
-		b.kind, b.sum = a, a.New()
-	case b.kind != a:
-		b.crc = defaultSum.New()
+		b.algorithm, b.sum = a, a.New()
+	case b.algorithm != a:
+		b.extraCRC = defaultChecksum.New()
 	}
 }
 
@@ -139,7 +139,7 @@ func checkChecksumHeader(header string) error {
 // Read implements io.Reader.
 func (b *requestBody) Read(p []byte) (int, error) {
 	n, err := b.in.Read(p)
-	b.read += int64(n)
+	b.bytesRead += int64(n)
 	if b.asyncMD5 == nil {
 		b.md5.Write(p[:n])
 	}
@@ -149,8 +149,8 @@ func (b *requestBody) Read(p []byte) (int, error) {
 	if b.sum != nil {
 		b.sum.Write(p[:n])
 	}
-	if b.crc != nil {
-		b.crc.Write(p[:n])
+	if b.extraCRC != nil {
+		b.extraCRC.Write(p[:n])
 	}
 	return n, err
 }
@@ -158,9 +158,9 @@ func (b *requestBody) Read(p []byte) (int, error) {
 // bufferSize returns a suitable read size in bytes.
 func (b *requestBody) bufferSize() int64 {
 	if b.size < 0 {
-		return smallPut
+		return maxSmallPutBytes
 	}
-	return min(smallPut, max(b.size, 1))
+	return min(maxSmallPutBytes, max(b.size, 1))
 }
 
 // limitReadTime sets a read deadline of ioTimeout. Call done to clear it.
@@ -177,30 +177,30 @@ func (b *requestBody) fill(buf []byte) (n int, err error) {
 
 // verify checks the payload against its declared length, signed hash, Content-MD5 and checksum.
 func (b *requestBody) verify() error {
-	if b.size >= 0 && b.read != b.size {
+	if b.size >= 0 && b.bytesRead != b.size {
 		return apiErrorf("IncompleteBody", "You did not provide the number of bytes specified by the Content-Length HTTP header")
 	}
 	if b.sha != nil && hex.EncodeToString(b.sha.Sum(nil)) != b.signedSHA {
 		return apiErrorf("XAmzContentSHA256Mismatch", "The provided 'x-amz-content-sha256' header does not match what was computed.")
 	}
-	if text := b.header.Get("Content-Md5"); text != "" && text != base64.StdEncoding.EncodeToString(b.digest()) {
+	if text := b.header.Get("Content-Md5"); text != "" && text != base64.StdEncoding.EncodeToString(b.finishMD5()) {
 		return apiErrorf("BadDigest", "The Content-MD5 you specified did not match what we received.")
 	}
 	if b.sum == nil {
 		return nil
 	}
-	sent := b.header.Get(b.kind.Header())
+	sent := b.header.Get(b.algorithm.Header())
 	if sent == "" && b.chunks != nil {
-		sent = b.chunks.Trailer.Get(b.kind.Header())
+		sent = b.chunks.Trailer.Get(b.algorithm.Header())
 	}
 	if sent != "" && sent != checksum.Text(b.sum.Sum(nil)) {
-		return apiErrorf("BadDigest", "The %s you specified did not match the calculated checksum.", b.kind)
+		return apiErrorf("BadDigest", "The %s you specified did not match the calculated checksum.", b.algorithm)
 	}
 	return nil
 }
 
-// digest returns the MD5 of the payload. The caller must not read afterwards.
-func (b *requestBody) digest() []byte {
+// finishMD5 returns the MD5 of the payload. The caller must not read afterwards.
+func (b *requestBody) finishMD5() []byte {
 	if b.asyncMD5 != nil {
 		return b.asyncMD5.Close()
 	}
@@ -219,7 +219,7 @@ func (b *requestBody) readAll(buf []byte) ([]byte, error) {
 	return buf[:n], b.verify()
 }
 
-// ioTimeout is the time that a client gets to transfer smallPut bytes. It disconnects clients slower than about 5 KB/s.
+// ioTimeout is the time that a client gets to transfer maxSmallPutBytes bytes. It disconnects clients slower than about 5 KB/s.
 const ioTimeout = 3 * time.Minute
 
 // ioDeadline returns the deadline of the next transfer or, if on is false, the zero time that clears it for the

@@ -26,31 +26,31 @@ import (
 
 // bucket is a directory or volume opened as a bucket, with its settings as of the start of the request.
 type bucket struct {
-	name     string
-	volume   string
-	fs       vfs.FS
-	root     fsapi.Attr // its directory
-	path     string     // from the volume's root; "" for a whole volume
-	settings bucketSettings
-	rules    *access.Bucket // authorizes requests
+	name       string
+	volume     string
+	fs         vfs.FS
+	root       fsapi.Attr // its directory
+	path       string     // from the volume's root; "" for a whole volume
+	settings   bucketSettings
+	authorizer *access.Bucket // authorizes requests
 }
 
 // bucketSettings is the stored configuration of a bucket.
 type bucketSettings struct {
 	access.Rules
-	Created    time.Time        `json:"created,omitzero"`
-	Versioning string           `json:"versioning,omitempty"` // Enabled or Suspended; "" if never enabled
-	Lock       *lockRule        `json:"lock,omitempty"`       // nil: objects cannot be locked
-	Tags       []objectmeta.Tag `json:"tags,omitempty"`
-	CORS       []corsRule       `json:"cors,omitempty"`
-	SSE        string           `json:"sse,omitempty"` // default encryption algorithm reported for new objects
-	SSERule    encryptionRule   `json:"sse_rule,omitzero"`
-	Lifecycle  []lifecycleRule  `json:"life,omitempty"`
-	MoveSmall  bool             `json:"move_small,omitempty"` // lifecycles move small objects to the cold tier
-	MFADelete  string           `json:"mfa_delete,omitempty"` // Disabled, once a client has set it
-	Hooks      []hookRule       `json:"hooks,omitempty"`
-	Website    *website         `json:"website,omitempty"`
-	Region     string           `json:"region,omitempty"` // location constraint; "" for the server's region
+	Created         time.Time        `json:"created,omitzero"`
+	Versioning      string           `json:"versioning,omitempty"` // Enabled or Suspended; "" if never enabled
+	Lock            *lockRule        `json:"lock,omitempty"`       // nil: objects cannot be locked
+	Tags            []objectmeta.Tag `json:"tags,omitempty"`
+	CORS            []corsRule       `json:"cors,omitempty"`
+	SSE             string           `json:"sse,omitempty"` // default encryption algorithm reported for new objects
+	SSERule         encryptionRule   `json:"sse_rule,omitzero"`
+	Lifecycle       []lifecycleRule  `json:"life,omitempty"`
+	TransitionSmall bool             `json:"move_small,omitempty"` // lifecycles move small objects to the cold tier
+	MFADelete       string           `json:"mfa_delete,omitempty"` // Disabled, once a client has set it
+	Webhooks        []eventRule      `json:"hooks,omitempty"`
+	Website         *website         `json:"website,omitempty"`
+	Region          string           `json:"region,omitempty"` // location constraint; "" for the server's region
 
 	Import s3import.State `json:"import,omitzero"`
 }
@@ -74,14 +74,14 @@ func (d *Door) openBucket(ctx context.Context, name string) (*bucket, error) {
 	if strings.HasPrefix(name, ".") {
 		return nil, errNoSuchBucket()
 	}
-	found, err := d.o.Access.Bucket(ctx, name)
+	found, err := d.opts.Access.Bucket(ctx, name)
 	if errors.Is(err, fsapi.NotExist) {
 		return nil, errNoSuchBucket()
 	}
 	if err != nil {
 		return nil, err
 	}
-	b := &bucket{name: name, volume: found.Volume, fs: found.FS, root: found.Root, rules: found}
+	b := &bucket{name: name, volume: found.Volume, fs: found.FS, root: found.Root, authorizer: found}
 	if b.root.Ino != fsapi.RootIno {
 		b.path = "/" + name
 	}
@@ -96,19 +96,19 @@ func (d *Door) openBucket(ctx context.Context, name string) (*bucket, error) {
 
 // keysOf returns the keys of b as a user sees them.
 func (d *Door) keysOf(b *bucket, user *fsapi.Cred) *keyspace.Bucket {
-	return &keyspace.Bucket{FS: b.fs, Root: &b.root, Path: b.path, Versioned: b.settings.Versioning != "", User: user, Server: d.root}
+	return &keyspace.Bucket{FS: b.fs, Root: &b.root, Path: b.path, Versioned: b.settings.Versioning != "", UserCred: user, ServerCred: d.serverCred}
 }
 
 // keys returns the keys of the request's bucket. Do not keep the result: authorization can change the credentials.
 func (q *request) keys() *keyspace.Bucket {
-	keys := q.keysOf(q.b, q.cred)
-	keys.Ahead = q.ahead
+	keys := q.keysOf(q.bucket, q.cred)
+	keys.Lookahead = q.lookahead
 	return keys
 }
 
-// iterate lists the keys of the request's bucket. The caller must close the iterator.
-func (q *request) iterate(o keyspace.ListOptions) *keyspace.Iterator {
-	o.Now, o.Pool = q.o.Clock.Now(), &q.pages
+// newKeyIterator lists the keys of the request's bucket. The caller must close the iterator.
+func (q *request) newKeyIterator(o keyspace.ListOptions) *keyspace.Iterator {
+	o.Now, o.Pool = q.opts.Clock.Now(), &q.dirPagePool
 	return q.keys().List(q.ctx, o)
 }
 
@@ -139,12 +139,12 @@ func (p *settingsCache) parse(bucket string, text []byte, s *bucketSettings) err
 // reloadBucket rereads the settings, since versioning may have been enabled during the request. It returns NoSuchBucket
 // if the bucket was deleted or recreated.
 func (q *request) reloadBucket() error {
-	current, err := q.openBucket(q.ctx, q.b.name)
-	if err == nil && (current.root.Ino != q.b.root.Ino || current.volume != q.b.volume) {
+	current, err := q.openBucket(q.ctx, q.bucket.name)
+	if err == nil && (current.root.Ino != q.bucket.root.Ino || current.volume != q.bucket.volume) {
 		err = errNoSuchBucket()
 	}
 	if err == nil {
-		q.b.settings, q.b.rules = current.settings, current.rules
+		q.bucket.settings, q.bucket.authorizer = current.settings, current.authorizer
 	}
 	return err
 }
@@ -152,7 +152,7 @@ func (q *request) reloadBucket() error {
 // updateSettings applies change to the stored settings and syncs them. It holds a lock because provisioning tools send
 // all their settings concurrently.
 func (q *request) updateSettings(change func(*bucketSettings)) error {
-	done, err := q.locks.LockContext(q.ctx, "bucket/"+q.b.name)
+	done, err := q.locks.LockContext(q.ctx, "bucket/"+q.bucket.name)
 	if err != nil {
 		return err
 	}
@@ -160,21 +160,21 @@ func (q *request) updateSettings(change func(*bucketSettings)) error {
 	if err := q.reloadBucket(); err != nil {
 		return err
 	}
-	s := q.b.settings
+	s := q.bucket.settings
 	change(&s)
 	text, err := json.Marshal(s)
 	if err != nil {
 		return fsapi.Wrap(fsapi.Other, err, "encode the settings of a bucket")
 	}
-	if err := q.b.fs.Setxattr(q.ctx, q.root, q.b.root.Ino, vfs.BucketXattr, text, 0); err != nil {
+	if err := q.bucket.fs.Setxattr(q.ctx, q.serverCred, q.bucket.root.Ino, vfs.BucketXattr, text, 0); err != nil {
 		return err
 	}
-	q.b.settings = s
+	q.bucket.settings = s
 	return q.syncBucket()
 }
 
-// configure updates the settings and sends an empty response with status.
-func (q *request) configure(status int, change func(*bucketSettings)) error {
+// updateSettingsAndReply updates the settings and sends an empty response with status.
+func (q *request) updateSettingsAndReply(status int, change func(*bucketSettings)) error {
 	if err := q.updateSettings(change); err != nil {
 		return err
 	}
@@ -184,7 +184,7 @@ func (q *request) configure(status int, change func(*bucketSettings)) error {
 // updateAccessRules is updateSettings for a change that may revoke a permission. It returns after the requests that
 // relied on that permission have ended.
 func (q *request) updateAccessRules(change func(*bucketSettings)) error {
-	return q.o.Access.Revoke(q.ctx, func() error { return q.updateSettings(change) })
+	return q.opts.Access.Revoke(q.ctx, func() error { return q.updateSettings(change) })
 }
 
 // checkBucketName applies the rules of AWS for names of new buckets.
@@ -216,16 +216,16 @@ func looksLikeIPv4(name string) bool {
 // mayCreateAgain reports whether the owner's CreateBucket succeeds on an existing bucket, as it does in us-east-1. The request must
 // not ask for settings that the bucket lacks. MinIO's clients are excluded: they assume that success means a new bucket.
 func mayCreateAgain(q *request, s *bucketSettings) bool {
-	old := &q.b.settings
-	more := s.Tags != nil || s.Lock != nil && old.Lock == nil || s.Ownership() != "" && s.Ownership() != old.Ownership()
-	return !more && q.o.regionOf(s) == usEast1 && q.o.regionOf(old) == usEast1 && !strings.HasPrefix(q.r.UserAgent(), "MinIO (")
+	old := &q.bucket.settings
+	addsSettings := s.Tags != nil || s.Lock != nil && old.Lock == nil || s.Ownership() != "" && s.Ownership() != old.Ownership()
+	return !addsSettings && q.opts.regionOf(s) == usEast1 && q.opts.regionOf(old) == usEast1 && !strings.HasPrefix(q.r.UserAgent(), "MinIO (")
 }
 
 func (q *request) createBucket() error {
 	if err := checkBucketName(q.bucketName); err != nil {
 		return err
 	}
-	s, err := readCreation(q)
+	s, err := readCreateBucketBody(q)
 	if err != nil {
 		return err
 	}
@@ -236,12 +236,12 @@ func (q *request) createBucket() error {
 	if err != nil {
 		return err
 	}
-	s.Owner, s.Grants, s.Created = q.user.Account(), grants, q.o.Clock.Now().UTC()
+	s.Owner, s.Grants, s.Created = q.user.Account(), grants, q.opts.Clock.Now().UTC()
 	if err := s.initOwnership(q.r.Header); err != nil {
 		return err
 	}
 	if b, err := q.openBucket(q.ctx, q.bucketName); err == nil {
-		if q.b = b; q.bucketOwner(b) == q.user.Account() {
+		if q.bucket = b; q.bucketOwner(b) == q.user.Account() {
 			if !mayCreateAgain(q, &s) {
 				return apiErrorf("BucketAlreadyOwnedByYou", "Your previous request to create the named bucket succeeded and you already own it.")
 			}
@@ -255,7 +255,7 @@ func (q *request) createBucket() error {
 	} else if toAPIError(err).Code != "NoSuchBucket" {
 		return err
 	}
-	fs, _, err := q.o.Volumes.Volume("")
+	fs, _, err := q.opts.Volumes.Volume("")
 	if err != nil {
 		return err
 	}
@@ -264,8 +264,8 @@ func (q *request) createBucket() error {
 		return fsapi.Wrap(fsapi.Other, err, "encode the settings of a bucket")
 	}
 	path := "/" + q.bucketName
-	attrs, err := fs.Batch(q.ctx, q.root, []vfs.Op{
-		{Kind: vfs.OpMkdir, Path: path, Mode: q.o.Access.DirMode(), IfAbsent: true},
+	attrs, err := fs.Batch(q.ctx, q.serverCred, []vfs.Op{
+		{Kind: vfs.OpMkdir, Path: path, Mode: q.opts.Access.DirMode(), IfAbsent: true},
 		{Kind: vfs.OpSetattr, Path: path, Set: vfs.SetAttr{Uid: &q.cred.Uid, Gid: &q.cred.Gid}},
 		{Kind: vfs.OpXattr, Path: path, To: vfs.BucketXattr, Data: text},
 	})
@@ -288,20 +288,20 @@ func (q *request) bucketOwner(b *bucket) string {
 	if b.settings.Owner != "" {
 		return b.settings.Owner
 	}
-	return q.o.Users.Named(b.root.Uid)
+	return q.opts.Users.Named(b.root.Uid)
 }
 
 func (q *request) headBucket() error {
-	q.w.Header().Set("X-Amz-Bucket-Region", q.o.regionOf(&q.b.settings))
+	q.w.Header().Set("X-Amz-Bucket-Region", q.opts.regionOf(&q.bucket.settings))
 	return q.replyEmpty(200)
 }
 
 func (q *request) deleteBucket() error {
-	if q.b.path == "" {
-		return apiErrorf("AccessDenied", "The bucket %s is a volume: strake volume delete removes it", q.b.name)
+	if q.bucket.path == "" {
+		return apiErrorf("AccessDenied", "The bucket %s is a volume: strake volume delete removes it", q.bucket.name)
 	}
-	q.cred = q.root // keys that the user cannot list also block the deletion
-	w := q.iterate(keyspace.ListOptions{Versions: true})
+	q.cred = q.serverCred // keys that the user cannot list also block the deletion
+	w := q.newKeyIterator(keyspace.ListOptions{Versions: true})
 	defer w.Close()
 	if _, ok, err := w.Next(); err != nil || ok {
 		if err == nil {
@@ -312,13 +312,13 @@ func (q *request) deleteBucket() error {
 	if err := q.keys().RemoveLeftovers(q.ctx); err != nil {
 		return err
 	}
-	if err := q.b.fs.Rmdir(q.ctx, q.root, fsapi.RootIno, q.b.name); err != nil {
+	if err := q.bucket.fs.Rmdir(q.ctx, q.serverCred, fsapi.RootIno, q.bucket.name); err != nil {
 		if errors.Is(err, fsapi.NotEmpty) {
 			return apiErrorf("BucketNotEmpty", "The bucket you tried to delete has files that are not objects, such as symbolic links")
 		}
 		return err
 	}
-	if err := vfs.SyncDir(q.ctx, q.b.fs, fsapi.Root, fsapi.RootIno); err != nil {
+	if err := vfs.SyncDir(q.ctx, q.bucket.fs, fsapi.Root, fsapi.RootIno); err != nil {
 		return err
 	}
 	return q.replyEmpty(204)
@@ -366,11 +366,11 @@ func (q *request) listBuckets() error {
 			}
 			return err
 		}
-		if !b.rules.OwnedBy(q.user) && q.user.May(&iam.Request{Action: "s3:ListBucket", Resource: name, Context: q.conditionKeys()}, nil, false) != nil &&
-			len(b.rules.Way(q.user, "", q.conditionKeys())) == 0 {
+		if !b.authorizer.OwnedBy(q.user) && q.user.May(&iam.Request{Action: "s3:ListBucket", Resource: name, Context: q.conditionKeys()}, nil, false) != nil &&
+			len(b.authorizer.Way(q.user, "", q.conditionKeys())) == 0 {
 			continue
 		}
-		if region := q.query.Get("bucket-region"); region != "" && region != q.o.regionOf(&b.settings) {
+		if region := q.query.Get("bucket-region"); region != "" && region != q.opts.regionOf(&b.settings) {
 			continue
 		}
 		if n := len(out.Buckets.Bucket); n == limit {
@@ -392,11 +392,11 @@ const maxBuckets = 10_000
 // bucketNames returns the sorted names of all buckets: the top directories of the default volume, and the other
 // volumes. remote describes those in other metadata groups.
 func (q *request) bucketNames() (names []string, remote map[string]*RemoteBucket, err error) {
-	fs, _, err := q.o.Volumes.Volume("")
+	fs, _, err := q.opts.Volumes.Volume("")
 	if err != nil {
 		return nil, nil, err
 	}
-	h, err := fs.OpenDir(q.ctx, q.root, fsapi.RootIno)
+	h, err := fs.OpenDir(q.ctx, q.serverCred, fsapi.RootIno)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -407,7 +407,7 @@ func (q *request) bucketNames() (names []string, remote map[string]*RemoteBucket
 		}
 		return true
 	})
-	names = append(names, q.o.Names()...)
+	names = append(names, q.opts.VolumeNames()...)
 	remote = q.remoteBuckets(names)
 	names = slices.AppendSeq(names, maps.Keys(remote))
 	slices.Sort(names)

@@ -60,7 +60,7 @@ func TestBucketAgain(t *testing.T) {
 	r := newRig(t)
 	_, err := r.CreateBucket(t.Context(), &s3.CreateBucketInput{Bucket: box()})
 	must(t, err)
-	r.door.o.Region = "eu-central-1"
+	r.door.opts.Region = "eu-central-1"
 	_, err = r.CreateBucket(t.Context(), &s3.CreateBucketInput{Bucket: box()})
 	refused(t, err, "BucketAlreadyOwnedByYou")
 }

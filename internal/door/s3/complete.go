@@ -23,7 +23,7 @@ import (
 func (q *request) storedParts(u *upload, after int) ([]keyspace.Part, error) {
 	list, err := q.keys().Parts(q.ctx, u.dir, after)
 	for i := range list {
-		decryptSums(&list[i].Record, u.Record.key)
+		decryptChecksums(&list[i].Record, u.Record.sseKey)
 	}
 	return list, err
 }
@@ -71,8 +71,8 @@ func (q *request) completeUpload() error {
 	if err := combineRecords(&rec, u, chosen); err != nil {
 		return err
 	}
-	if want := q.r.Header.Get(u.Sum.Header()); rec.Sum != nil && want != "" && !rec.Sum.Matches(want) {
-		return apiErrorf("BadDigest", "The %s you specified did not match the calculated checksum.", u.Sum)
+	if want := q.r.Header.Get(u.Algorithm.Header()); rec.Sum != nil && want != "" && !rec.Sum.Matches(want) {
+		return apiErrorf("BadDigest", "The %s you specified did not match the calculated checksum.", u.Algorithm)
 	}
 	if want := q.r.Header.Get("X-Amz-Mp-Object-Size"); want != "" && want != itoa(objectmeta.TotalSize(rec.Parts)) {
 		return apiErrorf("InvalidRequest", "The provided 'x-amz-mp-object-size' header value does not match what was computed.")
@@ -113,19 +113,19 @@ func (q *request) replyIfCompleted(parts []completedPart, missing error) error {
 	if code := toAPIError(missing).Code; code != "NoSuchUpload" && code != "InvalidPart" || len(parts) == 0 {
 		return missing
 	}
-	tags := md5.New() //nolint:gosec // as above
+	etagHash := md5.New() //nolint:gosec // as above
 	for _, p := range parts {
 		raw, err := hex.DecodeString(strings.Trim(p.ETag, `"`))
 		if err != nil {
 			return missing
 		}
-		tags.Write(raw)
+		etagHash.Write(raw)
 	}
 	o, err := q.keys().Find(q.ctx, q.key)
-	if err != nil || o.ETag() != hex.EncodeToString(tags.Sum(nil))+"-"+strconv.Itoa(len(parts)) {
+	if err != nil || o.ETag() != hex.EncodeToString(etagHash.Sum(nil))+"-"+strconv.Itoa(len(parts)) {
 		return missing
 	}
-	decryptSums(&o.Record, nil)
+	decryptChecksums(&o.Record, nil)
 	return q.replyCompleted(&record{Record: o.Record})
 }
 
@@ -140,7 +140,7 @@ func (q *request) replyCompleted(rec *record) error {
 		ETag     string
 		Sum      *objectmeta.Checksum
 		Kind     string `xml:"ChecksumType,omitempty"`
-	}{Location: q.absoluteURL(q.r.URL.EscapedPath()), Bucket: q.b.name, Key: q.key, ETag: `"` + rec.ETag + `"`, Sum: rec.Sum}
+	}{Location: q.absoluteURL(q.r.URL.EscapedPath()), Bucket: q.bucket.name, Key: q.key, ETag: `"` + rec.ETag + `"`, Sum: rec.Sum}
 	if rec.Sum != nil {
 		out.Kind = rec.Sum.Type(true)
 	}
@@ -166,19 +166,19 @@ func (q *request) selectParts(u *upload, wanted []completedPart) ([]keyspace.Par
 			return nil, apiErrorf("InvalidPartOrder", "The list of parts was not in ascending order. The parts list must be specified in order by part number.")
 		}
 		p, ok := byNumber[w.PartNumber]
-		if !ok || strings.Trim(w.ETag, `"`) != p.Record.ETag || !w.hasSum(&p.Record) {
+		if !ok || strings.Trim(w.ETag, `"`) != p.Record.ETag || !w.matchesChecksums(&p.Record) {
 			return nil, apiErrorf("InvalidPart", "One or more of the specified parts could not be found. The part may not have been uploaded, or the specified entity tag may not match the part's entity tag: part %d", w.PartNumber)
 		}
-		if i < len(wanted)-1 && p.Size() < minPart {
-			return nil, apiErrorf("EntityTooSmall", "Your proposed upload is smaller than the minimum allowed size: part %d has %d bytes, and all but the last have at least %d", w.PartNumber, p.Size(), minPart)
+		if i < len(wanted)-1 && p.Size() < minPartBytes {
+			return nil, apiErrorf("EntityTooSmall", "Your proposed upload is smaller than the minimum allowed size: part %d has %d bytes, and all but the last have at least %d", w.PartNumber, p.Size(), minPartBytes)
 		}
 		chosen = append(chosen, p)
 	}
 	return chosen, nil
 }
 
-// hasSum reports whether rec agrees with the checksums that the client listed.
-func (w *completedPart) hasSum(rec *objectmeta.Record) bool {
+// matchesChecksums reports whether rec agrees with the checksums that the client listed.
+func (w *completedPart) matchesChecksums(rec *objectmeta.Record) bool {
 	for _, s := range w.Sums {
 		name, ok := strings.CutPrefix(s.XMLName.Local, "Checksum")
 		if stored := rec.Checksum(checksum.Parse(name)); ok && stored != nil && strings.TrimSpace(s.Text) != stored.Value {
@@ -190,20 +190,20 @@ func (w *completedPart) hasSum(rec *objectmeta.Record) bool {
 
 // combineRecords sets the ETag, checksum and part list of rec from the parts.
 func combineRecords(rec *record, u *upload, parts []keyspace.Part) (err error) {
-	tags := md5.New() //nolint:gosec // as above
+	etagHash := md5.New() //nolint:gosec // as above
 	for i, p := range parts {
 		raw, err := hex.DecodeString(p.Record.ETag)
 		if err != nil {
 			return fsapi.Wrap(fsapi.Corrupt, err, "read the tag of a part")
 		}
-		tags.Write(raw)
-		part := objectmeta.Part{Size: p.Size(), Sum: p.Record.Checksum(u.Sum)}
+		etagHash.Write(raw)
+		part := objectmeta.Part{Size: p.Size(), Sum: p.Record.Checksum(u.Algorithm)}
 		if p.Number != i+1 {
 			part.Number = p.Number
 		}
 		rec.Parts = append(rec.Parts, part)
 	}
-	rec.ETag = hex.EncodeToString(tags.Sum(nil)) + "-" + strconv.Itoa(len(parts))
+	rec.ETag = hex.EncodeToString(etagHash.Sum(nil)) + "-" + strconv.Itoa(len(parts))
 	rec.Sum, err = u.combineChecksums(rec.Parts)
 	rec.Parts = objectmeta.PackParts(rec.Parts)
 	return err
@@ -226,15 +226,15 @@ func (u *upload) combineChecksums(parts []objectmeta.Part) (*objectmeta.Checksum
 		case i == 0:
 			whole = sum
 		default:
-			whole = u.Sum.Combine(whole, sum, p.Size)
+			whole = u.Algorithm.Combine(whole, sum, p.Size)
 		}
 	}
 	if u.FullObject {
-		return &objectmeta.Checksum{Kind: u.Sum, Whole: true, Value: checksum.Text(whole)}, nil
+		return &objectmeta.Checksum{Algorithm: u.Algorithm, FullObject: true, Value: checksum.Text(whole)}, nil
 	}
-	h := u.Sum.New()
+	h := u.Algorithm.New()
 	h.Write(all)
-	return &objectmeta.Checksum{Kind: u.Sum, Value: checksum.Text(h.Sum(nil)) + "-" + strconv.Itoa(len(parts))}, nil
+	return &objectmeta.Checksum{Algorithm: u.Algorithm, Value: checksum.Text(h.Sum(nil)) + "-" + strconv.Itoa(len(parts))}, nil
 }
 
 // recordSlack bounds the bytes that the attribute name, stamp and version add to a stored record.
@@ -252,7 +252,7 @@ func (q *request) reserveRecord(f vfs.File, rec *record) error {
 	if err != nil || int64(n) <= fsapi.FreeAttrBytes(objectmeta.TotalSize(rec.Parts)) {
 		return err
 	}
-	return q.b.fs.Setxattr(q.ctx, q.root, f.Ino(), vfs.ObjectXattr, make([]byte, min(n, fsapi.MaxXattr)), 0)
+	return q.bucket.fs.Setxattr(q.ctx, q.serverCred, f.Ino(), vfs.ObjectXattr, make([]byte, min(n, fsapi.MaxXattr)), 0)
 }
 
 // concatParts writes header, which may be empty, and then clones the parts into f. Only the header needs free quota.
@@ -264,7 +264,7 @@ func (q *request) concatParts(f vfs.File, header []byte, parts []keyspace.Part) 
 		}
 	}
 	for _, p := range parts {
-		from, err := q.b.fs.Open(q.ctx, q.root, p.Attr.Ino, vfs.OpenRead|vfs.OpenSuperseded)
+		from, err := q.bucket.fs.Open(q.ctx, q.serverCred, p.Attr.Ino, vfs.OpenRead|vfs.OpenSuperseded)
 		if isStale(err) {
 			return apiErrorf("InvalidPart", "Part %d was uploaded again while the upload was completed", p.Number)
 		}
@@ -289,20 +289,20 @@ func (s *copySource) hashRange(q *request, part byteRange, kind checksum.Algorit
 		sum = kind.New()
 		to = io.MultiWriter(tag, sum, also)
 	}
-	if !s.o.Record.Folder { // which has no file
+	if !s.object.Record.IsFolder { // a folder object has no file
 		if err := s.copyPlaintext(q, part, to); err != nil {
 			return err
 		}
 	}
 	rec.setETag(tag.Sum(nil))
 	if kind != "" {
-		rec.Sum = &objectmeta.Checksum{Kind: kind, Value: checksum.Text(sum.Sum(nil))}
+		rec.Sum = &objectmeta.Checksum{Algorithm: kind, Value: checksum.Text(sum.Sum(nil))}
 	}
 	return nil
 }
 
 func (s *copySource) copyPlaintext(q *request, part byteRange, to io.Writer) error {
-	f := s.o.plaintext(part)
+	f := s.object.plaintext(part)
 	buf := make([]byte, min(readSize, max(part.n, 1)))
 	for part.n > 0 {
 		n, err := f.ReadAt(q.ctx, buf[:min(int64(len(buf)), part.n)], part.off)

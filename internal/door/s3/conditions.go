@@ -12,14 +12,14 @@ import (
 
 // preconditions holds the conditional headers of a read.
 type preconditions struct {
-	match, noneMatch  string
-	since, unmodified time.Time // zero: none
+	match, noneMatch               string
+	modifiedSince, unmodifiedSince time.Time // zero: none
 }
 
 // parsePreconditions reads the conditional headers whose names begin with prefix.
 func parsePreconditions(h http.Header, prefix string) preconditions {
 	c := preconditions{match: h.Get(prefix + "If-Match"), noneMatch: h.Get(prefix + "If-None-Match")}
-	c.since, c.unmodified = headerTime(h, prefix+"If-Modified-Since"), headerTime(h, prefix+"If-Unmodified-Since")
+	c.modifiedSince, c.unmodifiedSince = headerTime(h, prefix+"If-Modified-Since"), headerTime(h, prefix+"If-Unmodified-Since")
 	return c
 }
 
@@ -45,11 +45,11 @@ func (c *preconditions) check(o *objectReader) error {
 	if c.match != "" && !etagMatches(c.match, tag) {
 		return errPrecondition("If-Match")
 	}
-	if c.match == "" && !c.unmodified.IsZero() && changed.After(c.unmodified) {
+	if c.match == "" && !c.unmodifiedSince.IsZero() && changed.After(c.unmodifiedSince) {
 		return errPrecondition("If-Unmodified-Since")
 	}
 	same := c.noneMatch != "" && etagMatches(c.noneMatch, tag)
-	if same || c.noneMatch == "" && !c.since.IsZero() && !changed.After(c.since) {
+	if same || c.noneMatch == "" && !c.modifiedSince.IsZero() && !changed.After(c.modifiedSince) {
 		h := http.Header{}
 		o.setHeaders(h)
 		return &apiError{Code: "NotModified", Message: "Not Modified", header: h}
@@ -57,8 +57,8 @@ func (c *preconditions) check(o *objectReader) error {
 	return nil
 }
 
-// checkWrite evaluates the preconditions of a write. o is nil if the key does not exist.
-func checkWrite(h http.Header, o *keyspace.Object) error {
+// checkWritePreconditions evaluates the preconditions of a write. o is nil if the key does not exist.
+func checkWritePreconditions(h http.Header, o *keyspace.Object) error {
 	match, none := h.Get("If-Match"), h.Get("If-None-Match")
 	switch {
 	case match != "" && o == nil:
@@ -92,8 +92,8 @@ func checkUnmodified(h http.Header, o *keyspace.Object) error {
 	return nil
 }
 
-// checkDelete evaluates the preconditions of a deletion. A missing object (nil) passes.
-func checkDelete(h http.Header, o *keyspace.Object) error {
+// checkDeletePreconditions evaluates the preconditions of a deletion. A missing object (nil) passes.
+func checkDeletePreconditions(h http.Header, o *keyspace.Object) error {
 	if o == nil {
 		return nil
 	}
@@ -120,7 +120,7 @@ func checkDelete(h http.Header, o *keyspace.Object) error {
 // ifUnchanged returns the preconditions that limit a deletion to the content of o.
 func ifUnchanged(o *keyspace.Object) http.Header {
 	h := http.Header{"If-Match": {o.ETag()}}
-	if !o.Record.Folder { // a directory's mtime changes with its entries
+	if !o.Record.IsFolder { // a directory's mtime changes with its entries
 		h.Set("X-Amz-If-Match-Last-Modified-Time", httpTime(o.Attr.Mtime))
 	}
 	return h

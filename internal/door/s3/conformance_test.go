@@ -24,7 +24,7 @@ func TestConformance(t *testing.T) {
 		must(t, err)
 		s, err := objects.Open(t.Context(), objects.Options{
 			Bucket: bucket, Endpoint: r.url, Region: "us-east-1", PathStyle: true, AccessKey: r.admin.ID, SecretKey: r.admin.Secret,
-			Options: provider.Options{PartSize: minPart},
+			Options: provider.Options{PartSize: minPartBytes},
 		})
 		must(t, err)
 		return s

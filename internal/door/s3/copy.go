@@ -19,8 +19,8 @@ import (
 
 // copySource is the object that a copy reads.
 type copySource struct {
-	from *request // for the bucket and key of the source
-	o    *objectReader
+	from   *request // for the bucket and key of the source
+	object *objectReader
 }
 
 // withCopySource authorizes the object named by x-amz-copy-source, checks its preconditions and calls use. It calls use
@@ -36,17 +36,17 @@ func (q *request) withCopySource(use func(*copySource) error) error {
 	}
 	from := *q
 	from.bucketName, from.key, from.query = bucket, key, values
-	if from.b, err = q.openBucket(q.ctx, bucket); err != nil {
+	if from.bucket, err = q.openBucket(q.ctx, bucket); err != nil {
 		return err
 	}
-	if want := q.r.Header.Get("X-Amz-Source-Expected-Bucket-Owner"); want != "" && want != ownerOf(q.bucketOwner(from.b)).ID {
+	if want := q.r.Header.Get("X-Amz-Source-Expected-Bucket-Owner"); want != "" && want != ownerOf(q.bucketOwner(from.bucket)).ID {
 		return apiErrorf("AccessDenied", "The bucket %s is not owned by %s", bucket, want)
 	}
 	attempts := 0
 	return readObject(&from, "s3:GetObject", func(o *objectReader) error {
 		secret, err := sourceKeyOf(q.r)
 		if err == nil {
-			err = o.unlock(&from, secret)
+			err = o.applyCustomerKey(&from, secret)
 		}
 		if err != nil {
 			return err
@@ -62,7 +62,7 @@ func (q *request) withCopySource(use func(*copySource) error) error {
 				return err
 			}
 		}
-		return use(&copySource{from: &from, o: o})
+		return use(&copySource{from: &from, object: o})
 	})
 }
 
@@ -90,8 +90,8 @@ func (q *request) copyOnce(s *copySource) error {
 	}
 	rec.setEncryptionHeaders(q.w.Header())
 	q.setNewVersionHeader(&rec)
-	if s.from.b.settings.Versioning != "" {
-		q.w.Header().Set("X-Amz-Copy-Source-Version-Id", s.o.ID)
+	if s.from.bucket.settings.Versioning != "" {
+		q.w.Header().Set("X-Amz-Copy-Source-Version-Id", s.object.ID)
 	}
 	out := newCopyResult("CopyObjectResult", &rec, a.Mtime)
 	if rec.Sum != nil {
@@ -102,24 +102,24 @@ func (q *request) copyOnce(s *copySource) error {
 
 // putCopy stores the source at t. The copy shares the source's extents unless the SSE-C key changes.
 func (q *request) putCopy(t *keyspace.Target, s *copySource, rec *record) (fsapi.Attr, error) {
-	whole := byteRange{0, s.o.Size()}
-	if s.o.Record.Folder { // which has no file
+	whole := byteRange{0, s.object.Size()}
+	if s.object.Record.IsFolder { // a folder object has no file
 		if err := s.addRequestedChecksum(q, whole, rec); err != nil {
 			return fsapi.Attr{}, err
 		}
 		return q.storeBytes(t, rec, nil)
 	}
 	return q.putViaTempFile(t, rec, func(f vfs.File) error {
-		if err := s.o.open(q.ctx, s.from); err != nil {
+		if err := s.object.open(q.ctx, s.from); err != nil {
 			return err
 		}
 		if !s.sameKey(rec) {
 			return s.reencrypt(q, f, rec)
 		}
-		if rec.key != nil { // the copy shares the ciphertext
-			rec.key, rec.SSE = s.o.sseKey, s.o.Record.SSE
+		if rec.sseKey != nil { // the copy shares the ciphertext
+			rec.sseKey, rec.SSE = s.object.sseKey, s.object.Record.SSE
 		}
-		if err := vfs.CopyContent(q.ctx, s.o.content, 0, f, 0, s.o.Attr.Size); err != nil {
+		if err := vfs.CopyContent(q.ctx, s.object.content, 0, f, 0, s.object.Attr.Size); err != nil {
 			return err
 		}
 		return s.addRequestedChecksum(q, whole, rec)
@@ -136,7 +136,7 @@ func (s *copySource) addRequestedChecksum(q *request, whole byteRange, rec *reco
 	if kind == "" {
 		return errUnknownChecksum()
 	}
-	if rec.Sum != nil && rec.Sum.Kind == kind && rec.Sum.Type(len(rec.Parts) > 0) == "FULL_OBJECT" {
+	if rec.Sum != nil && rec.Sum.Algorithm == kind && rec.Sum.Type(len(rec.Parts) > 0) == "FULL_OBJECT" {
 		return nil
 	}
 	var read record
@@ -144,7 +144,7 @@ func (s *copySource) addRequestedChecksum(q *request, whole byteRange, rec *reco
 		return err
 	}
 	rec.Sum = read.Sum
-	rec.Sum.Whole = true
+	rec.Sum.FullObject = true
 	return nil
 }
 
@@ -166,7 +166,7 @@ func (q *request) copiedRecord(s *copySource) (record, error) {
 	if err != nil {
 		return rec, err
 	}
-	old := &s.o.Record
+	old := &s.object.Record
 	directive, tagging := q.r.Header.Get("X-Amz-Metadata-Directive"), q.r.Header.Get("X-Amz-Tagging-Directive")
 	for _, d := range []string{directive, tagging} {
 		if d != "" && d != "COPY" && d != "REPLACE" {
@@ -175,17 +175,17 @@ func (q *request) copiedRecord(s *copySource) (record, error) {
 	}
 	if directive != "REPLACE" {
 		redirect := rec.Headers[redirectHeader]
-		same := tagging != "REPLACE" && redirect == "" && rec.Class == old.Class && q.r.Header.Get(sseHeader) == "" && rec.key == nil && s.o.sseKey == nil
-		if s.from.b.name == q.b.name && s.o.Key == q.key && same && !s.from.query.Has("versionId") {
+		same := tagging != "REPLACE" && redirect == "" && rec.Class == old.Class && q.r.Header.Get(sseHeader) == "" && rec.sseKey == nil && s.object.sseKey == nil
+		if s.from.bucket.name == q.bucket.name && s.object.Key == q.key && same && !s.from.query.Has("versionId") {
 			return rec, apiErrorf("InvalidRequest", "This copy request is illegal because it is trying to copy an object to itself without changing the object's metadata, storage class, website redirect location or encryption attributes.")
 		}
-		rec.Type, rec.Headers, rec.Meta = mediaType(s.o.Object), withRedirect(old.Headers, redirect), old.Meta
+		rec.ContentType, rec.Headers, rec.UserMeta = mediaType(s.object.Object), withRedirect(old.Headers, redirect), old.UserMeta
 	}
 	if tagging != "REPLACE" {
 		rec.Tags = old.Tags
 	}
-	rec.ETag = old.ETagOf(&s.o.Attr)
-	if old.Describes(&s.o.Attr) {
+	rec.ETag = old.ETagOf(&s.object.Attr)
+	if old.Describes(&s.object.Attr) {
 		rec.Sum, rec.Parts = old.Sum, old.Parts
 	}
 	return rec, nil
@@ -195,7 +195,7 @@ func (q *request) copiedRecord(s *copySource) (record, error) {
 func (q *request) copySourceRange(s *copySource) (byteRange, error) {
 	text := q.r.Header.Get("X-Amz-Copy-Source-Range")
 	if text == "" {
-		return byteRange{0, s.o.Size()}, nil
+		return byteRange{0, s.object.Size()}, nil
 	}
 	rest, ok := strings.CutPrefix(text, "bytes=")
 	from, to, _ := strings.Cut(rest, "-")
@@ -204,8 +204,8 @@ func (q *request) copySourceRange(s *copySource) (byteRange, error) {
 	if !ok || errors.Join(err, err2) != nil || first > last || first < 0 {
 		return byteRange{}, apiErrorf("InvalidArgument", "The x-amz-copy-source-range value must be of the form bytes=first-last where first and last are the zero-based offsets of the first and last bytes to copy")
 	}
-	if last >= s.o.Size() {
-		return byteRange{}, apiErrorf("InvalidRange", "Range specified is not valid for source object of size: %d", s.o.Size())
+	if last >= s.object.Size() {
+		return byteRange{}, apiErrorf("InvalidRange", "Range specified is not valid for source object of size: %d", s.object.Size())
 	}
 	return byteRange{first, last - first + 1}, nil
 }

@@ -27,10 +27,10 @@ type corsXML struct {
 }
 
 func (q *request) getCORS() error {
-	if len(q.b.settings.CORS) == 0 {
+	if len(q.bucket.settings.CORS) == 0 {
 		return apiErrorf("NoSuchCORSConfiguration", "The CORS configuration does not exist")
 	}
-	return q.replyXML(http.StatusOK, corsXML{NS: namespace, Rules: q.b.settings.CORS})
+	return q.replyXML(http.StatusOK, corsXML{NS: namespace, Rules: q.bucket.settings.CORS})
 }
 
 func (q *request) putCORS() error {
@@ -51,11 +51,11 @@ func (q *request) putCORS() error {
 			}
 		}
 	}
-	return q.configure(http.StatusOK, func(s *bucketSettings) { s.CORS = in.Rules })
+	return q.updateSettingsAndReply(http.StatusOK, func(s *bucketSettings) { s.CORS = in.Rules })
 }
 
 func (q *request) deleteCORS() error {
-	return q.configure(http.StatusNoContent, func(s *bucketSettings) { s.CORS = nil })
+	return q.updateSettingsAndReply(http.StatusNoContent, func(s *bucketSettings) { s.CORS = nil })
 }
 
 // matchWildcard matches text against a pattern with at most one *.
@@ -72,11 +72,11 @@ func (o *Options) corsOf(b *bucket) []corsRule {
 	if b != nil && len(b.settings.CORS) > 0 {
 		return b.settings.CORS
 	}
-	if o.Origins == nil || len(o.Origins()) == 0 {
+	if o.CORSOrigins == nil || len(o.CORSOrigins()) == 0 {
 		return nil
 	}
 	return []corsRule{{
-		Origins: o.Origins(), Methods: []string{"GET", "PUT", "POST", "DELETE", "HEAD"}, Headers: []string{"*"},
+		Origins: o.CORSOrigins(), Methods: []string{"GET", "PUT", "POST", "DELETE", "HEAD"}, Headers: []string{"*"},
 		Expose: []string{ // browsers ignore * in requests with credentials
 			"ETag", "Accept-Ranges", "Content-Disposition", "Content-Encoding", "Content-Range", "Date", "Location",
 			"X-Amz-Bucket-Region", "X-Amz-Delete-Marker", "X-Amz-Request-Id", "X-Amz-Version-Id", "*",
@@ -117,10 +117,10 @@ func (r *corsRule) setHeaders(h http.Header, origin string) {
 	}
 }
 
-// setCORSHeaders applies the server's CORS rules or, once q.b is set, the bucket's. As at AWS, preflight headers on an
+// setCORSHeaders applies the server's CORS rules or, once q.bucket is set, the bucket's. As at AWS, preflight headers on an
 // ordinary request take precedence over its own method.
 func (q *request) setCORSHeaders() {
-	rules := q.o.corsOf(q.b)
+	rules := q.opts.corsOf(q.bucket)
 	if len(rules) == 0 {
 		return
 	}
@@ -157,7 +157,7 @@ func (q *request) servePreflight() error {
 	if q.bucketName != "" {
 		b, err = q.openBucket(q.ctx, q.bucketName)
 	}
-	rules := q.o.corsOf(b)
+	rules := q.opts.corsOf(b)
 	if err != nil && (rules == nil || toAPIError(err).Code != "NoSuchBucket") { // a script may be about to create it
 		return err
 	}

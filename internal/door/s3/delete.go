@@ -9,9 +9,12 @@ import (
 	"github.com/strakefs/strake/internal/vfs/objectmeta"
 )
 
+// A deletion looks up its key, evaluates the preconditions and commits. It starts over if it loses a race, and is
+// durable before the reply.
+
 type deleteResult struct {
-	marker  bool   // a delete marker was created or deleted
-	version string // id of the deleted version or new marker; "" in an unversioned bucket
+	isDeleteMarker bool   // a delete marker was created or deleted
+	versionID      string // id of the deleted version or new marker; "" in an unversioned bucket
 }
 
 func (q *request) deleteObject() error {
@@ -22,30 +25,30 @@ func (q *request) deleteObject() error {
 	if err := q.syncBucket(); err != nil {
 		return err
 	}
-	if r.version != "" {
-		q.w.Header().Set("X-Amz-Version-Id", r.version)
+	if r.versionID != "" {
+		q.w.Header().Set("X-Amz-Version-Id", r.versionID)
 	}
-	if r.marker {
+	if r.isDeleteMarker {
 		q.w.Header().Set("X-Amz-Delete-Marker", "true")
 	}
 	return q.replyEmpty(http.StatusNoContent)
 }
 
 // authorizeAndDelete deletes a key or one of its versions. A missing one is not an error. The caller must sync.
-func (q *request) authorizeAndDelete(key, id string, versioned bool, h http.Header) (deleteResult, error) {
+func (q *request) authorizeAndDelete(key, id string, byVersionID bool, h http.Header) (deleteResult, error) {
 	action := "s3:DeleteObject"
-	if versioned {
+	if byVersionID {
 		action = "s3:DeleteObjectVersion"
 	}
 	if err := q.authorize(action, key); err != nil {
 		return deleteResult{}, err
 	}
-	return q.deleteKey(key, id, versioned, h)
+	return q.deleteKey(key, id, byVersionID, h)
 }
 
 // deleteKey is authorizeAndDelete without the access policy check.
-func (q *request) deleteKey(key, id string, versioned bool, h http.Header) (deleteResult, error) {
-	if versioned && id != "" && (q.b.settings.Versioning != "" || id != objectmeta.NullVersion || q.mayHaveHistory(key)) {
+func (q *request) deleteKey(key, id string, byVersionID bool, h http.Header) (deleteResult, error) {
+	if byVersionID && id != "" && (q.bucket.settings.Versioning != "" || id != objectmeta.NullVersion || q.mayHaveHistory(key)) {
 		return q.deleteVersion(key, id, h)
 	}
 	for try := 0; ; try++ {
@@ -54,13 +57,13 @@ func (q *request) deleteKey(key, id string, versioned bool, h http.Header) (dele
 			return deleteResult{}, err
 		}
 		if t.Current == nil && isConditional(h) {
-			return deleteResult{}, checkDeleted(h, t)
+			return deleteResult{}, checkDeleteOfMissingKey(h, t)
 		}
-		if err := checkDelete(h, t.Current); err != nil {
+		if err := checkDeletePreconditions(h, t.Current); err != nil {
 			return deleteResult{}, err
 		}
 		var r deleteResult
-		if q.b.settings.Versioning != "" {
+		if q.bucket.settings.Versioning != "" {
 			r, err = q.putDeleteMarker(t, h)
 		} else if t.Current != nil {
 			err = q.keys().Unlink(q.ctx, t.Current, isConditional(h))
@@ -78,11 +81,11 @@ func (q *request) mayHaveHistory(key string) bool {
 	return marker != nil || err != nil
 }
 
-// checkDeleted evaluates a conditional deletion of a key without a current object, which changes nothing. A delete
+// checkDeleteOfMissingKey evaluates a conditional deletion of a key without a current object, which changes nothing. A delete
 // marker matches no ETag, size or time.
-func checkDeleted(h http.Header, t *keyspace.Target) error {
+func checkDeleteOfMissingKey(h http.Header, t *keyspace.Target) error {
 	named := strings.Trim(h.Get("If-Match"), "*") + h.Get("X-Amz-If-Match-Size") + h.Get("X-Amz-If-Match-Last-Modified-Time")
-	if named != "" && t.Newest != "" {
+	if named != "" && t.NewestVersionName != "" {
 		return errPrecondition("the latest version is a delete marker")
 	}
 	return nil
@@ -90,23 +93,23 @@ func checkDeleted(h http.Header, t *keyspace.Target) error {
 
 // putDeleteMarker deletes a key of a versioned bucket. A folder object has no versions, and is removed instead.
 func (q *request) putDeleteMarker(t *keyspace.Target, h http.Header) (deleteResult, error) {
-	if t.HasFolder() {
-		return deleteResult{version: objectmeta.NullVersion}, q.keys().Unlink(q.ctx, t.Current, false)
+	if t.CurrentIsFolder() {
+		return deleteResult{versionID: objectmeta.NullVersion}, q.keys().Unlink(q.ctx, t.Current, false)
 	}
 	v := &keyspace.NewVersion{Record: new(objectmeta.Record)}
-	if q.imported != nil {
-		v.Mtime = &q.imported.Version.Modified
-		q.imported.assignVersion(t, v.Record)
-	} else if q.b.settings.versioningEnabled() {
-		v.Record.Version = objectmeta.NewVersionName(q.o.Clock.Now(), t.Newest, false)
+	if q.importer != nil {
+		v.Mtime = &q.importer.Version.Modified
+		q.importer.assignVersion(t, v.Record)
+	} else if q.bucket.settings.versioningEnabled() {
+		v.Record.Version = objectmeta.NewVersionName(q.opts.Clock.Now(), t.NewestVersionName, false)
 	}
-	return deleteResult{marker: true, version: objectmeta.VersionID(v.Record.Version)}, q.keys().PutDeleteMarker(q.ctx, t, v, isConditional(h))
+	return deleteResult{isDeleteMarker: true, versionID: objectmeta.VersionID(v.Record.Version)}, q.keys().PutDeleteMarker(q.ctx, t, v, isConditional(h))
 }
 
 // deleteVersion permanently deletes a version. If that was the newest, the next one takes its place.
 func (q *request) deleteVersion(key, id string, h http.Header) (deleteResult, error) {
-	// Clients delete a key's versions in parallel. Taking turns saves retries, and a leader of an earlier release needs it.
-	done, err := q.locks.LockContext(q.ctx, "versions/"+q.b.name+"/"+key)
+	// Clients delete a key's versions in parallel. The lock saves retries, and a leader of an earlier release needs it.
+	done, err := q.locks.LockContext(q.ctx, "versions/"+q.bucket.name+"/"+key)
 	if err != nil {
 		return deleteResult{}, err
 	}
@@ -114,8 +117,8 @@ func (q *request) deleteVersion(key, id string, h http.Header) (deleteResult, er
 	for try := 0; ; try++ {
 		o, err := q.keys().FindVersion(q.ctx, key, id)
 		if err == nil {
-			if err = checkDelete(h, o); err == nil && o.Record.Folder && !o.Noncurrent {
-				return deleteResult{version: id}, q.keys().Unlink(q.ctx, o, false)
+			if err = checkDeletePreconditions(h, o); err == nil && o.Record.IsFolder && !o.Noncurrent {
+				return deleteResult{versionID: id}, q.keys().Unlink(q.ctx, o, false)
 			}
 		}
 		if err == nil {
@@ -125,7 +128,7 @@ func (q *request) deleteVersion(key, id string, h http.Header) (deleteResult, er
 			err = q.keys().DeleteVersion(q.ctx, key, id, o, isConditional(h))
 		}
 		if !keyspace.LostRace(err) || try == keyspace.MaxTries {
-			return deleteResult{marker: o != nil && o.Record.Deleted, version: id}, err
+			return deleteResult{isDeleteMarker: o != nil && o.Record.IsDeleteMarker, versionID: id}, err
 		}
 	}
 }
@@ -135,7 +138,7 @@ const maxDeletes = 1000
 
 // deleteObjects implements DeleteObjects. Each key succeeds or fails on its own.
 func (q *request) deleteObjects() error {
-	if err := q.mayDeleteSome(); err != nil {
+	if err := q.preauthorizeDeleteObjects(); err != nil {
 		return err
 	}
 	type objectID struct {
@@ -187,9 +190,9 @@ func (q *request) deleteObjects() error {
 		if in.Quiet {
 			continue
 		}
-		g := deletedXML{Key: item.Key, VersionID: id, DeleteMarker: r.marker}
-		if r.marker {
-			g.DeleteMarkerVersionID = r.version
+		g := deletedXML{Key: item.Key, VersionID: id, DeleteMarker: r.isDeleteMarker}
+		if r.isDeleteMarker {
+			g.DeleteMarkerVersionID = r.versionID
 		}
 		out.Deleted = append(out.Deleted, g)
 	}

@@ -138,9 +138,9 @@ func (q *request) replyError(err error) {
 	e := toAPIError(err)
 	status := statusOf(e.Code)
 	if status == http.StatusInternalServerError || e.Code == "ServiceUnavailable" {
-		q.o.Log.Warn("s3: request failed", "method", q.r.Method, "bucket", q.bucketName, "key", q.key, "request", q.id, "err", err)
+		q.opts.Log.Warn("s3: request failed", "method", q.r.Method, "bucket", q.bucketName, "key", q.key, "request", q.id, "err", err)
 	}
-	if q.sent {
+	if q.responseStarted {
 		panic(http.ErrAbortHandler)
 	}
 	maps.Copy(q.w.Header(), e.header)

@@ -28,9 +28,9 @@ const (
 // objectEvent is a file system change expressed as an S3 event.
 type objectEvent struct {
 	name        string // of the event
-	b           *bucket
-	tree        []string         // path of a moved directory; replaces name and o
-	o           *keyspace.Object // has an empty key in a bucket event
+	bucket      *bucket
+	movedDir    []string         // path of a renamed directory; replaces name and object
+	object      *keyspace.Object // has an empty key in a bucket event
 	dir         fsapi.Ino        // nearest ancestor that still exists; 0 if none
 	modeUnknown bool             // another door removed the object and its directory, so access cannot be checked
 }
@@ -38,10 +38,10 @@ type objectEvent struct {
 // pathChange is a change with the file's path, as names relative to dir.
 type pathChange struct {
 	fsapi.Change
-	dir         fsapi.Ino
-	names       []string
-	removedDirs int    // number of leading names whose directories were removed since
-	until       uint64 // if deferred: a feed batch by which dir had been removed
+	dir             fsapi.Ino
+	names           []string
+	removedDirs     int    // number of leading names whose directories were removed since
+	dirRemovedBySeq uint64 // if deferred: a feed batch by which dir had been removed
 }
 
 type volumeInode struct {
@@ -51,8 +51,8 @@ type volumeInode struct {
 
 // Limits on the removals that an eventTranslator defers.
 const (
-	maxHookWaiting     = 500_000
-	maxListenerWaiting = 10_000
+	maxWebhookDeferred  = 500_000
+	maxListenerDeferred = 10_000
 )
 
 // eventTranslator turns change feed batches into object events for webhooks and listeners. It reads the current state
@@ -61,13 +61,13 @@ const (
 // Deleting the last object also removes its directory, often before the translator sees the object's removal. That
 // removal is deferred until the directory's own removal supplies the missing name.
 type eventTranslator struct {
-	d           *Door
-	wanted      func(b *bucket) bool
-	limit       int                          // on count, and on the entries of a moved tree
-	expandTrees bool                         // emit an event for each file of a moved directory
-	deferred    map[volumeInode][]pathChange // by directory
-	count       int                          // of deferred changes
-	swept       uint64                       // the feed's last batch at the previous sweep
+	door          *Door
+	wantsBucket   func(b *bucket) bool
+	limit         int                          // on deferredCount, and on the entries of a moved tree
+	expandTrees   bool                         // emit an event for each file of a moved directory
+	deferred      map[volumeInode][]pathChange // by directory
+	deferredCount int
+	sweptAtSeq    uint64 // the feed's last batch at the previous sweep
 }
 
 // errBehind stops a feed reader that would miss events. It has the same kind as the feed's own overrun error.
@@ -78,34 +78,34 @@ var errBehind = fsapi.Errorf(fsapi.NotExist, "too many files were removed or mov
 func (t *eventTranslator) translate(ctx context.Context, seq uint64, changes []fsapi.Change) (list []objectEvent, err error) {
 	seen := map[[3]string]bool{}
 	for i := range changes {
-		for _, tr := range t.affectedPaths(&changes[i]) {
-			found, err := t.eventsOf(ctx, &tr)
+		for _, change := range t.affectedPaths(&changes[i]) {
+			found, err := t.eventsOf(ctx, &change)
 			if err != nil {
 				return nil, err
 			}
 			for _, h := range found {
-				if id := [3]string{h.name, h.b.name, h.o.Key}; !seen[id] {
+				if id := [3]string{h.name, h.bucket.name, h.object.Key}; !seen[id] {
 					seen[id], list = true, append(list, h)
 				}
 			}
 		}
 	}
-	if t.sweep(seq); t.count > t.limit {
+	if t.sweepDeferred(seq); t.deferredCount > t.limit {
 		return nil, errBehind
 	}
 	return list, ctx.Err()
 }
 
-func (t *eventTranslator) eventsOf(ctx context.Context, tr *pathChange) (list []objectEvent, err error) {
-	h, err := t.resolveEvent(ctx, tr)
+func (t *eventTranslator) eventsOf(ctx context.Context, change *pathChange) (list []objectEvent, err error) {
+	h, err := t.resolveEvent(ctx, change)
 	switch {
 	case err != nil:
 		return nil, ifTransient(err)
-	case h.tree != nil:
-		w := movedTree{ctx: ctx, keys: t.d.keysOf(h.b, t.d.root), kind: tr.Kind, left: t.limit, base: h}
-		err = w.walk(tr.Ino, h.tree)
+	case h.movedDir != nil:
+		w := movedTree{ctx: ctx, keys: t.door.keysOf(h.bucket, t.door.serverCred), kind: change.Kind, left: t.limit, base: h}
+		err = w.walk(change.Ino, h.movedDir)
 		return w.found, err
-	case h.o != nil:
+	case h.object != nil:
 		list = append(list, h)
 	}
 	return list, nil
@@ -152,7 +152,7 @@ func (w *movedTree) walk(dir fsapi.Ino, names []string) error {
 }
 
 func (w *movedTree) readDir(dir fsapi.Ino) (entries []fsapi.Dirent, err error) {
-	h, err := w.keys.FS.OpenDir(w.ctx, &fsapi.Cred{Door: fsapi.ParseDoor(door), NoTime: true}, dir)
+	h, err := w.keys.FS.OpenDir(w.ctx, &fsapi.Cred{Door: fsapi.ParseDoor(doorName), NoAtime: true}, dir)
 	if err != nil {
 		return nil, err
 	}
@@ -172,7 +172,7 @@ func (w *movedTree) add(dir, file fsapi.Ino, names []string) (err error) {
 	} else {
 		h.dir = dir
 	}
-	if h.name, h.o, err = classifyChange(w.ctx, w.keys, &fsapi.Change{Kind: w.kind, Ino: file}, names); err == nil && h.o != nil {
+	if h.name, h.object, err = classifyChange(w.ctx, w.keys, &fsapi.Change{Kind: w.kind, Ino: file}, names); err == nil && h.object != nil {
 		w.found = append(w.found, h)
 	}
 	return ifTransient(err)
@@ -206,95 +206,96 @@ func (t *eventTranslator) affectedPaths(c *fsapi.Change) (list []pathChange) {
 }
 
 func madeByS3(c *fsapi.Change) bool {
-	name, _, _ := strings.Cut(vfs.ShownDoor(c.Door), ":")
-	return name == door
+	name, _, _ := strings.Cut(vfs.DoorDisplayName(c.Door), ":")
+	return name == doorName
 }
 
 func (t *eventTranslator) takeDeferred(dir volumeInode) []pathChange {
 	list := t.deferred[dir]
 	delete(t.deferred, dir)
-	t.count -= len(list)
+	t.deferredCount -= len(list)
 	return list
 }
 
-func (t *eventTranslator) deferRemoval(tr *pathChange) {
+func (t *eventTranslator) deferRemoval(change *pathChange) {
 	if t.deferred == nil {
 		t.deferred = map[volumeInode][]pathChange{}
 	}
-	tr.until = t.d.o.Feed.Last()
-	dir := volumeInode{tr.Volume, tr.dir}
-	t.deferred[dir] = append(t.deferred[dir], *tr)
-	t.count++
+	change.dirRemovedBySeq = t.door.opts.Feed.Last()
+	dir := volumeInode{change.Volume, change.dir}
+	t.deferred[dir] = append(t.deferred[dir], *change)
+	t.deferredCount++
 }
 
-// sweep drops deferred removals whose directories vanished without a change of their own, as when a whole tree is removed.
-func (t *eventTranslator) sweep(seq uint64) {
-	if t.count == 0 || seq <= t.swept {
+// sweepDeferred drops deferred removals whose directories vanished without a change of their own, as when a whole tree is removed.
+func (t *eventTranslator) sweepDeferred(seq uint64) {
+	if t.deferredCount == 0 || seq <= t.sweptAtSeq {
 		return
 	}
-	t.swept = t.d.o.Feed.Last()
+	t.sweptAtSeq = t.door.opts.Feed.Last()
 	for dir, list := range t.deferred {
-		if list[len(list)-1].until < seq {
+		if list[len(list)-1].dirRemovedBySeq < seq {
 			t.takeDeferred(dir)
 		}
 	}
 }
 
-// resolveEvent maps tr to an event. h.o is nil if there is no event or tr was deferred.
-func (t *eventTranslator) resolveEvent(ctx context.Context, tr *pathChange) (h objectEvent, err error) {
-	fs, volume, err := t.d.o.Volumes.Volume(t.d.o.Feed.VolumeName(tr.Volume))
-	if err != nil || t.d.o.Feed.VolumeName(tr.Volume) == "" { // a deleted volume has no name, and is not the default one
+// resolveEvent maps a change to an event. The event's object is nil for a renamed directory, a deferred removal, or a
+// change that is no event.
+func (t *eventTranslator) resolveEvent(ctx context.Context, change *pathChange) (h objectEvent, err error) {
+	fs, volume, err := t.door.opts.Volumes.Volume(t.door.opts.Feed.VolumeName(change.Volume))
+	if err != nil || t.door.opts.Feed.VolumeName(change.Volume) == "" { // a deleted volume has no name, and is not the default one
 		return h, err
 	}
-	if tr.Kind == fsapi.ChangeContent {
-		if tr.dir, tr.names[0], err = fs.Parent(ctx, tr.Ino); err != nil {
+	if change.Kind == fsapi.ChangeContent {
+		if change.dir, change.names[0], err = fs.Parent(ctx, change.Ino); err != nil {
 			return h, err
 		}
 	}
-	path, err := vfs.PathOf(ctx, fs, tr.dir)
-	if tr.Kind == fsapi.ChangeRemove && (errors.Is(err, fsapi.NotExist) || isStale(err)) {
-		t.deferRemoval(tr)
+	path, err := vfs.PathOf(ctx, fs, change.dir)
+	if change.Kind == fsapi.ChangeRemove && (errors.Is(err, fsapi.NotExist) || isStale(err)) {
+		t.deferRemoval(change)
 		return h, nil
 	}
 	if err != nil {
 		return h, err
 	}
-	names := slices.Concat(strings.FieldsFunc(path, func(c rune) bool { return c == '/' }), tr.names)
+	names := slices.Concat(strings.FieldsFunc(path, func(c rune) bool { return c == '/' }), change.names)
 	name := volume
-	if _, first, err := t.d.o.Volumes.Volume(""); err == nil && first == volume {
-		if name, names = names[0], names[1:]; len(names) == 0 && tr.Type == fsapi.TypeDirectory {
-			return t.bucketEvent(ctx, tr, name)
+	if _, first, err := t.door.opts.Volumes.Volume(""); err == nil && first == volume {
+		if name, names = names[0], names[1:]; len(names) == 0 && change.Type == fsapi.TypeDirectory {
+			return t.bucketEvent(ctx, change, name)
 		}
 	}
-	moved := tr.Type == fsapi.TypeDirectory && tr.From != ""
-	if len(names) == 0 || tr.Type != fsapi.TypeRegular && !moved {
+	moved := change.Type == fsapi.TypeDirectory && change.From != ""
+	if len(names) == 0 || change.Type != fsapi.TypeRegular && !moved {
 		return h, nil
 	}
-	b, err := t.d.openBucket(ctx, name)
-	if err != nil || b.volume != volume || !t.wanted(b) {
+	b, err := t.door.openBucket(ctx, name)
+	if err != nil || b.volume != volume || !t.wantsBucket(b) {
 		return h, err
 	}
-	h = objectEvent{b: b, dir: tr.dir, modeUnknown: tr.removedDirs > 0 && !madeByS3(&tr.Change)}
+	h = objectEvent{bucket: b, dir: change.dir, modeUnknown: change.removedDirs > 0 && !madeByS3(&change.Change)}
 	if moved {
-		h.tree = names
+		h.movedDir = names
 		return h, nil
 	}
-	h.name, h.o, err = classifyChange(ctx, t.d.keysOf(b, t.d.root), &tr.Change, names)
+	h.name, h.object, err = classifyChange(ctx, t.door.keysOf(b, t.door.serverCred), &change.Change, names)
 	return h, err
 }
 
 // bucketEvent is resolveEvent for a top directory of the default volume.
-func (t *eventTranslator) bucketEvent(ctx context.Context, tr *pathChange, name string) (h objectEvent, err error) {
+func (t *eventTranslator) bucketEvent(ctx context.Context, change *pathChange, name string) (h objectEvent, err error) {
 	h.name = bucketCreated
-	h.b, err = t.d.openBucket(ctx, name)
-	if tr.Kind == fsapi.ChangeRemove {
+	h.bucket, err = t.door.openBucket(ctx, name)
+	if change.Kind == fsapi.ChangeRemove {
 		if err == nil || toAPIError(err).Code != "NoSuchBucket" || strings.HasPrefix(name, ".") {
 			return h, err
 		}
-		h.name, h.b, err = bucketRemoved, &bucket{name: name, rules: &access.Bucket{Name: name}}, nil
+		h.name, h.bucket, err = bucketRemoved, &bucket{name: name, authorizer: &access.Bucket{Name: name}}, nil
 	}
-	if err == nil && t.wanted(h.b) {
-		h.o = &keyspace.Object{}
+	if err == nil && t.wantsBucket(h.bucket) {
+		h.object = &keyspace.Object{}
 	}
 	return h, err
 }
@@ -307,9 +308,9 @@ func classifyChange(ctx context.Context, keys *keyspace.Bucket, c *fsapi.Change,
 		if err != nil || c.Kind == fsapi.ChangeRemove {
 			return "", nil, err
 		}
-		value, err := keys.FS.Getxattr(ctx, keys.Server, c.Ino, vfs.ObjectXattr)
+		value, err := keys.FS.Getxattr(ctx, keys.ServerCred, c.Ino, vfs.ObjectXattr)
 		o := &keyspace.Object{Version: objectmeta.Version{Attr: attr, Record: objectmeta.Parse(value), ID: objectmeta.VersionID(names[n-1]), Noncurrent: true}}
-		if err != nil || !o.Record.Deleted {
+		if err != nil || !o.Record.IsDeleteMarker {
 			return "", nil, err
 		}
 		if o.Key, err = keys.KeyOf(ctx, append(names[:n-3:n-3], names[n-2])); o.Key == "" {
@@ -361,7 +362,7 @@ type eventRecord struct {
 }
 
 func (h *objectEvent) toRecord(opts *Options) eventRecord {
-	b, o := h.b, h.o
+	b, o := h.bucket, h.object
 	e := eventRecord{Version: "2.1", Source: "strake:s3", Region: opts.regionOf(&b.settings), Time: opts.Clock.Now().UTC(), Name: h.name}
 	e.S3.Schema = "1.0"
 	e.S3.Bucket.Name, e.S3.Bucket.ARN = b.name, "arn:aws:s3:::"+b.name

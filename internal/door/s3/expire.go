@@ -16,19 +16,19 @@ import (
 
 const lifecycleInterval = time.Hour
 
-// RunLifecycles calls Expire every hour until ctx ends.
+// RunLifecycles calls ApplyLifecycles every hour until ctx ends.
 func (d *Door) RunLifecycles(ctx context.Context) {
 	for {
-		d.Expire(ctx)
-		if clock.Sleep(ctx, d.o.Clock, lifecycleInterval) != nil {
+		d.ApplyLifecycles(ctx)
+		if clock.Sleep(ctx, d.opts.Clock, lifecycleInterval) != nil {
 			return
 		}
 	}
 }
 
-// Expire applies the lifecycle rules of all buckets once. It logs failures; the next pass retries them.
-func (d *Door) Expire(ctx context.Context) {
-	q := &request{Door: d, ctx: ctx, r: &http.Request{Header: http.Header{}, URL: &url.URL{}}, user: iam.Nobody(), cred: d.root}
+// ApplyLifecycles applies the lifecycle rules of all buckets once. It logs failures; the next pass retries them.
+func (d *Door) ApplyLifecycles(ctx context.Context) {
+	q := &request{Door: d, ctx: ctx, r: &http.Request{Header: http.Header{}, URL: &url.URL{}}, user: iam.Nobody(), cred: d.serverCred}
 	names, remote, err := q.bucketNames()
 	for _, name := range names {
 		if err != nil {
@@ -37,53 +37,54 @@ func (d *Door) Expire(ctx context.Context) {
 		if a := remote[name]; a != nil && !a.mayHaveLifecycle() {
 			continue
 		}
-		if q.b, err = q.openBucket(q.ctx, name); err != nil || len(q.b.settings.Lifecycle) == 0 {
+		if q.bucket, err = q.openBucket(q.ctx, name); err != nil || len(q.bucket.settings.Lifecycle) == 0 {
 			err = nil // removed meanwhile, or without a lifecycle
 			continue
 		}
-		if q.b.settings.Import.Copying {
-			d.o.Log.Warn("s3: the lifecycle of a bucket waits until strake migrate has finished: run that again if it was interrupted", "bucket", name)
+		if q.bucket.settings.Import.Copying {
+			d.opts.Log.Warn("s3: the lifecycle of a bucket waits until strake migrate has finished: run that again if it was interrupted", "bucket", name)
 			continue
 		}
 		q.bucketName = name
-		for i := range q.b.settings.Lifecycle {
-			if r := &q.b.settings.Lifecycle[i]; !r.Disabled && r.hasInvalidDate() {
-				d.o.Log.Warn("s3: the date of a lifecycle rule is ignored, because it is not a midnight UTC after 1970: put the lifecycle configuration again with such a date", "bucket", name, "rule", r.ID)
+		for i := range q.bucket.settings.Lifecycle {
+			if r := &q.bucket.settings.Lifecycle[i]; !r.Disabled && r.hasInvalidDate() {
+				d.opts.Log.Warn("s3: the date of a lifecycle rule is ignored, because it is not a midnight UTC after 1970: put the lifecycle configuration again with such a date", "bucket", name, "rule", r.ID)
 			}
 		}
-		e := &lifecyclePass{q: q, rules: q.b.settings.Lifecycle, now: d.o.Clock.Now()}
+		e := &lifecyclePass{request: q, rules: q.bucket.settings.Lifecycle, now: d.opts.Clock.Now()}
 		if xerr := errors.Join(e.applyToKeys(), e.abortOldUploads()); xerr != nil && ctx.Err() == nil {
-			d.o.Log.Warn("s3: the lifecycle of a bucket was applied only in part", "bucket", name, "err", xerr)
+			d.opts.Log.Warn("s3: the lifecycle of a bucket was applied only in part", "bucket", name, "err", xerr)
 		}
 	}
 	if err != nil && ctx.Err() == nil {
-		d.o.Log.Warn("s3: cannot apply bucket lifecycles", "err", err)
+		d.opts.Log.Warn("s3: cannot apply bucket lifecycles", "err", err)
 	}
 }
 
 // lifecyclePass applies a bucket's lifecycle rules once. It never deletes a version that is locked or was rewritten
 // after the rules were evaluated.
 type lifecyclePass struct {
-	q     *request
-	rules []lifecycleRule
-	now   time.Time
+	// request is synthetic: it has the bucket and the server's credentials, but no client.
+	request *request
+	rules   []lifecycleRule
+	now     time.Time
 }
 
 func (e *lifecyclePass) applyToKeys() error {
-	versioned := e.q.b.settings.Versioning != ""
-	w := e.q.iterate(keyspace.ListOptions{Versions: versioned})
+	versioned := e.request.bucket.settings.Versioning != ""
+	w := e.request.newKeyIterator(keyspace.ListOptions{Versions: versioned})
 	defer w.Close()
-	for e.q.ctx.Err() == nil {
+	for e.request.ctx.Err() == nil {
 		k, ok, err := w.Next()
 		if err != nil || !ok {
 			return err
 		}
-		if !k.Deleted {
+		if !k.OnlyNoncurrent {
 			if err := e.applyToCurrent(k.Current()); err != nil {
 				return err
 			}
 		}
-		if versioned && !k.Record.Folder {
+		if versioned && !k.Record.IsFolder {
 			if err := e.applyToNoncurrent(k.Key); err != nil {
 				return err
 			}
@@ -96,8 +97,8 @@ func (e *lifecyclePass) applyToKeys() error {
 func (e *lifecyclePass) applyToCurrent(k *keyspace.Object) error {
 	for i := range e.rules {
 		r := &e.rules[i]
-		old := r.Days != 0 && !e.now.Before(dueDate(k.Attr.Mtime, r.Days)) || validDate(r.Date) && !e.now.Before(r.Date)
-		if !old || !r.appliesTo(k.Key, &k.Attr, &k.Record) {
+		expired := r.ExpireDays != 0 && !e.now.Before(dueDate(k.Attr.Mtime, r.ExpireDays)) || validDate(r.ExpireDate) && !e.now.Before(r.ExpireDate)
+		if !expired || !r.appliesTo(k.Key, &k.Attr, &k.Record) {
 			continue
 		}
 		return e.deleteIfUnchanged(k, "")
@@ -107,7 +108,7 @@ func (e *lifecyclePass) applyToCurrent(k *keyspace.Object) error {
 
 // deleteIfUnchanged deletes the key of o, or its version id, unless o has changed or is locked.
 func (e *lifecyclePass) deleteIfUnchanged(o *keyspace.Object, id string) error {
-	_, err := e.q.deleteKey(o.Key, id, id != "", ifUnchanged(o))
+	_, err := e.request.deleteKey(o.Key, id, id != "", ifUnchanged(o))
 	if err == nil || errors.Is(err, fsapi.Immutable) || toAPIError(err).Code == "PreconditionFailed" {
 		return nil
 	}
@@ -117,7 +118,7 @@ func (e *lifecyclePass) deleteIfUnchanged(o *keyspace.Object, id string) error {
 // applyToNoncurrent expires or transitions the noncurrent versions of a key, and removes a delete marker that is its
 // only version.
 func (e *lifecyclePass) applyToNoncurrent(key string) error {
-	list, err := e.q.keys().Versions(e.q.ctx, key)
+	list, err := e.request.keys().Versions(e.request.ctx, key)
 	if err != nil || len(list) == 0 {
 		return err
 	}
@@ -145,8 +146,8 @@ func (e *lifecyclePass) applyToNoncurrent(key string) error {
 // becameCurrent returns a time no earlier than when o replaced its predecessor. The mtime is not enough, because
 // programs on a mount can set it back.
 func becameCurrent(o *keyspace.Object) time.Time {
-	times := []time.Time{o.Attr.Mtime, o.Attr.Btime, o.Record.Arrived}
-	if !o.Record.Deleted && !o.Record.Describes(&o.Attr) { // it may be an old file that was renamed to the key
+	times := []time.Time{o.Attr.Mtime, o.Attr.Btime, o.Record.CurrentSince}
+	if !o.Record.IsDeleteMarker && !o.Record.Describes(&o.Attr) { // it may be an old file that was renamed to the key
 		times = append(times, o.Attr.Ctime)
 	}
 	return slices.MaxFunc(times, time.Time.Compare)
@@ -160,7 +161,7 @@ func (e *lifecyclePass) isExpired(o *keyspace.Object, newer int, since time.Time
 		if !r.appliesTo(o.Key, &o.Attr, &o.Record) {
 			continue
 		}
-		if o.Record.Deleted && alone && (r.Markers || r.Days != 0 && !e.now.Before(dueDate(o.Attr.Mtime, r.Days))) {
+		if o.Record.IsDeleteMarker && alone && (r.ExpireDeleteMarkers || r.ExpireDays != 0 && !e.now.Before(dueDate(o.Attr.Mtime, r.ExpireDays))) {
 			return true
 		}
 		if r.NoncurrentDays != 0 && !since.IsZero() && newer >= r.NoncurrentKeep && !e.now.Before(dueDate(since, r.NoncurrentDays)) {
@@ -171,7 +172,7 @@ func (e *lifecyclePass) isExpired(o *keyspace.Object, newer int, since time.Time
 }
 
 func (e *lifecyclePass) abortOldUploads() error {
-	list, err := e.q.activeUploads()
+	list, err := e.request.activeUploads()
 	if err != nil {
 		return err
 	}
@@ -179,11 +180,11 @@ func (e *lifecyclePass) abortOldUploads() error {
 		for i := range e.rules {
 			r := &e.rules[i]
 			if r.AbortDays != 0 && !e.now.Before(dueDate(u.dir.Created, r.AbortDays)) && r.appliesTo(u.Key, &fsapi.Attr{}, &u.Record.Record) {
-				done, terr := e.q.lockUpload(u.dir.ID)
+				done, terr := e.request.lockUpload(u.dir.ID)
 				if terr != nil {
 					return terr
 				}
-				err = errors.Join(err, e.q.dropUpload(u))
+				err = errors.Join(err, e.request.dropUpload(u))
 				done()
 				break
 			}

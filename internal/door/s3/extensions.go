@@ -11,8 +11,8 @@ import (
 // success for something that the client did not ask for.
 type extension struct {
 	name    string                // of a header in canonical form; one that ends in "-" is a prefix
-	on      func(*operation) bool // selects the affected operations; nil: all
-	instead string                // advice for the error message; may be empty
+	affects func(*operation) bool // selects the affected operations; nil: all
+	advice  string                // for the error message; may be empty
 }
 
 // extensionFilter rejects requests that use an extension. It is immutable.
@@ -29,7 +29,7 @@ func (op *operation) readsObject() bool { return op.object && op.reads() }
 
 // createsOrDeletes reports whether it makes, replaces or deletes a bucket or an object.
 func (op *operation) createsOrDeletes() bool {
-	return !op.reads() && (op.sub == "" || op.sub == "uploads")
+	return !op.reads() && (op.subresource == "" || op.subresource == "uploads")
 }
 
 // refusedHeaders returns the rejected headers in matching order. Others are ignored, as at AWS: proxies and SDKs add many.
@@ -39,18 +39,18 @@ func refusedHeaders() []extension {
 		return op.object && op.createsOrDeletes() && op.method != http.MethodDelete && op.header == ""
 	}
 	return []extension{
-		{name: "Content-Range", on: uploads, instead: whole}, // curl -C sends it (RFC 9110, 14.5)
-		{name: "X-Amz-Write-Offset-Bytes", instead: whole},
-		{name: "X-Amz-Copy-Source-Range", on: (*operation).createsOrDeletes, instead: "Copy a range as a part of a multipart upload."},
-		{name: "X-Amz-Rename-", instead: "Copy the object, which shares its data, and delete the source."},
+		{name: "Content-Range", affects: uploads, advice: whole}, // curl -C sends it (RFC 9110, 14.5)
+		{name: "X-Amz-Write-Offset-Bytes", advice: whole},
+		{name: "X-Amz-Copy-Source-Range", affects: (*operation).createsOrDeletes, advice: "Copy a range as a part of a multipart upload."},
+		{name: "X-Amz-Rename-", advice: "Copy the object, which shares its data, and delete the source."},
 		{name: "X-Amz-If-Match-Initiated-Time"},
-		{name: "X-Amz-Meta-Snowball-Auto-Extract", on: uploads, instead: "Upload the files one by one, or unpack the archive on a mount."},
-		{name: "X-Minio-Extract", instead: "Download the archive, or open it on a mount."},
-		{name: "X-Minio-Force-Delete", instead: "Delete the objects and their versions by name, as 'mc rm --recursive --force --versions' does."},
-		{name: "X-Minio-Source-", instead: migrate},
+		{name: "X-Amz-Meta-Snowball-Auto-Extract", affects: uploads, advice: "Upload the files one by one, or unpack the archive on a mount."},
+		{name: "X-Minio-Extract", advice: "Download the archive, or open it on a mount."},
+		{name: "X-Minio-Force-Delete", advice: "Delete the objects and their versions by name, as 'mc rm --recursive --force --versions' does."},
+		{name: "X-Minio-Source-", advice: migrate},
 		{name: "X-Minio-"},
 		{name: "X-Goog-Copy-Source"},
-		{name: "X-Goog-If-", instead: "Use If-Match or If-None-Match."},
+		{name: "X-Goog-If-", advice: "Use If-Match or If-None-Match."},
 	}
 }
 
@@ -60,23 +60,23 @@ func refusedParameters() []extension {
 	const replica = "'strake replica create' replicates a volume to another server."
 	notInBrowsers := func(op *operation) bool { return !op.readsObject() }
 	list := []extension{
-		{name: "versionId", on: func(op *operation) bool {
+		{name: "versionId", affects: func(op *operation) bool {
 			return op.createsOrDeletes() && (!op.object || op.method != http.MethodDelete)
-		}, instead: "The server chooses the ids of new versions."},
-		{name: "partNumber", on: (*operation).createsOrDeletes, instead: "A part needs an uploadId."},
-		{name: "restore", instead: "Every object can be read at once, whatever its storage class."},
-		{name: "select", instead: "Query the objects with a client such as DuckDB."},
-		{name: "renameObject", instead: "Copy the object, which shares its data, and delete the source."},
-		{name: "logging", on: notInBrowsers, instead: "'strake audit' shows the requests."},
+		}, advice: "The server chooses the ids of new versions."},
+		{name: "partNumber", affects: (*operation).createsOrDeletes, advice: "A part needs an uploadId."},
+		{name: "restore", advice: "Every object can be read at once, whatever its storage class."},
+		{name: "select", advice: "Query the objects with a client such as DuckDB."},
+		{name: "renameObject", advice: "Copy the object, which shares its data, and delete the source."},
+		{name: "logging", affects: notInBrowsers, advice: "'strake audit' shows the requests."},
 		{name: "torrent"},
 		{name: "lambdaArn"},
 	}
 	for name := range strings.FieldsSeq("replication replication-check replication-metrics replication-reset replication-reset-status") {
-		list = append(list, extension{name: name, on: notInBrowsers, instead: replica})
+		list = append(list, extension{name: name, affects: notInBrowsers, advice: replica})
 	}
 	for name := range strings.FieldsSeq(`Action abac analytics append intelligent-tiering inventory metadataConfiguration metadataInventoryTable
 		metadataJournalTable metadataTable metrics minio-inventory qos qos-metrics session`) {
-		list = append(list, extension{name: name, on: notInBrowsers})
+		list = append(list, extension{name: name, affects: notInBrowsers})
 	}
 	return list
 }
@@ -88,12 +88,12 @@ const ordinaryParameters = `allow-unordered bucket-region continuation-token del
 func newExtensionFilter(ops []operation) *extensionFilter {
 	v := &extensionFilter{headers: refusedHeaders(), parameters: map[string]extension{}, ordinary: map[string]bool{}}
 	for i := range ops {
-		switch sub := ops[i].sub; {
+		switch sub := ops[i].subresource; {
 		case sub == "":
 		case ops[i].object:
 			v.parameters[sub] = extension{name: sub}
 		case v.parameters[sub].name == "": // at an object, ?cors or ?location=x only defeats a cache
-			v.parameters[sub] = extension{name: sub, on: func(op *operation) bool { return !op.readsObject() }}
+			v.parameters[sub] = extension{name: sub, affects: func(op *operation) bool { return !op.readsObject() }}
 		}
 	}
 	for _, e := range refusedParameters() {
@@ -105,10 +105,10 @@ func newExtensionFilter(ops []operation) *extensionFilter {
 	return v
 }
 
-func (e *extension) applies(op *operation) bool { return e.on == nil || e.on(op) }
+func (e *extension) applies(op *operation) bool { return e.affects == nil || e.affects(op) }
 
 func (e *extension) notImplemented(what string) error {
-	return apiErrorf("NotImplemented", "%s", strings.TrimSpace("Strake does not implement "+what+". "+e.instead))
+	return apiErrorf("NotImplemented", "%s", strings.TrimSpace("Strake does not implement "+what+". "+e.advice))
 }
 
 // check refuses a request that asks for more than op does.
@@ -144,7 +144,7 @@ func (v *extensionFilter) checkHeader(op *operation, name, value string) error {
 
 // checkParameter treats an unknown parameter without a value as a subresource. One with a value is ignored, as at AWS.
 func (v *extensionFilter) checkParameter(op *operation, name, value string, fromBrowser bool) error {
-	if name == op.sub || name == "" || value == "" && v.ordinary[name] {
+	if name == op.subresource || name == "" || value == "" && v.ordinary[name] {
 		return nil
 	}
 	e, known := v.parameters[name]

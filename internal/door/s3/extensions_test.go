@@ -131,7 +131,7 @@ func TestServerOrigins(t *testing.T) {
 	if allowed("OPTIONS", "/box/a", app) {
 		t.Error("an origin is allowed by default")
 	}
-	r = newRig(t, func(o *Options) { o.Origins = func() []string { return []string{"https://*.example.org"} } })
+	r = newRig(t, func(o *Options) { o.CORSOrigins = func() []string { return []string{"https://*.example.org"} } })
 	for _, method := range []string{"OPTIONS", "GET"} {
 		for _, path := range []string{"/", "/box/a", "/missing"} {
 			if !allowed(method, path, app) || allowed(method, path, own) {

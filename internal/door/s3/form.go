@@ -23,11 +23,11 @@ import (
 	"github.com/strakefs/strake/internal/transport/wire/sigv4"
 )
 
-// maxFields limits the form fields before the file. maxForm limits their total size.
+// maxFields limits the form fields before the file. maxFormBytes limits their total size.
 const maxFields = 200
 
 // maxFormHead limits the bytes before the file, including field names and part headers.
-const maxFormHead = 4 * maxForm
+const maxFormHead = 4 * maxFormBytes
 
 // isForm reports whether the request is a browser upload (POST Object).
 func (q *request) isForm() bool {
@@ -59,7 +59,7 @@ func (q *request) readForm() (*uploadForm, error) {
 		return nil, apiErrorf("MalformedPOSTRequest", "The body of your POST request is not well-formed multipart/form-data.")
 	}
 	defer limitReadTime(http.NewResponseController(q.w))()
-	f, left := &uploadForm{fields: map[string]string{}}, int64(maxForm)
+	f, left := &uploadForm{fields: map[string]string{}}, int64(maxFormBytes)
 	for range maxFields {
 		p, err := in.NextPart()
 		if head.N == 0 {
@@ -103,7 +103,7 @@ func (q *request) postForm() error {
 	if err := q.authenticateForm(f); err != nil {
 		return err
 	}
-	if q.b, err = q.openBucket(q.ctx, q.bucketName); err != nil {
+	if q.bucket, err = q.openBucket(q.ctx, q.bucketName); err != nil {
 		return err
 	}
 	q.setCORSHeaders()
@@ -133,15 +133,15 @@ func (q *request) authenticateForm(f *uploadForm) error {
 	if policy == "" || id == "" || f.fields["signature"]+f.fields["x-amz-signature"] == "" {
 		return apiErrorf("InvalidArgument", "Bucket POST must contain a field named 'policy' and one with the access key")
 	}
-	if err := q.o.Users.Admit(audit.ClientAddress(q.r)); err != nil {
+	if err := q.opts.Users.Admit(audit.ClientAddress(q.r)); err != nil {
 		return err
 	}
-	secret, user, err := q.o.Users.Key(id)
+	secret, user, err := q.opts.Users.Key(id)
 	if token := f.fields["x-amz-security-token"]; token != "" {
-		secret, user, err = q.o.Users.Session(token, id)
+		secret, user, err = q.opts.Users.Session(token, id)
 	}
 	if err != nil {
-		q.o.Users.Failed(q.ctx, audit.ClientAddress(q.r))
+		q.opts.Users.Failed(q.ctx, audit.ClientAddress(q.r))
 		return apiErrorf("InvalidAccessKeyId", "The AWS Access Key Id you provided does not exist in our records.")
 	}
 	want, got := sigv4.OldPolicySignature(secret, policy), f.fields["signature"]
@@ -152,10 +152,10 @@ func (q *request) authenticateForm(f *uploadForm) error {
 		got = f.fields["x-amz-signature"]
 	}
 	if !hmac.Equal([]byte(want), []byte(got)) {
-		q.o.Users.Failed(q.ctx, audit.ClientAddress(q.r))
+		q.opts.Users.Failed(q.ctx, audit.ClientAddress(q.r))
 		return apiErrorf("SignatureDoesNotMatch", "The request signature we calculated does not match the signature you provided. Check your key and signing method.")
 	}
-	q.o.Users.Passed(audit.ClientAddress(q.r))
+	q.opts.Users.Passed(audit.ClientAddress(q.r))
 	q.setUser(user)
 	return nil
 }
@@ -179,7 +179,7 @@ func (q *request) checkFormPolicy(f *uploadForm) (minSize, maxSize int64, err er
 	if err != nil {
 		return 0, 0, apiErrorf("InvalidPolicyDocument", "Invalid Policy: Invalid 'expiration' value: %q", p.Expiration)
 	}
-	if !q.o.Clock.Now().Before(end) {
+	if !q.opts.Clock.Now().Before(end) {
 		return 0, 0, invalid("Policy expired.")
 	}
 	f.fields["bucket"], f.fields["key"] = q.bucketName, q.key
@@ -195,8 +195,8 @@ func (q *request) checkFormPolicy(f *uploadForm) (minSize, maxSize int64, err er
 			continue
 		}
 		covered[name] = true
-		have := f.fields[name]
-		if op == "eq" && have != value || op == "starts-with" && !strings.HasPrefix(have, value) {
+		actual := f.fields[name]
+		if op == "eq" && actual != value || op == "starts-with" && !strings.HasPrefix(actual, value) {
 			return 0, 0, invalid("Policy Condition failed: [%q, %q, %q]", op, "$"+name, value)
 		}
 	}
@@ -286,7 +286,7 @@ func (q *request) storeForm(f *uploadForm, minSize, maxSize int64) error {
 	}
 	if text := f.fields["tagging"]; text != "" {
 		var in taggingXML
-		if httpdoor.ParseXML(q.ctx, []byte(text), maxNodes, func() error { return xml.Unmarshal([]byte(text), &in) }) != nil {
+		if httpdoor.ParseXML(q.ctx, []byte(text), maxXMLNodes, func() error { return xml.Unmarshal([]byte(text), &in) }) != nil {
 			return apiErrorf("MalformedXML", "The field tagging is not understood")
 		}
 		rec.Tags = in.TagSet.Tag

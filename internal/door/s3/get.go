@@ -16,14 +16,14 @@ import (
 // readSize is the size of one read from an object, in bytes.
 const readSize = 1 << 20
 
-// getObject implements GetObject and HeadObject. The headers and all bytes of a response come from one version (D23).
+// getObject implements GetObject and HeadObject. The headers and all bytes of a response come from one version (promise D23).
 func (q *request) getObject() error {
 	h := q.w.Header()
 	before := h.Clone()
 	var failed error // after the header was sent
 	err := readObject(q, "s3:GetObject", func(o *objectReader) error {
 		err := q.sendObject(o)
-		if q.sent {
+		if q.responseStarted {
 			failed = err
 			return nil
 		}
@@ -37,7 +37,7 @@ func (q *request) getObject() error {
 type byteRange struct{ off, n int64 }
 
 func (q *request) sendObject(o *objectReader) error {
-	if err := o.unlockRequested(q); err != nil {
+	if err := o.applyRequestKey(q); err != nil {
 		return err
 	}
 	c := parsePreconditions(q.r.Header, "")
@@ -100,10 +100,10 @@ func (q *request) sendContent(o *objectReader, part byteRange, status int) error
 		if err != nil {
 			return fsapi.Wrap(fsapi.KindOf(err), err, "read "+q.key)
 		}
-		if !q.sent {
+		if !q.responseStarted {
 			setContentLength(q.w.Header(), part.n)
 			q.w.WriteHeader(status)
-			q.sent = true
+			q.responseStarted = true
 		}
 		_ = conn.SetWriteDeadline(ioDeadline(true))
 		if _, err := q.w.Write(buf[:n]); err != nil {
@@ -228,7 +228,7 @@ func (o *objectReader) setChecksumHeaders(h http.Header, sent byteRange) {
 			return
 		}
 	}
-	h.Set(s.Kind.Header(), value)
+	h.Set(s.Algorithm.Header(), value)
 	h.Set("X-Amz-Checksum-Type", s.Type(len(o.Record.Parts) > 0))
 }
 
@@ -236,7 +236,7 @@ func (o *objectReader) setChecksumHeaders(h http.Header, sent byteRange) {
 func partSum(r *objectmeta.Record, sent byteRange) string {
 	at := int64(0)
 	for _, p := range r.ExpandParts() {
-		if at == sent.off && p.Size == sent.n && p.Sum != nil && p.Sum.Kind == r.Sum.Kind {
+		if at == sent.off && p.Size == sent.n && p.Sum != nil && p.Sum.Algorithm == r.Sum.Algorithm {
 			return p.Sum.Value
 		}
 		at += p.Size

@@ -28,7 +28,7 @@ func (r *rig) versioning(status types.BucketVersioningStatus) {
 // mounted changes files as a mount does where it creates no versions.
 func (r *rig) mounted(ops ...vfs.Op) {
 	r.t.Helper()
-	_, err := r.fs.Batch(r.t.Context(), r.door.root, ops)
+	_, err := r.fs.Batch(r.t.Context(), r.door.serverCred, ops)
 	must(r.t, err)
 }
 
@@ -226,7 +226,7 @@ func TestOldTimeExpiresNoVersion(t *testing.T) {
 	r.put("doc", "one")
 	r.put("doc", "two")
 	r.mounted(vfs.Op{Kind: vfs.OpSetattr, Path: "/box/doc", Set: vfs.SetAttr{Mtime: new(time.Unix(1e9, 0))}})
-	r.door.Expire(t.Context())
+	r.door.ApplyLifecycles(t.Context())
 	if got := bodies(r.history("doc")); len(got) != 2 {
 		t.Errorf("the versions are %q", got)
 	}
@@ -245,7 +245,7 @@ func TestLifecycleDates(t *testing.T) {
 	r.put("doc", strings.Repeat("x", minTransitionSize))
 	store := func(rule string) { // as an earlier release did
 		r.mounted(vfs.Op{Kind: vfs.OpXattr, Path: "/box", To: vfs.BucketXattr, Data: []byte(`{"life":[` + rule + `]}`)})
-		r.door.Expire(t.Context())
+		r.door.ApplyLifecycles(t.Context())
 	}
 	for _, text := range []string{"1970-08-23T22:55:01Z", "1970-08-23T00:00:00Z", "2020-01-01T12:00:00Z", "2020-01-01T00:00:00.5Z"} {
 		date, err := time.Parse(time.RFC3339, text)

@@ -26,8 +26,8 @@ type importer struct {
 	content *importedContent // nil unless the change adds an object
 }
 
-// mayImport admits administrators only: an import sets dates and ids, and skips default retention.
-func mayImport(q *request) error {
+// authorizeImport admits administrators only: an import sets dates and ids, and skips default retention.
+func authorizeImport(q *request) error {
 	if !(&access.Grant{User: q.user}).Administers() {
 		return apiErrorf("AccessDenied", "Only an administrator imports objects, as that sets their dates and version ids")
 	}
@@ -36,7 +36,7 @@ func mayImport(q *request) error {
 
 // importChange serves a POST of an s3import.Change.
 func importChange(q *request) error {
-	if err := mayImport(q); err != nil {
+	if err := authorizeImport(q); err != nil {
 		return err
 	}
 	if q.sig == nil || q.sig.Payload != sigv4.UnsignedPayload {
@@ -52,7 +52,7 @@ func importChange(q *request) error {
 	if m.lock, err = importedLock(q, c.Version.Lock); err != nil {
 		return err
 	}
-	unlock, err := q.locks.LockContext(q.ctx, "import/"+q.b.name+"/"+q.key)
+	unlock, err := q.locks.LockContext(q.ctx, "import/"+q.bucket.name+"/"+q.key)
 	if err != nil {
 		return err
 	}
@@ -82,7 +82,7 @@ func importedLock(q *request, l s3import.Lock) (policy.Retained, error) {
 	if l.Mode == "" && !l.Hold {
 		return policy.Retained{}, nil
 	}
-	if q.b.settings.Lock == nil {
+	if q.bucket.settings.Lock == nil {
 		return r, apiErrorf("InvalidRequest", "Bucket is missing Object Lock Configuration")
 	}
 	return policy.ParseRetained(r.String())
@@ -108,7 +108,7 @@ func (m *importer) addObject(q *request) (err error) {
 }
 
 func (m *importer) addMarker(q *request) error {
-	if q.b.settings.Versioning == "" {
+	if q.bucket.settings.Versioning == "" {
 		return apiErrorf("InvalidBucketState", "The bucket has no versioning, and so no delete markers")
 	}
 	t, err := m.resolveTarget(q)
@@ -135,14 +135,14 @@ func (m *importer) resolveTarget(q *request) (*keyspace.Target, error) {
 	if err != nil {
 		return nil, err
 	}
-	q.imported = m
+	q.importer = m
 	return t, m.checkOrder(q, t)
 }
 
 // checkOrder checks that the version may become the newest of t. It also sets the request's view of versioning to the
 // state in which the source wrote it: suspended for a null version, otherwise enabled.
 func (m *importer) checkOrder(q *request, t *keyspace.Target) error {
-	id, s := m.Version.ID, &q.b.settings
+	id, s := m.Version.ID, &q.bucket.settings
 	switch {
 	case s.Versioning == "" && id != objectmeta.NullVersion:
 		return apiErrorf("InvalidBucketState", "The bucket has no versioning, and so no version ids")
@@ -158,14 +158,14 @@ func (m *importer) checkOrder(q *request, t *keyspace.Target) error {
 		return err
 	case newest != m.After:
 		return errPrecondition(fmt.Sprintf("the newest version is %q, not %q", newest, m.After))
-	case t.HasFolder() && (id != objectmeta.NullVersion || m.Version.Marker):
+	case t.CurrentIsFolder() && (id != objectmeta.NullVersion || m.Version.Marker):
 		return errPrecondition("the key is a folder, which keeps no versions")
 	case existing == nil:
 		return nil
 	case id != objectmeta.NullVersion:
 		return errPrecondition("the key has version " + id + " already")
 	}
-	return m.mayReplace(existing)
+	return m.checkReplaceable(existing)
 }
 
 // newestAndNamed returns the id of t's newest version and the version with the given id. Either may be zero.
@@ -176,7 +176,7 @@ func newestAndNamed(q *request, t *keyspace.Target, id string) (newest string, n
 		}
 		return named == nil
 	}
-	if q.b.settings.Versioning != "" {
+	if q.bucket.settings.Versioning != "" {
 		err = q.keys().EachVersion(q.ctx, t.Key, t.Current, visit)
 	} else if t.Current != nil {
 		visit(t.Current)
@@ -184,8 +184,8 @@ func newestAndNamed(q *request, t *keyspace.Target, id string) (newest string, n
 	return newest, named, err
 }
 
-// mayReplace protects versions that clients wrote.
-func (m *importer) mayReplace(o *keyspace.Object) error {
+// checkReplaceable protects versions that clients wrote.
+func (m *importer) checkReplaceable(o *keyspace.Object) error {
 	if m.Overwrite || importedFrom(o, m.Source) {
 		return nil
 	}
@@ -195,19 +195,19 @@ func (m *importer) mayReplace(o *keyspace.Object) error {
 // store is request.storeBytes for an import.
 func (m *importer) store(q *request, t *keyspace.Target, rec *record, data []byte) (fsapi.Attr, error) {
 	plain := len(data) == 0 && m.Version.ID == objectmeta.NullVersion && m.lock == policy.Retained{}
-	if !m.Version.Folder || !plain || !t.IsFolder() || t.Current != nil && !t.Current.Record.Folder {
+	if !m.Version.Folder || !plain || !t.IsFolder() || t.Current != nil && !t.Current.Record.IsFolder {
 		return q.commit(t, rec, keyspace.NewVersion{Data: data})
 	}
-	rec.Folder = true
-	if err := m.prepare(q, t, rec); err != nil {
+	rec.IsFolder = true
+	if err := m.completeRecord(q, t, rec); err != nil {
 		return fsapi.Attr{}, err
 	}
 	return q.putFolder(t, rec)
 }
 
-// prepare completes the record of an object that is about to be committed.
-func (m *importer) prepare(q *request, t *keyspace.Target, rec *record) error {
-	if rec.key != nil {
+// completeRecord completes the record of an object that is about to be committed.
+func (m *importer) completeRecord(q *request, t *keyspace.Target, rec *record) error {
+	if rec.sseKey != nil {
 		return apiErrorf("InvalidRequest", "An import takes no customer-provided key")
 	}
 	if err := m.checkOrder(q, t); err != nil {
@@ -221,14 +221,14 @@ func (m *importer) prepare(q *request, t *keyspace.Target, rec *record) error {
 // assignVersion sets the id and origin in rec.
 func (m *importer) assignVersion(t *keyspace.Target, rec *objectmeta.Record) {
 	v := &m.Version
-	rec.SetVersion(objectmeta.NameForID(v.Modified, t.Newest, v.ID))
-	rec.Origin, rec.OriginTags = originOf(m.Source, t.Key, v.ID, v.Modified, rec), hashTags(rec.Tags)
+	rec.SetVersion(objectmeta.NameForID(v.Modified, t.NewestVersionName, v.ID))
+	rec.OriginHash, rec.OriginTagsHash = originOf(m.Source, t.Key, v.ID, v.Modified, rec), hashTags(rec.Tags)
 }
 
 // findVersion returns the version to change, provided that it still has the expected ETag.
 func (m *importer) findVersion(q *request) (*keyspace.Object, error) {
 	o, err := q.keys().FindVersion(q.ctx, q.key, m.Version.ID)
-	if err == nil && !o.Record.Deleted && o.ETag() != m.Version.ETag {
+	if err == nil && !o.Record.IsDeleteMarker && o.ETag() != m.Version.ETag {
 		err = errPrecondition("the version has other content")
 	}
 	return o, err
@@ -240,7 +240,7 @@ func (m *importer) update(q *request) error {
 	if err != nil {
 		return err
 	}
-	done, err := q.locks.LockContext(q.ctx, "lock/"+q.b.name+"/"+q.key)
+	done, err := q.locks.LockContext(q.ctx, "lock/"+q.bucket.name+"/"+q.key)
 	if err != nil {
 		return err
 	}
@@ -262,10 +262,10 @@ func (m *importer) retag(q *request, o *keyspace.Object, tags []objectmeta.Tag) 
 	if !m.Overwrite && (!importedFrom(o, m.Source) || retagged(o)) {
 		return errPrecondition("the tags were set by a client")
 	}
-	return q.updateRecordOnce(o, func(r *objectmeta.Record) { r.Tags, r.OriginTags = tags, hashTags(tags) })
+	return q.tryUpdateRecord(o, func(r *objectmeta.Record) { r.Tags, r.OriginTagsHash = tags, hashTags(tags) })
 }
 
-// extendLock never releases a hold, and leaves it to Retain to refuse a shorter retention (D19).
+// extendLock never releases a legal hold. The file system refuses a shorter retention (same rules at every door, D19).
 func (m *importer) extendLock(q *request, o *keyspace.Object) error {
 	old, err := q.retentionOf(o)
 	if err != nil {
@@ -279,7 +279,7 @@ func (m *importer) extendLock(q *request, o *keyspace.Object) error {
 		r = old
 	}
 	r.Hold = old.Hold || m.lock.Hold
-	return q.o.Retain(q.ctx, q.b.volume, o.Attr.Ino, r, false)
+	return q.opts.SetRetention(q.ctx, q.bucket.volume, o.Attr.Ino, r, false)
 }
 
 // remove deletes a version, unless it is locked.
@@ -289,20 +289,20 @@ func (m *importer) remove(q *request) error {
 		return nil
 	}
 	if err == nil {
-		err = m.mayReplace(o)
+		err = m.checkReplaceable(o)
 	}
 	if err != nil {
 		return err
 	}
 	q.r.Header.Del("X-Amz-Bypass-Governance-Retention")
-	_, err = q.authorizeAndDelete(q.key, m.Version.ID, !o.Record.Folder, ifUnchanged(o))
+	_, err = q.authorizeAndDelete(q.key, m.Version.ID, !o.Record.IsFolder, ifUnchanged(o))
 	return err
 }
 
 // originOf returns the hash that marks a version as imported. Records survive copies, renames and writes through other
 // doors, so the hash covers the key, id and date.
 func originOf(source, key, id string, modified time.Time, rec *objectmeta.Record) string {
-	if rec.Folder {
+	if rec.IsFolder {
 		modified = time.Unix(0, 0)
 	}
 	sum := sha256.Sum256(fmt.Appendf(nil, "%q %q %q %d", source, key, id, modified.UnixNano()))
@@ -327,8 +327,8 @@ func encodeTags(list []objectmeta.Tag) string {
 
 // importedFrom reports whether a version is still what an import from a source stored.
 func importedFrom(o *keyspace.Object, source string) bool {
-	return o.Record.Origin != "" && o.Record.Describes(&o.Attr) && o.Record.Origin == originOf(source, o.Key, o.ID, o.Attr.Mtime, &o.Record)
+	return o.Record.OriginHash != "" && o.Record.Describes(&o.Attr) && o.Record.OriginHash == originOf(source, o.Key, o.ID, o.Attr.Mtime, &o.Record)
 }
 
 // retagged reports whether the tags of an imported version were changed by a client.
-func retagged(o *keyspace.Object) bool { return o.Record.OriginTags != hashTags(o.Record.Tags) }
+func retagged(o *keyspace.Object) bool { return o.Record.OriginTagsHash != hashTags(o.Record.Tags) }

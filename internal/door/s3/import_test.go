@@ -151,7 +151,7 @@ func TestImportCatchesUp(t *testing.T) {
 	marker := from.drop("a/b", nil)
 	from.put("dir/", "now a file")
 	from.drop("never", nil)
-	from.put("large", strings.Repeat("x", smallPut+1))
+	from.put("large", strings.Repeat("x", maxSmallPutBytes+1))
 	m.run(s3migrate.Options{}, 0)
 	m.equal()
 
@@ -185,7 +185,7 @@ func TestImportKeepsWhatClientsWrote(t *testing.T) {
 	for _, key := range []string{"both", "deleted", "own"} {
 		m.to.put(key, "client")
 	}
-	_, err := m.to.fs.Batch(t.Context(), m.to.door.root, []vfs.Op{{Kind: vfs.OpPut, Path: "/box/mounted", Data: []byte("client")}})
+	_, err := m.to.fs.Batch(t.Context(), m.to.door.serverCred, []vfs.Op{{Kind: vfs.OpPut, Path: "/box/mounted", Data: []byte("client")}})
 	must(t, err)
 	m.to.setTag("tagged", "client")
 	m.from.setTag("tagged", "source")
@@ -306,14 +306,14 @@ func TestImportChecksAndResumes(t *testing.T) {
 	}
 	m.toFilter.Store(nil)
 	m.to.clock.SetOffset(72 * time.Hour)
-	m.to.door.Expire(t.Context()) // which waits
+	m.to.door.ApplyLifecycles(t.Context()) // which waits
 	m.to.clock.SetOffset(0)
 	if run := m.run(s3migrate.Options{}, 0); run.Versions.Load() != 1 {
 		t.Fatalf("%d versions were copied again", run.Versions.Load())
 	}
 	m.equal()
 	m.to.clock.SetOffset(72 * time.Hour)
-	m.to.door.Expire(t.Context())
+	m.to.door.ApplyLifecycles(t.Context())
 	m.to.clock.SetOffset(0)
 	_, err = m.to.GetObject(t.Context(), &s3.GetObjectInput{Bucket: aws.String("box"), Key: aws.String("key0")})
 	refused(t, err, "NoSuchKey")

@@ -15,7 +15,7 @@ const maxImportState = 4 << 10
 
 // putImportState stores the posted s3import.State in the bucket's settings.
 func putImportState(q *request) error {
-	if err := mayImport(q); err != nil {
+	if err := authorizeImport(q); err != nil {
 		return err
 	}
 	text, err := q.readBody(maxImportState)
@@ -26,7 +26,7 @@ func putImportState(q *request) error {
 	if err := json.Unmarshal(text, &state); err != nil {
 		return apiErrorf("InvalidArgument", "The state of the import is not understood: %v", err)
 	}
-	return q.configure(http.StatusOK, func(s *bucketSettings) {
+	return q.updateSettingsAndReply(http.StatusOK, func(s *bucketSettings) {
 		if s.Import = state; state.Created.Year() > 1970 && state.Created.Before(s.Created) {
 			s.Created = state.Created
 		}
@@ -35,10 +35,10 @@ func putImportState(q *request) error {
 
 // listImported replies with an s3import.Page. The versions of a key are never split across pages.
 func listImported(q *request) error {
-	if err := mayImport(q); err != nil {
+	if err := authorizeImport(q); err != nil {
 		return err
 	}
-	page := s3import.Page{State: q.b.settings.Import, Encrypted: q.o.Encrypted(q.b.volume)}
+	page := s3import.Page{State: q.bucket.settings.Import, Encrypted: q.opts.IsEncrypted(q.bucket.volume)}
 	var err error
 	if q.query.Has("key") {
 		_, err = appendImported(q, &page, q.query.Get("key"))
@@ -57,7 +57,7 @@ func listImported(q *request) error {
 }
 
 func fillImported(q *request, page *s3import.Page) error {
-	w := q.iterate(keyspace.ListOptions{After: q.query.Get("after"), Versions: true})
+	w := q.newKeyIterator(keyspace.ListOptions{After: q.query.Get("after"), Versions: true})
 	defer w.Close()
 	for count := 0; ; {
 		e, ok, err := w.Next()
@@ -92,12 +92,12 @@ func appendImported(q *request, page *s3import.Page, key string) (int, error) {
 }
 
 func importedVersion(q *request, o *keyspace.Object) (s3import.Version, error) {
-	v := s3import.Version{ID: o.ID, Modified: o.Attr.Mtime.UTC(), Marker: o.Record.Deleted, Folder: o.Record.Folder, Imported: importedFrom(o, q.query.Get("source"))}
+	v := s3import.Version{ID: o.ID, Modified: o.Attr.Mtime.UTC(), Marker: o.Record.IsDeleteMarker, Folder: o.Record.IsFolder, Imported: importedFrom(o, q.query.Get("source"))}
 	if v.Marker {
 		return v, nil
 	}
 	v.Size, v.ETag, v.Tags, v.Retagged = o.Size(), o.ETag(), encodeTags(o.Record.Tags), retagged(o)
-	if q.b.settings.Lock == nil || v.Folder {
+	if q.bucket.settings.Lock == nil || v.Folder {
 		return v, nil
 	}
 	r, err := q.retentionOf(o)

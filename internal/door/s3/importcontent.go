@@ -21,36 +21,36 @@ import (
 // match the source's description, so that corrupt data is never committed or locked.
 type importedContent struct {
 	io.Closer
-	in   io.Reader
-	want *s3import.Change
-	left int64 // bytes
-	end  error // result of finish; nil until then
-	crc  hash.Hash
+	in       io.Reader
+	want     *s3import.Change
+	left     int64 // bytes
+	finalErr error // result of finish; nil until then
+	crc      hash.Hash
 
 	// For multipart objects only.
-	upload   upload
-	parts    []keyspace.Part // read completely
-	inPart   int64           // bytes read of the current part
-	md5, sum hash.Hash       // of the current part
-	joined   record
+	upload        upload
+	parts         []keyspace.Part // read completely
+	partBytesRead int64           // bytes read of the current part
+	md5, sum      hash.Hash       // of the current part
+	combined      record
 }
 
 // newImportedContent rewrites r as an ordinary PutObject, which verifies the ETag and checksum of a single-part object.
 func newImportedContent(r *http.Request, want *s3import.Change) (*importedContent, error) {
-	c := &importedContent{Closer: r.Body, in: r.Body, want: want, left: want.Version.Size, crc: defaultSum.New()}
+	c := &importedContent{Closer: r.Body, in: r.Body, want: want, left: want.Version.Size, crc: defaultChecksum.New()}
 	r.Body, r.ContentLength = c, want.Version.Size
 	kind := checksum.Parse(want.SumKind)
 	if want.SumKind != "" && kind == "" {
 		return nil, errUnknownChecksum()
 	}
 	if len(want.Parts) > 0 {
-		if c.upload.Sum, c.upload.FullObject = kind, !want.Composite; kind == "" {
-			c.upload.Sum, c.upload.FullObject = defaultSum, true
+		if c.upload.Algorithm, c.upload.FullObject = kind, !want.Composite; kind == "" {
+			c.upload.Algorithm, c.upload.FullObject = defaultChecksum, true
 		}
-		if c.upload.FullObject && !c.upload.Sum.Linear() {
+		if c.upload.FullObject && !c.upload.Algorithm.Linear() {
 			return nil, apiErrorf("InvalidRequest", "The FULL_OBJECT checksum type cannot be used with the %s checksum algorithm.", kind)
 		}
-		c.md5, c.sum = md5.New(), c.upload.Sum.New() //nolint:gosec // as above
+		c.md5, c.sum = md5.New(), c.upload.Algorithm.New() //nolint:gosec // as above
 		return c, nil
 	}
 	if kind != "" {
@@ -69,10 +69,10 @@ func newImportedContent(r *http.Request, want *s3import.Change) (*importedConten
 // Read implements io.Reader.
 func (c *importedContent) Read(p []byte) (int, error) {
 	if c.left == 0 {
-		if c.end == nil {
-			c.end = c.finish()
+		if c.finalErr == nil {
+			c.finalErr = c.finish()
 		}
-		return 0, c.end
+		return 0, c.finalErr
 	}
 	n, err := c.in.Read(p[:min(int64(len(p)), c.left)])
 	c.left -= int64(n)
@@ -88,14 +88,14 @@ func (c *importedContent) Read(p []byte) (int, error) {
 func (c *importedContent) hashParts(p []byte) {
 	for len(c.parts) < len(c.want.Parts) {
 		size := c.want.Parts[len(c.parts)]
-		n := min(int64(len(p)), size-c.inPart)
+		n := min(int64(len(p)), size-c.partBytesRead)
 		c.md5.Write(p[:n])
 		c.sum.Write(p[:n])
-		if p, c.inPart = p[n:], c.inPart+n; c.inPart < size {
+		if p, c.partBytesRead = p[n:], c.partBytesRead+n; c.partBytesRead < size {
 			return
 		}
-		rec := objectmeta.Record{ETag: hex.EncodeToString(c.md5.Sum(nil)), Sum: &objectmeta.Checksum{Kind: c.upload.Sum, Value: checksum.Text(c.sum.Sum(nil))}}
-		c.parts, c.inPart = append(c.parts, keyspace.Part{Number: len(c.parts) + 1, Attr: fsapi.Attr{Size: size}, Record: rec}), 0
+		rec := objectmeta.Record{ETag: hex.EncodeToString(c.md5.Sum(nil)), Sum: &objectmeta.Checksum{Algorithm: c.upload.Algorithm, Value: checksum.Text(c.sum.Sum(nil))}}
+		c.parts, c.partBytesRead = append(c.parts, keyspace.Part{Number: len(c.parts) + 1, Attr: fsapi.Attr{Size: size}, Record: rec}), 0
 		c.md5.Reset()
 		c.sum.Reset()
 	}
@@ -114,14 +114,14 @@ func (c *importedContent) finish() error {
 		return io.EOF
 	}
 	c.hashParts(nil)
-	if err := combineRecords(&c.joined, &c.upload, c.parts); err != nil {
+	if err := combineRecords(&c.combined, &c.upload, c.parts); err != nil {
 		return err
 	}
 	switch {
-	case !c.want.OpaqueETag && c.joined.ETag != c.want.Version.ETag:
-		return apiErrorf("BadDigest", "The parts have the entity tag %s, not %s", c.joined.ETag, c.want.Version.ETag)
-	case c.want.SumKind != "" && !c.joined.Sum.Matches(c.want.Sum):
-		return apiErrorf("BadDigest", "The %s you specified did not match the calculated checksum.", c.upload.Sum)
+	case !c.want.OpaqueETag && c.combined.ETag != c.want.Version.ETag:
+		return apiErrorf("BadDigest", "The parts have the entity tag %s, not %s", c.combined.ETag, c.want.Version.ETag)
+	case c.want.SumKind != "" && !c.combined.Sum.Matches(c.want.Sum):
+		return apiErrorf("BadDigest", "The %s you specified did not match the calculated checksum.", c.upload.Algorithm)
 	}
 	return io.EOF
 }
@@ -130,6 +130,6 @@ func (c *importedContent) finish() error {
 func (c *importedContent) fillRecord(rec *record) {
 	rec.ETag = c.want.Version.ETag
 	if len(c.parts) > 0 {
-		rec.Parts, rec.Sum = c.joined.Parts, c.joined.Sum
+		rec.Parts, rec.Sum = c.combined.Parts, c.combined.Sum
 	}
 }

@@ -15,18 +15,18 @@ import (
 
 // lifecycleRule is a stored rule that expires old objects or moves them to slower tiers. Zero fields are unset.
 type lifecycleRule struct {
-	ID             string           `json:"id,omitempty"`
-	Disabled       bool             `json:"off,omitempty"`
-	Prefix         string           `json:"prefix,omitempty"`
-	Tags           []objectmeta.Tag `json:"tags,omitempty"`
-	Larger         int64            `json:"larger,omitempty"`   // matches objects larger than this many bytes
-	Smaller        int64            `json:"smaller,omitempty"`  // matches objects smaller than this many bytes
-	Days           int              `json:"days,omitempty"`     // age at which the current version expires
-	Date           time.Time        `json:"date,omitzero"`      // when all current versions expire
-	Markers        bool             `json:"markers,omitempty"`  // remove delete markers that hide no version
-	NoncurrentDays int              `json:"old_days,omitempty"` // until a noncurrent version expires
-	NoncurrentKeep int              `json:"old_keep,omitempty"` // number of newest noncurrent versions that are exempt
-	AbortDays      int              `json:"uploads,omitempty"`  // until an incomplete upload is aborted
+	ID                  string           `json:"id,omitempty"`
+	Disabled            bool             `json:"off,omitempty"`
+	Prefix              string           `json:"prefix,omitempty"`
+	Tags                []objectmeta.Tag `json:"tags,omitempty"`
+	SizeGreaterThan     int64            `json:"larger,omitempty"`   // bytes
+	SizeLessThan        int64            `json:"smaller,omitempty"`  // bytes
+	ExpireDays          int              `json:"days,omitempty"`     // age at which the current version expires
+	ExpireDate          time.Time        `json:"date,omitzero"`      // when all current versions expire
+	ExpireDeleteMarkers bool             `json:"markers,omitempty"`  // remove delete markers that hide no version
+	NoncurrentDays      int              `json:"old_days,omitempty"` // until a noncurrent version expires
+	NoncurrentKeep      int              `json:"old_keep,omitempty"` // number of newest noncurrent versions that are exempt
+	AbortDays           int              `json:"uploads,omitempty"`  // until an incomplete upload is aborted
 
 	Transitions           []transition `json:"moves,omitempty"`
 	NoncurrentTransitions []transition `json:"old_moves,omitempty"`
@@ -42,24 +42,24 @@ type (
 		Rules   []lifecycleRuleXML `xml:"Rule"`
 	}
 	lifecycleRuleXML struct {
-		ID         string `xml:",omitempty"`
-		Status     string
-		Prefix     *string             `xml:",omitempty"`
-		Filter     *lifecycleFilterXML `xml:",omitempty"`
-		Expiration *expirationXML      `xml:",omitempty"`
-		Noncurrent *noncurrentXML      `xml:"NoncurrentVersionExpiration,omitempty"`
-		Abort      *abortXML           `xml:"AbortIncompleteMultipartUpload,omitempty"`
-		Moves      []transitionXML     `xml:"Transition,omitempty"`
-		OldMoves   []transitionXML     `xml:"NoncurrentVersionTransition,omitempty"`
-		Others     unknownXML          `xml:",any"`
+		ID                    string `xml:",omitempty"`
+		Status                string
+		Prefix                *string             `xml:",omitempty"`
+		Filter                *lifecycleFilterXML `xml:",omitempty"`
+		Expiration            *expirationXML      `xml:",omitempty"`
+		Noncurrent            *noncurrentXML      `xml:"NoncurrentVersionExpiration,omitempty"`
+		Abort                 *abortXML           `xml:"AbortIncompleteMultipartUpload,omitempty"`
+		Transitions           []transitionXML     `xml:"Transition,omitempty"`
+		NoncurrentTransitions []transitionXML     `xml:"NoncurrentVersionTransition,omitempty"`
+		Others                unknownXML          `xml:",any"`
 	}
 	lifecycleFilterXML struct {
-		Prefix  *string             `xml:",omitempty"`
-		Tag     []objectmeta.Tag    `xml:",omitempty"`
-		Larger  *int64              `xml:"ObjectSizeGreaterThan,omitempty"`
-		Smaller *int64              `xml:"ObjectSizeLessThan,omitempty"`
-		And     *lifecycleFilterXML `xml:",omitempty"`
-		Others  unknownXML          `xml:",any"`
+		Prefix          *string             `xml:",omitempty"`
+		Tag             []objectmeta.Tag    `xml:",omitempty"`
+		SizeGreaterThan *int64              `xml:"ObjectSizeGreaterThan,omitempty"`
+		SizeLessThan    *int64              `xml:"ObjectSizeLessThan,omitempty"`
+		And             *lifecycleFilterXML `xml:",omitempty"`
+		Others          unknownXML          `xml:",any"`
 	}
 	expirationXML struct {
 		Days   *int       `xml:",omitempty"`
@@ -68,8 +68,8 @@ type (
 		Others unknownXML `xml:",any"`
 	}
 	noncurrentXML struct {
-		Days int  `xml:"NoncurrentDays,omitempty"`
-		Keep *int `xml:"NewerNoncurrentVersions,omitempty"`
+		Days       int  `xml:"NoncurrentDays,omitempty"`
+		KeepNewest *int `xml:"NewerNoncurrentVersions,omitempty"`
 	}
 	abortXML struct {
 		Days int `xml:"DaysAfterInitiation"`
@@ -96,7 +96,7 @@ func (x *lifecycleRuleXML) parse() (r lifecycleRule, err error) {
 		}
 	}
 	if n := x.Noncurrent; n != nil {
-		if r.NoncurrentDays, r.NoncurrentKeep = n.Days, readOptional(n.Keep, &r.Syntax, syntaxNoKeep); n.Days < 1 || r.NoncurrentKeep < 0 {
+		if r.NoncurrentDays, r.NoncurrentKeep = n.Days, readOptional(n.KeepNewest, &r.Syntax, syntaxZeroKeep); n.Days < 1 || r.NoncurrentKeep < 0 {
 			return bad("NoncurrentDays must be a positive integer")
 		}
 	}
@@ -105,13 +105,13 @@ func (x *lifecycleRuleXML) parse() (r lifecycleRule, err error) {
 			return bad("DaysAfterInitiation must be a positive integer")
 		}
 	}
-	if x.Expiration == nil && x.Noncurrent == nil && x.Abort == nil && len(x.Moves)+len(x.OldMoves) == 0 {
+	if x.Expiration == nil && x.Noncurrent == nil && x.Abort == nil && len(x.Transitions)+len(x.NoncurrentTransitions) == 0 {
 		return bad("At least one action needs to be specified in a rule")
 	}
-	if r.Transitions, err = readTransitions(x.Moves, false); err != nil {
+	if r.Transitions, err = readTransitions(x.Transitions, false); err != nil {
 		return r, err
 	}
-	if r.NoncurrentTransitions, err = readTransitions(x.OldMoves, true); err != nil {
+	if r.NoncurrentTransitions, err = readTransitions(x.NoncurrentTransitions, true); err != nil {
 		return r, err
 	}
 	return r, r.checkOrder()
@@ -120,7 +120,7 @@ func (x *lifecycleRuleXML) parse() (r lifecycleRule, err error) {
 // checkOrder rejects a rule that expires objects before it would transition them.
 func (r *lifecycleRule) checkOrder() error {
 	for _, t := range r.Transitions {
-		if r.Days != 0 && t.Date.IsZero() && t.Days >= r.Days {
+		if r.ExpireDays != 0 && t.Date.IsZero() && t.Days >= r.ExpireDays {
 			return apiErrorf("InvalidArgument", "'Days' in the Expiration action for rule '%s' must be greater than 'Days' in the Transition action", r.ID)
 		}
 	}
@@ -163,7 +163,7 @@ func validDate(t time.Time) bool {
 // hasInvalidDate reports whether a rule has a date that is ignored.
 func (r *lifecycleRule) hasInvalidDate() bool {
 	invalid := func(t time.Time) bool { return !t.IsZero() && !validDate(t) }
-	return invalid(r.Date) || slices.ContainsFunc(r.Transitions, func(t transition) bool { return invalid(t.Date) })
+	return invalid(r.ExpireDate) || slices.ContainsFunc(r.Transitions, func(t transition) bool { return invalid(t.Date) })
 }
 
 func countTrue(list ...bool) (n int) {
@@ -182,29 +182,29 @@ func (r *lifecycleRule) toXML() lifecycleRuleXML {
 	}
 	r.writeFilter(&x)
 	if r.NoncurrentDays != 0 {
-		x.Noncurrent = &noncurrentXML{r.NoncurrentDays, writeOptional(r.NoncurrentKeep, r.Syntax, syntaxNoKeep)}
+		x.Noncurrent = &noncurrentXML{r.NoncurrentDays, writeOptional(r.NoncurrentKeep, r.Syntax, syntaxZeroKeep)}
 	}
 	if r.AbortDays != 0 {
 		x.Abort = &abortXML{r.AbortDays}
 	}
-	x.Moves, x.OldMoves = transitionsToXML(r.Transitions, false), transitionsToXML(r.NoncurrentTransitions, true)
+	x.Transitions, x.NoncurrentTransitions = transitionsToXML(r.Transitions, false), transitionsToXML(r.NoncurrentTransitions, true)
 	return x
 }
 
 func (q *request) getLifecycle() error {
-	if len(q.b.settings.Lifecycle) == 0 {
+	if len(q.bucket.settings.Lifecycle) == 0 {
 		return apiErrorf("NoSuchLifecycleConfiguration", "The lifecycle configuration does not exist")
 	}
 	out := lifecycleXML{NS: namespace}
-	for i := range q.b.settings.Lifecycle {
-		out.Rules = append(out.Rules, q.b.settings.Lifecycle[i].toXML())
+	for i := range q.bucket.settings.Lifecycle {
+		out.Rules = append(out.Rules, q.bucket.settings.Lifecycle[i].toXML())
 	}
-	q.setMinSizeHeader(q.b.settings.MoveSmall)
+	q.setMinSizeHeader(q.bucket.settings.TransitionSmall)
 	return q.replyXML(http.StatusOK, out)
 }
 
 func (q *request) putLifecycle() error {
-	small, err := q.movesSmall()
+	small, err := q.parseMinSizeHeader()
 	if err != nil {
 		return err
 	}
@@ -229,7 +229,7 @@ func (q *request) putLifecycle() error {
 	if err := q.checkTransitions(rules); err != nil {
 		return err
 	}
-	if err := q.updateSettings(func(s *bucketSettings) { s.Lifecycle, s.MoveSmall = rules, small }); err != nil {
+	if err := q.updateSettings(func(s *bucketSettings) { s.Lifecycle, s.TransitionSmall = rules, small }); err != nil {
 		return err
 	}
 	q.setMinSizeHeader(small)
@@ -237,7 +237,7 @@ func (q *request) putLifecycle() error {
 }
 
 func (q *request) deleteLifecycle() error {
-	return q.configure(http.StatusNoContent, func(s *bucketSettings) { s.Lifecycle, s.MoveSmall = nil, false })
+	return q.updateSettingsAndReply(http.StatusNoContent, func(s *bucketSettings) { s.Lifecycle, s.TransitionSmall = nil, false })
 }
 
 // dueDate adds days to since and rounds up to midnight UTC, as AWS does.
@@ -251,10 +251,10 @@ func dueDate(since time.Time, days int) time.Time {
 
 // appliesTo reports whether the rule is enabled and its filter matches an object.
 func (r *lifecycleRule) appliesTo(key string, a *fsapi.Attr, rec *objectmeta.Record) bool {
-	if size := rec.SizeOf(a); r.Disabled || !strings.HasPrefix(key, r.Prefix) || r.Larger != 0 && size <= r.Larger || r.Smaller != 0 && size >= r.Smaller {
+	if size := rec.SizeOf(a); r.Disabled || !strings.HasPrefix(key, r.Prefix) || r.SizeGreaterThan != 0 && size <= r.SizeGreaterThan || r.SizeLessThan != 0 && size >= r.SizeLessThan {
 		return false
 	}
-	if r.Syntax.has(syntaxLarger) && a.Size == 0 && a.Type != 0 && !rec.Deleted { // uploads and delete markers have no size
+	if r.Syntax.has(syntaxZeroMinSize) && a.Size == 0 && a.Type != 0 && !rec.IsDeleteMarker { // uploads and delete markers have no size
 		return false
 	}
 	for _, t := range r.Tags {

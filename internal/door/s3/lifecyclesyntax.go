@@ -10,14 +10,14 @@ import (
 type ruleSyntax uint16
 
 const (
-	syntaxBare       ruleSyntax = 1 << iota // Prefix is in the rule itself, which has no Filter
-	syntaxAnd                               // the conditions are in an And
-	syntaxPrefix                            // an empty Prefix
-	syntaxLarger                            // ObjectSizeGreaterThan 0
-	syntaxExpiration                        // an empty Expiration
-	syntaxNoDays                            // Days 0 beside another kind of expiration
-	syntaxNoMarker                          // ExpiredObjectDeleteMarker false
-	syntaxNoKeep                            // NewerNoncurrentVersions 0
+	syntaxBare            ruleSyntax = 1 << iota // Prefix is in the rule itself, which has no Filter
+	syntaxAnd                                    // the conditions are in an And
+	syntaxEmptyPrefix                            // an empty Prefix
+	syntaxZeroMinSize                            // ObjectSizeGreaterThan 0
+	syntaxEmptyExpiration                        // an empty Expiration
+	syntaxZeroDays                               // Days 0 beside another kind of expiration
+	syntaxNoMarker                               // ExpiredObjectDeleteMarker false
+	syntaxZeroKeep                               // NewerNoncurrentVersions 0
 )
 
 func (f ruleSyntax) has(bit ruleSyntax) bool { return f&bit != 0 }
@@ -63,29 +63,29 @@ func (r *lifecycleRule) readFilter(x *lifecycleRuleXML) error {
 }
 
 func (r *lifecycleRule) addConditions(f *lifecycleFilterXML) error {
-	prefix, larger := readOptional(f.Prefix, &r.Syntax, syntaxPrefix), readOptional(f.Larger, &r.Syntax, syntaxLarger)
+	prefix, larger := readOptional(f.Prefix, &r.Syntax, syntaxEmptyPrefix), readOptional(f.SizeGreaterThan, &r.Syntax, syntaxZeroMinSize)
 	switch {
-	case prefix != "" && r.Prefix != "" && prefix != r.Prefix, larger != 0 && r.Larger != 0, f.Smaller != nil && r.Smaller != 0:
+	case prefix != "" && r.Prefix != "" && prefix != r.Prefix, larger != 0 && r.SizeGreaterThan != 0, f.SizeLessThan != nil && r.SizeLessThan != 0:
 		return apiErrorf("MalformedXML", "A lifecycle rule has one Prefix, and one size of each kind")
-	case larger < 0, f.Smaller != nil && *f.Smaller < 1:
+	case larger < 0, f.SizeLessThan != nil && *f.SizeLessThan < 1:
 		return apiErrorf("InvalidArgument", "ObjectSizeGreaterThan must be at least 0, and ObjectSizeLessThan at least 1")
-	case f.Smaller != nil:
-		r.Smaller = *f.Smaller
+	case f.SizeLessThan != nil:
+		r.SizeLessThan = *f.SizeLessThan
 	}
-	r.Prefix, r.Larger, r.Tags = max(r.Prefix, prefix), max(r.Larger, larger), append(r.Tags, f.Tag...)
+	r.Prefix, r.SizeGreaterThan, r.Tags = max(r.Prefix, prefix), max(r.SizeGreaterThan, larger), append(r.Tags, f.Tag...)
 	return f.Others.rejectIfSet("a lifecycle filter")
 }
 
 // writeFilter is the inverse of readFilter.
 func (r *lifecycleRule) writeFilter(x *lifecycleRuleXML) {
 	f := &lifecycleFilterXML{
-		Prefix: writeOptional(r.Prefix, r.Syntax, syntaxPrefix), Tag: r.Tags,
-		Larger: writeOptional(r.Larger, r.Syntax, syntaxLarger), Smaller: writeOptional(r.Smaller, 0, 0),
+		Prefix: writeOptional(r.Prefix, r.Syntax, syntaxEmptyPrefix), Tag: r.Tags,
+		SizeGreaterThan: writeOptional(r.SizeGreaterThan, r.Syntax, syntaxZeroMinSize), SizeLessThan: writeOptional(r.SizeLessThan, 0, 0),
 	}
 	switch {
 	case r.Syntax.has(syntaxBare):
 		x.Prefix = f.Prefix
-	case r.Syntax.has(syntaxAnd), len(f.Tag)+countTrue(f.Prefix != nil, f.Larger != nil, f.Smaller != nil) > 1:
+	case r.Syntax.has(syntaxAnd), len(f.Tag)+countTrue(f.Prefix != nil, f.SizeGreaterThan != nil, f.SizeLessThan != nil) > 1:
 		x.Filter = &lifecycleFilterXML{And: f}
 	default:
 		x.Filter = f
@@ -94,31 +94,31 @@ func (r *lifecycleRule) writeFilter(x *lifecycleRuleXML) {
 
 // readExpiration parses when current versions and lone delete markers expire.
 func (r *lifecycleRule) readExpiration(e *expirationXML) (err error) {
-	r.Days, r.Markers = readOptional(e.Days, &r.Syntax, syntaxNoDays), readOptional(e.Marker, &r.Syntax, syntaxNoMarker)
+	r.ExpireDays, r.ExpireDeleteMarkers = readOptional(e.Days, &r.Syntax, syntaxZeroDays), readOptional(e.Marker, &r.Syntax, syntaxNoMarker)
 	if e.Date != "" {
-		if r.Date, err = parseLifecycleDate(e.Date); err != nil {
+		if r.ExpireDate, err = parseLifecycleDate(e.Date); err != nil {
 			return err
 		}
 	}
-	switch n := countTrue(r.Days != 0, e.Date != "", r.Markers); {
-	case r.Days < 0, n == 0 && e.Days != nil:
+	switch n := countTrue(r.ExpireDays != 0, e.Date != "", r.ExpireDeleteMarkers); {
+	case r.ExpireDays < 0, n == 0 && e.Days != nil:
 		return apiErrorf("InvalidArgument", "'Days' for Expiration action must be a positive integer")
 	case n > 1:
 		return apiErrorf("MalformedXML", "Expiration has either Days, Date or ExpiredObjectDeleteMarker")
 	case n == 0: // Terraform sends that for an empty block
-		r.Syntax |= syntaxExpiration
+		r.Syntax |= syntaxEmptyExpiration
 	}
 	return e.Others.rejectIfSet("an Expiration")
 }
 
 // writeExpiration is the inverse of readExpiration. It returns nil if the rule has no expiration.
 func (r *lifecycleRule) writeExpiration() *expirationXML {
-	if r.Days == 0 && r.Date.IsZero() && !r.Markers && !r.Syntax.has(syntaxExpiration) {
+	if r.ExpireDays == 0 && r.ExpireDate.IsZero() && !r.ExpireDeleteMarkers && !r.Syntax.has(syntaxEmptyExpiration) {
 		return nil
 	}
-	e := &expirationXML{Days: writeOptional(r.Days, r.Syntax, syntaxNoDays), Marker: writeOptional(r.Markers, r.Syntax, syntaxNoMarker)}
-	if !r.Date.IsZero() {
-		e.Date = xmlTime(r.Date)
+	e := &expirationXML{Days: writeOptional(r.ExpireDays, r.Syntax, syntaxZeroDays), Marker: writeOptional(r.ExpireDeleteMarkers, r.Syntax, syntaxNoMarker)}
+	if !r.ExpireDate.IsZero() {
+		e.Date = xmlTime(r.ExpireDate)
 	}
 	return e
 }

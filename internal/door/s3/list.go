@@ -21,9 +21,9 @@ type listPage struct {
 	prefix, delimiter string
 	after             string // exclusive start
 	max               int
-	escaped           bool // URL-encode the keys, because XML cannot represent some characters
-	owners            bool
-	metadata          bool // MinIO's extension: each key has its metadata and tags
+	urlEncode         bool // URL-encode the keys, because XML cannot represent some characters
+	withOwners        bool
+	withMetadata      bool // MinIO's extension: each key has its metadata and tags
 
 	contents  []byte  // XML of the keys
 	buffer    *[]byte // backs contents; from Door.xmlBuffers
@@ -43,7 +43,7 @@ func (q *request) newListPage(limit string) (*listPage, error) {
 	buffer := q.xmlBuffers.Get().(*[]byte)
 	return &listPage{
 		prefix: q.query.Get("prefix"), delimiter: q.query.Get("delimiter"), max: min(n, maxKeys),
-		escaped: encoding == "url", metadata: q.query.Get("metadata") == "true", buffer: buffer, contents: (*buffer)[:0],
+		urlEncode: encoding == "url", withMetadata: q.query.Get("metadata") == "true", buffer: buffer, contents: (*buffer)[:0],
 	}, err
 }
 
@@ -61,7 +61,7 @@ func parseCount(get func(string) string, name string, fallback int) (int, error)
 }
 
 func (l *listPage) encodeKey(key string) string {
-	if l.escaped {
+	if l.urlEncode {
 		return sigv4.Escape(key, true)
 	}
 	return key
@@ -117,16 +117,16 @@ func (l *listPage) appendObject(q *request, e *keyspace.Entry) {
 	b = append(b, e.Record.ETagOf(&e.Attr)...)
 	b = append(b, "&#34;</ETag>"...)
 	if s := e.Record.Sum; s != nil && e.Record.Describes(&e.Attr) {
-		b = append(append(append(b, "<ChecksumAlgorithm>"...), s.Kind...), "</ChecksumAlgorithm><ChecksumType>"...)
+		b = append(append(append(b, "<ChecksumAlgorithm>"...), s.Algorithm...), "</ChecksumAlgorithm><ChecksumType>"...)
 		b = append(append(b, s.Type(len(e.Record.Parts) > 0)...), "</ChecksumType>"...)
 	}
 	b = append(b, "<Size>"...)
 	b = strconv.AppendInt(b, e.Record.SizeOf(&e.Attr), 10)
 	b = append(b, "</Size>"...)
-	if l.metadata {
+	if l.withMetadata {
 		b = appendMetadata(b, q, e.Current())
 	}
-	if l.owners {
+	if l.withOwners {
 		b = appendOwner(b, q.objectOwner(&e.Record))
 	}
 	b = append(append(b, "<StorageClass>"...), e.Record.StorageClass()...)
@@ -167,7 +167,7 @@ func (q *request) listV1() error {
 	if err != nil {
 		return err
 	}
-	l.after, l.owners = q.query.Get("marker"), true
+	l.after, l.withOwners = q.query.Get("marker"), true
 	if err := q.listKeys(l); err != nil {
 		return err
 	}
@@ -184,7 +184,7 @@ func (q *request) listV1() error {
 		Contents       rawXML `xml:"Contents"`
 		CommonPrefixes []commonPrefix
 	}
-	out.Name, out.Prefix, out.Marker, out.Delimiter = q.b.name, l.encodeKey(l.prefix), l.encodeKey(l.after), l.encodeKey(l.delimiter)
+	out.Name, out.Prefix, out.Marker, out.Delimiter = q.bucket.name, l.encodeKey(l.prefix), l.encodeKey(l.after), l.encodeKey(l.delimiter)
 	out.MaxKeys, out.EncodingType, out.IsTruncated, out.CommonPrefixes = l.max, q.query.Get("encoding-type"), l.truncated, l.prefixes
 	if l.truncated && l.delimiter != "" {
 		out.NextMarker = l.encodeKey(l.last)
@@ -201,7 +201,7 @@ func (q *request) listV2() error {
 		return err
 	}
 	token := q.query.Get("continuation-token")
-	l.after, l.owners = q.query.Get("start-after"), q.query.Get("fetch-owner") == "true"
+	l.after, l.withOwners = q.query.Get("start-after"), q.query.Get("fetch-owner") == "true"
 	if q.query.Has("continuation-token") {
 		b, err := base64.RawURLEncoding.DecodeString(token)
 		if err != nil {
@@ -229,7 +229,7 @@ func (q *request) listV2() error {
 		Contents              rawXML `xml:"Contents"`
 		CommonPrefixes        []commonPrefix
 	}
-	out.Name, out.Prefix, out.StartAfter, out.Delimiter = q.b.name, l.encodeKey(l.prefix), l.encodeKey(q.query.Get("start-after")), l.encodeKey(l.delimiter)
+	out.Name, out.Prefix, out.StartAfter, out.Delimiter = q.bucket.name, l.encodeKey(l.prefix), l.encodeKey(q.query.Get("start-after")), l.encodeKey(l.delimiter)
 	out.KeyCount, out.MaxKeys = l.count, l.max
 	if q.query.Has("continuation-token") {
 		out.ContinuationToken = &token
@@ -246,7 +246,7 @@ func (q *request) listKeys(l *listPage) error {
 		l.fillPrefixes(q.visiblePrefixes)
 		return nil
 	}
-	w := q.iterate(keyspace.ListOptions{Prefix: l.prefix, After: l.after})
+	w := q.newKeyIterator(keyspace.ListOptions{Prefix: l.prefix, After: l.after})
 	return l.fill(w, func(e *keyspace.Entry) (int, error) {
 		l.appendObject(q, e)
 		return 1, nil

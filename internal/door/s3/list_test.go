@@ -72,7 +72,7 @@ func TestKeys(t *testing.T) {
 		for range rnd.IntN(4) {
 			key += "/" + parts[rnd.IntN(len(parts))]
 		}
-		if key == "" || len(key) > keyspace.MaxKey || strings.HasPrefix(key, "/") && rnd.IntN(2) == 0 {
+		if key == "" || len(key) > keyspace.MaxKeyBytes || strings.HasPrefix(key, "/") && rnd.IntN(2) == 0 {
 			continue
 		}
 		if rnd.IntN(3) == 0 {

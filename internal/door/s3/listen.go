@@ -61,7 +61,7 @@ func (s *listenerLimiter) acquire(account string) (release func(), err error) {
 // listener streams events to one client (MinIO's ListenBucketNotification). It sends only keys that the user could list.
 type listener struct {
 	q         *request
-	rule      hookRule
+	rule      eventRule
 	ping      time.Duration
 	keepAlive string // sent every ping interval
 }
@@ -85,7 +85,7 @@ func serveEvents(q *request) error {
 	var following sync.WaitGroup
 	defer following.Wait()
 	defer cancel()
-	from, batches, ended := q.o.Feed.Last()+1, make(chan []objectEvent), make(chan error, 1)
+	from, batches, ended := q.opts.Feed.Last()+1, make(chan []objectEvent), make(chan error, 1)
 	following.Go(func() { ended <- l.followFeed(ctx, from, batches) })
 
 	q.w.Header().Set("Content-Type", "text/event-stream") // which proxies do not buffer
@@ -108,7 +108,7 @@ func serveEvents(q *request) error {
 }
 
 func newListener(q *request) (*listener, error) {
-	l := &listener{q: q, rule: hookRule{Events: q.query["events"], Prefix: q.query.Get("prefix"), Suffix: q.query.Get("suffix")}, ping: defaultPing, keepAlive: " "}
+	l := &listener{q: q, rule: eventRule{Events: q.query["events"], Prefix: q.query.Get("prefix"), Suffix: q.query.Get("suffix")}, ping: defaultPing, keepAlive: " "}
 	if text := q.query.Get("ping"); text != "" {
 		n, err := strconv.Atoi(text)
 		if err != nil || n < 1 {
@@ -116,7 +116,7 @@ func newListener(q *request) (*listener, error) {
 		}
 		l.ping, l.keepAlive = time.Duration(min(n, 60))*time.Second, `{"Records":[]}`+"\n"
 	}
-	subscribes := func(name string) bool { return (&hookRule{Events: l.rule.Events}).matches(name, "") }
+	subscribes := func(name string) bool { return (&eventRule{Events: l.rule.Events}).matches(name, "") }
 	if !slices.ContainsFunc([]string{objectCreated, objectRemoved, markerCreated, bucketCreated, bucketRemoved}, subscribes) {
 		return nil, apiErrorf("NotImplemented", "Strake supports none of the events %q: listen for s3:ObjectCreated:* or s3:ObjectRemoved:*. 'strake audit' shows reads.", l.rule.Events)
 	}
@@ -126,18 +126,18 @@ func newListener(q *request) (*listener, error) {
 // authorize requires permission to list the keys. The revocationGuard ends the stream if that is revoked.
 func (l *listener) authorize() error {
 	q, action := l.q, access.ListBucket
-	own := listenToBucket
+	listenAction := listenToBucket
 	if q.user.Name == "" {
 		return apiErrorf("AccessDenied", "Sign the request to listen for events")
 	}
-	if q.b == nil {
-		action, own = "s3:ListAllMyBuckets", listenToAll
+	if q.bucket == nil {
+		action, listenAction = "s3:ListAllMyBuckets", listenToAll
 	}
 	q.query = url.Values{"prefix": {l.rule.Prefix}} // a policy must not mistake this for a listing with a delimiter
 	if err := q.authorize(action, ""); err != nil {
 		return err
 	}
-	if err := q.authorizeWith(own, "", nil, true); err != nil {
+	if err := q.authorizeWith(listenAction, "", nil, true); err != nil {
 		return err
 	}
 	return l.checkFeedCoverage()
@@ -145,12 +145,12 @@ func (l *listener) authorize() error {
 
 // checkFeedCoverage fails unless the feed carries the changes of every requested bucket.
 func (l *listener) checkFeedCoverage() error {
-	switch o := &l.q.o; {
+	switch o := &l.q.opts; {
 	case o.Feed == nil:
 		return apiErrorf("NotImplemented", "This server has no feed of changes")
-	case l.q.b != nil && o.CheckFeed != nil:
-		return o.CheckFeed(l.q.b.volume)
-	case l.q.b == nil && o.RemoteBuckets != nil && len(o.RemoteBuckets(l.q.ctx)) > 0:
+	case l.q.bucket != nil && o.CheckFeed != nil:
+		return o.CheckFeed(l.q.bucket.volume)
+	case l.q.bucket == nil && o.RemoteBuckets != nil && len(o.RemoteBuckets(l.q.ctx)) > 0:
 		return apiErrorf("NotImplemented", "Further metadata groups keep some buckets, and give no events: listen to single buckets of the first group")
 	}
 	return nil
@@ -159,8 +159,8 @@ func (l *listener) checkFeedCoverage() error {
 // followFeed reads the feed until it fails or ctx ends.
 func (l *listener) followFeed(ctx context.Context, from uint64, batches chan<- []objectEvent) error {
 	name := l.q.bucketName
-	t := &eventTranslator{d: l.q.Door, limit: maxListenerWaiting, expandTrees: true, wanted: func(b *bucket) bool { return name == "" || b.name == name }}
-	return t.d.o.Feed.Follow(ctx, from, func(seq uint64, changes []fsapi.Change) error {
+	t := &eventTranslator{door: l.q.Door, limit: maxListenerDeferred, expandTrees: true, wantsBucket: func(b *bucket) bool { return name == "" || b.name == name }}
+	return t.door.opts.Feed.Follow(ctx, from, func(seq uint64, changes []fsapi.Change) error {
 		list, err := t.translate(ctx, seq, changes)
 		if err != nil || len(list) == 0 {
 			return err
@@ -190,10 +190,10 @@ func (l *listener) sendEvents(list []objectEvent) error {
 		if !visible {
 			continue
 		}
-		e := h.toRecord(&l.q.o)
-		e.Name, e.S3.Object.Key = "s3:"+e.Name, h.o.Key // unlike in S3's messages
-		if h.name == objectCreated && mayReadMetadata(l.q, user, h.b, h.o) {
-			e.S3.Object.Type, e.S3.Object.Meta = h.o.Record.Type, userMetadata(&h.o.Record)
+		e := h.toRecord(&l.q.opts)
+		e.Name, e.S3.Object.Key = "s3:"+e.Name, h.object.Key // unlike in S3's messages
+		if h.name == objectCreated && mayReadMetadata(l.q, user, h.bucket, h.object) {
+			e.S3.Object.Type, e.S3.Object.Meta = h.object.Record.ContentType, userMetadata(&h.object.Record)
 		}
 		line, err := json.Marshal(struct{ Records []eventRecord }{[]eventRecord{e}})
 		if err != nil {
@@ -209,33 +209,33 @@ func (l *listener) sendEvents(list []objectEvent) error {
 
 // isVisible reports whether the client wants an event, and a listing would show its key to the user.
 func (l *listener) isVisible(user *iam.Identity, h *objectEvent) (bool, error) {
-	if !l.rule.matches(h.name, h.o.Key) {
+	if !l.rule.matches(h.name, h.object.Key) {
 		return false, nil
 	}
 	may := func(action, prefix string) bool {
-		r := &iam.Request{Action: action, Resource: h.b.name, Context: l.q.conditionKeys()}
+		r := &iam.Request{Action: action, Resource: h.bucket.name, Context: l.q.conditionKeys()}
 		r.Context["s3:prefix"] = []string{prefix}
-		return h.b.rules.May(user, r, action == listenToBucket) == nil
+		return h.bucket.authorizer.May(user, r, action == listenToBucket) == nil
 	}
-	if !may(access.ListBucket, l.rule.Prefix) && !may(access.ListBucket, h.o.Key) || !may(listenToBucket, l.rule.Prefix) {
+	if !may(access.ListBucket, l.rule.Prefix) && !may(access.ListBucket, h.object.Key) || !may(listenToBucket, l.rule.Prefix) {
 		return false, nil
 	}
-	cred := user.As(door)
-	if cred.Uid == 0 || h.o.Key == "" {
+	cred := user.As(doorName)
+	if cred.Uid == 0 || h.object.Key == "" {
 		return true, nil
 	}
 	if h.modeUnknown {
 		return false, nil
 	}
-	err := mayOpenUpward(l.q.ctx, h.b, cred, h.dir)
+	err := checkAncestorModes(l.q.ctx, h.bucket, cred, h.dir)
 	if err != nil && !fsapi.Transient(err) {
 		return false, nil
 	}
 	return err == nil, err
 }
 
-// mayOpenUpward checks the modes of a directory and those above it in a bucket, as a listing of that directory does.
-func mayOpenUpward(ctx context.Context, b *bucket, cred *fsapi.Cred, dir fsapi.Ino) (err error) {
+// checkAncestorModes checks the modes of a directory and those above it in a bucket, as a listing of that directory does.
+func checkAncestorModes(ctx context.Context, b *bucket, cred *fsapi.Cred, dir fsapi.Ino) (err error) {
 	const read, search = 4, 1
 	for want := uint32(read | search); ; want = search {
 		if err := b.fs.Access(ctx, cred, dir, want); err != nil || dir == b.root.Ino || dir == fsapi.RootIno {
@@ -261,7 +261,7 @@ func (l *listener) send(text []byte) error {
 // disconnect returns the error that aborts the stream, and logs it if the client fell behind.
 func (l *listener) disconnect(err error) error {
 	if errors.Is(err, fsapi.NotExist) || errors.Is(err, os.ErrDeadlineExceeded) {
-		l.q.o.Log.Warn("s3: a client that listens for events fell behind, and is cut off", "user", l.q.user.Name, "bucket", l.q.bucketName, "err", err)
+		l.q.opts.Log.Warn("s3: a client that listens for events fell behind, and is cut off", "user", l.q.user.Name, "bucket", l.q.bucketName, "err", err)
 	}
 	return apiErrorf("SlowDown", "%v", err)
 }

@@ -161,14 +161,14 @@ func TestListenRights(t *testing.T) {
 			t.Errorf("ann hears\n%s", got)
 		}
 	}
-	must(t, r.door.o.Access.Revoke(t.Context(), func() error { return r.users.DeleteKey(t.Context(), ann.ID) }))
+	must(t, r.door.opts.Access.Revoke(t.Context(), func() error { return r.users.DeleteKey(t.Context(), ann.ID) }))
 	for _, s := range streams {
 		s.isCutOff()
 	}
 }
 
 func TestWebhookByMinioName(t *testing.T) {
-	r := newRig(t, func(o *Options) { o.Hooks = map[string]Hook{"index": {URL: "http://127.0.0.1:1"}} })
+	r := newRig(t, func(o *Options) { o.Webhooks = map[string]Webhook{"index": {URL: "http://127.0.0.1:1"}} })
 	const arn = "arn:minio:sqs::index:webhook"
 	for event, want := range map[string]int{"*": http.StatusOK, "Copy": http.StatusNotImplemented} {
 		rule := "<QueueConfiguration><Queue>" + arn + "</Queue><Event>s3:ObjectCreated:" + event + "</Event></QueueConfiguration>"

@@ -47,7 +47,7 @@ func (q *request) listParts() error {
 		IsTruncated          bool
 		Part                 []part
 	}{
-		Bucket: q.b.name, Key: u.Key, UploadID: u.dir.ID, Initiator: ownerOf(u.Owner), Owner: ownerOf(q.objectOwner(&u.Record.Record)), StorageClass: u.Record.StorageClass(),
+		Bucket: q.bucket.name, Key: u.Key, UploadID: u.dir.ID, Initiator: ownerOf(u.Owner), Owner: ownerOf(q.objectOwner(&u.Record.Record)), StorageClass: u.Record.StorageClass(),
 		PartNumberMarker: after, MaxParts: limit, IsTruncated: len(list) > limit,
 	}
 	for _, p := range list[:min(limit, len(list))] {
@@ -124,7 +124,7 @@ func (q *request) listUploads() error {
 		IsTruncated        bool
 		Upload             []uploadXML
 		CommonPrefixes     []commonPrefix
-	}{Bucket: q.b.name, UploadIDMarker: q.query.Get("upload-id-marker"), EncodingType: q.query.Get("encoding-type"), MaxUploads: l.max}
+	}{Bucket: q.bucket.name, UploadIDMarker: q.query.Get("upload-id-marker"), EncodingType: q.query.Get("encoding-type"), MaxUploads: l.max}
 	marker := q.query.Get("key-marker")
 	out.KeyMarker, out.Prefix, out.Delimiter = l.encodeKey(marker), l.encodeKey(l.prefix), l.encodeKey(l.delimiter)
 	for _, u := range uploadsAfter(all, marker, out.UploadIDMarker) {

@@ -14,13 +14,13 @@ func (q *request) listVersions() error {
 	if err != nil {
 		return err
 	}
-	l.after, l.owners = q.query.Get("key-marker"), true
+	l.after, l.withOwners = q.query.Get("key-marker"), true
 	v := &versionPage{listPage: l, q: q, marker: q.query.Get("version-id-marker")}
 	if v.marker != "" && l.after == "" {
 		return apiErrorf("InvalidArgument", "A version-id marker cannot be specified without a key marker.")
 	}
 	v.pastMarker = v.marker == ""
-	w := q.iterate(keyspace.ListOptions{Prefix: l.prefix, After: l.after, Inclusive: v.marker != "", Versions: true})
+	w := q.newKeyIterator(keyspace.ListOptions{Prefix: l.prefix, After: l.after, Inclusive: v.marker != "", Versions: true})
 	if err := l.fill(w, v.appendKey); err != nil {
 		return err
 	}
@@ -39,7 +39,7 @@ func (q *request) listVersions() error {
 		Contents            rawXML `xml:"Contents"`
 		CommonPrefixes      []commonPrefix
 	}
-	out.Name, out.Prefix, out.KeyMarker, out.VersionIDMarker = q.b.name, l.encodeKey(l.prefix), l.encodeKey(l.after), v.marker
+	out.Name, out.Prefix, out.KeyMarker, out.VersionIDMarker = q.bucket.name, l.encodeKey(l.prefix), l.encodeKey(l.after), v.marker
 	out.MaxKeys, out.Delimiter, out.EncodingType = l.max, l.encodeKey(l.delimiter), q.query.Get("encoding-type")
 	out.IsTruncated, out.CommonPrefixes = l.truncated, l.prefixes
 	if l.truncated {
@@ -95,7 +95,7 @@ func (v *versionPage) isMarker(o *keyspace.Object) bool {
 
 func (v *versionPage) appendVersion(o *keyspace.Object, id string, latest bool) {
 	b, name := v.contents, "Version"
-	if o.Record.Deleted {
+	if o.Record.IsDeleteMarker {
 		name = "DeleteMarker"
 	}
 	b = append(append(append(b, '<'), name...), "><Key>"...)
@@ -105,12 +105,12 @@ func (v *versionPage) appendVersion(o *keyspace.Object, id string, latest bool) 
 	b = append(b, "</IsLatest><LastModified>"...)
 	b = appendXMLTime(b, o.Attr.Mtime)
 	b = append(b, "</LastModified>"...)
-	if !o.Record.Deleted {
+	if !o.Record.IsDeleteMarker {
 		b = append(append(append(b, "<ETag>&#34;"...), o.ETag()...), "&#34;</ETag><Size>"...)
 		b = strconv.AppendInt(b, o.Size(), 10)
 		b = append(append(append(b, "</Size><StorageClass>"...), o.Record.StorageClass()...), "</StorageClass>"...)
 	}
-	if v.metadata && !o.Record.Deleted {
+	if v.withMetadata && !o.Record.IsDeleteMarker {
 		b = appendMetadata(b, v.q, o)
 	}
 	b = appendOwner(b, v.q.objectOwner(&o.Record))

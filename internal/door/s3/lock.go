@@ -13,6 +13,9 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
+// This file implements S3 Object Lock (WORM). It only sets and reports a file's retention and legal hold; the file
+// system enforces them, for every protocol.
+
 type lockXML struct {
 	XMLName xml.Name     `xml:"ObjectLockConfiguration"`
 	NS      string       `xml:"xmlns,attr,omitempty"`
@@ -29,7 +32,7 @@ type lockRuleXML struct {
 }
 
 func (q *request) getLock() error {
-	l := q.b.settings.Lock
+	l := q.bucket.settings.Lock
 	if l == nil {
 		return apiErrorf("ObjectLockConfigurationNotFoundError", "Object Lock configuration does not exist for this bucket")
 	}
@@ -53,7 +56,7 @@ func (q *request) putLock() error {
 	}
 	rule := &lockRule{}
 	switch {
-	case !q.b.settings.versioningEnabled():
+	case !q.bucket.settings.versioningEnabled():
 		return apiErrorf("InvalidBucketState", "Versioning must be 'Enabled' on the bucket to apply a Object Lock configuration")
 	case in.Enabled != "Enabled":
 		return apiErrorf("MalformedXML", "ObjectLockEnabled must be Enabled")
@@ -72,15 +75,15 @@ func (q *request) putLock() error {
 			return apiErrorf("InvalidRetentionPeriod", "Default retention period must be a positive integer value of 100 years at most")
 		}
 	}
-	return q.configure(http.StatusOK, func(s *bucketSettings) { s.Lock = rule })
+	return q.updateSettingsAndReply(http.StatusOK, func(s *bucketSettings) { s.Lock = rule })
 }
 
 // requestedRetention returns the retention of a new object: from the headers, or else the bucket's default.
 func (q *request) requestedRetention() (r policy.Retained, err error) {
-	if q.imported != nil {
-		return q.imported.lock, nil
+	if q.importer != nil {
+		return q.importer.lock, nil
 	}
-	h, l := q.r.Header, q.b.settings.Lock
+	h, l := q.r.Header, q.bucket.settings.Lock
 	mode, until, hold := h.Get("X-Amz-Object-Lock-Mode"), h.Get("X-Amz-Object-Lock-Retain-Until-Date"), h.Get("X-Amz-Object-Lock-Legal-Hold")
 	if l == nil {
 		if mode != "" || until != "" || hold != "" {
@@ -99,7 +102,7 @@ func (q *request) requestedRetention() (r policy.Retained, err error) {
 			return r, err
 		}
 	case l.Mode != "":
-		r.Mode, r.Until = policy.RetentionMode(strings.ToLower(l.Mode)), q.o.Clock.Now().AddDate(l.Years, 0, l.Days)
+		r.Mode, r.Until = policy.RetentionMode(strings.ToLower(l.Mode)), q.opts.Clock.Now().AddDate(l.Years, 0, l.Days)
 	}
 	switch hold {
 	case "", "OFF":
@@ -126,14 +129,14 @@ func (q *request) parseRetention(mode, until string) (r policy.Retained, err err
 	if r.Until, err = time.Parse(time.RFC3339, until); err != nil {
 		return r, apiErrorf("InvalidArgument", "The retain until date must be provided in ISO 8601 format")
 	}
-	if !r.Until.After(q.o.Clock.Now()) {
+	if !r.Until.After(q.opts.Clock.Now()) {
 		return r, apiErrorf("InvalidArgument", "The retain until date must be in the future!")
 	}
 	return r, nil
 }
 
 func (q *request) retentionOf(o *keyspace.Object) (r policy.Retained, err error) {
-	v, err := q.b.fs.Getxattr(q.ctx, q.root, o.Attr.Ino, vfs.RetentionXattr)
+	v, err := q.bucket.fs.Getxattr(q.ctx, q.serverCred, o.Attr.Ino, vfs.RetentionXattr)
 	if errors.Is(err, fsapi.NoAttr) {
 		return r, nil
 	}
@@ -144,7 +147,7 @@ func (q *request) retentionOf(o *keyspace.Object) (r policy.Retained, err error)
 }
 
 func (q *request) setLockHeaders(o *keyspace.Object) {
-	if q.b.settings.Lock == nil {
+	if q.bucket.settings.Lock == nil {
 		return
 	}
 	r, err := q.retentionOf(o)
@@ -170,7 +173,7 @@ type retentionXML struct {
 
 // findWithRetention returns the requested version and its retention. The bucket must have Object Lock.
 func (q *request) findWithRetention() (*keyspace.Object, policy.Retained, error) {
-	if q.b.settings.Lock == nil {
+	if q.bucket.settings.Lock == nil {
 		return nil, policy.Retained{}, apiErrorf("InvalidRequest", "Bucket is missing Object Lock Configuration")
 	}
 	o, err := q.findRequested()
@@ -205,7 +208,7 @@ func (q *request) putRetention() error {
 			}
 			r, err = q.parseRetention(in.Mode, in.Until)
 		}
-		if err == nil && old.Mode == policy.Governance && old.Timed(q.o.Clock.Now()) && r.Mode != old.Mode && !bypass {
+		if err == nil && old.Mode == policy.Governance && old.Timed(q.opts.Clock.Now()) && r.Mode != old.Mode && !bypass {
 			err = apiErrorf("AccessDenied", "The object is under governance retention: changing its mode needs x-amz-bypass-governance-retention")
 		}
 		r.Hold = old.Hold
@@ -216,7 +219,7 @@ func (q *request) putRetention() error {
 // changeRetention durably updates the retention of the requested version, and replies. It holds a lock so that a new
 // date and a legal hold cannot undo each other.
 func (q *request) changeRetention(bypass bool, change func(old policy.Retained) (policy.Retained, error)) error {
-	done, err := q.locks.LockContext(q.ctx, "lock/"+q.b.name+"/"+q.key)
+	done, err := q.locks.LockContext(q.ctx, "lock/"+q.bucket.name+"/"+q.key)
 	if err != nil {
 		return err
 	}
@@ -226,7 +229,7 @@ func (q *request) changeRetention(bypass bool, change func(old policy.Retained) 
 		r, err = change(r)
 	}
 	if err == nil {
-		err = q.o.Retain(q.ctx, q.b.volume, o.Attr.Ino, r, bypass)
+		err = q.opts.SetRetention(q.ctx, q.bucket.volume, o.Attr.Ino, r, bypass)
 	}
 	if err == nil {
 		err = q.syncBucket()
@@ -244,14 +247,14 @@ func (q *request) mayBypass(key string) bool {
 
 // releaseGovernance clears the governance retention of a version before its deletion, if mayBypass allows it.
 func (q *request) releaseGovernance(o *keyspace.Object) error {
-	if q.b.settings.Lock == nil || o.Hides != nil || !q.mayBypass(o.Key) {
+	if q.bucket.settings.Lock == nil || o.HiddenVersion != nil || !q.mayBypass(o.Key) {
 		return nil
 	}
 	r, err := q.retentionOf(o)
 	if err != nil || r.Mode != policy.Governance || r.Hold {
 		return err
 	}
-	return q.o.Retain(q.ctx, q.b.volume, o.Attr.Ino, policy.Retained{}, true)
+	return q.opts.SetRetention(q.ctx, q.bucket.volume, o.Attr.Ino, policy.Retained{}, true)
 }
 
 type legalHoldXML struct {

@@ -25,13 +25,13 @@ func (r *rig) lockByDefault() {
 }
 
 // TestLockedWithItsCommit: however an object is written, the transaction that makes it visible locks it. The rig's
-// Options.Retain locks nothing, as if the server crashed before a second step.
+// Options.SetRetention locks nothing, as if the server crashed before a second step.
 func TestLockedWithItsCommit(t *testing.T) {
 	r, ctx, key := newVolumeRig(t), t.Context(), aws.String("d/k")
 	r.put("source", "copied")
 	r.lockByDefault()
 	r.put("d/k", "small")
-	r.put("d/k", strings.Repeat("x", smallPut+1))
+	r.put("d/k", strings.Repeat("x", maxSmallPutBytes+1))
 	_, err := r.CopyObject(ctx, &s3.CopyObjectInput{Bucket: box(), Key: key, CopySource: aws.String("box/source")})
 	must(t, err)
 	u, err := r.CreateMultipartUpload(ctx, &s3.CreateMultipartUploadInput{Bucket: box(), Key: key})
@@ -61,7 +61,7 @@ func TestLockedWithItsCommit(t *testing.T) {
 		t.Errorf("ETag %s, mode %q until %v, legal hold %q", *h.ETag, h.ObjectLockMode, h.ObjectLockRetainUntilDate, h.ObjectLockLegalHoldStatus)
 	}
 	release := []vfs.Op{{Kind: vfs.OpXattr, Path: "/box/held", To: vfs.RetentionXattr, Data: []byte(policy.Retained{Mode: policy.Governance, Until: until}.String())}}
-	_, err = r.local.Batch(ctx, &fsapi.Cred{Door: fsapi.ParseDoor(door)}, release)
+	_, err = r.local.Batch(ctx, &fsapi.Cred{Door: fsapi.ParseDoor(doorName)}, release)
 	fails(t, fsapi.Invalid, err)
 }
 
@@ -115,7 +115,7 @@ func TestLabelsOfLocked(t *testing.T) {
 	}
 	r.has("k", "new old")
 
-	ino, keeper := r.mount.ino("k"), otherDoor{t, r.local, &fsapi.Cred{Door: fsapi.ParseDoor(door)}}
+	ino, keeper := r.mount.ino("k"), otherDoor{t, r.local, &fsapi.Cred{Door: fsapi.ParseDoor(doorName)}}
 	stored, err := r.local.Getxattr(ctx, fsapi.Root, ino, vfs.ObjectXattr)
 	must(t, err)
 	set := func(d otherDoor, from, to string) error {

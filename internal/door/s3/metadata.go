@@ -12,13 +12,15 @@ import (
 	"github.com/strakefs/strake/internal/vfs/objectmeta"
 )
 
+// MinIO's listings and events can include an object's metadata and tags. They show only what the user may read.
+
 // userMetadata returns the metadata that MinIO's listings and events include.
 func userMetadata(r *objectmeta.Record) map[string]string {
 	m := map[string]string{}
-	if r.Type != "" {
-		m["content-type"] = r.Type
+	if r.ContentType != "" {
+		m["content-type"] = r.ContentType
 	}
-	for name, v := range r.Meta {
+	for name, v := range r.UserMeta {
 		m[http.CanonicalHeaderKey("x-amz-meta-"+name)] = v
 	}
 	return m
@@ -32,32 +34,33 @@ func isAllowedOn(q *request, user *iam.Identity, b *bucket, action string, o *ke
 	}
 	r := &iam.Request{Action: action, Resource: b.name + "/" + key, Context: q.conditionKeys()}
 	maps.Copy(r.Context, existingTags(rec.Tags))
-	return b.rules.May(user, r, b.rules.ObjectGrants(user, action, rec.Grants)) == nil
+	return b.authorizer.May(user, r, b.authorizer.ObjectGrants(user, action, rec.Grants)) == nil
 }
 
 // mayReadMetadata reports whether a user could read an object, and so its metadata.
 func mayReadMetadata(q *request, user *iam.Identity, b *bucket, o *keyspace.Object) bool {
 	const read = 4
-	return isAllowedOn(q, user, b, access.GetObject, o) && b.fs.Access(q.ctx, b.rules.Cred(user, user.As(door)), o.Attr.Ino, read) == nil
+	return isAllowedOn(q, user, b, access.GetObject, o) && b.fs.Access(q.ctx, b.authorizer.Cred(user, user.As(doorName)), o.Attr.Ino, read) == nil
 }
 
-// elementName matches metadata names that are valid XML element names.
-var elementName = regexp.MustCompile(`^[A-Za-z0-9._-]+$`)
+// safeElementChars matches names whose characters are all safe in an XML element name. The first needs no stricter
+// check: every name from userMetadata starts with a letter.
+var safeElementChars = regexp.MustCompile(`^[A-Za-z0-9._-]+$`)
 
 // appendMetadata adds the elements that a listing with ?metadata=true has for a key, as far as the user may read them.
 func appendMetadata(b []byte, q *request, o *keyspace.Object) []byte {
-	if !mayReadMetadata(q, q.user, q.b, o) {
+	if !mayReadMetadata(q, q.user, q.bucket, o) {
 		return b
 	}
 	b = append(b, "<UserMetadata>"...)
 	m := userMetadata(&o.Record)
 	for _, name := range slices.Sorted(maps.Keys(m)) {
-		if elementName.MatchString(name) {
+		if safeElementChars.MatchString(name) {
 			b = append(appendText(append(b, "<"+name+">"...), m[name]), "</"+name+">"...)
 		}
 	}
 	b = append(b, "</UserMetadata>"...)
-	if len(o.Record.Tags) == 0 || !isAllowedOn(q, q.user, q.b, "s3:GetObjectTagging", o) {
+	if len(o.Record.Tags) == 0 || !isAllowedOn(q, q.user, q.bucket, "s3:GetObjectTagging", o) {
 		return b
 	}
 	return append(appendText(append(b, "<UserTags>"...), encodeTags(o.Record.Tags)), "</UserTags>"...)

@@ -7,6 +7,8 @@ import (
 	"strings"
 )
 
+// Strake does not implement MinIO's admin API. This file recognizes its calls and names the command to use instead.
+
 // minioBucket is the first name in the paths of MinIO's own APIs.
 const minioBucket = "minio"
 
@@ -63,7 +65,7 @@ func counterpartOf(call string) string {
 // minioCall returns the name of the MinIO admin, KMS or metrics call that q makes, or "". A bucket named minio has the
 // same paths; if it exists, only requests from MinIO's admin library count as calls.
 func minioCall(q *request) string {
-	if q.bucketName != minioBucket || q.hosted {
+	if q.bucketName != minioBucket || q.virtualHosted {
 		return ""
 	}
 	m := minioAPI.FindStringSubmatch(q.key)

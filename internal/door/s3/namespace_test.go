@@ -70,7 +70,7 @@ func newUnversionedRig(t *testing.T) *volumeRig {
 	p.Trash = time.Hour
 	vol, err := r.meta.CreateVolume(t.Context(), meta.Volume{Name: "main", Encrypted: true, Policy: p})
 	must(t, err)
-	r.local, err = local.New(local.Options{Meta: r.meta, Blob: local.FromStore(store), Volume: vol.ID})
+	r.local, err = local.New(local.Options{Meta: r.meta, Blob: local.AdaptBlobStore(store), Volume: vol.ID})
 	must(t, err)
 	t.Cleanup(func() {
 		ctx := context.Background()
@@ -316,7 +316,7 @@ func TestUsersShareAHistory(t *testing.T) {
 	r := newVolumeRig(t)
 	r.put("d/k", "one")
 	r.put("d/k", "two")
-	other := otherDoor{t, r.local, &fsapi.Cred{Uid: 7, Gid: 7, Door: fsapi.ParseDoor(door)}}
+	other := otherDoor{t, r.local, &fsapi.Cred{Uid: 7, Gid: 7, Door: fsapi.ParseDoor(doorName)}}
 	marker := "d/" + vfs.VersionsName + "/k/0"
 	fails(t, fsapi.Access, other.put(marker, ""))
 	must(t, r.mount.batch(vfs.Op{Kind: vfs.OpSetattr, Path: "/box/d", Set: vfs.SetAttr{Mode: new(uint32(0o777))}}))
@@ -383,7 +383,7 @@ func TestRestoresKeepHistory(t *testing.T) {
 	r.put("k", "three")
 	r.put("later/k", "one")
 	must(t, r.mount.remove("d"))
-	_, err = r.local.RestoreSnapshot(ctx, fsapi.Root, local.RestoreSnapshot{Snapshot: "then"}, nil)
+	_, err = r.local.RestoreSnapshot(ctx, fsapi.Root, local.RestoreRequest{Snapshot: "then"}, nil)
 	must(t, err)
 	r.has("k", "two three two one")
 	r.has("d/k", "one - one")

@@ -9,15 +9,15 @@ import (
 	"strings"
 )
 
-// hookRule subscribes a webhook to the events of some keys.
-type hookRule struct {
-	ID     string   `json:"id,omitempty"`
-	Hook   string   `json:"hook"`          // its name in the configuration
-	ARN    string   `json:"arn,omitempty"` // as the client wrote it, where that is in MinIO's form
-	Events []string `json:"events"`        // as s3:ObjectCreated:*
-	Prefix string   `json:"prefix,omitempty"`
-	Suffix string   `json:"suffix,omitempty"`
-	Kind   string   `json:"kind,omitempty"` // what the client called the target: topic or function; "": queue
+// eventRule subscribes a webhook, or a listening client, to the events of some keys.
+type eventRule struct {
+	ID      string   `json:"id,omitempty"`
+	Webhook string   `json:"hook"`          // its name in the configuration
+	ARN     string   `json:"arn,omitempty"` // as the client wrote it, where that is in MinIO's form
+	Events  []string `json:"events"`        // as s3:ObjectCreated:*
+	Prefix  string   `json:"prefix,omitempty"`
+	Suffix  string   `json:"suffix,omitempty"`
+	Kind    string   `json:"kind,omitempty"` // what the client called the target: topic or function; "": queue
 }
 
 // The XML of a notification configuration. Topics, queues and functions all map to webhooks.
@@ -57,16 +57,16 @@ func knownEvents() []string {
 	}
 }
 
-func (q *request) readHook(x *hookRuleXML) (r hookRule, err error) {
+func (q *request) parseEventRule(x *hookRuleXML) (r eventRule, err error) {
 	arn := x.Topic + x.Queue + x.Function
 	name, ok := strings.CutPrefix(arn, hookARN)
 	if m := minioARN.FindStringSubmatch(arn); m != nil {
 		name, ok, r.ARN = m[1], true, arn
 	}
-	if !ok || q.o.Hooks[name].URL == "" {
+	if !ok || q.opts.Webhooks[name].URL == "" {
 		return r, apiErrorf("InvalidArgument", "Unable to validate the destination %q: give %sNAME or arn:minio:sqs::NAME:webhook of a [[webhook]] in the server's configuration", arn, hookARN)
 	}
-	r.ID, r.Hook, r.Events = x.ID, name, x.Event
+	r.ID, r.Webhook, r.Events = x.ID, name, x.Event
 	if x.Topic != "" {
 		r.Kind = "topic"
 	} else if x.Function != "" {
@@ -97,7 +97,7 @@ func checkEvents(events []string) error {
 		if !slices.Contains(knownEvents(), e) {
 			return apiErrorf("InvalidArgument", "There is no event %q: there are %s", e, strings.Join(knownEvents(), ", "))
 		}
-		if strings.HasPrefix(e, "s3:ObjectCreated:") && !(&hookRule{Events: events}).matches(objectCreated, "") {
+		if strings.HasPrefix(e, "s3:ObjectCreated:") && !(&eventRule{Events: events}).matches(objectCreated, "") {
 			return apiErrorf("NotImplemented", "Strake reports every new object as s3:%s: ask for that instead of %s", objectCreated, e)
 		}
 	}
@@ -106,7 +106,7 @@ func checkEvents(events []string) error {
 
 func (q *request) getNotification() error {
 	out := notificationXML{NS: namespace}
-	for _, r := range q.b.settings.Hooks {
+	for _, r := range q.bucket.settings.Webhooks {
 		x := hookRuleXML{ID: r.ID, Event: r.Events}
 		for _, f := range []filterRuleXML{{"prefix", r.Prefix}, {"suffix", r.Suffix}} {
 			if f.Value != "" {
@@ -121,7 +121,7 @@ func (q *request) getNotification() error {
 		case "function":
 			target, list = &x.Function, &out.Functions
 		}
-		*target = cmp.Or(r.ARN, hookARN+r.Hook)
+		*target = cmp.Or(r.ARN, hookARN+r.Webhook)
 		*list = append(*list, x)
 	}
 	return q.replyXML(http.StatusOK, out)
@@ -135,24 +135,24 @@ func (q *request) putNotification() error {
 	if in.Bridge != nil {
 		return apiErrorf("NotImplemented", "Strake does not have EventBridge: send events to %sNAME of a [[webhook]] in the server's configuration", hookARN)
 	}
-	var rules []hookRule
+	var rules []eventRule
 	for _, x := range slices.Concat(in.Topics, in.Queues, in.Functions) {
-		r, err := q.readHook(&x)
+		r, err := q.parseEventRule(&x)
 		if err != nil {
 			return err
 		}
 		rules = append(rules, r)
 	}
-	if len(rules) > 0 && q.o.CheckFeed != nil {
-		if err := q.o.CheckFeed(q.b.volume); err != nil {
+	if len(rules) > 0 && q.opts.CheckFeed != nil {
+		if err := q.opts.CheckFeed(q.bucket.volume); err != nil {
 			return err
 		}
 	}
-	return q.configure(http.StatusOK, func(s *bucketSettings) { s.Hooks = rules })
+	return q.updateSettingsAndReply(http.StatusOK, func(s *bucketSettings) { s.Webhooks = rules })
 }
 
 // matches reports whether the rule selects an event, named without "s3:", on key.
-func (r *hookRule) matches(event, key string) bool {
+func (r *eventRule) matches(event, key string) bool {
 	if !strings.HasPrefix(key, r.Prefix) || !strings.HasSuffix(key, r.Suffix) {
 		return false
 	}

@@ -29,8 +29,8 @@ type CursorStore interface {
 	PutSetting(ctx context.Context, name string, value []byte) error
 }
 
-// Hook is a webhook endpoint.
-type Hook struct {
+// Webhook is a webhook endpoint.
+type Webhook struct {
 	URL   string
 	Token string // sent as a bearer token; "": none
 }
@@ -43,53 +43,53 @@ const (
 	cursorInterval = time.Second
 )
 
-// Notify delivers the object events of all doors to the named webhook until ctx ends. Delivery is in order and at least
+// RunWebhook delivers the object events of all doors to the named webhook until ctx ends. Delivery is in order and at least
 // once: it retries without limit, and resumes from a stored cursor after a restart. Events that the feed drops in the
 // meantime are lost, which it logs.
-func (d *Door) Notify(ctx context.Context, name string) {
-	n := &notifier{d: d, name: name, hook: d.o.Hooks[name], client: &http.Client{Timeout: hookTimeout}}
+func (d *Door) RunWebhook(ctx context.Context, name string) {
+	n := &notifier{door: d, name: name, hook: d.opts.Webhooks[name], client: &http.Client{Timeout: hookTimeout}}
 	for ctx.Err() == nil {
 		err := n.followFeed(ctx)
 		if errors.Is(err, fsapi.NotExist) {
-			d.o.Log.Warn("s3: a webhook was unreachable for so long that it misses events", "webhook", name)
-			n.next = d.o.Feed.Last() + 1
+			d.opts.Log.Warn("s3: a webhook was unreachable for so long that it misses events", "webhook", name)
+			n.nextSeq = d.opts.Feed.Last() + 1
 			continue
 		}
 		if ctx.Err() == nil {
-			d.o.Log.Warn("s3: following changes for a webhook failed", "webhook", name, "err", err)
-			_ = clock.Sleep(ctx, d.o.Clock, minBackoff) // the loop ends with ctx
+			d.opts.Log.Warn("s3: following changes for a webhook failed", "webhook", name, "err", err)
+			_ = clock.Sleep(ctx, d.opts.Clock, minBackoff) // the loop ends with ctx
 		}
 	}
 }
 
 // notifier delivers events to one webhook.
 type notifier struct {
-	d       *Door
+	door    *Door
 	name    string
-	hook    Hook
+	hook    Webhook
 	client  *http.Client
-	next    uint64    // feed batch to resume from; 0 until loaded
-	savedAt time.Time // when next was last stored
+	nextSeq uint64    // feed batch to resume from; 0 until loaded
+	savedAt time.Time // when nextSeq was last stored
 }
 
 func (n *notifier) cursorKey() string { return "s3/webhook/" + n.name }
 
 func (n *notifier) followFeed(ctx context.Context) error {
-	if n.next == 0 {
-		text, err := n.d.o.Cursors.Setting(ctx, n.cursorKey())
+	if n.nextSeq == 0 {
+		text, err := n.door.opts.Cursors.Setting(ctx, n.cursorKey())
 		switch {
 		case errors.Is(err, fsapi.NotExist):
-			n.next = n.d.o.Feed.Last() + 1
+			n.nextSeq = n.door.opts.Feed.Last() + 1
 		case err != nil:
 			return err
 		default:
-			if n.next, err = strconv.ParseUint(string(text), 10, 64); err != nil {
+			if n.nextSeq, err = strconv.ParseUint(string(text), 10, 64); err != nil {
 				return fsapi.Wrap(fsapi.Corrupt, err, "read "+n.cursorKey())
 			}
 		}
 	}
-	t := &eventTranslator{d: n.d, limit: maxHookWaiting, wanted: func(b *bucket) bool { return len(b.settings.Hooks) > 0 }}
-	return n.d.o.Feed.Follow(ctx, n.next, func(seq uint64, changes []fsapi.Change) error {
+	t := &eventTranslator{door: n.door, limit: maxWebhookDeferred, wantsBucket: func(b *bucket) bool { return len(b.settings.Webhooks) > 0 }}
+	return n.door.opts.Feed.Follow(ctx, n.nextSeq, func(seq uint64, changes []fsapi.Change) error {
 		list, err := t.translate(ctx, seq, changes)
 		if err != nil {
 			return err
@@ -99,13 +99,13 @@ func (n *notifier) followFeed(ctx context.Context) error {
 				return err
 			}
 		}
-		if t.count > 0 { // deferred removals must be read again after an error or restart
+		if t.deferredCount > 0 { // deferred removals must be read again after an error or restart
 			return nil
 		}
-		n.next = seq + 1
-		if now := n.d.o.Clock.Now(); len(changes) > 0 && now.Sub(n.savedAt) >= cursorInterval { // storing the cursor is itself a batch, without changes
+		n.nextSeq = seq + 1
+		if now := n.door.opts.Clock.Now(); len(changes) > 0 && now.Sub(n.savedAt) >= cursorInterval { // storing the cursor is itself a batch, without changes
 			n.savedAt = now
-			return n.d.o.Cursors.PutSetting(ctx, n.cursorKey(), strconv.AppendUint(nil, n.next, 10))
+			return n.door.opts.Cursors.PutSetting(ctx, n.cursorKey(), strconv.AppendUint(nil, n.nextSeq, 10))
 		}
 		return nil
 	})
@@ -123,9 +123,9 @@ func (n *notifier) deliver(ctx context.Context, events []eventRecord) error {
 			return errors.Join(err, ctx.Err())
 		}
 		if pause == minBackoff {
-			n.d.o.Log.Warn("s3: a webhook does not take events; trying again until it does", "webhook", n.name, "err", err)
+			n.door.opts.Log.Warn("s3: a webhook does not take events; trying again until it does", "webhook", n.name, "err", err)
 		}
-		_ = clock.Sleep(ctx, n.d.o.Clock, pause) // the next attempt ends with ctx
+		_ = clock.Sleep(ctx, n.door.opts.Clock, pause) // the next attempt ends with ctx
 	}
 }
 
@@ -154,9 +154,9 @@ func (n *notifier) post(ctx context.Context, body []byte) error {
 func (n *notifier) matchingRecords(list []objectEvent) (events []eventRecord) {
 	for i := range list {
 		h := &list[i]
-		for j := range h.b.settings.Hooks {
-			if r := &h.b.settings.Hooks[j]; r.Hook == n.name && r.matches(h.name, h.o.Key) {
-				e := h.toRecord(&n.d.o)
+		for j := range h.bucket.settings.Webhooks {
+			if r := &h.bucket.settings.Webhooks[j]; r.Webhook == n.name && r.matches(h.name, h.object.Key) {
+				e := h.toRecord(&n.door.opts)
 				e.S3.Rule = r.ID
 				events = append(events, e)
 			}

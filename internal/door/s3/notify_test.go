@@ -99,10 +99,10 @@ func TestNotifications(t *testing.T) {
 		}
 	}))
 	defer hook.Close()
-	r.door.o.Hooks = map[string]Hook{"index": {URL: hook.URL, Token: "secret"}}
+	r.door.opts.Webhooks = map[string]Webhook{"index": {URL: hook.URL, Token: "secret"}}
 	feed := newChanges(r.fs)
 	marks := &records{m: map[string][]byte{}}
-	r.door.o.Feed, r.door.o.Cursors = feed, marks
+	r.door.opts.Feed, r.door.opts.Cursors = feed, marks
 	configure := func(target string) error {
 		_, err := r.PutBucketNotificationConfiguration(t.Context(), &s3.PutBucketNotificationConfigurationInput{
 			Bucket: box(), NotificationConfiguration: &types.NotificationConfiguration{QueueConfigurations: []types.QueueConfiguration{{
@@ -119,7 +119,7 @@ func TestNotifications(t *testing.T) {
 	broken.Store(3)
 	ctx, stop := context.WithCancel(context.WithValue(t.Context(), failures{}, &broken))
 	ended := make(chan struct{})
-	go func() { defer close(ended); r.door.Notify(ctx, "index") }()
+	go func() { defer close(ended); r.door.RunWebhook(ctx, "index") }()
 	defer func() { stop(); <-ended }()
 	expect := func(want ...string) {
 		t.Helper()
@@ -152,7 +152,7 @@ func TestNotifications(t *testing.T) {
 	expect("ObjectCreated:Put box large.jpg", "ObjectCreated:Put box a%20b.jpg", "ObjectCreated:Put box dir/b.jpg")
 	_, err = r.DeleteObject(t.Context(), &s3.DeleteObjectInput{Bucket: box(), Key: aws.String("a b.jpg")})
 	must(t, err)
-	r.put("dir/b.jpg", strings.Repeat("x", smallPut+1)) // a file that takes the place of another
+	r.put("dir/b.jpg", strings.Repeat("x", maxSmallPutBytes+1)) // a file that takes the place of another
 	r.put("dir/b.jpg", "x")
 	r.put("last.jpg", "x")
 	for e := range heard {

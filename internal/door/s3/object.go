@@ -20,7 +20,7 @@ func (q *request) findAuthorized(action string) (*keyspace.Object, error) {
 	var tags map[string][]string
 	granted := false
 	if o != nil {
-		tags, granted = existingTags(o.Record.Tags), q.b.rules.ObjectGrants(q.user, action, o.Record.Grants)
+		tags, granted = existingTags(o.Record.Tags), q.bucket.authorizer.ObjectGrants(q.user, action, o.Record.Grants)
 	}
 	if err != nil { // only users who may list learn that a key is missing
 		if q.authorizeWith("s3:ListBucket", "", map[string][]string{"s3:prefix": {q.key}}, false) != nil {
@@ -41,7 +41,7 @@ func isMissing(err error) bool {
 func (q *request) findRequested() (*keyspace.Object, error) {
 	if !q.query.Has("versionId") {
 		o, err := q.keys().Find(q.ctx, q.key)
-		if err != nil && isMissing(err) && q.b.settings.Versioning != "" {
+		if err != nil && isMissing(err) && q.bucket.settings.Versioning != "" {
 			return nil, q.withDeleteMarker(err)
 		}
 		return o, err
@@ -64,7 +64,7 @@ func versionAction(action string) string {
 // authorizes action again and retries.
 func (q *request) updateRecord(o *keyspace.Object, action string, change func(*objectmeta.Record)) error {
 	for try := 0; ; try++ {
-		err := q.updateRecordOnce(o, change)
+		err := q.tryUpdateRecord(o, change)
 		if err == nil || !keyspace.LostRace(err) || try == keyspace.MaxTries {
 			return err
 		}
@@ -76,8 +76,9 @@ func (q *request) updateRecord(o *keyspace.Object, action string, change func(*o
 	}
 }
 
-// updateRecordOnce changes and syncs the record of o. It fails if o changed after its lookup.
-func (q *request) updateRecordOnce(o *keyspace.Object, change func(*objectmeta.Record)) error {
+// tryUpdateRecord makes one compare-and-swap of o's record, the extended attribute with its S3 metadata, and syncs it.
+// It fails with a keyspace.LostRace error if o changed after its lookup.
+func (q *request) tryUpdateRecord(o *keyspace.Object, change func(*objectmeta.Record)) error {
 	change(&o.Record)
 	if err := q.keys().SaveRecord(q.ctx, q.cred, o); err != nil {
 		return err

@@ -29,7 +29,7 @@ func errACLsDisabled() error {
 }
 
 func (q *request) getOwnership() error {
-	o := q.b.settings.Ownership()
+	o := q.bucket.settings.Ownership()
 	if o == "" {
 		return apiErrorf("OwnershipControlsNotFoundError", "The bucket ownership controls were not found")
 	}
@@ -45,7 +45,9 @@ func (q *request) putOwnership() error {
 		return apiErrorf("MalformedXML", "OwnershipControls needs one Rule with an ObjectOwnership: %s", ownershipChoices)
 	}
 	var conflict error
-	err := q.updateAccessRules(func(s *bucketSettings) { conflict = s.changeOwnership(in.Rules[0].ObjectOwnership, q.bucketOwner(q.b)) })
+	err := q.updateAccessRules(func(s *bucketSettings) {
+		conflict = s.changeOwnership(in.Rules[0].ObjectOwnership, q.bucketOwner(q.bucket))
+	})
 	if err := cmp.Or(err, conflict); err != nil {
 		return err
 	}
@@ -83,14 +85,14 @@ func (s *bucketSettings) initOwnership(h http.Header) error {
 // grantsOthers reports whether a list names anybody but the owners of an object and its bucket.
 func grantsOthers(list []objectmeta.Grant, owner, bucketOwner string) bool {
 	return slices.ContainsFunc(list, func(g objectmeta.Grant) bool {
-		return g.To != iam.CanonicalID(bucketOwner) && g.To != iam.CanonicalID(owner)
+		return g.Grantee != iam.CanonicalID(bucketOwner) && g.Grantee != iam.CanonicalID(owner)
 	})
 }
 
 // objectOwner returns the account that owns an object.
 func (q *request) objectOwner(r *objectmeta.Record) string {
-	if r.Owner == "" || q.b.settings.ACLsOff() {
-		return q.bucketOwner(q.b)
+	if r.Owner == "" || q.bucket.settings.ACLsOff() {
+		return q.bucketOwner(q.bucket)
 	}
 	return r.Owner
 }
@@ -104,9 +106,9 @@ func setACL(r *objectmeta.Record, list []objectmeta.Grant) {
 
 // assignOwner gives a new object its owner, and the ACL of the request's headers.
 func (q *request) assignOwner(r *objectmeta.Record) error {
-	bucketOwner, name := q.bucketOwner(q.b), q.r.Header.Get("X-Amz-Acl")
+	bucketOwner, name := q.bucketOwner(q.bucket), q.r.Header.Get("X-Amz-Acl")
 	fullControl := name == "bucket-owner-full-control"
-	o := q.b.settings.Ownership()
+	o := q.bucket.settings.Ownership()
 	if (o == access.ObjectWriter || o == access.OwnerPreferred && !fullControl) && q.user.Name != "" && q.user.Account() != bucketOwner {
 		r.Owner = q.user.Account()
 	}
@@ -122,7 +124,7 @@ func (q *request) assignOwner(r *objectmeta.Record) error {
 		return nil
 	}
 	setACL(r, list)
-	if err := q.mayGrant(list); err != nil || !grantsOthers(list, owner, bucketOwner) {
+	if err := q.checkPublicACL(list); err != nil || !grantsOthers(list, owner, bucketOwner) {
 		return err
 	}
 	return q.authorize("s3:PutObjectAcl", q.key) // permission to write does not include granting access

@@ -36,7 +36,7 @@ func (r *rig) reads(k iam.AccessKey, key string, want bool) {
 	_, s3Err := r.as(k).HeadObject(ctx, &s3.HeadObjectInput{Bucket: box(), Key: &key})
 	_, who, err := r.users.Key(k.ID)
 	must(r.t, err)
-	view, err := r.door.o.Access.Open(&access.Principal{Credential: access.UserCredential(r.users, who)}, "")
+	view, err := r.door.opts.Access.Open(&access.Principal{Credential: access.UserCredential(r.users, who)}, "")
 	must(r.t, err)
 	viewErr := view.May(ctx, "/box/"+key, false, access.GetObject)
 	if (s3Err == nil) != want || (viewErr == nil) != want {

@@ -19,16 +19,16 @@ func TestManyParts(t *testing.T) {
 		size  func(i int) int64
 		known int // parts that the record tells apart
 	}{
-		{"plain", "", func(int) int64 { return minPart }, objectmeta.MaxParts},
-		{"with checksums", checksum.SHA256, func(int) int64 { return minPart }, objectmeta.MaxParts},
-		{"of any sizes", checksum.CRC32, func(i int) int64 { return minPart + int64(i) }, 1},
+		{"plain", "", func(int) int64 { return minPartBytes }, objectmeta.MaxParts},
+		{"with checksums", checksum.SHA256, func(int) int64 { return minPartBytes }, objectmeta.MaxParts},
+		{"of any sizes", checksum.CRC32, func(i int) int64 { return minPartBytes + int64(i) }, 1},
 	} {
-		u, parts, total := &upload{Sum: c.sum}, []keyspace.Part{}, int64(0)
+		u, parts, total := &upload{Algorithm: c.sum}, []keyspace.Part{}, int64(0)
 		for i := range objectmeta.MaxParts {
 			sum := md5.Sum([]byte{byte(i)})
 			p := keyspace.Part{Number: i + 1, Attr: fsapi.Attr{Size: c.size(i)}, Record: objectmeta.Record{ETag: hex.EncodeToString(sum[:])}}
 			if c.sum != "" {
-				p.Record.Sum = &objectmeta.Checksum{Kind: c.sum, Value: checksum.Text(c.sum.New().Sum(nil))}
+				p.Record.Sum = &objectmeta.Checksum{Algorithm: c.sum, Value: checksum.Text(c.sum.New().Sum(nil))}
 			}
 			parts, total = append(parts, p), total+p.Attr.Size
 		}

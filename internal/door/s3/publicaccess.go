@@ -17,7 +17,7 @@ type publicXML struct {
 }
 
 func (q *request) getPublicBlock() error {
-	block := q.b.settings.PublicBlock()
+	block := q.bucket.settings.PublicBlock()
 	if block == nil {
 		return apiErrorf("NoSuchPublicAccessBlockConfiguration", "The public access block configuration was not found")
 	}
@@ -42,9 +42,9 @@ func (q *request) deletePublicBlock() error {
 	return q.replyEmpty(http.StatusNoContent)
 }
 
-// mayGrant rejects a public ACL if the bucket blocks those.
-func (q *request) mayGrant(list []objectmeta.Grant) error {
-	if q.b.settings.Block().BlockACLs && slices.ContainsFunc(list, objectmeta.Grant.Public) {
+// checkPublicACL rejects a public ACL if the bucket blocks those.
+func (q *request) checkPublicACL(list []objectmeta.Grant) error {
+	if q.bucket.settings.Block().BlockACLs && slices.ContainsFunc(list, objectmeta.Grant.Public) {
 		return apiErrorf("AccessDenied", "The bucket blocks public access control lists")
 	}
 	return nil

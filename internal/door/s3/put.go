@@ -15,11 +15,11 @@ import (
 	"github.com/strakefs/strake/internal/vfs/objectmeta"
 )
 
-// smallPut is the size up to which an object is written in one transaction, in bytes.
-const smallPut = 1 << 20
+// maxSmallPutBytes is the size up to which an object is written in one transaction, in bytes.
+const maxSmallPutBytes = 1 << 20
 
-// smallRemotePut replaces smallPut if Options.Remote is set.
-const smallRemotePut = 256 << 10
+// maxSmallRemotePutBytes replaces maxSmallPutBytes if Options.RemoteVolumes is set.
+const maxSmallRemotePutBytes = 256 << 10
 
 // putObject implements PutObject. The key changes atomically, after the whole body has been verified, and the object is
 // durable before the reply.
@@ -32,7 +32,7 @@ func (q *request) putObject() error {
 	if err != nil {
 		return err
 	}
-	buffered := in.size >= 0 && in.size <= smallPut && (!q.o.Remote || in.size <= smallRemotePut) && (rec.key == nil || in.size <= smallEncryptedPut)
+	buffered := in.size >= 0 && in.size <= maxSmallPutBytes && (!q.opts.RemoteVolumes || in.size <= maxSmallRemotePutBytes) && (rec.sseKey == nil || in.size <= maxSmallEncryptedPutBytes)
 	if buffered {
 		var release func()
 		release, buffered = httpdoor.Reserve(q.ctx, in.size)
@@ -64,7 +64,7 @@ func (q *request) beginPut(rec *record) (in *requestBody, t *keyspace.Target, er
 	if in, err = q.newBody(); err != nil {
 		return in, t, err
 	}
-	in.requireChecksum(defaultSum)
+	in.requireChecksum(defaultChecksum)
 	t, err = q.resolveForWrite()
 	return in, t, err
 }
@@ -72,7 +72,7 @@ func (q *request) beginPut(rec *record) (in *requestBody, t *keyspace.Target, er
 // setUploadHeaders reports the checksum and encryption of a single-part upload.
 func (r *record) setUploadHeaders(h http.Header) {
 	if r.Sum != nil {
-		h.Set(r.Sum.Kind.Header(), r.Sum.Value)
+		h.Set(r.Sum.Algorithm.Header(), r.Sum.Value)
 		h.Set("X-Amz-Checksum-Type", "FULL_OBJECT")
 	}
 	r.setEncryptionHeaders(h)
@@ -80,12 +80,12 @@ func (r *record) setUploadHeaders(h http.Header) {
 
 // setDigests sets the ETag and checksums from a body that has been read completely.
 func (rec *record) setDigests(in *requestBody) {
-	rec.setETag(in.digest())
+	rec.setETag(in.finishMD5())
 	if in.sum != nil {
-		rec.Sum = &objectmeta.Checksum{Kind: in.kind, Value: checksum.Text(in.sum.Sum(nil))}
+		rec.Sum = &objectmeta.Checksum{Algorithm: in.algorithm, Value: checksum.Text(in.sum.Sum(nil))}
 	}
-	if in.crc != nil {
-		rec.CRC = checksum.Text(in.crc.Sum(nil))
+	if in.extraCRC != nil {
+		rec.CRC = checksum.Text(in.extraCRC.Sum(nil))
 	}
 }
 
@@ -101,11 +101,11 @@ func (q *request) putSmall(t *keyspace.Target, in *requestBody, rec *record) err
 
 // storeBytes commits a small object. An empty one whose key ends in a slash becomes a directory.
 func (q *request) storeBytes(t *keyspace.Target, rec *record, data []byte) (fsapi.Attr, error) {
-	if q.imported != nil {
-		return q.imported.store(q, t, rec, data)
+	if q.importer != nil {
+		return q.importer.store(q, t, rec, data)
 	}
-	if len(data) == 0 && t.IsFolder() && !requestsLock(q.r.Header) && (t.Current == nil || t.Current.Record.Folder) {
-		rec.key = nil // a directory has nothing to encrypt
+	if len(data) == 0 && t.IsFolder() && !requestsLock(q.r.Header) && (t.Current == nil || t.Current.Record.IsFolder) {
+		rec.sseKey = nil // a directory has nothing to encrypt
 		return q.putFolder(t, rec)
 	}
 	data, err := rec.encryptBytes(data)
@@ -118,19 +118,19 @@ func (q *request) storeBytes(t *keyspace.Target, rec *record, data []byte) (fsap
 // commit sets an object's name, content, record and retention in one transaction and syncs it. v has the content. It
 // retries if the key changed concurrently.
 func (q *request) commit(t *keyspace.Target, rec *record, v keyspace.NewVersion) (fsapi.Attr, error) {
-	if q.b.settings.Lock != nil { // a cancelled batch may still commit, and its retention may need a second call
+	if q.bucket.settings.Lock != nil { // a cancelled batch may still commit, and its retention may need a second call
 		detached := *q
 		detached.ctx = q.detachedCtx()
 		q = &detached
 	}
-	durable := &vfs.DirSync{Dir: q.b.root.Ino}
+	dirSync := &vfs.DirSync{Dir: q.bucket.root.Ino}
 	for try := 0; ; try++ {
-		a, err := q.commitOnce(t, rec, v, durable)
-		if err == nil && t.HasFolder() { // a file has replaced the folder object
-			durable.Done, err = false, q.b.fs.Removexattr(q.ctx, q.cred, t.Current.Attr.Ino, vfs.ObjectXattr)
+		a, err := q.commitOnce(t, rec, v, dirSync)
+		if err == nil && t.CurrentIsFolder() { // a file has replaced the folder object
+			dirSync.Done, err = false, q.bucket.fs.Removexattr(q.ctx, q.cred, t.Current.Attr.Ino, vfs.ObjectXattr)
 		}
 		if err == nil {
-			return a, durable.Wait(q.ctx, q.b.fs)
+			return a, dirSync.Wait(q.ctx, q.bucket.fs)
 		}
 		if !keyspace.LostRace(err) || try == keyspace.MaxTries {
 			return a, err
@@ -147,15 +147,15 @@ func (q *request) resolveForWrite() (*keyspace.Target, error) {
 	if err != nil {
 		return nil, err
 	}
-	return t, checkWrite(q.r.Header, t.Current)
+	return t, checkWritePreconditions(q.r.Header, t.Current)
 }
 
 // commitOnce is one attempt of commit. It fails if the target changed after its lookup.
-func (q *request) commitOnce(t *keyspace.Target, rec *record, v keyspace.NewVersion, durable *vfs.DirSync) (a fsapi.Attr, err error) {
-	if q.imported != nil {
-		v.Mtime, err = &q.imported.Version.Modified, q.imported.prepare(q, t, rec)
-	} else if q.b.settings.versioningEnabled() {
-		rec.Version = objectmeta.NewVersionName(q.o.Clock.Now(), t.Newest, false)
+func (q *request) commitOnce(t *keyspace.Target, rec *record, v keyspace.NewVersion, dirSync *vfs.DirSync) (a fsapi.Attr, err error) {
+	if q.importer != nil {
+		v.Mtime, err = &q.importer.Version.Modified, q.importer.completeRecord(q, t, rec)
+	} else if q.bucket.settings.versioningEnabled() {
+		rec.Version = objectmeta.NewVersionName(q.opts.Clock.Now(), t.NewestVersionName, false)
 	}
 	if err == nil {
 		v.Record, err = rec.forStorage()
@@ -164,7 +164,7 @@ func (q *request) commitOnce(t *keyspace.Target, rec *record, v keyspace.NewVers
 		return a, err
 	}
 	v.Retention = q.retention
-	a, err = q.keys().Put(q.ctx, t, &v, isConditional(q.r.Header), durable)
+	a, err = q.keys().Put(q.ctx, t, &v, isConditional(q.r.Header), dirSync)
 	if !errors.Is(err, fsapi.Invalid) || v.Retention == (policy.Retained{}) {
 		return a, err
 	}
@@ -173,14 +173,16 @@ func (q *request) commitOnce(t *keyspace.Target, rec *record, v keyspace.NewVers
 	if a, err = q.keys().Put(q.ctx, t, &v, isConditional(q.r.Header), new(vfs.DirSync)); err != nil {
 		return a, err
 	}
-	return a, q.o.Retain(q.detachedCtx(), q.b.volume, a.Ino, q.retention, false)
+	return a, q.opts.SetRetention(q.detachedCtx(), q.bucket.volume, a.Ino, q.retention, false)
 }
 
 // detachedCtx returns a context for work that must finish even if the client disconnects.
 func (q *request) detachedCtx() context.Context { return context.WithoutCancel(q.ctx) }
 
 // syncBucket waits until all earlier commits are durable.
-func (q *request) syncBucket() error { return vfs.SyncDir(q.ctx, q.b.fs, fsapi.Root, q.b.root.Ino) }
+func (q *request) syncBucket() error {
+	return vfs.SyncDir(q.ctx, q.bucket.fs, fsapi.Root, q.bucket.root.Ino)
+}
 
 // putFolder stores an empty object whose key ends in a slash as a directory with a record.
 func (q *request) putFolder(t *keyspace.Target, rec *record) (fsapi.Attr, error) {
@@ -193,12 +195,12 @@ func (q *request) putFolder(t *keyspace.Target, rec *record) (fsapi.Attr, error)
 
 // putLarge streams the body into a temporary file and commits that. It fails if the body is shorter than minSize bytes.
 func (q *request) putLarge(t *keyspace.Target, in *requestBody, rec *record, minSize int64) error {
-	defer in.digest()
+	defer in.finishMD5()
 	_, err := q.putViaTempFile(t, rec, func(f vfs.File) error {
 		if err := rec.encryptObject(q.ctx, f, func(f vfs.File) error { return q.streamToFile(in, f) }); err != nil {
 			return err
 		}
-		if in.read < minSize {
+		if in.bytesRead < minSize {
 			return apiErrorf("EntityTooSmall", "Your proposed upload is smaller than the minimum allowed size")
 		}
 		return nil
@@ -209,13 +211,13 @@ func (q *request) putLarge(t *keyspace.Target, in *requestBody, rec *record, min
 // putViaTempFile has fill write a temporary file, syncs it and renames it to the key. rec is completed by fill, or by
 // the optional synced, which runs after the sync.
 func (q *request) putViaTempFile(t *keyspace.Target, rec *record, fill func(f vfs.File) error, synced func()) (a fsapi.Attr, err error) {
-	f, err := q.keys().CreateTemp(q.ctx, t, q.o.Access.FileMode())
+	f, err := q.keys().CreateTemp(q.ctx, t, q.opts.Access.FileMode())
 	if err != nil {
 		return a, err
 	}
 	defer func() {
 		if err = errors.Join(err, f.Close()); err != nil {
-			err = errors.Join(err, q.keys().Discard(q.detachedCtx(), f))
+			err = errors.Join(err, q.keys().DiscardTemp(q.detachedCtx(), f))
 		}
 	}()
 	if err := fill(f.File); err != nil {
@@ -227,14 +229,14 @@ func (q *request) putViaTempFile(t *keyspace.Target, rec *record, fill func(f vf
 	if synced != nil {
 		synced()
 	}
-	q.lookAhead(t.Key)
+	q.beginLookahead(t.Key)
 	if err := q.reloadBucket(); err != nil {
 		return a, err
 	}
 	if t, err = q.resolveForWrite(); err != nil { // the key may have changed during the upload
 		return a, err
 	}
-	return q.commit(t, rec, keyspace.NewVersion{Temp: f.Name})
+	return q.commit(t, rec, keyspace.NewVersion{TempName: f.Name})
 }
 
 func setContentLength(h http.Header, n int64) { h.Set("Content-Length", strconv.FormatInt(n, 10)) }

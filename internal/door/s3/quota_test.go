@@ -37,7 +37,7 @@ func newQuotaRig(t *testing.T) *quotaRig {
 	must(t, err)
 	vol, err := m.CreateVolume(t.Context(), meta.Volume{Name: "main", Encrypted: true})
 	must(t, err)
-	local, err := local.New(local.Options{Meta: m, Blob: local.FromStore(b), Volume: vol.ID})
+	local, err := local.New(local.Options{Meta: m, Blob: local.AdaptBlobStore(b), Volume: vol.ID})
 	must(t, err)
 	t.Cleanup(func() {
 		must(t, local.Close(context.Background()))
@@ -97,7 +97,7 @@ func overQuota(t *testing.T, err error) {
 
 func TestPartsCountToQuotas(t *testing.T) {
 	const last = 1000
-	q := local.Quota{Bytes: minPart + last}
+	q := local.Quota{Bytes: minPartBytes + last}
 	for name, owner := range map[string]*fsapi.Owner{"directory": nil, "user": {ID: 7}, "group": {Group: true, ID: 8}} {
 		t.Run(name, func(t *testing.T) {
 			r := newQuotaRig(t)
@@ -109,7 +109,7 @@ func TestPartsCountToQuotas(t *testing.T) {
 			}
 			given, kept := r.upload("ann/given up", nil), r.upload("ann/new/kept", nil)
 			must(t, given.add(last+1))
-			overQuota(t, kept.add(minPart))
+			overQuota(t, kept.add(minPartBytes))
 			list, err := r.ListMultipartUploads(t.Context(), &s3.ListMultipartUploadsInput{Bucket: box()})
 			if must(t, err); len(list.Uploads) != 2 {
 				t.Fatalf("%d uploads are listed, want 2", len(list.Uploads))
@@ -117,10 +117,10 @@ func TestPartsCountToQuotas(t *testing.T) {
 			_, err = r.AbortMultipartUpload(t.Context(), &s3.AbortMultipartUploadInput{Bucket: box(), Key: given.key, UploadId: given.id})
 			must(t, err)
 
-			must(t, kept.add(minPart))
+			must(t, kept.add(minPartBytes))
 			must(t, kept.add(last))
 			must(t, kept.complete()) // in a quota that is exactly full
-			if got := len(r.get(*kept.key)); got != minPart+last {
+			if got := len(r.get(*kept.key)); got != minPartBytes+last {
 				t.Fatalf("the object has %d bytes", got)
 			}
 			_, err = r.local.Lookup(t.Context(), fsapi.Root, r.ann, vfs.UploadsName)

@@ -192,7 +192,7 @@ func TestOneCreates(t *testing.T) {
 func TestRefusedLeavesNothing(t *testing.T) {
 	r := newRig(t)
 	_, err := r.PutObject(t.Context(), &s3.PutObjectInput{
-		Bucket: box(), Key: aws.String("new/dir/f"), Body: strings.NewReader(strings.Repeat("x", smallPut+1)), ContentMD5: aws.String("1B2M2Y8AsgTpgAmY7PhCfg=="),
+		Bucket: box(), Key: aws.String("new/dir/f"), Body: strings.NewReader(strings.Repeat("x", maxSmallPutBytes+1)), ContentMD5: aws.String("1B2M2Y8AsgTpgAmY7PhCfg=="),
 	})
 	refused(t, err, "BadDigest")
 	if _, err := vfs.Walk(t.Context(), r.fs, fsapi.Root, "/box/new", true); err == nil {
@@ -228,7 +228,7 @@ func TestVersionsWhileSent(t *testing.T) {
 	r := newRig(t)
 	r.put("f", "old")
 	called := r.once(func(op vfs.Op) bool { return op.Kind == vfs.OpPut }, func() { r.versions(true) })
-	r.put("f", strings.Repeat("n", smallPut+1))
+	r.put("f", strings.Repeat("n", maxSmallPutBytes+1))
 	out, err := r.ListObjectVersions(t.Context(), &s3.ListObjectVersionsInput{Bucket: box()})
 	must(t, err)
 	if !called() || len(out.Versions) != 2 {
@@ -318,7 +318,7 @@ func TestExpiredWhileReplaced(t *testing.T) {
 		r.clock.SetOffset(by)
 	})
 	r.clock.SetOffset(100 * time.Hour)
-	r.door.Expire(t.Context())
+	r.door.ApplyLifecycles(t.Context())
 	r.clock.SetOffset(0)
 	if !called() || r.get("f") != "new" || r.get("g") != "new" {
 		t.Error("what was written last has gone")

@@ -13,7 +13,7 @@ import (
 type objectReader struct {
 	*keyspace.Object
 	content   vfs.File     // set by open
-	encrypted *ssec.Object // set by unlock, for SSE-C
+	encrypted *ssec.Object // set by applyCustomerKey, for SSE-C
 	sseKey    *objectKey   // likewise
 }
 
@@ -40,19 +40,19 @@ func (o *objectReader) open(ctx context.Context, q *request) error {
 	return err
 }
 
-// openAndRead is open that may also read n stored bytes at off into p: see vfs.Combiner.
+// openAndRead is like open, but may also read n stored bytes at off into p in the same round trip.
 func (o *objectReader) openAndRead(ctx context.Context, q *request, p []byte, off int64) (n int, err error) {
 	if o.content != nil || o.Attr.Type == fsapi.TypeDirectory {
 		return 0, nil
 	}
-	f, n, err := vfs.OpenAndRead(ctx, q.b.fs, q.cred, o.Attr.Ino, p, off)
+	f, n, err := vfs.OpenAndRead(ctx, q.bucket.fs, q.cred, o.Attr.Ino, p, off)
 	if err != nil {
 		return 0, err
 	}
 	o.content = f
 	a, err := f.Attr(ctx)
 	if err == nil && !vfs.SameContent(&a, &o.Attr) {
-		err = o.Replaced()
+		err = o.ReplacedError()
 	}
 	if err != nil {
 		o.close()

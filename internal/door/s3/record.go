@@ -11,10 +11,11 @@ import (
 	"github.com/strakefs/strake/internal/vfs/objectmeta"
 )
 
-// record is the record of an object or part that a request is writing. Store only the result of forStorage.
+// record is the S3 metadata (ETag, checksums, headers, tags, ACL) of an object or part that a request is writing. It
+// becomes an extended attribute of the file. Store only the result of forStorage.
 type record struct {
 	objectmeta.Record
-	key *objectKey // nil without SSE-C
+	sseKey *objectKey // nil without SSE-C
 }
 
 // storedHeaders lists the request headers that are stored and returned with the object.
@@ -22,26 +23,26 @@ func storedHeaders() []string {
 	return []string{"Cache-Control", "Content-Disposition", "Content-Encoding", "Content-Language", "Expires", "X-Amz-Website-Redirect-Location"}
 }
 
-// maxMeta limits the names and values of user metadata, in bytes, as at AWS.
-const maxMeta = 2 << 10
+// maxUserMetadataBytes limits the names and values of user metadata, in bytes, as at AWS.
+const maxUserMetadataBytes = 2 << 10
 
 // recordFromHeaders builds and authorizes the record of a new object.
 func (q *request) recordFromHeaders() (r record, err error) {
 	h := q.r.Header
-	r.Type = h.Get("Content-Type")
+	r.ContentType = h.Get("Content-Type")
 	size := 0
 	for name, values := range h {
 		low := strings.ToLower(name)
 		if meta, ok := strings.CutPrefix(low, "x-amz-meta-"); ok {
-			if r.Meta == nil {
-				r.Meta = map[string]string{}
+			if r.UserMeta == nil {
+				r.UserMeta = map[string]string{}
 			}
-			r.Meta[meta] = strings.Join(values, ",")
-			size += len(meta) + len(r.Meta[meta])
+			r.UserMeta[meta] = strings.Join(values, ",")
+			size += len(meta) + len(r.UserMeta[meta])
 		}
 	}
-	if size > maxMeta {
-		return r, apiErrorf("MetadataTooLarge", "Your metadata headers exceed the maximum allowed metadata size of %d bytes", maxMeta)
+	if size > maxUserMetadataBytes {
+		return r, apiErrorf("MetadataTooLarge", "Your metadata headers exceed the maximum allowed metadata size of %d bytes", maxUserMetadataBytes)
 	}
 	for _, name := range storedHeaders() {
 		v := h.Get(name)
@@ -93,7 +94,7 @@ func (o *objectReader) setHeaders(h http.Header) {
 	for name, v := range r.Headers {
 		h.Set(name, v)
 	}
-	for name, v := range r.Meta {
+	for name, v := range r.UserMeta {
 		h["X-Amz-Meta-"+name] = []string{v}
 	}
 	if r.Class != "" {
@@ -108,8 +109,8 @@ func (o *objectReader) setHeaders(h http.Header) {
 // mediaType returns the object's Content-Type, or "". An object uploaded through S3 without a type has none, as at AWS.
 // Other doors cannot set a type, so their files get one from the file extension.
 func mediaType(o *keyspace.Object) string {
-	if o.Record.Type != "" || o.Record.Describes(&o.Attr) && o.Record.ETag != "" {
-		return o.Record.Type
+	if o.Record.ContentType != "" || o.Record.Describes(&o.Attr) && o.Record.ETag != "" {
+		return o.Record.ContentType
 	}
 	return httpdoor.MediaType(o.Key)
 }

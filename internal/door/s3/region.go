@@ -16,17 +16,17 @@ var regionName = regexp.MustCompile(`^[A-Za-z0-9._:-]{0,63}$`)
 // regionOf returns the region reported for a bucket. It is only a label: requests may be signed for any region.
 func (o *Options) regionOf(s *bucketSettings) string { return cmp.Or(s.Region, o.Region) }
 
-// creationXML is the body of CreateBucket.
-type creationXML struct {
+// createBucketXML is the body of CreateBucket.
+type createBucketXML struct {
 	LocationConstraint string
 	Tags               []objectmeta.Tag `xml:"Tags>Tag"`
 	// Location and Bucket ask for a directory bucket.
 	Location, Bucket *struct{ XMLName xml.Name }
 }
 
-// readCreation returns the settings that the body of a request gives a new bucket.
-func readCreation(q *request) (s bucketSettings, err error) {
-	var c creationXML
+// readCreateBucketBody returns the settings that the body of a request gives a new bucket.
+func readCreateBucketBody(q *request) (s bucketSettings, err error) {
+	var c createBucketXML
 	if q.r.ContentLength != 0 {
 		if err := q.readXML(&c); err != nil {
 			return s, err
@@ -36,9 +36,9 @@ func readCreation(q *request) (s bucketSettings, err error) {
 		return s, apiErrorf("NotImplemented", "Strake has only general purpose buckets, in one namespace.")
 	}
 	if !regionName.MatchString(c.LocationConstraint) {
-		return s, apiErrorf("InvalidLocationConstraint", "The specified location-constraint is not valid: give a name such as %s", q.o.Region)
+		return s, apiErrorf("InvalidLocationConstraint", "The specified location-constraint is not valid: give a name such as %s", q.opts.Region)
 	}
-	if c.LocationConstraint != q.o.Region {
+	if c.LocationConstraint != q.opts.Region {
 		s.Region = c.LocationConstraint
 	}
 	if s.Tags = c.Tags; len(s.Tags) == 0 {

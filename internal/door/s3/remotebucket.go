@@ -23,7 +23,7 @@ func (a *RemoteBucket) unopened() (*bucket, error) {
 	if len(a.Settings) > 0 {
 		err = json.Unmarshal(a.Settings, &b.settings)
 	}
-	b.rules = &access.Bucket{Name: a.Name, Rules: b.settings.Rules}
+	b.authorizer = &access.Bucket{Name: a.Name, Rules: b.settings.Rules}
 	return b, fsapi.Wrap(fsapi.Corrupt, err, "read the settings of bucket "+a.Name)
 }
 
@@ -35,10 +35,10 @@ func (a *RemoteBucket) mayHaveLifecycle() bool {
 
 // remoteBuckets returns the buckets of other metadata groups by name, except those that a local bucket in names hides.
 func (q *request) remoteBuckets(names []string) map[string]*RemoteBucket {
-	if q.o.RemoteBuckets == nil {
+	if q.opts.RemoteBuckets == nil {
 		return nil
 	}
-	list := q.o.RemoteBuckets(q.ctx)
+	list := q.opts.RemoteBuckets(q.ctx)
 	remote := make(map[string]*RemoteBucket, len(list))
 	for i := range list {
 		remote[list[i].Name] = &list[i]
@@ -64,7 +64,7 @@ func UnmovableFeature(settings []byte) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	if len(b.settings.Hooks) > 0 {
+	if len(b.settings.Webhooks) > 0 {
 		return "webhooks", nil
 	}
 	for _, r := range b.settings.Lifecycle {

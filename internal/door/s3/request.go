@@ -30,31 +30,31 @@ import (
 // handler runs.
 type request struct {
 	*Door
-	w     http.ResponseWriter
-	r     *http.Request
-	ctx   context.Context
-	id    string
-	query url.Values
-	sent  bool // the response has begun
+	w               http.ResponseWriter
+	r               *http.Request
+	ctx             context.Context
+	id              string
+	query           url.Values
+	responseStarted bool
 
 	bucketName, key string
-	hosted          bool   // virtual-hosted style: the host name has the bucket
-	site            bool   // the host name is a website endpoint
-	digest          string // SHA-256 of the body, if that was read before authentication
+	virtualHosted   bool   // the host name contains the bucket
+	isWebsite       bool   // the host name is a website endpoint
+	bodySHA256      string // set if the body was read before authentication
 
-	sig  *sigv4.Signature // nil for an anonymous request
-	user *iam.Identity
-	cred *fsapi.Cred // for file system calls
-	b    *bucket     // nil unless the request addresses an existing bucket
+	sig    *sigv4.Signature // nil for an anonymous request
+	user   *iam.Identity
+	cred   *fsapi.Cred // for file system calls
+	bucket *bucket     // nil unless the request addresses an existing bucket
 
 	visiblePrefixes []string // if set, a listing shows only these
 
 	retention policy.Retained // of the object being written
 
-	imported *importer // nil unless the request imports a version
+	importer *importer // nil unless the request imports a version
 
-	guard *revocationGuard // nil before authentication
-	ahead *vfs.Lookahead   // attached to ctx; nil unless this is a plain object request on a remote volume
+	guard     *revocationGuard // nil before authentication
+	lookahead *vfs.Lookahead   // attached to ctx; nil unless this is a plain object request on a remote volume
 }
 
 // ServeHTTP implements http.Handler.
@@ -72,7 +72,7 @@ func (d *Door) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 func (q *request) serve() error {
-	if q.parseAddress(); q.site {
+	if q.parseAddress(); q.isWebsite {
 		return q.serveSite()
 	}
 	query, err := url.ParseQuery(q.r.URL.RawQuery)
@@ -87,8 +87,8 @@ func (q *request) serve() error {
 		return refuseMinioCall(q, call)
 	}
 	q.setCORSHeaders()
-	if p := httpdoor.ProbeOf(q.r, q.o.Domains, q.o.WebsiteDomains); p != httpdoor.NoProbe {
-		p.Answer(q.w, q.probes.passes(q.ctx, &q.o, p))
+	if p := httpdoor.ProbeOf(q.r, q.opts.Domains, q.opts.WebsiteDomains); p != httpdoor.NoProbe {
+		p.Answer(q.w, q.probes.passes(q.ctx, &q.opts, p))
 		return nil
 	}
 	if q.isSTS() {
@@ -104,18 +104,18 @@ func (q *request) serve() error {
 	if err != nil {
 		return err
 	}
-	if q.o.Remote && op.object && op.sub == "" && op.header == "" && op.method != http.MethodDelete {
-		q.ahead = new(vfs.Lookahead)
-		q.ctx = vfs.WithLookahead(q.ctx, q.ahead)
-		q.lookAhead(q.key)
+	if q.opts.RemoteVolumes && op.object && op.subresource == "" && op.header == "" && op.method != http.MethodDelete {
+		q.lookahead = new(vfs.Lookahead)
+		q.ctx = vfs.WithLookahead(q.ctx, q.lookahead)
+		q.beginLookahead(q.key)
 	}
 	if q.bucketName != "" && !op.createsBucket {
-		if q.b, err = q.openBucket(q.ctx, q.bucketName); err != nil {
+		if q.bucket, err = q.openBucket(q.ctx, q.bucketName); err != nil {
 			return err
 		}
 		q.setCORSHeaders()
-		if want := q.r.Header.Get("X-Amz-Expected-Bucket-Owner"); want != "" && want != ownerOf(q.bucketOwner(q.b)).ID {
-			return apiErrorf("AccessDenied", "The bucket %s is not owned by %s", q.b.name, want)
+		if want := q.r.Header.Get("X-Amz-Expected-Bucket-Owner"); want != "" && want != ownerOf(q.bucketOwner(q.bucket)).ID {
+			return apiErrorf("AccessDenied", "The bucket %s is not owned by %s", q.bucket.name, want)
 		}
 	}
 	audit.Note(q.ctx, func(e *audit.Event) {
@@ -132,14 +132,14 @@ func (q *request) serve() error {
 	return op.run(q)
 }
 
-// lookAhead lets a remote volume fetch the bucket and the key's path in one round trip. The hint lasts until the key
+// beginLookahead lets a remote volume fetch the bucket and the key's path in one round trip. The hint lasts until the key
 // has been looked up.
-func (q *request) lookAhead(key string) {
-	if q.ahead == nil {
+func (q *request) beginLookahead(key string) {
+	if q.lookahead == nil {
 		return
 	}
 	if p, err := keyspace.Locate(key); err == nil {
-		q.ahead.Begin(vfs.PathAhead{Cred: q.cred, Names: slices.Concat([]string{q.bucketName}, p.Dirs, []string{p.Base}), Xattrs: []string{vfs.ObjectXattr}})
+		q.lookahead.Begin(vfs.PathAhead{Cred: q.cred, Names: slices.Concat([]string{q.bucketName}, p.Dirs, []string{p.Base}), Xattrs: []string{vfs.ObjectXattr}})
 	}
 }
 
@@ -150,13 +150,13 @@ func (q *request) parseAddress() {
 		host = h
 	}
 	path := strings.TrimPrefix(q.r.URL.Path, "/")
-	if b := q.o.siteBucket(host); b != "" {
-		q.bucketName, q.key, q.site = b, path, true
+	if b := q.opts.siteBucket(host); b != "" {
+		q.bucketName, q.key, q.isWebsite = b, path, true
 		return
 	}
-	for _, d := range q.o.Domains {
+	for _, d := range q.opts.Domains {
 		if b, ok := strings.CutSuffix(strings.ToLower(host), "."+strings.ToLower(d)); ok && b != "" {
-			q.bucketName, q.key, q.hosted = b, path, true
+			q.bucketName, q.key, q.virtualHosted = b, path, true
 			return
 		}
 	}
@@ -174,39 +174,39 @@ func (q *request) authenticate() error {
 		return nil
 	}
 	sig.Keys = &q.signingKeys
-	if q.hosted {
+	if q.virtualHosted {
 		sig.Bucket = q.bucketName
 	}
 	if sig.Payload == "" {
-		sig.Payload = q.digest
+		sig.Payload = q.bodySHA256
 	}
-	if err := q.o.Users.Admit(audit.ClientAddress(q.r)); err != nil {
+	if err := q.opts.Users.Admit(audit.ClientAddress(q.r)); err != nil {
 		return err
 	}
-	secret, user, err := q.o.Users.Key(sig.AccessKey)
+	secret, user, err := q.opts.Users.Key(sig.AccessKey)
 	if errors.Is(err, fsapi.TimedOut) { // this node's copy of the users is not current
 		return err
 	}
 	if sig.Token != "" {
-		if secret, user, err = q.o.Users.Session(sig.Token, sig.AccessKey); err != nil {
-			q.o.Users.Failed(q.ctx, audit.ClientAddress(q.r))
+		if secret, user, err = q.opts.Users.Session(sig.Token, sig.AccessKey); err != nil {
+			q.opts.Users.Failed(q.ctx, audit.ClientAddress(q.r))
 			return apiErrorf("InvalidToken", "The provided token is malformed or otherwise invalid: %v", err)
 		}
 	}
 	if err != nil {
-		q.o.Users.Failed(q.ctx, audit.ClientAddress(q.r))
+		q.opts.Users.Failed(q.ctx, audit.ClientAddress(q.r))
 		return apiErrorf("InvalidAccessKeyId", "The AWS Access Key Id you provided does not exist in our records.")
 	}
-	if err := sig.Verify(q.r, secret, q.o.Clock.Now()); err != nil {
+	if err := sig.Verify(q.r, secret, q.opts.Clock.Now()); err != nil {
 		if toAPIError(err).Code == "SignatureDoesNotMatch" {
-			q.o.Users.Failed(q.ctx, audit.ClientAddress(q.r))
+			q.opts.Users.Failed(q.ctx, audit.ClientAddress(q.r))
 		}
 		return err
 	}
 	if sig.Presigned && !user.SignedAfterDeletion(sig.Time) {
 		return apiErrorf("AccessDenied", "This URL was signed with an access key that has been deleted since: sign it again")
 	}
-	q.o.Users.Passed(audit.ClientAddress(q.r))
+	q.opts.Users.Passed(audit.ClientAddress(q.r))
 	q.sig = sig
 	q.setUser(user)
 	if sig.Presigned {
@@ -226,7 +226,7 @@ func (q *request) copyQueryToHeaders() {
 }
 
 func (q *request) setUser(user *iam.Identity) {
-	q.user, q.cred = user, user.As(door)
+	q.user, q.cred = user, user.As(doorName)
 	q.cred.Unprivileged = !(&access.Grant{User: user}).Administers()
 	q.watchRevocation()
 	audit.Note(q.ctx, func(e *audit.Event) { e.User, e.Key = user.Name, user.Key })
@@ -245,20 +245,20 @@ func (q *request) authorizeWith(action, key string, more map[string][]string, gr
 	}
 	maps.Copy(r.Context, more)
 	b := &access.Bucket{Name: q.bucketName}
-	if q.b != nil {
-		b = q.b.rules
+	if q.bucket != nil {
+		b = q.bucket.authorizer
 	}
 	if err := b.May(q.user, r, granted); err != nil {
 		return err
 	}
 	q.cred = b.Cred(q.user, q.cred)
-	q.guard.track(usedPermission{r, q.b != nil, b.Name, granted})
+	q.guard.track(usedPermission{r, q.bucket != nil, b.Name, granted})
 	return nil
 }
 
 // conditionKeys returns the values that policy conditions can test.
 func (q *request) conditionKeys() map[string][]string {
-	now := q.o.Clock.Now().UTC()
+	now := q.opts.Clock.Now().UTC()
 	c, values := map[string][]string{}, make([]string, 0, 8)
 	put := func(key, value string) {
 		values = append(values, value)
@@ -319,7 +319,7 @@ func (q *request) replyXML(status int, v any) error {
 func (q *request) writeString(text string) error { return q.writeBytes([]byte(text)) }
 
 func (q *request) writeBytes(text []byte) error {
-	q.sent = true
+	q.responseStarted = true
 	conn := http.NewResponseController(q.w)
 	_ = conn.SetWriteDeadline(ioDeadline(true)) // not every connection supports deadlines
 	defer func() { _ = conn.SetWriteDeadline(ioDeadline(false)) }()
@@ -337,19 +337,19 @@ func (q *request) absoluteURL(path string) string {
 
 func (q *request) replyEmpty(status int) error {
 	q.w.WriteHeader(status)
-	q.sent = true
+	q.responseStarted = true
 	return nil
 }
 
-// maxDocument limits an XML request body, in bytes. It fits 1,000 escaped keys of maximum length.
-const maxDocument = 8 << 20
+// maxXMLBodyBytes limits an XML request body, in bytes. It fits 1,000 escaped keys of maximum length.
+const maxXMLBodyBytes = 8 << 20
 
 func (q *request) readXML(v any) error {
-	b, err := q.readBody(maxDocument)
+	b, err := q.readBody(maxXMLBodyBytes)
 	if err != nil {
 		return err
 	}
-	if err := httpdoor.ParseXML(q.ctx, b, maxNodes, func() error { return xml.Unmarshal(b, v) }); err != nil {
+	if err := httpdoor.ParseXML(q.ctx, b, maxXMLNodes, func() error { return xml.Unmarshal(b, v) }); err != nil {
 		return apiErrorf("MalformedXML", "The XML you provided was not well-formed or did not validate against our published schema: %v", err)
 	}
 	return nil

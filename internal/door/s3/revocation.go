@@ -12,8 +12,8 @@ import (
 
 // revocationGuard aborts a running request when its credential expires or a permission that it used is revoked.
 type revocationGuard struct {
-	done, finish func()
-	principal    *access.Principal
+	unregister, abortIfRevoked func()
+	principal                  *access.Principal
 
 	mu   sync.Mutex
 	used []usedPermission // guarded by mu
@@ -27,7 +27,7 @@ type usedPermission struct {
 	granted  bool // by an object ACL, or because the action is allowed unless denied
 }
 
-// stillGranted returns a.granted for the bucket's current settings. Disabling ACLs revokes only what an ACL granted.
+// stillGranted returns granted under the bucket's current settings. Disabling ACLs revokes only what an ACL granted.
 func (a usedPermission) stillGranted(b *access.Bucket) bool {
 	return a.granted && (!b.ACLsOff() || a.request.Action == listenToBucket)
 }
@@ -35,7 +35,7 @@ func (a usedPermission) stillGranted(b *access.Bucket) bool {
 // maxUsedPermissions limits the checks that are repeated. Only DeleteObjects makes more, and it is short.
 const maxUsedPermissions = 8
 
-// track records a passed check. h is nil for the door's background work.
+// track records a passed check. The guard is nil for the door's background work.
 func (h *revocationGuard) track(a usedPermission) {
 	if h == nil {
 		return
@@ -56,8 +56,8 @@ func (h *revocationGuard) user() (*iam.Identity, error) {
 	return g.User, nil
 }
 
-// recheck repeats the recorded checks against the current user and bucket settings.
-func (h *revocationGuard) recheck(ctx context.Context, checker *access.Checker, user *iam.Identity) error {
+// reauthorize repeats the recorded checks against the current user and bucket settings.
+func (h *revocationGuard) reauthorize(ctx context.Context, checker *access.Checker, user *iam.Identity) error {
 	h.mu.Lock()
 	used := slices.Clone(h.used)
 	h.mu.Unlock()
@@ -82,16 +82,16 @@ func (q *request) watchRevocation() {
 	if q.guard != nil {
 		return
 	}
-	principal := &access.Principal{Credential: access.UserCredential(q.o.Users, q.user)}
-	h, checker := &revocationGuard{principal: principal}, q.o.Access
-	q.ctx, h.done = checker.HoldWhile(q.ctx, principal, func(ctx context.Context, g *access.Grant) error { return h.recheck(ctx, checker, g.User) })
-	q.guard, h.finish = h, httpdoor.AbortOnRevoke(q.ctx, q.w)
+	principal := &access.Principal{Credential: access.UserCredential(q.opts.Users, q.user)}
+	h, checker := &revocationGuard{principal: principal}, q.opts.Access
+	q.ctx, h.unregister = checker.HoldWhile(q.ctx, principal, func(ctx context.Context, g *access.Grant) error { return h.reauthorize(ctx, checker, g.User) })
+	q.guard, h.abortIfRevoked = h, httpdoor.AbortOnRevoke(q.ctx, q.w)
 }
 
 // unwatchRevocation removes the guard. It panics with http.ErrAbortHandler if access was revoked.
 func (q *request) unwatchRevocation() {
 	if q.guard != nil {
-		defer q.guard.done()
-		q.guard.finish()
+		defer q.guard.unregister()
+		q.guard.abortIfRevoked()
 	}
 }

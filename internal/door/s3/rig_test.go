@@ -148,16 +148,16 @@ type rig struct {
 	stuck atomic.Bool
 }
 
-// MayLeave implements Tiers.
-func (r *rig) MayLeave(_ context.Context, _ string, _ fsapi.Ino, tier string) error {
+// CheckDemoteTo implements Tiers.
+func (r *rig) CheckDemoteTo(_ context.Context, _ string, _ fsapi.Ino, tier string) error {
 	if tier == "cold" && r.stuck.Load() {
 		return fsapi.Errorf(fsapi.Invalid, "copies=hot:1 stays")
 	}
 	return nil
 }
 
-// Leave implements Tiers.
-func (r *rig) Leave(_ context.Context, _ string, ino fsapi.Ino, tier string) (bool, error) {
+// DemoteTo implements Tiers.
+func (r *rig) DemoteTo(_ context.Context, _ string, ino fsapi.Ino, tier string) (bool, error) {
 	if r.stuck.Load() {
 		return false, nil
 	}
@@ -175,15 +175,15 @@ func newRig(t *testing.T, with ...func(*Options)) *rig {
 	must(t, err)
 	v, now := one{fs}, &clocktest.Skewed{}
 	d := New(Options{
-		Volumes: v, Names: func() []string { return nil }, Access: access.New(v, "main"), Users: users, Region: "us-east-1", Clock: now,
-		Log: slog.New(slog.DiscardHandler), Tiers: r, Encrypted: func(string) bool { return true },
-		Retain: func(_ context.Context, _ string, ino fsapi.Ino, p policy.Retained, _ bool) error {
+		Volumes: v, VolumeNames: func() []string { return nil }, Access: access.New(v, "main"), Users: users, Region: "us-east-1", Clock: now,
+		Log: slog.New(slog.DiscardHandler), Tiers: r, IsEncrypted: func(string) bool { return true },
+		SetRetention: func(_ context.Context, _ string, ino fsapi.Ino, p policy.Retained, _ bool) error {
 			r.held.Store(ino, p)
 			return nil
 		},
 	})
 	for _, change := range with {
-		change(&d.o)
+		change(&d.opts)
 	}
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	must(t, err)
@@ -201,7 +201,7 @@ func newRig(t *testing.T, with ...func(*Options)) *rig {
 func (r *rig) otherNode() *rig {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	must(r.t, err)
-	server := New(r.door.o).Serve(l, nil)
+	server := New(r.door.opts).Serve(l, nil)
 	r.t.Cleanup(func() { must(r.t, server.Shutdown(context.Background())) })
 	other := &rig{t: r.t, fs: r.fs, url: "http://" + l.Addr().String()}
 	other.Client = other.as(r.admin)

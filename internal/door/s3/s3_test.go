@@ -177,7 +177,7 @@ func TestUpload(t *testing.T) {
 	r := newRig(t)
 	begun, err := r.CreateMultipartUpload(t.Context(), &s3.CreateMultipartUploadInput{Bucket: box(), Key: aws.String("big"), ContentType: aws.String("text/y")})
 	must(t, err)
-	first := bytes.Repeat([]byte("a"), minPart)
+	first := bytes.Repeat([]byte("a"), minPartBytes)
 	in := &types.CompletedMultipartUpload{}
 	for i, body := range [][]byte{first, []byte("end")} {
 		n := int32(2*i + 1)
@@ -303,7 +303,7 @@ func TestTamperedBody(t *testing.T) {
 	refused(t, err, "BadDigest")
 	_, err = r.PutObject(t.Context(), &s3.PutObjectInput{Bucket: box(), Key: aws.String("f"), Body: strings.NewReader("other"), ChecksumCRC32: aws.String("AAAAAA==")})
 	refused(t, err, "BadDigest")
-	large := bytes.Repeat([]byte("x"), 3*smallPut)
+	large := bytes.Repeat([]byte("x"), 3*maxSmallPutBytes)
 	_, err = r.PutObject(t.Context(), &s3.PutObjectInput{Bucket: box(), Key: aws.String("f"), Body: bytes.NewReader(large), ChecksumSHA256: aws.String(base64.StdEncoding.EncodeToString(make([]byte, 32)))})
 	refused(t, err, "BadDigest")
 	if got := r.get("f"); got != "content" {

@@ -17,7 +17,7 @@ func (q *request) getLocation() error {
 	out := struct {
 		XMLName xml.Name `xml:"http://s3.amazonaws.com/doc/2006-03-01/ LocationConstraint"`
 		Region  string   `xml:",chardata"`
-	}{Region: q.o.regionOf(&q.b.settings)}
+	}{Region: q.opts.regionOf(&q.bucket.settings)}
 	if out.Region == usEast1 { // AWS reports it as empty
 		out.Region = ""
 	}
@@ -33,7 +33,7 @@ type versioningXML struct {
 }
 
 func (q *request) getVersioning() error {
-	return q.replyXML(http.StatusOK, versioningXML{NS: namespace, Status: q.b.settings.Versioning, MFADelete: q.b.settings.MFADelete})
+	return q.replyXML(http.StatusOK, versioningXML{NS: namespace, Status: q.bucket.settings.Versioning, MFADelete: q.bucket.settings.MFADelete})
 }
 
 func (q *request) putVersioning() error {
@@ -49,14 +49,14 @@ func (q *request) putVersioning() error {
 		return apiErrorf("NotImplemented", "Strake has no MFA Delete; object lock keeps versions from being deleted")
 	case in.Status != "Enabled" && in.Status != "Suspended":
 		return apiErrorf("IllegalVersioningConfigurationException", "The Versioning element must be specified: Enabled or Suspended")
-	case in.Status == "Suspended" && q.b.settings.Lock != nil:
+	case in.Status == "Suspended" && q.bucket.settings.Lock != nil:
 		return apiErrorf("InvalidBucketState", "An Object Lock configuration is present on this bucket, so the versioning state cannot be changed.")
 	}
-	return q.configure(http.StatusOK, func(s *bucketSettings) { s.Versioning, s.MFADelete = in.Status, cmp.Or(in.MFADelete, s.MFADelete) })
+	return q.updateSettingsAndReply(http.StatusOK, func(s *bucketSettings) { s.Versioning, s.MFADelete = in.Status, cmp.Or(in.MFADelete, s.MFADelete) })
 }
 
 func (q *request) getPolicy() error {
-	text, err := q.b.fs.Getxattr(q.ctx, q.root, q.b.root.Ino, access.PolicyXattr)
+	text, err := q.bucket.fs.Getxattr(q.ctx, q.serverCred, q.bucket.root.Ino, access.PolicyXattr)
 	if errors.Is(err, fsapi.NoAttr) {
 		return apiErrorf("NoSuchBucketPolicy", "The bucket policy does not exist")
 	}
@@ -72,20 +72,20 @@ func (q *request) putPolicy() error {
 	if err != nil {
 		return err
 	}
-	text, _ = iam.Adapt(text, q.b.name)
-	policy, err := iam.ParseBucket(text, q.b.name)
+	text, _ = iam.Adapt(text, q.bucket.name)
+	policy, err := iam.ParseBucket(text, q.bucket.name)
 	if err == nil {
 		err = policy.KnownActions()
 	}
 	if err != nil {
 		return apiErrorf("MalformedPolicy", "%v", err)
 	}
-	if q.b.settings.Block().BlockPolicy && isPublic(policy, q.b.name) {
+	if q.bucket.settings.Block().BlockPolicy && isPublic(policy, q.bucket.name) {
 		return apiErrorf("AccessDenied", "The bucket blocks public policies")
 	}
-	err = q.o.Access.Revoke(q.ctx, func() error {
-		now := q.o.Clock.Now()
-		if err := q.b.fs.Setxattr(q.ctx, q.root, q.b.root.Ino, access.PolicyXattr, text, 0); err != nil {
+	err = q.opts.Access.Revoke(q.ctx, func() error {
+		now := q.opts.Clock.Now()
+		if err := q.bucket.fs.Setxattr(q.ctx, q.serverCred, q.bucket.root.Ino, access.PolicyXattr, text, 0); err != nil {
 			return err
 		}
 		return q.updateSettings(func(s *bucketSettings) { s.PolicyWritten = now }) // last, so that the old policy never gets the new time
@@ -97,8 +97,8 @@ func (q *request) putPolicy() error {
 }
 
 func (q *request) deletePolicy() error {
-	err := q.o.Access.Revoke(q.ctx, func() error {
-		if err := q.b.fs.Removexattr(q.ctx, q.root, q.b.root.Ino, access.PolicyXattr); err != nil && !errors.Is(err, fsapi.NoAttr) {
+	err := q.opts.Access.Revoke(q.ctx, func() error {
+		if err := q.bucket.fs.Removexattr(q.ctx, q.serverCred, q.bucket.root.Ino, access.PolicyXattr); err != nil && !errors.Is(err, fsapi.NoAttr) {
 			return err
 		}
 		return q.syncBucket()
@@ -110,11 +110,11 @@ func (q *request) deletePolicy() error {
 }
 
 func (q *request) getPolicyStatus() error {
-	policy, err := q.b.rules.Policy()
+	policy, err := q.bucket.authorizer.Policy()
 	if err != nil {
 		return err
 	}
-	public := isPublic(policy, q.b.name) || slices.ContainsFunc(q.b.settings.Grants, objectmeta.Grant.Public)
+	public := isPublic(policy, q.bucket.name) || slices.ContainsFunc(q.bucket.settings.Grants, objectmeta.Grant.Public)
 	return q.replyXML(http.StatusOK, struct {
 		XMLName  xml.Name `xml:"http://s3.amazonaws.com/doc/2006-03-01/ PolicyStatus"`
 		IsPublic bool

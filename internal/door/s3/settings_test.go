@@ -30,7 +30,7 @@ const (
 
 // Terraform takes any other document than the one that it put for drift.
 func TestSettingsComeBackAsPut(t *testing.T) {
-	r := newRig(t, func(o *Options) { o.Hooks = map[string]Hook{"h": {URL: "http://127.0.0.1:1"}} })
+	r := newRig(t, func(o *Options) { o.Webhooks = map[string]Webhook{"h": {URL: "http://127.0.0.1:1"}} })
 	r.openToAll()
 	const hook, event = hookARN + "h", "<Event>s3:ObjectCreated:*</Event>"
 	cases := [][2]string{

@@ -12,12 +12,12 @@ import (
 // limitToSharedFolders reports whether a denied listing can instead show the prefixes that lead to the user's own and
 // shared folders, as other doors do. It sets q.visiblePrefixes.
 func (q *request) limitToSharedFolders(op *operation, refusal error) bool {
-	if op.action != access.ListBucket || q.b == nil || !errors.Is(refusal, fsapi.Access) {
+	if op.action != access.ListBucket || q.bucket == nil || !errors.Is(refusal, fsapi.Access) {
 		return false
 	}
 	prefix := q.query.Get("prefix")
 	if q.r.Method == http.MethodHead || q.query.Get("delimiter") == "/" && (prefix == "" || strings.HasSuffix(prefix, "/")) {
-		q.visiblePrefixes = q.b.rules.Way(q.user, prefix, q.conditionKeys())
+		q.visiblePrefixes = q.bucket.authorizer.Way(q.user, prefix, q.conditionKeys())
 	}
 	return len(q.visiblePrefixes) > 0
 }

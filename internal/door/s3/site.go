@@ -82,7 +82,7 @@ func (q *request) serveSite() error {
 	v.anonymous = q.cred
 	audit.Note(q.ctx, func(e *audit.Event) { e.Action, e.Resource, e.Request = "s3:GetObject", q.bucketName+"/"+q.key, q.id })
 	err := v.serve()
-	if err == nil || q.sent || statusFor(err) == http.StatusNotModified || statusFor(err) >= http.StatusInternalServerError {
+	if err == nil || q.responseStarted || statusFor(err) == http.StatusNotModified || statusFor(err) >= http.StatusInternalServerError {
 		return err
 	}
 	return v.serveErrorPage(toAPIError(err))
@@ -98,21 +98,21 @@ func (v *siteRequest) serve() (err error) {
 	if q.r.Method != http.MethodGet && q.r.Method != http.MethodHead {
 		return &apiError{Code: "MethodNotAllowed", header: http.Header{"Allow": {"GET, HEAD, OPTIONS"}}}
 	}
-	if q.b, err = q.openBucket(q.ctx, q.bucketName); err != nil {
+	if q.bucket, err = q.openBucket(q.ctx, q.bucketName); err != nil {
 		return err
 	}
-	site := q.b.settings.Website
+	site := q.bucket.settings.Website
 	if site == nil {
 		return errNoWebsite()
 	}
 	q.setCORSHeaders()
-	if site.All != nil {
-		return v.redirectToKey(&routingRedirect{Host: site.All.Host, Protocol: site.All.Protocol}, v.path)
+	if site.RedirectAll != nil {
+		return v.redirectToKey(&routingRedirect{Host: site.RedirectAll.Host, Protocol: site.RedirectAll.Protocol}, v.path)
 	}
 	if routed, err := v.applyRoutingRules(site, ""); routed {
 		return err
 	}
-	if err = v.servePage(site); err == nil || q.sent {
+	if err = v.servePage(site); err == nil || q.responseStarted {
 		return err
 	}
 	status := statusFor(err)
@@ -120,7 +120,7 @@ func (v *siteRequest) serve() (err error) {
 		return err
 	}
 	if site.Error != nil && (status == http.StatusForbidden || status == http.StatusNotFound) {
-		if failed := v.serveErrorDocument(site.Error.Key, status); failed == nil || q.sent {
+		if failed := v.serveErrorDocument(site.Error.Key, status); failed == nil || q.responseStarted {
 			return failed
 		}
 	}
@@ -159,7 +159,7 @@ func (v *siteRequest) findPublic(key string) (*keyspace.Object, error) {
 	q.key, q.cred = key, v.anonymous
 	o, err := q.keys().Find(q.ctx, key)
 	if err == nil {
-		return o, q.authorizeWith("s3:GetObject", key, existingTags(o.Record.Tags), q.b.rules.ObjectGrants(q.user, "s3:GetObject", o.Record.Grants))
+		return o, q.authorizeWith("s3:GetObject", key, existingTags(o.Record.Tags), q.bucket.authorizer.ObjectGrants(q.user, "s3:GetObject", o.Record.Grants))
 	}
 	if isMissing(err) && q.authorize("s3:GetObject", key) != nil && q.authorizeWith("s3:ListBucket", "", map[string][]string{"s3:prefix": {key}}, false) != nil {
 		err = apiErrorf("AccessDenied", "Access Denied")
@@ -192,21 +192,21 @@ func (v *siteRequest) serveErrorPage(e *apiError) error {
 func (v *siteRequest) applyRoutingRules(site *website, status string) (routed bool, err error) {
 	for _, r := range site.rules() {
 		when, prefix := routingCondition{}, ""
-		if r.If != nil {
-			when = *r.If
+		if r.Condition != nil {
+			when = *r.Condition
 		}
 		if when.Prefix != nil {
 			prefix = *when.Prefix
 		}
 		rest, below := strings.CutPrefix(v.path, prefix)
 		switch {
-		case !below || when.Status != status || r.To == nil:
-		case r.To.Key != nil:
-			return true, v.redirectToKey(r.To, *r.To.Key)
-		case r.To.Prefix != nil:
-			return true, v.redirectToKey(r.To, *r.To.Prefix+rest)
+		case !below || when.Status != status || r.Redirect == nil:
+		case r.Redirect.Key != nil:
+			return true, v.redirectToKey(r.Redirect, *r.Redirect.Key)
+		case r.Redirect.Prefix != nil:
+			return true, v.redirectToKey(r.Redirect, *r.Redirect.Prefix+rest)
 		default:
-			return true, v.redirectToKey(r.To, v.path)
+			return true, v.redirectToKey(r.Redirect, v.path)
 		}
 	}
 	return false, nil

@@ -13,6 +13,9 @@ import (
 	"github.com/strakefs/strake/internal/door/s3/ssec"
 )
 
+// Server-side encryption has two forms. SSE-S3 and SSE-KMS only label an object of an encrypted volume. With SSE-C the
+// door encrypts the object under a key that the client sends with each request.
+
 // Headers that ask for encryption.
 const (
 	sseHeader    = "X-Amz-Server-Side-Encryption"
@@ -82,7 +85,7 @@ func chooseEncryption(q *request, r *record) error {
 }
 
 func readEncryption(q *request, r *record) error {
-	requested, id, bucket := q.r.Header.Get(sseHeader), q.r.Header.Get(kmsKeyHeader), &q.b.settings
+	requested, id, bucket := q.r.Header.Get(sseHeader), q.r.Header.Get(kmsKeyHeader), &q.bucket.settings
 	key, err := objectKeyOf(q.r)
 	switch {
 	case err != nil:
@@ -96,12 +99,12 @@ func readEncryption(q *request, r *record) error {
 	case slices.Contains(bucket.SSERule.Blocked, "SSE-C"):
 		return apiErrorf("AccessDenied", "The encryption settings of this bucket block uploads with customer-provided keys (SSE-C)")
 	default:
-		r.key = &objectKey{ssec.NewKey(key), key}
+		r.sseKey = &objectKey{ssec.NewKey(key), key}
 	}
 	if r.SSE == sseKMS {
 		r.KMSKey = cmp.Or(id, bucket.SSERule.KMSKey)
-		if r.KMSKey == "" && len(q.o.KMSKeyIDs) > 0 {
-			r.KMSKey = q.o.KMSKeyIDs[0]
+		if r.KMSKey == "" && len(q.opts.KMSKeyIDs) > 0 {
+			r.KMSKey = q.opts.KMSKeyIDs[0]
 		}
 	}
 	return err
@@ -110,7 +113,7 @@ func readEncryption(q *request, r *record) error {
 // checkEncryptionAvailable rejects a request for encryption that would not take place. An encrypted volume satisfies
 // AES256. A KMS key id is accepted only if the administrator configured it as an alias of the volume's key.
 func checkEncryptionAvailable(q *request, algorithm, id string) error {
-	ids := q.o.KMSKeyIDs
+	ids := q.opts.KMSKeyIDs
 	switch {
 	case algorithm == "aws:kms:dsse":
 		return apiErrorf("NotImplemented", "Strake does not encrypt twice: ask for AES256 or aws:kms")
@@ -118,7 +121,7 @@ func checkEncryptionAvailable(q *request, algorithm, id string) error {
 		return apiErrorf("InvalidArgument", "A KMS key id needs the encryption method aws:kms")
 	case algorithm != sseS3 && algorithm != sseKMS:
 		return apiErrorf("InvalidArgument", "The encryption method %q is not supported: ask for AES256 or aws:kms", algorithm)
-	case !q.o.Encrypted(q.b.volume):
+	case !q.opts.IsEncrypted(q.bucket.volume):
 		return apiErrorf("InvalidRequest", "The volume of this bucket is not encrypted: it was made with cipher none. Use a bucket on an encrypted volume, or a key of your own (SSE-C)")
 	case algorithm == sseKMS && id == "" && len(ids) == 0:
 		return apiErrorf("KMS.NotFoundException", "This server has no KMS key ids. Ask for AES256, or have the administrator name the volume's key in the setting s3.kms_key_ids")
@@ -130,9 +133,9 @@ func checkEncryptionAvailable(q *request, algorithm, id string) error {
 
 func (r *record) setEncryptionHeaders(h http.Header) {
 	switch {
-	case r.key != nil:
+	case r.sseKey != nil:
 		h.Set(customerAlgorithmHeader, sseS3)
-		h.Set(customerDigestHeader, r.key.client.digest())
+		h.Set(customerDigestHeader, r.sseKey.customer.digest())
 	case r.SSE != "" && !r.IsSSEC():
 		h.Set(sseHeader, r.SSE)
 		if r.KMSKey != "" {
@@ -172,7 +175,7 @@ type blockedEncryptionXML struct {
 // getEncryption implements GetBucketEncryption. The setting only labels new objects: the volume's cipher decides
 // whether data is encrypted.
 func (q *request) getEncryption() error {
-	s := &q.b.settings
+	s := &q.bucket.settings
 	rule := encryptionRuleXML{BucketKey: s.SSERule.BucketKey}
 	if s.SSE != "" {
 		rule.Default = &defaultEncryptionXML{s.SSE, s.SSERule.KMSKey}
@@ -207,17 +210,17 @@ func (q *request) putEncryption() error {
 		}
 		rule.Blocked = b.Types
 	}
-	return q.configure(http.StatusOK, func(s *bucketSettings) { s.SSE, s.SSERule = algorithm, rule })
+	return q.updateSettingsAndReply(http.StatusOK, func(s *bucketSettings) { s.SSE, s.SSERule = algorithm, rule })
 }
 
 func (q *request) deleteEncryption() error {
-	return q.configure(http.StatusNoContent, func(s *bucketSettings) { s.SSE, s.SSERule = "", encryptionRule{} })
+	return q.updateSettingsAndReply(http.StatusNoContent, func(s *bucketSettings) { s.SSE, s.SSERule = "", encryptionRule{} })
 }
 
 // allowedAsUpload repeats a denied check for UploadPart or CompleteMultipartUpload with the upload's encryption as
 // condition keys. Clients send those headers only when they create the upload.
 func allowedAsUpload(q *request, op *operation) bool {
-	if op.sub != "uploadId" || op.action != "s3:PutObject" {
+	if op.subresource != "uploadId" || op.action != "s3:PutObject" {
 		return false
 	}
 	u, err := q.openUpload()

@@ -85,7 +85,7 @@ func (r sseRig) holds(name, letter, want string) {
 	if got != want || (h.Get(customerDigestHeader) != "") != (letter != "") || h.Get(sseHeader) != "" {
 		r.t.Fatalf("%s has %d bytes, want %d: %v", name, len(got), len(want), h)
 	}
-	if sum := h.Get(defaultSum.Header()); sum != "" && sum != sumOf(defaultSum, want) {
+	if sum := h.Get(defaultChecksum.Header()); sum != "" && sum != sumOf(defaultChecksum, want) {
 		r.t.Errorf("%s has the checksum %s", name, sum)
 	}
 	if from := len(want) / 3; from > 0 {
@@ -121,7 +121,7 @@ func (r sseRig) hides(name, text string) {
 	r.t.Helper()
 	content, record := r.stored(name)
 	tag, key := md5.Sum([]byte(text)), withKey("a")
-	for _, s := range []string{"secret", hex.EncodeToString(tag[:]), sumOf(defaultSum, text), sumOf(checksum.CRC32, text), strings.Repeat("a", 32), key[3], key[5]} {
+	for _, s := range []string{"secret", hex.EncodeToString(tag[:]), sumOf(defaultChecksum, text), sumOf(checksum.CRC32, text), strings.Repeat("a", 32), key[3], key[5]} {
 		if bytes.Contains(content, []byte(s)) || bytes.Contains(record, []byte(s)) {
 			r.t.Errorf("%s gives away %s: %s", name, s, record)
 		}
@@ -154,7 +154,7 @@ func TestClientKeys(t *testing.T) {
 	for _, n := range []int{0, 13, 64 << 10, readSize + 70_001} {
 		name, text := fmt.Sprint("f", n), secretText(n)
 		h, _ := r.ok("PUT", name, text, withKey("a")...)
-		if h.Get(defaultSum.Header()) != sumOf(defaultSum, text) || h.Get(customerDigestHeader) == "" {
+		if h.Get(defaultChecksum.Header()) != sumOf(defaultChecksum, text) || h.Get(customerDigestHeader) == "" {
 			t.Errorf("the answer has %v", h)
 		}
 		r.holds(name, "a", text)
@@ -163,7 +163,7 @@ func TestClientKeys(t *testing.T) {
 		r.fails("InvalidArgument", "GET", name, withKey("b")...)
 		r.fails("InvalidRequest", "GET", name+"?attributes", "X-Amz-Object-Attributes", "ObjectSize")
 		_, answer := r.ok("GET", name+"?attributes", "", withKey("a", "X-Amz-Object-Attributes", "ObjectSize,Checksum")...)
-		if between(answer, "<ObjectSize>", "<") != fmt.Sprint(n) || !strings.Contains(answer, sumOf(defaultSum, text)) {
+		if between(answer, "<ObjectSize>", "<") != fmt.Sprint(n) || !strings.Contains(answer, sumOf(defaultChecksum, text)) {
 			t.Errorf("the attributes are %s", answer)
 		}
 	}
@@ -211,8 +211,8 @@ func TestClientKeysNeedTLS(t *testing.T) {
 
 func TestClientKeysOfUploads(t *testing.T) {
 	r := newSSERig(t)
-	text := secretText(minPart + 1 + 100)
-	parts := []string{text[:minPart+1], text[minPart+1:]}
+	text := secretText(minPartBytes + 1 + 100)
+	parts := []string{text[:minPartBytes+1], text[minPartBytes+1:]}
 	u := r.upload("big", withKey("a")...)
 	r.fails("InvalidRequest", "PUT", u+"&partNumber=1")
 	r.fails("InvalidArgument", "PUT", u+"&partNumber=1", withKey("b")...)
@@ -240,7 +240,7 @@ func TestClientKeysOfUploads(t *testing.T) {
 	if resp, answer := r.do("POST", "/box/"+u, completion(tags...)); resp.StatusCode != http.StatusBadRequest {
 		t.Fatalf("checksums were joined without the key: %s", answer)
 	}
-	if _, answer := r.ok("POST", u, completion(tags...), withKey("a")...); !strings.Contains(answer, sumOf(defaultSum, text)) {
+	if _, answer := r.ok("POST", u, completion(tags...), withKey("a")...); !strings.Contains(answer, sumOf(defaultChecksum, text)) {
 		t.Errorf("it ends with %s", answer)
 	}
 	if _, answer := r.ok("POST", u, completion(tags...), withKey("a")...); strings.Contains(answer, "Checksum") {
@@ -249,7 +249,7 @@ func TestClientKeysOfUploads(t *testing.T) {
 	r.holds("big", "a", text)
 	r.hides("big", text)
 	h, got := r.ok("GET", "big?partNumber=2", "", withKey("a", "X-Amz-Checksum-Mode", "ENABLED")...)
-	if got != parts[1] || h.Get(defaultSum.Header()) != sumOf(defaultSum, got) {
+	if got != parts[1] || h.Get(defaultChecksum.Header()) != sumOf(defaultChecksum, got) {
 		t.Errorf("the second part is %q: %v", got, h)
 	}
 }
@@ -341,7 +341,7 @@ func TestKMSKeyIDs(t *testing.T) {
 		}
 	}
 	r.fails("KMS.NotFoundException", "PUT", "f", sseHeader, sseKMS)
-	r.door.o.KMSKeyIDs = []string{"one", "two"}
+	r.door.opts.KMSKeyIDs = []string{"one", "two"}
 	r.fails("KMS.NotFoundException", "PUT", "f", kms("three")...)
 	r.fails("InvalidArgument", "PUT", "f", kmsKeyHeader, "one")
 	shows("aws:kms one", sseHeader, sseKMS)
@@ -369,6 +369,6 @@ func TestKMSKeyIDs(t *testing.T) {
 	shows("AES256 ", sseHeader, sseS3)
 	r.fails("AccessDenied", "PUT", "f", withKey("a")...)
 
-	r.door.o.Encrypted = func(string) bool { return false }
+	r.door.opts.IsEncrypted = func(string) bool { return false }
 	r.fails("InvalidRequest", "PUT", "f", kms("one")...)
 }

@@ -23,8 +23,8 @@ func errWrongKey(what string) error {
 	return apiErrorf("InvalidArgument", "The customer-provided key is not the one that the %s is encrypted with", what)
 }
 
-// unlockRequested calls unlock with the SSE-C key in the request's headers.
-func (o *objectReader) unlockRequested(q *request) error {
+// applyRequestKey calls applyCustomerKey with the SSE-C key in the request's headers.
+func (o *objectReader) applyRequestKey(q *request) error {
 	if q.r.Header[sseHeader] != nil {
 		return apiErrorf("InvalidArgument", "The header %s is for requests that write an object: leave it out", sseHeader)
 	}
@@ -32,20 +32,20 @@ func (o *objectReader) unlockRequested(q *request) error {
 	if err != nil {
 		return err
 	}
-	return o.unlock(q, key)
+	return o.applyCustomerKey(q, key)
 }
 
-// unlock verifies the SSE-C key for o or, if key is nil, that o needs none. Afterwards o describes the plaintext, and
+// applyCustomerKey verifies the SSE-C key for o or, if key is nil, that o needs none. Afterwards o describes the plaintext, and
 // its record must not be saved. With a key it trusts the file's header rather than the record, so the client gets
 // authenticated bytes or an error. It may open o.
-func (o *objectReader) unlock(q *request, key customerKey) error {
+func (o *objectReader) applyCustomerKey(q *request, key customerKey) error {
 	if key == nil {
 		if _, encrypted := o.Record.PlainSize(&o.Attr); encrypted {
 			return errKeyRequired("object")
 		}
 		return nil
 	}
-	if o.Record.Folder { // a folder has no content, but clients send their key for it too
+	if o.Record.IsFolder { // a folder has no content, but clients send their key for it too
 		return nil
 	}
 	opened, err := o.readHeader(q, key)
@@ -59,7 +59,7 @@ func (o *objectReader) unlock(q *request, key customerKey) error {
 	}
 	o.encrypted, o.sseKey = opened, &objectKey{opened.Key, key}
 	o.Record.MarkSSEC(o.Attr.Size, opened.Size)
-	decryptSums(&o.Record, o.sseKey)
+	decryptChecksums(&o.Record, o.sseKey)
 	if objectmeta.TotalSize(o.Record.Parts) != opened.Size { // the ciphertext was uploaded as an ordinary object
 		o.Record.Parts = nil
 	}

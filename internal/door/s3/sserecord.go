@@ -12,13 +12,13 @@ import (
 // objectKey is the data key of an SSE-C object. It lives only as long as the request that supplied the customer key.
 type objectKey struct {
 	*ssec.Key
-	client customerKey
+	customer customerKey
 }
 
 // setETag sets the ETag from the MD5 of the plaintext.
 func (r *record) setETag(md5 []byte) {
-	if r.key != nil {
-		r.ETag = r.key.ETag(md5)
+	if r.sseKey != nil {
+		r.ETag = r.sseKey.ETag(md5)
 		return
 	}
 	r.ETag = hex.EncodeToString(md5)
@@ -27,37 +27,37 @@ func (r *record) setETag(md5 []byte) {
 // forStorage returns the record to store. With SSE-C its checksums are encrypted, because they would reveal guessable
 // content.
 func (r *record) forStorage() (*objectmeta.Record, error) {
-	if r.key == nil {
+	if r.sseKey == nil {
 		return &r.Record, nil
 	}
 	if !r.IsSSEC() {
 		return nil, fsapi.Errorf(fsapi.NotSupported, "this request cannot encrypt with a customer-provided key")
 	}
 	stored := r.Record
-	mapSums(&stored, r.key.Conceal)
+	mapChecksums(&stored, r.sseKey.Conceal)
 	return &stored, nil
 }
 
-// decryptSums decrypts the stored checksums of an SSE-C record, or drops them if key is nil.
-func decryptSums(r *objectmeta.Record, key *objectKey) {
+// decryptChecksums decrypts the stored checksums of an SSE-C record, or drops them if key is nil.
+func decryptChecksums(r *objectmeta.Record, key *objectKey) {
 	switch {
 	case !r.IsSSEC():
 	case key == nil:
-		mapSums(r, func(string) string { return "" })
+		mapChecksums(r, func(string) string { return "" })
 	default:
-		mapSums(r, key.Reveal)
+		mapChecksums(r, key.Reveal)
 	}
 }
 
-// mapSums replaces the value of each checksum, and drops those that become empty. It changes nothing that
+// mapChecksums replaces the value of each checksum, and drops those that become empty. It changes nothing that
 // copies of the record share.
-func mapSums(r *objectmeta.Record, change func(string) string) {
+func mapChecksums(r *objectmeta.Record, change func(string) string) {
 	one := func(s *objectmeta.Checksum) *objectmeta.Checksum {
 		if s == nil {
 			return nil
 		}
 		if v := change(s.Value); v != "" {
-			return &objectmeta.Checksum{Kind: s.Kind, Value: v, Whole: s.Whole}
+			return &objectmeta.Checksum{Algorithm: s.Algorithm, Value: v, FullObject: s.FullObject}
 		}
 		return nil
 	}

@@ -15,47 +15,47 @@ import (
 	"github.com/strakefs/strake/internal/vfs/objectmeta"
 )
 
-// smallEncryptedPut replaces smallPut for SSE-C, whose ciphertext is longer and needs a second buffer.
-const smallEncryptedPut = smallRemotePut / 2
+// maxSmallEncryptedPutBytes replaces maxSmallPutBytes for SSE-C, whose ciphertext is longer and needs a second buffer.
+const maxSmallEncryptedPutBytes = maxSmallRemotePutBytes / 2
 
 // encryptBytes returns the file content for data: the ciphertext, or data itself if the record has no key.
 func (r *record) encryptBytes(data []byte) ([]byte, error) {
-	if r.key == nil {
+	if r.sseKey == nil {
 		return data, nil
 	}
 	file := bytes.NewBuffer(make([]byte, ssec.HeaderSize(1)))
-	w := r.key.NewWriter(file)
+	w := r.sseKey.NewWriter(file)
 	_, _ = w.Write(data) // a Buffer never fails
 	part, err := w.Finish()
-	copy(file.Bytes(), r.key.Signer().Header(part))
+	copy(file.Bytes(), r.sseKey.Signer().Header(part))
 	r.MarkSSEC(int64(file.Len()), part.Size)
 	return file.Bytes(), err
 }
 
 // encryptObject calls fill, which must write sequentially, and encrypts its output if the record has a key.
 func (r *record) encryptObject(ctx context.Context, f vfs.File, fill func(vfs.File) error) error {
-	if r.key == nil {
+	if r.sseKey == nil {
 		return fill(f)
 	}
 	part, err := r.encryptAt(ctx, f, ssec.HeaderSize(1), fill)
 	if err == nil {
-		_, err = f.WriteAt(ctx, r.key.Signer().Header(part), 0)
+		_, err = f.WriteAt(ctx, r.sseKey.Signer().Header(part), 0)
 	}
 	return err
 }
 
 // encryptPart is encryptObject for a part of an upload, which has no header.
 func (r *record) encryptPart(ctx context.Context, f vfs.File, fill func(vfs.File) error) error {
-	if r.key == nil {
+	if r.sseKey == nil {
 		return fill(f)
 	}
 	part, err := r.encryptAt(ctx, f, 0, fill)
-	r.Cipher.ID, r.Cipher.Size = part.ID, part.Size
+	r.EncryptedPart.ID, r.EncryptedPart.Size = part.ID, part.Size
 	return err
 }
 
 func (r *record) encryptAt(ctx context.Context, f vfs.File, at int64, fill func(vfs.File) error) (ssec.Part, error) {
-	w := r.key.NewWriter(&fileWriter{ctx, f, at})
+	w := r.sseKey.NewWriter(&fileWriter{ctx, f, at})
 	if err := fill(encryptedFile{f, w}); err != nil {
 		return ssec.Part{}, err
 	}
@@ -90,26 +90,26 @@ func (w *fileWriter) Write(p []byte) (int, error) {
 
 // sameKey reports whether a copy can share the file of its source: both have the same client's key, or none.
 func (s *copySource) sameKey(rec *record) bool {
-	from := s.o.sseKey
-	if from == nil || rec.key == nil {
-		return from == rec.key
+	from := s.object.sseKey
+	if from == nil || rec.sseKey == nil {
+		return from == rec.sseKey
 	}
-	return subtle.ConstantTimeCompare(from.client, rec.key.client) == 1
+	return subtle.ConstantTimeCompare(from.customer, rec.sseKey.customer) == 1
 }
 
 // reencrypt writes a copy whose SSE-C key differs from the source's; either may have none. The copy has one part and a
 // new ETag and checksum.
 func (s *copySource) reencrypt(q *request, f vfs.File, rec *record) error {
-	kind := defaultSum
+	kind := defaultChecksum
 	if rec.Sum != nil {
-		kind = rec.Sum.Kind
+		kind = rec.Sum.Algorithm
 	}
 	if kind = checksum.Parse(cmp.Or(q.r.Header.Get("X-Amz-Checksum-Algorithm"), string(kind))); kind == "" {
 		return errUnknownChecksum()
 	}
 	rec.Parts = nil
 	return rec.encryptObject(q.ctx, f, func(f vfs.File) error {
-		return s.hashRange(q, byteRange{0, s.o.Size()}, kind, rec, &fileWriter{ctx: q.ctx, file: f})
+		return s.hashRange(q, byteRange{0, s.object.Size()}, kind, rec, &fileWriter{ctx: q.ctx, file: f})
 	})
 }
 
@@ -122,16 +122,16 @@ type encryptedUpload struct {
 
 // forStorage returns u in the form described at encryptedUpload.
 func (u *upload) forStorage() *upload {
-	if u.Record.key == nil {
+	if u.Record.sseKey == nil {
 		return u
 	}
 	hidden := *u
-	hidden.Key, hidden.Encrypted = "", encryptedUpload{u.Key, u.Record.key.Signer()}
+	hidden.Key, hidden.Encrypted = "", encryptedUpload{u.Key, u.Record.sseKey.Signer()}
 	return &hidden
 }
 
-// unlock verifies the request's SSE-C key, if there is one, and sets it in u.Record.
-func (u *upload) unlock(r *http.Request) error {
+// applyCustomerKey verifies the request's SSE-C key, if there is one, and sets it in u.Record.
+func (u *upload) applyCustomerKey(r *http.Request) error {
 	client, err := objectKeyOf(r)
 	if err != nil || client == nil {
 		return err
@@ -143,22 +143,22 @@ func (u *upload) unlock(r *http.Request) error {
 	if err != nil {
 		return errWrongKey("upload")
 	}
-	u.Record.key = &objectKey{key, client}
+	u.Record.sseKey = &objectKey{key, client}
 	return nil
 }
 
 // lacksKey reports whether the upload uses SSE-C and the request did not supply the key.
-func (u *upload) lacksKey() bool { return u.Encrypted.Signer != nil && u.Record.key == nil }
+func (u *upload) lacksKey() bool { return u.Encrypted.Signer != nil && u.Record.sseKey == nil }
 
 // newPart returns the initial record of a part. summed means that the client sends a checksum.
 func (u *upload) newPart(summed bool) (record, error) {
 	if u.lacksKey() {
 		return record{}, errKeyRequired("upload")
 	}
-	if u.Record.key == nil {
+	if u.Record.sseKey == nil {
 		return record{}, nil
 	}
-	return record{objectmeta.Record{Cipher: &objectmeta.EncryptedPart{Summed: summed}}, u.Record.key}, nil
+	return record{objectmeta.Record{EncryptedPart: &objectmeta.EncryptedPart{HasChecksum: summed}}, u.Record.sseKey}, nil
 }
 
 // encryptionHeader returns the SSE-C header that precedes the parts, or nil, and marks rec. As at AWS, only checksums
@@ -170,15 +170,15 @@ func (u *upload) encryptionHeader(h http.Header, rec *record, chosen []keyspace.
 	var parts []ssec.Part
 	stored, plain := ssec.HeaderSize(len(chosen)), int64(0)
 	for _, p := range chosen {
-		c := p.Record.Cipher
+		c := p.Record.EncryptedPart
 		if c == nil || !(ssec.Part{ID: c.ID, Size: c.Size}).Fits(p.Attr.Size) {
 			return nil, apiErrorf("InvalidPart", "Part %d is not encrypted with the key of the upload: send it again", p.Number)
 		}
 		parts = append(parts, ssec.Part{ID: c.ID, Size: c.Size})
 		stored, plain = stored+p.Attr.Size, plain+c.Size
 	}
-	summed := slices.ContainsFunc(chosen, func(p keyspace.Part) bool { return p.Record.Cipher.Summed })
-	if u.lacksKey() && (summed || !u.AnyChecksum || h.Get(u.Sum.Header()) != "") {
+	summed := slices.ContainsFunc(chosen, func(p keyspace.Part) bool { return p.Record.EncryptedPart.HasChecksum })
+	if u.lacksKey() && (summed || !u.AnyChecksum || h.Get(u.Algorithm.Header()) != "") {
 		return nil, errKeyRequired("upload has checksums, and")
 	}
 	rec.MarkSSEC(stored, plain)

@@ -31,7 +31,7 @@ func (q *request) streamToFile(in *requestBody, f vfs.File) error {
 			return in.verify()
 		case err != nil:
 			return err
-		case len(buf) < smallPut: // memory is short
+		case len(buf) < maxSmallPutBytes: // memory is short
 			in.asyncMD5.Wait(0)
 		default:
 			in.asyncMD5.Wait(maxUnhashedBuffers)

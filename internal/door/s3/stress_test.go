@@ -40,7 +40,7 @@ func TestNeighbours(t *testing.T) {
 			r.put("steady", "x")
 			all.Go(func() {
 				for i := range 100 {
-					r.put("steady", strings.Repeat("x", 1+i%2*smallPut))
+					r.put("steady", strings.Repeat("x", 1+i%2*maxSmallPutBytes))
 				}
 			})
 			done, listed := make(chan struct{}), make(chan error, 1)
@@ -84,7 +84,7 @@ func (r *rig) live(key string, rnd *rand.Rand) error {
 			if want = fmt.Append(nil, key, step); strings.HasSuffix(key, "/") {
 				want = nil // a folder
 			} else if n == 0 {
-				want = bytes.Repeat(want, smallPut/len(want)+1)
+				want = bytes.Repeat(want, maxSmallPutBytes/len(want)+1)
 			}
 			there = true
 			_, err = r.PutObject(ctx, &s3.PutObjectInput{Bucket: box(), Key: &key, Body: bytes.NewReader(want)})

@@ -19,8 +19,8 @@ const stsNamespace = "https://sts.amazonaws.com/doc/2011-06-15/"
 
 const defaultSessionLifetime = time.Hour
 
-// maxForm limits an STS request and the fields of an upload form, in bytes.
-const maxForm = 64 << 10
+// maxFormBytes limits an STS request and the fields of an upload form, in bytes.
+const maxFormBytes = 64 << 10
 
 // isSTS reports whether the request is for STS, which shares the S3 endpoint. Its parameters are in the form, the query
 // or both.
@@ -34,15 +34,15 @@ func (q *request) isSTS() bool {
 // serveSTS issues temporary credentials: AssumeRole, AssumeRoleWithWebIdentity and GetSessionToken.
 func (q *request) serveSTS() error {
 	done := limitReadTime(http.NewResponseController(q.w))
-	text, err := io.ReadAll(http.MaxBytesReader(q.w, q.r.Body, maxForm))
+	text, err := io.ReadAll(http.MaxBytesReader(q.w, q.r.Body, maxFormBytes))
 	done()
 	if err != nil {
-		return q.replySTSError(apiErrorf("RequestEntityTooLarge", "The form has more than %d bytes, or did not arrive", maxForm))
+		return q.replySTSError(apiErrorf("RequestEntityTooLarge", "The form has more than %d bytes, or did not arrive", maxFormBytes))
 	}
 	signed := q.r.Header.Get("Authorization") != ""
 	if signed {
 		sum := sha256.Sum256(text)
-		q.digest = hex.EncodeToString(sum[:])
+		q.bodySHA256 = hex.EncodeToString(sum[:])
 		if err := q.authenticate(); err != nil {
 			return q.replySTSError(err)
 		}
@@ -73,7 +73,7 @@ func (q *request) serveSTS() error {
 	var name string
 	switch action := f.Get("Action"); {
 	case action == "AssumeRoleWithWebIdentity":
-		k, name, err = q.o.WebIdentity(q.ctx, audit.ClientAddress(q.r), f.Get("WebIdentityToken"), policy, lifetime)
+		k, name, err = q.opts.WebIdentity(q.ctx, audit.ClientAddress(q.r), f.Get("WebIdentityToken"), policy, lifetime)
 	case action != "AssumeRole" && action != "GetSessionToken":
 		err = apiErrorf("InvalidAction", "Could not find operation %s", action)
 	case !signed:
@@ -82,7 +82,7 @@ func (q *request) serveSTS() error {
 		err = apiErrorf("AccessDenied", "Temporary credentials give no others: sign with the access key of a user")
 	default:
 		name = q.user.Name
-		k, err = q.o.Users.Issue(iam.SessionFor{Name: name, By: q.user, Policy: policy, Life: lifetime})
+		k, err = q.opts.Users.Issue(iam.SessionFor{Name: name, By: q.user, Policy: policy, Life: lifetime})
 	}
 	if err != nil {
 		return q.replySTSError(err)

@@ -55,7 +55,7 @@ func TestChecksumsOfBodies(t *testing.T) {
 // with or without the number of parts.
 func TestChecksumsOfParts(t *testing.T) {
 	r := newRig(t)
-	bodies := []string{strings.Repeat("a", minPart), "the end"}
+	bodies := []string{strings.Repeat("a", minPartBytes), "the end"}
 	digests := ""
 	up, err := r.CreateMultipartUpload(t.Context(), &s3.CreateMultipartUploadInput{Bucket: box(), Key: aws.String("f"), ChecksumAlgorithm: types.ChecksumAlgorithmSha256})
 	must(t, err)
@@ -125,7 +125,7 @@ func TestChecksumsOfCopies(t *testing.T) {
 func TestDefaultChecksum(t *testing.T) {
 	r := newRig(t)
 	r.openBox()
-	large := strings.Repeat("0123456789abcdef", smallPut/16+1)
+	large := strings.Repeat("0123456789abcdef", maxSmallPutBytes/16+1)
 	for key, body := range map[string]string{"empty": "", "small": "hello", "large": large, "folder/": ""} {
 		want := sumOf(checksum.CRC64NVME, body)
 		resp, answer := r.do("PUT", "/box/"+key, body)
@@ -173,8 +173,8 @@ func (r *rig) begin(path string) (id string) {
 func TestDefaultChecksumOfParts(t *testing.T) {
 	r := newRig(t)
 	r.openBox()
-	r.put("source", strings.Repeat("c", minPart))
-	bodies := []string{strings.Repeat("a", minPart), strings.Repeat("b", minPart+1), strings.Repeat("c", minPart), "the end"}
+	r.put("source", strings.Repeat("c", minPartBytes))
+	bodies := []string{strings.Repeat("a", minPartBytes), strings.Repeat("b", minPartBytes+1), strings.Repeat("c", minPartBytes), "the end"}
 	id := r.begin("/box/f")
 	etags := make([]string, len(bodies))
 	for i, body := range bodies {
@@ -227,9 +227,9 @@ func TestUploadOfEarlierVersion(t *testing.T) {
 	r := newRig(t)
 	r.openBox()
 	id := r.begin("/box/f")
-	up, err := vfs.Walk(t.Context(), r.fs, r.door.root, "box/"+vfs.UploadsName+"/"+id, true)
+	up, err := vfs.Walk(t.Context(), r.fs, r.door.serverCred, "box/"+vfs.UploadsName+"/"+id, true)
 	must(t, err)
-	must(t, r.fs.Setxattr(t.Context(), r.door.root, up.Ino, "user.s3.upload", []byte(`{"key":"f","owner":"","record":{}}`), 0))
+	must(t, r.fs.Setxattr(t.Context(), r.door.serverCred, up.Ino, "user.s3.upload", []byte(`{"key":"f","owner":"","record":{}}`), 0))
 	resp, answer := r.do("PUT", "/box/f?partNumber=1&uploadId="+id, "hello")
 	if resp.StatusCode != http.StatusOK {
 		t.Fatal(answer)
@@ -253,7 +253,7 @@ func TestCopyFolder(t *testing.T) {
 	if want := sumOf(checksum.SHA256, ""); aws.ToString(got.ChecksumSHA256) != want {
 		t.Errorf("the copy has %q, want %s", aws.ToString(got.ChecksumSHA256), want)
 	}
-	if a, err := vfs.Walk(t.Context(), r.fs, r.door.root, "box/to", true); err != nil || a.Type != fsapi.TypeDirectory {
+	if a, err := vfs.Walk(t.Context(), r.fs, r.door.serverCred, "box/to", true); err != nil || a.Type != fsapi.TypeDirectory {
 		t.Errorf("it is %v, %v on a mount, want a directory", a.Type, err)
 	}
 }

@@ -136,10 +136,10 @@ func (q *request) changeTags(action string, status int) error {
 }
 
 func (q *request) getBucketTags() error {
-	if len(q.b.settings.Tags) == 0 {
+	if len(q.bucket.settings.Tags) == 0 {
 		return apiErrorf("NoSuchTagSet", "The TagSet does not exist")
 	}
-	return q.replyTags(q.b.settings.Tags)
+	return q.replyTags(q.bucket.settings.Tags)
 }
 
 func (q *request) putBucketTags() error {
@@ -147,9 +147,9 @@ func (q *request) putBucketTags() error {
 	if err != nil {
 		return err
 	}
-	return q.configure(http.StatusNoContent, func(s *bucketSettings) { s.Tags = list })
+	return q.updateSettingsAndReply(http.StatusNoContent, func(s *bucketSettings) { s.Tags = list })
 }
 
 func (q *request) deleteBucketTags() error {
-	return q.configure(http.StatusNoContent, func(s *bucketSettings) { s.Tags = nil })
+	return q.updateSettingsAndReply(http.StatusNoContent, func(s *bucketSettings) { s.Tags = nil })
 }

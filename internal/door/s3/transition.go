@@ -13,32 +13,32 @@ import (
 
 // Tiers moves objects to slower drives, for the transitions of lifecycles.
 type Tiers interface {
-	// MayLeave returns fsapi.Invalid, with advice, if the storage policy keeps the files below dir on tiers faster than tier.
-	MayLeave(ctx context.Context, volume string, dir fsapi.Ino, tier string) error
-	// Leave evicts a file from the tiers faster than tier and reports whether none of it remains there. Data that
+	// CheckDemoteTo returns fsapi.Invalid, with advice, if the storage policy keeps the files below dir on tiers faster than tier.
+	CheckDemoteTo(ctx context.Context, volume string, dir fsapi.Ino, tier string) error
+	// DemoteTo evicts a file from the tiers faster than tier and reports whether none of it remains there. Data that
 	// cannot move yet is not an error.
-	Leave(ctx context.Context, volume string, ino fsapi.Ino, tier string) (gone bool, err error)
+	DemoteTo(ctx context.Context, volume string, ino fsapi.Ino, tier string) (demoted bool, err error)
 }
 
 // transition moves an object to another storage class.
 type transition struct {
-	Class string    `json:"class"`
-	Days  int       `json:"days,omitempty"` // since the version was written or became noncurrent
-	Date  time.Time `json:"date,omitzero"`
-	Keep  int       `json:"keep,omitempty"` // number of newest noncurrent versions that are exempt
+	Class      string    `json:"class"`
+	Days       int       `json:"days,omitempty"` // since the version was written or became noncurrent
+	Date       time.Time `json:"date,omitzero"`
+	KeepNewest int       `json:"keep,omitempty"` // number of newest noncurrent versions that are exempt
 }
 
 // transitionXML is a Transition or a NoncurrentVersionTransition.
 type transitionXML struct {
-	Days    *int   `xml:",omitempty"`
-	Date    string `xml:",omitempty"`
-	OldDays *int   `xml:"NoncurrentDays,omitempty"`
-	Keep    int    `xml:"NewerNoncurrentVersions,omitempty"`
-	Class   string `xml:"StorageClass"`
+	Days           *int   `xml:",omitempty"`
+	Date           string `xml:",omitempty"`
+	NoncurrentDays *int   `xml:"NoncurrentDays,omitempty"`
+	KeepNewest     int    `xml:"NewerNoncurrentVersions,omitempty"`
+	Class          string `xml:"StorageClass"`
 }
 
 // The header that chooses whether small objects transition to the cold tier, its values, and the size threshold in
-// bytes. A small object shares its segment with others, which would move with it.
+// bytes. A small object shares its segment (the unit of placement) with others, which would move with it.
 const (
 	minSizeHeader     = "X-Amz-Transition-Default-Minimum-Object-Size"
 	allFrom128K       = "all_storage_classes_128K"
@@ -68,19 +68,19 @@ func reportedClass(class string) string {
 
 // parse validates a Transition or, if noncurrent is set, a NoncurrentVersionTransition.
 func (x *transitionXML) parse(noncurrent bool) (t transition, err error) {
-	t = transition{Class: x.Class, Keep: x.Keep}
+	t = transition{Class: x.Class, KeepNewest: x.KeepNewest}
 	days := x.Days
 	if noncurrent {
-		days = x.OldDays
+		days = x.NoncurrentDays
 	}
 	switch {
 	case tierOf(x.Class) == "":
 		return t, apiErrorf("MalformedXML", "%q is not a StorageClass that objects can be moved to: give STANDARD_IA for the warm tier or GLACIER_IR for the cold one", x.Class)
 	case noncurrent && (days == nil || x.Days != nil || x.Date != ""):
 		return t, apiErrorf("MalformedXML", "NoncurrentVersionTransition needs NoncurrentDays")
-	case !noncurrent && ((days == nil) == (x.Date == "") || x.OldDays != nil || x.Keep != 0):
+	case !noncurrent && ((days == nil) == (x.Date == "") || x.NoncurrentDays != nil || x.KeepNewest != 0):
 		return t, apiErrorf("MalformedXML", "Transition needs either Days or Date")
-	case days != nil && *days < 0 || x.Keep < 0:
+	case days != nil && *days < 0 || x.KeepNewest < 0:
 		return t, apiErrorf("InvalidArgument", "'Days' for a Transition action must be a nonnegative integer")
 	case days != nil:
 		t.Days = *days
@@ -91,10 +91,10 @@ func (x *transitionXML) parse(noncurrent bool) (t transition, err error) {
 }
 
 func (t *transition) toXML(noncurrent bool) transitionXML {
-	x := transitionXML{Class: t.Class, Keep: t.Keep}
+	x := transitionXML{Class: t.Class, KeepNewest: t.KeepNewest}
 	switch {
 	case noncurrent:
-		x.OldDays = &t.Days
+		x.NoncurrentDays = &t.Days
 	case t.Date.IsZero():
 		x.Days = &t.Days
 	default:
@@ -121,8 +121,8 @@ func transitionsToXML(list []transition, noncurrent bool) (out []transitionXML) 
 	return out
 }
 
-// movesSmall reads the header that says whether small objects move to the cold tier.
-func (q *request) movesSmall() (bool, error) {
+// parseMinSizeHeader reads the header that says whether small objects move to the cold tier.
+func (q *request) parseMinSizeHeader() (bool, error) {
 	switch v := q.r.Header.Get(minSizeHeader); v {
 	case "", allFrom128K:
 		return false, nil
@@ -145,7 +145,7 @@ func (q *request) setMinSizeHeader(small bool) {
 func (q *request) checkTransitions(rules []lifecycleRule) error {
 	for i := range rules {
 		for _, t := range slices.Concat(rules[i].Transitions, rules[i].NoncurrentTransitions) {
-			if err := q.o.Tiers.MayLeave(q.ctx, q.b.volume, q.b.root.Ino, tierOf(t.Class)); err != nil {
+			if err := q.opts.Tiers.CheckDemoteTo(q.ctx, q.bucket.volume, q.bucket.root.Ino, tierOf(t.Class)); err != nil {
 				return apiErrorf("InvalidRequest", "Objects cannot move to %s: %v", t.Class, err)
 			}
 		}
@@ -156,23 +156,23 @@ func (q *request) checkTransitions(rules []lifecycleRule) error {
 // transitionCurrent moves the current version of a key if a rule is due.
 func (e *lifecyclePass) transitionCurrent(k *keyspace.Object) error {
 	class := e.dueClass(k, k.Attr.Mtime, -1)
-	if class == "" || k.Record.Folder {
+	if class == "" || k.Record.IsFolder {
 		return nil
 	}
-	o, err := e.q.keys().Find(e.q.ctx, k.Key)
+	o, err := e.request.keys().Find(e.request.ctx, k.Key)
 	if err != nil || o.Attr.Ino != k.Attr.Ino || o.Attr.Change != k.Attr.Change { // changed meanwhile
 		if isMissing(err) {
 			err = nil
 		}
 		return err
 	}
-	return e.moveTo(o, class)
+	return e.transitionTo(o, class)
 }
 
 // transitionNoncurrent moves a noncurrent version if a rule is due. See isExpired for newer and since.
 func (e *lifecyclePass) transitionNoncurrent(o *keyspace.Object, newer int, since time.Time) error {
-	if class := e.dueClass(o, since, newer); class != "" && newer >= 0 && !o.Record.Deleted {
-		return e.moveTo(o, class)
+	if class := e.dueClass(o, since, newer); class != "" && newer >= 0 && !o.Record.IsDeleteMarker {
+		return e.transitionTo(o, class)
 	}
 	return nil
 }
@@ -185,7 +185,7 @@ func (e *lifecyclePass) dueClass(o *keyspace.Object, since time.Time, newer int)
 		return ""
 	}
 	coldest := 0 // rank of the tier
-	if m := o.Record.Moved; m != nil && o.Attr.HasContent(m.Stamp) {
+	if m := o.Record.Transition; m != nil && o.Attr.HasContent(m.Stamp) {
 		coldest = fsapi.TierRank(m.Tier)
 	}
 	for i := range e.rules {
@@ -206,7 +206,7 @@ func (e *lifecyclePass) dueClass(o *keyspace.Object, since time.Time, newer int)
 				due = t.Date
 			}
 			rank := fsapi.TierRank(tierOf(t.Class))
-			if rank > coldest && !e.now.Before(due) && (newer < 0 || newer >= t.Keep) && e.isLargeEnough(r, t.Class, o.Size()) {
+			if rank > coldest && !e.now.Before(due) && (newer < 0 || newer >= t.KeepNewest) && e.isLargeEnough(r, t.Class, o.Size()) {
 				class, coldest = t.Class, rank
 			}
 		}
@@ -215,18 +215,18 @@ func (e *lifecyclePass) dueClass(o *keyspace.Object, since time.Time, newer int)
 }
 
 func (e *lifecyclePass) isLargeEnough(r *lifecycleRule, class string, size int64) bool {
-	return size >= minTransitionSize || r.Larger != 0 || r.Smaller != 0 || e.q.b.settings.MoveSmall && tierOf(class) == "cold"
+	return size >= minTransitionSize || r.SizeGreaterThan != 0 || r.SizeLessThan != 0 || e.request.bucket.settings.TransitionSmall && tierOf(class) == "cold"
 }
 
-// moveTo moves an object to the tier of class and records that. The next pass retries data that cannot move yet.
-func (e *lifecyclePass) moveTo(o *keyspace.Object, class string) error {
-	tier, at := tierOf(class), o.Attr.ContentStamp()
-	gone, err := e.q.o.Tiers.Leave(e.q.ctx, e.q.b.volume, o.Attr.Ino, tier)
-	if err != nil || !gone {
+// transitionTo moves an object to the tier of class and records that. The next pass retries data that cannot move yet.
+func (e *lifecyclePass) transitionTo(o *keyspace.Object, class string) error {
+	tier, contentStamp := tierOf(class), o.Attr.ContentStamp()
+	demoted, err := e.request.opts.Tiers.DemoteTo(e.request.ctx, e.request.bucket.volume, o.Attr.Ino, tier)
+	if err != nil || !demoted {
 		return err
 	}
-	err = e.q.updateRecordOnce(o, func(r *objectmeta.Record) {
-		r.Class, r.Moved = reportedClass(class), &objectmeta.Transition{Tier: tier, Stamp: at}
+	err = e.request.tryUpdateRecord(o, func(r *objectmeta.Record) {
+		r.Class, r.Transition = reportedClass(class), &objectmeta.Transition{Tier: tier, Stamp: contentStamp}
 	})
 	if keyspace.LostRace(err) || errors.Is(err, fsapi.Immutable) { // a locked object keeps the class it had
 		return nil

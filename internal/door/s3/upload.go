@@ -17,21 +17,21 @@ import (
 	"github.com/strakefs/strake/internal/vfs/objectmeta"
 )
 
-// minPart is the minimum size in bytes of every part but the last, as at AWS.
-const minPart = 5 << 20
+// minPartBytes is the minimum size in bytes of every part but the last, as at AWS.
+const minPartBytes = 5 << 20
 
 // upload is a multipart upload in progress: a hidden directory with one file per part. Each part is durable before it
 // is acknowledged.
 type upload struct {
 	dir *keyspace.Upload
 
-	Key         string             `json:"key"`
-	Owner       string             `json:"owner"`
-	Record      record             `json:"record"`
-	Sum         checksum.Algorithm `json:"sum,omitempty"`   // empty if an earlier release began it: the object gets none
-	FullObject  bool               `json:"whole,omitempty"` // the checksum covers the bytes, not the parts' checksums
-	AnyChecksum bool               `json:"free,omitempty"`  // the client chose no algorithm, so parts may use any
-	Retain      string             `json:"retain,omitempty"`
+	Key           string             `json:"key"`
+	Owner         string             `json:"owner"`
+	Record        record             `json:"record"`
+	Algorithm     checksum.Algorithm `json:"sum,omitempty"`   // empty if an earlier release began it: the object gets none
+	FullObject    bool               `json:"whole,omitempty"` // the checksum covers the bytes, not the parts' checksums
+	AnyChecksum   bool               `json:"free,omitempty"`  // the client chose no algorithm, so parts may use any
+	RetentionText string             `json:"retain,omitempty"`
 
 	Encrypted encryptedUpload `json:"encrypted,omitzero"`
 }
@@ -52,7 +52,7 @@ func (q *request) createUpload() error {
 	if err != nil {
 		return err
 	}
-	u.Retain = retention.String()
+	u.RetentionText = retention.String()
 	text, err := json.Marshal(u.forStorage())
 	if err != nil {
 		return fsapi.Wrap(fsapi.Other, err, "encode an upload")
@@ -66,15 +66,15 @@ func (q *request) createUpload() error {
 	}
 	u.Record.setEncryptionHeaders(q.w.Header())
 	if !u.AnyChecksum {
-		q.w.Header().Set("X-Amz-Checksum-Algorithm", string(u.Sum))
-		q.w.Header().Set("X-Amz-Checksum-Type", (&objectmeta.Checksum{Whole: u.FullObject}).Type(true))
+		q.w.Header().Set("X-Amz-Checksum-Algorithm", string(u.Algorithm))
+		q.w.Header().Set("X-Amz-Checksum-Type", (&objectmeta.Checksum{FullObject: u.FullObject}).Type(true))
 	}
 	return q.replyXML(http.StatusOK, struct {
 		XMLName  xml.Name `xml:"http://s3.amazonaws.com/doc/2006-03-01/ InitiateMultipartUploadResult"`
 		Bucket   string
 		Key      string
 		UploadID string `xml:"UploadId"`
-	}{Bucket: q.b.name, Key: q.key, UploadID: id})
+	}{Bucket: q.bucket.name, Key: q.key, UploadID: id})
 }
 
 // parseChecksumHeaders sets the upload's checksum algorithm and type.
@@ -84,14 +84,14 @@ func (u *upload) parseChecksumHeaders(h http.Header) error {
 		if kind != "" {
 			return apiErrorf("InvalidRequest", "The x-amz-checksum-type header can only be used with the x-amz-checksum-algorithm header.")
 		}
-		u.Sum, u.FullObject, u.AnyChecksum = defaultSum, true, true
+		u.Algorithm, u.FullObject, u.AnyChecksum = defaultChecksum, true, true
 		return nil
 	}
-	if u.Sum = checksum.Parse(name); u.Sum == "" {
+	if u.Algorithm = checksum.Parse(name); u.Algorithm == "" {
 		return errUnknownChecksum()
 	}
-	u.FullObject = kind == "FULL_OBJECT" || kind == "" && u.Sum == checksum.CRC64NVME
-	if u.FullObject && !u.Sum.Linear() || kind == "COMPOSITE" && u.Sum == checksum.CRC64NVME || kind != "" && kind != "COMPOSITE" && kind != "FULL_OBJECT" {
+	u.FullObject = kind == "FULL_OBJECT" || kind == "" && u.Algorithm == checksum.CRC64NVME
+	if u.FullObject && !u.Algorithm.Linear() || kind == "COMPOSITE" && u.Algorithm == checksum.CRC64NVME || kind != "" && kind != "COMPOSITE" && kind != "FULL_OBJECT" {
 		return apiErrorf("InvalidRequest", "The %s checksum type cannot be used with the %s checksum algorithm.", kind, strings.ToLower(name))
 	}
 	return nil
@@ -112,7 +112,7 @@ func (q *request) openUpload() (*upload, error) {
 		err = keyspace.ErrNoSuchUpload
 	}
 	if err == nil {
-		err = u.unlock(q.r)
+		err = u.applyCustomerKey(q.r)
 	}
 	return u, err
 }
@@ -147,17 +147,17 @@ func (q *request) putPart() error {
 	if err != nil {
 		return err
 	}
-	if u.Sum != "" && !u.AnyChecksum && in.kind != "" && in.kind != u.Sum {
-		return apiErrorf("InvalidRequest", "Checksum Type mismatch occurred, expected checksum Type: %s, actual checksum Type: %s", strings.ToLower(string(u.Sum)), strings.ToLower(string(in.kind)))
+	if u.Algorithm != "" && !u.AnyChecksum && in.algorithm != "" && in.algorithm != u.Algorithm {
+		return apiErrorf("InvalidRequest", "Checksum Type mismatch occurred, expected checksum Type: %s, actual checksum Type: %s", strings.ToLower(string(u.Algorithm)), strings.ToLower(string(in.algorithm)))
 	}
-	rec, err := u.newPart(in.kind != "")
+	rec, err := u.newPart(in.algorithm != "")
 	if err != nil {
 		return err
 	}
-	if u.Sum != "" {
-		in.requireChecksum(u.Sum)
+	if u.Algorithm != "" {
+		in.requireChecksum(u.Algorithm)
 	}
-	defer in.digest()
+	defer in.finishMD5()
 	err = q.storePart(u, n, &rec, func(f vfs.File) error { return q.streamToFile(in, f) }, func() { rec.setDigests(in) })
 	if err != nil {
 		return err
@@ -165,7 +165,7 @@ func (q *request) putPart() error {
 	u.Record.setEncryptionHeaders(q.w.Header())
 	q.w.Header().Set("ETag", `"`+rec.ETag+`"`)
 	if rec.Sum != nil {
-		q.w.Header().Set(rec.Sum.Kind.Header(), rec.Sum.Value)
+		q.w.Header().Set(rec.Sum.Algorithm.Header(), rec.Sum.Value)
 	}
 	return q.replyEmpty(http.StatusOK)
 }
@@ -204,7 +204,7 @@ func (q *request) copyPart() error {
 }
 
 func (q *request) copyPartOnce(u *upload, n int, s *copySource) error {
-	if err := s.o.open(q.ctx, s.from); err != nil { // not in storePart, which takes fsapi.Stale for an aborted upload
+	if err := s.object.open(q.ctx, s.from); err != nil { // not in storePart, which takes fsapi.Stale for an aborted upload
 		return err
 	}
 	part, err := q.copySourceRange(s)
@@ -216,30 +216,30 @@ func (q *request) copyPartOnce(u *upload, n int, s *copySource) error {
 		return err
 	}
 	err = q.storePart(u, n, &rec, func(f vfs.File) error {
-		if rec.key != nil || s.o.encrypted != nil {
-			return s.hashRange(q, part, u.Sum, &rec, &fileWriter{ctx: q.ctx, file: f})
+		if rec.sseKey != nil || s.object.encrypted != nil {
+			return s.hashRange(q, part, u.Algorithm, &rec, &fileWriter{ctx: q.ctx, file: f})
 		}
-		if err := vfs.CopyContent(q.ctx, s.o.content, part.off, f, 0, part.n); err != nil {
+		if err := vfs.CopyContent(q.ctx, s.object.content, part.off, f, 0, part.n); err != nil {
 			return err
 		}
-		return s.hashRange(q, part, u.Sum, &rec, io.Discard)
+		return s.hashRange(q, part, u.Algorithm, &rec, io.Discard)
 	}, nil)
 	if err != nil {
 		return err
 	}
-	if s.from.b.settings.Versioning != "" {
-		q.w.Header().Set("X-Amz-Copy-Source-Version-Id", s.o.ID)
+	if s.from.bucket.settings.Versioning != "" {
+		q.w.Header().Set("X-Amz-Copy-Source-Version-Id", s.object.ID)
 	}
 	u.Record.setEncryptionHeaders(q.w.Header())
-	return q.replyXML(http.StatusOK, newCopyResult("CopyPartResult", &rec, q.o.Clock.Now()))
+	return q.replyXML(http.StatusOK, newCopyResult("CopyPartResult", &rec, q.opts.Clock.Now()))
 }
 
 // retention returns the retention for the completed object.
 func (u *upload) retention() (policy.Retained, error) {
-	if u.Retain == "" {
+	if u.RetentionText == "" {
 		return policy.Retained{}, nil
 	}
-	return policy.ParseRetained(u.Retain)
+	return policy.ParseRetained(u.RetentionText)
 }
 
 func (q *request) abortUpload() error {

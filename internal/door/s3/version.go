@@ -10,7 +10,7 @@ import (
 
 // setVersionHeader sets x-amz-version-id if versioning was ever enabled.
 func (q *request) setVersionHeader(id string) {
-	if q.b.settings.Versioning != "" {
+	if q.bucket.settings.Versioning != "" {
 		q.w.Header().Set("X-Amz-Version-Id", id)
 	}
 }
@@ -31,7 +31,7 @@ func (q *request) findVersion(key, id string) (*keyspace.Object, error) {
 	if err != nil {
 		return nil, err
 	}
-	if found.Record.Deleted {
+	if found.Record.IsDeleteMarker {
 		return nil, &apiError{
 			Code: "MethodNotAllowed", Message: "The specified method is not allowed against this resource: it is a delete marker",
 			header: http.Header{"X-Amz-Delete-Marker": {"true"}, "X-Amz-Version-Id": {id}, "Last-Modified": {httpTime(found.Attr.Mtime)}},

@@ -15,10 +15,10 @@ import (
 
 // website is the configuration of a bucket as a static website. site.go serves it.
 type website struct {
-	All     *redirectAll   `json:"all,omitempty" xml:"RedirectAllRequestsTo"`
-	Index   *indexDocument `json:"index,omitempty" xml:"IndexDocument"`
-	Error   *errorDocument `json:"error,omitempty" xml:"ErrorDocument"`
-	Routing *routingRules  `json:"routing,omitempty" xml:"RoutingRules"`
+	RedirectAll *redirectAll   `json:"all,omitempty" xml:"RedirectAllRequestsTo"`
+	Index       *indexDocument `json:"index,omitempty" xml:"IndexDocument"`
+	Error       *errorDocument `json:"error,omitempty" xml:"ErrorDocument"`
+	Routing     *routingRules  `json:"routing,omitempty" xml:"RoutingRules"`
 }
 
 type (
@@ -36,8 +36,8 @@ type (
 		Rules []routingRule `json:"rules" xml:"RoutingRule"`
 	}
 	routingRule struct {
-		If *routingCondition `json:"if,omitempty" xml:"Condition"` // nil: every request
-		To *routingRedirect  `json:"to" xml:"Redirect"`
+		Condition *routingCondition `json:"if,omitempty" xml:"Condition"` // nil: every request
+		Redirect  *routingRedirect  `json:"to" xml:"Redirect"`
 	}
 	routingCondition struct {
 		Status string  `json:"status,omitempty" xml:"HttpErrorCodeReturnedEquals,omitempty"`
@@ -73,10 +73,10 @@ func errNoWebsite() error {
 }
 
 func (q *request) getWebsite() error {
-	if q.b.settings.Website == nil {
+	if q.bucket.settings.Website == nil {
 		return errNoWebsite()
 	}
-	return q.replyXML(http.StatusOK, websiteXML{NS: namespace, website: *q.b.settings.Website})
+	return q.replyXML(http.StatusOK, websiteXML{NS: namespace, website: *q.bucket.settings.Website})
 }
 
 func (q *request) putWebsite() error {
@@ -87,11 +87,11 @@ func (q *request) putWebsite() error {
 	if err := in.check(); err != nil {
 		return err
 	}
-	return q.configure(http.StatusOK, func(s *bucketSettings) { s.Website = &in.website })
+	return q.updateSettingsAndReply(http.StatusOK, func(s *bucketSettings) { s.Website = &in.website })
 }
 
 func (q *request) deleteWebsite() error {
-	return q.configure(http.StatusNoContent, func(s *bucketSettings) { s.Website = nil })
+	return q.updateSettingsAndReply(http.StatusNoContent, func(s *bucketSettings) { s.Website = nil })
 }
 
 func (w *website) rules() []routingRule {
@@ -103,17 +103,17 @@ func (w *website) rules() []routingRule {
 
 func (w *website) check() error {
 	switch {
-	case w.All != nil && (w.Index != nil || w.Error != nil || w.Routing != nil):
+	case w.RedirectAll != nil && (w.Index != nil || w.Error != nil || w.Routing != nil):
 		return apiErrorf("InvalidArgument", "RedirectAllRequestsTo cannot be provided in conjunction with other Routing Rules.")
-	case w.All != nil && w.All.Host == "":
+	case w.RedirectAll != nil && w.RedirectAll.Host == "":
 		return apiErrorf("InvalidArgument", "RedirectAllRequestsTo needs a HostName")
-	case w.All != nil:
-		return checkOrigin(w.All.Protocol, w.All.Host)
+	case w.RedirectAll != nil:
+		return checkOrigin(w.RedirectAll.Protocol, w.RedirectAll.Host)
 	case w.Index == nil:
 		return apiErrorf("InvalidArgument", "A value for IndexDocument Suffix must be provided if RedirectAllRequestsTo is empty")
-	case w.Index.Suffix == "" || strings.Contains(w.Index.Suffix, "/") || len(w.Index.Suffix) > keyspace.MaxKey:
+	case w.Index.Suffix == "" || strings.Contains(w.Index.Suffix, "/") || len(w.Index.Suffix) > keyspace.MaxKeyBytes:
 		return apiErrorf("InvalidArgument", "The IndexDocument Suffix is not well formed: give a name without a slash, such as index.html")
-	case w.Error != nil && (w.Error.Key == "" || len(w.Error.Key) > keyspace.MaxKey):
+	case w.Error != nil && (w.Error.Key == "" || len(w.Error.Key) > keyspace.MaxKeyBytes):
 		return apiErrorf("InvalidArgument", "The ErrorDocument Key is not well formed: give the key of an object")
 	case len(w.rules()) > maxRoutingRules:
 		return apiErrorf("InvalidRequest", "%d routing rules provided, the number of routing rules in a website configuration is limited to %d.", len(w.rules()), maxRoutingRules)
@@ -128,18 +128,18 @@ func (w *website) check() error {
 
 func (r routingRule) check() error {
 	switch {
-	case r.To == nil || *r.To == routingRedirect{}:
+	case r.Redirect == nil || *r.Redirect == routingRedirect{}:
 		return apiErrorf("InvalidArgument", "A RoutingRule needs a Redirect that is not empty")
-	case r.To.Key != nil && r.To.Prefix != nil:
+	case r.Redirect.Key != nil && r.Redirect.Prefix != nil:
 		return apiErrorf("InvalidRequest", "You can only define ReplaceKeyPrefix or ReplaceKey but not both.")
-	case !slices.Contains([]string{"", "301", "302", "303", "307", "308"}, r.To.Status):
-		return apiErrorf("InvalidRequest", "The provided HTTP redirect code (%s) is not valid: give 301, 302, 303, 307 or 308", r.To.Status)
-	case r.If != nil && r.If.Status != "":
-		if n, err := strconv.Atoi(r.If.Status); err != nil || len(r.If.Status) != 3 || n < 400 || n > 599 {
-			return apiErrorf("InvalidRequest", "The provided HTTP error code (%s) is not valid. Valid codes are 4XX or 5XX.", r.If.Status)
+	case !slices.Contains([]string{"", "301", "302", "303", "307", "308"}, r.Redirect.Status):
+		return apiErrorf("InvalidRequest", "The provided HTTP redirect code (%s) is not valid: give 301, 302, 303, 307 or 308", r.Redirect.Status)
+	case r.Condition != nil && r.Condition.Status != "":
+		if n, err := strconv.Atoi(r.Condition.Status); err != nil || len(r.Condition.Status) != 3 || n < 400 || n > 599 {
+			return apiErrorf("InvalidRequest", "The provided HTTP error code (%s) is not valid. Valid codes are 4XX or 5XX.", r.Condition.Status)
 		}
 	}
-	return checkOrigin(r.To.Protocol, r.To.Host)
+	return checkOrigin(r.Redirect.Protocol, r.Redirect.Host)
 }
 
 // checkOrigin checks the start of a redirect's URL. Either part may be empty. As at AWS, a path may follow the host.

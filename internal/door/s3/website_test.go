@@ -18,7 +18,7 @@ const boxSite = "http://box.web.test"
 
 // browse sends an anonymous request to a door with websites below web.test.
 func (r *rig) browse(method, url string, header ...string) *httptest.ResponseRecorder {
-	o := r.door.o
+	o := r.door.opts
 	o.WebsiteDomains = []string{"web.test"}
 	req, w := httptest.NewRequestWithContext(r.t.Context(), method, url, nil), httptest.NewRecorder()
 	for i := 0; i < len(header); i += 2 {

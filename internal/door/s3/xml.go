@@ -13,14 +13,14 @@ import (
 // namespace is the XML namespace of S3.
 const namespace = "http://s3.amazonaws.com/doc/2006-03-01/"
 
-// maxNodes bounds the elements and attributes of a request's XML. The list of 10,000 parts, each
+// maxXMLNodes bounds the elements and attributes of a request's XML. The list of 10,000 parts, each
 // with a checksum, has 40,000.
-const maxNodes = 100_000
+const maxXMLNodes = 100_000
 
-// mayDeleteSome rejects DeleteObjects before its body is parsed if the user can delete nothing in the bucket. Each key
+// preauthorizeDeleteObjects rejects DeleteObjects before its body is parsed if the user can delete nothing in the bucket. Each key
 // is still authorized separately.
-func (q *request) mayDeleteSome() error {
-	if q.b.rules.Reachable(q.user) {
+func (q *request) preauthorizeDeleteObjects() error {
+	if q.bucket.authorizer.Reachable(q.user) {
 		return nil
 	}
 	err := q.authorize("s3:DeleteObject", "*")

@@ -14,36 +14,37 @@ import (
 	"github.com/strakefs/strake/internal/vfs/message"
 )
 
-// A client of a node's door may switch to another node. Before it changes the volume there, every other node must finish the
-// changes that it was making for the client (yield), or lose its session (D13). Package door/roam has the nodes' part.
+// A client of a node's door may switch to another node (roam). Before it changes the volume there, every other node
+// must finish the changes that it was making for the client (yield), or have its session durably ended (D13). Package
+// door/roam has the nodes' part.
 
 // nodeNotices tracks the notices that a node has not acknowledged yet.
 type nodeNotices struct {
 	roaming atomic.Bool // the node serves clients that may switch nodes
 
 	mu      sync.Mutex
-	waiting map[uint64]chan bool // for message.Yielded.Shared, by number; guarded by mu
+	waiting map[uint64]chan bool // for message.Ack.MultiConnElsewhere, by notice id; guarded by mu
 }
 
 // expect registers a notice. Numbers are random, because the node may acknowledge a notice of an earlier server.
-func (h *nodeNotices) expect() (number uint64, ack <-chan bool) {
-	number, c := uint64(newID()), make(chan bool, 1)
+func (h *nodeNotices) expect() (noticeID uint64, ack <-chan bool) {
+	noticeID, c := uint64(newID()), make(chan bool, 1)
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.waiting == nil {
 		h.waiting = map[uint64]chan bool{}
 	}
-	h.waiting[number] = c
-	return number, c
+	h.waiting[noticeID] = c
+	return noticeID, c
 }
 
 // acknowledge ends the wait for a notice. It ignores unknown numbers.
-func (h *nodeNotices) acknowledge(m message.Yielded) {
+func (h *nodeNotices) acknowledge(m message.Ack) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if c := h.waiting[m.Number]; c != nil {
-		c <- m.Shared
-		delete(h.waiting, m.Number)
+	if c := h.waiting[m.NoticeID]; c != nil {
+		c <- m.MultiConnElsewhere
+		delete(h.waiting, m.NoticeID)
 	}
 }
 
@@ -61,7 +62,7 @@ var errNotNode = fsapi.Errorf(fsapi.NotPermitted, "only nodes of the cluster may
 // Arrive implements vfs.Arriver for this server's own doors.
 func (srv *Server) Arrive(ctx context.Context, id fsapi.VolumeID, a vfs.Arrival) (vfs.Admission, error) {
 	shared, err := srv.awaitYields(ctx, id, a, nil)
-	return vfs.Admission{Shared: shared}, err
+	return vfs.Admission{MultiConnElsewhere: shared}, err
 }
 
 func arrive(ctx context.Context, s *session, q *message.Arrive) (message.Message, error) {
@@ -75,18 +76,18 @@ func arrive(ctx context.Context, s *session, q *message.Arrive) (message.Message
 		localShares, err = s.srv.o.Yield(ctx, q.Arrival)
 		shared = shared || localShares
 	}
-	return &message.Admitted{Admission: vfs.Admission{Session: s.id, Shared: shared}}, err
+	return &message.Admitted{Admission: vfs.Admission{Session: s.id, MultiConnElsewhere: shared}}, err
 }
 
-// awaitYields blocks until all other roaming sessions of a volume have yielded or ended. It returns vfs.Admission.Shared.
+// awaitYields blocks until all other roaming sessions of a volume have yielded or ended. It returns vfs.Admission.MultiConnElsewhere.
 func (srv *Server) awaitYields(ctx context.Context, id fsapi.VolumeID, a vfs.Arrival, except *session) (bool, error) {
 	var all errgroup.Group
 	var shared atomic.Bool
 	for _, s := range srv.sessionsOf(id) {
 		if s != except && s.notices.roaming.Load() {
 			all.Go(func() error {
-				nodeShares, err := notifyAndWait(ctx, s, message.NoticeArrived, func(number uint64) message.Message {
-					return &message.Arrive{Arrival: a, Number: number}
+				nodeShares, err := notifyAndWait(ctx, s, message.NoticeArrived, func(noticeID uint64) message.Message {
+					return &message.Arrive{Arrival: a, NoticeID: noticeID}
 				})
 				if nodeShares {
 					shared.Store(true)
@@ -102,21 +103,21 @@ func (srv *Server) awaitYields(ctx context.Context, id fsapi.VolumeID, a vfs.Arr
 // yieldPoll is how often notifyAndWait checks whether the node has reconnected.
 const yieldPoll = 100 * time.Millisecond
 
-// notifyAndWait sends a notice, again on each new connection, until the node acknowledges it with message.Yielded or
-// its session ends. Server.expireSessions ends the session of a node that stays silent for Lease.
-func notifyAndWait(ctx context.Context, s *session, op uint16, notice func(number uint64) message.Message) (shared bool, err error) {
-	number, ack := s.notices.expect()
-	defer s.notices.acknowledge(message.Yielded{Number: number})
+// notifyAndWait sends a notice, again on each new connection, until the node acknowledges it or its session ends.
+// Server.expireSessions ends the session of a node that stays silent for LockLease.
+func notifyAndWait(ctx context.Context, s *session, op uint16, notice func(noticeID uint64) message.Message) (shared bool, err error) {
+	noticeID, ack := s.notices.expect()
+	defer s.notices.acknowledge(message.Ack{NoticeID: noticeID})
 	for notified := (*rpc.Server)(nil); ; {
 		c := s.controlConn()
 		if c != nil && c != notified {
 			notified = c
-			_ = c.Notify(op, message.Marshal(notice(number))) // an error ends the connection
+			_ = c.Notify(op, message.Marshal(notice(noticeID))) // an error ends the connection
 		}
 		select {
 		case shared = <-ack:
 			return shared, nil
-		case <-s.endStored:
+		case <-s.endDurable:
 			return false, nil
 		case <-s.srv.ctx.Done():
 			return false, errStopping
@@ -128,7 +129,7 @@ func notifyAndWait(ctx context.Context, s *session, op uint16, notice func(numbe
 }
 
 // hardLinks lists the names of a file. A node needs them to confine a client to an exported directory.
-func hardLinks(ctx context.Context, s *session, q *message.Node) (message.Message, error) {
+func hardLinks(ctx context.Context, s *session, q *message.Inode) (message.Message, error) {
 	l, ok := s.vol.FS.(vfs.LinkLister)
 	if !ok || !isNode(s) {
 		return nil, errNotNode

@@ -17,15 +17,15 @@ import (
 // client with a lease on the inode has acknowledged the invalidation, or its lease has expired.
 //
 //   - Each change is sent to all clients that may have cached the inode (subscribers.go).
-//   - Leases last for CacheLeaseTerm from the start of the client's last call that got a reply on the control
+//   - Leases last for CacheLeaseDuration from the start of the client's last call that got a reply on the control
 //     connection. Notices use that connection too, so the client has then received all earlier ones.
-//   - CacheLeaseTerm is shorter than ReclaimTimeout, so an earlier server's leases expire before a new one makes a change.
+//   - CacheLeaseDuration is shorter than ReclaimTimeout, so an earlier server's leases expire before a new one makes a change.
 
-// CacheLeaseTerm is how long a client may use its cache without a reply from the server.
-const CacheLeaseTerm = 2 * time.Second
+// CacheLeaseDuration is how long a client may use its cache without a reply from the server.
+const CacheLeaseDuration = 2 * time.Second
 
 // driftMargin allows for clocks that run at different rates.
-const driftMargin = CacheLeaseTerm / 20
+const driftMargin = CacheLeaseDuration / 20
 
 // maxLeases is the number of leased inodes at which all of a client's leases are revoked.
 const maxLeases = 1 << 16
@@ -35,16 +35,16 @@ type invalidations struct {
 	count atomic.Int32 // len(pending)
 
 	mu      sync.Mutex
-	last    uint64                   // guarded by mu
+	lastID  uint64                   // guarded by mu
 	pending map[uint64]*invalidation // guarded by mu
 }
 
 // invalidation is a change notice that one client must acknowledge.
 type invalidation struct {
-	number  uint64
-	session fsapi.SessionID
-	expiry  time.Time     // of the client's leases; guarded by invalidations.mu
-	done    chan struct{} // closed on acknowledgement or expiry
+	noticeID uint64
+	session  fsapi.SessionID
+	expiry   time.Time     // of the client's leases; guarded by invalidations.mu
+	done     chan struct{} // closed on acknowledgement or expiry
 }
 
 // begin registers an invalidation. Numbers start at random, since a client may acknowledge one of an earlier server.
@@ -52,11 +52,11 @@ func (r *invalidations) begin(id fsapi.SessionID, until time.Time) *invalidation
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.pending == nil {
-		r.pending, r.last = map[uint64]*invalidation{}, rand.Uint64()>>1
+		r.pending, r.lastID = map[uint64]*invalidation{}, rand.Uint64()>>1
 	}
-	r.last++
-	c := &invalidation{number: r.last, session: id, expiry: until, done: make(chan struct{})}
-	r.pending[c.number] = c
+	r.lastID++
+	c := &invalidation{noticeID: r.lastID, session: id, expiry: until, done: make(chan struct{})}
+	r.pending[c.noticeID] = c
 	r.count.Add(1)
 	return c
 }
@@ -86,7 +86,7 @@ func (srv *Server) AwaitInvalidations(ctx context.Context) {
 		for !c.isDone() {
 			left := r.timeLeft(c, srv.o.Clock.Now())
 			if left <= 0 {
-				r.end(c.session, c.number)
+				r.end(c.session, c.noticeID)
 				break
 			}
 			select {
@@ -134,7 +134,7 @@ type cacheLeases struct {
 func (l *cacheLeases) renew(now time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.expiry = now.Add(CacheLeaseTerm + driftMargin)
+	l.expiry = now.Add(CacheLeaseDuration + driftMargin)
 }
 
 // withLease calls fn and, if wanted, grants the client a cache lease on each inode that fn reports.
@@ -208,16 +208,16 @@ func (l *cacheLeases) isEnabled() bool {
 	return l.enabled
 }
 
-// negotiate records whether the client takes leases, and returns their term in milliseconds, or 0.
-func (l *cacheLeases) negotiate(on bool, now time.Time) (term uint32) {
+// negotiate records whether the client takes leases, and returns their duration in milliseconds, or 0.
+func (l *cacheLeases) negotiate(on bool, now time.Time) (millis uint32) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.enabled, l.expiry = on, now.Add(CacheLeaseTerm+driftMargin)
+	l.enabled, l.expiry = on, now.Add(CacheLeaseDuration+driftMargin)
 	if l.inodes == nil {
 		l.inodes = map[fsapi.Ino]struct{}{}
 	}
 	if !on {
 		return 0
 	}
-	return uint32(CacheLeaseTerm / time.Millisecond)
+	return uint32(CacheLeaseDuration / time.Millisecond)
 }

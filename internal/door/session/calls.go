@@ -9,7 +9,7 @@ import (
 var callTable = map[uint16]callSpec{
 	message.OpLookup:      idempotent(lookup),
 	message.OpGetattr:     idempotent(getattr),
-	message.OpSetattr:     mutation(setattr).inGraceIf(isReplayedWrite(func(q *message.Setattr) *fsapi.DataCall { return &q.Data })),
+	message.OpSetattr:     mutation(setattr).inGraceIf(isReplayedWrite(func(q *message.Setattr) *fsapi.WriteSeq { return &q.Data })),
 	message.OpAccess:      idempotent(mayAccess),
 	message.OpReadlink:    idempotent(readlink),
 	message.OpMknod:       mutation(mknod),
@@ -33,10 +33,10 @@ var callTable = map[uint16]callSpec{
 	message.OpFileAttr:   idempotent(fileAttr),
 	message.OpRead:       {run: read},
 	message.OpLocate:     {run: locate},
-	message.OpWrite:      mutation(write).inGraceIf(isReplayedWrite(func(q *message.Write) *fsapi.DataCall { return &q.Data })),
+	message.OpWrite:      mutation(write).inGraceIf(isReplayedWrite(func(q *message.Write) *fsapi.WriteSeq { return &q.Data })),
 	message.OpStageWrite: {mutates: true, run: stageWrite},
 	message.OpResend:     {run: receiveResend, isReclaim: always, ignoresHalt: true},
-	message.OpTruncate:   mutation(truncate).inGraceIf(isReplayedWrite(func(q *message.Range) *fsapi.DataCall { return &q.Data })),
+	message.OpTruncate:   mutation(truncate).inGraceIf(isReplayedWrite(func(q *message.Range) *fsapi.WriteSeq { return &q.Data })),
 	message.OpFlush:      atMostOnce(flush),
 	message.OpSync:       atMostOnce(syncFile),
 	message.OpAllocate:   mutation(allocate),
@@ -46,12 +46,12 @@ var callTable = map[uint16]callSpec{
 	message.OpSetLock:    {run: atMostOnce(setLock).run, isReclaim: isLockReclaim, ignoresHalt: true, noWait: noWait[message.Lock]},
 	message.OpClose:      atMostOnce(closeHandle).inGraceIf(always),
 
-	message.OpReadDir:   idempotent(readDir),
-	message.OpReadNames: idempotent(readNames),
-	message.OpSyncDir:   atMostOnce(syncDir),
-	message.OpArrive:    {run: idempotent(arrive).run, ignoresHalt: true},
-	message.OpHardLinks: idempotent(hardLinks),
-	message.OpReplay:    idempotent(replayRequest),
+	message.OpReadDir:      idempotent(readDir),
+	message.OpReadNames:    idempotent(readNames),
+	message.OpSyncDir:      atMostOnce(syncDir),
+	message.OpArrive:       {run: idempotent(arrive).run, ignoresHalt: true},
+	message.OpHardLinks:    idempotent(hardLinks),
+	message.OpCachedResult: idempotent(cachedResult),
 
 	message.OpReopen:      idempotent(reopen).inGraceIf(always),
 	message.OpCommit:      idempotent(commit).inGraceIf(always),
@@ -82,10 +82,10 @@ func (c callSpec) inGraceIf(isReclaim func(head []byte) bool) callSpec {
 func always([]byte) bool { return true }
 
 // isReplayedWrite returns a test for data changes that were first made before the restart.
-func isReplayedWrite[M any, P messagePtr[M]](data func(P) *fsapi.DataCall) func([]byte) bool {
+func isReplayedWrite[M any, P messagePtr[M]](data func(P) *fsapi.WriteSeq) func([]byte) bool {
 	return func(head []byte) bool {
 		q := P(new(M))
-		return message.Unmarshal(head, q) == nil && !data(q).At.IsZero()
+		return message.Unmarshal(head, q) == nil && !data(q).AckedAt.IsZero()
 	}
 }
 

@@ -18,37 +18,37 @@ const maxQueuedChanges = 4096
 // precede its reply.
 type changeQueue struct {
 	s         *session
-	quietDoor string        // message.Hello.Quiet with the session's prefix; "": none
+	quietDoor string        // message.Hello.QuietDoor with the session's prefix; "": none
 	urgent    chan struct{} // capacity 1; send now
 	lazy      chan struct{} // capacity 1; send after batchDelay
 
 	sending sync.Mutex // held while changes are sent, so that they come in order
 
-	mu           sync.Mutex
-	list         []fsapi.Change // guarded by mu
-	own          []bool         // parallel to list: this client made the change; guarded by mu
-	overflowed   bool           // guarded by mu
-	count        uint64         // changes ever queued; guarded by mu
-	invalidation *invalidation  // the client must acknowledge list; nil: it need not; guarded by mu
-	dropLeases   bool           // message.Changes.Forget; guarded by mu
-	revoked      string         // message.Changes.Revoked; guarded by mu
+	mu            sync.Mutex
+	list          []fsapi.Change // guarded by mu
+	own           []bool         // parallel to list: this client made the change; guarded by mu
+	overflowed    bool           // guarded by mu
+	count         uint64         // changes ever queued; guarded by mu
+	invalidation  *invalidation  // the client must acknowledge list; nil: it need not; guarded by mu
+	dropLeases    bool           // message.Changes.DropLeases; guarded by mu
+	revokedReason string         // message.Changes.RevokedReason; guarded by mu
 }
 
 func (e *changeQueue) init(s *session, quiet string) {
 	e.s, e.urgent, e.lazy = s, make(chan struct{}, 1), make(chan struct{}, 1)
 	if quiet != "" {
-		e.quietDoor = s.door + quiet
+		e.quietDoor = s.doorPrefix + quiet
 	}
 }
 
 // enqueue queues a change. If it breaks one of the client's cache leases, the client must acknowledge it.
 func (e *changeQueue) enqueue(c fsapi.Change) {
-	own := strings.HasPrefix(c.Door, e.s.door)
+	own := strings.HasPrefix(c.Door, e.s.doorPrefix)
 	quiet := c.Door == e.quietDoor && e.quietDoor != ""
 	if quiet && (c.Dir == 0 || !e.s.leases.isEnabled()) { // a caching client needs its own changes of names
 		return
 	}
-	c.Door = strings.TrimPrefix(c.Door, e.s.door)
+	c.Door = strings.TrimPrefix(c.Door, e.s.doorPrefix)
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	breaks := false
@@ -108,7 +108,7 @@ func (e *changeQueue) invalidateAll(revoked string, until time.Time) {
 	e.requireAckLocked(until)
 	e.list, e.own = append(e.list, fsapi.Change{Kind: fsapi.ChangeUnknown, Volume: e.s.vol.ID}), append(e.own, false)
 	e.count++
-	e.revoked = revoked
+	e.revokedReason = revoked
 	e.wake()
 }
 
@@ -121,16 +121,16 @@ func (e *changeQueue) flush(replyFollows bool, d dirAttrs) {
 	defer e.sending.Unlock()
 	c := e.s.controlConn()
 	e.mu.Lock()
-	m := message.Changes{List: e.list, Own: e.own, Forget: e.dropLeases, Revoked: e.revoked}
+	m := message.Changes{List: e.list, Own: e.own, DropLeases: e.dropLeases, RevokedReason: e.revokedReason}
 	if e.invalidation != nil {
-		m.Number = e.invalidation.number
+		m.NoticeID = e.invalidation.noticeID
 	}
 	if d.count == e.count {
 		m.Dirs = d.list
 	}
 	e.list, e.own, e.overflowed, e.invalidation, e.dropLeases = nil, nil, false, nil, false
 	e.mu.Unlock()
-	if len(m.List) == 0 && !m.Forget || c == nil {
+	if len(m.List) == 0 && !m.DropLeases || c == nil {
 		return
 	}
 	if r := e.s.rights.Load(); r.confined {
@@ -169,7 +169,7 @@ func (e *changeQueue) changedDirAttrs() (d dirAttrs) {
 	}
 	_ = e.s.withLease(true, func(grant func(...fsapi.Ino)) error {
 		for _, ino := range inos {
-			if a, err := e.s.fs().Getattr(e.s.ctx, ino); err == nil && (e.s.srv.o.Confirm != nil || e.s.vol.Local.Durable(ino)) {
+			if a, err := e.s.fs().Getattr(e.s.ctx, ino); err == nil && (e.s.srv.o.ConfirmLeadership != nil || e.s.vol.Local.IsDurable(ino)) {
 				grant(ino)
 				d.list = append(d.list, a)
 			}

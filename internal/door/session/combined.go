@@ -51,7 +51,7 @@ func resolveAhead(ctx context.Context, s *session, at fsapi.Attr, p *message.Pat
 			break
 		}
 		if err == nil && i == len(p.Names)-1 {
-			found.Values = prefetchXattrs(ctx, s, next.Ino, p.Xattrs)
+			found.XattrValues = prefetchXattrs(ctx, s, next.Ino, p.Xattrs)
 		}
 		if s.awaitDurable(ctx, at.Ino, found.Attr.Ino) != nil {
 			break

@@ -93,7 +93,7 @@ func beginDeferred(ctx context.Context, s *session, q *message.Deferred) (r *def
 // advances lastStored. It must therefore stop at any other change that needs a transaction.
 func (r *deferredBatch) createInBulk(ctx context.Context, list []message.DeferredChange) {
 	s := r.s
-	if g := s.rights.Load().grant; list[0].Kind != message.DeferMake || list[0].Number <= max(r.lastStored, r.lastScanned) || g != nil && g.Role < access.RoleWrite {
+	if g := s.rights.Load().grant; list[0].Kind != message.DeferMake || list[0].Seq <= max(r.lastStored, r.lastScanned) || g != nil && g.Role < access.RoleWrite {
 		return
 	}
 	entries, files, highest := make([]vfs.NewEntry, 0, len(list)), map[fsapi.Ino]*vfs.NewEntry{}, s.dirLease.lastIno
@@ -107,16 +107,16 @@ func (r *deferredBatch) createInBulk(ctx context.Context, list []message.Deferre
 		} else if c.Kind != message.DeferWrite && !mergeSetattr(files[c.Ino], c) {
 			break
 		}
-		r.lastScanned = c.Number
+		r.lastScanned = c.Seq
 	}
-	if len(entries) > 1 && s.vol.Local.MakeAll(ctx, fsapi.Call{Session: s.id, Slot: message.DeferredSlot, Number: r.lastScanned}, entries) {
+	if len(entries) > 1 && s.vol.Local.MakeAll(ctx, fsapi.Call{Session: s.id, Slot: message.DeferredSlot, Seq: r.lastScanned}, entries) {
 		r.lastStored, r.bulkFiles = r.lastScanned, files
 	}
 }
 
 // mergeSetattr merges a change of mode or owner into a new regular file, and reports whether it could. e may be nil.
 func mergeSetattr(e *vfs.NewEntry, c *message.DeferredChange) bool {
-	if e == nil || c.Kind != message.DeferSetattr || !c.Cred.Checked && c.Cred.Uid != 0 || *cmp.Or(c.Set.Mode, e.Mode, &e.Node.Mode)&(fsapi.ModeSetuid|fsapi.ModeSetgid) != 0 {
+	if e == nil || c.Kind != message.DeferSetattr || !c.Cred.KernelChecked && c.Cred.Uid != 0 || *cmp.Or(c.Set.Mode, e.Mode, &e.Node.Mode)&(fsapi.ModeSetuid|fsapi.ModeSetgid) != 0 {
 		return false
 	}
 	e.Mode, e.Uid, e.Gid = cmp.Or(c.Set.Mode, e.Mode), cmp.Or(c.Set.Uid, e.Uid), cmp.Or(c.Set.Gid, e.Gid)
@@ -140,8 +140,8 @@ func (r *deferredBatch) preset(c *message.DeferredChange) (p fsapi.Preset) {
 
 // apply applies the parts of a change that are not stored yet. It returns the reopen token of a new file.
 func (r *deferredBatch) apply(ctx context.Context, c *message.DeferredChange) (token []byte, err error) {
-	s, stored := r.s, c.Number <= r.lastStored
-	cred := s.localCred(c.Cred, fsapi.Call{Slot: message.DeferredSlot, Number: c.Number, Data: c.Data, Preset: r.preset(c)})
+	s, stored := r.s, c.Seq <= r.lastStored
+	cred := s.localCred(c.Cred, fsapi.Call{Slot: message.DeferredSlot, Seq: c.Seq, Write: c.Data, Preset: r.preset(c)})
 	cred.NoWait = false // a batch cannot be retried
 	r.changed = append(r.changed, c.Ino, cmp.Or(c.Dir, c.Ino))
 	switch {
@@ -203,7 +203,7 @@ func (r *deferredBatch) createInode(ctx context.Context, cred *fsapi.Cred, c *me
 
 // write needs no handle: the client may have closed the file since, and the next server would not have it.
 func (r *deferredBatch) write(ctx context.Context, cred *fsapi.Cred, c *message.DeferredChange) error {
-	if !cred.Checked {
+	if !cred.KernelChecked {
 		if err := r.s.fs().Access(ctx, cred, c.Ino, 2); err != nil {
 			return err
 		}
@@ -218,7 +218,7 @@ func (r *deferredBatch) write(ctx context.Context, cred *fsapi.Cred, c *message.
 
 // setattr changes attributes. Of a stored change it repeats only a regular file's times, which are buffered with its data.
 func (r *deferredBatch) setattr(ctx context.Context, cred *fsapi.Cred, c *message.DeferredChange, stored bool) error {
-	if stored && c.Data.Number == 0 && r.bulkFiles[c.Ino] == nil {
+	if stored && c.Data.Seq == 0 && r.bulkFiles[c.Ino] == nil {
 		return nil
 	}
 	set := c.Set

@@ -23,13 +23,13 @@ import (
 // stored end of the session keeps acknowledged changes from arriving late (D13). A lease is not stored. After a restart
 // the client sends its changes during the grace period, and then has no lease.
 
-// recallLimit is how long a recall may take although batches keep arriving. Without any, it takes at most Lease.
+// recallLimit is how long a recall may take although batches keep arriving. Without any, it takes at most LockLease.
 const recallLimit = time.Minute
 
 // After a recall a session gets no lease for a pause, which doubles if recalls repeat.
 const (
-	firstLeasePause = time.Second
-	lastLeasePause  = 30 * time.Second
+	minLeasePause = time.Second
+	maxLeasePause = 30 * time.Second
 )
 
 const maxInosPerGrant = 4096
@@ -72,10 +72,10 @@ func (l *dirLease) grant(ctx context.Context, dir fsapi.Ino, n int) fsapi.Ino {
 }
 
 // mknod is vfs.FS.Mknod that puts a new directory under the session's lease, if the client asks for that and may have it.
-func (l *dirLease) mknod(ctx context.Context, q *message.Make) (m message.Made, err error) {
+func (l *dirLease) mknod(ctx context.Context, q *message.Make) (m message.MknodReply, err error) {
 	s := l.s
 	var ino fsapi.Ino
-	if q.DirLease && q.Node.Type == fsapi.TypeDirectory {
+	if q.WantDirLease && q.Node.Type == fsapi.TypeDirectory {
 		ino = l.grant(ctx, q.Dir, 1)
 	}
 	cred := s.mutationCred(q.Cred, &q.Head, q.Request)
@@ -111,14 +111,14 @@ func grantInos(ctx context.Context, s *session, q *message.InoRequest) (message.
 	if n := min(int(q.Count), maxInosPerGrant); n > 0 && s.vol.Local.HoldsLease(&s.dirLease.holder) {
 		if first := s.dirLease.grant(ctx, q.Dir, n); first != 0 {
 			m.Range = message.InoRange{First: first, End: first + fsapi.Ino(n)}
-			m.Range.Seal = s.dirLease.signRange(&m.Range)
+			m.Range.MAC = s.dirLease.signRange(&m.Range)
 		}
 	}
 	m.Now = s.srv.o.Clock.Now()
 	return &m, nil
 }
 
-// signRange returns message.InoRange.Seal. Its key differs from that of reopen tokens, so that neither passes for the other.
+// signRange returns message.InoRange.MAC. Its key differs from that of reopen tokens, so that neither passes for the other.
 func (l *dirLease) signRange(r *message.InoRange) []byte {
 	return mac(mac([]byte("inode numbers"), l.s.srv.o.Key), fmt.Appendf(nil, "%v %d %d %d", l.s.id, l.s.vol.ID, r.First, r.End))
 }
@@ -126,7 +126,7 @@ func (l *dirLease) signRange(r *message.InoRange) []byte {
 // checkRanges refuses numbers that no server gave to this session.
 func (l *dirLease) checkRanges(list []message.InoRange) error {
 	for i := range list {
-		if !hmac.Equal(list[i].Seal, l.signRange(&list[i])) {
+		if !hmac.Equal(list[i].MAC, l.signRange(&list[i])) {
 			return fsapi.Errorf(fsapi.Invalid, "the client uses inode numbers that no server of this volume gave to it")
 		}
 	}
@@ -135,7 +135,7 @@ func (l *dirLease) checkRanges(list []message.InoRange) error {
 
 // end ends the session's lease. No change of the client may be outstanding, unless the session has ended.
 func (l *dirLease) end() {
-	l.s.vol.Local.EndLease(&l.holder, 0, fsapi.VirtualIno)
+	l.s.vol.Local.EndLease(&l.holder, 0, fsapi.FirstVirtualIno)
 	chans.Wake(l.released)
 }
 
@@ -164,7 +164,7 @@ func (l *dirLease) runRecall() {
 		if l.batches.Load() > 0 { // the server is slow, not the client
 			lastProgress = now
 		}
-		if silent := max(now.Sub(lastProgress), s.silentFor()); silent >= Lease || now.Sub(began) >= recallLimit {
+		if silent := max(now.Sub(lastProgress), s.silentFor()); silent >= LockLease || now.Sub(began) >= recallLimit {
 			srv.endSession(s, max(silent, 1))
 		}
 		if c := s.controlConn(); c != nil && c != notified {
@@ -191,8 +191,8 @@ func (l *dirLease) finishRecall() bool {
 		return false
 	}
 	now := s.srv.o.Clock.Now()
-	if l.pause = min(2*l.pause, lastLeasePause); now.Sub(l.pausedUntil) > lastLeasePause {
-		l.pause = firstLeasePause
+	if l.pause = min(2*l.pause, maxLeasePause); now.Sub(l.pausedUntil) > maxLeasePause {
+		l.pause = minLeasePause
 	}
 	l.recalling, l.pausedUntil = false, now.Add(l.pause)
 	return true

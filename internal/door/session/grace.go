@@ -21,7 +21,8 @@ type gracePeriod struct {
 	done        chan struct{}              // closed at the end
 }
 
-// reclaimLimit is how long a confined client may take to reclaim, since it blocks all others.
+// reclaimLimit is how long a confined client (a user, or a token for one directory) may take to reclaim, since it
+// blocks all others.
 const reclaimLimit = 5 * time.Minute
 
 func newGrace() *gracePeriod {
@@ -56,10 +57,10 @@ type missingSession struct {
 // expectLocked adds a stored session to the grace period that must wait for it. REQUIRES srv.mu.
 func (srv *Server) expectLocked(id fsapi.SessionID, r record) {
 	g := srv.restartGrace
-	if vol, err := srv.findVolume(r.Volume, r.Number); err == nil && (r.Arrived || vol.Local.Moving()) {
+	if vol, err := srv.findVolume(r.Volume, r.VolumeID); err == nil && (r.AwaitingClient || vol.Local.Migrating()) {
 		p := srv.volumeStateLocked(vol.ID)
 		p.grace.CompareAndSwap(nil, newGrace())
-		g, r.Number = p.grace.Load(), vol.ID
+		g, r.VolumeID = p.grace.Load(), vol.ID
 	}
 	srv.missing[id] = missingSession{record: r, grace: g}
 }
@@ -94,7 +95,7 @@ func (srv *Server) pollGrace(g *gracePeriod) bool {
 		if silent := s.silentFor(); !s.hasReclaimed() && (silent >= srv.o.ReclaimTimeout || s.rec.Confined && srv.o.Clock.Now().Sub(s.began) >= reclaimLimit) {
 			srv.endSession(s, silent)
 		}
-		complete = complete && (s.hasReclaimed() || chans.IsClosed(s.endStored))
+		complete = complete && (s.hasReclaimed() || chans.IsClosed(s.endDurable))
 	}
 	return complete && srv.finishMigration(reconnected)
 }

@@ -18,7 +18,7 @@ import (
 // and after a mutation only when other clients have invalidated their caches.
 type handler struct {
 	s         *session
-	c         *rpc.Server
+	conn      *rpc.Server
 	bulk      bool
 	ackedLoss uint64 // number of the newest lock loss that the client knows of
 }
@@ -32,7 +32,8 @@ var (
 type callSpec struct {
 	// mutates refuses the call to read-only clients, and makes it await invalidations.
 	mutates bool
-	// ignoresHalt lets the call run while the volume is halted: it may block indefinitely, or other calls wait for it.
+	// ignoresHalt lets the call run while the volume is halted for a move: it may block indefinitely, or other calls
+	// wait for it.
 	ignoresHalt bool
 	// isReclaim reports whether the call may run during a grace period; nil: never.
 	isReclaim func(head []byte) bool
@@ -154,15 +155,15 @@ func (h *handler) tryCall(ctx context.Context, c *rpc.Call) (a rpc.Reply, err er
 		s.changing.RLock()
 		defer s.changing.RUnlock()
 	}
-	if !s.locks.upToDate(h.ackedLoss) || s.vol.Local.Moving() { // the call has outlived its connection
-		h.c.Close()
+	if !s.locks.upToDate(h.ackedLoss) || s.vol.Local.Migrating() { // the call has outlived its connection
+		h.conn.Close()
 		return a, errSessionEnded
 	}
 	ctx = vfs.WithCaller(ctx, vfs.Caller{Door: "remote", Address: s.address()})
 	ctx = vfs.WithLeaseHolder(ctx, &s.dirLease.holder)
 	confirm := func(context.Context) error { return nil }
-	if s.srv.o.Confirm != nil {
-		confirm = s.srv.o.Confirm()
+	if s.srv.o.ConfirmLeadership != nil {
+		confirm = s.srv.o.ConfirmLeadership()
 	}
 	s.subscriber.runCall(revealsInodes(c.Op, &spec), func() { a, err = spec.run(ctx, s, c) })
 	changed := s.changes.changedDirAttrs()
@@ -211,19 +212,19 @@ func (h *handler) Notice(op uint16, head []byte) {
 			}
 		}
 	case message.NoticeRead:
-		var m message.Node
+		var m message.Inode
 		if message.Unmarshal(head, &m) == nil && (!h.s.rec.Confined || h.s.fs().Access(h.s.ctx, fsapi.Root, m.Ino, 4) == nil) {
-			h.s.vol.Local.NoteRead(m.Ino)
+			h.s.vol.Local.TouchAtime(m.Ino)
 		}
-	case message.NoticeYielded:
-		var m message.Yielded
+	case message.NoticeAck:
+		var m message.Ack
 		if message.Unmarshal(head, &m) == nil {
 			h.s.notices.acknowledge(m)
 		}
 	case message.NoticeInvalidated:
 		var m message.Invalidated
 		if message.Unmarshal(head, &m) == nil {
-			h.s.srv.invalidations.end(h.s.id, m.Number)
+			h.s.srv.invalidations.end(h.s.id, m.NoticeID)
 		}
 	}
 }

@@ -26,7 +26,7 @@ func (srv *Server) Serve(conn net.Conn, client Client) error {
 	defer srv.running.Done()
 	var s *session
 	var h handler
-	c, _, err := rpc.Accept(conn, rpc.Versions{Min: message.Oldest, Max: message.Version}, srv.pool, func(c *rpc.Server, b []byte) (rpc.Handler, []byte, error) {
+	c, _, err := rpc.Accept(conn, rpc.Versions{Min: message.MinVersion, Max: message.Version}, srv.pool, func(c *rpc.Server, b []byte) (rpc.Handler, []byte, error) {
 		var hello message.Hello
 		err := message.Unmarshal(b, &hello)
 		if err != nil {
@@ -36,10 +36,10 @@ func (srv *Server) Serve(conn net.Conn, client Client) error {
 			return nil, nil, err
 		}
 		welcome := s.buildWelcome(&hello)
-		h.s, h.c, h.bulk = s, c, hello.Bulk
+		h.s, h.conn, h.bulk = s, c, hello.Bulk
 		s.canResend.Store(hello.CanResend)
-		s.follows.Store(hello.Follows)
-		if hello.Hosts && isNode(s) {
+		s.canFollowMove.Store(hello.CanFollowMove)
+		if hello.HasRoamingClients && isNode(s) {
 			s.notices.roaming.Store(true)
 		}
 		if welcome.State == message.StateNew {
@@ -48,7 +48,7 @@ func (srv *Server) Serve(conn net.Conn, client Client) error {
 		if welcome.Losses, h.ackedLoss, err = s.locks.exchangeLosses(&hello); err != nil {
 			return nil, nil, err
 		}
-		welcome.Lease = s.leases.negotiate(hello.Leases, srv.o.Clock.Now())
+		welcome.LeaseMillis = s.leases.negotiate(hello.WantsCacheLeases, srv.o.Clock.Now())
 		return &h, message.Marshal(&welcome), nil
 	})
 	if err != nil {
@@ -61,7 +61,7 @@ func (srv *Server) Serve(conn net.Conn, client Client) error {
 }
 
 func (s *session) buildWelcome(hello *message.Hello) message.Welcome {
-	w := message.Welcome{Session: s.id, State: message.StateLive, Volume: s.vol.Name, Number: s.vol.ID, Born: s.srv.volumeBirthTime(&s.vol), ReadOnly: s.rec.ReadOnly, Version: s.srv.o.Version}
+	w := message.Welcome{Session: s.id, State: message.StateLive, Volume: s.vol.Name, VolumeID: s.vol.ID, VolumeCreated: s.srv.volumeBirthTime(&s.vol), ReadOnly: s.rec.ReadOnly, Version: s.srv.o.Version}
 	if r := s.rights.Load(); r.confined {
 		if w.Confined = true; r.grant.User != nil {
 			w.User = r.grant.User.Cred
@@ -95,15 +95,15 @@ func (srv *Server) resolveSession(hello *message.Hello, client Client) (*session
 	case full && !isMissing:
 		return nil, fsapi.Errorf(fsapi.Busy, "%d clients are connected, which is the maximum", maxSessions)
 	case isMissing:
-		err = caller.mayResume(stored.Owner, stored.Confined, stored.ReadOnly)
-	case caller.confined && srv.countOwnedBy(caller.owner) >= maxConfined:
-		err = fsapi.Errorf(fsapi.Busy, "this credential has %d mounts, which is the limit: unmount some; 'strake lock free HOST' ends those of a machine that is gone", maxConfined)
+		err = caller.mayResume(stored.CredentialID, stored.Confined, stored.ReadOnly)
+	case caller.confined && srv.countOwnedBy(caller.credentialID) >= maxSessionsPerCredential:
+		err = fsapi.Errorf(fsapi.Busy, "this credential has %d mounts, which is the limit: unmount some; 'strake lock free HOST' ends those of a machine that is gone", maxSessionsPerCredential)
 	}
 	if err != nil {
 		return nil, err
 	}
-	vol, err := srv.findVolume(hello.Volume, cmp.Or(stored.Number, hello.Number))
-	if !isMissing && hello.Number != 0 && !hello.Born.IsZero() && (err != nil || !srv.volumeBirthTime(&vol).Equal(hello.Born)) {
+	vol, err := srv.findVolume(hello.Volume, cmp.Or(stored.VolumeID, hello.VolumeID))
+	if !isMissing && hello.VolumeID != 0 && !hello.VolumeCreated.IsZero() && (err != nil || !srv.volumeBirthTime(&vol).Equal(hello.VolumeCreated)) {
 		vol, err = srv.findRenumberedVolume(hello, err)
 	}
 	if err != nil {
@@ -114,7 +114,7 @@ func (srv *Server) resolveSession(hello *message.Hello, client Client) (*session
 		return nil, err
 	}
 	defer p.endCall()
-	if vol.Local.Moving() {
+	if vol.Local.Migrating() {
 		return nil, errMoving
 	}
 	granted, err := srv.rightsForVolume(caller, &vol)
@@ -123,11 +123,11 @@ func (srv *Server) resolveSession(hello *message.Hello, client Client) (*session
 	}
 	srv.startMoveGrace(p)
 	if isMissing {
-		stored.Number = vol.ID
+		stored.VolumeID = vol.ID
 		return srv.addSession(newSession(srv, hello.Session, vol, stored.record, granted, hello, false))
 	}
-	id, r := newID(), record{Volume: vol.Name, Number: vol.ID, Host: hello.Host, Dir: hello.Dir, Since: srv.o.Clock.Now(), ReadOnly: client.ReadOnly}
-	r.Owner, r.Confined = caller.owner, caller.confined
+	id, r := newID(), record{Volume: vol.Name, VolumeID: vol.ID, Host: hello.Host, Dir: hello.Dir, Since: srv.o.Clock.Now(), ReadOnly: client.ReadOnly}
+	r.CredentialID, r.Confined = caller.credentialID, caller.confined
 	if err := srv.saveRecord(srv.ctx, id, &r); err != nil {
 		return nil, err
 	}
@@ -136,10 +136,10 @@ func (srv *Server) resolveSession(hello *message.Hello, client Client) (*session
 
 // resume checks the credential of a new connection, and gives the session its rights.
 func (s *session) resume(caller rights) error {
-	if err := caller.mayResume(s.rights.Load().owner, s.rec.Confined, s.rec.ReadOnly); err != nil {
+	if err := caller.mayResume(s.rights.Load().credentialID, s.rec.Confined, s.rec.ReadOnly); err != nil {
 		return err
 	}
-	if s.vol.Local.Moving() {
+	if s.vol.Local.Migrating() {
 		return errMoving
 	}
 	granted, err := s.srv.rightsForVolume(caller, &s.vol)
@@ -151,7 +151,7 @@ func (s *session) resume(caller rights) error {
 
 func (srv *Server) countOwnedBy(owner string) (n int) {
 	for _, s := range srv.allSessions() {
-		if s.rec.Owner == owner {
+		if s.rec.CredentialID == owner {
 			n++
 		}
 	}
@@ -170,7 +170,7 @@ func (srv *Server) findVolume(name string, number fsapi.VolumeID) (Volume, error
 // restore.
 func (srv *Server) findRenumberedVolume(hello *message.Hello, findErr error) (Volume, error) {
 	vol, err := srv.o.Volume(hello.Volume)
-	if err != nil || !srv.volumeBirthTime(&vol).Equal(hello.Born) {
+	if err != nil || !srv.volumeBirthTime(&vol).Equal(hello.VolumeCreated) {
 		return vol, cmp.Or(findErr, fsapi.Errorf(fsapi.NotExist, "this server does not have the volume that was mounted: unmount, and mount again"))
 	}
 	return vol, nil

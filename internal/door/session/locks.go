@@ -17,8 +17,8 @@ type lockState struct {
 	mu         sync.Mutex
 	revocable  bool                    // the client can lose single locks; guarded by mu
 	contended  map[fsapi.Ino]time.Time // when another client last wanted a lock of each file; guarded by mu
-	losses     []message.Loss          // not yet acknowledged, by number; guarded by mu
-	last       uint64                  // number of the newest loss; guarded by mu
+	losses     []message.LockLoss      // not yet acknowledged, by number; guarded by mu
+	lastLoss   uint64                  // number of the newest loss; guarded by mu
 	unreleased []fsapi.Ino             // lost, but still locked in the volume; guarded by mu
 	releases   uint64                  // counts completed revocations; guarded by mu
 }
@@ -26,10 +26,10 @@ type lockState struct {
 // maxLosses bounds the unacknowledged losses. Beyond it the session ends.
 const maxLosses = 1024
 
-func (l *lockState) init(losses []message.Loss) {
+func (l *lockState) init(losses []message.LockLoss) {
 	l.losses, l.contended = losses, map[fsapi.Ino]time.Time{}
 	if n := len(losses); n > 0 {
-		l.last = losses[n-1].Number
+		l.lastLoss = losses[n-1].Number
 	}
 }
 
@@ -42,19 +42,19 @@ func (l *lockState) noteContention(ino fsapi.Ino, now time.Time) {
 
 // exchangeLosses drops the losses that hello acknowledges, and returns the rest and the newest number. Only the control
 // connection delivers losses, so it returns fsapi.Busy for a bulk connection while any is outstanding.
-func (l *lockState) exchangeLosses(hello *message.Hello) ([]message.Loss, uint64, error) {
+func (l *lockState) exchangeLosses(hello *message.Hello) ([]message.LockLoss, uint64, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.revocable = hello.RevocableLocks
-	l.last = max(l.last, hello.AckedLoss) // an earlier server may have reported a loss that it never stored
-	l.losses = slices.DeleteFunc(l.losses, func(x message.Loss) bool { return x.Number <= hello.AckedLoss })
+	l.lastLoss = max(l.lastLoss, hello.AckedLoss) // an earlier server may have reported a loss that it never stored
+	l.losses = slices.DeleteFunc(l.losses, func(x message.LockLoss) bool { return x.Number <= hello.AckedLoss })
 	if hello.Bulk && len(l.losses) > 0 {
 		return nil, 0, fsapi.Errorf(fsapi.Busy, "the client lost a lock while it connected")
 	}
 	if hello.Bulk && len(l.unreleased) > 0 {
 		return nil, 0, fsapi.Errorf(fsapi.Busy, "the client has lost a lock, and that is not stored yet")
 	}
-	return slices.Clone(l.losses), l.last, nil
+	return slices.Clone(l.losses), l.lastLoss, nil
 }
 
 // upToDate reports whether a client that knows of the losses up to acked may make calls. Lost locks must be released
@@ -62,7 +62,7 @@ func (l *lockState) exchangeLosses(hello *message.Hello) ([]message.Loss, uint64
 func (l *lockState) upToDate(acked uint64) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.last == acked && len(l.unreleased) == 0
+	return l.lastLoss == acked && len(l.unreleased) == 0
 }
 
 func (l *lockState) revocations() uint64 {
@@ -73,7 +73,7 @@ func (l *lockState) revocations() uint64 {
 
 // canLoseLocks reports whether the session may go on without some of its locks.
 func (s *session) canLoseLocks() bool {
-	if s.nfsClients.any() {
+	if s.nfsClients.hasAny() {
 		return false
 	}
 	l := &s.locks
@@ -91,7 +91,7 @@ func (s *session) contendedFiles() (inos []fsapi.Ino) {
 	all := maps.Clone(s.locks.contended)
 	s.locks.mu.Unlock()
 	for ino, at := range all {
-		if at.After(lastSeen) || s.vol.Local.LockAwaited(ino) {
+		if at.After(lastSeen) || s.vol.Local.HasLockWaiters(ino) {
 			inos = append(inos, ino)
 		}
 	}
@@ -109,17 +109,17 @@ func (s *session) recordLockLosses(inos []fsapi.Ino) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, ino := range inos {
-		l.last++
-		l.losses = append(l.losses, message.Loss{Number: l.last, Ino: ino})
+		l.lastLoss++
+		l.losses = append(l.losses, message.LockLoss{Number: l.lastLoss, Ino: ino})
 		delete(l.contended, ino)
 	}
 	l.unreleased = append(l.unreleased, inos...)
 }
 
-// revokeContendedLocks revokes the contended locks of a client that was silent for Lease. It first stores the loss
+// revokeContendedLocks revokes the contended locks of a client that was silent for LockLease. It first stores the loss
 // (D13) and waits for the client's in-flight mutations. After a failure the next call continues.
 func (s *session) revokeContendedLocks(silent time.Duration) {
-	if silent >= Lease && !s.nfsClients.any() {
+	if silent >= LockLease && !s.nfsClients.hasAny() {
 		if inos := s.contendedFiles(); len(inos) > 0 {
 			s.recordLockLosses(inos)
 		}
@@ -137,7 +137,7 @@ func (s *session) revokeContendedLocks(silent time.Duration) {
 	}
 	s.changing.Lock()
 	for _, ino := range due {
-		s.vol.Local.RevokeLocks(ino, s.door)
+		s.vol.Local.RevokeLocks(ino, s.doorPrefix)
 	}
 	s.changing.Unlock()
 	s.forgetRevokedLocks(due)

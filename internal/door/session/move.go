@@ -19,20 +19,20 @@ import (
 //  1. Halt freezes the volume between calls and disconnects its clients. Their sessions stay, in case the move is aborted.
 //  2. Export at the source and Import at the target copy the sessions.
 //  3. The first use of the volume at the target starts its grace period.
-//  4. Forget ends the sessions at the source.
+//  4. EndVolumeSessions ends the sessions at the source.
 
 // errMoving refuses a connection. The client tries again.
 var errMoving = fsapi.Errorf(fsapi.Busy, "the volume is moving to another group: try again in a few seconds")
 
-var errUsed = fsapi.Errorf(fsapi.Busy, "the volume was used before all its sessions had arrived")
+var errVolumeInUse = fsapi.Errorf(fsapi.Busy, "the volume was used before all its sessions had arrived")
 
 // recordConcurrency is how many sessions are stored or ended in parallel, so that they share log syncs.
 const recordConcurrency = 32
 
 // Halt calls freeze while no client of a volume has a call in flight and all their writes are durable. It then
-// disconnects them. They cannot reconnect while Backend.Moving is true.
+// disconnects them. They cannot reconnect while Backend.Migrating is true.
 func (srv *Server) Halt(ctx context.Context, vol Volume, freeze func() error) error {
-	if err := srv.Admit(ctx, vol.ID); err != nil {
+	if err := srv.AwaitGrace(ctx, vol.ID); err != nil {
 		return err
 	}
 	resume, err := vol.Local.SuspendLeases(ctx) // first: their holders need calls to give them back
@@ -41,7 +41,7 @@ func (srv *Server) Halt(ctx context.Context, vol Volume, freeze func() error) er
 	}
 	defer resume()
 	return srv.volumeState(vol.ID).whileHalted(ctx, func() error {
-		if err := vol.Local.HandOverAll(ctx); err != nil {
+		if err := vol.Local.SyncSessionWrites(ctx); err != nil {
 			return err
 		}
 		if err := freeze(); err != nil {
@@ -58,22 +58,22 @@ func (srv *Server) sessionsOf(id fsapi.VolumeID) []*session {
 	return slices.DeleteFunc(srv.allSessions(), func(s *session) bool { return s.vol.ID != id })
 }
 
-// User is a session of a volume that is to move.
-type User struct {
+// MoveCandidate is a session of a volume that is to move.
+type MoveCandidate struct {
 	Info
 	UnlinkedOpenBy []string // the client's door for each deleted file that it has open
 }
 
-// Users returns the sessions of a volume.
-func (srv *Server) Users(ctx context.Context, id fsapi.VolumeID) (list []User) {
+// MoveCandidates returns the sessions of a volume.
+func (srv *Server) MoveCandidates(ctx context.Context, id fsapi.VolumeID) (list []MoveCandidate) {
 	for _, s := range srv.sessionsOf(id) {
 		s.mu.Lock()
 		files := slices.Collect(maps.Values(s.files))
 		s.mu.Unlock()
-		u := User{Info: s.info()}
+		u := MoveCandidate{Info: s.info()}
 		for _, f := range files {
 			if a, err := f.Attr(ctx); err == nil && a.Nlink == 0 { // an error: it was closed meanwhile
-				u.UnlinkedOpenBy = append(u.UnlinkedOpenBy, strings.TrimPrefix(f.cred.Door.Name, s.door))
+				u.UnlinkedOpenBy = append(u.UnlinkedOpenBy, strings.TrimPrefix(f.cred.Door.Name, s.doorPrefix))
 			}
 		}
 		list = append(list, u)
@@ -102,7 +102,7 @@ func (srv *Server) Export(id fsapi.VolumeID) ([]MigratingSession, error) {
 	all := map[fsapi.SessionID]record{}
 	srv.mu.Lock()
 	for session, a := range srv.missing {
-		if a.Number == id {
+		if a.VolumeID == id {
 			all[session] = a.record
 		}
 	}
@@ -135,15 +135,15 @@ func (srv *Server) Import(ctx context.Context, vol Volume, t MigratingSession) e
 	if err != nil {
 		return fsapi.Wrap(fsapi.Invalid, err, "read the session of another store")
 	}
-	if srv.Knows(t.ID) {
+	if srv.HasSession(t.ID) {
 		return fsapi.Errorf(fsapi.Exist, "there is a session %v already", t.ID)
 	}
 	if srv.volumeState(vol.ID).sessions.Load() > 0 {
-		return errUsed
+		return errVolumeInUse
 	}
 	r := state.Record
-	r.Volume, r.Number, r.Arrived = vol.Name, vol.ID, true
-	if r.Signers, err = srv.sealSigners(state.Signers); err != nil {
+	r.Volume, r.VolumeID, r.AwaitingClient = vol.Name, vol.ID, true
+	if r.SealedSigners, err = srv.sealSigners(state.Signers); err != nil {
 		return err
 	}
 	if err := srv.saveRecord(ctx, t.ID, &r); err != nil {
@@ -152,15 +152,15 @@ func (srv *Server) Import(ctx context.Context, vol Volume, t MigratingSession) e
 	srv.mu.Lock()
 	if g := srv.volumeStateLocked(vol.ID).grace.Load(); g != nil && !g.since.IsZero() {
 		srv.mu.Unlock()
-		return errors.Join(errUsed, srv.o.Records.EndSession(ctx, t.ID))
+		return errors.Join(errVolumeInUse, srv.o.Records.EndSession(ctx, t.ID))
 	}
 	defer srv.mu.Unlock()
 	srv.expectLocked(t.ID, r)
 	return nil
 }
 
-// Admit blocks until the grace periods that cover a volume have ended. Other doors call it before they use the volume.
-func (srv *Server) Admit(ctx context.Context, id fsapi.VolumeID) error {
+// AwaitGrace blocks until the grace periods that cover a volume have ended. Other doors call it before they use the volume.
+func (srv *Server) AwaitGrace(ctx context.Context, id fsapi.VolumeID) error {
 	if err := srv.awaitGraceEnd(ctx, srv.restartGrace); err != nil {
 		return err
 	}
@@ -170,7 +170,7 @@ func (srv *Server) Admit(ctx context.Context, id fsapi.VolumeID) error {
 	if p == nil || p.grace.Load().ended() {
 		return nil
 	}
-	if vol, err := srv.findVolume("", id); err == nil && vol.Local.Moving() { // its clients cannot come, and nobody can change it
+	if vol, err := srv.findVolume("", id); err == nil && vol.Local.Migrating() { // its clients cannot come, and nobody can change it
 		return nil
 	}
 	return srv.awaitGraceEnd(ctx, srv.startMoveGrace(p))
@@ -193,12 +193,12 @@ func (srv *Server) startMoveGrace(p *volumeSessions) *gracePeriod {
 	return g
 }
 
-// finishMigration durably clears record.Arrived before the sessions make new calls. It reports whether that succeeded.
+// finishMigration durably clears record.AwaitingClient before the sessions make new calls. It reports whether that succeeded.
 func (srv *Server) finishMigration(sessions []*session) bool {
 	var all errgroup.Group
 	all.SetLimit(recordConcurrency)
 	for _, s := range sessions {
-		if s.rec.Arrived {
+		if s.rec.AwaitingClient {
 			all.Go(s.save)
 		}
 	}
@@ -209,8 +209,8 @@ func (srv *Server) finishMigration(sessions []*session) bool {
 	return err == nil
 }
 
-// Forget ends all sessions of a volume, including those whose clients have not reconnected.
-func (srv *Server) Forget(ctx context.Context, id fsapi.VolumeID) error {
+// EndVolumeSessions ends all sessions of a volume, including those whose clients have not reconnected.
+func (srv *Server) EndVolumeSessions(ctx context.Context, id fsapi.VolumeID) error {
 	p := srv.volumeState(id)
 	srv.mu.Lock()
 	if g := p.grace.Load(); g != nil {
@@ -222,7 +222,7 @@ func (srv *Server) Forget(ctx context.Context, id fsapi.VolumeID) error {
 	all.Go(func() error { return srv.awaitGraceEnd(ctx, srv.startMoveGrace(p)) })
 	for _, s := range srv.sessionsOf(id) {
 		all.Go(func() error {
-			if srv.endSession(s, 0); !chans.IsClosed(s.endStored) {
+			if srv.endSession(s, 0); !chans.IsClosed(s.endDurable) {
 				return fsapi.Errorf(fsapi.IO, "the end of the session of %s cannot be stored", s.rec.Host)
 			}
 			return nil

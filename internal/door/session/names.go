@@ -14,7 +14,7 @@ import (
 // (D9). A mutation that an earlier server executed is not executed again.
 
 func (s *session) awaitDurable(ctx context.Context, inos ...fsapi.Ino) error {
-	if s.srv.o.Confirm != nil {
+	if s.srv.o.ConfirmLeadership != nil {
 		return nil // handler.tryCall waits for all state
 	}
 	return s.vol.Local.AwaitDurable(ctx, inos...)
@@ -22,10 +22,10 @@ func (s *session) awaitDurable(ctx context.Context, inos ...fsapi.Ino) error {
 
 // alreadyExecuted reports whether an earlier server executed a retransmitted call, and which inode it created.
 func (s *session) alreadyExecuted(ctx context.Context, h *message.Head) (created fsapi.Ino, ok bool, err error) {
-	if !h.Repeat {
+	if !h.IsRetransmit {
 		return 0, false, nil
 	}
-	return s.srv.o.Records.Executed(ctx, fsapi.Call{Session: s.id, Slot: h.Slot, Number: h.Number})
+	return s.srv.o.Records.WasExecuted(ctx, fsapi.Call{Session: s.id, Slot: h.Slot, Seq: h.Seq})
 }
 
 func (s *session) attrReply(ctx context.Context, ino fsapi.Ino) (message.Message, error) {
@@ -36,34 +36,34 @@ func (s *session) attrReply(ctx context.Context, ino fsapi.Ino) (message.Message
 	return &message.Attr{Attr: a}, err
 }
 
-func lookup(ctx context.Context, s *session, q *message.Named) (message.Message, error) {
+func lookup(ctx context.Context, s *session, req *message.Named) (message.Message, error) {
 	var a fsapi.Attr
-	err := s.withLease(q.Lease, func(grant func(...fsapi.Ino)) (err error) {
-		a, err = s.fs().Lookup(ctx, s.localCred(q.Cred, fsapi.Call{}), q.Dir, q.Name)
-		grant(q.Dir, a.Ino)
+	err := s.withLease(req.WantLease, func(grant func(...fsapi.Ino)) (err error) {
+		a, err = s.fs().Lookup(ctx, s.localCred(req.Cred, fsapi.Call{}), req.Dir, req.Name)
+		grant(req.Dir, a.Ino)
 		return err
 	})
 	if err != nil && fsapi.KindOf(err) != fsapi.NotExist {
 		return nil, err
 	}
-	found := &message.Found{Attr: a}
+	found := &message.LookupReply{Attr: a}
 	if err == nil {
-		found.Values = prefetchXattrs(ctx, s, a.Ino, q.Xattrs)
+		found.XattrValues = prefetchXattrs(ctx, s, a.Ino, req.Xattrs)
 	}
-	if err == nil && q.Ahead != nil {
-		found.Below = resolveAhead(ctx, s, a, q.Ahead)
+	if err == nil && req.Ahead != nil {
+		found.Prefetched = resolveAhead(ctx, s, a, req.Ahead)
 	}
-	if cerr := s.awaitDurable(ctx, q.Dir, a.Ino); cerr != nil {
+	if cerr := s.awaitDurable(ctx, req.Dir, a.Ino); cerr != nil {
 		return nil, cerr
 	}
 	return found, err
 }
 
-func getattr(ctx context.Context, s *session, q *message.Node) (message.Message, error) {
+func getattr(ctx context.Context, s *session, req *message.Inode) (message.Message, error) {
 	var a message.Message
-	err := s.withLease(q.Lease, func(grant func(...fsapi.Ino)) (err error) {
-		grant(q.Ino)
-		a, err = s.attrReply(ctx, q.Ino)
+	err := s.withLease(req.WantLease, func(grant func(...fsapi.Ino)) (err error) {
+		grant(req.Ino)
+		a, err = s.attrReply(ctx, req.Ino)
 		return err
 	})
 	return a, err
@@ -72,23 +72,23 @@ func getattr(ctx context.Context, s *session, q *message.Node) (message.Message,
 // readSmallFile returns a file's attributes and, if it is small, its content, under a cache lease and without leaving
 // it open. The client reports actual reads with message.NoticeRead.
 func readSmallFile(ctx context.Context, s *session, c *rpc.Call) (rpc.Reply, error) {
-	var q message.ReadSmall
-	if err := message.Unmarshal(c.Head, &q); err != nil {
+	var req message.ReadSmall
+	if err := message.Unmarshal(c.Head, &req); err != nil {
 		return rpc.Reply{}, err
 	}
-	if q.Flags&(vfs.OpenWrite|vfs.OpenTrunc) != 0 || q.MaxSize > rpc.MaxData {
+	if req.Flags&(vfs.OpenWrite|vfs.OpenTrunc) != 0 || req.MaxSize > rpc.MaxData {
 		return rpc.Reply{}, fsapi.Errorf(fsapi.Invalid, "a read without open must be read-only and at most %d bytes", rpc.MaxData)
 	}
 	var m message.SmallFile
 	var p []byte
 	err := s.withLease(true, func(grant func(...fsapi.Ino)) error {
-		grant(q.Ino)
-		f, err := s.fs().Open(ctx, s.localCred(q.Cred, fsapi.Call{}), q.Ino, q.Flags|vfs.OpenNoTime)
+		grant(req.Ino)
+		f, err := s.fs().Open(ctx, s.localCred(req.Cred, fsapi.Call{}), req.Ino, req.Flags|vfs.OpenNoAtime)
 		if err != nil {
 			return err
 		}
 		defer func() { _ = f.Close() }()
-		if m.Attr, err = f.Attr(ctx); err != nil || m.Attr.Size > int64(q.MaxSize) {
+		if m.Attr, err = f.Attr(ctx); err != nil || m.Attr.Size > int64(req.MaxSize) {
 			return err
 		}
 		p = c.ReplyBuffer(int(m.Attr.Size) + 1)
@@ -102,7 +102,7 @@ func readSmallFile(ctx context.Context, s *session, c *rpc.Call) (rpc.Reply, err
 		return err
 	})
 	if err == nil {
-		err = s.awaitDurable(ctx, q.Ino)
+		err = s.awaitDurable(ctx, req.Ino)
 	}
 	if err != nil || !m.HasData {
 		p = nil
@@ -110,28 +110,28 @@ func readSmallFile(ctx context.Context, s *session, c *rpc.Call) (rpc.Reply, err
 	return rpc.Reply{Head: message.Marshal(&m), Data: p}, err
 }
 
-func setattr(ctx context.Context, s *session, q *message.Setattr, _ []byte) (message.Message, error) {
-	if done, err := s.alreadyApplied(ctx, q.Ino, q.Repeat, &q.Data); err != nil || done {
-		return s.duplicateReply(ctx, q.Ino, err)
+func setattr(ctx context.Context, s *session, req *message.Setattr, _ []byte) (message.Message, error) {
+	if done, err := s.alreadyApplied(ctx, req.Ino, req.IsRetransmit, &req.Data); err != nil || done {
+		return s.duplicateReply(ctx, req.Ino, err)
 	}
-	c, set := s.mutationCred(q.Cred, &q.Head, q.Request), s.fs().Setattr
+	c, set := s.mutationCred(req.Cred, &req.Head, req.Request), s.fs().Setattr
 	switch {
-	case !q.Data.At.IsZero():
-		c = s.replayCred(&q.Cred)
+	case !req.Data.AckedAt.IsZero():
+		c = s.replayCred(&req.Cred)
 		if v := s.rights.Load().view; v != nil {
 			set = v.SetattrAgain
 		}
-	case q.Data.Number != 0: // size and times are buffered, so the call must not be recorded as executed
-		c.Call.Number = 0
+	case req.Data.Seq != 0: // size and times are buffered, so the call must not be recorded as executed
+		c.Call.Seq = 0
 	default:
-		if _, done, err := s.alreadyExecuted(ctx, &q.Head); err != nil || done {
-			return s.duplicateReply(ctx, q.Ino, err)
+		if _, done, err := s.alreadyExecuted(ctx, &req.Head); err != nil || done {
+			return s.duplicateReply(ctx, req.Ino, err)
 		}
 	}
-	c.Call.Data = q.Data
-	a, err := set(ctx, c, q.Ino, q.Set)
+	c.Call.Write = req.Data
+	a, err := set(ctx, c, req.Ino, req.Set)
 	if err == nil {
-		err = s.awaitDurable(ctx, q.Ino)
+		err = s.awaitDurable(ctx, req.Ino)
 	}
 	return &message.Attr{Attr: a}, err
 }
@@ -144,34 +144,34 @@ func (s *session) duplicateReply(ctx context.Context, ino fsapi.Ino, err error) 
 	return s.attrReply(ctx, ino)
 }
 
-func mayAccess(ctx context.Context, s *session, q *message.Access) (message.Message, error) {
-	return &message.Empty{}, s.fs().Access(ctx, s.localCred(q.Cred, fsapi.Call{}), q.Ino, q.Want)
+func mayAccess(ctx context.Context, s *session, req *message.Access) (message.Message, error) {
+	return &message.Empty{}, s.fs().Access(ctx, s.localCred(req.Cred, fsapi.Call{}), req.Ino, req.Want)
 }
 
-func readlink(ctx context.Context, s *session, q *message.Node) (message.Message, error) {
-	t, err := s.fs().Readlink(ctx, q.Ino)
+func readlink(ctx context.Context, s *session, req *message.Inode) (message.Message, error) {
+	t, err := s.fs().Readlink(ctx, req.Ino)
 	return &message.Text{Text: t}, err
 }
 
-func mknod(ctx context.Context, s *session, q *message.Make, _ []byte) (message.Message, error) {
-	if created, done, err := s.alreadyExecuted(ctx, &q.Head); err != nil || done {
+func mknod(ctx context.Context, s *session, req *message.Make, _ []byte) (message.Message, error) {
+	if created, done, err := s.alreadyExecuted(ctx, &req.Head); err != nil || done {
 		return s.duplicateReply(ctx, created, err)
 	}
-	var m message.Made
-	err := s.withLease(q.Lease, func(grant func(...fsapi.Ino)) (err error) {
-		m, err = s.dirLease.mknod(ctx, q)
+	var m message.MknodReply
+	err := s.withLease(req.WantLease, func(grant func(...fsapi.Ino)) (err error) {
+		m, err = s.dirLease.mknod(ctx, req)
 		grant(m.Attr.Ino)
 		return err
 	})
 	if err == nil {
-		err = s.awaitDurable(ctx, q.Dir, m.Attr.Ino)
+		err = s.awaitDurable(ctx, req.Dir, m.Attr.Ino)
 	}
 	return &m, err
 }
 
-func create(ctx context.Context, s *session, q *message.Make, _ []byte) (message.Message, error) {
-	c := s.mutationCred(q.Cred, &q.Head, "")
-	created, done, err := s.alreadyExecuted(ctx, &q.Head)
+func create(ctx context.Context, s *session, req *message.Make, _ []byte) (message.Message, error) {
+	c := s.mutationCred(req.Cred, &req.Head, "")
+	created, done, err := s.alreadyExecuted(ctx, &req.Head)
 	if err != nil {
 		return nil, err
 	}
@@ -179,16 +179,16 @@ func create(ctx context.Context, s *session, q *message.Make, _ []byte) (message
 	var f vfs.File
 	existed := false
 	if done {
-		if f, err = s.reopenCreated(ctx, c, created, q.Flags); err == nil {
+		if f, err = s.reopenCreated(ctx, c, created, req.Flags); err == nil {
 			a, err = f.Attr(ctx)
 		}
 	} else {
-		a, f, existed, err = s.createOrOpen(ctx, c, q)
+		a, f, existed, err = s.createOrOpen(ctx, c, req)
 	}
 	if err != nil {
 		return nil, err
 	}
-	o, err := s.openReply(ctx, q.Handle, f, a, q.Flags, q.Cred, q.Dir)
+	o, err := s.openReply(ctx, req.Handle, f, a, req.Flags, req.Cred, req.Dir)
 	if err == nil {
 		o.Existed = existed
 	}
@@ -207,17 +207,17 @@ func (s *session) reopenCreated(ctx context.Context, c *fsapi.Cred, created fsap
 }
 
 // createOrOpen is vfs.FS.Create that also reports whether the file existed.
-func (s *session) createOrOpen(ctx context.Context, c *fsapi.Cred, q *message.Make) (a fsapi.Attr, f vfs.File, existed bool, err error) {
+func (s *session) createOrOpen(ctx context.Context, c *fsapi.Cred, req *message.Make) (a fsapi.Attr, f vfs.File, existed bool, err error) {
 	for {
-		a, f, err = s.fs().Create(ctx, c, q.Dir, q.Name, q.Node, q.Flags|vfs.OpenExcl)
-		if q.Flags&vfs.OpenExcl != 0 || err == nil || fsapi.KindOf(err) != fsapi.Exist {
+		a, f, err = s.fs().Create(ctx, c, req.Dir, req.Name, req.Node, req.Flags|vfs.OpenExcl)
+		if req.Flags&vfs.OpenExcl != 0 || err == nil || fsapi.KindOf(err) != fsapi.Exist {
 			return a, f, false, err
 		}
-		if a, err = s.fs().Lookup(ctx, c, q.Dir, q.Name); err == nil {
+		if a, err = s.fs().Lookup(ctx, c, req.Dir, req.Name); err == nil {
 			if a.Type == fsapi.TypeDirectory {
-				return a, nil, true, fsapi.Errorf(fsapi.IsDir, "%q is a directory", q.Name)
+				return a, nil, true, fsapi.Errorf(fsapi.IsDir, "%q is a directory", req.Name)
 			}
-			f, err = s.fs().Open(ctx, c, a.Ino, q.Flags)
+			f, err = s.fs().Open(ctx, c, a.Ino, req.Flags)
 		}
 		if err == nil {
 			return a, f, true, nil
@@ -237,18 +237,18 @@ func (s *session) openReply(ctx context.Context, handle uint64, f vfs.File, a fs
 	s.addFile(handle, f, flags, s.localCred(c, fsapi.Call{}))
 	list, err := s.fs().Listxattr(ctx, fsapi.Root, a.Ino)
 	return &message.Opened{
-		Attr: a, Keep: s.vol.Local.NeedsReplay(ctx, a.Ino), NoXattrs: err == nil && len(list) == 0,
+		Attr: a, NeedsReplay: s.vol.Local.NeedsReplay(ctx, a.Ino), NoXattrs: err == nil && len(list) == 0,
 		Token: s.tokens.sign(&message.ReopenToken{Ino: a.Ino, Flags: flags, Cred: c, Path: access.LastPath(f)}),
 	}, nil
 }
 
-func link(ctx context.Context, s *session, q *message.Link, _ []byte) (message.Message, error) {
-	if _, done, err := s.alreadyExecuted(ctx, &q.Head); err != nil || done {
-		return s.duplicateReply(ctx, q.Ino, err)
+func link(ctx context.Context, s *session, req *message.Link, _ []byte) (message.Message, error) {
+	if _, done, err := s.alreadyExecuted(ctx, &req.Head); err != nil || done {
+		return s.duplicateReply(ctx, req.Ino, err)
 	}
-	a, err := s.fs().Link(ctx, s.mutationCred(q.Cred, &q.Head, q.Request), q.Ino, q.Dir, q.Name)
+	a, err := s.fs().Link(ctx, s.mutationCred(req.Cred, &req.Head, req.Request), req.Ino, req.Dir, req.Name)
 	if err == nil {
-		err = s.awaitDurable(ctx, q.Dir, q.Ino)
+		err = s.awaitDurable(ctx, req.Dir, req.Ino)
 	}
 	return &message.Attr{Attr: a}, err
 }
@@ -265,77 +265,77 @@ func (s *session) mutateOnce(ctx context.Context, h *message.Head, do func() err
 	return &message.Empty{}, err
 }
 
-func unlink(ctx context.Context, s *session, q *message.Named, _ []byte) (message.Message, error) {
-	return s.mutateOnce(ctx, &q.Head, func() error {
-		return s.fs().Unlink(ctx, s.mutationCred(q.Cred, &q.Head, q.Request), q.Dir, q.Name)
-	}, q.Dir)
+func unlink(ctx context.Context, s *session, req *message.Named, _ []byte) (message.Message, error) {
+	return s.mutateOnce(ctx, &req.Head, func() error {
+		return s.fs().Unlink(ctx, s.mutationCred(req.Cred, &req.Head, req.Request), req.Dir, req.Name)
+	}, req.Dir)
 }
 
-func rmdir(ctx context.Context, s *session, q *message.Named, _ []byte) (message.Message, error) {
-	return s.mutateOnce(ctx, &q.Head, func() error {
-		return s.fs().Rmdir(ctx, s.mutationCred(q.Cred, &q.Head, q.Request), q.Dir, q.Name)
-	}, q.Dir)
+func rmdir(ctx context.Context, s *session, req *message.Named, _ []byte) (message.Message, error) {
+	return s.mutateOnce(ctx, &req.Head, func() error {
+		return s.fs().Rmdir(ctx, s.mutationCred(req.Cred, &req.Head, req.Request), req.Dir, req.Name)
+	}, req.Dir)
 }
 
-func rename(ctx context.Context, s *session, q *message.Rename, _ []byte) (message.Message, error) {
-	return s.mutateOnce(ctx, &q.Head, func() error {
-		return s.fs().Rename(ctx, s.mutationCred(q.Cred, &q.Head, q.Request), q.FromDir, q.From, q.ToDir, q.To, q.Flags)
-	}, q.FromDir, q.ToDir)
+func rename(ctx context.Context, s *session, req *message.Rename, _ []byte) (message.Message, error) {
+	return s.mutateOnce(ctx, &req.Head, func() error {
+		return s.fs().Rename(ctx, s.mutationCred(req.Cred, &req.Head, req.Request), req.FromDir, req.From, req.ToDir, req.To, req.Flags)
+	}, req.FromDir, req.ToDir)
 }
 
-func setxattr(ctx context.Context, s *session, q *message.Xattr, _ []byte) (message.Message, error) {
-	return s.mutateOnce(ctx, &q.Head, func() error {
-		return s.fs().Setxattr(ctx, s.mutationCred(q.Cred, &q.Head, q.Request), q.Ino, q.Name, q.Value, q.Flags)
-	}, q.Ino)
+func setxattr(ctx context.Context, s *session, req *message.Xattr, _ []byte) (message.Message, error) {
+	return s.mutateOnce(ctx, &req.Head, func() error {
+		return s.fs().Setxattr(ctx, s.mutationCred(req.Cred, &req.Head, req.Request), req.Ino, req.Name, req.Value, req.Flags)
+	}, req.Ino)
 }
 
-func removexattr(ctx context.Context, s *session, q *message.Xattr, _ []byte) (message.Message, error) {
-	return s.mutateOnce(ctx, &q.Head, func() error {
-		return s.fs().Removexattr(ctx, s.mutationCred(q.Cred, &q.Head, q.Request), q.Ino, q.Name)
-	}, q.Ino)
+func removexattr(ctx context.Context, s *session, req *message.Xattr, _ []byte) (message.Message, error) {
+	return s.mutateOnce(ctx, &req.Head, func() error {
+		return s.fs().Removexattr(ctx, s.mutationCred(req.Cred, &req.Head, req.Request), req.Ino, req.Name)
+	}, req.Ino)
 }
 
-func getxattr(ctx context.Context, s *session, q *message.Xattr) (message.Message, error) {
-	v, err := s.fs().Getxattr(ctx, s.localCred(q.Cred, fsapi.Call{}), q.Ino, q.Name)
+func getxattr(ctx context.Context, s *session, req *message.Xattr) (message.Message, error) {
+	v, err := s.fs().Getxattr(ctx, s.localCred(req.Cred, fsapi.Call{}), req.Ino, req.Name)
 	if err == nil {
-		err = s.awaitDurable(ctx, q.Ino)
+		err = s.awaitDurable(ctx, req.Ino)
 	}
 	return &message.Octets{Value: v}, err
 }
 
-func listxattr(ctx context.Context, s *session, q *message.Xattr) (message.Message, error) {
-	list, err := s.fs().Listxattr(ctx, s.localCred(q.Cred, fsapi.Call{}), q.Ino)
+func listxattr(ctx context.Context, s *session, req *message.Xattr) (message.Message, error) {
+	list, err := s.fs().Listxattr(ctx, s.localCred(req.Cred, fsapi.Call{}), req.Ino)
 	if err == nil {
-		err = s.awaitDurable(ctx, q.Ino)
+		err = s.awaitDurable(ctx, req.Ino)
 	}
 	return &message.Texts{List: list}, err
 }
 
-func statfs(ctx context.Context, s *session, q *message.Node) (message.Message, error) {
-	st, err := s.fs().Statfs(ctx, q.Ino)
+func statfs(ctx context.Context, s *session, req *message.Inode) (message.Message, error) {
+	st, err := s.fs().Statfs(ctx, req.Ino)
 	return &message.StatFS{StatFS: st}, err
 }
 
 // batch runs a batch. If an earlier server executed it, the reply has the current attributes at its paths.
-func batch(ctx context.Context, s *session, q *message.Batch, _ []byte) (message.Message, error) {
-	c := s.mutationCred(q.Cred, &q.Head, "")
-	_, done, err := s.alreadyExecuted(ctx, &q.Head)
+func batch(ctx context.Context, s *session, req *message.Batch, _ []byte) (message.Message, error) {
+	c := s.mutationCred(req.Cred, &req.Head, "")
+	_, done, err := s.alreadyExecuted(ctx, &req.Head)
 	if err != nil {
 		return nil, err
 	}
 	var attrs []fsapi.Attr
 	if done {
-		attrs = make([]fsapi.Attr, len(q.Ops))
-		for i := range q.Ops {
-			path := q.Ops[i].Path
-			if q.Ops[i].Kind == vfs.OpRename {
-				path = q.Ops[i].To
+		attrs = make([]fsapi.Attr, len(req.Ops))
+		for i := range req.Ops {
+			path := req.Ops[i].Path
+			if req.Ops[i].Kind == vfs.OpRename {
+				path = req.Ops[i].To
 			}
 			if a, err := vfs.Walk(ctx, s.fs(), c, path, false); err == nil {
 				attrs[i] = a
 			}
 		}
-	} else if attrs, err = s.fs().Batch(ctx, c, q.Ops); err != nil {
+	} else if attrs, err = s.fs().Batch(ctx, c, req.Ops); err != nil {
 		return nil, err
 	}
 	for _, a := range attrs {
@@ -343,34 +343,34 @@ func batch(ctx context.Context, s *session, q *message.Batch, _ []byte) (message
 			return nil, err
 		}
 	}
-	return &message.Batched{List: attrs, Synced: syncAfterBatch(ctx, s, q.Sync)}, nil
+	return &message.BatchReply{List: attrs, Synced: syncAfterBatch(ctx, s, req.SyncDir)}, nil
 }
 
 func syncfs(ctx context.Context, s *session, _ *message.Empty) (message.Message, error) {
 	return &message.Empty{}, s.retrySync(ctx, func() error { return s.fs().Syncfs(ctx) })
 }
 
-func parent(ctx context.Context, s *session, q *message.Node) (message.Message, error) {
+func parent(ctx context.Context, s *session, req *message.Inode) (message.Message, error) {
 	var dir fsapi.Ino
 	var name string
-	err := s.withLease(q.Lease, func(grant func(...fsapi.Ino)) (err error) {
-		grant(q.Ino)
-		dir, name, err = s.fs().Parent(ctx, q.Ino)
+	err := s.withLease(req.WantLease, func(grant func(...fsapi.Ino)) (err error) {
+		grant(req.Ino)
+		dir, name, err = s.fs().Parent(ctx, req.Ino)
 		return err
 	})
 	if err == nil {
-		err = s.awaitDurable(ctx, q.Ino)
+		err = s.awaitDurable(ctx, req.Ino)
 	}
 	return &message.DirName{Dir: dir, Name: name}, err
 }
 
-func openDir(ctx context.Context, s *session, q *message.Open, _ []byte) (message.Message, error) {
-	d, err := s.fs().OpenDir(ctx, s.localCred(q.Cred, fsapi.Call{}), q.Ino)
+func openDir(ctx context.Context, s *session, req *message.Open, _ []byte) (message.Message, error) {
+	d, err := s.fs().OpenDir(ctx, s.localCred(req.Cred, fsapi.Call{}), req.Ino)
 	if err != nil {
 		return nil, err
 	}
-	s.addDir(q.Handle, d, q.Ino)
-	return &message.Opened{Token: s.tokens.sign(&message.ReopenToken{Ino: q.Ino, Dir: true, Cred: q.Cred})}, nil
+	s.addDir(req.Handle, d, req.Ino)
+	return &message.Opened{Token: s.tokens.sign(&message.ReopenToken{Ino: req.Ino, IsDir: true, Cred: req.Cred})}, nil
 }
 
 // Limits of one page of a directory listing.
@@ -380,19 +380,19 @@ const (
 	entryBytes  = 96 // of an entry besides its name
 )
 
-func readDir(ctx context.Context, s *session, q *message.ReadDir) (message.Message, error) {
-	d, err := s.dir(q.Handle)
+func readDir(ctx context.Context, s *session, req *message.ReadDir) (message.Message, error) {
+	d, err := s.dir(req.Handle)
 	if err != nil {
 		return nil, err
 	}
 	out, size, inos := &message.Entries{End: true}, 0, []fsapi.Ino{}
-	err = s.withLease(q.Lease, func(grant func(...fsapi.Ino)) error {
-		err := d.Read(ctx, q.Cookie, q.Attrs, func(e fsapi.Dirent) bool {
-			if len(out.List) >= min(int(q.Limit), pageEntries) || size >= pageBytes {
+	err = s.withLease(req.WantLease, func(grant func(...fsapi.Ino)) error {
+		err := d.Read(ctx, req.Cookie, req.Attrs, func(e fsapi.Dirent) bool {
+			if len(out.List) >= min(int(req.Limit), pageEntries) || size >= pageBytes {
 				out.End = false
 				return false
 			}
-			if !q.Attrs { // they may be stale, and the client would cache them
+			if !req.Attrs { // they may be stale, and the client would cache them
 				e.Attr = fsapi.Attr{}
 			}
 			size += len(e.Name) + entryBytes
@@ -409,14 +409,14 @@ func readDir(ctx context.Context, s *session, q *message.ReadDir) (message.Messa
 	return out, err
 }
 
-func readNames(ctx context.Context, s *session, q *message.ReadDir) (message.Message, error) {
-	d, err := s.dir(q.Handle)
+func readNames(ctx context.Context, s *session, req *message.ReadDir) (message.Message, error) {
+	d, err := s.dir(req.Handle)
 	if err != nil {
 		return nil, err
 	}
 	out, size, inos := &message.Entries{End: true}, 0, []fsapi.Ino{}
-	limit := min(int(q.Limit), pageEntries)
-	err = d.ReadNames(vfs.WithNamesWanted(ctx, limit+1), q.After, q.Xattr, func(e fsapi.Dirent, value []byte) bool {
+	limit := min(int(req.Limit), pageEntries)
+	err = d.ReadNames(vfs.WithNamesWanted(ctx, limit+1), req.After, req.Xattr, func(e fsapi.Dirent, value []byte) bool {
 		if len(out.List) >= limit || size >= pageBytes {
 			out.End = false
 			return false
@@ -437,8 +437,8 @@ func readNames(ctx context.Context, s *session, q *message.ReadDir) (message.Mes
 	return out, err
 }
 
-func syncDir(ctx context.Context, s *session, q *message.Sync, _ []byte) (message.Message, error) {
-	d, err := s.dir(q.Handle)
+func syncDir(ctx context.Context, s *session, req *message.Sync, _ []byte) (message.Message, error) {
+	d, err := s.dir(req.Handle)
 	if err == nil {
 		err = d.Sync(ctx)
 	}

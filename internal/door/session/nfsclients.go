@@ -10,10 +10,11 @@ import (
 	"github.com/strakefs/strake/internal/vfs/message"
 )
 
-// A node enrolls the NFSv4 clients of its door through its session (vfs.NFSClient). The server cannot tell them that a
-// single lock was revoked, so it ends a silent session that has any as a whole. They then reclaim at another node.
+// A node registers (enrolls) its NFSv4 clients with the volume through its session. This file relays their claims
+// (share reservations and delegations), recalls and evictions: see vfs.NFSClient. NFSv4 clients cannot be told that one
+// lock was revoked, so an unresponsive session with such clients is ended instead. They then reclaim at another node.
 
-// nfsClients are the NFSv4 clients of a session, by the numbers that the node gave them. Safe for concurrent use.
+// nfsClients are the NFSv4 clients of a session, by the handles that the node gave them. Safe for concurrent use.
 type nfsClients struct {
 	mu    sync.Mutex
 	all   map[uint64]*nfsClient // guarded by mu
@@ -22,34 +23,34 @@ type nfsClients struct {
 
 // nfsClient is an NFSv4 client that is enrolled, or is being enrolled.
 type nfsClient struct {
-	s        *session
-	number   uint64
-	ready    chan struct{} // closed when enrolled and err are valid
-	enrolled vfs.NFSClient // set under nfsClients.mu
-	err      error
-	wanted   sync.Map // inodes whose conflict notices the node has not acknowledged
+	s                *session
+	handle           uint64
+	ready            chan struct{} // closed when enrolled and err are valid
+	enrolled         vfs.NFSClient // set under nfsClients.mu
+	err              error
+	pendingConflicts sync.Map // inodes whose conflict notices the node has not acknowledged
 }
 
-func (cs *nfsClients) any() bool {
+func (cs *nfsClients) hasAny() bool {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
 	return len(cs.all) > 0
 }
 
 // get returns nil if the client is unknown or not enrolled yet.
-func (cs *nfsClients) get(number uint64) vfs.NFSClient {
+func (cs *nfsClients) get(handle uint64) vfs.NFSClient {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
-	if h := cs.all[number]; h != nil {
+	if h := cs.all[handle]; h != nil {
 		return h.enrolled
 	}
 	return nil
 }
 
-func (cs *nfsClients) remove(number uint64) {
+func (cs *nfsClients) remove(handle uint64) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
-	delete(cs.all, number)
+	delete(cs.all, handle)
 }
 
 // abandonAll starts each client's grace period when the session has ended.
@@ -68,20 +69,20 @@ func (cs *nfsClients) abandonAll() {
 	}
 }
 
-// enrollFunc is vfs.Enroller.Enroll, or Volume.Resume.
+// enrollFunc is vfs.Enroller.Enroll, or Volume.ResumeNFSClient.
 type enrollFunc func(ctx context.Context, e vfs.Enrollment) (vfs.NFSClient, error)
 
-// add enrolls a client once per number. Enrollment runs on its own goroutine to avoid a deadlock: it may wait for an
+// add enrolls a client once per handle. Enrollment runs on its own goroutine to avoid a deadlock: it may wait for an
 // eviction, which may wait for the end of this session, which waits for its calls.
 func (cs *nfsClients) add(ctx context.Context, s *session, q *message.Enroll, enroll enrollFunc) (message.Message, error) {
 	cs.mu.Lock()
 	h := cs.all[q.Handle]
 	if h == nil {
-		h = &nfsClient{s: s, number: q.Handle, ready: make(chan struct{})}
+		h = &nfsClient{s: s, handle: q.Handle, ready: make(chan struct{})}
 		if cs.all == nil {
 			cs.all = map[uint64]*nfsClient{}
 		}
-		cs.all[h.number] = h
+		cs.all[h.handle] = h
 		s.srv.running.Go(func() { h.enroll(q.Enrollment, enroll) })
 	}
 	cs.mu.Unlock()
@@ -100,7 +101,7 @@ func (h *nfsClient) enroll(e vfs.Enrollment, enroll enrollFunc) {
 	e.Session, e.OnConflict, e.Evict = h.s.id, h.onConflict, h.evict
 	enrolled, err := enroll(h.s.ctx, e)
 	if h.err = err; err != nil {
-		cs.remove(h.number)
+		cs.remove(h.handle)
 		return
 	}
 	cs.mu.Lock()
@@ -114,16 +115,16 @@ func (h *nfsClient) enroll(e vfs.Enrollment, enroll enrollFunc) {
 
 // notifyNode returns when the node has acted on a notice, its session has ended, or the server stops.
 func (h *nfsClient) notifyNode(op uint16, ino fsapi.Ino) {
-	_, _ = notifyAndWait(h.s.srv.ctx, h.s, op, func(number uint64) message.Message { // it fails only when the server stops
-		return &message.NFSClientNotice{Number: number, Handle: h.number, Ino: ino}
+	_, _ = notifyAndWait(h.s.srv.ctx, h.s, op, func(noticeID uint64) message.Message { // it fails only when the server stops
+		return &message.NFSClientNotice{NoticeID: noticeID, Handle: h.handle, Ino: ino}
 	})
 }
 
 // onConflict implements vfs.Enrollment.OnConflict.
 func (h *nfsClient) onConflict(ino fsapi.Ino) {
-	if _, pending := h.wanted.LoadOrStore(ino, true); !pending {
+	if _, pending := h.pendingConflicts.LoadOrStore(ino, true); !pending {
 		go func() {
-			defer h.wanted.Delete(ino)
+			defer h.pendingConflicts.Delete(ino)
 			h.notifyNode(message.NoticeConflict, ino)
 		}()
 	}
@@ -132,10 +133,10 @@ func (h *nfsClient) onConflict(ino fsapi.Ino) {
 // evict implements vfs.Enrollment.Evict.
 func (h *nfsClient) evict() {
 	h.notifyNode(message.NoticeEvict, 0)
-	if chans.IsClosed(h.s.endStored) {
-		_ = awaitClosed(h.s.srv.ctx, h.s.released) // or the server stops, and grants no lock any more
+	if chans.IsClosed(h.s.endDurable) {
+		_ = awaitClosed(h.s.srv.ctx, h.s.locksReleased) // or the server stops, and grants no lock any more
 	}
-	h.s.nfsClients.remove(h.number)
+	h.s.nfsClients.remove(h.handle)
 }
 
 func enroll(ctx context.Context, s *session, q *message.Enroll, _ []byte) (message.Message, error) {
@@ -152,11 +153,11 @@ func resumeNFSClient(ctx context.Context, s *session, q *message.Enroll) (messag
 	switch {
 	case !isNode(s):
 		return nil, errNotNode
-	case s.hasReclaimed() || s.vol.Resume == nil:
+	case s.hasReclaimed() || s.vol.ResumeNFSClient == nil:
 		return nil, errNotEnrolled
 	}
 	return s.nfsClients.add(ctx, s, q, func(ctx context.Context, e vfs.Enrollment) (vfs.NFSClient, error) {
-		return s.vol.Resume(ctx, e, s.rec.Arrived)
+		return s.vol.ResumeNFSClient(ctx, e, s.rec.AwaitingClient)
 	})
 }
 
@@ -187,6 +188,7 @@ func isResumedClaim(head []byte) bool {
 	return message.Unmarshal(head, &q) == nil && q.Resumed
 }
 
+// withdraw deletes a client's record and releases its state for good.
 func withdraw(ctx context.Context, s *session, q *message.NFSClient, _ []byte) (message.Message, error) {
 	if h := s.nfsClients.get(q.Handle); h != nil {
 		if err := h.Withdraw(ctx); err != nil {
@@ -197,6 +199,7 @@ func withdraw(ctx context.Context, s *session, q *message.NFSClient, _ []byte) (
 	return &message.Empty{}, nil
 }
 
+// abandon releases a client's state, but gives it a grace period to reclaim at another node.
 func abandon(_ context.Context, s *session, q *message.NFSClient) (message.Message, error) {
 	if h := s.nfsClients.get(q.Handle); h != nil {
 		h.Abandon()

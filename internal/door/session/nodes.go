@@ -6,17 +6,17 @@ import (
 	"time"
 )
 
-// NodeHost, with a node's name after it, is the host of the sessions through which that node's doors serve their
-// clients. Such a session is no mount: it keeps no volume from being deleted, and is not waited for long.
-const NodeHost = "doors on "
+// NodeHostPrefix and a node's name form the host of the sessions through which that node's doors (protocol frontends)
+// serve their clients. Unlike a mount, such a session does not prevent deleting its volume, and times out quickly.
+const NodeHostPrefix = "doors on "
 
 // nodeSessionTimeout is the silence after which a node's session ends. Its clients have moved to other nodes by then.
 const nodeSessionTimeout = 30 * time.Second
 
 // nodeName returns the node whose doors use the session, or "" for a mount. A client with a credential cannot pose as a node.
 func (r *record) nodeName() string {
-	name, ok := strings.CutPrefix(r.Host, NodeHost)
-	if !ok || r.Owner != localOwner {
+	name, ok := strings.CutPrefix(r.Host, NodeHostPrefix)
+	if !ok || r.CredentialID != localCredentialID {
 		return ""
 	}
 	return name
@@ -24,7 +24,7 @@ func (r *record) nodeName() string {
 
 // Mounts is List without the sessions of nodes.
 func (srv *Server) Mounts() []Info {
-	return slices.DeleteFunc(srv.List(), func(s Info) bool { return s.Node })
+	return slices.DeleteFunc(srv.List(), func(s Info) bool { return s.IsNode })
 }
 
 // silenceTimeout returns the silence after which the session ends even if it blocks nobody.
@@ -39,7 +39,7 @@ func (r *record) silenceTimeout() time.Duration {
 // unreachable and its cache leases have expired. REQUIRES srv.mu.
 func (srv *Server) canSkipLocked(a *missingSession) bool {
 	name := a.nodeName()
-	return a.dead || name != "" && srv.o.Unreachable != nil && srv.o.Clock.Now().Sub(a.grace.since) >= CacheLeaseTerm+driftMargin && srv.o.Unreachable(name)
+	return a.dead || name != "" && srv.o.Unreachable != nil && srv.o.Clock.Now().Sub(a.grace.since) >= CacheLeaseDuration+driftMargin && srv.o.Unreachable(name)
 }
 
 // NodeStarted ends the sessions that earlier processes of a node have left. host and dir are those of the

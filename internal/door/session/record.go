@@ -14,21 +14,21 @@ import (
 // record is the stored form of a session, from which the next server knows which clients to wait for.
 type record struct {
 	Volume   string         `json:"volume"`
-	Number   fsapi.VolumeID `json:"number,omitempty"` // of the volume; 0: an earlier version wrote this
+	VolumeID fsapi.VolumeID `json:"number,omitempty"` // 0: written by an earlier release
 	Host     string         `json:"host"`
 	Dir      string         `json:"dir"`
 	Since    time.Time      `json:"since"`
 	ReadOnly bool           `json:"read_only,omitempty"`
-	// Owner names the credential that began the session, and alone may resume it; "": an earlier version took part.
-	Owner string `json:"owner,omitempty"`
+	// CredentialID names the credential that began the session, and alone may resume it; "": an earlier version took part.
+	CredentialID string `json:"owner,omitempty"`
 	// Confined says that this credential is a user's, or limited to a directory.
 	Confined bool `json:"confined,omitempty"`
 	// Losses are the files whose locks others may have. The client may not take these again after a restart.
-	Losses []message.Loss `json:"losses,omitempty"`
-	// Arrived says that the session came from another store, and its client has not followed yet.
-	Arrived bool `json:"arrived,omitempty"`
-	// Signers are the encrypted token keys of the stores that it came from, whose reopen tokens the client still has.
-	Signers []byte `json:"signers,omitempty"`
+	Losses []message.LockLoss `json:"losses,omitempty"`
+	// AwaitingClient says that the session came from another store, and its client has not followed yet.
+	AwaitingClient bool `json:"arrived,omitempty"`
+	// SealedSigners are the encrypted token keys of the stores that it came from, whose reopen tokens the client still has.
+	SealedSigners []byte `json:"signers,omitempty"`
 }
 
 func (srv *Server) saveRecord(ctx context.Context, id fsapi.SessionID, r *record) error {
@@ -41,10 +41,10 @@ func (srv *Server) saveRecord(ctx context.Context, id fsapi.SessionID, r *record
 
 func (s *session) currentRecord() record {
 	r := s.rec
-	r.Owner = s.rights.Load().owner
+	r.CredentialID = s.rights.Load().credentialID
 	s.locks.mu.Lock()
 	defer s.locks.mu.Unlock()
-	r.Losses, r.Arrived = slices.Clone(s.locks.losses), false
+	r.Losses, r.AwaitingClient = slices.Clone(s.locks.losses), false
 	return r
 }
 
@@ -53,7 +53,7 @@ func (s *session) currentRecord() record {
 func (s *session) save() error {
 	s.ending.Lock()
 	defer s.ending.Unlock()
-	if chans.IsClosed(s.endStored) {
+	if chans.IsClosed(s.endDurable) {
 		return nil
 	}
 	return s.srv.saveRecord(s.srv.ctx, s.id, new(s.currentRecord()))

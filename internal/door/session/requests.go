@@ -7,21 +7,23 @@ import (
 	"github.com/strakefs/strake/internal/vfs/message"
 )
 
-// requestOf decodes the request of a door's client. Only nodes may name one: other clients could evict the stored
-// requests of the doors, or read their results.
-func requestOf(s *session, r message.Request) fsapi.Request {
+// decodeRequestID decodes a key of the volume's durable duplicate request cache, which keeps an NFS request from running twice when
+// its client resends it to another node. Only nodes may supply a key: other clients could evict or read entries.
+func decodeRequestID(s *session, r message.RequestID) fsapi.RequestID {
 	if r == "" || !isNode(s) {
-		return fsapi.Request{}
+		return fsapi.RequestID{}
 	}
 	return r.Decode()
 }
 
-// mutationCred returns the credentials for an at-most-once call, which the volume records with the change.
-func (s *session) mutationCred(c fsapi.Cred, h *message.Head, r message.Request) *fsapi.Cred {
-	return s.localCred(c, fsapi.Call{Slot: h.Slot, Number: h.Number, Request: requestOf(s, r)})
+// mutationCred returns the credentials for an at-most-once call. They also carry its slot, sequence number and request
+// id, which the volume stores in the transaction of the change in order to detect a retransmission.
+func (s *session) mutationCred(c fsapi.Cred, h *message.Head, r message.RequestID) *fsapi.Cred {
+	return s.localCred(c, fsapi.Call{Slot: h.Slot, Seq: h.Seq, Request: decodeRequestID(s, r)})
 }
 
-func replayRequest(ctx context.Context, s *session, q *message.Replay) (message.Message, error) {
-	a, err := s.fs().Replay(ctx, requestOf(s, q.Request))
+// cachedResult looks a request up in the duplicate request cache. It executes nothing.
+func cachedResult(ctx context.Context, s *session, q *message.CachedResult) (message.Message, error) {
+	a, err := s.fs().CachedResult(ctx, decodeRequestID(s, q.Request))
 	return &message.Attr{Attr: a}, err
 }

@@ -14,7 +14,7 @@ const syncRetryInterval = 250 * time.Millisecond
 func (s *session) retrySync(ctx context.Context, do func() error) error {
 	for {
 		err := do()
-		if s.srv.o.Confirm == nil || fsapi.KindOf(err) != fsapi.NoDevice {
+		if s.srv.o.ConfirmLeadership == nil || fsapi.KindOf(err) != fsapi.NoDevice {
 			return err
 		}
 		select {

@@ -11,20 +11,20 @@ import (
 	"github.com/strakefs/strake/internal/vfs/message"
 )
 
-// localOwner is record.Owner of a session that the administrator began on the local socket.
-const localOwner = "local"
+// localCredentialID is record.CredentialID of a session that the administrator began on the local socket.
+const localCredentialID = "local"
 
 // rights are a session's permissions, from the credential of its newest connection. They are immutable, and are
 // replaced as a whole. All access with a credential, also through open handles, goes through view.
 type rights struct {
-	client    Client
-	owner     string            // see record.Owner
-	principal *access.Principal // nil: the administrator, or another node
-	grant     *access.Grant     // of principal, when the rights were made
-	delegated bool              // principal is from message.Hello.Delegation
-	confined  bool              // access.Grant.Confined
-	limited   bool              // it does not administer the server
-	volume    string            // as policies name it
+	client       Client
+	credentialID string            // see record.CredentialID
+	principal    *access.Principal // nil: the administrator, or another node
+	grant        *access.Grant     // of principal, when the rights were made
+	forwarded    bool              // principal is from message.Hello.ForwardedRights
+	confined     bool              // limited to a user's rights, or to a directory
+	unprivileged bool              // it does not administer the server
+	volume       string            // as policies name it
 
 	view      *access.View       // nil without a principal
 	fs        vfs.FS             // view, or else the volume
@@ -34,18 +34,18 @@ type rights struct {
 // identifyClient returns the rights of a connection, not yet bound to a volume.
 func identifyClient(hello *message.Hello, client Client) (r rights, err error) {
 	r = rights{client: client, principal: client.Principal}
-	if r.principal == nil && hello.Delegation != nil {
-		if r.principal, r.volume, err = access.Delegated(hello.Delegation); err != nil {
+	if r.principal == nil && hello.ForwardedRights != nil {
+		if r.principal, r.volume, err = access.Delegated(hello.ForwardedRights); err != nil {
 			return r, err
 		}
-		r.delegated = true
+		r.forwarded = true
 	}
 	if r.principal != nil {
 		err = r.refresh()
 		return r, err
 	}
-	if hello.Direct {
-		r.owner = localOwner
+	if hello.RightsPreserved {
+		r.credentialID = localCredentialID
 	}
 	return r, nil
 }
@@ -55,9 +55,9 @@ func (r *rights) refresh() (err error) {
 	if r.grant, err = r.principal.Credential(); err != nil {
 		return err
 	}
-	r.owner, r.confined, r.limited = r.grant.Origin, r.grant.Confined(), !r.grant.Administers()
+	r.credentialID, r.confined, r.unprivileged = r.grant.Origin, r.grant.Confined(), !r.grant.Administers()
 	if u := r.grant.User; u != nil {
-		r.owner += "/" + u.Key
+		r.credentialID += "/" + u.Key
 	}
 	return nil
 }
@@ -69,11 +69,11 @@ func (r *rights) accessKeyID() string {
 	return r.grant.User.Key
 }
 
-// mayResume refuses a session that another credential began. Servers and clients of older versions
-// name no owner, and know no confined credentials.
-func (r *rights) mayResume(owner string, confined, readOnly bool) error {
-	unknown := (owner == "" || r.owner == "") && !confined && !r.confined
-	if readOnly != r.client.ReadOnly || owner != r.owner && !unknown {
+// mayResume refuses a session that another credential began. Older servers and clients record no credential, and
+// support no confined ones.
+func (r *rights) mayResume(credentialID string, confined, readOnly bool) error {
+	unknown := (credentialID == "" || r.credentialID == "") && !confined && !r.confined
+	if readOnly != r.client.ReadOnly || credentialID != r.credentialID && !unknown {
 		return fsapi.Errorf(fsapi.Access, "the session was begun with other rights: unmount, and mount again")
 	}
 	return nil
@@ -94,7 +94,7 @@ func (srv *Server) rightsForVolume(r rights, vol *Volume) (*rights, error) {
 	switch {
 	case r.principal == nil:
 		return &r, nil
-	case r.delegated:
+	case r.forwarded:
 		r.view = access.Alone(r.principal, vol.FS, r.volume)
 	case r.grant.Within != nil:
 		if err := r.grant.Within(srv.currentName(vol)); err != nil {
@@ -131,7 +131,7 @@ func (s *session) fs() vfs.FS { return s.rights.Load().fs }
 func (s *session) setRights(r, old *rights) {
 	var watch context.Context
 	var done func()
-	if r.principal != nil && !r.delegated {
+	if r.principal != nil && !r.forwarded {
 		watch, r.stopWatch = context.WithCancel(s.ctx)
 		watch, done = s.srv.o.Access.HoldAsIs(watch, r.principal, r.grant, r.volume, func() string { return s.srv.currentName(&s.vol) })
 	}
@@ -175,7 +175,7 @@ func (s *session) renewRights(old *rights) error {
 // checkCredential fails once the credential is revoked or expired. It covers the calls that bypass the view, too.
 func (s *session) checkCredential() error {
 	r := s.rights.Load()
-	if r.principal == nil || r.delegated {
+	if r.principal == nil || r.forwarded {
 		return nil
 	}
 	g, err := r.principal.Credential()
@@ -209,7 +209,7 @@ func (s *session) onCredentialChange(r *rights, cause error) {
 const ackTimeout = time.Second
 
 // invalidateCaches returns when the client has dropped its caches, or its leases have expired. revoked is
-// message.Changes.Revoked.
+// message.Changes.RevokedReason.
 func (s *session) invalidateCaches(revoked string) {
 	var until time.Time
 	if s.silentFor() == 0 {

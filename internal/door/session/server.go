@@ -23,8 +23,8 @@ import (
 
 // Timeouts.
 const (
-	// Lease is for how long a client may be silent before others get locks that they wait for.
-	Lease = 10 * time.Second
+	// LockLease is for how long a client may be silent before others get locks that they wait for.
+	LockLease = 10 * time.Second
 	// ReclaimTimeout is how long a grace period waits for the next client to reconnect.
 	ReclaimTimeout = 3 * time.Second
 	// sessionTimeout is the silence after which a session ends even if it blocks nobody.
@@ -36,8 +36,8 @@ const poolBytes = 256 << 20
 
 const maxSessions = 4096
 
-// maxConfined limits the sessions of one confined credential.
-const maxConfined = 256
+// maxSessionsPerCredential limits the sessions of one confined credential.
+const maxSessionsPerCredential = 256
 
 // Volume is a volume as sessions need it.
 type Volume struct {
@@ -45,24 +45,24 @@ type Volume struct {
 	Name  string
 	FS    vfs.FS
 	Local Backend
-	// Resume restores an NFSv4 client of an earlier server; arrived means that it was of another store. nil: not supported.
-	Resume func(ctx context.Context, e vfs.Enrollment, arrived bool) (vfs.NFSClient, error)
+	// ResumeNFSClient restores an NFSv4 client of an earlier server or, if migrated, of another store. nil: not supported.
+	ResumeNFSClient func(ctx context.Context, e vfs.Enrollment, migrated bool) (vfs.NFSClient, error)
 }
 
 // Backend is what sessions need of a volume besides vfs.FS. local.FS implements and documents it.
 type Backend interface {
-	AppliedWrites(ctx context.Context, s fsapi.SessionID, ino fsapi.Ino) (fsapi.Landed, error)
+	AppliedWrites(ctx context.Context, s fsapi.SessionID, ino fsapi.Ino) (fsapi.AppliedWrites, error)
 	ForgetWrites(s fsapi.SessionID, ino fsapi.Ino, below uint64)
 	NeedsReplay(ctx context.Context, ino fsapi.Ino) bool
 	Commit(ctx context.Context, ino fsapi.Ino) error
 	AwaitDurable(ctx context.Context, inos ...fsapi.Ino) error
-	Durable(ino fsapi.Ino) bool
+	IsDurable(ino fsapi.Ino) bool
 	Reopen(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags) (vfs.File, error)
 	RevokeLocks(ino fsapi.Ino, doors string)
-	LockAwaited(ino fsapi.Ino) bool
-	NoteRead(ino fsapi.Ino)
-	HandOverAll(ctx context.Context) error
-	Moving() bool
+	HasLockWaiters(ino fsapi.Ino) bool
+	TouchAtime(ino fsapi.Ino)
+	SyncSessionWrites(ctx context.Context) error
+	Migrating() bool
 	Locate(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags, q vfs.LocateRequest) (l vfs.Layout, ok bool, err error)
 	StageWrite(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, appends bool, p vfs.StagedWrite) (off int64, ok bool, err error)
 
@@ -79,17 +79,17 @@ type Records interface {
 	SaveSession(ctx context.Context, id fsapi.SessionID, value []byte) error
 	Sessions(ctx context.Context) (map[fsapi.SessionID][]byte, error)
 	EndSession(ctx context.Context, id fsapi.SessionID) error
-	// TrimSession forgets a session's writes with numbers below one. That need not be durable.
+	// TrimSession deletes the records of a session's writes with sequence numbers less than below. That need not be durable.
 	TrimSession(ctx context.Context, id fsapi.SessionID, below uint64) error
-	// Executed reports whether a call was executed, and the inode that it created.
-	Executed(ctx context.Context, c fsapi.Call) (made fsapi.Ino, ok bool, err error)
+	// WasExecuted reports whether a call was executed, and the inode that it created.
+	WasExecuted(ctx context.Context, c fsapi.Call) (made fsapi.Ino, ok bool, err error)
 	// LastCall returns the number of the last executed call of a slot, or 0.
 	LastCall(ctx context.Context, id fsapi.SessionID, slot uint32) (uint64, error)
 }
 
-// Options configures New. Volume, Records, Key and Reclaimed are required.
+// Options configures New. Volume, Records, Key and OnGraceEnd are required.
 type Options struct {
-	// Volume finds a volume; "" is the default one. It does not wait for Admit.
+	// Volume finds a volume; "" is the default one. It must not call AwaitGrace.
 	Volume func(name string) (Volume, error)
 	// VolumeByID finds the volume of a client that reconnects, since it may have been renamed. nil: use the name.
 	VolumeByID func(id fsapi.VolumeID) (Volume, error)
@@ -98,26 +98,26 @@ type Options struct {
 	// Access decides for clients that have a Principal; nil: none has.
 	Access  *access.Checker
 	Records Records
-	// Confirm, if set, is called at the start of each call. The function that it returns is called before the reply,
+	// ConfirmLeadership, if set, is called at the start of each call. The function that it returns is called before the reply,
 	// and blocks until this server is known to still lead and all state that the call saw is committed (D9). nil: the
 	// Backend is asked per inode.
-	Confirm func() func(ctx context.Context) error
+	ConfirmLeadership func() func(ctx context.Context) error
 	// Unreachable reports whether a node is unreachable; nil: none is known to be. It must not block.
 	Unreachable func(node string) bool
 	// MayLease reports whether every possible successor of this server supports directory leases; nil: yes.
 	MayLease func() bool
 	// Staging reaches the nodes' staging buffers; nil: clients send all data.
 	Staging StagingBuffers
-	// Scale applies to the memory for data in flight; 0: 1.
-	Scale memory.Scale
+	// MemoryScale applies to the memory for data in flight; 0: 1.
+	MemoryScale memory.Scale
 	// ReclaimTimeout replaces the constant of that name, unless it is 0.
 	ReclaimTimeout time.Duration
 	Key            []byte // signs reopen tokens; the same after a restart
 	Version        string // of the program, for people
 	// Yield is roam.Table.Yield of this server's own doors; nil: it has none.
 	Yield func(ctx context.Context, a vfs.Arrival) (shared bool, err error)
-	// Reclaimed is called once, at the end of the grace period after the restart.
-	Reclaimed func() error
+	// OnGraceEnd is called once, at the end of the grace period after the restart.
+	OnGraceEnd func() error
 
 	Clock clock.Clock  // clock.Real
 	Log   *slog.Logger // discards
@@ -162,7 +162,7 @@ func New(ctx context.Context, o Options) (*Server, error) {
 		o.ReclaimTimeout = ReclaimTimeout
 	}
 	srv := &Server{
-		o: o, pool: rpc.NewPool(int(cmp.Or(o.Scale, 1).Buffer(poolBytes, 16<<20))), restartGrace: newGrace(),
+		o: o, pool: rpc.NewPool(int(cmp.Or(o.MemoryScale, 1).Buffer(poolBytes, 16<<20))), restartGrace: newGrace(),
 		sessions: map[fsapi.SessionID]*session{}, missing: map[fsapi.SessionID]missingSession{}, volumes: map[fsapi.VolumeID]*volumeSessions{},
 	}
 	list, err := o.Records.Sessions(ctx)
@@ -193,17 +193,17 @@ func (srv *Server) expireSessions() {
 	if !srv.runGrace(srv.restartGrace) {
 		return
 	}
-	if err := srv.o.Reclaimed(); err != nil {
+	if err := srv.o.OnGraceEnd(); err != nil {
 		srv.o.Log.Warn("files that were removed while clients had them open stay until the next start", "err", err)
 	}
 	close(srv.restartGrace.done)
-	for clock.Sleep(srv.ctx, srv.o.Clock, Lease/10) == nil {
+	for clock.Sleep(srv.ctx, srv.o.Clock, LockLease/10) == nil {
 		for _, s := range srv.allSessions() {
 			silent := s.silentFor()
 			switch {
-			case s.vol.Local.Moving():
+			case s.vol.Local.Migrating():
 				s.resetSilence()
-			case silent >= s.rec.silenceTimeout(), silent >= Lease && s.notices.anyPending(), silent >= Lease && !s.canLoseLocks() && len(s.contendedFiles()) > 0:
+			case silent >= s.rec.silenceTimeout(), silent >= LockLease && s.notices.anyPending(), silent >= LockLease && !s.canLoseLocks() && len(s.contendedFiles()) > 0:
 				srv.endSession(s, silent)
 			default:
 				s.revokeContendedLocks(silent)
@@ -247,7 +247,7 @@ func (srv *Server) endSession(s *session, silent time.Duration) {
 		srv.o.Log.Warn("cannot store the end of a client's session: its locks stay until that succeeds", "host", s.rec.Host, "err", err)
 		return
 	}
-	close(s.endStored)
+	close(s.endDurable)
 	srv.mu.Lock()
 	delete(srv.sessions, s.id)
 	srv.mu.Unlock()
@@ -278,18 +278,18 @@ func (srv *Server) Close() {
 
 // Info describes a session for display.
 type Info struct {
-	ID       fsapi.SessionID
-	Host     string // as the client calls itself
-	Dir      string // where it has the volume mounted
-	Address  string // empty: on this machine
-	Key      string // id of the access key that it has shown; empty: none
-	Volume   string
-	ReadOnly bool
-	Since    time.Time
-	Silent   time.Duration // 0: it is connected
-	Files    int           // and directories that are open
-	Follows  bool          // it finds its volume again in another store
-	Node     bool          // it is that of a node's doors: see NodeHost
+	ID            fsapi.SessionID
+	Host          string // as the client calls itself
+	Dir           string // where it has the volume mounted
+	Address       string // empty: on this machine
+	AccessKeyID   string // id of the access key that it has shown; empty: none
+	Volume        string
+	ReadOnly      bool
+	Since         time.Time
+	SilentFor     time.Duration // 0: it is connected
+	Files         int           // and directories that are open
+	CanFollowMove bool          // it finds its volume again in another store
+	IsNode        bool          // it is that of a node's doors: see NodeHostPrefix
 }
 
 // List returns all sessions, sorted by host and directory.
@@ -304,16 +304,16 @@ func (srv *Server) List() []Info {
 	return list
 }
 
-// Knows reports whether a session is live, or stored and still expected.
-func (srv *Server) Knows(id fsapi.SessionID) bool {
+// HasSession reports whether a session is live, or stored and still expected.
+func (srv *Server) HasSession(id fsapi.SessionID) bool {
 	srv.mu.Lock()
 	defer srv.mu.Unlock()
 	_, missing := srv.missing[id]
 	return missing || srv.sessions[id] != nil
 }
 
-// Holder returns "host:dir" of the client that owns a lock, or "" if no session owns it.
-func (srv *Server) Holder(o vfs.LockOwner) string {
+// LockHolder returns "host:dir" of the client that owns a lock, or "" if no session owns it.
+func (srv *Server) LockHolder(o vfs.LockOwner) string {
 	id, ok := sessionOf(o.Door)
 	if !ok {
 		return ""

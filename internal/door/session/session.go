@@ -25,7 +25,7 @@ type session struct {
 	vol        Volume
 	volState   *volumeSessions
 	rights     atomic.Pointer[rights] // replaced under mu
-	door       string                 // prefix of the names of the client's doors
+	doorPrefix string                 // prefix of the names of the client's doors
 	ctx        context.Context
 	cancel     context.CancelFunc
 	changes    changeQueue
@@ -39,14 +39,14 @@ type session struct {
 	began      time.Time // on this server
 	restored   bool      // from an earlier server's record
 
-	canResend atomic.Bool // the client resends staged writes on request
-	follows   atomic.Bool // message.Hello.Follows
+	canResend     atomic.Bool // the client resends staged writes on request
+	canFollowMove atomic.Bool // message.Hello.CanFollowMove
 
-	ending    sync.Mutex    // held while the session is ended or saved
-	endStored chan struct{} // closed when the session's end is durable
-	released  chan struct{} // closed after that, when its locks are free
-	gate      sync.RWMutex  // see doc.go
-	changing  sync.RWMutex  // held shared by calls that change something
+	ending        sync.Mutex    // held while the session is ended or saved
+	endDurable    chan struct{} // closed when the session's end is durable
+	locksReleased chan struct{} // closed after that, when its locks are free
+	gate          sync.RWMutex  // shared by calls; exclusive to end the session
+	changing      sync.RWMutex  // held shared by calls that change something
 
 	subscriber subscriber
 
@@ -70,16 +70,16 @@ const doorPrefix = "remote:"
 
 func newSession(srv *Server, id fsapi.SessionID, vol Volume, r record, rights *rights, hello *message.Hello, isNew bool) *session {
 	s := &session{
-		srv: srv, id: id, rec: r, vol: vol, door: doorPrefix + id.String() + ":", reclaimed: isNew, restored: !isNew, lastSeen: srv.o.Clock.Now(),
-		began: srv.o.Clock.Now(), endStored: make(chan struct{}), released: make(chan struct{}),
+		srv: srv, id: id, rec: r, vol: vol, doorPrefix: doorPrefix + id.String() + ":", reclaimed: isNew, restored: !isNew, lastSeen: srv.o.Clock.Now(),
+		began: srv.o.Clock.Now(), endDurable: make(chan struct{}), locksReleased: make(chan struct{}),
 		slots: map[uint32]*slot{}, files: map[uint64]*file{}, dirs: map[uint64]dir{}, lockOwners: map[inodeLockOwner]bool{},
 	}
 	s.dirLease.init(s)
 	s.ctx, s.cancel = context.WithCancel(vfs.WithLeaseHolder(srv.ctx, &s.dirLease.holder))
 	s.volState, s.tokens = srv.volumeState(vol.ID), newReopenTokens(srv, vol.ID, &r)
 	s.rights.Store(rights)
-	s.changes.init(s, hello.Quiet)
-	s.subscriber.subscribe(s, hello.Selective, hello.Session != 0)
+	s.changes.init(s, hello.QuietDoor)
+	s.subscriber.subscribe(s, hello.SelectiveNotices, hello.Session != 0)
 	s.locks.init(r.Losses)
 	return s
 }
@@ -125,14 +125,14 @@ func (s *session) setReclaimed() {
 func (s *session) attach(h *handler) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.ended || s.vol.Local.Moving() || !s.locks.upToDate(h.ackedLoss) {
+	if s.ended || s.vol.Local.Migrating() || !s.locks.upToDate(h.ackedLoss) {
 		return false
 	}
 	i := connIndex(h.bulk)
 	if old := s.conns[i]; old != nil {
 		old.Close()
 	}
-	s.conns[i] = h.c
+	s.conns[i] = h.conn
 	s.changes.wake()
 	return true
 }
@@ -156,7 +156,7 @@ func (h *handler) Disconnected(err error) {
 	s := h.s
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.conns[connIndex(h.bulk)] != h.c {
+	if s.conns[connIndex(h.bulk)] != h.conn {
 		return
 	}
 	s.conns[connIndex(h.bulk)] = nil
@@ -218,7 +218,7 @@ func (s *session) stopNotices() {
 
 // releaseState releases the session's leases, locks and handles. Call stopCalls first.
 func (s *session) releaseState() {
-	defer close(s.released)
+	defer close(s.locksReleased)
 	s.nfsClients.abandonAll() // first: their grace period must begin before their locks are released
 	s.stopNotices()
 	s.dirLease.end()
@@ -247,24 +247,24 @@ func (s *session) releaseState() {
 // marks it as the session's.
 func (s *session) localCred(c fsapi.Cred, call fsapi.Call) *fsapi.Cred {
 	r := s.rights.Load()
-	trusted := !r.limited && !r.confined // it may run doors for other clients
+	trusted := !r.unprivileged && !r.confined // it may run doors for other clients
 	if !trusted || c.Door.Role == fsapi.RoleServer {
 		c.Door.Role = fsapi.RoleMount
 	}
-	c.Unprivileged = c.Unprivileged || r.limited
+	c.Unprivileged = c.Unprivileged || r.unprivileged
 	c.FSetID = trusted && (c.Door.Name == "nfs" || c.Door.Name == "9p") // as export.Rule.As has set it on the client's side
 	if c.Client != 0 && !isNode(s) {
 		c.Client = 0
 	}
 	c.NoWait = true // see handler.Call
-	c.Door.Name = s.door + c.Door.Name
+	c.Door.Name = s.doorPrefix + c.Door.Name
 	call.Session = s.id
 	c.Call = call
 	return &c
 }
 
 func (s *session) localOwner(o vfs.LockOwner) vfs.LockOwner {
-	o.Door = s.door + o.Door
+	o.Door = s.doorPrefix + o.Door
 	return o
 }
 
@@ -274,8 +274,8 @@ func (s *session) info() Info {
 	defer s.mu.Unlock()
 	return Info{
 		ID: s.id, Host: s.rec.Host, Dir: s.rec.Dir, Address: s.address(), Volume: s.vol.Name, ReadOnly: s.rec.ReadOnly,
-		Since: s.rec.Since, Silent: silent, Files: len(s.files) + len(s.dirs), Follows: s.follows.Load(),
-		Node: s.rec.nodeName() != "", Key: s.rights.Load().accessKeyID(),
+		Since: s.rec.Since, SilentFor: silent, Files: len(s.files) + len(s.dirs), CanFollowMove: s.canFollowMove.Load(),
+		IsNode: s.rec.nodeName() != "", AccessKeyID: s.rights.Load().accessKeyID(),
 	}
 }
 

@@ -19,7 +19,7 @@ func TestRoleOfClient(t *testing.T) {
 		{"fuse:/mnt", rights{}, fsapi.RoleMount},
 		{"", rights{}, fsapi.RoleMount},
 		{"admin", rights{}, fsapi.RoleMount},
-		{"s3", rights{limited: true}, fsapi.RoleMount},
+		{"s3", rights{unprivileged: true}, fsapi.RoleMount},
 		{"s3", rights{confined: true}, fsapi.RoleMount},
 	} {
 		var q message.Named
@@ -27,10 +27,10 @@ func TestRoleOfClient(t *testing.T) {
 		if err := message.Unmarshal(message.Marshal(sent), &q); err != nil {
 			t.Fatal(err)
 		}
-		s := &session{door: "remote:1:"}
+		s := &session{doorPrefix: "remote:1:"}
 		s.rights.Store(&c.rights)
-		if got, want := s.localCred(q.Cred, fsapi.Call{}).Door, (fsapi.Door{Name: s.door + c.door, Role: c.want}); got != want {
-			t.Errorf("limited %v, confined %v: got %+v, want %+v", c.rights.limited, c.rights.confined, got, want)
+		if got, want := s.localCred(q.Cred, fsapi.Call{}).Door, (fsapi.Door{Name: s.doorPrefix + c.door, Role: c.want}); got != want {
+			t.Errorf("limited %v, confined %v: got %+v, want %+v", c.rights.unprivileged, c.rights.confined, got, want)
 		}
 	}
 }

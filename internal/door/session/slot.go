@@ -12,7 +12,7 @@ import (
 
 // slot caches the reply to the last call of a sequence, like a slot of NFSv4.1. A client has one call in flight per slot.
 type slot struct {
-	number uint64
+	seq    uint64
 	cancel context.CancelFunc
 	done   chan struct{} // closed when reply and err are valid
 	reply  []byte
@@ -23,7 +23,7 @@ type slot struct {
 // runOnce executes a call at most once per slot and number. The call continues if its connection is lost; a
 // retransmission waits for it and gets the same reply.
 func (s *session) runOnce(ctx context.Context, h *message.Head, run func(ctx context.Context) (message.Message, error)) ([]byte, error) {
-	if h.Number == 0 {
+	if h.Seq == 0 {
 		m, err := run(ctx)
 		if err != nil {
 			return nil, err
@@ -31,10 +31,10 @@ func (s *session) runOnce(ctx context.Context, h *message.Head, run func(ctx con
 		return message.Marshal(m), nil
 	}
 	s.mu.Lock()
-	for sl := s.slots[h.Slot]; sl != nil && sl.number >= h.Number; sl = s.slots[h.Slot] {
+	for sl := s.slots[h.Slot]; sl != nil && sl.seq >= h.Seq; sl = s.slots[h.Slot] {
 		s.mu.Unlock()
-		if sl.number > h.Number {
-			return nil, fsapi.Errorf(fsapi.Invalid, "call %d of slot %d comes after call %d", h.Number, h.Slot, sl.number)
+		if sl.seq > h.Seq {
+			return nil, fsapi.Errorf(fsapi.Invalid, "call %d of slot %d comes after call %d", h.Seq, h.Slot, sl.seq)
 		}
 		if reply, err := sl.awaitReply(ctx); !errors.Is(err, errNotStaged) && !errors.Is(err, vfs.ErrRecalling) {
 			return reply, err
@@ -44,7 +44,7 @@ func (s *session) runOnce(ctx context.Context, h *message.Head, run func(ctx con
 			break
 		}
 	}
-	sl := &slot{number: h.Number, done: make(chan struct{})}
+	sl := &slot{seq: h.Seq, done: make(chan struct{})}
 	inner, cancel := context.WithCancel(vfs.WithCaller(s.ctx, vfs.CallerOf(ctx)))
 	sl.cancel = cancel
 	s.slots[h.Slot] = sl

@@ -14,7 +14,7 @@ func TestLateCall(t *testing.T) {
 	s := &session{ctx: t.Context(), slots: map[uint32]*slot{}}
 	made := map[uint64]int{}
 	call := func(number uint64, answer error) error {
-		_, err := s.runOnce(t.Context(), &message.Head{Slot: 1, Number: number}, func(context.Context) (message.Message, error) {
+		_, err := s.runOnce(t.Context(), &message.Head{Slot: 1, Seq: number}, func(context.Context) (message.Message, error) {
 			made[number]++
 			return &message.Empty{}, answer
 		})

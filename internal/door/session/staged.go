@@ -109,7 +109,7 @@ func (b *stagedWrite) lostError(err error) error {
 // noticeRetryInterval is how often a notice is repeated, since the client may be reconnecting.
 const noticeRetryInterval = 500 * time.Millisecond
 
-// requestResend asks the client for the bytes and waits for its reply. A client that is silent for Lease loses its
+// requestResend asks the client for the bytes and waits for its reply. A client that is silent for LockLease loses its
 // session. Until that is stored, it may still reconnect and replay the write, so the error is not yet fsapi.Lost.
 func (b *stagedWrite) requestResend(ctx context.Context, cause error) error {
 	s := b.s
@@ -124,7 +124,7 @@ func (b *stagedWrite) requestResend(ctx context.Context, cause error) error {
 		case <-b.released: // which is why the node no longer has it
 			return cause
 		case <-s.ctx.Done():
-			if chans.IsClosed(s.endStored) {
+			if chans.IsClosed(s.endDurable) {
 				return b.lostError(cause)
 			}
 			if s.srv.ctx.Err() != nil {
@@ -135,7 +135,7 @@ func (b *stagedWrite) requestResend(ctx context.Context, cause error) error {
 			return fsapi.Wrap(fsapi.KindOf(ctx.Err()), ctx.Err(), "wait for what a client wrote")
 		case <-s.srv.o.Clock.After(noticeRetryInterval):
 		}
-		if silent := s.silentFor(); silent >= Lease {
+		if silent := s.silentFor(); silent >= LockLease {
 			s.srv.running.Go(func() { s.srv.endSession(s, silent) }) // in the background: it waits for this call
 			return vfs.ErrSessionEnding
 		}
@@ -162,14 +162,14 @@ func stageWrite(ctx context.Context, s *session, c *rpc.Call) (rpc.Reply, error)
 		return rpc.Reply{}, err
 	}
 	b, err := s.runOnce(ctx, q.Header(), func(ctx context.Context) (m message.Message, err error) {
-		err = s.withLease(q.Lease, func(grant func(...fsapi.Ino)) (err error) {
+		err = s.withLease(q.WantLease, func(grant func(...fsapi.Ino)) (err error) {
 			m, err = s.recordStagedWrite(ctx, &q, grant)
 			return err
 		})
 		return m, err
 	})
 	if errors.Is(err, errNotStaged) {
-		return rpc.Reply{Head: message.Marshal(&message.Written{Send: true, Always: errors.Is(err, errNeverStaged)})}, nil
+		return rpc.Reply{Head: message.Marshal(&message.Written{NotStaged: true, NeverStaged: errors.Is(err, errNeverStaged)})}, nil
 	}
 	return rpc.Reply{Head: b}, err
 }
@@ -183,14 +183,14 @@ func (s *session) recordStagedWrite(ctx context.Context, q *message.StageWrite, 
 	if !s.rights.Load().allowsDirectIO() || !s.canResend.Load() || staging == nil || f.flags&(vfs.OpenWrite|vfs.OpenSync|vfs.OpenDsync) != vfs.OpenWrite {
 		return nil, errNeverStaged
 	}
-	if !staging.MayStage(q.Node) || q.N <= 0 || q.N > rpc.MaxData || q.Data.Number == 0 || q.Repeat || !q.Data.At.IsZero() {
+	if !staging.MayStage(q.Node) || q.N <= 0 || q.N > rpc.MaxData || q.Data.Seq == 0 || q.IsRetransmit || !q.Data.AckedAt.IsZero() {
 		return nil, errNotStaged
 	}
 	grant(f.Ino())
-	b := &stagedWrite{s: s, key: message.WriteID{Ino: f.Ino(), Number: q.Data.Number}, node: q.Node, id: q.ID, n: q.N, released: make(chan struct{}), resent: make(chan struct{})}
+	b := &stagedWrite{s: s, key: message.WriteID{Ino: f.Ino(), Seq: q.Data.Seq}, node: q.Node, id: q.ID, n: q.N, released: make(chan struct{}), resent: make(chan struct{})}
 	s.staged.add(b)
 	cred := *f.cred
-	cred.Call.Data = q.Data
+	cred.Call.Write = q.Data
 	off, ok, err := s.vol.Local.StageWrite(ctx, &cred, f.Ino(), q.Append, vfs.StagedWrite{Off: q.Off, N: q.N, Node: q.Node, Bytes: b})
 	if err != nil || !ok {
 		s.staged.remove(b)
@@ -208,9 +208,9 @@ func receiveResend(_ context.Context, s *session, c *rpc.Call) (rpc.Reply, error
 	if err := message.Unmarshal(c.Head, &q); err != nil {
 		return rpc.Reply{}, err
 	}
-	if b := s.staged.get(q.WriteID); b != nil && (q.None || int64(len(c.Data)) == b.n) {
+	if b := s.staged.get(q.WriteID); b != nil && (q.Missing || int64(len(c.Data)) == b.n) {
 		b.once.Do(func() {
-			if !q.None {
+			if !q.Missing {
 				b.data = append([]byte(nil), c.Data...)
 			}
 			close(b.resent)

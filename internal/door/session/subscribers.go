@@ -14,7 +14,7 @@ import (
 // This file decides which sessions are notified of a change. Invariant: a client is notified of every change to an
 // inode that it may have cached.
 //
-// A selective client (message.Hello.Selective) gets its own changes, and other changes only for the inodes that it
+// A selective client (message.Hello.SelectiveNotices) gets its own changes, and other changes only for the inodes that it
 // tracks: those named in any of its calls or replies. It gets all changes, as other clients always do,
 //
 //   - while a call runs whose reply may name an untracked inode;
@@ -27,9 +27,9 @@ const catchUpPeriod = 10 * time.Second
 // Inodes are tracked as bitmaps over runs of consecutive numbers, as a directory's inodes often are. One run of one
 // session takes up to about 100 bytes.
 const (
-	runBits     = 6
-	sessionRuns = 1 << 14 // runs that a session may add before its tracking is reset
-	serverRuns  = 1 << 19 // runs of all sessions; beyond it each may add only its share
+	runBits        = 6
+	maxSessionRuns = 1 << 14 // runs that a session may add before its tracking is reset
+	maxServerRuns  = 1 << 19 // runs of all sessions; beyond it each may add only its share
 )
 
 // inodeRun identifies the inodes whose numbers differ only in their lowest runBits.
@@ -68,12 +68,12 @@ type subscriber struct {
 	selective bool
 
 	// The fields below are guarded by subscribers.mu.
-	runs       []inodeRun // in which it tracks an inode
-	baseRuns   int        // len(runs) after the last reset, which keeps open files
-	revealing  int        // in-flight calls that may reveal inodes
-	catchUpEnd time.Time
-	lastSeq    uint64 // changeSeq of the last change delivered
-	left       bool
+	runs         []inodeRun // in which it tracks an inode
+	baseRuns     int        // len(runs) after the last reset, which keeps open files
+	revealing    int        // in-flight calls that may reveal inodes
+	catchUpEnd   time.Time
+	lastSeq      uint64 // changeSeq of the last change delivered
+	unsubscribed bool
 }
 
 // subscribe delivers changes to the session until unsubscribe. A reconnected client may have cached any inode.
@@ -117,11 +117,11 @@ func (l *subscriber) unsubscribe() {
 	p.joining.Lock()
 	defer p.joining.Unlock()
 	a.mu.Lock()
-	if l.left {
+	if l.unsubscribed {
 		a.mu.Unlock()
 		return
 	}
-	l.left = true
+	l.unsubscribed = true
 	l.clearLocked()
 	if a.all[l.s.id] == l {
 		delete(a.all, l.s.id)
@@ -150,7 +150,7 @@ func (a *subscribers) onChange(c fsapi.Change) {
 		own.trackLocked(c.Ino, c.Dir, c.FromDir) // before another client can change the new inode
 		own.notifyLocked(&c)
 	}
-	if c.Kind == fsapi.ChangeUnknown || max(c.Ino, c.Dir, c.FromDir) >= fsapi.VirtualIno { // one change stands for a whole snapshot
+	if c.Kind == fsapi.ChangeUnknown || max(c.Ino, c.Dir, c.FromDir) >= fsapi.FirstVirtualIno { // one change stands for a whole snapshot
 		for _, l := range a.all {
 			l.notifyLocked(&c)
 		}
@@ -222,7 +222,7 @@ func (l *subscriber) addRevealing(n int) {
 	a := l.set
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if l.revealing += n; l.needsAllLocked() && !l.left {
+	if l.revealing += n; l.needsAllLocked() && !l.unsubscribed {
 		a.unfiltered[l] = struct{}{}
 	} else {
 		delete(a.unfiltered, l)
@@ -268,7 +268,7 @@ func (l *subscriber) finishReset() {
 
 func (l *subscriber) fullLocked() bool {
 	added := len(l.runs) - l.baseRuns
-	return added >= sessionRuns || added >= serverRuns/maxSessions && l.s.srv.trackedRuns.Load() >= serverRuns
+	return added >= maxSessionRuns || added >= maxServerRuns/maxSessions && l.s.srv.trackedRuns.Load() >= maxServerRuns
 }
 
 // findLocked returns the subscriber's index among the bitmaps of a run, or the insertion point.
@@ -277,12 +277,12 @@ func (l *subscriber) findLocked(r inodeRun) (at int, found bool) {
 }
 
 func (l *subscriber) trackLocked(inos ...fsapi.Ino) {
-	if !l.selective || l.left {
+	if !l.selective || l.unsubscribed {
 		return
 	}
 	runs := l.set.runs
 	for _, ino := range inos {
-		if ino == 0 || ino >= fsapi.VirtualIno {
+		if ino == 0 || ino >= fsapi.FirstVirtualIno {
 			continue
 		}
 		r, bit := runOf(ino)

@@ -42,7 +42,7 @@ type Link struct {
 }
 
 // blind reports whether visitors see nothing of what the link leads to.
-func (l *Link) blind() bool { return l.Uploads != nil && l.Uploads.Only }
+func (l *Link) blind() bool { return l.Uploads != nil && l.Uploads.UploadOnly }
 
 // methods are those that the link answers.
 func (l *Link) methods() []string {

@@ -82,7 +82,7 @@ func New(o Options) *Maker {
 }
 
 // OpenFlags are those with which to open an original: reading it is no use of the file.
-const OpenFlags = vfs.OpenRead | vfs.OpenNoTime | vfs.OpenScan
+const OpenFlags = vfs.OpenRead | vfs.OpenNoAtime | vfs.OpenScan
 
 // Original is a file that the caller may read.
 type Original struct {

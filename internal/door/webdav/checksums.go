@@ -118,7 +118,7 @@ func findSums(q *request, x *writer, p *place) error {
 
 // readSums reads a file, and returns a value of sumsXattr. It brings p.attr up to date.
 func readSums(q *request, p *place) ([]byte, error) {
-	f, a, err := httpdoor.OpenContent(q.ctx, p.fs, cred, p.attr.Ino, vfs.OpenRead|vfs.OpenNoTime|vfs.OpenScan)
+	f, a, err := httpdoor.OpenContent(q.ctx, p.fs, cred, p.attr.Ino, vfs.OpenRead|vfs.OpenNoAtime|vfs.OpenScan)
 	if err != nil {
 		return nil, err
 	}

@@ -61,7 +61,7 @@ func (c *copier) directory(a *fsapi.Attr, dir fsapi.Ino, name string) error {
 	made, err := c.to.Mknod(c.ctx, cred, dir, name, vfs.NewNode{Type: fsapi.TypeDirectory, Mode: 0o700})
 	if err == nil && !c.flat {
 		err = members(c.ctx, c.from, a.Ino, func(e *fsapi.Dirent) error {
-			if ofS3(e.Name) || vfs.UploadTemp(e.Name) { // versions belong to the object that they are of
+			if ofS3(e.Name) || vfs.IsUploadTemp(e.Name) { // versions belong to the object that they are of
 				return nil
 			}
 			removed, err := c.copy(a.Ino, e, made.Ino, e.Name)

@@ -177,7 +177,7 @@ func (u *upload) commit(op vfs.Op) (fsapi.Attr, error) {
 		ops = []vfs.Op{{Kind: vfs.OpSetattr, Path: u.p.path, IfIno: u.old.Ino, IfChange: u.old.Change}, op}
 	}
 	if u.sums != nil {
-		ops = append(ops, vfs.Op{Kind: vfs.OpXattr, Path: u.p.path, To: sumsXattr, Data: []byte(u.sums.record()), Stamped: true})
+		ops = append(ops, vfs.Op{Kind: vfs.OpXattr, Path: u.p.path, To: sumsXattr, Data: []byte(u.sums.record()), WithContentStamp: true})
 	}
 	if u.mtime != nil {
 		ops = append(ops, vfs.Op{Kind: vfs.OpSetattr, Path: u.p.path, Set: vfs.SetAttr{Mtime: u.mtime}})

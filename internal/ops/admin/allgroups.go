@@ -54,10 +54,10 @@ func (h *AllGroups) gc(ctx context.Context, req api.GC) (api.GCReport, error) {
 	for _, a := range answers {
 		r := &a.Value
 		out.Packed, out.Swept, out.Compacted = out.Packed+r.Packed, out.Swept+r.Swept, out.Compacted+r.Compacted
-		out.Condemned, out.Deleted, out.Freed = out.Condemned+r.Condemned, out.Deleted+r.Deleted, out.Freed+r.Freed
+		out.Condemned, out.Deleted, out.FreedBytes = out.Condemned+r.Condemned, out.Deleted+r.Deleted, out.FreedBytes+r.FreedBytes
 		out.Orphans, out.Unreadable = out.Orphans+r.Orphans, out.Unreadable+r.Unreadable
-		for _, why := range r.Kept {
-			out.Kept = append(out.Kept, fmt.Sprintf("group %d: %s", a.Group, why))
+		for _, why := range r.SkipReasons {
+			out.SkipReasons = append(out.SkipReasons, fmt.Sprintf("group %d: %s", a.Group, why))
 		}
 	}
 	return out, partly(route.Failures(answers))

@@ -64,7 +64,7 @@ func NewConsole(o ConsoleOptions) *Console {
 	return w
 }
 
-// Routes implements rest.Pages.
+// Routes implements rest.Console.
 func (w *Console) Routes() map[string]http.Handler {
 	routes := map[string]http.Handler{share.Prefix: w.links}
 	if w.enabled {

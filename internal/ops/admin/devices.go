@@ -53,7 +53,7 @@ func (h *Devices) listDevices(ctx context.Context, req api.Named) (api.Devices, 
 
 // RefuseAttached fails with fsapi.Busy if a disk of the volume is attached.
 func (h *Devices) RefuseAttached(ctx context.Context, volume string) error {
-	if v, err := h.volumes.Get(volume); err == nil && v.Local.Moving() { // its clients go along, and leave their locks behind here
+	if v, err := h.volumes.Get(volume); err == nil && v.Local.Migrating() { // its clients go along, and leave their locks behind here
 		return nil
 	}
 	list, err := h.listDevices(ctx, api.Named{Name: volume})
@@ -61,7 +61,7 @@ func (h *Devices) RefuseAttached(ctx context.Context, volume string) error {
 		return err
 	}
 	for _, d := range list.Devices {
-		if d.Use != "" {
+		if d.OpenMode != "" {
 			return fsapi.Errorf(fsapi.Busy, "disk %s of volume %s is in use: detach it first. If its client is gone for good, 'strake device remove --volume %[2]s --force %[1]s' removes it all the same", d.Name, volume)
 		}
 	}
@@ -78,7 +78,7 @@ func (h *Devices) device(ctx context.Context, volume, name string) (api.Device, 
 	if volume == h.config.Volume.Name {
 		export = name
 	}
-	return api.Device{Volume: volume, Name: name, Export: export, Size: d.Attr.Size, Used: d.Attr.Used, Use: deviceUse[d.Use]}, err
+	return api.Device{Volume: volume, Name: name, Export: export, Size: d.Attr.Size, UsedBytes: d.Attr.Used, OpenMode: deviceUse[d.Use]}, err
 }
 
 // change applies do to a disk, syncs, and describes the result.

@@ -326,7 +326,7 @@ func (d *Drills) inGroup(group uint32, names []string) []string {
 
 // runGroup has the leader of a further group drill its volumes.
 func (d *Drills) runGroup(ctx context.Context, group uint32, req api.Drill, emit func(api.DrillEvent) error) (out *api.DrillResult, err error) {
-	req.Without, req.Keep = d.inGroup(group, req.Without), d.inGroup(group, req.Keep)
+	req.Failed, req.Spared = d.inGroup(group, req.Failed), d.inGroup(group, req.Spared)
 	names := d.o.Routes.Names()
 	rename := func(f *api.DrillFile) {
 		f.Volume = cmp.Or(names[route.RemoteName{Group: group, Name: f.Volume}], f.Volume)

@@ -29,7 +29,7 @@ func (h *Drives) removeDrive(ctx context.Context, req api.DriveRemove) (api.Driv
 	if id == 0 {
 		return api.Drive{}, fsapi.Errorf(fsapi.NotExist, "there is no drive named %q", req.Name)
 	}
-	held, _, err := h.upkeep.HeldBy(ctx, id)
+	held, _, err := h.upkeep.CountSegmentsOn(ctx, id)
 	if err != nil {
 		return api.Drive{}, err
 	}
@@ -37,15 +37,15 @@ func (h *Drives) removeDrive(ctx context.Context, req api.DriveRemove) (api.Driv
 		return h.forget(ctx, id)
 	}
 	only, err := h.onlyOn(ctx, id, drives.MaxFilesInMessage)
-	if err != nil && !req.Lose { // damaged metadata must not keep a dead drive in the store
+	if err != nil && !req.AcceptLoss { // damaged metadata must not keep a dead drive in the store
 		return api.Drive{}, err
 	}
-	if only.Segments > 0 && !req.Lose {
+	if only.Segments > 0 && !req.AcceptLoss {
 		return api.Drive{}, refusedLoss(req.Name, &only)
 	}
 	retained := ""
 	if only.Segments > 0 || err != nil {
-		each := func(fn func(meta.SegmentUse) bool) error { return h.upkeep.LostWithout(ctx, id, fn) }
+		each := func(fn func(meta.SegmentUse) bool) error { return h.upkeep.EachLostWithout(ctx, id, fn) }
 		advice := "run 'strake drive evacuate " + req.Name + "', and remove the drive when that is done"
 		if retained, err = h.RetainedOn(ctx, []fsapi.DriveID{id}, each, "drive "+req.Name, advice); err != nil {
 			return api.Drive{}, err
@@ -55,8 +55,8 @@ func (h *Drives) removeDrive(ctx context.Context, req api.DriveRemove) (api.Driv
 	if err != nil {
 		return d, err
 	}
-	if req.Lose {
-		lost, bytes, err := h.upkeep.GiveUp(ctx, id)
+	if req.AcceptLoss {
+		lost, bytes, err := h.upkeep.AcceptDriveLoss(ctx, id)
 		if err != nil {
 			return d, err
 		}
@@ -65,7 +65,7 @@ func (h *Drives) removeDrive(ctx context.Context, req api.DriveRemove) (api.Driv
 		}
 		d.Note = drives.GivenUpText(&only, retained)
 	}
-	held, bytes, err := h.upkeep.HeldBy(ctx, id)
+	held, bytes, err := h.upkeep.CountSegmentsOn(ctx, id)
 	if err != nil {
 		return d, err
 	}
@@ -122,7 +122,7 @@ func (h *Drives) Leave(ctx context.Context, name string, st drive.State) (api.Dr
 		return api.Drive{}, err
 	}
 	if st == drive.Retired {
-		if err := h.upkeep.ReleaseDead(ctx, id); err != nil {
+		if err := h.upkeep.UnrecordDeadParts(ctx, id); err != nil {
 			return api.Drive{}, err
 		}
 	}
@@ -147,7 +147,7 @@ func (h *Drives) driveReplicas(ctx context.Context, req api.ReplicasReq) (api.Re
 			for part, d := range c.Drives {
 				if d == id {
 					held = append(held, api.Replica{
-						Segment: s.ID.String(), Blob: blob.PartName(s.ID, c, part), Bytes: blob.PartSize(s.Size, c, part), Live: s.Live, Survives: survives(h.drives, &s.Segment),
+						Segment: s.ID.String(), Blob: blob.PartName(s.ID, c, part), Bytes: blob.PartSize(s.Size, c, part), LiveBytes: s.LiveBytes, ToleratedFailures: survives(h.drives, &s.Segment),
 					})
 				}
 			}
@@ -175,9 +175,9 @@ func (h *Drives) driveNote(ctx context.Context, id fsapi.DriveID, held int64) (s
 		return "it holds no files any more, only a copy of the metadata, from which 'strake fsck --rebuild' finds the other drives", nil
 	}
 	var only, bytes int64
-	err := h.upkeep.LostWithout(ctx, id, func(s meta.SegmentUse) bool {
+	err := h.upkeep.EachLostWithout(ctx, id, func(s meta.SegmentUse) bool {
 		only++
-		bytes += s.Live
+		bytes += s.LiveBytes
 		return true
 	})
 	if err != nil {

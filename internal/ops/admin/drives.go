@@ -48,7 +48,7 @@ func (h *Drives) addDrive(ctx context.Context, req api.DriveAdd) (api.Drive, err
 	if h.drives.Guard.Preserved(id) {
 		return d, err
 	}
-	if err == nil && d.Error == "" && d.Avail == 0 {
+	if err == nil && d.Error == "" && d.AvailBytes == 0 {
 		d.Note = problem.Lines(d.Note, "nothing can be stored there: "+fullReason(&d))
 	} else if err == nil && d.Segments == 0 && h.tierInUse(ctx, d.Tier) {
 		d.Note = problem.Lines(d.Note, "new data goes there, too; "+h.upkeep.RebalanceNote(d.Kind))
@@ -58,11 +58,11 @@ func (h *Drives) addDrive(ctx context.Context, req api.DriveAdd) (api.Drive, err
 
 // fullReason explains why a reachable drive has no free space.
 func fullReason(d *api.Drive) string {
-	reserve := d.Reserve
+	reserve := d.ReserveBytes
 	if reserve == 0 && d.Kind != drives.KindBucket {
 		reserve = dir.DefaultReserve
 	}
-	if free := d.Total - d.Used; free > 0 && free <= reserve {
+	if free := d.TotalBytes - d.UsedBytes; free > 0 && free <= reserve {
 		return fmt.Sprintf("its disk has %s free, and %s are reserved. 'strake drive set %s --reserve' changes that", units.FormatSize(free), units.FormatSize(reserve), d.Name)
 	}
 	return "it is full"

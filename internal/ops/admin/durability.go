@@ -41,7 +41,7 @@ func (h *Copies) durability(ctx context.Context, req api.DurabilityReq) (api.Dur
 		}
 		if err != nil { // still report the others
 			of = api.DurabilityOf{
-				Copies: policy.Copies(use.copies).String(), Bytes: use.bytes, Error: err.Error(), Needs: fsapi.FieldOf(err), Terms: []api.DurabilityTerm{}, Inputs: []api.DurabilityInput{},
+				Copies: policy.Copies(use.copies).String(), Bytes: use.bytes, Error: err.Error(), MissingField: fsapi.FieldOf(err), Terms: []api.DurabilityTerm{}, Inputs: []api.DurabilityInput{},
 			}
 		}
 		out.Policies = append(out.Policies, of)

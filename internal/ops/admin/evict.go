@@ -19,7 +19,7 @@ const maxKept = 100
 // evict removes evictable copies, below a path or everywhere. With neither a path nor a tier it drops
 // the memory caches.
 func (h *pathAdmin) evict(ctx context.Context, req api.Evict) (api.EvictReport, error) {
-	e := &eviction{upkeep: h.upkeep, tier: req.Tier, out: api.EvictReport{Kept: []string{}}}
+	e := &eviction{upkeep: h.upkeep, tier: req.Tier, out: api.EvictReport{SkipReasons: []string{}}}
 	var err error
 	switch {
 	case req.Path == "" && req.Tier == "":
@@ -109,15 +109,15 @@ func (e *eviction) pinned(s *fsapi.Segment, policy []fsapi.CopySpec) bool {
 }
 
 func (e *eviction) keep(why string) {
-	if len(e.out.Kept) < maxKept {
-		e.out.Kept = append(e.out.Kept, why)
+	if len(e.out.SkipReasons) < maxKept {
+		e.out.SkipReasons = append(e.out.SkipReasons, why)
 	}
 }
 
 // release drops the pins below an inode that no file needs. It reports whether it explained a pin that
 // stays.
 func (e *eviction) release(ctx context.Context, v *volumes.Volume, top fsapi.Ino) (explained bool) {
-	pins, err := e.upkeep.Release(ctx, v.ID, top)
+	pins, err := e.upkeep.DropUnwantedCopies(ctx, v.ID, top)
 	if err != nil {
 		e.keep(fmt.Sprintf("data in %s is not laid out as its policy asks yet: %v", v.PathOf(ctx, top), err))
 		return true
@@ -126,7 +126,7 @@ func (e *eviction) release(ctx context.Context, v *volumes.Volume, top fsapi.Ino
 		if e.pinned(&fsapi.Segment{Want: p.Copies}, p.Want) {
 			explained = true
 			e.keep(fmt.Sprintf("%s shares its content with %s, which has copies=%s: change that policy, or remove that file",
-				v.PathOf(ctx, p.File), v.PathOf(ctx, p.By), copiesText(p.Copies)))
+				v.PathOf(ctx, p.File), v.PathOf(ctx, p.SharedWith), copiesText(p.Copies)))
 		}
 	}
 	return explained
@@ -135,11 +135,11 @@ func (e *eviction) release(ctx context.Context, v *volumes.Volume, top fsapi.Ino
 // segment evicts the copies of a segment that may go.
 func (e *eviction) segment(ctx context.Context, s *fsapi.Segment) {
 	for _, w := range s.Want {
-		if !e.takes(w) || s.Copy(w) == nil {
+		if !e.takes(w) || s.FindCopy(w) == nil {
 			continue
 		}
 		var err error
-		if len(s.Owed()) > 0 { // the copy that stays may be among them
+		if len(s.PendingCopies()) > 0 { // the copy that stays may be among them
 			err = e.upkeep.CompleteCopies(ctx, s.ID)
 		}
 		if refused := e.upkeep.Evict(ctx, s.ID, w.Tier); refused != nil {

@@ -44,7 +44,7 @@ func (h *peopleAdmin) describeShare(ctx context.Context, sh *iam.Share) api.Fold
 
 // manages reports whether the caller may share a folder: an administrator any, a member those in their private folder.
 func manages(ctx context.Context, sh *iam.Share) bool {
-	if !rest.IsMember(ctx) {
+	if !rest.IsNonAdminUser(ctx) {
 		return true
 	}
 	home, ok := rest.UserOf(ctx).Home()
@@ -56,7 +56,7 @@ func manages(ctx context.Context, sh *iam.Share) bool {
 func (h *peopleAdmin) recipients(ctx context.Context) (users, groups []string) {
 	users, groups = []string{}, []string{}
 	var own iam.User
-	if rest.IsMember(ctx) {
+	if rest.IsNonAdminUser(ctx) {
 		var err error
 		if own, err = h.users.User(rest.UserOf(ctx).Name); err != nil || !h.hasHome(own.Name) {
 			return users, groups
@@ -138,7 +138,7 @@ func (h *peopleAdmin) shareOf(ctx context.Context, req *api.FolderShareSet) (sh 
 	if !manages(ctx, &sh) {
 		return sh, fsapi.InField("path", fsapi.Errorf(fsapi.Access, "you can share only your private folder and the folders in it: ask an administrator for others"))
 	}
-	if rest.IsMember(ctx) {
+	if rest.IsNonAdminUser(ctx) {
 		sh.By = rest.UserOf(ctx).Name
 	}
 	return sh, nil

@@ -124,7 +124,7 @@ func (h *AllGroups) merge(ctx context.Context, d *api.Drive, ps parts) {
 		if p == nil {
 			continue
 		}
-		d.Segments, d.Bytes, d.Cached, d.Errors = d.Segments+p.Segments, d.Bytes+p.Bytes, d.Cached+p.Cached, d.Errors+p.Errors
+		d.Segments, d.Bytes, d.CachedBytes, d.Errors = d.Segments+p.Segments, d.Bytes+p.Bytes, d.CachedBytes+p.CachedBytes, d.Errors+p.Errors
 		d.LastError = cmp.Or(d.LastError, p.LastError)
 		if p.State != d.State {
 			notes = problem.Lines(notes, fmt.Sprintf("in group %d it is %s", a.Group, p.State))
@@ -248,7 +248,7 @@ func (h *AllGroups) replaceDrive(ctx context.Context, req api.DriveReplace) (api
 		return there, err
 	})
 	for _, a := range answers {
-		out.Job.Others = appendJob(out.Job.Others, a.Group, a.Value.Job.ID)
+		out.Job.SiblingIDs = appendJob(out.Job.SiblingIDs, a.Group, a.Value.Job.ID)
 	}
 	if out.Old.Name != "" {
 		out.Old = h.whole(ctx, out.Old)
@@ -263,7 +263,7 @@ func (h *AllGroups) removeDrive(ctx context.Context, req api.DriveRemove) (api.D
 	if !slices.ContainsFunc(ps, func(p route.Answer[*api.Drive]) bool { return p.Value != nil || p.Err != nil }) {
 		return h.drives.removeDrive(ctx, req)
 	}
-	if !req.Lose {
+	if !req.AcceptLoss {
 		only, err := h.only(ctx, api.DriveOnlyReq{Name: req.Name, Limit: drives.MaxFilesInMessage}, ps)
 		if err != nil {
 			return api.Drive{}, fsapi.Errorf(fsapi.KindOf(err), "drive %s stays, as it may hold the only copy of data: %w", req.Name, err)
@@ -278,7 +278,7 @@ func (h *AllGroups) removeDrive(ctx context.Context, req api.DriveRemove) (api.D
 	}
 	ps = slices.DeleteFunc(ps, func(p route.Answer[*api.Drive]) bool { return p.Err != nil })
 	answers := onParts[api.Drive](ctx, h, ps, http.MethodPost, "/remove", func(_ uint32, name string) (any, error) {
-		return api.DriveRemove{Name: name, Lose: req.Lose}, nil
+		return api.DriveRemove{Name: name, AcceptLoss: req.AcceptLoss}, nil
 	})
 	if err := route.Failures(answers); err != nil {
 		return api.Drive{}, err
@@ -287,7 +287,7 @@ func (h *AllGroups) removeDrive(ctx context.Context, req api.DriveRemove) (api.D
 		if a.Value.Error != "" {
 			waiting = problem.Lines(waiting, fmt.Sprintf("group %d: %s", a.Group, a.Value.Error))
 		}
-		if req.Lose && a.Value.Note != "" {
+		if req.AcceptLoss && a.Value.Note != "" {
 			notes = problem.Lines(notes, fmt.Sprintf("group %d: %s", a.Group, a.Value.Note))
 		}
 	}

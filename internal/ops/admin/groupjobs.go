@@ -48,7 +48,7 @@ func (h *AllGroups) listJobs(ctx context.Context, req api.Empty) (api.Jobs, erro
 	}
 	slices.SortStableFunc(out.Jobs, func(a, b api.Job) int { return b.Created.Compare(a.Created) })
 	if err := route.Failures(answers); err != nil {
-		out.Missing = problem.OneLine(err)
+		out.GroupErrors = problem.OneLine(err)
 	}
 	return out, nil
 }
@@ -108,7 +108,7 @@ func (h *AllGroups) startJob(ctx context.Context, req api.JobStart) (api.Job, er
 		return client.Call[api.Job](ctx, c, http.MethodPost, path, there)
 	})
 	for _, a := range answers {
-		out.Others = appendJob(out.Others, a.Group, a.Value.ID)
+		out.SiblingIDs = appendJob(out.SiblingIDs, a.Group, a.Value.ID)
 	}
 	return out, partly(route.Failures(answers))
 }

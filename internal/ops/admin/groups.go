@@ -37,7 +37,7 @@ func (h *userAdmin) setGroup(ctx context.Context, req api.GroupSet) (api.Empty, 
 		if g.Name != req.Name {
 			continue
 		}
-		if err := refuseMissing(req.Name, g.Policies, req.NoPolicies); err != nil {
+		if err := refuseMissing(req.Name, g.Policies, req.RemovePolicies); err != nil {
 			return api.Empty{}, err
 		}
 	}
@@ -45,7 +45,7 @@ func (h *userAdmin) setGroup(ctx context.Context, req api.GroupSet) (api.Empty, 
 		if req.GID != nil || req.NoGID {
 			g.Gid = req.GID
 		}
-		g.Policies = with(g.Policies, req.Policies, req.NoPolicies)
+		g.Policies = with(g.Policies, req.Policies, req.RemovePolicies)
 	}
 	return h.revoking(ctx, func() error { return h.users.SetGroup(ctx, req.Name, change) })
 }

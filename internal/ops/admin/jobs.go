@@ -132,7 +132,7 @@ func driveArgs(kind string) []int {
 func (h *Jobs) Describe(ctx context.Context, j job.Job) api.Job {
 	return api.Job{
 		ID: j.ID, Kind: j.Kind, Args: h.jobText(ctx, j), State: j.State.String(), Done: j.Progress.Done, Total: j.Progress.Total,
-		DoneBytes: j.Progress.DoneBytes, TotalBytes: j.Progress.TotalBytes, Rate: j.Rate, Created: j.Created, Updated: j.Updated,
+		DoneBytes: j.Progress.DoneBytes, TotalBytes: j.Progress.TotalBytes, BytesPerSecond: j.Rate, Created: j.Created, Updated: j.Updated,
 		Error: j.Err, Note: j.Note, Started: OptionalTime(j.Started), Ended: OptionalTime(j.Ended),
 	}
 }
@@ -290,7 +290,7 @@ func (h *Jobs) reencryptPending(volume, version string) bool {
 	if h.volumes.ByID(fsapi.VolumeID(vol)) == nil {
 		return false
 	}
-	c, err := h.upkeep.Reencrypting(context.Background(), fsapi.VolumeID(vol))
+	c, err := h.upkeep.ReencryptProgress(context.Background(), fsapi.VolumeID(vol))
 	return err != nil || uint64(c.To) < to || uint64(c.To) == to && c.Phase != upkeep.PhaseWaiting
 }
 

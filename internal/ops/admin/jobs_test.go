@@ -23,8 +23,10 @@ import (
 // noNodes is the cluster of a store on a single machine.
 type noNodes struct{ drives.Nodes }
 
-func (noNodes) AdminState(*meta.DriveRecord) drive.State          { return drive.Online }
-func (noNodes) Within(*meta.DriveRecord) [redundancy.Units]string { return [redundancy.Units]string{} }
+func (noNodes) AdminState(*meta.DriveRecord) drive.State { return drive.Online }
+func (noNodes) Within(*meta.DriveRecord) [redundancy.UnitCount]string {
+	return [redundancy.UnitCount]string{}
+}
 
 // A failed job is reported as long as its work is still needed.
 func TestFailedJobsThatStillMatter(t *testing.T) {

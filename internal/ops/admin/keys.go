@@ -142,7 +142,7 @@ func (h *keyAdmin) rotateKey(ctx context.Context, req api.KeyRotate) (api.KeyRot
 		return api.KeyRotated{}, fsapi.Errorf(fsapi.Invalid, "volume %s is not encrypted: it has no data key", rec.Name)
 	}
 	if req.Prune {
-		err = h.pruneNow(ctx, rec.ID, req.Now)
+		err = h.pruneNow(ctx, rec.ID, req.SkipDelay)
 	} else if _, err = h.node.Keys.NewVersion(rec.ID); err == nil {
 		if err = h.backups.Flush(ctx); err == nil { // a drive's keyring must open what is written from now on
 			_, err = h.upkeep.Runner.Start(ctx, upkeep.JobReencrypt, []string{strconv.FormatUint(uint64(rec.ID), 10)}, false)
@@ -181,7 +181,7 @@ func (h *keyAdmin) pruneNow(ctx context.Context, vol fsapi.VolumeID, now bool) e
 			if err := h.upkeep.Reencrypt(ctx, 1<<62, true); err != nil {
 				return err
 			}
-			if _, err := h.upkeep.GC(ctx, upkeep.GCOptions{Now: true}); err != nil {
+			if _, err := h.upkeep.GC(ctx, upkeep.GCOptions{SkipDelay: true}); err != nil {
 				return err
 			}
 		}
@@ -192,7 +192,7 @@ func (h *keyAdmin) pruneNow(ctx context.Context, vol fsapi.VolumeID, now bool) e
 	if len(store.KeyVersions(h.node.Keys, vol)) < 2 {
 		return nil
 	}
-	c, err := h.upkeep.Reencrypting(ctx, vol)
+	c, err := h.upkeep.ReencryptProgress(ctx, vol)
 	if err != nil {
 		return err
 	}
@@ -230,16 +230,16 @@ func (h *keyAdmin) listRekeying(ctx context.Context, v keyring.Volume, name stri
 	if len(v.Versions) < 2 {
 		return nil
 	}
-	c, err := h.upkeep.Reencrypting(ctx, v.ID)
+	c, err := h.upkeep.ReencryptProgress(ctx, v.ID)
 	if err != nil {
 		return err
 	}
 	to := v.Versions[len(v.Versions)-1].Number
 	if c.To != to { // not begun
-		c = upkeep.Cursor{Phase: upkeep.PhaseJournal}
+		c = upkeep.ReencryptCursor{Phase: upkeep.PhaseJournal}
 	}
 	out.Reencrypt = append(out.Reencrypt, api.Rekeying{
-		Volume: name, To: uint32(to), Phase: string(c.Phase), Done: c.Done, Total: max(c.Total, c.Done), Moved: c.Moved, Needed: c.Needed,
+		Volume: name, To: uint32(to), Phase: string(c.Phase), Done: c.Done, Total: max(c.Total, c.Done), Moved: c.Moved, BlockedBy: c.Needed,
 	})
 	return nil
 }

@@ -76,7 +76,7 @@ func locksOf(ctx context.Context, v *volumes.Volume, name string, lockers []Lock
 		path := pathOf(ino)
 		for _, l := range locks {
 			x := describeLock(name, path, &l, lockers)
-			if client := holders.NameOf(ino, l.Owner); client != "" {
+			if client := holders.LockOwnerName(ino, l.Owner); client != "" {
 				x.Door, x.Client, x.ProxiedOwner = nfs4Door, client, nil
 			}
 			list = append(list, x)
@@ -86,7 +86,7 @@ func locksOf(ctx context.Context, v *volumes.Volume, name string, lockers []Lock
 		path := pathOf(c.Ino)
 		add := func(held bool, kind, typ string) {
 			if held {
-				list = append(list, api.Lock{Volume: name, Path: path, Kind: kind, Type: typ, End: -1, Door: nfs4Door, Client: c.Name})
+				list = append(list, api.Lock{Volume: name, Path: path, Kind: kind, Type: typ, End: -1, Door: nfs4Door, Client: c.ClientName})
 			}
 		}
 		add(c.Delegation == vfs.LockRead, api.LockDelegation, "read")
@@ -94,7 +94,7 @@ func locksOf(ctx context.Context, v *volumes.Volume, name string, lockers []Lock
 		add(c.Deny&vfs.OpenRead != 0, api.LockShare, "read")
 		add(c.Deny&vfs.OpenWrite != 0, api.LockShare, "write")
 	}
-	for _, client := range holders.InGrace() {
+	for _, client := range holders.NamesInGrace() {
 		list = append(list, api.Lock{Volume: name, Path: "/", Kind: api.LockGrace, Type: "write", End: -1, Door: nfs4Door, Client: client})
 	}
 	return list
@@ -120,7 +120,7 @@ func describeOwner(o vfs.LockOwner, lockers []Locker) (door, client string) {
 	for _, k := range lockers {
 		client = cmp.Or(k.Holder(o), client)
 	}
-	if strings.HasPrefix(client, session.NodeHost) {
+	if strings.HasPrefix(client, session.NodeHostPrefix) {
 		door, client, _ = strings.Cut(session.InnerDoor(o.Door), ":")
 	}
 	return door, client
@@ -134,7 +134,7 @@ func (h *lockAdmin) freeLocks(ctx context.Context, req api.Named) (out api.Locks
 		known = known || ok
 	}
 	for _, v := range h.volumes.All() {
-		n, ok, err := v.Local.NFSClients().Free(ctx, req.Name)
+		n, ok, err := v.Local.NFSClients().RevokeByName(ctx, req.Name)
 		if err != nil {
 			return out, err
 		}

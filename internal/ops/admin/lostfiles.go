@@ -29,18 +29,18 @@ func (h *Drives) onlyOnDrive(ctx context.Context, req api.DriveOnlyReq) (api.Los
 }
 
 func (h *Drives) onlyOn(ctx context.Context, id fsapi.DriveID, limit int) (api.LostFiles, error) {
-	return h.FilesOf(ctx, limit, func(fn func(meta.SegmentUse) bool) error { return h.upkeep.LostWithout(ctx, id, fn) })
+	return h.FilesOf(ctx, limit, func(fn func(meta.SegmentUse) bool) error { return h.upkeep.EachLostWithout(ctx, id, fn) })
 }
 
 // lostFiles lists the files of the data that status counts as lost.
 func (h *Drives) lostFiles(ctx context.Context, req api.LostReq) (api.LostFiles, error) {
 	at, bad := h.drives.Places(), map[fsapi.SegmentID][]fsapi.DriveID{}
-	if err := h.upkeep.EachBad(ctx, func(s *meta.Placed, on []fsapi.DriveID) { bad[s.ID] = on }); err != nil {
+	if err := h.upkeep.EachBad(ctx, func(s *meta.SegmentState, on []fsapi.DriveID) { bad[s.ID] = on }); err != nil {
 		return api.LostFiles{}, err
 	}
 	return h.FilesOf(ctx, req.Limit, func(fn func(meta.SegmentUse) bool) error {
 		return h.meta.Segments(ctx, fsapi.SegmentID{}, func(s meta.SegmentUse) bool {
-			if s.Live == 0 || redundancy.MayRead(s.Copies, at, bad[s.ID]) {
+			if s.LiveBytes == 0 || redundancy.PossiblyReadable(s.Copies, at, bad[s.ID]) {
 				return true
 			}
 			return fn(s)
@@ -58,7 +58,7 @@ func (h *Drives) FilesOf(ctx context.Context, limit int, each func(func(meta.Seg
 	err := each(func(s meta.SegmentUse) bool {
 		segments[s.ID] = true
 		out.Segments++
-		out.Bytes += s.Live
+		out.Bytes += s.LiveBytes
 		if len(out.Listed) < onlySegments {
 			one := api.OnlySegment{Segment: s.ID.String(), Files: []string{}}
 			if v := h.volumes.ByID(s.Volume); v != nil {
@@ -71,7 +71,7 @@ func (h *Drives) FilesOf(ctx context.Context, limit int, each func(func(meta.Seg
 	if err != nil {
 		return out, err
 	}
-	err = h.meta.FilesIn(ctx, segments, func(f meta.AffectedFile) bool {
+	err = h.meta.FilesInSegments(ctx, segments, func(f meta.AffectedFile) bool {
 		if out.More = len(out.Files) == limit; out.More {
 			return false
 		}
@@ -100,7 +100,7 @@ func (h *Drives) RetainedOn(ctx context.Context, ids []fsapi.DriveID, each func(
 		segments[s.ID] = true
 		return true
 	})
-	err = cmp.Or(err, h.upkeep.RetainedOn(ctx, ids, segments, func(f meta.AffectedFile, canRead bool) bool {
+	err = cmp.Or(err, h.upkeep.EachFileUnderRetention(ctx, ids, segments, func(f meta.AffectedFile, canRead bool) bool {
 		list := &lost
 		if canRead {
 			list = &readable

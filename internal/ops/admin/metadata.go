@@ -55,36 +55,36 @@ func (h *Metadata) wal(ctx context.Context, _ api.Empty) (api.Wal, error) {
 // GC runs one pass of upkeep. Data that cannot be packed because the drives are full does not stop it:
 // packing is tried again once space has been freed.
 func (h *Metadata) GC(ctx context.Context, req api.GC) (api.GCReport, error) {
-	out := api.GCReport{Kept: []string{}}
-	if req.Now && h.failover {
+	out := api.GCReport{SkipReasons: []string{}}
+	if req.SkipDelay && h.failover {
 		return out, errNotNow
 	}
 	if err := h.volumes.ReclaimDeleted(ctx); err != nil {
-		out.Kept = append(out.Kept, fmt.Sprintf("deleted volumes could not be released yet: %v", err))
+		out.SkipReasons = append(out.SkipReasons, fmt.Sprintf("deleted volumes could not be released yet: %v", err))
 	}
 	packed, stuck := h.pack(ctx)
 	if ctx.Err() != nil {
 		return out, stuck
 	}
-	r, err := h.upkeep.GC(ctx, upkeep.GCOptions{Now: req.Now, Unreadable: req.Unreadable, Defrag: req.Now})
+	r, err := h.upkeep.GC(ctx, upkeep.GCOptions{SkipDelay: req.SkipDelay, DeleteUnreadable: req.Unreadable, Defrag: req.SkipDelay})
 	if stuck != nil && r.Collect.Deleted > 0 && ctx.Err() == nil {
 		packed, stuck = h.pack(ctx)
 	}
 	if stuck != nil {
-		out.Kept = append(out.Kept, fmt.Sprintf("what was written last could not be moved to the drives yet: %v", stuck))
+		out.SkipReasons = append(out.SkipReasons, fmt.Sprintf("what was written last could not be moved to the drives yet: %v", stuck))
 	}
 	out.Packed, out.Swept, out.Compacted = int64(packed.Frames), int64(r.Swept), int64(r.Compact.Segments)
 	out.Condemned, out.Deleted = int64(r.Collect.Condemned), int64(r.Collect.Deleted)
-	out.Freed, out.Orphans = r.Collect.Bytes+r.Orphans.Bytes, int64(r.Orphans.Deleted)
+	out.FreedBytes, out.Orphans = r.Collect.Bytes+r.Orphans.Bytes, int64(r.Orphans.Deleted)
 	out.Unreadable = int64(r.Orphans.Unreadable)
 	for _, d := range append(packed.Bad, r.Skipped()...) {
-		out.Kept = append(out.Kept, d.String())
+		out.SkipReasons = append(out.SkipReasons, d.String())
 	}
 	if packed.Waiting > 0 {
-		out.Kept = append(out.Kept, fmt.Sprintf("%d frames or more stay in the journal for now: %v", packed.Waiting, packed.Why))
+		out.SkipReasons = append(out.SkipReasons, fmt.Sprintf("%d frames or more stay in the journal for now: %v", packed.Waiting, packed.WaitCause))
 	}
 	if r.Compact.Waiting > 0 {
-		out.Kept = append(out.Kept, fmt.Sprintf("%d segments are compacted later: %v", r.Compact.Waiting, r.Compact.Why))
+		out.SkipReasons = append(out.SkipReasons, fmt.Sprintf("%d segments are compacted later: %v", r.Compact.Waiting, r.Compact.WaitCause))
 	}
 	return out, err
 }

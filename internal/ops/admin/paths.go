@@ -60,7 +60,7 @@ func (h *pathAdmin) showPolicy(ctx context.Context, req api.PathReq) (api.Policy
 	if err != nil {
 		return api.Policy{}, err
 	}
-	out := api.Policy{Path: p.path, Own: own.String(), Effective: holds.String(), Backlog: Backlog(ctx, h.upkeep), Note: h.drives.CrowdingWarning(holds.Copies)}
+	out := api.Policy{Path: p.path, Explicit: own.String(), Effective: holds.String(), Backlog: Backlog(ctx, h.upkeep), Note: h.drives.CrowdingWarning(holds.Copies)}
 	out.Relayouts, err = h.jobs.relayoutsOf(ctx, p)
 	return out, err
 }
@@ -213,10 +213,10 @@ func (h *pathAdmin) explain(ctx context.Context, req api.PathReq) (api.Explain, 
 		return api.Explain{}, err
 	}
 	out := api.Explain{
-		Path: p.path, Ino: p.attr.Serial(), Size: found.Attr.Size, Used: found.Attr.Used, Policy: found.Effective.String(), Dirty: found.Dirty,
+		Path: p.path, Ino: p.attr.Serial(), Size: found.Attr.Size, Used: found.Attr.Used, Policy: found.EffectivePolicy.String(), Dirty: found.DirtyBytes,
 		Extents: []api.ExplainExtent{}, Segments: []api.ExplainSegment{},
 	}
-	if out.Recheck, err = h.meta.AwaitsRecheck(ctx, p.v.ID, p.attr.Ino); err != nil {
+	if out.PolicyPending, err = h.meta.AwaitsRecheck(ctx, p.v.ID, p.attr.Ino); err != nil {
 		return out, err
 	}
 	seen := map[fsapi.SegmentID]bool{}
@@ -235,7 +235,7 @@ func (h *pathAdmin) explainExtent(ctx context.Context, vol fsapi.VolumeID, e *fs
 		if err != nil {
 			return err
 		}
-		x.Chunk, x.Segment, x.SegOff, x.Stored = e.Chunk.String(), c.Loc.Segment.String(), c.Loc.Offset, c.Loc.Length
+		x.Chunk, x.Segment, x.SegOff, x.StoredLen = e.Chunk.String(), c.Loc.Segment.String(), c.Loc.Offset, c.Loc.Length
 		x.Journal = c.Loc.Segment.IsJournal()
 		if !x.Journal && !seen[c.Loc.Segment] {
 			seen[c.Loc.Segment] = true
@@ -253,11 +253,11 @@ func (h *pathAdmin) explainSegment(ctx context.Context, id fsapi.SegmentID, out 
 	if err != nil {
 		return err
 	}
-	x := api.ExplainSegment{ID: id.String(), Size: use.Size, Live: use.Live, Want: copiesText(use.Want), Survives: survives(h.drives, &use.Segment)}
+	x := api.ExplainSegment{ID: id.String(), Size: use.Size, LiveBytes: use.LiveBytes, WantedCopies: copiesText(use.Want), ToleratedFailures: survives(h.drives, &use.Segment)}
 	for i := range use.Copies {
 		x.Copies = append(x.Copies, h.explainCopy(&use.Copies[i]))
 	}
-	if !use.Settled() && use.Condemned.IsZero() {
+	if !use.MatchesPolicy() && use.Condemned.IsZero() {
 		p, err := h.meta.PendingOf(ctx, id)
 		if err != nil {
 			return err
@@ -269,7 +269,7 @@ func (h *pathAdmin) explainSegment(ctx context.Context, id fsapi.SegmentID, out 
 	return nil
 }
 
-func (h *pathAdmin) explainCopy(c *fsapi.CopyPlace) api.ExplainCopy {
+func (h *pathAdmin) explainCopy(c *fsapi.Placement) api.ExplainCopy {
 	x := api.ExplainCopy{Tier: c.Tier, Layout: fmt.Sprint(len(c.Drives)), Drives: []string{}, Verified: OptionalTime(c.Verified)}
 	if c.Sharded() {
 		x.Layout = fmt.Sprintf("%d+%d", c.K, c.M)
@@ -286,7 +286,7 @@ func (h *pathAdmin) explainCopy(c *fsapi.CopyPlace) api.ExplainCopy {
 
 // survives returns how many disk failures a segment tolerates now, or -1 if it is unreadable.
 func survives(table *drives.Table, seg *fsapi.Segment) int {
-	return blob.Survives(seg, blob.AvailableDrives(table.Set, 0))
+	return blob.DiskTolerance(seg, blob.AvailableDrives(table.Set, 0))
 }
 
 // segmentUse returns a segment's record with its live bytes, by scanning from the ID just below.

@@ -58,13 +58,13 @@ func joinPending(queued, rebuilding []api.Pending) []api.Pending {
 
 func pendingText(u *upkeep.Upkeep, p meta.Pending, seg *fsapi.Segment) api.Pending {
 	out := api.Pending{
-		Segment: p.Segment.String(), Size: p.Size, Since: p.Since, Attempts: p.Attempts, Next: p.Next, Error: p.Err, Missing: []string{},
+		Segment: p.Segment.String(), Size: p.Size, Since: p.Since, Attempts: p.Attempts, NextAttempt: p.NextAttempt, Error: p.Err, Missing: []string{},
 		BlockedBy: u.WaitReason(p),
 	}
-	for _, c := range seg.Owed() {
+	for _, c := range seg.PendingCopies() {
 		out.Missing = append(out.Missing, c.Tier+":"+policy.Layout(c))
 	}
-	for _, c := range seg.Surplus() {
+	for _, c := range seg.SurplusCopies() {
 		out.Surplus = append(out.Surplus, c.Tier+":"+policy.Layout(fsapi.CopySpec{Replicas: len(c.Drives), K: c.K, M: c.M}))
 	}
 	return out
@@ -73,7 +73,7 @@ func pendingText(u *upkeep.Upkeep, p meta.Pending, seg *fsapi.Segment) api.Pendi
 func backlogText(b upkeep.Backlog) api.Backlog {
 	return api.Backlog{
 		Segments: int64(b.Segments), Bytes: b.Bytes, Oldest: OptionalTime(b.Oldest), Failing: int64(b.Failing), Error: b.Err,
-		Paths: int64(b.Paths), PathError: b.PathErr,
+		Paths: int64(b.PendingPaths), PathError: b.PathErr,
 	}
 }
 
@@ -82,7 +82,7 @@ func backlogText(b upkeep.Backlog) api.Backlog {
 func Backlog(ctx context.Context, u *upkeep.Upkeep) api.Backlog {
 	b, err := u.BacklogNow(ctx)
 	if err != nil {
-		b.Paths, b.PathErr = max(b.Paths, 1), err.Error()
+		b.PendingPaths, b.PathErr = max(b.PendingPaths, 1), err.Error()
 	}
 	return backlogText(b)
 }
@@ -136,7 +136,7 @@ func (h *Copies) queued(ctx context.Context, after fsapi.SegmentID, most int, ti
 				return nil, err
 			}
 			out = append(out, pendingText(h.upkeep, p, &seg))
-			for _, c := range seg.Owed() {
+			for _, c := range seg.PendingCopies() {
 				tiers[c.Tier] = true
 			}
 		}
@@ -153,7 +153,7 @@ func (h *Copies) rebuilding(ctx context.Context, after fsapi.SegmentID, most int
 	jobs = slices.DeleteFunc(jobs, func(j job.Job) bool { return !upkeep.IsRebuild(j) || j.State == job.Done || j.State == job.Cancelled })
 	err = h.upkeep.EachRebuilding(ctx, jobs, after, func(s *meta.SegmentUse, owed []fsapi.CopySpec, by job.Job) bool {
 		p := api.Pending{
-			Segment: s.ID.String(), Size: s.Size, Since: by.Created, Next: by.Created, Error: problem.FirstLine(by.Err),
+			Segment: s.ID.String(), Size: s.Size, Since: by.Created, NextAttempt: by.Created, Error: problem.FirstLine(by.Err),
 			BlockedBy: fmt.Sprintf("job %d (%s), %v", by.ID, h.jobs.Name(by), by.State), Job: by.ID,
 		}
 		for _, c := range owed {

@@ -34,10 +34,10 @@ func (h *peopleAdmin) endpoints() []rest.Endpoint {
 	const admin = rest.RoleAdmin
 	return []rest.Endpoint{
 		rest.JSON("POST", "/v1/admin/people", admin, "Add a person: a user with a password and a private folder.", h.add),
-		rest.JSON("GET", "/v1/me", rest.RoleRead, "Who the caller is, with their private folder and the folders shared with them.", h.me).ForMembers(),
-		rest.JSON("POST", "/v1/password", admin, "Change a password: a user their own, with the old one; an administrator anybody's. Access keys stay.", h.setPassword).ForMembers(),
-		rest.JSON("GET", "/v1/folders", admin, "List shared folders: for a member those in their private folder.", h.listShares).ForMembers(),
-		rest.JSON("POST", "/v1/folders", admin, "Share a folder with a user, a group or everybody, or take that back. A member shares within their private folder.", h.setShare).ForMembers().NeverForward(),
+		rest.JSON("GET", "/v1/me", rest.RoleRead, "Who the caller is, with their private folder and the folders shared with them.", h.me).AllowUsers(),
+		rest.JSON("POST", "/v1/password", admin, "Change a password: a user their own, with the old one; an administrator anybody's. Access keys stay.", h.setPassword).AllowUsers(),
+		rest.JSON("GET", "/v1/folders", admin, "List shared folders: for a member those in their private folder.", h.listShares).AllowUsers(),
+		rest.JSON("POST", "/v1/folders", admin, "Share a folder with a user, a group or everybody, or take that back. A member shares within their private folder.", h.setShare).AllowUsers().NeverForward(),
 	}
 }
 
@@ -52,7 +52,7 @@ func (h *peopleAdmin) add(ctx context.Context, req api.PersonAdd) (api.Person, e
 	if err != nil {
 		return api.Person{}, err
 	}
-	made, err := h.makeHome(ctx, name, req.KeepFolder)
+	made, err := h.makeHome(ctx, name, req.ReuseFolder)
 	if err == nil {
 		err = h.giveHome(ctx, name, &req)
 	}
@@ -62,7 +62,7 @@ func (h *peopleAdmin) add(ctx context.Context, req api.PersonAdd) (api.Person, e
 		}
 		return api.Person{}, err
 	}
-	return api.Person{Name: name, Home: homePath(name), Admin: req.Admin}, nil
+	return api.Person{Name: name, HomeDir: homePath(name), Admin: req.Admin}, nil
 }
 
 // checkPerson returns the user's name for a request that has nothing wrong.
@@ -148,7 +148,7 @@ func plainWalk(ctx context.Context, fs vfs.FS, c *fsapi.Cred, path string) (a fs
 		} else if err != nil {
 			return a, err
 		}
-		if a.Type != fsapi.TypeDirectory || a.Ino >= fsapi.VirtualIno || strings.HasPrefix(name, vfs.S3Prefix) {
+		if a.Type != fsapi.TypeDirectory || a.Ino >= fsapi.FirstVirtualIno || strings.HasPrefix(name, vfs.S3Prefix) {
 			return a, fsapi.Errorf(fsapi.NotDir, "%s in %s is not an ordinary folder", name, path)
 		}
 	}
@@ -186,7 +186,7 @@ func (h *peopleAdmin) giveHome(ctx context.Context, name string, req *api.Person
 			return fsapi.InField("quota_bytes", err)
 		}
 	}
-	if !req.KeepFolder { // shares of an earlier folder at this path would open the new one
+	if !req.ReuseFolder { // shares of an earlier folder at this path would open the new one
 		if err := h.access.Revoke(ctx, func() error { return h.users.DeleteSharesIn(ctx, iam.Folder{Bucket: iam.HomeBucket, Key: name}) }); err != nil {
 			return err
 		}
@@ -209,7 +209,7 @@ func (h *peopleAdmin) setPassword(ctx context.Context, req api.PasswordChange) (
 	if err := iam.CheckPassword(name, req.Password); err != nil {
 		return api.Empty{}, fsapi.InField("password", err)
 	}
-	if rest.IsMember(ctx) || req.Old != "" {
+	if rest.IsNonAdminUser(ctx) || req.Old != "" {
 		if err := h.checkOld(ctx, name, req.Old); err != nil {
 			return api.Empty{}, fsapi.InField("old", err)
 		}
@@ -243,14 +243,14 @@ func (h *peopleAdmin) me(ctx context.Context, _ api.Empty) (api.Me, error) {
 	_, missing := h.users.User(who.Name)
 	out.User, out.HasPassword, out.Guest = who.Name, h.users.HasPassword(who.Name), missing != nil
 	if _, ok := who.Home(); ok {
-		out.Home = homePath(who.Name)
+		out.HomeDir = homePath(who.Name)
 	}
 	for _, sh := range who.Shared() {
 		if one := h.describeShare(ctx, &sh); !one.Missing {
 			out.Shared = append(out.Shared, one)
 		}
 	}
-	if rest.IsMember(ctx) {
+	if rest.IsNonAdminUser(ctx) {
 		def := out.Volumes[0]
 		out.Volumes = slices.DeleteFunc(out.Volumes, func(name string) bool {
 			ctx, cancel := context.WithTimeout(ctx, volumeTimeout)

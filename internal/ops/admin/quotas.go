@@ -48,9 +48,9 @@ type quotaAdmin struct {
 
 func (h *quotaAdmin) endpoints() []rest.Endpoint {
 	return []rest.Endpoint{
-		rest.JSON("GET", quotasRoute, rest.RoleRead, "List the quotas of a volume: of directories, users and groups.", h.list).InVolume().NeverForward(),
-		rest.JSON("GET", ownerQuotaRoute, rest.RoleRead, "The quota and use of a user or a group.", h.show).InVolume().NeverForward(),
-		rest.JSON("POST", ownerQuotaRoute, rest.RoleAdmin, "Change the quota of a user or a group: what is not given stays, and 0 is no bound.", h.set).InVolume().NeverForward(),
+		rest.JSON("GET", quotasRoute, rest.RoleRead, "List the quotas of a volume: of directories, users and groups.", h.list).VolumeScoped().NeverForward(),
+		rest.JSON("GET", ownerQuotaRoute, rest.RoleRead, "The quota and use of a user or a group.", h.show).VolumeScoped().NeverForward(),
+		rest.JSON("POST", ownerQuotaRoute, rest.RoleAdmin, "Change the quota of a user or a group: what is not given stays, and 0 is no bound.", h.set).VolumeScoped().NeverForward(),
 	}
 }
 

@@ -40,7 +40,7 @@ func (h *Copies) Redundancy(ctx context.Context) (api.Redundancy, error) {
 		return api.Redundancy{Failures: []api.Failure{}}, err
 	}
 	out := RedundancyOf(&s, h.drives.InDomains())
-	if out.Paths = paths; paths > 0 && out.State == api.RedundancyFull {
+	if out.PendingPaths = paths; paths > 0 && out.State == api.RedundancyFull {
 		out.State = api.RedundancyWriting
 	}
 	self, _ := h.nodes.Table.Leader()
@@ -52,7 +52,7 @@ func (h *Copies) Redundancy(ctx context.Context) (api.Redundancy, error) {
 func RedundancyOf(s *redundancy.Summary, names map[string][]string) api.Redundancy {
 	amount := func(c redundancy.Class) api.Amount { return api.Amount(s.Classes[c]) }
 	out := api.Redundancy{
-		Stale: s.Behind, Lost: amount(redundancy.Lost), Critical: amount(redundancy.Critical), Degraded: amount(redundancy.Degraded), Writing: amount(redundancy.Writing),
+		Stale: s.Stale, Lost: amount(redundancy.Lost), Critical: amount(redundancy.Critical), Degraded: amount(redundancy.Degraded), Writing: amount(redundancy.Writing),
 		Unverified: amount(redundancy.Unverified), Failures: []api.Failure{},
 	}
 	for _, c := range s.Classes {

@@ -38,7 +38,7 @@ func (h *serverAdmin) listAudit(_ context.Context, req api.AuditReq) (api.AuditL
 	list, err := h.audit.Last(req.Limit, req.Before, func(e *audit.Event) bool {
 		return has(e.User, req.User) && has(e.Action+" "+e.Resource, req.Text)
 	})
-	out := api.AuditLog{Events: make([]api.Audited, 0, len(list)), Off: h.audit == nil}
+	out := api.AuditLog{Events: make([]api.Audited, 0, len(list)), Disabled: h.audit == nil}
 	for _, e := range list {
 		out.Events = append(out.Events, api.Audited{
 			Time: e.Time, Door: e.Door, User: e.User, Key: e.Key, Address: e.Address, Action: e.Action, Resource: e.Resource, Status: e.Status, Request: e.Request,

@@ -82,7 +82,7 @@ func (l *SignInLinks) create(name, account string, maker access.Credential) (api
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.unused = append(l.unused[max(0, len(l.unused)+1-maxSignInLinks):], signInLink{sha256.Sum256([]byte(secret)), expires, who})
-	return api.ConsoleLink{URL: urls[0], Others: urls[1:], Expires: expires}, nil
+	return api.ConsoleLink{URL: urls[0], OtherURLs: urls[1:], Expires: expires}, nil
 }
 
 // addresses returns the URLs of the console, the best for a link first.

@@ -22,7 +22,7 @@ type snapshotAdmin struct {
 }
 
 func apiSnapshot(s *vfs.Snapshot) api.Snapshot {
-	return api.Snapshot{ID: uint32(s.ID), Name: s.Name, Created: s.Created, Until: s.Until, Auto: s.Auto, Deleting: s.Deleting, Retained: s.Held}
+	return api.Snapshot{ID: uint32(s.ID), Name: s.Name, Created: s.Created, Until: s.Until, Auto: s.Auto, Deleting: s.Deleting, PinnedBytes: s.Held}
 }
 
 func (h *snapshotAdmin) listSnapshots(ctx context.Context, req api.VolumeReq) (api.Snapshots, error) {
@@ -73,7 +73,7 @@ func (h *snapshotAdmin) diffSnapshots(ctx context.Context, req api.SnapshotDiff,
 	}
 	err = v.Local.DiffSnapshots(ctx, req.From, req.To, func(d local.Difference) error {
 		return emit(api.Difference{
-			Kind: string(d.Kind), Path: d.Path, RawPath: api.Raw(d.Path), From: d.From, RawFrom: api.Raw(d.From),
+			Kind: string(d.Kind), Path: d.Path, RawPath: api.RawIfNotUTF8(d.Path), From: d.From, RawFrom: api.RawIfNotUTF8(d.From),
 			Type: api.TypeName(d.Type), Ino: d.Ino.Serial(),
 		})
 	})
@@ -86,7 +86,7 @@ func (h *snapshotAdmin) diffSnapshots(ctx context.Context, req api.SnapshotDiff,
 func copyFailed(err error) api.CopyEvent { return api.CopyEvent{End: true, Error: err.Error()} }
 
 func copyEvent(p *local.CopyProgress) api.CopyEvent {
-	return api.CopyEvent{Seen: p.Seen, Changed: p.Changed, Removed: p.Removed, Kept: p.Kept}
+	return api.CopyEvent{Examined: p.Visited, Changed: p.Changed, Removed: p.Removed, Skipped: p.RetainedPaths}
 }
 
 // follow streams progress to the caller, and cancels the work when the caller stops listening.
@@ -98,7 +98,7 @@ func follow(ctx context.Context, emit func(api.CopyEvent) error) (context.Contex
 			return
 		}
 		last = time.Now()
-		p.Kept = nil
+		p.RetainedPaths = nil
 		if emit(copyEvent(&p)) != nil {
 			cancel()
 		}
@@ -112,13 +112,13 @@ func (h *snapshotAdmin) restoreSnapshot(ctx context.Context, req api.SnapshotRes
 	}
 	ctx, cancel, progress := follow(ctx, emit)
 	defer cancel()
-	done, err := v.Local.RestoreSnapshot(ctx, volumes.Admin, local.RestoreSnapshot{Snapshot: req.Name, Path: req.Path, To: req.To}, progress)
+	done, err := v.Local.RestoreSnapshot(ctx, volumes.Admin, local.RestoreRequest{Snapshot: req.Name, Path: req.Path, To: req.To}, progress)
 	v.Served.Publish(ctx, volumes.Admin.Door.Name)
 	if err != nil {
 		return err
 	}
 	e := copyEvent(&done.CopyProgress)
-	e.Before, e.End = done.Before, true
+	e.UndoSnapshot, e.End = done.SafetySnapshot, true
 	return emit(e)
 }
 
@@ -129,7 +129,7 @@ func (h *snapshotAdmin) clone(ctx context.Context, req api.Clone, emit func(api.
 	}
 	ctx, cancel, progress := follow(ctx, emit)
 	defer cancel()
-	done, err := v.Local.Clone(ctx, volumes.Admin, api.Text(req.From, req.RawFrom), api.Text(req.To, req.RawTo), progress)
+	done, err := v.Local.Clone(ctx, volumes.Admin, api.TextOrRaw(req.From, req.RawFrom), api.TextOrRaw(req.To, req.RawTo), progress)
 	v.Served.Publish(ctx, volumes.Admin.Door.Name)
 	if err != nil {
 		return err

@@ -20,8 +20,8 @@ type Tiers struct {
 	log     *slog.Logger
 }
 
-// MayLeave implements s3.Tiers.
-func (h *Tiers) MayLeave(ctx context.Context, volume string, dir fsapi.Ino, tier string) error {
+// CheckDemoteTo implements s3.Tiers.
+func (h *Tiers) CheckDemoteTo(ctx context.Context, volume string, dir fsapi.Ino, tier string) error {
 	v, err := h.volumes.Get(volume)
 	if err != nil {
 		return err
@@ -45,9 +45,9 @@ func (h *Tiers) MayLeave(ctx context.Context, volume string, dir fsapi.Ino, tier
 // faster reports whether a tier is faster than another.
 func faster(tier, than string) bool { return fsapi.TierRank(tier) < fsapi.TierRank(than) }
 
-// Leave implements s3.Tiers. A file may lie in segments that others share: they then are read
+// DemoteTo implements s3.Tiers. A file may lie in segments that others share: they then are read
 // from the slower tier as well.
-func (h *Tiers) Leave(ctx context.Context, volume string, ino fsapi.Ino, tier string) (gone bool, err error) {
+func (h *Tiers) DemoteTo(ctx context.Context, volume string, ino fsapi.Ino, tier string) (gone bool, err error) {
 	v, err := h.volumes.Get(volume)
 	if err != nil {
 		return false, err

@@ -24,7 +24,7 @@ type trashAdmin struct {
 }
 
 func (h *trashAdmin) listTrash(ctx context.Context, req api.TrashList) (api.Trash, error) {
-	if rest.IsMember(ctx) {
+	if rest.IsNonAdminUser(ctx) {
 		return h.listOwn(ctx, req)
 	}
 	out := api.Trash{Entries: []api.TrashEntry{}}
@@ -87,7 +87,7 @@ func (h *trashAdmin) listOwn(ctx context.Context, req api.TrashList) (api.Trash,
 		return api.Trash{}, fsapi.Errorf(fsapi.Invalid, "name the directory by its path")
 	}
 	within := strings.TrimSuffix(path.Clean("/"+req.Path), "/") + "/"
-	return listThrown(ctx, v, local.TrashQuery{Limit: min(req.Limit, mostOwn), Keep: func(e *local.TrashEntry) bool {
+	return listThrown(ctx, v, local.TrashQuery{Limit: min(req.Limit, mostOwn), Filter: func(e *local.TrashEntry) bool {
 		at := "/" + strings.TrimPrefix(e.Path, "/")
 		return strings.HasPrefix(at, within) && view.MayRestore(ctx, at, &e.Attr, e.Deleted) == nil
 	}})
@@ -100,7 +100,7 @@ func (h *trashAdmin) restoreOwn(ctx context.Context, req api.TrashRestore, q loc
 	if err != nil {
 		return api.TrashRestored{}, err
 	}
-	if q.All {
+	if q.IncludeEarlier {
 		return api.TrashRestored{}, fsapi.Errorf(fsapi.Access, "only an administrator restores with --all: restore the entries one by one")
 	}
 	if q.To != "" {
@@ -112,7 +112,7 @@ func (h *trashAdmin) restoreOwn(ctx context.Context, req api.TrashRestore, q loc
 			return api.TrashRestored{}, fsapi.InField("to", err)
 		}
 	}
-	q.Admit = func(e *local.TrashEntry) error {
+	q.Authorize = func(e *local.TrashEntry) error {
 		if e == nil || view.MayRestore(ctx, e.Path, &e.Attr, e.Deleted) != nil {
 			return fsapi.Errorf(fsapi.NotExist, "that is not in your trash (strake trash list shows what is)")
 		}
@@ -129,7 +129,7 @@ func (h *trashAdmin) restoreOwn(ctx context.Context, req api.TrashRestore, q loc
 func trashEntry(e *local.TrashEntry) api.TrashEntry {
 	t := api.TrashEntry{
 		Ino: uint64(e.Ino), Path: "/" + strings.TrimPrefix(e.Path, "/"), Type: api.TypeName(e.Attr.Type), Size: e.Attr.Size,
-		Deleted: e.Deleted, Expires: e.Expires, Door: vfs.ShownDoor(e.Door), Link: e.Unlinked,
+		Deleted: e.Deleted, Expires: e.Expires, Door: vfs.DoorDisplayName(e.Door), Link: e.IsRemovedLink,
 	}
 	if e.HasUser {
 		t.User = &e.User
@@ -141,8 +141,8 @@ func (h *trashAdmin) restoreTrash(ctx context.Context, req api.TrashRestore) (ap
 	if (req.Ino == 0) == (req.Path == "") {
 		return api.TrashRestored{}, fsapi.Errorf(fsapi.Invalid, "say what to restore: its path, or its inode number as the list of the trash has it")
 	}
-	q := local.Undelete{Ino: fsapi.Ino(req.Ino), Path: req.Path, Before: req.Before, To: req.To, All: req.All}
-	if rest.IsMember(ctx) {
+	q := local.Undelete{Ino: fsapi.Ino(req.Ino), Path: req.Path, DeletedBefore: req.Before, To: req.To, IncludeEarlier: req.All}
+	if rest.IsNonAdminUser(ctx) {
 		return h.restoreOwn(ctx, req, q)
 	}
 	v, err := h.volumes.Get(req.Volume)
@@ -158,7 +158,7 @@ func (h *trashAdmin) undelete(ctx context.Context, v *volumes.Volume, c *fsapi.C
 	if err != nil {
 		return api.TrashRestored{}, err
 	}
-	return api.TrashRestored{Volume: v.Name(), Path: r.Path, Entries: r.Entries, Left: r.Left}, h.meta.Sync(ctx)
+	return api.TrashRestored{Volume: v.Name(), Path: r.Path, Entries: r.Entries, Skipped: r.Skipped}, h.meta.Sync(ctx)
 }
 
 func (h *trashAdmin) emptyTrash(ctx context.Context, req api.TrashEmpty) (api.Count, error) {

@@ -50,11 +50,11 @@ func (h *userAdmin) endpoints() []rest.Endpoint {
 func (h *userAdmin) describe(u iam.User) api.User {
 	out := api.User{
 		Name: u.Name, UID: u.Uid, GID: u.Gid, Groups: listed(u.Groups), Policies: listed(u.Policies),
-		Disabled: u.Disabled, Created: u.Created, Keys: len(h.users.Keys(u.Name)), HasPassword: h.users.HasPassword(u.Name),
+		Disabled: u.Disabled, Created: u.Created, KeyCount: len(h.users.Keys(u.Name)), HasPassword: h.users.HasPassword(u.Name),
 	}
 	if who, err := h.users.Identity(u.Name); err == nil {
 		if _, ok := who.Home(); ok {
-			out.Home = homePath(u.Name)
+			out.HomeDir = homePath(u.Name)
 		}
 	}
 	return out
@@ -136,7 +136,7 @@ func refuseMissing(whose string, list, less []string) error {
 func (h *userAdmin) setUser(ctx context.Context, req api.UserSet) (api.User, error) {
 	u, err := h.users.User(req.Name)
 	if err == nil {
-		err = refuseMissing(req.Name, slices.Concat(u.Groups, u.Policies), slices.Concat(req.LeaveGroups, req.NoPolicies))
+		err = refuseMissing(req.Name, slices.Concat(u.Groups, u.Policies), slices.Concat(req.LeaveGroups, req.RemovePolicies))
 	}
 	if err != nil {
 		return api.User{}, err
@@ -151,7 +151,7 @@ func (h *userAdmin) setUser(ctx context.Context, req api.UserSet) (api.User, err
 		if req.Disabled != nil {
 			u.Disabled = *req.Disabled
 		}
-		u.Groups, u.Policies = with(u.Groups, req.Groups, req.LeaveGroups), with(u.Policies, req.Policies, req.NoPolicies)
+		u.Groups, u.Policies = with(u.Groups, req.Groups, req.LeaveGroups), with(u.Policies, req.Policies, req.RemovePolicies)
 	}
 	if _, err := h.revoking(ctx, func() error { return h.users.SetUser(ctx, req.Name, change) }); err != nil {
 		return api.User{}, err

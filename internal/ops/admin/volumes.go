@@ -60,7 +60,7 @@ func (h *Volumes) List(ctx context.Context, req api.VolumesReq) (api.Volumes, er
 			}
 		}
 		if req.Buckets {
-			v.Bucket = h.volumes.BucketSettings(ctx, rec.ID)
+			v.BucketSettings = h.volumes.BucketSettings(ctx, rec.ID)
 		}
 		out.Volumes = append(out.Volumes, v)
 	}
@@ -110,7 +110,7 @@ func (h *Volumes) showVolume(ctx context.Context, req api.Named) (v api.Volume, 
 			v, err = h.describeVolume(ctx, rec)
 		}
 	}
-	v.Moving, v.Hidden = h.moves.Status(fsapi.VolumeID(v.ID)), h.volumes.Hidden(ctx, v.Name)
+	v.Moving, v.ShadowedInS3 = h.moves.Status(fsapi.VolumeID(v.ID)), h.volumes.Hidden(ctx, v.Name)
 	return v, err
 }
 
@@ -173,7 +173,7 @@ func (h *Volumes) Set(ctx context.Context, req api.VolumeSet) (api.Volume, error
 	if err == nil && req.Policy != nil {
 		err = h.noteExplicit(ctx, v.ID, *req.Policy)
 	}
-	v.Hidden = err == nil && h.volumes.Hidden(ctx, v.Name)
+	v.ShadowedInS3 = err == nil && h.volumes.Hidden(ctx, v.Name)
 	return v, err
 }
 

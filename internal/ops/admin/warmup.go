@@ -55,11 +55,11 @@ func (w *warmupRun) file(ctx context.Context, v *volumes.Volume, ino fsapi.Ino) 
 // segment promotes or caches one segment, and emits the progress. A failure is reported and skipped.
 func (w *warmupRun) segment(ctx context.Context, s *fsapi.Segment) error {
 	w.sum.Segments++
-	moved, err := w.h.upkeep.PromoteUp(ctx, s.ID, w.req.Tier)
-	w.sum.Promoted += moved
+	moved, err := w.h.upkeep.PromoteIfSpace(ctx, s.ID, w.req.Tier)
+	w.sum.PromotedBytes += moved
 	if moved == 0 && ctx.Err() == nil {
 		cached, cerr := w.h.blob.Warm(ctx, s)
-		w.sum.Cached += cached
+		w.sum.CachedBytes += cached
 		if cached > 0 && cerr == nil && errors.Is(err, fsapi.NoSpace) {
 			err = nil // it is in the disk cache instead
 		}

@@ -48,7 +48,7 @@ func openContent(s *recovery.Source) (c *content, err error) {
 func (c *content) Segment(ctx context.Context, id fsapi.SegmentID) (fsapi.Segment, error) {
 	seg, err := c.Index.Segment(ctx, id)
 	if err == nil && !c.drives.Holds(&seg) {
-		seg.Copies = append(slices.Clip(seg.Copies), fsapi.CopyPlace{Drives: c.findStrays(ctx, id)})
+		seg.Copies = append(slices.Clip(seg.Copies), fsapi.Placement{Drives: c.findStrays(ctx, id)})
 	}
 	return seg, err
 }
@@ -84,7 +84,7 @@ func (c *content) explain(ctx context.Context, vol fsapi.VolumeID, id fsapi.Chun
 	}
 	var missing []string
 	for _, d := range c.source.Missing {
-		if slices.ContainsFunc(seg.Copies, func(p fsapi.CopyPlace) bool { return slices.Contains(p.Drives, d.ID) }) {
+		if slices.ContainsFunc(seg.Copies, func(p fsapi.Placement) bool { return slices.Contains(p.Drives, d.ID) }) {
 			missing = append(missing, d.Name)
 		}
 	}

@@ -159,10 +159,10 @@ func (r *run) note(text string) { r.send(Event{Note: text}) }
 
 func (r *run) problem(volume, path string, reason Reason, err error) {
 	r.result.Problems++
-	r.send(Event{Volume: volume, Problem: &Finding{path, api.Raw(path), reason, problem.OneLine(err)}})
+	r.send(Event{Volume: volume, Problem: &Finding{path, api.RawIfNotUTF8(path), reason, problem.OneLine(err)}})
 }
 
 func (r *run) warn(volume, path string, reason Reason, err error) {
 	r.result.Warnings++
-	r.send(Event{Volume: volume, Warning: &Finding{path, api.Raw(path), reason, problem.OneLine(err)}})
+	r.send(Event{Volume: volume, Warning: &Finding{path, api.RawIfNotUTF8(path), reason, problem.OneLine(err)}})
 }

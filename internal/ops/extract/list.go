@@ -52,7 +52,7 @@ func (r *run) list(ctx context.Context, volumes []*volume) {
 func (r *run) listEntry(ctx context.Context, v *volume, e *entry) {
 	name := path.Base(e.path)
 	m := &api.Meta{
-		Name: name, RawName: api.Raw(name), Path: e.path, RawPath: api.Raw(e.path), Ino: e.Serial(), Type: api.TypeName(e.Type),
+		Name: name, RawName: api.RawIfNotUTF8(name), Path: e.path, RawPath: api.RawIfNotUTF8(e.path), Ino: e.Serial(), Type: api.TypeName(e.Type),
 		Mode: e.Mode, Uid: e.Uid, Gid: e.Gid, Nlink: e.Nlink, Size: e.Size, Used: e.Used, Rdev: e.Rdev,
 		Atime: e.Atime, Mtime: e.Mtime, Ctime: e.Ctime, Btime: e.Btime,
 	}
@@ -61,7 +61,7 @@ func (r *run) listEntry(ctx context.Context, v *volume, e *entry) {
 		if err != nil {
 			r.problem(v.name, e.path, NoMetadata, err)
 		}
-		m.Target, m.RawTarget = in.target, api.Raw(in.target)
+		m.Target, m.RawTarget = in.target, api.RawIfNotUTF8(in.target)
 	}
 	if e.Type != fsapi.TypeDirectory {
 		r.result.Files++

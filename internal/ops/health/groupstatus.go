@@ -51,7 +51,7 @@ func addFigures(out, g *api.Status) {
 	} {
 		sum.Segments, sum.Bytes = sum.Segments+more.Segments, sum.Bytes+more.Bytes
 	}
-	r.Paths, r.Stale = r.Paths+o.Paths, r.Stale || o.Stale
+	r.PendingPaths, r.Stale = r.PendingPaths+o.PendingPaths, r.Stale || o.Stale
 	worse := []string{api.RedundancyFull, api.RedundancyWriting, api.RedundancyCounting, api.RedundancyReduced, api.RedundancyLost}
 	if slices.Index(worse, o.State) > slices.Index(worse, r.State) {
 		r.State = o.State

@@ -165,7 +165,7 @@ func (r *Recorder) past(_ context.Context, req api.HistoryReq) (api.History, err
 		req.Since = r.o.Clock.Now().Add(-time.Hour)
 	}
 	s := r.log.Since(req.Since)
-	out := api.History{Start: s.Start, Every: s.Every.Seconds(), Series: map[string][]*float32{}}
+	out := api.History{Start: s.Start, IntervalSeconds: s.Every.Seconds(), Series: map[string][]*float32{}}
 	for name, values := range s.Values {
 		list := make([]*float32, len(values))
 		for i := range values {

@@ -204,7 +204,7 @@ func (n *Metrics) copySamples() []telemetry.Sample {
 		telemetry.Gauge("pending_segments", "Segments whose copies are not those they should have.", owed.Segments),
 		telemetry.Gauge("pending_bytes", "Bytes of these segments.", owed.Bytes),
 		telemetry.Gauge("pending_failing_segments", "Of these, the ones whose last attempt failed.", owed.Failing),
-		telemetry.Gauge("pending_paths", "Files and directories that came under another policy and whose data is not among these segments yet; at most 10,000.", owed.Paths),
+		telemetry.Gauge("pending_paths", "Files and directories that came under another policy and whose data is not among these segments yet; at most 10,000.", owed.PendingPaths),
 	}
 	age := 0.0
 	if !owed.Oldest.IsZero() {
@@ -230,7 +230,7 @@ func (n *Metrics) scrubSamples(ctx context.Context) []telemetry.Sample {
 	if damaged, err := n.Upkeep.Damage().Segments(ctx); err == nil {
 		list = append(list, telemetry.Gauge("unrepaired_parts", "Replicas and shards known to be missing or damaged now, which could not be repaired yet.", countDamagedParts(damaged)))
 	}
-	scrubs, _ := n.Upkeep.Scrubs(ctx)
+	scrubs, _ := n.Upkeep.LastScrubs(ctx)
 	for _, s := range scrubs {
 		list = append(list, telemetry.Gauge("scrub_last_end_timestamp_seconds", "When all drives were last checked. shallow: everything is there; deep: every byte is right.", float64(s.Ended)/1000, "kind", s.Kind))
 	}

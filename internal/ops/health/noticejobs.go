@@ -93,7 +93,7 @@ func (w *watcher) scrubbed(ctx context.Context, x *job.Job) {
 	name := strings.TrimPrefix(w.o.Jobs.Name(*x), upkeep.JobScrub+" "+kind+" ")
 	f := problem.Fact{Kind: "scrub_ended", Level: problem.Info, Subject: kind, Text: fmt.Sprintf("A %s scrub of drive %s has ended.", kind, name), Todo: "'strake status' says whether something is damaged."}
 	if len(x.Args) == 1 { // of all drives
-		if all, err := w.o.Upkeep.Scrubs(ctx); err == nil {
+		if all, err := w.o.Upkeep.LastScrubs(ctx); err == nil {
 			for _, s := range all {
 				if s.Kind == kind {
 					f = scrubFact(&s)

@@ -67,9 +67,9 @@ func (n *Notices) list(_ context.Context, req api.NoticesReq) (api.Notices, erro
 	if current == nil {
 		return out, nil // the server has just started
 	}
-	for _, x := range current.book.List(notice.Filter{Since: since, Open: req.Open, Limit: req.Limit}) {
+	for _, x := range current.book.List(notice.Filter{Since: since, Open: req.OnlyActive, Limit: req.Limit}) {
 		out.Notices = append(out.Notices, api.Notice{
-			ID: x.ID, Time: x.Began(), Kind: x.Kind, Level: string(x.Level), Subject: x.Subject, Text: x.Text, Todo: x.Todo, Ended: admin.OptionalTime(x.Ended), Lasts: x.Lasts,
+			ID: x.ID, Time: x.Began(), Kind: x.Kind, Level: string(x.Level), Subject: x.Subject, Text: x.Text, Remedy: x.Todo, Ended: admin.OptionalTime(x.Ended), IsCondition: x.Lasts,
 		})
 	}
 	return out, nil

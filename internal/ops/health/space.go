@@ -64,7 +64,7 @@ func FullVolumes(ctx context.Context, ds *drives.Table, table *volumes.Table, se
 			continue
 		}
 		total, disks := ds.DisksFor(r.copies)
-		if r.room.AllCopies >= drive.LowSpace(segment, total) {
+		if r.room.AllCopies >= drive.LowSpaceThreshold(segment, total) {
 			continue
 		}
 		what := "delete something and run 'strake gc --now'"

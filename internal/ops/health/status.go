@@ -92,7 +92,7 @@ func (n *Status) Get(ctx context.Context, _ api.Empty) (api.Status, error) {
 // holdings adds the scrubs, and the data held by the trash and by snapshots.
 func (n *Status) holdings(ctx context.Context, out *api.Status) error {
 	out.Scrubs, out.Trash = []api.Scrub{}, n.Volumes.Trash.Current(ctx)
-	scrubs, err := n.Upkeep.Scrubs(ctx)
+	scrubs, err := n.Upkeep.LastScrubs(ctx)
 	if err != nil {
 		return err
 	}
@@ -125,7 +125,7 @@ func (n *Status) overhead(journal int64) []api.Overhead {
 	st := n.Checker.Backups.Status()
 	for _, d := range st.Drives {
 		list = append(list,
-			api.Overhead{Kind: api.OverheadCopy, Drive: d.Name, Bytes: st.Size + st.Since},
+			api.Overhead{Kind: api.OverheadCopy, Drive: d.Name, Bytes: st.CheckpointBytes + st.BytesSinceCheckpoint},
 			api.Overhead{Kind: api.OverheadOldCopies, Drive: d.Name, Bytes: d.HistoryBytes, Limit: d.HistoryLimit})
 	}
 	return list

@@ -62,7 +62,7 @@ func (n *Survival) Judge(ctx context.Context) (*api.Survival, error) {
 		return nil, err
 	}
 	in := survivalInput{Survival: n, store: survival.Store{
-		Counted: sum.Ready && !sum.Behind, Lost: api.Amount(sum.Classes[redundancy.Lost]), Writing: api.Amount(sum.Classes[redundancy.Writing]),
+		Counted: sum.Ready && !sum.Stale, Lost: api.Amount(sum.Classes[redundancy.Lost]), Writing: api.Amount(sum.Classes[redundancy.Writing]),
 		Unverified: api.Amount(sum.Classes[redundancy.Unverified]), Nodes: leader.CountNodes(n.Members.Members()), Voters: n.Voters,
 	}}
 	in.store.Manual = in.store.Nodes >= faultTolerantNodes && n.Config.Group == 0 && !n.Members.Rules().Automatic
@@ -109,7 +109,7 @@ func (n *Survival) Policies(ctx context.Context) (list []survival.Policy, err er
 	return list, nil
 }
 
-func survivalPlace(domain string, in [redundancy.Units]string) survival.Place {
+func survivalPlace(domain string, in [redundancy.UnitCount]string) survival.Place {
 	return survival.Place{Domain: domain, Node: in[redundancy.Machine], Rack: in[redundancy.Rack], Site: in[redundancy.Site], Host: in[redundancy.Machine]}
 }
 
@@ -123,7 +123,7 @@ func (in *survivalInput) addDrives() {
 		if !p.Available || d.Watch == nil {
 			continue
 		}
-		at := survivalPlace(p.Domain, p.Within)
+		at := survivalPlace(p.Domain, p.UnitNames)
 		at.Unknown, at.Host = d.UnknownDisks, cmp.Or(device.Server(d.Share), at.Host)
 		if d.Image {
 			in.images = append(in.images, d.Name)

@@ -52,12 +52,12 @@ func New(o Options) *API { return &API{o: o, pending: pairing.NewPending(o.Clock
 func (a *API) Endpoints() []rest.Endpoint {
 	const admin, open = rest.RoleAdmin, rest.RoleNone
 	return []rest.Endpoint{
-		rest.JSON("POST", "/v1/pairing/codes", admin, "Make a code with which one computer joins within ten minutes. A member may, for themselves.", a.createCode).ForMembers(),
+		rest.JSON("POST", "/v1/pairing/codes", admin, "Make a code with which one computer joins within ten minutes. A member may, for themselves.", a.createCode).AllowUsers(),
 		rest.JSON("GET", api.PairingIdentityPath, open, "How to verify this server. A pairing code proves the answer.", a.identity),
 		rest.JSON("POST", api.PairingRedeemPath, open, "Exchange the secret of a pairing code for an access key, over TLS or on this machine.", a.redeem).WithAuth(a.admit),
-		rest.JSON("GET", "/v1/paired", admin, "List paired devices. A member sees their own.", a.list).ForMembers(),
-		rest.JSON("POST", "/v1/paired/app-password", admin, "Make a password for one WebDAV client; it is shown once. A member may, for themselves.", a.createAppPassword).ForMembers(),
-		rest.JSON("POST", api.PairedRevokePath, admin, "Revoke a device, which ends its connections. A member may revoke their own.", a.revoke).ForMembers(),
+		rest.JSON("GET", "/v1/paired", admin, "List paired devices. A member sees their own.", a.list).AllowUsers(),
+		rest.JSON("POST", "/v1/paired/app-password", admin, "Make a password for one WebDAV client; it is shown once. A member may, for themselves.", a.createAppPassword).AllowUsers(),
+		rest.JSON("POST", api.PairedRevokePath, admin, "Revoke a device, which ends its connections. A member may revoke their own.", a.revoke).AllowUsers(),
 	}
 }
 
@@ -165,7 +165,7 @@ func (a *API) list(ctx context.Context, req api.PairedDevicesReq) (api.PairedDev
 	mounted := map[string]bool{}
 	if srv := a.o.Sessions(); srv != nil {
 		for _, m := range srv.Mounts() {
-			mounted[m.Key] = mounted[m.Key] || m.Silent == 0
+			mounted[m.AccessKeyID] = mounted[m.AccessKeyID] || m.SilentFor == 0
 		}
 	}
 	list := a.devices(user)

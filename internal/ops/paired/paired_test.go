@@ -133,7 +133,7 @@ func newServer(t *testing.T, name string) *server {
 		Cluster: func() (api.Cluster, error) { return api.Cluster{}, fsapi.NotExist }, Sessions: func() *session.Server { return nil },
 		Publish: func(context.Context) error { return nil },
 	})
-	s.door = rest.New(rest.Options{Volumes: nothing{}, Access: checker, Users: s.users, Endpoints: s.api.Endpoints(), Log: log, Store: name})
+	s.door = rest.New(rest.Options{Volumes: nothing{}, Access: checker, Users: s.users, Endpoints: s.api.Endpoints(), Log: log, StoreID: name})
 	s.url = s.listen(secure)
 	return s
 }

@@ -60,7 +60,7 @@ func (g *Guide) listDisks(ctx context.Context, _ api.Empty) (api.Disks, error) {
 }
 
 func (g *Guide) describeDisk(d *api.Disk, f *folder, system string) {
-	d.Path, d.Disk, d.Total, d.Avail, d.System = f.path, f.Disk, f.capacity.Total, f.capacity.Avail, device.Overlap(f.Disk, system)
+	d.Path, d.Disk, d.TotalBytes, d.AvailBytes, d.OnSystemDisk = f.path, f.Disk, f.capacity.Total, f.capacity.Avail, device.Overlap(f.Disk, system)
 	for _, e := range g.o.Drives.List() {
 		if d.Drive == "" && e.Kind == drives.KindDir && e.FS == f.FS && !g.o.Drives.Wanted(e.DriveRecord).Leaving() {
 			d.Drive, d.Path = e.Name, e.Where
@@ -70,7 +70,7 @@ func (g *Guide) describeDisk(d *api.Disk, f *folder, system string) {
 		d.Problem = f.problem()
 	}
 	switch {
-	case d.System:
+	case d.OnSystemDisk:
 		d.Note = "The operating system is on this disk."
 	case device.Removable(f.Disk):
 		d.Kind, d.Note = api.DiskRemovable, "Keep it attached, and have it mounted when the machine starts."
@@ -130,7 +130,7 @@ func (g *Guide) addFolder(ctx context.Context, req api.SetupFolder) (api.Drive, 
 		return d, fsapi.InField("path", ofAnotherStore(err))
 	}
 	g.tick(ctx, step)
-	d.Note = folderNote(&f, g.o.Drives.SharedDiskWarning(g.o.Drives.ByName(d.Name)), d.Avail)
+	d.Note = folderNote(&f, g.o.Drives.SharedDiskWarning(g.o.Drives.ByName(d.Name)), d.AvailBytes)
 	return d, nil
 }
 

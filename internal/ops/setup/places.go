@@ -18,7 +18,7 @@ const unlimited = -1
 type place struct {
 	id                fsapi.DriveID
 	name, where, tier string
-	kind              string // api.PlaceDisk and its like
+	kind              string // api.SetupDriveDisk and its like
 	fs, disk, domain  string // it shares space with those of its fs, and fails with those of its domain
 	avail             int64  // bytes, or unlimited
 
@@ -40,23 +40,23 @@ func (g *Guide) places(ctx context.Context) (list []place) {
 	system, at := device.Of("/").Disk, t.Places()
 	for _, e := range t.List() {
 		p := place{
-			id: e.ID, name: e.Name, where: e.Where, tier: e.Tier, kind: api.PlaceDisk, fs: e.FS, disk: e.Disk, domain: at[e.ID].Domain,
+			id: e.ID, name: e.Name, where: e.Where, tier: e.Tier, kind: api.SetupDriveDisk, fs: e.FS, disk: e.Disk, domain: at[e.ID].Domain,
 			open: e.Readable, writable: t.Wanted(e.DriveRecord).Writable(), first: e.Where == g.o.Node.Dir.MainDrive(),
-			onMachine: at[e.ID].Within[redundancy.Machine] != "", inHouse: true, metadata: !e.Spindown, storedKeys: e.Keys != "",
-			unknownDisks: e.UnknownDisks, host: cmp.Or(device.Server(e.Share), at[e.ID].Within[redundancy.Machine]),
+			onMachine: at[e.ID].UnitNames[redundancy.Machine] != "", inHouse: true, metadata: !e.Spindown, storedKeys: e.Keys != "",
+			unknownDisks: e.UnknownDisks, host: cmp.Or(device.Server(e.Share), at[e.ID].UnitNames[redundancy.Machine]),
 		}
 		if c, ok := t.LastCapacity(e.ID); ok {
 			p.avail = c.Avail
 		}
 		switch {
 		case e.Kind == drives.KindBucket:
-			if p.kind, p.inHouse = api.PlaceBucket, nearby(e.Where); e.Quota == 0 {
+			if p.kind, p.inHouse = api.SetupDriveBucket, nearby(e.Where); e.Quota == 0 {
 				p.avail = unlimited
 			}
 		case e.Kind == drives.KindNode:
-			p.kind = api.PlaceNode
+			p.kind = api.SetupDriveNode
 		case device.FileSystemAt(e.Mount).Network:
-			p.kind = api.PlaceNAS
+			p.kind = api.SetupDriveNAS
 		default:
 			p.system = device.Overlap(e.Disk, system)
 		}

@@ -56,7 +56,7 @@ func (p plan) candidates() (list []policy.Copies) {
 	}
 	one, further := ones[0], ones[1:]
 	disks := len(p.on(one.Tier).free())
-	if !p.on(one.Tier).all(api.PlaceDisk) { // two shares may be on one disk of a NAS
+	if !p.on(one.Tier).all(api.SetupDriveDisk) { // two shares may be on one disk of a NAS
 		disks = 1
 	}
 	layouts := []policy.Copy{one}
@@ -75,7 +75,7 @@ func (p plan) candidates() (list []policy.Copies) {
 	if len(further) == 2 {
 		list = append(list, policy.Copies{one, further[0]}, policy.Copies{one, further[0], further[1]})
 	}
-	if last := ones[len(ones)-1]; len(further) > 0 && p.on(last.Tier).all(api.PlaceBucket) {
+	if last := ones[len(ones)-1]; len(further) > 0 && p.on(last.Tier).all(api.SetupDriveBucket) {
 		one.Evictable = true
 		list = append(list, policy.Copies{one, last})
 	}
@@ -117,14 +117,14 @@ func (p plan) survives(copies policy.Copies) (s api.Survives, bucket bool) {
 		}
 		store.Drives = append(store.Drives, survival.Drive{Place: at, Name: d.name, Tier: d.tier, Disk: d.disk, Writable: true})
 		// A bucket gets the metadata only if a policy names its tier.
-		if d.metadata && (d.kind != api.PlaceBucket || slices.ContainsFunc(copies, func(c policy.Copy) bool { return c.Tier == d.tier })) {
+		if d.metadata && (d.kind != api.SetupDriveBucket || slices.ContainsFunc(copies, func(c policy.Copy) bool { return c.Tier == d.tier })) {
 			store.Metadata = append(store.Metadata, survival.MetadataCopy{Place: at, Current: true})
 		}
 	}
 	without := func(kind, key string) bool { return store.WouldSurvive(copies, survival.Failure{Kind: kind, Key: key}) }
-	s, bucket = api.Survives{Disk: true, Machine: without(api.LossMachine, thisMachine), House: without(api.LossSite, thisHouse)}, true
+	s, bucket = api.Survives{Disk: true, Machine: without(api.LossMachine, thisMachine), Site: without(api.LossSite, thisHouse)}, true
 	for _, d := range p {
-		if ok := without(api.LossDisk, d.domain); d.kind == api.PlaceBucket && !d.onMachine {
+		if ok := without(api.LossDisk, d.domain); d.kind == api.SetupDriveBucket && !d.onMachine {
 			bucket = bucket && ok
 		} else {
 			s.Disk = s.Disk && ok
@@ -147,15 +147,15 @@ func (p plan) rank(copies policy.Copies) []int {
 	}
 	inBucket, local := false, 0
 	for _, c := range copies {
-		if p.on(c.Tier).all(api.PlaceBucket) {
+		if p.on(c.Tier).all(api.SetupDriveBucket) {
 			inBucket = true
 		} else if !c.Evictable {
-			local += c.Tolerates() + 1
+			local += c.FaultTolerance() + 1
 		}
 	}
 	is := map[bool]int{true: 1}
 	// With two local copies, a dead disk is rebuilt without a download. A third adds little.
-	return []int{is[s.House], is[s.Machine], is[inBucket], is[s.Disk], is[bucket], is[roomy], min(local, 2), is[first.K == 0], len(copies)}
+	return []int{is[s.Site], is[s.Machine], is[inBucket], is[s.Disk], is[bucket], is[roomy], min(local, 2), is[first.K == 0], len(copies)}
 }
 
 // proposals describes the candidates, the recommended one first.
@@ -178,7 +178,7 @@ func (p plan) withoutSystemDisk(others []survival.Policy) (rest plan, first stri
 		return p, ""
 	}
 	from, rest := p[i], slices.Delete(slices.Clone(p), i, i+1)
-	another := slices.ContainsFunc(rest.on(from.tier), func(d place) bool { return d.kind == api.PlaceDisk && !d.system && d.avail > 0 })
+	another := slices.ContainsFunc(rest.on(from.tier), func(d place) bool { return d.kind == api.SetupDriveDisk && !d.system && d.avail > 0 })
 	needed := slices.ContainsFunc(others, func(o survival.Policy) bool {
 		return slices.ContainsFunc(o.Copies, func(c policy.Copy) bool { return c.Tier == from.tier && c.Width() > len(rest.on(c.Tier).free()) })
 	})

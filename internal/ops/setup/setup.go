@@ -153,25 +153,25 @@ func (g *Guide) show(ctx context.Context, _ api.Empty) (api.Setup, error) {
 	if err != nil {
 		return api.Setup{}, err
 	}
-	out := api.Setup{Finished: p.Finished, Done: append([]string{}, p.Done...), Drives: []api.SetupDrive{}, Copies: g.currentCopies(policies)}
+	out := api.Setup{Finished: p.Finished, DoneSteps: append([]string{}, p.Done...), Drives: []api.SetupDrive{}, Copies: g.currentCopies(policies)}
 	if err := g.refusal(); err != nil {
-		out.Refused = err.Error()
+		out.UnavailableReason = err.Error()
 	}
-	out.Show = p.New && !p.Finished && out.Refused == ""
+	out.Show = p.New && !p.Finished && out.UnavailableReason == ""
 	var onSystem []string
 	for _, d := range g.places(ctx) {
 		if d.first && !d.writable { // the files were taken off the system disk
 			continue
 		}
 		out.Drives = append(out.Drives, api.SetupDrive{
-			Name: d.name, Location: d.where, Kind: d.kind, State: g.o.Drives.Set.State(d.id).String(), Avail: max(d.avail, 0), System: d.system, StoredKeys: d.storedKeys,
+			Name: d.name, Location: d.where, Kind: d.kind, State: g.o.Drives.Set.State(d.id).String(), AvailBytes: max(d.avail, 0), OnSystemDisk: d.system, StoredKeys: d.storedKeys,
 		})
 		if d.system && d.writable {
 			onSystem = append(onSystem, fmt.Sprintf("%s (drive %s)", d.where, d.name))
 		}
 	}
 	if len(onSystem) > 0 {
-		out.SystemDisk = "Files are stored on the system disk, in " + words(onSystem) + ". They can fill it, and reinstalling the system may erase them."
+		out.SystemDiskWarning = "Files are stored on the system disk, in " + words(onSystem) + ". They can fill it, and reinstalling the system may erase them."
 	}
 	for _, s := range services() {
 		out.Providers = append(out.Providers, s.Provider)

@@ -22,7 +22,7 @@ func (p plan) describe(copies policy.Copies) api.Proposal {
 		title, text := on.wordCopy(c, i == 0)
 		titles, texts = append(titles, title), append(texts, text)
 		for _, d := range on {
-			if d.kind == api.PlaceBucket && !d.inHouse {
+			if d.kind == api.SetupDriveBucket && !d.inHouse {
 				costs = append(costs, cost(&d))
 			}
 		}
@@ -43,11 +43,11 @@ func (p plan) wordCopy(c policy.Copy, first bool) (title, text string) {
 	}
 	at := "on " + strings.Join(names, " or ")
 	switch {
-	case p.all(api.PlaceBucket):
+	case p.all(api.SetupDriveBucket):
 		title, at = "in the bucket", "in the bucket ("+strings.Join(names, " or ")+")"
-	case p.all(api.PlaceNAS):
+	case p.all(api.SetupDriveNAS):
 		title = "on the NAS"
-	case p.all(api.PlaceDisk):
+	case p.all(api.SetupDriveDisk):
 		title = "on a disk"
 	default:
 		title = at
@@ -79,7 +79,7 @@ func survivesText(s api.Survives, bucket bool) string {
 	for _, loss := range []struct {
 		survived bool
 		what     string
-	}{{s.Disk, "a dead disk"}, {s.Machine, "the loss of this machine"}, {s.House, "a fire or burglary"}} {
+	}{{s.Disk, "a dead disk"}, {s.Machine, "the loss of this machine"}, {s.Site, "a fire or burglary"}} {
 		if loss.survived {
 			yes = append(yes, loss.what)
 		} else {
@@ -107,7 +107,7 @@ func (p plan) note() string {
 		if d.unknownDisks && slices.ContainsFunc(p, func(o place) bool { return o.host == d.host && o.domain != d.domain }) {
 			list = append(list, fmt.Sprintf("The disks below %s cannot be determined. If no other drive is on them, run 'strake drive set %[1]s --domain disk-of-%[1]s'.", d.name))
 		}
-		if d.kind != api.PlaceBucket {
+		if d.kind != api.SetupDriveBucket {
 			continue
 		}
 		bucket = true
@@ -117,7 +117,7 @@ func (p plan) note() string {
 			list = append(list, "It is assumed that "+d.name+" is not in your house.")
 		}
 	}
-	if slices.ContainsFunc(p, func(d place) bool { return d.kind == api.PlaceNAS }) {
+	if slices.ContainsFunc(p, func(d place) bool { return d.kind == api.SetupDriveNAS }) {
 		list = append(list, "A NAS is counted as part of this machine, as status does; 'strake drill' tries what it would bring back.")
 	}
 	if !bucket {

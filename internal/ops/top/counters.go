@@ -94,7 +94,7 @@ func driveRate(was, now *drives.Counters, took time.Duration) api.DriveRate {
 			sum.Written += y.Bytes - x.Bytes
 		}
 		for i := range buckets {
-			n := y.Took[i] - x.Took[i]
+			n := y.Histogram[i] - x.Histogram[i]
 			buckets[i] += n
 			sum.Took += time.Duration(n) * (watch.FirstBucket << i) * 3 / 4 // the middle of the bucket
 		}

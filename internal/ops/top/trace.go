@@ -53,7 +53,7 @@ func (w *Monitor) trace(ctx context.Context, req api.TraceReq, emit func(api.Tra
 func (w *Monitor) filter(req *api.TraceReq) (f live.Filter, err error) {
 	f = live.Filter{
 		Ops: list(req.Operations), Path: req.Path, Volume: req.Volume, User: req.User, Client: req.Client,
-		Door: req.Door, Drive: req.Drive, Slower: time.Duration(req.Slower), Failed: req.Errors,
+		Door: req.Door, Drive: req.Drive, Slower: time.Duration(req.MinDurationNanos), Failed: req.OnlyErrors,
 	}
 	layers := []live.Layer{live.File, live.Drive, live.Bucket}
 	for _, name := range list(req.Layers) {
@@ -106,14 +106,14 @@ func (w *Monitor) describe(ctx context.Context, c *live.Call, e *live.Event) {
 func traceEvent(e *live.Event) api.TraceEvent {
 	x := api.TraceEvent{
 		Time: e.Start, Took: e.Took, Layer: e.Layer.String(), Operation: e.Op, Volume: e.Volume,
-		Path: e.Path, RawPath: api.Raw(e.Path), To: e.To, RawTo: api.Raw(e.To),
+		Path: e.Path, RawPath: api.RawIfNotUTF8(e.Path), To: e.To, RawTo: api.RawIfNotUTF8(e.To),
 		Door: e.Caller.Door, Address: e.Caller.Address, User: e.User, Program: e.Program,
 		Drive: e.Place, Blob: e.Key, Offset: e.Off, Bytes: e.Read + e.Written, Error: e.Error, Failed: e.Bad, Missed: e.Missed,
 	}
 	if e.Layer == live.File {
 		x.Ino = e.Ino.Serial()
 	}
-	if e.Caller.Known {
+	if e.Caller.HasUid {
 		x.Uid = &e.Caller.Uid
 	}
 	return x

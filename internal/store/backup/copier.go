@@ -13,10 +13,10 @@ import (
 type copier interface {
 	Run(ctx context.Context) error
 	Flush(ctx context.Context) error
-	Renew(ctx context.Context) error
+	ReplaceLog(ctx context.Context) error
 	Status() checkpoint.Status
-	// NewEpoch starts a new history: a copy of the store has used a drive.
-	NewEpoch(why string)
+	// RequestNewEpoch starts a new history: a copy of the store has used a drive.
+	RequestNewEpoch(why string)
 	// Close releases what Run and Flush have left behind. Call it after both have returned.
 	Close()
 }
@@ -24,12 +24,12 @@ type copier interface {
 // noCopies is the copier of a read-only store: the existing copies stay as they are.
 type noCopies struct{ status func() checkpoint.Status }
 
-func (noCopies) Run(context.Context) error   { return nil }
-func (noCopies) Flush(context.Context) error { return nil }
-func (noCopies) Renew(context.Context) error { return nil }
-func (c noCopies) Status() checkpoint.Status { return c.status() }
-func (noCopies) NewEpoch(string)             {}
-func (noCopies) Close()                      {}
+func (noCopies) Run(context.Context) error        { return nil }
+func (noCopies) Flush(context.Context) error      { return nil }
+func (noCopies) ReplaceLog(context.Context) error { return nil }
+func (c noCopies) Status() checkpoint.Status      { return c.status() }
+func (noCopies) RequestNewEpoch(string)           {}
+func (noCopies) Close()                           {}
 
 // sharedCopies is the copier of a store whose metadata is in a bucket or in TiKV. The engine does the
 // work, has only one history, and is closed with the store.
@@ -40,10 +40,10 @@ func (sharedCopies) Run(ctx context.Context) error {
 	return nil
 }
 
-func (s sharedCopies) Flush(ctx context.Context) error { return s.engine.Sync(ctx) }
-func (s sharedCopies) Renew(ctx context.Context) error { return s.engine.Checkpoint(ctx) }
-func (sharedCopies) NewEpoch(string)                   {}
-func (sharedCopies) Close()                            {}
+func (s sharedCopies) Flush(ctx context.Context) error      { return s.engine.Sync(ctx) }
+func (s sharedCopies) ReplaceLog(ctx context.Context) error { return s.engine.Checkpoint(ctx) }
+func (sharedCopies) RequestNewEpoch(string)                 {}
+func (sharedCopies) Close()                                 {}
 
 func (s sharedCopies) Status() checkpoint.Status {
 	return checkpoint.Status{Seq: s.engine.DurableSeq(), HasBase: true, Err: s.engine.Outage()}
@@ -68,11 +68,11 @@ func (b *bucketAndPlaces) Flush(ctx context.Context) error {
 	return errors.Join(b.bucket.Flush(ctx), b.places.Flush(ctx))
 }
 
-func (b *bucketAndPlaces) Renew(ctx context.Context) error {
-	return errors.Join(b.bucket.Renew(ctx), b.places.Renew(ctx))
+func (b *bucketAndPlaces) ReplaceLog(ctx context.Context) error {
+	return errors.Join(b.bucket.ReplaceLog(ctx), b.places.ReplaceLog(ctx))
 }
 
-func (b *bucketAndPlaces) NewEpoch(why string) { b.places.NewEpoch(why) }
+func (b *bucketAndPlaces) RequestNewEpoch(why string) { b.places.RequestNewEpoch(why) }
 
 func (b *bucketAndPlaces) Close() { b.places.Close() }
 

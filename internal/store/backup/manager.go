@@ -80,7 +80,7 @@ func (b *Manager) newCopier(restored bool) (copier, error) {
 		return &bucketAndPlaces{sharedCopies{b.o.Shared}, s}, nil
 	}
 	if restored {
-		s.NewEpoch("the metadata was restored")
+		s.RequestNewEpoch("the metadata was restored")
 	}
 	return s, nil
 }
@@ -95,7 +95,7 @@ func (b *Manager) Run(ctx context.Context) error { return b.copies.Run(ctx) }
 func (b *Manager) Flush(ctx context.Context) error { return b.copies.Flush(ctx) }
 
 // Renew writes a full checkpoint, after which no restore reads older metadata.
-func (b *Manager) Renew(ctx context.Context) error { return b.copies.Renew(ctx) }
+func (b *Manager) Renew(ctx context.Context) error { return b.copies.ReplaceLog(ctx) }
 
 // Status reports how far each copy is.
 func (b *Manager) Status() checkpoint.Status { return b.copies.Status() }
@@ -103,7 +103,7 @@ func (b *Manager) Status() checkpoint.Status { return b.copies.Status() }
 // NewEpoch starts a new history of copies, because those on a drive cannot be continued. It does nothing before Start.
 func (b *Manager) NewEpoch(why string) {
 	if b.Started() {
-		b.copies.NewEpoch(why)
+		b.copies.RequestNewEpoch(why)
 	}
 }
 
@@ -148,11 +148,11 @@ func (b *Manager) shipperOptions(drives func() []drive.Drive) checkpoint.Options
 		epochs = copyEpoch{b.o.Meta, b.o.Term}
 	}
 	return checkpoint.Options{
-		Epochs: epochs, Abandoned: b.o.Drives.Guard.PreservedEpoch,
-		Engine: b.o.Engine, Drives: drives, Key: b.o.Node.Keys.StoreKey(), IsCounter: meta.IsCounter, Keyring: b.o.Node.Keys.Bytes,
+		Epochs: epochs, AbandonedEpoch: b.o.Drives.Guard.PreservedEpoch,
+		Engine: b.o.Engine, Drives: drives, StoreKey: b.o.Node.Keys.StoreKey(), IsCounter: meta.IsCounter, Keyring: b.o.Node.Keys.Bytes,
 		GroupBytes: int64(c.Group), GroupAge: c.Age, CheckpointBytes: int64(c.Checkpoint),
-		Keep: c.Keep, KeepBytes: int64(c.KeepBytes), Capacity: b.o.Drives.LastCapacity, Unnamed: b.unusedBucket,
-		Transient: func() int64 { return b.o.Space.JournalBytes(context.Background()) }, Log: b.o.Node.Log, SalvageKeys: b.salvageKeys,
+		HistoryAge: c.Keep, MaxHistoryBytes: int64(c.KeepBytes), Capacity: b.o.Drives.LastCapacity, UnusedByPolicy: b.unusedBucket,
+		JournalBytes: func() int64 { return b.o.Space.JournalBytes(context.Background()) }, Log: b.o.Node.Log, SalvageKeys: b.salvageKeys,
 	}
 }
 
@@ -171,7 +171,7 @@ func (b *Manager) salvageKeys(ctx context.Context, found []byte) error {
 	return err
 }
 
-// unusedBucket implements checkpoint.Options.Unnamed: a bucket drive that holds no data,
+// unusedBucket implements checkpoint.Options.UnusedByPolicy: a bucket drive that holds no data,
 // on a tier that no policy names. If the policies cannot be read, the drive gets the metadata. Until the data has
 // been counted, as after a start, the answer is uncertain.
 func (b *Manager) unusedBucket(d drive.Drive) (unused, certain bool) {

@@ -34,7 +34,7 @@ func (b *Manager) Take(ctx context.Context, req api.MetaBackup, emit func(api.Me
 		defer func() { err = errors.Join(err, d.Close()) }()
 	}
 	phase := func(what string) func(int64) error {
-		return func(bytes int64) error { return emit(api.MetaBackupEvent{Phase: what, Done: bytes}) }
+		return func(bytes int64) error { return emit(api.MetaBackupEvent{Phase: what, DoneBytes: bytes}) }
 	}
 	err = drives.Reporting(ctx, phase("write metadata"), func(ctx context.Context, bytes *atomic.Int64) error {
 		if kept := b.Find("", d.Info().ID); kept != nil {

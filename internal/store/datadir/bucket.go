@@ -199,7 +199,7 @@ func (n *Node) BucketOptions(ctx context.Context) (bucket.Options, error) {
 	n.OnClose(store.Close)
 	m := EngineMemoryOf(&n.Config)
 	o := bucket.Options{
-		Objects: store, Key: n.Keys.StoreKey(), FS: n.FS, Dir: n.Dir.bucket(), Holder: Hostname(),
+		Objects: store, Key: n.Keys.StoreKey(), FS: n.FS, Dir: n.Dir.bucket(), WriterName: Hostname(),
 		DiskBytes: int64(n.Config.Engine.Cache), Clock: n.Clock, Log: n.Log,
 		CacheBytes: m.Cache, MemTableBytes: m.MemTable, TailBytes: m.Tail, PendingBytes: n.Config.Buffer(bucket.DefaultPendingBytes, 16<<20),
 	}
@@ -207,7 +207,7 @@ func (n *Node) BucketOptions(ctx context.Context) (bucket.Options, error) {
 		o.DiskBytes = min(o.DiskBytes, c.Total/4)
 	}
 	if n.Config.Engine.Lease {
-		o.Lease = &bucket.Lease{Term: n.Config.Engine.Term}
+		o.Lease = &bucket.Lease{Duration: n.Config.Engine.Term}
 	}
 	return o, nil
 }

@@ -38,7 +38,7 @@ func (n *Node) SharedMeta(ctx context.Context) (found bool, err error) {
 		if err != nil {
 			return false, err
 		}
-		return c.Used(ctx)
+		return c.HasStore(ctx)
 	}
 	store, err := n.SharedPart(ctx, BucketMeta)
 	if err != nil {

@@ -15,9 +15,9 @@ var errNoTiKV = fsapi.Errorf(fsapi.NotSupported, "the TiKV engine is not built f
 // tikvClient stands in for tikv.Client. None is ever made.
 type tikvClient struct{}
 
-func (*tikvClient) Objects(string) (object.Store, error) { return nil, errNoTiKV }
-func (*tikvClient) Used(context.Context) (bool, error)   { return false, errNoTiKV }
-func (*tikvClient) Close() error                         { return nil }
+func (*tikvClient) Objects(string) (object.Store, error)   { return nil, errNoTiKV }
+func (*tikvClient) HasStore(context.Context) (bool, error) { return false, errNoTiKV }
+func (*tikvClient) Close() error                           { return nil }
 
 // OpenCluster is the ClusterOpener for the URLs that people give: fsapi.NotSupported here.
 func OpenCluster(context.Context, config.Engine, *slog.Logger) (*tikvClient, error) {

@@ -25,6 +25,6 @@ func OpenCluster(ctx context.Context, e config.Engine, log *slog.Logger) (*tikv.
 func (n *Node) openTiKV(ctx context.Context, c *tikv.Client) (SharedEngine, error) {
 	m := EngineMemoryOf(&n.Config)
 	return asShared(tikv.Open(ctx, tikv.Options{
-		Client: c, Holder: Hostname(), GC: n.Config.Engine.GC, CacheBytes: m.Cache, TailBytes: m.Tail, Clock: n.Clock, Log: n.Log,
+		Client: c, WriterName: Hostname(), GCAge: n.Config.Engine.GC, CacheBytes: m.Cache, TailBytes: m.Tail, Clock: n.Clock, Log: n.Log,
 	}))
 }

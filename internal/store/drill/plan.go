@@ -69,11 +69,11 @@ type plan struct {
 
 // newPlan resolves the names of a failure: fsapi.NotExist, fsapi.Invalid.
 func newPlan(l *Layout, loss api.DrillLoss) (*plan, error) {
-	if len(loss.Without) == 0 {
+	if len(loss.Failed) == 0 {
 		return nil, fsapi.Errorf(fsapi.Invalid, "name what to treat as lost: %s", l.choices())
 	}
 	p := &plan{Layout: l, loss: loss, nodes: map[string]bool{}, disks: map[string]string{}, domains: map[string]string{}}
-	for _, name := range loss.Without {
+	for _, name := range loss.Failed {
 		known := name == api.DrillMachine
 		if known {
 			p.nodes[l.Machine] = true
@@ -85,7 +85,7 @@ func newPlan(l *Layout, loss api.DrillLoss) (*plan, error) {
 				continue
 			case at.Kind == KindData:
 				p.nodes[name] = true
-			case !loss.Alone:
+			case !loss.OnlyNamed:
 				p.disks[at.Disk], p.domains[at.Domain] = name, name
 			}
 			known = true
@@ -96,9 +96,9 @@ func newPlan(l *Layout, loss api.DrillLoss) (*plan, error) {
 	}
 	delete(p.disks, "")
 	delete(p.domains, "")
-	for _, name := range loss.Keep {
+	for _, name := range loss.Spared {
 		switch {
-		case slices.Contains(loss.Without, name):
+		case slices.Contains(loss.Failed, name):
 			return nil, fsapi.Errorf(fsapi.Invalid, "%s cannot be both lost and kept", name)
 		case !slices.ContainsFunc(l.Places, func(at Place) bool { return at.stores() && at.Name == name }):
 			return nil, fsapi.Errorf(fsapi.NotExist, "%q is not a drive that could be kept: 'strake drive list' shows them", name)
@@ -130,16 +130,16 @@ func (at *Place) sleeps() bool { return at.Drive != nil && at.Drive.Info().Spind
 
 // judge says whether a place is lost, and why or why not.
 func (p *plan) judge(at *Place) (lost bool, why string) {
-	kept := at.stores() && slices.Contains(p.loss.Keep, at.Name)
+	kept := at.stores() && slices.Contains(p.loss.Spared, at.Name)
 	switch {
-	case at.stores() && slices.Contains(p.loss.Without, at.Name), at.Kind == KindData && p.nodes[at.Node]:
+	case at.stores() && slices.Contains(p.loss.Failed, at.Name), at.Kind == KindData && p.nodes[at.Node]:
 		return true, ""
 	case kept:
 	case at.InData && p.dataLost(at.Node):
 		return true, "inside the data directory"
-	case p.nodes[at.Node] && at.Node != p.Machine, p.nodes[at.Node] && at.Node != api.DrillMachine && !p.loss.Alone:
+	case p.nodes[at.Node] && at.Node != p.Machine, p.nodes[at.Node] && at.Node != api.DrillMachine && !p.loss.OnlyNamed:
 		return true, "on node " + at.Node
-	case p.nodes[at.Node] && !p.loss.Alone:
+	case p.nodes[at.Node] && !p.loss.OnlyNamed:
 		return true, "on this machine"
 	case p.disks[at.Disk] != "" && at.Remote != "":
 		return true, "in one place with " + p.disks[at.Disk]
@@ -223,7 +223,7 @@ func (p *plan) within(f *api.SurvivalFailure) bool {
 		switch {
 		case !p.lost(at), at.stores() && at.Drive == nil: // status counts on no unreachable drive either
 		case at.Kind == KindDrive && slices.Contains(f.Drives, at.Name):
-		case at.Kind == KindData && (f.DataDir && at.Node == p.Machine || f.Kind == api.LossNode && f.Name == at.Node):
+		case at.Kind == KindData && (f.LosesDataDir && at.Node == p.Machine || f.Kind == api.LossNode && f.Name == at.Node):
 		default:
 			return false
 		}
@@ -232,11 +232,11 @@ func (p *plan) within(f *api.SurvivalFailure) bool {
 }
 
 func (p *plan) describe() api.DrillPlan {
-	out := api.DrillPlan{Lost: []api.DrillPlace{}, Left: []api.DrillPlace{}}
+	out := api.DrillPlan{Lost: []api.DrillPlace{}, Surviving: []api.DrillPlace{}}
 	for i := range p.Places {
 		at := &p.Places[i]
 		lost, why := p.judge(at)
-		side := &out.Left
+		side := &out.Surviving
 		if lost {
 			side = &out.Lost
 		}
@@ -262,7 +262,7 @@ func (l *Layout) failures() (names []string) {
 			}
 			seen[disk] = true
 		}
-		p, err := newPlan(l, api.DrillLoss{Without: []string{name}})
+		p, err := newPlan(l, api.DrillLoss{Failed: []string{name}})
 		if err == nil && (p.origin() != fromCopies || slices.ContainsFunc(p.left(), func(at *Place) bool { return at.Seq > 0 && !at.sleeps() })) {
 			names = append(names, name)
 		}

@@ -61,7 +61,7 @@ func TestPlan(t *testing.T) {
 		{threeVoters(), "machine", "", false, "n2/main n3/main", fromVoters},
 		{threeVoters(), "n2 n3/main", "", false, "n1/main", fromCopies},
 	} {
-		loss := api.DrillLoss{Without: strings.Fields(c.without), Keep: strings.Fields(c.keep), Alone: c.alone}
+		loss := api.DrillLoss{Failed: strings.Fields(c.without), Spared: strings.Fields(c.keep), OnlyNamed: c.alone}
 		p, err := newPlan(c.layout, loss)
 		if err != nil {
 			t.Fatal(err)
@@ -78,8 +78,8 @@ func TestPlan(t *testing.T) {
 
 func TestPlanRefusesNames(t *testing.T) {
 	for kind, loss := range map[fsapi.Kind]api.DrillLoss{
-		fsapi.NotExist: {Without: []string{""}},
-		fsapi.Invalid:  {Without: []string{"usb"}, Keep: []string{"usb"}},
+		fsapi.NotExist: {Failed: []string{""}},
+		fsapi.Invalid:  {Failed: []string{"usb"}, Spared: []string{"usb"}},
 	} {
 		if _, err := newPlan(oneMachine(), loss); fsapi.KindOf(err) != kind {
 			t.Errorf("%+v: %v, want %v", loss, err, kind)

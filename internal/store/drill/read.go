@@ -72,7 +72,7 @@ func newReader(w *walker) (r *reader, err error) {
 		}
 	}
 	// Snapshots and the trash are not in the usage: the budget keeps them from adding much.
-	r.share, r.budget = float64(w.req.Sample)/float64(max(1, w.stored.Bytes+w.stored.Inodes*requestBytes)), 2*w.req.Sample
+	r.share, r.budget = float64(w.req.SampleBytes)/float64(max(1, w.stored.Bytes+w.stored.Inodes*requestBytes)), 2*w.req.SampleBytes
 	keys := blob.Keys(w.o.Keys)
 	if w.left != w.o.Meta {
 		keys = w.keys
@@ -210,7 +210,7 @@ func (r *reader) contradicts(ctx context.Context) bool {
 // chosen reports whether an extent is to be read.
 func (r *reader) chosen(id fsapi.SegmentID, x *fsapi.Extent) bool {
 	w := r.w
-	if w.req.All || w.suspects[id] || w.failed[id] {
+	if w.req.ReadAll || w.suspects[id] || w.failed[id] {
 		return true
 	}
 	cost, chance := max(int64(x.ChunkLen), requestBytes), r.share
@@ -330,7 +330,7 @@ func (r *reader) finish(ctx context.Context) error {
 	}
 	if r.unreadable > 0 {
 		w.fault("files cannot be read from the copies on record: %d", r.unreadable)
-		if !w.req.All {
+		if !w.req.ReadAll {
 			w.note("the sample met damage, and there may be more: --all reads every file")
 		}
 	}

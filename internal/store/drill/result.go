@@ -43,9 +43,9 @@ func Command(loss api.DrillLoss) string {
 			words = append(words, flag, name)
 		}
 	}
-	add("--without", loss.Without)
-	add("--keep", loss.Keep)
-	if loss.Alone {
+	add("--without", loss.Failed)
+	add("--keep", loss.Spared)
+	if loss.OnlyNamed {
 		words = append(words, "--alone")
 	}
 	return strings.Join(words, " ")

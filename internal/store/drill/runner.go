@@ -129,7 +129,7 @@ func (r *Runner) Fault() *api.DrillResult { return r.current().Fault }
 // Errors: fsapi.NotExist and Invalid for the names in req; Unauthorized for a wrong
 // password, or with ErrNeedsKey; NoSpace; Interrupted where ctx or Schedule ends.
 func (r *Runner) Drill(ctx context.Context, req api.Drill, emit func(api.DrillEvent) error) (*api.DrillResult, error) {
-	if req.Sample < 0 {
+	if req.SampleBytes < 0 {
 		return nil, fsapi.Errorf(fsapi.Invalid, "the size of a sample must not be negative")
 	}
 	ctx, cancel := context.WithCancel(ctx)
@@ -155,7 +155,7 @@ func interrupted(ctx context.Context) error {
 
 // drill runs one drill. REQUIRES the turn.
 func (r *Runner) drill(ctx context.Context, l *Layout, req api.Drill, scheduled bool, emit func(api.DrillEvent) error) (*api.DrillResult, error) {
-	req.Sample = cmp.Or(req.Sample, r.o.Sample)
+	req.SampleBytes = cmp.Or(req.SampleBytes, r.o.Sample)
 	d := &run{o: &r.o, req: req, emit: emit, suspects: map[fsapi.SegmentID]bool{}, failed: map[fsapi.SegmentID]bool{}}
 	d.out = api.DrillResult{
 		DrillSummary: api.DrillSummary{DrillLoss: req.DrillLoss, Started: r.o.Clock.Now(), Scheduled: scheduled},
@@ -206,7 +206,7 @@ func clears(now, then *api.DrillResult) bool {
 		return slices.Equal(slices.Sorted(slices.Values(a)), slices.Sorted(slices.Values(b)))
 	}
 	woke := !now.Scheduled || then.Scheduled || now.SkippedBytes == 0
-	return now.Error == "" && woke && same(now.Without, then.Without) && same(now.Keep, then.Keep) && now.Alone == then.Alone
+	return now.Error == "" && woke && same(now.Failed, then.Failed) && same(now.Spared, then.Spared) && now.OnlyNamed == then.OnlyNamed
 }
 
 // Times of the schedule, each at most Options.Every.
@@ -259,17 +259,17 @@ func (r *Runner) tick(ctx context.Context, first time.Time) {
 	if since := now.Sub(s.Scheduled); r.o.Every == 0 || now.Before(first) || since >= 0 && since < wait {
 		return
 	}
-	l, loss := r.o.Layout(), api.DrillLoss{Without: r.o.Without}
+	l, loss := r.o.Layout(), api.DrillLoss{Failed: r.o.Without}
 	switch {
 	case s.Fault != nil:
 		loss = s.Fault.DrillLoss
-	case len(loss.Without) == 0:
+	case len(loss.Failed) == 0:
 		all := l.failures()
-		loss.Without = []string{all[s.Turn%uint32(len(all))]}
+		loss.Failed = []string{all[s.Turn%uint32(len(all))]}
 		r.change(func(s *state) { s.Turn++ })
 	}
 	out, err := r.drill(ctx, l, api.Drill{DrillLoss: loss}, true, func(api.DrillEvent) error { return nil })
 	if err == nil {
-		r.o.Log.Info("a scheduled drill has ended", "without", loss.Without, "files", out.Files, "lost", out.LostFiles, "fault", out.Fault, "err", out.Error)
+		r.o.Log.Info("a scheduled drill has ended", "without", loss.Failed, "files", out.Files, "lost", out.LostFiles, "fault", out.Fault, "err", out.Error)
 	}
 }

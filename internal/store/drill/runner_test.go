@@ -48,13 +48,13 @@ func lonely(t *testing.T, survives *bool) Options {
 			return &Layout{Machine: api.DrillMachine, Places: []Place{{Kind: KindData, Node: api.DrillMachine}}}
 		},
 		Survival: func(context.Context) (*api.Survival, error) {
-			return &api.Survival{Failures: []api.SurvivalFailure{{Kind: api.LossMachine, DataDir: true, Survives: *survives}}}, nil
+			return &api.Survival{Failures: []api.SurvivalFailure{{Kind: api.LossMachine, LosesDataDir: true, Survives: *survives}}}, nil
 		},
 	}
 }
 
 func withoutMachine() api.Drill {
-	return api.Drill{DrillLoss: api.DrillLoss{Without: []string{api.DrillMachine}}}
+	return api.Drill{DrillLoss: api.DrillLoss{Failed: []string{api.DrillMachine}}}
 }
 
 // A loss is a fault only while status promises that there would be none.

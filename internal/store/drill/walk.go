@@ -81,7 +81,7 @@ func (r *run) walk(ctx context.Context) error {
 
 // report tells how far the walk is: in bytes where all are read, as a large file takes long.
 func (w *walker) report() error {
-	if w.req.All {
+	if w.req.ReadAll {
 		return w.progress(api.DrillEvent{Phase: "read files", Done: w.out.Bytes, Total: max(w.stored.Bytes, w.out.Bytes), Unit: api.UnitBytes})
 	}
 	return w.progress(api.DrillEvent{Phase: "check files", Done: w.out.Files, Total: max(w.stored.Inodes, w.out.Files)})
@@ -160,7 +160,7 @@ func (w *walker) trash(ctx context.Context, t tree) error {
 	for {
 		var entries []meta.TrashEntry
 		err := w.view(ctx, t, func(tx *meta.Tx) (err error) {
-			entries, err = tx.Trash(last, readonly.Page)
+			entries, err = tx.ListTrash(last, readonly.Page)
 			return err
 		})
 		if err != nil || len(entries) == 0 {

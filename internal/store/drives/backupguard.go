@@ -28,7 +28,7 @@ var (
 	_ drive.BatchDeleter = backupGuard{}
 	_ drive.Streamer     = backupGuard{}
 	_ drive.OwnerChecker = backupGuard{}
-	_ drive.Ticketer     = backupGuard{}
+	_ drive.TicketIssuer = backupGuard{}
 )
 
 // Unwrap returns the wrapped drive.
@@ -44,8 +44,8 @@ func (d backupGuard) Create(ctx context.Context, name string, size int64) (drive
 	return d.Drive.Create(ctx, name, size)
 }
 
-// Ticket implements drive.Ticketer. Tickets are for segments, never for backups.
-func (d backupGuard) Ticket(ctx context.Context, a drive.Access) (drive.Ticket, func(used bool), error) {
+// Ticket implements drive.TicketIssuer. Tickets are for segments, never for backups.
+func (d backupGuard) Ticket(ctx context.Context, a drive.BlobAccess) (drive.Ticket, func(used bool), error) {
 	return drive.IssueTicket(ctx, d.Drive, a)
 }
 

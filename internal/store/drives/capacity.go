@@ -179,11 +179,11 @@ func (t *Table) LastAvailable(ctx context.Context, copies []policy.Copy) (local.
 	r := local.FreeSpace{AllCopies: UnknownCapacity}
 	for _, c := range copies {
 		on := t.FreeOn(c.Tier, func(id fsapi.DriveID) int64 { return held.Drives[id].Evictable.Bytes }, nil)
-		if len(on) == 0 && t.onTier(c.Tier) >= c.Need() {
+		if len(on) == 0 && t.onTier(c.Tier) >= c.WriteQuorum() {
 			r.MinCopies = UnknownCapacity // a write fails at the drives, once they respond
 			continue
 		}
-		r.MinCopies = max(r.MinCopies, writable(c, c.Need(), on))
+		r.MinCopies = max(r.MinCopies, writable(c, c.WriteQuorum(), on))
 		if here := slices.DeleteFunc(slices.Clone(on), func(d Free) bool { return d.unreachable }); len(here) > 0 {
 			on = here
 		}
@@ -236,7 +236,7 @@ func (t *Table) DisksFor(copies []policy.Copy) (total int64, disks []space.Drive
 			continue
 		}
 		total += min(r.cap.Total, UnknownCapacity-total)
-		if rec.Kind != KindBucket && rec.Quota == 0 && r.cap.Avail < drive.LowSpace(t.n.Config.MemorySizes().Segment, r.cap.Total) {
+		if rec.Kind != KindBucket && rec.Quota == 0 && r.cap.Avail < drive.LowSpaceThreshold(t.n.Config.MemorySizes().Segment, r.cap.Total) {
 			disks = append(disks, space.Drive{
 				Name: rec.Name, Total: r.cap.Total, Used: r.cap.Used, Reserve: cmp.Or(rec.Reserve, dir.DefaultReserve), Default: rec.Reserve == 0,
 			})
@@ -251,7 +251,7 @@ func (t *Table) DisksFor(copies []policy.Copy) (total int64, disks []space.Drive
 // cannot be filled: with two replicas on two drives, the smaller one decides.
 func writable(c policy.Copy, width int, drives []Free) int64 {
 	width = min(width, len(drives))
-	if width < c.Need() {
+	if width < c.WriteQuorum() {
 		return 0
 	}
 	// Search for the most bytes per replica or shard. No drive can hold more than that.

@@ -231,7 +231,7 @@ func (m *Manager) Reload(ctx context.Context) error {
 func applySettings(rec *meta.DriveRecord, s *api.DriveSettings) {
 	assign(&rec.Tier, s.Tier)
 	assign(&rec.Domain, s.Domain)
-	assign(&rec.Reserve, s.Reserve)
+	assign(&rec.Reserve, s.ReserveBytes)
 	assign(&rec.Quota, s.Quota)
 	assign(&rec.Rate, s.Rate)
 	assign(&rec.RateSchedule, s.RateSchedule)

@@ -260,7 +260,7 @@ func (t *Table) renewIncarnation(id fsapi.DriveID) {
 }
 
 // claiming returns the callback that admits a drive and records its claim before it is marked.
-func (m *Manager) claiming(rec meta.DriveRecord, mine identity.Incarnation, takeOver bool) identity.Claiming {
+func (m *Manager) claiming(rec meta.DriveRecord, mine identity.Incarnation, takeOver bool) identity.ClaimHook {
 	return func(ctx context.Context, found identity.Owner) error {
 		c := m.claims
 		restored, err := c.takesAny(ctx, rec.ID)

@@ -125,8 +125,8 @@ func (p *CloseProbe) warnBehind(st checkpoint.Status) {
 		t.mu.Unlock()
 		if closed != nil {
 			behind[rec.Name] = closed
-		} else if w != nil && errors.Is(w.Status().Last, fsapi.CodeTakenByStore) {
-			behind[rec.Name] = w.Status().Last
+		} else if w != nil && errors.Is(w.Status().LastErr, fsapi.CodeTakenByStore) {
+			behind[rec.Name] = w.Status().LastErr
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(behind)) {

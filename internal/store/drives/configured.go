@@ -69,7 +69,7 @@ func entryOf(name string, where, tier, domain string, reserve int64, l api.Drive
 
 func configuredEntry(c config.Drive) configEntry {
 	a := driveOf(c)
-	return entryOf(a.Name, a.Path, a.Tier, a.Domain, a.Reserve, a.DriveLimits)
+	return entryOf(a.Name, a.Path, a.Tier, a.Domain, a.ReserveBytes, a.DriveLimits)
 }
 
 func recordedEntry(r *meta.DriveRecord) configEntry {
@@ -240,7 +240,7 @@ func compare(file, was, has configEntry, seen bool) (req api.DriveSet, differ []
 	differs(&c, "path", file.Path, was.Path, has.Path, &req.Path)
 	differs(&c, "tier", file.Tier, was.Tier, has.Tier, &req.Tier)
 	differs(&c, "domain", file.Domain, was.Domain, has.Domain, &req.Domain)
-	differs(&c, "reserve", file.Reserve, was.Reserve, has.Reserve, &req.Reserve)
+	differs(&c, "reserve", file.Reserve, was.Reserve, has.Reserve, &req.ReserveBytes)
 	differs(&c, "quota", file.Quota, was.Quota, has.Quota, &req.Quota)
 	differs(&c, "rate", file.Rate, was.Rate, has.Rate, &req.Rate)
 	differs(&c, "rate_schedule", file.RateSchedule, was.RateSchedule, has.RateSchedule, &req.RateSchedule)

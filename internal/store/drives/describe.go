@@ -20,7 +20,7 @@ func (t *Table) Describe(ctx context.Context, id fsapi.DriveID, h redundancy.Dri
 	rec, openErr, watched := e.DriveRecord, e.Err, e.Watch
 	out := api.Drive{
 		ID: id.String(), Name: rec.Name, Kind: rec.Kind, Location: rec.Where, Tier: rec.Tier, Domain: rec.Domain, State: t.Set.State(id).String(),
-		Reserve: rec.Reserve, DriveLimits: api.DriveLimits(rec.DriveLimits), Segments: h.Parts.Segments, Bytes: h.Parts.Bytes,
+		ReserveBytes: rec.Reserve, DriveLimits: api.DriveLimits(rec.DriveLimits), Segments: h.Parts.Segments, Bytes: h.Parts.Bytes,
 	}
 	out.Restarting, out.StoredKeys = t.Guard.Restarting(), rec.Keys != ""
 	if most, schedule := ratesOf(&rec); !schedule.IsZero() {
@@ -37,19 +37,19 @@ func (t *Table) Describe(ctx context.Context, id fsapi.DriveID, h redundancy.Dri
 	out.Latency = latencies(watched)
 	out.Errors, out.LastError = callErrors(watched)
 	if c, ok := d.(*diskcache.Drive); ok {
-		out.Cached = c.Stats().PageBytes
+		out.CachedBytes = c.Stats().PageBytes
 	}
 	c, err := t.Capacity(ctx, id)
 	if err != nil {
 		if watched != nil { // nil if it opened after Get
 			if last := watched.Status(); last.State != watch.Online {
-				err = last.Last // the cause says more than that it is offline
+				err = last.LastErr // the cause says more than that it is offline
 			}
 		}
 		out.Error = watch.Cause(err).Error()
 		return out
 	}
-	out.Total, out.Used, out.Avail = c.Total, c.Used, c.Avail
+	out.TotalBytes, out.UsedBytes, out.AvailBytes = c.Total, c.Used, c.Avail
 	return out
 }
 
@@ -61,7 +61,7 @@ func callErrors(w *watch.Drive) (n int64, last string) {
 	for _, op := range watch.Ops() {
 		n += w.Stats(op).Errors
 	}
-	if err := w.Status().Last; err != nil {
+	if err := w.Status().LastErr; err != nil {
 		last = err.Error()
 	}
 	return n, last

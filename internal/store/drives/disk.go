@@ -57,7 +57,7 @@ func sharedDiskText(disk string) string {
 
 // diskGroup is the same for open drives whose disks overlap.
 func (r *capacity) diskGroup(set *blob.DriveSet) string {
-	return set.Grouped(drive.Info{Disk: r.disk}).Disk
+	return set.WithDiskGroup(drive.Info{Disk: r.disk}).Disk
 }
 
 // sameDisk names the other drives on the disk of a drive.

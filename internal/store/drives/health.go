@@ -137,7 +137,7 @@ func (m *Manager) verifyUnclean(ctx context.Context) {
 	unclean := maps.Clone(m.Table.unclean)
 	m.Table.mu.Unlock()
 	for id, d := range unclean {
-		since, _ := d.AtRisk()
+		since, _ := d.UncleanSince()
 		_, err := m.upkeep.Runner.Start(ctx, upkeep.JobVerify, []string{id.String(), since.UTC().Format(time.RFC3339)}, false)
 		if err == nil {
 			err = m.o.Meta.Sync(ctx)
@@ -149,7 +149,7 @@ func (m *Manager) verifyUnclean(ctx context.Context) {
 			continue
 		}
 		m.n.Log.Info("a drive was not detached cleanly: verifying the last writes to it", "drive", m.Table.Label(id), "since", since)
-		d.AcknowledgeRisk()
+		d.AcknowledgeUnclean()
 		m.Table.mu.Lock()
 		if m.Table.unclean[id] == d {
 			delete(m.Table.unclean, id)
@@ -210,7 +210,7 @@ func (t *Table) describeTrouble(rec meta.DriveRecord, st drive.State) api.DriveT
 	t.mu.Unlock()
 	if w != nil {
 		s := w.Status()
-		out.Since, err = &s.Since, s.Last
+		out.Since, err = &s.Since, s.LastErr
 		if s.RetryAt.After(next) {
 			next = s.RetryAt
 		}
@@ -218,7 +218,7 @@ func (t *Table) describeTrouble(rec meta.DriveRecord, st drive.State) api.DriveT
 	if err != nil {
 		out.Error = watch.Cause(err).Error()
 	}
-	out.Next = &next
+	out.NextProbe = &next
 	return out
 }
 
@@ -292,7 +292,7 @@ func Healthy(w *watch.Drive) bool {
 		return false
 	}
 	s := w.Status()
-	return s.State == watch.Online && (s.Failures == 0 || fsapi.KindOf(s.Last) != fsapi.NoDevice)
+	return s.State == watch.Online && (s.Failures == 0 || fsapi.KindOf(s.LastErr) != fsapi.NoDevice)
 }
 
 // Failing returns the unreachable drives, as last observed. It does no I/O.
@@ -302,7 +302,7 @@ func (t *Table) Failing() (list []api.Drive) {
 	for id, rec := range t.recs {
 		err := t.errs[id]
 		if w := t.watched[id]; w != nil && !Healthy(w) {
-			err = w.Status().Last
+			err = w.Status().LastErr
 		}
 		if err == nil && t.unresponsiveLocked(id) {
 			err = errUnresponsive

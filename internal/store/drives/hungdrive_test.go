@@ -112,13 +112,13 @@ func TestHungDriveBlocksNoCaller(t *testing.T) {
 		t.Errorf("a place that hangs was added: %v", err)
 	}
 	reserve := int64(1 << 20)
-	if _, err := n.set(ctx, api.DriveSet{Name: "hasty", DriveSettings: api.DriveSettings{Reserve: &reserve}}); fsapi.KindOf(err) != fsapi.TimedOut {
+	if _, err := n.set(ctx, api.DriveSet{Name: "hasty", DriveSettings: api.DriveSettings{ReserveBytes: &reserve}}); fsapi.KindOf(err) != fsapi.TimedOut {
 		t.Errorf("a drive that hangs was changed: %v", err)
 	}
-	if d, err := n.show(ctx, "hasty"); err != nil || d.State != "offline" || d.Reserve != reserve {
+	if d, err := n.show(ctx, "hasty"); err != nil || d.State != "offline" || d.ReserveBytes != reserve {
 		t.Errorf("after it was changed it is %+v, %v", d, err)
 	}
-	if _, err := n.set(ctx, api.DriveSet{Name: "main", DriveSettings: api.DriveSettings{Reserve: &reserve}}); err != nil && fsapi.KindOf(err) != fsapi.TimedOut {
+	if _, err := n.set(ctx, api.DriveSet{Name: "main", DriveSettings: api.DriveSettings{ReserveBytes: &reserve}}); err != nil && fsapi.KindOf(err) != fsapi.TimedOut {
 		t.Errorf("another drive cannot be changed meanwhile: %v", err)
 	}
 

@@ -35,7 +35,7 @@ type Nodes interface {
 	// drive.Draining if it is draining, else drive.Online.
 	AdminState(rec *meta.DriveRecord) drive.State
 	// Within names the machine, rack and site of a drive.
-	Within(rec *meta.DriveRecord) [redundancy.Units]string
+	Within(rec *meta.DriveRecord) [redundancy.UnitCount]string
 	// CloneProblems reports clones of nodes that were refused.
 	CloneProblems() []problem.Problem
 }
@@ -92,7 +92,7 @@ func (m *Manager) placeOf(rec *meta.DriveRecord) device.Place {
 
 // openOnNode opens a drive of another node. It fails if the drive has seen a newer term, unless the
 // user takes the drive over or has restored the metadata.
-func (m *Manager) openOnNode(ctx context.Context, rec meta.DriveRecord, owner *identity.Owner, claiming identity.Claiming, takeOver bool) (drive.Drive, error) {
+func (m *Manager) openOnNode(ctx context.Context, rec meta.DriveRecord, owner *identity.Owner, claiming identity.ClaimHook, takeOver bool) (drive.Drive, error) {
 	ns := m.o.Nodes
 	name, _, _ := SplitNodePath(rec.Where)
 	conn, position, err := ns.Conn(name)
@@ -100,7 +100,7 @@ func (m *Manager) openOnNode(ctx context.Context, rec meta.DriveRecord, owner *i
 		return nil, err
 	}
 	o := remote.Options{
-		Node: conn, Owner: owner, TakeOver: takeOver, Claiming: claiming, Term: ns.Term, Reserve: rec.Reserve, Quota: rec.Quota,
+		Node: conn, Owner: owner, TakeOver: takeOver, BeforeClaim: claiming, Term: ns.Term, Reserve: rec.Reserve, Quota: rec.Quota,
 		Info: drive.Info{
 			ID: rec.ID, Name: rec.Name, Kind: KindNode, Where: rec.Where, Tier: rec.Tier, Domain: rec.Domain, Disk: m.placeOf(&rec).Disk,
 			Node: position, Spindown: rec.Spindown,

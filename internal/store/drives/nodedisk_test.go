@@ -65,7 +65,7 @@ func TestBadDiskOfNode(t *testing.T) {
 	const id = 7
 	must(dir.Init(osfs.OS{}, at, dir.Identity{ID: id, Created: time.Now()}))
 	disk := osfstest.NewFault(osfs.OS{}, nil)
-	n := &diskNode{disks: remote.NewServer(remote.ServerOptions{FS: disk, Terms: t.TempDir(), Clock: clock.Real})}
+	n := &diskNode{disks: remote.NewServer(remote.ServerOptions{FS: disk, FallbackTermDir: t.TempDir(), Clock: clock.Real})}
 	n.disks.SetOffers([]remote.Offer{{ID: id, Name: "disk", Path: at}})
 	rec := meta.DriveRecord{Kind: KindNode, Where: "n2:" + at}
 	below, err := remote.Open(ctx, remote.Options{
@@ -89,7 +89,7 @@ func TestBadDiskOfNode(t *testing.T) {
 		_, err := d.ReadAt(ctx, name, 0, make([]byte, 1))
 		return err
 	}
-	for range 3 * watch.DefaultFailures {
+	for range 3 * watch.DefaultMaxFailures {
 		if err := read("bad"); !errors.Is(err, fsapi.IO) {
 			t.Fatalf("read of a bad sector: %v", err)
 		}

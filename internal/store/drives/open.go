@@ -33,7 +33,7 @@ import (
 // driveOf converts a [[drive]] to the equivalent 'drive add' request.
 func driveOf(c config.Drive) api.DriveAdd {
 	return api.DriveAdd{
-		Name: c.Name, Path: c.Path, Tier: c.Tier, Domain: c.Domain, Reserve: int64(c.Reserve),
+		Name: c.Name, Path: c.Path, Tier: c.Tier, Domain: c.Domain, ReserveBytes: int64(c.Reserve),
 		DriveLimits: api.DriveLimits{
 			Quota: int64(c.Quota), Rate: int64(c.Rate), RateSchedule: c.RateSchedule, Calls: c.Calls, Deadline: c.Deadline, Spindown: c.Spindown, Cache: int64(c.Cache),
 		},
@@ -69,7 +69,7 @@ func (m *Manager) Add(ctx context.Context, req api.DriveAdd) (fsapi.DriveID, err
 
 func (m *Manager) plan(ctx context.Context, req api.DriveAdd) (meta.DriveRecord, error) {
 	rec := meta.DriveRecord{
-		Name: req.Name, Where: req.Path, Tier: req.Tier, Domain: req.Domain, Reserve: req.Reserve,
+		Name: req.Name, Where: req.Path, Tier: req.Tier, Domain: req.Domain, Reserve: req.ReserveBytes,
 		State: drive.Online.String(), DriveLimits: meta.DriveLimits(req.DriveLimits),
 	}
 	rec.Tier = cmp.Or(rec.Tier, "hot")
@@ -367,7 +367,7 @@ func (m *Manager) open(ctx context.Context, rec meta.DriveRecord) (opened, error
 	}
 	o := opened{watch: watch.New(guardBackups(base), watching), line: line}
 	if a, ok := base.(drive.CrashTracker); ok {
-		if _, risk := a.AtRisk(); risk {
+		if _, risk := a.UncleanSince(); risk {
 			o.unclean = a
 		}
 	}
@@ -418,11 +418,11 @@ func WatchOptions(rec meta.DriveRecord, changed func(watch.Change)) watch.Option
 	o := watch.Options{OnChange: changed, ReadWhileSuspect: own || rec.Kind != KindBucket}
 	switch {
 	case rec.Deadline > 0:
-		o.Read, o.Write, o.Commit, o.Other = rec.Deadline, rec.Deadline, 2*rec.Deadline, rec.Deadline
+		o.ReadTimeout, o.WriteTimeout, o.CommitTimeout, o.OtherTimeout = rec.Deadline, rec.Deadline, 2*rec.Deadline, rec.Deadline
 	case own:
-		o.Read, o.Write, o.Commit, o.Other = bucketCallTimeout, bucketCallTimeout, bucketCommitTimeout, bucketCallTimeout
+		o.ReadTimeout, o.WriteTimeout, o.CommitTimeout, o.OtherTimeout = bucketCallTimeout, bucketCallTimeout, bucketCommitTimeout, bucketCallTimeout
 	case rec.Kind == KindBucket:
-		o.Read, o.Write, o.Commit, o.Other, o.Upload = bucketCallTimeout, bucketCallTimeout, bucketCommitTimeout, bucketCallTimeout, bucketUploadTimeout
+		o.ReadTimeout, o.WriteTimeout, o.CommitTimeout, o.OtherTimeout, o.UploadTimeout = bucketCallTimeout, bucketCallTimeout, bucketCommitTimeout, bucketCallTimeout, bucketUploadTimeout
 	}
 	return o
 }

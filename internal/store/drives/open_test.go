@@ -23,14 +23,14 @@ func TestWatchOptions(t *testing.T) {
 		{meta.DriveRecord{Kind: KindBucket, Where: "s3://bucket", DriveLimits: meta.DriveLimits{Deadline: time.Minute}}, false},
 	} {
 		o := WatchOptions(c.rec, nil)
-		if o.Upload >= segment/line*time.Second != c.slow {
-			t.Errorf("%s %s: uploads have %v", c.rec.Kind, c.rec.Where, o.Upload)
+		if o.UploadTimeout >= segment/line*time.Second != c.slow {
+			t.Errorf("%s %s: uploads have %v", c.rec.Kind, c.rec.Where, o.UploadTimeout)
 		}
 		if remote := strings.HasPrefix(c.rec.Where, "s3:"); o.ReadWhileSuspect == remote {
 			t.Errorf("%s %s: while it is suspect it is read: %v", c.rec.Kind, c.rec.Where, o.ReadWhileSuspect)
 		}
-		if max(o.Read, o.Write, o.Commit, o.Other) > 10*time.Minute {
-			t.Errorf("%s %s: other calls have up to %v", c.rec.Kind, c.rec.Where, max(o.Read, o.Write, o.Commit, o.Other))
+		if max(o.ReadTimeout, o.WriteTimeout, o.CommitTimeout, o.OtherTimeout) > 10*time.Minute {
+			t.Errorf("%s %s: other calls have up to %v", c.rec.Kind, c.rec.Where, max(o.ReadTimeout, o.WriteTimeout, o.CommitTimeout, o.OtherTimeout))
 		}
 	}
 }

@@ -13,9 +13,9 @@ import (
 // that is to be set. holds is the effective policy that would result.
 func (t *Table) CheckPolicy(own, holds policy.Policy) error {
 	for _, c := range own.Copies {
-		if n := t.onTier(c.Tier); n < c.Need() {
+		if n := t.onTier(c.Tier); n < c.WriteQuorum() {
 			return fsapi.Errorf(fsapi.Invalid, "copies=%s needs at least %d drives of tier %s and there are %d: add some with 'strake drive add'",
-				policy.Copies{c}, c.Need(), c.Tier, n)
+				policy.Copies{c}, c.WriteQuorum(), c.Tier, n)
 		}
 	}
 	if holds.Ack == policy.AckRemote && (own.Ack != "" || len(own.Copies) > 0) {

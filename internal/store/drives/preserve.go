@@ -36,7 +36,7 @@ func (g *Guard) PreservesOpen() bool {
 	return slices.ContainsFunc(g.t.Set.All(), func(d drive.Drive) bool { return g.Preserved(d.Info().ID) })
 }
 
-// OtherHistoryNeeds implements upkeep.Options.Retain. The history on an open preserved drive may use any segment
+// OtherHistoryNeeds implements upkeep.Options.MustKeep. The history on an open preserved drive may use any segment
 // from before its end, and loses it to a deletion unless the preserved drives have a whole copy. It does no I/O.
 func (g *Guard) OtherHistoryNeeds(s *fsapi.Segment) bool {
 	shared := slices.ContainsFunc(g.t.Set.All(), func(d drive.Drive) bool {
@@ -44,10 +44,10 @@ func (g *Guard) OtherHistoryNeeds(s *fsapi.Segment) bool {
 		return r.Preserved() && !blob.SegmentTime(s.ID).After(r.Newer.Stamp.Time())
 	})
 	claimed := func(id fsapi.DriveID) bool { return !g.Preserved(id) }
-	return shared && !slices.ContainsFunc(fsapi.Left(s.Copies, claimed), func(c fsapi.CopyPlace) bool { return c.Readable() })
+	return shared && !slices.ContainsFunc(fsapi.SurvivingCopies(s.Copies, claimed), func(c fsapi.Placement) bool { return c.Readable() })
 }
 
-// PreservedEpoch implements checkpoint.Options.Abandoned.
+// PreservedEpoch implements checkpoint.Options.AbandonedEpoch.
 func (g *Guard) PreservedEpoch() uint64 { return g.ledger.PreservedEpoch() }
 
 // Claimed returns the open drives that are not preserved.
@@ -82,7 +82,7 @@ func (g *Guard) compareHistory(ctx context.Context, rec meta.DriveRecord, d driv
 		return nil
 	case last.Form != 0 && !last.Forked(r, rollback.Arrival{Mark: m, Head: head, Claimed: owner.Since, TakesAny: known}):
 		return nil
-	case checkpoint.Unchanged(ctx, d, key, r.Fork, head, meta.IsFileKey):
+	case checkpoint.UnchangedSince(ctx, d, key, r.Fork, head, meta.IsFileKey):
 		return nil
 	}
 	// This stops the orphan sweep, which would delete that history's shards on other drives.

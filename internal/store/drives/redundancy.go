@@ -22,7 +22,7 @@ func (t *Table) Places() map[fsapi.DriveID]redundancy.DriveStatus {
 	at := make(map[fsapi.DriveID]redundancy.DriveStatus, len(t.recs))
 	for id, rec := range t.recs {
 		readable, counts := t.readableLocked(id), t.Guard.counts(id)
-		at[id] = redundancy.DriveStatus{Available: readable && counts, Unverified: readable && !counts, Domain: cmp.Or(rec.Domain, id.String()), Within: t.o.Nodes.Within(&rec)}
+		at[id] = redundancy.DriveStatus{Available: readable && counts, Unverified: readable && !counts, Domain: cmp.Or(rec.Domain, id.String()), UnitNames: t.o.Nodes.Within(&rec)}
 	}
 	// Drives fail together if they share a disk, a node or a named domain, also by way of a
 	// third drive. The lowest name stands for all.

@@ -28,9 +28,9 @@ import (
 // noCluster is the Nodes of a store on one machine. The methods that it lacks are not called then.
 type noCluster struct{ Nodes }
 
-func (noCluster) AdminState(*meta.DriveRecord) drive.State               { return drive.Online }
-func (noCluster) Within(*meta.DriveRecord) (in [redundancy.Units]string) { return in }
-func (noCluster) CloneProblems() []problem.Problem                       { return nil }
+func (noCluster) AdminState(*meta.DriveRecord) drive.State                   { return drive.Online }
+func (noCluster) Within(*meta.DriveRecord) (in [redundancy.UnitCount]string) { return in }
+func (noCluster) CloneProblems() []problem.Problem                           { return nil }
 
 // rig is the drives of a real data directory, opened as a server opens them. No loop runs.
 type rig struct{ *Manager }

@@ -95,7 +95,7 @@ func (g *Guard) begin(ctx context.Context, recs []meta.DriveRecord, tool bool) e
 	plan := (&rollback.Survey{
 		Ledger: g.ledger, Dir: g.self.Dir, AsOf: asOf, Drives: seen, Unknown: g.hasUnknown,
 		Newest: func(ctx context.Context, drives []drive.Drive) (clock.Stamp, error) {
-			return checkpoint.Newest(ctx, drives, n.Keys.StoreKey())
+			return checkpoint.NewestStamp(ctx, drives, n.Keys.StoreKey())
 		},
 	}).Plan(ctx)
 	switch {

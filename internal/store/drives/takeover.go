@@ -82,12 +82,12 @@ func Unserved(ctx context.Context, m *meta.Store) (bool, error) {
 // UnreadableWithout returns the live bytes that cannot be read without some drives. It reads every segment record.
 func UnreadableWithout(ctx context.Context, m *meta.Store, gone func(fsapi.DriveID) bool) (bytes int64, err error) {
 	err = m.Segments(ctx, fsapi.SegmentID{}, func(s meta.SegmentUse) bool {
-		for _, c := range fsapi.Left(s.Copies, gone) {
+		for _, c := range fsapi.SurvivingCopies(s.Copies, gone) {
 			if c.Readable() {
 				return true
 			}
 		}
-		bytes += s.Live
+		bytes += s.LiveBytes
 		return true
 	})
 	return bytes, err

@@ -105,7 +105,7 @@ func (s Drives) Holds(seg *fsapi.Segment) bool {
 
 // Blobs returns a blob.Store that reads from these drives only, and repairs nothing. The caller closes it.
 func (s Drives) Blobs(index blob.Index, keys blob.Keys) (*blob.Store, error) {
-	return blob.New(blob.Options{Index: leftIndex{index, s}, Keys: keys, Drives: s, CacheBytes: 16 << 20, Workers: ParallelReads, Prefetch: -1, ReportToLeader: func(blob.PartRef) {}})
+	return blob.New(blob.Options{Index: leftIndex{index, s}, Keys: keys, Drives: s, CacheBytes: 16 << 20, Workers: ParallelReads, PrefetchBytes: -1, ReportToLeader: func(blob.PartRef) {}})
 }
 
 // ParallelReads is how many concurrent reads a store of Blobs is sized for.

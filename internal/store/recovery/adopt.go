@@ -94,14 +94,14 @@ func newAdoption(n *store.Store, present map[fsapi.SegmentID]*foundParts, proble
 // orphan sweep decides about them.
 func (a *adoption) laterCopies(ctx context.Context, rec *fsapi.Segment, parts *foundParts) error {
 	absent := func(id fsapi.DriveID) bool { return !parts.isOn(id) }
-	if !rec.Condemned.IsZero() || slices.ContainsFunc(fsapi.Left(rec.Copies, absent), func(c fsapi.CopyPlace) bool { return c.Readable() }) {
+	if !rec.Condemned.IsZero() || slices.ContainsFunc(fsapi.SurvivingCopies(rec.Copies, absent), func(c fsapi.Placement) bool { return c.Readable() }) {
 		return nil
 	}
 	copies, _ := parts.copies(ctx, a.store.Blob) // the check that follows names what stays unreadable
 	for i := range copies {
-		found := &copies[i].CopyPlace
+		found := &copies[i].Placement
 		for part, on := range found.Drives {
-			if on == 0 || rec.Names(found.Sharded(), part, on) || a.store.Blob.VerifyPart(ctx, rec, found, part) != nil {
+			if on == 0 || rec.HasPartOn(found.Sharded(), part, on) || a.store.Blob.VerifyPart(ctx, rec, found, part) != nil {
 				continue
 			}
 			_, err := a.store.Meta.ChangeSegment(ctx, rec.ID, func(s *fsapi.Segment) error {
@@ -111,18 +111,18 @@ func (a *adoption) laterCopies(ctx context.Context, rec *fsapi.Segment, parts *f
 			if err != nil {
 				return err
 			}
-			a.store.Blob.Forget(rec.ID)
+			a.store.Blob.InvalidateLocation(rec.ID)
 		}
 	}
 	return ctx.Err()
 }
 
 // addPart adds a part that was found to a record, ahead of the missing parts.
-func addPart(s *fsapi.Segment, found *fsapi.CopyPlace, part int) {
-	i := slices.IndexFunc(s.Copies, func(c fsapi.CopyPlace) bool { return c.Tier == found.Tier && c.K == found.K && c.M == found.M })
+func addPart(s *fsapi.Segment, found *fsapi.Placement, part int) {
+	i := slices.IndexFunc(s.Copies, func(c fsapi.Placement) bool { return c.Tier == found.Tier && c.K == found.K && c.M == found.M })
 	if i < 0 {
 		i = len(s.Copies)
-		s.Copies = append(s.Copies, fsapi.CopyPlace{Tier: found.Tier, K: found.K, M: found.M, Drives: make([]fsapi.DriveID, found.K+found.M)})
+		s.Copies = append(s.Copies, fsapi.Placement{Tier: found.Tier, K: found.K, M: found.M, Drives: make([]fsapi.DriveID, found.K+found.M)})
 	}
 	c := &s.Copies[i]
 	if c.Verified = (time.Time{}); c.Sharded() {
@@ -157,9 +157,9 @@ func (a *adoption) segment(ctx context.Context, id fsapi.SegmentID, parts *found
 		if c.Sharded() && c.size != rec.Size {
 			continue // shards of something else
 		}
-		rec.Copies, rec.Want = append(rec.Copies, c.CopyPlace), append(rec.Want, c.want())
+		rec.Copies, rec.Want = append(rec.Copies, c.Placement), append(rec.Want, c.want())
 	}
-	var moves []fsapi.Moved
+	var moves []fsapi.ChunkMove
 	fresh := map[fsapi.Ino][]blob.DirEntry{}
 	for _, e := range r.Directory() {
 		from, lost, err := a.lost(ctx, rec.Volume, e.Chunk)
@@ -169,7 +169,7 @@ func (a *adoption) segment(ctx context.Context, id fsapi.SegmentID, parts *found
 		case lost && from == fsapi.Location{}:
 			fresh[e.Ino] = append(fresh[e.Ino], e)
 		case lost:
-			moves = append(moves, fsapi.Moved{Chunk: e.Chunk, From: from, To: r.Location(e)})
+			moves = append(moves, fsapi.ChunkMove{Chunk: e.Chunk, From: from, To: r.Location(e)})
 		}
 	}
 	if len(moves) == 0 && (len(fresh) == 0 || a.keyDestroyed(rec.Volume, r.Header().Key)) {
@@ -184,7 +184,7 @@ func (a *adoption) segment(ctx context.Context, id fsapi.SegmentID, parts *found
 		return err
 	}
 	if len(moves) > 0 {
-		if err := a.store.Meta.Recheck(ctx, rec.Volume, fsapi.RootIno); err != nil && !errors.Is(err, fsapi.NotExist) {
+		if err := a.store.Meta.QueueRechecks(ctx, rec.Volume, fsapi.RootIno); err != nil && !errors.Is(err, fsapi.NotExist) {
 			return err
 		}
 	}
@@ -268,7 +268,7 @@ func (a *adoption) readable(ctx context.Context, id fsapi.SegmentID) (bool, erro
 // addToLostAndFound creates a file in lost+found from chunks at their file offsets. Callers put the segment
 // into the name, so that two versions of a file are never mixed.
 func (a *adoption) addToLostAndFound(ctx context.Context, vol fsapi.VolumeID, name string, entries []blob.DirEntry, at func(blob.DirEntry) fsapi.Location) error {
-	stored := &fsapi.Stored{}
+	stored := &fsapi.StoredData{}
 	var exts []fsapi.Extent
 	end := int64(0)
 	for _, e := range entries {
@@ -288,7 +288,7 @@ func (a *adoption) addToLostAndFound(ctx context.Context, vol fsapi.VolumeID, na
 		if err != nil {
 			return err
 		}
-		if err := tx.Record(stored); err != nil {
+		if err := tx.RecordStored(stored); err != nil {
 			return err
 		}
 		in.Size = end

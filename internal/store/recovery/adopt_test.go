@@ -25,7 +25,7 @@ func TestAdoptsWhatReplacesTheDamaged(t *testing.T) {
 		p, err := n.Meta.VolumePolicy(ctx, vol)
 		r.must(err)
 		data := bytes.Repeat([]byte("data"), 10_000) // one chunk
-		store := func(add func(*blob.Batch) error) *fsapi.Stored {
+		store := func(add func(*blob.Batch) error) *fsapi.StoredData {
 			b := n.Blob.NewBatch(ctx, vol, blob.ClassOf(p))
 			r.must(add(b))
 			st, err := b.Finish(ctx, blob.Segment)
@@ -44,7 +44,7 @@ func TestAdoptsWhatReplacesTheDamaged(t *testing.T) {
 			if err != nil {
 				return err
 			}
-			if err := tx.Record(st); err != nil {
+			if err := tx.RecordStored(st); err != nil {
 				return err
 			}
 			in.Size = ext.Len

@@ -49,7 +49,7 @@ func DebugKV(ctx context.Context, open Opener, cfg config.Config, prefix string,
 		return n.Engine.View(ctx, func(r kv.Reader) error {
 			return r.Scan(from, prefixEnd(from), func(key, value []byte) (bool, error) {
 				done++
-				table, k, v := meta.Describe(key, value)
+				table, k, v := meta.DescribeRecord(key, value)
 				return limit == 0 || done < limit, emit(DebugRecord{table, k, v})
 			})
 		})

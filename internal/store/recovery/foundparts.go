@@ -58,7 +58,7 @@ func findParts(ctx context.Context, drives []drive.Drive) (map[fsapi.SegmentID]*
 
 // foundCopy is a copy assembled from parts that were found.
 type foundCopy struct {
-	fsapi.CopyPlace
+	fsapi.Placement
 	size int64 // of the segment, if the copy is sharded
 }
 
@@ -76,7 +76,7 @@ func (f *foundParts) copies(ctx context.Context, s *blob.Store) (list []foundCop
 		return &list[i]
 	}
 	for _, d := range f.whole {
-		c := at(foundCopy{CopyPlace: fsapi.CopyPlace{Tier: d.Info().Tier}})
+		c := at(foundCopy{Placement: fsapi.Placement{Tier: d.Info().Tier}})
 		c.Drives = append(c.Drives, d.Info().ID)
 	}
 	var errs []error
@@ -86,7 +86,7 @@ func (f *foundParts) copies(ctx context.Context, s *blob.Store) (list []foundCop
 			errs = append(errs, err)
 			continue
 		}
-		c := at(foundCopy{fsapi.CopyPlace{Tier: sh.d.Info().Tier, K: h.Layout.K, M: h.Layout.M}, h.Layout.SegmentSize})
+		c := at(foundCopy{fsapi.Placement{Tier: sh.d.Info().Tier, K: h.Layout.K, M: h.Layout.M}, h.Layout.SegmentSize})
 		if c.Drives[h.Index] == 0 {
 			c.Drives[h.Index] = sh.d.Info().ID
 		}
@@ -103,7 +103,7 @@ func (f *foundParts) widened(copies []foundCopy) []foundCopy {
 		if !c.Sharded() {
 			continue
 		}
-		c.CopyPlace = c.Clone()
+		c.Placement = c.Clone()
 		for _, sh := range f.shards {
 			if _, i, err := blob.ParseShardName(sh.blob.Name); err == nil && i < len(c.Drives) && c.Drives[i] == 0 {
 				c.Drives[i] = sh.d.Info().ID
@@ -141,7 +141,7 @@ func (f *foundParts) open(ctx context.Context, s *blob.Store, id fsapi.SegmentID
 			errs = append(errs, fsapi.Errorf(fsapi.Corrupt, "only %d of %d+%d shards are there", c.Count(), c.K, c.M))
 			continue
 		}
-		r, err := s.OpenShards(ctx, id, c.size, &c.CopyPlace)
+		r, err := s.OpenShards(ctx, id, c.size, &c.Placement)
 		if err == nil {
 			return r, nil
 		}

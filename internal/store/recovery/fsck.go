@@ -350,7 +350,7 @@ func (c *checkRun) files(ctx context.Context) error {
 		chunks, ok := c.lost[in]
 		return ok && (chunks == nil || chunks[chunk])
 	}
-	return c.layers.Meta.FilesWith(ctx, lost, func(f meta.AffectedFile) bool {
+	return c.layers.Meta.FilesWithChunks(ctx, lost, func(f meta.AffectedFile) bool {
 		c.problem(false, "file %v has %s in segments that cannot be read", f, units.FormatSize(f.Bytes))
 		return c.emitErr() == nil
 	})
@@ -377,7 +377,7 @@ func (c *checkRun) damaged(ctx context.Context, seg *fsapi.Segment) (where strin
 	for i, e := range dir {
 		all[i] = fsapi.Chunk{ID: e.Chunk, Len: e.Len, Loc: r.Location(e)}
 	}
-	err = c.layers.Blob.SweepChunks(ctx, seg.Volume, all, func(i int, _ []byte, err error) error {
+	err = c.layers.Blob.ScanChunks(ctx, seg.Volume, all, func(i int, _ []byte, err error) error {
 		if err == nil {
 			return nil
 		}
@@ -399,7 +399,7 @@ func (c *checkRun) damaged(ctx context.Context, seg *fsapi.Segment) (where strin
 
 // needed reports whether a segment may have live data. It may have been deleted while we check online.
 func (c *checkRun) needed(ctx context.Context, id fsapi.SegmentID) bool {
-	_, live, err := c.layers.Meta.PlacedSegment(ctx, id)
+	_, live, err := c.layers.Meta.SegmentState(ctx, id)
 	return live != 0 || err != nil && !errors.Is(err, fsapi.NotExist)
 }
 
@@ -408,7 +408,7 @@ func (c *checkRun) repair(ctx context.Context, seg *fsapi.Segment, id fsapi.Driv
 }
 
 // part checks the presence, identity and size of one replica or shard; if deep, all its bytes.
-func (c *checkRun) part(ctx context.Context, seg *fsapi.Segment, cp *fsapi.CopyPlace, n int, deep bool) error {
+func (c *checkRun) part(ctx context.Context, seg *fsapi.Segment, cp *fsapi.Placement, n int, deep bool) error {
 	if deep {
 		return c.layers.Blob.VerifyPart(ctx, seg, cp, n)
 	}

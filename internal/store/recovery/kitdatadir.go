@@ -134,9 +134,9 @@ func (r *kitRebuild) unused(ctx context.Context, same bool) (unused bool, err er
 		return false, err
 	}
 	err = m.View(ctx, vols[0].ID, func(tx *meta.Tx) error {
-		trash, err := tx.Trash(nil, 1)
+		trash, err := tx.ListTrash(nil, 1)
 		if err == nil && len(trash) == 0 {
-			unused, err = tx.Empty(fsapi.RootIno)
+			unused, err = tx.IsEmptyDir(fsapi.RootIno)
 		}
 		return err
 	})

@@ -240,7 +240,7 @@ func (k *KitRecovery) Try(ctx context.Context) (asOf time.Time, err error) {
 	if err := k.unlock(ctx, r); err != nil {
 		return asOf, err
 	}
-	stamp, err := checkpoint.Newest(ctx, r.drives, r.Keys.StoreKey())
+	stamp, err := checkpoint.NewestStamp(ctx, r.drives, r.Keys.StoreKey())
 	if err == nil && stamp == 0 {
 		err = fsapi.Errorf(fsapi.NotExist, "the drives that were found have no metadata")
 	}

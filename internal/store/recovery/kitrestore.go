@@ -182,7 +182,7 @@ func (r *kitRebuild) setEmptiedApart(ctx context.Context, m *meta.Store) error {
 		}
 		holds := false
 		err := m.Segments(ctx, fsapi.SegmentID{}, func(s meta.SegmentUse) bool {
-			holds = slices.ContainsFunc(s.Copies, func(c fsapi.CopyPlace) bool { return slices.Contains(c.Drives, rec.ID) })
+			holds = slices.ContainsFunc(s.Copies, func(c fsapi.Placement) bool { return slices.Contains(c.Drives, rec.ID) })
 			return !holds
 		})
 		if err != nil {

@@ -159,7 +159,7 @@ func manyFiles(b *testing.B, cfg config.Config, n, segments int) int64 {
 	if err := node.Close(ctx); err != nil {
 		b.Fatal(err)
 	}
-	return node.Backups.Status().Size
+	return node.Backups.Status().CheckpointBytes
 }
 
 // manyIn makes a directory of 1000 files in the root.
@@ -194,7 +194,7 @@ func manyIn(ctx context.Context, n *store.Store, vol fsapi.VolumeID, name string
 				return err
 			}
 		}
-		return tx.Record(stored)
+		return tx.RecordStored(stored)
 	})
 	return err
 }
@@ -202,7 +202,7 @@ func manyIn(ctx context.Context, n *store.Store, vol fsapi.VolumeID, name string
 // manySegments makes files that have a segment each, in a directory in the root.
 func manySegments(ctx context.Context, n *store.Store, vol fsapi.VolumeID, count int) error {
 	def := policy.Default()
-	files := make([]*fsapi.Stored, count)
+	files := make([]*fsapi.StoredData, count)
 	inos := make([]fsapi.Ino, count)
 	var g errgroup.Group
 	g.SetLimit(16)
@@ -232,7 +232,7 @@ func manySegments(ctx context.Context, n *store.Store, vol fsapi.VolumeID, count
 			return err
 		}
 		for i, f := range files {
-			if err := tx.Record(f); err != nil {
+			if err := tx.RecordStored(f); err != nil {
 				return err
 			}
 			if err := oneOfMany(tx, dir, fmt.Sprintf("file-%04d.bin", i), inos[i], f.Extents[0].Extent); err != nil {

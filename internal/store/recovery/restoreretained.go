@@ -57,7 +57,7 @@ func (r *rebuild) lostOfPresent(ctx context.Context, restored kv.Engine) (_ meta
 		return meta.RetainedLoss{}, err
 	}
 	defer func() { err = errors.Join(err, e.Close()) }()
-	return meta.RetainedLost(ctx, e, restored)
+	return meta.RetainedLostByRestore(ctx, e, restored)
 }
 
 func (r *rebuild) lostOfNewest(ctx context.Context, from []drive.Drive, restored kv.Engine) (loss meta.RetainedLoss, err error) {
@@ -74,5 +74,5 @@ func (r *rebuild) lostOfNewest(ctx context.Context, from []drive.Drive, restored
 	if err != nil {
 		return loss, err
 	}
-	return meta.RetainedLost(ctx, e, restored)
+	return meta.RetainedLostByRestore(ctx, e, restored)
 }

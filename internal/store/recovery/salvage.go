@@ -24,7 +24,7 @@ func (a *adoption) salvage(ctx context.Context, id fsapi.SegmentID, parts *found
 	}
 	for i := range copies {
 		if c := &copies[i]; c.Sharded() && c.Readable() {
-			errs = append(errs, a.store.Blob.SalvageShards(ctx, id, c.size, &c.CopyPlace, take))
+			errs = append(errs, a.store.Blob.SalvageShards(ctx, id, c.size, &c.Placement, take))
 		}
 	}
 	if s.batch == nil {
@@ -103,11 +103,11 @@ func (s *salvager) finish(ctx context.Context, name string) error {
 		return err
 	}
 	to := map[fsapi.ChunkID]fsapi.Location{}
-	var moves []fsapi.Moved
+	var moves []fsapi.ChunkMove
 	for _, c := range st.Chunks {
 		to[c.ID] = c.Loc
 		if from := s.from[c.ID]; from != (fsapi.Location{}) {
-			moves = append(moves, fsapi.Moved{Chunk: c.ID, From: from, To: c.Loc})
+			moves = append(moves, fsapi.ChunkMove{Chunk: c.ID, From: from, To: c.Loc})
 		}
 	}
 	if _, err := s.a.store.Meta.Relocate(ctx, s.vol, st.Segments, moves); err != nil {

@@ -49,7 +49,7 @@ func (s *Source) outdated(ctx context.Context) bool {
 	if s.inBucket() || s.history != nil {
 		return false
 	}
-	newest, err := checkpoint.Newest(ctx, s.copies(), s.Keys.StoreKey())
+	newest, err := checkpoint.NewestStamp(ctx, s.copies(), s.Keys.StoreKey())
 	return err != nil || s.Truncated || newest != s.stamp
 }
 

@@ -21,8 +21,10 @@ import (
 // noNodes implements drives.Nodes for a store whose drives are all local.
 type noNodes struct{ drives.Nodes }
 
-func (noNodes) AdminState(*meta.DriveRecord) drive.State          { return drive.Online }
-func (noNodes) Within(*meta.DriveRecord) [redundancy.Units]string { return [redundancy.Units]string{} }
+func (noNodes) AdminState(*meta.DriveRecord) drive.State { return drive.Online }
+func (noNodes) Within(*meta.DriveRecord) [redundancy.UnitCount]string {
+	return [redundancy.UnitCount]string{}
+}
 
 // newAlone returns a store without the parts of a cluster.
 func newAlone(cfg config.Config, log *slog.Logger) *store.Store {

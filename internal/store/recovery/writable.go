@@ -50,7 +50,7 @@ func makeWritable(ctx context.Context, n *store.Store, say func(string)) error {
 // cheapestCopy returns the tier of the copy that lacks the fewest drives to be written, and how many.
 func cheapestCopy(t *drives.Table, copies []fsapi.CopySpec) (tier string, lacking int) {
 	for i, c := range copies {
-		need := c.Need()
+		need := c.WriteQuorum()
 		for _, d := range t.List() {
 			if d.Tier == c.Tier && d.Err == nil && t.Wanted(d.DriveRecord).Writable() {
 				need--

@@ -34,19 +34,19 @@ func (s *Store) policyWeaknesses(kind string) (out []api.Weakness) {
 		}
 		w := api.Weakness{Kind: api.WeakCopiesTogether, Failure: kind, Subject: name}
 		lasting := slices.DeleteFunc(slices.Clone(p.Copies), func(c fsapi.CopySpec) bool { return c.Evictable })
-		if len(lasting) == 1 && lasting[0].Tolerates() == 0 {
-			w.Kind, w.Todo = api.WeakOneCopy, s.secondCopy(p, lasting[0], kind)
+		if len(lasting) == 1 && lasting[0].FaultTolerance() == 0 {
+			w.Kind, w.Remedy = api.WeakOneCopy, s.secondCopy(p, lasting[0], kind)
 			if s.Manual && kind == api.LossNode {
-				w.Todo += " 'strake cluster auto' does that for every volume without an explicit policy."
+				w.Remedy += " 'strake cluster auto' does that for every volume without an explicit policy."
 			}
 			w.Text = fmt.Sprintf("copies=%s (%s) keeps one copy: its data is lost if %s fails", name, where, which)
 			out = append(out, w)
 			continue
 		}
 		w.Text = fmt.Sprintf("copies=%s (%s) cannot be kept apart: its data is lost if %s fails", name, where, which)
-		w.Todo = fmt.Sprintf("Bring back the unreachable drives, or add one on another %s with 'strake drive add'.", kind)
+		w.Remedy = fmt.Sprintf("Bring back the unreachable drives, or add one on another %s with 'strake drive add'.", kind)
 		if kind == api.LossNode {
-			w.Todo = "Bring back the unreachable drives, or give other nodes more drives of that tier."
+			w.Remedy = "Bring back the unreachable drives, or give other nodes more drives of that tier."
 		}
 		if shared := s.sharedDisk(lasting); shared != "" {
 			w.Kind, w.Text = api.WeakSharedDisk, w.Text+"; drives "+shared+" are on one disk"

@@ -134,7 +134,7 @@ func conclude(v *api.Survival) {
 		some := false
 		for i := range v.Failures {
 			if f := &v.Failures[i]; f.Kind == kind {
-				if some = true; !f.Survives || kind == api.LossNode && f.Stops {
+				if some = true; !f.Survives || kind == api.LossNode && f.CausesOutage {
 					return false
 				}
 			}
@@ -147,7 +147,7 @@ func conclude(v *api.Survival) {
 
 // cost judges one failure, for the data that is stored now.
 func (s *Store) cost(f *Failure) api.SurvivalFailure {
-	out := api.SurvivalFailure{Kind: f.Kind, Name: f.Key, Drives: s.drivesOf(f), DataDir: f.takes(s.DataDir), Unreadable: f.Unreadable, Stops: f.NoQuorum || f.Obstacle != nil && f.Obstacle.Stops}
+	out := api.SurvivalFailure{Kind: f.Kind, Name: f.Key, Drives: s.drivesOf(f), LosesDataDir: f.takes(s.DataDir), Unreadable: f.Unreadable, CausesOutage: f.NoQuorum || f.Obstacle != nil && f.Obstacle.Stops}
 	switch f.Kind {
 	case api.LossDisk:
 		out.Name = cmp.Or(strings.Join(out.Drives, "+"), "metadata")
@@ -156,7 +156,7 @@ func (s *Store) cost(f *Failure) api.SurvivalFailure {
 	}
 	left, current := s.metadataWithout(f)
 	if !s.Voters {
-		out.Stops = out.Stops || out.DataDir || slices.ContainsFunc(s.Metadata, func(c MetadataCopy) bool { return c.Primary && f.takes(c.Place) })
+		out.CausesOutage = out.CausesOutage || out.LosesDataDir || slices.ContainsFunc(s.Metadata, func(c MetadataCopy) bool { return c.Primary && f.takes(c.Place) })
 	}
 	switch {
 	case !s.Counted:
@@ -175,9 +175,9 @@ func (s *Store) cost(f *Failure) api.SurvivalFailure {
 		out.Why = f.Obstacle.Text
 	case s.doubtful(f):
 		out.Why = "the disks of some drives cannot be determined, and they may fail with it"
-	case !current || s.Unsynced && (out.DataDir || s.Voters && s.onNode(f, s.DataDir.Node)):
+	case !current || s.Unsynced && (out.LosesDataDir || s.Voters && s.onNode(f, s.DataDir.Node)):
 		out.Why = "the copies of the metadata that would be left lack the newest changes"
-	case out.Stops:
+	case out.CausesOutage:
 		out.Survives, out.Why = true, "the store would have to be recovered, which needs a recovery kit or a copy of its password"
 	default:
 		out.Survives = true
@@ -254,17 +254,17 @@ func (s *Store) metadataWeakness(kind string) []api.Weakness {
 		return nil
 	case s.Voters:
 		w.Text = fmt.Sprintf("if %s fails, too few voters are left and no file can be reached", which)
-		w.Todo = cmp.Or(s.VotersAdvice, "Bring back the unreachable voters, or name three with 'strake cluster voters'.")
+		w.Remedy = cmp.Or(s.VotersAdvice, "Bring back the unreachable voters, or name three with 'strake cluster voters'.")
 	case kind == api.LossNode:
 		w.Text = fmt.Sprintf("if %s fails, no file can be reached: no other node can take over", which)
-		w.Todo = "Name three nodes with 'strake cluster voters'."
+		w.Remedy = "Name three nodes with 'strake cluster voters'."
 		if s.Nodes < 3 {
-			w.Todo = "That takes three nodes: add them with 'strake cluster invite', then run 'strake cluster voters'."
+			w.Remedy = "That takes three nodes: add them with 'strake cluster invite', then run 'strake cluster voters'."
 		}
-		w.Todo = cmp.Or(s.VotersAdvice, w.Todo)
+		w.Remedy = cmp.Or(s.VotersAdvice, w.Remedy)
 	default:
 		w.Text = fmt.Sprintf("if %s fails, every copy of the metadata is lost, and all files with it", which)
-		w.Todo = "Add a drive on another disk with 'strake drive add', or set backup.to in the configuration."
+		w.Remedy = "Add a drive on another disk with 'strake drive add', or set backup.to in the configuration."
 	}
 	return []api.Weakness{w}
 }
@@ -274,7 +274,7 @@ func (s *Store) takeoverWeakness() (out []api.Weakness) {
 	for i := range s.Failures {
 		if f := &s.Failures[i]; f.Kind == api.LossNode && f.Obstacle != nil {
 			text := fmt.Sprintf("if node %s fails, files may be unavailable: %s", f.Key, f.Obstacle.Text)
-			out = append(out, api.Weakness{Kind: api.WeakTakeover, Failure: f.Kind, Text: text, Todo: f.Obstacle.Todo})
+			out = append(out, api.Weakness{Kind: api.WeakTakeover, Failure: f.Kind, Text: text, Remedy: f.Obstacle.Todo})
 		}
 	}
 	return out
@@ -295,7 +295,7 @@ func (s *Store) dataWeakness(kind string) []api.Weakness {
 	}
 	return []api.Weakness{{
 		Kind: api.WeakData, Failure: kind, Text: fmt.Sprintf("if %s fails, up to %s are lost", which, size(worst)),
-		Todo: "'strake drive only NAME' lists the files, and 'strake pending' the copies that are being made. 'strake job start relayout VOLUME' gives older data, the trash and snapshots the copies of today's policies.",
+		Remedy: "'strake drive only NAME' lists the files, and 'strake pending' the copies that are being made. 'strake job start relayout VOLUME' gives older data, the trash and snapshots the copies of today's policies.",
 	}}
 }
 
@@ -317,7 +317,7 @@ func Merge(into, group *api.Survival, number uint32, flags string) {
 			if g.Kind != f.Kind || g.Name != f.Name && !shared {
 				continue
 			}
-			f.Stops = f.Stops || g.Stops
+			f.CausesOutage = f.CausesOutage || g.CausesOutage
 			f.Unreadable.Segments += g.Unreadable.Segments
 			f.Unreadable.Bytes += g.Unreadable.Bytes
 			if f.Survives && !g.Survives {
@@ -327,7 +327,7 @@ func Merge(into, group *api.Survival, number uint32, flags string) {
 	}
 	if group != nil {
 		for _, w := range group.Weaknesses {
-			w.Text, w.Todo = prefix+w.Text, w.Todo+" Commands for this group need "+flags+"."
+			w.Text, w.Remedy = prefix+w.Text, w.Remedy+" Commands for this group need "+flags+"."
 			into.Weaknesses = append(into.Weaknesses, w)
 		}
 	}

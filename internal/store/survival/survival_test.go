@@ -109,7 +109,7 @@ func TestFirstDisk(t *testing.T) {
 		s := store(t, "hot:2", "hot/./1", "hot/./2")
 		c.change(s)
 		v := survival.Judge(s)
-		if f := v.Failures[0]; f.Survives != c.survives || v.AnyDisk != c.survives || !f.Stops || !f.DataDir || f.Why == "" || kinds(v) != c.want {
+		if f := v.Failures[0]; f.Survives != c.survives || v.AnyDisk != c.survives || !f.CausesOutage || !f.LosesDataDir || f.Why == "" || kinds(v) != c.want {
 			t.Errorf("%s: %+v", c.name, v)
 		}
 	}

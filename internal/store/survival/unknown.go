@@ -56,7 +56,7 @@ func (s *Store) unknownDisksWeakness() []api.Weakness {
 	}
 	return []api.Weakness{{
 		Kind: api.WeakUnknownDisks, Failure: api.LossDisk,
-		Text: fmt.Sprintf("the disks below drive %s cannot be determined, so copies that count as separate may be on one disk", strings.Join(names, " and drive ")),
-		Todo: fmt.Sprintf("Name the disk of each, as with 'strake drive set %s --domain disk-of-%[1]s'. Give drives that share a disk the same domain.", names[0]),
+		Text:   fmt.Sprintf("the disks below drive %s cannot be determined, so copies that count as separate may be on one disk", strings.Join(names, " and drive ")),
+		Remedy: fmt.Sprintf("Name the disk of each, as with 'strake drive set %s --domain disk-of-%[1]s'. Give drives that share a disk the same domain.", names[0]),
 	}}
 }

@@ -86,7 +86,7 @@ func (s *Shares) newRecord(req *api.ShareCreate) (*shareRecord, error) {
 	case !uploads && (req.MaxBytes != 0 || req.MaxFiles != 0):
 		return refuse("upload", "limits are for a link that accepts uploads: add --upload or --upload-only")
 	case uploads:
-		r.Uploads = &api.ShareUploads{Only: req.UploadOnly, MaxBytes: cmp.Or(req.MaxBytes, defaultUploadBytes), MaxFiles: cmp.Or(req.MaxFiles, defaultUploadFiles)}
+		r.Uploads = &api.ShareUploads{UploadOnly: req.UploadOnly, MaxBytes: cmp.Or(req.MaxBytes, defaultUploadBytes), MaxFiles: cmp.Or(req.MaxFiles, defaultUploadFiles)}
 	}
 	return r, nil
 }
@@ -116,7 +116,7 @@ func (s *Shares) aim(ctx context.Context, who *access.Principal, req *api.ShareC
 		return fsapi.Errorf(fsapi.Invalid, "%s belongs to Strake itself: only users' files and directories, and their snapshots, can be shared", req.Path)
 	case strings.Contains(r.Path, "/"+vfs.S3Prefix) || a.Nlink == 0:
 		return fsapi.Errorf(fsapi.Invalid, "%s is deleted, or an old version: restore it, and share that", req.Path)
-	case r.Uploads != nil && (!dir || a.Ino >= fsapi.SnapshotIno):
+	case r.Uploads != nil && (!dir || a.Ino >= fsapi.FirstSnapshotIno):
 		return fsapi.InField("upload", fsapi.Errorf(fsapi.Invalid, "%s cannot take uploads: name a directory outside of snapshots", req.Path))
 	case r.Member:
 		return mayOffer(ctx, fs, r, dir)
@@ -130,7 +130,7 @@ func mayOffer(ctx context.Context, fs *access.View, r *shareRecord, dir bool) (e
 		if err = fs.May(ctx, r.Path+"/upload", false, access.PutObject); errors.Is(err, fsapi.Access) {
 			return fsapi.InField("upload", fsapi.Errorf(fsapi.Access, "you may not add files to %s, so your link cannot accept uploads", r.Path))
 		}
-		if err != nil || r.Uploads.Only {
+		if err != nil || r.Uploads.UploadOnly {
 			return err
 		}
 	}

@@ -60,7 +60,7 @@ func (vs *Table) Numbered(id fsapi.VolumeID) (vfs.FS, error) {
 		return nil, fsapi.Errorf(fsapi.NotExist, "there is no volume %d", id)
 	}
 	if srv := vs.o.Sessions(); srv != nil {
-		if err := srv.Admit(context.Background(), v.ID); err != nil { // the wait ends with the server
+		if err := srv.AwaitGrace(context.Background(), v.ID); err != nil { // the wait ends with the server
 			return nil, err
 		}
 	}

@@ -16,7 +16,7 @@ func (vs *Table) Hidden(ctx context.Context, name string) bool {
 		return false
 	}
 	a, err := def.Local.Lookup(ctx, fsapi.Root, fsapi.RootIno, name)
-	return err == nil && a.Type == fsapi.TypeDirectory && a.Ino != fsapi.RootIno && a.Ino < fsapi.VirtualIno
+	return err == nil && a.Type == fsapi.TypeDirectory && a.Ino != fsapi.RootIno && a.Ino < fsapi.FirstVirtualIno
 }
 
 // HiddenProblems reports the hidden volumes of all groups.

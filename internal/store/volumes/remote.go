@@ -76,7 +76,7 @@ const (
 // upload copies all pending data and the metadata to a bucket.
 func (r *remoteAck) upload(ctx context.Context) error {
 	seq := r.o.Engine.LastSeq()
-	if err := r.o.Upkeep.Drain(ctx); err != nil {
+	if err := r.o.Upkeep.AwaitCopies(ctx); err != nil {
 		return err
 	}
 	for pause := minRemoteBackoff; ; pause = min(2*pause, maxRemoteBackoff) {

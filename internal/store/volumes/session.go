@@ -80,7 +80,7 @@ func (vs *Table) ForSessionOf(id fsapi.VolumeID) (session.Volume, error) {
 
 // ForSession returns the volume for a remote mount, under a name.
 func (v *Volume) ForSession(name string) session.Volume {
-	return session.Volume{ID: v.ID, Name: name, FS: v.traced, Local: &sessionKeeper{v.Local, v.traced}, Resume: v.Local.NFSClients().Resume}
+	return session.Volume{ID: v.ID, Name: name, FS: v.traced, Local: &sessionKeeper{v.Local, v.traced}, ResumeNFSClient: v.Local.NFSClients().Resume}
 }
 
 // ImportRequests is local.ImportRequests.
@@ -119,7 +119,7 @@ func (at arrivals) Arrive(ctx context.Context, a vfs.Arrival) (vfs.Admission, er
 // endSessions ends the remote mounts of a volume that is being removed.
 func (vs *Table) endSessions(ctx context.Context, v *Volume) error {
 	if srv := vs.o.Sessions(); srv != nil {
-		return srv.Forget(ctx, v.ID)
+		return srv.EndVolumeSessions(ctx, v.ID)
 	}
 	return nil
 }

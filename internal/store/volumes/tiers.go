@@ -31,7 +31,7 @@ func (vs *Table) SegmentsOf(ctx context.Context, v *Volume, ino fsapi.Ino, fn fu
 		seg, err := vs.segmentOf(ctx, v.ID, e)
 		switch {
 		case err != nil:
-			return inMeta, x.Dirty, err
+			return inMeta, x.DirtyBytes, err
 		case seg == nil:
 			inMeta += e.Len
 			continue
@@ -40,10 +40,10 @@ func (vs *Table) SegmentsOf(ctx context.Context, v *Volume, ino fsapi.Ino, fn fu
 		}
 		seen[seg.ID] = true
 		if err := fn(seg); err != nil {
-			return inMeta, x.Dirty, err
+			return inMeta, x.DirtyBytes, err
 		}
 	}
-	return inMeta, x.Dirty, nil
+	return inMeta, x.DirtyBytes, nil
 }
 
 // segmentOf returns the segment that holds an extent's chunk; nil if the chunk is in the journal.

@@ -84,7 +84,7 @@ func (t *TrashUsage) sum(ctx context.Context) (sum api.Kept, err error) {
 		var last *meta.TrashEntry
 		for more := true; more; {
 			err = t.o.Meta.View(ctx, v.ID, func(tx *meta.Tx) error {
-				page, err := tx.Trash(last, trashPage)
+				page, err := tx.ListTrash(last, trashPage)
 				for i := range page {
 					sum.Count++
 					sum.Bytes += page[i].Attr.Used

@@ -14,13 +14,13 @@ import (
 // RefuseUsers returns fsapi.Busy if a session or lock cannot move with the volume to a group, and
 // fsapi.WouldBlock for an obstacle that usually passes by itself.
 func (v *Volume) RefuseUsers(ctx context.Context, srv *session.Server, to uint32) error {
-	for _, c := range srv.Users(ctx, v.ID) {
+	for _, c := range srv.MoveCandidates(ctx, v.ID) {
 		switch {
-		case c.Node || strings.HasPrefix(c.Host, DoorsHost):
+		case c.IsNode || strings.HasPrefix(c.Host, DoorsHost):
 			if slices.Contains(c.UnlinkedOpenBy, "9p") { // NFS keeps deleted files open for a while without a user
 				return fsapi.Errorf(fsapi.WouldBlock, "a program has a deleted file open by 9P, which cannot go along: 'strake status' shows the clients, and 'lsof +L1' there the program")
 			}
-		case !c.Follows:
+		case !c.CanFollowMove:
 			return fsapi.Errorf(fsapi.Busy, "the volume is mounted at %s of %s by an older version, which cannot follow it: unmount it until it has moved", c.Dir, c.Host)
 		case len(c.UnlinkedOpenBy) > 0:
 			return fsapi.Errorf(fsapi.WouldBlock, "a program has a deleted file open at %s of %s, which cannot go along: 'lsof +L1' there shows it", c.Dir, c.Host)
@@ -31,7 +31,7 @@ func (v *Volume) RefuseUsers(ctx context.Context, srv *session.Server, to uint32
 	}
 	for ino, locks := range v.Local.Locks().Held() {
 		for i := range locks {
-			if by := srv.Holder(locks[i].Owner); by == "" || !SessionMoves(by, to) {
+			if by := srv.LockHolder(locks[i].Owner); by == "" || !SessionMoves(by, to) {
 				path, _ := vfs.PathOf(ctx, v.Local, ino) // it may have none
 				return fsapi.Errorf(fsapi.Busy, "a client of NFS, 9P, WebDAV or NBD has locked %s, and would lose the lock: 'strake lock list' shows all", path)
 			}
@@ -48,10 +48,10 @@ func (v *Volume) refuseClaims(ctx context.Context) (err error) {
 		case c.Host != 0:
 		case c.Deny != 0:
 			path, _ := vfs.PathOf(ctx, v.Local, c.Ino) // it may have none
-			return fsapi.Errorf(fsapi.Busy, "the NFS client %s has a share reservation of %s, and would lose it: 'strake lock list' shows all", c.Name, path)
+			return fsapi.Errorf(fsapi.Busy, "the NFS client %s has a share reservation of %s, and would lose it: 'strake lock list' shows all", c.ClientName, path)
 		default:
 			c.Recall()
-			err = fsapi.Errorf(fsapi.WouldBlock, "the NFS client %s has not returned its delegations yet", c.Name)
+			err = fsapi.Errorf(fsapi.WouldBlock, "the NFS client %s has not returned its delegations yet", c.ClientName)
 		}
 	}
 	return err
@@ -68,7 +68,7 @@ func SessionMoves(host string, to uint32) bool { return to != 0 || !strings.HasP
 
 // Halt freezes a volume for its move to a group, at a moment when all its users can follow. srv may be nil.
 func (v *Volume) Halt(ctx context.Context, srv *session.Server, to uint32, freeze func() error) error {
-	if srv == nil || v.Local.Moving() {
+	if srv == nil || v.Local.Migrating() {
 		return freeze()
 	}
 	return srv.Halt(ctx, v.ForSession(v.Name()), func() error {

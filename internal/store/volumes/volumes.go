@@ -111,7 +111,7 @@ type Table struct {
 func (vs *Table) EndGrace() error {
 	var errs []error
 	for _, v := range vs.All() {
-		errs = append(errs, v.Local.EndReclaim())
+		errs = append(errs, v.Local.EndGrace())
 	}
 	return errors.Join(errs...)
 }
@@ -308,11 +308,11 @@ func (vs *Table) openVolume(rec meta.Volume) (*Volume, error) {
 	v := &Volume{ID: rec.ID}
 	sizes := vs.o.Config.MemorySizes()
 	o := local.Options{
-		Reclaim: vs.expectClients && vs.o.Sessions() == nil, OnLockConflict: vs.lockWanted, Siblings: vs.locals, Linger: local.DefaultLinger,
-		CopiesChanged: func(ino fsapi.Ino) { vs.copiesChanged(rec.ID, ino) },
-		Meta:          vs.o.Meta, Blob: local.FromStore(vs.o.Blob), Volume: rec.ID, Budget: vs.o.Budget,
-		FlushAge: vs.o.Config.Write.FlushAge, Flushers: vs.o.Config.Write.Flushers, ReadAhead: readAhead(sizes.Ahead), Nodes: sizes.Inodes, InlineMax: int(vs.o.Config.Write.Inline),
-		Segment: sizes.Segment, Available: vs.o.Drives.Available, AwaitBucket: vs.remote.wait, ValidatePolicy: vs.o.Drives.CheckPolicy, Clock: vs.o.Clock, Log: vs.o.Log,
+		StartInGrace: vs.expectClients && vs.o.Sessions() == nil, OnLockConflict: vs.lockWanted, OpenVolumes: vs.locals, Linger: local.DefaultLinger,
+		OnCopiesChanged: func(ino fsapi.Ino) { vs.copiesChanged(rec.ID, ino) },
+		Meta:            vs.o.Meta, Blob: local.AdaptBlobStore(vs.o.Blob), Volume: rec.ID, Budget: vs.o.Budget,
+		FlushAge: vs.o.Config.Write.FlushAge, Flushers: vs.o.Config.Write.Flushers, ReadAheadBytes: readAhead(sizes.Ahead), CachedInodes: sizes.Inodes, MaxInlineBytes: int(vs.o.Config.Write.Inline),
+		SegmentBytes: sizes.Segment, FreeSpace: vs.o.Drives.Available, AwaitBucket: vs.remote.wait, ValidatePolicy: vs.o.Drives.CheckPolicy, Clock: vs.o.Clock, Log: vs.o.Log,
 	}
 	if err := vs.o.OnOpen(context.Background(), &o); err != nil {
 		return nil, err
@@ -328,7 +328,7 @@ func (vs *Table) openVolume(rec meta.Volume) (*Volume, error) {
 	return v, nil
 }
 
-// locals is local.Options.Siblings.
+// locals is local.Options.OpenVolumes.
 func (vs *Table) locals() []*local.FS {
 	vs.mu.RLock()
 	defer vs.mu.RUnlock()
@@ -373,10 +373,10 @@ func (vs *Table) Delete(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
-	if err := vs.o.Meta.MayDeleteVolume(ctx, v.ID); err != nil {
+	if err := vs.o.Meta.CheckVolumeDeletable(ctx, v.ID); err != nil {
 		return err
 	}
-	if v.Local.Moving() { // mark it first: after a crash it would still exist, but no longer be frozen
+	if v.Local.Migrating() { // mark it first: after a crash it would still exist, but no longer be frozen
 		if err := IgnoreNotExist(vs.o.Meta.DeleteVolume(ctx, v.ID)); err != nil {
 			return err
 		}

@@ -19,13 +19,13 @@ func TestReads(t *testing.T) {
 		t.Fatal(err)
 	}
 	var c Conn
-	if !c.Reads(f) {
+	if !c.BackingInUse(f) {
 		t.Error("nobody reads a file that is open")
 	}
 	if err := reader.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if c.Reads(f) {
+	if c.BackingInUse(f) {
 		t.Error("somebody reads a file that is closed")
 	}
 }

@@ -14,7 +14,7 @@ type requestBuffer []byte
 // The data of a WRITE and of a reply starts at a page boundary, where copying is fastest. Headers and structs precede it.
 const (
 	dataOffset    = 4096
-	requestOffset = dataOffset - (inHeader + 40) // struct fuse_write_in has 40 bytes
+	requestOffset = dataOffset - (inHeaderSize + 40) // struct fuse_write_in has 40 bytes
 	maxXattr      = 64 << 10
 )
 

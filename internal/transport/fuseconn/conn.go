@@ -85,7 +85,7 @@ func (c *Conn) onDisconnect() {
 
 // decode parses msg into r and returns its operation.
 func (c *Conn) decode(r *request, msg []byte) (*operation, error) {
-	r.load(msg[:min(len(msg), inHeader)], nil)
+	r.load(msg[:min(len(msg), inHeaderSize)], nil)
 	op := c.lookupOperation(r.header().Opcode)
 	n := c.sizeOfIn(r.header().Opcode, op)
 	if len(msg) < n {
@@ -108,7 +108,7 @@ func (c *Conn) lookupOperation(code uint32) *operation {
 // sizeOfIn returns the size of a request's header and struct. That of SETXATTR is shorter without fuse.CAP_SETXATTR_EXT.
 func (c *Conn) sizeOfIn(code uint32, op *operation) int {
 	if code == opSetxattr && c.capabilities&fuse.CAP_SETXATTR_EXT == 0 {
-		return inHeader + 8
+		return inHeaderSize + 8
 	}
 	return op.inSize
 }
@@ -136,10 +136,10 @@ func (c *Conn) serve(s *requestSlot, op *operation) int {
 		return 0
 	}
 	if st.Ok() {
-		return r.setReplyHeader(outHeader+op.outSize, st)
+		return r.setReplyHeader(outHeaderSize+op.outSize, st)
 	}
 	r.payload = nil
-	return r.setReplyHeader(outHeader, st)
+	return r.setReplyHeader(outHeaderSize, st)
 }
 
 // dispatch calls the file system, and turns a panic into an error status.

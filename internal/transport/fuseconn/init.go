@@ -47,9 +47,9 @@ func (c *Conn) replyToInit(q *fuse.InitIn) error {
 		MaxBackground: uint16(c.o.MaxBackground), CongestionThreshold: uint16(c.o.MaxBackground * 3 / 4),
 		MaxStackDepth: 1, // passthrough files must be on a file system that is not stacked
 	}
-	n := outHeader + sizeOf[fuse.InitOut]()
+	n := outHeaderSize + sizeOf[fuse.InitOut]()
 	if a.Minor <= 22 { // the struct was shorter
-		n = outHeader + 24
+		n = outHeaderSize + 24
 	}
 	*(*fuse.OutHeader)(r.outPointer()) = fuse.OutHeader{Length: uint32(n), Unique: q.Unique}
 	if err := c.send(r.outBytes()[:n]); err != nil {

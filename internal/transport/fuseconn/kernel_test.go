@@ -49,7 +49,7 @@ func greet(t testing.TB, fs fuse.RawFileSystem, o Options, h *fuse.InitIn) (*ker
 		t.Fatal(err)
 	}
 	k := &kernel{t: t, fd: pair[0]}
-	k.send(opInit, 0, bytesOf(h)[inHeader:])
+	k.send(opInit, 0, bytesOf(h)[inHeaderSize:])
 	c, err := Open(pair[1], fs, o)
 	return k, c, err
 }
@@ -107,14 +107,14 @@ func (k *kernel) answer() (fuse.OutHeader, []byte) {
 	k.t.Helper()
 	b := make([]byte, 1<<20)
 	n, err := unix.Read(k.fd, b)
-	if err != nil || n < outHeader {
+	if err != nil || n < outHeaderSize {
 		k.t.Fatalf("an answer of %d bytes, %v", n, err)
 	}
 	h := *(*fuse.OutHeader)(unsafe.Pointer(&b[0]))
 	if int(h.Length) != n {
 		k.t.Fatalf("an answer of %d bytes says that it has %d", n, h.Length)
 	}
-	return h, b[outHeader:n]
+	return h, b[outHeaderSize:n]
 }
 
 // ask sends a request and returns the answer, which must be the next.
@@ -129,4 +129,4 @@ func (k *kernel) ask(op uint32, node uint64, parts ...[]byte) (int32, []byte) {
 }
 
 // rest is a struct without the header.
-func rest[T any](v T) []byte { return bytesOf(&v)[inHeader:] }
+func rest[T any](v T) []byte { return bytesOf(&v)[inHeaderSize:] }

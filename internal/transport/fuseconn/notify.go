@@ -15,11 +15,11 @@ import (
 
 // notify sends a notification: a struct, and a name if there is one.
 func (c *Conn) notify(code int32, body []byte, name string) fuse.Status {
-	n := outHeader + len(body)
+	n := outHeaderSize + len(body)
 	if name != "" {
 		n += len(name) + 1
 	}
-	msg := make([]byte, outHeader, n)
+	msg := make([]byte, outHeaderSize, n)
 	binary.NativeEndian.PutUint32(msg, uint32(n))
 	binary.NativeEndian.PutUint32(msg[4:], uint32(-code))
 	msg = append(msg, body...)

@@ -90,8 +90,8 @@ func (op *operation) isSlow(r *request) bool {
 
 // operations is the dispatch table, indexed by opcode. Missing opcodes get fuse.ENOSYS.
 var operations = [opEnd]operation{
-	opUnknown: {name: "unknown", inSize: inHeader},
-	opLookup: {name: "LOOKUP", inSize: inHeader, outSize: sizeOf[fuse.EntryOut](), serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
+	opUnknown: {name: "unknown", inSize: inHeaderSize},
+	opLookup: {name: "LOOKUP", inSize: inHeaderSize, outSize: sizeOf[fuse.EntryOut](), serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
 		return fs.Lookup(r.cancel, r.header(), r.name(), out[fuse.EntryOut](r))
 	}},
 	opGetattr: {name: "GETATTR", inSize: sizeOf[fuse.GetAttrIn](), outSize: sizeOf[fuse.AttrOut](), serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
@@ -106,12 +106,12 @@ var operations = [opEnd]operation{
 	opAccess: {name: "ACCESS", inSize: sizeOf[fuse.AccessIn](), serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
 		return fs.Access(r.cancel, in[fuse.AccessIn](r))
 	}},
-	opStatfs: {name: "STATFS", inSize: inHeader, outSize: sizeOf[fuse.StatfsOut](), serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
+	opStatfs: {name: "STATFS", inSize: inHeaderSize, outSize: sizeOf[fuse.StatfsOut](), serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
 		return fs.StatFs(r.cancel, r.header(), out[fuse.StatfsOut](r))
 	}},
 
-	opReadlink: {name: "READLINK", inSize: inHeader, uses: replyData, serve: readlink},
-	opSymlink:  {name: "SYMLINK", inSize: inHeader, outSize: sizeOf[fuse.EntryOut](), serve: symlink},
+	opReadlink: {name: "READLINK", inSize: inHeaderSize, uses: replyData, serve: readlink},
+	opSymlink:  {name: "SYMLINK", inSize: inHeaderSize, outSize: sizeOf[fuse.EntryOut](), serve: symlink},
 	opMknod: {name: "MKNOD", inSize: sizeOf[fuse.MknodIn](), outSize: sizeOf[fuse.EntryOut](), serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
 		return fs.Mknod(r.cancel, in[fuse.MknodIn](r), r.name(), out[fuse.EntryOut](r))
 	}},
@@ -121,13 +121,13 @@ var operations = [opEnd]operation{
 	opLink: {name: "LINK", inSize: sizeOf[fuse.LinkIn](), outSize: sizeOf[fuse.EntryOut](), serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
 		return fs.Link(r.cancel, in[fuse.LinkIn](r), r.name(), out[fuse.EntryOut](r))
 	}},
-	opUnlink: {name: "UNLINK", inSize: inHeader, serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
+	opUnlink: {name: "UNLINK", inSize: inHeaderSize, serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
 		return fs.Unlink(r.cancel, r.header(), r.name())
 	}},
-	opRmdir: {name: "RMDIR", inSize: inHeader, serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
+	opRmdir: {name: "RMDIR", inSize: inHeaderSize, serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
 		return fs.Rmdir(r.cancel, r.header(), r.name())
 	}},
-	opRename:  {name: "RENAME", inSize: inHeader + 8, serve: rename}, // without flags
+	opRename:  {name: "RENAME", inSize: inHeaderSize + 8, serve: rename}, // without flags
 	opRename2: {name: "RENAME2", inSize: sizeOf[fuse.RenameIn](), serve: rename},
 
 	opCreate: {name: "CREATE", inSize: sizeOf[fuse.CreateIn](), outSize: sizeOf[fuse.CreateOut](), serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
@@ -185,7 +185,7 @@ var operations = [opEnd]operation{
 		return replyXattr(r, func(dest []byte) (uint32, fuse.Status) { return fs.ListXAttr(r.cancel, r.header(), dest) })
 	}},
 	opSetxattr: {name: "SETXATTR", inSize: sizeOf[fuse.SetXAttrIn](), uses: requestData, serve: setxattr},
-	opRemovexattr: {name: "REMOVEXATTR", inSize: inHeader, serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
+	opRemovexattr: {name: "REMOVEXATTR", inSize: inHeaderSize, serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
 		return fs.RemoveXAttr(r.cancel, r.header(), r.name())
 	}},
 
@@ -200,8 +200,8 @@ var operations = [opEnd]operation{
 	}},
 
 	opForget:      {name: "FORGET", inSize: sizeOf[fuse.ForgetIn](), serve: forget},
-	opBatchForget: {name: "BATCH_FORGET", inSize: inHeader + 8, uses: requestData, serve: batchForget},
-	opDestroy:     {name: "DESTROY", inSize: inHeader, serve: func(fuse.RawFileSystem, *request) fuse.Status { return fuse.OK }},
+	opBatchForget: {name: "BATCH_FORGET", inSize: inHeaderSize + 8, uses: requestData, serve: batchForget},
+	opDestroy:     {name: "DESTROY", inSize: inHeaderSize, serve: func(fuse.RawFileSystem, *request) fuse.Status { return fuse.OK }},
 	opInterrupt:   {name: "INTERRUPT", inSize: sizeOf[fuse.InterruptIn]()}, // see interruptTable
 	opInit:        {name: "INIT", inSize: sizeOf[fuse.InitIn]()},           // see handshake
 }
@@ -290,11 +290,11 @@ func readdir(r *request, from func(<-chan struct{}, *fuse.ReadIn, *fuse.DirEntry
 }
 
 // getxattrIn is the size of struct fuse_getxattr_in with the header. It has the size of the caller's buffer.
-const getxattrIn = inHeader + 8
+const getxattrIn = inHeaderSize + 8
 
 // replyXattr replies with the bytes from get, or with only their size if the caller passed no buffer.
 func replyXattr(r *request, get func(dest []byte) (uint32, fuse.Status)) fuse.Status {
-	size := binary.NativeEndian.Uint32(r.inBytes()[inHeader:])
+	size := binary.NativeEndian.Uint32(r.inBytes()[inHeaderSize:])
 	if size == 0 {
 		n, st := get(nil)
 		if !st.Ok() && st != fuse.ERANGE {
@@ -330,7 +330,7 @@ func forget(fs fuse.RawFileSystem, r *request) fuse.Status {
 
 // batchForget reads the pairs of an inode and a count that follow struct fuse_batch_forget_in.
 func batchForget(fs fuse.RawFileSystem, r *request) fuse.Status {
-	n := binary.NativeEndian.Uint32(r.inBytes()[inHeader:])
+	n := binary.NativeEndian.Uint32(r.inBytes()[inHeaderSize:])
 	for b := r.data; n > 0 && len(b) >= 16; n, b = n-1, b[16:] {
 		fs.Forget(binary.NativeEndian.Uint64(b), binary.NativeEndian.Uint64(b[8:]))
 	}

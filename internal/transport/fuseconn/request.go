@@ -13,7 +13,7 @@ type request struct {
 	// in is the header and the struct of the operation. It ends with zeros where the kernel's struct is shorter.
 	in [maxIn / 8]uint64
 	// out is the header and the struct of the reply.
-	out [(outHeader + maxOut) / 8]uint64
+	out [(outHeaderSize + maxOut) / 8]uint64
 	// data follows the struct: names, or bytes to write.
 	data []byte
 	// dataCopy backs data after detachData.
@@ -26,10 +26,10 @@ type request struct {
 
 // Sizes in bytes of the headers and of the largest structs.
 const (
-	inHeader  = int(unsafe.Sizeof(fuse.InHeader{}))
-	outHeader = int(unsafe.Sizeof(fuse.OutHeader{}))
-	maxIn     = int(unsafe.Sizeof(fuse.SetAttrIn{}))
-	maxOut    = int(unsafe.Sizeof(fuse.StatxOut{}))
+	inHeaderSize  = int(unsafe.Sizeof(fuse.InHeader{}))
+	outHeaderSize = int(unsafe.Sizeof(fuse.OutHeader{}))
+	maxIn         = int(unsafe.Sizeof(fuse.SetAttrIn{}))
+	maxOut        = int(unsafe.Sizeof(fuse.StatxOut{}))
 )
 
 func (r *request) header() *fuse.InHeader { return in[fuse.InHeader](r) }
@@ -38,7 +38,7 @@ func (r *request) header() *fuse.InHeader { return in[fuse.InHeader](r) }
 func in[T any](r *request) *T { return (*T)(unsafe.Pointer(&r.in)) }
 
 // out returns the struct of the reply.
-func out[T any](r *request) *T { return (*T)(unsafe.Pointer(&r.out[outHeader/8])) }
+func out[T any](r *request) *T { return (*T)(unsafe.Pointer(&r.out[outHeaderSize/8])) }
 
 // sizeOf is how many bytes a struct has.
 func sizeOf[T any]() int {
@@ -49,7 +49,7 @@ func sizeOf[T any]() int {
 // rejectInvalid builds an EIO reply to a malformed request, and returns its size.
 func (r *request) rejectInvalid() int {
 	r.payload = nil
-	return r.setReplyHeader(outHeader, fuse.EIO)
+	return r.setReplyHeader(outHeaderSize, fuse.EIO)
 }
 
 // setReplyHeader fills in the reply header and returns n, the size of header and struct. It returns 0 for a request
@@ -74,7 +74,7 @@ func (r *request) inBytes() []byte {
 }
 
 func (r *request) outBytes() []byte {
-	return unsafe.Slice((*byte)(unsafe.Pointer(&r.out)), outHeader+maxOut)
+	return unsafe.Slice((*byte)(unsafe.Pointer(&r.out)), outHeaderSize+maxOut)
 }
 
 // load copies the fixed part of a request, and refers to the data after it.

@@ -25,7 +25,7 @@ func (v Versions) negotiate(o Versions) (uint16, bool) {
 // Client multiplexes calls over one connection. Each call completes exactly once, and its buffers are not touched after
 // it returns. The client never retries or reconnects. Safe for concurrent use.
 type Client struct {
-	w        *frameConn
+	frames   *frameConn
 	onNotice func(op uint16, head []byte)
 	done     chan struct{}
 
@@ -75,10 +75,10 @@ func Connect(ctx context.Context, c net.Conn, v Versions, hello []byte, notice f
 		return nil, nil, brokenError(err)
 	case f.kind == kindFailure:
 		return nil, nil, decodeFailure(&f, welcome)
-	case f.kind != kindWelcome || f.data != 0:
+	case f.kind != kindWelcome || f.dataLen != 0:
 		return nil, nil, fsapi.Errorf(fsapi.Invalid, "the server does not speak Strake's protocol")
 	}
-	cl = &Client{w: w, onNotice: notice, done: make(chan struct{}), calls: map[uint64]*pendingCall{}}
+	cl = &Client{frames: w, onNotice: notice, done: make(chan struct{}), calls: map[uint64]*pendingCall{}}
 	go cl.readLoop()
 	go cl.pingLoop(IdleTimeout / 6)
 	return cl, welcome, nil
@@ -91,14 +91,14 @@ func (c *Client) Done() <-chan struct{} { return c.done }
 
 // SetIdleTimeout replaces IdleTimeout, for example to fail over sooner. Use it only on connections without large frames.
 func (c *Client) SetIdleTimeout(timeout time.Duration) {
-	c.w.idleTimeout.Store(int64(timeout))
-	_ = c.w.conn.SetReadDeadline(time.Now().Add(timeout)) // an error ends the reader, too
+	c.frames.idleTimeout.Store(int64(timeout))
+	_ = c.frames.conn.SetReadDeadline(time.Now().Add(timeout)) // an error ends the reader, too
 	go c.pingLoop(timeout / 6)
 }
 
 // Close closes the connection. Calls in flight fail with ErrBroken.
 func (c *Client) Close() {
-	_ = c.w.conn.Close()
+	_ = c.frames.conn.Close()
 	<-c.done
 }
 
@@ -132,14 +132,14 @@ func (c *Client) roundTrip(ctx context.Context, op uint16, head, data []byte, p 
 	if f.id, err = c.registerCall(p); err != nil {
 		return err
 	}
-	if err := c.w.send(f, head, data); err != nil {
+	if err := c.frames.send(f, head, data); err != nil {
 		c.failAll(brokenError(err))
 	}
 	select {
 	case <-p.done:
 	case <-ctx.Done():
 		if c.abandonCall(f.id) {
-			_ = c.w.send(frameHeader{kind: kindCancel, id: f.id}, nil, nil)
+			_ = c.frames.send(frameHeader{kind: kindCancel, id: f.id}, nil, nil)
 			return fsapi.Wrap(fsapi.KindOf(ctx.Err()), ctx.Err(), "wait for the server")
 		}
 		<-p.done // the reply is being read into the caller's buffer
@@ -158,7 +158,7 @@ func deadlinePassed(ctx context.Context) bool {
 
 // Notify sends a notice.
 func (c *Client) Notify(op uint16, head []byte) error {
-	if err := c.w.send(frameHeader{kind: kindNotice, op: op}, head, nil); err != nil {
+	if err := c.frames.send(frameHeader{kind: kindNotice, op: op}, head, nil); err != nil {
 		return brokenError(err)
 	}
 	return nil
@@ -195,7 +195,7 @@ func (c *Client) takeCall(id uint64) *pendingCall {
 
 // failAll closes the connection, and fails all pending and future calls.
 func (c *Client) failAll(err error) {
-	_ = c.w.conn.Close()
+	_ = c.frames.conn.Close()
 	c.mu.Lock()
 	if c.err == nil {
 		c.err = err
@@ -213,7 +213,7 @@ func (c *Client) failAll(err error) {
 func (c *Client) readLoop() {
 	defer close(c.done)
 	for {
-		f, err := readFrame(c.w.in)
+		f, err := readFrame(c.frames.in)
 		if err == nil {
 			err = c.handleFrame(&f)
 		}
@@ -225,7 +225,7 @@ func (c *Client) readLoop() {
 }
 
 func (c *Client) handleFrame(f *frameHeader) error {
-	head, err := readHead(c.w.in, f)
+	head, err := readHead(c.frames.in, f)
 	if err != nil {
 		return err
 	}
@@ -243,7 +243,7 @@ func (c *Client) handleFrame(f *frameHeader) error {
 	}
 	p := c.takeCall(f.id)
 	if p == nil {
-		_, err := io.CopyN(io.Discard, c.w.in, int64(f.data))
+		_, err := io.CopyN(io.Discard, c.frames.in, int64(f.dataLen))
 		return err
 	}
 	defer close(p.done)
@@ -251,18 +251,18 @@ func (c *Client) handleFrame(f *frameHeader) error {
 		p.err = decodeFailure(f, head)
 		return nil
 	}
-	if p.alloc != nil && f.data > 0 {
-		p.into = p.alloc(f.data)
+	if p.alloc != nil && f.dataLen > 0 {
+		p.into = p.alloc(f.dataLen)
 	}
-	if f.data > len(p.into) {
+	if f.dataLen > len(p.into) {
 		p.err = brokenError(errors.New("the reply has more data than was requested"))
 		return p.err
 	}
-	if _, err := io.ReadFull(c.w.in, p.into[:f.data]); err != nil {
+	if _, err := io.ReadFull(c.frames.in, p.into[:f.dataLen]); err != nil {
 		p.err = brokenError(err)
 		return err
 	}
-	p.head, p.n = head, f.data
+	p.head, p.n = head, f.dataLen
 	return nil
 }
 
@@ -276,6 +276,6 @@ func (c *Client) pingLoop(every time.Duration) {
 			return
 		case <-t.C:
 		}
-		c.w.ping()
+		c.frames.ping()
 	}
 }

@@ -78,7 +78,7 @@ func (w *frameConn) ping() {
 // sendLocked sends a frame. REQUIRES w.mu, and that the caller has incremented w.senders.
 func (w *frameConn) sendLocked(f frameHeader, head, data []byte) error {
 	var b [headerLen]byte
-	f.head, f.data = len(head), len(data)
+	f.headLen, f.dataLen = len(head), len(data)
 	f.put(&b)
 	now := time.Now()
 	if now.Sub(w.deadlineSetAt) > time.Second {

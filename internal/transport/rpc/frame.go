@@ -30,18 +30,18 @@ const (
 	MaxData = 16 << 20
 )
 
-// frameHeader is the fixed part of a frame; the package comment has its layout. head and data are lengths.
+// frameHeader is the fixed part of a frame; the package comment has its layout.
 type frameHeader struct {
-	head, data int
-	id         uint64
-	arg        uint32 // a call's timeout in milliseconds, or a failure's code
-	op         uint16
-	kind       uint8
+	headLen, dataLen int
+	id               uint64
+	arg              uint32 // a call's timeout in milliseconds, or a failure's code
+	op               uint16
+	kind             uint8
 }
 
 func (f *frameHeader) put(b *[headerLen]byte) {
-	binary.BigEndian.PutUint32(b[0:], uint32(f.head))
-	binary.BigEndian.PutUint32(b[4:], uint32(f.data))
+	binary.BigEndian.PutUint32(b[0:], uint32(f.headLen))
+	binary.BigEndian.PutUint32(b[4:], uint32(f.dataLen))
 	binary.BigEndian.PutUint64(b[8:], f.id)
 	binary.BigEndian.PutUint32(b[16:], f.arg)
 	binary.BigEndian.PutUint16(b[20:], f.op)
@@ -62,12 +62,12 @@ func readFrame(r io.Reader) (f frameHeader, err error) {
 	return f, nil
 }
 
-// readHead reads the head of a frame.
+// readHead reads a frame's head: the encoded message between its header and its raw data.
 func readHead(r io.Reader, f *frameHeader) ([]byte, error) {
-	if f.head == 0 {
+	if f.headLen == 0 {
 		return nil, nil
 	}
-	b := make([]byte, f.head)
+	b := make([]byte, f.headLen)
 	_, err := io.ReadFull(r, b)
 	return b, err
 }

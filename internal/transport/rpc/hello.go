@@ -33,7 +33,7 @@ func ReadHello(c net.Conn) (*Hello, error) {
 
 // readFirst reads the first frame of a connection, which has no data.
 func readFirst(c net.Conn) (f frameHeader, head []byte, err error) {
-	if f, err = readFrame(c); err == nil && f.data == 0 {
+	if f, err = readFrame(c); err == nil && f.dataLen == 0 {
 		head, err = readHead(c, &f)
 	} else if err == nil {
 		err = fsapi.Errorf(fsapi.Invalid, "the other end does not speak Strake's protocol")
@@ -61,7 +61,7 @@ func (h *Hello) encode() []byte {
 // encodeFrame returns a whole frame without data.
 func encodeFrame(f frameHeader, head []byte) []byte {
 	var b [headerLen]byte
-	f.head = len(head)
+	f.headLen = len(head)
 	f.put(&b)
 	return append(b[:], head...)
 }

@@ -311,7 +311,7 @@ func TestOthers(t *testing.T) {
 
 func FuzzFrame(f *testing.F) {
 	var b [headerLen]byte
-	(&frameHeader{head: 3, data: 5, id: 7, arg: 9, op: 11, kind: kindCall}).put(&b)
+	(&frameHeader{headLen: 3, dataLen: 5, id: 7, arg: 9, op: 11, kind: kindCall}).put(&b)
 	f.Add(b[:])
 	f.Fuzz(func(t *testing.T, in []byte) {
 		got, err := readFrame(bytes.NewReader(in))

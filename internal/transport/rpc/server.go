@@ -54,7 +54,7 @@ type DisconnectHandler interface{ Disconnected(err error) }
 
 // Server serves one connection. It runs calls concurrently and sends one reply or failure for each.
 type Server struct {
-	w       *frameConn
+	frames  *frameConn
 	pool    poolShare
 	ctx     context.Context
 	cancel  context.CancelCauseFunc
@@ -78,7 +78,7 @@ func Accept(c net.Conn, v Versions, pool *Pool, onHello func(s *Server, hello []
 	}
 	f, err := readFrame(w.in)
 	var head []byte
-	if err == nil && f.kind == kindHello && f.data == 0 && f.head >= 4 {
+	if err == nil && f.kind == kindHello && f.dataLen == 0 && f.headLen >= 4 {
 		head, err = readHead(w.in, &f)
 	} else if err == nil {
 		return nil, nil, refuse(fsapi.Errorf(fsapi.Invalid, "invalid RPC handshake from the client"))
@@ -96,7 +96,7 @@ func Accept(c net.Conn, v Versions, pool *Pool, onHello func(s *Server, hello []
 		}
 		return nil, nil, refuse(fsapi.Errorf(fsapi.NotSupported, "the %s is too old for the other end: install the same version of strake on both (the client speaks versions %d to %d, the server %d to %d)", older, theirs.Min, theirs.Max, v.Min, v.Max))
 	}
-	s := &Server{w: w, pool: poolShare{p: pool}, workers: stream.NewCrew(), calls: map[uint64]context.CancelFunc{}}
+	s := &Server{frames: w, pool: poolShare{p: pool}, workers: stream.NewCrew(), calls: map[uint64]context.CancelFunc{}}
 	s.ctx, s.cancel = context.WithCancelCause(context.Background())
 	h, welcome, err := onHello(s, head[4:])
 	if err == nil {
@@ -111,7 +111,7 @@ func Accept(c net.Conn, v Versions, pool *Pool, onHello func(s *Server, hello []
 
 // Notify sends a notice. Safe for concurrent use.
 func (s *Server) Notify(op uint16, head []byte) error {
-	if err := s.w.send(frameHeader{kind: kindNotice, op: op}, head, nil); err != nil {
+	if err := s.frames.send(frameHeader{kind: kindNotice, op: op}, head, nil); err != nil {
 		return brokenError(err)
 	}
 	return nil
@@ -119,18 +119,18 @@ func (s *Server) Notify(op uint16, head []byte) error {
 
 // NotifyLater is like Notify, but does not flush. The caller must send a reply soon.
 func (s *Server) NotifyLater(op uint16, head []byte) error {
-	s.w.senders.Add(1)
-	defer s.w.senders.Add(-1)
+	s.frames.senders.Add(1)
+	defer s.frames.senders.Add(-1)
 	return s.Notify(op, head)
 }
 
 // Close cuts the connection. Serve then returns.
-func (s *Server) Close() { _ = s.w.conn.Close() }
+func (s *Server) Close() { _ = s.frames.conn.Close() }
 
 // Serve handles calls until the connection ends, and then waits for those in flight.
 func (s *Server) Serve(h Handler) error {
 	err := s.readLoop(h)
-	_ = s.w.conn.Close()
+	_ = s.frames.conn.Close()
 	s.cancel(ErrBroken)
 	if errors.Is(err, io.EOF) {
 		err = nil
@@ -144,11 +144,11 @@ func (s *Server) Serve(h Handler) error {
 
 func (s *Server) readLoop(h Handler) error {
 	for {
-		f, err := readFrame(s.w.in)
+		f, err := readFrame(s.frames.in)
 		if err != nil {
 			return err
 		}
-		head, err := readHead(s.w.in, &f)
+		head, err := readHead(s.frames.in, &f)
 		if err != nil {
 			return err
 		}
@@ -160,7 +160,7 @@ func (s *Server) readLoop(h Handler) error {
 		case kindNotice:
 			h.Notice(f.op, head)
 		case kindPing:
-			err = s.w.send(frameHeader{kind: kindPong}, nil, nil)
+			err = s.frames.send(frameHeader{kind: kindPong}, nil, nil)
 		default:
 			err = fsapi.Errorf(fsapi.Invalid, "unexpected frame type from the client")
 		}
@@ -173,9 +173,9 @@ func (s *Server) readLoop(h Handler) error {
 // startCall reads the data of a call and starts it.
 func (s *Server) startCall(h Handler, f *frameHeader, head []byte) error {
 	var data []byte
-	if f.data > 0 {
-		data = s.pool.take(f.data)
-		if _, err := io.ReadFull(s.w.in, data); err != nil {
+	if f.dataLen > 0 {
+		data = s.pool.take(f.dataLen)
+		if _, err := io.ReadFull(s.frames.in, data); err != nil {
 			s.pool.put(data)
 			return err
 		}
@@ -184,7 +184,7 @@ func (s *Server) startCall(h Handler, f *frameHeader, head []byte) error {
 	if err != nil {
 		s.pool.put(data)
 		failure, text := encodeFailure(f.id, err)
-		return s.w.send(failure, text, nil)
+		return s.frames.send(failure, text, nil)
 	}
 	id, op := f.id, f.op
 	s.workers.Do(func() { s.runCall(ctx, h, id, &Call{Op: op, Head: head, Data: data, pool: &s.pool}) })
@@ -245,5 +245,5 @@ func (s *Server) runCall(ctx context.Context, h Handler, id uint64, c *Call) {
 		defer s.pool.put(c.replyBuf)
 		defer s.pool.sending.Add(-1)
 	}
-	_ = s.w.send(f, a.Head, a.Data) // on failure, readLoop sees the closed connection
+	_ = s.frames.send(f, a.Head, a.Data) // on failure, readLoop sees the closed connection
 }

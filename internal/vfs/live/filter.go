@@ -66,7 +66,7 @@ func (f *Filter) quick(c *Call) bool {
 func (f *Filter) matches(e *Event) bool {
 	switch {
 	case f.Volume != "" && f.Volume != e.Volume,
-		f.User != "" && f.User != e.User && (!e.Caller.Known || f.User != strconv.FormatUint(uint64(e.Caller.Uid), 10)),
+		f.User != "" && f.User != e.User && (!e.Caller.HasUid || f.User != strconv.FormatUint(uint64(e.Caller.Uid), 10)),
 		f.Client != "" && f.Client != e.Caller.Address && f.Client != e.Program:
 		return false
 	}

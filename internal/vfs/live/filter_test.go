@@ -53,7 +53,7 @@ func TestFeedMissed(t *testing.T) {
 }
 
 func TestFilter(t *testing.T) {
-	file := Call{Op: "read", Took: time.Millisecond, Caller: vfs.Caller{Door: "fuse:/mnt", Uid: 7, Known: true}}
+	file := Call{Op: "read", Took: time.Millisecond, Caller: vfs.Caller{Door: "fuse:/mnt", Uid: 7, HasUid: true}}
 	failed, drive := file, Call{Layer: Drive, Op: "read", Took: time.Second, Place: "disk1"}
 	failed.Err = fsapi.Errorf(fsapi.IO, "no")
 	for _, c := range []struct {

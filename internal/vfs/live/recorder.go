@@ -148,7 +148,7 @@ func (r *Recorder) Called(_ context.Context, c *Call) {
 		one.Errors = 1
 	}
 	bucket := min(bits.Len64(uint64(max(c.Took, 0)/time.Microsecond)), buckets-1)
-	who := Client{Door: c.Caller.Door, Address: c.Caller.Address, Uid: c.Caller.Uid, Known: c.Caller.Known}
+	who := Client{Door: c.Caller.Door, Address: c.Caller.Address, Uid: c.Caller.Uid, Known: c.Caller.HasUid}
 	if c.Caller.Pid != 0 {
 		who.Program = r.names(c.Caller.Pid)
 	}

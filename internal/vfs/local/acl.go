@@ -8,10 +8,10 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// The extended attributes that hold ACLs.
+// The extended attributes that hold POSIX ACLs. A node caches them parsed, until its attributes change.
 const (
-	accessACL  = "system.posix_acl_access"
-	defaultACL = "system.posix_acl_default"
+	accessACLXattr  = "system.posix_acl_access"
+	defaultACLXattr = "system.posix_acl_default"
 )
 
 // aclPair holds an inode's access ACL and default ACL. Either may be nil.
@@ -19,7 +19,7 @@ type aclPair struct{ access, def vfs.ACL }
 
 func readACLs(tx *meta.Tx, ino fsapi.Ino) (*aclPair, error) {
 	p := &aclPair{}
-	for name, to := range map[string]*vfs.ACL{accessACL: &p.access, defaultACL: &p.def} {
+	for name, to := range map[string]*vfs.ACL{accessACLXattr: &p.access, defaultACLXattr: &p.def} {
 		v, err := tx.Xattr(ino, name)
 		if err != nil && fsapi.KindOf(err) != fsapi.NoAttr {
 			return nil, err

@@ -10,27 +10,27 @@ import (
 
 // Explanation describes where a file's data is stored.
 type Explanation struct {
-	Attr      fsapi.Attr
-	Effective policy.Policy
-	Dirty     int64          // bytes not stored yet
-	Extents   []fsapi.Extent // ascending, without the bytes of inline ones
+	Attr            fsapi.Attr
+	EffectivePolicy policy.Policy
+	DirtyBytes      int64          // bytes not stored yet
+	Extents         []fsapi.Extent // ascending, without the bytes of inline ones
 }
 
 // Explain returns a file's extents, effective storage policy and amount of dirty data.
 func (fs *FS) Explain(ctx context.Context, ino fsapi.Ino) (x Explanation, err error) {
-	n, err := fs.names.recallAndGet(ctx, ino)
+	n, err := fs.names.recallLeaseAndPin(ctx, ino)
 	if err != nil {
 		return x, err
 	}
 	defer n.unpin()
-	class, err := fs.inherited.policyOf(ctx, n)
+	pol, err := fs.inherited.policyOf(ctx, n)
 	if err != nil {
 		return x, err
 	}
-	x.Effective = class.Policy
+	x.EffectivePolicy = pol.Policy
 	n.mu.RLock()
 	x.Attr = n.attrLocked()
-	x.Dirty = n.dirtyBytesLocked()
+	x.DirtyBytes = n.dirtyBytesLocked()
 	n.mu.RUnlock()
 	if n.typ != fsapi.TypeRegular {
 		return x, nil

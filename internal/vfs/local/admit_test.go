@@ -57,8 +57,8 @@ func TestAcceptedWriteIsStored(t *testing.T) {
 			r.ok(r.fs.Syncfs(r.ctx))
 			x, err := r.fs.Explain(r.ctx, f.Ino())
 			r.ok(err)
-			if x.Dirty != 0 || x.Attr.Used != size {
-				t.Fatalf("%d bytes are stored and %d dirty, want %d stored", x.Attr.Used, x.Dirty, size)
+			if x.DirtyBytes != 0 || x.Attr.Used != size {
+				t.Fatalf("%d bytes are stored and %d dirty, want %d stored", x.Attr.Used, x.DirtyBytes, size)
 			}
 		})
 	}

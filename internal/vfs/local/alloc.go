@@ -9,6 +9,8 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
+// This file implements fallocate(2). It flushes the file and then edits its stored extents, so no data moves. A range
+// with many extents takes several transactions, and a crash may leave it partly done.
 const (
 	allocAlign   = 4096 // alignment of collapsed and inserted ranges, as on ext4
 	extentsPerTx = 2048 // keeps transactions small
@@ -40,12 +42,12 @@ func (f *file) allocate(ctx context.Context, call fsapi.Call, mode vfs.AllocMode
 			return err
 		}
 	}
-	if err := f.beforeWrite(ctx, &f.cred); err != nil {
+	if err := f.preserveBeforeWrite(ctx, &f.cred); err != nil {
 		return err
 	}
 	n.io.Lock()
 	defer n.io.Unlock()
-	if err := cmp.Or(fs.checkMutable(ctx, n), fs.handOverLocked(ctx, n, f.cred.Call.Session)); err != nil {
+	if err := cmp.Or(fs.checkMutable(ctx, n), fs.syncOtherSessionLocked(ctx, n, f.cred.Call.Session)); err != nil {
 		return err
 	}
 	r := &extentEdit{fs: fs, n: n, off: off, end: off + length, keepSize: mode&vfs.AllocKeepSize != 0, cred: f.cred, call: call}
@@ -107,9 +109,9 @@ type extentEdit struct {
 
 // markFinal records the session call in tx, the last transaction of the edit.
 func (r *extentEdit) markFinal(tx *meta.Tx) {
-	by := r.cred
-	by.Call = r.call
-	tx.SetCaller(&by)
+	cred := r.cred
+	cred.Call = r.call
+	tx.SetCaller(&cred)
 }
 
 // commitStep runs fn in one transaction, updates the timestamps and refreshes the cached inode.
@@ -121,7 +123,7 @@ func (r *extentEdit) commitStep(fn func(tx *meta.Tx, in *meta.Inode) error) erro
 		if err != nil {
 			return err
 		}
-		in.Modified(tx.Now())
+		in.MarkModified(tx.Now())
 		in.Ctime = tx.Now()
 		if err := fn(tx, in); err != nil {
 			return err

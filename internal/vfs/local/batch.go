@@ -13,33 +13,34 @@ import (
 
 // Bounds of a batch.
 const (
-	maxOps       = 10_000
-	maxOpData    = 1 << 20 // bytes of one operation
-	maxBatchData = 8 << 20 // bytes of all
+	maxOps        = 10_000
+	maxOpBytes    = 1 << 20 // bytes of one operation
+	maxBatchBytes = 8 << 20 // bytes of all
 )
 
-// maxJournaledData is how many bytes certainly fit into the default blob.Options.JournalMax. They are stored by the
+// maxJournaledData is how many bytes certainly fit into the default blob.Options.JournalMaxBytes. They are stored by the
 // transaction itself. More may be written to segments before it, which a refused batch would leave to the orphan sweep.
-const maxJournaledData = 480 << 10
+const maxJournaledBytes = 480 << 10
 
 // batch is one Batch in progress: a mutation whose operations name their inodes by path, and may carry file content.
 type batch struct {
 	m      *mutation
 	ops    []vfs.Op
 	puts   []putData // by operation
-	stored []*fsapi.Stored
+	stored []*fsapi.StoredData
 	attrs  []fsapi.Attr  // the results, by operation
 	quotas []*quotaLimit // that apply to the data
 }
 
 // putData is the content of an OpPut.
 type putData struct {
-	ino     fsapi.Ino // under which it is stored; also the number of the file, if that is new
+	ino     fsapi.Ino // keys the data in the blob batch; a new file gets this number
 	policy  *effectivePolicy
 	extents []fsapi.Extent
 }
 
-// Batch implements vfs.FS. It stores the data of all operations first (D1), and then commits them in one transaction.
+// Batch implements vfs.FS. It stores the data of all operations first (data before metadata, D1), and then commits them
+// in one transaction.
 func (fs *FS) Batch(ctx context.Context, c *fsapi.Cred, ops []vfs.Op) ([]fsapi.Attr, error) {
 	if fs.closed.Load() {
 		return nil, fs.errClosed()
@@ -55,7 +56,7 @@ func (fs *FS) Batch(ctx context.Context, c *fsapi.Cred, ops []vfs.Op) ([]fsapi.A
 	if err := b.prepare(); err != nil {
 		return nil, err
 	}
-	b.m.installed = b.updateCounters
+	b.m.afterInstall = b.updateChangeCounters
 	err := b.commit(BlobBatch.Add)
 	for try := 0; fsapi.KindOf(err) == fsapi.Conflict && try < 3; try++ { // a duplicate chunk has been collected meanwhile
 		err = b.commit(BlobBatch.AddNew)
@@ -73,8 +74,8 @@ func checkBatch(ops []vfs.Op) error {
 	total := 0
 	for i := range ops {
 		n := len(ops[i].Data)
-		if total += n; n > maxOpData || total > maxBatchData {
-			return fsapi.Errorf(fsapi.TooBig, "operation %d of the batch: %d bytes an operation and %d a batch are the most", i, maxOpData, maxBatchData)
+		if total += n; n > maxOpBytes || total > maxBatchBytes {
+			return fsapi.Errorf(fsapi.TooBig, "operation %d of the batch: %d bytes an operation and %d a batch are the most", i, maxOpBytes, maxBatchBytes)
 		}
 	}
 	return checkPaths(ops)
@@ -99,7 +100,7 @@ func (b *batch) prepare() error {
 			return err
 		}
 	}
-	if m.putBytes <= maxJournaledData {
+	if m.putBytes <= maxJournaledBytes {
 		return nil
 	}
 	m.dryRun = true
@@ -152,7 +153,7 @@ func (b *batch) preparePut(op *vfs.Op, put *putData, at *node) (err error) {
 	if put.policy, err = fs.inherited.policyOf(m.ctx, at); err == nil {
 		b.quotas, err = fs.admission.appendLimits(m.ctx, b.quotas, m.c, at)
 	}
-	if err == nil && m.putBytes > maxJournaledData { // must not take the space that buffered writes have reserved
+	if err == nil && m.putBytes > maxJournaledBytes { // must not take the space that buffered writes have reserved
 		err = fs.admission.space.reserve(m.ctx, &fs.admission, at, int64(len(op.Data)))
 	}
 	if fsapi.KindOf(err) != fsapi.Stale {
@@ -209,16 +210,16 @@ func (b *batch) commit(add addFunc) error {
 // apply runs all operations in the transaction.
 func (b *batch) apply(x *txOp) error {
 	for _, st := range b.stored {
-		if err := x.tx.Record(st); err != nil {
+		if err := x.tx.RecordStored(st); err != nil {
 			return err
 		}
 	}
-	x.hasSiblings = len(b.ops) > 1
+	x.sharesTx = len(b.ops) > 1
 	for i := range b.ops {
 		x.op, x.newIno = &b.ops[i], b.puts[i].ino
 		in, err := x.applyPathOp(b.puts[i].extents)
-		if err == nil && x.v.role == fsapi.RoleVersionOwner {
-			err = x.v.undeleteParents(in)
+		if err == nil && x.versions.role == fsapi.RoleVersionOwner {
+			err = x.versions.reviveParents(in)
 		}
 		if err != nil {
 			return fsapi.Wrap(fsapi.KindOf(err), err, cmp.Or(x.op.Path, x.op.To))
@@ -230,8 +231,8 @@ func (b *batch) apply(x *txOp) error {
 	return nil
 }
 
-// updateCounters gives the last result for each inode its final change counter, on which ETags rest.
-func (b *batch) updateCounters() {
+// updateChangeCounters gives the last result for each inode its final change counter, on which ETags rest.
+func (b *batch) updateChangeCounters() {
 	done := map[fsapi.Ino]bool{}
 	for i := len(b.attrs) - 1; i >= 0; i-- {
 		a := &b.attrs[i]

@@ -18,7 +18,7 @@ import (
 func (x *txOp) applyPathOp(extents []fsapi.Extent) (*meta.Inode, error) {
 	op := x.op
 	if op.Kind.IsVersionOp() {
-		return nil, x.v.applyVersionOp()
+		return nil, x.versions.applyVersionOp()
 	}
 	if strings.Trim(op.Path, "/") == "" && op.Kind != vfs.OpSetattr {
 		return nil, fsapi.Errorf(fsapi.Invalid, "the root cannot be made, moved or removed")
@@ -101,7 +101,7 @@ func (x *txOp) applyWithTarget(dir *meta.Inode, name string, in *meta.Inode) err
 // put creates a file or replaces its content. in is the existing file, or nil.
 func (x *txOp) put(dir *meta.Inode, name string, in *meta.Inode, extents []fsapi.Extent) (*meta.Inode, error) {
 	size, replaced := int64(len(x.op.Data)), in != nil
-	k, err := x.v.keyOf(dir, name)
+	k, err := x.versions.keyOf(dir, name)
 	switch {
 	case err != nil:
 	case in == nil:
@@ -127,20 +127,20 @@ func (x *txOp) put(dir *meta.Inode, name string, in *meta.Inode, extents []fsapi
 	if err != nil {
 		return nil, err
 	}
-	return in, x.v.makeCurrent(k, in, !k.temp, replaced)
+	return in, x.versions.makeCurrent(k, in, !k.inTemp, replaced)
 }
 
-// emptyForPut returns the empty file that gets the new content: in, or its successor if in has moved to the history.
+// emptyForPut returns the empty file that gets the new content: in, or a new file if in has become a noncurrent S3 version.
 func (x *txOp) emptyForPut(k objectKey, dir *meta.Inode, name string, in *meta.Inode) (*meta.Inode, error) {
 	if err := x.checkAccess(in, mayWrite); err != nil {
 		return nil, err
 	}
 	x.requestQuiesce(in)
-	in, err := x.v.beforePut(k, dir, name, in)
+	in, err := x.versions.beforePut(k, dir, name, in)
 	if err != nil {
 		return nil, err
 	}
-	if err := x.tx.Mutable(in); err != nil {
+	if err := x.tx.CheckMutable(in); err != nil {
 		return nil, err
 	}
 	x.m.use(in.Ino).overwritten = true
@@ -152,20 +152,20 @@ func (x *txOp) emptyForPut(k objectKey, dir *meta.Inode, name string, in *meta.I
 // applyXattrOp sets an attribute of the user namespace.
 func (x *txOp) applyXattrOp(at linkName, in *meta.Inode) error {
 	name, value := x.op.To, x.op.Data
-	if name == vfs.RetentionXattr && x.v.role == fsapi.RoleVersionOwner {
+	if name == vfs.RetentionXattr && x.versions.role == fsapi.RoleVersionOwner {
 		return x.setFirstRetention(in)
 	}
-	if !strings.HasPrefix(name, userSpace) || slices.Contains(reservedXattrs, name) {
+	if !strings.HasPrefix(name, userNamespace) || slices.Contains(reservedXattrs, name) {
 		return fsapi.Errorf(fsapi.Invalid, "%s: a batch sets attributes of users, not %q", x.op.Path, name)
 	}
-	if x.op.Stamped {
+	if x.op.WithContentStamp {
 		x.requestQuiesce(in)
 		value = append(append(strconv.AppendInt(nil, in.ContentStamp(), 10), ' '), value...)
 	}
 	return x.changeXattr(at, in, xattrChange{name: name, value: value})
 }
 
-// setFirstRetention locks a new S3 object. The door has checked that its caller may.
+// setFirstRetention applies S3 Object Lock to a new object. The S3 door has authorized the caller.
 func (x *txOp) setFirstRetention(in *meta.Inode) error {
 	r, err := policy.ParseRetained(string(x.op.Data))
 	if err != nil {

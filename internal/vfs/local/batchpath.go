@@ -37,7 +37,7 @@ type pathCache struct {
 
 // checkCancelled counts a step, and periodically checks the caller's context.
 func (t *pathCache) checkCancelled(ctx context.Context) error {
-	if t.steps++; t.steps%vfs.CancelEvery != 0 {
+	if t.steps++; t.steps%vfs.CancelCheckSteps != 0 {
 		return nil
 	}
 	return vfs.Interrupted(ctx)

@@ -273,7 +273,7 @@ func BenchmarkBatchPut(b *testing.B) {
 			binary.LittleEndian.PutUint64(data, uint64(i))
 			_, err := r.fs.Batch(r.ctx, fsapi.Root, []vfs.Op{
 				{Kind: vfs.OpPut, Path: path, Data: data, Parents: true},
-				{Kind: vfs.OpXattr, Path: path, To: vfs.ObjectXattr, Data: []byte("{}"), Stamped: true},
+				{Kind: vfs.OpXattr, Path: path, To: vfs.ObjectXattr, Data: []byte("{}"), WithContentStamp: true},
 			})
 			r.ok(err)
 		}

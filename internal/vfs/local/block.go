@@ -72,7 +72,7 @@ func (b *dirtyBlock) makeWritable(ps *pagePool, lo, hi int32) {
 		newLo = min(lo, b.spans[0].lo)
 		newHi = max(hi, b.spans[len(b.spans)-1].hi)
 	}
-	base := newLo &^ (minPage - 1)
+	base := newLo &^ (minPageSize - 1)
 	pg := ps.get(int(newHi - base))
 	capacity := min(int32(len(pg.mem)), blockSize-base)
 	for _, s := range b.spans {

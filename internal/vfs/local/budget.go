@@ -19,11 +19,11 @@ type Budget struct {
 	max        atomic.Int64 // bytes
 	initialMax int64        // fixes the slab size, also after Resize
 
-	usedMirror   atomic.Int64 // used, for reading without mu
-	isFenced     atomic.Bool  // fencedErr is set, for reading without mu
-	waiting      atomic.Int64 // writers in admit; changed under mu
-	admitted     atomic.Int64 // bytes reserved between admit and endAdmission
-	spaceGranted atomic.Int64 // running total of the bytes that passed the free-space check of the drives
+	usedMirror    atomic.Int64 // used, for reading without mu
+	isFenced      atomic.Bool  // fencedErr is set, for reading without mu
+	waiting       atomic.Int64 // writers in admit; changed under mu
+	admitted      atomic.Int64 // bytes reserved between admit and endAdmission
+	spaceReserved atomic.Int64 // running total of the bytes that passed the free-space check of the drives
 
 	fetches fetchLimiter
 
@@ -32,7 +32,7 @@ type Budget struct {
 	wake         chans.Broadcast // notified when used falls or a flush fails
 	failures     uint64          // failed write-backs since the start
 	lastErr      error
-	fencedErr    error // once set, no write-back can succeed
+	fencedErr    error // another server has taken over, so no write-back can succeed
 	overLimitErr error // a write-back error since used went above max, or nil
 	wakers       map[*FS]func()
 }
@@ -77,18 +77,18 @@ func (b *Budget) admit(ctx context.Context, n int64) error {
 	if b.fencedErr != nil {
 		return b.fencedErr
 	}
-	fails := b.failures
+	failuresBefore := b.failures
 	b.waiting.Add(1)
 	defer b.waiting.Add(-1)
 	for !b.fits(n) {
-		if b.failures > fails {
+		if b.failures > failuresBefore {
 			return b.lastErr
 		}
 		wake := b.wake.Next()
 		wakers := slices.Collect(maps.Values(b.wakers))
 		b.mu.Unlock()
-		for _, k := range wakers {
-			k()
+		for _, wakeFlushers := range wakers {
+			wakeFlushers()
 		}
 		err := waitFor(ctx, wake)
 		b.mu.Lock()
@@ -152,8 +152,8 @@ func (b *Budget) charge(delta int64) {
 		b.wakeLocked()
 	}
 	if before <= b.max.Load()/2 && b.used > b.max.Load()/2 {
-		for _, k := range b.wakers {
-			k()
+		for _, wakeFlushers := range b.wakers {
+			wakeFlushers()
 		}
 	}
 }

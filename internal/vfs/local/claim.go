@@ -35,7 +35,7 @@ type claimOwner struct {
 	evict         func()          // runs once, in its own goroutine, after recallTimeout; leads to releaseOwner
 
 	evicting atomic.Bool
-	dropped  bool // it gets no more claims; guarded by claimTable.mu
+	released bool // it gets no more claims; guarded by claimTable.mu
 }
 
 // clientAtDoor identifies one cache of an NFSv4 client (C2).
@@ -69,17 +69,17 @@ func (t *claimTable) isDraining(now time.Time) bool {
 
 // claimState holds the claims and opens of NFSv4 clients on one file. Guarded by node.mu.
 type claimState struct {
-	grants   []claimGrant
-	opens    map[clientAtDoor]openCount
-	recalled time.Time       // when a delegation was last recalled
-	changed  chans.Broadcast // notified when a grant changes
+	grants     []claimGrant
+	opens      map[clientAtDoor]openCount
+	lastRecall time.Time       // when a delegation was last recalled
+	changed    chans.Broadcast // notified when a grant changes
 }
 
 // claimGrant is one owner's claim on a file.
 type claimGrant struct {
 	vfs.Claim
-	owner    *claimOwner
-	recalled time.Time // when its delegation was first recalled; zero: never
+	owner       *claimOwner
+	firstRecall time.Time // when its delegation was first recalled; zero: never
 }
 
 // openCount counts handles by access mode.
@@ -181,7 +181,7 @@ type claimRequest struct {
 	n       *node
 	reclaim bool
 
-	contested bool // it is reclaimed although others use the file
+	contested bool // a reclaimed delegation conflicts with other users, and is recalled at once
 }
 
 // Claim implements vfs.NFSClient.
@@ -193,14 +193,14 @@ func (h *clientHandle) Claim(ctx context.Context, ino fsapi.Ino, c vfs.Claim, re
 	switch {
 	case fs.claims.tryDowngrade(owner, ino, c):
 		return nil
-	case ino >= fsapi.VirtualIno && c.Delegation != vfs.LockNone:
+	case ino >= fsapi.FirstVirtualIno && c.Delegation != vfs.LockNone:
 		return errCannotDelegate(ino, "it is a virtual or snapshot file")
-	case ino >= fsapi.VirtualIno:
+	case ino >= fsapi.FirstVirtualIno:
 		fs.locks.mu.Lock()
 		defer fs.locks.mu.Unlock()
 		return h.checkUpgradeLocked(ino, reclaim) // the file is read-only, and no client may deny others a snapshot
 	}
-	n, err := fs.names.recallAndGet(ctx, ino)
+	n, err := fs.names.recallLeaseAndPin(ctx, ino)
 	if err != nil {
 		return err
 	}
@@ -217,16 +217,16 @@ func errCannotDelegate(ino fsapi.Ino, why string) error {
 
 func (q *claimRequest) acquire(ctx context.Context) error {
 	old, err := q.tryGrant()
-	if errors.Is(err, errOtherSession) { // that session must not replay its writes under the delegation (D12)
-		if err := q.fs.handOver(ctx, q.n, q.owner.session); err != nil {
+	if errors.Is(err, errOtherSession) { // that session must not replay its writes under the delegation (see sessions.go)
+		if err := q.fs.syncOtherSession(ctx, q.n, q.owner.session); err != nil {
 			return err
 		}
 		if old, err = q.tryGrant(); errors.Is(err, errOtherSession) {
 			return errCannotDelegate(q.n.ino, "others write it")
 		}
 	}
-	if h, ok := errors.AsType[*claimConflict](err); ok {
-		h.notifyOwners()
+	if conflict, ok := errors.AsType[*claimConflict](err); ok {
+		conflict.notifyOwners()
 		return vfs.ErrRecalling
 	}
 	if err != nil {
@@ -309,13 +309,13 @@ func (q *claimRequest) checkDelegationLocked() error {
 		q.contested = used || q.fs.servedSnapshot.Load() != 0
 	case claimed || used:
 		return errCannotDelegate(n.ino, "others use it")
-	case n.changing.Load() > 0:
+	case n.activeUses.Load() > 0:
 		return errCannotDelegate(n.ino, "it is being changed")
 	case q.fs.readOnly(), q.fs.claims.isDraining(q.fs.now()):
 		return errCannotDelegate(n.ino, "the volume is read-only or moves")
 	case n.in.Nlink == 0:
 		return errCannotDelegate(n.ino, "it has no name")
-	case q.fs.now().Sub(s.recalled).Abs() < redelegateAfter, slices.ContainsFunc(s.grants, func(g claimGrant) bool { return !g.recalled.IsZero() }):
+	case q.fs.now().Sub(s.lastRecall).Abs() < redelegateAfter, slices.ContainsFunc(s.grants, func(g claimGrant) bool { return !g.firstRecall.IsZero() }):
 		return errCannotDelegate(n.ino, "it was recalled a moment ago")
 	case n.ownedByOtherLocked(q.owner.session):
 		return errOtherSession
@@ -347,7 +347,7 @@ func (t *claimTable) putLocked(owner *claimOwner, n *node, c vfs.Claim) error {
 	switch {
 	case i < 0 && none:
 		return nil
-	case owner.dropped && isUpgrade(c, s.claimOf(owner)):
+	case owner.released && isUpgrade(c, s.claimOf(owner)):
 		return fsapi.Errorf(fsapi.Stale, "the client is no longer enrolled in this volume")
 	case i < 0:
 		if t.byOwner[owner] == nil {
@@ -366,7 +366,7 @@ func (t *claimTable) putLocked(owner *claimOwner, n *node, c vfs.Claim) error {
 		n.unpin()
 	default:
 		if c.Delegation < s.grants[i].Delegation {
-			s.grants[i].recalled = time.Time{}
+			s.grants[i].firstRecall = time.Time{}
 		}
 		s.grants[i].Claim = c
 	}
@@ -390,7 +390,7 @@ func (t *claimTable) tryDowngrade(owner *claimOwner, ino fsapi.Ino, c vfs.Claim)
 // releaseOwner releases all claims of an owner and refuses it new ones. It is idempotent. The caller holds no node.mu.
 func (t *claimTable) releaseOwner(owner *claimOwner) {
 	t.mu.Lock()
-	owner.dropped = true
+	owner.released = true
 	inos := slices.Collect(maps.Keys(t.byOwner[owner]))
 	t.mu.Unlock()
 	for _, ino := range inos {

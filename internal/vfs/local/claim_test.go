@@ -120,7 +120,7 @@ func TestClaimsAndSnapshots(t *testing.T) {
 	r.ok(err)
 	r.write(f, []byte("new"), 0)
 	done := r.recalls(func() error {
-		_, err := r.fs.RestoreSnapshot(r.ctx, fsapi.Root, local.RestoreSnapshot{Snapshot: "s"}, nil)
+		_, err := r.fs.RestoreSnapshot(r.ctx, fsapi.Root, local.RestoreRequest{Snapshot: "s"}, nil)
 		return err
 	})
 	r.write(f, []byte("newer"), 0)
@@ -169,7 +169,7 @@ func TestDelegationSettlesSessions(t *testing.T) {
 	r := newClaimRig(t, time.Hour)
 	f, err := r.fs.Open(r.ctx, &fsapi.Cred{Call: fsapi.Call{Session: 9}}, r.ino, rw)
 	r.ok(err)
-	_, _, err = vfs.Mutate(r.ctx, f, &vfs.Mutation{Kind: vfs.MutateWrite, Call: fsapi.Call{Data: fsapi.DataCall{Number: 1, AckedBelow: 1}}, Data: []byte("new")})
+	_, _, err = vfs.Mutate(r.ctx, f, &vfs.Mutation{Kind: vfs.MutateWrite, Call: fsapi.Call{Write: fsapi.WriteSeq{Seq: 1, AckedBelow: 1}}, Data: []byte("new")})
 	r.ok(errors.Join(err, f.Close(), r.delegate(r.ino, vfs.LockRead)))
 	landed, err := r.fs.AppliedWrites(r.ctx, 9, r.ino)
 	if r.ok(err); !landed.Has(1) {

@@ -68,10 +68,10 @@ func (t *claimTable) recallLocked(n *node, selected func(*claimGrant) bool) erro
 		if g.Delegation == vfs.LockNone || !selected(g) {
 			continue
 		}
-		if s.recalled = t.clock.Now(); g.recalled.IsZero() {
-			g.recalled = s.recalled
+		if s.lastRecall = t.clock.Now(); g.firstRecall.IsZero() {
+			g.firstRecall = s.lastRecall
 		}
-		list = append(list, blockingClaim{g.owner, n.ino, g.recalled, s.changed.Next()})
+		list = append(list, blockingClaim{g.owner, n.ino, g.firstRecall, s.changed.Next()})
 	}
 	if list == nil {
 		return nil
@@ -110,7 +110,7 @@ func (t *claimTable) checkLocked(c *fsapi.Cred, n *node, u fileUse) error {
 	})
 }
 
-// check is checkLocked for a caller that satisfies C1 without n.mu. n may be nil.
+// check is checkLocked for a caller that excludes new grants without n.mu (C1 in claim.go). n may be nil.
 func (t *claimTable) check(c *fsapi.Cred, n *node, u fileUse) error {
 	if n == nil || n.claims.Load() == nil {
 		return nil
@@ -142,11 +142,11 @@ func (t *claimTable) recallAllNoWait() {
 // beginUse blocks until no claim conflicts with a use of n. On success, n is not delegated until the caller calls
 // n.endUse. The caller holds no lock. It fails like retryAfterRecall.
 func (t *claimTable) beginUse(ctx context.Context, c *fsapi.Cred, n *node, u fileUse) error {
-	n.changing.Add(1)
+	n.activeUses.Add(1)
 	if n.claims.Load() == nil {
 		return nil
 	}
-	if c.Call.Data.IsReplay() { // NFSv4 clients are served only after all replays
+	if c.Call.Write.IsReplay() { // NFSv4 clients are served only after all replays
 		t.recallNoWait(c, n, u)
 		return nil
 	}
@@ -158,7 +158,7 @@ func (t *claimTable) beginUse(ctx context.Context, c *fsapi.Cred, n *node, u fil
 }
 
 // endUse ends a successful beginUse.
-func (n *node) endUse() { n.changing.Add(-1) }
+func (n *node) endUse() { n.activeUses.Add(-1) }
 
 // retryAfterRecall calls try until it returns no *claimConflict, and waits for recalled delegations in between. It can
 // also return vfs.ErrShareDenied, vfs.ErrRecalling, fsapi.Closed or the error of ctx.
@@ -242,7 +242,7 @@ func (conflict *claimConflict) merge(err error) error {
 // delegations at once.
 func (m *mutation) checkClaims() error {
 	t := &m.fs.claims
-	if t.count.Load() == 0 || m.c.Call.Data.IsReplay() {
+	if t.count.Load() == 0 || m.c.Call.Write.IsReplay() {
 		return nil
 	}
 	all := &claimConflict{}

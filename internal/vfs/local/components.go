@@ -9,20 +9,20 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// FS has six components. Each owns its state and points only at the components that it
-// calls; none points back at FS.
+// This file declares the components of FS that implement caching, write-back, admission and reclamation. Each owns its
+// state and points only at the components that it calls; none points back at FS.
 
 // volume is the state that all components share.
 type volume struct {
-	o      Options
-	vol    fsapi.VolumeID
-	watch  vfs.Watchers
-	stats  volumeCounters
-	leases dirLeases
-	claims claimTable
+	o        Options
+	vol      fsapi.VolumeID
+	watchers vfs.Watchers
+	stats    volumeCounters
+	leases   dirLeases
+	claims   claimTable
 
-	// gate is held shared by every change of the volume's metadata, and exclusively to block all changes: while a new
-	// quota's subtree is counted, and while a directory moves (M3).
+	// gate is held shared by the transactions that change inodes, and exclusively to block them: for example while a
+	// new quota's subtree is counted, or a directory moves (M3 in mutation.go).
 	gate sync.RWMutex
 	// firstIno is greater than all inode numbers allocated before this start; 0 if unknown.
 	firstIno atomic.Uint64
@@ -42,11 +42,11 @@ type volume struct {
 // namespace caches inodes and directory entries.
 type namespace struct {
 	*volume
-	nodes     *nodeCache
-	nameCount atomic.Int64  // directory entries cached in all nodes
-	mutations sync.Pool     // of *mutation
-	moveCount atomic.Uint64 // see Moves
-	listings  cookieCache
+	nodes         *nodeCache
+	cachedEntries atomic.Int64  // directory entries cached in all nodes
+	mutations     sync.Pool     // of *mutation
+	moveCount     atomic.Uint64 // see MoveCount
+	cookies       cookieCache
 }
 
 // inheritance resolves and caches what an inode inherits from its ancestors: its storage policy and S3 versioning.
@@ -64,7 +64,7 @@ type writeback struct {
 	budget       *Budget
 	pages        pagePool
 	queue        *flushQueue
-	rounds       groupCommit
+	groupCommit  groupCommit
 	offloads     offloadTable
 	fencedLogged atomic.Bool // the loss of leadership has been logged
 }
@@ -101,7 +101,7 @@ func (fs *FS) initComponents(o Options) {
 	v.ctx, v.cancel = context.WithCancel(context.Background())
 	v.claims.clock, v.claims.stop, v.claims.byOwner = o.Clock, v.stop, map[*claimOwner]map[fsapi.Ino]*node{}
 	n := &fs.names
-	n.volume, n.nodes = v, newNodeCache(n, o.Nodes)
+	n.volume, n.nodes = v, newNodeCache(n, o.CachedInodes)
 	fs.inherited.volume, fs.inherited.names = v, &fs.names
 	w := &fs.writeback
 	w.volume, w.names, w.inherited, w.budget = v, &fs.names, &fs.inherited, o.Budget

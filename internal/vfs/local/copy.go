@@ -11,7 +11,7 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// CopyRange implements vfs.File.
+// CopyRange implements vfs.File. It is a reflink: the destination shares the source's chunks.
 func (f *file) CopyRange(ctx context.Context, off int64, dst vfs.File, dstOff, length int64) (total int64, err error) {
 	d, ok := dst.(*file)
 	if !ok || d.fs != f.fs {
@@ -50,7 +50,7 @@ type cloneSource struct {
 	ino      fsapi.Ino
 	size     int64
 
-	superseded bool // see OpenSuperseded
+	superseded bool // the source will be removed, so its quotas are not charged twice (vfs.OpenSuperseded)
 }
 
 // cloneFrom checks a range copy, clones the range into d and returns the bytes cloned. It stops before a partial inline
@@ -73,7 +73,7 @@ func (d *file) cloneFrom(ctx context.Context, s *cloneSource, off, dstOff, lengt
 			return 0, err
 		}
 	}
-	if err := d.beforeWrite(ctx, &d.cred); err != nil {
+	if err := d.preserveBeforeWrite(ctx, &d.cred); err != nil {
 		return 0, err
 	}
 	if err := d.fs.writeback.dropPrivilegesBeforeWrite(&d.cred, d.n); err != nil {
@@ -109,13 +109,13 @@ func (e *inlineError) Error() string { return fmt.Sprintf("%d bytes are stored i
 func (d *file) cloneExtents(s *cloneSource, off, dstOff, length int64) (int64, error) {
 	fs := d.fs
 	if s.n != nil && s.n != d.n {
-		if err := fs.handOver(fs.ctx, s.n, d.cred.Call.Session); err != nil {
+		if err := fs.syncOtherSession(fs.ctx, s.n, d.cred.Call.Session); err != nil {
 			return 0, err
 		}
 	}
 	unlock := lockCopy(s.n, d.n)
 	defer unlock()
-	if err := cmp.Or(fs.checkMutable(fs.ctx, d.n), fs.handOverLocked(fs.ctx, d.n, d.cred.Call.Session)); err != nil {
+	if err := cmp.Or(fs.checkMutable(fs.ctx, d.n), fs.syncOtherSessionLocked(fs.ctx, d.n, d.cred.Call.Session)); err != nil {
 		return 0, err
 	}
 	for _, n := range []*node{s.n, d.n} {
@@ -131,7 +131,7 @@ func (d *file) cloneExtents(s *cloneSource, off, dstOff, length int64) (int64, e
 	for done < length {
 		part := length - done
 		err := r.commitStep(func(tx *meta.Tx, in *meta.Inode) error {
-			from, err := tx.At(s.snapshot)
+			from, err := tx.AtSnapshot(s.snapshot)
 			if err != nil {
 				return err
 			}

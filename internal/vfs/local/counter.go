@@ -12,7 +12,7 @@ import (
 // advances when the file is modified, not when it is flushed or read. Two different contents never share a value, even
 // if a crash rolled the newer one back.
 //
-//   - N1: while a change is only in memory, callers see a multiple of vfs.CounterStep above the stored value. fChange
+//   - N1: while a change is only in memory, callers see a multiple of vfs.ChangeCounterStep above the stored value. attrChange
 //     stays set until a flush stores that multiple.
 //   - N2: a partial flush stores a mix of old and new data that no caller has seen. Its counter is not such a multiple,
 //     so no caller has seen that value either.
@@ -22,12 +22,12 @@ import (
 
 // nextDirtyCounter returns the counter after c for a change in memory (N1).
 func nextDirtyCounter(c uint64) uint64 {
-	return (c+vfs.CounterStep-1)/vfs.CounterStep*vfs.CounterStep + vfs.CounterStep
+	return (c+vfs.ChangeCounterStep-1)/vfs.ChangeCounterStep*vfs.ChangeCounterStep + vfs.ChangeCounterStep
 }
 
 // nextPartialCounter returns the counter after c for a partial flush (N2).
 func nextPartialCounter(c uint64) uint64 {
-	if c++; c%vfs.CounterStep == 0 {
+	if c++; c%vfs.ChangeCounterStep == 0 {
 		c++
 	}
 	return c
@@ -39,25 +39,25 @@ func partialContentVersion(v fsapi.ContentVersion, c uint64) fsapi.ContentVersio
 	return v + 1<<30 + fsapi.ContentVersion(c%(1<<29))
 }
 
-// bumpCounterLocked counts a change that is in memory only. REQUIRES n.mu.
-func (n *node) bumpCounterLocked() {
+// bumpChangeCounterLocked counts a change that is in memory only. REQUIRES n.mu.
+func (n *node) bumpChangeCounterLocked() {
 	n.in.Change = nextDirtyCounter(max(n.in.Change, n.counterFloor()))
-	n.pending |= fChange
+	n.dirtyAttrs |= attrChange
 }
 
 // mergeCounterLocked merges a stored counter into the cached one. changed is true after a modification and false after
 // a mere flush. REQUIRES n.mu.
 func (n *node) mergeCounterLocked(stored uint64, changed bool) {
-	unsaved := n.unflushedFields()&fChange != 0
+	unsaved := n.unflushedFields()&attrChange != 0
 	raise := unsaved && (changed || stored >= n.in.Change)
 	n.in.Change = max(n.in.Change, stored)
 	if raise {
-		n.bumpCounterLocked()
+		n.bumpChangeCounterLocked()
 	}
 }
 
-// advanceCounters raises the floor of all counters at a start (N3).
-func (fs *volume) advanceCounters(ctx context.Context) error {
+// beginChangeEpoch raises the floor of all counters at a start (N3).
+func (fs *volume) beginChangeEpoch(ctx context.Context) error {
 	first, err := fs.o.Meta.BeginChangeEpoch(ctx, fs.vol)
 	if first != 0 {
 		fs.firstIno.Store(uint64(first))

@@ -25,7 +25,7 @@ func (r *rig) change(ino fsapi.Ino) uint64 {
 // TestChangeCounter requires that the counter moves when somebody changes a file, and
 // neither when that is stored nor when the file is read.
 func TestChangeCounter(t *testing.T) {
-	r := newRig(t, rigOptions{options: func(o *local.Options) { o.FlushAge, o.Segment = time.Hour, 4<<20 }})
+	r := newRig(t, rigOptions{options: func(o *local.Options) { o.FlushAge, o.SegmentBytes = time.Hour, 4<<20 }})
 	f := r.create("f")
 	defer f.Close()
 	mode := uint32(0o600)
@@ -117,7 +117,7 @@ func TestContentVersionGoesWithTheContent(t *testing.T) {
 	}
 	_, err = r.fs.Clone(r.ctx, fsapi.Root, "/d", "/clone", nil)
 	r.ok(err)
-	_, err = r.fs.RestoreSnapshot(r.ctx, fsapi.Root, local.RestoreSnapshot{Snapshot: "s", Path: "d"}, nil)
+	_, err = r.fs.RestoreSnapshot(r.ctx, fsapi.Root, local.RestoreRequest{Snapshot: "s", Path: "d"}, nil)
 	r.ok(err)
 	r.ok(r.fs.Close(r.ctx))
 	r.open(nil)
@@ -161,12 +161,12 @@ func (m named) look(r *rig, fs *local.FS, who string) {
 // process ends without a word, and another one changes the file.
 func TestCounterNamesOneContent(t *testing.T) {
 	e := &looked{Engine: newCounted(t)}
-	quiet := func(o *local.Options) { o.FlushAge, o.Segment = time.Hour, 1<<20 }
+	quiet := func(o *local.Options) { o.FlushAge, o.SegmentBytes = time.Hour, 1<<20 }
 	r := newRig(t, rigOptions{engine: e, options: quiet})
 	r.ok(r.create("f").Close())
 	seen := named{}
 	look := func() {
-		left, err := local.New(local.Options{Meta: r.meta, Blob: local.FromStore(r.blob), Volume: r.vol.ID, ReadOnly: true})
+		left, err := local.New(local.Options{Meta: r.meta, Blob: local.AdaptBlobStore(r.blob), Volume: r.vol.ID, ReadOnly: true})
 		r.ok(err)
 		seen.look(r, left, "after a crash")
 		r.ok(left.Close(r.ctx))
@@ -195,7 +195,7 @@ func TestCounterNamesOneContent(t *testing.T) {
 	change(r.fs, 1000) // is lost
 	store, err := meta.Open(r.ctx, e, meta.Options{})
 	r.ok(err)
-	next, err := local.New(local.Options{Meta: store, Blob: local.FromStore(r.blob), Volume: r.vol.ID, FlushAge: time.Hour})
+	next, err := local.New(local.Options{Meta: store, Blob: local.AdaptBlobStore(r.blob), Volume: r.vol.ID, FlushAge: time.Hour})
 	r.ok(err)
 	seen.look(r, next, "after the start")
 	change(next, 2000)
@@ -206,7 +206,7 @@ func TestCounterNamesOneContent(t *testing.T) {
 // memory now and then.
 func TestCounterOnlyGrows(t *testing.T) {
 	harness.Slow(t)
-	r := newRig(t, rigOptions{options: func(o *local.Options) { o.FlushAge, o.Segment = time.Millisecond, 1<<20 }})
+	r := newRig(t, rigOptions{options: func(o *local.Options) { o.FlushAge, o.SegmentBytes = time.Millisecond, 1<<20 }})
 	f := r.create("f")
 	ino := f.Ino()
 	r.ok(f.Close())

@@ -12,7 +12,7 @@ import (
 
 // dirForChange returns the pinned directory in which c wants to add or remove name. It checks search permission and the name.
 func (fs *FS) dirForChange(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string) (*node, error) {
-	if dir >= fsapi.VirtualIno {
+	if dir >= fsapi.FirstVirtualIno {
 		return nil, errVirtual(dir)
 	}
 	d, err := fs.names.pinDir(ctx, dir)
@@ -40,7 +40,7 @@ func (fs *FS) dirForChange(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, na
 
 // Mknod implements vfs.FS.
 func (fs *FS) Mknod(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string, nn vfs.NewNode) (fsapi.Attr, error) {
-	if needsDedup(c) {
+	if hasRequestID(c) {
 		return fs.requests.runOnce(ctx, c, 0, nn.Type, func(c *fsapi.Cred) (fsapi.Attr, error) { return fs.Mknod(ctx, c, dir, name, nn) })
 	}
 	if err := checkNewNode(&nn); err != nil {
@@ -74,7 +74,7 @@ func checkNewNode(nn *vfs.NewNode) error {
 
 // mayMakeDevice lets only the superuser create device nodes, as mknod(2) does.
 func mayMakeDevice(nn *vfs.NewNode, c *fsapi.Cred) error {
-	if device := nn.Type == fsapi.TypeCharDev || nn.Type == fsapi.TypeBlockDev; device && c.Uid != 0 && !c.Checked {
+	if device := nn.Type == fsapi.TypeCharDev || nn.Type == fsapi.TypeBlockDev; device && c.Uid != 0 && !c.KernelChecked {
 		return fsapi.Errorf(fsapi.NotPermitted, "only the superuser makes device nodes")
 	}
 	return nil
@@ -138,7 +138,7 @@ func (fs *FS) create(ctx context.Context, c *fsapi.Cred, d *node, name string, n
 		f  *file
 	}
 	if m.willChange(d); flags != nil {
-		m.installed = func() { // before anybody can remove it
+		m.afterInstall = func() { // before anybody can remove it
 			created.f = fs.openNode(c, m.use(created.in.Ino).n, *flags)
 			created.f.versionSaved.Store(created.f.singleVersion) // it has no earlier version
 		}
@@ -160,7 +160,7 @@ func (x *txOp) createPreset(dirIno fsapi.Ino, name string, nn vfs.NewNode, prese
 	if err != nil {
 		return nil, err
 	}
-	presetErr := x.m.fs.checkPreset(x.m.ctx, x.tx, preset.Ino)
+	presetErr := x.m.fs.checkPresetIno(x.m.ctx, x.tx, preset.Ino)
 	if presetErr != nil {
 		_, err := x.mayAddEntry(dir, name)
 		return nil, cmp.Or(err, presetErr)
@@ -184,27 +184,27 @@ func (x *txOp) create(dir *meta.Inode, name string, nn vfs.NewNode, ino fsapi.In
 	}
 	spec, acl, def := newInode(x.c, dir.Attr, &nn, inherited)
 	if spec.Ino = ino; overDeleted {
-		in, err = x.v.takeOverName(dir, name, nn.Type, func() (*meta.Inode, error) { return x.createInode(dir, name, spec) })
+		in, err = x.versions.takeOverName(dir, name, nn.Type, func() (*meta.Inode, error) { return x.createInode(dir, name, spec) })
 	} else {
 		in, err = x.createInode(dir, name, spec)
 	}
 	if err == nil && acl != nil {
-		err = x.tx.SetXattr(in, accessACL, acl.Bytes())
+		err = x.tx.SetXattr(in, accessACLXattr, acl.Bytes())
 	}
 	if err == nil && def != nil {
-		err = x.tx.SetXattr(in, defaultACL, def.Bytes())
+		err = x.tx.SetXattr(in, defaultACLXattr, def.Bytes())
 	}
 	if err != nil {
 		return nil, err
 	}
 	x.notifyCreate(dir, name, in)
-	return in, cmp.Or(x.scheduleRetention(dir, in), x.v.scheduleRetention(dir, name, in))
+	return in, cmp.Or(x.scheduleRetention(dir, in), x.versions.scheduleRetention(dir, name, in))
 }
 
 // mayAddEntry checks that name is unused and that the caller may add it, in this order, as Linux does. It reports
-// whether a deleted directory has the name (V3).
+// whether a hidden directory with old S3 versions has the name (V3 in versionzone.go).
 func (x *txOp) mayAddEntry(dir *meta.Inode, name string) (overDeleted bool, err error) {
-	if err := x.v.checkNotHistory(linkName{dir.Ino, name}); err != nil {
+	if err := x.versions.checkNotHistory(linkName{dir.Ino, name}); err != nil {
 		return false, err
 	}
 	old, err := x.lookupRaw(dir, name)
@@ -256,7 +256,7 @@ func newInode(c *fsapi.Cred, da fsapi.Attr, nn *vfs.NewNode, parentDef vfs.ACL) 
 		switch {
 		case nn.Type == fsapi.TypeDirectory:
 			spec.Mode |= fsapi.ModeSetgid
-		case nn.Mode&fsapi.ModeSetgid != 0 && nn.Mode&0o010 != 0 && c.Uid != 0 && !c.Checked && !c.InGroup(da.Gid):
+		case nn.Mode&fsapi.ModeSetgid != 0 && nn.Mode&0o010 != 0 && c.Uid != 0 && !c.KernelChecked && !c.InGroup(da.Gid):
 			spec.Mode &^= fsapi.ModeSetgid
 		}
 	}
@@ -265,10 +265,10 @@ func newInode(c *fsapi.Cred, da fsapi.Attr, nn *vfs.NewNode, parentDef vfs.ACL) 
 
 // Link implements vfs.FS.
 func (fs *FS) Link(ctx context.Context, c *fsapi.Cred, ino, dir fsapi.Ino, name string) (fsapi.Attr, error) {
-	if needsDedup(c) {
+	if hasRequestID(c) {
 		return fs.requests.runOnce(ctx, c, ino, 0, func(c *fsapi.Cred) (fsapi.Attr, error) { return fs.Link(ctx, c, ino, dir, name) })
 	}
-	n, err := fs.names.recallAndGet(ctx, ino)
+	n, err := fs.names.recallLeaseAndPin(ctx, ino)
 	if err != nil {
 		return fsapi.Attr{}, err
 	}
@@ -307,7 +307,7 @@ func errNoLinks(ino fsapi.Ino) error {
 // link implements link(2), with the checks in the order of Linux's vfs_link.
 func (x *txOp) link(from linkName, in, to *meta.Inode, name string) error {
 	_, err := x.mayAddEntry(to, name)
-	switch err = cmp.Or(err, x.v.checkNotHistory(from)); {
+	switch err = cmp.Or(err, x.versions.checkNotHistory(from)); {
 	case err != nil:
 		return err
 	case in.Type == fsapi.TypeDirectory:
@@ -316,5 +316,5 @@ func (x *txOp) link(from linkName, in, to *meta.Inode, name string) error {
 		return errNoLinks(in.Ino)
 	}
 	x.notifyCreate(to, name, in)
-	return cmp.Or(x.tx.Link(to, name, in), x.v.scheduleRetention(to, name, in))
+	return cmp.Or(x.tx.Link(to, name, in), x.versions.scheduleRetention(to, name, in))
 }

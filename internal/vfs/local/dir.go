@@ -19,8 +19,8 @@ const (
 	cookieDotDot = vfs.AfterDots
 )
 
-// dirPage is how many entries are read at a time.
-const dirPage = 512
+// entriesPerPage is how many entries are read at a time.
+const entriesPerPage = 512
 
 // minNamesPage is the size of the first page of ReadNames, unless the caller gives a hint.
 const minNamesPage = 16
@@ -30,12 +30,12 @@ const minNamesPage = 16
 type dirHandle struct {
 	fs          *FS
 	n           *node
-	noTime      bool // reading does not change the access time
+	noAtime     bool // reading does not change the access time
 	hideHistory bool // omit the version history of S3 buckets
 	closed      atomic.Bool
 
 	mu          sync.Mutex
-	attrs       bool // buf has attributes
+	hasAttrs    bool // buf has attributes
 	buf         []fsapi.Dirent
 	startName   string      // the name after which buf begins
 	startCookie uint64      // its cookie; 0: the beginning
@@ -47,11 +47,11 @@ var _ vfs.Dir = (*dirHandle)(nil)
 
 // OpenDir implements vfs.FS.
 func (fs *FS) OpenDir(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) (vfs.Dir, error) {
-	if ino >= fsapi.SnapshotIno {
+	if ino >= fsapi.FirstSnapshotIno {
 		return fs.snapshotView().openDir(ctx, c, ino)
 	}
-	if ino >= fsapi.VirtualIno {
-		return fs.virt.openDir(ctx, c, ino)
+	if ino >= fsapi.FirstVirtualIno {
+		return fs.virtual.openDir(ctx, c, ino)
 	}
 	n, err := fs.names.pinDir(ctx, ino)
 	if err != nil {
@@ -65,7 +65,7 @@ func (fs *FS) OpenDir(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) (vfs.Di
 	n.opens++
 	n.mu.Unlock()
 	r := c.Door.Role
-	return &dirHandle{fs: fs, n: n, noTime: c.NoTime, hideHistory: r == fsapi.RoleRequest || r == fsapi.RoleMount}, nil
+	return &dirHandle{fs: fs, n: n, noAtime: c.NoAtime, hideHistory: r == fsapi.RoleRequest || r == fsapi.RoleMount}, nil
 }
 
 // isHidden reports whether a stored entry is left out of listings.
@@ -83,7 +83,7 @@ func (h *dirHandle) Read(ctx context.Context, cookie uint64, attrs bool, fn func
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if !h.noTime {
+	if !h.noAtime {
 		h.fs.writeback.touchAtime(h.n)
 	}
 	if cookie < cookieDotDot {
@@ -127,11 +127,11 @@ func (h *dirHandle) ReadNames(ctx context.Context, after, xattr string, fn func(
 	if h.closed.Load() {
 		return fsapi.Errorf(fsapi.BadHandle, "the handle of directory %d is closed", h.n.ino)
 	}
-	if !h.noTime {
+	if !h.noAtime {
 		h.fs.writeback.touchAtime(h.n)
 	}
 	var e fsapi.Dirent // a copy: the entries of a page are shared
-	for page := min(vfs.NamesWanted(ctx, minNamesPage), dirPage); ; page = min(max(2*page, minNamesPage), dirPage) {
+	for page := min(vfs.NamesWanted(ctx, minNamesPage), entriesPerPage); ; page = min(max(2*page, minNamesPage), entriesPerPage) {
 		var es []fsapi.Dirent
 		var values [][]byte
 		err := h.fs.view(ctx, func(tx *meta.Tx) (err error) {
@@ -230,7 +230,7 @@ func (h *dirHandle) entriesAfter(ctx context.Context, cookie uint64, attrs bool)
 	name := ""
 	if cookie > cookieDotDot {
 		i, ok := h.indexOfCookie(cookie)
-		if ok && i+1 < len(h.buf) && (h.attrs || !attrs) {
+		if ok && i+1 < len(h.buf) && (h.hasAttrs || !attrs) {
 			return h.buf[i+1:], nil
 		}
 		switch {
@@ -264,11 +264,11 @@ func (h *dirHandle) indexOfCookie(cookie uint64) (int, bool) {
 
 // nameAt returns the name for a cookie that is not in the buffer.
 func (h *dirHandle) nameAt(ctx context.Context, cookie uint64) (name string, err error) {
-	if name, ok := h.fs.names.listings.lookupName(h.n.ino, cookie); ok {
+	if name, ok := h.fs.names.cookies.lookupName(h.n.ino, cookie); ok {
 		return name, nil
 	}
 	err = h.fs.view(ctx, func(tx *meta.Tx) (err error) {
-		name, err = tx.NameAt(h.n.ino, cookie)
+		name, err = tx.NameAtCookie(h.n.ino, cookie)
 		return err
 	})
 	return name, err
@@ -278,7 +278,7 @@ func (h *dirHandle) nameAt(ctx context.Context, cookie uint64) (name string, err
 func (h *dirHandle) readPage(ctx context.Context, cookie uint64, name string, attrs bool) error {
 	var es []fsapi.Dirent
 	err := h.fs.view(ctx, func(tx *meta.Tx) (err error) {
-		es, err = tx.ReadDir(h.n.ino, name, dirPage)
+		es, err = tx.ReadDir(h.n.ino, name, entriesPerPage)
 		return err
 	})
 	if err != nil {
@@ -287,13 +287,13 @@ func (h *dirHandle) readPage(ctx context.Context, cookie uint64, name string, at
 		}
 		es = nil // removed while it was open: empty
 	}
-	h.buf, h.startName, h.startCookie, h.attrs, h.atEnd = es, name, cookie, attrs, len(es) < dirPage
-	h.fs.names.listings.addPage(h.n.ino, es)
+	h.buf, h.startName, h.startCookie, h.hasAttrs, h.atEnd = es, name, cookie, attrs, len(es) < entriesPerPage
+	h.fs.names.cookies.addPage(h.n.ino, es)
 	return nil
 }
 
 // cookieCache maps recently returned cookies to names, so that another handle can resume a listing without a search. It
-// only caches meta.Tx.NameAt.
+// only caches meta.Tx.NameAtCookie.
 type cookieCache struct {
 	mu    sync.Mutex
 	pages [maxCachedPages]cachedDirPage
@@ -384,7 +384,7 @@ func (h *dirHandle) Close() error {
 		return fsapi.Errorf(fsapi.BadHandle, "the handle of directory %d is closed", h.n.ino)
 	}
 	h.mu.Lock()
-	h.fs.names.listings.addPosition(h.last)
+	h.fs.names.cookies.addPosition(h.last)
 	h.mu.Unlock()
 	h.fs.closeNode(h.n)
 	h.n.unpin()

@@ -18,11 +18,11 @@ const noTruncate = math.MaxInt64
 //   - W2: the flushes of a file commit in the order in which they began. If one fails, all later ones fail too, and
 //     their blocks become dirty again.
 type dirtyData struct {
-	blocks     map[int64]*dirtyBlock
-	toFlush    []*dirtyBlock // dirty blocks, unordered; may include dropped or flushing ones
-	unflushed  int64         // bytes that no flush has taken yet
-	buffered   int64         // bytes in all blocks
-	truncateAt int64         // readers ignore stored extents from here on; the next flush deletes them
+	blocks         map[int64]*dirtyBlock
+	toFlush        []*dirtyBlock // dirty blocks, unordered; may include dropped or flushing ones
+	unflushedBytes int64         // bytes that no flush has taken yet
+	bufferedBytes  int64         // bytes in all blocks
+	truncateAt     int64         // readers ignore stored extents from here on; the next flush deletes them
 }
 
 func newDirtyData() *dirtyData {
@@ -58,9 +58,9 @@ func (d *dirtyData) writeBlock(ps *pagePool, idx int64, lo int32, p []byte, rema
 	}
 	size := b.size()
 	b.write(ps, lo, p)
-	d.buffered += b.size() - size
+	d.bufferedBytes += b.size() - size
 	d.markDirty(b)
-	d.unflushed += b.unflushedBytes() - before
+	d.unflushedBytes += b.unflushedBytes() - before
 }
 
 // assignSlab gives a new block of a sequentially written file the memory right after its predecessor, or a new slab, so
@@ -80,18 +80,18 @@ func (d *dirtyData) assignSlab(ps *pagePool, b *dirtyBlock, remaining int) {
 		}
 	}
 	want := min(int(b.seqBytes)+remaining, ps.budget.maxSlabSize())
-	if want < minSlab {
+	if want < minSlabSize {
 		return
 	}
 	pg := ps.get(want)
-	if prev != nil && len(pg.mem) >= 4*slabHead {
-		pg.head = slabHead
+	if prev != nil && len(pg.mem) >= 4*slabHeadroom {
+		pg.head = slabHeadroom
 	}
 	pg.used = pg.head + blockSize
 	b.pg, b.off, b.capacity = pg, pg.head, blockSize
 }
 
-// markDirty queues b for flushing. The caller updates d.unflushed.
+// markDirty queues b for flushing. The caller updates d.unflushedBytes.
 func (d *dirtyData) markDirty(b *dirtyBlock) {
 	if !b.dirty {
 		b.dirty = true
@@ -102,9 +102,9 @@ func (d *dirtyData) markDirty(b *dirtyBlock) {
 // dropBlock removes b and releases its page.
 func (d *dirtyData) dropBlock(ps *pagePool, b *dirtyBlock) {
 	if b.dirty {
-		d.unflushed -= b.unflushedBytes()
+		d.unflushedBytes -= b.unflushedBytes()
 	}
-	d.buffered -= b.size()
+	d.bufferedBytes -= b.size()
 	b.dropped, b.dirty = true, false
 	delete(d.blocks, b.idx)
 	ps.put(b.pg)
@@ -142,15 +142,15 @@ func (d *dirtyData) discardInBlock(ps *pagePool, b *dirtyBlock, off, end int64) 
 	}
 	size := b.size()
 	if !b.removeSpan(int32(lo), int32(hi)) {
-		d.unflushed -= before
-		d.buffered -= size
+		d.unflushedBytes -= before
+		d.bufferedBytes -= size
 		b.dirty = false
 		d.dropBlock(ps, b)
 		return
 	}
-	d.buffered += b.size() - size
+	d.bufferedBytes += b.size() - size
 	if b.dirty {
-		d.unflushed += b.unflushedBytes() - before
+		d.unflushedBytes += b.unflushedBytes() - before
 	}
 }
 
@@ -243,25 +243,25 @@ func (d *dirtyData) takeDirtyBlocks() []*dirtyBlock {
 type attrMask uint8
 
 const (
-	fSize attrMask = 1 << iota
-	fMtime
-	fCtime
-	fAtime
-	fChange // the change counter; accompanies all others except fAtime (N1)
+	attrSize attrMask = 1 << iota
+	attrMtime
+	attrCtime
+	attrAtime
+	attrChange // the change counter; accompanies all others except attrAtime (N1 in counter.go)
 )
 
 // overlayAttrs copies the attributes in f from newer to in. The ctime never goes back.
 func overlayAttrs(in *fsapi.Attr, newer *fsapi.Attr, f attrMask) {
-	if f&fSize != 0 {
+	if f&attrSize != 0 {
 		in.Size = newer.Size
 	}
-	if f&fMtime != 0 {
+	if f&attrMtime != 0 {
 		in.Mtime, in.Skew = newer.Mtime, newer.Skew
 	}
-	if f&fCtime != 0 && newer.Ctime.After(in.Ctime) {
+	if f&attrCtime != 0 && newer.Ctime.After(in.Ctime) {
 		in.Ctime = newer.Ctime
 	}
-	if f&fAtime != 0 {
+	if f&attrAtime != 0 {
 		in.Atime = newer.Atime
 	}
 }

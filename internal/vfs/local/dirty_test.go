@@ -54,8 +54,8 @@ func TestDirty(t *testing.T) {
 			if n := m.ps.inUse.Load(); n != 0 {
 				t.Errorf("%d bytes of pages are in use at the end", n)
 			}
-			if d := m.n.data; d.unflushed != 0 || d.buffered != 0 {
-				t.Errorf("%d bytes are dirty and %d held at the end", d.unflushed, d.buffered)
+			if d := m.n.data; d.unflushedBytes != 0 || d.bufferedBytes != 0 {
+				t.Errorf("%d bytes are dirty and %d held at the end", d.unflushedBytes, d.bufferedBytes)
 			}
 		})
 	}

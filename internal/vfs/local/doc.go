@@ -44,7 +44,7 @@
 //
 // A lock may be taken while those listed above it are held:
 //
-//	requests.slotLocks      held for a whole call
+//	requestCache.slotLocks      held for a whole call
 //	FS.copyMu               held by a restore or clone
 //	quotaLimit.mu           held while usage is measured
 //	node.io                 several: by inode number

@@ -16,7 +16,8 @@ const (
 	maxIdleExtents   = 64  // cached for a file that is not open
 )
 
-// extentCache caches ranges of a file's stored extent map. Every change of the stored extents clears it. Guarded by node.mu.
+// extentCache caches ranges of a file's stored extent map. It is cleared when this FS changes the extents. Upkeep may
+// outdate their locations; a failed read reloads them. Guarded by its owner's mutex.
 type extentCache struct {
 	generation  uint64 // counts clears, so that a lookup that raced with one is not cached
 	windows     []*extentWindow
@@ -67,13 +68,13 @@ func (w *extentCache) add(x *extentWindow) {
 }
 
 // extentsAt returns the stored extents of [off, end) and end, where off < end <= limit. The caller must not modify them.
-func (fs *volume) extentsAt(ctx context.Context, n *node, off, limit int64, seq bool) ([]fsapi.Extent, int64, error) {
+func (fs *volume) extentsAt(ctx context.Context, n *node, off, limit int64, sequential bool) ([]fsapi.Extent, int64, error) {
 	n.mu.RLock()
 	w := n.extents.find(off)
 	generation, maxExtents := n.extents.generation, n.extents.randomLimit
 	n.mu.RUnlock()
 	if w == nil {
-		if maxExtents == 0 || seq {
+		if maxExtents == 0 || sequential {
 			maxExtents = extentsPerWindow
 		}
 		var err error

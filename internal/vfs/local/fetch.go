@@ -17,7 +17,7 @@ import (
 const (
 	maxFetchBytes    = 32 << 20 // per file, before they are stored
 	fetchConcurrency = 8        // writes fetched in parallel
-	fetchShares      = 1 << 20  // units into which the budget is divided, because its size may change
+	budgetShares     = 1 << 20  // units into which the budget is divided, because its size may change
 )
 
 // fetchLimiter limits the staged bytes being fetched and stored to half of a Budget, and those from one machine to a
@@ -35,14 +35,14 @@ type fetchLimiter struct {
 func (t *fetchLimiter) acquire(ctx context.Context, machine uint32, shares int64) (release func(), err error) {
 	t.mu.Lock()
 	if t.all == nil {
-		t.all, t.machines = semaphore.NewWeighted(fetchShares/2), map[uint32]*semaphore.Weighted{}
+		t.all, t.machines = semaphore.NewWeighted(budgetShares/2), map[uint32]*semaphore.Weighted{}
 	}
 	if t.machines[machine] == nil {
-		t.machines[machine] = semaphore.NewWeighted(fetchShares / 4)
+		t.machines[machine] = semaphore.NewWeighted(budgetShares / 4)
 	}
 	all, own := t.all, t.machines[machine]
 	t.mu.Unlock()
-	shares = min(shares, fetchShares/4) // a single write may be larger
+	shares = min(shares, budgetShares/4) // a single write may be larger
 	if err = own.Acquire(ctx, shares); err == nil {
 		if err = all.Acquire(ctx, shares); err == nil {
 			return func() { all.Release(shares); own.Release(shares) }, nil
@@ -58,12 +58,12 @@ func (fs *writeback) fetchStaged(n *node, last uint64, store func(*node) error) 
 	limit := max(fs.budget.max.Load(), 1)
 	n.mu.RLock()
 	writes, bytes := oldestWrites(n.staged, min(maxFetchBytes, limit/8))
-	writes = slices.DeleteFunc(slices.Clone(writes), func(h stagedWrite) bool { return h.seq > last })
+	writes = slices.DeleteFunc(slices.Clone(writes), func(w stagedWrite) bool { return w.seq > last })
 	n.mu.RUnlock()
 	if len(writes) == 0 { // truncated away meanwhile
 		return store(n)
 	}
-	release, err := fs.budget.fetches.acquire(fs.ctx, writes[0].Node, bytes*fetchShares/limit+1)
+	release, err := fs.budget.fetches.acquire(fs.ctx, writes[0].Node, bytes*budgetShares/limit+1)
 	if err != nil {
 		return err
 	}
@@ -115,9 +115,9 @@ func (fs *writeback) applyFetched(n *node, seq uint64, data []byte, err error) e
 		if n.data == nil {
 			n.data = newDirtyData()
 		}
-		h := &n.staged[0]
-		n.data.write(&fs.pages, data[:h.N], h.Off)
-		h.Bytes.Done()
+		w := &n.staged[0]
+		n.data.write(&fs.pages, data[:w.N], w.Off)
+		w.Bytes.Done()
 		n.staged = slices.Delete(n.staged, 0, 1)
 	}
 	return err

@@ -20,7 +20,7 @@ const (
 
 // fetching is a volume that must fetch all that is held.
 func fetching(t *testing.T) *rig {
-	return newRig(t, rigOptions{options: func(o *local.Options) { idle(o); o.DirtyMax = fetchBudget }})
+	return newRig(t, rigOptions{options: func(o *local.Options) { idle(o); o.MaxDirtyBytes = fetchBudget }})
 }
 
 // heldFile makes a file with the content noise(seed, fetchFile), which a machine has. asked is called for each part that is fetched.

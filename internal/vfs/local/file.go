@@ -12,8 +12,12 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// file is a handle of a regular file, and pins its node. Writes and truncations change only memory. Sync makes them
-// durable (D2), and each handle reports a write-back error once (D6).
+// file is a handle of a regular file, and pins its node (the cached inode). Writes and truncations are buffered in
+// memory. Sync makes them as durable as the ack policy requires (D2), and each handle reports a write-back error once
+// (fsync hides no loss, D6).
+//
+// Before a change, the handle saves the file's S3 version (versionwrite.go), and syncs the writes of any other session
+// (sessions.go).
 type file struct {
 	fs    *FS
 	n     *node
@@ -23,7 +27,7 @@ type file struct {
 	chunkReads readThroughState
 
 	ahead      readAhead
-	inUse      atomic.Bool   // it has served a read that was not part of a scan
+	accessed   atomic.Bool   // it has served a read that counts for tiering (see scan.go)
 	seenErrSeq atomic.Uint64 // write-back errors up to this number were reported, or predate the handle
 	closed     atomic.Bool
 
@@ -62,13 +66,13 @@ func (fs *FS) openLocked(c *fsapi.Cred, n *node, flags vfs.OpenFlags) *file {
 
 // Open implements vfs.FS.
 func (fs *FS) Open(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags) (vfs.File, error) {
-	if ino >= fsapi.SnapshotIno {
+	if ino >= fsapi.FirstSnapshotIno {
 		return fs.snapshotView().open(ctx, c, ino, flags)
 	}
-	if ino >= fsapi.VirtualIno {
-		return fs.virt.open(ctx, c, ino, flags)
+	if ino >= fsapi.FirstVirtualIno {
+		return fs.virtual.open(ctx, c, ino, flags)
 	}
-	n, err := fs.names.recallAndGet(ctx, ino)
+	n, err := fs.names.recallLeaseAndPin(ctx, ino)
 	if err != nil {
 		return nil, err
 	}
@@ -85,7 +89,7 @@ func (fs *FS) Open(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.
 		return nil, err
 	}
 	if plain, ok := f.(*file); ok {
-		err = fs.truncateOnOpen(ctx, plain, c.Call.Data)
+		err = fs.truncateOnOpen(ctx, plain, c.Call.Write)
 	}
 	return f, err
 }
@@ -102,19 +106,19 @@ func (fs *FS) tryOpen(ctx context.Context, c *fsapi.Cred, n *node, flags vfs.Ope
 	if n.gone {
 		return nil, errGone(n.ino)
 	}
-	if err := fs.claims.checkLocked(c, n, fileUse{access: shareAccess(flags)}); err != nil && !c.Call.Data.IsReplay() {
+	if err := fs.claims.checkLocked(c, n, fileUse{access: shareAccess(flags)}); err != nil && !c.Call.Write.IsReplay() {
 		return nil, err
 	}
 	return fs.openLocked(c, n, flags).wrapIfStable(), nil
 }
 
 // truncateOnOpen does what O_TRUNC asks; on an error the handle is closed.
-func (fs *FS) truncateOnOpen(ctx context.Context, f *file, d fsapi.DataCall) error {
+func (fs *FS) truncateOnOpen(ctx context.Context, f *file, d fsapi.WriteSeq) error {
 	if f.flags&vfs.OpenTrunc == 0 {
 		return nil
 	}
 	c := f.credFor(d)
-	err := f.beforeWrite(ctx, c)
+	err := f.preserveBeforeWrite(ctx, c)
 	if err == nil {
 		err = fs.truncate(ctx, c, f.n, 0, true)
 	}
@@ -124,7 +128,8 @@ func (fs *FS) truncateOnOpen(ctx context.Context, f *file, d fsapi.DataCall) err
 	return err
 }
 
-// checkOpen checks type and permissions for an open.
+// checkOpen checks type and permissions for an open. A file that a rename has just replaced can still be opened, but
+// only for reading (see linger.go).
 func (fs *FS) checkOpen(ctx context.Context, c *fsapi.Cred, n *node, flags vfs.OpenFlags) error {
 	writes := flags&(vfs.OpenWrite|vfs.OpenTrunc) != 0
 	n.mu.RLock()
@@ -160,7 +165,7 @@ func (fs *FS) checkOpen(ctx context.Context, c *fsapi.Cred, n *node, flags vfs.O
 			return err
 		}
 	}
-	if flags&vfs.OpenNoTime != 0 {
+	if flags&vfs.OpenNoAtime != 0 {
 		return fs.checkOwner(c, n)
 	}
 	return nil
@@ -196,17 +201,17 @@ func (f *file) checkUsable(need vfs.OpenFlags) error {
 func (f *file) Mutate(ctx context.Context, m *vfs.Mutation) (n int, off int64, err error) {
 	switch m.Kind {
 	case vfs.MutateWrite:
-		return f.writeAs(ctx, f.credFor(m.Call.Data), m.Data, m.Off)
+		return f.writeAs(ctx, f.credFor(m.Call.Write), m.Data, m.Off)
 	case vfs.MutateTruncate:
-		return 0, 0, f.truncateAs(ctx, f.credFor(m.Call.Data), m.Off)
+		return 0, 0, f.truncateAs(ctx, f.credFor(m.Call.Write), m.Off)
 	}
-	return 0, m.Off, f.allocate(ctx, fsapi.Call{Session: f.cred.Call.Session, Slot: m.Call.Slot, Number: m.Call.Number}, m.Mode, m.Off, m.N)
+	return 0, m.Off, f.allocate(ctx, fsapi.Call{Session: f.cred.Call.Session, Slot: m.Call.Slot, Seq: m.Call.Seq}, m.Mode, m.Off, m.N)
 }
 
-// credFor returns the opener's credentials for one numbered change.
-func (f *file) credFor(d fsapi.DataCall) *fsapi.Cred {
+// credFor returns the opener's credentials with the sequence number of one write of a session, for replay detection.
+func (f *file) credFor(d fsapi.WriteSeq) *fsapi.Cred {
 	c := f.cred
-	c.Call.Data = d
+	c.Call.Write = d
 	return &c
 }
 
@@ -227,7 +232,7 @@ func (f *file) writeAs(ctx context.Context, c *fsapi.Cred, p []byte, off int64) 
 	if len(p) == 0 {
 		return 0, 0, nil
 	}
-	if err := f.beforeWrite(ctx, c); err != nil {
+	if err := f.preserveBeforeWrite(ctx, c); err != nil {
 		return 0, 0, err
 	}
 	for done < len(p) {
@@ -236,7 +241,7 @@ func (f *file) writeAs(ctx context.Context, c *fsapi.Cred, p []byte, off int64) 
 			if err == errStaged { //nolint:errorlint // as above
 				err = f.fs.writeback.drainStaged(f.n)
 			} else {
-				err = f.fs.handOver(ctx, f.n, f.cred.Call.Session)
+				err = f.fs.syncOtherSession(ctx, f.n, f.cred.Call.Session)
 			}
 			if err != nil {
 				return done, start, err
@@ -251,7 +256,7 @@ func (f *file) writeAs(ctx context.Context, c *fsapi.Cred, p []byte, off int64) 
 			return done, start, err
 		}
 	}
-	f.fs.stats.written.Add(int64(done))
+	f.fs.stats.writtenBytes.Add(int64(done))
 	if f.flags&(vfs.OpenSync|vfs.OpenDsync) != 0 {
 		return done, start, f.Sync(ctx, f.flags&vfs.OpenSync == 0)
 	}
@@ -278,7 +283,7 @@ func (f *file) writePart(ctx context.Context, c *fsapi.Cred, p []byte, off int64
 	if err := fs.writeback.dropPrivilegesBeforeWrite(c, n); err != nil {
 		return 0, 0, err
 	}
-	unaffected := f.unaffectedBy(ctx, p, off)
+	unaffected := f.stableReadersUnaffectedBy(ctx, p, off)
 	n.io.RLock()
 	defer n.io.RUnlock()
 	if err := fs.checkMutable(ctx, n); err != nil {
@@ -289,11 +294,11 @@ func (f *file) writePart(ctx context.Context, c *fsapi.Cred, p []byte, off int64
 		n.mu.Unlock()
 		return 0, 0, errOtherSession
 	}
-	at := int64(-1)
+	appendOff := int64(-1)
 	if f.flags&vfs.OpenAppend != 0 {
-		off, at = n.in.Size, n.in.Size
+		off, appendOff = n.in.Size, n.in.Size
 	}
-	if n.stagedMustGoFirst(off, off+int64(len(p))) {
+	if n.mustDrainStaged(off, off+int64(len(p))) {
 		n.mu.Unlock()
 		return 0, 0, errStaged
 	}
@@ -302,9 +307,9 @@ func (f *file) writePart(ctx context.Context, c *fsapi.Cred, p []byte, off int64
 		return 0, 0, errTooBig(n.ino)
 	}
 	before := n.in.ContentVersion()
-	stream := fs.writeback.writeLocked(n, p, off, c.Door.Name, c.Call.Data.Now(fs.now()))
-	n.keepReadersValidLocked(before, off, unaffected)
-	n.recordAppliedLocked(c, at)
+	stream := fs.writeback.writeLocked(n, p, off, c.Door.Name, c.Call.Write.Timestamp(fs.now()))
+	n.revalidateStableReadersLocked(before, off, unaffected)
+	n.recordAppliedLocked(c, appendOff)
 	n.mu.Unlock()
 	if stream {
 		fs.writeback.queue.pushStream(n)
@@ -324,7 +329,7 @@ func (fs *writeback) writeLocked(n *node, p []byte, off int64, door string, now 
 	}
 	n.data.write(&fs.pages, p, off)
 	fs.recordWriteLocked(n, off+int64(len(p)), door, now)
-	if n.streaming || n.data.unflushed < streamThreshold {
+	if n.streaming || n.data.unflushedBytes < streamThreshold {
 		return false
 	}
 	n.streaming = true
@@ -340,28 +345,28 @@ func (f *file) truncateAs(ctx context.Context, c *fsapi.Cred, size int64) error 
 	if err := f.checkUsable(vfs.OpenWrite); err != nil {
 		return err
 	}
-	if err := f.beforeWrite(ctx, c); err != nil {
+	if err := f.preserveBeforeWrite(ctx, c); err != nil {
 		return err
 	}
 	return f.fs.truncate(ctx, c, f.n, size, true)
 }
 
-// truncate sets a file's size in memory, and hides the stored extents beyond it. touch updates the times even if the
+// truncate sets a file's size in memory, and hides the stored extents beyond it. touchTimes sets the times even if the
 // size stays, as Linux does for ftruncate(2) and O_TRUNC but not for truncate(2).
-func (fs *FS) truncate(ctx context.Context, c *fsapi.Cred, n *node, size int64, touch bool) error {
+func (fs *FS) truncate(ctx context.Context, c *fsapi.Cred, n *node, size int64, touchTimes bool) error {
 	for {
-		err := fs.tryTruncate(ctx, c, n, size, touch)
+		err := fs.tryTruncate(ctx, c, n, size, touchTimes)
 		if err != errOtherSession { //nolint:errorlint // it is never wrapped
 			return err
 		}
-		if err := fs.handOver(ctx, n, c.Call.Session); err != nil {
+		if err := fs.syncOtherSession(ctx, n, c.Call.Session); err != nil {
 			return err
 		}
 	}
 }
 
-// tryTruncate is one attempt of truncate. It returns errOtherSession if the file must be handed over first.
-func (fs *FS) tryTruncate(ctx context.Context, c *fsapi.Cred, n *node, size int64, touch bool) error {
+// tryTruncate is one attempt of truncate. It returns errOtherSession if another session's writes must be synced first.
+func (fs *FS) tryTruncate(ctx context.Context, c *fsapi.Cred, n *node, size int64, touchTimes bool) error {
 	if err := checkFileSize(size); err != nil {
 		return err
 	}
@@ -378,13 +383,13 @@ func (fs *FS) tryTruncate(ctx context.Context, c *fsapi.Cred, n *node, size int6
 		n.mu.Unlock()
 		return errOtherSession
 	}
-	if !touch && n.checkShareLocked(c, vfs.OpenWrite) != nil && !c.Call.Data.IsReplay() { // reserved since Setattr checked
+	if !touchTimes && n.checkShareLocked(c, vfs.OpenWrite) != nil && !c.Call.Write.IsReplay() { // an NFSv4 client has denied writes since Setattr checked
 		n.mu.Unlock()
 		return vfs.ErrShareDenied
 	}
 	n.recordAppliedLocked(c, -1)
 	old := n.in.Size
-	if old == size && !touch {
+	if old == size && !touchTimes {
 		n.mu.Unlock()
 		return nil
 	}
@@ -398,11 +403,11 @@ func (fs *FS) tryTruncate(ctx context.Context, c *fsapi.Cred, n *node, size int6
 			n.data.truncateAt = noTruncate // nothing is stored
 		}
 	}
-	now := c.Call.Data.Now(fs.now())
-	n.in.Modified(now)
-	n.in.Size, n.in.Ctime, n.door = size, maxTime(n.in.Ctime, now), c.Door.Name
-	n.pending |= fSize | fMtime | fCtime
-	n.bumpCounterLocked()
+	now := c.Call.Write.Timestamp(fs.now())
+	n.in.MarkModified(now)
+	n.in.Size, n.in.Ctime, n.lastWriteDoor = size, maxTime(n.in.Ctime, now), c.Door.Name
+	n.dirtyAttrs |= attrSize | attrMtime | attrCtime
+	n.bumpChangeCounterLocked()
 	fs.writeback.queue.pushLocked(n, now)
 	n.mu.Unlock()
 	fs.notify(fsapi.Change{Kind: fsapi.ChangeContent, Ino: n.ino, Type: fsapi.TypeRegular, Off: min(old, size), Len: -1, Door: c.Door.Name})
@@ -421,14 +426,14 @@ func (f *file) Flush(_ context.Context, owner vfs.LockOwner) error {
 // takeWritebackError returns a write-back error that this handle has not reported yet.
 func (f *file) takeWritebackError() error {
 	f.n.mu.RLock()
-	fail := f.n.flushErr
+	flushErr := f.n.flushErr
 	var seq uint64
 	var err error
-	if fail != nil {
-		seq, err = fail.seq, fail.err
+	if flushErr != nil {
+		seq, err = flushErr.seq, flushErr.err
 	}
 	f.n.mu.RUnlock()
-	if fail == nil || f.seenErrSeq.Swap(seq) == seq {
+	if flushErr == nil || f.seenErrSeq.Swap(seq) == seq {
 		return nil
 	}
 	return err
@@ -454,22 +459,22 @@ func (f *file) Sync(ctx context.Context, _ bool) error {
 
 // syncNode makes n as durable as its ack policy requires (D2).
 func (fs *writeback) syncNode(ctx context.Context, n *node) error {
-	class, err := fs.inherited.policyOf(ctx, n)
+	pol, err := fs.inherited.policyOf(ctx, n)
 	if err != nil {
 		return err
 	}
-	if class.Ack == policy.AckAsync {
+	if pol.Ack == policy.AckAsync {
 		return nil
 	}
-	if err := fs.syncLocal(ctx, n); err != nil || class.Ack != policy.AckRemote {
+	if err := fs.syncLocal(ctx, n); err != nil || pol.Ack != policy.AckRemote {
 		return err
 	}
-	return fs.syncRemote(ctx, class.Copies)
+	return fs.syncRemote(ctx, pol.Copies)
 }
 
-// syncLocal flushes n and syncs the metadata log. It waits for no copy to a bucket.
+// syncLocal flushes n and syncs the metadata log. It waits for no copy to a bucket drive.
 func (fs *writeback) syncLocal(ctx context.Context, n *node) error {
-	if !fs.crossesNetwork(n) {
+	if !fs.needsRemoteFlush(n) {
 		if done, err := fs.syncInGroup(ctx, n); done {
 			return err
 		}
@@ -480,7 +485,7 @@ func (fs *writeback) syncLocal(ctx context.Context, n *node) error {
 	return fs.o.Meta.Sync(ctx)
 }
 
-// syncRemote blocks until all locally durable data is also in a bucket.
+// syncRemote blocks until all locally durable data is also on a bucket drive.
 func (fs *writeback) syncRemote(ctx context.Context, copies []policy.Copy) error {
 	if fs.o.AwaitBucket == nil {
 		return fsapi.Errorf(fsapi.NotSupported, "the acknowledgement class remote needs a bucket to wait for, and there is none")

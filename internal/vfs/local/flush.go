@@ -20,9 +20,9 @@ import (
 var errRollback = errors.New("transaction rolled back")
 
 const (
-	streamThreshold = 8 << 20  // dirty bytes at which a file is flushed while it is being written
-	maxSmallFile    = 1 << 20  // dirty bytes up to which a file shares a batch with others
-	maxSharedBatch  = 32 << 20 // dirty bytes in such a batch
+	streamThreshold     = 8 << 20  // dirty bytes at which a file is flushed while it is being written
+	maxSmallFileBytes   = 1 << 20  // dirty bytes up to which a file shares a batch with others
+	maxSharedBatchBytes = 32 << 20 // dirty bytes in such a batch
 
 	minBackoff = 500 * time.Millisecond
 	maxBackoff = 30 * time.Second
@@ -36,8 +36,8 @@ type writebackError struct {
 	backoff time.Duration
 }
 
-// runFlusher is the loop of a write-back goroutine. Dirty data leaves memory only when its flush has committed or its
-// file is deleted. A failed flush is retried with backoff, and reported to the file's handles (D6).
+// runFlusher is the loop of a write-back goroutine. Dirty data leaves memory only when its flush has committed, or it is truncated
+// or deleted. A failed flush is retried with backoff, and reported to the file's handles (fsync hides no loss, D6).
 func (fs *writeback) runFlusher() {
 	for {
 		w, ok := fs.queue.next()
@@ -50,7 +50,7 @@ func (fs *writeback) runFlusher() {
 		default:
 			fs.flushGroup(w.group)
 			fs.queue.finish(w)
-			releaseAll(w.group)
+			unpinAll(w.group)
 		}
 	}
 }
@@ -88,18 +88,18 @@ func (fs *writeback) streamFile(n *node) {
 // fillBatches moves dirty data of n into batches and leaves the last one open. Unless all is set, it stops when little
 // is left. Full batches run in the background. REQUIRES n.flushMu.
 func (fs *writeback) fillBatches(n *node, all bool) error {
-	class, err := fs.inherited.policyOf(fs.ctx, n)
+	pol, err := fs.inherited.policyOf(fs.ctx, n)
 	if err != nil {
 		return fs.recordError(n, err)
 	}
-	minBytes := min(max(slabSize/4, 2*int64(max(class.Chunking.Max, class.Chunking.Fixed))), maxPage)
+	minBytes := min(max(slabSize/4, 2*int64(max(pol.Chunking.Max, pol.Chunking.Fixed))), maxPageSize)
 	maxBytes := max(slabSize, minBytes)
 	for {
-		f, l := fs.openBatch(n, class)
+		f, l := fs.openBatch(n, pol)
 		n.mu.Lock()
 		pieces, res := l.collectLocked(&fs.pages, max(min(maxBytes, usableSpace(f.blobs)), minBytes))
 		size := n.in.Size
-		idle := n.data == nil || n.data.unflushed < streamThreshold/2
+		idle := n.data == nil || n.data.unflushedBytes < streamThreshold/2
 		n.mu.Unlock()
 		accepted, err := fs.addPieces(f, l, pieces, func(p *flushPiece) bool {
 			return res == collectedSome || !all && p.end() >= size
@@ -109,13 +109,13 @@ func (fs *writeback) fillBatches(n *node, all bool) error {
 			return err
 		}
 		switch {
-		case res == needsNewBatch, f.bytes >= fs.o.Segment:
+		case res == needsNewBatch, f.bytes >= fs.o.SegmentBytes:
 			if err := fs.startBatch(n, f); err != nil {
 				return err
 			}
 		case res == collectedAll && all:
 			return nil
-		case f.blobs.Size() > fs.o.Segment/2 && usableSpace(f.blobs) < minBytes: // more would begin another segment, of a few bytes
+		case f.blobs.Size() > fs.o.SegmentBytes/2 && usableSpace(f.blobs) < minBytes: // more would begin another segment, of a few bytes
 			if err := fs.startBatch(n, f); err != nil {
 				return err
 			}
@@ -126,16 +126,16 @@ func (fs *writeback) fillBatches(n *node, all bool) error {
 }
 
 // usableSpace estimates how much more data fits into the batch's current segment, allowing for frame headers.
-func usableSpace(b BlobBatch) int64 { return b.Remaining() * 15 / 16 }
+func usableSpace(b BlobBatch) int64 { return b.RemainingBytes() * 15 / 16 }
 
 // openBatch returns the batch that accepts n's data, creating it if needed.
-func (fs *writeback) openBatch(n *node, class *effectivePolicy) (*flushBatch, *inodeFlush) {
+func (fs *writeback) openBatch(n *node, pol *effectivePolicy) (*flushBatch, *inodeFlush) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if f := n.openBatch; f != nil {
 		return f, f.inodes[0]
 	}
-	f := fs.newFlushBatch(class)
+	f := fs.newFlushBatch(pol)
 	f.prev = n.lastBatch
 	l := f.addInodeLocked(n)
 	n.openBatch = f
@@ -169,7 +169,7 @@ func (fs *writeback) addPieces(f *flushBatch, l *inodeFlush, pieces []flushPiece
 
 // canInline reports whether p is the whole content of a small file.
 func (fs *writeback) canInline(l *inodeFlush, p *flushPiece) bool {
-	if p.off != 0 || len(p.data) > fs.o.InlineMax {
+	if p.off != 0 || len(p.data) > fs.o.MaxInlineBytes {
 		return false
 	}
 	l.n.mu.RLock()
@@ -300,7 +300,7 @@ func (n *node) dirtyBytes() int64 {
 	if n.data == nil {
 		return 0
 	}
-	return n.data.unflushed
+	return n.data.unflushedBytes
 }
 
 // isRunning reports whether a started batch has not completed. f may be nil.
@@ -313,7 +313,7 @@ func isRunning(f *flushBatch) bool {
 
 // isSmallLocked reports whether n can share a batch with other files. REQUIRES n.mu.
 func (n *node) isSmallLocked() bool {
-	return len(n.flushes) == 0 && len(n.staged) == 0 && (n.data == nil || n.data.unflushed <= maxSmallFile)
+	return len(n.flushes) == 0 && len(n.staged) == 0 && (n.data == nil || n.data.unflushedBytes <= maxSmallFileBytes)
 }
 
 func (fs *writeback) needsFlush(n *node) bool {
@@ -328,7 +328,7 @@ func (fs *writeback) needsFlush(n *node) bool {
 // flushGroup flushes files taken from the queue: small ones in shared batches, then those with staged writes, then
 // large ones singly. It never waits for a node.flushMu while holding another.
 func (fs *writeback) flushGroup(group []*node) {
-	g := smallFileBatcher{fs: fs, maxBytes: maxSharedBatch, onError: fs.retryEach}
+	g := smallFileBatcher{wb: fs, maxBytes: maxSharedBatchBytes, onError: fs.retryEach}
 	var big, withStaged []*node
 	for _, n := range group {
 		n.mu.Lock()
@@ -357,7 +357,7 @@ func (fs *writeback) flushGroup(group []*node) {
 	}
 }
 
-func releaseAll(nodes []*node) {
+func unpinAll(nodes []*node) {
 	for _, n := range nodes {
 		n.unpin()
 	}
@@ -414,7 +414,7 @@ func (fs *writeback) requeue(n *node) {
 
 // smallFileBatcher packs many small files into shared batches.
 type smallFileBatcher struct {
-	fs *writeback
+	wb *writeback
 	// maxBytes limits the dirty bytes of a batch with several files.
 	maxBytes int64
 	// onError handles the failure of a batch with several files, or of any batch if alwaysOnError is set. The error is
@@ -427,7 +427,7 @@ type smallFileBatcher struct {
 
 // addQueued adds a file from the queue, unless another goroutine is flushing it.
 func (g *smallFileBatcher) addQueued(n *node) {
-	fs := g.fs
+	fs := g.wb
 	if !n.flushMu.TryLock() {
 		return
 	}
@@ -440,13 +440,13 @@ func (g *smallFileBatcher) addQueued(n *node) {
 		n.flushMu.Unlock()
 		return
 	}
-	class, err := fs.inherited.policyOf(fs.ctx, n)
+	pol, err := fs.inherited.policyOf(fs.ctx, n)
 	if err != nil {
 		_ = fs.recordError(n, err)
 		n.flushMu.Unlock()
 		return
 	}
-	g.addLocked(n, class)
+	g.addLocked(n, pol)
 }
 
 // addForSync adds n if it is dirty. It returns false if the caller must flush n separately.
@@ -466,23 +466,23 @@ func (g *smallFileBatcher) addForSync(n *node) bool {
 		n.flushMu.Unlock()
 		return true
 	}
-	class, err := g.fs.inherited.policyOf(g.fs.ctx, n)
+	pol, err := g.wb.inherited.policyOf(g.wb.ctx, n)
 	if err != nil {
 		n.flushMu.Unlock()
 		return false
 	}
-	g.addLocked(n, class)
+	g.addLocked(n, pol)
 	return true
 }
 
 // addLocked adds n's dirty data. REQUIRES n.flushMu, which finishBatch unlocks.
-func (g *smallFileBatcher) addLocked(n *node, class *effectivePolicy) {
-	fs := g.fs
-	if g.batch != nil && (g.batch.class.key != class.key || g.batch.bytes+n.dirtyBytes() > g.maxBytes) {
+func (g *smallFileBatcher) addLocked(n *node, pol *effectivePolicy) {
+	fs := g.wb
+	if g.batch != nil && (g.batch.policy.key != pol.key || g.batch.bytes+n.dirtyBytes() > g.maxBytes) {
 		g.flush()
 	}
 	if g.batch == nil {
-		g.batch = fs.newFlushBatch(class)
+		g.batch = fs.newFlushBatch(pol)
 	}
 	n.mu.Lock()
 	l := g.batch.addInodeLocked(n)
@@ -514,8 +514,8 @@ func (g *smallFileBatcher) abort(err error) {
 }
 
 func (g *smallFileBatcher) seal() {
-	g.fs.sealBatch(g.batch)
-	g.batch.callerReports = g.alwaysOnError || len(g.batch.inodes) > 1
+	g.wb.sealBatch(g.batch)
+	g.batch.callerHandlesErr = g.alwaysOnError || len(g.batch.inodes) > 1
 }
 
 // finishBatch unlocks the files of a completed batch and handles its error.
@@ -525,7 +525,7 @@ func (g *smallFileBatcher) finishBatch() {
 		n.flushMu.Unlock()
 	}
 	g.batch, g.locked = nil, nil
-	if f.err != nil && f.callerReports {
+	if f.err != nil && f.callerHandlesErr {
 		g.onError(f)
 	}
 }
@@ -556,10 +556,10 @@ func (fs *writeback) completeFlush(l *inodeFlush, seq kv.Seq, err error) {
 	switch {
 	case err != nil && !n.gone:
 		l.redirtyLocked()
-		if !l.batch.callerReports {
+		if !l.batch.callerHandlesErr {
 			fs.recordErrorLocked(n, err)
 		}
-	case l.stored == nil: // the inode has gone
+	case l.committed == nil: // the inode has gone
 		fs.discardLocked(n)
 	default:
 		fs.applyCommitLocked(l, seq)
@@ -579,10 +579,10 @@ func (l *inodeFlush) detachLocked() {
 func (fs *writeback) applyCommitLocked(l *inodeFlush, seq kv.Seq) {
 	n := l.n
 	l.dropStoredBlocksLocked(&fs.pages)
-	n.mergeCommittedLocked(l.stored, seq, false)
+	n.mergeCommittedLocked(l.committed, seq, false)
 	n.extents.clear()
 	n.flushErr = n.flushErr.resetBackoff()
-	if n.pending&fChange != 0 && len(n.flushes) == 0 && !n.hasDirtyDataLocked() {
+	if n.dirtyAttrs&attrChange != 0 && len(n.flushes) == 0 && !n.hasDirtyDataLocked() {
 		fs.queue.pushLocked(n, fs.now()) // an attribute such as the mode changed during the flush
 	}
 	if n.data != nil && n.data.isEmpty() && len(n.flushes) == 0 {
@@ -614,9 +614,9 @@ func (f *writebackError) resetBackoff() *writebackError {
 // redirtyLocked marks the data and attributes of a failed flush dirty again. REQUIRES n.mu.
 func (l *inodeFlush) redirtyLocked() {
 	n, d := l.n, l.n.data
-	n.pending |= l.attrMask
+	n.dirtyAttrs |= l.attrMask
 	if l.modifiesFile() {
-		n.pending |= fChange
+		n.dirtyAttrs |= attrChange
 	}
 	if d == nil {
 		return
@@ -628,11 +628,11 @@ func (l *inodeFlush) redirtyLocked() {
 		}
 		b.flush, b.pinnedTo = nil, 0
 		if b.dirty {
-			d.unflushed -= b.unflushedBytes()
+			d.unflushedBytes -= b.unflushedBytes()
 		}
 		b.flushedTo = 0
 		d.markDirty(b)
-		d.unflushed += b.unflushedBytes()
+		d.unflushedBytes += b.unflushedBytes()
 	}
 }
 
@@ -674,7 +674,7 @@ func (fs *writeback) recordErrorLocked(n *node, err error) {
 
 // discardLocked drops all dirty and staged data of a deleted inode. REQUIRES n.mu.
 func (fs *writeback) discardLocked(n *node) {
-	n.pending = 0
+	n.dirtyAttrs = 0
 	n.truncateStagedLocked(0)
 	d := n.data
 	if d == nil {
@@ -692,11 +692,11 @@ func (fs *writeback) flushVolume() error {
 	w, busy := fs.queue.takeAll()
 	err := fs.flushInParallel(w.group)
 	fs.queue.finish(w)
-	releaseAll(w.group)
+	unpinAll(w.group)
 	for _, n := range busy {
 		err = cmp.Or(err, fs.flushUnlessReplayed(n))
 	}
-	releaseAll(busy)
+	unpinAll(busy)
 	return err
 }
 
@@ -765,9 +765,9 @@ func (fs *FS) Syncfs(ctx context.Context) error {
 	if err := fs.o.Meta.Sync(ctx); err != nil {
 		return err
 	}
-	_, class, err := fs.inherited.policiesOf(ctx, fsapi.RootIno)
-	if err != nil || class.Ack != policy.AckRemote {
+	_, pol, err := fs.inherited.policiesOf(ctx, fsapi.RootIno)
+	if err != nil || pol.Ack != policy.AckRemote {
 		return err
 	}
-	return fs.writeback.syncRemote(ctx, class.Copies)
+	return fs.writeback.syncRemote(ctx, pol.Copies)
 }

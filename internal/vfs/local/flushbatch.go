@@ -18,16 +18,16 @@ import (
 // blob batch and only then commits one metadata transaction, so metadata never refers to missing data (D1). The goroutine that
 // fills it holds node.flushMu of all its files. Once it is sealed, only the goroutine that runs it may touch it.
 type flushBatch struct {
-	fs            *writeback
-	class         *effectivePolicy
-	blobs         BlobBatch
-	inodes        []*inodeFlush
-	bytes         int64         // in pieces
-	started       time.Time     // when the first piece was added
-	prev          *flushBatch   // an earlier batch of the same file that must commit first, or nil
-	done          chan struct{} // closed on completion; err is valid then
-	err           error
-	callerReports bool // completeFlush does not record an error: the batch's creator handles it
+	wb               *writeback
+	policy           *effectivePolicy
+	blobs            BlobBatch
+	inodes           []*inodeFlush
+	bytes            int64         // in pieces
+	started          time.Time     // when the first piece was added
+	prev             *flushBatch   // an earlier batch of the same file that must commit first, or nil
+	done             chan struct{} // closed on completion; err is valid then
+	err              error
+	callerHandlesErr bool // completeFlush does not record an error: the batch's creator handles it
 }
 
 // inodeFlush is one inode's part of a flushBatch.
@@ -44,7 +44,7 @@ type inodeFlush struct {
 	pieces     []flushPiece      // sorted within each call of collectLocked
 	staged     []vfs.StagedWrite // the staged writes that pieces come from; guarded by n.mu
 	blocks     []*dirtyBlock     // the blocks that pieces come from; guarded by n.mu
-	stored     *meta.Inode       // result of the transaction; nil: the inode is gone
+	committed  *meta.Inode       // result of the transaction; nil: the inode is gone
 }
 
 // flushPiece is a contiguous file range that was passed to the blob batch.
@@ -57,10 +57,10 @@ type flushPiece struct {
 
 func (p *flushPiece) end() int64 { return p.off + int64(len(p.data)) + p.stagedLen }
 
-func (fs *writeback) newFlushBatch(class *effectivePolicy) *flushBatch {
+func (fs *writeback) newFlushBatch(pol *effectivePolicy) *flushBatch {
 	return &flushBatch{
-		fs: fs, class: class, started: fs.now(), done: make(chan struct{}),
-		blobs: fs.o.Blob.NewBatch(fs.ctx, fs.vol, class.class),
+		wb: fs, policy: pol, started: fs.now(), done: make(chan struct{}),
+		blobs: fs.o.Blob.NewBatch(fs.ctx, fs.vol, pol.class),
 	}
 }
 
@@ -96,7 +96,7 @@ func (l *inodeFlush) collectLocked(ps *pagePool, maxBytes int64) (pieces []flush
 		l.truncateAt, d.truncateAt = min(l.truncateAt, d.truncateAt), noTruncate
 	}
 	blocks := d.takeDirtyBlocks()
-	s := pieceBuilder{ps: ps, max: maxBytes}
+	s := pieceBuilder{ps: ps, maxBytes: maxBytes}
 	i := 0
 	for ; i < len(blocks); i++ {
 		b := blocks[i]
@@ -112,7 +112,7 @@ func (l *inodeFlush) collectLocked(ps *pagePool, maxBytes int64) (pieces []flush
 	d.toFlush = append(d.toFlush, blocks[i:]...)
 	s.finishPiece()
 	for _, b := range blocks[:i] {
-		d.unflushed -= b.unflushedBytes()
+		d.unflushedBytes -= b.unflushedBytes()
 		b.dirty, b.flush = false, l
 	}
 	l.blocks = append(l.blocks, blocks[:i]...)
@@ -127,7 +127,7 @@ func (l *inodeFlush) collectLocked(ps *pagePool, maxBytes int64) (pieces []flush
 // copies only spans that are not already contiguous in memory.
 type pieceBuilder struct {
 	ps       *pagePool
-	max      int64
+	maxBytes int64
 	out      []flushPiece
 	outBytes int64
 	run      []blockSpan // adjacent in the file; they become the next piece
@@ -154,7 +154,7 @@ func (p *blockSpan) followsInMemory(q *blockSpan) bool {
 // addBlock adds all unflushed bytes of b, or none. It returns false if they exceed the limit, or would force a long
 // contiguous run to be copied.
 func (s *pieceBuilder) addBlock(b *dirtyBlock) bool {
-	if n := b.unflushedBytes(); s.outBytes+s.runBytes > 0 && s.outBytes+s.runBytes+n > s.max {
+	if n := b.unflushedBytes(); s.outBytes+s.runBytes > 0 && s.outBytes+s.runBytes+n > s.maxBytes {
 		return false
 	}
 	begun := false
@@ -165,7 +165,7 @@ func (s *pieceBuilder) addBlock(b *dirtyBlock) bool {
 		}
 		adjoins := len(s.run) > 0 && s.run[0].off()+s.runBytes == p.off()
 		contiguous := adjoins && p.followsInMemory(&s.run[len(s.run)-1])
-		if adjoins && !contiguous && !begun && s.tailBytes >= s.max/2 {
+		if adjoins && !contiguous && !begun && s.tailBytes >= s.maxBytes/2 {
 			return false
 		}
 		if !adjoins {
@@ -252,7 +252,7 @@ func (l *inodeFlush) redirtyTail(ps *pagePool, n int) {
 		if !b.dirty && !b.dropped {
 			b.flushedTo = int32(max(from-start, 0))
 			nd.data.markDirty(b)
-			nd.data.unflushed += b.unflushedBytes()
+			nd.data.unflushedBytes += b.unflushedBytes()
 		}
 		if !untouched {
 			break
@@ -279,20 +279,20 @@ func (b *dirtyBlock) firstByte() int32 {
 // sealLocked fixes the attributes that this flush stores. REQUIRES n.mu.
 func (l *inodeFlush) sealLocked() {
 	n := l.n
-	l.attrMask, l.attr, l.door, l.lastAppend = n.pending, n.in.Attr, n.door, n.lastAppendInLocked(l.pieces)
-	n.pending = 0
+	l.attrMask, l.attr, l.door, l.lastAppend = n.dirtyAttrs, n.in.Attr, n.lastWriteDoor, n.lastAppendInLocked(l.pieces)
+	n.dirtyAttrs = 0
 	if l.truncateAt != noTruncate {
-		l.attrMask |= fSize // the truncation lowers the stored size
+		l.attrMask |= attrSize // the truncation lowers the stored size
 	}
 	if !n.hasDirtyDataLocked() {
 		return
 	}
-	l.attrMask &^= fChange        // it goes with the last of the data (N2)
-	n.pending |= fChange | fMtime // and so does the content version
-	if l.attrMask&fSize == 0 {
+	l.attrMask &^= attrChange              // the change counter is stored with the last of the data (N2 in counter.go)
+	n.dirtyAttrs |= attrChange | attrMtime // and so does the content version
+	if l.attrMask&attrSize == 0 {
 		return
 	}
-	size := max(l.sizeBefore(), l.coveredSize) // a truncate may have made the file larger than its data (D2)
+	size := max(l.sizeBefore(), l.coveredSize) // a truncate may have made the file larger than its data, and fsync must store that size
 	for _, p := range l.pieces {
 		size = max(size, p.end())
 	}
@@ -301,7 +301,7 @@ func (l *inodeFlush) sealLocked() {
 	// Otherwise, after a crash, extending the file would expose them.
 	if size < l.attr.Size || n.data != nil && n.data.truncateAt != noTruncate && size != l.attr.Size {
 		l.attr.Size = size
-		n.pending |= fSize
+		n.dirtyAttrs |= attrSize
 	}
 }
 
@@ -313,7 +313,7 @@ func (l *inodeFlush) sizeBefore() int64 {
 		if p == l {
 			break
 		}
-		if p.attrMask&fSize != 0 {
+		if p.attrMask&attrSize != 0 {
 			size = p.attr.Size
 		}
 	}
@@ -330,10 +330,10 @@ func (f *flushBatch) isEmpty() bool {
 	return true
 }
 
-// run stores the data as mode requires, commits the metadata after that of the previous batch (W2), and completes the
-// flush of each inode.
+// run stores the data as mode requires, commits the metadata after that of the previous batch (W2 in dirty.go), and
+// completes the flush of each inode.
 func (f *flushBatch) run(mode blob.Mode) {
-	stored, err := f.blobs.Finish(f.fs.ctx, mode)
+	stored, err := f.blobs.Finish(f.wb.ctx, mode)
 	if f.prev != nil {
 		<-f.prev.done
 		if f.prev.err != nil && err == nil {
@@ -351,18 +351,18 @@ func (f *flushBatch) run(mode blob.Mode) {
 // complete records the outcome of the batch in each of its inodes, and wakes its waiters.
 func (f *flushBatch) complete(seq kv.Seq, err error) {
 	f.err = err
-	f.fs.stats.countFlush(f)
+	f.wb.stats.countFlush(f)
 	for _, l := range f.inodes {
-		f.fs.completeFlush(l, seq, err)
+		f.wb.completeFlush(l, seq, err)
 	}
 	close(f.done)
 }
 
 // commitWithRetry commits the metadata. If garbage collection has meanwhile removed a deduplicated chunk, it stores all
 // data again.
-func (f *flushBatch) commitWithRetry(stored *fsapi.Stored, mode blob.Mode) (seq kv.Seq, err error) {
+func (f *flushBatch) commitWithRetry(stored *fsapi.StoredData, mode blob.Mode) (seq kv.Seq, err error) {
 	for try := 0; ; try++ {
-		seq, err = f.fs.commit(f.inodes, stored)
+		seq, err = f.wb.commit(f.inodes, stored)
 		if err == nil || fsapi.KindOf(err) != fsapi.Conflict || try == 3 {
 			return seq, err
 		}
@@ -372,9 +372,9 @@ func (f *flushBatch) commitWithRetry(stored *fsapi.Stored, mode blob.Mode) (seq 
 	}
 }
 
-func (f *flushBatch) storeWithoutDedup(mode blob.Mode) (*fsapi.Stored, error) {
-	ctx := f.fs.ctx
-	b := f.fs.o.Blob.NewBatch(ctx, f.fs.vol, f.class.class)
+func (f *flushBatch) storeWithoutDedup(mode blob.Mode) (*fsapi.StoredData, error) {
+	ctx := f.wb.ctx
+	b := f.wb.o.Blob.NewBatch(ctx, f.wb.vol, f.policy.class)
 	defer b.Abort()
 	for _, l := range f.inodes {
 		for _, p := range l.pieces {
@@ -386,11 +386,11 @@ func (f *flushBatch) storeWithoutDedup(mode blob.Mode) (*fsapi.Stored, error) {
 	return b.Finish(ctx, mode)
 }
 
-// truncateStep is how many extents one transaction removes.
-const truncateStep = 4096
+// truncateExtentsPerTx is how many extents one transaction removes.
+const truncateExtentsPerTx = 4096
 
 // commit records the extents and attributes of all inodes in one transaction. It skips deleted inodes.
-func (fs *writeback) commit(inodes []*inodeFlush, stored *fsapi.Stored) (kv.Seq, error) {
+func (fs *writeback) commit(inodes []*inodeFlush, stored *fsapi.StoredData) (kv.Seq, error) {
 	for _, l := range inodes {
 		if err := fs.truncateInSteps(l); err != nil {
 			return 0, err
@@ -404,11 +404,11 @@ func (fs *writeback) commit(inodes []*inodeFlush, stored *fsapi.Stored) (kv.Seq,
 	defer fs.gate.RUnlock()
 	return fs.updateEvenIfFrozen(func(tx *meta.Tx) error {
 		tx.SkipQuotas()
-		if err := tx.Record(stored); err != nil {
+		if err := tx.RecordStored(stored); err != nil {
 			return err
 		}
 		for _, l := range inodes {
-			l.stored = nil
+			l.committed = nil
 			err := fs.commitInode(tx, l, byIno[l.n.ino])
 			if err != nil && fsapi.KindOf(err) != fsapi.Stale {
 				return err
@@ -421,7 +421,7 @@ func (fs *writeback) commit(inodes []*inodeFlush, stored *fsapi.Stored) (kv.Seq,
 // truncateInSteps deletes all but the last few truncated extents in separate transactions, so that no transaction grows
 // with the file.
 func (fs *writeback) truncateInSteps(l *inodeFlush) error {
-	if l.truncateAt == noTruncate || l.n.storedSize()-l.truncateAt <= truncateStep*minPage {
+	if l.truncateAt == noTruncate || l.n.storedSize()-l.truncateAt <= truncateExtentsPerTx*minPageSize {
 		return nil
 	}
 	for at := int64(math.MaxInt64); at > l.truncateAt; {
@@ -434,7 +434,7 @@ func (fs *writeback) truncateInSteps(l *inodeFlush) error {
 				at = l.truncateAt
 				return nil
 			}
-			if at, err = tx.TruncateExtents(in, l.truncateAt, truncateStep); err != nil || at <= l.truncateAt {
+			if at, err = tx.TruncateExtents(in, l.truncateAt, truncateExtentsPerTx); err != nil || at <= l.truncateAt {
 				at = l.truncateAt
 				return errRollback // the last step goes with the rest, in commitInode
 			}
@@ -478,11 +478,11 @@ func (fs *writeback) commitInode(tx *meta.Tx, l *inodeFlush, exts []fsapi.Extent
 	}
 	overlayAttrs(&in.Attr, &l.attr, l.attrMask)
 	switch {
-	case l.attrMask&fChange != 0:
+	case l.attrMask&attrChange != 0:
 		change = max(change+1, l.attr.Change)
 	case l.modifiesFile():
 		change = nextPartialCounter(max(change, l.n.counterFloor()))
-		if l.attrMask&fMtime != 0 {
+		if l.attrMask&attrMtime != 0 {
 			in.SetContentVersion(partialContentVersion(in.ContentVersion(), change))
 		}
 	}
@@ -498,13 +498,13 @@ func (fs *writeback) commitInode(tx *meta.Tx, l *inodeFlush, exts []fsapi.Extent
 	if len(ranges) > 0 || l.truncateAt != noTruncate {
 		fs.logChange(tx, l.changeEvent(ranges))
 	}
-	l.stored = in
+	l.committed = in
 	return nil
 }
 
 // modifiesFile reports whether the flush stores more than an access time.
 func (l *inodeFlush) modifiesFile() bool {
-	return l.attrMask&^fAtime != 0 || len(l.pieces) > 0 || l.truncateAt != noTruncate
+	return l.attrMask&^attrAtime != 0 || len(l.pieces) > 0 || l.truncateAt != noTruncate
 }
 
 // ranges returns the ranges of the pieces, sorted and merged.

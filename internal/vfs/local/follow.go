@@ -19,8 +19,8 @@ func (fs *volume) errReadOnly() error {
 	if fs.o.ReadOnlyErr != nil {
 		return fs.o.ReadOnlyErr
 	}
-	if why := fs.frozenErr.Load(); why != nil && fs.frozen.Load() {
-		return *why
+	if reason := fs.frozenErr.Load(); reason != nil && fs.frozen.Load() {
+		return *reason
 	}
 	if fs.frozen.Load() {
 		return fsapi.Errorf(fsapi.ReadOnly, "this volume is read-only here: another site has the one that can be changed ('strake replica list' shows it)")
@@ -28,8 +28,8 @@ func (fs *volume) errReadOnly() error {
 	return fsapi.Errorf(fsapi.ReadOnly, "volume %d is open read-only here", fs.vol)
 }
 
-// errChanged reports that the stored inode differs from the cached one.
-var errChanged = fsapi.Errorf(fsapi.Busy, "the inode has changed meanwhile: try again")
+// errInodeChanged reports that the stored inode differs from the cached one.
+var errInodeChanged = fsapi.Errorf(fsapi.Busy, "the inode has changed meanwhile: try again")
 
 // maxReadRestarts bounds how often a read begins again because another machine changed
 // the file.
@@ -38,13 +38,13 @@ const maxReadRestarts = 20
 // Refresh reloads the inodes and names that another machine has changed, and notifies watchers. Call it on a read-only
 // volume once the metadata shows the changes, one call at a time. It may be retried after an error.
 func (fs *FS) Refresh(ctx context.Context, t *meta.Touched) error {
-	fs.names.nodes.evicted.Add(1) // keeps concurrent lookups from caching older records
-	if t.Inherited {
+	fs.names.nodes.evictions.Add(1) // keeps concurrent lookups from caching older records
+	if t.InheritanceChanged {
 		fs.VolumeChanged()
 	}
 	inodes := slices.Collect(maps.Keys(t.Inodes))
 	for name := range t.Names {
-		if ino := fs.names.forgetName(name); ino != 0 {
+		if ino := fs.names.invalidateEntry(name); ino != 0 {
 			inodes = append(inodes, ino)
 		}
 	}
@@ -68,14 +68,14 @@ func (fs *FS) Refresh(ctx context.Context, t *meta.Touched) error {
 		}
 	}
 	for name := range t.Snapshots {
-		fs.notify(fsapi.Change{Kind: fsapi.ChangeCreate, Dir: virtualSnaps, Name: name, Type: fsapi.TypeDirectory})
+		fs.notify(fsapi.Change{Kind: fsapi.ChangeCreate, Dir: snapshotsDirIno, Name: name, Type: fsapi.TypeDirectory})
 	}
 	return nil
 }
 
 // RefreshAll is Refresh for an unknown set of changes.
 func (fs *FS) RefreshAll(ctx context.Context) error {
-	fs.names.nodes.evicted.Add(1)
+	fs.names.nodes.evictions.Add(1)
 	fs.VolumeChanged()
 	var cached []fsapi.Ino
 	fs.names.nodes.forEach(func(n *node) { cached = append(cached, n.ino) })
@@ -83,7 +83,7 @@ func (fs *FS) RefreshAll(ctx context.Context) error {
 	var err error
 	fs.names.nodes.forEach(func(n *node) {
 		n.ns.Lock()
-		fs.names.dropNames(n)
+		fs.names.invalidateAllEntries(n)
 		n.ns.Unlock()
 		err = cmp.Or(err, fs.reloadInode(ctx, n.ino))
 	})
@@ -97,8 +97,8 @@ func (fs *FS) RefreshAll(ctx context.Context) error {
 	return nil
 }
 
-// forgetName removes a name from its directory's cache and returns its inode number, or 0.
-func (fs *namespace) forgetName(name meta.Name) fsapi.Ino {
+// invalidateEntry removes a name from its directory's cache and returns its inode number, or 0.
+func (fs *namespace) invalidateEntry(name meta.Name) fsapi.Ino {
 	d := fs.nodes.pinCached(name.Dir)
 	if d == nil {
 		return 0
@@ -111,12 +111,12 @@ func (fs *namespace) forgetName(name meta.Name) fsapi.Ino {
 	return ino
 }
 
-// dropNames forgets all names of a directory. REQUIRES n.ns, exclusively.
-func (fs *namespace) dropNames(n *node) {
+// invalidateAllEntries empties a directory's entry cache. REQUIRES n.ns, exclusively.
+func (fs *namespace) invalidateAllEntries(n *node) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.entries = nil
-	fs.nameCount.Add(-int64(n.entryCount.Swap(0)))
+	fs.cachedEntries.Add(-int64(n.entryCount.Swap(0)))
 }
 
 // reloadInode rereads a cached inode. It marks the node as deleted if the inode no longer exists, or is an orphan that
@@ -153,7 +153,7 @@ func (fs *FS) reloadInode(ctx context.Context, ino fsapi.Ino) error {
 	return nil
 }
 
-// checkUnchanged returns errChanged if the stored inode differs from the cached one, and fsapi.Stale if it was deleted.
+// checkUnchanged returns errInodeChanged if the stored inode differs from the cached one, and fsapi.Stale if it was deleted.
 func (fs *volume) checkUnchanged(tx *meta.Tx, n *node) error {
 	in, err := tx.Inode(n.ino)
 	if err != nil {
@@ -162,7 +162,7 @@ func (fs *volume) checkUnchanged(tx *meta.Tx, n *node) error {
 	n.mu.RLock()
 	defer n.mu.RUnlock()
 	if in.Change != n.in.Change || in.Size != n.in.Size {
-		return errChanged
+		return errInodeChanged
 	}
 	return nil
 }

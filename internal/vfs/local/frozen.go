@@ -29,9 +29,9 @@ func (fs *FS) Freeze(ctx context.Context) error {
 	fs.freezeMu.Lock()
 	defer fs.freezeMu.Unlock()
 	fs.gate.Lock()
-	before := fs.frozen.Swap(true)
+	wasFrozen := fs.frozen.Swap(true)
 	fs.gate.Unlock()
-	if before {
+	if wasFrozen {
 		return nil
 	}
 	fs.claims.recallAllNoWait()
@@ -60,8 +60,8 @@ func (fs *FS) SetFrozenError(reason error) {
 	fs.frozenErr.Store(&reason)
 }
 
-// Moving reports whether the volume is frozen because it is moving to another store.
-func (fs *volume) Moving() bool { return fs.frozen.Load() && fs.frozenErr.Load() != nil }
+// Migrating reports whether the volume is frozen because it is moving to another store.
+func (fs *volume) Migrating() bool { return fs.frozen.Load() && fs.frozenErr.Load() != nil }
 
 // Frozen reports whether the volume is frozen.
 func (fs *FS) Frozen() bool { return fs.frozen.Load() }
@@ -158,14 +158,14 @@ func (fs *FS) Thaw(ctx context.Context) error {
 	fs.freezeMu.Lock()
 	defer fs.freezeMu.Unlock()
 	if fs.servedSnapshot.Load() != 0 {
-		if err := fs.advanceCounters(ctx); err != nil {
+		if err := fs.beginChangeEpoch(ctx); err != nil {
 			return err
 		}
 	}
 	fs.gate.Lock()
-	before := fs.servedSnapshot.Swap(0)
+	served := fs.servedSnapshot.Swap(0)
 	fs.gate.Unlock()
-	if before != 0 {
+	if served != 0 {
 		if err := fs.RefreshAll(ctx); err != nil {
 			return err
 		}

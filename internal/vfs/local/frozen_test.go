@@ -48,7 +48,7 @@ func TestFrozenRestart(t *testing.T) {
 	r.create("f")
 	r.ok(r.fs.Unlink(r.ctx, fsapi.Root, fsapi.RootIno, "f"))
 	r.ok(r.fs.Close(r.ctx))
-	r.open(func(o *local.Options) { o.Reclaim, o.Frozen = true, true })
+	r.open(func(o *local.Options) { o.StartInGrace, o.Frozen = true, true })
 	orphans := func() (list []fsapi.Ino) {
 		r.ok(r.meta.View(r.ctx, r.vol.ID, func(tx *meta.Tx) (err error) {
 			list, err = tx.Orphans(0, 10)
@@ -56,7 +56,7 @@ func TestFrozenRestart(t *testing.T) {
 		}))
 		return list
 	}
-	r.ok(r.fs.EndReclaim())
+	r.ok(r.fs.EndGrace())
 	if n := len(orphans()); n != 1 {
 		t.Errorf("%d files wait to be released, want 1", n)
 	}

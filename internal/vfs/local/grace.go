@@ -13,21 +13,21 @@ const (
 	maxGrace = time.Hour
 	// maxSessionRecovery extends grace periods while sessions reconnect, because no NFSv4 client is served then.
 	maxSessionRecovery = 5 * time.Minute
-	// expireRetry is the pause after the end of a grace period could not be stored.
-	expireRetry = time.Second
+	// graceExpiryRetry is the pause after the end of a grace period could not be stored.
+	graceExpiryRetry = time.Second
 )
 
 // gracePeriod is the time in which an NFSv4 client may reconnect and reclaim its state. Others get no new locks until
 // its end is durable. Guarded by NFSClients.mu.
 type gracePeriod struct {
-	reserved *lockReservation // nil: the client has no right to reclaim, and only its record expires
-	ended    chan struct{}    // closed when the period has ended, or another has taken its place
-	expired  bool             // its end is being stored
+	reservation *lockReservation // nil: the client has no right to reclaim, and only its record expires
+	ended       chan struct{}    // closed when the period has ended, or another has taken its place
+	expired     bool             // its end is being stored
 }
 
 // mayReclaimLocked reports whether the client's former locks are still reserved for it. REQUIRES NFSClients.mu.
 func (en *clientEntry) mayReclaimLocked() bool {
-	return en.grace != nil && en.grace.reserved != nil && !en.grace.expired
+	return en.grace != nil && en.grace.reservation != nil && !en.grace.expired
 }
 
 // beginGraceLocked starts or restarts a client's grace period. REQUIRES hs.mu.
@@ -37,18 +37,18 @@ func (hs *NFSClients) beginGraceLocked(en *clientEntry) {
 		return
 	}
 	if en.grace == nil {
-		en.lostAt = cmp.Or(en.Lost, fs.now())
+		en.lostAt = cmp.Or(en.DisconnectedAt, fs.now())
 	}
 	g := &gracePeriod{ended: make(chan struct{})}
 	if en.Phase != phaseLate {
-		g.reserved = fs.locks.reserveLocked(nil)
+		g.reservation = fs.locks.reserveLocked(nil)
 	}
 	hs.endGraceLocked(en)
 	en.grace = g
 	d := en.Grace
 	if fs.reclaiming.Load() {
 		d += maxSessionRecovery
-	} else if g.reserved != nil && en.Lost.IsZero() {
+	} else if g.reservation != nil && en.DisconnectedAt.IsZero() {
 		fs.tasks.Go(func() { hs.storeLostTime(en, g) })
 	}
 	due := fs.o.Clock.After(d)
@@ -60,21 +60,21 @@ func (hs *NFSClients) storeLostTime(en *clientEntry, g *gracePeriod) {
 	defer hs.clientMu.Lock(clientKey(en.Client))()
 	hs.mu.Lock()
 	r, current := en.clientRecord, en.grace == g
-	r.Lost = en.lostAt
+	r.DisconnectedAt = en.lostAt
 	hs.mu.Unlock()
 	if !current || hs.storeRecords(&r, nil) != nil { // expireGrace fails too if this persists, and that is logged
 		return
 	}
 	hs.mu.Lock()
 	defer hs.mu.Unlock()
-	en.Lost = r.Lost
+	en.DisconnectedAt = r.DisconnectedAt
 }
 
 // endGraceLocked ends a record's grace period, if it has one. REQUIRES hs.mu.
 func (hs *NFSClients) endGraceLocked(en *clientEntry) {
 	if g := en.grace; g != nil {
 		en.grace = nil
-		hs.fs.locks.unreserveLocked(g.reserved)
+		hs.fs.locks.unreserveLocked(g.reservation)
 		close(g.ended)
 	}
 }
@@ -109,7 +109,7 @@ func (hs *NFSClients) runGraceTimer(en *clientEntry, g *gracePeriod, due <-chan 
 		if first {
 			hs.fs.o.Log.Warn("cannot store the end of an NFSv4 client's grace period: no new locks are granted until that succeeds", "volume", hs.fs.vol, "err", err)
 		}
-		due = hs.fs.o.Clock.After(expireRetry)
+		due = hs.fs.o.Clock.After(graceExpiryRetry)
 	}
 }
 
@@ -132,15 +132,15 @@ func (hs *NFSClients) expireGrace(en *clientEntry, g *gracePeriod) error {
 
 // finishReclaim stores phase p and ends the client's grace period. REQUIRES the client's key in hs.clientMu.
 func (hs *NFSClients) finishReclaim(en *clientEntry, p reclaimPhase) error {
-	if r := en.clientRecord; r.Phase != p || !r.Lost.IsZero() {
-		r.Phase, r.Lost = p, time.Time{}
+	if r := en.clientRecord; r.Phase != p || !r.DisconnectedAt.IsZero() {
+		r.Phase, r.DisconnectedAt = p, time.Time{}
 		if err := hs.storeRecords(&r, nil); err != nil {
 			return err
 		}
 	}
 	hs.mu.Lock()
 	defer hs.mu.Unlock()
-	en.Phase, en.Lost = p, time.Time{}
+	en.Phase, en.DisconnectedAt = p, time.Time{}
 	if en.grace != nil {
 		en.grace.expired = false
 	}

@@ -105,7 +105,7 @@ func (gc *groupCommit) end(group *syncGroup, now time.Time) {
 // already being flushed, the shared batch failed, or the leader was cancelled. The caller holds no lock, because the
 // leader locks all files of the group.
 func (fs *writeback) syncInGroup(ctx context.Context, n *node) (done bool, err error) {
-	group, leads := fs.rounds.join(n, fs.now())
+	group, leads := fs.groupCommit.join(n, fs.now())
 	if !leads {
 		select {
 		case <-group.done:
@@ -116,10 +116,10 @@ func (fs *writeback) syncInGroup(ctx context.Context, n *node) (done bool, err e
 		}
 	}
 	group.awaitCallers(fs.o.Clock)
-	fs.rounds.begin(group, fs.now())
+	fs.groupCommit.begin(group, fs.now())
 	defer func() {
 		close(group.done)
-		fs.rounds.end(group, fs.now())
+		fs.groupCommit.end(group, fs.now())
 	}()
 	fs.commitGroup(ctx, group)
 	return group.result(n)
@@ -132,19 +132,19 @@ func (group *syncGroup) result(n *node) (done bool, err error) {
 	return true, group.err
 }
 
-// maxGroupCommitBatch limits the dirty bytes of a shared batch, so that the data is journalled as it would be for each
+// maxGroupCommitBytes limits the dirty bytes of a shared batch, so that the data is journalled as it would be for each
 // file alone.
-const maxGroupCommitBatch = 256 << 10
+const maxGroupCommitBytes = 256 << 10
 
-// crossesNetwork reports whether flushing n needs a transfer between machines. Such a file would delay its group, whose
-// batches run sequentially.
-func (fs *writeback) crossesNetwork(n *node) bool {
-	return fs.o.StoreStaged != nil && (n.lastStagedSeq() != 0 || n.dirtyBytes() > 2*maxGroupCommitBatch)
+// needsRemoteFlush reports whether n, in a cluster, has writes staged on another machine or too much dirty data for the
+// journal. Its flush crosses the network and would delay its group, whose batches run sequentially.
+func (fs *writeback) needsRemoteFlush(n *node) bool {
+	return fs.o.StoreStaged != nil && (n.lastStagedSeq() != 0 || n.dirtyBytes() > 2*maxGroupCommitBytes)
 }
 
 // commitGroup flushes the group's files and syncs the log. If the log is in an unreachable bucket, it blocks until ctx ends.
 func (fs *writeback) commitGroup(ctx context.Context, group *syncGroup) {
-	g := smallFileBatcher{fs: fs, maxBytes: maxGroupCommitBatch, alwaysOnError: true, onError: func(f *flushBatch) {
+	g := smallFileBatcher{wb: fs, maxBytes: maxGroupCommitBytes, alwaysOnError: true, onError: func(f *flushBatch) {
 		for _, l := range f.inodes {
 			group.skipped = append(group.skipped, l.n)
 		}

@@ -194,8 +194,8 @@ func TestFileHistories(t *testing.T) {
 			h := &fileHistory{rnd: rand.New(rand.NewPCG(uint64(run), 7)), max: []int{40_000, 300_000, 3 << 20}[run%3]}
 			h.opts = func(o *local.Options) {
 				o.FlushAge = time.Millisecond
-				o.Segment = []int64{200_000, 1 << 20}[run%2]
-				o.Nodes = 1
+				o.SegmentBytes = []int64{200_000, 1 << 20}[run%2]
+				o.CachedInodes = 1
 			}
 			h.rig = newRig(t, rigOptions{options: h.opts, policy: func(p *policy.Policy) {
 				if run%4 == 1 {

@@ -47,9 +47,9 @@ type leasedRange struct {
 
 // Bounds of leases.
 const (
-	maxLeasedRanges = 1 << 14
-	leaseMinFree    = 256 << 20          // free bytes needed on the drives
-	leaseMaxDepth   = fsapi.MaxDepth / 2 // of the directory, because the holder creates more levels below it
+	maxLeasedRanges   = 1 << 14
+	leaseMinFreeBytes = 256 << 20          // free bytes needed on the drives
+	leaseMaxDepth     = fsapi.MaxDepth / 2 // of the directory, because the holder creates more levels below it
 )
 
 // anyIno stands for every leased inode.
@@ -211,9 +211,9 @@ func (t *dirLeases) retryAfterRecall(ctx context.Context, try func() error) erro
 	return t.retryAfterRecall(ctx, try)
 }
 
-// recallAndGet returns the pinned node of a client-supplied inode number, after recalling any lease on it. The caller
+// recallLeaseAndPin returns the pinned node of a client-supplied inode number, after recalling any lease on it. The caller
 // holds no lock.
-func (fs *namespace) recallAndGet(ctx context.Context, ino fsapi.Ino) (*node, error) {
+func (fs *namespace) recallLeaseAndPin(ctx context.Context, ino fsapi.Ino) (*node, error) {
 	if err := fs.leases.recall(ctx, ino); err != nil {
 		return nil, err
 	}
@@ -245,7 +245,7 @@ func (fs *FS) GrantLease(ctx context.Context, h *vfs.LeaseHolder, dir fsapi.Ino,
 	return first
 }
 
-// EndLease takes the ranges from h that begin in [from, to).
+// EndLease ends the lease of h on the ranges that begin in [from, to).
 func (fs *FS) EndLease(h *vfs.LeaseHolder, from, to fsapi.Ino) {
 	t := &fs.leases
 	t.mu.Lock()
@@ -276,7 +276,7 @@ func (fs *FS) HoldsLease(h *vfs.LeaseHolder) bool {
 
 // MayLease reports whether a client can predict the outcome of changes below dir (L3). It returns false on any error.
 func (fs *FS) MayLease(ctx context.Context, dir fsapi.Ino) bool {
-	if fs.readOnly() || fs.reclaiming.Load() || fs.o.Meta.Full() != nil {
+	if fs.readOnly() || fs.reclaiming.Load() || fs.o.Meta.CheckDiskSpace() != nil {
 		return false
 	}
 	d, err := fs.names.pinDir(ctx, dir)
@@ -290,15 +290,15 @@ func (fs *FS) MayLease(ctx context.Context, dir fsapi.Ino) bool {
 	if z, err := fs.inherited.zoneOf(ctx, d); err != nil || z.bucket != nil {
 		return false
 	}
-	if m, err := fs.admission.space.sample(ctx, &fs.admission, d, spaceSampleTTL); err != nil || fs.o.Available != nil && m.freeAfter(fs.writeback.budget, leaseMinFree) < 0 {
+	if m, err := fs.admission.space.sample(ctx, &fs.admission, d, spaceSampleTTL); err != nil || fs.o.FreeSpace != nil && m.freeAfter(fs.writeback.budget, leaseMinFreeBytes) < 0 {
 		return false
 	}
-	may := false
+	allowed := false
 	err = fs.view(ctx, func(tx *meta.Tx) (err error) {
-		may, err = hasNoLimits(tx, dir)
+		allowed, err = hasNoLimits(tx, dir)
 		return err
 	})
-	return err == nil && may
+	return err == nil && allowed
 }
 
 // hasNoLimits reports whether no quota applies below dir, and dir is far from the depth limit.
@@ -310,16 +310,16 @@ func hasNoLimits(tx *meta.Tx, dir fsapi.Ino) (bool, error) {
 	if _, q, err := tx.NearestQuota(in); err != nil || q != (meta.Quota{}) {
 		return false, err
 	}
-	if some, err := tx.HasOwnerQuotas(); err != nil || some {
+	if hasQuotas, err := tx.HasOwnerQuotas(); err != nil || hasQuotas {
 		return false, err
 	}
 	depth, err := tx.Depth(dir)
 	return depth <= leaseMaxDepth, err
 }
 
-// checkPreset verifies that a client-chosen inode number is unused, and is leased to the caller or was allocated before
+// checkPresetIno verifies that a client-chosen inode number is unused, and is leased to the caller or was allocated before
 // this start. After a metadata restore, a client may present numbers that are not allocated yet.
-func (fs *volume) checkPreset(ctx context.Context, tx *meta.Tx, ino fsapi.Ino) error {
+func (fs *volume) checkPresetIno(ctx context.Context, tx *meta.Tx, ino fsapi.Ino) error {
 	if ino == 0 {
 		return nil
 	}

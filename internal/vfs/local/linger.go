@@ -48,7 +48,7 @@ func (m *mutation) lingerReplaced() {
 			continue
 		}
 		e := lingeringFile{ino: u.ino, until: r.now().Add(r.o.Linger)}
-		if u.keep == meta.KeepOrphan {
+		if u.keep == meta.UnlinkToOrphan {
 			e.n, e.close = u.n, m.fs.closeNode
 			u.n.pin()
 			u.n.mu.Lock()

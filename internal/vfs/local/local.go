@@ -21,15 +21,15 @@ type FS struct {
 	writeback writeback
 	admission admission
 	reclaimer reclaimer
-	requests  requests
+	requests  requestCache
 
 	trashRestorer trashRestorer
 	copyMu        sync.Mutex // serializes restores and clones
 	freezeMu      sync.Mutex // serializes Freeze and Thaw
 
-	holders NFSClients
-	locks   LockTable
-	virt    *virtualTree
+	nfsClients NFSClients
+	locks      LockTable
+	virtual    *virtualTree
 }
 
 var _ vfs.FS = (*FS)(nil)
@@ -43,26 +43,26 @@ func New(o Options) (*FS, error) {
 	fs := &FS{}
 	fs.initComponents(o)
 	fs.locks.init(o.OnLockConflict)
-	fs.holders.init(fs)
-	fs.virt = newVirtual(fs, o.Virtual)
+	fs.nfsClients.init(fs)
+	fs.virtual = newVirtual(fs, o.VirtualFiles)
 	if o.ReadOnly {
 		return fs, nil
 	}
-	fs.reclaiming.Store(o.Reclaim)
+	fs.reclaiming.Store(o.StartInGrace)
 	fs.frozen.Store(o.Frozen)
 	fs.SetFrozenError(o.FrozenErr)
-	fs.servedSnapshot.Store(uint32(o.ShownSnapshot))
-	if !o.Reclaim && !o.Frozen {
+	fs.servedSnapshot.Store(uint32(o.ServedSnapshot))
+	if !o.StartInGrace && !o.Frozen {
 		if err := fs.reclaimer.dropOrphans(); err != nil {
 			fs.cancel()
 			return nil, err
 		}
 	}
-	if err := fs.holders.loadRecords(); err != nil {
+	if err := fs.nfsClients.loadRecords(); err != nil {
 		fs.cancel()
 		return nil, err
 	}
-	if err := fs.advanceCounters(fs.ctx); err != nil {
+	if err := fs.beginChangeEpoch(fs.ctx); err != nil {
 		o.Log.Warn("change counters continue from the stored values: after a crash an ETag may repeat", "volume", fs.vol, "err", err)
 	}
 	o.Budget.register(fs, fs.writeback.queue.wakeFlushers)
@@ -128,6 +128,7 @@ func (fs *volume) update(fn func(tx *meta.Tx) error) (kv.Seq, error) {
 	return fs.updateEvenIfFrozen(fn)
 }
 
+// updateShared is update with the gate held shared.
 func (fs *volume) updateShared(fn func(tx *meta.Tx) error) (kv.Seq, error) {
 	fs.gate.RLock()
 	defer fs.gate.RUnlock()
@@ -160,7 +161,7 @@ func (fs *namespace) pinNode(ctx context.Context, ino fsapi.Ino) (*node, error) 
 	if fs.closed.Load() {
 		return nil, fs.errClosed()
 	}
-	if ino >= fsapi.VirtualIno {
+	if ino >= fsapi.FirstVirtualIno {
 		return nil, errVirtual(ino)
 	}
 	return fs.nodes.pinOrLoad(ctx, ino)
@@ -168,7 +169,7 @@ func (fs *namespace) pinNode(ctx context.Context, ino fsapi.Ino) (*node, error) 
 
 // pinDir recalls any foreign lease on a directory and returns its pinned node. It returns fsapi.NotDir for other inodes.
 func (fs *namespace) pinDir(ctx context.Context, ino fsapi.Ino) (*node, error) {
-	n, err := fs.recallAndGet(ctx, ino)
+	n, err := fs.recallLeaseAndPin(ctx, ino)
 	if err != nil {
 		return nil, err
 	}
@@ -180,11 +181,11 @@ func (fs *namespace) pinDir(ctx context.Context, ino fsapi.Ino) (*node, error) {
 }
 
 // Watch implements vfs.FS.
-func (fs *volume) Watch(fn func(fsapi.Change)) (stop func()) { return fs.watch.Add(fn) }
+func (fs *volume) Watch(fn func(fsapi.Change)) (stop func()) { return fs.watchers.Add(fn) }
 
 // notify calls the watchers. For a change of names or attributes the caller holds the node's ns, so that the changes of
 // one inode arrive in order.
 func (fs *volume) notify(c fsapi.Change) {
 	c.Volume = fs.vol
-	fs.watch.Notify(c)
+	fs.watchers.Notify(c)
 }

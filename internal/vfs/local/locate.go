@@ -15,7 +15,7 @@ const maxLocatedAhead = 1024
 // its open file. ok is false if some bytes are dirty, in the metadata or in a bucket, where the session cannot reach
 // them. Segments are immutable, so an outdated location fails to read but never yields other data.
 func (fs *FS) Locate(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags, q vfs.LocateRequest) (l vfs.Layout, ok bool, err error) {
-	if fs.o.Locate == nil || ino >= fsapi.VirtualIno || q.Off < 0 {
+	if fs.o.Locate == nil || ino >= fsapi.FirstVirtualIno || q.Off < 0 {
 		return l, false, nil
 	}
 	n, err := fs.names.pinNode(ctx, ino)
@@ -32,15 +32,15 @@ func (fs *FS) Locate(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vf
 		if err != errOtherSession { //nolint:errorlint // it is never wrapped
 			break
 		}
-		if err := fs.handOver(ctx, n, c.Call.Session); err != nil {
+		if err := fs.syncOtherSession(ctx, n, c.Call.Session); err != nil {
 			return l, false, err
 		}
 	}
 	if err != nil || !ok || !fs.o.Locate(ctx, &l) {
 		return l, false, err
 	}
-	fs.stats.read.Add(l.N)
-	if flags&vfs.OpenNoTime == 0 {
+	fs.stats.readBytes.Add(l.N)
+	if flags&vfs.OpenNoAtime == 0 {
 		fs.writeback.touchAtime(n)
 	}
 	return l, true, nil
@@ -64,7 +64,7 @@ func (fs *FS) locateOnce(ctx context.Context, n *node, session fsapi.SessionID, 
 	if l.Extents, ok, err = fs.dataExtents(ctx, n, q.Off, end, math.MaxInt); !ok {
 		return l, false, err
 	}
-	l.Ahead, _, _ = fs.dataExtents(ctx, n, max(q.AheadFrom, end), min(q.AheadTo, size), maxLocatedAhead) // it is a hint
+	l.ReadAhead, _, _ = fs.dataExtents(ctx, n, max(q.AheadFrom, end), min(q.AheadTo, size), maxLocatedAhead) // it is a hint
 	return l, !fs.readOnly() || n.hasChangeCounter(change), nil
 }
 

@@ -20,12 +20,12 @@ const lockEnd = math.MaxInt64
 // LockTable holds the POSIX byte-range locks and flocks of a volume, for all doors. No two owners hold conflicting
 // locks of the same kind. It lives in memory only: clients reclaim their locks after a restart. Safe for concurrent use.
 type LockTable struct {
-	mu         sync.Mutex
-	inodes     map[fsapi.Ino]*inodeLocks
-	waiting    map[vfs.LockOwner][]*lockWaiter // of POSIX locks, for finding deadlocks
-	reserved   map[*lockReservation]struct{}
-	closed     bool
-	onConflict func(vfs.LockOwner, fsapi.Ino) // Options.OnLockConflict; may be nil
+	mu           sync.Mutex
+	inodes       map[fsapi.Ino]*inodeLocks
+	waiting      map[vfs.LockOwner][]*lockWaiter // of POSIX locks, for finding deadlocks
+	reservations map[*lockReservation]struct{}
+	closed       bool
+	onConflict   func(vfs.LockOwner, fsapi.Ino) // Options.OnLockConflict; may be nil
 }
 
 // inodeLocks holds the locks of one inode.
@@ -53,7 +53,7 @@ type lockWaiter struct {
 
 func (t *LockTable) init(onConflict func(vfs.LockOwner, fsapi.Ino)) {
 	t.onConflict = onConflict
-	t.reserved = map[*lockReservation]struct{}{}
+	t.reservations = map[*lockReservation]struct{}{}
 	t.inodes = map[fsapi.Ino]*inodeLocks{}
 	t.waiting = map[vfs.LockOwner][]*lockWaiter{}
 }
@@ -210,10 +210,10 @@ func (t *LockTable) set(ctx context.Context, handle *file, l vfs.Lock, wait bool
 		if t.closed {
 			return fsapi.Errorf(fsapi.Closed, "the volume is closed")
 		}
-		if l.Type != vfs.LockNone && handle.fs.Moving() && handle.cred.Call.Session == 0 { // only sessions take their locks along
-			return errMoving()
+		if l.Type != vfs.LockNone && handle.fs.Migrating() && handle.cred.Call.Session == 0 { // only the locks of sessions migrate with a volume
+			return errMigrating()
 		}
-		if l.Reclaim && l.Type != vfs.LockNone && handle.fs.holders.reclaimTooLateLocked(handle.cred.Client, n) {
+		if l.Reclaim && l.Type != vfs.LockNone && handle.fs.nfsClients.reclaimTooLateLocked(handle.cred.Client, n) {
 			return vfs.ErrNoGrace
 		}
 		h, reserved := il.findConflict(&l), t.blockedByGrace(il, &l)
@@ -226,7 +226,7 @@ func (t *LockTable) set(ctx context.Context, handle *file, l vfs.Lock, wait bool
 		if h != nil && t.onConflict != nil {
 			t.onConflict(h.Owner, n.ino)
 		}
-		notified := handle.fs.holders.notifyBlockersLocked(il, &l)
+		notified := handle.fs.nfsClients.notifyBlockersLocked(il, &l)
 		if !wait && reserved {
 			return vfs.ErrGrace
 		}
@@ -286,7 +286,7 @@ func (t *LockTable) get(handle *file, l vfs.Lock) vfs.Lock {
 	defer t.mu.Unlock()
 	if il := t.inodes[handle.n.ino]; il != nil {
 		if h := il.findConflict(&l); h != nil {
-			handle.fs.holders.notifyBlockersLocked(il, &l)
+			handle.fs.nfsClients.notifyBlockersLocked(il, &l)
 			return *h
 		}
 	}
@@ -320,11 +320,11 @@ func (t *LockTable) updateAndWake(ino fsapi.Ino, fn func(il *inodeLocks)) {
 	t.removeIfUnused(il)
 }
 
-// revoke releases every lock of an inode whose owner's door begins with a prefix.
-func (t *LockTable) revoke(ino fsapi.Ino, doors string) {
+// revokeByDoor releases every lock of an inode whose owner's door begins with a prefix.
+func (t *LockTable) revokeByDoor(ino fsapi.Ino, doorPrefix string) {
 	t.updateAndWake(ino, func(il *inodeLocks) {
-		il.posix = slices.DeleteFunc(il.posix, func(h vfs.Lock) bool { return strings.HasPrefix(h.Owner.Door, doors) })
-		il.flock = slices.DeleteFunc(il.flock, func(h flock) bool { return strings.HasPrefix(h.Owner.Door, doors) })
+		il.posix = slices.DeleteFunc(il.posix, func(h vfs.Lock) bool { return strings.HasPrefix(h.Owner.Door, doorPrefix) })
+		il.flock = slices.DeleteFunc(il.flock, func(h flock) bool { return strings.HasPrefix(h.Owner.Door, doorPrefix) })
 	})
 }
 

@@ -16,9 +16,9 @@ const maxCachedEntries = 1 << 18
 // Lookup implements vfs.FS.
 func (fs *FS) Lookup(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string) (fsapi.Attr, error) {
 	for {
-		ends := fs.leases.endSeq.Load()
+		leaseSeq := fs.leases.endSeq.Load()
 		a, err := fs.lookup(ctx, c, dir, name)
-		if err != nil || !fs.leases.leasedToOther(ctx, a.Ino) && !fs.leases.endedSince(ends, a.Ino) {
+		if err != nil || !fs.leases.leasedToOther(ctx, a.Ino) && !fs.leases.endedSince(leaseSeq, a.Ino) {
 			return a, err
 		}
 		if err := fs.leases.recall(ctx, a.Ino); err != nil {
@@ -29,11 +29,11 @@ func (fs *FS) Lookup(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name str
 
 // lookup is Lookup without the recall of a directory lease on the result.
 func (fs *FS) lookup(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string) (fsapi.Attr, error) {
-	if dir >= fsapi.SnapshotIno {
+	if dir >= fsapi.FirstSnapshotIno {
 		return fs.snapshotView().lookup(ctx, c, dir, name)
 	}
-	if dir >= fsapi.VirtualIno || dir == fsapi.RootIno && name == vfs.VirtualName {
-		return fs.virt.lookup(ctx, c, dir, name)
+	if dir >= fsapi.FirstVirtualIno || dir == fsapi.RootIno && name == vfs.VirtualName {
+		return fs.virtual.lookup(ctx, c, dir, name)
 	}
 	d, err := fs.names.pinDir(ctx, dir)
 	if err != nil {
@@ -53,7 +53,7 @@ func (fs *FS) lookup(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name str
 		return fsapi.Attr{}, err
 	}
 	if ino, ok := d.cachedEntry(name); ok {
-		if a, ok := fs.names.nodes.cachedAttr(ino); ok && a.Rdev == 0 { // else it may be a deleted directory
+		if a, ok := fs.names.nodes.cachedAttr(ino); ok && a.Rdev == 0 { // else it may be a hidden directory with old S3 versions (V3 in versionzone.go)
 			return a, nil
 		}
 	}
@@ -63,7 +63,7 @@ func (fs *FS) lookup(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name str
 	}
 	defer n.unpin()
 	a := n.attr()
-	if deleted, err := fs.inherited.isDeleted(ctx, c, d, &a); err != nil || deleted {
+	if deleted, err := fs.inherited.isDeletedDir(ctx, c, d, &a); err != nil || deleted {
 		return fsapi.Attr{}, cmp.Or(err, meta.ErrMissing(dir, name))
 	}
 	return a, nil
@@ -91,12 +91,12 @@ func (n *node) cachedEntry(name string) (fsapi.Ino, bool) {
 func (fs *namespace) cacheEntry(n *node, name string, ino fsapi.Ino) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.entries == nil || fs.nameCount.Load() > maxCachedEntries {
-		n.entries, n.completeAt = map[string]fsapi.Ino{}, 0
-		fs.nameCount.Add(-int64(n.entryCount.Swap(0)))
+	if n.entries == nil || fs.cachedEntries.Load() > maxCachedEntries {
+		n.entries, n.entriesCompleteAt = map[string]fsapi.Ino{}, 0
+		fs.cachedEntries.Add(-int64(n.entryCount.Swap(0)))
 	}
 	if _, ok := n.entries[name]; !ok {
-		fs.nameCount.Add(1)
+		fs.cachedEntries.Add(1)
 		n.entryCount.Add(1)
 	}
 	n.entries[name] = ino
@@ -108,7 +108,7 @@ func (fs *namespace) uncacheEntry(n *node, name string) {
 	defer n.mu.Unlock()
 	if _, ok := n.entries[name]; ok {
 		delete(n.entries, name)
-		fs.nameCount.Add(-1)
+		fs.cachedEntries.Add(-1)
 		n.entryCount.Add(-1)
 	}
 }
@@ -123,7 +123,7 @@ func (fs *namespace) pinChild(ctx context.Context, d *node, name string) (*node,
 	if d.entriesComplete() {
 		return nil, meta.ErrMissing(d.ino, name)
 	}
-	epoch := fs.nodes.evicted.Load()
+	evictions := fs.nodes.evictions.Load()
 	var in *meta.Inode
 	err := fs.view(ctx, func(tx *meta.Tx) (err error) {
 		in, err = tx.Lookup(d.ino, name)
@@ -133,7 +133,7 @@ func (fs *namespace) pinChild(ctx context.Context, d *node, name string) (*node,
 		return nil, err
 	}
 	fs.cacheEntry(d, name, in.Ino)
-	if n := fs.nodes.addLoaded(in, epoch); n != nil {
+	if n := fs.nodes.addLoaded(in, evictions); n != nil {
 		return n, nil
 	}
 	return fs.pinNode(ctx, in.Ino)
@@ -149,11 +149,11 @@ func (n *node) entriesComplete() bool {
 
 // Getattr implements vfs.FS.
 func (fs *FS) Getattr(ctx context.Context, ino fsapi.Ino) (fsapi.Attr, error) {
-	if ino >= fsapi.SnapshotIno {
+	if ino >= fsapi.FirstSnapshotIno {
 		return fs.snapshotView().getattr(ctx, ino)
 	}
-	if ino >= fsapi.VirtualIno {
-		return fs.virt.getattr(ctx, ino)
+	if ino >= fsapi.FirstVirtualIno {
+		return fs.virtual.getattr(ctx, ino)
 	}
 	if err := fs.leases.recall(ctx, ino); err != nil {
 		return fsapi.Attr{}, err
@@ -174,13 +174,13 @@ func (fs *FS) Access(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, want uin
 	if want&^(mayRead|mayWrite|mayExec) != 0 {
 		return fsapi.Errorf(fsapi.Invalid, "invalid access mask %#o", want)
 	}
-	if ino >= fsapi.SnapshotIno {
+	if ino >= fsapi.FirstSnapshotIno {
 		return fs.snapshotView().access(ctx, c, ino, want)
 	}
-	if ino >= fsapi.VirtualIno {
-		return fs.virt.access(ctx, c, ino, want)
+	if ino >= fsapi.FirstVirtualIno {
+		return fs.virtual.access(ctx, c, ino, want)
 	}
-	n, err := fs.names.recallAndGet(ctx, ino)
+	n, err := fs.names.recallLeaseAndPin(ctx, ino)
 	if err != nil {
 		return err
 	}
@@ -190,10 +190,10 @@ func (fs *FS) Access(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, want uin
 
 // Readlink implements vfs.FS.
 func (fs *FS) Readlink(ctx context.Context, ino fsapi.Ino) (string, error) {
-	if ino >= fsapi.SnapshotIno {
+	if ino >= fsapi.FirstSnapshotIno {
 		return fs.snapshotView().readlink(ctx, ino)
 	}
-	n, err := fs.names.recallAndGet(ctx, ino)
+	n, err := fs.names.recallLeaseAndPin(ctx, ino)
 	if err != nil {
 		return "", err
 	}
@@ -210,11 +210,11 @@ func (fs *FS) Readlink(ctx context.Context, ino fsapi.Ino) (string, error) {
 
 // Parent implements vfs.FS.
 func (fs *FS) Parent(ctx context.Context, ino fsapi.Ino) (fsapi.Ino, string, error) {
-	if ino >= fsapi.SnapshotIno {
+	if ino >= fsapi.FirstSnapshotIno {
 		return fs.snapshotView().parent(ctx, ino)
 	}
-	if ino >= fsapi.VirtualIno {
-		return fs.virt.parent(ino)
+	if ino >= fsapi.FirstVirtualIno {
+		return fs.virtual.parent(ino)
 	}
 	n, err := fs.names.pinNode(ctx, ino)
 	if err != nil {

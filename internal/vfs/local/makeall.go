@@ -9,7 +9,7 @@ import (
 )
 
 // MakeAll creates many inodes in one transaction, which also records call. It is a fast path for the holder of a
-// directory lease, under which no quota, retention or default ACL applies (L3). An entry may lie in a directory that an
+// directory lease, under which no quota, retention or default ACL applies (L3 in lease.go). An entry may lie in a directory that an
 // earlier one creates. If it returns false, nothing was done: the caller falls back to Mknod, which reports the error.
 func (fs *FS) MakeAll(ctx context.Context, call fsapi.Call, list []vfs.NewEntry) bool {
 	m := fs.newMutation(ctx, &fsapi.Cred{Call: call}, vfs.OpMknod)
@@ -44,7 +44,7 @@ func (m *mutation) prepareLeased(list []vfs.NewEntry) bool {
 	holder, created := vfs.LeaseHolderOf(ctx), map[fsapi.Ino]bool{}
 	for i := range list {
 		e := &list[i]
-		if e.Ino == 0 || !e.Cred.Checked && e.Cred.Uid != 0 || checkName(e.Name) != nil {
+		if e.Ino == 0 || !e.Cred.KernelChecked && e.Cred.Uid != 0 || checkName(e.Name) != nil {
 			return false
 		}
 		known := created[e.Dir] || m.findUse(e.Dir) != nil

@@ -25,11 +25,11 @@ type mutation struct {
 	ctx context.Context
 	c   *fsapi.Cred
 
-	exclusive  bool   // take volume.gate exclusively (M3)
-	underQuota bool   // take admission.commitMu
-	dryRun     bool   // roll back instead of committing
-	putBytes   int64  // the data that the mutation adds
-	installed  func() // if set, called after the caches are updated, with the locks held
+	exclusiveGate bool   // take volume.gate exclusively (M3)
+	underQuota    bool   // take admission.commitMu
+	dryRun        bool   // roll back instead of committing
+	putBytes      int64  // the data that the mutation adds
+	afterInstall  func() // if set, called after the caches are updated, with the locks held
 
 	uses  []*inodeUse
 	byIno map[fsapi.Ino]*inodeUse // nil while uses is short
@@ -45,13 +45,13 @@ type mutation struct {
 
 	// Storage that saves a single call all allocations.
 	op       vfs.Op
-	usesBuf  [fewUses]*inodeUse
-	useBuf   [fewUses]inodeUse
+	usesBuf  [inlineUses]*inodeUse
+	useBuf   [inlineUses]inodeUse
 	eventBuf [4]fsapi.Change
 }
 
 const (
-	fewUses = 6
+	inlineUses = 6
 	// maxOptimisticRuns is how often a transaction may lose a conflict before it also locks the inodes that it only
 	// reads, such as a busy directory on its paths.
 	maxOptimisticRuns = 2
@@ -64,7 +64,7 @@ const (
 	needLock    needs = 1 << iota // node.ns is held exclusively
 	needFlush                     // the data written before the call is committed
 	needQuiesce                   // nothing is dirty, and node.io and node.flushMu are held
-	needClone                     // its stable handles read from a clone
+	needClone                     // its point-in-time readers have moved to a clone (see stable.go)
 )
 
 // inodeUse is an inode that a mutation reads or changes.
@@ -89,9 +89,9 @@ type inodeState struct {
 	nlink        uint32
 
 	created, attrsSet, atimeSet, overwritten bool
-	truncated                                bool      // even to the size that it had
-	replaced                                 bool      // another inode has taken one of its names
-	keep                                     meta.Keep // if it has lost its last link
+	truncated                                bool            // even to the size that it had
+	replaced                                 bool            // another inode has taken one of its names
+	keep                                     meta.UnlinkMode // if it has lost its last link
 }
 
 // isChanged relies on package meta advancing Change whenever it stores an inode.
@@ -145,7 +145,7 @@ func (m *mutation) use(ino fsapi.Ino) *inodeUse {
 	switch {
 	case u != nil:
 		return u
-	case len(m.uses) < fewUses:
+	case len(m.uses) < inlineUses:
 		u = &m.useBuf[len(m.uses)]
 	default:
 		if m.byIno == nil {
@@ -226,7 +226,7 @@ func (m *mutation) attempt(apply func(x *txOp) error) error {
 			return err
 		}
 	}
-	exclusive := m.exclusive
+	exclusive := m.exclusiveGate
 	if exclusive {
 		fs.gate.Lock()
 		defer fs.gate.Unlock()
@@ -251,7 +251,7 @@ func (m *mutation) attempt(apply func(x *txOp) error) error {
 	m.runs = 0
 	seq, err := fs.update(func(tx *meta.Tx) error { return m.transact(tx, apply) })
 	if err != nil {
-		m.exclusive = exclusive || m.inheritanceChanged
+		m.exclusiveGate = exclusive || m.inheritanceChanged
 		return err
 	}
 	m.publish(seq)
@@ -270,7 +270,7 @@ func (m *mutation) pinAndFlush(u *inodeUse) (err error) {
 	switch {
 	case u.want&needQuiesce != 0:
 		u.n.io.Lock()
-		err = m.fs.handOverLocked(m.ctx, u.n, m.c.Call.Session)
+		err = m.fs.syncOtherSessionLocked(m.ctx, u.n, m.c.Call.Session)
 		u.n.flushMu.Lock()
 		if u.have |= needQuiesce | needFlush; err != nil {
 			return err
@@ -332,8 +332,8 @@ func (m *mutation) transact(tx *meta.Tx, apply func(x *txOp) error) error {
 		u.inodeState = inodeState{}
 	}
 	m.runs++
-	m.x = txOp{m: m, tx: tx, c: m.c, op: &m.op, v: &m.versions}
-	m.versions = versionTx{cur: &m.x, role: m.c.Door.Role}
+	m.x = txOp{m: m, tx: tx, c: m.c, op: &m.op, versions: &m.versions}
+	m.versions = versionTx{txOp: &m.x, role: m.c.Door.Role}
 	m.paths, m.inheritanceChanged, m.events = pathCache{}, false, m.events[:0]
 	tx.SetCaller(m.c)
 	tx.SetUser(m.c.Uid)
@@ -375,7 +375,7 @@ func (m *mutation) checkNeeds(commits bool) (err error) {
 			err = errRestart
 		}
 	}
-	if m.inheritanceChanged && !m.exclusive {
+	if m.inheritanceChanged && !m.exclusiveGate {
 		return errRestart
 	}
 	return err

@@ -135,7 +135,7 @@ func TestRefusedBatchWritesNoSegment(t *testing.T) {
 	spy := &blobSpy{}
 	r := newRig(t, rigOptions{options: func(o *local.Options) {
 		spy.Blob, o.Blob = o.Blob, spy
-		o.Available = func(context.Context, []policy.Copy) (local.FreeSpace, error) {
+		o.FreeSpace = func(context.Context, []policy.Copy) (local.FreeSpace, error) {
 			return local.FreeSpace{AllCopies: 2 << 20, MinCopies: 2 << 20}, nil
 		}
 	}})

@@ -32,8 +32,8 @@ func (m *mutation) publish(seq kv.Seq) {
 	for i := range m.logged {
 		m.cacheEntry(&m.logged[i], i == len(m.logged)-1)
 	}
-	if m.installed != nil {
-		m.installed()
+	if m.afterInstall != nil {
+		m.afterInstall()
 	}
 	for _, c := range m.events {
 		fs.notify(c)
@@ -59,7 +59,7 @@ func (m *mutation) cacheEntry(c *fsapi.Change, isLast bool) {
 		m.fs.names.cacheEntry(d, c.Name, c.Ino)
 	case in.Nlink > 1: // it may be another hard link: leave it to the next lookup
 		d.mu.Lock()
-		d.completeAt = 0
+		d.entriesCompleteAt = 0
 		d.mu.Unlock()
 	}
 }
@@ -87,7 +87,7 @@ func (m *mutation) installCreated(u *inodeUse, seq kv.Seq) {
 		n.policy, n.quota = policy, quota
 	}
 	if n.isDir() && n.entries == nil && u.tryLock() {
-		n.entries, n.completeAt = map[string]fsapi.Ino{}, in.Change
+		n.entries, n.entriesCompleteAt = map[string]fsapi.Ino{}, in.Change
 	}
 }
 
@@ -98,25 +98,25 @@ func (m *mutation) installChanged(u *inodeUse, seq kv.Seq) {
 	defer n.mu.Unlock()
 	if in.Nlink == 0 && u.nlink > 0 {
 		n.zone.Store(nil)
-		if u.keep == meta.KeepNone && n.opens == 0 {
+		if u.keep == meta.UnlinkDelete && n.opens == 0 {
 			m.fs.writeback.markDeletedLocked(n)
 			if in.Used > 0 || in.Flags != 0 {
 				m.fs.reclaimer.wakeReclaim()
 			}
 			return
 		}
-		if u.keep == meta.KeepOrphan && n.opens == 0 && !n.gone && !m.fs.reclaiming.Load() { // closed since chooseKeep
+		if u.keep == meta.UnlinkToOrphan && n.opens == 0 && !n.gone && !m.fs.reclaiming.Load() { // closed since chooseKeep
 			m.fs.writeback.markDeletedLocked(n)
 			m.fs.reclaimer.orphans.add(&m.fs.reclaimer, n.ino)
 			return
 		}
 	}
 	if u.atimeSet {
-		n.in.Atime, n.pending = in.Atime, n.pending&^fAtime
+		n.in.Atime, n.dirtyAttrs = in.Atime, n.dirtyAttrs&^attrAtime
 	}
 	complete := n.entriesCompleteLocked()
 	if n.installLocked(in, seq); complete {
-		n.completeAt = n.in.Change
+		n.entriesCompleteAt = n.in.Change
 	}
 	if u.attrsSet {
 		n.acl = nil

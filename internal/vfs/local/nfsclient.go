@@ -8,8 +8,8 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// clientHandle implements vfs.NFSClient: a door's handle on one NFSv4 client in this volume. It acquires claims only
-// while it is the live handle of its entry.
+// clientHandle implements vfs.NFSClient: a door's handle on one NFSv4 client in this volume. It acquires claims (share
+// reservations and delegations) only while it is the live handle of its entry.
 type clientHandle struct {
 	table      *NFSClients
 	entry      *clientEntry
@@ -50,8 +50,8 @@ func (h *clientHandle) checkUpgradeLocked(ino fsapi.Ino, reclaim bool) error {
 		return vfs.ErrNoGrace
 	case reclaim:
 		return nil
-	case fs.Moving():
-		return errMoving()
+	case fs.Migrating():
+		return errMigrating()
 	case fs.locks.isReserved(ino):
 		return vfs.ErrGrace
 	}
@@ -93,8 +93,8 @@ func (h *clientHandle) dropClaims() { h.table.fs.claims.releaseOwner(&h.owner) }
 
 // notifyConflict calls Enrollment.OnConflict.
 func (h *clientHandle) notifyConflict(ino fsapi.Ino) {
-	if wanted := *h.onConflict.Load(); wanted != nil {
-		wanted(ino)
+	if onConflict := *h.onConflict.Load(); onConflict != nil {
+		onConflict(ino)
 	}
 }
 

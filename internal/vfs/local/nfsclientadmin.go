@@ -12,9 +12,9 @@ import (
 // HeldClaim describes an NFSv4 client's share reservation and delegation on a file, for the admin API.
 type HeldClaim struct {
 	vfs.Claim
-	Ino  fsapi.Ino
-	Host vfs.HostID
-	Name string // Enrollment.Name
+	Ino        fsapi.Ino
+	Host       vfs.HostID
+	ClientName string // Enrollment.Name
 	// Recall asks the client to return its delegation, and does not wait. The volume then delegates nothing for 30 seconds:
 	// a busy client would always have another one.
 	Recall func()
@@ -41,7 +41,7 @@ func (hs *NFSClients) Claims() (list []HeldClaim) {
 	})
 	for _, c := range hs.fs.claims.list() {
 		if h := handles[c.owner]; h != nil {
-			list = append(list, HeldClaim{Claim: c.Claim, Ino: c.ino, Host: h.entry.Host, Name: h.entry.Name, Recall: func() {
+			list = append(list, HeldClaim{Claim: c.Claim, Ino: c.ino, Host: h.entry.Host, ClientName: h.entry.Name, Recall: func() {
 				hs.fs.claims.lastDrain.Store(new(hs.fs.now()))
 				h.notifyConflict(c.ino)
 			}})
@@ -50,8 +50,8 @@ func (hs *NFSClients) Claims() (list []HeldClaim) {
 	return list
 }
 
-// NameOf returns the name of the NFSv4 client behind an owner of byte-range locks, or "" for other owners.
-func (hs *NFSClients) NameOf(ino fsapi.Ino, o vfs.LockOwner) string {
+// LockOwnerName returns the name of the NFSv4 client behind an owner of byte-range locks, or "" for other owners.
+func (hs *NFSClients) LockOwnerName(ino fsapi.Ino, o vfs.LockOwner) string {
 	hs.mu.Lock()
 	defer hs.mu.Unlock()
 	if il := hs.fs.locks.inodes[ino]; il != nil {
@@ -62,19 +62,19 @@ func (hs *NFSClients) NameOf(ino fsapi.Ino, o vfs.LockOwner) string {
 	return ""
 }
 
-// InGrace returns the names of the clients whose grace periods block new locks.
-func (hs *NFSClients) InGrace() (names []string) {
+// NamesInGrace returns the names of the clients whose grace periods block new locks.
+func (hs *NFSClients) NamesInGrace() (names []string) {
 	hs.forEach(func(en *clientEntry) {
-		if en.grace != nil && en.grace.reserved != nil {
+		if en.grace != nil && en.grace.reservation != nil {
 			names = append(names, en.Name)
 		}
 	})
 	return names
 }
 
-// Free revokes the locks, claims and grace periods of all clients with that name. It returns how many locks and claims
+// RevokeByName revokes the locks, claims and grace periods of all clients with that name. It returns how many locks and claims
 // they had, and whether there was such a client.
-func (hs *NFSClients) Free(ctx context.Context, name string) (freed int, known bool, err error) {
+func (hs *NFSClients) RevokeByName(ctx context.Context, name string) (freed int, known bool, err error) {
 	var list []*clientEntry
 	hs.forEach(func(en *clientEntry) {
 		if en.Name == name {
@@ -85,12 +85,12 @@ func (hs *NFSClients) Free(ctx context.Context, name string) (freed int, known b
 		return 0, false, nil
 	}
 	for _, c := range hs.Claims() {
-		if c.Name == name {
+		if c.ClientName == name {
 			freed++
 		}
 	}
 	for ino, locks := range hs.fs.Locks().Held() {
-		freed += len(slices.DeleteFunc(locks, func(l vfs.Lock) bool { return l.Flock || hs.NameOf(ino, l.Owner) != name }))
+		freed += len(slices.DeleteFunc(locks, func(l vfs.Lock) bool { return l.Flock || hs.LockOwnerName(ino, l.Owner) != name }))
 	}
 	for _, en := range list {
 		err = errors.Join(err, hs.revokeEntry(ctx, en))

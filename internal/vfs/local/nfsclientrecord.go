@@ -19,15 +19,15 @@ const clientRecordPrefix = "nfs4/holder/"
 // clientRecord is the durable proof that an NFSv4 client may hold locks in a volume. Only a client with a record may
 // reclaim after a restart. It is stored as JSON.
 type clientRecord struct {
-	Client fsapi.ClientID `json:"client,string"`
-	Host   vfs.HostID     `json:"host"`
-	Boot   uint64         `json:"boot,string"`
-	Name   string         `json:"name"`
-	Grace  time.Duration  `json:"grace_ns"`
-	Phase  reclaimPhase   `json:"phase,omitempty"`
-	// Lost is when the client's door was lost, if it has not finished reclaiming since. Others may have changed its delegated files
-	// from then on.
-	Lost time.Time `json:"lost,omitzero"`
+	Client       fsapi.ClientID `json:"client,string"`
+	Host         vfs.HostID     `json:"host"`
+	BootVerifier uint64         `json:"boot,string"`
+	Name         string         `json:"name"`
+	Grace        time.Duration  `json:"grace_ns"`
+	Phase        reclaimPhase   `json:"phase,omitempty"`
+	// DisconnectedAt is when the client's door was lost, if the client has not finished reclaiming since. Others may
+	// have changed its delegated files from then on.
+	DisconnectedAt time.Time `json:"lost,omitzero"`
 }
 
 // reclaimPhase is a client's progress in reclaiming its state.

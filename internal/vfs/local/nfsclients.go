@@ -38,11 +38,11 @@ type NFSClients struct {
 	count   int                               // of records; guarded by mu
 }
 
-// clientEntry is a clientRecord with its state in memory. Guarded by NFSClients.mu; changing Phase or Lost also needs
-// clientMu.
+// clientEntry is a clientRecord with its state in memory. Guarded by NFSClients.mu; changing Phase or DisconnectedAt
+// also needs clientMu.
 type clientEntry struct {
 	clientRecord
-	lostAt  time.Time       // Lost, or the value that is about to be stored there
+	lostAt  time.Time       // DisconnectedAt, or the value that is about to be stored there
 	live    *clientHandle   // nil: no door has the client
 	evicted <-chan struct{} // closed when the evicted handle's door has released its locks; nil without an eviction
 	grace   *gracePeriod    // nil: none; a record that is not live has one
@@ -55,7 +55,7 @@ func (hs *NFSClients) init(fs *FS) {
 }
 
 // NFSClients returns the volume's table of NFSv4 clients.
-func (fs *FS) NFSClients() *NFSClients { return &fs.holders }
+func (fs *FS) NFSClients() *NFSClients { return &fs.nfsClients }
 
 func clientKey(client fsapi.ClientID) string { return strconv.FormatUint(uint64(client), 16) }
 
@@ -95,7 +95,7 @@ func (hs *NFSClients) deleteRecords(list ...*clientEntry) error {
 	return nil
 }
 
-// evictAndLock returns the client's entries at e.Host and e.Former, after evicting their handles except those that keep
+// evictAndLock returns the client's entries at e.Host and e.FormerHosts, after evicting their handles except those that keep
 // selects. On success the caller holds the client's key in hs.clientMu until it calls unlock.
 func (hs *NFSClients) evictAndLock(ctx context.Context, e *vfs.Enrollment, keep func(*clientEntry) bool) (list []*clientEntry, unlock func(), err error) {
 	for {
@@ -118,7 +118,7 @@ func (hs *NFSClients) startEvictions(e *vfs.Enrollment, keep func(*clientEntry) 
 	hs.mu.Lock()
 	defer hs.mu.Unlock()
 	for _, en := range hs.clients[e.Client] {
-		if en.Host != e.Host && !slices.Contains(e.Former, en.Host) {
+		if en.Host != e.Host && !slices.Contains(e.FormerHosts, en.Host) {
 			continue
 		}
 		list = append(list, en)
@@ -157,11 +157,12 @@ func (hs *NFSClients) abandonLocked(en *clientEntry) {
 	hs.beginGraceLocked(en)
 }
 
-// Enroll implements vfs.Enroller.
+// Enroll implements vfs.Enroller. It durably registers a client, after evicting its earlier handles at the same or a
+// former host.
 func (fs *FS) Enroll(ctx context.Context, e vfs.Enrollment) (vfs.NFSClient, error) {
-	hs := &fs.holders
-	if fs.Moving() {
-		return nil, errMoving()
+	hs := &fs.nfsClients
+	if fs.Migrating() {
+		return nil, errMigrating()
 	}
 	old, unlock, err := hs.evictAndLock(ctx, &e, func(*clientEntry) bool { return false })
 	if err != nil {
@@ -176,11 +177,11 @@ func (hs *NFSClients) enroll(e *vfs.Enrollment, old []*clientEntry, resumed bool
 	if e.Client == 0 || len(e.Name) > maxClientName || e.Grace <= 0 {
 		return nil, fsapi.Errorf(fsapi.Invalid, "a client needs an id, a grace period, and a name of at most %d bytes", maxClientName)
 	}
-	r := clientRecord{Client: e.Client, Host: e.Host, Boot: e.Boot, Name: e.Name, Grace: min(e.Grace, maxGrace)}
+	r := clientRecord{Client: e.Client, Host: e.Host, BootVerifier: e.BootVerifier, Name: e.Name, Grace: min(e.Grace, maxGrace)}
 	hs.mu.Lock()
 	full := len(old) == 0 && hs.count >= maxNFSClients
-	if slices.ContainsFunc(old, func(en *clientEntry) bool { return en.Boot == e.Boot && en.mayReclaimLocked() }) {
-		r.Phase, r.Lost = phaseReclaiming, slices.MinFunc(old, func(a, b *clientEntry) int { return a.lostAt.Compare(b.lostAt) }).lostAt
+	if slices.ContainsFunc(old, func(en *clientEntry) bool { return en.BootVerifier == e.BootVerifier && en.mayReclaimLocked() }) {
+		r.Phase, r.DisconnectedAt = phaseReclaiming, slices.MinFunc(old, func(a, b *clientEntry) int { return a.lostAt.Compare(b.lostAt) }).lostAt
 	} else if e.Recovering {
 		r.Phase = phaseLate
 	}
@@ -242,7 +243,7 @@ func (hs *NFSClients) resumeEntry(e *vfs.Enrollment) (h *clientHandle, found boo
 	}
 	en := hs.clients[e.Client][i]
 	switch {
-	case en.Boot != e.Boot || en.evicted != nil || en.grace != nil && en.grace.expired:
+	case en.BootVerifier != e.BootVerifier || en.evicted != nil || en.grace != nil && en.grace.expired:
 		return nil, true
 	case en.live != nil && en.live.owner.session != e.Session:
 		return nil, true
@@ -258,11 +259,11 @@ func (hs *NFSClients) resumeEntry(e *vfs.Enrollment) (h *clientHandle, found boo
 
 // ReclaimComplete implements vfs.Enroller.
 func (fs *FS) ReclaimComplete(ctx context.Context, e vfs.Enrollment) error {
-	if err := fs.holders.completeReclaim(ctx, &e); err != nil || fs.o.Siblings == nil {
+	if err := fs.nfsClients.completeReclaim(ctx, &e); err != nil || fs.o.OpenVolumes == nil {
 		return err
 	}
-	for _, other := range fs.o.Siblings() {
-		if err := other.holders.completeReclaim(ctx, &e); err != nil && !other.closed.Load() {
+	for _, other := range fs.o.OpenVolumes() {
+		if err := other.nfsClients.completeReclaim(ctx, &e); err != nil && !other.closed.Load() {
 			return err
 		}
 	}
@@ -278,7 +279,7 @@ func (hs *NFSClients) completeReclaim(ctx context.Context, e *vfs.Enrollment) er
 		return nil
 	}
 	var own *clientEntry
-	list, unlock, err := hs.evictAndLock(ctx, e, func(en *clientEntry) bool { return en.Host == e.Host && en.Boot == e.Boot })
+	list, unlock, err := hs.evictAndLock(ctx, e, func(en *clientEntry) bool { return en.Host == e.Host && en.BootVerifier == e.BootVerifier })
 	if err != nil {
 		return err
 	}
@@ -321,6 +322,6 @@ func errEvicted() error {
 	return fsapi.Errorf(fsapi.Stale, "the client has lost its locks in this volume")
 }
 
-func errMoving() error {
+func errMigrating() error {
 	return fsapi.Errorf(fsapi.Closed, "the volume is moving: try again in a few seconds")
 }

@@ -48,7 +48,7 @@ type graceRig struct {
 }
 
 func newGraceRig(t *testing.T) *graceRig {
-	r := &graceRig{time: &graceClock{}, e: vfs.Enrollment{Client: 7, Host: 1, Boot: 1, Name: "10.0.0.7", Grace: testGrace}}
+	r := &graceRig{time: &graceClock{}, e: vfs.Enrollment{Client: 7, Host: 1, BootVerifier: 1, Name: "10.0.0.7", Grace: testGrace}}
 	r.rig = newRig(t, rigOptions{clock: r.time})
 	a, err := r.fs.Mknod(r.ctx, fsapi.Root, fsapi.RootIno, "f", vfs.NewNode{Type: fsapi.TypeRegular, Mode: 0o666})
 	r.ok(err)
@@ -141,7 +141,7 @@ func TestNoReclaimAfterGrace(t *testing.T) {
 		"it does not come back": func(r *graceRig) {
 			got := make(chan error)
 			go func() { got <- r.lock(0, false, true) }()
-			for !r.fs.LockAwaited(r.ino) {
+			for !r.fs.HasLockWaiters(r.ino) {
 				runtime.Gosched()
 			}
 			r.pass()
@@ -151,14 +151,14 @@ func TestNoReclaimAfterGrace(t *testing.T) {
 		},
 		"it comes too late":  func(r *graceRig) { r.pass(); r.enroll(false) },
 		"it does not finish": func(r *graceRig) { r.enroll(true); r.pass(); r.is(r.lock(7, true, false), vfs.ErrNoGrace) },
-		"it was restarted":   func(r *graceRig) { r.e.Boot++; r.enroll(false) },
+		"it was restarted":   func(r *graceRig) { r.e.BootVerifier++; r.enroll(false) },
 		"it is freed": func(r *graceRig) {
-			if _, known, err := r.fs.NFSClients().Free(r.ctx, r.e.Name); !known || err != nil {
+			if _, known, err := r.fs.NFSClients().RevokeByName(r.ctx, r.e.Name); !known || err != nil {
 				r.Fatal(known, err)
 			}
 		},
 		"it completes at another door": func(r *graceRig) {
-			r.ok(r.fs.ReclaimComplete(r.ctx, vfs.Enrollment{Client: 7, Host: 2, Boot: 1, Former: []vfs.HostID{1}}))
+			r.ok(r.fs.ReclaimComplete(r.ctx, vfs.Enrollment{Client: 7, Host: 2, BootVerifier: 1, FormerHosts: []vfs.HostID{1}}))
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -188,7 +188,7 @@ func TestClientChangesItsDoor(t *testing.T) {
 	first = r.enroll(false)
 	r.ok(first.Claim(r.ctx, r.ino, vfs.Claim{Delegation: vfs.LockWrite}, false))
 	r.ok(r.lock(7, false, false))
-	r.e.Host, r.e.Former, r.e.Evict = 2, []vfs.HostID{1}, nil
+	r.e.Host, r.e.FormerHosts, r.e.Evict = 2, []vfs.HostID{1}, nil
 	second := r.enroll(true)
 	if !evicted || r.records() != 1 || len(r.fs.Locks().Held())+len(r.fs.NFSClients().Claims()) != 0 {
 		t.Fatalf("evicted in its grace period: %v; %d records, locks %v", evicted, r.records(), r.fs.Locks().Held())
@@ -197,7 +197,7 @@ func TestClientChangesItsDoor(t *testing.T) {
 	r.fails(fsapi.Stale, first.Claim(r.ctx, r.ino, vfs.Claim{Deny: vfs.OpenWrite}, true))
 	r.ok(r.fs.ReclaimComplete(r.ctx, r.e))
 	second.Abandon()
-	if names := r.fs.NFSClients().InGrace(); !slices.Equal(names, []string{r.e.Name}) {
+	if names := r.fs.NFSClients().NamesInGrace(); !slices.Equal(names, []string{r.e.Name}) {
 		t.Fatalf("awaited: %v", names)
 	}
 	r.enroll(true)
@@ -309,7 +309,7 @@ func TestReclaimCompleteInAllVolumes(t *testing.T) {
 	r.enroll(false).Abandon()
 	vol, err := r.meta.CreateVolume(r.ctx, meta.Volume{Name: "other", Policy: r.vol.Policy})
 	r.ok(err)
-	other, err := local.New(local.Options{Meta: r.meta, Blob: local.FromStore(r.blob), Volume: vol.ID, Siblings: func() []*local.FS { return []*local.FS{r.fs} }})
+	other, err := local.New(local.Options{Meta: r.meta, Blob: local.AdaptBlobStore(r.blob), Volume: vol.ID, OpenVolumes: func() []*local.FS { return []*local.FS{r.fs} }})
 	r.ok(err)
 	r.ok(errors.Join(other.ReclaimComplete(r.ctx, r.e), other.Close(context.Background())))
 	r.ok(r.lock(0, false, false))
@@ -327,10 +327,10 @@ func TestWantedAndFreed(t *testing.T) {
 	r.ok(err)
 	l, err := f.GetLock(r.ctx, vfs.Lock{Type: vfs.LockRead})
 	r.ok(errors.Join(err, f.Close()))
-	if a, b := <-wanted, <-wanted; a != r.ino || b != r.ino || r.fs.NFSClients().NameOf(r.ino, l.Owner) != r.e.Name {
-		t.Fatalf("wanted %d and %d, held by %q", a, b, r.fs.NFSClients().NameOf(r.ino, l.Owner))
+	if a, b := <-wanted, <-wanted; a != r.ino || b != r.ino || r.fs.NFSClients().LockOwnerName(r.ino, l.Owner) != r.e.Name {
+		t.Fatalf("wanted %d and %d, held by %q", a, b, r.fs.NFSClients().LockOwnerName(r.ino, l.Owner))
 	}
-	n, _, err := r.fs.NFSClients().Free(r.ctx, r.e.Name)
+	n, _, err := r.fs.NFSClients().RevokeByName(r.ctx, r.e.Name)
 	if r.ok(err); n != 1 || !evicted || r.records() != 0 || r.fs.Locks().HasReservations() {
 		t.Fatalf("freed %d, evicted: %v, %d records", n, evicted, r.records())
 	}

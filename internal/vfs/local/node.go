@@ -32,39 +32,39 @@ type node struct {
 	in            meta.Inode // the stored inode, overlaid with unflushed fields
 	seq           kv.Seq     // of the transaction that stored in; orders installs
 	committedSize int64      // the size in the metadata
-	pending       attrMask   // dirty fields of in that no flush has taken yet
+	dirtyAttrs    attrMask   // dirty fields of in that no flush has taken yet
 	opens         int32      // handles
 	writers       int32      // of these, for writing
 	handles       openCount  // open handles, for share reservations and delegations
 	gone          bool       // deleted from the metadata
-	door          string     // of the last write
+	lastWriteDoor string     // of the last write
 	queued        bool       // on the dirty queue, or taken off it by a flusher that has not looked at the node yet
 	queuedAt      time.Time
 	lastWrite     time.Time
 	flushErr      *writebackError // write-back errors; nil: none yet
 	data          *dirtyData      // nil where nothing is dirty; regular files only
-	staged        []stagedWrite   // writes staged on other nodes (W3)
+	staged        []stagedWrite   // writes whose bytes are on another machine (see staged.go)
 	flushes       []*inodeFlush   // in progress, oldest first
 	openBatch     *flushBatch     // the batch that still accepts data; changed under flushMu too
 	lastBatch     *flushBatch     // launched before openBatch; guarded by flushMu alone
 	prevBatch     *flushBatch     // launched before lastBatch; guarded by flushMu alone
 	streaming     bool            // on the queue of sequentially written files
-	// replayable tracks the writes that a session would replay after a failover (D12); nil: none.
-	replayable *replayableWrites
-	stable     []*stableFile        // handles opened with vfs.OpenStable
-	extents    extentCache          // stored extents
-	acl        *aclPair             // nil: not loaded
-	policy     *effectivePolicy     // cached; invalid if nil or of an older generation
-	quota      *quotaLimit          // cached like policy
-	lastDir    fsapi.Ino            // the previous in.Parent; an orphan counts towards its quota
-	entries    map[string]fsapi.Ino // cached directory entries
-	// completeAt is the value of in.Change at which entries was complete; 0: never.
-	completeAt uint64
+	// replayable tracks the writes that a session would replay after a failover (see sessions.go); nil: none.
+	replayable    *replayableWrites
+	stableReaders []*stableFile        // handles opened with vfs.OpenStable
+	extents       extentCache          // stored extents
+	acl           *aclPair             // nil: not loaded
+	policy        *effectivePolicy     // cached; invalid if nil or of an older generation
+	quota         *quotaLimit          // cached like policy
+	prevParent    fsapi.Ino            // the previous in.Parent; an orphan counts towards its quota
+	entries       map[string]fsapi.Ino // cached directory entries
+	// entriesCompleteAt is the value of in.Change at which entries was complete; 0: never.
+	entriesCompleteAt uint64
 
 	zone atomic.Pointer[dirZone] // cached versioning state of this directory, or of a file's parent; may be nil
 
-	claims   atomic.Pointer[claimState] // nil: no client of NFSv4 has used the file; set once, under mu
-	changing atomic.Int32               // mutations in progress, which prevent a new delegation
+	claims     atomic.Pointer[claimState] // nil: no client of NFSv4 has used the file; set once, under mu
+	activeUses atomic.Int32               // calls between beginUse and endUse, which prevent a new delegation
 
 	entryCount atomic.Int32 // len(entries), readable without mu at eviction
 	// noCapability caches that the file has no CapabilityXattr. It changes under ns.
@@ -98,7 +98,7 @@ func (n *node) usedLocked() int64 {
 // dirtyBytesLocked returns the buffered and staged bytes that are not committed yet. REQUIRES n.mu.
 func (n *node) dirtyBytesLocked() (sum int64) {
 	if n.data != nil {
-		sum = n.data.buffered
+		sum = n.data.bufferedBytes
 	}
 	for i := range n.staged {
 		sum += n.staged[i].N
@@ -143,7 +143,7 @@ func (n *node) mergeCommittedLocked(in *meta.Inode, seq kv.Seq, changed bool) {
 		return
 	}
 	if in.Parent != n.in.Parent { // also when the primary hard link was removed
-		n.quota, n.lastDir = nil, n.in.Parent
+		n.quota, n.prevParent = nil, n.in.Parent
 	}
 	newer := n.in.Attr
 	n.in, n.seq, n.committedSize = *in, seq, in.Size
@@ -154,7 +154,7 @@ func (n *node) mergeCommittedLocked(in *meta.Inode, seq kv.Seq, changed bool) {
 
 // unflushedFields returns the fields that are newer in memory than in the metadata. REQUIRES n.mu.
 func (n *node) unflushedFields() attrMask {
-	f := n.pending
+	f := n.dirtyAttrs
 	for _, l := range n.flushes {
 		f |= l.attrMask
 	}
@@ -184,7 +184,7 @@ func (n *node) storedSize() int64 {
 // dirtyLocked reports whether a flush would find something to do. REQUIRES
 // n.mu.
 func (n *node) dirtyLocked() bool {
-	return n.pending != 0 || n.openBatch != nil || n.hasDirtyDataLocked()
+	return n.dirtyAttrs != 0 || n.openBatch != nil || n.hasDirtyDataLocked()
 }
 
 // hasDirtyDataLocked reports whether there is buffered or staged data that no flush has taken. REQUIRES n.mu.
@@ -192,10 +192,10 @@ func (n *node) hasDirtyDataLocked() bool { return n.hasUnflushedStaged() || n.ha
 
 // hasBufferedData reports whether this process buffers data or a truncation that no flush has taken. REQUIRES n.mu.
 func (n *node) hasBufferedData() bool {
-	return n.data != nil && (n.data.unflushed > 0 || n.data.truncateAt != noTruncate)
+	return n.data != nil && (n.data.unflushedBytes > 0 || n.data.truncateAt != noTruncate)
 }
 
-// onlyStaged reports whether all of n's dirty data is staged on other nodes.
+// onlyStaged reports whether all of n's dirty data is staged on other machines.
 func (n *node) onlyStaged() bool {
 	n.mu.RLock()
 	defer n.mu.RUnlock()
@@ -204,11 +204,11 @@ func (n *node) onlyStaged() bool {
 
 // nodeCache is the sharded inode cache. It evicts unpinned nodes beyond its limit. Safe for concurrent use.
 type nodeCache struct {
-	fs       *namespace
+	names    *namespace
 	perShard int
-	// evicted counts evictions. An inode that was read while it changed may be outdated, and is not cached.
-	evicted atomic.Uint64
-	shards  [cacheShards]cacheShard
+	// evictions counts removed nodes. If it grows during the read of an inode, the result may be outdated and is not cached.
+	evictions atomic.Uint64
+	shards    [cacheShards]cacheShard
 }
 
 const cacheShards = 32
@@ -229,7 +229,7 @@ type inodeLoad struct {
 }
 
 func newNodeCache(fs *namespace, limit int) *nodeCache {
-	t := &nodeCache{fs: fs, perShard: max(limit/cacheShards, 8)}
+	t := &nodeCache{names: fs, perShard: max(limit/cacheShards, 8)}
 	for i := range t.shards {
 		t.shards[i].nodes = map[fsapi.Ino]*node{}
 		t.shards[i].loads = map[fsapi.Ino]*inodeLoad{}
@@ -243,10 +243,10 @@ func (t *nodeCache) shardOf(ino fsapi.Ino) *cacheShard {
 
 // pinCached returns the pinned node of an inode, or nil if it is not cached.
 func (t *nodeCache) pinCached(ino fsapi.Ino) *node {
-	b := t.shardOf(ino)
-	b.mu.RLock()
-	defer b.mu.RUnlock()
-	n := b.nodes[ino]
+	shard := t.shardOf(ino)
+	shard.mu.RLock()
+	defer shard.mu.RUnlock()
+	n := shard.nodes[ino]
 	if n != nil {
 		n.pin()
 	}
@@ -267,54 +267,54 @@ func (t *nodeCache) pinOrLoad(ctx context.Context, ino fsapi.Ino) (*node, error)
 	if n := t.pinCached(ino); n != nil {
 		return n, nil
 	}
-	b := t.shardOf(ino)
-	b.mu.Lock()
-	if n := b.nodes[ino]; n != nil {
+	shard := t.shardOf(ino)
+	shard.mu.Lock()
+	if n := shard.nodes[ino]; n != nil {
 		n.pin()
-		b.mu.Unlock()
+		shard.mu.Unlock()
 		return n, nil
 	}
-	if l := b.loads[ino]; l != nil {
-		b.mu.Unlock()
+	if l := shard.loads[ino]; l != nil {
+		shard.mu.Unlock()
 		return t.awaitLoad(ctx, ino, l)
 	}
 	l := &inodeLoad{done: make(chan struct{})}
-	b.loads[ino] = l
-	b.mu.Unlock()
-	t.loadInode(ctx, b, ino, l)
+	shard.loads[ino] = l
+	shard.mu.Unlock()
+	t.loadInode(ctx, shard, ino, l)
 	return l.n, l.err
 }
 
 // loadInode reads an inode and caches it. It reads again after any eviction, because the evicted node may have carried
 // a newer change of this inode.
-func (t *nodeCache) loadInode(ctx context.Context, b *cacheShard, ino fsapi.Ino, l *inodeLoad) {
+func (t *nodeCache) loadInode(ctx context.Context, shard *cacheShard, ino fsapi.Ino, l *inodeLoad) {
 	for {
 		// The read below sees every transaction up to seq.
-		seq := t.fs.o.Meta.LastSeq()
-		epoch := t.evicted.Load()
+		seq := t.names.o.Meta.LastSeq()
+		epoch := t.evictions.Load()
 		var in *meta.Inode
-		l.err = t.fs.view(ctx, func(tx *meta.Tx) (err error) {
+		l.err = t.names.view(ctx, func(tx *meta.Tx) (err error) {
 			in, err = tx.Inode(ino)
 			return err
 		})
-		if l.err == nil && in.Flags&meta.Orphan != 0 && !t.fs.reclaiming.Load() {
+		if l.err == nil && in.Flags&meta.Orphan != 0 && !t.names.reclaiming.Load() {
 			l.err = errGone(ino) // an orphan that is still open would be cached
 		}
-		b.mu.Lock()
+		shard.mu.Lock()
 		if l.err == nil {
-			if l.n = b.nodes[ino]; l.n != nil {
+			if l.n = shard.nodes[ino]; l.n != nil {
 				l.n.pin()
-			} else if t.evicted.Load() != epoch {
-				b.mu.Unlock()
+			} else if t.evictions.Load() != epoch {
+				shard.mu.Unlock()
 				continue
 			} else {
-				l.n = t.addLocked(b, in)
+				l.n = t.addLocked(shard, in)
 				l.n.seq = seq
 			}
 		}
-		delete(b.loads, ino)
+		delete(shard.loads, ino)
 		close(l.done)
-		b.mu.Unlock()
+		shard.mu.Unlock()
 		return
 	}
 }
@@ -334,26 +334,26 @@ func (t *nodeCache) awaitLoad(ctx context.Context, ino fsapi.Ino, l *inodeLoad) 
 	return t.pinOrLoad(ctx, ino)
 }
 
-func (t *nodeCache) addLocked(b *cacheShard, in *meta.Inode) *node {
-	n := &node{ino: in.Ino, typ: in.Type, firstIno: &t.fs.firstIno, in: *in, committedSize: in.Size}
+func (t *nodeCache) addLocked(shard *cacheShard, in *meta.Inode) *node {
+	n := &node{ino: in.Ino, typ: in.Type, firstIno: &t.names.firstIno, in: *in, committedSize: in.Size}
 	n.pin()
-	b.nodes[in.Ino] = n
-	if len(b.nodes) > t.perShard {
-		t.evictLocked(b)
+	shard.nodes[in.Ino] = n
+	if len(shard.nodes) > t.perShard {
+		t.evictLocked(shard)
 	}
 	return n
 }
 
 // evictLocked evicts a few unpinned nodes by the clock algorithm. The map's random iteration order serves as the hand.
-func (t *nodeCache) evictLocked(b *cacheShard) {
+func (t *nodeCache) evictLocked(shard *cacheShard) {
 	visited := 0
-	for ino, n := range b.nodes {
+	for ino, n := range shard.nodes {
 		if n.refs.Load() == 0 {
 			if !n.referenced.Load() {
-				delete(b.nodes, ino)
-				b.evictedSeq = max(b.evictedSeq, n.seq)
+				delete(shard.nodes, ino)
+				shard.evictedSeq = max(shard.evictedSeq, n.seq)
 				t.countEviction(n)
-				if len(b.nodes) <= t.perShard {
+				if len(shard.nodes) <= t.perShard {
 					return
 				}
 			}
@@ -366,13 +366,13 @@ func (t *nodeCache) evictLocked(b *cacheShard) {
 }
 
 func (t *nodeCache) countEviction(n *node) {
-	t.evicted.Add(1)
-	t.fs.nameCount.Add(-int64(n.entryCount.Swap(0)))
+	t.evictions.Add(1)
+	t.names.cachedEntries.Add(-int64(n.entryCount.Swap(0)))
 }
 
 // entriesCompleteLocked reports whether all entries of the directory are cached. REQUIRES n.mu.
 func (n *node) entriesCompleteLocked() bool {
-	return n.entries != nil && n.completeAt != 0 && n.completeAt == n.in.Change
+	return n.entries != nil && n.entriesCompleteAt != 0 && n.entriesCompleteAt == n.in.Change
 }
 
 func (n *node) isDir() bool { return n.typ == fsapi.TypeDirectory }
@@ -385,73 +385,73 @@ func (n *node) hasUncommittedData() bool {
 }
 
 func (n *node) hasUncommittedDataLocked() bool {
-	return n.pending&fSize != 0 || len(n.staged) > 0 || n.data != nil && !n.data.isEmpty() || len(n.flushes) > 0
+	return n.dirtyAttrs&attrSize != 0 || len(n.staged) > 0 || n.data != nil && !n.data.isEmpty() || len(n.flushes) > 0
 }
 
 // addCommitted caches an inode that the caller has just committed, and returns its node pinned.
 func (t *nodeCache) addCommitted(in *meta.Inode, seq kv.Seq) *node {
-	b := t.shardOf(in.Ino)
-	b.mu.Lock()
-	if b.evictedSeq > seq {
-		b.mu.Unlock()
-		if n, err := t.pinOrLoad(t.fs.ctx, in.Ino); err == nil { // else it is an orphan, or the metadata has failed
+	shard := t.shardOf(in.Ino)
+	shard.mu.Lock()
+	if shard.evictedSeq > seq {
+		shard.mu.Unlock()
+		if n, err := t.pinOrLoad(t.names.ctx, in.Ino); err == nil { // else it is an orphan, or the metadata has failed
 			return n
 		}
-		b.mu.Lock()
+		shard.mu.Lock()
 	}
-	n := b.nodes[in.Ino]
+	n := shard.nodes[in.Ino]
 	if n == nil {
-		n = t.addLocked(b, in)
+		n = t.addLocked(shard, in)
 		n.seq = seq
-		b.mu.Unlock()
+		shard.mu.Unlock()
 		return n
 	}
 	n.pin()
-	b.mu.Unlock()
+	shard.mu.Unlock()
 	n.install(in, seq)
 	return n
 }
 
-// addLoaded caches an inode that the caller read after t.evicted was epoch, and returns its node pinned. It returns nil
-// if the inode may be outdated and must be read again.
+// addLoaded caches an inode that the caller read after the eviction count was epoch, and returns its node pinned. It
+// returns nil if the inode may be outdated and must be read again.
 func (t *nodeCache) addLoaded(in *meta.Inode, epoch uint64) *node {
-	b := t.shardOf(in.Ino)
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	n := b.nodes[in.Ino]
+	shard := t.shardOf(in.Ino)
+	shard.mu.Lock()
+	defer shard.mu.Unlock()
+	n := shard.nodes[in.Ino]
 	if n != nil {
 		n.pin()
 		return n
 	}
-	if t.evicted.Load() != epoch || b.loads[in.Ino] != nil {
+	if t.evictions.Load() != epoch || shard.loads[in.Ino] != nil {
 		return nil
 	}
-	return t.addLocked(b, in)
+	return t.addLocked(shard, in)
 }
 
 // remove takes the node of a deleted inode out of the cache. Existing pins stay usable.
 func (t *nodeCache) remove(n *node) {
-	b := t.shardOf(n.ino)
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.nodes[n.ino] == n {
-		delete(b.nodes, n.ino)
+	shard := t.shardOf(n.ino)
+	shard.mu.Lock()
+	defer shard.mu.Unlock()
+	if shard.nodes[n.ino] == n {
+		delete(shard.nodes, n.ino)
 		t.countEviction(n)
 	}
 }
 
 func (t *nodeCache) evictUnpinned() {
 	for i := range t.shards {
-		b := &t.shards[i]
-		b.mu.Lock()
-		for ino, n := range b.nodes {
+		shard := &t.shards[i]
+		shard.mu.Lock()
+		for ino, n := range shard.nodes {
 			if n.refs.Load() == 0 {
-				delete(b.nodes, ino)
-				b.evictedSeq = max(b.evictedSeq, n.seq)
+				delete(shard.nodes, ino)
+				shard.evictedSeq = max(shard.evictedSeq, n.seq)
 				t.countEviction(n)
 			}
 		}
-		b.mu.Unlock()
+		shard.mu.Unlock()
 	}
 }
 
@@ -468,10 +468,10 @@ func (t *nodeCache) count() int {
 
 // cachedAttr returns the attributes of a cached inode without pinning it.
 func (t *nodeCache) cachedAttr(ino fsapi.Ino) (a fsapi.Attr, ok bool) {
-	b := t.shardOf(ino)
-	b.mu.RLock()
-	n := b.nodes[ino]
-	b.mu.RUnlock()
+	shard := t.shardOf(ino)
+	shard.mu.RLock()
+	n := shard.nodes[ino]
+	shard.mu.RUnlock()
 	if n == nil {
 		return a, false
 	}
@@ -489,14 +489,14 @@ func (t *nodeCache) cachedAttr(ino fsapi.Ino) (a fsapi.Attr, ok bool) {
 // forEach calls fn for every cached node, which is pinned during the call.
 func (t *nodeCache) forEach(fn func(*node)) {
 	for i := range t.shards {
-		b := &t.shards[i]
-		b.mu.RLock()
-		ns := make([]*node, 0, len(b.nodes))
-		for _, n := range b.nodes {
+		shard := &t.shards[i]
+		shard.mu.RLock()
+		ns := make([]*node, 0, len(shard.nodes))
+		for _, n := range shard.nodes {
 			n.refs.Add(1)
 			ns = append(ns, n)
 		}
-		b.mu.RUnlock()
+		shard.mu.RUnlock()
 		for _, n := range ns {
 			fn(n)
 			n.unpin()

@@ -15,7 +15,7 @@ import (
 )
 
 // offloadTable tracks flushes of staged writes (see staged.go). The machine that buffers the bytes stores them, and the
-// leader then commits the metadata (D1). Concurrent flushes with the same machine and storage policy share a batch, and
+// leader then commits the metadata (data first, D1). Concurrent flushes with the same machine and storage policy share a batch, and
 // so its segments. No machine waits for another. Safe for concurrent use.
 type offloadTable struct {
 	lastSeq atomic.Uint64 // of the newest stagedWrite
@@ -26,8 +26,8 @@ type offloadTable struct {
 }
 
 type offloadKey struct {
-	node  uint32
-	class string
+	machine uint32
+	policy  string
 }
 
 // offloadBatch is a flushBatch of staged writes. offloadTable.mu guards it while it is open.
@@ -42,8 +42,8 @@ const (
 	offloadConcurrency = 4                // per machine; further files join the waiting batch
 	offloadLinger      = time.Millisecond // minimum wait for other files to join
 	maxOffloadPieces   = 4096             // beyond which it takes no more files
-	// offloadTimeout is how long another machine may take to store bytes: a drive of it may hang, and this one has others.
-	// It is far below the age at which a segment without a record counts as an orphan (D4).
+	// offloadTimeout limits how long another machine may take to store a batch: one of its drives may hang, and the leader can use
+	// others. It is far below the age at which upkeep deletes a segment without a record (safe deletion, D4).
 	offloadTimeout = 2 * time.Minute
 )
 
@@ -115,11 +115,11 @@ func (fs *writeback) flushStagedFiles(nodes []*node) {
 
 // tryOffload has the buffering machine store n's oldest staged writes, and reports success. REQUIRES n.flushMu.
 func (fs *writeback) tryOffload(n *node, last uint64) bool {
-	class, err := fs.inherited.policyOf(fs.ctx, n)
+	pol, err := fs.inherited.policyOf(fs.ctx, n)
 	if err != nil {
 		return false
 	}
-	o, first := fs.joinOffload(n, class, last)
+	o, first := fs.joinOffload(n, pol, last)
 	if o == nil {
 		return false
 	}
@@ -133,7 +133,7 @@ func (fs *writeback) tryOffload(n *node, last uint64) bool {
 // joinOffload adds n's oldest staged writes to a batch, which the caller must run if first is set. It returns nil if
 // there are none, or if a pending truncation must be stored before them. It includes writes after number last only if n
 // has no dirty data, which the stored size would otherwise cover.
-func (fs *writeback) joinOffload(n *node, class *effectivePolicy, last uint64) (o *offloadBatch, first bool) {
+func (fs *writeback) joinOffload(n *node, pol *effectivePolicy, last uint64) (o *offloadBatch, first bool) {
 	all := &fs.offloads
 	all.mu.Lock()
 	defer all.mu.Unlock()
@@ -146,12 +146,12 @@ func (fs *writeback) joinOffload(n *node, class *effectivePolicy, last uint64) (
 	if len(staged) == 0 || n.truncatedAt() != noTruncate {
 		return nil, false
 	}
-	maxBytes := fs.o.Segment * 15 / 16 // the frames' headers must fit into the segment, too
+	maxBytes := fs.o.SegmentBytes * 15 / 16 // the frames' headers must fit into the segment, too
 	writes, bytes := oldestWrites(staged, maxBytes)
-	key := offloadKey{writes[0].Node, class.key}
+	key := offloadKey{writes[0].Node, pol.key}
 	if o = all.open[key]; o == nil || o.bytes+bytes > maxBytes || len(o.pieces) >= maxOffloadPieces {
 		o, first = all.beginLocked(key), true
-		o.flushBatch = flushBatch{fs: fs, class: class, started: fs.now(), done: make(chan struct{}), callerReports: true}
+		o.flushBatch = flushBatch{wb: fs, policy: pol, started: fs.now(), done: make(chan struct{}), callerHandlesErr: true}
 	}
 	l := o.addInodeLocked(n)
 	for i := range writes {
@@ -184,10 +184,10 @@ func (all *offloadTable) beginLocked(key offloadKey) *offloadBatch {
 	if all.open == nil {
 		all.open, all.slots = map[offloadKey]*offloadBatch{}, map[uint32]chan struct{}{}
 	}
-	if all.slots[key.node] == nil {
-		all.slots[key.node] = make(chan struct{}, offloadConcurrency)
+	if all.slots[key.machine] == nil {
+		all.slots[key.machine] = make(chan struct{}, offloadConcurrency)
 	}
-	o := &offloadBatch{key: key, slots: all.slots[key.node]}
+	o := &offloadBatch{key: key, slots: all.slots[key.machine]}
 	all.open[key] = o
 	return o
 }
@@ -208,7 +208,7 @@ func (fs *writeback) runOffload(o *offloadBatch) {
 	fs.offloads.close(o)
 	ctx, cancel := context.WithTimeout(fs.ctx, offloadTimeout)
 	defer cancel()
-	stored, err := fs.o.StoreStaged(ctx, fs.vol, o.class.class, o.pieces)
+	stored, err := fs.o.StoreStaged(ctx, fs.vol, o.policy.class, o.pieces)
 	<-o.slots
 	var seq kv.Seq
 	if err == nil {

@@ -16,13 +16,13 @@ import (
 
 // Defaults of Options.
 const (
-	DefaultDirtyMax  = 256 << 20
-	DefaultFlushAge  = 5 * time.Second
-	DefaultFlushers  = 2
-	DefaultSegment   = 64 << 20
-	DefaultNodes     = 50_000
-	DefaultReadAhead = 16 << 20
-	DefaultInlineMax = 2048
+	DefaultMaxDirtyBytes  = 256 << 20
+	DefaultFlushAge       = 5 * time.Second
+	DefaultFlushers       = 2
+	DefaultSegmentBytes   = 64 << 20
+	DefaultCachedInodes   = 50_000
+	DefaultReadAheadBytes = 16 << 20
+	DefaultMaxInlineBytes = 2048
 )
 
 // Options of New. Meta, Blob and Volume must be set; a zero field of the rest
@@ -33,16 +33,16 @@ type Options struct {
 	Volume fsapi.VolumeID
 
 	// Budget bounds dirty data in memory; volumes may share one. nil makes
-	// one of DirtyMax bytes for this volume alone.
-	Budget   *Budget
-	DirtyMax int64 // bytes; DefaultDirtyMax
+	// one of MaxDirtyBytes bytes for this volume alone.
+	Budget        *Budget
+	MaxDirtyBytes int64 // bytes; DefaultMaxDirtyBytes
 
-	FlushAge  time.Duration // age at which dirty data is written back; DefaultFlushAge
-	Flushers  int           // goroutines that write back; DefaultFlushers
-	Segment   int64         // bytes of one file that are streamed into one batch; DefaultSegment
-	Nodes     int           // clean inodes kept in memory; DefaultNodes
-	ReadAhead int64         // bytes prefetched ahead of a sequential reader; DefaultReadAhead; negative: none
-	InlineMax int           // bytes of the largest file offered for inline storage; DefaultInlineMax; negative: none
+	FlushAge       time.Duration // age at which dirty data is written back; DefaultFlushAge
+	Flushers       int           // goroutines that write back; DefaultFlushers
+	SegmentBytes   int64         // bytes of one file that are streamed into one batch; DefaultSegmentBytes
+	CachedInodes   int           // clean inodes kept in memory; DefaultCachedInodes
+	ReadAheadBytes int64         // bytes prefetched ahead of a sequential reader; DefaultReadAheadBytes; negative: none
+	MaxInlineBytes int           // bytes of the largest file offered for inline storage; DefaultMaxInlineBytes; negative: none
 
 	// ReadOnly opens a volume that another machine writes. Changes fail with fsapi.ReadOnly, and the caller passes that machine's
 	// changes to Refresh. CatchUp, if set, loads all metadata that the writer had made durable before the call.
@@ -51,14 +51,14 @@ type Options struct {
 	// ReadOnlyErr, if set, replaces the default error for a change. Its kind is fsapi.ReadOnly.
 	ReadOnlyErr error
 
-	// Frozen opens the volume as after Freeze. ShownSnapshot, unless it is 0, is served instead of the live tree.
+	// Frozen opens the volume as after Freeze. ServedSnapshot, unless it is 0, is served instead of the live tree.
 	Frozen bool
 	// FrozenErr, if set, replaces the default error for a change of a frozen volume.
-	FrozenErr     error
-	ShownSnapshot fsapi.SnapshotID
+	FrozenErr      error
+	ServedSnapshot fsapi.SnapshotID
 
-	// Available returns the free space for data with these copies. If it is nil, no write is refused in advance.
-	Available func(ctx context.Context, copies []policy.Copy) (FreeSpace, error)
+	// FreeSpace returns the free space for data with these copies. If it is nil, no write is refused in advance.
+	FreeSpace func(ctx context.Context, copies []policy.Copy) (FreeSpace, error)
 	// ValidatePolicy, if set, rejects a policy that this store cannot satisfy, such as a tier without drives. effective
 	// is own merged with the inherited policy.
 	ValidatePolicy func(own, effective policy.Policy) error
@@ -67,25 +67,25 @@ type Options struct {
 	AwaitBucket func(ctx context.Context, copies []policy.Copy) error
 	// StoreStaged has staged pieces stored by the machine that buffers them. The pieces of a file are consecutive,
 	// sorted and disjoint. If it fails or is nil, the volume fetches them.
-	StoreStaged func(ctx context.Context, vol fsapi.VolumeID, c blob.Class, pieces []vfs.StagedRange) (*fsapi.Stored, error)
+	StoreStaged func(ctx context.Context, vol fsapi.VolumeID, c blob.Class, pieces []vfs.StagedRange) (*fsapi.StoredData, error)
 	// Locate completes the extents of a read with their segments and drives, and reports whether a session's machine can read
 	// all of them there. nil: none can.
 	Locate func(ctx context.Context, l *vfs.Layout) bool
-	// CopiesChanged, if set, is called after a policy change alters the copies required for an inode and its
+	// OnCopiesChanged, if set, is called after a policy change alters the copies required for an inode and its
 	// descendants. It may be called concurrently.
-	CopiesChanged func(ino fsapi.Ino)
-	// Reclaim keeps unlinked files until EndReclaim, because sessions of the previous server may reopen them.
-	Reclaim bool
+	OnCopiesChanged func(ino fsapi.Ino)
+	// StartInGrace keeps unlinked files until EndGrace, because sessions of the previous server may reopen them.
+	StartInGrace bool
 	// OnLockConflict, if set, is called with the owner of a lock that blocks another request. It must neither block nor
 	// call the volume.
 	OnLockConflict func(holder vfs.LockOwner, ino fsapi.Ino)
-	// Siblings lists the open volumes of the store, for ReclaimComplete; nil: this is the only one.
-	Siblings func() []*FS
+	// OpenVolumes lists the open volumes of the store, for ReclaimComplete; nil: this is the only one.
+	OpenVolumes func() []*FS
 	// Linger is how long a file that a rename has replaced can still be opened for reading (see linger.go); 0 disables
 	// that. A full quota ends it early.
 	Linger time.Duration
-	// Virtual are the files of .strake besides stats and trash.
-	Virtual []VirtualFile
+	// VirtualFiles are the files of .strake besides stats and trash.
+	VirtualFiles []VirtualFile
 
 	Clock clock.Clock  // clock.Real
 	Log   *slog.Logger // discards
@@ -101,15 +101,15 @@ func (o *Options) setDefaults() error {
 	if o.Meta == nil || o.Blob == nil || o.Volume == 0 {
 		return fsapi.Errorf(fsapi.Invalid, "vfs: Meta, Blob and Volume must be set")
 	}
-	o.DirtyMax = cmp.Or(o.DirtyMax, DefaultDirtyMax)
+	o.MaxDirtyBytes = cmp.Or(o.MaxDirtyBytes, DefaultMaxDirtyBytes)
 	o.FlushAge = cmp.Or(o.FlushAge, DefaultFlushAge)
 	o.Flushers = cmp.Or(o.Flushers, DefaultFlushers)
-	o.Segment = cmp.Or(o.Segment, DefaultSegment)
-	o.Nodes = cmp.Or(o.Nodes, DefaultNodes)
-	o.ReadAhead = cmp.Or(o.ReadAhead, DefaultReadAhead)
-	o.InlineMax = cmp.Or(o.InlineMax, DefaultInlineMax)
+	o.SegmentBytes = cmp.Or(o.SegmentBytes, DefaultSegmentBytes)
+	o.CachedInodes = cmp.Or(o.CachedInodes, DefaultCachedInodes)
+	o.ReadAheadBytes = cmp.Or(o.ReadAheadBytes, DefaultReadAheadBytes)
+	o.MaxInlineBytes = cmp.Or(o.MaxInlineBytes, DefaultMaxInlineBytes)
 	if o.Budget == nil {
-		o.Budget = NewBudget(o.DirtyMax)
+		o.Budget = NewBudget(o.MaxDirtyBytes)
 	}
 	o.Clock = cmp.Or(o.Clock, clock.Real)
 	o.Log = cmp.Or(o.Log, slog.New(slog.DiscardHandler))
@@ -122,7 +122,7 @@ type Blob interface {
 	ReadExtent(ctx context.Context, vol fsapi.VolumeID, ext *fsapi.Extent, off int64, p []byte) error
 	Prefetch(vol fsapi.VolumeID, exts []fsapi.Extent) int
 	ReadsLocally(ctx context.Context, ext *fsapi.Extent) bool
-	Used(ctx context.Context, vol fsapi.VolumeID, ext *fsapi.Extent)
+	RecordAccess(ctx context.Context, vol fsapi.VolumeID, ext *fsapi.Extent)
 	DropCaches()
 }
 
@@ -132,13 +132,13 @@ type BlobBatch interface {
 	AddNew(ctx context.Context, ino fsapi.Ino, off int64, data []byte, hold bool) (int, error)
 	AddInline(ctx context.Context, ino fsapi.Ino, data []byte) error
 	Size() int64
-	Remaining() int64
-	Finish(ctx context.Context, mode blob.Mode) (*fsapi.Stored, error)
+	RemainingBytes() int64
+	Finish(ctx context.Context, mode blob.Mode) (*fsapi.StoredData, error)
 	Abort()
 }
 
-// FromStore adapts a blob.Store to Blob.
-func FromStore(s *blob.Store) Blob { return blobAdapter{s} }
+// AdaptBlobStore adapts a blob.Store to Blob.
+func AdaptBlobStore(s *blob.Store) Blob { return blobAdapter{s} }
 
 type blobAdapter struct{ *blob.Store }
 

@@ -14,7 +14,7 @@ import (
 
 // ownerQuotas caches the quotas of users and groups. It is replaced as a whole when any of them changes.
 type ownerQuotas struct {
-	none atomic.Bool // the volume is known to have none
+	knownEmpty atomic.Bool // the volume is known to have none
 
 	mu     sync.Mutex
 	limits map[fsapi.Owner]*quotaLimit // guarded by mu
@@ -23,7 +23,7 @@ type ownerQuotas struct {
 // ownerLimit returns the byte quota of a user or group, or nil if it has none.
 func (fs *admission) ownerLimit(ctx context.Context, o fsapi.Owner) (*quotaLimit, error) {
 	all := fs.quotas.owners.Load()
-	if all.none.Load() {
+	if all.knownEmpty.Load() {
 		return nil, nil
 	}
 	all.mu.Lock()
@@ -33,9 +33,9 @@ func (fs *admission) ownerLimit(ctx context.Context, o fsapi.Owner) (*quotaLimit
 		return r, nil
 	}
 	err := fs.view(ctx, func(tx *meta.Tx) error {
-		some, err := tx.HasOwnerQuotas()
-		if err != nil || !some {
-			all.none.Store(err == nil)
+		hasQuotas, err := tx.HasOwnerQuotas()
+		if err != nil || !hasQuotas {
+			all.knownEmpty.Store(err == nil)
 			return err
 		}
 		q, err := tx.OwnerQuota(o)
@@ -60,7 +60,7 @@ func ownersOf(a *fsapi.Attr) [2]fsapi.Owner {
 
 // admitOwners charges a write to the quotas of the file's user and group.
 func (fs *admission) admitOwners(ctx context.Context, n *node, off, length int64) error {
-	if fs.quotas.owners.Load().none.Load() {
+	if fs.quotas.owners.Load().knownEmpty.Load() {
 		return nil
 	}
 	a := n.attr()

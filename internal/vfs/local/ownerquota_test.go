@@ -10,7 +10,7 @@ import (
 
 const quotaBytes, quotaPiece = 1 << 20, 600_000 // two pieces do not fit
 
-var quotaUser = &fsapi.Cred{Uid: 7, Gid: 8, Checked: true}
+var quotaUser = &fsapi.Cred{Uid: 7, Gid: 8, KernelChecked: true}
 
 // eachQuota runs a test in the directory /d with quotaBytes for it, for quotaUser, and for their group.
 func eachQuota(t *testing.T, test func(r *rig, dir fsapi.Ino)) {

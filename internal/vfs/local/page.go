@@ -16,18 +16,18 @@ type page struct {
 }
 
 const (
-	minPage  = 4 << 10
-	slabSize = 4 << 20 // bytes passed to the chunker at a time, unless chunks are larger
-	maxPage  = 32 << 20
+	minPageSize = 4 << 10
+	slabSize    = 4 << 20 // bytes passed to the chunker at a time, unless chunks are larger
+	maxPageSize = 32 << 20
 
-	// Sequential writes go straight into slabs, which saves a copy when flushing. Slabs grow with the amount written, from minSlab
-	// to maxSlab. A large slab leaves slabHead bytes free at its start, for the incomplete last chunk of its predecessor.
-	minSlab  = 256 << 10
-	maxSlab  = 8 << 20
-	slabHead = 1 << 20
+	// Sequential writes go straight into slabs, which saves a copy when flushing. Slabs grow with the amount written, from minSlabSize
+	// to maxSlab. A large slab leaves slabHeadroom bytes free at its start, for the incomplete last chunk of its predecessor.
+	minSlabSize  = 256 << 10
+	maxSlab      = 8 << 20
+	slabHeadroom = 1 << 20
 )
 
-// pageClasses is the number of size classes: 4 KiB, 8 KiB ... maxPage.
+// pageClasses is the number of size classes: 4 KiB, 8 KiB ... maxPageSize.
 const pageClasses = 14
 
 // pagePool recycles page memory by size class and charges the budget for what is
@@ -40,21 +40,21 @@ type pagePool struct {
 }
 
 func pageClass(n int) int {
-	if n <= minPage {
+	if n <= minPageSize {
 		return 0
 	}
 	return bits.Len(uint(n-1)) - 12
 }
 
-// get returns a page of at least n bytes, with one reference and arbitrary content. n must not exceed maxPage.
+// get returns a page of at least n bytes, with one reference and arbitrary content. n must not exceed maxPageSize.
 func (ps *pagePool) get(n int) *page {
 	c := pageClass(n)
-	ps.charge(int64(minPage) << c)
+	ps.charge(int64(minPageSize) << c)
 	if p, ok := ps.classes[c].Get().(*page); ok {
 		p.refs, p.head, p.used = 1, 0, 0
 		return p
 	}
-	return &page{mem: make([]byte, minPage<<c), refs: 1}
+	return &page{mem: make([]byte, minPageSize<<c), refs: 1}
 }
 
 // put drops one reference. p may be nil.

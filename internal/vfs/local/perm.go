@@ -16,9 +16,9 @@ const (
 	mayRead  uint32 = 4
 )
 
-// checkAccess checks c's permissions on a cached inode.
+// checkAccess checks c's permissions on a cached inode, unless the door or its kernel has done so already.
 func (fs *volume) checkAccess(ctx context.Context, c *fsapi.Cred, n *node, want uint32) error {
-	if c.Checked {
+	if c.KernelChecked {
 		return nil
 	}
 	n.mu.RLock()
@@ -30,11 +30,11 @@ func (fs *volume) checkAccess(ctx context.Context, c *fsapi.Cred, n *node, want 
 // checkAccess checks the caller's permissions on an inode as the transaction has it.
 func (x *txOp) checkAccess(in *meta.Inode, want uint32) error {
 	err := permsOf(in).check(x.c, want, func() (*aclPair, error) { return x.aclsOf(in) })
-	if err == nil || x.v.role != fsapi.RoleVersionOwner || in.Type != fsapi.TypeDirectory {
+	if err == nil || x.versions.role != fsapi.RoleVersionOwner || in.Type != fsapi.TypeDirectory {
 		return err
 	}
-	// Permission on a folder extends to its history, whichever user created that.
-	if z, zoneErr := x.v.zoneOf(in); zoneErr != nil || !z.history {
+	// Permission on an S3 folder extends to the directory with its old versions, whichever user created that.
+	if z, zoneErr := x.versions.zoneOf(in); zoneErr != nil || !z.inHistory {
 		return err
 	}
 	parent, err := x.tx.Inode(in.Parent)
@@ -70,7 +70,7 @@ func permsOf(in *meta.Inode) permInode {
 // check returns fsapi.Access unless c has all permissions in want. It follows acl(5), and Linux's generic_permission
 // for the superuser. It calls loadACLs only if an ACL matters.
 func (in permInode) check(c *fsapi.Cred, want uint32, loadACLs func() (*aclPair, error)) error {
-	if c.Checked || want == 0 {
+	if c.KernelChecked || want == 0 {
 		return nil
 	}
 	var acl vfs.ACL
@@ -106,7 +106,9 @@ func (in permInode) allows(c *fsapi.Cred, entries vfs.ACL, want uint32) bool {
 }
 
 // isOwner reports whether c has the rights of an inode's owner.
-func isOwner(c *fsapi.Cred, a *fsapi.Attr) bool { return c.Checked || c.Uid == 0 || c.Uid == a.Uid }
+func isOwner(c *fsapi.Cred, a *fsapi.Attr) bool {
+	return c.KernelChecked || c.Uid == 0 || c.Uid == a.Uid
+}
 
 func checkOwner(c *fsapi.Cred, a *fsapi.Attr) error {
 	if isOwner(c, a) {

@@ -50,13 +50,13 @@ func (ps *policyCache) intern(p policy.Policy, gen uint64) *effectivePolicy {
 func (fs *inheritance) policyOf(ctx context.Context, n *node) (*effectivePolicy, error) {
 	gen := fs.policies.gen.Load()
 	n.mu.RLock()
-	e, linked := n.policy, n.in.Nlink > 1 && !n.isDir()
+	e, hardLinked := n.policy, n.in.Nlink > 1 && !n.isDir()
 	n.mu.RUnlock()
 	if e != nil && e.gen == gen {
 		return e, nil
 	}
 	var parent *node
-	if !linked { // the parents of all hard links contribute to the copies
+	if !hardLinked { // the parents of all hard links contribute to the copies
 		parent = fs.names.pinInheritedFrom(n, meta.HasPolicy)
 	}
 	if parent != nil {
@@ -76,7 +76,7 @@ func (fs *inheritance) policyOf(ctx context.Context, n *node) (*effectivePolicy,
 		if err != nil {
 			return err
 		}
-		if p, err = tx.EffectivePolicy(in); err == nil && linked {
+		if p, err = tx.EffectivePolicy(in); err == nil && hardLinked {
 			p.Copies, err = tx.WantedCopies(in)
 		}
 		return err
@@ -131,7 +131,7 @@ func (fs *inheritance) policiesOf(ctx context.Context, ino fsapi.Ino) (own, effe
 // SetPolicy sets an inode's own policy; the zero Policy removes it. Data
 // stored before stays as it is until upkeep rewrites it.
 func (fs *FS) SetPolicy(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, p policy.Policy) error {
-	n, err := fs.names.recallAndGet(ctx, ino)
+	n, err := fs.names.recallLeaseAndPin(ctx, ino)
 	if err != nil {
 		return err
 	}
@@ -148,7 +148,7 @@ func (fs *FS) SetPolicy(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, p pol
 // ChangePolicy changes the named keys of an inode's own policy. The caller must own the inode. It returns fsapi.Invalid
 // if the drives cannot satisfy the result. Safe for concurrent use.
 func ChangePolicy(ctx context.Context, fs *FS, c *fsapi.Cred, ino fsapi.Ino, change policy.Change) error {
-	n, err := fs.names.recallAndGet(ctx, ino)
+	n, err := fs.names.recallLeaseAndPin(ctx, ino)
 	if err != nil {
 		return err
 	}
@@ -209,8 +209,8 @@ func (fs *FS) setPolicy(ctx context.Context, c *fsapi.Cred, n *node, change poli
 		return tx.SetPolicy(in, p)
 	})
 	fs.inherited.policies.gen.Add(1)
-	if err == nil && copiesChanged && fs.o.CopiesChanged != nil {
-		fs.o.CopiesChanged(n.ino)
+	if err == nil && copiesChanged && fs.o.OnCopiesChanged != nil {
+		fs.o.OnCopiesChanged(n.ino)
 	}
 	return err
 }

@@ -13,7 +13,7 @@ import (
 // nothing to do, and does nothing. Where it did, the bubble would never be still.
 func TestPressureDoesNotSpin(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, rigOptions{options: func(o *local.Options) { o.DirtyMax, o.Segment = 16<<20, 64<<20 }})
+		r := newRig(t, rigOptions{options: func(o *local.Options) { o.MaxDirtyBytes, o.SegmentBytes = 16<<20, 64<<20 }})
 		f := r.create("f")
 		defer f.Close()
 		r.write(f, noise(1, 12<<20), 0)
@@ -34,7 +34,7 @@ func TestPressureDoesNotSpin(t *testing.T) {
 func TestRoomForALargeWrite(t *testing.T) {
 	r := newRig(t, rigOptions{options: func(o *local.Options) {
 		idle(o)
-		o.DirtyMax = 256 << 10
+		o.MaxDirtyBytes = 256 << 10
 	}})
 	small, large := r.create("small"), r.create("large")
 	r.write(small, noise(1, 64<<10), 0)

@@ -16,10 +16,10 @@ func isAdmin(c *fsapi.Cred) bool { return c.Uid == 0 && !c.Unprivileged }
 func mayKeepSetID(c *fsapi.Cred) bool { return isAdmin(c) || c.Uid == 0 && c.FSetID }
 
 // clearSetID returns mode without the set-ID bits that a change of content or owner by c clears (Linux's
-// setattr_should_drop_suidgid). Only the door knows the groups of a Checked caller.
+// setattr_should_drop_suidgid). Only the door knows the groups of a KernelChecked caller.
 func clearSetID(c *fsapi.Cred, mode, gid uint32) uint32 {
 	mode &^= fsapi.ModeSetuid
-	if mode&0o010 != 0 || !mayKeepSetID(c) && !c.Checked && !c.InGroup(gid) {
+	if mode&0o010 != 0 || !mayKeepSetID(c) && !c.KernelChecked && !c.InGroup(gid) {
 		mode &^= fsapi.ModeSetgid
 	}
 	return mode
@@ -35,7 +35,7 @@ func modeAfterWrite(c *fsapi.Cred, mode, gid uint32) uint32 {
 
 // keepsCapability reports whether a write by c leaves the capabilities alone. A kernel removes them
 // itself before it writes, and a write that is repeated after a failover must not remove later ones.
-func keepsCapability(c *fsapi.Cred) bool { return isAdmin(c) && c.Checked }
+func keepsCapability(c *fsapi.Cred) bool { return isAdmin(c) && c.KernelChecked }
 
 // dropPrivileges clears the set-ID bits and capabilities of a file whose content c changes. The caller stores in.
 func dropPrivileges(tx *meta.Tx, c *fsapi.Cred, in *meta.Inode) error {
@@ -71,7 +71,7 @@ func (fs *writeback) dropPrivilegesBeforeWrite(c *fsapi.Cred, n *node) error {
 		}
 	}
 	err := fs.names.updateInode(c, n, func(tx *meta.Tx, in *meta.Inode) error {
-		if err := tx.Mutable(in); err != nil {
+		if err := tx.CheckMutable(in); err != nil {
 			return err
 		}
 		in.Ctime = tx.Now()

@@ -25,7 +25,7 @@ type flushQueue struct {
 	closed     bool
 }
 
-// flushWork is one file to stream, or a group of files that are due. The flusher must release the nodes.
+// flushWork is one file to stream, or a group of files that are due. The flusher must unpin the nodes.
 type flushWork struct {
 	stream *node
 	group  []*node
@@ -130,7 +130,7 @@ func (q *flushQueue) takeLocked(group []*node) *flushWork {
 	return w
 }
 
-// finish ends a group whose files are flushed or requeued. Only then may the caller release them.
+// finish ends a group whose files are flushed or requeued. Only then may the caller unpin them.
 func (q *flushQueue) finish(w *flushWork) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -163,7 +163,7 @@ func (q *flushQueue) popLocked() *node {
 	return n
 }
 
-// takeAll empties the queue. It also returns the files that other goroutines are flushing. The caller must release both.
+// takeAll empties the queue. It also returns the files that other goroutines are flushing. The caller must unpin both.
 func (q *flushQueue) takeAll() (w *flushWork, busy []*node) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

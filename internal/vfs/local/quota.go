@@ -44,7 +44,7 @@ type quotaLimit struct {
 
 	mu       sync.Mutex
 	headroom int64 // bytes that may be written before usage is measured again
-	granted  int64 // meta.Store.Granted when headroom was last adjusted
+	granted  int64 // grantedBytes when headroom was last adjusted
 }
 
 // intern returns the shared chain of quotaLimits for nested limits, which are listed innermost first.
@@ -121,7 +121,7 @@ func writeOffset(off int64, appends bool) int64 {
 // exceeded, and fsapi.NoSpace if the drives or the metadata disk are full. Overwrites need drive space too, because
 // segments are immutable.
 func (fs *admission) admitWrite(ctx context.Context, n *node, off, length int64) error {
-	if err := fs.o.Meta.Full(); err != nil {
+	if err := fs.o.Meta.CheckDiskSpace(); err != nil {
 		return err
 	}
 	if err := fs.space.reserve(ctx, fs, n, length); err != nil {
@@ -153,7 +153,7 @@ func (fs *admission) admitGrowth(ctx context.Context, n *node, off, length int64
 // the limit does it discount overwritten bytes and measure the usage.
 func (fs *admission) chargeQuota(ctx context.Context, r *quotaLimit, n *node, off, length int64) error {
 	if r.ino != fsapi.RootIno {
-		fs.noteUnlinked(n)
+		fs.trackIfUnlinked(n)
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -254,12 +254,13 @@ func (r *quotaLimit) usage(tx *meta.Tx) (fsapi.Usage, error) {
 	return q.Used, err
 }
 
-// grantedBytes returns the quota's counter from meta.Store.Granted.
+// grantedBytes returns the running total of bytes that transactions have admitted under the quota. They reduce the
+// headroom without passing through chargeQuota.
 func (fs *admission) grantedBytes(r *quotaLimit) int64 {
 	if r.owner != nil {
-		return fs.o.Meta.GrantedTo(fs.vol, *r.owner)
+		return fs.o.Meta.GrantedBytesOfOwner(fs.vol, *r.owner)
 	}
-	return fs.o.Meta.Granted(fs.vol, r.ino)
+	return fs.o.Meta.GrantedBytes(fs.vol, r.ino)
 }
 
 // freeSpaceCache caches the free space of the drives for each storage policy.
@@ -271,14 +272,14 @@ type freeSpaceCache struct {
 type spaceSample struct {
 	at time.Time
 	FreeSpace
-	// base is Budget.spaceGranted minus the dirty bytes just before the measurement. FreeSpace does not reflect
+	// base is Budget.spaceReserved minus the dirty bytes just before the measurement. FreeSpace does not reflect
 	// reservations beyond it.
 	base int64
 }
 
 // freeAfter returns the free bytes that remain after all reservations and grow more bytes.
 func (m *spaceSample) freeAfter(b *Budget, grow int64) int64 {
-	return m.MinCopies - withOverhead(b.spaceGranted.Load()-m.base+grow)
+	return m.MinCopies - withOverhead(b.spaceReserved.Load()-m.base+grow)
 }
 
 // withOverhead returns the drive space needed to store bytes. Frames and segments add headers, and no segment is
@@ -293,7 +294,7 @@ const (
 
 // sample returns the free space for n's policy, measured at most maxAge ago.
 func (s *freeSpaceCache) sample(ctx context.Context, fs *admission, n *node, maxAge time.Duration) (spaceSample, error) {
-	if fs.o.Available == nil {
+	if fs.o.FreeSpace == nil {
 		return spaceSample{FreeSpace: FreeSpace{AllCopies: 1 << 50, MinCopies: 1 << 50}}, nil
 	}
 	p, err := fs.inherited.policyOf(ctx, n)
@@ -306,8 +307,8 @@ func (s *freeSpaceCache) sample(ctx context.Context, fs *admission, n *node, max
 	if m, ok := s.byPolicy[p.key]; ok && now.Sub(m.at) <= maxAge && !now.Before(m.at) {
 		return m, nil
 	}
-	base := fs.writeback.budget.spaceGranted.Load() - fs.writeback.budget.Used()
-	free, err := fs.o.Available(ctx, p.class.Copies)
+	base := fs.writeback.budget.spaceReserved.Load() - fs.writeback.budget.Used()
+	free, err := fs.o.FreeSpace(ctx, p.class.Copies)
 	if err != nil {
 		return spaceSample{}, err
 	}
@@ -321,7 +322,7 @@ func (s *freeSpaceCache) sample(ctx context.Context, fs *admission, n *node, max
 // reserve reserves drive space for grow more bytes of n, or returns fsapi.NoSpace. It may flush dirty data, so the
 // caller must hold no lock.
 func (s *freeSpaceCache) reserve(ctx context.Context, fs *admission, n *node, grow int64) error {
-	if fs.o.Available == nil {
+	if fs.o.FreeSpace == nil {
 		return nil
 	}
 	b := fs.writeback.budget
@@ -337,9 +338,9 @@ func (s *freeSpaceCache) reserve(ctx context.Context, fs *admission, n *node, gr
 		}
 	}
 	if err == nil && m.freeAfter(b, grow) < 0 {
-		return fsapi.Errorf(fsapi.NoSpace, "the drives have room for %d bytes, %d of them promised: delete something, or add a drive", m.MinCopies, b.spaceGranted.Load()-m.base)
+		return fsapi.Errorf(fsapi.NoSpace, "the drives have room for %d bytes, %d of them promised: delete something, or add a drive", m.MinCopies, b.spaceReserved.Load()-m.base)
 	}
-	b.spaceGranted.Add(grow)
+	b.spaceReserved.Add(grow)
 	return nil // if the drives cannot be measured, write-back reports the failure
 }
 
@@ -402,7 +403,7 @@ func (fs *FS) SetQuota(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, q Quot
 
 // Statfs implements vfs.FS.
 func (fs *FS) Statfs(ctx context.Context, ino fsapi.Ino) (st fsapi.StatFS, err error) {
-	if ino >= fsapi.VirtualIno {
+	if ino >= fsapi.FirstVirtualIno {
 		ino = fsapi.RootIno
 	}
 	n, err := fs.names.pinNode(ctx, ino)

@@ -23,31 +23,31 @@ func (f *file) ReadAt(ctx context.Context, p []byte, off int64) (int, error) {
 	if n, err := f.readThrough(ctx, p, off); n > 0 || err != nil {
 		return n, err
 	}
-	seq, cold := f.recordRead(off, len(p))
+	sequential, cold := f.recordRead(off, len(p))
 	if cold {
 		f.readAhead(ctx, off, off+int64(len(p)))
 	}
-	n, stored, err := f.fs.read(ctx, f.n, p, off, seq, f.cred.Call.Session)
+	n, stored, err := f.fs.read(ctx, f.n, p, off, sequential, f.cred.Call.Session)
 	if err != nil {
 		return 0, err
 	}
-	if seq && n > 0 && f.ahead.setCold(stored) && !cold {
+	if sequential && n > 0 && f.ahead.setCold(stored) && !cold {
 		f.readAhead(ctx, off+int64(n), off+int64(n))
 	}
-	f.fs.stats.read.Add(int64(n))
-	if len(p) > 0 && f.flags&vfs.OpenNoTime == 0 {
+	f.fs.stats.readBytes.Add(int64(n))
+	if len(p) > 0 && f.flags&vfs.OpenNoAtime == 0 {
 		f.fs.writeback.touchAtime(f.n)
 	}
 	return n, nil
 }
 
-// read fills p from off. Staged writes take precedence over dirty data, and dirty data over stored extents (W1, W3). session is 0
-// for a local caller, and seq marks a sequential reader. It returns the byte count and whether it needed stored data.
-func (fs *FS) read(ctx context.Context, n *node, p []byte, off int64, seq bool, session fsapi.SessionID) (int, bool, error) {
+// read fills p from off. Writes staged on another machine take precedence over dirty data, and dirty data over stored
+// extents. session is 0 for a local caller. It returns the byte count and whether it needed stored data.
+func (fs *FS) read(ctx context.Context, n *node, p []byte, off int64, sequential bool, session fsapi.SessionID) (int, bool, error) {
 	for tries := 0; ; tries++ {
-		got, stored, err := fs.tryRead(ctx, n, p, off, seq, session)
+		got, stored, err := fs.tryRead(ctx, n, p, off, sequential, session)
 		if err == errOtherSession { //nolint:errorlint // it is never wrapped
-			if err := fs.handOver(ctx, n, session); err != nil {
+			if err := fs.syncOtherSession(ctx, n, session); err != nil {
 				return 0, false, err
 			}
 			continue
@@ -55,7 +55,7 @@ func (fs *FS) read(ctx context.Context, n *node, p []byte, off int64, seq bool, 
 		if err == errStaged { //nolint:errorlint // as above
 			continue
 		}
-		if !errors.Is(err, errChanged) {
+		if !errors.Is(err, errInodeChanged) {
 			return got, stored, err
 		}
 		if err := fs.reloadInode(ctx, n.ino); err != nil {
@@ -67,8 +67,8 @@ func (fs *FS) read(ctx context.Context, n *node, p []byte, off int64, seq bool, 
 	}
 }
 
-// tryRead is one attempt of read. It returns errChanged, errOtherSession or errStaged if the caller must retry.
-func (fs *FS) tryRead(ctx context.Context, n *node, p []byte, off int64, seq bool, session fsapi.SessionID) (int, bool, error) {
+// tryRead is one attempt of read. It returns errInodeChanged, errOtherSession or errStaged if the caller must retry.
+func (fs *FS) tryRead(ctx context.Context, n *node, p []byte, off int64, sequential bool, session fsapi.SessionID) (int, bool, error) {
 	n.io.RLock()
 	defer n.io.RUnlock()
 	var gapBuf [4]byteRange
@@ -93,13 +93,13 @@ func (fs *FS) tryRead(ctx context.Context, n *node, p []byte, off int64, seq boo
 	gaps = subtractPieces(gaps, staged)
 	for _, g := range gaps {
 		stored := min(g.end, max(truncateAt, g.off))
-		if err := fs.readStored(ctx, n, p[g.off-off:stored-off], g.off, seq); err != nil {
+		if err := fs.readStored(ctx, n, p[g.off-off:stored-off], g.off, sequential); err != nil {
 			return 0, false, err
 		}
 		clear(p[stored-off : g.end-off])
 	}
 	if fs.readOnly() && !n.hasChangeCounter(counter) {
-		return 0, false, errChanged
+		return 0, false, errInodeChanged
 	}
 	return len(p), len(gaps) > 0, n.readStaged(ctx, staged, p, off)
 }
@@ -107,7 +107,7 @@ func (fs *FS) tryRead(ctx context.Context, n *node, p []byte, off int64, seq boo
 // readStaged fills the staged parts of p, which starts at off. It returns errStaged if one was flushed meanwhile.
 func (n *node) readStaged(ctx context.Context, staged []vfs.StagedRange, p []byte, off int64) error {
 	for _, h := range staged {
-		err := h.Bytes.ReadAt(ctx, p[h.Off-off:h.End()-off], h.Skip)
+		err := h.Bytes.ReadAt(ctx, p[h.Off-off:h.End()-off], h.DataOff)
 		if err == nil {
 			continue
 		}
@@ -123,9 +123,9 @@ func (n *node) readStaged(ctx context.Context, staged []vfs.StagedRange, p []byt
 }
 
 // readStored fills p from stored extents, and with zeros where there are none.
-func (fs *volume) readStored(ctx context.Context, n *node, p []byte, off int64, seq bool) error {
+func (fs *volume) readStored(ctx context.Context, n *node, p []byte, off int64, sequential bool) error {
 	for len(p) > 0 {
-		exts, end, err := fs.extentsAt(ctx, n, off, off+int64(len(p)), seq)
+		exts, end, err := fs.extentsAt(ctx, n, off, off+int64(len(p)), sequential)
 		if err != nil {
 			return err
 		}
@@ -182,7 +182,7 @@ func (fs *volume) readExtent(ctx context.Context, n *node, e *fsapi.Extent, at i
 			current, lookupErr = fs.loadExtents(ctx, n, at, at+int64(len(p)), 2)
 		}
 	}
-	if errors.Is(lookupErr, errChanged) || errors.Is(lookupErr, fsapi.Stale) {
+	if errors.Is(lookupErr, errInodeChanged) || errors.Is(lookupErr, fsapi.Stale) {
 		return lookupErr
 	}
 	if lookupErr != nil || len(current) == 1 && sameStoredBytes(&current[0], e) {
@@ -194,8 +194,7 @@ func (fs *volume) readExtent(ctx context.Context, n *node, e *fsapi.Extent, at i
 	return fs.readStored(ctx, n, p, at, false)
 }
 
-// sameStoredBytes reports whether an extent that was looked up again leads to the same
-// sealed bytes.
+// sameStoredBytes reports whether an extent that was looked up again refers to the same stored frame.
 func sameStoredBytes(current, e *fsapi.Extent) bool {
 	return current.Off == e.Off && current.Chunk == e.Chunk && current.Loc == e.Loc && bytes.Equal(current.Inline, e.Inline)
 }
@@ -225,7 +224,7 @@ func (fs *writeback) touchAtime(n *node) {
 		return
 	}
 	n.in.Atime = now
-	n.pending |= fAtime
+	n.dirtyAttrs |= attrAtime
 	fs.queue.pushLocked(n, now)
 }
 

@@ -21,7 +21,7 @@ type readAhead struct {
 }
 
 // recordRead records a read. It reports whether the read is sequential, and whether the previous one needed stored data.
-func (f *file) recordRead(off int64, n int) (seq, cold bool) {
+func (f *file) recordRead(off int64, n int) (sequential, cold bool) {
 	a := &f.ahead
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -56,7 +56,7 @@ const (
 	steadyReadAhead = 4 << 20
 )
 
-// windowSize returns how many bytes to read ahead, before Options.ReadAhead caps it. hinted means that the reader has
+// windowSize returns how many bytes to read ahead, before Options.ReadAheadBytes caps it. hinted means that the reader has
 // announced a longer read. REQUIRES a.mu.
 func (a *readAhead) windowSize(hinted bool) int64 {
 	switch {
@@ -71,13 +71,13 @@ func (a *readAhead) windowSize(hinted bool) int64 {
 // readAhead prefetches [at, end) and the window after it, once half of the previous window is consumed. It runs before
 // the read: one reader has several reads in flight, and each would otherwise fetch its few chunks separately.
 func (f *file) readAhead(ctx context.Context, at, end int64) {
-	if f.fs.o.ReadAhead <= 0 || f.flags&vfs.OpenDirect != 0 {
+	if f.fs.o.ReadAheadBytes <= 0 || f.flags&vfs.OpenDirect != 0 {
 		return
 	}
 	hintedEnd, hinted := vfs.ReadEnd(ctx)
 	a := &f.ahead
 	a.mu.Lock()
-	window := min(f.fs.o.ReadAhead, a.windowSize(hinted))
+	window := min(f.fs.o.ReadAheadBytes, a.windowSize(hinted))
 	from, upto := max(a.prefetchEnd, at), end+window
 	if hinted {
 		upto = min(upto, hintedEnd)

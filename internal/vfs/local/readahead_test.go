@@ -39,7 +39,7 @@ func TestReadAheadGrowsWithWhatIsRead(t *testing.T) {
 	var b *aheadBlob
 	r := newRig(t, rigOptions{options: func(o *local.Options) {
 		b = &aheadBlob{Blob: o.Blob}
-		o.Blob, o.ReadAhead = b, most
+		o.Blob, o.ReadAheadBytes = b, most
 	}})
 	data := make([]byte, 64*mib)
 	_, _ = rand.NewChaCha8([32]byte{1}).Read(data)

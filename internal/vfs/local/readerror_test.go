@@ -60,7 +60,7 @@ func TestTrashReportsReadErrors(t *testing.T) {
 			opErr := op(r)
 			failed = e.left.Swap(0) <= 0
 			r.ok(r.meta.View(r.ctx, r.vol.ID, func(tx *meta.Tx) error {
-				left, err := tx.Trash(nil, 10)
+				left, err := tx.ListTrash(nil, 10)
 				if len(left) > 0 && (opErr == nil || !failed) {
 					t.Errorf("%s with read %d failing returned %v and left %d entries", name, n, opErr, len(left))
 				}

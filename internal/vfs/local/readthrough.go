@@ -8,8 +8,8 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// A handle reads chunk by chunk while the drive delivers readThroughRate, with readThroughSlack to spare.
-// A slower one (a disk that seeks, a NAS) does better with the long reads of read-ahead.
+// Read-through serves a sequential reader one chunk at a time, without read-ahead. A handle uses it until it lags
+// readThroughSlack behind readThroughRate. A slower drive (a seeking disk, a NAS) does better with read-ahead.
 const (
 	readThroughRate  = 100 // bytes per microsecond
 	readThroughSlack = 40 * time.Millisecond
@@ -36,8 +36,8 @@ func (f *file) readThrough(ctx context.Context, p []byte, off int64) (int, error
 		return 0, err
 	}
 	f.chunkReads.lag.Add(int64(f.fs.now().Sub(start) - time.Duration(n)*time.Microsecond/readThroughRate))
-	f.fs.stats.read.Add(int64(n))
-	if f.flags&vfs.OpenNoTime == 0 {
+	f.fs.stats.readBytes.Add(int64(n))
+	if f.flags&vfs.OpenNoAtime == 0 {
 		f.fs.writeback.touchAtime(f.n)
 	}
 	return n, nil

@@ -42,7 +42,7 @@ type forgetful struct {
 }
 
 func (b *forgetful) ReadExtent(ctx context.Context, vol fsapi.VolumeID, e *fsapi.Extent, off int64, p []byte) error {
-	if v, err := blob.FrameVersion(e.Inline); err == nil && uint32(v) < b.first.Load() {
+	if v, err := blob.FrameKeyVersion(e.Inline); err == nil && uint32(v) < b.first.Load() {
 		return fsapi.Errorf(fsapi.IO, "find the key of the frame: there is no version %d", v)
 	}
 	return b.Blob.ReadExtent(ctx, vol, e, off, p)
@@ -69,14 +69,14 @@ func TestSmallFilesOutliveTheirKey(t *testing.T) {
 		open = append(open, f)
 	}
 	keys.turned.Store(true)
-	list, _, _, err := r.meta.InlineFrames(r.ctx, r.vol.ID, meta.InlineAt{}, 100)
+	list, _, _, err := r.meta.InlineFrames(r.ctx, r.vol.ID, meta.InlinePosition{}, 100)
 	r.ok(err)
 	if len(list) == 0 {
 		t.Fatal("nothing is inline")
 	}
 	for i := range list {
 		var ok bool
-		list[i].Fresh, ok, err = r.blob.Reseal(r.vol.ID, list[i].Chunk, list[i].Frame)
+		list[i].Resealed, ok, err = r.blob.Reseal(r.vol.ID, list[i].Chunk, list[i].Frame)
 		r.ok(err)
 		if !ok {
 			t.Error("it is not sealed anew")

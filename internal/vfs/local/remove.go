@@ -20,7 +20,7 @@ func (fs *FS) Rmdir(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name stri
 }
 
 func (fs *FS) remove(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string, rmdir bool) error {
-	if needsDedup(c) {
+	if hasRequestID(c) {
 		return fs.requests.runOnceNoAttr(ctx, c, func(c *fsapi.Cred) error { return fs.remove(ctx, c, dir, name, rmdir) })
 	}
 	d, err := fs.dirForChange(ctx, c, dir, name)
@@ -56,7 +56,7 @@ func (x *txOp) remove(dir *meta.Inode, name string, in *meta.Inode, rmdir bool) 
 	case !isDir && rmdir:
 		return fsapi.Errorf(fsapi.NotDir, "%q is not a directory", name)
 	}
-	return x.v.remove(dir, name, in) // ends in unlink, unless the inode moves to the history
+	return x.versions.remove(dir, name, in) // ends in unlink, unless the inode becomes a noncurrent S3 version
 }
 
 // unlink removes an entry, without regard to permissions and versioning.
@@ -74,7 +74,7 @@ func (x *txOp) unlink(dir *meta.Inode, name string, in *meta.Inode) error {
 
 // chooseKeep decides what becomes of an inode if name is its last link: it goes to the trash, stays as an orphan while
 // it is open, or is deleted. A file that is replaced also lingers (linger.go).
-func (x *txOp) chooseKeep(name string, in *meta.Inode) (meta.Keep, error) {
+func (x *txOp) chooseKeep(name string, in *meta.Inode) (meta.UnlinkMode, error) {
 	p, err := x.tx.EffectivePolicy(in)
 	if err != nil {
 		return 0, err
@@ -82,14 +82,14 @@ func (x *txOp) chooseKeep(name string, in *meta.Inode) (meta.Keep, error) {
 	fs, u := x.m.fs, x.m.use(in.Ino)
 	u.replaced = x.op.Kind == vfs.OpRename || x.op.Kind == vfs.OpPut
 	abandonedUpload := in.Type == fsapi.TypeRegular && strings.HasPrefix(name, fsapi.TempPrefix) && x.visibleAttr(in).Size == 0
-	u.keep = meta.KeepNone
+	u.keep = meta.UnlinkDelete
 	switch {
 	case p.Trash > 0 && !abandonedUpload:
-		u.keep = meta.KeepTrash
+		u.keep = meta.UnlinkToTrash
 	case !u.created && u.tryLock(): // now nobody can open it
 		u.n.mu.RLock()
 		if u.n.opens > 0 || x.m.lingers(u) || fs.reclaiming.Load() { // in the grace period, a session may still reopen it
-			u.keep = meta.KeepOrphan
+			u.keep = meta.UnlinkToOrphan
 		}
 		u.n.mu.RUnlock()
 	}

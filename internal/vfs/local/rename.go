@@ -13,7 +13,7 @@ import (
 
 // Rename implements vfs.FS.
 func (fs *FS) Rename(ctx context.Context, c *fsapi.Cred, fromDir fsapi.Ino, from string, toDir fsapi.Ino, to string, flags vfs.RenameFlags) error {
-	if needsDedup(c) {
+	if hasRequestID(c) {
 		return fs.requests.runOnceNoAttr(ctx, c, func(c *fsapi.Cred) error { return fs.Rename(ctx, c, fromDir, from, toDir, to, flags) })
 	}
 	if flags&^(vfs.RenameNoReplace|vfs.RenameExchange) != 0 || flags == vfs.RenameNoReplace|vfs.RenameExchange {
@@ -63,7 +63,7 @@ func (m *mutation) prepareMove(from, n, to *node) {
 	}
 	a, w := &m.fs.admission, &m.fs.writeback
 	if n.isDir() {
-		m.exclusive = true
+		m.exclusiveGate = true
 		if w.budget.Used() > 0 && a.space.reserve(m.ctx, a, to, 1) != nil {
 			_ = w.flushVolume()
 		}
@@ -114,7 +114,7 @@ func (x *txOp) rename(dir *meta.Inode, name string, in, to *meta.Inode, toName s
 	if exchange {
 		return x.exchange(dir, name, in, to, toName, victim)
 	}
-	return x.v.rename(dir, name, in, to, toName, victim) // ends in moveName
+	return x.versions.rename(dir, name, in, to, toName, victim) // ends in renameEntry
 }
 
 // mayRename checks the permissions and, where Linux does, whether one type may replace the other.
@@ -143,7 +143,7 @@ func (x *txOp) mayRename(dir *meta.Inode, name string, in, to *meta.Inode, toNam
 }
 
 // flushBeforeRename requests a flush of a dirty file in two cases. If it replaces another, a crash must leave either the
-// old file or the new one with its data (D2). If it moves under another quota, that must see its size.
+// old file or the new one with its data (durability, D2). If it moves under another quota, that must see its size.
 func (x *txOp) flushBeforeRename(dir, in, to *meta.Inode, replaces bool) error {
 	if !x.hasUncommittedData(in) {
 		return nil
@@ -157,46 +157,46 @@ func (x *txOp) flushBeforeRename(dir, in, to *meta.Inode, replaces bool) error {
 	return cmp.Or(err, errBefore, errAfter)
 }
 
-// moveName renames, without regard to permissions and versioning. victim may be nil.
-func (x *txOp) moveName(dir *meta.Inode, name string, in, to *meta.Inode, toName string, victim *meta.Inode) (err error) {
-	keep := meta.KeepNone
+// renameEntry renames, without regard to permissions and versioning. victim may be nil.
+func (x *txOp) renameEntry(dir *meta.Inode, name string, in, to *meta.Inode, toName string, victim *meta.Inode) (err error) {
+	keep := meta.UnlinkDelete
 	if victim != nil {
 		if keep, err = x.chooseKeep(toName, victim); err != nil {
 			return err
 		}
 		x.notify(fsapi.Change{Kind: fsapi.ChangeRemove, Ino: victim.Ino, Dir: to.Ino, Name: toName, Type: victim.Type})
 	}
-	x.noteMove(dir, name, in, to, toName)
-	x.tx.MoveRetained(x.op.Retained)
-	defer x.tx.MoveRetained(false)
+	x.notifyRename(dir, name, in, to, toName)
+	x.tx.AllowMovingRetained(x.op.MayMoveRetained)
+	defer x.tx.AllowMovingRetained(false)
 	return x.tx.Rename(dir, name, in, to, toName, victim, false, keep)
 }
 
 // exchange swaps two entries.
 func (x *txOp) exchange(dir *meta.Inode, name string, in, to *meta.Inode, toName string, other *meta.Inode) error {
-	first, errFirst := x.v.exchangeAffectsVersions(dir, name, in, other)
-	second, errSecond := x.v.exchangeAffectsVersions(to, toName, other, in)
+	first, errFirst := x.versions.exchangeAffectsVersions(dir, name, in, other)
+	second, errSecond := x.versions.exchangeAffectsVersions(to, toName, other, in)
 	if err := cmp.Or(errFirst, errSecond, x.flushBeforeRename(to, other, dir, false)); err != nil {
 		return err
 	}
 	if first || second {
 		return fsapi.Errorf(fsapi.Invalid, "%q and %q cannot be exchanged in a bucket with versioning: rename one after the other", name, toName)
 	}
-	x.noteMove(dir, name, in, to, toName)
-	x.noteMove(to, toName, other, dir, name)
-	return x.tx.Rename(dir, name, in, to, toName, other, true, meta.KeepNone)
+	x.notifyRename(dir, name, in, to, toName)
+	x.notifyRename(to, toName, other, dir, name)
+	return x.tx.Rename(dir, name, in, to, toName, other, true, meta.UnlinkDelete)
 }
 
-func (x *txOp) noteMove(dir *meta.Inode, name string, in, to *meta.Inode, toName string) {
+func (x *txOp) notifyRename(dir *meta.Inode, name string, in, to *meta.Inode, toName string) {
 	if dir != to {
 		x.m.fs.names.moveCount.Add(1)
 	}
 	x.notify(fsapi.Change{Kind: fsapi.ChangeRename, Ino: in.Ino, Dir: to.Ino, Name: toName, FromDir: dir.Ino, From: name, Type: in.Type})
 }
 
-// Moves returns a counter that grows whenever an inode gets another parent, or was about to. A tree walk between two
+// MoveCount returns a counter that grows whenever an inode gets another parent, or was about to. A tree walk between two
 // equal results has missed no inode because of a move.
-func (fs *FS) Moves() uint64 {
+func (fs *FS) MoveCount() uint64 {
 	fs.gate.Lock() // waits for the moves that are counted but not committed
 	defer fs.gate.Unlock()
 	return fs.names.moveCount.Load()

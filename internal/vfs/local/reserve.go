@@ -13,7 +13,7 @@ type lockReservation struct {
 
 // isReserved reports whether an inode is reserved. REQUIRES t.mu.
 func (t *LockTable) isReserved(ino fsapi.Ino) bool {
-	for r := range t.reserved {
+	for r := range t.reservations {
 		if r.inodes == nil || r.inodes[ino] {
 			return true
 		}
@@ -23,7 +23,7 @@ func (t *LockTable) isReserved(ino fsapi.Ino) bool {
 
 // blockedByGrace reports whether l is a new lock on a reserved inode. REQUIRES t.mu.
 func (t *LockTable) blockedByGrace(il *inodeLocks, l *vfs.Lock) bool {
-	return len(t.reserved) > 0 && !l.Flock && !l.Reclaim && l.Type != vfs.LockNone && t.isReserved(il.ino) && !il.alreadyHeld(l)
+	return len(t.reservations) > 0 && !l.Flock && !l.Reclaim && l.Type != vfs.LockNone && t.isReserved(il.ino) && !il.alreadyHeld(l)
 }
 
 // alreadyHeld reports whether a POSIX lock adds nothing to what its owner has. A grace period may begin while others hold locks, and
@@ -41,16 +41,16 @@ func (il *inodeLocks) alreadyHeld(l *vfs.Lock) bool {
 // reserveLocked adds a reservation. REQUIRES t.mu.
 func (t *LockTable) reserveLocked(inodes map[fsapi.Ino]bool) *lockReservation {
 	r := &lockReservation{inodes}
-	t.reserved[r] = struct{}{}
+	t.reservations[r] = struct{}{}
 	return r
 }
 
 // unreserveLocked ends a reservation. It is idempotent. REQUIRES t.mu.
 func (t *LockTable) unreserveLocked(r *lockReservation) {
-	if _, ok := t.reserved[r]; !ok {
+	if _, ok := t.reservations[r]; !ok {
 		return
 	}
-	delete(t.reserved, r)
+	delete(t.reservations, r)
 	for ino, il := range t.inodes {
 		if !t.isReserved(ino) {
 			il.wakeAll()
@@ -75,5 +75,5 @@ func (t *LockTable) Reserve(inodes map[fsapi.Ino]bool) (release func()) {
 func (t *LockTable) HasReservations() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return len(t.reserved) > 0
+	return len(t.reservations) > 0
 }

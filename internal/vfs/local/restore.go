@@ -12,8 +12,8 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// RestoreSnapshot holds the arguments of FS.RestoreSnapshot.
-type RestoreSnapshot struct {
+// RestoreRequest holds the arguments of FS.RestoreSnapshot.
+type RestoreRequest struct {
 	Snapshot string
 	// Path is the file or directory, from the root of the volume: "" or "/"
 	// for all of it.
@@ -22,16 +22,16 @@ type RestoreSnapshot struct {
 	To string
 }
 
-// Restored is the result of a restore.
-type Restored struct {
+// RestoreResult is the result of a restore.
+type RestoreResult struct {
 	CopyProgress
-	Before string // the safety snapshot taken first; "" for a copy
+	SafetySnapshot string // the name of the snapshot taken first; "" for a copy
 }
 
 // RestoreSnapshot reverts the volume or a subtree to a snapshot, after taking a safety snapshot, or copies it to r.To.
 // Data is shared, not copied. The restore is not atomic and does not block other clients; repeating an interrupted one
 // resumes it. progress, which may be nil, is called periodically.
-func (fs *FS) RestoreSnapshot(ctx context.Context, c *fsapi.Cred, r RestoreSnapshot, progress func(CopyProgress)) (done Restored, err error) {
+func (fs *FS) RestoreSnapshot(ctx context.Context, c *fsapi.Cred, r RestoreRequest, progress func(CopyProgress)) (done RestoreResult, err error) {
 	if c.Uid != 0 {
 		return done, fsapi.Errorf(fsapi.NotPermitted, "only the superuser restores snapshots")
 	}
@@ -54,7 +54,7 @@ func (fs *FS) RestoreSnapshot(ctx context.Context, c *fsapi.Cred, r RestoreSnaps
 		done.CopyProgress, err = fs.copyTo(ctx, c, s.ID, src, r.To, progress)
 		return done, err
 	}
-	if done.Before, err = fs.createAutoSnapshot(ctx, c, "before-restore"); err != nil {
+	if done.SafetySnapshot, err = fs.createAutoSnapshot(ctx, c, "before-restore"); err != nil {
 		return done, err
 	}
 	done.CopyProgress, err = fs.restoreInPlace(ctx, c, s.ID, src, r.Path, progress)
@@ -74,8 +74,8 @@ func (fs *FS) resolveInSnapshot(ctx context.Context, id fsapi.SnapshotID, at str
 		}
 		dir = a.Ino
 	}
-	id2, ino := splitIno(dir)
-	if id2 != id || dir < fsapi.SnapshotIno {
+	id2, ino := splitSnapIno(dir)
+	if id2 != id || dir < fsapi.FirstSnapshotIno {
 		return 0, fsapi.Errorf(fsapi.Invalid, "%q leads out of the snapshot", at)
 	}
 	return ino, nil
@@ -98,24 +98,24 @@ func (fs *FS) createAutoSnapshot(ctx context.Context, c *fsapi.Cred, prefix stri
 
 // restoreInPlace makes the live path at equal to inode src of a snapshot.
 func (fs *FS) restoreInPlace(ctx context.Context, c *fsapi.Cred, id fsapi.SnapshotID, src fsapi.Ino, at string, progress func(CopyProgress)) (CopyProgress, error) {
-	t := &treeCopy{fs: fs, c: c, id: id, inPlace: true, progress: progress, linked: map[fsapi.Ino]fsapi.Ino{}}
+	t := &treeCopy{fs: fs, c: c, snapshot: id, inPlace: true, onProgress: progress, hardLinks: map[fsapi.Ino]fsapi.Ino{}}
 	names := splitPath(at)
 	if len(names) == 0 {
 		t.top = fsapi.RootIno
 		err := t.copyDir(ctx, fsapi.RootIno, fsapi.RootIno)
-		return t.done, err
+		return t.counts, err
 	}
 	dir, err := fs.makeParents(ctx, c, names[:len(names)-1])
 	if err != nil {
-		return t.done, err
+		return t.counts, err
 	}
 	name := names[len(names)-1]
 	srcInode, err := t.sourceInode(ctx, src)
 	if err != nil {
-		return t.done, err
+		return t.counts, err
 	}
 	if srcInode.Type != fsapi.TypeDirectory {
-		return t.done, t.copyEntry(ctx, dir, name, src)
+		return t.counts, t.copyEntry(ctx, dir, name, src)
 	}
 	// Inodes are moved back only from within the directory that has the path now.
 	live, err := fs.Lookup(ctx, c, dir, name)
@@ -123,59 +123,59 @@ func (fs *FS) restoreInPlace(ctx context.Context, c *fsapi.Cred, id fsapi.Snapsh
 	case err == nil && live.Type == fsapi.TypeDirectory:
 	case err == nil:
 		if err = t.removeTree(ctx, dir, name, &live); err != nil {
-			return t.done, err
+			return t.counts, err
 		}
 		fallthrough
 	default:
 		if err != nil && fsapi.KindOf(err) != fsapi.NotExist {
-			return t.done, err
+			return t.counts, err
 		}
 		ino, err := t.attachInode(ctx, dir, name, srcInode, nil)
 		if err != nil {
-			return t.done, err
+			return t.counts, err
 		}
 		live.Ino = ino
 	}
 	t.top = live.Ino
 	err = t.copyDir(ctx, src, live.Ino)
-	return t.done, err
+	return t.counts, err
 }
 
 // copyTo copies an inode of a snapshot to an unused path. It builds the copy under the name .NAME.part, where an
 // interrupted copy resumes, and renames it when it is complete.
 func (fs *FS) copyTo(ctx context.Context, c *fsapi.Cred, id fsapi.SnapshotID, src fsapi.Ino, to string, progress func(CopyProgress)) (CopyProgress, error) {
-	t := &treeCopy{fs: fs, c: c, id: id, progress: progress, linked: map[fsapi.Ino]fsapi.Ino{}}
+	t := &treeCopy{fs: fs, c: c, snapshot: id, onProgress: progress, hardLinks: map[fsapi.Ino]fsapi.Ino{}}
 	dir, name, err := vfs.WalkParent(ctx, fs, c, to)
 	if err != nil {
-		return t.done, err
+		return t.counts, err
 	}
 	if _, err := fs.Lookup(ctx, c, dir.Ino, name); err == nil {
-		return t.done, errExist(to)
+		return t.counts, errExist(to)
 	} else if fsapi.KindOf(err) != fsapi.NotExist {
-		return t.done, err
+		return t.counts, err
 	}
-	if z, err := t.liveZone(ctx, dir.Ino); err != nil || z.child(name).history {
-		return t.done, cmp.Or(err, errHistory())
+	if z, err := t.liveZone(ctx, dir.Ino); err != nil || z.child(name).inHistory {
+		return t.counts, cmp.Or(err, errHistoryReadOnly())
 	}
 	part := "." + name[:min(len(name), fsapi.MaxName-len("..part"))] + ".part"
-	t.c = verbatim(c)
+	t.c = withoutVersioning(c)
 	if err := t.copyEntry(ctx, dir.Ino, part, src); err != nil {
-		return t.done, err
+		return t.counts, err
 	}
-	made, err := fs.Lookup(ctx, c, dir.Ino, part)
+	copied, err := fs.Lookup(ctx, c, dir.Ino, part)
 	if err != nil {
-		return t.done, err
+		return t.counts, err
 	}
-	if made.Type == fsapi.TypeDirectory {
-		if err := t.pruneDir(ctx, src, made.Ino); err != nil {
-			return t.done, err
+	if copied.Type == fsapi.TypeDirectory {
+		if err := t.pruneDir(ctx, src, copied.Ino); err != nil {
+			return t.counts, err
 		}
 	}
 	t.c = c
-	if err := t.publish(ctx, dir.Ino, part, name); err != nil {
-		return t.done, err
+	if err := t.renameIntoPlace(ctx, dir.Ino, part, name); err != nil {
+		return t.counts, err
 	}
-	return t.done, fs.o.Meta.Sync(ctx)
+	return t.counts, fs.o.Meta.Sync(ctx)
 }
 
 // clonePrefix begins the name of the temporary snapshot from which a live tree is cloned.
@@ -212,11 +212,11 @@ func (fs *FS) Clone(ctx context.Context, c *fsapi.Cred, from, to string, progres
 	defer resume()
 	fs.copyMu.Lock()
 	defer fs.copyMu.Unlock()
-	if a.Ino >= fsapi.SnapshotIno {
-		id, src := splitIno(a.Ino)
+	if a.Ino >= fsapi.FirstSnapshotIno {
+		id, src := splitSnapIno(a.Ino)
 		return fs.copyTo(ctx, c, id, src, to, progress)
 	}
-	if a.Ino >= fsapi.VirtualIno {
+	if a.Ino >= fsapi.FirstVirtualIno {
 		return done, fsapi.Errorf(fsapi.Invalid, "%s is not stored and cannot be cloned", path.Clean(from))
 	}
 	// A temporary snapshot makes the copy consistent.

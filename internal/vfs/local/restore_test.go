@@ -172,7 +172,7 @@ func (r *rig) furnish() {
 
 func ptr[T any](v T) *T { return &v }
 
-func (r *rig) restore(q local.RestoreSnapshot) local.Restored {
+func (r *rig) restore(q local.RestoreRequest) local.RestoreResult {
 	r.Helper()
 	done, err := r.fs.RestoreSnapshot(r.ctx, fsapi.Root, q, nil)
 	r.ok(err)
@@ -217,7 +217,7 @@ func TestRestoreMakesTheTreeWhatItWas(t *testing.T) {
 			r.setxattr("e/sub", vfs.PolicyXattr, "compression=s2")
 			changed := r.image("/")
 
-			done := r.restore(local.RestoreSnapshot{Snapshot: "s"})
+			done := r.restore(local.RestoreRequest{Snapshot: "s"})
 			r.same("restored", r.image("/"), want)
 			for p, ino := range inos {
 				if now := r.path(p).Ino; now != ino {
@@ -225,11 +225,11 @@ func TestRestoreMakesTheTreeWhatItWas(t *testing.T) {
 				}
 			}
 			r.check()
-			if again := r.restore(local.RestoreSnapshot{Snapshot: "s"}); again.Changed != 0 || again.Removed != 0 {
+			if again := r.restore(local.RestoreRequest{Snapshot: "s"}); again.Changed != 0 || again.Removed != 0 {
 				t.Errorf("restored again, it changed %d and removed %d", again.Changed, again.Removed)
 			}
 			// The way back.
-			r.restore(local.RestoreSnapshot{Snapshot: done.Before})
+			r.restore(local.RestoreRequest{Snapshot: done.SafetySnapshot})
 			r.same("undone", r.image("/"), changed)
 			r.check()
 		})
@@ -253,7 +253,7 @@ func TestRestoreOfWhatLiesBelowWhatIsInItsPlace(t *testing.T) {
 	r.mv("d/sub/g", "d/f/g")
 	r.rm("d/sub")
 	r.put("d/sub", []byte("a file where a directory was"))
-	r.restore(local.RestoreSnapshot{Snapshot: "s"})
+	r.restore(local.RestoreRequest{Snapshot: "s"})
 	r.same("restored", r.image("/"), want)
 	if r.path("d/f").Ino != f || r.path("d/sub/g").Ino != g {
 		t.Error("files that were there still were made anew")
@@ -271,7 +271,7 @@ func TestRestoreWhileTheClockStands(t *testing.T) {
 		r.snapshot("s")
 		r.put("f", noise(2, 50_000))
 		r.ok(r.fs.Syncfs(r.ctx))
-		r.restore(local.RestoreSnapshot{Snapshot: "s"})
+		r.restore(local.RestoreRequest{Snapshot: "s"})
 		r.same("restored", r.image("/"), want)
 		r.check()
 	})
@@ -298,7 +298,7 @@ func TestRestoreSizeOfHoles(t *testing.T) {
 	want := r.image("/")
 	r.snapshot("s")
 	sizes(map[string]int64{"cut": 0, "grown": 28_672})
-	r.restore(local.RestoreSnapshot{Snapshot: "s"})
+	r.restore(local.RestoreRequest{Snapshot: "s"})
 	r.same("restored", r.image("/"), want)
 	r.check()
 }
@@ -309,7 +309,7 @@ func TestRestoreOfWhatIsGone(t *testing.T) {
 	want := r.image("/d")
 	r.snapshot("s")
 	r.rm("d/large", "d/small", "d/link", "d/hard", "d/sub/f", "d/sub/deep/g", "d/sub/deep", "d/sub", "d")
-	r.restore(local.RestoreSnapshot{Snapshot: "s", Path: "/d"})
+	r.restore(local.RestoreRequest{Snapshot: "s", Path: "/d"})
 	// The third name of one file is outside what is restored, and stays as it
 	// is: those within are of a file of their own.
 	for p, text := range want {
@@ -327,20 +327,20 @@ func TestRestoreOneFile(t *testing.T) {
 	ino := r.path("d/sub/deep/g").Ino
 	r.put("d/sub/deep/g", []byte("changed"))
 	r.put("d/other", []byte("other"))
-	r.restore(local.RestoreSnapshot{Snapshot: "s", Path: "d/sub/deep/g"})
+	r.restore(local.RestoreRequest{Snapshot: "s", Path: "d/sub/deep/g"})
 	r.same("in place", r.image("/d/sub/deep/g"), was)
 	if now := r.path("d/sub/deep/g").Ino; now != ino {
 		t.Errorf("it was inode %d and is %d", ino, now)
 	}
 	r.path("d/other") // as it is
 	r.rm("d/sub/deep/g", "d/sub/deep")
-	r.restore(local.RestoreSnapshot{Snapshot: "s", Path: "d/sub/deep/g"})
+	r.restore(local.RestoreRequest{Snapshot: "s", Path: "d/sub/deep/g"})
 	r.same("with the directory above it", r.image("/d/sub/deep/g"), was)
-	r.restore(local.RestoreSnapshot{Snapshot: "s", Path: "d/sub/deep/g", To: "/copy"})
+	r.restore(local.RestoreRequest{Snapshot: "s", Path: "d/sub/deep/g", To: "/copy"})
 	r.same("a copy", r.image("/copy"), was)
-	_, err := r.fs.RestoreSnapshot(r.ctx, fsapi.Root, local.RestoreSnapshot{Snapshot: "s", Path: "d/small", To: "/copy"}, nil)
+	_, err := r.fs.RestoreSnapshot(r.ctx, fsapi.Root, local.RestoreRequest{Snapshot: "s", Path: "d/small", To: "/copy"}, nil)
 	r.fails(fsapi.Exist, err)
-	_, err = r.fs.RestoreSnapshot(r.ctx, fsapi.Root, local.RestoreSnapshot{Snapshot: "s", Path: "nothing"}, nil)
+	_, err = r.fs.RestoreSnapshot(r.ctx, fsapi.Root, local.RestoreRequest{Snapshot: "s", Path: "nothing"}, nil)
 	r.fails(fsapi.NotExist, err)
 	r.check()
 }
@@ -352,7 +352,7 @@ func TestRestoreBeneathOpenFiles(t *testing.T) {
 	r.write(f, noise(1, 50_000), 0)
 	r.snapshot("s")
 	r.write(f, noise(2, 70_000), 10_000)
-	r.restore(local.RestoreSnapshot{Snapshot: "s"})
+	r.restore(local.RestoreRequest{Snapshot: "s"})
 	r.wants(f, noise(1, 50_000))
 	r.write(f, []byte("more"), 50_000)
 	r.wants(f, append(noise(1, 50_000), "more"...))
@@ -396,7 +396,7 @@ func TestCloneSharesAndIsApart(t *testing.T) {
 	want := r.image("/d")
 	used := func() int64 {
 		var live int64
-		r.ok(r.meta.Segments(r.ctx, fsapi.SegmentID{}, func(u meta.SegmentUse) bool { live += u.Live; return true }))
+		r.ok(r.meta.Segments(r.ctx, fsapi.SegmentID{}, func(u meta.SegmentUse) bool { live += u.LiveBytes; return true }))
 		j, err := r.meta.JournalBytes(r.ctx)
 		r.ok(err)
 		return live + j

@@ -12,16 +12,16 @@ import (
 // restoreTarget resolves the destination of a trash entry, and restores or creates its missing parent directories.
 // These never expose the entry to a user who could not reach it before.
 type restoreTarget struct {
-	fs *FS
-	c  *fsapi.Cred
-	e  *TrashEntry
+	fs    *FS
+	c     *fsapi.Cred
+	entry *TrashEntry
 }
 
 // resolve returns the directory, name and full path of the destination to; "" means the entry's original path.
 func (h *restoreTarget) resolve(ctx context.Context, to string) (dir fsapi.Ino, name, at string, err error) {
 	if to == "" {
-		dir, err = h.restoreParent(ctx, h.e.Parent, 0)
-		return dir, h.e.Name, cleanPath(h.e.Path), err
+		dir, err = h.restoreParent(ctx, h.entry.Parent, 0)
+		return dir, h.entry.Name, cleanPath(h.entry.Path), err
 	}
 	names := splitPath(to)
 	if len(names) == 0 {
@@ -45,7 +45,7 @@ func (h *restoreTarget) ensureDir(ctx context.Context, dir fsapi.Ino, name strin
 	if a, err = h.fs.Mknod(ctx, h.c, dir, name, vfs.NewNode{Type: fsapi.TypeDirectory, Mode: 0o700}); err != nil {
 		return 0, err
 	}
-	if own := h.e.Attr; h.c.Uid == 0 && (own.Uid != a.Uid || own.Gid != a.Gid) {
+	if own := h.entry.Attr; h.c.Uid == 0 && (own.Uid != a.Uid || own.Gid != a.Gid) {
 		_, err = h.fs.Setattr(ctx, h.c, a.Ino, vfs.SetAttr{Uid: &own.Uid, Gid: &own.Gid})
 	}
 	return a.Ino, err
@@ -68,7 +68,7 @@ func (h *restoreTarget) restoreParent(ctx context.Context, ino fsapi.Ino, depth 
 		return ino, nil
 	}
 	if depth == maxRestoredParents {
-		return 0, fsapi.Errorf(fsapi.Corrupt, "inode %d was more than %d directories deep; name a place to restore it to", h.e.Ino, maxRestoredParents)
+		return 0, fsapi.Errorf(fsapi.Corrupt, "inode %d was more than %d directories deep; name a place to restore it to", h.entry.Ino, maxRestoredParents)
 	}
 	d, err := fs.trashEntry(ctx, ino)
 	if err != nil {
@@ -85,10 +85,10 @@ func (h *restoreTarget) restoreParent(ctx context.Context, ino fsapi.Ino, depth 
 	case err != nil:
 		return 0, err
 	case current.Type != fsapi.TypeDirectory:
-		return 0, fsapi.Errorf(fsapi.Exist, "/%s is a %s now, and was a directory; restore to another place: strake trash restore %d PATH", d.Path, typeText(current.Type), h.e.Ino)
+		return 0, fsapi.Errorf(fsapi.Exist, "/%s is a %s now, and was a directory; restore to another place: strake trash restore %d PATH", d.Path, typeText(current.Type), h.entry.Ino)
 	case current.Mode&0o055&^deleted.Mode != 0:
 		return 0, fsapi.Errorf(fsapi.Exist, "/%s is another directory now, which more people may enter than the one that was deleted; if that is right, name the place: strake trash restore %d /%s",
-			d.Path, h.e.Ino, h.e.Path)
+			d.Path, h.entry.Ino, h.entry.Path)
 	}
 	return current.Ino, nil
 }
@@ -106,7 +106,7 @@ func (h *restoreTarget) checkUnused(ctx context.Context, dir fsapi.Ino, name, at
 		return err
 	}
 	return fsapi.Errorf(fsapi.Exist, "there is a %s at %s, and nothing was changed: move it away, or restore to another place: strake trash restore %d %s-restored",
-		typeText(a.Type), at, h.e.Ino, at)
+		typeText(a.Type), at, h.entry.Ino, at)
 }
 
 func typeText(t fsapi.FileType) string {

@@ -10,7 +10,7 @@ import (
 // setRetainedObjectRecord sets the S3 object record of a file that may be under retention. Retention does not cover an object's
 // tags, its ACL or the tag hash of an import, so those fields may change. Any other difference returns fsapi.Immutable.
 func setRetainedObjectRecord(tx *meta.Tx, in *meta.Inode, value []byte) error {
-	errRetained := tx.Mutable(in)
+	errRetained := tx.CheckMutable(in)
 	if errRetained == nil {
 		return tx.SetXattr(in, vfs.ObjectXattr, value)
 	}
@@ -25,7 +25,7 @@ func setRetainedObjectRecord(tx *meta.Tx, in *meta.Inode, value []byte) error {
 	if len(stored) == 0 {
 		rec.Stamp = objectmeta.NoContent
 	}
-	rec.Tags, rec.Grants, rec.OriginTags = updated.Tags, updated.Grants, updated.OriginTags
+	rec.Tags, rec.Grants, rec.OriginTagsHash = updated.Tags, updated.Grants, updated.OriginTagsHash
 	if rec.Stamp == 0 || !rec.Equal(&updated) {
 		return errRetained
 	}

@@ -25,13 +25,13 @@ func (fs *volume) checkMutable(ctx context.Context, n *node) error {
 		if err != nil {
 			return err
 		}
-		return tx.Mutable(in)
+		return tx.CheckMutable(in)
 	})
 }
 
 // Retention returns a file's retention and legal hold, or the zero value.
 func (fs *FS) Retention(ctx context.Context, ino fsapi.Ino) (r policy.Retained, err error) {
-	n, err := fs.names.recallAndGet(ctx, ino)
+	n, err := fs.names.recallLeaseAndPin(ctx, ino)
 	if err != nil {
 		return r, err
 	}
@@ -51,7 +51,7 @@ func (fs *FS) Retention(ctx context.Context, ino fsapi.Ino) (r policy.Retained, 
 // administrator releases one. Shortening an active retention returns fsapi.Immutable, unless an administrator overrides
 // governance mode.
 func (fs *FS) SetRetention(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, r policy.Retained, override bool) error {
-	n, err := fs.names.recallAndGet(ctx, ino)
+	n, err := fs.names.recallLeaseAndPin(ctx, ino)
 	if err != nil {
 		return err
 	}
@@ -171,14 +171,14 @@ func (fs *FS) applyDueRetention(ctx context.Context) error {
 	}
 }
 
-// indexSteps bounds one call of indexRetained, to about a million files.
-const indexSteps = 4096
+// maxIndexSteps bounds one call of indexRetained, to about a million files.
+const maxIndexSteps = 4096
 
 // indexRetained finds the directories above retained files in the background, so that the first
 // rename of a large directory after a start does not have to.
 func (fs *FS) indexRetained(ctx context.Context) (err error) {
 	complete := false
-	for i := 0; i < indexSteps && !complete && err == nil; i++ {
+	for i := 0; i < maxIndexSteps && !complete && err == nil; i++ {
 		err = fs.view(ctx, func(tx *meta.Tx) (err error) {
 			complete, err = tx.IndexRetained()
 			return err
@@ -192,7 +192,7 @@ func (fs *FS) containsRetained(ctx context.Context, a *fsapi.Attr) (bool, error)
 	if a.Type != fsapi.TypeDirectory {
 		return false, nil
 	}
-	err := fs.view(ctx, func(tx *meta.Tx) error { return tx.MutableBelow(a.Ino) })
+	err := fs.view(ctx, func(tx *meta.Tx) error { return tx.CheckMutableBelow(a.Ino) })
 	if err != nil && fsapi.KindOf(err) == fsapi.Immutable {
 		return true, nil
 	}
@@ -219,7 +219,7 @@ func (fs *FS) retainIfIdle(ctx context.Context, d meta.AutoCommit, now time.Time
 	}
 	n.mu.RLock()
 	idle := fs.now().Sub(n.in.Mtime)
-	busy := unfinished || n.writers > 0 || n.data != nil || len(n.staged) > 0 || n.pending&^fAtime != 0
+	busy := unfinished || n.writers > 0 || n.data != nil || len(n.staged) > 0 || n.dirtyAttrs&^attrAtime != 0
 	named := n.in.Nlink > 0
 	n.mu.RUnlock()
 	switch {
@@ -269,8 +269,8 @@ func (fs *FS) dequeueRetention(d meta.AutoCommit, later *meta.AutoCommit) error 
 	return err
 }
 
-// isUploadPart reports whether a file is a part of an S3 upload. Parts lie in the directory whose
-// quota they count to, and must stay removable whatever retention its policy asks for.
+// isUploadPart reports whether a file is a part of an S3 multipart upload. Parts are stored below the directory whose
+// quota they use, and must stay removable despite its retention policy.
 func (fs *volume) isUploadPart(ctx context.Context, n *node) (is bool, err error) {
 	n.mu.RLock()
 	dir := n.in.Parent

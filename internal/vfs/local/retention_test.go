@@ -95,10 +95,10 @@ func TestRestoreLeavesWhatIsRetained(t *testing.T) {
 	for _, name := range []string{"d/kept", "d/later", "top"} {
 		r.ok(r.fs.SetRetention(r.ctx, fsapi.Root, r.path(name).Ino, hold, false))
 	}
-	done := r.restore(local.RestoreSnapshot{Snapshot: "s"})
-	slices.Sort(done.Kept)
-	if want := []string{"/d/kept", "/d/later", "/top"}; !slices.Equal(done.Kept, want) {
-		t.Errorf("kept %q, want %q", done.Kept, want)
+	done := r.restore(local.RestoreRequest{Snapshot: "s"})
+	slices.Sort(done.RetainedPaths)
+	if want := []string{"/d/kept", "/d/later", "/top"}; !slices.Equal(done.RetainedPaths, want) {
+		t.Errorf("kept %q, want %q", done.RetainedPaths, want)
 	}
 	for name, want := range map[string]string{"d/kept": "now", "d/free": "then", "d/later": "later"} {
 		f, err := r.fs.Open(r.ctx, fsapi.Root, r.path(name).Ino, vfs.OpenRead)
@@ -124,10 +124,10 @@ func TestRestoreAroundRetainedDirectories(t *testing.T) {
 		r.put(name, []byte("now"))
 		r.ok(r.fs.SetRetention(r.ctx, fsapi.Root, r.path(name).Ino, policy.Retained{Hold: true}, false))
 	}
-	done := r.restore(local.RestoreSnapshot{Snapshot: "s"})
-	slices.Sort(done.Kept)
-	if want := []string{"/b/kept", "/moved"}; !slices.Equal(done.Kept, want) {
-		t.Errorf("kept %q, want %q", done.Kept, want)
+	done := r.restore(local.RestoreRequest{Snapshot: "s"})
+	slices.Sort(done.RetainedPaths)
+	if want := []string{"/b/kept", "/moved"}; !slices.Equal(done.RetainedPaths, want) {
+		t.Errorf("kept %q, want %q", done.RetainedPaths, want)
 	}
 	for name, want := range map[string]string{"a/free": "then", "b/free": "then", "moved/kept": "now", "b/kept": "now"} {
 		f, err := r.fs.Open(r.ctx, fsapi.Root, r.path(name).Ino, vfs.OpenRead)

@@ -81,7 +81,7 @@ func newRig(t testing.TB, o rigOptions) *rig {
 // open opens the volume, again after Close.
 func (r *rig) open(change func(*local.Options)) {
 	r.Helper()
-	o := local.Options{Meta: r.meta, Blob: local.FromStore(r.blob), Volume: r.vol.ID, Clock: r.clock}
+	o := local.Options{Meta: r.meta, Blob: local.AdaptBlobStore(r.blob), Volume: r.vol.ID, Clock: r.clock}
 	if change != nil {
 		change(&o)
 	}

@@ -27,7 +27,7 @@ func scanRegionsOf(size int64) scanRegions {
 func (e scanRegions) contain(off, end int64) bool { return end <= e.head || off >= e.tail }
 
 // extentLookup is extentsAt of one file.
-type extentLookup func(ctx context.Context, off, limit int64, seq bool) ([]fsapi.Extent, int64, error)
+type extentLookup func(ctx context.Context, off, limit int64, sequential bool) ([]fsapi.Extent, int64, error)
 
 // classifyRead reports whether a read of [off, end) counts as an access for tiering, and otherwise marks the context as
 // a scan. An access that adjoins the head or the tail is recorded for that region too, since a sequential reader has
@@ -50,7 +50,7 @@ func (fs *volume) classifyRead(ctx context.Context, flags vfs.OpenFlags, size, o
 func (fs *volume) recordAccess(ctx context.Context, off, end int64, lookup extentLookup) {
 	exts, _, _ := lookup(ctx, off, end, true) // after an error there are none, and only statistics suffer
 	for i := range exts {
-		fs.o.Blob.Used(ctx, fs.vol, &exts[i])
+		fs.o.Blob.RecordAccess(ctx, fs.vol, &exts[i])
 	}
 }
 
@@ -59,8 +59,8 @@ func (fs *volume) classifyNode(ctx context.Context, n *node, flags vfs.OpenFlags
 	n.mu.RLock()
 	size := n.in.Size
 	n.mu.RUnlock()
-	return fs.classifyRead(ctx, flags, size, off, end, func(ctx context.Context, off, limit int64, seq bool) ([]fsapi.Extent, int64, error) {
-		return fs.extentsAt(ctx, n, off, limit, seq)
+	return fs.classifyRead(ctx, flags, size, off, end, func(ctx context.Context, off, limit int64, sequential bool) ([]fsapi.Extent, int64, error) {
+		return fs.extentsAt(ctx, n, off, limit, sequential)
 	})
 }
 
@@ -68,11 +68,11 @@ func (fs *volume) classifyNode(ctx context.Context, n *node, flags vfs.OpenFlags
 // images and databases have hot blocks at their start.
 func (f *file) classifyRead(ctx context.Context, off int64, n int) context.Context {
 	marked, isAccess := f.fs.classifyNode(ctx, f.n, f.flags, off, off+int64(n))
-	if f.inUse.Load() {
+	if f.accessed.Load() {
 		return ctx
 	}
 	if isAccess {
-		f.inUse.Store(true)
+		f.accessed.Store(true)
 	}
 	return marked
 }

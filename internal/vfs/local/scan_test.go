@@ -117,7 +117,7 @@ func TestScansAreNoUse(t *testing.T) {
 			time.Sleep(time.Hour)
 		}
 		for _, id := range segments {
-			if h, ok := r.heat.Of(id); ok {
+			if h, ok := r.heat.Lookup(id); ok {
 				t.Errorf("after scans: %+v", h)
 			}
 		}
@@ -127,13 +127,13 @@ func TestScansAreNoUse(t *testing.T) {
 			}
 			time.Sleep(time.Hour)
 		}
-		if hot := r.heat.Candidates(100); len(hot) != len(segments) || len(hot) < 6 {
+		if hot := r.heat.TakeCandidates(100); len(hot) != len(segments) || len(hot) < 6 {
 			t.Errorf("%d of %d segments are to be promoted", len(hot), len(segments))
 		}
 		r.visit(r.ctx, [2]int64{12 << 20, 4 * kib}, [2]int64{0, 4 * kib}) // as a database does
 		used := 0
 		for _, id := range segments {
-			if h, _ := r.heat.Of(id); time.Since(h.Last) < time.Minute {
+			if h, _ := r.heat.Lookup(id); time.Since(h.LastRead) < time.Minute {
 				used++
 			}
 		}

@@ -16,8 +16,8 @@ import (
 // A remote client has a session (package door/session). It keeps its writes until they are durable, and replays them
 // after a server restart. A replay must not overwrite later writes of other clients:
 //
-//   - D12: the non-durable bytes of a file belong to one session. Before any other caller reads or changes the file, it
-//     is handed over: those bytes become durable, together with a record that stops their replay.
+//   - D12: the non-durable bytes of a file belong to one session. Before any other caller reads or changes the file,
+//     those bytes become durable, together with a record that stops their replay.
 
 // maxTime returns the later time. It keeps a replayed write from setting the ctime back.
 func maxTime(a, b time.Time) time.Time {
@@ -30,10 +30,10 @@ func maxTime(a, b time.Time) time.Time {
 // replayableWrites identifies the calls on a file that one session may still replay.
 type replayableWrites struct {
 	session fsapi.SessionID
-	applied fsapi.Landed
+	applied fsapi.AppliedWrites
 }
 
-// errOtherSession reports that the file must be handed over first (D12).
+// errOtherSession reports that the caller must call syncOtherSession first (D12).
 var errOtherSession = errors.New("another session's data is not durable yet")
 
 // ownedByOtherLocked reports whether a session other than s may replay writes to n. REQUIRES n.mu.
@@ -44,41 +44,41 @@ func (n *node) ownedByOtherLocked(s fsapi.SessionID) bool {
 // recordAppliedLocked records that a session's call was applied to n. appendOff is negative unless it was an append.
 // REQUIRES n.mu, and that no other session owns n.
 func (n *node) recordAppliedLocked(c *fsapi.Cred, appendOff int64) {
-	d := &c.Call.Data
-	if d.Number == 0 {
+	d := &c.Call.Write
+	if d.Seq == 0 {
 		return
 	}
 	if n.replayable == nil {
 		n.replayable = &replayableWrites{session: c.Call.Session}
 	}
 	l := &n.replayable.applied
-	l.Add(d.Number, d.AckedBelow)
+	l.Add(d.Seq, d.AckedBelow)
 	if appendOff >= 0 {
-		l.Append, l.At = d.Number, appendOff
-	} else if l.Append < d.AckedBelow {
-		l.Append = 0
+		l.AppendSeq, l.AppendOff = d.Seq, appendOff
+	} else if l.AppendSeq < d.AckedBelow {
+		l.AppendSeq = 0
 	}
 }
 
 // lastAppendInLocked returns the session's last append if pieces may contain part of it, or nil. REQUIRES n.mu.
 func (n *node) lastAppendInLocked(pieces []flushPiece) *replayableWrites {
 	u := n.replayable
-	if u == nil || u.applied.Append == 0 {
+	if u == nil || u.applied.AppendSeq == 0 {
 		return nil
 	}
 	for i := range pieces {
-		if pieces[i].end() > u.applied.At {
-			return &replayableWrites{u.session, fsapi.Landed{Append: u.applied.Append, At: u.applied.At}}
+		if pieces[i].end() > u.applied.AppendOff {
+			return &replayableWrites{u.session, fsapi.AppliedWrites{AppendSeq: u.applied.AppendSeq, AppendOff: u.applied.AppendOff}}
 		}
 	}
 	return nil
 }
 
-// handOver makes another session's writes to n durable, so that s may read and change it (D12).
-func (fs *FS) handOver(ctx context.Context, n *node, s fsapi.SessionID) error {
+// syncOtherSession makes another session's writes to n durable, so that s may read and change it (D12).
+func (fs *FS) syncOtherSession(ctx context.Context, n *node, s fsapi.SessionID) error {
 	for {
 		n.io.Lock()
-		err := fs.handOverLocked(ctx, n, s)
+		err := fs.syncOtherSessionLocked(ctx, n, s)
 		n.io.Unlock()
 		if !errors.Is(err, vfs.ErrSessionEnding) || fs.closed.Load() {
 			return err
@@ -91,10 +91,10 @@ func (fs *FS) handOver(ctx context.Context, n *node, s fsapi.SessionID) error {
 	}
 }
 
-// HandOverAll hands over every file (D12), so that no replayed write is applied twice.
-func (fs *FS) HandOverAll(ctx context.Context) error {
+// SyncSessionWrites makes the writes of all sessions durable and records them as applied, so that none is replayed.
+func (fs *FS) SyncSessionWrites(ctx context.Context) error {
 	var all errgroup.Group
-	all.SetLimit(handOverConcurrency)
+	all.SetLimit(sessionSyncConcurrency)
 	fs.names.nodes.forEach(func(n *node) {
 		n.mu.RLock()
 		replayable := n.ownedByOtherLocked(0)
@@ -103,21 +103,21 @@ func (fs *FS) HandOverAll(ctx context.Context) error {
 			n.pin()
 			all.Go(func() error {
 				defer n.unpin()
-				return fs.handOver(ctx, n, 0)
+				return fs.syncOtherSession(ctx, n, 0)
 			})
 		}
 	})
 	return all.Wait()
 }
 
-// handOverConcurrency is how many files are handed over at a time: they share flushes of the log.
-const handOverConcurrency = 32
+// sessionSyncConcurrency is how many files SyncSessionWrites syncs at a time: they share syncs of the log.
+const sessionSyncConcurrency = 32
 
-// sessionEndPoll is how often handOver checks whether a closing session has ended.
+// sessionEndPoll is how often syncOtherSession checks whether a closing session has ended.
 const sessionEndPoll = 20 * time.Millisecond
 
-// handOverLocked is handOver. REQUIRES n.io, exclusively.
-func (fs *FS) handOverLocked(ctx context.Context, n *node, s fsapi.SessionID) error {
+// syncOtherSessionLocked is syncOtherSession. REQUIRES n.io, exclusively.
+func (fs *FS) syncOtherSessionLocked(ctx context.Context, n *node, s fsapi.SessionID) error {
 	n.mu.RLock()
 	u := n.replayable
 	if !n.ownedByOtherLocked(s) {
@@ -149,7 +149,7 @@ func (fs *FS) handOverLocked(ctx context.Context, n *node, s fsapi.SessionID) er
 }
 
 // AppliedWrites returns the stored record of which calls of a session an inode already contains.
-func (fs *FS) AppliedWrites(ctx context.Context, s fsapi.SessionID, ino fsapi.Ino) (l fsapi.Landed, err error) {
+func (fs *FS) AppliedWrites(ctx context.Context, s fsapi.SessionID, ino fsapi.Ino) (l fsapi.AppliedWrites, err error) {
 	err = fs.view(ctx, func(tx *meta.Tx) (err error) {
 		l, err = tx.AppliedWrites(s, ino)
 		return err
@@ -166,14 +166,14 @@ func (fs *FS) ForgetWrites(s fsapi.SessionID, ino fsapi.Ino, below uint64) {
 	defer n.unpin()
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if u := n.replayable; u != nil && u.session == s && u.applied.Within(below) {
+	if u := n.replayable; u != nil && u.session == s && u.applied.AllBelow(below) {
 		n.replayable = nil
 	}
 }
 
 // NeedsReplay reports whether sessions must keep their writes to ino until they are durable. With ack=async they need not.
 func (fs *FS) NeedsReplay(ctx context.Context, ino fsapi.Ino) bool {
-	if ino >= fsapi.VirtualIno {
+	if ino >= fsapi.FirstVirtualIno {
 		return false
 	}
 	n, err := fs.names.pinNode(ctx, ino)
@@ -181,8 +181,8 @@ func (fs *FS) NeedsReplay(ctx context.Context, ino fsapi.Ino) bool {
 		return true
 	}
 	defer n.unpin()
-	class, err := fs.inherited.policyOf(ctx, n)
-	return err != nil || class.Ack != policy.AckAsync
+	pol, err := fs.inherited.policyOf(ctx, n)
+	return err != nil || pol.Ack != policy.AckAsync
 }
 
 // Commit makes all earlier writes to ino locally durable, whatever its ack policy. It succeeds for a deleted inode.
@@ -195,13 +195,13 @@ func (fs *FS) Commit(ctx context.Context, ino fsapi.Ino) error {
 }
 
 // AwaitDurable blocks until earlier changes to the names and attributes of inos are durable. Call it before replying
-// with them (D9).
+// with them, so that a failover cannot take the reply back (D9).
 func (fs *FS) AwaitDurable(ctx context.Context, inos ...fsapi.Ino) error {
-	if fs.o.ReadOnly || fs.o.Meta.Durable(fs.o.Meta.LastSeq()) {
+	if fs.o.ReadOnly || fs.o.Meta.IsDurable(fs.o.Meta.LastSeq()) {
 		return nil
 	}
 	for _, ino := range inos {
-		if ino >= fsapi.VirtualIno || ino == 0 {
+		if ino >= fsapi.FirstVirtualIno || ino == 0 {
 			continue
 		}
 		n := fs.names.nodes.pinCached(ino)
@@ -212,15 +212,15 @@ func (fs *FS) AwaitDurable(ctx context.Context, inos ...fsapi.Ino) error {
 		seq, pol := n.seq, n.policy
 		n.mu.RUnlock()
 		n.unpin()
-		if !fs.o.Meta.Durable(seq) && (pol == nil || pol.Ack != policy.AckAsync) {
+		if !fs.o.Meta.IsDurable(seq) && (pol == nil || pol.Ack != policy.AckAsync) {
 			return fs.o.Meta.Sync(ctx)
 		}
 	}
 	return nil
 }
 
-// Durable reports, without blocking, whether AwaitDurable is known to be unnecessary for ino.
-func (fs *FS) Durable(ino fsapi.Ino) bool {
+// IsDurable reports, without blocking, whether AwaitDurable is known to be unnecessary for ino.
+func (fs *FS) IsDurable(ino fsapi.Ino) bool {
 	n := fs.names.nodes.pinCached(ino)
 	if n == nil {
 		return false
@@ -228,13 +228,13 @@ func (fs *FS) Durable(ino fsapi.Ino) bool {
 	defer n.unpin()
 	n.mu.RLock()
 	defer n.mu.RUnlock()
-	return fs.o.Meta.Durable(n.seq) || n.policy != nil && n.policy.Ack == policy.AckAsync
+	return fs.o.Meta.IsDurable(n.seq) || n.policy != nil && n.policy.Ack == policy.AckAsync
 }
 
 // Reopen opens a file that a session had open at the previous server. It checks no permissions, and the file may be unlinked.
 func (fs *FS) Reopen(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags) (vfs.File, error) {
 	flags &^= vfs.OpenTrunc | vfs.OpenExcl
-	if ino >= fsapi.VirtualIno {
+	if ino >= fsapi.FirstVirtualIno {
 		return fs.Open(ctx, c, ino, flags)
 	}
 	n, err := fs.names.pinNode(ctx, ino)
@@ -257,27 +257,27 @@ func (fs *FS) Reopen(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vf
 	return f.wrapIfStable(), nil
 }
 
-// RevokeLocks releases every lock on ino whose LockOwner.Door has the prefix doors.
-func (fs *FS) RevokeLocks(ino fsapi.Ino, doors string) { fs.locks.revoke(ino, doors) }
+// RevokeLocks releases every lock on ino whose LockOwner.Door begins with doorPrefix.
+func (fs *FS) RevokeLocks(ino fsapi.Ino, doorPrefix string) { fs.locks.revokeByDoor(ino, doorPrefix) }
 
-// LockAwaited reports whether a request is waiting for a lock on ino.
-func (fs *FS) LockAwaited(ino fsapi.Ino) bool { return fs.locks.hasWaiters(ino) }
+// HasLockWaiters reports whether a request is waiting for a lock on ino.
+func (fs *FS) HasLockWaiters(ino fsapi.Ino) bool { return fs.locks.hasWaiters(ino) }
 
-// NoteRead updates the access time after a client has read ino from its cache.
-func (fs *FS) NoteRead(ino fsapi.Ino) {
+// TouchAtime updates the access time after a client has read ino from its cache.
+func (fs *FS) TouchAtime(ino fsapi.Ino) {
 	if n := fs.names.nodes.pinCached(ino); n != nil {
 		defer n.unpin()
 		fs.writeback.touchAtime(n)
 	}
 }
 
-// EndReclaim ends the period in which sessions reopen their files (Options.Reclaim), and deletes the unlinked files
+// EndGrace ends the period in which sessions reopen their files (Options.StartInGrace), and deletes the unlinked files
 // that none has reopened.
-func (fs *FS) EndReclaim() error {
+func (fs *FS) EndGrace() error {
 	if !fs.reclaiming.Swap(false) {
 		return nil
 	}
-	fs.holders.restartGracePeriods()
+	fs.nfsClients.restartGracePeriods()
 	if fs.readOnly() { // Thaw releases those of a frozen volume
 		return nil
 	}

@@ -49,13 +49,13 @@ func (fs *namespace) updateInode(c *fsapi.Cred, n *node, fn func(tx *meta.Tx, in
 
 // Setattr implements vfs.FS. It buffers the size and times of a regular file like a write, and commits the rest.
 func (fs *FS) Setattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, s vfs.SetAttr) (fsapi.Attr, error) {
-	if needsDedup(c) {
+	if hasRequestID(c) {
 		return fs.requests.runOnce(ctx, c, ino, 0, func(c *fsapi.Cred) (fsapi.Attr, error) { return fs.Setattr(ctx, c, ino, s) })
 	}
 	if fs.readOnly() {
 		return fsapi.Attr{}, fs.errReadOnly()
 	}
-	n, err := fs.names.recallAndGet(ctx, ino)
+	n, err := fs.names.recallLeaseAndPin(ctx, ino)
 	if err != nil {
 		return fsapi.Attr{}, err
 	}
@@ -90,18 +90,18 @@ func (fs *FS) Setattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, s vfs.S
 }
 
 // setattrInSteps applies a Setattr that has passed its checks. Only the last step may record the caller's request, or a
-// retransmission after a crash would skip the others. If that step is no transaction, requests.runOnce records it.
-func (fs *FS) setattrInSteps(ctx context.Context, last *fsapi.Cred, n *node, s *vfs.SetAttr) (err error) {
-	c, committed, isFile := last, *s, n.typ == fsapi.TypeRegular
+// retransmission after a crash would skip the others. If that step is no transaction, requestCache.runOnce records it.
+func (fs *FS) setattrInSteps(ctx context.Context, finalCred *fsapi.Cred, n *node, s *vfs.SetAttr) (err error) {
+	c, committed, isFile := finalCred, *s, n.typ == fsapi.TypeRegular
 	if isFile {
 		committed = vfs.SetAttr{Mode: s.Mode, Uid: s.Uid, Gid: s.Gid, Ctime: s.Ctime}
 	}
 	commits := setsModeOrOwner(s) || !isFile && setsTimes(s)
 	buffersTimes := isFile && setsTimes(s)
 	// If there is no step at all, the caller has changed the size through a handle.
-	flush := last.Call.Record != nil && isFile && (s.Size != nil || buffersTimes || !commits)
-	if flush || last.Call.Record != nil && isFile && makesReadOnly(s) {
-		c = withoutRequest(last)
+	flush := finalCred.Call.Record != nil && isFile && (s.Size != nil || buffersTimes || !commits)
+	if flush || finalCred.Call.Record != nil && isFile && makesReadOnly(s) {
+		c = withoutRequest(finalCred)
 	}
 	if commits {
 		err = fs.mutateInode(ctx, c, n, func(x *txOp, in *meta.Inode) error { return x.setattr(primaryName(in), in, &committed) })
@@ -113,7 +113,7 @@ func (fs *FS) setattrInSteps(ctx context.Context, last *fsapi.Cred, n *node, s *
 		err = fs.setTimes(ctx, c, n, s)
 	}
 	if err == nil && makesReadOnly(s) {
-		err = fs.applyDefaultRetention(ctx, last, n)
+		err = fs.applyDefaultRetention(ctx, finalCred, n)
 	}
 	if err == nil && flush {
 		err = fs.writeback.flushNode(n)
@@ -172,7 +172,7 @@ func makesReadOnly(s *vfs.SetAttr) bool { return s.Mode != nil && *s.Mode&0o222 
 
 // mayChown is Linux's chown_ok and chgrp_ok.
 func mayChown(c *fsapi.Cred, in *fsapi.Attr, s *vfs.SetAttr) error {
-	if c.Checked || c.Uid == 0 {
+	if c.KernelChecked || c.Uid == 0 {
 		return nil
 	}
 	owner := c.Uid == in.Uid
@@ -187,7 +187,7 @@ func mayChown(c *fsapi.Cred, in *fsapi.Attr, s *vfs.SetAttr) error {
 
 // setattr implements chown(2), chmod(2), truncate(2) and utimensat(2), in this order.
 func (x *txOp) setattr(at linkName, in *meta.Inode, s *vfs.SetAttr) error {
-	err := maySetattr(x.c, &in.Attr, s, x.tx.Mutable(in), func() error { return x.checkAccess(in, mayWrite) })
+	err := maySetattr(x.c, &in.Attr, s, x.tx.CheckMutable(in), func() error { return x.checkAccess(in, mayWrite) })
 	if err != nil {
 		return err
 	}
@@ -196,9 +196,9 @@ func (x *txOp) setattr(at linkName, in *meta.Inode, s *vfs.SetAttr) error {
 		x.requestQuiesce(in)
 	}
 	if s.Size != nil && *s.Size != in.Size {
-		err = x.v.beforeOverwrite(at, in)
+		err = x.versions.beforeOverwrite(at, in)
 	} else if setsMoreThanAtime(s) {
-		err = x.v.checkNotHistory(at)
+		err = x.versions.checkNotHistory(at)
 	}
 	if err == nil && (s.Uid != nil || s.Gid != nil) {
 		err = x.chown(in, *cmp.Or(s.Uid, &in.Uid), *cmp.Or(s.Gid, &in.Gid))
@@ -235,7 +235,7 @@ func (x *txOp) chown(in *meta.Inode, uid, gid uint32) error {
 	before := ownersOf(&in.Attr)
 	in.Uid, in.Gid = uid, gid
 	for i, owner := range ownersOf(&in.Attr) {
-		if owner == before[i] || !x.hasUncommittedData(in) || x.m.fs.admission.quotas.owners.Load().none.Load() {
+		if owner == before[i] || !x.hasUncommittedData(in) || x.m.fs.admission.quotas.owners.Load().knownEmpty.Load() {
 			continue
 		}
 		q, err := x.tx.OwnerQuota(owner)
@@ -260,12 +260,12 @@ func (x *txOp) chmod(in *meta.Inode, mode uint32) error {
 	}
 	acl := slices.Clone(acls.access)
 	acl.Chmod(in.Mode)
-	return x.tx.SetXattr(in, accessACL, acl.Bytes())
+	return x.tx.SetXattr(in, accessACLXattr, acl.Bytes())
 }
 
 // permittedMode returns mode without the setgid bit if c is not in the file's group.
 func permittedMode(c *fsapi.Cred, mode, gid uint32) uint32 {
-	if c.Uid != 0 && !c.Checked && !c.InGroup(gid) {
+	if c.Uid != 0 && !c.KernelChecked && !c.InGroup(gid) {
 		mode &^= fsapi.ModeSetgid
 	}
 	return mode & fsapi.ModeMask
@@ -294,7 +294,7 @@ func (x *txOp) truncate(in *meta.Inode, size int64) error {
 // storeContent writes back a file whose content has changed.
 func (x *txOp) storeContent(in *meta.Inode, size int64) error {
 	in.Size, in.Ctime = size, x.tx.Now()
-	in.Modified(x.tx.Now())
+	in.MarkModified(x.tx.Now())
 	return x.storeInode(in, fsapi.ChangeContent)
 }
 
@@ -317,27 +317,27 @@ func timesAfter(s *vfs.SetAttr, atime, mtime, now time.Time) (a, m time.Time) {
 
 // setTimes buffers the times of a regular file. They are flushed with its dirty data, which would otherwise overwrite them.
 func (fs *FS) setTimes(ctx context.Context, c *fsapi.Cred, n *node, s *vfs.SetAttr) error {
-	now := c.Call.Data.Now(fs.now())
+	now := c.Call.Write.Timestamp(fs.now())
 	for n.mu.Lock(); n.ownedByOtherLocked(c.Call.Session); n.mu.Lock() {
 		n.mu.Unlock()
-		if err := fs.handOver(ctx, n, c.Call.Session); err != nil {
+		if err := fs.syncOtherSession(ctx, n, c.Call.Session); err != nil {
 			return err
 		}
 	}
 	n.recordAppliedLocked(c, -1)
 	if s.Atime != nil || s.TouchAtime {
-		n.pending |= fAtime
+		n.dirtyAttrs |= attrAtime
 	}
 	if s.Mtime != nil || s.TouchMtime {
-		n.pending |= fMtime
+		n.dirtyAttrs |= attrMtime
 	}
 	n.in.SetTimes(timesAfter(s, n.in.Atime, n.in.Mtime, now))
 	n.in.Ctime = maxTime(n.in.Ctime, now)
 	if s.Ctime != nil {
 		n.in.Ctime = *s.Ctime
 	}
-	n.pending |= fCtime
-	n.bumpCounterLocked()
+	n.dirtyAttrs |= attrCtime
+	n.bumpChangeCounterLocked()
 	fs.writeback.queue.pushLocked(n, now)
 	n.mu.Unlock()
 	fs.notify(fsapi.Change{Kind: fsapi.ChangeAttr, Ino: n.ino, Type: fsapi.TypeRegular, Door: c.Door.Name})

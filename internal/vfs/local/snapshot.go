@@ -44,8 +44,8 @@ func (fs *FS) CreateSnapshot(ctx context.Context, c *fsapi.Cred, s vfs.Snapshot)
 	if fs.servedSnapshot.Load() != 0 { // a replica's live tree may be partly updated
 		return vfs.Snapshot{}, fsapi.Errorf(fsapi.ReadOnly, "this volume is a replica: take snapshots at its source, or promote it first")
 	}
-	if why := fs.frozenErr.Load(); why != nil && !s.Auto { // the snapshot would not move with the volume
-		return vfs.Snapshot{}, *why
+	if reason := fs.frozenErr.Load(); reason != nil && !s.Auto { // the snapshot would not move with the volume
+		return vfs.Snapshot{}, *reason
 	}
 	if err := fs.leases.recallAll(ctx, nil); err != nil {
 		return vfs.Snapshot{}, err
@@ -53,14 +53,14 @@ func (fs *FS) CreateSnapshot(ctx context.Context, c *fsapi.Cred, s vfs.Snapshot)
 	if err := fs.Syncfs(ctx); err != nil {
 		return vfs.Snapshot{}, err
 	}
-	made, err := fs.o.Meta.CreateSnapshot(ctx, fs.vol, meta.Snapshot{Name: s.Name, Until: s.Until, Auto: s.Auto})
+	created, err := fs.o.Meta.CreateSnapshot(ctx, fs.vol, meta.Snapshot{Name: s.Name, Until: s.Until, Auto: s.Auto})
 	if err == nil {
 		fs.notify(fsapi.Change{
-			Kind: fsapi.ChangeCreate, Ino: snapIno(made.ID, fsapi.RootIno), Dir: virtualSnaps, Name: made.Name,
+			Kind: fsapi.ChangeCreate, Ino: snapIno(created.ID, fsapi.RootIno), Dir: snapshotsDirIno, Name: created.Name,
 			Type: fsapi.TypeDirectory, Door: c.Door.Name,
 		})
 	}
-	return vfs.Snapshot(made), err
+	return vfs.Snapshot(created), err
 }
 
 // DeleteSnapshot deletes a snapshot; its space is freed in the background. It returns fsapi.NotExist for an unknown
@@ -80,7 +80,7 @@ func (fs *FS) DeleteSnapshot(ctx context.Context, c *fsapi.Cred, name string) er
 		return err
 	}
 	fs.notify(fsapi.Change{
-		Kind: fsapi.ChangeRemove, Ino: snapIno(s.ID, fsapi.RootIno), Dir: virtualSnaps, Name: name,
+		Kind: fsapi.ChangeRemove, Ino: snapIno(s.ID, fsapi.RootIno), Dir: snapshotsDirIno, Name: name,
 		Type: fsapi.TypeDirectory, Door: c.Door.Name,
 	})
 	fs.reclaimer.wakeReclaim()
@@ -107,8 +107,8 @@ func (fs *FS) DiffSnapshots(ctx context.Context, from, to string, fn func(Differ
 	return fs.o.Meta.Diff(ctx, fs.vol, a.ID, b.ID, fn)
 }
 
-// snapStep is how many records one transaction releases of a deleted snapshot.
-const snapStep = 1000
+// snapshotRecordsPerTx is how many records one transaction releases of a deleted snapshot.
+const snapshotRecordsPerTx = 1000
 
 // reclaimSnapshots frees the records of all deleted snapshots, in bounded transactions.
 func (fs *reclaimer) reclaimSnapshots() {
@@ -117,7 +117,7 @@ func (fs *reclaimer) reclaimSnapshots() {
 			return
 		}
 		fs.snapshotMu.Lock()
-		more, err := fs.o.Meta.ReclaimSnapshots(fs.ctx, fs.vol, snapStep)
+		more, err := fs.o.Meta.ReclaimSnapshots(fs.ctx, fs.vol, snapshotRecordsPerTx)
 		fs.snapshotMu.Unlock()
 		if err != nil && fsapi.KindOf(err) != fsapi.NotExist { // the volume itself was deleted
 			fs.o.Log.Warn("space of deleted snapshots could not be released; retrying", "err", err)

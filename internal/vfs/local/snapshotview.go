@@ -12,20 +12,20 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// An inode in a snapshot has the number fsapi.SnapshotIno + snapshot ID * 2^41 + its original number. Package meta
+// An inode in a snapshot has the number fsapi.FirstSnapshotIno + snapshot ID * 2^41 + its original number. Package meta
 // ensures that both fit.
 const snapShift = fsapi.SnapshotShift
 
 func snapIno(id fsapi.SnapshotID, ino fsapi.Ino) fsapi.Ino {
-	return fsapi.SnapshotIno | fsapi.Ino(id)<<snapShift | ino
+	return fsapi.FirstSnapshotIno | fsapi.Ino(id)<<snapShift | ino
 }
 
-func splitIno(ino fsapi.Ino) (fsapi.SnapshotID, fsapi.Ino) {
-	return fsapi.SnapshotID(ino &^ fsapi.SnapshotIno >> snapShift), ino & meta.MaxSnapIno
+func splitSnapIno(ino fsapi.Ino) (fsapi.SnapshotID, fsapi.Ino) {
+	return fsapi.SnapshotID(ino &^ fsapi.FirstSnapshotIno >> snapShift), ino & meta.MaxSnapIno
 }
 
-func errSnapshot(ino fsapi.Ino) error {
-	id, origIno := splitIno(ino)
+func errSnapshotReadOnly(ino fsapi.Ino) error {
+	id, origIno := splitSnapIno(ino)
 	return fsapi.Errorf(fsapi.ReadOnly, "inode %d belongs to snapshot %d, which is read-only", origIno, id)
 }
 
@@ -40,7 +40,7 @@ func (p snapshotView) withInode(ctx context.Context, ino fsapi.Ino, fn func(tx *
 	if p.fs.closed.Load() {
 		return p.fs.errClosed()
 	}
-	id, origIno := splitIno(ino)
+	id, origIno := splitSnapIno(ino)
 	err := p.fs.o.Meta.ViewAt(ctx, p.fs.vol, id, func(tx *meta.Tx) error {
 		in, err := tx.Inode(origIno)
 		if err != nil {
@@ -52,7 +52,7 @@ func (p snapshotView) withInode(ctx context.Context, ino fsapi.Ino, fn func(tx *
 		return fn(tx, in)
 	})
 	if err != nil && fsapi.KindOf(err) == fsapi.NotExist {
-		if _, gone := p.fs.o.Meta.SnapshotByID(ctx, p.fs.vol, id); gone != nil {
+		if _, lookupErr := p.fs.o.Meta.SnapshotByID(ctx, p.fs.vol, id); lookupErr != nil {
 			return fsapi.Errorf(fsapi.Stale, "snapshot %d was deleted", id)
 		}
 	}
@@ -66,7 +66,7 @@ func snapshotAttr(id fsapi.SnapshotID, a fsapi.Attr) fsapi.Attr {
 }
 
 func (p snapshotView) getattr(ctx context.Context, ino fsapi.Ino) (a fsapi.Attr, err error) {
-	id, _ := splitIno(ino)
+	id, _ := splitSnapIno(ino)
 	err = p.withInode(ctx, ino, func(_ *meta.Tx, in *meta.Inode) error {
 		a = snapshotAttr(id, in.Attr)
 		return nil
@@ -88,9 +88,9 @@ func (p snapshotView) access(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, 
 
 // lookup finds a name. ".." of a snapshot's root is the directory of snapshots.
 func (p snapshotView) lookup(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string) (a fsapi.Attr, err error) {
-	id, origIno := splitIno(dir)
+	id, origIno := splitSnapIno(dir)
 	if origIno == fsapi.RootIno && name == ".." {
-		return p.fs.virt.getattr(ctx, virtualSnaps)
+		return p.fs.virtual.getattr(ctx, snapshotsDirIno)
 	}
 	err = p.withInode(ctx, dir, func(tx *meta.Tx, d *meta.Inode) error {
 		if d.Type != fsapi.TypeDirectory {
@@ -130,10 +130,10 @@ func (p snapshotView) readlink(ctx context.Context, ino fsapi.Ino) (target strin
 }
 
 func (p snapshotView) parent(ctx context.Context, ino fsapi.Ino) (dir fsapi.Ino, name string, err error) {
-	id, origIno := splitIno(ino)
+	id, origIno := splitSnapIno(ino)
 	if origIno == fsapi.RootIno {
 		s, err := p.fs.o.Meta.SnapshotByID(ctx, p.fs.vol, id)
-		return virtualSnaps, s.Name, err
+		return snapshotsDirIno, s.Name, err
 	}
 	err = p.withInode(ctx, ino, func(_ *meta.Tx, in *meta.Inode) error {
 		dir, name = snapIno(id, in.Parent), in.Name
@@ -173,7 +173,7 @@ func (p snapshotView) listxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.In
 }
 
 func (p snapshotView) open(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags) (vfs.File, error) {
-	id, origIno := splitIno(ino)
+	id, origIno := splitSnapIno(ino)
 	f := &snapshotFile{fs: p.fs, id: id, origIno: origIno, flags: flags}
 	err := p.withInode(ctx, ino, func(tx *meta.Tx, in *meta.Inode) error {
 		f.attr = snapshotAttr(id, in.Attr)
@@ -183,7 +183,7 @@ func (p snapshotView) open(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, fl
 		case in.Type == fsapi.TypeSymlink:
 			return fsapi.Errorf(fsapi.Loop, "inode %d is a symlink", origIno)
 		case flags&(vfs.OpenWrite|vfs.OpenTrunc|vfs.OpenAppend) != 0:
-			return errSnapshot(ino)
+			return errSnapshotReadOnly(ino)
 		case in.Type != fsapi.TypeRegular:
 			return fsapi.Errorf(fsapi.NoDevice, "inode %d is not a regular file", origIno)
 		}
@@ -248,11 +248,11 @@ func (f *snapshotFile) ReadAt(ctx context.Context, p []byte, off int64) (int, er
 	p = p[:min(int64(len(p)), f.attr.Size-off)]
 	ctx, _ = f.fs.classifyRead(ctx, f.flags, f.attr.Size, off, off+int64(len(p)), f.extentsAt)
 	f.mu.Lock()
-	seq := off == f.nextOff && off > 0
+	sequential := off == f.nextOff && off > 0
 	f.nextOff = off + int64(len(p))
 	f.mu.Unlock()
 	for rest, at := p, off; len(rest) > 0; {
-		exts, end, err := f.extentsAt(ctx, at, at+int64(len(rest)), seq)
+		exts, end, err := f.extentsAt(ctx, at, at+int64(len(rest)), sequential)
 		if err != nil {
 			return 0, err
 		}
@@ -262,7 +262,7 @@ func (f *snapshotFile) ReadAt(ctx context.Context, p []byte, off int64) (int, er
 		}
 		rest, at = rest[len(part):], at+int64(len(part))
 	}
-	f.fs.stats.read.Add(int64(len(p)))
+	f.fs.stats.readBytes.Add(int64(len(p)))
 	return len(p), nil
 }
 
@@ -281,7 +281,7 @@ func (f *snapshotFile) readExtents(ctx context.Context, exts []fsapi.Extent, p [
 			continue
 		}
 		if err := f.readExtent(ctx, e, lo, p[lo-off:hi-off]); err != nil {
-			if _, gone := f.fs.o.Meta.SnapshotByID(ctx, f.fs.vol, f.id); gone != nil && ctx.Err() == nil {
+			if _, lookupErr := f.fs.o.Meta.SnapshotByID(ctx, f.fs.vol, f.id); lookupErr != nil && ctx.Err() == nil {
 				return fsapi.Errorf(fsapi.Stale, "snapshot %d was deleted", f.id)
 			}
 			return fsapi.Wrap(fsapi.KindOf(err), err, "read inode "+itoa(uint64(f.origIno))+" of a snapshot")
@@ -296,24 +296,24 @@ func (f *snapshotFile) readExtent(ctx context.Context, e *fsapi.Extent, at int64
 	if err == nil || ctx.Err() != nil {
 		return err
 	}
-	now, lookErr := f.loadExtents(ctx, at, 1)
-	if lookErr != nil || len(now) == 0 || now[0].Off != e.Off || sameStoredBytes(&now[0], e) {
+	current, lookupErr := f.loadExtents(ctx, at, 1)
+	if lookupErr != nil || len(current) == 0 || current[0].Off != e.Off || sameStoredBytes(&current[0], e) {
 		return err
 	}
 	f.mu.Lock()
 	f.extents.clear()
 	f.mu.Unlock()
-	return f.fs.o.Blob.ReadExtent(ctx, f.fs.vol, &now[0], at-e.Off, p)
+	return f.fs.o.Blob.ReadExtent(ctx, f.fs.vol, &current[0], at-e.Off, p)
 }
 
 // extentsAt returns the extents from off on, and the offset, at most limit, up to which the list is complete.
-func (f *snapshotFile) extentsAt(ctx context.Context, off, limit int64, seq bool) ([]fsapi.Extent, int64, error) {
+func (f *snapshotFile) extentsAt(ctx context.Context, off, limit int64, sequential bool) ([]fsapi.Extent, int64, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	w := f.extents.find(off)
 	if w == nil {
 		count := f.extents.randomLimit
-		if count == 0 || seq {
+		if count == 0 || sequential {
 			count = extentsPerWindow
 		}
 		exts, err := f.loadExtents(ctx, off, count)
@@ -373,11 +373,11 @@ func (f *snapshotFile) CopyRange(ctx context.Context, off int64, dst vfs.File, d
 }
 
 func (f *snapshotFile) WriteAt(context.Context, []byte, int64) (int, error) {
-	return 0, errSnapshot(f.attr.Ino)
+	return 0, errSnapshotReadOnly(f.attr.Ino)
 }
-func (f *snapshotFile) Truncate(context.Context, int64) error { return errSnapshot(f.attr.Ino) }
+func (f *snapshotFile) Truncate(context.Context, int64) error { return errSnapshotReadOnly(f.attr.Ino) }
 func (f *snapshotFile) Allocate(context.Context, vfs.AllocMode, int64, int64) error {
-	return errSnapshot(f.attr.Ino)
+	return errSnapshotReadOnly(f.attr.Ino)
 }
 func (f *snapshotFile) Flush(context.Context, vfs.LockOwner) error { return f.checkOpen(0) }
 func (f *snapshotFile) Sync(context.Context, bool) error           { return f.checkOpen(0) }
@@ -394,7 +394,7 @@ func (f *snapshotFile) SetLock(_ context.Context, l vfs.Lock, _ bool) error {
 		return err
 	}
 	if l.Type == vfs.LockWrite {
-		return errSnapshot(f.attr.Ino)
+		return errSnapshotReadOnly(f.attr.Ino)
 	}
 	return f.checkOpen(0)
 }
@@ -407,7 +407,7 @@ func (f *snapshotFile) Close() error {
 }
 
 func (p snapshotView) openDir(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) (vfs.Dir, error) {
-	d := &snapshotDir{p: p, ino: ino}
+	d := &snapshotDir{view: p, ino: ino}
 	err := p.withInode(ctx, ino, func(tx *meta.Tx, in *meta.Inode) error {
 		if in.Type != fsapi.TypeDirectory {
 			return fsapi.Errorf(fsapi.NotDir, "inode %d is not a directory", in.Ino)
@@ -422,7 +422,7 @@ func (p snapshotView) openDir(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino)
 
 // snapshotDir is an open directory of a snapshot.
 type snapshotDir struct {
-	p      snapshotView
+	view   snapshotView
 	ino    fsapi.Ino
 	closed atomic.Bool
 
@@ -467,7 +467,7 @@ func (d *snapshotDir) ReadNames(ctx context.Context, after, xattr string, fn fun
 		if xattr == "" {
 			return nil, nil
 		}
-		return d.p.getxattr(ctx, fsapi.Root, ino, xattr)
+		return d.view.getxattr(ctx, fsapi.Root, ino, xattr)
 	}, fn)
 }
 
@@ -477,7 +477,7 @@ func (d *snapshotDir) emitDots(ctx context.Context, cookie uint64, fn func(fsapi
 		if cookie >= at {
 			continue
 		}
-		a, err := d.p.lookup(ctx, fsapi.Root, d.ino, name)
+		a, err := d.view.lookup(ctx, fsapi.Root, d.ino, name)
 		if err != nil {
 			return false, err
 		}
@@ -494,12 +494,12 @@ func (d *snapshotDir) entriesAfter(ctx context.Context, cookie uint64) ([]fsapi.
 	if i >= 0 && i+1 < len(d.buf) {
 		return d.buf[i+1:], nil
 	}
-	id, origIno := splitIno(d.ino)
+	id, origIno := splitSnapIno(d.ino)
 	cachedName, known := "", false
 	if i < 0 && cookie > cookieDotDot {
-		cachedName, known = d.p.fs.names.listings.lookupName(d.ino, cookie)
+		cachedName, known = d.view.fs.names.cookies.lookupName(d.ino, cookie)
 	}
-	err := d.p.withInode(ctx, d.ino, func(tx *meta.Tx, _ *meta.Inode) (err error) {
+	err := d.view.withInode(ctx, d.ino, func(tx *meta.Tx, _ *meta.Inode) (err error) {
 		name := ""
 		switch {
 		case i >= 0:
@@ -507,11 +507,11 @@ func (d *snapshotDir) entriesAfter(ctx context.Context, cookie uint64) ([]fsapi.
 		case known:
 			name = cachedName
 		case cookie > cookieDotDot:
-			if name, err = tx.NameAt(origIno, cookie); err != nil {
+			if name, err = tx.NameAtCookie(origIno, cookie); err != nil {
 				return err
 			}
 		}
-		d.buf, err = tx.ReadDir(origIno, name, dirPage)
+		d.buf, err = tx.ReadDir(origIno, name, entriesPerPage)
 		return err
 	})
 	if err != nil {
@@ -534,6 +534,6 @@ func (d *snapshotDir) Close() error {
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.p.fs.names.listings.addPosition(d.last)
+	d.view.fs.names.cookies.addPosition(d.last)
 	return nil
 }

@@ -10,9 +10,10 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// stableFile is a handle opened with vfs.OpenStable. A read returns the content as of the open, or vfs.ErrChanged, never a mix
-// (D23): it compares the content version after reading. Two kinds of change keep the handle valid. An append advances its expected
-// version, and an OpPut first moves it to a clone. Opening and reading store nothing and block no writer.
+// stableFile is a point-in-time reader, opened with vfs.OpenStable. A read returns the content as of the open, or
+// vfs.ErrChanged, never a mix of versions (D23): it compares the content version after reading. Two kinds of change
+// keep the handle valid. An append advances its expected version, and an OpPut first moves it to a clone. Opening and
+// reading store nothing and block no writer.
 type stableFile struct {
 	*file
 	attr fsapi.Attr // when it was opened
@@ -27,7 +28,7 @@ func (f *file) wrapIfStable() vfs.File {
 		return f
 	}
 	s := &stableFile{file: f, attr: f.n.attrLocked(), version: f.n.in.ContentVersion()}
-	f.n.stable = append(f.n.stable, s)
+	f.n.stableReaders = append(f.n.stableReaders, s)
 	return s
 }
 
@@ -104,8 +105,8 @@ func (s *stableFile) CopyRange(ctx context.Context, off int64, dst vfs.File, dst
 // Close implements vfs.File.
 func (s *stableFile) Close() error {
 	s.n.mu.Lock()
-	if s.n.stable = slices.DeleteFunc(s.n.stable, func(o *stableFile) bool { return o == s }); len(s.n.stable) == 0 {
-		s.n.stable = nil
+	if s.n.stableReaders = slices.DeleteFunc(s.n.stableReaders, func(o *stableFile) bool { return o == s }); len(s.n.stableReaders) == 0 {
+		s.n.stableReaders = nil
 	}
 	clone := s.clone
 	s.n.mu.Unlock()
@@ -115,25 +116,25 @@ func (s *stableFile) Close() error {
 	return s.file.Close()
 }
 
-// keepReadersValidLocked keeps the stable handles valid whose content a write at off has left as it was: those that end
+// revalidateStableReadersLocked keeps the stable handles valid whose content a write at off has left as it was: those that end
 // before off, and the unaffected ones. before is the content version before the write. REQUIRES n.mu.
-func (n *node) keepReadersValidLocked(before fsapi.ContentVersion, off int64, unaffected []*stableFile) {
-	for _, s := range n.stable {
+func (n *node) revalidateStableReadersLocked(before fsapi.ContentVersion, off int64, unaffected []*stableFile) {
+	for _, s := range n.stableReaders {
 		if s.version == before && (off >= s.attr.Size || slices.Contains(unaffected, s)) {
 			s.version = n.in.ContentVersion()
 		}
 	}
 }
 
-// unaffectedBy returns the stable handles whose last bytes a write of p at off only repeats. A kernel's page cache
+// stableReadersUnaffectedBy returns the stable handles whose last bytes a write of p at off only repeats. A kernel's page cache
 // appends in that way: it writes the last page again. The caller holds no lock.
-func (f *file) unaffectedBy(ctx context.Context, p []byte, off int64) (list []*stableFile) {
+func (f *file) stableReadersUnaffectedBy(ctx context.Context, p []byte, off int64) (list []*stableFile) {
 	if f.flags&vfs.OpenAppend != 0 {
 		return nil
 	}
 	var overlap int64
 	f.n.mu.RLock()
-	for _, s := range f.n.stable {
+	for _, s := range f.n.stableReaders {
 		if tail := s.attr.Size - off; tail > 0 && tail < int64(len(p)) && s.isCurrent() {
 			list, overlap = append(list, s), max(overlap, tail)
 		}
@@ -153,7 +154,7 @@ func (f *file) unaffectedBy(ctx context.Context, p []byte, off int64) (list []*s
 func (n *node) hasStableReaders() bool {
 	n.mu.RLock()
 	defer n.mu.RUnlock()
-	return slices.ContainsFunc(n.stable, (*stableFile).isCurrent)
+	return slices.ContainsFunc(n.stableReaders, (*stableFile).isCurrent)
 }
 
 // cloneForReaders moves the stable handles of a quiesced file to a clone, before it is overwritten with newBytes. It only
@@ -178,9 +179,9 @@ func (fs *FS) cloneForReaders(n *node, newBytes int64) {
 	defer clone.unpin()
 	own := fs.openNode(fsapi.Root, clone, vfs.OpenRead) // its Close drops the orphan if all readers have left
 	n.mu.Lock()
-	for _, s := range n.stable {
+	for _, s := range n.stableReaders {
 		if s.isCurrent() {
-			s.clone = fs.openNode(&s.cred, clone, s.flags|vfs.OpenNoTime)
+			s.clone = fs.openNode(&s.cred, clone, s.flags|vfs.OpenNoAtime)
 		}
 	}
 	n.mu.Unlock()

@@ -50,7 +50,7 @@ func visiblePieces(ino fsapi.Ino, writes []stagedWrite, off, end int64) (list []
 				to = min(to, list[i].Off)
 			}
 			if at < to {
-				list = slices.Insert(list, i, vfs.StagedRange{Ino: ino, Off: at, N: to - at, Skip: at - p.Off, Bytes: p.Bytes})
+				list = slices.Insert(list, i, vfs.StagedRange{Ino: ino, Off: at, N: to - at, DataOff: at - p.Off, Bytes: p.Bytes})
 			}
 			at = list[i].End()
 		}
@@ -76,20 +76,20 @@ func subtractPieces(gaps []byteRange, pieces []vfs.StagedRange) []byteRange {
 	return left
 }
 
-// stagedMustGoFirst reports whether staged writes must be stored before [off, end) becomes dirty: those that it
+// mustDrainStaged reports whether staged writes must be stored before [off, end) becomes dirty: those that it
 // overlaps, and those below it that extend the file. If the range were stored first, a crash would leave zeros in their
 // place. REQUIRES n.mu.
-func (n *node) stagedMustGoFirst(off, end int64) bool {
+func (n *node) mustDrainStaged(off, end int64) bool {
 	if len(n.staged) == 0 {
 		return false
 	}
 	from := min(off, n.committedSize, n.truncatedAt())
-	return slices.ContainsFunc(n.staged, func(h stagedWrite) bool { return h.Off < end && h.End() > from })
+	return slices.ContainsFunc(n.staged, func(w stagedWrite) bool { return w.Off < end && w.End() > from })
 }
 
 // isStaged reports whether a staged write of n still refers to b. REQUIRES n.mu.
 func (n *node) isStaged(b vfs.StagedData) bool {
-	return slices.ContainsFunc(n.staged, func(h stagedWrite) bool { return h.Bytes == b })
+	return slices.ContainsFunc(n.staged, func(w stagedWrite) bool { return w.Bytes == b })
 }
 
 // hasUnflushedStaged reports whether some staged write is not part of a flush. REQUIRES n.mu.
@@ -99,7 +99,7 @@ func (n *node) hasUnflushedStaged() bool {
 
 // sizeBeforeStaged returns the file size without the staged writes that are not part of a flush. REQUIRES n.mu.
 func (n *node) sizeBeforeStaged() int64 {
-	if i := slices.IndexFunc(n.staged, func(h stagedWrite) bool { return h.flush == nil }); i >= 0 {
+	if i := slices.IndexFunc(n.staged, func(w stagedWrite) bool { return w.flush == nil }); i >= 0 {
 		return n.staged[i].sizeBefore
 	}
 	return n.in.Size
@@ -119,7 +119,7 @@ func (fs *FS) StageWrite(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, appe
 	for {
 		switch off, ok, err = fs.tryStageWrite(ctx, c, n, appends, p); {
 		case errors.Is(err, errOtherSession):
-			err = fs.handOver(ctx, n, c.Call.Session)
+			err = fs.syncOtherSession(ctx, n, c.Call.Session)
 		case errors.Is(err, errStaged):
 			err = fs.writeback.drainStaged(n)
 		default:
@@ -162,9 +162,9 @@ func (fs *FS) tryStageWrite(ctx context.Context, c *fsapi.Cred, n *node, appends
 		return 0, false, err
 	}
 	n.mu.Lock()
-	at := int64(-1)
+	appendOff := int64(-1)
 	if appends {
-		p.Off, at = n.in.Size, n.in.Size
+		p.Off, appendOff = n.in.Size, n.in.Size
 	}
 	if ok, err := n.canStageLocked(c.Call.Session, &p); !ok {
 		n.mu.Unlock()
@@ -172,11 +172,11 @@ func (fs *FS) tryStageWrite(ctx context.Context, c *fsapi.Cred, n *node, appends
 	}
 	n.staged = append(n.staged, stagedWrite{StagedWrite: p, seq: fs.writeback.offloads.lastSeq.Add(1), sizeBefore: n.in.Size})
 	before := n.in.ContentVersion()
-	fs.writeback.recordWriteLocked(n, p.End(), c.Door.Name, c.Call.Data.Now(fs.now()))
-	n.keepReadersValidLocked(before, p.Off, nil)
-	n.recordAppliedLocked(c, at)
+	fs.writeback.recordWriteLocked(n, p.End(), c.Door.Name, c.Call.Write.Timestamp(fs.now()))
+	n.revalidateStableReadersLocked(before, p.Off, nil)
+	n.recordAppliedLocked(c, appendOff)
 	n.mu.Unlock()
-	fs.stats.written.Add(p.N)
+	fs.stats.writtenBytes.Add(p.N)
 	fs.notify(fsapi.Change{Kind: fsapi.ChangeContent, Ino: n.ino, Type: fsapi.TypeRegular, Off: p.Off, Len: p.N, Door: c.Door.Name})
 	return p.Off, true, nil
 }
@@ -197,30 +197,30 @@ func (n *node) canStageLocked(s fsapi.SessionID, p *vfs.StagedWrite) (bool, erro
 
 // recordWriteLocked updates the size, times and change counter after a write, and queues n for write-back. REQUIRES n.mu.
 func (fs *writeback) recordWriteLocked(n *node, end int64, door string, now time.Time) {
-	f := fMtime | fCtime
+	f := attrMtime | attrCtime
 	if end > n.in.Size {
 		n.in.Size = end
-		f |= fSize
+		f |= attrSize
 	}
-	n.in.Modified(now)
-	n.in.Ctime, n.lastWrite, n.door = maxTime(n.in.Ctime, now), now, door
-	n.pending |= f
-	n.bumpCounterLocked()
+	n.in.MarkModified(now)
+	n.in.Ctime, n.lastWrite, n.lastWriteDoor = maxTime(n.in.Ctime, now), now, door
+	n.dirtyAttrs |= f
+	n.bumpChangeCounterLocked()
 	fs.queue.pushLocked(n, now)
 }
 
 // truncateStagedLocked discards staged bytes from size on. REQUIRES n.mu.
 func (n *node) truncateStagedLocked(size int64) {
 	kept := n.staged[:0]
-	for _, h := range n.staged {
-		if h.Off >= size {
-			if h.flush == nil { // otherwise completeStagedLocked releases it
-				h.Bytes.Done()
+	for _, w := range n.staged {
+		if w.Off >= size {
+			if w.flush == nil { // otherwise completeStagedLocked releases it
+				w.Bytes.Done()
 			}
 			continue
 		}
-		h.N, h.sizeBefore = min(h.N, size-h.Off), min(h.sizeBefore, size)
-		kept = append(kept, h)
+		w.N, w.sizeBefore = min(w.N, size-w.Off), min(w.sizeBefore, size)
+		kept = append(kept, w)
 	}
 	clear(n.staged[len(kept):])
 	n.staged = kept
@@ -235,7 +235,7 @@ func (n *node) completeStagedLocked(l *inodeFlush, stored bool) {
 		}
 	}
 	if stored {
-		n.staged = slices.DeleteFunc(n.staged, func(h stagedWrite) bool { return h.flush == l })
+		n.staged = slices.DeleteFunc(n.staged, func(w stagedWrite) bool { return w.flush == l })
 	}
 	for i := range n.staged {
 		if n.staged[i].flush == l {
@@ -246,7 +246,7 @@ func (n *node) completeStagedLocked(l *inodeFlush, stored bool) {
 }
 
 // dropLostWritesLocked discards unsynced staged writes after their machine, and so their writer, was lost. The file
-// reverts to its earlier content or size there, and its handles report the error (D6). REQUIRES n.mu.
+// reverts to its earlier content or size there, and its handles report the error (fsync hides no loss, D6). REQUIRES n.mu.
 func (fs *writeback) dropLostWritesLocked(n *node, err error) {
 	lost := n.stagedIn(0, fsapi.MaxFileSize)
 	fs.o.Log.Warn("lost writes to a file: they were made on a machine that is gone, and were not synced", "ino", n.ino, "from", lost[0].Off, "size", n.in.Size)
@@ -258,9 +258,9 @@ func (fs *writeback) dropLostWritesLocked(n *node, err error) {
 			}
 		}
 		n.in.Size = min(n.in.Size, size)
-		n.pending |= fSize
+		n.dirtyAttrs |= attrSize
 	}
 	n.truncateStagedLocked(0)
-	n.bumpCounterLocked()
+	n.bumpChangeCounterLocked()
 	fs.recordErrorLocked(n, err)
 }

@@ -53,11 +53,11 @@ func (r *rig) holdAs(f vfs.File, a *away, off int64) {
 }
 
 // storeAway is local.Options.StoreStaged for what hold wrote.
-func (r *rig) storeAway(ctx context.Context, vol fsapi.VolumeID, c blob.Class, parts []vfs.StagedRange) (*fsapi.Stored, error) {
+func (r *rig) storeAway(ctx context.Context, vol fsapi.VolumeID, c blob.Class, parts []vfs.StagedRange) (*fsapi.StoredData, error) {
 	b := r.blob.NewBatch(ctx, vol, c)
 	defer b.Abort()
 	for _, p := range parts {
-		if _, err := b.Add(ctx, p.Ino, p.Off, p.Bytes.(*away).data[p.Skip:][:p.N], false); err != nil {
+		if _, err := b.Add(ctx, p.Ino, p.Off, p.Bytes.(*away).data[p.DataOff:][:p.N], false); err != nil {
 			return nil, err
 		}
 	}
@@ -68,7 +68,7 @@ func (r *rig) storeAway(ctx context.Context, vol fsapi.VolumeID, c blob.Class, p
 func TestHeldAfterCut(t *testing.T) {
 	var r *rig
 	r = newRig(t, rigOptions{options: func(o *local.Options) {
-		o.StoreStaged = func(ctx context.Context, vol fsapi.VolumeID, c blob.Class, parts []vfs.StagedRange) (*fsapi.Stored, error) {
+		o.StoreStaged = func(ctx context.Context, vol fsapi.VolumeID, c blob.Class, parts []vfs.StagedRange) (*fsapi.StoredData, error) {
 			return r.storeAway(ctx, vol, c, parts)
 		}
 	}})
@@ -106,7 +106,7 @@ func TestHeldLost(t *testing.T) {
 	writer := *c
 	writer.Call.Session = 7
 	a := &away{data: []byte("second"), lost: fsapi.Errorf(fsapi.Lost, "it is gone")}
-	writer.Call.Data.Number = 1
+	writer.Call.Write.Seq = 1
 	if _, ok, err := r.fs.StageWrite(r.ctx, &writer, f.Ino(), false, vfs.StagedWrite{Off: 5, N: 6, Bytes: a}); err != nil || !ok {
 		t.Fatal(ok, err)
 	}
@@ -121,7 +121,7 @@ func TestHeldLost(t *testing.T) {
 func TestHeldWhereDrivesHang(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, rigOptions{options: func(o *local.Options) {
-			o.StoreStaged = func(ctx context.Context, _ fsapi.VolumeID, _ blob.Class, _ []vfs.StagedRange) (*fsapi.Stored, error) {
+			o.StoreStaged = func(ctx context.Context, _ fsapi.VolumeID, _ blob.Class, _ []vfs.StagedRange) (*fsapi.StoredData, error) {
 				<-ctx.Done()
 				return nil, ctx.Err()
 			}
@@ -170,8 +170,8 @@ func TestHeldAnywhere(t *testing.T) {
 		var r *rig
 		r = newRig(t, rigOptions{options: func(o *local.Options) {
 			idle(o)
-			o.Segment = 128 << 10
-			o.StoreStaged = func(ctx context.Context, vol fsapi.VolumeID, c blob.Class, parts []vfs.StagedRange) (*fsapi.Stored, error) {
+			o.SegmentBytes = 128 << 10
+			o.StoreStaged = func(ctx context.Context, vol fsapi.VolumeID, c blob.Class, parts []vfs.StagedRange) (*fsapi.StoredData, error) {
 				if calls++; calls%3 == 0 {
 					return nil, fsapi.Errorf(fsapi.NoDevice, "the node is away")
 				}
@@ -238,7 +238,7 @@ func TestHeldTogether(t *testing.T) {
 		slow, back := &away{data: noise(99, 1<<20)}, make(chan struct{})
 		r = newRig(t, rigOptions{options: func(o *local.Options) {
 			idle(o)
-			o.StoreStaged = func(ctx context.Context, vol fsapi.VolumeID, c blob.Class, parts []vfs.StagedRange) (*fsapi.Stored, error) {
+			o.StoreStaged = func(ctx context.Context, vol fsapi.VolumeID, c blob.Class, parts []vfs.StagedRange) (*fsapi.StoredData, error) {
 				if parts[0].Bytes == slow {
 					<-back
 				}

@@ -13,8 +13,8 @@ import (
 // volumeCounters back Stats. All but handles only grow.
 type volumeCounters struct {
 	handles      atomic.Int64
-	read         atomic.Int64
-	written      atomic.Int64
+	readBytes    atomic.Int64
+	writtenBytes atomic.Int64
 	syncs        atomic.Int64
 	syncNanos    atomic.Int64
 	flushes      atomic.Int64
@@ -38,28 +38,28 @@ func (s *volumeCounters) countFlush(f *flushBatch) {
 
 // Stats of a volume since it was opened.
 type Stats struct {
-	Inodes     int64         // in memory now
-	Handles    int64         // open now
-	Locks      int64         // held now
-	DirtyBytes int64         // memory that holds dirty data now
-	Read       int64         // bytes given to readers
-	Written    int64         // bytes taken from writers
-	Syncs      int64         // calls of fsync
-	SyncTime   time.Duration // total time in fsync
-	Flushes    int64         // transactions of write-back
-	Flushed    int64         // files written back, each time counted
-	Stored     int64         // bytes written back
-	Failures   int64         // write-backs that failed
+	CachedInodes  int64         // in memory now
+	Handles       int64         // open now
+	Locks         int64         // held now
+	DirtyBytes    int64         // memory that holds dirty data now
+	ReadBytes     int64         // bytes given to readers
+	WrittenBytes  int64         // bytes taken from writers
+	Syncs         int64         // calls of fsync
+	SyncTime      time.Duration // total time in fsync
+	Flushes       int64         // transactions of write-back
+	FlushedFiles  int64         // files written back, each time counted
+	FlushedBytes  int64         // bytes written back
+	FlushFailures int64         // write-backs that failed
 }
 
 // Stats returns the volume's current counters.
 func (fs *FS) Stats() Stats {
 	s := &fs.stats
 	return Stats{
-		Inodes: int64(fs.names.nodes.count()), Handles: s.handles.Load(), Locks: int64(fs.locks.count()),
-		DirtyBytes: fs.writeback.pages.inUse.Load(), Read: s.read.Load(), Written: s.written.Load(),
+		CachedInodes: int64(fs.names.nodes.count()), Handles: s.handles.Load(), Locks: int64(fs.locks.count()),
+		DirtyBytes: fs.writeback.pages.inUse.Load(), ReadBytes: s.readBytes.Load(), WrittenBytes: s.writtenBytes.Load(),
 		Syncs: s.syncs.Load(), SyncTime: time.Duration(s.syncNanos.Load()),
-		Flushes: s.flushes.Load(), Flushed: s.flushedFiles.Load(), Stored: s.flushedBytes.Load(), Failures: s.failures.Load(),
+		Flushes: s.flushes.Load(), FlushedFiles: s.flushedFiles.Load(), FlushedBytes: s.flushedBytes.Load(), FlushFailures: s.failures.Load(),
 	}
 }
 
@@ -74,17 +74,17 @@ func (fs *FS) statsText(ctx context.Context) ([]byte, error) {
 	line := func(name string, v int64) { fmt.Fprintf(&b, "%-22s %d\n", name, v) }
 	line("usage_bytes", u.Bytes)
 	line("usage_inodes", u.Inodes)
-	line("cached_inodes", s.Inodes)
+	line("cached_inodes", s.CachedInodes)
 	line("open_handles", s.Handles)
 	line("locks", s.Locks)
 	line("dirty_bytes", s.DirtyBytes)
-	line("read_bytes", s.Read)
-	line("written_bytes", s.Written)
+	line("read_bytes", s.ReadBytes)
+	line("written_bytes", s.WrittenBytes)
 	line("fsyncs", s.Syncs)
 	line("fsync_nanoseconds", int64(s.SyncTime))
 	line("flushes", s.Flushes)
-	line("flushed_files", s.Flushed)
-	line("flushed_bytes", s.Stored)
-	line("flush_failures", s.Failures)
+	line("flushed_files", s.FlushedFiles)
+	line("flushed_bytes", s.FlushedBytes)
+	line("flush_failures", s.FlushFailures)
 	return []byte(b.String()), nil
 }

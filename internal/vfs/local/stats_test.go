@@ -13,7 +13,7 @@ func TestStatsOfWriteBack(t *testing.T) {
 	defer f.Close()
 	r.write(f, noise(1, 100_000), 0)
 	r.ok(f.Sync(r.ctx, false))
-	if s := r.fs.Stats(); s.Flushes != 1 || s.Flushed != 1 || s.Stored < 100_000 || s.Failures != 0 {
+	if s := r.fs.Stats(); s.Flushes != 1 || s.FlushedFiles != 1 || s.FlushedBytes < 100_000 || s.FlushFailures != 0 {
 		t.Errorf("after one fsync: %+v", s)
 	}
 	r.drive.Fail = func(string, string) error { return fsapi.Errorf(fsapi.IO, "the drive fails") }
@@ -21,7 +21,7 @@ func TestStatsOfWriteBack(t *testing.T) {
 	if err := f.Sync(r.ctx, false); err == nil {
 		t.Error("fsync succeeded on a drive that fails")
 	}
-	if s := r.fs.Stats(); s.Failures == 0 {
+	if s := r.fs.Stats(); s.FlushFailures == 0 {
 		t.Errorf("after a failure: %+v", s)
 	}
 	r.drive.Fail = nil

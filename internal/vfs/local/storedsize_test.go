@@ -56,9 +56,9 @@ func newMeanwhileRig(t *testing.T, there bool) (r *rig, m *meanwhile) {
 	m = &meanwhile{}
 	r = newRig(t, rigOptions{options: func(o *local.Options) {
 		idle(o)
-		m.Blob, o.Blob, o.Segment = o.Blob, m, 128<<10
+		m.Blob, o.Blob, o.SegmentBytes = o.Blob, m, 128<<10
 		if there {
-			o.StoreStaged = func(ctx context.Context, vol fsapi.VolumeID, c blob.Class, parts []vfs.StagedRange) (*fsapi.Stored, error) {
+			o.StoreStaged = func(ctx context.Context, vol fsapi.VolumeID, c blob.Class, parts []vfs.StagedRange) (*fsapi.StoredData, error) {
 				m.run()
 				return r.storeAway(ctx, vol, c, parts)
 			}

@@ -17,7 +17,7 @@ import (
 // goroutines: nothing may hang, race, or break what must always hold.
 func TestEverythingAtOnce(t *testing.T) {
 	r := newRig(t, rigOptions{options: func(o *local.Options) {
-		o.FlushAge, o.Segment, o.DirtyMax, o.Nodes = time.Millisecond, 256<<10, 4<<20, 16
+		o.FlushAge, o.SegmentBytes, o.MaxDirtyBytes, o.CachedInodes = time.Millisecond, 256<<10, 4<<20, 16
 	}})
 	var dirs []fsapi.Ino
 	for i := range 3 {

@@ -18,9 +18,9 @@ import (
 type TrashEntry = meta.TrashEntry
 
 const (
-	reclaimStep     = 1000 // records that one transaction releases
-	trashStep       = 256  // entries of the trash that one transaction drops
-	janitorInterval = time.Minute
+	reclaimRecordsPerTx = 1000 // records that one transaction releases
+	trashEntriesPerTx   = 256  // entries of the trash that one transaction drops
+	janitorInterval     = time.Minute
 
 	// reclaimPause delays reclamation, so that consecutive removals share one transaction.
 	reclaimPause = 100 * time.Millisecond
@@ -99,7 +99,7 @@ func (fs *reclaimer) reclaimInodes() {
 		}
 		var more bool
 		_, err := fs.updateShared(func(tx *meta.Tx) (err error) {
-			more, err = tx.Reclaim(reclaimStep)
+			more, err = tx.Reclaim(reclaimRecordsPerTx)
 			return err
 		})
 		if err != nil {
@@ -155,7 +155,7 @@ func (o *closedOrphans) dropClosed(fs *reclaimer) {
 // dropInos calls drop for each inode, in bounded transactions. It ignores inodes that are already deleted.
 func (fs *reclaimer) dropInos(inos []fsapi.Ino, drop func(*meta.Tx, fsapi.Ino) error) error {
 	for len(inos) > 0 {
-		k := min(len(inos), trashStep)
+		k := min(len(inos), trashEntriesPerTx)
 		fs.gate.RLock()
 		err := fs.dropStep(inos[:k], drop)
 		fs.gate.RUnlock()
@@ -190,7 +190,7 @@ func (fs *reclaimer) dropOrphans() error {
 	for {
 		var inos []fsapi.Ino
 		err := fs.view(fs.ctx, func(tx *meta.Tx) (err error) {
-			inos, err = tx.Orphans(after, trashStep)
+			inos, err = tx.Orphans(after, trashEntriesPerTx)
 			return err
 		})
 		if err != nil || len(inos) == 0 {
@@ -227,7 +227,7 @@ func (fs *reclaimer) forEachTrashPage(ctx context.Context, fn func([]meta.TrashE
 	for {
 		var page []meta.TrashEntry
 		err := fs.view(ctx, func(tx *meta.Tx) (err error) {
-			page, err = tx.Trash(after, trashStep)
+			page, err = tx.ListTrash(after, trashEntriesPerTx)
 			return err
 		})
 		if err != nil || len(page) == 0 {
@@ -313,11 +313,11 @@ func (fs *reclaimer) purgeRemovedLinks(ctx context.Context, match func(*meta.Tra
 	for {
 		var list []meta.TrashEntry
 		err := fs.view(ctx, func(tx *meta.Tx) (err error) {
-			list, err = tx.Unlinked(reclaimStep, match)
+			list, err = tx.RemovedLinks(reclaimRecordsPerTx, match)
 			return err
 		})
 		if err == nil && len(list) > 0 {
-			_, err = fs.updateShared(func(tx *meta.Tx) error { return tx.DropUnlinked(list) })
+			_, err = fs.updateShared(func(tx *meta.Tx) error { return tx.DropRemovedLinks(list) })
 		}
 		if err != nil || len(list) == 0 {
 			return count, err

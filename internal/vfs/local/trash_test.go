@@ -179,14 +179,14 @@ func (lines) Close() error { return nil }
 func TestVirtualFiles(t *testing.T) {
 	said := make(lines)
 	r := newRig(t, rigOptions{options: func(o *local.Options) {
-		o.Virtual = []local.VirtualFile{{Name: "accesslog", Mode: 0o400, Stream: func(context.Context) (local.Stream, error) { return said, nil }}}
+		o.VirtualFiles = []local.VirtualFile{{Name: "accesslog", Mode: 0o400, Stream: func(context.Context) (local.Stream, error) { return said, nil }}}
 	}})
 	if got := r.names(fsapi.RootIno, fsapi.Root); len(got) != 0 {
 		t.Fatalf("the root lists %q", got)
 	}
 	st, err := r.fs.Lookup(r.ctx, fsapi.Root, fsapi.RootIno, vfs.VirtualName)
 	r.ok(err)
-	if st.Ino < fsapi.VirtualIno || st.Type != fsapi.TypeDirectory {
+	if st.Ino < fsapi.FirstVirtualIno || st.Type != fsapi.TypeDirectory {
 		t.Fatalf("%+v", st)
 	}
 	a, err := vfs.Walk(r.ctx, r.fs, fsapi.Root, ".strake/stats", true)

@@ -12,7 +12,7 @@ import (
 )
 
 // TrashedTree is a trash entry together with the descendants that were deleted with it. The trash stores each removal
-// separately; those below one directory that are at most undeleteGap apart count as one deletion.
+// separately; those below one directory that are at most maxDeletionGap apart count as one deletion.
 type TrashedTree struct {
 	TrashEntry
 	Entries int64 // number of descendants
@@ -24,8 +24,8 @@ type TrashQuery struct {
 	Ino   fsapi.Ino // only what was deleted from this directory, which may be deleted itself
 	Path  string    // the same, by path
 	Limit int       // maximum number of trees; 0: 1000
-	// Keep filters the entries that are listed and counted; nil keeps all. It may call the FS.
-	Keep func(*TrashEntry) bool
+	// Filter selects the entries that are listed and counted; nil selects all. It may call the FS.
+	Filter func(*TrashEntry) bool
 }
 
 // TrashedTrees lists the trash grouped by deletion, newest first. more reports that the limit cut the list. It returns
@@ -45,13 +45,13 @@ func (fs *FS) TrashedTrees(ctx context.Context, q TrashQuery) (list []TrashedTre
 	}
 	var cursor meta.TrashIterator
 	for done := false; !done; {
-		page, err := fs.nextTrashPage(ctx, &cursor, q.Keep != nil)
+		page, err := fs.nextTrashPage(ctx, &cursor, q.Filter != nil)
 		if err != nil || len(page) == 0 {
 			return l.list, l.more, err
 		}
 		last := page[len(page)-1]
-		if q.Keep != nil {
-			page = slices.DeleteFunc(page, func(e TrashEntry) bool { return !q.Keep(&e) })
+		if q.Filter != nil {
+			page = slices.DeleteFunc(page, func(e TrashEntry) bool { return !q.Filter(&e) })
 		}
 		err = fs.view(ctx, func(tx *meta.Tx) error {
 			for i := range page {
@@ -73,7 +73,7 @@ func (fs *FS) TrashedTrees(ctx context.Context, q TrashQuery) (list []TrashedTre
 // nextTrashPage returns the next trash entries, newest first, optionally with their paths.
 func (fs *FS) nextTrashPage(ctx context.Context, cursor *meta.TrashIterator, paths bool) (page []TrashEntry, err error) {
 	err = fs.view(ctx, func(tx *meta.Tx) (err error) {
-		page, err = cursor.Next(tx, trashStep)
+		page, err = cursor.Next(tx, trashEntriesPerTx)
 		for i := 0; paths && err == nil && i < len(page); i++ {
 			page[i].Path, err = tx.TrashPath(&page[i])
 		}
@@ -119,7 +119,7 @@ func (l *trashGrouper) add(tx *meta.Tx, e *TrashEntry) error {
 	at := e.Deleted.UnixNano()
 	for dir := e.Parent; dir != 0 && dir != l.within; {
 		if i, ok := l.roots[dir]; ok {
-			if l.earliest[i]-at > int64(undeleteGap) {
+			if l.earliest[i]-at > int64(maxDeletionGap) {
 				break
 			}
 			l.earliest[i] = at
@@ -153,7 +153,7 @@ func (l *trashGrouper) add(tx *meta.Tx, e *TrashEntry) error {
 }
 
 func bytesOf(e *TrashEntry) int64 {
-	if e.Attr.Type != fsapi.TypeRegular || e.Unlinked {
+	if e.Attr.Type != fsapi.TypeRegular || e.IsRemovedLink {
 		return 0
 	}
 	return e.Attr.Size
@@ -166,7 +166,7 @@ func (l *trashGrouper) isComplete(e *TrashEntry) bool {
 	}
 	at := e.Deleted.UnixNano()
 	for _, i := range l.roots {
-		if l.earliest[i]-at <= int64(undeleteGap) {
+		if l.earliest[i]-at <= int64(maxDeletionGap) {
 			return false
 		}
 	}
@@ -190,7 +190,7 @@ func (fs *FS) PurgeTrashedTree(ctx context.Context, path string) (int, error) {
 		return 0, fsapi.Errorf(fsapi.NotExist, "nothing that was at %s is in the trash (strake trash list shows what is)", cleanPath(path))
 	}
 	isTop := func(e *TrashEntry) bool {
-		return e.Ino == top.Ino && e.Unlinked == top.Unlinked && e.Deleted.Equal(top.Deleted)
+		return e.Ino == top.Ino && e.IsRemovedLink == top.IsRemovedLink && e.Deleted.Equal(top.Deleted)
 	}
 	if top.Attr.Type != fsapi.TypeDirectory {
 		return fs.reclaimer.purgeTrash(ctx, isTop)

@@ -16,14 +16,14 @@ import (
 
 // CopyProgress reports the progress of a restore or clone.
 type CopyProgress struct {
-	Seen    int64 // source inodes visited
+	Visited int64 // source inodes visited
 	Changed int64 // inodes created, moved or updated
 	Removed int64 // names removed
-	// Kept lists up to maxKeptPaths paths that retention prevented from changing.
-	Kept []string
+	// RetainedPaths lists up to maxRetainedPaths paths that retention prevented from changing.
+	RetainedPaths []string
 }
 
-const maxKeptPaths = 100
+const maxRetainedPaths = 100
 
 // treeCopy makes a live subtree equal to a subtree of a snapshot, sharing its chunks. It skips whatever is already
 // equal, so repeating an interrupted copy resumes it. Files under retention are reported and never changed.
@@ -31,28 +31,28 @@ const maxKeptPaths = 100
 // With inPlace, an inode that still exists anywhere below top is moved back instead of recreated, and keeps its number. That takes
 // two passes: populateDir puts every entry of the snapshot in place, and only then pruneDir removes the other entries.
 type treeCopy struct {
-	fs       *FS
-	c        *fsapi.Cred
-	id       fsapi.SnapshotID
-	inPlace  bool
-	top      fsapi.Ino // with inPlace, inodes are moved only from below this directory; 0: none is moved
-	progress func(CopyProgress)
+	fs         *FS
+	c          *fsapi.Cred
+	snapshot   fsapi.SnapshotID
+	inPlace    bool
+	top        fsapi.Ino // with inPlace, inodes are moved only from below this directory; 0: none is moved
+	onProgress func(CopyProgress)
 
 	lastComplete bool // the inode created last already has all its extents
-	done         CopyProgress
-	linked       map[fsapi.Ino]fsapi.Ino // maps each hard-linked source inode to its live counterpart
+	counts       CopyProgress
+	hardLinks    map[fsapi.Ino]fsapi.Ino // maps each hard-linked source inode to its live counterpart
 }
 
 // copyPage is how many directory entries are read at a time.
 const copyPage = 256
 
-func (t *treeCopy) view(ctx context.Context, fn func(tx *meta.Tx) error) error {
-	return t.fs.o.Meta.ViewAt(ctx, t.fs.vol, t.id, fn)
+func (t *treeCopy) viewSnapshot(ctx context.Context, fn func(tx *meta.Tx) error) error {
+	return t.fs.o.Meta.ViewAt(ctx, t.fs.vol, t.snapshot, fn)
 }
 
 // sourceInode reads an inode of the snapshot.
 func (t *treeCopy) sourceInode(ctx context.Context, ino fsapi.Ino) (in *meta.Inode, err error) {
-	err = t.view(ctx, func(tx *meta.Tx) error {
+	err = t.viewSnapshot(ctx, func(tx *meta.Tx) error {
 		in, err = tx.Inode(ino)
 		return err
 	})
@@ -60,22 +60,22 @@ func (t *treeCopy) sourceInode(ctx context.Context, ino fsapi.Ino) (in *meta.Ino
 }
 
 func (t *treeCopy) countVisit() {
-	if t.done.Seen++; t.done.Seen%64 == 0 && t.progress != nil {
-		t.progress(t.done)
+	if t.counts.Visited++; t.counts.Visited%64 == 0 && t.onProgress != nil {
+		t.onProgress(t.counts)
 	}
 }
 
-// skipIfRetained turns fsapi.Immutable into an entry of Kept, and returns any other error.
+// skipIfRetained turns fsapi.Immutable into an entry of RetainedPaths, and returns any other error.
 func (t *treeCopy) skipIfRetained(ctx context.Context, dir fsapi.Ino, name string, err error) error {
 	if err == nil || fsapi.KindOf(err) != fsapi.Immutable {
 		return err
 	}
-	if len(t.done.Kept) < maxKeptPaths {
+	if len(t.counts.RetainedPaths) < maxRetainedPaths {
 		path, perr := vfs.PathOf(ctx, t.fs, dir)
 		if perr != nil {
 			path = fmt.Sprintf("#%d", dir)
 		}
-		t.done.Kept = append(t.done.Kept, strings.TrimSuffix(path, "/")+"/"+name)
+		t.counts.RetainedPaths = append(t.counts.RetainedPaths, strings.TrimSuffix(path, "/")+"/"+name)
 	}
 	return nil
 }
@@ -88,7 +88,7 @@ func (t *treeCopy) populateDir(ctx context.Context, src, dir fsapi.Ino) error {
 			return fsapi.Wrap(fsapi.Interrupted, err, "copy a tree")
 		}
 		var page []fsapi.Dirent
-		err := t.view(ctx, func(tx *meta.Tx) (err error) {
+		err := t.viewSnapshot(ctx, func(tx *meta.Tx) (err error) {
 			page, err = tx.ReadDir(src, last, copyPage)
 			return err
 		})
@@ -100,7 +100,7 @@ func (t *treeCopy) populateDir(ctx context.Context, src, dir fsapi.Ino) error {
 			if src == fsapi.RootIno && last == vfs.VirtualName {
 				continue
 			}
-			if err := t.fillEntry(ctx, dir, &page[i]); err != nil {
+			if err := t.populateEntry(ctx, dir, &page[i]); err != nil {
 				return err
 			}
 		}
@@ -124,15 +124,15 @@ func (t *treeCopy) copyEntry(ctx context.Context, dir fsapi.Ino, name string, sr
 	case t.lastComplete:
 		return nil
 	}
-	return t.skipIfRetained(ctx, dir, name, t.syncFile(ctx, ino, in))
+	return t.skipIfRetained(ctx, dir, name, t.updateFile(ctx, ino, in))
 }
 
 // ensureEntry makes dir/name the live counterpart of in, and returns its number. That is the original inode if it still
 // exists, or another of its type.
 func (t *treeCopy) ensureEntry(ctx context.Context, dir fsapi.Ino, name string, in *meta.Inode) (fsapi.Ino, error) {
 	counterpart := in.Ino
-	if in.Nlink > 1 && in.Type != fsapi.TypeDirectory && t.linked[in.Ino] != 0 {
-		counterpart = t.linked[in.Ino]
+	if in.Nlink > 1 && in.Type != fsapi.TypeDirectory && t.hardLinks[in.Ino] != 0 {
+		counterpart = t.hardLinks[in.Ino]
 	}
 	live, err := t.fs.Lookup(ctx, t.c, dir, name)
 	if err != nil && fsapi.KindOf(err) != fsapi.NotExist {
@@ -165,7 +165,7 @@ func (t *treeCopy) ensureEntry(ctx context.Context, dir fsapi.Ino, name string, 
 			return 0, err
 		}
 	}
-	t.done.Changed++
+	t.counts.Changed++
 	ino, err := t.attachInode(ctx, dir, name, in, survivor)
 	if err != nil {
 		return 0, err
@@ -176,7 +176,7 @@ func (t *treeCopy) ensureEntry(ctx context.Context, dir fsapi.Ino, name string, 
 // recordLink records the live counterpart of a hard-linked inode, and returns ino.
 func (t *treeCopy) recordLink(in *meta.Inode, ino fsapi.Ino) fsapi.Ino {
 	if in.Nlink > 1 && in.Type != fsapi.TypeDirectory {
-		t.linked[in.Ino] = ino
+		t.hardLinks[in.Ino] = ino
 	}
 	return ino
 }
@@ -215,7 +215,7 @@ func (t *treeCopy) findSurvivor(ctx context.Context, dir fsapi.Ino, in *meta.Ino
 				return err
 			}
 			// A directory with a retained file cannot move, so it is recreated.
-			if errors.Is(tx.MutableBelow(live.Ino), fsapi.Immutable) {
+			if errors.Is(tx.CheckMutableBelow(live.Ino), fsapi.Immutable) {
 				return nil
 			}
 		}
@@ -235,7 +235,7 @@ func (t *treeCopy) canReuse(ctx context.Context, live *fsapi.Attr, in *meta.Inod
 	if live.Type != in.Type || !isDir && live.Type != fsapi.TypeRegular {
 		return false, nil
 	}
-	if !isDir && (live.Nlink > 1 && in.Nlink == 1 || in.Nlink > 1 && t.linked[in.Ino] != 0) {
+	if !isDir && (live.Nlink > 1 && in.Nlink == 1 || in.Nlink > 1 && t.hardLinks[in.Ino] != 0) {
 		return false, nil
 	}
 	if !t.inPlace || t.top == 0 {
@@ -270,7 +270,7 @@ func (t *treeCopy) freeName(ctx context.Context, dir fsapi.Ino, name string, liv
 	if !needed {
 		return t.removeTree(ctx, dir, name, live)
 	}
-	aside := fmt.Sprintf(fsapi.TempPrefix+"restore-%d-%d", live.Ino, t.done.Seen)
+	aside := fmt.Sprintf(fsapi.TempPrefix+"restore-%d-%d", live.Ino, t.counts.Visited)
 	return t.fs.Rename(ctx, t.c, dir, name, dir, aside, vfs.RenameNoReplace)
 }
 
@@ -280,7 +280,7 @@ func (t *treeCopy) removeTree(ctx context.Context, dir fsapi.Ino, name string, l
 		return err
 	}
 	if live.Type != fsapi.TypeDirectory {
-		t.done.Removed++
+		t.counts.Removed++
 		return t.fs.Unlink(ctx, t.c, dir, name)
 	}
 	for last := ""; ; {
@@ -289,7 +289,7 @@ func (t *treeCopy) removeTree(ctx context.Context, dir fsapi.Ino, name string, l
 			return err
 		}
 		if len(page) == 0 {
-			t.done.Removed++
+			t.counts.Removed++
 			return t.rmdir(ctx, dir, name, live.Ino)
 		}
 		for i := range page {
@@ -373,7 +373,7 @@ func (t *treeCopy) createCopy(ctx context.Context, dir fsapi.Ino, name string, i
 		if err != nil {
 			return err
 		}
-		x.tx.AnyDepth()
+		x.tx.AllowAnyDepth()
 		created, err := x.createInode(parent, name, meta.NewInode{
 			Type: in.Type, Mode: in.Mode, Uid: in.Uid, Gid: in.Gid, Rdev: in.Rdev, Target: in.Target,
 		})
@@ -384,7 +384,7 @@ func (t *treeCopy) createCopy(ctx context.Context, dir fsapi.Ino, name string, i
 		if x.notifyCreate(parent, name, created); in.Type == fsapi.TypeDirectory {
 			return nil
 		}
-		snap, err := x.tx.At(t.id)
+		snap, err := x.tx.AtSnapshot(t.snapshot)
 		if err := cmp.Or(err, x.scheduleRetention(parent, created)); err != nil {
 			return err
 		}
@@ -436,8 +436,8 @@ func sameExtent(a, b fsapi.Extent) bool {
 	return a.Off == b.Off && a.Len == b.Len && a.Kind == b.Kind && a.Chunk == b.Chunk && a.ChunkOff == b.ChunkOff && a.ChunkLen == b.ChunkLen
 }
 
-// syncFile gives a live non-directory the content and attributes of an inode of the snapshot.
-func (t *treeCopy) syncFile(ctx context.Context, ino fsapi.Ino, source *meta.Inode) error {
+// updateFile gives a live non-directory the content and attributes of an inode of the snapshot.
+func (t *treeCopy) updateFile(ctx context.Context, ino fsapi.Ino, source *meta.Inode) error {
 	n, err := t.fs.names.pinNode(ctx, ino)
 	if err != nil {
 		return err
@@ -479,7 +479,7 @@ func (t *treeCopy) syncFile(ctx context.Context, ino fsapi.Ino, source *meta.Ino
 		changed, from = changed || did, end
 	}
 	if changed {
-		t.done.Changed++
+		t.counts.Changed++
 		t.fs.notify(fsapi.Change{Kind: fsapi.ChangeContent, Ino: ino, Type: source.Type, Len: -1, Door: t.c.Door.Name})
 	}
 	return nil
@@ -491,7 +491,7 @@ func (n *node) unchangedSince(source *meta.Inode) bool {
 	n.mu.RLock()
 	defer n.mu.RUnlock()
 	a, b := &n.in.Attr, &source.Attr
-	return a.Ino == b.Ino && a.Change == b.Change && n.data == nil && len(n.staged) == 0 && n.pending&^fAtime == 0 && len(n.flushes) == 0 && n.in.Flags == source.Flags &&
+	return a.Ino == b.Ino && a.Change == b.Change && n.data == nil && len(n.staged) == 0 && n.dirtyAttrs&^attrAtime == 0 && len(n.flushes) == 0 && n.in.Flags == source.Flags &&
 		a.Ctime.Equal(b.Ctime) && a.Mtime.Equal(b.Mtime) && a.Size == b.Size && a.Used == b.Used && a.Mode == b.Mode && a.Nlink == b.Nlink
 }
 
@@ -516,7 +516,7 @@ func (t *treeCopy) updateInode(ctx context.Context, n *node, fn func(tx, snap *m
 		if err != nil {
 			return err
 		}
-		snap, err := tx.At(t.id)
+		snap, err := tx.AtSnapshot(t.snapshot)
 		if err != nil {
 			return err
 		}
@@ -538,7 +538,7 @@ func (t *treeCopy) updateInode(ctx context.Context, n *node, fn func(tx, snap *m
 		return false, err
 	}
 	n.mu.Lock()
-	n.pending &^= fAtime
+	n.dirtyAttrs &^= attrAtime
 	n.installLocked(stored, seq)
 	n.extents.clear()
 	n.acl = nil
@@ -589,7 +589,7 @@ func (t *treeCopy) copyXattrs(tx, snap *meta.Tx, in, source *meta.Inode) (change
 		return false, err
 	}
 	for _, name := range current {
-		if slices.Contains(wanted, name) || !restorable(tx, in, name) {
+		if slices.Contains(wanted, name) || !isRestorableXattr(tx, in, name) {
 			continue
 		}
 		changed = true
@@ -598,7 +598,7 @@ func (t *treeCopy) copyXattrs(tx, snap *meta.Tx, in, source *meta.Inode) (change
 		}
 	}
 	for _, name := range wanted {
-		if !restorable(tx, in, name) {
+		if !isRestorableXattr(tx, in, name) {
 			continue
 		}
 		value, err := snap.Xattr(source.Ino, name)
@@ -649,7 +649,7 @@ func (t *treeCopy) pruneEntry(ctx context.Context, src, dir fsapi.Ino, e *fsapi.
 	if history, err := t.isHistory(ctx, dir, e); err != nil || history {
 		return err
 	}
-	source, err := t.inSnapshot(ctx, src, dir, e.Name)
+	source, err := t.lookupInSnapshot(ctx, src, dir, e.Name)
 	switch {
 	case err != nil && fsapi.KindOf(err) == fsapi.NotExist: // or left by an interrupted copy of another snapshot
 		return t.skipIfRetained(ctx, dir, e.Name, t.removeTree(ctx, dir, e.Name, &e.Attr))
@@ -677,8 +677,8 @@ func (t *treeCopy) copyDirAttrs(ctx context.Context, src, dir fsapi.Ino) error {
 
 // copyDir runs both passes.
 func (t *treeCopy) copyDir(ctx context.Context, src, dir fsapi.Ino) error {
-	if t.linked == nil {
-		t.linked = map[fsapi.Ino]fsapi.Ino{}
+	if t.hardLinks == nil {
+		t.hardLinks = map[fsapi.Ino]fsapi.Ino{}
 	}
 	if err := t.populateDir(ctx, src, dir); err != nil {
 		return err

@@ -12,16 +12,16 @@ import (
 // changeXattr are the only implementation of these operations: they check permissions, apply the rules of versioning,
 // retention and the trash, change the records and queue the notifications.
 //
-// An inode must be obtained through txOp, or passed to trackInode, before it is changed (M1).
+// An inode must be obtained through txOp, or passed to trackInode, before it is changed (M1 in mutation.go).
 type txOp struct {
-	m  *mutation
-	tx *meta.Tx
-	c  *fsapi.Cred
-	op *vfs.Op // of a single call, only Kind is set
-	v  *versionTx
+	m        *mutation
+	tx       *meta.Tx
+	c        *fsapi.Cred
+	op       *vfs.Op // of a single call, only Kind is set
+	versions *versionTx
 
 	newIno      fsapi.Ino     // reserved for the file that the operation creates; 0: none
-	hasSiblings bool          // the transaction has other operations
+	sharesTx    bool          // the transaction has other operations
 	deletedDirs []*meta.Inode // on the path that was resolved last
 }
 
@@ -83,17 +83,17 @@ func (x *txOp) lookupExisting(ino fsapi.Ino, name string) (dir, in *meta.Inode, 
 // lookup returns an entry as the caller sees it, or nil.
 func (x *txOp) lookup(dir *meta.Inode, name string) (*meta.Inode, error) {
 	in, err := x.lookupRaw(dir, name)
-	if in == nil || in.Rdev == 0 || x.v.role == fsapi.RoleVersionOwner {
+	if in == nil || in.Rdev == 0 || x.versions.role == fsapi.RoleVersionOwner {
 		return in, err
 	}
-	z, err := x.v.zoneOf(dir)
+	z, err := x.versions.zoneOf(dir)
 	if z.isDeletedDir(&in.Attr) {
 		in = nil
 	}
 	return in, err
 }
 
-// lookupRaw is lookup that also finds the deleted directories of a versioned bucket (V3).
+// lookupRaw is lookup that also finds "deleted directories": hidden ones that hold old S3 versions (V3 in versionzone.go).
 func (x *txOp) lookupRaw(dir *meta.Inode, name string) (*meta.Inode, error) {
 	if u := x.m.findUse(dir.Ino); u.cacheIsCurrent() {
 		if ino, ok := u.n.cachedEntry(name); ok {

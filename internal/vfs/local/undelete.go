@@ -22,26 +22,26 @@ type Undelete struct {
 	// directory without such an entry, its most recently deleted contents are.
 	Ino  fsapi.Ino
 	Path string
-	// Before, unless zero, excludes entries deleted at or after this time.
-	Before time.Time
+	// DeletedBefore, unless zero, excludes entries deleted at or after this time.
+	DeletedBefore time.Time
 	// To is the destination; "" means the original path.
 	To string
-	// All also restores the descendants that were deleted earlier than the directory's own deletion.
-	All bool
-	// Admit, if set, authorizes the restore. It gets the entry found, or nil if there is none, and may read the volume.
-	Admit func(*TrashEntry) error
+	// IncludeEarlier also restores the descendants that were deleted earlier than the directory's own deletion.
+	IncludeEarlier bool
+	// Authorize, if set, authorizes the restore. It gets the entry found, or nil if there is none, and may read the volume.
+	Authorize func(*TrashEntry) error
 }
 
 // Undeleted is the result of a restore from the trash.
 type Undeleted struct {
 	Path    string
 	Entries int64 // inodes restored
-	Left    int64 // entries left in the trash because their name is taken
+	Skipped int64 // entries left in the trash because their name is taken
 }
 
-// undeleteGap is the longest pause between two removals that count as one deletion. rm -r removes a tree file by file,
+// maxDeletionGap is the longest pause between two removals that count as one deletion. rm -r removes a tree file by file,
 // and may be stopped and restarted.
-const undeleteGap = 10 * time.Minute
+const maxDeletionGap = 10 * time.Minute
 
 // trashRestorer restores directory trees from the trash, one at a time. It stores a plan before it changes anything, so
 // that a restore is completed after a crash.
@@ -65,7 +65,7 @@ type undeletePlan struct {
 	// Ended is when the janitor completed the plan, with no caller to report to.
 	Ended   time.Time `json:"ended,omitzero"`
 	Entries int64     `json:"entries,omitempty"`
-	Left    int64     `json:"left,omitempty"`
+	Skipped int64     `json:"left,omitempty"`
 }
 
 // completedPlanTTL is how long a completed plan is kept to answer a retried request.
@@ -85,7 +85,7 @@ func (p *undeletePlan) covers(e *TrashEntry) bool {
 func (p *undeletePlan) cred() *fsapi.Cred { return &fsapi.Cred{Door: fsapi.ParseDoor(p.Door)} }
 
 func (p *undeletePlan) result() Undeleted {
-	return Undeleted{Path: string(p.Path), Entries: p.Entries, Left: p.Left}
+	return Undeleted{Path: string(p.Path), Entries: p.Entries, Skipped: p.Skipped}
 }
 
 // matches reports whether q asks for what the plan restores.
@@ -208,14 +208,14 @@ func (fs *FS) Undelete(ctx context.Context, c *fsapi.Cred, q Undelete) (Undelete
 	u := &fs.trashRestorer
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if q.Admit == nil { // else the plan may be another user's; the janitor completes it
+	if q.Authorize == nil { // else the plan may be another user's; the janitor completes it
 		if r, ok, err := u.resumeMatching(ctx, fs, &q); ok || err != nil {
 			return r, err
 		}
 	}
 	e, err := fs.findTrash(ctx, &q)
-	if q.Admit != nil && (err == nil || fsapi.KindOf(err) == fsapi.NotExist || fsapi.KindOf(err) == fsapi.Stale) {
-		err = cmp.Or(q.Admit(e), err)
+	if q.Authorize != nil && (err == nil || fsapi.KindOf(err) == fsapi.NotExist || fsapi.KindOf(err) == fsapi.Stale) {
+		err = cmp.Or(q.Authorize(e), err)
 	}
 	if err != nil {
 		return Undeleted{}, err
@@ -264,7 +264,7 @@ func (u *trashRestorer) restoreEntry(ctx context.Context, fs *FS, c *fsapi.Cred,
 	if err != nil {
 		return Undeleted{}, err
 	}
-	target := restoreTarget{fs: fs, c: c, e: e}
+	target := restoreTarget{fs: fs, c: c, entry: e}
 	dir, name, at, err := target.resolve(ctx, q.To)
 	if err != nil {
 		return Undeleted{}, err
@@ -278,7 +278,7 @@ func (u *trashRestorer) restoreEntry(ctx context.Context, fs *FS, c *fsapi.Cred,
 	p := &undeletePlan{
 		Top: e.Ino, Until: e.Deleted.UnixNano(), Dir: dir, Name: []byte(name), From: []byte(cleanPath(e.Path)), Path: []byte(at), Door: c.Door.Name,
 	}
-	return u.startPlan(ctx, fs, p, q.All)
+	return u.startPlan(ctx, fs, p, q.IncludeEarlier)
 }
 
 // restoreContents restores the deleted contents of a live directory.
@@ -292,19 +292,19 @@ func (u *trashRestorer) restoreContents(ctx context.Context, fs *FS, c *fsapi.Cr
 	if err != nil {
 		return Undeleted{}, err
 	}
-	if top.Ino >= fsapi.VirtualIno {
+	if top.Ino >= fsapi.FirstVirtualIno {
 		return Undeleted{}, none
 	}
 	until := fs.now()
-	if !q.Before.IsZero() {
-		until = q.Before.Add(-1)
+	if !q.DeletedBefore.IsZero() {
+		until = q.DeletedBefore.Add(-1)
 	}
 	p := &undeletePlan{Top: top.Ino, Until: until.UnixNano(), From: []byte(at), Path: []byte(at), Door: c.Door.Name}
 	if c.Uid != 0 && c.Uid != top.Uid {
 		return Undeleted{}, fsapi.Errorf(fsapi.NotPermitted, "only the owner of %s may restore what was in it", at)
 	}
-	r, err := u.startPlan(ctx, fs, p, q.All)
-	if err == nil && r.Entries+r.Left == 0 {
+	r, err := u.startPlan(ctx, fs, p, q.IncludeEarlier)
+	if err == nil && r.Entries+r.Skipped == 0 {
 		return r, none
 	}
 	return r, err
@@ -356,7 +356,7 @@ func (u *trashRestorer) findDeletionStart(ctx context.Context, fs *FS, p *undele
 	p.Since = p.Until
 	return u.forEachEntry(ctx, fs, p, func(e *TrashEntry, below bool) (bool, error) {
 		at := e.Deleted.UnixNano()
-		if !all && last != 0 && last-at > int64(undeleteGap) {
+		if !all && last != 0 && last-at > int64(maxDeletionGap) {
 			return false, nil
 		}
 		if below {
@@ -368,13 +368,13 @@ func (u *trashRestorer) findDeletionStart(ctx context.Context, fs *FS, p *undele
 
 // forEachEntry calls fn for the trash entries up to p.Until, newest first. below is set for descendants of p.Top.
 func (u *trashRestorer) forEachEntry(ctx context.Context, fs *FS, p *undeletePlan, fn func(e *TrashEntry, below bool) (bool, error)) error {
-	var back meta.TrashIterator
-	back.Before(time.Unix(0, p.Until))
+	var cursor meta.TrashIterator
+	cursor.StartAt(time.Unix(0, p.Until))
 	for {
 		var page []TrashEntry
 		var below []bool
 		err := fs.view(ctx, func(tx *meta.Tx) (err error) {
-			if page, err = back.Next(tx, trashStep); err != nil {
+			if page, err = cursor.Next(tx, trashEntriesPerTx); err != nil {
 				return err
 			}
 			below = make([]bool, len(page))
@@ -400,7 +400,7 @@ func (u *trashRestorer) forEachEntry(ctx context.Context, fs *FS, p *undeletePla
 
 // runPlan restores the plan's remaining entries. It is idempotent.
 func (u *trashRestorer) runPlan(fs *FS, p *undeletePlan) error {
-	p.Entries, p.Left = 0, 0
+	p.Entries, p.Skipped = 0, 0
 	if p.Dir != 0 {
 		p.Entries++
 		trashed, err := fs.isTrashed(p.Top)
@@ -424,11 +424,11 @@ func (u *trashRestorer) runPlan(fs *FS, p *undeletePlan) error {
 		if !below {
 			return true, nil
 		}
-		back, err := u.restoreInPlace(fs, p, e)
-		if back {
+		restored, err := u.restoreInPlace(fs, p, e)
+		if restored {
 			p.Entries++
 		} else if err == nil {
-			p.Left++
+			p.Skipped++
 		}
 		return true, err
 	})
@@ -441,8 +441,8 @@ func (u *trashRestorer) restoreInPlace(fs *FS, p *undeletePlan, e *TrashEntry) (
 		return false, err
 	}
 	// Restore the parent's former times too, unless it is a live directory that has changed since the removal.
-	undo := p.Dir != 0 || e.Parent != p.Top || fs.dirMtime(e.Parent).Equal(e.Deleted)
-	err := fs.relinkEntry(fs.ctx, p.cred(), e, e.Parent, e.Name, undo)
+	restoreDirTimes := p.Dir != 0 || e.Parent != p.Top || fs.dirMtime(e.Parent).Equal(e.Deleted)
+	err := fs.relinkEntry(fs.ctx, p.cred(), e, e.Parent, e.Name, restoreDirTimes)
 	switch fsapi.KindOf(err) {
 	case fsapi.Exist, fsapi.NotExist, fsapi.Stale:
 		return false, nil
@@ -457,7 +457,7 @@ func (fs *FS) findTrash(ctx context.Context, q *Undelete) (*TrashEntry, error) {
 		if fsapi.KindOf(err) != fsapi.NotExist {
 			return e, err
 		}
-		found, err2 := fs.searchTrash(ctx, q.Before, func(_ *meta.Tx, e *TrashEntry) (bool, error) { return e.Ino == q.Ino, nil })
+		found, err2 := fs.searchTrash(ctx, q.DeletedBefore, func(_ *meta.Tx, e *TrashEntry) (bool, error) { return e.Ino == q.Ino, nil })
 		if found == nil {
 			return nil, cmp.Or(err2, err)
 		}
@@ -468,7 +468,7 @@ func (fs *FS) findTrash(ctx context.Context, q *Undelete) (*TrashEntry, error) {
 		return nil, nil
 	}
 	want := strings.Join(names, "/")
-	return fs.searchTrash(ctx, q.Before, func(tx *meta.Tx, e *TrashEntry) (bool, error) {
+	return fs.searchTrash(ctx, q.DeletedBefore, func(tx *meta.Tx, e *TrashEntry) (bool, error) {
 		if e.Name != names[len(names)-1] {
 			return false, nil
 		}
@@ -479,13 +479,13 @@ func (fs *FS) findTrash(ctx context.Context, q *Undelete) (*TrashEntry, error) {
 
 // searchTrash returns the newest matching entry, or nil.
 func (fs *FS) searchTrash(ctx context.Context, before time.Time, match func(tx *meta.Tx, e *TrashEntry) (bool, error)) (found *TrashEntry, err error) {
-	var back meta.TrashIterator
+	var cursor meta.TrashIterator
 	if !before.IsZero() {
-		back.Before(before.Add(-1))
+		cursor.StartAt(before.Add(-1))
 	}
 	for more := true; more && found == nil && err == nil; {
 		err = fs.view(ctx, func(tx *meta.Tx) error {
-			page, err := back.Next(tx, trashStep)
+			page, err := cursor.Next(tx, trashEntriesPerTx)
 			more = len(page) > 0
 			for i := range page {
 				e := &page[i]
@@ -516,14 +516,14 @@ func (fs *FS) trashEntry(ctx context.Context, ino fsapi.Ino) (*TrashEntry, error
 }
 
 // relinkEntry links a trash entry into dir.
-func (fs *FS) relinkEntry(ctx context.Context, c *fsapi.Cred, e *TrashEntry, dir fsapi.Ino, name string, undo bool) error {
+func (fs *FS) relinkEntry(ctx context.Context, c *fsapi.Cred, e *TrashEntry, dir fsapi.Ino, name string, restoreDirTimes bool) error {
 	n, err := fs.names.pinNode(ctx, e.Ino)
 	if err != nil {
 		return err
 	}
 	defer n.unpin()
 	return fs.relink(ctx, c, n, dir, name, func(tx *meta.Tx, dirIn *meta.Inode) (*meta.Inode, error) {
-		return tx.RestoreEntry(e, dirIn, name, undo)
+		return tx.RestoreEntry(e, dirIn, name, restoreDirTimes)
 	})
 }
 
@@ -544,7 +544,7 @@ func (fs *FS) relink(ctx context.Context, c *fsapi.Cred, n *node, dir fsapi.Ino,
 	m := fs.newMutation(ctx, c, vfs.OpLink)
 	defer m.close()
 	m.willChange(d, n)
-	m.exclusive = n.isDir()
+	m.exclusiveGate = n.isDir()
 	return m.run(func(x *txOp) error {
 		parent, errDir := x.loadDir(dir)
 		in, err := x.loadInode(n.ino)
@@ -556,7 +556,7 @@ func (fs *FS) relink(ctx context.Context, c *fsapi.Cred, n *node, dir fsapi.Ino,
 			return err
 		}
 		if x.notifyCreate(parent, name, in); overDeleted && n.isDir() {
-			_, err = x.v.takeOverName(parent, name, n.typ, func() (*meta.Inode, error) { return attach(x.tx, parent) })
+			_, err = x.versions.takeOverName(parent, name, n.typ, func() (*meta.Inode, error) { return attach(x.tx, parent) })
 		} else {
 			_, err = attach(x.tx, parent)
 		}

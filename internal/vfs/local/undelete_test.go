@@ -90,7 +90,7 @@ func TestUndeleteOfADirectoryWithAllInIt(t *testing.T) {
 				r.rmr("d")
 			}
 			done := r.undelete(local.Undelete{Path: "/d"})
-			if done.Path != "/d" || done.Entries != int64(len(want)) || done.Left != 0 {
+			if done.Path != "/d" || done.Entries != int64(len(want)) || done.Skipped != 0 {
 				t.Errorf("restored %+v, want %d entries", done, len(want))
 			}
 			r.same("restored", r.image("/d"), want)
@@ -163,9 +163,9 @@ func TestUndeleteIsOfOneDeletion(t *testing.T) {
 		r.same("restored", r.image("/d"), want)
 		time.Sleep(time.Hour)
 		r.rmr("d")
-		done := r.undelete(local.Undelete{Path: "/d", All: true})
-		if done.Left != 1 {
-			t.Errorf("%d stay in the trash, want the older d/f", done.Left)
+		done := r.undelete(local.Undelete{Path: "/d", IncludeEarlier: true})
+		if done.Skipped != 1 {
+			t.Errorf("%d stay in the trash, want the older d/f", done.Skipped)
 		}
 		if got := r.names(r.path("d").Ino, fsapi.Root); len(got) != 3 {
 			t.Errorf("with all it has %q", got)
@@ -302,7 +302,7 @@ func TestUndeleteThatWasBrokenOff(t *testing.T) {
 			e.cut.Store(false)
 			r.open(idle)
 			done := r.undelete(local.Undelete{Path: "/d"})
-			if done.Path != "/d" || done.Left != 0 {
+			if done.Path != "/d" || done.Skipped != 0 {
 				t.Errorf("asked again: %+v", done)
 			}
 			r.same("restored", r.image("/d"), want)

@@ -21,8 +21,8 @@ type unlinkedWriters struct {
 // unlinkedSweep is the number of new entries after which closed files are pruned.
 const unlinkedSweep = 1024
 
-// noteUnlinked tracks n, which is about to be written under a quota, if it has no links.
-func (fs *admission) noteUnlinked(n *node) {
+// trackIfUnlinked tracks n, which is about to be written under a quota, if it has no links.
+func (fs *admission) trackIfUnlinked(n *node) {
 	n.mu.RLock()
 	named, inner := n.in.Nlink > 0, n.quota
 	n.mu.RUnlock()
@@ -53,7 +53,7 @@ func (fs *admission) unlinkedBytes(r *quotaLimit) (sum int64) {
 	files := maps.Clone(u.files)
 	u.mu.Unlock()
 	for ino, inner := range files {
-		a, open := fs.openUnlinked(ino)
+		a, open := fs.statUnlinkedWriter(ino)
 		if !open {
 			u.mu.Lock()
 			delete(u.files, ino)
@@ -65,8 +65,8 @@ func (fs *admission) unlinkedBytes(r *quotaLimit) (sum int64) {
 	return sum
 }
 
-// openUnlinked returns a file's attributes, and whether it is unlinked and open for writing.
-func (fs *admission) openUnlinked(ino fsapi.Ino) (fsapi.Attr, bool) {
+// statUnlinkedWriter returns a file's attributes, and whether it is unlinked and open for writing.
+func (fs *admission) statUnlinkedWriter(ino fsapi.Ino) (fsapi.Attr, bool) {
 	n := fs.names.nodes.pinCached(ino)
 	if n == nil {
 		return fsapi.Attr{}, false
@@ -98,7 +98,7 @@ func quotaAnchor(tx *meta.Tx, n *node, in *meta.Inode) *meta.Inode {
 		return in
 	}
 	n.mu.RLock()
-	last := cmp.Or(in.Parent, n.lastDir)
+	last := cmp.Or(in.Parent, n.prevParent)
 	n.mu.RUnlock()
 	if dir, err := tx.Inode(last); err == nil {
 		return dir

@@ -53,7 +53,7 @@ func FindUnsaved(ctx context.Context, fs *FS, limit int) Unsaved {
 	return u
 }
 
-// pinReferenced returns all nodes in use, which includes the dirty ones. The caller must release them.
+// pinReferenced returns all nodes in use, which includes the dirty ones. The caller must unpin them.
 func (t *nodeCache) pinReferenced() (list []*node) {
 	for i := range t.shards {
 		b := &t.shards[i]

@@ -26,11 +26,11 @@ func errFileOverHistory(name string) error {
 
 func historyTempName() string { return fsapi.TempPrefix + "history-" + rand.Text() }
 
-// mkdirLike creates a directory for history with the owner, mode and ACL of like. mark is its Rdev: 0, or the deletedMark.
+// mkdirLike creates a directory for history with the owner, mode and ACL of like. mark is its Rdev: 0, or the deletedDirRdev.
 func (v *versionTx) mkdirLike(dir *meta.Inode, name string, like *meta.Inode, mark uint32) (*meta.Inode, error) {
-	in, err := v.cur.createInode(dir, name, meta.NewInode{Type: fsapi.TypeDirectory, Mode: like.Mode | 0o700, Uid: like.Uid, Gid: like.Gid, Rdev: mark})
+	in, err := v.txOp.createInode(dir, name, meta.NewInode{Type: fsapi.TypeDirectory, Mode: like.Mode | 0o700, Uid: like.Uid, Gid: like.Gid, Rdev: mark})
 	if err == nil {
-		err = v.copyXattrs(like, in, accessACL)
+		err = v.copyXattrs(like, in, accessACLXattr)
 	}
 	if err != nil || mark == 0 {
 		return in, err
@@ -39,11 +39,11 @@ func (v *versionTx) mkdirLike(dir *meta.Inode, name string, like *meta.Inode, ma
 }
 
 func (v *versionTx) moveEntry(from *meta.Inode, name string, to *meta.Inode) error {
-	in, err := v.cur.lookupRaw(from, name)
+	in, err := v.txOp.lookupRaw(from, name)
 	if err != nil {
 		return err
 	}
-	return v.moveRetained(from, name, in, to, name)
+	return v.renameIgnoringRetention(from, name, in, to, name)
 }
 
 // replaceWithTombstone removes a directory that contains only history, and moves that into a deleted directory. For any
@@ -61,17 +61,17 @@ func (v *versionTx) replaceWithTombstone(z zone, dir *meta.Inode, name string, i
 		return false, fsapi.Errorf(fsapi.NotEmpty, "%q holds old versions, and has a quota: remove the quota first", name)
 	}
 	temp := historyTempName()
-	deleted, err := v.mkdirLike(dir, temp, in, z.bucket.deletedMark())
+	deleted, err := v.mkdirLike(dir, temp, in, z.bucket.deletedDirRdev())
 	if err == nil {
 		err = v.forEachEntry(in, "", func(e *fsapi.Dirent) (bool, error) { return true, v.moveEntry(in, e.Name, deleted) })
 	}
 	if err == nil {
-		err = v.cur.unlink(dir, name, in)
+		err = v.txOp.unlink(dir, name, in)
 	}
 	if err != nil {
 		return false, err
 	}
-	return true, v.moveRetained(dir, temp, deleted, dir, name)
+	return true, v.renameIgnoringRetention(dir, temp, deleted, dir, name)
 }
 
 // takeOverName calls link, which gives name to an inode of type t. If a deleted directory has that name, the new inode
@@ -84,7 +84,7 @@ func (v *versionTx) takeOverName(dir *meta.Inode, name string, t fsapi.FileType,
 	if k.bucket == nil {
 		return link()
 	}
-	old, err := v.cur.lookupRaw(dir, name)
+	old, err := v.txOp.lookupRaw(dir, name)
 	switch {
 	case err != nil:
 		return nil, err
@@ -94,7 +94,7 @@ func (v *versionTx) takeOverName(dir *meta.Inode, name string, t fsapi.FileType,
 		return nil, errFileOverHistory(name)
 	}
 	temp := historyTempName()
-	if err := v.moveRetained(dir, name, old, dir, temp); err != nil {
+	if err := v.renameIgnoringRetention(dir, name, old, dir, temp); err != nil {
 		return nil, err
 	}
 	in, err := link()
@@ -107,17 +107,17 @@ func (v *versionTx) takeOverName(dir *meta.Inode, name string, t fsapi.FileType,
 // mergeHistory recursively moves the history in old, the entry name of dir, to into, and removes old.
 func (v *versionTx) mergeHistory(dir *meta.Inode, name string, old, into *meta.Inode) error {
 	err := v.forEachEntry(old, "", func(e *fsapi.Dirent) (bool, error) {
-		in, err := v.cur.lookupRaw(old, e.Name)
+		in, err := v.txOp.lookupRaw(old, e.Name)
 		if err != nil {
 			return false, err
 		}
 		in.Mode &= old.Mode | 0o7700 // the new directory may admit more users than the old one did
-		existing, err := v.cur.lookupRaw(into, e.Name)
+		existing, err := v.txOp.lookupRaw(into, e.Name)
 		switch {
 		case err != nil:
 			return false, err
 		case existing == nil:
-			return true, v.moveRetained(old, e.Name, in, into, e.Name)
+			return true, v.renameIgnoringRetention(old, e.Name, in, into, e.Name)
 		case existing.Type != fsapi.TypeDirectory || in.Type != fsapi.TypeDirectory:
 			return false, errFileOverHistory(e.Name)
 		}
@@ -126,16 +126,16 @@ func (v *versionTx) mergeHistory(dir *meta.Inode, name string, old, into *meta.I
 	if err != nil {
 		return err
 	}
-	return v.cur.tx.Rmdir(dir, name, old, meta.KeepNone)
+	return v.txOp.tx.Rmdir(dir, name, old, meta.UnlinkDelete)
 }
 
-// undeleteParents turns the deleted directories on the operation's path into ordinary ones if S3 has created a key below them.
-func (v *versionTx) undeleteParents(changed *meta.Inode) error {
-	dirs, path := v.cur.deletedDirs, v.cur.op.Path
-	switch v.cur.op.Kind {
+// reviveParents turns the deleted directories on the operation's path into ordinary ones if S3 has created a key below them.
+func (v *versionTx) reviveParents(changed *meta.Inode) error {
+	dirs, path := v.txOp.deletedDirs, v.txOp.op.Path
+	switch v.txOp.op.Kind {
 	case vfs.OpPut:
 	case vfs.OpRename, vfs.OpLink:
-		path = v.cur.op.To
+		path = v.txOp.op.To
 	case vfs.OpXattr: // the record of a folder object
 		if changed.Rdev != 0 {
 			dirs = append(dirs, changed)
@@ -146,20 +146,20 @@ func (v *versionTx) undeleteParents(changed *meta.Inode) error {
 	if len(dirs) == 0 || strings.Contains(path, "/"+vfs.VersionsName+"/") {
 		return nil
 	}
-	return v.undelete(dirs)
+	return v.reviveDirs(dirs)
 }
 
-// undelete turns deleted directories into ordinary ones.
-func (v *versionTx) undelete(dirs []*meta.Inode) error {
+// reviveDirs turns deleted directories into ordinary ones.
+func (v *versionTx) reviveDirs(dirs []*meta.Inode) error {
 	for _, in := range dirs {
 		in.Rdev = 0
-		v.cur.notify(fsapi.Change{Kind: fsapi.ChangeCreate, Ino: in.Ino, Dir: in.Parent, Name: in.Name, Type: in.Type})
-		parent, err := v.cur.loadInode(in.Parent)
+		v.txOp.notify(fsapi.Change{Kind: fsapi.ChangeCreate, Ino: in.Ino, Dir: in.Parent, Name: in.Name, Type: in.Type})
+		parent, err := v.txOp.loadInode(in.Parent)
 		if err != nil {
 			return err
 		}
-		parent.Mtime, parent.Ctime = v.cur.tx.Now(), v.cur.tx.Now() // so that clients notice the new name
-		if err := cmp.Or(v.cur.tx.SetInode(in), v.cur.tx.SetInode(parent)); err != nil {
+		parent.Mtime, parent.Ctime = v.txOp.tx.Now(), v.txOp.tx.Now() // so that clients notice the new name
+		if err := cmp.Or(v.txOp.tx.SetInode(in), v.txOp.tx.SetInode(parent)); err != nil {
 			return err
 		}
 	}
@@ -182,7 +182,7 @@ func (v *versionTx) tombstoneAt(p *vacatedPath) (*meta.Inode, error) {
 	}
 	above, err := v.tombstoneAt(p.parent)
 	if err == nil {
-		p.dir, err = v.mkdirLike(above, p.name, p.moved, p.zone.bucket.deletedMark())
+		p.dir, err = v.mkdirLike(above, p.name, p.moved, p.zone.bucket.deletedDirRdev())
 	}
 	return p.dir, err
 }
@@ -197,10 +197,10 @@ type treeMove struct {
 }
 
 type movedFile struct {
-	dir     *meta.Inode
-	name    string
-	in      *meta.Inode
-	version bool
+	dir       *meta.Inode
+	name      string
+	in        *meta.Inode
+	isVersion bool
 }
 
 // renameDir calls rename and applies the rules to every key below the directory. target is the zone of its new name.
@@ -210,7 +210,7 @@ func (v *versionTx) renameDir(from *vacatedPath, target zone, to *meta.Inode, to
 		if err != nil {
 			return err
 		}
-		if own.bucket != nil && own.bucket.ino == from.moved.Ino && (!isAdmin(v.cur.m.c) || to.Ino != fsapi.RootIno || strings.HasPrefix(toName, ".")) {
+		if own.bucket != nil && own.bucket.ino == from.moved.Ino && (!isAdmin(v.txOp.m.c) || to.Ino != fsapi.RootIno || strings.HasPrefix(toName, ".")) {
 			return fsapi.Errorf(fsapi.NotPermitted, "%q is a bucket with versioning: only an administrator renames it, and only to the name of another bucket", from.name)
 		}
 	}
@@ -229,7 +229,7 @@ func (v *versionTx) renameDir(from *vacatedPath, target zone, to *meta.Inode, to
 			k, err = v.keyOf(f.dir, f.name)
 		}
 		if err == nil {
-			err = v.makeCurrent(k, f.in, f.version, false)
+			err = v.makeCurrent(k, f.in, f.isVersion, false)
 		}
 	}
 	return err
@@ -238,8 +238,8 @@ func (v *versionTx) renameDir(from *vacatedPath, target zone, to *meta.Inode, to
 // vacateDir moves history back to the old path p, and preserves the current versions below it there.
 func (t *treeMove) vacateDir(p *vacatedPath) error {
 	if t.target.isDeletedDir(&p.moved.Attr) { // a copy of a deleted directory, which may have been written to
-		t.v.cur.trackInode(p.moved).Rdev = 0
-		if err := t.v.cur.tx.SetInode(p.moved); err != nil {
+		t.v.txOp.trackInode(p.moved).Rdev = 0
+		if err := t.v.txOp.tx.SetInode(p.moved); err != nil {
 			return err
 		}
 	}
@@ -258,7 +258,7 @@ func (t *treeMove) vacateDir(p *vacatedPath) error {
 		if err != nil {
 			return false, err
 		}
-		return true, t.v.moveEntry(t.v.cur.trackInode(p.moved), e.Name, dir)
+		return true, t.v.moveEntry(t.v.txOp.trackInode(p.moved), e.Name, dir)
 	})
 	for _, name := range rest {
 		if err == nil {
@@ -269,7 +269,7 @@ func (t *treeMove) vacateDir(p *vacatedPath) error {
 }
 
 func (t *treeMove) vacateEntry(p *vacatedPath, name string) error {
-	in, err := t.v.cur.tx.Lookup(p.moved.Ino, name)
+	in, err := t.v.txOp.tx.Lookup(p.moved.Ino, name)
 	if err != nil {
 		return err
 	}
@@ -277,7 +277,7 @@ func (t *treeMove) vacateEntry(p *vacatedPath, name string) error {
 	if in.Type == fsapi.TypeDirectory {
 		return t.vacateDir(&vacatedPath{parent: p, name: name, moved: in, zone: k.zone})
 	}
-	version, err := k.isVersion(t.v.cur.tx, in, t.v.role)
+	version, err := k.isVersion(t.v.txOp.tx, in, t.v.role)
 	if err != nil {
 		return err
 	}
@@ -288,7 +288,7 @@ func (t *treeMove) vacateEntry(p *vacatedPath, name string) error {
 	} else if !t.target.hasDefaultRetention() {
 		return nil
 	}
-	t.files = append(t.files, movedFile{t.v.cur.trackInode(p.moved), name, t.v.cur.trackInode(in), version})
+	t.files = append(t.files, movedFile{t.v.txOp.trackInode(p.moved), name, t.v.txOp.trackInode(in), version})
 	if !version {
 		return nil
 	}

@@ -22,9 +22,9 @@ type keyFile struct {
 
 // applyVersionOp executes vfs.OpPutVersion, vfs.OpPutDeleteMarker or vfs.OpDeleteVersion.
 func (v *versionTx) applyVersionOp() error {
-	x, op := v.cur, v.cur.op
+	x, op := v.txOp, v.txOp.op
 	if v.role != fsapi.RoleVersionOwner {
-		return errHistory()
+		return errHistoryReadOnly()
 	}
 	k, f, err := v.resolveKey(op.To)
 	if op.Kind == vfs.OpDeleteVersion && op.IfIno == 0 && (errors.Is(err, fsapi.NotExist) || errors.Is(err, fsapi.NotDir)) {
@@ -40,7 +40,7 @@ func (v *versionTx) applyVersionOp() error {
 	if op.IfChange != 0 && f.in != nil && f.in.Ino == op.IfIno {
 		x.requestQuiesce(f.in)
 	}
-	if op.Kind == vfs.OpDeleteVersion && !x.hasSiblings { // a full quota must not prevent pinning the other ids
+	if op.Kind == vfs.OpDeleteVersion && !x.sharesTx { // a full quota must not prevent pinning the other ids
 		x.tx.SkipQuotas()
 	}
 	edits, err := v.history(k).Plan(op, current, x.tx.Now())
@@ -52,7 +52,7 @@ func (v *versionTx) applyVersionOp() error {
 
 // resolveKey finds the key at a path. If that is a directory, the key's file is vfs.SelfName in it.
 func (v *versionTx) resolveKey(path string) (k objectKey, f keyFile, err error) {
-	x := v.cur
+	x := v.txOp
 	if f.dir, f.name, err = x.resolvePath(path); err != nil || f.name == "" {
 		return k, f, cmp.Or(err, fsapi.Errorf(fsapi.Invalid, "the root is not a key"))
 	}
@@ -76,12 +76,12 @@ func (v *versionTx) currentVersion(k objectKey, in *meta.Inode) (current *object
 	} else if in == nil || in.Type != fsapi.TypeRegular {
 		return current, nil
 	}
-	value, err := objectXattr(v.cur.tx, in)
+	value, err := objectXattr(v.txOp.tx, in)
 	current = &objectmeta.Version{Attr: in.Attr, Record: objectmeta.Parse(value)}
-	if err != nil || folder && !current.Record.Folder {
+	if err != nil || folder && !current.Record.IsFolder {
 		return nil, err
 	}
-	current.Record.Folder = folder // a file is preserved even if its record claims otherwise
+	current.Record.IsFolder = folder // a file is preserved even if its record claims otherwise
 	return current, v.history(k).Identify(current)
 }
 
@@ -96,28 +96,28 @@ func (v *versionTx) history(k objectKey) objectmeta.History {
 			if !records {
 				return fn(*e, nil), nil
 			}
-			in, err := v.cur.tx.Lookup(dir.Ino, e.Name)
+			in, err := v.txOp.tx.Lookup(dir.Ino, e.Name)
 			if err != nil {
 				return false, err
 			}
-			if in.Ino == v.cur.op.IfIno { // IfChange may refer to a counter that is only in memory
-				e.Attr = v.cur.trackInode(in).Attr
+			if in.Ino == v.txOp.op.IfIno { // IfChange may refer to a counter that is only in memory
+				e.Attr = v.txOp.trackInode(in).Attr
 			}
-			value, err := objectXattr(v.cur.tx, in)
+			value, err := objectXattr(v.txOp.tx, in)
 			return err == nil && fn(*e, value), err
 		})
 	}
 }
 
 // supersede prepares the history of k for a new version that another door writes, and returns that version's name.
-// deleted means that k had no file. Only a request replaces the null version of a suspended bucket.
+// deleted means that k had no file. Only an HTTP request replaces the null version of a suspended bucket.
 func (v *versionTx) supersede(k objectKey, deleted bool) (name string, err error) {
 	null := k.bucket.suspended()
 	newest, edits, err := v.history(k).Supersede(deleted, null && v.role == fsapi.RoleRequest)
 	if err != nil {
 		return "", err
 	}
-	return objectmeta.NewVersionName(v.cur.tx.Now(), newest, null), v.applyEdits(k, keyFile{}, edits)
+	return objectmeta.NewVersionName(v.txOp.tx.Now(), newest, null), v.applyEdits(k, keyFile{}, edits)
 }
 
 // applyEdits changes the versions of k. f is needed for edits of the current version.
@@ -127,7 +127,7 @@ func (v *versionTx) applyEdits(k objectKey, f keyFile, edits []objectmeta.Edit) 
 		at := f
 		if e.Noncurrent && err == nil {
 			at = keyFile{dir: history, name: e.Name}
-			at.in, err = v.cur.lookupRaw(history, e.Name)
+			at.in, err = v.txOp.lookupRaw(history, e.Name)
 		}
 		if err == nil {
 			err = v.permitEdit(e, at, k.dir, f.dir)
@@ -135,7 +135,7 @@ func (v *versionTx) applyEdits(k objectKey, f keyFile, edits []objectmeta.Edit) 
 		if err == nil {
 			err = v.applyEdit(e, at, history, f)
 		}
-		pinsID := e.Action == objectmeta.StoreRecord || e.Hides != nil
+		pinsID := e.Action == objectmeta.StoreRecord || e.HiddenVersion != nil
 		if err != nil && (!pinsID || !isOutOfSpace(err) && !errors.Is(err, fsapi.Immutable)) {
 			return err
 		}
@@ -146,7 +146,7 @@ func (v *versionTx) applyEdits(k objectKey, f keyFile, edits []objectmeta.Edit) 
 // permitEdit checks the file modes for an edit of the entry at. Other doors have been checked for their own operation.
 // A change of history needs write permission on its folder: its own mode is a copy, which a later chmod does not reach.
 func (v *versionTx) permitEdit(e objectmeta.Edit, at keyFile, folder, keyDir *meta.Inode) error {
-	switch x := v.cur; {
+	switch x := v.txOp; {
 	case v.role != fsapi.RoleVersionOwner:
 	case e.Action == objectmeta.Remove && !e.Noncurrent:
 		return x.mayDelete(at.dir, at.in)
@@ -162,10 +162,10 @@ func (v *versionTx) permitEdit(e objectmeta.Edit, at keyFile, folder, keyDir *me
 
 // applyEdit applies e to the entry at. f is the entry of the key itself.
 func (v *versionTx) applyEdit(e objectmeta.Edit, at keyFile, history *meta.Inode, f keyFile) error {
-	x := v.cur
+	x := v.txOp
 	switch e.Action {
 	case objectmeta.Retire:
-		if moved, err := v.retire(at, history, e.Name); err != nil || moved {
+		if moved, err := v.makeNoncurrent(at, history, e.Name); err != nil || moved {
 			return err
 		}
 		return x.unlink(at.dir, at.name, at.in)
@@ -176,7 +176,7 @@ func (v *versionTx) applyEdit(e objectmeta.Edit, at keyFile, history *meta.Inode
 		if err := v.moveVersion(at, f.dir, f.name); err != nil {
 			return err
 		}
-		return v.undelete(x.deletedDirs)
+		return v.reviveDirs(x.deletedDirs)
 	case objectmeta.RenameToID:
 		return v.moveVersion(at, history, e.ID)
 	case objectmeta.Remove:
@@ -192,18 +192,18 @@ func (v *versionTx) applyEdit(e objectmeta.Edit, at keyFile, history *meta.Inode
 
 // moveVersion renames a noncurrent version to a free name.
 func (v *versionTx) moveVersion(from keyFile, to *meta.Inode, name string) error {
-	v.cur.notify(fsapi.Change{Kind: fsapi.ChangeRename, Ino: from.in.Ino, Dir: to.Ino, Name: name, FromDir: from.dir.Ino, From: from.name, Type: from.in.Type})
-	return v.moveRetained(from.dir, from.name, from.in, to, name)
+	v.txOp.notify(fsapi.Change{Kind: fsapi.ChangeRename, Ino: from.in.Ino, Dir: to.Ino, Name: name, FromDir: from.dir.Ino, From: from.name, Type: from.in.Type})
+	return v.renameIgnoringRetention(from.dir, from.name, from.in, to, name)
 }
 
 // putMarker creates the file of a delete marker.
 func (v *versionTx) putMarker(history *meta.Inode, marker *objectmeta.Version) error {
-	c := v.cur.c
-	in, err := v.cur.createInode(history, marker.Name, meta.NewInode{Type: fsapi.TypeRegular, Mode: 0o644, Uid: c.Uid, Gid: c.Gid, Mtime: &marker.Attr.Mtime})
+	c := v.txOp.c
+	in, err := v.txOp.createInode(history, marker.Name, meta.NewInode{Type: fsapi.TypeRegular, Mode: 0o644, Uid: c.Uid, Gid: c.Gid, Mtime: &marker.Attr.Mtime})
 	if err != nil {
 		return err
 	}
-	v.cur.notify(fsapi.Change{Kind: fsapi.ChangeCreate, Ino: in.Ino, Dir: history.Ino, Name: marker.Name, Type: in.Type})
+	v.txOp.notify(fsapi.Change{Kind: fsapi.ChangeCreate, Ino: in.Ino, Dir: history.Ino, Name: marker.Name, Type: in.Type})
 	marker.Record.Stamp = in.ContentStamp()
 	if err := v.storeRecord(in, &marker.Record); err != nil { // no caller may commit the file without it
 		return fsapi.Errorf(fsapi.Other, "store a delete marker: %s", err.Error())
@@ -233,7 +233,7 @@ func (v *versionTx) storeRecord(in *meta.Inode, rec *objectmeta.Record) error {
 	if err != nil {
 		return err
 	}
-	v.cur.requestQuiesce(in)
-	v.cur.notify(fsapi.Change{Kind: fsapi.ChangeAttr, Ino: in.Ino, Type: in.Type})
-	return v.cur.tx.SetXattr(in, vfs.ObjectXattr, value)
+	v.txOp.requestQuiesce(in)
+	v.txOp.notify(fsapi.Change{Kind: fsapi.ChangeAttr, Ino: in.Ino, Type: in.Type})
+	return v.txOp.tx.SetXattr(in, vfs.ObjectXattr, value)
 }

@@ -11,21 +11,21 @@ import (
 )
 
 const (
-	// maxClonedExtents bounds what one transaction clones: kv.MaxBatch holds about twice as many.
+	// maxClonedExtents bounds what one transaction clones: kv.MaxBatchBytes holds about twice as many.
 	maxClonedExtents = 100_000
 	// maxPutClone is the size in bytes up to which OpPut preserves the old version as a clone, so that the file keeps
 	// its inode number as it does outside buckets.
 	maxPutClone = 64 << 20
 )
 
-// versionTx applies the versioning rules (versionzone.go) inside one transaction: an old version enters history
-// atomically with the change that replaces it.
+// versionTx applies the S3 versioning rules (versionzone.go) inside one transaction: an old version enters history, the
+// directory of its key's noncurrent versions, atomically with the change that replaces it.
 type versionTx struct {
-	cur     *txOp // the current operation
-	role    fsapi.Role
-	zones   map[fsapi.Ino]zone // cache, by directory
-	written []newVersion       // get the default retention when the transaction ends
-	extents int                // cloned so far
+	txOp          *txOp // the current operation
+	role          fsapi.Role
+	zones         map[fsapi.Ino]zone // cache, by directory
+	newVersions   []newVersion       // get the default retention when the transaction ends
+	clonedExtents int                // cloned so far
 }
 
 type newVersion struct {
@@ -49,7 +49,7 @@ func (v *versionTx) zoneOf(dir *meta.Inode) (z zone, err error) {
 		return z, nil
 	}
 	if dir.Parent != 0 {
-		parent, err := v.cur.tx.Inode(dir.Parent)
+		parent, err := v.txOp.tx.Inode(dir.Parent)
 		if err != nil {
 			return z, err
 		}
@@ -58,7 +58,7 @@ func (v *versionTx) zoneOf(dir *meta.Inode) (z zone, err error) {
 		}
 	}
 	if z = z.child(dir.Name); z.bucket == nil {
-		z, err = readBucket(v.cur.tx, dir)
+		z, err = readBucket(v.txOp.tx, dir)
 	}
 	if v.zones == nil {
 		v.zones = map[fsapi.Ino]zone{}
@@ -77,11 +77,11 @@ func (v *versionTx) keyOf(dir *meta.Inode, name string) (k objectKey, err error)
 	k = objectKey{z.child(name), dir, name}
 	switch {
 	case err != nil:
-	case k.history:
-		err = errHistory()
+	case k.inHistory:
+		err = errHistoryReadOnly()
 	case k.bucket != nil && name == vfs.SelfName && dir.Ino != k.bucket.ino:
 		k.name = dir.Name
-		k.dir, err = v.cur.loadInode(dir.Parent)
+		k.dir, err = v.txOp.loadInode(dir.Parent)
 	}
 	return k, err
 }
@@ -91,7 +91,7 @@ func (v *versionTx) keyOf(dir *meta.Inode, name string) (k objectKey, err error)
 func (v *versionTx) historyDir(k objectKey, create bool, file *meta.Inode) (*meta.Inode, error) {
 	at := k.dir
 	for _, name := range []string{vfs.VersionsName, k.name} {
-		next, err := v.cur.lookupRaw(at, name)
+		next, err := v.txOp.lookupRaw(at, name)
 		switch {
 		case err != nil || next == nil && !create:
 			return nil, err
@@ -114,8 +114,8 @@ func (v *versionTx) historyDir(k objectKey, create bool, file *meta.Inode) (*met
 // forEachEntry calls fn for the entries of dir that follow after, in name order, until fn returns false or an error.
 // dir may be nil, and fn may modify it.
 func (v *versionTx) forEachEntry(dir *meta.Inode, after string, fn func(e *fsapi.Dirent) (bool, error)) error {
-	for n := 1; dir != nil; n = min(8*n, dirPage) { // the first is often enough
-		page, err := v.cur.tx.ReadDir(dir.Ino, after, n)
+	for n := 1; dir != nil; n = min(8*n, entriesPerPage) { // the first is often enough
+		page, err := v.txOp.tx.ReadDir(dir.Ino, after, n)
 		if err != nil {
 			return err
 		}
@@ -136,7 +136,7 @@ func (v *versionTx) forEachEntry(dir *meta.Inode, after string, fn func(e *fsapi
 // suspended bucket, which is not preserved.
 func (v *versionTx) historyName(k objectKey, in *meta.Inode) (string, error) {
 	current, err := v.currentVersion(k, in)
-	if err != nil || !current.Preserved(k.bucket.suspended()) {
+	if err != nil || !current.IsPreserved(k.bucket.suspended()) {
 		return "", err
 	}
 	return current.Name, nil
@@ -155,7 +155,7 @@ func (v *versionTx) cloneToHistory(k objectKey, in *meta.Inode) error {
 	cloned, err := v.cloneVersion(in, history, name)
 	if err == nil && !cloned {
 		kind := fsapi.FileTooBig
-		if v.cur.op.Kind == vfs.OpRename {
+		if v.txOp.op.Kind == vfs.OpRename {
 			kind = fsapi.CrossDevice // mv(1) copies then
 		}
 		return fsapi.Errorf(kind, "keeping the version of %q would clone more than %d extents at once: copy it, and remove the original", k.name, maxClonedExtents)
@@ -167,7 +167,7 @@ func (v *versionTx) cloneToHistory(k objectKey, in *meta.Inode) error {
 // went to history; otherwise the caller must still remove it.
 func (v *versionTx) moveToHistory(k objectKey, dir *meta.Inode, name string, in *meta.Inode) (moved bool, err error) {
 	if v.role != fsapi.RoleRequest { // a request makes a locked version noncurrent, as S3 does
-		if err := v.cur.tx.Mutable(in); err != nil {
+		if err := v.txOp.tx.CheckMutable(in); err != nil {
 			return false, err
 		}
 	}
@@ -179,31 +179,31 @@ func (v *versionTx) moveToHistory(k objectKey, dir *meta.Inode, name string, in 
 	if err != nil {
 		return false, err
 	}
-	return v.retire(keyFile{dir, name, in}, history, oldName)
+	return v.makeNoncurrent(keyFile{dir, name, in}, history, oldName)
 }
 
-// retire moves the file of a key into history or, if it can still be written to, clones it. moved reports the former.
-func (v *versionTx) retire(f keyFile, history *meta.Inode, oldName string) (moved bool, err error) {
+// makeNoncurrent moves the file of a key into history or, if it can still be written to, clones it. moved reports the former.
+func (v *versionTx) makeNoncurrent(f keyFile, history *meta.Inode, oldName string) (moved bool, err error) {
 	dir, name, in := f.dir, f.name, f.in
 	if v.isWritableElsewhere(in) {
 		if cloned, err := v.cloneVersion(in, history, oldName); err != nil || cloned {
 			return false, err
 		}
 	}
-	v.cur.notify(fsapi.Change{Kind: fsapi.ChangeRemove, Ino: in.Ino, Dir: dir.Ino, Name: name, Type: in.Type})
-	v.cur.notify(fsapi.Change{Kind: fsapi.ChangeCreate, Ino: in.Ino, Dir: history.Ino, Name: oldName, Type: in.Type})
-	return true, v.moveRetained(dir, name, in, history, oldName)
+	v.txOp.notify(fsapi.Change{Kind: fsapi.ChangeRemove, Ino: in.Ino, Dir: dir.Ino, Name: name, Type: in.Type})
+	v.txOp.notify(fsapi.Change{Kind: fsapi.ChangeCreate, Ino: in.Ino, Dir: history.Ino, Name: oldName, Type: in.Type})
+	return true, v.renameIgnoringRetention(dir, name, in, history, oldName)
 }
 
 // isWritableElsewhere reports whether a file can be modified through another link or an open handle, so that history
 // needs a clone.
 func (v *versionTx) isWritableElsewhere(in *meta.Inode) bool {
-	return (in.Nlink > 1 || v.hasWriters(in)) && in.Type == fsapi.TypeRegular && v.cur.tx.Mutable(in) == nil
+	return (in.Nlink > 1 || v.hasWriters(in)) && in.Type == fsapi.TypeRegular && v.txOp.tx.CheckMutable(in) == nil
 }
 
 // hasWriters reports whether a file is open for writing.
 func (v *versionTx) hasWriters(in *meta.Inode) bool {
-	n := v.cur.m.fs.names.nodes.pinCached(in.Ino)
+	n := v.txOp.m.fs.names.nodes.pinCached(in.Ino)
 	if n == nil {
 		return false
 	}
@@ -213,13 +213,13 @@ func (v *versionTx) hasWriters(in *meta.Inode) bool {
 	return n.writers > 0
 }
 
-// moveRetained renames within history or into it. Retention does not prevent that, because the file remains a version
+// renameIgnoringRetention renames within history or into it. Retention does not prevent that, because the file remains a version
 // of its key.
-func (v *versionTx) moveRetained(dir *meta.Inode, name string, in, to *meta.Inode, toName string) error {
-	v.cur.m.fs.names.moveCount.Add(1)
-	v.cur.tx.MoveRetained(true)
-	defer v.cur.tx.MoveRetained(false)
-	return v.cur.tx.Rename(dir, name, in, to, toName, nil, false, meta.KeepNone)
+func (v *versionTx) renameIgnoringRetention(dir *meta.Inode, name string, in, to *meta.Inode, toName string) error {
+	v.txOp.m.fs.names.moveCount.Add(1)
+	v.txOp.tx.AllowMovingRetained(true)
+	defer v.txOp.tx.AllowMovingRetained(false)
+	return v.txOp.tx.Rename(dir, name, in, to, toName, nil, false, meta.UnlinkDelete)
 }
 
 // copyXattrs copies the named extended attributes, or all of them without names. It never copies retention.
@@ -228,17 +228,17 @@ func (v *versionTx) copyXattrs(from, to *meta.Inode, names ...string) (err error
 		return nil
 	}
 	if names == nil {
-		if names, err = v.cur.tx.Xattrs(from.Ino); err != nil {
+		if names, err = v.txOp.tx.Xattrs(from.Ino); err != nil {
 			return err
 		}
 	}
 	for _, name := range names {
-		value, err := v.cur.tx.Xattr(from.Ino, name)
+		value, err := v.txOp.tx.Xattr(from.Ino, name)
 		if fsapi.KindOf(err) == fsapi.NoAttr || name == vfs.RetentionXattr {
 			continue
 		}
 		if err == nil {
-			err = v.cur.tx.CopyXattr(to, name, value)
+			err = v.txOp.tx.CopyXattr(to, name, value)
 		}
 		if err != nil {
 			return err
@@ -251,56 +251,56 @@ func (v *versionTx) copyPolicy(from, to *meta.Inode) error {
 	if from.Flags&meta.HasPolicy == 0 {
 		return nil
 	}
-	p, err := v.cur.tx.Policy(from.Ino)
+	p, err := v.txOp.tx.Policy(from.Ino)
 	if err != nil {
 		return err
 	}
-	return v.cur.tx.SetPolicy(to, p)
+	return v.txOp.tx.SetPolicy(to, p)
 }
 
 // createLike makes an empty file with the owner, mode, attributes and policy of another. ino may be 0.
 func (v *versionTx) createLike(dir *meta.Inode, name string, like *meta.Inode, ino fsapi.Ino) (*meta.Inode, error) {
-	in, err := v.cur.createInode(dir, name, meta.NewInode{Type: like.Type, Mode: like.Mode, Uid: like.Uid, Gid: like.Gid, Ino: ino})
+	in, err := v.txOp.createInode(dir, name, meta.NewInode{Type: like.Type, Mode: like.Mode, Uid: like.Uid, Gid: like.Gid, Ino: ino})
 	if err != nil {
 		return nil, err
 	}
-	v.cur.notify(fsapi.Change{Kind: fsapi.ChangeCreate, Ino: in.Ino, Dir: dir.Ino, Name: name, Type: in.Type})
+	v.txOp.notify(fsapi.Change{Kind: fsapi.ChangeCreate, Ino: in.Ino, Dir: dir.Ino, Name: name, Type: in.Type})
 	return in, cmp.Or(v.copyXattrs(like, in), v.copyPolicy(like, in))
 }
 
 // cloneVersion creates a file that shares the extents of in and looks identical to S3. It does nothing and reports
 // false if that would exceed maxClonedExtents.
 func (v *versionTx) cloneVersion(in, dir *meta.Inode, name string) (bool, error) {
-	v.cur.requestQuiesce(in)
-	budget := maxClonedExtents - v.extents
-	exts, err := v.cur.tx.Extents(in.Ino, 0, fsapi.MaxFileSize, budget+1)
+	v.txOp.requestQuiesce(in)
+	budget := maxClonedExtents - v.clonedExtents
+	exts, err := v.txOp.tx.Extents(in.Ino, 0, fsapi.MaxFileSize, budget+1)
 	if err != nil || len(exts) > budget {
 		return false, err
 	}
-	v.extents += len(exts)
+	v.clonedExtents += len(exts)
 	created, err := v.createLike(dir, name, in, 0)
 	if err == nil && len(exts) > 0 {
-		err = v.cur.tx.SetExtents(created, 0, exts[len(exts)-1].End(), exts)
+		err = v.txOp.tx.SetExtents(created, 0, exts[len(exts)-1].End(), exts)
 	}
 	if err != nil {
 		return false, err
 	}
 	created.Size, created.Skew, created.Atime, created.Mtime, created.Btime = in.Size, in.Skew, in.Atime, in.Mtime, in.Btime
-	rec, err := readObjectRecord(v.cur.tx, in)
+	rec, err := readObjectRecord(v.txOp.tx, in)
 	if err != nil {
 		return false, err
 	}
 	rec.Restamp(&in.Attr)
 	rec.ETag = rec.ETagOf(&in.Attr) // a derived ETag depends on the inode number
-	return true, cmp.Or(v.storeRecord(created, &rec), v.cur.tx.SetInode(created))
+	return true, cmp.Or(v.storeRecord(created, &rec), v.txOp.tx.SetInode(created))
 }
 
 func isOutOfSpace(err error) bool {
 	return fsapi.KindOf(err) == fsapi.Quota || fsapi.KindOf(err) == fsapi.NoSpace
 }
 
-// markDeleted adds a delete marker to a key that loses its file.
-func (v *versionTx) markDeleted(k objectKey, file *meta.Inode) error {
+// addDeleteMarker adds a delete marker to a key that loses its file.
+func (v *versionTx) addDeleteMarker(k objectKey, file *meta.Inode) error {
 	if k.bucket.suspended() && v.role != fsapi.RoleRequest { // a null marker would replace an old version
 		return nil
 	}
@@ -315,7 +315,7 @@ func (v *versionTx) markDeleted(k objectKey, file *meta.Inode) error {
 	if err != nil {
 		return err
 	}
-	if err := v.putMarker(history, objectmeta.NewMarker(name, v.cur.tx.Now(), objectmeta.Record{})); !isOutOfSpace(err) {
+	if err := v.putMarker(history, objectmeta.NewMarker(name, v.txOp.tx.Now(), objectmeta.Record{})); !isOutOfSpace(err) {
 		return err
 	}
 	return nil // the key has an implicit marker
@@ -324,7 +324,7 @@ func (v *versionTx) markDeleted(k objectKey, file *meta.Inode) error {
 // assignVersionID records a new version id for the file of k. Unless version is set, a mount may later overwrite the
 // file without preserving it. wasDeleted means that k had no file before.
 func (v *versionTx) assignVersionID(k objectKey, in *meta.Inode, version, wasDeleted bool) error {
-	rec, err := readObjectRecord(v.cur.tx, in)
+	rec, err := readObjectRecord(v.txOp.tx, in)
 	if err != nil {
 		return err
 	}
@@ -335,7 +335,7 @@ func (v *versionTx) assignVersionID(k objectKey, in *meta.Inode, version, wasDel
 	if rec.Restamp(&in.Attr); !version {
 		rec.Stamp = objectmeta.NoContent
 	}
-	rec.Arrived = v.cur.tx.Now().UTC()
+	rec.CurrentSince = v.txOp.tx.Now().UTC()
 	rec.SetVersion(name)
 	return v.storeRecord(in, &rec)
 }
@@ -344,15 +344,15 @@ func (v *versionTx) assignVersionID(k objectKey, in *meta.Inode, version, wasDel
 // version of another key, and replaced that k had a file before.
 func (v *versionTx) makeCurrent(k objectKey, in *meta.Inode, wasVersion, replaced bool) error {
 	switch {
-	case !k.hasKeys() || in.Type != fsapi.TypeRegular || k.temp && !wasVersion:
+	case !k.hasKeys() || in.Type != fsapi.TypeRegular || k.inTemp && !wasVersion:
 		return nil
-	case k.temp: // renamed to a temporary name; its old key has preserved it
+	case k.inTemp: // renamed to a temporary name; its old key has preserved it
 		return v.assignVersionID(k, in, false, false)
 	case v.role == fsapi.RoleMount && !wasVersion:
-		return k.scheduleRetention(v.cur.tx, v.cur.m.fs.o.Meta, in)
+		return k.scheduleRetention(v.txOp.tx, v.txOp.m.fs.o.Meta, in)
 	}
 	if k.hasDefaultRetention() {
-		v.written = append(v.written, newVersion{in, k.zone})
+		v.newVersions = append(v.newVersions, newVersion{in, k.zone})
 	}
 	return v.assignVersionID(k, in, true, !replaced)
 }
@@ -360,13 +360,13 @@ func (v *versionTx) makeCurrent(k objectKey, in *meta.Inode, wasVersion, replace
 // applyDefaultRetention locks the new versions. It runs last, because later operations could not set the times of a
 // retained file.
 func (v *versionTx) applyDefaultRetention() error {
-	for _, w := range v.written {
+	for _, w := range v.newVersions {
 		if w.in.Nlink == 0 {
 			continue
 		}
-		now := v.cur.m.fs.o.Meta.RetentionNow()
+		now := v.txOp.m.fs.o.Meta.RetentionNow()
 		r := w.zone.defaultRetention(now)
-		if err := v.cur.tx.SetRetention(w.in, policy.Retained{Mode: r.Mode, Until: now.Add(r.Period)}, false); err != nil {
+		if err := v.txOp.tx.SetRetention(w.in, policy.Retained{Mode: r.Mode, Until: now.Add(r.Period)}, false); err != nil {
 			return err
 		}
 	}
@@ -379,16 +379,16 @@ func (v *versionTx) beforeWrite(dir *meta.Inode, name string, in *meta.Inode) er
 	if err != nil {
 		return err
 	}
-	if is, err := k.isVersion(v.cur.tx, in, v.role); err != nil || !is {
+	if is, err := k.isVersion(v.txOp.tx, in, v.role); err != nil || !is {
 		return err
 	}
-	if err := v.cur.tx.Mutable(in); err != nil {
+	if err := v.txOp.tx.CheckMutable(in); err != nil {
 		return err
 	}
 	if err := v.cloneToHistory(k, in); err != nil {
 		return err
 	}
-	if err := k.scheduleRetention(v.cur.tx, v.cur.m.fs.o.Meta, in); err != nil {
+	if err := k.scheduleRetention(v.txOp.tx, v.txOp.m.fs.o.Meta, in); err != nil {
 		return err
 	}
 	return v.assignVersionID(k, in, v.role != fsapi.RoleMount, false)
@@ -399,7 +399,7 @@ func (v *versionTx) beforeWriteByLink(dir *meta.Inode, name string, in *meta.Ino
 	if in.Nlink < 2 || in.Type != fsapi.TypeRegular || in.Parent == dir.Ino && in.Name == name {
 		return nil
 	}
-	primary, err := v.cur.loadInode(in.Parent)
+	primary, err := v.txOp.loadInode(in.Parent)
 	if err != nil {
 		return err
 	}
@@ -411,25 +411,25 @@ func (v *versionTx) beforePut(k objectKey, dir *meta.Inode, name string, in *met
 	if err := v.beforeWriteByLink(dir, name, in); err != nil {
 		return nil, err
 	}
-	if is, err := k.isVersion(v.cur.tx, in, v.role); err != nil || !is {
+	if is, err := k.isVersion(v.txOp.tx, in, v.role); err != nil || !is {
 		return in, err
 	}
-	if v.cur.tx.Mutable(in) == nil && (in.Used <= maxPutClone || v.isWritableElsewhere(in)) {
+	if v.txOp.tx.CheckMutable(in) == nil && (in.Used <= maxPutClone || v.isWritableElsewhere(in)) {
 		if err := v.cloneToHistory(k, in); err != nil || in.Nlink > 1 || !v.hasWriters(in) {
 			return in, err
 		}
-		// Writes in flight have already passed beforeWrite, and must not modify the new version.
+		// Writes in flight have already passed preserveBeforeWrite, and must not modify the new version.
 		temp := historyTempName()
-		created, err := v.createLike(dir, temp, in, v.cur.newIno)
+		created, err := v.createLike(dir, temp, in, v.txOp.newIno)
 		if err != nil {
 			return nil, err
 		}
-		return created, v.cur.moveName(dir, temp, created, dir, name, in)
+		return created, v.txOp.renameEntry(dir, temp, created, dir, name, in)
 	}
 	if moved, err := v.moveToHistory(k, dir, name, in); err != nil || !moved {
 		return in, err
 	}
-	return v.createLike(dir, name, in, v.cur.newIno)
+	return v.createLike(dir, name, in, v.txOp.newIno)
 }
 
 // remove unlinks a name, preserving its version and adding a delete marker where the rules require.
@@ -440,17 +440,17 @@ func (v *versionTx) remove(dir *meta.Inode, name string, in *meta.Inode) error {
 	}
 	// A clone replaces its file, and each file leaves one marker, so a removal is exempt from byte and owner quotas.
 	// Other operations in a batch must not share that exemption.
-	if k.hasKeys() && !v.cur.hasSiblings && (in.Nlink == 1 || in.Type == fsapi.TypeDirectory) {
-		v.cur.tx.SkipQuotas()
+	if k.hasKeys() && !v.txOp.sharesTx && (in.Nlink == 1 || in.Type == fsapi.TypeDirectory) {
+		v.txOp.tx.SkipQuotas()
 	}
 	moved, version, err := v.preserveEntry(k, dir, name, in)
 	if err == nil && version {
-		err = v.markDeleted(k, in)
+		err = v.addDeleteMarker(k, in)
 	}
 	if err != nil || moved {
 		return err
 	}
-	return v.cur.unlink(dir, name, in)
+	return v.txOp.unlink(dir, name, in)
 }
 
 // preserveEntry saves the version or history that must outlive a name. moved reports that this has already removed the name.
@@ -459,7 +459,7 @@ func (v *versionTx) preserveEntry(k objectKey, dir *meta.Inode, name string, in 
 		moved, err = v.replaceWithTombstone(k.zone, dir, name, in)
 		return moved, false, err
 	}
-	if version, err = k.isVersion(v.cur.tx, in, v.role); err == nil && version {
+	if version, err = k.isVersion(v.txOp.tx, in, v.role); err == nil && version {
 		moved, err = v.moveToHistory(k, dir, name, in)
 	}
 	return moved, version, err
@@ -493,11 +493,11 @@ func (v *versionTx) renameFrom(source objectKey, dir *meta.Inode, name string, i
 			victim = nil
 		}
 	}
-	rename := func() (*meta.Inode, error) { return in, v.cur.moveName(dir, name, in, to, toName, victim) }
+	rename := func() (*meta.Inode, error) { return in, v.txOp.renameEntry(dir, name, in, to, toName, victim) }
 	if in.Type == fsapi.TypeDirectory {
 		return v.renameDir(&vacatedPath{parent: &vacatedPath{dir: dir}, name: name, moved: in, zone: source.zone}, target.zone, to, toName, rename)
 	}
-	version, err := source.isVersion(v.cur.tx, in, v.role)
+	version, err := source.isVersion(v.txOp.tx, in, v.role)
 	if err == nil && version {
 		err = v.deleteSourceKey(source, in)
 	}
@@ -512,33 +512,33 @@ func (v *versionTx) renameFrom(source objectKey, dir *meta.Inode, name string, i
 
 // deleteSourceKey preserves the version of a key whose file is renamed away, and adds a delete marker.
 func (v *versionTx) deleteSourceKey(k objectKey, in *meta.Inode) error {
-	if err := v.cur.tx.Mutable(in); err != nil {
+	if err := v.txOp.tx.CheckMutable(in); err != nil {
 		return err
 	}
 	if err := v.cloneToHistory(k, in); err != nil {
 		return err
 	}
-	return v.markDeleted(k, in)
+	return v.addDeleteMarker(k, in)
 }
 
 // renameForS3 is a plain rename, except that a shared file goes into history as a clone. The S3 door of an
 // earlier release retires versions this way.
 func (v *versionTx) renameForS3(dir *meta.Inode, name string, in, to *meta.Inode, toName string, victim *meta.Inode) error {
-	if v.cur.op.Retained && victim == nil && v.isWritableElsewhere(in) {
+	if v.txOp.op.MayMoveRetained && victim == nil && v.isWritableElsewhere(in) {
 		from, errFrom := v.zoneOf(dir)
 		into, errInto := v.zoneOf(to)
 		if err := cmp.Or(errFrom, errInto); err != nil {
 			return err
 		}
-		if into.history && !from.history {
+		if into.inHistory && !from.inHistory {
 			cloned, err := v.cloneVersion(in, to, toName)
 			if err != nil {
 				return err
 			}
 			if cloned {
-				return v.cur.unlink(dir, name, in)
+				return v.txOp.unlink(dir, name, in)
 			}
 		}
 	}
-	return v.cur.moveName(dir, name, in, to, toName, victim)
+	return v.txOp.renameEntry(dir, name, in, to, toName, victim)
 }

@@ -32,8 +32,8 @@ func (t *treeCopy) isHistory(ctx context.Context, dir fsapi.Ino, e *fsapi.Dirent
 	return z.isHistoryEntry(e), err
 }
 
-// fillEntry restores or copies one entry of the snapshot, in the first pass.
-func (t *treeCopy) fillEntry(ctx context.Context, dir fsapi.Ino, e *fsapi.Dirent) error {
+// populateEntry restores or copies one entry of the snapshot, in the first pass.
+func (t *treeCopy) populateEntry(ctx context.Context, dir fsapi.Ino, e *fsapi.Dirent) error {
 	history, err := t.isHistory(ctx, dir, e)
 	switch {
 	case err != nil || history && !t.inPlace:
@@ -44,28 +44,28 @@ func (t *treeCopy) fillEntry(ctx context.Context, dir fsapi.Ino, e *fsapi.Dirent
 	return t.copyEntry(ctx, dir, e.Name, e.Ino)
 }
 
-// verbatim returns credentials with which the server copies files as they are, and creates no versions. Other callers
+// withoutVersioning returns credentials with which the server copies files as they are, and creates no versions. Other callers
 // keep their role.
-func verbatim(c *fsapi.Cred) *fsapi.Cred {
-	by := *c
+func withoutVersioning(c *fsapi.Cred) *fsapi.Cred {
+	cred := *c
 	if c.Door.Role == fsapi.RoleServer {
-		by.Door.Role = fsapi.RoleVersionOwner
+		cred.Door.Role = fsapi.RoleVersionOwner
 	}
-	return &by
+	return &cred
 }
 
 // addHistory recursively copies the parts of a snapshot's history entry that the live directory lacks.
 func (t *treeCopy) addHistory(ctx context.Context, dir fsapi.Ino, e *fsapi.Dirent) error {
-	live, err := t.fs.Lookup(ctx, verbatim(t.c), dir, e.Name)
+	live, err := t.fs.Lookup(ctx, withoutVersioning(t.c), dir, e.Name)
 	if fsapi.KindOf(err) == fsapi.NotExist {
-		plain := &treeCopy{fs: t.fs, c: verbatim(t.c), id: t.id, inPlace: true, linked: map[fsapi.Ino]fsapi.Ino{}}
+		plain := &treeCopy{fs: t.fs, c: withoutVersioning(t.c), snapshot: t.snapshot, inPlace: true, hardLinks: map[fsapi.Ino]fsapi.Ino{}}
 		err = plain.copyEntry(ctx, dir, e.Name, e.Ino)
-		t.done.Changed += plain.done.Changed
+		t.counts.Changed += plain.counts.Changed
 		return err
 	}
 	for last := ""; err == nil && live.Type == fsapi.TypeDirectory && e.Type == fsapi.TypeDirectory; {
 		var page []fsapi.Dirent
-		err = t.view(ctx, func(tx *meta.Tx) (err error) {
+		err = t.viewSnapshot(ctx, func(tx *meta.Tx) (err error) {
 			page, err = tx.ReadDir(e.Ino, last, copyPage)
 			return err
 		})
@@ -86,7 +86,7 @@ func (t *treeCopy) outsideHistory(ctx context.Context, in *meta.Inode) (*meta.In
 		return in, nil
 	}
 	z, err := t.liveZone(ctx, in.Ino)
-	if z.history {
+	if z.inHistory {
 		in = nil
 	}
 	return in, err
@@ -111,9 +111,9 @@ func (t *treeCopy) rmdir(ctx context.Context, dir fsapi.Ino, name string, ino fs
 	return err
 }
 
-// restorable reports whether a restore sets an extended attribute of a live inode as the snapshot
+// isRestorableXattr reports whether a restore sets an extended attribute of a live inode as the snapshot
 // has it. Retention and versioning outlast it.
-func restorable(tx *meta.Tx, in *meta.Inode, name string) bool {
+func isRestorableXattr(tx *meta.Tx, in *meta.Inode, name string) bool {
 	if name != vfs.BucketXattr {
 		return name != fsapi.RetentionXattr
 	}
@@ -121,10 +121,10 @@ func restorable(tx *meta.Tx, in *meta.Inode, name string) bool {
 	return err == nil && z.bucket == nil
 }
 
-// inSnapshot looks up name in src, the snapshot's counterpart of the live directory dir. It returns fsapi.NotExist for
+// lookupInSnapshot looks up name in src, the snapshot's counterpart of the live directory dir. It returns fsapi.NotExist for
 // history and deleted directories too.
-func (t *treeCopy) inSnapshot(ctx context.Context, src, dir fsapi.Ino, name string) (old *meta.Inode, err error) {
-	err = t.view(ctx, func(tx *meta.Tx) (err error) {
+func (t *treeCopy) lookupInSnapshot(ctx context.Context, src, dir fsapi.Ino, name string) (old *meta.Inode, err error) {
+	err = t.viewSnapshot(ctx, func(tx *meta.Tx) (err error) {
 		old, err = tx.Lookup(src, name)
 		return err
 	})
@@ -137,8 +137,8 @@ func (t *treeCopy) inSnapshot(ctx context.Context, src, dir fsapi.Ino, name stri
 	return old, nil
 }
 
-// publish renames a finished copy from its temporary name part. Its files become versions only now.
-func (t *treeCopy) publish(ctx context.Context, dir fsapi.Ino, part, name string) error {
+// renameIntoPlace renames a finished copy from its temporary name part. Its files become versions only now.
+func (t *treeCopy) renameIntoPlace(ctx context.Context, dir fsapi.Ino, part, name string) error {
 	z, err := t.liveZone(ctx, dir)
 	if err != nil {
 		return err
@@ -146,7 +146,7 @@ func (t *treeCopy) publish(ctx context.Context, dir fsapi.Ino, part, name string
 	// Retention may have begun for the first files of a slow copy. It is meant for their final paths.
 	m := t.fs.newMutation(ctx, t.c, vfs.OpRename)
 	defer m.close()
-	m.op.Retained = true
+	m.op.MayMoveRetained = true
 	return m.run(func(x *txOp) error {
 		d, in, err := x.lookupExisting(dir, part)
 		if err != nil {
@@ -156,8 +156,8 @@ func (t *treeCopy) publish(ctx context.Context, dir fsapi.Ino, part, name string
 			return cmp.Or(err, errExist(name))
 		}
 		if z.bucket == nil {
-			return x.moveName(d, part, in, d, name, nil)
+			return x.renameEntry(d, part, in, d, name, nil)
 		}
-		return x.v.renameFrom(objectKey{}, d, part, in, d, name, nil)
+		return x.versions.renameFrom(objectKey{}, d, part, in, d, name, nil)
 	})
 }

@@ -15,7 +15,7 @@ import (
 // Where versioning meets open files, quotas and retention. Package door/s3 tests what clients see of it.
 
 var (
-	byRequest = &fsapi.Cred{Uid: 7, Gid: 8, Checked: true, Door: fsapi.ParseDoor("rest")}
+	byRequest = &fsapi.Cred{Uid: 7, Gid: 8, KernelChecked: true, Door: fsapi.ParseDoor("rest")}
 	byMount   = &fsapi.Cred{Door: fsapi.ParseDoor("fuse")}
 )
 
@@ -126,11 +126,11 @@ func TestSlowRestoreGetsItsName(t *testing.T) {
 		r.mkdir("/d")
 		r.put("/d/f", []byte("data"))
 		r.snapshot("s")
-		r.restore(local.RestoreSnapshot{Snapshot: "s", Path: "/d", To: "/copy"})
+		r.restore(local.RestoreRequest{Snapshot: "s", Path: "/d", To: "/copy"})
 		r.mv("/copy", "/.copy.part")
 		advanceUntil(t, c, "retention", func() bool { return r.isRetained("/.copy.part/f") })
 
-		r.restore(local.RestoreSnapshot{Snapshot: "s", Path: "/d", To: "/copy"})
+		r.restore(local.RestoreRequest{Snapshot: "s", Path: "/d", To: "/copy"})
 		r.holdsText("/copy/f", "data")
 		r.fails(fsapi.Immutable, r.fs.Rename(r.ctx, fsapi.Root, fsapi.RootIno, "copy", fsapi.RootIno, "other", 0))
 		r.check()

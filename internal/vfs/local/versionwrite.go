@@ -9,7 +9,8 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// This file applies the versioning rules (versionzone.go) to changes in place: buffered writes, attributes and links.
+// This file applies the S3 versioning rules (V1 to V3 in versionzone.go) to changes in place: buffered writes,
+// attributes and links. "History" is the noncurrent versions of a key.
 
 // isHistoryProtected reports whether V2 and V3 keep a role from adding to the history and changing attributes in it.
 func isHistoryProtected(r fsapi.Role) bool {
@@ -25,8 +26,8 @@ func checkNameWritable(ctx context.Context, fs *FS, c *fsapi.Cred, d *node, name
 	if a := d.attr(); z.isDeletedDir(&a) {
 		return fsapi.Errorf(fsapi.NotExist, "directory %d was removed", d.ino)
 	}
-	if z.child(name).history {
-		return errHistory()
+	if z.child(name).inHistory {
+		return errHistoryReadOnly()
 	}
 	return nil
 }
@@ -34,10 +35,10 @@ func checkNameWritable(ctx context.Context, fs *FS, c *fsapi.Cred, d *node, name
 // checkNotHistory refuses a change of an inode in history (V2).
 func checkNotHistory(ctx context.Context, fs *FS, c *fsapi.Cred, n *node) error {
 	z, err := fs.inherited.zoneAt(ctx, n)
-	if err != nil || !z.history || !isHistoryProtected(c.Door.Role) {
+	if err != nil || !z.inHistory || !isHistoryProtected(c.Door.Role) {
 		return err
 	}
-	return errHistory()
+	return errHistoryReadOnly()
 }
 
 // preserveBeforeWrite saves the current version of n before its content changes (V1). The caller must hold no lock.
@@ -50,19 +51,20 @@ func preserveBeforeWrite(ctx context.Context, fs *FS, c *fsapi.Cred, n *node) er
 	if r == fsapi.RoleVersionOwner {
 		return nil
 	}
-	if z.history {
-		return errHistory()
+	if z.inHistory {
+		return errHistoryReadOnly()
 	}
 	if is, err := fs.inherited.isVersion(ctx, z, n, r); err != nil || !is {
 		return err
 	}
-	by := *c
-	by.Call = fsapi.Call{Session: c.Call.Session, Data: c.Call.Data} // the caller's own call must not be recorded as executed yet
-	return fs.mutateInode(ctx, &by, n, func(x *txOp, in *meta.Inode) error { return x.v.beforeOverwrite(primaryName(in), in) })
+	cred := *c
+	cred.Call = fsapi.Call{Session: c.Call.Session, Write: c.Call.Write} // the caller's own call must not be recorded as executed yet
+	return fs.mutateInode(ctx, &cred, n, func(x *txOp, in *meta.Inode) error { return x.versions.beforeOverwrite(primaryName(in), in) })
 }
 
-// beforeWrite is preserveBeforeWrite for a handle. All writes of a fsapi.RoleRequest handle form one version.
-func (f *file) beforeWrite(ctx context.Context, c *fsapi.Cred) error {
+// preserveBeforeWrite saves the current version of the handle's file. All writes of a fsapi.RoleRequest handle form one
+// version.
+func (f *file) preserveBeforeWrite(ctx context.Context, c *fsapi.Cred) error {
 	if f.versionSaved.Load() {
 		return checkNotHistory(ctx, f.fs, c, f.n)
 	}
@@ -86,13 +88,13 @@ func preserveBeforeSetattr(ctx context.Context, fs *FS, c *fsapi.Cred, n *node, 
 
 // cachedZone returns the zone that a directory's node has cached, if it is current (M3).
 func (v *versionTx) cachedZone(dir fsapi.Ino) (zone, bool) {
-	m := v.cur.m
+	m := v.txOp.m
 	d := m.fs.names.nodes.pinCached(dir)
 	if d == nil {
 		return zone{}, false
 	}
 	defer d.unpin()
-	if z := d.zone.Load(); z != nil && !m.exclusive && z.gen == m.fs.inherited.policies.gen.Load() {
+	if z := d.zone.Load(); z != nil && !m.exclusiveGate && z.gen == m.fs.inherited.policies.gen.Load() {
 		return z.zone, true
 	}
 	return zone{}, false
@@ -103,7 +105,7 @@ func (v *versionTx) zoneAt(at linkName) (zone, error) {
 	if z, ok := v.cachedZone(at.dir); ok || at.dir == 0 {
 		return z.child(at.name), nil
 	}
-	dir, err := v.cur.tx.Inode(at.dir)
+	dir, err := v.txOp.tx.Inode(at.dir)
 	if err != nil {
 		return zone{}, err
 	}
@@ -117,8 +119,8 @@ func (v *versionTx) checkNotHistory(at linkName) error {
 		return nil
 	}
 	z, err := v.zoneAt(at)
-	if err == nil && z.history {
-		return errHistory()
+	if err == nil && z.inHistory {
+		return errHistoryReadOnly()
 	}
 	return err
 }
@@ -126,11 +128,11 @@ func (v *versionTx) checkNotHistory(at linkName) error {
 // scheduleRetention queues a new entry for the default retention of its bucket. S3 applies that itself, and so does
 // makeCurrent for a file that is created with its content.
 func (v *versionTx) scheduleRetention(dir *meta.Inode, name string, in *meta.Inode) error {
-	if v.role == fsapi.RoleVersionOwner || v.cur.op.Kind == vfs.OpPut {
+	if v.role == fsapi.RoleVersionOwner || v.txOp.op.Kind == vfs.OpPut {
 		return nil
 	}
 	z, err := v.zoneOf(dir)
-	return cmp.Or(err, z.child(name).scheduleRetention(v.cur.tx, v.cur.m.fs.o.Meta, in))
+	return cmp.Or(err, z.child(name).scheduleRetention(v.txOp.tx, v.txOp.m.fs.o.Meta, in))
 }
 
 // beforeOverwrite saves the current version of a file that is about to change in place (V1).
@@ -138,7 +140,7 @@ func (v *versionTx) beforeOverwrite(at linkName, in *meta.Inode) error {
 	if at.dir == 0 || v.role == fsapi.RoleVersionOwner {
 		return nil
 	}
-	dir, err := v.cur.loadInode(at.dir)
+	dir, err := v.txOp.loadInode(at.dir)
 	if err != nil {
 		return err
 	}
@@ -148,7 +150,7 @@ func (v *versionTx) beforeOverwrite(at linkName, in *meta.Inode) error {
 // beforeXattr applies the rules to a change of an extended attribute; value is nil for a removal. Changing the object
 // record counts as a write.
 func (v *versionTx) beforeXattr(at linkName, in *meta.Inode, name string, value []byte) error {
-	switch m, isDir := v.cur.m, in.Type == fsapi.TypeDirectory; {
+	switch m, isDir := v.txOp.m, in.Type == fsapi.TypeDirectory; {
 	case name == vfs.ObjectXattr && !isDir:
 		return v.beforeOverwrite(at, in)
 	case name == vfs.BucketXattr && isDir:
@@ -174,7 +176,7 @@ func (v *versionTx) exchangeAffectsVersions(dir *meta.Inode, name string, in, ot
 	case k.bucket != nil && (v.role != fsapi.RoleMount || other.Type == fsapi.TypeDirectory || k.hasDefaultRetention()):
 		return true, nil
 	}
-	return k.isVersion(v.cur.tx, in, v.role)
+	return k.isVersion(v.txOp.tx, in, v.role)
 }
 
 // maySetBucket lets only S3 and administrators' requests change the BucketXattr of a versioned bucket, which protects
@@ -198,6 +200,6 @@ func hasDeletedDir(ctx context.Context, fs *FS, c *fsapi.Cred, d *node, name str
 	}
 	defer n.unpin()
 	a := n.attr()
-	deleted, _ := fs.inherited.isDeleted(ctx, c, d, &a) // as above
+	deleted, _ := fs.inherited.isDeletedDir(ctx, c, d, &a) // as above
 	return deleted
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// S3 versioning is a property of the namespace (D19). A versioned bucket is the root, or a top directory, whose
+// S3 versioning is a property of the namespace (enforced below the doors, D19). A versioned bucket is the root, or a top directory, whose
 // BucketXattr enables it. In such a bucket these rules hold for every door:
 //
 //   - V1: the transaction that removes, replaces, renames or first modifies a version also preserves it in the history
@@ -65,34 +65,34 @@ func mentionsVersioning(text []byte) bool { return bytes.Contains(text, []byte(`
 
 func (b *versionedBucket) suspended() bool { return b.Versioning != "Enabled" }
 
-// deletedMark is the Rdev of the bucket's deleted directories. It depends on the bucket, so that a
+// deletedDirRdev is the Rdev of the bucket's deleted directories. It depends on the bucket, so that a
 // copy of one that is written to elsewhere hides nothing.
-func (b *versionedBucket) deletedMark() uint32 { return uint32(b.ino) | 1<<31 }
+func (b *versionedBucket) deletedDirRdev() uint32 { return uint32(b.ino) | 1<<31 }
 
 // zone classifies a path for versioning. The zero value is outside any versioned bucket.
 type zone struct {
-	bucket  *versionedBucket
-	history bool // at or below VersionsName
-	upload  bool // in an unfinished S3 upload
-	temp    bool // at or below a name with fsapi.TempPrefix
+	bucket    *versionedBucket
+	inHistory bool // at or below VersionsName
+	inUpload  bool // in an unfinished S3 upload
+	inTemp    bool // at or below a name with fsapi.TempPrefix
 }
 
 // child returns the zone of name in a directory of z.
 func (z zone) child(name string) zone {
 	if z.bucket != nil {
-		z.history = z.history || name == vfs.VersionsName
-		z.upload = z.upload || name == vfs.UploadsName || strings.HasPrefix(name, vfs.S3TempPrefix)
-		z.temp = z.temp || strings.HasPrefix(name, fsapi.TempPrefix)
+		z.inHistory = z.inHistory || name == vfs.VersionsName
+		z.inUpload = z.inUpload || name == vfs.UploadsName || strings.HasPrefix(name, vfs.S3TempPrefix)
+		z.inTemp = z.inTemp || strings.HasPrefix(name, fsapi.TempPrefix)
 	}
 	return z
 }
 
 // hasKeys reports whether the files of z are the current versions of keys.
-func (z zone) hasKeys() bool { return z.bucket != nil && !z.history && !z.upload }
+func (z zone) hasKeys() bool { return z.bucket != nil && !z.inHistory && !z.inUpload }
 
 // isDeletedDir reports whether an entry of a directory of z is a deleted directory (V3).
 func (z zone) isDeletedDir(a *fsapi.Attr) bool {
-	return z.bucket != nil && a.Type == fsapi.TypeDirectory && a.Rdev == z.bucket.deletedMark()
+	return z.bucket != nil && a.Type == fsapi.TypeDirectory && a.Rdev == z.bucket.deletedDirRdev()
 }
 
 // isHistoryEntry reports whether an entry of a directory of z holds nothing but history.
@@ -109,7 +109,7 @@ func (z zone) defaultRetention(now time.Time) policy.Retention {
 	return policy.Retention{Mode: policy.RetentionMode(strings.ToLower(l.Mode)), Period: now.AddDate(l.Years, 0, l.Days).Sub(now), Grace: policy.DefaultGrace}
 }
 
-func (z zone) hasDefaultRetention() bool { return z.hasKeys() && !z.temp && z.bucket.Lock.Mode != "" }
+func (z zone) hasDefaultRetention() bool { return z.hasKeys() && !z.inTemp && z.bucket.Lock.Mode != "" }
 
 // scheduleRetention starts the default retention of a file once it has not been written for a grace period.
 func (z zone) scheduleRetention(tx *meta.Tx, store *meta.Store, in *meta.Inode) error {
@@ -124,17 +124,17 @@ func (z zone) isVersion(tx *meta.Tx, in *meta.Inode, r fsapi.Role) (bool, error)
 	if !z.hasKeys() || in.Type != fsapi.TypeRegular {
 		return false, nil
 	}
-	if r != fsapi.RoleMount && !z.temp {
+	if r != fsapi.RoleMount && !z.inTemp {
 		return true, nil
 	}
 	rec, err := readObjectRecord(tx, in)
-	if z.temp { // S3 allows any key; a real temporary file has at most a copy of another file's record
+	if z.inTemp { // S3 allows any key; a real temporary file has at most a copy of another file's record
 		return rec.Describes(&in.Attr), err
 	}
-	return rec.Stamped(), err
+	return rec.HasStamp(), err
 }
 
-func errHistory() error {
+func errHistoryReadOnly() error {
 	return fsapi.Errorf(fsapi.NotPermitted, "%s holds the old versions of a bucket, which are read-only: delete one through S3, by its version id", vfs.VersionsName)
 }
 
@@ -239,8 +239,8 @@ func (fs *inheritance) isVersion(ctx context.Context, z zone, n *node, r fsapi.R
 	return is, err
 }
 
-// isDeleted reports whether an entry of d is a deleted directory that c must not see (V3).
-func (fs *inheritance) isDeleted(ctx context.Context, c *fsapi.Cred, d *node, a *fsapi.Attr) (bool, error) {
+// isDeletedDir reports whether an entry of d is a deleted directory that c must not see (V3).
+func (fs *inheritance) isDeletedDir(ctx context.Context, c *fsapi.Cred, d *node, a *fsapi.Attr) (bool, error) {
 	if a.Rdev == 0 || c.Door.Role == fsapi.RoleVersionOwner {
 		return false, nil
 	}

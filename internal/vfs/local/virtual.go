@@ -34,13 +34,13 @@ type Stream interface {
 	Close() error
 }
 
-// The inode numbers of the virtual tree. Files follow in the order of virtualTree.files. Numbers from fsapi.SnapshotIno
+// The inode numbers of the virtual tree. Files follow in the order of virtualTree.files. Numbers from fsapi.FirstSnapshotIno
 // on belong to snapshots (snapshotview.go).
 const (
-	virtualDir   = fsapi.VirtualIno
-	virtualTrash = fsapi.VirtualIno + 1
-	virtualSnaps = fsapi.VirtualIno + 2
-	virtualFile  = fsapi.VirtualIno + 3
+	virtualRootIno      = fsapi.FirstVirtualIno
+	trashDirIno         = fsapi.FirstVirtualIno + 1
+	snapshotsDirIno     = fsapi.FirstVirtualIno + 2
+	firstVirtualFileIno = fsapi.FirstVirtualIno + 3
 )
 
 const (
@@ -64,14 +64,14 @@ func newVirtual(fs *FS, more []VirtualFile) *virtualTree {
 }
 
 func errVirtual(ino fsapi.Ino) error {
-	if ino >= fsapi.SnapshotIno {
-		return errSnapshot(ino)
+	if ino >= fsapi.FirstSnapshotIno {
+		return errSnapshotReadOnly(ino)
 	}
 	return fsapi.Errorf(fsapi.NotPermitted, "inode %d is part of %s and cannot be changed", uint64(ino), vfs.VirtualName)
 }
 
 func (v *virtualTree) file(ino fsapi.Ino) (*VirtualFile, error) {
-	if i := ino - virtualFile; ino >= virtualFile && i < fsapi.Ino(len(v.files)) {
+	if i := ino - firstVirtualFileIno; ino >= firstVirtualFileIno && i < fsapi.Ino(len(v.files)) {
 		return &v.files[i], nil
 	}
 	return nil, fsapi.Errorf(fsapi.Stale, "%s has no inode %d", vfs.VirtualName, uint64(ino))
@@ -84,10 +84,10 @@ func (v *virtualTree) getattr(ctx context.Context, ino fsapi.Ino) (fsapi.Attr, e
 		Atime: now, Mtime: now, Ctime: now, Btime: v.created, Change: uint64(now.UnixNano()),
 	}
 	switch ino {
-	case virtualDir:
+	case virtualRootIno:
 		a.Nlink = 4
 		return a, nil
-	case virtualTrash, virtualSnaps:
+	case trashDirIno, snapshotsDirIno:
 		return a, nil
 	}
 	f, err := v.file(ino)
@@ -111,22 +111,22 @@ func (v *virtualTree) getattr(ctx context.Context, ino fsapi.Ino) (fsapi.Attr, e
 func (v *virtualTree) lookup(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string) (fsapi.Attr, error) {
 	switch {
 	case dir == fsapi.RootIno:
-		return v.getattr(ctx, virtualDir)
-	case dir != virtualDir && dir != virtualTrash && dir != virtualSnaps:
+		return v.getattr(ctx, virtualRootIno)
+	case dir != virtualRootIno && dir != trashDirIno && dir != snapshotsDirIno:
 		return fsapi.Attr{}, fsapi.Errorf(fsapi.NotDir, "inode %d is not a directory", uint64(dir))
 	case name == ".":
 		return v.getattr(ctx, dir)
-	case name == ".." && dir != virtualDir:
-		return v.getattr(ctx, virtualDir)
-	case name == trashName && dir == virtualDir:
-		return v.getattr(ctx, virtualTrash)
-	case name == snapsName && dir == virtualDir:
-		return v.getattr(ctx, virtualSnaps)
+	case name == ".." && dir != virtualRootIno:
+		return v.getattr(ctx, virtualRootIno)
+	case name == trashName && dir == virtualRootIno:
+		return v.getattr(ctx, trashDirIno)
+	case name == snapsName && dir == virtualRootIno:
+		return v.getattr(ctx, snapshotsDirIno)
 	case name == "..":
 		return v.fs.Getattr(ctx, fsapi.RootIno)
-	case dir == virtualTrash:
+	case dir == trashDirIno:
 		return v.lookupTrash(ctx, c, name)
-	case dir == virtualSnaps:
+	case dir == snapshotsDirIno:
 		s, err := v.fs.Snapshot(ctx, name)
 		if err != nil {
 			return fsapi.Attr{}, err
@@ -135,7 +135,7 @@ func (v *virtualTree) lookup(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, 
 	}
 	for i := range v.files {
 		if v.files[i].Name == name {
-			return v.getattr(ctx, virtualFile+fsapi.Ino(i))
+			return v.getattr(ctx, firstVirtualFileIno+fsapi.Ino(i))
 		}
 	}
 	return fsapi.Attr{}, fsapi.Errorf(fsapi.NotExist, "%s has no %q", vfs.VirtualName, name)
@@ -174,7 +174,7 @@ func (v *virtualTree) lookupTrash(ctx context.Context, c *fsapi.Cred, name strin
 
 func (v *virtualTree) access(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, want uint32) error {
 	a, err := v.getattr(ctx, ino)
-	if err != nil || c.Checked {
+	if err != nil || c.KernelChecked {
 		return err
 	}
 	if want&mayWrite != 0 {
@@ -189,22 +189,22 @@ func (v *virtualTree) access(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, 
 
 func (v *virtualTree) parent(ino fsapi.Ino) (fsapi.Ino, string, error) {
 	switch ino {
-	case virtualDir:
+	case virtualRootIno:
 		return fsapi.RootIno, vfs.VirtualName, nil
-	case virtualTrash:
-		return virtualDir, trashName, nil
-	case virtualSnaps:
-		return virtualDir, snapsName, nil
+	case trashDirIno:
+		return virtualRootIno, trashName, nil
+	case snapshotsDirIno:
+		return virtualRootIno, snapsName, nil
 	}
 	f, err := v.file(ino)
 	if err != nil {
 		return 0, "", err
 	}
-	return virtualDir, f.Name, nil
+	return virtualRootIno, f.Name, nil
 }
 
 func (v *virtualTree) open(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags) (vfs.File, error) {
-	if ino == virtualDir || ino == virtualTrash || ino == virtualSnaps {
+	if ino == virtualRootIno || ino == trashDirIno || ino == snapshotsDirIno {
 		return nil, fsapi.Errorf(fsapi.IsDir, "inode %d is a directory", uint64(ino))
 	}
 	f, err := v.file(ino)
@@ -315,17 +315,17 @@ var _ vfs.Dir = (*virtualDirHandle)(nil)
 func (v *virtualTree) openDir(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) (vfs.Dir, error) {
 	h := &virtualDirHandle{}
 	switch ino {
-	case virtualDir:
-		h.add(".", virtualDir, fsapi.TypeDirectory)
+	case virtualRootIno:
+		h.add(".", virtualRootIno, fsapi.TypeDirectory)
 		h.add("..", fsapi.RootIno, fsapi.TypeDirectory)
-		h.add(trashName, virtualTrash, fsapi.TypeDirectory)
-		h.add(snapsName, virtualSnaps, fsapi.TypeDirectory)
+		h.add(trashName, trashDirIno, fsapi.TypeDirectory)
+		h.add(snapsName, snapshotsDirIno, fsapi.TypeDirectory)
 		for i, f := range v.files {
-			h.add(f.Name, virtualFile+fsapi.Ino(i), fsapi.TypeRegular)
+			h.add(f.Name, firstVirtualFileIno+fsapi.Ino(i), fsapi.TypeRegular)
 		}
-	case virtualTrash:
-		h.add(".", virtualTrash, fsapi.TypeDirectory)
-		h.add("..", virtualDir, fsapi.TypeDirectory)
+	case trashDirIno:
+		h.add(".", trashDirIno, fsapi.TypeDirectory)
+		h.add("..", virtualRootIno, fsapi.TypeDirectory)
 		es, _, err := v.fs.Trash(ctx, 0)
 		if err != nil {
 			return nil, err
@@ -335,9 +335,9 @@ func (v *virtualTree) openDir(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino)
 				h.addAt(trashCookie(e), trashEntryName(e), e.Ino, e.Attr.Type)
 			}
 		}
-	case virtualSnaps:
-		h.add(".", virtualSnaps, fsapi.TypeDirectory)
-		h.add("..", virtualDir, fsapi.TypeDirectory)
+	case snapshotsDirIno:
+		h.add(".", snapshotsDirIno, fsapi.TypeDirectory)
+		h.add("..", virtualRootIno, fsapi.TypeDirectory)
 		list, err := v.fs.Snapshots(ctx)
 		if err != nil {
 			return nil, err

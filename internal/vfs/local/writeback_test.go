@@ -146,7 +146,7 @@ func TestTinyFilesGoInline(t *testing.T) {
 	r.ok(f.Sync(r.ctx, false))
 	x, err := r.fs.Explain(r.ctx, f.Ino())
 	r.ok(err)
-	if len(x.Extents) != 1 || x.Extents[0].Kind != fsapi.ExtentInline || x.Dirty != 0 {
+	if len(x.Extents) != 1 || x.Extents[0].Kind != fsapi.ExtentInline || x.DirtyBytes != 0 {
 		t.Fatalf("stored as %+v", x)
 	}
 	r.write(f, []byte("more"), 500)
@@ -157,7 +157,7 @@ func TestTinyFilesGoInline(t *testing.T) {
 func TestStreamIsStoredWhileItIsWritten(t *testing.T) {
 	harness.Slow(t)
 	r := newRig(t, rigOptions{options: func(o *local.Options) {
-		o.FlushAge, o.Segment, o.DirtyMax = time.Hour, 8<<20, 24<<20
+		o.FlushAge, o.SegmentBytes, o.MaxDirtyBytes = time.Hour, 8<<20, 24<<20
 	}})
 	f := r.create("f")
 	defer f.Close()
@@ -291,7 +291,7 @@ func TestFenced(t *testing.T) {
 
 func TestFailingDriveDoesNotHangWriters(t *testing.T) {
 	r := newRig(t, rigOptions{options: func(o *local.Options) {
-		o.DirtyMax, o.FlushAge, o.Segment = 4<<20, 10*time.Millisecond, 1<<20
+		o.MaxDirtyBytes, o.FlushAge, o.SegmentBytes = 4<<20, 10*time.Millisecond, 1<<20
 	}})
 	bad := &failing{err: fsapi.Errorf(fsapi.NoSpace, "injected")}
 	r.drive.Fail = bad.hook
@@ -350,8 +350,8 @@ func TestRenameOverStoresTheSourceFirst(t *testing.T) {
 	r.ok(r.fs.Rename(r.ctx, fsapi.Root, fsapi.RootIno, "new", fsapi.RootIno, "old", 0))
 	x, err := r.fs.Explain(r.ctx, f.Ino())
 	r.ok(err)
-	if x.Dirty != 0 || len(x.Extents) == 0 {
-		t.Fatalf("after the rename %d bytes are dirty and %d extents stored", x.Dirty, len(x.Extents))
+	if x.DirtyBytes != 0 || len(x.Extents) == 0 {
+		t.Fatalf("after the rename %d bytes are dirty and %d extents stored", x.DirtyBytes, len(x.Extents))
 	}
 }
 
@@ -387,7 +387,7 @@ func TestDataIsStoredByAge(t *testing.T) {
 	for deadline := time.Now().Add(patience); ; time.Sleep(time.Millisecond) {
 		x, err := r.fs.Explain(r.ctx, f.Ino())
 		r.ok(err)
-		if x.Dirty == 0 && len(x.Extents) > 0 {
+		if x.DirtyBytes == 0 && len(x.Extents) > 0 {
 			return
 		}
 		if time.Now().After(deadline) {
@@ -517,15 +517,15 @@ func TestBatchRenameStoresTheSource(t *testing.T) {
 	r.write(f, noise(1, 100_000), 0)
 	x, err := r.fs.Explain(r.ctx, f.Ino())
 	r.ok(err)
-	if x.Dirty == 0 {
+	if x.DirtyBytes == 0 {
 		t.Fatal("nothing is dirty before the batch: nothing is tested")
 	}
 	_, err = r.fs.Batch(r.ctx, fsapi.Root, []vfs.Op{{Kind: vfs.OpRename, Path: "/new", To: "/old"}})
 	r.ok(err)
 	x, err = r.fs.Explain(r.ctx, f.Ino())
 	r.ok(err)
-	if x.Dirty != 0 || len(x.Extents) == 0 {
-		t.Errorf("%d bytes are dirty after the rename, %d extents stored", x.Dirty, len(x.Extents))
+	if x.DirtyBytes != 0 || len(x.Extents) == 0 {
+		t.Errorf("%d bytes are dirty after the rename, %d extents stored", x.DirtyBytes, len(x.Extents))
 	}
 	r.wants(f, noise(1, 100_000))
 	r.ok(f.Close())
@@ -594,7 +594,7 @@ func TestCutBehindAStream(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			e := &looked{Engine: newCounted(t)}
 			r := newRig(t, rigOptions{engine: e, options: func(o *local.Options) {
-				o.FlushAge, o.Segment, o.DirtyMax = time.Hour, 8<<20, 24<<20
+				o.FlushAge, o.SegmentBytes, o.MaxDirtyBytes = time.Hour, 8<<20, 24<<20
 			}})
 			look := func() {
 				r.ok(r.meta.Check(r.ctx, r.vol.ID, nil, func(p meta.Problem) { t.Error(p) }))

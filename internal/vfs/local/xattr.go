@@ -15,25 +15,25 @@ import (
 
 // The name spaces of extended attributes, xattr(7).
 const (
-	userSpace     = "user."
-	trustedSpace  = "trusted."
-	securitySpace = "security."
+	userNamespace     = "user."
+	trustedNamespace  = "trusted."
+	securityNamespace = "security."
 )
 
-// aclSpace is the name space of the two attributes that hold ACLs.
-const aclSpace = "system."
+// aclNamespace is the name space of the two attributes that hold ACLs.
+const aclNamespace = "system."
 
-// xattrSpace validates the name of an extended attribute and returns its namespace.
-func xattrSpace(name string) (string, error) {
+// xattrNamespace validates the name of an extended attribute and returns its namespace.
+func xattrNamespace(name string) (string, error) {
 	switch {
 	case len(name) > fsapi.MaxXattrName:
 		return "", fsapi.Errorf(fsapi.Range, "extended attribute name of %d bytes: the maximum is %d", len(name), fsapi.MaxXattrName)
-	case name == "" || name == userSpace || name == trustedSpace || name == securitySpace || strings.Contains(name, "\x00"):
+	case name == "" || name == userNamespace || name == trustedNamespace || name == securityNamespace || strings.Contains(name, "\x00"):
 		return "", fsapi.Errorf(fsapi.Invalid, "%q is not the name of an extended attribute", name)
-	case name == accessACL || name == defaultACL:
-		return aclSpace, nil
+	case name == accessACLXattr || name == defaultACLXattr:
+		return aclNamespace, nil
 	}
-	for _, space := range []string{userSpace, trustedSpace, securitySpace} {
+	for _, space := range []string{userNamespace, trustedNamespace, securityNamespace} {
 		if strings.HasPrefix(name, space) {
 			return space, nil
 		}
@@ -43,11 +43,11 @@ func xattrSpace(name string) (string, error) {
 
 // mayReadXattr is Linux's xattr_permission for reading. checkRead checks read permission on the inode.
 func mayReadXattr(c *fsapi.Cred, ino fsapi.Ino, typ fsapi.FileType, name string, checkRead func() error) error {
-	space, err := xattrSpace(name)
+	space, err := xattrNamespace(name)
 	switch {
-	case space == trustedSpace && c.Uid != 0, space == userSpace && typ != fsapi.TypeRegular && typ != fsapi.TypeDirectory:
+	case space == trustedNamespace && c.Uid != 0, space == userNamespace && typ != fsapi.TypeRegular && typ != fsapi.TypeDirectory:
 		return errNoAttr(ino, name)
-	case space == userSpace:
+	case space == userNamespace:
 		return checkRead()
 	}
 	return err
@@ -58,18 +58,18 @@ func mayChangeXattr(c *fsapi.Cred, a *fsapi.Attr, ch *xattrChange, immutable err
 	if len(ch.value) > fsapi.MaxXattr {
 		return fsapi.Errorf(fsapi.TooBig, "extended attribute %s of %d bytes: the maximum is %d", ch.name, len(ch.value), fsapi.MaxXattr)
 	}
-	switch space, err := xattrSpace(ch.name); {
+	switch space, err := xattrNamespace(ch.name); {
 	case err != nil:
 		return err
 	case ch.name == vfs.RetentionXattr: // it may be extended
 		return checkOwner(c, a)
 	case immutable != nil:
 		return immutable
-	case space == aclSpace && a.Type == fsapi.TypeSymlink:
+	case space == aclNamespace && a.Type == fsapi.TypeSymlink:
 		return fsapi.Errorf(fsapi.NotSupported, "symlinks have no ACL")
-	case space == aclSpace:
+	case space == aclNamespace:
 		return checkOwner(c, a)
-	case space != userSpace:
+	case space != userNamespace:
 		// A client's kernel removes the capabilities on behalf of any writer.
 		if c.Uid == 0 || ch.remove && ch.name == vfs.CapabilityXattr && (isOwner(c, a) || checkWrite() == nil) {
 			return nil
@@ -98,13 +98,13 @@ func errNoAttr(ino fsapi.Ino, name string) error { return &noAttrError{ino, name
 
 // Getxattr implements vfs.FS.
 func (fs *FS) Getxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name string) ([]byte, error) {
-	if ino >= fsapi.SnapshotIno {
+	if ino >= fsapi.FirstSnapshotIno {
 		return fs.snapshotView().getxattr(ctx, c, ino, name)
 	}
-	if ino >= fsapi.VirtualIno {
+	if ino >= fsapi.FirstVirtualIno {
 		return nil, errNoAttr(ino, name)
 	}
-	n, err := fs.names.recallAndGet(ctx, ino)
+	n, err := fs.names.recallLeaseAndPin(ctx, ino)
 	if err != nil {
 		return nil, err
 	}
@@ -184,10 +184,10 @@ func (fs *FS) Removexattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, nam
 }
 
 func (fs *FS) changeXattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, ch xattrChange) error {
-	if needsDedup(c) {
+	if hasRequestID(c) {
 		return fs.requests.runOnceNoAttr(ctx, c, func(c *fsapi.Cred) error { return fs.changeXattr(ctx, c, ino, ch) })
 	}
-	n, err := fs.names.recallAndGet(ctx, ino)
+	n, err := fs.names.recallLeaseAndPin(ctx, ino)
 	if err != nil {
 		return err
 	}
@@ -231,20 +231,20 @@ func (fs *FS) changeSettingXattr(ctx context.Context, c *fsapi.Cred, n *node, ch
 
 // changeXattr implements setxattr(2) and removexattr(2).
 func (x *txOp) changeXattr(at linkName, in *meta.Inode, ch xattrChange) error {
-	retainedRecord := ch.name == vfs.ObjectXattr && !ch.remove && x.v.role == fsapi.RoleVersionOwner && in.Flags&meta.HasRetention != 0
+	retainedRecord := ch.name == vfs.ObjectXattr && !ch.remove && x.versions.role == fsapi.RoleVersionOwner && in.Flags&meta.HasRetention != 0
 	var immutable error
 	if !retainedRecord {
-		immutable = x.tx.Mutable(in)
+		immutable = x.tx.CheckMutable(in)
 	}
 	err := mayChangeXattr(x.c, &in.Attr, &ch, immutable, func() error { return x.checkAccess(in, mayWrite) })
 	if err == nil {
-		err = x.v.beforeXattr(at, in, ch.name, ch.value)
+		err = x.versions.beforeXattr(at, in, ch.name, ch.value)
 	}
 	switch {
 	case err != nil:
 	case ch.remove:
 		err = x.tx.RemoveXattr(in, ch.name)
-	case ch.name == accessACL || ch.name == defaultACL:
+	case ch.name == accessACLXattr || ch.name == defaultACLXattr:
 		return x.setACL(in, ch.name, ch.value)
 	default:
 		if err := cmp.Or(checkXattrFlags(x.tx, in.Ino, ch.name, ch.flags), checkXattrListSize(x.tx, in, ch.name)); err != nil {
@@ -264,7 +264,7 @@ func (x *txOp) changeXattr(at linkName, in *meta.Inode, ch xattrChange) error {
 
 // reservedXattrs are the attributes that Strake interprets. Space for them is reserved in the list of names, so that
 // setting an ACL or a policy never fails for lack of it.
-var reservedXattrs = []string{accessACL, defaultACL, vfs.PolicyXattr, vfs.RetentionXattr}
+var reservedXattrs = []string{accessACLXattr, defaultACLXattr, vfs.PolicyXattr, vfs.RetentionXattr}
 
 // checkXattrListSize returns fsapi.NoSpace if adding name would make the list of names exceed the kernel's limit,
 // fsapi.MaxXattrList. Programs that copy the file would then fail.
@@ -315,12 +315,12 @@ func (x *txOp) setACL(in *meta.Inode, name string, value []byte) error {
 	switch {
 	case err != nil:
 		return err
-	case name == defaultACL && in.Type != fsapi.TypeDirectory:
+	case name == defaultACLXattr && in.Type != fsapi.TypeDirectory:
 		if acl == nil {
 			return nil
 		}
 		return fsapi.Errorf(fsapi.Access, "inode %d is not a directory and has no default ACL", in.Ino)
-	case name == accessACL && acl != nil:
+	case name == accessACLXattr && acl != nil:
 		bits, minimal := acl.Mode()
 		if in.Mode = permittedMode(x.c, in.Mode&^0o777|bits, in.Gid); minimal {
 			acl = nil
@@ -339,13 +339,13 @@ func (x *txOp) setACL(in *meta.Inode, name string, value []byte) error {
 
 // Listxattr implements vfs.FS.
 func (fs *FS) Listxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) ([]string, error) {
-	if ino >= fsapi.SnapshotIno {
+	if ino >= fsapi.FirstSnapshotIno {
 		return fs.snapshotView().listxattr(ctx, c, ino)
 	}
-	if ino >= fsapi.VirtualIno {
+	if ino >= fsapi.FirstVirtualIno {
 		return nil, nil
 	}
-	n, err := fs.names.recallAndGet(ctx, ino)
+	n, err := fs.names.recallLeaseAndPin(ctx, ino)
 	if err != nil {
 		return nil, err
 	}
@@ -366,7 +366,7 @@ func (fs *FS) Listxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) ([]st
 // visibleXattrs filters the stored names for c, and adds the policy, which is stored separately.
 func visibleXattrs(c *fsapi.Cred, names []string, flags meta.Flags) []string {
 	if c.Uid != 0 {
-		names = slices.DeleteFunc(names, func(s string) bool { return strings.HasPrefix(s, trustedSpace) })
+		names = slices.DeleteFunc(names, func(s string) bool { return strings.HasPrefix(s, trustedNamespace) })
 	}
 	if flags&meta.HasPolicy != 0 {
 		names = append(names, vfs.PolicyXattr)

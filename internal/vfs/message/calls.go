@@ -7,10 +7,10 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// This release speaks the protocol versions from Oldest to Version.
+// This release speaks the protocol versions from MinVersion to Version.
 const (
-	Version = 1
-	Oldest  = 1
+	Version    = 1
+	MinVersion = 1
 )
 
 // The calls. The numbers cross the wire: append only.
@@ -58,17 +58,17 @@ const (
 	OpReadNames uint16 = 51
 	OpSyncDir   uint16 = 52
 	OpArrive    uint16 = 53 // a client of a node's door is about to change the volume
-	OpHardLinks uint16 = 54 // all names of a Node
+	OpHardLinks uint16 = 54 // all names of an Inode
 
-	OpReopen      uint16 = 60 // restore a handle after a server restart
-	OpCommit      uint16 = 61 // make durable what was written to a file
-	OpReclaimed   uint16 = 62 // the client has finished reclaiming
-	OpBye         uint16 = 63 // the session ends
-	OpRenew       uint16 = 64 // renew the cache leases
-	OpCommits     uint16 = 66 // OpCommit for several files
-	OpReadSmall   uint16 = 65 // attributes and bytes of a small file, which stays closed
-	OpTrimRecords uint16 = 67 // the client will not replay writes with numbers below a Number
-	OpReplay      uint16 = 68 // the stored result of a fsapi.Request
+	OpReopen       uint16 = 60 // restore a handle after a server restart
+	OpCommit       uint16 = 61 // make durable what was written to a file
+	OpReclaimed    uint16 = 62 // the client has finished reclaiming
+	OpBye          uint16 = 63 // the session ends
+	OpRenew        uint16 = 64 // renew the cache leases
+	OpCommits      uint16 = 66 // OpCommit for several files
+	OpReadSmall    uint16 = 65 // attributes and bytes of a small file, which stays closed
+	OpTrimRecords  uint16 = 67 // the client will not replay writes with numbers below a Number
+	OpCachedResult uint16 = 68 // the stored result of a fsapi.RequestID
 
 	NoticeChanges     uint16 = 70 // from the server: changes of the volume
 	NoticeCommitted   uint16 = 71 // from the client: it will not replay these writes
@@ -77,21 +77,21 @@ const (
 	NoticeResend      uint16 = 74 // from the server: it needs the bytes of a staged write
 	NoticeServers     uint16 = 75 // from the server, empty: the failover servers have changed
 	NoticeArrived     uint16 = 78 // from the server: a door's client has switched to another node
-	NoticeYielded     uint16 = 79 // from the client: acknowledges NoticeArrived, NoticeConflict or NoticeEvict
+	NoticeAck         uint16 = 79 // from the client: acknowledges NoticeArrived, NoticeConflict or NoticeEvict
 )
 
-// Head begins every at-most-once call. A client has one call in flight per slot, and numbers them. A retransmission has
-// the same slot and number, and Repeat. Number 0 bypasses the reply cache.
+// Head begins every at-most-once call. As in NFSv4.1, a client has one call in flight per slot, and a retransmission
+// has the same Slot and Seq. Seq 0 bypasses the reply cache.
 type Head struct {
-	Slot   uint32
-	Number uint64
-	Repeat bool
+	Slot         uint32
+	Seq          uint64
+	IsRetransmit bool
 }
 
 func (m *Head) head(c *Coder) {
 	num(c, &m.Slot)
-	num(c, &m.Number)
-	flag(c, &m.Repeat)
+	num(c, &m.Seq)
+	flag(c, &m.IsRetransmit)
 }
 
 // Header gives generic code the Head that a message embeds.
@@ -100,38 +100,39 @@ func (m *Head) Header() *Head { return m }
 // Hello begins a connection.
 type Hello struct {
 	Session fsapi.SessionID // 0: a new one is wanted
-	Bulk    bool            // the connection is the session's second
+	Bulk    bool            // this is the session's connection for file data, not its control connection
 	Volume  string          // empty: the default one
 	Host    string          // of the client, for people
 	Dir     string          // where it is mounted there, for people
 	Version string          // of the program, for people
-	// Quiet names a door of the client that needs no notices of its own changes.
-	Quiet string
+	// QuietDoor names a door of the client that needs no notices of its own changes.
+	QuietDoor string
 	// RevocableLocks says that the client can lose single locks (Welcome.Losses), not only the whole session.
-	RevocableLocks bool
-	AckedLoss      uint64 // number of the newest Loss that it knows of; 0: none
-	Leases         bool   // it takes cache leases
+	RevocableLocks   bool
+	AckedLoss        uint64 // number of the newest LockLoss that the client knows of; 0: none
+	WantsCacheLeases bool
 	// CanResend means that the client handles NoticeResend.
 	CanResend bool
-	// Number is Welcome.Number of an earlier connection, and counts before Volume: another volume may have the name by now.
-	Number fsapi.VolumeID
-	// Follows means that the client can follow its volume to another store.
-	Follows bool
-	Born    time.Time // Welcome.Born of an earlier connection
-	// Direct means that no server has forwarded the connection for a token without adding a Delegation, as older ones do.
-	Direct bool
-	// Delegation is set by a server that passes the connection on: the client's rights, by access.Delegate. It
+	// VolumeID is from an earlier Welcome. It takes precedence over Volume, since another volume may have that name by now.
+	VolumeID fsapi.VolumeID
+	// CanFollowMove means that the client can follow its volume to another store.
+	CanFollowMove bool
+	VolumeCreated time.Time // from an earlier Welcome
+	// RightsPreserved means that no server has forwarded a token's connection without adding ForwardedRights, as older
+	// ones do.
+	RightsPreserved bool
+	// ForwardedRights is set by a server that passes the connection on: the client's rights, by access.Delegate. It
 	// counts only on the local socket, where it can only take rights away.
-	Delegation []byte
-	// Hosts says that the client has made an OpArrive, and so must get NoticeArrived.
-	Hosts bool
-	// Selective requests notices only for inodes in the client's calls and their replies. After a ChangeUnknown or a
+	ForwardedRights []byte
+	// HasRoamingClients says that the client has made an OpArrive, and so must get NoticeArrived.
+	HasRoamingClients bool
+	// SelectiveNotices requests notices only for inodes in the client's calls and their replies. After a ChangeUnknown or a
 	// reconnection, the client drops all cached inodes within two seconds, except open ones.
-	Selective bool
+	SelectiveNotices bool
 }
 
-// Loss reports that a session's locks of a file were revoked.
-type Loss struct {
+// LockLoss reports that a session's locks of a file were revoked.
+type LockLoss struct {
 	Number uint64 // grows with the losses of a session
 	Ino    fsapi.Ino
 }
@@ -144,18 +145,18 @@ func (m *Hello) Fields(c *Coder) {
 	text(c, &m.Host)
 	text(c, &m.Dir)
 	text(c, &m.Version)
-	text(c, &m.Quiet)
+	text(c, &m.QuietDoor)
 	flag(c, &m.RevocableLocks)
 	num(c, &m.AckedLoss)
-	flag(c, &m.Leases)
+	flag(c, &m.WantsCacheLeases)
 	flag(c, &m.CanResend)
-	num(c, &m.Number)
-	flag(c, &m.Follows)
-	timestamp(c, &m.Born)
-	flag(c, &m.Direct)
-	octets(c, &m.Delegation)
-	flag(c, &m.Hosts)
-	flag(c, &m.Selective)
+	num(c, &m.VolumeID)
+	flag(c, &m.CanFollowMove)
+	timestamp(c, &m.VolumeCreated)
+	flag(c, &m.RightsPreserved)
+	octets(c, &m.ForwardedRights)
+	flag(c, &m.HasRoamingClients)
+	flag(c, &m.SelectiveNotices)
 }
 
 // State is what a server knows of the session that a client names.
@@ -172,19 +173,19 @@ const (
 type Welcome struct {
 	Session  fsapi.SessionID
 	State    State
-	Volume   string // its name
-	ReadOnly bool   // the client may change nothing
-	Version  string // of the server, for people
-	Losses   []Loss // not yet acknowledged, in order
-	// Lease is the term of cache leases in milliseconds; 0: none are granted. It runs from the start of the last call
-	// that got a reply on the control connection.
-	Lease uint32
-	// Number is that of the volume; 0: the server does not say.
-	Number fsapi.VolumeID
+	Volume   string     // its name
+	ReadOnly bool       // the client may change nothing
+	Version  string     // of the server, for people
+	Losses   []LockLoss // not yet acknowledged, in order
+	// LeaseMillis is the duration of cache leases; 0: none are granted. It runs from the start of the last call that
+	// got a reply on the control connection.
+	LeaseMillis uint32
+	// VolumeID is 0 from an older server.
+	VolumeID fsapi.VolumeID
 	// Forwarded means that the server has forwarded the connection to another store, with other drives and nodes.
 	Forwarded bool
-	// Born is when the root of the volume was made. That is the same in all stores that have the volume, unlike its number.
-	Born time.Time
+	// VolumeCreated is when the root of the volume was made. That is the same in all stores that have the volume, unlike its number.
+	VolumeCreated time.Time
 	// Confined says that the client may use a part of the volume only. A listing may then lack names that can be looked up.
 	Confined bool
 	// User replaces the credentials of all calls; nil: they count as sent.
@@ -198,14 +199,14 @@ func (m *Welcome) Fields(c *Coder) {
 	text(c, &m.Volume)
 	flag(c, &m.ReadOnly)
 	text(c, &m.Version)
-	list(c, &m.Losses, func(c *Coder, l *Loss) {
+	list(c, &m.Losses, func(c *Coder, l *LockLoss) {
 		num(c, &l.Number)
 		num(c, &l.Ino)
 	})
-	num(c, &m.Lease)
-	num(c, &m.Number)
+	num(c, &m.LeaseMillis)
+	num(c, &m.VolumeID)
 	flag(c, &m.Forwarded)
-	timestamp(c, &m.Born)
+	timestamp(c, &m.VolumeCreated)
 	flag(c, &m.Confined)
 	optional(c, &m.User, cred)
 }
@@ -222,10 +223,10 @@ type Named struct {
 	Cred fsapi.Cred
 	Dir  fsapi.Ino
 	Name string
-	// Lease, here and below, requests cache leases on the inodes and directories that the reply describes.
-	Lease bool
-	// Request, here and below, is the request of a door's client that the call carries out.
-	Request Request
+	// WantLease, here and below, requests cache leases on the inodes and directories that the reply describes.
+	WantLease bool
+	// Request, here and below, is the call's key in the duplicate request cache.
+	Request RequestID
 	// Xattrs are extended attributes that Lookup should also return.
 	Xattrs []string
 	// Ahead is the rest of a path that Lookup should also resolve: see vfs.Lookahead.
@@ -238,30 +239,30 @@ func (m *Named) Fields(c *Coder) {
 	cred(c, &m.Cred)
 	num(c, &m.Dir)
 	text(c, &m.Name)
-	flag(c, &m.Lease)
+	flag(c, &m.WantLease)
 	request(c, &m.Request)
 	list(c, &m.Xattrs, text)
 	optional(c, &m.Ahead, pathAhead)
 	credTail(c, &m.Cred)
 }
 
-// Node is a call about an inode: Getattr, Readlink, Statfs, Parent, Commit.
-type Node struct {
-	Ino   fsapi.Ino
-	Lease bool
+// Inode is a call about an inode: Getattr, Readlink, Statfs, Parent, Commit.
+type Inode struct {
+	Ino       fsapi.Ino
+	WantLease bool
 }
 
 // Fields implements Message.
-func (m *Node) Fields(c *Coder) {
+func (m *Inode) Fields(c *Coder) {
 	num(c, &m.Ino)
-	flag(c, &m.Lease)
+	flag(c, &m.WantLease)
 }
 
-// Nodes is the request of OpCommits. The reply has the attributes of the files that were committed.
-type Nodes struct{ Inos []fsapi.Ino }
+// Inodes is the request of OpCommits. The reply has the attributes of the files that were committed.
+type Inodes struct{ Inos []fsapi.Ino }
 
 // Fields implements Message.
-func (m *Nodes) Fields(c *Coder) { list(c, &m.Inos, num[fsapi.Ino]) }
+func (m *Inodes) Fields(c *Coder) { list(c, &m.Inos, num[fsapi.Ino]) }
 
 // ReadSmall requests a file's attributes, and its content if that has at most MaxSize bytes, under a cache lease.
 type ReadSmall struct {
@@ -298,14 +299,14 @@ type Attr struct{ Attr fsapi.Attr }
 // Fields implements Message.
 func (m *Attr) Fields(c *Coder) { attr(c, &m.Attr) }
 
-// Setattr is a call. Data numbers what it does to a regular file's size and times.
+// Setattr is the request of OpSetattr. Data identifies a change of a regular file's size or times for replay.
 type Setattr struct {
 	Head
 	Cred    fsapi.Cred
 	Ino     fsapi.Ino
 	Set     vfs.SetAttr
-	Data    fsapi.DataCall
-	Request Request
+	Data    fsapi.WriteSeq
+	Request RequestID
 }
 
 // Fields implements Message.
@@ -343,16 +344,16 @@ func (m *Text) Fields(c *Coder) { text(c, &m.Text) }
 // second call, since it numbers data changes per inode.
 type Make struct {
 	Head
-	Cred   fsapi.Cred
-	Dir    fsapi.Ino
-	Name   string
-	Node   vfs.NewNode
-	Flags  vfs.OpenFlags
-	Handle uint64
-	Lease  bool
-	// DirLease asks that a new directory comes under the session's directory lease.
-	DirLease bool
-	Request  Request
+	Cred      fsapi.Cred
+	Dir       fsapi.Ino
+	Name      string
+	Node      vfs.NewNode
+	Flags     vfs.OpenFlags
+	Handle    uint64
+	WantLease bool
+	// WantDirLease asks that a new directory comes under the session's directory lease.
+	WantDirLease bool
+	Request      RequestID
 }
 
 // Fields implements Message.
@@ -364,9 +365,9 @@ func (m *Make) Fields(c *Coder) {
 	newNode(c, &m.Node)
 	num(c, &m.Flags)
 	num(c, &m.Handle)
-	flag(c, &m.Lease)
+	flag(c, &m.WantLease)
 	request(c, &m.Request)
-	flag(c, &m.DirLease)
+	flag(c, &m.WantDirLease)
 	credTail(c, &m.Cred)
 }
 
@@ -375,14 +376,14 @@ type Opened struct {
 	Attr fsapi.Attr
 	// Token is a signed ReopenToken. It reopens the file after a server restart, even if its mode has changed.
 	Token []byte
-	// Keep asks the client to keep what it writes until it is durable.
-	Keep bool
+	// NeedsReplay asks the client to keep what it writes until it is durable.
+	NeedsReplay bool
 	// Existed says that Create found the file.
 	Existed bool
 	// NoXattrs says that it has no extended attributes.
 	NoXattrs bool
-	// First says where the bytes of Open.ReadN are; Attr was read after it. A relay adds the bytes as the answer's data.
-	First *Located
+	// FirstRead says where the bytes of Open.ReadN are; Attr was read after it. A relay adds the bytes as the answer's data.
+	FirstRead *Located
 	// Stable says that the server has honoured vfs.OpenStable.
 	Stable bool
 }
@@ -391,10 +392,10 @@ type Opened struct {
 func (m *Opened) Fields(c *Coder) {
 	attr(c, &m.Attr)
 	octets(c, &m.Token)
-	flag(c, &m.Keep)
+	flag(c, &m.NeedsReplay)
 	flag(c, &m.Existed)
 	flag(c, &m.NoXattrs)
-	optional(c, &m.First, func(c *Coder, l *Located) { l.Fields(c) })
+	optional(c, &m.FirstRead, func(c *Coder, l *Located) { l.Fields(c) })
 	flag(c, &m.Stable)
 }
 
@@ -404,7 +405,7 @@ type Link struct {
 	Cred     fsapi.Cred
 	Ino, Dir fsapi.Ino
 	Name     string
-	Request  Request
+	Request  RequestID
 }
 
 // Fields implements Message.
@@ -427,7 +428,7 @@ type Rename struct {
 	ToDir   fsapi.Ino
 	To      string
 	Flags   vfs.RenameFlags
-	Request Request
+	Request RequestID
 }
 
 // Fields implements Message.
@@ -451,7 +452,7 @@ type Open struct {
 	Ino    fsapi.Ino
 	Flags  vfs.OpenFlags
 	Handle uint64
-	Data   fsapi.DataCall
+	Data   fsapi.WriteSeq
 	// ReadOff and ReadN are the bytes that will be read first: see vfs.OpenAndRead.
 	ReadOff, ReadN int64
 }
@@ -477,7 +478,7 @@ type Xattr struct {
 	Name    string
 	Value   []byte
 	Flags   vfs.XattrFlags
-	Request Request
+	Request RequestID
 }
 
 // Fields implements Message.
@@ -513,9 +514,9 @@ func (m *StatFS) Fields(c *Coder) { statFS(c, &m.StatFS) }
 // Batch is the request of OpBatch.
 type Batch struct {
 	Head
-	Cred fsapi.Cred
-	Ops  []vfs.Op
-	Sync fsapi.Ino // a directory to sync after it; 0: none
+	Cred    fsapi.Cred
+	Ops     []vfs.Op
+	SyncDir fsapi.Ino // a directory to sync after it; 0: none
 }
 
 // Fields implements Message.
@@ -523,7 +524,7 @@ func (m *Batch) Fields(c *Coder) {
 	m.head(c)
 	cred(c, &m.Cred)
 	list(c, &m.Ops, op)
-	num(c, &m.Sync)
+	num(c, &m.SyncDir)
 	credTail(c, &m.Cred)
 }
 
@@ -552,7 +553,7 @@ type Range struct {
 	Handle uint64
 	Off, N int64
 	Hole   bool
-	Data   fsapi.DataCall
+	Data   fsapi.WriteSeq
 }
 
 // Fields implements Message.
@@ -570,10 +571,10 @@ type Write struct {
 	Head
 	Handle uint64
 	Off    int64
-	Data   fsapi.DataCall
+	Data   fsapi.WriteSeq
 	// Append writes at the end of file. A retransmission uses the original offset if the server knows it.
-	Append bool
-	Lease  bool
+	Append    bool
+	WantLease bool
 }
 
 // Fields implements Message.
@@ -583,17 +584,17 @@ func (m *Write) Fields(c *Coder) {
 	signed(c, &m.Off)
 	dataCall(c, &m.Data)
 	flag(c, &m.Append)
-	flag(c, &m.Lease)
+	flag(c, &m.WantLease)
 }
 
 // Written is the reply to a write or truncation.
 type Written struct {
-	N      int64     // bytes
-	Off    int64     // where they are
-	Mtime  time.Time // of the file after it
-	Attr   fsapi.Attr
-	Send   bool // see StageWrite
-	Always bool // with Send: no write through this handle can be staged
+	N           int64     // bytes
+	Off         int64     // where they are
+	Mtime       time.Time // of the file after it
+	Attr        fsapi.Attr
+	NotStaged   bool // the client must send the bytes: see StageWrite
+	NeverStaged bool // with NotStaged: no write through this handle can be staged
 }
 
 // Fields implements Message.
@@ -602,8 +603,8 @@ func (m *Written) Fields(c *Coder) {
 	signed(c, &m.Off)
 	timestamp(c, &m.Mtime)
 	attr(c, &m.Attr)
-	flag(c, &m.Send)
-	flag(c, &m.Always)
+	flag(c, &m.NotStaged)
+	flag(c, &m.NeverStaged)
 }
 
 // Flush is the request of OpFlush.
@@ -660,8 +661,8 @@ func (m *Number) Fields(c *Coder) { signed(c, &m.N) }
 // CopyRange is the request of OpCopyRange.
 type CopyRange struct {
 	Head
-	From, To       uint64 // handles
-	Off, ToOff, Nr int64
+	From, To      uint64 // handles
+	Off, ToOff, N int64
 }
 
 // Fields implements Message.
@@ -671,7 +672,7 @@ func (m *CopyRange) Fields(c *Coder) {
 	num(c, &m.To)
 	signed(c, &m.Off)
 	signed(c, &m.ToOff)
-	signed(c, &m.Nr)
+	signed(c, &m.N)
 }
 
 // Lock is the request of OpSetLock and OpGetLock, and the latter's reply.
@@ -696,13 +697,13 @@ func (m *Lock) Fields(c *Coder) {
 // ReadDir is a call: the entries after Cookie, or, of ReadNames, those whose names come after
 // After, with the value of an extended attribute.
 type ReadDir struct {
-	Handle uint64
-	Cookie uint64
-	Attrs  bool
-	After  string
-	Xattr  string
-	Limit  uint32 // entries
-	Lease  bool
+	Handle    uint64
+	Cookie    uint64
+	Attrs     bool
+	After     string
+	Xattr     string
+	Limit     uint32 // entries
+	WantLease bool
 }
 
 // Fields implements Message.
@@ -713,7 +714,7 @@ func (m *ReadDir) Fields(c *Coder) {
 	text(c, &m.After)
 	text(c, &m.Xattr)
 	num(c, &m.Limit)
-	flag(c, &m.Lease)
+	flag(c, &m.WantLease)
 }
 
 // Entries is the reply to ReadDir. For OpReadNames, Values is parallel to List.
@@ -746,53 +747,53 @@ func (m *Reopen) Fields(c *Coder) {
 
 // ReopenToken records which file was opened, how, and by whom. It is opaque to the client.
 type ReopenToken struct {
-	Volume fsapi.VolumeID
-	Ino    fsapi.Ino
-	Dir    bool
-	Flags  vfs.OpenFlags
-	Cred   fsapi.Cred
-	Owner  string // the confined credential that alone may use the token; "": not confined
-	Path   string // of the file at the open, for a confined session
+	Volume       fsapi.VolumeID
+	Ino          fsapi.Ino
+	IsDir        bool
+	Flags        vfs.OpenFlags
+	Cred         fsapi.Cred
+	CredentialID string // alone may use the token; "" unless the session is confined to a user or directory
+	Path         string // of the file at the open, for a confined session
 }
 
 // Fields implements Message.
 func (m *ReopenToken) Fields(c *Coder) {
 	num(c, &m.Volume)
 	num(c, &m.Ino)
-	flag(c, &m.Dir)
+	flag(c, &m.IsDir)
 	num(c, &m.Flags)
 	cred(c, &m.Cred)
-	text(c, &m.Owner)
+	text(c, &m.CredentialID)
 	text(c, &m.Path)
 	credTail(c, &m.Cred)
 }
 
 // Changes is NoticeChanges.
 type Changes struct {
-	List   []fsapi.Change
-	Number uint64       // to acknowledge with Invalidated; 0: not needed
-	Forget bool         // all cache leases are revoked
-	Own    []bool       // parallel to List: this client made the change
-	Dirs   []fsapi.Attr // current attributes of the directories that it changed
-	// Revoked says why the credential of the session has ended; "": it has not. The client does not connect again.
-	Revoked string
+	List       []fsapi.Change
+	NoticeID   uint64       // to acknowledge with Invalidated; 0: not needed
+	DropLeases bool         // all cache leases are revoked
+	Own        []bool       // parallel to List: this client made the change
+	Dirs       []fsapi.Attr // current attributes of the directories that it changed
+	// RevokedReason says why the credential of the session has ended; "": it has not. The client does not connect again.
+	RevokedReason string
 }
 
 // Fields implements Message.
 func (m *Changes) Fields(c *Coder) {
 	list(c, &m.List, change)
-	num(c, &m.Number)
-	flag(c, &m.Forget)
+	num(c, &m.NoticeID)
+	flag(c, &m.DropLeases)
 	list(c, &m.Own, flag)
 	list(c, &m.Dirs, attr)
-	text(c, &m.Revoked)
+	text(c, &m.RevokedReason)
 }
 
 // Invalidated is NoticeInvalidated.
-type Invalidated struct{ Number uint64 }
+type Invalidated struct{ NoticeID uint64 }
 
 // Fields implements Message.
-func (m *Invalidated) Fields(c *Coder) { num(c, &m.Number) }
+func (m *Invalidated) Fields(c *Coder) { num(c, &m.NoticeID) }
 
 // Committed is NoticeCommitted.
 type Committed struct{ Files []CommittedFile }
@@ -812,7 +813,7 @@ func (m *Committed) Fields(c *Coder) {
 }
 
 // StageWrite is a Write whose bytes stay on the client's node until they are stored. If the server refuses that, it
-// sets Written.Send, and the call counts as not executed.
+// sets Written.NotStaged, and the call counts as not executed.
 type StageWrite struct {
 	N    int64  // bytes
 	Node uint32 // that has them
@@ -830,24 +831,24 @@ func (m *StageWrite) Fields(c *Coder) {
 
 // WriteID identifies a write of a session. It is the message of NoticeResend.
 type WriteID struct {
-	Ino    fsapi.Ino
-	Number uint64 // fsapi.DataCall
+	Ino fsapi.Ino
+	Seq uint64 // fsapi.WriteSeq
 }
 
 // Fields implements Message.
 func (m *WriteID) Fields(c *Coder) {
 	num(c, &m.Ino)
-	num(c, &m.Number)
+	num(c, &m.Seq)
 }
 
 // Resend is the request of OpResend; the bytes are its data.
 type Resend struct {
 	WriteID
-	None bool // the client does not have them
+	Missing bool // the client does not have them
 }
 
 // Fields implements Message.
 func (m *Resend) Fields(c *Coder) {
 	m.WriteID.Fields(c)
-	flag(c, &m.None)
+	flag(c, &m.Missing)
 }

@@ -2,13 +2,13 @@ package message
 
 import "github.com/strakefs/strake/internal/core/fsapi"
 
-// Found is the reply to OpLookup. It extends Attr, which older servers send.
-type Found struct {
+// LookupReply is the reply to OpLookup. It extends Attr, which older servers send.
+type LookupReply struct {
 	Attr fsapi.Attr
-	// Values are the values of a prefix of Named.Xattrs; nil for a missing attribute.
-	Values []*[]byte
-	// Below are the results for a prefix of Named.Ahead.
-	Below []Resolved
+	// XattrValues are the values of a prefix of Named.Xattrs; nil for a missing attribute.
+	XattrValues []*[]byte
+	// Prefetched are the results for a prefix of Named.Ahead.
+	Prefetched []Resolved
 }
 
 // PathAhead is a vfs.PathAhead.
@@ -26,8 +26,8 @@ func pathAhead(c *Coder, p *PathAhead) {
 
 // Resolved is the result for one name of a PathAhead.
 type Resolved struct {
-	Attr   fsapi.Attr // Ino is 0 where the name does not exist
-	Values []*[]byte  // as those of Found
+	Attr        fsapi.Attr // Ino is 0 where the name does not exist
+	XattrValues []*[]byte  // as in LookupReply
 }
 
 func xattrValues(c *Coder, p *[]*[]byte) {
@@ -35,23 +35,23 @@ func xattrValues(c *Coder, p *[]*[]byte) {
 }
 
 // Fields implements Message.
-func (m *Found) Fields(c *Coder) {
+func (m *LookupReply) Fields(c *Coder) {
 	attr(c, &m.Attr)
-	xattrValues(c, &m.Values)
-	list(c, &m.Below, func(c *Coder, r *Resolved) {
+	xattrValues(c, &m.XattrValues)
+	list(c, &m.Prefetched, func(c *Coder, r *Resolved) {
 		attr(c, &r.Attr)
-		xattrValues(c, &r.Values)
+		xattrValues(c, &r.XattrValues)
 	})
 }
 
-// Batched is the reply to OpBatch. It extends Attrs, which older servers send.
-type Batched struct {
+// BatchReply is the reply to OpBatch. It extends Attrs, which older servers send.
+type BatchReply struct {
 	List   []fsapi.Attr
-	Synced bool // the directory Batch.Sync was synced
+	Synced bool // the directory Batch.SyncDir was synced
 }
 
 // Fields implements Message.
-func (m *Batched) Fields(c *Coder) {
+func (m *BatchReply) Fields(c *Coder) {
 	list(c, &m.List, attr)
 	flag(c, &m.Synced)
 }

@@ -7,7 +7,8 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// The calls of directory leases. A client makes them only after a Made with Leased, which older servers never send.
+// The calls of directory leases, under which a client acknowledges changes in its new directories locally and sends
+// them later. It makes these calls only after MknodReply.Leased, which older servers never send.
 const (
 	OpGrantInos  uint16 = 90 // inode numbers for the holder of a lease
 	OpDeferred   uint16 = 91 // changes that the client has acknowledged locally
@@ -17,15 +18,15 @@ const (
 // DeferredSlot is Head.Slot of Deferred. No other call uses it.
 const DeferredSlot uint32 = 0
 
-// Made is the reply to OpMknod. It extends Attr, which older servers send.
-type Made struct {
+// MknodReply is the reply to OpMknod. It extends Attr, which older servers send.
+type MknodReply struct {
 	Attr fsapi.Attr
 	// Leased says that the new directory is under the session's lease.
 	Leased bool
 }
 
 // Fields implements Message.
-func (m *Made) Fields(c *Coder) {
+func (m *MknodReply) Fields(c *Coder) {
 	attr(c, &m.Attr)
 	flag(c, &m.Leased)
 }
@@ -42,16 +43,16 @@ func (m *InoRequest) Fields(c *Coder) {
 	num(c, &m.Count)
 }
 
-// InoRange is the inode numbers [First, End) that a server gave to a session. Seal proves that to the next server.
+// InoRange is the inode numbers [First, End) that a server gave to a session. MAC proves that to the next server.
 type InoRange struct {
 	First, End fsapi.Ino
-	Seal       []byte
+	MAC        []byte
 }
 
 func inoRange(c *Coder, p *InoRange) {
 	num(c, &p.First)
 	num(c, &p.End)
-	octets(c, &p.Seal)
+	octets(c, &p.MAC)
 }
 
 // InoGrant is the reply to InoRequest. An empty range is a refusal.
@@ -82,7 +83,7 @@ const (
 // DeferredChange is one change that a client has acknowledged locally under its lease.
 type DeferredChange struct {
 	Kind       DeferredKind
-	Number     uint64 // grows with the session's deferred changes
+	Seq        uint64 // grows with the session's deferred changes
 	Cred       fsapi.Cred
 	At         time.Time
 	Ino        fsapi.Ino
@@ -94,12 +95,12 @@ type DeferredChange struct {
 	Set        vfs.SetAttr
 	Off        int64
 	Bytes      []byte
-	Data       fsapi.DataCall
+	Data       fsapi.WriteSeq
 }
 
 func deferredChange(c *Coder, p *DeferredChange) {
 	num(c, &p.Kind)
-	num(c, &p.Number)
+	num(c, &p.Seq)
 	cred(c, &p.Cred)
 	timestamp(c, &p.At)
 	num(c, &p.Ino)

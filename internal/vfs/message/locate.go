@@ -20,7 +20,7 @@ func (m *Locate) Fields(c *Coder) {
 	}
 }
 
-// Layout is the reply to Locate.
+// Located is the reply to Locate.
 type Located struct{ vfs.Layout }
 
 // Fields implements Message.
@@ -28,7 +28,7 @@ func (m *Located) Fields(c *Coder) {
 	num(c, &m.Volume)
 	signed(c, &m.N)
 	list(c, &m.Extents, extent)
-	list(c, &m.Ahead, extent)
+	list(c, &m.ReadAhead, extent)
 	list(c, &m.Segments, func(c *Coder, s *vfs.SegmentLocation) {
 		fixed(c, s.ID[:])
 		signed(c, &s.Size)
@@ -39,7 +39,7 @@ func (m *Located) Fields(c *Coder) {
 		num(c, &d.Node)
 		flag(c, &d.Spindown)
 	})
-	num(c, &m.Keys)
+	num(c, &m.KeyringGeneration)
 }
 
 func extent(c *Coder, e *fsapi.Extent) {
@@ -55,7 +55,7 @@ func extent(c *Coder, e *fsapi.Extent) {
 	octets(c, &e.Inline)
 }
 
-func copyLocation(c *Coder, p *fsapi.CopyPlace) {
+func copyLocation(c *Coder, p *fsapi.Placement) {
 	text(c, &p.Tier)
 	k, m := int64(p.K), int64(p.M)
 	signed(c, &k)

@@ -14,12 +14,12 @@ import (
 // all is one of each message.
 func all() []Message {
 	return []Message{
-		&Hello{}, &Welcome{}, &Empty{}, &Named{}, &Node{}, &Attr{}, &Setattr{}, &Access{}, &Text{}, &Make{}, &Opened{}, &Link{},
+		&Hello{}, &Welcome{}, &Empty{}, &Named{}, &Inode{}, &Attr{}, &Setattr{}, &Access{}, &Text{}, &Make{}, &Opened{}, &Link{},
 		&Rename{}, &Open{}, &Xattr{}, &Octets{}, &Texts{}, &StatFS{}, &Batch{}, &Attrs{}, &DirName{}, &Range{}, &Write{}, &Written{},
 		&Flush{}, &Sync{}, &Allocate{}, &Number{}, &CopyRange{}, &Lock{}, &ReadDir{}, &Entries{}, &Reopen{}, &ReopenToken{}, &Changes{}, &Committed{}, &Locate{}, &Located{}, &StageWrite{}, &WriteID{}, &Resend{},
-		&Found{}, &Batched{}, &Arrive{}, &Admitted{}, &Yielded{}, &HardLinks{}, &Replay{},
+		&LookupReply{}, &BatchReply{}, &Arrive{}, &Admitted{}, &Ack{}, &HardLinks{}, &CachedResult{},
 		&Enroll{}, &Enrolled{}, &NFSClient{}, &Claim{}, &NFSClientNotice{},
-		&Made{}, &InoRequest{}, &InoGrant{}, &Deferred{}, &Applied{},
+		&MknodReply{}, &InoRequest{}, &InoGrant{}, &Deferred{}, &Applied{},
 	}
 }
 

@@ -6,7 +6,7 @@ import (
 )
 
 // The calls of vfs.Enroller and vfs.NFSClient, which only nodes may make. The node chooses a handle for each NFSv4
-// client. It acknowledges both notices with NoticeYielded, and gets them again on each new connection until it has.
+// client. It acknowledges both notices with NoticeAck, and gets them again on each new connection until it has.
 const (
 	OpEnroll          uint16 = 100 // Enroll, answered with Enrolled
 	OpResume          uint16 = 101 // the same for a client that an earlier server had
@@ -34,8 +34,8 @@ func (m *Enroll) Fields(c *Coder) {
 	num(c, &m.Handle)
 	num(c, &e.Client)
 	num(c, &e.Host)
-	num(c, &e.Boot)
-	list(c, &e.Former, num[vfs.HostID])
+	num(c, &e.BootVerifier)
+	list(c, &e.FormerHosts, num[vfs.HostID])
 	text(c, &e.Name)
 	signed(c, (*int64)(&e.Grace))
 	flag(c, &e.Recovering)
@@ -82,14 +82,14 @@ func (m *Claim) Fields(c *Coder) {
 
 // NFSClientNotice is NoticeConflict, or NoticeEvict.
 type NFSClientNotice struct {
-	Number uint64 // for the Yielded that answers it
-	Handle uint64
-	Ino    fsapi.Ino // of the conflict
+	NoticeID uint64 // for the Ack
+	Handle   uint64
+	Ino      fsapi.Ino // of the conflict
 }
 
 // Fields implements Message.
 func (m *NFSClientNotice) Fields(c *Coder) {
-	num(c, &m.Number)
+	num(c, &m.NoticeID)
 	num(c, &m.Handle)
 	num(c, &m.Ino)
 }

@@ -2,17 +2,18 @@ package message
 
 import "github.com/strakefs/strake/internal/vfs"
 
-// Arrive is a call, answered with Admitted. With a Number it is NoticeArrived.
+// Arrive is the request of OpArrive: a client has switched to the calling node (see vfs.Arriver). With a NoticeID it is
+// NoticeArrived, which asks the other nodes to finish that client's changes.
 type Arrive struct {
 	vfs.Arrival
-	Number uint64 // for the Yielded that answers the notice
+	NoticeID uint64 // for the Ack
 }
 
 // Fields implements Message.
 func (m *Arrive) Fields(c *Coder) {
-	text(c, &m.Subject)
-	flag(c, &m.Shares)
-	num(c, &m.Number)
+	text(c, &m.OrderingKey)
+	flag(c, &m.MultiConn)
+	num(c, &m.NoticeID)
 }
 
 // Admitted answers Arrive.
@@ -21,19 +22,19 @@ type Admitted struct{ vfs.Admission }
 // Fields implements Message.
 func (m *Admitted) Fields(c *Coder) {
 	num(c, &m.Session)
-	flag(c, &m.Shared)
+	flag(c, &m.MultiConnElsewhere)
 }
 
-// Yielded is NoticeYielded.
-type Yielded struct {
-	Number uint64 // of the notice
-	Shared bool   // as in vfs.Admission
+// Ack is NoticeAck: a node has acted on a notice.
+type Ack struct {
+	NoticeID           uint64
+	MultiConnElsewhere bool // as in vfs.Admission
 }
 
 // Fields implements Message.
-func (m *Yielded) Fields(c *Coder) {
-	num(c, &m.Number)
-	flag(c, &m.Shared)
+func (m *Ack) Fields(c *Coder) {
+	num(c, &m.NoticeID)
+	flag(c, &m.MultiConnElsewhere)
 }
 
 // HardLinks answers OpHardLinks.

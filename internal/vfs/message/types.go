@@ -25,8 +25,8 @@ func cred(c *Coder, p *fsapi.Cred) {
 			p.Groups, p.Unprivileged = append([]uint32(nil), groups[:last]...), true
 		}
 	}
-	flag(c, &p.Checked)
-	flag(c, &p.NoTime)
+	flag(c, &p.KernelChecked)
+	flag(c, &p.NoAtime)
 	if text(c, &p.Door.Name); c.decoding {
 		p.Door = fsapi.ParseDoor(p.Door.Name)
 	}
@@ -145,16 +145,16 @@ func op(c *Coder, p *vfs.Op) {
 	num(c, &p.Rdev)
 	flag(c, &p.Parents)
 	setAttr(c, &p.Set)
-	flag(c, &p.Retained)
-	flag(c, &p.Stamped)
+	flag(c, &p.MayMoveRetained)
+	flag(c, &p.WithContentStamp)
 	num(c, &p.IfChange)
 	num(c, &p.IfIno)
 	flag(c, &p.IfAbsent)
 }
 
-func dataCall(c *Coder, p *fsapi.DataCall) {
-	num(c, &p.Number)
+func dataCall(c *Coder, p *fsapi.WriteSeq) {
+	num(c, &p.Seq)
 	num(c, &p.AckedBelow)
-	timestamp(c, &p.At)
+	timestamp(c, &p.AckedAt)
 	signed(c, new(int64)) // reserved
 }

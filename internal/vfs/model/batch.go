@@ -221,7 +221,7 @@ func (f *FS) doXattr(c *fsapi.Cred, n *node, op vfs.Op) error {
 		return err
 	}
 	value := op.Data
-	if op.Stamped {
+	if op.WithContentStamp {
 		value = fmt.Appendf(nil, "%d %s", n.attr.ContentStamp(), op.Data)
 	}
 	if err := n.setXattr(c, op.To, value); err != nil {

@@ -31,7 +31,7 @@ func (f *FS) OpenDir(_ context.Context, c *fsapi.Cred, ino fsapi.Ino) (vfs.Dir, 
 		return nil, err
 	}
 	n.handles++
-	return &dir{f: f, n: n, noTime: c.NoTime}, nil
+	return &dir{f: f, n: n, noTime: c.NoAtime}, nil
 }
 
 // Read implements vfs.Dir. Entries come in the order they were made.

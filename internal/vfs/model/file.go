@@ -60,7 +60,7 @@ func (f *FS) open(c *fsapi.Cred, n *node, flags vfs.OpenFlags) (vfs.File, error)
 	if err := f.may(c, n, want); err != nil {
 		return nil, err
 	}
-	if flags&vfs.OpenNoTime != 0 {
+	if flags&vfs.OpenNoAtime != 0 {
 		if err := owns(c, n); err != nil {
 			return nil, err
 		}
@@ -118,7 +118,7 @@ func (h *file) ReadAt(_ context.Context, p []byte, off int64) (int, error) {
 		return 0, fsapi.Errorf(fsapi.Invalid, "%d is not an offset", off)
 	}
 	n := h.seen().data.read(p, off)
-	if len(p) > 0 && h.flags&vfs.OpenNoTime == 0 {
+	if len(p) > 0 && h.flags&vfs.OpenNoAtime == 0 {
 		h.f.accessed(h.n)
 	}
 	return n, nil

@@ -127,7 +127,7 @@ func (n *node) stat() fsapi.Attr {
 
 // modified marks mtime and ctime for update; changed marks ctime.
 func (f *FS) modified(n *node) {
-	n.attr.Modified(f.o.Clock.Now())
+	n.attr.MarkModified(f.o.Clock.Now())
 	f.changed(n)
 }
 
@@ -271,7 +271,7 @@ func (f *FS) Parent(_ context.Context, ino fsapi.Ino) (fsapi.Ino, string, error)
 	return dir, best, nil
 }
 
-// Replay implements vfs.FS. The model stores no requests.
-func (f *FS) Replay(context.Context, fsapi.Request) (fsapi.Attr, error) {
+// CachedResult implements vfs.FS. The model stores no requests.
+func (f *FS) CachedResult(context.Context, fsapi.RequestID) (fsapi.Attr, error) {
 	return fsapi.Attr{}, vfs.ErrNotExecuted
 }

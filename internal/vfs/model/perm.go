@@ -16,12 +16,12 @@ const (
 
 // privileged reports whether c may do what only root or the kernel, which has
 // checked already, may.
-func privileged(c *fsapi.Cred) bool { return c.Checked || c.Uid == 0 }
+func privileged(c *fsapi.Cred) bool { return c.KernelChecked || c.Uid == 0 }
 
 // may is the file access check of POSIX.1-2017 section 4.5, with ACLs as of
 // acl(5).
 func (f *FS) may(c *fsapi.Cred, n *node, want uint32) error {
-	if c.Checked || n.permits(c, want) {
+	if c.KernelChecked || n.permits(c, want) {
 		return nil
 	}
 	return fsapi.Errorf(fsapi.Access, "user %d has no permission on inode %d", c.Uid, n.attr.Ino)
@@ -87,7 +87,7 @@ func dropWritten(c *fsapi.Cred, n *node) {
 	if !admin && (c.Uid != 0 || !c.FSetID) {
 		dropPrivileges(c, n)
 	}
-	if !admin || !c.Checked {
+	if !admin || !c.KernelChecked {
 		delete(n.xattrs, vfs.CapabilityXattr)
 	}
 }

@@ -13,11 +13,11 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// maxJSON limits the JSON of a record, in bytes, so that it fits in an attribute after the stamp.
-const maxJSON = fsapi.MaxXattr - 32
+// maxJSONBytes limits the JSON of a record, in bytes, so that it fits in an attribute after the stamp.
+const maxJSONBytes = fsapi.MaxXattr - 32
 
 // ErrTooLarge means that a record does not fit in an extended attribute.
-var ErrTooLarge = fsapi.Errorf(fsapi.TooBig, "the S3 metadata of the object exceeds %d bytes", maxJSON)
+var ErrTooLarge = fsapi.Errorf(fsapi.TooBig, "the S3 metadata of the object exceeds %d bytes", maxJSONBytes)
 
 // Parse decodes the value of vfs.ObjectXattr. It returns the zero Record if that is empty or malformed: any mount
 // can write the attribute.
@@ -30,8 +30,8 @@ func Parse(value []byte) (r Record) {
 	if err != nil {
 		return Record{}
 	}
-	if s := string(text); !r.readPlain(s) {
-		slow := Record{stored: s} // escapes to the heap, unlike r
+	if s := string(text); !r.parseFast(s) {
+		slow := Record{rawJSON: s} // escapes to the heap, unlike r
 		if json.Unmarshal(text, &slow) != nil {
 			return Record{}
 		}
@@ -52,13 +52,13 @@ func (r *Record) Encode() ([]byte, error) {
 func (r *Record) JSON() ([]byte, error) {
 	text, err := r.marshal()
 	for _, shorten := range []func([]Part) []Part{withoutSums, mergeParts} {
-		if err == nil && len(text) > maxJSON && len(r.Parts) > 0 {
+		if err == nil && len(text) > maxJSONBytes && len(r.Parts) > 0 {
 			short := *r
 			short.Parts = shorten(r.Parts)
 			text, err = short.marshal()
 		}
 	}
-	if err == nil && len(text) > maxJSON {
+	if err == nil && len(text) > maxJSONBytes {
 		return nil, ErrTooLarge
 	}
 	return text, fsapi.Wrap(fsapi.Other, err, "encode the record of an object")
@@ -68,19 +68,19 @@ func (r *Record) JSON() ([]byte, error) {
 // whatever a later release has added survives, also inside a known field.
 func (r *Record) marshal() ([]byte, error) {
 	text, err := json.Marshal(r)
-	if err != nil || r.stored == "" {
+	if err != nil || r.rawJSON == "" {
 		return text, err
 	}
 	var parsed Record
-	if err := json.Unmarshal([]byte(r.stored), &parsed); err != nil {
+	if err := json.Unmarshal([]byte(r.rawJSON), &parsed); err != nil {
 		return nil, err
 	}
 	known, err := json.Marshal(&parsed)
-	if err != nil || string(known) == r.stored {
+	if err != nil || string(known) == r.rawJSON {
 		return text, err
 	}
 	var stored, before, after map[string]json.RawMessage
-	if err := errors.Join(json.Unmarshal([]byte(r.stored), &stored), json.Unmarshal(known, &before), json.Unmarshal(text, &after)); err != nil {
+	if err := errors.Join(json.Unmarshal([]byte(r.rawJSON), &stored), json.Unmarshal(known, &before), json.Unmarshal(text, &after)); err != nil {
 		return nil, err
 	}
 	merged := maps.Clone(after)

@@ -20,10 +20,10 @@ func TestEncode(t *testing.T) {
 		change func(*Record)
 		want   string
 	}{
-		"every field":   {everyField, func(r *Record) { r.stored = "" }, everyField},
-		"known fields":  {`7 {"etag":"e","grants":[]}`, func(r *Record) { r.Type = "t" }, `7 {"etag":"e","type":"t","grants":[]}`},
+		"every field":   {everyField, func(r *Record) { r.rawJSON = "" }, everyField},
+		"known fields":  {`7 {"etag":"e","grants":[]}`, func(r *Record) { r.ContentType = "t" }, `7 {"etag":"e","type":"t","grants":[]}`},
 		"no record":     {"", func(r *Record) { r.Class = "C" }, `1 {"class":"C"}`},
-		"unknown field": {`7 {"etag":"e","later":9007199254740993,"type":"t"}`, func(r *Record) { r.Class, r.Type = "C", "" }, `7 {"class":"C","etag":"e","later":9007199254740993}`},
+		"unknown field": {`7 {"etag":"e","later":9007199254740993,"type":"t"}`, func(r *Record) { r.Class, r.ContentType = "C", "" }, `7 {"class":"C","etag":"e","later":9007199254740993}`},
 		"nested field":  {`7 {"sum":{"kind":"K","later":1}}`, func(r *Record) { r.ETag = "e" }, `7 {"etag":"e","sum":{"kind":"K","later":1}}`},
 		"other case":    {`7 {"Grants":[{"to":"all"}]}`, func(r *Record) { r.Grants = nil }, `7 {}`},
 		"folded letter": {`7 {"grantſ":[{"to":"all"}]}`, func(r *Record) { r.Grants = nil }, `7 {}`},
@@ -34,7 +34,7 @@ func TestEncode(t *testing.T) {
 			t.Errorf("%s: got %s, %v; want %s", name, got, err, c.want)
 		}
 	}
-	if _, err := (&Record{Type: strings.Repeat("x", maxJSON)}).Encode(); !errors.Is(err, ErrTooLarge) {
+	if _, err := (&Record{ContentType: strings.Repeat("x", maxJSONBytes)}).Encode(); !errors.Is(err, ErrTooLarge) {
 		t.Errorf("an oversized record: %v", err)
 	}
 }

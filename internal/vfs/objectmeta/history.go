@@ -15,8 +15,8 @@ type Version struct {
 	// would get there, once History.Identify has set it.
 	Name       string
 	Noncurrent bool
-	// Hides is set for an implicit delete marker, which has no file. It is the newest stored version.
-	Hides *Version
+	// HiddenVersion is set for an implicit delete marker, which has no file. It is the newest stored version.
+	HiddenVersion *Version
 }
 
 // ETag returns the version's ETag without quotes.
@@ -25,10 +25,10 @@ func (v *Version) ETag() string { return v.Record.ETagOf(&v.Attr) }
 // Size returns the version's size in bytes, as clients see it.
 func (v *Version) Size() int64 { return v.Record.SizeOf(&v.Attr) }
 
-// Preserved reports whether the current version v enters history when a new version replaces it. null means that the
+// IsPreserved reports whether the current version v enters history when a new version replaces it. null means that the
 // new one is the null version, of which a key has only one. v may be nil.
-func (v *Version) Preserved(null bool) bool {
-	return v != nil && !v.Record.Folder && (!null || v.ID != NullVersion)
+func (v *Version) IsPreserved(null bool) bool {
+	return v != nil && !v.Record.IsFolder && (!null || v.ID != NullVersion)
 }
 
 // History reads the directory with the noncurrent versions of one key. It calls fn for the names greater than after, in
@@ -53,7 +53,7 @@ func (h History) scan(records bool, fn func(*Version) bool) error {
 // current version; the first one is then always a delete marker.
 func (h History) Each(deleted bool, fn func(*Version) bool) error {
 	return h.scan(true, func(v *Version) bool {
-		if deleted && !v.Record.Deleted && !fn(implicitMarker(v)) {
+		if deleted && !v.Record.IsDeleteMarker && !fn(implicitMarker(v)) {
 			return false
 		}
 		deleted = false
@@ -66,7 +66,7 @@ func (h History) Each(deleted bool, fn func(*Version) bool) error {
 func implicitMarker(newest *Version) *Version {
 	name := derivedID(versionOrder(newest.Attr.Btime, newest.Name), newest.Name)
 	v := NewMarker(name, newest.Attr.Ctime, Record{})
-	v.Hides = newest
+	v.HiddenVersion = newest
 	return v
 }
 
@@ -83,7 +83,7 @@ func (h History) Find(deleted bool, id string) (*Version, error) {
 			return v, err
 		}
 	}
-	if wellFormed(id) {
+	if isNativeID(id) {
 		if v, err := h.load(id, id); err != nil || v != nil {
 			return v, err
 		}
@@ -119,7 +119,7 @@ func (h History) Identify(v *Version) error {
 	name := id // used if it sorts first
 	if isImported(v.Record.Version) {
 		name = v.Record.Version
-	} else if id != NullVersion && !wellFormed(id) { // anybody can write a record, and the id becomes part of a path
+	} else if id != NullVersion && !isNativeID(id) { // anybody can write a record, and the id becomes part of a path
 		id = derivedID(versionOrder(a.Btime, ""), id)
 		name = id
 	}
@@ -146,7 +146,7 @@ func (h History) Identify(v *Version) error {
 	case newest != "" && name >= newest:
 		name = first + "." + id
 	}
-	if v.ID, v.Name = id, name; v.Record.Folder { // never enters history
+	if v.ID, v.Name = id, name; v.Record.IsFolder { // never enters history
 		v.ID = VersionID(v.Record.Version)
 	}
 	return err

@@ -49,7 +49,7 @@ func NameForID(at time.Time, newest, id string) string {
 	switch {
 	case id == NullVersion:
 		return NewVersionName(at, newest, true)
-	case wellFormed(id) && (newest == "" || id < newest):
+	case isNativeID(id) && (newest == "" || id < newest):
 		return id
 	}
 	return versionOrder(at, newest) + "." + id
@@ -58,7 +58,7 @@ func NameForID(at time.Time, newest, id string) string {
 // isImported reports whether name is from NameForID and has another server's kind of id.
 func isImported(name string) bool {
 	order, id, _ := strings.Cut(name, ".")
-	return len(order) == orderLen && wellFormed(order+order) && ImportableID(id) && id != NullVersion && !wellFormed(id)
+	return len(order) == orderLen && isNativeID(order+order) && ImportableID(id) && id != NullVersion && !isNativeID(id)
 }
 
 // VersionID returns the id in a version's name. For "" it returns NullVersion.
@@ -78,7 +78,7 @@ func derivedID(name, seed string) string {
 	return fmt.Sprintf("%.*s%x", orderLen, name, sum[:8])
 }
 
-// wellFormed reports whether id has the format of NewVersionName.
-func wellFormed(id string) bool {
+// isNativeID reports whether id has the format of NewVersionName.
+func isNativeID(id string) bool {
 	return len(id) == 2*orderLen && strings.Trim(id, "0123456789abcdef") == ""
 }

@@ -5,17 +5,17 @@ const MaxParts = 10_000
 
 // Part describes one part of a multipart object, or a run of equal parts.
 type Part struct {
-	Number int       `json:"n,omitempty"` // 0: the previous number plus one
-	Size   int64     `json:"size"`
-	Sum    *Checksum `json:"sum,omitempty"`
-	Times  int       `json:"times,omitempty"` // length of the run; 0: one
+	Number    int       `json:"n,omitempty"` // 0: the previous number plus one
+	Size      int64     `json:"size"`
+	Sum       *Checksum `json:"sum,omitempty"`
+	RunLength int       `json:"times,omitempty"` // length of the run; 0: one
 }
 
 // PackParts run-length encodes parts, because 10,000 separate entries would not fit in a record.
 func PackParts(parts []Part) (list []Part) {
 	for _, p := range parts {
 		if n := len(list); n > 0 && p.Number == 0 && p.Sum == nil && list[n-1].Sum == nil && list[n-1].Size == p.Size {
-			list[n-1].Times = max(list[n-1].Times, 1) + max(p.Times, 1)
+			list[n-1].RunLength = max(list[n-1].RunLength, 1) + max(p.RunLength, 1)
 			continue
 		}
 		list = append(list, p)
@@ -39,7 +39,7 @@ func mergeParts(parts []Part) []Part { return []Part{{Size: TotalSize(parts)}} }
 // TotalSize returns the bytes of all parts.
 func TotalSize(parts []Part) (n int64) {
 	for _, p := range parts {
-		n += p.Size * int64(max(p.Times, 1))
+		n += p.Size * int64(max(p.RunLength, 1))
 	}
 	return n
 }
@@ -48,7 +48,7 @@ func TotalSize(parts []Part) (n int64) {
 func (r *Record) ExpandParts() (list []Part) {
 	number := 0
 	for _, p := range r.Parts {
-		for range max(p.Times, 1) {
+		for range max(p.RunLength, 1) {
 			if len(list) == MaxParts { // the record was edited by hand
 				return list
 			}

@@ -31,7 +31,7 @@ type Edit struct {
 
 // NewMarker returns a delete marker with a name, a time and the other fields of rec.
 func NewMarker(name string, at time.Time, rec Record) *Version {
-	rec.Deleted = true
+	rec.IsDeleteMarker = true
 	rec.SetVersion(name)
 	return &Version{Attr: fsapi.Attr{Type: fsapi.TypeRegular, Mtime: at}, Record: rec, ID: VersionID(name), Name: name, Noncurrent: true}
 }
@@ -48,12 +48,12 @@ func (h History) Plan(op *vfs.Op, current *Version, now time.Time) ([]Edit, erro
 	if !ImportableID(op.Target) {
 		return nil, fsapi.Errorf(fsapi.Invalid, "%q is not a valid version id", op.Target)
 	}
-	if err := checkSubject(op, current); err != nil {
+	if err := checkPreconditions(op, current); err != nil {
 		return nil, err
 	}
 	null := op.Target == NullVersion
 	newest, edits, err := h.Supersede(current == nil, null)
-	if current.Preserved(null) {
+	if current.IsPreserved(null) {
 		newest, edits = current.Name, append(edits, Edit{Retire, current})
 	} else if current != nil && op.Kind == vfs.OpPutDeleteMarker {
 		edits = append(edits, Edit{Remove, current})
@@ -67,12 +67,12 @@ func (h History) Plan(op *vfs.Op, current *Version, now time.Time) ([]Edit, erro
 	return edits, err
 }
 
-// checkSubject evaluates the conditions of op on the version that it replaces or deletes, which may be nil.
-func checkSubject(op *vfs.Op, v *Version) error {
+// checkPreconditions evaluates the conditions of op on the version that it replaces or deletes, which may be nil.
+func checkPreconditions(op *vfs.Op, v *Version) error {
 	ok := op.IfIno == 0 && op.IfChange == 0
 	if v != nil {
 		ok = !op.IfAbsent && (op.IfIno == 0 || op.IfIno == v.Attr.Ino) && (op.IfChange == 0 || op.IfChange == v.Attr.Change)
-		ok = ok && (v.Noncurrent || !v.Record.Folder || op.Kind == vfs.OpPutVersion) // a folder is deleted by removing its record
+		ok = ok && (v.Noncurrent || !v.Record.IsFolder || op.Kind == vfs.OpPutVersion) // a folder is deleted by removing its record
 	}
 	if !ok {
 		return fsapi.Errorf(fsapi.Precondition, "the versions of %s are not as the request expects", op.To)
@@ -88,16 +88,16 @@ func (h History) Supersede(deleted, null bool) (newest string, edits []Edit, err
 		return "", nil, err
 	}
 	if null {
-		edits, err = h.dropNull()
+		edits, err = h.planDropNull()
 	}
-	if first.Hides != nil {
+	if first.HiddenVersion != nil {
 		edits = slices.Insert(edits, 0, Edit{StoreMarker, first})
 	}
 	return first.Name, edits, err
 }
 
-// dropNull removes the noncurrent null version, and renames older ones so that none of them inherits its id.
-func (h History) dropNull() (edits []Edit, err error) {
+// planDropNull removes the noncurrent null version, and renames older ones so that none of them inherits its id.
+func (h History) planDropNull() (edits []Edit, err error) {
 	err = h.scan(false, func(v *Version) bool {
 		if v.ID == NullVersion {
 			edits = append(edits, Edit{Remove, v})
@@ -118,14 +118,14 @@ func (h History) planDelete(op *vfs.Op, current *Version) (edits []Edit, err err
 			return nil, err
 		}
 	}
-	if err := checkSubject(op, victim); err != nil || victim == nil {
+	if err := checkPreconditions(op, victim); err != nil || victim == nil {
 		return nil, err
 	}
 	var next *Version // the newest stored version that remains in history
 	err = h.Each(current == nil, func(v *Version) bool {
 		switch {
 		case victim.Noncurrent && v.Name == victim.Name:
-		case v.Hides != nil:
+		case v.HiddenVersion != nil:
 			edits = append(edits, Edit{StoreMarker, v})
 		default:
 			next = v
@@ -138,29 +138,29 @@ func (h History) planDelete(op *vfs.Op, current *Version) (edits []Edit, err err
 	if victim.Noncurrent && current != nil {
 		edits = append(edits, pinID(current)...)
 	}
-	if victim.Hides == nil {
+	if victim.HiddenVersion == nil {
 		edits = append(edits, Edit{Remove, victim})
 	}
-	edits = append(edits, succession(victim, current, next)...)
+	edits = append(edits, planPromotion(victim, current, next)...)
 	if !victim.Noncurrent || victim.ID != NullVersion {
 		return edits, nil
 	}
-	nulls, err := h.dropNull()
+	nulls, err := h.planDropNull()
 	promoted := edits[len(edits)-1].Action == Promote
 	return append(edits, slices.DeleteFunc(nulls, func(e Edit) bool { return e.Action == Remove || promoted && e.Name == next.Name })...), err
 }
 
-// succession makes next current if only victim has hidden it. Otherwise it requires the version that still hides it: two
+// planPromotion makes next current if only victim has hidden it. Otherwise it requires the version that still hides it: two
 // concurrent deletions would each leave the promotion to the other.
-func succession(victim, current, next *Version) []Edit {
+func planPromotion(victim, current, next *Version) []Edit {
 	switch {
-	case victim.Noncurrent && !victim.Record.Deleted:
+	case victim.Noncurrent && !victim.Record.IsDeleteMarker:
 		return nil
 	case victim.Noncurrent && current != nil:
 		return []Edit{{Require, current}}
 	case next == nil:
 		return nil
-	case next.Record.Deleted || victim.Noncurrent && next.Name < victim.Name:
+	case next.Record.IsDeleteMarker || victim.Noncurrent && next.Name < victim.Name:
 		return []Edit{{Require, next}}
 	}
 	return append(pinID(next), Edit{Promote, next})

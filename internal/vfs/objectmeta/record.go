@@ -14,36 +14,37 @@ import (
 	"github.com/strakefs/strake/internal/transport/wire/checksum"
 )
 
-// NoContent is the stamp of a record that describes no content, because a mount wrote the file.
+// NoContent is the stamp of a record that describes no content, because a mount wrote the file. A stamp identifies one
+// state of a file's content; the recorded ETag and checksums are valid only while it matches.
 const NoContent = 1
 
 // Record is the S3 metadata of an object, delete marker or uploaded part. The zero value stands for a file without any.
 type Record struct {
 	Stamp int64 `json:"-"` // fsapi.Attr.ContentStamp of the described content, or NoContent
 
-	ETag       string            `json:"etag,omitempty"`
-	Type       string            `json:"type,omitempty"`
-	Headers    map[string]string `json:"headers,omitempty"` // such as Cache-Control
-	Meta       map[string]string `json:"meta,omitempty"`    // x-amz-meta-*, without the prefix
-	Tags       []Tag             `json:"tags,omitempty"`
-	Grants     []Grant           `json:"grants,omitzero"` // nil: private
-	Owner      string            `json:"owner,omitempty"` // an account; "": the bucket's owner
-	Class      string            `json:"class,omitempty"`
-	Moved      *Transition       `json:"moved,omitempty"`
-	SSE        string            `json:"sse,omitempty"` // AES256, aws:kms, or see MarkSSEC
-	KMSKey     string            `json:"kms_key,omitempty"`
-	Cipher     *EncryptedPart    `json:"cipher,omitempty"`
-	Sum        *Checksum         `json:"sum,omitempty"`
-	CRC        string            `json:"crc,omitempty"` // CRC64NVME in Base64, if Sum has another algorithm
-	Parts      []Part            `json:"parts,omitempty"`
-	Version    string            `json:"version,omitempty"`     // see SetVersion
-	Origin     string            `json:"origin,omitempty"`      // hash of an imported version's source
-	OriginTags string            `json:"origin_tags,omitempty"` // hash of the tags that it was imported with
-	Arrived    time.Time         `json:"arrived,omitzero"`      // when another door made the file the current version
-	Deleted    bool              `json:"deleted,omitempty"`     // a delete marker
-	Folder     bool              `json:"folder,omitempty"`      // a directory, for an empty object whose key ends in a slash
+	ETag           string            `json:"etag,omitempty"`
+	ContentType    string            `json:"type,omitempty"`
+	Headers        map[string]string `json:"headers,omitempty"` // such as Cache-Control
+	UserMeta       map[string]string `json:"meta,omitempty"`    // x-amz-meta-*, without the prefix
+	Tags           []Tag             `json:"tags,omitempty"`
+	Grants         []Grant           `json:"grants,omitzero"` // nil: private
+	Owner          string            `json:"owner,omitempty"` // an account; "": the bucket's owner
+	Class          string            `json:"class,omitempty"`
+	Transition     *Transition       `json:"moved,omitempty"`
+	SSE            string            `json:"sse,omitempty"` // AES256, aws:kms, or see MarkSSEC
+	KMSKey         string            `json:"kms_key,omitempty"`
+	EncryptedPart  *EncryptedPart    `json:"cipher,omitempty"`
+	Sum            *Checksum         `json:"sum,omitempty"`
+	CRC            string            `json:"crc,omitempty"` // CRC64NVME in Base64, if Sum has another algorithm
+	Parts          []Part            `json:"parts,omitempty"`
+	Version        string            `json:"version,omitempty"`     // see SetVersion
+	OriginHash     string            `json:"origin,omitempty"`      // hash of an imported version's source
+	OriginTagsHash string            `json:"origin_tags,omitempty"` // hash of the tags that it was imported with
+	CurrentSince   time.Time         `json:"arrived,omitzero"`      // when another door made the file the current version
+	IsDeleteMarker bool              `json:"deleted,omitempty"`     // a delete marker
+	IsFolder       bool              `json:"folder,omitempty"`      // a directory, for an empty object whose key ends in a slash
 
-	stored string // the parsed JSON, if it may have unknown fields
+	rawJSON string // the parsed JSON, if it may have unknown fields
 }
 
 // Tag is a tag of a bucket or an object.
@@ -60,13 +61,13 @@ const (
 
 // Grant is one entry of the ACL of a bucket or an object. A nil list is the private ACL.
 type Grant struct {
-	To   string `json:"to"` // canonical id of a user, or URI of a group
-	Name string `json:"name,omitempty"`
-	May  string `json:"may"` // READ, WRITE, READ_ACP, WRITE_ACP or FULL_CONTROL
+	Grantee    string `json:"to"` // canonical id of a user, or URI of a group
+	Name       string `json:"name,omitempty"`
+	Permission string `json:"may"` // READ, WRITE, READ_ACP, WRITE_ACP or FULL_CONTROL
 }
 
 // Public reports whether the grant is for a group rather than one user.
-func (g Grant) Public() bool { return g.To == AllUsers || g.To == AuthenticatedUsers }
+func (g Grant) Public() bool { return g.Grantee == AllUsers || g.Grantee == AuthenticatedUsers }
 
 // Transition records that a lifecycle rule moved an object's content to a tier.
 type Transition struct {
@@ -76,26 +77,26 @@ type Transition struct {
 
 // EncryptedPart describes a part of an SSE-C upload.
 type EncryptedPart struct {
-	ID     []byte `json:"id"`
-	Size   int64  `json:"size"`             // of the plaintext, in bytes
-	Summed bool   `json:"summed,omitempty"` // the client sent a checksum
+	ID          []byte `json:"id"`
+	Size        int64  `json:"size"`             // of the plaintext, in bytes
+	HasChecksum bool   `json:"summed,omitempty"` // the client sent a checksum
 }
 
 // Checksum is the checksum of an object or a part.
 type Checksum struct {
-	Kind  checksum.Algorithm `json:"kind"`
-	Value string             `json:"value"`           // Base64, followed by -PARTS if composite
-	Whole bool               `json:"whole,omitempty"` // covers the bytes of a multipart object, not its parts' checksums
+	Algorithm  checksum.Algorithm `json:"kind"`
+	Value      string             `json:"value"`           // Base64, followed by -PARTS if composite
+	FullObject bool               `json:"whole,omitempty"` // covers the bytes of a multipart object, not its parts' checksums
 }
 
 // MarshalXML implements xml.Marshaler. The element is named after the algorithm.
 func (s *Checksum) MarshalXML(e *xml.Encoder, _ xml.StartElement) error {
-	return e.EncodeElement(s.Value, xml.StartElement{Name: xml.Name{Local: "Checksum" + string(s.Kind)}})
+	return e.EncodeElement(s.Value, xml.StartElement{Name: xml.Name{Local: "Checksum" + string(s.Algorithm)}})
 }
 
 // Type returns COMPOSITE or FULL_OBJECT.
 func (s *Checksum) Type(multipart bool) string {
-	if multipart && !s.Whole {
+	if multipart && !s.FullObject {
 		return "COMPOSITE"
 	}
 	return "FULL_OBJECT"
@@ -110,10 +111,10 @@ func (s *Checksum) Matches(sent string) bool {
 // Checksum returns the checksum with an algorithm, or nil.
 func (r *Record) Checksum(kind checksum.Algorithm) *Checksum {
 	switch {
-	case r.Sum != nil && r.Sum.Kind == kind:
+	case r.Sum != nil && r.Sum.Algorithm == kind:
 		return r.Sum
 	case r.CRC != "" && kind == checksum.CRC64NVME:
-		return &Checksum{Kind: kind, Value: r.CRC}
+		return &Checksum{Algorithm: kind, Value: r.CRC}
 	}
 	return nil
 }
@@ -128,19 +129,19 @@ func (r *Record) SetVersion(name string) {
 	}
 }
 
-// Stamped reports whether the record was made for some content, which may have changed since.
-func (r *Record) Stamped() bool { return r.Stamp != 0 && r.Stamp != NoContent }
+// HasStamp reports whether the record was made for some content, which may have changed since.
+func (r *Record) HasStamp() bool { return r.Stamp != 0 && r.Stamp != NoContent }
 
 // Describes reports whether the record was made for the file's present content. A folder has no content to change.
 func (r *Record) Describes(a *fsapi.Attr) bool {
-	return r.Stamped() && a.HasContent(r.Stamp) || r.Folder && a.Type == fsapi.TypeDirectory
+	return r.HasStamp() && a.HasContent(r.Stamp) || r.IsFolder && a.Type == fsapi.TypeDirectory
 }
 
 // Restamp binds the record to the file's present content, and drops the fields that describe other content.
 func (r *Record) Restamp(a *fsapi.Attr) {
 	if !r.Describes(a) {
-		r.ETag, r.Sum, r.CRC, r.Parts, r.Moved = "", nil, "", nil, nil
-		r.Deleted, r.Folder = false, false
+		r.ETag, r.Sum, r.CRC, r.Parts, r.Transition = "", nil, "", nil, nil
+		r.IsDeleteMarker, r.IsFolder = false, false
 	}
 	r.Stamp = a.ContentStamp()
 }

@@ -167,9 +167,9 @@ func (fs *FS) Parent(ctx context.Context, ino fsapi.Ino) (dir fsapi.Ino, name st
 	return dir, name, err
 }
 
-// Replay implements vfs.FS.
-func (fs *FS) Replay(ctx context.Context, r fsapi.Request) (fsapi.Attr, error) {
-	return ask(ctx, fs, func(v Volume) (fsapi.Attr, error) { return v.Replay(ctx, r) })
+// CachedResult implements vfs.FS.
+func (fs *FS) CachedResult(ctx context.Context, r fsapi.RequestID) (fsapi.Attr, error) {
+	return ask(ctx, fs, func(v Volume) (fsapi.Attr, error) { return v.CachedResult(ctx, r) })
 }
 
 var _ vfs.Combiner = (*FS)(nil)

@@ -51,7 +51,7 @@ func (r *relay) open(ctx context.Context, c *rpc.Call) (rpc.Reply, error) {
 	if err != nil || q.ReadN <= 0 || message.Unmarshal(a.Head, &opened) != nil {
 		return a, err
 	}
-	if at := opened.First; at != nil && at.N > 0 && at.N <= min(q.ReadN, rpc.MaxData) {
+	if at := opened.FirstRead; at != nil && at.N > 0 && at.N <= min(q.ReadN, rpc.MaxData) {
 		p := c.ReplyBuffer(int(at.N))
 		if r.fill(ctx, &at.Layout, &message.Range{Handle: q.Handle, Off: q.ReadOff}, p) == nil {
 			r.readers.note(q.Handle, q.ReadOff, q.ReadN, r.o.Ahead)
@@ -68,8 +68,8 @@ func (r *relay) fill(ctx context.Context, at *vfs.Layout, q *message.Range, p []
 		return err
 	}
 	drives.Prefetch(at.Volume, at.Extents)
-	if n := drives.Prefetch(at.Volume, at.Ahead); n < len(at.Ahead) {
-		r.readers.loaded(q.Handle, at.Ahead[n].Off)
+	if n := drives.Prefetch(at.Volume, at.ReadAhead); n < len(at.ReadAhead) {
+		r.readers.loaded(q.Handle, at.ReadAhead[n].Off)
 	}
 	clear(p)
 	end := q.Off + at.N

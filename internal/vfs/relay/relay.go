@@ -48,8 +48,8 @@ func Serve(ctx context.Context, mount net.Conn, o Options) error {
 	}
 	r := &relay{o: o}
 	begun := make(chan struct{}) // the mount has its welcome, which comes first
-	srv, _, err := rpc.Accept(mount, rpc.Versions{Min: message.Oldest, Max: message.Version}, o.Pool, func(s *rpc.Server, hello []byte) (rpc.Handler, []byte, error) {
-		c, welcome, err := rpc.Connect(ctx, leader, rpc.Versions{Min: message.Oldest, Max: message.Version}, hello, func(op uint16, head []byte) {
+	srv, _, err := rpc.Accept(mount, rpc.Versions{Min: message.MinVersion, Max: message.Version}, o.Pool, func(s *rpc.Server, hello []byte) (rpc.Handler, []byte, error) {
+		c, welcome, err := rpc.Connect(ctx, leader, rpc.Versions{Min: message.MinVersion, Max: message.Version}, hello, func(op uint16, head []byte) {
 			<-begun
 			_ = s.Notify(op, head) // an error ends the connection
 		})
@@ -118,7 +118,7 @@ func (r *relay) call(ctx context.Context, c *rpc.Call) (rpc.Reply, error) {
 		return r.write(ctx, c)
 	}
 	if c.Op == message.OpStageWrite { // it would name bytes that another mount wrote
-		return rpc.Reply{Head: message.Marshal(&message.Written{Send: true})}, nil
+		return rpc.Reply{Head: message.Marshal(&message.Written{NotStaged: true})}, nil
 	}
 	return r.leader.Forward(ctx, c.Op, c.Head, c.Data, c.ForwardBuffer)
 }

@@ -68,7 +68,7 @@ func (r *relay) write(ctx context.Context, c *rpc.Call) (rpc.Reply, error) {
 	if err := message.Unmarshal(c.Head, &q); err != nil {
 		return rpc.Reply{}, err
 	}
-	kept := q.Data.Number != 0 && !q.Repeat && q.Data.At.IsZero() // by the client, and not made before
+	kept := q.Data.Seq != 0 && !q.IsRetransmit && q.Data.AckedAt.IsZero() // by the client, and not made before
 	if w := r.writers.of(q.Handle); kept && len(c.Data) > 0 && !q.Append && w.stays(len(c.Data), r.o.HoldLeast) {
 		if id, ok := r.o.Staging.put(w, c.Data); ok {
 			a, held, err := r.hold(ctx, c, &q, w, id)
@@ -98,8 +98,8 @@ func (r *relay) hold(ctx context.Context, c *rpc.Call, q *message.Write, w *writ
 	if err := message.Unmarshal(a.Head, &answer); err != nil {
 		return a, false, err
 	}
-	if answer.Always {
+	if answer.NeverStaged {
 		w.sends.Store(true)
 	}
-	return a, !answer.Send, nil
+	return a, !answer.NotStaged, nil
 }

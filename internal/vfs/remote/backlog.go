@@ -20,18 +20,18 @@ import (
 type backlog struct {
 	wakeup chan struct{} // capacity 1; wakes the sender
 
-	list     []*deferredChange
-	bytes    int                  // of data in list
-	last     uint64               // number of the newest change
-	newest   map[fsapi.Ino]uint64 // number of each inode's newest change in list
-	urgent   uint64               // a caller waits for the changes up to this number
-	progress chans.Broadcast      // notified to wake waiting callers
+	list       []*deferredChange
+	bytes      int                  // of data in list
+	lastSeq    uint64               // number of the newest change
+	newest     map[fsapi.Ino]uint64 // number of each inode's newest change in list
+	awaitedSeq uint64               // a caller waits for the changes up to this number
+	progress   chans.Broadcast      // notified to wake waiting callers
 
 	batch      *message.Deferred // the in-flight prefix of list; nil: none
 	batches    uint64            // counts them
 	generation uint64            // dirLease.generation when batch was made
 
-	lost       map[fsapi.Ino]error // files and directories whose next fsync must fail (D6)
+	lost       map[fsapi.Ino]error // files and directories whose next fsync must report a loss (D6)
 	damaged    map[fsapi.Ino]error // those files of lost that lack writes, until a rename or link has failed for that
 	unreported error               // a loss that Syncfs or Close must report
 }
@@ -39,7 +39,7 @@ type backlog struct {
 // deferredChange is a change in the backlog.
 type deferredChange struct {
 	message.DeferredChange
-	since    time.Duration     // by Options.Awake
+	since    time.Duration     // by Options.SinceBoot
 	inoRange *message.InoRange // contains the number of a new inode
 	file     *file             // that it opens; nil: none
 	closed   bool              // file was closed
@@ -71,24 +71,24 @@ func (b *backlog) wakeWaiters() {
 	b.progress.Notify()
 }
 
-func (b *backlog) fills(batches int) bool {
+func (b *backlog) fillsBatches(batches int) bool {
 	return len(b.list) >= batches*batchChanges || b.bytes >= batches*batchBytes
 }
 
-func (b *backlog) full() bool { return b.fills(backlogBatches) }
+func (b *backlog) full() bool { return b.fillsBatches(backlogBatches) }
 
-func (b *backlog) hasUpTo(number uint64) bool { return len(b.list) > 0 && b.list[0].Number <= number }
+func (b *backlog) hasUpTo(number uint64) bool { return len(b.list) > 0 && b.list[0].Seq <= number }
 
 func (b *backlog) add(ch *deferredChange) {
-	b.last++
-	ch.Number = b.last
+	b.lastSeq++
+	ch.Seq = b.lastSeq
 	b.list, b.bytes = append(b.list, ch), b.bytes+len(ch.Bytes)
 	for _, ino := range ch.inos() {
 		if ino != 0 {
-			b.newest[ino] = ch.Number
+			b.newest[ino] = ch.Seq
 		}
 	}
-	if len(b.list) == 1 || b.fills(1) {
+	if len(b.list) == 1 || b.fillsBatches(1) {
 		b.wake()
 	}
 }
@@ -111,7 +111,7 @@ func (d *dirLease) flushAll(ctx context.Context) error {
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.flushLocked(ctx, d.backlog.last)
+	return d.flushLocked(ctx, d.backlog.lastSeq)
 }
 
 // flushInode is flushAll for one inode. Later changes of it are not deferred, unless it is a directory.
@@ -129,7 +129,7 @@ func (d *dirLease) flushInode(ctx context.Context, ino fsapi.Ino) error {
 func (d *dirLease) flushLocked(ctx context.Context, number uint64) error {
 	b := &d.backlog
 	for p := deadlineOf(ctx, d.fs); b.hasUpTo(number); {
-		b.urgent = max(b.urgent, number)
+		b.awaitedSeq = max(b.awaitedSeq, number)
 		b.wake()
 		if err := cmp.Or(p.check(), d.waitLocked(ctx)); err != nil {
 			return err
@@ -154,7 +154,7 @@ func (d *dirLease) pending() (changes int, lowest fsapi.Ino) {
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return len(d.backlog.list), d.lowest
+	return len(d.backlog.list), d.lowestIno
 }
 
 // run sends batches, and gives the lease back when it is idle, until the FS is closed.
@@ -188,12 +188,12 @@ func (d *dirLease) run() {
 func (d *dirLease) batchDue() (due bool, next <-chan time.Time) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	b, now := &d.backlog, d.fs.o.Awake()
+	b, now := &d.backlog, d.fs.o.SinceBoot()
 	if d.held && !d.releasePending && now-d.lastUsed >= leaseIdle {
 		d.releaseLocked()
 	}
 	switch {
-	case d.releasePending || b.batch != nil || b.hasUpTo(b.urgent) || b.fills(1) || len(b.list) > 0 && now-b.list[0].since >= batchDelay:
+	case d.releasePending || b.batch != nil || b.hasUpTo(b.awaitedSeq) || b.fillsBatches(1) || len(b.list) > 0 && now-b.list[0].since >= batchDelay:
 		return true, nil
 	case len(b.list) > 0:
 		return false, d.fs.o.Clock.After(b.list[0].since + batchDelay - now)
@@ -209,11 +209,11 @@ func (d *dirLease) nextBatch() *message.Deferred {
 	defer d.mu.Unlock()
 	b := &d.backlog
 	if b.batch != nil {
-		b.batch.Repeat = true
+		b.batch.IsRetransmit = true
 		return b.batch
 	}
 	b.batches++
-	q, bytes := &message.Deferred{Head: message.Head{Slot: message.DeferredSlot, Number: b.batches}}, 0
+	q, bytes := &message.Deferred{Head: message.Head{Slot: message.DeferredSlot, Seq: b.batches}}, 0
 	for _, ch := range b.list {
 		if len(q.Changes) == batchChanges || bytes >= batchBytes {
 			break
@@ -234,7 +234,7 @@ func (d *dirLease) nextBatch() *message.Deferred {
 
 // sendBatch sends a batch and applies the reply. After an error the link is closed, and the batch must be resent.
 func (d *dirLease) sendBatch(l *link) error {
-	q, sentAt := d.nextBatch(), d.fs.o.Awake()
+	q, sentAt := d.nextBatch(), d.fs.o.SinceBoot()
 	var a message.Applied
 	reply, _, err := l.control.Call(d.fs.ctx, message.OpDeferred, message.Marshal(q), nil, nil)
 	if err == nil {
@@ -272,7 +272,7 @@ func endsLink(err error) bool {
 func (d *dirLease) onAppliedLocked(ch *deferredChange, token []byte) {
 	if f := ch.file; f != nil {
 		f.token = token
-		f.i.setToken(token)
+		f.inode.setToken(token)
 	}
 	d.retireLocked(ch, true)
 }
@@ -282,7 +282,7 @@ func (d *dirLease) retireLocked(ch *deferredChange, applied bool) {
 	b := &d.backlog
 	b.bytes -= len(ch.Bytes)
 	for _, ino := range ch.inos() {
-		if b.newest[ino] == ch.Number {
+		if b.newest[ino] == ch.Seq {
 			delete(b.newest, ino)
 			delete(d.files, ino)
 		}
@@ -372,7 +372,7 @@ func (d *dirLease) flushBeforeRename(ctx context.Context, source func() fsapi.In
 	}
 	d.mu.Lock()
 	b := &d.backlog
-	err := d.flushLocked(ctx, b.last)
+	err := d.flushLocked(ctx, b.lastSeq)
 	none := len(b.damaged) == 0
 	d.mu.Unlock()
 	if err != nil || none {

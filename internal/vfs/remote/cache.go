@@ -16,30 +16,30 @@ import (
 // reply from the server, because the server waits for this client's invalidation before it acknowledges another's
 // change. If the lease has expired, a lookup renews it first, which delivers all pending invalidations.
 //
-// An invalidation may overtake the reply that it outdates. So a caller takes a mark before its call, and fill ignores
-// the reply for any inode that was invalidated after the mark.
+// An invalidation may overtake the reply that it outdates. So a caller gets a sequence number from beginFill before its
+// call, and fill ignores the reply for any inode that was invalidated since.
 type cache struct {
 	fs *FS
 	// replacing counts this FS's calls under way that may replace a file. The server reports that as a removal
 	// and a new name, and the name must not be missing between the two.
 	replacing atomic.Int32
 
-	mu       sync.Mutex
-	term     time.Duration     // of leases; 0: there are none; guarded by mu
-	expiry   time.Duration     // by Options.Awake: when the lease ends; guarded by mu
-	partial  bool              // listings may lack names that can be looked up; guarded by mu
-	renewing bool              // in the background; guarded by mu
-	seq      uint64            // counts invalidations; guarded by mu
-	recent   [256]invalidation // ring of the last ones, by seq; guarded by mu
-	resetSeq uint64            // seq when the cache was last cleared; guarded by mu
-	nodes    map[fsapi.Ino]*cacheEntry
-	bytes    int64 // of nodes' data; guarded by mu
-	names    int   // of nodes; guarded by mu
+	mu               sync.Mutex
+	leaseDuration    time.Duration     // 0: the server grants no leases; guarded by mu
+	expiry           time.Duration     // by Options.SinceBoot: when the lease ends; guarded by mu
+	listingsFiltered bool              // listings may lack names that can be looked up; guarded by mu
+	renewing         bool              // in the background; guarded by mu
+	seq              uint64            // counts invalidations; guarded by mu
+	recent           [256]invalidation // ring of the last ones, by seq; guarded by mu
+	resetSeq         uint64            // seq when the cache was last cleared; guarded by mu
+	entries          map[fsapi.Ino]*cacheEntry
+	bytes            int64 // of file data in entries; guarded by mu
+	names            int   // in entries; guarded by mu
 }
 
 type invalidation struct {
 	ino fsapi.Ino
-	at  time.Duration // by Options.Awake, for another client's change; 0: this FS made it
+	at  time.Duration // by Options.SinceBoot, for another client's change; 0: this FS made it
 }
 
 // cacheEntry is the cached state of an inode.
@@ -53,25 +53,25 @@ type cacheEntry struct {
 	parent    *message.DirName // the result of Parent; nil: not cached
 }
 
-// Bounds of the cache. Options.Scale lowers the first three.
+// Bounds of the cache. Options.MemoryScale lowers the first three.
 const (
 	maxCachedInodes = 1 << 15
 	maxCachedNames  = 1 << 17
 	maxCachedBytes  = 32 << 20
-	// smallFile is how large a file may be that is read when it is opened, in bytes.
-	smallFile = 64 << 10
+	// smallFileBytes is how large a file may be that is read when it is opened, in bytes.
+	smallFileBytes = 64 << 10
 )
 
 // contentionWindow is how long an inode is not cached after another client changed it, so that a frequent writer does
 // not wait for an invalidation each time.
 const contentionWindow = time.Second
 
-func (c *cache) init(fs *FS) { c.fs, c.nodes = fs, map[fsapi.Ino]*cacheEntry{} }
+func (c *cache) init(fs *FS) { c.fs, c.entries = fs, map[fsapi.Ino]*cacheEntry{} }
 
-// reset empties the cache, and sets the lease term of a new connection.
-func (c *cache) reset(term time.Duration, partial bool) {
+// reset empties the cache, and sets the lease duration of a new connection.
+func (c *cache) reset(leaseDuration time.Duration, listingsFiltered bool) {
 	c.mu.Lock()
-	c.term, c.expiry, c.partial = term, 0, partial
+	c.leaseDuration, c.expiry, c.listingsFiltered = leaseDuration, 0, listingsFiltered
 	c.clearLocked()
 	c.mu.Unlock()
 	c.fs.cachedOpens.markStale(everyInode)
@@ -80,15 +80,15 @@ func (c *cache) reset(term time.Duration, partial bool) {
 func (c *cache) clearLocked() {
 	c.seq++
 	c.resetSeq = c.seq
-	clear(c.nodes)
+	clear(c.entries)
 	c.bytes, c.names = 0, 0
 }
 
-// mark returns the sequence number to pass to fill after a call, and whether the call should request a lease.
-func (c *cache) mark(inos ...fsapi.Ino) (mark uint64, wanted bool) {
+// beginFill returns the sequence number to pass to fill after a call, and whether the call should request a lease.
+func (c *cache) beginFill(inos ...fsapi.Ino) (startSeq uint64, wantLease bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.term == 0 {
+	if c.leaseDuration == 0 {
 		return 0, false
 	}
 	if c.contendedLocked(contentionWindow, inos) {
@@ -99,7 +99,7 @@ func (c *cache) mark(inos ...fsapi.Ino) (mark uint64, wanted bool) {
 
 // contendedLocked reports whether another client changed one of the inodes within window. REQUIRES c.mu.
 func (c *cache) contendedLocked(window time.Duration, inos []fsapi.Ino) bool {
-	now := c.fs.o.Awake()
+	now := c.fs.o.SinceBoot()
 	for n := c.seq; n > 0 && n+uint64(len(c.recent)) > c.seq; n-- {
 		h := &c.recent[n%uint64(len(c.recent))]
 		if h.at == 0 {
@@ -115,37 +115,37 @@ func (c *cache) contendedLocked(window time.Duration, inos []fsapi.Ino) bool {
 	return false
 }
 
-// Disputed reports whether this FS takes no lease on an inode at present, because another client keeps changing it.
+// Contended reports whether this FS takes no lease on an inode at present, because another client keeps changing it.
 // Callers must not cache it either.
-func (fs *FS) Disputed(ino fsapi.Ino) bool {
+func (fs *FS) Contended(ino fsapi.Ino) bool {
 	c := &fs.cache
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.term != 0 && c.contendedLocked(2*contentionWindow, []fsapi.Ino{ino}) // doubled, to cover a call without a lease at the end of the window
+	return c.leaseDuration != 0 && c.contendedLocked(2*contentionWindow, []fsapi.Ino{ino}) // doubled, to cover a call without a lease at the end of the window
 }
 
-// fill updates an inode's entry from a reply, unless it was invalidated after mark. It evicts entries beyond the bounds.
-func (c *cache) fill(mark uint64, ino fsapi.Ino, update func(*cacheEntry)) {
-	if ino == 0 || ino >= fsapi.VirtualIno {
+// fill updates an inode's entry from a reply, unless it was invalidated after startSeq. It evicts entries beyond the bounds.
+func (c *cache) fill(startSeq uint64, ino fsapi.Ino, update func(*cacheEntry)) {
+	if ino == 0 || ino >= fsapi.FirstVirtualIno {
 		return
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.term == 0 || c.changedSinceLocked(mark, ino) {
+	if c.leaseDuration == 0 || c.changedSinceLocked(startSeq, ino) {
 		return
 	}
-	k := c.nodes[ino]
-	if k == nil {
-		k = &cacheEntry{}
-		c.nodes[ino] = k
+	entry := c.entries[ino]
+	if entry == nil {
+		entry = &cacheEntry{}
+		c.entries[ino] = entry
 	}
-	c.bytes, c.names = c.bytes-int64(len(k.data)), c.names-len(k.names)
-	if update(k); k.attr.Nlink == 0 { // no notice announces the final deletion
-		k.attr = fsapi.Attr{}
+	c.bytes, c.names = c.bytes-int64(len(entry.data)), c.names-len(entry.names)
+	if update(entry); entry.attr.Nlink == 0 { // no notice announces the final deletion
+		entry.attr = fsapi.Attr{}
 	}
-	c.bytes, c.names = c.bytes+int64(len(k.data)), c.names+len(k.names)
-	for other := range c.nodes { // random eviction
-		if part := max(float64(c.fs.o.Scale), 1.0/8); float64(len(c.nodes)) <= part*maxCachedInodes && float64(c.bytes) <= part*maxCachedBytes && float64(c.names) <= part*maxCachedNames {
+	c.bytes, c.names = c.bytes+int64(len(entry.data)), c.names+len(entry.names)
+	for other := range c.entries { // random eviction
+		if part := max(float64(c.fs.o.MemoryScale), 1.0/8); float64(len(c.entries)) <= part*maxCachedInodes && float64(c.bytes) <= part*maxCachedBytes && float64(c.names) <= part*maxCachedNames {
 			return
 		}
 		c.dropLocked(other)
@@ -153,9 +153,9 @@ func (c *cache) fill(mark uint64, ino fsapi.Ino, update func(*cacheEntry)) {
 }
 
 func (c *cache) dropLocked(ino fsapi.Ino) {
-	if k := c.nodes[ino]; k != nil {
-		c.bytes, c.names = c.bytes-int64(len(k.data)), c.names-len(k.names)
-		delete(c.nodes, ino)
+	if entry := c.entries[ino]; entry != nil {
+		c.bytes, c.names = c.bytes-int64(len(entry.data)), c.names-len(entry.names)
+		delete(c.entries, ino)
 	}
 }
 
@@ -172,13 +172,13 @@ func (c *cache) applyChange(m *fsapi.Change, own bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch {
-	case c.term == 0:
+	case c.leaseDuration == 0:
 	case m.Kind == fsapi.ChangeUnknown:
 		c.clearLocked()
 	case own:
 		c.applyOwnChangeLocked(m)
 	default:
-		now := c.fs.o.Awake()
+		now := c.fs.o.SinceBoot()
 		for _, ino := range [...]fsapi.Ino{m.Ino, m.Dir, m.FromDir} {
 			c.invalidateLocked(ino, now)
 		}
@@ -193,10 +193,10 @@ func (c *cache) applyOwnChangeLocked(m *fsapi.Change) {
 			continue // it is new: see fillCreated
 		}
 		c.logInvalidationLocked(ino, 0)
-		if k := c.nodes[ino]; k != nil {
-			k.attr = fsapi.Attr{}
+		if entry := c.entries[ino]; entry != nil {
+			entry.attr = fsapi.Attr{}
 			if ino == m.Ino {
-				k.parent = nil
+				entry.parent = nil
 			}
 		}
 	}
@@ -214,26 +214,26 @@ func (c *cache) applyOwnChangeLocked(m *fsapi.Change) {
 }
 
 func (c *cache) setNameLocked(dir fsapi.Ino, name string, ino fsapi.Ino) {
-	k := c.nodes[dir]
-	if k == nil || k.names == nil {
+	entry := c.entries[dir]
+	if entry == nil || entry.names == nil {
 		return
 	}
-	if _, ok := k.names[name]; !ok {
+	if _, ok := entry.names[name]; !ok {
 		c.names++
 	}
-	k.names[name] = ino
+	entry.names[name] = ino
 }
 
 func (c *cache) forgetNameLocked(dir fsapi.Ino, name string) {
-	k := c.nodes[dir]
-	if k == nil {
+	entry := c.entries[dir]
+	if entry == nil {
 		return
 	}
-	if _, ok := k.names[name]; ok {
+	if _, ok := entry.names[name]; ok {
 		c.names--
-		delete(k.names, name)
+		delete(entry.names, name)
 	}
-	k.complete = false
+	entry.complete = false
 }
 
 // invalidateLocked drops an inode's entry, and the replies in flight for it. at is invalidation.at. REQUIRES c.mu.
@@ -242,38 +242,40 @@ func (c *cache) invalidateLocked(ino fsapi.Ino, at time.Duration) {
 	c.dropLocked(ino)
 }
 
-// fillAfterWrite invalidates a written inode, and caches the result unless another change intervened since mark. data
-// is the whole content, or nil.
-func (c *cache) fillAfterWrite(mark uint64, a *fsapi.Attr, data []byte) {
+// fillAfterWrite invalidates a written inode, and caches the result unless another change intervened since startSeq.
+// data is the whole content, or nil.
+func (c *cache) fillAfterWrite(startSeq uint64, a *fsapi.Attr, data []byte) {
 	c.mu.Lock()
-	alone := c.term != 0 && !c.changedSinceLocked(mark, a.Ino)
+	alone := c.leaseDuration != 0 && !c.changedSinceLocked(startSeq, a.Ino)
 	c.invalidateLocked(a.Ino, 0)
 	now := c.seq // later invalidations count
 	c.mu.Unlock()
 	if alone {
-		c.fill(now, a.Ino, func(k *cacheEntry) { k.attr, k.attrStale, k.data, k.version = *a, false, data, a.ContentVersion() })
+		c.fill(now, a.Ino, func(entry *cacheEntry) {
+			entry.attr, entry.attrStale, entry.data, entry.version = *a, false, data, a.ContentVersion()
+		})
 	}
 }
 
 // fillAfterCommit updates an inode after a commit, which may lower its Used. a is nil if unknown.
-func (c *cache) fillAfterCommit(mark uint64, ino fsapi.Ino, a *fsapi.Attr) {
+func (c *cache) fillAfterCommit(startSeq uint64, ino fsapi.Ino, a *fsapi.Attr) {
 	if a == nil || a.Ino == 0 {
 		c.invalidate(c.fs.ctx, ino, afterCommit)
 		return
 	}
-	c.fill(mark, ino, func(k *cacheEntry) {
-		if k.attr, k.attrStale = *a, false; int64(len(k.data)) != a.Size {
-			k.data = nil
+	c.fill(startSeq, ino, func(entry *cacheEntry) {
+		if entry.attr, entry.attrStale = *a, false; int64(len(entry.data)) != a.Size {
+			entry.data = nil
 		}
 	})
 }
 
-// changedSinceLocked reports whether an inode may have changed after a mark. REQUIRES c.mu.
-func (c *cache) changedSinceLocked(mark uint64, ino fsapi.Ino) bool {
-	if mark < c.resetSeq || c.seq-mark > uint64(len(c.recent)) {
+// changedSinceLocked reports whether an inode may have changed after startSeq. REQUIRES c.mu.
+func (c *cache) changedSinceLocked(startSeq uint64, ino fsapi.Ino) bool {
+	if startSeq < c.resetSeq || c.seq-startSeq > uint64(len(c.recent)) {
 		return true
 	}
-	for n := mark + 1; n <= c.seq; n++ {
+	for n := startSeq + 1; n <= c.seq; n++ {
 		if c.recent[n%uint64(len(c.recent))].ino == ino {
 			return true
 		}
@@ -285,20 +287,20 @@ func (c *cache) changedSinceLocked(mark uint64, ino fsapi.Ino) bool {
 func (c *cache) enabled() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.term != 0
+	return c.leaseDuration != 0
 }
 
 // fillDirAttrs caches the attributes that came with a change notice.
 func (c *cache) fillDirAttrs(list []fsapi.Attr) {
 	for n := range list {
 		c.mu.Lock()
-		mark := c.seq
+		startSeq := c.seq
 		c.mu.Unlock()
-		c.fill(mark, list[n].Ino, func(k *cacheEntry) { k.attr, k.attrStale = list[n], false })
+		c.fill(startSeq, list[n].Ino, func(entry *cacheEntry) { entry.attr, entry.attrStale = list[n], false })
 	}
 }
 
-// atimeIsCurrent reports whether reading leaves the atime as it is (relatime in mount(8)).
+// atimeIsCurrent reports whether a read leaves the atime unchanged under relatime (mount(8)), with an hour's margin.
 func atimeIsCurrent(a *fsapi.Attr, now time.Time) bool {
 	return a.Atime.After(a.Mtime) && a.Atime.After(a.Ctime) && now.Sub(a.Atime) < 23*time.Hour
 }
@@ -307,8 +309,8 @@ func atimeIsCurrent(a *fsapi.Attr, now time.Time) bool {
 func (c *cache) extendLease(sentAt time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.term != 0 {
-		c.expiry = max(c.expiry, sentAt+c.term)
+	if c.leaseDuration != 0 {
+		c.expiry = max(c.expiry, sentAt+c.leaseDuration)
 	}
 }
 
@@ -317,12 +319,12 @@ func (c *cache) extendLease(sentAt time.Duration) {
 func (c *cache) underLease(ctx context.Context, hit func() bool) bool {
 	for range 2 {
 		c.mu.Lock()
-		if c.term == 0 || !hit() {
+		if c.leaseDuration == 0 || !hit() {
 			c.mu.Unlock()
 			return false
 		}
-		left := c.expiry - c.fs.o.Awake()
-		soon := left < c.term/2 && !c.renewing
+		left := c.expiry - c.fs.o.SinceBoot()
+		soon := left < c.leaseDuration/2 && !c.renewing
 		if soon && left > 0 {
 			c.renewing = true
 			c.fs.running.Go(func() {
@@ -349,9 +351,9 @@ func (c *cache) renew(ctx context.Context) error {
 
 func (c *cache) attr(ctx context.Context, ino fsapi.Ino) (a fsapi.Attr, ok bool) {
 	ok = c.underLease(ctx, func() bool {
-		if k := c.nodes[ino]; k != nil {
-			a = k.attr
-			return a.Ino != 0 && !k.attrStale
+		if entry := c.entries[ino]; entry != nil {
+			a = entry.attr
+			return a.Ino != 0 && !entry.attrStale
 		}
 		return false
 	})
@@ -360,8 +362,8 @@ func (c *cache) attr(ctx context.Context, ino fsapi.Ino) (a fsapi.Attr, ok bool)
 
 func (c *cache) parent(ctx context.Context, ino fsapi.Ino) (p *message.DirName, ok bool) {
 	ok = c.underLease(ctx, func() bool {
-		if k := c.nodes[ino]; k != nil {
-			p = k.parent
+		if entry := c.entries[ino]; entry != nil {
+			p = entry.parent
 			return p != nil
 		}
 		return false
@@ -370,7 +372,7 @@ func (c *cache) parent(ctx context.Context, ino fsapi.Ino) (p *message.DirName, 
 }
 
 // skipsPermissionCheck reports whether a caller can be served without the server's permission check.
-func skipsPermissionCheck(c *fsapi.Cred) bool { return c.Checked || c.Uid == 0 }
+func skipsPermissionCheck(c *fsapi.Cred) bool { return c.KernelChecked || c.Uid == 0 }
 
 // lookup returns the cached result of a Lookup, if ok. It checks no permissions.
 func (c *cache) lookup(ctx context.Context, dir fsapi.Ino, name string) (a fsapi.Attr, err error, ok bool) {
@@ -378,7 +380,7 @@ func (c *cache) lookup(ctx context.Context, dir fsapi.Ino, name string) (a fsapi
 		return a, nil, false
 	}
 	ok = c.underLease(ctx, func() bool {
-		d := c.nodes[dir]
+		d := c.entries[dir]
 		if d == nil {
 			return false
 		}
@@ -387,11 +389,11 @@ func (c *cache) lookup(ctx context.Context, dir fsapi.Ino, name string) (a fsapi
 			err = errNoName(dir, name)
 			return (named || d.complete) && c.replacing.Load() == 0
 		}
-		if err = nil; c.nodes[ino] == nil {
+		if err = nil; c.entries[ino] == nil {
 			return false
 		}
-		a = c.nodes[ino].attr
-		return a.Ino != 0 && !c.nodes[ino].attrStale
+		a = c.entries[ino].attr
+		return a.Ino != 0 && !c.entries[ino].attrStale
 	})
 	return a, err, ok
 }
@@ -400,7 +402,7 @@ func (c *cache) lookup(ctx context.Context, dir fsapi.Ino, name string) (a fsapi
 func (c *cache) peekName(dir fsapi.Ino, name string) (ino fsapi.Ino, known bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	d := c.nodes[dir]
+	d := c.entries[dir]
 	if d == nil {
 		return 0, false
 	}
@@ -408,34 +410,34 @@ func (c *cache) peekName(dir fsapi.Ino, name string) (ino fsapi.Ino, known bool)
 	return ino, known || d.complete
 }
 
-func (c *cache) fillLookup(mark uint64, dir fsapi.Ino, name string, a *fsapi.Attr, err error) {
+func (c *cache) fillLookup(startSeq uint64, dir fsapi.Ino, name string, a *fsapi.Attr, err error) {
 	if name == "." || name == ".." || err != nil && fsapi.KindOf(err) != fsapi.NotExist || dir == fsapi.RootIno && name == vfs.VirtualName {
 		return
 	}
-	c.fill(mark, dir, func(k *cacheEntry) { k.setName(name, a.Ino) })
+	c.fill(startSeq, dir, func(entry *cacheEntry) { entry.setName(name, a.Ino) })
 	if err == nil {
-		c.fill(mark, a.Ino, func(k *cacheEntry) { k.attr, k.attrStale = *a, false })
+		c.fill(startSeq, a.Ino, func(entry *cacheEntry) { entry.attr, entry.attrStale = *a, false })
 	}
 }
 
-func (k *cacheEntry) setName(name string, ino fsapi.Ino) {
-	if k.names == nil {
-		k.names = map[string]fsapi.Ino{}
+func (entry *cacheEntry) setName(name string, ino fsapi.Ino) {
+	if entry.names == nil {
+		entry.names = map[string]fsapi.Ino{}
 	}
-	k.names[name] = ino
+	entry.names[name] = ino
 }
 
 // fillCreated caches a new inode. A new directory is known to be empty.
-func (c *cache) fillCreated(mark uint64, a *fsapi.Attr) {
-	c.fill(mark, a.Ino, func(k *cacheEntry) {
-		if k.attr, k.attrStale = *a, false; a.Type == fsapi.TypeDirectory {
-			k.names, k.complete = map[string]fsapi.Ino{}, true
+func (c *cache) fillCreated(startSeq uint64, a *fsapi.Attr) {
+	c.fill(startSeq, a.Ino, func(entry *cacheEntry) {
+		if entry.attr, entry.attrStale = *a, false; a.Type == fsapi.TypeDirectory {
+			entry.names, entry.complete = map[string]fsapi.Ino{}, true
 		}
 	})
 }
 
 // fillListing caches the first entries of a directory. end means that there are no more.
-func (c *cache) fillListing(mark uint64, dir fsapi.Ino, list []fsapi.Dirent, end bool) {
+func (c *cache) fillListing(startSeq uint64, dir fsapi.Ino, list []fsapi.Dirent, end bool) {
 	names := make(map[string]fsapi.Ino, len(list))
 	for i := range list {
 		e := &list[i]
@@ -443,16 +445,16 @@ func (c *cache) fillListing(mark uint64, dir fsapi.Ino, list []fsapi.Dirent, end
 			continue
 		}
 		if names[e.Name] = e.Ino; e.Attr.Ino != 0 {
-			c.fill(mark, e.Ino, func(k *cacheEntry) { k.attr, k.attrStale = e.Attr, false })
+			c.fill(startSeq, e.Ino, func(entry *cacheEntry) { entry.attr, entry.attrStale = e.Attr, false })
 		}
 	}
-	c.fill(mark, dir, func(k *cacheEntry) {
-		if end && !c.partial {
-			k.names, k.complete = names, true
+	c.fill(startSeq, dir, func(entry *cacheEntry) {
+		if end && !c.listingsFiltered {
+			entry.names, entry.complete = names, true
 			return
 		}
 		for name, ino := range names {
-			k.setName(name, ino)
+			entry.setName(name, ino)
 		}
 	})
 }

@@ -195,7 +195,7 @@ func TestSilentClientWithLease(t *testing.T) {
 		start := time.Now()
 		put(t, fs, "f", "new")
 		took := time.Since(start)
-		if took < session.CacheLeaseTerm/2 || took > 2*session.CacheLeaseTerm {
+		if took < session.CacheLeaseDuration/2 || took > 2*session.CacheLeaseDuration {
 			t.Errorf("the first change took %v", took)
 		}
 		seen := make(chan string)

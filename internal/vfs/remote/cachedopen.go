@@ -92,33 +92,33 @@ func promoteAll(ctx context.Context, list []*cachedOpen) {
 // openCached opens a small file from the cache, fetching its content if needed. It returns nil, nil if the file needs
 // an ordinary open.
 func openCached(ctx context.Context, fs *FS, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags) (*cachedOpen, error) {
-	if flags&^(vfs.OpenNoTime|vfs.OpenStable) != vfs.OpenRead || !skipsPermissionCheck(c) || ino >= fsapi.VirtualIno || c.Client != 0 || fs.nfsClients.excludeReaders(ino) {
+	if flags&^(vfs.OpenNoAtime|vfs.OpenStable) != vfs.OpenRead || !skipsPermissionCheck(c) || ino >= fsapi.FirstVirtualIno || c.Client != 0 || fs.nfsClients.excludeReaders(ino) {
 		return nil, nil //nolint:nilnil // as the comment says
 	}
 	var a fsapi.Attr
 	var data []byte
 	found := fs.cache.underLease(ctx, func() bool {
-		k := fs.cache.nodes[ino]
-		if k == nil || k.attr.Ino == 0 {
+		entry := fs.cache.entries[ino]
+		if entry == nil || entry.attr.Ino == 0 {
 			return false
 		}
-		a, data = k.attr, k.data
-		if flags&vfs.OpenStable != 0 && k.version != a.ContentVersion() { // attributes can overtake the notice of their change
+		a, data = entry.attr, entry.data
+		if flags&vfs.OpenStable != 0 && entry.version != a.ContentVersion() { // attributes can overtake the notice of their change
 			data = nil
 		}
 		return true
 	})
-	if !found || a.Type != fsapi.TypeRegular || a.Size > smallFile {
+	if !found || a.Type != fsapi.TypeRegular || a.Size > smallFileBytes {
 		return nil, nil //nolint:nilnil // as above
 	}
 	if data == nil {
-		mark, wanted := fs.cache.mark(ino)
-		if !wanted {
+		startSeq, wantLease := fs.cache.beginFill(ino)
+		if !wantLease {
 			return nil, nil //nolint:nilnil // as above
 		}
 		var m message.SmallFile
-		data = make([]byte, smallFile)
-		n, err := fs.callInto(ctx, message.OpReadSmall, &message.ReadSmall{Cred: *c, Ino: ino, Flags: flags &^ vfs.OpenStable, MaxSize: smallFile - 1}, &m, data)
+		data = make([]byte, smallFileBytes)
+		n, err := fs.callInto(ctx, message.OpReadSmall, &message.ReadSmall{Cred: *c, Ino: ino, Flags: flags &^ vfs.OpenStable, MaxSize: smallFileBytes - 1}, &m, data)
 		if err != nil {
 			return nil, err
 		}
@@ -127,8 +127,8 @@ func openCached(ctx context.Context, fs *FS, c *fsapi.Cred, ino fsapi.Ino, flags
 		}
 		a, data = m.Attr, append(make([]byte, 0, n), data[:n]...)
 		filled := false
-		fs.cache.fill(mark, ino, func(k *cacheEntry) {
-			k.attr, k.attrStale, k.data, k.version, filled = a, false, data, a.ContentVersion(), true
+		fs.cache.fill(startSeq, ino, func(entry *cacheEntry) {
+			entry.attr, entry.attrStale, entry.data, entry.version, filled = a, false, data, a.ContentVersion(), true
 		})
 		if !filled {
 			return nil, nil //nolint:nilnil // it changes right now
@@ -149,8 +149,8 @@ func openCached(ctx context.Context, fs *FS, c *fsapi.Cred, ino fsapi.Ino, flags
 func (c *cache) hasData(ino fsapi.Ino, data []byte) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	k := c.nodes[ino]
-	return k != nil && k.data != nil && len(k.data) == len(data) && (len(data) == 0 || &k.data[0] == &data[0])
+	entry := c.entries[ino]
+	return entry != nil && entry.data != nil && len(entry.data) == len(data) && (len(data) == 0 || &entry.data[0] == &data[0])
 }
 
 // promote opens the file at the server, once.
@@ -184,8 +184,8 @@ func (g *cachedOpen) errClosed() error {
 	return fsapi.Errorf(fsapi.BadHandle, "the handle of inode %d is closed", g.openAttr.Ino)
 }
 
-// stable reports whether the handle has vfs.OpenStable, and so keeps serving its original content.
-func (g *cachedOpen) stable() bool { return g.flags&vfs.OpenStable != 0 }
+// isPointInTime reports whether the handle has vfs.OpenStable, and so keeps serving its original content.
+func (g *cachedOpen) isPointInTime() bool { return g.flags&vfs.OpenStable != 0 }
 
 // isCurrent reports whether g.data is still the file's content, under a valid lease.
 func (g *cachedOpen) isCurrent(ctx context.Context) bool {
@@ -206,7 +206,7 @@ func (g *cachedOpen) ReadAt(ctx context.Context, p []byte, off int64) (int, erro
 	if off < 0 {
 		return 0, fsapi.Errorf(fsapi.Invalid, "offset %d is negative", off)
 	}
-	if !g.stable() && !g.isCurrent(ctx) {
+	if !g.isPointInTime() && !g.isCurrent(ctx) {
 		f, err := g.promote(ctx)
 		if err == nil {
 			return f.ReadAt(ctx, p, off)
@@ -215,8 +215,8 @@ func (g *cachedOpen) ReadAt(ctx context.Context, p []byte, off int64) (int, erro
 			return 0, err
 		}
 	}
-	if g.flags&vfs.OpenNoTime == 0 && !atimeIsCurrent(&g.openAttr, g.fs.o.Clock.Now()) && !g.readReported.Swap(true) {
-		g.fs.notify(message.NoticeRead, &message.Node{Ino: g.openAttr.Ino})
+	if g.flags&vfs.OpenNoAtime == 0 && !atimeIsCurrent(&g.openAttr, g.fs.o.Clock.Now()) && !g.readReported.Swap(true) {
+		g.fs.notify(message.NoticeRead, &message.Inode{Ino: g.openAttr.Ino})
 		g.fs.cache.invalidate(ctx, g.openAttr.Ino, afterRead)
 	}
 	return copy(p, g.data[min(off, int64(len(g.data))):]), nil
@@ -231,10 +231,10 @@ func (g *cachedOpen) isDeleted() bool {
 
 // Attr implements vfs.File.
 func (g *cachedOpen) Attr(ctx context.Context) (fsapi.Attr, error) {
-	if g.stable() {
+	if g.isPointInTime() {
 		return g.openAttr, nil
 	}
-	if err := g.fs.lease.flushInode(ctx, g.openAttr.Ino); err != nil {
+	if err := g.fs.dirLease.flushInode(ctx, g.openAttr.Ino); err != nil {
 		return fsapi.Attr{}, err
 	}
 	if a, ok := g.fs.cache.attr(ctx, g.openAttr.Ino); ok && !g.closed.Load() {
@@ -307,7 +307,7 @@ func (g *cachedOpen) Sync(ctx context.Context, dataOnly bool) error {
 
 // Seek implements vfs.File.
 func (g *cachedOpen) Seek(ctx context.Context, off int64, hole bool) (int64, error) {
-	if !g.stable() { // else holes count as data, as lseek(2) allows
+	if !g.isPointInTime() { // else holes count as data, as lseek(2) allows
 		f, err := g.promote(ctx)
 		if err == nil {
 			return f.Seek(ctx, off, hole)
@@ -327,7 +327,7 @@ func (g *cachedOpen) Seek(ctx context.Context, off int64, hole bool) (int64, err
 
 // CopyRange implements vfs.File.
 func (g *cachedOpen) CopyRange(ctx context.Context, off int64, dst vfs.File, dstOff, n int64) (int64, error) {
-	if g.stable() {
+	if g.isPointInTime() {
 		return 0, fsapi.Errorf(fsapi.CrossDevice, "only this machine is sure to have the opened content of inode %d", g.openAttr.Ino)
 	}
 	f, err := g.promote(ctx)

@@ -23,7 +23,7 @@ func (fs *FS) call(ctx context.Context, op uint16, q, a message.Message) error {
 // callInto is call for a reply with data. It returns the number of bytes put into into.
 func (fs *FS) callInto(ctx context.Context, op uint16, q, a message.Message, into []byte) (int, error) {
 	if !bypassesBacklog(op) {
-		if err := fs.lease.flushAll(ctx); err != nil {
+		if err := fs.dirLease.flushAll(ctx); err != nil {
 			return 0, err
 		}
 	}
@@ -36,7 +36,7 @@ func (fs *FS) callInto(ctx context.Context, op uint16, q, a message.Message, int
 		if err := contextError(ctx); err != nil {
 			return 0, err
 		}
-		sentAt := fs.o.Awake()
+		sentAt := fs.o.SinceBoot()
 		reply, n, err := l.connFor(op).Call(ctx, op, head, nil, into)
 		if errors.Is(err, rpc.ErrBroken) {
 			continue
@@ -67,8 +67,8 @@ type slotTable struct {
 }
 
 type slot struct {
-	id     uint32
-	number uint64 // of the newest call
+	id  uint32
+	seq uint64 // of the newest call
 }
 
 func (s *slotTable) acquire() *slot {
@@ -104,17 +104,17 @@ type request interface {
 
 // callOnce makes a call that the server executes at most once.
 func (fs *FS) callOnce(ctx context.Context, op uint16, q request, a message.Message) error {
-	_, err := fs.execute(ctx, &onceCall{op: op, q: q, a: a})
+	_, err := fs.execute(ctx, &onceCall{op: op, req: q, reply: a})
 	return err
 }
 
 // execute runs an at-most-once call. If ctx ends while the outcome is unknown, it is resolved in the background, and
 // resolved is closed after o.onResolved has run. Otherwise resolved is nil.
 func (fs *FS) execute(ctx context.Context, o *onceCall) (resolved <-chan struct{}, err error) {
-	o.direct = fs.lease.beginDirect(o.q)
-	defer fs.lease.endDirect(o.direct)
+	o.direct = fs.dirLease.beginDirect(o.req)
+	defer fs.dirLease.endDirect(o.direct)
 	if !bypassesBacklog(o.op) {
-		if err := fs.lease.flushAll(ctx); err != nil {
+		if err := fs.dirLease.flushAll(ctx); err != nil {
 			return nil, err
 		}
 	}
@@ -124,8 +124,8 @@ func (fs *FS) execute(ctx context.Context, o *onceCall) (resolved <-chan struct{
 		}
 	}
 	s := fs.slots.acquire()
-	s.number++
-	*o.q.Header() = message.Head{Slot: s.id, Number: s.number}
+	s.seq++
+	*o.req.Header() = message.Head{Slot: s.id, Seq: s.seq}
 	o.fs, o.pid = fs, vfs.CallerOf(ctx).Pid
 	o.session = vfs.SessionFence(ctx)
 	err = o.resolve(ctx)
@@ -219,8 +219,8 @@ func (o *onceCall) changesMetadata() bool {
 // another session, or after a lock that it may depend on was lost (D13).
 type onceCall struct {
 	op       uint16
-	q        request
-	a        message.Message
+	req      request
+	reply    message.Message
 	data     []byte
 	into     []byte // receives the data of the reply
 	received int    // bytes of it
@@ -265,7 +265,7 @@ func (o *onceCall) resolve(ctx context.Context) error {
 		case o.session != 0 && o.session != l.session:
 			o.unresolved = false
 			return vfs.ErrSessionEnded
-		case o.epoch == 0 && o.session != 0 && mutatingOps[o.op] && ctx.Err() != nil: // see vfs.Enrollment.Stop
+		case o.epoch == 0 && o.session != 0 && mutatingOps[o.op] && ctx.Err() != nil: // see vfs.Enrollment.CancelCalls
 			return contextError(ctx)
 		case o.epoch == 0:
 			o.lossesAtSend = o.fs.locksLost()
@@ -301,10 +301,10 @@ func (o *onceCall) resolve(ctx context.Context) error {
 
 // cancelLockWait repeats the cancellation of a blocking lock call on a new link, and keeps a new server from waiting.
 func (o *onceCall) cancelLockWait(l *link) {
-	o.q.(*message.Lock).Wait = false
+	o.req.(*message.Lock).Wait = false
 	ctx, cancel := context.WithCancel(o.fs.ctx)
 	cancel()
-	_, _, _ = l.connFor(o.op).Call(ctx, o.op, message.Marshal(o.q), nil, nil) // resolve resends it to get the reply
+	_, _, _ = l.connFor(o.op).Call(ctx, o.op, message.Marshal(o.req), nil, nil) // resolve resends it to get the reply
 	o.cancelledOn = l
 }
 
@@ -317,11 +317,11 @@ func (o *onceCall) send(ctx context.Context, l *link) error {
 		return rpc.ErrBroken
 	}
 	defer l.endCall()
-	sentAt := o.fs.o.Awake()
-	reply, got, err := l.connFor(o.op).Call(ctx, o.op, message.Marshal(o.q), o.data, o.into)
-	o.q.Header().Repeat, o.received = true, got
+	sentAt := o.fs.o.SinceBoot()
+	reply, got, err := l.connFor(o.op).Call(ctx, o.op, message.Marshal(o.req), o.data, o.into)
+	o.req.Header().IsRetransmit, o.received = true, got
 	if err == nil {
-		err = o.fs.idMap.Load().decode(reply, o.a)
+		err = o.fs.idMap.Load().decode(reply, o.reply)
 	}
 	if err != nil {
 		return err

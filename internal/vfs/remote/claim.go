@@ -14,8 +14,8 @@ import (
 // claim is an NFSv4 client's share reservation and delegation of one file. Invariant: the FS never reclaims more than
 // the server has granted. Its fields are guarded by nfsClients.mu.
 type claim struct {
-	h   *nfsClient
-	ino fsapi.Ino
+	client *nfsClient
+	ino    fsapi.Ino
 	// held is reclaimed at the next server. During a call it is the intersection of the old and the requested claim,
 	// since others may already have got the rest.
 	held      vfs.Claim
@@ -61,7 +61,7 @@ func (h *nfsClient) enqueueClaim(ino fsapi.Ino, done chan struct{}) (k *claim, p
 		return nil, nil
 	}
 	if k = h.claims[ino]; k == nil {
-		k = &claim{h: h, ino: ino}
+		k = &claim{client: h, ino: ino}
 		h.claims[ino], cs.byIno[ino] = k, append(cs.byIno[ino], k)
 	}
 	previous, k.last = k.last, done
@@ -69,7 +69,7 @@ func (h *nfsClient) enqueueClaim(ino fsapi.Ino, done chan struct{}) (k *claim, p
 }
 
 func (k *claim) endCall(done chan struct{}) {
-	cs := &k.h.fs.nfsClients
+	cs := &k.client.fs.nfsClients
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
 	if close(done); k.last == done && k.held == (vfs.Claim{}) {
@@ -78,7 +78,7 @@ func (k *claim) endCall(done chan struct{}) {
 }
 
 func (cs *nfsClients) dropLocked(k *claim) {
-	delete(k.h.claims, k.ino)
+	delete(k.client.claims, k.ino)
 	if cs.byIno[k.ino] = slices.DeleteFunc(cs.byIno[k.ino], func(o *claim) bool { return o == k }); len(cs.byIno[k.ino]) == 0 {
 		delete(cs.byIno, k.ino)
 	}
@@ -86,9 +86,9 @@ func (cs *nfsClients) dropLocked(k *claim) {
 
 // replace replaces the claim at the server. common is the intersection of the old claim and c.
 func (k *claim) replace(c vfs.Claim, reclaim bool) (common vfs.Claim, err error) {
-	fs, cs := k.h.fs, &k.h.fs.nfsClients
+	fs, cs := k.client.fs, &k.client.fs.nfsClients
 	cs.mu.Lock()
-	before, resumes := k.held, k.h.resumes
+	before, resumes := k.held, k.client.resumes
 	common = intersectClaims(before, c)
 	k.held, k.requested = common, c
 	cs.mu.Unlock()
@@ -99,8 +99,8 @@ func (k *claim) replace(c vfs.Claim, reclaim bool) (common vfs.Claim, err error)
 		fs.cache.invalidate(fs.ctx, k.ino, beforeChange)
 	}
 	if err == nil {
-		q := &message.Claim{Handle: k.h.number, Ino: k.ino, Claim: c, Reclaim: reclaim}
-		_, err = fs.execute(fs.ctx, &onceCall{op: message.OpClaim, q: q, a: &message.Empty{}, onReply: func() {
+		q := &message.Claim{Handle: k.client.handle, Ino: k.ino, Claim: c, Reclaim: reclaim}
+		_, err = fs.execute(fs.ctx, &onceCall{op: message.OpClaim, req: q, reply: &message.Empty{}, onReply: func() {
 			cs.mu.Lock()
 			defer cs.mu.Unlock()
 			k.held = c
@@ -108,7 +108,7 @@ func (k *claim) replace(c vfs.Claim, reclaim bool) (common vfs.Claim, err error)
 	}
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
-	if k.requested = (vfs.Claim{}); err != nil && k.h.resumes == resumes {
+	if k.requested = (vfs.Claim{}); err != nil && k.client.resumes == resumes {
 		k.held = before
 	}
 	return common, err
@@ -117,7 +117,7 @@ func (k *claim) replace(c vfs.Claim, reclaim bool) (common vfs.Claim, err error)
 // checkLocalOpens refuses a claim that conflicts with a cachedOpen, of which the server knows nothing, and waits for pending
 // closes. Promoting a cachedOpen beside a write delegation would make the client's own writes wait for the recall.
 func (k *claim) checkLocalOpens(before, c vfs.Claim) error {
-	fs := k.h.fs
+	fs := k.client.fs
 	switch {
 	case excludesReaders(before) || !excludesReaders(c) || !fs.cachedOpens.has(k.ino):
 		return fs.awaitCloses(fs.ctx)
@@ -134,7 +134,7 @@ func (h *nfsClient) resumedClaims() (list []*message.Claim) {
 	h.resumes++
 	for ino, k := range h.claims {
 		if k.held != (vfs.Claim{}) {
-			list = append(list, &message.Claim{Handle: h.number, Ino: ino, Claim: k.held, Reclaim: true, Resumed: true})
+			list = append(list, &message.Claim{Handle: h.handle, Ino: ino, Claim: k.held, Reclaim: true, Resumed: true})
 		}
 	}
 	return list
@@ -184,17 +184,19 @@ func (cs *nfsClients) retryDuringRecall(ctx context.Context, fs *FS, c *fsapi.Cr
 
 // recallLocally asks another client of this FS for its write delegation of a file, and waits a while for it.
 func (cs *nfsClients) recallLocally(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) error {
-	foreign := func(k *claim) bool { return k.held.Delegation == vfs.LockWrite && k.h.e.Client != c.Client }
+	foreign := func(k *claim) bool {
+		return k.held.Delegation == vfs.LockWrite && k.client.enrollment.Client != c.Client
+	}
 	k := cs.findClaim(ino, foreign)
 	if k == nil {
 		return nil
 	}
-	k.h.notifyConflict(ino)
+	k.client.notifyConflict(ino)
 	for waited := time.Duration(0); waited < recallTimeout && cs.findClaim(ino, foreign) != nil; waited += recallPollInterval {
 		if c.NoWait && waited >= recallNoWaitTimeout {
 			return vfs.ErrRecalling
 		}
-		if err := pauseRecall(ctx, k.h.fs); err != nil {
+		if err := pauseRecall(ctx, k.client.fs); err != nil {
 			return err
 		}
 	}

@@ -23,7 +23,7 @@ const setID = fsapi.ModeSetuid | fsapi.ModeSetgid
 func (d *dirLease) lockForChange(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, covered func() bool) bool {
 	for skipsPermissionCheck(c) && ctx.Err() == nil && d.underLease(ctx, covered) {
 		d.mu.Lock()
-		needsInos := dir != 0 && (d.inoRange == nil || d.nextIno == d.inoRange.End || d.fs.o.Awake()-d.clock.receivedAt > inoGrantLifetime)
+		needsInos := dir != 0 && (d.inoRange == nil || d.nextIno == d.inoRange.End || d.fs.o.SinceBoot()-d.clock.receivedAt > inoGrantLifetime)
 		switch {
 		case !covered():
 		case d.backlog.full() || needsInos && d.fetching:
@@ -43,7 +43,7 @@ func (d *dirLease) lockForChange(ctx context.Context, c *fsapi.Cred, dir fsapi.I
 
 // newChangeLocked begins a change of an inode at the present time. REQUIRES d.mu.
 func (d *dirLease) newChangeLocked(kind message.DeferredKind, c *fsapi.Cred, ino fsapi.Ino) *deferredChange {
-	d.lastUsed = d.fs.o.Awake()
+	d.lastUsed = d.fs.o.SinceBoot()
 	at := d.clock.stamp(d.fs.o.Clock.Now(), d.lastUsed)
 	return &deferredChange{DeferredChange: message.DeferredChange{Kind: kind, Cred: *c, At: at, Ino: ino}, since: d.lastUsed}
 }
@@ -58,10 +58,10 @@ func (d *dirLease) nameFreeLocked(dir fsapi.Ino, name string) bool {
 func (d *dirLease) setNameLocked(dir fsapi.Ino, name string, to leasedName, at time.Time) {
 	n := d.dirs[dir]
 	d.names -= len(n.names)
-	if n.names[name].dir {
+	if n.names[name].isDir {
 		n.attr.Nlink--
 	}
-	if to.dir {
+	if to.isDir {
 		n.attr.Nlink++
 	}
 	if n.names[name] = to; to.ino == 0 {
@@ -131,7 +131,7 @@ func (d *dirLease) mknod(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name
 		d.files[a.Ino] = &leasedInode{attr: a}
 	}
 	if flags != 0 {
-		f = d.fs.addFile(d.fs.acquireInode(a.Ino), c, d.fs.newHandle(), flags, &message.Opened{Attr: a, Keep: true, NoXattrs: true})
+		f = d.fs.addFile(d.fs.acquireInode(a.Ino), c, d.fs.newHandle(), flags, &message.Opened{Attr: a, NeedsReplay: true, NoXattrs: true})
 		f.creator, f.pendingCreate, ch.file = &ch.Cred, ch, f
 	}
 	d.backlog.add(ch)
@@ -140,7 +140,7 @@ func (d *dirLease) mknod(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name
 
 // create makes a regular file and opens it.
 func (d *dirLease) create(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string, n vfs.NewNode, flags vfs.OpenFlags) (fsapi.Attr, *file, bool) {
-	const simple = vfs.OpenRead | vfs.OpenWrite | vfs.OpenAppend | vfs.OpenTrunc | vfs.OpenExcl | vfs.OpenNoTime
+	const simple = vfs.OpenRead | vfs.OpenWrite | vfs.OpenAppend | vfs.OpenTrunc | vfs.OpenExcl | vfs.OpenNoAtime
 	if flags&^simple != 0 || flags&(vfs.OpenRead|vfs.OpenWrite) == 0 {
 		return fsapi.Attr{}, nil, false
 	}
@@ -163,31 +163,31 @@ func (d *dirLease) closeUnsent(f *file) bool {
 
 // advanceChangeCounter advances a.Change as the server does for a buffered change. The server's counter is never lower.
 func advanceChangeCounter(a *fsapi.Attr) {
-	a.Change = (a.Change+vfs.CounterStep-1)/vfs.CounterStep*vfs.CounterStep + vfs.CounterStep
+	a.Change = (a.Change+vfs.ChangeCounterStep-1)/vfs.ChangeCounterStep*vfs.ChangeCounterStep + vfs.ChangeCounterStep
 }
 
 // write writes to a small file through the handle that made it.
 func (d *dirLease) write(ctx context.Context, f *file, p []byte, off int64) bool {
-	ino, n := f.i.ino, int64(len(p))
+	ino, n := f.inode.ino, int64(len(p))
 	covered := func() bool { return d.files[ino] != nil }
-	if f.creator == nil || f.flags&vfs.OpenAppend != 0 || off > smallFile-n || !d.underLease(ctx, covered) || d.fs.replay.reserve(ctx, n) != nil {
+	if f.creator == nil || f.flags&vfs.OpenAppend != 0 || off > smallFileBytes-n || !d.underLease(ctx, covered) || d.fs.replay.reserve(ctx, n) != nil {
 		return false
 	}
-	k := &pendingWrite{off: off, end: off + n, data: append(make([]byte, 0, n), p...)}
+	pending := &pendingWrite{off: off, end: off + n, data: append(make([]byte, 0, n), p...)}
 	if !d.lockForChange(ctx, f.creator, 0, covered) {
 		d.fs.replay.release(n)
 		return false
 	}
 	defer d.mu.Unlock()
 	ch := d.newChangeLocked(message.DeferWrite, f.creator, ino)
-	if !ch.attachWrite(f.i, k) {
+	if !ch.attachWrite(f.inode, pending) {
 		d.fs.replay.release(n)
 		return false
 	}
-	ch.Off, ch.Bytes = off, k.data
+	ch.Off, ch.Bytes = off, pending.data
 	a := &d.files[ino].attr
-	a.Modified(ch.At)
-	a.Ctime, a.Size = ch.At, max(a.Size, k.end)
+	a.MarkModified(ch.At)
+	a.Ctime, a.Size = ch.At, max(a.Size, pending.end)
 	a.Used = min(a.Used+n, a.Size)
 	advanceChangeCounter(a)
 	d.backlog.add(ch)
@@ -195,15 +195,15 @@ func (d *dirLease) write(ctx context.Context, f *file, p []byte, off int64) bool
 }
 
 // attachWrite numbers the change as a data change of i. It returns false if i has too many in flight.
-func (ch *deferredChange) attachWrite(i *inode, k *pendingWrite) bool {
+func (ch *deferredChange) attachWrite(i *inode, pending *pendingWrite) bool {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	if len(i.inFlight) > 0 && i.next-i.ackedBelowLocked() >= maxInFlight {
+	if len(i.inFlight) > 0 && i.nextSeq-i.ackedBelowLocked() >= maxInFlight {
 		return false
 	}
-	k.At = ch.At
-	i.numberLocked(k)
-	ch.inode, ch.write, ch.Data = i, k, k.DataCall
+	pending.AckedAt = ch.At
+	i.assignSeqLocked(pending)
+	ch.inode, ch.write, ch.Data = i, pending, pending.WriteSeq
 	return true
 }
 
@@ -271,14 +271,15 @@ func (d *dirLease) remove(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, nam
 	return true
 }
 
-// rename gives a free name to an inode that is no directory. One that replaces a file must store data first (D2).
+// rename moves a non-directory to an unused name. A rename that replaces a file is never deferred, because the source's
+// data must be durable first (D2).
 func (d *dirLease) rename(ctx context.Context, q *message.Rename) bool {
 	var moved leasedName
 	if q.Flags&^vfs.RenameNoReplace != 0 || !d.lockForChange(ctx, &q.Cred, q.ToDir, func() bool {
 		if moved = (leasedName{}); d.dirs[q.FromDir] != nil {
 			moved = d.dirs[q.FromDir].names[q.From]
 		}
-		return moved.ino != 0 && !moved.dir && d.nameFreeLocked(q.ToDir, q.To)
+		return moved.ino != 0 && !moved.isDir && d.nameFreeLocked(q.ToDir, q.To)
 	}) {
 		return false
 	}

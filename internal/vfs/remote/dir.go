@@ -51,7 +51,7 @@ func (fs *FS) OpenDir(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) (vfs.Di
 	q := &message.Open{Cred: *c, Ino: ino, Handle: fs.newHandle()}
 	var a message.Opened
 	d := &dir{fs: fs, ino: ino, handle: q.Handle}
-	_, err := fs.execute(ctx, &onceCall{op: message.OpOpenDir, q: q, a: &a, onResolved: closeIfAbandoned(fs, q.Handle), onReply: func() {
+	_, err := fs.execute(ctx, &onceCall{op: message.OpOpenDir, req: q, reply: &a, onResolved: closeIfAbandoned(fs, q.Handle), onReply: func() {
 		fs.mu.Lock()
 		defer fs.mu.Unlock()
 		d.token = a.Token
@@ -94,19 +94,19 @@ func (d *dir) Read(ctx context.Context, cookie uint64, attrs bool, fn func(fsapi
 		list, ok := d.page.entriesAfter(cookie, attrs, d.fs.o.Clock.Now())
 		if !ok {
 			var a message.Entries
-			mark, wanted := d.fs.cache.mark(d.ino)
-			if wanted = wanted && cookie == 0; wanted {
+			startSeq, wantLease := d.fs.cache.beginFill(d.ino)
+			if wantLease = wantLease && cookie == 0; wantLease {
 				limit = max(limit, leasedEntries)
 			}
-			if err := d.fs.call(ctx, message.OpReadDir, &message.ReadDir{Handle: d.handle, Cookie: cookie, Attrs: attrs, Limit: limit, Lease: wanted}, &a); err != nil {
+			if err := d.fs.call(ctx, message.OpReadDir, &message.ReadDir{Handle: d.handle, Cookie: cookie, Attrs: attrs, Limit: limit, WantLease: wantLease}, &a); err != nil {
 				return err
 			}
-			if wanted {
-				d.fs.cache.fillListing(mark, d.ino, a.List, a.End)
+			if wantLease {
+				d.fs.cache.fillListing(startSeq, d.ino, a.List, a.End)
 			}
 			d.fs.cache.invalidate(ctx, d.ino, afterRead)
 			if cookie == 0 {
-				d.fs.lease.refreshAtime(ctx, d.ino)
+				d.fs.dirLease.refreshAtime(ctx, d.ino)
 			}
 			d.page = page{a.List, attrs, a.End, d.fs.o.Clock.Now()}
 			list = a.List
@@ -156,12 +156,12 @@ func (d *dir) Sync(ctx context.Context) error {
 	if err := d.checkUsable(); err != nil {
 		return err
 	}
-	d.fs.lease.releaseIfCovers(d.ino)
+	d.fs.dirLease.releaseIfCovers(d.ino)
 	err := d.fs.callOnce(ctx, message.OpSyncDir, &message.Sync{Handle: d.handle}, &message.Empty{})
 	if errors.Is(err, fsapi.Interrupted) { // the caller asks again, or has gone
 		return err
 	}
-	return cmp.Or(d.fs.lease.takeError(d.ino), err)
+	return cmp.Or(d.fs.dirLease.takeError(d.ino), err)
 }
 
 // Close implements vfs.Dir.

@@ -27,8 +27,8 @@ type dirLease struct {
 	// held means that the server may have a lease for this FS; releasePending that the sender must release it.
 	held, releasePending bool
 	generation           uint64        // counts releases; a grant requested in an earlier generation is void
-	lastUsed             time.Duration // by Options.Awake
-	lowest               fsapi.Ino     // no inode of the lease has a lower number
+	lastUsed             time.Duration // by Options.SinceBoot
+	lowestIno            fsapi.Ino     // no inode of the lease has a lower number
 
 	dirs       map[fsapi.Ino]*leasedInode
 	dirsByName map[message.DirName]fsapi.Ino
@@ -56,8 +56,8 @@ type leasedInode struct {
 
 // leasedName is an entry of a leased directory.
 type leasedName struct {
-	ino fsapi.Ino
-	dir bool
+	ino   fsapi.Ino
+	isDir bool
 }
 
 // Bounds of a lease.
@@ -106,7 +106,7 @@ func (d *dirLease) releaseIfCovers(ino fsapi.Ino) {
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.held && !d.releasePending && ino >= d.lowest {
+	if d.held && !d.releasePending && ino >= d.lowestIno {
 		d.releaseLocked()
 	}
 }
@@ -183,7 +183,7 @@ func validName(name string) bool {
 func (d *dirLease) refreshAtime(ctx context.Context, ino fsapi.Ino) {
 	before, ok := d.attr(ctx, ino)
 	var a message.Attr
-	if !ok || d.fs.call(ctx, message.OpGetattr, &message.Node{Ino: ino}, &a) != nil {
+	if !ok || d.fs.call(ctx, message.OpGetattr, &message.Inode{Ino: ino}, &a) != nil {
 		return
 	}
 	d.mu.Lock()
@@ -248,7 +248,7 @@ func (d *dirLease) beginDirect(q request) *directChange {
 		d.dropDirLocked(d.dirsByName[at])
 	}
 	if m, ok := q.(*message.Make); ok && m.Node.Type == fsapi.TypeDirectory && m.Handle == 0 && skipsPermissionCheck(&m.Cred) && !d.releasePending {
-		m.DirLease, c.wantsLease, c.generation, c.concurrent = true, true, d.generation, slices.Clone(d.direct)
+		m.WantDirLease, c.wantsLease, c.generation, c.concurrent = true, true, d.generation, slices.Clone(d.direct)
 	}
 	for _, other := range d.direct {
 		if other.wantsLease {
@@ -273,10 +273,10 @@ func (d *dirLease) endDirect(c *directChange) {
 func (d *dirLease) onGranted(c *directChange, a *fsapi.Attr) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if !d.held || a.Ino < d.lowest {
-		d.lowest = a.Ino
+	if !d.held || a.Ino < d.lowestIno {
+		d.lowestIno = a.Ino
 	}
-	d.held, d.lastUsed = true, d.fs.o.Awake()
+	d.held, d.lastUsed = true, d.fs.o.SinceBoot()
 	if c == nil || !c.wantsLease || c.generation != d.generation {
 		d.releaseLocked()
 		return
@@ -296,7 +296,7 @@ func (d *dirLease) fetchInosLocked(ctx context.Context, dir fsapi.Ino) {
 	if r := d.inoRange; r != nil && d.nextIno == r.End {
 		q.Count = uint32(min(4*(r.End-r.First), maxInoGrant))
 	}
-	generation, sentAt := d.generation, d.fs.o.Awake()
+	generation, sentAt := d.generation, d.fs.o.SinceBoot()
 	d.fetching = true
 	d.mu.Unlock()
 	var a message.InoGrant
@@ -310,19 +310,19 @@ func (d *dirLease) fetchInosLocked(ctx context.Context, dir fsapi.Ino) {
 		return
 	}
 	d.inoRange, d.nextIno = &a.Range, a.Range.First
-	d.clock.sample, d.clock.sentAt, d.clock.receivedAt = a.Now, sentAt, d.fs.o.Awake()
+	d.clock.sample, d.clock.sentAt, d.clock.receivedAt = a.Now, sentAt, d.fs.o.SinceBoot()
 }
 
 // serverClock estimates the server's time, for the time stamps of deferred changes.
 type serverClock struct {
 	sample             time.Time     // the server's time
-	sentAt, receivedAt time.Duration // by Options.Awake: sample was taken between these
+	sentAt, receivedAt time.Duration // by Options.SinceBoot: sample was taken between these
 	last               time.Time     // the newest stamp
 }
 
 // stamp returns an increasing time stamp: the local time, clamped to the range that the server's clock can show.
-func (c *serverClock) stamp(local time.Time, awake time.Duration) time.Time {
-	earliest, latest := c.sample.Add(awake-c.receivedAt), c.sample.Add(awake-c.sentAt)
+func (c *serverClock) stamp(local time.Time, sinceBoot time.Duration) time.Time {
+	earliest, latest := c.sample.Add(sinceBoot-c.receivedAt), c.sample.Add(sinceBoot-c.sentAt)
 	now := time.Unix(0, min(max(local.UnixNano(), earliest.UnixNano()), latest.UnixNano()))
 	if !now.After(c.last) && c.last.Sub(now) < time.Second { // else the server's clock was set back
 		now = c.last.Add(time.Nanosecond)

@@ -24,9 +24,9 @@ import (
 )
 
 // mounted is who asks through a mount.
-var mounted = &fsapi.Cred{Uid: 1000, Gid: 1000, Checked: true, Door: fsapi.ParseDoor("fuse")}
+var mounted = &fsapi.Cred{Uid: 1000, Gid: 1000, KernelChecked: true, Door: fsapi.ParseDoor("fuse")}
 
-func leasing(o *remote.Options) { o.DirLeases, o.Selective, o.Door = true, true, "fuse" }
+func leasing(o *remote.Options) { o.DirLeases, o.SelectiveNotices, o.QuietDoor = true, true, "fuse" }
 
 func (r *rig) mkdir(fs vfs.FS, dir fsapi.Ino, name string) fsapi.Ino {
 	r.Helper()
@@ -288,7 +288,7 @@ func TestSilentLeaseHolder(t *testing.T) {
 		cold.freeze()
 		began := time.Now()
 		mine, err := r.local.Mknod(ctx, fsapi.Root, dir, "f", vfs.NewNode{Type: fsapi.TypeFIFO})
-		if r.ok(err); time.Since(began) < session.Lease || time.Since(began) > session.Lease+time.Second {
+		if r.ok(err); time.Since(began) < session.LockLease || time.Since(began) > session.LockLease+time.Second {
 			t.Errorf("the other waited for %v", time.Since(began))
 		}
 		cold.melt()
@@ -416,8 +416,8 @@ func TestSleepingLeaseHolder(t *testing.T) {
 		var slept atomic.Int64
 		fs, dir, _ := r.deferredFile(func(o *remote.Options) {
 			icy(cold)(o)
-			awake := o.Awake
-			o.Awake = func() time.Duration { return awake() + time.Duration(slept.Load()) }
+			awake := o.SinceBoot
+			o.SinceBoot = func() time.Duration { return awake() + time.Duration(slept.Load()) }
 		})
 		cold.freeze()
 		r.server.Disconnect("here")
@@ -439,7 +439,7 @@ func TestLeaveSavesTheBacklog(t *testing.T) {
 		}
 		r.stop()
 		r.start()
-		fs, err := remote.Open(t.Context(), remote.Options{Dial: r.dial, DirLeases: true, Awake: func() time.Duration { return time.Hour }})
+		fs, err := remote.Open(t.Context(), remote.Options{Dial: r.dial, DirLeases: true, SinceBoot: func() time.Duration { return time.Hour }})
 		r.ok(err)
 		a = r.unpack(fs, r.mkdir(fs, fsapi.RootIno, "e"), "g")
 		if r.ok(fs.Close(t.Context())); !r.stored(a.Ino) || r.content(a.Ino) != "text of g" {
@@ -546,7 +546,7 @@ func TestBatchEndsAnywhere(t *testing.T) {
 						deaf.Store(false)
 						r.start()
 					}
-					r.ok(r.server.Admit(ctx, r.vol.ID))
+					r.ok(r.server.AwaitGrace(ctx, r.vol.ID))
 					if strings.HasPrefix(how, "failover") {
 						want = prefixes[len(prefixes)-1]
 					}

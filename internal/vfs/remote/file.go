@@ -19,7 +19,7 @@ import (
 // lost, the next Sync or Flush reports that (D6).
 type file struct {
 	fs         *FS
-	i          *inode
+	inode      *inode
 	handle     uint64
 	flags      vfs.OpenFlags
 	token      []byte
@@ -46,7 +46,7 @@ func (fs *FS) newHandle() uint64 {
 
 // addFile registers an open file, which takes over the caller's reference to i.
 func (fs *FS) addFile(i *inode, c *fsapi.Cred, handle uint64, flags vfs.OpenFlags, o *message.Opened) *file {
-	f := &file{fs: fs, i: i, handle: handle, flags: flags &^ (vfs.OpenTrunc | vfs.OpenExcl), token: o.Token, openAttr: o.Attr, replayable: o.Keep, noWait: c.NoWait}
+	f := &file{fs: fs, inode: i, handle: handle, flags: flags &^ (vfs.OpenTrunc | vfs.OpenExcl), token: o.Token, openAttr: o.Attr, replayable: o.NeedsReplay, noWait: c.NoWait}
 	f.stableAtServer.Store(o.Stable)
 	i.setNoXattrs(o.NoXattrs)
 	if flags&(vfs.OpenWrite|vfs.OpenTrunc) != 0 {
@@ -77,7 +77,7 @@ type firstRead struct {
 
 // openFile opens a file from the cache or at the server. n is the number of bytes read into first.
 func openFile(ctx context.Context, fs *FS, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags, first firstRead) (f vfs.File, n int, err error) {
-	if err := fs.lease.flushInode(ctx, ino); err != nil {
+	if err := fs.dirLease.flushInode(ctx, ino); err != nil {
 		return nil, 0, err
 	}
 	if flags&vfs.OpenTrunc != 0 {
@@ -105,7 +105,7 @@ func (fs *FS) openAtServer(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, fl
 	q := &message.Open{Cred: *c, Ino: ino, Flags: flags, Handle: fs.newHandle()}
 	var a message.Opened
 	var f *file
-	o := &onceCall{op: message.OpOpen, q: q, a: &a, onResolved: closeIfAbandoned(fs, q.Handle), onReply: func() { f = fs.addFile(i, c, q.Handle, flags, &a) }}
+	o := &onceCall{op: message.OpOpen, req: q, reply: &a, onResolved: closeIfAbandoned(fs, q.Handle), onReply: func() { f = fs.addFile(i, c, q.Handle, flags, &a) }}
 	q.ReadOff, q.ReadN, o.into = first.off, int64(len(first.p)), first.p
 	var err error
 	if flags&vfs.OpenTrunc != 0 {
@@ -125,19 +125,19 @@ func (fs *FS) openAtServer(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, fl
 
 // openTruncating runs an open with vfs.OpenTrunc as a numbered data change.
 func (i *inode) openTruncating(ctx context.Context, o *onceCall, q *message.Open, a *message.Opened) error {
-	k := newTruncation(0)
-	if err := i.beginWrite(ctx, k); err != nil {
+	pending := newTruncation(0)
+	if err := i.beginWrite(ctx, pending); err != nil {
 		return err
 	}
-	q.Data, q.Cred.NoWait = k.DataCall, true // see nfsClients.retryDuringRecall
+	q.Data, q.Cred.NoWait = pending.WriteSeq, true // see nfsClients.retryDuringRecall
 	opened := o.onReply
 	o.onLateReply = func() {
 		i.setToken(a.Token)
-		k.At = a.Attr.Mtime
-		i.endWrite(k, a.Keep)
+		pending.AckedAt = a.Attr.Mtime
+		i.endWrite(pending, a.NeedsReplay)
 	}
 	o.onReply = func() { opened(); o.onLateReply() }
-	return i.sendWrite(ctx, k, o)
+	return i.sendWrite(ctx, pending, o)
 }
 
 func (i *inode) setToken(t []byte) {
@@ -157,13 +157,13 @@ func closeIfAbandoned(fs *FS, handle uint64) func(executed bool) {
 
 // Create implements vfs.FS.
 func (fs *FS) Create(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string, n vfs.NewNode, flags vfs.OpenFlags) (fsapi.Attr, vfs.File, error) {
-	if a, f, ok := fs.lease.create(ctx, c, dir, name, n, flags); ok {
+	if a, f, ok := fs.dirLease.create(ctx, c, dir, name, n, flags); ok {
 		return a, f, nil
 	}
 	q := &message.Make{Cred: *c, Dir: dir, Name: name, Node: n, Flags: flags &^ vfs.OpenTrunc, Handle: fs.newHandle()}
 	var a message.Opened
 	var f *file
-	_, err := fs.execute(ctx, &onceCall{op: message.OpCreate, q: q, a: &a, onResolved: closeIfAbandoned(fs, q.Handle), onReply: func() {
+	_, err := fs.execute(ctx, &onceCall{op: message.OpCreate, req: q, reply: &a, onResolved: closeIfAbandoned(fs, q.Handle), onReply: func() {
 		f = fs.addFile(fs.acquireInode(a.Attr.Ino), c, q.Handle, flags, &a)
 	}})
 	if err != nil {
@@ -183,7 +183,7 @@ func (fs *FS) Create(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name str
 
 func (f *file) checkUsable() error {
 	if f.closed.Load() {
-		return fsapi.Errorf(fsapi.BadHandle, "the handle of inode %d is closed", f.i.ino)
+		return fsapi.Errorf(fsapi.BadHandle, "the handle of inode %d is closed", f.inode.ino)
 	}
 	if err := f.fatalErr.Load(); err != nil {
 		return *err
@@ -192,7 +192,7 @@ func (f *file) checkUsable() error {
 }
 
 // Ino implements vfs.File.
-func (f *file) Ino() fsapi.Ino { return f.i.ino }
+func (f *file) Ino() fsapi.Ino { return f.inode.ino }
 
 // OpenAttr returns the attributes at the time of the open.
 func (f *file) OpenAttr() fsapi.Attr { return f.openAttr }
@@ -205,13 +205,13 @@ func (f *file) Attr(ctx context.Context) (fsapi.Attr, error) {
 	if f.flags&vfs.OpenStable != 0 {
 		return f.openAttr, nil
 	}
-	if a, ok := f.fs.lease.attr(ctx, f.i.ino); ok {
+	if a, ok := f.fs.dirLease.attr(ctx, f.inode.ino); ok {
 		return a, nil
 	}
-	if err := f.fs.lease.flushInode(ctx, f.i.ino); err != nil {
+	if err := f.fs.dirLease.flushInode(ctx, f.inode.ino); err != nil {
 		return fsapi.Attr{}, err
 	}
-	if a, ok := f.fs.cache.attr(ctx, f.i.ino); ok {
+	if a, ok := f.fs.cache.attr(ctx, f.inode.ino); ok {
 		return a, nil
 	}
 	var a message.Attr
@@ -221,7 +221,7 @@ func (f *file) Attr(ctx context.Context) (fsapi.Attr, error) {
 
 // ReadAt implements vfs.File.
 func (f *file) ReadAt(ctx context.Context, p []byte, off int64) (int, error) {
-	if err := f.fs.lease.flushInode(ctx, f.i.ino); err != nil {
+	if err := f.fs.dirLease.flushInode(ctx, f.inode.ino); err != nil {
 		return 0, err
 	}
 	done := 0
@@ -238,7 +238,7 @@ func (f *file) ReadAt(ctx context.Context, p []byte, off int64) (int, error) {
 			return 0, *gone
 		}
 		if done += n; n < len(part) || done == len(p) {
-			f.fs.cache.invalidate(ctx, f.i.ino, afterRead)
+			f.fs.cache.invalidate(ctx, f.inode.ino, afterRead)
 			if err := f.verifyStable(ctx); err != nil {
 				return 0, err
 			}
@@ -251,7 +251,7 @@ func (f *file) ReadAt(ctx context.Context, p []byte, off int64) (int, error) {
 func (f *file) WriteAt(ctx context.Context, p []byte, off int64) (int, error) {
 	switch {
 	case f.flags&vfs.OpenWrite == 0:
-		return 0, fsapi.Errorf(fsapi.BadHandle, "the handle of inode %d is not open for writing", f.i.ino)
+		return 0, fsapi.Errorf(fsapi.BadHandle, "the handle of inode %d is not open for writing", f.inode.ino)
 	case off < 0:
 		return 0, fsapi.Errorf(fsapi.Invalid, "offset %d is negative", off)
 	}
@@ -270,21 +270,21 @@ func (f *file) write(ctx context.Context, p []byte, off int64) (int, error) {
 	if err := f.checkUsable(); err != nil {
 		return 0, err
 	}
-	if f.fs.lease.write(ctx, f, p, off) {
+	if f.fs.dirLease.write(ctx, f, p, off) {
 		return len(p), nil
 	}
-	k := &pendingWrite{off: off, end: off + int64(len(p))}
+	pending := &pendingWrite{off: off, end: off + int64(len(p))}
 	q := &message.Write{Handle: f.handle, Off: off, Append: f.flags&vfs.OpenAppend != 0}
 	if q.Append {
-		k.off, k.end = 0, math.MaxInt64
+		pending.off, pending.end = 0, math.MaxInt64
 	}
 	var a message.Written
 	if !f.replayable {
-		if err := f.i.beginWrite(ctx, k); err != nil {
+		if err := f.inode.beginWrite(ctx, pending); err != nil {
 			return 0, err
 		}
-		onReply := func() { f.i.endWrite(k, false) }
-		if err := f.i.sendWrite(ctx, k, &onceCall{op: message.OpWrite, via: f, q: q, a: &a, data: p, onReply: onReply, onLateReply: onReply}); err != nil {
+		onReply := func() { f.inode.endWrite(pending, false) }
+		if err := f.inode.sendWrite(ctx, pending, &onceCall{op: message.OpWrite, via: f, req: q, reply: &a, data: p, onReply: onReply, onLateReply: onReply}); err != nil {
 			return 0, err
 		}
 		return int(a.N), nil
@@ -292,25 +292,25 @@ func (f *file) write(ctx context.Context, p []byte, off int64) (int, error) {
 	if err := f.fs.replay.reserve(ctx, int64(len(p))); err != nil {
 		return 0, err
 	}
-	k.data = append(make([]byte, 0, len(p)), p...)
-	if err := f.i.beginWrite(ctx, k); err != nil {
+	pending.data = append(make([]byte, 0, len(p)), p...)
+	if err := f.inode.beginWrite(ctx, pending); err != nil {
 		f.fs.replay.release(int64(len(p)))
 		return 0, err
 	}
-	q.Data, q.Lease = k.DataCall, k.lease
+	q.Data, q.WantLease = pending.WriteSeq, pending.wantLease
 	onReply := func() {
-		unwritten := len(k.data) - int(a.N) // a short write: out of space
-		f.i.mu.Lock()                       // k is still in inFlight, where other changes read it
-		k.attr = a.Attr
-		k.off, k.end, k.At = a.Off, a.Off+a.N, a.Mtime
-		k.data = k.data[:min(len(k.data), int(a.N))]
-		f.i.mu.Unlock()
+		unwritten := len(pending.data) - int(a.N) // a short write: out of space
+		f.inode.mu.Lock()                         // k is still in inFlight, where other changes read it
+		pending.attr = a.Attr
+		pending.off, pending.end, pending.AckedAt = a.Off, a.Off+a.N, a.Mtime
+		pending.data = pending.data[:min(len(pending.data), int(a.N))]
+		f.inode.mu.Unlock()
 		if unwritten > 0 {
 			f.fs.replay.release(int64(unwritten))
 		}
-		f.i.endWrite(k, true)
+		f.inode.endWrite(pending, true)
 	}
-	if err := f.i.sendWrite(ctx, k, &onceCall{op: message.OpWrite, via: f, q: q, a: &a, data: k.data, onReply: onReply, onLateReply: onReply}); err != nil {
+	if err := f.inode.sendWrite(ctx, pending, &onceCall{op: message.OpWrite, via: f, req: q, reply: &a, data: pending.data, onReply: onReply, onLateReply: onReply}); err != nil {
 		return 0, err
 	}
 	return int(a.N), nil
@@ -325,20 +325,20 @@ func (f *file) Truncate(ctx context.Context, size int64) error {
 	if err := f.checkUsable(); err != nil {
 		return err
 	}
-	k := newTruncation(size)
-	if err := f.i.beginWrite(ctx, k); err != nil {
+	pending := newTruncation(size)
+	if err := f.inode.beginWrite(ctx, pending); err != nil {
 		return err
 	}
-	q := &message.Range{Handle: f.handle, Off: size, Data: k.DataCall}
+	q := &message.Range{Handle: f.handle, Off: size, Data: pending.WriteSeq}
 	if !f.replayable {
-		q.Data.Number = 0
+		q.Data.Seq = 0
 	}
 	var a message.Written
 	onReply := func() {
-		k.At = a.Mtime
-		f.i.endWrite(k, f.replayable)
+		pending.AckedAt = a.Mtime
+		f.inode.endWrite(pending, f.replayable)
 	}
-	return f.i.sendWrite(ctx, k, &onceCall{op: message.OpTruncate, via: f, q: q, a: &a, onReply: onReply, onLateReply: onReply})
+	return f.inode.sendWrite(ctx, pending, &onceCall{op: message.OpTruncate, via: f, req: q, reply: &a, onReply: onReply, onLateReply: onReply})
 }
 
 // Flush implements vfs.File. The server has already accepted all writes, so only releasing locks needs a call. Sync
@@ -348,7 +348,7 @@ func (f *file) Flush(ctx context.Context, owner vfs.LockOwner) error {
 		return f.checkUsable()
 	}
 	var err error
-	if f.i.dropPOSIXLocks(owner) {
+	if f.inode.dropPOSIXLocks(owner) {
 		err = f.fs.callOnce(ctx, message.OpFlush, &message.Flush{Handle: f.handle, Owner: owner}, &message.Empty{})
 	}
 	if lost := f.takeError(); lost != nil {
@@ -362,27 +362,27 @@ func (f *file) takeError() error {
 	if err := f.checkUsable(); err != nil {
 		return err
 	}
-	deferred := f.fs.lease.takeError(f.i.ino)
-	f.i.mu.Lock()
-	defer f.i.mu.Unlock()
-	err := f.i.lost[f]
-	delete(f.i.lost, f)
+	deferred := f.fs.dirLease.takeError(f.inode.ino)
+	f.inode.mu.Lock()
+	defer f.inode.mu.Unlock()
+	err := f.inode.lost[f]
+	delete(f.inode.lost, f)
 	return cmp.Or(err, deferred)
 }
 
 // Sync implements vfs.File.
 func (f *file) Sync(ctx context.Context, dataOnly bool) error {
-	f.fs.lease.releaseIfCovers(f.i.ino)
-	if err := f.fs.lease.flushAll(ctx); err != nil {
+	f.fs.dirLease.releaseIfCovers(f.inode.ino)
+	if err := f.fs.dirLease.flushAll(ctx); err != nil {
 		return err
 	}
 	if err := f.takeError(); err != nil {
 		return err
 	}
-	err := f.i.commitWith(func() error {
+	err := f.inode.commitWith(func() error {
 		return f.fs.callOnce(ctx, message.OpSync, &message.Sync{Handle: f.handle, DataOnly: dataOnly}, &message.Empty{})
 	})
-	f.fs.cache.invalidate(ctx, f.i.ino, afterCommit)
+	f.fs.cache.invalidate(ctx, f.inode.ino, afterCommit)
 	if err == nil || errors.Is(err, fsapi.Lost) { // the session may have ended meanwhile: once is enough
 		if lost := f.takeError(); lost != nil {
 			err = lost
@@ -397,17 +397,17 @@ func (f *file) runExclusive(ctx context.Context, op uint16, q request, a message
 	if err := f.checkUsable(); err != nil {
 		return err
 	}
-	k := &pendingWrite{end: math.MaxInt64}
-	if err := f.i.beginWrite(ctx, k); err != nil {
+	pending := &pendingWrite{end: math.MaxInt64}
+	if err := f.inode.beginWrite(ctx, pending); err != nil {
 		return err
 	}
-	defer f.i.endWrite(k, false)
-	if !f.i.oldestUncommitted().IsZero() {
-		if err := f.i.commit(ctx); err != nil {
+	defer f.inode.endWrite(pending, false)
+	if !f.inode.oldestUncommitted().IsZero() {
+		if err := f.inode.commit(ctx); err != nil {
 			return err
 		}
 	}
-	_, err := f.fs.execute(ctx, &onceCall{op: op, via: f, q: q, a: a})
+	_, err := f.fs.execute(ctx, &onceCall{op: op, via: f, req: q, reply: a})
 	return err
 }
 
@@ -439,7 +439,7 @@ func (f *file) CopyRange(ctx context.Context, off int64, dst vfs.File, dstOff, n
 		return 0, err
 	}
 	var a message.Number
-	err := d.runExclusive(ctx, message.OpCopyRange, &message.CopyRange{From: f.handle, To: d.handle, Off: off, ToOff: dstOff, Nr: n}, &a)
+	err := d.runExclusive(ctx, message.OpCopyRange, &message.CopyRange{From: f.handle, To: d.handle, Off: off, ToOff: dstOff, N: n}, &a)
 	if err == nil {
 		err = f.verifyStable(ctx)
 	}
@@ -459,17 +459,17 @@ func (f *file) GetLock(ctx context.Context, l vfs.Lock) (vfs.Lock, error) {
 // Close implements vfs.File.
 func (f *file) Close() error {
 	if f.closed.Swap(true) {
-		return fsapi.Errorf(fsapi.BadHandle, "the handle of inode %d is closed", f.i.ino)
+		return fsapi.Errorf(fsapi.BadHandle, "the handle of inode %d is closed", f.inode.ino)
 	}
 	f.fs.mu.Lock()
 	delete(f.fs.files, f.handle)
 	f.fs.mu.Unlock()
-	locked := f.i.dropFlocks(f)
-	f.i.mu.Lock()
-	delete(f.i.lost, f)
-	f.i.mu.Unlock()
-	f.i.release()
-	if f.fs.lease.closeUnsent(f) {
+	locked := f.inode.dropFlocks(f)
+	f.inode.mu.Lock()
+	delete(f.inode.lost, f)
+	f.inode.mu.Unlock()
+	f.inode.release()
+	if f.fs.dirLease.closeUnsent(f) {
 		return nil
 	}
 	return f.fs.closeHandle(f.handle, locked)

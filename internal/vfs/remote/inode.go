@@ -21,7 +21,7 @@ type inode struct {
 
 	mu            sync.Mutex
 	writeEnded    chans.Broadcast // notified when a write leaves inFlight
-	next          uint64          // number of the next change; guarded by mu
+	nextSeq       uint64          // number of the next change; guarded by mu
 	inFlight      []*pendingWrite // guarded by mu
 	uncommitted   []*pendingWrite // acknowledged but not known to be durable, by number; guarded by mu
 	token         []byte          // reopens the file for a replay; guarded by mu
@@ -53,7 +53,7 @@ func (i *inode) setNoXattrs(none bool) {
 
 // pendingWrite is a change of a file's data, size or times that may have to be replayed.
 type pendingWrite struct {
-	fsapi.DataCall
+	fsapi.WriteSeq
 	off, end int64 // the range; up to math.MaxInt64 for an append, or a change of size or times
 	// At most one of data, truncateTo and set is present.
 	data       []byte
@@ -61,9 +61,9 @@ type pendingWrite struct {
 	set        *vfs.SetAttr
 	cred       fsapi.Cred // of set
 
-	mark  uint64     // of the cache, before the change
-	lease bool       // on the inode
-	attr  fsapi.Attr // after the change; Ino is 0 where it is not known
+	cacheSeq  uint64     // for cache.fill, from before the change
+	wantLease bool       // the call requests a cache lease on the inode
+	attr      fsapi.Attr // after the change; Ino is 0 where it is not known
 }
 
 // findInode returns an inode's state without taking a reference, or nil if it has none.
@@ -79,7 +79,7 @@ func (fs *FS) acquireInode(ino fsapi.Ino) *inode {
 	defer fs.mu.Unlock()
 	i := fs.inodes[ino]
 	if i == nil {
-		i = &inode{fs: fs, ino: ino, next: fs.maxWriteNumber + 1}
+		i = &inode{fs: fs, ino: ino, nextSeq: fs.maxWriteNumber + 1}
 		fs.inodes[ino] = i
 	}
 	i.refs++
@@ -104,7 +104,7 @@ func (i *inode) forgetIfUnusedLocked() {
 		return
 	}
 	delete(i.fs.inodes, i.ino)
-	i.fs.maxWriteNumber = max(i.fs.maxWriteNumber, i.next)
+	i.fs.maxWriteNumber = max(i.fs.maxWriteNumber, i.nextSeq)
 }
 
 // maxInFlight bounds the window of a file's unacknowledged write numbers to what the server remembers.
@@ -113,14 +113,14 @@ const maxInFlight = 64
 // beginWrite waits until no overlapping write is in flight and the window has space, and numbers k. After success
 // endWrite must follow.
 func (i *inode) beginWrite(ctx context.Context, k *pendingWrite) error {
-	if err := i.fs.lease.flushInode(ctx, i.ino); err != nil {
+	if err := i.fs.dirLease.flushInode(ctx, i.ino); err != nil {
 		return err
 	}
-	_, k.lease = i.fs.cache.mark(i.ino)
-	k.mark = i.fs.cache.invalidate(i.fs.ctx, i.ino, beforeChange)
+	_, k.wantLease = i.fs.cache.beginFill(i.ino)
+	k.cacheSeq = i.fs.cache.invalidate(i.fs.ctx, i.ino, beforeChange)
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	for slices.ContainsFunc(i.inFlight, func(o *pendingWrite) bool { return k.off < o.end && o.off < k.end }) || len(i.inFlight) > 0 && i.next-i.ackedBelowLocked() >= maxInFlight {
+	for slices.ContainsFunc(i.inFlight, func(o *pendingWrite) bool { return k.off < o.end && o.off < k.end }) || len(i.inFlight) > 0 && i.nextSeq-i.ackedBelowLocked() >= maxInFlight {
 		ended := i.writeEnded.Next()
 		i.mu.Unlock()
 		err := i.fs.waitOrPoll(ctx, ended)
@@ -129,14 +129,14 @@ func (i *inode) beginWrite(ctx context.Context, k *pendingWrite) error {
 			return err
 		}
 	}
-	i.numberLocked(k)
+	i.assignSeqLocked(k)
 	return nil
 }
 
-// numberLocked numbers a write and adds it to inFlight. REQUIRES i.mu.
-func (i *inode) numberLocked(k *pendingWrite) {
-	k.Number = i.next
-	i.next++
+// assignSeqLocked numbers a write and adds it to inFlight. REQUIRES i.mu.
+func (i *inode) assignSeqLocked(k *pendingWrite) {
+	k.Seq = i.nextSeq
+	i.nextSeq++
 	i.inFlight = append(i.inFlight, k)
 	k.AckedBelow = i.ackedBelowLocked()
 }
@@ -164,21 +164,21 @@ func (i *inode) sendWrite(ctx context.Context, k *pendingWrite, o *onceCall) err
 
 // ackedBelowLocked returns the number below which no write is in flight. REQUIRES i.mu.
 func (i *inode) ackedBelowLocked() uint64 {
-	n := i.next
+	n := i.nextSeq
 	for _, o := range i.inFlight {
-		n = min(n, o.Number)
+		n = min(n, o.Seq)
 	}
 	return n
 }
 
 // endWrite removes a write from inFlight. With keep it stays in the replay buffer.
 func (i *inode) endWrite(k *pendingWrite, keep bool) {
-	if k.lease && k.attr.Ino != 0 {
+	if k.wantLease && k.attr.Ino != 0 {
 		var all []byte
-		if k.off == 0 && int64(len(k.data)) == k.attr.Size && k.attr.Size <= smallFile {
+		if k.off == 0 && int64(len(k.data)) == k.attr.Size && k.attr.Size <= smallFileBytes {
 			all = k.data
 		}
-		i.fs.cache.fillAfterWrite(k.mark, &k.attr, all)
+		i.fs.cache.fillAfterWrite(k.cacheSeq, &k.attr, all)
 	} else {
 		i.fs.cache.invalidate(i.fs.ctx, i.ino, afterChange)
 	}
@@ -190,7 +190,7 @@ func (i *inode) endWrite(k *pendingWrite, keep bool) {
 		i.fs.replay.release(int64(len(k.data)))
 		return
 	}
-	at, _ := slices.BinarySearchFunc(i.uncommitted, k.Number, func(o *pendingWrite, n uint64) int { return int(int64(o.Number - n)) })
+	at, _ := slices.BinarySearchFunc(i.uncommitted, k.Seq, func(o *pendingWrite, n uint64) int { return int(int64(o.Seq - n)) })
 	i.uncommitted = slices.Insert(i.uncommitted, at, k)
 	if len(i.uncommitted) == 1 || i.fs.replay.underPressure() {
 		i.fs.replay.wake()
@@ -210,7 +210,7 @@ func (i *inode) dropCommitted(below uint64) {
 	i.mu.Lock()
 	n := 0
 	var bytes int64
-	for ; n < len(i.uncommitted) && i.uncommitted[n].Number < below; n++ {
+	for ; n < len(i.uncommitted) && i.uncommitted[n].Seq < below; n++ {
 		bytes += int64(len(i.uncommitted[n].data))
 	}
 	i.uncommitted = slices.Delete(i.uncommitted, 0, n)
@@ -226,10 +226,10 @@ func (i *inode) dropCommitted(below uint64) {
 func (i *inode) commit(ctx context.Context) error {
 	return i.commitWith(func() error {
 		var a message.Attr
-		mark, lease := i.fs.cache.mark(i.ino)
-		err := i.fs.call(ctx, message.OpCommit, &message.Node{Ino: i.ino, Lease: lease}, &a)
+		startSeq, lease := i.fs.cache.beginFill(i.ino)
+		err := i.fs.call(ctx, message.OpCommit, &message.Inode{Ino: i.ino, WantLease: lease}, &a)
 		if err == nil && lease {
-			i.fs.cache.fillAfterCommit(mark, i.ino, &a.Attr)
+			i.fs.cache.fillAfterCommit(startSeq, i.ino, &a.Attr)
 		}
 		return err
 	})
@@ -252,5 +252,5 @@ func (i *inode) oldestUncommitted() time.Time {
 	if len(i.uncommitted) == 0 {
 		return time.Time{}
 	}
-	return i.uncommitted[0].At
+	return i.uncommitted[0].AckedAt
 }

@@ -26,24 +26,24 @@ const (
 // everyInode extends an invalidation to all inodes.
 const everyInode fsapi.Ino = 0
 
-// invalidate drops the cached state that an event may outdate. It returns a mark for cache.fill. beforeUnlink and
+// invalidate drops the cached state that an event may outdate. It returns a startSeq for cache.fill. beforeUnlink and
 // beforeChange may call the server with ctx, so the caller must hold no lock; the other events do not block.
-func (c *cache) invalidate(ctx context.Context, ino fsapi.Ino, event cacheEvent) (mark uint64) {
+func (c *cache) invalidate(ctx context.Context, ino fsapi.Ino, event cacheEvent) (startSeq uint64) {
 	fs := c.fs
 	c.mu.Lock()
-	switch k := c.nodes[ino]; {
-	case c.term == 0 || event == beforeUnlink:
+	switch entry := c.entries[ino]; {
+	case c.leaseDuration == 0 || event == beforeUnlink:
 	case event == afterRead || event == afterCommit: // names and data stay
-		if k != nil && (event == afterCommit || k.attr.Ino != 0 && !atimeIsCurrent(&k.attr, fs.o.Clock.Now())) {
+		if entry != nil && (event == afterCommit || entry.attr.Ino != 0 && !atimeIsCurrent(&entry.attr, fs.o.Clock.Now())) {
 			c.logInvalidationLocked(ino, 0)
-			k.attrStale = true
+			entry.attrStale = true
 		}
 	case ino == everyInode:
 		c.clearLocked()
 	default:
 		c.invalidateLocked(ino, 0)
 	}
-	mark = c.seq
+	startSeq = c.seq
 	c.mu.Unlock()
 	// Handles come after entries: openCached registers its handle first, and then checks the entry.
 	if event == beforeUnlink || event == beforeChange {
@@ -53,12 +53,12 @@ func (c *cache) invalidate(ctx context.Context, ino fsapi.Ino, event cacheEvent)
 		fs.cachedOpens.markStale(ino)
 		fs.watch.Notify(fsapi.Change{Kind: fsapi.ChangeUnknown})
 	}
-	return mark
+	return startSeq
 }
 
 // invalidateName applies beforeUnlink to the file with a name, or to all files if the name is not cached.
 func (c *cache) invalidateName(ctx context.Context, dir fsapi.Ino, name string) {
-	_ = c.fs.lease.flushInode(ctx, dir) // after an error the change itself fails
+	_ = c.fs.dirLease.flushInode(ctx, dir) // after an error the change itself fails
 	if ino, known := c.peekName(dir, name); !known {
 		c.invalidate(ctx, everyInode, beforeUnlink)
 	} else if ino != 0 {
@@ -69,7 +69,7 @@ func (c *cache) invalidateName(ctx context.Context, dir fsapi.Ino, name string) 
 // applyNotice applies the changes that the server reports, and acknowledges them in the background if it waits for that.
 func (c *cache) applyNotice(m *message.Changes) {
 	fs := c.fs
-	if m.Forget {
+	if m.DropLeases {
 		c.invalidate(fs.ctx, everyInode, afterChange)
 	}
 	var stale []*cachedOpen
@@ -83,8 +83,8 @@ func (c *cache) applyNotice(m *message.Changes) {
 	c.fillDirAttrs(m.Dirs)
 	fs.watch.Notify(m.List...)
 	switch {
-	case m.Number != 0:
-		fs.running.Go(func() { c.acknowledge(m.Number, stale) })
+	case m.NoticeID != 0:
+		fs.running.Go(func() { c.acknowledge(m.NoticeID, stale) })
 	case len(stale) > 0:
 		fs.running.Go(func() { promoteAll(fs.ctx, stale) })
 	}
@@ -98,16 +98,16 @@ const watcherTimeout = 20 * time.Millisecond
 const watcherAttempts = 25
 
 // acknowledge confirms an invalidation, after promoting stale handles and waiting for the watchers.
-func (c *cache) acknowledge(number uint64, stale []*cachedOpen) {
+func (c *cache) acknowledge(noticeID uint64, stale []*cachedOpen) {
 	fs := c.fs
 	promoteAll(fs.ctx, stale)
 	for n := 0; fs.o.AwaitWatchers != nil && n < watcherAttempts; n++ {
 		ctx, cancel := context.WithTimeout(fs.ctx, watcherTimeout)
-		err := fs.o.AwaitWatchers(ctx) // else who watches acts on it soon
+		err := fs.o.AwaitWatchers(ctx) // after a timeout, the watchers still apply it soon
 		cancel()
 		if err == nil || fs.slots.busy() {
 			break
 		}
 	}
-	fs.notify(message.NoticeInvalidated, &message.Invalidated{Number: number}) // else the lease ends
+	fs.notify(message.NoticeInvalidated, &message.Invalidated{NoticeID: noticeID}) // else the lease ends
 }

@@ -113,7 +113,7 @@ func TestFrozenHolder(t *testing.T) {
 		cold.freeze()
 		start := time.Now()
 		r.ok(g.SetLock(ctx, whole(1, vfs.LockWrite), true))
-		if took := time.Since(start); took < session.Lease/2 || took > 3*session.Lease {
+		if took := time.Since(start); took < session.LockLease/2 || took > 3*session.LockLease {
 			t.Errorf("got the lock after %v", took)
 		}
 		_, err = g.WriteAt(ctx, []byte("second"), 0)

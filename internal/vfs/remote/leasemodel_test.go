@@ -133,7 +133,7 @@ func (r *rig) tree(fs vfs.FS, dir fsapi.Ino, path string) (lines []string) {
 			lines = append(lines, r.tree(fs, a.Ino, path+name+"/")...)
 		}
 		if a.Type == fsapi.TypeRegular {
-			f, err := fs.Open(r.Context(), fsapi.Root, a.Ino, vfs.OpenRead|vfs.OpenNoTime)
+			f, err := fs.Open(r.Context(), fsapi.Root, a.Ino, vfs.OpenRead|vfs.OpenNoAtime)
 			r.ok(err)
 			buf := make([]byte, 100)
 			n, err := f.ReadAt(r.Context(), buf, 0)
@@ -171,7 +171,7 @@ func TestLeasedModel(t *testing.T) {
 					case n < 3:
 						r.stop()
 						r.start()
-						r.ok(r.server.Admit(ctx, r.vol.ID))
+						r.ok(r.server.AwaitGrace(ctx, r.vol.ID))
 					case n == 3:
 						compare(other)
 						time.Sleep(time.Minute) // for the next lease
@@ -181,7 +181,7 @@ func TestLeasedModel(t *testing.T) {
 				}
 				r.crash()
 				r.start()
-				r.ok(r.server.Admit(ctx, r.vol.ID))
+				r.ok(r.server.AwaitGrace(ctx, r.vol.ID))
 				compare(r.local)
 				compare(fs)
 			})

@@ -99,20 +99,20 @@ func (fs *FS) keepConnected(l *link) {
 			return
 		}
 		l.closeAndDrain()
-		fs.lease.release(false) // the next server may have none
+		fs.dirLease.release(false) // the next server may have none
 		fs.setLink(nil, nil)
 		if fs.ctx.Err() != nil {
 			return
 		}
-		if fs.leaving.Load() {
+		if fs.endingSession.Load() {
 			fs.setLink(nil, fsapi.Errorf(fsapi.Closed, "the volume is closed"))
 			return
 		}
 		if why := fs.revoked.Load(); why != nil {
 			fs.setLink(nil, *why)
 			fs.o.Log.Error("the server has ended this mount: unmount it", "err", *why)
-			if fs.o.Revoked != nil {
-				fs.o.Revoked()
+			if fs.o.OnRevoked != nil {
+				fs.o.OnRevoked()
 			}
 			return
 		}
@@ -234,7 +234,7 @@ func (fs *FS) waitOrPoll(ctx context.Context, changed <-chan struct{}) error {
 	if refused != nil {
 		return refused
 	}
-	if pid := vfs.CallerOf(ctx).Pid; pid != 0 && fs.o.Dying != nil && fs.o.Dying(pid) {
+	if pid := vfs.CallerOf(ctx).Pid; pid != 0 && fs.o.IsExiting != nil && fs.o.IsExiting(pid) {
 		return fsapi.Errorf(fsapi.Interrupted, "the program ended while it waited for the server")
 	}
 	select {
@@ -276,23 +276,23 @@ func (fs *FS) connect(ctx context.Context) (*link, error) {
 func (fs *FS) handshake(ctx context.Context, l *link) (w message.Welcome, first bool, err error) {
 	fs.mu.Lock()
 	hello := message.Hello{
-		Session: fs.session, Volume: fs.o.Volume, Number: fs.number, Born: fs.born, Host: fs.o.Host, Dir: fs.o.Dir, Version: fs.o.Version, Quiet: fs.o.Door, AckedLoss: fs.ackedLoss,
-		RevocableLocks: true, Leases: true, CanResend: true, Follows: true, Direct: true, Hosts: fs.hosts.Load(), Selective: fs.o.Selective,
+		Session: fs.session, Volume: fs.o.Volume, VolumeID: fs.volumeID, VolumeCreated: fs.volumeCreated, Host: fs.o.Host, Dir: fs.o.Dir, Version: fs.o.Version, QuietDoor: fs.o.QuietDoor, AckedLoss: fs.ackedLoss,
+		RevocableLocks: true, WantsCacheLeases: true, CanResend: true, CanFollowMove: true, RightsPreserved: true, HasRoamingClients: fs.hasRoamingClients.Load(), SelectiveNotices: fs.o.SelectiveNotices,
 	}
 	fs.mu.Unlock()
 	first = hello.Session == 0
 	if l.control, err = fs.dial(ctx, &hello, &w); err != nil {
 		return w, first, err
 	}
-	if fs.o.Silence != nil {
-		if silence := fs.o.Silence(); silence > 0 {
+	if fs.o.IdleTimeout != nil {
+		if silence := fs.o.IdleTimeout(); silence > 0 {
 			l.control.SetIdleTimeout(silence)
 		}
 	}
 	if w.User != nil && fs.o.LocalUser != nil {
 		fs.idMap.Store(&idMap{w.User, *fs.o.LocalUser})
 	}
-	fs.cache.reset(time.Duration(w.Lease)*time.Millisecond, w.Confined)
+	fs.cache.reset(time.Duration(w.LeaseMillis)*time.Millisecond, w.Confined)
 	if w.Session != hello.Session {
 		hello.AckedLoss = 0
 	}
@@ -300,13 +300,13 @@ func (fs *FS) handshake(ctx context.Context, l *link) (w message.Welcome, first 
 		fs.onLockLoss(loss.Ino)
 		hello.AckedLoss = loss.Number
 	}
-	if w.Number != 0 {
-		fs.number = w.Number
+	if w.VolumeID != 0 {
+		fs.volumeID = w.VolumeID
 	}
-	if !w.Born.IsZero() { // else the server could not read it: the next one must still be able to tell
-		fs.born = w.Born
+	if !w.VolumeCreated.IsZero() { // else the server could not read it: the next one must still be able to tell
+		fs.volumeCreated = w.VolumeCreated
 	}
-	hello.Session, hello.Number, hello.Bulk = w.Session, fs.number, true
+	hello.Session, hello.VolumeID, hello.Bulk = w.Session, fs.volumeID, true
 	if l.bulk, err = fs.dial(ctx, &hello, &message.Welcome{}); err != nil {
 		return w, first, err
 	}
@@ -329,10 +329,10 @@ func (fs *FS) dial(ctx context.Context, hello *message.Hello, w *message.Welcome
 	}
 	p, routed := conn.(RoutedConn)
 	if routed {
-		conn, hello.Volume, hello.Number = p.Conn, p.Volume, p.Number
+		conn, hello.Volume, hello.VolumeID = p.Conn, p.Volume, p.VolumeID
 	}
-	c, b, err := rpc.Connect(ctx, conn, rpc.Versions{Min: message.Oldest, Max: message.Version}, message.Marshal(hello), fs.onNotice)
-	if p.Unsure && errors.Is(err, fsapi.NotExist) {
+	c, b, err := rpc.Connect(ctx, conn, rpc.Versions{Min: message.MinVersion, Max: message.Version}, message.Marshal(hello), fs.onNotice)
+	if p.MayBeStale && errors.Is(err, fsapi.NotExist) {
 		return nil, fsapi.Errorf(fsapi.Busy, "the volume has moved, and it is not known yet where: %s", err.Error())
 	}
 	if err != nil {
@@ -355,7 +355,7 @@ func (fs *FS) onNotice(op uint16, head []byte) {
 	case message.NoticeConflict, message.NoticeEvict:
 		fs.nfsClients.onNotice(fs, op, head)
 	case message.NoticeRecall:
-		fs.lease.release(true)
+		fs.dirLease.release(true)
 	case message.NoticeResend:
 		var w message.WriteID
 		if message.Unmarshal(head, &w) == nil {
@@ -366,9 +366,9 @@ func (fs *FS) onNotice(op uint16, head []byte) {
 		if fs.idMap.Load().decode(head, &m) != nil {
 			return
 		}
-		if m.Revoked != "" {
-			fs.revoked.Store(new(fsapi.Errorf(fsapi.Unauthorized, "%s", m.Revoked)))
-			fs.lease.release(false)
+		if m.RevokedReason != "" {
+			fs.revoked.Store(new(fsapi.Errorf(fsapi.Unauthorized, "%s", m.RevokedReason)))
+			fs.dirLease.release(false)
 		}
 		fs.cache.applyNotice(&m)
 	}

@@ -155,21 +155,21 @@ func (f *file) SetLock(ctx context.Context, l vfs.Lock, wait bool) error {
 	if err := vfs.CheckLock(&l, f.flags); err != nil {
 		return err
 	}
-	f.fs.lease.releaseIfCovers(f.i.ino)
-	if err := f.fs.lease.flushAll(ctx); err != nil {
+	f.fs.dirLease.releaseIfCovers(f.inode.ino)
+	if err := f.fs.dirLease.flushAll(ctx); err != nil {
 		return err
 	}
 	if l.Type != vfs.LockNone {
-		if err := f.i.awaitInterrupted(ctx, l); err != nil {
+		if err := f.inode.awaitInterrupted(ctx, l); err != nil {
 			return err
 		}
 	}
-	f.i.mu.Lock()
-	waits, changed := f.i.locks.applyDowngrade(l, wait)
-	f.i.mu.Unlock()
+	f.inode.mu.Lock()
+	waits, changed := f.inode.locks.applyDowngrade(l, wait)
+	f.inode.mu.Unlock()
 	resolved, err := f.fs.execute(ctx, &onceCall{
-		op: message.OpSetLock, q: &message.Lock{Handle: f.handle, Lock: l, Wait: wait, NoWait: f.noWait}, a: &message.Empty{}, uninterruptible: !waits,
-		onReply: func() { f.i.recordLock(l, f) },
+		op: message.OpSetLock, req: &message.Lock{Handle: f.handle, Lock: l, Wait: wait, NoWait: f.noWait}, reply: &message.Empty{}, uninterruptible: !waits,
+		onReply: func() { f.inode.recordLock(l, f) },
 		onResolved: func(made bool) {
 			if made || changed {
 				f.restoreLocks(l)
@@ -178,12 +178,12 @@ func (f *file) SetLock(ctx context.Context, l vfs.Lock, wait bool) error {
 	})
 	switch {
 	case resolved != nil:
-		f.i.addInterrupted(l, resolved)
+		f.inode.addInterrupted(l, resolved)
 	case err != nil && changed:
 		f.restoreLocks(l)
 	case err == nil && l.Type != vfs.LockNone:
 		if err = f.checkUsable(); err != nil { // it was closed meanwhile, or has lost another lock
-			f.i.recordLock(unlockedRange(l, l.Start, l.End), f)
+			f.inode.recordLock(unlockedRange(l, l.Start, l.End), f)
 			f.restoreLocks(l)
 		}
 	}
@@ -200,15 +200,15 @@ func (i *inode) recordLock(l vfs.Lock, via *file) {
 // restoreLocks resets the server's locks in a range to the recorded ones, after a cancelled or failed call.
 func (f *file) restoreLocks(l vfs.Lock) {
 	for {
-		f.i.mu.Lock()
-		parts, changes := f.i.locks.splitRange(l), f.i.locks.version
-		f.i.mu.Unlock()
+		f.inode.mu.Lock()
+		parts, changes := f.inode.locks.splitRange(l), f.inode.locks.version
+		f.inode.mu.Unlock()
 		for _, p := range parts {
 			f.restoreLock(p)
 		}
-		f.i.mu.Lock()
-		same := f.i.locks.version == changes
-		f.i.mu.Unlock()
+		f.inode.mu.Lock()
+		same := f.inode.locks.version == changes
+		f.inode.mu.Unlock()
 		if same || f.fs.ctx.Err() != nil {
 			return
 		}
@@ -230,15 +230,15 @@ func (f *file) restoreLock(h heldLock) {
 	}
 	if err != nil {
 		h.markLost(err)
-		f.i.recordLock(unlockedRange(h.Lock, h.Start, h.End), f)
+		f.inode.recordLock(unlockedRange(h.Lock, h.Start, h.End), f)
 		return
 	}
 	if h.converting {
 		h.converting = false
-		f.i.mu.Lock()
-		defer f.i.mu.Unlock()
-		f.i.locks.replaceRange(h.Lock, h)
-		f.i.locks.version-- // the locks are the same
+		f.inode.mu.Lock()
+		defer f.inode.mu.Unlock()
+		f.inode.locks.replaceRange(h.Lock, h)
+		f.inode.locks.version-- // the locks are the same
 	}
 }
 
@@ -349,7 +349,7 @@ func (i *inode) loseLocks() (held []heldLock) {
 	i.fs.mu.Lock()
 	defer i.fs.mu.Unlock()
 	for _, f := range i.fs.files {
-		if f.i == i && f.flags&vfs.OpenWrite != 0 {
+		if f.inode == i && f.flags&vfs.OpenWrite != 0 {
 			f.fatalErr.Store(&err)
 		}
 	}

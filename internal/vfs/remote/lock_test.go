@@ -229,7 +229,7 @@ func TestInterruptedWaiter(t *testing.T) {
 				}
 				<-back
 				time.Sleep(5 * time.Second)
-				if r.local.LockAwaited(f.Ino()) {
+				if r.local.HasLockWaiters(f.Ino()) {
 					t.Error("the server waits for a lock that nobody wants")
 				}
 			})

@@ -118,7 +118,7 @@ func TestBackWhileLossIsStored(t *testing.T) {
 		select {
 		case err := <-first:
 			t.Fatalf("both have the lock: %v", err)
-		case <-time.After(session.Lease):
+		case <-time.After(session.LockLease):
 		}
 		r.unlock(r.g)
 		r.ok(<-first)
@@ -134,9 +134,9 @@ func TestLossNotStored(t *testing.T) {
 		r.records.saving.Store(new(func() error { return fsapi.NoSpace }))
 		r.pull()
 		second := r.lock(r.g)
-		time.Sleep(2 * session.Lease)
+		time.Sleep(2 * session.LockLease)
 		r.plug()
-		time.Sleep(session.Lease)
+		time.Sleep(session.LockLease)
 		r.stop()
 		r.records.saving.Store(nil)
 		r.start()
@@ -205,11 +205,11 @@ func TestLossBetweenConnections(t *testing.T) {
 		r.pull()
 		r.overtake()
 		all := r.server.List()
-		silent := all[slices.IndexFunc(all, func(s session.Info) bool { return s.Silent > 0 })]
+		silent := all[slices.IndexFunc(all, func(s session.Info) bool { return s.SilentFor > 0 })]
 		conn, err := r.dial(t.Context())
 		r.ok(err)
 		hello := message.Marshal(&message.Hello{Session: silent.ID, Bulk: true, RevocableLocks: true})
-		if c, _, err := rpc.Connect(t.Context(), conn, rpc.Versions{Min: message.Oldest, Max: message.Version}, hello, nil); err == nil {
+		if c, _, err := rpc.Connect(t.Context(), conn, rpc.Versions{Min: message.MinVersion, Max: message.Version}, hello, nil); err == nil {
 			c.Close()
 			t.Error("a client may write that does not know of its loss")
 		}

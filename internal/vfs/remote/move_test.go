@@ -40,7 +40,7 @@ func (r *rig) move() {
 			notes[t.ID], last = append(notes[t.ID], page...), page[0].Key
 		}
 	}
-	r.ok(r.server.Forget(ctx, r.vol.ID))
+	r.ok(r.server.EndVolumeSessions(ctx, r.vol.ID))
 	r.stop()
 	synctest.Wait() // the clients pause before they try again
 	r.key += "another"
@@ -109,7 +109,7 @@ func TestMoveKeepsLocks(t *testing.T) {
 				second := r.lock(r.g)
 				r.ok(r.server.Halt(t.Context(), r.volume(), r.freeze))
 				r.pull()
-				time.Sleep(3 * session.Lease)
+				time.Sleep(3 * session.LockLease)
 				then(r.rig)
 				time.Sleep(session.ReclaimTimeout / 2)
 				r.plug()

@@ -20,7 +20,7 @@ func (fs *FS) Lookup(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name str
 
 // LookupXattrs implements vfs.Combiner.
 func (fs *FS) LookupXattrs(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string, xattrs []string) (a fsapi.Attr, x vfs.Xattrs, err error) {
-	if ino, ok := fs.lease.lookup(ctx, dir, name); ok && skipsPermissionCheck(c) {
+	if ino, ok := fs.dirLease.lookup(ctx, dir, name); ok && skipsPermissionCheck(c) {
 		if ino == 0 {
 			return a, x, errNoName(dir, name)
 		}
@@ -28,8 +28,8 @@ func (fs *FS) LookupXattrs(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, na
 			return a, x, nil
 		}
 	}
-	deferred, lowest := fs.lease.pending()
-	if err := fs.lease.flushInode(ctx, dir); err != nil {
+	deferred, lowest := fs.dirLease.pending()
+	if err := fs.dirLease.flushInode(ctx, dir); err != nil {
 		return a, x, err
 	}
 	a, x, err = lookupStored(ctx, fs, c, dir, name, xattrs)
@@ -58,10 +58,10 @@ func lookupStored(ctx context.Context, fs *FS, c *fsapi.Cred, dir fsapi.Ino, nam
 			return a, vfs.Xattrs{}, err
 		}
 	}
-	var a message.Found
-	mark, wanted := fs.cache.mark(dir)
-	q := &message.Named{Cred: *c, Dir: dir, Name: name, Lease: wanted, Xattrs: xattrs}
-	below := ahead.Below(c, name)
+	var a message.LookupReply
+	startSeq, wantLease := fs.cache.beginFill(dir)
+	q := &message.Named{Cred: *c, Dir: dir, Name: name, WantLease: wantLease, Xattrs: xattrs}
+	below := ahead.PathAfter(c, name)
 	if len(below.Names) > 0 {
 		q.Ahead = &message.PathAhead{Cred: *below.Cred, Names: below.Names, Xattrs: below.Xattrs}
 	}
@@ -69,18 +69,18 @@ func lookupStored(ctx context.Context, fs *FS, c *fsapi.Cred, dir fsapi.Ino, nam
 	if err == nil && q.Ahead != nil {
 		ahead.Store(prefetchedSteps(fs, &below, &a))
 	}
-	if wanted {
-		fs.cache.fillLookup(mark, dir, name, &a.Attr, err)
+	if wantLease {
+		fs.cache.fillLookup(startSeq, dir, name, &a.Attr, err)
 	}
-	return a.Attr, vfs.Xattrs{Ino: a.Attr.Ino, Names: xattrs, Values: a.Values}, err
+	return a.Attr, vfs.Xattrs{Ino: a.Attr.Ino, Names: xattrs, Values: a.XattrValues}, err
 }
 
 // prefetchedSteps returns the further lookups of a path that a reply has resolved.
-func prefetchedSteps(fs *FS, p *vfs.PathAhead, a *message.Found) (steps []vfs.LookupStep) {
+func prefetchedSteps(fs *FS, p *vfs.PathAhead, a *message.LookupReply) (steps []vfs.LookupStep) {
 	dir := a.Attr.Ino
-	for i := range min(len(a.Below), len(p.Names)) {
-		e := &a.Below[i]
-		x := vfs.Xattrs{Ino: e.Attr.Ino, Names: p.Xattrs, Values: e.Values}
+	for i := range min(len(a.Prefetched), len(p.Names)) {
+		e := &a.Prefetched[i]
+		x := vfs.Xattrs{Ino: e.Attr.Ino, Names: p.Xattrs, Values: e.XattrValues}
 		steps, dir = append(steps, vfs.LookupStep{FS: fs, Cred: p.Cred, Dir: dir, Name: p.Names[i], Attr: e.Attr, Xattrs: x}), e.Attr.Ino
 	}
 	return steps
@@ -92,20 +92,20 @@ func errNoName(dir fsapi.Ino, name string) error {
 
 // Getattr implements vfs.FS.
 func (fs *FS) Getattr(ctx context.Context, ino fsapi.Ino) (fsapi.Attr, error) {
-	if a, ok := fs.lease.attr(ctx, ino); ok {
+	if a, ok := fs.dirLease.attr(ctx, ino); ok {
 		return a, nil
 	}
-	if err := fs.lease.flushInode(ctx, ino); err != nil {
+	if err := fs.dirLease.flushInode(ctx, ino); err != nil {
 		return fsapi.Attr{}, err
 	}
 	if a, ok := fs.cache.attr(ctx, ino); ok {
 		return a, nil
 	}
 	var a message.Attr
-	mark, wanted := fs.cache.mark(ino)
-	err := fs.call(ctx, message.OpGetattr, &message.Node{Ino: ino, Lease: wanted}, &a)
-	if wanted && err == nil {
-		fs.cache.fill(mark, ino, func(k *cacheEntry) { k.attr, k.attrStale = a.Attr, false })
+	startSeq, wantLease := fs.cache.beginFill(ino)
+	err := fs.call(ctx, message.OpGetattr, &message.Inode{Ino: ino, WantLease: wantLease}, &a)
+	if wantLease && err == nil {
+		fs.cache.fill(startSeq, ino, func(k *cacheEntry) { k.attr, k.attrStale = a.Attr, false })
 	}
 	return a.Attr, err
 }
@@ -119,10 +119,10 @@ func (fs *FS) Setattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, s vfs.S
 			return now, err
 		}
 	}
-	if a, ok := fs.lease.setattr(ctx, c, ino, &s); ok {
+	if a, ok := fs.dirLease.setattr(ctx, c, ino, &s); ok {
 		return a, nil
 	}
-	q := &message.Setattr{Cred: *c, Ino: ino, Set: s, Request: message.RequestOf(c.Call.Request)}
+	q := &message.Setattr{Cred: *c, Ino: ino, Set: s, Request: message.EncodeRequestID(c.Call.Request)}
 	var a message.Attr
 	data := vfs.SetAttr{Size: s.Size, Atime: s.Atime, Mtime: s.Mtime, TouchAtime: s.TouchAtime, TouchMtime: s.TouchMtime, Ctime: s.Ctime}
 	if data == (vfs.SetAttr{}) {
@@ -147,16 +147,16 @@ func (i *inode) setSizeAndTimes(ctx context.Context, q *message.Setattr, data vf
 	if err := i.beginWrite(ctx, k); err != nil {
 		return fsapi.Attr{}, err
 	}
-	q.Data, q.Cred.NoWait = k.DataCall, true // see nfsClients.retryDuringRecall
+	q.Data, q.Cred.NoWait = k.WriteSeq, true // see nfsClients.retryDuringRecall
 	onReply := func() {
-		k.At = a.Attr.Ctime
+		k.AckedAt = a.Attr.Ctime
 		if data.Size != nil && data.Mtime == nil && !data.TouchMtime { // a replay may find the size unchanged, and would leave an older time
 			mtime := a.Attr.Mtime
 			data.Mtime = &mtime
 		}
 		i.endWrite(k, a.Attr.Type == fsapi.TypeRegular)
 	}
-	if err := i.sendWrite(ctx, k, &onceCall{op: message.OpSetattr, q: q, a: &a, onReply: onReply, onLateReply: onReply}); err != nil {
+	if err := i.sendWrite(ctx, k, &onceCall{op: message.OpSetattr, req: q, reply: &a, onReply: onReply, onLateReply: onReply}); err != nil {
 		return fsapi.Attr{}, err
 	}
 	return a.Attr, nil
@@ -170,47 +170,47 @@ func (fs *FS) Access(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, want uin
 // Readlink implements vfs.FS.
 func (fs *FS) Readlink(ctx context.Context, ino fsapi.Ino) (string, error) {
 	var a message.Text
-	err := fs.call(ctx, message.OpReadlink, &message.Node{Ino: ino}, &a)
+	err := fs.call(ctx, message.OpReadlink, &message.Inode{Ino: ino}, &a)
 	fs.cache.invalidate(ctx, ino, afterRead)
 	return a.Text, err
 }
 
 // Mknod implements vfs.FS.
 func (fs *FS) Mknod(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string, n vfs.NewNode) (fsapi.Attr, error) {
-	if a, _, ok := fs.lease.mknod(ctx, c, dir, name, n, 0); ok {
+	if a, _, ok := fs.dirLease.mknod(ctx, c, dir, name, n, 0); ok {
 		return a, nil
 	}
-	var a message.Made
-	mark, wanted := fs.cache.mark(dir)
-	request := message.RequestOf(c.Call.Request)
-	wanted = wanted && request == "" // a repeat may answer with an inode that has changed or gone
-	o := &onceCall{op: message.OpMknod, q: &message.Make{Cred: *c, Dir: dir, Name: name, Node: n, Lease: wanted, Request: request}, a: &a}
+	var a message.MknodReply
+	startSeq, wantLease := fs.cache.beginFill(dir)
+	request := message.EncodeRequestID(c.Call.Request)
+	wantLease = wantLease && request == "" // a repeat may answer with an inode that has changed or gone
+	o := &onceCall{op: message.OpMknod, req: &message.Make{Cred: *c, Dir: dir, Name: name, Node: n, WantLease: wantLease, Request: request}, reply: &a}
 	o.onReply = func() {
 		if a.Leased {
-			fs.lease.onGranted(o.direct, &a.Attr)
+			fs.dirLease.onGranted(o.direct, &a.Attr)
 		}
 	}
 	o.onLateReply = func() {
 		if a.Leased {
-			fs.lease.release(true)
+			fs.dirLease.release(true)
 		}
 	}
 	if _, err := fs.execute(ctx, o); err != nil {
 		return fsapi.Attr{}, err
 	}
-	if wanted {
-		fs.cache.fillCreated(mark, &a.Attr)
+	if wantLease {
+		fs.cache.fillCreated(startSeq, &a.Attr)
 	}
 	return a.Attr, nil
 }
 
 // Link implements vfs.FS.
 func (fs *FS) Link(ctx context.Context, c *fsapi.Cred, ino, dir fsapi.Ino, name string) (fsapi.Attr, error) {
-	if err := fs.lease.flushBeforeRename(ctx, func() fsapi.Ino { return ino }); err != nil {
+	if err := fs.dirLease.flushBeforeRename(ctx, func() fsapi.Ino { return ino }); err != nil {
 		return fsapi.Attr{}, err
 	}
 	var a message.Attr
-	err := fs.callOnce(ctx, message.OpLink, &message.Link{Cred: *c, Ino: ino, Dir: dir, Name: name, Request: message.RequestOf(c.Call.Request)}, &a)
+	err := fs.callOnce(ctx, message.OpLink, &message.Link{Cred: *c, Ino: ino, Dir: dir, Name: name, Request: message.EncodeRequestID(c.Call.Request)}, &a)
 	return a.Attr, err
 }
 
@@ -219,28 +219,28 @@ func (fs *FS) Unlink(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name str
 	if err := fs.awaitCloses(ctx); err != nil {
 		return err
 	}
-	if fs.lease.remove(ctx, c, dir, name, message.DeferUnlink) {
+	if fs.dirLease.remove(ctx, c, dir, name, message.DeferUnlink) {
 		return nil
 	}
 	fs.cache.invalidateName(ctx, dir, name)
-	return fs.callOnce(ctx, message.OpUnlink, &message.Named{Cred: *c, Dir: dir, Name: name, Request: message.RequestOf(c.Call.Request)}, &message.Empty{})
+	return fs.callOnce(ctx, message.OpUnlink, &message.Named{Cred: *c, Dir: dir, Name: name, Request: message.EncodeRequestID(c.Call.Request)}, &message.Empty{})
 }
 
 // Rmdir implements vfs.FS.
 func (fs *FS) Rmdir(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string) error {
-	if fs.lease.remove(ctx, c, dir, name, message.DeferRmdir) {
+	if fs.dirLease.remove(ctx, c, dir, name, message.DeferRmdir) {
 		return nil
 	}
-	return fs.callOnce(ctx, message.OpRmdir, &message.Named{Cred: *c, Dir: dir, Name: name, Request: message.RequestOf(c.Call.Request)}, &message.Empty{})
+	return fs.callOnce(ctx, message.OpRmdir, &message.Named{Cred: *c, Dir: dir, Name: name, Request: message.EncodeRequestID(c.Call.Request)}, &message.Empty{})
 }
 
 // Rename implements vfs.FS.
 func (fs *FS) Rename(ctx context.Context, c *fsapi.Cred, fromDir fsapi.Ino, from string, toDir fsapi.Ino, to string, flags vfs.RenameFlags) error {
-	q := &message.Rename{Cred: *c, FromDir: fromDir, From: from, ToDir: toDir, To: to, Flags: flags, Request: message.RequestOf(c.Call.Request)}
-	if fs.lease.rename(ctx, q) {
+	q := &message.Rename{Cred: *c, FromDir: fromDir, From: from, ToDir: toDir, To: to, Flags: flags, Request: message.EncodeRequestID(c.Call.Request)}
+	if fs.dirLease.rename(ctx, q) {
 		return nil
 	}
-	if err := fs.lease.flushBeforeRename(ctx, func() fsapi.Ino {
+	if err := fs.dirLease.flushBeforeRename(ctx, func() fsapi.Ino {
 		a, _ := fs.Lookup(ctx, c, fromDir, from) // after an error the rename itself fails
 		return a.Ino
 	}); err != nil {
@@ -261,11 +261,11 @@ func (fs *FS) Getxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name s
 		return nil, fsapi.Errorf(fsapi.NoAttr, "inode %d has no %s", ino, name)
 	}
 	if name == vfs.CapabilityXattr || name == accessACL || name == defaultACL {
-		if _, ok := fs.lease.attr(ctx, ino); ok { // a leased inode has no extended attributes
+		if _, ok := fs.dirLease.attr(ctx, ino); ok { // a leased inode has no extended attributes
 			return nil, fsapi.Errorf(fsapi.NoAttr, "inode %d has no %s", ino, name)
 		}
 	}
-	if err := fs.lease.flushInode(ctx, ino); err != nil {
+	if err := fs.dirLease.flushInode(ctx, ino); err != nil {
 		return nil, err
 	}
 	a := message.Octets{}
@@ -285,7 +285,7 @@ func (fs *FS) Setxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name s
 	defer i.setNoXattrs(false)
 	fs.cache.invalidate(ctx, ino, beforeChange)
 	defer fs.cache.invalidate(ctx, ino, afterChange)
-	return fs.callOnce(ctx, message.OpSetxattr, &message.Xattr{Cred: *c, Ino: ino, Name: name, Value: fs.idMap.Load().mapACL(name, value, true), Flags: flags, Request: message.RequestOf(c.Call.Request)}, &message.Empty{})
+	return fs.callOnce(ctx, message.OpSetxattr, &message.Xattr{Cred: *c, Ino: ino, Name: name, Value: fs.idMap.Load().mapACL(name, value, true), Flags: flags, Request: message.EncodeRequestID(c.Call.Request)}, &message.Empty{})
 }
 
 // Listxattr implements vfs.FS.
@@ -299,13 +299,13 @@ func (fs *FS) Listxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) ([]st
 func (fs *FS) Removexattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name string) error {
 	fs.cache.invalidate(ctx, ino, beforeChange)
 	defer fs.cache.invalidate(ctx, ino, afterChange)
-	return fs.callOnce(ctx, message.OpRemovexattr, &message.Xattr{Cred: *c, Ino: ino, Name: name, Request: message.RequestOf(c.Call.Request)}, &message.Empty{})
+	return fs.callOnce(ctx, message.OpRemovexattr, &message.Xattr{Cred: *c, Ino: ino, Name: name, Request: message.EncodeRequestID(c.Call.Request)}, &message.Empty{})
 }
 
 // Statfs implements vfs.FS.
 func (fs *FS) Statfs(ctx context.Context, ino fsapi.Ino) (fsapi.StatFS, error) {
 	var a message.StatFS
-	err := fs.call(ctx, message.OpStatfs, &message.Node{Ino: ino}, &a)
+	err := fs.call(ctx, message.OpStatfs, &message.Inode{Ino: ino}, &a)
 	return a.StatFS, err
 }
 
@@ -318,8 +318,8 @@ func (fs *FS) Batch(ctx context.Context, c *fsapi.Cred, ops []vfs.Op) ([]fsapi.A
 // BatchAndSync implements vfs.Combiner. If the batch may change file data, earlier writes are committed first, so that
 // none is replayed on top of it.
 func (fs *FS) BatchAndSync(ctx context.Context, c *fsapi.Cred, ops []vfs.Op, dir fsapi.Ino) (_ []fsapi.Attr, synced bool, err error) {
-	fs.lease.release(false)
-	if err := fs.lease.flushAll(ctx); err != nil {
+	fs.dirLease.release(false)
+	if err := fs.dirLease.flushAll(ctx); err != nil {
 		return nil, false, err
 	}
 	// Other files, which may be uploads of other clients of a door, are left alone where no data can change.
@@ -333,8 +333,8 @@ func (fs *FS) BatchAndSync(ctx context.Context, c *fsapi.Cred, ops []vfs.Op, dir
 	defer fs.cache.invalidate(ctx, everyInode, afterChange)
 	fs.cache.replacing.Add(1)
 	defer fs.cache.replacing.Add(-1)
-	var a message.Batched
-	if err := fs.callOnce(ctx, message.OpBatch, &message.Batch{Cred: *c, Ops: ops, Sync: dir}, &a); err != nil {
+	var a message.BatchReply
+	if err := fs.callOnce(ctx, message.OpBatch, &message.Batch{Cred: *c, Ops: ops, SyncDir: dir}, &a); err != nil {
 		return nil, false, err
 	}
 	return a.List, a.Synced, nil
@@ -342,7 +342,7 @@ func (fs *FS) BatchAndSync(ctx context.Context, c *fsapi.Cred, ops []vfs.Op, dir
 
 // Syncfs implements vfs.FS. It covers other clients' writes, too.
 func (fs *FS) Syncfs(ctx context.Context) error {
-	if err := fs.lease.sync(ctx); err != nil {
+	if err := fs.dirLease.sync(ctx); err != nil {
 		return err
 	}
 	below := map[*inode]uint64{}
@@ -361,17 +361,17 @@ func (fs *FS) Syncfs(ctx context.Context) error {
 
 // Parent implements vfs.FS. It is cached, since a view of a directory asks for every level at every operation.
 func (fs *FS) Parent(ctx context.Context, ino fsapi.Ino) (fsapi.Ino, string, error) {
-	if err := fs.lease.flushInode(ctx, ino); err != nil {
+	if err := fs.dirLease.flushInode(ctx, ino); err != nil {
 		return 0, "", err
 	}
 	if p, ok := fs.cache.parent(ctx, ino); ok {
 		return p.Dir, p.Name, nil
 	}
 	var a message.DirName
-	mark, wanted := fs.cache.mark(ino)
-	err := fs.call(ctx, message.OpParent, &message.Node{Ino: ino, Lease: wanted}, &a)
-	if wanted && err == nil {
-		fs.cache.fill(mark, ino, func(k *cacheEntry) { k.parent = &a })
+	startSeq, wantLease := fs.cache.beginFill(ino)
+	err := fs.call(ctx, message.OpParent, &message.Inode{Ino: ino, WantLease: wantLease}, &a)
+	if wantLease && err == nil {
+		fs.cache.fill(startSeq, ino, func(k *cacheEntry) { k.parent = &a })
 	}
 	return a.Dir, a.Name, err
 }

@@ -47,10 +47,10 @@ const (
 // nfsClient implements vfs.NFSClient.
 type nfsClient struct {
 	fs         *FS
-	number     uint64
-	e          vfs.Enrollment
+	handle     uint64
+	enrollment vfs.Enrollment
 	reclaiming atomic.Bool // as the server said last; it never becomes true again
-	evict      func()      // calls e.Evict once, and returns after that
+	evict      func()      // calls enrollment.Evict once, and returns after that
 
 	state   clientState          // guarded by nfsClients.mu
 	claims  map[fsapi.Ino]*claim // guarded by nfsClients.mu
@@ -90,7 +90,7 @@ func (fs *FS) ReclaimComplete(ctx context.Context, e vfs.Enrollment) error {
 	if err != nil && !errors.Is(err, fsapi.NotSupported) { // an earlier release keeps no records
 		return err
 	}
-	for _, h := range fs.nfsClients.list(func(h *nfsClient) bool { return h.e.Client == e.Client && h.e.Host == e.Host }) {
+	for _, h := range fs.nfsClients.list(func(h *nfsClient) bool { return h.enrollment.Client == e.Client && h.enrollment.Host == e.Host }) {
 		h.reclaiming.Store(false)
 	}
 	return nil
@@ -119,8 +119,8 @@ func runDetached(ctx context.Context, fs *FS, run func(deliver func(error) bool)
 }
 
 func (cs *nfsClients) add(fs *FS, e vfs.Enrollment) *nfsClient {
-	e.Former = slices.Clone(e.Former)
-	h := &nfsClient{fs: fs, number: fs.newHandle(), e: e, claims: map[fsapi.Ino]*claim{}}
+	e.FormerHosts = slices.Clone(e.FormerHosts)
+	h := &nfsClient{fs: fs, handle: fs.newHandle(), enrollment: e, claims: map[fsapi.Ino]*claim{}}
 	h.evict = sync.OnceFunc(func() {
 		if was := h.advanceState(clientGone); was != clientGone && was != clientAbandoned && e.Evict != nil {
 			e.Evict()
@@ -132,7 +132,7 @@ func (cs *nfsClients) add(fs *FS, e vfs.Enrollment) *nfsClient {
 	if cs.all == nil {
 		cs.all, cs.byIno = map[uint64]*nfsClient{}, map[fsapi.Ino][]*claim{}
 	}
-	cs.all[h.number] = h
+	cs.all[h.handle] = h
 	cs.count.Add(1)
 	return h
 }
@@ -169,15 +169,15 @@ func (h *nfsClient) unregister() {
 	cs := &h.fs.nfsClients
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
-	if cs.all[h.number] != nil {
-		delete(cs.all, h.number)
+	if cs.all[h.handle] != nil {
+		delete(cs.all, h.handle)
 		cs.count.Add(-1)
 	}
 }
 
 func (h *nfsClient) enroll() error {
 	var a message.Enrolled
-	_, err := h.fs.execute(h.fs.ctx, &onceCall{op: message.OpEnroll, q: &message.Enroll{Handle: h.number, Enrollment: h.e}, a: &a, onReply: func() {
+	_, err := h.fs.execute(h.fs.ctx, &onceCall{op: message.OpEnroll, req: &message.Enroll{Handle: h.handle, Enrollment: h.enrollment}, reply: &a, onReply: func() {
 		h.reclaiming.Store(a.Reclaiming)
 		h.advanceState(clientEnrolled)
 	}})
@@ -200,7 +200,7 @@ func (h *nfsClient) pollGrace() {
 // Reclaiming implements vfs.NFSClient. While it is true, it asks the server.
 func (h *nfsClient) Reclaiming() bool {
 	var a message.Enrolled
-	if !h.reclaiming.Load() || h.fs.call(h.fs.ctx, message.OpReclaiming, &message.NFSClient{Handle: h.number}, &a) != nil {
+	if !h.reclaiming.Load() || h.fs.call(h.fs.ctx, message.OpReclaiming, &message.NFSClient{Handle: h.handle}, &a) != nil {
 		return false
 	}
 	if !a.Reclaiming {
@@ -218,7 +218,7 @@ func (h *nfsClient) Withdraw(ctx context.Context) error {
 }
 
 func (h *nfsClient) withdraw() error {
-	_, err := h.fs.execute(h.fs.ctx, &onceCall{op: message.OpWithdraw, q: &message.NFSClient{Handle: h.number}, a: &message.Empty{}, onReply: h.unregister})
+	_, err := h.fs.execute(h.fs.ctx, &onceCall{op: message.OpWithdraw, req: &message.NFSClient{Handle: h.handle}, reply: &message.Empty{}, onReply: h.unregister})
 	return err
 }
 
@@ -240,7 +240,7 @@ func (h *nfsClient) Abandon() {
 
 // sendAbandon notifies the server. If the link breaks, publishLink repeats it.
 func (h *nfsClient) sendAbandon(l *link) {
-	_, _, err := l.control.Call(h.fs.ctx, message.OpAbandon, message.Marshal(&message.NFSClient{Handle: h.number}), nil, nil)
+	_, _, err := l.control.Call(h.fs.ctx, message.OpAbandon, message.Marshal(&message.NFSClient{Handle: h.handle}), nil, nil)
 	if !errors.Is(err, rpc.ErrBroken) {
 		h.unregister()
 	}
@@ -273,13 +273,13 @@ func (cs *nfsClients) onNotice(fs *FS, op uint16, head []byte) {
 		default:
 			h.notifyConflict(m.Ino)
 		}
-		acknowledgeNotice(fs, &message.Yielded{Number: m.Number})
+		acknowledgeNotice(fs, &message.Ack{NoticeID: m.NoticeID})
 	})
 }
 
 func (h *nfsClient) notifyConflict(ino fsapi.Ino) {
-	if h.e.OnConflict != nil {
-		h.e.OnConflict(ino)
+	if h.enrollment.OnConflict != nil {
+		h.enrollment.OnConflict(ino)
 	}
 }
 
@@ -289,25 +289,25 @@ func (cs *nfsClients) resume(b *reclaimer, ended bool) {
 		if ended {
 			h.markLost()
 		} else if err := h.resume(b); err != nil && b.linkError() == nil {
-			b.callBestEffort(message.OpWithdraw, &message.NFSClient{Handle: h.number}) // else it goes with the session
+			b.callBestEffort(message.OpWithdraw, &message.NFSClient{Handle: h.handle}) // else it goes with the session
 			h.markLost()
 		}
 	})
 }
 
-// evictLost stops the lost clients before the next link can carry a change of theirs (D13). It cannot wait for the
-// evictions, as the doors release locks through the FS.
+// evictLost stops the lost clients before the next link can carry a change of theirs: an ended session must change
+// nothing (D13). It cannot wait for the evictions, as the doors release locks through the FS.
 func (cs *nfsClients) evictLost(fs *FS) {
 	for _, h := range cs.list(func(h *nfsClient) bool { return h.state == clientLost }) {
-		if h.e.Stop != nil {
-			h.e.Stop()
+		if h.enrollment.CancelCalls != nil {
+			h.enrollment.CancelCalls()
 		}
 		fs.running.Go(h.evict)
 	}
 }
 
 func (h *nfsClient) resume(b *reclaimer) error {
-	q := &message.Enroll{Handle: h.number, Enrollment: h.e}
+	q := &message.Enroll{Handle: h.handle, Enrollment: h.enrollment}
 	q.Enrollment.Recovering = h.reclaiming.Load()
 	if err := b.call(message.OpResume, q, nil); err != nil {
 		return err
@@ -334,7 +334,7 @@ func (h *nfsClient) markLost() {
 	err := fsapi.Errorf(fsapi.Lost, "this node timed out: other clients may now use the file that was delegated or reserved")
 	fs.mu.Lock()
 	for _, f := range fs.files {
-		if claimed[f.i.ino] && f.flags&vfs.OpenWrite != 0 {
+		if claimed[f.inode.ino] && f.flags&vfs.OpenWrite != 0 {
 			f.fatalErr.Store(&err)
 		}
 	}

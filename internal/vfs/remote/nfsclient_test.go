@@ -35,7 +35,7 @@ type gateway struct {
 func (r *rig) gateway(host vfs.HostID) *gateway {
 	n := &gateway{r: r, host: host}
 	n.FS = r.client(func(o *remote.Options) {
-		o.Host = session.NodeHost + string(rune('0'+host))
+		o.Host = session.NodeHostPrefix + string(rune('0'+host))
 		o.Yield = func(context.Context, vfs.Arrival) (bool, error) { return false, nil }
 		o.Dial = func(ctx context.Context) (net.Conn, error) {
 			if n.off.Load() {
@@ -61,17 +61,17 @@ type enrollee struct {
 	cred    *fsapi.Cred
 	wanted  chan fsapi.Ino
 	evicted chan struct{}
-	calls   context.Context // ends with Enrollment.Stop
+	calls   context.Context // ends with Enrollment.CancelCalls
 }
 
 func (n *gateway) enroll(id fsapi.ClientID, former ...vfs.HostID) *enrollee {
 	n.r.Helper()
 	c := &enrollee{n: n, cred: &fsapi.Cred{Door: fsapi.ParseDoor("nfs"), Client: id, NoWait: true}, wanted: make(chan fsapi.Ino, 1024), evicted: make(chan struct{})}
 	c.e = vfs.Enrollment{
-		Client: id, Host: n.host, Boot: 1, Former: former, Name: "client", Grace: clientGrace,
+		Client: id, Host: n.host, BootVerifier: 1, FormerHosts: former, Name: "client", Grace: clientGrace,
 		OnConflict: func(ino fsapi.Ino) { c.wanted <- ino }, Evict: func() { close(c.evicted) },
 	}
-	c.calls, c.e.Stop = context.WithCancel(n.r.Context())
+	c.calls, c.e.CancelCalls = context.WithCancel(n.r.Context())
 	var err error
 	c.NFSClient, err = vfs.Enroll(n.r.Context(), n.FS, c.e)
 	n.r.ok(err)
@@ -285,7 +285,7 @@ func TestSilentGateway(t *testing.T) {
 					wantErr(t, "open", tryOpen(ctx, other, &fsapi.Cred{NoWait: true}, lent.Ino(), vfs.OpenRead), vfs.ErrRecalling)
 				}
 				if want != "client" {
-					time.Sleep(session.Lease + 2*time.Second)
+					time.Sleep(session.LockLease + 2*time.Second)
 					if list := r.server.List(); len(list) != 1 {
 						t.Fatalf("sessions: %+v", list)
 					}
@@ -293,7 +293,7 @@ func TestSilentGateway(t *testing.T) {
 				}
 				begun := time.Now()
 				moved := other.enroll(7, n.host)
-				if !moved.Reclaiming() || time.Since(begun) > session.Lease+2*time.Second {
+				if !moved.Reclaiming() || time.Since(begun) > session.LockLease+2*time.Second {
 					t.Fatalf("the client may not reclaim after %v", time.Since(begun))
 				}
 				f, err := other.Open(ctx, moved.cred, locked.Ino(), vfs.OpenWrite)
@@ -324,7 +324,7 @@ func TestLostClientIsStopped(t *testing.T) {
 		n.cutOff()
 		r.gateway(2).enroll(7, n.host)
 		n.off.Store(false)
-		in, err := vfs.Arrive(ctx, n.FS, vfs.Arrival{Subject: "nfs client"})
+		in, err := vfs.Arrive(ctx, n.FS, vfs.Arrival{OrderingKey: "nfs client"})
 		r.ok(err)
 		wantErr(t, "the context of its calls", h.calls.Err(), context.Canceled)
 		if err := n.Unlink(context.WithValue(h.calls, vfs.SessionFenceKey{}, in.Session), h.cred, fsapi.RootIno, "f"); err == nil {
@@ -363,7 +363,7 @@ func TestEvictionIsRepeated(t *testing.T) {
 		n, other := r.gateway(1), r.gateway(2)
 		h, stays := n.enroll(7), n.enroll(8)
 		n.cutOff()
-		time.AfterFunc(session.Lease/2, func() { n.off.Store(false) })
+		time.AfterFunc(session.LockLease/2, func() { n.off.Store(false) })
 		if moved := other.enroll(7, n.host); !moved.Reclaiming() || !h.isEvicted() || stays.isEvicted() {
 			t.Error("not just the one client has moved")
 		}
@@ -436,7 +436,7 @@ func TestServerWithoutHolders(t *testing.T) {
 		n := r.gateway(1)
 		h := n.enroll(7)
 		r.stop()
-		r.through = func(v *session.Volume) { v.FS, v.Resume = struct{ vfs.FS }{v.FS}, nil }
+		r.through = func(v *session.Volume) { v.FS, v.ResumeNFSClient = struct{ vfs.FS }{v.FS}, nil }
 		r.start()
 		<-h.evicted
 		if _, err := n.Enroll(t.Context(), vfs.Enrollment{}); !errors.Is(err, fsapi.NotSupported) {
@@ -454,8 +454,8 @@ func TestMoveKeepsHolders(t *testing.T) {
 		f := h.create("f", denyWrite)
 		var arrived atomic.Bool
 		r.through = func(v *session.Volume) {
-			resume := v.Resume
-			v.Resume = func(ctx context.Context, e vfs.Enrollment, from bool) (vfs.NFSClient, error) {
+			resume := v.ResumeNFSClient
+			v.ResumeNFSClient = func(ctx context.Context, e vfs.Enrollment, from bool) (vfs.NFSClient, error) {
 				arrived.Store(from)
 				return resume(ctx, e, from)
 			}

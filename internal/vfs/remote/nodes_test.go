@@ -15,7 +15,7 @@ import (
 
 // TestSessionsOfNodes: the session of a node's doors holds up a new server only while that node may come back.
 func TestSessionsOfNodes(t *testing.T) {
-	const host = session.NodeHost + "two"
+	const host = session.NodeHostPrefix + "two"
 	for _, c := range []struct {
 		name      string
 		host      string
@@ -25,8 +25,8 @@ func TestSessionsOfNodes(t *testing.T) {
 		most      time.Duration
 	}{
 		{"reachable", host, false, false, session.ReclaimTimeout, time.Minute},
-		{"unreachable", host, true, false, session.CacheLeaseTerm, session.ReclaimTimeout},
-		{"restarted", host, false, true, 0, session.CacheLeaseTerm},
+		{"unreachable", host, true, false, session.CacheLeaseDuration, session.ReclaimTimeout},
+		{"restarted", host, false, true, 0, session.CacheLeaseDuration},
 		{"a mount", "two", true, true, session.ReclaimTimeout, time.Minute},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -50,7 +50,7 @@ func TestSessionsOfNodes(t *testing.T) {
 				if c.restarted {
 					r.server.NodeStarted(c.host, "another process")
 				}
-				r.ok(r.server.Admit(t.Context(), r.vol.ID))
+				r.ok(r.server.AwaitGrace(t.Context(), r.vol.ID))
 				if waited := time.Since(begun); waited < c.least || waited >= c.most {
 					t.Errorf("others waited for %v, want %v to %v", waited, c.least, c.most)
 				}

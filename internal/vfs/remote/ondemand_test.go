@@ -20,7 +20,7 @@ import (
 func (r *rig) onDemand(patience time.Duration) *ondemand.FS {
 	start := time.Now()
 	fs := ondemand.New(ondemand.Options{Timeout: patience, Patient: isPatient, Open: func(ctx context.Context) (ondemand.Volume, error) {
-		return remote.Open(ctx, remote.Options{Dial: r.dial, Timeout: patience, NoTimeout: isPatient, Awake: func() time.Duration { return time.Hour + time.Since(start) }})
+		return remote.Open(ctx, remote.Options{Dial: r.dial, Timeout: patience, NoTimeout: isPatient, SinceBoot: func() time.Duration { return time.Hour + time.Since(start) }})
 	}})
 	r.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)

@@ -17,7 +17,7 @@ import (
 // the handles, and reports the rest as lost (D6, D13).
 func (fs *FS) reclaim(l *link, ended bool) error {
 	if ended {
-		fs.lease.onSessionEnded()
+		fs.dirLease.onSessionEnded()
 	}
 	fs.mu.Lock()
 	files, dirs := slices.Collect(maps.Values(fs.files)), slices.Collect(maps.Values(fs.dirs))
@@ -40,7 +40,7 @@ func (fs *FS) reclaim(l *link, ended bool) error {
 	if err := b.linkError(); err != nil {
 		return err
 	}
-	if err := fs.lease.replay(l); err != nil {
+	if err := fs.dirLease.replay(l); err != nil {
 		return err
 	}
 	b.callBestEffort(message.OpReclaimed, &message.Empty{})
@@ -75,7 +75,7 @@ func (i *inode) discardWrites(files []*file, err error) {
 	}
 	i.uncommitted = nil
 	for _, f := range files {
-		if f.i == i {
+		if f.inode == i {
 			if i.lost == nil {
 				i.lost = map[*file]error{}
 			}
@@ -148,8 +148,8 @@ func (b *reclaimer) reclaimInode(i *inode) {
 		if err != nil {
 			break
 		}
-		d := k.DataCall
-		d.AckedBelow = min(acked, d.Number)
+		d := k.WriteSeq
+		d.AckedBelow = min(acked, d.Seq)
 		switch {
 		case k.set != nil:
 			err = b.call(message.OpSetattr, &message.Setattr{Cred: k.cred, Ino: i.ino, Set: *k.set, Data: d}, nil)

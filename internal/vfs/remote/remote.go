@@ -18,41 +18,41 @@ import (
 	"github.com/strakefs/strake/internal/vfs/message"
 )
 
-// Options of Open. Dial and Awake must be set.
+// Options configures Open. Dial and SinceBoot are required.
 type Options struct {
 	// Dial opens a connection to the server, which may be a RoutedConn. After an error of kind Unauthorized, Access,
 	// NotSupported or NotExist, calls fail instead of waiting.
 	Dial func(ctx context.Context) (net.Conn, error)
-	// Silence returns the timeout for a silent server; nil or 0: rpc.IdleTimeout. Make it shorter if Dial can fail over.
-	Silence func() time.Duration
-	Volume  string // "": the default one
-	Host    string // this machine, for people
-	Dir     string // where the volume is mounted, for people
-	Version string // of this program, for people
-	// Door names a door that needs no notices of its own changes; "": none.
-	Door string
-	// Selective limits Watch to inodes that were named in this FS's calls or their replies, which saves a server with
+	// IdleTimeout returns the timeout for a silent server; nil or 0: rpc.IdleTimeout. Make it shorter if Dial can fail over.
+	IdleTimeout func() time.Duration
+	Volume      string // "": the default one
+	Host        string // this machine, for people
+	Dir         string // where the volume is mounted, for people
+	Version     string // of this program, for people
+	// QuietDoor names a door that needs no notices of its own changes; "": none.
+	QuietDoor string
+	// SelectiveNotices limits Watch to inodes that were named in this FS's calls or their replies, which saves a server with
 	// many clients most of its work. A ChangeUnknown resets that set to the open files, so a watcher must then drop
 	// older cached state within two seconds.
-	Selective bool
+	SelectiveNotices bool
 	// LocalUser is shown as the owner of the user's files, where the session is a user's; nil: ids are those of the server.
 	LocalUser *LocalUser
 	// DirLeases lets the FS acknowledge changes in its new directories before the server has them. They are durable only after a
 	// sync, and Watch reports them late. It is for mounts: other doors promise that names are durable when they reply.
 	DirLeases bool
-	// Memory bounds the replay buffers of several FS together; nil: no shared limit.
-	Memory *Memory
-	// Scale applies to the replay buffer, and to what is cached of names and small files; 0: 1.
-	Scale memory.Scale
+	// ReplayBudget bounds the replay buffers of several FS together; nil: no shared limit.
+	ReplayBudget *ReplayBudget
+	// MemoryScale applies to the replay buffer, and to what is cached of names and small files; 0: 1.
+	MemoryScale memory.Scale
 	// Timeout is how long an unsent call waits for an unreachable server before it fails with fsapi.TimedOut; 0: no
 	// limit. A mutation that was sent waits for its outcome.
 	Timeout time.Duration
 	// NoTimeout, where set, reports whether a call is exempt from Timeout.
 	NoTimeout func(context.Context) bool
 
-	// Dying, if set, reports whether a calling process (vfs.Caller.Pid) is exiting. Its calls then stop waiting for the
+	// IsExiting, if set, reports whether a calling process (vfs.Caller.Pid) is exiting. Its calls then stop waiting for the
 	// server.
-	Dying func(pid uint32) bool
+	IsExiting func(pid uint32) bool
 	// DependsOnLock reports whether the calls of pid may depend on a lock that process took; nil: they may.
 	DependsOnLock func(pid, process uint32) bool
 
@@ -62,8 +62,8 @@ type Options struct {
 	// ServersChanged, where set, is called when Dial may have other servers to choose from: the server said so, or the FS has
 	// connected and may have missed that. It must not block.
 	ServersChanged func()
-	// Revoked, where set, is called when the server has ended the session for good, as its credential was revoked. It must not block.
-	Revoked func()
+	// OnRevoked, where set, is called when the server has ended the session for good, as its credential was revoked. It must not block.
+	OnRevoked func()
 
 	// Yield is roam.Table.Yield of the doors that use the FS; nil: their clients never go on at another node.
 	Yield func(ctx context.Context, a vfs.Arrival) (shared bool, err error)
@@ -71,8 +71,8 @@ type Options struct {
 	// ClosedWithVolume says that the caller closes the FS when the volume is deleted, which is thus no error to log.
 	ClosedWithVolume bool
 
-	// Awake reads a monotonic clock that keeps running while the machine sleeps. Leases expire by it.
-	Awake func() time.Duration
+	// SinceBoot reads a monotonic clock that keeps running while the machine sleeps. Leases expire by it.
+	SinceBoot func() time.Duration
 
 	Clock clock.Clock  // clock.Real
 	Log   *slog.Logger // discards
@@ -82,9 +82,9 @@ type Options struct {
 // store that it moves to.
 type RoutedConn struct {
 	net.Conn
-	Volume string
-	Number fsapi.VolumeID // 0: use the name
-	Unsure bool           // the volume may have moved again: calls wait if it is missing
+	Volume     string
+	VolumeID   fsapi.VolumeID // 0: use the name
+	MayBeStale bool           // the volume may have moved again: calls wait if it is missing
 }
 
 // FS is a volume of a server. Safe for concurrent use.
@@ -97,8 +97,8 @@ type FS struct {
 	watch          vfs.Watchers
 	slots          slotTable
 	abandoned      abandonedCalls
-	number         fsapi.VolumeID // of the volume; 0: unknown; only connect uses it
-	born           time.Time      // creation time of the volume; zero: unknown; only connect uses it
+	volumeID       fsapi.VolumeID // 0: unknown; only connect uses it
+	volumeCreated  time.Time      // zero: unknown; only connect uses it
 	reclaimPending bool           // a reclaim was interrupted; only connect uses it
 
 	mu             sync.Mutex
@@ -117,15 +117,15 @@ type FS struct {
 	inodes         map[fsapi.Ino]*inode     // those that are open, locked, or have uncommitted writes; guarded by mu
 	maxWriteNumber uint64                   // bounds the write numbers of forgotten inodes; guarded by mu
 
-	replay      replayBuffer
-	cache       cache
-	lease       dirLease
-	nfsClients  nfsClients
-	leaving     atomic.Bool // Close ends the session: a connection that is lost then is not made again
-	hosts       atomic.Bool // message.Hello.Hosts
-	cachedOpens cachedOpens
-	idMap       atomic.Pointer[idMap] // nil: ids are not translated
-	revoked     atomic.Pointer[error] // the server has said that the credential has ended; nil: it has not
+	replay            replayBuffer
+	cache             cache
+	dirLease          dirLease
+	nfsClients        nfsClients
+	endingSession     atomic.Bool // Close ends the session: a connection that is lost then is not made again
+	hasRoamingClients atomic.Bool // message.Hello.HasRoamingClients
+	cachedOpens       cachedOpens
+	idMap             atomic.Pointer[idMap] // nil: ids are not translated
+	revoked           atomic.Pointer[error] // the server has said that the credential has ended; nil: it has not
 
 	testHookReply func(op uint16) // nil except in tests: called before a reply is applied
 }
@@ -139,12 +139,12 @@ func Open(ctx context.Context, o Options) (*FS, error) {
 	if o.ServersChanged == nil {
 		o.ServersChanged = func() {}
 	}
-	o.Scale = min(cmp.Or(o.Scale, 1), 1)
+	o.MemoryScale = min(cmp.Or(o.MemoryScale, 1), 1)
 	fs := &FS{o: o, files: map[uint64]*file{}, dirs: map[uint64]*dir{}, closing: map[uint64]chan struct{}{}, inodes: map[fsapi.Ino]*inode{}}
 	fs.ctx, fs.cancel = context.WithCancel(context.Background())
 	fs.replay.init(fs)
 	fs.cache.init(fs)
-	fs.lease.init(fs)
+	fs.dirLease.init(fs)
 	l, err := fs.connect(ctx)
 	if err != nil {
 		fs.cancel()
@@ -153,7 +153,7 @@ func Open(ctx context.Context, o Options) (*FS, error) {
 	fs.running.Go(func() { fs.keepConnected(l) })
 	fs.running.Go(fs.replay.run)
 	if o.DirLeases {
-		fs.running.Go(fs.lease.run)
+		fs.running.Go(fs.dirLease.run)
 	}
 	return fs, nil
 }
@@ -164,9 +164,9 @@ func (fs *FS) Volume() string { return fs.volume }
 // Close has the server make everything durable, and ends the session. Where that is not done before ctx
 // ends, the error says what is lost. Nothing may be called after it.
 func (fs *FS) Close(ctx context.Context) error {
-	lost := fs.lease.shutdown(ctx)
+	lost := fs.dirLease.shutdown(ctx)
 	err := fs.replay.commitAll(ctx)
-	if fs.leaving.Store(true); err == nil && (fs.linked.Load() || fs.o.Timeout == 0) {
+	if fs.endingSession.Store(true); err == nil && (fs.linked.Load() || fs.o.Timeout == 0) {
 		bye, cancel := context.WithTimeout(ctx, 5*time.Second)
 		_ = fs.call(bye, message.OpBye, &message.Empty{}, &message.Empty{}) // else the server ends the session when it is silent for long
 		cancel()
@@ -181,7 +181,7 @@ func (fs *FS) Close(ctx context.Context) error {
 // Idle reports whether the FS has no handles, locks, NFSv4 clients or uncommitted changes, so that it can be closed
 // without loss or delay.
 func (fs *FS) Idle() bool {
-	unknown, _ := fs.lease.pending()
+	unknown, _ := fs.dirLease.pending()
 	unknown += fs.abandoned.count() + int(fs.nfsClients.count.Load())
 	fs.cachedOpens.mu.Lock()
 	small := len(fs.cachedOpens.all)

@@ -31,25 +31,25 @@ type replayBuffer struct {
 	sinceTrim int // files committed since the last trimServerRecords; only run uses it
 }
 
-// Memory is a limit that the replay buffers of several FS share. Safe for concurrent use.
-type Memory struct {
+// ReplayBudget is a limit that the replay buffers of several FS share. Safe for concurrent use.
+type ReplayBudget struct {
 	limit int64
 	used  atomic.Int64
 }
 
-// NewMemory returns a limit in bytes. Each FS may always use 2 MiB, so that none waits for another whose server is
+// NewReplayBudget returns a limit in bytes. Each FS may always use 2 MiB, so that none waits for another whose server is
 // unreachable.
-func NewMemory(limit int64) *Memory { return &Memory{limit: limit} }
+func NewReplayBudget(limit int64) *ReplayBudget { return &ReplayBudget{limit: limit} }
 
 const guaranteedBytes = 2 << 20
 
 // full reports whether an FS that uses own bytes must wait for n more. m may be nil.
-func (m *Memory) full(own, n int64) bool {
+func (m *ReplayBudget) full(own, n int64) bool {
 	return m != nil && own+n > guaranteedBytes && m.used.Load()+n > m.limit
 }
 
 // add may be called where m is nil.
-func (m *Memory) add(n int64) {
+func (m *ReplayBudget) add(n int64) {
 	if m != nil {
 		m.used.Add(n)
 	}
@@ -63,7 +63,7 @@ const (
 
 func (k *replayBuffer) init(fs *FS) {
 	k.fs, k.wakeup = fs, make(chan struct{}, 1)
-	k.limit = int64(fs.o.Scale.Buffer(128<<20, 16<<20))
+	k.limit = int64(fs.o.MemoryScale.Buffer(128<<20, 16<<20))
 }
 
 // reserve waits for n bytes of space. While the buffer is full, it fails if commits fail, if the server is unreachable
@@ -72,7 +72,7 @@ func (k *replayBuffer) reserve(ctx context.Context, n int64) error {
 	p := deadlineOf(ctx, k.fs)
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	for k.bytes > 0 && (k.bytes+n > k.limit || k.fs.o.Memory.full(k.bytes, n)) {
+	for k.bytes > 0 && (k.bytes+n > k.limit || k.fs.o.ReplayBudget.full(k.bytes, n)) {
 		if k.err != nil {
 			return k.err
 		}
@@ -91,14 +91,14 @@ func (k *replayBuffer) reserve(ctx context.Context, n int64) error {
 		}
 	}
 	k.bytes += n
-	k.fs.o.Memory.add(n)
+	k.fs.o.ReplayBudget.add(n)
 	return nil
 }
 
 func (k *replayBuffer) releaseAll() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.fs.o.Memory.add(-k.bytes)
+	k.fs.o.ReplayBudget.add(-k.bytes)
 	k.bytes = 0
 }
 
@@ -111,7 +111,7 @@ func (k *replayBuffer) release(n int64) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.bytes -= n
-	k.fs.o.Memory.add(-n)
+	k.fs.o.ReplayBudget.add(-n)
 	k.freed.Notify()
 }
 
@@ -155,7 +155,7 @@ func (k *replayBuffer) run() {
 func (k *replayBuffer) underPressure() bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	return k.bytes > k.limit/2 || k.fs.o.Memory.full(k.bytes, 0)
+	return k.bytes > k.limit/2 || k.fs.o.ReplayBudget.full(k.bytes, 0)
 }
 
 func (k *replayBuffer) hasUncommitted() bool {
@@ -193,12 +193,12 @@ func (k *replayBuffer) commitInBatches(ctx context.Context, list []*inode) (left
 		part := list[:min(len(list), maxFilesPerCommit)]
 		list = list[len(part):]
 		below, inos := make([]uint64, len(part)), make([]fsapi.Ino, len(part))
-		mark, _ := k.fs.cache.mark()
+		startSeq, _ := k.fs.cache.beginFill()
 		for n, i := range part {
 			below[n], inos[n] = i.ackedBelow(), i.ino
 		}
 		var a message.Attrs
-		if k.fs.call(ctx, message.OpCommits, &message.Nodes{Inos: inos}, &a) != nil {
+		if k.fs.call(ctx, message.OpCommits, &message.Inodes{Inos: inos}, &a) != nil {
 			return append(left, append(part, list...)...)
 		}
 		done := make(map[fsapi.Ino]*fsapi.Attr, len(a.List))
@@ -208,7 +208,7 @@ func (k *replayBuffer) commitInBatches(ctx context.Context, list []*inode) (left
 		for n, i := range part {
 			if attr := done[i.ino]; attr != nil {
 				i.dropCommitted(below[n])
-				k.fs.cache.fillAfterCommit(mark, i.ino, attr)
+				k.fs.cache.fillAfterCommit(startSeq, i.ino, attr)
 			} else {
 				left = append(left, i)
 			}
@@ -270,16 +270,16 @@ func (k *replayBuffer) replayFloor() uint64 {
 	defer fs.mu.Unlock()
 	for _, i := range fs.inodes {
 		i.mu.Lock()
-		fs.maxWriteNumber = max(fs.maxWriteNumber, i.next)
+		fs.maxWriteNumber = max(fs.maxWriteNumber, i.nextSeq)
 		i.mu.Unlock()
 	}
 	floor := fs.maxWriteNumber + 1
 	for _, i := range fs.inodes {
 		i.mu.Lock()
-		i.next = max(i.next, fs.maxWriteNumber+1)
+		i.nextSeq = max(i.nextSeq, fs.maxWriteNumber+1)
 		floor = min(floor, i.ackedBelowLocked())
 		if len(i.uncommitted) > 0 {
-			floor = min(floor, i.uncommitted[0].Number)
+			floor = min(floor, i.uncommitted[0].Seq)
 		}
 		i.mu.Unlock()
 	}
@@ -296,7 +296,7 @@ func (fs *FS) allInodes() []*inode {
 func (k *replayBuffer) resendWrite(m message.WriteID) {
 	fs := k.fs
 	data, ok := k.findWrite(m)
-	head := message.Marshal(&message.Resend{WriteID: m, None: !ok})
+	head := message.Marshal(&message.Resend{WriteID: m, Missing: !ok})
 	for l := (*link)(nil); ; {
 		var err error
 		if l, err = fs.awaitLink(fs.ctx, l, nil); err != nil {
@@ -317,7 +317,7 @@ func (k *replayBuffer) findWrite(m message.WriteID) (data []byte, ok bool) {
 	defer i.mu.Unlock()
 	for _, list := range [][]*pendingWrite{i.uncommitted, i.inFlight} {
 		for _, c := range list {
-			if c.Number == m.Number && c.data != nil {
+			if c.Seq == m.Seq && c.data != nil {
 				return c.data, true
 			}
 		}

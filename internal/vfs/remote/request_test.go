@@ -57,7 +57,7 @@ func TestRequestAtAnotherNodeAndLeader(t *testing.T) {
 			func(root *fsapi.Cred, fs vfs.FS) error { return fs.Rmdir(ctx, root, top.Ino, "d") },
 		}
 		as := func(i int, id string) *fsapi.Cred {
-			return &fsapi.Cred{Call: fsapi.Call{Request: fsapi.Request{Slot: strconv.Itoa(i), ID: id}}}
+			return &fsapi.Cred{Call: fsapi.Call{Request: fsapi.RequestID{Slot: strconv.Itoa(i), ID: id}}}
 		}
 		first := node()
 		for i, change := range changes {
@@ -68,10 +68,10 @@ func TestRequestAtAnotherNodeAndLeader(t *testing.T) {
 		r.start()
 		second := node()
 		for i, change := range changes {
-			if _, err := second.Replay(ctx, as(i, "2").Call.Request); !errors.Is(err, vfs.ErrNotExecuted) {
+			if _, err := second.CachedResult(ctx, as(i, "2").Call.Request); !errors.Is(err, vfs.ErrNotExecuted) {
 				t.Errorf("change %d, the replay of another request: %v", i, err)
 			}
-			if a, err := second.Replay(ctx, as(i, "1").Call.Request); err != nil || i < len(made) && a.Ino != made[i] {
+			if a, err := second.CachedResult(ctx, as(i, "1").Call.Request); err != nil || i < len(made) && a.Ino != made[i] {
 				t.Errorf("change %d, its replay: inode %d, %v", i, a.Ino, err)
 			}
 			if err := change(as(i, "1"), second); err != nil {

@@ -108,12 +108,12 @@ func (r *rig) start() {
 	r.ok(err)
 	var srv *session.Server
 	local, err := local.New(local.Options{
-		Meta: r.meta, Blob: local.FromStore(r.blob), Volume: r.vol.ID, Reclaim: len(there) > 0,
+		Meta: r.meta, Blob: local.AdaptBlobStore(r.blob), Volume: r.vol.ID, StartInGrace: len(there) > 0,
 		OnLockConflict: func(o vfs.LockOwner, ino fsapi.Ino) { srv.NoteLockContention(o, ino) },
 		StoreStaged:    r.node.Store(r.blob), Locate: relaytest.Locate(r.blob),
 	})
 	r.ok(err)
-	served := session.Volume{FS: local, Local: local, Resume: local.NFSClients().Resume}
+	served := session.Volume{FS: local, Local: local, ResumeNFSClient: local.NFSClients().Resume}
 	if r.through != nil {
 		r.through(&served)
 	}
@@ -128,12 +128,12 @@ func (r *rig) start() {
 			if r.renamed {
 				return session.Volume{}, fsapi.Errorf(fsapi.NotExist, "no volume has this name")
 			}
-			return session.Volume{ID: r.vol.ID, Name: "v", FS: served.FS, Local: served.Local, Resume: served.Resume}, nil
+			return session.Volume{ID: r.vol.ID, Name: "v", FS: served.FS, Local: served.Local, ResumeNFSClient: served.ResumeNFSClient}, nil
 		},
 		VolumeByID: func(id fsapi.VolumeID) (session.Volume, error) {
-			return session.Volume{ID: id, Name: "renamed", FS: served.FS, Local: served.Local, Resume: served.Resume}, nil
+			return session.Volume{ID: id, Name: "renamed", FS: served.FS, Local: served.Local, ResumeNFSClient: served.ResumeNFSClient}, nil
 		},
-		Records: &r.records, Key: []byte("key" + r.key), Reclaimed: local.EndReclaim, Confirm: r.confirm, Log: slog.New(slog.DiscardHandler),
+		Records: &r.records, Key: []byte("key" + r.key), OnGraceEnd: local.EndGrace, ConfirmLeadership: r.confirm, Log: slog.New(slog.DiscardHandler),
 	})
 	r.ok(err)
 	srv.Begin()
@@ -213,7 +213,7 @@ func (r *rig) cut() {
 func (r *rig) client(change func(*remote.Options)) *remote.FS {
 	r.Helper()
 	start := time.Now()
-	o := remote.Options{Dial: r.dial, Host: "here", Dir: "/mnt", Selective: true, Awake: func() time.Duration { return time.Hour + time.Since(start) }}
+	o := remote.Options{Dial: r.dial, Host: "here", Dir: "/mnt", SelectiveNotices: true, SinceBoot: func() time.Duration { return time.Hour + time.Since(start) }}
 	if change != nil {
 		change(&o)
 	}

@@ -85,7 +85,7 @@ func newFamily(t *testing.T) *family {
 
 func (f *family) node(dir fsapi.Ino, name string, t fsapi.FileType, uid uint32) fsapi.Ino {
 	f.Helper()
-	a, err := f.settled().Mknod(f.Context(), &fsapi.Cred{Uid: uid, Gid: uid, Checked: true}, dir, name, vfs.NewNode{Type: t, Mode: 0o777})
+	a, err := f.settled().Mknod(f.Context(), &fsapi.Cred{Uid: uid, Gid: uid, KernelChecked: true}, dir, name, vfs.NewNode{Type: t, Mode: 0o777})
 	f.ok(err)
 	return a.Ino
 }
@@ -105,7 +105,7 @@ func (r *rig) fails(what string, err error, want fsapi.Kind) {
 }
 
 // kernel is what a FUSE mount says of root.
-var kernel = &fsapi.Cred{Checked: true}
+var kernel = &fsapi.Cred{KernelChecked: true}
 
 func TestConformanceWithToken(t *testing.T) {
 	vfstest.Run(t, func(t *testing.T) vfs.FS {
@@ -178,7 +178,7 @@ func TestOnlyItsCredentialResumes(t *testing.T) {
 			r.fails("another token", err, fsapi.Access)
 			m.who.Store(own)
 			time.Sleep(time.Second)
-			if list := r.server.List(); len(list) != 1 || list[0].ID != id || list[0].Silent != 0 {
+			if list := r.server.List(); len(list) != 1 || list[0].ID != id || list[0].SilentFor != 0 {
 				t.Errorf("its own token has the sessions %v", list)
 			}
 		})
@@ -305,7 +305,7 @@ func TestOwnersAreMapped(t *testing.T) {
 	// Somebody else has the local user's id on the server, and the client's word counts for nothing.
 	other := f.node(f.ann, "other", fsapi.TypeRegular, 500)
 	owner(m, other, 65534, 500)
-	_, err = m.Setattr(ctx, &fsapi.Cred{Uid: 500, Checked: true}, other, vfs.SetAttr{Mode: new(uint32(0o600))})
+	_, err = m.Setattr(ctx, &fsapi.Cred{Uid: 500, KernelChecked: true}, other, vfs.SetAttr{Mode: new(uint32(0o600))})
 	f.fails("chmod", err, fsapi.NotPermitted)
 	if root, err := m.Getattr(ctx, fsapi.RootIno); err != nil || root.Uid != 500 || root.Mode != 0o700 {
 		t.Errorf("other local users get in: %+v, %v", root, err)

@@ -20,7 +20,7 @@ func (fs *FS) Arrive(ctx context.Context, a vfs.Arrival) (vfs.Admission, error) 
 	if fs.o.Yield == nil {
 		return vfs.Admission{}, nil
 	}
-	fs.hosts.Store(true)
+	fs.hasRoamingClients.Store(true)
 	var m message.Admitted
 	err := fs.call(ctx, message.OpArrive, &message.Arrive{Arrival: a}, &m)
 	if errors.Is(err, fsapi.NotSupported) { // a metadata group that is not upgraded yet
@@ -41,30 +41,30 @@ func onArrivalNotice(fs *FS, head []byte) {
 		if err != nil {
 			return // the FS is closed
 		}
-		acknowledgeNotice(fs, &message.Yielded{Number: m.Number, Shared: shared})
+		acknowledgeNotice(fs, &message.Ack{NoticeID: m.NoticeID, MultiConnElsewhere: shared})
 	})
 }
 
-func acknowledgeNotice(fs *FS, m *message.Yielded) {
+func acknowledgeNotice(fs *FS, m *message.Ack) {
 	if l, err := fs.awaitLink(fs.ctx, nil, nil); err == nil { // the notice may come before the link is published
-		_ = l.control.Notify(message.NoticeYielded, message.Marshal(m)) // else the server asks again
+		_ = l.control.Notify(message.NoticeAck, message.Marshal(m)) // else the server asks again
 	}
 }
 
 // HardLinks implements vfs.LinkLister.
 func (fs *FS) HardLinks(ctx context.Context, ino fsapi.Ino) ([]vfs.HardLink, error) {
 	var m message.HardLinks
-	err := fs.call(ctx, message.OpHardLinks, &message.Node{Ino: ino}, &m)
+	err := fs.call(ctx, message.OpHardLinks, &message.Inode{Ino: ino}, &m)
 	return m.List, err
 }
 
-// Replay implements vfs.FS.
-func (fs *FS) Replay(ctx context.Context, r fsapi.Request) (fsapi.Attr, error) {
+// CachedResult implements vfs.FS.
+func (fs *FS) CachedResult(ctx context.Context, r fsapi.RequestID) (fsapi.Attr, error) {
 	if r.ID == "" {
 		return fsapi.Attr{}, vfs.ErrNotExecuted
 	}
 	var a message.Attr
-	err := fs.call(ctx, message.OpReplay, &message.Replay{Request: message.RequestOf(r)}, &a)
+	err := fs.call(ctx, message.OpCachedResult, &message.CachedResult{Request: message.EncodeRequestID(r)}, &a)
 	if k := fsapi.KindOf(err); k == fsapi.Precondition || k == fsapi.NotSupported {
 		err = vfs.ErrNotExecuted
 	}

@@ -241,7 +241,7 @@ func TestLateWrite(t *testing.T) {
 		"nfs": func(n *doorNode) writer { return n.mount() },
 		"nbd": func(n *doorNode) writer { return n.attach() },
 	} {
-		for _, outage := range []time.Duration{session.Lease / 10, session.Lease / 2, 2 * session.Lease} {
+		for _, outage := range []time.Duration{session.LockLease / 10, session.LockLease / 2, 2 * session.LockLease} {
 			t.Run(door+"/"+outage.String(), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					r, a, b := twoNodes(t)
@@ -254,7 +254,7 @@ func TestLateWrite(t *testing.T) {
 					second := connect(b)
 					r.ok(errors.Join(second.write("old"), second.write("new"), second.flush()))
 					<-back
-					if err := <-late; (err == nil) != (outage < session.Lease) {
+					if err := <-late; (err == nil) != (outage < session.LockLease) {
 						t.Errorf("the late write: %v", err)
 					}
 					r.diskHas("new")
@@ -284,7 +284,7 @@ func TestVerifiers(t *testing.T) {
 		}
 		r.diskHas("one")
 		r.ok(c.write("two"))
-		back := a.cutOff(2 * session.Lease)
+		back := a.cutOff(2 * session.LockLease)
 		r.crash()
 		r.start()
 		<-back
@@ -342,7 +342,7 @@ func TestFlushAtAnotherNode(t *testing.T) {
 			if !before {
 				r.ok(first.write("one"))
 			}
-			back := a.cutOff(2 * session.Lease)
+			back := a.cutOff(2 * session.LockLease)
 			r.crash()
 			r.start()
 			r.ok(second.flush())

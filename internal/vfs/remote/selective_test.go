@@ -21,7 +21,7 @@ type ears struct {
 }
 
 func (r *rig) ears(selective bool) *ears {
-	e := &ears{FS: r.client(func(o *remote.Options) { o.Selective = selective })}
+	e := &ears{FS: r.client(func(o *remote.Options) { o.SelectiveNotices = selective })}
 	r.Cleanup(e.Watch(func(c fsapi.Change) {
 		e.mu.Lock()
 		defer e.mu.Unlock()

@@ -12,7 +12,7 @@ import (
 // it opened (D23). That costs a call only if the server does not check it: an earlier release ignores the flag, and a
 // handle reopened after a failover refers to the content at that time.
 func (f *file) verifyStable(ctx context.Context) error {
-	if f.flags&vfs.OpenStable == 0 || f.stableAtServer.Load() || f.i.ino >= fsapi.VirtualIno {
+	if f.flags&vfs.OpenStable == 0 || f.stableAtServer.Load() || f.inode.ino >= fsapi.FirstVirtualIno {
 		return nil
 	}
 	var now message.Attr

@@ -32,7 +32,7 @@ func TestToldTogether(t *testing.T) {
 		var reads, told atomic.Int64
 		idle := r.client(func(o *remote.Options) {
 			dial := o.Dial
-			o.Selective = false
+			o.SelectiveNotices = false
 			o.Dial = func(ctx context.Context) (net.Conn, error) {
 				c, err := dial(ctx)
 				return hearing{c, &reads}, err

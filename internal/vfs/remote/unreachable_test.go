@@ -49,7 +49,7 @@ func TestWriterLeavesFullBuffer(t *testing.T) {
 				r := newRig(t)
 				var killed atomic.Bool
 				fs := r.client(func(o *remote.Options) {
-					o.Memory, o.Dying = remote.NewMemory(0), func(uint32) bool { return killed.Load() }
+					o.ReplayBudget, o.IsExiting = remote.NewReplayBudget(0), func(uint32) bool { return killed.Load() }
 				})
 				_, f, err := fs.Create(t.Context(), fsapi.Root, fsapi.RootIno, "file", vfs.NewNode{Type: fsapi.TypeRegular, Mode: 0o600}, vfs.OpenWrite)
 				r.ok(err)

@@ -139,7 +139,7 @@ func (l *Log) done(o op, start time.Time, c *fsapi.Cred, ino fsapi.Ino, detail s
 
 // virtual reports whether an inode is one of .strake itself: who reads the log there
 // would read of nothing but that.
-func virtual(ino fsapi.Ino) bool { return ino >= fsapi.VirtualIno && ino < fsapi.SnapshotIno }
+func virtual(ino fsapi.Ino) bool { return ino >= fsapi.FirstVirtualIno && ino < fsapi.FirstSnapshotIno }
 
 func (l *Log) write(o op, start time.Time, took time.Duration, c *fsapi.Cred, ino fsapi.Ino, detail string, n int, err error) {
 	result := "ok"
@@ -334,7 +334,7 @@ func callerOf(c *fsapi.Cred) vfs.Caller {
 	if c == nil {
 		return vfs.Caller{}
 	}
-	return vfs.Caller{Door: c.Door.Name, Uid: c.Uid, Known: true}
+	return vfs.Caller{Door: c.Door.Name, Uid: c.Uid, HasUid: true}
 }
 
 // names reports whether the detail of a call is a name in the directory it is about.
@@ -360,11 +360,11 @@ func (t *FS) tell(ctx context.Context, o op, start time.Time, took time.Duration
 		c.Written = int64(n)
 	}
 	who := vfs.CallerOf(ctx)
-	if shown := vfs.ShownDoor(c.Caller.Door); who.Door == "" || shown != c.Caller.Door {
+	if shown := vfs.DoorDisplayName(c.Caller.Door); who.Door == "" || shown != c.Caller.Door {
 		who.Door = shown
 	}
-	if !who.Known {
-		who.Uid, who.Known = c.Caller.Uid, c.Caller.Known
+	if !who.HasUid {
+		who.Uid, who.HasUid = c.Caller.Uid, c.Caller.HasUid
 	}
 	c.Caller = who
 	t.log.hub.Tell(ctx, c)
@@ -568,9 +568,9 @@ func (t *FS) OpenAndRead(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, p []
 	return newFile(f, t, c), n, nil
 }
 
-// Replay implements vfs.FS. It acknowledges a change, and so waits as one does.
-func (t *FS) Replay(ctx context.Context, r fsapi.Request) (fsapi.Attr, error) {
-	a, err := t.FS.Replay(ctx, r)
+// CachedResult implements vfs.FS. It acknowledges a change, and so waits as one does.
+func (t *FS) CachedResult(ctx context.Context, r fsapi.RequestID) (fsapi.Attr, error) {
+	a, err := t.FS.CachedResult(ctx, r)
 	return a, t.confirmed(ctx, opMknod, "", err)
 }
 
@@ -631,7 +631,7 @@ func (f *file) done(ctx context.Context, o op, start time.Time, off int64, n int
 	err = f.fs.confirmed(ctx, o, f.door, err)
 	took := f.fs.log.done(o, start, nil, f.Ino(), "", n, err)
 	if f.fs.log.hub.Wanted() {
-		c := live.Call{Off: off, Caller: vfs.Caller{Door: f.door, Uid: f.uid, Known: true}}
+		c := live.Call{Off: off, Caller: vfs.Caller{Door: f.door, Uid: f.uid, HasUid: true}}
 		f.fs.tell(ctx, o, start, took, f.Ino(), n, err, &c)
 	}
 	return err

@@ -32,7 +32,7 @@ func batchXattr(e *env) {
 	v, err = e.fs.Getxattr(e.ctx, fsapi.Root, attrs[0].Ino, "user.a")
 	e.ok(err)
 	e.equal("value", string(v), "")
-	attrs = e.batch(put("f", "third"), vfs.Op{Kind: vfs.OpXattr, Path: "f", To: "user.a", Data: []byte("x y"), Stamped: true})
+	attrs = e.batch(put("f", "third"), vfs.Op{Kind: vfs.OpXattr, Path: "f", To: "user.a", Data: []byte("x y"), WithContentStamp: true})
 	v, err = e.fs.Getxattr(e.ctx, fsapi.Root, attrs[0].Ino, "user.a")
 	e.ok(err)
 	stamped := e.attr(attrs[0].Ino)

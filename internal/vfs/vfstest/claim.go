@@ -49,7 +49,7 @@ func (e *env) enroll(id fsapi.ClientID) *nfsClient {
 	c := &nfsClient{e: e, cred: &fsapi.Cred{Client: id}, wanted: make(chan fsapi.Ino, 256)}
 	var err error
 	c.NFSClient, err = vfs.Enroll(e.ctx, e.fs, vfs.Enrollment{
-		Client: id, Host: 1, Boot: 1, Name: "client", Grace: time.Hour, Evict: func() {},
+		Client: id, Host: 1, BootVerifier: 1, Name: "client", Grace: time.Hour, Evict: func() {},
 		OnConflict: func(ino fsapi.Ino) {
 			select {
 			case c.wanted <- ino:

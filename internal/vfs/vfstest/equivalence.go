@@ -282,7 +282,7 @@ func (f *fixture) walk(ino fsapi.Ino, at string, visit func(at string, a fsapi.A
 	if visit(at, a); a.Type != fsapi.TypeDirectory {
 		return
 	}
-	d, err := f.e.fs.OpenDir(f.e.ctx, &fsapi.Cred{NoTime: true}, ino)
+	d, err := f.e.fs.OpenDir(f.e.ctx, &fsapi.Cred{NoAtime: true}, ino)
 	f.e.ok(err)
 	defer d.Close()
 	i := 0
@@ -301,7 +301,7 @@ func (f *fixture) describe(before, a fsapi.Attr) string {
 	s := fmt.Sprintf("type %d mode %o owner %d:%d links %d size %d used %d times %d/%d/%d", a.Type, a.Mode, a.Uid, a.Gid, a.Nlink, a.Size, a.Used,
 		a.Atime.Compare(before.Atime), a.Mtime.Compare(before.Mtime), a.Ctime.Compare(before.Ctime))
 	if a.Type == fsapi.TypeRegular {
-		s += fmt.Sprintf(" crc %x", crc32.ChecksumIEEE(e.read(e.open(a.Ino, vfs.OpenRead|vfs.OpenNoTime), int(a.Size), 0)))
+		s += fmt.Sprintf(" crc %x", crc32.ChecksumIEEE(e.read(e.open(a.Ino, vfs.OpenRead|vfs.OpenNoAtime), int(a.Size), 0)))
 	}
 	names, err := e.fs.Listxattr(e.ctx, fsapi.Root, a.Ino)
 	e.ok(err)

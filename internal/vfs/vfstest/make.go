@@ -199,7 +199,7 @@ func numbersFresh(e *env) {
 	seen := map[fsapi.Ino]bool{}
 	for range 20 {
 		f := e.file(root, "f", 0o644)
-		if seen[f] || f < root || f >= fsapi.VirtualIno {
+		if seen[f] || f < root || f >= fsapi.FirstVirtualIno {
 			e.Fatalf("number %d is used again or out of bounds", f)
 		}
 		seen[f] = true

@@ -101,7 +101,7 @@ func accessOpen(e *env) {
 		}
 	}
 	e.ok(e.chmod(fsapi.Root, f, 0o777))
-	_, err := e.fs.Open(e.ctx, bob(), f, vfs.OpenRead|vfs.OpenNoTime)
+	_, err := e.fs.Open(e.ctx, bob(), f, vfs.OpenRead|vfs.OpenNoAtime)
 	e.fails(fsapi.NotPermitted, err)
 }
 
@@ -160,7 +160,7 @@ func accessChecked(e *env) {
 	d := e.dir(root, "d", 0o700)
 	f := e.file(d, "f", 0)
 	c := alice()
-	c.Checked = true
+	c.KernelChecked = true
 	_, err := e.fs.Lookup(e.ctx, c, d, "f")
 	e.ok(err)
 	h := e.openAs(c, f, rw)

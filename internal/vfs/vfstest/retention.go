@@ -188,7 +188,7 @@ func keepGrows(e *keepEnv) {
 func keepMoves(e *keepEnv) {
 	d, f := e.kept(until(policy.Compliance, 1))
 	move := func(from, to string, retained bool) error {
-		_, err := e.fs.Batch(e.ctx, fsapi.Root, []vfs.Op{{Kind: vfs.OpRename, Path: from, To: to, Retained: retained}})
+		_, err := e.fs.Batch(e.ctx, fsapi.Root, []vfs.Op{{Kind: vfs.OpRename, Path: from, To: to, MayMoveRetained: retained}})
 		return err
 	}
 	e.fails(fsapi.Immutable, move("d/f", "d/g", false))

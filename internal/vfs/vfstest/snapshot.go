@@ -294,7 +294,7 @@ func snapNumbers(e *snapEnv) {
 	f := e.file(d, "f", 0o644)
 	one, two := e.take("one"), e.take("two")
 	a, b := e.at(vfs.VirtualName+"/snapshots/one/d/f"), e.at(vfs.VirtualName+"/snapshots/two/d/f")
-	if a == b || a == f || a < fsapi.SnapshotIno || b < fsapi.SnapshotIno {
+	if a == b || a == f || a < fsapi.FirstSnapshotIno || b < fsapi.FirstSnapshotIno {
 		e.Fatalf("inode %d is %d and %d in snapshots", f, a, b)
 	}
 	path, err := vfs.PathOf(e.ctx, e.fs, a)

@@ -98,7 +98,7 @@ func timesRelatime(e *env) {
 	f := e.file(root, "f", 0o644)
 	e.put(f, []byte("x"))
 	h := e.open(f, vfs.OpenRead)
-	quiet := e.open(f, vfs.OpenRead|vfs.OpenNoTime)
+	quiet := e.open(f, vfs.OpenRead|vfs.OpenNoAtime)
 	old := time.Unix(1000, 0)
 	read := func(h vfs.File) func() { return func() { e.read(h, 1, 0) } }
 	e.effects(f, []effect{
@@ -118,7 +118,7 @@ func timesRelatime(e *env) {
 		}
 	}
 	e.effects(d, []effect{
-		{"listing with O_NOATIME", "", list(&fsapi.Cred{NoTime: true})},
+		{"listing with O_NOATIME", "", list(&fsapi.Cred{NoAtime: true})},
 		{"listing", "a", list(fsapi.Root)},
 	})
 }

@@ -23,7 +23,7 @@ import (
 
 // Meta is the metadata that a Register uses; *meta.Store implements it.
 type Meta interface {
-	PlacedSegment(ctx context.Context, id fsapi.SegmentID) (p *meta.Placed, live int64, err error)
+	SegmentState(ctx context.Context, id fsapi.SegmentID) (p *meta.SegmentState, live int64, err error)
 	Settings(ctx context.Context, prefix string, fn func(name string, value []byte) bool) error
 	ChangeSettings(ctx context.Context, settings map[string][]byte) error
 }
@@ -49,7 +49,7 @@ type Part struct {
 
 // Segment is a segment with live data and damaged parts.
 type Segment struct {
-	*meta.Placed
+	*meta.SegmentState
 	Parts []Part
 }
 
@@ -69,17 +69,17 @@ const (
 	saveTimeout   = 5 * time.Second // a read must not hang on metadata that takes no writes
 	saveBatch     = 1000            // segments in one transaction
 
-	// A list of more than cacheFrom segments is reused for cacheFor: status would read all their records again and again.
-	cacheFrom = 1000
-	cacheFor  = 30 * time.Second
+	// A list of more than cacheThreshold segments is reused for cacheTTL: status would read all their records again and again.
+	cacheThreshold = 1000
+	cacheTTL       = 30 * time.Second
 )
 
-// Options of New. All but Volatile must be set.
+// Options of New. All but MemoryOnly must be set.
 type Options struct {
-	Meta     Meta
-	Volatile bool // the metadata must not be written, so findings last until the process ends
-	Clock    clock.Clock
-	Log      *slog.Logger
+	Meta       Meta
+	MemoryOnly bool // the metadata must not be written, so findings last until the process ends
+	Clock      clock.Clock
+	Log        *slog.Logger
 }
 
 // Register keeps all findings in memory, and in the metadata while that takes writes. Safe for concurrent use.
@@ -102,7 +102,7 @@ func New(o Options) *Register {
 // Load reads the findings of earlier processes. Call it before any other method. A failure is only logged, since a
 // store with damaged metadata must open.
 func (r *Register) Load(ctx context.Context) {
-	if r.o.Volatile { // it would never learn of their repair
+	if r.o.MemoryOnly { // it would never learn of their repair
 		return
 	}
 	err := r.o.Meta.Settings(ctx, settingPrefix, func(name string, value []byte) bool {
@@ -180,9 +180,9 @@ func (r *Register) CountOn(ctx context.Context, on fsapi.DriveID, limit int) (n 
 // be 30 s old. If some records cannot be read, it returns the other segments and the first error.
 func (r *Register) Segments(ctx context.Context) (list []Segment, failed error) {
 	r.mu.RLock()
-	cached, age, long := r.cached, r.o.Clock.Now().Sub(r.cachedAt), len(r.parts) > cacheFrom
+	cached, age, long := r.cached, r.o.Clock.Now().Sub(r.cachedAt), len(r.parts) > cacheThreshold
 	r.mu.RUnlock()
-	if long && len(cached) > cacheFrom && age >= 0 && age < cacheFor {
+	if long && len(cached) > cacheThreshold && age >= 0 && age < cacheTTL {
 		return cached, nil
 	}
 	for _, id := range r.ids() {
@@ -213,12 +213,12 @@ func (r *Register) resolve(ctx context.Context, id fsapi.SegmentID) (s Segment, 
 	parts := r.parts[id]
 	r.mu.RUnlock()
 	var live int64
-	if s.Placed, live, err = r.o.Meta.PlacedSegment(ctx, id); err != nil && !errors.Is(err, fsapi.NotExist) {
+	if s.SegmentState, live, err = r.o.Meta.SegmentState(ctx, id); err != nil && !errors.Is(err, fsapi.NotExist) {
 		return s, err
 	}
 	for _, p := range parts {
 		switch {
-		case err != nil || !slices.ContainsFunc(s.Copies, func(c fsapi.CopyPlace) bool { return slices.Contains(c.Drives, p.Drive) }):
+		case err != nil || !slices.ContainsFunc(s.Copies, func(c fsapi.Placement) bool { return slices.Contains(c.Drives, p.Drive) }):
 			r.remove(id, p.Drive)
 		case live != 0 && s.Condemned.IsZero():
 			s.Parts = append(s.Parts, p)
@@ -242,7 +242,7 @@ func (r *Register) editParts(id fsapi.SegmentID, edit func([]Part) []Part) bool 
 	if r.parts[id] = parts; len(parts) == 0 {
 		delete(r.parts, id)
 	}
-	if !r.o.Volatile {
+	if !r.o.MemoryOnly {
 		r.unsaved[id] = true
 	}
 	return true

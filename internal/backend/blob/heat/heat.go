@@ -19,22 +19,22 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Span is the time constant of the decay.
-const Span = 30 * 24 * time.Hour
+// DecayTime is the time constant of the decay.
+const DecayTime = 30 * 24 * time.Hour
 
 // Options of New. Zero fields take the defaults named.
 type Options struct {
-	Segments       int           // maximum entries, about 60 bytes each; 1,048,576
+	MaxSegments    int           // maximum entries, about 60 bytes each; 1,048,576
 	AccessInterval time.Duration // minimum time between the starts of two accesses; 5 minutes
-	Reads          int           // accesses within Window that make a segment a candidate, at most 100; 3
+	MinAccesses    int           // accesses within Window that make a segment a candidate, at most 100; 3
 	Window         time.Duration // counted in halves, so the effective window is between Window/2 and Window; 24 hours
 	Clock          clock.Clock   // clock.Real
 }
 
 func (o *Options) setDefaults() {
-	o.Segments = cmp.Or(o.Segments, 1<<20)
+	o.MaxSegments = cmp.Or(o.MaxSegments, 1<<20)
 	o.AccessInterval = cmp.Or(o.AccessInterval, 5*time.Minute)
-	o.Reads = cmp.Or(o.Reads, 3)
+	o.MinAccesses = cmp.Or(o.MinAccesses, 3)
 	o.Window = cmp.Or(o.Window, 24*time.Hour)
 	o.Clock = cmp.Or(o.Clock, clock.Real)
 }
@@ -65,7 +65,7 @@ type entry struct {
 	count                 float32 // as of accessStart
 	half                  uint32  // number of the half window that recent counts in
 	recent, prev          uint8   // accesses in that half window and in the previous one
-	changed               bool    // since Changed last returned it
+	changed               bool    // since TakeChanged last returned it
 }
 
 // New makes an empty table.
@@ -97,7 +97,7 @@ func (t *Table) Touch(id fsapi.SegmentID) {
 		s.mu.Unlock()
 		return
 	}
-	if !known && len(s.m) >= max(1, t.o.Segments/shards) {
+	if !known && len(s.m) >= max(1, t.o.MaxSegments/shards) {
 		s.evictOne()
 	}
 	hot := t.countAccess(&e, now)
@@ -129,7 +129,7 @@ func (t *Table) countAccess(e *entry, now uint32) (hot bool) {
 	}
 	e.half = half
 	e.recent = min(e.recent, maxRecent-1) + 1
-	return int(e.recent)+int(e.prev) >= t.o.Reads
+	return int(e.recent)+int(e.prev) >= t.o.MinAccesses
 }
 
 // decay returns the value of count after some seconds.
@@ -137,7 +137,7 @@ func decay(count float64, seconds int64) float64 {
 	if count == 0 {
 		return 0
 	}
-	return count * math.Exp(-float64(max(0, seconds))/Span.Seconds())
+	return count * math.Exp(-float64(max(0, seconds))/DecayTime.Seconds())
 }
 
 // evictOne removes the least recently read of a few sampled entries. REQUIRES mu.
@@ -155,8 +155,8 @@ func (s *shard) evictOne() {
 	delete(s.m, victim)
 }
 
-// Of returns a segment's heat, or false if it has no entry.
-func (t *Table) Of(id fsapi.SegmentID) (fsapi.Heat, bool) {
+// Lookup returns a segment's heat, or false if it has no entry.
+func (t *Table) Lookup(id fsapi.SegmentID) (fsapi.Heat, bool) {
 	if t == nil {
 		return fsapi.Heat{}, false
 	}
@@ -168,7 +168,7 @@ func (t *Table) Of(id fsapi.SegmentID) (fsapi.Heat, bool) {
 }
 
 func (e *entry) heat(id fsapi.SegmentID) fsapi.Heat {
-	return fsapi.Heat{Segment: id, Last: time.Unix(int64(e.lastRead), 0), Visit: time.Unix(int64(e.accessStart), 0), Count: float64(e.count)}
+	return fsapi.Heat{Segment: id, LastRead: time.Unix(int64(e.lastRead), 0), BurstStart: time.Unix(int64(e.accessStart), 0), Count: float64(e.count)}
 }
 
 // Inherit raises the heat of a compacted segment to that of the hottest of its sources.
@@ -193,7 +193,7 @@ func (t *Table) Inherit(to fsapi.SegmentID, from []fsapi.SegmentID) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	e, known := s.m[to]
-	if !known && len(s.m) >= max(1, t.o.Segments/shards) {
+	if !known && len(s.m) >= max(1, t.o.MaxSegments/shards) {
 		s.evictOne()
 	}
 	e = mergeMax(e, sum)
@@ -217,8 +217,8 @@ func mergeMax(a, b entry) entry {
 	return a
 }
 
-// Candidates dequeues up to limit segments that recently had enough accesses for promotion.
-func (t *Table) Candidates(limit int) []fsapi.SegmentID {
+// TakeCandidates dequeues up to limit segments that recently had enough accesses for promotion.
+func (t *Table) TakeCandidates(limit int) []fsapi.SegmentID {
 	if t == nil {
 		return nil
 	}
@@ -234,8 +234,8 @@ func (t *Table) Candidates(limit int) []fsapi.SegmentID {
 	return list
 }
 
-// Changed returns up to limit entries that changed since it last returned them, for the caller to persist.
-func (t *Table) Changed(limit int) []fsapi.Heat {
+// TakeChanged returns up to limit entries that changed since it last returned them, for the caller to persist.
+func (t *Table) TakeChanged(limit int) []fsapi.Heat {
 	if t == nil {
 		return nil
 	}
@@ -269,26 +269,26 @@ func (t *Table) Load(h fsapi.Heat) bool {
 	if _, ok := s.m[h.Segment]; ok {
 		return true
 	}
-	if len(s.m) >= max(1, t.o.Segments/shards) {
+	if len(s.m) >= max(1, t.o.MaxSegments/shards) {
 		return false
 	}
-	s.m[h.Segment] = entry{lastRead: uint32(h.Last.Unix()), accessStart: uint32(h.Visit.Unix()), count: float32(h.Count)}
+	s.m[h.Segment] = entry{lastRead: uint32(h.LastRead.Unix()), accessStart: uint32(h.BurstStart.Unix()), count: float32(h.Count)}
 	return true
 }
 
 // Weights balances recency against frequency in a score.
 type Weights struct {
 	Recency   float64 // divided by the seconds since the last access
-	Frequency float64 // times the accesses in Span
+	Frequency float64 // times the accesses in DecayTime
 }
 
 // Score rates how much a segment deserves a fast drive. Its creation time, made, counts as the last access if it was
 // never read.
 func (w Weights) Score(h fsapi.Heat, made, now time.Time) float64 {
 	last := made
-	if h.Last.After(last) {
-		last = h.Last
+	if h.LastRead.After(last) {
+		last = h.LastRead
 	}
 	since := max(1, now.Sub(last).Seconds())
-	return w.Recency/since + w.Frequency*decay(h.Count, now.Unix()-h.Visit.Unix())
+	return w.Recency/since + w.Frequency*decay(h.Count, now.Unix()-h.BurstStart.Unix())
 }

@@ -19,36 +19,36 @@ func id(n byte) fsapi.SegmentID { return fsapi.SegmentID{0: n, 14: n} }
 
 // A scan is one access; reads at times apart are several.
 func TestVisits(t *testing.T) {
-	tab, c := table(Options{AccessInterval: time.Minute, Reads: 3, Window: time.Hour})
+	tab, c := table(Options{AccessInterval: time.Minute, MinAccesses: 3, Window: time.Hour})
 	for range 1000 {
 		tab.Touch(id(1))
 	}
-	if h, ok := tab.Of(id(1)); !ok || h.Count != 1 {
+	if h, ok := tab.Lookup(id(1)); !ok || h.Count != 1 {
 		t.Errorf("after a scan: %+v", h)
 	}
-	if got := tab.Candidates(9); len(got) != 0 {
+	if got := tab.TakeCandidates(9); len(got) != 0 {
 		t.Errorf("a scan made candidates: %v", got)
 	}
 	for range 2 {
 		c.Advance(time.Minute)
 		tab.Touch(id(1))
 	}
-	if got := tab.Candidates(9); len(got) != 1 || got[0] != id(1) {
+	if got := tab.TakeCandidates(9); len(got) != 1 || got[0] != id(1) {
 		t.Errorf("candidates: %v", got)
 	}
-	if got := tab.Candidates(9); len(got) != 0 {
+	if got := tab.TakeCandidates(9); len(got) != 0 {
 		t.Errorf("asked again: %v", got)
 	}
 }
 
 // Visits that lie further apart than the window promote nothing.
 func TestWindow(t *testing.T) {
-	tab, c := table(Options{AccessInterval: time.Minute, Reads: 3, Window: time.Hour})
+	tab, c := table(Options{AccessInterval: time.Minute, MinAccesses: 3, Window: time.Hour})
 	for range 20 {
 		c.Advance(31 * time.Minute)
 		tab.Touch(id(1))
 	}
-	if got := tab.Candidates(9); len(got) != 0 {
+	if got := tab.TakeCandidates(9); len(got) != 0 {
 		t.Errorf("candidates: %v", got)
 	}
 }
@@ -60,11 +60,11 @@ func TestDecay(t *testing.T) {
 		c.Advance(24 * time.Hour)
 		tab.Touch(id(1))
 	}
-	h, _ := tab.Of(id(1))
+	h, _ := tab.Lookup(id(1))
 	if h.Count < 29 || h.Count > 32 {
 		t.Errorf("one a day for 300 days counts %v in 30", h.Count)
 	}
-	if got := decay(h.Count, int64(Span/time.Second)); math.Abs(got-h.Count/math.E) > 1e-6 {
+	if got := decay(h.Count, int64(DecayTime/time.Second)); math.Abs(got-h.Count/math.E) > 1e-6 {
 		t.Errorf("after 30 days: %v of %v", got, h.Count)
 	}
 }
@@ -72,7 +72,7 @@ func TestDecay(t *testing.T) {
 func TestScore(t *testing.T) {
 	now := time.Unix(1_750_000_000, 0)
 	w := Weights{Recency: 100, Frequency: 2}
-	h := fsapi.Heat{Last: now.Add(-50 * time.Second), Visit: now, Count: 3}
+	h := fsapi.Heat{LastRead: now.Add(-50 * time.Second), BurstStart: now, Count: 3}
 	if got := w.Score(h, now.Add(-time.Hour), now); math.Abs(got-(100.0/50+2*3)) > 1e-9 {
 		t.Errorf("score %v", got)
 	}
@@ -86,7 +86,7 @@ func TestScore(t *testing.T) {
 
 // The bound holds, and those read long ago go first.
 func TestBound(t *testing.T) {
-	tab, c := table(Options{Segments: 4 * shards})
+	tab, c := table(Options{MaxSegments: 4 * shards})
 	for n := range 1000 {
 		tab.Touch(fsapi.SegmentID{0: byte(n), 1: byte(n >> 8), 14: byte(n)})
 		c.Advance(time.Second)
@@ -98,10 +98,10 @@ func TestBound(t *testing.T) {
 	if total > 4*shards {
 		t.Errorf("%d entries", total)
 	}
-	if _, ok := tab.Of(fsapi.SegmentID{0: byte(999 & 0xff), 1: byte(999 >> 8), 14: byte(999 & 0xff)}); !ok {
+	if _, ok := tab.Lookup(fsapi.SegmentID{0: byte(999 & 0xff), 1: byte(999 >> 8), 14: byte(999 & 0xff)}); !ok {
 		t.Error("the newest is gone")
 	}
-	if _, ok := tab.Of(fsapi.SegmentID{}); ok {
+	if _, ok := tab.Lookup(fsapi.SegmentID{}); ok {
 		t.Error("the oldest is there")
 	}
 }
@@ -111,14 +111,14 @@ func TestChangedAndLoad(t *testing.T) {
 	for n := range byte(100) {
 		tab.Touch(id(n))
 	}
-	kept := tab.Changed(60)
-	kept = append(kept, tab.Changed(60)...)
-	if len(kept) != 100 || len(tab.Changed(60)) != 0 {
+	kept := tab.TakeChanged(60)
+	kept = append(kept, tab.TakeChanged(60)...)
+	if len(kept) != 100 || len(tab.TakeChanged(60)) != 0 {
 		t.Fatalf("%d changed", len(kept))
 	}
 	c.Advance(time.Hour)
 	tab.Touch(id(5))
-	if got := tab.Changed(60); len(got) != 1 || got[0].Count < 1.9 {
+	if got := tab.TakeChanged(60); len(got) != 1 || got[0].Count < 1.9 {
 		t.Errorf("changed: %+v", got)
 	}
 	again, _ := table(Options{})
@@ -126,7 +126,7 @@ func TestChangedAndLoad(t *testing.T) {
 		again.Load(h)
 	}
 	for _, h := range kept {
-		if got, ok := again.Of(h.Segment); !ok || got != h {
+		if got, ok := again.Lookup(h.Segment); !ok || got != h {
 			t.Errorf("%+v became %+v", h, got)
 		}
 	}
@@ -136,7 +136,7 @@ func TestChangedAndLoad(t *testing.T) {
 func TestJournalIsNotCounted(t *testing.T) {
 	tab, _ := table(Options{})
 	tab.Touch(fsapi.SegmentID{15: 1})
-	if h, ok := tab.Of(fsapi.SegmentID{15: 1}); ok {
+	if h, ok := tab.Lookup(fsapi.SegmentID{15: 1}); ok {
 		t.Errorf("%+v", h)
 	}
 }
@@ -153,10 +153,10 @@ func TestTouchAllocatesNothing(t *testing.T) {
 func TestClockGoesBack(t *testing.T) {
 	tab, c := table(Options{})
 	tab.Touch(id(1))
-	before, _ := tab.Of(id(1))
+	before, _ := tab.Lookup(id(1))
 	c.Advance(-time.Hour)
 	tab.Touch(id(1))
-	if after, _ := tab.Of(id(1)); after != before {
+	if after, _ := tab.Lookup(id(1)); after != before {
 		t.Errorf("%+v became %+v", before, after)
 	}
 }
@@ -172,28 +172,28 @@ func BenchmarkTouch(b *testing.B) {
 
 // What is written anew is as warm as the warmest of what it was made of.
 func TestInherit(t *testing.T) {
-	tab, c := table(Options{AccessInterval: time.Minute, Reads: 4, Window: time.Hour})
+	tab, c := table(Options{AccessInterval: time.Minute, MinAccesses: 4, Window: time.Hour})
 	for range 3 {
 		tab.Touch(id(1))
 		c.Advance(2 * time.Minute)
 	}
 	tab.Touch(id(2))
 	tab.Inherit(id(3), []fsapi.SegmentID{id(1), id(2), id(9)})
-	one, _ := tab.Of(id(1))
-	two, _ := tab.Of(id(2))
-	h, ok := tab.Of(id(3))
-	if !ok || !h.Last.Equal(two.Last) || h.Count > one.Count || h.Count < 0.999*one.Count {
+	one, _ := tab.Lookup(id(1))
+	two, _ := tab.Lookup(id(2))
+	h, ok := tab.Lookup(id(3))
+	if !ok || !h.LastRead.Equal(two.LastRead) || h.Count > one.Count || h.Count < 0.999*one.Count {
 		t.Errorf("%+v, of %+v and %+v", h, one, two)
 	}
-	if tab.Inherit(id(4), []fsapi.SegmentID{id(9)}); len(tab.Changed(9)) != 3 {
+	if tab.Inherit(id(4), []fsapi.SegmentID{id(9)}); len(tab.TakeChanged(9)) != 3 {
 		t.Error("heat came from nowhere")
 	}
 	c.Advance(2 * time.Minute)
-	if tab.Touch(id(3)); len(tab.Candidates(9)) != 1 {
+	if tab.Touch(id(3)); len(tab.TakeCandidates(9)) != 1 {
 		t.Error("the visits before are not counted")
 	}
 	tab.Inherit(id(3), []fsapi.SegmentID{id(2)})
-	if again, _ := tab.Of(id(3)); again.Count < h.Count {
+	if again, _ := tab.Lookup(id(3)); again.Count < h.Count {
 		t.Errorf("it was cooled: %+v, was %+v", again, h)
 	}
 	(*Table)(nil).Inherit(id(1), nil)

@@ -10,39 +10,39 @@ import (
 )
 
 // BadParts lists segments with the drives on which their parts were found missing or damaged.
-type BadParts func(ctx context.Context, fn func(s *meta.Placed, on []fsapi.DriveID)) error
+type BadParts func(ctx context.Context, fn func(s *meta.SegmentState, on []fsapi.DriveID)) error
 
-// MayRead reports whether copies can be read, if the unverified drives have their parts. bad are
+// PossiblyReadable reports whether copies can be read, if the unverified drives have their parts. bad are
 // the drives that are known not to.
-func MayRead(copies []fsapi.CopyPlace, at map[fsapi.DriveID]DriveStatus, bad []fsapi.DriveID) bool {
-	return readable(reachableCopies(copies, at, bad))
+func PossiblyReadable(copies []fsapi.Placement, status map[fsapi.DriveID]DriveStatus, bad []fsapi.DriveID) bool {
+	return readable(reachableCopies(copies, status, bad))
 }
 
 // reachableCopies returns the parts on available or unverified drives that are not in bad.
-func reachableCopies(copies []fsapi.CopyPlace, at map[fsapi.DriveID]DriveStatus, bad []fsapi.DriveID) []fsapi.CopyPlace {
-	return fsapi.Left(copies, func(id fsapi.DriveID) bool {
-		return !at[id].Available && !at[id].Unverified || slices.Contains(bad, id)
+func reachableCopies(copies []fsapi.Placement, status map[fsapi.DriveID]DriveStatus, bad []fsapi.DriveID) []fsapi.Placement {
+	return fsapi.SurvivingCopies(copies, func(id fsapi.DriveID) bool {
+		return !status[id].Available && !status[id].Unverified || slices.Contains(bad, id)
 	})
 }
 
 // withoutDamaged corrects a summary by treating damaged parts as missing. The segment records still list those parts,
 // so the counters include them.
 func (t *Tally) withoutDamaged(ctx context.Context, s Summary) Summary {
-	s.Absent = s.Classes[Lost]
+	s.LostToMissingDrives = s.Classes[Lost]
 	if !s.Ready || t.o.BadParts == nil {
 		return s
 	}
-	at, delta := t.o.Drives(), newSums()
-	err := t.o.BadParts(ctx, func(p *meta.Placed, on []fsapi.DriveID) {
+	status, delta := t.o.Drives(), newSums()
+	err := t.o.BadParts(ctx, func(p *meta.SegmentState, on []fsapi.DriveID) {
 		if len(on) == 0 {
 			return
 		}
 		left := *p
-		left.Copies, left.Since = fsapi.Left(p.Copies, func(id fsapi.DriveID) bool { return slices.Contains(on, id) }), time.Time{}
-		delta.count(-1, p, at)
-		delta.count(1, &left, at)
+		left.Copies, left.PendingSince = fsapi.SurvivingCopies(p.Copies, func(id fsapi.DriveID) bool { return slices.Contains(on, id) }), time.Time{}
+		delta.count(-1, p, status)
+		delta.count(1, &left, status)
 	})
-	s.Behind = s.Behind || err != nil // an incomplete list of damage would overstate the redundancy (D16)
+	s.Stale = s.Stale || err != nil // an incomplete list of damage would overstate the redundancy (promise D16)
 	for c, d := range delta.classes {
 		s.Classes[Class(c)] = s.Classes[Class(c)].plus(d)
 	}

@@ -11,7 +11,7 @@ import (
 type partLayout struct {
 	need  []int // by copy, the parts needed to read it
 	parts []layoutPart
-	names [1 + Units][]string // of domains, then of units
+	names [1 + UnitCount][]string // of domains, then of units
 
 	// Scratch space of simulateLoss: the remaining parts by copy, and by copy and domain, and its result.
 	left         []int
@@ -21,17 +21,17 @@ type partLayout struct {
 
 type layoutPart struct {
 	copy int
-	in   [1 + Units]int // indexes into names
+	in   [1 + UnitCount]int // indexes into names
 }
 
 // Kinds of losses: a domain, or the unit u as 1+u.
 const (
-	noLoss  = -1
-	domains = 0
+	noLoss     = -1
+	domainLoss = 0
 )
 
 // reset loads copies, which must list only available parts.
-func (l *partLayout) reset(copies []fsapi.CopyPlace, at map[fsapi.DriveID]DriveStatus) {
+func (l *partLayout) reset(copies []fsapi.Placement, status map[fsapi.DriveID]DriveStatus) {
 	l.need, l.parts = l.need[:0], l.parts[:0]
 	for k := range l.names {
 		l.names[k] = l.names[k][:0]
@@ -42,10 +42,10 @@ func (l *partLayout) reset(copies []fsapi.CopyPlace, at map[fsapi.DriveID]DriveS
 			if id == 0 {
 				continue
 			}
-			p := at[id]
+			p := status[id]
 			part := layoutPart{copy: i}
-			part.in[domains] = l.intern(domains, p.Domain)
-			for u, name := range p.Within {
+			part.in[domainLoss] = l.intern(domainLoss, p.Domain)
+			for u, name := range p.UnitNames {
 				part.in[1+u] = l.intern(1+u, name)
 			}
 			l.parts = append(l.parts, part)
@@ -65,13 +65,13 @@ func (l *partLayout) intern(kind int, name string) int {
 // simulateLoss reports whether the segment stays readable without names[kind][lost], and which domains would then be
 // single points of failure. The slice is valid until the next call.
 func (l *partLayout) simulateLoss(kind, lost int) (readable bool, critical []int) {
-	n := len(l.names[domains])
+	n := len(l.names[domainLoss])
 	l.left = append(l.left[:0], make([]int, len(l.need))...)
 	l.leftByDomain = append(l.leftByDomain[:0], make([]int, len(l.need)*n)...)
 	for i := range l.parts {
 		if p := &l.parts[i]; kind == noLoss || p.in[kind] != lost {
 			l.left[p.copy]++
-			l.leftByDomain[p.copy*n+p.in[domains]]++
+			l.leftByDomain[p.copy*n+p.in[domainLoss]]++
 		}
 	}
 	survives := func(domain int) bool {

@@ -16,7 +16,7 @@ const (
 	Machine Unit = iota
 	Rack
 	Site
-	Units // how many kinds there are
+	UnitCount // how many kinds there are
 )
 
 // DriveStatus is a drive's availability and its failure domains.
@@ -24,8 +24,8 @@ type DriveStatus struct {
 	Available bool
 	// Unverified is set if the drive responds but may have been rolled back. Available is then false.
 	Unverified bool
-	Domain     string        // its most likely point of failure: its disk, or its machine
-	Within     [Units]string // its machine, rack and site; "" for none, as with a bucket
+	Domain     string            // its most likely point of failure: its disk, or its machine
+	UnitNames  [UnitCount]string // its machine, rack and site; "" for none, as with a bucket
 }
 
 // Loss is what the loss of a unit would cost.
@@ -70,7 +70,7 @@ type sums struct {
 	classes [classes]Sum
 	drives  map[fsapi.DriveID]*DriveUsage
 	domains map[string]*Sum // by domain, the segments that its loss would make unreadable
-	units   [Units]map[string]*Loss
+	units   [UnitCount]map[string]*Loss
 	layout  partLayout // scratch space for count
 }
 
@@ -83,9 +83,9 @@ func newSums() *sums {
 }
 
 // count adds a segment if sign is 1, and subtracts it if sign is -1.
-func (s *sums) count(sign int64, p *meta.Placed, at map[fsapi.DriveID]DriveStatus) {
+func (s *sums) count(sign int64, p *meta.SegmentState, status map[fsapi.DriveID]DriveStatus) {
 	used := p.Condemned.IsZero()
-	spare := evictableCopies(&p.Segment)
+	evictable := evictableCopies(&p.Segment)
 	for i := range p.Copies {
 		c := &p.Copies[i]
 		for part, id := range c.Drives {
@@ -98,7 +98,7 @@ func (s *sums) count(sign int64, p *meta.Placed, at map[fsapi.DriveID]DriveStatu
 				s.drives[id] = h
 			}
 			h.Parts.add(sign, sign*blob.PartSize(p.Size, c, part))
-			if spare[i] {
+			if evictable[i] {
 				h.Evictable.add(sign, sign*blob.PartSize(p.Size, c, part))
 			}
 			if used && !driveSeenBefore(p.Copies, i, part, id) {
@@ -109,31 +109,31 @@ func (s *sums) count(sign int64, p *meta.Placed, at map[fsapi.DriveID]DriveStatu
 	if !used {
 		return
 	}
-	available := fsapi.Left(p.Copies, func(id fsapi.DriveID) bool { return !at[id].Available })
-	unverified := !readable(available) && MayRead(p.Copies, at, nil)
+	available := fsapi.SurvivingCopies(p.Copies, func(id fsapi.DriveID) bool { return !status[id].Available })
+	unverified := !readable(available) && PossiblyReadable(p.Copies, status, nil)
 	if unverified { // the loss of these drives would still cost it
-		available = reachableCopies(p.Copies, at, nil)
+		available = reachableCopies(p.Copies, status, nil)
 	}
-	s.layout.reset(available, at)
-	left, critical := s.layout.simulateLoss(noLoss, 0)
+	s.layout.reset(available, status)
+	survives, critical := s.layout.simulateLoss(noLoss, 0)
 	class := classify(p, available, len(critical) > 0)
 	if unverified {
 		class = Unverified
 	}
 	s.classes[class].add(sign, sign*p.Size)
-	if !left {
+	if !survives {
 		return
 	}
 	unprotected, colocated := len(critical) > 0, class == Complete && wantsRedundancy(p.Want)
 	for _, d := range critical {
-		sumOf(s.domains, s.layout.names[domains][d]).add(sign, sign*p.Size)
+		sumOf(s.domains, s.layout.names[domainLoss][d]).add(sign, sign*p.Size)
 	}
 	for u := range s.units {
 		for i, name := range s.layout.names[1+u] {
-			left, critical := s.layout.simulateLoss(1+u, i)
+			survives, critical := s.layout.simulateLoss(1+u, i)
 			switch {
 			case name == "":
-			case !left:
+			case !survives:
 				sumOf(s.units[u], name).Unreadable.add(sign, sign*p.Size)
 				if colocated {
 					sumOf(s.units[u], name).Colocated.add(sign, sign*p.Size)
@@ -171,9 +171,9 @@ func evictableCopies(s *fsapi.Segment) []bool {
 	list := make([]bool, len(s.Copies))
 	for i := range s.Copies {
 		c := &s.Copies[i]
-		list[i] = slices.ContainsFunc(s.Want, func(w fsapi.CopySpec) bool { return w.Evictable && c.Is(w) }) &&
+		list[i] = slices.ContainsFunc(s.Want, func(w fsapi.CopySpec) bool { return w.Evictable && c.MatchesLayout(w) }) &&
 			slices.ContainsFunc(s.Want, func(w fsapi.CopySpec) bool {
-				cold := s.Copy(w)
+				cold := s.FindCopy(w)
 				return !w.Evictable && fsapi.TierRank(w.Tier) > fsapi.TierRank(c.Tier) && cold != nil && cold.Complete(w)
 			})
 	}
@@ -181,7 +181,7 @@ func evictableCopies(s *fsapi.Segment) []bool {
 }
 
 // driveSeenBefore reports whether an earlier part of a segment is on the same drive.
-func driveSeenBefore(copies []fsapi.CopyPlace, i, part int, id fsapi.DriveID) bool {
+func driveSeenBefore(copies []fsapi.Placement, i, part int, id fsapi.DriveID) bool {
 	for k := range i {
 		if slices.Contains(copies[k].Drives, id) {
 			return true
@@ -190,20 +190,20 @@ func driveSeenBefore(copies []fsapi.CopyPlace, i, part int, id fsapi.DriveID) bo
 	return slices.Contains(copies[i].Drives[:part], id)
 }
 
-func readable(copies []fsapi.CopyPlace) bool {
-	return slices.ContainsFunc(copies, func(c fsapi.CopyPlace) bool { return c.Readable() })
+func readable(copies []fsapi.Placement) bool {
+	return slices.ContainsFunc(copies, func(c fsapi.Placement) bool { return c.Readable() })
 }
 
 // classify returns a segment's class, given its available copies and whether some domain is a single point of failure.
-func classify(p *meta.Placed, available []fsapi.CopyPlace, hasCritical bool) Class {
+func classify(p *meta.SegmentState, available []fsapi.Placement, hasCritical bool) Class {
 	now := p.Segment
 	now.Copies = available
 	switch {
 	case !readable(available):
 		return Lost
-	case len(now.Owed()) == 0:
+	case len(now.PendingCopies()) == 0:
 		return Complete
-	case p.Since.Equal(p.Created) && countParts(available) == countParts(p.Copies):
+	case p.PendingSince.Equal(p.Created) && countParts(available) == countParts(p.Copies):
 		return Writing
 	case hasCritical:
 		return Critical
@@ -211,7 +211,7 @@ func classify(p *meta.Placed, available []fsapi.CopyPlace, hasCritical bool) Cla
 	return Degraded
 }
 
-func countParts(copies []fsapi.CopyPlace) (n int) {
+func countParts(copies []fsapi.Placement) (n int) {
 	for i := range copies {
 		n += copies[i].Count()
 	}

@@ -26,8 +26,8 @@ import (
 
 // Meta supplies segment records; *meta.Store implements it.
 type Meta interface {
-	WatchPlaced(fn func(meta.PlacedChange))
-	EachPlaced(ctx context.Context, begin func(kv.Seq), fn func(p *meta.Placed) error) error
+	WatchSegments(fn func(meta.SegmentChange))
+	EachSegmentState(ctx context.Context, begin func(kv.Seq), fn func(p *meta.SegmentState) error) error
 }
 
 var _ Meta = (*meta.Store)(nil)
@@ -39,11 +39,11 @@ type Options struct {
 	Drives func() map[fsapi.DriveID]DriveStatus
 	// BadParts, if set, lists the parts that are known to be damaged.
 	BadParts BadParts
-	// Newest is set if another process writes the metadata, and returns its newest batch. There are no change
+	// LatestSeq is set if another process writes the metadata, and returns its newest batch. There are no change
 	// notifications then, so the tally recounts periodically.
-	Newest func() kv.Seq
-	Clock  clock.Clock  // clock.Real
-	Log    *slog.Logger // discards
+	LatestSeq func() kv.Seq
+	Clock     clock.Clock  // clock.Real
+	Log       *slog.Logger // discards
 }
 
 const (
@@ -56,17 +56,17 @@ const (
 type Summary struct {
 	// Ready is set once the first count is complete. Until then the other fields are zero.
 	Ready bool
-	// Behind is set if a drive's status has changed and the counters predate that, or if the record of a damaged
+	// Stale is set if a drive's status has changed and the counters predate that, or if the record of a damaged
 	// segment cannot be read. What the counters show as lost or reduced must still be reported.
-	Behind bool
+	Stale bool
 	// Seq is the newest batch that the counts depend on. Metadata without it may not know
 	// of a copy that is counted here.
-	Seq     kv.Seq
-	Classes map[Class]Sum
-	Absent  Sum // the part of Lost that is due to missing drives alone, not to damage
-	Drives  map[fsapi.DriveID]DriveUsage
-	Domains map[string]Sum         // by failure domain, the segments that its loss would make unreadable
-	Units   [Units]map[string]Loss // by name, what the loss of a unit would cost; those that cost nothing are left out
+	Seq                 kv.Seq
+	Classes             map[Class]Sum
+	LostToMissingDrives Sum // the part of Lost that is due to missing drives alone, not to damage
+	Drives              map[fsapi.DriveID]DriveUsage
+	Domains             map[string]Sum             // by failure domain, the segments that its loss would make unreadable
+	Units               [UnitCount]map[string]Loss // by name, what the loss of a unit would cost; those that cost nothing are left out
 }
 
 // Tally keeps the counters. Safe for concurrent use.
@@ -89,7 +89,7 @@ type generation struct {
 	begun  time.Time
 	// seq is the newest batch in the counted snapshot. Changes that arrive during the scan wait in queued.
 	seq    kv.Seq
-	queued []meta.PlacedChange
+	queued []meta.SegmentChange
 	last   kv.Seq // of the newest change that was counted after the snapshot
 	sums   *sums
 	// allDrives is drives plus the unknown drives that segments refer to.
@@ -101,22 +101,22 @@ func New(o Options) *Tally {
 	o.Clock = cmp.Or(o.Clock, clock.Real)
 	o.Log = cmp.Or(o.Log, slog.New(slog.DiscardHandler))
 	t := &Tally{o: o, kick: make(chan struct{}, 1)}
-	o.Meta.WatchPlaced(t.onChange)
+	o.Meta.WatchSegments(t.onChange)
 	return t
 }
 
-func (t *Tally) onChange(c meta.PlacedChange) {
+func (t *Tally) onChange(c meta.SegmentChange) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.current != nil {
 		t.current.applyChange(c)
 	}
 	if t.next != nil { // the caller owns the records in c
-		t.next.queued = append(t.next.queued, meta.PlacedChange{Seq: c.Seq, Was: clonePlaced(c.Was), Is: clonePlaced(c.Is)})
+		t.next.queued = append(t.next.queued, meta.SegmentChange{Seq: c.Seq, Old: clonePlaced(c.Old), New: clonePlaced(c.New)})
 	}
 }
 
-func clonePlaced(p *meta.Placed) *meta.Placed {
+func clonePlaced(p *meta.SegmentState) *meta.SegmentState {
 	if p == nil {
 		return nil
 	}
@@ -126,17 +126,17 @@ func clonePlaced(p *meta.Placed) *meta.Placed {
 }
 
 // applyChange counts a change unless the snapshot included it. An unknown drive is assumed to be newly added.
-func (n *generation) applyChange(c meta.PlacedChange) {
+func (n *generation) applyChange(c meta.SegmentChange) {
 	if c.Seq <= n.seq {
 		return
 	}
 	n.last = max(n.last, c.Seq)
-	n.add(-1, c.Was, true)
-	n.add(1, c.Is, true)
+	n.add(-1, c.Old, true)
+	n.add(1, c.New, true)
 }
 
 // add adds or subtracts a segment. available is the status assumed for unknown drives.
-func (n *generation) add(sign int64, p *meta.Placed, available bool) {
+func (n *generation) add(sign int64, p *meta.SegmentState, available bool) {
 	if p == nil {
 		return
 	}
@@ -182,24 +182,24 @@ func (t *Tally) setRunning(yes bool) {
 }
 
 func (t *Tally) needsRecount() bool {
-	at := t.o.Drives()
+	status := t.o.Drives()
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.current == nil || !maps.Equal(at, t.current.drives) {
+	if t.current == nil || !maps.Equal(status, t.current.drives) {
 		return true
 	}
-	return t.o.Newest != nil && t.o.Newest() != t.current.seq && t.o.Clock.Now().Sub(t.current.begun) >= recountGap
+	return t.o.LatestSeq != nil && t.o.LatestSeq() != t.current.seq && t.o.Clock.Now().Sub(t.current.begun) >= recountGap
 }
 
 func (t *Tally) recount(ctx context.Context) error {
 	t.counting.Lock()
 	defer t.counting.Unlock()
-	at := t.o.Drives()
-	n := &generation{drives: at, allDrives: maps.Clone(at), begun: t.o.Clock.Now(), sums: newSums()}
+	status := t.o.Drives()
+	n := &generation{drives: status, allDrives: maps.Clone(status), begun: t.o.Clock.Now(), sums: newSums()}
 	t.mu.Lock()
 	t.next = n
 	t.mu.Unlock()
-	err := t.o.Meta.EachPlaced(ctx, func(seq kv.Seq) { n.seq = seq }, func(p *meta.Placed) error {
+	err := t.o.Meta.EachSegmentState(ctx, func(seq kv.Seq) { n.seq = seq }, func(p *meta.SegmentState) error {
 		n.add(1, p, false)
 		return nil
 	})
@@ -257,7 +257,7 @@ func (t *Tally) Wait(ctx context.Context) error {
 }
 
 func (t *Tally) summary(behind bool) Summary {
-	out := Summary{Behind: behind, Classes: map[Class]Sum{}, Drives: map[fsapi.DriveID]DriveUsage{}, Domains: map[string]Sum{}}
+	out := Summary{Stale: behind, Classes: map[Class]Sum{}, Drives: map[fsapi.DriveID]DriveUsage{}, Domains: map[string]Sum{}}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.current == nil {

@@ -67,21 +67,21 @@ func (r *rig) tally() *redundancy.Tally {
 // add records a segment that should have n replicas, and has them on some drives.
 func (r *rig) add(n int, on ...fsapi.DriveID) fsapi.SegmentID {
 	r.t.Helper()
-	return r.record(fsapi.CopySpec{Tier: "hot", Replicas: n}, fsapi.CopyPlace{Tier: "hot", Drives: on})
+	return r.record(fsapi.CopySpec{Tier: "hot", Replicas: n}, fsapi.Placement{Tier: "hot", Drives: on})
 }
 
 // shards records a segment that should have k+m shards, and has them.
 func (r *rig) shards(k, m int, on ...fsapi.DriveID) {
 	r.t.Helper()
-	r.record(fsapi.CopySpec{Tier: "hot", K: k, M: m}, fsapi.CopyPlace{Tier: "hot", K: k, M: m, Drives: on})
+	r.record(fsapi.CopySpec{Tier: "hot", K: k, M: m}, fsapi.Placement{Tier: "hot", K: k, M: m, Drives: on})
 }
 
-func (r *rig) record(want fsapi.CopySpec, has fsapi.CopyPlace) fsapi.SegmentID {
+func (r *rig) record(want fsapi.CopySpec, has fsapi.Placement) fsapi.SegmentID {
 	r.t.Helper()
 	r.next++
 	s := fsapi.Segment{
 		ID: fsapi.SegmentID{1, r.next}, Volume: 1, Size: 100, Payload: 90, Frames: 1, Created: time.Unix(int64(r.next), 0),
-		Want: []fsapi.CopySpec{want}, Copies: []fsapi.CopyPlace{has},
+		Want: []fsapi.CopySpec{want}, Copies: []fsapi.Placement{has},
 	}
 	if _, err := r.meta.Relocate(r.t.Context(), 1, []fsapi.Segment{s}, nil); err != nil {
 		r.t.Fatal(err)
@@ -93,7 +93,7 @@ func (r *rig) record(want fsapi.CopySpec, has fsapi.CopyPlace) fsapi.SegmentID {
 func (r *rig) put(id fsapi.SegmentID, on ...fsapi.DriveID) {
 	r.t.Helper()
 	if _, err := r.meta.ChangeSegment(r.t.Context(), id, func(s *fsapi.Segment) error {
-		s.Copies = []fsapi.CopyPlace{{Tier: "hot", Drives: on}}
+		s.Copies = []fsapi.Placement{{Tier: "hot", Drives: on}}
 		return nil
 	}); err != nil {
 		r.t.Fatal(err)
@@ -104,7 +104,7 @@ func (r *rig) put(id fsapi.SegmentID, on ...fsapi.DriveID) {
 func want(t *testing.T, y *redundancy.Tally, when string, bytes ...int64) redundancy.Summary {
 	t.Helper()
 	s, err := y.Summary(t.Context())
-	if err != nil || !s.Ready || s.Behind {
+	if err != nil || !s.Ready || s.Stale {
 		t.Fatalf("%s: %+v, %v", when, s, err)
 	}
 	for c, n := range bytes {
@@ -159,17 +159,17 @@ func TestDrivesThatGoAndComeBack(t *testing.T) {
 // with shards.
 func TestUnits(t *testing.T) {
 	r := newRig(t, 7)
-	for id, in := range map[fsapi.DriveID][redundancy.Units]string{
+	for id, in := range map[fsapi.DriveID][redundancy.UnitCount]string{
 		1: {"n1", "a", "cellar"}, 2: {"n1", "a", "cellar"}, 3: {"n2", "a", "cellar"}, 4: {"n2", "a", "cellar"}, 5: {"n3", "b", "cellar"}, 6: {"n3", "b", "cellar"}, 7: {},
 	} {
-		r.at[id] = redundancy.DriveStatus{Available: true, Domain: id.String(), Within: in}
+		r.at[id] = redundancy.DriveStatus{Available: true, Domain: id.String(), UnitNames: in}
 		if in[0] != "" {
-			r.at[id] = redundancy.DriveStatus{Available: true, Domain: in[0], Within: in}
+			r.at[id] = redundancy.DriveStatus{Available: true, Domain: in[0], UnitNames: in}
 		}
 	}
 	y := r.tally()
 	sum := func(n int64) redundancy.Sum { return redundancy.Sum{Segments: n, Bytes: n * 100} }
-	check := func(when string, want [redundancy.Units]map[string]redundancy.Loss) {
+	check := func(when string, want [redundancy.UnitCount]map[string]redundancy.Loss) {
 		t.Helper()
 		s, err := y.Summary(t.Context())
 		if err != nil {
@@ -184,7 +184,7 @@ func TestUnits(t *testing.T) {
 	r.add(2, 4, 5) // in two racks
 	r.add(2, 6, 7) // on a machine and in a bucket
 	together, lost := redundancy.Loss{Unreadable: sum(1), Colocated: sum(1)}, redundancy.Loss{Unreadable: sum(1)}
-	check("copies", [redundancy.Units]map[string]redundancy.Loss{
+	check("copies", [redundancy.UnitCount]map[string]redundancy.Loss{
 		{"n1": {sum(1), sum(1), sum(1)}, "n2": {Unprotected: sum(2)}, "n3": {Unprotected: sum(2)}},
 		{"a": {sum(2), sum(2), sum(1)}, "b": {Unprotected: sum(2)}},
 		{"cellar": {sum(3), sum(3), sum(1)}},
@@ -196,11 +196,11 @@ func TestUnits(t *testing.T) {
 	}
 
 	r.shards(4, 2, 1, 2, 3, 4, 5, 6) // two on each machine: all of one may be lost
-	check("4+2 shards on three machines", [redundancy.Units]map[string]redundancy.Loss{
+	check("4+2 shards on three machines", [redundancy.UnitCount]map[string]redundancy.Loss{
 		{"n1": {Unprotected: sum(1)}, "n2": {Unprotected: sum(1)}, "n3": {Unprotected: sum(1)}}, {"a": together, "b": {Unprotected: sum(1)}}, {"cellar": together},
 	})
 	r.set(6, false)
-	check("without one of them", [redundancy.Units]map[string]redundancy.Loss{{"n1": lost, "n2": lost}, {"a": lost}, {"cellar": lost}})
+	check("without one of them", [redundancy.UnitCount]map[string]redundancy.Loss{{"n1": lost, "n2": lost}, {"a": lost}, {"cellar": lost}})
 	r.set(6, true)
 	for _, id := range r.all[4:] {
 		if err := r.meta.Condemn(t.Context(), id); err != nil {
@@ -208,7 +208,7 @@ func TestUnits(t *testing.T) {
 		}
 	}
 	r.add(1, 3) // is as its policy asks
-	check("one copy", [redundancy.Units]map[string]redundancy.Loss{{"n2": lost}, {"a": lost}, {"cellar": lost}})
+	check("one copy", [redundancy.UnitCount]map[string]redundancy.Loss{{"n2": lost}, {"a": lost}, {"cellar": lost}})
 }
 
 // What is added up change by change, while others count, is what a count finds.
@@ -238,7 +238,7 @@ func TestChangesAddUp(t *testing.T) {
 		}
 	}
 	got, err := y.Summary(t.Context())
-	for err == nil && got.Behind {
+	for err == nil && got.Stale {
 		got, err = y.Summary(t.Context())
 	}
 	if err != nil {
@@ -263,9 +263,9 @@ func TestUnverifiedIsNotLost(t *testing.T) {
 	r.shards(2, 1, 1, 2, 3)
 	missing, spared, away := r.add(1, 1), r.add(2, 1, 2), r.add(1, 3)
 	var found []fsapi.SegmentID
-	y := redundancy.New(redundancy.Options{Meta: r.meta, Drives: r.places, BadParts: func(ctx context.Context, fn func(*meta.Placed, []fsapi.DriveID)) error {
+	y := redundancy.New(redundancy.Options{Meta: r.meta, Drives: r.places, BadParts: func(ctx context.Context, fn func(*meta.SegmentState, []fsapi.DriveID)) error {
 		for _, id := range found {
-			s, _, err := r.meta.PlacedSegment(ctx, id)
+			s, _, err := r.meta.SegmentState(ctx, id)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -285,13 +285,13 @@ func TestUnverifiedIsNotLost(t *testing.T) {
 func TestUnreadableDamageIsBehind(t *testing.T) {
 	r := newRig(t, 1)
 	r.add(1, 1)
-	y := redundancy.New(redundancy.Options{Meta: r.meta, Drives: r.places, BadParts: func(context.Context, func(*meta.Placed, []fsapi.DriveID)) error {
+	y := redundancy.New(redundancy.Options{Meta: r.meta, Drives: r.places, BadParts: func(context.Context, func(*meta.SegmentState, []fsapi.DriveID)) error {
 		return fsapi.IO
 	}})
 	if err := y.Wait(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if s, err := y.Summary(t.Context()); err != nil || !s.Ready || !s.Behind {
-		t.Errorf("Ready is %v, Behind %v, error %v", s.Ready, s.Behind, err)
+	if s, err := y.Summary(t.Context()); err != nil || !s.Ready || !s.Stale {
+		t.Errorf("Ready is %v, Behind %v, error %v", s.Ready, s.Stale, err)
 	}
 }

@@ -30,9 +30,9 @@ func isAutomatic(args []string) bool { return len(args) == 2 && args[1] == rebal
 
 // tierDrives summarizes the directory drives of a tier at the last check.
 type tierDrives struct {
-	Count int    `json:"count"`
-	Sum   uint64 `json:"sum,string"`      // of their IDs, to detect a swapped drive
-	Grown int64  `json:"grown,omitempty"` // Unix ms when a drive was added; 0 once the tier is rebalanced
+	Count     int    `json:"count"`
+	IDSum     uint64 `json:"sum,string"`      // detects a swapped drive
+	GrownAtMs int64  `json:"grown,omitempty"` // Unix ms when a drive was added; 0 once the tier is rebalanced
 }
 
 // RebalanceNote explains to the user how a new drive of this kind receives existing data.
@@ -54,12 +54,12 @@ func (u *scheduler) startDueRebalances(ctx context.Context) error {
 	}
 	var errs []error
 	for name, t := range tiers {
-		if t.Grown == 0 || degraded[name] || u.ageOf(t.Grown) < u.o.RebalanceAfter {
+		if t.GrownAtMs == 0 || degraded[name] || u.ageOf(t.GrownAtMs) < u.o.RebalanceAfter {
 			continue
 		}
-		finished, err := u.startRebalance(ctx, name, time.UnixMilli(t.Grown))
+		finished, err := u.startRebalance(ctx, name, time.UnixMilli(t.GrownAtMs))
 		if errs = append(errs, err); finished {
-			t.Grown = 0
+			t.GrownAtMs = 0
 			tiers[name] = t
 		}
 	}
@@ -90,16 +90,16 @@ func (u *scheduler) countDrives(ctx context.Context) (tiers map[string]tierDrive
 			continue
 		}
 		t := tiers[r.Tier]
-		t.Count, t.Sum = t.Count+1, t.Sum+uint64(r.ID)
+		t.Count, t.IDSum = t.Count+1, t.IDSum+uint64(r.ID)
 		tiers[r.Tier] = t
-		if at, offline := table.Offline[r.ID.String()]; offline && u.ageOf(at) < rebalanceOutage {
+		if at, offline := table.OfflineSince[r.ID.String()]; offline && u.ageOf(at) < rebalanceOutage {
 			degraded[r.Tier] = true
 		}
 	}
 	for name, t := range tiers {
 		prev := table.Tiers[name]
-		if t.Grown = prev.Grown; table.Tiers != nil && t.Sum != prev.Sum && t.Count >= prev.Count {
-			t.Grown = u.o.Clock.Now().UnixMilli()
+		if t.GrownAtMs = prev.GrownAtMs; table.Tiers != nil && t.IDSum != prev.IDSum && t.Count >= prev.Count {
+			t.GrownAtMs = u.o.Clock.Now().UnixMilli()
 		}
 		tiers[name] = t
 	}
@@ -115,10 +115,10 @@ func (u *scheduler) driveReturned(ctx context.Context, id fsapi.DriveID, wasOffl
 	}
 	name := d.Info().Tier
 	t, known := u.drives.stored.Tiers[name]
-	if drained := u.drives.needJob[id] == drive.Draining; !known || !drained && (!wasOffline || t.Grown == 0) {
+	if drained := u.drives.needJob[id] == drive.Draining; !known || !drained && (!wasOffline || t.GrownAtMs == 0) {
 		return nil
 	}
-	t.Grown = u.o.Clock.Now().UnixMilli()
+	t.GrownAtMs = u.o.Clock.Now().UnixMilli()
 	u.drives.stored.Tiers[name] = t
 	return u.saveSchedule(ctx)
 }

@@ -20,12 +20,12 @@ type CollectReport struct {
 	unreadable []fsapi.Segment // dead but unreadable: to be checked by a full metadata scan
 }
 
-// Collect deletes segments without live data in two steps (D4). First it condemns a segment whose live count is zero.
-// After Options.Delay, the segment's own directory must prove that no chunk record points into it. Collect then deletes
-// the record, syncs, and only then deletes the parts. Without that proof the segment is kept.
+// Collect deletes segments without live data in two steps (deletion fails closed, D4). First it condemns a segment whose live count
+// is zero. After Options.DeleteDelay, the segment's own directory must prove that no chunk record points into it. Collect then
+// deletes the record, syncs, and only then deletes the parts. Without that proof the segment is kept.
 //
-// o.Now skips the delay. With o.Unreadable, a full metadata scan replaces a directory that is damaged in every copy,
-// provided that all drives of the segment are readable.
+// o.SkipDelay skips the delay. With o.DeleteUnreadable, a full metadata scan replaces a directory that is damaged in
+// every copy, provided that all drives of the segment are readable.
 func (u *collector) Collect(ctx context.Context, o GCOptions) (CollectReport, error) {
 	var r CollectReport
 	err := u.collectInto(ctx, o, &r)
@@ -39,8 +39,8 @@ func (u *collector) collectInto(ctx context.Context, o GCOptions, r *CollectRepo
 		return err
 	}
 	defer unlock()
-	if o.Now {
-		if err := u.defrag.shipRecentSwaps(ctx); err != nil {
+	if o.SkipDelay {
+		if err := u.defrag.backUpRecentSwaps(ctx); err != nil {
 			return err
 		}
 	}
@@ -66,7 +66,7 @@ func (u *collector) nextCandidates(ctx context.Context, after *fsapi.SegmentID) 
 	var page []meta.SegmentUse
 	err := u.o.Meta.Segments(ctx, *after, func(s meta.SegmentUse) bool {
 		*after = s.ID
-		if s.Live <= 0 || !s.Condemned.IsZero() {
+		if s.LiveBytes <= 0 || !s.Condemned.IsZero() {
 			page = append(page, s)
 		}
 		return len(page) < maxCandidates
@@ -77,11 +77,11 @@ func (u *collector) nextCandidates(ctx context.Context, after *fsapi.SegmentID) 
 // collectSegment condemns, reinstates or deletes one candidate, as its state requires.
 func (u *collector) collectSegment(ctx context.Context, s meta.SegmentUse, o GCOptions, r *CollectReport) error {
 	switch {
-	case s.Live < 0:
-		u.reportSkipped(&r.Skipped, SkippedItem{Segment: s.ID, Err: fsapi.Errorf(fsapi.Corrupt, "%d bytes are counted live: run fsck", s.Live)})
+	case s.LiveBytes < 0:
+		u.reportSkipped(&r.Skipped, SkippedItem{Segment: s.ID, Err: fsapi.Errorf(fsapi.Corrupt, "%d bytes are counted live: run fsck", s.LiveBytes)})
 		return nil
-	case s.Live > 0:
-		return ignoreNotExist(u.o.Meta.Absolve(ctx, s.ID))
+	case s.LiveBytes > 0:
+		return ignoreNotExist(u.o.Meta.Uncondemn(ctx, s.ID))
 	case s.Condemned.IsZero():
 		err := u.o.Meta.Condemn(ctx, s.ID)
 		if errors.Is(err, fsapi.Busy) || errors.Is(err, fsapi.NotExist) {
@@ -91,15 +91,15 @@ func (u *collector) collectSegment(ctx context.Context, s meta.SegmentUse, o GCO
 			return err
 		}
 		r.Condemned++
-		if !o.Now {
+		if !o.SkipDelay {
 			return nil
 		}
 	}
-	if age := u.o.Clock.Now().Sub(s.Condemned); !o.Now && age < u.o.Delay {
+	if age := u.o.Clock.Now().Sub(s.Condemned); !o.SkipDelay && age < u.o.DeleteDelay {
 		r.Waiting++
 		return nil
 	}
-	if !o.Now && !u.copies.mayDelete(&s.Segment) {
+	if !o.SkipDelay && !u.copies.mayDelete(&s.Segment) {
 		r.Waiting++
 		return nil
 	}
@@ -118,7 +118,7 @@ func (u *collector) verifyAndDelete(ctx context.Context, s fsapi.Segment, o GCOp
 	if len(s.Copies) == 0 { // lost with its drive: only the record remains
 		return u.deleteSegment(ctx, s, nil, r)
 	}
-	if u.o.Retain != nil && u.o.Retain(&s) || u.successors.stillAwaited(ctx, &s) {
+	if u.o.MustKeep != nil && u.o.MustKeep(&s) || u.successors.stillAwaited(ctx, &s) {
 		r.Waiting++
 		return nil
 	}
@@ -126,7 +126,7 @@ func (u *collector) verifyAndDelete(ctx context.Context, s fsapi.Segment, o GCOp
 	switch {
 	case err != nil && ctx.Err() != nil:
 		return err
-	case err != nil && (o.Unreadable || isLost(&s)) && fsapi.KindOf(err) != fsapi.NotSupported && len(u.copies.unreadableDrives(&s)) == 0:
+	case err != nil && (o.DeleteUnreadable || isLost(&s)) && fsapi.KindOf(err) != fsapi.NotSupported && len(u.copies.unreadableDrives(&s)) == 0:
 		r.unreadable = append(r.unreadable, s)
 		return nil
 	case err != nil:
@@ -162,7 +162,7 @@ func (u *collector) deleteUnreadableSegments(ctx context.Context, r *CollectRepo
 	for _, s := range r.unreadable {
 		ids[s.ID] = true
 	}
-	referrers, err := u.o.Meta.Referred(ctx, ids)
+	referrers, err := u.o.Meta.ReferencedSegments(ctx, ids)
 	if err != nil {
 		return err
 	}
@@ -186,7 +186,7 @@ func (u *collector) deleteSegment(ctx context.Context, s fsapi.Segment, chunks [
 	switch {
 	case errors.Is(err, fsapi.Busy):
 		u.reportSkipped(&r.Skipped, SkippedItem{Segment: s.ID, Err: err})
-		return ignoreNotExist(u.o.Meta.Absolve(ctx, s.ID))
+		return ignoreNotExist(u.o.Meta.Uncondemn(ctx, s.ID))
 	case err != nil:
 		return err
 	}
@@ -196,8 +196,8 @@ func (u *collector) deleteSegment(ctx context.Context, s fsapi.Segment, chunks [
 		return err
 	}
 	r.Deleted++
-	u.count.deleted.Add(1)
-	u.o.Store.Forget(s.ID)
+	u.counters.deleted.Add(1)
+	u.o.Store.InvalidateLocation(s.ID)
 	for i := range s.Copies {
 		for n, id := range s.Copies[i].Drives {
 			if id != 0 {
@@ -209,7 +209,7 @@ func (u *collector) deleteSegment(ctx context.Context, s fsapi.Segment, chunks [
 }
 
 // deletePart deletes one replica or shard. On failure the part is left to the orphan sweep.
-func (u *collector) deletePart(ctx context.Context, s fsapi.Segment, c *fsapi.CopyPlace, n int, r *CollectReport) {
+func (u *collector) deletePart(ctx context.Context, s fsapi.Segment, c *fsapi.Placement, n int, r *CollectReport) {
 	if err := u.o.Store.RemovePart(ctx, s.ID, c, n); err != nil {
 		if u.o.Drives.State(c.Drives[n]).Readable() { // an offline drive is already logged
 			u.o.Log.Info("a dead replica is left to the orphan sweep", "segment", s.ID, "drive", c.Drives[n], "err", err)
@@ -218,5 +218,5 @@ func (u *collector) deletePart(ctx context.Context, s fsapi.Segment, c *fsapi.Co
 	}
 	size := blob.PartSize(s.Size, c, n)
 	r.Bytes += size
-	u.count.bytesFreed.Add(uint64(size))
+	u.counters.bytesFreed.Add(uint64(size))
 }

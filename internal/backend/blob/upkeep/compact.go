@@ -21,17 +21,17 @@ const maxCandidates = 1024
 
 // CompactReport is the result of Compact.
 type CompactReport struct {
-	Segments int   // whose live frames were moved
-	Chunks   int   // moved
-	Bytes    int64 // plaintext size of those chunks
-	Waiting  int   // segments postponed because moving their data now would reduce its redundancy
-	Why      error // the reason for one of them
-	Skipped  []SkippedItem
+	Segments  int   // whose live frames were moved
+	Chunks    int   // moved
+	Bytes     int64 // plaintext size of those chunks
+	Waiting   int   // segments postponed because moving their data now would reduce its redundancy
+	WaitCause error // the reason for one of them
+	Skipped   []SkippedItem
 }
 
 func (r *CompactReport) addPostponed(n int, why error) {
 	r.Waiting += n
-	r.Why = why
+	r.WaitCause = why
 }
 
 // mergePass adds the result of a later pass. That pass revisited the postponed and skipped segments, so its lists
@@ -65,12 +65,12 @@ func (u *compactor) Vacate(ctx context.Context, id fsapi.SegmentID) (bool, error
 		return false, err
 	}
 	defer unlock()
-	p, live, err := u.o.Meta.PlacedSegment(ctx, id)
+	p, live, err := u.o.Meta.SegmentState(ctx, id)
 	if err == nil {
-		err = u.compactGroup(ctx, []meta.SegmentUse{{Segment: p.Segment, Live: live}}, &CompactReport{})
+		err = u.compactGroup(ctx, []meta.SegmentUse{{Segment: p.Segment, LiveBytes: live}}, &CompactReport{})
 	}
 	if err == nil {
-		_, live, err = u.o.Meta.PlacedSegment(ctx, id)
+		_, live, err = u.o.Meta.SegmentState(ctx, id)
 	}
 	return err == nil && live == 0, err
 }
@@ -100,7 +100,7 @@ func maxSegmentID() (id fsapi.SegmentID) {
 // runCompact implements JobCompact for the segments that exist when it starts. It skips its own output, or it might
 // never finish: highly compressible data yields small segments again.
 func (u *compactor) runCompact(ctx context.Context, t *job.Task) error {
-	_, after := cursorSegment(t.Cursor(), 0)
+	_, after := parseSegmentCursor(t.Cursor(), 0)
 	var until fsapi.SegmentID
 	if err := u.o.Meta.Segments(ctx, after, func(s meta.SegmentUse) bool {
 		until = s.ID
@@ -117,10 +117,10 @@ func (u *compactor) runCompact(ctx context.Context, t *job.Task) error {
 		}
 		all.Segments += r.Segments
 		if r.Waiting > 0 {
-			all.addPostponed(r.Waiting, r.Why)
+			all.addPostponed(r.Waiting, r.WaitCause)
 		}
 		all.Skipped = append(all.Skipped, r.Skipped[:min(len(r.Skipped), 1)]...)
-		if err := t.Step(ctx, slices.Clone(last[:]), int64(r.Segments), r.Bytes); err != nil {
+		if err := t.Advance(ctx, slices.Clone(last[:]), int64(r.Segments), r.Bytes); err != nil {
 			return err
 		}
 		if last == after {
@@ -131,9 +131,9 @@ func (u *compactor) runCompact(ctx context.Context, t *job.Task) error {
 	u.noteOutcome(all.Segments > 0 && all.Waiting == 0)
 	switch {
 	case len(all.Skipped) > 0:
-		t.Note("kept because it may still be needed: " + all.Skipped[0].String())
+		t.SetNote("kept because it may still be needed: " + all.Skipped[0].String())
 	case all.Waiting > 0:
-		t.Note(fmt.Sprintf("%d segments are left for later: %v", all.Waiting, all.Why))
+		t.SetNote(fmt.Sprintf("%d segments are left for later: %v", all.Waiting, all.WaitCause))
 	}
 	return nil
 }
@@ -185,9 +185,9 @@ func (u *compactor) findCandidates(ctx context.Context, after, until fsapi.Segme
 		}
 		last = s.ID
 		switch {
-		case liveBelow(s, u.o.LiveRatio), liveBelow(s, fullRatio) && lowOnSpace(s):
+		case liveBelow(s, u.o.LiveRatio), liveBelow(s, lowSpaceLiveRatio) && lowOnSpace(s):
 			addCandidate(s)
-		case s.Live > 0 && s.Payload < tiny:
+		case s.LiveBytes > 0 && s.Payload < tiny:
 			small = append(small, s)
 		}
 		return len(cands) < limit && len(small) < maxCandidates
@@ -206,12 +206,12 @@ func (u *compactor) findCandidates(ctx context.Context, after, until fsapi.Segme
 	return cands, last, err
 }
 
-// fullRatio is the minimum Options.LiveRatio on nearly full drives. This fraction of a segment fits in their scratch space.
-const fullRatio = 0.75
+// lowSpaceLiveRatio is the minimum Options.LiveRatio on nearly full drives. This fraction of a segment fits in their scratch space.
+const lowSpaceLiveRatio = 0.75
 
 // liveBelow reports whether the live fraction of a segment is above zero and below ratio.
 func liveBelow(s meta.SegmentUse, ratio float64) bool {
-	return s.Live > 0 && float64(s.Live) < ratio*float64(s.Payload)
+	return s.LiveBytes > 0 && float64(s.LiveBytes) < ratio*float64(s.Payload)
 }
 
 // nearlyFull reports whether the drives of a pinned copy lack the space for one segment. Sleeping drives are measured
@@ -257,7 +257,7 @@ const lowSpaceBatch = 4 << 20
 func (u *compactor) compactGroup(ctx context.Context, group []meta.SegmentUse, r *CompactReport) error {
 	emptied, err := u.rewriteGroup(ctx, group, u.o.BatchBytes, r)
 	if errors.Is(err, fsapi.NoSpace) {
-		group = slices.SortedStableFunc(slices.Values(group), func(a, b meta.SegmentUse) int { return cmp.Compare(a.Live, b.Live) })
+		group = slices.SortedStableFunc(slices.Values(group), func(a, b meta.SegmentUse) int { return cmp.Compare(a.LiveBytes, b.LiveBytes) })
 		emptied, err = u.rewriteGroup(drive.Reclaiming(ctx), group, min(u.o.BatchBytes, lowSpaceBatch), r)
 	}
 	if errors.Is(err, fsapi.NoSpace) {
@@ -272,7 +272,7 @@ func (u *compactor) compactGroup(ctx context.Context, group []meta.SegmentUse, r
 	}
 	if err == nil {
 		r.Segments += emptied
-		u.count.compacted.Add(uint64(emptied))
+		u.counters.compacted.Add(uint64(emptied))
 	}
 	return err
 }
@@ -288,13 +288,13 @@ type scratchUse struct {
 // several half-moved ones could exhaust it permanently. REQUIRES mu.
 func (u *compactor) compactIntoScratch(ctx context.Context, group []meta.SegmentUse, r *CompactReport) error {
 	// A segment that remains long after its delay was skipped by Collect: stop waiting for it.
-	if isRecent(u.o.Clock.Now(), u.scratch.at, u.o.Delay+compactBackoff) {
+	if isRecent(u.o.Clock.Now(), u.scratch.at, u.o.DeleteDelay+compactBackoff) {
 		if _, err := u.o.Meta.Segment(ctx, u.scratch.segment); !errors.Is(err, fsapi.NotExist) {
 			return err
 		}
 	}
 	for i, s := range group {
-		if !liveBelow(s, max(u.o.LiveRatio, fullRatio)) {
+		if !liveBelow(s, max(u.o.LiveRatio, lowSpaceLiveRatio)) {
 			continue
 		}
 		emptied, err := u.rewriteGroup(drive.LastResort(ctx), group[i:i+1], min(u.o.BatchBytes, lowSpaceBatch), r)
@@ -304,7 +304,7 @@ func (u *compactor) compactIntoScratch(ctx context.Context, group []meta.Segment
 		if emptied > 0 { // else it cannot be read
 			u.scratch = scratchUse{s.ID, u.o.Clock.Now()}
 			r.Segments++
-			u.count.compacted.Add(1)
+			u.counters.compacted.Add(1)
 			return nil
 		}
 	}
@@ -362,7 +362,7 @@ func (u *compactor) moveLiveFrames(ctx context.Context, w *rewriter, s meta.Segm
 		if err != nil {
 			return err
 		}
-		err = u.o.Store.SweepChunks(ctx, s.Volume, live, func(i int, data []byte, err error) error {
+		err = u.o.Store.ScanChunks(ctx, s.Volume, live, func(i int, data []byte, err error) error {
 			e := owners[i]
 			if err == nil {
 				err = w.add(ctx, e.Chunk, live[i].Loc, e.Ino, e.FileOff, data)

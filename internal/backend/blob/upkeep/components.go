@@ -14,11 +14,11 @@ import (
 
 // sharedState is embedded in every component.
 type sharedState struct {
-	o       Options
-	limiter *ratelimit.Limiter // shared by all jobs
-	count   counters
-	skipped skippedSet // items that could not be proven dead or could not be read
-	started time.Time
+	o        Options
+	limiter  *ratelimit.Limiter // shared by all jobs
+	counters counters
+	skipped  skippedSet // items that could not be proven dead or could not be read
+	started  time.Time
 }
 
 // copyManager adds, moves and removes the replicas and shards of recorded segments.
@@ -57,8 +57,8 @@ type defragmenter struct {
 	compactor *compactor
 	surveyMu  stepMutex
 	lastJob   time.Time // owned by startDueDefrag
-	// unshipped is the time of the last swap, unless the copies of the metadata are known to have it.
-	unshipped atomic.Pointer[time.Time]
+	// swapAwaitingBackup is the time of the last extent swap, or nil if the metadata backups are known to have it.
+	swapAwaitingBackup atomic.Pointer[time.Time]
 }
 
 // pendingCopier writes the copies that segments still lack, and applies back-pressure to writers when the backlog is
@@ -88,7 +88,7 @@ type scrubber struct {
 	mu     stepMutex // held by Scrub
 }
 
-// collector is the garbage collector. It deletes only data that is proven dead (D4).
+// collector is the garbage collector. It deletes only data that is proven dead (deletion fails closed, D4).
 type collector struct {
 	*sharedState
 	copies     *copyManager
@@ -114,19 +114,19 @@ type migrator struct {
 	copies    *copyManager
 	copier    *pendingCopier
 	collector *collector
-	// moving serializes jobs per segment. Otherwise a rescue and a repair would both copy the same parts.
-	moving keymutex.Mutex
+	// moveLocks serializes jobs per segment. Otherwise a rescue and a repair would both copy the same parts.
+	moveLocks keymutex.Mutex
 }
 
 // rechecker updates the layout of files whose storage policy has changed.
 type rechecker struct {
 	*sharedState
-	copier   *pendingCopier
-	migrator *migrator
-	runner   *job.Runner
-	mu       stepMutex                    // held by runPass
-	failed   map[recheckID]recheckFailure // guarded by mu
-	large    map[recheckID]bool           // trees that wait for a job; guarded by mu
+	copier     *pendingCopier
+	migrator   *migrator
+	runner     *job.Runner
+	mu         stepMutex                    // held by runPass
+	failed     map[recheckID]recheckFailure // guarded by mu
+	largeTrees map[recheckID]bool           // trees that wait for a job; guarded by mu
 }
 
 // scheduler starts jobs on a schedule, on drive state changes and on request.
@@ -141,10 +141,10 @@ type scheduler struct {
 }
 
 func newComponents(o Options) *Upkeep {
-	m := &sharedState{o: o, limiter: ratelimit.New(o.Clock, o.Rate), started: o.Clock.Now()}
+	m := &sharedState{o: o, limiter: ratelimit.New(o.Clock, o.BytesPerSecond), started: o.Clock.Now()}
 	u := &Upkeep{sharedState: m}
 	u.copyManager = &copyManager{sharedState: m, locks: newSegmentLocks(), wantMu: newStepMutex(), spindown: spindownBatcher{
-		minBytes: o.GatherBytes, maxDelay: o.GatherTime, awakeFor: 2 * o.GCEvery, began: m.started, tiers: make(map[string]*tierBatch),
+		minBytes: o.SpindownBatchBytes, maxDelay: o.SpindownMaxDelay, awakeFor: 2 * o.GCEvery, began: m.started, tiers: make(map[string]*tierBatch),
 	}}
 	u.journalPacker = &journalPacker{sharedState: m, copies: u.copyManager, mu: newStepMutex()}
 	u.compactor = &compactor{sharedState: m, copies: u.copyManager, mu: newStepMutex()}
@@ -157,7 +157,7 @@ func newComponents(o Options) *Upkeep {
 	u.reencryptor = &reencryptor{sharedState: m, copies: u.copyManager, packer: u.journalPacker, compactor: u.compactor, collector: u.collector, mu: newStepMutex()}
 	u.migrator = &migrator{sharedState: m, copies: u.copyManager, copier: u.pendingCopier, collector: u.collector}
 	u.rechecker = &rechecker{
-		sharedState: m, copier: u.pendingCopier, migrator: u.migrator, mu: newStepMutex(), failed: map[recheckID]recheckFailure{}, large: map[recheckID]bool{},
+		sharedState: m, copier: u.pendingCopier, migrator: u.migrator, mu: newStepMutex(), failed: map[recheckID]recheckFailure{}, largeTrees: map[recheckID]bool{},
 	}
 	u.scheduler = &scheduler{sharedState: m, copier: u.pendingCopier, collector: u.collector, reencryptor: u.reencryptor, defrag: defrag, drives: w}
 	return u

@@ -12,10 +12,13 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Every operation in this file changes the placement of a segment in the same order: write the new parts, update the
-// record, and only then delete unreferenced parts. Each re-reads the record in its transaction, so operations on one
-// segment may run concurrently; the loser of a slot removes its part again. No part is deleted while another operation
-// writes to the segment (see segmentLocks), because that writer may accept an existing blob as its own.
+// A copy is one layout of a segment on one tier, and its parts are its replicas or shards. A pinned copy is one that
+// may not be evicted. Surplus parts are those that no wanted copy needs.
+//
+// Placement always changes in this order: write the new parts, update the record, and only then delete unreferenced
+// parts. Each operation re-reads the record in its transaction, so several may run on one segment; the loser of a slot
+// removes its part again. No part is deleted while another operation writes to the segment (see segmentLocks), because
+// that writer may accept an existing blob as its own.
 
 // CompleteCopies writes the missing copies of a segment and, once none is missing, removes surplus ones. After an
 // error, the parts that were written remain recorded.
@@ -30,7 +33,7 @@ func (u *copyManager) completeCopiesExcept(ctx context.Context, id fsapi.Segment
 		return ignoreNotExist(err)
 	}
 	var errs []error
-	for _, spec := range seg.Owed() {
+	for _, spec := range seg.PendingCopies() {
 		if deferred(spec, seg.Size) {
 			continue
 		}
@@ -41,7 +44,7 @@ func (u *copyManager) completeCopiesExcept(ctx context.Context, id fsapi.Segment
 	if len(errs) > 0 {
 		return errors.Join(errs...)
 	}
-	if len(seg.Owed()) > 0 {
+	if len(seg.PendingCopies()) > 0 {
 		return nil // a copy was deferred
 	}
 	return u.dropSurplus(ctx, id)
@@ -83,10 +86,10 @@ func (u *copyManager) unreadableDrives(seg *fsapi.Segment) []fsapi.DriveID {
 // recordParts adds durable parts to a segment's record. It deletes the parts whose slot is taken, or all of them if the
 // segment is gone. If the outcome of the commit is unknown, they stay. It continues despite cancellation so as not to
 // leave strays. The caller holds the segment's write lock.
-func (u *copyManager) recordParts(ctx context.Context, id fsapi.SegmentID, spec fsapi.CopySpec, added fsapi.CopyPlace) (fsapi.Segment, error) {
+func (u *copyManager) recordParts(ctx context.Context, id fsapi.SegmentID, spec fsapi.CopySpec, added fsapi.Placement) (fsapi.Segment, error) {
 	ctx, cancel := withCancelGrace(ctx)
 	defer cancel()
-	var rejected fsapi.CopyPlace
+	var rejected fsapi.Placement
 	updated, err := u.o.Meta.ChangeSegment(ctx, id, func(seg *fsapi.Segment) error {
 		if !seg.Condemned.IsZero() {
 			return fsapi.Errorf(fsapi.NotExist, "segment %v is to be deleted", id)
@@ -94,7 +97,7 @@ func (u *copyManager) recordParts(ctx context.Context, id fsapi.SegmentID, spec 
 		rejected = mergeParts(seg, spec, added)
 		return nil
 	})
-	u.o.Store.Forget(id)
+	u.o.Store.InvalidateLocation(id)
 	switch {
 	case errors.Is(err, fsapi.NotExist):
 		u.discardParts(ctx, id, added)
@@ -109,7 +112,7 @@ func (u *copyManager) recordParts(ctx context.Context, id fsapi.SegmentID, spec 
 // discardParts deletes those of parts that the record does not list, despite cancellation. The caller holds the write
 // lock. If the segment has other writers, it leaves the parts to the orphan sweep, because they may have accepted these
 // blobs as their own.
-func (u *copyManager) discardParts(ctx context.Context, id fsapi.SegmentID, parts fsapi.CopyPlace) {
+func (u *copyManager) discardParts(ctx context.Context, id fsapi.SegmentID, parts fsapi.Placement) {
 	if parts.Count() == 0 {
 		return
 	}
@@ -126,21 +129,21 @@ func (u *copyManager) discardParts(ctx context.Context, id fsapi.SegmentID, part
 	}
 	parts = parts.Clone()
 	for n, d := range parts.Drives {
-		if err == nil && seg.Names(parts.Sharded(), n, d) {
+		if err == nil && seg.HasPartOn(parts.Sharded(), n, d) {
 			parts.Drives[n] = 0
 		}
 	}
-	u.removeParts(ctx, id, []fsapi.CopyPlace{parts})
+	u.removeParts(ctx, id, []fsapi.Placement{parts})
 }
 
 // mergeParts adds new parts to a copy of seg and returns those that have no free slot.
-func mergeParts(seg *fsapi.Segment, spec fsapi.CopySpec, added fsapi.CopyPlace) (rejected fsapi.CopyPlace) {
-	c := seg.Copy(spec)
+func mergeParts(seg *fsapi.Segment, spec fsapi.CopySpec, added fsapi.Placement) (rejected fsapi.Placement) {
+	c := seg.FindCopy(spec)
 	if c == nil {
-		seg.Copies = append(seg.Copies, fsapi.CopyPlace{Tier: spec.Tier, K: spec.K, M: spec.M, Drives: make([]fsapi.DriveID, spec.K+spec.M)})
+		seg.Copies = append(seg.Copies, fsapi.Placement{Tier: spec.Tier, K: spec.K, M: spec.M, Drives: make([]fsapi.DriveID, spec.K+spec.M)})
 		c = &seg.Copies[len(seg.Copies)-1]
 	}
-	rejected = fsapi.CopyPlace{Tier: c.Tier, K: c.K, M: c.M, Drives: make([]fsapi.DriveID, len(added.Drives))}
+	rejected = fsapi.Placement{Tier: c.Tier, K: c.K, M: c.M, Drives: make([]fsapi.DriveID, len(added.Drives))}
 	for n, d := range added.Drives {
 		if d != 0 && (c.Sharded() && shardNameTaken(seg, c, n, d) || !mergePart(c, spec, n, d)) {
 			rejected.Drives[n] = d
@@ -151,13 +154,13 @@ func mergeParts(seg *fsapi.Segment, spec fsapi.CopySpec, added fsapi.CopyPlace) 
 }
 
 // shardNameTaken reports whether drive d holds shard n of a copy other than c. Both shards would have the same blob name.
-func shardNameTaken(seg *fsapi.Segment, c *fsapi.CopyPlace, n int, d fsapi.DriveID) bool {
-	return seg.Names(true, n, d) && c.Drives[n] != d
+func shardNameTaken(seg *fsapi.Segment, c *fsapi.Placement, n int, d fsapi.DriveID) bool {
+	return seg.HasPartOn(true, n, d) && c.Drives[n] != d
 }
 
 // mergePart adds a part to c and reports whether c now lists it. A drive never holds two parts of a copy, although it
 // may have been assigned another while this one was written.
-func mergePart(c *fsapi.CopyPlace, spec fsapi.CopySpec, n int, d fsapi.DriveID) bool {
+func mergePart(c *fsapi.Placement, spec fsapi.CopySpec, n int, d fsapi.DriveID) bool {
 	switch {
 	case c.Sharded() && c.Drives[n] == 0 && !slices.Contains(c.Drives, d):
 		c.Drives[n] = d
@@ -174,7 +177,7 @@ func mergePart(c *fsapi.CopyPlace, spec fsapi.CopySpec, n int, d fsapi.DriveID) 
 
 // removeParts deletes unrecorded replicas and shards, leaving failures to the orphan sweep. The caller holds the delete
 // lock. It ignores cancellation, because an abandoned delete could take effect after the part is written again.
-func (u *copyManager) removeParts(ctx context.Context, id fsapi.SegmentID, places []fsapi.CopyPlace) {
+func (u *copyManager) removeParts(ctx context.Context, id fsapi.SegmentID, places []fsapi.Placement) {
 	ctx = context.WithoutCancel(ctx)
 	for i := range places {
 		for n, d := range places[i].Drives {
@@ -190,11 +193,11 @@ func (u *copyManager) removeParts(ctx context.Context, id fsapi.SegmentID, place
 }
 
 // dropSurplus removes the parts that no wanted copy needs. All wanted copies must be complete, and the remaining parts
-// of a pinned copy are verified first (D4, D5): an earlier verification does not count, since the surplus may by now be
-// the only good copy.
+// of a pinned copy are verified first (deletion fails closed, D4, D5): an earlier verification does not count, since
+// the surplus may by now be the only good copy.
 func (u *copyManager) dropSurplus(ctx context.Context, id fsapi.SegmentID) error {
 	seg, err := u.o.Meta.Segment(ctx, id)
-	if err != nil || len(seg.Surplus()) == 0 || !seg.Condemned.IsZero() {
+	if err != nil || len(seg.SurplusCopies()) == 0 || !seg.Condemned.IsZero() {
 		return ignoreNotExist(err)
 	}
 	if u.sortHealthyFirst(&seg) {
@@ -209,8 +212,8 @@ func (u *copyManager) dropSurplus(ctx context.Context, id fsapi.SegmentID) error
 	if err := u.verifyRemaining(ctx, &seg); err != nil {
 		return err
 	}
-	return u.dropParts(ctx, id, func(seg *fsapi.Segment) ([]fsapi.CopyPlace, error) {
-		if len(seg.Owed()) > 0 || u.verifiedPinned(seg, -1) == nil {
+	return u.dropParts(ctx, id, func(seg *fsapi.Segment) ([]fsapi.Placement, error) {
+		if len(seg.PendingCopies()) > 0 || u.verifiedPinned(seg, -1) == nil {
 			return nil, fsapi.Errorf(fsapi.Busy, "segment %v has changed meanwhile", id)
 		}
 		return splitSurplus(seg), nil
@@ -246,7 +249,7 @@ func (u *copyManager) sortHealthyFirst(seg *fsapi.Segment) (changed bool) {
 
 // dropParts lets fn remove parts from a segment's record, syncs, and then deletes them. It returns fsapi.Busy if the
 // segment is locked.
-func (u *copyManager) dropParts(ctx context.Context, id fsapi.SegmentID, fn func(seg *fsapi.Segment) ([]fsapi.CopyPlace, error)) error {
+func (u *copyManager) dropParts(ctx context.Context, id fsapi.SegmentID, fn func(seg *fsapi.Segment) ([]fsapi.Placement, error)) error {
 	unlock, ok := u.locks.tryLockForDelete(id)
 	if !ok {
 		return fsapi.Errorf(fsapi.Busy, "parts of segment %v are being written", id)
@@ -260,11 +263,11 @@ func (u *copyManager) dropParts(ctx context.Context, id fsapi.SegmentID, fn func
 }
 
 // withoutRecorded filters out the parts whose blobs seg still lists, such as a shard with the same index in another layout.
-func withoutRecorded(seg *fsapi.Segment, places []fsapi.CopyPlace) []fsapi.CopyPlace {
+func withoutRecorded(seg *fsapi.Segment, places []fsapi.Placement) []fsapi.Placement {
 	removed := fsapi.CloneCopies(places)
 	for i := range removed {
 		for n, d := range removed[i].Drives {
-			if seg.Names(removed[i].Sharded(), n, d) {
+			if seg.HasPartOn(removed[i].Sharded(), n, d) {
 				removed[i].Drives[n] = 0
 			}
 		}
@@ -274,7 +277,7 @@ func withoutRecorded(seg *fsapi.Segment, places []fsapi.CopyPlace) []fsapi.CopyP
 
 // unrecordParts lets fn remove parts from a segment's record and syncs. The sync continues despite cancellation so that
 // the caller can still delete the parts.
-func (u *copyManager) unrecordParts(ctx context.Context, id fsapi.SegmentID, fn func(seg *fsapi.Segment) ([]fsapi.CopyPlace, error)) (removed []fsapi.CopyPlace, err error) {
+func (u *copyManager) unrecordParts(ctx context.Context, id fsapi.SegmentID, fn func(seg *fsapi.Segment) ([]fsapi.Placement, error)) (removed []fsapi.Placement, err error) {
 	_, err = u.o.Meta.ChangeSegment(ctx, id, func(seg *fsapi.Segment) (err error) {
 		if removed, err = fn(seg); err == nil {
 			removed = withoutRecorded(seg, removed)
@@ -284,7 +287,7 @@ func (u *copyManager) unrecordParts(ctx context.Context, id fsapi.SegmentID, fn 
 	if err != nil {
 		return nil, err
 	}
-	u.o.Store.Forget(id)
+	u.o.Store.InvalidateLocation(id)
 	ctx, cancel := withCancelGrace(ctx)
 	defer cancel()
 	return removed, u.o.Meta.Sync(ctx)
@@ -301,10 +304,10 @@ func withCancelGrace(ctx context.Context) (longer context.Context, end func()) {
 }
 
 // splitSurplus removes from seg the parts that no wanted copy needs, and returns them.
-func splitSurplus(seg *fsapi.Segment) (removed []fsapi.CopyPlace) {
-	var keep []fsapi.CopyPlace
+func splitSurplus(seg *fsapi.Segment) (removed []fsapi.Placement) {
+	var keep []fsapi.Placement
 	for _, c := range seg.Copies {
-		i := slices.IndexFunc(seg.Want, func(w fsapi.CopySpec) bool { return c.Is(w) })
+		i := slices.IndexFunc(seg.Want, func(w fsapi.CopySpec) bool { return c.MatchesLayout(w) })
 		switch {
 		case i < 0:
 			removed = append(removed, c)
@@ -324,7 +327,7 @@ func splitSurplus(seg *fsapi.Segment) (removed []fsapi.CopyPlace) {
 }
 
 // verifiedPinned returns a complete, verified and currently readable pinned copy on a tier colder than rank, or nil.
-func (u *copyManager) verifiedPinned(seg *fsapi.Segment, rank int) *fsapi.CopyPlace {
+func (u *copyManager) verifiedPinned(seg *fsapi.Segment, rank int) *fsapi.Placement {
 	for _, w := range seg.Want {
 		if c := u.usablePinned(seg, w, rank); c != nil && !c.Verified.IsZero() {
 			return c
@@ -335,8 +338,8 @@ func (u *copyManager) verifiedPinned(seg *fsapi.Segment, rank int) *fsapi.CopyPl
 
 // usablePinned returns the copy for w if it is pinned, complete, currently readable and on a tier colder than rank.
 // Otherwise it returns nil.
-func (u *copyManager) usablePinned(seg *fsapi.Segment, w fsapi.CopySpec, rank int) *fsapi.CopyPlace {
-	c := seg.Copy(w)
+func (u *copyManager) usablePinned(seg *fsapi.Segment, w fsapi.CopySpec, rank int) *fsapi.Placement {
+	c := seg.FindCopy(w)
 	if w.Evictable || c == nil || !c.Complete(w) || fsapi.TierRank(w.Tier) <= rank || !u.isAvailable(c) {
 		return nil
 	}
@@ -345,7 +348,7 @@ func (u *copyManager) usablePinned(seg *fsapi.Segment, w fsapi.CopySpec, rank in
 
 // isAvailable reports whether healthy drives hold enough parts of c to read it. A verified copy is useless while its
 // bucket is unreachable.
-func (u *copyManager) isAvailable(c *fsapi.CopyPlace) bool {
+func (u *copyManager) isAvailable(c *fsapi.Placement) bool {
 	n := 0
 	for _, d := range c.Drives {
 		if st := u.o.Drives.State(d); d != 0 && st.Readable() && st != drive.Suspect && u.o.Drives.Reconciled(d) {
@@ -360,14 +363,14 @@ func (u *copyManager) verifyPinned(ctx context.Context, seg *fsapi.Segment, rank
 	if u.verifiedPinned(seg, rank) != nil {
 		return nil
 	}
-	return u.verifyAnyPinned(ctx, seg, rank, func(_ fsapi.CopySpec, c *fsapi.CopyPlace) error {
+	return u.verifyAnyPinned(ctx, seg, rank, func(_ fsapi.CopySpec, c *fsapi.Placement) error {
 		return u.o.Store.VerifyCopy(ctx, seg, c)
 	})
 }
 
 // verifyAnyPinned tries verify on the usable pinned copies colder than rank, and marks the first that passes. It
 // returns fsapi.Busy if there is none to try.
-func (u *copyManager) verifyAnyPinned(ctx context.Context, seg *fsapi.Segment, rank int, verify func(fsapi.CopySpec, *fsapi.CopyPlace) error) error {
+func (u *copyManager) verifyAnyPinned(ctx context.Context, seg *fsapi.Segment, rank int, verify func(fsapi.CopySpec, *fsapi.Placement) error) error {
 	var errs []error
 	for _, w := range seg.Want {
 		c := u.usablePinned(seg, w, rank)
@@ -389,7 +392,7 @@ func (u *copyManager) verifyAnyPinned(ctx context.Context, seg *fsapi.Segment, r
 // verifyRemaining reads back the parts of a pinned copy that will remain without the surplus, even if they were
 // verified before. It repairs bad parts from the others.
 func (u *copyManager) verifyRemaining(ctx context.Context, seg *fsapi.Segment) error {
-	return u.verifyAnyPinned(ctx, seg, -1, func(w fsapi.CopySpec, c *fsapi.CopyPlace) error {
+	return u.verifyAnyPinned(ctx, seg, -1, func(w fsapi.CopySpec, c *fsapi.Placement) error {
 		remaining := c.Clone()
 		if !c.Sharded() {
 			remaining.Drives = remaining.Drives[:w.Replicas]
@@ -403,7 +406,7 @@ func (u *copyManager) verifyRemaining(ctx context.Context, seg *fsapi.Segment) e
 }
 
 // repairCopy repairs the bad parts of a copy and verifies it again.
-func (u *copyManager) repairCopy(ctx context.Context, seg *fsapi.Segment, c *fsapi.CopyPlace) error {
+func (u *copyManager) repairCopy(ctx context.Context, seg *fsapi.Segment, c *fsapi.Placement) error {
 	for _, d := range c.Drives {
 		if err := u.o.Store.Repair(ctx, seg.ID, d); err != nil {
 			return err
@@ -413,10 +416,10 @@ func (u *copyManager) repairCopy(ctx context.Context, seg *fsapi.Segment, c *fsa
 }
 
 // markVerified records that a copy was verified. It returns fsapi.Busy if the copy has moved since.
-func (u *copyManager) markVerified(ctx context.Context, seg *fsapi.Segment, w fsapi.CopySpec, old *fsapi.CopyPlace) error {
+func (u *copyManager) markVerified(ctx context.Context, seg *fsapi.Segment, w fsapi.CopySpec, old *fsapi.Placement) error {
 	at := u.o.Clock.Now()
 	updated, err := u.o.Meta.ChangeSegment(ctx, seg.ID, func(s *fsapi.Segment) error {
-		c := s.Copy(w)
+		c := s.FindCopy(w)
 		if c == nil || !slices.Equal(c.Drives, old.Drives) {
 			return fsapi.Errorf(fsapi.Busy, "segment %v was moved while it was read back", seg.ID)
 		}
@@ -429,8 +432,8 @@ func (u *copyManager) markVerified(ctx context.Context, seg *fsapi.Segment, w fs
 	return err
 }
 
-// Evict removes the evictable copy on a tier after verifying a colder pinned copy (D5). It returns fsapi.Busy if no
-// such pinned copy is available, or if the tier has no copy to evict.
+// Evict removes the evictable copy on a tier after verifying a colder pinned copy (verify before evicting, D5). It
+// returns fsapi.Busy if no such pinned copy is available, or if the tier has no copy to evict.
 func (u *copyManager) Evict(ctx context.Context, id fsapi.SegmentID, tier string) error {
 	seg, err := u.o.Meta.Segment(ctx, id)
 	if err != nil {
@@ -440,22 +443,22 @@ func (u *copyManager) Evict(ctx context.Context, id fsapi.SegmentID, tier string
 	if err := u.verifyPinned(ctx, &seg, rank); err != nil {
 		return err
 	}
-	err = u.dropParts(ctx, id, func(seg *fsapi.Segment) ([]fsapi.CopyPlace, error) {
+	err = u.dropParts(ctx, id, func(seg *fsapi.Segment) ([]fsapi.Placement, error) {
 		i := slices.IndexFunc(seg.Want, func(w fsapi.CopySpec) bool { return w.Tier == tier && w.Evictable })
 		if i < 0 || u.verifiedPinned(seg, rank) == nil {
 			return nil, fsapi.Errorf(fsapi.Busy, "segment %v has no evictable copy on tier %s beside a verified pinned one", id, tier)
 		}
-		at := slices.IndexFunc(seg.Copies, func(c fsapi.CopyPlace) bool { return c.Is(seg.Want[i]) })
+		at := slices.IndexFunc(seg.Copies, func(c fsapi.Placement) bool { return c.MatchesLayout(seg.Want[i]) })
 		if at < 0 {
 			return nil, fsapi.Errorf(fsapi.Busy, "segment %v has nothing on tier %s", id, tier)
 		}
-		removed := []fsapi.CopyPlace{seg.Copies[at]}
+		removed := []fsapi.Placement{seg.Copies[at]}
 		seg.Copies = slices.Delete(seg.Copies, at, at+1)
 		return removed, nil
 	})
 	if err == nil {
-		u.count.evicted.Add(1)
-		u.count.bytesEvicted.Add(uint64(seg.Size))
+		u.counters.evicted.Add(1)
+		u.counters.bytesEvicted.Add(uint64(seg.Size))
 	}
 	return err
 }
@@ -467,7 +470,7 @@ func (u *copyManager) Promote(ctx context.Context, id fsapi.SegmentID, tier stri
 		return ignoreNotExist(err)
 	}
 	i := slices.IndexFunc(seg.Want, func(w fsapi.CopySpec) bool { return w.Tier == tier && w.Evictable })
-	if i < 0 || seg.Copy(seg.Want[i]) != nil {
+	if i < 0 || seg.FindCopy(seg.Want[i]) != nil {
 		return nil
 	}
 	return u.fillCopy(ctx, &seg, seg.Want[i])
@@ -478,7 +481,7 @@ func (u *copyManager) Promote(ctx context.Context, id fsapi.SegmentID, tier stri
 // returns fsapi.NoSpace if no drive can take a part.
 func (u *copyManager) MoveOff(ctx context.Context, id fsapi.SegmentID, from, to fsapi.DriveID) error {
 	seg, err := u.o.Meta.Segment(ctx, id)
-	if err == nil && len(seg.Surplus()) > 0 && u.CompleteCopies(ctx, id) == nil { // the part may be surplus
+	if err == nil && len(seg.SurplusCopies()) > 0 && u.CompleteCopies(ctx, id) == nil { // the part may be surplus
 		seg, err = u.o.Meta.Segment(ctx, id)
 	}
 	if err != nil || !seg.Condemned.IsZero() {
@@ -501,11 +504,11 @@ func (u *copyManager) MoveOff(ctx context.Context, id fsapi.SegmentID, from, to 
 	return nil
 }
 
-func (u *copyManager) isEvictable(seg *fsapi.Segment, c *fsapi.CopyPlace) bool {
-	return slices.ContainsFunc(seg.Want, func(w fsapi.CopySpec) bool { return c.Is(w) && w.Evictable })
+func (u *copyManager) isEvictable(seg *fsapi.Segment, c *fsapi.Placement) bool {
+	return slices.ContainsFunc(seg.Want, func(w fsapi.CopySpec) bool { return c.MatchesLayout(w) && w.Evictable })
 }
 
-func (u *copyManager) movePart(ctx context.Context, seg *fsapi.Segment, c *fsapi.CopyPlace, n int, to fsapi.DriveID) error {
+func (u *copyManager) movePart(ctx context.Context, seg *fsapi.Segment, c *fsapi.Placement, n int, to fsapi.DriveID) error {
 	unlock, err := u.locks.lockForWrite(ctx, seg.ID)
 	if err != nil {
 		return err
@@ -518,11 +521,11 @@ func (u *copyManager) movePart(ctx context.Context, seg *fsapi.Segment, c *fsapi
 	if err := u.o.Store.CopyPart(ctx, seg, c, n, target); err != nil {
 		return err
 	}
-	u.count.partsCopied.Add(1)
-	u.count.bytesCopied.Add(uint64(blob.PartSize(seg.Size, c, n)))
+	u.counters.partsCopied.Add(1)
+	u.counters.bytesCopied.Add(uint64(blob.PartSize(seg.Size, c, n)))
 	next := c.Clone()
 	next.Drives[n] = target.Info().ID
-	removed, err := u.unrecordParts(ctx, seg.ID, func(s *fsapi.Segment) ([]fsapi.CopyPlace, error) {
+	removed, err := u.unrecordParts(ctx, seg.ID, func(s *fsapi.Segment) ([]fsapi.Placement, error) {
 		return replacePart(s, c, n, next.Drives[n])
 	})
 	switch {
@@ -535,15 +538,15 @@ func (u *copyManager) movePart(ctx context.Context, seg *fsapi.Segment, c *fsapi
 }
 
 // singlePart returns c with all parts but the n-th cleared.
-func singlePart(c *fsapi.CopyPlace, n int) fsapi.CopyPlace {
-	one := fsapi.CopyPlace{Tier: c.Tier, K: c.K, M: c.M, Drives: make([]fsapi.DriveID, len(c.Drives))}
+func singlePart(c *fsapi.Placement, n int) fsapi.Placement {
+	one := fsapi.Placement{Tier: c.Tier, K: c.K, M: c.M, Drives: make([]fsapi.DriveID, len(c.Drives))}
 	one.Drives[n] = c.Drives[n]
 	return one
 }
 
 // replacePart records drive to as the holder of part n and returns the old part. It returns a movedError if that part
 // has changed since before was read.
-func replacePart(s *fsapi.Segment, before *fsapi.CopyPlace, n int, to fsapi.DriveID) ([]fsapi.CopyPlace, error) {
+func replacePart(s *fsapi.Segment, before *fsapi.Placement, n int, to fsapi.DriveID) ([]fsapi.Placement, error) {
 	for i := range s.Copies {
 		c := &s.Copies[i]
 		if c.Tier != before.Tier || c.K != before.K || c.M != before.M || !s.Condemned.IsZero() {
@@ -560,7 +563,7 @@ func replacePart(s *fsapi.Segment, before *fsapi.CopyPlace, n int, to fsapi.Driv
 		c.Drives = slices.Clone(c.Drives)
 		c.Drives[at] = to
 		c.Verified = time.Time{}
-		return []fsapi.CopyPlace{old}, nil
+		return []fsapi.Placement{old}, nil
 	}
 	return nil, &movedError{s.ID}
 }
@@ -576,7 +579,7 @@ func (e *movedError) Error() string {
 func (e *movedError) Unwrap() error { return fsapi.Busy }
 
 // chooseTarget returns the drive to move part n of c to. If to is not 0, it only validates that choice.
-func (u *copyManager) chooseTarget(ctx context.Context, seg *fsapi.Segment, c *fsapi.CopyPlace, n int, to fsapi.DriveID) (drive.Drive, error) {
+func (u *copyManager) chooseTarget(ctx context.Context, seg *fsapi.Segment, c *fsapi.Placement, n int, to fsapi.DriveID) (drive.Drive, error) {
 	from := c.Drives[n]
 	if to == 0 {
 		avoid := []fsapi.DriveID{from}
@@ -585,9 +588,9 @@ func (u *copyManager) chooseTarget(ctx context.Context, seg *fsapi.Segment, c *f
 				avoid = append(avoid, o.Drives[n])
 			}
 		}
-		return u.o.Store.Place(ctx, seg, c, avoid)
+		return u.o.Store.ChooseNewDrive(ctx, seg, c, avoid)
 	}
-	if slices.Contains(c.Drives, to) || seg.Names(c.Sharded(), n, to) {
+	if slices.Contains(c.Drives, to) || seg.HasPartOn(c.Sharded(), n, to) {
 		return nil, fsapi.Errorf(fsapi.Exist, "drive %v holds a part of segment %v already", to, seg.ID)
 	}
 	return u.o.Drives.Drive(to)

@@ -132,19 +132,19 @@ func (r *rig) checkMeta() {
 func TestOwedCopiesFollow(t *testing.T) {
 	r := copiesRig(t, "hot:1:evictable,warm:2,cold:1", map[string]int{"hot": 1, "warm": 2, "cold": 1})
 	r.write("a", blob.Segment, random(1, 100_000))
-	if s := r.segment(); len(s.Copies) != 1 || s.Copies[0].Tier != "hot" || len(s.Owed()) != 2 {
+	if s := r.segment(); len(s.Copies) != 1 || s.Copies[0].Tier != "hot" || len(s.PendingCopies()) != 2 {
 		t.Fatalf("at once: %+v", s.Copies)
 	}
 	r.open() // a new process
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan struct{})
 	go func() { defer close(done); r.up.Run(ctx) }()
-	if err := r.up.Drain(t.Context()); err != nil {
+	if err := r.up.AwaitCopies(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	cancel()
 	<-done
-	if s := r.segment(); !s.Settled() || len(r.pending()) != 0 {
+	if s := r.segment(); !s.MatchesPolicy() || len(r.pending()) != 0 {
 		t.Fatalf("after draining: %+v, pending %v", s.Copies, r.pending())
 	}
 	r.whole()
@@ -165,14 +165,14 @@ func TestPendingBacksOff(t *testing.T) {
 	var last time.Time
 	for i := range 5 {
 		p := r.pending()[0]
-		if err := r.up.Attempt(t.Context(), p); !errors.Is(err, fsapi.IO) {
+		if err := r.up.AttemptPending(t.Context(), p); !errors.Is(err, fsapi.IO) {
 			t.Fatalf("attempt %d: %v", i, err)
 		}
 		p = r.pending()[0]
-		if p.Attempts != i+1 || !p.Next.After(last) || p.Err == "" {
+		if p.Attempts != i+1 || !p.NextAttempt.After(last) || p.Err == "" {
 			t.Errorf("after attempt %d: %+v", i, p)
 		}
-		last = p.Next
+		last = p.NextAttempt
 		r.clock.Advance(time.Millisecond)
 	}
 	fail = false
@@ -190,7 +190,7 @@ func TestLostShards(t *testing.T) {
 		t.Run(fmt.Sprintf("%d+%d", c.k, c.m), func(t *testing.T) {
 			r := copiesRig(t, fmt.Sprintf("warm:%d+%d", c.k, c.m), map[string]int{"warm": c.k + c.m})
 			r.write("a", blob.Segment, random(1, 150_000))
-			if s := r.segment(); !s.Settled() {
+			if s := r.segment(); !s.MatchesPolicy() {
 				t.Fatalf("written: %+v", s)
 			}
 			r.whole()
@@ -264,7 +264,7 @@ func TestEvictReadsBackFirst(t *testing.T) {
 	if err := r.up.Evict(t.Context(), id, "hot"); err != nil || len(r.drives[0].Names()) != 0 {
 		t.Errorf("evict: %v, %v", err, r.drives[0].Names())
 	}
-	if s := r.segment(); !s.Settled() || s.Copies[0].Verified.IsZero() {
+	if s := r.segment(); !s.MatchesPolicy() || s.Copies[0].Verified.IsZero() {
 		t.Errorf("evicted: %+v", s.Copies)
 	}
 	r.check()
@@ -341,7 +341,7 @@ func TestShardsOfAnotherLayoutAreKeptApart(t *testing.T) {
 			t.Fatal(err)
 		}
 		r.fulfil()
-		if s := r.segment(); !s.Settled() {
+		if s := r.segment(); !s.MatchesPolicy() {
 			t.Fatalf("it has %+v", s.Copies)
 		}
 		r.whole()
@@ -366,7 +366,7 @@ func TestSurplusStandsInForWhatRotted(t *testing.T) {
 	stays := slices.IndexFunc(r.drives, func(d *blobtest.Drive) bool { return d.Info().ID == s.Copies[0].Drives[0] })
 	r.drives[stays].Damage(blob.SegmentName(s.ID), func(b []byte) []byte { b[500] ^= 1; return b })
 	r.fulfil()
-	if s := r.segment(); !s.Settled() || s.Copies[0].Count() != 1 {
+	if s := r.segment(); !s.MatchesPolicy() || s.Copies[0].Count() != 1 {
 		t.Errorf("one replica is wanted: %+v", s.Copies)
 	}
 	r.whole()
@@ -387,7 +387,7 @@ func TestSegmentsTakeAnotherLayout(t *testing.T) {
 			t.Fatal(err)
 		}
 		r.fulfil()
-		if s := r.segment(); !s.Settled() || len(s.Copies) != 1 || s.Copies[0].Count() != p.Copies[0].Width() {
+		if s := r.segment(); !s.MatchesPolicy() || len(s.Copies) != 1 || s.Copies[0].Count() != p.Copies[0].Width() {
 			t.Fatalf("%s: %+v", to, s.Copies)
 		}
 		r.whole()
@@ -588,7 +588,7 @@ func TestLeftoverIsNotTakenOver(t *testing.T) {
 		}
 		r.drives[1].Put(name, left)
 		err := r.up.CompleteCopies(t.Context(), r.segment().ID)
-		if s := r.segment(); (err == nil) != good || s.Settled() != good {
+		if s := r.segment(); (err == nil) != good || s.MatchesPolicy() != good {
 			t.Errorf("good: %v; %v, %+v", good, err, s.Copies)
 		}
 	}

@@ -24,7 +24,7 @@ func TestNothingGoesForAnOlderImage(t *testing.T) {
 		t.Errorf("the hot copy was evicted: %v", err)
 	}
 	needed := 0
-	if err := r.up.LostWithout(t.Context(), hot, func(meta.SegmentUse) bool { needed++; return true }); err != nil || needed != 1 {
+	if err := r.up.EachLostWithout(t.Context(), hot, func(meta.SegmentUse) bool { needed++; return true }); err != nil || needed != 1 {
 		t.Errorf("%d segments need the hot drive, want 1: %v", needed, err)
 	}
 }

@@ -35,7 +35,7 @@ var takingSteps = map[string]struct {
 		"hot:1:evictable,cold:1", map[string]int{"hot": 1, "cold": 1},
 		func(r *rig) { r.fulfil() },
 		func(ctx context.Context, r *rig) error {
-			if s := r.segment(); s.Copy(s.Want[0]) == nil {
+			if s := r.segment(); s.FindCopy(s.Want[0]) == nil {
 				return nil // it went before
 			}
 			return r.up.Evict(ctx, r.segment().ID, "hot")
@@ -52,7 +52,7 @@ var takingSteps = map[string]struct {
 		"hot:2", map[string]int{"hot": 2},
 		func(r *rig) { r.remove("a") },
 		func(ctx context.Context, r *rig) error {
-			_, err := r.up.GC(ctx, upkeep.GCOptions{Now: true})
+			_, err := r.up.GC(ctx, upkeep.GCOptions{SkipDelay: true})
 			return err
 		},
 	},

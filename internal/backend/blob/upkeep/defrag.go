@@ -22,23 +22,23 @@ import (
 type Defrag struct {
 	// Volume returns an open volume, or nil. If the field is nil, nothing is defragmented.
 	Volume func(fsapi.VolumeID) Volume
-	// Ship brings the copies of the metadata up to date; nil: there are none.
-	Ship func(context.Context) error
+	// BackUpMetadata brings the metadata backups on the drives up to date; nil: there are none.
+	BackUpMetadata func(context.Context) error
 
-	After      time.Duration // idle time before a region is rewritten; 10 minutes; negative: only on request
-	MinDead    int64         // minimum gain in bytes; 16 KiB
-	MinExtents int64         // or in extents; 8
+	IdleTime     time.Duration // idle time before a region is rewritten; 10 minutes; negative: only on request
+	MinDeadBytes int64         // minimum gain in bytes; 16 KiB
+	MinExtents   int64         // or in extents; 8
 }
 
 // Volume is what defragmentation needs of an open volume. Safe for concurrent use.
 type Volume interface {
 	Frozen() bool
-	// SwapExtents commits meta.Tx.Swap, unless the volume is frozen.
+	// SwapExtents commits a swap, unless the volume is frozen. done has the indexes of the parts that were applied.
 	SwapExtents(*meta.Swap) (done []int, err error)
 }
 
 const (
-	defragAfter      = 10 * time.Minute    // the default of Defrag.After
+	defragAfter      = 10 * time.Minute    // the default of Defrag.IdleTime
 	defragOverdue    = 24 * time.Hour      // after this, even a busy region is rewritten to free dead bytes
 	defragMaxDelay   = 30 * 24 * time.Hour // longest postponement of a region
 	defragSpaceDelay = time.Hour           // the same, if it waits for free space
@@ -62,16 +62,16 @@ const (
 )
 
 func (o *Defrag) defaults() {
-	o.After, o.MinDead, o.MinExtents = cmp.Or(o.After, defragAfter), cmp.Or(o.MinDead, 16<<10), cmp.Or(o.MinExtents, 8)
+	o.IdleTime, o.MinDeadBytes, o.MinExtents = cmp.Or(o.IdleTime, defragAfter), cmp.Or(o.MinDeadBytes, 16<<10), cmp.Or(o.MinExtents, 8)
 }
 
 // DefragReport is the result of a defragmentation pass.
 type DefragReport struct {
-	Bytes   int64 // file bytes rewritten
-	Dead    int64 // unreferenced bytes in the released chunks
-	Extents int64 // extents saved
-	Waiting int   // regions left for later
-	Why     error // the reason for one of them
+	Bytes        int64 // file bytes rewritten
+	DeadBytes    int64 // unreferenced bytes in the released chunks
+	ExtentsSaved int64
+	Waiting      int   // regions left for later
+	WaitCause    error // the reason for one of them
 }
 
 // defragPass is one walk over the marks.
@@ -85,8 +85,8 @@ type defragPass struct {
 	headroomUsed int64            // bytes planned into defragHeadroom
 	full         map[string]error // out-of-space errors, by policy text
 
-	shipped bool  // checkShippable has called shipMetadata
-	shipErr error // its result
+	backupTried bool  // checkBackups has called backUpMetadata
+	backupErr   error // its result
 }
 
 var (
@@ -97,7 +97,7 @@ var (
 	errRewritten = errors.New("the file is still being changed")
 )
 
-func checkDefrag(args []string) ([]string, error) {
+func checkDefragArgs(args []string) ([]string, error) {
 	if len(args) > 1 || len(args) == 1 && args[0] != defragAll && args[0] != defragAuto {
 		return nil, fsapi.Errorf(fsapi.Invalid, "give no argument, or 'all' to search every file")
 	}
@@ -105,10 +105,10 @@ func checkDefrag(args []string) ([]string, error) {
 }
 
 // startDueDefrag runs periodically. It drops the marks that promise no gain, which is cheap, and starts a job for the
-// others, at most once per Defrag.After.
+// others, at most once per Defrag.IdleTime.
 func (u *scheduler) startDueDefrag(ctx context.Context) error {
 	d, now := u.defrag, u.o.Clock.Now()
-	if u.o.Defrag.Volume == nil || u.o.Defrag.After < 0 || isRecent(now, d.lastJob, u.o.Defrag.After) {
+	if u.o.Defrag.Volume == nil || u.o.Defrag.IdleTime < 0 || isRecent(now, d.lastJob, u.o.Defrag.IdleTime) {
 		return nil
 	}
 	if err := d.surveyVolumes(ctx, surveyPages, false); err != nil {
@@ -147,7 +147,7 @@ func (u *defragmenter) surveyVolumes(ctx context.Context, steps int, restart boo
 			continue
 		}
 		if restart {
-			err = u.o.Meta.RestartSurvey(ctx, v.ID)
+			err = u.o.Meta.RestartFragmentSurvey(ctx, v.ID)
 		}
 		for more := true; more && steps != 0 && err == nil; {
 			if more, err = u.o.Meta.SurveyFragments(ctx, v.ID, surveyPage); more {
@@ -174,15 +174,15 @@ func (u *defragmenter) runDefrag(ctx context.Context, t *job.Task) error {
 			return err
 		}
 	}
-	err := p.processMarks(ctx, from, func(r meta.Region, bytes int64) error { return t.Step(ctx, regionCursor(r), 1, bytes) })
+	err := p.processMarks(ctx, from, func(r meta.Region, bytes int64) error { return t.Advance(ctx, regionCursor(r), 1, bytes) })
 	if err != nil {
 		return err
 	}
-	note := fmt.Sprintf("%d extents fewer, %d dead bytes released", p.report.Extents, p.report.Dead)
+	note := fmt.Sprintf("%d extents fewer, %d dead bytes released", p.report.ExtentsSaved, p.report.DeadBytes)
 	if p.report.Waiting > 0 {
-		note += fmt.Sprintf("; %d regions are left for later: %v", p.report.Waiting, p.report.Why)
+		note += fmt.Sprintf("; %d regions are left for later: %v", p.report.Waiting, p.report.WaitCause)
 	}
-	t.Note(note)
+	t.SetNote(note)
 	return nil
 }
 
@@ -202,7 +202,7 @@ func cursorRegion(b []byte) meta.Region {
 
 // defragNow runs a complete manual pass, for GC.
 func (u *defragmenter) defragNow(ctx context.Context) (DefragReport, error) {
-	if u.o.Defrag.Volume == nil || u.o.Defrag.After < 0 {
+	if u.o.Defrag.Volume == nil || u.o.Defrag.IdleTime < 0 {
 		return DefragReport{}, nil
 	}
 	p := &defragPass{defragmenter: u, manual: true, wake: true}
@@ -241,16 +241,16 @@ func (p *defragPass) processMarks(ctx context.Context, from meta.Region, done fu
 // isDue reports whether a mark should be examined, and whether its region is still being written.
 func (p *defragPass) isDue(m *meta.FragmentMark) (due, busy bool) {
 	now := p.o.Clock.Now()
-	wait, idle := m.Next.Sub(now), now.Sub(m.Last)
+	wait, idle := m.PostponedUntil.Sub(now), now.Sub(m.LastChange)
 	switch {
 	case p.manual:
 		return true, false
 	case wait > 0 && wait <= defragMaxDelay:
 		return false, false
-	case idle >= p.o.Defrag.After || idle < -defragOverdue: // or the clock was set back
+	case idle >= p.o.Defrag.IdleTime || idle < -defragOverdue: // or the clock was set back
 		return true, false
 	}
-	return now.Sub(m.First) >= defragOverdue, true
+	return now.Sub(m.FirstChange) >= defragOverdue, true
 }
 
 // processRegion processes one mark. If work remains, it postpones the mark for as long as the region has been idle, so
@@ -266,16 +266,16 @@ func (p *defragPass) processRegion(ctx context.Context, m meta.FragmentMark, bus
 	}
 	var next time.Time
 	if postponed != nil {
-		p.report.Waiting, p.report.Why = p.report.Waiting+1, postponed
+		p.report.Waiting, p.report.WaitCause = p.report.Waiting+1, postponed
 		maxDelay := defragMaxDelay
 		if errors.Is(postponed, fsapi.NoSpace) {
 			maxDelay = defragSpaceDelay
 		}
 		if now := p.o.Clock.Now(); !busy {
-			next = now.Add(min(max(now.Sub(m.Last), p.o.Defrag.After), maxDelay))
+			next = now.Add(min(max(now.Sub(m.LastChange), p.o.Defrag.IdleTime), maxDelay))
 		}
 	}
-	return p.o.Meta.SettleMark(ctx, m, postponed != nil || busy, next)
+	return p.o.Meta.FinishFragmentMark(ctx, m, postponed != nil || busy, next)
 }
 
 // processRange processes one batch of a region from off and returns the next offset. The error explains why a
@@ -309,7 +309,7 @@ func (p *defragPass) processRange(ctx context.Context, r meta.Region, off int64,
 	case p.dryRun:
 		return end, errDefragDue
 	}
-	if err := p.checkShippable(ctx); err != nil {
+	if err := p.checkBackups(ctx); err != nil {
 		return end, err
 	}
 	err = p.rewriteClusters(ctx, vol, r, f, list)
@@ -363,7 +363,7 @@ func (p *defragPass) limitToHeadroom(all []*extentCluster) (list []*extentCluste
 		case p.headroomUsed >= p.o.BatchBytes && !p.wake:
 			postponed = errHeadroom
 		default:
-			list, p.headroomUsed = append(list, c), p.headroomUsed+c.live
+			list, p.headroomUsed = append(list, c), p.headroomUsed+c.liveBytes
 		}
 	}
 	return list, postponed
@@ -404,7 +404,7 @@ func (p *defragPass) checkSource(ctx context.Context, id fsapi.SegmentID) source
 		return err == nil && d.Info().Kind != bucketKind && !d.Info().Spindown
 	}
 	return sourceState{
-		cold: !slices.ContainsFunc(seg.Copies, func(c fsapi.CopyPlace) bool { return slices.ContainsFunc(c.Drives, isLocal) }),
+		cold: !slices.ContainsFunc(seg.Copies, func(c fsapi.Placement) bool { return slices.ContainsFunc(c.Drives, isLocal) }),
 		err:  p.copies.checkMovable(&seg, p.wake),
 	}
 }

@@ -49,7 +49,7 @@ func newImage(t *testing.T, o stack.Options) *image {
 	o.Policy.Compression, o.Policy.Atime = "none", policy.NoAtime
 	o.UpkeepOptions = func(o *upkeep.Options) {
 		o.BatchBytes = imageSize * 3 / 4 // chunks straddle the end of a swap
-		o.Defrag.Ship = func(context.Context) error { return m.shipErr }
+		o.Defrag.BackUpMetadata = func(context.Context) error { return m.shipErr }
 		o.Defrag.Volume = func(fsapi.VolumeID) upkeep.Volume { return m }
 	}
 	var err error
@@ -113,7 +113,7 @@ func (m *image) age(blocks int) {
 // defrag is what 'strake gc --now' does.
 func (m *image) defrag() upkeep.DefragReport {
 	m.t.Helper()
-	r, err := m.Upkeep.GC(m.t.Context(), upkeep.GCOptions{Now: true, Defrag: true})
+	r, err := m.Upkeep.GC(m.t.Context(), upkeep.GCOptions{SkipDelay: true, Defrag: true})
 	m.ok(err)
 	m.ok(m.GC(m.t.Context()))
 	return r.Defrag
@@ -384,7 +384,7 @@ func TestDefragBesideWriters(t *testing.T) {
 	var passes atomic.Int64
 	wg.Go(func() {
 		for ; ctx.Err() == nil; passes.Add(1) {
-			if _, err := m.Upkeep.GC(ctx, upkeep.GCOptions{Now: true, Defrag: true}); err != nil && ctx.Err() == nil {
+			if _, err := m.Upkeep.GC(ctx, upkeep.GCOptions{SkipDelay: true, Defrag: true}); err != nil && ctx.Err() == nil {
 				t.Error(err)
 			}
 		}
@@ -419,7 +419,7 @@ func TestDefragPowerCut(t *testing.T) {
 	for _, left := range cuts {
 		s, err := stack.Open(stack.Options{FS: left, Cipher: m.Cipher})
 		m.ok(err)
-		_, err = s.Upkeep.GC(t.Context(), upkeep.GCOptions{Now: true, Defrag: true})
+		_, err = s.Upkeep.GC(t.Context(), upkeep.GCOptions{SkipDelay: true, Defrag: true})
 		m.ok(err)
 		f, err := s.Local.Open(t.Context(), fsapi.Root, m.ino, vfs.OpenRead)
 		m.ok(err)
@@ -434,13 +434,13 @@ func TestDefragKeepsWhatCopiesOfTheMetadataNeed(t *testing.T) {
 	m.age(2 * imageSize / block)
 	away := fsapi.Errorf(fsapi.IO, "the drive is away")
 	m.shipErr = away
-	if r := m.defrag(); r.Bytes != 0 || !errors.Is(r.Why, away) {
+	if r := m.defrag(); r.Bytes != 0 || !errors.Is(r.WaitCause, away) {
 		t.Errorf("while a copy lags: %+v", r)
 	}
 	m.shipErr, m.afterSwap = nil, func() { m.shipErr = away }
 	deleted := m.Upkeep.Progress().Deleted
 	for range 2 {
-		if _, err := m.Upkeep.GC(t.Context(), upkeep.GCOptions{Now: true, Defrag: true}); !errors.Is(err, away) {
+		if _, err := m.Upkeep.GC(t.Context(), upkeep.GCOptions{SkipDelay: true, Defrag: true}); !errors.Is(err, away) {
 			t.Errorf("a copy lacks the swap: %v", err)
 		}
 	}
@@ -502,7 +502,7 @@ func TestDefragByItself(t *testing.T) {
 		m := newImage(t, stack.Options{})
 		m.age(100)
 		for _, mark := range m.marks() {
-			m.ok(m.Meta.SettleMark(t.Context(), mark, false, time.Time{}))
+			m.ok(m.Meta.FinishFragmentMark(t.Context(), mark, false, time.Time{}))
 		}
 		if m.later(time.Minute)+m.later(11*time.Minute) == 0 {
 			t.Error("nothing was rewritten")

@@ -11,11 +11,11 @@ import (
 // extentCluster is the unit of defragmentation: partly dead or small chunks whose extents adjoin or interleave. It
 // includes all extents of its chunks, so that rewriting it frees each of them.
 type extentCluster struct {
-	extents []fsapi.Extent     // ascending
-	chunks  []*meta.RangeChunk // each once
-	live    int64              // bytes to write
-	dead    int64              // bytes that this frees
-	saved   int64              // estimated reduction in extents
+	extents      []fsapi.Extent     // ascending
+	chunks       []*meta.RangeChunk // each once
+	liveBytes    int64              // bytes to write
+	deadBytes    int64              // bytes that this frees
+	extentsSaved int64              // estimated reduction in extents
 }
 
 // writeBudget is the number of bytes that may be rewritten per unit of gain. It bounds write amplification.
@@ -30,7 +30,7 @@ func defaultBudget() writeBudget { return writeBudget{perDeadByte: 4, perExtent:
 func coldBudget() writeBudget    { return writeBudget{perDeadByte: 1, perExtent: 8 << 10} }
 
 func (o *Defrag) worthRewriting(c *extentCluster, p writeBudget) bool {
-	return c.dead >= o.MinDead && c.live <= c.dead*p.perDeadByte || c.saved >= o.MinExtents && c.live <= c.saved*p.perExtent
+	return c.deadBytes >= o.MinDeadBytes && c.liveBytes <= c.deadBytes*p.perDeadByte || c.extentsSaved >= o.MinExtents && c.liveBytes <= c.extentsSaved*p.perExtent
 }
 
 func (c *extentCluster) isShared() bool {
@@ -54,7 +54,7 @@ func (c *extentCluster) forEachRun(fn func(off, at, n int64)) {
 // unless withShared is set, shared chunks.
 func clustersOf(f *meta.FileRange, withShared bool) (list []*extentCluster) {
 	chunking := f.Policy.Chunking
-	small := min(meta.SmallExtent, int64(cmp.Or(chunking.Fixed, chunking.Min)))
+	small := min(meta.SmallExtentBytes, int64(cmp.Or(chunking.Fixed, chunking.Min)))
 	usual := max(1, int64(cmp.Or(chunking.Fixed, chunking.Avg)))
 	last := make(map[fsapi.ChunkID]int, len(f.Chunks))
 	for i := range f.Extents {
@@ -64,7 +64,7 @@ func clustersOf(f *meta.FileRange, withShared bool) (list []*extentCluster) {
 	reach := -1 // the last extent of c's chunks
 	for i, e := range f.Extents {
 		k := f.Chunks[e.Chunk]
-		if k.Shared && !withShared || k.Live >= int64(k.Len) && k.Live >= small {
+		if k.Shared && !withShared || k.LiveBytes >= int64(k.Len) && k.LiveBytes >= small {
 			continue
 		}
 		if c == nil || i > reach && e.Off != c.extents[len(c.extents)-1].End() {
@@ -72,14 +72,14 @@ func clustersOf(f *meta.FileRange, withShared bool) (list []*extentCluster) {
 			list = append(list, c)
 		}
 		reach = max(reach, last[e.Chunk])
-		c.extents, c.live = append(c.extents, e), c.live+e.Len
+		c.extents, c.liveBytes = append(c.extents, e), c.liveBytes+e.Len
 		if last[e.Chunk] == i {
-			c.chunks, c.dead = append(c.chunks, k), c.dead+max(0, int64(k.Len)-k.Live)
+			c.chunks, c.deadBytes = append(c.chunks, k), c.deadBytes+max(0, int64(k.Len)-k.LiveBytes)
 		}
 	}
 	for _, c := range list {
-		c.saved = int64(len(c.extents))
-		c.forEachRun(func(_, _, n int64) { c.saved -= (n + usual - 1) / usual })
+		c.extentsSaved = int64(len(c.extents))
+		c.forEachRun(func(_, _, n int64) { c.extentsSaved -= (n + usual - 1) / usual })
 	}
 	return list
 }

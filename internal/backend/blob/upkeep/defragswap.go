@@ -63,10 +63,10 @@ func (p *defragPass) rewriteClusters(ctx context.Context, vol Volume, r meta.Reg
 // countRewrite updates the statistics for a cluster that now has the given number of extents.
 func (p *defragPass) countRewrite(c *extentCluster, extents int) {
 	fewer := max(0, int64(len(c.extents)-extents))
-	p.report.Bytes, p.report.Dead, p.report.Extents = p.report.Bytes+c.live, p.report.Dead+c.dead, p.report.Extents+fewer
-	p.count.defragged.Add(uint64(c.live))
-	p.count.defragDead.Add(uint64(c.dead))
-	p.count.defragExtents.Add(uint64(fewer))
+	p.report.Bytes, p.report.DeadBytes, p.report.ExtentsSaved = p.report.Bytes+c.liveBytes, p.report.DeadBytes+c.deadBytes, p.report.ExtentsSaved+fewer
+	p.counters.defragged.Add(uint64(c.liveBytes))
+	p.counters.defragDead.Add(uint64(c.deadBytes))
+	p.counters.defragExtents.Add(uint64(fewer))
 }
 
 // readClusters returns the live bytes of each cluster. It reads each chunk once, in the order in
@@ -79,7 +79,7 @@ func (p *defragPass) readClusters(ctx context.Context, vol fsapi.VolumeID, list 
 	data, uses := make([][]byte, len(list)), map[fsapi.ChunkID][]use{}
 	var chunks []fsapi.Chunk
 	for i, c := range list {
-		data[i] = make([]byte, c.live)
+		data[i] = make([]byte, c.liveBytes)
 		rest := data[i]
 		for _, e := range c.extents {
 			uses[e.Chunk], rest = append(uses[e.Chunk], use{e.ChunkOff, rest[:e.Len]}), rest[e.Len:]
@@ -115,7 +115,7 @@ func (p *defragPass) readClusters(ctx context.Context, vol fsapi.VolumeID, list 
 }
 
 // storeClusters makes new chunks of the clusters' bytes, and returns when they are durable.
-func (p *defragPass) storeClusters(ctx context.Context, r meta.Region, class blob.Class, list []*extentCluster, data [][]byte) (_ *fsapi.Stored, err error) {
+func (p *defragPass) storeClusters(ctx context.Context, r meta.Region, class blob.Class, list []*extentCluster, data [][]byte) (_ *fsapi.StoredData, err error) {
 	b := p.o.Store.NewRepack(ctx, r.Volume, class)
 	defer b.Abort()
 	for i, c := range list {
@@ -144,7 +144,7 @@ func extentsWithin(all []fsapi.FileExtent, c *extentCluster) (list []fsapi.Exten
 
 // healthyDuplicates returns the new chunks that already have a record and are safe to reuse. A duplicate keeps its
 // existing location, and healthy data must not come to depend on one that is damaged or lacks copies.
-func (p *defragPass) healthyDuplicates(ctx context.Context, vol fsapi.VolumeID, st *fsapi.Stored, list []*extentCluster) (map[fsapi.ChunkID]bool, error) {
+func (p *defragPass) healthyDuplicates(ctx context.Context, vol fsapi.VolumeID, st *fsapi.StoredData, list []*extentCluster) (map[fsapi.ChunkID]bool, error) {
 	healthy := map[fsapi.ChunkID]bool{}
 	for _, c := range list {
 		for _, k := range c.chunks {
@@ -164,7 +164,7 @@ func (p *defragPass) healthyDuplicates(ctx context.Context, vol fsapi.VolumeID, 
 			continue
 		}
 		seg, err := p.o.Meta.Segment(ctx, c.Loc.Segment)
-		if err != nil || !seg.Settled() || len(p.copies.unreadableDrives(&seg)) > 0 || !fsapi.Covers(seg.Want, st.Segments[0].Want) {
+		if err != nil || !seg.MatchesPolicy() || len(p.copies.unreadableDrives(&seg)) > 0 || !fsapi.Covers(seg.Want, st.Segments[0].Want) {
 			continue
 		}
 		_, err = p.o.Store.ReadChunk(ctx, vol, c.Chunk)

@@ -18,11 +18,11 @@ const maxVictims = 1 << 14
 // evictionPlan selects the segments to evict from one drive. It is a max-heap by score that retains only the coldest
 // segments needed to free enough space, so its size does not depend on the number of segments.
 type evictionPlan struct {
-	d       drive.Drive
-	marks   Watermarks
-	need    int64 // bytes
-	planned int64 // bytes of victims
-	victims []victim
+	d            drive.Drive
+	marks        Watermarks
+	needBytes    int64 // to reach the low watermark
+	plannedBytes int64 // of victims
+	victims      []victim
 }
 
 type victim struct {
@@ -48,13 +48,13 @@ func (p *evictionPlan) Pop() any {
 
 // offer adds a candidate and drops the hottest victims that are no longer needed.
 func (p *evictionPlan) offer(v victim) {
-	if p.planned >= p.need && len(p.victims) > 0 && v.score >= p.victims[0].score {
+	if p.plannedBytes >= p.needBytes && len(p.victims) > 0 && v.score >= p.victims[0].score {
 		return
 	}
 	heap.Push(p, v)
-	p.planned += v.size
-	for len(p.victims) > maxVictims || p.planned-p.victims[0].size >= p.need {
-		p.planned -= heap.Pop(p).(victim).size
+	p.plannedBytes += v.size
+	for len(p.victims) > maxVictims || p.plannedBytes-p.victims[0].size >= p.needBytes {
+		p.plannedBytes -= heap.Pop(p).(victim).size
 	}
 }
 
@@ -79,7 +79,7 @@ func (u *tierManager) overfullDrives(ctx context.Context) []*evictionPlan {
 		m := u.o.Tiering.watermarksFor(i.Tier)
 		need := bytesAbove(c, m.Low)
 		if need > 0 && (bytesAbove(c, m.High) > 0 || requested[i.Tier]) {
-			list = append(list, &evictionPlan{d: d, marks: m, need: need})
+			list = append(list, &evictionPlan{d: d, marks: m, needBytes: need})
 		}
 	}
 	return list
@@ -93,20 +93,20 @@ func (u *tierManager) inBackoff(id fsapi.DriveID) bool {
 		return false
 	}
 	until := r.until
-	if r.copied != u.count.partsCopied.Load() && r.pause > minEvictionBackoff {
+	if r.copied != u.counters.partsCopied.Load() && r.pause > minEvictionBackoff {
 		until = until.Add(minEvictionBackoff - r.pause)
 	}
 	return u.o.Clock.Now().Before(until)
 }
 
 // offerVictim offers a copy to the plans of its drives.
-func (u *tierManager) offerVictim(full []*evictionPlan, s *fsapi.Segment, c *fsapi.CopyPlace, now time.Time) {
+func (u *tierManager) offerVictim(full []*evictionPlan, s *fsapi.Segment, c *fsapi.Placement, now time.Time) {
 	for _, p := range full {
 		n := slices.Index(c.Drives, p.d.Info().ID)
 		if n < 0 {
 			continue
 		}
-		h, _ := u.o.Tiering.Heat.Of(s.ID)
+		h, _ := u.o.Tiering.Heat.Lookup(s.ID)
 		p.offer(victim{seg: s.ID, size: blob.PartSize(s.Size, c, n), score: u.o.Tiering.Weights.Score(h, s.Created, now)})
 	}
 }
@@ -135,7 +135,7 @@ func (u *tierManager) evictPlanned(ctx context.Context, p *evictionPlan, r *Tier
 		return nil
 	}
 	if len(p.victims) < maxVictims {
-		r.Full = append(r.Full, i.Name)
+		r.FullDrives = append(r.FullDrives, i.Name)
 		u.extendBackoff(i.ID)
 	}
 	return nil
@@ -155,5 +155,5 @@ func (u *tierManager) extendBackoff(id fsapi.DriveID) {
 	}
 	r.pause = min(2*r.pause, maxEvictionBackoff)
 	r.until = u.o.Clock.Now().Add(r.pause)
-	r.copied = u.count.partsCopied.Load()
+	r.copied = u.counters.partsCopied.Load()
 }

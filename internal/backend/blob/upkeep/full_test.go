@@ -103,9 +103,9 @@ func TestFullDriveCompacts(t *testing.T) {
 			}
 			squeeze()
 			r.meta.relocated = nil
-			rep := r.gc(upkeep.GCOptions{Now: true})
+			rep := r.gc(upkeep.GCOptions{SkipDelay: true})
 			if got := avail(t, d); got < fullSegment || rep.Compact.Waiting > 0 {
-				t.Errorf("%d bytes are free, and %d segments wait: %v", got, rep.Compact.Waiting, rep.Compact.Why)
+				t.Errorf("%d bytes are free, and %d segments wait: %v", got, rep.Compact.Waiting, rep.Compact.WaitCause)
 			}
 			r.check()
 		})
@@ -116,7 +116,7 @@ func TestFullDriveCompacts(t *testing.T) {
 func TestRoomyDriveKeepsLiveSegments(t *testing.T) {
 	r, d := smallRig(t)
 	fillUp(r, d, 5)
-	if rep := r.gc(upkeep.GCOptions{Now: true}); rep.Compact.Segments > 0 {
+	if rep := r.gc(upkeep.GCOptions{SkipDelay: true}); rep.Compact.Segments > 0 {
 		t.Errorf("with %d bytes free: %+v", avail(t, d), rep.Compact)
 	}
 }

@@ -12,10 +12,10 @@ import (
 
 // GCOptions configures GC and its steps.
 type GCOptions struct {
-	// Now skips the delays, to free space on request. Segments that this process is still writing are never touched.
-	Now bool
-	// Unreadable also deletes dead segments whose directory is damaged, if a full metadata scan finds no reference to them.
-	Unreadable bool
+	// SkipDelay skips the delays, to free space on request. Segments that this process is still writing are never touched.
+	SkipDelay bool
+	// DeleteUnreadable also deletes dead segments whose directory is damaged, if a full metadata scan finds no reference to them.
+	DeleteUnreadable bool
 	// Defrag also defragments files, including recently written ones.
 	Defrag bool
 }
@@ -67,7 +67,7 @@ func (u *collector) gcRecorded(ctx context.Context, o GCOptions) (GCReport, erro
 		}
 	}
 	for more := true; more; {
-		c, err := u.compactor.Compact(ctx, o.Now)
+		c, err := u.compactor.Compact(ctx, o.SkipDelay)
 		r.Compact.mergePass(c)
 		if err != nil {
 			return r, err
@@ -124,9 +124,9 @@ func (u *collector) runGC(ctx context.Context, t *job.Task) error {
 	if err != nil {
 		return err
 	}
-	t.Note(fmt.Sprintf("%d chunks released, %d segments compacted, %d deleted (%d bytes), %d wait for their delay",
+	t.SetNote(fmt.Sprintf("%d chunks released, %d segments compacted, %d deleted (%d bytes), %d wait for their delay",
 		r.Swept, r.Compact.Segments, r.Collect.Deleted, r.Collect.Bytes, r.Collect.Waiting))
-	return t.Step(ctx, nil, int64(r.Collect.Deleted), r.Collect.Bytes)
+	return t.Advance(ctx, nil, int64(r.Collect.Deleted), r.Collect.Bytes)
 }
 
 // Sweep deletes the records of unreferenced chunks and returns their number.

@@ -41,7 +41,7 @@ func TestReplicasStandInForParity(t *testing.T) {
 			}
 			undo()
 			r.fulfil()
-			if s := r.segment(); !s.Settled() {
+			if s := r.segment(); !s.MatchesPolicy() {
 				t.Errorf("with all drives back: %+v", s.Copies)
 			}
 			r.whole()
@@ -69,7 +69,7 @@ func TestCompactionFreesTheDriveThatShardsWaitFor(t *testing.T) {
 	full.SetAvail(0)
 	r.set.Remove(full.Info().ID) // so that it is measured again
 	r.set.Add(full)
-	if rep := r.gc(upkeep.GCOptions{Now: true}); len(full.Names()) > 0 {
+	if rep := r.gc(upkeep.GCOptions{SkipDelay: true}); len(full.Names()) > 0 {
 		t.Errorf("%d shards are left on the full drive: %+v", len(full.Names()), rep)
 	}
 	r.check()

@@ -33,23 +33,23 @@ func (u *Upkeep) jobKinds() []job.Kind {
 	repairs := []string{JobRescue, JobRepair, JobReplace} // restoring redundancy comes before optimizing placement
 	return []job.Kind{
 		{Name: JobRescue, Urgent: true, Run: u.runRescue, Help: "Rebuild missing parts of segments that would not survive another drive failure."},
-		{Name: JobRepair, Usage: "DRIVE", Check: checkDrive, Run: u.runRepair, Help: "Rebuild the data of a lost or retired drive."},
-		{Name: JobEvacuate, Usage: "DRIVE", Check: checkDrive, Run: u.runEvacuate, Help: "Move the data of a draining drive to other drives."},
-		{Name: JobReplace, Usage: "DRIVE BY", Check: checkReplace, Run: u.runReplace, Help: "Copy or rebuild the data of a drive on its replacement, then remove the old drive."},
-		{Name: JobRebalance, After: repairs, Usage: "[TIER [auto]]", Check: checkTier, Run: u.runRebalance, Help: "Move parts from the fullest drives of a tier to the emptiest; with auto slowly, and without buckets."},
-		{Name: JobSpread, After: repairs, Run: u.runSpread, Help: "Spread copies and shards that share a disk or machine over others, if there are any."},
-		{Name: JobRelayout, Usage: "VOLUME INODE", Check: checkRelayout, Run: u.runRelayout, Help: "Give data the copies that its policy asks for now."},
-		{Name: JobScrub, Usage: "shallow|deep [DRIVE]", Check: checkScrub, Run: u.runScrub, Help: "Check that stored data is present (shallow) and correct (deep), and repair it if not."},
-		{Name: JobVerify, Usage: "DRIVE TIME", Check: checkVerify, Run: u.runVerify, Help: "After an unclean detach, verify what a drive received since a given time, and check that the rest is present."},
+		{Name: JobRepair, Usage: "DRIVE", CheckArgs: checkDriveArgs, Run: u.runRepair, Help: "Rebuild the data of a lost or retired drive."},
+		{Name: JobEvacuate, Usage: "DRIVE", CheckArgs: checkDriveArgs, Run: u.runEvacuate, Help: "Move the data of a draining drive to other drives."},
+		{Name: JobReplace, Usage: "DRIVE BY", CheckArgs: checkReplaceArgs, Run: u.runReplace, Help: "Copy or rebuild the data of a drive on its replacement, then remove the old drive."},
+		{Name: JobRebalance, YieldsTo: repairs, Usage: "[TIER [auto]]", CheckArgs: checkRebalanceArgs, Run: u.runRebalance, Help: "Move parts from the fullest drives of a tier to the emptiest; with auto slowly, and without buckets."},
+		{Name: JobSpread, YieldsTo: repairs, Run: u.runSpread, Help: "Spread copies and shards that share a disk or machine over others, if there are any."},
+		{Name: JobRelayout, Usage: "VOLUME INODE", CheckArgs: checkRelayoutArgs, Run: u.runRelayout, Help: "Give data the copies that its policy asks for now."},
+		{Name: JobScrub, Usage: "shallow|deep [DRIVE]", CheckArgs: checkScrubArgs, Run: u.runScrub, Help: "Check that stored data is present (shallow) and correct (deep), and repair it if not."},
+		{Name: JobVerify, Usage: "DRIVE TIME", CheckArgs: checkVerifyArgs, Run: u.runVerify, Help: "After an unclean detach, verify what a drive received since a given time, and check that the rest is present."},
 		{Name: JobOrphans, Run: u.runOrphans, Help: "Delete stored data that no record refers to, once it is proven unused."},
-		{Name: JobReencrypt, Usage: "VOLUME", Check: u.checkReencrypt, Run: u.runReencrypt, Help: "Re-encrypt data that uses keys from before the last rotation, and drop those keys."},
+		{Name: JobReencrypt, Usage: "VOLUME", CheckArgs: u.checkReencryptArgs, Run: u.runReencrypt, Help: "Re-encrypt data that uses keys from before the last rotation, and drop those keys."},
 		{Name: JobGC, Run: u.runGC, Help: "Release chunks without references, compact, delete dead segments."},
 		{Name: JobCompact, Run: u.runCompact, Help: "Move live data out of segments that are mostly dead or small."},
-		{Name: JobDefrag, After: repairs, Usage: "[all|auto]", Check: checkDefrag, Run: u.scheduler.defrag.runDefrag, Help: "Rewrite fragmented and partly dead ranges of files; with all after a search of every file; with auto only those that are no longer written."},
+		{Name: JobDefrag, YieldsTo: repairs, Usage: "[all|auto]", CheckArgs: checkDefragArgs, Run: u.scheduler.defrag.runDefrag, Help: "Rewrite fragmented and partly dead ranges of files; with all after a search of every file; with auto only those that are no longer written."},
 	}
 }
 
-func checkDrive(args []string) ([]string, error) {
+func checkDriveArgs(args []string) ([]string, error) {
 	if len(args) != 1 {
 		return nil, fsapi.Errorf(fsapi.Invalid, "give one drive")
 	}
@@ -111,15 +111,15 @@ func (u *sharedState) walkPages(ctx context.Context, t *job.Task, prefix []byte,
 			return err
 		}
 		after = last
-		if err := t.Step(ctx, append(slices.Clone(prefix), after[:]...), items, bytes); err != nil {
+		if err := t.Advance(ctx, append(slices.Clone(prefix), after[:]...), items, bytes); err != nil {
 			return err
 		}
 	}
 }
 
-// cursorSegment splits a cursor of walkSegments into its n-byte prefix and segment ID. Any other cursor restarts from
+// parseSegmentCursor splits a cursor of walkSegments into its n-byte prefix and segment ID. Any other cursor restarts from
 // the beginning.
-func cursorSegment(cursor []byte, n int) (prefix []byte, id fsapi.SegmentID) {
+func parseSegmentCursor(cursor []byte, n int) (prefix []byte, id fsapi.SegmentID) {
 	if len(cursor) != n+len(id) {
 		return make([]byte, n), id
 	}
@@ -145,7 +145,7 @@ func forEachParallel[S any](segs []S, width int, fn func(s *S) error) []error {
 
 // hasPartOn reports whether a segment has a replica or shard on a drive.
 func hasPartOn(s *fsapi.Segment, id fsapi.DriveID) bool {
-	return slices.ContainsFunc(s.Copies, func(c fsapi.CopyPlace) bool { return slices.Contains(c.Drives, id) })
+	return slices.ContainsFunc(s.Copies, func(c fsapi.Placement) bool { return slices.Contains(c.Drives, id) })
 }
 
 // partOn returns a filter for the uncondemned segments with a part on a drive.
@@ -164,7 +164,7 @@ func (u *sharedState) reportTotal(ctx context.Context, t *job.Task, size func(s 
 		return true
 	})
 	if err == nil {
-		t.Total(items, bytes)
+		t.SetTotal(items, bytes)
 	}
 	return err
 }

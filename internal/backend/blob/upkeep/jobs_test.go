@@ -237,7 +237,7 @@ func TestRepairSaysWhatIsLost(t *testing.T) {
 		t.Fatal(err)
 	}
 	var only []fsapi.SegmentID
-	if err := r.up.LostWithout(t.Context(), id, func(u meta.SegmentUse) bool { only = append(only, u.ID); return true }); err != nil || !slices.Equal(only, []fsapi.SegmentID{s.ID}) {
+	if err := r.up.EachLostWithout(t.Context(), id, func(u meta.SegmentUse) bool { only = append(only, u.ID); return true }); err != nil || !slices.Equal(only, []fsapi.SegmentID{s.ID}) {
 		t.Errorf("only there: %v, %v", only, err)
 	}
 	if j := r.job(upkeep.JobRepair, id.String()); j.State != job.Failed || !strings.Contains(j.Err, "bring it back") {

@@ -132,7 +132,7 @@ func TestNewPartsAreNotVerified(t *testing.T) {
 				}
 			})
 			r.fulfil()
-			if s := r.segment(); !s.Settled() || verified(r) {
+			if s := r.segment(); !s.MatchesPolicy() || verified(r) {
 				t.Errorf("a part was written anew: %+v", s.Copies)
 			}
 		})
@@ -188,7 +188,7 @@ func TestOrphansOfAnotherProcess(t *testing.T) {
 	r.clock.Advance(time.Minute)
 	r.open()
 	r.orphaned(2)
-	if rep, err := up.SweepOrphans(t.Context(), upkeep.GCOptions{Now: true}); err != nil || rep.Deleted != 0 || rep.Waiting != 1 {
+	if rep, err := up.SweepOrphans(t.Context(), upkeep.GCOptions{SkipDelay: true}); err != nil || rep.Deleted != 0 || rep.Waiting != 1 {
 		t.Errorf("%+v, %v", rep, err)
 	}
 }

@@ -41,11 +41,11 @@ func (r *OrphanReport) String() string {
 
 // SweepOrphans deletes unrecorded replicas and shards. They are left by a crash between writing and recording, by
 // failed deletions, and on drives that return after their data was rebuilt elsewhere. Blobs younger than orphanDelay
-// are kept; o.Now lifts that only for blobs from before this process started.
+// are kept; o.SkipDelay lifts that only for blobs from before this process started.
 //
 // If the segment has no record, its directory must be readable and list no chunk whose record points into it. Shards that are too
 // few to decode are deleted only if every drive was listed. If the segment has a record, see sweepStray. Unreadable and foreign
-// blobs are reported and kept; with o.Unreadable, a full metadata scan decides about unreadable ones.
+// blobs are reported and kept; with o.DeleteUnreadable, a full metadata scan decides about unreadable ones.
 func (u *collector) SweepOrphans(ctx context.Context, o GCOptions) (OrphanReport, error) {
 	var r OrphanReport
 	unlock, err := u.mu.lock(ctx)
@@ -96,7 +96,7 @@ func (u *collector) UnreadableOrphans(ctx context.Context, progress func(blobs i
 		r.Skipped = nil
 		progress(r.Blobs)
 	}
-	return u.sweepOrphans(ctx, GCOptions{Now: true}, &r)
+	return u.sweepOrphans(ctx, GCOptions{SkipDelay: true}, &r)
 }
 
 // deleteUnreadableOrphans deletes the blobs in r.unreadable to which a full metadata scan finds no reference.
@@ -108,7 +108,7 @@ func (u *collector) deleteUnreadableOrphans(ctx context.Context, r *OrphanReport
 	for _, p := range r.unreadable {
 		ids[p.id] = true
 	}
-	referrers, err := u.o.Meta.Referred(ctx, ids)
+	referrers, err := u.o.Meta.ReferencedSegments(ctx, ids)
 	if err != nil {
 		return err
 	}
@@ -130,10 +130,10 @@ func (u *collector) deleteUnreadableOrphans(ctx context.Context, r *OrphanReport
 	return nil
 }
 
-// noteUnreadable handles the parts of one unreadable orphan segment. It skips them or, with o.Unreadable, queues them
-// for deleteUnreadableOrphans.
+// noteUnreadable handles the parts of one unreadable orphan segment. It skips them or, with o.DeleteUnreadable, queues
+// them for deleteUnreadableOrphans.
 func (u *collector) noteUnreadable(ctx context.Context, parts []*storedPart, err error, o GCOptions, r *OrphanReport) error {
-	if o.Unreadable && fsapi.KindOf(err) != fsapi.NotSupported {
+	if o.DeleteUnreadable && fsapi.KindOf(err) != fsapi.NotSupported {
 		r.unreadable = append(r.unreadable, parts...)
 		return ctxErr(ctx)
 	}
@@ -170,7 +170,7 @@ func (u *collector) runOrphans(ctx context.Context, t *job.Task) error {
 				errs = append(errs, r.skipDrive(err))
 				break // skip the rest of this drive
 			}
-			t.Note(r.String())
+			t.SetNote(r.String())
 			if after = last; after == "" {
 				prefix++
 			}
@@ -181,7 +181,7 @@ func (u *collector) runOrphans(ctx context.Context, t *job.Task) error {
 				c = binary.BigEndian.AppendUint64(nil, uint64(id)+1)
 				c = append(c, 0)
 			}
-			if err := t.Step(ctx, c, int64(r.Blobs), bytes); err != nil {
+			if err := t.Advance(ctx, c, int64(r.Blobs), bytes); err != nil {
 				return err
 			}
 			r.Blobs = 0
@@ -205,7 +205,8 @@ func (u *collector) lockAndSweepPage(ctx context.Context, d drive.Drive, prefix,
 // restored; its id follows. What looks like an orphan there may be the only copy of later writes.
 const UnadoptedSetting = "drive.unadopted."
 
-// awaitsAdoption reports whether such a drive is back. No drive is swept then: shards are deleted on all at once.
+// awaitsAdoption reports whether a drive with an UnadoptedSetting is attached again. No drive is swept then, because a
+// segment's shards are deleted on all drives at once.
 func (u *collector) awaitsAdoption(ctx context.Context) (back bool, err error) {
 	err = u.o.Meta.Settings(ctx, UnadoptedSetting, func(name string, _ []byte) bool {
 		back = slices.ContainsFunc(u.o.Drives.All(), func(d drive.Drive) bool { return name == UnadoptedSetting+d.Info().ID.String() })
@@ -256,16 +257,16 @@ func (r *OrphanReport) skipDrive(err error) error {
 
 // storedPart is a replica or shard found on a drive.
 type storedPart struct {
-	d     drive.Drive
-	blob  drive.Blob
-	id    fsapi.SegmentID
-	shard bool
-	index int // of the shard
+	d       drive.Drive
+	blob    drive.Blob
+	id      fsapi.SegmentID
+	isShard bool
+	index   int // of the shard
 }
 
 func (p *storedPart) drive() fsapi.DriveID { return p.d.Info().ID }
 
-// parseName sets id, shard and index from the blob's name.
+// parseName sets id, isShard and index from the blob's name.
 func (p *storedPart) parseName() (err error) {
 	if p.id, err = blob.ParseSegmentName(p.blob.Name); err == nil {
 		return nil
@@ -274,13 +275,13 @@ func (p *storedPart) parseName() (err error) {
 	if serr != nil {
 		return err
 	}
-	p.id, p.index, p.shard = shard, index, true
+	p.id, p.index, p.isShard = shard, index, true
 	return nil
 }
 
 // isRecordedIn reports whether s lists this part on this drive.
 func (p *storedPart) isRecordedIn(s *fsapi.Segment) bool {
-	return s.Names(p.shard, p.index, p.drive())
+	return s.HasPartOn(p.isShard, p.index, p.drive())
 }
 
 // sweepBlob compares one blob with its segment record, and keeps, adopts or deletes it.
@@ -302,9 +303,9 @@ func (u *collector) sweepBlob(ctx context.Context, p *storedPart, o GCOptions, r
 		return u.sweepStray(ctx, p, o, r)
 	case !errors.Is(err, fsapi.NotExist):
 		return err
-	case p.shard:
+	case p.isShard:
 		return u.sweepOrphanShards(ctx, p, o, r)
-	case !u.oldEnough(p.id, p.blob, o.Now):
+	case !u.oldEnough(p.id, p.blob, o.SkipDelay):
 		r.Waiting++
 		return ctxErr(ctx)
 	}
@@ -312,14 +313,14 @@ func (u *collector) sweepBlob(ctx context.Context, p *storedPart, o GCOptions, r
 }
 
 // oldEnough reports whether an unrecorded segment can no longer be about to be committed. Segments of this process are
-// aged by the monotonic clock. now applies only to those of earlier processes.
-func (u *collector) oldEnough(id fsapi.SegmentID, b drive.Blob, now bool) bool {
+// aged by the monotonic clock. skipDelay applies only to those of earlier processes.
+func (u *collector) oldEnough(id fsapi.SegmentID, b drive.Blob, skipDelay bool) bool {
 	t := u.o.Clock.Now()
 	if made, ok := u.o.Store.IssuedAt(id); ok {
 		return t.Sub(made) >= orphanDelay
 	}
 	at := blob.SegmentTime(id)
-	if now && at.Before(u.started) {
+	if skipDelay && at.Before(u.started) {
 		return true
 	}
 	return t.Sub(at) >= orphanDelay && t.Sub(b.Created) >= orphanDelay
@@ -339,7 +340,7 @@ func (u *collector) deleteOrphan(ctx context.Context, p *storedPart, o GCOptions
 	if r.dryRun {
 		return ctxErr(ctx)
 	}
-	err = u.proveOrphan(ctx, p.id, sr.Directory())
+	err = u.proveOrphanDead(ctx, p.id, sr.Directory())
 	if err == nil {
 		err = u.deleteBlob(ctx, p, r)
 	}
@@ -384,12 +385,12 @@ func (u *collector) deleteBlob(ctx context.Context, p *storedPart, r *OrphanRepo
 	}
 	r.Deleted++
 	r.Bytes += p.blob.Size
-	u.count.orphans.Add(1)
+	u.counters.orphans.Add(1)
 	return nil
 }
 
-// proveOrphan returns nil if no chunk record points into a segment and the absence of its own record is durable.
-func (u *collector) proveOrphan(ctx context.Context, id fsapi.SegmentID, dir []blob.DirEntry) error {
+// proveOrphanDead returns nil if no chunk record points into a segment and the absence of its own record is durable.
+func (u *collector) proveOrphanDead(ctx context.Context, id fsapi.SegmentID, dir []blob.DirEntry) error {
 	for _, e := range dir {
 		c, err := u.o.Meta.Chunk(ctx, e.Volume, e.Chunk)
 		switch {

@@ -13,16 +13,16 @@ import (
 
 // shardGroup holds the shards of one segment that were found on any drive.
 type shardGroup struct {
-	id           fsapi.SegmentID
-	parts        []*storedPart // by drive and index
-	complete     bool          // every drive was listed
-	layouts      []shardCopy
-	unidentified int // parts without a readable header
+	id              fsapi.SegmentID
+	parts           []*storedPart // by drive and index
+	allDrivesListed bool
+	layouts         []shardCopy
+	unidentified    int // parts without a readable header
 }
 
 // shardCopy holds the shards of one erasure layout.
 type shardCopy struct {
-	fsapi.CopyPlace
+	fsapi.Placement
 	size int64 // of the segment
 }
 
@@ -37,12 +37,12 @@ func (u *collector) sweepOrphanShards(ctx context.Context, p *storedPart, o GCOp
 		return ctxErr(ctx)
 	}
 	for _, q := range g.parts {
-		if !u.oldEnough(q.id, q.blob, o.Now) {
+		if !u.oldEnough(q.id, q.blob, o.SkipDelay) {
 			r.Waiting += len(g.parts)
 			return ctxErr(ctx)
 		}
 	}
-	dead, err := u.proveShards(ctx, g)
+	dead, err := u.proveShardsDead(ctx, g)
 	if err != nil {
 		return u.noteUnreadable(ctx, g.parts, err, o, r)
 	}
@@ -64,16 +64,16 @@ func (u *collector) sweepOrphanShards(ctx context.Context, p *storedPart, o GCOp
 func (u *collector) groupShards(ctx context.Context, id fsapi.SegmentID) (*shardGroup, error) {
 	g := &shardGroup{id: id}
 	var err error
-	if g.complete, err = u.allReadable(ctx); err != nil {
+	if g.allDrivesListed, err = u.allReadable(ctx); err != nil {
 		return nil, err
 	}
 	for _, d := range u.o.Drives.All() {
 		if !u.o.Drives.State(d.Info().ID).Readable() {
 			continue
 		}
-		err := d.List(ctx, blob.ShardNames(id), "", func(b drive.Blob) error {
+		err := d.List(ctx, blob.ShardNamePrefix(id), "", func(b drive.Blob) error {
 			p := &storedPart{d: d, blob: b}
-			if err := p.parseName(); err == nil && p.shard {
+			if err := p.parseName(); err == nil && p.isShard {
 				g.parts = append(g.parts, p)
 			}
 			return nil
@@ -82,7 +82,7 @@ func (u *collector) groupShards(ctx context.Context, id fsapi.SegmentID) (*shard
 			if e := ctxErr(ctx); e != nil {
 				return nil, e
 			}
-			g.complete = false
+			g.allDrivesListed = false
 		}
 	}
 	for _, p := range g.parts {
@@ -97,7 +97,7 @@ func (u *collector) groupShards(ctx context.Context, id fsapi.SegmentID) (*shard
 				return nil, e
 			}
 			g.unidentified++
-			g.complete = false
+			g.allDrivesListed = false
 		}
 	}
 	return g, nil
@@ -109,7 +109,7 @@ func (g *shardGroup) add(p *storedPart, h erasure.Header) {
 	i := slices.IndexFunc(g.layouts, func(c shardCopy) bool { return c.K == l.K && c.M == l.M && c.size == l.SegmentSize })
 	if i < 0 {
 		i = len(g.layouts)
-		place := fsapi.CopyPlace{Tier: p.d.Info().Tier, K: l.K, M: l.M, Drives: make([]fsapi.DriveID, l.Shards())}
+		place := fsapi.Placement{Tier: p.d.Info().Tier, K: l.K, M: l.M, Drives: make([]fsapi.DriveID, l.Shards())}
 		g.layouts = append(g.layouts, shardCopy{place, l.SegmentSize})
 	}
 	if g.layouts[i].Drives[p.index] == 0 {
@@ -149,7 +149,7 @@ func (u *collector) openShards(ctx context.Context, g *shardGroup) (r *blob.Segm
 		if !c.Readable() {
 			continue
 		}
-		r, err := u.o.Store.OpenShards(ctx, g.id, c.size, &c.CopyPlace)
+		r, err := u.o.Store.OpenShards(ctx, g.id, c.size, &c.Placement)
 		if err == nil {
 			return r, nil
 		}
@@ -158,19 +158,19 @@ func (u *collector) openShards(ctx context.Context, g *shardGroup) (r *blob.Segm
 	return nil, errors.Join(errs...)
 }
 
-// proveShards reports whether the shards of an unrecorded segment are dead: either its directory proves it, or they are
+// proveShardsDead reports whether the shards of an unrecorded segment are dead: either its directory proves it, or they are
 // too few to decode and no drive can hold more. False without an error means that a later sweep must decide.
-func (u *collector) proveShards(ctx context.Context, g *shardGroup) (dead bool, err error) {
+func (u *collector) proveShardsDead(ctx context.Context, g *shardGroup) (dead bool, err error) {
 	for i := range g.layouts {
 		c := &g.layouts[i]
 		if !c.Readable() {
 			continue
 		}
-		sr, err := u.o.Store.OpenShards(ctx, g.id, c.size, &c.CopyPlace)
+		sr, err := u.o.Store.OpenShards(ctx, g.id, c.size, &c.Placement)
 		if err != nil {
 			return false, err
 		}
-		if err := u.proveOrphan(ctx, g.id, sr.Directory()); err != nil {
+		if err := u.proveOrphanDead(ctx, g.id, sr.Directory()); err != nil {
 			return false, err
 		}
 		dead = true
@@ -178,7 +178,7 @@ func (u *collector) proveShards(ctx context.Context, g *shardGroup) (dead bool, 
 	switch {
 	case dead:
 		return true, nil
-	case !g.complete:
+	case !g.allDrivesListed:
 		return false, nil
 	case !g.tooFewToDecode():
 		return false, fsapi.Errorf(fsapi.Corrupt, "%d of %d shards of segment %v, which has no record, have no readable header", g.unidentified, len(g.parts), g.id)

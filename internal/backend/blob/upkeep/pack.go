@@ -18,14 +18,14 @@ type PackReport struct {
 	Frames int   // moved into segments
 	Bytes  int64 // of these frames in the journal
 	// Waiting is a lower bound on the frames left in the journal because packing them now would reduce their
-	// redundancy. Why is the reason for one of them.
-	Waiting int
-	Why     error
-	Bad     []SkippedItem
+	// redundancy. WaitCause is the reason for one of them.
+	Waiting   int
+	WaitCause error
+	Bad       []SkippedItem
 }
 
-// Pack moves the journal's frames into segments, with stronger compression. Frames written concurrently may remain.
-// Frames that fail verification remain and are reported.
+// Pack moves the frames of small writes from the journal, which is part of the metadata, into segments, with stronger
+// compression. Frames written concurrently may remain. Frames that fail verification remain and are reported.
 func (u *journalPacker) Pack(ctx context.Context) (PackReport, error) {
 	var r PackReport
 	unlock, err := u.mu.lock(ctx)
@@ -54,7 +54,7 @@ func (u *journalPacker) setJournalCopies(ctx context.Context, vol fsapi.VolumeID
 		return err
 	}
 	defer unlock()
-	return u.o.Meta.RenewJournal(ctx, vol, want)
+	return u.o.Meta.SetJournalCopies(ctx, vol, want)
 }
 
 // setFrameCopies replaces the wanted copies of one frame with the result of fn. inJournal is false if the frame was
@@ -65,7 +65,7 @@ func (u *journalPacker) setFrameCopies(ctx context.Context, vol fsapi.VolumeID, 
 		return false, err
 	}
 	defer unlock()
-	return u.o.Meta.RenewFrame(ctx, vol, loc, fn)
+	return u.o.Meta.ChangeFrameCopies(ctx, vol, loc, fn)
 }
 
 func (u *journalPacker) packVolume(ctx context.Context, vol fsapi.VolumeID, r *PackReport) error {
@@ -148,13 +148,13 @@ func (p *packBatch) packOldest(ctx context.Context) (moved int, more bool, err e
 		}
 	}
 	for key, w := range p.rewriters {
-		if err := p.notePostponed(key, len(w.from), w.flush(ctx)); err != nil {
+		if err := p.notePostponed(key, len(w.oldLocations), w.flush(ctx)); err != nil {
 			return 0, false, err
 		}
 		moved += w.moved
 	}
 	p.r.Frames += moved
-	u.count.framesPacked.Add(uint64(moved))
+	u.counters.framesPacked.Add(uint64(moved))
 	return moved, len(frames) >= packFrames || size >= u.o.BatchBytes, nil
 }
 
@@ -175,7 +175,7 @@ func (p *packBatch) packFrame(ctx context.Context, f *meta.JournalChunk) error {
 	}
 	p.r.Bytes += int64(len(f.Data))
 	err = w.add(ctx, f.Chunk, f.Loc, f.Ino, f.Off, data)
-	return p.notePostponed(key, len(w.from), err)
+	return p.notePostponed(key, len(w.oldLocations), err)
 }
 
 // notePostponed counts n frames as waiting if err is a postponedError. It returns any other error.
@@ -188,23 +188,23 @@ func (p *packBatch) notePostponed(copies string, n int, err error) error {
 	}
 	p.blocked[copies] = err
 	p.r.Waiting += n
-	p.r.Why = err
+	p.r.WaitCause = err
 	return nil
 }
 
-// busyJournalFactor is the multiple of JournalMax to which the journal may grow under active writers, which have
+// busyJournalFactor is the multiple of JournalMaxBytes to which the journal may grow under active writers, which have
 // priority over packing.
 const busyJournalFactor = 4
 
-// packIfLarge packs a journal above JournalMax once it stops growing fast or reaches busyJournalFactor.
+// packIfLarge packs a journal above JournalMaxBytes once it stops growing fast or reaches busyJournalFactor.
 func (u *journalPacker) packIfLarge(ctx context.Context) error {
 	n, err := u.o.Meta.JournalBytes(ctx)
 	if err != nil {
 		return err
 	}
-	busy := n-u.lastSize > u.o.JournalMax/64
+	busy := n-u.lastSize > u.o.JournalMaxBytes/64
 	u.lastSize = n
-	if n < u.o.JournalMax || busy && n < busyJournalFactor*u.o.JournalMax {
+	if n < u.o.JournalMaxBytes || busy && n < busyJournalFactor*u.o.JournalMaxBytes {
 		return nil
 	}
 	err = u.packWithBackoff(ctx)
@@ -222,7 +222,7 @@ func (u *journalPacker) packWithBackoff(ctx context.Context) error {
 	return err
 }
 
-// fullJournalFactor is the multiple of JournalMax at which a stalled journal blocks writers.
+// fullJournalFactor is the multiple of JournalMaxBytes at which a stalled journal blocks writers.
 const fullJournalFactor = 16
 
 // updateFull updates u.full from the journal's size.
@@ -233,7 +233,7 @@ func (u *journalPacker) updateFull(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		full = n >= fullJournalFactor*u.o.JournalMax
+		full = n >= fullJournalFactor*u.o.JournalMaxBytes
 	}
 	u.full.Store(full)
 	return nil

@@ -13,9 +13,9 @@ import (
 // growing fast is kept small. One that grows slowly is left to fill a large segment, and a burst
 // that fits into the journal is packed when it is over, so that its writers do not pay for that.
 const (
-	// A fast-growing journal is trimmed from Options.JournalMax/earlyTrimDivisor bytes.
+	// A fast-growing journal is trimmed from Options.JournalMaxBytes/earlyTrimDivisor bytes.
 	earlyTrimDivisor = 8
-	// burstFactor is the multiple of Options.JournalMax that a burst may write before trimming begins.
+	// burstFactor is the multiple of Options.JournalMaxBytes that a burst may write before trimming begins.
 	burstFactor = 4
 	// A journal grows fast if it gains 1 MiB within fastGrowth.
 	fastGrowth = 500 * time.Millisecond
@@ -35,9 +35,9 @@ func (u *Upkeep) trimWhileGrowing(ctx context.Context) {
 		if u.o.Clock.Now().Sub(last) >= fastGrowth {
 			before = written
 		}
-		if int64(written-before) >= burstFactor*u.o.JournalMax && !u.stalled.Load() {
+		if int64(written-before) >= burstFactor*u.o.JournalMaxBytes && !u.stalled.Load() {
 			// The periodic steps encounter the same errors and log them.
-			if r, err := u.sweepAndPack(ctx, u.o.JournalMax/earlyTrimDivisor); err != nil || len(r.Bad) > 0 {
+			if r, err := u.sweepAndPack(ctx, u.o.JournalMaxBytes/earlyTrimDivisor); err != nil || len(r.Bad) > 0 {
 				_ = clock.Sleep(ctx, u.o.Clock, postponedRetry)
 			}
 		}

@@ -52,7 +52,7 @@ type counters struct {
 
 // Progress reads the counters.
 func (u *sharedState) Progress() Progress {
-	c := &u.count
+	c := &u.counters
 	return Progress{
 		Defragged: c.defragged.Load(), DefragDead: c.defragDead.Load(), DefragExtents: c.defragExtents.Load(),
 		FramesPacked: c.framesPacked.Load(), Compacted: c.compacted.Load(),

@@ -10,8 +10,8 @@ import (
 // promoteCandidates promotes frequently read segments to a hotter tier. A segment that does not fit is skipped; later
 // reads make it a candidate again.
 func (u *tierManager) promoteCandidates(ctx context.Context, r *TierReport) error {
-	for _, id := range u.o.Tiering.Heat.Candidates(promoteStep) {
-		n, err := u.PromoteUp(ctx, id, "")
+	for _, id := range u.o.Tiering.Heat.TakeCandidates(promoteStep) {
+		n, err := u.PromoteIfSpace(ctx, id, "")
 		if ctx.Err() != nil {
 			return fsapi.Wrap(fsapi.KindOf(ctx.Err()), ctx.Err(), "promote segments")
 		}
@@ -26,9 +26,9 @@ func (u *tierManager) promoteCandidates(ctx context.Context, r *TierReport) erro
 	return nil
 }
 
-// PromoteUp writes a segment's missing evictable copy on tier, or the hottest one if tier is "". It returns the segment's size, or
+// PromoteIfSpace writes a segment's missing evictable copy on tier, or the hottest one if tier is "". It returns the segment's size, or
 // 0 if nothing was missing. It returns fsapi.NoSpace if too few drives would stay below their low watermark.
-func (u *tierManager) PromoteUp(ctx context.Context, id fsapi.SegmentID, tier string) (int64, error) {
+func (u *tierManager) PromoteIfSpace(ctx context.Context, id fsapi.SegmentID, tier string) (int64, error) {
 	seg, err := u.o.Meta.Segment(ctx, id)
 	if err != nil || !seg.Condemned.IsZero() {
 		return 0, ignoreNotExist(err)
@@ -47,8 +47,8 @@ func (u *tierManager) PromoteUp(ctx context.Context, id fsapi.SegmentID, tier st
 	if err := u.copies.fillCopy(ctx, &seg, *w, high...); err != nil {
 		return 0, err
 	}
-	u.count.promoted.Add(1)
-	u.count.bytesPromoted.Add(uint64(seg.Size))
+	u.counters.promoted.Add(1)
+	u.counters.bytesPromoted.Add(uint64(seg.Size))
 	return seg.Size, nil
 }
 
@@ -57,7 +57,7 @@ func (u *tierManager) PromoteUp(ctx context.Context, id fsapi.SegmentID, tier st
 func missingEvictable(seg *fsapi.Segment, tier string) *fsapi.CopySpec {
 	best := len(seg.Want)
 	for i, w := range seg.Want {
-		if !w.Evictable || tier != "" && w.Tier != tier || seg.Copy(w) != nil {
+		if !w.Evictable || tier != "" && w.Tier != tier || seg.FindCopy(w) != nil {
 			continue
 		}
 		if best == len(seg.Want) || fsapi.TierRank(w.Tier) < fsapi.TierRank(seg.Want[best].Tier) {

@@ -15,7 +15,7 @@ import (
 // cheap. Only the work in flight is tracked in memory.
 const (
 	queueTick       = 200 * time.Millisecond // minimum interval between scans
-	queueShare      = 20                     // scanning takes at most 1/queueShare of the time
+	scanTimeDivisor = 20                     // scanning takes at most 1/scanTimeDivisor of the time
 	queueBackoff    = time.Second            // after the first failure
 	queueMaxBackoff = 5 * time.Minute        // between attempts
 	maxPending      = 200_000                // segments, at which writers block
@@ -29,10 +29,10 @@ type Backlog struct {
 	Oldest   time.Time
 	Err      string // of one that is failing
 
-	// Paths counts, up to 10,000, the files and directories whose storage policy has not been applied yet. Their data
+	// PendingPaths counts, up to 10,000, the files and directories whose storage policy has not been applied yet. Their data
 	// is not included in Segments.
-	Paths   int
-	PathErr string // of one whose last attempt failed
+	PendingPaths int
+	PathErr      string // of one whose last attempt failed
 }
 
 // pendingQueue is the in-memory state of the pending copies. Safe for concurrent use.
@@ -53,8 +53,8 @@ func newQueue() *pendingQueue {
 	return &pendingQueue{kick: make(chan struct{}, 1), inFlight: make(map[fsapi.SegmentID]bool)}
 }
 
-// Kick triggers a scan of the queue, after entries were added or a drive returned.
-func (u *pendingCopier) Kick() { chans.Wake(u.queue.kick) }
+// WakeQueue triggers a scan of the queue, after entries were added or a drive returned.
+func (u *pendingCopier) WakeQueue() { chans.Wake(u.queue.kick) }
 
 // RetryNow retries all pending copies and failed drive jobs once, ignoring their backoff. Call it when a drive returns
 // or is added, or when space was freed.
@@ -63,12 +63,12 @@ func (u *pendingCopier) RetryNow() {
 	u.queue.tried = make(map[fsapi.SegmentID]bool)
 	u.queue.mu.Unlock()
 	u.rechecks.retryNow.Store(true)
-	u.Kick()
+	u.WakeQueue()
 	u.drives.retryFailedJobs()
 }
 
 func (q *pendingQueue) isDue(p meta.Pending, now time.Time) bool {
-	if !p.Next.After(now) {
+	if !p.NextAttempt.After(now) {
 		return true
 	}
 	q.mu.Lock()
@@ -83,9 +83,9 @@ func (u *pendingCopier) Backlog() Backlog {
 	return u.queue.backlog
 }
 
-// Admit applies back-pressure to writers. It blocks while the backlog has maxPending segments, or while the
+// AdmitWrite applies back-pressure to writers. It blocks while the backlog has maxPending segments, or while the
 // journal is far too large and cannot be packed.
-func (u *pendingCopier) Admit(ctx context.Context) error {
+func (u *pendingCopier) AdmitWrite(ctx context.Context) error {
 	for {
 		q := u.queue
 		q.mu.Lock()
@@ -114,14 +114,14 @@ func (u *pendingCopier) awaitPending(ctx context.Context) error {
 	}
 	for len(waiting) > 0 {
 		u.copies.spindown.openAllWindows()
-		u.Kick()
+		u.WakeQueue()
 		changed := u.queue.changed.Next()
 		for id := range waiting {
 			seg, err := u.o.Meta.Segment(ctx, id)
 			switch {
 			case ignoreNotExist(err) != nil:
 				return err
-			case err != nil || len(seg.Owed()) == 0 || !seg.Condemned.IsZero():
+			case err != nil || len(seg.PendingCopies()) == 0 || !seg.Condemned.IsZero():
 				delete(waiting, id)
 			}
 		}
@@ -150,7 +150,7 @@ func (u *pendingCopier) runQueue(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 		case <-u.queue.kick:
-		case <-u.o.Clock.After(max(queueTick, took*queueShare)):
+		case <-u.o.Clock.After(max(queueTick, took*scanTimeDivisor)):
 		}
 	}
 }
@@ -163,9 +163,9 @@ func (u *pendingCopier) scanQueue(ctx context.Context, width int, wg *sync.WaitG
 		pending = make(map[fsapi.SegmentID]bool)
 	}
 	if err := u.countRechecks(ctx, &seen); err != nil {
-		seen.Paths, seen.PathErr = max(seen.Paths, 1), err.Error() // does not stop the copying of segments
+		seen.PendingPaths, seen.PathErr = max(seen.PendingPaths, 1), err.Error() // does not stop the copying of segments
 	}
-	if seen.Paths > 0 {
+	if seen.PendingPaths > 0 {
 		chans.Wake(u.rechecks.kick)
 	}
 	now := u.o.Clock.Now()
@@ -229,19 +229,19 @@ func (u *pendingCopier) startAttempt(ctx context.Context, p meta.Pending, width 
 		q.tried[p.Segment] = true
 	}
 	wg.Go(func() {
-		err := u.Attempt(ctx, p)
+		err := u.AttemptPending(ctx, p)
 		q.mu.Lock()
 		delete(q.inFlight, p.Segment)
 		q.mu.Unlock()
 		if err == nil {
-			u.Kick() // a worker is free
+			u.WakeQueue() // a worker is free
 		}
 	})
 }
 
-// Attempt writes the copies of one pending entry, due or not, except those deferred for spun-down drives. On failure it
+// AttemptPending writes the copies of one pending entry, due or not, except those deferred for spun-down drives. On failure it
 // records the error and the time of the next attempt.
-func (u *pendingCopier) Attempt(ctx context.Context, p meta.Pending) error {
+func (u *pendingCopier) AttemptPending(ctx context.Context, p meta.Pending) error {
 	err := u.copies.completeCopiesExcept(drive.Background(ctx), p.Segment, func(spec fsapi.CopySpec, size int64) bool {
 		return u.copies.tierSpinsDown(spec.Tier) && u.copies.spindown.deferWrite(spec.Tier, p.Segment, size, u.o.Clock.Now())
 	})
@@ -253,7 +253,7 @@ func (u *pendingCopier) Attempt(ctx context.Context, p meta.Pending) error {
 		return err
 	}
 	next := u.o.Clock.Now().Add(u.backoff(p.Attempts))
-	if nerr := u.o.Meta.PendingFailed(ctx, p.Segment, next, err); nerr != nil && ctx.Err() == nil {
+	if nerr := u.o.Meta.RecordPendingFailure(ctx, p.Segment, next, err); nerr != nil && ctx.Err() == nil {
 		u.o.Log.Error("cannot record a failed copy", "segment", p.Segment, "err", nerr)
 	}
 	u.queue.mu.Lock()

@@ -14,10 +14,10 @@ import (
 	"github.com/strakefs/strake/internal/core/policy"
 )
 
-// fillSpread is the tolerated deviation of a drive's fill level from its tier's mean, as a fraction of its size.
-const fillSpread = 0.02
+// fillTolerance is the tolerated deviation of a drive's fill level from its tier's mean, as a fraction of its size.
+const fillTolerance = 0.02
 
-func checkTier(args []string) ([]string, error) {
+func checkRebalanceArgs(args []string) ([]string, error) {
 	if len(args) > 1 && !isAutomatic(args) || len(args) > 0 && !policy.ValidTier(args[0]) {
 		return nil, fsapi.Errorf(fsapi.Invalid, "give hot, warm or cold, or nothing for all tiers")
 	}
@@ -46,9 +46,9 @@ func (u *migrator) runRebalance(ctx context.Context, t *job.Task) error {
 	}
 	defer u.copier.RetryNow() // pending copies may fit now
 	if len(t.Cursor()) == 0 {
-		t.Total(0, p.remainingBytes())
+		t.SetTotal(0, p.remainingBytes())
 	}
-	_, after := cursorSegment(t.Cursor(), 0)
+	_, after := parseSegmentCursor(t.Cursor(), 0)
 	m := pageMover{migrator: u, rateLimited: true}
 	balance := u.balanceSegment
 	if isAutomatic(t.Args()) {
@@ -69,7 +69,7 @@ func (u *migrator) runRebalance(ctx context.Context, t *job.Task) error {
 			return err
 		}
 		after = page[len(page)-1].ID
-		if err := t.Step(ctx, slices.Clone(after[:]), items, moved.Load()); err != nil {
+		if err := t.Advance(ctx, slices.Clone(after[:]), items, moved.Load()); err != nil {
 			return err
 		}
 	}
@@ -81,7 +81,7 @@ func (u *sharedState) planRebalance(ctx context.Context, args []string) (*rebala
 	p := &rebalancePlan{drives: make(map[fsapi.DriveID]*driveBalance)}
 	byTier := make(map[string][]driveUsage)
 	for _, d := range u.o.Drives.All() {
-		i := u.o.Drives.Grouped(d.Info())
+		i := u.o.Drives.WithDiskGroup(d.Info())
 		if u.o.Drives.State(i.ID) != drive.Online || len(args) > 0 && i.Tier != args[0] || isAutomatic(args) && i.Kind == bucketKind {
 			continue
 		}
@@ -107,7 +107,7 @@ type driveUsage struct {
 // usableSize returns the used plus the available bytes.
 func (m driveUsage) usableSize() int64 { return max(m.Total-m.Avail, m.Used) + m.Avail }
 
-// addTier adds the drives of one tier to the plan, unless all are within fillSpread of the mean.
+// addTier adds the drives of one tier to the plan, unless all are within fillTolerance of the mean.
 func (p *rebalancePlan) addTier(list []driveUsage) {
 	var used, size float64
 	for _, m := range list {
@@ -117,7 +117,7 @@ func (p *rebalancePlan) addTier(list []driveUsage) {
 	mean := used / size
 	uneven := slices.ContainsFunc(list, func(m driveUsage) bool {
 		d := 1 - float64(m.Avail)/float64(m.usableSize()) - mean
-		return d > fillSpread || d < -fillSpread
+		return d > fillTolerance || d < -fillTolerance
 	})
 	if !uneven {
 		return
@@ -140,7 +140,7 @@ func (p *rebalancePlan) remainingBytes() (n int64) {
 
 // balanceSegment moves the parts of one segment as far as the plan allows, and returns the bytes moved.
 func (u *migrator) balanceSegment(ctx context.Context, p *rebalancePlan, seg *fsapi.Segment) (moved int64, err error) {
-	if !seg.Condemned.IsZero() || len(seg.Owed()) > 0 {
+	if !seg.Condemned.IsZero() || len(seg.PendingCopies()) > 0 {
 		return 0, nil // left to GC or the pending queue
 	}
 	for i := range seg.Copies {
@@ -170,7 +170,7 @@ func (u *migrator) mayFill(id fsapi.DriveID) bool {
 }
 
 // otherDrives returns the drives of a copy except the n-th.
-func (u *migrator) otherDrives(c *fsapi.CopyPlace, n int) []drive.Info {
+func (u *migrator) otherDrives(c *fsapi.Placement, n int) []drive.Info {
 	var list []drive.Info
 	for i, id := range c.Drives {
 		if i == n || id == 0 {
@@ -178,7 +178,7 @@ func (u *migrator) otherDrives(c *fsapi.CopyPlace, n int) []drive.Info {
 		}
 		info := drive.Info{ID: id}
 		if d, err := u.o.Drives.Drive(id); err == nil {
-			info = u.o.Drives.Grouped(d.Info())
+			info = u.o.Drives.WithDiskGroup(d.Info())
 		}
 		list = append(list, info)
 	}

@@ -32,8 +32,8 @@ func (u *migrator) EachRebuilding(ctx context.Context, jobs []job.Job, after fsa
 			i = slices.IndexFunc(jobs, func(j job.Job) bool { return j.Kind == JobRescue })
 		}
 		left := s.Segment
-		left.Copies = fsapi.Left(s.Copies, func(id fsapi.DriveID) bool { return slices.Contains(unreadable, id) })
-		missing := left.Owed()
+		left.Copies = fsapi.SurvivingCopies(s.Copies, func(id fsapi.DriveID) bool { return slices.Contains(unreadable, id) })
+		missing := left.PendingCopies()
 		if i < 0 || len(missing) == 0 {
 			return true
 		}

@@ -17,16 +17,16 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// A file's copies follow its storage policy (D15). The transaction that brings data under another policy writes a
-// meta.Recheck. The queue counts these records as pending work, and the rechecker processes them: small ones in a batch
-// without a job, a large tree by a relayout job. A record remains until a relayout that started after it completes, so
-// a failed or cancelled job is started again.
+// A file's copies follow its storage policy (promise D15). The transaction that brings data under another policy writes
+// a meta.Recheck. The queue counts these records as pending work, and the rechecker processes them: small ones in a
+// batch without a job, a large tree by a relayout job. A record remains until a relayout that started after it
+// completes, so a failed or cancelled job is started again.
 const (
-	recheckPage    = 512     // records in one relayout
-	recheckCounted = 10_000  // records that Backlog counts at most
-	smallTreeFiles = 2000    // a tree with more gets a job
-	smallTreeBytes = 1 << 30 // likewise
-	recheckJobs    = 16      // limit of unfinished relayout jobs
+	recheckPage        = 512     // records in one relayout
+	maxCountedRechecks = 10_000  // records that Backlog counts at most
+	smallTreeFiles     = 2000    // a tree with more gets a job
+	smallTreeBytes     = 1 << 30 // likewise
+	maxRelayoutJobs    = 16      // limit of unfinished relayout jobs
 	// policyGrace is the time that the caller who changed a policy has to start the job itself.
 	policyGrace = 3 * time.Second
 )
@@ -57,9 +57,9 @@ type recheckFailure struct {
 // countRechecks adds the records to a backlog.
 func (u *pendingCopier) countRechecks(ctx context.Context, b *Backlog) error {
 	starting := u.rechecks.starting.Load()
-	list, err := u.o.Meta.Rechecks(ctx, meta.Recheck{}, recheckCounted)
-	if b.Paths = len(list); starting {
-		b.Paths = max(b.Paths, 1)
+	list, err := u.o.Meta.Rechecks(ctx, meta.Recheck{}, maxCountedRechecks)
+	if b.PendingPaths = len(list); starting {
+		b.PendingPaths = max(b.PendingPaths, 1)
 	}
 	if len(list) > 0 {
 		u.rechecks.mu.Lock()
@@ -72,7 +72,7 @@ func (u *pendingCopier) countRechecks(ctx context.Context, b *Backlog) error {
 // BacklogNow is like Backlog, but its result is empty only if nothing committed before the call is pending.
 func (u *pendingCopier) BacklogNow(ctx context.Context) (Backlog, error) {
 	b := u.Backlog()
-	b.Paths, b.PathErr = 0, ""
+	b.PendingPaths, b.PathErr = 0, ""
 	// In this order: a record is cleared after its segments have become pending.
 	if err := u.countRechecks(ctx, &b); err != nil || b.Segments > 0 {
 		return b, err
@@ -84,9 +84,9 @@ func (u *pendingCopier) BacklogNow(ctx context.Context) (Backlog, error) {
 	return b, err
 }
 
-// Drain implements ack=remote. It waits until the currently pending segments, and the files whose policy changed before
-// the call, have their copies. It does not wait for relayout jobs.
-func (u *Upkeep) Drain(ctx context.Context) error {
+// AwaitCopies implements ack=remote, under which fsync waits for all copies. It blocks until the currently pending
+// segments, and the files whose policy changed before the call, have their copies. It does not wait for relayout jobs.
+func (u *Upkeep) AwaitCopies(ctx context.Context) error {
 	for {
 		list, err := u.o.Meta.Rechecks(ctx, meta.Recheck{}, 1)
 		if err != nil {
@@ -229,19 +229,19 @@ func (r *recheckPass) dispatchRecord(ctx context.Context, rec meta.Recheck) (inl
 	if r.waitsForJob(rec) {
 		return false, nil
 	}
-	if !rec.Tree {
+	if !rec.IsTree {
 		return true, nil
 	}
-	if !rec.Policy || rec.Ino != fsapi.RootIno { // the policy of a volume also holds for its snapshots
+	if !rec.PolicyChanged || rec.Ino != fsapi.RootIno { // the policy of a volume also holds for its snapshots
 		if small, err := r.isSmallTree(ctx, rec); small || err != nil {
 			return small, err
 		}
 	}
-	if len(slices.DeleteFunc(slices.Clone(r.jobs), func(j job.Job) bool { return j.State.Ended() })) >= recheckJobs {
-		r.large[recheckID{rec.Volume, rec.Ino}] = true
+	if len(slices.DeleteFunc(slices.Clone(r.jobs), func(j job.Job) bool { return j.State.Ended() })) >= maxRelayoutJobs {
+		r.largeTrees[recheckID{rec.Volume, rec.Ino}] = true
 		return false, nil
 	}
-	delete(r.large, recheckID{rec.Volume, rec.Ino})
+	delete(r.largeTrees, recheckID{rec.Volume, rec.Ino})
 	j, err := r.runner.Start(ctx, JobRelayout, relayoutArgs(rec.Volume, rec.Ino), false)
 	if err == nil {
 		r.jobs = slices.Insert(r.jobs, 0, j)
@@ -252,12 +252,12 @@ func (r *recheckPass) dispatchRecord(ctx context.Context, rec meta.Recheck) (inl
 // waitsForJob reports whether a job is responsible for a record, is about to start, or recently failed or was cancelled.
 func (r *recheckPass) waitsForJob(rec meta.Recheck) bool {
 	now := r.o.Clock.Now()
-	if rec.Policy && isRecent(now, rec.Since, policyGrace) {
+	if rec.PolicyChanged && isRecent(now, rec.Since, policyGrace) {
 		return true
 	}
 	own, root := relayoutArgs(rec.Volume, rec.Ino), relayoutArgs(rec.Volume, fsapi.RootIno)
 	i := slices.IndexFunc(r.jobs, func(j job.Job) bool {
-		return slices.Equal(j.Args, own) || rec.Policy && slices.Equal(j.Args, root)
+		return slices.Equal(j.Args, own) || rec.PolicyChanged && slices.Equal(j.Args, root)
 	})
 	if i < 0 {
 		return false
@@ -281,11 +281,11 @@ var errLargeTree = errors.New("the tree is large")
 
 // isSmallTree reports whether a tree is small enough to be processed without a job.
 func (r *recheckPass) isSmallTree(ctx context.Context, rec meta.Recheck) (bool, error) {
-	if r.large[recheckID{rec.Volume, rec.Ino}] {
+	if r.largeTrees[recheckID{rec.Volume, rec.Ino}] {
 		return false, nil
 	}
 	var files, bytes int64
-	err := r.o.Meta.FilesBelow(ctx, rec.Volume, rec.Ino, nil, func(f meta.FileWant) error {
+	err := r.o.Meta.FilesBelow(ctx, rec.Volume, rec.Ino, nil, func(f meta.WalkedFile) error {
 		if files, bytes = files+1, bytes+f.Bytes; files > smallTreeFiles || bytes > smallTreeBytes {
 			return errLargeTree
 		}
@@ -299,14 +299,14 @@ func (r *recheckPass) isSmallTree(ctx context.Context, rec meta.Recheck) (bool, 
 
 // relayoutRecords claims the records, applies the policies of their files and clears them.
 func (u *rechecker) relayoutRecords(ctx context.Context, vol fsapi.VolumeID, list []meta.Recheck) error {
-	list, err := u.o.Meta.ClaimRechecks(ctx, vol, list, meta.ByQueue)
+	list, err := u.o.Meta.ClaimRechecks(ctx, vol, list, meta.ClaimedByQueue)
 	if err != nil {
 		return err
 	}
 	for _, policyChanged := range []bool{false, true} {
-		l := &relayoutRun{migrator: u.migrator, t: noProgress{}, vol: vol, policyChanged: policyChanged}
+		l := &relayoutRun{migrator: u.migrator, progress: noProgress{}, vol: vol, policyChanged: policyChanged}
 		for _, rec := range list {
-			if rec.Policy == policyChanged {
+			if rec.PolicyChanged == policyChanged {
 				l.roots = append(l.roots, rec.Ino)
 			}
 		}
@@ -317,7 +317,7 @@ func (u *rechecker) relayoutRecords(ctx context.Context, vol fsapi.VolumeID, lis
 			return err
 		}
 	}
-	err = u.o.Meta.ClearRechecks(ctx, vol, list, meta.ByQueue)
-	u.copier.Kick()
+	err = u.o.Meta.ClearRechecks(ctx, vol, list, meta.ClaimedByQueue)
+	u.copier.WakeQueue()
 	return err
 }

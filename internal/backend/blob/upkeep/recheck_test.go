@@ -69,7 +69,7 @@ func (r *rig) mkdir(p string) {
 
 func (r *rig) rename(from, to string) {
 	r.update(func(tx *meta.Tx) error {
-		return tx.Rename(r.inode(tx, path.Dir(from)), path.Base(from), r.inode(tx, from), r.inode(tx, path.Dir(to)), path.Base(to), nil, false, meta.KeepNone)
+		return tx.Rename(r.inode(tx, path.Dir(from)), path.Base(from), r.inode(tx, from), r.inode(tx, path.Dir(to)), path.Base(to), nil, false, meta.UnlinkDelete)
 	})
 }
 
@@ -77,7 +77,7 @@ func (r *rig) link(from, to string) {
 	r.update(func(tx *meta.Tx) error { return tx.Link(r.inode(tx, path.Dir(to)), path.Base(to), r.inode(tx, from)) })
 }
 
-func (r *rig) unlink(p string, keep meta.Keep) {
+func (r *rig) unlink(p string, keep meta.UnlinkMode) {
 	r.update(func(tx *meta.Tx) error {
 		return tx.Unlink(r.inode(tx, path.Dir(p)), path.Base(p), r.inode(tx, p), keep)
 	})
@@ -106,7 +106,7 @@ func (r *rig) rechecks() int {
 	if err != nil {
 		r.t.Fatal(err)
 	}
-	return b.Paths
+	return b.PendingPaths
 }
 
 // follow runs upkeep until nothing is pending.
@@ -114,10 +114,10 @@ func (r *rig) follow() {
 	r.t.Helper()
 	defer r.run()()
 	harness.Eventually(r.t, "nothing is pending", func() error {
-		r.up.Kick()
+		r.up.WakeQueue()
 		_, started := r.meta.Setting(r.t.Context(), "copies.rechecked")
 		b, err := r.up.BacklogNow(r.t.Context())
-		if started == nil && err == nil && b.Paths+b.Segments == 0 {
+		if started == nil && err == nil && b.PendingPaths+b.Segments == 0 {
 			return nil
 		}
 		return errors.Join(fmt.Errorf("the backlog is %+v", b), started, err)
@@ -134,8 +134,8 @@ func (r *rig) mustHave(p, copies string) {
 			if n++; err != nil {
 				return err
 			}
-			if got := policy.Copies(s.Want).String(); got != copies || !s.Settled() {
-				return fmt.Errorf("a segment wants %s and is owed %v", got, s.Owed())
+			if got := policy.Copies(s.Want).String(); got != copies || !s.MatchesPolicy() {
+				return fmt.Errorf("a segment wants %s and is owed %v", got, s.PendingCopies())
 			}
 		}
 		return nil
@@ -161,13 +161,13 @@ func TestCopiesFollowTheFile(t *testing.T) {
 		"exchange": func(r *rig) string {
 			r.mkdir("safe/d")
 			r.update(func(tx *meta.Tx) error {
-				return tx.Rename(r.inode(tx, "safe"), "d", r.inode(tx, "safe/d"), r.inode(tx, "."), "f", r.inode(tx, "f"), true, meta.KeepNone)
+				return tx.Rename(r.inode(tx, "safe"), "d", r.inode(tx, "safe/d"), r.inode(tx, "."), "f", r.inode(tx, "f"), true, meta.UnlinkDelete)
 			})
 			return "safe/d"
 		},
 		"trash": func(r *rig) string {
 			ino := r.ino("f")
-			r.unlink("f", meta.KeepTrash)
+			r.unlink("f", meta.UnlinkToTrash)
 			r.update(func(tx *meta.Tx) error {
 				_, err := tx.RestoreTrash(ino, r.inode(tx, "safe"), "f")
 				return err
@@ -184,7 +184,7 @@ func TestCopiesFollowTheFile(t *testing.T) {
 			r.rename("f", "inbox/f")
 			r.rename("inbox", "safe/inbox")
 			r.link("safe/inbox/f", "safe2/f")
-			r.unlink("safe/inbox/f", meta.KeepNone)
+			r.unlink("safe/inbox/f", meta.UnlinkDelete)
 			return "safe2/f"
 		},
 		"policy without its job": func(r *rig) string {
@@ -236,7 +236,7 @@ func TestCopiesOfDataInFlight(t *testing.T) {
 		t.Fatal(err)
 	}
 	r.update(func(tx *meta.Tx) error {
-		if err := tx.Record(st); err != nil {
+		if err := tx.RecordStored(st); err != nil {
 			return err
 		}
 		return tx.SetExtents(r.inode(tx, "safe/f"), 0, 4096, []fsapi.Extent{st.Extents[0].Extent})
@@ -255,7 +255,7 @@ func TestMovesWithinOnePolicyAreFree(t *testing.T) {
 	r.rename("safe/d", "safe2/d")
 	r.link("safe2/d/g", "safe/h")
 	r.clone("safe/h", "safe/i")
-	r.unlink("safe2/d/g", meta.KeepTrash)
+	r.unlink("safe2/d/g", meta.UnlinkToTrash)
 	if n := r.rechecks(); n != 0 {
 		t.Errorf("%d records were written", n)
 	}
@@ -343,10 +343,10 @@ func TestCancelledRelayoutIsNotForgotten(t *testing.T) {
 		t.Fatalf("%+v, %v", j, err)
 	}
 	r.clock.Advance(time.Minute)
-	if err := r.up.Drain(t.Context()); err != nil {
+	if err := r.up.AwaitCopies(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if b, err := r.up.BacklogNow(t.Context()); err != nil || b.Paths != 1 || !strings.Contains(b.PathErr, "cancelled") {
+	if b, err := r.up.BacklogNow(t.Context()); err != nil || b.PendingPaths != 1 || !strings.Contains(b.PathErr, "cancelled") {
 		t.Fatalf("%+v, %v", b, err)
 	}
 	r.clock.Advance(10 * time.Minute)
@@ -362,10 +362,10 @@ func TestFirstStartFindsMissingCopies(t *testing.T) {
 		r.rename(name, "safe/"+name)
 		list, err := r.meta.Rechecks(t.Context(), meta.Recheck{}, 10)
 		if err == nil {
-			_, err = r.meta.ClaimRechecks(t.Context(), r.vol.ID, list, meta.ByQueue)
+			_, err = r.meta.ClaimRechecks(t.Context(), r.vol.ID, list, meta.ClaimedByQueue)
 		}
 		if err == nil {
-			err = r.meta.ClearRechecks(t.Context(), r.vol.ID, list, meta.ByQueue)
+			err = r.meta.ClearRechecks(t.Context(), r.vol.ID, list, meta.ClaimedByQueue)
 		}
 		if err != nil || r.rechecks() != 0 {
 			t.Fatalf("records are left: %v", err)
@@ -397,7 +397,7 @@ func TestCloneDuringLowering(t *testing.T) {
 			r.clone("inbox/f", "safe/g")
 		}
 	}
-	if _, err := r.up.Release(t.Context(), r.vol.ID, r.ino("inbox/f")); err != nil || !cloned {
+	if _, err := r.up.DropUnwantedCopies(t.Context(), r.vol.ID, r.ino("inbox/f")); err != nil || !cloned {
 		t.Fatalf("cloned: %v, %v", cloned, err)
 	}
 	r.meta.before = nil
@@ -422,7 +422,7 @@ func TestCompactionKeepsNewCopies(t *testing.T) {
 		d.Fail = func(op, _ string) error {
 			if op == "Create" && moved.CompareAndSwap(false, true) {
 				r.rename("f", "safe/f")
-				if _, err := r.up.Release(t.Context(), r.vol.ID, r.ino("safe/f")); err != nil {
+				if _, err := r.up.DropUnwantedCopies(t.Context(), r.vol.ID, r.ino("safe/f")); err != nil {
 					t.Error(err)
 				}
 			}
@@ -444,11 +444,11 @@ func TestTrashPinsNothing(t *testing.T) {
 	r.clone("f", "archive/f")
 	r.follow()
 	r.mustHave("archive/f", twoCopies)
-	pins, err := r.up.Release(t.Context(), r.vol.ID, r.ino("archive"))
-	if err != nil || len(pins) != 1 || pins[0].File != r.ino("archive/f") || pins[0].By != r.ino("f") {
+	pins, err := r.up.DropUnwantedCopies(t.Context(), r.vol.ID, r.ino("archive"))
+	if err != nil || len(pins) != 1 || pins[0].File != r.ino("archive/f") || pins[0].SharedWith != r.ino("f") {
 		t.Fatalf("%+v, %v", pins, err)
 	}
-	r.unlink("f", meta.KeepTrash)
+	r.unlink("f", meta.UnlinkToTrash)
 	// The week begins with the scheduler's first look, which follow does not wait for.
 	if err := r.up.Attend(t.Context()); err != nil {
 		t.Fatal(err)

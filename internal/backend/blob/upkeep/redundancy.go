@@ -39,7 +39,7 @@ const postponedRetry = time.Minute
 
 // postponeJob shows why a job is waiting and sleeps for postponedRetry.
 func (u *sharedState) postponeJob(ctx context.Context, t *job.Task, why error) error {
-	t.Note("waits: " + why.Error())
+	t.SetNote("waits: " + why.Error())
 	if err := clock.Sleep(ctx, u.o.Clock, postponedRetry); err != nil {
 		return fsapi.Wrap(fsapi.KindOf(err), err, "upkeep")
 	}
@@ -50,10 +50,10 @@ func (u *sharedState) postponeJob(ctx context.Context, t *job.Task, why error) e
 func (u *copyManager) durableTiers(s *fsapi.Segment) (tiers []string) {
 	for i := range s.Copies {
 		c := &s.Copies[i]
-		w := slices.IndexFunc(s.Want, func(w fsapi.CopySpec) bool { return c.Is(w) })
+		w := slices.IndexFunc(s.Want, func(w fsapi.CopySpec) bool { return c.MatchesLayout(w) })
 		need := max(1, c.K)
 		if w >= 0 {
-			need = s.Want[w].Need()
+			need = s.Want[w].WriteQuorum()
 		}
 		if w >= 0 && s.Want[w].Evictable || u.countUnretired(c) < need || slices.Contains(tiers, c.Tier) {
 			continue
@@ -64,7 +64,7 @@ func (u *copyManager) durableTiers(s *fsapi.Segment) (tiers []string) {
 }
 
 // countUnretired counts the parts of c that are not on retired drives.
-func (u *copyManager) countUnretired(c *fsapi.CopyPlace) (n int) {
+func (u *copyManager) countUnretired(c *fsapi.Placement) (n int) {
 	for _, d := range c.Drives {
 		if d != 0 && u.o.Drives.State(d) != drive.Retired {
 			n++
@@ -88,8 +88,8 @@ func coversTiers(seg *fsapi.Segment, tiers []string) bool {
 	incomplete := false
 	var on []string
 	for _, w := range seg.Want {
-		c := seg.Copy(w)
-		enough := c != nil && c.Count() >= w.Need() || hasInterimReplicas(seg, w)
+		c := seg.FindCopy(w)
+		enough := c != nil && c.Count() >= w.WriteQuorum() || hasInterimReplicas(seg, w)
 		if enough {
 			on = append(on, w.Tier)
 		}
@@ -101,8 +101,8 @@ func coversTiers(seg *fsapi.Segment, tiers []string) bool {
 // hasInterimReplicas reports whether replicas stand in for the shards w, and survive as many drives as their minimum.
 // They must count as that copy: the shards may wait for the very space that deleting older segments frees.
 func hasInterimReplicas(seg *fsapi.Segment, w fsapi.CopySpec) bool {
-	c := seg.Copy(fsapi.CopySpec{Tier: w.Tier, Replicas: 1})
-	return w.K > 0 && c != nil && c.Count() >= max(2, w.Need()-w.K+1)
+	c := seg.FindCopy(fsapi.CopySpec{Tier: w.Tier, Replicas: 1})
+	return w.K > 0 && c != nil && c.Count() >= max(2, w.WriteQuorum()-w.K+1)
 }
 
 // tierWritable reports whether a tier has a writable drive, regardless of free space.
@@ -137,7 +137,7 @@ func (u *copyManager) checkMovable(s *fsapi.Segment, wake bool) error {
 		switch {
 		case !u.tierWritable(tier):
 			return postponedError{fsapi.Errorf(fsapi.Busy, "segment %v has a copy on a tier that takes no other now: %s", s.ID, u.describeTier(tier))}
-		case !wake && u.tierSpinsDown(tier) && !u.spindown.mayDelete(tier, u.o.Clock.Now()):
+		case !wake && u.tierSpinsDown(tier) && !u.spindown.isAwake(tier, u.o.Clock.Now()):
 			return postponedError{fsapi.Errorf(fsapi.Busy, "the drives of tier %s, on which segment %v has a copy, sleep", tier, s.ID)}
 		}
 	}
@@ -183,7 +183,7 @@ func (u *copyManager) writeRequiredCopies(ctx context.Context, seg *fsapi.Segmen
 	defer unlock()
 	var errs []error
 	full := true
-	for _, spec := range seg.Owed() {
+	for _, spec := range seg.PendingCopies() {
 		if spec.Evictable {
 			continue
 		}
@@ -208,11 +208,11 @@ func (u *copyManager) writeRequiredCopies(ctx context.Context, seg *fsapi.Segmen
 	return err
 }
 
-func (u *copyManager) countParts(seg *fsapi.Segment, added *fsapi.CopyPlace) {
+func (u *copyManager) countParts(seg *fsapi.Segment, added *fsapi.Placement) {
 	for n, d := range added.Drives {
 		if d != 0 {
-			u.count.bytesCopied.Add(uint64(blob.PartSize(seg.Size, added, n)))
-			u.count.partsCopied.Add(1)
+			u.counters.bytesCopied.Add(uint64(blob.PartSize(seg.Size, added, n)))
+			u.counters.partsCopied.Add(1)
 		}
 	}
 }

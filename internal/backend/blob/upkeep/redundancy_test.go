@@ -58,7 +58,7 @@ func (r *rig) liesOn(tiers ...string) {
 	r.t.Helper()
 	if err := r.meta.Store.Segments(context.Background(), fsapi.SegmentID{}, func(s meta.SegmentUse) bool {
 		for _, tier := range tiers {
-			if s.Live > 0 && !slices.ContainsFunc(s.Copies, func(c fsapi.CopyPlace) bool { return c.Tier == tier && c.Readable() }) {
+			if s.LiveBytes > 0 && !slices.ContainsFunc(s.Copies, func(c fsapi.Placement) bool { return c.Tier == tier && c.Readable() }) {
 				r.t.Errorf("something lives in a segment that is not on %s: %v", tier, s.Copies)
 			}
 		}
@@ -121,8 +121,8 @@ func TestCompactionIsSafe(t *testing.T) {
 	moved := r.always("hot", "cold")
 	stays := func(why string) {
 		t.Helper()
-		rep := r.gc(upkeep.GCOptions{Now: true})
-		if rep.Compact.Waiting != 12 || rep.Compact.Segments != 0 || *moved != 0 || rep.Compact.Why == nil || len(rep.Skipped()) != 0 {
+		rep := r.gc(upkeep.GCOptions{SkipDelay: true})
+		if rep.Compact.Waiting != 12 || rep.Compact.Segments != 0 || *moved != 0 || rep.Compact.WaitCause == nil || len(rep.Skipped()) != 0 {
 			t.Fatalf("%s: %+v; %d relocations", why, rep, *moved)
 		}
 		r.whole() // what was begun is gone
@@ -146,7 +146,7 @@ func TestCompactionIsSafe(t *testing.T) {
 		t.Error("nothing was tried")
 	}
 	mend()
-	rep := r.gc(upkeep.GCOptions{Now: true})
+	rep := r.gc(upkeep.GCOptions{SkipDelay: true})
 	if rep.Compact.Segments != 12 || rep.Compact.Waiting != 0 || *moved == 0 {
 		t.Fatalf("%+v; %d relocations", rep, *moved)
 	}
@@ -172,7 +172,7 @@ func TestCollectBesideCompaction(t *testing.T) {
 			if err != nil || rep == 0 {
 				t.Errorf("%d chunks swept, %v", rep, err)
 			}
-			if rep, err := r.up.Collect(t.Context(), upkeep.GCOptions{Now: true}); err != nil || rep.Deleted != 1 {
+			if rep, err := r.up.Collect(t.Context(), upkeep.GCOptions{SkipDelay: true}); err != nil || rep.Deleted != 1 {
 				t.Errorf("%+v, %v", rep, err)
 			}
 		})
@@ -182,7 +182,7 @@ func TestCollectBesideCompaction(t *testing.T) {
 	if err != nil || rep.Segments != 11 || len(rep.Skipped) != 0 || rep.Waiting != 0 {
 		t.Fatalf("%+v, %v", rep, err)
 	}
-	r.gc(upkeep.GCOptions{Now: true})
+	r.gc(upkeep.GCOptions{SkipDelay: true})
 	r.whole()
 	r.check()
 }
@@ -200,13 +200,13 @@ func TestCompactionTakesTooLong(t *testing.T) {
 		}
 		return watch(op, name)
 	}
-	if rep := r.gc(upkeep.GCOptions{Now: true}); rep.Compact.Waiting != 12 || *moved != 0 {
+	if rep := r.gc(upkeep.GCOptions{SkipDelay: true}); rep.Compact.Waiting != 12 || *moved != 0 {
 		t.Fatalf("%+v; %d relocations", rep, *moved)
 	}
 	r.whole()
 	r.check()
 	cold.Fail = watch
-	if rep := r.gc(upkeep.GCOptions{Now: true}); rep.Compact.Segments != 12 || *moved == 0 {
+	if rep := r.gc(upkeep.GCOptions{SkipDelay: true}); rep.Compact.Segments != 12 || *moved == 0 {
 		t.Fatalf("%+v; %d relocations", rep, *moved)
 	}
 	r.whole()
@@ -225,7 +225,7 @@ func TestCompactionGoesOn(t *testing.T) {
 			r := copiesRig(t, "hot:1,cold:1", map[string]int{"hot": 1, "cold": 1})
 			fill(r)
 			moved := r.always("hot")
-			if rep := r.gc(upkeep.GCOptions{Now: true}); rep.Compact.Segments != 12 || rep.Compact.Waiting != 0 || *moved == 0 {
+			if rep := r.gc(upkeep.GCOptions{SkipDelay: true}); rep.Compact.Segments != 12 || rep.Compact.Waiting != 0 || *moved == 0 {
 				t.Fatalf("%+v; %d relocations", rep, *moved)
 			}
 			if len(r.pending()) == 0 {
@@ -248,7 +248,7 @@ func TestCompactionLetsDrivesSleep(t *testing.T) {
 	if *moved != 0 || r.cold.calls["create"] != 0 {
 		t.Fatalf("%d relocations, calls %v", *moved, r.cold.calls)
 	}
-	if rep := r.gc(upkeep.GCOptions{Now: true}); rep.Compact.Segments != 12 || *moved == 0 {
+	if rep := r.gc(upkeep.GCOptions{SkipDelay: true}); rep.Compact.Segments != 12 || *moved == 0 {
 		t.Fatalf("%+v, %d relocations", rep, *moved)
 	}
 	// Once it has slept for an hour it is woken.
@@ -256,7 +256,7 @@ func TestCompactionLetsDrivesSleep(t *testing.T) {
 	for name := range r.files {
 		r.remove(name)
 	}
-	r.gc(upkeep.GCOptions{Now: true})
+	r.gc(upkeep.GCOptions{SkipDelay: true})
 	r.fillSparse(true)
 	moved = r.always("hot", "cold")
 	r.mustJob(upkeep.JobCompact)
@@ -308,7 +308,7 @@ func TestPackingIsSafe(t *testing.T) {
 				t.Fatal(err)
 			}
 			rep, err := r.up.Pack(t.Context())
-			if err != nil || rep.Waiting == 0 || rep.Why == nil || rep.Frames != 0 || *moved != 0 {
+			if err != nil || rep.Waiting == 0 || rep.WaitCause == nil || rep.Frames != 0 || *moved != 0 {
 				t.Fatalf("%s: %+v, %v; %d relocations", why, rep, err, *moved)
 			}
 			if n, err := r.meta.JournalBytes(t.Context()); err != nil || n != before {
@@ -363,7 +363,7 @@ func TestFullJournalHoldsUpWriters(t *testing.T) {
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
 		defer cancel()
-		return r.up.Admit(ctx) == nil
+		return r.up.AdmitWrite(ctx) == nil
 	}
 	if !admitted() {
 		t.Error("a journal that may be packed holds up writers")

@@ -36,13 +36,14 @@ const (
 	PhaseWaiting  Phase = "waiting"
 )
 
-// Cursor is the progress of re-encrypting a volume. It is stored as JSON under these field names. The zero value is the start.
-type Cursor struct {
+// ReencryptCursor is the progress of re-encrypting a volume. It is stored as JSON under these field names. The zero
+// value is the start.
+type ReencryptCursor struct {
 	Form    int              // format version: 1
 	To      fsapi.KeyVersion // target version; another rotation restarts the work
 	Phase   Phase
-	Segment fsapi.SegmentID // PhaseSegments: the last one examined
-	Inline  meta.InlineAt   // PhaseInline: the last one examined
+	Segment fsapi.SegmentID     // PhaseSegments: the last one examined
+	Inline  meta.InlinePosition // PhaseInline: the last one examined
 
 	// Progress, as bytes stored.
 	Total  int64 // live when it began
@@ -54,35 +55,35 @@ type Cursor struct {
 	Needed string    // why that attempt kept them
 }
 
-// cursorFormat is the format version of a stored Cursor.
+// cursorFormat is the format version of a stored ReencryptCursor.
 const cursorFormat = 1
 
-// cursorSetting returns the name of the setting that stores a volume's Cursor.
+// cursorSetting returns the name of the setting that stores a volume's ReencryptCursor.
 func cursorSetting(vol fsapi.VolumeID) string { return fmt.Sprintf("reencrypt.%d", vol) }
 
-// Reencrypting returns a volume's progress, or the zero Cursor if it was never re-encrypted.
-func (u *reencryptor) Reencrypting(ctx context.Context, vol fsapi.VolumeID) (Cursor, error) {
-	var c Cursor
+// ReencryptProgress returns a volume's progress, or the zero ReencryptCursor if it was never re-encrypted.
+func (u *reencryptor) ReencryptProgress(ctx context.Context, vol fsapi.VolumeID) (ReencryptCursor, error) {
+	var c ReencryptCursor
 	if _, err := u.o.Meta.SettingJSON(ctx, cursorSetting(vol), "the progress of re-encryption", &c); err != nil || c.Form != cursorFormat {
-		return Cursor{}, err
+		return ReencryptCursor{}, err
 	}
 	return c, nil
 }
 
-func (u *reencryptor) saveCursor(ctx context.Context, vol fsapi.VolumeID, c Cursor) error {
+func (u *reencryptor) saveCursor(ctx context.Context, vol fsapi.VolumeID, c ReencryptCursor) error {
 	return u.o.Meta.PutSettingJSON(ctx, cursorSetting(vol), c)
 }
 
 // Reencrypt synchronously re-encrypts up to budget stored bytes across the volumes with old data keys, and drops the
-// keys that are no longer used. now skips the delay between attempts to drop them.
-func (u *reencryptor) Reencrypt(ctx context.Context, budget int64, now bool) error {
+// keys that are no longer used. skipDelay skips the delay between attempts to drop them.
+func (u *reencryptor) Reencrypt(ctx context.Context, budget int64, skipDelay bool) error {
 	return u.forEachRotated(ctx, func(vol fsapi.VolumeID) error {
 		unlock, err := u.mu.lock(ctx)
 		if err != nil {
 			return err
 		}
 		defer unlock()
-		spent, err := u.reencryptVolume(ctx, vol, budget, now)
+		spent, err := u.reencryptVolume(ctx, vol, budget, skipDelay)
 		budget -= spent
 		return err
 	})
@@ -113,7 +114,7 @@ const reencryptRetry = time.Hour
 // restarted for the same key while it is in the job history. A failed or incomplete one is restarted after a delay.
 func (u *scheduler) startDueReencryption(ctx context.Context) error {
 	return u.reencryptor.forEachRotated(ctx, func(vol fsapi.VolumeID) error {
-		c, err := u.reencryptor.Reencrypting(ctx, vol)
+		c, err := u.reencryptor.ReencryptProgress(ctx, vol)
 		if err != nil {
 			return err
 		}
@@ -125,7 +126,7 @@ func (u *scheduler) startDueReencryption(ctx context.Context) error {
 			defer unlock()
 			return u.reencryptor.tryPrune(ctx, vol, c, false)
 		}
-		args, err := u.reencryptor.checkReencrypt([]string{strconv.FormatUint(uint64(vol), 10)})
+		args, err := u.reencryptor.checkReencryptArgs([]string{strconv.FormatUint(uint64(vol), 10)})
 		if err != nil {
 			return err
 		}
@@ -153,8 +154,8 @@ func (u *scheduler) reencryptSuppressed(ctx context.Context, args []string) (boo
 	return false, nil
 }
 
-// checkReencrypt validates a volume number and a key version, which defaults to the current one.
-func (u *reencryptor) checkReencrypt(args []string) ([]string, error) {
+// checkReencryptArgs validates a volume number and a key version, which defaults to the current one.
+func (u *reencryptor) checkReencryptArgs(args []string) ([]string, error) {
 	if len(args) != 1 && len(args) != 2 {
 		return nil, fsapi.Errorf(fsapi.Invalid, "give a volume")
 	}
@@ -193,30 +194,30 @@ func (u *reencryptor) runReencrypt(ctx context.Context, t *job.Task) error {
 		}
 		if !more {
 			if c.Needed != "" {
-				t.Note("old keys are kept until nothing needs them: " + c.Needed)
+				t.SetNote("old keys are kept until nothing needs them: " + c.Needed)
 			}
 			return nil
 		}
 	}
-	t.Note("the key was rotated again: another job continues")
+	t.SetNote("the key was rotated again: another job continues")
 	return nil
 }
 
 // reencryptStep re-encrypts one batch. At the end it tries to drop the old keys and returns more == false.
-func (u *reencryptor) reencryptStep(ctx context.Context, vol fsapi.VolumeID, t *job.Task) (c Cursor, more bool, err error) {
+func (u *reencryptor) reencryptStep(ctx context.Context, vol fsapi.VolumeID, t *job.Task) (c ReencryptCursor, more bool, err error) {
 	unlock, err := u.mu.lock(ctx)
 	if err != nil {
 		return c, false, err
 	}
 	defer unlock()
-	if c, err = u.Reencrypting(ctx, vol); err != nil {
+	if c, err = u.ReencryptProgress(ctx, vol); err != nil {
 		return c, false, err
 	}
 	if u.isComplete(vol, c) {
 		if err := u.tryPrune(ctx, vol, c, false); err != nil {
 			return c, false, err
 		}
-		c, err = u.Reencrypting(ctx, vol)
+		c, err = u.ReencryptProgress(ctx, vol)
 		return c, false, err
 	}
 	before := c
@@ -230,17 +231,17 @@ func (u *reencryptor) reencryptStep(ctx context.Context, vol fsapi.VolumeID, t *
 	if c.To == before.To && c.Phase != PhaseJournal && before.Phase != "" {
 		done -= before.Done
 	}
-	t.Total(0, max(c.Total, c.Done)) // Done also counts the rewritten segments
-	return c, true, t.Step(ctx, []byte(c.Phase), 1, max(done, 0))
+	t.SetTotal(0, max(c.Total, c.Done)) // Done also counts the rewritten segments
+	return c, true, t.Advance(ctx, []byte(c.Phase), 1, max(done, 0))
 }
 
 // isComplete reports whether c has finished a pass for the volume's current key.
-func (u *reencryptor) isComplete(vol fsapi.VolumeID, c Cursor) bool {
+func (u *reencryptor) isComplete(vol fsapi.VolumeID, c ReencryptCursor) bool {
 	return c.To != 0 && c.Phase == PhaseWaiting && c.To == u.currentKey(vol)
 }
 
-func (u *reencryptor) reencryptVolume(ctx context.Context, vol fsapi.VolumeID, budget int64, now bool) (int64, error) {
-	c, err := u.Reencrypting(ctx, vol)
+func (u *reencryptor) reencryptVolume(ctx context.Context, vol fsapi.VolumeID, budget int64, skipDelay bool) (int64, error) {
+	c, err := u.ReencryptProgress(ctx, vol)
 	if err != nil {
 		return 0, err
 	}
@@ -257,7 +258,7 @@ func (u *reencryptor) reencryptVolume(ctx context.Context, vol fsapi.VolumeID, b
 			return c.Done - before, err
 		}
 	}
-	return max(c.Done-before, 0), u.tryPrune(ctx, vol, c, now)
+	return max(c.Done-before, 0), u.tryPrune(ctx, vol, c, skipDelay)
 }
 
 func (u *reencryptor) currentKey(vol fsapi.VolumeID) fsapi.KeyVersion {
@@ -269,12 +270,12 @@ func (u *reencryptor) currentKey(vol fsapi.VolumeID) fsapi.KeyVersion {
 }
 
 // tryPrune drops the old keys if nothing uses them. If live data still does, it resets the cursor for another pass.
-func (u *reencryptor) tryPrune(ctx context.Context, vol fsapi.VolumeID, c Cursor, now bool) error {
+func (u *reencryptor) tryPrune(ctx context.Context, vol fsapi.VolumeID, c ReencryptCursor, skipDelay bool) error {
 	at := u.o.Clock.Now()
-	if !now && isRecent(at, c.Looked, u.o.Delay) {
+	if !skipDelay && isRecent(at, c.Looked, u.o.DeleteDelay) {
 		return nil
 	}
-	use, err := u.KeyUse(ctx, vol, now)
+	use, err := u.CountOldKeyUse(ctx, vol, skipDelay)
 	if err != nil {
 		return err
 	}
@@ -284,20 +285,21 @@ func (u *reencryptor) tryPrune(ctx context.Context, vol fsapi.VolumeID, c Cursor
 			c.Needed = err.Error()
 		}
 	} else if use.Live > 0 || use.Journal > 0 || use.Inline > 0 {
-		c.Phase, c.Segment, c.Inline, c.Done, c.Total = PhaseJournal, fsapi.SegmentID{}, meta.InlineAt{}, 0, 0
+		c.Phase, c.Segment, c.Inline, c.Done, c.Total = PhaseJournal, fsapi.SegmentID{}, meta.InlinePosition{}, 0, 0
 	}
 	return u.saveCursor(ctx, vol, c)
 }
 
-// ReencryptOnce re-encrypts about budget stored bytes from c and returns the new cursor, which the caller must save. The work is
-// durable when it returns. The last phase is PhaseWaiting. Unreadable data is skipped and counted in Cursor.Doubts.
-func (u *reencryptor) ReencryptOnce(ctx context.Context, vol fsapi.VolumeID, budget int64, c Cursor) (Cursor, error) {
+// ReencryptOnce re-encrypts about budget stored bytes from c and returns the new cursor, which the caller must save.
+// The work is durable when it returns. The last phase is PhaseWaiting. Unreadable data is skipped and counted in
+// ReencryptCursor.Doubts.
+func (u *reencryptor) ReencryptOnce(ctx context.Context, vol fsapi.VolumeID, budget int64, c ReencryptCursor) (ReencryptCursor, error) {
 	if to := u.currentKey(vol); c.To != to || c.Phase == "" {
 		total, err := u.liveBytes(ctx, vol)
 		if err != nil {
 			return c, err
 		}
-		c = Cursor{Form: cursorFormat, To: to, Phase: PhaseJournal, Total: total}
+		c = ReencryptCursor{Form: cursorFormat, To: to, Phase: PhaseJournal, Total: total}
 	}
 	var err error
 	switch c.Phase {
@@ -319,7 +321,7 @@ func (u *reencryptor) liveBytes(ctx context.Context, vol fsapi.VolumeID) (int64,
 	var sum int64
 	err := u.o.Meta.Segments(ctx, fsapi.SegmentID{}, func(s meta.SegmentUse) bool {
 		if s.Volume == vol {
-			sum += max(s.Live, 0)
+			sum += max(s.LiveBytes, 0)
 		}
 		return true
 	})
@@ -327,7 +329,7 @@ func (u *reencryptor) liveBytes(ctx context.Context, vol fsapi.VolumeID) (int64,
 }
 
 // reencryptJournal packs the journal if a frame of it has an old key.
-func (u *reencryptor) reencryptJournal(ctx context.Context, vol fsapi.VolumeID, c *Cursor) error {
+func (u *reencryptor) reencryptJournal(ctx context.Context, vol fsapi.VolumeID, c *ReencryptCursor) error {
 	old, err := u.countOldFrames(ctx, vol, c.To)
 	if err != nil {
 		return err
@@ -338,7 +340,7 @@ func (u *reencryptor) reencryptJournal(ctx context.Context, vol fsapi.VolumeID, 
 			return err
 		}
 		if r.Waiting > 0 {
-			return r.Why
+			return r.WaitCause
 		}
 		c.Moved += r.Bytes
 		c.Doubts += len(r.Bad)
@@ -350,7 +352,7 @@ func (u *reencryptor) reencryptJournal(ctx context.Context, vol fsapi.VolumeID, 
 // countOldFrames counts journal frames of a volume with a key below v.
 func (u *reencryptor) countOldFrames(ctx context.Context, vol fsapi.VolumeID, v fsapi.KeyVersion) (old int64, err error) {
 	err = u.o.Meta.EachJournalFrame(ctx, vol, func(frame []byte) bool {
-		if version, err := blob.FrameVersion(frame); err != nil || version < v {
+		if version, err := blob.FrameKeyVersion(frame); err != nil || version < v {
 			old++
 		}
 		return true
@@ -360,7 +362,7 @@ func (u *reencryptor) countOldFrames(ctx context.Context, vol fsapi.VolumeID, v 
 
 // reencryptSegments moves the live frames out of segments with an old key, as
 // compaction does.
-func (u *reencryptor) reencryptSegments(ctx context.Context, vol fsapi.VolumeID, budget int64, c *Cursor) error {
+func (u *reencryptor) reencryptSegments(ctx context.Context, vol fsapi.VolumeID, budget int64, c *ReencryptCursor) error {
 	unlock, err := u.compactor.mu.lock(ctx)
 	if err != nil {
 		return err
@@ -381,7 +383,7 @@ func (u *reencryptor) reencryptSegments(ctx context.Context, vol fsapi.VolumeID,
 		var r CompactReport
 		err := u.compactor.compactGroup(ctx, group[:n], &r)
 		if err == nil && r.Waiting > 0 {
-			err = r.Why
+			err = r.WaitCause
 		}
 		if err != nil {
 			return err
@@ -397,7 +399,7 @@ func (u *reencryptor) reencryptSegments(ctx context.Context, vol fsapi.VolumeID,
 
 // oldSegments returns the next segments with live data under an old key, up to budget bytes, and advances the cursor.
 // done means that no more follow.
-func (u *reencryptor) oldSegments(ctx context.Context, vol fsapi.VolumeID, budget int64, c *Cursor) (group []meta.SegmentUse, done bool, err error) {
+func (u *reencryptor) oldSegments(ctx context.Context, vol fsapi.VolumeID, budget int64, c *ReencryptCursor) (group []meta.SegmentUse, done bool, err error) {
 	var page []meta.SegmentUse
 	err = u.o.Meta.Segments(ctx, c.Segment, func(s meta.SegmentUse) bool {
 		page = append(page, s)
@@ -411,22 +413,22 @@ func (u *reencryptor) oldSegments(ctx context.Context, vol fsapi.VolumeID, budge
 			return group, false, nil
 		}
 		c.Segment = s.ID
-		if s.Volume != vol || s.Live <= 0 {
+		if s.Volume != vol || s.LiveBytes <= 0 {
 			continue
 		}
-		c.Done += s.Live
+		c.Done += s.LiveBytes
 		v, err := u.segmentKeyVersion(ctx, s.Segment)
 		if err != nil {
 			if ctx.Err() != nil {
 				return nil, false, err
 			}
-			c.Doubts++ // KeyUse reports it
+			c.Doubts++ // CountOldKeyUse reports it
 			continue
 		}
 		if v < c.To {
 			group = append(group, s)
-			c.Moved += s.Live
-			budget -= s.Live
+			c.Moved += s.LiveBytes
+			budget -= s.LiveBytes
 		}
 	}
 	return group, len(page) < maxCandidates, nil
@@ -448,7 +450,7 @@ const headBytes = 64 << 10
 const inlinePage = 4096
 
 // reencryptInline re-encrypts the frames of small files that are stored in the metadata.
-func (u *reencryptor) reencryptInline(ctx context.Context, vol fsapi.VolumeID, budget int64, c *Cursor) error {
+func (u *reencryptor) reencryptInline(ctx context.Context, vol fsapi.VolumeID, budget int64, c *ReencryptCursor) error {
 	for budget > 0 {
 		list, next, more, err := u.o.Meta.InlineFrames(ctx, vol, c.Inline, inlinePage)
 		if err != nil {
@@ -457,7 +459,7 @@ func (u *reencryptor) reencryptInline(ctx context.Context, vol fsapi.VolumeID, b
 		fresh := list[:0]
 		for _, in := range list {
 			var ok bool
-			in.Fresh, ok, err = u.o.Store.Reseal(vol, in.Chunk, in.Frame)
+			in.Resealed, ok, err = u.o.Store.Reseal(vol, in.Chunk, in.Frame)
 			switch {
 			case errors.Is(err, fsapi.Corrupt):
 				c.Doubts++
@@ -488,14 +490,14 @@ func (u *reencryptor) reencryptInline(ctx context.Context, vol fsapi.VolumeID, b
 
 // OldKeyUse counts the data that still needs a volume's old keys.
 type OldKeyUse struct {
-	Live     int64  // segments that hold live frames
-	Dead     int64  // segments that wait to be deleted, recorded or not
-	Unread   int64  // unreadable segments
-	Journal  int64  // frames
-	Inline   int64  // extents
-	Batches  bool   // a write with an old key is in flight
-	Recent   bool   // such a write ended recently and may not be committed yet
-	Unproven string // why the counts may be incomplete
+	Live            int64  // segments that hold live frames
+	Dead            int64  // segments that wait to be deleted, recorded or not
+	Unreadable      int64  // unreadable segments
+	Journal         int64  // frames
+	Inline          int64  // extents
+	WriteInFlight   bool   // a write with an old key is in flight
+	RecentlyWritten bool   // such a write ended recently and may not be committed yet
+	Unproven        string // why the counts may be incomplete
 }
 
 func (k OldKeyUse) isZero() bool { return k == OldKeyUse{} }
@@ -505,8 +507,8 @@ func (k OldKeyUse) String() string {
 	if k.isZero() {
 		return ""
 	}
-	s := fmt.Sprintf("%d segments with live data, %d that wait to be deleted, %d that cannot be read, %d journal frames, %d small files", k.Live, k.Dead, k.Unread, k.Journal, k.Inline)
-	if k.Batches || k.Recent {
+	s := fmt.Sprintf("%d segments with live data, %d that wait to be deleted, %d that cannot be read, %d journal frames, %d small files", k.Live, k.Dead, k.Unreadable, k.Journal, k.Inline)
+	if k.WriteInFlight || k.RecentlyWritten {
 		s += ", writes that began before the rotation"
 	}
 	if k.Unproven != "" {
@@ -515,15 +517,15 @@ func (k OldKeyUse) String() string {
 	return s
 }
 
-// KeyUse scans all data of a volume for uses of old keys. It fails closed: unreadable data counts as a use. now skips
-// the delay after the last write with an old key; the caller must have committed all such writes.
-func (u *reencryptor) KeyUse(ctx context.Context, vol fsapi.VolumeID, now bool) (OldKeyUse, error) {
+// CountOldKeyUse scans all data of a volume for uses of old keys. It fails closed: unreadable data counts as a use.
+// skipDelay skips the delay after the last write with an old key; the caller must have committed all such writes.
+func (u *reencryptor) CountOldKeyUse(ctx context.Context, vol fsapi.VolumeID, skipDelay bool) (OldKeyUse, error) {
 	var k OldKeyUse
 	v := u.currentKey(vol)
 	since, idle := u.o.Store.OldKeysIdle(vol, v)
-	k.Batches = !idle
-	k.Recent = idle && !now && !since.IsZero() && u.o.Clock.Now().Sub(since) < u.o.Delay
-	if err := u.o.Meta.FramesKnown(ctx); err != nil {
+	k.WriteInFlight = !idle
+	k.RecentlyWritten = idle && !skipDelay && !since.IsZero() && u.o.Clock.Now().Sub(since) < u.o.DeleteDelay
+	if err := u.o.Meta.CheckAllTablesKnown(ctx); err != nil {
 		if fsapi.KindOf(err) != fsapi.NotSupported {
 			return k, err
 		}
@@ -533,25 +535,25 @@ func (u *reencryptor) KeyUse(ctx context.Context, vol fsapi.VolumeID, now bool) 
 	if k.Journal, err = u.countOldFrames(ctx, vol, v); err != nil {
 		return k, err
 	}
-	if err := u.inlineUse(ctx, vol, v, &k); err != nil {
+	if err := u.countInlineUse(ctx, vol, v, &k); err != nil {
 		return k, err
 	}
-	if err := u.segmentUse(ctx, vol, v, &k); err != nil {
+	if err := u.countSegmentUse(ctx, vol, v, &k); err != nil {
 		return k, err
 	}
-	return k, u.orphanUse(ctx, vol, v, &k)
+	return k, u.countOrphanUse(ctx, vol, v, &k)
 }
 
-func (u *reencryptor) inlineUse(ctx context.Context, vol fsapi.VolumeID, v fsapi.KeyVersion, k *OldKeyUse) error {
-	var at meta.InlineAt
+func (u *reencryptor) countInlineUse(ctx context.Context, vol fsapi.VolumeID, v fsapi.KeyVersion, k *OldKeyUse) error {
+	var at meta.InlinePosition
 	for more := true; more; {
-		var list []meta.Inline
+		var list []meta.InlineFrame
 		var err error
 		if list, at, more, err = u.o.Meta.InlineFrames(ctx, vol, at, inlinePage); err != nil {
 			return err
 		}
 		for _, in := range list {
-			if version, err := blob.FrameVersion(in.Frame); err != nil || version < v {
+			if version, err := blob.FrameKeyVersion(in.Frame); err != nil || version < v {
 				k.Inline++
 			}
 		}
@@ -559,7 +561,7 @@ func (u *reencryptor) inlineUse(ctx context.Context, vol fsapi.VolumeID, v fsapi
 	return nil
 }
 
-func (u *reencryptor) segmentUse(ctx context.Context, vol fsapi.VolumeID, v fsapi.KeyVersion, k *OldKeyUse) error {
+func (u *reencryptor) countSegmentUse(ctx context.Context, vol fsapi.VolumeID, v fsapi.KeyVersion, k *OldKeyUse) error {
 	var after fsapi.SegmentID
 	for {
 		var page []meta.SegmentUse
@@ -579,9 +581,9 @@ func (u *reencryptor) segmentUse(ctx context.Context, vol fsapi.VolumeID, v fsap
 			case ctx.Err() != nil:
 				return ctxErr(ctx)
 			case err != nil:
-				k.Unread++
+				k.Unreadable++
 			case version >= v:
-			case s.Live == 0:
+			case s.LiveBytes == 0:
 				k.Dead++
 			default:
 				k.Live++
@@ -590,9 +592,9 @@ func (u *reencryptor) segmentUse(ctx context.Context, vol fsapi.VolumeID, v fsap
 	}
 }
 
-// orphanUse counts unrecorded segments, replicated or sharded. Missing drives can be ignored, since no recorded data
+// countOrphanUse counts unrecorded segments, replicated or sharded. Missing drives can be ignored, since no recorded data
 // depends on their orphans.
-func (u *reencryptor) orphanUse(ctx context.Context, vol fsapi.VolumeID, v fsapi.KeyVersion, k *OldKeyUse) error {
+func (u *reencryptor) countOrphanUse(ctx context.Context, vol fsapi.VolumeID, v fsapi.KeyVersion, k *OldKeyUse) error {
 	sets := map[fsapi.SegmentID]bool{} // shard sets already counted; each spans several drives
 	for _, d := range u.o.Drives.All() {
 		err := u.eachOrphan(ctx, d, blob.SegmentPrefix, func(id fsapi.SegmentID) error {
@@ -610,7 +612,7 @@ func (u *reencryptor) orphanUse(ctx context.Context, vol fsapi.VolumeID, v fsapi
 				return nil
 			}
 			sets[id] = true
-			return u.shardUse(ctx, vol, v, id, k)
+			return u.countShardUse(ctx, vol, v, id, k)
 		})
 		if err != nil {
 			return err
@@ -619,16 +621,16 @@ func (u *reencryptor) orphanUse(ctx context.Context, vol fsapi.VolumeID, v fsapi
 	return nil
 }
 
-// shardUse counts one unrecorded sharded segment. It needs no key if its shards are too few to decode and no drive can
+// countShardUse counts one unrecorded sharded segment. It needs no key if its shards are too few to decode and no drive can
 // hold more.
-func (u *reencryptor) shardUse(ctx context.Context, vol fsapi.VolumeID, v fsapi.KeyVersion, id fsapi.SegmentID, k *OldKeyUse) error {
+func (u *reencryptor) countShardUse(ctx context.Context, vol fsapi.VolumeID, v fsapi.KeyVersion, id fsapi.SegmentID, k *OldKeyUse) error {
 	g, err := u.collector.groupShards(ctx, id)
 	if err != nil || len(g.parts) == 0 { // deleted meanwhile
 		return err
 	}
 	r, err := u.collector.openShards(ctx, g)
 	if r == nil && err == nil {
-		if g.complete && g.tooFewToDecode() {
+		if g.allDrivesListed && g.tooFewToDecode() {
 			return nil
 		}
 		err = fsapi.Errorf(fsapi.Corrupt, "segment %v: shards are missing or have no readable header", id)
@@ -642,7 +644,7 @@ func (k *OldKeyUse) countOrphan(ctx context.Context, vol fsapi.VolumeID, v fsapi
 	case ctx.Err() != nil:
 		return ctxErr(ctx)
 	case err != nil:
-		k.Unread++
+		k.Unreadable++
 	case r.Header().Volume == vol && r.Header().Key < v:
 		k.Dead++
 	}

@@ -94,7 +94,7 @@ func (r *rig) put(name string, data []byte, b *blob.Batch) {
 		if err != nil {
 			return err
 		}
-		if err := tx.Record(st); err != nil {
+		if err := tx.RecordStored(st); err != nil {
 			return err
 		}
 		var exts []fsapi.Extent
@@ -123,9 +123,9 @@ func (r *rig) fill(prefix string) {
 
 func (r *rig) versions() []fsapi.KeyVersion { return versions{r.keys}.Versions(r.vol.ID) }
 
-func (r *rig) cursor() upkeep.Cursor {
+func (r *rig) cursor() upkeep.ReencryptCursor {
 	r.t.Helper()
-	c, err := r.up.Reencrypting(r.t.Context(), r.vol.ID)
+	c, err := r.up.ReencryptProgress(r.t.Context(), r.vol.ID)
 	if err != nil {
 		r.t.Fatal(err)
 	}
@@ -226,7 +226,7 @@ func TestReencryptLateWrite(t *testing.T) {
 		t.Fatal(err)
 	}
 	r.put("late", data, small)
-	use, err := r.up.KeyUse(t.Context(), r.vol.ID, false)
+	use, err := r.up.CountOldKeyUse(t.Context(), r.vol.ID, false)
 	if err != nil || use.Inline != 1 {
 		t.Fatalf("%+v, %v", use, err)
 	}
@@ -321,7 +321,7 @@ func TestReplaceInlineLoses(t *testing.T) {
 	r := keyed(t, 1)
 	r.inline("f", []byte("before"))
 	r.rotate()
-	list, _, more, err := r.meta.InlineFrames(t.Context(), r.vol.ID, meta.InlineAt{}, 100)
+	list, _, more, err := r.meta.InlineFrames(t.Context(), r.vol.ID, meta.InlinePosition{}, 100)
 	if err != nil || len(list) != 1 || more {
 		t.Fatalf("%d frames, %v, %v", len(list), more, err)
 	}
@@ -329,13 +329,13 @@ func TestReplaceInlineLoses(t *testing.T) {
 	if err != nil || !ok {
 		t.Fatal(ok, err)
 	}
-	if v, err := blob.FrameVersion(fresh); err != nil || v != 2 {
+	if v, err := blob.FrameKeyVersion(fresh); err != nil || v != 2 {
 		t.Fatalf("sealed with version %d, %v", v, err)
 	}
 	if _, ok, err := r.store.Reseal(r.vol.ID, list[0].Chunk, fresh); ok || err != nil {
 		t.Errorf("sealed again though current: %v, %v", ok, err)
 	}
-	list[0].Fresh = fresh
+	list[0].Resealed = fresh
 	r.remove("f")
 	r.inline("f", []byte("behind"))
 	if n, err := r.meta.ReplaceInline(t.Context(), r.vol.ID, list); n != 0 || err != nil {
@@ -354,13 +354,13 @@ func TestReplaceInlineLoses(t *testing.T) {
 			return err
 		}
 		if ran++; ran == 1 {
-			again, _, _, err := r.meta.InlineFrames(t.Context(), r.vol.ID, meta.InlineAt{}, 100)
+			again, _, _, err := r.meta.InlineFrames(t.Context(), r.vol.ID, meta.InlinePosition{}, 100)
 			if err != nil {
 				return err
 			}
 			f := again[len(again)-1]
-			f.Fresh = append([]byte(nil), f.Frame...)
-			if n, err := r.meta.ReplaceInline(t.Context(), r.vol.ID, []meta.Inline{f}); n != 1 || err != nil {
+			f.Resealed = append([]byte(nil), f.Frame...)
+			if n, err := r.meta.ReplaceInline(t.Context(), r.vol.ID, []meta.InlineFrame{f}); n != 1 || err != nil {
 				t.Errorf("%d replaced, %v", n, err)
 			}
 		}

@@ -50,7 +50,7 @@ const (
 // countWindow bounds the segments counted in one walk of the files, at about 100 bytes of memory each.
 const countWindow = 1 << 18
 
-func checkRelayout(args []string) ([]string, error) {
+func checkRelayoutArgs(args []string) ([]string, error) {
 	if len(args) != 2 {
 		return nil, fsapi.Errorf(fsapi.Invalid, "give the numbers of a volume and an inode")
 	}
@@ -100,23 +100,23 @@ func (u *scheduler) Relayout(ctx context.Context, vol fsapi.VolumeID, root fsapi
 
 // progressSink receives the progress of a relayout. *job.Task implements it.
 type progressSink interface {
-	Total(items, bytes int64)
-	Note(text string)
-	Step(ctx context.Context, cursor []byte, items, bytes int64) error
+	SetTotal(items, bytes int64)
+	SetNote(text string)
+	Advance(ctx context.Context, cursor []byte, items, bytes int64) error
 }
 
 // noProgress discards the progress of a relayout that runs without a job.
 type noProgress struct{}
 
-func (noProgress) Total(_, _ int64) {}
-func (noProgress) Note(string)      {}
+func (noProgress) SetTotal(_, _ int64) {}
+func (noProgress) SetNote(string)      {}
 
-func (noProgress) Step(ctx context.Context, _ []byte, _, _ int64) error { return ctx.Err() }
+func (noProgress) Advance(ctx context.Context, _ []byte, _, _ int64) error { return ctx.Err() }
 
 // relayoutRun is the state of one relayout.
 type relayoutRun struct {
 	migrator *migrator
-	t        progressSink
+	progress progressSink
 	vol      fsapi.VolumeID
 	roots    []fsapi.Ino // exactly one if a cursor is used
 	pass     int         // walks before this one
@@ -144,16 +144,16 @@ func (u *migrator) runRelayout(ctx context.Context, t *job.Task) error {
 		return err
 	}
 	c := t.Cursor()
-	l := &relayoutRun{migrator: u, t: t, vol: vol, roots: []fsapi.Ino{root}, cursor: c, scansLeft: releaseScans, withRetained: true}
+	l := &relayoutRun{migrator: u, progress: t, vol: vol, roots: []fsapi.Ino{root}, cursor: c, scansLeft: releaseScans, withRetained: true}
 	resumed := len(c) > 0
-	own := []meta.Recheck{{Volume: vol, Ino: root}, {Volume: vol, Ino: root, Tree: true}}
+	own := []meta.Recheck{{Volume: vol, Ino: root}, {Volume: vol, Ino: root, IsTree: true}}
 	tracked := resumed // the metadata records moved files
 	if !resumed {
-		claimed, err := u.o.Meta.ClaimRechecks(ctx, vol, own, meta.ByJob)
+		claimed, err := u.o.Meta.ClaimRechecks(ctx, vol, own, meta.ClaimedByJob)
 		if err != nil {
 			return ignoreDeleted(err)
 		}
-		tracked = slices.ContainsFunc(claimed, func(r meta.Recheck) bool { return r.Tree })
+		tracked = slices.ContainsFunc(claimed, func(r meta.Recheck) bool { return r.IsTree })
 	}
 	if l.policyChanged, err = u.policyChanged(ctx, own); err != nil {
 		return err
@@ -162,7 +162,7 @@ func (u *migrator) runRelayout(ctx context.Context, t *job.Task) error {
 		if err := u.o.FlushVolume(ctx, vol); err != nil && ctx.Err() == nil { // data flushed later is checked then
 			u.o.Log.Warn("a relayout begins although not all that was written could be stored", "volume", vol, "err", err)
 		}
-		moves := u.o.Moves(vol)
+		moves := u.o.RenameCount(vol)
 		volumeWide, err := l.runPhases(ctx, t, c)
 		if isPostponed(err) { // as if it had been paused
 			if err := u.postponeJob(ctx, t, err); err != nil {
@@ -177,7 +177,7 @@ func (u *migrator) runRelayout(ctx context.Context, t *job.Task) error {
 			}
 			return err
 		}
-		if volumeWide || tracked || u.o.Moves(vol) == moves {
+		if volumeWide || tracked || u.o.RenameCount(vol) == moves {
 			break
 		}
 		c, l.pass = nil, l.pass+1
@@ -187,16 +187,16 @@ func (u *migrator) runRelayout(ctx context.Context, t *job.Task) error {
 			u.o.Log.Warn("the segments that a relayout emptied are collected later", "volume", vol, "err", err)
 		}
 	}
-	err = u.o.Meta.ClearRechecks(ctx, vol, own, meta.ByJob)
-	u.copier.Kick()
+	err = u.o.Meta.ClearRechecks(ctx, vol, own, meta.ClaimedByJob)
+	u.copier.WakeQueue()
 	return ignoreDeleted(err)
 }
 
 // policyChanged reports whether one of recs is stored and stems from a policy change.
 func (u *migrator) policyChanged(ctx context.Context, recs []meta.Recheck) (bool, error) {
 	for _, r := range recs {
-		next, err := u.o.Meta.Rechecks(ctx, meta.Recheck{Volume: r.Volume, Ino: r.Ino - 1, Tree: r.Tree}, 1)
-		if err != nil || len(next) > 0 && next[0].Volume == r.Volume && next[0].Ino == r.Ino && next[0].Policy {
+		next, err := u.o.Meta.Rechecks(ctx, meta.Recheck{Volume: r.Volume, Ino: r.Ino - 1, IsTree: r.IsTree}, 1)
+		if err != nil || len(next) > 0 && next[0].Volume == r.Volume && next[0].Ino == r.Ino && next[0].PolicyChanged {
 			return err == nil, err
 		}
 	}
@@ -216,7 +216,7 @@ func (l *relayoutRun) exclusiveCopies(have, want []fsapi.CopySpec) []fsapi.CopyS
 func drivesToLose(copies []fsapi.CopySpec) (n int) {
 	for _, c := range copies {
 		if !c.Evictable {
-			n += c.Tolerates() + 1
+			n += c.FaultTolerance() + 1
 		}
 	}
 	return n
@@ -261,10 +261,10 @@ func (l *relayoutRun) relayoutFiles(ctx context.Context, c []byte) error {
 }
 
 // eachFile calls fn for the files at and below the roots that still exist.
-func (l *relayoutRun) eachFile(ctx context.Context, after []byte, fn func(meta.FileWant) error) error {
+func (l *relayoutRun) eachFile(ctx context.Context, after []byte, fn func(meta.WalkedFile) error) error {
 	for _, root := range l.roots {
 		var failed error // from fn, whose NotExist does not mean that the root is gone
-		err := l.migrator.o.Meta.FilesBelow(ctx, l.vol, root, after, func(f meta.FileWant) error {
+		err := l.migrator.o.Meta.FilesBelow(ctx, l.vol, root, after, func(f meta.WalkedFile) error {
 			failed = fn(f)
 			return failed
 		})
@@ -296,13 +296,13 @@ func (l *relayoutRun) recheckLater(ino fsapi.Ino) {
 	l.recheck[ino] = true
 }
 
-// reportProgress calls Step, without counting repeated walks twice.
+// reportProgress calls Advance, without counting repeated walks twice.
 func (l *relayoutRun) reportProgress(ctx context.Context, cursor []byte, files, bytes int64) error {
 	if l.pass > 0 {
 		files, bytes = 0, 0
 	}
 	l.cursor = cursor
-	return l.t.Step(ctx, cursor, files, bytes)
+	return l.progress.Advance(ctx, cursor, files, bytes)
 }
 
 // ignoreDeleted drops the errors that mean that the volume or root was deleted, which leaves nothing to do.
@@ -334,7 +334,7 @@ func (l *relayoutRun) firstPhase(ctx context.Context, t *job.Task) ([]byte, erro
 // change restarts the job.
 func (l *relayoutRun) relayoutVolume(ctx context.Context, t *job.Task, c []byte) error {
 	defer l.closeGuard()
-	_, after := cursorSegment(c, 1)
+	_, after := parseSegmentCursor(c, 1)
 	want, uniform, err := l.migrator.o.Meta.UniformCopies(ctx, l.vol)
 	if err == nil && uniform { // otherwise the walk reports it
 		err = l.migrator.copier.packer.setJournalCopies(ctx, l.vol, want)
@@ -376,7 +376,7 @@ func (l *relayoutRun) setWant(ctx context.Context, s fsapi.Segment, want []fsapi
 	if err != nil {
 		return err
 	}
-	want = l.guard.Change(fsapi.Location{Segment: s.ID}, want)
+	want = l.guard.AnnounceChange(fsapi.Location{Segment: s.ID}, want)
 	_, err = l.migrator.o.Meta.ChangeSegment(ctx, s.ID, func(seg *fsapi.Segment) error {
 		if slices.Equal(seg.Want, s.Want) {
 			seg.Want = slices.Clone(want)
@@ -387,10 +387,10 @@ func (l *relayoutRun) setWant(ctx context.Context, s fsapi.Segment, want []fsapi
 	})
 	unlock()
 	if err == nil {
-		l.migrator.o.Store.Forget(s.ID)
+		l.migrator.o.Store.InvalidateLocation(s.ID)
 		l.stats.changed++
 		l.updateNote()
-		l.migrator.copier.Kick()
+		l.migrator.copier.WakeQueue()
 	}
 	return ignoreNotExist(err)
 }
@@ -400,17 +400,17 @@ func (l *relayoutRun) updateNote() {
 	if l.stats.kept > 0 {
 		text += fmt.Sprintf(", %d chunks stay since others need them as they are", l.stats.kept)
 	}
-	l.t.Note(text)
+	l.progress.SetNote(text)
 }
 
 // refSum is an order-independent checksum of chunk references. Two sums match if they cover the same references and saw
 // the same reference counts.
-type refSum struct{ marks, weighted uint64 }
+type refSum struct{ unweighted, weighted uint64 }
 
 // add counts n references to a chunk.
 func (s *refSum) add(c *meta.ChunkRefs, n int64) {
 	mark := (binary.BigEndian.Uint64(c.ID[:]) | 1) * uint64(n)
-	s.marks += mark
+	s.unweighted += mark
 	s.weighted += mark * uint64(c.Refs)
 }
 
@@ -460,7 +460,7 @@ func compareIDs(a, b fsapi.SegmentID) int { return slices.Compare(a[:], b[:]) }
 
 // countPhase runs the count phase, one window of segments at a time.
 func (l *relayoutRun) countPhase(ctx context.Context, c []byte) error {
-	for _, after := cursorSegment(c, 1); after != maxSegmentID(); {
+	for _, after := parseSegmentCursor(c, 1); after != maxSegmentID(); {
 		if err := l.renewGuard(ctx); err != nil {
 			return ignoreDeleted(err)
 		}
@@ -469,7 +469,7 @@ func (l *relayoutRun) countPhase(ctx context.Context, c []byte) error {
 			segs: map[fsapi.SegmentID]*segmentRefs{}, wants: map[string][]fsapi.CopySpec{}, sharing: map[fsapi.Ino]bool{},
 		}
 		var bytes, files int64
-		err := l.eachFile(ctx, nil, func(f meta.FileWant) error {
+		err := l.eachFile(ctx, nil, func(f meta.WalkedFile) error {
 			files++
 			bytes += f.Bytes
 			return l.countFile(ctx, n, f)
@@ -478,7 +478,7 @@ func (l *relayoutRun) countPhase(ctx context.Context, c []byte) error {
 			return err
 		}
 		if l.pass == 0 {
-			l.t.Total(2*files, 2*bytes) // the rewrite phase visits them again
+			l.progress.SetTotal(2*files, 2*bytes) // the rewrite phase visits them again
 		}
 		if err := l.retargetSegments(ctx, n); err != nil {
 			return err
@@ -492,7 +492,7 @@ func (l *relayoutRun) countPhase(ctx context.Context, c []byte) error {
 }
 
 // countFile counts a file's references.
-func (l *relayoutRun) countFile(ctx context.Context, n *refCounter, f meta.FileWant) error {
+func (l *relayoutRun) countFile(ctx context.Context, n *refCounter, f meta.WalkedFile) error {
 	if n.sharing[f.Ino] {
 		return ctx.Err()
 	}
@@ -507,7 +507,7 @@ func (l *relayoutRun) countFile(ctx context.Context, n *refCounter, f meta.FileW
 			t.bytes += int64(c.Loc.Length)
 			t.mixed = t.mixed || !slices.Equal(t.want, p.Copies)
 			switch {
-			case refs == c.Refs && !f.Linked:
+			case refs == c.Refs && !f.HardLinked:
 			case len(n.sharing) < 4*countWindow:
 				n.sharing[f.Ino] = true
 			default:
@@ -610,11 +610,11 @@ func (l *relayoutRun) rewritePhase(ctx context.Context, after []byte) error {
 		}
 		return l.renewGuard(ctx)
 	}
-	err = l.eachFile(ctx, after, func(f meta.FileWant) error {
+	err = l.eachFile(ctx, after, func(f meta.WalkedFile) error {
 		if err := l.rewriteFile(ctx, h, f.Ino); err != nil {
 			return err
 		}
-		files, bytes, last = files+1, bytes+f.Bytes, f.Next
+		files, bytes, last = files+1, bytes+f.Bytes, f.Cursor
 		if h.bufferedBytes() >= l.migrator.o.BatchBytes || files >= filesStep {
 			return step(false)
 		}
@@ -642,12 +642,12 @@ func (l *relayoutRun) flush(ctx context.Context, h *rewriterSet) error {
 	}
 	clear(h.buffered)
 	if moved > 0 {
-		l.migrator.copier.Kick()
+		l.migrator.copier.WakeQueue()
 	}
 	if len(l.recheck) == 0 {
 		return nil
 	}
-	if err := l.migrator.o.Meta.Recheck(ctx, l.vol, slices.Collect(maps.Keys(l.recheck))...); err != nil {
+	if err := l.migrator.o.Meta.QueueRechecks(ctx, l.vol, slices.Collect(maps.Keys(l.recheck))...); err != nil {
 		return err
 	}
 	clear(l.recheck)
@@ -704,7 +704,7 @@ func (l *relayoutRun) rewriteChunk(ctx context.Context, h *rewriterSet, use chun
 		want = fsapi.CoverCopies(have, use.want)
 	}
 	if slices.Equal(have, want) {
-		if !l.guard.Rely(c.Loc, use.want) {
+		if !l.guard.RelyOnCopies(c.Loc, use.want) {
 			l.recheckLater(use.ino)
 		}
 		if !exclusive && !fsapi.Covers(use.want, have) {
@@ -741,13 +741,13 @@ func (l *relayoutRun) retargetFrame(ctx context.Context, use chunkUse, c fsapi.C
 		if !exclusive {
 			want = fsapi.CoverCopies(have, use.want)
 		}
-		if !l.guard.Rely(c.Loc, use.want) {
+		if !l.guard.RelyOnCopies(c.Loc, use.want) {
 			l.recheckLater(use.ino)
 		}
 		if slices.Equal(have, want) {
 			return have
 		}
-		return l.guard.Change(c.Loc, want)
+		return l.guard.AnnounceChange(c.Loc, want)
 	})
 	if err != nil || inJournal {
 		return err
@@ -792,7 +792,7 @@ func (l *relayoutRun) moveChunk(ctx context.Context, h *rewriterSet, m chunkMove
 	}
 	if err == nil {
 		h.buffered[c.ID] = use.ino
-		err = h.rewriterFor(l.guard.Change(c.Loc, want)).add(ctx, c.ID, c.Loc, use.ino, use.off, data)
+		err = h.rewriterFor(l.guard.AnnounceChange(c.Loc, want)).add(ctx, c.ID, c.Loc, use.ino, use.off, data)
 	}
 	if err == nil {
 		err = l.migrator.limiter.Wait(ctx, int64(c.Loc.Length))

@@ -171,7 +171,7 @@ func TestRelayoutOfAFile(t *testing.T) {
 	}
 	r.relayout(r.setPolicy("x", "hot:1"))
 	r.mustWant("x", "hot:1")
-	r.gc(upkeep.GCOptions{Now: true})
+	r.gc(upkeep.GCOptions{SkipDelay: true})
 	r.fulfil()
 	r.whole()
 }
@@ -327,7 +327,7 @@ func TestRelayoutMissesNothing(t *testing.T) {
 }
 
 // FilesBelow counts as a scan.
-func (g *guard) FilesBelow(ctx context.Context, vol fsapi.VolumeID, top fsapi.Ino, after []byte, fn func(meta.FileWant) error) error {
+func (g *guard) FilesBelow(ctx context.Context, vol fsapi.VolumeID, top fsapi.Ino, after []byte, fn func(meta.WalkedFile) error) error {
 	if g.scanned != nil {
 		g.scanned()
 	}

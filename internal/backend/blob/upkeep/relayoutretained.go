@@ -12,7 +12,7 @@ import (
 // files, to catch those deleted meanwhile. It has no cursor: a resumed job skips the chunks that are done.
 func (l *relayoutRun) rewriteRetained(ctx context.Context, h *rewriterSet, step func() error) error {
 	pages := 0
-	return l.migrator.o.Meta.KeptChunks(ctx, l.vol, l.roots[0], func(p *meta.FileChunks) error {
+	return l.migrator.o.Meta.DetachedChunks(ctx, l.vol, l.roots[0], func(p *meta.FileChunks) error {
 		for i := range p.Extents {
 			e := &p.Extents[i]
 			if c, first := p.Chunks[e.Chunk]; first {

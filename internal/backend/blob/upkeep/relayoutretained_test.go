@@ -24,10 +24,10 @@ func TestRelayoutOfTrashAndSnapshots(t *testing.T) {
 			r.rename(name, "inbox/sub/"+name)
 		}
 	}
-	r.unlink("inbox/sub/trashed", meta.KeepTrash)
-	r.unlink("inbox/sub/small", meta.KeepTrash)
-	r.unlink("inbox/sub/open", meta.KeepOrphan)
-	r.unlink("elsewhere", meta.KeepTrash)
+	r.unlink("inbox/sub/trashed", meta.UnlinkToTrash)
+	r.unlink("inbox/sub/small", meta.UnlinkToTrash)
+	r.unlink("inbox/sub/open", meta.UnlinkToOrphan)
+	r.unlink("elsewhere", meta.UnlinkToTrash)
 	if _, err := r.meta.CreateSnapshot(t.Context(), r.vol.ID, meta.Snapshot{Name: "s"}); err != nil {
 		t.Fatal(err)
 	}

@@ -14,7 +14,7 @@ import (
 // deleted. A release finds the remaining referrers of such chunks and reduces the copies to what those need. The trash
 // and snapshots keep their number of copies but pin none to a tier: a copy is evictable if the live files allow it.
 //
-// This scans all extents of the volume, so only Release and relayout jobs do it. One such job starts every releaseEvery.
+// This scans all extents of the volume, so only DropUnwantedCopies and relayout jobs do it. One such job starts every releaseEvery.
 const (
 	releaseWindow = 1 << 18 // chunks per scan for referrers; about 300 bytes each
 	releaseScans  = 8       // extent scans per relayout
@@ -22,17 +22,17 @@ const (
 	maxPins       = 100
 )
 
-// Pin reports that File has more copies than its policy wants, because it shares data with By.
+// Pin reports that File has more copies than its policy wants, because it shares data with the file SharedWith.
 type Pin struct {
-	File, By fsapi.Ino
-	Want     []fsapi.CopySpec // the policy of File
-	Copies   []fsapi.CopySpec // the policy of By
+	File, SharedWith fsapi.Ino
+	Want             []fsapi.CopySpec // the policy of File
+	Copies           []fsapi.CopySpec // the policy of SharedWith
 }
 
-// Release synchronously applies the policies at and below an inode, and removes the copies that no file wants any more.
+// DropUnwantedCopies synchronously applies the policies at and below an inode, and removes the copies that no file wants any more.
 // It returns up to 100 reasons why some remain.
-func (u *migrator) Release(ctx context.Context, vol fsapi.VolumeID, root fsapi.Ino) ([]Pin, error) {
-	l := &relayoutRun{migrator: u, t: noProgress{}, vol: vol, roots: []fsapi.Ino{root}, scansLeft: releaseScans}
+func (u *migrator) DropUnwantedCopies(ctx context.Context, vol fsapi.VolumeID, root fsapi.Ino) ([]Pin, error) {
+	l := &relayoutRun{migrator: u, progress: noProgress{}, vol: vol, roots: []fsapi.Ino{root}, scansLeft: releaseScans}
 	err := l.relayoutFiles(ctx, []byte{layoutCount})
 	return l.pins, err
 }
@@ -56,13 +56,13 @@ func (l *relayoutRun) releaseSurplus(ctx context.Context, h *rewriterSet) error 
 		return nil
 	}
 	l.scansLeft--
-	found, err := l.migrator.o.Meta.Holders(ctx, l.vol, slices.Collect(maps.Keys(surplus)))
+	found, err := l.migrator.o.Meta.ChunkReferrers(ctx, l.vol, slices.Collect(maps.Keys(surplus)))
 	if err != nil {
 		return err
 	}
 	bySegment := map[fsapi.SegmentID][]*meta.Referrers{}
 	for id, c := range found {
-		if c.Named > 0 && !c.Loc.Segment.IsJournal() {
+		if c.LinkedRefs > 0 && !c.Loc.Segment.IsJournal() {
 			bySegment[c.Loc.Segment] = append(bySegment[c.Loc.Segment], c)
 			l.notePins(surplus[id], c)
 		}
@@ -77,9 +77,9 @@ func (l *relayoutRun) releaseSurplus(ctx context.Context, h *rewriterSet) error 
 
 func (l *relayoutRun) notePins(s chunkUse, c *meta.Referrers) {
 	for _, f := range c.Files {
-		known := func(p Pin) bool { return p.File == s.ino && p.By == f.Ino }
+		known := func(p Pin) bool { return p.File == s.ino && p.SharedWith == f.Ino }
 		if len(l.pins) < maxPins && !fsapi.Covers(s.want, f.Copies) && !slices.ContainsFunc(l.pins, known) {
-			l.pins = append(l.pins, Pin{File: s.ino, By: f.Ino, Want: s.want, Copies: f.Copies})
+			l.pins = append(l.pins, Pin{File: s.ino, SharedWith: f.Ino, Want: s.want, Copies: f.Copies})
 		}
 	}
 }
@@ -131,7 +131,7 @@ func (l *relayoutRun) neededCopies(c *meta.Referrers, have []fsapi.CopySpec) (wa
 	for _, f := range c.Files {
 		want = fsapi.CoverCopies(want, f.Copies)
 	}
-	if c.Named == c.Refs {
+	if c.LinkedRefs == c.Refs {
 		return l.exclusiveCopies(have, want)
 	}
 	return retainedCopies(have, want)

@@ -13,41 +13,41 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// tolerance returns the number of further disk failures that a segment is certain to survive, or -1 if it is
+// diskTolerance returns the number of further disk failures that a segment is certain to survive, or -1 if it is
 // unreadable. The drive without, unless 0, counts as lost.
-func (u *copyManager) tolerance(seg *fsapi.Segment, without fsapi.DriveID) int {
+func (u *copyManager) diskTolerance(seg *fsapi.Segment, without fsapi.DriveID) int {
 	return u.toleranceOn(seg, func(d fsapi.DriveID) bool { return d != without && u.o.Drives.State(d).Readable() })
 }
 
-// toleranceOn is like tolerance, but counts only the available drives.
+// toleranceOn is like diskTolerance, but counts only the available drives.
 func (u *copyManager) toleranceOn(seg *fsapi.Segment, available func(fsapi.DriveID) bool) int {
-	return blob.Survives(seg, func(id fsapi.DriveID) (drive.Info, bool) {
+	return blob.DiskTolerance(seg, func(id fsapi.DriveID) (drive.Info, bool) {
 		d, err := u.o.Drives.Drive(id)
 		if err != nil || !available(id) {
 			return drive.Info{}, false
 		}
-		return u.o.Drives.Grouped(d.Info()), true
+		return u.o.Drives.WithDiskGroup(d.Info()), true
 	})
 }
 
-// LostWithout calls fn, until it returns false, for each live segment on a drive that would be unreadable without it,
+// EachLostWithout calls fn, until it returns false, for each live segment on a drive that would be unreadable without it,
 // including those that already are. They must be copied before the drive is removed. Suspect drives and drives that
 // await reconciliation count as lost.
-func (u *copyManager) LostWithout(ctx context.Context, id fsapi.DriveID, fn func(meta.SegmentUse) bool) error {
+func (u *copyManager) EachLostWithout(ctx context.Context, id fsapi.DriveID, fn func(meta.SegmentUse) bool) error {
 	reliable := func(d fsapi.DriveID) bool {
 		st := u.o.Drives.State(d)
 		return d != id && st.Readable() && st != drive.Suspect && u.o.Drives.Reconciled(d)
 	}
 	return u.o.Meta.Segments(ctx, fsapi.SegmentID{}, func(s meta.SegmentUse) bool {
-		if s.Live == 0 || !hasPartOn(&s.Segment, id) || u.toleranceOn(&s.Segment, reliable) >= 0 {
+		if s.LiveBytes == 0 || !hasPartOn(&s.Segment, id) || u.toleranceOn(&s.Segment, reliable) >= 0 {
 			return true
 		}
 		return fn(s)
 	})
 }
 
-// HeldBy returns the number and total size of the segments with a part on a drive. A drive without any can be removed.
-func (u *copyManager) HeldBy(ctx context.Context, id fsapi.DriveID) (segments int, bytes int64, err error) {
+// CountSegmentsOn returns the number and total size of the segments with a part on a drive. A drive without any can be removed.
+func (u *copyManager) CountSegmentsOn(ctx context.Context, id fsapi.DriveID) (segments int, bytes int64, err error) {
 	err = u.o.Meta.Segments(ctx, fsapi.SegmentID{}, func(s meta.SegmentUse) bool {
 		if hasPartOn(&s.Segment, id) {
 			segments++
@@ -60,8 +60,8 @@ func (u *copyManager) HeldBy(ctx context.Context, id fsapi.DriveID) (segments in
 
 // runRescue rebuilds the unreachable parts of all segments that would not survive another drive failure.
 func (u *migrator) runRescue(ctx context.Context, t *job.Task) error {
-	m := pageMover{migrator: u, t: t}
-	_, after := cursorSegment(t.Cursor(), 0)
+	m := pageMover{migrator: u, task: t}
+	_, after := parseSegmentCursor(t.Cursor(), 0)
 	if after.IsZero() {
 		if err := u.reportTotal(ctx, t, func(s *meta.SegmentUse) int64 {
 			if u.isCritical(s) {
@@ -92,7 +92,7 @@ func (u *migrator) runRescue(ctx context.Context, t *job.Task) error {
 
 // isCritical reports whether a segment has unreachable parts and would not survive another drive failure.
 func (u *migrator) isCritical(s *meta.SegmentUse) bool {
-	return s.Condemned.IsZero() && u.copies.tolerance(&s.Segment, 0) == 0 && len(u.copies.unreadableDrives(&s.Segment)) > 0
+	return s.Condemned.IsZero() && u.copies.diskTolerance(&s.Segment, 0) == 0 && len(u.copies.unreadableDrives(&s.Segment)) > 0
 }
 
 // The passes of a repair, by the number of further failures that a segment tolerates.
@@ -100,7 +100,7 @@ const (
 	passUrgent = iota // none
 	passNext          // one
 	passRest          // more
-	passes
+	passCount
 )
 
 // runRepair rebuilds the data of an unreadable drive, least redundant segments first. It stops if the drive returns.
@@ -109,7 +109,7 @@ func (u *migrator) runRepair(ctx context.Context, t *job.Task) error {
 	if err != nil {
 		return err
 	}
-	prefix, after := cursorSegment(t.Cursor(), 1)
+	prefix, after := parseSegmentCursor(t.Cursor(), 1)
 	if len(t.Cursor()) == 0 {
 		if err := u.reportDriveTotal(ctx, t, id); err != nil {
 			return err
@@ -117,14 +117,14 @@ func (u *migrator) runRepair(ctx context.Context, t *job.Task) error {
 	}
 	var m pageMover
 	lost := new(atomic.Int64)
-	for pass := int(prefix[0]); pass < passes; pass++ {
-		m = pageMover{migrator: u, t: t} // every pass retries failures; only the last one reports them
+	for pass := int(prefix[0]); pass < passCount; pass++ {
+		m = pageMover{migrator: u, task: t} // every pass retries failures; only the last one reports them
 		err := u.walkWide(ctx, t, []byte{byte(pass)}, after, partOn(id), func(page []meta.SegmentUse) (int64, int64, error) {
 			if u.o.Drives.State(id).Readable() {
 				return 0, 0, errDriveReturned
 			}
 			return m.movePage(ctx, page, func(s *meta.SegmentUse) (bool, error) {
-				n := u.copies.tolerance(&s.Segment, 0)
+				n := u.copies.diskTolerance(&s.Segment, 0)
 				if n > pass && pass != passRest {
 					return false, nil
 				}
@@ -138,7 +138,7 @@ func (u *migrator) runRepair(ctx context.Context, t *job.Task) error {
 			})
 		})
 		if errors.Is(err, errDriveReturned) {
-			t.Note("the drive is back: the rest of what it holds needs no repair")
+			t.SetNote("the drive is back: the rest of what it holds needs no repair")
 			return nil
 		}
 		if err != nil {
@@ -172,7 +172,7 @@ func (u *migrator) runEvacuate(ctx context.Context, t *job.Task) error {
 	if err != nil {
 		return err
 	}
-	_, after := cursorSegment(t.Cursor(), 0)
+	_, after := parseSegmentCursor(t.Cursor(), 0)
 	if after.IsZero() {
 		if err := u.reportDriveTotal(ctx, t, id); err != nil {
 			return err
@@ -182,7 +182,7 @@ func (u *migrator) runEvacuate(ctx context.Context, t *job.Task) error {
 		if st := u.o.Drives.State(id); !st.Leaving() {
 			return fsapi.Errorf(fsapi.Invalid, "drive %v is %v and would be filled again: 'strake drive evacuate' stops that and moves what it holds", id, st)
 		}
-		m := pageMover{migrator: u, t: t, rateLimited: true}
+		m := pageMover{migrator: u, task: t, rateLimited: true}
 		found := new(atomic.Int64)
 		err := u.walkSegments(ctx, t, nil, after, partOn(id), func(page []meta.SegmentUse) (int64, int64, error) {
 			return m.movePage(ctx, page, func(s *meta.SegmentUse) (bool, error) {
@@ -205,7 +205,7 @@ func (u *migrator) runEvacuate(ctx context.Context, t *job.Task) error {
 // pageMover moves pages of segments concurrently and counts the failures.
 type pageMover struct {
 	migrator    *migrator
-	t           *job.Task // receives progress; may be nil
+	task        *job.Task // receives progress; may be nil
 	rateLimited bool      // false for jobs that restore redundancy
 	failed      int
 	firstErr    error
@@ -216,7 +216,7 @@ type pageMover struct {
 func (m *pageMover) movePage(ctx context.Context, page []meta.SegmentUse, fn func(s *meta.SegmentUse) (bool, error)) (items, bytes int64, err error) {
 	var done, size atomic.Int64
 	errs := forEachParallel(page, m.migrator.o.Copiers+m.migrator.extraWidth(m.rateLimited), func(s *meta.SegmentUse) error {
-		unlock, err := m.migrator.moving.LockContext(ctx, string(s.ID[:]))
+		unlock, err := m.migrator.moveLocks.LockContext(ctx, string(s.ID[:]))
 		if err != nil {
 			return err
 		}
@@ -228,8 +228,8 @@ func (m *pageMover) movePage(ctx context.Context, page []meta.SegmentUse, fn fun
 		if err == nil {
 			done.Add(1)
 			size.Add(s.Size)
-			if m.t != nil {
-				m.t.AddInterim(1, s.Size)
+			if m.task != nil {
+				m.task.AddInterim(1, s.Size)
 			}
 		}
 		if !m.rateLimited {

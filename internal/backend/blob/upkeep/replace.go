@@ -11,7 +11,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-func checkReplace(args []string) ([]string, error) {
+func checkReplaceArgs(args []string) ([]string, error) {
 	if len(args) != 2 {
 		return nil, fsapi.Errorf(fsapi.Invalid, "give the old drive and its replacement")
 	}
@@ -30,7 +30,7 @@ func checkReplace(args []string) ([]string, error) {
 // best source: the old drive, another replica, or shards. The old drive is removed only after a full pass finds no
 // record that lists it.
 func (u *migrator) runReplace(ctx context.Context, t *job.Task) error {
-	args, err := checkReplace(t.Args())
+	args, err := checkReplaceArgs(t.Args())
 	if err != nil {
 		return err
 	}
@@ -41,10 +41,10 @@ func (u *migrator) runReplace(ctx context.Context, t *job.Task) error {
 			return err
 		}
 	}
-	prefix, after := cursorSegment(t.Cursor(), 1)
+	prefix, after := parseSegmentCursor(t.Cursor(), 1)
 	for pass := min(int(prefix[0]), passRest); ; pass = min(pass+1, passRest) {
 		r := replacePass{migrator: u, from: from, to: to, pass: pass}
-		m := pageMover{migrator: u, t: t}
+		m := pageMover{migrator: u, task: t}
 		err := u.walkSegments(ctx, t, []byte{byte(pass)}, after, func(s *meta.SegmentUse) bool { return hasPartOn(&s.Segment, from) }, func(page []meta.SegmentUse) (int64, int64, error) {
 			return m.movePage(ctx, page, func(s *meta.SegmentUse) (bool, error) { return r.moveSegment(ctx, s) })
 		})
@@ -67,8 +67,8 @@ func (u *migrator) runReplace(ctx context.Context, t *job.Task) error {
 			return err
 		}
 		if fullPass && r.found.Load() == 0 {
-			t.Note("everything is copied: the old disk can be removed")
-			return u.o.Forget(ctx, from)
+			t.SetNote("everything is copied: the old disk can be removed")
+			return u.o.OnReplaced(ctx, from)
 		}
 	}
 }
@@ -93,15 +93,15 @@ func (r *replacePass) moveSegment(ctx context.Context, s *meta.SegmentUse) (bool
 		return false, nil
 	}
 	// Defer segments with enough redundancy elsewhere to a later pass.
-	if left := u.copies.tolerance(&s.Segment, r.from); r.pass != passRest && left+1 > r.pass {
+	if left := u.copies.diskTolerance(&s.Segment, r.from); r.pass != passRest && left+1 > r.pass {
 		return false, nil
 	}
 	r.found.Add(1)
-	if u.copies.tolerance(&s.Segment, 0) < 0 {
+	if u.copies.diskTolerance(&s.Segment, 0) < 0 {
 		return r.noteUnreadable(ctx, s)
 	}
 	if !s.Condemned.IsZero() {
-		if err := u.o.Meta.Absolve(ctx, s.ID); err != nil {
+		if err := u.o.Meta.Uncondemn(ctx, s.ID); err != nil {
 			return true, err
 		}
 	}
@@ -121,7 +121,7 @@ func (r *replacePass) noteUnreadable(ctx context.Context, s *meta.SegmentUse) (b
 	if r.pass != passRest {
 		return false, nil
 	}
-	if s.Live != 0 {
+	if s.LiveBytes != 0 {
 		r.lost.Add(1)
 		return false, nil
 	}

@@ -12,14 +12,14 @@ import (
 // rewriter buffers chunks of one volume and class, writes them to new segments and relocates their records. A record
 // changes only after the new segment is durable and as redundant as the old one.
 type rewriter struct {
-	copies   *copyManager
-	vol      fsapi.VolumeID
-	class    blob.Class
-	b        *blob.Batch
-	bytes    int64 // plaintext in b
-	maxBytes int64 // flush threshold
-	from     map[fsapi.ChunkID]fsapi.Location
-	moved    int
+	copies       *copyManager
+	vol          fsapi.VolumeID
+	class        blob.Class
+	batch        *blob.Batch
+	bytes        int64 // plaintext in batch
+	maxBytes     int64 // flush threshold
+	oldLocations map[fsapi.ChunkID]fsapi.Location
+	moved        int
 
 	// ackRemote makes journal frames count as stored on all wanted tiers: see redundancy.go.
 	ackRemote bool
@@ -35,20 +35,20 @@ func (u *copyManager) newRewriter(vol fsapi.VolumeID, class blob.Class) *rewrite
 
 // add buffers a chunk that is currently stored at from. It takes ownership of data.
 func (w *rewriter) add(ctx context.Context, id fsapi.ChunkID, from fsapi.Location, ino fsapi.Ino, off int64, data []byte) error {
-	if w.b == nil {
-		w.b = w.copies.o.Store.NewRepack(ctx, w.vol, w.class)
-		w.from = make(map[fsapi.ChunkID]fsapi.Location)
+	if w.batch == nil {
+		w.batch = w.copies.o.Store.NewRepack(ctx, w.vol, w.class)
+		w.oldLocations = make(map[fsapi.ChunkID]fsapi.Location)
 	}
-	if _, ok := w.from[id]; ok {
+	if _, ok := w.oldLocations[id]; ok {
 		return nil
 	}
-	if err := w.b.AddChunk(ctx, id, ino, off, data); err != nil {
+	if err := w.batch.AddChunk(ctx, id, ino, off, data); err != nil {
 		w.abort()
 		return err
 	}
-	w.from[id] = from
+	w.oldLocations[id] = from
 	w.bytes += int64(len(data))
-	w.copies.count.bytesMoved.Add(uint64(len(data)))
+	w.copies.counters.bytesMoved.Add(uint64(len(data)))
 	if w.bytes >= w.maxBytes {
 		return w.flush(ctx)
 	}
@@ -58,20 +58,20 @@ func (w *rewriter) add(ctx context.Context, id fsapi.ChunkID, from fsapi.Locatio
 // flush writes the buffered chunks and relocates them. If their redundancy cannot be matched now, it leaves them in
 // place and returns a postponedError.
 func (w *rewriter) flush(ctx context.Context) error {
-	if w.b == nil {
+	if w.batch == nil {
 		return nil
 	}
-	b := w.b
-	w.b, w.bytes = nil, 0
+	b := w.batch
+	w.batch, w.bytes = nil, 0
 	st, err := b.Finish(ctx, blob.Segment)
 	if err != nil {
 		return err
 	}
-	moves := make([]fsapi.Moved, 0, len(st.Chunks))
+	moves := make([]fsapi.ChunkMove, 0, len(st.Chunks))
 	sources := map[fsapi.SegmentID][]fsapi.SegmentID{}
 	for _, c := range st.Chunks {
-		from := w.from[c.ID]
-		moves = append(moves, fsapi.Moved{Chunk: c.ID, From: from, To: c.Loc})
+		from := w.oldLocations[c.ID]
+		moves = append(moves, fsapi.ChunkMove{Chunk: c.ID, From: from, To: c.Loc})
 		if to := c.Loc.Segment; !slices.Contains(sources[to], from.Segment) {
 			sources[to] = append(sources[to], from.Segment)
 		}
@@ -95,7 +95,7 @@ func (w *rewriter) flush(ctx context.Context) error {
 }
 
 // relocate commits the new segments. A relayout may have raised a source's Want since it was read.
-func (w *rewriter) relocate(ctx context.Context, segs []fsapi.Segment, moves []fsapi.Moved, sources map[fsapi.SegmentID][]fsapi.SegmentID) (int, error) {
+func (w *rewriter) relocate(ctx context.Context, segs []fsapi.Segment, moves []fsapi.ChunkMove, sources map[fsapi.SegmentID][]fsapi.SegmentID) (int, error) {
 	if w.inheritWant {
 		unlock, err := w.copies.wantMu.lock(ctx)
 		if err != nil {
@@ -154,9 +154,9 @@ func (w *rewriter) sourceTiers(ctx context.Context, id fsapi.SegmentID) ([]strin
 
 // abort discards the buffered chunks.
 func (w *rewriter) abort() {
-	if w.b != nil {
-		w.b.Abort()
-		w.b, w.bytes = nil, 0
+	if w.batch != nil {
+		w.batch.Abort()
+		w.batch, w.bytes = nil, 0
 	}
 }
 
@@ -187,7 +187,7 @@ func (d SkippedItem) String() string {
 }
 
 func (u *sharedState) reportSkipped(list *[]SkippedItem, d SkippedItem) {
-	u.count.skipped.Add(1)
+	u.counters.skipped.Add(1)
 	x := skippedEntry{segment: d.Segment, text: d.String(), lastSeen: u.o.Clock.Now()}
 	if u.skipped.add(fmt.Sprint(d.Segment, d.Drive, d.Name), x) {
 		u.o.Log.Warn("kept because it may still be needed", "what", x.text)

@@ -27,9 +27,9 @@ const (
 // scheduleState records when each periodic job last started and when each drive went offline, in Unix milliseconds. It
 // is stored as JSON in scheduleSetting, so that a restart neither skips nor repeats jobs.
 type scheduleState struct {
-	Format  int              `json:"form"` // 1
-	Last    map[string]int64 `json:"last"` // by name of the entry
-	Offline map[string]int64 `json:"away"` // by id of the drive
+	Format       int              `json:"form"` // 1
+	LastStarted  map[string]int64 `json:"last"` // by periodicJob.name
+	OfflineSince map[string]int64 `json:"away"` // by id of the drive
 	// Tiers is the state of automatic rebalancing. Earlier releases drop it.
 	Tiers map[string]tierDrives `json:"tiers,omitzero"`
 }
@@ -69,7 +69,7 @@ func (u *scheduler) periodicJobs() []periodicJob {
 		{name: "orphans", every: u.o.OrphanEvery, start: job(JobOrphans)},
 		{name: "spread", every: u.o.SpreadEvery, start: job(JobSpread)},
 		{name: "scrub shallow", every: u.o.ScrubEvery, start: job(JobScrub, "shallow")},
-		{name: "scrub deep", every: u.o.DeepEvery, start: job(JobScrub, "deep")},
+		{name: "scrub deep", every: u.o.DeepScrubEvery, start: job(JobScrub, "deep")},
 		{name: "release", every: releaseEvery, start: u.startReleases},
 	}
 }
@@ -155,11 +155,11 @@ func (u *scheduler) loadSchedule(ctx context.Context) error {
 	if err != nil && !errors.Is(err, fsapi.NotExist) {
 		return err
 	}
-	if t.Last == nil {
-		t.Last = make(map[string]int64)
+	if t.LastStarted == nil {
+		t.LastStarted = make(map[string]int64)
 	}
-	if t.Offline == nil {
-		t.Offline = make(map[string]int64)
+	if t.OfflineSince == nil {
+		t.OfflineSince = make(map[string]int64)
 	}
 	u.drives.stored = t
 	return nil
@@ -178,7 +178,7 @@ func (u *scheduler) startPeriodicJobs(ctx context.Context) error {
 	now := u.o.Clock.Now()
 	changed := false
 	for _, d := range u.periodicJobs() {
-		last, ok := u.drives.stored.Last[d.name]
+		last, ok := u.drives.stored.LastStarted[d.name]
 		if d.every < 0 || ok && isRecent(now, time.UnixMilli(last), d.every) {
 			continue
 		}
@@ -187,7 +187,7 @@ func (u *scheduler) startPeriodicJobs(ctx context.Context) error {
 				return err
 			}
 		}
-		u.drives.stored.Last[d.name], changed = now.UnixMilli(), true
+		u.drives.stored.LastStarted[d.name], changed = now.UnixMilli(), true
 	}
 	if !changed {
 		return nil
@@ -223,16 +223,16 @@ func (u *scheduler) handleDriveChange(ctx context.Context, id fsapi.DriveID, st 
 	w := u.drives
 	delete(w.tried, id)
 	delete(w.emptyBackoff, id)
-	_, offline := w.stored.Offline[id.String()]
+	_, offline := w.stored.OfflineSince[id.String()]
 	if st == drive.Online {
 		if err := u.driveReturned(ctx, id, offline); err != nil {
 			return err
 		}
 	}
 	if st == drive.Offline != offline {
-		delete(w.stored.Offline, id.String())
+		delete(w.stored.OfflineSince, id.String())
 		if st == drive.Offline {
-			w.stored.Offline[id.String()] = u.o.Clock.Now().UnixMilli()
+			w.stored.OfflineSince[id.String()] = u.o.Clock.Now().UnixMilli()
 		}
 		if err := u.saveSchedule(ctx); err != nil {
 			return err
@@ -242,7 +242,7 @@ func (u *scheduler) handleDriveChange(ctx context.Context, id fsapi.DriveID, st 
 		delete(w.needJob, id)
 		w.returned[id] = true
 		clear(w.tried) // failed jobs may find space now
-		u.copier.Kick()
+		u.copier.WakeQueue()
 		return u.cancelDriveJobs(ctx, id, JobRepair, JobEvacuate, JobReplace)
 	}
 	w.needJob[id] = st
@@ -252,7 +252,7 @@ func (u *scheduler) handleDriveChange(ctx context.Context, id fsapi.DriveID, st 
 	if err := u.cancelDriveJobs(ctx, id, JobEvacuate); err != nil {
 		return err
 	}
-	if u.o.Successor(id) != 0 {
+	if u.o.ReplacementOf(id) != 0 {
 		return nil // the replace job starts with the critical segments
 	}
 	_, err := u.Runner.Start(ctx, JobRescue, nil, true)
@@ -290,8 +290,8 @@ func (u *scheduler) startDriveJobs(ctx context.Context) error {
 		case drive.Draining:
 			kind = JobEvacuate
 		case drive.Offline:
-			age := now.Sub(time.UnixMilli(w.stored.Offline[id.String()]))
-			ready = u.o.RepairAfter >= 0 && age >= u.o.RepairAfter || u.o.Successor(id) != 0 // a replaced drive will not return
+			age := now.Sub(time.UnixMilli(w.stored.OfflineSince[id.String()]))
+			ready = u.o.RepairAfter >= 0 && age >= u.o.RepairAfter || u.o.ReplacementOf(id) != 0 // a replaced drive will not return
 		}
 		if last, ok := w.tried[id]; !ready || ok && isRecent(now, last, max(failedJobRetry, w.emptyBackoff[id])) {
 			continue
@@ -338,7 +338,7 @@ func (u *scheduler) startForDrives(ctx context.Context, kinds map[fsapi.DriveID]
 	args := map[fsapi.DriveID][]string{}
 	for id, kind := range kinds {
 		args[id] = []string{id.String()}
-		if next := u.o.Successor(id); next != 0 {
+		if next := u.o.ReplacementOf(id); next != 0 {
 			kind, args[id] = JobReplace, append(args[id], next.String())
 			kinds[id] = kind
 		}

@@ -16,13 +16,13 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// BadReplica is a replica that is missing or damaged.
-type BadReplica struct {
-	Segment  fsapi.SegmentID
-	Drive    fsapi.DriveID
-	Err      error // what is wrong with it
-	Repaired bool
-	Repair   error // why it could not be repaired
+// BadPart is a replica or shard that is missing or damaged.
+type BadPart struct {
+	Segment   fsapi.SegmentID
+	Drive     fsapi.DriveID
+	Err       error // what is wrong with it
+	Repaired  bool
+	RepairErr error // why it could not be repaired
 }
 
 // ScrubReport is the result of Scrub.
@@ -31,7 +31,7 @@ type ScrubReport struct {
 	Replicas int
 	Bytes    int64 // read
 	Archived int   // parts in an archive storage class, which are neither read nor considered bad
-	Bad      []BadReplica
+	Bad      []BadPart
 }
 
 // Scrub checks every replica and shard, and repairs bad ones from intact copies. A shallow scrub checks presence and
@@ -58,9 +58,9 @@ func (u *scrubber) Scrub(ctx context.Context, deep bool) (ScrubReport, error) {
 
 // scrubScope selects the parts to check and the depth.
 type scrubScope struct {
-	on    fsapi.DriveID // those on this drive; 0: all
-	deep  bool          // verify every frame, not just presence and size
-	since time.Time     // if set, parts written since are verified deeply, and no drive is skipped
+	onlyDrive fsapi.DriveID // 0: all drives
+	deep      bool          // verify every frame, not just presence and size
+	since     time.Time     // if set, parts written since are verified deeply, and no drive is skipped
 }
 
 // scrubPage checks segments sequentially, or concurrently if other nodes do the reading.
@@ -92,7 +92,7 @@ func (u *scrubber) scrubParallel(ctx context.Context, page []meta.SegmentUse, wi
 	})...)
 }
 
-func checkScrub(args []string) ([]string, error) {
+func checkScrubArgs(args []string) ([]string, error) {
 	if len(args) == 0 || len(args) > 2 || args[0] != "shallow" && args[0] != "deep" {
 		return nil, fsapi.Errorf(fsapi.Invalid, "give shallow or deep, and a drive or none")
 	}
@@ -108,11 +108,11 @@ func (u *scrubber) runScrub(ctx context.Context, t *job.Task) error {
 	sc := scrubScope{deep: t.Args()[0] == "deep"}
 	if len(t.Args()) == 2 {
 		var err error
-		if sc.on, err = fsapi.ParseDriveID(t.Args()[1]); err != nil {
+		if sc.onlyDrive, err = fsapi.ParseDriveID(t.Args()[1]); err != nil {
 			return err
 		}
 	}
-	if sc.on != 0 {
+	if sc.onlyDrive != 0 {
 		return u.scrubAll(ctx, t, sc, nil)
 	}
 	var metaErr error // of the metadata; it must not keep the data from being scrubbed
@@ -128,8 +128,8 @@ func (u *scrubber) runScrub(ctx context.Context, t *job.Task) error {
 
 // scrubAll checks all segments from the job's cursor. It records the findings in log unless that is nil.
 func (u *scrubber) scrubAll(ctx context.Context, t *job.Task, sc scrubScope, log *scrubLog) error {
-	size := func(s *meta.SegmentUse) int64 { return bytesToScrub(&s.Segment, sc.on) }
-	_, after := cursorSegment(t.Cursor(), 0)
+	size := func(s *meta.SegmentUse) int64 { return bytesToScrub(&s.Segment, sc.onlyDrive) }
+	_, after := parseSegmentCursor(t.Cursor(), 0)
 	if after.IsZero() {
 		if err := u.reportTotal(ctx, t, size); err != nil {
 			return err
@@ -150,7 +150,7 @@ func (u *scrubber) scrubAll(ctx context.Context, t *job.Task, sc scrubScope, log
 		}
 		err = u.scrubPage(ctx, page, sc, &r)
 		if len(r.Bad) > 0 || r.Archived > 0 {
-			t.Note(r.summary())
+			t.SetNote(r.summary())
 		}
 		if log != nil {
 			err = errors.Join(err, log.addFindings(ctx, &r))
@@ -209,7 +209,7 @@ func (u *scrubber) scrubSegment(ctx context.Context, s fsapi.Segment, sc scrubSc
 	for i := range s.Copies {
 		c := &s.Copies[i]
 		for part, id := range c.Drives {
-			if id == 0 || sc.on != 0 && id != sc.on {
+			if id == 0 || sc.onlyDrive != 0 && id != sc.onlyDrive {
 				continue
 			}
 			readable := u.o.Drives.State(id).Readable()
@@ -224,7 +224,7 @@ func (u *scrubber) scrubSegment(ctx context.Context, s fsapi.Segment, sc scrubSc
 			scope.deep = sc.deep || u.o.Damage.Has(s.ID, id) // only a deep check clears known damage
 			n, err := u.copies.checkPart(ctx, &s, c, part, scope)
 			r.Bytes += n
-			u.count.bytesScrubbed.Add(uint64(n))
+			u.counters.bytesScrubbed.Add(uint64(n))
 			if errors.Is(err, fsapi.Archived) {
 				r.Archived++
 				err = nil
@@ -238,7 +238,7 @@ func (u *scrubber) scrubSegment(ctx context.Context, s fsapi.Segment, sc scrubSc
 			if err == nil && scope.deep {
 				u.o.Damage.Clear(ctx, s.ID, id)
 			} else if err != nil && ctx.Err() == nil && u.copies.stillExists(ctx, s.ID) {
-				u.repairPart(ctx, BadReplica{Segment: s.ID, Drive: id, Err: err}, r)
+				u.repairPart(ctx, BadPart{Segment: s.ID, Drive: id, Err: err}, r)
 			}
 			if err := u.limiter.Wait(ctx, n); err != nil {
 				return err
@@ -265,7 +265,7 @@ func (u *copyManager) stillExists(ctx context.Context, id fsapi.SegmentID) bool 
 }
 
 // checkPart checks one replica or shard and returns the number of bytes read.
-func (u *copyManager) checkPart(ctx context.Context, s *fsapi.Segment, c *fsapi.CopyPlace, part int, sc scrubScope) (int64, error) {
+func (u *copyManager) checkPart(ctx context.Context, s *fsapi.Segment, c *fsapi.Placement, part int, sc scrubScope) (int64, error) {
 	size := blob.PartSize(s.Size, c, part)
 	if !sc.deep {
 		b, err := u.statPart(ctx, blob.PartName(s.ID, c, part), size, c.Drives[part])
@@ -289,16 +289,16 @@ func (u *copyManager) statPart(ctx context.Context, name string, size int64, on 
 	return b, err
 }
 
-func (u *scrubber) repairPart(ctx context.Context, b BadReplica, r *ScrubReport) {
-	u.count.bad.Add(1)
-	b.Repair = u.o.Store.Repair(ctx, b.Segment, b.Drive)
-	b.Repaired = b.Repair == nil
+func (u *scrubber) repairPart(ctx context.Context, b BadPart, r *ScrubReport) {
+	u.counters.bad.Add(1)
+	b.RepairErr = u.o.Store.Repair(ctx, b.Segment, b.Drive)
+	b.Repaired = b.RepairErr == nil
 	if b.Repaired {
 		u.o.Damage.Clear(ctx, b.Segment, b.Drive)
-		u.count.repaired.Add(1)
+		u.counters.repaired.Add(1)
 		u.o.Log.Warn("repaired a replica", "segment", b.Segment, "drive", b.Drive, "was", b.Err)
 	} else if u.o.Damage.Add(ctx, b.Segment, b.Drive, damage.ByScrub, b.Err) {
-		u.o.Log.Error("a replica is bad and cannot be repaired", "segment", b.Segment, "drive", b.Drive, "was", b.Err, "err", b.Repair)
+		u.o.Log.Error("a replica is bad and cannot be repaired", "segment", b.Segment, "drive", b.Drive, "was", b.Err, "err", b.RepairErr)
 	}
 	r.Bad = append(r.Bad, b)
 }

@@ -27,8 +27,8 @@ const (
 	runningScrubSetting = "scrub/now/"
 )
 
-// Scrubs returns the last finished shallow and deep scrubs of all drives, if any.
-func (u *scrubber) Scrubs(ctx context.Context) ([]ScrubResult, error) {
+// LastScrubs returns the last finished shallow and deep scrubs of all drives, if any.
+func (u *scrubber) LastScrubs(ctx context.Context) ([]ScrubResult, error) {
 	var list []ScrubResult
 	for _, kind := range []string{"shallow", "deep"} {
 		s, err := u.loadResult(ctx, lastScrubSetting+kind)

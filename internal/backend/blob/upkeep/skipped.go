@@ -85,10 +85,10 @@ func (u *scrubber) BadPartsOn(ctx context.Context, id fsapi.DriveID) int {
 
 // EachBad calls fn for the segments in use that have parts which were found missing or damaged and
 // could not be repaired yet, with the drives of those parts.
-func (u *scrubber) EachBad(ctx context.Context, fn func(s *meta.Placed, on []fsapi.DriveID)) error {
+func (u *scrubber) EachBad(ctx context.Context, fn func(s *meta.SegmentState, on []fsapi.DriveID)) error {
 	list, err := u.o.Damage.Segments(ctx)
 	for _, s := range list {
-		fn(s.Placed, s.Drives())
+		fn(s.SegmentState, s.Drives())
 	}
 	return err
 }

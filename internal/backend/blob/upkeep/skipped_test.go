@@ -25,7 +25,7 @@ func TestBadPartsEndWithTheirCause(t *testing.T) {
 		}},
 		{"its segment is deleted", func(r *rig, _ func()) {
 			r.remove("a")
-			r.gc(upkeep.GCOptions{Now: true})
+			r.gc(upkeep.GCOptions{SkipDelay: true})
 		}},
 	} {
 		t.Run(c.how, func(t *testing.T) {
@@ -140,7 +140,7 @@ func TestGCBesideACompaction(t *testing.T) {
 		}
 		return watched(op, name)
 	}
-	r.gc(upkeep.GCOptions{Now: true})
+	r.gc(upkeep.GCOptions{SkipDelay: true})
 	if n := used(); n > 200*chunk {
 		t.Errorf("%d bytes are left, of which %d live", n, 160*chunk)
 	}

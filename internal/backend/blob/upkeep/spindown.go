@@ -23,12 +23,12 @@ type spindownBatcher struct {
 
 // tierBatch holds the deferred writes of one tier. Guarded by spindownBatcher.mu.
 type tierBatch struct {
-	open     bool
-	since    time.Time // when the oldest write was deferred
-	bytes    int64
-	deferred map[fsapi.SegmentID]int64 // size by segment
-	idle     map[fsapi.SegmentID]bool  // deferred segments with no work on other tiers
-	woken    time.Time                 // when a window was last open; initially began
+	windowOpen bool
+	since      time.Time // when the oldest write was deferred
+	bytes      int64
+	deferred   map[fsapi.SegmentID]int64 // size by segment
+	idle       map[fsapi.SegmentID]bool  // deferred segments with no work on other tiers
+	woken      time.Time                 // when a window was last open; initially began
 }
 
 func (g *spindownBatcher) batchFor(tier string) *tierBatch {
@@ -52,8 +52,8 @@ func (g *spindownBatcher) deferWrite(tier string, id fsapi.SegmentID, size int64
 		t.deferred[id] = size
 		t.bytes += size
 	}
-	t.open = t.open || t.bytes >= g.minBytes
-	return !t.open
+	t.windowOpen = t.windowOpen || t.bytes >= g.minBytes
+	return !t.windowOpen
 }
 
 // markIdle notes that a segment has no work left but its deferred writes.
@@ -72,7 +72,7 @@ func (g *spindownBatcher) markAttempted(id fsapi.SegmentID, now time.Time) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for _, t := range g.tiers {
-		if t.open {
+		if t.windowOpen {
 			t.remove(id, now)
 		}
 	}
@@ -82,9 +82,9 @@ func (t *tierBatch) remove(id fsapi.SegmentID, now time.Time) {
 	t.bytes -= t.deferred[id]
 	delete(t.deferred, id)
 	delete(t.idle, id)
-	if t.open {
+	if t.windowOpen {
 		t.woken = now
-		t.open = len(t.deferred) > 0
+		t.windowOpen = len(t.deferred) > 0
 	}
 }
 
@@ -99,7 +99,7 @@ func (g *spindownBatcher) openDueWindows(pending func(fsapi.SegmentID) bool, now
 			}
 		}
 		if age := now.Sub(t.since); len(t.deferred) > 0 && (age >= g.maxDelay || age < 0) {
-			t.open = true
+			t.windowOpen = true
 		}
 	}
 }
@@ -120,13 +120,13 @@ func (g *spindownBatcher) openAllWindows() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for _, t := range g.tiers {
-		t.open = len(t.deferred) > 0
+		t.windowOpen = len(t.deferred) > 0
 	}
 }
 
-// mayDelete reports whether a tier is awake: its window is open or closed recently. A tier that has slept for maxDelay
+// isAwake reports whether a tier is awake: its window is open or closed recently. A tier that has slept for maxDelay
 // is woken just for deletions.
-func (g *spindownBatcher) mayDelete(tier string, now time.Time) bool {
+func (g *spindownBatcher) isAwake(tier string, now time.Time) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	t := g.batchFor(tier)
@@ -134,7 +134,7 @@ func (g *spindownBatcher) mayDelete(tier string, now time.Time) bool {
 	if slept >= g.maxDelay || slept < 0 {
 		t.woken, slept = now, 0
 	}
-	return t.open || slept < g.awakeFor
+	return t.windowOpen || slept < g.awakeFor
 }
 
 // tierSpinsDown reports whether a tier has writable drives and all of them spin down.
@@ -157,7 +157,7 @@ func (u *copyManager) tierSpinsDown(tier string) bool {
 func (u *copyManager) mayDelete(s *fsapi.Segment) bool {
 	now := u.o.Clock.Now()
 	for i := range s.Copies {
-		if tier := s.Copies[i].Tier; u.tierSpinsDown(tier) && !u.spindown.mayDelete(tier, now) {
+		if tier := s.Copies[i].Tier; u.tierSpinsDown(tier) && !u.spindown.isAwake(tier, now) {
 			return false
 		}
 	}

@@ -43,7 +43,7 @@ func TestSpindown(t *testing.T) {
 		t.Fatal(err)
 	}
 	r.tier()
-	if rep := r.tier(); len(rep.Full) != 0 {
+	if rep := r.tier(); len(rep.FullDrives) != 0 {
 		t.Error(rep)
 	}
 	if n := r.cold.calls["capacity"]; n > 1 {
@@ -94,8 +94,8 @@ func TestPendingSaysWhatItWaitsFor(t *testing.T) {
 	waits("its turn") // the window is open
 	r.attempt()
 	waits("its next attempt")
-	if p := r.pending()[0]; !strings.Contains(p.Err, "archive is offline") || !p.Next.After(r.clock.Now()) {
-		t.Errorf("it failed because of %q, next at %v", p.Err, p.Next)
+	if p := r.pending()[0]; !strings.Contains(p.Err, "archive is offline") || !p.NextAttempt.After(r.clock.Now()) {
+		t.Errorf("it failed because of %q, next at %v", p.Err, p.NextAttempt)
 	}
 }
 
@@ -111,7 +111,7 @@ func TestSpindownIsHurried(t *testing.T) {
 	}
 	r.write("last", blob.Segment, random(99, 50_000))
 	stop := r.running()
-	if err := r.up.Drain(t.Context()); err != nil {
+	if err := r.up.AwaitCopies(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	stop()

@@ -13,8 +13,8 @@ import (
 // runSpread separates replicas and shards that share a failure domain if better drives are now available, for example
 // after a machine was added or returned from a long outage.
 func (u *migrator) runSpread(ctx context.Context, t *job.Task) error {
-	_, after := cursorSegment(t.Cursor(), 0)
-	m := pageMover{migrator: u, t: t, rateLimited: true}
+	_, after := parseSegmentCursor(t.Cursor(), 0)
+	m := pageMover{migrator: u, task: t, rateLimited: true}
 	err := u.walkSegments(ctx, t, nil, after, anySegment, func(page []meta.SegmentUse) (int64, int64, error) {
 		return m.movePage(ctx, page, func(s *meta.SegmentUse) (bool, error) { return u.spreadSegment(ctx, &s.Segment) })
 	})
@@ -23,7 +23,7 @@ func (u *migrator) runSpread(ctx context.Context, t *job.Task) error {
 
 // spreadSegment separates the parts of one segment and reports whether any needed moving.
 func (u *migrator) spreadSegment(ctx context.Context, seg *fsapi.Segment) (moved bool, err error) {
-	if !seg.Condemned.IsZero() || len(seg.Owed()) > 0 { // left to GC or the pending queue
+	if !seg.Condemned.IsZero() || len(seg.PendingCopies()) > 0 { // left to GC or the pending queue
 		return false, nil
 	}
 	for i := range seg.Copies {
@@ -64,7 +64,7 @@ func (u *migrator) findBetterDrive(ctx context.Context, seg *fsapi.Segment, i, n
 		}
 	}
 	better := func(to drive.Info) bool {
-		return to.Tier == c.Tier && blob.ImprovesSpread(others, u.o.Drives.Grouped(d.Info()), u.o.Drives.Grouped(to))
+		return to.Tier == c.Tier && blob.ImprovesSpread(others, u.o.Drives.WithDiskGroup(d.Info()), u.o.Drives.WithDiskGroup(to))
 	}
 	if !u.anyOnline(better) { // the common case, which avoids measuring free space
 		return 0, nil

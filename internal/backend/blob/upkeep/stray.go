@@ -8,11 +8,12 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// sweepStray handles a stray: a replica or shard that its segment's record does not list, typically on a drive that returned after
-// a rebuild. If it fills a pending copy, it is verified and adopted. Otherwise it is deleted, provided that it is old enough, no
-// copy is pending, every recorded part is present on a readable drive, and a pinned copy has been verified (D4).
+// sweepStray handles a stray: a replica or shard that its segment's record does not list, typically on a drive that
+// returned after a rebuild. If it fills a pending copy, it is verified and adopted. Otherwise it is deleted, provided
+// that it is old enough, no copy is pending, every recorded part is present on a readable drive, and a pinned copy has
+// been verified (deletion fails closed, D4).
 func (u *collector) sweepStray(ctx context.Context, p *storedPart, o GCOptions, r *OrphanReport) error {
-	if !u.strayOldEnough(p, o.Now) {
+	if !u.strayOldEnough(p, o.SkipDelay) {
 		r.Waiting++
 		return ctxErr(ctx)
 	}
@@ -29,11 +30,11 @@ func (u *collector) sweepStray(ctx context.Context, p *storedPart, o GCOptions, 
 	if c, spec, n := u.findSlot(p, &seg); c != nil {
 		return u.adoptPart(ctx, p, &seg, c, spec, n, r)
 	}
-	if len(seg.Owed()) > 0 || len(u.copies.unreadableDrives(&seg)) > 0 {
+	if len(seg.PendingCopies()) > 0 || len(u.copies.unreadableDrives(&seg)) > 0 {
 		r.Waiting++
 		return ctxErr(ctx)
 	}
-	err = u.proveStray(ctx, p, &seg)
+	err = u.proveStrayUnneeded(ctx, p, &seg)
 	if err == nil {
 		err = u.deleteBlob(ctx, p, r)
 	}
@@ -42,15 +43,15 @@ func (u *collector) sweepStray(ctx context.Context, p *storedPart, o GCOptions, 
 
 // strayOldEnough reports whether a part is too old to be an uncommitted write. Writes of this process are also
 // protected by segmentLocks.
-func (u *collector) strayOldEnough(p *storedPart, now bool) bool {
-	if now && p.blob.Created.Before(u.started) {
+func (u *collector) strayOldEnough(p *storedPart, skipDelay bool) bool {
+	if skipDelay && p.blob.Created.Before(u.started) {
 		return true
 	}
 	return u.o.Clock.Now().Sub(p.blob.Created) >= orphanDelay
 }
 
-// proveStray returns nil if a segment is safe without the unrecorded part p.
-func (u *collector) proveStray(ctx context.Context, p *storedPart, seg *fsapi.Segment) error {
+// proveStrayUnneeded returns nil if a segment is safe without the unrecorded part p.
+func (u *collector) proveStrayUnneeded(ctx context.Context, p *storedPart, seg *fsapi.Segment) error {
 	for i := range seg.Copies {
 		c := &seg.Copies[i]
 		for n, d := range c.Drives {
@@ -69,7 +70,7 @@ func (u *collector) proveStray(ctx context.Context, p *storedPart, seg *fsapi.Se
 		return err
 	}
 	now, err := u.o.Meta.Segment(ctx, p.id)
-	if err == nil && (p.isRecordedIn(&now) || len(now.Owed()) > 0) {
+	if err == nil && (p.isRecordedIn(&now) || len(now.PendingCopies()) > 0) {
 		err = fsapi.Errorf(fsapi.Busy, "segment %v has changed meanwhile", p.id)
 	}
 	return ignoreNotExist(err)
@@ -77,23 +78,23 @@ func (u *collector) proveStray(ctx context.Context, p *storedPart, seg *fsapi.Se
 
 // findSlot finds an empty slot of a pending copy that p can fill. It returns the copy with p added, its spec and the
 // slot's index, or nil.
-func (u *collector) findSlot(p *storedPart, seg *fsapi.Segment) (*fsapi.CopyPlace, fsapi.CopySpec, int) {
+func (u *collector) findSlot(p *storedPart, seg *fsapi.Segment) (*fsapi.Placement, fsapi.CopySpec, int) {
 	if st := u.o.Drives.State(p.drive()); !st.Readable() || st.Leaving() {
 		return nil, fsapi.CopySpec{}, 0
 	}
-	for _, w := range seg.Owed() {
-		if w.Tier != p.d.Info().Tier || (w.K > 0) != p.shard || p.shard && p.index >= w.K+w.M {
+	for _, w := range seg.PendingCopies() {
+		if w.Tier != p.d.Info().Tier || (w.K > 0) != p.isShard || p.isShard && p.index >= w.K+w.M {
 			continue
 		}
-		c := fsapi.CopyPlace{Tier: w.Tier, K: w.K, M: w.M, Drives: make([]fsapi.DriveID, w.K+w.M)}
-		if have := seg.Copy(w); have != nil {
+		c := fsapi.Placement{Tier: w.Tier, K: w.K, M: w.M, Drives: make([]fsapi.DriveID, w.K+w.M)}
+		if have := seg.FindCopy(w); have != nil {
 			c = have.Clone()
 		}
-		if slices.Contains(c.Drives, p.drive()) || !p.shard && c.Count() >= w.Replicas {
+		if slices.Contains(c.Drives, p.drive()) || !p.isShard && c.Count() >= w.Replicas {
 			continue
 		}
 		n := p.index
-		if !p.shard {
+		if !p.isShard {
 			n = len(c.Drives)
 			c.Drives = append(c.Drives, 0)
 		}
@@ -107,12 +108,12 @@ func (u *collector) findSlot(p *storedPart, seg *fsapi.Segment) (*fsapi.CopyPlac
 }
 
 // adoptPart verifies a stray and adds it to the segment's record.
-func (u *collector) adoptPart(ctx context.Context, p *storedPart, seg *fsapi.Segment, c *fsapi.CopyPlace, spec fsapi.CopySpec, n int, r *OrphanReport) error {
+func (u *collector) adoptPart(ctx context.Context, p *storedPart, seg *fsapi.Segment, c *fsapi.Placement, spec fsapi.CopySpec, n int, r *OrphanReport) error {
 	err := u.o.Store.VerifyPart(ctx, seg, c, n)
 	if err == nil {
 		added := singlePart(c, n)
 		_, err = u.o.Meta.ChangeSegment(ctx, seg.ID, func(s *fsapi.Segment) error {
-			if !s.Condemned.IsZero() || !slices.ContainsFunc(s.Owed(), spec.SameLayout) {
+			if !s.Condemned.IsZero() || !slices.ContainsFunc(s.PendingCopies(), spec.SameLayout) {
 				return fsapi.Errorf(fsapi.Busy, "segment %v has changed meanwhile", s.ID)
 			}
 			if left := mergeParts(s, spec, added); left.Count() > 0 {
@@ -128,9 +129,9 @@ func (u *collector) adoptPart(ctx context.Context, p *storedPart, seg *fsapi.Seg
 	if err != nil {
 		return u.skipOnError(ctx, p, err, r)
 	}
-	u.o.Store.Forget(seg.ID)
+	u.o.Store.InvalidateLocation(seg.ID)
 	r.Adopted++
-	u.count.adopted.Add(1)
+	u.counters.adopted.Add(1)
 	u.o.Log.Info("recorded an existing part of a pending copy", "segment", seg.ID, "drive", p.drive())
 	return nil
 }

@@ -259,7 +259,7 @@ func TestStraysAreAdopted(t *testing.T) {
 					}
 					return
 				}
-				if now := r.segment(); rep.Adopted != 1 || !now.Settled() || !slices.Contains(now.Copies[0].Drives, id) {
+				if now := r.segment(); rep.Adopted != 1 || !now.MatchesPolicy() || !slices.Contains(now.Copies[0].Drives, id) {
 					t.Errorf("%+v, %+v", rep, now.Copies)
 				}
 				r.whole()

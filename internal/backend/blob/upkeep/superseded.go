@@ -9,9 +9,9 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// A write stores a chunk again if its segment is unreachable (D21), and is acknowledged with its first
-// copy. If the old segment comes back, nothing is live in it, but it may have the chunk's only copy in
-// a bucket, or its only copy at all. It is therefore kept until it is superseded.
+// A write stores a chunk again if its segment is unreachable (safe deduplication, D21), and is acknowledged with its
+// first copy. If the old segment comes back, nothing is live in it, but it may have the chunk's only copy in a bucket,
+// or its only copy at all. It is therefore kept until it is superseded.
 
 // successorChecker compares dead segments with the segments that their chunks moved to. Guarded by collector.mu.
 type successorChecker struct {
@@ -87,7 +87,7 @@ func (u *successorChecker) successorState(ctx context.Context, old *fsapi.Segmen
 		return false, nil, ignoreNotExist(err)
 	case isLost(&s):
 		return false, &s, nil
-	case u.copies.tolerance(&s, 0) < 0:
+	case u.copies.diskTolerance(&s, 0) < 0:
 		return true, nil, nil
 	}
 	return slices.ContainsFunc(u.copies.durableTiers(old), func(tier string) bool {
@@ -97,12 +97,12 @@ func (u *successorChecker) successorState(ctx context.Context, old *fsapi.Segmen
 
 // needsSpace reports whether a segment's pending copy on a tier waits for free space, which only deleting can give.
 func (u *successorChecker) needsSpace(ctx context.Context, s *fsapi.Segment, tier string) bool {
-	return u.copies.tierWritable(tier) && slices.ContainsFunc(s.Owed(), func(c fsapi.CopySpec) bool {
+	return u.copies.tierWritable(tier) && slices.ContainsFunc(s.PendingCopies(), func(c fsapi.CopySpec) bool {
 		if c.Tier != tier {
 			return false
 		}
-		size := blob.PartSize(s.Size, &fsapi.CopyPlace{K: c.K, M: c.M}, 0)
-		_, err := u.copies.o.Drives.Place(ctx, blob.PlacementRequest{Tier: tier, Min: c.Need(), Size: size})
+		size := blob.PartSize(s.Size, &fsapi.Placement{K: c.K, M: c.M}, 0)
+		_, err := u.copies.o.Drives.Place(ctx, blob.PlacementRequest{Tier: tier, Min: c.WriteQuorum(), BytesPerDrive: size})
 		return errors.Is(err, fsapi.NoSpace)
 	})
 }
@@ -133,5 +133,5 @@ func (u *successorChecker) restoreChunks(ctx context.Context, from *blob.Segment
 
 // isLost reports whether too few parts of a segment are on record to read it.
 func isLost(s *fsapi.Segment) bool {
-	return !slices.ContainsFunc(s.Copies, func(c fsapi.CopyPlace) bool { return c.Readable() })
+	return !slices.ContainsFunc(s.Copies, func(c fsapi.Placement) bool { return c.Readable() })
 }

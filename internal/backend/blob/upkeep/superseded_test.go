@@ -27,7 +27,7 @@ func (r *rig) unplug(d *blobtest.Drive) (plug func()) {
 func (r *rig) giveUp(d *blobtest.Drive) {
 	r.t.Helper()
 	r.unplug(d)
-	if _, _, err := r.up.GiveUp(r.t.Context(), d.Info().ID); err != nil {
+	if _, _, err := r.up.AcceptDriveLoss(r.t.Context(), d.Info().ID); err != nil {
 		r.t.Fatal(err)
 	}
 }
@@ -82,7 +82,7 @@ func TestDuplicateNeedsTheAcknowledgedCopies(t *testing.T) {
 	r.addDrive("hot")
 	for away, reusable := range []bool{true, false} {
 		r.unplug(r.drives[away])
-		if err := r.store.AcceptDuplicates(ctx, r.vol.ID, r.class(), old); (err == nil) != reusable {
+		if err := r.store.ValidateDuplicates(ctx, r.vol.ID, r.class(), old); (err == nil) != reusable {
 			t.Errorf("offloaded, with %d of 3 replicas: %v", 2-away, err)
 		}
 		for name, add := range map[string]func(b *blob.Batch) (int, error){
@@ -139,7 +139,7 @@ func TestRepairedLossLeavesNothing(t *testing.T) {
 			r.giveUp(d)
 		}
 		r.write("new", blob.Segment, random(1, 100_000))
-		if rep := r.gc(upkeep.GCOptions{Now: true}); rep.Collect.Deleted != 1 || len(rep.Collect.Skipped) > 0 || len(r.pending()) > 0 {
+		if rep := r.gc(upkeep.GCOptions{SkipDelay: true}); rep.Collect.Deleted != 1 || len(rep.Collect.Skipped) > 0 || len(r.pending()) > 0 {
 			t.Errorf("%s: %+v, pending %v", copies, rep.Collect, r.pending())
 		}
 		r.check()
@@ -160,7 +160,7 @@ func TestOldSegmentStaysUntilSuperseded(t *testing.T) {
 		plug()
 		collect := func(deleted int) {
 			t.Helper()
-			if rep, err := r.up.Collect(t.Context(), upkeep.GCOptions{Now: true}); err != nil || rep.Deleted != deleted {
+			if rep, err := r.up.Collect(t.Context(), upkeep.GCOptions{SkipDelay: true}); err != nil || rep.Deleted != deleted {
 				t.Fatalf("second loss %v: want %d segments deleted: %+v, %v", secondLoss, deleted, rep, err)
 			}
 		}
@@ -173,7 +173,7 @@ func TestOldSegmentStaysUntilSuperseded(t *testing.T) {
 		if secondLoss {
 			r.giveUp(hot)
 			r.addDrive("hot")
-			r.gc(upkeep.GCOptions{Now: true})
+			r.gc(upkeep.GCOptions{SkipDelay: true})
 			r.check()
 		}
 		r.fulfil()

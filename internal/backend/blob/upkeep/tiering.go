@@ -19,34 +19,34 @@ type Watermarks struct{ High, Low float64 }
 
 // Tiering configures eviction and promotion. Zero fields take the defaults shown.
 type Tiering struct {
-	Marks       Watermarks            // 0.9, 0.8
-	Tiers       map[string]Watermarks // overrides Marks per tier
-	Weights     heat.Weights          // of the score; 86400, 1: an access a day ago is worth one in 30 days
-	MinAge      time.Duration         // below it segments are not evicted; 10 minutes
-	PromoteRate int64                 // bytes per second; 32 MiB; negative: no limit
-	Every       time.Duration         // between passes in Run; 10 seconds
-	SaveEvery   time.Duration         // between saves of the access statistics; 5 minutes
-	Heat        *heat.Table           // nil: accesses are not counted, nothing is promoted
+	Watermarks     Watermarks            // 0.9, 0.8
+	TierWatermarks map[string]Watermarks // overrides Watermarks
+	Weights        heat.Weights          // of the score; 86400, 1: an access a day ago is worth one in 30 days
+	MinAge         time.Duration         // below it segments are not evicted; 10 minutes
+	PromoteRate    int64                 // bytes per second; 32 MiB; negative: no limit
+	Interval       time.Duration         // between passes in Run; 10 seconds
+	SaveEvery      time.Duration         // between saves of the access statistics; 5 minutes
+	Heat           *heat.Table           // nil: accesses are not counted, nothing is promoted
 }
 
 func (t *Tiering) defaults() {
-	if t.Marks == (Watermarks{}) {
-		t.Marks = Watermarks{High: 0.9, Low: 0.8}
+	if t.Watermarks == (Watermarks{}) {
+		t.Watermarks = Watermarks{High: 0.9, Low: 0.8}
 	}
 	if t.Weights == (heat.Weights{}) {
 		t.Weights = heat.Weights{Recency: 86400, Frequency: 1}
 	}
 	t.MinAge = cmp.Or(t.MinAge, 10*time.Minute)
 	t.PromoteRate = cmp.Or(t.PromoteRate, 32<<20)
-	t.Every = cmp.Or(t.Every, 10*time.Second)
+	t.Interval = cmp.Or(t.Interval, 10*time.Second)
 	t.SaveEvery = cmp.Or(t.SaveEvery, 5*time.Minute)
 }
 
 func (t *Tiering) watermarksFor(tier string) Watermarks {
-	if m, ok := t.Tiers[tier]; ok {
+	if m, ok := t.TierWatermarks[tier]; ok {
 		return m
 	}
-	return t.Marks
+	return t.Watermarks
 }
 
 const (
@@ -59,11 +59,11 @@ const (
 
 // TierReport is the result of TierOnce.
 type TierReport struct {
-	Evicted  int      // copies
-	Aged     int      // of these, evicted because unread for EvictAfter
-	Promoted int      // segments
-	Failed   int      // failed evictions and promotions
-	Full     []string // drives with too little evictable data to reach the low watermark
+	Evicted    int      // copies
+	Aged       int      // of these, evicted because unread for EvictAfter
+	Promoted   int      // segments
+	Failed     int      // failed evictions and promotions
+	FullDrives []string // drives with too little evictable data to reach the low watermark
 }
 
 // tierState is kept between tiering passes. mu guards only needSpace; tierManager.mu guards the fields after it.
@@ -123,7 +123,7 @@ func (u *tierManager) runTiering(ctx context.Context) {
 			}
 			return
 		case <-u.state.kick:
-		case <-u.o.Clock.After(u.o.Tiering.Every):
+		case <-u.o.Clock.After(u.o.Tiering.Interval):
 		}
 		if _, err := u.TierOnce(ctx); err != nil && ctx.Err() == nil {
 			u.o.Log.Error("tiering failed; it will be retried on schedule", "err", err)
@@ -148,7 +148,7 @@ func (u *tierManager) LoadHeat(ctx context.Context) error {
 // SaveHeat saves the changed access statistics.
 func (u *tierManager) SaveHeat(ctx context.Context) error {
 	for {
-		list := u.o.Tiering.Heat.Changed(heatStep)
+		list := u.o.Tiering.Heat.TakeChanged(heatStep)
 		if len(list) > 0 {
 			if err := u.o.Meta.PutHeats(ctx, list); err != nil {
 				return err
@@ -192,11 +192,11 @@ func (u *tierManager) scanForEviction(ctx context.Context, full []*evictionPlan,
 	now := u.o.Clock.Now()
 	next := now.Add(maxAgeScanInterval)
 	err := u.o.Meta.Segments(ctx, fsapi.SegmentID{}, func(s meta.SegmentUse) bool {
-		if age := now.Sub(s.Created); age < u.o.Tiering.MinAge || !s.Condemned.IsZero() || len(s.Owed()) > 0 {
+		if age := now.Sub(s.Created); age < u.o.Tiering.MinAge || !s.Condemned.IsZero() || len(s.PendingCopies()) > 0 {
 			return true
 		}
 		for _, w := range s.Want {
-			c := s.Copy(w)
+			c := s.FindCopy(w)
 			if c == nil || !w.Evictable || !hasColderPinned(&s.Segment, w.Tier) {
 				continue
 			}
@@ -222,7 +222,7 @@ func (u *tierManager) scanForEviction(ctx context.Context, full []*evictionPlan,
 // hasColderPinned reports whether a segment has a complete pinned copy below a tier.
 func hasColderPinned(s *fsapi.Segment, tier string) bool {
 	for _, w := range s.Want {
-		c := s.Copy(w)
+		c := s.FindCopy(w)
 		if !w.Evictable && c != nil && c.Complete(w) && fsapi.TierRank(w.Tier) > fsapi.TierRank(tier) {
 			return true
 		}
@@ -236,8 +236,8 @@ func (u *tierManager) evictionTime(s *fsapi.Segment, w fsapi.CopySpec) time.Time
 		return time.Time{}
 	}
 	last := s.Created
-	if h, ok := u.o.Tiering.Heat.Of(s.ID); ok && h.Last.After(last) {
-		last = h.Last
+	if h, ok := u.o.Tiering.Heat.Lookup(s.ID); ok && h.LastRead.After(last) {
+		last = h.LastRead
 	}
 	return last.Add(w.EvictAfter)
 }

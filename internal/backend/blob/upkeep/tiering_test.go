@@ -79,7 +79,7 @@ func newTierRig(t *testing.T, copies string) *tierRig {
 
 // again starts a new upkeep with a new table of accesses, as a new process would.
 func (r *tierRig) again() {
-	r.heat = heat.New(heat.Options{Clock: clocktest.FixedTimers(r.clock, 0), Reads: 3, AccessInterval: time.Minute, Window: 24 * time.Hour})
+	r.heat = heat.New(heat.Options{Clock: clocktest.FixedTimers(r.clock, 0), MinAccesses: 3, AccessInterval: time.Minute, Window: 24 * time.Hour})
 	r.open()
 }
 
@@ -97,14 +97,14 @@ func (r *tierRig) open() {
 	var err error
 	if r.store, err = blob.New(blob.Options{
 		Index: r.meta, Keys: blobtest.Keys{Cipher: fsapi.CipherAES256GCM}, Drives: r.set, Clock: clocktest.FixedTimers(r.clock, 0), Workers: 2,
-		SegmentBytes: 256 << 10, JournalMax: 64 << 10, CacheBytes: 1 << 20, Heat: r.heat, OnTierFull: func(tier string) { r.up.RequestSpace(tier) },
+		SegmentBytes: 256 << 10, JournalMaxBytes: 64 << 10, CacheBytes: 1 << 20, Heat: r.heat, OnTierFull: func(tier string) { r.up.RequestSpace(tier) },
 	}); err != nil {
 		r.t.Fatal(err)
 	}
 	s := r.store
 	r.t.Cleanup(func() { s.Close() })
 	r.up, err = upkeep.New(upkeep.Options{
-		Store: r.store, Meta: r.meta, Drives: r.set, Clock: clocktest.FixedTimers(r.clock, 0), Rate: -1, BatchBytes: 512 << 10, GatherBytes: 1 << 20,
+		Store: r.store, Meta: r.meta, Drives: r.set, Clock: clocktest.FixedTimers(r.clock, 0), BytesPerSecond: -1, BatchBytes: 512 << 10, SpindownBatchBytes: 1 << 20,
 		Tiering: upkeep.Tiering{Heat: r.heat, PromoteRate: -1},
 	})
 	if err != nil {
@@ -146,7 +146,7 @@ func (r *tierRig) on(tier string) map[string]bool {
 	there := map[string]bool{}
 	for name := range r.files {
 		s := r.segmentOf(name)
-		there[name] = s.Copy(fsapi.CopySpec{Tier: tier, Replicas: 1}) != nil
+		there[name] = s.FindCopy(fsapi.CopySpec{Tier: tier, Replicas: 1}) != nil
 	}
 	return there
 }
@@ -200,7 +200,7 @@ func TestWatermarks(t *testing.T) {
 		r.read(name)
 	}
 	rep := r.tier()
-	if p := r.part(); p > 0.8 || p < 0.75 || rep.Evicted < 2 || rep.Failed != 0 || len(rep.Full) != 0 {
+	if p := r.part(); p > 0.8 || p < 0.75 || rep.Evicted < 2 || rep.Failed != 0 || len(rep.FullDrives) != 0 {
 		t.Errorf("%v of the drive is in use after %+v", p, rep)
 	}
 	hot := r.on("hot")
@@ -241,7 +241,7 @@ func TestNothingToEvictRests(t *testing.T) {
 	}
 	scans := 0
 	r.meta.scanned = func() { scans++ }
-	if rep := r.tier(); rep.Evicted != 0 || len(rep.Full) != 1 || scans != 1 {
+	if rep := r.tier(); rep.Evicted != 0 || len(rep.FullDrives) != 1 || scans != 1 {
 		t.Errorf("nothing may go: %+v after %d scans", rep, scans)
 	}
 	for range 100 {
@@ -271,7 +271,7 @@ func TestEvictionNeedsTheColdCopy(t *testing.T) {
 		}
 	}
 	rep := r.tier()
-	if rep.Evicted != 0 || rep.Failed == 0 || len(rep.Full) != 1 {
+	if rep.Evicted != 0 || rep.Failed == 0 || len(rep.FullDrives) != 1 {
 		t.Errorf("evicted beside nothing: %+v", rep)
 	}
 	r.check()
@@ -331,7 +331,7 @@ func TestPromotion(t *testing.T) {
 	if rep := r.tier(); rep.Promoted != 0 {
 		t.Errorf("promoted again: %+v", rep)
 	}
-	before, _ := r.heat.Of(r.segmentOf("f1").ID)
+	before, _ := r.heat.Lookup(r.segmentOf("f1").ID)
 	if err := r.up.SaveHeat(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -339,7 +339,7 @@ func TestPromotion(t *testing.T) {
 	if err := r.up.LoadHeat(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if after, ok := r.heat.Of(r.segmentOf("f1").ID); !ok || after != before || after.Count < 2.9 {
+	if after, ok := r.heat.Lookup(r.segmentOf("f1").ID); !ok || after != before || after.Count < 2.9 {
 		t.Errorf("accesses %+v, after a restart %+v", before, after)
 	}
 	r.check()
@@ -405,7 +405,7 @@ func TestCompactionKeepsHeat(t *testing.T) {
 	for i := range 4 {
 		r.remove(fmt.Sprint(i))
 	}
-	if rep := r.gc(upkeep.GCOptions{Now: true}); rep.Compact.Segments == 0 {
+	if rep := r.gc(upkeep.GCOptions{SkipDelay: true}); rep.Compact.Segments == 0 {
 		t.Fatalf("nothing was compacted: %+v", rep)
 	}
 	fresh := 0
@@ -414,7 +414,7 @@ func TestCompactionKeepsHeat(t *testing.T) {
 			return
 		}
 		fresh++
-		if h, ok := r.heat.Of(s.ID); !ok || h.Count < 0.99 {
+		if h, ok := r.heat.Lookup(s.ID); !ok || h.Count < 0.99 {
 			t.Errorf("segment %v is cold: %+v", s.ID, h)
 		}
 	})

@@ -60,21 +60,21 @@ func TestUnreadableOrphan(t *testing.T) {
 			orphans := r.blobs()
 			r.write("a", blob.Segment, random(1, 60_000))
 			all := r.blobs()
-			if rep := r.gc(upkeep.GCOptions{Now: true, Unreadable: true}); rep.Orphans.Deleted != 0 || rep.Orphans.Waiting != orphans {
+			if rep := r.gc(upkeep.GCOptions{SkipDelay: true, DeleteUnreadable: true}); rep.Orphans.Deleted != 0 || rep.Orphans.Waiting != orphans {
 				t.Fatalf("young: %+v", rep.Orphans)
 			}
 			if list := r.unreadable(); len(list) != 0 {
 				t.Errorf("young: %v", list)
 			}
 			r.clock.Advance(2 * time.Hour)
-			rep := r.gc(upkeep.GCOptions{Now: true})
+			rep := r.gc(upkeep.GCOptions{SkipDelay: true})
 			if rep.Orphans.Deleted != 0 || len(rep.Orphans.Skipped) == 0 || !strings.Contains(rep.Orphans.Skipped[0].String(), "gc --unreadable") {
 				t.Fatalf("nobody asked: %+v", rep.Orphans)
 			}
 			if list := r.unreadable(); len(list) != len(rep.Orphans.Skipped) || r.blobs() != all {
 				t.Errorf("of %d blobs %d are left; named: %v", all, r.blobs(), list)
 			}
-			rep = r.gc(upkeep.GCOptions{Unreadable: true})
+			rep = r.gc(upkeep.GCOptions{DeleteUnreadable: true})
 			if rep.Orphans.Deleted != orphans || rep.Orphans.Unreadable != orphans || len(rep.Skipped()) != 0 || r.blobs() != all-orphans {
 				t.Fatalf("asked: %+v, %d of %d blobs", rep.Orphans, r.blobs(), all)
 			}
@@ -90,24 +90,24 @@ func TestUnreadableOrphan(t *testing.T) {
 // record or is counted dead by mistake.
 func TestUnreadableIsKept(t *testing.T) {
 	for what, c := range map[string]struct {
-		lie func(r *rig, st *fsapi.Stored) upkeep.Meta
+		lie func(r *rig, st *fsapi.StoredData) upkeep.Meta
 	}{
-		"without a record": {func(r *rig, _ *fsapi.Stored) upkeep.Meta {
+		"without a record": {func(r *rig, _ *fsapi.StoredData) upkeep.Meta {
 			r.meta.hide = true
 			return r.meta
 		}},
-		"counted dead": {func(r *rig, st *fsapi.Stored) upkeep.Meta { return &liar{guard: r.meta, id: st.Segments[0].ID} }},
+		"counted dead": {func(r *rig, st *fsapi.StoredData) upkeep.Meta { return &liar{guard: r.meta, id: st.Segments[0].ID} }},
 	} {
 		t.Run(what, func(t *testing.T) {
 			r := newRig(t, 2)
 			st := r.write("a", blob.Segment, random(1, 100_000))
 			r.rot(false)
-			up, err := upkeep.New(upkeep.Options{Store: r.store, Meta: c.lie(r, st), Drives: r.set, Clock: clocktest.FixedTimers(r.clock, 0), Rate: -1})
+			up, err := upkeep.New(upkeep.Options{Store: r.store, Meta: c.lie(r, st), Drives: r.set, Clock: clocktest.FixedTimers(r.clock, 0), BytesPerSecond: -1})
 			if err != nil {
 				t.Fatal(err)
 			}
 			r.clock.Advance(2 * time.Hour)
-			rep, err := up.GC(t.Context(), upkeep.GCOptions{Now: true, Unreadable: true})
+			rep, err := up.GC(t.Context(), upkeep.GCOptions{SkipDelay: true, DeleteUnreadable: true})
 			if err != nil || rep.Orphans.Deleted+rep.Collect.Deleted != 0 || len(rep.Skipped()) == 0 || !strings.Contains(rep.Skipped()[0].String(), "lies there") || r.blobs() != 2 {
 				t.Fatalf("%+v, %d blobs: %v", rep, r.blobs(), err)
 			}
@@ -125,15 +125,15 @@ func TestUnreadableDeadSegment(t *testing.T) {
 	r.write("b", blob.Segment, random(2, 100_000))
 	r.remove("a")
 	r.rot(false)
-	if rep := r.gc(upkeep.GCOptions{Now: true}); rep.Collect.Deleted != 0 || len(rep.Collect.Skipped) != 1 {
+	if rep := r.gc(upkeep.GCOptions{SkipDelay: true}); rep.Collect.Deleted != 0 || len(rep.Collect.Skipped) != 1 {
 		t.Fatalf("nobody asked: %+v", rep.Collect)
 	}
 	r.state(r.drives[1], drive.Offline)
-	if rep := r.gc(upkeep.GCOptions{Now: true, Unreadable: true}); rep.Collect.Deleted != 0 || len(rep.Collect.Skipped) != 1 {
+	if rep := r.gc(upkeep.GCOptions{SkipDelay: true, DeleteUnreadable: true}); rep.Collect.Deleted != 0 || len(rep.Collect.Skipped) != 1 {
 		t.Fatalf("a drive is away: %+v", rep.Collect)
 	}
 	r.state(r.drives[1], drive.Online)
-	if rep := r.gc(upkeep.GCOptions{Now: true, Unreadable: true}); rep.Collect.Deleted != 1 || len(rep.Skipped()) != 0 || r.blobs() != 2 {
+	if rep := r.gc(upkeep.GCOptions{SkipDelay: true, DeleteUnreadable: true}); rep.Collect.Deleted != 1 || len(rep.Skipped()) != 0 || r.blobs() != 2 {
 		t.Fatalf("asked: %+v, %d blobs", rep.Collect, r.blobs())
 	}
 	r.check()

@@ -1,5 +1,5 @@
 // Package upkeep is the background maintenance of stored data. It writes pending copies, evicts and promotes between
-// tiers, packs the journal into segments, defragments files, compacts and deletes segments (D4), sweeps orphans,
+// tiers, packs the journal into segments, defragments files, compacts and deletes segments (deletion fails closed, D4), sweeps orphans,
 // scrubs, repairs, and re-encrypts after a key rotation.
 //
 // It owns when and how fast these run, and the proof required before anything is deleted. It must not know names, paths
@@ -48,24 +48,24 @@ type Meta interface {
 	AcksRemote(ctx context.Context, vol fsapi.VolumeID) (bool, error)
 	VolumePolicy(ctx context.Context, id fsapi.VolumeID) (policy.Policy, error)
 	JournalFrames(ctx context.Context, vol fsapi.VolumeID, max int, maxBytes int64) ([]meta.JournalChunk, error)
-	RenewJournal(ctx context.Context, vol fsapi.VolumeID, want []fsapi.CopySpec) error
-	RenewFrame(ctx context.Context, vol fsapi.VolumeID, loc fsapi.Location, fn func(have []fsapi.CopySpec) []fsapi.CopySpec) (bool, error)
+	SetJournalCopies(ctx context.Context, vol fsapi.VolumeID, want []fsapi.CopySpec) error
+	ChangeFrameCopies(ctx context.Context, vol fsapi.VolumeID, loc fsapi.Location, fn func(have []fsapi.CopySpec) []fsapi.CopySpec) (bool, error)
 	JournalBytes(ctx context.Context) (int64, error)
 	ChangeSegment(ctx context.Context, id fsapi.SegmentID, fn func(seg *fsapi.Segment) error) (fsapi.Segment, error)
 	Pending(ctx context.Context, after fsapi.SegmentID, fn func(meta.Pending) bool) error
-	PendingFailed(ctx context.Context, id fsapi.SegmentID, next time.Time, why error) error
-	Relocate(ctx context.Context, vol fsapi.VolumeID, segs []fsapi.Segment, moves []fsapi.Moved) (int, error)
+	RecordPendingFailure(ctx context.Context, id fsapi.SegmentID, next time.Time, why error) error
+	Relocate(ctx context.Context, vol fsapi.VolumeID, segs []fsapi.Segment, moves []fsapi.ChunkMove) (int, error)
 	SweepChunks(ctx context.Context, max int) (swept int, more bool, err error)
 	Condemn(ctx context.Context, id fsapi.SegmentID) error
 	PutHeats(ctx context.Context, list []fsapi.Heat) error
 	Heats(ctx context.Context, fn func(fsapi.Heat) bool) error
-	Absolve(ctx context.Context, id fsapi.SegmentID) error
+	Uncondemn(ctx context.Context, id fsapi.SegmentID) error
 	DropSegment(ctx context.Context, id fsapi.SegmentID, chunks []fsapi.ChunkID) error
-	Referred(ctx context.Context, segments map[fsapi.SegmentID]bool) (map[fsapi.SegmentID]string, error)
+	ReferencedSegments(ctx context.Context, segments map[fsapi.SegmentID]bool) (map[fsapi.SegmentID]string, error)
 	EachJournalFrame(ctx context.Context, vol fsapi.VolumeID, fn func(frame []byte) bool) error
-	InlineFrames(ctx context.Context, vol fsapi.VolumeID, after meta.InlineAt, look int) (list []meta.Inline, next meta.InlineAt, more bool, err error)
-	ReplaceInline(ctx context.Context, vol fsapi.VolumeID, list []meta.Inline) (int, error)
-	FramesKnown(ctx context.Context) error
+	InlineFrames(ctx context.Context, vol fsapi.VolumeID, after meta.InlinePosition, look int) (list []meta.InlineFrame, next meta.InlinePosition, more bool, err error)
+	ReplaceInline(ctx context.Context, vol fsapi.VolumeID, list []meta.InlineFrame) (int, error)
+	CheckAllTablesKnown(ctx context.Context) error
 	Setting(ctx context.Context, name string) ([]byte, error)
 	SettingJSON(ctx context.Context, name, what string, v any) (found bool, err error)
 	PutSettingJSON(ctx context.Context, name string, v any) error
@@ -75,13 +75,13 @@ type Meta interface {
 	Drives(ctx context.Context) ([]meta.DriveRecord, error)
 	Snapshots(ctx context.Context, vol fsapi.VolumeID) ([]meta.Snapshot, error)
 	UniformCopies(ctx context.Context, vol fsapi.VolumeID) (copies []fsapi.CopySpec, ok bool, err error)
-	FilesIn(ctx context.Context, segments map[fsapi.SegmentID]bool, fn func(meta.AffectedFile) bool) error
-	FilesBelow(ctx context.Context, vol fsapi.VolumeID, top fsapi.Ino, after []byte, fn func(meta.FileWant) error) error
+	FilesInSegments(ctx context.Context, segments map[fsapi.SegmentID]bool, fn func(meta.AffectedFile) bool) error
+	FilesBelow(ctx context.Context, vol fsapi.VolumeID, top fsapi.Ino, after []byte, fn func(meta.WalkedFile) error) error
 	FileChunks(ctx context.Context, vol fsapi.VolumeID, ino fsapi.Ino, fn func(*meta.FileChunks) error) error
-	KeptChunks(ctx context.Context, vol fsapi.VolumeID, top fsapi.Ino, fn func(*meta.FileChunks) error) error
-	Holders(ctx context.Context, vol fsapi.VolumeID, ids []fsapi.ChunkID) (map[fsapi.ChunkID]*meta.Referrers, error)
+	DetachedChunks(ctx context.Context, vol fsapi.VolumeID, top fsapi.Ino, fn func(*meta.FileChunks) error) error
+	ChunkReferrers(ctx context.Context, vol fsapi.VolumeID, ids []fsapi.ChunkID) (map[fsapi.ChunkID]*meta.Referrers, error)
 	GuardCopies(ctx context.Context, vol fsapi.VolumeID) (*meta.CopyGuard, error)
-	Recheck(ctx context.Context, vol fsapi.VolumeID, inos ...fsapi.Ino) error
+	QueueRechecks(ctx context.Context, vol fsapi.VolumeID, inos ...fsapi.Ino) error
 	RecheckOnce(ctx context.Context) error
 	Rechecks(ctx context.Context, from meta.Recheck, limit int) ([]meta.Recheck, error)
 	ClaimRechecks(ctx context.Context, vol fsapi.VolumeID, list []meta.Recheck, by meta.Claimant) ([]meta.Recheck, error)
@@ -89,9 +89,9 @@ type Meta interface {
 	Receiving(ctx context.Context, vol fsapi.VolumeID) (bool, error)
 	ChunkRefs(ctx context.Context, vol fsapi.VolumeID, ids []fsapi.ChunkID) ([]meta.ChunkRefs, error)
 	FragmentMarks(ctx context.Context, from meta.Region, limit int) ([]meta.FragmentMark, error)
-	SettleMark(ctx context.Context, was meta.FragmentMark, keep bool, next time.Time) error
+	FinishFragmentMark(ctx context.Context, was meta.FragmentMark, keep bool, next time.Time) error
 	SurveyFragments(ctx context.Context, vol fsapi.VolumeID, limit int) (more bool, err error)
-	RestartSurvey(ctx context.Context, vol fsapi.VolumeID) error
+	RestartFragmentSurvey(ctx context.Context, vol fsapi.VolumeID) error
 	FileRange(ctx context.Context, r meta.Region, off, maxBytes int64, maxExtents int) (*meta.FileRange, error)
 	// Sync makes earlier commits durable. A blob is deleted only after the commit that released it was synced.
 	Sync(ctx context.Context) error
@@ -103,8 +103,8 @@ var _ Meta = (*meta.Store)(nil)
 type Drives interface {
 	blob.Drives
 	All() []drive.Drive
-	// Grouped gives drives whose disks overlap the same Disk.
-	Grouped(i drive.Info) drive.Info
+	// WithDiskGroup gives drives whose disks overlap the same Disk.
+	WithDiskGroup(i drive.Info) drive.Info
 	// Reconciled is false for a drive that may lack what is recorded on it.
 	Reconciled(id fsapi.DriveID) bool
 	// Capacity measures a drive, or returns a cached value if measuring would wake it.
@@ -125,43 +125,43 @@ type Options struct {
 	Damage *damage.Register
 	// FlushVolume writes back a volume's dirty data. May be nil.
 	FlushVolume func(ctx context.Context, vol fsapi.VolumeID) error
-	// Moves counts the renames across directories since a volume was opened. A relayout without a meta.Recheck uses it
+	// RenameCount counts the renames across directories since a volume was opened. A relayout without a meta.Recheck uses it
 	// to detect moved files. May be nil.
-	Moves func(vol fsapi.VolumeID) uint64
+	RenameCount func(vol fsapi.VolumeID) uint64
 	// ScrubMeta verifies and repairs the metadata, as the first step of a deep scrub of all
 	// drives; nil: nothing does.
 	ScrubMeta func(ctx context.Context) error
 
-	// Retain reports whether a dead segment must not be deleted yet. It must be fast. Nil: none is retained.
-	Retain func(s *fsapi.Segment) bool
+	// MustKeep reports whether a dead segment must not be deleted yet. It must be fast. Nil: none is retained.
+	MustKeep func(s *fsapi.Segment) bool
 
-	// Successor returns the replacement of a drive, or 0. Forget is called when the replacement is complete and no
-	// record lists the old drive. Both may be nil.
-	Successor func(id fsapi.DriveID) fsapi.DriveID
-	Forget    func(ctx context.Context, id fsapi.DriveID) error
+	// ReplacementOf returns the drive that replaces a drive, or 0. OnReplaced is called when the replacement is
+	// complete and no record lists the old drive. Both may be nil.
+	ReplacementOf func(id fsapi.DriveID) fsapi.DriveID
+	OnReplaced    func(ctx context.Context, id fsapi.DriveID) error
 
-	Delay      time.Duration // between condemning a segment and deleting it; 10 minutes
-	JournalMax int64         // bytes in the journal from which it is packed, 4 times that while it grows; 32 MiB
-	JournalAge time.Duration // after which a smaller journal is packed too; 5 minutes
-	LiveRatio  float64       // live fraction below which a segment is compacted; 0.5; negative: only on nearly full drives
-	Copiers    int           // segments copied concurrently, more in a cluster (width.go); 4
+	DeleteDelay     time.Duration // between condemning a segment and deleting it; 10 minutes
+	JournalMaxBytes int64         // bytes in the journal from which it is packed, 4 times that while it grows; 32 MiB
+	JournalAge      time.Duration // after which a smaller journal is packed too; 5 minutes
+	LiveRatio       float64       // live fraction below which a segment is compacted; 0.5; negative: only on nearly full drives
+	Copiers         int           // segments copied concurrently, more in a cluster (width.go); 4
 
-	// Copies to tiers whose drives all spin down are deferred until they total GatherBytes or the oldest has waited
-	// GatherTime.
-	GatherBytes int64         // 1 GiB
-	GatherTime  time.Duration // 1 hour
+	// Copies to tiers whose drives all spin down are deferred until they total SpindownBatchBytes or the oldest has
+	// waited SpindownMaxDelay.
+	SpindownBatchBytes int64         // 1 GiB
+	SpindownMaxDelay   time.Duration // 1 hour
 
 	BatchBytes int64 // plaintext buffered per rewrite, which bounds memory; 64 MiB
 
-	Tick        time.Duration // between checks of the journal in Run; 2 seconds
-	GCEvery     time.Duration // between sweeps, compactions and deletions in Run; 1 minute
-	OrphanEvery time.Duration // between orphan sweeps; 24 hours; negative: never
-	SpreadEvery time.Duration // between spread jobs; 24 hours; negative: never
-	ScrubEvery  time.Duration // between shallow scrubs; 24 hours; negative: never
-	DeepEvery   time.Duration // between deep scrubs; 30 days; negative: never
-	RepairAfter time.Duration // offline time after which a drive's data is rebuilt; 1 hour; negative: never
-	Rate        int64         // bytes per second that jobs read; 64 MiB; negative: no limit
-	Jobs        int           // concurrent jobs, not counting urgent ones; 2
+	Tick           time.Duration // between checks of the journal in Run; 2 seconds
+	GCEvery        time.Duration // between sweeps, compactions and deletions in Run; 1 minute
+	OrphanEvery    time.Duration // between orphan sweeps; 24 hours; negative: never
+	SpreadEvery    time.Duration // between spread jobs; 24 hours; negative: never
+	ScrubEvery     time.Duration // between shallow scrubs; 24 hours; negative: never
+	DeepScrubEvery time.Duration // between deep scrubs; 30 days; negative: never
+	RepairAfter    time.Duration // offline time after which a drive's data is rebuilt; 1 hour; negative: never
+	BytesPerSecond int64         // limit on the reads of all jobs; 64 MiB; negative: no limit
+	MaxJobs        int           // concurrent jobs, not counting urgent ones; 2
 
 	// RebalanceAfter is how long after a drive was added it begins to get its share of old data; 0: never.
 	RebalanceAfter time.Duration
@@ -178,22 +178,22 @@ type Options struct {
 }
 
 func (o *Options) defaults() {
-	o.Delay = cmp.Or(o.Delay, 10*time.Minute)
+	o.DeleteDelay = cmp.Or(o.DeleteDelay, 10*time.Minute)
 	o.JournalAge = cmp.Or(o.JournalAge, 5*time.Minute)
 	o.Tick = cmp.Or(o.Tick, 2*time.Second)
-	o.GatherTime = cmp.Or(o.GatherTime, time.Hour)
+	o.SpindownMaxDelay = cmp.Or(o.SpindownMaxDelay, time.Hour)
 	o.GCEvery = cmp.Or(o.GCEvery, time.Minute)
 	o.OrphanEvery = cmp.Or(o.OrphanEvery, 24*time.Hour)
 	o.SpreadEvery = cmp.Or(o.SpreadEvery, 24*time.Hour)
 	o.ScrubEvery = cmp.Or(o.ScrubEvery, 24*time.Hour)
-	o.DeepEvery = cmp.Or(o.DeepEvery, 30*24*time.Hour)
+	o.DeepScrubEvery = cmp.Or(o.DeepScrubEvery, 30*24*time.Hour)
 	o.RepairAfter = cmp.Or(o.RepairAfter, time.Hour)
-	o.JournalMax = cmp.Or(o.JournalMax, 32<<20)
-	o.GatherBytes = cmp.Or(o.GatherBytes, 1<<30)
+	o.JournalMaxBytes = cmp.Or(o.JournalMaxBytes, 32<<20)
+	o.SpindownBatchBytes = cmp.Or(o.SpindownBatchBytes, 1<<30)
 	o.BatchBytes = cmp.Or(o.BatchBytes, 64<<20)
-	o.Rate = cmp.Or(o.Rate, 64<<20)
+	o.BytesPerSecond = cmp.Or(o.BytesPerSecond, 64<<20)
 	o.Copiers = cmp.Or(o.Copiers, 4)
-	o.Jobs = cmp.Or(o.Jobs, 2)
+	o.MaxJobs = cmp.Or(o.MaxJobs, 2)
 	o.Tiering.defaults()
 	o.Defrag.defaults()
 	o.LiveRatio = cmp.Or(o.LiveRatio, 0.5)
@@ -203,19 +203,19 @@ func (o *Options) defaults() {
 	if o.FlushVolume == nil {
 		o.FlushVolume = func(context.Context, fsapi.VolumeID) error { return nil }
 	}
-	if o.Successor == nil {
-		o.Successor = func(fsapi.DriveID) fsapi.DriveID { return 0 }
+	if o.ReplacementOf == nil {
+		o.ReplacementOf = func(fsapi.DriveID) fsapi.DriveID { return 0 }
 	}
-	if o.Forget == nil {
-		o.Forget = func(context.Context, fsapi.DriveID) error { return nil }
+	if o.OnReplaced == nil {
+		o.OnReplaced = func(context.Context, fsapi.DriveID) error { return nil }
 	}
-	if o.Moves == nil {
-		o.Moves = func(fsapi.VolumeID) uint64 { return 0 }
+	if o.RenameCount == nil {
+		o.RenameCount = func(fsapi.VolumeID) uint64 { return 0 }
 	}
 	o.Clock = cmp.Or(o.Clock, clock.Real)
 	o.Log = cmp.Or(o.Log, slog.New(slog.DiscardHandler))
 	if o.Damage == nil {
-		o.Damage = damage.New(damage.Options{Meta: o.Meta, Volatile: true, Clock: o.Clock, Log: o.Log})
+		o.Damage = damage.New(damage.Options{Meta: o.Meta, MemoryOnly: true, Clock: o.Clock, Log: o.Log})
 	}
 }
 
@@ -243,7 +243,7 @@ func New(o Options) (*Upkeep, error) {
 	o.defaults()
 	u := newComponents(o)
 	var err error
-	u.Runner, err = job.New(job.Options{Store: o.Meta, Kinds: u.jobKinds(), Running: o.Jobs, Clock: o.Clock, Log: o.Log})
+	u.Runner, err = job.New(job.Options{Store: o.Meta, Kinds: u.jobKinds(), MaxRunning: o.MaxJobs, Clock: o.Clock, Log: o.Log})
 	u.rechecker.runner = u.Runner
 	return u, err
 }

@@ -71,7 +71,7 @@ func (g *guard) ChangeSegment(ctx context.Context, id fsapi.SegmentID, fn func(s
 	return g.Store.ChangeSegment(ctx, id, fn)
 }
 
-func (g *guard) Relocate(ctx context.Context, vol fsapi.VolumeID, segs []fsapi.Segment, moves []fsapi.Moved) (int, error) {
+func (g *guard) Relocate(ctx context.Context, vol fsapi.VolumeID, segs []fsapi.Segment, moves []fsapi.ChunkMove) (int, error) {
 	n, err := g.Store.Relocate(ctx, vol, segs, moves)
 	if g.relocated != nil {
 		g.relocated()
@@ -214,14 +214,14 @@ func (r *rig) open() {
 	}
 	r.store, err = blob.New(blob.Options{
 		Index: r.meta, Keys: keys, Drives: r.set, Clock: clocktest.FixedTimers(r.clock, 0), Workers: 2,
-		SegmentBytes: 256 << 10, JournalMax: 64 << 10,
+		SegmentBytes: 256 << 10, JournalMaxBytes: 64 << 10,
 	})
 	if err != nil {
 		r.t.Fatal(err)
 	}
 	s := r.store
 	r.t.Cleanup(func() { s.Close() })
-	r.up, err = upkeep.New(upkeep.Options{Store: r.store, Meta: r.meta, Drives: r.set, Keys: rotated, FlushVolume: r.settled, Moves: func(fsapi.VolumeID) uint64 { return r.moves.Load() }, Successor: func(id fsapi.DriveID) fsapi.DriveID { return r.by[id] }, Forget: func(context.Context, fsapi.DriveID) error { return nil }, Clock: clocktest.FixedTimers(r.clock, 0), Rate: -1, BatchBytes: 512 << 10, JournalMax: r.journalMax, RebalanceAfter: time.Minute})
+	r.up, err = upkeep.New(upkeep.Options{Store: r.store, Meta: r.meta, Drives: r.set, Keys: rotated, FlushVolume: r.settled, RenameCount: func(fsapi.VolumeID) uint64 { return r.moves.Load() }, ReplacementOf: func(id fsapi.DriveID) fsapi.DriveID { return r.by[id] }, OnReplaced: func(context.Context, fsapi.DriveID) error { return nil }, Clock: clocktest.FixedTimers(r.clock, 0), BytesPerSecond: -1, BatchBytes: 512 << 10, JournalMaxBytes: r.journalMax, RebalanceAfter: time.Minute})
 	if err != nil {
 		r.t.Fatal(err)
 	}
@@ -246,7 +246,7 @@ func (r *rig) update(fn func(tx *meta.Tx) error) {
 }
 
 // write makes a file.
-func (r *rig) write(name string, mode blob.Mode, data []byte) *fsapi.Stored {
+func (r *rig) write(name string, mode blob.Mode, data []byte) *fsapi.StoredData {
 	r.t.Helper()
 	b := r.store.NewBatch(r.t.Context(), r.vol.ID, r.class())
 	if _, err := b.Add(r.t.Context(), 2, 0, data, false); err != nil {
@@ -265,7 +265,7 @@ func (r *rig) write(name string, mode blob.Mode, data []byte) *fsapi.Stored {
 		if err != nil {
 			return err
 		}
-		if err := tx.Record(st); err != nil {
+		if err := tx.RecordStored(st); err != nil {
 			return err
 		}
 		var exts []fsapi.Extent
@@ -290,7 +290,7 @@ func (r *rig) remove(name string) {
 		if err != nil {
 			return err
 		}
-		return tx.Unlink(root, name, in, meta.KeepNone)
+		return tx.Unlink(root, name, in, meta.UnlinkDelete)
 	})
 	r.update(func(tx *meta.Tx) error {
 		for {
@@ -410,7 +410,7 @@ func TestCompact(t *testing.T) {
 		r.remove(fmt.Sprint(i))
 	}
 	before := r.blobs()
-	rep := r.gc(upkeep.GCOptions{Now: true})
+	rep := r.gc(upkeep.GCOptions{SkipDelay: true})
 	if rep.Compact.Segments == 0 || rep.Compact.Chunks == 0 || rep.Collect.Deleted == 0 || len(rep.Skipped()) != 0 {
 		t.Fatalf("%+v", rep)
 	}
@@ -418,7 +418,7 @@ func TestCompact(t *testing.T) {
 		t.Errorf("%d blobs before, %d after", before, r.blobs())
 	}
 	r.check()
-	if again := r.gc(upkeep.GCOptions{Now: true}); again.Compact.Segments != 0 {
+	if again := r.gc(upkeep.GCOptions{SkipDelay: true}); again.Compact.Segments != 0 {
 		t.Errorf("compacted twice: %+v", again)
 	}
 }
@@ -428,12 +428,12 @@ func TestManySmallSegmentsBecomeFew(t *testing.T) {
 	for i := range 20 {
 		r.write(fmt.Sprint(i), blob.Segment, random(uint64(i), 8192))
 	}
-	rep := r.gc(upkeep.GCOptions{Now: true})
+	rep := r.gc(upkeep.GCOptions{SkipDelay: true})
 	if rep.Compact.Segments != 20 || r.blobs() != 1 {
 		t.Errorf("%d blobs: %+v", r.blobs(), rep)
 	}
 	r.check()
-	if again := r.gc(upkeep.GCOptions{Now: true}); again.Compact.Segments != 0 {
+	if again := r.gc(upkeep.GCOptions{SkipDelay: true}); again.Compact.Segments != 0 {
 		t.Errorf("merged twice: %+v", again)
 	}
 }
@@ -444,7 +444,7 @@ func TestReaderWithOldHint(t *testing.T) {
 	st := r.write("a", blob.Segment, random(1, 200_000))
 	r.write("b", blob.Segment, r.files["a"][:4096])
 	r.remove("a")
-	r.gc(upkeep.GCOptions{Now: true})
+	r.gc(upkeep.GCOptions{SkipDelay: true})
 	p := make([]byte, 4096)
 	if err := r.store.ReadExtent(t.Context(), r.vol.ID, &st.Extents[0].Extent, 0, p); err != nil || !bytes.Equal(p, r.files["b"]) {
 		t.Errorf("live chunk by an old hint: %v", err)
@@ -468,7 +468,7 @@ func TestDoubtKeeps(t *testing.T) {
 			r.remove("a")
 			name := r.drives[0].Names()[0]
 			r.drives[0].Damage(name, fn)
-			rep := r.gc(upkeep.GCOptions{Now: true})
+			rep := r.gc(upkeep.GCOptions{SkipDelay: true})
 			if rep.Collect.Deleted != 0 || len(rep.Collect.Skipped) != 1 || r.blobs() != 1 {
 				t.Errorf("a segment that cannot prove anything: %+v, %d blobs", rep, r.blobs())
 			}
@@ -482,11 +482,11 @@ func TestWrongCounterKeeps(t *testing.T) {
 	r := newRig(t, 1)
 	st := r.write("a", blob.Segment, random(1, 100_000))
 	lie := &liar{guard: r.meta, id: st.Segments[0].ID}
-	up, err := upkeep.New(upkeep.Options{Store: r.store, Meta: lie, Drives: r.set, Clock: clocktest.FixedTimers(r.clock, 0), Rate: -1})
+	up, err := upkeep.New(upkeep.Options{Store: r.store, Meta: lie, Drives: r.set, Clock: clocktest.FixedTimers(r.clock, 0), BytesPerSecond: -1})
 	if err != nil {
 		t.Fatal(err)
 	}
-	rep, err := up.GC(t.Context(), upkeep.GCOptions{Now: true})
+	rep, err := up.GC(t.Context(), upkeep.GCOptions{SkipDelay: true})
 	if err != nil || rep.Collect.Deleted != 0 || len(rep.Collect.Skipped) != 1 || r.blobs() != 1 {
 		t.Errorf("%+v, %d blobs: %v", rep, r.blobs(), err)
 	}
@@ -505,7 +505,7 @@ type liar struct {
 
 func (l *liar) Segments(ctx context.Context, after fsapi.SegmentID, fn func(meta.SegmentUse) bool) error {
 	return l.guard.Segments(ctx, after, func(s meta.SegmentUse) bool {
-		s.Live = 0
+		s.LiveBytes = 0
 		return fn(s)
 	})
 }
@@ -534,7 +534,7 @@ func TestOrphans(t *testing.T) {
 		t.Fatal(err)
 	}
 	r.drives[0].Put("seg/zz/stranger", []byte("?"))
-	rep := r.gc(upkeep.GCOptions{Now: true})
+	rep := r.gc(upkeep.GCOptions{SkipDelay: true})
 	if rep.Orphans.Deleted != 0 || rep.Orphans.Waiting != 2 || len(rep.Orphans.Skipped) != 1 {
 		t.Fatalf("a segment under way in this process: %+v", rep.Orphans)
 	}
@@ -561,7 +561,7 @@ func TestOrphansOfTheProcessBefore(t *testing.T) {
 	}
 	name := r.drives[0].Names()[0]
 	r.drives[0].Damage(name, func(b []byte) []byte { b[len(b)-1] ^= 1; return b })
-	if rep := r.gc(upkeep.GCOptions{Now: true}); rep.Orphans.Deleted == 0 || len(rep.Orphans.Skipped) != 1 || r.blobs() != 1 {
+	if rep := r.gc(upkeep.GCOptions{SkipDelay: true}); rep.Orphans.Deleted == 0 || len(rep.Orphans.Skipped) != 1 || r.blobs() != 1 {
 		t.Fatalf("%+v, %d blobs", rep.Orphans, r.blobs())
 	}
 }
@@ -632,7 +632,7 @@ func TestHistory(t *testing.T) {
 					t.Fatal(err)
 				}
 			case 6:
-				if rep := r.gc(upkeep.GCOptions{Now: rr.IntN(2) == 0}); len(rep.Skipped()) != 0 {
+				if rep := r.gc(upkeep.GCOptions{SkipDelay: rr.IntN(2) == 0}); len(rep.Skipped()) != 0 {
 					t.Fatal(rep.Skipped())
 				}
 			case 7:
@@ -647,7 +647,7 @@ func TestHistory(t *testing.T) {
 			r.remove(name)
 		}
 		r.up.Pack(t.Context())
-		r.gc(upkeep.GCOptions{Now: true})
+		r.gc(upkeep.GCOptions{SkipDelay: true})
 		if n := r.blobs(); n != 0 {
 			t.Errorf("seed %d: %d blobs left of an empty volume", seed, n)
 		}

@@ -13,7 +13,7 @@ import (
 // verifySlack allows for a drive's blob timestamps lagging behind the local clock.
 const verifySlack = time.Minute
 
-func checkVerify(args []string) ([]string, error) {
+func checkVerifyArgs(args []string) ([]string, error) {
 	if len(args) != 2 {
 		return nil, fsapi.Errorf(fsapi.Invalid, "give a drive and a time")
 	}
@@ -31,13 +31,13 @@ func checkVerify(args []string) ([]string, error) {
 // runVerify checks that all parts recorded on a drive exist, and verifies those written since a given time, which an unclean detach
 // may have damaged. It repairs bad parts. If the drive is unreachable it fails, and retryVerifications starts it again.
 func (u *scrubber) runVerify(ctx context.Context, t *job.Task) error {
-	args, err := checkVerify(t.Args())
+	args, err := checkVerifyArgs(t.Args())
 	if err != nil {
 		return err
 	}
 	on, _ := fsapi.ParseDriveID(args[0])
 	since, _ := time.Parse(time.RFC3339, args[1])
-	return u.scrubAll(ctx, t, scrubScope{on: on, since: since.Add(-verifySlack)}, nil)
+	return u.scrubAll(ctx, t, scrubScope{onlyDrive: on, since: since.Add(-verifySlack)}, nil)
 }
 
 // retryVerifications restarts failed verify jobs of readable drives, after failedJobRetry or as soon as the drive

@@ -40,7 +40,7 @@ func (g *spindownBatcher) deferralOf(id fsapi.SegmentID) (h deferral, ok bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for tier, t := range g.tiers {
-		if t.idle[id] && !t.open {
+		if t.idle[id] && !t.windowOpen {
 			return deferral{tier, t.bytes, t.since.Add(g.maxDelay)}, true
 		}
 	}

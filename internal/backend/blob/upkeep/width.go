@@ -15,7 +15,7 @@ const (
 
 // extraWidth returns the additional concurrency that cluster nodes provide, or 0 without a cluster.
 func (u *sharedState) extraWidth(rateLimited bool) int {
-	nodes, _ := u.o.Store.Tasks()
+	nodes, _ := u.o.Store.TaskCounts()
 	if nodes == 0 {
 		return 0
 	}
@@ -29,7 +29,7 @@ func (u *sharedState) extraWidth(rateLimited bool) int {
 // queueWidth returns the limit of pending entries in flight. It grows only as nodes accept work, so that bucket
 // uploads, which the leader does itself, cannot queue up ahead of its other copies.
 func (u *sharedState) queueWidth() int {
-	_, tasks := u.o.Store.Tasks()
+	_, tasks := u.o.Store.TaskCounts()
 	if tasks == 0 {
 		return u.o.Copiers
 	}

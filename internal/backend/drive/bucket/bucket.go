@@ -54,7 +54,7 @@ type Options struct {
 	Owner    *identity.Owner
 	TakeOver bool
 	// Claiming is asked before Owner is written there; nil: nobody is.
-	Claiming identity.Claiming
+	Claiming identity.ClaimHook
 	// ReadOnly opens a place that another machine writes to: it must belong to
 	// Owner already, nothing in it is changed, and what would fails with
 	// fsapi.ReadOnly.
@@ -197,7 +197,7 @@ func (d *Drive) checkOpen(ctx context.Context, verb, name string) error {
 	if d.closed {
 		return fsapi.Errorf(fsapi.Closed, "drive %s: %s: the drive is closed", d.info.Label(), drive.DescribeCall(verb, name))
 	}
-	return d.fail(cmp.Or(ctx.Err(), d.claimed.Lost()), verb, name)
+	return d.fail(cmp.Or(ctx.Err(), d.claimed.TakeoverError()), verb, name)
 }
 
 // claimAge is how old what is known of the owner may be where a blob is added; of

@@ -110,7 +110,7 @@ func admit(ctx context.Context, o Options) (mark func(object.Capabilities) error
 	if o.Owner == nil {
 		return nil, nil
 	}
-	as := identity.OpenRequest{Owner: o.Owner, Role: o.Role, Where: o.Store.Info().URL, TakeOver: o.TakeOver, ReadOnly: o.ReadOnly, Claiming: o.Claiming}
+	as := identity.OpenRequest{Owner: o.Owner, Role: o.Role, Where: o.Store.Info().URL, TakeOver: o.TakeOver, ReadOnly: o.ReadOnly, BeforeClaim: o.Claiming}
 	found, version, ferr := readOwner(ctx, o.Store)
 	must, err := as.Admit(ctx, found, ferr)
 	if err != nil || !must {

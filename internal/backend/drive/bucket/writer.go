@@ -66,9 +66,9 @@ func (w *writer) Write(p []byte) (int, error) {
 	return n, w.d.fail(notBlobs(err), "write", w.name)
 }
 
-// Take implements drive.Taker.
-func (w *writer) Take(p []byte, done func()) error {
-	err := w.out.Take(p, done)
+// WriteNoCopy implements drive.NoCopyWriter.
+func (w *writer) WriteNoCopy(p []byte, done func()) error {
+	err := w.out.WriteNoCopy(p, done)
 	if err == nil {
 		w.size += int64(len(p))
 	}

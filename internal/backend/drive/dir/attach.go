@@ -96,15 +96,15 @@ func (d *Drive) detach() {
 	_ = d.markLocked(identity.Attachment{Clean: true, Since: now}, now)
 }
 
-// AtRisk implements drive.CrashTracker.
-func (d *Drive) AtRisk() (since time.Time, ok bool) {
+// UncleanSince implements drive.CrashTracker.
+func (d *Drive) UncleanSince() (since time.Time, ok bool) {
 	d.attached.mu.Lock()
 	defer d.attached.mu.Unlock()
 	return d.attached.risk, !d.attached.risk.IsZero()
 }
 
-// AcknowledgeRisk implements drive.CrashTracker.
-func (d *Drive) AcknowledgeRisk() {
+// AcknowledgeUnclean implements drive.CrashTracker.
+func (d *Drive) AcknowledgeUnclean() {
 	d.attached.mu.Lock()
 	defer d.attached.mu.Unlock()
 	d.attached.settled = true

@@ -84,7 +84,7 @@ type Options struct {
 	Owner    *identity.Owner
 	TakeOver bool
 	// Claiming is asked before Owner is written there; nil: nobody is.
-	Claiming identity.Claiming
+	Claiming identity.ClaimHook
 	// ReadOnly opens a place that another process writes to: it must belong to
 	// Owner already, nothing in it is changed, and what would fails with
 	// fsapi.ReadOnly.
@@ -283,7 +283,7 @@ func (d *Drive) enter(ctx context.Context, verb, name string) error {
 	if err := ctx.Err(); err != nil {
 		return d.fail(err, verb, name)
 	}
-	if err := d.claimed.Lost(); err != nil {
+	if err := d.claimed.TakeoverError(); err != nil {
 		return d.fail(err, verb, name)
 	}
 	d.mu.Lock()
@@ -448,7 +448,7 @@ func (d *Drive) capacity(b bounds) (drive.Capacity, error) {
 	if b.quota > 0 {
 		out = d.withinQuota(c.Total, free, b.quota)
 	}
-	out.Scratch = drive.Scratch(d.opts.Reserve, c.Total)
+	out.Scratch = drive.ScratchBytes(d.opts.Reserve, c.Total)
 	return out, nil
 }
 

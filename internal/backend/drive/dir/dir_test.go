@@ -379,7 +379,7 @@ func TestAttachment(t *testing.T) {
 	at := dir.Options{FS: m, Path: "/drive", Clock: fake}
 	atRisk := func(d *dir.Drive, want time.Time) {
 		t.Helper()
-		if since, ok := d.AtRisk(); ok != !want.IsZero() || !since.Equal(want) {
+		if since, ok := d.UncleanSince(); ok != !want.IsZero() || !since.Equal(want) {
 			t.Errorf("at risk since %v, %v, want %v", since, ok, want)
 		}
 	}
@@ -411,7 +411,7 @@ func TestAttachment(t *testing.T) {
 	must(t, d2.Close())
 	d2 = opened(t, after)
 	atRisk(d2, now.Add(61*time.Minute))
-	d2.AcknowledgeRisk()
+	d2.AcknowledgeUnclean()
 	must(t, d2.Close())
 	atRisk(opened(t, after), time.Time{})
 

@@ -113,7 +113,7 @@ func (d *Drive) claim() error {
 }
 
 func (o *Options) opening() identity.OpenRequest {
-	return identity.OpenRequest{Owner: o.Owner, Role: o.Role, Where: o.Path, TakeOver: o.TakeOver, ReadOnly: o.ReadOnly, Claiming: o.Claiming}
+	return identity.OpenRequest{Owner: o.Owner, Role: o.Role, Where: o.Path, TakeOver: o.TakeOver, ReadOnly: o.ReadOnly, BeforeClaim: o.Claiming}
 }
 
 // Init makes a directory, which need not exist and must be empty, a drive. The

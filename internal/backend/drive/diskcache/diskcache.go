@@ -88,7 +88,7 @@ var (
 	_ drive.Drive        = (*Drive)(nil)
 	_ drive.BatchDeleter = (*Drive)(nil)
 	_ drive.Warmer       = (*Drive)(nil)
-	_ drive.Forgetter    = (*Drive)(nil)
+	_ drive.CacheEvicter = (*Drive)(nil)
 )
 
 // Stats are counters since Open, and what is there now.

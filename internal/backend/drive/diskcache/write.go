@@ -6,7 +6,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/drive"
 )
 
-// Forget implements drive.Forgetter: the pages of a blob go, and those that are
+// Forget implements drive.CacheEvicter: the pages of a blob go, and those that are
 // being fetched are not kept.
 func (d *Drive) Forget(name string) {
 	b := keyOf(name)

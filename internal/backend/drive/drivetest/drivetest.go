@@ -231,7 +231,7 @@ func testGive(t *testing.T, s *suite) {
 			_, err = w.Write(p)
 			back[i].Add(1)
 		} else {
-			err = drive.Give(w, p, func() { back[i].Add(1); clear(p) })
+			err = drive.WriteNoCopy(w, p, func() { back[i].Add(1); clear(p) })
 		}
 		must(t, err)
 	}
@@ -242,7 +242,7 @@ func testGive(t *testing.T, s *suite) {
 			t.Errorf("memory %d came back %d times", i, n)
 		}
 	}
-	if err := drive.Give(w, want, func() {}); err == nil {
+	if err := drive.WriteNoCopy(w, want, func() {}); err == nil {
 		t.Error("a writer takes more after its Commit")
 	}
 }

@@ -127,23 +127,23 @@ func (o Owner) CheckSameStore(found Owner, role Role, where string) error {
 
 // OpenRequest describes a store's attempt to open a location that it must own.
 type OpenRequest struct {
-	Owner    *Owner // the store
-	Role     Role   // of the location
-	Where    string // its name in errors
-	TakeOver bool   // claim it even from another store
-	ReadOnly bool   // change nothing, since another process writes to it
-	Claiming Claiming
+	Owner       *Owner // the store
+	Role        Role   // of the location
+	Where       string // its name in errors
+	TakeOver    bool   // claim it even from another store
+	ReadOnly    bool   // change nothing, since another process writes to it
+	BeforeClaim ClaimHook
 }
 
-// Claiming is called before an owner record is written. found is the previous owner: this store, the zero Owner, or any
+// ClaimHook is called before an owner record is written. found is the previous owner: this store, the zero Owner, or any
 // store in a takeover. It must persist what the store needs to recognize the location later, whether or not the write
 // happens. An error leaves the location unchanged.
-type Claiming func(ctx context.Context, found Owner) error
+type ClaimHook func(ctx context.Context, found Owner) error
 
 // Admit decides whether the store may open the location, given the result of reading its owner record. It returns
-// fsapi.Busy if another store owns it, and fsapi.NotExist for a read-only open of an unowned one. If mark is true, the
+// fsapi.Busy if another store owns it, and fsapi.NotExist for a read-only open of an unowned one. If mustWrite is true, the
 // caller must write o.Owner as the record.
-func (o OpenRequest) Admit(ctx context.Context, found Owner, err error) (mark bool, _ error) {
+func (o OpenRequest) Admit(ctx context.Context, found Owner, err error) (mustWrite bool, _ error) {
 	switch {
 	case errors.Is(err, fsapi.NotExist) && o.ReadOnly:
 		return false, fsapi.Errorf(fsapi.NotExist, "%s belongs to no store yet", o.Where)
@@ -161,8 +161,8 @@ func (o OpenRequest) Admit(ctx context.Context, found Owner, err error) (mark bo
 	if err != nil {
 		found = Owner{}
 	}
-	if o.Claiming != nil {
-		if err := o.Claiming(ctx, found); err != nil {
+	if o.BeforeClaim != nil {
+		if err := o.BeforeClaim(ctx, found); err != nil {
 			return false, err
 		}
 	}
@@ -201,9 +201,9 @@ func NewOwnership(owner *Owner, where string, now func() time.Time, read func(co
 	return &Ownership{owner: *owner, where: where, now: now, read: read, verifiedAt: now()}
 }
 
-// Lost returns fsapi.NoDevice if a takeover has been detected, with fsapi.CodeTakenByStore or
+// TakeoverError returns fsapi.NoDevice if a takeover has been detected, with fsapi.CodeTakenByStore or
 // fsapi.CodeTakenByClone. It does no I/O.
-func (c *Ownership) Lost() error {
+func (c *Ownership) TakeoverError() error {
 	if c == nil {
 		return nil
 	}
@@ -223,7 +223,7 @@ func (c *Ownership) Verify(ctx context.Context, age time.Duration) error {
 	c.mu.Lock()
 	fresh := now.Sub(c.verifiedAt) < age && !now.Before(c.verifiedAt)
 	c.mu.Unlock()
-	if lost := c.Lost(); lost != nil || fresh {
+	if lost := c.TakeoverError(); lost != nil || fresh {
 		return lost
 	}
 	found, err := c.read(ctx)
@@ -238,12 +238,12 @@ func (c *Ownership) Verify(ctx context.Context, age time.Duration) error {
 		c.mu.Unlock()
 		return nil
 	}
-	lost := c.takeoverError(found)
+	lost := c.newTakeoverError(found)
 	c.lost.Store(&lost)
 	return lost
 }
 
-func (c *Ownership) takeoverError(found Owner) error {
+func (c *Ownership) newTakeoverError(found Owner) error {
 	code, by, advice := fsapi.CodeTakenByStore, "taken over by another store", ""
 	if found.Store == c.owner.Store {
 		code, by = fsapi.CodeTakenByClone, "opened by another copy of this store"

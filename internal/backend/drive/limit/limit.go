@@ -173,11 +173,11 @@ func (d *Drive) Replace(ctx context.Context, name string, data []byte) error {
 // ticketCalls is how many calls at once a drive must bear to issue tickets: their bearers make about half as many.
 const ticketCalls = 64
 
-var _ drive.Ticketer = (*Drive)(nil)
+var _ drive.TicketIssuer = (*Drive)(nil)
 
-// Ticket implements drive.Ticketer. What is done with a ticket is not seen here, so a drive with a rate, or with few
+// Ticket implements drive.TicketIssuer. What is done with a ticket is not seen here, so a drive with a rate, or with few
 // calls, issues none.
-func (d *Drive) Ticket(ctx context.Context, a drive.Access) (drive.Ticket, func(used bool), error) {
+func (d *Drive) Ticket(ctx context.Context, a drive.BlobAccess) (drive.Ticket, func(used bool), error) {
 	if d.fewCalls || d.line.limited() {
 		return drive.Ticket{}, nil, fsapi.Errorf(fsapi.NotSupported, "drive %s is limited, and issues no tickets", d.Info().Label())
 	}
@@ -202,14 +202,14 @@ func (w *writer) Write(p []byte) (int, error) {
 	return w.Writer.Write(p)
 }
 
-// Take implements drive.Taker.
-func (w *writer) Take(p []byte, done func()) error {
+// WriteNoCopy implements drive.NoCopyWriter.
+func (w *writer) WriteNoCopy(p []byte, done func()) error {
 	leave, err := w.d.enter(w.ctx, "write", w.name, w.d.write, len(p))
 	if err != nil {
 		return err
 	}
 	defer leave()
-	return drive.Give(w.Writer, p, done)
+	return drive.WriteNoCopy(w.Writer, p, done)
 }
 
 // Commit implements drive.Writer.

@@ -50,7 +50,7 @@ func newPacedRig(t *testing.T, rate units.Rate) *pacedRig {
 		t.Fatal(err)
 	}
 	const deadline = 10 * time.Second
-	r.watched = watch.New(b, watch.Options{Read: deadline, Write: deadline, Commit: deadline, ReadWaits: r.line.Read.Waits, WriteWaits: r.line.Write.Waits})
+	r.watched = watch.New(b, watch.Options{ReadTimeout: deadline, WriteTimeout: deadline, CommitTimeout: deadline, ReadWaits: r.line.Read.Waits, WriteWaits: r.line.Write.Waits})
 	r.Drive = limit.New(r.watched, limit.Options{Line: r.line, Paced: true, Calls: 64})
 	r.line.Set(units.Rates{Read: rate, Write: rate}, units.Timetable{})
 	return r
@@ -105,7 +105,7 @@ func TestPacedUploads(t *testing.T) {
 				if want := time.Duration((q.Sent-first)/rate) * time.Second; q.Sent-first < 3*size+1<<20 || time.Since(start) > want*11/10 || q.Retries != 1 {
 					t.Errorf("%+v in %v", q, time.Since(start))
 				}
-				if s := r.watched.Status(); s.Last != nil {
+				if s := r.watched.Status(); s.LastErr != nil {
 					t.Errorf("the drive: %+v", s)
 				}
 			})

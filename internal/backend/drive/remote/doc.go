@@ -27,7 +27,7 @@
 // they fail with fsapi.BadHandle and have no effect; a Drive then attaches again. Writers belong to a connection, and
 // are aborted when it ends.
 //
-// Reads with the flag "look" need no handle and do not disturb the drive's user: see Inspect.
+// Reads with request.Inspect need no handle and do not disturb the drive's user: see Inspect.
 //
 // # Locks
 //

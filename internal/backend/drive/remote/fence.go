@@ -13,7 +13,8 @@ import (
 	"github.com/strakefs/strake/internal/core/osfs"
 )
 
-// fence keeps old leaders from changing a drive (D7). Safe for concurrent use.
+// fence keeps deposed leaders from changing a drive: it persists the highest term seen and rejects older ones (promise
+// D7). Safe for concurrent use.
 type fence struct {
 	fs    osfs.FS
 	files []string // the files that may store the term; the highest term counts
@@ -25,16 +26,16 @@ type fence struct {
 
 // fenceRecord is a fence's file, as JSON.
 type fenceRecord struct {
-	Form int `json:"form"` // 1
+	Format int `json:"form"` // 1
 	Term
 }
 
 const fenceFormat = 1
 
-// openFence loads the highest term that a drive has seen. The term is stored in the drive's directory private, or in
-// terms if that is not writable: either disk may be full or broken while the other works.
-func openFence(fsys osfs.FS, terms, private string, id fsapi.DriveID, name string) (*fence, error) {
-	f := &fence{fs: fsys, files: []string{path.Join(private, "term"), path.Join(terms, id.String())}, name: name}
+// openFence loads the highest term that a drive has seen. The term is stored in privateDir on the drive, or in
+// fallbackDir if that is not writable: either disk may be full or broken while the other works.
+func openFence(fsys osfs.FS, fallbackDir, privateDir string, id fsapi.DriveID, name string) (*fence, error) {
+	f := &fence{fs: fsys, files: []string{path.Join(privateDir, "term"), path.Join(fallbackDir, id.String())}, name: name}
 	for _, file := range f.files {
 		t, err := f.readTerm(file)
 		if err != nil {
@@ -61,15 +62,15 @@ func (f *fence) readTerm(file string) (t Term, err error) {
 		return t, fsapi.Wrap(fsapi.IO, err, "read the term of drive "+f.name)
 	}
 	var r fenceRecord
-	if err := json.Unmarshal(b, &r); err != nil || r.Form != fenceFormat || r.Number == 0 {
+	if err := json.Unmarshal(b, &r); err != nil || r.Format != fenceFormat || r.Number == 0 {
 		return t, fsapi.Errorf(fsapi.Corrupt, "%s, which fences former leaders from drive %s, is damaged or from a newer release. If it is damaged and only one leader runs, remove it", file, f.name)
 	}
 	return r.Term, nil
 }
 
-// enter begins a mutation under term t, which it persists first if it is new. It returns fsapi.Fenced if another leader
+// beginMutation begins a mutation under term t, which it persists first if it is new. It returns fsapi.Fenced if another leader
 // has the same or a higher term. Call leave when the mutation ends.
-func (f *fence) enter(t Term) (leave func(), err error) {
+func (f *fence) beginMutation(t Term) (leave func(), err error) {
 	if t.Number == 0 || t.Leader == "" {
 		return nil, fsapi.Errorf(fsapi.Invalid, "a change of drive %s without a term", f.name)
 	}
@@ -94,7 +95,7 @@ func (f *fence) raiseTerm(t Term) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if t.Number <= f.term.Number {
-		return nil // lost a race; enter checks again
+		return nil // lost a race; beginMutation checks again
 	}
 	b, err := json.Marshal(fenceRecord{fenceFormat, t})
 	if err != nil {

@@ -13,8 +13,8 @@ import (
 // Permit is a capability to create blobs on a drive. The leader obtains it from the drive's server and passes it to a
 // node for an offloaded flush.
 type Permit struct {
-	Drive  fsapi.DriveID `json:"drive,string"`
-	Number uint64        `json:"number,string"` // random and unguessable
+	Drive fsapi.DriveID `json:"drive,string"`
+	Token uint64        `json:"number,string"` // random and unguessable
 }
 
 // newCapability returns an unguessable, nonzero number for a permit, ticket or handle.
@@ -36,12 +36,12 @@ type permitState struct {
 
 // NewPermit requests a permit for a drive that the leader has open on node n.
 func NewPermit(ctx context.Context, n Node, id fsapi.DriveID, t Term) (Permit, error) {
-	a, err := callNode(ctx, n, opPermit, &request{Drive: id, Term: t})
-	return Permit{id, a.Open}, err
+	a, err := callNode(ctx, n, opIssuePermit, &request{Drive: id, Term: t})
+	return Permit{id, a.Token}, err
 }
 
 func (l *Server) issuePermit(d *servedDrive, q *request) (*response, error) {
-	leave, err := d.fence.enter(q.Term)
+	leave, err := d.fence.beginMutation(q.Term)
 	if err != nil {
 		return nil, err
 	}
@@ -57,17 +57,17 @@ func (l *Server) issuePermit(d *servedDrive, q *request) (*response, error) {
 			delete(l.permits, n)
 		}
 	}
-	a := &response{Open: newCapability()}
-	l.permits[a.Open] = permitState{d, q.Term, now.Add(permitTTL)}
+	a := &response{Token: newCapability()}
+	l.permits[a.Token] = permitState{d, q.Term, now.Add(permitTTL)}
 	return a, nil
 }
 
-// Permitted returns a view of a drive that can read and create blobs, but not delete or replace them. It returns
+// DriveForPermit returns a view of a drive that can read and create blobs, but not delete or replace them. It returns
 // fsapi.Access if the permit is unknown or expired.
-func (l *Server) Permitted(p Permit) (drive.Drive, error) {
+func (l *Server) DriveForPermit(p Permit) (drive.Drive, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	found, ok := l.permits[p.Number]
+	found, ok := l.permits[p.Token]
 	if !ok || l.drives[p.Drive] != found.d || l.o.Clock.Now().After(found.expires) {
 		return nil, fsapi.Errorf(fsapi.Access, "the leader has not permitted this, or the permit has expired")
 	}
@@ -86,7 +86,7 @@ type permittedDrive struct {
 
 // Create implements drive.Drive.
 func (p permittedDrive) Create(ctx context.Context, name string, size int64) (drive.Writer, error) {
-	leave, err := p.d.fence.enter(p.term)
+	leave, err := p.d.fence.beginMutation(p.term)
 	if err != nil {
 		return nil, err
 	}
@@ -98,18 +98,20 @@ func (p permittedDrive) Create(ctx context.Context, name string, size int64) (dr
 	return permittedWriter{w, p.permitState}, nil
 }
 
-// permittedWriter commits only while the permit's term is current (D7).
+// permittedWriter commits only while the permit's term is current (fencing, D7).
 type permittedWriter struct {
 	drive.Writer
 	permitState
 }
 
-// Take implements drive.Taker.
-func (w permittedWriter) Take(p []byte, done func()) error { return drive.Give(w.Writer, p, done) }
+// WriteNoCopy implements drive.NoCopyWriter.
+func (w permittedWriter) WriteNoCopy(p []byte, done func()) error {
+	return drive.WriteNoCopy(w.Writer, p, done)
+}
 
 // Commit implements drive.Writer.
 func (w permittedWriter) Commit(ctx context.Context) error {
-	leave, err := w.d.fence.enter(w.term)
+	leave, err := w.d.fence.beginMutation(w.term)
 	if err != nil {
 		w.Abort()
 		return err

@@ -8,14 +8,14 @@ import (
 	"github.com/strakefs/strake/internal/backend/drive"
 )
 
-var _ drive.Ticketer = (*Drive)(nil)
+var _ drive.TicketIssuer = (*Drive)(nil)
 
 // ticketRevokeTimeout bounds the leader's wait for a revocation. An unresponsive node loses its connection, which
 // revokes its tickets too.
 const ticketRevokeTimeout = 5 * time.Second
 
-// Ticket implements drive.Ticketer.
-func (d *Drive) Ticket(ctx context.Context, a drive.Access) (drive.Ticket, func(used bool), error) {
+// Ticket implements drive.TicketIssuer.
+func (d *Drive) Ticket(ctx context.Context, a drive.BlobAccess) (drive.Ticket, func(used bool), error) {
 	c := driveCall{op: opReadTicket, verb: "issue a ticket for", q: request{Name: a.Name}, idempotent: true}
 	if a.Write {
 		c.op = opWriteTicket
@@ -24,7 +24,7 @@ func (d *Drive) Ticket(ctx context.Context, a drive.Access) (drive.Ticket, func(
 	if err != nil {
 		return drive.Ticket{}, nil, err
 	}
-	return drive.Ticket{Drive: d.o.Info.ID, Number: got.Ticket}, func(bool) {
+	return drive.Ticket{Drive: d.o.Info.ID, Token: got.Ticket}, func(bool) {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), ticketRevokeTimeout)
 		defer cancel()
 		_, _, _ = d.callWithRetry(ctx, driveCall{op: opEndTicket, verb: "end a ticket", q: request{Ticket: got.Ticket}})
@@ -33,7 +33,7 @@ func (d *Drive) Ticket(ctx context.Context, a drive.Access) (drive.Ticket, func(
 
 // Redeem returns a drive of another node on which only the ticket's blob can be read or created, through Server.TicketHandler.
 func Redeem(n Node, info drive.Info, t drive.Ticket) drive.Drive {
-	return &ticketClient{Drive: &directDrive{node: n, info: info, p: Permit{Drive: t.Drive, Number: t.Number}}, node: n, t: t}
+	return &ticketClient{Drive: &directDrive{node: n, info: info, permit: Permit{Drive: t.Drive, Token: t.Token}}, node: n, t: t}
 }
 
 type ticketClient struct {
@@ -43,7 +43,7 @@ type ticketClient struct {
 }
 
 func (d *ticketClient) call(ctx context.Context, op uint16, q request, into []byte) (a response, n int, err error) {
-	q.Drive, q.Open = d.t.Drive, d.t.Number
+	q.Drive, q.Token = d.t.Drive, d.t.Token
 	c, err := d.node.Bulk(ctx)
 	if err != nil {
 		return a, 0, err

@@ -26,10 +26,10 @@ type Options struct {
 	Node Node
 	Info drive.Info // ID selects the drive
 	// Owner is the store that must own the drive; an unowned drive is claimed for it. TakeOver claims it from any
-	// owner. Claiming is called before the owner record is written.
-	Owner    *identity.Owner
-	TakeOver bool
-	Claiming identity.Claiming
+	// owner. BeforeClaim is called before the owner record is written.
+	Owner       *identity.Owner
+	TakeOver    bool
+	BeforeClaim identity.ClaimHook
 	// Term returns the leader's current fencing term.
 	Term func() Term
 	// Reserve and Quota are as in dir.Options.
@@ -49,12 +49,12 @@ type Drive struct {
 	inspectOnly bool          // see Inspect
 	attaching   chan struct{} // a mutex for attach, whose wait a context can cancel
 
-	mu          sync.Mutex
-	handle      uint64              // from opAttach; guarded by mu
-	claim       *identity.Ownership // nil until the drive was opened; guarded by mu
-	atRiskSince time.Time           // see AtRisk; zero if clean; guarded by mu
-	closed      bool                // guarded by mu
-	fenced      error               // set once another leader has the drive; guarded by mu
+	mu           sync.Mutex
+	handle       uint64              // from opAttach; guarded by mu
+	ownership    *identity.Ownership // nil until the drive was opened; guarded by mu
+	uncleanSince time.Time           // see UncleanSince; zero if clean; guarded by mu
+	closed       bool                // guarded by mu
+	fenced       error               // set once another leader has the drive; guarded by mu
 }
 
 var (
@@ -80,7 +80,7 @@ func Inspect(n Node, info drive.Info) *Drive {
 // ReadOwner returns a drive's owner, or fsapi.NotExist if it has none. idle is the time since its user's last call, or
 // negative if it is closed or the node does not report it.
 func ReadOwner(ctx context.Context, n Node, id fsapi.DriveID) (owner identity.Owner, idle time.Duration, err error) {
-	a, err := callNode(ctx, n, opOwner, &request{Drive: id})
+	a, err := callNode(ctx, n, opReadOwner, &request{Drive: id})
 	if err != nil {
 		return owner, -1, err
 	}
@@ -93,19 +93,19 @@ func ReadOwner(ctx context.Context, n Node, id fsapi.DriveID) (owner identity.Ow
 
 // Offers lists the drives that a node serves.
 func Offers(ctx context.Context, n Node) ([]Offer, error) {
-	a, err := callNode(ctx, n, opList, &request{})
+	a, err := callNode(ctx, n, opListDrives, &request{})
 	return a.Offers, err
 }
 
 // HighestTerm returns the highest term that a drive has seen from any leader.
 func HighestTerm(ctx context.Context, n Node, id fsapi.DriveID) (fsapi.Fence, error) {
-	a, err := callNode(ctx, n, opHighest, &request{Drive: id})
+	a, err := callNode(ctx, n, opHighestTerm, &request{Drive: id})
 	return a.Term, err
 }
 
 // Release removes a drive's owner record, if owner's store owns the drive.
 func Release(ctx context.Context, n Node, id fsapi.DriveID, owner *identity.Owner, where string, t Term) error {
-	a, err := callNode(ctx, n, opOwner, &request{Drive: id})
+	a, err := callNode(ctx, n, opReadOwner, &request{Drive: id})
 	if err != nil {
 		return err
 	}
@@ -156,44 +156,44 @@ func (d *Drive) attach(ctx context.Context, staleHandle uint64) error {
 	}
 	defer func() { <-d.attaching }()
 	d.mu.Lock()
-	handle, claim := d.handle, d.claim
+	handle, ownership := d.handle, d.ownership
 	d.mu.Unlock()
 	if handle != staleHandle {
 		return nil
 	}
 	owner, found := d.o.Owner, ""
-	if claim != nil {
-		if err := claim.Verify(ctx, 0); err != nil {
+	if ownership != nil {
+		if err := ownership.Verify(ctx, 0); err != nil {
 			return err
 		}
 	} else {
-		a, err := callNode(ctx, d.o.Node, opOwner, &request{Drive: d.o.Info.ID})
+		a, err := callNode(ctx, d.o.Node, opReadOwner, &request{Drive: d.o.Info.ID})
 		if err != nil {
 			return err
 		}
 		found = a.Owner
 		now, err := parseOwner(found)
-		o := identity.OpenRequest{Owner: owner, Where: d.o.Info.Where, TakeOver: d.o.TakeOver, Claiming: d.o.Claiming}
+		o := identity.OpenRequest{Owner: owner, Where: d.o.Info.Where, TakeOver: d.o.TakeOver, BeforeClaim: d.o.BeforeClaim}
 		if _, err := o.Admit(ctx, now, err); err != nil {
 			return err
 		}
 	}
 	a, err := callNode(ctx, d.o.Node, opAttach, &request{Drive: d.o.Info.ID, Term: d.o.Term(), Attach: &attachParams{
-		Owner: string(identity.AppendOwner(nil, *owner)), Found: found, TakeOver: d.o.TakeOver && claim == nil,
+		Owner: string(identity.AppendOwner(nil, *owner)), ExpectedOwner: found, TakeOver: d.o.TakeOver && ownership == nil,
 		Name: d.o.Info.Name, Tier: d.o.Info.Tier, Reserve: d.o.Reserve, Quota: d.o.Quota,
 	}})
 	if err != nil {
 		return err
 	}
-	marked, err := parseOwner(a.Owner) // a full disk keeps the record from an earlier start of this store
+	recorded, err := parseOwner(a.Owner) // a full disk keeps the record from an earlier start of this store
 	if err != nil {
 		return err
 	}
-	if claim != nil && d.o.OnReopen != nil {
+	if ownership != nil && d.o.OnReopen != nil {
 		d.o.OnReopen()
 	}
-	d.recordAttach(a, marked)
-	if claim != nil && a.AtRisk != nil && d.o.OnUncleanRestart != nil {
+	d.recordAttach(a, recorded)
+	if ownership != nil && a.UncleanSince != nil && d.o.OnUncleanRestart != nil {
 		d.o.OnUncleanRestart(d)
 	}
 	return nil
@@ -202,14 +202,14 @@ func (d *Drive) attach(ctx context.Context, staleHandle uint64) error {
 func (d *Drive) recordAttach(a response, owner identity.Owner) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.handle, d.atRiskSince = a.Open, time.Time{}
-	if a.AtRisk != nil {
-		d.atRiskSince = *a.AtRisk
+	d.handle, d.uncleanSince = a.Token, time.Time{}
+	if a.UncleanSince != nil {
+		d.uncleanSince = *a.UncleanSince
 	}
-	if d.claim == nil {
+	if d.ownership == nil {
 		d.o.Owner = &owner
-		d.claim = identity.NewOwnership(&owner, d.o.Info.Where, time.Now, func(ctx context.Context) (identity.Owner, error) {
-			a, err := callNode(ctx, d.o.Node, opOwner, &request{Drive: d.o.Info.ID})
+		d.ownership = identity.NewOwnership(&owner, d.o.Info.Where, time.Now, func(ctx context.Context) (identity.Owner, error) {
+			a, err := callNode(ctx, d.o.Node, opReadOwner, &request{Drive: d.o.Info.ID})
 			if err != nil {
 				return identity.Owner{}, err
 			}
@@ -270,7 +270,7 @@ func (d *Drive) callWithRetry(ctx context.Context, c driveCall) (a response, n i
 
 func (d *Drive) callOnce(ctx context.Context, handle uint64, c *driveCall) (a response, n int, err error) {
 	q := c.q
-	q.Drive, q.Open, q.Class, q.Term = d.o.Info.ID, handle, classOf(ctx), d.o.Term()
+	q.Drive, q.Token, q.IOClass, q.Term = d.o.Info.ID, handle, classOf(ctx), d.o.Term()
 	q.Inspect = d.inspectOnly
 	connect := d.o.Node.Control
 	if c.bulk {
@@ -297,7 +297,7 @@ func (d *Drive) currentHandle(ctx context.Context) (uint64, error) {
 	case d.fenced != nil:
 		return 0, d.fenced
 	}
-	return d.handle, d.claim.Lost()
+	return d.handle, d.ownership.TakeoverError()
 }
 
 // callError adds drive and blob to an error, unless the server did. fsapi.Fenced makes the drive fail with
@@ -388,7 +388,7 @@ func (d *Drive) Stat(ctx context.Context, name string) (drive.Blob, error) {
 // List implements drive.Drive.
 func (d *Drive) List(ctx context.Context, prefix, after string, fn func(drive.Blob) error) error {
 	for more := true; more; {
-		a, _, err := d.callWithRetry(ctx, driveCall{op: opBlobs, verb: "list", q: request{Name: prefix, After: after}, idempotent: true})
+		a, _, err := d.callWithRetry(ctx, driveCall{op: opListBlobs, verb: "list", q: request{Name: prefix, After: after}, idempotent: true})
 		if err != nil {
 			return err
 		}
@@ -444,21 +444,21 @@ func (d *Drive) CheckOwner(ctx context.Context) error {
 	return err
 }
 
-// AtRisk implements drive.CrashTracker.
-func (d *Drive) AtRisk() (since time.Time, ok bool) {
+// UncleanSince implements drive.CrashTracker.
+func (d *Drive) UncleanSince() (since time.Time, ok bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.atRiskSince, !d.atRiskSince.IsZero()
+	return d.uncleanSince, !d.uncleanSince.IsZero()
 }
 
-// acknowledgeTimeout bounds AcknowledgeRisk. Without a reply the drive stays marked dirty, which only costs a verification.
+// acknowledgeTimeout bounds AcknowledgeUnclean. Without a reply the drive stays marked dirty, which only costs a verification.
 const acknowledgeTimeout = 5 * time.Second
 
-// AcknowledgeRisk implements drive.CrashTracker.
-func (d *Drive) AcknowledgeRisk() {
+// AcknowledgeUnclean implements drive.CrashTracker.
+func (d *Drive) AcknowledgeUnclean() {
 	ctx, cancel := context.WithTimeout(context.Background(), acknowledgeTimeout)
 	defer cancel()
-	_, _, _ = d.callWithRetry(ctx, driveCall{op: opAcknowledgeRisk, verb: "settle", idempotent: true})
+	_, _, _ = d.callWithRetry(ctx, driveCall{op: opAcknowledgeUnclean, verb: "settle", idempotent: true})
 }
 
 // closeTimeout bounds Close. The node closes the drive anyway when it stops.
@@ -468,7 +468,7 @@ const closeTimeout = 30 * time.Second
 func (d *Drive) Close() error {
 	d.mu.Lock()
 	wasClosed, handle := d.closed, d.handle
-	taken := d.fenced != nil || d.claim.Lost() != nil
+	taken := d.fenced != nil || d.ownership.TakeoverError() != nil
 	d.closed = true
 	d.mu.Unlock()
 	if wasClosed || handle == 0 || taken {

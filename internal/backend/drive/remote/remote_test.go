@@ -59,7 +59,7 @@ func newMachine(t testing.TB) *machine {
 func (m *machine) disk() string { return filepath.Join(m.dir, "disk") }
 
 func (m *machine) start() {
-	m.lender = remote.NewServer(remote.ServerOptions{FS: osfs.OS{}, Terms: filepath.Join(m.dir, "terms"), Clock: m.clock})
+	m.lender = remote.NewServer(remote.ServerOptions{FS: osfs.OS{}, FallbackTermDir: filepath.Join(m.dir, "terms"), Clock: m.clock})
 	m.lender.SetOffers([]remote.Offer{{ID: testID, Name: "one", Path: m.disk()}})
 	m.away = false
 }
@@ -124,7 +124,7 @@ type home struct {
 	term     remote.Term
 	owner    identity.Owner
 	takeOver bool
-	claiming identity.Claiming
+	claiming identity.ClaimHook
 	returned func(*remote.Drive)
 }
 
@@ -136,7 +136,7 @@ func (h home) open(m *machine) (*remote.Drive, error) {
 		h.term = remote.Term{Number: 1, Leader: "a"}
 	}
 	return remote.Open(m.t.Context(), remote.Options{
-		Node: m, Info: drive.Info{ID: testID, Name: "one", Kind: "node", Where: "n2:/disk"}, Owner: &h.owner, TakeOver: h.takeOver, Claiming: h.claiming,
+		Node: m, Info: drive.Info{ID: testID, Name: "one", Kind: "node", Where: "n2:/disk"}, Owner: &h.owner, TakeOver: h.takeOver, BeforeClaim: h.claiming,
 		Term: func() remote.Term { return h.term }, Reserve: -1, OnUncleanRestart: h.returned,
 	})
 }
@@ -259,13 +259,13 @@ func TestPermits(t *testing.T) {
 	defer c.Close()
 	p, err := remote.NewPermit(ctx, m, testID, term)
 	must(t, err)
-	near, err := m.lender.Permitted(p)
+	near, err := m.lender.DriveForPermit(p)
 	must(t, err)
-	far := remote.Push(third{m, c}, d.Info(), p)
-	if _, err := m.lender.Permitted(remote.Permit{Drive: testID, Number: p.Number + 2}); !errors.Is(err, fsapi.Access) {
+	far := remote.DirectWriter(third{m, c}, d.Info(), p)
+	if _, err := m.lender.DriveForPermit(remote.Permit{Drive: testID, Token: p.Token + 2}); !errors.Is(err, fsapi.Access) {
 		t.Errorf("a number that the home did not give: %v", err)
 	}
-	if err := drivetest.Put(ctx, remote.Push(third{m, c}, d.Info(), remote.Permit{Drive: testID, Number: 1}), "x", nil, 0, 1); !errors.Is(err, fsapi.Access) {
+	if err := drivetest.Put(ctx, remote.DirectWriter(third{m, c}, d.Info(), remote.Permit{Drive: testID, Token: 1}), "x", nil, 0, 1); !errors.Is(err, fsapi.Access) {
 		t.Errorf("the same from afar: %v", err)
 	}
 
@@ -289,7 +289,7 @@ func TestPermits(t *testing.T) {
 			t.Errorf("%s: written as an old home permitted", name)
 		}
 	}
-	if old, err := m.lender.Permitted(p2); err == nil && drivetest.Put(ctx, old, "old", nil, 0, 1) == nil {
+	if old, err := m.lender.DriveForPermit(p2); err == nil && drivetest.Put(ctx, old, "old", nil, 0, 1) == nil {
 		t.Error("begun as an old home permitted")
 	}
 	if _, err := remote.NewPermit(ctx, m, testID, term); !errors.Is(err, fsapi.Fenced) {
@@ -368,13 +368,13 @@ func TestRestart(t *testing.T) {
 	must(t, os.WriteFile(mark, dirty, 0o600)) // as after a power cut
 	m.start()
 	_, err = d.Stat(ctx, "a")
-	if _, risk := d.AtRisk(); err != nil || told != 1 || !risk {
+	if _, risk := d.UncleanSince(); err != nil || told != 1 || !risk {
 		t.Errorf("after a power cut: %v, told %d times, at risk: %v", err, told, risk)
 	}
-	d.AcknowledgeRisk()
+	d.AcknowledgeUnclean()
 	must(t, d.Close())
 	if d = (home{}).mustOpen(m); d != nil {
-		if _, risk := d.AtRisk(); risk {
+		if _, risk := d.UncleanSince(); risk {
 			t.Error("what was looked after is at risk still")
 		}
 	}
@@ -386,7 +386,7 @@ func TestOffers(t *testing.T) {
 	ctx, m := t.Context(), newMachine(t)
 	d := home{}.mustOpen(m)
 	offers, err := remote.Offers(ctx, m)
-	if err != nil || len(offers) != 1 || offers[0].ID != testID || !m.lender.Used(testID) {
+	if err != nil || len(offers) != 1 || offers[0].ID != testID || !m.lender.IsOpen(testID) {
 		t.Errorf("offers %+v, %v", offers, err)
 	}
 	must(t, os.Rename(m.disk(), m.disk()+".away"))
@@ -426,7 +426,7 @@ func TestPushAndPull(t *testing.T) {
 	defer c.Close()
 	p, err := remote.NewPermit(ctx, m, testID, term)
 	must(t, err)
-	to, from := remote.Push(third{m, c}, d.Info(), p), remote.Pull(third{m, c}, d.Info())
+	to, from := remote.DirectWriter(third{m, c}, d.Info(), p), remote.DirectReader(third{m, c}, d.Info())
 	for name, size := range map[string]int{"small": 1<<20 + 1, "large": 5<<20 + 1} {
 		want, got := bytes.Repeat([]byte("seven b"), size/7), make([]byte, size+1)
 		must(t, drivetest.Put(ctx, to, name, want, 0, 700_000))

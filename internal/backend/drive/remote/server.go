@@ -19,14 +19,14 @@ import (
 
 // ServerOptions configures NewServer.
 type ServerOptions struct {
-	FS     osfs.FS
-	Terms  string // fallback directory for the terms of drives that are not writable
-	Clock  clock.Clock
-	Buffer int // as in dir.Options
+	FS              osfs.FS
+	FallbackTermDir string // fallback directory for the terms of drives that are not writable
+	Clock           clock.Clock
+	Buffer          int // as in dir.Options
 }
 
 // Server exports this node's directories as drives. A drive has one valid handle at a time, and every mutation passes
-// its fence (D7). Safe for concurrent use.
+// its fence (fencing, D7). Safe for concurrent use.
 type Server struct {
 	o ServerOptions
 
@@ -68,8 +68,8 @@ func (l *Server) Offers() []Offer {
 	return l.offers
 }
 
-// Used reports whether a leader has a drive open.
-func (l *Server) Used(id fsapi.DriveID) bool {
+// IsOpen reports whether a leader has a drive open.
+func (l *Server) IsOpen(id fsapi.DriveID) bool {
 	l.mu.Lock()
 	d := l.drives[id]
 	l.mu.Unlock()
@@ -94,7 +94,7 @@ func (l *Server) Close() error {
 }
 
 // Handler returns the handler for one connection from the leader.
-func (l *Server) Handler() rpc.Handler { return &leaderConn{l: l} }
+func (l *Server) Handler() rpc.Handler { return &leaderConn{server: l} }
 
 // findDrive returns a served drive and its offer, or fsapi.NoDevice.
 func (l *Server) findDrive(id fsapi.DriveID) (*servedDrive, Offer, error) {
@@ -107,7 +107,7 @@ func (l *Server) findDrive(id fsapi.DriveID) (*servedDrive, Offer, error) {
 	o := l.offers[i]
 	d := l.drives[id]
 	if d == nil {
-		f, err := openFence(l.o.FS, l.o.Terms, dir.Private(o.Path), id, o.Name)
+		f, err := openFence(l.o.FS, l.o.FallbackTermDir, dir.Private(o.Path), id, o.Name)
 		if err != nil {
 			return nil, o, err
 		}
@@ -139,7 +139,7 @@ func (l *Server) attach(d *servedDrive, o Offer, q *request) (*response, error) 
 	if err != nil {
 		return nil, err
 	}
-	leave, err := d.fence.enter(q.Term)
+	leave, err := d.fence.beginMutation(q.Term)
 	if err != nil {
 		return nil, err
 	}
@@ -157,7 +157,7 @@ func (l *Server) attach(d *servedDrive, o Offer, q *request) (*response, error) 
 			if found != (identity.Owner{}) {
 				text = string(identity.AppendOwner(nil, found))
 			}
-			if text != a.Found {
+			if text != a.ExpectedOwner {
 				return fsapi.Errorf(fsapi.Busy, "drive %s was just claimed by another server", a.Name)
 			}
 			return nil
@@ -166,22 +166,22 @@ func (l *Server) attach(d *servedDrive, o Offer, q *request) (*response, error) 
 	if err != nil {
 		return nil, err
 	}
-	out := &response{Open: newCapability()}
+	out := &response{Token: newCapability()}
 	if out.Owner, err = l.ownerRecord(o); err != nil {
 		return nil, errors.Join(err, open.Close())
 	}
-	if since, risk := open.AtRisk(); risk {
-		out.AtRisk = &since
+	if since, risk := open.UncleanSince(); risk {
+		out.UncleanSince = &since
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.open, d.handle, d.lastUsed = open, out.Open, time.Now()
+	d.open, d.handle, d.lastUsed = open, out.Token, time.Now()
 	return out, nil
 }
 
 // release closes a drive and removes its owner record.
 func (l *Server) release(d *servedDrive, o Offer, q *request) error {
-	leave, err := d.fence.enter(q.Term)
+	leave, err := d.fence.beginMutation(q.Term)
 	if err != nil {
 		return err
 	}

@@ -17,65 +17,66 @@ type ticketState struct {
 	open   *dir.Drive
 	fence  *fence
 	term   Term
-	class  uint8 // the leader's I/O class: the bearer cannot choose how much of the reserve it uses
+	class  uint8 // the leader's I/O class, so that the bearer cannot choose how much reserved space it uses
 	name   string
 	write  bool
 }
 
 // issueTicket handles opReadTicket and opWriteTicket.
 func (s *leaderConn) issueTicket(_ context.Context, open *dir.Drive, q *request, c *rpc.Call) (*response, []byte, error) {
-	d, _, err := s.l.findDrive(q.Drive)
+	d, _, err := s.server.findDrive(q.Drive)
 	if err != nil {
 		return nil, nil, err
 	}
 	a := &response{Ticket: newCapability()}
-	s.l.mu.Lock()
-	defer s.l.mu.Unlock()
-	s.l.tickets[drive.Ticket{Drive: q.Drive, Number: a.Ticket}] = &ticketState{
-		issuer: s, open: open, fence: d.fence, term: q.Term, class: q.Class, name: q.Name, write: c.Op == opWriteTicket,
+	s.server.mu.Lock()
+	defer s.server.mu.Unlock()
+	s.server.tickets[drive.Ticket{Drive: q.Drive, Token: a.Ticket}] = &ticketState{
+		issuer: s, open: open, fence: d.fence, term: q.Term, class: q.IOClass, name: q.Name, write: c.Op == opWriteTicket,
 	}
 	return a, nil, nil
 }
 
 func (s *leaderConn) endTicket(_ context.Context, _ *dir.Drive, q *request, _ *rpc.Call) (*response, []byte, error) {
-	s.l.mu.Lock()
-	defer s.l.mu.Unlock()
-	delete(s.l.tickets, drive.Ticket{Drive: q.Drive, Number: q.Ticket})
+	s.server.mu.Lock()
+	defer s.server.mu.Unlock()
+	delete(s.server.tickets, drive.Ticket{Drive: q.Drive, Token: q.Ticket})
 	return nil, nil, nil
 }
 
 // Close aborts the connection's writers and revokes its tickets.
 func (s *leaderConn) Close() error {
-	s.l.mu.Lock()
-	maps.DeleteFunc(s.l.tickets, func(_ drive.Ticket, t *ticketState) bool { return t.issuer == s })
-	s.l.mu.Unlock()
+	s.server.mu.Lock()
+	maps.DeleteFunc(s.server.tickets, func(_ drive.Ticket, t *ticketState) bool { return t.issuer == s })
+	s.server.mu.Unlock()
 	return s.writerTable.Close()
 }
 
 var errNoTicket = fsapi.Errorf(fsapi.Access, "the leader has issued no ticket for this, or the ticket has ended")
 
-// Ticketed returns a local drive for the bearer of a ticket. It does no I/O. Calls fail with fsapi.Access unless the
+// DriveForTicket returns a local drive for the bearer of a ticket. It does no I/O. Calls fail with fsapi.Access unless the
 // ticket covers them, and with fsapi.Fenced once another leader has the drive.
-func (l *Server) Ticketed(info drive.Info, t drive.Ticket) drive.Drive {
-	return ticketedDrive{l: l, info: info, t: t}
+func (l *Server) DriveForTicket(info drive.Info, t drive.Ticket) drive.Drive {
+	return ticketedDrive{server: l, info: info, ticket: t}
 }
 
 type ticketedDrive struct {
 	readOnlyDrive // wraps no drive; it only rejects mutations
-	l             *Server
+	server        *Server
 	info          drive.Info
-	t             drive.Ticket
+	ticket        drive.Ticket
 }
 
-// authorize checks that the ticket covers a call, and enters the fence with its term (D7).
+// authorize checks that the ticket covers a call and that its term is still current (fencing, D7). No newer leader can
+// take the drive until leave is called.
 func (d ticketedDrive) authorize(name string, write bool) (t *ticketState, leave func(), err error) {
-	d.l.mu.Lock()
-	t = d.l.tickets[d.t]
-	d.l.mu.Unlock()
+	d.server.mu.Lock()
+	t = d.server.tickets[d.ticket]
+	d.server.mu.Unlock()
 	if t == nil || t.name != name || t.write != write {
 		return nil, nil, errNoTicket
 	}
-	leave, err = t.fence.enter(t.term)
+	leave, err = t.fence.beginMutation(t.term)
 	return t, leave, err
 }
 
@@ -133,8 +134,10 @@ type ticketedWriter struct {
 	name string
 }
 
-// Take implements drive.Taker.
-func (w ticketedWriter) Take(p []byte, done func()) error { return drive.Give(w.Writer, p, done) }
+// WriteNoCopy implements drive.NoCopyWriter.
+func (w ticketedWriter) WriteNoCopy(p []byte, done func()) error {
+	return drive.WriteNoCopy(w.Writer, p, done)
+}
 
 // Commit implements drive.Writer.
 func (w ticketedWriter) Commit(ctx context.Context) error {
@@ -148,12 +151,12 @@ func (w ticketedWriter) Commit(ctx context.Context) error {
 }
 
 // TicketHandler returns the handler for one connection from a node that uses tickets.
-func (l *Server) TicketHandler() rpc.Handler { return ticketConn{&permitConn{l: l}} }
+func (l *Server) TicketHandler() rpc.Handler { return ticketConn{&permitConn{server: l}} }
 
-// ticketConn checks tickets, and leaves calls on open writers to permitConn.
+// ticketConn checks tickets. It leaves writes, commits and aborts of open writers to permitConn, which has the writer table.
 type ticketConn struct{ *permitConn }
 
-// Call implements rpc.Handler. A request's Open is the number of the ticket.
+// Call implements rpc.Handler. A request's Token is that of the ticket.
 func (r ticketConn) Call(ctx context.Context, c *rpc.Call) (rpc.Reply, error) {
 	if c.Op != opRead && c.Op != opStat && c.Op != opCreate {
 		return r.permitConn.Call(ctx, c)
@@ -162,7 +165,7 @@ func (r ticketConn) Call(ctx context.Context, c *rpc.Call) (rpc.Reply, error) {
 	if err := decode(c.Head, &q); err != nil {
 		return rpc.Reply{}, err
 	}
-	d := r.l.Ticketed(drive.Info{ID: q.Drive}, drive.Ticket{Drive: q.Drive, Number: q.Open})
+	d := r.server.DriveForTicket(drive.Info{ID: q.Drive}, drive.Ticket{Drive: q.Drive, Token: q.Token})
 	if c.Op == opRead {
 		return serveRead(ctx, d, &q, c, maxTransferBytes)
 	}

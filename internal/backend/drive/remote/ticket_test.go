@@ -22,7 +22,7 @@ func (r redeemer) Control(context.Context) (*rpc.Client, error) { return r.c, ni
 func (r redeemer) Bulk(context.Context) (*rpc.Client, error)    { return r.c, nil }
 
 // ticket has the leader issue a ticket, and is the drive as another node has it then.
-func (m *machine) ticket(d drive.Drive, a drive.Access) (bearer drive.Drive, end func(bool)) {
+func (m *machine) ticket(d drive.Drive, a drive.BlobAccess) (bearer drive.Drive, end func(bool)) {
 	m.t.Helper()
 	ticket, end, err := drive.IssueTicket(m.t.Context(), d, a)
 	must(m.t, err)
@@ -55,7 +55,7 @@ func TestTicketCoversOneBlob(t *testing.T) {
 	data := bytes.Repeat([]byte("sealed "), 400_000)
 	must(t, begin(t, d, "seg/other", []byte("secret")).Commit(ctx))
 
-	writer, end := m.ticket(d, drive.Access{Name: "seg/a", Size: int64(len(data)), Write: true})
+	writer, end := m.ticket(d, drive.BlobAccess{Name: "seg/a", Size: int64(len(data)), Write: true})
 	must(t, begin(t, writer, "seg/a", data).Commit(ctx))
 	_, err := writer.Create(ctx, "seg/b", 1)
 	refused(t, "another name", err, fsapi.Access)
@@ -68,7 +68,7 @@ func TestTicketCoversOneBlob(t *testing.T) {
 		t.Errorf("the drive counts %d bytes written", n)
 	}
 
-	reader, end := m.ticket(d, drive.Access{Name: "seg/a"})
+	reader, end := m.ticket(d, drive.BlobAccess{Name: "seg/a"})
 	got := make([]byte, len(data)+1)
 	if n, err := reader.ReadAt(ctx, "seg/a", 0, got); !errors.Is(err, io.EOF) || !bytes.Equal(got[:n], data) {
 		t.Errorf("%d of %d bytes were read: %v", n, len(data), err)
@@ -98,7 +98,7 @@ func TestTicketEnds(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			m := newMachine(t)
-			bearer, end := m.ticket(home{}.mustOpen(m), drive.Access{Name: "seg/a", Write: true})
+			bearer, end := m.ticket(home{}.mustOpen(m), drive.BlobAccess{Name: "seg/a", Write: true})
 			w := begin(t, bearer, "seg/a", []byte("late"))
 			c.then(m, end)
 			refused(t, "the commit", w.Commit(t.Context()), c.want)
@@ -109,11 +109,11 @@ func TestTicketEnds(t *testing.T) {
 	t.Run("with the leader's connection", func(t *testing.T) {
 		m := newMachine(t)
 		d := home{}.mustOpen(m)
-		ticket, _, err := d.Ticket(t.Context(), drive.Access{Name: "seg/a", Write: true})
+		ticket, _, err := d.Ticket(t.Context(), drive.BlobAccess{Name: "seg/a", Write: true})
 		must(t, err)
 		m.cut()
 		m.serve.Wait()
-		_, err = m.lender.Ticketed(d.Info(), ticket).Create(t.Context(), "seg/a", 1)
+		_, err = m.lender.DriveForTicket(d.Info(), ticket).Create(t.Context(), "seg/a", 1)
 		refused(t, "a write", err, fsapi.Access)
 	})
 }
@@ -122,7 +122,7 @@ func TestTicketEnds(t *testing.T) {
 func TestLimitedDriveIssuesNoTickets(t *testing.T) {
 	d := home{}.mustOpen(newMachine(t))
 	for _, o := range []limit.Options{{Read: 1 << 20}, {Write: 1 << 20}, {Calls: 4}} {
-		_, _, err := limit.New(d, o).Ticket(t.Context(), drive.Access{Name: "seg/a"})
+		_, _, err := limit.New(d, o).Ticket(t.Context(), drive.BlobAccess{Name: "seg/a"})
 		refused(t, "a ticket", err, fsapi.NotSupported)
 	}
 }

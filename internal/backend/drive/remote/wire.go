@@ -12,100 +12,103 @@ import (
 	"github.com/strakefs/strake/internal/transport/rpc"
 )
 
-// The calls. Append only.
+// The opcodes of the drive protocol, which doc.go describes. Append only. Those without a comment are methods of
+// drive.Drive, drive.Writer and the optional drive interfaces.
 const (
-	opList            = 1 // list the served drives; returns Offers
-	opOwner           = 2 // returns Owner, the owner record, which is empty for an unowned drive
-	opAttach          = 3
-	opDetach          = 4
-	opRelease         = 5 // remove the owner record
-	opCreate          = 6
-	opWrite           = 7
-	opCommit          = 8
-	opAbort           = 9
-	opRead            = 10
-	opStat            = 11
-	opBlobs           = 12 // a page of a listing
-	opDelete          = 13
-	opCapacity        = 14
-	opReplace         = 15
-	opCheckOwner      = 16
-	opAcknowledgeRisk = 17
-	opHighest         = 18 // the highest term that a drive has seen
-	opPermit          = 19 // Open is the number of a permit
-	opPull            = 20 // opRead for a node that serves clients
-	opPut             = 21 // opCreate, opWrite and opCommit in one, for a node with a permit
-	listPageSize      = 1000
-	maxTransferBytes  = 1 << 20 // read or written by one call
+	opListDrives         = 1 // returns Offers
+	opReadOwner          = 2 // returns Owner, the owner record, which is empty for an unowned drive
+	opAttach             = 3 // open the drive; returns its handle in Token
+	opDetach             = 4 // close it
+	opRelease            = 5 // remove the owner record
+	opCreate             = 6
+	opWrite              = 7
+	opCommit             = 8
+	opAbort              = 9
+	opRead               = 10
+	opStat               = 11
+	opListBlobs          = 12 // a page of a listing
+	opDelete             = 13
+	opCapacity           = 14
+	opReplace            = 15
+	opCheckOwner         = 16
+	opAcknowledgeUnclean = 17
+	opHighestTerm        = 18 // the highest term that a drive has seen
+	opIssuePermit        = 19 // returns the Token of a Permit, with which another node may create blobs
+	opDirectRead         = 20 // opRead for a node that serves clients
+	opPut                = 21 // opCreate, opWrite and opCommit in one, for a node with a permit
+	// Limits, not opcodes.
+	listPageSize     = 1000
+	maxTransferBytes = 1 << 20 // size into which transfers are split; also limits ticketed reads
 )
 
-// The calls about tickets.
+// The opcodes that issue and revoke a drive.Ticket, the capability for one blob.
 const (
 	opReadTicket  = 30 // for Name; returns Ticket
 	opWriteTicket = 31
 	opEndTicket   = 32
 )
 
-// request is the head of every call.
+// request is the JSON header of a call. Blob data follows it raw.
 type request struct {
-	Drive   fsapi.DriveID `json:"drive,omitempty,string"`
-	Open    uint64        `json:"open,omitempty"` // the handle from opAttach, or a permit or ticket number
-	Term    Term          `json:"term,omitzero"`  // checked for mutations
-	Class   uint8         `json:"class,omitempty"`
-	Name    string        `json:"name,omitempty"`
-	Names   []string      `json:"names,omitempty"` // for a batch opDelete, which ignores missing blobs
-	After   string        `json:"after,omitempty"`
-	Off     int64         `json:"off,omitempty"`
-	Size    int64         `json:"size,omitempty"`
-	Writer  uint64        `json:"writer,omitempty"`
-	Attach  *attachParams `json:"attach,omitempty"`
-	Ticket  uint64        `json:"ticket,omitempty"`
-	Inspect bool          `json:"look,omitempty"` // read without a handle; older servers return fsapi.BadHandle
+	Drive    fsapi.DriveID `json:"drive,omitempty,string"`
+	Token    uint64        `json:"open,omitempty"` // authorizes the call: the handle from opAttach, or the token of a permit or ticket
+	Term     Term          `json:"term,omitzero"`  // checked for mutations
+	IOClass  uint8         `json:"class,omitempty"`
+	Name     string        `json:"name,omitempty"`
+	Names    []string      `json:"names,omitempty"` // for a batch opDelete, which ignores missing blobs
+	After    string        `json:"after,omitempty"`
+	Off      int64         `json:"off,omitempty"`
+	Size     int64         `json:"size,omitempty"`
+	WriterID uint64        `json:"writer,omitempty"`
+	Attach   *attachParams `json:"attach,omitempty"`
+	Ticket   uint64        `json:"ticket,omitempty"`
+	Inspect  bool          `json:"look,omitempty"` // read without a handle; older servers return fsapi.BadHandle
 }
 
-// response is the head of every reply that has one.
+// response is the JSON header of a reply.
 type response struct {
-	Offers   []Offer         `json:"offers,omitempty"`
-	Owner    string          `json:"owner,omitempty"`
-	Open     uint64          `json:"open,omitempty"`
-	AtRisk   *time.Time      `json:"at_risk,omitempty"` // see drive.CrashTracker; absent if clean
-	Writer   uint64          `json:"writer,omitempty"`
-	Ticket   uint64          `json:"ticket,omitempty"`
-	Blobs    []drive.Blob    `json:"blobs,omitempty"`
-	More     bool            `json:"more,omitempty"`
-	Capacity *drive.Capacity `json:"capacity,omitempty"`
-	Term     fsapi.Fence     `json:"term,omitempty"`
-	Idle     *time.Duration  `json:"idle_ns,omitempty"` // for opOwner: time since the last call; absent if the drive is closed
+	Offers       []Offer         `json:"offers,omitempty"`
+	Owner        string          `json:"owner,omitempty"`
+	Token        uint64          `json:"open,omitempty"`
+	UncleanSince *time.Time      `json:"at_risk,omitempty"` // see drive.CrashTracker; absent if clean
+	WriterID     uint64          `json:"writer,omitempty"`
+	Ticket       uint64          `json:"ticket,omitempty"`
+	Blobs        []drive.Blob    `json:"blobs,omitempty"`
+	More         bool            `json:"more,omitempty"`
+	Capacity     *drive.Capacity `json:"capacity,omitempty"`
+	Term         fsapi.Fence     `json:"term,omitempty"`
+	Idle         *time.Duration  `json:"idle_ns,omitempty"` // for opReadOwner: time since the last call; absent if the drive is closed
 }
 
 // attachParams holds the arguments of opAttach.
 type attachParams struct {
-	Owner    string `json:"owner"`           // the owner record to write
-	Found    string `json:"found,omitempty"` // the record that the leader saw, which must be unchanged
-	TakeOver bool   `json:"take_over,omitempty"`
-	Name     string `json:"name"`
-	Tier     string `json:"tier"`
-	Reserve  int64  `json:"reserve,omitempty"`
-	Quota    int64  `json:"quota,omitempty"`
+	Owner         string `json:"owner"`           // the owner record to write
+	ExpectedOwner string `json:"found,omitempty"` // the record that the leader saw, which must be unchanged
+	TakeOver      bool   `json:"take_over,omitempty"`
+	Name          string `json:"name"`
+	Tier          string `json:"tier"`
+	Reserve       int64  `json:"reserve,omitempty"`
+	Quota         int64  `json:"quota,omitempty"`
 }
 
-// Offer describes a drive that a node serves. Its settings are for the leader; the server applies none of them.
+// Offer advertises a drive that a node serves, with its settings from config.Drive. The leader applies them, not the
+// server. ReadCacheBytes is how much of this drive's data may be cached elsewhere.
 type Offer struct {
-	ID       fsapi.DriveID `json:"id,string"` // 0 if the drive is unavailable
-	Name     string        `json:"name"`
-	Path     string        `json:"path"`
-	Tier     string        `json:"tier"`
-	Domain   string        `json:"domain,omitempty"`
-	Reserve  int64         `json:"reserve,omitempty"`
-	Quota    int64         `json:"quota,omitempty"`
-	Rate     int64         `json:"rate,omitempty"`
-	Calls    int           `json:"calls,omitempty"`
-	Deadline time.Duration `json:"deadline_ns,omitempty"`
-	Spindown bool          `json:"spindown,omitempty"`
-	Cache    int64         `json:"cache,omitempty"`
-	FS       string        `json:"fs,omitempty"`   // identifies the file system within the node
-	Disk     string        `json:"disk,omitempty"` // identifies the disk within the node
-	Error    string        `json:"error,omitempty"`
+	ID             fsapi.DriveID `json:"id,string"` // 0 if the drive is unavailable
+	Name           string        `json:"name"`
+	Path           string        `json:"path"`
+	Tier           string        `json:"tier"`
+	FailureDomain  string        `json:"domain,omitempty"`
+	ReserveBytes   int64         `json:"reserve,omitempty"`
+	QuotaBytes     int64         `json:"quota,omitempty"`
+	BytesPerSecond int64         `json:"rate,omitempty"`
+	MaxInFlight    int           `json:"calls,omitempty"`
+	Timeout        time.Duration `json:"deadline_ns,omitempty"`
+	Spindown       bool          `json:"spindown,omitempty"`
+	ReadCacheBytes int64         `json:"cache,omitempty"`
+	FS             string        `json:"fs,omitempty"`   // identifies the file system within the node
+	Disk           string        `json:"disk,omitempty"` // identifies the disk within the node
+	Error          string        `json:"error,omitempty"`
 
 	RateSchedule string `json:"rate_schedule,omitempty"`
 }
@@ -116,7 +119,8 @@ type Term struct {
 	Leader string      `json:"home"` // distinguishes leaders with the same number
 }
 
-// Bits of request.Class, which carries the context's I/O class (see drive.Background).
+// Bits of request.IOClass: a call's priority and its access to reserved space (see drive.Background, drive.Reclaiming
+// and drive.Essential).
 const (
 	classBackground = 1 << iota
 	classReclaiming

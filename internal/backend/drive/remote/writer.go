@@ -52,12 +52,12 @@ func (d *Drive) createOnce(ctx context.Context, name string, size int64) (w *wri
 		return w, err
 	}
 	a, err := w.call(ctx, opCreate, request{Size: size}, nil)
-	w.id = a.Writer
+	w.id = a.WriterID
 	return w, err
 }
 
 func (w *writer) call(ctx context.Context, op uint16, q request, data []byte) (a response, err error) {
-	q.Drive, q.Open, q.Term, q.Class, q.Name, q.Writer = w.d.o.Info.ID, w.handle, w.d.o.Term(), w.class, w.name, w.id
+	q.Drive, q.Token, q.Term, q.IOClass, q.Name, q.WriterID = w.d.o.Info.ID, w.handle, w.d.o.Term(), w.class, w.name, w.id
 	a, _, err = roundTrip(ctx, w.client, op, &q, data, nil)
 	return a, markServerError(ctx, err)
 }

@@ -30,19 +30,19 @@ func (ws *writerTable) add(w drive.Writer) (*response, error) {
 	}
 	id := newCapability()
 	ws.all[id] = w
-	return &response{Writer: id}, nil
+	return &response{WriterID: id}, nil
 }
 
 // get returns the request's writer, and removes it from the table if last is set.
 func (ws *writerTable) get(q *request, last bool) (drive.Writer, error) {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
-	w := ws.all[q.Writer]
+	w := ws.all[q.WriterID]
 	if w == nil {
 		return nil, fsapi.Errorf(fsapi.Invalid, "write %s: the writer has ended", q.Name)
 	}
 	if last {
-		delete(ws.all, q.Writer)
+		delete(ws.all, q.WriterID)
 	}
 	return w, nil
 }
@@ -88,7 +88,7 @@ func (ws *writerTable) abort(q *request) {
 // permitConn serves writes from a node that has permits.
 type permitConn struct {
 	writerTable
-	l *Server
+	server *Server
 }
 
 // directConn adds reads and single-call writes, for nodes that serve clients.
@@ -102,7 +102,7 @@ var _ rpc.Handler = (*permitConn)(nil)
 // DirectHandler returns the handler for one connection from a node that serves clients. That node may read the drives
 // that a leader has open, and write with permits. authorize is called before each call and may reject the node.
 func (l *Server) DirectHandler(authorize func() error) rpc.Handler {
-	return directConn{&permitConn{l: l}, authorize}
+	return directConn{&permitConn{server: l}, authorize}
 }
 
 // Call implements rpc.Handler.
@@ -110,15 +110,15 @@ func (t directConn) Call(ctx context.Context, c *rpc.Call) (rpc.Reply, error) {
 	if err := t.authorize(); err != nil && c.Op != opAbort {
 		return rpc.Reply{}, err
 	}
-	if c.Op != opPull && c.Op != opPut {
+	if c.Op != opDirectRead && c.Op != opPut {
 		return t.permitConn.Call(ctx, c)
 	}
 	var q request
 	if err := decode(c.Head, &q); err != nil {
 		return rpc.Reply{}, err
 	}
-	if ctx = withClass(ctx, q.Class); c.Op == opPull {
-		return t.pull(ctx, &q, c)
+	if ctx = withClass(ctx, q.IOClass); c.Op == opDirectRead {
+		return t.read(ctx, &q, c)
 	}
 	return rpc.Reply{}, t.put(ctx, &q, c.Data)
 }
@@ -134,7 +134,7 @@ func (t *permitConn) Call(ctx context.Context, c *rpc.Call) (rpc.Reply, error) {
 		return rpc.Reply{}, err
 	}
 	a := &response{}
-	switch ctx = withClass(ctx, q.Class); c.Op {
+	switch ctx = withClass(ctx, q.IOClass); c.Op {
 	case opCreate:
 		var w drive.Writer
 		if w, err = t.create(context.WithoutCancel(ctx), &q); err == nil { // the writer outlives the call
@@ -157,7 +157,7 @@ func (t *permitConn) Call(ctx context.Context, c *rpc.Call) (rpc.Reply, error) {
 }
 
 func (t *permitConn) create(ctx context.Context, q *request) (drive.Writer, error) {
-	d, err := t.l.Permitted(Permit{q.Drive, q.Open})
+	d, err := t.server.DriveForPermit(Permit{q.Drive, q.Token})
 	if err != nil {
 		return nil, err
 	}
@@ -178,8 +178,8 @@ func (t directConn) put(ctx context.Context, q *request, data []byte) error {
 	return w.Commit(ctx)
 }
 
-func (t directConn) pull(ctx context.Context, q *request, c *rpc.Call) (rpc.Reply, error) {
-	d, err := t.l.ReadOnlyDrive(q.Drive)
+func (t directConn) read(ctx context.Context, q *request, c *rpc.Call) (rpc.Reply, error) {
+	d, err := t.server.ReadOnlyDrive(q.Drive)
 	if err != nil {
 		return rpc.Reply{}, err
 	}

@@ -22,12 +22,12 @@ func (s State) String() string { return [...]string{"online", "suspect", "offlin
 
 // Status is a drive's state and its cause.
 type Status struct {
-	State    State
-	Since    time.Time // of the state
-	Failures int       // in a row
-	Last     error     // the last failure, or nil
-	RetryAt  time.Time // time of the next probe; zero while online
-	Stuck    int       // abandoned calls that have not returned
+	State      State
+	Since      time.Time // of the state
+	Failures   int       // in a row
+	LastErr    error     // the last failure, or nil
+	RetryAt    time.Time // time of the next probe; zero while online
+	StuckCalls int       // abandoned calls that have not returned
 }
 
 // Cause strips the drive and the call from an error, for messages that already name them. Advice from lower layers is kept.
@@ -49,7 +49,7 @@ func Cause(err error) error {
 type Change struct {
 	From, To State
 	At       time.Time
-	Why      error // the failure, or nil if the drive is online again
+	Cause    error // the failure, or nil if the drive is online again
 }
 
 // breaker is a drive's circuit breaker (Nygard, "Release It!", 2007). While it is open, it lets one probe through per
@@ -81,11 +81,11 @@ func (b *breaker) admit(now time.Time, read bool) (probe bool, err error) {
 	defer b.mu.Unlock()
 	wait := b.probing || now.Before(b.status.RetryAt)
 	switch {
-	case b.status.State == Online, wait && read && b.opts.ReadWhileSuspect && fsapi.KindOf(b.status.Last) == fsapi.IO:
+	case b.status.State == Online, wait && read && b.opts.ReadWhileSuspect && fsapi.KindOf(b.status.LastErr) == fsapi.IO:
 		return false, nil
 	case wait:
 		// Keep the code of the last failure, but not its kind: this call did not time out.
-		return false, fsapi.Codef(fsapi.NoDevice, fsapi.CodeOf(b.status.Last), "unreachable since %s: %v", b.status.Since.UTC().Format(time.RFC3339), Cause(b.status.Last))
+		return false, fsapi.Codef(fsapi.NoDevice, fsapi.CodeOf(b.status.LastErr), "unreachable since %s: %v", b.status.Since.UTC().Format(time.RFC3339), Cause(b.status.LastErr))
 	}
 	b.probing = true
 	return true, nil
@@ -114,14 +114,14 @@ func (b *breaker) applyOutcome(now time.Time, probe bool, v verdict, err error) 
 		s.Failures = 0
 		b.setState(Online, now, nil)
 	case v == unhealthy && s.State == Online:
-		s.Last = err
-		if s.Failures++; s.Failures >= b.opts.Failures || fsapi.KindOf(err) == fsapi.NoDevice { // the drive is missing: no call can succeed
+		s.LastErr = err
+		if s.Failures++; s.Failures >= b.opts.MaxFailures || fsapi.KindOf(err) == fsapi.NoDevice { // the drive is missing: no call can succeed
 			b.coolDown, b.suspectSince = b.opts.CoolDown, now
 			b.setState(Suspect, now, err)
 			s.RetryAt = now.Add(b.coolDown)
 		}
 	case v == unhealthy && probe:
-		s.Last = err
+		s.LastErr = err
 		s.Failures++
 		if fsapi.KindOf(err) != fsapi.NoDevice { // probing a missing drive is cheap, and it may return at any time
 			b.coolDown = min(2*b.coolDown, b.opts.MaxCoolDown)
@@ -131,7 +131,7 @@ func (b *breaker) applyOutcome(now time.Time, probe bool, v verdict, err error) 
 		}
 		s.RetryAt = now.Add(b.coolDown)
 	case v == unhealthy: // a read that ReadWhileSuspect let through
-		s.Last = err
+		s.LastErr = err
 	}
 }
 

@@ -15,7 +15,7 @@ var errStopped = errors.New("listing stopped")
 // List implements drive.Drive. The underlying drive lists in its own goroutine, and the timeout applies to each blob.
 // fn runs in the caller's goroutine, without a timeout, and never after List has returned.
 func (d *Drive) List(ctx context.Context, prefix, after string, fn func(drive.Blob) error) error {
-	c := driveCall{d: d, op: List, name: prefix, timeout: d.opts.Other}
+	c := driveCall{d: d, op: List, name: prefix, timeout: d.opts.OtherTimeout}
 	if err := c.begin(ctx); err != nil {
 		return err
 	}

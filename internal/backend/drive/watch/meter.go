@@ -45,8 +45,8 @@ type Stats struct {
 	Errors int64 // failed calls, except for NotExist, Exist and cancellation
 	Bytes  int64 // read or written
 	// Latency is an exponentially weighted moving average with weight 1/8, like TCP's round-trip time (RFC 6298).
-	Latency time.Duration
-	Took    [Buckets]int64 // latency histogram
+	Latency   time.Duration
+	Histogram [Buckets]int64 // of latencies
 }
 
 // Stats returns the metrics of a class.
@@ -87,7 +87,7 @@ func (m *meter) add(took time.Duration, err error) {
 	for limit := FirstBucket; n < Buckets-1 && took > limit; n++ {
 		limit *= 2
 	}
-	s.Took[n]++
+	s.Histogram[n]++
 }
 
 func isDriveError(err error) bool {

@@ -24,11 +24,11 @@ type stream struct {
 var _ drive.Streamer = (*Drive)(nil)
 
 // Stream implements drive.Streamer. If the underlying drive cannot stream, it reads the whole range at once.
-// Options.Read bounds opening and each Next.
+// Options.ReadTimeout bounds opening and each Next.
 func (d *Drive) Stream(ctx context.Context, name string, off, n int64) (drive.Stream, error) {
 	s := &stream{d: d, name: name}
 	s.ctx, s.cancel = context.WithCancel(ctx)
-	c := driveCall{d: d, op: Read, name: name, timeout: d.opts.Read, bytes: int(n)}
+	c := driveCall{d: d, op: Read, name: name, timeout: d.opts.ReadTimeout, bytes: int(n)}
 	in, err := runWithTimeout(ctx, c, func(context.Context) (drive.Stream, error) {
 		// The stream outlives this call, so it gets s.ctx.
 		in, err := drive.OpenStream(s.ctx, d.inner, name, off, n)
@@ -54,7 +54,7 @@ func closeAbandoned(s drive.Stream) {
 
 // Next implements drive.Stream.
 func (s *stream) Next(n int) ([]byte, error) {
-	c := driveCall{d: s.d, op: Read, name: s.name, timeout: s.d.opts.Read, continuation: true}
+	c := driveCall{d: s.d, op: Read, name: s.name, timeout: s.d.opts.ReadTimeout, continuation: true}
 	if s.err != nil {
 		return nil, c.errorf(fsapi.Closed, "the stream is done: "+s.err.Error())
 	}
@@ -73,7 +73,7 @@ func (s *stream) Next(n int) ([]byte, error) {
 	return p, err
 }
 
-// Close implements drive.Stream. It waits at most Options.Read.
+// Close implements drive.Stream. It waits at most Options.ReadTimeout.
 func (s *stream) Close() {
 	if s.err != nil {
 		return
@@ -84,7 +84,7 @@ func (s *stream) Close() {
 		s.in.Close()
 		return
 	}
-	c := driveCall{d: s.d, op: Read, name: s.name, timeout: s.d.opts.Read, continuation: true}
+	c := driveCall{d: s.d, op: Read, name: s.name, timeout: s.d.opts.ReadTimeout, continuation: true}
 	_, _ = runWithTimeout(context.WithoutCancel(s.ctx), c, func(context.Context) (none, error) {
 		s.in.Close()
 		return none{}, nil

@@ -6,7 +6,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/drive"
 )
 
-var _ drive.Ticketer = (*Drive)(nil)
+var _ drive.TicketIssuer = (*Drive)(nil)
 
 // issuedTicket holds the results of drive.IssueTicket.
 type issuedTicket struct {
@@ -14,10 +14,10 @@ type issuedTicket struct {
 	end    func(used bool)
 }
 
-// Ticket implements drive.Ticketer. Like Create, a write ticket is refused while an abandoned deletion could remove the
-// new blob. The bytes of a used ticket count in this drive's metrics.
-func (d *Drive) Ticket(ctx context.Context, a drive.Access) (drive.Ticket, func(used bool), error) {
-	c, transferOp := driveCall{d: d, op: Stat, name: a.Name, timeout: d.opts.Other, maySkipIO: true}, Read
+// Ticket implements drive.TicketIssuer. Like Create, a write ticket is refused while an abandoned deletion could remove
+// the new blob. The bytes of a used ticket count in this drive's metrics.
+func (d *Drive) Ticket(ctx context.Context, a drive.BlobAccess) (drive.Ticket, func(used bool), error) {
+	c, transferOp := driveCall{d: d, op: Stat, name: a.Name, timeout: d.opts.OtherTimeout, maySkipIO: true}, Read
 	if a.Write {
 		c.op, c.modifies, transferOp = Create, []string{a.Name}, Write
 	}

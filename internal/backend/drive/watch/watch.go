@@ -30,32 +30,33 @@ import (
 
 // Defaults of Options: for a disk or a NAS. A bucket's own attempts take longer.
 const (
-	DefaultRead         = 30 * time.Second
-	DefaultWrite        = time.Minute
-	DefaultCommit       = 2 * time.Minute
-	DefaultOther        = 30 * time.Second
-	DefaultMaxStuck     = 64
-	DefaultFailures     = 5
-	DefaultCoolDown     = time.Second
-	DefaultMaxCoolDown  = time.Minute
-	DefaultOfflineAfter = 2 * time.Minute
+	DefaultReadTimeout   = 30 * time.Second
+	DefaultWriteTimeout  = time.Minute
+	DefaultCommitTimeout = 2 * time.Minute
+	DefaultOtherTimeout  = 30 * time.Second
+	DefaultMaxStuck      = 64
+	DefaultMaxFailures   = 5
+	DefaultCoolDown      = time.Second
+	DefaultMaxCoolDown   = time.Minute
+	DefaultOfflineAfter  = 2 * time.Minute
 )
 
 // Options configures timeouts and the circuit breaker. Zero fields take the defaults.
 type Options struct {
-	// Read bounds ReadAt; Write bounds each MiB of a Write; Commit bounds Commit and Replace; Other bounds all other
-	// calls, and each step of a listing.
-	Read, Write, Commit, Other time.Duration
-	// Upload, if set, replaces Write and Commit for writers that queue behind other uploads and detect stalls themselves.
-	Upload time.Duration
+	// ReadTimeout bounds ReadAt; WriteTimeout each MiB of a Write; CommitTimeout, Commit and Replace; OtherTimeout most
+	// other calls, and each step of a listing.
+	ReadTimeout, WriteTimeout, CommitTimeout, OtherTimeout time.Duration
+	// UploadTimeout, if set, replaces WriteTimeout and CommitTimeout for writers that queue behind other uploads and
+	// detect stalls themselves.
+	UploadTimeout time.Duration
 	// ReadWaits and WriteWaits, if set, count the underlying drive's waits for a rate limit. A transfer does not time
 	// out while its count rises, since the drive is not at fault.
 	ReadWaits, WriteWaits func() int64
 	// MaxStuck is the number of abandoned calls at which new calls fail fast.
 	MaxStuck int
-	// Failures is the number of consecutive timeouts or fsapi.IO errors that make a drive suspect. One fsapi.NoDevice
+	// MaxFailures is the number of consecutive timeouts or fsapi.IO errors that make a drive suspect. One fsapi.NoDevice
 	// suffices.
-	Failures int
+	MaxFailures int
 	// CoolDown is the delay before a suspect drive is probed. It doubles after each failed probe, up to MaxCoolDown,
 	// except after fsapi.NoDevice.
 	CoolDown, MaxCoolDown time.Duration
@@ -73,12 +74,12 @@ type Options struct {
 }
 
 func (o *Options) setDefaults() {
-	o.Read = cmp.Or(o.Read, DefaultRead)
-	o.Write = cmp.Or(o.Write, DefaultWrite)
-	o.Commit = cmp.Or(o.Commit, DefaultCommit)
-	o.Other = cmp.Or(o.Other, DefaultOther)
+	o.ReadTimeout = cmp.Or(o.ReadTimeout, DefaultReadTimeout)
+	o.WriteTimeout = cmp.Or(o.WriteTimeout, DefaultWriteTimeout)
+	o.CommitTimeout = cmp.Or(o.CommitTimeout, DefaultCommitTimeout)
+	o.OtherTimeout = cmp.Or(o.OtherTimeout, DefaultOtherTimeout)
 	o.MaxStuck = cmp.Or(o.MaxStuck, DefaultMaxStuck)
-	o.Failures = cmp.Or(o.Failures, DefaultFailures)
+	o.MaxFailures = cmp.Or(o.MaxFailures, DefaultMaxFailures)
 	o.CoolDown = cmp.Or(o.CoolDown, DefaultCoolDown)
 	o.MaxCoolDown = cmp.Or(o.MaxCoolDown, DefaultMaxCoolDown)
 	o.OfflineAfter = cmp.Or(o.OfflineAfter, DefaultOfflineAfter)
@@ -118,7 +119,7 @@ func (d *Drive) Info() drive.Info { return d.inner.Info() }
 // Status returns the drive's health.
 func (d *Drive) Status() Status {
 	s := d.breaker.currentStatus()
-	s.Stuck = int(d.stuck.Load())
+	s.StuckCalls = int(d.stuck.Load())
 	return s
 }
 
@@ -141,7 +142,7 @@ func (d *Drive) ProbeNow(ctx context.Context) error {
 // ReadAt implements drive.Drive.
 func (d *Drive) ReadAt(ctx context.Context, name string, off int64, p []byte) (int, error) {
 	buf := d.getBuffer(len(p))
-	c := driveCall{d: d, op: Read, name: name, timeout: d.opts.Read, bytes: len(p)}
+	c := driveCall{d: d, op: Read, name: name, timeout: d.opts.ReadTimeout, bytes: len(p)}
 	n, err := runWithTimeout(ctx, c, func(ctx context.Context) (int, error) {
 		return d.inner.ReadAt(ctx, name, off, *buf)
 	}, func(int) { d.buffers.Put(buf) })
@@ -166,7 +167,7 @@ func (d *Drive) getBuffer(n int) *[]byte {
 
 // Stat implements drive.Drive.
 func (d *Drive) Stat(ctx context.Context, name string) (drive.Blob, error) {
-	return runWithTimeout(ctx, driveCall{d: d, op: Stat, name: name, timeout: d.opts.Other}, func(ctx context.Context) (drive.Blob, error) {
+	return runWithTimeout(ctx, driveCall{d: d, op: Stat, name: name, timeout: d.opts.OtherTimeout}, func(ctx context.Context) (drive.Blob, error) {
 		return d.inner.Stat(ctx, name)
 	}, nil)
 }
@@ -176,16 +177,16 @@ type none struct{}
 
 // Delete implements drive.Drive.
 func (d *Drive) Delete(ctx context.Context, name string) error {
-	_, err := runWithTimeout(ctx, driveCall{d: d, op: Delete, name: name, timeout: d.opts.Other, modifies: []string{name}}, func(ctx context.Context) (none, error) {
+	_, err := runWithTimeout(ctx, driveCall{d: d, op: Delete, name: name, timeout: d.opts.OtherTimeout, modifies: []string{name}}, func(ctx context.Context) (none, error) {
 		return none{}, d.inner.Delete(ctx, name)
 	}, nil)
 	return err
 }
 
-// DeleteMany implements drive.BatchDeleter. Its timeout is Options.Commit per 100 names.
+// DeleteMany implements drive.BatchDeleter. Its timeout is Options.CommitTimeout per 100 names.
 func (d *Drive) DeleteMany(ctx context.Context, names []string) error {
 	names = append([]string(nil), names...)
-	c := driveCall{d: d, op: Delete, name: "many", timeout: d.opts.Commit * time.Duration(1+len(names)/100), modifies: names}
+	c := driveCall{d: d, op: Delete, name: "many", timeout: d.opts.CommitTimeout * time.Duration(1+len(names)/100), modifies: names}
 	_, err := runWithTimeout(ctx, c, func(ctx context.Context) (none, error) {
 		return none{}, drive.DeleteMany(ctx, d.inner, names)
 	}, nil)
@@ -194,7 +195,7 @@ func (d *Drive) DeleteMany(ctx context.Context, names []string) error {
 
 // Capacity implements drive.Drive.
 func (d *Drive) Capacity(ctx context.Context) (drive.Capacity, error) {
-	return runWithTimeout(ctx, driveCall{d: d, op: Capacity, timeout: d.opts.Other, maySkipIO: true}, d.inner.Capacity, nil)
+	return runWithTimeout(ctx, driveCall{d: d, op: Capacity, timeout: d.opts.OtherTimeout, maySkipIO: true}, d.inner.Capacity, nil)
 }
 
 // Replace implements drive.Drive.
@@ -202,7 +203,7 @@ func (d *Drive) Replace(ctx context.Context, name string, data []byte) error {
 	if len(data) <= drive.MaxReplace { // the drive rejects more
 		data = append([]byte(nil), data...)
 	}
-	_, err := runWithTimeout(ctx, driveCall{d: d, op: Replace, name: name, timeout: d.opts.Commit, bytes: len(data), modifies: []string{name}}, func(ctx context.Context) (none, error) {
+	_, err := runWithTimeout(ctx, driveCall{d: d, op: Replace, name: name, timeout: d.opts.CommitTimeout, bytes: len(data), modifies: []string{name}}, func(ctx context.Context) (none, error) {
 		return none{}, d.inner.Replace(ctx, name, data)
 	}, nil)
 	if err == nil {
@@ -211,9 +212,9 @@ func (d *Drive) Replace(ctx context.Context, name string, data []byte) error {
 	return err
 }
 
-// Close implements drive.Drive. It waits at most Options.Commit.
+// Close implements drive.Drive. It waits at most Options.CommitTimeout.
 func (d *Drive) Close() error {
-	_, err := runWithTimeout(context.Background(), driveCall{d: d, op: Close, timeout: d.opts.Commit, maySkipIO: true, bypassBreaker: true}, func(context.Context) (none, error) {
+	_, err := runWithTimeout(context.Background(), driveCall{d: d, op: Close, timeout: d.opts.CommitTimeout, maySkipIO: true, bypassBreaker: true}, func(context.Context) (none, error) {
 		return none{}, d.inner.Close()
 	}, nil)
 	return err

@@ -135,30 +135,30 @@ func calls(ctx context.Context, o watch.Options) map[string]struct {
 		call  func(d drive.Drive) error
 	}
 	return map[string]row{
-		"read": {o.Read, func(d drive.Drive) error {
+		"read": {o.ReadTimeout, func(d drive.Drive) error {
 			_, err := d.ReadAt(ctx, "x", 0, make([]byte, 1))
 			return err
 		}},
-		"stat": {o.Other, func(d drive.Drive) error {
+		"stat": {o.OtherTimeout, func(d drive.Drive) error {
 			_, err := d.Stat(ctx, "x")
 			return err
 		}},
-		"create": {o.Other, func(d drive.Drive) error {
+		"create": {o.OtherTimeout, func(d drive.Drive) error {
 			_, err := d.Create(ctx, "x", 0)
 			return err
 		}},
-		"list":    {o.Other, func(d drive.Drive) error { return d.List(ctx, "", "", func(drive.Blob) error { return nil }) }},
-		"delete":  {o.Other, func(d drive.Drive) error { return d.Delete(ctx, "x") }},
-		"replace": {o.Commit, func(d drive.Drive) error { return d.Replace(ctx, "x", []byte("y")) }},
-		"measure": {o.Other, func(d drive.Drive) error {
+		"list":    {o.OtherTimeout, func(d drive.Drive) error { return d.List(ctx, "", "", func(drive.Blob) error { return nil }) }},
+		"delete":  {o.OtherTimeout, func(d drive.Drive) error { return d.Delete(ctx, "x") }},
+		"replace": {o.CommitTimeout, func(d drive.Drive) error { return d.Replace(ctx, "x", []byte("y")) }},
+		"measure": {o.OtherTimeout, func(d drive.Drive) error {
 			_, err := d.Capacity(ctx)
 			return err
 		}},
-		"close": {o.Commit, func(d drive.Drive) error { return d.Close() }},
+		"close": {o.CommitTimeout, func(d drive.Drive) error { return d.Close() }},
 	}
 }
 
-var short = watch.Options{Read: time.Second, Write: 2 * time.Second, Commit: 3 * time.Second, Other: 4 * time.Second}
+var short = watch.Options{ReadTimeout: time.Second, WriteTimeout: 2 * time.Second, CommitTimeout: 3 * time.Second, OtherTimeout: 4 * time.Second}
 
 // made is a watched drive with the blob "x".
 func made(t *testing.T, o watch.Options) (*watch.Drive, *hanging) {
@@ -179,12 +179,12 @@ func TestHangsNobody(t *testing.T) {
 				if took := time.Since(start); took != c.limit || !errors.Is(err, fsapi.TimedOut) || !strings.Contains(err.Error(), "nas") {
 					t.Errorf("after %v: %v", took, err)
 				}
-				if n := d.Status().Stuck; n != 1 {
+				if n := d.Status().StuckCalls; n != 1 {
 					t.Errorf("%d calls are stuck", n)
 				}
 				h.letGo()
 				synctest.Wait()
-				if n := d.Status().Stuck; n != 0 {
+				if n := d.Status().StuckCalls; n != 0 {
 					t.Errorf("%d calls are stuck after they came back", n)
 				}
 			})
@@ -228,7 +228,7 @@ func TestWriterHangs(t *testing.T) {
 				h.hang()
 				start := time.Now()
 				w.Abort()
-				if took := time.Since(start); took != short.Write {
+				if took := time.Since(start); took != short.WriteTimeout {
 					t.Errorf("abort took %v", took)
 				}
 			}
@@ -251,7 +251,7 @@ func TestWriterHangs(t *testing.T) {
 // a write or commit may take, and nothing else.
 func TestUploadsHaveTheirOwnTime(t *testing.T) {
 	patient := short
-	patient.Upload = time.Hour
+	patient.UploadTimeout = time.Hour
 	const wait = 30 * time.Minute
 	write := func(t *testing.T, step string, call func(d *watch.Drive, w drive.Writer) error, want bool) {
 		synctest.Test(t, func(t *testing.T) {
@@ -267,7 +267,7 @@ func TestUploadsHaveTheirOwnTime(t *testing.T) {
 		})
 	}
 	write(t, "write", func(_ *watch.Drive, w drive.Writer) error { _, err := w.Write([]byte("x")); return err }, true)
-	write(t, "take", func(_ *watch.Drive, w drive.Writer) error { return drive.Give(w, []byte("x"), func() {}) }, true)
+	write(t, "take", func(_ *watch.Drive, w drive.Writer) error { return drive.WriteNoCopy(w, []byte("x"), func() {}) }, true)
 	write(t, "commit", func(_ *watch.Drive, w drive.Writer) error { return w.Commit(context.Background()) }, true)
 	write(t, "replace", func(d *watch.Drive, _ drive.Writer) error { return d.Replace(context.Background(), "y", nil) }, false)
 	write(t, "close", func(d *watch.Drive, _ drive.Writer) error { return d.Close() }, false)
@@ -281,14 +281,14 @@ func TestGivenMemoryStaysGiven(t *testing.T) {
 		w, err := d.Create(t.Context(), "new", 0)
 		must(t, err)
 		back := 0
-		must(t, drive.Give(w, make([]byte, 1<<20-1), func() { back++ }))
+		must(t, drive.WriteNoCopy(w, make([]byte, 1<<20-1), func() { back++ }))
 		if back != 1 {
 			t.Errorf("memory that was written came back %d times", back)
 		}
 		h.hang()
 		start := time.Now()
-		err = drive.Give(w, make([]byte, 2<<20), func() { back++ })
-		if took := time.Since(start); !errors.Is(err, fsapi.TimedOut) || took != 3*short.Write || back != 1 {
+		err = drive.WriteNoCopy(w, make([]byte, 2<<20), func() { back++ })
+		if took := time.Since(start); !errors.Is(err, fsapi.TimedOut) || took != 3*short.WriteTimeout || back != 1 {
 			t.Errorf("after %v: %v; memory came back %d times", took, err, back)
 		}
 		if err := w.Commit(t.Context()); !errors.Is(err, fsapi.Closed) {
@@ -365,7 +365,7 @@ func TestStreamIsNobodyElses(t *testing.T) {
 		must(t, h.Replace(t.Context(), "y", []byte("mine")))
 		h.hang()
 		start := time.Now()
-		if _, err := d.Stream(t.Context(), "x", 0, 4); !errors.Is(err, fsapi.TimedOut) || time.Since(start) != short.Read {
+		if _, err := d.Stream(t.Context(), "x", 0, 4); !errors.Is(err, fsapi.TimedOut) || time.Since(start) != short.ReadTimeout {
 			t.Errorf("after %v: %v", time.Since(start), err)
 		}
 		h.mu.Lock()
@@ -382,7 +382,7 @@ func TestStreamIsNobodyElses(t *testing.T) {
 		if string(p) != "mine" {
 			t.Errorf("the bytes became %q", p)
 		}
-		if n := d.Status().Stuck; n != 0 {
+		if n := d.Status().StuckCalls; n != 0 {
 			t.Errorf("%d calls are stuck after they came back", n)
 		}
 	})
@@ -421,7 +421,7 @@ func TestStreamHangs(t *testing.T) {
 		must(t, err)
 		h.hang()
 		start := time.Now()
-		if _, err := in.Next(1); !errors.Is(err, fsapi.TimedOut) || time.Since(start) != short.Read {
+		if _, err := in.Next(1); !errors.Is(err, fsapi.TimedOut) || time.Since(start) != short.ReadTimeout {
 			t.Errorf("after %v: %v", time.Since(start), err)
 		}
 		if _, err := in.Next(1); !errors.Is(err, fsapi.Closed) {
@@ -433,7 +433,7 @@ func TestStreamHangs(t *testing.T) {
 		}
 		h.letGo()
 		synctest.Wait()
-		if n := d.Status().Stuck; n != 0 || below.closed != 1 {
+		if n := d.Status().StuckCalls; n != 0 || below.closed != 1 {
 			t.Errorf("%d calls are stuck after they came back; closed %d times", n, below.closed)
 		}
 	})
@@ -445,9 +445,9 @@ func TestStates(t *testing.T) {
 		var log []string
 		start := time.Now()
 		o := watch.Options{
-			Failures: 3, CoolDown: time.Second, MaxCoolDown: 4 * time.Second, OfflineAfter: 10 * time.Second,
+			MaxFailures: 3, CoolDown: time.Second, MaxCoolDown: 4 * time.Second, OfflineAfter: 10 * time.Second,
 			OnChange: func(c watch.Change) {
-				log = append(log, fmt.Sprintf("%v %s %s %v", c.At.Sub(start), c.From, c.To, c.Why != nil))
+				log = append(log, fmt.Sprintf("%v %s %s %v", c.At.Sub(start), c.From, c.To, c.Cause != nil))
 			},
 		}
 		below := fault.New(mem.New(mem.Options{}), nil, nil)
@@ -520,7 +520,7 @@ func TestBadPlaces(t *testing.T) {
 			return o
 		})
 		p := make([]byte, 1)
-		for range 3 * watch.DefaultFailures {
+		for range 3 * watch.DefaultMaxFailures {
 			if _, err := d.ReadAt(t.Context(), "bad", 0, p); !errors.Is(err, answer) {
 				t.Fatal(err)
 			}
@@ -583,7 +583,7 @@ func TestEmptyPlaceIsTriedOften(t *testing.T) {
 func TestOneTries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o := short
-		o.Failures, o.CoolDown = 1, time.Second
+		o.MaxFailures, o.CoolDown = 1, time.Second
 		d, h := made(t, o)
 		h.hang()
 		if _, err := d.Stat(t.Context(), "x"); !errors.Is(err, fsapi.TimedOut) {
@@ -613,13 +613,13 @@ func TestOneTries(t *testing.T) {
 func TestStuckIsBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o := short
-		o.MaxStuck, o.Failures = 5, 1000
+		o.MaxStuck, o.MaxFailures = 5, 1000
 		d, h := made(t, o)
 		h.hang()
 		for range 20 {
 			d.Stat(t.Context(), "x")
 		}
-		if n := d.Status().Stuck; n != 5 {
+		if n := d.Status().StuckCalls; n != 5 {
 			t.Errorf("%d calls are stuck", n)
 		}
 		if _, err := d.Stat(t.Context(), "x"); !errors.Is(err, fsapi.NoDevice) {
@@ -652,8 +652,8 @@ func TestStats(t *testing.T) {
 		if s.Calls != 101 || s.Errors != 1 || s.Bytes != 1000 || s.Latency < 8*time.Millisecond || s.Latency > 10*time.Millisecond {
 			t.Errorf("%+v", s)
 		}
-		if s.Took[0] != 1 || s.Took[8] != 100 { // 64 µs · 2^8 = 16 ms
-			t.Errorf("histogram %v", s.Took)
+		if s.Histogram[0] != 1 || s.Histogram[8] != 100 { // 64 µs · 2^8 = 16 ms
+			t.Errorf("histogram %v", s.Histogram)
 		}
 		must(t, drivetest.Put(t.Context(), d, "y", make([]byte, 3<<20), 0, 3<<20))
 		if s := d.Stats(watch.Write); s.Bytes != 3<<20 {

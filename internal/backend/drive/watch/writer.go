@@ -24,7 +24,7 @@ type writer struct {
 
 // Create implements drive.Drive.
 func (d *Drive) Create(ctx context.Context, name string, size int64) (drive.Writer, error) {
-	c := driveCall{d: d, op: Create, name: name, timeout: d.opts.Other, maySkipIO: true, modifies: []string{name}}
+	c := driveCall{d: d, op: Create, name: name, timeout: d.opts.OtherTimeout, maySkipIO: true, modifies: []string{name}}
 	in, err := runWithTimeout(ctx, c, func(below context.Context) (drive.Writer, error) {
 		// The writer outlives this call, so it gets the caller's ctx.
 		return d.inner.Create(ctx, name, size)
@@ -57,7 +57,7 @@ func (w *writer) Write(p []byte) (int, error) {
 		k := min(len(p)-done, maxWriteBytes)
 		w.buf = append(w.buf[:0], p[done:done+k]...)
 		buf := w.buf
-		n, err := w.runCall(w.ctx, driveCall{d: w.d, op: Write, name: w.name, timeout: cmp.Or(w.d.opts.Upload, w.d.opts.Write), maySkipIO: true, bytes: k}, func(context.Context) (int, error) {
+		n, err := w.runCall(w.ctx, driveCall{d: w.d, op: Write, name: w.name, timeout: cmp.Or(w.d.opts.UploadTimeout, w.d.opts.WriteTimeout), maySkipIO: true, bytes: k}, func(context.Context) (int, error) {
 			return w.in.Write(buf)
 		})
 		done += n
@@ -68,10 +68,10 @@ func (w *writer) Write(p []byte) (int, error) {
 	}
 }
 
-// Take implements drive.Taker. Its timeout is Options.Write per MiB.
-func (w *writer) Take(p []byte, done func()) error {
-	c := driveCall{d: w.d, op: Write, name: w.name, timeout: cmp.Or(w.d.opts.Upload, w.d.opts.Write*time.Duration(1+len(p)/maxWriteBytes)), maySkipIO: true, bytes: len(p)}
-	_, err := w.runCall(w.ctx, c, func(context.Context) (int, error) { return 0, drive.Give(w.in, p, done) })
+// WriteNoCopy implements drive.NoCopyWriter. Its timeout is Options.WriteTimeout per MiB.
+func (w *writer) WriteNoCopy(p []byte, done func()) error {
+	c := driveCall{d: w.d, op: Write, name: w.name, timeout: cmp.Or(w.d.opts.UploadTimeout, w.d.opts.WriteTimeout*time.Duration(1+len(p)/maxWriteBytes)), maySkipIO: true, bytes: len(p)}
+	_, err := w.runCall(w.ctx, c, func(context.Context) (int, error) { return 0, drive.WriteNoCopy(w.in, p, done) })
 	if err == nil {
 		w.d.ops[Write].addBytes(len(p))
 	}
@@ -80,7 +80,7 @@ func (w *writer) Take(p []byte, done func()) error {
 
 // Commit implements drive.Writer.
 func (w *writer) Commit(ctx context.Context) error {
-	_, err := w.runCall(ctx, driveCall{d: w.d, op: Commit, name: w.name, timeout: cmp.Or(w.d.opts.Upload, w.d.opts.Commit), modifies: []string{w.name}}, func(below context.Context) (int, error) {
+	_, err := w.runCall(ctx, driveCall{d: w.d, op: Commit, name: w.name, timeout: cmp.Or(w.d.opts.UploadTimeout, w.d.opts.CommitTimeout), modifies: []string{w.name}}, func(below context.Context) (int, error) {
 		return 0, w.in.Commit(below)
 	})
 	if err != nil && w.err == nil {
@@ -89,12 +89,12 @@ func (w *writer) Commit(ctx context.Context) error {
 	return err
 }
 
-// Abort implements drive.Writer. It waits at most Options.Write.
+// Abort implements drive.Writer. It waits at most Options.WriteTimeout.
 func (w *writer) Abort() {
 	if w.err != nil {
 		return
 	}
-	_, _ = w.runCall(context.WithoutCancel(w.ctx), driveCall{d: w.d, op: Write, name: w.name, timeout: w.d.opts.Write, maySkipIO: true, bypassBreaker: true}, func(context.Context) (int, error) {
+	_, _ = w.runCall(context.WithoutCancel(w.ctx), driveCall{d: w.d, op: Write, name: w.name, timeout: w.d.opts.WriteTimeout, maySkipIO: true, bypassBreaker: true}, func(context.Context) (int, error) {
 		w.in.Abort()
 		return 0, nil
 	})

@@ -15,7 +15,7 @@ import (
 )
 
 func full(s object.Store, dir string) Options {
-	return Options{Objects: s, Key: testKey, FS: osfs.OS{}, Dir: dir, FenceCheck: -1, Log: slog.New(slog.DiscardHandler)}
+	return Options{Objects: s, Key: testKey, FS: osfs.OS{}, Dir: dir, FenceCheckInterval: -1, Log: slog.New(slog.DiscardHandler)}
 }
 
 // BenchmarkBucket is the suite of all engines, over a store that answers at once.

@@ -8,8 +8,8 @@ import (
 // sealedTable is the upload body of a local table. It encrypts pages on demand and adds them to the cache. Encryption
 // is deterministic, so a retried upload sends the same bytes.
 type sealedTable struct {
-	t *table
-	r *remoteTable
+	local  *table
+	remote *remoteTable
 
 	mu        sync.Mutex
 	pageIndex int64  // guarded by mu
@@ -34,10 +34,10 @@ func (s *sealedTable) ReadAt(p []byte, off int64) (n int, err error) {
 // bytesAt returns the object's bytes from off to the end of the header or page that contains off.
 func (s *sealedTable) bytesAt(off int64) ([]byte, error) {
 	if off < headerLen {
-		return s.r.head[off:], nil
+		return s.remote.header[off:], nil
 	}
 	page := (off - headerLen) / (pageLen + tagLen)
-	if page >= pageCount(s.r.size) {
+	if page >= pageCount(s.remote.size) {
 		return nil, io.EOF
 	}
 	sealed, err := s.sealPage(page)
@@ -54,11 +54,11 @@ func (s *sealedTable) sealPage(page int64) ([]byte, error) {
 	if s.page != nil && s.pageIndex == page {
 		return s.page, nil
 	}
-	plain := make([]byte, s.r.pageSize(page), s.r.pageSize(page)+tagLen)
-	if n, err := s.t.readAt(plain, page*pageLen); n < len(plain) {
+	plain := make([]byte, s.remote.pageSize(page), s.remote.pageSize(page)+tagLen)
+	if n, err := s.local.readAt(plain, page*pageLen); n < len(plain) {
 		return nil, err
 	}
-	s.pageIndex, s.page = page, s.r.aead.Seal(plain[:0], nonce(page), plain, s.r.head)
-	s.r.c.putOnDisk(s.r.ref.salt, s.page, page)
+	s.pageIndex, s.page = page, s.remote.aead.Seal(plain[:0], nonce(page), plain, s.remote.header)
+	s.remote.cache.putOnDisk(s.remote.ref.salt, s.page, page)
 	return s.page, nil
 }

@@ -35,8 +35,8 @@ func opened(t testing.TB, b *mem.Bucket) object.Store {
 // small makes memtables rotate and checkpoints happen within a short history.
 func small(s object.Store, fs osfs.FS) Options {
 	return Options{
-		Objects: s, Key: testKey, FS: fs, Dir: "/cache/kv", Holder: "test", MemTableBytes: 256 << 10, CacheBytes: 1 << 20,
-		CheckpointBytes: 64 << 10, CheckpointObjects: 20, GarbageAge: 1, FenceCheck: -1, Log: slog.New(slog.DiscardHandler),
+		Objects: s, Key: testKey, FS: fs, Dir: "/cache/kv", WriterName: "test", MemTableBytes: 256 << 10, CacheBytes: 1 << 20,
+		CheckpointBytes: 64 << 10, CheckpointObjects: 20, GarbageAge: 1, FenceCheckInterval: -1, Log: slog.New(slog.DiscardHandler),
 	}
 }
 

@@ -30,19 +30,19 @@ const memoryPages = 128
 // readErrorDelay delays the error of a failed read.
 const readErrorDelay = time.Second
 
-// pageCache caches pages of remote tables: a few in memory, and up to limit bytes on disk, where it evicts whole tables
-// in LRU order. Pages stay sealed on disk, so every read is authenticated, and a page damaged by a crash or a bad disk
-// is fetched again.
+// pageCache caches pages of remote tables: a few in memory, and about maxDiskBytes on disk, where it evicts whole
+// tables in LRU order. Pages stay sealed (encrypted and authenticated) on disk, so a page damaged by a crash or a bad
+// disk is detected and fetched again.
 //
 // Only close takes cacheFile.mu while holding mu.
 type pageCache struct {
-	fs      osfs.FS
-	dir     string
-	limit   int64 // bytes on disk
-	remote  *bucketClient
-	timeout time.Duration // of one fetch
-	clock   clock.Clock
-	ctx     context.Context // ends with the engine
+	fs           osfs.FS
+	dir          string
+	maxDiskBytes int64
+	remote       *bucketClient
+	timeout      time.Duration // of one fetch
+	clock        clock.Clock
+	ctx          context.Context // ends with the engine
 	// checkFence is called when a table is missing, to detect that a new writer has garbage-collected it. It is nil for
 	// a follower.
 	checkFence func(context.Context) error
@@ -82,7 +82,7 @@ type cacheFile struct {
 
 func newPageCache(ctx context.Context, fs osfs.FS, dir string, o *Options, r *bucketClient) *pageCache {
 	return &pageCache{
-		fs: fs, dir: dir, limit: o.DiskBytes, remote: r, timeout: o.ReadTimeout, clock: o.Clock, ctx: ctx,
+		fs: fs, dir: dir, maxDiskBytes: o.DiskBytes, remote: r, timeout: o.ReadTimeout, clock: o.Clock, ctx: ctx,
 		files: map[salt]*cacheFile{}, memory: lru.Cache[pageID, []byte]{Limit: memoryPages}, fetches: map[pageID]*pageFetch{},
 	}
 }
@@ -148,7 +148,7 @@ func (c *pageCache) accountAndEvict(cf *cacheFile, page, n int64) {
 			c.bytes += size
 		}
 	}
-	for c.bytes > c.limit {
+	for c.bytes > c.maxDiskBytes {
 		last := c.fileLRU.Back().Value.(*cacheFile) //nolint:forcetypeassert // it holds nothing else
 		if last == cf {
 			break

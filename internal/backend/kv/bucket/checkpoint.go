@@ -26,7 +26,7 @@ func (s *store) runCheckpoints() {
 			case <-s.backgroundCtx.Done():
 				return
 			}
-		} else if clock.Sleep(s.backgroundCtx, s.o.Clock, s.remote.retryPolicy.Wait(failures)) != nil {
+		} else if clock.Sleep(s.backgroundCtx, s.opts.Clock, s.remote.retryPolicy.Wait(failures)) != nil {
 			return
 		}
 		failures++
@@ -44,10 +44,10 @@ func (s *store) runCheckpoints() {
 
 // checkpointOnClose writes a checkpoint if that would speed up the next start.
 func (s *store) checkpointOnClose() {
-	s.journal.count.Lock()
-	worth := s.journal.count.objects >= finalCheckpointObjects || s.journal.count.bytes >= s.o.CheckpointBytes/8
-	s.journal.count.Unlock()
-	if !worth {
+	s.journal.sinceCheckpoint.Lock()
+	worthwhile := s.journal.sinceCheckpoint.objects >= finalCheckpointObjects || s.journal.sinceCheckpoint.bytes >= s.opts.CheckpointBytes/8
+	s.journal.sinceCheckpoint.Unlock()
+	if !worthwhile {
 		return
 	}
 	if err := s.checkpoint(s.ctx); err != nil {
@@ -56,7 +56,7 @@ func (s *store) checkpointOnClose() {
 }
 
 // checkpoint uploads the tables that the bucket lacks and commits a manifest of all current tables. The manifest refers
-// only to uploaded tables and journaled batches (B5).
+// only to uploaded tables and journaled batches (B5 in doc.go).
 func (s *store) checkpoint(ctx context.Context) error {
 	s.chain.mu.Lock()
 	defer s.chain.mu.Unlock()
@@ -115,42 +115,42 @@ func (s *store) tryCollectGarbage(ctx context.Context) {
 func (j *journal) beginCheckpoint() (next uint64, done func()) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	j.count.Lock()
-	defer j.count.Unlock()
-	bytes, objects := j.count.bytes, j.count.objects
+	j.sinceCheckpoint.Lock()
+	defer j.sinceCheckpoint.Unlock()
+	bytes, objects := j.sinceCheckpoint.bytes, j.sinceCheckpoint.objects
 	return j.next, func() {
-		j.count.Lock()
-		defer j.count.Unlock()
-		j.count.bytes -= bytes
-		j.count.objects -= objects
+		j.sinceCheckpoint.Lock()
+		defer j.sinceCheckpoint.Unlock()
+		j.sinceCheckpoint.bytes -= bytes
+		j.sinceCheckpoint.objects -= objects
 	}
 }
 
 // captureTables takes a Pebble checkpoint and returns its tables and metadata files. The caller must unpin the tables,
 // even after an error.
-func (s *store) captureTables() (tables []*table, files []smallFile, err error) {
-	dir := path.Join(s.o.Dir, "checkpoint")
-	small := s.tier.FS
-	if err := small.RemoveAll(dir); err != nil {
+func (s *store) captureTables() (tables []*table, files []inlineFile, err error) {
+	dir := path.Join(s.opts.Dir, "checkpoint")
+	memFS := s.tableFS.FS
+	if err := memFS.RemoveAll(dir); err != nil {
 		return nil, nil, fsapi.Wrap(fsapi.IO, err, "kv: remove "+dir)
 	}
 	err = s.Checkpoint(dir)
-	tables = s.tier.takeLinked()
+	tables = s.tableFS.takeLinked()
 	if err != nil {
 		return tables, nil, err
 	}
-	names, err := small.List(dir)
+	names, err := memFS.List(dir)
 	if err != nil {
 		return tables, nil, fsapi.Wrap(fsapi.IO, err, "kv: read "+dir)
 	}
 	for _, name := range names {
-		data, err := readFile(small, path.Join(dir, name))
+		data, err := readFile(memFS, path.Join(dir, name))
 		if err != nil {
 			return tables, nil, fsapi.Wrap(fsapi.IO, err, "kv: read "+dir)
 		}
-		files = append(files, smallFile{name, data})
+		files = append(files, inlineFile{name, data})
 	}
-	return tables, files, fsapi.Wrap(fsapi.IO, small.RemoveAll(dir), "kv: remove "+dir)
+	return tables, files, fsapi.Wrap(fsapi.IO, memFS.RemoveAll(dir), "kv: remove "+dir)
 }
 
 func readFile(fs vfs.FS, name string) ([]byte, error) {
@@ -171,7 +171,7 @@ func (s *store) uploadTable(ctx context.Context, t *table) (tableEntry, error) {
 	size := t.size
 	t.mu.RUnlock()
 	r := s.cache.openTable(objectRef{epoch: s.journal.epoch, salt: s.remote.newSalt()}, size)
-	body := &sealedTable{t: t, r: r}
+	body := &sealedTable{local: t, remote: r}
 	err := s.remote.retry(ctx, func(ctx context.Context) error {
 		// The key is unique, so an existing object comes from an earlier attempt.
 		_, err := s.remote.Put(ctx, r.ref.tableKey(), body, sealedSize(size), object.IfAbsent())
@@ -202,7 +202,7 @@ func (s *store) commitManifest(ctx context.Context, next *manifest) error {
 	if err != nil {
 		return err
 	}
-	h := head{epoch: s.journal.epoch, holder: s.o.Holder, manifest: next.objectRef, replayFrom: next.replayFrom}
+	h := head{epoch: s.journal.epoch, writerName: s.opts.WriterName, manifest: next.objectRef, replayFrom: next.replayFrom}
 	s.chain.pendingHead = s.newHeadPut(h, object.IfVersion(s.chain.version))
 	s.chain.pendingHead.manifest = next
 	return s.advanceHead(ctx)

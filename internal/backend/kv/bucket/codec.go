@@ -80,9 +80,9 @@ func appendRef(b []byte, r objectRef) []byte {
 
 // head is the root object. It names the current manifest and the current writer's epoch.
 type head struct {
-	epoch  uint64 // stored in the header
-	salt   salt   // stored in the header; lets a writer recognize its own head
-	holder string // the writer's display name
+	epoch      uint64 // stored in the header
+	salt       salt   // stored in the header; lets a writer recognize its own head
+	writerName string // for display
 	// manifest has number 0 before the first checkpoint.
 	manifest objectRef
 	// replayFrom is the first journal object that the manifest does not cover.
@@ -90,7 +90,7 @@ type head struct {
 }
 
 func (h *head) encode() []byte {
-	b := appendText(nil, h.holder)
+	b := appendText(nil, h.writerName)
 	b = appendRef(b, h.manifest)
 	return binary.AppendUvarint(b, h.replayFrom)
 }
@@ -100,7 +100,7 @@ func decodeHead(hd header, plain []byte) (h head, err error) {
 		return h, fsapi.Errorf(fsapi.Corrupt, "it is of kind %d, not a head", hd.kind)
 	}
 	d := decoder{b: plain}
-	h = head{epoch: hd.epoch, salt: hd.salt, holder: d.text(), manifest: d.ref(), replayFrom: d.uvarint()}
+	h = head{epoch: hd.epoch, salt: hd.salt, writerName: d.text(), manifest: d.ref(), replayFrom: d.uvarint()}
 	return h, d.end("head")
 }
 
@@ -108,13 +108,13 @@ func decodeHead(hd header, plain []byte) (h head, err error) {
 type manifest struct {
 	objectRef
 	replayFrom uint64 // as in head
-	files      []smallFile
+	files      []inlineFile
 	tables     []tableEntry
 	garbage    []garbage
 }
 
-// smallFile is one of Pebble's metadata files, stored inline in the manifest.
-type smallFile struct {
+// inlineFile is one of Pebble's metadata files, stored inline in the manifest.
+type inlineFile struct {
 	name string
 	data []byte
 }
@@ -129,9 +129,9 @@ type tableEntry struct {
 // garbage names objects that neither this manifest nor any later one needs: the object key or, if key is empty, the
 // journal objects [first, last].
 type garbage struct {
-	since       int64 // Unix milliseconds
-	key         string
-	first, last uint64
+	sinceUnixMilli int64
+	key            string
+	first, last    uint64
 }
 
 func (m *manifest) encode() []byte {
@@ -147,7 +147,7 @@ func (m *manifest) encode() []byte {
 	}
 	b = binary.AppendUvarint(b, uint64(len(m.garbage)))
 	for _, g := range m.garbage {
-		b = appendText(binary.AppendUvarint(b, uint64(g.since)), g.key)
+		b = appendText(binary.AppendUvarint(b, uint64(g.sinceUnixMilli)), g.key)
 		b = binary.AppendUvarint(b, g.first)
 		b = binary.AppendUvarint(b, g.last)
 	}
@@ -162,13 +162,13 @@ func decodeManifest(hd header, plain []byte) (m manifest, err error) {
 	m.objectRef = objectRef{hd.epoch, hd.number, hd.salt}
 	m.replayFrom = d.uvarint()
 	for range d.count() {
-		m.files = append(m.files, smallFile{d.fileName(), d.take(d.uvarint())})
+		m.files = append(m.files, inlineFile{d.fileName(), d.take(d.uvarint())})
 	}
 	for range d.count() {
 		m.tables = append(m.tables, tableEntry{d.fileName(), d.size(), d.ref()})
 	}
 	for range d.count() {
-		m.garbage = append(m.garbage, garbage{since: d.size(), key: d.text(), first: d.uvarint(), last: d.uvarint()})
+		m.garbage = append(m.garbage, garbage{sinceUnixMilli: d.size(), key: d.text(), first: d.uvarint(), last: d.uvarint()})
 	}
 	return m, d.end("manifest")
 }

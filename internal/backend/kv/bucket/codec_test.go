@@ -23,14 +23,14 @@ func someSalt(b byte) (s salt) {
 func someManifest() manifest {
 	return manifest{
 		objectRef: objectRef{epoch: 3, number: 9, salt: someSalt(1)}, replayFrom: 17,
-		files:   []smallFile{{"MANIFEST-000003", []byte("abc")}, {"marker.manifest.000001.MANIFEST-000003", []byte{}}},
+		files:   []inlineFile{{"MANIFEST-000003", []byte("abc")}, {"marker.manifest.000001.MANIFEST-000003", []byte{}}},
 		tables:  []tableEntry{{"000005.sst", 1 << 20, objectRef{epoch: 2, salt: someSalt(2)}}},
-		garbage: []garbage{{since: 5, key: "table/x"}, {since: 6, first: 1, last: 9}},
+		garbage: []garbage{{sinceUnixMilli: 5, key: "table/x"}, {sinceUnixMilli: 6, first: 1, last: 9}},
 	}
 }
 
 func someHead() head {
-	return head{epoch: 7, salt: someSalt(3), holder: "a machine", manifest: objectRef{epoch: 6, number: 4, salt: someSalt(4)}, replayFrom: 99}
+	return head{epoch: 7, salt: someSalt(3), writerName: "a machine", manifest: objectRef{epoch: 6, number: 4, salt: someSalt(4)}, replayFrom: 99}
 }
 
 func TestCodecRoundTrip(t *testing.T) {
@@ -40,7 +40,7 @@ func TestCodecRoundTrip(t *testing.T) {
 	must(t, err)
 	got, err := decodeManifest(gotHeader, plain)
 	must(t, err)
-	all := cmp.AllowUnexported(manifest{}, objectRef{}, smallFile{}, tableEntry{}, garbage{}, head{})
+	all := cmp.AllowUnexported(manifest{}, objectRef{}, inlineFile{}, tableEntry{}, garbage{}, head{})
 	if diff := cmp.Diff(m, got, all); diff != "" {
 		t.Errorf("manifest (-want +got):\n%s", diff)
 	}
@@ -164,7 +164,7 @@ func FuzzJournal(f *testing.F) {
 	f.Add([]byte("holder"), uint8(4), uint64(2))
 	f.Fuzz(func(t *testing.T, b []byte, k uint8, epoch uint64) {
 		s := &sink{}
-		r := replayer{s: s, limit: 1 << 20}
+		r := replayer{target: s, limit: 1 << 20}
 		err := r.applyRecord(t.Context(), journalRecord{kind: objectKind(k), epoch: epoch, plain: b}, 1<<32)
 		if r.last.Seq != s.last || err == nil && objectKind(k) != kindFence && len(r.batches) != int(s.last) {
 			t.Errorf("%d batches, last %d, applied %d: %v", len(r.batches), r.last.Seq, s.last, err)

@@ -46,7 +46,7 @@
 //	Follower.pollSem  one poll at a time
 //	chain.mu          one checkpoint at a time
 //	  journal.mu      the uploads in flight; not held during I/O
-//	    uploadQueue.mu, journal.count
+//	    uploadQueue.mu, journal.sinceCheckpoint
 //	tieredFS.mu       the set of tables
 //	  table.mu        a table's location; held during local reads
 //	    pageCache.mu  the cache index; never held during reads and writes

@@ -17,18 +17,18 @@ import (
 // never writes to the bucket and does not fence the writer.
 type Follower struct {
 	*kv.Follower
-	s    *store // provides the options, bucket and cache; its journal is unused
-	gens *generationStore
+	s           *store // provides the options, bucket and cache; its journal is unused
+	generations *generationStore
 
 	pollSem         chan struct{} // a cancellable mutex that serializes polls; taken before mu
-	next            uint64        // next journal object to read; guarded by pollSem
+	nextNumber      uint64        // next journal object to read; guarded by pollSem
 	generationCount int           // guarded by pollSem
 	lastHeadCheck   time.Time     // guarded by pollSem
 	caughtUp        bool          // the last poll checked the head and succeeded; guarded by pollSem
 	pollsStarted    atomic.Uint64 // written under pollSem
 
-	once sync.Once
-	err  error
+	once     sync.Once
+	closeErr error
 
 	mu      sync.Mutex
 	failure error // of the last background poll; guarded by mu
@@ -39,11 +39,11 @@ var _ kv.Engine = (*Follower)(nil)
 // Follow opens a follower. It returns fsapi.NotExist if the bucket is empty.
 func Follow(ctx context.Context, o Options) (*Follower, error) {
 	o.setDefaults()
-	f := &Follower{s: newStore(o), gens: &generationStore{}, pollSem: make(chan struct{}, 1)}
+	f := &Follower{s: newStore(o), generations: &generationStore{}, pollSem: make(chan struct{}, 1)}
 	if err := f.start(ctx); err != nil {
 		f.s.cancel()
-		if f.gens.cur != nil {
-			err = errors.Join(err, f.gens.Close())
+		if f.generations.cur != nil {
+			err = errors.Join(err, f.generations.Close())
 		}
 		return nil, errors.Join(err, f.s.abortOpen())
 	}
@@ -57,25 +57,25 @@ func (f *Follower) start(ctx context.Context) error {
 		return err
 	}
 	if err := f.removeLeftovers(); err != nil {
-		return fsapi.Wrap(fsapi.IO, err, "kv: clean "+s.o.Dir)
+		return fsapi.Wrap(fsapi.IO, err, "kv: clean "+s.opts.Dir)
 	}
-	s.cache = newPageCache(s.ctx, noSyncFS{s.o.FS}, path.Join(s.o.Dir, "cache"), &s.o, s.remote)
+	s.cache = newPageCache(s.ctx, noSyncFS{s.opts.FS}, path.Join(s.opts.Dir, "cache"), &s.opts, s.remote)
 	g, r, err := f.buildGeneration(ctx)
 	if err != nil {
 		return err
 	}
-	f.gens.replace(g)
-	f.Follower, err = kv.Follow(f.gens, kv.Config{Last: r.last, Recovered: r.batches, TailBytes: s.o.TailBytes, Clock: s.o.Clock, Rand: s.o.Rand})
+	f.generations.replace(g)
+	f.Follower, err = kv.Follow(f.generations, kv.Config{Last: r.last, Recovered: r.batches, TailBytes: s.opts.TailBytes, Clock: s.opts.Clock, Rand: s.opts.Rand})
 	return err
 }
 
 // removeLeftovers removes an earlier process's files, except for the cache.
 func (f *Follower) removeLeftovers() error {
-	names, err := f.s.o.FS.ReadDir(f.s.o.Dir)
+	names, err := f.s.opts.FS.ReadDir(f.s.opts.Dir)
 	var errs []error
 	for _, name := range names {
 		if name != "cache" && name != "lock" {
-			errs = append(errs, f.s.o.FS.RemoveAll(path.Join(f.s.o.Dir, name)))
+			errs = append(errs, f.s.opts.FS.RemoveAll(path.Join(f.s.opts.Dir, name)))
 		}
 	}
 	return errors.Join(append(errs, err)...)
@@ -93,7 +93,7 @@ func (f *Follower) buildGeneration(ctx context.Context) (g *generation, r *repla
 		}
 		if g, r, err = f.buildAt(ctx, h); err == nil {
 			var now head
-			if now, _, err = f.s.remote.loadHead(ctx); err == nil && now.replayFrom <= f.next {
+			if now, _, err = f.s.remote.loadHead(ctx); err == nil && now.replayFrom <= f.nextNumber {
 				return g, r, nil
 			}
 			// The apparent end of the journal may be a gap left by garbage collection.
@@ -113,20 +113,20 @@ func (f *Follower) buildAt(ctx context.Context, h head) (*generation, *replayer,
 	}
 	if f.generationCount++; f.generationCount == 1 {
 		if err := f.s.cache.loadExisting(m.tables); err != nil {
-			return nil, nil, fsapi.Wrap(fsapi.IO, err, "kv: open the cache in "+f.s.o.Dir)
+			return nil, nil, fsapi.Wrap(fsapi.IO, err, "kv: open the cache in "+f.s.opts.Dir)
 		}
 	}
-	local := noSyncFS{f.s.o.FS}
-	g := &generation{manifest: h.manifest, dir: generationDir(f.s.o.Dir, f.generationCount), fs: local}
+	local := noSyncFS{f.s.opts.FS}
+	g := &generation{manifest: h.manifest, dir: generationDir(f.s.opts.Dir, f.generationCount), fs: local}
 	var p kv.Position
 	var err error
-	if g.tier, g.tables, p, err = openTier(&f.s.o, local, f.s.cache, &m, g.dir, true); err != nil {
+	if g.tier, g.tables, p, err = openTieredTables(&f.s.opts, local, f.s.cache, &m, g.dir, true); err != nil {
 		return nil, nil, err
 	}
-	r := &replayer{s: g.tables, last: p, limit: f.s.o.TailBytes}
-	f.next = m.replayFrom
-	err = f.s.remote.scanJournal(ctx, f.next, func(rec journalRecord) error {
-		f.next = rec.nextNumber()
+	r := &replayer{target: g.tables, last: p, limit: f.s.opts.TailBytes}
+	f.nextNumber = m.replayFrom
+	err = f.s.remote.scanJournal(ctx, f.nextNumber, func(rec journalRecord) error {
+		f.nextNumber = rec.nextNumber()
 		return f.s.remote.wrapError(journalKey(rec.number), r.applyRecord(ctx, rec, ^uint64(0)))
 	})
 	if err != nil {
@@ -137,14 +137,14 @@ func (f *Follower) buildAt(ctx context.Context, h head) (*generation, *replayer,
 
 // runPolls polls until Close, and backs off while the journal is idle.
 func (f *Follower) runPolls() {
-	wait := f.s.o.PollMin
-	for clock.Sleep(f.s.backgroundCtx, f.s.o.Clock, wait) == nil {
+	wait := f.s.opts.PollMin
+	for clock.Sleep(f.s.backgroundCtx, f.s.opts.Clock, wait) == nil {
 		f.pollSem <- struct{}{}
 		found, err := f.pollLocked(f.s.backgroundCtx, false)
 		<-f.pollSem
 		f.recordPollResult(err)
-		if wait = min(2*wait, f.s.o.PollMax); found {
-			wait = f.s.o.PollMin
+		if wait = min(2*wait, f.s.opts.PollMax); found {
+			wait = f.s.opts.PollMin
 		}
 	}
 }
@@ -156,13 +156,13 @@ func (f *Follower) pollLocked(ctx context.Context, checkHead bool) (found bool, 
 	f.caughtUp = false
 	found, err = f.publishNewObjects(ctx)
 	if errors.Is(err, fsapi.Corrupt) { // it may be a late write to a collected number; then a newer manifest exists
-		was := f.gens.current().manifest
-		if f.switchManifest(ctx) == nil && f.gens.current().manifest != was {
+		was := f.generations.current().manifest
+		if f.switchManifest(ctx) == nil && f.generations.current().manifest != was {
 			found, err = true, nil
 		}
 	}
-	now := f.s.o.Clock.Now()
-	if err == nil && (checkHead || now.Sub(f.lastHeadCheck) >= f.s.o.PollMax || now.Before(f.lastHeadCheck)) {
+	now := f.s.opts.Clock.Now()
+	if err == nil && (checkHead || now.Sub(f.lastHeadCheck) >= f.s.opts.PollMax || now.Before(f.lastHeadCheck)) {
 		f.lastHeadCheck = now
 		err = f.switchManifest(ctx)
 		f.caughtUp = err == nil
@@ -206,19 +206,19 @@ func (f *Follower) Failure() error {
 	return f.failure
 }
 
-// publishNewObjects replays the journal from f.next to its end.
+// publishNewObjects replays the journal from f.nextNumber to its end.
 func (f *Follower) publishNewObjects(ctx context.Context) (found bool, err error) {
 	for {
-		rec, ok, err := f.s.remote.readJournal(ctx, f.next)
+		rec, ok, err := f.s.remote.readJournal(ctx, f.nextNumber)
 		if err != nil || !ok {
 			return found, err
 		}
 		found = true
-		r := replayer{s: publisher{f}, last: kv.Position{Seq: f.LastSeq()}}
+		r := replayer{target: publisher{f}, last: kv.Position{Seq: f.LastSeq()}}
 		if err := r.applyRecord(ctx, rec, ^uint64(0)); err != nil {
 			return found, f.s.remote.wrapError(journalKey(rec.number), err)
 		}
-		f.next = rec.nextNumber()
+		f.nextNumber = rec.nextNumber()
 	}
 }
 
@@ -226,28 +226,28 @@ func (f *Follower) publishNewObjects(ctx context.Context) (found bool, err error
 type publisher struct{ f *Follower }
 
 func (p publisher) Apply(c kv.Commit) error         { return p.f.Publish(c) }
-func (p publisher) Admit(ctx context.Context) error { return p.f.gens.Admit(ctx) }
+func (p publisher) Admit(ctx context.Context) error { return p.f.generations.Admit(ctx) }
 
 // switchManifest moves to the newest manifest if it has changed. The writer may soon delete the old manifest's tables
 // and journal objects.
 func (f *Follower) switchManifest(ctx context.Context) error {
 	h, _, err := f.s.remote.loadHead(ctx)
-	if err != nil || h.manifest == f.gens.current().manifest {
+	if err != nil || h.manifest == f.generations.current().manifest {
 		return err
 	}
-	next := f.next
+	next := f.nextNumber
 	g, r, err := f.buildGeneration(ctx)
 	if err != nil {
-		f.next = next
+		f.nextNumber = next
 		return err
 	}
 	if r.last.Seq < f.LastSeq() {
-		f.next = next
+		f.nextNumber = next
 		return errors.Join(fsapi.Errorf(fsapi.Corrupt, "kv: %s ends at batch %d, but batch %d was there", f.s.remote.Info().URL, r.last.Seq, f.LastSeq()), g.close())
 	}
 	// Switch the tables before advancing LastSeq. Readers may briefly see batches beyond LastSeq, which is harmless:
 	// they are durable, and each snapshot reads its own position.
-	f.gens.replace(g)
+	f.generations.replace(g)
 	f.SkipTo(r.last)
 	return nil
 }
@@ -258,7 +258,7 @@ func (f *Follower) Close() error {
 		f.s.stopBackground()
 		f.s.background.Wait()
 		f.s.cancel()
-		f.err = errors.Join(f.Follower.Close(), f.s.releaseResources())
+		f.closeErr = errors.Join(f.Follower.Close(), f.s.releaseResources())
 	})
-	return f.err
+	return f.closeErr
 }

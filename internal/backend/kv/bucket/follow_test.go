@@ -73,7 +73,7 @@ func TestFollower(t *testing.T) {
 			w = next
 		}
 	}
-	if n := f.gens.current().manifest.number; n < 3 {
+	if n := f.generations.current().manifest.number; n < 3 {
 		t.Errorf("the follower stands at manifest %d", n)
 	}
 	_, err = f.Update(t.Context(), kv.UpdateOptions{}, func(tx kv.Tx) error { return nil })
@@ -97,9 +97,9 @@ func TestFollowerWithoutCheckpoints(t *testing.T) {
 	must(t, err)
 	defer func() { must(t, f.Close()) }()
 	rng := rand.New(rand.NewPCG(3, 4))
-	for round := 0; f.gens.current().tables.Sublevels() <= 28; round++ {
+	for round := 0; f.generations.current().tables.Sublevels() <= 28; round++ {
 		if round == 50 {
-			t.Fatalf("the follower has %d sublevels: too few to be held up by them", f.gens.current().tables.Sublevels())
+			t.Fatalf("the follower has %d sublevels: too few to be held up by them", f.generations.current().tables.Sublevels())
 		}
 		for k := range 128 { // eight memtables, over and over the same keys
 			_, err := w.Update(t.Context(), kv.UpdateOptions{}, func(tx kv.Tx) error {

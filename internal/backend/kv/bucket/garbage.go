@@ -13,15 +13,18 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
+// Each manifest lists the objects that are no longer needed, and the writer deletes them after GarbageAge. A fence is
+// the journal object that starts a writer's epoch. B2 and B4 are invariants in the package comment.
+
 // garbageFor returns next's garbage list: the current list, plus the objects that the current manifest needs and next
 // does not. Once next is committed they are safe to delete, because a manifest inherits tables only from its
 // predecessor (B2). REQUIRES: manifestChain.mu held.
 func (s *store) garbageFor(next *manifest) []garbage {
 	old := &s.chain.current
-	now := s.o.Clock.Now().UnixMilli()
+	now := s.opts.Clock.Now().UnixMilli()
 	out := append([]garbage{}, old.garbage...)
 	if old.number > 0 {
-		out = append(out, garbage{since: now, key: old.manifestKey()})
+		out = append(out, garbage{sinceUnixMilli: now, key: old.manifestKey()})
 	}
 	live := map[salt]bool{}
 	for _, t := range next.tables {
@@ -29,7 +32,7 @@ func (s *store) garbageFor(next *manifest) []garbage {
 	}
 	for _, t := range old.tables {
 		if !live[t.ref.salt] {
-			out = append(out, garbage{since: now, key: t.ref.tableKey()})
+			out = append(out, garbage{sinceUnixMilli: now, key: t.ref.tableKey()})
 		}
 	}
 	return append(out, s.journal.garbageRanges(old.replayFrom, next.replayFrom, now)...)
@@ -45,12 +48,12 @@ func (j *journal) garbageRanges(from, to uint64, now int64) (out []garbage) {
 			continue
 		}
 		if n > from {
-			out = append(out, garbage{since: now, first: from, last: n - 1})
+			out = append(out, garbage{sinceUnixMilli: now, first: from, last: n - 1})
 		}
 		from = n + 1
 	}
 	if from < to {
-		out = append(out, garbage{since: now, first: from, last: to - 1})
+		out = append(out, garbage{sinceUnixMilli: now, first: from, last: to - 1})
 	}
 	return out
 }
@@ -58,17 +61,17 @@ func (j *journal) garbageRanges(from, to uint64, now int64) (out []garbage) {
 // collectGarbage deletes garbage older than GarbageAge. The next manifest persists the shortened list. REQUIRES:
 // manifestChain.mu held.
 func (s *store) collectGarbage(ctx context.Context) error {
-	if s.o.GarbageAge < 0 {
+	if s.opts.GarbageAge < 0 {
 		return nil
 	}
 	if err := s.markOrphans(ctx); err != nil {
 		return err
 	}
-	cutoff := s.o.Clock.Now().Add(-s.o.GarbageAge).UnixMilli()
+	cutoff := s.opts.Clock.Now().Add(-s.opts.GarbageAge).UnixMilli()
 	var keys []string
 	var left []garbage
 	for _, g := range s.chain.current.garbage {
-		if g.since > cutoff {
+		if g.sinceUnixMilli > cutoff {
 			left = append(left, g)
 			continue
 		}
@@ -113,14 +116,14 @@ func (s *store) markOrphans(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	now := s.o.Clock.Now().UnixMilli()
+	now := s.opts.Clock.Now().UnixMilli()
 	for _, n := range strays {
-		s.chain.current.garbage = append(s.chain.current.garbage, garbage{since: now, first: n, last: n})
+		s.chain.current.garbage = append(s.chain.current.garbage, garbage{sinceUnixMilli: now, first: n, last: n})
 	}
 	for _, prefix := range []string{prefixTable, prefixManifest} {
 		err := s.remote.List(ctx, prefix, "", func(o object.Object) error {
 			if r, ok := parseRef(o.Key); ok && r.epoch < s.journal.epoch && !known[o.Key] {
-				s.chain.current.garbage = append(s.chain.current.garbage, garbage{since: now, key: o.Key})
+				s.chain.current.garbage = append(s.chain.current.garbage, garbage{sinceUnixMilli: now, key: o.Key})
 			}
 			return nil
 		})
@@ -177,15 +180,15 @@ func (m *manifest) isGarbage(n uint64) bool {
 	return slices.ContainsFunc(m.garbage, func(g garbage) bool { return g.key == "" && g.first <= n && n <= g.last })
 }
 
-// watchFence checks for a takeover whenever the writer has been idle for FenceCheck. A busy writer finds out from its
+// watchFence checks for a takeover whenever the writer has been idle for FenceCheckInterval. A busy writer finds out from its
 // next upload.
 func (s *store) watchFence() {
-	every := s.o.FenceCheck
+	every := s.opts.FenceCheckInterval
 	for wait := every; ; {
-		if clock.Sleep(s.backgroundCtx, s.o.Clock, wait) != nil {
+		if clock.Sleep(s.backgroundCtx, s.opts.Clock, wait) != nil {
 			return
 		}
-		idle := s.o.Clock.Now().Sub(time.Unix(0, s.lastOwnershipProof.Load()))
+		idle := s.opts.Clock.Now().Sub(time.Unix(0, s.lastOwnershipProof.Load()))
 		if wait = every - idle; idle >= 0 && wait > 0 {
 			continue
 		}

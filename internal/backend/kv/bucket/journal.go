@@ -20,7 +20,7 @@ const (
 )
 
 // journal tracks the writer's uploads of journal objects. A batch is durable only when its object and all earlier ones
-// exist (B3).
+// exist (B3 in doc.go).
 type journal struct {
 	epoch uint64 // does not change
 
@@ -31,25 +31,25 @@ type journal struct {
 	journaled kv.Position       // the last durable batch; guarded by mu
 	fences    []uint64          // numbers of the fences at or after the manifest's replayFrom; guarded by mu
 
-	count struct {
+	sinceCheckpoint struct {
 		sync.Mutex
-		bytes, objects int64 // since the last checkpoint
+		bytes, objects int64
 	}
 }
 
 func (j *journal) size() int64 {
-	j.count.Lock()
-	defer j.count.Unlock()
-	return j.count.bytes
+	j.sinceCheckpoint.Lock()
+	defer j.sinceCheckpoint.Unlock()
+	return j.sinceCheckpoint.bytes
 }
 
 // countObject accounts for an object of n bytes and reports whether a checkpoint is due.
 func (j *journal) countObject(n int64, o *Options) bool {
-	j.count.Lock()
-	defer j.count.Unlock()
-	j.count.bytes += n
-	j.count.objects++
-	return j.count.bytes >= o.CheckpointBytes || j.count.objects >= o.CheckpointObjects
+	j.sinceCheckpoint.Lock()
+	defer j.sinceCheckpoint.Unlock()
+	j.sinceCheckpoint.bytes += n
+	j.sinceCheckpoint.objects++
+	return j.sinceCheckpoint.bytes >= o.CheckpointBytes || j.sinceCheckpoint.objects >= o.CheckpointObjects
 }
 
 // pruneFences forgets the fences before from.
@@ -70,11 +70,11 @@ func (s *store) uploadThrough(ctx context.Context, seq kv.Seq) error {
 		if err := s.failure(); err != nil {
 			return err
 		}
-		a, err := s.nextUpload(seq)
+		put, err := s.nextUpload(seq)
 		if err != nil {
 			return err
 		}
-		if a == nil { // wait for another caller's upload
+		if put == nil { // wait for another caller's upload
 			changed := j.changed.Next()
 			j.mu.Unlock()
 			select {
@@ -86,11 +86,11 @@ func (s *store) uploadThrough(ctx context.Context, seq kv.Seq) error {
 			j.mu.Lock()
 			continue
 		}
-		a.sent = true
+		put.sent = true
 		j.mu.Unlock()
-		won, err := s.resolvePut(ctx, a)
+		won, err := s.resolvePut(ctx, put)
 		j.mu.Lock()
-		if err := s.finishUpload(a, won, err); err != nil {
+		if err := s.finishUpload(put, won, err); err != nil {
 			return err
 		}
 	}
@@ -102,11 +102,11 @@ func (s *store) uploadThrough(ctx context.Context, seq kv.Seq) error {
 func (s *store) nextUpload(seq kv.Seq) (*conditionalPut, error) {
 	j := &s.journal
 	last := j.journaled.Seq
-	for _, a := range j.inFlight {
-		if !a.sent {
-			return a, nil
+	for _, put := range j.inFlight {
+		if !put.sent {
+			return put, nil
 		}
-		last = a.payload.last.Seq
+		last = put.payload.last.Seq
 	}
 	if last >= seq || len(j.inFlight) >= maxInFlight {
 		return nil, nil //nolint:nilnil // as the comment says
@@ -115,10 +115,10 @@ func (s *store) nextUpload(seq kv.Seq) (*conditionalPut, error) {
 	if !ok {
 		return nil, fsapi.Errorf(fsapi.Corrupt, "kv: batch %d is neither in the journal nor queued", seq)
 	}
-	a := j.newPut(s.remote, kindBatches, j.next+uint64(len(j.inFlight)), p.data)
-	a.payload = p
-	j.inFlight = append(j.inFlight, a)
-	return a, nil
+	put := j.newPut(s.remote, kindBatches, j.next+uint64(len(j.inFlight)), p.data)
+	put.payload = p
+	j.inFlight = append(j.inFlight, put)
+	return put, nil
 }
 
 // newPut seals a journal object for a put-if-absent.
@@ -129,13 +129,13 @@ func (j *journal) newPut(r *bucketClient, k objectKind, number uint64, plain []b
 
 // finishUpload records an upload's result and advances the durable prefix. After a transient error the object stays
 // queued for a retry. It returns fsapi.Fenced if another writer took the number. REQUIRES: journal.mu held.
-func (s *store) finishUpload(a *conditionalPut, won bool, err error) error {
+func (s *store) finishUpload(put *conditionalPut, won bool, err error) error {
 	j := &s.journal
 	defer j.wakeWaiters()
-	a.sent, a.stored = won, won
+	put.sent, put.stored = won, won
 	switch {
 	case err == nil && !won:
-		return s.fail(s.errFenced(a.key))
+		return s.fail(s.errFenced(put.key))
 	case err != nil && isPermanent(err):
 		return s.fail(err)
 	case err != nil:
@@ -147,7 +147,7 @@ func (s *store) finishUpload(a *conditionalPut, won bool, err error) error {
 		j.next++
 		j.journaled = first.payload.last
 		s.queue.release(int64(len(first.payload.data)))
-		if j.countObject(int64(len(first.body)), &s.o) {
+		if j.countObject(int64(len(first.body)), &s.opts) {
 			chans.Wake(s.checkpointDue)
 		}
 	}
@@ -159,10 +159,10 @@ func (j *journal) wakeWaiters() {
 	j.changed.Notify()
 }
 
-// resolvePut repeats a until it has won or lost. After an error the outcome is unknown.
-func (s *store) resolvePut(ctx context.Context, a *conditionalPut) (won bool, err error) {
+// resolvePut repeats a conditional write until it has won or lost. After an error the outcome is unknown.
+func (s *store) resolvePut(ctx context.Context, put *conditionalPut) (won bool, err error) {
 	err = s.remote.retry(ctx, func(ctx context.Context) (err error) {
-		_, won, err = s.remote.putIf(ctx, a.key, a.body, a.cond)
+		_, won, err = s.remote.putIf(ctx, put.key, put.body, put.cond)
 		return err
 	})
 	if err == nil && won {
@@ -172,7 +172,7 @@ func (s *store) resolvePut(ctx context.Context, a *conditionalPut) (won bool, er
 }
 
 // recordOwnership records that this writer has just proved that it is not fenced.
-func (s *store) recordOwnership() { s.lastOwnershipProof.Store(s.o.Clock.Now().UnixNano()) }
+func (s *store) recordOwnership() { s.lastOwnershipProof.Store(s.opts.Clock.Now().UnixNano()) }
 
 func (s *store) errFenced(key string) error {
 	return fsapi.Errorf(fsapi.Fenced, "kv: %s: another writer has taken over (it made %s): this process refuses every further write; start it again to take over in turn", s.remote.Info().URL, key)

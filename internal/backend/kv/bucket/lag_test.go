@@ -22,13 +22,13 @@ func TestFollowerFarBehind(t *testing.T) {
 	must(t, err)
 	defer func() { must(t, f.Close()) }()
 	j := &a.e.s.journal
-	for j.next < f.next+epochGap {
+	for j.next < f.nextNumber+epochGap {
 		must(t, a.write(t.Context(), 1))
 		must(t, a.e.Sync(t.Context()))
 	}
 	must(t, a.e.s.checkpoint(t.Context()))
 	var keys []string
-	for n := f.next; n < j.next; n++ {
+	for n := f.nextNumber; n < j.next; n++ {
 		keys = append(keys, journalKey(n))
 	}
 	must(t, a.e.s.remote.Delete(t.Context(), keys...))

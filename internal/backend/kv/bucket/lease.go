@@ -19,38 +19,38 @@ import (
 // that clocks run at about the same rate and that abandoned requests do not arrive much later. A late write from a
 // suspended machine can corrupt the store.
 type Lease struct {
-	// Term is how long an unresponsive writer keeps the lease; 0 means DefaultLeaseTerm. The writer renews it four
-	// times per term.
-	Term time.Duration
+	// Duration is how long an unresponsive writer keeps the lease; 0 means DefaultLeaseDuration. The writer renews it
+	// four times in that period.
+	Duration time.Duration
 }
 
-// DefaultLeaseTerm is the default of Lease.Term.
-const DefaultLeaseTerm = time.Minute
+// DefaultLeaseDuration is the default of Lease.Duration.
+const DefaultLeaseDuration = time.Minute
 
 // leasedStore wraps an object store whose lease this process holds. It emulates conditions with a Stat before the
 // write, and never writes under an expired lease.
 type leasedStore struct {
 	object.Store
-	r       *bucketClient
-	term    time.Duration
-	ownerID []byte // random prefix of the lease object
+	client   *bucketClient
+	duration time.Duration
+	ownerID  []byte // random prefix of the lease object
 
 	stop context.CancelFunc
 	done sync.WaitGroup
 
-	mu       sync.Mutex
-	renewals uint64    // guarded by mu
-	renewed  time.Time // when the last renewal that succeeded began; guarded by mu
-	lost     error     // set once the lease is lost or released; guarded by mu
+	mu        sync.Mutex
+	renewals  uint64    // guarded by mu
+	renewedAt time.Time // when the last renewal that succeeded began; guarded by mu
+	lostErr   error     // set once the lease is lost or released; guarded by mu
 }
 
 var _ object.Store = (*leasedStore)(nil)
 
 // takeLease acquires the lease, after waiting for an existing one to expire. It returns fsapi.Busy if the holder renews it.
 func takeLease(ctx context.Context, r *bucketClient, o *Options) (*leasedStore, error) {
-	l := &leasedStore{Store: o.Objects, r: r, term: o.Lease.Term}
-	if l.term == 0 {
-		l.term = DefaultLeaseTerm
+	l := &leasedStore{Store: o.Objects, client: r, duration: o.Lease.Duration}
+	if l.duration == 0 {
+		l.duration = DefaultLeaseDuration
 	}
 	id := r.newSalt()
 	l.ownerID = id[:]
@@ -67,7 +67,7 @@ func takeLease(ctx context.Context, r *bucketClient, o *Options) (*leasedStore, 
 	if err := l.renew(ctx); err != nil {
 		return nil, err
 	}
-	if err := l.sleep(ctx, l.term/4); err != nil {
+	if err := l.sleep(ctx, l.duration/4); err != nil {
 		return nil, err
 	}
 	if err := l.renew(ctx); err != nil {
@@ -78,9 +78,9 @@ func takeLease(ctx context.Context, r *bucketClient, o *Options) (*leasedStore, 
 	return l, nil
 }
 
-// awaitExpiry waits 1.25 terms, and returns fsapi.Busy if the lease was renewed meanwhile.
+// awaitExpiry waits 1.25 lease durations, and returns fsapi.Busy if the lease was renewed meanwhile.
 func (l *leasedStore) awaitExpiry(ctx context.Context, before []byte) error {
-	if err := l.sleep(ctx, l.term+l.term/4); err != nil {
+	if err := l.sleep(ctx, l.duration+l.duration/4); err != nil {
 		return err
 	}
 	now, err := l.readLease(ctx)
@@ -94,7 +94,7 @@ func (l *leasedStore) awaitExpiry(ctx context.Context, before []byte) error {
 }
 
 func (l *leasedStore) sleep(ctx context.Context, d time.Duration) error {
-	if clock.Sleep(ctx, l.r.clock, d) != nil {
+	if clock.Sleep(ctx, l.client.clock, d) != nil {
 		return fsapi.Errorf(fsapi.Interrupted, "kv: waiting for the lease of %s: %w", l.Info().URL, context.Cause(ctx))
 	}
 	return nil
@@ -113,38 +113,38 @@ func (l *leasedStore) readLease(ctx context.Context) ([]byte, error) {
 func (l *leasedStore) renew(ctx context.Context) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.lost != nil {
-		return l.lost
+	if l.lostErr != nil {
+		return l.lostErr
 	}
-	began := l.r.clock.Now()
+	began := l.client.clock.Now()
 	current, err := l.readLease(ctx)
 	if err != nil {
 		return err
 	}
 	if l.renewals > 0 && !bytes.HasPrefix(current, l.ownerID) {
-		l.lost = fsapi.Errorf(fsapi.Fenced, "kv: %s: another machine has taken the lease: this process refuses every further write", l.Info().URL)
-		return l.lost
+		l.lostErr = fsapi.Errorf(fsapi.Fenced, "kv: %s: another machine has taken the lease: this process refuses every further write", l.Info().URL)
+		return l.lostErr
 	}
 	l.renewals++
 	if _, err := object.PutBytes(ctx, l.Store, keyLease, binary.LittleEndian.AppendUint64(bytes.Clone(l.ownerID), l.renewals), object.Condition{}); err != nil {
 		return err
 	}
-	l.renewed = began
+	l.renewedAt = began
 	return nil
 }
 
 func (l *leasedStore) heartbeat(ctx context.Context) {
-	for clock.Sleep(ctx, l.r.clock, l.term/4) == nil {
+	for clock.Sleep(ctx, l.client.clock, l.duration/4) == nil {
 		if err := l.renew(ctx); errors.Is(err, fsapi.Fenced) {
 			return
 		}
 	}
 }
 
-// ensureFresh renews the lease unless at least half of its term remains.
+// ensureFresh renews the lease unless at least half of its duration remains.
 func (l *leasedStore) ensureFresh(ctx context.Context) error {
 	l.mu.Lock()
-	fresh := l.lost == nil && l.r.clock.Now().Sub(l.renewed) < l.term/2
+	fresh := l.lostErr == nil && l.client.clock.Now().Sub(l.renewedAt) < l.duration/2
 	l.mu.Unlock()
 	if fresh {
 		return nil
@@ -167,7 +167,7 @@ func (l *leasedStore) Put(ctx context.Context, key string, body io.ReaderAt, siz
 		}
 	}
 	// Abandon the request before the lease can expire.
-	ctx, cancel := context.WithTimeout(ctx, l.term/2)
+	ctx, cancel := context.WithTimeout(ctx, l.duration/2)
 	defer cancel()
 	return l.Store.Put(ctx, key, body, size, object.Condition{})
 }
@@ -186,11 +186,11 @@ func (l *leasedStore) release() error {
 	l.done.Wait()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.lost != nil {
+	if l.lostErr != nil {
 		return nil
 	}
-	l.lost = fsapi.Errorf(fsapi.Closed, "kv: the engine is closed")
-	ctx, cancel := context.WithTimeout(context.Background(), l.term/4)
+	l.lostErr = fsapi.Errorf(fsapi.Closed, "kv: the engine is closed")
+	ctx, cancel := context.WithTimeout(context.Background(), l.duration/4)
 	defer cancel()
 	current, err := l.readLease(ctx)
 	if err == nil && bytes.HasPrefix(current, l.ownerID) {

@@ -18,7 +18,7 @@ func TestOlderReleases(t *testing.T) {
 	e, err := Open(t.Context(), small(opened(t, b), osfstest.NewMem(osfstest.MemOptions{})))
 	must(t, err)
 	must(t, e.Close())
-	raw, _, err := object.ReadAll(t.Context(), opened(t, b), keyHead, 0, maxPlain)
+	raw, _, err := object.ReadAll(t.Context(), opened(t, b), keyHead, 0, maxPlaintextBytes)
 	must(t, err)
 	if v := binary.LittleEndian.Uint16(raw[len(magic):]); v != 2 {
 		t.Errorf("the head has version %d, which older releases read", v)

@@ -21,9 +21,9 @@ import (
 // Engine is a kv.Engine whose state is in a bucket.
 type Engine struct {
 	kv.Engine
-	s    *store
-	once sync.Once
-	err  error
+	s        *store
+	once     sync.Once
+	closeErr error
 }
 
 var _ kv.Engine = (*Engine)(nil)
@@ -51,7 +51,7 @@ const openAttempts = 3
 
 // newStore returns a store that is not open yet.
 func newStore(o Options) *store {
-	s := &store{o: o, log: o.Log, checkpointDue: make(chan struct{}, 1), uploadDue: make(chan struct{}, 1)}
+	s := &store{opts: o, log: o.Log, checkpointDue: make(chan struct{}, 1), uploadDue: make(chan struct{}, 1)}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.backgroundCtx, s.stopBackground = context.WithCancel(s.ctx)
 	s.remote = &bucketClient{Store: o.Objects, key: o.Key, clock: o.Clock, random: o.Random, retryPolicy: o.retryPolicy()}
@@ -64,7 +64,7 @@ func (s *store) reportOutage(since time.Time, err error) {
 		s.log.Warn("cannot write metadata to the bucket; retrying", "store", s.remote.Info().URL, "err", err)
 		return
 	}
-	s.log.Info("metadata writes to the bucket have resumed", "store", s.remote.Info().URL, "waited", s.o.Clock.Now().Sub(since))
+	s.log.Info("metadata writes to the bucket have resumed", "store", s.remote.Info().URL, "waited", s.opts.Clock.Now().Sub(since))
 }
 
 // start performs the takeover and starts the background goroutines.
@@ -92,7 +92,7 @@ func (s *store) start(ctx context.Context) (*Engine, error) {
 	s.remote.maxAttempts = 0
 	s.background.Go(s.runCheckpoints)
 	s.background.Go(s.runUploads)
-	if s.o.FenceCheck > 0 {
+	if s.opts.FenceCheckInterval > 0 {
 		s.background.Go(s.watchFence)
 	}
 	return &Engine{Engine: inner, s: s}, nil
@@ -119,15 +119,15 @@ func (s *store) explainOpenError(ctx context.Context, cause error) error {
 
 // lockDir creates and locks the cache directory.
 func (s *store) lockDir() error {
-	if err := s.o.FS.MkdirAll(s.o.Dir, 0o700); err != nil {
-		return fsapi.Wrap(fsapi.IO, err, "kv: make cache directory "+s.o.Dir)
+	if err := s.opts.FS.MkdirAll(s.opts.Dir, 0o700); err != nil {
+		return fsapi.Wrap(fsapi.IO, err, "kv: make cache directory "+s.opts.Dir)
 	}
-	lock, err := s.o.FS.Lock(path.Join(s.o.Dir, "lock"))
+	lock, err := s.opts.FS.Lock(path.Join(s.opts.Dir, "lock"))
 	if errors.Is(err, syscall.EWOULDBLOCK) {
-		return fsapi.Errorf(fsapi.Busy, "kv: cache directory %s is in use by another process", s.o.Dir)
+		return fsapi.Errorf(fsapi.Busy, "kv: cache directory %s is in use by another process", s.opts.Dir)
 	}
 	if err != nil {
-		return fsapi.Wrap(fsapi.IO, err, "kv: lock cache directory "+s.o.Dir)
+		return fsapi.Wrap(fsapi.IO, err, "kv: lock cache directory "+s.opts.Dir)
 	}
 	s.unlock = lock.Close
 	return nil
@@ -135,24 +135,24 @@ func (s *store) lockDir() error {
 
 // ensureFencing takes the lease if one is configured, and otherwise verifies that the store supports conditional writes.
 func (s *store) ensureFencing(ctx context.Context) error {
-	if s.o.Lease != nil {
-		l, err := takeLease(ctx, s.remote, &s.o)
+	if s.opts.Lease != nil {
+		l, err := takeLease(ctx, s.remote, &s.opts)
 		if err != nil {
 			return err
 		}
 		s.lease, s.remote.Store = l, l
 		return nil
 	}
-	return object.RequireFencing(ctx, s.o.Objects)
+	return object.RequireFencing(ctx, s.opts.Objects)
 }
 
 // Limits on the conditional writes that Open may lose.
 const (
-	// maxClaims is for one object: the head, or one number of the journal.
-	maxClaims = 16
-	// maxJournalClaims is for the end of a journal to which the previous writer still appends. That
+	// maxLostPuts is for one object: the head, or one number of the journal.
+	maxLostPuts = 16
+	// maxFenceAttempts is for the end of a journal to which the previous writer still appends. That
 	// writer is fenced at its next checkpoint, which comes much sooner.
-	maxJournalClaims = 10_000
+	maxFenceAttempts = 10_000
 )
 
 // errContended returns the error for reaching one of these limits.
@@ -161,9 +161,9 @@ func (s *store) errContended(key string) error {
 		"if there are none, the service's conditional writes are faulty: add --single-writer-lease", s.remote.Info().URL, key)
 }
 
-// takeHead starts a new epoch with a compare-and-swap of the head (B1).
+// takeHead starts a new writer epoch with a compare-and-swap of the head, the bucket's root object (B1 in doc.go).
 func (s *store) takeHead(ctx context.Context) error {
-	for range maxClaims {
+	for range maxLostPuts {
 		old, v, err := s.remote.loadHead(ctx)
 		cond := object.IfVersion(v)
 		switch {
@@ -172,7 +172,7 @@ func (s *store) takeHead(ctx context.Context) error {
 		case err != nil:
 			return err
 		}
-		next := head{epoch: old.epoch + 1, holder: s.o.Holder, manifest: old.manifest, replayFrom: old.replayFrom}
+		next := head{epoch: old.epoch + 1, writerName: s.opts.WriterName, manifest: old.manifest, replayFrom: old.replayFrom}
 		s.chain.pendingHead = s.newHeadPut(next, cond)
 		won, err := s.resolveHeadPut(ctx)
 		if err != nil || won {
@@ -249,23 +249,23 @@ func (s *store) openTables(ctx context.Context) (p kv.Position, err error) {
 		}
 	}
 	s.chain.current = m
-	local := noSyncFS{s.o.FS}
-	s.cache = newPageCache(s.ctx, local, path.Join(s.o.Dir, "cache"), &s.o, s.remote)
+	local := noSyncFS{s.opts.FS}
+	s.cache = newPageCache(s.ctx, local, path.Join(s.opts.Dir, "cache"), &s.opts, s.remote)
 	s.cache.checkFence = s.checkFence
 	if err := s.cache.loadExisting(m.tables); err != nil {
-		return p, fsapi.Wrap(fsapi.IO, err, "kv: open the cache in "+s.o.Dir)
+		return p, fsapi.Wrap(fsapi.IO, err, "kv: open the cache in "+s.opts.Dir)
 	}
-	s.tier, s.Tables, p, err = openTier(&s.o, local, s.cache, &m, path.Join(s.o.Dir, "db"), s.o.disableCompactions)
+	s.tableFS, s.Tables, p, err = openTieredTables(&s.opts, local, s.cache, &m, path.Join(s.opts.Dir, "db"), s.opts.disableCompactions)
 	return p, err
 }
 
-// openTier recreates dir and opens Pebble in it on the tables of m.
-func openTier(o *Options, local osfs.FS, c *pageCache, m *manifest, dir string, disableCompactions bool) (*tieredFS, *pebble.Tables, kv.Position, error) {
-	small, err := prepareDirs(local, dir, m.files)
+// openTieredTables recreates dir and opens Pebble in it on the tables of m.
+func openTieredTables(o *Options, local osfs.FS, c *pageCache, m *manifest, dir string, disableCompactions bool) (*tieredFS, *pebble.Tables, kv.Position, error) {
+	memFS, err := prepareDirs(local, dir, m.files)
 	if err != nil {
 		return nil, nil, kv.Position{}, fsapi.Wrap(fsapi.IO, err, "kv: make "+dir)
 	}
-	t := newTieredFS(small, pebble.Adapt(local), c, m.tables)
+	t := newTieredFS(memFS, pebble.AdaptFS(local), c, m.tables)
 	tables, p, err := pebble.OpenTables(pebble.Options{
 		Dir: dir, Clock: o.Clock, CacheBytes: o.CacheBytes, MemTableBytes: o.MemTableBytes, Log: o.Log,
 	}, pebble.TablesOptions{Files: t, DisableCompactions: disableCompactions, ManifestBytes: 1 << 20})
@@ -273,16 +273,16 @@ func openTier(o *Options, local osfs.FS, c *pageCache, m *manifest, dir string, 
 }
 
 // prepareDirs empties dir on disk, and returns an in-memory file system in which dir contains files.
-func prepareDirs(disk osfs.FS, dir string, files []smallFile) (vfs.FS, error) {
+func prepareDirs(disk osfs.FS, dir string, files []inlineFile) (vfs.FS, error) {
 	if err := errors.Join(disk.RemoveAll(dir), disk.MkdirAll(dir, 0o700)); err != nil {
 		return nil, err
 	}
-	small := vfs.NewMem()
-	if err := small.MkdirAll(dir, 0o700); err != nil {
+	memFS := vfs.NewMem()
+	if err := memFS.MkdirAll(dir, 0o700); err != nil {
 		return nil, err
 	}
 	for _, f := range files {
-		w, err := small.Create(path.Join(dir, f.name), vfs.WriteCategoryUnspecified)
+		w, err := memFS.Create(path.Join(dir, f.name), vfs.WriteCategoryUnspecified)
 		if err != nil {
 			return nil, err
 		}
@@ -291,20 +291,20 @@ func prepareDirs(disk osfs.FS, dir string, files []smallFile) (vfs.FS, error) {
 			return nil, err
 		}
 	}
-	return small, nil
+	return memFS, nil
 }
 
 // takeJournal replays the journal and appends this writer's fence (B4).
 func (s *store) takeJournal(ctx context.Context, p kv.Position) (kv.Config, error) {
-	r := replayer{s: s.Tables, last: p, limit: s.o.TailBytes}
+	r := replayer{target: s.Tables, last: p, limit: s.opts.TailBytes}
 	s.journal.next = s.chain.current.replayFrom
-	for claims, stalled := 0, 0; ; claims, stalled = claims+1, stalled+1 {
-		if claims == maxJournalClaims || stalled == maxClaims {
+	for attempts, stalled := 0, 0; ; attempts, stalled = attempts+1, stalled+1 {
+		if attempts == maxFenceAttempts || stalled == maxLostPuts {
 			return kv.Config{}, s.errContended(journalKey(s.journal.next))
 		}
 		err := s.remote.scanJournal(ctx, s.journal.next, func(rec journalRecord) error {
 			s.journal.next, stalled = rec.nextNumber(), 0
-			s.journal.countObject(rec.size, &s.o)
+			s.journal.countObject(rec.size, &s.opts)
 			return s.remote.wrapError(journalKey(rec.number), r.applyRecord(ctx, rec, s.journal.epoch))
 		})
 		if err != nil {
@@ -330,13 +330,13 @@ func (s *store) takeJournal(ctx context.Context, p kv.Position) (kv.Config, erro
 	s.journal.fences = append(r.fences, s.journal.next-epochGap)
 	s.journal.journaled = r.last
 	return kv.Config{
-		Last: r.last, Recovered: r.batches, TailBytes: s.o.TailBytes, SlowSync: true, Syncs: maxInFlight, Clock: s.o.Clock, Rand: s.o.Rand,
+		Last: r.last, Recovered: r.batches, TailBytes: s.opts.TailBytes, SlowSync: true, MaxConcurrentSyncs: maxInFlight, Clock: s.opts.Clock, Rand: s.opts.Rand,
 	}, nil
 }
 
 // writeFence writes the journal object that starts this writer's epoch. won is false if its number is taken.
 func (s *store) writeFence(ctx context.Context) (won bool, err error) {
-	won, err = s.resolvePut(ctx, s.journal.newPut(s.remote, kindFence, s.journal.next, []byte(s.o.Holder)))
+	won, err = s.resolvePut(ctx, s.journal.newPut(s.remote, kindFence, s.journal.next, []byte(s.opts.WriterName)))
 	if won {
 		s.journal.next += epochGap
 	}
@@ -349,8 +349,8 @@ func (s *store) releaseResources() error {
 	if s.Tables != nil {
 		errs = append(errs, s.Tables.Close())
 	}
-	if s.tier != nil {
-		errs = append(errs, s.tier.close())
+	if s.tableFS != nil {
+		errs = append(errs, s.tableFS.close())
 	}
 	if s.cache != nil {
 		errs = append(errs, s.cache.close())
@@ -361,7 +361,7 @@ func (s *store) releaseResources() error {
 	if s.unlock != nil {
 		errs = append(errs, s.unlock())
 	}
-	return fsapi.Wrap(fsapi.IO, errors.Join(errs...), "kv: close "+s.o.Dir)
+	return fsapi.Wrap(fsapi.IO, errors.Join(errs...), "kv: close "+s.opts.Dir)
 }
 
 // abortOpen cleans up after a failed start.
@@ -371,20 +371,20 @@ func (s *store) abortOpen() error {
 	return s.releaseResources()
 }
 
-// Close implements kv.Engine. If the bucket is unreachable for Options.CloseWait, it returns an error, and unsynced
+// Close implements kv.Engine. If the bucket is unreachable for Options.CloseTimeout, it returns an error, and unsynced
 // batches are lost.
 func (e *Engine) Close() error {
 	e.once.Do(func() {
 		done := make(chan struct{})
 		go func() {
 			select {
-			case <-e.s.o.Clock.After(e.s.o.CloseWait):
+			case <-e.s.opts.Clock.After(e.s.opts.CloseTimeout):
 				e.s.cancel()
 			case <-done:
 			}
 		}()
-		e.err = e.Engine.Close()
+		e.closeErr = e.Engine.Close()
 		close(done)
 	})
-	return e.err
+	return e.closeErr
 }

@@ -15,19 +15,19 @@ import (
 
 // Defaults of Options.
 const (
-	DefaultDiskBytes         = 4 << 30
-	DefaultCacheBytes        = 64 << 20
-	DefaultMemTableBytes     = 32 << 20
-	DefaultPendingBytes      = 128 << 20
-	DefaultObjectBytes       = 16 << 20
-	DefaultCheckpointBytes   = 64 << 20
-	DefaultCheckpointObjects = 1000
-	DefaultReadTimeout       = 20 * time.Second
-	DefaultCloseWait         = 30 * time.Second
-	DefaultFenceCheck        = time.Minute
-	DefaultGarbageAge        = time.Hour
-	DefaultPollMin           = 200 * time.Millisecond
-	DefaultPollMax           = 10 * time.Second
+	DefaultDiskBytes          = 4 << 30
+	DefaultCacheBytes         = 64 << 20
+	DefaultMemTableBytes      = 32 << 20
+	DefaultPendingBytes       = 128 << 20
+	DefaultObjectBytes        = 16 << 20
+	DefaultCheckpointBytes    = 64 << 20
+	DefaultCheckpointObjects  = 1000
+	DefaultReadTimeout        = 20 * time.Second
+	DefaultCloseTimeout       = 30 * time.Second
+	DefaultFenceCheckInterval = time.Minute
+	DefaultGarbageAge         = time.Hour
+	DefaultPollMin            = 200 * time.Millisecond
+	DefaultPollMax            = 10 * time.Second
 )
 
 // Options configures an engine. Objects, Key, FS and Dir are required. Other zero fields take the default of the same name.
@@ -39,8 +39,8 @@ type Options struct {
 	// FS contains Dir, the engine's private cache directory. It may be deleted while no engine runs.
 	FS  osfs.FS
 	Dir string
-	// Holder is this writer's display name, which is recorded in the bucket.
-	Holder string
+	// WriterName is this writer's display name, which is recorded in the bucket.
+	WriterName string
 	// Lease allows an object store without conditional writes. If nil, Open rejects such a store.
 	Lease *Lease
 
@@ -59,10 +59,10 @@ type Options struct {
 	CheckpointBytes, CheckpointObjects int64
 	// ReadTimeout limits a read that misses the cache.
 	ReadTimeout time.Duration
-	// CloseWait limits how long Close waits for an unreachable bucket.
-	CloseWait time.Duration
-	// FenceCheck is the interval at which an idle writer checks for a takeover, with one request. Negative disables it.
-	FenceCheck time.Duration
+	// CloseTimeout limits how long Close waits for an unreachable bucket.
+	CloseTimeout time.Duration
+	// FenceCheckInterval is the interval at which an idle writer checks for a takeover, with one request. Negative disables it.
+	FenceCheckInterval time.Duration
 	// GarbageAge is how long obsolete objects are kept for followers and starting writers. Negative keeps them forever.
 	GarbageAge time.Duration
 	// A follower polls every PollMin while batches arrive, and backs off to PollMax when idle.
@@ -92,8 +92,8 @@ func (o *Options) setDefaults() {
 	o.CheckpointBytes = cmp.Or(o.CheckpointBytes, DefaultCheckpointBytes)
 	o.CheckpointObjects = cmp.Or(o.CheckpointObjects, DefaultCheckpointObjects)
 	o.ReadTimeout = cmp.Or(o.ReadTimeout, DefaultReadTimeout)
-	o.CloseWait = cmp.Or(o.CloseWait, DefaultCloseWait)
-	o.FenceCheck = cmp.Or(o.FenceCheck, DefaultFenceCheck)
+	o.CloseTimeout = cmp.Or(o.CloseTimeout, DefaultCloseTimeout)
+	o.FenceCheckInterval = cmp.Or(o.FenceCheckInterval, DefaultFenceCheckInterval)
 	o.GarbageAge = cmp.Or(o.GarbageAge, DefaultGarbageAge)
 	o.PollMin = cmp.Or(o.PollMin, DefaultPollMin)
 	o.PollMax = cmp.Or(o.PollMax, DefaultPollMax)

@@ -177,7 +177,7 @@ func TestHangingStore(t *testing.T) {
 	}
 }
 
-// TestCloseInOutage: Close gives up after CloseWait and says what that means.
+// TestCloseInOutage: Close gives up after CloseTimeout and says what that means.
 func TestCloseInOutage(t *testing.T) {
 	g := &gate{Store: opened(t, mem.New(mem.Options{}))}
 	o := small(g, osfstest.NewMem(osfstest.MemOptions{}))
@@ -197,7 +197,7 @@ func TestCloseInOutage(t *testing.T) {
 func TestCloseWithoutDirectory(t *testing.T) {
 	b := mem.New(mem.Options{})
 	o := small(opened(t, b), osfs.OS{})
-	o.Dir, o.CloseWait = filepath.Join(t.TempDir(), "cache"), 50*time.Millisecond
+	o.Dir, o.CloseTimeout = filepath.Join(t.TempDir(), "cache"), 50*time.Millisecond
 	must(t, os.MkdirAll(o.Dir, 0o700))
 	e, err := Open(t.Context(), o)
 	must(t, err)
@@ -242,7 +242,7 @@ func TestNoConditions(t *testing.T) {
 	if fsapi.KindOf(err) != fsapi.NotSupported || !strings.Contains(err.Error(), "If-None-Match") {
 		t.Fatalf("opened with %v", err)
 	}
-	o.Lease, o.Clock = &Lease{Term: time.Hour}, &scripted{after: []func(){func() {}}}
+	o.Lease, o.Clock = &Lease{Duration: time.Hour}, &scripted{after: []func(){func() {}}}
 	o.CheckpointBytes, o.CheckpointObjects = math.MaxInt64, math.MaxInt64 // see below
 	e, err := Open(t.Context(), o)
 	must(t, err)
@@ -301,7 +301,7 @@ func TestLeaseLost(t *testing.T) {
 	b := mem.New(mem.Options{IgnoreConditions: true})
 	s := opened(t, b)
 	o := small(s, osfstest.NewMem(osfstest.MemOptions{}))
-	o.Lease = &Lease{Term: 200 * time.Millisecond}
+	o.Lease = &Lease{Duration: 200 * time.Millisecond}
 	e, err := Open(t.Context(), o)
 	must(t, err)
 	_, err = object.PutBytes(t.Context(), s, keyLease, []byte("another's lease, which is as long as ours"), object.Condition{})

@@ -10,11 +10,11 @@ import (
 
 // remoteTable reads an uploaded table through the page cache. It authenticates every page before returning it.
 type remoteTable struct {
-	c    *pageCache
-	ref  objectRef
-	size int64 // plaintext, bytes
-	head []byte
-	aead cipher.AEAD
+	cache  *pageCache
+	ref    objectRef
+	size   int64 // plaintext, bytes
+	header []byte
+	aead   cipher.AEAD
 
 	// Read-ahead hints: the page after the last fetch, and that fetch's length in pages.
 	next, window atomic.Int64
@@ -22,10 +22,10 @@ type remoteTable struct {
 
 func (c *pageCache) openTable(r objectRef, size int64) *remoteTable {
 	h := header{kind: kindTable, epoch: r.epoch, size: size, salt: r.salt}
-	return &remoteTable{c: c, ref: r, size: size, head: h.encode(), aead: h.aead(c.remote.key)}
+	return &remoteTable{cache: c, ref: r, size: size, header: h.encode(), aead: h.aead(c.remote.key)}
 }
 
-func (r *remoteTable) evict() { r.c.evictTable(r.ref.salt) }
+func (r *remoteTable) evict() { r.cache.evictTable(r.ref.salt) }
 
 // pageSize returns the plaintext size of page p in bytes.
 func (r *remoteTable) pageSize(p int64) int64 { return min(pageLen, r.size-p*pageLen) }
@@ -50,11 +50,11 @@ func (r *remoteTable) readAt(p []byte, off int64) (n int, err error) {
 // readPage returns a page's plaintext from memory, the disk cache or the bucket.
 func (r *remoteTable) readPage(p int64) ([]byte, error) {
 	id := pageID{r.ref.salt, p}
-	if plain := r.c.getFromMemory(id); plain != nil {
+	if plain := r.cache.getFromMemory(id); plain != nil {
 		return plain, nil
 	}
 	if plain := r.readFromDisk(p); plain != nil {
-		r.c.putInMemory(id, plain)
+		r.cache.putInMemory(id, plain)
 		return plain, nil
 	}
 	return r.fetchPage(p)
@@ -62,7 +62,7 @@ func (r *remoteTable) readPage(p int64) ([]byte, error) {
 
 // readFromDisk returns a page from the disk cache, or nil if it is missing or fails authentication.
 func (r *remoteTable) readFromDisk(p int64) []byte {
-	cf := r.c.file(r.ref.salt, false)
+	cf := r.cache.file(r.ref.salt, false)
 	if cf == nil {
 		return nil
 	}
@@ -70,7 +70,7 @@ func (r *remoteTable) readFromDisk(p int64) []byte {
 	if !cf.read(sealed, pageOffset(p)) {
 		return nil
 	}
-	plain, err := r.aead.Open(sealed[:0], nonce(p), sealed, r.head)
+	plain, err := r.aead.Open(sealed[:0], nonce(p), sealed, r.header)
 	if err != nil {
 		return nil
 	}
@@ -80,10 +80,10 @@ func (r *remoteTable) readFromDisk(p int64) []byte {
 // fetchPage downloads an aligned run of pages that contains p. Concurrent readers of that run share the request.
 func (r *remoteTable) fetchPage(p int64) ([]byte, error) {
 	id := pageID{r.ref.salt, p - p%fetchPages}
-	fl, isNew := r.c.joinFetch(id)
+	fl, isNew := r.cache.joinFetch(id)
 	if isNew {
 		fl.pages, fl.err = r.downloadPages(id.page, r.readAheadPages(id.page))
-		r.c.finishFetch(id, fl)
+		r.cache.finishFetch(id, fl)
 	} else {
 		<-fl.done
 	}
@@ -110,20 +110,20 @@ func (r *remoteTable) downloadPages(p, n int64) ([][]byte, error) {
 	key := r.ref.tableKey()
 	last := p + n - 1
 	buf := make([]byte, pageOffset(last)+r.pageSize(last)+tagLen-pageOffset(p))
-	if err := r.c.readRange(key, buf, pageOffset(p)); err != nil {
+	if err := r.cache.readRange(key, buf, pageOffset(p)); err != nil {
 		return nil, err
 	}
 	out := make([][]byte, n)
 	for i := range n {
 		off := i * (pageLen + tagLen)
 		sealed := buf[off : off+r.pageSize(p+i)+tagLen]
-		plain, err := r.aead.Open(nil, nonce(p+i), sealed, r.head)
+		plain, err := r.aead.Open(nil, nonce(p+i), sealed, r.header)
 		if err != nil {
-			return nil, r.c.remote.wrapError(key, fsapi.Errorf(fsapi.Corrupt, "page %d does not verify", p+i))
+			return nil, r.cache.remote.wrapError(key, fsapi.Errorf(fsapi.Corrupt, "page %d does not verify", p+i))
 		}
 		out[i] = plain
-		r.c.putInMemory(pageID{r.ref.salt, p + i}, plain)
+		r.cache.putInMemory(pageID{r.ref.salt, p + i}, plain)
 	}
-	r.c.putOnDisk(r.ref.salt, buf, p)
+	r.cache.putOnDisk(r.ref.salt, buf, p)
 	return out, nil
 }

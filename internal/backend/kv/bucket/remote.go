@@ -33,7 +33,7 @@ func (r *bucketClient) newSalt() (s salt) {
 
 // loadObject reads, authenticates and decrypts a whole object.
 func (r *bucketClient) loadObject(ctx context.Context, key string, sizeHint int64) (header, []byte, object.Object, error) {
-	b, o, err := object.ReadAll(ctx, r.Store, key, sizeHint, maxPlain)
+	b, o, err := object.ReadAll(ctx, r.Store, key, sizeHint, maxPlaintextBytes)
 	if err != nil {
 		return header{}, nil, o, err
 	}
@@ -56,7 +56,7 @@ func (r *bucketClient) putIf(ctx context.Context, key string, body []byte, cond 
 	if err == nil || !errors.Is(err, fsapi.Precondition) {
 		return v, err == nil, err
 	}
-	existing, o, err := object.ReadAll(ctx, r.Store, key, int64(len(body)), maxPlain)
+	existing, o, err := object.ReadAll(ctx, r.Store, key, int64(len(body)), maxPlaintextBytes)
 	switch {
 	case errors.Is(err, fsapi.NotExist), errors.Is(err, fsapi.TooBig):
 		return "", false, nil

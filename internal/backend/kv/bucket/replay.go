@@ -117,7 +117,7 @@ func (r *bucketClient) prefetch(ctx context.Context, reads *sync.WaitGroup, numb
 // replayer applies journal objects to tables that may already contain some of their batches. It applies each batch once
 // and rejects gaps.
 type replayer struct {
-	s interface {
+	target interface {
 		Apply(c kv.Commit) error
 		Admit(ctx context.Context) error
 	}
@@ -165,10 +165,10 @@ func (r *replayer) applyBatches(ctx context.Context, plain []byte) error {
 		if c.Seq != r.last.Seq+1 {
 			return fsapi.Errorf(fsapi.Corrupt, "it holds batch %d where %d should be", c.Seq, r.last.Seq+1)
 		}
-		if err := r.s.Admit(ctx); err != nil {
+		if err := r.target.Admit(ctx); err != nil {
 			return err
 		}
-		if err := r.s.Apply(c); err != nil {
+		if err := r.target.Apply(c); err != nil {
 			return err
 		}
 		r.last = kv.Position{Seq: c.Seq, Stamp: c.Stamp}

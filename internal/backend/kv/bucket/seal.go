@@ -49,8 +49,8 @@ const (
 
 // Plaintext sizes in bytes: the limit for objects other than tables, and the size of a table page.
 const (
-	maxPlain = 512 << 20
-	pageLen  = 64 << 10
+	maxPlaintextBytes = 512 << 20
+	pageLen           = 64 << 10
 )
 
 // salt is random for each object. It derives the object's encryption key, so nonces are never reused, and makes its
@@ -102,7 +102,7 @@ func decodeHeader(b []byte) (h header, err error) {
 	h.number = le.Uint64(b[offNumber:])
 	h.size = int64(le.Uint64(b[offSize:]))
 	copy(h.salt[:], b[offSalt:])
-	if h.size < 0 || h.kind != kindTable && h.size > maxPlain || b[offKind+1] != 0 {
+	if h.size < 0 || h.kind != kindTable && h.size > maxPlaintextBytes || b[offKind+1] != 0 {
 		return h, fsapi.Errorf(fsapi.Corrupt, "its header has invalid values")
 	}
 	return h, nil

@@ -18,13 +18,13 @@ import (
 // journal. Once fenced, the store never writes again.
 type store struct {
 	*pebble.Tables
-	o      Options
-	remote *bucketClient
-	cache  *pageCache
-	tier   *tieredFS
-	log    *slog.Logger
+	opts    Options
+	remote  *bucketClient
+	cache   *pageCache
+	tableFS *tieredFS
+	log     *slog.Logger
 
-	ctx            context.Context // ends with Close, or after Options.CloseWait
+	ctx            context.Context // ends with Close, or after Options.CloseTimeout
 	cancel         context.CancelFunc
 	background     sync.WaitGroup
 	backgroundCtx  context.Context // a child of ctx
@@ -133,7 +133,7 @@ func (s *store) Apply(c kv.Commit) error {
 	if err != nil {
 		return err
 	}
-	if pending >= min(s.o.ObjectBytes, s.o.PendingBytes) {
+	if pending >= min(s.opts.ObjectBytes, s.opts.PendingBytes) {
 		chans.Wake(s.uploadDue)
 	}
 	return nil
@@ -146,7 +146,7 @@ func (s *store) applyAndQueue(c kv.Commit) (pending int64, err error) {
 	if err := s.Tables.Apply(c); err != nil {
 		return 0, err
 	}
-	return s.queue.add(c, s.o.ObjectBytes), nil
+	return s.queue.add(c, s.opts.ObjectBytes), nil
 }
 
 // uploadApplied makes every applied batch durable.
@@ -178,7 +178,7 @@ func (s *store) Admit(ctx context.Context) error {
 		if err := s.failure(); err != nil {
 			return err
 		}
-		drained := s.queue.waitIfFull(s.o.PendingBytes)
+		drained := s.queue.waitIfFull(s.opts.PendingBytes)
 		if drained == nil {
 			break
 		}

@@ -30,8 +30,8 @@ type tieredFS struct {
 
 var _ vfs.FS = (*tieredFS)(nil)
 
-func newTieredFS(small, disk vfs.FS, c *pageCache, entries []tableEntry) *tieredFS {
-	f := &tieredFS{FS: small, disk: disk, tables: map[string]*table{}}
+func newTieredFS(memFS, disk vfs.FS, c *pageCache, entries []tableEntry) *tieredFS {
+	f := &tieredFS{FS: memFS, disk: disk, tables: map[string]*table{}}
 	for _, e := range entries {
 		f.tables[e.name] = &table{name: e.name, size: e.size, remote: c.openTable(e.ref, e.size)}
 	}

@@ -103,7 +103,7 @@ func testPanic(t *testing.T, e kv.Engine) {
 
 func testReservedKeys(t *testing.T, e kv.Engine) {
 	put(t, e, "\xfe\xff", "last")
-	for _, key := range [][]byte{nil, {}, {kv.Reserved}, kv.StateKey(), bytes.Repeat([]byte("k"), kv.MaxKey+1)} {
+	for _, key := range [][]byte{nil, {}, {kv.Reserved}, kv.StateKey(), bytes.Repeat([]byte("k"), kv.MaxKeyBytes+1)} {
 		_, err := e.Update(context.Background(), kv.UpdateOptions{}, func(tx kv.Tx) error { tx.Put(key, nil); return nil })
 		wantKind(t, err, fsapi.Invalid)
 		_, err = e.Update(context.Background(), kv.UpdateOptions{}, func(tx kv.Tx) error { tx.Add(key, 1); return nil })
@@ -134,7 +134,7 @@ func testMisuse(t *testing.T, e kv.Engine) {
 	})
 	wantKind(t, err, fsapi.Invalid)
 	_, err = e.Update(context.Background(), kv.UpdateOptions{}, func(tx kv.Tx) error {
-		tx.Put([]byte("big"), make([]byte, kv.MaxValue+1))
+		tx.Put([]byte("big"), make([]byte, kv.MaxValueBytes+1))
 		return nil
 	})
 	wantKind(t, err, fsapi.TooBig)

@@ -226,7 +226,7 @@ func testUnwritten(t *testing.T, e kv.Engine) {
 	old := put(t, e, "k", "1")
 	seq := put(t, e, "k", "2")
 	known := func(since kv.Seq) (ok bool) {
-		update(t, e, func(tx kv.Tx) { ok = tx.Unwritten(key, since) })
+		update(t, e, func(tx kv.Tx) { ok = tx.UnchangedSince(key, since) })
 		return ok
 	}
 	if known(old) {
@@ -243,12 +243,12 @@ func testUnwritten(t *testing.T, e kv.Engine) {
 	}
 	update(t, e, func(tx kv.Tx) {
 		tx.Put(key, []byte("mine"))
-		if tx.Unwritten(key, seq) {
+		if tx.UnchangedSince(key, seq) {
 			t.Error("a key that the transaction itself wrote is said not to be written")
 		}
 	})
 	seq = e.LastSeq()
-	rely := func(tx kv.Tx) { tx.Unwritten(key, seq) }
+	rely := func(tx kv.Tx) { tx.UnchangedSince(key, seq) }
 	if n := attempts(t, e, rely, func(tx kv.Tx) { tx.Put(key, []byte("3")) }); n != 2 {
 		t.Fatalf("a transaction that relied on what was overwritten took %d attempts, want 2", n)
 	}
@@ -268,7 +268,7 @@ func testUnwrittenView(t *testing.T, e kv.Engine) {
 		_, err := e.Update(context.Background(), kv.UpdateOptions{}, func(tx kv.Tx) error {
 			runs++
 			a := fmt.Append(nil, 2*round)
-			if !tx.Unwritten([]byte("a"), seq) {
+			if !tx.UnchangedSince([]byte("a"), seq) {
 				v, _, err := tx.Get([]byte("a"))
 				if err != nil {
 					return err
@@ -299,7 +299,7 @@ func testUnwrittenBank(t *testing.T, e kv.Engine) {
 	openAccounts(t, e, accounts, total)
 	var known [accounts]atomic.Pointer[balance]
 	balanceOf := func(tx kv.Tx, i int) (int, error) {
-		if b := known[i].Load(); b != nil && tx.Unwritten(account(i), b.since) {
+		if b := known[i].Load(); b != nil && tx.UnchangedSince(account(i), b.since) {
 			return b.n, nil
 		}
 		v, _, err := tx.Get(account(i))

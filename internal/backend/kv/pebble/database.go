@@ -28,11 +28,11 @@ type database struct {
 	last         kv.Position           // of the newest batch; used by apply only
 	throttle     writeThrottle
 
-	applying     atomic.Uint64                  // seq of the newest batch that memtables may hold
-	applied      atomic.Uint64                  // seq of the last completed apply
-	shared       atomic.Pointer[sharedSnapshot] // the snapshot that readers share
-	rotated      atomic.Bool                    // a memtable was rotated, so the next apply drops shared
-	needsWALMark atomic.Bool                    // a new WAL has no walMarkKey record yet
+	applying        atomic.Uint64                  // seq of the newest batch that memtables may hold
+	applied         atomic.Uint64                  // seq of the last completed apply
+	sharedSnap      atomic.Pointer[sharedSnapshot] // the snapshot that readers share
+	memTableRotated atomic.Bool                    // the next apply drops sharedSnap
+	needsWALMark    atomic.Bool                    // a new WAL has no walMarkKey record yet
 
 	refs    atomic.Int64 // one until retired, plus one for each snapshot or call
 	retired atomic.Bool
@@ -117,8 +117,8 @@ func (d *database) position() (p kv.Position, err error) {
 	return kv.DecodePosition(v)
 }
 
-// maxRetained limits the batch buffers that Pebble reuses, in bytes. A journal frame fits in one.
-const maxRetained = 2 << 20
+// maxReusedBatchBytes limits the batch buffers that Pebble reuses, in bytes. A journal frame fits in one.
+const maxReusedBatchBytes = 2 << 20
 
 // apply implements kv.Store.Apply. If the WAL fails after the batch has become visible, apply succeeds and the next
 // call reports the error.
@@ -131,7 +131,7 @@ func (d *database) apply(c kv.Commit) error {
 	if err := d.counters.fillBatch(b, c.Ops); err != nil {
 		return err
 	}
-	if d.rotated.Load() && d.rotated.CompareAndSwap(true, false) {
+	if d.memTableRotated.Load() && d.memTableRotated.CompareAndSwap(true, false) {
 		d.dropSharedSnapshot()
 	}
 	d.applying.Store(uint64(c.Seq))
@@ -149,10 +149,10 @@ func (d *database) apply(c kv.Commit) error {
 }
 
 func (d *database) newBatch(size int) *pebble.Batch {
-	if size < maxRetained/4 {
+	if size < maxReusedBatchBytes/4 {
 		return d.db.NewBatchWithSize(size)
 	}
-	return d.db.NewBatch(pebble.WithInitialSizeBytes(size), pebble.WithMaxRetainedSizeBytes(maxRetained))
+	return d.db.NewBatch(pebble.WithInitialSizeBytes(size), pebble.WithMaxRetainedSizeBytes(maxReusedBatchBytes))
 }
 
 // sync implements kv.Store.Sync by syncing an empty WAL record, which follows all applied batches.

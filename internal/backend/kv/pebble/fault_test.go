@@ -297,7 +297,7 @@ func TestFullAndFrozen(t *testing.T) {
 	}
 	defer s.Close()
 	d := s.cur.Load()
-	d.throttle.stale.Store(false)
+	d.throttle.metricsStale.Store(false)
 	d.throttle.stalled.Store(true)
 	d.throttle.failures, d.throttle.flushErr = maxFlushFailures, syscall.ENOSPC
 	if err := s.Admit(t.Context()); fsapi.KindOf(err) != fsapi.NoSpace {

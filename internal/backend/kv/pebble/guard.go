@@ -185,8 +185,8 @@ func (g *guardFS) sleep(wait time.Duration) {
 	}
 }
 
-// awaitCommitted delays a flush until the external log has committed all of its batches (D11). If the database closes
-// first, it freezes the guard, so that the flush never reaches the disk.
+// awaitCommitted delays a flush until the external log has committed all of its batches (only committed data on disk,
+// D11). If the database closes first, it freezes the guard, so that the flush never reaches the disk.
 func (g *guardFS) awaitCommitted() {
 	if g.committed == nil || !g.opened.Load() {
 		return

@@ -8,8 +8,8 @@ import (
 
 func isWAL(name string) bool { return strings.HasSuffix(name, ".log") }
 
-// zeroStep is the size of one zero-fill write, in bytes.
-const zeroStep = 1 << 20
+// zeroFillBytes is the size of one zero-fill write, in bytes.
+const zeroFillBytes = 1 << 20
 
 // walFile zero-fills a new WAL ahead of the writer, within the range that Pebble preallocated. Appends then overwrite
 // allocated blocks, so a sync writes no file system metadata and takes little more than half the time. A recycled WAL
@@ -52,10 +52,10 @@ func (f *walFile) Write(p []byte) (int, error) {
 // zeroFill extends the file past the next n bytes. It is only an optimization, so an error just disables it.
 func (f *walFile) zeroFill(n int64) {
 	if f.zero == nil {
-		f.zero = make([]byte, zeroStep)
+		f.zero = make([]byte, zeroFillBytes)
 	}
-	for want := min(max(f.size, f.offset+n)+zeroStep/2, f.preallocated); f.size < want; {
-		k := min(zeroStep, f.preallocated-f.size)
+	for want := min(max(f.size, f.offset+n)+zeroFillBytes/2, f.preallocated); f.size < want; {
+		k := min(zeroFillBytes, f.preallocated-f.size)
 		if _, err := f.WriteAt(f.zero[:k], f.size); err != nil {
 			f.preallocated = 0
 			return

@@ -47,8 +47,8 @@ func TestZerosAhead(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if n := len(newest) - len(bytes.TrimRight(newest, "\x00")); n < 64<<10 || n > 3*zeroStep {
-		t.Errorf("a log of %d bytes ends with %d zeros; want about %d", len(newest), n, zeroStep)
+	if n := len(newest) - len(bytes.TrimRight(newest, "\x00")); n < 64<<10 || n > 3*zeroFillBytes {
+		t.Errorf("a log of %d bytes ends with %d zeros; want about %d", len(newest), n, zeroFillBytes)
 	}
 	again, err := Open(Options{FS: osfs.OS{}, Dir: copied})
 	if err != nil {

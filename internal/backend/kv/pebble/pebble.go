@@ -154,7 +154,7 @@ func (s *walStore) startEngine() (kv.Engine, error) {
 		recovered = recovered[:len(recovered)-1]
 	}
 	if n := len(recovered); n > 0 && recovered[n-1].Seq == c.Last.Seq {
-		c.Recovered, c.Before = recovered, logs.before
+		c.Recovered, c.BeforeRecovered = recovered, logs.before
 	}
 	e, err := kv.NewEngine(s, c)
 	return e, fsapi.Wrap(errKind(err), err, "kv: open "+o.Dir)

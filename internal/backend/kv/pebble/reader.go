@@ -37,7 +37,7 @@ func (s *store) acquireSnapshot() *sharedSnapshot {
 	for {
 		d := s.cur.Load()
 		seq := d.applied.Load()
-		old := d.shared.Load()
+		old := d.sharedSnap.Load()
 		if old != nil && old.seq >= seq && old.acquire() {
 			return old
 		}
@@ -52,7 +52,7 @@ func (s *store) acquireSnapshot() *sharedSnapshot {
 func (d *database) newSharedSnapshot(old *sharedSnapshot, seq uint64) *sharedSnapshot {
 	p := &sharedSnapshot{d: d, snap: d.db.NewSnapshot(), seq: seq}
 	p.refs.Store(2)
-	if !d.shared.CompareAndSwap(old, p) {
+	if !d.sharedSnap.CompareAndSwap(old, p) {
 		p.refs.Store(1)
 		return p
 	}
@@ -67,17 +67,17 @@ func (d *database) newSharedSnapshot(old *sharedSnapshot, seq uint64) *sharedSna
 
 // dropSharedSnapshot releases the cached snapshot, which would keep compactions from dropping old versions.
 func (d *database) dropSharedSnapshot() {
-	if p := d.shared.Swap(nil); p != nil {
+	if p := d.sharedSnap.Swap(nil); p != nil {
 		_ = p.release()
 	}
 }
 
 // reader implements kv.StoreReader over one snapshot.
 type reader struct {
-	s     *store
-	p     *sharedSnapshot
-	value io.Closer        // of the last Get
-	it    *pebble.Iterator // an idle iterator for the next Scan, or nil
+	s        *store
+	snapshot *sharedSnapshot
+	value    io.Closer        // of the last Get
+	it       *pebble.Iterator // an idle iterator for the next Scan, or nil
 }
 
 var _ kv.StoreReader = (*reader)(nil)
@@ -85,7 +85,7 @@ var _ kv.StoreReader = (*reader)(nil)
 // NewReader implements kv.Store.
 func (s *store) NewReader() (kv.StoreReader, error) {
 	r := s.readers.Get().(*reader)
-	r.s, r.p = s, s.acquireSnapshot()
+	r.s, r.snapshot = s, s.acquireSnapshot()
 	return r, nil
 }
 
@@ -94,7 +94,7 @@ func (r *reader) Get(key []byte) ([]byte, bool, error) {
 	if err := r.releaseValue(); err != nil {
 		return nil, false, err
 	}
-	v, closer, err := r.p.snap.Get(key)
+	v, closer, err := r.snapshot.snap.Get(key)
 	switch {
 	case err == nil:
 		r.value = closer
@@ -152,7 +152,7 @@ func (r *reader) Scan(from, to []byte, fn func(key, value []byte) (bool, error))
 func (r *reader) takeIterator(from, to []byte) (*pebble.Iterator, error) {
 	it := r.it
 	if it == nil {
-		return r.p.snap.NewIter(&pebble.IterOptions{LowerBound: from, UpperBound: to})
+		return r.snapshot.snap.NewIter(&pebble.IterOptions{LowerBound: from, UpperBound: to})
 	}
 	r.it = nil
 	it.SetBounds(from, to)
@@ -175,9 +175,9 @@ func (r *reader) Close() error {
 		err = errors.Join(err, r.it.Close())
 		r.it = nil
 	}
-	err = errors.Join(err, r.p.release())
+	err = errors.Join(err, r.snapshot.release())
 	s := r.s
-	r.s, r.p = nil, nil
+	r.s, r.snapshot = nil, nil
 	s.readers.Put(r)
 	return err
 }

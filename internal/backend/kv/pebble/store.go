@@ -23,7 +23,7 @@ type store struct {
 	tune   func(*pebble.Options) // optionally adjusts Pebble's options
 	// committed is TablesOptions.Committed.
 	committed func(seq kv.Seq) <-chan struct{}
-	onDamage  func(err error) // see TablesOptions.Damaged
+	onDamage  func(err error) // see TablesOptions.OnDamage
 	lock      io.Closer
 	cache     *pebble.Cache // shared by all database instances
 

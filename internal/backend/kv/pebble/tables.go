@@ -15,7 +15,7 @@ import (
 
 // TablesOptions configures OpenTables.
 type TablesOptions struct {
-	// Files is the file system with the directory: the result of Adapt, or a wrapper that stores tables elsewhere.
+	// Files is the file system with the directory: the result of AdaptFS, or a wrapper that stores tables elsewhere.
 	Files vfs.FS
 	// DisableCompactions turns off automatic compactions.
 	DisableCompactions bool
@@ -26,13 +26,13 @@ type TablesOptions struct {
 	// that no table on disk contains a batch that could be rolled back. It must be safe for concurrent use. Nil means
 	// that batches are never rolled back.
 	Committed func(seq kv.Seq) <-chan struct{}
-	// Damaged, if set, is called for the first damaged file that a read or scrub finds. It may run on any goroutine and
+	// OnDamage, if set, is called for the first damaged file that a read or scrub finds. It may run on any goroutine and
 	// must not block.
-	Damaged func(err error)
+	OnDamage func(err error)
 }
 
-// Adapt wraps fs as a Pebble vfs.FS.
-func Adapt(fs osfs.FS) vfs.FS { return fsAdapter{fs} }
+// AdaptFS wraps fs as a Pebble vfs.FS.
+func AdaptFS(fs osfs.FS) vfs.FS { return fsAdapter{fs} }
 
 // Tables is a kv.Store without a WAL, for engines that keep their log elsewhere. Applied batches stay in memory until a
 // flush, and Sync does nothing. The tables on disk always contain a prefix of the applied batches.
@@ -50,7 +50,7 @@ func OpenTables(o Options, t TablesOptions) (*Tables, kv.Position, error) {
 	if err != nil {
 		return nil, kv.Position{}, err
 	}
-	s.tune, s.committed, s.onDamage = t.tune, t.Committed, t.Damaged
+	s.tune, s.committed, s.onDamage = t.tune, t.Committed, t.OnDamage
 	if err := s.open(); err != nil {
 		return nil, kv.Position{}, errors.Join(err, s.Close())
 	}

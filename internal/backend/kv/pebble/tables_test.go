@@ -53,7 +53,7 @@ func openTables(t *testing.T, fs osfs.FS, c *commits) (*Tables, kv.Position) {
 	if err := fs.MkdirAll("/t", 0o700); err != nil {
 		t.Fatal(err)
 	}
-	tables, p, err := OpenTables(Options{Dir: "/t", MemTableBytes: 64 << 10}, TablesOptions{Files: Adapt(fs), Committed: c.committed})
+	tables, p, err := OpenTables(Options{Dir: "/t", MemTableBytes: 64 << 10}, TablesOptions{Files: AdaptFS(fs), Committed: c.committed})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -19,8 +19,8 @@ const maxFlushFailures = 5
 //
 // Lock order: refreshMu, Pebble's locks, mu.
 type writeThrottle struct {
-	stale   atomic.Bool // the metrics must be reread
-	stalled atomic.Bool // writers must wait
+	metricsStale atomic.Bool // the metrics must be reread
+	stalled      atomic.Bool // writers must wait
 
 	refreshMu sync.Mutex // serializes reading and evaluating the metrics
 
@@ -41,7 +41,7 @@ type writeThrottle struct {
 func (l *writeThrottle) recordWrite(n int) {
 	if l.refreshBytes > 0 && l.written.Add(int64(n)) >= l.refreshBytes {
 		l.written.Store(0)
-		l.stale.Store(true)
+		l.metricsStale.Store(true)
 	}
 }
 
@@ -53,7 +53,7 @@ const maxSublevels = 24
 
 func (l *writeThrottle) init(o Options) {
 	l.maxMemBytes, l.maxL0Sublevels = memTables*o.MemTableBytes, maxSublevels
-	l.stale.Store(true)
+	l.metricsStale.Store(true)
 }
 
 // admit implements kv.Store.Admit.
@@ -80,7 +80,7 @@ func (d *database) admit(ctx context.Context) error {
 // It returns an error if flushes keep failing.
 func (d *database) checkStall() (<-chan struct{}, error) {
 	l := &d.throttle
-	if !l.stale.Load() && !l.stalled.Load() {
+	if !l.metricsStale.Load() && !l.stalled.Load() {
 		return nil, nil
 	}
 	if !d.acquire() { // the database has been replaced
@@ -89,7 +89,7 @@ func (d *database) checkStall() (<-chan struct{}, error) {
 	defer d.release()
 	l.refreshMu.Lock()
 	defer l.refreshMu.Unlock()
-	for l.stale.CompareAndSwap(true, false) {
+	for l.metricsStale.CompareAndSwap(true, false) {
 		m := d.db.Metrics()
 		l.stalled.Store(int64(m.MemTable.Size) > l.maxMemBytes || int64(m.Levels[0].Sublevels) > l.maxL0Sublevels)
 	}
@@ -103,7 +103,7 @@ func (d *database) checkStall() (<-chan struct{}, error) {
 	}
 	if l.changed == nil {
 		c := make(chan struct{})
-		if l.stale.Load() { // an event raced with the refresh: check again immediately
+		if l.metricsStale.Load() { // an event raced with the refresh: check again immediately
 			close(c)
 			return c, nil
 		}
@@ -123,7 +123,7 @@ func (d *database) notifyThrottle(flush bool, err error) {
 	if flush && err == nil {
 		d.throttle.failures = 0
 	}
-	d.throttle.stale.Store(true)
+	d.throttle.metricsStale.Store(true)
 	if d.throttle.changed != nil {
 		close(d.throttle.changed)
 		d.throttle.changed = nil
@@ -134,11 +134,11 @@ func (d *database) notifyThrottle(flush bool, err error) {
 func (d *database) eventListener() *pebble.EventListener {
 	return &pebble.EventListener{
 		WALCreated: func(pebble.WALCreateInfo) {
-			d.rotated.Store(true)
+			d.memTableRotated.Store(true)
 			d.needsWALMark.Store(true)
 			d.notifyThrottle(false, nil)
 		},
-		FlushBegin: func(pebble.FlushInfo) { d.rotated.Store(true) }, // without a WAL there is no WALCreated
+		FlushBegin: func(pebble.FlushInfo) { d.memTableRotated.Store(true) }, // without a WAL there is no WALCreated
 		FlushEnd: func(i pebble.FlushInfo) {
 			if i.Err == nil {
 				d.guard.resetBackoff(true)

@@ -19,7 +19,7 @@ import (
 // logCompactor truncates the log, and creates checkpoints for followers that need truncated entries. It drops only
 // entries that are flushed to the tables, and retains those after a checkpoint until that checkpoint expires.
 type logCompactor struct {
-	n    *Node
+	node *Node
 	wake chan struct{}
 
 	mu               sync.Mutex
@@ -42,11 +42,13 @@ type checkpoint struct {
 // checkpointsName is the parent directory of all checkpoints.
 const checkpointsName = "checkpoints"
 
-// checkpointIdle is the lifetime of an unused checkpoint, in election timeouts. The leader repeats its offer once per
+// checkpointIdleTimeouts is the lifetime of an unused checkpoint, in election timeouts. The leader repeats its offer once per
 // timeout, and a follower retries a download for maxFetchAttempts of them.
-const checkpointIdle = maxFetchAttempts + 5
+const checkpointIdleTimeouts = maxFetchAttempts + 5
 
-func newLogCompactor(n *Node) *logCompactor { return &logCompactor{n: n, wake: make(chan struct{}, 1)} }
+func newLogCompactor(n *Node) *logCompactor {
+	return &logCompactor{node: n, wake: make(chan struct{}, 1)}
+}
 
 // snapshot returns an offer of the newest checkpoint if it includes the configuration change at confIndex. Otherwise it
 // requests a new one in the background. It runs on the loop.
@@ -55,8 +57,8 @@ func (k *logCompactor) snapshot(confIndex uint64) (*pb.Snapshot, error) {
 	defer k.mu.Unlock()
 	if n := len(k.checkpoints); n > 0 && k.checkpoints[n-1].pos.index >= confIndex {
 		c := k.checkpoints[n-1]
-		c.lastUsed = k.n.o.Clock.Now()
-		o := snapshotOffer{node: k.n.o.ID, id: c.id, files: c.files}
+		c.lastUsed = k.node.opts.Clock.Now()
+		o := snapshotOffer{node: k.node.opts.ID, id: c.id, files: c.files}
 		return &pb.Snapshot{Data: o.encode(), Metadata: &pb.SnapshotMetadata{ConfState: c.conf, Index: new(c.pos.index), Term: new(c.pos.term)}}, nil
 	}
 	k.checkpointWanted = true
@@ -76,26 +78,26 @@ func (k *logCompactor) run(ctx context.Context) {
 		if wanted {
 			err = k.createCheckpoint(ctx)
 		}
-		if err == nil && k.n.log.size() > 2*k.n.o.LogBytes {
+		if err == nil && k.node.log.size() > 2*k.node.opts.LogBytes {
 			err = k.truncateLog(ctx)
 		}
 		if err != nil && ctx.Err() == nil && !failing {
-			k.n.o.Log.Warn("metadata: cannot truncate the log or write a checkpoint; retrying", "dir", k.n.o.Dir, "err", err)
+			k.node.opts.Log.Warn("metadata: cannot truncate the log or write a checkpoint; retrying", "dir", k.node.opts.Dir, "err", err)
 		}
 		failing = err != nil
 		k.removeIdleCheckpoints()
 		select {
 		case <-ctx.Done():
 		case <-k.wake:
-		case <-k.n.o.Clock.After(k.n.o.electionTimeout()):
+		case <-k.node.opts.Clock.After(k.node.opts.electionTimeout()):
 		}
 	}
 }
 
 // flushTables flushes the memtables and returns an index up to which all entries are on disk.
 func (k *logCompactor) flushTables(ctx context.Context) (index uint64, err error) {
-	index = k.n.replica.applied.Load()
-	return index, k.n.replica.currentTables().Flush(ctx)
+	index = k.node.replica.applied.Load()
+	return index, k.node.replica.currentTables().Flush(ctx)
 }
 
 func (k *logCompactor) createCheckpoint(ctx context.Context) error {
@@ -103,18 +105,18 @@ func (k *logCompactor) createCheckpoint(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	c := &checkpoint{id: uint64(1 + firstTables + k.n.o.Rand(1<<62)), pos: logPosition{index: index}, lastUsed: k.n.o.Clock.Now()}
-	s, err := queryLoop(ctx, k.n, func() (logState, error) { return k.n.loop.state, nil })
+	c := &checkpoint{id: uint64(1 + firstTablesID + k.node.opts.Rand(1<<62)), pos: logPosition{index: index}, lastUsed: k.node.opts.Clock.Now()}
+	s, err := queryLoop(ctx, k.node, func() (logState, error) { return k.node.loop.state, nil })
 	if err != nil || s.confIndex > index { // a configuration change is not applied yet; Raft will ask again
 		return err
 	}
 	c.conf = s.conf
-	if c.pos.term, err = k.n.log.Term(index); err != nil {
+	if c.pos.term, err = k.node.log.Term(index); err != nil {
 		return nil // a snapshot from another node has replaced the log
 	}
-	c.dir = path.Join(k.n.o.Dir, checkpointsName, strconv.FormatUint(c.id, 16))
+	c.dir = path.Join(k.node.opts.Dir, checkpointsName, strconv.FormatUint(c.id, 16))
 	if err := k.linkTables(c); err != nil {
-		_ = k.n.o.FS.RemoveAll(c.dir) // the next start removes any leftovers
+		_ = k.node.opts.FS.RemoveAll(c.dir) // the next start removes any leftovers
 		return err
 	}
 	k.mu.Lock()
@@ -125,11 +127,11 @@ func (k *logCompactor) createCheckpoint(ctx context.Context) error {
 
 // linkTables creates the checkpoint's directory and records its files.
 func (k *logCompactor) linkTables(c *checkpoint) error {
-	fsys := k.n.o.FS
+	fsys := k.node.opts.FS
 	if err := fsys.MkdirAll(path.Dir(c.dir), 0o700); err != nil {
 		return diskError(err, "make "+path.Dir(c.dir))
 	}
-	if err := k.n.replica.currentTables().Checkpoint(c.dir); err != nil {
+	if err := k.node.replica.currentTables().Checkpoint(c.dir); err != nil {
 		return err
 	}
 	names, err := fsys.ReadDir(c.dir)
@@ -152,21 +154,21 @@ func (k *logCompactor) truncateLog(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	index = k.n.log.indexRetaining(index, k.n.o.LogBytes)
+	index = k.node.log.indexRetaining(index, k.node.opts.LogBytes)
 	k.mu.Lock()
 	for _, c := range k.checkpoints {
 		index = min(index, c.pos.index)
 	}
 	k.mu.Unlock()
-	return k.n.runOnLoop(ctx, func() error { return k.n.loop.truncateLog(index) })
+	return k.node.runOnLoop(ctx, func() error { return k.node.loop.truncateLog(index) })
 }
 
 func (k *logCompactor) removeIdleCheckpoints() {
-	now := k.n.o.Clock.Now()
+	now := k.node.opts.Clock.Now()
 	k.mu.Lock()
 	var old, rest []*checkpoint
 	for _, c := range k.checkpoints {
-		if c.openFiles == 0 && now.Sub(c.lastUsed) > checkpointIdle*k.n.o.electionTimeout() {
+		if c.openFiles == 0 && now.Sub(c.lastUsed) > checkpointIdleTimeouts*k.node.opts.electionTimeout() {
 			old = append(old, c)
 		} else {
 			rest = append(rest, c)
@@ -175,14 +177,14 @@ func (k *logCompactor) removeIdleCheckpoints() {
 	k.checkpoints = rest
 	k.mu.Unlock()
 	for _, c := range old {
-		if err := k.n.o.FS.RemoveAll(c.dir); err != nil {
-			k.n.o.Log.Warn("metadata: a checkpoint is left until the next start", "dir", c.dir, "err", err)
+		if err := k.node.opts.FS.RemoveAll(c.dir); err != nil {
+			k.node.opts.Log.Warn("metadata: a checkpoint is left until the next start", "dir", c.dir, "err", err)
 		}
 	}
 }
 
 // pinCheckpoint returns the checkpoint that contains f, and f's size. The checkpoint cannot expire until unpinCheckpoint.
-func (k *logCompactor) pinCheckpoint(f File) (c *checkpoint, size int64, ok bool) {
+func (k *logCompactor) pinCheckpoint(f CheckpointFile) (c *checkpoint, size int64, ok bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for _, c := range k.checkpoints {
@@ -200,30 +202,30 @@ func (k *logCompactor) unpinCheckpoint(c *checkpoint) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	c.openFiles--
-	c.lastUsed = k.n.o.Clock.Now()
+	c.lastUsed = k.node.opts.Clock.Now()
 }
 
 // ReadFile serves Transport.Fetch: it opens a checkpoint file for reading from offset. The caller must close the
 // result. It returns fsapi.NotExist if the checkpoint has expired.
-func (n *Node) ReadFile(f File, offset int64) (io.ReadCloser, error) {
+func (n *Node) ReadFile(f CheckpointFile, offset int64) (io.ReadCloser, error) {
 	c, size, ok := n.compactor.pinCheckpoint(f)
 	if !ok {
-		return nil, fsapi.Errorf(fsapi.NotExist, "kv: node %d has no file %q of checkpoint %x", n.o.ID, f.Name, f.Checkpoint)
+		return nil, fsapi.Errorf(fsapi.NotExist, "kv: node %d has no file %q of checkpoint %x", n.opts.ID, f.Name, f.Checkpoint)
 	}
 	if offset < 0 || offset > size {
 		n.compactor.unpinCheckpoint(c)
 		return nil, fsapi.Errorf(fsapi.Invalid, "kv: file %q has no byte %d", f.Name, offset)
 	}
-	file, err := n.o.FS.OpenFile(path.Join(c.dir, f.Name), 0, 0)
+	file, err := n.opts.FS.OpenFile(path.Join(c.dir, f.Name), 0, 0)
 	if err != nil {
 		n.compactor.unpinCheckpoint(c)
 		return nil, diskError(err, "read "+f.Name)
 	}
-	return &checkpointFile{Reader: io.NewSectionReader(file, offset, size-offset), file: file, release: func() { n.compactor.unpinCheckpoint(c) }}, nil
+	return &pinnedFile{Reader: io.NewSectionReader(file, offset, size-offset), file: file, release: func() { n.compactor.unpinCheckpoint(c) }}, nil
 }
 
-// checkpointFile is an open file that pins its checkpoint.
-type checkpointFile struct {
+// pinnedFile is an open file that pins its checkpoint.
+type pinnedFile struct {
 	io.Reader
 	file    osfs.File
 	once    sync.Once
@@ -231,7 +233,7 @@ type checkpointFile struct {
 }
 
 // Close implements io.Closer.
-func (f *checkpointFile) Close() (err error) {
+func (f *pinnedFile) Close() (err error) {
 	f.once.Do(func() {
 		err = f.file.Close()
 		f.release()

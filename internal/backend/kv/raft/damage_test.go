@@ -48,21 +48,21 @@ func (h *hanging) hang(ends chan struct{}) {
 // cannot hear that another leads, and follows when the disk answers again.
 func TestDiskHangs(t *testing.T) {
 	s := newSite(3)
-	s.change = func(o *Options) { o.Election = 40 }
+	s.change = func(o *Options) { o.ElectionTicks = 40 }
 	s.fs = func(NodeID) osfs.FS { return newHanging() }
 	g := s.start(t)
 	defer func() { g.Close() }()
 	old := g.Engine.(*Leader)
 	put(t, old, "k", "one")
 	must(t, old.Sync(t.Context()))
-	disk, ends := s.disks[old.n.o.ID].(*hanging), make(chan struct{})
+	disk, ends := s.disks[old.node.opts.ID].(*hanging), make(chan struct{})
 	disk.hang(ends)
 	put(t, old, "k", "two")
 	wantKind(t, old.Sync(t.Context()), fsapi.Fenced)
-	wantKind(t, old.n.Status().Failure, fsapi.TimedOut)
+	wantKind(t, old.node.Status().Failure, fsapi.TimedOut)
 	_ = old.Close()
 	h := g.lead(t)
-	if h.n == old.n {
+	if h.node == old.node {
 		t.Fatal("the same node leads again")
 	}
 	g.Engine = h
@@ -71,9 +71,9 @@ func TestDiskHangs(t *testing.T) {
 	disk.hang(nil)
 	close(ends)
 	harness.Until(t, "the old home follows", func() bool {
-		return old.n.Status().Failure == nil && old.n.Follower().LastSeq() == h.LastSeq()
+		return old.node.Status().Failure == nil && old.node.Follower().LastSeq() == h.LastSeq()
 	})
-	if got := get(t, old.n.Follower(), "k"); got != "three" {
+	if got := get(t, old.node.Follower(), "k"); got != "three" {
 		t.Errorf("the old home shows %q", got)
 	}
 }
@@ -92,9 +92,9 @@ func TestDamagedTables(t *testing.T) {
 	for i := range 100 {
 		put(t, old, fmt.Sprint(i), strings.Repeat("v", 1000))
 	}
-	_, err := old.n.compactor.flushTables(t.Context())
+	_, err := old.node.compactor.flushTables(t.Context())
 	must(t, err)
-	tables, err := filepath.Glob(filepath.Join(old.n.o.Dir, "tables-*", "*.sst"))
+	tables, err := filepath.Glob(filepath.Join(old.node.opts.Dir, "tables-*", "*.sst"))
 	must(t, err)
 	for _, name := range tables {
 		spoil(t, name)
@@ -112,10 +112,10 @@ func TestDamagedTables(t *testing.T) {
 	_ = old.Close()
 	h := g.lead(t)
 	g.Engine = h
-	if h.n == old.n || get(t, h, "7") == "" {
-		t.Errorf("node %d leads after node %d", h.n.o.ID, old.n.o.ID)
+	if h.node == old.node || get(t, h, "7") == "" {
+		t.Errorf("node %d leads after node %d", h.node.opts.ID, old.node.opts.ID)
 	}
-	wantKind(t, old.n.Status().Failure, fsapi.Corrupt)
+	wantKind(t, old.node.Status().Failure, fsapi.Corrupt)
 }
 
 // spoil changes bytes in the middle of a file.
@@ -151,7 +151,7 @@ func TestTailAfterRestart(t *testing.T) {
 	for i := range 50 {
 		put(t, g, fmt.Sprint(i), "v")
 	}
-	_, err := g.Engine.(*Leader).n.compactor.flushTables(t.Context())
+	_, err := g.Engine.(*Leader).node.compactor.flushTables(t.Context())
 	must(t, err)
 	must(t, g.Close())
 	g = s.start(t)
@@ -178,12 +178,12 @@ func TestScrubOfFollower(t *testing.T) {
 	leader := g.Engine.(*Leader)
 	put(t, leader, "k", strings.Repeat("v", 1000))
 	must(t, leader.Sync(t.Context()))
-	n := g.nodes[leader.n.o.ID%3+1]
+	n := g.nodes[leader.node.opts.ID%3+1]
 	harness.Until(t, "the follower has the batch", func() bool { return n.Follower().LastSeq() == leader.LastSeq() })
 	_, err := n.compactor.flushTables(t.Context())
 	must(t, err)
 	must(t, n.Scrub(t.Context()))
-	tables, err := filepath.Glob(filepath.Join(n.o.Dir, "tables-*", "*.sst"))
+	tables, err := filepath.Glob(filepath.Join(n.opts.Dir, "tables-*", "*.sst"))
 	must(t, err)
 	for _, name := range tables {
 		spoil(t, name)

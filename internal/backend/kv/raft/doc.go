@@ -14,8 +14,8 @@
 //	R1 A Leader exists only after the first entry of its term is committed and applied. So it
 //	   has every acknowledged batch, and no batch of an earlier term can follow.
 //	R2 A batch records the term in which it was evaluated, and is proposed only in that term.
-//	   Every node ignores a batch in an entry of another term (D10).
-//	R3 Tables on disk contain only committed batches: a memtable flush waits for the log (D11).
+//	   Every node ignores a batch in an entry of another term (promise D10).
+//	R3 Tables on disk contain only committed batches: a memtable flush waits for the log (promise D11).
 //	R4 The log has every committed batch that the tables on disk lack. So uncommitted batches
 //	   are discarded by reopening the tables and replaying the log.
 //	R5 A node leads a term at most once. If it resigns, as after a disk failure, it hands over

@@ -22,7 +22,7 @@ import (
 // snapshotFetcher downloads the checkpoint that a MsgSnap offers. Raft receives the message only after every file is
 // durable. Complete files survive a restart, so the download resumes.
 type snapshotFetcher struct {
-	n    *Node
+	node *Node
 	wake chan struct{}
 
 	mu      sync.Mutex
@@ -33,7 +33,7 @@ type snapshotFetcher struct {
 const incomingName = "incoming"
 
 func newSnapshotFetcher(n *Node) *snapshotFetcher {
-	return &snapshotFetcher{n: n, wake: make(chan struct{}, 1)}
+	return &snapshotFetcher{node: n, wake: make(chan struct{}, 1)}
 }
 
 // queueOffer queues a MsgSnap, replacing any that is still pending.
@@ -72,14 +72,14 @@ func (c *snapshotFetcher) run(ctx context.Context) {
 			err = c.removeUnused(ctx)
 		}
 		if err != nil && ctx.Err() == nil {
-			c.n.o.Log.Warn("metadata: cannot copy a checkpoint; waiting for the next one", "from", m.GetFrom(), "err", err)
-			_ = clock.Sleep(ctx, c.n.o.Clock, c.n.o.electionTimeout())
+			c.node.opts.Log.Warn("metadata: cannot copy a checkpoint; waiting for the next one", "from", m.GetFrom(), "err", err)
+			_ = clock.Sleep(ctx, c.node.opts.Clock, c.node.opts.electionTimeout())
 		}
 	}
 }
 
 func (c *snapshotFetcher) dir(id uint64) string {
-	return path.Join(c.n.o.Dir, incomingName, strconv.FormatUint(id, 16))
+	return path.Join(c.node.opts.Dir, incomingName, strconv.FormatUint(id, 16))
 }
 
 // fetchCheckpoint downloads and syncs the missing files of the checkpoint that m offers.
@@ -88,8 +88,8 @@ func (c *snapshotFetcher) fetchCheckpoint(ctx context.Context, m *pb.Message) er
 	if err != nil {
 		return err
 	}
-	fsys, dir := c.n.o.FS, c.dir(o.id)
-	if _, err := fsys.Stat(tablesDir(c.n.o.Dir, o.id)); err == nil {
+	fsys, dir := c.node.opts.FS, c.dir(o.id)
+	if _, err := fsys.Stat(tablesDir(c.node.opts.Dir, o.id)); err == nil {
 		return nil // already promoted, but the log write that followed failed
 	}
 	if err := c.removeAllExcept(o.id); err != nil {
@@ -112,14 +112,14 @@ func (c *snapshotFetcher) fetchCheckpoint(ctx context.Context, m *pb.Message) er
 
 // removeAllExcept removes the downloads of all checkpoints other than id.
 func (c *snapshotFetcher) removeAllExcept(id uint64) error {
-	incoming := path.Join(c.n.o.Dir, incomingName)
-	names, err := c.n.o.FS.ReadDir(incoming)
+	incoming := path.Join(c.node.opts.Dir, incomingName)
+	names, err := c.node.opts.FS.ReadDir(incoming)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return diskError(err, "list "+incoming)
 	}
 	for _, name := range names {
 		if name != path.Base(c.dir(id)) {
-			if err := c.n.o.FS.RemoveAll(path.Join(incoming, name)); err != nil {
+			if err := c.node.opts.FS.RemoveAll(path.Join(incoming, name)); err != nil {
 				return diskError(err, "remove "+name)
 			}
 		}
@@ -133,14 +133,14 @@ const maxFetchAttempts = 10
 // fetchFile downloads f to a temporary file, syncs it and renames it to name.
 func (c *snapshotFetcher) fetchFile(ctx context.Context, o *snapshotOffer, f offeredFile, name string) (err error) {
 	part := name + ".part"
-	w, err := c.n.o.FS.OpenFile(part, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	w, err := c.node.opts.FS.OpenFile(part, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
 		return diskError(err, "make "+part)
 	}
 	defer func() {
 		err = errors.Join(err, diskError(w.Close(), "write "+part))
 		if err == nil {
-			err = diskError(c.n.o.FS.Rename(part, name), "rename "+part)
+			err = diskError(c.node.opts.FS.Rename(part, name), "rename "+part)
 		}
 	}()
 	offset := int64(0)
@@ -156,14 +156,14 @@ func (c *snapshotFetcher) fetchFile(ctx context.Context, o *snapshotOffer, f off
 		if k := fsapi.KindOf(err); k == fsapi.NotExist || failed == maxFetchAttempts || ctx.Err() != nil {
 			return err
 		}
-		_ = clock.Sleep(ctx, c.n.o.Clock, c.n.o.electionTimeout())
+		_ = clock.Sleep(ctx, c.node.opts.Clock, c.node.opts.electionTimeout())
 	}
 	return diskError(w.Sync(), "write "+part)
 }
 
 // fetchFrom copies f to w, starting at offset, and returns the number of bytes copied.
 func (c *snapshotFetcher) fetchFrom(ctx context.Context, w io.Writer, o *snapshotOffer, f offeredFile, offset int64) (int64, error) {
-	r, err := c.n.o.Transport.Fetch(ctx, o.node, File{Checkpoint: o.id, Name: f.name}, offset)
+	r, err := c.node.opts.Transport.Fetch(ctx, o.node, CheckpointFile{Checkpoint: o.id, Name: f.name}, offset)
 	if err != nil {
 		return 0, err
 	}
@@ -179,19 +179,19 @@ func (c *snapshotFetcher) fetchFrom(ctx context.Context, w io.Writer, o *snapsho
 // snapshot is committed, and so is a prefix of any later leader's log.
 func (c *snapshotFetcher) deliverToRaft(ctx context.Context, m *pb.Message) error {
 	for {
-		delivered, err := queryLoop(ctx, c.n, func() (bool, error) {
-			s := c.n.loop.raw.BasicStatus()
-			if s.Lead == 0 || s.Lead == uint64(c.n.o.ID) {
+		delivered, err := queryLoop(ctx, c.node, func() (bool, error) {
+			s := c.node.loop.raw.BasicStatus()
+			if s.Lead == 0 || s.Lead == uint64(c.node.opts.ID) {
 				return s.Lead != 0, nil
 			}
 			m := proto.CloneOf(m)
 			m.From, m.Term = new(s.Lead), new(s.GetTerm())
-			return true, c.n.loop.raw.Step(m)
+			return true, c.node.loop.raw.Step(m)
 		})
 		if delivered || err != nil {
 			return err
 		}
-		if clock.Sleep(ctx, c.n.o.Clock, c.n.o.Heartbeat) != nil {
+		if clock.Sleep(ctx, c.node.opts.Clock, c.node.opts.Heartbeat) != nil {
 			return nil
 		}
 	}
@@ -200,7 +200,7 @@ func (c *snapshotFetcher) deliverToRaft(ctx context.Context, m *pb.Message) erro
 // removeUnused removes a download that Raft ignored because the log had caught up.
 func (c *snapshotFetcher) removeUnused(ctx context.Context) error {
 	// An empty call is a barrier: if the loop accepts the snapshot, it does so before it takes more work.
-	if err := c.n.runOnLoop(ctx, func() error { return nil }); err != nil {
+	if err := c.node.runOnLoop(ctx, func() error { return nil }); err != nil {
 		return err
 	}
 	return c.removeAllExcept(0)
@@ -208,12 +208,12 @@ func (c *snapshotFetcher) removeUnused(ctx context.Context) error {
 
 // promoteDownload durably renames a complete download to the tables directory numbered id. It runs on the loop.
 func (c *snapshotFetcher) promoteDownload(id uint64) error {
-	fsys, tables := c.n.o.FS, tablesDir(c.n.o.Dir, id)
+	fsys, tables := c.node.opts.FS, tablesDir(c.node.opts.Dir, id)
 	if _, err := fsys.Stat(tables); err == nil {
 		return nil
 	}
 	if err := fsys.Rename(c.dir(id), tables); err != nil {
 		return diskError(err, "rename "+c.dir(id))
 	}
-	return diskError(errors.Join(fsys.SyncDir(c.n.o.Dir), fsys.SyncDir(path.Join(c.n.o.Dir, incomingName))), "rename "+c.dir(id))
+	return diskError(errors.Join(fsys.SyncDir(c.node.opts.Dir), fsys.SyncDir(path.Join(c.node.opts.Dir, incomingName))), "rename "+c.dir(id))
 }

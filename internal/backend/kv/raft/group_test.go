@@ -57,7 +57,7 @@ func (w wire) Send(m Message) {
 }
 
 // Fetch implements Transport.
-func (w wire) Fetch(_ context.Context, from NodeID, f File, offset int64) (io.ReadCloser, error) {
+func (w wire) Fetch(_ context.Context, from NodeID, f CheckpointFile, offset int64) (io.ReadCloser, error) {
 	if n := w.w.node(from); n != nil {
 		return n.ReadFile(f, offset)
 	}
@@ -85,7 +85,7 @@ func newSite(size int) *site {
 func (p *site) options(id NodeID, w *wires) Options {
 	o := Options{
 		ID: id, FS: p.disks[id], Dir: "/raft", Transport: wire{w, id}, Heartbeat: 5 * time.Millisecond,
-		Election:      400, // two seconds: a busy machine must not cost the lead
+		ElectionTicks: 400, // two seconds: a busy machine must not cost the lead
 		MemTableBytes: 256 << 10, CacheBytes: 1 << 20, LogBytes: 1 << 20, Log: slog.New(slog.DiscardHandler),
 	}
 	p.change(&o)
@@ -137,7 +137,7 @@ func (p *site) start(t testing.TB) *group {
 	}
 	g := &group{nodes: maps.Clone(w.nodes)}
 	if fresh && p.size > 1 {
-		_, err := w.nodes[1].Lead(t.Context())
+		_, err := w.nodes[1].AwaitLeadership(t.Context())
 		must(t, err)
 		must(t, w.nodes[1].Reconfigure(t.Context(), Members{Voters: want.Voters[:1], Learners: want.Voters[1:]}))
 		must(t, w.nodes[1].Reconfigure(t.Context(), want))
@@ -158,7 +158,7 @@ func (g *group) lead(t testing.TB) *Leader {
 	homes := make(chan *Leader, len(g.nodes))
 	for _, n := range g.nodes {
 		go func() {
-			h, _ := n.Lead(ctx)
+			h, _ := n.AwaitLeadership(ctx)
 			homes <- h
 		}()
 	}

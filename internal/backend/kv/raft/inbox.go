@@ -28,17 +28,17 @@ type queuedWork struct {
 	calls     []func()
 }
 
-// proposal is a batch that the leader has applied in term t and that Raft has yet to commit.
+// proposal is a batch that the leader has applied and that Raft has yet to commit.
 type proposal struct {
-	t    *leaderTerm
+	term *leaderTerm
 	seq  kv.Seq
 	size int64
 	data []byte // the encoded entry; nil once it is in the log
 }
 
-// readIndexRequest asks a majority to confirm that this node still leads term t. done is closed on success.
+// readIndexRequest asks a majority to confirm that this node still leads the term. done is closed on success.
 type readIndexRequest struct {
-	t    *leaderTerm
+	term *leaderTerm
 	done chan struct{}
 }
 
@@ -66,7 +66,7 @@ func (i *inbox) propose(t *leaderTerm, seq kv.Seq, data []byte) {
 func (i *inbox) requestReadIndex(t *leaderTerm) <-chan struct{} {
 	var c *readIndexRequest
 	i.updateAndWake(func() {
-		if i.readIndex == nil || i.readIndex.t != t {
+		if i.readIndex == nil || i.readIndex.term != t {
 			i.readIndex = &readIndexRequest{t, make(chan struct{})}
 		}
 		c = i.readIndex

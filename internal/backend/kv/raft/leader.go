@@ -11,49 +11,49 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Leader is the writable engine for one term. When the term ends, every call fails with fsapi.Fenced, and batches that
-// were visible but not durable may be rolled back. The caller must then close it.
+// Leader is the writable engine for one Raft term. When the term ends, new reads and writes fail with fsapi.Fenced, and
+// batches that were visible but not durable may be rolled back. The caller must then close it.
 type Leader struct {
 	kv.Engine
-	n      *Node
-	t      *leaderTerm
+	node   *Node
+	term   *leaderTerm
 	closed atomic.Bool
 }
 
 var _ kv.Engine = (*Leader)(nil)
 
 // Term returns the Raft term. No other node ever leads in it, so it can serve as a fencing token.
-func (l *Leader) Term() uint64 { return l.t.number }
+func (l *Leader) Term() uint64 { return l.term.number }
 
 // Done returns a channel that is closed when the term ends.
-func (l *Leader) Done() <-chan struct{} { return l.t.done }
+func (l *Leader) Done() <-chan struct{} { return l.term.done }
 
-// Call marks the arrival of a client request. Call the returned function before replying: it blocks until a majority
-// has every batch visible by then and has confirmed, after Call, that this node leads (D9). Anything that the request
-// read may then be disclosed. Concurrent callers share one round trip.
-func (l *Leader) Call() (confirm func(ctx context.Context) error) {
-	since := kv.Seq(l.t.applied.Load())
+// BeginRequest marks the arrival of a client request. Call the returned function before replying: it blocks until a
+// majority has every batch visible by then and has confirmed, after BeginRequest, that this node leads. No failover can
+// then take back what the request read (promise D9). Concurrent callers share one round trip.
+func (l *Leader) BeginRequest() (confirm func(ctx context.Context) error) {
+	since := kv.Seq(l.term.applied.Load())
 	return func(ctx context.Context) error { return l.confirm(ctx, since) }
 }
 
-// Confirm is Call followed immediately by its confirm function.
-func (l *Leader) Confirm(ctx context.Context) error { return l.Call()(ctx) }
+// Confirm is BeginRequest followed immediately by its confirm function.
+func (l *Leader) Confirm(ctx context.Context) error { return l.BeginRequest()(ctx) }
 
 func (l *Leader) confirm(ctx context.Context, since kv.Seq) error {
-	if err := l.t.failure(); err != nil {
+	if err := l.term.failure(); err != nil {
 		return err
 	}
 	// The commit of a batch proposed after the request arrived also proves leadership. ReadIndex is needed only if
 	// there is no such batch.
 	last := l.LastSeq()
 	if last > since {
-		return l.t.awaitQuorum(ctx, l.t.committed.reached(last))
+		return l.term.awaitQuorum(ctx, l.term.committed.reached(last))
 	}
-	confirmed := l.n.inbox.requestReadIndex(l.t)
-	if err := l.t.awaitQuorum(ctx, l.t.committed.reached(last)); err != nil {
+	confirmed := l.node.inbox.requestReadIndex(l.term)
+	if err := l.term.awaitQuorum(ctx, l.term.committed.reached(last)); err != nil {
 		return err
 	}
-	return l.t.awaitQuorum(ctx, confirmed)
+	return l.term.awaitQuorum(ctx, confirmed)
 }
 
 // awaitQuorum blocks until c is closed. It fails if ctx or the term ends first.
@@ -75,7 +75,7 @@ func (t *leaderTerm) awaitQuorum(ctx context.Context, c <-chan struct{}) error {
 func (l *Leader) Update(ctx context.Context, o kv.UpdateOptions, fn func(tx kv.Tx) error) (kv.Seq, error) {
 	seq, err := l.Engine.Update(ctx, kv.UpdateOptions{}, fn)
 	if err == nil && seq != 0 && o.Sync {
-		err = l.t.awaitQuorum(ctx, l.t.committed.reached(seq))
+		err = l.term.awaitQuorum(ctx, l.term.committed.reached(seq))
 	}
 	return seq, err
 }
@@ -86,11 +86,11 @@ func (l *Leader) Sync(ctx context.Context) error {
 	if l.closed.Load() {
 		return fsapi.Errorf(fsapi.Closed, "kv: the engine is closed")
 	}
-	return l.t.awaitQuorum(ctx, l.t.committed.reached(l.LastSeq()))
+	return l.term.awaitQuorum(ctx, l.term.committed.reached(l.LastSeq()))
 }
 
 // DurableSeq implements kv.Engine.
-func (l *Leader) DurableSeq() kv.Seq { return l.t.committed.last() }
+func (l *Leader) DurableSeq() kv.Seq { return l.term.committed.last() }
 
 // Close implements kv.Engine. It ends the term: another node leads next, or this one in
 // another term.
@@ -102,8 +102,8 @@ func (l *Leader) Close() error {
 // leaderStore is a Leader's kv.Store: it applies batches to the tables and uses Raft as its log. It is not a
 // kv.Recoverer, because another node takes over after a log failure.
 type leaderStore struct {
-	n      *Node
-	t      *leaderTerm
+	node   *Node
+	term   *leaderTerm
 	tables *pebble.Tables
 
 	mu      sync.RWMutex // held for reading while tables are used
@@ -123,7 +123,7 @@ func (s *leaderStore) stop() {
 func (s *leaderStore) NewReader() (kv.StoreReader, error) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	if err := s.t.failure(); err != nil {
+	if err := s.term.failure(); err != nil {
 		return nil, err
 	}
 	return s.tables.NewReader()
@@ -133,28 +133,28 @@ func (s *leaderStore) NewReader() (kv.StoreReader, error) {
 func (s *leaderStore) Apply(c kv.Commit) error {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	if err := s.t.failure(); err != nil {
+	if err := s.term.failure(); err != nil {
 		return err
 	}
 	if err := s.tables.Apply(c); err != nil {
-		s.n.resign(s.t, err)
-		return s.t.failure()
+		s.node.resign(s.term, err)
+		return s.term.failure()
 	}
-	s.t.applied.Store(uint64(c.Seq))
-	data := encodeEntry(s.t.number, c)
-	s.t.pendingBytes.Add(int64(len(data)))
-	s.n.inbox.propose(s.t, c.Seq, data)
+	s.term.applied.Store(uint64(c.Seq))
+	data := encodeEntry(s.term.number, c)
+	s.term.pendingBytes.Add(int64(len(data)))
+	s.node.inbox.propose(s.term, c.Seq, data)
 	return nil
 }
 
 // Admit implements kv.Store.
 func (s *leaderStore) Admit(ctx context.Context) error {
 	for {
-		drained := s.t.drained.Next()
-		if err := s.t.failure(); err != nil {
+		drained := s.term.drained.Next()
+		if err := s.term.failure(); err != nil {
 			return err
 		}
-		if s.t.pendingBytes.Load() < s.n.o.PendingBytes {
+		if s.term.pendingBytes.Load() < s.node.opts.PendingBytes {
 			return s.admitToTables(ctx)
 		}
 		select {
@@ -167,14 +167,14 @@ func (s *leaderStore) Admit(ctx context.Context) error {
 
 // admitToTables waits for the tables' backpressure until ctx or the term ends.
 func (s *leaderStore) admitToTables(ctx context.Context) error {
-	if err := s.tables.Admit(s.n.cancelledCtx); fsapi.KindOf(err) != fsapi.Interrupted {
+	if err := s.tables.Admit(s.node.cancelledCtx); fsapi.KindOf(err) != fsapi.Interrupted {
 		return err // fast path: no wait was needed
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	defer context.AfterFunc(s.t.ctx, cancel)()
+	defer context.AfterFunc(s.term.ctx, cancel)()
 	err := s.tables.Admit(ctx)
-	if termErr := s.t.failure(); termErr != nil {
+	if termErr := s.term.failure(); termErr != nil {
 		return termErr
 	}
 	return err
@@ -182,7 +182,7 @@ func (s *leaderStore) admitToTables(ctx context.Context) error {
 
 // Sync implements kv.Store. It waits until a majority has every applied batch.
 func (s *leaderStore) Sync() error {
-	return s.t.awaitQuorum(context.Background(), s.t.committed.reached(kv.Seq(s.t.applied.Load())))
+	return s.term.awaitQuorum(context.Background(), s.term.committed.reached(kv.Seq(s.term.applied.Load())))
 }
 
 // Stats implements kv.Store.
@@ -193,12 +193,12 @@ func (s *leaderStore) Stats() kv.Stats {
 		return kv.Stats{}
 	}
 	st := s.tables.Stats()
-	st.LogBytes = s.n.log.size()
+	st.LogBytes = s.node.log.size()
 	return st
 }
 
 // Close implements kv.Store. It resigns the term, and leaves the node's tables open.
 func (s *leaderStore) Close() error {
-	s.n.resign(s.t, fsapi.Errorf(fsapi.Closed, "kv: the engine is closed"))
+	s.node.resign(s.term, fsapi.Errorf(fsapi.Closed, "kv: the engine is closed"))
 	return nil
 }

@@ -23,10 +23,10 @@ import (
 
 // Sizes of log files, in bytes.
 const (
-	segmentBytes = 32 << 20 // size at which the log rotates
-	// zeroStep is how far a file is zero-filled ahead of the writer. Appends then leave the file size unchanged, so a
+	maxLogFileBytes = 32 << 20 // size at which the log rotates
+	// zeroFillBytes is how far a file is zero-filled ahead of the writer. Appends then leave the file size unchanged, so a
 	// sync writes no file system metadata.
-	zeroStep = 256 << 10
+	zeroFillBytes = 256 << 10
 )
 
 // raftLog is the on-disk Raft log. An entry becomes readable only once it is durable. One goroutine writes; reads may
@@ -102,7 +102,7 @@ func createLog(fsys osfs.FS, dir string, s logState) error {
 
 // openLog replays the log in dir and starts a new file. It returns fsapi.NotExist if there is no log.
 func openLog(fsys osfs.FS, dir string) (*raftLog, error) {
-	l := &raftLog{fs: fsys, dir: dir, rotateBytes: segmentBytes, cacheLimit: DefaultBufferBytes / 4}
+	l := &raftLog{fs: fsys, dir: dir, rotateBytes: maxLogFileBytes, cacheLimit: DefaultBufferBytes / 4}
 	numbers, err := l.listFiles()
 	if err != nil {
 		return nil, err
@@ -364,7 +364,7 @@ func (l *raftLog) rotate() error {
 	b, _, err := appendFrame(fileHeader{number: number, prevLength: l.end}.encode(), &fr, headerLen, nil)
 	end := int64(len(b))
 	if err == nil { // preallocate, so that a full disk fails here and not at the first entry
-		_, err = f.WriteAt(append(b, make([]byte, zeroStep)...), 0)
+		_, err = f.WriteAt(append(b, make([]byte, zeroFillBytes)...), 0)
 	}
 	if err == nil {
 		err = f.Sync()
@@ -377,7 +377,7 @@ func (l *raftLog) rotate() error {
 	}
 	lf := &logFile{File: f, number: number}
 	lf.refs.Store(1)
-	l.end, l.fileSize, l.mustRotate = end, end+zeroStep, false
+	l.end, l.fileSize, l.mustRotate = end, end+zeroFillBytes, false
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.files = append(l.files, lf)
@@ -422,7 +422,7 @@ func (l *raftLog) save(s logState, entries []*pb.Entry) error {
 	l.trimCache()
 	l.mu.Unlock()
 	l.end += int64(len(l.buf))
-	if cap(l.buf) > 4*zeroStep {
+	if cap(l.buf) > 4*zeroFillBytes {
 		l.buf = nil
 	}
 	return nil
@@ -431,7 +431,7 @@ func (l *raftLog) save(s logState, entries []*pb.Entry) error {
 func (l *raftLog) appendAndSync(f *logFile, b []byte) error {
 	end := l.end + int64(len(b))
 	if end > l.fileSize {
-		full := end + zeroStep
+		full := end + zeroFillBytes
 		if _, err := f.WriteAt(make([]byte, full-end), end); err != nil {
 			return err
 		}

@@ -30,7 +30,7 @@ const (
 // loop drives the Raft state machine. It sends votes and acknowledgements only after the state behind them is durable.
 // One goroutine owns it and also writes the log, so a hung disk stops heartbeats and another node takes over.
 type loop struct {
-	n     *Node
+	node  *Node
 	log   *raftLog
 	raw   *etcd.RawNode
 	state logState // the next save writes it
@@ -47,20 +47,20 @@ type loop struct {
 	beatsSinceOffer int                   // heartbeats since snapshot offers were last repeated
 	stepDownBeats   int                   // heartbeats since stepping down began
 	ineligible      bool                  // this node must not campaign
-	onDisk          atomic.Bool           // the loop is in disk I/O
+	inDiskIO        atomic.Bool
 
-	timeouts     *timeouts
-	hint         strainHint // attached to outgoing messages
-	beats        int        // heartbeats since Raft's last tick
-	strained     bool       // the election timeout is stretched
-	transferring bool       // this node has requested a leadership transfer
+	timeouts       *timeouts
+	hint           strainHint // attached to outgoing messages
+	beatsSinceTick int        // heartbeats since Raft's last tick
+	strained       bool       // the election timeout is stretched
+	transferring   bool       // this node has requested a leadership transfer
 
-	backoff   time.Duration // delay before the next recovery attempt
-	recovered time.Time     // time of the last successful recovery
+	backoff     time.Duration // delay before the next recovery attempt
+	recoveredAt time.Time     // time of the last successful recovery
 }
 
 func newLoop(n *Node) (*loop, error) {
-	l := &loop{n: n, log: n.log, timeouts: newTimeouts(&n.o)}
+	l := &loop{node: n, log: n.log, timeouts: newTimeouts(&n.opts)}
 	if err := l.restart(); err != nil {
 		return nil, err
 	}
@@ -73,9 +73,9 @@ func (l *loop) restart() (err error) {
 	defer catchPanic(&err)
 	l.state = l.log.durableState()
 	l.term, l.backlog, l.proposed, l.readIndexes, l.stepDownBeats = nil, nil, nil, map[uint64]*readIndexRequest{}, 0
-	o := &l.n.o
+	o := &l.node.opts
 	l.raw, err = etcd.NewRawNode(&etcd.Config{
-		ID: uint64(o.ID), ElectionTick: o.Election, HeartbeatTick: 1, Storage: storage{l.log, l},
+		ID: uint64(o.ID), ElectionTick: o.ElectionTicks, HeartbeatTick: 1, Storage: storage{l.log, l},
 		Applied: l.log.restartIndex(), MaxSizePerMsg: messageBytes, MaxCommittedSizePerReady: readyBytes,
 		MaxInflightMsgs: 256, MaxInflightBytes: uint64(o.BufferBytes),
 		PreVote: true, CheckQuorum: true, ReadOnlyOption: etcd.ReadOnlySafe,
@@ -100,7 +100,7 @@ var _ etcd.Storage = storage{}
 
 // Snapshot implements raft.Storage.
 func (s storage) Snapshot() (*pb.Snapshot, error) {
-	return s.l.n.compactor.snapshot(s.l.state.confIndex)
+	return s.l.node.compactor.snapshot(s.l.state.confIndex)
 }
 
 // Entries implements raft.Storage.
@@ -117,7 +117,7 @@ func (l *loop) save(s logState, entries []*pb.Entry) error {
 
 // run processes the inbox and heartbeat ticks until ctx ends.
 func (l *loop) run(ctx context.Context) {
-	tick := l.n.o.Clock.After(l.n.o.Heartbeat)
+	tick := l.node.opts.Clock.After(l.node.opts.Heartbeat)
 	for err := l.runOnce(false); ; l.iterations.Add(1) {
 		if err != nil && !l.recoverFromFailure(ctx, err) {
 			return
@@ -125,10 +125,10 @@ func (l *loop) run(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-l.n.inbox.wake:
+		case <-l.node.inbox.wake:
 			err = l.runOnce(false)
 		case <-tick:
-			tick = l.n.o.Clock.After(l.n.o.Heartbeat)
+			tick = l.node.opts.Clock.After(l.node.opts.Heartbeat)
 			err = l.runOnce(true)
 		}
 	}
@@ -140,29 +140,29 @@ func (l *loop) recoverFromFailure(ctx context.Context, cause error) bool {
 	defer l.beginDiskIO()()
 	l.endTerm(cause)
 	l.publishStatus(cause)
-	l.n.o.Log.Error("metadata: this node is out of the Raft group until its log is repaired", "dir", l.n.o.Dir, "err", cause)
+	l.node.opts.Log.Error("metadata: this node is out of the Raft group until its log is repaired", "dir", l.node.opts.Dir, "err", cause)
 	// A nearly full disk may accept a new log file and then fail again. Keep the backoff across such recoveries, so
 	// that the node is not elected over and over.
-	if l.n.o.Clock.Now().Sub(l.recovered) > 2*maxBackoff {
-		l.backoff = l.n.o.Heartbeat
+	if l.node.opts.Clock.Now().Sub(l.recoveredAt) > 2*maxBackoff {
+		l.backoff = l.node.opts.Heartbeat
 	}
 	var calls []func()
 	for ; ; l.backoff = min(2*l.backoff, maxBackoff) {
-		if clock.Sleep(ctx, l.n.o.Clock, l.backoff) != nil {
+		if clock.Sleep(ctx, l.node.opts.Clock, l.backoff) != nil {
 			return false
 		}
 		// Drop the queued messages and proposals, which are stale.
-		calls = append(calls, l.n.inbox.take().calls...)
+		calls = append(calls, l.node.inbox.take().calls...)
 		err := l.log.rotate()
 		if err == nil {
 			err = l.restart()
 		}
 		if err == nil {
-			l.recovered, l.backoff = l.n.o.Clock.Now(), min(2*l.backoff, maxBackoff)
+			l.recoveredAt, l.backoff = l.node.opts.Clock.Now(), min(2*l.backoff, maxBackoff)
 			l.publishStatus(nil)
-			l.n.o.Log.Info("metadata: this node is back in the Raft group", "dir", l.n.o.Dir)
+			l.node.opts.Log.Info("metadata: this node is back in the Raft group", "dir", l.node.opts.Dir)
 			for _, f := range calls {
-				l.n.inbox.call(f)
+				l.node.inbox.call(f)
 			}
 			return true
 		}
@@ -173,7 +173,7 @@ func (l *loop) recoverFromFailure(ctx context.Context, cause error) bool {
 // runOnce processes the queued work and every resulting Ready.
 func (l *loop) runOnce(tick bool) (err error) {
 	defer catchPanic(&err)
-	w := l.n.inbox.take()
+	w := l.node.inbox.take()
 	for _, m := range w.messages {
 		l.receive(m)
 	}
@@ -208,13 +208,13 @@ func (l *loop) tick() {
 	strain, l.hint = l.timeouts.strain(NodeID(s.Lead))
 	switch was := l.strained; {
 	case strain.Timeout > 0 && !was:
-		l.n.o.Log.Warn("metadata: this voter is under strain", "why", strain.String())
+		l.node.opts.Log.Warn("metadata: this voter is under strain", "why", strain.String())
 	case strain.Timeout == 0 && was:
-		l.n.o.Log.Info("metadata: the election timeout is back to normal")
+		l.node.opts.Log.Info("metadata: the election timeout is back to normal")
 	}
 	l.strained = strain.Timeout > 0
-	if l.beats++; l.beats >= strain.stretch {
-		l.beats = 0
+	if l.beatsSinceTick++; l.beatsSinceTick >= strain.stretch {
+		l.beatsSinceTick = 0
 		l.raw.Tick()
 	} else if s.RaftState == etcd.StateLeader {
 		// Keep the heartbeat rate. The library accepts MsgBeat only from a local sender.
@@ -226,7 +226,7 @@ func (l *loop) receive(m *pb.Message) {
 	l.timeouts.recordHint(NodeID(m.GetFrom()), strainHint(m.GetVote()))
 	m.Vote = nil
 	if m.GetType() == pb.MsgSnap {
-		l.n.fetcher.queueOffer(m)
+		l.node.fetcher.queueOffer(m)
 		return
 	}
 	_ = l.raw.Step(m) // an error only means that Raft ignored the message
@@ -238,14 +238,14 @@ func (l *loop) checkLeadership() {
 	switch {
 	case l.term == nil || s.RaftState == etcd.StateLeader && s.GetTerm() == l.term.number:
 	case l.transferring || l.term.failure() != nil:
-		l.endTerm(fsapi.Errorf(fsapi.Fenced, "kv: term %d has begun, node %d led in term %d", s.GetTerm(), l.n.o.ID, l.term.number))
+		l.endTerm(fsapi.Errorf(fsapi.Fenced, "kv: term %d has begun, node %d led in term %d", s.GetTerm(), l.node.opts.ID, l.term.number))
 	default:
 		why := "it lost contact with a majority of the voters"
 		if stall := l.timeouts.recordDeposal(); stall > 0 {
 			why = fmt.Sprintf("the server did not run for %v: the processor is overloaded, or the machine was paused", stall.Round(10*time.Millisecond))
 		}
-		l.n.o.Log.Warn("metadata: this node has lost the leadership", "term", l.term.number, "why", why)
-		l.endTerm(fsapi.Errorf(fsapi.Fenced, "kv: node %d lost term %d: %s", l.n.o.ID, l.term.number, why))
+		l.node.opts.Log.Warn("metadata: this node has lost the leadership", "term", l.term.number, "why", why)
+		l.endTerm(fsapi.Errorf(fsapi.Fenced, "kv: node %d lost term %d: %s", l.node.opts.ID, l.term.number, why))
 	}
 }
 
@@ -255,29 +255,29 @@ func (l *loop) endTerm(why error) {
 	}
 	l.term, l.backlog, l.proposed, l.stepDownBeats = nil, nil, nil, 0
 	clear(l.readIndexes)
-	l.n.replica.updateAndWake(func(*replica) {}) // wake the replica to roll back uncommitted batches
-	l.n.changed.Notify()
+	l.node.replica.updateAndWake(func(*replica) {}) // wake the replica to roll back uncommitted batches
+	l.node.changed.Notify()
 }
 
 // proposeBacklog proposes about proposalBytes of the backlog and reports whether more can follow. It drops batches that
-// were evaluated in another term (D10).
+// were evaluated in another term (a batch counts only in its own term, D10).
 func (l *loop) proposeBacklog() (more bool) {
 	size, n := 0, 0
 	var entries []*pb.Entry
 	for ; n < len(l.backlog) && (n == 0 || size < proposalBytes); n++ {
-		if b := &l.backlog[n]; b.t == l.term {
+		if b := &l.backlog[n]; b.term == l.term {
 			entries = append(entries, &pb.Entry{Data: b.data})
 			size += len(b.data)
 		}
 	}
 	if len(entries) > 0 {
-		err := l.raw.Step(&pb.Message{Type: pb.MsgProp.Enum(), From: new(uint64(l.n.o.ID)), Entries: entries})
+		err := l.raw.Step(&pb.Message{Type: pb.MsgProp.Enum(), From: new(uint64(l.node.opts.ID)), Entries: entries})
 		if err != nil {
 			return false // a leadership transfer is in progress; retry if it fails
 		}
 	}
 	for _, b := range l.backlog[:n] {
-		if b.t == l.term {
+		if b.term == l.term {
 			b.data = nil
 			l.proposed = append(l.proposed, b)
 		}
@@ -289,7 +289,7 @@ func (l *loop) proposeBacklog() (more bool) {
 
 // startReadIndex asks a majority to confirm that this node leads.
 func (l *loop) startReadIndex(c *readIndexRequest) {
-	if c == nil || c.t != l.term {
+	if c == nil || c.term != l.term {
 		return
 	}
 	l.lastReadIndexID++
@@ -322,7 +322,7 @@ func (l *loop) handleReady() error {
 		}
 	}
 	if !etcd.IsEmptySnap(rd.Snapshot) {
-		l.n.replica.updateAndWake(func(r *replica) { r.wantTablesID = l.state.tablesID })
+		l.node.replica.updateAndWake(func(r *replica) { r.wantTablesID = l.state.tablesID })
 	}
 	l.send(deferred, func(*pb.Message) bool { return true })
 	// 3. Process committed entries and confirmed reads.
@@ -354,7 +354,7 @@ func (l *loop) send(messages []*pb.Message, now func(m *pb.Message) bool) (later
 			m.Vote = new(uint64(l.hint))
 		}
 		if out, err := encodeMessage(m); err == nil { // cannot fail for a locally built message
-			l.n.o.Transport.Send(out)
+			l.node.opts.Transport.Send(out)
 		}
 	}
 	return later
@@ -365,7 +365,7 @@ func (l *loop) acceptSnapshot(s *pb.Snapshot) error {
 	defer l.beginDiskIO()()
 	o, err := decodeOffer(s.GetData())
 	if err == nil {
-		err = l.n.fetcher.promoteDownload(o.id)
+		err = l.node.fetcher.promoteDownload(o.id)
 	}
 	if err != nil {
 		return err
@@ -398,10 +398,10 @@ func (l *loop) handleCommitted(entries []*pb.Entry) error {
 		}
 	}
 	if seq > 0 {
-		l.n.replica.committed.advance(seq)
+		l.node.replica.committed.advance(seq)
 		l.term.markCommitted(seq, size)
 	}
-	l.n.replica.updateAndWake(func(r *replica) { r.commit = entries[len(entries)-1].GetIndex() })
+	l.node.replica.updateAndWake(func(r *replica) { r.commit = entries[len(entries)-1].GetIndex() })
 	return nil
 }
 
@@ -422,7 +422,7 @@ func (l *loop) applyConfChange(e *pb.Entry) error {
 		return fsapi.Errorf(fsapi.Corrupt, "kv: entry %d has an invalid membership change: %v", e.GetIndex(), err)
 	}
 	l.state.conf, l.state.confIndex = l.raw.ApplyConfChange(c), e.GetIndex()
-	return l.save(l.state, nil) // save now, so that Examine sees the current members
+	return l.save(l.state, nil) // save now, so that SummarizeLog sees the current members
 }
 
 // beginTerm starts this node's leadership if e is the empty entry that opens its term.
@@ -433,21 +433,21 @@ func (l *loop) beginTerm(e *pb.Entry) {
 	}
 	t := newTerm(s.GetTerm(), e.GetIndex())
 	l.term, l.transferring = t, false
-	l.n.replica.updateAndWake(func(r *replica) { r.term = t })
+	l.node.replica.updateAndWake(func(r *replica) { r.term = t })
 }
 
 // onHeartbeat updates the node's eligibility, continues stepping down and repeats snapshot offers.
 func (l *loop) onHeartbeat() {
 	// A leader whose tables have failed could not serve, and would keep other nodes from leading.
-	eligible := l.n.replica.failure.Load() == nil && (l.n.o.MayLead == nil || l.n.o.MayLead())
+	eligible := l.node.replica.failure.Load() == nil && (l.node.opts.MayLead == nil || l.node.opts.MayLead())
 	l.ineligible = !eligible && len(l.state.conf.GetVoters()) > 1
 	if l.ineligible && l.term != nil {
-		l.term.end(fsapi.Errorf(fsapi.Fenced, "kv: node %d must not lead", l.n.o.ID))
+		l.term.end(fsapi.Errorf(fsapi.Fenced, "kv: node %d must not lead", l.node.opts.ID))
 	}
 	if l.term != nil && l.term.failure() != nil {
 		l.stepDown()
 	}
-	if l.beatsSinceOffer++; l.beatsSinceOffer < l.n.o.Election {
+	if l.beatsSinceOffer++; l.beatsSinceOffer < l.node.opts.ElectionTicks {
 		return
 	}
 	l.beatsSinceOffer = 0
@@ -487,8 +487,8 @@ func (l *loop) truncateLog(index uint64) error {
 // restarts Raft to force an election.
 func (l *loop) stepDown() {
 	to := l.pickSuccessor()
-	strain, _ := l.timeouts.strain(l.n.o.ID)
-	if l.stepDownBeats++; to != 0 && l.stepDownBeats <= strain.stretch*l.n.o.Election {
+	strain, _ := l.timeouts.strain(l.node.opts.ID)
+	if l.stepDownBeats++; to != 0 && l.stepDownBeats <= strain.stretch*l.node.opts.ElectionTicks {
 		l.raw.TransferLeader(uint64(to))
 		return
 	}
@@ -503,14 +503,14 @@ func (l *loop) stepDown() {
 func (l *loop) pickSuccessor() (to NodeID) {
 	var preferred []NodeID
 	if l.term != nil {
-		if p := l.term.preferred.Load(); p != nil {
+		if p := l.term.preferredSuccessors.Load(); p != nil {
 			preferred = *p
 		}
 	}
 	var bestRank int
 	var bestMatch uint64
 	l.raw.WithProgress(func(id uint64, typ etcd.ProgressType, pr tracker.Progress) {
-		if id == uint64(l.n.o.ID) || typ != etcd.ProgressTypePeer {
+		if id == uint64(l.node.opts.ID) || typ != etcd.ProgressTypePeer {
 			return
 		}
 		rank := 0
@@ -530,12 +530,12 @@ func (l *loop) pickSuccessor() (to NodeID) {
 // publishStatus updates the node's Status and wakes waiters, if it has changed.
 func (l *loop) publishStatus(failure error) {
 	b := l.raw.BasicStatus()
-	s := Status{Node: l.n.o.ID, Term: b.GetTerm(), Leader: NodeID(b.Lead), Members: membersOf(l.state.conf), Failure: failure, confIndex: l.state.confIndex}
-	if old := l.n.status.Load(); old != nil && old.Term == s.Term && old.Leader == s.Leader && old.confIndex == s.confIndex && (old.Failure == nil) == (failure == nil) {
+	s := Status{Node: l.node.opts.ID, Term: b.GetTerm(), Leader: NodeID(b.Lead), Members: membersOf(l.state.conf), Failure: failure, confIndex: l.state.confIndex}
+	if old := l.node.status.Load(); old != nil && old.Term == s.Term && old.Leader == s.Leader && old.confIndex == s.confIndex && (old.Failure == nil) == (failure == nil) {
 		return
 	}
-	l.n.status.Store(&s)
-	l.n.changed.Notify()
+	l.node.status.Store(&s)
+	l.node.changed.Notify()
 }
 
 // raftPanic is the panic value for the library's Fatal and Panic messages.

@@ -85,7 +85,7 @@ func queryLoop[T any](ctx context.Context, n *Node, f func() (T, error)) (value 
 	case r := <-done:
 		return r.value, r.err
 	case <-n.ctx.Done():
-		return value, fsapi.Errorf(fsapi.Closed, "kv: node %d is closed", n.o.ID)
+		return value, fsapi.Errorf(fsapi.Closed, "kv: node %d is closed", n.opts.ID)
 	case <-ctx.Done():
 		return value, fsapi.Errorf(fsapi.Interrupted, "kv: %w", context.Cause(ctx))
 	}
@@ -114,7 +114,7 @@ func (l *loop) reconfigure(want Members) (done bool, err error) {
 	case !joint && current.equal(want):
 		return true, nil
 	case s.RaftState != etcd.StateLeader:
-		return false, fsapi.Errorf(fsapi.ReadOnly, "kv: node %d is not the leader: change the members at the leader, node %d", l.n.o.ID, s.Lead)
+		return false, fsapi.Errorf(fsapi.ReadOnly, "kv: node %d is not the leader: change the members at the leader, node %d", l.node.opts.ID, s.Lead)
 	case joint:
 		return false, nil
 	}
@@ -165,13 +165,13 @@ func (n *Node) AwaitInSync(ctx context.Context, id NodeID) error {
 // has a longer log. It does not block, and retains ids.
 func (n *Node) PreferSuccessors(ids []NodeID) {
 	if h := n.leader.Load(); h != nil {
-		h.t.preferred.Store(&ids)
+		h.term.preferredSuccessors.Store(&ids)
 	}
 }
 
-// Transfer hands leadership to a voter and waits until that voter leads. If to is 0, it picks the best successor.
+// TransferLeadership hands leadership to a voter and waits until that voter leads. If to is 0, it picks the best successor.
 // Uncommitted batches may be rolled back, so stop writing and Sync first.
-func (n *Node) Transfer(ctx context.Context, to NodeID) error {
+func (n *Node) TransferLeadership(ctx context.Context, to NodeID) error {
 	return n.awaitCondition(ctx, "for another leader", func() (bool, error) {
 		return queryLoop(ctx, n, func() (bool, error) { return n.loop.transfer(&to) })
 	})
@@ -188,7 +188,7 @@ func (l *loop) transfer(to *NodeID) (done bool, err error) {
 	case *to != 0 && s.Lead == uint64(*to):
 		return true, nil
 	case !leads && s.Lead != 0:
-		return false, fsapi.Errorf(fsapi.ReadOnly, "kv: node %d is not the leader: transfer leadership at node %d", l.n.o.ID, s.Lead)
+		return false, fsapi.Errorf(fsapi.ReadOnly, "kv: node %d is not the leader: transfer leadership at node %d", l.node.opts.ID, s.Lead)
 	case *to != 0 && !slices.Contains(l.state.conf.GetVoters(), uint64(*to)):
 		return false, fsapi.Errorf(fsapi.Invalid, "kv: node %d is not a voter", *to)
 	case *to != 0 && leads && s.LeadTransferee != uint64(*to):

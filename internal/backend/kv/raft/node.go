@@ -20,7 +20,7 @@ import (
 // Node is one member of a Raft group. Its directory belongs to one NodeID, and it never starts as a fresh member if an
 // earlier log has been lost. It is safe for concurrent use.
 type Node struct {
-	o         Options
+	opts      Options
 	unlockDir func() error
 	log       *raftLog
 	loop      *loop
@@ -41,10 +41,10 @@ type Node struct {
 	closeErr     error
 }
 
-// A new group starts from a snapshot: the tables directory firstTables, at term firstTerm.
+// A new group starts from a snapshot: the tables directory firstTablesID, at term firstTerm.
 const (
-	firstTables = 1
-	firstTerm   = 1
+	firstTablesID = 1
+	firstTerm     = 1
 )
 
 // Bootstrap creates a group with this node as its only member. If store is not empty, it names the directory of a
@@ -63,7 +63,7 @@ func Bootstrap(o Options, store string) error {
 }
 
 func bootstrap(o *Options, store string) error {
-	tables := tablesDir(o.Dir, firstTables)
+	tables := tablesDir(o.Dir, firstTablesID)
 	_, err := o.FS.Stat(tables)
 	switch {
 	case err == nil: // left by an interrupted Bootstrap
@@ -81,7 +81,7 @@ func bootstrap(o *Options, store string) error {
 	}
 	return createLog(o.FS, logDir(o.Dir), logState{
 		node: o.ID, hard: hardState{term: firstTerm, commit: 1}, compacted: logPosition{index: 1, term: firstTerm},
-		tablesID: firstTables, confIndex: 1, conf: &pb.ConfState{Voters: []uint64{uint64(o.ID)}},
+		tablesID: firstTablesID, confIndex: 1, conf: &pb.ConfState{Voters: []uint64{uint64(o.ID)}},
 	})
 }
 
@@ -90,7 +90,7 @@ func adoptStore(o *Options, store, tables string) error {
 	if _, err := o.FS.Stat(store); err != nil {
 		return diskError(err, "open "+store)
 	}
-	t, _, err := pebble.OpenTables(pebble.Options{Dir: store, Clock: o.Clock, Log: o.Log}, pebble.TablesOptions{Files: pebble.Adapt(o.FS)})
+	t, _, err := pebble.OpenTables(pebble.Options{Dir: store, Clock: o.Clock, Log: o.Log}, pebble.TablesOptions{Files: pebble.AdaptFS(o.FS)})
 	if err != nil {
 		return err
 	}
@@ -133,7 +133,7 @@ func Open(o Options) (*Node, error) {
 		return nil, err
 	}
 	o.sizeForDisk()
-	n := &Node{o: o, unlockDir: unlock, inbox: inbox{maxBytes: o.BufferBytes, wake: make(chan struct{}, 1)}}
+	n := &Node{opts: o, unlockDir: unlock, inbox: inbox{maxBytes: o.BufferBytes, wake: make(chan struct{}, 1)}}
 	n.ctx, n.stop = context.WithCancel(context.Background())
 	ended, end := context.WithCancel(context.Background())
 	end()
@@ -146,23 +146,23 @@ func Open(o Options) (*Node, error) {
 
 func (n *Node) start() (err error) {
 	// 1. Open the log, which names the current tables.
-	dir := logDir(n.o.Dir)
-	n.log, err = openLog(n.o.FS, dir)
-	if fsapi.KindOf(err) == fsapi.NotExist && n.o.MustExist {
-		return fsapi.Errorf(fsapi.Corrupt, "kv: the Raft log of %s is gone", n.o.Dir)
+	dir := logDir(n.opts.Dir)
+	n.log, err = openLog(n.opts.FS, dir)
+	if fsapi.KindOf(err) == fsapi.NotExist && n.opts.MustExist {
+		return fsapi.Errorf(fsapi.Corrupt, "kv: the Raft log of %s is gone", n.opts.Dir)
 	}
 	if fsapi.KindOf(err) == fsapi.NotExist {
 		if err = n.createEmptyLog(); err == nil {
-			n.log, err = openLog(n.o.FS, dir)
+			n.log, err = openLog(n.opts.FS, dir)
 		}
 	}
 	if err != nil {
 		return err
 	}
-	n.log.rotateBytes, n.log.cacheLimit = n.o.rotateBytes, n.o.BufferBytes/4
+	n.log.rotateBytes, n.log.cacheLimit = n.opts.rotateBytes, n.opts.BufferBytes/4
 	s := n.log.durableState()
-	if s.node != n.o.ID {
-		return fsapi.Errorf(fsapi.Invalid, "kv: %s belongs to node %d, not %d", n.o.Dir, s.node, n.o.ID)
+	if s.node != n.opts.ID {
+		return fsapi.Errorf(fsapi.Invalid, "kv: %s belongs to node %d, not %d", n.opts.Dir, s.node, n.opts.ID)
 	}
 	if err := n.removeLeftovers(s.tablesID); err != nil {
 		return err
@@ -184,35 +184,35 @@ func (n *Node) start() (err error) {
 
 // createEmptyLog initializes a node that is not yet a member. It returns fsapi.Corrupt if tables already exist.
 func (n *Node) createEmptyLog() error {
-	names, err := n.o.FS.ReadDir(n.o.Dir)
+	names, err := n.opts.FS.ReadDir(n.opts.Dir)
 	if err != nil {
-		return diskError(err, "list "+n.o.Dir)
+		return diskError(err, "list "+n.opts.Dir)
 	}
 	for _, name := range names {
 		if ok, _ := path.Match("tables-*", name); !ok {
 			continue
 		}
-		if files, err := n.o.FS.ReadDir(path.Join(n.o.Dir, name)); err != nil || len(files) > 0 {
-			return fsapi.Errorf(fsapi.Corrupt, "kv: %s holds tables but no log: repeat a Bootstrap that was interrupted; otherwise the log is lost, and the node must join again under a new number", n.o.Dir)
+		if files, err := n.opts.FS.ReadDir(path.Join(n.opts.Dir, name)); err != nil || len(files) > 0 {
+			return fsapi.Errorf(fsapi.Corrupt, "kv: %s holds tables but no log: repeat a Bootstrap that was interrupted; otherwise the log is lost, and the node must join again under a new number", n.opts.Dir)
 		}
 	}
-	tables := tablesDir(n.o.Dir, firstTables)
-	if err := osfs.MkdirSynced(n.o.FS, tables, 0o700); err != nil {
+	tables := tablesDir(n.opts.Dir, firstTablesID)
+	if err := osfs.MkdirSynced(n.opts.FS, tables, 0o700); err != nil {
 		return diskError(err, "make "+tables)
 	}
-	return createLog(n.o.FS, logDir(n.o.Dir), logState{node: n.o.ID, tablesID: firstTables, conf: &pb.ConfState{}})
+	return createLog(n.opts.FS, logDir(n.opts.Dir), logState{node: n.opts.ID, tablesID: firstTablesID, conf: &pb.ConfState{}})
 }
 
 // removeLeftovers removes an earlier process's checkpoints and obsolete tables. It keeps partial downloads.
 func (n *Node) removeLeftovers(tables uint64) error {
-	names, err := n.o.FS.ReadDir(n.o.Dir)
+	names, err := n.opts.FS.ReadDir(n.opts.Dir)
 	if err != nil {
-		return diskError(err, "list "+n.o.Dir)
+		return diskError(err, "list "+n.opts.Dir)
 	}
 	keep := path.Base(tablesDir("", tables))
 	for _, name := range names {
 		if ok, _ := path.Match("tables-*", name); ok && name != keep || name == checkpointsName {
-			if err := n.o.FS.RemoveAll(path.Join(n.o.Dir, name)); err != nil {
+			if err := n.opts.FS.RemoveAll(path.Join(n.opts.Dir, name)); err != nil {
 				return diskError(err, "remove "+name)
 			}
 		}
@@ -223,7 +223,7 @@ func (n *Node) removeLeftovers(tables uint64) error {
 // Receive queues a message from another node's Transport without blocking. sender reports whether the connection is
 // authenticated as the node that the message names as its source.
 func (n *Node) Receive(sender func(from NodeID) bool, data []byte) error {
-	m, err := decodeMessage(data, sender, n.o.ID)
+	m, err := decodeMessage(data, sender, n.opts.ID)
 	if err != nil {
 		return err
 	}
@@ -231,8 +231,8 @@ func (n *Node) Receive(sender func(from NodeID) bool, data []byte) error {
 	return nil
 }
 
-// Unreachable reports that messages to a node are being lost.
-func (n *Node) Unreachable(id NodeID) {
+// ReportUnreachable reports that messages to a node are being lost.
+func (n *Node) ReportUnreachable(id NodeID) {
 	n.inbox.call(func() { n.loop.raw.ReportUnreachable(uint64(id)) })
 }
 
@@ -240,12 +240,12 @@ func (n *Node) Unreachable(id NodeID) {
 // node leads. It closes with the node.
 func (n *Node) Follower() *kv.Follower { return n.replica.follower }
 
-// Lead blocks until this node leads, and returns the term's engine, which all callers share. Closing the engine ends the term.
-func (n *Node) Lead(ctx context.Context) (*Leader, error) {
+// AwaitLeadership blocks until this node leads, and returns the term's engine, which all callers share. Closing the engine ends the term.
+func (n *Node) AwaitLeadership(ctx context.Context) (*Leader, error) {
 	var leader *Leader
 	err := n.awaitCondition(ctx, "to lead", func() (bool, error) {
 		leader = n.leader.Load()
-		return leader != nil && leader.t.failure() == nil, nil
+		return leader != nil && leader.term.failure() == nil, nil
 	})
 	return leader, err
 }
@@ -259,11 +259,11 @@ func (n *Node) awaitCondition(ctx context.Context, what string, done func() (boo
 		}
 		select {
 		case <-changed:
-		case <-n.o.Clock.After(n.o.Heartbeat):
+		case <-n.opts.Clock.After(n.opts.Heartbeat):
 		case <-n.ctx.Done():
-			return fsapi.Errorf(fsapi.Closed, "kv: node %d is closed", n.o.ID)
+			return fsapi.Errorf(fsapi.Closed, "kv: node %d is closed", n.opts.ID)
 		case <-ctx.Done():
-			return fsapi.Errorf(fsapi.Interrupted, "kv: node %d waits %s: %w", n.o.ID, what, context.Cause(ctx))
+			return fsapi.Errorf(fsapi.Interrupted, "kv: node %d waits %s: %w", n.opts.ID, what, context.Cause(ctx))
 		}
 	}
 }
@@ -282,7 +282,7 @@ func (n *Node) Close() error {
 		n.stop()
 		n.goroutines.Wait()
 		if leader := n.leader.Load(); leader != nil {
-			leader.t.end(fsapi.Errorf(fsapi.Closed, "kv: node %d is closed", n.o.ID))
+			leader.term.end(fsapi.Errorf(fsapi.Closed, "kv: node %d is closed", n.opts.ID))
 		}
 		n.closeErr = n.closeFiles()
 	})
@@ -294,8 +294,8 @@ func (n *Node) closeFiles() error {
 	n.stop()
 	var errs []error
 	if n.replica != nil {
-		if n.replica.store != nil {
-			n.replica.store.stop()
+		if n.replica.leaderStore != nil {
+			n.replica.leaderStore.stop()
 		}
 		errs = append(errs, n.replica.follower.Close())
 	}
@@ -310,4 +310,4 @@ func (n *Node) closeFiles() error {
 func (n *Node) Scrub(ctx context.Context) error { return n.replica.currentTables().Scrub(ctx) }
 
 // Scrub implements kv.Engine.
-func (l *Leader) Scrub(ctx context.Context) error { return l.n.Scrub(ctx) }
+func (l *Leader) Scrub(ctx context.Context) error { return l.node.Scrub(ctx) }

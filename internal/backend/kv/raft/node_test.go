@@ -46,7 +46,7 @@ func get(t testing.TB, e kv.Engine, key string) (value string) {
 }
 
 // hasty nodes soon look for another leader, for tests in which there must be one.
-func hasty(o *Options) { o.Election = 10 }
+func hasty(o *Options) { o.ElectionTicks = 10 }
 
 // TestBootstrapTakesOver: the store of a single machine becomes the first member, with
 // what only its log has, and the others copy it.
@@ -81,7 +81,7 @@ func TestBootstrapTakesOver(t *testing.T) {
 	}
 	must(t, g.Sync(t.Context()))
 	for id, n := range g.nodes {
-		if n == g.Engine.(*Leader).n {
+		if n == g.Engine.(*Leader).node {
 			continue
 		}
 		harness.Until(t, "a follower has everything", func() bool { return n.Follower().LastSeq() == 101 })
@@ -99,17 +99,17 @@ func TestTransfer(t *testing.T) {
 	defer func() { g.Close() }()
 	put(t, old, "k", "one")
 	must(t, old.Confirm(t.Context()))
-	err := old.n.Follower().View(t.Context(), func(r kv.Reader) error { _, _, err := r.Get([]byte("k")); return err })
+	err := old.node.Follower().View(t.Context(), func(r kv.Reader) error { _, _, err := r.Get([]byte("k")); return err })
 	wantKind(t, err, fsapi.Busy)
-	to := old.n.o.ID%3 + 1
-	must(t, old.n.Transfer(t.Context(), to))
+	to := old.node.opts.ID%3 + 1
+	must(t, old.node.TransferLeadership(t.Context(), to))
 	<-old.Done()
 	_, err = old.Update(t.Context(), kv.UpdateOptions{}, func(tx kv.Tx) error { tx.Put([]byte("k"), nil); return nil })
 	wantKind(t, err, fsapi.Fenced)
 	wantKind(t, old.Confirm(t.Context()), fsapi.Fenced)
 	wantKind(t, old.View(t.Context(), func(r kv.Reader) error { _, _, err := r.Get([]byte("k")); return err }), fsapi.Fenced)
 	_ = old.Close()
-	h, err := g.nodes[to].Lead(t.Context())
+	h, err := g.nodes[to].AwaitLeadership(t.Context())
 	must(t, err)
 	g.Engine = h
 	if h.Term() <= old.Term() || get(t, h, "k") != "one" {
@@ -117,13 +117,13 @@ func TestTransfer(t *testing.T) {
 	}
 	put(t, h, "k", "two")
 	must(t, h.Sync(t.Context()))
-	harness.Until(t, "the old leader follows", func() bool { return old.n.Follower().LastSeq() == h.LastSeq() })
-	if got := get(t, old.n.Follower(), "k"); got != "two" {
+	harness.Until(t, "the old leader follows", func() bool { return old.node.Follower().LastSeq() == h.LastSeq() })
+	if got := get(t, old.node.Follower(), "k"); got != "two" {
 		t.Errorf("the old leader shows %q", got)
 	}
-	wantKind(t, old.n.Transfer(t.Context(), to%3+1), fsapi.ReadOnly)
-	wantKind(t, h.n.Transfer(t.Context(), 99), fsapi.Invalid)
-	must(t, h.n.Transfer(t.Context(), 0))
+	wantKind(t, old.node.TransferLeadership(t.Context(), to%3+1), fsapi.ReadOnly)
+	wantKind(t, h.node.TransferLeadership(t.Context(), 99), fsapi.Invalid)
+	must(t, h.node.TransferLeadership(t.Context(), 0))
 	<-h.Done()
 	_ = h.Close()
 	g.Engine = g.lead(t)
@@ -138,19 +138,19 @@ func TestLostBatches(t *testing.T) {
 	old := g.Engine.(*Leader)
 	put(t, old, "k", "kept")
 	must(t, old.Sync(t.Context()))
-	s.wires.cut.Store(uint64(old.n.o.ID))
+	s.wires.cut.Store(uint64(old.node.opts.ID))
 	for i := range 100 {
 		put(t, old, "k", fmt.Sprint("lost ", i))
 	}
 	wantKind(t, old.Sync(t.Context()), fsapi.Fenced)
-	f := old.n.Follower()
+	f := old.node.Follower()
 	harness.Until(t, "the old home shows what is committed, though it hears of nobody", func() bool {
 		return f.View(t.Context(), func(r kv.Reader) error { _, _, err := r.Get([]byte("k")); return err }) == nil
 	})
 	if got := get(t, f, "k"); got != "kept" {
 		t.Errorf("the old home shows %q", got)
 	}
-	delete(g.nodes, old.n.o.ID)
+	delete(g.nodes, old.node.opts.ID)
 	h := g.lead(t)
 	if got := get(t, h, "k"); got != "kept" {
 		t.Errorf("the next home shows %q", got)
@@ -162,7 +162,7 @@ func TestLostBatches(t *testing.T) {
 	if got := get(t, f, "k"); got != "new" {
 		t.Errorf("the old home shows %q", got)
 	}
-	g.nodes[old.n.o.ID], g.Engine = old.n, h
+	g.nodes[old.node.opts.ID], g.Engine = old.node, h
 }
 
 // TestFullMemory: an Update that waits for memory, which batches without a majority take,
@@ -173,7 +173,7 @@ func TestFullMemory(t *testing.T) {
 	g := s.start(t)
 	defer func() { g.Close() }()
 	old := g.Engine.(*Leader)
-	s.wires.cut.Store(uint64(old.n.o.ID))
+	s.wires.cut.Store(uint64(old.node.opts.ID))
 	var err error
 	for n := 0; err == nil && n < 1000; n++ {
 		_, err = old.Update(t.Context(), kv.UpdateOptions{}, func(tx kv.Tx) error {
@@ -202,12 +202,12 @@ func TestMayLead(t *testing.T) {
 	defer g.Close()
 	for range 3 {
 		old := g.Engine.(*Leader)
-		barred.Store(uint64(old.n.o.ID))
+		barred.Store(uint64(old.node.opts.ID))
 		<-old.Done()
 		_ = old.Close()
 		h := g.lead(t)
-		if h.n == old.n {
-			t.Fatalf("node %d leads again", h.n.o.ID)
+		if h.node == old.node {
+			t.Fatalf("node %d leads again", h.node.opts.ID)
 		}
 		g.Engine = h
 		put(t, h, "k", "v")
@@ -231,13 +231,13 @@ func TestPreferredSuccessor(t *testing.T) {
 	s.wires.cut.Store(next)
 	put(t, old, "k", "v")
 	must(t, old.Sync(t.Context()))
-	old.n.PreferSuccessors([]NodeID{next})
+	old.node.PreferSuccessors([]NodeID{next})
 	sole.Store(next)
 	<-old.Done()
 	s.wires.cut.Store(0)
 	_ = old.Close()
 	g.Engine = g.lead(t)
-	if id := g.Engine.(*Leader).n.o.ID; id != next || get(t, g, "k") != "v" {
+	if id := g.Engine.(*Leader).node.opts.ID; id != next || get(t, g, "k") != "v" {
 		t.Errorf("node %d leads, and has %q", id, get(t, g, "k"))
 	}
 }
@@ -250,7 +250,7 @@ func TestReconfigureRefuses(t *testing.T) {
 	for _, m := range []Members{{}, {Voters: []NodeID{1, 1}}, {Voters: []NodeID{1}, Learners: []NodeID{1}}, {Voters: []NodeID{0, 1}}, {Voters: []NodeID{1, 2}}} {
 		wantKind(t, n.Reconfigure(t.Context(), m), fsapi.Invalid)
 	}
-	_, err := n.ReadFile(File{Checkpoint: 1, Name: "x"}, 0)
+	_, err := n.ReadFile(CheckpointFile{Checkpoint: 1, Name: "x"}, 0)
 	wantKind(t, err, fsapi.NotExist)
 	wantKind(t, n.Receive(only(2), []byte("x")), fsapi.Corrupt)
 }
@@ -263,7 +263,7 @@ type copies struct {
 	left  int            // fetches that work; guarded by mu
 }
 
-func (c *copies) Fetch(ctx context.Context, from NodeID, f File, offset int64) (io.ReadCloser, error) {
+func (c *copies) Fetch(ctx context.Context, from NodeID, f CheckpointFile, offset int64) (io.ReadCloser, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.left == 0 {
@@ -355,7 +355,7 @@ func TestHomeWaits(t *testing.T) {
 		entries = append(entries, &pb.Entry{Index: new(seq + 2), Term: new(uint64(firstTerm)), Data: encodeEntry(firstTerm, c)})
 	}
 	must(t, l.save(state, entries))
-	n := &Node{o: o, log: l, inbox: inbox{wake: make(chan struct{}, 1)}}
+	n := &Node{opts: o, log: l, inbox: inbox{wake: make(chan struct{}, 1)}}
 	n.replica, err = openReplica(n, state)
 	must(t, err)
 	defer n.replica.follower.Close()
@@ -385,13 +385,13 @@ func TestRecover(t *testing.T) {
 	put(t, g, "k", "old")
 	must(t, g.Sync(t.Context()))
 	for _, n := range g.nodes {
-		harness.Until(t, "all have it", func() bool { return n.log.size() > 0 && n.Status().Commit == g.Engine.(*Leader).n.Status().Commit })
+		harness.Until(t, "all have it", func() bool { return n.log.size() > 0 && n.Status().Commit == g.Engine.(*Leader).node.Status().Commit })
 	}
 	o := s.options(2, s.wires)
-	_, err := Examine(o)
+	_, err := SummarizeLog(o)
 	wantKind(t, err, fsapi.Busy)
 	must(t, g.Close())
-	r, err := Examine(o)
+	r, err := SummarizeLog(o)
 	must(t, err)
 	if r.Node != 2 || r.Last.Seq != 1 || len(r.Members.Voters) != 3 || r.Term < 2 {
 		t.Errorf("what remains: %+v", r)
@@ -401,7 +401,7 @@ func TestRecover(t *testing.T) {
 	n, err := Open(s.options(2, s.wires))
 	must(t, err)
 	defer func() { must(t, n.Close()) }()
-	h, err := n.Lead(t.Context())
+	h, err := n.AwaitLeadership(t.Context())
 	must(t, err)
 	if got := get(t, h, "k"); got != "old" {
 		t.Errorf("k is %q", got)

@@ -14,11 +14,11 @@ import (
 
 // Defaults of Options.
 const (
-	DefaultHeartbeat    = 100 * time.Millisecond
-	DefaultElection     = 10
-	DefaultLogBytes     = 64 << 20
-	DefaultPendingBytes = 64 << 20
-	DefaultBufferBytes  = 64 << 20
+	DefaultHeartbeat     = 100 * time.Millisecond
+	DefaultElectionTicks = 10
+	DefaultLogBytes      = 64 << 20
+	DefaultPendingBytes  = 64 << 20
+	DefaultBufferBytes   = 64 << 20
 )
 
 // Options configures a node. ID, FS, Dir and Transport are required.
@@ -39,9 +39,9 @@ type Options struct {
 	Rand func(n int64) int64
 	// Heartbeat is the time between two heartbeats of a leader.
 	Heartbeat time.Duration
-	// Election is the minimum number of missed heartbeats after which a follower campaigns or a leader steps down. A
+	// ElectionTicks is the minimum number of missed heartbeats after which a follower campaigns or a leader steps down. A
 	// leader whose disk takes longer for one write loses its term. Strain multiplies it by up to eight.
-	Election int
+	ElectionTicks int
 	// MayLead is polled at every heartbeat and must not block. While it returns false, for example because of clock
 	// skew, the node does not campaign and resigns its term, unless it is the only voter. Nil means always eligible.
 	MayLead func() bool
@@ -63,7 +63,7 @@ type Options struct {
 }
 
 func (o *Options) setDefaults() error {
-	if o.ID == 0 || o.ID > maxNode {
+	if o.ID == 0 || o.ID > maxNodeID {
 		return fsapi.Errorf(fsapi.Invalid, "kv: %d is not a node number", o.ID)
 	}
 	o.Clock = cmp.Or(o.Clock, clock.Real)
@@ -71,7 +71,7 @@ func (o *Options) setDefaults() error {
 		o.Rand = rand.Int64N
 	}
 	o.Heartbeat = cmp.Or(o.Heartbeat, DefaultHeartbeat)
-	o.Election = cmp.Or(o.Election, DefaultElection)
+	o.ElectionTicks = cmp.Or(o.ElectionTicks, DefaultElectionTicks)
 	o.PendingBytes = cmp.Or(o.PendingBytes, DefaultPendingBytes)
 	o.BufferBytes = cmp.Or(o.BufferBytes, DefaultBufferBytes)
 	o.TailBytes = cmp.Or(o.TailBytes, kv.DefaultTailBytes)
@@ -84,12 +84,14 @@ func (o *Options) sizeForDisk() {
 	unit := osfs.UnitOf(o.FS, o.Dir)
 	o.LogBytes = cmp.Or(o.LogBytes, min(DefaultLogBytes, 2*unit))
 	if o.rotateBytes == 0 {
-		o.rotateBytes = min(segmentBytes, unit)
+		o.rotateBytes = min(maxLogFileBytes, unit)
 	}
 }
 
-// maxNode excludes the IDs that the Raft library reserves.
-const maxNode = 1 << 62
+// maxNodeID excludes the IDs that the Raft library reserves.
+const maxNodeID = 1 << 62
 
 // electionTimeout returns the election timeout without Strain.
-func (o *Options) electionTimeout() time.Duration { return o.Heartbeat * time.Duration(o.Election) }
+func (o *Options) electionTimeout() time.Duration {
+	return o.Heartbeat * time.Duration(o.ElectionTicks)
+}

@@ -19,8 +19,8 @@ type LogSummary struct {
 	Last kv.Position
 }
 
-// Examine summarizes a stopped node's log, so that the caller can choose the best node for Recover.
-func Examine(o Options) (r LogSummary, err error) {
+// SummarizeLog summarizes a stopped node's log, so that the caller can choose the best node for Recover.
+func SummarizeLog(o Options) (r LogSummary, err error) {
 	err = withOfflineLog(o, func(l *raftLog) error {
 		s, last := l.durableState(), uint64(0)
 		if last, err = l.LastIndex(); err != nil {

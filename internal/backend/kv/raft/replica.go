@@ -19,18 +19,19 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// replica is the node's state machine. Its goroutine applies committed entries to the tables in order, lends the tables
-// to a Leader, and rolls back that Leader's uncommitted batches before it applies anything from a later term.
+// replica is the node's state machine. Its goroutine applies committed entries to the tables (a Pebble database without
+// a WAL) in order, hands the tables to a Leader, and rolls back that Leader's uncommitted batches before it applies
+// anything from a later term. R1 and R4 are invariants in the package comment.
 type replica struct {
-	n         *Node
+	node      *Node
 	follower  *kv.Follower
-	committed commitWatermark // memtable flushes wait for it (D11)
+	committed commitWatermark // flushes wait for it (only committed data on disk, D11)
 	applied   atomic.Uint64   // index of the newest entry that is in the tables
 	failure   atomic.Pointer[error]
 	damage    atomic.Pointer[tableDamage] // the most recent finding, or nil
 
 	// Owned by run.
-	store        *leaderStore // set while a Leader writes the tables
+	leaderStore  *leaderStore // set while a Leader writes the tables
 	mustReopen   bool         // a write to the tables or a rewind failed
 	openTablesID uint64       // directory number of tables
 
@@ -56,7 +57,7 @@ func tablesDir(dir string, number uint64) string {
 
 // openReplica opens the tables that the log names.
 func openReplica(n *Node, s logState) (*replica, error) {
-	r := &replica{n: n, wake: make(chan struct{}, 1), openTablesID: s.tablesID, wantTablesID: s.tablesID, commit: s.hard.commit}
+	r := &replica{node: n, wake: make(chan struct{}, 1), openTablesID: s.tablesID, wantTablesID: s.tablesID, commit: s.hard.commit}
 	r.applied.Store(s.compacted.index)
 	tables, p, err := r.openTables(s.tablesID)
 	if err != nil {
@@ -64,7 +65,7 @@ func openReplica(n *Node, s logState) (*replica, error) {
 	}
 	r.tables = tables
 	r.committed.advance(p.Seq)
-	r.follower, err = kv.Follow((*followerStore)(r), kv.Config{Last: p, Recovered: r.recentBatches(p), TailBytes: n.o.TailBytes, Clock: n.o.Clock, Rand: n.o.Rand})
+	r.follower, err = kv.Follow((*followerStore)(r), kv.Config{Last: p, Recovered: r.recentBatches(p), TailBytes: n.opts.TailBytes, Clock: n.opts.Clock, Rand: n.opts.Rand})
 	if err != nil {
 		return nil, errors.Join(err, tables.Close())
 	}
@@ -73,11 +74,11 @@ func openReplica(n *Node, s logState) (*replica, error) {
 
 // openTables opens a tables directory. It returns fsapi.Corrupt if files are damaged or missing.
 func (r *replica) openTables(number uint64) (*pebble.Tables, kv.Position, error) {
-	o := &r.n.o
+	o := &r.node.opts
 	tables, p, err := pebble.OpenTables(pebble.Options{
 		Dir: tablesDir(o.Dir, number), Clock: o.Clock, CacheBytes: o.CacheBytes, MemTableBytes: o.MemTableBytes, MaxMemTableBytes: o.MaxMemTableBytes, Log: o.Log,
 	}, pebble.TablesOptions{
-		Files: pebble.Adapt(o.FS), Committed: r.committed.reached, Damaged: func(err error) { r.reportDamage(&tableDamage{number, err}) },
+		Files: pebble.AdaptFS(o.FS), Committed: r.committed.reached, OnDamage: func(err error) { r.reportDamage(&tableDamage{number, err}) },
 	})
 	// A missing file, or an error that did not come from the OS, means bad content and not a failing disk.
 	var errno syscall.Errno
@@ -89,9 +90,9 @@ func (r *replica) openTables(number uint64) (*pebble.Tables, kv.Position, error)
 
 // recentBatches reads the batches that end at p from the log, so that tails can resume across a restart of this node.
 func (r *replica) recentBatches(p kv.Position) (batches []kv.Batch) {
-	last, _ := r.n.log.LastIndex() // batches in the tables are committed, even beyond the saved commit index
-	for next := r.n.log.indexRetaining(last, r.n.o.TailBytes) + 1; next <= last; {
-		entries, err := r.n.log.Entries(next, last+1, applyBytes)
+	last, _ := r.node.log.LastIndex() // batches in the tables are committed, even beyond the saved commit index
+	for next := r.node.log.indexRetaining(last, r.node.opts.TailBytes) + 1; next <= last; {
+		entries, err := r.node.log.Entries(next, last+1, applyBytes)
 		if err != nil {
 			return nil // only tails depend on the result
 		}
@@ -140,17 +141,17 @@ func (r *replica) updateAndWake(change func(r *replica)) {
 
 // run calls step until ctx ends, with backoff after errors.
 func (r *replica) run(ctx context.Context) {
-	backoff := r.n.o.Heartbeat
+	backoff := r.node.opts.Heartbeat
 	for ctx.Err() == nil {
 		idle, err := r.step(ctx)
 		wait := (<-chan time.Time)(nil)
 		if err != nil && ctx.Err() == nil {
 			if r.failure.Swap(&err) == nil {
-				r.n.o.Log.Error("metadata: cannot apply the log to this node's tables; retrying", "dir", r.n.o.Dir, "err", err)
+				r.node.opts.Log.Error("metadata: cannot apply the log to this node's tables; retrying", "dir", r.node.opts.Dir, "err", err)
 			}
-			idle, wait, backoff = true, r.n.o.Clock.After(backoff), min(2*backoff, maxBackoff)
+			idle, wait, backoff = true, r.node.opts.Clock.After(backoff), min(2*backoff, maxBackoff)
 		} else if r.failure.Swap(nil) != nil {
-			backoff = r.n.o.Heartbeat
+			backoff = r.node.opts.Heartbeat
 		}
 		if !idle {
 			continue
@@ -170,19 +171,19 @@ const maxBackoff = 10 * time.Second
 func (r *replica) step(ctx context.Context) (idle bool, err error) {
 	// Read commit before checking the term: a term ends before a later one commits anything.
 	r.mu.Lock()
-	commit, dir, t := r.commit, r.wantTablesID, r.term
+	commit, tablesID, t := r.commit, r.wantTablesID, r.term
 	r.mu.Unlock()
-	found := r.damage.Load()
+	damage := r.damage.Load()
 	switch {
-	case dir != r.openTablesID:
-		return false, r.installSnapshot(dir)
-	case found != nil && found.tablesID == dir:
-		return false, found.err
-	case r.mustReopen || r.store != nil && r.store.t.failure() != nil:
+	case tablesID != r.openTablesID:
+		return false, r.installSnapshot(tablesID)
+	case damage != nil && damage.tablesID == tablesID:
+		return false, damage.err
+	case r.mustReopen || r.leaderStore != nil && r.leaderStore.term.failure() != nil:
 		return false, r.rewind()
 	case r.applied.Load() < commit:
 		return false, r.applyEntries(ctx, commit)
-	case t != nil && r.store == nil && t.failure() == nil && r.applied.Load() >= t.firstIndex: // R1
+	case t != nil && r.leaderStore == nil && t.failure() == nil && r.applied.Load() >= t.firstIndex: // R1
 		r.startLeader(t)
 		return false, nil
 	}
@@ -198,7 +199,7 @@ func (r *replica) currentTables() *pebble.Tables {
 // applyEntries passes up to applyBytes of committed entries to the follower. A Leader has already written its own
 // batches to the tables.
 func (r *replica) applyEntries(ctx context.Context, commit uint64) error {
-	entries, err := r.n.log.Entries(r.applied.Load()+1, commit+1, applyBytes)
+	entries, err := r.node.log.Entries(r.applied.Load()+1, commit+1, applyBytes)
 	if errors.Is(err, etcd.ErrCompacted) {
 		return nil // a snapshot has replaced them and is installed next
 	}
@@ -217,7 +218,7 @@ func (r *replica) applyEntries(ctx context.Context, commit uint64) error {
 		}
 		r.applied.Store(e.GetIndex())
 	}
-	r.n.changed.Notify()
+	r.node.changed.Notify()
 	return nil
 }
 
@@ -225,7 +226,7 @@ func (r *replica) publishBatch(ctx context.Context, c kv.Commit) error {
 	if want := r.follower.LastSeq() + 1; c.Seq != want {
 		return fsapi.Errorf(fsapi.Corrupt, "kv: the Raft log has batch %d where %d should be", c.Seq, want)
 	}
-	if r.store == nil {
+	if r.leaderStore == nil {
 		if err := r.tables.Admit(ctx); err != nil {
 			return err
 		}
@@ -239,10 +240,10 @@ func (r *replica) publishBatch(ctx context.Context, c kv.Commit) error {
 // rewind takes the tables back from a Leader. It reopens them if they failed or contain batches that the follower has
 // not applied (R4).
 func (r *replica) rewind() error {
-	if r.store != nil {
-		r.store.stop()
+	if r.leaderStore != nil {
+		r.leaderStore.stop()
 	}
-	if r.mustReopen || r.store.t.applied.Load() > uint64(r.follower.LastSeq()) {
+	if r.mustReopen || r.leaderStore.term.applied.Load() > uint64(r.follower.LastSeq()) {
 		r.mustReopen = true
 		if err := r.tables.Rewind(r.commitsAfter); err != nil {
 			return err
@@ -250,17 +251,17 @@ func (r *replica) rewind() error {
 	}
 	r.tablesMu.Lock()
 	defer r.tablesMu.Unlock()
-	r.store, r.mustReopen, r.leading = nil, false, false
+	r.leaderStore, r.mustReopen, r.leading = nil, false, false
 	return nil
 }
 
 // commitsAfter iterates over the applied batches in the log, starting with after+1.
 func (r *replica) commitsAfter(after kv.Seq) iter.Seq2[kv.Commit, error] {
 	return func(yield func(kv.Commit, error) bool) {
-		next, _ := r.n.log.FirstIndex()
+		next, _ := r.node.log.FirstIndex()
 		last := r.follower.LastSeq()
 		for after < last {
-			entries, err := r.n.log.Entries(next, r.applied.Load()+1, applyBytes)
+			entries, err := r.node.log.Entries(next, r.applied.Load()+1, applyBytes)
 			if err == nil && len(entries) == 0 {
 				err = fsapi.Errorf(fsapi.Corrupt, "it ends at batch %d; %d was applied", after, last)
 			}
@@ -293,18 +294,18 @@ func (r *replica) startLeader(t *leaderTerm) {
 	r.tablesMu.Unlock()
 	last := r.follower.LastSeq()
 	t.committed.advance(last)
-	r.store = &leaderStore{n: r.n, t: t, tables: r.tables}
-	r.store.t.applied.Store(uint64(last))
-	o := &r.n.o
-	e := r.follower.Lead(r.store, kv.Config{TailBytes: o.TailBytes, SlowSync: true, Clock: o.Clock, Rand: o.Rand})
-	r.n.leader.Store(&Leader{Engine: e, n: r.n, t: t})
-	r.n.changed.Notify()
+	r.leaderStore = &leaderStore{node: r.node, term: t, tables: r.tables}
+	r.leaderStore.term.applied.Store(uint64(last))
+	o := &r.node.opts
+	e := r.follower.Lead(r.leaderStore, kv.Config{TailBytes: o.TailBytes, SlowSync: true, Clock: o.Clock, Rand: o.Rand})
+	r.node.leader.Store(&Leader{Engine: e, node: r.node, term: t})
+	r.node.changed.Notify()
 }
 
 // installSnapshot switches to a snapshot's tables and removes the old ones in the background.
 func (r *replica) installSnapshot(number uint64) error {
-	if r.store != nil {
-		r.store.stop()
+	if r.leaderStore != nil {
+		r.leaderStore.stop()
 	}
 	tables, p, err := r.openTables(number)
 	if err != nil {
@@ -315,20 +316,20 @@ func (r *replica) installSnapshot(number uint64) error {
 		return errors.Join(err, tables.Close())
 	}
 	r.committed.advance(p.Seq)
-	old, oldDir := r.tables, tablesDir(r.n.o.Dir, r.openTablesID)
+	old, oldDir := r.tables, tablesDir(r.node.opts.Dir, r.openTablesID)
 	r.tablesMu.Lock()
 	r.tables, r.leading = tables, false
 	r.tablesMu.Unlock()
 	r.follower.SkipTo(p)
-	r.store, r.mustReopen, r.openTablesID = nil, false, number
-	r.applied.Store(r.n.log.durableState().compacted.index)
+	r.leaderStore, r.mustReopen, r.openTablesID = nil, false, number
+	r.applied.Store(r.node.log.durableState().compacted.index)
 	r.closing.Go(func() { // Close waits for the last reader
 		_ = old.Close() // the content is obsolete
-		if err := r.n.o.FS.RemoveAll(oldDir); err != nil {
-			r.n.o.Log.Warn("metadata: old tables are left until the next start", "dir", oldDir, "err", err)
+		if err := r.node.opts.FS.RemoveAll(oldDir); err != nil {
+			r.node.opts.Log.Warn("metadata: old tables are left until the next start", "dir", oldDir, "err", err)
 		}
 	})
-	r.n.changed.Notify()
+	r.node.changed.Notify()
 	return nil
 }
 
@@ -349,7 +350,7 @@ func (s *followerStore) NewReader() (kv.StoreReader, error) {
 
 // Apply implements kv.Store.
 func (s *followerStore) Apply(c kv.Commit) error {
-	if s.store != nil {
+	if s.leaderStore != nil {
 		return nil
 	}
 	return s.tables.Apply(c)
@@ -366,7 +367,7 @@ func (s *followerStore) Stats() kv.Stats {
 	s.tablesMu.RLock()
 	defer s.tablesMu.RUnlock()
 	st := s.tables.Stats()
-	st.LogBytes = s.n.log.size()
+	st.LogBytes = s.node.log.size()
 	return st
 }
 

@@ -108,7 +108,7 @@ func (n *simNode) After(d time.Duration) <-chan time.Time {
 // home is the engine of the term in which the node leads; nil: it does not.
 func (n *simNode) home() *Leader {
 	if node := n.node.Load(); node != nil {
-		if h := node.leader.Load(); h != nil && h.t.failure() == nil {
+		if h := node.leader.Load(); h != nil && h.term.failure() == nil {
 			return h
 		}
 	}
@@ -336,7 +336,7 @@ func (w *world) birth(ctx context.Context) error {
 	}
 	w.last = size
 	first := w.alive()[0].node.Load()
-	if _, err := first.Lead(ctx); err != nil {
+	if _, err := first.AwaitLeadership(ctx); err != nil {
 		return err
 	}
 	if err := first.Reconfigure(ctx, Members{Voters: w.want.Voters[:1], Learners: w.want.Voters[1:]}); err != nil {
@@ -403,7 +403,7 @@ func (w *world) forget(nodes []*simNode) {
 	w.quiet.Store(true)
 	defer w.quiet.Store(false)
 	time.Sleep(time.Second)
-	n := w.net.at(l.o.ID)
+	n := w.net.at(l.opts.ID)
 	n.slow.Store(50)
 	w.tell("node %d leads and dreams", n.id)
 	w.cut(n, nodes)
@@ -458,7 +458,7 @@ func (w *world) mend(nodes []*simNode) {
 func (w *world) leader() *Node {
 	for _, n := range w.alive() {
 		if h := n.home(); h != nil {
-			return h.n
+			return h.node
 		}
 	}
 	return nil
@@ -471,7 +471,7 @@ func (w *world) transfer(ctx context.Context, to NodeID) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
-	w.tell("node %d gives the lead to %d: %v", l.o.ID, to, l.Transfer(ctx, to))
+	w.tell("node %d gives the lead to %d: %v", l.opts.ID, to, l.TransferLeadership(ctx, to))
 }
 
 // replace loses a machine for good, and puts another in its place.
@@ -650,7 +650,7 @@ func (w *world) same(ctx context.Context) error {
 // contents is a hash of all keys.
 func contents(ctx context.Context, n *Node) ([]byte, error) {
 	var e kv.Engine = n.Follower()
-	if home := n.leader.Load(); home != nil && home.t.failure() == nil {
+	if home := n.leader.Load(); home != nil && home.term.failure() == nil {
 		e = home
 	}
 	h := fnv.New128a()

@@ -255,7 +255,7 @@ func (c *client) ask(ctx context.Context, n *simNode, h *Leader, q request) {
 }
 
 func (c *client) do(ctx context.Context, h *Leader, q request) (value string, seq kv.Seq, err error) {
-	confirm := h.Call()
+	confirm := h.BeginRequest()
 	if q.text == "" {
 		c.sleep(ctx, 2) // others change something meanwhile
 		err = h.View(ctx, func(r kv.Reader) error {

@@ -71,7 +71,7 @@ func (w simWire) Send(m Message) {
 	delay, arrives, twice := w.net.route(link{w.from.id, m.To})
 	if !arrives || w.from.disk.dead.Load() {
 		if node := w.from.node.Load(); node != nil && twice { // now and then it notices
-			time.AfterFunc(delay, func() { node.Unreachable(m.To) })
+			time.AfterFunc(delay, func() { node.ReportUnreachable(m.To) })
 		}
 		return
 	}
@@ -87,7 +87,7 @@ func (w simWire) Send(m Message) {
 }
 
 // Fetch implements Transport: connections break off.
-func (w simWire) Fetch(ctx context.Context, from NodeID, f File, offset int64) (io.ReadCloser, error) {
+func (w simWire) Fetch(ctx context.Context, from NodeID, f CheckpointFile, offset int64) (io.ReadCloser, error) {
 	delay, arrives, breaks := w.net.route(link{w.from.id, from})
 	select {
 	case <-time.After(delay):

@@ -65,7 +65,7 @@ func (p *commitWatermark) advance(seq kv.Seq) {
 // leaderTerm is a term that this node leads. It starts when the term's first entry commits, after which no batch of an
 // earlier term can commit. Once ended, it never resumes.
 type leaderTerm struct {
-	preferred atomic.Pointer[[]NodeID] // see Node.PreferSuccessors; nil: none
+	preferredSuccessors atomic.Pointer[[]NodeID] // see Node.PreferSuccessors; nil: none
 
 	number       uint64
 	firstIndex   uint64

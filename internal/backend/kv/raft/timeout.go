@@ -14,7 +14,7 @@ import (
 //   - on a node whose process stalls repeatedly, and on its followers if it leads, and
 //   - on all nodes after running leaders were deposed.
 //
-// A leader that dies, hands over or freezes once has no effect. Safety never depends on the timeout (R6).
+// A leader that dies, hands over or freezes once has no effect. Safety never depends on the timeout (R6 in doc.go).
 const (
 	maxStretch = 8 // times the usual timeout
 

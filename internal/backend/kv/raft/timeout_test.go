@@ -60,7 +60,7 @@ func simulateStalls(t *testing.T, fn func(g *stalling)) {
 		g := &stalling{t: t, site: newSite(3)}
 		g.site.fs = func(NodeID) osfs.FS { return newHanging() }
 		g.site.change = func(o *Options) {
-			o.Heartbeat, o.Election, o.Clock, o.Transport = 0, 0, &g.cpus[o.ID], stallingWire{o.Transport, &g.cpus}
+			o.Heartbeat, o.ElectionTicks, o.Clock, o.Transport = 0, 0, &g.cpus[o.ID], stallingWire{o.Transport, &g.cpus}
 		}
 		g.group = g.site.start(t)
 		defer func() { _ = g.Close() }() // the first leader's term may be over
@@ -72,7 +72,7 @@ func simulateStalls(t *testing.T, fn func(g *stalling)) {
 func (g *stalling) leader(not NodeID) *Leader {
 	for range 600 {
 		for id, n := range g.nodes {
-			if l := n.leader.Load(); id != not && l != nil && l.t.failure() == nil {
+			if l := n.leader.Load(); id != not && l != nil && l.term.failure() == nil {
 				return l
 			}
 		}
@@ -85,8 +85,8 @@ func (g *stalling) leader(not NodeID) *Leader {
 // failover cuts the leader off until another leads, and returns how long that took.
 func (g *stalling) failover() time.Duration {
 	old, begun := g.leader(0), time.Now()
-	g.site.wires.cut.Store(uint64(old.n.o.ID))
-	g.leader(old.n.o.ID)
+	g.site.wires.cut.Store(uint64(old.node.opts.ID))
+	g.leader(old.node.opts.ID)
 	took := time.Since(begun)
 	<-old.Done()
 	g.site.wires.cut.Store(0)
@@ -118,7 +118,7 @@ func TestStarvedVotersKeepTheirLeader(t *testing.T) {
 		g.starve(30 * time.Second) // to adapt
 		leader := g.leader(0)
 		g.starve(3 * time.Minute)
-		if err := leader.t.failure(); err != nil {
+		if err := leader.term.failure(); err != nil {
 			g.t.Errorf("another election: %v", err)
 		}
 		for id, n := range g.nodes {
@@ -142,7 +142,7 @@ func TestOnlyRepeatedDeposalsRaiseTheTimeout(t *testing.T) {
 	simulateStalls(t, func(g *stalling) {
 		for range 5 {
 			l := g.leader(0)
-			must(g.t, l.n.Transfer(g.t.Context(), l.n.o.ID%3+1))
+			must(g.t, l.node.TransferLeadership(g.t.Context(), l.node.opts.ID%3+1))
 		}
 		for _, want := range []time.Duration{0, 0, 2 * time.Second, 4 * time.Second, 4 * time.Second} {
 			g.failover()
@@ -155,7 +155,7 @@ func TestOnlyRepeatedDeposalsRaiseTheTimeout(t *testing.T) {
 		// The leader's heartbeats keep their rate, for followers that do not stretch.
 		var beats atomic.Int64
 		l := g.leader(0)
-		must(g.t, l.n.runOnLoop(g.t.Context(), func() error { l.n.o.Transport = countingWire{l.n.o.Transport, &beats}; return nil }))
+		must(g.t, l.node.runOnLoop(g.t.Context(), func() error { l.node.opts.Transport = countingWire{l.node.opts.Transport, &beats}; return nil }))
 		time.Sleep(time.Second)
 		if n := beats.Load(); n < 2*9 {
 			g.t.Errorf("%d heartbeats to two followers in a second", n)
@@ -178,13 +178,13 @@ func TestLostTermNamesItsCause(t *testing.T) {
 		harm func(g *stalling, l *Leader)
 		want string
 	}{
-		"frozen":       {func(g *stalling, l *Leader) { g.cpus[l.n.o.ID].stall(7 * time.Second) }, "processor"},
-		"loop starved": {func(_ *stalling, l *Leader) { l.n.inbox.call(func() { time.Sleep(20 * time.Second) }) }, "processor"},
-		"cut off":      {func(g *stalling, l *Leader) { g.site.wires.cut.Store(uint64(l.n.o.ID)) }, "majority"},
+		"frozen":       {func(g *stalling, l *Leader) { g.cpus[l.node.opts.ID].stall(7 * time.Second) }, "processor"},
+		"loop starved": {func(_ *stalling, l *Leader) { l.node.inbox.call(func() { time.Sleep(20 * time.Second) }) }, "processor"},
+		"cut off":      {func(g *stalling, l *Leader) { g.site.wires.cut.Store(uint64(l.node.opts.ID)) }, "majority"},
 		"disk hangs": {func(g *stalling, l *Leader) {
 			ends := make(chan struct{})
 			time.AfterFunc(10*time.Second, func() { close(ends) })
-			g.site.disks[l.n.o.ID].(*hanging).hang(ends)
+			g.site.disks[l.node.opts.ID].(*hanging).hang(ends)
 			put(g.t, l, "k", "v")
 		}, "disk"},
 	} {
@@ -193,11 +193,11 @@ func TestLostTermNamesItsCause(t *testing.T) {
 				l := g.leader(0)
 				c.harm(g, l)
 				<-l.Done()
-				if why := l.t.failure().Error(); !strings.Contains(why, c.want) || c.want != "disk" && strings.Contains(why, "disk") {
+				if why := l.term.failure().Error(); !strings.Contains(why, c.want) || c.want != "disk" && strings.Contains(why, "disk") {
 					g.t.Errorf("the term ended with %q", why)
 				}
 				time.Sleep(30 * time.Second)
-				if s := l.n.Status().Strain; s.Timeout != 0 {
+				if s := l.node.Status().Strain; s.Timeout != 0 {
 					g.t.Errorf("one accident has raised the timeout: %v", s)
 				}
 			})

@@ -21,11 +21,11 @@ type NodeID uint64
 // concurrently.
 type Transport interface {
 	// Send queues a message for the peer's Node.Receive without blocking. Messages may be lost, delayed, duplicated or
-	// reordered. Report known losses to Node.Unreachable to speed up retransmission.
+	// reordered. Report known losses to Node.ReportUnreachable to speed up retransmission.
 	Send(m Message)
 	// Fetch streams a checkpoint file from the peer's Node.ReadFile, starting at offset. It returns fsapi.NotExist if
 	// the checkpoint has expired.
-	Fetch(ctx context.Context, from NodeID, file File, offset int64) (io.ReadCloser, error)
+	Fetch(ctx context.Context, from NodeID, file CheckpointFile, offset int64) (io.ReadCloser, error)
 }
 
 // Message is one message from a node to another.
@@ -37,8 +37,8 @@ type Message struct {
 	Data []byte
 }
 
-// File names a file of a checkpoint.
-type File struct {
+// CheckpointFile names a file of a checkpoint.
+type CheckpointFile struct {
 	Checkpoint uint64
 	Name       string
 }
@@ -86,7 +86,7 @@ func encodeEntry(term uint64, c kv.Commit) []byte {
 }
 
 // decodeEntry decodes an entry's batch. ok is false if the entry has no batch, or one that was evaluated in another
-// term and must be ignored (D10).
+// term and must be ignored (a batch counts only in its own term, D10).
 func decodeEntry(e *pb.Entry) (c kv.Commit, ok bool, err error) {
 	data := e.GetData()
 	if e.GetType() != pb.EntryNormal || len(data) == 0 {

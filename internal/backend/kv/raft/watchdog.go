@@ -8,15 +8,15 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Overloaded appears in the text of a Status.Failure that is caused by CPU starvation and not by the disk.
-const Overloaded = "the processor is overloaded"
+// OverloadedText appears in the text of a Status.Failure that is caused by CPU starvation and not by the disk.
+const OverloadedText = "the processor is overloaded"
 
 // runWatchdog ends the local Leader's term if the loop hangs. A loop that is blocked on the disk sends no heartbeats,
 // and cannot learn that the others have elected a new leader. The watchdog does no I/O. It counts its own punctual
 // wake-ups instead of elapsed time, which also passes while the whole process is frozen or starved. It reports such
 // stalls, and those of a CPU-starved loop, to timeouts.
 func (l *loop) runWatchdog(ctx context.Context) {
-	o := &l.n.o
+	o := &l.node.opts
 	var iterations uint64
 	var stuck, onDisk, busy int // heartbeats without progress: all, and the punctual ones inside and outside disk I/O
 	for clock.Sleep(ctx, o.Clock, o.Heartbeat) == nil {
@@ -29,7 +29,7 @@ func (l *loop) runWatchdog(ctx context.Context) {
 		}
 		switch stuck++; {
 		case late:
-		case l.onDisk.Load():
+		case l.inDiskIO.Load():
 			onDisk++
 		default:
 			busy++
@@ -37,14 +37,14 @@ func (l *loop) runWatchdog(ctx context.Context) {
 		if l.hangErr.Load() != nil {
 			continue
 		}
-		strain, _ := l.timeouts.strain(l.n.status.Load().Leader)
+		strain, _ := l.timeouts.strain(l.node.status.Load().Leader)
 		switch {
-		case onDisk >= strain.stretch*o.Election && strain.Stall > 0:
-			l.markHung(fsapi.Errorf(fsapi.TimedOut, "kv: %s, and a write to %s has not ended after %v", Overloaded, o.Dir, strain.Stretch(o.electionTimeout())))
-		case onDisk >= strain.stretch*o.Election:
+		case onDisk >= strain.stretch*o.ElectionTicks && strain.Stall > 0:
+			l.markHung(fsapi.Errorf(fsapi.TimedOut, "kv: %s, and a write to %s has not ended after %v", OverloadedText, o.Dir, strain.Stretch(o.electionTimeout())))
+		case onDisk >= strain.stretch*o.ElectionTicks:
 			l.markHung(fsapi.Errorf(fsapi.TimedOut, "kv: the disk of %s does not answer", o.Dir))
-		case stuck > maxStretch*o.Election:
-			l.markHung(fsapi.Errorf(fsapi.TimedOut, "kv: %s: Raft has not run for %v", Overloaded, maxStretch*o.electionTimeout()))
+		case stuck > maxStretch*o.ElectionTicks:
+			l.markHung(fsapi.Errorf(fsapi.TimedOut, "kv: %s: Raft has not run for %v", OverloadedText, maxStretch*o.electionTimeout()))
 		}
 	}
 }
@@ -52,7 +52,7 @@ func (l *loop) runWatchdog(ctx context.Context) {
 // markHung takes the node out of service until the loop makes progress.
 func (l *loop) markHung(cause error) {
 	l.hangErr.Store(&cause)
-	l.n.replica.updateAndWake(func(r *replica) {
+	l.node.replica.updateAndWake(func(r *replica) {
 		if r.term != nil && r.term.failure() == nil {
 			r.term.end(cause)
 			l.timeouts.recordDeposal()
@@ -62,6 +62,6 @@ func (l *loop) markHung(cause error) {
 
 // beginDiskIO shows the watchdog that the loop is in disk I/O until done is called.
 func (l *loop) beginDiskIO() (done func()) {
-	was := l.onDisk.Swap(true)
-	return func() { l.onDisk.Store(was) }
+	was := l.inDiskIO.Swap(true)
+	return func() { l.inDiskIO.Store(was) }
 }

@@ -19,12 +19,12 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Client is a connection to a TiKV cluster, scoped to one store's key prefix.
+// Client is a connection to a TiKV cluster and its placement driver (PD), scoped to one store's key prefix.
 type Client struct {
-	kv    *client.KVStore
-	name  string
-	space keyspace
-	url   string
+	kv       *client.KVStore
+	name     string
+	keyspace keyspace
+	url      string
 }
 
 // TLS names the PEM files of the cluster's CA and of this client's certificate and key. The zero value disables TLS.
@@ -39,7 +39,7 @@ const (
 
 // NewClient wraps an existing connection, which Close will close. url is used only in messages.
 func NewClient(kv *client.KVStore, url, name string) *Client {
-	return &Client{kv: kv, name: name, space: newKeyspace(name), url: url}
+	return &Client{kv: kv, name: name, keyspace: newKeyspace(name), url: url}
 }
 
 // Close ends the connection.

@@ -29,8 +29,8 @@ const (
 // scan page is held in memory.
 const pieceBytes = 256 << 10
 
-// maxLong bounds a value in pieces, in bytes.
-const maxLong = kv.MaxValue
+// maxLongValueBytes bounds a value in pieces, in bytes.
+const maxLongValueBytes = kv.MaxValueBytes
 
 // keyspace builds the TiKV keys of one store.
 type keyspace struct{ prefix []byte }
@@ -74,7 +74,7 @@ func decodeLongRef(b []byte) (r longRef, err error) {
 	}
 	r.id.seq, r.id.n = binary.BigEndian.Uint64(b), binary.BigEndian.Uint32(b[8:])
 	r.size = binary.BigEndian.Uint32(b[12:])
-	if r.size <= pieceBytes || r.size > maxLong {
+	if r.size <= pieceBytes || r.size > maxLongValueBytes {
 		return r, fsapi.Errorf(fsapi.Corrupt, "kv: long value of %d bytes", r.size)
 	}
 	return r, nil
@@ -89,34 +89,34 @@ func (s keyspace) pieceKeys(r longRef) [][]byte {
 }
 
 // head is the fencing record, which names the current writer. Its encoding is: magic, be64 epoch, 16-byte writer, be64
-// takeover time in Unix nanoseconds, holder.
+// takeover time in Unix nanoseconds, writer name.
 type head struct {
-	epoch  uint64
-	writer writerID
-	since  time.Time
-	holder string // the writer's display name
+	epoch      uint64
+	writer     writerID
+	since      time.Time
+	writerName string // for display
 }
 
 // writerID is chosen at random by each Open.
 type writerID [16]byte
 
 const (
-	headMagic = "STKV1"
-	headSize  = len(headMagic) + 8 + 16 + 8
-	maxHolder = 1 << 10
+	headMagic          = "STKV1"
+	headSize           = len(headMagic) + 8 + 16 + 8
+	maxWriterNameBytes = 1 << 10
 )
 
 func (h *head) encode() []byte {
 	b := binary.BigEndian.AppendUint64([]byte(headMagic), h.epoch)
 	b = append(b, h.writer[:]...)
 	b = binary.BigEndian.AppendUint64(b, uint64(h.since.UnixNano()))
-	return append(b, h.holder[:min(len(h.holder), maxHolder)]...)
+	return append(b, h.writerName[:min(len(h.writerName), maxWriterNameBytes)]...)
 }
 
 func decodeHead(b []byte) (h head, err error) {
 	last := len(headMagic) - 1
 	switch {
-	case len(b) < headSize || len(b) > headSize+maxHolder || string(b[:last]) != headMagic[:last]:
+	case len(b) < headSize || len(b) > headSize+maxWriterNameBytes || string(b[:last]) != headMagic[:last]:
 		return h, fsapi.Errorf(fsapi.Corrupt, "kv: the fencing record is damaged")
 	case b[last] != headMagic[last]:
 		return h, fsapi.Errorf(fsapi.NotSupported, "kv: the store has format %q, which is newer than this program: use a newer one", b[last])
@@ -125,6 +125,6 @@ func decodeHead(b []byte) (h head, err error) {
 	h.epoch = binary.BigEndian.Uint64(b)
 	copy(h.writer[:], b[8:])
 	h.since = time.Unix(0, int64(binary.BigEndian.Uint64(b[24:])))
-	h.holder = string(b[32:])
+	h.writerName = string(b[32:])
 	return h, nil
 }

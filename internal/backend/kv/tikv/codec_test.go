@@ -7,7 +7,7 @@ import (
 )
 
 func FuzzHead(f *testing.F) {
-	h := head{epoch: 3, writer: writerID{1, 2}, since: time.Unix(5, 6), holder: "here"}
+	h := head{epoch: 3, writer: writerID{1, 2}, since: time.Unix(5, 6), writerName: "here"}
 	f.Add(h.encode())
 	f.Add([]byte("STKV2"))
 	f.Fuzz(func(t *testing.T, b []byte) {

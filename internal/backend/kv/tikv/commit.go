@@ -23,7 +23,7 @@ func (c *Client) begin() (*transaction.KVTxn, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Disable the client's size limits: pieceBytes and kv.MaxBatch already bound entries and batches.
+	// Disable the client's size limits: pieceBytes and kv.MaxBatchBytes already bound entries and batches.
 	t.GetUnionStore().SetEntrySizeLimit(math.MaxUint64, math.MaxUint64)
 	t.SetEnableAsyncCommit(true)
 	t.SetEnable1PC(true)
@@ -49,8 +49,8 @@ func commitTxn(ctx context.Context, t *transaction.KVTxn) (ts uint64, err error)
 	return ts, nil
 }
 
-// commitLayer commits a layer exactly once, as one transaction, even if an earlier attempt's outcome is unknown (T4).
-// It returns a timestamp at which TiKV has the layer and nothing newer. REQUIRES commitMu.
+// commitLayer commits a layer (a run of buffered batches) exactly once, as one transaction, even if an earlier attempt's outcome is
+// unknown (T4 in doc.go). It returns a timestamp at which TiKV has the layer and nothing newer. REQUIRES commitMu.
 func (s *store) commitLayer(l *layer, m *changeMap) (uint64, error) {
 	for {
 		ts, err := s.tryCommit(l, m)
@@ -66,10 +66,10 @@ func (s *store) commitLayer(l *layer, m *changeMap) (uint64, error) {
 }
 
 func (s *store) tryCommit(l *layer, m *changeMap) (uint64, error) {
-	if err := s.o.beforeCommit(); err != nil {
+	if err := s.opts.beforeCommit(); err != nil {
 		return 0, err
 	}
-	t, err := s.o.Client.begin()
+	t, err := s.opts.Client.begin()
 	if err != nil {
 		return 0, err
 	}
@@ -94,17 +94,17 @@ func (s *store) tryCommit(l *layer, m *changeMap) (uint64, error) {
 
 // batchGet reads keys at t's start timestamp.
 func (s *store) batchGet(ctx context.Context, t *transaction.KVTxn, keys [][]byte) (map[string]client.ValueEntry, error) {
-	ctx, cancel := context.WithTimeout(ctx, s.o.ReadTimeout)
+	ctx, cancel := context.WithTimeout(ctx, s.opts.ReadTimeout)
 	defer cancel()
 	return t.BatchGet(ctx, keys)
 }
 
 // keysToRead returns the keys that a commit of m must read: the head, the position and the counters to add to.
 func (s *store) keysToRead(m *changeMap) [][]byte {
-	keys := [][]byte{s.space.table(tabHead), s.space.key(tabKey, kv.StateKey())}
+	keys := [][]byte{s.keyspace.table(tabHead), s.keyspace.key(tabKey, kv.StateKey())}
 	_, _ = m.Scan(nil, nil, func(key []byte, c keyChange) (bool, error) {
 		if c.kind == kv.OpAdd {
-			keys = append(keys, s.space.key(tabKey, key))
+			keys = append(keys, s.keyspace.key(tabKey, key))
 		}
 		return true, nil
 	})
@@ -113,12 +113,12 @@ func (s *store) keysToRead(m *changeMap) [][]byte {
 
 // checkOwner returns the stored position, or fsapi.Fenced if the head names another writer.
 func (s *store) checkOwner(found map[string]client.ValueEntry) (kv.Position, error) {
-	h, p, err := s.space.decodeState(found)
+	h, p, err := s.keyspace.decodeState(found)
 	if err != nil {
 		return p, err
 	}
 	if h.writer != s.head.writer {
-		return p, fsapi.Errorf(fsapi.Fenced, "another server, on %s, has taken the store over at %s", h.holder, h.since.UTC().Format(time.RFC3339))
+		return p, fsapi.Errorf(fsapi.Fenced, "another server, on %s, has taken the store over at %s", h.writerName, h.since.UTC().Format(time.RFC3339))
 	}
 	return p, nil
 }
@@ -127,7 +127,7 @@ func (s *store) checkOwner(found map[string]client.ValueEntry) (kv.Position, err
 func (s *store) writeLayer(t *transaction.KVTxn, l *layer, m *changeMap, found map[string]client.ValueEntry) error {
 	refs := longRefs(l, m)
 	_, err := m.Scan(nil, nil, func(key []byte, c keyChange) (bool, error) {
-		tikvKey := s.space.key(tabKey, key)
+		tikvKey := s.keyspace.key(tabKey, key)
 		if c.kind == kv.OpAdd {
 			old := int64(0)
 			if b := found[string(tikvKey)].Value; len(b) > 0 {
@@ -165,39 +165,39 @@ func longRefs(l *layer, m *changeMap) (refs map[string]longRef) {
 
 // deletePieces deletes the pieces of key's current value, if it has any.
 func (s *store) deletePieces(t *transaction.KVTxn, key []byte) error {
-	ref, ok := s.long[string(key)]
+	ref, ok := s.longValues[string(key)]
 	if !ok {
 		return nil
 	}
-	for _, piece := range s.space.pieceKeys(ref) {
+	for _, piece := range s.keyspace.pieceKeys(ref) {
 		if err := t.Delete(piece); err != nil {
 			return err
 		}
 	}
-	return t.Delete(s.space.key(tabLong, key))
+	return t.Delete(s.keyspace.key(tabLong, key))
 }
 
 func (s *store) writeLong(t *transaction.KVTxn, key, value []byte, ref longRef) error {
-	for i, piece := range s.space.pieceKeys(ref) {
+	for i, piece := range s.keyspace.pieceKeys(ref) {
 		if err := t.Set(piece, value[i*pieceBytes:min((i+1)*pieceBytes, len(value))]); err != nil {
 			return err
 		}
 	}
-	if err := t.Set(s.space.key(tabLong, key), ref.append(nil)); err != nil {
+	if err := t.Set(s.keyspace.key(tabLong, key), ref.append(nil)); err != nil {
 		return err
 	}
-	return t.Set(s.space.key(tabKey, key), ref.append([]byte{tagLong}))
+	return t.Set(s.keyspace.key(tabKey, key), ref.append([]byte{tagLong}))
 }
 
-// recordCommit updates s.long and s.committed for a committed layer. REQUIRES commitMu.
+// recordCommit updates s.longValues and s.committed for a committed layer. REQUIRES commitMu.
 func (s *store) recordCommit(l *layer, m *changeMap) {
-	if len(s.long) > 0 {
+	if len(s.longValues) > 0 {
 		_, _ = m.Scan(nil, nil, func(key []byte, _ keyChange) (bool, error) {
-			delete(s.long, string(key))
+			delete(s.longValues, string(key))
 			return true, nil
 		})
 	}
-	maps.Copy(s.long, longRefs(l, m))
+	maps.Copy(s.longValues, longRefs(l, m))
 	if c, ok := m.Get(kv.StateKey()); ok {
 		s.committed, _ = kv.DecodePosition(c.value) // the engine wrote it
 	}

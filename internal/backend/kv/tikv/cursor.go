@@ -35,8 +35,8 @@ type iterator interface {
 var _ iterator = (*txnsnapshot.Scanner)(nil)
 
 func (r *reader) newCursor(from, to []byte) (*scanCursor, error) {
-	w := &scanCursor{r: r, prefixLen: len(r.s.space.prefix) + 1, to: r.s.space.key(tabKey, to), pageKeys: firstPageKeys}
-	return w, w.fetchPage(r.s.space.key(tabKey, from))
+	w := &scanCursor{r: r, prefixLen: len(r.s.keyspace.prefix) + 1, to: r.s.keyspace.key(tabKey, to), pageKeys: firstPageKeys}
+	return w, w.fetchPage(r.s.keyspace.key(tabKey, from))
 }
 
 // fetchPage requests the page that starts at from.
@@ -72,7 +72,7 @@ func (w *scanCursor) next() error {
 		return nil
 	}
 	w.pageKeys = min(8*w.pageKeys, max(2, w.pageKeys*pageBytes/max(w.filled, 1)), maxPageKeys)
-	after := append(w.r.s.space.key(tabKey, w.key), 0)
+	after := append(w.r.s.keyspace.key(tabKey, w.key), 0)
 	w.it.Close()
 	return w.fetchPage(after)
 }

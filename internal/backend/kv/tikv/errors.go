@@ -37,4 +37,4 @@ func (c *Client) wrapError(err error, op string) error {
 	return fsapi.Errorf(kind, "kv: %s: %s: %w", c.url, op, err)
 }
 
-func (s *store) wrapError(err error, op string) error { return s.o.Client.wrapError(err, op) }
+func (s *store) wrapError(err error, op string) error { return s.opts.Client.wrapError(err, op) }

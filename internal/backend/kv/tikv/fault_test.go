@@ -143,7 +143,7 @@ func TestTakeOver(t *testing.T) {
 	}
 	must(t, put(a, "synced", true))
 	must(t, put(a, "late", false))
-	o.Holder = "there"
+	o.WriterName = "there"
 	b := open(t, o)
 	if err := a.Sync(t.Context()); !errors.Is(err, fsapi.Fenced) {
 		t.Errorf("the earlier writer's sync: %v", err)
@@ -173,7 +173,7 @@ func TestTakeOver(t *testing.T) {
 // TestCollect: what was replaced may go, but not what somebody reads.
 func TestCollect(t *testing.T) {
 	o := small(t)
-	o.GC = time.Hour
+	o.GCAge = time.Hour
 	e := open(t, o)
 	snap, err := e.Snapshot()
 	must(t, err)

@@ -14,15 +14,15 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// safePointTTL is the lifetime of this writer's GC safe point in PD, in seconds. Every fence check renews it.
+// safePointTTL is the lifetime of this writer's GC safe point in PD (TiKV's placement driver), in seconds. Every fence check renews it.
 const safePointTTL = 15 * 60
 
 // runFenceChecks periodically checks for a takeover, protects the versions in use from TiKV's garbage collection, and
 // triggers that collection if configured.
 func (s *store) runFenceChecks() {
-	warned, lastGC := false, s.o.Clock.Now()
+	warned, lastGC := false, s.opts.Clock.Now()
 	for {
-		if clock.Sleep(s.ctx, s.o.Clock, s.o.FenceCheck) != nil {
+		if clock.Sleep(s.ctx, s.opts.Clock, s.opts.FenceCheckInterval) != nil {
 			_ = s.setSafePoint(context.Background(), 0) // on an error the safe point expires by itself
 			return
 		}
@@ -30,11 +30,11 @@ func (s *store) runFenceChecks() {
 		if err == nil || errors.Is(err, fsapi.Fenced) {
 			err = errors.Join(err, s.setSafePoint(s.ctx, safePointTTL))
 		}
-		if err == nil && s.o.GC > 0 && s.o.Clock.Now().Sub(lastGC) >= gcEvery {
-			err, lastGC = s.collectGarbage(s.ctx), s.o.Clock.Now()
+		if err == nil && s.opts.GCAge > 0 && s.opts.Clock.Now().Sub(lastGC) >= gcEvery {
+			err, lastGC = s.collectGarbage(s.ctx), s.opts.Clock.Now()
 		}
 		if err != nil && !warned && s.ctx.Err() == nil {
-			s.o.Log.Warn("TiKV: the fencing check failed", "store", s.o.Client.url, "err", err)
+			s.opts.Log.Warn("TiKV: the fencing check failed", "store", s.opts.Client.url, "err", err)
 		}
 		warned = err != nil
 	}
@@ -63,7 +63,7 @@ func (s *store) refreshTimestamp(ctx context.Context) error {
 
 // readPosition returns the current timestamp and the stored position, or fsapi.Fenced after a takeover.
 func (s *store) readPosition(ctx context.Context) (ts uint64, p kv.Position, err error) {
-	t, err := s.o.Client.begin()
+	t, err := s.opts.Client.begin()
 	if err != nil {
 		return 0, p, s.wrapError(err, "begin")
 	}
@@ -79,23 +79,23 @@ func (s *store) readPosition(ctx context.Context) (ts uint64, p kv.Position, err
 
 // setSafePoint registers the oldest timestamp in use with PD for ttl seconds. A ttl of 0 removes it.
 func (s *store) setSafePoint(ctx context.Context, ttl int64) error {
-	ctx, cancel := context.WithTimeout(ctx, s.o.ReadTimeout)
+	ctx, cancel := context.WithTimeout(ctx, s.opts.ReadTimeout)
 	defer cancel()
-	_, err := s.o.Client.kv.GetPDClient().UpdateServiceGCSafePoint(ctx, fmt.Sprintf("strake-%s-%x", s.o.Client.name, s.head.writer[:4]), ttl, s.pins.oldest(s.view.Load))
+	_, err := s.opts.Client.kv.GetPDClient().UpdateServiceGCSafePoint(ctx, fmt.Sprintf("strake-%s-%x", s.opts.Client.name, s.head.writer[:4]), ttl, s.pins.oldest(s.view.Load))
 	return s.wrapError(err, "tell PD which data is in use")
 }
 
 // gcEvery is the interval between garbage collections.
 const gcEvery = 10 * time.Minute
 
-// collectGarbage lets the cluster drop versions that were superseded more than Options.GC ago and that no safe point protects.
+// collectGarbage lets the cluster drop versions that were superseded more than Options.GCAge ago and that no safe point protects.
 func (s *store) collectGarbage(ctx context.Context) error {
-	cluster := s.o.Client.kv
+	cluster := s.opts.Client.kv
 	now, err := cluster.CurrentTimestamp(oracle.GlobalTxnScope)
 	if err != nil {
 		return s.wrapError(err, "begin")
 	}
-	safe := oracle.ComposeTS(oracle.ExtractPhysical(now)-s.o.GC.Milliseconds(), 0)
+	safe := oracle.ComposeTS(oracle.ExtractPhysical(now)-s.opts.GCAge.Milliseconds(), 0)
 	// This is the name of TiDB's collector, for which PD requires an infinite TTL.
 	used, err := cluster.GetPDClient().UpdateServiceGCSafePoint(ctx, "gc_worker", math.MaxInt64, safe)
 	if err == nil {
@@ -124,11 +124,11 @@ func (e *Engine) Outage() error {
 	return nil
 }
 
-// Used reports whether the prefix contains a store, even an incomplete one.
-func (c *Client) Used(ctx context.Context) (bool, error) {
+// HasStore reports whether the prefix contains a store, even an incomplete one.
+func (c *Client) HasStore(ctx context.Context) (bool, error) {
 	t, err := c.begin()
 	if err == nil {
-		_, err = t.Get(ctx, c.space.table(tabHead))
+		_, err = t.Get(ctx, c.keyspace.table(tabHead))
 	}
 	if isNotFound(err) {
 		return false, nil

@@ -84,7 +84,7 @@ func (o *objectProvider) Traits() provider.Traits {
 	return provider.Traits{Kind: "tikv", URL: o.c.url, DeleteBatch: 1000, MinPart: 1, MaxParts: 1 << 10}
 }
 
-func (o *objectProvider) key(name string) []byte { return o.c.space.key(tabObject, []byte(name)) }
+func (o *objectProvider) key(name string) []byte { return o.c.keyspace.key(tabObject, []byte(name)) }
 
 // runTxn runs fn in a transaction and commits it, retrying on write conflicts.
 func (o *objectProvider) runTxn(ctx context.Context, fn func(t *transaction.KVTxn) error) error {
@@ -126,7 +126,7 @@ func (o *objectProvider) Get(ctx context.Context, key string, off, n int64) (bod
 		}
 		last := min(off+n, found.size)
 		first := off / pieceBytes
-		pieces := found.bodyKeys(o.c.space)[first : (last+pieceBytes-1)/pieceBytes]
+		pieces := found.bodyKeys(o.c.keyspace)[first : (last+pieceBytes-1)/pieceBytes]
 		values, err := t.BatchGet(ctx, pieces)
 		if err != nil {
 			return o.c.wrapError(err, "read")
@@ -175,7 +175,7 @@ func (o *objectProvider) Put(ctx context.Context, key string, body *io.SectionRe
 		if err := o.deleteObject(t, key, old); err != nil {
 			return err
 		}
-		for i, piece := range next.bodyKeys(o.c.space) {
+		for i, piece := range next.bodyKeys(o.c.keyspace) {
 			value := make([]byte, min(pieceBytes, next.size-int64(i)*pieceBytes))
 			if _, err := body.ReadAt(value, int64(i)*pieceBytes); err != nil && !errors.Is(err, io.EOF) {
 				return err
@@ -190,7 +190,7 @@ func (o *objectProvider) Put(ctx context.Context, key string, body *io.SectionRe
 }
 
 func (o *objectProvider) deleteObject(t *transaction.KVTxn, key string, x objectRecord) error {
-	for _, piece := range x.bodyKeys(o.c.space) {
+	for _, piece := range x.bodyKeys(o.c.keyspace) {
 		if err := t.Delete(piece); err != nil {
 			return err
 		}
@@ -219,9 +219,9 @@ func (o *objectProvider) List(ctx context.Context, prefix, after, token string) 
 	err = o.runTxn(ctx, func(t *transaction.KVTxn) error {
 		page = provider.Page{}
 		from := max(prefix, after, token)
-		it, err := t.Iter(o.key(from), o.c.space.table(tabObject+1))
+		it, err := t.Iter(o.key(from), o.c.keyspace.table(tabObject+1))
 		for ; err == nil && it.Valid(); err = it.Next() {
-			name := string(it.Key()[len(o.c.space.prefix)+1:])
+			name := string(it.Key()[len(o.c.keyspace.prefix)+1:])
 			if !strings.HasPrefix(name, prefix) {
 				return nil
 			}

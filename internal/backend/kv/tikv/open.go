@@ -24,8 +24,8 @@ var _ kv.Engine = (*Engine)(nil)
 func Open(ctx context.Context, o Options) (*Engine, error) {
 	o.setDefaults()
 	s := &store{
-		o: o, space: o.Client.space, seed: maphash.MakeSeed(), cache: newReadCache(o.CacheBytes),
-		pins: timestampPins{count: map[uint64]int{}}, long: map[string]longRef{}, layers: []*layer{{}},
+		opts: o, keyspace: o.Client.keyspace, seed: maphash.MakeSeed(), cache: newReadCache(o.CacheBytes),
+		pins: timestampPins{count: map[uint64]int{}}, longValues: map[string]longRef{}, layers: []*layer{{}},
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	inner, err := s.start(ctx)
@@ -33,7 +33,7 @@ func Open(ctx context.Context, o Options) (*Engine, error) {
 		s.cancel()
 		return nil, err
 	}
-	if o.FenceCheck > 0 {
+	if o.FenceCheckInterval > 0 {
 		s.background.Go(s.runFenceChecks)
 	}
 	return &Engine{Engine: inner, s: s}, nil
@@ -44,7 +44,7 @@ const openAttempts = 3
 
 func (s *store) start(ctx context.Context) (kv.Engine, error) {
 	// 1. Fence the previous writer.
-	policy := s.o.retryPolicy()
+	policy := s.opts.retryPolicy()
 	policy.Attempts = openAttempts
 	var ts uint64
 	rand.Read(s.head.writer[:])
@@ -62,7 +62,7 @@ func (s *store) start(ctx context.Context) (kv.Engine, error) {
 		return nil, err
 	}
 	return kv.NewEngine(s, kv.Config{
-		Last: s.committed, TailBytes: s.o.TailBytes, SlowSync: true, Clock: s.o.Clock,
+		Last: s.committed, TailBytes: s.opts.TailBytes, SlowSync: true, Clock: s.opts.Clock,
 	})
 }
 
@@ -79,7 +79,7 @@ func (s keyspace) decodeState(found map[string]client.ValueEntry) (h head, p kv.
 	return h, p, err
 }
 
-// takeOver makes this process the writer (T1), and returns a timestamp at which it is. It is idempotent, so it can be
+// takeOver makes this process the writer (T1 in doc.go), and returns a timestamp at which it is. It is idempotent, so it can be
 // retried after an unknown outcome.
 func (s *store) takeOver(ctx context.Context) (uint64, error) {
 	for {
@@ -95,7 +95,7 @@ func (s *store) takeOver(ctx context.Context) (uint64, error) {
 }
 
 func (s *store) tryTakeOver(ctx context.Context) (uint64, error) {
-	t, err := s.o.Client.begin()
+	t, err := s.opts.Client.begin()
 	if err != nil {
 		return 0, err
 	}
@@ -103,7 +103,7 @@ func (s *store) tryTakeOver(ctx context.Context) (uint64, error) {
 	if err != nil {
 		return 0, err
 	}
-	h, p, err := s.space.decodeState(found)
+	h, p, err := s.keyspace.decodeState(found)
 	if err != nil {
 		return 0, err
 	}
@@ -112,12 +112,12 @@ func (s *store) tryTakeOver(ctx context.Context) (uint64, error) {
 		s.head = h
 		return t.StartTS(), nil
 	}
-	next := head{epoch: h.epoch + 1, writer: s.head.writer, since: s.o.Clock.Now(), holder: s.o.Holder}
-	if err := t.Set(s.space.table(tabHead), next.encode()); err != nil {
+	next := head{epoch: h.epoch + 1, writer: s.head.writer, since: s.opts.Clock.Now(), writerName: s.opts.WriterName}
+	if err := t.Set(s.keyspace.table(tabHead), next.encode()); err != nil {
 		return 0, err
 	}
 	// Rewrite the position unchanged, so that the previous writer's in-flight transaction conflicts.
-	position := s.space.key(tabKey, kv.StateKey())
+	position := s.keyspace.key(tabKey, kv.StateKey())
 	value := found[string(position)].Value
 	if len(value) == 0 {
 		value = kv.AppendPosition([]byte{tagInline}, p)
@@ -134,14 +134,14 @@ func (s *store) tryTakeOver(ctx context.Context) (uint64, error) {
 
 // loadLongRefs loads the index of values that are stored in pieces. There are few.
 func (s *store) loadLongRefs() error {
-	from := s.space.table(tabLong)
-	it, err := s.o.Client.kv.GetSnapshot(s.view.Load().ts).Iter(from, s.space.table(tabLong+1))
+	from := s.keyspace.table(tabLong)
+	it, err := s.opts.Client.kv.GetSnapshot(s.view.Load().ts).Iter(from, s.keyspace.table(tabLong+1))
 	for ; err == nil && it.Valid(); err = it.Next() {
 		ref, err := decodeLongRef(it.Value())
 		if err != nil {
 			return err
 		}
-		s.long[string(bytes.TrimPrefix(it.Key(), from))] = ref
+		s.longValues[string(bytes.TrimPrefix(it.Key(), from))] = ref
 	}
 	return s.wrapError(err, "scan")
 }

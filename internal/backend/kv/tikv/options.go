@@ -12,11 +12,11 @@ import (
 
 // Defaults of Options.
 const (
-	DefaultCacheBytes  = 64 << 20
-	DefaultLayerBytes  = 8 << 20
-	DefaultSyncTimeout = time.Minute
-	DefaultReadTimeout = 20 * time.Second
-	DefaultFenceCheck  = time.Minute
+	DefaultCacheBytes         = 64 << 20
+	DefaultLayerBytes         = 8 << 20
+	DefaultSyncTimeout        = time.Minute
+	DefaultReadTimeout        = 20 * time.Second
+	DefaultFenceCheckInterval = time.Minute
 )
 
 // Options configures an engine. Client is required. Other zero fields take the default of the same name.
@@ -24,8 +24,8 @@ type Options struct {
 	// Client is the cluster, and the prefix that holds the state. The engine does not
 	// close it.
 	Client *Client
-	// Holder is this writer's display name, which is recorded in the cluster.
-	Holder string
+	// WriterName is this writer's display name, which is recorded in the cluster.
+	WriterName string
 
 	// CacheBytes limits the read cache.
 	CacheBytes int64
@@ -38,13 +38,13 @@ type Options struct {
 	SyncTimeout time.Duration
 	// ReadTimeout is how long a read waits for TiKV.
 	ReadTimeout time.Duration
-	// FenceCheck is the interval at which the writer checks for a takeover and refreshes its read timestamp. It must be
+	// FenceCheckInterval is the interval at which the writer checks for a takeover and refreshes its read timestamp. It must be
 	// well below the cluster's GC lifetime. Negative disables it.
-	FenceCheck time.Duration
+	FenceCheckInterval time.Duration
 
-	// GC is the age at which superseded versions are garbage-collected, for all users of the cluster. 0 leaves garbage
+	// GCAge is the age at which superseded versions are garbage-collected, for all users of the cluster. 0 leaves garbage
 	// collection to another program, such as TiDB.
-	GC time.Duration
+	GCAge time.Duration
 
 	// beforeCommit is a test hook that runs before each commit attempt and can fail it.
 	beforeCommit func() error
@@ -61,7 +61,7 @@ func (o *Options) setDefaults() {
 	o.LayerBytes = cmp.Or(o.LayerBytes, DefaultLayerBytes)
 	o.SyncTimeout = cmp.Or(o.SyncTimeout, DefaultSyncTimeout)
 	o.ReadTimeout = cmp.Or(o.ReadTimeout, DefaultReadTimeout)
-	o.FenceCheck = cmp.Or(o.FenceCheck, DefaultFenceCheck)
+	o.FenceCheckInterval = cmp.Or(o.FenceCheckInterval, DefaultFenceCheckInterval)
 	if o.beforeCommit == nil {
 		o.beforeCommit = func() error { return nil }
 	}

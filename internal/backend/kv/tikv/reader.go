@@ -31,7 +31,7 @@ func (r *reader) Close() error {
 }
 
 // snapshot returns a TiKV snapshot for a single call. A long-lived one would cache every value that it reads.
-func (r *reader) snapshot() *txnsnapshot.KVSnapshot { return r.s.o.Client.kv.GetSnapshot(r.v.ts) }
+func (r *reader) snapshot() *txnsnapshot.KVSnapshot { return r.s.opts.Client.kv.GetSnapshot(r.v.ts) }
 
 // Get implements kv.StoreReader.
 func (r *reader) Get(key []byte) ([]byte, bool, error) {
@@ -54,9 +54,9 @@ func (r *reader) Get(key []byte) ([]byte, bool, error) {
 
 // fetch reads a key from TiKV.
 func (r *reader) fetch(key []byte) ([]byte, bool, error) {
-	ctx, cancel := context.WithTimeout(r.s.ctx, r.s.o.ReadTimeout)
+	ctx, cancel := context.WithTimeout(r.s.ctx, r.s.opts.ReadTimeout)
 	defer cancel()
-	e, err := r.snapshot().Get(ctx, r.s.space.key(tabKey, key))
+	e, err := r.snapshot().Get(ctx, r.s.keyspace.key(tabKey, key))
 	if isNotFound(err) {
 		return nil, false, nil
 	}
@@ -79,9 +79,9 @@ func (r *reader) loadValue(b []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(r.s.ctx, r.s.o.ReadTimeout)
+	ctx, cancel := context.WithTimeout(r.s.ctx, r.s.opts.ReadTimeout)
 	defer cancel()
-	keys := r.s.space.pieceKeys(ref)
+	keys := r.s.keyspace.pieceKeys(ref)
 	found, err := r.snapshot().BatchGet(ctx, keys)
 	if err != nil {
 		return nil, r.s.wrapError(err, "read")

@@ -16,28 +16,28 @@ import (
 // store implements kv.Store. Apply adds a batch to the newest in-memory layer, and Sync commits the layers to TiKV,
 // oldest first. A layer leaves the view only after it is committed.
 type store struct {
-	o     Options
-	space keyspace
-	seed  maphash.Seed
-	head  head // this writer's; constant once it is open
-	cache *readCache
-	pins  timestampPins
+	opts     Options
+	keyspace keyspace
+	seed     maphash.Seed
+	head     head // this writer's; constant once it is open
+	cache    *readCache
+	pins     timestampPins
 
 	ctx        context.Context // ends with the store
 	cancel     context.CancelFunc
 	background sync.WaitGroup
 
-	commitMu  sync.Mutex         // one transaction at a time
-	committed kv.Position        // the last batch in TiKV; guarded by commitMu
-	long      map[string]longRef // keys whose values are stored in pieces; guarded by commitMu
+	commitMu   sync.Mutex         // one transaction at a time
+	committed  kv.Position        // the last batch in TiKV; guarded by commitMu
+	longValues map[string]longRef // keys whose values are stored in pieces; guarded by commitMu
 
 	mu     sync.Mutex
 	view   atomic.Pointer[view] // changed with mu held
 	layers []*layer             // newest first, like view.overlays; all but the first are closed and not empty; guarded by mu
 
-	pending   atomic.Int64          // bytes of uncommitted operations
-	outageErr atomic.Pointer[error] // of the last commit attempt, or nil
-	fenceErr  atomic.Pointer[error] // set permanently after a takeover
+	pendingBytes atomic.Int64          // of uncommitted operations
+	outageErr    atomic.Pointer[error] // of the last commit attempt, or nil
+	fenceErr     atomic.Pointer[error] // set permanently after a takeover
 }
 
 var (
@@ -60,7 +60,7 @@ func (s *store) Apply(c kv.Commit) error {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.layers[0].bytes >= s.o.LayerBytes {
+	if s.layers[0].bytes >= s.opts.LayerBytes {
 		s.closeLayer()
 	}
 	v := s.view.Load()
@@ -73,7 +73,7 @@ func (s *store) Apply(c kv.Commit) error {
 	s.view.Store(&view{ts: v.ts, overlays: overlays})
 	l := s.layers[0]
 	l.last, l.bytes = c.Seq, l.bytes+int64(len(c.Ops))
-	s.pending.Add(int64(len(c.Ops)))
+	s.pendingBytes.Add(int64(len(c.Ops)))
 	return nil
 }
 
@@ -92,16 +92,16 @@ func (s *store) Admit(context.Context) error { return s.fenced() }
 
 // Sync implements kv.Store.
 func (s *store) Sync() error {
-	began := s.o.Clock.Now()
+	began := s.opts.Clock.Now()
 	for attempt := 0; ; attempt++ {
 		err := s.commitAll()
-		if err == nil || fsapi.KindOf(err) == fsapi.Fenced || s.ctx.Err() != nil || s.o.Clock.Now().Sub(began) >= s.o.SyncTimeout {
+		if err == nil || fsapi.KindOf(err) == fsapi.Fenced || s.ctx.Err() != nil || s.opts.Clock.Now().Sub(began) >= s.opts.SyncTimeout {
 			return err
 		}
 		if attempt == 0 {
-			s.o.Log.Warn("cannot write metadata to TiKV; retrying", "store", s.o.Client.url, "err", err)
+			s.opts.Log.Warn("cannot write metadata to TiKV; retrying", "store", s.opts.Client.url, "err", err)
 		}
-		_ = clock.Sleep(s.ctx, s.o.Clock, s.o.retryPolicy().Wait(attempt))
+		_ = clock.Sleep(s.ctx, s.opts.Clock, s.opts.retryPolicy().Wait(attempt))
 	}
 }
 
@@ -145,7 +145,7 @@ func (s *store) commitOldest() error {
 	last = len(s.layers) - 1 // Apply may have prepended layers during the commit
 	s.layers = s.layers[:last]
 	s.view.Store(&view{ts: ts, overlays: slices.Clip(s.view.Load().overlays[:last])})
-	s.pending.Add(-l.bytes)
+	s.pendingBytes.Add(-l.bytes)
 	return nil
 }
 
@@ -158,7 +158,7 @@ func (s *store) recordIfFenced(err error) error {
 }
 
 // Stats implements kv.Store.
-func (s *store) Stats() kv.Stats { return kv.Stats{LogBytes: s.pending.Load()} }
+func (s *store) Stats() kv.Stats { return kv.Stats{LogBytes: s.pendingBytes.Load()} }
 
 // Close implements kv.Store.
 func (s *store) Close() error {

@@ -99,7 +99,7 @@ func (m moment) Wait() (physical, logical int64, err error) { return m.h.GetTS(c
 // small makes many transactions of a short history, in two regions.
 func small(t testing.TB) Options {
 	c := cluster(t, nil, "strake/test\x00km")
-	return Options{Client: NewClient(c, "tikv://mock/test", "test"), Holder: "here", LayerBytes: 4 << 10, CacheBytes: 64 << 10, FenceCheck: -1, Log: slog.New(slog.DiscardHandler)}
+	return Options{Client: NewClient(c, "tikv://mock/test", "test"), WriterName: "here", LayerBytes: 4 << 10, CacheBytes: 64 << 10, FenceCheckInterval: -1, Log: slog.New(slog.DiscardHandler)}
 }
 
 func open(t testing.TB, o Options) *Engine {

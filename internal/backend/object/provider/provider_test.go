@@ -423,7 +423,7 @@ func give(t *testing.T, s object.Store, key string, sizes []int) (want []byte, a
 		}
 		m := &taken{data: p}
 		all = append(all, m)
-		if err := w.Take(p, func() { m.back++; clear(m.data) }); err != nil {
+		if err := w.WriteNoCopy(p, func() { m.back++; clear(m.data) }); err != nil {
 			return want, all, err
 		}
 	}

@@ -85,8 +85,8 @@ func (w *writer) Write(p []byte) (n int, err error) {
 	return n, nil
 }
 
-// Take implements object.Writer.
-func (w *writer) Take(p []byte, done func()) (err error) {
+// WriteNoCopy implements object.Writer.
+func (w *writer) WriteNoCopy(p []byte, done func()) (err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	defer func() { err = w.s.fail("write", w.key, err) }()

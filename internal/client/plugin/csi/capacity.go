@@ -55,7 +55,7 @@ func room(drives []api.Drive, copies []policy.Copy) int64 {
 		var avail int64
 		for i := range drives {
 			if d := &drives[i]; d.Tier == c.Tier && d.State == "online" {
-				avail += min(d.Avail, math.MaxInt64-avail) // of a bucket it is without a bound
+				avail += min(d.AvailBytes, math.MaxInt64-avail) // of a bucket it is without a bound
 			}
 		}
 		if c.K > 0 {

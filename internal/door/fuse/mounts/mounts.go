@@ -321,7 +321,7 @@ func (m *Table) HandleMount(_ context.Context, req api.MountReq) (api.Mounted, e
 	if err != nil {
 		return api.Mounted{}, err
 	}
-	return api.Mounted{Hides: o.server.Hides()}, nil
+	return api.Mounted{HidesFiles: o.server.Hides()}, nil
 }
 
 // HandleUnmount answers POST /v1/admin/umount.

@@ -32,12 +32,12 @@ const (
 
 // Kernel takes files that it may read by itself.
 type Kernel interface {
-	// Back returns the number by which a reply to OPEN names the file. The kernel has the file open until Unback, and
+	// RegisterBacking returns the number by which a reply to OPEN names the file. The kernel has the file open until Unback, and
 	// longer where programs have.
-	Back(f *os.File) (id int32, err error)
-	Unback(id int32)
-	// Reads reports whether programs have the file open or mapped, through the kernel.
-	Reads(f *os.File) bool
+	RegisterBacking(f *os.File) (id int32, err error)
+	UnregisterBacking(id int32)
+	// BackingInUse reports whether programs have the file open or mapped, through the kernel.
+	BackingInUse(f *os.File) bool
 }
 
 // Options of New. All are needed.
@@ -108,9 +108,9 @@ func try(o *Options) error {
 	if err != nil {
 		return err
 	}
-	id, err := o.Kernel.Back(f)
+	id, err := o.Kernel.RegisterBacking(f)
 	if err == nil {
-		o.Kernel.Unback(id)
+		o.Kernel.UnregisterBacking(id)
 	}
 	return errors.Join(err, f.Close())
 }
@@ -262,7 +262,7 @@ func (c *Cache) changedLocked(f *file, off, n int64) {
 }
 
 // readLocked reports whether programs read the copy. Who has mapped it may have closed the file.
-func (c *Cache) readLocked(f *file) bool { return f.through > 0 || c.o.Kernel.Reads(f.copy.f) }
+func (c *Cache) readLocked(f *file) bool { return f.through > 0 || c.o.Kernel.BackingInUse(f.copy.f) }
 
 // outdate notes that n bytes from off are old; n < 0: all from there.
 func (p *copied) outdate(off, n int64) {
@@ -283,7 +283,7 @@ func (c *Cache) dropLocked(f *file) {
 	if f.copy == nil {
 		return
 	}
-	c.o.Kernel.Unback(f.copy.id)
+	c.o.Kernel.UnregisterBacking(f.copy.id)
 	_ = f.copy.f.Close()
 	c.room -= f.copy.size
 	f.copy = nil

@@ -26,7 +26,7 @@ type kernel struct {
 	next  int32              // guarded by mu
 }
 
-func (k *kernel) Back(f *os.File) (int32, error) {
+func (k *kernel) RegisterBacking(f *os.File) (int32, error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.next++
@@ -34,13 +34,13 @@ func (k *kernel) Back(f *os.File) (int32, error) {
 	return k.next, nil
 }
 
-func (k *kernel) Unback(id int32) {
+func (k *kernel) UnregisterBacking(id int32) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	delete(k.files, id)
 }
 
-func (k *kernel) Reads(f *os.File) bool {
+func (k *kernel) BackingInUse(f *os.File) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return f == k.maps

@@ -56,7 +56,7 @@ func (c *Cache) next() *file {
 
 // open opens a file as the server, who may read all.
 func (c *Cache) open(f *file) (vfs.File, int64, error) {
-	from, err := c.o.FS.Open(c.ctx, &fsapi.Cred{Door: fsapi.ParseDoor("plain")}, f.ino, vfs.OpenRead|vfs.OpenNoTime|vfs.OpenDirect|vfs.OpenScan)
+	from, err := c.o.FS.Open(c.ctx, &fsapi.Cred{Door: fsapi.ParseDoor("plain")}, f.ino, vfs.OpenRead|vfs.OpenNoAtime|vfs.OpenDirect|vfs.OpenScan)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -92,7 +92,7 @@ func (c *Cache) fill(f *file) error {
 		return c.same(f, changes)
 	})
 	if err == nil {
-		p.id, err = c.o.Kernel.Back(p.f)
+		p.id, err = c.o.Kernel.RegisterBacking(p.f)
 	}
 	if err != nil {
 		return errors.Join(err, p.f.Close())
@@ -120,7 +120,7 @@ func (c *Cache) publish(f *file, p *copied, changes int) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if err := c.sameLocked(f, changes); err != nil {
-		c.o.Kernel.Unback(p.id)
+		c.o.Kernel.UnregisterBacking(p.id)
 		return errors.Join(err, p.f.Close())
 	}
 	f.copy = p

@@ -29,7 +29,7 @@ type compound struct {
 	sequence *nfs4.SequenceArgs // nil: it has no session
 	sum      uint32             // state.Sequence.Sum
 	turn     state.Turn         // its Client is nil without a session of this door
-	requests int                // changes that were made as a fsapi.Request, or tried
+	requests int                // changes that were made as a fsapi.RequestID, or tried
 	carried  bool               // one of them has succeeded, or may have
 	// unproven: it is of a dead session, and is not yet known to have been carried out.
 	unproven bool

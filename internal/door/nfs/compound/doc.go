@@ -6,7 +6,7 @@
 // # Exactly once
 //
 // A slot keeps its last reply, for a client that repeats a request. That is lost with the door. So each change of names,
-// modes, owners or extended attributes is also a fsapi.Request, which the volume stores with the change. When a request comes
+// modes, owners or extended attributes is also a fsapi.RequestID, which the volume stores with the change. When a request comes
 // on a persistent session that this door does not know, it is run as a replay: if the volume has stored its first change, the
 // client gets the reply that it has missed. Otherwise it gets NFS4ERR_DEADSESSION, makes a new session, and asks again.
 //

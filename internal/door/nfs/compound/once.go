@@ -11,17 +11,17 @@ import (
 	"github.com/strakefs/strake/internal/transport/wire/nfs4"
 )
 
-// onceWithAttr calls change with a copy of t that names the compound's next fsapi.Request. For a dead session it only
+// onceWithAttr calls change with a copy of t that names the compound's next fsapi.RequestID. For a dead session it only
 // asks whether that was executed.
 func onceWithAttr(c *compound, t *fsal.Target, change func(t *fsal.Target) (fsapi.Attr, error)) (attr fsapi.Attr, err error) {
 	a := c.sequence
-	r := fsapi.Request{
+	r := fsapi.RequestID{
 		Slot: string(append(a.Session[:], byte(a.Slot), byte(c.requests))),
 		ID:   string(binary.BigEndian.AppendUint64(nil, uint64(a.Sequence)<<32|uint64(c.sum))),
 	}
 	c.requests++
 	if c.unproven {
-		attr, err = t.FS.Replay(&c.call, r)
+		attr, err = t.FS.CachedResult(&c.call, r)
 	} else {
 		attr, err = change(t.WithRequest(r))
 	}
@@ -56,7 +56,7 @@ func (c *compound) hangUp() bool {
 	return true
 }
 
-// happensOnce reports whether an operation begins with a fsapi.Request.
+// happensOnce reports whether an operation begins with a fsapi.RequestID.
 func happensOnce(args nfs4.Args) bool {
 	switch a := args.(type) {
 	case *nfs4.CreateArgs, *nfs4.LinkArgs, *nfs4.RemoveArgs, *nfs4.RenameArgs, *nfs4.SetXattrArgs, *nfs4.RemoveXattrArgs:

@@ -75,7 +75,7 @@ func setTimeOf(given bool, t nfs4.SetTime) (to *time.Time, now bool, err error) 
 	return new(time.Unix(t.Sec, int64(t.Nsec))), false, nil
 }
 
-// setsOnce reports whether a SETATTR is a fsapi.Request: it may take from its user the right to repeat it.
+// setsOnce reports whether a SETATTR is a fsapi.RequestID: it may take from its user the right to repeat it.
 func setsOnce(m nfs4.Bitmap) bool {
 	return m.And(nfs4.BitmapOf(nfs4.AttrMode, nfs4.AttrOwner, nfs4.AttrOwnerGroup)).Any() && !m.Has(nfs4.AttrSize)
 }

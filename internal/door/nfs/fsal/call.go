@@ -38,7 +38,7 @@ func (l *Layer) Begin(ctx context.Context, r *oncrpc.Request) (Call, bool) {
 // Value implements context.Context.
 func (c *Call) Value(key any) any {
 	if key == (vfs.CallerKey{}) {
-		return vfs.Caller{Door: Door, Address: vfs.AddressOf(c.RPC.Client), Uid: c.Who.Uid, Known: true}
+		return vfs.Caller{Door: Door, Address: vfs.AddressOf(c.RPC.Client), Uid: c.Who.Uid, HasUid: true}
 	}
 	if key == (vfs.SessionFenceKey{}) {
 		return c.fence
@@ -65,8 +65,8 @@ func (t *Target) Beside(a *fsapi.Attr) *Target {
 	return &o
 }
 
-// WithRequest returns the target for the one change that executes r: see vfs.FS.Replay.
-func (t *Target) WithRequest(r fsapi.Request) *Target {
+// WithRequest returns the target for the one change that executes r: see vfs.FS.CachedResult.
+func (t *Target) WithRequest(r fsapi.RequestID) *Target {
 	o := *t
 	o.Who = new(*t.Who)
 	o.Who.Call.Request = r
@@ -150,7 +150,7 @@ func (c *Call) Readable(t *Target) error {
 
 // server is the credentials for what the server does by itself on behalf of the target's client.
 func (t *Target) server() *fsapi.Cred {
-	return &fsapi.Cred{Checked: true, NoTime: true, Door: fsapi.ParseDoor(Door), Client: t.Who.Client, NoWait: true}
+	return &fsapi.Cred{KernelChecked: true, NoAtime: true, Door: fsapi.ParseDoor(Door), Client: t.Who.Client, NoWait: true}
 }
 
 // Stale is the error of a file that a handle names: if it is not there, the handle is stale.
@@ -163,14 +163,14 @@ func Stale(err error) error {
 
 // Spelling is the name that the volume has for one that a client sent for a directory.
 func (c *Call) Spelling(dir *Target, name string) (string, error) {
-	if !vfs.HasSpellings(name) {
+	if !vfs.HasUnicodeVariants(name) {
 		return name, nil
 	}
 	whole, err := c.layer.o.Volumes.Numbered(dir.Volume) // the export may not reach the root, which has the option
 	if err != nil {
 		return name, err
 	}
-	return vfs.Spelling(c, whole, dir.Ino, name)
+	return vfs.NormalizedName(c, whole, dir.Ino, name)
 }
 
 // Access is a set of the rights that ACCESS asks for. All versions have the same numbers.

@@ -41,7 +41,7 @@ func (c *Call) OpenChecked(t *Target, flags vfs.OpenFlags) (*File, error) {
 
 func (c *Call) openAnyway(t *Target, flags vfs.OpenFlags) (vfs.File, error) {
 	who := *t.Who
-	who.Checked = true
+	who.KernelChecked = true
 	return t.FS.Open(c, &who, t.Ino, flags)
 }
 
@@ -119,7 +119,7 @@ func (c *Call) Resize(t *Target, size int64) error {
 // Setattr changes attributes, with the liberties of Open. Keep makes that durable.
 func (c *Call) Setattr(t *Target, set vfs.SetAttr) error {
 	if set.Size != nil && t.Was.Uid == t.Who.Uid && t.FS.Access(c, t.Who, t.Ino, 2) != nil {
-		if _, err := t.FS.Replay(c, t.Who.Call.Request); err == nil { // a handle knows nothing of requests
+		if _, err := t.FS.CachedResult(c, t.Who.Call.Request); err == nil { // a handle knows nothing of requests
 			return nil
 		}
 		if err := c.Resize(t, *set.Size); err != nil {

@@ -31,7 +31,7 @@ type Client struct {
 
 	// These are set before it has a session.
 	after    <-chan struct{} // is closed when its earlier self is gone; nil: it had none
-	former   []vfs.HostID    // vfs.Enrollment.Former
+	former   []vfs.HostID    // vfs.Enrollment.FormerHosts
 	returned bool            // it came with a session that this door does not know
 
 	mu          sync.Mutex // guards what follows

@@ -24,10 +24,10 @@ type enrollment struct {
 
 func (c *Client) describe(volume fsapi.VolumeID) vfs.Enrollment {
 	return vfs.Enrollment{
-		Client: c.key, Host: c.t.o.Host, Boot: c.boot, Former: c.former, Name: c.name, Grace: c.t.o.Grace, Recovering: !c.hasReclaimed(),
-		OnConflict: func(ino fsapi.Ino) { c.want(fsal.Inode{Volume: volume, Ino: ino}) },
-		Evict:      func() { <-c.t.end(c, abandon) },
-		Stop:       func() { c.t.end(c, abandon) },
+		Client: c.key, Host: c.t.o.Host, BootVerifier: c.boot, FormerHosts: c.former, Name: c.name, Grace: c.t.o.Grace, Recovering: !c.hasReclaimed(),
+		OnConflict:  func(ino fsapi.Ino) { c.want(fsal.Inode{Volume: volume, Ino: ino}) },
+		Evict:       func() { <-c.t.end(c, abandon) },
+		CancelCalls: func() { c.t.end(c, abandon) },
 	}
 }
 
@@ -60,7 +60,7 @@ func (c *Client) enroll(ctx context.Context, volume fsapi.VolumeID, e *enrollmen
 	}
 	who := c.describe(volume)
 	if !who.Recovering {
-		who.Former = nil // it may have mounted there again
+		who.FormerHosts = nil // it may have mounted there again
 	}
 	if e.holder, err = vfs.Enroll(ctx, fs, who); err != nil {
 		e.holder = nil

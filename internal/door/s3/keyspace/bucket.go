@@ -35,14 +35,14 @@ import (
 
 // Bucket is one user's access to the keys of a bucket.
 type Bucket struct {
-	FS        vfs.FS
-	Root      *fsapi.Attr // the bucket's directory
-	Path      string      // of Root in the volume; "" for a whole volume
-	Versioned bool        // versioning is enabled or suspended
-	User      *fsapi.Cred // for the keys, which are subject to file modes
-	Server    *fsapi.Cred // for reserved names and attributes
-	// Ahead, if set, is ended by the first lookup of a key, so that retries see fresh results.
-	Ahead *vfs.Lookahead
+	FS         vfs.FS
+	Root       *fsapi.Attr // the bucket's directory
+	Path       string      // of Root in the volume; "" for a whole volume
+	Versioned  bool        // versioning is enabled or suspended
+	UserCred   *fsapi.Cred // for the keys, which are subject to file modes
+	ServerCred *fsapi.Cred // for reserved names and attributes
+	// Lookahead, if set, is ended by the first lookup of a key, so that retries see fresh results.
+	Lookahead *vfs.Lookahead
 }
 
 // Error is a failure that has its own S3 error code.
@@ -83,7 +83,7 @@ const MaxTries = 50
 func (b *Bucket) lookupPath(ctx context.Context, names ...string) (at fsapi.Attr, err error) {
 	at = *b.Root
 	for _, name := range names {
-		if at, err = b.FS.Lookup(ctx, b.Server, at.Ino, name); err != nil {
+		if at, err = b.FS.Lookup(ctx, b.ServerCred, at.Ino, name); err != nil {
 			break
 		}
 	}
@@ -92,7 +92,7 @@ func (b *Bucket) lookupPath(ctx context.Context, names ...string) (at fsapi.Attr
 
 // readDir returns all entries of a directory.
 func (b *Bucket) readDir(ctx context.Context, dir fsapi.Ino) (entries []fsapi.Dirent, err error) {
-	h, err := b.FS.OpenDir(ctx, b.Server, dir)
+	h, err := b.FS.OpenDir(ctx, b.ServerCred, dir)
 	if err != nil {
 		return nil, err
 	}

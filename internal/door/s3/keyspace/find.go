@@ -9,7 +9,8 @@ import (
 	"github.com/strakefs/strake/internal/vfs/objectmeta"
 )
 
-// Object is one version of a key, as of its lookup. Its attributes and record belong to the same content.
+// Object is one version of a key, as of its lookup. Record, its S3 metadata, is read consistently with Attr, but
+// describes older content if another protocol has modified the file.
 type Object struct {
 	Location
 	objectmeta.Version
@@ -19,8 +20,8 @@ type Object struct {
 	file string    // and the file's name there
 }
 
-// Replaced returns the fsapi.Stale error for an object that has changed since its lookup.
-func (o *Object) Replaced() error {
+// ReplacedError returns the fsapi.Stale error for an object that has changed since its lookup.
+func (o *Object) ReplacedError() error {
 	return fsapi.Errorf(fsapi.Stale, "%s was replaced meanwhile", o.Path)
 }
 
@@ -35,7 +36,7 @@ func (b *Bucket) Find(ctx context.Context, key string) (o *Object, err error) {
 }
 
 func (b *Bucket) findOnce(ctx context.Context, key string) (*Object, error) {
-	defer b.Ahead.End()
+	defer b.Lookahead.End()
 	p, err := Locate(key)
 	if err != nil {
 		return nil, err
@@ -52,7 +53,7 @@ func (b *Bucket) findOnce(ctx context.Context, key string) (*Object, error) {
 func (b *Bucket) parentDir(ctx context.Context, p *Location) (fsapi.Attr, error) {
 	at := *b.Root
 	for _, name := range p.Dirs {
-		next, err := b.FS.Lookup(ctx, b.User, at.Ino, name)
+		next, err := b.FS.Lookup(ctx, b.UserCred, at.Ino, name)
 		if errors.Is(err, fsapi.NotExist) || err == nil && next.Type != fsapi.TypeDirectory {
 			return at, errNoSuchKey(p.Key)
 		}
@@ -69,17 +70,17 @@ func (b *Bucket) parentDir(ctx context.Context, p *Location) (fsapi.Attr, error)
 func (b *Bucket) findIn(ctx context.Context, dir fsapi.Attr, p Location) (o *Object, occupant fsapi.FileType, err error) {
 	o = &Object{Location: p, Path: b.filePath(&p), dir: dir.Ino, file: p.Base}
 	var prefetched vfs.Xattrs
-	if o.Attr, prefetched, err = vfs.LookupXattrs(ctx, b.FS, b.User, dir.Ino, p.Base, vfs.ObjectXattr); err == nil {
+	if o.Attr, prefetched, err = vfs.LookupXattrs(ctx, b.FS, b.UserCred, dir.Ino, p.Base, vfs.ObjectXattr); err == nil {
 		occupant = o.Attr.Type
 	}
 	if occupant == fsapi.TypeDirectory {
 		o.dir, o.file, o.Path = o.Attr.Ino, vfs.SelfName, o.Path+"/"+vfs.SelfName
-		o.Attr, err = b.FS.Lookup(ctx, b.User, o.dir, o.file)
+		o.Attr, err = b.FS.Lookup(ctx, b.UserCred, o.dir, o.file)
 	}
 	switch absent := errors.Is(err, fsapi.NotExist); {
 	case absent && p.IsFolder():
 		o.Attr, o.Path, o.file = dir, b.dirPath(&p), ""
-		if err = b.loadRecord(ctx, o, vfs.Xattrs{}); err == nil && !o.Record.Folder {
+		if err = b.loadRecord(ctx, o, vfs.Xattrs{}); err == nil && !o.Record.IsFolder {
 			err = errNoSuchKey(p.Key)
 		}
 		o.Attr.Size = 0
@@ -89,7 +90,7 @@ func (b *Bucket) findIn(ctx context.Context, dir fsapi.Attr, p Location) (o *Obj
 		err = b.loadRecord(ctx, o, prefetched)
 	}
 	if o.ID = objectmeta.VersionID(o.Record.Version); err == nil && b.Versioned {
-		err = b.identify(ctx, o)
+		err = b.resolveVersionID(ctx, o)
 	}
 	if err != nil {
 		return nil, occupant, err
@@ -101,7 +102,7 @@ func (b *Bucket) findIn(ctx context.Context, dir fsapi.Attr, p Location) (o *Obj
 // after the lookup, so it rereads both until they agree or stop changing.
 func (b *Bucket) loadRecord(ctx context.Context, o *Object, prefetched vfs.Xattrs) error {
 	for range MaxTries {
-		v, err := prefetched.Get(ctx, b.FS, b.Server, o.Attr.Ino, vfs.ObjectXattr)
+		v, err := prefetched.Get(ctx, b.FS, b.ServerCred, o.Attr.Ino, vfs.ObjectXattr)
 		prefetched = vfs.Xattrs{}
 		if err != nil && !errors.Is(err, fsapi.NoAttr) {
 			return err
@@ -126,7 +127,7 @@ func (b *Bucket) rereadAttr(ctx context.Context, o *Object) (fsapi.Attr, error) 
 	if o.Attr.Type != fsapi.TypeRegular || o.Record.Stamp <= o.Attr.Ctime.UnixNano() {
 		return b.FS.Getattr(ctx, o.Attr.Ino)
 	}
-	f, err := b.FS.Open(ctx, b.Server, o.Attr.Ino, vfs.OpenRead|vfs.OpenScan|vfs.OpenStable)
+	f, err := b.FS.Open(ctx, b.ServerCred, o.Attr.Ino, vfs.OpenRead|vfs.OpenScan|vfs.OpenStable)
 	if err != nil {
 		return fsapi.Attr{}, err
 	}
@@ -139,12 +140,12 @@ func (b *Bucket) withHistory(ctx context.Context, p *Location, fn func(objectmet
 	at, err := b.parentDir(ctx, p)
 	for _, name := range []string{vfs.VersionsName, p.Base} {
 		if err == nil {
-			at, err = b.FS.Lookup(ctx, b.Server, at.Ino, name)
+			at, err = b.FS.Lookup(ctx, b.ServerCred, at.Ino, name)
 		}
 	}
 	var dir vfs.Dir
 	if err == nil {
-		dir, err = b.FS.OpenDir(ctx, b.Server, at.Ino)
+		dir, err = b.FS.OpenDir(ctx, b.ServerCred, at.Ino)
 	}
 	if IsMissing(err) || isAny(err, fsapi.NotExist, fsapi.Stale) { // it is pruned with its last version
 		return fn(func(string, bool, func(fsapi.Dirent, []byte) bool) error { return nil })
@@ -161,15 +162,15 @@ func (b *Bucket) withHistory(ctx context.Context, p *Location, fn func(objectmet
 	})
 }
 
-// identify sets the ID and Name of a current version. It returns fsapi.Stale if that has been replaced.
-func (b *Bucket) identify(ctx context.Context, o *Object) error {
+// resolveVersionID sets the ID and Name of a current version. It returns fsapi.Stale if that has been replaced.
+func (b *Bucket) resolveVersionID(ctx context.Context, o *Object) error {
 	err := b.withHistory(ctx, &o.Location, func(h objectmeta.History) error { return h.Identify(&o.Version) })
 	if err != nil || o.ID == objectmeta.VersionID(o.Record.Version) {
 		return err
 	}
-	a, err := b.FS.Lookup(ctx, b.Server, o.dir, o.file) // the noncurrent version with its id may be its own clone
+	a, err := b.FS.Lookup(ctx, b.ServerCred, o.dir, o.file) // the noncurrent version with its id may be its own clone
 	if errors.Is(err, fsapi.NotExist) || err == nil && a.Ino != o.Attr.Ino {
-		return o.Replaced()
+		return o.ReplacedError()
 	}
 	return err
 }
@@ -203,7 +204,7 @@ func (b *Bucket) EachVersion(ctx context.Context, key string, current *Object, f
 // Versions returns all versions of a key, newest first. If the current one is replaced meanwhile, its successors are
 // omitted: they would appear to be older than it.
 func (b *Bucket) Versions(ctx context.Context, key string) (all []*Object, err error) {
-	current, err := b.findIdentified(ctx, key)
+	current, err := b.findCurrentWithID(ctx, key)
 	if err != nil {
 		return nil, err
 	}
@@ -216,7 +217,7 @@ func (b *Bucket) Versions(ctx context.Context, key string) (all []*Object, err e
 		return h.Each(false, func(v *objectmeta.Version) bool {
 			if v.ID != current.ID {
 				all = append(all, b.noncurrentObject(&current.Location, v))
-			} else if !current.Record.Folder { // which never enters history
+			} else if !current.Record.IsFolder { // which never enters history
 				all = all[:1]
 			}
 			return true
@@ -240,7 +241,7 @@ func (b *Bucket) FindVersion(ctx context.Context, key, id string) (*Object, erro
 	}
 	var previous fsapi.Ino
 	for try := range MaxTries {
-		current, err := b.findIdentified(ctx, key)
+		current, err := b.findCurrentWithID(ctx, key)
 		if err != nil || current != nil && current.ID == id {
 			return current, err
 		}
@@ -266,9 +267,9 @@ func (b *Bucket) FindVersion(ctx context.Context, key, id string) (*Object, erro
 	return nil, errorf("SlowDown", "Please reduce your request rate: %s is replaced too often", key)
 }
 
-// findIdentified returns the current version or nil. It consults history even in an unversioned bucket, which has some
+// findCurrentWithID returns the current version or nil. It consults history even in an unversioned bucket, which has some
 // if a directory was moved in from another bucket.
-func (b *Bucket) findIdentified(ctx context.Context, key string) (*Object, error) {
+func (b *Bucket) findCurrentWithID(ctx context.Context, key string) (*Object, error) {
 	versioned := *b
 	versioned.Versioned = true
 	o, err := versioned.Find(ctx, key)

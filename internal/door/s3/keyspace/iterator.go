@@ -23,12 +23,12 @@ type Iterator struct {
 	Remaining int    // about how many more keys the caller wants; 0 if unknown
 	Delimiter string // the caller will skip keys that have it after the prefix
 
-	ctx     context.Context
-	b       *Bucket
-	o       ListOptions
-	stack   []*dirLevel
-	skipped string // keys with this prefix are omitted, unless it is ""
-	last    string // the key returned last
+	ctx        context.Context
+	b          *Bucket
+	o          ListOptions
+	stack      []*dirLevel
+	skipPrefix string // keys with this prefix are omitted, unless it is ""
+	last       string // the key returned last
 }
 
 // ListOptions selects the keys of an Iterator.
@@ -53,17 +53,17 @@ func (p *Pool) get() *[]dirEntry {
 
 // Entry is a listed key with its current version.
 type Entry struct {
-	Key     string
-	Deleted bool // the key has only noncurrent versions; Attr and Record do not apply
-	Attr    fsapi.Attr
-	Record  objectmeta.Record
+	Key            string
+	OnlyNoncurrent bool // the key has only noncurrent versions; Attr and Record do not apply
+	Attr           fsapi.Attr
+	Record         objectmeta.Record
 
-	dir bool // inside the iterator: a directory of keys
+	isDir bool // inside the iterator: a directory of keys
 }
 
 // Current returns the current version, without its path and id, or nil if the key is deleted.
 func (e *Entry) Current() *Object {
-	if e.Deleted {
+	if e.OnlyNoncurrent {
 		return nil
 	}
 	return &Object{Location: Location{Key: e.Key}, Version: objectmeta.Version{Attr: e.Attr, Record: e.Record}}
@@ -71,12 +71,12 @@ func (e *Entry) Current() *Object {
 
 // dirLevel is one directory on the iterator's stack.
 type dirLevel struct {
-	ino     fsapi.Ino
-	key     string // prefix of its keys
-	opened  bool
-	current *dirReader // nil if the prefix selects a single subdirectory
-	history *dirReader // reads vfs.VersionsName; nil if absent or not wanted
-	queue   []Entry
+	ino       fsapi.Ino
+	keyPrefix string
+	opened    bool
+	current   *dirReader // nil if the prefix selects a single subdirectory
+	history   *dirReader // reads vfs.VersionsName; nil if absent or not wanted
+	queue     []Entry
 }
 
 // dirReader reads a directory in name order, a page at a time.
@@ -87,7 +87,7 @@ type dirReader struct {
 	size  int         // of the last page; 0: none was read
 	page  *[]dirEntry // from the Pool
 	buf   []dirEntry  // the unread rest of page
-	end   bool
+	eof   bool
 }
 
 type dirEntry struct {
@@ -120,8 +120,8 @@ func (l *dirLevel) close(pool *Pool) {
 
 // Skip omits the remaining keys with prefix, which must not lie ahead of the iterator.
 func (it *Iterator) Skip(prefix string) {
-	it.skipped = prefix
-	for n := len(it.stack); n > 0 && strings.HasPrefix(it.stack[n-1].key, prefix); n-- {
+	it.skipPrefix = prefix
+	for n := len(it.stack); n > 0 && strings.HasPrefix(it.stack[n-1].keyPrefix, prefix); n-- {
 		it.stack[n-1].close(it.o.Pool)
 		it.stack = it.stack[:n-1]
 	}
@@ -153,11 +153,11 @@ func (it *Iterator) Next() (Entry, bool, error) {
 			it.stack = it.stack[:len(it.stack)-1]
 		case it.pastPrefix(e.Key):
 			it.Close()
-		case !it.wants(&e), e.Deleted && e.Key == it.last:
-		case e.dir:
-			it.stack = append(it.stack, &dirLevel{ino: e.Attr.Ino, key: e.Key})
-			if e.Record.Folder && it.includes(e.Key) {
-				e.dir, e.Attr.Size, it.last = false, 0, e.Key
+		case !it.wants(&e), e.OnlyNoncurrent && e.Key == it.last:
+		case e.isDir:
+			it.stack = append(it.stack, &dirLevel{ino: e.Attr.Ino, keyPrefix: e.Key})
+			if e.Record.IsFolder && it.includes(e.Key) {
+				e.isDir, e.Attr.Size, it.last = false, 0, e.Key
 				return e, true, nil
 			}
 		default:
@@ -173,15 +173,15 @@ func (it *Iterator) pastPrefix(key string) bool {
 }
 
 func (it *Iterator) includes(key string) bool {
-	return strings.HasPrefix(key, it.o.Prefix) && (key > it.o.After || it.o.Inclusive && key == it.o.After) && (it.skipped == "" || !strings.HasPrefix(key, it.skipped))
+	return strings.HasPrefix(key, it.o.Prefix) && (key > it.o.After || it.o.Inclusive && key == it.o.After) && (it.skipPrefix == "" || !strings.HasPrefix(key, it.skipPrefix))
 }
 
 // wants reports whether an entry is, or leads to, a key that is included.
 func (it *Iterator) wants(e *Entry) bool {
-	if !e.dir {
+	if !e.isDir {
 		return it.includes(e.Key)
 	}
-	if it.skipped != "" && strings.HasPrefix(e.Key, it.skipped) {
+	if it.skipPrefix != "" && strings.HasPrefix(e.Key, it.skipPrefix) {
 		return false
 	}
 	return (strings.HasPrefix(e.Key, it.o.Prefix) || strings.HasPrefix(it.o.Prefix, e.Key)) && (e.Key > it.o.After || strings.HasPrefix(it.o.After, e.Key))
@@ -191,16 +191,16 @@ func (it *Iterator) wants(e *Entry) bool {
 func (it *Iterator) openLevel(l *dirLevel) error {
 	start := ""
 	for _, bound := range []string{it.o.After, it.o.Prefix} {
-		if rest, ok := strings.CutPrefix(bound, l.key); ok {
+		if rest, ok := strings.CutPrefix(bound, l.keyPrefix); ok {
 			start = max(start, rest)
 		}
 	}
 	start, _, _ = strings.Cut(start, "/")
-	err := it.mayOpen(l)
+	err := it.checkDirMode(l)
 	if err != nil {
 		return err
 	}
-	if rest, ok := strings.CutPrefix(it.o.Prefix, l.key); ok {
+	if rest, ok := strings.CutPrefix(it.o.Prefix, l.keyPrefix); ok {
 		if part, _, through := strings.Cut(rest, "/"); through && fileName(part) == part {
 			return it.enqueuePrefixDir(l, part)
 		}
@@ -212,7 +212,7 @@ func (it *Iterator) openLevel(l *dirLevel) error {
 		return err
 	}
 	if it.o.Versions {
-		a, err := it.b.FS.Lookup(it.ctx, it.b.Server, l.ino, vfs.VersionsName)
+		a, err := it.b.FS.Lookup(it.ctx, it.b.ServerCred, l.ino, vfs.VersionsName)
 		if err == nil {
 			if l.history, err = it.openDirReader(a.Ino, start); err == nil {
 				err = errors.Join(it.enqueueEscaped(l, l.history, true), it.enqueueName(l, a.Ino, start, true))
@@ -238,22 +238,22 @@ func (it *Iterator) enqueuePrefixDir(l *dirLevel, name string) error {
 	n, ok, err := it.lookupWithXattr(l.ino, name, vfs.ObjectXattr)
 	if ok && n.Type == fsapi.TypeDirectory {
 		l.insert(l.entry(name+"/", &n, false))
-		l.queue[0].dir = true
+		l.queue[0].isDir = true
 	}
 	return err
 }
 
-// mayOpen checks a directory's mode as other doors do. The user needs search permission, and read permission unless the
+// checkDirMode checks a directory's mode as other doors do. The user needs search permission, and read permission unless the
 // prefix passes through it.
-func (it *Iterator) mayOpen(l *dirLevel) error {
-	if it.b.User.Uid == 0 {
+func (it *Iterator) checkDirMode(l *dirLevel) error {
+	if it.b.UserCred.Uid == 0 {
 		return nil
 	}
 	want := uint32(5)
-	if rest, ok := strings.CutPrefix(it.o.Prefix, l.key); ok && strings.Contains(rest, "/") {
+	if rest, ok := strings.CutPrefix(it.o.Prefix, l.keyPrefix); ok && strings.Contains(rest, "/") {
 		want = 1
 	}
-	return it.b.FS.Access(it.ctx, it.b.User, l.ino, want)
+	return it.b.FS.Access(it.ctx, it.b.UserCred, l.ino, want)
 }
 
 // enqueueName looks up name and queues it if it exists.
@@ -271,14 +271,14 @@ func (it *Iterator) enqueueName(l *dirLevel, dir fsapi.Ino, name string, noncurr
 // lookupWithXattr returns an entry and one of its extended attributes, or false if name does not exist.
 func (it *Iterator) lookupWithXattr(dir fsapi.Ino, name, xattr string) (n dirEntry, ok bool, err error) {
 	for range MaxTries {
-		a, err := it.b.FS.Lookup(it.ctx, it.b.Server, dir, name)
+		a, err := it.b.FS.Lookup(it.ctx, it.b.ServerCred, dir, name)
 		if errors.Is(err, fsapi.NotExist) || errors.Is(err, fsapi.Invalid) || isStale(err) {
 			return n, false, nil
 		}
 		if err != nil {
 			return n, false, err
 		}
-		v, err := it.b.FS.Getxattr(it.ctx, it.b.Server, a.Ino, xattr)
+		v, err := it.b.FS.Getxattr(it.ctx, it.b.ServerCred, a.Ino, xattr)
 		if err == nil || errors.Is(err, fsapi.NoAttr) {
 			return dirEntry{fsapi.Dirent{Name: name, Ino: a.Ino, Type: a.Type, Attr: a}, v}, true, nil
 		}
@@ -309,7 +309,7 @@ func (it *Iterator) enqueueEscaped(l *dirLevel, n *dirReader, noncurrent bool) e
 	}
 	for _, e := range list {
 		if strings.HasPrefix(e.Name, vfs.S3TempPrefix) && it.o.Now.Sub(e.Attr.Mtime) > staleAfter {
-			_ = it.b.FS.Unlink(it.ctx, it.b.Server, l.ino, e.Name) // left by a crash; the next listing retries
+			_ = it.b.FS.Unlink(it.ctx, it.b.ServerCred, l.ino, e.Name) // left by a crash; the next listing retries
 			continue
 		}
 		part, ok := decodeName(e.Name)
@@ -330,7 +330,7 @@ func (it *Iterator) enqueueEscaped(l *dirLevel, n *dirReader, noncurrent bool) e
 }
 
 func (l *dirLevel) entry(part string, n *dirEntry, noncurrent bool) Entry {
-	return Entry{Key: l.key + part, Attr: n.Attr, Record: objectmeta.Parse(n.value), Deleted: noncurrent}
+	return Entry{Key: l.keyPrefix + part, Attr: n.Attr, Record: objectmeta.Parse(n.value), OnlyNoncurrent: noncurrent}
 }
 
 // enqueue queues the keys that one directory entry stands for.
@@ -350,7 +350,7 @@ func (it *Iterator) enqueue(l *dirLevel, part string, n dirEntry, noncurrent boo
 	if ok {
 		l.insert(Entry{Key: e.Key, Attr: self.Attr, Record: objectmeta.Parse(self.value)})
 	}
-	e.Key, e.dir = e.Key+"/", true
+	e.Key, e.isDir = e.Key+"/", true
 	l.insert(e)
 	return nil
 }
@@ -361,8 +361,8 @@ func (l *dirLevel) insert(e Entry) {
 		if c := strings.Compare(a.Key, b.Key); c != 0 {
 			return c
 		}
-		if a.Deleted != b.Deleted {
-			return map[bool]int{true: 1, false: -1}[a.Deleted]
+		if a.OnlyNoncurrent != b.OnlyNoncurrent {
+			return map[bool]int{true: 1, false: -1}[a.OnlyNoncurrent]
 		}
 		return 0
 	})
@@ -381,7 +381,7 @@ func (it *Iterator) pop(l *dirLevel) (Entry, bool, error) {
 			if err != nil {
 				return Entry{}, false, err
 			}
-			if e == nil || len(l.queue) > 0 && l.queue[0].Key < l.key+e.Name {
+			if e == nil || len(l.queue) > 0 && l.queue[0].Key < l.keyPrefix+e.Name {
 				continue
 			}
 			n.buf, moved = n.buf[1:], true
@@ -408,7 +408,7 @@ func (it *Iterator) pop(l *dirLevel) (Entry, bool, error) {
 }
 
 func (it *Iterator) openDirReader(dir fsapi.Ino, after string) (*dirReader, error) {
-	h, err := it.b.FS.OpenDir(it.ctx, &fsapi.Cred{Door: it.b.Server.Door, NoTime: true}, dir)
+	h, err := it.b.FS.OpenDir(it.ctx, &fsapi.Cred{Door: it.b.ServerCred.Door, NoAtime: true}, dir)
 	if err != nil {
 		return nil, err
 	}
@@ -417,30 +417,30 @@ func (it *Iterator) openDirReader(dir fsapi.Ino, after string) (*dirReader, erro
 
 // How many names are read at a time.
 const (
-	fewNames   = 16
-	firstNames = 256
-	maxNames   = 1024
+	minPageNames   = 16
+	firstPageNames = 256
+	maxPageNames   = 1024
 )
 
 // pageSize is how many names of a directory to read next, after a page of last names.
 func (it *Iterator) pageSize(l *dirLevel, last int) int {
-	below, inside := strings.CutPrefix(l.key, it.o.Prefix)
+	below, inside := strings.CutPrefix(l.keyPrefix, it.o.Prefix)
 	switch {
 	case last > 0 && it.Remaining > 0:
-		return min(4*last, maxNames, max(it.Remaining, fewNames))
+		return min(4*last, maxPageNames, max(it.Remaining, minPageNames))
 	case last > 0:
-		return min(4*last, maxNames)
+		return min(4*last, maxPageNames)
 	case inside && it.Delimiter != "" && strings.Contains(below, it.Delimiter): // one key proves the common prefix
 		return 2
 	case inside && it.Remaining > 0:
-		return min(it.Remaining, firstNames)
+		return min(it.Remaining, firstPageNames)
 	}
-	return fewNames // the prefix may end soon
+	return minPageNames // the prefix may end soon
 }
 
 // peek returns the next entry without consuming it, or nil at the end. The result is valid until the next call.
 func (it *Iterator) peek(l *dirLevel, n *dirReader) (*dirEntry, error) {
-	if len(n.buf) == 0 && !n.end {
+	if len(n.buf) == 0 && !n.eof {
 		n.size = it.pageSize(l, n.size)
 		clear(*n.page)
 		n.buf = (*n.page)[:0]
@@ -451,7 +451,7 @@ func (it *Iterator) peek(l *dirLevel, n *dirReader) (*dirEntry, error) {
 		if *n.page = n.buf; err != nil {
 			return nil, err
 		}
-		n.end = len(n.buf) < n.size
+		n.eof = len(n.buf) < n.size
 		if len(n.buf) > 0 {
 			n.after = n.buf[len(n.buf)-1].Name
 		}

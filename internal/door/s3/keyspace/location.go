@@ -16,8 +16,8 @@ const (
 	hashPrefix  = vfs.S3Prefix + "l"
 )
 
-// MaxKey is the maximum length of a key in bytes.
-const MaxKey = 1024
+// MaxKeyBytes is the maximum length of a key in bytes.
+const MaxKeyBytes = 1024
 
 // fileName encodes a key component as a file name.
 func fileName(part string) string {
@@ -78,8 +78,8 @@ type Location struct {
 
 // Locate encodes a key as a path, ignoring conflicts with other keys.
 func Locate(key string) (Location, error) {
-	if len(key) > MaxKey {
-		return Location{}, errorf("KeyTooLongError", "Your key is too long: it has %d bytes, and the limit is %d", len(key), MaxKey)
+	if len(key) > MaxKeyBytes {
+		return Location{}, errorf("KeyTooLongError", "Your key is too long: it has %d bytes, and the limit is %d", len(key), MaxKeyBytes)
 	}
 	parts := strings.Split(key, "/")
 	names := make([]string, len(parts))
@@ -117,11 +117,11 @@ func (b *Bucket) KeyOf(ctx context.Context, names []string) (string, error) {
 	for i, name := range names {
 		part, ok := decodeName(name)
 		if isHash(name) {
-			a, err := vfs.Walk(ctx, b.FS, b.Server, b.Path+"/"+strings.Join(names[:i+1], "/"), false)
+			a, err := vfs.Walk(ctx, b.FS, b.ServerCred, b.Path+"/"+strings.Join(names[:i+1], "/"), false)
 			if err != nil {
 				return "", err
 			}
-			v, err := b.FS.Getxattr(ctx, b.Server, a.Ino, vfs.KeyXattr)
+			v, err := b.FS.Getxattr(ctx, b.ServerCred, a.Ino, vfs.KeyXattr)
 			if err != nil {
 				return "", err
 			}

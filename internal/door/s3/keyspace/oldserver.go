@@ -18,21 +18,22 @@ import (
 // the operation here, and sends its edits as basic operations with preconditions. Those never overwrite a version, but
 // cannot detect every concurrent change: of parallel deletions at different nodes, one may leave its version in place.
 func (b *Bucket) batch(ctx context.Context, p *Location, ops []vfs.Op, durable *vfs.DirSync) ([]fsapi.Attr, error) {
-	attrs, err := durable.Batch(ctx, b.FS, b.User, ops)
+	attrs, err := durable.Batch(ctx, b.FS, b.UserCred, ops)
 	i := slices.IndexFunc(ops, func(op vfs.Op) bool { return op.Kind.IsVersionOp() })
 	if i < 0 || !errors.Is(err, fsapi.Invalid) {
 		return attrs, err
 	}
-	basic, err := b.expand(ctx, p, &ops[i])
+	basic, err := b.expandVersionOp(ctx, p, &ops[i])
 	if ops = slices.Concat(ops[:i], basic, ops[i+1:]); err != nil || len(ops) == 0 {
 		return nil, err
 	}
-	return durable.Batch(ctx, b.FS, b.User, ops)
+	return durable.Batch(ctx, b.FS, b.UserCred, ops)
 }
 
-// expand translates a version operation into basic ones. It applies the edits that only pin ids at once, as the server.
-func (b *Bucket) expand(ctx context.Context, p *Location, op *vfs.Op) (ops []vfs.Op, err error) {
-	current, err := b.findIdentified(ctx, p.Key)
+// expandVersionOp translates a version operation into basic ones. Edits that only store a version's id are applied
+// immediately, with the server's credentials.
+func (b *Bucket) expandVersionOp(ctx context.Context, p *Location, op *vfs.Op) (ops []vfs.Op, err error) {
+	current, err := b.findCurrentWithID(ctx, p.Key)
 	if err != nil {
 		return nil, err
 	}
@@ -58,11 +59,11 @@ func (b *Bucket) expand(ctx context.Context, p *Location, op *vfs.Op) (ops []vfs
 }
 
 // editOps translates one edit of the version o.
-func (b *Bucket) editOps(ctx context.Context, action objectmeta.Action, o, current *Object, exact bool) ([]vfs.Op, error) {
+func (b *Bucket) editOps(ctx context.Context, action objectmeta.Action, o, current *Object, ifUnmodified bool) ([]vfs.Op, error) {
 	history := b.historyPath(&o.Location)
 	mkdir := vfs.Op{Kind: vfs.OpMkdir, Path: history, Parents: true}
 	renameTo := func(to string) vfs.Op {
-		return expect(vfs.Op{Kind: vfs.OpRename, Path: o.Path, To: to, Retained: true}, o, exact)
+		return withPrecondition(vfs.Op{Kind: vfs.OpRename, Path: o.Path, To: to, MayMoveRetained: true}, o, ifUnmodified)
 	}
 	switch action {
 	case objectmeta.Retire:
@@ -70,17 +71,17 @@ func (b *Bucket) editOps(ctx context.Context, action objectmeta.Action, o, curre
 	case objectmeta.RenameToID:
 		return []vfs.Op{renameTo(history + "/" + o.ID)}, nil
 	case objectmeta.Remove:
-		return []vfs.Op{expect(vfs.Op{Kind: vfs.OpRemove, Path: o.Path}, o, exact)}, nil
+		return []vfs.Op{withPrecondition(vfs.Op{Kind: vfs.OpRemove, Path: o.Path}, o, ifUnmodified)}, nil
 	case objectmeta.StoreRecord:
-		return nil, ignoreRefusal(b.SaveRecord(ctx, b.Server, o))
+		return nil, ignoreRefusal(b.SaveRecord(ctx, b.ServerCred, o))
 	case objectmeta.StoreMarker:
 		text, err := o.Record.JSON()
 		ops := []vfs.Op{mkdir, {Kind: vfs.OpPut, Path: o.Path, IfAbsent: true}, {Kind: vfs.OpSetattr, Path: o.Path, Set: vfs.SetAttr{Mtime: &o.Attr.Mtime}}, recordOp(o.Path, text)}
-		if err != nil || o.Hides == nil {
+		if err != nil || o.HiddenVersion == nil {
 			return ops, err
 		}
-		ops[0] = vfs.Op{Kind: vfs.OpSetattr, Path: history + "/" + o.Hides.Name, IfIno: o.Hides.Attr.Ino} // else a deleted marker could return
-		_, err = b.FS.Batch(ctx, b.Server, ops)
+		ops[0] = vfs.Op{Kind: vfs.OpSetattr, Path: history + "/" + o.HiddenVersion.Name, IfIno: o.HiddenVersion.Attr.Ino} // else a deleted marker could return
+		_, err = b.FS.Batch(ctx, b.ServerCred, ops)
 		return nil, ignoreRefusal(err)
 	case objectmeta.Promote:
 		if current != nil { // an earlier edit removes it
@@ -89,7 +90,7 @@ func (b *Bucket) editOps(ctx context.Context, action objectmeta.Action, o, curre
 		to, check, err := b.vacantPath(ctx, o.Key)
 		return []vfs.Op{check, renameTo(to)}, err
 	default:
-		return []vfs.Op{expect(vfs.Op{Kind: vfs.OpSetattr, Path: o.Path}, o, false)}, nil
+		return []vfs.Op{withPrecondition(vfs.Op{Kind: vfs.OpSetattr, Path: o.Path}, o, false)}, nil
 	}
 }
 
@@ -100,7 +101,7 @@ func (b *Bucket) vacantPath(ctx context.Context, key string) (file string, check
 	if err != nil {
 		return "", check, err
 	}
-	dir, err := vfs.Walk(ctx, b.FS, b.Server, path.Dir(t.path), false)
+	dir, err := vfs.Walk(ctx, b.FS, b.ServerCred, path.Dir(t.path), false)
 	if err != nil {
 		return "", check, err
 	}

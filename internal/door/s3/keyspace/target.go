@@ -14,8 +14,8 @@ import (
 // if it no longer holds.
 type Target struct {
 	Location
-	Current *Object // nil if the key has none
-	Newest  string  // in a versioned bucket, the Name of the key's newest version, if it has any
+	Current           *Object // nil if the key has none
+	NewestVersionName string  // empty if the bucket is unversioned or the key has no version
 
 	path     string    // of the file to write
 	dir      fsapi.Ino // its parent directory; 0 if mkdirOps must create it
@@ -33,7 +33,7 @@ func (b *Bucket) Resolve(ctx context.Context, key string) (t *Target, err error)
 }
 
 func (b *Bucket) resolveOnce(ctx context.Context, key string) (*Target, error) {
-	defer b.Ahead.End()
+	defer b.Lookahead.End()
 	p, err := Locate(key)
 	if err != nil {
 		return nil, err
@@ -42,7 +42,7 @@ func (b *Bucket) resolveOnce(ctx context.Context, key string) (*Target, error) {
 	at, dirPath := *b.Root, b.Path
 	for i, name := range p.Dirs {
 		dirPath += "/" + name
-		switch at, err = b.FS.Lookup(ctx, b.User, at.Ino, name); {
+		switch at, err = b.FS.Lookup(ctx, b.UserCred, at.Ino, name); {
 		case errors.Is(err, fsapi.NotExist):
 			t.createDirs(b.Path, i)
 			return t, nil
@@ -73,7 +73,7 @@ func (b *Bucket) resolveOnce(ctx context.Context, key string) (*Target, error) {
 		}
 	}
 	if newest != nil {
-		t.Newest = newest.Name
+		t.NewestVersionName = newest.Name
 	}
 	return t, nil
 }
@@ -107,8 +107,8 @@ func (t *Target) convertToDir(file string, ino fsapi.Ino) {
 	)
 }
 
-// HasFolder reports whether the current version is a folder object.
-func (t *Target) HasFolder() bool { return t.Current != nil && t.Current.Record.Folder }
+// CurrentIsFolder reports whether the current version is a folder object.
+func (t *Target) CurrentIsFolder() bool { return t.Current != nil && t.Current.Record.IsFolder }
 
 // TempFile is an open file that receives an object next to its key.
 type TempFile struct {
@@ -125,13 +125,13 @@ func (b *Bucket) CreateTemp(ctx context.Context, t *Target, mode uint32) (*TempF
 	for try := 0; ; try++ {
 		dir, err := fsapi.Attr{Ino: t.dir}, error(nil)
 		if t.dir == 0 {
-			if _, err = b.FS.Batch(ctx, b.User, t.mkdirOps); err == nil || LostRace(err) {
+			if _, err = b.FS.Batch(ctx, b.UserCred, t.mkdirOps); err == nil || LostRace(err) {
 				dir, err = b.parentDir(ctx, &t.Location)
 			}
 		}
 		var f vfs.File
 		if err == nil {
-			_, f, err = b.FS.Create(ctx, b.User, dir.Ino, name, vfs.NewNode{Type: fsapi.TypeRegular, Mode: mode}, vfs.OpenWrite|vfs.OpenExcl)
+			_, f, err = b.FS.Create(ctx, b.UserCred, dir.Ino, name, vfs.NewNode{Type: fsapi.TypeRegular, Mode: mode}, vfs.OpenWrite|vfs.OpenExcl)
 		}
 		if err == nil {
 			return &TempFile{f, name, dir.Ino, t.Dirs}, nil
@@ -145,9 +145,9 @@ func (b *Bucket) CreateTemp(ctx context.Context, t *Target, mode uint32) (*TempF
 	}
 }
 
-// Discard removes a temporary file, if it still exists, and the directories that this leaves empty.
-func (b *Bucket) Discard(ctx context.Context, f *TempFile) error {
-	if err := b.FS.Unlink(ctx, b.Server, f.dir, f.Name); err != nil && !errors.Is(err, fsapi.NotExist) {
+// DiscardTemp removes a temporary file, if it still exists, and the directories that this leaves empty.
+func (b *Bucket) DiscardTemp(ctx context.Context, f *TempFile) error {
+	if err := b.FS.Unlink(ctx, b.ServerCred, f.dir, f.Name); err != nil && !errors.Is(err, fsapi.NotExist) {
 		return err
 	}
 	b.pruneEmptyDirs(ctx, f.dirs)

@@ -45,13 +45,13 @@ func (b *Bucket) uploadsPath(parent []string) string {
 func (b *Bucket) CreateUpload(ctx context.Context, p *Location, state []byte) (id string, err error) {
 	at, parent := *b.Root, []string(nil)
 	for i, name := range p.Dirs {
-		next, err := b.FS.Lookup(ctx, b.Server, at.Ino, name)
+		next, err := b.FS.Lookup(ctx, b.ServerCred, at.Ino, name)
 		if errors.Is(err, fsapi.NotExist) || err == nil && next.Type != fsapi.TypeDirectory {
 			break
 		}
 		if err == nil {
 			at = next
-			_, err = b.FS.Getxattr(ctx, b.Server, at.Ino, vfs.QuotaXattr)
+			_, err = b.FS.Getxattr(ctx, b.ServerCred, at.Ino, vfs.QuotaXattr)
 		}
 		if err == nil {
 			parent = p.Dirs[:i+1]
@@ -59,7 +59,7 @@ func (b *Bucket) CreateUpload(ctx context.Context, p *Location, state []byte) (i
 			return "", err
 		}
 	}
-	private, mode, gid := uint32(0o700), uint32(0o700), b.User.Gid
+	private, mode, gid := uint32(0o700), uint32(0o700), b.UserCred.Gid
 	if at.Mode&fsapi.ModeSetgid != 0 {
 		mode, gid = mode|fsapi.ModeSetgid, at.Gid
 	}
@@ -67,8 +67,8 @@ func (b *Bucket) CreateUpload(ctx context.Context, p *Location, state []byte) (i
 	dir := b.uploadsPath(parent) + "/" + id
 	ops := []vfs.Op{
 		{Kind: vfs.OpMkdir, Path: dir, Mode: private, Parents: true},
-		{Kind: vfs.OpSetattr, Path: b.uploadsPath(parent), Set: vfs.SetAttr{Mode: &private, Uid: &b.Server.Uid, Gid: &b.Server.Gid}},
-		{Kind: vfs.OpSetattr, Path: dir, Set: vfs.SetAttr{Mode: &mode, Uid: &b.User.Uid, Gid: &gid}},
+		{Kind: vfs.OpSetattr, Path: b.uploadsPath(parent), Set: vfs.SetAttr{Mode: &private, Uid: &b.ServerCred.Uid, Gid: &b.ServerCred.Gid}},
+		{Kind: vfs.OpSetattr, Path: dir, Set: vfs.SetAttr{Mode: &mode, Uid: &b.UserCred.Uid, Gid: &gid}},
 		{Kind: vfs.OpXattr, Path: dir, To: uploadXattr, Data: state},
 	}
 	if pointer := b.uploadsPath(nil) + "/" + id; len(parent) > 0 {
@@ -76,7 +76,7 @@ func (b *Bucket) CreateUpload(ctx context.Context, p *Location, state []byte) (i
 			vfs.Op{Kind: vfs.OpMkdir, Path: pointer, Mode: private, Parents: true},
 			vfs.Op{Kind: vfs.OpXattr, Path: pointer, To: uploadInXattr, Data: []byte(strings.Join(parent, "/"))})
 	}
-	_, err = b.FS.Batch(ctx, b.Server, ops)
+	_, err = b.FS.Batch(ctx, b.ServerCred, ops)
 	return id, err
 }
 
@@ -95,17 +95,17 @@ func (b *Bucket) FindUpload(ctx context.Context, id string) (*Upload, error) {
 // readUpload reads an upload from its entry in the bucket's vfs.UploadsName, which may be a pointer.
 func (b *Bucket) readUpload(ctx context.Context, id string, dir fsapi.Attr) (*Upload, error) {
 	var parent []string
-	state, err := b.FS.Getxattr(ctx, b.Server, dir.Ino, uploadXattr)
+	state, err := b.FS.Getxattr(ctx, b.ServerCred, dir.Ino, uploadXattr)
 	if errors.Is(err, fsapi.NoAttr) {
 		var to []byte
-		if to, err = b.FS.Getxattr(ctx, b.Server, dir.Ino, uploadInXattr); err != nil {
+		if to, err = b.FS.Getxattr(ctx, b.ServerCred, dir.Ino, uploadInXattr); err != nil {
 			return nil, asNoSuchUpload(err)
 		}
 		if parent = strings.Split(string(to), "/"); slices.Contains(parent, "..") { // a mount can write anything there
 			return nil, ErrNoSuchUpload
 		}
 		if dir, err = b.lookupPath(ctx, append(slices.Clip(parent), vfs.UploadsName, id)...); err == nil {
-			state, err = b.FS.Getxattr(ctx, b.Server, dir.Ino, uploadXattr)
+			state, err = b.FS.Getxattr(ctx, b.ServerCred, dir.Ino, uploadXattr)
 		}
 	}
 	return &Upload{ID: id, Created: dir.Btime, State: state, dir: dir.Ino, parent: parent}, asNoSuchUpload(err)
@@ -152,7 +152,7 @@ func partName(n int) string { return fmt.Sprintf("%05d", n) }
 
 // Parts lists the parts of u whose numbers are greater than after. It omits those that another door has modified.
 func (b *Bucket) Parts(ctx context.Context, u *Upload, after int) (list []Part, err error) {
-	h, err := b.FS.OpenDir(ctx, b.Server, u.dir)
+	h, err := b.FS.OpenDir(ctx, b.ServerCred, u.dir)
 	if err != nil {
 		return nil, err
 	}
@@ -171,7 +171,7 @@ func (b *Bucket) Parts(ctx context.Context, u *Upload, after int) (list []Part, 
 // returns ErrNoSuchUpload if the upload ends meanwhile.
 func (b *Bucket) PutPart(ctx context.Context, u *Upload, n int, fill func(vfs.File) (*objectmeta.Record, error)) error {
 	temp, dir := vfs.S3TempPrefix+rand.Text(), b.uploadsPath(u.parent)+"/"+u.ID+"/"
-	sender := &fsapi.Cred{Uid: b.User.Uid, Gid: b.User.Gid, Checked: true, Door: b.Server.Door} // the part counts to the sender's quotas
+	sender := &fsapi.Cred{Uid: b.UserCred.Uid, Gid: b.UserCred.Gid, KernelChecked: true, Door: b.ServerCred.Door} // the part counts to the sender's quotas
 	_, f, err := b.FS.Create(ctx, sender, u.dir, temp, vfs.NewNode{Type: fsapi.TypeRegular, Mode: 0o600}, vfs.OpenWrite|vfs.OpenExcl)
 	if err != nil {
 		return asNoSuchUpload(err)
@@ -182,10 +182,10 @@ func (b *Bucket) PutPart(ctx context.Context, u *Upload, n int, fill func(vfs.Fi
 		text, err = rec.JSON()
 	}
 	if err == nil {
-		_, err = b.FS.Batch(ctx, b.Server, []vfs.Op{{Kind: vfs.OpRename, Path: dir + temp, To: dir + partName(n)}, recordOp(dir+partName(n), text)})
+		_, err = b.FS.Batch(ctx, b.ServerCred, []vfs.Op{{Kind: vfs.OpRename, Path: dir + temp, To: dir + partName(n)}, recordOp(dir+partName(n), text)})
 	}
 	if err != nil {
-		_ = b.FS.Unlink(context.WithoutCancel(ctx), b.Server, u.dir, temp) // or it goes with the upload
+		_ = b.FS.Unlink(context.WithoutCancel(ctx), b.ServerCred, u.dir, temp) // or it goes with the upload
 	}
 	if LostRace(err) {
 		return ErrNoSuchUpload
@@ -216,7 +216,7 @@ func (b *Bucket) RemoveUpload(ctx context.Context, u *Upload) error {
 func (b *Bucket) removeEmptyDir(ctx context.Context, parent []string, name string) error {
 	at, err := b.lookupPath(ctx, parent...)
 	if err == nil {
-		err = b.FS.Rmdir(ctx, b.Server, at.Ino, name)
+		err = b.FS.Rmdir(ctx, b.ServerCred, at.Ino, name)
 	}
 	if isAny(err, fsapi.NotExist, fsapi.Stale) {
 		return nil
@@ -240,10 +240,10 @@ func (b *Bucket) removeBelow(ctx context.Context, dir fsapi.Ino, all bool) error
 		switch {
 		case e.Type == fsapi.TypeDirectory:
 			if err = b.removeBelow(ctx, e.Ino, internal); err == nil {
-				err = b.FS.Rmdir(ctx, b.Server, dir, e.Name)
+				err = b.FS.Rmdir(ctx, b.ServerCred, dir, e.Name)
 			}
 		case internal:
-			err = b.FS.Unlink(ctx, b.Server, dir, e.Name)
+			err = b.FS.Unlink(ctx, b.ServerCred, dir, e.Name)
 		}
 		if err != nil && !isAny(err, fsapi.NotExist, fsapi.NotEmpty) {
 			return err

@@ -70,7 +70,7 @@ func newRig(t *testing.T) *rig {
 	must(t, err)
 	vol, err := m.CreateVolume(t.Context(), meta.Volume{Name: "main", Encrypted: true})
 	must(t, err)
-	fs, err := local.New(local.Options{Meta: m, Blob: local.FromStore(store), Volume: vol.ID})
+	fs, err := local.New(local.Options{Meta: m, Blob: local.AdaptBlobStore(store), Volume: vol.ID})
 	must(t, err)
 	t.Cleanup(func() {
 		must(t, fs.Close(context.Background()))
@@ -82,7 +82,7 @@ func newRig(t *testing.T) *rig {
 		{Kind: vfs.OpMkdir, Path: "/box"}, {Kind: vfs.OpXattr, Path: "/box", To: vfs.BucketXattr, Data: []byte(`{"versioning":"Enabled"}`)},
 	})
 	must(t, err)
-	return &rig{&Bucket{FS: s, Root: &made[1], Path: "/box", Versioned: true, User: c, Server: c}, s}
+	return &rig{&Bucket{FS: s, Root: &made[1], Path: "/box", Versioned: true, UserCred: c, ServerCred: c}, s}
 }
 
 // version is an id with a size, which is 0 for a delete marker.
@@ -100,7 +100,7 @@ func (r *rig) resolve(key string) *Target {
 
 func (r *rig) write(target *Target, size int64, null bool) (_ version, err error) {
 	v := &NewVersion{Record: new(objectmeta.Record), Data: make([]byte, size)}
-	if v.Record.SetVersion(objectmeta.NewVersionName(time.Now(), target.Newest, null)); size == 0 {
+	if v.Record.SetVersion(objectmeta.NewVersionName(time.Now(), target.NewestVersionName, null)); size == 0 {
 		err = r.PutDeleteMarker(r.t.Context(), target, v, false)
 	} else {
 		_, err = r.Put(r.t.Context(), target, v, false, new(vfs.DirSync))
@@ -136,7 +136,7 @@ func (r *rig) expect(key string, want ...version) {
 	for _, o := range all {
 		got = append(got, version{o.ID, o.Size()})
 	}
-	if !slices.Equal(got, want) || len(all) > 0 && all[0].Noncurrent != all[0].Record.Deleted {
+	if !slices.Equal(got, want) || len(all) > 0 && all[0].Noncurrent != all[0].Record.IsDeleteMarker {
 		r.t.Fatalf("%.20s has the versions %v, want %v", key, got, want)
 	}
 }
@@ -224,9 +224,9 @@ func TestVersionOpsNeedPermission(t *testing.T) {
 	r := newRig(t)
 	old, current, marker := r.add("k", 1), r.add("k", 2), r.add("gone", 0)
 	for c, want := range map[*fsapi.Cred]fsapi.Kind{
-		{Uid: 7, Gid: 7, Door: r.Server.Door}: fsapi.Access, {Door: fsapi.ParseDoor("webdav")}: fsapi.NotPermitted, {Door: fsapi.ParseDoor("fuse")}: fsapi.NotPermitted,
+		{Uid: 7, Gid: 7, Door: r.ServerCred.Door}: fsapi.Access, {Door: fsapi.ParseDoor("webdav")}: fsapi.NotPermitted, {Door: fsapi.ParseDoor("fuse")}: fsapi.NotPermitted,
 	} {
-		r.User = c
+		r.UserCred = c
 		_, errPut := r.write(r.resolve("k"), 3, false)
 		_, errMark := r.write(r.resolve("k"), 0, false)
 		_, errNew := r.write(r.resolve("new"), 0, false)
@@ -248,10 +248,10 @@ func TestEmptyHistoryIsRemoved(t *testing.T) {
 		{Tag: vfs.ACLUserObj, Perm: 7, ID: none}, {Tag: vfs.ACLUser, Perm: 7, ID: 7}, {Tag: vfs.ACLGroupObj, ID: none},
 		{Tag: vfs.ACLMask, Perm: 7, ID: none}, {Tag: vfs.ACLOther, ID: none},
 	}
-	must(t, r.Setxattr(t.Context(), r.Server, r.Root.Ino, "system.posix_acl_access", acl.Bytes(), 0))
-	_, err := r.Batch(t.Context(), r.Server, []vfs.Op{{Kind: vfs.OpSetattr, Path: "/box", Set: vfs.SetAttr{Mode: new(uint32(0o1770))}}})
+	must(t, r.Setxattr(t.Context(), r.ServerCred, r.Root.Ino, "system.posix_acl_access", acl.Bytes(), 0))
+	_, err := r.Batch(t.Context(), r.ServerCred, []vfs.Op{{Kind: vfs.OpSetattr, Path: "/box", Set: vfs.SetAttr{Mode: new(uint32(0o1770))}}})
 	must(t, err)
-	r.User = &fsapi.Cred{Uid: 7, Gid: 7, Door: r.Server.Door}
+	r.UserCred = &fsapi.Cred{Uid: 7, Gid: 7, Door: r.ServerCred.Door}
 	for _, key := range []string{"k", strings.Repeat("l", 300)} {
 		for _, v := range []version{r.add(key, 1), r.add(key, 0)} {
 			must(t, r.remove(key, v.id))
@@ -264,13 +264,13 @@ func TestEmptyHistoryIsRemoved(t *testing.T) {
 func TestReadOnlyFolderProtectsHistory(t *testing.T) {
 	r := newRig(t)
 	chmod := func(mode uint32) {
-		_, err := r.Batch(t.Context(), r.Server, []vfs.Op{{Kind: vfs.OpSetattr, Path: "/box", Set: vfs.SetAttr{Mode: &mode}}})
+		_, err := r.Batch(t.Context(), r.ServerCred, []vfs.Op{{Kind: vfs.OpSetattr, Path: "/box", Set: vfs.SetAttr{Mode: &mode}}})
 		must(t, err)
 	}
 	chmod(0o777)
 	old, marker := r.add("k", 1), r.add("k", 0)
 	chmod(0o755)
-	r.User = &fsapi.Cred{Uid: 7, Gid: 7, Door: r.Server.Door}
+	r.UserCred = &fsapi.Cred{Uid: 7, Gid: 7, Door: r.ServerCred.Door}
 	_, errMark := r.write(r.resolve("k"), 0, false)
 	if err := r.remove("k", old.id); !errors.Is(err, fsapi.Access) || !errors.Is(errMark, fsapi.Access) {
 		t.Errorf("deleting a version: %v; adding a marker: %v", err, errMark)

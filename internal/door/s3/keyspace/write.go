@@ -13,54 +13,54 @@ import (
 	"github.com/strakefs/strake/internal/vfs/objectmeta"
 )
 
-// Each change in this file is one transaction, which is durable after the next sync. It fails with a LostRace error if
-// the version that it depends on was replaced or, with exact set, modified after its lookup.
+// Each write or deletion of a version is one transaction, which is durable after the next sync. It fails with a
+// LostRace error if the version that it depends on was replaced or, with ifUnmodified set, modified after its lookup.
 
-// maxOverwrite is the size in bytes above which Put replaces a file instead of overwriting it, so that its readers can
+// maxOverwriteBytes is the size in bytes above which Put replaces a file instead of overwriting it, so that its readers can
 // finish.
-const maxOverwrite = 1 << 20
+const maxOverwriteBytes = 1 << 20
 
 // NewVersion describes an object or delete marker to write.
 type NewVersion struct {
 	Record    *objectmeta.Record // with its Version set
-	Data      []byte             // the content, unless Temp is set
-	Temp      string             // the Name of a TempFile with the content
+	Data      []byte             // the content, unless TempName is set
+	TempName  string             // the Name of a TempFile with the content
 	Mtime     *time.Time         // nil: the time of the write
 	Retention policy.Retained
 }
 
-// expect makes op conditional on the version o, or on there being none.
-func expect(op vfs.Op, o *Object, exact bool) vfs.Op {
+// withPrecondition makes op conditional on the version o, or on there being none.
+func withPrecondition(op vfs.Op, o *Object, ifUnmodified bool) vfs.Op {
 	if op.IfAbsent = o == nil; o != nil {
-		if op.IfIno = o.Attr.Ino; exact && !o.Record.Folder {
+		if op.IfIno = o.Attr.Ino; ifUnmodified && !o.Record.IsFolder {
 			op.IfChange = o.Attr.Change
 		}
 	}
 	return op
 }
 
-// Put makes v the current version of t and returns its attributes. The batch runs through durable. A server of an earlier
-// release may return fsapi.Invalid if v has a retention.
-func (b *Bucket) Put(ctx context.Context, t *Target, v *NewVersion, exact bool, durable *vfs.DirSync) (fsapi.Attr, error) {
+// Put makes v the current version of t and returns its attributes. It is durable after dirSync.Wait. A server of an
+// earlier release may return fsapi.Invalid if v has a retention.
+func (b *Bucket) Put(ctx context.Context, t *Target, v *NewVersion, ifUnmodified bool, dirSync *vfs.DirSync) (fsapi.Attr, error) {
 	text, err := v.Record.JSON()
 	if err != nil {
 		return fsapi.Attr{}, err
 	}
 	ops, old := slices.Clone(t.mkdirOps), t.Current
-	if t.HasFolder() {
+	if t.CurrentIsFolder() {
 		old = nil
 	}
 	if b.Versioned {
 		id := objectmeta.VersionID(v.Record.Version)
-		ops = append(ops, expect(vfs.Op{Kind: vfs.OpPutVersion, To: b.filePath(&t.Location), Target: id}, t.Current, exact))
-		if old != nil && old.Preserved(id == objectmeta.NullVersion) {
+		ops = append(ops, withPrecondition(vfs.Op{Kind: vfs.OpPutVersion, To: b.filePath(&t.Location), Target: id}, t.Current, ifUnmodified))
+		if old != nil && old.IsPreserved(id == objectmeta.NullVersion) {
 			ops = append(ops, t.nameOps(b.historyPath(&t.Location))...)
-			old, exact = nil, false
+			old, ifUnmodified = nil, false
 		} else {
-			exact = true // a version that arrives meanwhile must not be overwritten
+			ifUnmodified = true // a version that arrives meanwhile must not be overwritten
 		}
 	}
-	ops = append(ops, b.contentOps(t, old, v, exact)...)
+	ops = append(ops, b.contentOps(t, old, v, ifUnmodified)...)
 	if v.Mtime != nil { // before the record is stamped
 		ops = append(ops, vfs.Op{Kind: vfs.OpSetattr, Path: t.path, Set: vfs.SetAttr{Mtime: v.Mtime}})
 	}
@@ -68,35 +68,35 @@ func (b *Bucket) Put(ctx context.Context, t *Target, v *NewVersion, exact bool, 
 	if v.Retention != (policy.Retained{}) {
 		ops = append(ops, vfs.Op{Kind: vfs.OpXattr, Path: t.path, To: vfs.RetentionXattr, Data: []byte(v.Retention.String())})
 	}
-	attrs, err := b.batch(ctx, &t.Location, ops, durable)
+	attrs, err := b.batch(ctx, &t.Location, ops, dirSync)
 	if err != nil {
 		return fsapi.Attr{}, err
 	}
 	return attrs[len(attrs)-1], nil
 }
 
-// contentOps brings the content of v to the target's path, where the file old is expected, or none. Unless exact is set,
-// they may replace any file.
-func (b *Bucket) contentOps(t *Target, old *Object, v *NewVersion, exact bool) []vfs.Op {
-	temp := b.dirPath(&t.Location) + "/" + v.Temp
+// contentOps returns the operations that put the content of v at the target's path, where the file old is expected, or
+// none. Unless ifUnmodified is set, they may replace any file.
+func (b *Bucket) contentOps(t *Target, old *Object, v *NewVersion, ifUnmodified bool) []vfs.Op {
+	temp := b.dirPath(&t.Location) + "/" + v.TempName
 	put, rename := vfs.Op{Kind: vfs.OpPut, Path: t.path, Data: v.Data}, vfs.Op{Kind: vfs.OpRename, Path: temp, To: t.path}
 	switch {
-	case v.Temp == "" && old != nil && (old.Attr.Size > maxOverwrite || old.Attr.Nlink > 1): // its other names keep the content
-		return []vfs.Op{expect(vfs.Op{Kind: vfs.OpRemove, Path: t.path}, old, exact), put}
-	case v.Temp == "" && exact:
-		return []vfs.Op{expect(put, old, true)}
-	case v.Temp == "":
+	case v.TempName == "" && old != nil && (old.Attr.Size > maxOverwriteBytes || old.Attr.Nlink > 1): // its other names keep the content
+		return []vfs.Op{withPrecondition(vfs.Op{Kind: vfs.OpRemove, Path: t.path}, old, ifUnmodified), put}
+	case v.TempName == "" && ifUnmodified:
+		return []vfs.Op{withPrecondition(put, old, true)}
+	case v.TempName == "":
 		return []vfs.Op{put}
-	case !exact:
+	case !ifUnmodified:
 		return []vfs.Op{rename}
 	case old != nil:
-		return []vfs.Op{expect(vfs.Op{Kind: vfs.OpSetattr, Path: t.path}, old, true), rename}
+		return []vfs.Op{withPrecondition(vfs.Op{Kind: vfs.OpSetattr, Path: t.path}, old, true), rename}
 	}
 	return []vfs.Op{{Kind: vfs.OpLink, Path: temp, To: t.path}, {Kind: vfs.OpRemove, Path: temp}} // a link never replaces
 }
 
 func recordOp(file string, json []byte) vfs.Op {
-	return vfs.Op{Kind: vfs.OpXattr, Path: file, To: vfs.ObjectXattr, Data: json, Stamped: true}
+	return vfs.Op{Kind: vfs.OpXattr, Path: file, To: vfs.ObjectXattr, Data: json, WithContentStamp: true}
 }
 
 // nameOps is hashedNameOps for the file or the history of the target's key.
@@ -106,14 +106,14 @@ func (t *Target) nameOps(file string) []vfs.Op {
 
 // PutFolder stores a folder object, which has no versions, and returns its attributes.
 func (b *Bucket) PutFolder(ctx context.Context, t *Target, rec *objectmeta.Record) (fsapi.Attr, error) {
-	rec.Folder, rec.Version = true, ""
+	rec.IsFolder, rec.Version = true, ""
 	text, err := rec.JSON()
 	if err != nil {
 		return fsapi.Attr{}, err
 	}
 	dir := b.dirPath(&t.Location)
 	for try := 0; ; try++ {
-		attrs, err := b.FS.Batch(ctx, b.User, append(slices.Clone(t.mkdirOps), vfs.Op{Kind: vfs.OpMkdir, Path: dir, Parents: true}, recordOp(dir, text)))
+		attrs, err := b.FS.Batch(ctx, b.UserCred, append(slices.Clone(t.mkdirOps), vfs.Op{Kind: vfs.OpMkdir, Path: dir, Parents: true}, recordOp(dir, text)))
 		if err == nil {
 			return attrs[len(attrs)-1], nil
 		}
@@ -127,25 +127,25 @@ func (b *Bucket) PutFolder(ctx context.Context, t *Target, rec *objectmeta.Recor
 }
 
 // PutDeleteMarker makes a delete marker with the Record and Mtime of v the newest version of t.
-func (b *Bucket) PutDeleteMarker(ctx context.Context, t *Target, v *NewVersion, exact bool) error {
+func (b *Bucket) PutDeleteMarker(ctx context.Context, t *Target, v *NewVersion, ifUnmodified bool) error {
 	record, err := v.Record.Encode()
 	if err != nil {
 		return err
 	}
 	op := vfs.Op{Kind: vfs.OpPutDeleteMarker, To: b.filePath(&t.Location), Target: objectmeta.VersionID(v.Record.Version), Data: record, Set: vfs.SetAttr{Mtime: v.Mtime}}
-	ops := slices.Concat(t.mkdirOps, []vfs.Op{expect(op, t.Current, exact)}, t.nameOps(b.historyPath(&t.Location)))
+	ops := slices.Concat(t.mkdirOps, []vfs.Op{withPrecondition(op, t.Current, ifUnmodified)}, t.nameOps(b.historyPath(&t.Location)))
 	_, err = b.batch(ctx, &t.Location, ops, new(vfs.DirSync))
 	return err
 }
 
 // DeleteVersion permanently deletes the version id of a key. o is that version, or nil if FindVersion has found none:
 // the transaction then confirms that.
-func (b *Bucket) DeleteVersion(ctx context.Context, key, id string, o *Object, exact bool) error {
+func (b *Bucket) DeleteVersion(ctx context.Context, key, id string, o *Object, ifUnmodified bool) error {
 	p, err := Locate(key)
 	if err != nil {
 		return err
 	}
-	op := expect(vfs.Op{Kind: vfs.OpDeleteVersion, To: b.filePath(&p), Target: id}, o, exact)
+	op := withPrecondition(vfs.Op{Kind: vfs.OpDeleteVersion, To: b.filePath(&p), Target: id}, o, ifUnmodified)
 	if _, err := b.batch(ctx, &p, []vfs.Op{op}, new(vfs.DirSync)); err != nil || o == nil {
 		return err
 	}
@@ -157,10 +157,10 @@ func (b *Bucket) DeleteVersion(ctx context.Context, key, id string, o *Object, e
 }
 
 // Unlink removes the current version o without preserving it. A folder's directory stays for the keys in it.
-func (b *Bucket) Unlink(ctx context.Context, o *Object, exact bool) (err error) {
-	if !o.Record.Folder {
-		_, err = b.FS.Batch(ctx, b.User, []vfs.Op{expect(vfs.Op{Kind: vfs.OpRemove, Path: o.Path}, o, exact)})
-	} else if err = b.FS.Removexattr(ctx, b.User, o.Attr.Ino, vfs.ObjectXattr); errors.Is(err, fsapi.NoAttr) || isStale(err) {
+func (b *Bucket) Unlink(ctx context.Context, o *Object, ifUnmodified bool) (err error) {
+	if !o.Record.IsFolder {
+		_, err = b.FS.Batch(ctx, b.UserCred, []vfs.Op{withPrecondition(vfs.Op{Kind: vfs.OpRemove, Path: o.Path}, o, ifUnmodified)})
+	} else if err = b.FS.Removexattr(ctx, b.UserCred, o.Attr.Ino, vfs.ObjectXattr); errors.Is(err, fsapi.NoAttr) || isStale(err) {
 		err = nil // another request was faster
 	}
 	if err == nil {
@@ -195,10 +195,10 @@ func (b *Bucket) pruneEmptyDirs(ctx context.Context, dirs []string) {
 		if err != nil {
 			return
 		}
-		xattrs, err := b.FS.Listxattr(ctx, b.Server, dir.Ino)
-		c := b.User
+		xattrs, err := b.FS.Listxattr(ctx, b.ServerCred, dir.Ino)
+		c := b.UserCred
 		if slices.Contains(dirs, vfs.VersionsName) { // history has the owner, mode and ACL of its folder
-			c, xattrs = b.Server, slices.DeleteFunc(slices.Clone(xattrs), func(name string) bool { return strings.HasPrefix(name, "system.posix_acl_") })
+			c, xattrs = b.ServerCred, slices.DeleteFunc(slices.Clone(xattrs), func(name string) bool { return strings.HasPrefix(name, "system.posix_acl_") })
 		}
 		if err != nil || len(xattrs) > 0 && !isHash(dirs[len(dirs)-1]) {
 			return

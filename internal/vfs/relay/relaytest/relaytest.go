@@ -47,15 +47,15 @@ func (n *Node) Read(_ context.Context, _ uint32, id uint64, p []byte, off int64)
 func (n *Node) Done(_ uint32, id uint64) { n.StagingBuffer.Done(id) }
 
 // Store is local.Options.StoreStaged, with the drives of s.
-func (n *Node) Store(s *blob.Store) func(ctx context.Context, vol fsapi.VolumeID, c blob.Class, pieces []vfs.StagedRange) (*fsapi.Stored, error) {
-	return func(ctx context.Context, vol fsapi.VolumeID, c blob.Class, held []vfs.StagedRange) (*fsapi.Stored, error) {
+func (n *Node) Store(s *blob.Store) func(ctx context.Context, vol fsapi.VolumeID, c blob.Class, pieces []vfs.StagedRange) (*fsapi.StoredData, error) {
+	return func(ctx context.Context, vol fsapi.VolumeID, c blob.Class, held []vfs.StagedRange) (*fsapi.StoredData, error) {
 		pieces, size := make([]blob.Piece, len(held)), int64(0)
 		for i, p := range held {
 			_, id, ok := session.StagedAt(p.Bytes)
 			if !ok {
 				return nil, fsapi.Errorf(fsapi.NotSupported, "the client has sent it")
 			}
-			data, err := n.Get(id, p.Skip, p.N)
+			data, err := n.Get(id, p.DataOff, p.N)
 			if err != nil {
 				return nil, err
 			}
@@ -76,7 +76,7 @@ func (n *Node) Store(s *blob.Store) func(ctx context.Context, vol fsapi.VolumeID
 		if n.Stored.Add(1)%5 == 0 {
 			return nil, fsapi.Errorf(fsapi.NoDevice, "the node went away")
 		}
-		return stored, s.Accept(&plan, stored)
+		return stored, s.ValidateOffload(&plan, stored)
 	}
 }
 

@@ -82,20 +82,20 @@ type Kind struct {
 	Help  string // a sentence
 	// Urgent jobs do not wait for those of other kinds.
 	Urgent bool
-	// After are kinds that go first: a job waits while one of them is queued or runs, and is interrupted
-	// for it.
-	After []string
-	// Check validates and normalizes the arguments. Unfinished jobs with the same kind and arguments are merged. If
-	// Check is nil, the kind takes no arguments.
-	Check func(args []string) ([]string, error)
+	// YieldsTo lists the kinds that take precedence: a job waits while one of them is queued or running, and is
+	// interrupted for it.
+	YieldsTo []string
+	// CheckArgs validates and normalizes the arguments. Unfinished jobs with the same kind and arguments are merged. If
+	// it is nil, the kind takes no arguments.
+	CheckArgs func(args []string) ([]string, error)
 	// Run does the work from t.Cursor and reports progress to t. It must return soon after ctx ends, which is how a job
-	// is paused, cancelled or preempted. Work since the last saved Step may be repeated.
+	// is paused, cancelled or preempted. Work since the last saved Advance may be repeated.
 	Run func(ctx context.Context, t *Task) error
 }
 
 func (k *Kind) normalizeArgs(args []string) ([]string, error) {
-	if k.Check != nil {
-		return k.Check(args)
+	if k.CheckArgs != nil {
+		return k.CheckArgs(args)
 	}
 	if len(args) > 0 {
 		return nil, fsapi.Errorf(fsapi.Invalid, "a job of kind %s takes no arguments", k.Name)
@@ -103,7 +103,7 @@ func (k *Kind) normalizeArgs(args []string) ([]string, error) {
 	return nil, nil
 }
 
-// Task is the handle through which Kind.Run reports on its job. Step must not be called concurrently.
+// Task is the handle through which Kind.Run reports on its job. Advance must not be called concurrently.
 type Task struct {
 	r *Runner
 	e *entry
@@ -116,8 +116,8 @@ func (t *Task) Args() []string { return t.j.Args }
 // Cursor returns the position at which this run resumes, or nil on the first run.
 func (t *Task) Cursor() []byte { return t.j.Cursor }
 
-// Total sets the total amount of work; 0 means unknown.
-func (t *Task) Total(items, bytes int64) {
+// SetTotal sets the total amount of work; 0 means unknown.
+func (t *Task) SetTotal(items, bytes int64) {
 	t.r.mu.Lock()
 	defer t.r.mu.Unlock()
 	t.e.job.Progress.Total, t.e.job.Progress.TotalBytes = items, bytes
@@ -130,14 +130,14 @@ func (t *Task) Progress() Progress {
 	return t.e.job.Progress
 }
 
-// Note sets the status text shown with the job.
-func (t *Task) Note(text string) {
+// SetNote sets the status text shown with the job.
+func (t *Task) SetNote(text string) {
 	t.r.mu.Lock()
 	defer t.r.mu.Unlock()
 	t.e.job.Note = truncateText(text)
 }
 
-// AddInterim shows work in the job's progress before the next Step counts it. It is not saved.
+// AddInterim shows work in the job's progress before the next Advance counts it. It is not saved.
 func (t *Task) AddInterim(items, bytes int64) {
 	t.r.mu.Lock()
 	defer t.r.mu.Unlock()
@@ -146,9 +146,9 @@ func (t *Task) AddInterim(items, bytes int64) {
 	t.e.meter.add(t.r.o.Clock.Now(), bytes)
 }
 
-// Step adds the work done since the last Step and sets the resume position, which it saves at most every
-// 5 seconds. It returns an error if ctx has ended.
-func (t *Task) Step(ctx context.Context, cursor []byte, items, bytes int64) error {
+// Advance adds the work done since the last Advance and sets the resume position, which it saves at most every 5
+// seconds. It returns an error if ctx has ended.
+func (t *Task) Advance(ctx context.Context, cursor []byte, items, bytes int64) error {
 	if t.r.recordProgress(t.e, cursor, items, bytes) {
 		if err := t.r.save(ctx, t.e); err != nil && ctx.Err() == nil {
 			return err

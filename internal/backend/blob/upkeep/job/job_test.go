@@ -95,7 +95,7 @@ func (g *rig) open(running int) {
 	}
 	count := func(ctx context.Context, t *job.Task) error {
 		n := len(t.Cursor())
-		t.Total(int64(len(t.Args()[0])), 0)
+		t.SetTotal(int64(len(t.Args()[0])), 0)
 		for n < len(t.Args()[0]) {
 			select {
 			case <-g.tokens:
@@ -108,7 +108,7 @@ func (g *rig) open(running int) {
 			if t.Args()[0] == "long" {
 				<-g.tokens
 			}
-			if err := t.Step(ctx, make([]byte, n), 1, 100); err != nil {
+			if err := t.Advance(ctx, make([]byte, n), 1, 100); err != nil {
 				return err
 			}
 		}
@@ -124,9 +124,9 @@ func (g *rig) open(running int) {
 		return []string{strings.ToLower(args[0])}, nil
 	}
 	var err error
-	g.r, err = job.New(job.Options{Store: g.store, Running: running, History: 3, Clock: clocktest.NoTimers(g.clock), Kinds: []job.Kind{
-		{Name: "count", Check: check, Run: count}, {Name: "other", Check: check, Run: count}, {Name: "rush", Check: check, Urgent: true, Run: count},
-		{Name: "late", Check: check, Run: count, After: []string{"count", "rush"}},
+	g.r, err = job.New(job.Options{Store: g.store, MaxRunning: running, MaxHistory: 3, Clock: clocktest.NoTimers(g.clock), Kinds: []job.Kind{
+		{Name: "count", CheckArgs: check, Run: count}, {Name: "other", CheckArgs: check, Run: count}, {Name: "rush", CheckArgs: check, Urgent: true, Run: count},
+		{Name: "late", CheckArgs: check, Run: count, YieldsTo: []string{"count", "rush"}},
 	}})
 	if err != nil {
 		g.t.Fatal(err)

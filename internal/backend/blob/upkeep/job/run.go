@@ -67,7 +67,7 @@ func (r *Runner) dispatch(ctx context.Context, wg *sync.WaitGroup) {
 			continue
 		}
 		if !k.Urgent {
-			if nonUrgent >= r.o.Running {
+			if nonUrgent >= r.o.MaxRunning {
 				continue
 			}
 			nonUrgent++
@@ -77,15 +77,15 @@ func (r *Runner) dispatch(ctx context.Context, wg *sync.WaitGroup) {
 	}
 }
 
-// blockedBy returns the oldest queued or running job that takes precedence over e (see Kind.After), or nil. REQUIRES:
+// blockedBy returns the oldest queued or running job that takes precedence over e (see Kind.YieldsTo), or nil. REQUIRES:
 // mu is held.
 func (r *Runner) blockedBy(e *entry) (first *entry) {
 	k := r.kinds[e.job.Kind]
-	if k == nil || len(k.After) == 0 {
+	if k == nil || len(k.YieldsTo) == 0 {
 		return nil
 	}
 	for _, o := range r.jobs {
-		if waits := o.job.State == Queued || o.job.State == Running; waits && slices.Contains(k.After, o.job.Kind) && (first == nil || o.job.ID < first.job.ID) {
+		if waits := o.job.State == Queued || o.job.State == Running; waits && slices.Contains(k.YieldsTo, o.job.Kind) && (first == nil || o.job.ID < first.job.ID) {
 			first = o
 		}
 	}
@@ -187,7 +187,7 @@ func (r *Runner) save(ctx context.Context, e *entry) error {
 	return r.o.Store.PutSetting(ctx, recordName(j.ID), encodeJob(&j))
 }
 
-// pruneHistory deletes the oldest ended jobs beyond Options.History.
+// pruneHistory deletes the oldest ended jobs beyond Options.MaxHistory.
 func (r *Runner) pruneHistory(ctx context.Context) {
 	r.mu.Lock()
 	var ended []*entry
@@ -199,7 +199,7 @@ func (r *Runner) pruneHistory(ctx context.Context) {
 	slices.SortFunc(ended, func(a, b *entry) int {
 		return cmp.Or(a.job.Ended.Compare(b.job.Ended), cmp.Compare(a.job.ID, b.job.ID))
 	})
-	ended = ended[:max(0, len(ended)-r.o.History)]
+	ended = ended[:max(0, len(ended)-r.o.MaxHistory)]
 	for _, e := range ended {
 		delete(r.jobs, e.job.ID)
 	}

@@ -42,8 +42,8 @@ type Options struct {
 	Store Store
 	Kinds []Kind
 
-	Running int // concurrent jobs, not counting urgent ones; 2
-	History int // ended jobs that are remembered; 100
+	MaxRunning int // concurrent jobs, not counting urgent ones; 2
+	MaxHistory int // ended jobs that are remembered; 100
 
 	Clock clock.Clock  // clock.Real
 	Log   *slog.Logger // discards
@@ -74,7 +74,7 @@ type entry struct {
 	restart   bool                    // the running job must start from the beginning
 	saved     time.Time
 	meter     rateMeter
-	interim   Progress // since the last Step
+	interim   Progress // since the last Advance
 }
 
 // errStopped is the cancellation cause of a job that is paused, cancelled, preempted or restarted.
@@ -85,7 +85,7 @@ func New(o Options) (*Runner, error) {
 	if o.Store == nil || len(o.Kinds) == 0 {
 		return nil, fsapi.Errorf(fsapi.Invalid, "job: Store and Kinds must be given")
 	}
-	o.Running, o.History = cmp.Or(o.Running, 2), cmp.Or(o.History, 100)
+	o.MaxRunning, o.MaxHistory = cmp.Or(o.MaxRunning, 2), cmp.Or(o.MaxHistory, 100)
 	o.Clock = cmp.Or(o.Clock, clock.Real)
 	o.Log = cmp.Or(o.Log, slog.New(slog.DiscardHandler))
 	r := &Runner{o: o, kinds: make(map[string]*Kind), kick: make(chan struct{}, 1), jobs: make(map[uint64]*entry)}

@@ -11,11 +11,11 @@ import (
 	"github.com/strakefs/strake/internal/door/httpdoor"
 )
 
-// ForMembers opens the endpoint to every signed-in user; its role then applies only to tokens. The handler must limit a
-// member to their own resources: see UserOf, TargetUser and PrincipalOf. A member's request is never forwarded to
-// another metadata group, and the reply to a change waits until all nodes have it.
-func (e Endpoint) ForMembers() Endpoint {
-	e.forMembers = true
+// AllowUsers opens the endpoint to every signed-in user; its role then applies only to tokens. The handler must limit
+// non-administrators to their own resources: see UserOf, TargetUser and PrincipalOf. Their requests are never forwarded
+// to another metadata group, and the reply to a change waits until all nodes have it.
+func (e Endpoint) AllowUsers() Endpoint {
+	e.allowUsers = true
 	return e
 }
 
@@ -26,8 +26,8 @@ func UserOf(ctx context.Context) *iam.Identity { return callerOf(ctx).user }
 // IsAdmin reports whether the caller is an administrator.
 func IsAdmin(ctx context.Context) bool { return callerOf(ctx).grant.Administers() }
 
-// IsMember reports whether the caller is a user who is not an administrator.
-func IsMember(ctx context.Context) bool { return callerOf(ctx).grant.User != nil }
+// IsNonAdminUser reports whether the caller is a user who is not an administrator.
+func IsNonAdminUser(ctx context.Context) bool { return callerOf(ctx).grant.User != nil }
 
 // TargetUser returns the user that a request applies to: named, or the caller if named is empty. It returns
 // fsapi.Access if a non-administrator names another user, and fsapi.Invalid if a token names none.

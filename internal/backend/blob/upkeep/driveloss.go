@@ -7,16 +7,16 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// GiveUp removes a drive from the records of the segments that are unreadable without it, and returns their number and
+// AcceptDriveLoss removes a drive from the records of the segments that are unreadable without it, and returns their number and
 // live bytes. That data is lost, unless the drive is added again: its parts are then adopted as pending copies.
-func (u *copyManager) GiveUp(ctx context.Context, id fsapi.DriveID) (segments int, bytes int64, err error) {
-	return u.unrecordDrive(ctx, id, func(s *meta.SegmentUse) bool { return u.tolerance(&s.Segment, id) < 0 })
+func (u *copyManager) AcceptDriveLoss(ctx context.Context, id fsapi.DriveID) (segments int, bytes int64, err error) {
+	return u.unrecordDrive(ctx, id, func(s *meta.SegmentUse) bool { return u.diskTolerance(&s.Segment, id) < 0 })
 }
 
-// ReleaseDead removes a retired drive from the records of segments without live data. No job rebuilds those, so they
+// UnrecordDeadParts removes a retired drive from the records of segments without live data. No job rebuilds those, so they
 // would reference the drive until GC deletes them, which GC cannot do without the drive.
-func (u *copyManager) ReleaseDead(ctx context.Context, id fsapi.DriveID) error {
-	_, _, err := u.unrecordDrive(ctx, id, func(s *meta.SegmentUse) bool { return s.Live == 0 })
+func (u *copyManager) UnrecordDeadParts(ctx context.Context, id fsapi.DriveID) error {
+	_, _, err := u.unrecordDrive(ctx, id, func(s *meta.SegmentUse) bool { return s.LiveBytes == 0 })
 	return err
 }
 
@@ -35,15 +35,15 @@ func (u *copyManager) unrecordDrive(ctx context.Context, id fsapi.DriveID, match
 	}
 	for _, s := range list {
 		_, err := u.o.Meta.ChangeSegment(ctx, s.ID, func(seg *fsapi.Segment) error {
-			seg.Copies = fsapi.Left(seg.Copies, func(d fsapi.DriveID) bool { return d == id })
+			seg.Copies = fsapi.SurvivingCopies(seg.Copies, func(d fsapi.DriveID) bool { return d == id })
 			return nil
 		})
 		if err := ignoreNotExist(err); err != nil {
 			return segments, bytes, err
 		}
-		u.o.Store.Forget(s.ID)
+		u.o.Store.InvalidateLocation(s.ID)
 		segments++
-		bytes += s.Live
+		bytes += s.LiveBytes
 	}
 	return segments, bytes, u.o.Meta.Sync(ctx)
 }

@@ -24,29 +24,29 @@ type versionName struct {
 // pinKeyVersion selects the batch's key version and registers it until the batch ends. Both happen under one lock, so
 // that OldKeysIdle misses no batch.
 func (b *Batch) pinKeyVersion() error {
-	v := &b.st.versions
+	v := &b.store.versions
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	var err error
-	if b.version, b.cipher, err = b.st.o.Keys.Current(b.vol); err != nil {
+	if b.keyVersion, b.cipher, err = b.store.o.Keys.Current(b.vol); err != nil {
 		return err
 	}
-	v.open[versionName{b.vol, b.version}]++
+	v.open[versionName{b.vol, b.keyVersion}]++
 	b.keyPinned = true
 	return nil
 }
 
 // unpinKeyVersion undoes pinKeyVersion. It is idempotent.
 func (b *Batch) unpinKeyVersion() {
-	v := &b.st.versions
+	v := &b.store.versions
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if !b.keyPinned {
 		return
 	}
 	b.keyPinned = false
-	n := versionName{b.vol, b.version}
-	v.last[n] = b.st.o.Clock.Now()
+	n := versionName{b.vol, b.keyVersion}
+	v.last[n] = b.store.o.Clock.Now()
 	if v.open[n]--; v.open[n] == 0 {
 		delete(v.open, n)
 	}
@@ -70,8 +70,8 @@ func (s *Store) OldKeysIdle(vol fsapi.VolumeID, v fsapi.KeyVersion) (since time.
 	return since, true
 }
 
-// FrameVersion returns the key version of a frame, or 0 if it is not encrypted. It returns fsapi.Corrupt for a bad header.
-func FrameVersion(sealed []byte) (fsapi.KeyVersion, error) {
+// FrameKeyVersion returns the key version of a frame, or 0 if it is not encrypted. It returns fsapi.Corrupt for a bad header.
+func FrameKeyVersion(sealed []byte) (fsapi.KeyVersion, error) {
 	h, err := frame.Parse(sealed)
 	return h.Key, err
 }

@@ -6,23 +6,23 @@ import (
 	"github.com/strakefs/strake/internal/transport/wire/checksum"
 )
 
-// readPlain is a fast path for parsing typical records, several times faster than encoding/json: a listing parses one
+// parseFast is a fast path for parsing typical records, several times faster than encoding/json: a listing parses one
 // per key. It accepts only the common fields, in their written order, with unescaped ASCII strings. For anything else
 // it returns false, and r must be discarded.
-func (r *Record) readPlain(text string) bool {
+func (r *Record) parseFast(text string) bool {
 	p := plainJSON(text)
 	if !p.readString(`{"etag":`, &r.ETag) {
 		return false
 	}
-	p.readString(`,"type":`, &r.Type)
+	p.readString(`,"type":`, &r.ContentType)
 	if p.skip(`,"meta":`) {
-		r.Meta = map[string]string{}
+		r.UserMeta = map[string]string{}
 		for before := "{"; before == "{" || !p.skip("}"); before = "," {
 			var name, value string
 			if !p.readString(before, &name) || !p.readString(":", &value) {
 				return false
 			}
-			r.Meta[name] = value
+			r.UserMeta[name] = value
 		}
 	}
 	p.readString(`,"class":`, &r.Class)
@@ -32,13 +32,13 @@ func (r *Record) readPlain(text string) bool {
 		if !p.readString(`,"value":`, &value) {
 			return false
 		}
-		r.Sum = &Checksum{Kind: checksum.Algorithm(kind), Value: value, Whole: p.skip(`,"whole":true`)}
+		r.Sum = &Checksum{Algorithm: checksum.Algorithm(kind), Value: value, FullObject: p.skip(`,"whole":true`)}
 		if !p.skip("}") {
 			return false
 		}
 	}
 	p.readString(`,"version":`, &r.Version)
-	p.readString(`,"origin":`, &r.Origin)
+	p.readString(`,"origin":`, &r.OriginHash)
 	return p == "}"
 }
 

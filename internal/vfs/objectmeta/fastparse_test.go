@@ -6,14 +6,14 @@ import (
 	"testing"
 )
 
-// FuzzPlainRecord: what readPlain takes, it reads as encoding/json does.
+// FuzzPlainRecord: what parseFast takes, it reads as encoding/json does.
 func FuzzPlainRecord(f *testing.F) {
 	for _, r := range []Record{
 		{ETag: "e"},
-		{ETag: "e", Type: "text/plain", Meta: map[string]string{"a": "1", "b": ""}, Class: "C", SSE: "AES256", Sum: &Checksum{"CRC32", "AA==", true}, Version: "v"},
+		{ETag: "e", ContentType: "text/plain", UserMeta: map[string]string{"a": "1", "b": ""}, Class: "C", SSE: "AES256", Sum: &Checksum{"CRC32", "AA==", true}, Version: "v"},
 	} {
 		text, err := r.JSON()
-		if err != nil || !new(Record).readPlain(string(text)) {
+		if err != nil || !new(Record).parseFast(string(text)) {
 			f.Fatalf("%s is not read as a plain record: %v", text, err)
 		}
 		f.Add(string(text))
@@ -26,7 +26,7 @@ func FuzzPlainRecord(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, text string) {
 		var got, want Record
-		if !got.readPlain(text) {
+		if !got.parseFast(text) {
 			return
 		}
 		if err := json.Unmarshal([]byte(text), &want); err != nil || !reflect.DeepEqual(got, want) {

@@ -14,7 +14,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// blobKind distinguishes checkpoints from groups. The numbers are stored.
+// blobKind distinguishes checkpoints (all keys at one batch) from groups (consecutive batches). The numbers are stored.
 type blobKind uint8
 
 const (

@@ -6,7 +6,9 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// StagedData refers to written bytes that are still in another node's staging buffer. Safe for concurrent use.
+// StagedData refers to written bytes that are still in the memory of the client's node, in its staging buffer. With the
+// types in this file, a node moves file data straight to and from the drives, and the leader handles only the metadata,
+// as in pNFS. Safe for concurrent use.
 type StagedData interface {
 	// ReadAt fills p with the bytes from off. It returns fsapi.Lost only if they are gone for good, and
 	// ErrSessionEnding or ErrServerStopping if the client may still resend them. After Done it fails promptly.
@@ -33,10 +35,10 @@ func (p *StagedWrite) End() int64 { return p.Off + p.N }
 
 // StagedRange is a part of a StagedWrite that no later write has overwritten.
 type StagedRange struct {
-	Ino    fsapi.Ino
-	Off, N int64 // in the file
-	Skip   int64 // where it begins in Bytes
-	Bytes  StagedData
+	Ino     fsapi.Ino
+	Off, N  int64 // in the file
+	DataOff int64 // offset of the range in Bytes
+	Bytes   StagedData
 }
 
 // End returns the offset after the range.
@@ -51,21 +53,21 @@ type LocateRequest struct {
 // Layout maps a range of a file to extents, segments and drives, like a layout of pNFS. Gaps between extents read as zeros.
 type Layout struct {
 	Volume  fsapi.VolumeID
-	N       int64 // length of the range, up to the end of file
+	N       int64 // bytes in the range, up to the end of file
 	Extents []fsapi.Extent
-	// Ahead are some extents of the range that is to be read next. They may be outdated by then, and are good
+	// ReadAhead are some extents of the range that is to be read next. They may be outdated by then, and are good
 	// only for loading chunks.
-	Ahead    []fsapi.Extent
-	Segments []SegmentLocation // of all extents, each once
-	Drives   []DriveLocation   // of all segments, each once
-	Keys     uint64            // generation of a keyring that opens them
+	ReadAhead         []fsapi.Extent
+	Segments          []SegmentLocation // of all extents, each once
+	Drives            []DriveLocation   // of all segments, each once
+	KeyringGeneration uint64            // of a keyring that can decrypt the extents
 }
 
 // SegmentLocation lists the copies of a segment that nodes can read.
 type SegmentLocation struct {
 	ID     fsapi.SegmentID
 	Size   int64 // bytes
-	Copies []fsapi.CopyPlace
+	Copies []fsapi.Placement
 }
 
 // DriveLocation names the node that serves a drive.

@@ -12,10 +12,10 @@ import (
 )
 
 // leaderConn serves the drive calls on one connection from a leader. Mutations run inside the drive's fence, so a
-// deposed leader cannot change it (D7). Safe for concurrent use.
+// deposed leader cannot change it (fencing, D7). Safe for concurrent use.
 type leaderConn struct {
 	writerTable
-	l *Server
+	server *Server
 }
 
 var _ rpc.Handler = (*leaderConn)(nil)
@@ -31,18 +31,18 @@ type operation struct {
 
 // operations are the calls of open drives.
 var operations = map[uint16]operation{
-	opCreate:          {true, (*leaderConn).create},
-	opWrite:           {false, (*leaderConn).write}, // invisible until the commit, which is fenced
-	opCommit:          {true, (*leaderConn).commit},
-	opAbort:           {false, (*leaderConn).abort},
-	opRead:            {false, (*leaderConn).read},
-	opStat:            {false, (*leaderConn).stat},
-	opBlobs:           {false, (*leaderConn).listBlobs},
-	opDelete:          {true, (*leaderConn).delete},
-	opCapacity:        {false, (*leaderConn).capacity},
-	opReplace:         {true, (*leaderConn).replace},
-	opCheckOwner:      {true, (*leaderConn).checkOwner},
-	opAcknowledgeRisk: {true, (*leaderConn).acknowledgeRisk},
+	opCreate:             {true, (*leaderConn).create},
+	opWrite:              {false, (*leaderConn).write}, // invisible until the commit, which is fenced
+	opCommit:             {true, (*leaderConn).commit},
+	opAbort:              {false, (*leaderConn).abort},
+	opRead:               {false, (*leaderConn).read},
+	opStat:               {false, (*leaderConn).stat},
+	opListBlobs:          {false, (*leaderConn).listBlobs},
+	opDelete:             {true, (*leaderConn).delete},
+	opCapacity:           {false, (*leaderConn).capacity},
+	opReplace:            {true, (*leaderConn).replace},
+	opCheckOwner:         {true, (*leaderConn).checkOwner},
+	opAcknowledgeUnclean: {true, (*leaderConn).acknowledgeUnclean},
 
 	opReadTicket:  {true, (*leaderConn).issueTicket},
 	opWriteTicket: {true, (*leaderConn).issueTicket},
@@ -55,7 +55,7 @@ func (s *leaderConn) Call(ctx context.Context, c *rpc.Call) (rpc.Reply, error) {
 	if err := decode(c.Head, &q); err != nil {
 		return rpc.Reply{}, err
 	}
-	a, data, err := s.dispatch(withClass(ctx, q.Class), &q, c)
+	a, data, err := s.dispatch(withClass(ctx, q.IOClass), &q, c)
 	if err != nil || a == nil {
 		return rpc.Reply{Data: data}, err
 	}
@@ -64,10 +64,10 @@ func (s *leaderConn) Call(ctx context.Context, c *rpc.Call) (rpc.Reply, error) {
 }
 
 func (s *leaderConn) dispatch(ctx context.Context, q *request, c *rpc.Call) (*response, []byte, error) {
-	if c.Op == opList {
-		return &response{Offers: s.l.Offers()}, nil, nil
+	if c.Op == opListDrives {
+		return &response{Offers: s.server.Offers()}, nil, nil
 	}
-	d, offer, err := s.l.findDrive(q.Drive)
+	d, offer, err := s.server.findDrive(q.Drive)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -75,21 +75,21 @@ func (s *leaderConn) dispatch(ctx context.Context, q *request, c *rpc.Call) (*re
 		return s.inspect(ctx, offer, q, c)
 	}
 	switch c.Op {
-	case opOwner:
-		owner, err := s.l.ownerRecord(offer)
+	case opReadOwner:
+		owner, err := s.server.ownerRecord(offer)
 		return &response{Owner: owner, Idle: d.idleTime()}, nil, err
-	case opHighest:
+	case opHighestTerm:
 		return &response{Term: d.fence.highestTerm()}, nil, nil
-	case opPermit:
-		a, err := s.l.issuePermit(d, q)
+	case opIssuePermit:
+		a, err := s.server.issuePermit(d, q)
 		return a, nil, err
 	case opAttach:
-		a, err := s.l.attach(d, offer, q)
+		a, err := s.server.attach(d, offer, q)
 		return a, nil, err
 	case opRelease:
-		return nil, nil, s.l.release(d, offer, q)
+		return nil, nil, s.server.release(d, offer, q)
 	}
-	open, err := d.resolveHandle(q.Open)
+	open, err := d.resolveHandle(q.Token)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -101,7 +101,7 @@ func (s *leaderConn) dispatch(ctx context.Context, q *request, c *rpc.Call) (*re
 		return nil, nil, fsapi.Errorf(fsapi.NotSupported, "this node has an older version of strake, which does not know call %d: install the same on all nodes", c.Op)
 	}
 	if op.fenced {
-		leave, err := d.fence.enter(q.Term)
+		leave, err := d.fence.beginMutation(q.Term)
 		if err != nil {
 			return nil, nil, err
 		}
@@ -116,10 +116,10 @@ func (s *leaderConn) dispatch(ctx context.Context, q *request, c *rpc.Call) (*re
 
 // inspect serves a read-only call without a handle, whoever has the drive open.
 func (s *leaderConn) inspect(ctx context.Context, o Offer, q *request, c *rpc.Call) (*response, []byte, error) {
-	if c.Op != opRead && c.Op != opStat && c.Op != opBlobs && c.Op != opCapacity {
+	if c.Op != opRead && c.Op != opStat && c.Op != opListBlobs && c.Op != opCapacity {
 		return nil, nil, fsapi.Errorf(fsapi.ReadOnly, "drive %s is open read-only here", o.Name)
 	}
-	d, err := dir.Open(dir.Options{FS: s.l.o.FS, Path: o.Path, Expect: o.ID, Name: o.Name, ReadOnly: true, Clock: s.l.o.Clock})
+	d, err := dir.Open(dir.Options{FS: s.server.o.FS, Path: o.Path, Expect: o.ID, Name: o.Name, ReadOnly: true, Clock: s.server.o.Clock})
 	if errors.Is(err, fsapi.NotExist) {
 		err = fsapi.Errorf(fsapi.NoDevice, "%v", err) // not wrapped: no blob is missing
 	}
@@ -196,7 +196,7 @@ func (s *leaderConn) checkOwner(ctx context.Context, d *dir.Drive, _ *request, _
 	return nil, nil, d.CheckOwner(ctx)
 }
 
-func (s *leaderConn) acknowledgeRisk(_ context.Context, d *dir.Drive, _ *request, _ *rpc.Call) (*response, []byte, error) {
-	d.AcknowledgeRisk()
+func (s *leaderConn) acknowledgeUnclean(_ context.Context, d *dir.Drive, _ *request, _ *rpc.Call) (*response, []byte, error) {
+	d.AcknowledgeUnclean()
 	return nil, nil, nil
 }

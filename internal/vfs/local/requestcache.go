@@ -15,18 +15,19 @@ import (
 )
 
 // This file is a persistent duplicate request cache. A client such as NFS may retransmit a change, even to another node
-// or after a failover. The call's last transaction stores its fsapi.Request (from fsapi.Call.Record), so the change and
+// or after a failover. The call's last transaction stores its fsapi.RequestID (from fsapi.Call.Record), so the change and
 // its record are atomic. All records are loaded at first use, so checking a new request reads nothing.
 
-// How long a request is remembered. Those stored by an earlier server expire requestTTL after this one starts.
+// How long a request is remembered. Those stored by an earlier server expire requestTTL after this one starts. A slot,
+// as in NFSv4.1, holds only its latest request; NFSv3 requests are slotless.
 const (
 	requestTTL = time.Hour
 	// slotlessTTL is short because only the ID identifies such a request, and a restarted client may reuse it.
 	slotlessTTL = 5 * time.Minute
 )
 
-// requests executes each fsapi.Request of a volume at most once. Safe for concurrent use.
-type requests struct {
+// requestCache executes each fsapi.RequestID of a volume at most once. Safe for concurrent use.
+type requestCache struct {
 	*volume
 	names     *namespace
 	start     time.Time
@@ -48,18 +49,18 @@ type storedRequest struct {
 	expires time.Time
 }
 
-func (rs *requests) listOf(r *fsapi.RequestRecord) *list.List {
+func (rs *requestCache) listOf(r *fsapi.RequestRecord) *list.List {
 	if r.Slot == r.ID {
 		return &rs.slotless
 	}
 	return &rs.slotted
 }
 
-// needsDedup reports whether a call carries a request identity and has not passed through runOnce yet.
-func needsDedup(c *fsapi.Cred) bool { return c.Call.Request.ID != "" }
+// hasRequestID reports whether a call carries a request identity and has not passed through runOnce yet.
+func hasRequestID(c *fsapi.Cred) bool { return c.Call.Request.ID != "" }
 
-// Replay implements vfs.FS.
-func (fs *FS) Replay(ctx context.Context, r fsapi.Request) (fsapi.Attr, error) {
+// CachedResult implements vfs.FS.
+func (fs *FS) CachedResult(ctx context.Context, r fsapi.RequestID) (fsapi.Attr, error) {
 	if r.ID == "" {
 		return fsapi.Attr{}, vfs.ErrNotExecuted
 	}
@@ -68,10 +69,10 @@ func (fs *FS) Replay(ctx context.Context, r fsapi.Request) (fsapi.Attr, error) {
 
 // runOnce calls change with credentials that carry the record of c's request. For a duplicate it replays the reply instead.
 // A nil change only asks for that reply. ino and typ are as in fsapi.RequestRecord.
-func (rs *requests) runOnce(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, typ fsapi.FileType, change func(*fsapi.Cred) (fsapi.Attr, error)) (fsapi.Attr, error) {
+func (rs *requestCache) runOnce(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, typ fsapi.FileType, change func(*fsapi.Cred) (fsapi.Attr, error)) (fsapi.Attr, error) {
 	q := c.Call.Request
-	if len(q.Slot) > fsapi.MaxRequestName || len(q.ID) > fsapi.MaxRequestName {
-		return fsapi.Attr{}, fsapi.Errorf(fsapi.Invalid, "the slot and the id of a request may have %d bytes each", fsapi.MaxRequestName)
+	if len(q.Slot) > fsapi.MaxRequestIDLen || len(q.ID) > fsapi.MaxRequestIDLen {
+		return fsapi.Attr{}, fsapi.Errorf(fsapi.Invalid, "the slot and the id of a request may have %d bytes each", fsapi.MaxRequestIDLen)
 	}
 	slot := cmp.Or(q.Slot, q.ID)
 	unlock, err := rs.slotLocks.LockContext(ctx, slot)
@@ -97,12 +98,12 @@ func (rs *requests) runOnce(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, t
 		r.expires = r.expires.Add(slotlessTTL - requestTTL)
 	}
 	defer rs.releaseIndex(r, old)
-	by := *c
-	by.Call.Request, by.Call.Record = fsapi.Request{}, &r.RequestRecord
-	a, err := change(&by)
+	cred := *c
+	cred.Call.Request, cred.Call.Record = fsapi.RequestID{}, &r.RequestRecord
+	a, err := change(&cred)
 	if err == nil && r.At.IsZero() && !rs.readOnly() { // no transaction of the call has stored it
 		_, err = rs.updateShared(func(tx *meta.Tx) error {
-			tx.SetCaller(&by)
+			tx.SetCaller(&cred)
 			return nil
 		})
 	}
@@ -110,17 +111,17 @@ func (rs *requests) runOnce(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, t
 }
 
 // runOnceNoAttr is runOnce for a change that returns no attributes.
-func (rs *requests) runOnceNoAttr(ctx context.Context, c *fsapi.Cred, change func(*fsapi.Cred) error) error {
+func (rs *requestCache) runOnceNoAttr(ctx context.Context, c *fsapi.Cred, change func(*fsapi.Cred) error) error {
 	_, err := rs.runOnce(ctx, c, 0, 0, func(c *fsapi.Cred) (fsapi.Attr, error) { return fsapi.Attr{}, change(c) })
 	return err
 }
 
 // replayReply returns the reply to a duplicate. It syncs the log first, because the original call may have ended before that.
-func (rs *requests) replayReply(ctx context.Context, r *fsapi.RequestRecord) (fsapi.Attr, error) {
+func (rs *requestCache) replayReply(ctx context.Context, r *fsapi.RequestRecord) (fsapi.Attr, error) {
 	if err := rs.o.Meta.Sync(ctx); err != nil || r.Ino == 0 {
 		return fsapi.Attr{}, err
 	}
-	n, err := rs.names.recallAndGet(ctx, r.Ino)
+	n, err := rs.names.recallLeaseAndPin(ctx, r.Ino)
 	if k := fsapi.KindOf(err); k == fsapi.Stale || k == fsapi.NotExist {
 		return fsapi.Attr{Ino: r.Ino, Type: cmp.Or(r.Type, fsapi.TypeRegular)}, nil
 	}
@@ -132,7 +133,7 @@ func (rs *requests) replayReply(ctx context.Context, r *fsapi.RequestRecord) (fs
 }
 
 // lastInSlot returns the stored request of a slot, or nil.
-func (rs *requests) lastInSlot(slot string) (*storedRequest, error) {
+func (rs *requestCache) lastInSlot(slot string) (*storedRequest, error) {
 	if rs.closed.Load() {
 		return nil, rs.errClosed()
 	}
@@ -148,7 +149,7 @@ func (rs *requests) lastInSlot(slot string) (*storedRequest, error) {
 }
 
 // loadLocked reads the stored requests on first use. REQUIRES rs.mu.
-func (rs *requests) loadLocked() error {
+func (rs *requestCache) loadLocked() error {
 	if rs.bySlot != nil {
 		return nil
 	}
@@ -177,7 +178,7 @@ func (rs *requests) loadLocked() error {
 
 // reserveIndex reserves a record index for a slot's next request, until releaseIndex. old is the record that it will
 // overwrite, or nil.
-func (rs *requests) reserveIndex(slot string) (old *storedRequest, index uint32, err error) {
+func (rs *requestCache) reserveIndex(slot string) (old *storedRequest, index uint32, err error) {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
 	e := rs.bySlot[slot]
@@ -201,7 +202,7 @@ func (rs *requests) reserveIndex(slot string) (old *storedRequest, index uint32,
 }
 
 // removeLocked removes a request from memory. The caller then owns its index. REQUIRES rs.mu.
-func (rs *requests) removeLocked(e *list.Element) *storedRequest {
+func (rs *requestCache) removeLocked(e *list.Element) *storedRequest {
 	r := e.Value.(*storedRequest)
 	rs.listOf(&r.RequestRecord).Remove(e)
 	if rs.bySlot[r.Slot] == e {
@@ -211,7 +212,7 @@ func (rs *requests) removeLocked(e *list.Element) *storedRequest {
 }
 
 // releaseIndex ends a reservation. It caches r if the call stored it, and otherwise puts old back.
-func (rs *requests) releaseIndex(r, old *storedRequest) {
+func (rs *requestCache) releaseIndex(r, old *storedRequest) {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
 	switch {
@@ -227,8 +228,8 @@ func (rs *requests) releaseIndex(r, old *storedRequest) {
 	}
 }
 
-// deleteExpired deletes the requests that have expired (D20).
-func (rs *requests) deleteExpired() error {
+// deleteExpired deletes the requests that have expired (bounded growth, D20).
+func (rs *requestCache) deleteExpired() error {
 	expired, err := rs.takeExpired()
 	if err != nil || len(expired) == 0 {
 		return err
@@ -241,7 +242,7 @@ func (rs *requests) deleteExpired() error {
 }
 
 // takeExpired removes the expired requests from memory. The caller then owns their indexes.
-func (rs *requests) takeExpired() (indexes []uint32, err error) {
+func (rs *requestCache) takeExpired() (indexes []uint32, err error) {
 	now := rs.now()
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
@@ -265,17 +266,17 @@ func (rs *requests) takeExpired() (indexes []uint32, err error) {
 
 // ImportRequests durably stores the request records of a volume that moves here from another store
 // (meta.Store.RequestRecords). Call it before any client uses the volume.
-func ImportRequests(ctx context.Context, fs *FS, notes []meta.ReplayRecord) error {
+func ImportRequests(ctx context.Context, fs *FS, records []meta.ReplayRecord) error {
 	rs := &fs.requests
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
 	rs.bySlot, rs.start = nil, rs.now()
-	return rs.o.Meta.PutRequestRecords(ctx, rs.vol, notes)
+	return rs.o.Meta.PutRequestRecords(ctx, rs.vol, records)
 }
 
 // withoutRequest returns a copy of c for a transaction that is not the call's last, and so must not store its request.
 func withoutRequest(c *fsapi.Cred) *fsapi.Cred {
-	by := *c
-	by.Call.Record = nil
-	return &by
+	cred := *c
+	cred.Call.Record = nil
+	return &cred
 }

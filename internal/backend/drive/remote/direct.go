@@ -17,18 +17,18 @@ type directDrive struct {
 	readOnlyDrive
 	node   Node
 	info   drive.Info
-	p      Permit
+	permit Permit
 	usePut bool // small blobs are sent by opPut
 }
 
-// Push returns a drive of another node on which p allows creating blobs, through Server.DirectHandler.
-func Push(n Node, info drive.Info, p Permit) drive.Drive {
-	return &directDrive{node: n, info: info, p: p, usePut: true}
+// DirectWriter returns a drive of another node on which p allows creating blobs, through Server.DirectHandler.
+func DirectWriter(n Node, info drive.Info, p Permit) drive.Drive {
+	return &directDrive{node: n, info: info, permit: p, usePut: true}
 }
 
-// Pull returns a drive of another node for reads of at most rpc.MaxData bytes, through Server.DirectHandler. They use
+// DirectReader returns a drive of another node for reads of at most rpc.MaxData bytes, through Server.DirectHandler. They use
 // the control connection, so that they do not queue behind this node's uploads.
-func Pull(n Node, info drive.Info) drive.Drive { return &directDrive{node: n, info: info} }
+func DirectReader(n Node, info drive.Info) drive.Drive { return &directDrive{node: n, info: info} }
 
 // Info implements drive.Drive.
 func (d *directDrive) Info() drive.Info { return d.info }
@@ -39,7 +39,7 @@ func (d *directDrive) ReadAt(ctx context.Context, name string, off int64, p []by
 	if err != nil {
 		return 0, err
 	}
-	_, n, err := roundTrip(ctx, c, opPull, &request{Drive: d.info.ID, Class: classOf(ctx), Name: name, Off: off, Size: int64(len(p))}, nil, p)
+	_, n, err := roundTrip(ctx, c, opDirectRead, &request{Drive: d.info.ID, IOClass: classOf(ctx), Name: name, Off: off, Size: int64(len(p))}, nil, p)
 	if err == nil && n < len(p) {
 		err = io.EOF
 	}
@@ -52,7 +52,7 @@ func (d *directDrive) Create(ctx context.Context, name string, size int64) (driv
 	if err != nil {
 		return nil, err
 	}
-	w := &pushWriter{ctx: ctx, client: c, q: request{Drive: d.p.Drive, Open: d.p.Number, Class: classOf(ctx), Name: name, Size: size}}
+	w := &directBlobWriter{ctx: ctx, client: c, q: request{Drive: d.permit.Drive, Token: d.permit.Token, IOClass: classOf(ctx), Name: name, Size: size}}
 	if !d.usePut {
 		if err := w.ensureCreated(); err != nil {
 			return nil, err
@@ -64,8 +64,8 @@ func (d *directDrive) Create(ctx context.Context, name string, size int64) (driv
 // maxPutBytes is the largest blob that is sent in one call. Each further call would queue behind other uploads.
 const maxPutBytes = 2 << 20
 
-// pushWriter writes a blob on another machine. It belongs to its connection.
-type pushWriter struct {
+// directBlobWriter writes a blob on another machine. It belongs to its connection.
+type directBlobWriter struct {
 	ctx      context.Context // of Create
 	client   *rpc.Client
 	q        request // common to all calls; Writer is 0 until opCreate has succeeded
@@ -73,14 +73,14 @@ type pushWriter struct {
 	done     bool
 }
 
-func (w *pushWriter) call(ctx context.Context, op uint16, data []byte) (a response, err error) {
+func (w *directBlobWriter) call(ctx context.Context, op uint16, data []byte) (a response, err error) {
 	a, _, err = roundTrip(ctx, w.client, op, &w.q, data, nil)
 	return a, mapUnreachable(err)
 }
 
 // Write implements io.Writer.
-func (w *pushWriter) Write(p []byte) (n int, err error) {
-	if w.q.Writer == 0 && len(w.buffered)+len(p) <= maxPutBytes {
+func (w *directBlobWriter) Write(p []byte) (n int, err error) {
+	if w.q.WriterID == 0 && len(w.buffered)+len(p) <= maxPutBytes {
 		w.buffered = append(w.buffered, p...)
 		return len(p), nil
 	}
@@ -94,8 +94,8 @@ func (w *pushWriter) Write(p []byte) (n int, err error) {
 }
 
 // ensureCreated creates the remote writer, once, and sends the buffered bytes.
-func (w *pushWriter) ensureCreated() error {
-	if w.q.Writer != 0 {
+func (w *directBlobWriter) ensureCreated() error {
+	if w.q.WriterID != 0 {
 		return nil
 	}
 	a, err := w.call(w.ctx, opCreate, nil)
@@ -103,11 +103,11 @@ func (w *pushWriter) ensureCreated() error {
 		return err
 	}
 	buffered := w.buffered
-	w.q.Writer, w.buffered = a.Writer, nil
+	w.q.WriterID, w.buffered = a.WriterID, nil
 	return w.sendData(buffered)
 }
 
-func (w *pushWriter) sendData(p []byte) error {
+func (w *directBlobWriter) sendData(p []byte) error {
 	for piece := range slices.Chunk(p, maxTransferBytes) {
 		if err := w.ctx.Err(); err != nil {
 			return fsapi.Wrap(fsapi.KindOf(err), err, "write "+w.q.Name)
@@ -120,16 +120,16 @@ func (w *pushWriter) sendData(p []byte) error {
 }
 
 // Commit implements drive.Writer.
-func (w *pushWriter) Commit(ctx context.Context) error {
+func (w *directBlobWriter) Commit(ctx context.Context) error {
 	if w.done {
 		return fsapi.Errorf(fsapi.Closed, "the writer has ended")
 	}
-	if w.q.Writer == 0 {
+	if w.q.WriterID == 0 {
 		_, err := w.call(ctx, opPut, w.buffered)
 		if errors.Is(err, fsapi.Unauthorized) { // an older release's reply to the unknown opPut
 			err = w.ensureCreated()
 		}
-		if err != nil || w.q.Writer == 0 {
+		if err != nil || w.q.WriterID == 0 {
 			w.Abort()
 			return err
 		}
@@ -140,8 +140,8 @@ func (w *pushWriter) Commit(ctx context.Context) error {
 }
 
 // Abort implements drive.Writer.
-func (w *pushWriter) Abort() {
-	if !w.done && w.q.Writer != 0 {
+func (w *directBlobWriter) Abort() {
+	if !w.done && w.q.WriterID != 0 {
 		_, _ = w.call(context.WithoutCancel(w.ctx), opAbort, nil) // if this fails, the server aborts on disconnect
 	}
 	w.done = true

@@ -54,7 +54,7 @@ func hashWithPrefetch(m hash.Hash, data []byte) {
 	}
 }
 
-// touch reads a byte of each cache line. It is not inlined, or the compiler would
+// touchCacheLines reads a byte of each cache line. It is not inlined, or the compiler would
 // remove the loads, whose result is unused.
 //
 //go:noinline

@@ -35,9 +35,9 @@ func (e *countdownEngine) Update(ctx context.Context, o kv.UpdateOptions, fn fun
 
 // request calls change as the superuser with a request, or only asks for its stored result.
 func (r *rig) request(slot, id string, replay bool, change func(*fsapi.Cred) (fsapi.Attr, error)) (fsapi.Attr, error) {
-	q := fsapi.Request{Slot: slot, ID: id}
+	q := fsapi.RequestID{Slot: slot, ID: id}
 	if replay {
-		return r.fs.Replay(r.ctx, q)
+		return r.fs.CachedResult(r.ctx, q)
 	}
 	return change(&fsapi.Cred{Call: fsapi.Call{Request: q}})
 }

@@ -12,15 +12,15 @@ func TestMarks(t *testing.T) {
 		t.Cleanup(func() { _ = e.Close() })
 		return e
 	}
-	view := func(e Engine, fn func(m Marker)) {
-		if err := e.View(t.Context(), func(r Reader) error { fn(r.(Marker)); return nil }); err != nil {
+	view := func(e Engine, fn func(m CacheValidator)) {
+		if err := e.View(t.Context(), func(r Reader) error { fn(r.(CacheValidator)); return nil }); err != nil {
 			t.Fatal(err)
 		}
 	}
 	e, group := open(), []byte("thirteen byte")
 	write := func() {
 		_, err := e.Update(t.Context(), UpdateOptions{}, func(tx Tx) error {
-			if _, ok := tx.(Marker).Mark(); ok {
+			if _, ok := tx.(CacheValidator).CacheToken(); ok {
 				t.Error("an Update has a mark")
 			}
 			tx.Delete([]byte("thirteen bytes and more"))
@@ -30,23 +30,23 @@ func TestMarks(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	var mark Mark
-	expect := func(when string, want bool) func(Marker) {
-		return func(m Marker) {
+	var mark CacheToken
+	expect := func(when string, want bool) func(CacheValidator) {
+		return func(m CacheValidator) {
 			if got := m.Unchanged(group, mark); got != want {
 				t.Errorf("%s: unchanged is %v", when, got)
 			}
 		}
 	}
-	take := func(m Marker) { mark, _ = m.Mark() }
+	take := func(m CacheValidator) { mark, _ = m.CacheToken() }
 	view(e, expect("without a mark", false))
 	view(e, take)
 	view(e, expect("at once", true))
 	view(open(), expect("in another engine", false))
 	write()
 	view(e, expect("after a write", false))
-	view(e, func(older Marker) {
-		older.Mark()
+	view(e, func(older CacheValidator) {
+		older.CacheToken()
 		write()
 		view(e, take)
 		expect("in an older view", false)(older)
