@@ -31,7 +31,7 @@ type StagedWrite struct {
 }
 
 // End returns the offset after the write.
-func (p *StagedWrite) End() int64 { return p.Off + p.N }
+func (w *StagedWrite) End() int64 { return w.Off + w.N }
 
 // StagedRange is a part of a StagedWrite that no later write has overwritten.
 type StagedRange struct {
@@ -42,7 +42,7 @@ type StagedRange struct {
 }
 
 // End returns the offset after the range.
-func (p *StagedRange) End() int64 { return p.Off + p.N }
+func (r *StagedRange) End() int64 { return r.Off + r.N }
 
 // LocateRequest asks where a range of a file is stored, for a node that reads the drives directly.
 type LocateRequest struct {

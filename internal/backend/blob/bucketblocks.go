@@ -52,32 +52,32 @@ func bucketBlockKey(id fsapi.SegmentID, block int64) cache.Key {
 }
 
 // borrow adds n bytes to the debt, unless that would exceed the prefetch budget or half the cache.
-func (k *bucketBlockCache) borrow(n int64) bool {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if k.debt+n > min(k.s.o.PrefetchBytes, k.s.o.CacheBytes/2) {
+func (bc *bucketBlockCache) borrow(n int64) bool {
+	bc.mu.Lock()
+	defer bc.mu.Unlock()
+	if bc.debt+n > min(bc.s.o.PrefetchBytes, bc.s.o.CacheBytes/2) {
 		return false
 	}
-	k.debt += n
+	bc.debt += n
 	return true
 }
 
 // repay takes n bytes off the debt.
-func (k *bucketBlockCache) repay(n int) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.debt = max(k.debt-int64(n), 0)
+func (bc *bucketBlockCache) repay(n int) {
+	bc.mu.Lock()
+	defer bc.mu.Unlock()
+	bc.debt = max(bc.debt-int64(n), 0)
 }
 
 // markTouched records a use of a block, and reports whether it was also used recently.
-func (k *bucketBlockCache) markTouched(key cache.Key) bool {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	before := k.recent[key]
-	if k.recent == nil || len(k.recent) >= maxRecentBlocks {
-		k.recent = map[cache.Key]bool{}
+func (bc *bucketBlockCache) markTouched(key cache.Key) bool {
+	bc.mu.Lock()
+	defer bc.mu.Unlock()
+	before := bc.recent[key]
+	if bc.recent == nil || len(bc.recent) >= maxRecentBlocks {
+		bc.recent = map[cache.Key]bool{}
 	}
-	k.recent[key] = true
+	bc.recent[key] = true
 	return before
 }
 
@@ -110,8 +110,8 @@ func touchedBlocks(segments []*segmentRead) (touched []touchedBlock, small int) 
 
 // planLoads registers the loads of the blocks that save the most requests. The caller must run every step, before any
 // step that reads a frame, because readers wait for them.
-func (k *bucketBlockCache) planLoads(segments []*segmentRead) (steps []readStep) {
-	if k.s.o.CacheBytes < minCacheForBlocks {
+func (bc *bucketBlockCache) planLoads(segments []*segmentRead) (steps []readStep) {
+	if bc.s.o.CacheBytes < minCacheForBlocks {
 		return nil
 	}
 	touched, small := touchedBlocks(segments)
@@ -122,37 +122,37 @@ func (k *bucketBlockCache) planLoads(segments []*segmentRead) (steps []readStep)
 	for _, b := range touched {
 		key, off := bucketBlockKey(b.segment.id, b.block), b.block*bucketBlockStride
 		size := min(bucketBlockBytes, b.segment.location.size-off)
-		again := k.markTouched(key) || b.requests > 1 && small >= manyRequests
-		if !again || size <= 0 || !k.s.needsLoad(key) || !k.borrow(size) {
+		again := bc.markTouched(key) || b.requests > 1 && small >= manyRequests
+		if !again || size <= 0 || !bc.s.needsLoad(key) || !bc.borrow(size) {
 			continue
 		}
-		ld, started := k.s.loads.begin(key)
+		ld, started := bc.s.loads.begin(key)
 		if !started {
-			k.repay(int(size))
+			bc.repay(int(size))
 			continue
 		}
 		steps = append(steps, readStep{b.priority, func(ctx context.Context) {
-			defer k.s.loads.end(key, ld)
-			k.loadBlock(ctx, b.segment, key, off, size)
+			defer bc.s.loads.end(key, ld)
+			bc.loadBlock(ctx, b.segment, key, off, size)
 		}})
 	}
 	return steps
 }
 
 // loadBlock fetches a block into the cache. It ignores errors, which the reads of its frames will report.
-func (k *bucketBlockCache) loadBlock(ctx context.Context, g *segmentRead, key cache.Key, off, size int64) {
-	src, buf := k.s.sources(g.id, g.location, 0)[0], k.s.pool.Get(int(size))
+func (bc *bucketBlockCache) loadBlock(ctx context.Context, g *segmentRead, key cache.Key, off, size int64) {
+	src, buf := bc.s.sources(g.id, g.location, 0)[0], bc.s.pool.Get(int(size))
 	if readLong(ctx, src, off, buf.B) != nil {
-		k.s.pool.Put(buf)
+		bc.s.pool.Put(buf)
 		return
 	}
-	k.s.cache.PutPrefetched(key, buf)
-	k.s.reportBadParts(src.faults(), true) // shards that had to be reconstructed
+	bc.s.cache.PutPrefetched(key, buf)
+	bc.s.reportBadParts(src.faults(), true) // shards that had to be reconstructed
 }
 
 // has reports whether bytes [off, end) of a segment are cached or being loaded.
-func (k *bucketBlockCache) has(id fsapi.SegmentID, off, end int64) bool {
-	return fitsBlock(off, end) && !k.s.needsLoad(bucketBlockKey(id, off/bucketBlockStride))
+func (bc *bucketBlockCache) has(id fsapi.SegmentID, off, end int64) bool {
+	return fitsBlock(off, end) && !bc.s.needsLoad(bucketBlockKey(id, off/bucketBlockStride))
 }
 
 // fitsBlock reports whether [off, end) ends in the block in which it begins.
@@ -160,15 +160,15 @@ func fitsBlock(off, end int64) bool { return off%bucketBlockStride+end-off <= bu
 
 // read fills p with a segment's unverified bytes from off, waiting for a load in flight. If it returns false, the
 // caller must read the drive.
-func (k *bucketBlockCache) read(ctx context.Context, id fsapi.SegmentID, off int64, p []byte) bool {
+func (bc *bucketBlockCache) read(ctx context.Context, id fsapi.SegmentID, off int64, p []byte) bool {
 	if !fitsBlock(off, off+int64(len(p))) {
 		return false
 	}
 	key := bucketBlockKey(id, off/bucketBlockStride)
-	k.s.loads.wait(ctx, key)
-	c := k.s.cache.Get(key)
+	bc.s.loads.wait(ctx, key)
+	c := bc.s.cache.Get(key)
 	if c == nil {
-		k.markTouched(key)
+		bc.markTouched(key)
 		return false
 	}
 	defer c.Release()

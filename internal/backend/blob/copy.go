@@ -16,7 +16,7 @@ import (
 // FillCopy writes the missing parts of a wanted copy to drives that store no part of it and are not in avoid. It
 // returns only the new parts, possibly together with an error if some are still missing. It records nothing: the caller
 // must record the parts or remove them with RemovePart.
-func (s *partIO) FillCopy(ctx context.Context, seg *fsapi.Segment, spec fsapi.CopySpec, avoid []fsapi.DriveID) (fsapi.Placement, error) {
+func (pi *partIO) FillCopy(ctx context.Context, seg *fsapi.Segment, spec fsapi.CopySpec, avoid []fsapi.DriveID) (fsapi.Placement, error) {
 	c := seg.FindCopy(spec)
 	if c == nil {
 		c = &fsapi.Placement{Tier: spec.Tier, K: spec.K, M: spec.M, Drives: make([]fsapi.DriveID, spec.K+spec.M)}
@@ -26,12 +26,12 @@ func (s *partIO) FillCopy(ctx context.Context, seg *fsapi.Segment, spec fsapi.Co
 	if len(slots) == 0 {
 		return none, nil
 	}
-	drives, err := s.o.Drives.Place(ctx, PlacementRequest{
+	drives, err := pi.o.Drives.Place(ctx, PlacementRequest{
 		Tier: spec.Tier, Desired: len(slots), Min: 1, BytesPerDrive: driveBytes(spec, seg.Size), SameCopy: drivesOfCopy(c), OtherTiers: drivesOnOtherTiers(seg, c.Tier), Avoid: avoid,
-		RoundRobin: len(s.dispatch.workersFor(ctx)) > 0,
+		RoundRobin: len(pi.dispatch.workersFor(ctx)) > 0,
 	})
 	if err == nil {
-		err = s.checkShardsCanReplace(seg, spec, c, drives)
+		err = pi.checkShardsCanReplace(seg, spec, c, drives)
 	}
 	if err != nil {
 		return none, err
@@ -39,7 +39,7 @@ func (s *partIO) FillCopy(ctx context.Context, seg *fsapi.Segment, spec fsapi.Co
 	want := len(slots)
 	slots, drives = matchSlots(seg, c, slots, drives)
 	short := want - len(drives)
-	writers, err := s.writeParts(ctx, seg, c, slots, drives, false)
+	writers, err := pi.writeParts(ctx, seg, c, slots, drives, false)
 	if err != nil {
 		return none, err
 	}
@@ -144,8 +144,8 @@ func joinPartErrors(writers []*partWriter) error {
 
 // CopyPart writes the n-th replica or shard of a copy from the best source to a drive that stores no part of the copy.
 // It records nothing.
-func (s *partIO) CopyPart(ctx context.Context, seg *fsapi.Segment, c *fsapi.Placement, n int, to drive.Drive) error {
-	writers, err := s.writeParts(ctx, seg, c, []int{n}, []drive.Drive{to}, false)
+func (pi *partIO) CopyPart(ctx context.Context, seg *fsapi.Segment, c *fsapi.Placement, n int, to drive.Drive) error {
+	writers, err := pi.writeParts(ctx, seg, c, []int{n}, []drive.Drive{to}, false)
 	if err != nil {
 		return err
 	}
@@ -153,8 +153,8 @@ func (s *partIO) CopyPart(ctx context.Context, seg *fsapi.Segment, c *fsapi.Plac
 }
 
 // replacePart is like CopyPart, but overwrites a bad part. The old blob is deleted only after all new bytes are written.
-func (s *partIO) replacePart(ctx context.Context, seg *fsapi.Segment, c *fsapi.Placement, n int, on drive.Drive) error {
-	writers, err := s.writeParts(ctx, seg, c, []int{n}, []drive.Drive{on}, true)
+func (pi *partIO) replacePart(ctx context.Context, seg *fsapi.Segment, c *fsapi.Placement, n int, on drive.Drive) error {
+	writers, err := pi.writeParts(ctx, seg, c, []int{n}, []drive.Drive{on}, true)
 	if err != nil {
 		return err
 	}
@@ -162,15 +162,15 @@ func (s *partIO) replacePart(ctx context.Context, seg *fsapi.Segment, c *fsapi.P
 }
 
 // ChooseNewDrive picks a new drive for a part that must leave a drive in avoid, separated from the copy's other parts.
-func (s *partIO) ChooseNewDrive(ctx context.Context, seg *fsapi.Segment, c *fsapi.Placement, avoid []fsapi.DriveID) (drive.Drive, error) {
+func (pi *partIO) ChooseNewDrive(ctx context.Context, seg *fsapi.Segment, c *fsapi.Placement, avoid []fsapi.DriveID) (drive.Drive, error) {
 	spec := fsapi.CopySpec{Tier: c.Tier, K: c.K, M: c.M, Replicas: 1}
 	if c.Sharded() {
 		spec.Replicas = 0
 	}
 	others := slices.DeleteFunc(drivesOfCopy(c), func(d fsapi.DriveID) bool { return slices.Contains(avoid, d) })
-	ds, err := s.o.Drives.Place(ctx, PlacementRequest{
+	ds, err := pi.o.Drives.Place(ctx, PlacementRequest{
 		Tier: c.Tier, Desired: 1, Min: 1, BytesPerDrive: driveBytes(spec, seg.Size), SameCopy: others, OtherTiers: drivesOnOtherTiers(seg, c.Tier), Avoid: avoid,
-		RoundRobin: len(s.dispatch.workersFor(ctx)) > 0,
+		RoundRobin: len(pi.dispatch.workersFor(ctx)) > 0,
 	})
 	if err != nil {
 		return nil, err
@@ -179,8 +179,8 @@ func (s *partIO) ChooseNewDrive(ctx context.Context, seg *fsapi.Segment, c *fsap
 }
 
 // RemovePart deletes the n-th replica or shard of a copy from its drive. A missing blob is not an error.
-func (s *partIO) RemovePart(ctx context.Context, id fsapi.SegmentID, c *fsapi.Placement, n int) error {
-	d, err := s.o.Drives.Drive(c.Drives[n])
+func (pi *partIO) RemovePart(ctx context.Context, id fsapi.SegmentID, c *fsapi.Placement, n int) error {
+	d, err := pi.o.Drives.Drive(c.Drives[n])
 	if err == nil {
 		err = d.Delete(ctx, PartName(id, c, n))
 	}
@@ -207,22 +207,22 @@ func PartSize(size int64, c *fsapi.Placement, n int) int64 {
 // anything else is written from an in-memory image whose frames have all been verified (verified reads, D8). The result
 // has each part's outcome; an error means that no source was usable. The work is delegated to a node if possible,
 // except for replacements: no ticket allows a deletion.
-func (s *partIO) writeParts(ctx context.Context, seg *fsapi.Segment, c *fsapi.Placement, slots []int, drives []drive.Drive, replace bool) ([]*partWriter, error) {
-	if !replace && s.dispatch.delegate(ctx, seg, func(p *taskPlanner) *taskDraft { return p.planWrite(c, slots, drives) }) {
+func (pi *partIO) writeParts(ctx context.Context, seg *fsapi.Segment, c *fsapi.Placement, slots []int, drives []drive.Drive, replace bool) ([]*partWriter, error) {
+	if !replace && pi.dispatch.delegate(ctx, seg, func(p *taskPlanner) *taskDraft { return p.planWrite(c, slots, drives) }) {
 		return writtenTo(c, slots, drives), nil
 	}
 	if c.Sharded() && c.Readable() {
-		writers, err := s.rebuildShards(ctx, seg, c, slots, drives, replace)
+		writers, err := pi.rebuildShards(ctx, seg, c, slots, drives, replace)
 		if err == nil {
-			s.adoptExistingParts(ctx, seg, c, writers)
+			pi.adoptExistingParts(ctx, seg, c, writers)
 		}
 		if err == nil || ctx.Err() != nil {
 			return writers, err
 		}
-		s.o.Log.Warn("shards cannot be rebuilt from the others; trying other copies", "segment", seg.ID, "err", err)
+		pi.o.Log.Warn("shards cannot be rebuilt from the others; trying other copies", "segment", seg.ID, "err", err)
 	}
-	writers, err := s.copyImage(ctx, seg, c, slots, drives, replace)
-	s.adoptExistingParts(ctx, seg, c, writers)
+	writers, err := pi.copyImage(ctx, seg, c, slots, drives, replace)
+	pi.adoptExistingParts(ctx, seg, c, writers)
 	return writers, err
 }
 
@@ -239,25 +239,25 @@ func writtenTo(c *fsapi.Placement, slots []int, drives []drive.Drive) []*partWri
 }
 
 // copyImage loads and verifies the whole segment, and writes the parts from it.
-func (s *partIO) copyImage(ctx context.Context, seg *fsapi.Segment, c *fsapi.Placement, slots []int, drives []drive.Drive, replace bool) ([]*partWriter, error) {
-	release, err := s.dispatch.acquireLocalSlot(ctx, s.dispatch.copySlots)
+func (pi *partIO) copyImage(ctx context.Context, seg *fsapi.Segment, c *fsapi.Placement, slots []int, drives []drive.Drive, replace bool) ([]*partWriter, error) {
+	release, err := pi.dispatch.acquireLocalSlot(ctx, pi.dispatch.copySlots)
 	if err != nil {
 		return nil, err
 	}
 	defer release()
-	img, err := s.loadImage(ctx, seg)
+	img, err := pi.loadImage(ctx, seg)
 	if err != nil {
 		return nil, err
 	}
 	defer img.free()
 	if c.Sharded() {
 		spec := fsapi.CopySpec{Tier: c.Tier, K: c.K, M: c.M}
-		return s.writeShards(ctx, seg.ID, img, spec, drives, slots, replace), nil
+		return pi.writeShards(ctx, seg.ID, img, spec, drives, slots, replace), nil
 	}
 	writers := make([]*partWriter, len(drives))
 	var wg sync.WaitGroup
 	for i, d := range drives {
-		r := s.newPartWriter(ctx, d, SegmentName(seg.ID), seg.Size, replace)
+		r := pi.newPartWriter(ctx, d, SegmentName(seg.ID), seg.Size, replace)
 		writers[i] = r
 		wg.Go(func() {
 			if r.err == nil {
@@ -272,21 +272,21 @@ func (s *partIO) copyImage(ctx context.Context, seg *fsapi.Segment, c *fsapi.Pla
 
 // adoptExistingParts counts a part as written if its blob already existed and verifies: an earlier attempt ended before
 // recording it. Blobs that do not verify are left to the orphan sweep.
-func (s *partIO) adoptExistingParts(ctx context.Context, seg *fsapi.Segment, c *fsapi.Placement, writers []*partWriter) {
+func (pi *partIO) adoptExistingParts(ctx context.Context, seg *fsapi.Segment, c *fsapi.Placement, writers []*partWriter) {
 	for n, r := range writers {
 		if r == nil || r.err == nil || !errors.Is(r.err, fsapi.Exist) {
 			continue
 		}
 		existing := fsapi.Placement{Tier: c.Tier, K: c.K, M: c.M, Drives: make([]fsapi.DriveID, max(len(writers), c.K+c.M))}
 		existing.Drives[n] = r.d.Info().ID
-		if s.VerifyPart(ctx, seg, &existing, n) == nil {
+		if pi.VerifyPart(ctx, seg, &existing, n) == nil {
 			r.err = nil
 		}
 	}
 }
 
 // newPartWriter creates a blob on a drive. With replace, committing it first deletes the existing blob.
-func (s *partIO) newPartWriter(ctx context.Context, d drive.Drive, name string, size int64, replace bool) *partWriter {
+func (pi *partIO) newPartWriter(ctx context.Context, d drive.Drive, name string, size int64, replace bool) *partWriter {
 	r := &partWriter{d: d}
 	if r.w, r.err = d.Create(ctx, name, size); r.err != nil {
 		r.w = nil
@@ -298,12 +298,12 @@ func (s *partIO) newPartWriter(ctx context.Context, d drive.Drive, name string, 
 }
 
 // rebuildShards reconstructs shards from the other shards of their copy.
-func (s *partIO) rebuildShards(ctx context.Context, seg *fsapi.Segment, c *fsapi.Placement, slots []int, drives []drive.Drive, replace bool) ([]*partWriter, error) {
-	src := s.shardSource(seg.ID, seg.Size, c)
+func (pi *partIO) rebuildShards(ctx context.Context, seg *fsapi.Segment, c *fsapi.Placement, slots []int, drives []drive.Drive, replace bool) ([]*partWriter, error) {
+	src := pi.shardSource(seg.ID, seg.Size, c)
 	if src.openErr != nil {
 		return nil, src.openErr
 	}
-	release, err := s.dispatch.acquireLocalSlot(ctx, s.dispatch.checkSlots)
+	release, err := pi.dispatch.acquireLocalSlot(ctx, pi.dispatch.checkSlots)
 	if err != nil {
 		return nil, err
 	}
@@ -311,7 +311,7 @@ func (s *partIO) rebuildShards(ctx context.Context, seg *fsapi.Segment, c *fsapi
 	writers := make([]*partWriter, c.K+c.M)
 	out := make([]io.Writer, c.K+c.M)
 	for i, n := range slots {
-		writers[n] = s.newPartWriter(ctx, drives[i], ShardName(seg.ID, n), PartSize(seg.Size, c, n), replace)
+		writers[n] = pi.newPartWriter(ctx, drives[i], ShardName(seg.ID, n), PartSize(seg.Size, c, n), replace)
 		out[n] = writers[n]
 	}
 	_, err = src.r.Rebuild(ctx, out)
@@ -331,16 +331,16 @@ func finishAll(ctx context.Context, writers []*partWriter, commit bool) {
 }
 
 // loadImage reads a whole segment from the first source that verifies completely.
-func (s *partIO) loadImage(ctx context.Context, seg *fsapi.Segment) (*segmentImage, error) {
-	img, err := s.newImage(ctx, seg.Size)
+func (pi *partIO) loadImage(ctx context.Context, seg *fsapi.Segment) (*segmentImage, error) {
+	img, err := pi.newImage(ctx, seg.Size)
 	if err != nil {
 		return nil, err
 	}
 	var errs []error
-	for _, src := range s.sources(seg.ID, locationOf(seg), 0) {
+	for _, src := range pi.sources(seg.ID, locationOf(seg), 0) {
 		err := img.fill(seg.Size, func(off int64, p []byte) error { return src.readAt(ctx, off, p) })
 		if err == nil {
-			err = s.verifySource(ctx, seg, &imageSource{img, seg.ID})
+			err = pi.verifySource(ctx, seg, &imageSource{img, seg.ID})
 		}
 		if err == nil {
 			return img, nil
@@ -359,17 +359,17 @@ func (s *partIO) loadImage(ctx context.Context, seg *fsapi.Segment) (*segmentIma
 
 // verifySource opens every frame of a segment. A small segment in a bucket is fetched with one request, instead of
 // separate ones for header, footer, directory and frames.
-func (s *partIO) verifySource(ctx context.Context, seg *fsapi.Segment, src segmentSource) error {
-	if src.cost().bucket && seg.Size <= s.o.requestBytes() {
-		img := &segmentImage{st: s, onFree: func() {}}
+func (pi *partIO) verifySource(ctx context.Context, seg *fsapi.Segment, src segmentSource) error {
+	if src.cost().bucket && seg.Size <= pi.o.requestBytes() {
+		img := &segmentImage{st: pi, onFree: func() {}}
 		defer img.free()
-		buf := s.pool.Get(int(seg.Size))
+		buf := pi.pool.Get(int(seg.Size))
 		img.append(buf, len(buf.B))
 		if size, err := src.size(ctx); err == nil && size == seg.Size && readLong(ctx, src, 0, buf.B) == nil {
 			src = &bufferedSource{imageSource{img, seg.ID}, src}
 		}
 	}
-	r, err := s.openSegment(ctx, src, seg.ID)
+	r, err := pi.openSegment(ctx, src, seg.ID)
 	if err == nil {
 		err = r.checkRecord(seg)
 	}
@@ -385,22 +385,22 @@ type imageSource struct {
 	id  fsapi.SegmentID
 }
 
-func (m *imageSource) readAt(_ context.Context, off int64, p []byte) error {
-	if n, err := m.img.ReadAt(p, off); err != nil {
+func (s *imageSource) readAt(_ context.Context, off int64, p []byte) error {
+	if n, err := s.img.ReadAt(p, off); err != nil {
 		return fsapi.Errorf(fsapi.Corrupt, "it ends after %d of %d bytes at %d", n, len(p), off)
 	}
 	return nil
 }
 
-func (m *imageSource) stream(context.Context, int64, int64) (drive.Stream, error) {
+func (s *imageSource) stream(context.Context, int64, int64) (drive.Stream, error) {
 	return nil, fsapi.NotSupported
 }
 
-func (m *imageSource) size(context.Context) (int64, error) { return m.img.size, nil }
-func (m *imageSource) cost() readCost                      { return costOf(nil) }
-func (m *imageSource) faults() []BadPart                   { return nil }
-func (m *imageSource) markBad(error)                       {}
-func (m *imageSource) String() string                      { return fmt.Sprintf("segment %v", m.id) }
+func (s *imageSource) size(context.Context) (int64, error) { return s.img.size, nil }
+func (s *imageSource) cost() readCost                      { return costOf(nil) }
+func (s *imageSource) faults() []BadPart                   { return nil }
+func (s *imageSource) markBad(error)                       {}
+func (s *imageSource) String() string                      { return fmt.Sprintf("segment %v", s.id) }
 
 // bufferedSource is an imageSource whose errors name the source that it was read from.
 type bufferedSource struct {
@@ -408,31 +408,31 @@ type bufferedSource struct {
 	from segmentSource
 }
 
-func (m *bufferedSource) String() string { return m.from.String() }
+func (s *bufferedSource) String() string { return s.from.String() }
 
 // VerifyPart reads back the n-th part of a copy, bypassing caches, and verifies every frame of a replica or every block of a shard.
 // It returns fsapi.Corrupt or fsapi.NotExist if the part is bad. Any other error leaves its state unknown.
-func (s *partIO) VerifyPart(ctx context.Context, seg *fsapi.Segment, c *fsapi.Placement, n int) error {
-	if s.dispatch.delegate(ctx, seg, func(p *taskPlanner) *taskDraft { return p.planCheck(c, n) }) {
+func (pi *partIO) VerifyPart(ctx context.Context, seg *fsapi.Segment, c *fsapi.Placement, n int) error {
+	if pi.dispatch.delegate(ctx, seg, func(p *taskPlanner) *taskDraft { return p.planCheck(c, n) }) {
 		return nil
 	}
-	release, err := s.dispatch.acquireLocalSlot(ctx, s.dispatch.checkSlots)
+	release, err := pi.dispatch.acquireLocalSlot(ctx, pi.dispatch.checkSlots)
 	if err != nil {
 		return err
 	}
 	defer release()
 	ctx = drive.Uncached(ctx)
-	d, err := s.o.Drives.Drive(c.Drives[n])
+	d, err := pi.o.Drives.Drive(c.Drives[n])
 	if err != nil {
 		return fsapi.Wrap(fsapi.IO, err, "verify segment "+seg.ID.String())
 	}
 	if c.Sharded() {
-		return s.verifyShard(ctx, seg, c, n, d)
+		return pi.verifyShard(ctx, seg, c, n, d)
 	}
-	return s.verifySource(ctx, seg, &replicaSource{id: seg.ID, driveID: d.Info().ID, d: d})
+	return pi.verifySource(ctx, seg, &replicaSource{id: seg.ID, driveID: d.Info().ID, d: d})
 }
 
-func (s *partIO) verifyShard(ctx context.Context, seg *fsapi.Segment, c *fsapi.Placement, n int, d drive.Drive) error {
+func (pi *partIO) verifyShard(ctx context.Context, seg *fsapi.Segment, c *fsapi.Placement, n int, d drive.Drive) error {
 	name := ShardName(seg.ID, n)
 	wrap := func(err error) error {
 		i := d.Info()
@@ -443,7 +443,7 @@ func (s *partIO) verifyShard(ctx context.Context, seg *fsapi.Segment, c *fsapi.P
 		return wrap(err)
 	}
 	h := erasure.Header{Segment: seg.ID, Layout: erasure.For(c.K, c.M, seg.Size), Index: n}
-	faults, err := s.coder.Verify(ctx, h, st.Size, func(ctx context.Context, off int64, p []byte) error {
+	faults, err := pi.coder.Verify(ctx, h, st.Size, func(ctx context.Context, off int64, p []byte) error {
 		return readFull(ctx, d, name, off, p)
 	})
 	for _, f := range faults {
@@ -459,28 +459,28 @@ func (s *partIO) verifyShard(ctx context.Context, seg *fsapi.Segment, c *fsapi.P
 
 // VerifyCopy reads back every replica of a copy, or every shard and the frames in them. It returns nil only if the copy
 // is complete and intact (verify before evicting, D5).
-func (s *partIO) VerifyCopy(ctx context.Context, seg *fsapi.Segment, c *fsapi.Placement) error {
+func (pi *partIO) VerifyCopy(ctx context.Context, seg *fsapi.Segment, c *fsapi.Placement) error {
 	ctx = drive.Uncached(ctx)
 	for n, id := range c.Drives {
 		if id == 0 {
 			return fsapi.Errorf(fsapi.NotExist, "segment %v lacks shard %d on tier %s", seg.ID, n, c.Tier)
 		}
-		if err := s.VerifyPart(ctx, seg, c, n); err != nil {
+		if err := pi.VerifyPart(ctx, seg, c, n); err != nil {
 			return err
 		}
 	}
-	if !c.Sharded() || s.dispatch.delegate(ctx, seg, func(p *taskPlanner) *taskDraft { return p.planCheckFrames(c) }) {
+	if !c.Sharded() || pi.dispatch.delegate(ctx, seg, func(p *taskPlanner) *taskDraft { return p.planCheckFrames(c) }) {
 		return nil
 	}
-	return s.verifyFrames(ctx, seg, c)
+	return pi.verifyFrames(ctx, seg, c)
 }
 
 // verifyFrames opens every frame that a copy's shards hold.
-func (s *partIO) verifyFrames(ctx context.Context, seg *fsapi.Segment, c *fsapi.Placement) error {
-	release, err := s.dispatch.acquireLocalSlot(ctx, s.dispatch.checkSlots)
+func (pi *partIO) verifyFrames(ctx context.Context, seg *fsapi.Segment, c *fsapi.Placement) error {
+	release, err := pi.dispatch.acquireLocalSlot(ctx, pi.dispatch.checkSlots)
 	if err != nil {
 		return err
 	}
 	defer release()
-	return s.verifySource(ctx, seg, s.shardSource(seg.ID, seg.Size, c))
+	return pi.verifySource(ctx, seg, pi.shardSource(seg.ID, seg.Size, c))
 }

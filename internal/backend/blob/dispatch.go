@@ -68,42 +68,42 @@ func (s *Store) TaskCounts() (nodes, tasks int) {
 }
 
 // workersFor returns the available worker nodes, or nil if ctx is not for background work.
-func (x *dispatcher) workersFor(ctx context.Context) []WorkerNode {
-	if x.o.WorkerPool == nil || !drive.IsBackground(ctx) {
+func (disp *dispatcher) workersFor(ctx context.Context) []WorkerNode {
+	if disp.o.WorkerPool == nil || !drive.IsBackground(ctx) {
 		return nil
 	}
-	return x.o.WorkerPool.Workers()
+	return disp.o.WorkerPool.Workers()
 }
 
 // delegate runs the task that plan returns on a node. If it returns false, the caller must do the work itself.
-func (x *dispatcher) delegate(ctx context.Context, seg *fsapi.Segment, plan func(*taskPlanner) *taskDraft) bool {
-	workers := x.workersFor(ctx)
+func (disp *dispatcher) delegate(ctx context.Context, seg *fsapi.Segment, plan func(*taskPlanner) *taskDraft) bool {
+	workers := disp.workersFor(ctx)
 	if len(workers) == 0 {
 		return false
 	}
-	d := plan(&taskPlanner{pool: x.o.WorkerPool, drives: x.o.Drives, workers: workers, seg: seg})
+	d := plan(&taskPlanner{pool: disp.o.WorkerPool, drives: disp.o.Drives, workers: workers, seg: seg})
 	if d == nil {
 		return false
 	}
-	a := x.reserveWorker(d, workers)
+	a := disp.reserveWorker(d, workers)
 	if a == nil {
 		return false
 	}
-	defer x.releaseWorker(d, a)
-	err := x.runAssigned(ctx, d, a)
+	defer disp.releaseWorker(d, a)
+	err := disp.runAssigned(ctx, d, a)
 	switch {
 	case err == nil:
-		x.succeeded.Add(1)
+		disp.succeeded.Add(1)
 	case ctx.Err() == nil && !errors.Is(err, fsapi.NotSupported): // a drive that issues no tickets is no failure
-		x.failed.Add(1)
-		x.o.Log.Debug("a task failed; the leader does the work", "segment", seg.ID, "kind", d.Kind, "node", a.node, "err", err)
+		disp.failed.Add(1)
+		disp.o.Log.Debug("a task failed; the leader does the work", "segment", seg.ID, "kind", d.Kind, "node", a.node, "err", err)
 	}
 	return err == nil
 }
 
 // acquireLocalSlot waits until the leader may do work itself. slots is copySlots or checkSlots.
-func (x *dispatcher) acquireLocalSlot(ctx context.Context, slots chan struct{}) (release func(), err error) {
-	if len(x.workersFor(ctx)) == 0 {
+func (disp *dispatcher) acquireLocalSlot(ctx context.Context, slots chan struct{}) (release func(), err error) {
+	if len(disp.workersFor(ctx)) == 0 {
 		return func() {}, nil
 	}
 	return takeToken(ctx, slots)
@@ -118,41 +118,41 @@ func takeToken(ctx context.Context, tokens chan struct{}) (release func(), err e
 	}
 }
 
-func (x *dispatcher) reserveWorker(d *taskDraft, workers []WorkerNode) *assignment {
-	now := x.o.Clock.Now()
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	maps.DeleteFunc(x.backoffUntil, func(_ nodeRoute, until time.Time) bool { return !until.After(now) || until.Sub(now) > routeBackoff })
-	a := d.assign(workers, &x.load, func(from, to string) bool { return x.backoffUntil[nodeRoute{from, to}].IsZero() })
+func (disp *dispatcher) reserveWorker(d *taskDraft, workers []WorkerNode) *assignment {
+	now := disp.o.Clock.Now()
+	disp.mu.Lock()
+	defer disp.mu.Unlock()
+	maps.DeleteFunc(disp.backoffUntil, func(_ nodeRoute, until time.Time) bool { return !until.After(now) || until.Sub(now) > routeBackoff })
+	a := d.assign(workers, &disp.load, func(from, to string) bool { return disp.backoffUntil[nodeRoute{from, to}].IsZero() })
 	if a != nil {
-		x.load.add(a, d.Segment.Size, 1)
-		x.active.Add(1)
+		disp.load.add(a, d.Segment.Size, 1)
+		disp.active.Add(1)
 	}
 	return a
 }
 
-func (x *dispatcher) releaseWorker(d *taskDraft, a *assignment) {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	x.load.add(a, d.Segment.Size, -1)
-	x.active.Add(-1)
+func (disp *dispatcher) releaseWorker(d *taskDraft, a *assignment) {
+	disp.mu.Lock()
+	defer disp.mu.Unlock()
+	disp.load.add(a, d.Segment.Size, -1)
+	disp.active.Add(-1)
 }
 
 // backOffRoute excludes a route for routeBackoff.
-func (x *dispatcher) backOffRoute(r nodeRoute, reason string) {
-	x.mu.Lock()
-	_, known := x.backoffUntil[r]
-	x.backoffUntil[r] = x.o.Clock.Now().Add(routeBackoff)
-	x.mu.Unlock()
+func (disp *dispatcher) backOffRoute(r nodeRoute, reason string) {
+	disp.mu.Lock()
+	_, known := disp.backoffUntil[r]
+	disp.backoffUntil[r] = disp.o.Clock.Now().Add(routeBackoff)
+	disp.mu.Unlock()
 	if !known {
-		x.o.Log.Info("a node cannot run upkeep tasks on these drives; using other nodes for a minute", "node", r.from, "drives_of", r.to, "err", reason)
+		disp.o.Log.Info("a node cannot run upkeep tasks on these drives; using other nodes for a minute", "node", r.from, "drives_of", r.to, "err", reason)
 	}
 }
 
 // runAssigned issues the task's tickets, sends it, and confirms the result.
-func (x *dispatcher) runAssigned(ctx context.Context, d *taskDraft, a *assignment) (err error) {
+func (disp *dispatcher) runAssigned(ctx context.Context, d *taskDraft, a *assignment) (err error) {
 	planned := slices.Concat(d.targets, a.sources)
-	release, err := x.acquireLanes(ctx, planned)
+	release, err := disp.acquireLanes(ctx, planned)
 	if err != nil {
 		return err
 	}
@@ -164,33 +164,33 @@ func (x *dispatcher) runAssigned(ctx context.Context, d *taskDraft, a *assignmen
 	}
 	e := d.Task
 	e.To.Parts, e.From.Parts = parts[:len(d.targets)], parts[len(d.targets):]
-	if err := x.sendTask(ctx, a.node, &e); err != nil {
+	if err := disp.sendTask(ctx, a.node, &e); err != nil {
 		return err
 	}
 	return confirmWritten(ctx, d.targets)
 }
 
-func (x *dispatcher) sendTask(ctx context.Context, node string, e *Task) error {
+func (disp *dispatcher) sendTask(ctx context.Context, node string, e *Task) error {
 	limited, cancel := context.WithTimeout(ctx, taskTimeout)
 	defer cancel()
-	r, err := x.o.WorkerPool.Send(limited, node, e)
+	r, err := disp.o.WorkerPool.Send(limited, node, e)
 	switch {
 	case ctx.Err() != nil && !r.Done:
 		return ctx.Err()
 	case err != nil:
-		x.backOffRoute(nodeRoute{node, node}, err.Error())
+		disp.backOffRoute(nodeRoute{node, node}, err.Error())
 		return fsapi.Wrap(fsapi.IO, err, "send a task")
 	case r.Done:
 		return nil
 	}
 	if slices.ContainsFunc(slices.Concat(e.From.Parts, e.To.Parts), func(p Part) bool { return p.Node == r.UnreachableNode }) {
-		x.backOffRoute(nodeRoute{node, r.UnreachableNode}, r.Failure)
+		disp.backOffRoute(nodeRoute{node, r.UnreachableNode}, r.Failure)
 	}
 	return fsapi.Errorf(fsapi.IO, "%s", r.Failure)
 }
 
 // acquireLanes waits for a slot on each of a task's drives. All tasks use the same order, which prevents deadlock.
-func (x *dispatcher) acquireLanes(ctx context.Context, planned []plannedPart) (release func(), err error) {
+func (disp *dispatcher) acquireLanes(ctx context.Context, planned []plannedPart) (release func(), err error) {
 	var names []laneKey
 	for _, s := range planned {
 		names = append(names, laneKey{s.d.Info().ID, s.Write})
@@ -203,7 +203,7 @@ func (x *dispatcher) acquireLanes(ctx context.Context, planned []plannedPart) (r
 		}
 	}
 	for _, name := range slices.Compact(names) {
-		releaseLane, err := takeToken(ctx, x.lane(name))
+		releaseLane, err := takeToken(ctx, disp.lane(name))
 		if err != nil {
 			release()
 			return nil, err
@@ -224,13 +224,13 @@ func compareLanes(a, b laneKey) int {
 	return 1
 }
 
-func (x *dispatcher) lane(name laneKey) chan struct{} {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	if x.lanes[name] == nil {
-		x.lanes[name] = make(chan struct{}, maxTasksPerDrive)
+func (disp *dispatcher) lane(name laneKey) chan struct{} {
+	disp.mu.Lock()
+	defer disp.mu.Unlock()
+	if disp.lanes[name] == nil {
+		disp.lanes[name] = make(chan struct{}, maxTasksPerDrive)
 	}
-	return x.lanes[name]
+	return disp.lanes[name]
 }
 
 // forEachPart calls fn for all parts in parallel, and joins the errors.

@@ -70,11 +70,11 @@ type driveTopology struct {
 }
 
 // topologyFor returns the drive's topology. It is cached, because thousands of drives may be compared per segment.
-func (m *driveEntry) topologyFor(i drive.Info) *driveTopology {
-	p := m.topology.Load()
+func (e *driveEntry) topologyFor(i drive.Info) *driveTopology {
+	p := e.topology.Load()
 	if p == nil || p.Info != i {
 		p = &driveTopology{i, domainKeys(i)}
-		m.topology.Store(p)
+		e.topology.Store(p)
 	}
 	return p
 }
@@ -433,54 +433,54 @@ func (s *DriveSet) measureAll(ctx context.Context, cands []candidate, need int64
 
 // capacityFor returns the drive's capacity for a write of need bytes. It bypasses the cache if the cached value would
 // reject the write.
-func (m *driveEntry) capacityFor(ctx context.Context, now time.Time, need int64) (drive.Capacity, error) {
+func (e *driveEntry) capacityFor(ctx context.Context, now time.Time, need int64) (drive.Capacity, error) {
 	if drive.IsReclaiming(ctx) { // such writes may use the reserve, which the cached value excludes
-		return m.Capacity(ctx)
+		return e.Capacity(ctx)
 	}
-	if m.Info().Spindown {
-		if c, err := m.cachedCapacity(ctx, now, spindownCapacityTTL); err != nil || c.Avail >= need {
+	if e.Info().Spindown {
+		if c, err := e.cachedCapacity(ctx, now, spindownCapacityTTL); err != nil || c.Avail >= need {
 			return c, err
 		}
 	}
-	c, err := m.cachedCapacity(ctx, now, capacityTTL)
+	c, err := e.cachedCapacity(ctx, now, capacityTTL)
 	if err == nil && c.Avail < need { // something may have been deleted since
-		c, err = m.cachedCapacity(ctx, now, 0)
+		c, err = e.cachedCapacity(ctx, now, 0)
 	}
 	return c, err
 }
 
 // cachedCapacity returns a capacity that is at most maxAge old. Errors are not cached.
-func (m *driveEntry) cachedCapacity(ctx context.Context, now time.Time, maxAge time.Duration) (drive.Capacity, error) {
+func (e *driveEntry) cachedCapacity(ctx context.Context, now time.Time, maxAge time.Duration) (drive.Capacity, error) {
 	select {
-	case m.measuring <- struct{}{}:
+	case e.measuring <- struct{}{}:
 	case <-ctx.Done():
-		return drive.Capacity{}, fsapi.Wrap(fsapi.KindOf(ctx.Err()), ctx.Err(), "measure drive "+m.Info().Name)
+		return drive.Capacity{}, fsapi.Wrap(fsapi.KindOf(ctx.Err()), ctx.Err(), "measure drive "+e.Info().Name)
 	}
-	defer func() { <-m.measuring }()
-	if last := m.sample.Load(); last.isFresh(now, maxAge) {
+	defer func() { <-e.measuring }()
+	if last := e.sample.Load(); last.isFresh(now, maxAge) {
 		return last.Capacity, nil
 	}
-	c, err := m.Capacity(ctx)
+	c, err := e.Capacity(ctx)
 	if err != nil {
-		m.sample.Store(nil)
+		e.sample.Store(nil)
 		return c, err
 	}
-	m.sample.Store(&capacitySample{c, now})
+	e.sample.Store(&capacitySample{c, now})
 	return c, nil
 }
 
 // chargeCapacity subtracts a planned write from the cached capacity of a drive that spins down.
-func (m *driveEntry) chargeCapacity(n int64) {
-	if !m.Info().Spindown {
+func (e *driveEntry) chargeCapacity(n int64) {
+	if !e.Info().Spindown {
 		return
 	}
-	m.measuring <- struct{}{}
-	defer func() { <-m.measuring }()
-	if last := m.sample.Load(); last != nil {
+	e.measuring <- struct{}{}
+	defer func() { <-e.measuring }()
+	if last := e.sample.Load(); last != nil {
 		now := *last
 		now.Avail -= n
 		now.Used += n
-		m.sample.Store(&now)
+		e.sample.Store(&now)
 	}
 }
 

@@ -193,11 +193,11 @@ type locationCache struct {
 }
 
 // invalidate removes an entry, unless it came from CacheLocation and so cannot be reloaded.
-func (p *locationCache) invalidate(id fsapi.SegmentID) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if at := p.m[id]; at != nil && !at.fromLeader {
-		delete(p.m, id)
+func (c *locationCache) invalidate(id fsapi.SegmentID) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if at := c.m[id]; at != nil && !at.fromLeader {
+		delete(c.m, id)
 	}
 }
 
@@ -222,16 +222,16 @@ func (s *Store) lookupSegment(ctx context.Context, id fsapi.SegmentID) (*segment
 	return at, nil
 }
 
-func (p *locationCache) put(id fsapi.SegmentID, at *segmentLocation) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if len(p.m) >= maxCachedLocations && p.m[id] == nil {
-		for old := range p.m {
-			delete(p.m, old)
+func (c *locationCache) put(id fsapi.SegmentID, at *segmentLocation) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if len(c.m) >= maxCachedLocations && c.m[id] == nil {
+		for old := range c.m {
+			delete(c.m, old)
 			break
 		}
 	}
-	p.m[id] = at
+	c.m[id] = at
 }
 
 func locationOf(seg *fsapi.Segment) *segmentLocation {

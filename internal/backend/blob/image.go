@@ -31,19 +31,19 @@ type imageBlock struct {
 }
 
 // append takes ownership of a buffer with the segment's next n bytes.
-func (m *segmentImage) append(buf *slab.Buf, n int) {
-	m.blocks = append(m.blocks, imageBlock{m.size, buf, n})
-	m.size += int64(n)
+func (si *segmentImage) append(buf *slab.Buf, n int) {
+	si.blocks = append(si.blocks, imageBlock{si.size, buf, n})
+	si.size += int64(n)
 }
 
 // ReadAt implements io.ReaderAt.
-func (m *segmentImage) ReadAt(p []byte, off int64) (n int, err error) {
-	i, found := slices.BinarySearchFunc(m.blocks, off, func(b imageBlock, off int64) int { return int(b.off - off) })
+func (si *segmentImage) ReadAt(p []byte, off int64) (n int, err error) {
+	i, found := slices.BinarySearchFunc(si.blocks, off, func(b imageBlock, off int64) int { return int(b.off - off) })
 	if !found {
 		i--
 	}
-	for ; i >= 0 && i < len(m.blocks) && n < len(p); i++ {
-		b := &m.blocks[i]
+	for ; i >= 0 && i < len(si.blocks) && n < len(p); i++ {
+		b := &si.blocks[i]
 		n += copy(p[n:], b.buf.B[min(off+int64(n)-b.off, int64(b.n)):b.n])
 	}
 	if n < len(p) {
@@ -53,10 +53,10 @@ func (m *segmentImage) ReadAt(p []byte, off int64) (n int, err error) {
 }
 
 // writeTo writes the image to a drive without copying it.
-func (m *segmentImage) writeTo(w drive.Writer) error {
-	for _, b := range m.blocks {
-		m.inUse.Add(1)
-		if err := drive.WriteNoCopy(w, b.buf.B[:b.n], func() { m.inUse.Add(-1) }); err != nil {
+func (si *segmentImage) writeTo(w drive.Writer) error {
+	for _, b := range si.blocks {
+		si.inUse.Add(1)
+		if err := drive.WriteNoCopy(w, b.buf.B[:b.n], func() { si.inUse.Add(-1) }); err != nil {
 			return err
 		}
 	}
@@ -64,36 +64,36 @@ func (m *segmentImage) writeTo(w drive.Writer) error {
 }
 
 // free returns the buffers to the pool, unless an abandoned drive call may still read them.
-func (m *segmentImage) free() {
-	if m.inUse.Load() == 0 {
-		for _, b := range m.blocks {
-			m.st.pool.Put(b.buf)
+func (si *segmentImage) free() {
+	if si.inUse.Load() == 0 {
+		for _, b := range si.blocks {
+			si.st.pool.Put(b.buf)
 		}
 	}
-	m.blocks = nil
-	m.onFree()
+	si.blocks = nil
+	si.onFree()
 }
 
 // newImage waits for memory for a segment of size bytes (see Options.MaxImages). A segment larger than
 // Options.SegmentBytes counts as several. The caller must free the image.
-func (s *partIO) newImage(ctx context.Context, size int64) (*segmentImage, error) {
-	n := max(1, min(size/max(s.o.SegmentBytes, 1), int64(s.o.MaxImages)))
-	if err := s.images.Acquire(ctx, n); err != nil {
+func (pi *partIO) newImage(ctx context.Context, size int64) (*segmentImage, error) {
+	n := max(1, min(size/max(pi.o.SegmentBytes, 1), int64(pi.o.MaxImages)))
+	if err := pi.images.Acquire(ctx, n); err != nil {
 		return nil, fsapi.Wrap(fsapi.KindOf(err), err, "wait for memory")
 	}
-	return &segmentImage{st: s, onFree: func() { s.images.Release(n) }}, nil
+	return &segmentImage{st: pi, onFree: func() { pi.images.Release(n) }}, nil
 }
 
 // fill loads size bytes into the image with concurrent calls of read.
-func (m *segmentImage) fill(size int64, read func(off int64, p []byte) error) error {
-	for m.size < size {
-		n := int(min(size-m.size, blockSize))
-		m.append(m.st.pool.Get(n), n)
+func (si *segmentImage) fill(size int64, read func(off int64, p []byte) error) error {
+	for si.size < size {
+		n := int(min(size-si.size, blockSize))
+		si.append(si.st.pool.Get(n), n)
 	}
 	var g errgroup.Group
 	g.SetLimit(imageReads)
-	for i := range m.blocks {
-		b := &m.blocks[i]
+	for i := range si.blocks {
+		b := &si.blocks[i]
 		g.Go(func() error { return read(b.off, b.buf.B[:b.n]) })
 	}
 	return g.Wait()

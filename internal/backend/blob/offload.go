@@ -275,11 +275,11 @@ func (b *Batch) dedupAndEnqueue(ctx context.Context, items []*pendingChunk, find
 
 // nextSegment returns the id and drives of the next segment. After a drive failure it returns fsapi.NotSupported, since
 // only the leader can choose other drives.
-func (e *Offload) nextSegment(bad []fsapi.DriveID) (fsapi.SegmentID, copyTarget, error) {
-	if len(bad) > 0 || len(e.Segments) == 0 {
+func (o *Offload) nextSegment(bad []fsapi.DriveID) (fsapi.SegmentID, copyTarget, error) {
+	if len(bad) > 0 || len(o.Segments) == 0 {
 		return fsapi.SegmentID{}, copyTarget{}, fsapi.Errorf(fsapi.NotSupported, "the data needs other drives or more segments than the leader has granted")
 	}
-	id := e.Segments[0]
-	e.Segments = e.Segments[1:]
-	return id, copyTarget{e.Copy, e.Drives}, nil
+	id := o.Segments[0]
+	o.Segments = o.Segments[1:]
+	return id, copyTarget{o.Copy, o.Drives}, nil
 }

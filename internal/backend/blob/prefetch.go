@@ -84,41 +84,41 @@ type prefetchBudget struct {
 
 // reserve adds to p as many leading missing extents as the budget allows, and returns their number. Unless that is 0,
 // the caller must call end. A small remainder of the budget stays unused, since it would cause many small requests.
-func (a *prefetchBudget) reserve(p *prefetchJob, exts []fsapi.Extent, missing []int) int {
+func (b *prefetchBudget) reserve(p *prefetchJob, exts []fsapi.Extent, missing []int) int {
 	limit := p.s.o.PrefetchBytes
 	var need int64
 	for _, i := range missing {
 		need += memoryOf(exts[i].ChunkLen)
 	}
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if a.calls == maxPrefetches || limit-a.bytes < min(need, p.s.o.requestBytes()) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.calls == maxPrefetches || limit-b.bytes < min(need, p.s.o.requestBytes()) {
 		return 0
 	}
 	n := 0
 	for ; n < len(missing); n++ {
 		e := &exts[missing[n]]
-		if a.bytes+memoryOf(e.ChunkLen) > limit {
+		if b.bytes+memoryOf(e.ChunkLen) > limit {
 			break
 		}
 		if p.add(e) {
-			a.bytes += memoryOf(e.ChunkLen)
+			b.bytes += memoryOf(e.ChunkLen)
 		}
 	}
 	if n > 0 {
-		a.calls++
+		b.calls++
 	}
 	return n
 }
 
-func (a *prefetchBudget) release(bytes int64) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.bytes -= bytes
+func (b *prefetchBudget) release(bytes int64) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.bytes -= bytes
 }
 
-func (a *prefetchBudget) end() {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.calls--
+func (b *prefetchBudget) end() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.calls--
 }

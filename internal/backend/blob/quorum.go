@@ -28,22 +28,22 @@ func parityLossError(w *segWriter) error {
 }
 
 // meetsWriteQuorum reports whether a copy counts as written with one part on each of the given drives.
-func (s *partIO) meetsWriteQuorum(c policy.Copy, on []drive.Drive) bool {
-	return len(on) >= c.WriteQuorum() && s.survivesNodes(c, on, s.nodesToSurvive(c.Tier))
+func (pi *partIO) meetsWriteQuorum(c policy.Copy, on []drive.Drive) bool {
+	return len(on) >= c.WriteQuorum() && pi.survivesNodes(c, on, pi.nodesToSurvive(c.Tier))
 }
 
 // nodesToSurvive is how many node failures a new segment of a tier should survive; 0 without voters.
-func (s *partIO) nodesToSurvive(tier string) int {
-	if s.o.MinNodes == nil {
+func (pi *partIO) nodesToSurvive(tier string) int {
+	if pi.o.MinNodes == nil {
 		return 0
 	}
-	return max(s.o.MinNodes(tier)-1, 0)
+	return max(pi.o.MinNodes(tier)-1, 0)
 }
 
 // survivesNodes reports whether a copy on some drives survives n node failures, or as many as it ever could.
-func (s *partIO) survivesNodes(c policy.Copy, on []drive.Drive, n int) bool {
+func (pi *partIO) survivesNodes(c policy.Copy, on []drive.Drive, n int) bool {
 	have := nodeTolerance(c, partsByNode(on))
-	return have >= n || have >= s.bestTolerance(c)
+	return have >= n || have >= pi.bestTolerance(c)
 }
 
 func partsByNode(on []drive.Drive) []int {
@@ -69,8 +69,8 @@ func nodeTolerance(c policy.Copy, perNode []int) int {
 
 // bestTolerance is the nodeTolerance of a complete copy if all drives of its tier worked and had free space. It is
 // below c.Tolerates where shards outnumber the nodes.
-func (s *partIO) bestTolerance(c policy.Copy) int {
-	set, ok := s.o.Drives.(*DriveSet)
+func (pi *partIO) bestTolerance(c policy.Copy) int {
+	set, ok := pi.o.Drives.(*DriveSet)
 	if !ok || c.K == 0 {
 		return c.FaultTolerance()
 	}
@@ -100,12 +100,12 @@ func SpreadTolerance(c policy.Copy, drives []int) int {
 
 // promisedTolerance is how many node failures a segment must survive once its first copy, on tier, is written: at most
 // as many as all its wanted copies will.
-func (s *partIO) promisedTolerance(want []policy.Copy, tier string) int {
+func (pi *partIO) promisedTolerance(want []policy.Copy, tier string) int {
 	nodes := 0
 	for _, c := range want {
-		nodes += s.bestTolerance(c) + 1
+		nodes += pi.bestTolerance(c) + 1
 	}
-	return min(s.nodesToSurvive(tier), nodes-1)
+	return min(pi.nodesToSurvive(tier), nodes-1)
 }
 
 // interimReplicas returns replicas that stand in for c. They survive n node failures, and as many drive failures as c's
@@ -117,15 +117,15 @@ func interimReplicas(c policy.Copy, n int) policy.Copy {
 
 // checkShardsCanReplace returns fsapi.NoSpace if the shards, including new ones on to, would be lost with one drive or node
 // while the replicas that they replace would not.
-func (s *partIO) checkShardsCanReplace(seg *fsapi.Segment, spec policy.Copy, shards *fsapi.Placement, to []drive.Drive) error {
+func (pi *partIO) checkShardsCanReplace(seg *fsapi.Segment, spec policy.Copy, shards *fsapi.Placement, to []drive.Drive) error {
 	replica := policy.Copy{Tier: spec.Tier, Replicas: 1}
 	replicas := seg.FindCopy(replica)
 	if spec.K == 0 || replicas == nil {
 		return nil
 	}
-	before, after := s.readableDrives(replicas), append(s.readableDrives(shards), to...)
+	before, after := pi.readableDrives(replicas), append(pi.readableDrives(shards), to...)
 	needsEveryDrive := len(before) > 1 && lacksParity(spec, len(after))
-	needsOneNode := s.nodesToSurvive(spec.Tier) > 0 && nodeTolerance(replica, partsByNode(before)) > 0 && !s.survivesNodes(spec, after, 1)
+	needsOneNode := pi.nodesToSurvive(spec.Tier) > 0 && nodeTolerance(replica, partsByNode(before)) > 0 && !pi.survivesNodes(spec, after, 1)
 	if !needsEveryDrive && !needsOneNode {
 		return nil
 	}
@@ -133,9 +133,9 @@ func (s *partIO) checkShardsCanReplace(seg *fsapi.Segment, spec policy.Copy, sha
 		seg.ID, policy.Copies{spec})
 }
 
-func (s *partIO) readableDrives(c *fsapi.Placement) (list []drive.Drive) {
+func (pi *partIO) readableDrives(c *fsapi.Placement) (list []drive.Drive) {
 	for _, id := range drivesOfCopy(c) {
-		if d, err := s.o.Drives.Drive(id); err == nil && s.o.Drives.State(id).Readable() {
+		if d, err := pi.o.Drives.Drive(id); err == nil && pi.o.Drives.State(id).Readable() {
 			list = append(list, d)
 		}
 	}

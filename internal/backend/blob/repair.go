@@ -24,20 +24,20 @@ type activeParts struct {
 	busy map[PartRef]bool // guarded by mu
 }
 
-func (r *activeParts) begin(n PartRef, limit int) bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.busy[n] || len(r.busy) >= limit {
+func (p *activeParts) begin(n PartRef, limit int) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.busy[n] || len(p.busy) >= limit {
 		return false
 	}
-	r.busy[n] = true
+	p.busy[n] = true
 	return true
 }
 
-func (r *activeParts) end(n PartRef) {
-	r.mu.Lock()
-	delete(r.busy, n)
-	r.mu.Unlock()
+func (p *activeParts) end(n PartRef) {
+	p.mu.Lock()
+	delete(p.busy, n)
+	p.mu.Unlock()
 }
 
 // reportBadParts handles the parts that a read found bad. It ignores unreachable drives, whose parts may be intact. If

@@ -16,22 +16,22 @@ import (
 // unreadable ranges, and calls fn with the reader. Directory lists the frames found, without owners; Header has only ID
 // and Volume; Record and Size are meaningless. Frames are still verified when read. The reader is valid only during fn.
 // Salvage returns fn's error, fsapi.Corrupt if it finds no frame, or the errors of OpenSegment.
-func (s *partIO) Salvage(ctx context.Context, d drive.Drive, id fsapi.SegmentID, fn func(*SegmentReader) error) error {
-	return s.salvage(ctx, &replicaSource{id: id, driveID: d.Info().ID, d: d}, id, sectorSize, fn)
+func (pi *partIO) Salvage(ctx context.Context, d drive.Drive, id fsapi.SegmentID, fn func(*SegmentReader) error) error {
+	return pi.salvage(ctx, &replicaSource{id: id, driveID: d.Info().ID, d: d}, id, sectorSize, fn)
 }
 
 // SalvageShards is like Salvage for a sharded segment of size bytes. Damaged blocks are reconstructed individually, so
 // c may include shards that are wholly damaged or foreign.
-func (s *partIO) SalvageShards(ctx context.Context, id fsapi.SegmentID, size int64, c *fsapi.Placement, fn func(*SegmentReader) error) error {
-	return s.salvage(ctx, s.shardSource(id, size, c), id, int64(erasure.For(c.K, c.M, size).BlockSize), fn)
+func (pi *partIO) SalvageShards(ctx context.Context, id fsapi.SegmentID, size int64, c *fsapi.Placement, fn func(*SegmentReader) error) error {
+	return pi.salvage(ctx, pi.shardSource(id, size, c), id, int64(erasure.For(c.K, c.M, size).BlockSize), fn)
 }
 
 // sectorSize is the smallest unit of disk damage in bytes.
 const sectorSize = 4096
 
 // salvage implements Salvage for a source that fails in units of grain bytes, a power of two.
-func (s *partIO) salvage(ctx context.Context, src segmentSource, id fsapi.SegmentID, grain int64, fn func(*SegmentReader) error) error {
-	r := s.newSegmentReader(src)
+func (pi *partIO) salvage(ctx context.Context, src segmentSource, id fsapi.SegmentID, grain int64, fn func(*SegmentReader) error) error {
+	r := pi.newSegmentReader(src)
 	r.head.ID = id
 	size, err := src.size(ctx)
 	if err == nil && size > segment.MaxSize {
@@ -40,7 +40,7 @@ func (s *partIO) salvage(ctx context.Context, src segmentSource, id fsapi.Segmen
 	if err != nil {
 		return r.wrapError(err)
 	}
-	img, err := s.newImage(ctx, size)
+	img, err := pi.newImage(ctx, size)
 	if err != nil {
 		return err
 	}
@@ -93,9 +93,9 @@ const maxSalvageErrors = 256
 
 // fillSkippingErrors is like fill, but zeroes unreadable units of grain bytes and returns the first such error as
 // holes. It fails if nothing is readable, ctx ends, or the source stops responding.
-func (m *segmentImage) fillSkippingErrors(ctx context.Context, src segmentSource, size, grain int64) (holes, err error) {
+func (si *segmentImage) fillSkippingErrors(ctx context.Context, src segmentSource, size, grain int64) (holes, err error) {
 	h := &salvageReader{src: src, grain: grain}
-	err = m.fill(size, func(off int64, p []byte) error { return h.read(ctx, off, p) })
+	err = si.fill(size, func(off int64, p []byte) error { return h.read(ctx, off, p) })
 	if first := h.firstErr.Load(); first != nil {
 		holes = *first
 	}
@@ -114,23 +114,23 @@ type salvageReader struct {
 	firstErr    atomic.Pointer[error]
 }
 
-func (h *salvageReader) read(ctx context.Context, off int64, p []byte) error {
-	err := h.src.readAt(ctx, off, p)
+func (r *salvageReader) read(ctx context.Context, off int64, p []byte) error {
+	err := r.src.readAt(ctx, off, p)
 	if err == nil {
-		h.bytesRead.Add(int64(len(p)))
+		r.bytesRead.Add(int64(len(p)))
 		return nil
 	}
-	h.firstErr.CompareAndSwap(nil, &err)
+	r.firstErr.CompareAndSwap(nil, &err)
 	for len(p) > 0 {
-		n := min(h.grain-off%h.grain, int64(len(p)))
-		err := h.src.readAt(ctx, off, p[:n])
+		n := min(r.grain-off%r.grain, int64(len(p)))
+		err := r.src.readAt(ctx, off, p[:n])
 		if cerr := ctx.Err(); cerr != nil {
 			return fsapi.Wrap(fsapi.KindOf(cerr), cerr, "salvage a segment")
 		}
 		switch {
 		case err == nil:
-			h.bytesRead.Add(n)
-		case !errors.Is(err, fsapi.Corrupt) && !errors.Is(err, fsapi.NotExist) && h.driveErrors.Add(1) > maxSalvageErrors:
+			r.bytesRead.Add(n)
+		case !errors.Is(err, fsapi.Corrupt) && !errors.Is(err, fsapi.NotExist) && r.driveErrors.Add(1) > maxSalvageErrors:
 			return err
 		default:
 			clear(p[:n])

@@ -25,14 +25,14 @@ type segmentIDs struct {
 const maxRecentIDs = 1 << 16
 
 // next returns a new id, or fsapi.IO if the random source fails.
-func (g *segmentIDs) next(journal bool) (fsapi.SegmentID, error) {
+func (d *segmentIDs) next(journal bool) (fsapi.SegmentID, error) {
 	var b [8]byte
 	var id fsapi.SegmentID
-	binary.BigEndian.PutUint64(b[:], uint64(g.clock.Now().UnixMilli()))
+	binary.BigEndian.PutUint64(b[:], uint64(d.clock.Now().UnixMilli()))
 	copy(id[:6], b[2:])
-	g.mu.Lock()
-	_, err := io.ReadFull(g.rand, id[6:])
-	g.mu.Unlock()
+	d.mu.Lock()
+	_, err := io.ReadFull(d.rand, id[6:])
+	d.mu.Unlock()
 	if err != nil {
 		return id, fsapi.Wrap(fsapi.IO, err, "make a segment id")
 	}
@@ -40,20 +40,20 @@ func (g *segmentIDs) next(journal bool) (fsapi.SegmentID, error) {
 	if journal {
 		id[15] |= 1
 	} else {
-		g.remember(id)
+		d.remember(id)
 	}
 	return id, nil
 }
 
-func (g *segmentIDs) remember(id fsapi.SegmentID) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if len(g.order) >= maxRecentIDs {
-		delete(g.issuedAt, g.order[0])
-		g.order = g.order[1:]
+func (d *segmentIDs) remember(id fsapi.SegmentID) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if len(d.order) >= maxRecentIDs {
+		delete(d.issuedAt, d.order[0])
+		d.order = d.order[1:]
 	}
-	g.issuedAt[id] = g.clock.Now()
-	g.order = append(g.order, id)
+	d.issuedAt[id] = d.clock.Now()
+	d.order = append(d.order, id)
 }
 
 // IssuedAt returns when this store generated a segment id, by the monotonic clock. Such a segment may not be recorded

@@ -43,20 +43,20 @@ const maxDirectory = segment.MaxFrames*segment.EntrySize + 64
 
 // OpenSegment reads and verifies a segment's header, footer and directory on one drive. It returns fsapi.NotExist,
 // fsapi.Corrupt naming segment and drive, or the drive's error.
-func (s *partIO) OpenSegment(ctx context.Context, d drive.Drive, id fsapi.SegmentID) (*SegmentReader, error) {
-	return s.openSegment(ctx, &replicaSource{id: id, driveID: d.Info().ID, d: d}, id)
+func (pi *partIO) OpenSegment(ctx context.Context, d drive.Drive, id fsapi.SegmentID) (*SegmentReader, error) {
+	return pi.openSegment(ctx, &replicaSource{id: id, driveID: d.Info().ID, d: d}, id)
 }
 
 // OpenShards is OpenSegment for a segment of size bytes in shards.
-func (s *partIO) OpenShards(ctx context.Context, id fsapi.SegmentID, size int64, c *fsapi.Placement) (*SegmentReader, error) {
-	return s.openSegment(ctx, s.shardSource(id, size, c), id)
+func (pi *partIO) OpenShards(ctx context.Context, id fsapi.SegmentID, size int64, c *fsapi.Placement) (*SegmentReader, error) {
+	return pi.openSegment(ctx, pi.shardSource(id, size, c), id)
 }
 
 // Open returns a reader for the first replica or sharded copy that opens and matches the segment's record.
-func (s *partIO) Open(ctx context.Context, seg *fsapi.Segment) (*SegmentReader, error) {
+func (pi *partIO) Open(ctx context.Context, seg *fsapi.Segment) (*SegmentReader, error) {
 	var errs []error
-	for _, src := range s.sources(seg.ID, locationOf(seg), 0) {
-		r, err := s.openSegment(ctx, src, seg.ID)
+	for _, src := range pi.sources(seg.ID, locationOf(seg), 0) {
+		r, err := pi.openSegment(ctx, src, seg.ID)
 		if err == nil {
 			err = r.checkRecord(seg)
 		}
@@ -80,12 +80,12 @@ func (r *SegmentReader) checkRecord(seg *fsapi.Segment) error {
 	return nil
 }
 
-func (s *partIO) newSegmentReader(src segmentSource) *SegmentReader {
-	return &SegmentReader{src: src, keys: s.o.Keys, codecs: s.codecs, pool: s.pool, maxRequest: s.o.requestBytes()}
+func (pi *partIO) newSegmentReader(src segmentSource) *SegmentReader {
+	return &SegmentReader{src: src, keys: pi.o.Keys, codecs: pi.codecs, pool: pi.pool, maxRequest: pi.o.requestBytes()}
 }
 
-func (s *partIO) openSegment(ctx context.Context, src segmentSource, id fsapi.SegmentID) (*SegmentReader, error) {
-	r := s.newSegmentReader(src)
+func (pi *partIO) openSegment(ctx context.Context, src segmentSource, id fsapi.SegmentID) (*SegmentReader, error) {
+	r := pi.newSegmentReader(src)
 	if err := r.open(ctx, id); err != nil {
 		return nil, r.wrapError(err)
 	}

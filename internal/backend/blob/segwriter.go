@@ -106,41 +106,41 @@ func (w *segWriter) startReplicas() {
 }
 
 // writeBlocks writes blocks until the channel is closed, then commits or aborts.
-func (r *partWriter) writeBlocks(ctx context.Context) {
-	for blk := range r.blocks {
+func (w *partWriter) writeBlocks(ctx context.Context) {
+	for blk := range w.blocks {
 		<-blk.ready
-		if r.err == nil {
-			r.err = drive.WriteNoCopy(r.w, blk.buf.B[:blk.used], blk.release)
+		if w.err == nil {
+			w.err = drive.WriteNoCopy(w.w, blk.buf.B[:blk.used], blk.release)
 		} else {
 			blk.release()
 		}
 		blk.markHandedOver()
 	}
-	r.finish(ctx, r.commit)
+	w.finish(ctx, w.commit)
 }
 
 // finish commits or aborts the blob.
-func (r *partWriter) finish(ctx context.Context, commit bool) {
+func (w *partWriter) finish(ctx context.Context, commit bool) {
 	switch {
-	case r.w == nil:
-	case r.err == nil && commit:
-		if r.replacedBlob != "" {
-			if err := r.d.Delete(ctx, r.replacedBlob); err != nil && !errors.Is(err, fsapi.NotExist) {
-				r.err = err
-				r.w.Abort()
+	case w.w == nil:
+	case w.err == nil && commit:
+		if w.replacedBlob != "" {
+			if err := w.d.Delete(ctx, w.replacedBlob); err != nil && !errors.Is(err, fsapi.NotExist) {
+				w.err = err
+				w.w.Abort()
 				return
 			}
 		}
-		r.err = r.w.Commit(ctx)
+		w.err = w.w.Commit(ctx)
 	default:
-		r.w.Abort()
+		w.w.Abort()
 	}
 }
 
 // Write implements io.Writer. It records an error instead of returning it, so that the other shards continue.
-func (r *partWriter) Write(p []byte) (int, error) {
-	if r.err == nil {
-		_, r.err = r.w.Write(p)
+func (w *partWriter) Write(p []byte) (int, error) {
+	if w.err == nil {
+		_, w.err = w.w.Write(p)
 	}
 	return len(p), nil
 }

@@ -45,7 +45,7 @@ func blobName(id fsapi.SegmentID, sharded bool, i int) string {
 
 // writeShards erasure-codes a segment and durably writes shard slots[i] (shard i if slots is nil) to drives[i]. A
 // failing drive does not stop the others. The result is indexed by shard, with nil for those not requested.
-func (s *partIO) writeShards(ctx context.Context, id fsapi.SegmentID, img *segmentImage, spec policy.Copy, drives []drive.Drive, slots []int, replace bool) []*partWriter {
+func (pi *partIO) writeShards(ctx context.Context, id fsapi.SegmentID, img *segmentImage, spec policy.Copy, drives []drive.Drive, slots []int, replace bool) []*partWriter {
 	l := erasure.For(spec.K, spec.M, img.size)
 	writers := make([]*partWriter, l.Shards())
 	out := make([]io.Writer, l.Shards())
@@ -54,10 +54,10 @@ func (s *partIO) writeShards(ctx context.Context, id fsapi.SegmentID, img *segme
 		if slots != nil {
 			n = slots[i]
 		}
-		writers[n] = s.newPartWriter(ctx, d, ShardName(id, n), l.BlobSize(n), replace)
+		writers[n] = pi.newPartWriter(ctx, d, ShardName(id, n), l.BlobSize(n), replace)
 		out[n] = writers[n]
 	}
-	err := s.coder.Encode(ctx, id, l, img, out)
+	err := pi.coder.Encode(ctx, id, l, img, out)
 	for _, r := range writers {
 		if r != nil && r.err == nil {
 			r.err = err
@@ -69,7 +69,7 @@ func (s *partIO) writeShards(ctx context.Context, id fsapi.SegmentID, img *segme
 
 // IdentifyShard reads a shard's segment, layout and index from its blob. It returns fsapi.Corrupt if neither header nor
 // trailer is readable, or if they contradict the name.
-func (s *partIO) IdentifyShard(ctx context.Context, d drive.Drive, b drive.Blob) (erasure.Header, error) {
+func (pi *partIO) IdentifyShard(ctx context.Context, d drive.Drive, b drive.Blob) (erasure.Header, error) {
 	h, err := erasure.Identify(ctx, b.Size, func(ctx context.Context, off int64, p []byte) error {
 		return readFull(ctx, d, b.Name, off, p)
 	})

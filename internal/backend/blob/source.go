@@ -118,17 +118,17 @@ type shardSource struct {
 	bad map[int]error // by shard; guarded by mu
 }
 
-func (s *partIO) shardSource(id fsapi.SegmentID, size int64, c *fsapi.Placement) *shardSource {
-	h := &shardSource{s: s, id: id, bytes: size, c: c}
-	h.r, h.openErr = s.coder.Open(id, erasure.For(c.K, c.M, size), s.shardOrder(c), h.readShard)
+func (pi *partIO) shardSource(id fsapi.SegmentID, size int64, c *fsapi.Placement) *shardSource {
+	h := &shardSource{s: pi, id: id, bytes: size, c: c}
+	h.r, h.openErr = pi.coder.Open(id, erasure.For(c.K, c.M, size), pi.shardOrder(c), h.readShard)
 	return h
 }
 
 // shardOrder returns the indexes of a copy's shards, those on healthy drives first.
-func (s *partIO) shardOrder(c *fsapi.Placement) []int {
+func (pi *partIO) shardOrder(c *fsapi.Placement) []int {
 	var healthy, unhealthy []int
 	for i, d := range c.Drives {
-		switch st := s.o.Drives.State(d); {
+		switch st := pi.o.Drives.State(d); {
 		case d == 0:
 		case st == drive.Suspect || !st.Readable():
 			unhealthy = append(unhealthy, i)
@@ -140,54 +140,54 @@ func (s *partIO) shardOrder(c *fsapi.Placement) []int {
 }
 
 // readShard is an erasure.ReadFunc.
-func (h *shardSource) readShard(ctx context.Context, shard int, off int64, p []byte) error {
-	on := h.c.Drives[shard]
-	d, err := h.s.o.Drives.Drive(on)
+func (s *shardSource) readShard(ctx context.Context, shard int, off int64, p []byte) error {
+	on := s.c.Drives[shard]
+	d, err := s.s.o.Drives.Drive(on)
 	if err != nil {
 		return unreachableError(on, err)
 	}
-	return readFull(ctx, d, ShardName(h.id, shard), off, p)
+	return readFull(ctx, d, ShardName(s.id, shard), off, p)
 }
 
-func (h *shardSource) readAt(ctx context.Context, off int64, p []byte) error {
-	if h.openErr != nil {
-		return h.openErr
+func (s *shardSource) readAt(ctx context.Context, off int64, p []byte) error {
+	if s.openErr != nil {
+		return s.openErr
 	}
-	n, faults, err := h.r.ReadAt(ctx, p, off)
+	n, faults, err := s.r.ReadAt(ctx, p, off)
 	if ctx.Err() == nil {
-		h.recordFaults(faults)
+		s.recordFaults(faults)
 	}
 	if errors.Is(err, io.EOF) {
-		err = fsapi.Errorf(fsapi.Corrupt, "segment %v ends after %d of %d bytes at %d", h.id, n, len(p), off)
+		err = fsapi.Errorf(fsapi.Corrupt, "segment %v ends after %d of %d bytes at %d", s.id, n, len(p), off)
 	}
 	return err
 }
 
-func (h *shardSource) stream(context.Context, int64, int64) (drive.Stream, error) {
+func (s *shardSource) stream(context.Context, int64, int64) (drive.Stream, error) {
 	return nil, fsapi.NotSupported
 }
 
-func (h *shardSource) recordFaults(faults []erasure.Fault) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
+func (s *shardSource) recordFaults(faults []erasure.Fault) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	for _, f := range faults {
-		if h.bad == nil {
-			h.bad = make(map[int]error)
+		if s.bad == nil {
+			s.bad = make(map[int]error)
 		}
-		if h.bad[f.Shard] == nil {
-			h.bad[f.Shard] = f.Err
+		if s.bad[f.Shard] == nil {
+			s.bad[f.Shard] = f.Err
 		}
 	}
 }
 
-func (h *shardSource) size(context.Context) (int64, error) { return h.bytes, h.openErr }
+func (s *shardSource) size(context.Context) (int64, error) { return s.bytes, s.openErr }
 
-func (h *shardSource) cost() readCost { return h.s.copyCost(h.c) }
+func (s *shardSource) cost() readCost { return s.s.copyCost(s.c) }
 
 // copyCost returns the request cost of a copy's first attached drive.
-func (s *partIO) copyCost(c *fsapi.Placement) readCost {
+func (pi *partIO) copyCost(c *fsapi.Placement) readCost {
 	for _, on := range c.Drives {
-		if d, err := s.o.Drives.Drive(on); err == nil {
+		if d, err := pi.o.Drives.Drive(on); err == nil {
 			return costOf(d)
 		}
 	}
@@ -195,46 +195,46 @@ func (s *partIO) copyCost(c *fsapi.Placement) readCost {
 }
 
 // markBad cannot blame a shard, since every block matched its checksum.
-func (h *shardSource) markBad(error) {}
+func (s *shardSource) markBad(error) {}
 
-func (h *shardSource) faults() []BadPart {
-	h.mu.Lock()
-	defer h.mu.Unlock()
+func (s *shardSource) faults() []BadPart {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	var list []BadPart
-	for shard, err := range h.bad {
-		list = append(list, BadPart{Segment: h.id, Drive: h.c.Drives[shard], Shard: shard, Err: err})
+	for shard, err := range s.bad {
+		list = append(list, BadPart{Segment: s.id, Drive: s.c.Drives[shard], Shard: shard, Err: err})
 	}
 	slices.SortFunc(list, func(a, b BadPart) int { return a.Shard - b.Shard })
 	return list
 }
 
-func (h *shardSource) String() string {
-	return fmt.Sprintf("segment %v in %d+%d shards on tier %s", h.id, h.c.K, h.c.M, h.c.Tier)
+func (s *shardSource) String() string {
+	return fmt.Sprintf("segment %v in %d+%d shards on tier %s", s.id, s.c.K, s.c.M, s.c.Tier)
 }
 
 // sources returns a segment's sources, best first: hotter tiers first and replicas before shards, then drives that spin down, then
 // unhealthy ones. Among equals it prefers this node, then the least busy drive; seed spreads readers over the rest.
-func (s *partIO) sources(id fsapi.SegmentID, at *segmentLocation, seed int) []segmentSource {
+func (pi *partIO) sources(id fsapi.SegmentID, at *segmentLocation, seed int) []segmentSource {
 	var healthy, asleep, unhealthy []segmentSource
 	for i := range at.copies {
 		c := &at.copies[i]
 		if c.Sharded() {
 			if c.Readable() {
-				healthy = append(healthy, s.shardSource(id, at.size, c))
+				healthy = append(healthy, pi.shardSource(id, at.size, c))
 			}
 			continue
 		}
 		first, rotation := len(healthy), seed
-		if len(c.Drives) > 1 && s.copyCost(c).bucket { // read a cached block and its frames from the same bucket
+		if len(c.Drives) > 1 && pi.copyCost(c).bucket { // read a cached block and its frames from the same bucket
 			rotation = int(id[len(id)-1])
 		}
 		for n := range c.Drives {
 			on := c.Drives[(n+rotation)%len(c.Drives)]
 			r := &replicaSource{id: id, driveID: on}
-			if r.d, r.err = s.o.Drives.Drive(on); r.err != nil {
+			if r.d, r.err = pi.o.Drives.Drive(on); r.err != nil {
 				r.err = unreachableError(on, r.err)
 			}
-			switch st := s.o.Drives.State(on); {
+			switch st := pi.o.Drives.State(on); {
 			case r.d == nil || !st.Readable() || st == drive.Suspect:
 				unhealthy = append(unhealthy, r)
 			case r.d.Info().Spindown:
@@ -243,23 +243,23 @@ func (s *partIO) sources(id fsapi.SegmentID, at *segmentLocation, seed int) []se
 				healthy = append(healthy, r)
 			}
 		}
-		s.preferFastest(healthy[first:])
+		pi.preferFastest(healthy[first:])
 	}
 	return append(append(healthy, asleep...), unhealthy...)
 }
 
 // preferFastest moves the replica that should respond soonest to the front.
-func (s *partIO) preferFastest(replicas []segmentSource) {
-	if s.o.Node == "" || len(replicas) < 2 {
+func (pi *partIO) preferFastest(replicas []segmentSource) {
+	if pi.o.Node == "" || len(replicas) < 2 {
 		return
 	}
 	best, least := 0, int64(math.MaxInt64)
 	for i, src := range replicas {
 		r, cost := src.(*replicaSource), int64(0)
-		if r.d.Info().Node == s.o.Node {
+		if r.d.Info().Node == pi.o.Node {
 			cost = -1
-		} else if s.o.PendingReadBytes != nil {
-			cost = s.o.PendingReadBytes(r.driveID)
+		} else if pi.o.PendingReadBytes != nil {
+			cost = pi.o.PendingReadBytes(r.driveID)
 		}
 		if cost < least {
 			best, least = i, cost

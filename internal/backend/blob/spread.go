@@ -42,9 +42,9 @@ func newDomainUsage(drives []drive.Info) *domainUsage {
 }
 
 // add counts one part in each of a drive's domains.
-func (s *domainUsage) add(keys []string) {
+func (u *domainUsage) add(keys []string) {
 	for _, p := range keys {
-		s.parts[p]++
+		u.parts[p]++
 	}
 }
 
@@ -90,12 +90,12 @@ func pathPrefixes(domain string) []string {
 }
 
 // bestSeparated returns the index of the candidate whose domains have the fewest parts. The lowest key breaks ties.
-func (s *domainUsage) bestSeparated(cands []candidate) int {
-	best, load := 0, s.load(cands[0].topology.domains)
+func (u *domainUsage) bestSeparated(cands []candidate) int {
+	best, load := 0, u.load(cands[0].topology.domains)
 	for i := 1; i < len(cands); i++ {
-		switch c := s.compare(cands[i].topology.domains, load); {
+		switch c := u.compare(cands[i].topology.domains, load); {
 		case c < 0:
-			best, load = i, s.load(cands[i].topology.domains)
+			best, load = i, u.load(cands[i].topology.domains)
 		case c == 0 && cands[i].key < cands[best].key:
 			best = i
 		}
@@ -104,24 +104,24 @@ func (s *domainUsage) bestSeparated(cands []candidate) int {
 }
 
 // load returns the number of parts in each of the domains.
-func (s *domainUsage) load(keys []string) []int {
+func (u *domainUsage) load(keys []string) []int {
 	l := make([]int, len(keys))
 	for i, p := range keys {
-		l[i] = s.parts[p]
+		l[i] = u.parts[p]
 	}
 	return l
 }
 
 // compare lexicographically compares the load of some domains with another load. Missing levels count as zero.
 // Otherwise the first node's drive "main" would beat every "node/main" and get a copy of everything.
-func (s *domainUsage) compare(keys []string, load []int) int {
-	if len(s.parts) == 0 {
+func (u *domainUsage) compare(keys []string, load []int) int {
+	if len(u.parts) == 0 {
 		return 0
 	}
 	for i := range max(len(keys), len(load)) {
 		c := 0
 		if i < len(keys) {
-			c = s.parts[keys[i]]
+			c = u.parts[keys[i]]
 		}
 		if i < len(load) {
 			c -= load[i]

@@ -14,9 +14,9 @@ type strideScheduler struct {
 }
 
 // assignKeys sets each candidate's key to its next pass. A drive whose pass is far off, because it is new, was skipped
-// or its free space changed, restarts at a random offset. REQUIRES r.mu.
-func (r *strideScheduler) assignKeys(cands []candidate, tier string, random func(*driveEntry) float64) {
-	now := r.virtualTime[tier]
+// or its free space changed, restarts at a random offset. REQUIRES s.mu.
+func (s *strideScheduler) assignKeys(cands []candidate, tier string, random func(*driveEntry) float64) {
+	now := s.virtualTime[tier]
 	for i := range cands {
 		c := &cands[i]
 		if c.entry.nextPass == 0 || math.Abs(c.entry.nextPass-now) > 2*c.stride {
@@ -26,11 +26,11 @@ func (r *strideScheduler) assignKeys(cands []candidate, tier string, random func
 	}
 }
 
-// advance records that a candidate was picked. REQUIRES r.mu.
-func (r *strideScheduler) advance(c *candidate, tier string) {
-	if r.virtualTime == nil {
-		r.virtualTime = map[string]float64{}
+// advance records that a candidate was picked. REQUIRES s.mu.
+func (s *strideScheduler) advance(c *candidate, tier string) {
+	if s.virtualTime == nil {
+		s.virtualTime = map[string]float64{}
 	}
-	r.virtualTime[tier] = max(r.virtualTime[tier], c.entry.nextPass)
+	s.virtualTime[tier] = max(s.virtualTime[tier], c.entry.nextPass)
 	c.entry.nextPass += c.stride
 }

@@ -31,9 +31,9 @@ type accessSampler struct {
 }
 
 // firstInSecond marks a segment as counted in this second, and reports whether it was not before.
-func (u *accessSampler) firstInSecond(id fsapi.SegmentID, second int64) bool {
+func (s *accessSampler) firstInSecond(id fsapi.SegmentID, second int64) bool {
 	h := (binary.LittleEndian.Uint64(id[:8]) ^ binary.BigEndian.Uint64(id[8:])) * 0x9e3779b97f4a7c15
-	slot, mark := &u.counted[h>>56], h+uint64(second)
+	slot, mark := &s.counted[h>>56], h+uint64(second)
 	if slot.Load() == mark {
 		return false
 	}
@@ -41,11 +41,11 @@ func (u *accessSampler) firstInSecond(id fsapi.SegmentID, second int64) bool {
 	return true
 }
 
-func (u *accessSampler) mayLookUp(second int64) bool {
-	if u.second.Swap(second) != second {
-		u.lookups.Store(0)
+func (s *accessSampler) mayLookUp(second int64) bool {
+	if s.second.Swap(second) != second {
+		s.lookups.Store(0)
 	}
-	return u.lookups.Add(1) <= maxUseLookups
+	return s.lookups.Add(1) <= maxUseLookups
 }
 
 // RecordAccess counts a use of the segment that has an extent's frame now, for tiering, unless ctx came from
@@ -72,8 +72,8 @@ func (s *Store) RecordAccess(ctx context.Context, vol fsapi.VolumeID, ext *fsapi
 	s.o.Heat.Touch(id)
 }
 
-func (p *locationCache) has(id fsapi.SegmentID) bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.m[id] != nil
+func (c *locationCache) has(id fsapi.SegmentID) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.m[id] != nil
 }

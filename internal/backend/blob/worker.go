@@ -72,7 +72,7 @@ func (w *Worker) Run(ctx context.Context, e *Task, keys Keys, open func(p *Part)
 	}
 }
 
-func (s *partIO) runTask(ctx context.Context, e *Task, targets []drive.Drive) error {
+func (pi *partIO) runTask(ctx context.Context, e *Task, targets []drive.Drive) error {
 	seg, from := e.Segment, e.From.asCopy()
 	seg.Copies = []fsapi.Placement{*from}
 	slots := make([]int, len(e.To.Parts))
@@ -83,13 +83,13 @@ func (s *partIO) runTask(ctx context.Context, e *Task, targets []drive.Drive) er
 	var err error
 	switch e.Kind {
 	case TaskCheck:
-		return s.VerifyPart(ctx, &seg, from, e.From.Parts[0].Shard)
+		return pi.VerifyPart(ctx, &seg, from, e.From.Parts[0].Shard)
 	case TaskCheckFrames:
-		return s.verifyFrames(drive.Uncached(ctx), &seg, from)
+		return pi.verifyFrames(drive.Uncached(ctx), &seg, from)
 	case TaskRebuild:
-		writers, err = s.rebuildShards(ctx, &seg, from, slots, targets, false)
+		writers, err = pi.rebuildShards(ctx, &seg, from, slots, targets, false)
 	case TaskCopy:
-		writers, err = s.copyImage(ctx, &seg, e.To.asCopy(), slots, targets, false)
+		writers, err = pi.copyImage(ctx, &seg, e.To.asCopy(), slots, targets, false)
 	}
 	if err != nil {
 		return err
@@ -119,29 +119,29 @@ func newTaskDrives(e *Task, open func(p *Part) drive.Drive) *taskDrives {
 	return all
 }
 
-func (e *taskDrives) unreachedNode() string {
-	if node := e.unreached.Load(); node != nil {
+func (td *taskDrives) unreachedNode() string {
+	if node := td.unreached.Load(); node != nil {
 		return *node
 	}
 	return ""
 }
 
 // Drive implements Drives.
-func (e *taskDrives) Drive(id fsapi.DriveID) (drive.Drive, error) {
-	if d := e.sources[id]; d != nil {
+func (td *taskDrives) Drive(id fsapi.DriveID) (drive.Drive, error) {
+	if d := td.sources[id]; d != nil {
 		return d, nil
 	}
 	return nil, noDrive(id)
 }
 
 // Place implements Drives.
-func (e *taskDrives) Place(context.Context, PlacementRequest) ([]drive.Drive, error) {
+func (td *taskDrives) Place(context.Context, PlacementRequest) ([]drive.Drive, error) {
 	return nil, fsapi.Errorf(fsapi.ReadOnly, "only the leader chooses drives")
 }
 
 // State implements Drives.
-func (e *taskDrives) State(id fsapi.DriveID) drive.State {
-	if e.sources[id] == nil {
+func (td *taskDrives) State(id fsapi.DriveID) drive.State {
+	if td.sources[id] == nil {
 		return drive.Offline
 	}
 	return drive.ReadOnly

@@ -40,11 +40,11 @@ type blobID struct {
 	last  kv.Seq
 }
 
-func (o blobID) name() string {
-	if o.kind == kindCheckpoint {
-		return fmt.Sprintf("%s%016x-%016x", prefixCheckpoint, o.epoch, uint64(o.last))
+func (i blobID) name() string {
+	if i.kind == kindCheckpoint {
+		return fmt.Sprintf("%s%016x-%016x", prefixCheckpoint, i.epoch, uint64(i.last))
 	}
-	return fmt.Sprintf("%s%016x-%016x-%016x", prefixGroup, o.epoch, uint64(o.first), uint64(o.last))
+	return fmt.Sprintf("%s%016x-%016x-%016x", prefixGroup, i.epoch, uint64(i.first), uint64(i.last))
 }
 
 // parseName is the inverse of name. ok is false for any other string.

@@ -68,16 +68,16 @@ func capHistory(limit int64, c drive.Capacity) int64 {
 }
 
 // historyBytes returns the size of the drive's history. REQUIRES logMu.
-func (p *driveState) historyBytes() (sum int64) {
-	for _, h := range p.history {
+func (state *driveState) historyBytes() (sum int64) {
+	for _, h := range state.history {
 		sum += h.size
 	}
 	return sum
 }
 
 // overHistoryLimit reports whether the drive must and can delete history. REQUIRES logMu.
-func (p *driveState) overHistoryLimit(keep retention) bool {
-	return keep.base != nil && keep.maxBytes > 0 && p.historyBytes() > keep.maxBytes && len(keep.expiredBlobs(p.history)) > 0
+func (state *driveState) overHistoryLimit(keep retention) bool {
+	return keep.base != nil && keep.maxBytes > 0 && state.historyBytes() > keep.maxBytes && len(keep.expiredBlobs(state.history)) > 0
 }
 
 // groupLimit returns the bytes of groups after which a checkpoint is due, unless the last one is larger. The smallest

@@ -132,43 +132,43 @@ type blockBuilder struct {
 	blob  []byte // scratch
 }
 
-func (d *blockBuilder) add(key, value []byte, counter bool) error {
-	if need := len(key) + len(value); need > cap(d.arena)-len(d.arena) {
-		if err := d.flush(false); err != nil {
+func (bb *blockBuilder) add(key, value []byte, counter bool) error {
+	if need := len(key) + len(value); need > cap(bb.arena)-len(bb.arena) {
+		if err := bb.flush(false); err != nil {
 			return err
 		}
-		if need > cap(d.arena) {
-			d.arena = make([]byte, 0, need)
+		if need > cap(bb.arena) {
+			bb.arena = make([]byte, 0, need)
 		}
 	}
-	op := kv.Op{Kind: kv.OpPut, Key: d.copyToArena(key)}
+	op := kv.Op{Kind: kv.OpPut, Key: bb.copyToArena(key)}
 	if counter {
 		op.Kind, op.Delta = kv.OpAdd, kv.DecodeCounter(value)
 	} else {
-		op.Value = d.copyToArena(value)
+		op.Value = bb.copyToArena(value)
 	}
-	d.batch.Ops = append(d.batch.Ops, op)
+	bb.batch.Ops = append(bb.batch.Ops, op)
 	return nil
 }
 
 // copyToArena requires that the arena has capacity for b.
-func (d *blockBuilder) copyToArena(b []byte) []byte {
-	n := len(d.arena)
-	d.arena = append(d.arena, b...)
-	return d.arena[n:len(d.arena):len(d.arena)]
+func (bb *blockBuilder) copyToArena(b []byte) []byte {
+	n := len(bb.arena)
+	bb.arena = append(bb.arena, b...)
+	return bb.arena[n:len(bb.arena):len(bb.arena)]
 }
 
-func (d *blockBuilder) flush(final bool) error {
-	if len(d.batch.Ops) == 0 && !final {
+func (bb *blockBuilder) flush(final bool) error {
+	if len(bb.batch.Ops) == 0 && !final {
 		return nil
 	}
-	d.plain = kv.AppendBatch(d.plain[:0], d.batch)
-	d.blob = d.seal.appendBlock(d.blob[:0], d.plain, final)
-	d.batch.Ops, d.arena = d.batch.Ops[:0], d.arena[:0]
-	if cap(d.arena) > blockBytes { // grown for an oversized value
-		d.arena = make([]byte, 0, blockBytes)
+	bb.plain = kv.AppendBatch(bb.plain[:0], bb.batch)
+	bb.blob = bb.seal.appendBlock(bb.blob[:0], bb.plain, final)
+	bb.batch.Ops, bb.arena = bb.batch.Ops[:0], bb.arena[:0]
+	if cap(bb.arena) > blockBytes { // grown for an oversized value
+		bb.arena = make([]byte, 0, blockBytes)
 	}
-	return d.write(d.blob)
+	return bb.write(bb.blob)
 }
 
 // installCheckpoint makes a checkpoint the base of the log and deletes the blobs that it replaces. REQUIRES logMu.

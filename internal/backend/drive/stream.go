@@ -40,18 +40,18 @@ type bufferStream struct {
 }
 
 // Next implements Stream.
-func (h *bufferStream) Next(n int) (p []byte, err error) {
-	if n > len(h.rest) {
-		n, err = len(h.rest), io.EOF
+func (s *bufferStream) Next(n int) (p []byte, err error) {
+	if n > len(s.rest) {
+		n, err = len(s.rest), io.EOF
 	}
-	p, h.rest = h.rest[:n:n], h.rest[n:]
+	p, s.rest = s.rest[:n:n], s.rest[n:]
 	return p, err
 }
 
 // Close implements Stream.
-func (h *bufferStream) Close() {
-	if h.release != nil {
-		h.release()
-		h.rest, h.release = nil, nil
+func (s *bufferStream) Close() {
+	if s.release != nil {
+		s.release()
+		s.rest, s.release = nil, nil
 	}
 }

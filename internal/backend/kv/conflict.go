@@ -20,21 +20,21 @@ type versionTable struct {
 
 func newVersionTable() *versionTable { return &versionTable{seed: maphash.MakeSeed()} }
 
-func (s *versionTable) hash(key []byte) uint64 { return maphash.Bytes(s.seed, key) }
+func (t *versionTable) hash(key []byte) uint64 { return maphash.Bytes(t.seed, key) }
 
-func (s *versionTable) slot(hash uint64) *atomic.Uint64 { return &s.slots[hash%uint64(len(s.slots))] }
+func (t *versionTable) slot(hash uint64) *atomic.Uint64 { return &t.slots[hash%uint64(len(t.slots))] }
 
 // groupSlot returns the slot of key's group. key must have at least GroupPrefixLen bytes.
-func (s *versionTable) groupSlot(key []byte) *atomic.Uint64 {
-	return &s.groups[s.hash(key[:GroupPrefixLen])%uint64(len(s.groups))]
+func (t *versionTable) groupSlot(key []byte) *atomic.Uint64 {
+	return &t.groups[t.hash(key[:GroupPrefixLen])%uint64(len(t.groups))]
 }
 
-func (s *versionTable) recordWrites(ws *writeSet, seq Seq) {
+func (t *versionTable) recordWrites(ws *writeSet, seq Seq) {
 	for i := range ws.keys {
 		w := &ws.keys[i]
-		s.slot(w.hash).Store(uint64(seq))
+		t.slot(w.hash).Store(uint64(seq))
 		if key := w.key.slice(ws.enc); len(key) >= GroupPrefixLen {
-			s.groupSlot(key).Store(uint64(seq))
+			t.groupSlot(key).Store(uint64(seq))
 		}
 	}
 }

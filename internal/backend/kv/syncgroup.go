@@ -31,28 +31,28 @@ const batchDelay = time.Millisecond
 
 // wait blocks until a sync that started after the call has finished. If no sync is running and the group is not
 // detached, the caller syncs inline, and ctx cannot interrupt it.
-func (f *syncGroup) wait(ctx context.Context) error {
+func (g *syncGroup) wait(ctx context.Context) error {
 	if ctx.Err() != nil {
 		return errInterrupted(ctx)
 	}
-	f.mu.Lock()
-	if f.running == 0 && !f.detached {
-		f.running = 1
-		f.mu.Unlock()
-		err := f.syncLog()
-		f.releaseSlot()
+	g.mu.Lock()
+	if g.running == 0 && !g.detached {
+		g.running = 1
+		g.mu.Unlock()
+		err := g.syncLog()
+		g.releaseSlot()
 		return err
 	}
-	if f.next == nil {
-		f.next = &pendingSync{done: make(chan struct{})}
-		if f.running < f.maxRunning {
-			overlapping := f.running > 0
-			f.running++
-			f.wg.Go(func() { f.runPending(overlapping) })
+	if g.next == nil {
+		g.next = &pendingSync{done: make(chan struct{})}
+		if g.running < g.maxRunning {
+			overlapping := g.running > 0
+			g.running++
+			g.wg.Go(func() { g.runPending(overlapping) })
 		}
 	}
-	pending := f.next
-	f.mu.Unlock()
+	pending := g.next
+	g.mu.Unlock()
 	select {
 	case <-pending.done:
 		return pending.err
@@ -62,31 +62,31 @@ func (f *syncGroup) wait(ctx context.Context) error {
 }
 
 // runPending performs the pending sync and wakes its waiters.
-func (f *syncGroup) runPending(overlapping bool) {
+func (g *syncGroup) runPending(overlapping bool) {
 	if overlapping {
 		time.Sleep(batchDelay)
 	}
-	f.mu.Lock()
-	pending := f.next
-	f.next = nil
-	f.mu.Unlock()
+	g.mu.Lock()
+	pending := g.next
+	g.next = nil
+	g.mu.Unlock()
 	if pending == nil { // another goroutine took it
-		f.releaseSlot()
+		g.releaseSlot()
 		return
 	}
-	pending.err = f.syncLog()
-	f.releaseSlot() // before the waiters can call wait again
+	pending.err = g.syncLog()
+	g.releaseSlot() // before the waiters can call wait again
 	close(pending.done)
 }
 
 // releaseSlot passes a finished sync's slot to the pending sync, or frees it if there is none.
-func (f *syncGroup) releaseSlot() {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if f.next == nil {
-		f.running--
+func (g *syncGroup) releaseSlot() {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.next == nil {
+		g.running--
 		return
 	}
-	overlapping := f.running > 1
-	f.wg.Go(func() { f.runPending(overlapping) })
+	overlapping := g.running > 1
+	g.wg.Go(func() { g.runPending(overlapping) })
 }

@@ -77,15 +77,15 @@ func (s *Store) Check(ctx context.Context, vol fsapi.VolumeID, progress func(sta
 // Check verifies the invariants between a volume's records in one consistent view, and calls report for each violation.
 // It calls progress, which may be nil, periodically. It returns an error only if it could not finish. It does not
 // detect duplicate cookies within a directory.
-func (k *Checker) Check(ctx context.Context, vol fsapi.VolumeID, progress func(stage string, done int64), report func(Problem)) (err error) {
-	s := k.s
+func (ck *Checker) Check(ctx context.Context, vol fsapi.VolumeID, progress func(stage string, done int64), report func(Problem)) (err error) {
+	s := ck.s
 	snap, err := s.engine.Snapshot()
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, snap.Close()) }()
 	c := newCheck(ctx, s.newReadTx(vol, snap), progress, report)
-	c.maxChunks, c.segments = k.maxChunks, &k.segments
+	c.maxChunks, c.segments = ck.maxChunks, &ck.segments
 	if _, c.midReplication, err = snap.Get(namedKey(tabSetting, receivingSetting(vol))); err != nil {
 		return err
 	}

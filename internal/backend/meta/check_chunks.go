@@ -302,7 +302,7 @@ type segmentIndex struct {
 	byVolume map[fsapi.VolumeID][]fsapi.SegmentID // nil: not read yet
 }
 
-func (g *segmentIndex) load(c *volumeCheck) error {
+func (i *segmentIndex) load(c *volumeCheck) error {
 	byVolume := map[fsapi.VolumeID][]fsapi.SegmentID{}
 	err := scanPrefix(c.tx.r, []byte{tabSegment}, func(k, v []byte) (bool, error) {
 		if err := c.countRecord(); err != nil {
@@ -316,7 +316,7 @@ func (g *segmentIndex) load(c *volumeCheck) error {
 		return true, nil
 	})
 	if err == nil {
-		g.byVolume = byVolume
+		i.byVolume = byVolume
 	}
 	return err
 }

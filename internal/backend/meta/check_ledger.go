@@ -124,23 +124,23 @@ func (c *volumeCheck) checkLedgerCounter(counter ledgerCounter, want int64) erro
 	return c.checkCounter(ProblemUsage, ledgerKey(nil, c.tx.vol, counter.kind, counter.id), want, counter.String())
 }
 
-func (a ledgerCounter) compare(b ledgerCounter) int {
-	return slices.Compare([]uint64{uint64(a.kind), a.id}, []uint64{uint64(b.kind), b.id})
+func (c ledgerCounter) compare(b ledgerCounter) int {
+	return slices.Compare([]uint64{uint64(c.kind), c.id}, []uint64{uint64(b.kind), b.id})
 }
 
 // String describes the counter for messages.
-func (a ledgerCounter) String() string {
+func (c ledgerCounter) String() string {
 	switch {
-	case a.kind == ledgerOwnerBytes:
-		return fmt.Sprintf("use of %s in bytes", ownerOf(a.id))
-	case a.kind == ledgerOwnerInodes:
-		return fmt.Sprintf("use of %s in inodes", ownerOf(a.id))
-	case a.kind == ledgerInodeAttrs:
-		return fmt.Sprintf("size of the attributes of inode %d", a.id)
-	case a.kind == ledgerDirAttrs:
-		return fmt.Sprintf("use of directory %d by attributes", a.id)
-	case a.id == 0:
+	case c.kind == ledgerOwnerBytes:
+		return fmt.Sprintf("use of %s in bytes", ownerOf(c.id))
+	case c.kind == ledgerOwnerInodes:
+		return fmt.Sprintf("use of %s in inodes", ownerOf(c.id))
+	case c.kind == ledgerInodeAttrs:
+		return fmt.Sprintf("size of the attributes of inode %d", c.id)
+	case c.kind == ledgerDirAttrs:
+		return fmt.Sprintf("use of directory %d by attributes", c.id)
+	case c.id == 0:
 		return "use of the volume by attributes"
 	}
-	return fmt.Sprintf("use of the tree below directory %d by attributes", a.id)
+	return fmt.Sprintf("use of the tree below directory %d by attributes", c.id)
 }

@@ -56,10 +56,10 @@ func decodeDentry(key, v []byte) (dentry, error) {
 }
 
 // inode returns the embedded inode.
-func (e *dentry) inode(dir fsapi.Ino, name string) *Inode {
+func (d *dentry) inode(dir fsapi.Ino, name string) *Inode {
 	in := &Inode{
-		Attr: e.Attr, Parent: dir, Name: name, Target: string(e.target),
-		Flags: e.flags, embedded: true, cookie: e.cookie,
+		Attr: d.Attr, Parent: dir, Name: name, Target: string(d.target),
+		Flags: d.flags, embedded: true, cookie: d.cookie,
 	}
 	in.accounted = in.accountedState()
 	return in

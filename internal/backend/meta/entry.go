@@ -128,21 +128,21 @@ type scanCursor struct {
 	lastRecord []byte
 }
 
-func (m Cursor) decode() (p scanCursor, err error) {
-	if len(m) == 0 {
+func (c Cursor) decode() (p scanCursor, err error) {
+	if len(c) == 0 {
 		return p, nil
 	}
-	d := decoder{b: m}
+	d := decoder{b: c}
 	p = scanCursor{pass: int(d.byte()), key: d.bytes(), lastRecord: d.bytes()}
 	if !d.done() || p.pass > len(entryPasses) {
-		return p, fsapi.Errorf(fsapi.Invalid, "%x is not a valid replication resume token", []byte(m))
+		return p, fsapi.Errorf(fsapi.Invalid, "%x is not a valid replication resume token", []byte(c))
 	}
 	return p, nil
 }
 
-func (p scanCursor) encode() Cursor {
-	b := append(putUint([]byte{byte(p.pass)}, uint64(len(p.key))), p.key...)
-	return append(putUint(b, uint64(len(p.lastRecord))), p.lastRecord...)
+func (c scanCursor) encode() Cursor {
+	b := append(putUint([]byte{byte(c.pass)}, uint64(len(c.key))), c.key...)
+	return append(putUint(b, uint64(len(c.lastRecord))), c.lastRecord...)
 }
 
 // sameValue reports whether two values of a key are equal, ignoring chunk locations.

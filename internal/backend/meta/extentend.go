@@ -27,36 +27,36 @@ type extentEnd struct {
 
 const maxExtentEnds = 8192
 
-func (t *extentEndCache) get(k fileKey, change uint64) (end int64, ok bool) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	e, ok := t.m[k]
+func (c *extentEndCache) get(k fileKey, change uint64) (end int64, ok bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	e, ok := c.m[k]
 	return e.end, ok && e.change == change
 }
 
-func (t *extentEndCache) put(k fileKey, e extentEnd) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	old, ok := t.m[k]
+func (c *extentEndCache) put(k fileKey, e extentEnd) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	old, ok := c.m[k]
 	switch {
 	case ok && old.change > e.change:
 		return
-	case t.m == nil:
-		t.m = make(map[fileKey]extentEnd)
-	case !ok && len(t.m) >= maxExtentEnds:
-		for victim := range t.m { // map order is as good as random
-			delete(t.m, victim)
+	case c.m == nil:
+		c.m = make(map[fileKey]extentEnd)
+	case !ok && len(c.m) >= maxExtentEnds:
+		for victim := range c.m { // map order is as good as random
+			delete(c.m, victim)
 			break
 		}
 	}
-	t.m[k] = e
+	c.m[k] = e
 }
 
 // forgetVolume drops a volume's entries after replication, which may replace files without advancing their change counters.
-func (t *extentEndCache) forgetVolume(vol fsapi.VolumeID) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	maps.DeleteFunc(t.m, func(k fileKey, _ extentEnd) bool { return k.vol == vol })
+func (c *extentEndCache) forgetVolume(vol fsapi.VolumeID) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	maps.DeleteFunc(c.m, func(k fileKey, _ extentEnd) bool { return k.vol == vol })
 }
 
 // txExtentEnd is a bound that includes the transaction's own writes.

@@ -17,12 +17,12 @@ type inheritedValue[T any] struct {
 
 // resolve returns a directory's value. It climbs only to the nearest cached ancestor and derives the values on the way
 // down, so that visiting every level of a deep tree takes linear time.
-func (l inheritedValue[T]) resolve(tx *Tx, dir fsapi.Ino) (v T, err error) {
+func (iv inheritedValue[T]) resolve(tx *Tx, dir fsapi.Ino) (v T, err error) {
 	var few [8]fsapi.Ino
 	unknown := few[:0]
 	for d := dir; ; {
 		var ok bool
-		if v, ok = l.cached(d); ok {
+		if v, ok = iv.cached(d); ok {
 			break
 		}
 		if len(unknown) == maxDepth {
@@ -34,7 +34,7 @@ func (l inheritedValue[T]) resolve(tx *Tx, dir fsapi.Ino) (v T, err error) {
 		}
 	}
 	for _, d := range slices.Backward(unknown) {
-		if v, err = l.derive(d, v); err != nil {
+		if v, err = iv.derive(d, v); err != nil {
 			break
 		}
 	}

@@ -23,21 +23,21 @@ type cachedInode struct {
 	in  Inode
 }
 
-func (h *inodeCache) slot(vol fsapi.VolumeID, ino fsapi.Ino) *atomic.Pointer[cachedInode] {
-	return &h[(uint64(ino)+uint64(vol)*0x9e3779b9)%inodeCacheSlots]
+func (c *inodeCache) slot(vol fsapi.VolumeID, ino fsapi.Ino) *atomic.Pointer[cachedInode] {
+	return &c[(uint64(ino)+uint64(vol)*0x9e3779b9)%inodeCacheSlots]
 }
 
-func (h *inodeCache) get(vol fsapi.VolumeID, ino fsapi.Ino) *cachedInode {
-	if e := h.slot(vol, ino).Load(); e != nil && e.in.Ino == ino && e.vol == vol {
+func (c *inodeCache) get(vol fsapi.VolumeID, ino fsapi.Ino) *cachedInode {
+	if e := c.slot(vol, ino).Load(); e != nil && e.in.Ino == ino && e.vol == vol {
 		return e
 	}
 	return nil
 }
 
-func (h *inodeCache) put(vol fsapi.VolumeID, in *Inode, seq kv.Seq) {
+func (c *inodeCache) put(vol fsapi.VolumeID, in *Inode, seq kv.Seq) {
 	e := &cachedInode{vol, seq, *in}
 	e.in.Target = "" // may be long; only the location of a symlink is used
-	h.slot(vol, in.Ino).Store(e)
+	c.slot(vol, in.Ino).Store(e)
 }
 
 // HintLocation records where the caller last saw an inode, so that loading it takes one read unless it has moved.

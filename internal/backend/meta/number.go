@@ -32,37 +32,37 @@ type inoAllocator struct {
 }
 
 // take allocates count consecutive numbers and returns the first, or false if too few are reserved.
-func (n *inoAllocator) take(count uint64) (uint64, bool) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if n.next+count > n.limit {
+func (a *inoAllocator) take(count uint64) (uint64, bool) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.next+count > a.limit {
 		return 0, false
 	}
-	n.next += count
-	return n.next - count, true
+	a.next += count
+	return a.next - count, true
 }
 
 // peek returns the next number, which is greater than all allocated ones.
-func (n *inoAllocator) peek() uint64 {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return n.next
+func (a *inoAllocator) peek() uint64 {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.next
 }
 
-func (n *inoAllocator) remaining() int {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return int(n.limit - n.next)
+func (a *inoAllocator) remaining() int {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return int(a.limit - a.next)
 }
 
 // extend adds a reserved block.
-func (n *inoAllocator) extend(from, to uint64) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if n.limit != from {
-		n.next = from
+func (a *inoAllocator) extend(from, to uint64) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.limit != from {
+		a.next = from
 	}
-	n.limit = to
+	a.limit = to
 }
 
 // reservedNumbers returns the limit of a volume's reserved inode numbers, or 0 if none were reserved.

@@ -38,23 +38,23 @@ type referenceScan struct {
 	found    map[fsapi.SegmentID]string
 }
 
-func (f *referenceScan) visitChunk(k, v []byte) error {
+func (s *referenceScan) visitChunk(k, v []byte) error {
 	c, err := decodeChunk(k, v)
-	if err == nil && f.segments[c.Loc.Segment] {
-		f.found[c.Loc.Segment] = fmt.Sprintf("chunk %v of volume %d lies there", c.ID, keyVolume(k))
+	if err == nil && s.segments[c.Loc.Segment] {
+		s.found[c.Loc.Segment] = fmt.Sprintf("chunk %v of volume %d lies there", c.ID, keyVolume(k))
 	}
 	return err
 }
 
-func (f *referenceScan) visitExtent(k, v []byte) error {
+func (s *referenceScan) visitExtent(k, v []byte) error {
 	e, err := decodeExtent(k, v)
 	if err != nil {
 		return err
 	}
-	return f.checkLocationHint(k, &e)
+	return s.checkLocationHint(k, &e)
 }
 
-func (f *referenceScan) visitHistory(k, v []byte) error {
+func (s *referenceScan) visitHistory(k, v []byte) error {
 	if len(k) <= snapKeyLen {
 		return corrupt(k, "bad key")
 	}
@@ -63,17 +63,17 @@ func (f *referenceScan) visitHistory(k, v []byte) error {
 	if err != nil || e == nil {
 		return err
 	}
-	return f.checkLocationHint(key, e)
+	return s.checkLocationHint(key, e)
 }
 
 // checkLocationHint counts an extent's location hint as a reference if its chunk has no record.
-func (f *referenceScan) checkLocationHint(k []byte, e *fsapi.Extent) error {
-	if e.Kind != fsapi.ExtentData || !f.segments[e.Loc.Segment] {
+func (s *referenceScan) checkLocationHint(k []byte, e *fsapi.Extent) error {
+	if e.Kind != fsapi.ExtentData || !s.segments[e.Loc.Segment] {
 		return nil
 	}
-	_, ok, err := getChunk(f.r, chunkKey(nil, tabChunk, keyVolume(k), &e.Chunk))
+	_, ok, err := getChunk(s.r, chunkKey(nil, tabChunk, keyVolume(k), &e.Chunk))
 	if err == nil && !ok {
-		f.found[e.Loc.Segment] = fmt.Sprintf("inode %d of volume %d has a chunk there that is not on record", keyIno(k), keyVolume(k))
+		s.found[e.Loc.Segment] = fmt.Sprintf("inode %d of volume %d has a chunk there that is not on record", keyIno(k), keyVolume(k))
 	}
 	return err
 }

@@ -49,15 +49,15 @@ func (s *Store) FileChunks(ctx context.Context, vol fsapi.VolumeID, ino fsapi.In
 	return nil
 }
 
-func (p *FileChunks) add(tx *Tx, list []fsapi.Extent) (err error) {
+func (c *FileChunks) add(tx *Tx, list []fsapi.Extent) (err error) {
 	for i := range list {
 		e := &list[i]
 		if e.Kind != fsapi.ExtentData {
 			continue
 		}
-		p.Extents = append(p.Extents, *e)
-		if _, ok := p.Chunks[e.Chunk]; !ok {
-			if p.Chunks[e.Chunk], err = chunkRefs(tx.r, tx.vol, &e.Chunk); err != nil {
+		c.Extents = append(c.Extents, *e)
+		if _, ok := c.Chunks[e.Chunk]; !ok {
+			if c.Chunks[e.Chunk], err = chunkRefs(tx.r, tx.vol, &e.Chunk); err != nil {
 				return err
 			}
 		}
@@ -124,9 +124,9 @@ func (s *Store) ChunkReferrers(ctx context.Context, vol fsapi.VolumeID, ids []fs
 	return found, err
 }
 
-func (h *Referrers) add(file FileReferrer) {
-	h.LinkedRefs++
-	if !slices.ContainsFunc(h.Files, func(f FileReferrer) bool { return slices.Equal(f.Copies, file.Copies) }) {
-		h.Files = append(h.Files, file)
+func (r *Referrers) add(file FileReferrer) {
+	r.LinkedRefs++
+	if !slices.ContainsFunc(r.Files, func(f FileReferrer) bool { return slices.Equal(f.Copies, file.Copies) }) {
+		r.Files = append(r.Files, file)
 	}
 }

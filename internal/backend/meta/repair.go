@@ -19,13 +19,13 @@ const (
 // Repair runs Check and applies the repairs until no repairable problem remains. The caller must exclude all other
 // writers. report receives the problems of the first check and then, if anything was repaired, the first 1000 that
 // remain; left counts all that remain. The repairs are durable on return.
-func (k *Checker) Repair(ctx context.Context, vol fsapi.VolumeID, progress func(stage string, done int64), report func(Problem)) (left int, err error) {
-	s := k.s
+func (ck *Checker) Repair(ctx context.Context, vol fsapi.VolumeID, progress func(stage string, done int64), report func(Problem)) (left int, err error) {
+	s := ck.s
 	for round := 0; ; round++ {
 		var repairs []func(tx *Tx) error
 		var remain []Problem
 		left = 0
-		err := k.Check(ctx, vol, progress, func(p Problem) {
+		err := ck.Check(ctx, vol, progress, func(p Problem) {
 			if p.repair != nil && len(repairs) < maxQueuedRepairs && round < repairRounds {
 				repairs = append(repairs, p.repair)
 			} else if left++; left <= 1000 {

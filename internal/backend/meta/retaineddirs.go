@@ -27,16 +27,16 @@ type retainedFilters struct {
 	byVolume map[fsapi.VolumeID]*retainedFilter
 }
 
-func (fs *retainedFilters) get(vol fsapi.VolumeID) *retainedFilter {
-	fs.mu.Lock()
-	defer fs.mu.Unlock()
-	if fs.byVolume == nil {
-		fs.byVolume = map[fsapi.VolumeID]*retainedFilter{}
+func (f *retainedFilters) get(vol fsapi.VolumeID) *retainedFilter {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.byVolume == nil {
+		f.byVolume = map[fsapi.VolumeID]*retainedFilter{}
 	}
-	if fs.byVolume[vol] == nil {
-		fs.byVolume[vol] = &retainedFilter{bits: map[uint32]uint64{}}
+	if f.byVolume[vol] == nil {
+		f.byVolume[vol] = &retainedFilter{bits: map[uint32]uint64{}}
 	}
-	return fs.byVolume[vol]
+	return f.byVolume[vol]
 }
 
 // retainedFilter has a bit set for every directory above a retained file, once it is complete.

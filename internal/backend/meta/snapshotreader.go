@@ -20,51 +20,51 @@ type snapshotReader struct {
 var _ kv.Reader = (*snapshotReader)(nil)
 
 // Get implements kv.Reader.
-func (p *snapshotReader) Get(key []byte) ([]byte, bool, error) {
+func (r *snapshotReader) Get(key []byte) ([]byte, bool, error) {
 	if len(key) == 0 || !isVersioned(key[0]) {
-		return p.live.Get(key)
+		return r.live.Get(key)
 	}
-	if !p.isVisible(key) {
+	if !r.isVisible(key) {
 		return nil, false, nil
 	}
-	for _, s := range p.snaps {
-		p.key = historyKey(p.key, s.id, key)
-		v, ok, err := p.live.Get(p.key)
+	for _, s := range r.snaps {
+		r.key = historyKey(r.key, s.id, key)
+		v, ok, err := r.live.Get(r.key)
 		if err != nil {
 			return nil, false, err
 		}
 		if ok {
-			return decodeHistory(p.key, v)
+			return decodeHistory(r.key, v)
 		}
 	}
-	return p.live.Get(key)
+	return r.live.Get(key)
 }
 
 // isVisible reports whether a versioned key belongs to an inode older than the snapshot.
-func (p *snapshotReader) isVisible(key []byte) bool {
-	return len(key) >= inoKeyLen && keyIno(key) < p.snaps[0].inoLimit
+func (r *snapshotReader) isVisible(key []byte) bool {
+	return len(key) >= inoKeyLen && keyIno(key) < r.snaps[0].inoLimit
 }
 
 // Counter implements kv.Reader. Counters are not versioned.
-func (p *snapshotReader) Counter(key []byte) (int64, error) { return p.live.Counter(key) }
+func (r *snapshotReader) Counter(key []byte) (int64, error) { return r.live.Counter(key) }
 
 // Scan implements kv.Reader by merging the live keys with each snapshot's history. A range that starts in a versioned
 // table must stay within that table and volume.
-func (p *snapshotReader) Scan(from, to []byte, fn func(k, v []byte) (bool, error)) error {
+func (r *snapshotReader) Scan(from, to []byte, fn func(k, v []byte) (bool, error)) error {
 	if len(from) < volKeyLen || !isVersioned(from[0]) {
-		return p.live.Scan(from, to, fn)
+		return r.live.Scan(from, to, fn)
 	}
-	m := make([]mergeCursor, 0, len(p.snaps)+1)
-	for _, s := range p.snaps {
+	m := make([]mergeCursor, 0, len(r.snaps)+1)
+	for _, s := range r.snaps {
 		m = append(m, historyCursor(s.id, from, to))
 	}
 	m = append(m, mergeCursor{next: bytes.Clone(from), to: to})
 	for {
-		k, v, exists, err := popLowest(p.live, m)
+		k, v, exists, err := popLowest(r.live, m)
 		if err != nil || k == nil {
 			return err
 		}
-		if !exists || !p.isVisible(k) {
+		if !exists || !r.isVisible(k) {
 			continue
 		}
 		if more, err := fn(k, v); err != nil || !more {

@@ -20,39 +20,39 @@ type TrashIterator struct {
 }
 
 // StartAt makes a scan begin at the newest removal that is no later than t.
-func (b *TrashIterator) StartAt(t time.Time) { b.end, b.begun = t.UnixNano()+1, true }
+func (i *TrashIterator) StartAt(t time.Time) { i.end, i.begun = t.UnixNano()+1, true }
 
 const firstWidth = int64(time.Second)
 
 // Next returns about limit entries, or none at the end. It never splits entries with the same timestamp, and skips
 // those whose inode is gone. Path is not set; see TrashPath.
-func (b *TrashIterator) Next(tx *Tx, limit int) ([]TrashEntry, error) {
-	if !b.begun {
-		b.end, b.begun = math.MaxInt64, true
+func (i *TrashIterator) Next(tx *Tx, limit int) ([]TrashEntry, error) {
+	if !i.begun {
+		i.end, i.begun = math.MaxInt64, true
 	}
-	b.width = max(b.width, firstWidth)
+	i.width = max(i.width, firstWidth)
 	for {
-		low, high, err := tx.trashSpan(b.end)
+		low, high, err := tx.trashSpan(i.end)
 		if err != nil || high < low {
 			return nil, err
 		}
-		b.end = min(b.end, high+1)
-		raw, all, err := trashBetween(tx.peek, tx.vol, max(low, b.end-b.width), b.end, limit)
+		i.end = min(i.end, high+1)
+		raw, all, err := trashBetween(tx.peek, tx.vol, max(low, i.end-i.width), i.end, limit)
 		if err != nil {
 			return nil, err
 		}
-		if !all && b.width > 1 {
-			b.width = max(b.width/4, 1)
+		if !all && i.width > 1 {
+			i.width = max(i.width/4, 1)
 			continue
 		}
 		if !all {
-			if raw, _, err = trashBetween(tx.peek, tx.vol, b.end-1, b.end, math.MaxInt); err != nil {
+			if raw, _, err = trashBetween(tx.peek, tx.vol, i.end-1, i.end, math.MaxInt); err != nil {
 				return nil, err
 			}
 		}
-		b.end = max(low, b.end-b.width)
-		if len(raw) < limit/4 && b.width < math.MaxInt64/8 {
-			b.width *= 4
+		i.end = max(low, i.end-i.width)
+		if len(raw) < limit/4 && i.width < math.MaxInt64/8 {
+			i.width *= 4
 		}
 		list, err := tx.fillTrash(raw)
 		if err != nil || len(list) > 0 {

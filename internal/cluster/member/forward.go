@@ -125,13 +125,13 @@ func readJSONLine(r io.Reader, v any) error {
 }
 
 // serveForwarded hands a forwarded client to its door, and returns when the door closes the connection.
-func (a *serverConn) serveForwarded(c *tls.Conn) error {
+func (sc *serverConn) serveForwarded(c *tls.Conn) error {
 	_ = c.SetDeadline(time.Now().Add(handshakeTimeout))
 	var v ForwardedClient
 	if err := readJSONLine(c, &v); err != nil {
 		return err
 	}
-	enter, err := a.authorizeForward(c.ConnectionState(), &v)
+	enter, err := sc.authorizeForward(c.ConnectionState(), &v)
 	reply := forwardReply{}
 	if err != nil {
 		reply = forwardReply{max(fsapi.KindOf(err), 1), err.Error()}
@@ -151,13 +151,13 @@ func (a *serverConn) serveForwarded(c *tls.Conn) error {
 }
 
 // authorizeForward checks that the peer may forward clients, and returns the door's entry point.
-func (a *serverConn) authorizeForward(state tls.ConnectionState, v *ForwardedClient) (enter func(net.Conn), err error) {
-	s := a.s
+func (sc *serverConn) authorizeForward(state tls.ConnectionState, v *ForwardedClient) (enter func(net.Conn), err error) {
+	s := sc.s
 	peer, err := s.o.Identity.authenticate(state.PeerCertificates)
 	if err != nil {
 		return nil, err
 	}
-	peer.Address, _, _ = net.SplitHostPort(a.raw.RemoteAddr().String())
+	peer.Address, _, _ = net.SplitHostPort(sc.raw.RemoteAddr().String())
 	opts := s.leader.Load()
 	if opts == nil {
 		opts = &s.o
@@ -165,8 +165,8 @@ func (a *serverConn) authorizeForward(state tls.ConnectionState, v *ForwardedCli
 	if opts.AcceptForwarded == nil {
 		return nil, fsapi.Errorf(fsapi.NoDevice, "this node is not the leader")
 	}
-	a.caller.Store(&peer)
-	a.servedBy.Store(opts)
+	sc.caller.Store(&peer)
+	sc.servedBy.Store(opts)
 	if err := opts.authorize(&Service{AllowedCallers: opts.AllowedForwarders}, peer); err != nil {
 		return nil, err
 	}
@@ -187,27 +187,27 @@ type forwardedConn struct {
 }
 
 // RemoteAddr implements net.Conn.
-func (v *forwardedConn) RemoteAddr() net.Addr { return v.client }
+func (c *forwardedConn) RemoteAddr() net.Addr { return c.client }
 
 // LocalAddr implements net.Conn.
-func (v *forwardedConn) LocalAddr() net.Addr { return v.local }
+func (c *forwardedConn) LocalAddr() net.Addr { return c.local }
 
 // Forwarded marks the connection as forwarded.
-func (v *forwardedConn) Forwarded() {}
+func (c *forwardedConn) Forwarded() {}
 
 // Proxies returns ForwardedClient.Proxies.
-func (v *forwardedConn) Proxies() []netip.Prefix { return v.proxies }
+func (c *forwardedConn) Proxies() []netip.Prefix { return c.proxies }
 
 // CloseWrite shuts down the sending side.
-func (v *forwardedConn) CloseWrite() error { return v.Conn.(*tls.Conn).CloseWrite() }
+func (c *forwardedConn) CloseWrite() error { return c.Conn.(*tls.Conn).CloseWrite() }
 
 // Closed reports whether Close was called.
-func (v *forwardedConn) Closed() bool { return chans.IsClosed(v.closed) }
+func (c *forwardedConn) Closed() bool { return chans.IsClosed(c.closed) }
 
 // Close implements net.Conn.
-func (v *forwardedConn) Close() error {
-	err := v.Conn.Close()
-	v.once.Do(func() { close(v.closed) })
+func (c *forwardedConn) Close() error {
+	err := c.Conn.Close()
+	c.once.Do(func() { close(c.closed) })
 	return err
 }
 

@@ -98,15 +98,15 @@ type limitedConn struct {
 const maxAnonymousBytes = 64 << 10
 
 // Read implements io.Reader.
-func (g *limitedConn) Read(p []byte) (int, error) {
-	if g.authenticated {
-		return g.Conn.Read(p)
+func (c *limitedConn) Read(p []byte) (int, error) {
+	if c.authenticated {
+		return c.Conn.Read(p)
 	}
-	if g.remaining == 0 {
+	if c.remaining == 0 {
 		return 0, fsapi.Errorf(fsapi.TooBig, "more than %d bytes from a machine that is not a node", maxAnonymousBytes)
 	}
-	n, err := g.Conn.Read(p[:min(len(p), g.remaining)])
-	g.remaining -= n
+	n, err := c.Conn.Read(p[:min(len(p), c.remaining)])
+	c.remaining -= n
 	return n, err
 }
 
@@ -162,21 +162,21 @@ func (s *Server) Shutdown(ctx context.Context) error {
 }
 
 // Serve implements stream.Client.
-func (a *serverConn) Serve() error {
-	c := tls.Server(a.raw, a.s.tls)
-	ctx, cancel := context.WithTimeout(a.s.clients.Context(), handshakeTimeout)
+func (sc *serverConn) Serve() error {
+	c := tls.Server(sc.raw, sc.s.tls)
+	ctx, cancel := context.WithTimeout(sc.s.clients.Context(), handshakeTimeout)
 	err := c.HandshakeContext(ctx)
 	cancel()
 	if err != nil {
 		return err
 	}
 	if c.ConnectionState().NegotiatedProtocol == forwardProtocol {
-		return a.serveForwarded(c)
+		return sc.serveForwarded(c)
 	}
 	in := &limitedConn{Conn: c, remaining: maxAnonymousBytes}
-	r, h, err := rpc.Accept(in, versions, a.s.pool, func(_ *rpc.Server, text []byte) (rpc.Handler, []byte, error) {
-		h, reply, err := a.openService(c.ConnectionState(), text)
-		peer := a.caller.Load()
+	r, h, err := rpc.Accept(in, versions, sc.s.pool, func(_ *rpc.Server, text []byte) (rpc.Handler, []byte, error) {
+		h, reply, err := sc.openService(c.ConnectionState(), text)
+		peer := sc.caller.Load()
 		in.authenticated = err == nil && peer != nil && peer.NodeID != 0
 		return h, reply, err
 	})
@@ -191,14 +191,14 @@ func (a *serverConn) Serve() error {
 }
 
 // openService authenticates the peer, authorizes it for the service in its hello, and opens that service.
-func (a *serverConn) openService(state tls.ConnectionState, text []byte) (rpc.Handler, []byte, error) {
+func (sc *serverConn) openService(state tls.ConnectionState, text []byte) (rpc.Handler, []byte, error) {
 	var q hello
 	if err := json.Unmarshal(text, &q); err != nil {
 		return nil, nil, fsapi.Errorf(fsapi.Invalid, "the greeting cannot be read: %w", err)
 	}
-	s := a.s
+	s := sc.s
 	peer, err := s.o.Identity.authenticate(state.PeerCertificates)
-	if peer.Address, _, _ = net.SplitHostPort(a.raw.RemoteAddr().String()); err != nil && q.Service != joinService {
+	if peer.Address, _, _ = net.SplitHostPort(sc.raw.RemoteAddr().String()); err != nil && q.Service != joinService {
 		return nil, nil, err
 	}
 	for _, opts := range []*ServerOptions{&s.o, s.leader.Load()} {
@@ -213,8 +213,8 @@ func (a *serverConn) openService(state tls.ConnectionState, text []byte) (rpc.Ha
 		if err := opts.authorize(v, peer); err != nil {
 			return nil, nil, err
 		}
-		a.caller.Store(&peer)
-		a.servedBy.Store(opts)
+		sc.caller.Store(&peer)
+		sc.servedBy.Store(opts)
 		if v.AllowedCallers == MembersOnly { // check again: a concurrent Disconnect may have missed this connection
 			if err := opts.authorize(v, peer); err != nil {
 				return nil, nil, err

@@ -11,22 +11,22 @@ type AppliedWrites struct {
 }
 
 // Add records a write. The client has replies to all writes before ackedBelow, so those are applied too.
-func (l *AppliedWrites) Add(seq, ackedBelow uint64) {
-	if ackedBelow > l.Below {
-		l.Bitmap >>= ackedBelow - l.Below
-		l.Below = ackedBelow
+func (w *AppliedWrites) Add(seq, ackedBelow uint64) {
+	if ackedBelow > w.Below {
+		w.Bitmap >>= ackedBelow - w.Below
+		w.Below = ackedBelow
 	}
-	if seq >= l.Below && seq-l.Below < 64 {
-		l.Bitmap |= 1 << (seq - l.Below)
+	if seq >= w.Below && seq-w.Below < 64 {
+		w.Bitmap |= 1 << (seq - w.Below)
 	}
 }
 
 // AllBelow reports whether all applied writes have numbers less than below.
-func (l *AppliedWrites) AllBelow(below uint64) bool {
-	return l.Below <= below && (below-l.Below >= 64 || l.Bitmap>>(below-l.Below) == 0)
+func (w *AppliedWrites) AllBelow(below uint64) bool {
+	return w.Below <= below && (below-w.Below >= 64 || w.Bitmap>>(below-w.Below) == 0)
 }
 
 // Has reports whether a write is applied.
-func (l *AppliedWrites) Has(seq uint64) bool {
-	return seq < l.Below || seq-l.Below < 64 && l.Bitmap&(1<<(seq-l.Below)) != 0
+func (w *AppliedWrites) Has(seq uint64) bool {
+	return seq < w.Below || seq-w.Below < 64 && w.Bitmap&(1<<(seq-w.Below)) != 0
 }

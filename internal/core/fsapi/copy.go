@@ -79,12 +79,12 @@ type Placement struct {
 }
 
 // Sharded reports whether the copy is laid out as shards.
-func (c *Placement) Sharded() bool { return c.K > 0 }
+func (p *Placement) Sharded() bool { return p.K > 0 }
 
 // Count is how many replicas or shards there are.
-func (c *Placement) Count() int {
+func (p *Placement) Count() int {
 	n := 0
-	for _, d := range c.Drives {
+	for _, d := range p.Drives {
 		if d != 0 {
 			n++
 		}
@@ -93,23 +93,23 @@ func (c *Placement) Count() int {
 }
 
 // Readable reports whether enough replicas or shards exist to read the segment.
-func (c *Placement) Readable() bool { return c.Count() >= max(1, c.K) }
+func (p *Placement) Readable() bool { return p.Count() >= max(1, p.K) }
 
 // MatchesLayout reports whether the copy is laid out as s asks, complete or not.
-func (c *Placement) MatchesLayout(s CopySpec) bool {
-	if c.Tier != s.Tier || c.K != s.K || c.M != s.M {
+func (p *Placement) MatchesLayout(s CopySpec) bool {
+	if p.Tier != s.Tier || p.K != s.K || p.M != s.M {
 		return false
 	}
-	return c.Sharded() || s.Replicas > 0
+	return p.Sharded() || s.Replicas > 0
 }
 
 // Complete reports whether the copy has all that s asks for.
-func (c *Placement) Complete(s CopySpec) bool { return c.MatchesLayout(s) && c.Count() >= s.Width() }
+func (p *Placement) Complete(s CopySpec) bool { return p.MatchesLayout(s) && p.Count() >= s.Width() }
 
-// Clone is a copy of c that shares nothing with it.
-func (c Placement) Clone() Placement {
-	c.Drives = slices.Clone(c.Drives)
-	return c
+// Clone is a copy of p that shares nothing with it.
+func (p Placement) Clone() Placement {
+	p.Drives = slices.Clone(p.Drives)
+	return p
 }
 
 // CloneCopies clones a list of copies.

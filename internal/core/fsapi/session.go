@@ -44,12 +44,12 @@ type WriteSeq struct {
 }
 
 // IsReplay reports whether the change was acknowledged before, by an earlier server or under a directory lease.
-func (d *WriteSeq) IsReplay() bool { return d.Seq != 0 && !d.AckedAt.IsZero() }
+func (s *WriteSeq) IsReplay() bool { return s.Seq != 0 && !s.AckedAt.IsZero() }
 
 // Timestamp returns the time stamp for the change: AckedAt for a replay, and otherwise now.
-func (d *WriteSeq) Timestamp(now time.Time) time.Time {
-	if d.IsReplay() {
-		return d.AckedAt
+func (s *WriteSeq) Timestamp(now time.Time) time.Time {
+	if s.IsReplay() {
+		return s.AckedAt
 	}
 	return now
 }

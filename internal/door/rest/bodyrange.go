@@ -63,58 +63,58 @@ func coversWholeFile(r *http.Request) bool {
 
 // checkFileSize returns fsapi.Range if the range would leave a gap after a file of this size, and fsapi.Conflict if the
 // file exceeds the complete length.
-func (p *bodyRange) checkFileSize(path string, size int64) error {
+func (r *bodyRange) checkFileSize(path string, size int64) error {
 	switch {
-	case p.first > size:
-		return fsapi.Errorf(fsapi.Range, "%s has %d bytes, and a part that begins at %d would leave a gap: continue from %d. PATCH with ?offset=%d writes there anyway", path, size, p.first, size, p.first)
-	case p.fileSize >= 0 && size > p.fileSize:
-		return fsapi.Errorf(fsapi.Conflict, "%s has %d bytes, more than the %d of the whole that Content-Range names: it is another file. Send the whole without Content-Range to replace it", path, size, p.fileSize)
+	case r.first > size:
+		return fsapi.Errorf(fsapi.Range, "%s has %d bytes, and a part that begins at %d would leave a gap: continue from %d. PATCH with ?offset=%d writes there anyway", path, size, r.first, size, r.first)
+	case r.fileSize >= 0 && size > r.fileSize:
+		return fsapi.Errorf(fsapi.Conflict, "%s has %d bytes, more than the %d of the whole that Content-Range names: it is another file. Send the whole without Content-Range to replace it", path, size, r.fileSize)
 	}
 	return nil
 }
 
-// checkBodyLength returns fsapi.Invalid if the body's length differs from the range's. p may be nil.
-func (p *bodyRange) checkBodyLength(bytes int64) error {
-	if p == nil || p.length < 0 || p.length == bytes {
+// checkBodyLength returns fsapi.Invalid if the body's length differs from the range's. r may be nil.
+func (r *bodyRange) checkBodyLength(bytes int64) error {
+	if r == nil || r.length < 0 || r.length == bytes {
 		return nil
 	}
-	return fsapi.Errorf(fsapi.Invalid, "the body had %d bytes, and Content-Range names %d", bytes, p.length)
+	return fsapi.Errorf(fsapi.Invalid, "the body had %d bytes, and Content-Range names %d", bytes, r.length)
 }
 
 // cloneCurrent clones the current content of the target into the new file f. If the target is replaced meanwhile, it
 // checks the preconditions again and starts over.
-func (p *upload) cloneCurrent(f vfs.File) error {
+func (u *upload) cloneCurrent(f vfs.File) error {
 	for {
-		err := p.cloneOld(f)
+		err := u.cloneOld(f)
 		if !errors.Is(err, fsapi.Stale) {
 			return err
 		}
-		if err := errors.Join(p.checkExisting(), f.Truncate(p.ctx, 0)); err != nil {
+		if err := errors.Join(u.checkExisting(), f.Truncate(u.ctx, 0)); err != nil {
 			return err
 		}
-		if !p.replaces {
-			return fsapi.Errorf(fsapi.NotExist, "%s was removed meanwhile", p.path)
+		if !u.replaces {
+			return fsapi.Errorf(fsapi.NotExist, "%s was removed meanwhile", u.path)
 		}
-		if err := p.part.checkFileSize(p.path, p.old.Size); err != nil {
+		if err := u.part.checkFileSize(u.path, u.old.Size); err != nil {
 			return err
 		}
 	}
 }
 
-// cloneOld clones p.old into f. It returns fsapi.Stale if that file was deleted or truncated.
-func (p *upload) cloneOld(f vfs.File) error {
-	old, err := p.fs.Open(p.ctx, cred, p.old.Ino, vfs.OpenRead)
+// cloneOld clones u.old into f. It returns fsapi.Stale if that file was deleted or truncated.
+func (u *upload) cloneOld(f vfs.File) error {
+	old, err := u.fs.Open(u.ctx, cred, u.old.Ino, vfs.OpenRead)
 	if err != nil {
 		return err
 	}
 	defer closeFile(old)
-	for off := int64(0); off < p.old.Size; {
-		n, err := old.CopyRange(p.ctx, off, f, off, p.old.Size-off)
+	for off := int64(0); off < u.old.Size; {
+		n, err := old.CopyRange(u.ctx, off, f, off, u.old.Size-off)
 		if err != nil {
 			return err
 		}
 		if n == 0 {
-			return fsapi.Errorf(fsapi.Stale, "%s became shorter meanwhile", p.path)
+			return fsapi.Errorf(fsapi.Stale, "%s became shorter meanwhile", u.path)
 		}
 		off += n
 	}

@@ -77,44 +77,44 @@ func parseETagList(h http.Header, name string) (*etagList, error) {
 
 // matches reports whether the list matches a file's strong tag. Weak tags match only if weakly is set, as for
 // If-None-Match (8.8.3.2).
-func (t *etagList) matches(tag string, weakly bool) bool {
-	for _, o := range t.list {
+func (l *etagList) matches(tag string, weakly bool) bool {
+	for _, o := range l.list {
 		if o == tag || weakly && o == "W/"+tag {
 			return true
 		}
 	}
-	return t.any
+	return l.any
 }
 
 // check evaluates the preconditions in the order of 13.2.2, and returns fsapi.Precondition if one fails. current is nil
 // if the path does not exist.
-func (c *preconditions) check(path string, current *fsapi.Attr) error {
+func (p *preconditions) check(path string, current *fsapi.Attr) error {
 	switch {
-	case c.match != nil && current == nil:
+	case p.match != nil && current == nil:
 		return fsapi.Errorf(fsapi.Precondition, "%s does not exist, but If-Match requires it", path)
-	case c.match != nil && !c.match.matches(httpdoor.ETag(current), false):
+	case p.match != nil && !p.match.matches(httpdoor.ETag(current), false):
 		return fsapi.Errorf(fsapi.Precondition, "%s is not in the state that If-Match names: it has the tag %s now", path, httpdoor.ETag(current))
-	case !c.unmodified.IsZero() && current != nil && current.Mtime.Truncate(time.Second).After(c.unmodified):
+	case !p.unmodified.IsZero() && current != nil && current.Mtime.Truncate(time.Second).After(p.unmodified):
 		return fsapi.Errorf(fsapi.Precondition, "%s was modified at %s, after If-Unmodified-Since", path, current.Mtime.UTC().Format(http.TimeFormat))
-	case c.noneMatch != nil && current != nil && c.noneMatch.matches(httpdoor.ETag(current), true):
+	case p.noneMatch != nil && current != nil && p.noneMatch.matches(httpdoor.ETag(current), true):
 		return fsapi.Errorf(fsapi.Precondition, "%s exists already, in a state that If-None-Match excludes", path)
 	}
 	return nil
 }
 
 // isEmpty reports whether the request has no condition.
-func (c *preconditions) isEmpty() bool {
-	return c.match == nil && c.noneMatch == nil && c.unmodified.IsZero()
+func (p *preconditions) isEmpty() bool {
+	return p.match == nil && p.noneMatch == nil && p.unmodified.IsZero()
 }
 
 // guardOp makes op fail with fsapi.Precondition if the file has changed since it was checked, so that the check and the
 // write are atomic.
-func (c *preconditions) guardOp(op *vfs.Op, checked *fsapi.Attr) {
+func (p *preconditions) guardOp(op *vfs.Op, checked *fsapi.Attr) {
 	switch {
-	case c.isEmpty():
+	case p.isEmpty():
 	case checked == nil:
-		op.IfAbsent = c.noneMatch != nil
-	case c.match != nil && c.match.any && c.noneMatch == nil: // any state will do
+		op.IfAbsent = p.noneMatch != nil
+	case p.match != nil && p.match.any && p.noneMatch == nil: // any state will do
 	default:
 		op.IfIno, op.IfChange = checked.Ino, checked.Change
 	}

@@ -31,9 +31,9 @@ type digest struct {
 var algorithms = map[string]func() hash.Hash{"md5": md5.New, "sha-256": sha256.New, "sha-512": sha512.New}
 
 // Read implements io.Reader.
-func (d *verifyingBody) Read(p []byte) (int, error) {
-	n, err := d.ReadCloser.Read(p)
-	for _, w := range d.digests {
+func (b *verifyingBody) Read(p []byte) (int, error) {
+	n, err := b.ReadCloser.Read(p)
+	for _, w := range b.digests {
 		w.sum.Write(p[:n])
 		if errors.Is(err, io.EOF) && !bytes.Equal(w.sum.Sum(nil), w.want) {
 			return n, fsapi.Errorf(fsapi.Invalid, "the body does not match %s: it was corrupted in transit, or the header is wrong", w.header)

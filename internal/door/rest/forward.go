@@ -57,7 +57,7 @@ type forwardError struct {
 	req    any    // pointer to the request
 }
 
-func (g *forwardError) Error() string { return "another server keeps volume " + g.volume }
+func (fe *forwardError) Error() string { return "another server keeps volume " + fe.volume }
 
 // checkForward returns a forwardError if another metadata group owns the volume in req, a pointer to a struct.
 func checkForward(ctx context.Context, req any) error {
@@ -105,20 +105,20 @@ func (d *Door) proxyRequest(w http.ResponseWriter, r *http.Request, e *Endpoint,
 }
 
 // upstreamRequest returns a copy of r that uses the upstream's name for the volume.
-func (g *forwardError) upstreamRequest(r *http.Request, e *Endpoint) (*http.Request, error) {
+func (fe *forwardError) upstreamRequest(r *http.Request, e *Endpoint) (*http.Request, error) {
 	out := r.Clone(r.Context())
 	if e.http.custom || takesQuery(r.Method) {
 		q, err := url.ParseQuery(r.URL.RawQuery)
 		if err != nil {
 			return nil, fsapi.Wrap(fsapi.Invalid, err, "read the query")
 		}
-		q.Set("volume", g.to.Volume)
+		q.Set("volume", fe.to.Volume)
 		out.URL.RawQuery = q.Encode()
 		return out, nil
 	}
 	upstreamReq := reflect.New(e.Req)
-	upstreamReq.Elem().Set(reflect.ValueOf(g.req).Elem())
-	upstreamReq.Elem().FieldByName("Volume").SetString(g.to.Volume)
+	upstreamReq.Elem().Set(reflect.ValueOf(fe.req).Elem())
+	upstreamReq.Elem().FieldByName("Volume").SetString(fe.to.Volume)
 	b, err := json.Marshal(upstreamReq.Interface())
 	if err != nil {
 		return nil, fsapi.Wrap(fsapi.Other, err, "encode the request")
@@ -134,7 +134,7 @@ func (g *forwardError) upstreamRequest(r *http.Request, e *Endpoint) (*http.Requ
 const maxErrorBody = 64 << 10
 
 // rewriteResponse replaces the upstream's name for the volume with the local one.
-func (g *forwardError) rewriteResponse(resp *http.Response, e *Endpoint) error {
+func (fe *forwardError) rewriteResponse(resp *http.Response, e *Endpoint) error {
 	if resp.StatusCode >= 400 && strings.HasPrefix(resp.Header.Get("Content-Type"), jsonType) {
 		b, err := io.ReadAll(io.LimitReader(resp.Body, maxErrorBody))
 		if err != nil {
@@ -142,7 +142,7 @@ func (g *forwardError) rewriteResponse(resp *http.Response, e *Endpoint) error {
 		}
 		var x api.Error
 		if json.Unmarshal(b, &x) == nil {
-			x.Message = strings.ReplaceAll(x.Message, g.to.Volume, g.volume)
+			x.Message = strings.ReplaceAll(x.Message, fe.to.Volume, fe.volume)
 			if b, err = json.Marshal(x); err != nil {
 				return err
 			}
@@ -156,7 +156,7 @@ func (g *forwardError) rewriteResponse(resp *http.Response, e *Endpoint) error {
 	if e.Raw || e.http.response != "" && e.http.response != "text/event-stream" || !hasVolumeField(e.Resp) {
 		return nil // never rewrite file content
 	}
-	resp.Body = &replacingReader{in: resp.Body, from: volumeJSON(g.to.Volume), to: volumeJSON(g.volume)}
+	resp.Body = &replacingReader{in: resp.Body, from: volumeJSON(fe.to.Volume), to: volumeJSON(fe.volume)}
 	resp.ContentLength = -1
 	resp.Header.Del("Content-Length")
 	return nil

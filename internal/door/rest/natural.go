@@ -74,18 +74,18 @@ type keyedEntry struct {
 	entry fsapi.Dirent
 }
 
-func (f *lowestEntries) add(key []byte, e *fsapi.Dirent) {
-	if f.bound != nil && bytes.Compare(key, f.bound) > 0 {
+func (le *lowestEntries) add(key []byte, e *fsapi.Dirent) {
+	if le.bound != nil && bytes.Compare(key, le.bound) > 0 {
 		return
 	}
-	if f.list = append(f.list, &keyedEntry{bytes.Clone(key), *e}); len(f.list) > 2*f.limit {
-		f.trim()
+	if le.list = append(le.list, &keyedEntry{bytes.Clone(key), *e}); len(le.list) > 2*le.limit {
+		le.trim()
 	}
 }
 
-func (f *lowestEntries) trim() {
-	slices.SortFunc(f.list, func(a, b *keyedEntry) int { return bytes.Compare(a.key, b.key) })
-	if len(f.list) > f.limit {
-		f.list, f.bound = f.list[:f.limit], f.list[f.limit-1].key
+func (le *lowestEntries) trim() {
+	slices.SortFunc(le.list, func(a, b *keyedEntry) int { return bytes.Compare(a.key, b.key) })
+	if len(le.list) > le.limit {
+		le.list, le.bound = le.list[:le.limit], le.list[le.limit-1].key
 	}
 }

@@ -95,30 +95,30 @@ func patchRange(r *http.Request, offset *int64) (*bodyRange, error) {
 }
 
 // isSoleLink resolves the path's parent, and reports whether the path is the only hard link of a regular file.
-func (p *upload) isSoleLink() bool {
+func (u *upload) isSoleLink() bool {
 	var err error
-	if p.dir, p.name, err = vfs.WalkParent(p.ctx, p.fs, cred, p.path); err != nil {
+	if u.dir, u.name, err = vfs.WalkParent(u.ctx, u.fs, cred, u.path); err != nil {
 		return false
 	}
-	a, err := p.fs.Lookup(p.ctx, cred, p.dir.Ino, p.name)
+	a, err := u.fs.Lookup(u.ctx, cred, u.dir.Ino, u.name)
 	return err == nil && a.Type == fsapi.TypeRegular && a.Nlink == 1
 }
 
 // patchAtomically writes into a clone of the file, and renames it into place if the preconditions still hold. It is not
 // used for a file with other names, which would not see the change.
-func (p *upload) patchAtomically(w http.ResponseWriter) error {
-	if err := p.checkExisting(); err != nil {
+func (u *upload) patchAtomically(w http.ResponseWriter) error {
+	if err := u.checkExisting(); err != nil {
 		return err
 	}
-	if !p.replaces {
-		return fsapi.Errorf(fsapi.NotExist, "%s was removed meanwhile", p.path)
+	if !u.replaces {
+		return fsapi.Errorf(fsapi.NotExist, "%s was removed meanwhile", u.path)
 	}
-	a, err := p.storeLarge()
+	a, err := u.storeLarge()
 	if err != nil {
 		return err
 	}
 	w.Header().Set("ETag", httpdoor.ETag(&a))
-	return writeJSON(w, http.StatusOK, metaOf(p.name, &a))
+	return writeJSON(w, http.StatusOK, metaOf(u.name, &a))
 }
 
 // rangesMax bounds the ranges in one response.

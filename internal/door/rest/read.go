@@ -45,24 +45,24 @@ type errorInterceptor struct {
 }
 
 // WriteHeader implements http.ResponseWriter.
-func (a *errorInterceptor) WriteHeader(status int) {
+func (i *errorInterceptor) WriteHeader(status int) {
 	if status >= http.StatusBadRequest {
-		a.errorStatus = status
+		i.errorStatus = status
 		return
 	}
-	a.ResponseWriter.WriteHeader(status)
+	i.ResponseWriter.WriteHeader(status)
 }
 
 // Write implements http.ResponseWriter.
-func (a *errorInterceptor) Write(p []byte) (int, error) {
-	if a.errorStatus != 0 {
+func (i *errorInterceptor) Write(p []byte) (int, error) {
+	if i.errorStatus != 0 {
 		return len(p), nil
 	}
-	return a.ResponseWriter.Write(p)
+	return i.ResponseWriter.Write(p)
 }
 
 // Unwrap is for http.ResponseController.
-func (a *errorInterceptor) Unwrap() http.ResponseWriter { return a.ResponseWriter }
+func (i *errorInterceptor) Unwrap() http.ResponseWriter { return i.ResponseWriter }
 
 // readError adds the path to an error for a file below .strake, which withPaths cannot resolve.
 func readError(path string, err error) error {
@@ -73,8 +73,8 @@ func readError(path string, err error) error {
 }
 
 // interceptedError returns the suppressed response as an error, or nil.
-func (a *errorInterceptor) interceptedError(r *http.Request, t *target, now *fsapi.Attr) error {
-	switch a.errorStatus {
+func (i *errorInterceptor) interceptedError(r *http.Request, t *target, now *fsapi.Attr) error {
+	switch i.errorStatus {
 	case 0:
 		return nil
 	case http.StatusPreconditionFailed:
@@ -82,5 +82,5 @@ func (a *errorInterceptor) interceptedError(r *http.Request, t *target, now *fsa
 	case http.StatusRequestedRangeNotSatisfiable:
 		return fsapi.Errorf(fsapi.Range, "%s has %d bytes, and nothing of Range: %s", t.path, now.Size, r.Header.Get("Range"))
 	}
-	return &statusError{a.errorStatus, fsapi.Errorf(fsapi.IO, "%s cannot be sent: %s", t.path, http.StatusText(a.errorStatus))}
+	return &statusError{i.errorStatus, fsapi.Errorf(fsapi.IO, "%s cannot be sent: %s", t.path, http.StatusText(i.errorStatus))}
 }

@@ -248,7 +248,7 @@ func WriteError(w http.ResponseWriter, err error) {
 // abortError is an error after part of the response has been sent.
 type abortError struct{ err error }
 
-func (c *abortError) Error() string { return c.err.Error() }
+func (e *abortError) Error() string { return e.err.Error() }
 
 // statusError overrides the HTTP status that an error's kind maps to.
 type statusError struct {

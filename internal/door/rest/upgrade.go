@@ -59,4 +59,4 @@ type hijackedConn struct {
 }
 
 // Read implements net.Conn.
-func (t *hijackedConn) Read(p []byte) (int, error) { return t.in.Read(p) }
+func (c *hijackedConn) Read(p []byte) (int, error) { return c.in.Read(p) }

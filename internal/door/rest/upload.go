@@ -65,73 +65,73 @@ const smallPutBytes = 256 << 10
 
 // prepare parses the request, creates missing parents, and checks the preconditions before the body is read. The
 // transaction checks them again.
-func (p *upload) prepare() (err error) {
-	if err := refuseEncoded(p.r); err != nil {
+func (u *upload) prepare() (err error) {
+	if err := refuseEncoded(u.r); err != nil {
 		return err
 	}
-	if !coversWholeFile(p.r) {
-		if p.part, err = parseContentRange(p.r); err != nil {
+	if !coversWholeFile(u.r) {
+		if u.part, err = parseContentRange(u.r); err != nil {
 			return err
 		}
 	}
-	if err := checkDigests(p.r, p.part == nil); err != nil {
+	if err := checkDigests(u.r, u.part == nil); err != nil {
 		return err
 	}
-	if p.cond, err = parsePreconditions(p.r.Header); err != nil {
+	if u.cond, err = parsePreconditions(u.r.Header); err != nil {
 		return err
 	}
-	if p.modeParam != "" {
-		v, err := strconv.ParseUint(p.modeParam, 8, 32)
+	if u.modeParam != "" {
+		v, err := strconv.ParseUint(u.modeParam, 8, 32)
 		if err != nil || v > 0o7777 {
-			return fsapi.Errorf(fsapi.Invalid, "mode=%s is not an octal mode", p.modeParam)
+			return fsapi.Errorf(fsapi.Invalid, "mode=%s is not an octal mode", u.modeParam)
 		}
-		p.mode = uint32(v)
+		u.mode = uint32(v)
 	}
-	if err := p.parseMtime(); err != nil {
+	if err := u.parseMtime(); err != nil {
 		return err
 	}
-	if err := p.makeParents(); err != nil {
+	if err := u.makeParents(); err != nil {
 		return err
 	}
-	if err := p.checkExisting(); err != nil {
+	if err := u.checkExisting(); err != nil {
 		return err
 	}
-	if p.part != nil {
-		return p.part.checkFileSize(p.path, p.old.Size)
+	if u.part != nil {
+		return u.part.checkFileSize(u.path, u.old.Size)
 	}
 	return nil
 }
 
 // checkExisting looks up the file to replace and checks the preconditions against it.
-func (p *upload) checkExisting() error {
-	p.old, p.replaces = fsapi.Attr{}, false
-	old, err := p.fs.Lookup(p.ctx, cred, p.dir.Ino, p.name)
+func (u *upload) checkExisting() error {
+	u.old, u.replaces = fsapi.Attr{}, false
+	old, err := u.fs.Lookup(u.ctx, cred, u.dir.Ino, u.name)
 	switch {
 	case errors.Is(err, fsapi.NotExist):
 	case err != nil:
 		return err
 	case old.Type == fsapi.TypeDirectory:
-		return fsapi.Errorf(fsapi.IsDir, "%s is a directory", p.path)
+		return fsapi.Errorf(fsapi.IsDir, "%s is a directory", u.path)
 	default:
-		p.old, p.replaces = old, true
-		if p.modeParam == "" && old.Type == fsapi.TypeRegular {
-			p.mode = old.Mode & 0o777 // Inherit decides about the other bits
+		u.old, u.replaces = old, true
+		if u.modeParam == "" && old.Type == fsapi.TypeRegular {
+			u.mode = old.Mode & 0o777 // Inherit decides about the other bits
 		}
 	}
-	return p.cond.check(p.path, p.existing())
+	return u.cond.check(u.path, u.existing())
 }
 
 // existing returns the file to replace, or nil.
-func (p *upload) existing() *fsapi.Attr {
-	if !p.replaces {
+func (u *upload) existing() *fsapi.Attr {
+	if !u.replaces {
 		return nil
 	}
-	return &p.old
+	return &u.old
 }
 
 // parseMtime reads the modification time. It is a header because older servers reject unknown query parameters.
-func (p *upload) parseMtime() error {
-	text := p.r.Header.Get(api.MtimeHeader)
+func (u *upload) parseMtime() error {
+	text := u.r.Header.Get(api.MtimeHeader)
 	if text == "" {
 		return nil
 	}
@@ -139,169 +139,169 @@ func (p *upload) parseMtime() error {
 	if err != nil {
 		return fsapi.Errorf(fsapi.Invalid, "%s: %q is not a time of RFC 3339, as in 2027-01-31T15:04:05Z, nor SECONDS.NANOSECONDS since 1970", api.MtimeHeader, text)
 	}
-	p.mtime = &t
+	u.mtime = &t
 	return nil
 }
 
-func (p *upload) makeParents() error {
-	i := strings.LastIndexByte(strings.TrimRight(p.path, "/"), '/')
+func (u *upload) makeParents() error {
+	i := strings.LastIndexByte(strings.TrimRight(u.path, "/"), '/')
 	if i > 0 {
-		if _, err := vfs.Walk(p.ctx, p.fs, cred, p.path[:i], true); errors.Is(err, fsapi.NotExist) {
-			if _, err := p.fs.Batch(p.ctx, cred, []vfs.Op{{Kind: vfs.OpMkdir, Path: p.path[:i], Parents: true}}); err != nil {
+		if _, err := vfs.Walk(u.ctx, u.fs, cred, u.path[:i], true); errors.Is(err, fsapi.NotExist) {
+			if _, err := u.fs.Batch(u.ctx, cred, []vfs.Op{{Kind: vfs.OpMkdir, Path: u.path[:i], Parents: true}}); err != nil {
 				return err
 			}
 		}
 	}
 	var err error
-	p.dir, p.name, err = vfs.WalkParent(p.ctx, p.fs, cred, p.path)
+	u.dir, u.name, err = vfs.WalkParent(u.ctx, u.fs, cred, u.path)
 	return err
 }
 
 // isExclusiveCreate reports whether the upload must fail if another client creates the file meanwhile.
-func (p *upload) isExclusiveCreate() bool {
-	return !p.replaces && (p.cond.noneMatch != nil || p.part != nil)
+func (u *upload) isExclusiveCreate() bool {
+	return !u.replaces && (u.cond.noneMatch != nil || u.part != nil)
 }
 
-func (p *upload) store() (fsapi.Attr, error) {
+func (u *upload) store() (fsapi.Attr, error) {
 	// storeSmall overwrites the existing inode, which would change its other hard links too.
-	if n := p.r.ContentLength; n >= 0 && n <= smallPutBytes && p.part == nil && p.old.Nlink <= 1 {
+	if n := u.r.ContentLength; n >= 0 && n <= smallPutBytes && u.part == nil && u.old.Nlink <= 1 {
 		// Whether a file keeps its inode must not depend on the load.
-		if release, ok := httpdoor.Reserve(p.r.Context(), n); ok || p.old.Ino != 0 {
+		if release, ok := httpdoor.Reserve(u.r.Context(), n); ok || u.old.Ino != 0 {
 			defer release()
-			return p.storeSmall(n)
+			return u.storeSmall(n)
 		}
 	}
-	return p.storeLarge()
+	return u.storeLarge()
 }
 
-func (p *upload) storeSmall(n int64) (fsapi.Attr, error) {
+func (u *upload) storeSmall(n int64) (fsapi.Attr, error) {
 	data := make([]byte, n+1) // one more byte, to read up to io.EOF
-	if _, err := httpdoor.Fill(p.r.Body, data); !errors.Is(err, io.EOF) {
+	if _, err := httpdoor.Fill(u.r.Body, data); !errors.Is(err, io.EOF) {
 		return fsapi.Attr{}, httpdoor.Unfinished(err)
 	}
-	return p.commit(vfs.Op{Kind: vfs.OpPut, Path: p.path, Data: data[:n], Mode: p.mode, IfAbsent: p.isExclusiveCreate()})
+	return u.commit(vfs.Op{Kind: vfs.OpPut, Path: u.path, Data: data[:n], Mode: u.mode, IfAbsent: u.isExclusiveCreate()})
 }
 
 // commit applies op in one transaction with the check of the preconditions, and makes it durable.
-func (p *upload) commit(op vfs.Op) (fsapi.Attr, error) {
+func (u *upload) commit(op vfs.Op) (fsapi.Attr, error) {
 	for {
 		ops := []vfs.Op{op}
-		if p.replaces && (p.part != nil || !p.cond.isEmpty()) {
-			guard := vfs.Op{Kind: vfs.OpSetattr, Path: p.path}
-			p.cond.guardOp(&guard, &p.old)
-			if p.part != nil { // the rest of the file was cloned from this version
-				guard.IfIno, guard.IfChange = p.old.Ino, p.old.Change
+		if u.replaces && (u.part != nil || !u.cond.isEmpty()) {
+			guard := vfs.Op{Kind: vfs.OpSetattr, Path: u.path}
+			u.cond.guardOp(&guard, &u.old)
+			if u.part != nil { // the rest of the file was cloned from this version
+				guard.IfIno, guard.IfChange = u.old.Ino, u.old.Change
 			}
 			ops = []vfs.Op{guard, op}
 		}
-		if p.mtime != nil {
-			ops = append(ops, vfs.Op{Kind: vfs.OpSetattr, Path: p.path, Set: vfs.SetAttr{Mtime: p.mtime}})
+		if u.mtime != nil {
+			ops = append(ops, vfs.Op{Kind: vfs.OpSetattr, Path: u.path, Set: vfs.SetAttr{Mtime: u.mtime}})
 		}
-		attrs, err := p.fs.Batch(p.ctx, cred, ops)
+		attrs, err := u.fs.Batch(u.ctx, cred, ops)
 		if err == nil {
-			return attrs[len(attrs)-1], vfs.SyncDir(p.ctx, p.fs, cred, p.dir.Ino)
+			return attrs[len(attrs)-1], vfs.SyncDir(u.ctx, u.fs, cred, u.dir.Ino)
 		}
 		if !errors.Is(err, fsapi.Precondition) {
 			return fsapi.Attr{}, err
 		}
-		if err := p.recheckAfterRace(); err != nil {
+		if err := u.recheckAfterRace(); err != nil {
 			return fsapi.Attr{}, err
 		}
-		if op.IfAbsent && p.replaces {
-			return fsapi.Attr{}, fsapi.Errorf(fsapi.Precondition, "%s exists already", p.path)
+		if op.IfAbsent && u.replaces {
+			return fsapi.Attr{}, fsapi.Errorf(fsapi.Precondition, "%s exists already", u.path)
 		}
 	}
 }
 
 // recheckAfterRace evaluates the preconditions again after a concurrent change. A partial upload fails with
 // fsapi.Conflict, because it was based on the old content.
-func (p *upload) recheckAfterRace() error {
-	if err := p.checkExisting(); err != nil {
+func (u *upload) recheckAfterRace() error {
+	if err := u.checkExisting(); err != nil {
 		return err
 	}
-	if p.part != nil {
-		return fsapi.Errorf(fsapi.Conflict, "%s was changed by another client meanwhile: check it, and send the part again", p.path)
+	if u.part != nil {
+		return fsapi.Errorf(fsapi.Conflict, "%s was changed by another client meanwhile: check it, and send the part again", u.path)
 	}
 	return nil
 }
 
-func (p *upload) storeLarge() (fsapi.Attr, error) {
-	tmp := p.fs.RewriteName(p.name)
-	tmpPath := p.path[:len(p.path)-len(p.name)] + tmp
-	_, f, err := p.fs.Create(p.ctx, cred, p.dir.Ino, tmp, vfs.NewNode{Type: fsapi.TypeRegular, Mode: p.mode}, vfs.OpenWrite|vfs.OpenExcl)
+func (u *upload) storeLarge() (fsapi.Attr, error) {
+	tmp := u.fs.RewriteName(u.name)
+	tmpPath := u.path[:len(u.path)-len(u.name)] + tmp
+	_, f, err := u.fs.Create(u.ctx, cred, u.dir.Ino, tmp, vfs.NewNode{Type: fsapi.TypeRegular, Mode: u.mode}, vfs.OpenWrite|vfs.OpenExcl)
 	if err != nil {
 		return fsapi.Attr{}, err
 	}
-	a, err := p.writeAndRename(f, tmpPath)
+	a, err := u.writeAndRename(f, tmpPath)
 	if err != nil {
-		return a, errors.Join(err, p.fs.Discard(p.ctx, cred, p.dir.Ino, tmp))
+		return a, errors.Join(err, u.fs.Discard(u.ctx, cred, u.dir.Ino, tmp))
 	}
 	return a, nil
 }
 
-func (p *upload) writeAndRename(f vfs.File, tmpPath string) (a fsapi.Attr, err error) {
+func (u *upload) writeAndRename(f vfs.File, tmpPath string) (a fsapi.Attr, err error) {
 	defer func() { err = errors.Join(err, f.Close()) }()
 	start := int64(0)
-	if p.part != nil {
-		if start = p.part.first; p.replaces {
-			if err := p.cloneCurrent(f); err != nil {
+	if u.part != nil {
+		if start = u.part.first; u.replaces {
+			if err := u.cloneCurrent(f); err != nil {
 				return fsapi.Attr{}, err
 			}
 		}
 	}
-	if err := p.copyBody(f, start); err != nil {
+	if err := u.copyBody(f, start); err != nil {
 		return fsapi.Attr{}, err
 	}
-	if err := f.Sync(p.ctx, false); err != nil {
+	if err := f.Sync(u.ctx, false); err != nil {
 		return fsapi.Attr{}, err
 	}
-	for p.replaces && p.old.Type == fsapi.TypeRegular {
+	for u.replaces && u.old.Type == fsapi.TypeRegular {
 		var mode *uint32
-		if p.modeParam != "" {
-			mode = &p.mode
+		if u.modeParam != "" {
+			mode = &u.mode
 		}
-		err := p.fs.Inherit(p.ctx, cred, &p.old, p.dir.Ino, baseName(tmpPath), mode)
+		err := u.fs.Inherit(u.ctx, cred, &u.old, u.dir.Ino, baseName(tmpPath), mode)
 		if err == nil {
 			break
 		}
 		if errors.Is(err, fsapi.Stale) { // another file has taken its place
-			err = p.recheckAfterRace()
+			err = u.recheckAfterRace()
 		}
 		if err != nil {
 			return fsapi.Attr{}, err
 		}
 	}
-	if p.isExclusiveCreate() {
-		if p.mtime != nil {
-			if _, err := p.fs.Setattr(p.ctx, cred, f.Ino(), vfs.SetAttr{Mtime: p.mtime}); err != nil {
+	if u.isExclusiveCreate() {
+		if u.mtime != nil {
+			if _, err := u.fs.Setattr(u.ctx, cred, f.Ino(), vfs.SetAttr{Mtime: u.mtime}); err != nil {
 				return fsapi.Attr{}, err
 			}
 		}
-		return p.renameNoReplace(baseName(tmpPath))
+		return u.renameNoReplace(baseName(tmpPath))
 	}
-	return p.commit(vfs.Op{Kind: vfs.OpRename, Path: tmpPath, To: p.path})
+	return u.commit(vfs.Op{Kind: vfs.OpRename, Path: tmpPath, To: u.path})
 }
 
 // renameNoReplace durably renames the temporary file, or returns fsapi.Precondition if the name is taken.
-func (p *upload) renameNoReplace(tmp string) (fsapi.Attr, error) {
-	err := p.fs.Rename(p.ctx, cred, p.dir.Ino, tmp, p.dir.Ino, p.name, vfs.RenameNoReplace)
+func (u *upload) renameNoReplace(tmp string) (fsapi.Attr, error) {
+	err := u.fs.Rename(u.ctx, cred, u.dir.Ino, tmp, u.dir.Ino, u.name, vfs.RenameNoReplace)
 	if errors.Is(err, fsapi.Exist) {
-		err = fsapi.Errorf(fsapi.Precondition, "%s exists already", p.path)
+		err = fsapi.Errorf(fsapi.Precondition, "%s exists already", u.path)
 	}
 	if err != nil {
 		return fsapi.Attr{}, err
 	}
-	if err := vfs.SyncDir(p.ctx, p.fs, cred, p.dir.Ino); err != nil {
+	if err := vfs.SyncDir(u.ctx, u.fs, cred, u.dir.Ino); err != nil {
 		return fsapi.Attr{}, err
 	}
-	return p.fs.Lookup(p.ctx, cred, p.dir.Ino, p.name)
+	return u.fs.Lookup(u.ctx, cred, u.dir.Ino, u.name)
 }
 
 // copyBody writes the request body to f at offset start. It fails if the body is incomplete.
-func (p *upload) copyBody(f vfs.File, start int64) error {
-	n, err := httpdoor.Receive(p.ctx, f, start, p.r.Body)
+func (u *upload) copyBody(f vfs.File, start int64) error {
+	n, err := httpdoor.Receive(u.ctx, f, start, u.r.Body)
 	if err != nil {
 		return err
 	}
-	return p.part.checkBodyLength(n)
+	return u.part.checkBodyLength(n)
 }

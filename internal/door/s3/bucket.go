@@ -122,8 +122,8 @@ type cachedSettings struct {
 }
 
 // parse unmarshals text into s. The slices and pointers in s are shared: replace them, never modify them.
-func (p *settingsCache) parse(bucket string, text []byte, s *bucketSettings) error {
-	slot := &p[crc32.ChecksumIEEE([]byte(bucket))%uint32(len(p))]
+func (c *settingsCache) parse(bucket string, text []byte, s *bucketSettings) error {
+	slot := &c[crc32.ChecksumIEEE([]byte(bucket))%uint32(len(c))]
 	cached := slot.Load()
 	if cached == nil || !bytes.Equal(cached.text, text) {
 		cached = &cachedSettings{text: text}

@@ -178,8 +178,8 @@ func (q *request) selectParts(u *upload, wanted []completedPart) ([]keyspace.Par
 }
 
 // matchesChecksums reports whether rec agrees with the checksums that the client listed.
-func (w *completedPart) matchesChecksums(rec *objectmeta.Record) bool {
-	for _, s := range w.Sums {
+func (p *completedPart) matchesChecksums(rec *objectmeta.Record) bool {
+	for _, s := range p.Sums {
 		name, ok := strings.CutPrefix(s.XMLName.Local, "Checksum")
 		if stored := rec.Checksum(checksum.Parse(name)); ok && stored != nil && strings.TrimSpace(s.Text) != stored.Value {
 			return false

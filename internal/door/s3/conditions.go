@@ -36,20 +36,20 @@ func errPrecondition(which string) error {
 }
 
 // check evaluates the preconditions of a read in the order of RFC 9110, 13.2.2.
-func (c *preconditions) check(o *objectReader) error {
-	if *c == (preconditions{}) {
+func (p *preconditions) check(o *objectReader) error {
+	if *p == (preconditions{}) {
 		return nil
 	}
 	tag := o.ETag()
 	changed := lastModified(o.Object)
-	if c.match != "" && !etagMatches(c.match, tag) {
+	if p.match != "" && !etagMatches(p.match, tag) {
 		return errPrecondition("If-Match")
 	}
-	if c.match == "" && !c.unmodifiedSince.IsZero() && changed.After(c.unmodifiedSince) {
+	if p.match == "" && !p.unmodifiedSince.IsZero() && changed.After(p.unmodifiedSince) {
 		return errPrecondition("If-Unmodified-Since")
 	}
-	same := c.noneMatch != "" && etagMatches(c.noneMatch, tag)
-	if same || c.noneMatch == "" && !c.modifiedSince.IsZero() && !changed.After(c.modifiedSince) {
+	same := p.noneMatch != "" && etagMatches(p.noneMatch, tag)
+	if same || p.noneMatch == "" && !p.modifiedSince.IsZero() && !changed.After(p.modifiedSince) {
 		h := http.Header{}
 		o.setHeaders(h)
 		return &apiError{Code: "NotModified", Message: "Not Modified", header: h}

@@ -129,20 +129,20 @@ type movedTree struct {
 	found []objectEvent
 }
 
-func (w *movedTree) walk(dir fsapi.Ino, names []string) error {
-	entries, err := w.readDir(dir)
+func (t *movedTree) walk(dir fsapi.Ino, names []string) error {
+	entries, err := t.readDir(dir)
 	if err != nil {
 		return ifTransient(err)
 	}
-	if w.left < 0 {
+	if t.left < 0 {
 		return errBehind
 	}
 	for _, e := range entries {
 		below := append(slices.Clip(names), e.Name)
 		if e.Type == fsapi.TypeDirectory && e.Name != vfs.VersionsName {
-			err = w.walk(e.Ino, below)
+			err = t.walk(e.Ino, below)
 		} else if e.Type == fsapi.TypeRegular {
-			err = w.add(dir, e.Ino, below)
+			err = t.add(dir, e.Ino, below)
 		}
 		if err != nil {
 			return err
@@ -151,29 +151,29 @@ func (w *movedTree) walk(dir fsapi.Ino, names []string) error {
 	return nil
 }
 
-func (w *movedTree) readDir(dir fsapi.Ino) (entries []fsapi.Dirent, err error) {
-	h, err := w.keys.FS.OpenDir(w.ctx, &fsapi.Cred{Door: fsapi.ParseDoor(doorName), NoAtime: true}, dir)
+func (t *movedTree) readDir(dir fsapi.Ino) (entries []fsapi.Dirent, err error) {
+	h, err := t.keys.FS.OpenDir(t.ctx, &fsapi.Cred{Door: fsapi.ParseDoor(doorName), NoAtime: true}, dir)
 	if err != nil {
 		return nil, err
 	}
 	defer h.Close()
-	err = h.ReadNames(w.ctx, "", "", func(e fsapi.Dirent, _ []byte) bool {
+	err = h.ReadNames(t.ctx, "", "", func(e fsapi.Dirent, _ []byte) bool {
 		entries = append(entries, e)
-		w.left--
-		return w.left >= 0
+		t.left--
+		return t.left >= 0
 	})
 	return entries, err
 }
 
-func (w *movedTree) add(dir, file fsapi.Ino, names []string) (err error) {
-	h := w.base
-	if w.kind == fsapi.ChangeRemove {
+func (t *movedTree) add(dir, file fsapi.Ino, names []string) (err error) {
+	h := t.base
+	if t.kind == fsapi.ChangeRemove {
 		h.modeUnknown = true
 	} else {
 		h.dir = dir
 	}
-	if h.name, h.object, err = classifyChange(w.ctx, w.keys, &fsapi.Change{Kind: w.kind, Ino: file}, names); err == nil && h.object != nil {
-		w.found = append(w.found, h)
+	if h.name, h.object, err = classifyChange(t.ctx, t.keys, &fsapi.Change{Kind: t.kind, Ino: file}, names); err == nil && h.object != nil {
+		t.found = append(t.found, h)
 	}
 	return ifTransient(err)
 }
@@ -361,13 +361,13 @@ type eventRecord struct {
 	} `json:"s3"`
 }
 
-func (h *objectEvent) toRecord(opts *Options) eventRecord {
-	b, o := h.bucket, h.object
-	e := eventRecord{Version: "2.1", Source: "strake:s3", Region: opts.regionOf(&b.settings), Time: opts.Clock.Now().UTC(), Name: h.name}
+func (oe *objectEvent) toRecord(opts *Options) eventRecord {
+	b, o := oe.bucket, oe.object
+	e := eventRecord{Version: "2.1", Source: "strake:s3", Region: opts.regionOf(&b.settings), Time: opts.Clock.Now().UTC(), Name: oe.name}
 	e.S3.Schema = "1.0"
 	e.S3.Bucket.Name, e.S3.Bucket.ARN = b.name, "arn:aws:s3:::"+b.name
 	e.S3.Object.Key, e.S3.Object.Sequencer = sigv4.Escape(o.Key, true), fmt.Sprintf("%016X", o.Attr.Change)
-	if h.name == objectCreated {
+	if oe.name == objectCreated {
 		e.S3.Object.Size, e.S3.Object.ETag = o.Size(), o.ETag()
 	}
 	if b.settings.Versioning != "" && o.Key != "" {

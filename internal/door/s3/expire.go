@@ -70,22 +70,22 @@ type lifecyclePass struct {
 	now     time.Time
 }
 
-func (e *lifecyclePass) applyToKeys() error {
-	versioned := e.request.bucket.settings.Versioning != ""
-	w := e.request.newKeyIterator(keyspace.ListOptions{Versions: versioned})
+func (p *lifecyclePass) applyToKeys() error {
+	versioned := p.request.bucket.settings.Versioning != ""
+	w := p.request.newKeyIterator(keyspace.ListOptions{Versions: versioned})
 	defer w.Close()
-	for e.request.ctx.Err() == nil {
+	for p.request.ctx.Err() == nil {
 		k, ok, err := w.Next()
 		if err != nil || !ok {
 			return err
 		}
 		if !k.OnlyNoncurrent {
-			if err := e.applyToCurrent(k.Current()); err != nil {
+			if err := p.applyToCurrent(k.Current()); err != nil {
 				return err
 			}
 		}
 		if versioned && !k.Record.IsFolder {
-			if err := e.applyToNoncurrent(k.Key); err != nil {
+			if err := p.applyToNoncurrent(k.Key); err != nil {
 				return err
 			}
 		}
@@ -94,21 +94,21 @@ func (e *lifecyclePass) applyToKeys() error {
 }
 
 // applyToCurrent expires or transitions the current version of a key if a rule is due.
-func (e *lifecyclePass) applyToCurrent(k *keyspace.Object) error {
-	for i := range e.rules {
-		r := &e.rules[i]
-		expired := r.ExpireDays != 0 && !e.now.Before(dueDate(k.Attr.Mtime, r.ExpireDays)) || validDate(r.ExpireDate) && !e.now.Before(r.ExpireDate)
+func (p *lifecyclePass) applyToCurrent(k *keyspace.Object) error {
+	for i := range p.rules {
+		r := &p.rules[i]
+		expired := r.ExpireDays != 0 && !p.now.Before(dueDate(k.Attr.Mtime, r.ExpireDays)) || validDate(r.ExpireDate) && !p.now.Before(r.ExpireDate)
 		if !expired || !r.appliesTo(k.Key, &k.Attr, &k.Record) {
 			continue
 		}
-		return e.deleteIfUnchanged(k, "")
+		return p.deleteIfUnchanged(k, "")
 	}
-	return e.transitionCurrent(k)
+	return p.transitionCurrent(k)
 }
 
 // deleteIfUnchanged deletes the key of o, or its version id, unless o has changed or is locked.
-func (e *lifecyclePass) deleteIfUnchanged(o *keyspace.Object, id string) error {
-	_, err := e.request.deleteKey(o.Key, id, id != "", ifUnchanged(o))
+func (p *lifecyclePass) deleteIfUnchanged(o *keyspace.Object, id string) error {
+	_, err := p.request.deleteKey(o.Key, id, id != "", ifUnchanged(o))
 	if err == nil || errors.Is(err, fsapi.Immutable) || toAPIError(err).Code == "PreconditionFailed" {
 		return nil
 	}
@@ -117,8 +117,8 @@ func (e *lifecyclePass) deleteIfUnchanged(o *keyspace.Object, id string) error {
 
 // applyToNoncurrent expires or transitions the noncurrent versions of a key, and removes a delete marker that is its
 // only version.
-func (e *lifecyclePass) applyToNoncurrent(key string) error {
-	list, err := e.request.keys().Versions(e.request.ctx, key)
+func (p *lifecyclePass) applyToNoncurrent(key string) error {
+	list, err := p.request.keys().Versions(p.request.ctx, key)
 	if err != nil || len(list) == 0 {
 		return err
 	}
@@ -129,10 +129,10 @@ func (e *lifecyclePass) applyToNoncurrent(key string) error {
 		since, newer, list = becameCurrent(list[0]), 0, list[1:]
 	}
 	for _, o := range list {
-		if e.isExpired(o, newer, since, alone) {
-			err = e.deleteIfUnchanged(o, o.ID)
+		if p.isExpired(o, newer, since, alone) {
+			err = p.deleteIfUnchanged(o, o.ID)
 		} else {
-			err = e.transitionNoncurrent(o, newer, since)
+			err = p.transitionNoncurrent(o, newer, since)
 		}
 		if err != nil {
 			return err
@@ -155,36 +155,36 @@ func becameCurrent(o *keyspace.Object) time.Time {
 
 // isExpired reports whether a rule deletes o. newer counts the newer noncurrent versions. since is when o became
 // noncurrent, or zero for a current delete marker. alone means that the key has no other version.
-func (e *lifecyclePass) isExpired(o *keyspace.Object, newer int, since time.Time, alone bool) bool {
-	for i := range e.rules {
-		r := &e.rules[i]
+func (p *lifecyclePass) isExpired(o *keyspace.Object, newer int, since time.Time, alone bool) bool {
+	for i := range p.rules {
+		r := &p.rules[i]
 		if !r.appliesTo(o.Key, &o.Attr, &o.Record) {
 			continue
 		}
-		if o.Record.IsDeleteMarker && alone && (r.ExpireDeleteMarkers || r.ExpireDays != 0 && !e.now.Before(dueDate(o.Attr.Mtime, r.ExpireDays))) {
+		if o.Record.IsDeleteMarker && alone && (r.ExpireDeleteMarkers || r.ExpireDays != 0 && !p.now.Before(dueDate(o.Attr.Mtime, r.ExpireDays))) {
 			return true
 		}
-		if r.NoncurrentDays != 0 && !since.IsZero() && newer >= r.NoncurrentKeep && !e.now.Before(dueDate(since, r.NoncurrentDays)) {
+		if r.NoncurrentDays != 0 && !since.IsZero() && newer >= r.NoncurrentKeep && !p.now.Before(dueDate(since, r.NoncurrentDays)) {
 			return true
 		}
 	}
 	return false
 }
 
-func (e *lifecyclePass) abortOldUploads() error {
-	list, err := e.request.activeUploads()
+func (p *lifecyclePass) abortOldUploads() error {
+	list, err := p.request.activeUploads()
 	if err != nil {
 		return err
 	}
 	for _, u := range list {
-		for i := range e.rules {
-			r := &e.rules[i]
-			if r.AbortDays != 0 && !e.now.Before(dueDate(u.dir.Created, r.AbortDays)) && r.appliesTo(u.Key, &fsapi.Attr{}, &u.Record.Record) {
-				done, terr := e.request.lockUpload(u.dir.ID)
+		for i := range p.rules {
+			r := &p.rules[i]
+			if r.AbortDays != 0 && !p.now.Before(dueDate(u.dir.Created, r.AbortDays)) && r.appliesTo(u.Key, &fsapi.Attr{}, &u.Record.Record) {
+				done, terr := p.request.lockUpload(u.dir.ID)
 				if terr != nil {
 					return terr
 				}
-				err = errors.Join(err, e.request.dropUpload(u))
+				err = errors.Join(err, p.request.dropUpload(u))
 				done()
 				break
 			}

@@ -112,15 +112,15 @@ func (e *extension) notImplemented(what string) error {
 }
 
 // check refuses a request that asks for more than op does.
-func (v *extensionFilter) check(op *operation, h http.Header, query url.Values) error {
+func (f *extensionFilter) check(op *operation, h http.Header, query url.Values) error {
 	for name, values := range h {
-		if err := v.checkHeader(op, name, values[0]); err != nil {
+		if err := f.checkHeader(op, name, values[0]); err != nil {
 			return err
 		}
 	}
 	fromBrowser := len(query) > 0 && op.readsObject() && h.Get("Authorization") == ""
 	for name, values := range query {
-		if err := v.checkParameter(op, name, values[0], fromBrowser); err != nil {
+		if err := f.checkParameter(op, name, values[0], fromBrowser); err != nil {
 			return err
 		}
 	}
@@ -128,9 +128,9 @@ func (v *extensionFilter) check(op *operation, h http.Header, query url.Values) 
 }
 
 // checkHeader takes a name in canonical form.
-func (v *extensionFilter) checkHeader(op *operation, name, value string) error {
-	for i := range v.headers {
-		e := &v.headers[i]
+func (f *extensionFilter) checkHeader(op *operation, name, value string) error {
+	for i := range f.headers {
+		e := &f.headers[i]
 		if !strings.HasPrefix(name, e.name) || name != e.name && !strings.HasSuffix(e.name, "-") {
 			continue
 		}
@@ -143,15 +143,15 @@ func (v *extensionFilter) checkHeader(op *operation, name, value string) error {
 }
 
 // checkParameter treats an unknown parameter without a value as a subresource. One with a value is ignored, as at AWS.
-func (v *extensionFilter) checkParameter(op *operation, name, value string, fromBrowser bool) error {
-	if name == op.subresource || name == "" || value == "" && v.ordinary[name] {
+func (f *extensionFilter) checkParameter(op *operation, name, value string, fromBrowser bool) error {
+	if name == op.subresource || name == "" || value == "" && f.ordinary[name] {
 		return nil
 	}
-	e, known := v.parameters[name]
+	e, known := f.parameters[name]
 	switch {
 	case known && e.applies(op):
 	case isHeader(name):
-		return v.checkHeader(op, http.CanonicalHeaderKey(name), value)
+		return f.checkHeader(op, http.CanonicalHeaderKey(name), value)
 	case value != "" || fromBrowser || !unicode.IsLetter(rune(name[0])):
 		return nil
 	}
@@ -165,10 +165,10 @@ func isHeader(parameter string) bool {
 }
 
 // checkForm refuses the fields of a form that would be refused as headers of an upload.
-func (v *extensionFilter) checkForm(fields map[string]string) error {
+func (f *extensionFilter) checkForm(fields map[string]string) error {
 	put := &operation{method: http.MethodPut, object: true}
 	for name, value := range fields {
-		if err := v.checkHeader(put, http.CanonicalHeaderKey(name), value); err != nil {
+		if err := f.checkHeader(put, http.CanonicalHeaderKey(name), value); err != nil {
 			return err
 		}
 	}

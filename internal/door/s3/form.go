@@ -252,9 +252,9 @@ type sizeLimitReader struct {
 }
 
 // Read implements io.Reader.
-func (b *sizeLimitReader) Read(p []byte) (int, error) {
-	n, err := b.in.Read(p)
-	if b.left -= int64(n); b.left < 0 {
+func (r *sizeLimitReader) Read(p []byte) (int, error) {
+	n, err := r.in.Read(p)
+	if r.left -= int64(n); r.left < 0 {
 		return n, apiErrorf("EntityTooLarge", "Your proposed upload exceeds the maximum allowed size")
 	}
 	return n, err

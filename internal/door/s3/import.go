@@ -88,11 +88,11 @@ func importedLock(q *request, l s3import.Lock) (policy.Retained, error) {
 	return policy.ParseRetained(r.String())
 }
 
-func (m *importer) addObject(q *request) (err error) {
-	if tag := m.Version.ETag; tag == "" || len(tag) > 128 || sigv4.Escape(tag, false) != tag { // listings do not escape it
+func (i *importer) addObject(q *request) (err error) {
+	if tag := i.Version.ETag; tag == "" || len(tag) > 128 || sigv4.Escape(tag, false) != tag { // listings do not escape it
 		return apiErrorf("InvalidArgument", "The entity tag %q cannot be stored", tag)
 	}
-	t, err := m.resolveTarget(q)
+	t, err := i.resolveTarget(q)
 	if err != nil {
 		return err
 	}
@@ -101,17 +101,17 @@ func (m *importer) addObject(q *request) (err error) {
 	} else {
 		q.r.Header.Set("If-Match", "*")
 	}
-	if m.content, err = newImportedContent(q.r, m.Change); err != nil {
+	if i.content, err = newImportedContent(q.r, i.Change); err != nil {
 		return err
 	}
 	return q.putObject()
 }
 
-func (m *importer) addMarker(q *request) error {
+func (i *importer) addMarker(q *request) error {
 	if q.bucket.settings.Versioning == "" {
 		return apiErrorf("InvalidBucketState", "The bucket has no versioning, and so no delete markers")
 	}
-	t, err := m.resolveTarget(q)
+	t, err := i.resolveTarget(q)
 	if err != nil {
 		return err
 	}
@@ -121,28 +121,28 @@ func (m *importer) addMarker(q *request) error {
 }
 
 // resolveTarget validates the new version, finds its target and marks the request as an import.
-func (m *importer) resolveTarget(q *request) (*keyspace.Target, error) {
+func (i *importer) resolveTarget(q *request) (*keyspace.Target, error) {
 	if err := q.authorize("s3:PutObject", q.key); err != nil {
 		return nil, err
 	}
-	if id := m.Version.ID; !objectmeta.ImportableID(id) {
+	if id := i.Version.ID; !objectmeta.ImportableID(id) {
 		return nil, apiErrorf("InvalidArgument", "The version id %q cannot be stored", id)
 	}
-	if year := m.Version.Modified.Year(); year < 1970 || year > 2200 {
-		return nil, apiErrorf("InvalidArgument", "The date %s cannot be stored", m.Version.Modified)
+	if year := i.Version.Modified.Year(); year < 1970 || year > 2200 {
+		return nil, apiErrorf("InvalidArgument", "The date %s cannot be stored", i.Version.Modified)
 	}
 	t, err := q.keys().Resolve(q.ctx, q.key)
 	if err != nil {
 		return nil, err
 	}
-	q.importer = m
-	return t, m.checkOrder(q, t)
+	q.importer = i
+	return t, i.checkOrder(q, t)
 }
 
 // checkOrder checks that the version may become the newest of t. It also sets the request's view of versioning to the
 // state in which the source wrote it: suspended for a null version, otherwise enabled.
-func (m *importer) checkOrder(q *request, t *keyspace.Target) error {
-	id, s := m.Version.ID, &q.bucket.settings
+func (i *importer) checkOrder(q *request, t *keyspace.Target) error {
+	id, s := i.Version.ID, &q.bucket.settings
 	switch {
 	case s.Versioning == "" && id != objectmeta.NullVersion:
 		return apiErrorf("InvalidBucketState", "The bucket has no versioning, and so no version ids")
@@ -156,16 +156,16 @@ func (m *importer) checkOrder(q *request, t *keyspace.Target) error {
 	switch {
 	case err != nil:
 		return err
-	case newest != m.After:
-		return errPrecondition(fmt.Sprintf("the newest version is %q, not %q", newest, m.After))
-	case t.CurrentIsFolder() && (id != objectmeta.NullVersion || m.Version.Marker):
+	case newest != i.After:
+		return errPrecondition(fmt.Sprintf("the newest version is %q, not %q", newest, i.After))
+	case t.CurrentIsFolder() && (id != objectmeta.NullVersion || i.Version.Marker):
 		return errPrecondition("the key is a folder, which keeps no versions")
 	case existing == nil:
 		return nil
 	case id != objectmeta.NullVersion:
 		return errPrecondition("the key has version " + id + " already")
 	}
-	return m.checkReplaceable(existing)
+	return i.checkReplaceable(existing)
 }
 
 // newestAndNamed returns the id of t's newest version and the version with the given id. Either may be zero.
@@ -185,58 +185,58 @@ func newestAndNamed(q *request, t *keyspace.Target, id string) (newest string, n
 }
 
 // checkReplaceable protects versions that clients wrote.
-func (m *importer) checkReplaceable(o *keyspace.Object) error {
-	if m.Overwrite || importedFrom(o, m.Source) {
+func (i *importer) checkReplaceable(o *keyspace.Object) error {
+	if i.Overwrite || importedFrom(o, i.Source) {
 		return nil
 	}
 	return errPrecondition("version " + o.ID + " was not imported from this source")
 }
 
 // store is request.storeBytes for an import.
-func (m *importer) store(q *request, t *keyspace.Target, rec *record, data []byte) (fsapi.Attr, error) {
-	plain := len(data) == 0 && m.Version.ID == objectmeta.NullVersion && m.lock == policy.Retained{}
-	if !m.Version.Folder || !plain || !t.IsFolder() || t.Current != nil && !t.Current.Record.IsFolder {
+func (i *importer) store(q *request, t *keyspace.Target, rec *record, data []byte) (fsapi.Attr, error) {
+	plain := len(data) == 0 && i.Version.ID == objectmeta.NullVersion && i.lock == policy.Retained{}
+	if !i.Version.Folder || !plain || !t.IsFolder() || t.Current != nil && !t.Current.Record.IsFolder {
 		return q.commit(t, rec, keyspace.NewVersion{Data: data})
 	}
 	rec.IsFolder = true
-	if err := m.completeRecord(q, t, rec); err != nil {
+	if err := i.completeRecord(q, t, rec); err != nil {
 		return fsapi.Attr{}, err
 	}
 	return q.putFolder(t, rec)
 }
 
 // completeRecord completes the record of an object that is about to be committed.
-func (m *importer) completeRecord(q *request, t *keyspace.Target, rec *record) error {
+func (i *importer) completeRecord(q *request, t *keyspace.Target, rec *record) error {
 	if rec.sseKey != nil {
 		return apiErrorf("InvalidRequest", "An import takes no customer-provided key")
 	}
-	if err := m.checkOrder(q, t); err != nil {
+	if err := i.checkOrder(q, t); err != nil {
 		return err
 	}
-	m.content.fillRecord(rec)
-	m.assignVersion(t, &rec.Record)
+	i.content.fillRecord(rec)
+	i.assignVersion(t, &rec.Record)
 	return nil
 }
 
 // assignVersion sets the id and origin in rec.
-func (m *importer) assignVersion(t *keyspace.Target, rec *objectmeta.Record) {
-	v := &m.Version
+func (i *importer) assignVersion(t *keyspace.Target, rec *objectmeta.Record) {
+	v := &i.Version
 	rec.SetVersion(objectmeta.NameForID(v.Modified, t.NewestVersionName, v.ID))
-	rec.OriginHash, rec.OriginTagsHash = originOf(m.Source, t.Key, v.ID, v.Modified, rec), hashTags(rec.Tags)
+	rec.OriginHash, rec.OriginTagsHash = originOf(i.Source, t.Key, v.ID, v.Modified, rec), hashTags(rec.Tags)
 }
 
 // findVersion returns the version to change, provided that it still has the expected ETag.
-func (m *importer) findVersion(q *request) (*keyspace.Object, error) {
-	o, err := q.keys().FindVersion(q.ctx, q.key, m.Version.ID)
-	if err == nil && !o.Record.IsDeleteMarker && o.ETag() != m.Version.ETag {
+func (i *importer) findVersion(q *request) (*keyspace.Object, error) {
+	o, err := q.keys().FindVersion(q.ctx, q.key, i.Version.ID)
+	if err == nil && !o.Record.IsDeleteMarker && o.ETag() != i.Version.ETag {
 		err = errPrecondition("the version has other content")
 	}
 	return o, err
 }
 
 // update sets the tags of a version, and extends its lock.
-func (m *importer) update(q *request) error {
-	tags, err := tagsOfHeader(m.Version.Tags)
+func (i *importer) update(q *request) error {
+	tags, err := tagsOfHeader(i.Version.Tags)
 	if err != nil {
 		return err
 	}
@@ -245,28 +245,28 @@ func (m *importer) update(q *request) error {
 		return err
 	}
 	defer done()
-	o, err := m.findVersion(q)
+	o, err := i.findVersion(q)
 	if err == nil && encodeTags(tags) != encodeTags(o.Record.Tags) {
-		err = m.retag(q, o, tags)
+		err = i.retag(q, o, tags)
 	}
-	if err != nil || m.lock == (policy.Retained{}) {
+	if err != nil || i.lock == (policy.Retained{}) {
 		return err
 	}
-	return m.extendLock(q, o)
+	return i.extendLock(q, o)
 }
 
-func (m *importer) retag(q *request, o *keyspace.Object, tags []objectmeta.Tag) error {
+func (i *importer) retag(q *request, o *keyspace.Object, tags []objectmeta.Tag) error {
 	if err := q.authorize("s3:PutObjectVersionTagging", q.key); err != nil {
 		return err
 	}
-	if !m.Overwrite && (!importedFrom(o, m.Source) || retagged(o)) {
+	if !i.Overwrite && (!importedFrom(o, i.Source) || retagged(o)) {
 		return errPrecondition("the tags were set by a client")
 	}
 	return q.tryUpdateRecord(o, func(r *objectmeta.Record) { r.Tags, r.OriginTagsHash = tags, hashTags(tags) })
 }
 
 // extendLock never releases a legal hold. The file system refuses a shorter retention (same rules at every door, D19).
-func (m *importer) extendLock(q *request, o *keyspace.Object) error {
+func (i *importer) extendLock(q *request, o *keyspace.Object) error {
 	old, err := q.retentionOf(o)
 	if err != nil {
 		return err
@@ -274,28 +274,28 @@ func (m *importer) extendLock(q *request, o *keyspace.Object) error {
 	if err := q.authorize("s3:PutObjectRetention", q.key); err != nil {
 		return err
 	}
-	r := m.lock
+	r := i.lock
 	if r.Mode == "" {
 		r = old
 	}
-	r.Hold = old.Hold || m.lock.Hold
+	r.Hold = old.Hold || i.lock.Hold
 	return q.opts.SetRetention(q.ctx, q.bucket.volume, o.Attr.Ino, r, false)
 }
 
 // remove deletes a version, unless it is locked.
-func (m *importer) remove(q *request) error {
-	o, err := m.findVersion(q)
+func (i *importer) remove(q *request) error {
+	o, err := i.findVersion(q)
 	if isMissing(err) {
 		return nil
 	}
 	if err == nil {
-		err = m.checkReplaceable(o)
+		err = i.checkReplaceable(o)
 	}
 	if err != nil {
 		return err
 	}
 	q.r.Header.Del("X-Amz-Bypass-Governance-Retention")
-	_, err = q.authorizeAndDelete(q.key, m.Version.ID, !o.Record.IsFolder, ifUnchanged(o))
+	_, err = q.authorizeAndDelete(q.key, i.Version.ID, !o.Record.IsFolder, ifUnchanged(o))
 	return err
 }
 

@@ -20,7 +20,7 @@ const (
 	syntaxZeroKeep                               // NewerNoncurrentVersions 0
 )
 
-func (f ruleSyntax) has(bit ruleSyntax) bool { return f&bit != 0 }
+func (s ruleSyntax) has(bit ruleSyntax) bool { return s&bit != 0 }
 
 // readOptional returns the value of an optional element. It sets bit in f if the element is present with the zero value.
 func readOptional[T comparable](element *T, f *ruleSyntax, bit ruleSyntax) (v T) {

@@ -37,23 +37,23 @@ type listenerLimiter struct {
 	byAccount map[string]int // guarded by mu
 }
 
-func (s *listenerLimiter) acquire(account string) (release func(), err error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.total >= maxListeners || s.byAccount[account] >= maxUserListeners {
+func (l *listenerLimiter) acquire(account string) (release func(), err error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.total >= maxListeners || l.byAccount[account] >= maxUserListeners {
 		return nil, apiErrorf("SlowDown", "At most %d clients may listen for events, and %d of one user: end some, or use a webhook", maxListeners, maxUserListeners)
 	}
-	if s.byAccount == nil {
-		s.byAccount = map[string]int{}
+	if l.byAccount == nil {
+		l.byAccount = map[string]int{}
 	}
-	s.total++
-	s.byAccount[account]++
+	l.total++
+	l.byAccount[account]++
 	return func() {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		s.total--
-		if s.byAccount[account]--; s.byAccount[account] == 0 {
-			delete(s.byAccount, account)
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.total--
+		if l.byAccount[account]--; l.byAccount[account] == 0 {
+			delete(l.byAccount, account)
 		}
 	}, nil
 }

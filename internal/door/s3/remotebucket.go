@@ -17,19 +17,19 @@ type RemoteBucket struct {
 }
 
 // unopened returns a bucket that has settings and access rules, but no file system.
-func (a *RemoteBucket) unopened() (*bucket, error) {
-	b := &bucket{name: a.Name, volume: a.Name, root: fsapi.Attr{Btime: a.Created}}
+func (rb *RemoteBucket) unopened() (*bucket, error) {
+	b := &bucket{name: rb.Name, volume: rb.Name, root: fsapi.Attr{Btime: rb.Created}}
 	var err error
-	if len(a.Settings) > 0 {
-		err = json.Unmarshal(a.Settings, &b.settings)
+	if len(rb.Settings) > 0 {
+		err = json.Unmarshal(rb.Settings, &b.settings)
 	}
-	b.authorizer = &access.Bucket{Name: a.Name, Rules: b.settings.Rules}
-	return b, fsapi.Wrap(fsapi.Corrupt, err, "read the settings of bucket "+a.Name)
+	b.authorizer = &access.Bucket{Name: rb.Name, Rules: b.settings.Rules}
+	return b, fsapi.Wrap(fsapi.Corrupt, err, "read the settings of bucket "+rb.Name)
 }
 
 // mayHaveLifecycle reports whether the settings have lifecycle rules or cannot be parsed.
-func (a *RemoteBucket) mayHaveLifecycle() bool {
-	b, err := a.unopened()
+func (rb *RemoteBucket) mayHaveLifecycle() bool {
+	b, err := rb.unopened()
 	return err != nil || len(b.settings.Lifecycle) > 0
 }
 

@@ -28,28 +28,28 @@ type usedPermission struct {
 }
 
 // stillGranted returns granted under the bucket's current settings. Disabling ACLs revokes only what an ACL granted.
-func (a usedPermission) stillGranted(b *access.Bucket) bool {
-	return a.granted && (!b.ACLsOff() || a.request.Action == listenToBucket)
+func (p usedPermission) stillGranted(b *access.Bucket) bool {
+	return p.granted && (!b.ACLsOff() || p.request.Action == listenToBucket)
 }
 
 // maxUsedPermissions limits the checks that are repeated. Only DeleteObjects makes more, and it is short.
 const maxUsedPermissions = 8
 
 // track records a passed check. The guard is nil for the door's background work.
-func (h *revocationGuard) track(a usedPermission) {
-	if h == nil {
+func (rg *revocationGuard) track(a usedPermission) {
+	if rg == nil {
 		return
 	}
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if len(h.used) < maxUsedPermissions {
-		h.used = append(h.used, a)
+	rg.mu.Lock()
+	defer rg.mu.Unlock()
+	if len(rg.used) < maxUsedPermissions {
+		rg.used = append(rg.used, a)
 	}
 }
 
 // user returns the request's user with their current policies.
-func (h *revocationGuard) user() (*iam.Identity, error) {
-	g, err := h.principal.Credential()
+func (rg *revocationGuard) user() (*iam.Identity, error) {
+	g, err := rg.principal.Credential()
 	if err != nil {
 		return nil, err
 	}
@@ -57,10 +57,10 @@ func (h *revocationGuard) user() (*iam.Identity, error) {
 }
 
 // reauthorize repeats the recorded checks against the current user and bucket settings.
-func (h *revocationGuard) reauthorize(ctx context.Context, checker *access.Checker, user *iam.Identity) error {
-	h.mu.Lock()
-	used := slices.Clone(h.used)
-	h.mu.Unlock()
+func (rg *revocationGuard) reauthorize(ctx context.Context, checker *access.Checker, user *iam.Identity) error {
+	rg.mu.Lock()
+	used := slices.Clone(rg.used)
+	rg.mu.Unlock()
 	for _, a := range used {
 		b := &access.Bucket{Name: a.bucket}
 		var err error

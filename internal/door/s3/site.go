@@ -90,8 +90,8 @@ func (q *request) serveSite() error {
 
 func statusFor(err error) int { return statusOf(toAPIError(err).Code) }
 
-func (v *siteRequest) serve() (err error) {
-	q := v.q
+func (sr *siteRequest) serve() (err error) {
+	q := sr.q
 	if q.r.Method == http.MethodOptions {
 		return q.servePreflight()
 	}
@@ -107,20 +107,20 @@ func (v *siteRequest) serve() (err error) {
 	}
 	q.setCORSHeaders()
 	if site.RedirectAll != nil {
-		return v.redirectToKey(&routingRedirect{Host: site.RedirectAll.Host, Protocol: site.RedirectAll.Protocol}, v.path)
+		return sr.redirectToKey(&routingRedirect{Host: site.RedirectAll.Host, Protocol: site.RedirectAll.Protocol}, sr.path)
 	}
-	if routed, err := v.applyRoutingRules(site, ""); routed {
+	if routed, err := sr.applyRoutingRules(site, ""); routed {
 		return err
 	}
-	if err = v.servePage(site); err == nil || q.responseStarted {
+	if err = sr.servePage(site); err == nil || q.responseStarted {
 		return err
 	}
 	status := statusFor(err)
-	if routed, err := v.applyRoutingRules(site, strconv.Itoa(status)); routed {
+	if routed, err := sr.applyRoutingRules(site, strconv.Itoa(status)); routed {
 		return err
 	}
 	if site.Error != nil && (status == http.StatusForbidden || status == http.StatusNotFound) {
-		if failed := v.serveErrorDocument(site.Error.Key, status); failed == nil || q.responseStarted {
+		if failed := sr.serveErrorDocument(site.Error.Key, status); failed == nil || q.responseStarted {
 			return failed
 		}
 	}
@@ -128,35 +128,35 @@ func (v *siteRequest) serve() (err error) {
 }
 
 // servePage sends the object at the path, a folder's index document, or a redirect.
-func (v *siteRequest) servePage(site *website) error {
+func (sr *siteRequest) servePage(site *website) error {
 	if site.Index == nil { // the settings were written by hand
 		return errNoWebsite()
 	}
-	key, folder := v.path, v.path == "" || strings.HasSuffix(v.path, "/")
+	key, folder := sr.path, sr.path == "" || strings.HasSuffix(sr.path, "/")
 	if folder {
 		key += site.Index.Suffix
 	}
-	o, err := v.findPublic(key)
+	o, err := sr.findPublic(key)
 	if err != nil {
 		if status := statusFor(err); folder || status != http.StatusForbidden && status != http.StatusNotFound {
 			return err
 		}
-		if _, missing := v.findPublic(key + "/" + site.Index.Suffix); missing != nil {
+		if _, missing := sr.findPublic(key + "/" + site.Index.Suffix); missing != nil {
 			return err
 		}
-		return v.redirect(http.StatusFound, sitePath(key+"/")+v.query)
+		return sr.redirect(http.StatusFound, sitePath(key+"/")+sr.query)
 	}
 	if to := o.Record.Headers[redirectHeader]; to != "" && checkRedirect(to) == nil { // earlier releases stored any value
-		return v.redirect(http.StatusMovedPermanently, to)
+		return sr.redirect(http.StatusMovedPermanently, to)
 	}
-	return v.q.getObject()
+	return sr.q.getObject()
 }
 
 // findPublic sets the request's key and returns its object if that is public. A missing key that would be public gives
 // NoSuchKey even if the bucket cannot be listed.
-func (v *siteRequest) findPublic(key string) (*keyspace.Object, error) {
-	q := v.q
-	q.key, q.cred = key, v.anonymous
+func (sr *siteRequest) findPublic(key string) (*keyspace.Object, error) {
+	q := sr.q
+	q.key, q.cred = key, sr.anonymous
 	o, err := q.keys().Find(q.ctx, key)
 	if err == nil {
 		return o, q.authorizeWith("s3:GetObject", key, existingTags(o.Record.Tags), q.bucket.authorizer.ObjectGrants(q.user, "s3:GetObject", o.Record.Grants))
@@ -168,28 +168,28 @@ func (v *siteRequest) findPublic(key string) (*keyspace.Object, error) {
 }
 
 // serveErrorDocument sends an object, whole, with the status of an error.
-func (v *siteRequest) serveErrorDocument(key string, status int) error {
-	if _, err := v.findPublic(key); err != nil {
+func (sr *siteRequest) serveErrorDocument(key string, status int) error {
+	if _, err := sr.findPublic(key); err != nil {
 		return err
 	}
-	maps.DeleteFunc(v.q.r.Header, func(name string, _ []string) bool { return name == "Range" || strings.HasPrefix(name, "If-") })
-	v.w.status = status
-	return v.q.getObject()
+	maps.DeleteFunc(sr.q.r.Header, func(name string, _ []string) bool { return name == "Range" || strings.HasPrefix(name, "If-") })
+	sr.w.status = status
+	return sr.q.getObject()
 }
 
 // serveErrorPage sends an error as HTML. It omits the message, which is not meant for anonymous visitors.
-func (v *siteRequest) serveErrorPage(e *apiError) error {
-	status, h := statusOf(e.Code), v.w.Header()
+func (sr *siteRequest) serveErrorPage(e *apiError) error {
+	status, h := statusOf(e.Code), sr.w.Header()
 	maps.Copy(h, e.header)
 	h.Set("X-Amz-Error-Code", e.Code)
 	httpdoor.SetType(h, "text/html; charset=utf-8")
-	v.w.WriteHeader(status)
-	return v.q.writeString(fmt.Sprintf("<!DOCTYPE html>\n<title>%[1]d %[2]s</title>\n<h1>%[1]d %[2]s</h1>\n<ul>\n<li>Code: %[3]s</li>\n<li>RequestId: %[4]s</li>\n</ul>\n",
-		status, http.StatusText(status), html.EscapeString(e.Code), v.q.id))
+	sr.w.WriteHeader(status)
+	return sr.q.writeString(fmt.Sprintf("<!DOCTYPE html>\n<title>%[1]d %[2]s</title>\n<h1>%[1]d %[2]s</h1>\n<ul>\n<li>Code: %[3]s</li>\n<li>RequestId: %[4]s</li>\n</ul>\n",
+		status, http.StatusText(status), html.EscapeString(e.Code), sr.q.id))
 }
 
 // applyRoutingRules follows the first routing rule for the path and an error's status, which is "" before the lookup.
-func (v *siteRequest) applyRoutingRules(site *website, status string) (routed bool, err error) {
+func (sr *siteRequest) applyRoutingRules(site *website, status string) (routed bool, err error) {
 	for _, r := range site.rules() {
 		when, prefix := routingCondition{}, ""
 		if r.Condition != nil {
@@ -198,35 +198,35 @@ func (v *siteRequest) applyRoutingRules(site *website, status string) (routed bo
 		if when.Prefix != nil {
 			prefix = *when.Prefix
 		}
-		rest, below := strings.CutPrefix(v.path, prefix)
+		rest, below := strings.CutPrefix(sr.path, prefix)
 		switch {
 		case !below || when.Status != status || r.Redirect == nil:
 		case r.Redirect.Key != nil:
-			return true, v.redirectToKey(r.Redirect, *r.Redirect.Key)
+			return true, sr.redirectToKey(r.Redirect, *r.Redirect.Key)
 		case r.Redirect.Prefix != nil:
-			return true, v.redirectToKey(r.Redirect, *r.Redirect.Prefix+rest)
+			return true, sr.redirectToKey(r.Redirect, *r.Redirect.Prefix+rest)
 		default:
-			return true, v.redirectToKey(r.Redirect, v.path)
+			return true, sr.redirectToKey(r.Redirect, sr.path)
 		}
 	}
 	return false, nil
 }
 
 // redirectToKey sends the redirect of a rule. The host and protocol default to the request's.
-func (v *siteRequest) redirectToKey(to *routingRedirect, key string) error {
+func (sr *siteRequest) redirectToKey(to *routingRedirect, key string) error {
 	status, err := strconv.Atoi(to.Status)
 	if err != nil || status/100 != 3 {
 		status = http.StatusMovedPermanently
 	}
 	protocol := "http"
-	if httpdoor.Client(v.q.r).TLS {
+	if httpdoor.Client(sr.q.r).TLS {
 		protocol = "https"
 	}
-	path := "/" + sigv4.Escape(key, true) + v.query
-	if route, ok := strings.CutPrefix(key, "#"); ok && key != v.path { // single-page applications replace the prefix with #!/
-		path = "/" + v.query + "#" + (&url.URL{Fragment: route}).EscapedFragment()
+	path := "/" + sigv4.Escape(key, true) + sr.query
+	if route, ok := strings.CutPrefix(key, "#"); ok && key != sr.path { // single-page applications replace the prefix with #!/
+		path = "/" + sr.query + "#" + (&url.URL{Fragment: route}).EscapedFragment()
 	}
-	return v.redirect(status, cmp.Or(to.Protocol, protocol)+"://"+cmp.Or(to.Host, v.q.r.Host)+path)
+	return sr.redirect(status, cmp.Or(to.Protocol, protocol)+"://"+cmp.Or(to.Host, sr.q.r.Host)+path)
 }
 
 // sitePath is the URL of a key on its own site. It never begins with two slashes, which would name another host.
@@ -238,7 +238,7 @@ func sitePath(key string) string {
 	return "/" + path
 }
 
-func (v *siteRequest) redirect(status int, to string) error {
-	v.w.Header().Set("Location", to)
-	return v.q.replyEmpty(status)
+func (sr *siteRequest) redirect(status int, to string) error {
+	sr.w.Header().Set("Location", to)
+	return sr.q.replyEmpty(status)
 }

@@ -154,25 +154,25 @@ func (q *request) checkTransitions(rules []lifecycleRule) error {
 }
 
 // transitionCurrent moves the current version of a key if a rule is due.
-func (e *lifecyclePass) transitionCurrent(k *keyspace.Object) error {
-	class := e.dueClass(k, k.Attr.Mtime, -1)
+func (p *lifecyclePass) transitionCurrent(k *keyspace.Object) error {
+	class := p.dueClass(k, k.Attr.Mtime, -1)
 	if class == "" || k.Record.IsFolder {
 		return nil
 	}
-	o, err := e.request.keys().Find(e.request.ctx, k.Key)
+	o, err := p.request.keys().Find(p.request.ctx, k.Key)
 	if err != nil || o.Attr.Ino != k.Attr.Ino || o.Attr.Change != k.Attr.Change { // changed meanwhile
 		if isMissing(err) {
 			err = nil
 		}
 		return err
 	}
-	return e.transitionTo(o, class)
+	return p.transitionTo(o, class)
 }
 
 // transitionNoncurrent moves a noncurrent version if a rule is due. See isExpired for newer and since.
-func (e *lifecyclePass) transitionNoncurrent(o *keyspace.Object, newer int, since time.Time) error {
-	if class := e.dueClass(o, since, newer); class != "" && newer >= 0 && !o.Record.IsDeleteMarker {
-		return e.transitionTo(o, class)
+func (p *lifecyclePass) transitionNoncurrent(o *keyspace.Object, newer int, since time.Time) error {
+	if class := p.dueClass(o, since, newer); class != "" && newer >= 0 && !o.Record.IsDeleteMarker {
+		return p.transitionTo(o, class)
 	}
 	return nil
 }
@@ -180,7 +180,7 @@ func (e *lifecyclePass) transitionNoncurrent(o *keyspace.Object, newer int, sinc
 // dueClass returns the coldest storage class that is due for an object, or "". Content moves to a tier only once, so
 // that data promoted by reads stays promoted. since is when the version was written or became noncurrent. newer counts
 // the newer noncurrent versions, and is -1 for the current one.
-func (e *lifecyclePass) dueClass(o *keyspace.Object, since time.Time, newer int) (class string) {
+func (p *lifecyclePass) dueClass(o *keyspace.Object, since time.Time, newer int) (class string) {
 	if since.IsZero() {
 		return ""
 	}
@@ -188,8 +188,8 @@ func (e *lifecyclePass) dueClass(o *keyspace.Object, since time.Time, newer int)
 	if m := o.Record.Transition; m != nil && o.Attr.HasContent(m.Stamp) {
 		coldest = fsapi.TierRank(m.Tier)
 	}
-	for i := range e.rules {
-		r := &e.rules[i]
+	for i := range p.rules {
+		r := &p.rules[i]
 		list := r.Transitions
 		if newer >= 0 {
 			list = r.NoncurrentTransitions
@@ -206,7 +206,7 @@ func (e *lifecyclePass) dueClass(o *keyspace.Object, since time.Time, newer int)
 				due = t.Date
 			}
 			rank := fsapi.TierRank(tierOf(t.Class))
-			if rank > coldest && !e.now.Before(due) && (newer < 0 || newer >= t.KeepNewest) && e.isLargeEnough(r, t.Class, o.Size()) {
+			if rank > coldest && !p.now.Before(due) && (newer < 0 || newer >= t.KeepNewest) && p.isLargeEnough(r, t.Class, o.Size()) {
 				class, coldest = t.Class, rank
 			}
 		}
@@ -214,18 +214,18 @@ func (e *lifecyclePass) dueClass(o *keyspace.Object, since time.Time, newer int)
 	return class
 }
 
-func (e *lifecyclePass) isLargeEnough(r *lifecycleRule, class string, size int64) bool {
-	return size >= minTransitionSize || r.SizeGreaterThan != 0 || r.SizeLessThan != 0 || e.request.bucket.settings.TransitionSmall && tierOf(class) == "cold"
+func (p *lifecyclePass) isLargeEnough(r *lifecycleRule, class string, size int64) bool {
+	return size >= minTransitionSize || r.SizeGreaterThan != 0 || r.SizeLessThan != 0 || p.request.bucket.settings.TransitionSmall && tierOf(class) == "cold"
 }
 
 // transitionTo moves an object to the tier of class and records that. The next pass retries data that cannot move yet.
-func (e *lifecyclePass) transitionTo(o *keyspace.Object, class string) error {
+func (p *lifecyclePass) transitionTo(o *keyspace.Object, class string) error {
 	tier, contentStamp := tierOf(class), o.Attr.ContentStamp()
-	demoted, err := e.request.opts.Tiers.DemoteTo(e.request.ctx, e.request.bucket.volume, o.Attr.Ino, tier)
+	demoted, err := p.request.opts.Tiers.DemoteTo(p.request.ctx, p.request.bucket.volume, o.Attr.Ino, tier)
 	if err != nil || !demoted {
 		return err
 	}
-	err = e.request.tryUpdateRecord(o, func(r *objectmeta.Record) {
+	err = p.request.tryUpdateRecord(o, func(r *objectmeta.Record) {
 		r.Class, r.Transition = reportedClass(class), &objectmeta.Transition{Tier: tier, Stamp: contentStamp}
 	})
 	if keyspace.LostRace(err) || errors.Is(err, fsapi.Immutable) { // a locked object keeps the class it had

@@ -44,15 +44,15 @@ func ownerOf(account string) ownerXML {
 type boundedList[T any] []T
 
 // UnmarshalXML implements xml.Unmarshaler; it is called for each element.
-func (s *boundedList[T]) UnmarshalXML(d *xml.Decoder, start xml.StartElement) error {
-	if len(*s) == objectmeta.MaxParts {
+func (l *boundedList[T]) UnmarshalXML(d *xml.Decoder, start xml.StartElement) error {
+	if len(*l) == objectmeta.MaxParts {
 		return apiErrorf("MalformedXML", "there are more than %d elements %s", objectmeta.MaxParts, start.Name.Local)
 	}
 	var one T
 	if err := d.DecodeElement(&one, &start); err != nil {
 		return err
 	}
-	*s = append(*s, one)
+	*l = append(*l, one)
 	return nil
 }
 

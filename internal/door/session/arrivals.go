@@ -27,31 +27,31 @@ type nodeNotices struct {
 }
 
 // expect registers a notice. Numbers are random, because the node may acknowledge a notice of an earlier server.
-func (h *nodeNotices) expect() (noticeID uint64, ack <-chan bool) {
+func (n *nodeNotices) expect() (noticeID uint64, ack <-chan bool) {
 	noticeID, c := uint64(newID()), make(chan bool, 1)
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if h.waiting == nil {
-		h.waiting = map[uint64]chan bool{}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.waiting == nil {
+		n.waiting = map[uint64]chan bool{}
 	}
-	h.waiting[noticeID] = c
+	n.waiting[noticeID] = c
 	return noticeID, c
 }
 
 // acknowledge ends the wait for a notice. It ignores unknown numbers.
-func (h *nodeNotices) acknowledge(m message.Ack) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if c := h.waiting[m.NoticeID]; c != nil {
+func (n *nodeNotices) acknowledge(m message.Ack) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if c := n.waiting[m.NoticeID]; c != nil {
 		c <- m.MultiConnElsewhere
-		delete(h.waiting, m.NoticeID)
+		delete(n.waiting, m.NoticeID)
 	}
 }
 
-func (h *nodeNotices) anyPending() bool {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	return len(h.waiting) > 0
+func (n *nodeNotices) anyPending() bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return len(n.waiting) > 0
 }
 
 // isNode reports whether a session has the rights of a cluster node. Only nodes may block others or act for their own clients.

@@ -48,26 +48,26 @@ type invalidation struct {
 }
 
 // begin registers an invalidation. Numbers start at random, since a client may acknowledge one of an earlier server.
-func (r *invalidations) begin(id fsapi.SessionID, until time.Time) *invalidation {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.pending == nil {
-		r.pending, r.lastID = map[uint64]*invalidation{}, rand.Uint64()>>1
+func (i *invalidations) begin(id fsapi.SessionID, until time.Time) *invalidation {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	if i.pending == nil {
+		i.pending, i.lastID = map[uint64]*invalidation{}, rand.Uint64()>>1
 	}
-	r.lastID++
-	c := &invalidation{noticeID: r.lastID, session: id, expiry: until, done: make(chan struct{})}
-	r.pending[c.noticeID] = c
-	r.count.Add(1)
+	i.lastID++
+	c := &invalidation{noticeID: i.lastID, session: id, expiry: until, done: make(chan struct{})}
+	i.pending[c.noticeID] = c
+	i.count.Add(1)
 	return c
 }
 
 // end completes an invalidation of a session. It is idempotent.
-func (r *invalidations) end(id fsapi.SessionID, number uint64) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if c := r.pending[number]; c != nil && c.session == id {
-		delete(r.pending, number)
-		r.count.Add(-1)
+func (i *invalidations) end(id fsapi.SessionID, number uint64) {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	if c := i.pending[number]; c != nil && c.session == id {
+		delete(i.pending, number)
+		i.count.Add(-1)
 		close(c.done)
 	}
 }
@@ -99,18 +99,18 @@ func (srv *Server) AwaitInvalidations(ctx context.Context) {
 	}
 }
 
-func (c *invalidation) isDone() bool { return chans.IsClosed(c.done) }
+func (i *invalidation) isDone() bool { return chans.IsClosed(i.done) }
 
-func (r *invalidations) timeLeft(c *invalidation, now time.Time) time.Duration {
-	r.mu.Lock()
-	defer r.mu.Unlock()
+func (i *invalidations) timeLeft(c *invalidation, now time.Time) time.Duration {
+	i.mu.Lock()
+	defer i.mu.Unlock()
 	return c.expiry.Sub(now)
 }
 
 // extend postpones the expiry of an invalidation that was not sent yet.
-func (r *invalidations) extend(c *invalidation, until time.Time) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
+func (i *invalidations) extend(c *invalidation, until time.Time) {
+	i.mu.Lock()
+	defer i.mu.Unlock()
 	if until.After(c.expiry) {
 		c.expiry = until
 	}

@@ -34,107 +34,107 @@ type changeQueue struct {
 	revokedReason string         // message.Changes.RevokedReason; guarded by mu
 }
 
-func (e *changeQueue) init(s *session, quiet string) {
-	e.s, e.urgent, e.lazy = s, make(chan struct{}, 1), make(chan struct{}, 1)
+func (q *changeQueue) init(s *session, quiet string) {
+	q.s, q.urgent, q.lazy = s, make(chan struct{}, 1), make(chan struct{}, 1)
 	if quiet != "" {
-		e.quietDoor = s.doorPrefix + quiet
+		q.quietDoor = s.doorPrefix + quiet
 	}
 }
 
 // enqueue queues a change. If it breaks one of the client's cache leases, the client must acknowledge it.
-func (e *changeQueue) enqueue(c fsapi.Change) {
-	own := strings.HasPrefix(c.Door, e.s.doorPrefix)
-	quiet := c.Door == e.quietDoor && e.quietDoor != ""
-	if quiet && (c.Dir == 0 || !e.s.leases.isEnabled()) { // a caching client needs its own changes of names
+func (q *changeQueue) enqueue(c fsapi.Change) {
+	own := strings.HasPrefix(c.Door, q.s.doorPrefix)
+	quiet := c.Door == q.quietDoor && q.quietDoor != ""
+	if quiet && (c.Dir == 0 || !q.s.leases.isEnabled()) { // a caching client needs its own changes of names
 		return
 	}
-	c.Door = strings.TrimPrefix(c.Door, e.s.doorPrefix)
-	e.mu.Lock()
-	defer e.mu.Unlock()
+	c.Door = strings.TrimPrefix(c.Door, q.s.doorPrefix)
+	q.mu.Lock()
+	defer q.mu.Unlock()
 	breaks := false
 	if !own {
 		var until time.Time
-		if until, breaks = e.s.leases.breakLeases(&c, e.s.srv.o.Clock.Now()); breaks {
-			e.requireAckLocked(until)
+		if until, breaks = q.s.leases.breakLeases(&c, q.s.srv.o.Clock.Now()); breaks {
+			q.requireAckLocked(until)
 		}
 	}
-	e.count++
+	q.count++
 	switch {
-	case len(e.list) < maxQueuedChanges:
-		e.list, e.own = append(e.list, c), append(e.own, own)
-	case !e.overflowed:
-		e.overflowed = true
-		e.list, e.own = append(e.list[:0], fsapi.Change{Kind: fsapi.ChangeUnknown, Volume: c.Volume}), append(e.own[:0], false)
+	case len(q.list) < maxQueuedChanges:
+		q.list, q.own = append(q.list, c), append(q.own, own)
+	case !q.overflowed:
+		q.overflowed = true
+		q.list, q.own = append(q.list[:0], fsapi.Change{Kind: fsapi.ChangeUnknown, Volume: c.Volume}), append(q.own[:0], false)
 	}
 	switch {
 	case quiet: // sent with the reply to the call
-	case own || breaks || !e.s.leases.isEnabled():
-		e.wake()
+	case own || breaks || !q.s.leases.isEnabled():
+		q.wake()
 	default:
-		chans.Wake(e.lazy)
+		chans.Wake(q.lazy)
 	}
 }
 
-// requireAckLocked makes Server.AwaitInvalidations wait for the client, at most until the given time. REQUIRES e.mu.
-func (e *changeQueue) requireAckLocked(until time.Time) {
-	if r := &e.s.srv.invalidations; e.invalidation == nil {
-		e.invalidation = r.begin(e.s.id, until)
+// requireAckLocked makes Server.AwaitInvalidations wait for the client, at most until the given time. REQUIRES q.mu.
+func (q *changeQueue) requireAckLocked(until time.Time) {
+	if r := &q.s.srv.invalidations; q.invalidation == nil {
+		q.invalidation = r.begin(q.s.id, until)
 	} else {
-		r.extend(e.invalidation, until)
+		r.extend(q.invalidation, until)
 	}
 }
 
 // revokeLeases makes the client drop everything that it caches under leases.
-func (e *changeQueue) revokeLeases() {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	l := &e.s.leases
+func (q *changeQueue) revokeLeases() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	l := &q.s.leases
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	e.requireAckLocked(l.expiry)
-	e.dropLeases, l.revocation = true, e.invalidation
-	e.wake()
+	q.requireAckLocked(l.expiry)
+	q.dropLeases, l.revocation = true, q.invalidation
+	q.wake()
 }
 
 // invalidateAll queues a ChangeUnknown. Server.AwaitInvalidations waits for the acknowledgement until both the client's
 // leases and until have passed.
-func (e *changeQueue) invalidateAll(revoked string, until time.Time) {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	l := &e.s.leases
+func (q *changeQueue) invalidateAll(revoked string, until time.Time) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	l := &q.s.leases
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	e.requireAckLocked(l.expiry)
-	e.requireAckLocked(until)
-	e.list, e.own = append(e.list, fsapi.Change{Kind: fsapi.ChangeUnknown, Volume: e.s.vol.ID}), append(e.own, false)
-	e.count++
-	e.revokedReason = revoked
-	e.wake()
+	q.requireAckLocked(l.expiry)
+	q.requireAckLocked(until)
+	q.list, q.own = append(q.list, fsapi.Change{Kind: fsapi.ChangeUnknown, Volume: q.s.vol.ID}), append(q.own, false)
+	q.count++
+	q.revokedReason = revoked
+	q.wake()
 }
 
-func (e *changeQueue) wake() { chans.Wake(e.urgent) }
+func (q *changeQueue) wake() { chans.Wake(q.urgent) }
 
 // flush sends the queued changes, or discards them if the client is disconnected: it drops its caches when it
 // reconnects. With replyFollows the notice is buffered until the reply is written.
-func (e *changeQueue) flush(replyFollows bool, d dirAttrs) {
-	e.sending.Lock()
-	defer e.sending.Unlock()
-	c := e.s.controlConn()
-	e.mu.Lock()
-	m := message.Changes{List: e.list, Own: e.own, DropLeases: e.dropLeases, RevokedReason: e.revokedReason}
-	if e.invalidation != nil {
-		m.NoticeID = e.invalidation.noticeID
+func (q *changeQueue) flush(replyFollows bool, d dirAttrs) {
+	q.sending.Lock()
+	defer q.sending.Unlock()
+	c := q.s.controlConn()
+	q.mu.Lock()
+	m := message.Changes{List: q.list, Own: q.own, DropLeases: q.dropLeases, RevokedReason: q.revokedReason}
+	if q.invalidation != nil {
+		m.NoticeID = q.invalidation.noticeID
 	}
-	if d.count == e.count {
+	if d.count == q.count {
 		m.Dirs = d.list
 	}
-	e.list, e.own, e.overflowed, e.invalidation, e.dropLeases = nil, nil, false, nil, false
-	e.mu.Unlock()
+	q.list, q.own, q.overflowed, q.invalidation, q.dropLeases = nil, nil, false, nil, false
+	q.mu.Unlock()
 	if len(m.List) == 0 && !m.DropLeases || c == nil {
 		return
 	}
-	if r := e.s.rights.Load(); r.confined {
-		e.s.redactChanges(r, &m)
+	if r := q.s.rights.Load(); r.confined {
+		q.s.redactChanges(r, &m)
 	}
 	send := c.Notify
 	if replyFollows {
@@ -151,25 +151,25 @@ type dirAttrs struct {
 
 // changedDirAttrs reads the attributes of the directories that a caching client has just changed. Its kernel asks for
 // them next.
-func (e *changeQueue) changedDirAttrs() (d dirAttrs) {
-	if !e.s.leases.isEnabled() {
+func (q *changeQueue) changedDirAttrs() (d dirAttrs) {
+	if !q.s.leases.isEnabled() {
 		return d
 	}
 	var inos []fsapi.Ino
-	e.mu.Lock()
-	d.count = e.count
-	for n, c := range e.list {
-		if e.own[n] && c.Dir != 0 && !slices.Contains(inos, c.Dir) {
+	q.mu.Lock()
+	d.count = q.count
+	for n, c := range q.list {
+		if q.own[n] && c.Dir != 0 && !slices.Contains(inos, c.Dir) {
 			inos = append(inos, c.Dir)
 		}
 	}
-	e.mu.Unlock()
+	q.mu.Unlock()
 	if len(inos) == 0 {
 		return d
 	}
-	_ = e.s.withLease(true, func(grant func(...fsapi.Ino)) error {
+	_ = q.s.withLease(true, func(grant func(...fsapi.Ino)) error {
 		for _, ino := range inos {
-			if a, err := e.s.fs().Getattr(e.s.ctx, ino); err == nil && (e.s.srv.o.ConfirmLeadership != nil || e.s.vol.Local.IsDurable(ino)) {
+			if a, err := q.s.fs().Getattr(q.s.ctx, ino); err == nil && (q.s.srv.o.ConfirmLeadership != nil || q.s.vol.Local.IsDurable(ino)) {
 				grant(ino)
 				d.list = append(d.list, a)
 			}
@@ -181,25 +181,25 @@ func (e *changeQueue) changedDirAttrs() (d dirAttrs) {
 
 // batchDelay returns how long changes that break no lease are batched. It grows with the volume's sessions, so that
 // they get about a thousand notices a second in total, but never exceeds the kernel's cache timeout.
-func (e *changeQueue) batchDelay() time.Duration {
-	return min(max(time.Duration(e.s.volState.sessions.Load())*time.Millisecond, 50*time.Millisecond), time.Second)
+func (q *changeQueue) batchDelay() time.Duration {
+	return min(max(time.Duration(q.s.volState.sessions.Load())*time.Millisecond, 50*time.Millisecond), time.Second)
 }
 
 // run sends changes until the session ends.
-func (e *changeQueue) run() {
+func (q *changeQueue) run() {
 	for {
 		select {
-		case <-e.s.ctx.Done():
+		case <-q.s.ctx.Done():
 			return
-		case <-e.urgent:
-		case <-e.lazy:
+		case <-q.urgent:
+		case <-q.lazy:
 			select {
-			case <-e.s.ctx.Done():
+			case <-q.s.ctx.Done():
 				return
-			case <-e.urgent:
-			case <-e.s.srv.o.Clock.After(e.batchDelay()):
+			case <-q.urgent:
+			case <-q.s.srv.o.Clock.After(q.batchDelay()):
 			}
 		}
-		e.flush(false, dirAttrs{})
+		q.flush(false, dirAttrs{})
 	}
 }

@@ -91,26 +91,26 @@ func beginDeferred(ctx context.Context, s *session, q *message.Deferred) (r *def
 
 // createInBulk creates the inodes at the start of list in one transaction, with their final modes and owners, and
 // advances lastStored. It must therefore stop at any other change that needs a transaction.
-func (r *deferredBatch) createInBulk(ctx context.Context, list []message.DeferredChange) {
-	s := r.s
-	if g := s.rights.Load().grant; list[0].Kind != message.DeferMake || list[0].Seq <= max(r.lastStored, r.lastScanned) || g != nil && g.Role < access.RoleWrite {
+func (b *deferredBatch) createInBulk(ctx context.Context, list []message.DeferredChange) {
+	s := b.s
+	if g := s.rights.Load().grant; list[0].Kind != message.DeferMake || list[0].Seq <= max(b.lastStored, b.lastScanned) || g != nil && g.Role < access.RoleWrite {
 		return
 	}
 	entries, files, highest := make([]vfs.NewEntry, 0, len(list)), map[fsapi.Ino]*vfs.NewEntry{}, s.dirLease.lastIno
 	for i := range list {
 		c := &list[i]
-		if c.Kind == message.DeferMake && r.inoAllowed(c.Ino, highest) {
-			entries, highest = append(entries, vfs.NewEntry{Preset: r.preset(c), Cred: s.localCred(c.Cred, fsapi.Call{}), Dir: c.Dir, Name: c.Name, Node: c.Node}), c.Ino
+		if c.Kind == message.DeferMake && b.inoAllowed(c.Ino, highest) {
+			entries, highest = append(entries, vfs.NewEntry{Preset: b.preset(c), Cred: s.localCred(c.Cred, fsapi.Call{}), Dir: c.Dir, Name: c.Name, Node: c.Node}), c.Ino
 			if c.Node.Type == fsapi.TypeRegular {
 				files[c.Ino] = &entries[len(entries)-1]
 			}
 		} else if c.Kind != message.DeferWrite && !mergeSetattr(files[c.Ino], c) {
 			break
 		}
-		r.lastScanned = c.Seq
+		b.lastScanned = c.Seq
 	}
-	if len(entries) > 1 && s.vol.Local.MakeAll(ctx, fsapi.Call{Session: s.id, Slot: message.DeferredSlot, Seq: r.lastScanned}, entries) {
-		r.lastStored, r.bulkFiles = r.lastScanned, files
+	if len(entries) > 1 && s.vol.Local.MakeAll(ctx, fsapi.Call{Session: s.id, Slot: message.DeferredSlot, Seq: b.lastScanned}, entries) {
+		b.lastStored, b.bulkFiles = b.lastScanned, files
 	}
 }
 
@@ -124,54 +124,54 @@ func mergeSetattr(e *vfs.NewEntry, c *message.DeferredChange) bool {
 }
 
 // inoAllowed reports whether ino was granted to the client and is above last, so that no number is used twice.
-func (r *deferredBatch) inoAllowed(ino, last fsapi.Ino) bool {
-	return ino > last && slices.ContainsFunc(r.ranges, func(in message.InoRange) bool { return in.First <= ino && ino < in.End })
+func (b *deferredBatch) inoAllowed(ino, last fsapi.Ino) bool {
+	return ino > last && slices.ContainsFunc(b.ranges, func(in message.InoRange) bool { return in.First <= ino && ino < in.End })
 }
 
-func (r *deferredBatch) preset(c *message.DeferredChange) (p fsapi.Preset) {
+func (b *deferredBatch) preset(c *message.DeferredChange) (p fsapi.Preset) {
 	if c.Kind == message.DeferMake {
 		p.Ino = c.Ino
 	}
-	if age := r.s.srv.o.Clock.Now().Sub(c.At); -maxStampLead <= age && age <= maxStampAge {
+	if age := b.s.srv.o.Clock.Now().Sub(c.At); -maxStampLead <= age && age <= maxStampAge {
 		p.At = c.At
 	}
 	return p
 }
 
 // apply applies the parts of a change that are not stored yet. It returns the reopen token of a new file.
-func (r *deferredBatch) apply(ctx context.Context, c *message.DeferredChange) (token []byte, err error) {
-	s, stored := r.s, c.Seq <= r.lastStored
-	cred := s.localCred(c.Cred, fsapi.Call{Slot: message.DeferredSlot, Seq: c.Seq, Write: c.Data, Preset: r.preset(c)})
+func (b *deferredBatch) apply(ctx context.Context, c *message.DeferredChange) (token []byte, err error) {
+	s, stored := b.s, c.Seq <= b.lastStored
+	cred := s.localCred(c.Cred, fsapi.Call{Slot: message.DeferredSlot, Seq: c.Seq, Write: c.Data, Preset: b.preset(c)})
 	cred.NoWait = false // a batch cannot be retried
-	r.changed = append(r.changed, c.Ino, cmp.Or(c.Dir, c.Ino))
+	b.changed = append(b.changed, c.Ino, cmp.Or(c.Dir, c.Ino))
 	switch {
 	case c.Kind == message.DeferMake:
-		r.dir = c.Dir
-		token, err = r.createInode(ctx, cred, c, stored)
+		b.dir = c.Dir
+		token, err = b.createInode(ctx, cred, c, stored)
 	case c.Kind == message.DeferWrite:
-		err = r.write(ctx, cred, c)
+		err = b.write(ctx, cred, c)
 	case c.Kind == message.DeferSetattr:
-		err = r.setattr(ctx, cred, c, stored)
+		err = b.setattr(ctx, cred, c, stored)
 	case stored:
 	case c.Kind == message.DeferUnlink:
 		err = s.fs().Unlink(ctx, cred, c.Dir, c.Name)
 	case c.Kind == message.DeferRmdir:
-		r.dir = c.Dir // the previous one may be the removed directory
+		b.dir = c.Dir // the previous one may be the removed directory
 		err = s.fs().Rmdir(ctx, cred, c.Dir, c.Name)
 	case c.Kind == message.DeferRename:
 		err = s.fs().Rename(ctx, cred, c.Dir, c.Name, c.ToDir, c.To, vfs.RenameNoReplace)
 	default:
 		err = fsapi.Errorf(fsapi.NotSupported, "the server does not know deferred change %d: it may be older than the client", c.Kind)
 	}
-	if kind := fsapi.KindOf(err); stored && r.bulkFiles == nil && err != nil && (kind == fsapi.Stale || kind == fsapi.ReadOnly) {
+	if kind := fsapi.KindOf(err); stored && b.bulkFiles == nil && err != nil && (kind == fsapi.Stale || kind == fsapi.ReadOnly) {
 		return token, nil // a later change has removed the file, or put it into the trash
 	}
 	return token, err
 }
 
-func (r *deferredBatch) createInode(ctx context.Context, cred *fsapi.Cred, c *message.DeferredChange, stored bool) (token []byte, err error) {
-	s, l := r.s, &r.s.dirLease
-	if !r.inoAllowed(c.Ino, l.lastIno) {
+func (b *deferredBatch) createInode(ctx context.Context, cred *fsapi.Cred, c *message.DeferredChange, stored bool) (token []byte, err error) {
+	s, l := b.s, &b.s.dirLease
+	if !b.inoAllowed(c.Ino, l.lastIno) {
 		return nil, fsapi.Errorf(fsapi.Invalid, "inode number %d is used, or not of this client's lease", c.Ino)
 	}
 	l.lastIno = c.Ino
@@ -202,13 +202,13 @@ func (r *deferredBatch) createInode(ctx context.Context, cred *fsapi.Cred, c *me
 }
 
 // write needs no handle: the client may have closed the file since, and the next server would not have it.
-func (r *deferredBatch) write(ctx context.Context, cred *fsapi.Cred, c *message.DeferredChange) error {
+func (b *deferredBatch) write(ctx context.Context, cred *fsapi.Cred, c *message.DeferredChange) error {
 	if !cred.KernelChecked {
-		if err := r.s.fs().Access(ctx, cred, c.Ino, 2); err != nil {
+		if err := b.s.fs().Access(ctx, cred, c.Ino, 2); err != nil {
 			return err
 		}
 	}
-	f, err := r.s.reopen(ctx, cred, c.Ino, vfs.OpenWrite, "")
+	f, err := b.s.reopen(ctx, cred, c.Ino, vfs.OpenWrite, "")
 	if err != nil {
 		return err
 	}
@@ -217,14 +217,14 @@ func (r *deferredBatch) write(ctx context.Context, cred *fsapi.Cred, c *message.
 }
 
 // setattr changes attributes. Of a stored change it repeats only a regular file's times, which are buffered with its data.
-func (r *deferredBatch) setattr(ctx context.Context, cred *fsapi.Cred, c *message.DeferredChange, stored bool) error {
-	if stored && c.Data.Seq == 0 && r.bulkFiles[c.Ino] == nil {
+func (b *deferredBatch) setattr(ctx context.Context, cred *fsapi.Cred, c *message.DeferredChange, stored bool) error {
+	if stored && c.Data.Seq == 0 && b.bulkFiles[c.Ino] == nil {
 		return nil
 	}
 	set := c.Set
 	if stored {
 		set.Mode, set.Uid, set.Gid = nil, nil, nil
 	}
-	_, err := r.s.fs().Setattr(ctx, cred, c.Ino, set)
+	_, err := b.s.fs().Setattr(ctx, cred, c.Ino, set)
 	return err
 }

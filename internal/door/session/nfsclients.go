@@ -95,17 +95,17 @@ func (cs *nfsClients) add(ctx context.Context, s *session, q *message.Enroll, en
 	return &message.Enrolled{Reclaiming: h.enrolled.Reclaiming()}, nil
 }
 
-func (h *nfsClient) enroll(e vfs.Enrollment, enroll enrollFunc) {
-	defer close(h.ready)
-	cs := &h.s.nfsClients
-	e.Session, e.OnConflict, e.Evict = h.s.id, h.onConflict, h.evict
-	enrolled, err := enroll(h.s.ctx, e)
-	if h.err = err; err != nil {
-		cs.remove(h.handle)
+func (c *nfsClient) enroll(e vfs.Enrollment, enroll enrollFunc) {
+	defer close(c.ready)
+	cs := &c.s.nfsClients
+	e.Session, e.OnConflict, e.Evict = c.s.id, c.onConflict, c.evict
+	enrolled, err := enroll(c.s.ctx, e)
+	if c.err = err; err != nil {
+		cs.remove(c.handle)
 		return
 	}
 	cs.mu.Lock()
-	h.enrolled = enrolled
+	c.enrolled = enrolled
 	ended := cs.ended
 	cs.mu.Unlock()
 	if ended {
@@ -114,29 +114,29 @@ func (h *nfsClient) enroll(e vfs.Enrollment, enroll enrollFunc) {
 }
 
 // notifyNode returns when the node has acted on a notice, its session has ended, or the server stops.
-func (h *nfsClient) notifyNode(op uint16, ino fsapi.Ino) {
-	_, _ = notifyAndWait(h.s.srv.ctx, h.s, op, func(noticeID uint64) message.Message { // it fails only when the server stops
-		return &message.NFSClientNotice{NoticeID: noticeID, Handle: h.handle, Ino: ino}
+func (c *nfsClient) notifyNode(op uint16, ino fsapi.Ino) {
+	_, _ = notifyAndWait(c.s.srv.ctx, c.s, op, func(noticeID uint64) message.Message { // it fails only when the server stops
+		return &message.NFSClientNotice{NoticeID: noticeID, Handle: c.handle, Ino: ino}
 	})
 }
 
 // onConflict implements vfs.Enrollment.OnConflict.
-func (h *nfsClient) onConflict(ino fsapi.Ino) {
-	if _, pending := h.pendingConflicts.LoadOrStore(ino, true); !pending {
+func (c *nfsClient) onConflict(ino fsapi.Ino) {
+	if _, pending := c.pendingConflicts.LoadOrStore(ino, true); !pending {
 		go func() {
-			defer h.pendingConflicts.Delete(ino)
-			h.notifyNode(message.NoticeConflict, ino)
+			defer c.pendingConflicts.Delete(ino)
+			c.notifyNode(message.NoticeConflict, ino)
 		}()
 	}
 }
 
 // evict implements vfs.Enrollment.Evict.
-func (h *nfsClient) evict() {
-	h.notifyNode(message.NoticeEvict, 0)
-	if chans.IsClosed(h.s.endDurable) {
-		_ = awaitClosed(h.s.srv.ctx, h.s.locksReleased) // or the server stops, and grants no lock any more
+func (c *nfsClient) evict() {
+	c.notifyNode(message.NoticeEvict, 0)
+	if chans.IsClosed(c.s.endDurable) {
+		_ = awaitClosed(c.s.srv.ctx, c.s.locksReleased) // or the server stops, and grants no lock any more
 	}
-	h.s.nfsClients.remove(h.handle)
+	c.s.nfsClients.remove(c.handle)
 }
 
 func enroll(ctx context.Context, s *session, q *message.Enroll, _ []byte) (message.Message, error) {

@@ -34,26 +34,26 @@ type stagedWrites struct {
 	all map[message.WriteID]*stagedWrite // guarded by mu
 }
 
-func (h *stagedWrites) add(b *stagedWrite) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if h.all == nil {
-		h.all = map[message.WriteID]*stagedWrite{}
+func (w *stagedWrites) add(b *stagedWrite) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.all == nil {
+		w.all = map[message.WriteID]*stagedWrite{}
 	}
-	h.all[b.key] = b
+	w.all[b.key] = b
 }
 
-func (h *stagedWrites) get(key message.WriteID) *stagedWrite {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	return h.all[key]
+func (w *stagedWrites) get(key message.WriteID) *stagedWrite {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.all[key]
 }
 
-func (h *stagedWrites) remove(b *stagedWrite) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if h.all[b.key] == b {
-		delete(h.all, b.key)
+func (w *stagedWrites) remove(b *stagedWrite) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.all[b.key] == b {
+		delete(w.all, b.key)
 	}
 }
 
@@ -82,28 +82,28 @@ func StagedAt(h vfs.StagedData) (node uint32, id uint64, ok bool) {
 	return b.node, b.id, true
 }
 
-func (b *stagedWrite) wasResent() bool { return chans.IsClosed(b.resent) }
+func (w *stagedWrite) wasResent() bool { return chans.IsClosed(w.resent) }
 
 // ReadAt implements vfs.StagedData.
-func (b *stagedWrite) ReadAt(ctx context.Context, p []byte, off int64) error {
-	if !b.wasResent() {
-		err := b.s.srv.o.Staging.Read(ctx, b.node, b.id, p, off)
+func (w *stagedWrite) ReadAt(ctx context.Context, p []byte, off int64) error {
+	if !w.wasResent() {
+		err := w.s.srv.o.Staging.Read(ctx, w.node, w.id, p, off)
 		if err == nil || ctx.Err() != nil {
 			return err
 		}
-		if err := b.requestResend(ctx, err); err != nil {
+		if err := w.requestResend(ctx, err); err != nil {
 			return err
 		}
 	}
-	if b.data == nil {
-		return b.lostError(errors.New("the client does not have it"))
+	if w.data == nil {
+		return w.lostError(errors.New("the client does not have it"))
 	}
-	copy(p, b.data[off:])
+	copy(p, w.data[off:])
 	return nil
 }
 
-func (b *stagedWrite) lostError(err error) error {
-	return fsapi.Errorf(fsapi.Lost, "data that %s wrote to inode %d and did not sync is lost: %w", b.s.rec.Host, b.key.Ino, err)
+func (w *stagedWrite) lostError(err error) error {
+	return fsapi.Errorf(fsapi.Lost, "data that %s wrote to inode %d and did not sync is lost: %w", w.s.rec.Host, w.key.Ino, err)
 }
 
 // noticeRetryInterval is how often a notice is repeated, since the client may be reconnecting.
@@ -111,21 +111,21 @@ const noticeRetryInterval = 500 * time.Millisecond
 
 // requestResend asks the client for the bytes and waits for its reply. A client that is silent for LockLease loses its
 // session. Until that is stored, it may still reconnect and replay the write, so the error is not yet fsapi.Lost.
-func (b *stagedWrite) requestResend(ctx context.Context, cause error) error {
-	s := b.s
+func (w *stagedWrite) requestResend(ctx context.Context, cause error) error {
+	s := w.s
 	for {
 		c := s.controlConn()
 		if c != nil {
-			_ = c.Notify(message.NoticeResend, message.Marshal(&b.key)) // an error ends the connection
+			_ = c.Notify(message.NoticeResend, message.Marshal(&w.key)) // an error ends the connection
 		}
 		select {
-		case <-b.resent:
+		case <-w.resent:
 			return nil
-		case <-b.released: // which is why the node no longer has it
+		case <-w.released: // which is why the node no longer has it
 			return cause
 		case <-s.ctx.Done():
 			if chans.IsClosed(s.endDurable) {
-				return b.lostError(cause)
+				return w.lostError(cause)
 			}
 			if s.srv.ctx.Err() != nil {
 				return vfs.ErrServerStopping
@@ -143,10 +143,10 @@ func (b *stagedWrite) requestResend(ctx context.Context, cause error) error {
 }
 
 // Done implements vfs.StagedData.
-func (b *stagedWrite) Done() {
-	close(b.released)
-	b.s.staged.remove(b)
-	b.s.srv.o.Staging.Done(b.node, b.id)
+func (w *stagedWrite) Done() {
+	close(w.released)
+	w.s.staged.remove(w)
+	w.s.srv.o.Staging.Done(w.node, w.id)
 }
 
 // errNotStaged makes the client send an ordinary write instead. The call counts as not executed.

@@ -141,42 +141,42 @@ func (l *subscriber) unsubscribe() {
 }
 
 // onChange is the volume's Watch callback.
-func (a *subscribers) onChange(c fsapi.Change) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.changeSeq++
-	if id, ok := sessionOf(c.Door); ok && a.all[id] != nil {
-		own := a.all[id]
+func (s *subscribers) onChange(c fsapi.Change) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.changeSeq++
+	if id, ok := sessionOf(c.Door); ok && s.all[id] != nil {
+		own := s.all[id]
 		own.trackLocked(c.Ino, c.Dir, c.FromDir) // before another client can change the new inode
 		own.notifyLocked(&c)
 	}
 	if c.Kind == fsapi.ChangeUnknown || max(c.Ino, c.Dir, c.FromDir) >= fsapi.FirstVirtualIno { // one change stands for a whole snapshot
-		for _, l := range a.all {
+		for _, l := range s.all {
 			l.notifyLocked(&c)
 		}
 	}
-	for l := range a.unfiltered {
+	for l := range s.unfiltered {
 		if l.needsAllLocked() {
 			l.notifyLocked(&c)
 		} else {
-			delete(a.unfiltered, l)
+			delete(s.unfiltered, l)
 		}
 	}
 	if c.Type == fsapi.TypeDirectory && (c.Kind == fsapi.ChangeRename || c.Kind == fsapi.ChangeAttr) {
-		for l := range a.confined { // it may be an ancestor that decides what they may see
+		for l := range s.confined { // it may be an ancestor that decides what they may see
 			l.notifyLocked(&c)
 		}
 	}
 	for _, ino := range [...]fsapi.Ino{c.Ino, c.Dir, c.FromDir} {
 		if ino != 0 {
-			a.notifyTrackersLocked(ino, &c)
+			s.notifyTrackersLocked(ino, &c)
 		}
 	}
 }
 
-func (a *subscribers) notifyTrackersLocked(ino fsapi.Ino, c *fsapi.Change) {
+func (s *subscribers) notifyTrackersLocked(ino fsapi.Ino, c *fsapi.Change) {
 	r, bit := runOf(ino)
-	for _, h := range a.runs[r] {
+	for _, h := range s.runs[r] {
 		if h.bits&bit != 0 {
 			h.sub.notifyLocked(c)
 		}

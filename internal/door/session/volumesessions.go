@@ -38,11 +38,11 @@ func (srv *Server) volumeStateLocked(id fsapi.VolumeID) *volumeSessions {
 	return srv.volumes[id]
 }
 
-// lockUnhalted waits until the volume is not halted, and returns with p.mu held unless it fails.
-func (p *volumeSessions) lockUnhalted(ctx context.Context) error {
-	for p.mu.Lock(); p.halted != nil; p.mu.Lock() {
-		halted := p.halted
-		p.mu.Unlock()
+// lockUnhalted waits until the volume is not halted, and returns with s.mu held unless it fails.
+func (s *volumeSessions) lockUnhalted(ctx context.Context) error {
+	for s.mu.Lock(); s.halted != nil; s.mu.Lock() {
+		halted := s.halted
+		s.mu.Unlock()
 		if err := awaitClosed(ctx, halted); err != nil {
 			return err
 		}
@@ -50,39 +50,39 @@ func (p *volumeSessions) lockUnhalted(ctx context.Context) error {
 	return nil
 }
 
-func (p *volumeSessions) beginCall(ctx context.Context) error {
-	if err := p.lockUnhalted(ctx); err != nil {
+func (s *volumeSessions) beginCall(ctx context.Context) error {
+	if err := s.lockUnhalted(ctx); err != nil {
 		return err
 	}
-	defer p.mu.Unlock()
-	p.calls++
+	defer s.mu.Unlock()
+	s.calls++
 	return nil
 }
 
-func (p *volumeSessions) endCall() {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.calls--; p.calls == 0 && p.drained != nil {
-		close(p.drained)
-		p.drained = nil
+func (s *volumeSessions) endCall() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.calls--; s.calls == 0 && s.drained != nil {
+		close(s.drained)
+		s.drained = nil
 	}
 }
 
 // whileHalted blocks new calls, waits for those in flight, and calls fn.
-func (p *volumeSessions) whileHalted(ctx context.Context, fn func() error) error {
-	if err := p.lockUnhalted(ctx); err != nil {
+func (s *volumeSessions) whileHalted(ctx context.Context, fn func() error) error {
+	if err := s.lockUnhalted(ctx); err != nil {
 		return err
 	}
 	drained := make(chan struct{})
-	p.halted, p.drained = make(chan struct{}), drained
-	p.calls++
-	p.mu.Unlock()
-	p.endCall()
+	s.halted, s.drained = make(chan struct{}), drained
+	s.calls++
+	s.mu.Unlock()
+	s.endCall()
 	defer func() {
-		p.mu.Lock()
-		defer p.mu.Unlock()
-		close(p.halted)
-		p.halted, p.drained = nil, nil
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		close(s.halted)
+		s.halted, s.drained = nil, nil
 	}()
 	if err := awaitClosed(ctx, drained); err != nil {
 		return err

@@ -47,56 +47,56 @@ type idleReader struct {
 }
 
 // Read implements io.Reader.
-func (w *idleReader) Read(p []byte) (int, error) {
-	timeout := time.Duration(w.timeout.Load())
-	if now := time.Now(); now.Sub(w.deadlineSetAt) > timeout/10 {
-		if err := w.conn.SetReadDeadline(now.Add(timeout)); err != nil {
+func (r *idleReader) Read(p []byte) (int, error) {
+	timeout := time.Duration(r.timeout.Load())
+	if now := time.Now(); now.Sub(r.deadlineSetAt) > timeout/10 {
+		if err := r.conn.SetReadDeadline(now.Add(timeout)); err != nil {
 			return 0, err
 		}
-		w.deadlineSetAt = now
+		r.deadlineSetAt = now
 	}
-	return w.conn.Read(p)
+	return r.conn.Read(p)
 }
 
 // send sends a frame. It does not retain head or data.
-func (w *frameConn) send(f frameHeader, head, data []byte) error {
-	w.senders.Add(1)
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return w.sendLocked(f, head, data)
+func (c *frameConn) send(f frameHeader, head, data []byte) error {
+	c.senders.Add(1)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.sendLocked(f, head, data)
 }
 
 // ping sends a ping, unless another frame is being sent.
-func (w *frameConn) ping() {
-	if w.mu.TryLock() {
-		defer w.mu.Unlock()
-		w.senders.Add(1)
-		_ = w.sendLocked(frameHeader{kind: kindPing}, nil, nil) // an error ends the reader, too
+func (c *frameConn) ping() {
+	if c.mu.TryLock() {
+		defer c.mu.Unlock()
+		c.senders.Add(1)
+		_ = c.sendLocked(frameHeader{kind: kindPing}, nil, nil) // an error ends the reader, too
 	}
 }
 
-// sendLocked sends a frame. REQUIRES w.mu, and that the caller has incremented w.senders.
-func (w *frameConn) sendLocked(f frameHeader, head, data []byte) error {
+// sendLocked sends a frame. REQUIRES c.mu, and that the caller has incremented c.senders.
+func (c *frameConn) sendLocked(f frameHeader, head, data []byte) error {
 	var b [headerLen]byte
 	f.headLen, f.dataLen = len(head), len(data)
 	f.put(&b)
 	now := time.Now()
-	if now.Sub(w.deadlineSetAt) > time.Second {
-		_ = w.conn.SetWriteDeadline(now.Add(writeTimeout)) // an error comes with the write
-		w.deadlineSetAt = now
+	if now.Sub(c.deadlineSetAt) > time.Second {
+		_ = c.conn.SetWriteDeadline(now.Add(writeTimeout)) // an error comes with the write
+		c.deadlineSetAt = now
 	}
-	_, err := w.out.Write(b[:])
+	_, err := c.out.Write(b[:])
 	if err == nil {
-		_, err = w.out.Write(head)
+		_, err = c.out.Write(head)
 	}
 	if err == nil && len(data) > 0 {
-		_, err = w.out.Write(data)
+		_, err = c.out.Write(data)
 	}
-	if w.senders.Add(-1) == 0 && err == nil {
-		err = w.out.Flush()
+	if c.senders.Add(-1) == 0 && err == nil {
+		err = c.out.Flush()
 	}
 	if err != nil {
-		_ = w.conn.Close() // a partial frame would desynchronize the stream
+		_ = c.conn.Close() // a partial frame would desynchronize the stream
 	}
 	return err
 }

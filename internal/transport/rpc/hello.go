@@ -52,7 +52,7 @@ type replayConn struct {
 }
 
 // Read implements net.Conn.
-func (h *replayConn) Read(p []byte) (int, error) { return h.in.Read(p) }
+func (c *replayConn) Read(p []byte) (int, error) { return c.in.Read(p) }
 
 func (h *Hello) encode() []byte {
 	return encodeFrame(frameHeader{kind: kindHello}, append(h.versions, h.Message...))

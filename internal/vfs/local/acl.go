@@ -32,7 +32,7 @@ func readACLs(tx *meta.Tx, ino fsapi.Ino) (*aclPair, error) {
 }
 
 // aclsOf returns n's ACLs. It caches what it reads, unless n has changed meanwhile.
-func (fs *volume) aclsOf(ctx context.Context, n *node) (*aclPair, error) {
+func (v *volume) aclsOf(ctx context.Context, n *node) (*aclPair, error) {
 	n.mu.RLock()
 	cached, seq := n.acl, n.seq
 	n.mu.RUnlock()
@@ -40,7 +40,7 @@ func (fs *volume) aclsOf(ctx context.Context, n *node) (*aclPair, error) {
 		return cached, nil
 	}
 	var p *aclPair
-	err := fs.view(ctx, func(tx *meta.Tx) (err error) {
+	err := v.view(ctx, func(tx *meta.Tx) (err error) {
 		p, err = readACLs(tx, n.ino)
 		return err
 	})

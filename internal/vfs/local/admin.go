@@ -71,8 +71,8 @@ func (fs *FS) VolumeChanged() {
 }
 
 // volumeUsage returns the stored usage of the whole volume.
-func (fs *admission) volumeUsage(ctx context.Context) (u fsapi.Usage, err error) {
-	err = fs.view(ctx, func(tx *meta.Tx) (err error) {
+func (adm *admission) volumeUsage(ctx context.Context) (u fsapi.Usage, err error) {
+	err = adm.view(ctx, func(tx *meta.Tx) (err error) {
 		u, err = tx.Usage(fsapi.RootIno)
 		return err
 	})

@@ -108,18 +108,18 @@ type extentEdit struct {
 }
 
 // markFinal records the session call in tx, the last transaction of the edit.
-func (r *extentEdit) markFinal(tx *meta.Tx) {
-	cred := r.cred
-	cred.Call = r.call
+func (ee *extentEdit) markFinal(tx *meta.Tx) {
+	cred := ee.cred
+	cred.Call = ee.call
 	tx.SetCaller(&cred)
 }
 
 // commitStep runs fn in one transaction, updates the timestamps and refreshes the cached inode.
-func (r *extentEdit) commitStep(fn func(tx *meta.Tx, in *meta.Inode) error) error {
+func (ee *extentEdit) commitStep(fn func(tx *meta.Tx, in *meta.Inode) error) error {
 	var stored *meta.Inode
-	seq, err := r.fs.updateShared(func(tx *meta.Tx) error {
-		tx.SetCaller(&r.cred)
-		in, err := r.n.loadForUpdate(tx)
+	seq, err := ee.fs.updateShared(func(tx *meta.Tx) error {
+		tx.SetCaller(&ee.cred)
+		in, err := ee.n.loadForUpdate(tx)
 		if err != nil {
 			return err
 		}
@@ -129,34 +129,34 @@ func (r *extentEdit) commitStep(fn func(tx *meta.Tx, in *meta.Inode) error) erro
 			return err
 		}
 		stored = in
-		r.fs.logChange(tx, fsapi.Change{Kind: fsapi.ChangeContent, Ino: in.Ino, Type: in.Type, Off: r.off, Len: -1, Door: r.cred.Door.Name})
+		ee.fs.logChange(tx, fsapi.Change{Kind: fsapi.ChangeContent, Ino: in.Ino, Type: in.Type, Off: ee.off, Len: -1, Door: ee.cred.Door.Name})
 		return tx.SetInode(in)
 	})
 	if err != nil {
 		return err
 	}
-	r.n.mu.Lock()
-	defer r.n.mu.Unlock()
-	r.n.installLocked(stored, seq)
-	r.n.extents.clear()
+	ee.n.mu.Lock()
+	defer ee.n.mu.Unlock()
+	ee.n.installLocked(stored, seq)
+	ee.n.extents.clear()
 	return nil
 }
 
 // commitInSteps commits fn once for every extentsPerTx extents of the range.
-func (r *extentEdit) commitInSteps(fn func(tx *meta.Tx, in *meta.Inode, off, end int64, exts []fsapi.Extent) error) error {
-	for at := r.off; at < r.end; {
+func (ee *extentEdit) commitInSteps(fn func(tx *meta.Tx, in *meta.Inode, off, end int64, exts []fsapi.Extent) error) error {
+	for at := ee.off; at < ee.end; {
 		var next int64
-		err := r.commitStep(func(tx *meta.Tx, in *meta.Inode) error {
-			exts, err := tx.Extents(in.Ino, at, r.end, extentsPerTx)
+		err := ee.commitStep(func(tx *meta.Tx, in *meta.Inode) error {
+			exts, err := tx.Extents(in.Ino, at, ee.end, extentsPerTx)
 			if err != nil {
 				return err
 			}
-			next = r.end
+			next = ee.end
 			if len(exts) == extentsPerTx {
-				next = min(exts[extentsPerTx-1].End(), r.end)
+				next = min(exts[extentsPerTx-1].End(), ee.end)
 			}
-			if next == r.end && !r.moreFollows {
-				r.markFinal(tx)
+			if next == ee.end && !ee.moreFollows {
+				ee.markFinal(tx)
 			}
 			return fn(tx, in, at, next, exts)
 		})
@@ -169,8 +169,8 @@ func (r *extentEdit) commitInSteps(fn func(tx *meta.Tx, in *meta.Inode, off, end
 }
 
 // extendSize raises the file size to end, unless the mode keeps the size.
-func (r *extentEdit) extendSize(in *meta.Inode, end int64) {
-	if !r.keepSize {
+func (ee *extentEdit) extendSize(in *meta.Inode, end int64) {
+	if !ee.keepSize {
 		in.Size = max(in.Size, end)
 	}
 }
@@ -180,8 +180,8 @@ func unwrittenExtent(off, end int64) fsapi.Extent {
 }
 
 // allocate reserves the holes of the range.
-func (r *extentEdit) allocate() error {
-	return r.commitInSteps(func(tx *meta.Tx, in *meta.Inode, off, end int64, exts []fsapi.Extent) error {
+func (ee *extentEdit) allocate() error {
+	return ee.commitInSteps(func(tx *meta.Tx, in *meta.Inode, off, end int64, exts []fsapi.Extent) error {
 		at := off
 		fill := func(to int64) error {
 			if at >= to {
@@ -198,77 +198,77 @@ func (r *extentEdit) allocate() error {
 		if err := fill(end); err != nil {
 			return err
 		}
-		r.extendSize(in, end)
+		ee.extendSize(in, end)
 		return nil
 	})
 }
 
-func (r *extentEdit) punchHole() error {
-	return r.commitInSteps(func(tx *meta.Tx, in *meta.Inode, off, end int64, _ []fsapi.Extent) error {
+func (ee *extentEdit) punchHole() error {
+	return ee.commitInSteps(func(tx *meta.Tx, in *meta.Inode, off, end int64, _ []fsapi.Extent) error {
 		return tx.SetExtents(in, off, end, nil)
 	})
 }
 
 // zeroRange makes the range read as zeros and keeps it reserved.
-func (r *extentEdit) zeroRange() error {
-	return r.commitInSteps(func(tx *meta.Tx, in *meta.Inode, off, end int64, _ []fsapi.Extent) error {
+func (ee *extentEdit) zeroRange() error {
+	return ee.commitInSteps(func(tx *meta.Tx, in *meta.Inode, off, end int64, _ []fsapi.Extent) error {
 		if err := tx.SetExtents(in, off, end, []fsapi.Extent{unwrittenExtent(off, end)}); err != nil {
 			return err
 		}
-		r.extendSize(in, end)
+		ee.extendSize(in, end)
 		return nil
 	})
 }
 
-func (r *extentEdit) checkAlignment() error {
-	if r.off%allocAlign != 0 || r.end%allocAlign != 0 {
+func (ee *extentEdit) checkAlignment() error {
+	if ee.off%allocAlign != 0 || ee.end%allocAlign != 0 {
 		return fsapi.Errorf(fsapi.Invalid, "a range to collapse or insert must be a multiple of %d bytes", allocAlign)
 	}
 	return nil
 }
 
-func (r *extentEdit) checkCollapse() error {
-	if err := r.checkAlignment(); err != nil {
+func (ee *extentEdit) checkCollapse() error {
+	if err := ee.checkAlignment(); err != nil {
 		return err
 	}
-	if size := r.n.attr().Size; r.end >= size {
+	if size := ee.n.attr().Size; ee.end >= size {
 		return fsapi.Errorf(fsapi.Invalid, "the range to collapse reaches the end of the file, at %d: truncate it", size)
 	}
 	return nil
 }
 
 // collapseRange removes the range and shifts later data down.
-func (r *extentEdit) collapseRange() error {
-	r.moreFollows = true
-	if err := r.punchHole(); err != nil {
+func (ee *extentEdit) collapseRange() error {
+	ee.moreFollows = true
+	if err := ee.punchHole(); err != nil {
 		return err
 	}
-	return r.commitStep(func(tx *meta.Tx, in *meta.Inode) error {
-		r.markFinal(tx)
-		in.Size -= r.end - r.off
-		return tx.ShiftExtents(in, r.end, r.off-r.end)
+	return ee.commitStep(func(tx *meta.Tx, in *meta.Inode) error {
+		ee.markFinal(tx)
+		in.Size -= ee.end - ee.off
+		return tx.ShiftExtents(in, ee.end, ee.off-ee.end)
 	})
 }
 
-func (r *extentEdit) checkInsert() error {
-	if err := r.checkAlignment(); err != nil {
+func (ee *extentEdit) checkInsert() error {
+	if err := ee.checkAlignment(); err != nil {
 		return err
 	}
-	size := r.n.attr().Size
-	if r.off >= size {
+	size := ee.n.attr().Size
+	if ee.off >= size {
 		return fsapi.Errorf(fsapi.Invalid, "the range to insert begins at or past the end of the file, at %d", size)
 	}
-	if size > fsapi.MaxFileSize-(r.end-r.off) {
-		return errTooBig(r.n.ino)
+	if size > fsapi.MaxFileSize-(ee.end-ee.off) {
+		return errTooBig(ee.n.ino)
 	}
 	return nil
 }
 
 // insertRange shifts data up and leaves a hole in the range.
-func (r *extentEdit) insertRange() error {
-	return r.commitStep(func(tx *meta.Tx, in *meta.Inode) error {
-		r.markFinal(tx)
-		in.Size += r.end - r.off
-		return tx.ShiftExtents(in, r.off, r.end-r.off)
+func (ee *extentEdit) insertRange() error {
+	return ee.commitStep(func(tx *meta.Tx, in *meta.Inode) error {
+		ee.markFinal(tx)
+		in.Size += ee.end - ee.off
+		return tx.ShiftExtents(in, ee.off, ee.end-ee.off)
 	})
 }

@@ -36,8 +36,8 @@ type pathCache struct {
 }
 
 // checkCancelled counts a step, and periodically checks the caller's context.
-func (t *pathCache) checkCancelled(ctx context.Context) error {
-	if t.steps++; t.steps%vfs.CancelCheckSteps != 0 {
+func (c *pathCache) checkCancelled(ctx context.Context) error {
+	if c.steps++; c.steps%vfs.CancelCheckSteps != 0 {
 		return nil
 	}
 	return vfs.Interrupted(ctx)

@@ -215,14 +215,14 @@ func errCannotDelegate(ino fsapi.Ino, why string) error {
 	return fsapi.Errorf(fsapi.WouldBlock, "inode %d cannot be delegated: %s", ino, why)
 }
 
-func (q *claimRequest) acquire(ctx context.Context) error {
-	old, err := q.tryGrant()
+func (r *claimRequest) acquire(ctx context.Context) error {
+	old, err := r.tryGrant()
 	if errors.Is(err, errOtherSession) { // that session must not replay its writes under the delegation (see sessions.go)
-		if err := q.fs.syncOtherSession(ctx, q.n, q.owner.session); err != nil {
+		if err := r.fs.syncOtherSession(ctx, r.n, r.owner.session); err != nil {
 			return err
 		}
-		if old, err = q.tryGrant(); errors.Is(err, errOtherSession) {
-			return errCannotDelegate(q.n.ino, "others write it")
+		if old, err = r.tryGrant(); errors.Is(err, errOtherSession) {
+			return errCannotDelegate(r.n.ino, "others write it")
 		}
 	}
 	if conflict, ok := errors.AsType[*claimConflict](err); ok {
@@ -232,19 +232,19 @@ func (q *claimRequest) acquire(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if q.contested {
-		q.owner.onConflict(q.n.ino)
+	if r.contested {
+		r.owner.onConflict(r.n.ino)
 	}
-	if q.Deny&^old.Deny&vfs.OpenRead != 0 && !q.reclaim { // mounts open small files from their caches until they are invalidated
-		q.fs.notify(fsapi.Change{Kind: fsapi.ChangeAttr, Ino: q.n.ino, Type: fsapi.TypeRegular})
+	if r.Deny&^old.Deny&vfs.OpenRead != 0 && !r.reclaim { // mounts open small files from their caches until they are invalidated
+		r.fs.notify(fsapi.Change{Kind: fsapi.ChangeAttr, Ino: r.n.ino, Type: fsapi.TypeRegular})
 	}
 	return nil
 }
 
 // tryGrant grants the claim and returns the one that it replaces. It returns errOtherSession or a *claimConflict if a
 // later attempt may succeed.
-func (q *claimRequest) tryGrant() (old vfs.Claim, err error) {
-	fs, n := q.fs, q.n
+func (r *claimRequest) tryGrant() (old vfs.Claim, err error) {
+	fs, n := r.fs, r.n
 	fs.gate.RLock()
 	defer fs.gate.RUnlock()
 	n.ns.RLock()
@@ -256,68 +256,68 @@ func (q *claimRequest) tryGrant() (old vfs.Claim, err error) {
 	if n.gone {
 		return old, errGone(n.ino)
 	}
-	old = n.claimStateLocked().claimOf(q.owner)
-	if err := q.client.checkUpgradeLocked(n.ino, q.reclaim); err != nil {
+	old = n.claimStateLocked().claimOf(r.owner)
+	if err := r.client.checkUpgradeLocked(n.ino, r.reclaim); err != nil {
 		return old, err
 	}
-	if q.reclaim && !q.client.resumed && q.Delegation > old.Delegation && n.attrLocked().Ctime.After(q.client.entry.lostAt) {
+	if r.reclaim && !r.client.resumed && r.Delegation > old.Delegation && n.attrLocked().Ctime.After(r.client.entry.lostAt) {
 		return old, errCannotDelegate(n.ino, "it was changed while the client was disconnected")
 	}
-	if err := q.checkDenyLocked(q.Deny &^ old.Deny); err != nil {
+	if err := r.checkDenyLocked(r.Deny &^ old.Deny); err != nil {
 		return old, err
 	}
-	if q.Delegation > old.Delegation {
-		if err := q.checkDelegationLocked(); err != nil {
+	if r.Delegation > old.Delegation {
+		if err := r.checkDelegationLocked(); err != nil {
 			return old, err
 		}
 	}
-	return old, fs.claims.putLocked(q.owner, n, q.Claim)
+	return old, fs.claims.putLocked(r.owner, n, r.Claim)
 }
 
 // checkDenyLocked checks new deny bits against the opens and delegations of other clients. REQUIRES the locks of C1.
-func (q *claimRequest) checkDenyLocked(deny vfs.OpenFlags) error {
+func (r *claimRequest) checkDenyLocked(deny vfs.OpenFlags) error {
 	if deny == 0 {
 		return nil
 	}
-	if deny&q.n.otherAccessLocked(q.sameClient) != 0 && !q.reclaim {
+	if deny&r.n.otherAccessLocked(r.sameClient) != 0 && !r.reclaim {
 		return vfs.ErrShareDenied
 	}
 	// The holder of a delegation opens the file without telling the server.
-	return q.fs.claims.recallLocked(q.n, func(g *claimGrant) bool {
-		return g.owner.client != q.owner.client && (g.Delegation == vfs.LockWrite || g.Delegation == vfs.LockRead && deny&vfs.OpenRead != 0)
+	return r.fs.claims.recallLocked(r.n, func(g *claimGrant) bool {
+		return g.owner.client != r.owner.client && (g.Delegation == vfs.LockWrite || g.Delegation == vfs.LockRead && deny&vfs.OpenRead != 0)
 	})
 }
 
-func (q *claimRequest) sameClient(p clientAtDoor) bool { return p.client == q.owner.client }
+func (r *claimRequest) sameClient(p clientAtDoor) bool { return p.client == r.owner.client }
 
 // sameCache reports whether p cannot make the requester's cache stale (C2). A reclaiming client may still have files
 // open at the door that it has left.
-func (q *claimRequest) sameCache(p clientAtDoor) bool {
-	return p == q.owner.atDoor() || q.reclaim && q.sameClient(p)
+func (r *claimRequest) sameCache(p clientAtDoor) bool {
+	return p == r.owner.atDoor() || r.reclaim && r.sameClient(p)
 }
 
 // checkDelegationLocked checks a new delegation. REQUIRES the locks of C1.
-func (q *claimRequest) checkDelegationLocked() error {
-	n, s := q.n, q.n.claims.Load()
-	others, exclusive := n.otherAccessLocked(q.sameCache), q.Delegation == vfs.LockWrite
+func (r *claimRequest) checkDelegationLocked() error {
+	n, s := r.n, r.n.claims.Load()
+	others, exclusive := n.otherAccessLocked(r.sameCache), r.Delegation == vfs.LockWrite
 	claimed := slices.ContainsFunc(s.grants, func(g claimGrant) bool {
-		return !q.sameCache(g.owner.atDoor()) && (exclusive || g.Delegation == vfs.LockWrite || g.Deny&vfs.OpenRead != 0)
+		return !r.sameCache(g.owner.atDoor()) && (exclusive || g.Delegation == vfs.LockWrite || g.Deny&vfs.OpenRead != 0)
 	})
-	used := others&vfs.OpenWrite != 0 || exclusive && others != 0 || q.lockedByOthers()
+	used := others&vfs.OpenWrite != 0 || exclusive && others != 0 || r.lockedByOthers()
 	switch {
-	case q.reclaim && !claimed: // the client has it already, and may have to write before it gives it back
-		q.contested = used || q.fs.servedSnapshot.Load() != 0
+	case r.reclaim && !claimed: // the client has it already, and may have to write before it gives it back
+		r.contested = used || r.fs.servedSnapshot.Load() != 0
 	case claimed || used:
 		return errCannotDelegate(n.ino, "others use it")
 	case n.activeUses.Load() > 0:
 		return errCannotDelegate(n.ino, "it is being changed")
-	case q.fs.readOnly(), q.fs.claims.isDraining(q.fs.now()):
+	case r.fs.readOnly(), r.fs.claims.isDraining(r.fs.now()):
 		return errCannotDelegate(n.ino, "the volume is read-only or moves")
 	case n.in.Nlink == 0:
 		return errCannotDelegate(n.ino, "it has no name")
-	case q.fs.now().Sub(s.lastRecall).Abs() < redelegateAfter, slices.ContainsFunc(s.grants, func(g claimGrant) bool { return !g.firstRecall.IsZero() }):
+	case r.fs.now().Sub(s.lastRecall).Abs() < redelegateAfter, slices.ContainsFunc(s.grants, func(g claimGrant) bool { return !g.firstRecall.IsZero() }):
 		return errCannotDelegate(n.ino, "it was recalled a moment ago")
-	case n.ownedByOtherLocked(q.owner.session):
+	case n.ownedByOtherLocked(r.owner.session):
 		return errOtherSession
 	}
 	return nil
@@ -325,17 +325,17 @@ func (q *claimRequest) checkDelegationLocked() error {
 
 // lockedByOthers detects conflicting locks that the open counts miss: an flock needs no access mode, and a POSIX lock
 // outlives its handle. REQUIRES the locks of C1.
-func (q *claimRequest) lockedByOthers() bool {
-	il := q.fs.locks.inodes[q.n.ino]
+func (r *claimRequest) lockedByOthers() bool {
+	il := r.fs.locks.inodes[r.n.ino]
 	if il == nil {
 		return false
 	}
-	conflicts := func(l vfs.Lock) bool { return l.Type == vfs.LockWrite || q.Delegation == vfs.LockWrite }
-	if slices.ContainsFunc(il.flock, func(l flock) bool { return conflicts(l.Lock) && !q.sameCache(clientAtDoorOf(&l.handle.cred)) }) {
+	conflicts := func(l vfs.Lock) bool { return l.Type == vfs.LockWrite || r.Delegation == vfs.LockWrite }
+	if slices.ContainsFunc(il.flock, func(l flock) bool { return conflicts(l.Lock) && !r.sameCache(clientAtDoorOf(&l.handle.cred)) }) {
 		return true
 	}
-	_, open := q.n.claims.Load().opens[q.owner.atDoor()] // a door keeps open what its client has locked
-	return !open && !q.reclaim && slices.ContainsFunc(il.posix, conflicts)
+	_, open := r.n.claims.Load().opens[r.owner.atDoor()] // a door keeps open what its client has locked
+	return !open && !r.reclaim && slices.ContainsFunc(il.posix, conflicts)
 }
 
 // putLocked sets the owner's claim on n; the zero Claim removes it. REQUIRES n.mu.

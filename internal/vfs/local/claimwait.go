@@ -206,7 +206,7 @@ func (t *claimTable) awaitReturn(ctx context.Context, c *fsapi.Cred, conflict *c
 	return tick, nil
 }
 
-func (w blockingClaim) hasChanged() bool { return chans.IsClosed(w.changed) }
+func (c blockingClaim) hasChanged() bool { return chans.IsClosed(c.changed) }
 
 // repeatRecall notifies the owner again, or evicts it after its recall timeout.
 func (t *claimTable) repeatRecall(w blockingClaim) {
@@ -220,8 +220,8 @@ func (t *claimTable) repeatRecall(w blockingClaim) {
 }
 
 // retryAfterRecalls calls try until neither a directory lease nor a claim blocks it.
-func (fs *volume) retryAfterRecalls(ctx context.Context, c *fsapi.Cred, try func() error) error {
-	return fs.claims.retryAfterRecall(ctx, c, func() error { return fs.leases.retryAfterRecall(ctx, try) })
+func (v *volume) retryAfterRecalls(ctx context.Context, c *fsapi.Cred, try func() error) error {
+	return v.claims.retryAfterRecall(ctx, c, func() error { return v.leases.retryAfterRecall(ctx, try) })
 }
 
 // merge adds the delegations that err recalls to the conflict. It returns any other error, including a share denial.

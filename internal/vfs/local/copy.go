@@ -53,35 +53,35 @@ type cloneSource struct {
 	superseded bool // the source will be removed, so its quotas are not charged twice (vfs.OpenSuperseded)
 }
 
-// cloneFrom checks a range copy, clones the range into d and returns the bytes cloned. It stops before a partial inline
+// cloneFrom checks a range copy, clones the range into f and returns the bytes cloned. It stops before a partial inline
 // extent, and returns an *inlineError if the range begins with one.
-func (d *file) cloneFrom(ctx context.Context, s *cloneSource, off, dstOff, length int64) (int64, error) {
-	if err := d.checkUsable(vfs.OpenWrite); err != nil {
+func (f *file) cloneFrom(ctx context.Context, s *cloneSource, off, dstOff, length int64) (int64, error) {
+	if err := f.checkUsable(vfs.OpenWrite); err != nil {
 		return 0, err
 	}
-	if err := checkCopy(d, off, dstOff, length); err != nil {
+	if err := checkCopy(f, off, dstOff, length); err != nil {
 		return 0, err
 	}
 	if length = min(length, s.size-off); length <= 0 {
 		return 0, nil
 	}
-	if s.n == d.n && off < dstOff+length && dstOff < off+length {
+	if s.n == f.n && off < dstOff+length && dstOff < off+length {
 		return 0, fsapi.Errorf(fsapi.Invalid, "the ranges to copy between overlap")
 	}
 	if !s.superseded { // otherwise each transaction checks the quotas that do not also cover the source
-		if err := d.fs.admission.admitGrowth(ctx, d.n, dstOff, length); err != nil {
+		if err := f.fs.admission.admitGrowth(ctx, f.n, dstOff, length); err != nil {
 			return 0, err
 		}
 	}
-	if err := d.preserveBeforeWrite(ctx, &d.cred); err != nil {
+	if err := f.preserveBeforeWrite(ctx, &f.cred); err != nil {
 		return 0, err
 	}
-	if err := d.fs.writeback.dropPrivilegesBeforeWrite(&d.cred, d.n); err != nil {
+	if err := f.fs.writeback.dropPrivilegesBeforeWrite(&f.cred, f.n); err != nil {
 		return 0, err
 	}
-	done, err := d.cloneExtents(s, off, dstOff, length)
+	done, err := f.cloneExtents(s, off, dstOff, length)
 	if done > 0 {
-		d.fs.notify(fsapi.Change{Kind: fsapi.ChangeContent, Ino: d.n.ino, Type: fsapi.TypeRegular, Off: dstOff, Len: done, Door: d.cred.Door.Name})
+		f.fs.notify(fsapi.Change{Kind: fsapi.ChangeContent, Ino: f.n.ino, Type: fsapi.TypeRegular, Off: dstOff, Len: done, Door: f.cred.Door.Name})
 		return done, nil
 	}
 	return 0, err
@@ -106,19 +106,19 @@ type inlineError struct{ length int64 }
 func (e *inlineError) Error() string { return fmt.Sprintf("%d bytes are stored inline", e.length) }
 
 // cloneExtents flushes both files, then copies extent records in transactions of bounded size.
-func (d *file) cloneExtents(s *cloneSource, off, dstOff, length int64) (int64, error) {
-	fs := d.fs
-	if s.n != nil && s.n != d.n {
-		if err := fs.syncOtherSession(fs.ctx, s.n, d.cred.Call.Session); err != nil {
+func (f *file) cloneExtents(s *cloneSource, off, dstOff, length int64) (int64, error) {
+	fs := f.fs
+	if s.n != nil && s.n != f.n {
+		if err := fs.syncOtherSession(fs.ctx, s.n, f.cred.Call.Session); err != nil {
 			return 0, err
 		}
 	}
-	unlock := lockCopy(s.n, d.n)
+	unlock := lockCopy(s.n, f.n)
 	defer unlock()
-	if err := cmp.Or(fs.checkMutable(fs.ctx, d.n), fs.syncOtherSessionLocked(fs.ctx, d.n, d.cred.Call.Session)); err != nil {
+	if err := cmp.Or(fs.checkMutable(fs.ctx, f.n), fs.syncOtherSessionLocked(fs.ctx, f.n, f.cred.Call.Session)); err != nil {
 		return 0, err
 	}
-	for _, n := range []*node{s.n, d.n} {
+	for _, n := range []*node{s.n, f.n} {
 		if n == nil {
 			continue
 		}
@@ -126,7 +126,7 @@ func (d *file) cloneExtents(s *cloneSource, off, dstOff, length int64) (int64, e
 			return 0, err
 		}
 	}
-	r := &extentEdit{fs: fs, n: d.n, off: dstOff, end: dstOff + length, cred: d.cred}
+	r := &extentEdit{fs: fs, n: f.n, off: dstOff, end: dstOff + length, cred: f.cred}
 	var done int64
 	for done < length {
 		part := length - done

@@ -57,17 +57,17 @@ func (n *node) mergeCounterLocked(stored uint64, changed bool) {
 }
 
 // beginChangeEpoch raises the floor of all counters at a start (N3).
-func (fs *volume) beginChangeEpoch(ctx context.Context) error {
-	first, err := fs.o.Meta.BeginChangeEpoch(ctx, fs.vol)
+func (v *volume) beginChangeEpoch(ctx context.Context) error {
+	first, err := v.o.Meta.BeginChangeEpoch(ctx, v.vol)
 	if first != 0 {
-		fs.firstIno.Store(uint64(first))
+		v.firstIno.Store(uint64(first))
 	}
 	return err
 }
 
 // counterFloor returns the value that an inode's counter must exceed after its next change (N3).
-func (fs *volume) counterFloor(ino fsapi.Ino) uint64 {
-	return meta.MinChange(fsapi.Ino(fs.firstIno.Load()), ino)
+func (v *volume) counterFloor(ino fsapi.Ino) uint64 {
+	return meta.MinChange(fsapi.Ino(v.firstIno.Load()), ino)
 }
 
 // counterFloor is volume.counterFloor for n.

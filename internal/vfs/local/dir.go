@@ -202,8 +202,8 @@ func readNames(ctx context.Context, d vfs.Dir, ordered bool, after string, xattr
 }
 
 // overlayCachedAttr replaces the entry's stored attributes with the cached ones, which may be newer.
-func (fs *namespace) overlayCachedAttr(e *fsapi.Dirent) {
-	if a, ok := fs.nodes.cachedAttr(e.Ino); ok {
+func (ns *namespace) overlayCachedAttr(e *fsapi.Dirent) {
+	if a, ok := ns.nodes.cachedAttr(e.Ino); ok {
 		e.Attr = a
 	}
 }
@@ -322,48 +322,48 @@ type dirPosition struct {
 	name   string
 }
 
-func (l *cookieCache) addPage(dir fsapi.Ino, entries []fsapi.Dirent) {
+func (c *cookieCache) addPage(dir fsapi.Ino, entries []fsapi.Dirent) {
 	if len(entries) == 0 {
 		return
 	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.pages[l.next] = cachedDirPage{dir, entries}
-	l.next = (l.next + 1) % maxCachedPages
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.pages[c.next] = cachedDirPage{dir, entries}
+	c.next = (c.next + 1) % maxCachedPages
 }
 
 // addPosition records where a handle was closed.
-func (l *cookieCache) addPosition(s dirPosition) {
+func (c *cookieCache) addPosition(s dirPosition) {
 	if s.name == "" {
 		return
 	}
 	s.name = strings.Clone(s.name) // do not keep the whole page alive
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if len(l.positions) < maxCachedPositions {
-		l.positions = append(l.positions, s)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if len(c.positions) < maxCachedPositions {
+		c.positions = append(c.positions, s)
 		return
 	}
-	l.positions[l.nextPosition] = s
-	l.nextPosition = (l.nextPosition + 1) % maxCachedPositions
+	c.positions[c.nextPosition] = s
+	c.nextPosition = (c.nextPosition + 1) % maxCachedPositions
 }
 
 // lookupName returns the name for a recently returned cookie.
-func (l *cookieCache) lookupName(dir fsapi.Ino, cookie uint64) (string, bool) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for i := range l.pages {
-		if l.pages[i].dir != dir {
+func (c *cookieCache) lookupName(dir fsapi.Ino, cookie uint64) (string, bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for i := range c.pages {
+		if c.pages[i].dir != dir {
 			continue
 		}
-		for j := range l.pages[i].entries {
-			if e := &l.pages[i].entries[j]; e.Cookie == cookie {
+		for j := range c.pages[i].entries {
+			if e := &c.pages[i].entries[j]; e.Cookie == cookie {
 				return e.Name, true
 			}
 		}
 	}
-	for i := range l.positions {
-		if s := &l.positions[i]; s.cookie == cookie && s.dir == dir {
+	for i := range c.positions {
+		if s := &c.positions[i]; s.cookie == cookie && s.dir == dir {
 			return s.name, true
 		}
 	}

@@ -31,24 +31,24 @@ type extentWindow struct {
 	exts     []fsapi.Extent
 }
 
-func (w *extentCache) clear() {
-	w.generation++
-	w.windows, w.nextVictim, w.randomLimit = nil, 0, 0
+func (c *extentCache) clear() {
+	c.generation++
+	c.windows, c.nextVictim, c.randomLimit = nil, 0, 0
 }
 
 // shrink empties a large cache when the last handle is closed.
-func (w *extentCache) shrink() {
+func (c *extentCache) shrink() {
 	n := 0
-	for _, x := range w.windows {
+	for _, x := range c.windows {
 		n += len(x.exts)
 	}
 	if n > maxIdleExtents {
-		w.clear()
+		c.clear()
 	}
 }
 
-func (w *extentCache) find(off int64) *extentWindow {
-	for _, x := range w.windows {
+func (c *extentCache) find(off int64) *extentWindow {
+	for _, x := range c.windows {
 		if x.off <= off && off < x.end {
 			return x
 		}
@@ -56,19 +56,19 @@ func (w *extentCache) find(off int64) *extentWindow {
 	return nil
 }
 
-func (w *extentCache) add(x *extentWindow) {
-	if len(w.windows) < maxExtentWindows {
-		w.windows = append(w.windows, x)
+func (c *extentCache) add(x *extentWindow) {
+	if len(c.windows) < maxExtentWindows {
+		c.windows = append(c.windows, x)
 		return
 	}
-	w.windows[w.nextVictim] = x
-	if w.nextVictim = (w.nextVictim + 1) % maxExtentWindows; w.nextVictim == 0 {
-		w.randomLimit = max(cmp.Or(w.randomLimit, extentsPerWindow)/2, 8)
+	c.windows[c.nextVictim] = x
+	if c.nextVictim = (c.nextVictim + 1) % maxExtentWindows; c.nextVictim == 0 {
+		c.randomLimit = max(cmp.Or(c.randomLimit, extentsPerWindow)/2, 8)
 	}
 }
 
 // extentsAt returns the stored extents of [off, end) and end, where off < end <= limit. The caller must not modify them.
-func (fs *volume) extentsAt(ctx context.Context, n *node, off, limit int64, sequential bool) ([]fsapi.Extent, int64, error) {
+func (v *volume) extentsAt(ctx context.Context, n *node, off, limit int64, sequential bool) ([]fsapi.Extent, int64, error) {
 	n.mu.RLock()
 	w := n.extents.find(off)
 	generation, maxExtents := n.extents.generation, n.extents.randomLimit
@@ -78,7 +78,7 @@ func (fs *volume) extentsAt(ctx context.Context, n *node, off, limit int64, sequ
 			maxExtents = extentsPerWindow
 		}
 		var err error
-		if w, err = fs.loadExtentWindow(ctx, n, off, maxExtents); err != nil {
+		if w, err = v.loadExtentWindow(ctx, n, off, maxExtents); err != nil {
 			return nil, 0, err
 		}
 		n.mu.Lock()
@@ -94,8 +94,8 @@ func (fs *volume) extentsAt(ctx context.Context, n *node, off, limit int64, sequ
 }
 
 // loadExtentWindow reads up to maxExtents extents from off on.
-func (fs *volume) loadExtentWindow(ctx context.Context, n *node, off int64, maxExtents int) (*extentWindow, error) {
-	exts, err := fs.loadExtents(ctx, n, off, fsapi.MaxFileSize, maxExtents)
+func (v *volume) loadExtentWindow(ctx context.Context, n *node, off int64, maxExtents int) (*extentWindow, error) {
+	exts, err := v.loadExtents(ctx, n, off, fsapi.MaxFileSize, maxExtents)
 	if err != nil {
 		return nil, err
 	}
@@ -114,10 +114,10 @@ func newExtentWindow(off int64, exts []fsapi.Extent, maxExtents int) *extentWind
 	return w
 }
 
-func (fs *volume) loadExtents(ctx context.Context, n *node, off, end int64, limit int) (exts []fsapi.Extent, err error) {
-	err = fs.view(ctx, func(tx *meta.Tx) (err error) {
-		if fs.readOnly() {
-			if err := fs.checkUnchanged(tx, n); err != nil {
+func (v *volume) loadExtents(ctx context.Context, n *node, off, end int64, limit int) (exts []fsapi.Extent, err error) {
+	err = v.view(ctx, func(tx *meta.Tx) (err error) {
+		if v.readOnly() {
+			if err := v.checkUnchanged(tx, n); err != nil {
 				return err
 			}
 		}

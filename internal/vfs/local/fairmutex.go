@@ -12,41 +12,41 @@ type fairMutex struct {
 }
 
 // Lock waits behind all earlier callers.
-func (t *fairMutex) Lock() {
-	t.mu.Lock()
-	if !t.held {
-		t.held = true
-		t.mu.Unlock()
+func (m *fairMutex) Lock() {
+	m.mu.Lock()
+	if !m.held {
+		m.held = true
+		m.mu.Unlock()
 		return
 	}
 	granted := make(chan struct{})
-	t.waiters = append(t.waiters, granted)
-	t.mu.Unlock()
+	m.waiters = append(m.waiters, granted)
+	m.mu.Unlock()
 	<-granted
 }
 
 // TryLock takes the mutex if it is free.
-func (t *fairMutex) TryLock() bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.held {
+func (m *fairMutex) TryLock() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.held {
 		return false
 	}
-	t.held = true
+	m.held = true
 	return true
 }
 
 // Unlock hands the mutex to the longest waiter.
-func (t *fairMutex) Unlock() {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if !t.held {
+func (m *fairMutex) Unlock() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if !m.held {
 		panic("local: unlock of an unlocked fairMutex")
 	}
-	if len(t.waiters) == 0 {
-		t.held, t.waiters = false, nil
+	if len(m.waiters) == 0 {
+		m.held, m.waiters = false, nil
 		return
 	}
-	close(t.waiters[0])
-	t.waiters = t.waiters[1:]
+	close(m.waiters[0])
+	m.waiters = m.waiters[1:]
 }

@@ -32,16 +32,16 @@ type fetchLimiter struct {
 }
 
 // acquire blocks until the machine may send that many shares of the budget.
-func (t *fetchLimiter) acquire(ctx context.Context, machine uint32, shares int64) (release func(), err error) {
-	t.mu.Lock()
-	if t.all == nil {
-		t.all, t.machines = semaphore.NewWeighted(budgetShares/2), map[uint32]*semaphore.Weighted{}
+func (l *fetchLimiter) acquire(ctx context.Context, machine uint32, shares int64) (release func(), err error) {
+	l.mu.Lock()
+	if l.all == nil {
+		l.all, l.machines = semaphore.NewWeighted(budgetShares/2), map[uint32]*semaphore.Weighted{}
 	}
-	if t.machines[machine] == nil {
-		t.machines[machine] = semaphore.NewWeighted(budgetShares / 4)
+	if l.machines[machine] == nil {
+		l.machines[machine] = semaphore.NewWeighted(budgetShares / 4)
 	}
-	all, own := t.all, t.machines[machine]
-	t.mu.Unlock()
+	all, own := l.all, l.machines[machine]
+	l.mu.Unlock()
 	shares = min(shares, budgetShares/4) // a single write may be larger
 	if err = own.Acquire(ctx, shares); err == nil {
 		if err = all.Acquire(ctx, shares); err == nil {
@@ -54,8 +54,8 @@ func (t *fetchLimiter) acquire(ctx context.Context, machine uint32, shares int64
 
 // fetchStaged turns the oldest staged writes, up to sequence number last, into local dirty data, and then returns store(n). If the
 // budget is full of data that cannot be stored, it fails like a write and leaves them staged. REQUIRES n.flushMu.
-func (fs *writeback) fetchStaged(n *node, last uint64, store func(*node) error) error {
-	limit := max(fs.budget.max.Load(), 1)
+func (wb *writeback) fetchStaged(n *node, last uint64, store func(*node) error) error {
+	limit := max(wb.budget.max.Load(), 1)
 	n.mu.RLock()
 	writes, bytes := oldestWrites(n.staged, min(maxFetchBytes, limit/8))
 	writes = slices.DeleteFunc(slices.Clone(writes), func(w stagedWrite) bool { return w.seq > last })
@@ -63,22 +63,22 @@ func (fs *writeback) fetchStaged(n *node, last uint64, store func(*node) error) 
 	if len(writes) == 0 { // truncated away meanwhile
 		return store(n)
 	}
-	release, err := fs.budget.fetches.acquire(fs.ctx, writes[0].Node, bytes*budgetShares/limit+1)
+	release, err := wb.budget.fetches.acquire(wb.ctx, writes[0].Node, bytes*budgetShares/limit+1)
 	if err != nil {
 		return err
 	}
 	defer release()
-	if err := fs.budget.overLimitError(); err != nil {
-		return fs.recordError(n, err)
+	if err := wb.budget.overLimitError(); err != nil {
+		return wb.recordError(n, err)
 	}
-	if err := fs.fetchWrites(n, writes); err != nil {
+	if err := wb.fetchWrites(n, writes); err != nil {
 		return err
 	}
 	return store(n)
 }
 
 // fetchWrites reads staged writes in parallel and applies them in order. REQUIRES n.flushMu.
-func (fs *writeback) fetchWrites(n *node, writes []stagedWrite) error {
+func (wb *writeback) fetchWrites(n *node, writes []stagedWrite) error {
 	data, errs := make([][]byte, len(writes)), make([]error, len(writes))
 	var failed atomic.Bool
 	var all errgroup.Group
@@ -86,7 +86,7 @@ func (fs *writeback) fetchWrites(n *node, writes []stagedWrite) error {
 	for i := 0; i < len(writes) && !failed.Load(); i++ {
 		data[i] = make([]byte, writes[i].N)
 		all.Go(func() error {
-			if errs[i] = writes[i].Bytes.ReadAt(fs.ctx, data[i], 0); errs[i] != nil {
+			if errs[i] = writes[i].Bytes.ReadAt(wb.ctx, data[i], 0); errs[i] != nil {
 				failed.Store(true)
 			}
 			return nil
@@ -94,7 +94,7 @@ func (fs *writeback) fetchWrites(n *node, writes []stagedWrite) error {
 	}
 	_ = all.Wait() // see errs
 	for i := 0; i < len(writes) && data[i] != nil; i++ {
-		if err := fs.applyFetched(n, writes[i].seq, data[i], errs[i]); err != nil {
+		if err := wb.applyFetched(n, writes[i].seq, data[i], errs[i]); err != nil {
 			return err
 		}
 		data[i] = nil // it was copied
@@ -103,20 +103,20 @@ func (fs *writeback) fetchWrites(n *node, writes []stagedWrite) error {
 }
 
 // applyFetched replaces the oldest staged write with its data, or handles the error of fetching it.
-func (fs *writeback) applyFetched(n *node, seq uint64, data []byte, err error) error {
+func (wb *writeback) applyFetched(n *node, seq uint64, data []byte, err error) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	switch {
 	case len(n.staged) == 0 || n.staged[0].seq != seq: // truncated away meanwhile
 		return nil
 	case errors.Is(err, fsapi.Lost):
-		fs.dropLostWritesLocked(n, err)
+		wb.dropLostWritesLocked(n, err)
 	case err == nil:
 		if n.data == nil {
 			n.data = newDirtyData()
 		}
 		w := &n.staged[0]
-		n.data.write(&fs.pages, data[:w.N], w.Off)
+		n.data.write(&wb.pages, data[:w.N], w.Off)
 		w.Bytes.Done()
 		n.staged = slices.Delete(n.staged, 0, 1)
 	}

@@ -323,12 +323,12 @@ func errTooBig(ino fsapi.Ino) error {
 }
 
 // writeLocked buffers p, and reports whether the caller must queue n for streaming write-back. REQUIRES n.mu.
-func (fs *writeback) writeLocked(n *node, p []byte, off int64, door string, now time.Time) (stream bool) {
+func (wb *writeback) writeLocked(n *node, p []byte, off int64, door string, now time.Time) (stream bool) {
 	if n.data == nil {
 		n.data = newDirtyData()
 	}
-	n.data.write(&fs.pages, p, off)
-	fs.recordWriteLocked(n, off+int64(len(p)), door, now)
+	n.data.write(&wb.pages, p, off)
+	wb.recordWriteLocked(n, off+int64(len(p)), door, now)
 	if n.streaming || n.data.unflushedBytes < streamThreshold {
 		return false
 	}
@@ -458,39 +458,39 @@ func (f *file) Sync(ctx context.Context, _ bool) error {
 }
 
 // syncNode makes n as durable as its ack policy requires (D2).
-func (fs *writeback) syncNode(ctx context.Context, n *node) error {
-	pol, err := fs.inherited.policyOf(ctx, n)
+func (wb *writeback) syncNode(ctx context.Context, n *node) error {
+	pol, err := wb.inherited.policyOf(ctx, n)
 	if err != nil {
 		return err
 	}
 	if pol.Ack == policy.AckAsync {
 		return nil
 	}
-	if err := fs.syncLocal(ctx, n); err != nil || pol.Ack != policy.AckRemote {
+	if err := wb.syncLocal(ctx, n); err != nil || pol.Ack != policy.AckRemote {
 		return err
 	}
-	return fs.syncRemote(ctx, pol.Copies)
+	return wb.syncRemote(ctx, pol.Copies)
 }
 
 // syncLocal flushes n and syncs the metadata log. It waits for no copy to a bucket drive.
-func (fs *writeback) syncLocal(ctx context.Context, n *node) error {
-	if !fs.needsRemoteFlush(n) {
-		if done, err := fs.syncInGroup(ctx, n); done {
+func (wb *writeback) syncLocal(ctx context.Context, n *node) error {
+	if !wb.needsRemoteFlush(n) {
+		if done, err := wb.syncInGroup(ctx, n); done {
 			return err
 		}
 	}
-	if err := fs.flushNode(n); err != nil {
+	if err := wb.flushNode(n); err != nil {
 		return err
 	}
-	return fs.o.Meta.Sync(ctx)
+	return wb.o.Meta.Sync(ctx)
 }
 
 // syncRemote blocks until all locally durable data is also on a bucket drive.
-func (fs *writeback) syncRemote(ctx context.Context, copies []policy.Copy) error {
-	if fs.o.AwaitBucket == nil {
+func (wb *writeback) syncRemote(ctx context.Context, copies []policy.Copy) error {
+	if wb.o.AwaitBucket == nil {
 		return fsapi.Errorf(fsapi.NotSupported, "the acknowledgement class remote needs a bucket to wait for, and there is none")
 	}
-	return fs.o.AwaitBucket(ctx, copies)
+	return wb.o.AwaitBucket(ctx, copies)
 }
 
 // Close implements vfs.File.
@@ -538,9 +538,9 @@ func (fs *FS) closeLocked(n *node) {
 }
 
 // markDeletedLocked marks n as deleted, discards its dirty data and evicts it from the inode cache. REQUIRES n.mu.
-func (fs *writeback) markDeletedLocked(n *node) {
+func (wb *writeback) markDeletedLocked(n *node) {
 	n.gone = true
 	n.in.Nlink = 0
-	fs.discardLocked(n)
-	fs.names.nodes.remove(n)
+	wb.discardLocked(n)
+	wb.names.nodes.remove(n)
 }

@@ -38,36 +38,36 @@ type writebackError struct {
 
 // runFlusher is the loop of a write-back goroutine. Dirty data leaves memory only when its flush has committed, or it is truncated
 // or deleted. A failed flush is retried with backoff, and reported to the file's handles (fsync hides no loss, D6).
-func (fs *writeback) runFlusher() {
+func (wb *writeback) runFlusher() {
 	for {
-		w, ok := fs.queue.next()
+		w, ok := wb.queue.next()
 		switch {
 		case !ok:
 			return
 		case w.stream != nil:
-			fs.streamFile(w.stream)
+			wb.streamFile(w.stream)
 			w.stream.unpin()
 		default:
-			fs.flushGroup(w.group)
-			fs.queue.finish(w)
+			wb.flushGroup(w.group)
+			wb.queue.finish(w)
 			unpinAll(w.group)
 		}
 	}
 }
 
 // runTicker wakes the flushers periodically. It sleeps while nothing is dirty, because a server may have many idle volumes.
-func (fs *writeback) runTicker() {
+func (wb *writeback) runTicker() {
 	for {
 		select {
-		case <-fs.queue.startTicker:
-		case <-fs.stop:
+		case <-wb.queue.startTicker:
+		case <-wb.stop:
 			return
 		}
 		for more := true; more; {
 			select {
-			case <-fs.o.Clock.After(max(fs.o.FlushAge/5, 10*time.Millisecond)):
-				more = fs.queue.tick()
-			case <-fs.stop:
+			case <-wb.o.Clock.After(max(wb.o.FlushAge/5, 10*time.Millisecond)):
+				more = wb.queue.tick()
+			case <-wb.stop:
 				return
 			}
 		}
@@ -75,48 +75,48 @@ func (fs *writeback) runTicker() {
 }
 
 // streamFile moves the dirty data of a large, active file into its open batch.
-func (fs *writeback) streamFile(n *node) {
+func (wb *writeback) streamFile(n *node) {
 	n.flushMu.Lock()
 	n.mu.Lock()
 	n.streaming = false
 	n.mu.Unlock()
-	_ = fs.fillBatches(n, false) // the error is recorded in n
+	_ = wb.fillBatches(n, false) // the error is recorded in n
 	n.flushMu.Unlock()
-	fs.requeue(n)
+	wb.requeue(n)
 }
 
 // fillBatches moves dirty data of n into batches and leaves the last one open. Unless all is set, it stops when little
 // is left. Full batches run in the background. REQUIRES n.flushMu.
-func (fs *writeback) fillBatches(n *node, all bool) error {
-	pol, err := fs.inherited.policyOf(fs.ctx, n)
+func (wb *writeback) fillBatches(n *node, all bool) error {
+	pol, err := wb.inherited.policyOf(wb.ctx, n)
 	if err != nil {
-		return fs.recordError(n, err)
+		return wb.recordError(n, err)
 	}
 	minBytes := min(max(slabSize/4, 2*int64(max(pol.Chunking.Max, pol.Chunking.Fixed))), maxPageSize)
 	maxBytes := max(slabSize, minBytes)
 	for {
-		f, l := fs.openBatch(n, pol)
+		f, l := wb.openBatch(n, pol)
 		n.mu.Lock()
-		pieces, res := l.collectLocked(&fs.pages, max(min(maxBytes, usableSpace(f.blobs)), minBytes))
+		pieces, res := l.collectLocked(&wb.pages, max(min(maxBytes, usableSpace(f.blobs)), minBytes))
 		size := n.in.Size
 		idle := n.data == nil || n.data.unflushedBytes < streamThreshold/2
 		n.mu.Unlock()
-		accepted, err := fs.addPieces(f, l, pieces, func(p *flushPiece) bool {
+		accepted, err := wb.addPieces(f, l, pieces, func(p *flushPiece) bool {
 			return res == collectedSome || !all && p.end() >= size
 		}, all && len(l.pieces) == len(pieces) && res == collectedAll)
 		if err != nil {
-			fs.abortBatch(n, f, err)
+			wb.abortBatch(n, f, err)
 			return err
 		}
 		switch {
-		case res == needsNewBatch, f.bytes >= fs.o.SegmentBytes:
-			if err := fs.startBatch(n, f); err != nil {
+		case res == needsNewBatch, f.bytes >= wb.o.SegmentBytes:
+			if err := wb.startBatch(n, f); err != nil {
 				return err
 			}
 		case res == collectedAll && all:
 			return nil
-		case f.blobs.Size() > fs.o.SegmentBytes/2 && usableSpace(f.blobs) < minBytes: // more would begin another segment, of a few bytes
-			if err := fs.startBatch(n, f); err != nil {
+		case f.blobs.Size() > wb.o.SegmentBytes/2 && usableSpace(f.blobs) < minBytes: // more would begin another segment, of a few bytes
+			if err := wb.startBatch(n, f); err != nil {
 				return err
 			}
 		case !all && (idle || accepted == 0):
@@ -129,13 +129,13 @@ func (fs *writeback) fillBatches(n *node, all bool) error {
 func usableSpace(b BlobBatch) int64 { return b.RemainingBytes() * 15 / 16 }
 
 // openBatch returns the batch that accepts n's data, creating it if needed.
-func (fs *writeback) openBatch(n *node, pol *effectivePolicy) (*flushBatch, *inodeFlush) {
+func (wb *writeback) openBatch(n *node, pol *effectivePolicy) (*flushBatch, *inodeFlush) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if f := n.openBatch; f != nil {
 		return f, f.inodes[0]
 	}
-	f := fs.newFlushBatch(pol)
+	f := wb.newFlushBatch(pol)
 	f.prev = n.lastBatch
 	l := f.addInodeLocked(n)
 	n.openBatch = f
@@ -145,31 +145,31 @@ func (fs *writeback) openBatch(n *node, pol *effectivePolicy) (*flushBatch, *ino
 // addPieces passes pieces to the blob batch. If mayHoldBack is true for the last piece, the chunker may reject an
 // incomplete final chunk, which becomes dirty again. complete means that the flush has no other pieces, so a small file
 // may be stored inline.
-func (fs *writeback) addPieces(f *flushBatch, l *inodeFlush, pieces []flushPiece, mayHoldBack func(*flushPiece) bool, complete bool) (accepted int64, err error) {
+func (wb *writeback) addPieces(f *flushBatch, l *inodeFlush, pieces []flushPiece, mayHoldBack func(*flushPiece) bool, complete bool) (accepted int64, err error) {
 	for i := range pieces {
 		p := &pieces[i]
-		if complete && len(pieces) == 1 && fs.canInline(l, p) {
-			err = f.blobs.AddInline(fs.ctx, l.n.ino, p.data)
+		if complete && len(pieces) == 1 && wb.canInline(l, p) {
+			err = f.blobs.AddInline(wb.ctx, l.n.ino, p.data)
 			f.bytes += int64(len(p.data))
 			return accepted + int64(len(p.data)), err
 		}
 		last := i == len(pieces)-1
-		n, err := f.blobs.Add(fs.ctx, l.n.ino, p.off, p.data, last && mayHoldBack(p))
+		n, err := f.blobs.Add(wb.ctx, l.n.ino, p.off, p.data, last && mayHoldBack(p))
 		if err != nil {
 			return accepted, err
 		}
 		accepted += int64(n)
 		f.bytes += int64(n)
 		if n < len(p.data) {
-			l.redirtyTail(&fs.pages, n)
+			l.redirtyTail(&wb.pages, n)
 		}
 	}
 	return accepted, nil
 }
 
 // canInline reports whether p is the whole content of a small file.
-func (fs *writeback) canInline(l *inodeFlush, p *flushPiece) bool {
-	if p.off != 0 || len(p.data) > fs.o.MaxInlineBytes {
+func (wb *writeback) canInline(l *inodeFlush, p *flushPiece) bool {
+	if p.off != 0 || len(p.data) > wb.o.MaxInlineBytes {
 		return false
 	}
 	l.n.mu.RLock()
@@ -178,7 +178,7 @@ func (fs *writeback) canInline(l *inodeFlush, p *flushPiece) bool {
 }
 
 // sealBatch closes a batch to more data and fixes its attributes. REQUIRES node.flushMu of its files.
-func (fs *writeback) sealBatch(f *flushBatch) {
+func (wb *writeback) sealBatch(f *flushBatch) {
 	for _, l := range f.inodes {
 		l.n.mu.Lock()
 		l.sealLocked()
@@ -191,23 +191,23 @@ func (fs *writeback) sealBatch(f *flushBatch) {
 
 // startBatch seals a full batch and runs it in the background. It first waits until at most one other batch of n is
 // running, so that one can be written while a slow drive syncs the other.
-func (fs *writeback) startBatch(n *node, f *flushBatch) error {
+func (wb *writeback) startBatch(n *node, f *flushBatch) error {
 	if b := n.prevBatch; b != nil {
 		<-b.done
 		if b.err != nil {
-			fs.abortBatch(n, f, b.err)
+			wb.abortBatch(n, f, b.err)
 			return f.err
 		}
 	}
-	fs.sealBatch(f)
+	wb.sealBatch(f)
 	n.prevBatch, n.lastBatch = n.lastBatch, f
-	fs.tasks.Go(func() { f.run(blob.Segment) })
+	wb.tasks.Go(func() { f.run(blob.Segment) })
 	return nil
 }
 
 // abortBatch fails a batch that has not started. Its data becomes dirty again.
-func (fs *writeback) abortBatch(n *node, f *flushBatch, err error) {
-	fs.sealBatch(f)
+func (wb *writeback) abortBatch(n *node, f *flushBatch, err error) {
+	wb.sealBatch(f)
 	f.blobs.Abort()
 	if f.prev != nil {
 		<-f.prev.done
@@ -217,45 +217,45 @@ func (fs *writeback) abortBatch(n *node, f *flushBatch, err error) {
 }
 
 // flushNode stores all data and attributes of n that are dirty or staged at the call. It does not sync the metadata log.
-func (fs *writeback) flushNode(n *node) error {
+func (wb *writeback) flushNode(n *node) error {
 	n.flushMu.Lock()
 	defer n.flushMu.Unlock()
-	return fs.flushNodeLocked(n)
+	return wb.flushNodeLocked(n)
 }
 
 // flushNodeLocked is flushNode. REQUIRES n.flushMu.
-func (fs *writeback) flushNodeLocked(n *node) error {
+func (wb *writeback) flushNodeLocked(n *node) error {
 	last := n.lastStagedSeq() // read first, so that flushDirty stores all that precedes this write
 	if last == 0 {
-		return fs.flushDirty(n)
+		return wb.flushDirty(n)
 	}
 	size := n.attr().Size
-	if err := fs.flushDirty(n); err != nil {
+	if err := wb.flushDirty(n); err != nil {
 		return err
 	}
-	if err := fs.flushStaged(n, last); err != nil || n.storedSize() >= size {
+	if err := wb.flushStaged(n, last); err != nil || n.storedSize() >= size {
 		return err
 	}
-	return fs.flushDirty(n) // newer dirty data kept the size from being stored
+	return wb.flushDirty(n) // newer dirty data kept the size from being stored
 }
 
 // flushDirty stores n's dirty data, but not its staged writes. REQUIRES n.flushMu.
-func (fs *writeback) flushDirty(n *node) error {
-	if !fs.needsFlush(n) || n.onlyStaged() {
-		fs.abortIfDeleted(n)
-		return fs.awaitBatches(n)
+func (wb *writeback) flushDirty(n *node) error {
+	if !wb.needsFlush(n) || n.onlyStaged() {
+		wb.abortIfDeleted(n)
+		return wb.awaitBatches(n)
 	}
-	if err := fs.fillBatches(n, true); err != nil {
+	if err := wb.fillBatches(n, true); err != nil {
 		return err
 	}
 	f := n.openBatch
 	if f == nil { // the inode has gone
-		return fs.awaitBatches(n)
+		return wb.awaitBatches(n)
 	}
-	fs.sealBatch(f)
+	wb.sealBatch(f)
 	if f.isEmpty() {
-		fs.dropEmptyBatch(f)
-		return fs.awaitBatches(n)
+		wb.dropEmptyBatch(f)
+		return wb.awaitBatches(n)
 	}
 	n.prevBatch, n.lastBatch = nil, nil
 	f.run(blob.Auto)
@@ -263,16 +263,16 @@ func (fs *writeback) flushDirty(n *node) error {
 }
 
 // abortIfDeleted frees the open batch of a deleted inode. REQUIRES n.flushMu.
-func (fs *writeback) abortIfDeleted(n *node) {
+func (wb *writeback) abortIfDeleted(n *node) {
 	n.mu.RLock()
 	f, gone := n.openBatch, n.gone
 	n.mu.RUnlock()
 	if f != nil && gone {
-		fs.abortBatch(n, f, errGone(n.ino))
+		wb.abortBatch(n, f, errGone(n.ino))
 	}
 }
 
-func (fs *writeback) dropEmptyBatch(f *flushBatch) {
+func (wb *writeback) dropEmptyBatch(f *flushBatch) {
 	f.blobs.Abort()
 	for _, l := range f.inodes {
 		l.n.mu.Lock()
@@ -283,7 +283,7 @@ func (fs *writeback) dropEmptyBatch(f *flushBatch) {
 }
 
 // awaitBatches waits for n's background batches and returns their error.
-func (fs *writeback) awaitBatches(n *node) error {
+func (wb *writeback) awaitBatches(n *node) error {
 	f := n.lastBatch
 	if f == nil {
 		return nil
@@ -316,7 +316,7 @@ func (n *node) isSmallLocked() bool {
 	return len(n.flushes) == 0 && len(n.staged) == 0 && (n.data == nil || n.data.unflushedBytes <= maxSmallFileBytes)
 }
 
-func (fs *writeback) needsFlush(n *node) bool {
+func (wb *writeback) needsFlush(n *node) bool {
 	n.mu.RLock()
 	defer n.mu.RUnlock()
 	if n.gone {
@@ -327,8 +327,8 @@ func (fs *writeback) needsFlush(n *node) bool {
 
 // flushGroup flushes files taken from the queue: small ones in shared batches, then those with staged writes, then
 // large ones singly. It never waits for a node.flushMu while holding another.
-func (fs *writeback) flushGroup(group []*node) {
-	g := smallFileBatcher{wb: fs, maxBytes: maxSharedBatchBytes, onError: fs.retryEach}
+func (wb *writeback) flushGroup(group []*node) {
+	g := smallFileBatcher{wb: wb, maxBytes: maxSharedBatchBytes, onError: wb.retryEach}
 	var big, withStaged []*node
 	for _, n := range group {
 		n.mu.Lock()
@@ -346,14 +346,14 @@ func (fs *writeback) flushGroup(group []*node) {
 		}
 	}
 	g.flush()
-	fs.flushStagedFiles(withStaged)
+	wb.flushStagedFiles(withStaged)
 	for _, n := range big {
-		if fs.flushLargeFile(n) {
-			fs.postponeFlush(n)
+		if wb.flushLargeFile(n) {
+			wb.postponeFlush(n)
 		}
 	}
 	for _, n := range group {
-		fs.requeue(n)
+		wb.requeue(n)
 	}
 }
 
@@ -366,24 +366,24 @@ func unpinAll(nodes []*node) {
 // flushLargeFile flushes a large file. If the file is still being written, its last bytes stay dirty to complete a
 // chunk, unless a writer (maybe its own) is waiting for memory and no running batch will free any. It reports whether
 // nothing more can be done until the next write.
-func (fs *writeback) flushLargeFile(n *node) (postpone bool) {
+func (wb *writeback) flushLargeFile(n *node) (postpone bool) {
 	n.flushMu.Lock()
 	defer n.flushMu.Unlock()
 	n.mu.RLock()
-	busy := !n.gone && len(n.staged) == 0 && fs.now().Sub(n.lastWrite) < fs.o.FlushAge/5
+	busy := !n.gone && len(n.staged) == 0 && wb.now().Sub(n.lastWrite) < wb.o.FlushAge/5
 	n.mu.RUnlock()
-	if !busy || fs.o.Budget.hasWaiters() && !isRunning(n.lastBatch) {
-		_ = fs.flushNodeLocked(n)
+	if !busy || wb.o.Budget.hasWaiters() && !isRunning(n.lastBatch) {
+		_ = wb.flushNodeLocked(n)
 		return false
 	}
-	if fs.fillBatches(n, false) != nil {
+	if wb.fillBatches(n, false) != nil {
 		return false
 	}
-	if f := n.openBatch; f != nil && fs.now().Sub(f.started) >= fs.o.FlushAge {
-		_ = fs.startBatch(n, f)
+	if f := n.openBatch; f != nil && wb.now().Sub(f.started) >= wb.o.FlushAge {
+		_ = wb.startBatch(n, f)
 		return false
 	}
-	if fs.o.Budget.hasWaiters() && n.lastBatch != nil {
+	if wb.o.Budget.hasWaiters() && n.lastBatch != nil {
 		<-n.lastBatch.done // the running batch frees memory for the waiting writer
 		return false
 	}
@@ -391,24 +391,24 @@ func (fs *writeback) flushLargeFile(n *node) (postpone bool) {
 }
 
 // postponeFlush queues n for the next tick.
-func (fs *writeback) postponeFlush(n *node) {
+func (wb *writeback) postponeFlush(n *node) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if !n.gone && n.dirtyLocked() {
-		fs.queue.postponeLocked(n, fs.now())
+		wb.queue.postponeLocked(n, wb.now())
 	}
 }
 
 // requeue queues n if it is dirty. The caller holds no node.flushMu.
-func (fs *writeback) requeue(n *node) {
+func (wb *writeback) requeue(n *node) {
 	n.mu.Lock()
 	abandoned := n.gone && n.openBatch != nil
 	if !n.gone && !n.queued && n.dirtyLocked() {
-		fs.queue.pushLocked(n, fs.now())
+		wb.queue.pushLocked(n, wb.now())
 	}
 	n.mu.Unlock()
 	if abandoned {
-		_ = fs.flushNode(n) // only frees the open batch
+		_ = wb.flushNode(n) // only frees the open batch
 	}
 }
 
@@ -426,8 +426,8 @@ type smallFileBatcher struct {
 }
 
 // addQueued adds a file from the queue, unless another goroutine is flushing it.
-func (g *smallFileBatcher) addQueued(n *node) {
-	fs := g.wb
+func (b *smallFileBatcher) addQueued(n *node) {
+	fs := b.wb
 	if !n.flushMu.TryLock() {
 		return
 	}
@@ -446,11 +446,11 @@ func (g *smallFileBatcher) addQueued(n *node) {
 		n.flushMu.Unlock()
 		return
 	}
-	g.addLocked(n, pol)
+	b.addLocked(n, pol)
 }
 
 // addForSync adds n if it is dirty. It returns false if the caller must flush n separately.
-func (g *smallFileBatcher) addForSync(n *node) bool {
+func (b *smallFileBatcher) addForSync(n *node) bool {
 	if !n.flushMu.TryLock() {
 		return false
 	}
@@ -466,124 +466,124 @@ func (g *smallFileBatcher) addForSync(n *node) bool {
 		n.flushMu.Unlock()
 		return true
 	}
-	pol, err := g.wb.inherited.policyOf(g.wb.ctx, n)
+	pol, err := b.wb.inherited.policyOf(b.wb.ctx, n)
 	if err != nil {
 		n.flushMu.Unlock()
 		return false
 	}
-	g.addLocked(n, pol)
+	b.addLocked(n, pol)
 	return true
 }
 
 // addLocked adds n's dirty data. REQUIRES n.flushMu, which finishBatch unlocks.
-func (g *smallFileBatcher) addLocked(n *node, pol *effectivePolicy) {
-	fs := g.wb
-	if g.batch != nil && (g.batch.policy.key != pol.key || g.batch.bytes+n.dirtyBytes() > g.maxBytes) {
-		g.flush()
+func (b *smallFileBatcher) addLocked(n *node, pol *effectivePolicy) {
+	fs := b.wb
+	if b.batch != nil && (b.batch.policy.key != pol.key || b.batch.bytes+n.dirtyBytes() > b.maxBytes) {
+		b.flush()
 	}
-	if g.batch == nil {
-		g.batch = fs.newFlushBatch(pol)
+	if b.batch == nil {
+		b.batch = fs.newFlushBatch(pol)
 	}
 	n.mu.Lock()
-	l := g.batch.addInodeLocked(n)
+	l := b.batch.addInodeLocked(n)
 	pieces, res := l.collectLocked(&fs.pages, slabSize)
 	n.mu.Unlock()
-	g.locked = append(g.locked, n)
-	if _, err := fs.addPieces(g.batch, l, pieces, func(*flushPiece) bool { return false }, res == collectedAll); err != nil {
-		g.abort(err)
+	b.locked = append(b.locked, n)
+	if _, err := fs.addPieces(b.batch, l, pieces, func(*flushPiece) bool { return false }, res == collectedAll); err != nil {
+		b.abort(err)
 	}
 }
 
-func (g *smallFileBatcher) flush() {
-	f := g.batch
+func (b *smallFileBatcher) flush() {
+	f := b.batch
 	if f == nil {
 		return
 	}
-	g.seal()
+	b.seal()
 	f.run(blob.Auto)
-	g.finishBatch()
+	b.finishBatch()
 }
 
 // abort fails a batch that could not be filled.
-func (g *smallFileBatcher) abort(err error) {
-	f := g.batch
-	g.seal()
+func (b *smallFileBatcher) abort(err error) {
+	f := b.batch
+	b.seal()
 	f.blobs.Abort()
 	f.complete(0, err)
-	g.finishBatch()
+	b.finishBatch()
 }
 
-func (g *smallFileBatcher) seal() {
-	g.wb.sealBatch(g.batch)
-	g.batch.callerHandlesErr = g.alwaysOnError || len(g.batch.inodes) > 1
+func (b *smallFileBatcher) seal() {
+	b.wb.sealBatch(b.batch)
+	b.batch.callerHandlesErr = b.alwaysOnError || len(b.batch.inodes) > 1
 }
 
 // finishBatch unlocks the files of a completed batch and handles its error.
-func (g *smallFileBatcher) finishBatch() {
-	f := g.batch
-	for _, n := range g.locked {
+func (b *smallFileBatcher) finishBatch() {
+	f := b.batch
+	for _, n := range b.locked {
 		n.flushMu.Unlock()
 	}
-	g.batch, g.locked = nil, nil
+	b.batch, b.locked = nil, nil
 	if f.err != nil && f.callerHandlesErr {
-		g.onError(f)
+		b.onError(f)
 	}
 }
 
 // retryEach handles the failure of a shared batch. One file may have caused it, so each is retried alone, unless the
 // error concerns the whole store.
-func (fs *writeback) retryEach(f *flushBatch) {
+func (wb *writeback) retryEach(f *flushBatch) {
 	for _, l := range f.inodes {
 		switch fsapi.KindOf(f.err) {
 		case fsapi.IO, fsapi.NoSpace, fsapi.Closed, fsapi.Interrupted, fsapi.Fenced:
-			_ = fs.recordError(l.n, f.err)
+			_ = wb.recordError(l.n, f.err)
 		default:
-			_ = fs.flushNode(l.n)
+			_ = wb.flushNode(l.n)
 		}
 	}
 }
 
 // completeFlush frees the flushed data on success, and marks it dirty again on failure.
-func (fs *writeback) completeFlush(l *inodeFlush, seq kv.Seq, err error) {
+func (wb *writeback) completeFlush(l *inodeFlush, seq kv.Seq, err error) {
 	n := l.n
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	l.detachLocked()
 	for i := range l.pieces {
-		fs.pages.put(l.pieces[i].pg)
+		wb.pages.put(l.pieces[i].pg)
 	}
 	n.completeStagedLocked(l, err == nil)
 	switch {
 	case err != nil && !n.gone:
 		l.redirtyLocked()
 		if !l.batch.callerHandlesErr {
-			fs.recordErrorLocked(n, err)
+			wb.recordErrorLocked(n, err)
 		}
 	case l.committed == nil: // the inode has gone
-		fs.discardLocked(n)
+		wb.discardLocked(n)
 	default:
-		fs.applyCommitLocked(l, seq)
+		wb.applyCommitLocked(l, seq)
 	}
 	l.pieces, l.blocks = nil, nil
 }
 
-// detachLocked removes l from its node. REQUIRES n.mu.
-func (l *inodeFlush) detachLocked() {
-	if l.n.openBatch == l.batch {
-		l.n.openBatch = nil
+// detachLocked removes f from its node. REQUIRES n.mu.
+func (f *inodeFlush) detachLocked() {
+	if f.n.openBatch == f.batch {
+		f.n.openBatch = nil
 	}
-	l.n.flushes = slices.DeleteFunc(l.n.flushes, func(x *inodeFlush) bool { return x == l })
+	f.n.flushes = slices.DeleteFunc(f.n.flushes, func(x *inodeFlush) bool { return x == f })
 }
 
 // applyCommitLocked updates the cached inode after a successful flush. REQUIRES n.mu.
-func (fs *writeback) applyCommitLocked(l *inodeFlush, seq kv.Seq) {
+func (wb *writeback) applyCommitLocked(l *inodeFlush, seq kv.Seq) {
 	n := l.n
-	l.dropStoredBlocksLocked(&fs.pages)
+	l.dropStoredBlocksLocked(&wb.pages)
 	n.mergeCommittedLocked(l.committed, seq, false)
 	n.extents.clear()
 	n.flushErr = n.flushErr.resetBackoff()
 	if n.dirtyAttrs&attrChange != 0 && len(n.flushes) == 0 && !n.hasDirtyDataLocked() {
-		fs.queue.pushLocked(n, fs.now()) // an attribute such as the mode changed during the flush
+		wb.queue.pushLocked(n, wb.now()) // an attribute such as the mode changed during the flush
 	}
 	if n.data != nil && n.data.isEmpty() && len(n.flushes) == 0 {
 		n.data = nil
@@ -591,39 +591,39 @@ func (fs *writeback) applyCommitLocked(l *inodeFlush, seq kv.Seq) {
 }
 
 // dropStoredBlocksLocked frees the blocks that were not rewritten during the flush. REQUIRES n.mu.
-func (l *inodeFlush) dropStoredBlocksLocked(ps *pagePool) {
-	for _, b := range l.blocks {
-		if b.flush != l || b.dropped {
+func (f *inodeFlush) dropStoredBlocksLocked(ps *pagePool) {
+	for _, b := range f.blocks {
+		if b.flush != f || b.dropped {
 			continue
 		}
 		b.flush, b.pinnedTo = nil, 0
 		if !b.dirty {
-			l.n.data.dropBlock(ps, b)
+			f.n.data.dropBlock(ps, b)
 		}
 	}
 }
 
 // resetBackoff clears the retry delay but keeps the error, which a handle may still have to report.
-func (f *writebackError) resetBackoff() *writebackError {
-	if f != nil {
-		f.retryAt, f.backoff = time.Time{}, 0
+func (e *writebackError) resetBackoff() *writebackError {
+	if e != nil {
+		e.retryAt, e.backoff = time.Time{}, 0
 	}
-	return f
+	return e
 }
 
 // redirtyLocked marks the data and attributes of a failed flush dirty again. REQUIRES n.mu.
-func (l *inodeFlush) redirtyLocked() {
-	n, d := l.n, l.n.data
-	n.dirtyAttrs |= l.attrMask
-	if l.modifiesFile() {
+func (f *inodeFlush) redirtyLocked() {
+	n, d := f.n, f.n.data
+	n.dirtyAttrs |= f.attrMask
+	if f.modifiesFile() {
 		n.dirtyAttrs |= attrChange
 	}
 	if d == nil {
 		return
 	}
-	d.truncateAt = min(d.truncateAt, l.truncateAt)
-	for _, b := range l.blocks {
-		if b.flush != l || b.dropped {
+	d.truncateAt = min(d.truncateAt, f.truncateAt)
+	for _, b := range f.blocks {
+		if b.flush != f || b.dropped {
 			continue
 		}
 		b.flush, b.pinnedTo = nil, 0
@@ -638,18 +638,18 @@ func (l *inodeFlush) redirtyLocked() {
 
 // recordError records a write-back error for n's handles to report, and returns it. For a deleted inode it discards the
 // dirty data and returns nil.
-func (fs *writeback) recordError(n *node, err error) error {
+func (wb *writeback) recordError(n *node, err error) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if fsapi.KindOf(err) == fsapi.Stale {
-		fs.discardLocked(n)
+		wb.discardLocked(n)
 		return nil
 	}
-	fs.recordErrorLocked(n, err)
+	wb.recordErrorLocked(n, err)
 	return err
 }
 
-func (fs *writeback) recordErrorLocked(n *node, err error) {
+func (wb *writeback) recordErrorLocked(n *node, err error) {
 	f := n.flushErr
 	if f == nil {
 		f = &writebackError{}
@@ -658,22 +658,22 @@ func (fs *writeback) recordErrorLocked(n *node, err error) {
 	f.seq++
 	f.err = err
 	f.backoff = min(max(2*f.backoff, minBackoff), maxBackoff)
-	f.retryAt = fs.now().Add(f.backoff)
-	fs.budget.recordFailure(err)
+	f.retryAt = wb.now().Add(f.backoff)
+	wb.budget.recordFailure(err)
 	switch {
 	case errors.Is(err, fsapi.Lost): // nothing is left to retry
 	case !errors.Is(err, fsapi.Fenced):
-		fs.o.Log.Warn("write-back failed; the data stays in memory and will be retried", "ino", n.ino, "retry", f.backoff, "err", err)
-	case fs.fencedLogged.CompareAndSwap(false, true):
-		fs.o.Log.Error("write-back has stopped: data that is not yet stored will be lost when this process exits", "err", err)
+		wb.o.Log.Warn("write-back failed; the data stays in memory and will be retried", "ino", n.ino, "retry", f.backoff, "err", err)
+	case wb.fencedLogged.CompareAndSwap(false, true):
+		wb.o.Log.Error("write-back has stopped: data that is not yet stored will be lost when this process exits", "err", err)
 	}
 	if !n.queued {
-		fs.queue.pushLocked(n, fs.now())
+		wb.queue.pushLocked(n, wb.now())
 	}
 }
 
 // discardLocked drops all dirty and staged data of a deleted inode. REQUIRES n.mu.
-func (fs *writeback) discardLocked(n *node) {
+func (wb *writeback) discardLocked(n *node) {
 	n.dirtyAttrs = 0
 	n.truncateStagedLocked(0)
 	d := n.data
@@ -681,34 +681,34 @@ func (fs *writeback) discardLocked(n *node) {
 		return
 	}
 	for _, b := range d.blocks {
-		d.dropBlock(&fs.pages, b)
+		d.dropBlock(&wb.pages, b)
 	}
 	d.truncateAt, d.toFlush = noTruncate, nil
 }
 
 // flushVolume stores everything that is dirty at the call, including files that other goroutines have dequeued but not
 // yet stored.
-func (fs *writeback) flushVolume() error {
-	w, busy := fs.queue.takeAll()
-	err := fs.flushInParallel(w.group)
-	fs.queue.finish(w)
+func (wb *writeback) flushVolume() error {
+	w, busy := wb.queue.takeAll()
+	err := wb.flushInParallel(w.group)
+	wb.queue.finish(w)
 	unpinAll(w.group)
 	for _, n := range busy {
-		err = cmp.Or(err, fs.flushUnlessReplayed(n))
+		err = cmp.Or(err, wb.flushUnlessReplayed(n))
 	}
 	unpinAll(busy)
 	return err
 }
 
 // flushInParallel flushes dequeued files completely, and returns the first error.
-func (fs *writeback) flushInParallel(all []*node) (first error) {
+func (wb *writeback) flushInParallel(all []*node) (first error) {
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	next := make(chan []*node)
-	for range min(fs.o.Flushers, len(all)/maxFlushGroup+1) {
+	for range min(wb.o.Flushers, len(all)/maxFlushGroup+1) {
 		wg.Go(func() {
 			for group := range next {
-				err := fs.flushGroupFully(group)
+				err := wb.flushGroupFully(group)
 				mu.Lock()
 				first = cmp.Or(first, err)
 				mu.Unlock()
@@ -724,18 +724,18 @@ func (fs *writeback) flushInParallel(all []*node) (first error) {
 }
 
 // flushGroupFully is flushGroup without skipping or postponing files. It returns the first error.
-func (fs *writeback) flushGroupFully(group []*node) (first error) {
-	fs.flushGroup(group)
+func (wb *writeback) flushGroupFully(group []*node) (first error) {
+	wb.flushGroup(group)
 	for _, n := range group {
-		first = cmp.Or(first, fs.flushUnlessReplayed(n))
+		first = cmp.Or(first, wb.flushUnlessReplayed(n))
 	}
 	return first
 }
 
 // flushUnlessReplayed is flushNode, but during shutdown it ignores staged writes that clients will replay to the next server.
-func (fs *writeback) flushUnlessReplayed(n *node) error {
-	err := fs.flushNode(n)
-	if errors.Is(err, vfs.ErrServerStopping) || errors.Is(err, vfs.ErrSessionEnding) && fs.closed.Load() {
+func (wb *writeback) flushUnlessReplayed(n *node) error {
+	err := wb.flushNode(n)
+	if errors.Is(err, vfs.ErrServerStopping) || errors.Is(err, vfs.ErrSessionEnding) && wb.closed.Load() {
 		return nil
 	}
 	return err

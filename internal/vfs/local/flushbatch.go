@@ -57,10 +57,10 @@ type flushPiece struct {
 
 func (p *flushPiece) end() int64 { return p.off + int64(len(p.data)) + p.stagedLen }
 
-func (fs *writeback) newFlushBatch(pol *effectivePolicy) *flushBatch {
+func (wb *writeback) newFlushBatch(pol *effectivePolicy) *flushBatch {
 	return &flushBatch{
-		wb: fs, policy: pol, started: fs.now(), done: make(chan struct{}),
-		blobs: fs.o.Blob.NewBatch(fs.ctx, fs.vol, pol.class),
+		wb: wb, policy: pol, started: wb.now(), done: make(chan struct{}),
+		blobs: wb.o.Blob.NewBatch(wb.ctx, wb.vol, pol.class),
 	}
 }
 
@@ -81,26 +81,26 @@ const (
 	needsNewBatch                      // the rest overwrites or truncates data of this batch
 )
 
-// collectLocked turns up to maxBytes of dirty data into pieces, appends them to l and returns them. REQUIRES n.flushMu, n.mu.
-func (l *inodeFlush) collectLocked(ps *pagePool, maxBytes int64) (pieces []flushPiece, res collectResult) {
-	d := l.n.data
+// collectLocked turns up to maxBytes of dirty data into pieces, appends them to f and returns them. REQUIRES n.flushMu, n.mu.
+func (f *inodeFlush) collectLocked(ps *pagePool, maxBytes int64) (pieces []flushPiece, res collectResult) {
+	d := f.n.data
 	if d == nil {
-		l.coveredSize = l.n.sizeBeforeStaged()
+		f.coveredSize = f.n.sizeBeforeStaged()
 		return nil, collectedAll
 	}
-	l.coveredSize = 0
+	f.coveredSize = 0
 	if d.truncateAt != noTruncate {
-		if len(l.pieces) > 0 {
+		if len(f.pieces) > 0 {
 			return nil, needsNewBatch
 		}
-		l.truncateAt, d.truncateAt = min(l.truncateAt, d.truncateAt), noTruncate
+		f.truncateAt, d.truncateAt = min(f.truncateAt, d.truncateAt), noTruncate
 	}
 	blocks := d.takeDirtyBlocks()
 	s := pieceBuilder{ps: ps, maxBytes: maxBytes}
 	i := 0
 	for ; i < len(blocks); i++ {
 		b := blocks[i]
-		if b.flush == l && b.flushedTo == 0 {
+		if b.flush == f && b.flushedTo == 0 {
 			res = needsNewBatch
 			break
 		}
@@ -113,12 +113,12 @@ func (l *inodeFlush) collectLocked(ps *pagePool, maxBytes int64) (pieces []flush
 	s.finishPiece()
 	for _, b := range blocks[:i] {
 		d.unflushedBytes -= b.unflushedBytes()
-		b.dirty, b.flush = false, l
+		b.dirty, b.flush = false, f
 	}
-	l.blocks = append(l.blocks, blocks[:i]...)
-	l.pieces = append(l.pieces, s.out...)
+	f.blocks = append(f.blocks, blocks[:i]...)
+	f.pieces = append(f.pieces, s.out...)
 	if res == collectedAll {
-		l.coveredSize = l.n.sizeBeforeStaged()
+		f.coveredSize = f.n.sizeBeforeStaged()
 	}
 	return s.out, res
 }
@@ -142,19 +142,19 @@ type blockSpan struct {
 	lo, hi int32
 }
 
-func (p *blockSpan) off() int64 { return p.b.idx<<blockShift + int64(p.lo) }
+func (s *blockSpan) off() int64 { return s.b.idx<<blockShift + int64(s.lo) }
 
-func (p *blockSpan) len() int32 { return p.hi - p.lo }
+func (s *blockSpan) len() int32 { return s.hi - s.lo }
 
-// followsInMemory reports whether p begins in memory where q ends.
-func (p *blockSpan) followsInMemory(q *blockSpan) bool {
-	return p.b.pg == q.b.pg && p.b.pageOffset(p.lo) == q.b.pageOffset(q.hi)
+// followsInMemory reports whether s begins in memory where q ends.
+func (s *blockSpan) followsInMemory(q *blockSpan) bool {
+	return s.b.pg == q.b.pg && s.b.pageOffset(s.lo) == q.b.pageOffset(q.hi)
 }
 
 // addBlock adds all unflushed bytes of b, or none. It returns false if they exceed the limit, or would force a long
 // contiguous run to be copied.
-func (s *pieceBuilder) addBlock(b *dirtyBlock) bool {
-	if n := b.unflushedBytes(); s.outBytes+s.runBytes > 0 && s.outBytes+s.runBytes+n > s.maxBytes {
+func (pb *pieceBuilder) addBlock(b *dirtyBlock) bool {
+	if n := b.unflushedBytes(); pb.outBytes+pb.runBytes > 0 && pb.outBytes+pb.runBytes+n > pb.maxBytes {
 		return false
 	}
 	begun := false
@@ -163,40 +163,40 @@ func (s *pieceBuilder) addBlock(b *dirtyBlock) bool {
 		if p.lo >= p.hi {
 			continue
 		}
-		adjoins := len(s.run) > 0 && s.run[0].off()+s.runBytes == p.off()
-		contiguous := adjoins && p.followsInMemory(&s.run[len(s.run)-1])
-		if adjoins && !contiguous && !begun && s.tailBytes >= s.maxBytes/2 {
+		adjoins := len(pb.run) > 0 && pb.run[0].off()+pb.runBytes == p.off()
+		contiguous := adjoins && p.followsInMemory(&pb.run[len(pb.run)-1])
+		if adjoins && !contiguous && !begun && pb.tailBytes >= pb.maxBytes/2 {
 			return false
 		}
 		if !adjoins {
-			s.finishPiece()
+			pb.finishPiece()
 		}
 		if !contiguous {
-			s.tailStart, s.tailBytes = len(s.run), 0
+			pb.tailStart, pb.tailBytes = len(pb.run), 0
 		}
-		s.run = append(s.run, p)
-		s.runBytes += int64(p.len())
-		s.tailBytes += int64(p.len())
+		pb.run = append(pb.run, p)
+		pb.runBytes += int64(p.len())
+		pb.tailBytes += int64(p.len())
 		begun = true
 	}
 	return true
 }
 
-func (s *pieceBuilder) finishPiece() {
-	if len(s.run) == 0 {
+func (pb *pieceBuilder) finishPiece() {
+	if len(pb.run) == 0 {
 		return
 	}
-	pg, at := s.makeContiguous()
-	s.out = append(s.out, flushPiece{off: s.run[0].off(), pg: pg, data: pg.mem[at : int64(at)+s.runBytes : int64(at)+s.runBytes]})
-	s.outBytes += s.runBytes
-	s.run, s.runBytes, s.tailStart, s.tailBytes = s.run[:0], 0, 0, 0
+	pg, at := pb.makeContiguous()
+	pb.out = append(pb.out, flushPiece{off: pb.run[0].off(), pg: pg, data: pg.mem[at : int64(at)+pb.runBytes : int64(at)+pb.runBytes]})
+	pb.outBytes += pb.runBytes
+	pb.run, pb.runBytes, pb.tailStart, pb.tailBytes = pb.run[:0], 0, 0, 0
 }
 
 // makeContiguous returns a new reference to a page that holds the whole run, and the run's offset in it.
-func (s *pieceBuilder) makeContiguous() (pg *page, at int32) {
-	last := &s.run[s.tailStart]
+func (pb *pieceBuilder) makeContiguous() (pg *page, at int32) {
+	last := &pb.run[pb.tailStart]
 	pg, at = last.b.pg, last.b.pageOffset(last.lo)
-	before := int32(s.runBytes - s.tailBytes)
+	before := int32(pb.runBytes - pb.tailBytes)
 	switch {
 	case before == 0:
 		pg.refs++
@@ -204,13 +204,13 @@ func (s *pieceBuilder) makeContiguous() (pg *page, at int32) {
 		pg.refs++
 		pg.head -= before
 		at -= before
-		s.copyToSlab(s.run[:s.tailStart], pg, at)
+		pb.copyToSlab(pb.run[:pb.tailStart], pg, at)
 	default:
-		pg, at = s.ps.get(int(s.runBytes)), 0
-		s.copyToSlab(s.run, pg, at)
+		pg, at = pb.ps.get(int(pb.runBytes)), 0
+		pb.copyToSlab(pb.run, pg, at)
 		return pg, at
 	}
-	for _, p := range s.run[s.tailStart:] {
+	for _, p := range pb.run[pb.tailStart:] {
 		p.b.pinnedTo = p.hi
 	}
 	return pg, at
@@ -218,13 +218,13 @@ func (s *pieceBuilder) makeContiguous() (pg *page, at int32) {
 
 // copyToSlab copies spans into a slab. A block that is copied entirely switches to the slab, so that its bytes are not
 // in memory twice.
-func (s *pieceBuilder) copyToSlab(parts []blockSpan, slab *page, at int32) {
+func (pb *pieceBuilder) copyToSlab(parts []blockSpan, slab *page, at int32) {
 	for _, p := range parts {
 		n := p.len()
 		copy(slab.mem[at:at+n], p.b.bytes(p.lo, p.hi))
-		s.ps.copied.Add(int64(n))
+		pb.ps.copied.Add(int64(n))
 		if len(p.b.spans) == 1 && p.lo == p.b.spans[0].lo {
-			s.ps.put(p.b.pg)
+			pb.ps.put(p.b.pg)
 			slab.refs++
 			p.b.pg, p.b.off, p.b.base, p.b.capacity, p.b.pinnedTo = slab, at, p.lo, n, p.hi
 		}
@@ -233,16 +233,16 @@ func (s *pieceBuilder) copyToSlab(parts []blockSpan, slab *page, at int32) {
 }
 
 // redirtyTail cuts the last piece to the n bytes that the blob batch accepted, and marks the rest dirty again.
-func (l *inodeFlush) redirtyTail(ps *pagePool, n int) {
-	nd := l.n
+func (f *inodeFlush) redirtyTail(ps *pagePool, n int) {
+	nd := f.n
 	nd.mu.Lock()
 	defer nd.mu.Unlock()
-	l.coveredSize = 0
-	last := &l.pieces[len(l.pieces)-1]
+	f.coveredSize = 0
+	last := &f.pieces[len(f.pieces)-1]
 	from := last.off + int64(n)
-	kept := len(l.blocks)
+	kept := len(f.blocks)
 	for kept > 0 {
-		b := l.blocks[kept-1]
+		b := f.blocks[kept-1]
 		start := b.idx << blockShift
 		if start+blockSize <= from || start >= last.end() {
 			break
@@ -260,12 +260,12 @@ func (l *inodeFlush) redirtyTail(ps *pagePool, n int) {
 		b.flush = nil
 		kept--
 	}
-	clear(l.blocks[kept:])
-	l.blocks = l.blocks[:kept]
+	clear(f.blocks[kept:])
+	f.blocks = f.blocks[:kept]
 	last.data = last.data[:n]
 	if n == 0 {
 		ps.put(last.pg)
-		l.pieces = l.pieces[:len(l.pieces)-1]
+		f.pieces = f.pieces[:len(f.pieces)-1]
 	}
 }
 
@@ -277,40 +277,40 @@ func (b *dirtyBlock) firstByte() int32 {
 }
 
 // sealLocked fixes the attributes that this flush stores. REQUIRES n.mu.
-func (l *inodeFlush) sealLocked() {
-	n := l.n
-	l.attrMask, l.attr, l.door, l.lastAppend = n.dirtyAttrs, n.in.Attr, n.lastWriteDoor, n.lastAppendInLocked(l.pieces)
+func (f *inodeFlush) sealLocked() {
+	n := f.n
+	f.attrMask, f.attr, f.door, f.lastAppend = n.dirtyAttrs, n.in.Attr, n.lastWriteDoor, n.lastAppendInLocked(f.pieces)
 	n.dirtyAttrs = 0
-	if l.truncateAt != noTruncate {
-		l.attrMask |= attrSize // the truncation lowers the stored size
+	if f.truncateAt != noTruncate {
+		f.attrMask |= attrSize // the truncation lowers the stored size
 	}
 	if !n.hasDirtyDataLocked() {
 		return
 	}
-	l.attrMask &^= attrChange              // the change counter is stored with the last of the data (N2 in counter.go)
+	f.attrMask &^= attrChange              // the change counter is stored with the last of the data (N2 in counter.go)
 	n.dirtyAttrs |= attrChange | attrMtime // and so does the content version
-	if l.attrMask&attrSize == 0 {
+	if f.attrMask&attrSize == 0 {
 		return
 	}
-	size := max(l.sizeBefore(), l.coveredSize) // a truncate may have made the file larger than its data, and fsync must store that size
-	for _, p := range l.pieces {
+	size := max(f.sizeBefore(), f.coveredSize) // a truncate may have made the file larger than its data, and fsync must store that size
+	for _, p := range f.pieces {
 		size = max(size, p.end())
 	}
 	// Some data is not in this flush. Store no size that covers it, or a crash would leave zeros in its place. If the
 	// file was truncated after the batch was filled, the new size must wait for the flush that deletes the extents.
 	// Otherwise, after a crash, extending the file would expose them.
-	if size < l.attr.Size || n.data != nil && n.data.truncateAt != noTruncate && size != l.attr.Size {
-		l.attr.Size = size
+	if size < f.attr.Size || n.data != nil && n.data.truncateAt != noTruncate && size != f.attr.Size {
+		f.attr.Size = size
 		n.dirtyAttrs |= attrSize
 	}
 }
 
-// sizeBefore returns the stored size after all earlier flushes and l's own truncation.
-func (l *inodeFlush) sizeBefore() int64 {
-	size := l.n.committedSize
-	for _, p := range l.n.flushes {
+// sizeBefore returns the stored size after all earlier flushes and f's own truncation.
+func (f *inodeFlush) sizeBefore() int64 {
+	size := f.n.committedSize
+	for _, p := range f.n.flushes {
 		size = min(size, p.truncateAt)
-		if p == l {
+		if p == f {
 			break
 		}
 		if p.attrMask&attrSize != 0 {
@@ -390,9 +390,9 @@ func (f *flushBatch) storeWithoutDedup(mode blob.Mode) (*fsapi.StoredData, error
 const truncateExtentsPerTx = 4096
 
 // commit records the extents and attributes of all inodes in one transaction. It skips deleted inodes.
-func (fs *writeback) commit(inodes []*inodeFlush, stored *fsapi.StoredData) (kv.Seq, error) {
+func (wb *writeback) commit(inodes []*inodeFlush, stored *fsapi.StoredData) (kv.Seq, error) {
 	for _, l := range inodes {
-		if err := fs.truncateInSteps(l); err != nil {
+		if err := wb.truncateInSteps(l); err != nil {
 			return 0, err
 		}
 	}
@@ -400,16 +400,16 @@ func (fs *writeback) commit(inodes []*inodeFlush, stored *fsapi.StoredData) (kv.
 	for _, e := range stored.Extents {
 		byIno[e.Ino] = append(byIno[e.Ino], e.Extent)
 	}
-	fs.gate.RLock()
-	defer fs.gate.RUnlock()
-	return fs.updateEvenIfFrozen(func(tx *meta.Tx) error {
+	wb.gate.RLock()
+	defer wb.gate.RUnlock()
+	return wb.updateEvenIfFrozen(func(tx *meta.Tx) error {
 		tx.SkipQuotas()
 		if err := tx.RecordStored(stored); err != nil {
 			return err
 		}
 		for _, l := range inodes {
 			l.committed = nil
-			err := fs.commitInode(tx, l, byIno[l.n.ino])
+			err := wb.commitInode(tx, l, byIno[l.n.ino])
 			if err != nil && fsapi.KindOf(err) != fsapi.Stale {
 				return err
 			}
@@ -420,12 +420,12 @@ func (fs *writeback) commit(inodes []*inodeFlush, stored *fsapi.StoredData) (kv.
 
 // truncateInSteps deletes all but the last few truncated extents in separate transactions, so that no transaction grows
 // with the file.
-func (fs *writeback) truncateInSteps(l *inodeFlush) error {
+func (wb *writeback) truncateInSteps(l *inodeFlush) error {
 	if l.truncateAt == noTruncate || l.n.storedSize()-l.truncateAt <= truncateExtentsPerTx*minPageSize {
 		return nil
 	}
 	for at := int64(math.MaxInt64); at > l.truncateAt; {
-		err := fs.updateSharedEvenIfFrozen(func(tx *meta.Tx) error {
+		err := wb.updateSharedEvenIfFrozen(func(tx *meta.Tx) error {
 			in, err := tx.Inode(l.n.ino)
 			if err != nil {
 				return err
@@ -452,7 +452,7 @@ func (fs *writeback) truncateInSteps(l *inodeFlush) error {
 	return nil
 }
 
-func (fs *writeback) commitInode(tx *meta.Tx, l *inodeFlush, exts []fsapi.Extent) error {
+func (wb *writeback) commitInode(tx *meta.Tx, l *inodeFlush, exts []fsapi.Extent) error {
 	in, err := l.n.loadStored(tx)
 	if err != nil {
 		return err
@@ -496,21 +496,21 @@ func (fs *writeback) commitInode(tx *meta.Tx, l *inodeFlush, exts []fsapi.Extent
 		}
 	}
 	if len(ranges) > 0 || l.truncateAt != noTruncate {
-		fs.logChange(tx, l.changeEvent(ranges))
+		wb.logChange(tx, l.changeEvent(ranges))
 	}
 	l.committed = in
 	return nil
 }
 
 // modifiesFile reports whether the flush stores more than an access time.
-func (l *inodeFlush) modifiesFile() bool {
-	return l.attrMask&^attrAtime != 0 || len(l.pieces) > 0 || l.truncateAt != noTruncate
+func (f *inodeFlush) modifiesFile() bool {
+	return f.attrMask&^attrAtime != 0 || len(f.pieces) > 0 || f.truncateAt != noTruncate
 }
 
 // ranges returns the ranges of the pieces, sorted and merged.
-func (l *inodeFlush) ranges() []byteRange {
-	rs := make([]byteRange, 0, len(l.pieces))
-	for _, p := range l.pieces {
+func (f *inodeFlush) ranges() []byteRange {
+	rs := make([]byteRange, 0, len(f.pieces))
+	for _, p := range f.pieces {
 		rs = append(rs, byteRange{p.off, p.end()})
 	}
 	slices.SortFunc(rs, func(a, b byteRange) int { return cmp.Compare(a.off, b.off) })
@@ -521,14 +521,14 @@ func (l *inodeFlush) ranges() []byteRange {
 	return out
 }
 
-func (l *inodeFlush) changeEvent(ranges []byteRange) fsapi.Change {
-	c := fsapi.Change{Kind: fsapi.ChangeContent, Ino: l.n.ino, Type: fsapi.TypeRegular, Door: l.door, Len: -1}
+func (f *inodeFlush) changeEvent(ranges []byteRange) fsapi.Change {
+	c := fsapi.Change{Kind: fsapi.ChangeContent, Ino: f.n.ino, Type: fsapi.TypeRegular, Door: f.door, Len: -1}
 	if len(ranges) == 0 {
-		c.Off = l.truncateAt
+		c.Off = f.truncateAt
 		return c
 	}
-	c.Off = min(ranges[0].off, l.truncateAt)
-	if l.truncateAt == noTruncate {
+	c.Off = min(ranges[0].off, f.truncateAt)
+	if f.truncateAt == noTruncate {
 		c.Len = ranges[len(ranges)-1].end - c.Off
 	}
 	return c

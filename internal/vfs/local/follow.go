@@ -15,17 +15,17 @@ import (
 // Refresh after each new metadata batch, or by a read that finds a newer inode first. A read never mixes two versions
 // of a file: it uses only extents that match the cached inode.
 
-func (fs *volume) errReadOnly() error {
-	if fs.o.ReadOnlyErr != nil {
-		return fs.o.ReadOnlyErr
+func (v *volume) errReadOnly() error {
+	if v.o.ReadOnlyErr != nil {
+		return v.o.ReadOnlyErr
 	}
-	if reason := fs.frozenErr.Load(); reason != nil && fs.frozen.Load() {
+	if reason := v.frozenErr.Load(); reason != nil && v.frozen.Load() {
 		return *reason
 	}
-	if fs.frozen.Load() {
+	if v.frozen.Load() {
 		return fsapi.Errorf(fsapi.ReadOnly, "this volume is read-only here: another site has the one that can be changed ('strake replica list' shows it)")
 	}
-	return fsapi.Errorf(fsapi.ReadOnly, "volume %d is open read-only here", fs.vol)
+	return fsapi.Errorf(fsapi.ReadOnly, "volume %d is open read-only here", v.vol)
 }
 
 // errInodeChanged reports that the stored inode differs from the cached one.
@@ -98,8 +98,8 @@ func (fs *FS) RefreshAll(ctx context.Context) error {
 }
 
 // invalidateEntry removes a name from its directory's cache and returns its inode number, or 0.
-func (fs *namespace) invalidateEntry(name meta.Name) fsapi.Ino {
-	d := fs.nodes.pinCached(name.Dir)
+func (ns *namespace) invalidateEntry(name meta.Name) fsapi.Ino {
+	d := ns.nodes.pinCached(name.Dir)
 	if d == nil {
 		return 0
 	}
@@ -107,16 +107,16 @@ func (fs *namespace) invalidateEntry(name meta.Name) fsapi.Ino {
 	d.ns.Lock()
 	defer d.ns.Unlock()
 	ino, _ := d.cachedEntry(name.Name)
-	fs.uncacheEntry(d, name.Name)
+	ns.uncacheEntry(d, name.Name)
 	return ino
 }
 
 // invalidateAllEntries empties a directory's entry cache. REQUIRES n.ns, exclusively.
-func (fs *namespace) invalidateAllEntries(n *node) {
+func (ns *namespace) invalidateAllEntries(n *node) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.entries = nil
-	fs.cachedEntries.Add(-int64(n.entryCount.Swap(0)))
+	ns.cachedEntries.Add(-int64(n.entryCount.Swap(0)))
 }
 
 // reloadInode rereads a cached inode. It marks the node as deleted if the inode no longer exists, or is an orphan that
@@ -154,7 +154,7 @@ func (fs *FS) reloadInode(ctx context.Context, ino fsapi.Ino) error {
 }
 
 // checkUnchanged returns errInodeChanged if the stored inode differs from the cached one, and fsapi.Stale if it was deleted.
-func (fs *volume) checkUnchanged(tx *meta.Tx, n *node) error {
+func (v *volume) checkUnchanged(tx *meta.Tx, n *node) error {
 	in, err := tx.Inode(n.ino)
 	if err != nil {
 		return err
@@ -174,9 +174,9 @@ func (n *node) hasChangeCounter(counter uint64) bool {
 }
 
 // catchUp loads the other machine's latest metadata. Readers call it when data that they looked up has vanished.
-func (fs *volume) catchUp(ctx context.Context) error {
-	if fs.o.CatchUp == nil {
+func (v *volume) catchUp(ctx context.Context) error {
+	if v.o.CatchUp == nil {
 		return nil
 	}
-	return fs.o.CatchUp(ctx)
+	return v.o.CatchUp(ctx)
 }

@@ -12,7 +12,7 @@ import (
 // state while the next one arrives.
 
 // readOnly reports whether the volume refuses changes.
-func (fs *volume) readOnly() bool { return fs.o.ReadOnly || fs.frozen.Load() }
+func (v *volume) readOnly() bool { return v.o.ReadOnly || v.frozen.Load() }
 
 // Freeze makes further changes fail with fsapi.ReadOnly, and returns when all earlier ones are durable. Open files stay
 // open. After an error the volume is not frozen.
@@ -61,7 +61,7 @@ func (fs *FS) SetFrozenError(reason error) {
 }
 
 // Migrating reports whether the volume is frozen because it is moving to another store.
-func (fs *volume) Migrating() bool { return fs.frozen.Load() && fs.frozenErr.Load() != nil }
+func (v *volume) Migrating() bool { return v.frozen.Load() && v.frozenErr.Load() != nil }
 
 // Frozen reports whether the volume is frozen.
 func (fs *FS) Frozen() bool { return fs.frozen.Load() }

@@ -30,9 +30,9 @@ func (en *clientEntry) mayReclaimLocked() bool {
 	return en.grace != nil && en.grace.reservation != nil && !en.grace.expired
 }
 
-// beginGraceLocked starts or restarts a client's grace period. REQUIRES hs.mu.
-func (hs *NFSClients) beginGraceLocked(en *clientEntry) {
-	fs := hs.fs
+// beginGraceLocked starts or restarts a client's grace period. REQUIRES nc.mu.
+func (nc *NFSClients) beginGraceLocked(en *clientEntry) {
+	fs := nc.fs
 	if en.grace != nil && en.grace.expired || fs.locks.closed {
 		return
 	}
@@ -43,119 +43,119 @@ func (hs *NFSClients) beginGraceLocked(en *clientEntry) {
 	if en.Phase != phaseLate {
 		g.reservation = fs.locks.reserveLocked(nil)
 	}
-	hs.endGraceLocked(en)
+	nc.endGraceLocked(en)
 	en.grace = g
 	d := en.Grace
 	if fs.reclaiming.Load() {
 		d += maxSessionRecovery
 	} else if g.reservation != nil && en.DisconnectedAt.IsZero() {
-		fs.tasks.Go(func() { hs.storeLostTime(en, g) })
+		fs.tasks.Go(func() { nc.storeLostTime(en, g) })
 	}
 	due := fs.o.Clock.After(d)
-	fs.tasks.Go(func() { hs.runGraceTimer(en, g, due) })
+	fs.tasks.Go(func() { nc.runGraceTimer(en, g, due) })
 }
 
 // storeLostTime stores when g began, so that the next server too knows which delegations are outdated.
-func (hs *NFSClients) storeLostTime(en *clientEntry, g *gracePeriod) {
-	defer hs.clientMu.Lock(clientKey(en.Client))()
-	hs.mu.Lock()
+func (nc *NFSClients) storeLostTime(en *clientEntry, g *gracePeriod) {
+	defer nc.clientMu.Lock(clientKey(en.Client))()
+	nc.mu.Lock()
 	r, current := en.clientRecord, en.grace == g
 	r.DisconnectedAt = en.lostAt
-	hs.mu.Unlock()
-	if !current || hs.storeRecords(&r, nil) != nil { // expireGrace fails too if this persists, and that is logged
+	nc.mu.Unlock()
+	if !current || nc.storeRecords(&r, nil) != nil { // expireGrace fails too if this persists, and that is logged
 		return
 	}
-	hs.mu.Lock()
-	defer hs.mu.Unlock()
+	nc.mu.Lock()
+	defer nc.mu.Unlock()
 	en.DisconnectedAt = r.DisconnectedAt
 }
 
-// endGraceLocked ends a record's grace period, if it has one. REQUIRES hs.mu.
-func (hs *NFSClients) endGraceLocked(en *clientEntry) {
+// endGraceLocked ends a record's grace period, if it has one. REQUIRES nc.mu.
+func (nc *NFSClients) endGraceLocked(en *clientEntry) {
 	if g := en.grace; g != nil {
 		en.grace = nil
-		hs.fs.locks.unreserveLocked(g.reservation)
+		nc.fs.locks.unreserveLocked(g.reservation)
 		close(g.ended)
 	}
 }
 
 // restartGracePeriods restarts all running grace periods, once clients can be served.
-func (hs *NFSClients) restartGracePeriods() {
-	hs.mu.Lock()
-	defer hs.mu.Unlock()
-	for _, list := range hs.clients {
+func (nc *NFSClients) restartGracePeriods() {
+	nc.mu.Lock()
+	defer nc.mu.Unlock()
+	for _, list := range nc.clients {
 		for _, en := range list {
 			if en.grace != nil {
-				hs.beginGraceLocked(en)
+				nc.beginGraceLocked(en)
 			}
 		}
 	}
 }
 
 // runGraceTimer ends g when it is due.
-func (hs *NFSClients) runGraceTimer(en *clientEntry, g *gracePeriod, due <-chan time.Time) {
+func (nc *NFSClients) runGraceTimer(en *clientEntry, g *gracePeriod, due <-chan time.Time) {
 	for first := true; ; first = false {
 		select {
 		case <-due:
 		case <-g.ended:
 			return
-		case <-hs.fs.stop:
+		case <-nc.fs.stop:
 			return
 		}
-		err := hs.expireGrace(en, g)
+		err := nc.expireGrace(en, g)
 		if err == nil {
 			return
 		}
 		if first {
-			hs.fs.o.Log.Warn("cannot store the end of an NFSv4 client's grace period: no new locks are granted until that succeeds", "volume", hs.fs.vol, "err", err)
+			nc.fs.o.Log.Warn("cannot store the end of an NFSv4 client's grace period: no new locks are granted until that succeeds", "volume", nc.fs.vol, "err", err)
 		}
-		due = hs.fs.o.Clock.After(graceExpiryRetry)
+		due = nc.fs.o.Clock.After(graceExpiryRetry)
 	}
 }
 
 // expireGrace durably revokes a client's right to reclaim, and then lets others take locks.
-func (hs *NFSClients) expireGrace(en *clientEntry, g *gracePeriod) error {
-	defer hs.clientMu.Lock(clientKey(en.Client))()
-	hs.mu.Lock()
+func (nc *NFSClients) expireGrace(en *clientEntry, g *gracePeriod) error {
+	defer nc.clientMu.Lock(clientKey(en.Client))()
+	nc.mu.Lock()
 	current, reconnected, name := en.grace == g, en.live != nil, en.Name
 	g.expired = true
-	hs.mu.Unlock()
+	nc.mu.Unlock()
 	if !current {
 		return nil
 	}
 	if !reconnected {
-		hs.fs.o.Log.Info("an NFSv4 client did not come back in its grace period", "volume", hs.fs.vol, "client", name)
-		return hs.deleteRecords(en)
+		nc.fs.o.Log.Info("an NFSv4 client did not come back in its grace period", "volume", nc.fs.vol, "client", name)
+		return nc.deleteRecords(en)
 	}
-	return hs.finishReclaim(en, phaseLate)
+	return nc.finishReclaim(en, phaseLate)
 }
 
-// finishReclaim stores phase p and ends the client's grace period. REQUIRES the client's key in hs.clientMu.
-func (hs *NFSClients) finishReclaim(en *clientEntry, p reclaimPhase) error {
+// finishReclaim stores phase p and ends the client's grace period. REQUIRES the client's key in nc.clientMu.
+func (nc *NFSClients) finishReclaim(en *clientEntry, p reclaimPhase) error {
 	if r := en.clientRecord; r.Phase != p || !r.DisconnectedAt.IsZero() {
 		r.Phase, r.DisconnectedAt = p, time.Time{}
-		if err := hs.storeRecords(&r, nil); err != nil {
+		if err := nc.storeRecords(&r, nil); err != nil {
 			return err
 		}
 	}
-	hs.mu.Lock()
-	defer hs.mu.Unlock()
+	nc.mu.Lock()
+	defer nc.mu.Unlock()
 	en.Phase, en.DisconnectedAt = p, time.Time{}
 	if en.grace != nil {
 		en.grace.expired = false
 	}
 	if en.live == nil { // abandoned meanwhile
-		hs.beginGraceLocked(en)
+		nc.beginGraceLocked(en)
 		return nil
 	}
-	hs.endGraceLocked(en)
+	nc.endGraceLocked(en)
 	return nil
 }
 
 // reclaimTooLateLocked reports whether a client's reclaim of a lock on n must be refused. A resumed session needs no
-// grace period, nor does a client that held the lock locally under a delegation. REQUIRES hs.mu.
-func (hs *NFSClients) reclaimTooLateLocked(client fsapi.ClientID, n *node) (late bool) {
-	for _, en := range hs.clients[client] {
+// grace period, nor does a client that held the lock locally under a delegation. REQUIRES nc.mu.
+func (nc *NFSClients) reclaimTooLateLocked(client fsapi.ClientID, n *node) (late bool) {
+	for _, en := range nc.clients[client] {
 		if h := en.live; h != nil {
 			if h.resumed || en.mayReclaimLocked() || h.hasDelegation(n) {
 				return false

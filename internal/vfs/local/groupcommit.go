@@ -104,8 +104,8 @@ func (gc *groupCommit) end(group *syncGroup, now time.Time) {
 // syncInGroup makes n durable in a group commit. done is false if the caller must sync n separately: n is large or
 // already being flushed, the shared batch failed, or the leader was cancelled. The caller holds no lock, because the
 // leader locks all files of the group.
-func (fs *writeback) syncInGroup(ctx context.Context, n *node) (done bool, err error) {
-	group, leads := fs.groupCommit.join(n, fs.now())
+func (wb *writeback) syncInGroup(ctx context.Context, n *node) (done bool, err error) {
+	group, leads := wb.groupCommit.join(n, wb.now())
 	if !leads {
 		select {
 		case <-group.done:
@@ -115,13 +115,13 @@ func (fs *writeback) syncInGroup(ctx context.Context, n *node) (done bool, err e
 			return true, fsapi.Wrap(fsapi.KindOf(ctx.Err()), ctx.Err(), "wait for a group commit")
 		}
 	}
-	group.awaitCallers(fs.o.Clock)
-	fs.groupCommit.begin(group, fs.now())
+	group.awaitCallers(wb.o.Clock)
+	wb.groupCommit.begin(group, wb.now())
 	defer func() {
 		close(group.done)
-		fs.groupCommit.end(group, fs.now())
+		wb.groupCommit.end(group, wb.now())
 	}()
-	fs.commitGroup(ctx, group)
+	wb.commitGroup(ctx, group)
 	return group.result(n)
 }
 
@@ -138,13 +138,13 @@ const maxGroupCommitBytes = 256 << 10
 
 // needsRemoteFlush reports whether n, in a cluster, has writes staged on another machine or too much dirty data for the
 // journal. Its flush crosses the network and would delay its group, whose batches run sequentially.
-func (fs *writeback) needsRemoteFlush(n *node) bool {
-	return fs.o.StoreStaged != nil && (n.lastStagedSeq() != 0 || n.dirtyBytes() > 2*maxGroupCommitBytes)
+func (wb *writeback) needsRemoteFlush(n *node) bool {
+	return wb.o.StoreStaged != nil && (n.lastStagedSeq() != 0 || n.dirtyBytes() > 2*maxGroupCommitBytes)
 }
 
 // commitGroup flushes the group's files and syncs the log. If the log is in an unreachable bucket, it blocks until ctx ends.
-func (fs *writeback) commitGroup(ctx context.Context, group *syncGroup) {
-	g := smallFileBatcher{wb: fs, maxBytes: maxGroupCommitBytes, alwaysOnError: true, onError: func(f *flushBatch) {
+func (wb *writeback) commitGroup(ctx context.Context, group *syncGroup) {
+	g := smallFileBatcher{wb: wb, maxBytes: maxGroupCommitBytes, alwaysOnError: true, onError: func(f *flushBatch) {
 		for _, l := range f.inodes {
 			group.skipped = append(group.skipped, l.n)
 		}
@@ -158,7 +158,7 @@ func (fs *writeback) commitGroup(ctx context.Context, group *syncGroup) {
 	if len(group.skipped) == len(group.nodes) {
 		return
 	}
-	if group.err = fs.o.Meta.Sync(ctx); group.err != nil && ctx.Err() != nil {
+	if group.err = wb.o.Meta.Sync(ctx); group.err != nil && ctx.Err() != nil {
 		group.skipped, group.err = group.nodes, nil // the leader's cancellation must not fail the others
 	}
 }

@@ -56,56 +56,56 @@ const (
 const anyIno fsapi.Ino = 0
 
 // add leases a range, unless no lease is allowed now.
-func (t *dirLeases) add(r leasedRange) bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.suspended > 0 || len(t.ranges) >= maxLeasedRanges {
+func (l *dirLeases) add(r leasedRange) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.suspended > 0 || len(l.ranges) >= maxLeasedRanges {
 		return false
 	}
-	t.ranges = slices.Insert(t.ranges, t.searchLocked(r.first), r)
-	t.count.Add(1)
+	l.ranges = slices.Insert(l.ranges, l.searchLocked(r.first), r)
+	l.count.Add(1)
 	return true
 }
 
-// searchLocked returns the index of the first range that ends above ino. REQUIRES t.mu.
-func (t *dirLeases) searchLocked(ino fsapi.Ino) int {
-	at, _ := slices.BinarySearchFunc(t.ranges, ino+1, func(r leasedRange, end fsapi.Ino) int { return cmp.Compare(r.end, end) })
+// searchLocked returns the index of the first range that ends above ino. REQUIRES l.mu.
+func (l *dirLeases) searchLocked(ino fsapi.Ino) int {
+	at, _ := slices.BinarySearchFunc(l.ranges, ino+1, func(r leasedRange, end fsapi.Ino) int { return cmp.Compare(r.end, end) })
 	return at
 }
 
-// holderLocked returns the holder of the lease on ino, or nil. REQUIRES t.mu.
-func (t *dirLeases) holderLocked(ino fsapi.Ino) *vfs.LeaseHolder {
-	if at := t.searchLocked(ino); at < len(t.ranges) && t.ranges[at].first <= ino {
-		return t.ranges[at].holder
+// holderLocked returns the holder of the lease on ino, or nil. REQUIRES l.mu.
+func (l *dirLeases) holderLocked(ino fsapi.Ino) *vfs.LeaseHolder {
+	if at := l.searchLocked(ino); at < len(l.ranges) && l.ranges[at].first <= ino {
+		return l.ranges[at].holder
 	}
 	return nil
 }
 
-func (t *dirLeases) holder(ino fsapi.Ino) *vfs.LeaseHolder {
-	if t.count.Load() == 0 {
+func (l *dirLeases) holder(ino fsapi.Ino) *vfs.LeaseHolder {
+	if l.count.Load() == 0 {
 		return nil
 	}
-	t.mu.RLock()
-	defer t.mu.RUnlock()
-	return t.holderLocked(ino)
+	l.mu.RLock()
+	defer l.mu.RUnlock()
+	return l.holderLocked(ino)
 }
 
 // leasedToOther reports whether ino is leased to a session other than the caller's.
-func (t *dirLeases) leasedToOther(ctx context.Context, ino fsapi.Ino) bool {
-	h := t.holder(ino)
+func (l *dirLeases) leasedToOther(ctx context.Context, ino fsapi.Ino) bool {
+	h := l.holder(ino)
 	return h != nil && h != vfs.LeaseHolderOf(ctx)
 }
 
-// endedSince reports whether a lease on ino may have ended since t.endSeq was read. If so, what the caller has read
+// endedSince reports whether a lease on ino may have ended since l.endSeq was read. If so, what the caller has read
 // since then may be stale. Call leasedToOther first.
-func (t *dirLeases) endedSince(endSeq uint64, ino fsapi.Ino) bool {
-	if t.endSeq.Load() == endSeq {
+func (l *dirLeases) endedSince(endSeq uint64, ino fsapi.Ino) bool {
+	if l.endSeq.Load() == endSeq {
 		return false
 	}
-	t.mu.RLock()
-	defer t.mu.RUnlock()
-	for n := endSeq + 1; n <= t.endSeq.Load(); n++ {
-		if r := t.recentlyEnded[n%uint64(len(t.recentlyEnded))]; n-endSeq > uint64(len(t.recentlyEnded)) || r.first <= ino && ino < r.end {
+	l.mu.RLock()
+	defer l.mu.RUnlock()
+	for n := endSeq + 1; n <= l.endSeq.Load(); n++ {
+		if r := l.recentlyEnded[n%uint64(len(l.recentlyEnded))]; n-endSeq > uint64(len(l.recentlyEnded)) || r.first <= ino && ino < r.end {
 			return true
 		}
 	}
@@ -113,12 +113,12 @@ func (t *dirLeases) endedSince(endSeq uint64, ino fsapi.Ino) bool {
 }
 
 // recall blocks until no other session has a lease on ino (L2).
-func (t *dirLeases) recall(ctx context.Context, ino fsapi.Ino) error {
-	if !t.leasedToOther(ctx, ino) {
+func (l *dirLeases) recall(ctx context.Context, ino fsapi.Ino) error {
+	if !l.leasedToOther(ctx, ino) {
 		return nil
 	}
-	return t.recallAndWait(ctx, func() []*vfs.LeaseHolder {
-		if h := t.holderLocked(ino); h != nil {
+	return l.recallAndWait(ctx, func() []*vfs.LeaseHolder {
+		if h := l.holderLocked(ino); h != nil {
 			return []*vfs.LeaseHolder{h}
 		}
 		return nil
@@ -126,17 +126,17 @@ func (t *dirLeases) recall(ctx context.Context, ino fsapi.Ino) error {
 }
 
 // recallAll blocks until all leases that existed at the call have ended, apart from that of except, which may be nil.
-func (t *dirLeases) recallAll(ctx context.Context, except *vfs.LeaseHolder) error {
-	if t.count.Load() == 0 {
+func (l *dirLeases) recallAll(ctx context.Context, except *vfs.LeaseHolder) error {
+	if l.count.Load() == 0 {
 		return nil
 	}
 	var below fsapi.Ino
-	return t.recallAndWait(ctx, func() (list []*vfs.LeaseHolder) {
-		if below == 0 && len(t.ranges) > 0 {
-			below = t.ranges[len(t.ranges)-1].end
+	return l.recallAndWait(ctx, func() (list []*vfs.LeaseHolder) {
+		if below == 0 && len(l.ranges) > 0 {
+			below = l.ranges[len(l.ranges)-1].end
 		}
 		seen := map[*vfs.LeaseHolder]bool{except: true}
-		for _, r := range t.ranges {
+		for _, r := range l.ranges {
 			if r.first < below && !seen[r.holder] {
 				seen[r.holder], list = true, append(list, r.holder)
 			}
@@ -145,13 +145,13 @@ func (t *dirLeases) recallAll(ctx context.Context, except *vfs.LeaseHolder) erro
 	})
 }
 
-// recallAndWait recalls leases until holders, which runs under t.mu, returns none.
-func (t *dirLeases) recallAndWait(ctx context.Context, holders func() []*vfs.LeaseHolder) error {
+// recallAndWait recalls leases until holders, which runs under l.mu, returns none.
+func (l *dirLeases) recallAndWait(ctx context.Context, holders func() []*vfs.LeaseHolder) error {
 	for {
-		t.mu.Lock()
+		l.mu.Lock()
 		list := holders()
-		ended := t.ended.Next()
-		t.mu.Unlock()
+		ended := l.ended.Next()
+		l.mu.Unlock()
 		if len(list) == 0 {
 			return nil
 		}
@@ -169,14 +169,14 @@ func (t *dirLeases) recallAndWait(ctx context.Context, holders func() []*vfs.Lea
 }
 
 // suspend is FS.SuspendLeases.
-func (t *dirLeases) suspend(ctx context.Context) (resume func(), err error) {
+func (l *dirLeases) suspend(ctx context.Context) (resume func(), err error) {
 	step := func(n int) {
-		t.mu.Lock()
-		defer t.mu.Unlock()
-		t.suspended += n
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.suspended += n
 	}
 	step(1)
-	if err := t.recallAll(ctx, nil); err != nil {
+	if err := l.recallAll(ctx, nil); err != nil {
 		step(-1)
 		return nil, err
 	}
@@ -189,7 +189,7 @@ type leaseError fsapi.Ino
 func (leaseError) Error() string { return "a directory lease must be recalled first" }
 
 // retryAfterRecall calls try, and after each leaseError recalls that lease and calls it again.
-func (t *dirLeases) retryAfterRecall(ctx context.Context, try func() error) error {
+func (l *dirLeases) retryAfterRecall(ctx context.Context, try func() error) error {
 	err := try()
 	if err == nil {
 		return nil
@@ -200,24 +200,24 @@ func (t *dirLeases) retryAfterRecall(ctx context.Context, try func() error) erro
 	}
 	resume := func() {}
 	if fsapi.Ino(leased) == anyIno {
-		resume, err = t.suspend(ctx)
+		resume, err = l.suspend(ctx)
 	} else {
-		err = t.recall(ctx, fsapi.Ino(leased))
+		err = l.recall(ctx, fsapi.Ino(leased))
 	}
 	if err != nil {
 		return err
 	}
 	defer resume()
-	return t.retryAfterRecall(ctx, try)
+	return l.retryAfterRecall(ctx, try)
 }
 
 // recallLeaseAndPin returns the pinned node of a client-supplied inode number, after recalling any lease on it. The caller
 // holds no lock.
-func (fs *namespace) recallLeaseAndPin(ctx context.Context, ino fsapi.Ino) (*node, error) {
-	if err := fs.leases.recall(ctx, ino); err != nil {
+func (ns *namespace) recallLeaseAndPin(ctx context.Context, ino fsapi.Ino) (*node, error) {
+	if err := ns.leases.recall(ctx, ino); err != nil {
 		return nil, err
 	}
-	return fs.pinNode(ctx, ino)
+	return ns.pinNode(ctx, ino)
 }
 
 // SuspendLeases recalls all directory leases, and grants none until resume is called, once. It waits at most until an
@@ -319,11 +319,11 @@ func hasNoLimits(tx *meta.Tx, dir fsapi.Ino) (bool, error) {
 
 // checkPresetIno verifies that a client-chosen inode number is unused, and is leased to the caller or was allocated before
 // this start. After a metadata restore, a client may present numbers that are not allocated yet.
-func (fs *volume) checkPresetIno(ctx context.Context, tx *meta.Tx, ino fsapi.Ino) error {
+func (v *volume) checkPresetIno(ctx context.Context, tx *meta.Tx, ino fsapi.Ino) error {
 	if ino == 0 {
 		return nil
 	}
-	if h := fs.leases.holder(ino); h == nil && uint64(ino) < fs.firstIno.Load() || h != nil && h == vfs.LeaseHolderOf(ctx) {
+	if h := v.leases.holder(ino); h == nil && uint64(ino) < v.firstIno.Load() || h != nil && h == vfs.LeaseHolderOf(ctx) {
 		if _, err := tx.Inode(ino); err != nil {
 			if fsapi.KindOf(err) == fsapi.Stale {
 				return nil

@@ -117,13 +117,13 @@ func (l *lingerQueue) closeExpired(expired func(until time.Time) bool) (next tim
 }
 
 // expireLingering closes the files that are due. The result fires when the next one is; nil: none is left.
-func (fs *reclaimer) expireLingering() <-chan time.Time {
-	now := fs.now()
-	next := fs.lingering.closeExpired(func(until time.Time) bool {
-		return !until.After(now) || until.Sub(now) > 2*fs.o.Linger // the clock was set back
+func (r *reclaimer) expireLingering() <-chan time.Time {
+	now := r.now()
+	next := r.lingering.closeExpired(func(until time.Time) bool {
+		return !until.After(now) || until.Sub(now) > 2*r.o.Linger // the clock was set back
 	})
 	if next.IsZero() {
 		return nil
 	}
-	return fs.o.Clock.After(next.Sub(now))
+	return r.o.Clock.After(next.Sub(now))
 }

@@ -99,21 +99,21 @@ func (fs *FS) Close(ctx context.Context) error {
 	return err
 }
 
-func (fs *volume) now() time.Time { return fs.o.Clock.Now() }
+func (v *volume) now() time.Time { return v.o.Clock.Now() }
 
-func (fs *volume) errClosed() error {
-	return fsapi.Errorf(fsapi.Closed, "volume %d is closed", fs.vol)
+func (v *volume) errClosed() error {
+	return fsapi.Errorf(fsapi.Closed, "volume %d is closed", v.vol)
 }
 
 // view runs fn in a read-only transaction on the live tree or, on a replica, on the served snapshot.
-func (fs *volume) view(ctx context.Context, fn func(tx *meta.Tx) error) error {
+func (v *volume) view(ctx context.Context, fn func(tx *meta.Tx) error) error {
 	for {
-		id := fs.servedSnapshot.Load()
+		id := v.servedSnapshot.Load()
 		if id == 0 {
-			return fs.o.Meta.View(ctx, fs.vol, fn)
+			return v.o.Meta.View(ctx, v.vol, fn)
 		}
-		err := fs.o.Meta.ViewAt(ctx, fs.vol, fsapi.SnapshotID(id), fn)
-		if err == nil || fs.servedSnapshot.Load() == id {
+		err := v.o.Meta.ViewAt(ctx, v.vol, fsapi.SnapshotID(id), fn)
+		if err == nil || v.servedSnapshot.Load() == id {
 			return err
 		}
 	}
@@ -121,55 +121,55 @@ func (fs *volume) view(ctx context.Context, fn func(tx *meta.Tx) error) error {
 
 // update runs fn in a read-write transaction and commits it. It takes no context, so that cancellation never leaves the
 // outcome unknown. REQUIRES gate.
-func (fs *volume) update(fn func(tx *meta.Tx) error) (kv.Seq, error) {
-	if fs.readOnly() {
-		return 0, fs.errReadOnly()
+func (v *volume) update(fn func(tx *meta.Tx) error) (kv.Seq, error) {
+	if v.readOnly() {
+		return 0, v.errReadOnly()
 	}
-	return fs.updateEvenIfFrozen(fn)
+	return v.updateEvenIfFrozen(fn)
 }
 
 // updateShared is update with the gate held shared.
-func (fs *volume) updateShared(fn func(tx *meta.Tx) error) (kv.Seq, error) {
-	fs.gate.RLock()
-	defer fs.gate.RUnlock()
-	return fs.update(fn)
+func (v *volume) updateShared(fn func(tx *meta.Tx) error) (kv.Seq, error) {
+	v.gate.RLock()
+	defer v.gate.RUnlock()
+	return v.update(fn)
 }
 
 // updateEvenIfFrozen is update for write-back, which must store data that was accepted before the volume was frozen.
-func (fs *volume) updateEvenIfFrozen(fn func(tx *meta.Tx) error) (kv.Seq, error) {
-	if fs.o.ReadOnly {
-		return 0, fs.errReadOnly()
+func (v *volume) updateEvenIfFrozen(fn func(tx *meta.Tx) error) (kv.Seq, error) {
+	if v.o.ReadOnly {
+		return 0, v.errReadOnly()
 	}
-	return fs.o.Meta.Update(fs.ctx, fs.vol, kv.UpdateOptions{}, fn)
+	return v.o.Meta.Update(v.ctx, v.vol, kv.UpdateOptions{}, fn)
 }
 
-func (fs *volume) updateSharedEvenIfFrozen(fn func(tx *meta.Tx) error) error {
-	fs.gate.RLock()
-	defer fs.gate.RUnlock()
-	_, err := fs.updateEvenIfFrozen(fn)
+func (v *volume) updateSharedEvenIfFrozen(fn func(tx *meta.Tx) error) error {
+	v.gate.RLock()
+	defer v.gate.RUnlock()
+	_, err := v.updateEvenIfFrozen(fn)
 	return err
 }
 
 // logChange adds a change to the transaction's entry in the change feed.
-func (fs *volume) logChange(tx *meta.Tx, c fsapi.Change) {
-	c.Volume = fs.vol
+func (v *volume) logChange(tx *meta.Tx, c fsapi.Change) {
+	c.Volume = v.vol
 	tx.Emit(c)
 }
 
 // pinNode returns the pinned node of a stored inode. It recalls no directory lease.
-func (fs *namespace) pinNode(ctx context.Context, ino fsapi.Ino) (*node, error) {
-	if fs.closed.Load() {
-		return nil, fs.errClosed()
+func (ns *namespace) pinNode(ctx context.Context, ino fsapi.Ino) (*node, error) {
+	if ns.closed.Load() {
+		return nil, ns.errClosed()
 	}
 	if ino >= fsapi.FirstVirtualIno {
 		return nil, errVirtual(ino)
 	}
-	return fs.nodes.pinOrLoad(ctx, ino)
+	return ns.nodes.pinOrLoad(ctx, ino)
 }
 
 // pinDir recalls any foreign lease on a directory and returns its pinned node. It returns fsapi.NotDir for other inodes.
-func (fs *namespace) pinDir(ctx context.Context, ino fsapi.Ino) (*node, error) {
-	n, err := fs.recallLeaseAndPin(ctx, ino)
+func (ns *namespace) pinDir(ctx context.Context, ino fsapi.Ino) (*node, error) {
+	n, err := ns.recallLeaseAndPin(ctx, ino)
 	if err != nil {
 		return nil, err
 	}
@@ -181,11 +181,11 @@ func (fs *namespace) pinDir(ctx context.Context, ino fsapi.Ino) (*node, error) {
 }
 
 // Watch implements vfs.FS.
-func (fs *volume) Watch(fn func(fsapi.Change)) (stop func()) { return fs.watchers.Add(fn) }
+func (v *volume) Watch(fn func(fsapi.Change)) (stop func()) { return v.watchers.Add(fn) }
 
 // notify calls the watchers. For a change of names or attributes the caller holds the node's ns, so that the changes of
 // one inode arrive in order.
-func (fs *volume) notify(c fsapi.Change) {
-	c.Volume = fs.vol
-	fs.watchers.Notify(c)
+func (v *volume) notify(c fsapi.Change) {
+	c.Volume = v.vol
+	v.watchers.Notify(c)
 }

@@ -88,55 +88,55 @@ func (n *node) cachedEntry(name string) (fsapi.Ino, bool) {
 }
 
 // cacheEntry adds a name to the entry cache of directory n. REQUIRES n.ns.
-func (fs *namespace) cacheEntry(n *node, name string, ino fsapi.Ino) {
+func (ns *namespace) cacheEntry(n *node, name string, ino fsapi.Ino) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.entries == nil || fs.cachedEntries.Load() > maxCachedEntries {
+	if n.entries == nil || ns.cachedEntries.Load() > maxCachedEntries {
 		n.entries, n.entriesCompleteAt = map[string]fsapi.Ino{}, 0
-		fs.cachedEntries.Add(-int64(n.entryCount.Swap(0)))
+		ns.cachedEntries.Add(-int64(n.entryCount.Swap(0)))
 	}
 	if _, ok := n.entries[name]; !ok {
-		fs.cachedEntries.Add(1)
+		ns.cachedEntries.Add(1)
 		n.entryCount.Add(1)
 	}
 	n.entries[name] = ino
 }
 
 // uncacheEntry removes a name from the entry cache of directory n. REQUIRES n.ns, exclusively.
-func (fs *namespace) uncacheEntry(n *node, name string) {
+func (ns *namespace) uncacheEntry(n *node, name string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if _, ok := n.entries[name]; ok {
 		delete(n.entries, name)
-		fs.cachedEntries.Add(-1)
+		ns.cachedEntries.Add(-1)
 		n.entryCount.Add(-1)
 	}
 }
 
 // pinChild returns the pinned node of an entry of d, or fsapi.NotExist.
-func (fs *namespace) pinChild(ctx context.Context, d *node, name string) (*node, error) {
+func (ns *namespace) pinChild(ctx context.Context, d *node, name string) (*node, error) {
 	d.ns.RLock()
 	defer d.ns.RUnlock()
 	if ino, ok := d.cachedEntry(name); ok {
-		return fs.pinNode(ctx, ino)
+		return ns.pinNode(ctx, ino)
 	}
 	if d.entriesComplete() {
 		return nil, meta.ErrMissing(d.ino, name)
 	}
-	evictions := fs.nodes.evictions.Load()
+	evictions := ns.nodes.evictions.Load()
 	var in *meta.Inode
-	err := fs.view(ctx, func(tx *meta.Tx) (err error) {
+	err := ns.view(ctx, func(tx *meta.Tx) (err error) {
 		in, err = tx.Lookup(d.ino, name)
 		return err
 	})
 	if err != nil {
 		return nil, err
 	}
-	fs.cacheEntry(d, name, in.Ino)
-	if n := fs.nodes.addLoaded(in, evictions); n != nil {
+	ns.cacheEntry(d, name, in.Ino)
+	if n := ns.nodes.addLoaded(in, evictions); n != nil {
 		return n, nil
 	}
-	return fs.pinNode(ctx, in.Ino)
+	return ns.pinNode(ctx, in.Ino)
 }
 
 // entriesComplete reports whether all entries of the directory are cached, so that a miss proves absence.

@@ -22,9 +22,9 @@ type clientHandle struct {
 	evicted <-chan struct{} // see evictLocked; nil: it was not called
 }
 
-// attachLocked creates the live handle of an entry. REQUIRES hs.mu.
-func (hs *NFSClients) attachLocked(en *clientEntry, e *vfs.Enrollment, resumed bool) *clientHandle {
-	h := &clientHandle{table: hs, entry: en, evict: e.Evict, resumed: resumed}
+// attachLocked creates the live handle of an entry. REQUIRES nc.mu.
+func (nc *NFSClients) attachLocked(en *clientEntry, e *vfs.Enrollment, resumed bool) *clientHandle {
+	h := &clientHandle{table: nc, entry: en, evict: e.Evict, resumed: resumed}
 	h.onConflict.Store(new(e.OnConflict))
 	h.owner.client, h.owner.recallTimeout, h.owner.onConflict, h.owner.evict = en.Client, en.Grace, h.notifyConflict, h.onRecallTimeout
 	h.owner.session = e.Session

@@ -20,11 +20,11 @@ type HeldClaim struct {
 	Recall func()
 }
 
-// forEach calls fn for every record, under hs.mu.
-func (hs *NFSClients) forEach(fn func(*clientEntry)) {
-	hs.mu.Lock()
-	defer hs.mu.Unlock()
-	for _, list := range hs.clients {
+// forEach calls fn for every record, under nc.mu.
+func (nc *NFSClients) forEach(fn func(*clientEntry)) {
+	nc.mu.Lock()
+	defer nc.mu.Unlock()
+	for _, list := range nc.clients {
 		for _, en := range list {
 			fn(en)
 		}
@@ -32,17 +32,17 @@ func (hs *NFSClients) forEach(fn func(*clientEntry)) {
 }
 
 // Claims lists all share reservations and delegations.
-func (hs *NFSClients) Claims() (list []HeldClaim) {
+func (nc *NFSClients) Claims() (list []HeldClaim) {
 	handles := map[*claimOwner]*clientHandle{}
-	hs.forEach(func(en *clientEntry) {
+	nc.forEach(func(en *clientEntry) {
 		if en.live != nil {
 			handles[&en.live.owner] = en.live
 		}
 	})
-	for _, c := range hs.fs.claims.list() {
+	for _, c := range nc.fs.claims.list() {
 		if h := handles[c.owner]; h != nil {
 			list = append(list, HeldClaim{Claim: c.Claim, Ino: c.ino, Host: h.entry.Host, ClientName: h.entry.Name, Recall: func() {
-				hs.fs.claims.lastDrain.Store(new(hs.fs.now()))
+				nc.fs.claims.lastDrain.Store(new(nc.fs.now()))
 				h.notifyConflict(c.ino)
 			}})
 		}
@@ -51,11 +51,11 @@ func (hs *NFSClients) Claims() (list []HeldClaim) {
 }
 
 // LockOwnerName returns the name of the NFSv4 client behind an owner of byte-range locks, or "" for other owners.
-func (hs *NFSClients) LockOwnerName(ino fsapi.Ino, o vfs.LockOwner) string {
-	hs.mu.Lock()
-	defer hs.mu.Unlock()
-	if il := hs.fs.locks.inodes[ino]; il != nil {
-		if list := hs.clients[il.clients[o]]; len(list) > 0 {
+func (nc *NFSClients) LockOwnerName(ino fsapi.Ino, o vfs.LockOwner) string {
+	nc.mu.Lock()
+	defer nc.mu.Unlock()
+	if il := nc.fs.locks.inodes[ino]; il != nil {
+		if list := nc.clients[il.clients[o]]; len(list) > 0 {
 			return list[len(list)-1].Name
 		}
 	}
@@ -63,8 +63,8 @@ func (hs *NFSClients) LockOwnerName(ino fsapi.Ino, o vfs.LockOwner) string {
 }
 
 // NamesInGrace returns the names of the clients whose grace periods block new locks.
-func (hs *NFSClients) NamesInGrace() (names []string) {
-	hs.forEach(func(en *clientEntry) {
+func (nc *NFSClients) NamesInGrace() (names []string) {
+	nc.forEach(func(en *clientEntry) {
 		if en.grace != nil && en.grace.reservation != nil {
 			names = append(names, en.Name)
 		}
@@ -74,9 +74,9 @@ func (hs *NFSClients) NamesInGrace() (names []string) {
 
 // RevokeByName revokes the locks, claims and grace periods of all clients with that name. It returns how many locks and claims
 // they had, and whether there was such a client.
-func (hs *NFSClients) RevokeByName(ctx context.Context, name string) (freed int, known bool, err error) {
+func (nc *NFSClients) RevokeByName(ctx context.Context, name string) (freed int, known bool, err error) {
 	var list []*clientEntry
-	hs.forEach(func(en *clientEntry) {
+	nc.forEach(func(en *clientEntry) {
 		if en.Name == name {
 			list = append(list, en)
 		}
@@ -84,29 +84,29 @@ func (hs *NFSClients) RevokeByName(ctx context.Context, name string) (freed int,
 	if len(list) == 0 {
 		return 0, false, nil
 	}
-	for _, c := range hs.Claims() {
+	for _, c := range nc.Claims() {
 		if c.ClientName == name {
 			freed++
 		}
 	}
-	for ino, locks := range hs.fs.Locks().Held() {
-		freed += len(slices.DeleteFunc(locks, func(l vfs.Lock) bool { return l.Flock || hs.LockOwnerName(ino, l.Owner) != name }))
+	for ino, locks := range nc.fs.Locks().Held() {
+		freed += len(slices.DeleteFunc(locks, func(l vfs.Lock) bool { return l.Flock || nc.LockOwnerName(ino, l.Owner) != name }))
 	}
 	for _, en := range list {
-		err = errors.Join(err, hs.revokeEntry(ctx, en))
+		err = errors.Join(err, nc.revokeEntry(ctx, en))
 	}
 	return freed, true, err
 }
 
 // revokeEntry deletes a client's record, and waits until its door has released its locks.
-func (hs *NFSClients) revokeEntry(ctx context.Context, en *clientEntry) error {
-	unlock := hs.clientMu.Lock(clientKey(en.Client))
-	hs.mu.Lock()
-	h, current := en.live, slices.Contains(hs.clients[en.Client], en)
-	hs.mu.Unlock()
+func (nc *NFSClients) revokeEntry(ctx context.Context, en *clientEntry) error {
+	unlock := nc.clientMu.Lock(clientKey(en.Client))
+	nc.mu.Lock()
+	h, current := en.live, slices.Contains(nc.clients[en.Client], en)
+	nc.mu.Unlock()
 	var err error
 	if current && h == nil {
-		err = hs.deleteRecords(en)
+		err = nc.deleteRecords(en)
 	}
 	unlock()
 	if h == nil {
@@ -117,10 +117,10 @@ func (hs *NFSClients) revokeEntry(ctx context.Context, en *clientEntry) error {
 }
 
 // EvictAll notifies the doors of all clients that the volume is gone. It does not wait for them.
-func (hs *NFSClients) EvictAll() {
-	hs.forEach(func(en *clientEntry) {
+func (nc *NFSClients) EvictAll() {
+	nc.forEach(func(en *clientEntry) {
 		if h := en.live; h != nil {
-			hs.abandonLocked(en)
+			nc.abandonLocked(en)
 			en.evicted = h.evictLocked()
 		}
 	})

@@ -49,8 +49,8 @@ func (r *clientRecord) settingName(vol fsapi.VolumeID) string {
 
 // storeRecords writes put, unless it is nil, and removes deleted, atomically and durably. Callers cannot cancel it,
 // because memory and store would diverge.
-func (hs *NFSClients) storeRecords(put *clientRecord, deleted []*clientEntry) (err error) {
-	fs := hs.fs
+func (nc *NFSClients) storeRecords(put *clientRecord, deleted []*clientEntry) (err error) {
+	fs := nc.fs
 	if fs.closed.Load() {
 		return fs.errClosed()
 	}
@@ -70,8 +70,8 @@ func (hs *NFSClients) storeRecords(put *clientRecord, deleted []*clientEntry) (e
 }
 
 // loadRecords starts a grace period for each stored record. One that cannot be read is deleted: its client reclaims nothing.
-func (hs *NFSClients) loadRecords() error {
-	fs := hs.fs
+func (nc *NFSClients) loadRecords() error {
+	fs := nc.fs
 	var list []clientRecord
 	unreadable := map[string][]byte{}
 	err := fs.o.Meta.Settings(fs.ctx, fmt.Sprintf("%s%d/", clientRecordPrefix, fs.vol), func(name string, value []byte) bool {
@@ -93,10 +93,10 @@ func (hs *NFSClients) loadRecords() error {
 	if err != nil {
 		return err
 	}
-	hs.mu.Lock()
-	defer hs.mu.Unlock()
+	nc.mu.Lock()
+	defer nc.mu.Unlock()
 	for _, r := range list {
-		hs.beginGraceLocked(hs.addLocked(r))
+		nc.beginGraceLocked(nc.addLocked(r))
 		if r.Phase != phaseLate {
 			fs.o.Log.Info("an NFSv4 client may reclaim locks: new ones wait until it is back, or until 'strake lock free'", "volume", fs.vol, "client", r.Name, "grace", r.Grace)
 		}

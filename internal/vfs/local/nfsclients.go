@@ -50,8 +50,8 @@ type clientEntry struct {
 
 var _ vfs.Enroller = (*FS)(nil)
 
-func (hs *NFSClients) init(fs *FS) {
-	hs.fs, hs.mu, hs.clients = fs, &fs.locks.mu, map[fsapi.ClientID][]*clientEntry{}
+func (nc *NFSClients) init(fs *FS) {
+	nc.fs, nc.mu, nc.clients = fs, &fs.locks.mu, map[fsapi.ClientID][]*clientEntry{}
 }
 
 // NFSClients returns the volume's table of NFSv4 clients.
@@ -59,50 +59,50 @@ func (fs *FS) NFSClients() *NFSClients { return &fs.nfsClients }
 
 func clientKey(client fsapi.ClientID) string { return strconv.FormatUint(uint64(client), 16) }
 
-// addLocked adds a record to memory. REQUIRES hs.mu.
-func (hs *NFSClients) addLocked(r clientRecord) *clientEntry {
+// addLocked adds a record to memory. REQUIRES nc.mu.
+func (nc *NFSClients) addLocked(r clientRecord) *clientEntry {
 	en := &clientEntry{clientRecord: r}
-	hs.clients[r.Client] = append(hs.clients[r.Client], en)
-	hs.count++
+	nc.clients[r.Client] = append(nc.clients[r.Client], en)
+	nc.count++
 	return en
 }
 
-// removeLocked removes an entry from memory and invalidates its handle. REQUIRES hs.mu.
-func (hs *NFSClients) removeLocked(en *clientEntry) {
-	hs.endGraceLocked(en)
+// removeLocked removes an entry from memory and invalidates its handle. REQUIRES nc.mu.
+func (nc *NFSClients) removeLocked(en *clientEntry) {
+	nc.endGraceLocked(en)
 	en.live = nil
-	list := hs.clients[en.Client]
+	list := nc.clients[en.Client]
 	i := slices.Index(list, en)
 	if i < 0 {
 		return
 	}
-	hs.count--
-	if hs.clients[en.Client] = slices.Delete(list, i, i+1); len(list) == 1 {
-		delete(hs.clients, en.Client)
+	nc.count--
+	if nc.clients[en.Client] = slices.Delete(list, i, i+1); len(list) == 1 {
+		delete(nc.clients, en.Client)
 	}
 }
 
-// deleteRecords deletes records durably, and then from memory. REQUIRES their client's key in hs.clientMu.
-func (hs *NFSClients) deleteRecords(list ...*clientEntry) error {
-	if err := hs.storeRecords(nil, list); err != nil {
+// deleteRecords deletes records durably, and then from memory. REQUIRES their client's key in nc.clientMu.
+func (nc *NFSClients) deleteRecords(list ...*clientEntry) error {
+	if err := nc.storeRecords(nil, list); err != nil {
 		return err
 	}
-	hs.mu.Lock()
-	defer hs.mu.Unlock()
+	nc.mu.Lock()
+	defer nc.mu.Unlock()
 	for _, en := range list {
-		hs.removeLocked(en)
+		nc.removeLocked(en)
 	}
 	return nil
 }
 
 // evictAndLock returns the client's entries at e.Host and e.FormerHosts, after evicting their handles except those that keep
-// selects. On success the caller holds the client's key in hs.clientMu until it calls unlock.
-func (hs *NFSClients) evictAndLock(ctx context.Context, e *vfs.Enrollment, keep func(*clientEntry) bool) (list []*clientEntry, unlock func(), err error) {
+// selects. On success the caller holds the client's key in nc.clientMu until it calls unlock.
+func (nc *NFSClients) evictAndLock(ctx context.Context, e *vfs.Enrollment, keep func(*clientEntry) bool) (list []*clientEntry, unlock func(), err error) {
 	for {
-		if unlock, err = hs.clientMu.LockContext(ctx, clientKey(e.Client)); err != nil {
+		if unlock, err = nc.clientMu.LockContext(ctx, clientKey(e.Client)); err != nil {
 			return nil, nil, fsapi.Wrap(fsapi.KindOf(err), err, "wait for the client's record")
 		}
-		list, evicting := hs.startEvictions(e, keep)
+		list, evicting := nc.startEvictions(e, keep)
 		if evicting == nil {
 			return list, unlock, nil
 		}
@@ -114,16 +114,16 @@ func (hs *NFSClients) evictAndLock(ctx context.Context, e *vfs.Enrollment, keep 
 }
 
 // startEvictions is one attempt of evictAndLock. evicting is an unfinished eviction, or nil.
-func (hs *NFSClients) startEvictions(e *vfs.Enrollment, keep func(*clientEntry) bool) (list []*clientEntry, evicting <-chan struct{}) {
-	hs.mu.Lock()
-	defer hs.mu.Unlock()
-	for _, en := range hs.clients[e.Client] {
+func (nc *NFSClients) startEvictions(e *vfs.Enrollment, keep func(*clientEntry) bool) (list []*clientEntry, evicting <-chan struct{}) {
+	nc.mu.Lock()
+	defer nc.mu.Unlock()
+	for _, en := range nc.clients[e.Client] {
 		if en.Host != e.Host && !slices.Contains(e.FormerHosts, en.Host) {
 			continue
 		}
 		list = append(list, en)
 		if h := en.live; h != nil && !keep(en) {
-			hs.abandonLocked(en)
+			nc.abandonLocked(en)
 			en.evicted = h.evictLocked()
 		}
 		if en.isEvictingLocked() {
@@ -151,10 +151,10 @@ func awaitEviction(ctx context.Context, done <-chan struct{}) error {
 	}
 }
 
-// abandonLocked detaches an entry's handle and starts its grace period. REQUIRES hs.mu.
-func (hs *NFSClients) abandonLocked(en *clientEntry) {
+// abandonLocked detaches an entry's handle and starts its grace period. REQUIRES nc.mu.
+func (nc *NFSClients) abandonLocked(en *clientEntry) {
 	en.live = nil
-	hs.beginGraceLocked(en)
+	nc.beginGraceLocked(en)
 }
 
 // Enroll implements vfs.Enroller. It durably registers a client, after evicting its earlier handles at the same or a
@@ -172,76 +172,76 @@ func (fs *FS) Enroll(ctx context.Context, e vfs.Enrollment) (vfs.NFSClient, erro
 	return hs.enroll(&e, old, false)
 }
 
-// enroll replaces the entries old, which have no handles, with a live one. REQUIRES the client's key in hs.clientMu.
-func (hs *NFSClients) enroll(e *vfs.Enrollment, old []*clientEntry, resumed bool) (vfs.NFSClient, error) {
+// enroll replaces the entries old, which have no handles, with a live one. REQUIRES the client's key in nc.clientMu.
+func (nc *NFSClients) enroll(e *vfs.Enrollment, old []*clientEntry, resumed bool) (vfs.NFSClient, error) {
 	if e.Client == 0 || len(e.Name) > maxClientName || e.Grace <= 0 {
 		return nil, fsapi.Errorf(fsapi.Invalid, "a client needs an id, a grace period, and a name of at most %d bytes", maxClientName)
 	}
 	r := clientRecord{Client: e.Client, Host: e.Host, BootVerifier: e.BootVerifier, Name: e.Name, Grace: min(e.Grace, maxGrace)}
-	hs.mu.Lock()
-	full := len(old) == 0 && hs.count >= maxNFSClients
+	nc.mu.Lock()
+	full := len(old) == 0 && nc.count >= maxNFSClients
 	if slices.ContainsFunc(old, func(en *clientEntry) bool { return en.BootVerifier == e.BootVerifier && en.mayReclaimLocked() }) {
 		r.Phase, r.DisconnectedAt = phaseReclaiming, slices.MinFunc(old, func(a, b *clientEntry) int { return a.lostAt.Compare(b.lostAt) }).lostAt
 	} else if e.Recovering {
 		r.Phase = phaseLate
 	}
-	hs.mu.Unlock()
+	nc.mu.Unlock()
 	if full {
 		return nil, fsapi.Errorf(fsapi.NoSpace, "%d NFSv4 clients have locks in this volume, which is the maximum", maxNFSClients)
 	}
-	err := hs.storeRecords(&r, old)
-	hs.mu.Lock()
-	defer hs.mu.Unlock()
+	err := nc.storeRecords(&r, old)
+	nc.mu.Lock()
+	defer nc.mu.Unlock()
 	if err != nil {
 		// It may be stored all the same, and must then expire like the records that it replaces.
 		if r.Phase == phaseReclaiming && !slices.ContainsFunc(old, func(en *clientEntry) bool { return en.Host == e.Host }) {
-			hs.beginGraceLocked(hs.addLocked(r))
+			nc.beginGraceLocked(nc.addLocked(r))
 		}
 		return nil, err
 	}
-	en := hs.addLocked(r)
+	en := nc.addLocked(r)
 	if r.Phase == phaseReclaiming {
-		hs.beginGraceLocked(en)
+		nc.beginGraceLocked(en)
 	}
 	for _, was := range old {
-		hs.removeLocked(was)
+		nc.removeLocked(was)
 	}
-	if len(old) > 0 && len(hs.clients[e.Client]) == 1 {
-		hs.fs.locks.revokeClient(e.Client) // a door that has abandoned the client may not have released them yet
+	if len(old) > 0 && len(nc.clients[e.Client]) == 1 {
+		nc.fs.locks.revokeClient(e.Client) // a door that has abandoned the client may not have released them yet
 	}
-	return hs.attachLocked(en, e, resumed), nil
+	return nc.attachLocked(en, e, resumed), nil
 }
 
 // Resume is Enroll for a door that kept the client's state while its session was disconnected. It ends the grace
 // period, unless the client itself was still reclaiming. The caller then reclaims the client's locks and claims before
 // other calls are served. It is idempotent, and returns fsapi.Stale if the client was evicted. migrated means that the
 // volume came from another store, and so has no records.
-func (hs *NFSClients) Resume(ctx context.Context, e vfs.Enrollment, migrated bool) (vfs.NFSClient, error) {
-	unlock, err := hs.clientMu.LockContext(ctx, clientKey(e.Client))
+func (nc *NFSClients) Resume(ctx context.Context, e vfs.Enrollment, migrated bool) (vfs.NFSClient, error) {
+	unlock, err := nc.clientMu.LockContext(ctx, clientKey(e.Client))
 	if err != nil {
 		return nil, fsapi.Wrap(fsapi.KindOf(err), err, "wait for the client's record")
 	}
 	defer unlock()
-	h, found := hs.resumeEntry(&e)
+	h, found := nc.resumeEntry(&e)
 	switch {
 	case h != nil:
 		return h, nil
 	case migrated && !found:
-		return hs.enroll(&e, nil, true)
+		return nc.enroll(&e, nil, true)
 	}
 	return nil, errEvicted()
 }
 
 // resumeEntry returns a handle if the client's entry can be resumed, and whether there is an entry. REQUIRES the
-// client's key in hs.clientMu.
-func (hs *NFSClients) resumeEntry(e *vfs.Enrollment) (h *clientHandle, found bool) {
-	hs.mu.Lock()
-	defer hs.mu.Unlock()
-	i := slices.IndexFunc(hs.clients[e.Client], func(en *clientEntry) bool { return en.Host == e.Host })
+// client's key in nc.clientMu.
+func (nc *NFSClients) resumeEntry(e *vfs.Enrollment) (h *clientHandle, found bool) {
+	nc.mu.Lock()
+	defer nc.mu.Unlock()
+	i := slices.IndexFunc(nc.clients[e.Client], func(en *clientEntry) bool { return en.Host == e.Host })
 	if i < 0 {
 		return nil, false
 	}
-	en := hs.clients[e.Client][i]
+	en := nc.clients[e.Client][i]
 	switch {
 	case en.BootVerifier != e.BootVerifier || en.evicted != nil || en.grace != nil && en.grace.expired:
 		return nil, true
@@ -252,9 +252,9 @@ func (hs *NFSClients) resumeEntry(e *vfs.Enrollment) (h *clientHandle, found boo
 		en.live.evict, en.live.resumed = e.Evict, true
 		return en.live, true
 	case en.Phase != phaseReclaiming:
-		hs.endGraceLocked(en)
+		nc.endGraceLocked(en)
 	}
-	return hs.attachLocked(en, e, true), true
+	return nc.attachLocked(en, e, true), true
 }
 
 // ReclaimComplete implements vfs.Enroller.
@@ -271,34 +271,34 @@ func (fs *FS) ReclaimComplete(ctx context.Context, e vfs.Enrollment) error {
 }
 
 // completeReclaim is ReclaimComplete in one volume.
-func (hs *NFSClients) completeReclaim(ctx context.Context, e *vfs.Enrollment) error {
-	hs.mu.Lock()
-	known := len(hs.clients[e.Client]) > 0
-	hs.mu.Unlock()
+func (nc *NFSClients) completeReclaim(ctx context.Context, e *vfs.Enrollment) error {
+	nc.mu.Lock()
+	known := len(nc.clients[e.Client]) > 0
+	nc.mu.Unlock()
 	if !known {
 		return nil
 	}
 	var own *clientEntry
-	list, unlock, err := hs.evictAndLock(ctx, e, func(en *clientEntry) bool { return en.Host == e.Host && en.BootVerifier == e.BootVerifier })
+	list, unlock, err := nc.evictAndLock(ctx, e, func(en *clientEntry) bool { return en.Host == e.Host && en.BootVerifier == e.BootVerifier })
 	if err != nil {
 		return err
 	}
 	defer unlock()
-	hs.mu.Lock()
+	nc.mu.Lock()
 	if i := slices.IndexFunc(list, func(en *clientEntry) bool { return en.live != nil }); i >= 0 {
 		own = list[i]
 		list = slices.Delete(list, i, i+1)
 	}
-	hs.mu.Unlock()
-	if err := hs.deleteRecords(list...); err != nil || own == nil {
+	nc.mu.Unlock()
+	if err := nc.deleteRecords(list...); err != nil || own == nil {
 		return err
 	}
-	return hs.finishReclaim(own, phaseComplete)
+	return nc.finishReclaim(own, phaseComplete)
 }
 
 // notifyBlockersLocked notifies the doors of the clients whose locks conflict with l, and reports whether there are
-// any. REQUIRES hs.mu.
-func (hs *NFSClients) notifyBlockersLocked(il *inodeLocks, l *vfs.Lock) bool {
+// any. REQUIRES nc.mu.
+func (nc *NFSClients) notifyBlockersLocked(il *inodeLocks, l *vfs.Lock) bool {
 	if il.clients == nil || l.Flock {
 		return false
 	}
@@ -309,7 +309,7 @@ func (hs *NFSClients) notifyBlockersLocked(il *inodeLocks, l *vfs.Lock) bool {
 			continue
 		}
 		notified = append(notified, client)
-		for _, en := range hs.clients[client] {
+		for _, en := range nc.clients[client] {
 			if en.live != nil {
 				go en.live.notifyConflict(il.ino) // the door may be calling the lock table under its own lock
 			}

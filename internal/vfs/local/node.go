@@ -237,13 +237,13 @@ func newNodeCache(fs *namespace, limit int) *nodeCache {
 	return t
 }
 
-func (t *nodeCache) shardOf(ino fsapi.Ino) *cacheShard {
-	return &t.shards[(uint64(ino)*0x9E3779B97F4A7C15)>>59]
+func (c *nodeCache) shardOf(ino fsapi.Ino) *cacheShard {
+	return &c.shards[(uint64(ino)*0x9E3779B97F4A7C15)>>59]
 }
 
 // pinCached returns the pinned node of an inode, or nil if it is not cached.
-func (t *nodeCache) pinCached(ino fsapi.Ino) *node {
-	shard := t.shardOf(ino)
+func (c *nodeCache) pinCached(ino fsapi.Ino) *node {
+	shard := c.shardOf(ino)
 	shard.mu.RLock()
 	defer shard.mu.RUnlock()
 	n := shard.nodes[ino]
@@ -263,11 +263,11 @@ func (n *node) pin() {
 func (n *node) unpin() { n.refs.Add(-1) }
 
 // pinOrLoad returns the pinned node of an inode, which it reads on a cache miss.
-func (t *nodeCache) pinOrLoad(ctx context.Context, ino fsapi.Ino) (*node, error) {
-	if n := t.pinCached(ino); n != nil {
+func (c *nodeCache) pinOrLoad(ctx context.Context, ino fsapi.Ino) (*node, error) {
+	if n := c.pinCached(ino); n != nil {
 		return n, nil
 	}
-	shard := t.shardOf(ino)
+	shard := c.shardOf(ino)
 	shard.mu.Lock()
 	if n := shard.nodes[ino]; n != nil {
 		n.pin()
@@ -276,39 +276,39 @@ func (t *nodeCache) pinOrLoad(ctx context.Context, ino fsapi.Ino) (*node, error)
 	}
 	if l := shard.loads[ino]; l != nil {
 		shard.mu.Unlock()
-		return t.awaitLoad(ctx, ino, l)
+		return c.awaitLoad(ctx, ino, l)
 	}
 	l := &inodeLoad{done: make(chan struct{})}
 	shard.loads[ino] = l
 	shard.mu.Unlock()
-	t.loadInode(ctx, shard, ino, l)
+	c.loadInode(ctx, shard, ino, l)
 	return l.n, l.err
 }
 
 // loadInode reads an inode and caches it. It reads again after any eviction, because the evicted node may have carried
 // a newer change of this inode.
-func (t *nodeCache) loadInode(ctx context.Context, shard *cacheShard, ino fsapi.Ino, l *inodeLoad) {
+func (c *nodeCache) loadInode(ctx context.Context, shard *cacheShard, ino fsapi.Ino, l *inodeLoad) {
 	for {
 		// The read below sees every transaction up to seq.
-		seq := t.names.o.Meta.LastSeq()
-		epoch := t.evictions.Load()
+		seq := c.names.o.Meta.LastSeq()
+		epoch := c.evictions.Load()
 		var in *meta.Inode
-		l.err = t.names.view(ctx, func(tx *meta.Tx) (err error) {
+		l.err = c.names.view(ctx, func(tx *meta.Tx) (err error) {
 			in, err = tx.Inode(ino)
 			return err
 		})
-		if l.err == nil && in.Flags&meta.Orphan != 0 && !t.names.reclaiming.Load() {
+		if l.err == nil && in.Flags&meta.Orphan != 0 && !c.names.reclaiming.Load() {
 			l.err = errGone(ino) // an orphan that is still open would be cached
 		}
 		shard.mu.Lock()
 		if l.err == nil {
 			if l.n = shard.nodes[ino]; l.n != nil {
 				l.n.pin()
-			} else if t.evictions.Load() != epoch {
+			} else if c.evictions.Load() != epoch {
 				shard.mu.Unlock()
 				continue
 			} else {
-				l.n = t.addLocked(shard, in)
+				l.n = c.addLocked(shard, in)
 				l.n.seq = seq
 			}
 		}
@@ -320,7 +320,7 @@ func (t *nodeCache) loadInode(ctx context.Context, shard *cacheShard, ino fsapi.
 }
 
 // awaitLoad waits for another caller's load, and retries if that failed only because its context ended.
-func (t *nodeCache) awaitLoad(ctx context.Context, ino fsapi.Ino, l *inodeLoad) (*node, error) {
+func (c *nodeCache) awaitLoad(ctx context.Context, ino fsapi.Ino, l *inodeLoad) (*node, error) {
 	select {
 	case <-l.done:
 	case <-ctx.Done():
@@ -331,29 +331,29 @@ func (t *nodeCache) awaitLoad(ctx context.Context, ino fsapi.Ino, l *inodeLoad) 
 			return nil, l.err
 		}
 	}
-	return t.pinOrLoad(ctx, ino)
+	return c.pinOrLoad(ctx, ino)
 }
 
-func (t *nodeCache) addLocked(shard *cacheShard, in *meta.Inode) *node {
-	n := &node{ino: in.Ino, typ: in.Type, firstIno: &t.names.firstIno, in: *in, committedSize: in.Size}
+func (c *nodeCache) addLocked(shard *cacheShard, in *meta.Inode) *node {
+	n := &node{ino: in.Ino, typ: in.Type, firstIno: &c.names.firstIno, in: *in, committedSize: in.Size}
 	n.pin()
 	shard.nodes[in.Ino] = n
-	if len(shard.nodes) > t.perShard {
-		t.evictLocked(shard)
+	if len(shard.nodes) > c.perShard {
+		c.evictLocked(shard)
 	}
 	return n
 }
 
 // evictLocked evicts a few unpinned nodes by the clock algorithm. The map's random iteration order serves as the hand.
-func (t *nodeCache) evictLocked(shard *cacheShard) {
+func (c *nodeCache) evictLocked(shard *cacheShard) {
 	visited := 0
 	for ino, n := range shard.nodes {
 		if n.refs.Load() == 0 {
 			if !n.referenced.Load() {
 				delete(shard.nodes, ino)
 				shard.evictedSeq = max(shard.evictedSeq, n.seq)
-				t.countEviction(n)
-				if len(shard.nodes) <= t.perShard {
+				c.countEviction(n)
+				if len(shard.nodes) <= c.perShard {
 					return
 				}
 			}
@@ -365,9 +365,9 @@ func (t *nodeCache) evictLocked(shard *cacheShard) {
 	}
 }
 
-func (t *nodeCache) countEviction(n *node) {
-	t.evictions.Add(1)
-	t.names.cachedEntries.Add(-int64(n.entryCount.Swap(0)))
+func (c *nodeCache) countEviction(n *node) {
+	c.evictions.Add(1)
+	c.names.cachedEntries.Add(-int64(n.entryCount.Swap(0)))
 }
 
 // entriesCompleteLocked reports whether all entries of the directory are cached. REQUIRES n.mu.
@@ -389,19 +389,19 @@ func (n *node) hasUncommittedDataLocked() bool {
 }
 
 // addCommitted caches an inode that the caller has just committed, and returns its node pinned.
-func (t *nodeCache) addCommitted(in *meta.Inode, seq kv.Seq) *node {
-	shard := t.shardOf(in.Ino)
+func (c *nodeCache) addCommitted(in *meta.Inode, seq kv.Seq) *node {
+	shard := c.shardOf(in.Ino)
 	shard.mu.Lock()
 	if shard.evictedSeq > seq {
 		shard.mu.Unlock()
-		if n, err := t.pinOrLoad(t.names.ctx, in.Ino); err == nil { // else it is an orphan, or the metadata has failed
+		if n, err := c.pinOrLoad(c.names.ctx, in.Ino); err == nil { // else it is an orphan, or the metadata has failed
 			return n
 		}
 		shard.mu.Lock()
 	}
 	n := shard.nodes[in.Ino]
 	if n == nil {
-		n = t.addLocked(shard, in)
+		n = c.addLocked(shard, in)
 		n.seq = seq
 		shard.mu.Unlock()
 		return n
@@ -414,8 +414,8 @@ func (t *nodeCache) addCommitted(in *meta.Inode, seq kv.Seq) *node {
 
 // addLoaded caches an inode that the caller read after the eviction count was epoch, and returns its node pinned. It
 // returns nil if the inode may be outdated and must be read again.
-func (t *nodeCache) addLoaded(in *meta.Inode, epoch uint64) *node {
-	shard := t.shardOf(in.Ino)
+func (c *nodeCache) addLoaded(in *meta.Inode, epoch uint64) *node {
+	shard := c.shardOf(in.Ino)
 	shard.mu.Lock()
 	defer shard.mu.Unlock()
 	n := shard.nodes[in.Ino]
@@ -423,32 +423,32 @@ func (t *nodeCache) addLoaded(in *meta.Inode, epoch uint64) *node {
 		n.pin()
 		return n
 	}
-	if t.evictions.Load() != epoch || shard.loads[in.Ino] != nil {
+	if c.evictions.Load() != epoch || shard.loads[in.Ino] != nil {
 		return nil
 	}
-	return t.addLocked(shard, in)
+	return c.addLocked(shard, in)
 }
 
 // remove takes the node of a deleted inode out of the cache. Existing pins stay usable.
-func (t *nodeCache) remove(n *node) {
-	shard := t.shardOf(n.ino)
+func (c *nodeCache) remove(n *node) {
+	shard := c.shardOf(n.ino)
 	shard.mu.Lock()
 	defer shard.mu.Unlock()
 	if shard.nodes[n.ino] == n {
 		delete(shard.nodes, n.ino)
-		t.countEviction(n)
+		c.countEviction(n)
 	}
 }
 
-func (t *nodeCache) evictUnpinned() {
-	for i := range t.shards {
-		shard := &t.shards[i]
+func (c *nodeCache) evictUnpinned() {
+	for i := range c.shards {
+		shard := &c.shards[i]
 		shard.mu.Lock()
 		for ino, n := range shard.nodes {
 			if n.refs.Load() == 0 {
 				delete(shard.nodes, ino)
 				shard.evictedSeq = max(shard.evictedSeq, n.seq)
-				t.countEviction(n)
+				c.countEviction(n)
 			}
 		}
 		shard.mu.Unlock()
@@ -456,19 +456,19 @@ func (t *nodeCache) evictUnpinned() {
 }
 
 // count returns the number of cached nodes.
-func (t *nodeCache) count() int {
+func (c *nodeCache) count() int {
 	total := 0
-	for i := range t.shards {
-		t.shards[i].mu.RLock()
-		total += len(t.shards[i].nodes)
-		t.shards[i].mu.RUnlock()
+	for i := range c.shards {
+		c.shards[i].mu.RLock()
+		total += len(c.shards[i].nodes)
+		c.shards[i].mu.RUnlock()
 	}
 	return total
 }
 
 // cachedAttr returns the attributes of a cached inode without pinning it.
-func (t *nodeCache) cachedAttr(ino fsapi.Ino) (a fsapi.Attr, ok bool) {
-	shard := t.shardOf(ino)
+func (c *nodeCache) cachedAttr(ino fsapi.Ino) (a fsapi.Attr, ok bool) {
+	shard := c.shardOf(ino)
 	shard.mu.RLock()
 	n := shard.nodes[ino]
 	shard.mu.RUnlock()
@@ -487,9 +487,9 @@ func (t *nodeCache) cachedAttr(ino fsapi.Ino) (a fsapi.Attr, ok bool) {
 }
 
 // forEach calls fn for every cached node, which is pinned during the call.
-func (t *nodeCache) forEach(fn func(*node)) {
-	for i := range t.shards {
-		shard := &t.shards[i]
+func (c *nodeCache) forEach(fn func(*node)) {
+	for i := range c.shards {
+		shard := &c.shards[i]
 		shard.mu.RLock()
 		ns := make([]*node, 0, len(shard.nodes))
 		for _, n := range shard.nodes {

@@ -66,13 +66,13 @@ func (n *node) hasStagedUpTo(seq uint64) bool {
 
 // flushStaged stores n's staged writes up to number last. It offloads them if possible, and otherwise fetches them.
 // REQUIRES n.flushMu, and that all older dirty data is stored.
-func (fs *writeback) flushStaged(n *node, last uint64) error {
-	offloading := fs.o.StoreStaged != nil
+func (wb *writeback) flushStaged(n *node, last uint64) error {
+	offloading := wb.o.StoreStaged != nil
 	for n.hasStagedUpTo(last) {
-		if offloading = offloading && fs.tryOffload(n, last); offloading {
+		if offloading = offloading && wb.tryOffload(n, last); offloading {
 			continue
 		}
-		if err := fs.fetchStaged(n, last, fs.flushDirty); err != nil {
+		if err := wb.fetchStaged(n, last, wb.flushDirty); err != nil {
 			return err
 		}
 	}
@@ -81,13 +81,13 @@ func (fs *writeback) flushStaged(n *node, last uint64) error {
 
 // drainStaged stores or fetches n's staged writes, so that a new write can proceed. While dirty memory is available,
 // unreachable drives must not fail that write.
-func (fs *writeback) drainStaged(n *node) error {
+func (wb *writeback) drainStaged(n *node) error {
 	n.flushMu.Lock()
 	defer n.flushMu.Unlock()
 	last := n.lastStagedSeq()
-	_ = fs.flushNodeLocked(n) // the next fsync reports the error
+	_ = wb.flushNodeLocked(n) // the next fsync reports the error
 	for n.hasStagedUpTo(last) {
-		if err := fs.fetchStaged(n, last, fs.flushIfOverBudget); err != nil {
+		if err := wb.fetchStaged(n, last, wb.flushIfOverBudget); err != nil {
 			return err
 		}
 	}
@@ -95,36 +95,36 @@ func (fs *writeback) drainStaged(n *node) error {
 }
 
 // flushIfOverBudget flushes n's dirty data if the budget is exceeded. REQUIRES n.flushMu.
-func (fs *writeback) flushIfOverBudget(n *node) error {
-	if fs.budget.Used() <= fs.budget.max.Load() {
+func (wb *writeback) flushIfOverBudget(n *node) error {
+	if wb.budget.Used() <= wb.budget.max.Load() {
 		return nil
 	}
-	return fs.flushDirty(n)
+	return wb.flushDirty(n)
 }
 
 // flushStagedFiles flushes files concurrently, so that they share offload batches.
-func (fs *writeback) flushStagedFiles(nodes []*node) {
+func (wb *writeback) flushStagedFiles(nodes []*node) {
 	const atOnce = 64
 	var all errgroup.Group
 	all.SetLimit(atOnce)
 	for _, n := range nodes {
-		all.Go(func() error { return fs.flushNode(n) })
+		all.Go(func() error { return wb.flushNode(n) })
 	}
 	_ = all.Wait() // each node has its error on record
 }
 
 // tryOffload has the buffering machine store n's oldest staged writes, and reports success. REQUIRES n.flushMu.
-func (fs *writeback) tryOffload(n *node, last uint64) bool {
-	pol, err := fs.inherited.policyOf(fs.ctx, n)
+func (wb *writeback) tryOffload(n *node, last uint64) bool {
+	pol, err := wb.inherited.policyOf(wb.ctx, n)
 	if err != nil {
 		return false
 	}
-	o, first := fs.joinOffload(n, pol, last)
+	o, first := wb.joinOffload(n, pol, last)
 	if o == nil {
 		return false
 	}
 	if first {
-		fs.runOffload(o)
+		wb.runOffload(o)
 	}
 	<-o.done
 	return o.err == nil
@@ -133,8 +133,8 @@ func (fs *writeback) tryOffload(n *node, last uint64) bool {
 // joinOffload adds n's oldest staged writes to a batch, which the caller must run if first is set. It returns nil if
 // there are none, or if a pending truncation must be stored before them. It includes writes after number last only if n
 // has no dirty data, which the stored size would otherwise cover.
-func (fs *writeback) joinOffload(n *node, pol *effectivePolicy, last uint64) (o *offloadBatch, first bool) {
-	all := &fs.offloads
+func (wb *writeback) joinOffload(n *node, pol *effectivePolicy, last uint64) (o *offloadBatch, first bool) {
+	all := &wb.offloads
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	n.mu.Lock()
@@ -146,12 +146,12 @@ func (fs *writeback) joinOffload(n *node, pol *effectivePolicy, last uint64) (o 
 	if len(staged) == 0 || n.truncatedAt() != noTruncate {
 		return nil, false
 	}
-	maxBytes := fs.o.SegmentBytes * 15 / 16 // the frames' headers must fit into the segment, too
+	maxBytes := wb.o.SegmentBytes * 15 / 16 // the frames' headers must fit into the segment, too
 	writes, bytes := oldestWrites(staged, maxBytes)
 	key := offloadKey{writes[0].Node, pol.key}
 	if o = all.open[key]; o == nil || o.bytes+bytes > maxBytes || len(o.pieces) >= maxOffloadPieces {
 		o, first = all.beginLocked(key), true
-		o.flushBatch = flushBatch{wb: fs, policy: pol, started: fs.now(), done: make(chan struct{}), callerHandlesErr: true}
+		o.flushBatch = flushBatch{wb: wb, policy: pol, started: wb.now(), done: make(chan struct{}), callerHandlesErr: true}
 	}
 	l := o.addInodeLocked(n)
 	for i := range writes {
@@ -179,48 +179,48 @@ func oldestWrites(staged []stagedWrite, maxBytes int64) (writes []stagedWrite, b
 	return staged[:n], bytes
 }
 
-// beginLocked opens another offload. REQUIRES all.mu.
-func (all *offloadTable) beginLocked(key offloadKey) *offloadBatch {
-	if all.open == nil {
-		all.open, all.slots = map[offloadKey]*offloadBatch{}, map[uint32]chan struct{}{}
+// beginLocked opens another offload. REQUIRES t.mu.
+func (t *offloadTable) beginLocked(key offloadKey) *offloadBatch {
+	if t.open == nil {
+		t.open, t.slots = map[offloadKey]*offloadBatch{}, map[uint32]chan struct{}{}
 	}
-	if all.slots[key.machine] == nil {
-		all.slots[key.machine] = make(chan struct{}, offloadConcurrency)
+	if t.slots[key.machine] == nil {
+		t.slots[key.machine] = make(chan struct{}, offloadConcurrency)
 	}
-	o := &offloadBatch{key: key, slots: all.slots[key.machine]}
-	all.open[key] = o
+	o := &offloadBatch{key: key, slots: t.slots[key.machine]}
+	t.open[key] = o
 	return o
 }
 
 // close lets no more files join o.
-func (all *offloadTable) close(o *offloadBatch) {
-	all.mu.Lock()
-	defer all.mu.Unlock()
-	if all.open[o.key] == o {
-		delete(all.open, o.key)
+func (t *offloadTable) close(o *offloadBatch) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.open[o.key] == o {
+		delete(t.open, o.key)
 	}
 }
 
 // runOffload has the other machine store the batch, commits the metadata and completes each flush.
-func (fs *writeback) runOffload(o *offloadBatch) {
+func (wb *writeback) runOffload(o *offloadBatch) {
 	time.Sleep(offloadLinger)
 	o.slots <- struct{}{}
-	fs.offloads.close(o)
-	ctx, cancel := context.WithTimeout(fs.ctx, offloadTimeout)
+	wb.offloads.close(o)
+	ctx, cancel := context.WithTimeout(wb.ctx, offloadTimeout)
 	defer cancel()
-	stored, err := fs.o.StoreStaged(ctx, fs.vol, o.policy.class, o.pieces)
+	stored, err := wb.o.StoreStaged(ctx, wb.vol, o.policy.class, o.pieces)
 	<-o.slots
 	var seq kv.Seq
 	if err == nil {
-		seq, err = fs.commit(o.inodes, stored)
+		seq, err = wb.commit(o.inodes, stored)
 	}
 	if o.err = err; err == nil {
-		fs.stats.countFlush(&o.flushBatch)
+		wb.stats.countFlush(&o.flushBatch)
 	} else {
-		fs.o.Log.Debug("fetching staged data from another node, because it is not stored from there", "files", len(o.inodes), "bytes", o.bytes, "err", err)
+		wb.o.Log.Debug("fetching staged data from another node, because it is not stored from there", "files", len(o.inodes), "bytes", o.bytes, "err", err)
 	}
 	for _, l := range o.inodes {
-		fs.completeFlush(l, seq, err)
+		wb.completeFlush(l, seq, err)
 	}
 	close(o.done)
 }

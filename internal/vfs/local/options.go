@@ -142,8 +142,8 @@ func AdaptBlobStore(s *blob.Store) Blob { return blobAdapter{s} }
 
 type blobAdapter struct{ *blob.Store }
 
-func (s blobAdapter) NewBatch(ctx context.Context, vol fsapi.VolumeID, c blob.Class) BlobBatch {
-	return s.Store.NewBatch(ctx, vol, c)
+func (a blobAdapter) NewBatch(ctx context.Context, vol fsapi.VolumeID, c blob.Class) BlobBatch {
+	return a.Store.NewBatch(ctx, vol, c)
 }
 
 var (

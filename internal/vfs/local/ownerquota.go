@@ -21,8 +21,8 @@ type ownerQuotas struct {
 }
 
 // ownerLimit returns the byte quota of a user or group, or nil if it has none.
-func (fs *admission) ownerLimit(ctx context.Context, o fsapi.Owner) (*quotaLimit, error) {
-	all := fs.quotas.owners.Load()
+func (adm *admission) ownerLimit(ctx context.Context, o fsapi.Owner) (*quotaLimit, error) {
+	all := adm.quotas.owners.Load()
 	if all.knownEmpty.Load() {
 		return nil, nil
 	}
@@ -32,7 +32,7 @@ func (fs *admission) ownerLimit(ctx context.Context, o fsapi.Owner) (*quotaLimit
 	if known {
 		return r, nil
 	}
-	err := fs.view(ctx, func(tx *meta.Tx) error {
+	err := adm.view(ctx, func(tx *meta.Tx) error {
 		hasQuotas, err := tx.HasOwnerQuotas()
 		if err != nil || !hasQuotas {
 			all.knownEmpty.Store(err == nil)
@@ -59,15 +59,15 @@ func ownersOf(a *fsapi.Attr) [2]fsapi.Owner {
 }
 
 // admitOwners charges a write to the quotas of the file's user and group.
-func (fs *admission) admitOwners(ctx context.Context, n *node, off, length int64) error {
-	if fs.quotas.owners.Load().knownEmpty.Load() {
+func (adm *admission) admitOwners(ctx context.Context, n *node, off, length int64) error {
+	if adm.quotas.owners.Load().knownEmpty.Load() {
 		return nil
 	}
 	a := n.attr()
 	for _, o := range ownersOf(&a) {
-		r, err := fs.ownerLimit(ctx, o)
+		r, err := adm.ownerLimit(ctx, o)
 		if err == nil && r != nil {
-			err = fs.chargeQuota(ctx, r, n, off, length)
+			err = adm.chargeQuota(ctx, r, n, off, length)
 		}
 		if err != nil {
 			return err
@@ -187,7 +187,7 @@ func (fs *FS) CountUsage(ctx context.Context) error {
 	return nil
 }
 
-func (fs *admission) wakeUsageCounter() { chans.Wake(fs.quotas.wakeCounter) }
+func (adm *admission) wakeUsageCounter() { chans.Wake(adm.quotas.wakeCounter) }
 
 // runUsageCounter runs CountUsage at the start and whenever it is woken, until the volume is closed.
 func (fs *FS) runUsageCounter() {

@@ -17,14 +17,14 @@ const (
 )
 
 // checkAccess checks c's permissions on a cached inode, unless the door or its kernel has done so already.
-func (fs *volume) checkAccess(ctx context.Context, c *fsapi.Cred, n *node, want uint32) error {
+func (v *volume) checkAccess(ctx context.Context, c *fsapi.Cred, n *node, want uint32) error {
 	if c.KernelChecked {
 		return nil
 	}
 	n.mu.RLock()
 	in := permsOf(&n.in)
 	n.mu.RUnlock()
-	return in.check(c, want, func() (*aclPair, error) { return fs.aclsOf(ctx, n) })
+	return in.check(c, want, func() (*aclPair, error) { return v.aclsOf(ctx, n) })
 }
 
 // checkAccess checks the caller's permissions on an inode as the transaction has it.
@@ -117,7 +117,7 @@ func checkOwner(c *fsapi.Cred, a *fsapi.Attr) error {
 	return fsapi.Errorf(fsapi.NotPermitted, "only its owner may do this to inode %d", a.Ino)
 }
 
-func (fs *volume) checkOwner(c *fsapi.Cred, n *node) error { return checkOwner(c, new(n.attr())) }
+func (v *volume) checkOwner(c *fsapi.Cred, n *node) error { return checkOwner(c, new(n.attr())) }
 
 // checkNotTrashed refuses to change the attributes of an inode that is deleted, or in the trash and not open.
 func (n *node) checkNotTrashed() error {

@@ -47,8 +47,8 @@ func (ps *policyCache) intern(p policy.Policy, gen uint64) *effectivePolicy {
 }
 
 // policyOf returns n's effective storage policy, and caches it in n.
-func (fs *inheritance) policyOf(ctx context.Context, n *node) (*effectivePolicy, error) {
-	gen := fs.policies.gen.Load()
+func (i *inheritance) policyOf(ctx context.Context, n *node) (*effectivePolicy, error) {
+	gen := i.policies.gen.Load()
 	n.mu.RLock()
 	e, hardLinked := n.policy, n.in.Nlink > 1 && !n.isDir()
 	n.mu.RUnlock()
@@ -57,11 +57,11 @@ func (fs *inheritance) policyOf(ctx context.Context, n *node) (*effectivePolicy,
 	}
 	var parent *node
 	if !hardLinked { // the parents of all hard links contribute to the copies
-		parent = fs.names.pinInheritedFrom(n, meta.HasPolicy)
+		parent = i.names.pinInheritedFrom(n, meta.HasPolicy)
 	}
 	if parent != nil {
 		defer parent.unpin()
-		e, err := fs.policyOf(ctx, parent)
+		e, err := i.policyOf(ctx, parent)
 		if err != nil {
 			return nil, err
 		}
@@ -71,7 +71,7 @@ func (fs *inheritance) policyOf(ctx context.Context, n *node) (*effectivePolicy,
 		return e, nil
 	}
 	var p policy.Policy
-	err := fs.view(ctx, func(tx *meta.Tx) error {
+	err := i.view(ctx, func(tx *meta.Tx) error {
 		in, err := tx.Inode(n.ino)
 		if err != nil {
 			return err
@@ -84,7 +84,7 @@ func (fs *inheritance) policyOf(ctx context.Context, n *node) (*effectivePolicy,
 	if err != nil {
 		return nil, err
 	}
-	e = fs.policies.intern(p, gen)
+	e = i.policies.intern(p, gen)
 	n.mu.Lock()
 	n.policy = e
 	n.mu.Unlock()
@@ -93,14 +93,14 @@ func (fs *inheritance) policyOf(ctx context.Context, n *node) (*effectivePolicy,
 
 // pinInheritedFrom returns n's pinned parent if it is cached and n inherits a setting from it, that is, if n lacks
 // ownFlag. Otherwise it returns nil.
-func (fs *namespace) pinInheritedFrom(n *node, ownFlag meta.Flags) *node {
+func (ns *namespace) pinInheritedFrom(n *node, ownFlag meta.Flags) *node {
 	n.mu.RLock()
 	parent, flags := n.in.Parent, n.in.Flags
 	n.mu.RUnlock()
 	if parent == 0 || flags&(ownFlag|meta.Trashed|meta.Orphan) != 0 {
 		return nil
 	}
-	return fs.nodes.pinCached(parent)
+	return ns.nodes.pinCached(parent)
 }
 
 // EffectivePolicy returns an inode's own policy, and its policy with all inherited values.
@@ -108,13 +108,13 @@ func (fs *FS) EffectivePolicy(ctx context.Context, ino fsapi.Ino) (own, effectiv
 	return fs.inherited.policiesOf(ctx, ino)
 }
 
-func (fs *inheritance) policiesOf(ctx context.Context, ino fsapi.Ino) (own, effective policy.Policy, err error) {
-	n, err := fs.names.pinNode(ctx, ino)
+func (i *inheritance) policiesOf(ctx context.Context, ino fsapi.Ino) (own, effective policy.Policy, err error) {
+	n, err := i.names.pinNode(ctx, ino)
 	if err != nil {
 		return own, effective, err
 	}
 	defer n.unpin()
-	err = fs.view(ctx, func(tx *meta.Tx) error {
+	err = i.view(ctx, func(tx *meta.Tx) error {
 		in, err := tx.Inode(ino)
 		if err != nil {
 			return err

@@ -58,7 +58,7 @@ func dropCapability(tx *meta.Tx, in *meta.Inode) error {
 
 // dropPrivilegesBeforeWrite commits dropPrivileges before a buffered write. For a session it also syncs the log,
 // because a write that is replayed after a crash does not drop privileges again.
-func (fs *writeback) dropPrivilegesBeforeWrite(c *fsapi.Cred, n *node) error {
+func (wb *writeback) dropPrivilegesBeforeWrite(c *fsapi.Cred, n *node) error {
 	n.mu.RLock()
 	mode, gid, flags := n.in.Mode, n.in.Gid, n.in.Flags
 	n.mu.RUnlock()
@@ -66,11 +66,11 @@ func (fs *writeback) dropPrivilegesBeforeWrite(c *fsapi.Cred, n *node) error {
 		if flags&meta.HasXattr == 0 || n.noCapability.Load() || keepsCapability(c) {
 			return nil
 		}
-		if has, err := fs.hasCapability(n); err != nil || !has {
+		if has, err := wb.hasCapability(n); err != nil || !has {
 			return err
 		}
 	}
-	err := fs.names.updateInode(c, n, func(tx *meta.Tx, in *meta.Inode) error {
+	err := wb.names.updateInode(c, n, func(tx *meta.Tx, in *meta.Inode) error {
 		if err := tx.CheckMutable(in); err != nil {
 			return err
 		}
@@ -80,14 +80,14 @@ func (fs *writeback) dropPrivilegesBeforeWrite(c *fsapi.Cred, n *node) error {
 	if err != nil || c.Call.Session == 0 {
 		return err
 	}
-	return fs.o.Meta.Sync(fs.ctx)
+	return wb.o.Meta.Sync(wb.ctx)
 }
 
 // hasCapability reports whether n has CapabilityXattr, and caches its absence until the inode changes.
-func (fs *writeback) hasCapability(n *node) (bool, error) {
+func (wb *writeback) hasCapability(n *node) (bool, error) {
 	n.ns.RLock()
 	defer n.ns.RUnlock()
-	err := fs.view(fs.ctx, func(tx *meta.Tx) error {
+	err := wb.view(wb.ctx, func(tx *meta.Tx) error {
 		_, err := tx.Xattr(n.ino, vfs.CapabilityXattr)
 		return err
 	})

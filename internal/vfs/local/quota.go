@@ -68,17 +68,17 @@ func (qs *quotaCache) intern(limits []meta.ByteLimit, gen uint64) (r *quotaLimit
 }
 
 // quotaOf returns the innermost directory quota that applies to n, and caches it in n.
-func (fs *admission) quotaOf(ctx context.Context, n *node) (*quotaLimit, error) {
-	gen := fs.quotas.gen.Load()
+func (adm *admission) quotaOf(ctx context.Context, n *node) (*quotaLimit, error) {
+	gen := adm.quotas.gen.Load()
 	n.mu.RLock()
 	r := n.quota
 	n.mu.RUnlock()
 	if r != nil && r.gen == gen {
 		return r, nil
 	}
-	if parent := fs.names.pinInheritedFrom(n, meta.HasQuota); parent != nil {
+	if parent := adm.names.pinInheritedFrom(n, meta.HasQuota); parent != nil {
 		defer parent.unpin()
-		r, err := fs.quotaOf(ctx, parent)
+		r, err := adm.quotaOf(ctx, parent)
 		if err != nil {
 			return nil, err
 		}
@@ -88,7 +88,7 @@ func (fs *admission) quotaOf(ctx context.Context, n *node) (*quotaLimit, error) 
 		return r, nil
 	}
 	var limits []meta.ByteLimit
-	err := fs.view(ctx, func(tx *meta.Tx) error {
+	err := adm.view(ctx, func(tx *meta.Tx) error {
 		in, err := tx.Inode(n.ino)
 		if err != nil {
 			return err
@@ -99,7 +99,7 @@ func (fs *admission) quotaOf(ctx context.Context, n *node) (*quotaLimit, error) 
 	if err != nil {
 		return nil, err
 	}
-	r = fs.quotas.intern(limits, gen)
+	r = adm.quotas.intern(limits, gen)
 	n.mu.Lock()
 	n.quota = r
 	n.mu.Unlock()
@@ -120,47 +120,47 @@ func writeOffset(off int64, appends bool) int64 {
 // admitWrite reserves space for a write of length bytes at off (or appendOffset). It returns fsapi.Quota if a quota is
 // exceeded, and fsapi.NoSpace if the drives or the metadata disk are full. Overwrites need drive space too, because
 // segments are immutable.
-func (fs *admission) admitWrite(ctx context.Context, n *node, off, length int64) error {
-	if err := fs.o.Meta.CheckDiskSpace(); err != nil {
+func (adm *admission) admitWrite(ctx context.Context, n *node, off, length int64) error {
+	if err := adm.o.Meta.CheckDiskSpace(); err != nil {
 		return err
 	}
-	if err := fs.space.reserve(ctx, fs, n, length); err != nil {
+	if err := adm.space.reserve(ctx, adm, n, length); err != nil {
 		return err
 	}
-	r, err := fs.quotaOf(ctx, n)
+	r, err := adm.quotaOf(ctx, n)
 	for ; err == nil && r != nil && r.limit > 0; r = r.outer {
-		err = fs.chargeQuota(ctx, r, n, off, length)
+		err = adm.chargeQuota(ctx, r, n, off, length)
 	}
 	if err != nil {
 		return err
 	}
-	return fs.admitOwners(ctx, n, off, length)
+	return adm.admitOwners(ctx, n, off, length)
 }
 
 // admitGrowth is admitWrite for allocating or cloning a range, which needs no space where the file already has data.
 // The operation's transaction checks the quotas again.
-func (fs *admission) admitGrowth(ctx context.Context, n *node, off, length int64) error {
+func (adm *admission) admitGrowth(ctx context.Context, n *node, off, length int64) error {
 	n.mu.RLock()
 	grow := min(off+length-n.in.Used, length)
 	n.mu.RUnlock()
 	if grow <= 0 {
 		return nil
 	}
-	return fs.admitWrite(ctx, n, off+length-grow, grow)
+	return adm.admitWrite(ctx, n, off+length-grow, grow)
 }
 
 // chargeQuota subtracts a write from the headroom of one quota. It charges the full length while that fits; only near
 // the limit does it discount overwritten bytes and measure the usage.
-func (fs *admission) chargeQuota(ctx context.Context, r *quotaLimit, n *node, off, length int64) error {
+func (adm *admission) chargeQuota(ctx context.Context, r *quotaLimit, n *node, off, length int64) error {
 	if r.ino != fsapi.RootIno {
-		fs.trackIfUnlinked(n)
+		adm.trackIfUnlinked(n)
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	granted := fs.grantedBytes(r)
+	granted := adm.grantedBytes(r)
 	r.headroom, r.granted = r.headroom-(granted-r.granted), granted
 	for measured := false; r.headroom < length; measured = true {
-		grow, err := fs.unallocatedBytes(ctx, n, off, length)
+		grow, err := adm.unallocatedBytes(ctx, n, off, length)
 		if err != nil || grow == 0 {
 			return err
 		}
@@ -174,7 +174,7 @@ func (fs *admission) chargeQuota(ctx context.Context, r *quotaLimit, n *node, of
 		if measured {
 			return fsapi.Errorf(fsapi.Quota, "directory %d holds %d of %d bytes: delete something, or raise its quota", r.ino, r.limit-r.headroom, r.limit)
 		}
-		if err := fs.measureHeadroom(ctx, r); err != nil {
+		if err := adm.measureHeadroom(ctx, r); err != nil {
 			return err
 		}
 	}
@@ -183,39 +183,39 @@ func (fs *admission) chargeQuota(ctx context.Context, r *quotaLimit, n *node, of
 }
 
 // appendLimits adds the byte quotas that may apply when c writes to n or creates a file in it, unless list has them.
-func (fs *admission) appendLimits(ctx context.Context, list []*quotaLimit, c *fsapi.Cred, n *node) ([]*quotaLimit, error) {
+func (adm *admission) appendLimits(ctx context.Context, list []*quotaLimit, c *fsapi.Cred, n *node) ([]*quotaLimit, error) {
 	add := func(r *quotaLimit, err error) error {
 		for ; r != nil && r.limit > 0 && !slices.Contains(list, r); r = r.outer {
 			list = append(list, r)
 		}
 		return err
 	}
-	err, owners := add(fs.quotaOf(ctx, n)), ownersOf(new(n.attr()))
+	err, owners := add(adm.quotaOf(ctx, n)), ownersOf(new(n.attr()))
 	for _, o := range [...]fsapi.Owner{owners[0], owners[1], {ID: c.Uid}, {Group: true, ID: c.Gid}} {
-		err = cmp.Or(err, add(fs.ownerLimit(ctx, o)))
+		err = cmp.Or(err, add(adm.ownerLimit(ctx, o)))
 	}
 	return list, err
 }
 
 // flushIfNearLimit flushes the dirty data if bytes may not fit into a quota, so that the transaction that adds them
 // checks the quota against all accepted writes.
-func (fs *admission) flushIfNearLimit(ctx context.Context, r *quotaLimit, bytes int64) error {
+func (adm *admission) flushIfNearLimit(ctx context.Context, r *quotaLimit, bytes int64) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.headroom-(fs.grantedBytes(r)-r.granted) >= bytes {
+	if r.headroom-(adm.grantedBytes(r)-r.granted) >= bytes {
 		return nil
 	}
-	return fs.measureHeadroom(ctx, r)
+	return adm.measureHeadroom(ctx, r)
 }
 
 // unallocatedBytes returns how many bytes of a range of n lie in no stored extent.
-func (fs *admission) unallocatedBytes(ctx context.Context, n *node, off, length int64) (int64, error) {
+func (adm *admission) unallocatedBytes(ctx context.Context, n *node, off, length int64) (int64, error) {
 	n.mu.RLock()
 	end, used := min(off+length, n.truncatedAt()), n.in.Used
 	n.mu.RUnlock()
 	for off != appendOffset && used > 0 && off < end {
 		var exts []fsapi.Extent
-		err := fs.view(ctx, func(tx *meta.Tx) (err error) {
+		err := adm.view(ctx, func(tx *meta.Tx) (err error) {
 			exts, err = tx.Extents(n.ino, off, end, extentsPerTx)
 			return err
 		})
@@ -232,11 +232,11 @@ func (fs *admission) unallocatedBytes(ctx context.Context, n *node, off, length 
 
 // measureHeadroom sets r.headroom from the exact usage. It first flushes all dirty data and deletes closed orphans.
 // REQUIRES r.mu.
-func (fs *admission) measureHeadroom(ctx context.Context, r *quotaLimit) error {
-	_ = fs.writeback.flushVolume() // fsync reports a failure to the writer
-	fs.reclaimer.orphans.dropAll(fs.reclaimer)
-	granted, unlinked := fs.grantedBytes(r), fs.unlinkedBytes(r)
-	return fs.view(ctx, func(tx *meta.Tx) error {
+func (adm *admission) measureHeadroom(ctx context.Context, r *quotaLimit) error {
+	_ = adm.writeback.flushVolume() // fsync reports a failure to the writer
+	adm.reclaimer.orphans.dropAll(adm.reclaimer)
+	granted, unlinked := adm.grantedBytes(r), adm.unlinkedBytes(r)
+	return adm.view(ctx, func(tx *meta.Tx) error {
 		u, err := r.usage(tx)
 		if err == nil {
 			r.headroom, r.granted = r.limit-u.Bytes-unlinked, granted
@@ -246,21 +246,21 @@ func (fs *admission) measureHeadroom(ctx context.Context, r *quotaLimit) error {
 }
 
 // usage returns the stored usage under the quota.
-func (r *quotaLimit) usage(tx *meta.Tx) (fsapi.Usage, error) {
-	if r.owner == nil {
-		return tx.Usage(r.ino)
+func (l *quotaLimit) usage(tx *meta.Tx) (fsapi.Usage, error) {
+	if l.owner == nil {
+		return tx.Usage(l.ino)
 	}
-	q, err := tx.OwnerQuota(*r.owner)
+	q, err := tx.OwnerQuota(*l.owner)
 	return q.Used, err
 }
 
 // grantedBytes returns the running total of bytes that transactions have admitted under the quota. They reduce the
 // headroom without passing through chargeQuota.
-func (fs *admission) grantedBytes(r *quotaLimit) int64 {
+func (adm *admission) grantedBytes(r *quotaLimit) int64 {
 	if r.owner != nil {
-		return fs.o.Meta.GrantedBytesOfOwner(fs.vol, *r.owner)
+		return adm.o.Meta.GrantedBytesOfOwner(adm.vol, *r.owner)
 	}
-	return fs.o.Meta.GrantedBytes(fs.vol, r.ino)
+	return adm.o.Meta.GrantedBytes(adm.vol, r.ino)
 }
 
 // freeSpaceCache caches the free space of the drives for each storage policy.
@@ -278,8 +278,8 @@ type spaceSample struct {
 }
 
 // freeAfter returns the free bytes that remain after all reservations and grow more bytes.
-func (m *spaceSample) freeAfter(b *Budget, grow int64) int64 {
-	return m.MinCopies - withOverhead(b.spaceReserved.Load()-m.base+grow)
+func (s *spaceSample) freeAfter(b *Budget, grow int64) int64 {
+	return s.MinCopies - withOverhead(b.spaceReserved.Load()-s.base+grow)
 }
 
 // withOverhead returns the drive space needed to store bytes. Frames and segments add headers, and no segment is

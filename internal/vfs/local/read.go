@@ -123,14 +123,14 @@ func (n *node) readStaged(ctx context.Context, staged []vfs.StagedRange, p []byt
 }
 
 // readStored fills p from stored extents, and with zeros where there are none.
-func (fs *volume) readStored(ctx context.Context, n *node, p []byte, off int64, sequential bool) error {
+func (v *volume) readStored(ctx context.Context, n *node, p []byte, off int64, sequential bool) error {
 	for len(p) > 0 {
-		exts, end, err := fs.extentsAt(ctx, n, off, off+int64(len(p)), sequential)
+		exts, end, err := v.extentsAt(ctx, n, off, off+int64(len(p)), sequential)
 		if err != nil {
 			return err
 		}
 		part := p[:min(end-off, int64(len(p)))]
-		if err := fs.readExtents(ctx, n, exts, part, off); err != nil {
+		if err := v.readExtents(ctx, n, exts, part, off); err != nil {
 			return err
 		}
 		p, off = p[len(part):], off+int64(len(part))
@@ -139,10 +139,10 @@ func (fs *volume) readStored(ctx context.Context, n *node, p []byte, off int64, 
 }
 
 // readExtents fills p from exts, which are all extents in its range.
-func (fs *volume) readExtents(ctx context.Context, n *node, exts []fsapi.Extent, p []byte, off int64) error {
+func (v *volume) readExtents(ctx context.Context, n *node, exts []fsapi.Extent, p []byte, off int64) error {
 	end := off + int64(len(p))
 	if len(exts) > 1 {
-		fs.o.Blob.Prefetch(fs.vol, exts[1:])
+		v.o.Blob.Prefetch(v.vol, exts[1:])
 	}
 	at := off
 	for i := range exts {
@@ -157,7 +157,7 @@ func (fs *volume) readExtents(ctx context.Context, n *node, exts []fsapi.Extent,
 			clear(p[lo-off : hi-off])
 			continue
 		}
-		if err := fs.readExtent(ctx, n, e, lo, p[lo-off:hi-off]); err != nil {
+		if err := v.readExtent(ctx, n, e, lo, p[lo-off:hi-off]); err != nil {
 			return err
 		}
 	}
@@ -167,19 +167,19 @@ func (fs *volume) readExtents(ctx context.Context, n *node, exts []fsapi.Extent,
 
 // readExtent reads from one extent. After an error it looks the extent up again: an overwrite may have freed its chunk,
 // or re-encryption retired its key.
-func (fs *volume) readExtent(ctx context.Context, n *node, e *fsapi.Extent, at int64, p []byte) error {
-	err := fs.o.Blob.ReadExtent(ctx, fs.vol, e, at-e.Off, p)
+func (v *volume) readExtent(ctx context.Context, n *node, e *fsapi.Extent, at int64, p []byte) error {
+	err := v.o.Blob.ReadExtent(ctx, v.vol, e, at-e.Off, p)
 	if err == nil || ctx.Err() != nil {
 		return err
 	}
-	current, lookupErr := fs.loadExtents(ctx, n, at, at+int64(len(p)), 2)
-	if fs.readOnly() && lookupErr == nil && len(current) == 1 && sameStoredBytes(&current[0], e) {
+	current, lookupErr := v.loadExtents(ctx, n, at, at+int64(len(p)), 2)
+	if v.readOnly() && lookupErr == nil && len(current) == 1 && sameStoredBytes(&current[0], e) {
 		// The writing machine may have freed the chunk in a metadata batch that is not loaded yet.
-		if lookupErr = fs.catchUp(ctx); lookupErr == nil {
-			if err = fs.o.Blob.ReadExtent(ctx, fs.vol, e, at-e.Off, p); err == nil || ctx.Err() != nil {
+		if lookupErr = v.catchUp(ctx); lookupErr == nil {
+			if err = v.o.Blob.ReadExtent(ctx, v.vol, e, at-e.Off, p); err == nil || ctx.Err() != nil {
 				return err
 			}
-			current, lookupErr = fs.loadExtents(ctx, n, at, at+int64(len(p)), 2)
+			current, lookupErr = v.loadExtents(ctx, n, at, at+int64(len(p)), 2)
 		}
 	}
 	if errors.Is(lookupErr, errInodeChanged) || errors.Is(lookupErr, fsapi.Stale) {
@@ -191,7 +191,7 @@ func (fs *volume) readExtent(ctx context.Context, n *node, e *fsapi.Extent, at i
 	n.mu.Lock()
 	n.extents.clear()
 	n.mu.Unlock()
-	return fs.readStored(ctx, n, p, at, false)
+	return v.readStored(ctx, n, p, at, false)
 }
 
 // sameStoredBytes reports whether an extent that was looked up again refers to the same stored frame.
@@ -200,11 +200,11 @@ func sameStoredBytes(current, e *fsapi.Extent) bool {
 }
 
 // touchAtime updates the access time in memory if the policy requires it. Write-back stores it later.
-func (fs *writeback) touchAtime(n *node) {
-	if fs.readOnly() {
+func (wb *writeback) touchAtime(n *node) {
+	if wb.readOnly() {
 		return
 	}
-	now := fs.now()
+	now := wb.now()
 	n.mu.RLock()
 	pol := n.policy
 	due := n.atimeDue(now)
@@ -212,9 +212,9 @@ func (fs *writeback) touchAtime(n *node) {
 	if !due {
 		return
 	}
-	if pol == nil || pol.gen != fs.inherited.policies.gen.Load() {
+	if pol == nil || pol.gen != wb.inherited.policies.gen.Load() {
 		var err error
-		if pol, err = fs.inherited.policyOf(fs.ctx, n); err != nil {
+		if pol, err = wb.inherited.policyOf(wb.ctx, n); err != nil {
 			return
 		}
 	}
@@ -225,7 +225,7 @@ func (fs *writeback) touchAtime(n *node) {
 	}
 	n.in.Atime = now
 	n.dirtyAttrs |= attrAtime
-	fs.queue.pushLocked(n, now)
+	wb.queue.pushLocked(n, now)
 }
 
 // atimeDue is relatime's rule (mount(8)), or, under strictatime, whether the

@@ -18,10 +18,10 @@ type restoreTarget struct {
 }
 
 // resolve returns the directory, name and full path of the destination to; "" means the entry's original path.
-func (h *restoreTarget) resolve(ctx context.Context, to string) (dir fsapi.Ino, name, at string, err error) {
+func (t *restoreTarget) resolve(ctx context.Context, to string) (dir fsapi.Ino, name, at string, err error) {
 	if to == "" {
-		dir, err = h.restoreParent(ctx, h.entry.Parent, 0)
-		return dir, h.entry.Name, cleanPath(h.entry.Path), err
+		dir, err = t.restoreParent(ctx, t.entry.Parent, 0)
+		return dir, t.entry.Name, cleanPath(t.entry.Path), err
 	}
 	names := splitPath(to)
 	if len(names) == 0 {
@@ -29,7 +29,7 @@ func (h *restoreTarget) resolve(ctx context.Context, to string) (dir fsapi.Ino, 
 	}
 	dir = fsapi.RootIno
 	for _, n := range names[:len(names)-1] {
-		if dir, err = h.ensureDir(ctx, dir, n); err != nil {
+		if dir, err = t.ensureDir(ctx, dir, n); err != nil {
 			return 0, "", "", err
 		}
 	}
@@ -37,27 +37,27 @@ func (h *restoreTarget) resolve(ctx context.Context, to string) (dir fsapi.Ino, 
 }
 
 // ensureDir looks up a subdirectory. It creates a missing one with mode 0700, for the entry's owner.
-func (h *restoreTarget) ensureDir(ctx context.Context, dir fsapi.Ino, name string) (fsapi.Ino, error) {
-	a, err := h.fs.Lookup(ctx, h.c, dir, name)
+func (t *restoreTarget) ensureDir(ctx context.Context, dir fsapi.Ino, name string) (fsapi.Ino, error) {
+	a, err := t.fs.Lookup(ctx, t.c, dir, name)
 	if fsapi.KindOf(err) != fsapi.NotExist {
 		return a.Ino, err
 	}
-	if a, err = h.fs.Mknod(ctx, h.c, dir, name, vfs.NewNode{Type: fsapi.TypeDirectory, Mode: 0o700}); err != nil {
+	if a, err = t.fs.Mknod(ctx, t.c, dir, name, vfs.NewNode{Type: fsapi.TypeDirectory, Mode: 0o700}); err != nil {
 		return 0, err
 	}
-	if own := h.entry.Attr; h.c.Uid == 0 && (own.Uid != a.Uid || own.Gid != a.Gid) {
-		_, err = h.fs.Setattr(ctx, h.c, a.Ino, vfs.SetAttr{Uid: &own.Uid, Gid: &own.Gid})
+	if own := t.entry.Attr; t.c.Uid == 0 && (own.Uid != a.Uid || own.Gid != a.Gid) {
+		_, err = t.fs.Setattr(ctx, t.c, a.Ino, vfs.SetAttr{Uid: &own.Uid, Gid: &own.Gid})
 	}
 	return a.Ino, err
 }
 
 // restoreParent returns the entry's former ancestor ino, or the directory that now has its path. A trashed ancestor is
 // restored empty; an expired one is replaced by /#INO.
-func (h *restoreTarget) restoreParent(ctx context.Context, ino fsapi.Ino, depth int) (fsapi.Ino, error) {
-	fs := h.fs
+func (t *restoreTarget) restoreParent(ctx context.Context, ino fsapi.Ino, depth int) (fsapi.Ino, error) {
+	fs := t.fs
 	n, err := fs.names.pinNode(ctx, ino)
 	if fsapi.KindOf(err) == fsapi.Stale || ino == 0 {
-		return h.ensureDir(ctx, fsapi.RootIno, fmt.Sprintf("#%d", ino))
+		return t.ensureDir(ctx, fsapi.RootIno, fmt.Sprintf("#%d", ino))
 	}
 	if err != nil {
 		return 0, err
@@ -68,27 +68,27 @@ func (h *restoreTarget) restoreParent(ctx context.Context, ino fsapi.Ino, depth 
 		return ino, nil
 	}
 	if depth == maxRestoredParents {
-		return 0, fsapi.Errorf(fsapi.Corrupt, "inode %d was more than %d directories deep; name a place to restore it to", h.entry.Ino, maxRestoredParents)
+		return 0, fsapi.Errorf(fsapi.Corrupt, "inode %d was more than %d directories deep; name a place to restore it to", t.entry.Ino, maxRestoredParents)
 	}
 	d, err := fs.trashEntry(ctx, ino)
 	if err != nil {
 		return 0, err
 	}
-	parent, err := h.restoreParent(ctx, d.Parent, depth+1)
+	parent, err := t.restoreParent(ctx, d.Parent, depth+1)
 	if err != nil {
 		return 0, err
 	}
-	current, err := fs.Lookup(ctx, h.c, parent, d.Name)
+	current, err := fs.Lookup(ctx, t.c, parent, d.Name)
 	switch {
 	case fsapi.KindOf(err) == fsapi.NotExist:
-		return ino, fs.relinkEntry(ctx, h.c, d, parent, d.Name, false)
+		return ino, fs.relinkEntry(ctx, t.c, d, parent, d.Name, false)
 	case err != nil:
 		return 0, err
 	case current.Type != fsapi.TypeDirectory:
-		return 0, fsapi.Errorf(fsapi.Exist, "/%s is a %s now, and was a directory; restore to another place: strake trash restore %d PATH", d.Path, typeText(current.Type), h.entry.Ino)
+		return 0, fsapi.Errorf(fsapi.Exist, "/%s is a %s now, and was a directory; restore to another place: strake trash restore %d PATH", d.Path, typeText(current.Type), t.entry.Ino)
 	case current.Mode&0o055&^deleted.Mode != 0:
 		return 0, fsapi.Errorf(fsapi.Exist, "/%s is another directory now, which more people may enter than the one that was deleted; if that is right, name the place: strake trash restore %d /%s",
-			d.Path, h.entry.Ino, h.entry.Path)
+			d.Path, t.entry.Ino, t.entry.Path)
 	}
 	return current.Ino, nil
 }
@@ -97,8 +97,8 @@ func (h *restoreTarget) restoreParent(ctx context.Context, ino fsapi.Ino, depth 
 const maxRestoredParents = 4096
 
 // checkUnused returns fsapi.Exist if the destination exists.
-func (h *restoreTarget) checkUnused(ctx context.Context, dir fsapi.Ino, name, at string) error {
-	a, err := h.fs.Lookup(ctx, h.c, dir, name)
+func (t *restoreTarget) checkUnused(ctx context.Context, dir fsapi.Ino, name, at string) error {
+	a, err := t.fs.Lookup(ctx, t.c, dir, name)
 	if fsapi.KindOf(err) == fsapi.NotExist {
 		return nil
 	}
@@ -106,7 +106,7 @@ func (h *restoreTarget) checkUnused(ctx context.Context, dir fsapi.Ino, name, at
 		return err
 	}
 	return fsapi.Errorf(fsapi.Exist, "there is a %s at %s, and nothing was changed: move it away, or restore to another place: strake trash restore %d %s-restored",
-		typeText(a.Type), at, h.entry.Ino, at)
+		typeText(a.Type), at, t.entry.Ino, at)
 }
 
 func typeText(t fsapi.FileType) string {

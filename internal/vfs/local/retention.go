@@ -13,14 +13,14 @@ import (
 
 // checkMutable returns fsapi.ReadOnly if the volume is read-only, and fsapi.Immutable if n is under retention (WORM).
 // Package meta checks again at commit; this check covers buffered changes.
-func (fs *volume) checkMutable(ctx context.Context, n *node) error {
+func (v *volume) checkMutable(ctx context.Context, n *node) error {
 	switch {
-	case fs.readOnly():
-		return fs.errReadOnly()
+	case v.readOnly():
+		return v.errReadOnly()
 	case n.flags()&meta.HasRetention == 0:
 		return nil
 	}
-	return fs.view(ctx, func(tx *meta.Tx) error {
+	return v.view(ctx, func(tx *meta.Tx) error {
 		in, err := tx.Inode(n.ino)
 		if err != nil {
 			return err
@@ -271,14 +271,14 @@ func (fs *FS) dequeueRetention(d meta.AutoCommit, later *meta.AutoCommit) error 
 
 // isUploadPart reports whether a file is a part of an S3 multipart upload. Parts are stored below the directory whose
 // quota they use, and must stay removable despite its retention policy.
-func (fs *volume) isUploadPart(ctx context.Context, n *node) (is bool, err error) {
+func (v *volume) isUploadPart(ctx context.Context, n *node) (is bool, err error) {
 	n.mu.RLock()
 	dir := n.in.Parent
 	n.mu.RUnlock()
 	if dir <= fsapi.RootIno {
 		return false, nil
 	}
-	err = fs.view(ctx, func(tx *meta.Tx) error {
+	err = v.view(ctx, func(tx *meta.Tx) error {
 		in, err := tx.Inode(dir)
 		if err == nil {
 			in, err = tx.Inode(in.Parent)

@@ -24,7 +24,7 @@ func scanRegionsOf(size int64) scanRegions {
 }
 
 // contain reports whether a read of [off, end) stays within the head or the tail.
-func (e scanRegions) contain(off, end int64) bool { return end <= e.head || off >= e.tail }
+func (r scanRegions) contain(off, end int64) bool { return end <= r.head || off >= r.tail }
 
 // extentLookup is extentsAt of one file.
 type extentLookup func(ctx context.Context, off, limit int64, sequential bool) ([]fsapi.Extent, int64, error)
@@ -32,35 +32,35 @@ type extentLookup func(ctx context.Context, off, limit int64, sequential bool) (
 // classifyRead reports whether a read of [off, end) counts as an access for tiering, and otherwise marks the context as
 // a scan. An access that adjoins the head or the tail is recorded for that region too, since a sequential reader has
 // read it or is about to.
-func (fs *volume) classifyRead(ctx context.Context, flags vfs.OpenFlags, size, off, end int64, lookup extentLookup) (_ context.Context, isAccess bool) {
+func (v *volume) classifyRead(ctx context.Context, flags vfs.OpenFlags, size, off, end int64, lookup extentLookup) (_ context.Context, isAccess bool) {
 	e := scanRegionsOf(size)
 	if flags&vfs.OpenScan != 0 || e.contain(off, end) {
 		return blob.Scanning(ctx), false
 	}
 	if off > 0 && off <= e.head {
-		fs.recordAccess(ctx, 0, off, lookup)
+		v.recordAccess(ctx, 0, off, lookup)
 	}
 	if end >= e.tail && end < size {
-		fs.recordAccess(ctx, end, size, lookup)
+		v.recordAccess(ctx, end, size, lookup)
 	}
 	return ctx, true
 }
 
 // recordAccess records an access to a range, as far as one extent lookup reaches.
-func (fs *volume) recordAccess(ctx context.Context, off, end int64, lookup extentLookup) {
+func (v *volume) recordAccess(ctx context.Context, off, end int64, lookup extentLookup) {
 	exts, _, _ := lookup(ctx, off, end, true) // after an error there are none, and only statistics suffer
 	for i := range exts {
-		fs.o.Blob.RecordAccess(ctx, fs.vol, &exts[i])
+		v.o.Blob.RecordAccess(ctx, v.vol, &exts[i])
 	}
 }
 
 // classifyNode is classifyRead for a live file.
-func (fs *volume) classifyNode(ctx context.Context, n *node, flags vfs.OpenFlags, off, end int64) (_ context.Context, isAccess bool) {
+func (v *volume) classifyNode(ctx context.Context, n *node, flags vfs.OpenFlags, off, end int64) (_ context.Context, isAccess bool) {
 	n.mu.RLock()
 	size := n.in.Size
 	n.mu.RUnlock()
-	return fs.classifyRead(ctx, flags, size, off, end, func(ctx context.Context, off, limit int64, sequential bool) ([]fsapi.Extent, int64, error) {
-		return fs.extentsAt(ctx, n, off, limit, sequential)
+	return v.classifyRead(ctx, flags, size, off, end, func(ctx context.Context, off, limit int64, sequential bool) ([]fsapi.Extent, int64, error) {
+		return v.extentsAt(ctx, n, off, limit, sequential)
 	})
 }
 

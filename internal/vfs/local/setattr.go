@@ -14,9 +14,9 @@ import (
 
 // updateInode commits fn's change of a policy, a retention or the privileges of one inode. Unlike a mutation it waits for
 // no recall and no flush, so the caller may hold node.io.
-func (fs *namespace) updateInode(c *fsapi.Cred, n *node, fn func(tx *meta.Tx, in *meta.Inode) error) error {
-	fs.gate.RLock()
-	defer fs.gate.RUnlock()
+func (ns *namespace) updateInode(c *fsapi.Cred, n *node, fn func(tx *meta.Tx, in *meta.Inode) error) error {
+	ns.gate.RLock()
+	defer ns.gate.RUnlock()
 	n.ns.Lock()
 	defer n.ns.Unlock()
 	if n.isGone() {
@@ -25,7 +25,7 @@ func (fs *namespace) updateInode(c *fsapi.Cred, n *node, fn func(tx *meta.Tx, in
 	n.noCapability.Store(false)
 	var stored *meta.Inode
 	event := fsapi.Change{Kind: fsapi.ChangeAttr, Ino: n.ino, Type: n.typ, Door: c.Door.Name}
-	seq, err := fs.update(func(tx *meta.Tx) error {
+	seq, err := ns.update(func(tx *meta.Tx) error {
 		tx.SetCaller(c)
 		in, err := n.loadForUpdate(tx)
 		if err != nil {
@@ -35,15 +35,15 @@ func (fs *namespace) updateInode(c *fsapi.Cred, n *node, fn func(tx *meta.Tx, in
 			return err
 		}
 		stored = in
-		fs.logChange(tx, event)
+		ns.logChange(tx, event)
 		return tx.SetInode(in)
 	})
 	if err != nil {
 		return err
 	}
 	n.install(stored, seq)
-	fs.claims.recallNoWait(c, n, fileUse{changes: true}) // automatic retention does not wait for delegations
-	fs.notify(event)
+	ns.claims.recallNoWait(c, n, fileUse{changes: true}) // automatic retention does not wait for delegations
+	ns.notify(event)
 	return nil
 }
 

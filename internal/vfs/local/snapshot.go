@@ -111,16 +111,16 @@ func (fs *FS) DiffSnapshots(ctx context.Context, from, to string, fn func(Differ
 const snapshotRecordsPerTx = 1000
 
 // reclaimSnapshots frees the records of all deleted snapshots, in bounded transactions.
-func (fs *reclaimer) reclaimSnapshots() {
+func (r *reclaimer) reclaimSnapshots() {
 	for {
-		if chans.IsClosed(fs.stop) {
+		if chans.IsClosed(r.stop) {
 			return
 		}
-		fs.snapshotMu.Lock()
-		more, err := fs.o.Meta.ReclaimSnapshots(fs.ctx, fs.vol, snapshotRecordsPerTx)
-		fs.snapshotMu.Unlock()
+		r.snapshotMu.Lock()
+		more, err := r.o.Meta.ReclaimSnapshots(r.ctx, r.vol, snapshotRecordsPerTx)
+		r.snapshotMu.Unlock()
 		if err != nil && fsapi.KindOf(err) != fsapi.NotExist { // the volume itself was deleted
-			fs.o.Log.Warn("space of deleted snapshots could not be released; retrying", "err", err)
+			r.o.Log.Warn("space of deleted snapshots could not be released; retrying", "err", err)
 		}
 		if err != nil || !more {
 			return

@@ -36,12 +36,12 @@ type snapshotView struct{ fs *FS }
 func (fs *FS) snapshotView() snapshotView { return snapshotView{fs} }
 
 // withInode runs fn on an inode of a snapshot.
-func (p snapshotView) withInode(ctx context.Context, ino fsapi.Ino, fn func(tx *meta.Tx, in *meta.Inode) error) error {
-	if p.fs.closed.Load() {
-		return p.fs.errClosed()
+func (v snapshotView) withInode(ctx context.Context, ino fsapi.Ino, fn func(tx *meta.Tx, in *meta.Inode) error) error {
+	if v.fs.closed.Load() {
+		return v.fs.errClosed()
 	}
 	id, origIno := splitSnapIno(ino)
-	err := p.fs.o.Meta.ViewAt(ctx, p.fs.vol, id, func(tx *meta.Tx) error {
+	err := v.fs.o.Meta.ViewAt(ctx, v.fs.vol, id, func(tx *meta.Tx) error {
 		in, err := tx.Inode(origIno)
 		if err != nil {
 			return err
@@ -52,7 +52,7 @@ func (p snapshotView) withInode(ctx context.Context, ino fsapi.Ino, fn func(tx *
 		return fn(tx, in)
 	})
 	if err != nil && fsapi.KindOf(err) == fsapi.NotExist {
-		if _, lookupErr := p.fs.o.Meta.SnapshotByID(ctx, p.fs.vol, id); lookupErr != nil {
+		if _, lookupErr := v.fs.o.Meta.SnapshotByID(ctx, v.fs.vol, id); lookupErr != nil {
 			return fsapi.Errorf(fsapi.Stale, "snapshot %d was deleted", id)
 		}
 	}
@@ -65,9 +65,9 @@ func snapshotAttr(id fsapi.SnapshotID, a fsapi.Attr) fsapi.Attr {
 	return a
 }
 
-func (p snapshotView) getattr(ctx context.Context, ino fsapi.Ino) (a fsapi.Attr, err error) {
+func (v snapshotView) getattr(ctx context.Context, ino fsapi.Ino) (a fsapi.Attr, err error) {
 	id, _ := splitSnapIno(ino)
-	err = p.withInode(ctx, ino, func(_ *meta.Tx, in *meta.Inode) error {
+	err = v.withInode(ctx, ino, func(_ *meta.Tx, in *meta.Inode) error {
 		a = snapshotAttr(id, in.Attr)
 		return nil
 	})
@@ -75,28 +75,28 @@ func (p snapshotView) getattr(ctx context.Context, ino fsapi.Ino) (a fsapi.Attr,
 }
 
 // checkAccess checks the mode and ACL that the inode has in the snapshot, and refuses write access.
-func (p snapshotView) checkAccess(tx *meta.Tx, c *fsapi.Cred, in *meta.Inode, want uint32) error {
+func (v snapshotView) checkAccess(tx *meta.Tx, c *fsapi.Cred, in *meta.Inode, want uint32) error {
 	if want&mayWrite != 0 {
 		return fsapi.Errorf(fsapi.ReadOnly, "inode %d belongs to a snapshot, which is read-only", in.Ino)
 	}
 	return permsOf(in).check(c, want, func() (*aclPair, error) { return readACLs(tx, in.Ino) })
 }
 
-func (p snapshotView) access(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, want uint32) error {
-	return p.withInode(ctx, ino, func(tx *meta.Tx, in *meta.Inode) error { return p.checkAccess(tx, c, in, want) })
+func (v snapshotView) access(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, want uint32) error {
+	return v.withInode(ctx, ino, func(tx *meta.Tx, in *meta.Inode) error { return v.checkAccess(tx, c, in, want) })
 }
 
 // lookup finds a name. ".." of a snapshot's root is the directory of snapshots.
-func (p snapshotView) lookup(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string) (a fsapi.Attr, err error) {
+func (v snapshotView) lookup(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string) (a fsapi.Attr, err error) {
 	id, origIno := splitSnapIno(dir)
 	if origIno == fsapi.RootIno && name == ".." {
-		return p.fs.virtual.getattr(ctx, snapshotsDirIno)
+		return v.fs.virtual.getattr(ctx, snapshotsDirIno)
 	}
-	err = p.withInode(ctx, dir, func(tx *meta.Tx, d *meta.Inode) error {
+	err = v.withInode(ctx, dir, func(tx *meta.Tx, d *meta.Inode) error {
 		if d.Type != fsapi.TypeDirectory {
 			return fsapi.Errorf(fsapi.NotDir, "inode %d is not a directory", origIno)
 		}
-		if err := p.checkAccess(tx, c, d, mayExec); err != nil {
+		if err := v.checkAccess(tx, c, d, mayExec); err != nil {
 			return err
 		}
 		in := d
@@ -118,8 +118,8 @@ func (p snapshotView) lookup(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, 
 	return a, err
 }
 
-func (p snapshotView) readlink(ctx context.Context, ino fsapi.Ino) (target string, err error) {
-	err = p.withInode(ctx, ino, func(_ *meta.Tx, in *meta.Inode) error {
+func (v snapshotView) readlink(ctx context.Context, ino fsapi.Ino) (target string, err error) {
+	err = v.withInode(ctx, ino, func(_ *meta.Tx, in *meta.Inode) error {
 		if in.Type != fsapi.TypeSymlink {
 			return fsapi.Errorf(fsapi.Invalid, "inode %d is not a symlink", in.Ino)
 		}
@@ -129,22 +129,22 @@ func (p snapshotView) readlink(ctx context.Context, ino fsapi.Ino) (target strin
 	return target, err
 }
 
-func (p snapshotView) parent(ctx context.Context, ino fsapi.Ino) (dir fsapi.Ino, name string, err error) {
+func (v snapshotView) parent(ctx context.Context, ino fsapi.Ino) (dir fsapi.Ino, name string, err error) {
 	id, origIno := splitSnapIno(ino)
 	if origIno == fsapi.RootIno {
-		s, err := p.fs.o.Meta.SnapshotByID(ctx, p.fs.vol, id)
+		s, err := v.fs.o.Meta.SnapshotByID(ctx, v.fs.vol, id)
 		return snapshotsDirIno, s.Name, err
 	}
-	err = p.withInode(ctx, ino, func(_ *meta.Tx, in *meta.Inode) error {
+	err = v.withInode(ctx, ino, func(_ *meta.Tx, in *meta.Inode) error {
 		dir, name = snapIno(id, in.Parent), in.Name
 		return nil
 	})
 	return dir, name, err
 }
 
-func (p snapshotView) getxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name string) (value []byte, err error) {
-	err = p.withInode(ctx, ino, func(tx *meta.Tx, in *meta.Inode) error {
-		if err := mayReadXattr(c, in.Ino, in.Type, name, func() error { return p.checkAccess(tx, c, in, mayRead) }); err != nil {
+func (v snapshotView) getxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name string) (value []byte, err error) {
+	err = v.withInode(ctx, ino, func(tx *meta.Tx, in *meta.Inode) error {
+		if err := mayReadXattr(c, in.Ino, in.Type, name, func() error { return v.checkAccess(tx, c, in, mayRead) }); err != nil {
 			return err
 		}
 		if name == vfs.PolicyXattr {
@@ -161,8 +161,8 @@ func (p snapshotView) getxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino
 	return value, err
 }
 
-func (p snapshotView) listxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) (names []string, err error) {
-	err = p.withInode(ctx, ino, func(tx *meta.Tx, in *meta.Inode) error {
+func (v snapshotView) listxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) (names []string, err error) {
+	err = v.withInode(ctx, ino, func(tx *meta.Tx, in *meta.Inode) error {
 		if names, err = tx.Xattrs(in.Ino); err != nil {
 			return err
 		}
@@ -172,10 +172,10 @@ func (p snapshotView) listxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.In
 	return names, err
 }
 
-func (p snapshotView) open(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags) (vfs.File, error) {
+func (v snapshotView) open(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags) (vfs.File, error) {
 	id, origIno := splitSnapIno(ino)
-	f := &snapshotFile{fs: p.fs, id: id, origIno: origIno, flags: flags}
-	err := p.withInode(ctx, ino, func(tx *meta.Tx, in *meta.Inode) error {
+	f := &snapshotFile{fs: v.fs, id: id, origIno: origIno, flags: flags}
+	err := v.withInode(ctx, ino, func(tx *meta.Tx, in *meta.Inode) error {
 		f.attr = snapshotAttr(id, in.Attr)
 		switch {
 		case in.Type == fsapi.TypeDirectory:
@@ -194,7 +194,7 @@ func (p snapshotView) open(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, fl
 		if flags&vfs.OpenExec != 0 {
 			want |= mayExec
 		}
-		return p.checkAccess(tx, c, in, want)
+		return v.checkAccess(tx, c, in, want)
 	})
 	if err != nil {
 		return nil, err
@@ -406,13 +406,13 @@ func (f *snapshotFile) Close() error {
 	return nil
 }
 
-func (p snapshotView) openDir(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) (vfs.Dir, error) {
-	d := &snapshotDir{view: p, ino: ino}
-	err := p.withInode(ctx, ino, func(tx *meta.Tx, in *meta.Inode) error {
+func (v snapshotView) openDir(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) (vfs.Dir, error) {
+	d := &snapshotDir{view: v, ino: ino}
+	err := v.withInode(ctx, ino, func(tx *meta.Tx, in *meta.Inode) error {
 		if in.Type != fsapi.TypeDirectory {
 			return fsapi.Errorf(fsapi.NotDir, "inode %d is not a directory", in.Ino)
 		}
-		return p.checkAccess(tx, c, in, mayRead)
+		return v.checkAccess(tx, c, in, mayRead)
 	})
 	if err != nil {
 		return nil, err

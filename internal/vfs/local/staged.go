@@ -196,7 +196,7 @@ func (n *node) canStageLocked(s fsapi.SessionID, p *vfs.StagedWrite) (bool, erro
 }
 
 // recordWriteLocked updates the size, times and change counter after a write, and queues n for write-back. REQUIRES n.mu.
-func (fs *writeback) recordWriteLocked(n *node, end int64, door string, now time.Time) {
+func (wb *writeback) recordWriteLocked(n *node, end int64, door string, now time.Time) {
 	f := attrMtime | attrCtime
 	if end > n.in.Size {
 		n.in.Size = end
@@ -206,7 +206,7 @@ func (fs *writeback) recordWriteLocked(n *node, end int64, door string, now time
 	n.in.Ctime, n.lastWrite, n.lastWriteDoor = maxTime(n.in.Ctime, now), now, door
 	n.dirtyAttrs |= f
 	n.bumpChangeCounterLocked()
-	fs.queue.pushLocked(n, now)
+	wb.queue.pushLocked(n, now)
 }
 
 // truncateStagedLocked discards staged bytes from size on. REQUIRES n.mu.
@@ -247,9 +247,9 @@ func (n *node) completeStagedLocked(l *inodeFlush, stored bool) {
 
 // dropLostWritesLocked discards unsynced staged writes after their machine, and so their writer, was lost. The file
 // reverts to its earlier content or size there, and its handles report the error (fsync hides no loss, D6). REQUIRES n.mu.
-func (fs *writeback) dropLostWritesLocked(n *node, err error) {
+func (wb *writeback) dropLostWritesLocked(n *node, err error) {
 	lost := n.stagedIn(0, fsapi.MaxFileSize)
-	fs.o.Log.Warn("lost writes to a file: they were made on a machine that is gone, and were not synced", "ino", n.ino, "from", lost[0].Off, "size", n.in.Size)
+	wb.o.Log.Warn("lost writes to a file: they were made on a machine that is gone, and were not synced", "ino", n.ino, "from", lost[0].Off, "size", n.in.Size)
 	if lost[len(lost)-1].End() == n.in.Size {
 		size := max(lost[0].Off, min(n.committedSize, n.truncatedAt()))
 		if n.data != nil {
@@ -262,5 +262,5 @@ func (fs *writeback) dropLostWritesLocked(n *node, err error) {
 	}
 	n.truncateStagedLocked(0)
 	n.bumpChangeCounterLocked()
-	fs.recordErrorLocked(n, err)
+	wb.recordErrorLocked(n, err)
 }

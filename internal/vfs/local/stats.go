@@ -24,16 +24,16 @@ type volumeCounters struct {
 }
 
 // countFlush counts a completed batch. The deletion of its file is not a failure.
-func (s *volumeCounters) countFlush(f *flushBatch) {
+func (c *volumeCounters) countFlush(f *flushBatch) {
 	if f.err != nil {
 		if fsapi.KindOf(f.err) != fsapi.Stale {
-			s.failures.Add(1)
+			c.failures.Add(1)
 		}
 		return
 	}
-	s.flushes.Add(1)
-	s.flushedFiles.Add(int64(len(f.inodes)))
-	s.flushedBytes.Add(f.bytes)
+	c.flushes.Add(1)
+	c.flushedFiles.Add(int64(len(f.inodes)))
+	c.flushedBytes.Add(f.bytes)
 }
 
 // Stats of a volume since it was opened.

@@ -64,17 +64,17 @@ func (fs *FS) runJanitor() {
 	}
 }
 
-func (fs *reclaimer) wakeReclaim() { chans.Wake(fs.wake) }
+func (r *reclaimer) wakeReclaim() { chans.Wake(r.wake) }
 
 // awaitMoreRemovals waits for reclaimPause and consumes any wake-up sent meanwhile. It returns false if the volume is closed.
-func (fs *reclaimer) awaitMoreRemovals() bool {
+func (r *reclaimer) awaitMoreRemovals() bool {
 	select {
-	case <-fs.stop:
+	case <-r.stop:
 		return false
-	case <-fs.o.Clock.After(reclaimPause):
+	case <-r.o.Clock.After(reclaimPause):
 	}
 	select {
-	case <-fs.wake:
+	case <-r.wake:
 	default:
 	}
 	return true
@@ -92,18 +92,18 @@ func (fs *FS) ReclaimNow() {
 }
 
 // reclaimInodes frees the records of all deleted inodes, in bounded transactions.
-func (fs *reclaimer) reclaimInodes() {
-	for !fs.readOnly() {
-		if chans.IsClosed(fs.stop) {
+func (r *reclaimer) reclaimInodes() {
+	for !r.readOnly() {
+		if chans.IsClosed(r.stop) {
 			return
 		}
 		var more bool
-		_, err := fs.updateShared(func(tx *meta.Tx) (err error) {
+		_, err := r.updateShared(func(tx *meta.Tx) (err error) {
 			more, err = tx.Reclaim(reclaimRecordsPerTx)
 			return err
 		})
 		if err != nil {
-			fs.o.Log.Warn("storage of removed files could not be released; retrying", "err", err)
+			r.o.Log.Warn("storage of removed files could not be released; retrying", "err", err)
 			return
 		}
 		if !more {
@@ -153,12 +153,12 @@ func (o *closedOrphans) dropClosed(fs *reclaimer) {
 }
 
 // dropInos calls drop for each inode, in bounded transactions. It ignores inodes that are already deleted.
-func (fs *reclaimer) dropInos(inos []fsapi.Ino, drop func(*meta.Tx, fsapi.Ino) error) error {
+func (r *reclaimer) dropInos(inos []fsapi.Ino, drop func(*meta.Tx, fsapi.Ino) error) error {
 	for len(inos) > 0 {
 		k := min(len(inos), trashEntriesPerTx)
-		fs.gate.RLock()
-		err := fs.dropStep(inos[:k], drop)
-		fs.gate.RUnlock()
+		r.gate.RLock()
+		err := r.dropStep(inos[:k], drop)
+		r.gate.RUnlock()
 		if err != nil {
 			return err
 		}
@@ -168,11 +168,11 @@ func (fs *reclaimer) dropInos(inos []fsapi.Ino, drop func(*meta.Tx, fsapi.Ino) e
 }
 
 // dropStep is dropInos in one transaction. REQUIRES gate.
-func (fs *reclaimer) dropStep(inos []fsapi.Ino, drop func(*meta.Tx, fsapi.Ino) error) error {
+func (r *reclaimer) dropStep(inos []fsapi.Ino, drop func(*meta.Tx, fsapi.Ino) error) error {
 	if len(inos) == 0 {
 		return nil
 	}
-	_, err := fs.update(func(tx *meta.Tx) error {
+	_, err := r.update(func(tx *meta.Tx) error {
 		for _, ino := range inos {
 			err := drop(tx, ino)
 			if k := fsapi.KindOf(err); err != nil && k != fsapi.Stale && k != fsapi.NotExist {
@@ -185,11 +185,11 @@ func (fs *reclaimer) dropStep(inos []fsapi.Ino, drop func(*meta.Tx, fsapi.Ino) e
 }
 
 // dropOrphans deletes the unlinked files that were open when an earlier process ended, unless they have been reopened.
-func (fs *reclaimer) dropOrphans() error {
+func (r *reclaimer) dropOrphans() error {
 	var after fsapi.Ino
 	for {
 		var inos []fsapi.Ino
-		err := fs.view(fs.ctx, func(tx *meta.Tx) (err error) {
+		err := r.view(r.ctx, func(tx *meta.Tx) (err error) {
 			inos, err = tx.Orphans(after, trashEntriesPerTx)
 			return err
 		})
@@ -197,16 +197,16 @@ func (fs *reclaimer) dropOrphans() error {
 			return err
 		}
 		after = inos[len(inos)-1]
-		unused := slices.DeleteFunc(inos, fs.keepIfOpen)
-		if err := fs.dropInos(unused, (*meta.Tx).DropOrphan); err != nil {
+		unused := slices.DeleteFunc(inos, r.keepIfOpen)
+		if err := r.dropInos(unused, (*meta.Tx).DropOrphan); err != nil {
 			return err
 		}
 	}
 }
 
 // keepIfOpen reports whether an orphan is open. Otherwise it marks the node deleted, so that it cannot be opened any more.
-func (fs *reclaimer) keepIfOpen(ino fsapi.Ino) bool {
-	n := fs.names.nodes.pinCached(ino)
+func (r *reclaimer) keepIfOpen(ino fsapi.Ino) bool {
+	n := r.names.nodes.pinCached(ino)
 	if n == nil {
 		return false
 	}
@@ -216,17 +216,17 @@ func (fs *reclaimer) keepIfOpen(ino fsapi.Ino) bool {
 	if n.opens > 0 {
 		return true
 	}
-	fs.writeback.markDeletedLocked(n)
+	r.writeback.markDeletedLocked(n)
 	return false
 }
 
 // forEachTrashPage calls fn for pages of the trash, oldest first, until it returns
 // false.
-func (fs *reclaimer) forEachTrashPage(ctx context.Context, fn func([]meta.TrashEntry) (more bool, err error)) error {
+func (r *reclaimer) forEachTrashPage(ctx context.Context, fn func([]meta.TrashEntry) (more bool, err error)) error {
 	var after *meta.TrashEntry
 	for {
 		var page []meta.TrashEntry
-		err := fs.view(ctx, func(tx *meta.Tx) (err error) {
+		err := r.view(ctx, func(tx *meta.Tx) (err error) {
 			page, err = tx.ListTrash(after, trashEntriesPerTx)
 			return err
 		})
@@ -241,8 +241,8 @@ func (fs *reclaimer) forEachTrashPage(ctx context.Context, fn func([]meta.TrashE
 }
 
 // expireTrash purges the entries that have expired, except those that an unfinished restore needs.
-func (fs *reclaimer) expireTrash(ctx context.Context, now time.Time, restoring []undeletePlan) (int, error) {
-	return fs.purgeTrash(ctx, func(e *meta.TrashEntry) bool {
+func (r *reclaimer) expireTrash(ctx context.Context, now time.Time, restoring []undeletePlan) (int, error) {
+	return r.purgeTrash(ctx, func(e *meta.TrashEntry) bool {
 		for i := range restoring {
 			if restoring[i].covers(e) {
 				return false
@@ -253,14 +253,14 @@ func (fs *reclaimer) expireTrash(ctx context.Context, now time.Time, restoring [
 }
 
 // purgeTrash permanently deletes the matching entries and returns their number. It skips open files.
-func (fs *reclaimer) purgeTrash(ctx context.Context, match func(*meta.TrashEntry) bool) (count int, err error) {
+func (r *reclaimer) purgeTrash(ctx context.Context, match func(*meta.TrashEntry) bool) (count int, err error) {
 	// Purge removed hard links first, while their parent directories still exist.
-	if count, err = fs.purgeRemovedLinks(ctx, match); err != nil {
+	if count, err = r.purgeRemovedLinks(ctx, match); err != nil {
 		return count, err
 	}
-	err = fs.forEachTrashPage(ctx, func(page []meta.TrashEntry) (bool, error) {
-		fs.gate.RLock()
-		defer fs.gate.RUnlock()
+	err = r.forEachTrashPage(ctx, func(page []meta.TrashEntry) (bool, error) {
+		r.gate.RLock()
+		defer r.gate.RUnlock()
 		var nodes []*node
 		var inos []fsapi.Ino
 		defer func() {
@@ -273,7 +273,7 @@ func (fs *reclaimer) purgeTrash(ctx context.Context, match func(*meta.TrashEntry
 			if !match(&page[i]) {
 				continue
 			}
-			n, err := fs.names.pinNode(ctx, page[i].Ino)
+			n, err := r.names.pinNode(ctx, page[i].Ino)
 			if errors.Is(err, fsapi.Stale) {
 				continue // purged concurrently
 			}
@@ -289,13 +289,13 @@ func (fs *reclaimer) purgeTrash(ctx context.Context, match func(*meta.TrashEntry
 				inos = append(inos, n.ino)
 			}
 		}
-		if err := fs.dropStep(inos, (*meta.Tx).TrashDrop); err != nil {
+		if err := r.dropStep(inos, (*meta.Tx).TrashDrop); err != nil {
 			return false, err
 		}
 		for _, n := range nodes {
 			n.mu.Lock()
 			if n.opens == 0 && n.in.Flags&meta.Trashed != 0 {
-				fs.writeback.markDeletedLocked(n)
+				r.writeback.markDeletedLocked(n)
 			}
 			n.mu.Unlock()
 		}
@@ -303,21 +303,21 @@ func (fs *reclaimer) purgeTrash(ctx context.Context, match func(*meta.TrashEntry
 		return true, nil
 	})
 	if count > 0 {
-		fs.wakeReclaim()
+		r.wakeReclaim()
 	}
 	return count, err
 }
 
 // purgeRemovedLinks deletes the matching trash entries of removed hard links.
-func (fs *reclaimer) purgeRemovedLinks(ctx context.Context, match func(*meta.TrashEntry) bool) (count int, err error) {
+func (r *reclaimer) purgeRemovedLinks(ctx context.Context, match func(*meta.TrashEntry) bool) (count int, err error) {
 	for {
 		var list []meta.TrashEntry
-		err := fs.view(ctx, func(tx *meta.Tx) (err error) {
+		err := r.view(ctx, func(tx *meta.Tx) (err error) {
 			list, err = tx.RemovedLinks(reclaimRecordsPerTx, match)
 			return err
 		})
 		if err == nil && len(list) > 0 {
-			_, err = fs.updateShared(func(tx *meta.Tx) error { return tx.DropRemovedLinks(list) })
+			_, err = r.updateShared(func(tx *meta.Tx) error { return tx.DropRemovedLinks(list) })
 		}
 		if err != nil || len(list) == 0 {
 			return count, err

@@ -110,21 +110,21 @@ type trashGrouper struct {
 
 // add counts an entry towards its tree, or starts a new one. Entries must come newest first, so a directory precedes
 // its contents.
-func (l *trashGrouper) add(tx *meta.Tx, e *TrashEntry) error {
-	if l.within != 0 {
-		if in, err := tx.IsAncestor(l.within, e.Parent); err != nil && fsapi.KindOf(err) != fsapi.Stale || !in {
+func (g *trashGrouper) add(tx *meta.Tx, e *TrashEntry) error {
+	if g.within != 0 {
+		if in, err := tx.IsAncestor(g.within, e.Parent); err != nil && fsapi.KindOf(err) != fsapi.Stale || !in {
 			return err
 		}
 	}
 	at := e.Deleted.UnixNano()
-	for dir := e.Parent; dir != 0 && dir != l.within; {
-		if i, ok := l.roots[dir]; ok {
-			if l.earliest[i]-at > int64(maxDeletionGap) {
+	for dir := e.Parent; dir != 0 && dir != g.within; {
+		if i, ok := g.roots[dir]; ok {
+			if g.earliest[i]-at > int64(maxDeletionGap) {
 				break
 			}
-			l.earliest[i] = at
-			l.list[i].Entries++
-			l.list[i].Bytes += bytesOf(e)
+			g.earliest[i] = at
+			g.list[i].Entries++
+			g.list[i].Bytes += bytesOf(e)
 			return nil
 		}
 		d, err := tx.Inode(dir)
@@ -136,8 +136,8 @@ func (l *trashGrouper) add(tx *meta.Tx, e *TrashEntry) error {
 		}
 		dir = d.Parent
 	}
-	if len(l.list) == l.limit {
-		l.more = true
+	if len(g.list) == g.limit {
+		g.more = true
 		return nil
 	}
 	var err error
@@ -145,10 +145,10 @@ func (l *trashGrouper) add(tx *meta.Tx, e *TrashEntry) error {
 		return err
 	}
 	if e.Attr.Type == fsapi.TypeDirectory {
-		l.roots[e.Ino] = len(l.list)
+		g.roots[e.Ino] = len(g.list)
 	}
-	l.list = append(l.list, TrashedTree{TrashEntry: *e, Bytes: bytesOf(e)})
-	l.earliest = append(l.earliest, at)
+	g.list = append(g.list, TrashedTree{TrashEntry: *e, Bytes: bytesOf(e)})
+	g.earliest = append(g.earliest, at)
 	return nil
 }
 
@@ -160,13 +160,13 @@ func bytesOf(e *TrashEntry) int64 {
 }
 
 // isComplete reports whether the list is full and no entry older than e can belong to one of its trees.
-func (l *trashGrouper) isComplete(e *TrashEntry) bool {
-	if !l.more {
+func (g *trashGrouper) isComplete(e *TrashEntry) bool {
+	if !g.more {
 		return false
 	}
 	at := e.Deleted.UnixNano()
-	for _, i := range l.roots {
-		if l.earliest[i]-at <= int64(maxDeletionGap) {
+	for _, i := range g.roots {
+		if g.earliest[i]-at <= int64(maxDeletionGap) {
 			return false
 		}
 	}

@@ -98,31 +98,31 @@ func (p *undeletePlan) matches(q *Undelete) bool {
 
 func cleanPath(p string) string { return "/" + strings.Join(splitPath(p), "/") }
 
-func (u *trashRestorer) planPrefix(fs *FS) string { return fmt.Sprintf("undelete/%d/", fs.vol) }
+func (tr *trashRestorer) planPrefix(fs *FS) string { return fmt.Sprintf("undelete/%d/", fs.vol) }
 
-func (u *trashRestorer) planKey(fs *FS, top fsapi.Ino) string {
-	return u.planPrefix(fs) + strconv.FormatUint(uint64(top), 10)
+func (tr *trashRestorer) planKey(fs *FS, top fsapi.Ino) string {
+	return tr.planPrefix(fs) + strconv.FormatUint(uint64(top), 10)
 }
 
-func (u *trashRestorer) savePlan(ctx context.Context, fs *FS, p *undeletePlan) error {
+func (tr *trashRestorer) savePlan(ctx context.Context, fs *FS, p *undeletePlan) error {
 	b, err := json.Marshal(p)
 	if err != nil {
 		return err
 	}
-	return fs.o.Meta.PutSetting(ctx, u.planKey(fs, p.Top), b)
+	return fs.o.Meta.PutSetting(ctx, tr.planKey(fs, p.Top), b)
 }
 
-func (u *trashRestorer) deletePlan(ctx context.Context, fs *FS, p *undeletePlan) error {
-	return fs.o.Meta.DeleteSetting(ctx, u.planKey(fs, p.Top))
+func (tr *trashRestorer) deletePlan(ctx context.Context, fs *FS, p *undeletePlan) error {
+	return fs.o.Meta.DeleteSetting(ctx, tr.planKey(fs, p.Top))
 }
 
 // loadPlans returns the stored plans, after replacing malformed ones: see isLost.
-func (u *trashRestorer) loadPlans(fs *FS) (list []undeletePlan, err error) {
+func (tr *trashRestorer) loadPlans(fs *FS) (list []undeletePlan, err error) {
 	lost := map[string]undeletePlan{}
-	err = fs.o.Meta.Settings(fs.ctx, u.planPrefix(fs), func(name string, value []byte) bool {
+	err = fs.o.Meta.Settings(fs.ctx, tr.planPrefix(fs), func(name string, value []byte) bool {
 		var p undeletePlan
 		if e := json.Unmarshal(value, &p); e != nil {
-			top, _ := strconv.ParseUint(strings.TrimPrefix(name, u.planPrefix(fs)), 10, 64) // only needed to delete it
+			top, _ := strconv.ParseUint(strings.TrimPrefix(name, tr.planPrefix(fs)), 10, 64) // only needed to delete it
 			p = undeletePlan{Top: fsapi.Ino(top), Until: fs.now().UnixNano(), Ended: fs.now()}
 			lost[name] = p
 			fs.o.Log.Error("the record of an interrupted trash restore is corrupt; repeat the restore before the trash expires",
@@ -138,12 +138,12 @@ func (u *trashRestorer) loadPlans(fs *FS) (list []undeletePlan, err error) {
 }
 
 // resumeAndExpire completes interrupted restores and expires the trash. It does nothing while a restore is running.
-func (u *trashRestorer) resumeAndExpire(fs *FS) {
-	if !u.mu.TryLock() {
+func (tr *trashRestorer) resumeAndExpire(fs *FS) {
+	if !tr.mu.TryLock() {
 		return
 	}
-	defer u.mu.Unlock()
-	plans, complete := u.resumePlansLocked(fs)
+	defer tr.mu.Unlock()
+	plans, complete := tr.resumePlansLocked(fs)
 	if !complete { // any entry may belong to an unfinished restore
 		return
 	}
@@ -153,15 +153,15 @@ func (u *trashRestorer) resumeAndExpire(fs *FS) {
 }
 
 // resumePlans completes the restores that an earlier process began.
-func (u *trashRestorer) resumePlans(fs *FS) {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	u.resumePlansLocked(fs)
+func (tr *trashRestorer) resumePlans(fs *FS) {
+	tr.mu.Lock()
+	defer tr.mu.Unlock()
+	tr.resumePlansLocked(fs)
 }
 
 // resumePlansLocked returns the plans that could not be completed yet, and whether all plans could be read.
-func (u *trashRestorer) resumePlansLocked(fs *FS) (left []undeletePlan, complete bool) {
-	plans, err := u.loadPlans(fs)
+func (tr *trashRestorer) resumePlansLocked(fs *FS) (left []undeletePlan, complete bool) {
+	plans, err := tr.loadPlans(fs)
 	if complete = err == nil; !complete {
 		fs.o.Log.Warn("cannot read the record of an interrupted trash restore; the trash does not expire meanwhile", "err", err)
 	}
@@ -171,13 +171,13 @@ func (u *trashRestorer) resumePlansLocked(fs *FS) (left []undeletePlan, complete
 			if age := fs.now().Sub(p.Ended); p.isLost() && age <= lostPlanTTL {
 				left = append(left, *p)
 			} else if age > completedPlanTTL {
-				_ = u.deletePlan(fs.ctx, fs, p) // retried on the janitor's next pass
+				_ = tr.deletePlan(fs.ctx, fs, p) // retried on the janitor's next pass
 			}
 			continue
 		}
-		if err = u.runPlan(fs, p); err == nil {
+		if err = tr.runPlan(fs, p); err == nil {
 			p.Ended = fs.now()
-			err = u.savePlan(fs.ctx, fs, p)
+			err = tr.savePlan(fs.ctx, fs, p)
 			fs.o.Log.Info("a directory that was being restored from the trash is complete", "path", string(p.Path), "entries", p.Entries)
 		}
 		if err != nil && !fs.closed.Load() {
@@ -227,8 +227,8 @@ func (fs *FS) Undelete(ctx context.Context, c *fsapi.Cred, q Undelete) (Undelete
 }
 
 // resumeMatching completes the stored plan that matches q and returns its result. It reports whether there was one.
-func (u *trashRestorer) resumeMatching(ctx context.Context, fs *FS, q *Undelete) (Undeleted, bool, error) {
-	plans, err := u.loadPlans(fs)
+func (tr *trashRestorer) resumeMatching(ctx context.Context, fs *FS, q *Undelete) (Undeleted, bool, error) {
+	plans, err := tr.loadPlans(fs)
 	if err != nil {
 		return Undeleted{}, false, err
 	}
@@ -245,16 +245,16 @@ func (u *trashRestorer) resumeMatching(ctx context.Context, fs *FS, q *Undelete)
 			if err != nil || a.Ino != p.Top { // it was deleted again
 				continue
 			}
-		} else if err := u.runPlan(fs, p); err != nil {
+		} else if err := tr.runPlan(fs, p); err != nil {
 			return Undeleted{}, true, err
 		}
-		return p.result(), true, u.deletePlan(ctx, fs, p)
+		return p.result(), true, tr.deletePlan(ctx, fs, p)
 	}
 	return Undeleted{}, false, nil
 }
 
 // restoreEntry restores one entry, and its contents if it is a directory.
-func (u *trashRestorer) restoreEntry(ctx context.Context, fs *FS, c *fsapi.Cred, q *Undelete, e *TrashEntry) (Undeleted, error) {
+func (tr *trashRestorer) restoreEntry(ctx context.Context, fs *FS, c *fsapi.Cred, q *Undelete, e *TrashEntry) (Undeleted, error) {
 	n, err := fs.names.pinNode(ctx, e.Ino)
 	if err != nil {
 		return Undeleted{}, err
@@ -278,11 +278,11 @@ func (u *trashRestorer) restoreEntry(ctx context.Context, fs *FS, c *fsapi.Cred,
 	p := &undeletePlan{
 		Top: e.Ino, Until: e.Deleted.UnixNano(), Dir: dir, Name: []byte(name), From: []byte(cleanPath(e.Path)), Path: []byte(at), Door: c.Door.Name,
 	}
-	return u.startPlan(ctx, fs, p, q.IncludeEarlier)
+	return tr.startPlan(ctx, fs, p, q.IncludeEarlier)
 }
 
 // restoreContents restores the deleted contents of a live directory.
-func (u *trashRestorer) restoreContents(ctx context.Context, fs *FS, c *fsapi.Cred, q *Undelete) (Undeleted, error) {
+func (tr *trashRestorer) restoreContents(ctx context.Context, fs *FS, c *fsapi.Cred, q *Undelete) (Undeleted, error) {
 	at := cleanPath(q.Path)
 	none := fsapi.Errorf(fsapi.NotExist, "nothing that was at %s is in the trash (strake trash list shows what is)", at)
 	top, err := vfs.Walk(ctx, fs, c, at, true)
@@ -303,7 +303,7 @@ func (u *trashRestorer) restoreContents(ctx context.Context, fs *FS, c *fsapi.Cr
 	if c.Uid != 0 && c.Uid != top.Uid {
 		return Undeleted{}, fsapi.Errorf(fsapi.NotPermitted, "only the owner of %s may restore what was in it", at)
 	}
-	r, err := u.startPlan(ctx, fs, p, q.IncludeEarlier)
+	r, err := tr.startPlan(ctx, fs, p, q.IncludeEarlier)
 	if err == nil && r.Entries+r.Skipped == 0 {
 		return r, none
 	}
@@ -311,18 +311,18 @@ func (u *trashRestorer) restoreContents(ctx context.Context, fs *FS, c *fsapi.Cr
 }
 
 // startPlan stores a new plan, runs it and deletes it.
-func (u *trashRestorer) startPlan(ctx context.Context, fs *FS, p *undeletePlan, all bool) (Undeleted, error) {
-	if err := u.findDeletionStart(ctx, fs, p, all); err != nil {
+func (tr *trashRestorer) startPlan(ctx context.Context, fs *FS, p *undeletePlan, all bool) (Undeleted, error) {
+	if err := tr.findDeletionStart(ctx, fs, p, all); err != nil {
 		return Undeleted{}, err
 	}
-	if err := u.savePlan(ctx, fs, p); err != nil {
+	if err := tr.savePlan(ctx, fs, p); err != nil {
 		return Undeleted{}, err
 	}
-	err := u.runPlan(fs, p)
+	err := tr.runPlan(fs, p)
 	if untouched, _ := fs.isTrashed(p.Top); err != nil && (p.Dir == 0 || !untouched) { // if unknown, keep the plan
 		return Undeleted{}, fsapi.Wrap(fsapi.KindOf(err), err, fmt.Sprintf("%s was partly restored; the rest follows when possible", p.Path))
 	}
-	return p.result(), cmp.Or(err, u.deletePlan(fs.ctx, fs, p))
+	return p.result(), cmp.Or(err, tr.deletePlan(fs.ctx, fs, p))
 }
 
 // dirMtime returns a directory's modification time, or zero if it cannot be read.
@@ -348,13 +348,13 @@ func (fs *FS) isTrashed(ino fsapi.Ino) (bool, error) {
 }
 
 // findDeletionStart sets p.Since to the first removal of the deletion or, with all, to the first below p.Top.
-func (u *trashRestorer) findDeletionStart(ctx context.Context, fs *FS, p *undeletePlan, all bool) error {
+func (tr *trashRestorer) findDeletionStart(ctx context.Context, fs *FS, p *undeletePlan, all bool) error {
 	last := int64(0)
 	if p.Dir != 0 {
 		last = p.Until
 	}
 	p.Since = p.Until
-	return u.forEachEntry(ctx, fs, p, func(e *TrashEntry, below bool) (bool, error) {
+	return tr.forEachEntry(ctx, fs, p, func(e *TrashEntry, below bool) (bool, error) {
 		at := e.Deleted.UnixNano()
 		if !all && last != 0 && last-at > int64(maxDeletionGap) {
 			return false, nil
@@ -367,7 +367,7 @@ func (u *trashRestorer) findDeletionStart(ctx context.Context, fs *FS, p *undele
 }
 
 // forEachEntry calls fn for the trash entries up to p.Until, newest first. below is set for descendants of p.Top.
-func (u *trashRestorer) forEachEntry(ctx context.Context, fs *FS, p *undeletePlan, fn func(e *TrashEntry, below bool) (bool, error)) error {
+func (tr *trashRestorer) forEachEntry(ctx context.Context, fs *FS, p *undeletePlan, fn func(e *TrashEntry, below bool) (bool, error)) error {
 	var cursor meta.TrashIterator
 	cursor.StartAt(time.Unix(0, p.Until))
 	for {
@@ -399,7 +399,7 @@ func (u *trashRestorer) forEachEntry(ctx context.Context, fs *FS, p *undeletePla
 }
 
 // runPlan restores the plan's remaining entries. It is idempotent.
-func (u *trashRestorer) runPlan(fs *FS, p *undeletePlan) error {
+func (tr *trashRestorer) runPlan(fs *FS, p *undeletePlan) error {
 	p.Entries, p.Skipped = 0, 0
 	if p.Dir != 0 {
 		p.Entries++
@@ -417,14 +417,14 @@ func (u *trashRestorer) runPlan(fs *FS, p *undeletePlan) error {
 			}
 		}
 	}
-	return u.forEachEntry(fs.ctx, fs, p, func(e *TrashEntry, below bool) (bool, error) {
+	return tr.forEachEntry(fs.ctx, fs, p, func(e *TrashEntry, below bool) (bool, error) {
 		if e.Deleted.UnixNano() < p.Since {
 			return false, nil
 		}
 		if !below {
 			return true, nil
 		}
-		restored, err := u.restoreInPlace(fs, p, e)
+		restored, err := tr.restoreInPlace(fs, p, e)
 		if restored {
 			p.Entries++
 		} else if err == nil {
@@ -436,7 +436,7 @@ func (u *trashRestorer) runPlan(fs *FS, p *undeletePlan) error {
 
 // restoreInPlace gives an entry its old name in its old directory, unless that is
 // still in the trash itself or something else has the name.
-func (u *trashRestorer) restoreInPlace(fs *FS, p *undeletePlan, e *TrashEntry) (bool, error) {
+func (tr *trashRestorer) restoreInPlace(fs *FS, p *undeletePlan, e *TrashEntry) (bool, error) {
 	if trashed, err := fs.isTrashed(e.Parent); err != nil || trashed {
 		return false, err
 	}

@@ -22,14 +22,14 @@ type unlinkedWriters struct {
 const unlinkedSweep = 1024
 
 // trackIfUnlinked tracks n, which is about to be written under a quota, if it has no links.
-func (fs *admission) trackIfUnlinked(n *node) {
+func (adm *admission) trackIfUnlinked(n *node) {
 	n.mu.RLock()
 	named, inner := n.in.Nlink > 0, n.quota
 	n.mu.RUnlock()
 	if named {
 		return
 	}
-	u := &fs.quotas.unlinked
+	u := &adm.quotas.unlinked
 	u.mu.Lock()
 	if u.files == nil {
 		u.files = map[fsapi.Ino]*quotaLimit{}
@@ -39,21 +39,21 @@ func (fs *admission) trackIfUnlinked(n *node) {
 	sweep := len(u.files) > was && len(u.files)%unlinkedSweep == 0
 	u.mu.Unlock()
 	if sweep {
-		fs.unlinkedBytes(&quotaLimit{})
+		adm.unlinkedBytes(&quotaLimit{})
 	}
 }
 
 // unlinkedBytes returns the stored bytes of the tracked files under r, and prunes closed files.
-func (fs *admission) unlinkedBytes(r *quotaLimit) (sum int64) {
+func (adm *admission) unlinkedBytes(r *quotaLimit) (sum int64) {
 	if r.ino == fsapi.RootIno { // the volume's usage includes them
 		return 0
 	}
-	u := &fs.quotas.unlinked
+	u := &adm.quotas.unlinked
 	u.mu.Lock()
 	files := maps.Clone(u.files)
 	u.mu.Unlock()
 	for ino, inner := range files {
-		a, open := fs.statUnlinkedWriter(ino)
+		a, open := adm.statUnlinkedWriter(ino)
 		if !open {
 			u.mu.Lock()
 			delete(u.files, ino)
@@ -66,8 +66,8 @@ func (fs *admission) unlinkedBytes(r *quotaLimit) (sum int64) {
 }
 
 // statUnlinkedWriter returns a file's attributes, and whether it is unlinked and open for writing.
-func (fs *admission) statUnlinkedWriter(ino fsapi.Ino) (fsapi.Attr, bool) {
-	n := fs.names.nodes.pinCached(ino)
+func (adm *admission) statUnlinkedWriter(ino fsapi.Ino) (fsapi.Attr, bool) {
+	n := adm.names.nodes.pinCached(ino)
 	if n == nil {
 		return fsapi.Attr{}, false
 	}
@@ -77,14 +77,14 @@ func (fs *admission) statUnlinkedWriter(ino fsapi.Ino) (fsapi.Attr, bool) {
 	return n.in.Attr, n.in.Nlink == 0 && n.writers > 0 && !n.gone
 }
 
-// covers reports whether r applies to a file whose innermost directory quota is inner.
-func (r *quotaLimit) covers(a *fsapi.Attr, inner *quotaLimit) bool {
-	if r.owner != nil {
+// covers reports whether l applies to a file whose innermost directory quota is inner.
+func (l *quotaLimit) covers(a *fsapi.Attr, inner *quotaLimit) bool {
+	if l.owner != nil {
 		owners := ownersOf(a)
-		return slices.Contains(owners[:], *r.owner)
+		return slices.Contains(owners[:], *l.owner)
 	}
 	for ; inner != nil; inner = inner.outer {
-		if inner.ino == r.ino {
+		if inner.ino == l.ino {
 			return true
 		}
 	}

@@ -54,9 +54,9 @@ func FindUnsaved(ctx context.Context, fs *FS, limit int) Unsaved {
 }
 
 // pinReferenced returns all nodes in use, which includes the dirty ones. The caller must unpin them.
-func (t *nodeCache) pinReferenced() (list []*node) {
-	for i := range t.shards {
-		b := &t.shards[i]
+func (c *nodeCache) pinReferenced() (list []*node) {
+	for i := range c.shards {
+		b := &c.shards[i]
 		b.mu.RLock()
 		for _, n := range b.nodes {
 			if n.refs.Load() > 0 {

@@ -146,12 +146,12 @@ type dirZone struct {
 }
 
 // zoneOf returns the zone of a directory. A removed directory has the zero zone.
-func (fs *inheritance) zoneOf(ctx context.Context, d *node) (*dirZone, error) {
-	gen := fs.policies.gen.Load()
+func (i *inheritance) zoneOf(ctx context.Context, d *node) (*dirZone, error) {
+	gen := i.policies.gen.Load()
 	if z := d.zone.Load(); z != nil && z.gen == gen {
 		return z, nil
 	}
-	parent, name, err := fs.parentZone(ctx, d, nil)
+	parent, name, err := i.parentZone(ctx, d, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -163,7 +163,7 @@ func (fs *inheritance) zoneOf(ctx context.Context, d *node) (*dirZone, error) {
 	in := d.in
 	d.mu.RUnlock()
 	if z.bucket == nil && mayBeBucket(&in) {
-		err = fs.view(ctx, func(tx *meta.Tx) (err error) {
+		err = i.view(ctx, func(tx *meta.Tx) (err error) {
 			z.zone, err = readBucket(tx, &in)
 			return err
 		})
@@ -176,7 +176,7 @@ func (fs *inheritance) zoneOf(ctx context.Context, d *node) (*dirZone, error) {
 
 // parentZone returns the zone of the directory with n's primary name, and that name, or nil if n has none. It returns
 // cached, which may be nil, if that is still valid.
-func (fs *inheritance) parentZone(ctx context.Context, n *node, cached *dirZone) (*dirZone, string, error) {
+func (i *inheritance) parentZone(ctx context.Context, n *node, cached *dirZone) (*dirZone, string, error) {
 	for gone := fsapi.Ino(0); ; {
 		n.mu.RLock()
 		parent, name, named := n.in.Parent, n.in.Name, n.in.Nlink > 0
@@ -184,10 +184,10 @@ func (fs *inheritance) parentZone(ctx context.Context, n *node, cached *dirZone)
 		switch {
 		case !named || parent == gone:
 			return nil, "", nil
-		case cached != nil && cached.ino == parent && cached.gen == fs.policies.gen.Load():
+		case cached != nil && cached.ino == parent && cached.gen == i.policies.gen.Load():
 			return cached, name, nil
 		}
-		d, err := fs.names.pinNode(ctx, parent)
+		d, err := i.names.pinNode(ctx, parent)
 		if fsapi.KindOf(err) == fsapi.Stale { // n has left it meanwhile
 			gone = parent
 			continue
@@ -195,23 +195,23 @@ func (fs *inheritance) parentZone(ctx context.Context, n *node, cached *dirZone)
 		if err != nil {
 			return nil, "", err
 		}
-		z, err := fs.zoneOf(ctx, d)
+		z, err := i.zoneOf(ctx, d)
 		d.unpin()
 		return z, name, err
 	}
 }
 
 // zoneAt returns the zone of any inode, by its primary name.
-func (fs *inheritance) zoneAt(ctx context.Context, n *node) (zone, error) {
+func (i *inheritance) zoneAt(ctx context.Context, n *node) (zone, error) {
 	if n.isDir() {
-		z, err := fs.zoneOf(ctx, n)
+		z, err := i.zoneOf(ctx, n)
 		if err != nil {
 			return zone{}, err
 		}
 		return z.zone, nil
 	}
 	known := n.zone.Load()
-	z, name, err := fs.parentZone(ctx, n, known)
+	z, name, err := i.parentZone(ctx, n, known)
 	if err != nil || z == nil {
 		return zone{}, err
 	}
@@ -222,11 +222,11 @@ func (fs *inheritance) zoneAt(ctx context.Context, n *node) (zone, error) {
 }
 
 // isVersion is zone.isVersion of a node.
-func (fs *inheritance) isVersion(ctx context.Context, z zone, n *node, r fsapi.Role) (is bool, err error) {
+func (i *inheritance) isVersion(ctx context.Context, z zone, n *node, r fsapi.Role) (is bool, err error) {
 	if !z.hasKeys() || r == fsapi.RoleMount && n.flags()&meta.HasXattr == 0 {
 		return false, nil
 	}
-	err = fs.view(ctx, func(tx *meta.Tx) error {
+	err = i.view(ctx, func(tx *meta.Tx) error {
 		in, err := n.loadStored(tx)
 		if err == nil {
 			is, err = z.isVersion(tx, in, r)
@@ -240,19 +240,19 @@ func (fs *inheritance) isVersion(ctx context.Context, z zone, n *node, r fsapi.R
 }
 
 // isDeletedDir reports whether an entry of d is a deleted directory that c must not see (V3).
-func (fs *inheritance) isDeletedDir(ctx context.Context, c *fsapi.Cred, d *node, a *fsapi.Attr) (bool, error) {
+func (i *inheritance) isDeletedDir(ctx context.Context, c *fsapi.Cred, d *node, a *fsapi.Attr) (bool, error) {
 	if a.Rdev == 0 || c.Door.Role == fsapi.RoleVersionOwner {
 		return false, nil
 	}
-	z, err := fs.zoneOf(ctx, d)
+	z, err := i.zoneOf(ctx, d)
 	return err == nil && z.isDeletedDir(a), err
 }
 
 // isHistoryEntry is zone.isHistoryEntry for an entry of d.
-func (fs *inheritance) isHistoryEntry(ctx context.Context, d *node, e *fsapi.Dirent) (bool, error) {
+func (i *inheritance) isHistoryEntry(ctx context.Context, d *node, e *fsapi.Dirent) (bool, error) {
 	if e.Attr.Rdev == 0 && e.Name != vfs.VersionsName {
 		return false, nil
 	}
-	z, err := fs.zoneOf(ctx, d)
+	z, err := i.zoneOf(ctx, d)
 	return err == nil && z.isHistoryEntry(e), err
 }

@@ -242,45 +242,45 @@ type virtualFileHandle struct {
 
 var _ vfs.File = (*virtualFileHandle)(nil)
 
-func (o *virtualFileHandle) Ino() fsapi.Ino { return o.ino }
+func (h *virtualFileHandle) Ino() fsapi.Ino { return h.ino }
 
-func (o *virtualFileHandle) Attr(ctx context.Context) (fsapi.Attr, error) {
-	a, err := o.v.getattr(ctx, o.ino)
-	a.Size = int64(len(o.content))
+func (h *virtualFileHandle) Attr(ctx context.Context) (fsapi.Attr, error) {
+	a, err := h.v.getattr(ctx, h.ino)
+	a.Size = int64(len(h.content))
 	return a, err
 }
 
-func (o *virtualFileHandle) ReadAt(ctx context.Context, p []byte, off int64) (int, error) {
-	if o.stream == nil {
-		return copy(p, o.content[min(max(off, 0), int64(len(o.content))):]), nil
+func (h *virtualFileHandle) ReadAt(ctx context.Context, p []byte, off int64) (int, error) {
+	if h.stream == nil {
+		return copy(p, h.content[min(max(off, 0), int64(len(h.content))):]), nil
 	}
 	select {
-	case o.reading <- struct{}{}:
-		defer func() { <-o.reading }()
+	case h.reading <- struct{}{}:
+		defer func() { <-h.reading }()
 	case <-ctx.Done():
 		return 0, fsapi.Wrap(fsapi.Interrupted, ctx.Err(), "wait for another reader")
 	}
-	n, err := o.stream.Read(ctx, p)
+	n, err := h.stream.Read(ctx, p)
 	if errors.Is(err, io.EOF) {
 		err = nil
 	}
 	return n, err
 }
 
-func (o *virtualFileHandle) WriteAt(context.Context, []byte, int64) (int, error) {
-	return 0, errVirtual(o.ino)
+func (h *virtualFileHandle) WriteAt(context.Context, []byte, int64) (int, error) {
+	return 0, errVirtual(h.ino)
 }
-func (o *virtualFileHandle) Truncate(context.Context, int64) error         { return errVirtual(o.ino) }
-func (o *virtualFileHandle) Flush(context.Context, vfs.LockOwner) error    { return nil }
-func (o *virtualFileHandle) Sync(context.Context, bool) error              { return nil }
-func (o *virtualFileHandle) SetLock(context.Context, vfs.Lock, bool) error { return errVirtual(o.ino) }
+func (h *virtualFileHandle) Truncate(context.Context, int64) error         { return errVirtual(h.ino) }
+func (h *virtualFileHandle) Flush(context.Context, vfs.LockOwner) error    { return nil }
+func (h *virtualFileHandle) Sync(context.Context, bool) error              { return nil }
+func (h *virtualFileHandle) SetLock(context.Context, vfs.Lock, bool) error { return errVirtual(h.ino) }
 
-func (o *virtualFileHandle) Allocate(context.Context, vfs.AllocMode, int64, int64) error {
-	return errVirtual(o.ino)
+func (h *virtualFileHandle) Allocate(context.Context, vfs.AllocMode, int64, int64) error {
+	return errVirtual(h.ino)
 }
 
-func (o *virtualFileHandle) Seek(_ context.Context, off int64, hole bool) (int64, error) {
-	size := int64(len(o.content))
+func (h *virtualFileHandle) Seek(_ context.Context, off int64, hole bool) (int64, error) {
+	size := int64(len(h.content))
 	switch {
 	case off < 0 || off >= size:
 		return 0, fsapi.Errorf(fsapi.NoDevice, "offset %d is not within %d bytes", off, size)
@@ -290,21 +290,21 @@ func (o *virtualFileHandle) Seek(_ context.Context, off int64, hole bool) (int64
 	return off, nil
 }
 
-func (o *virtualFileHandle) CopyRange(context.Context, int64, vfs.File, int64, int64) (int64, error) {
+func (h *virtualFileHandle) CopyRange(context.Context, int64, vfs.File, int64, int64) (int64, error) {
 	return 0, fsapi.Errorf(fsapi.CrossDevice, "virtual files cannot be shared")
 }
 
-func (o *virtualFileHandle) GetLock(_ context.Context, l vfs.Lock) (vfs.Lock, error) {
+func (h *virtualFileHandle) GetLock(_ context.Context, l vfs.Lock) (vfs.Lock, error) {
 	l.Type = vfs.LockNone
 	return l, nil
 }
 
 // Close ends a stream, which must let a blocked Read return.
-func (o *virtualFileHandle) Close() error {
-	if o.stream == nil {
+func (h *virtualFileHandle) Close() error {
+	if h.stream == nil {
 		return nil
 	}
-	return o.stream.Close()
+	return h.stream.Close()
 }
 
 // virtualDirHandle is an open virtual directory. Its entries are fixed when it is opened.

@@ -139,23 +139,23 @@ func (fs *FS) Getxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name s
 }
 
 // wasDeleted is node.isGone that also sees a removal that is committed, but not yet published (M1).
-func (fs *namespace) wasDeleted(ctx context.Context, n *node) bool {
+func (ns *namespace) wasDeleted(ctx context.Context, n *node) bool {
 	if n.ns.TryRLock() {
 		defer n.ns.RUnlock()
 		return n.isGone()
 	}
-	return fsapi.KindOf(fs.view(ctx, func(tx *meta.Tx) error {
+	return fsapi.KindOf(ns.view(ctx, func(tx *meta.Tx) error {
 		_, err := tx.Inode(n.ino)
 		return err
 	})) == fsapi.Stale
 }
 
-func (fs *inheritance) policyText(ctx context.Context, n *node, flags meta.Flags) ([]byte, error) {
+func (i *inheritance) policyText(ctx context.Context, n *node, flags meta.Flags) ([]byte, error) {
 	if flags&meta.HasPolicy == 0 {
 		return nil, errNoAttr(n.ino, vfs.PolicyXattr)
 	}
 	var p policy.Policy
-	err := fs.view(ctx, func(tx *meta.Tx) (err error) {
+	err := i.view(ctx, func(tx *meta.Tx) (err error) {
 		p, err = tx.Policy(n.ino)
 		return err
 	})

@@ -90,22 +90,22 @@ type Checksum struct {
 }
 
 // MarshalXML implements xml.Marshaler. The element is named after the algorithm.
-func (s *Checksum) MarshalXML(e *xml.Encoder, _ xml.StartElement) error {
-	return e.EncodeElement(s.Value, xml.StartElement{Name: xml.Name{Local: "Checksum" + string(s.Algorithm)}})
+func (c *Checksum) MarshalXML(e *xml.Encoder, _ xml.StartElement) error {
+	return e.EncodeElement(c.Value, xml.StartElement{Name: xml.Name{Local: "Checksum" + string(c.Algorithm)}})
 }
 
 // Type returns COMPOSITE or FULL_OBJECT.
-func (s *Checksum) Type(multipart bool) string {
-	if multipart && !s.FullObject {
+func (c *Checksum) Type(multipart bool) string {
+	if multipart && !c.FullObject {
 		return "COMPOSITE"
 	}
 	return "FULL_OBJECT"
 }
 
-// Matches compares s with a client's checksum, which may omit the part count.
-func (s *Checksum) Matches(sent string) bool {
-	digest, _, _ := strings.Cut(s.Value, "-") // Base64 has no hyphen
-	return sent == s.Value || sent == digest
+// Matches compares c with a client's checksum, which may omit the part count.
+func (c *Checksum) Matches(sent string) bool {
+	digest, _, _ := strings.Cut(c.Value, "-") // Base64 has no hyphen
+	return sent == c.Value || sent == digest
 }
 
 // Checksum returns the checksum with an algorithm, or nil.

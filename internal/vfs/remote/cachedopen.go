@@ -41,38 +41,38 @@ type cachedOpens struct {
 	all map[fsapi.Ino][]*cachedOpen // guarded by mu
 }
 
-func (s *cachedOpens) add(g *cachedOpen) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.all == nil {
-		s.all = map[fsapi.Ino][]*cachedOpen{}
+func (co *cachedOpens) add(g *cachedOpen) {
+	co.mu.Lock()
+	defer co.mu.Unlock()
+	if co.all == nil {
+		co.all = map[fsapi.Ino][]*cachedOpen{}
 	}
-	s.all[g.openAttr.Ino] = append(s.all[g.openAttr.Ino], g)
+	co.all[g.openAttr.Ino] = append(co.all[g.openAttr.Ino], g)
 }
 
-func (s *cachedOpens) remove(g *cachedOpen) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+func (co *cachedOpens) remove(g *cachedOpen) {
+	co.mu.Lock()
+	defer co.mu.Unlock()
 	ino := g.openAttr.Ino
-	if s.all[ino] = slices.DeleteFunc(s.all[ino], func(o *cachedOpen) bool { return o == g }); len(s.all[ino]) == 0 {
-		delete(s.all, ino)
+	if co.all[ino] = slices.DeleteFunc(co.all[ino], func(o *cachedOpen) bool { return o == g }); len(co.all[ino]) == 0 {
+		delete(co.all, ino)
 	}
 }
 
-func (s *cachedOpens) has(ino fsapi.Ino) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return len(s.all[ino]) > 0
+func (co *cachedOpens) has(ino fsapi.Ino) bool {
+	co.mu.Lock()
+	defer co.mu.Unlock()
+	return len(co.all[ino]) > 0
 }
 
 // markStale marks the handles of an inode, or of everyInode, as stale and returns them.
-func (s *cachedOpens) markStale(ino fsapi.Ino) (list []*cachedOpen) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+func (co *cachedOpens) markStale(ino fsapi.Ino) (list []*cachedOpen) {
+	co.mu.Lock()
+	defer co.mu.Unlock()
 	if ino != everyInode {
-		list = slices.Clone(s.all[ino])
+		list = slices.Clone(co.all[ino])
 	} else {
-		for _, l := range s.all {
+		for _, l := range co.all {
 			list = append(list, l...)
 		}
 	}
@@ -154,137 +154,137 @@ func (c *cache) hasData(ino fsapi.Ino, data []byte) bool {
 }
 
 // promote opens the file at the server, once.
-func (g *cachedOpen) promote(ctx context.Context) (vfs.File, error) {
+func (o *cachedOpen) promote(ctx context.Context) (vfs.File, error) {
 	select {
-	case g.opening <- struct{}{}:
-		defer func() { <-g.opening }()
+	case o.opening <- struct{}{}:
+		defer func() { <-o.opening }()
 	case <-ctx.Done():
 		return nil, contextError(ctx)
 	}
-	if f, err := g.promoted(); f != nil || err != nil {
+	if f, err := o.promoted(); f != nil || err != nil {
 		return f, err
 	}
-	f, _, err := g.fs.openAtServer(ctx, g.cred, g.openAttr.Ino, g.flags&^vfs.OpenStable, firstRead{})
-	g.mu.Lock()
-	defer g.mu.Unlock()
+	f, _, err := o.fs.openAtServer(ctx, o.cred, o.openAttr.Ino, o.flags&^vfs.OpenStable, firstRead{})
+	o.mu.Lock()
+	defer o.mu.Unlock()
 	switch kind := fsapi.KindOf(err); {
-	case err == nil && g.closed.Load():
-		return nil, errors.Join(g.errClosed(), f.Close())
+	case err == nil && o.closed.Load():
+		return nil, errors.Join(o.errClosed(), f.Close())
 	case err == nil:
-		g.real = f
-		g.stale.Store(true) // it gets no more invalidations
-		g.fs.cachedOpens.remove(g)
+		o.real = f
+		o.stale.Store(true) // it gets no more invalidations
+		o.fs.cachedOpens.remove(o)
 	case kind == fsapi.Stale || kind == fsapi.NotExist || kind == fsapi.ReadOnly:
-		g.deletedErr = err
+		o.deletedErr = err
 	}
-	return g.real, err
+	return o.real, err
 }
 
-func (g *cachedOpen) errClosed() error {
-	return fsapi.Errorf(fsapi.BadHandle, "the handle of inode %d is closed", g.openAttr.Ino)
+func (o *cachedOpen) errClosed() error {
+	return fsapi.Errorf(fsapi.BadHandle, "the handle of inode %d is closed", o.openAttr.Ino)
 }
 
 // isPointInTime reports whether the handle has vfs.OpenStable, and so keeps serving its original content.
-func (g *cachedOpen) isPointInTime() bool { return g.flags&vfs.OpenStable != 0 }
+func (o *cachedOpen) isPointInTime() bool { return o.flags&vfs.OpenStable != 0 }
 
-// isCurrent reports whether g.data is still the file's content, under a valid lease.
-func (g *cachedOpen) isCurrent(ctx context.Context) bool {
-	return !g.stale.Load() && g.fs.cache.underLease(ctx, func() bool { return true }) && !g.stale.Load()
+// isCurrent reports whether o.data is still the file's content, under a valid lease.
+func (o *cachedOpen) isCurrent(ctx context.Context) bool {
+	return !o.stale.Load() && o.fs.cache.underLease(ctx, func() bool { return true }) && !o.stale.Load()
 }
 
 // Ino implements vfs.File, as do the methods below.
-func (g *cachedOpen) Ino() fsapi.Ino { return g.openAttr.Ino }
+func (o *cachedOpen) Ino() fsapi.Ino { return o.openAttr.Ino }
 
 // OpenAttr returns the attributes at the time of the open.
-func (g *cachedOpen) OpenAttr() fsapi.Attr { return g.openAttr }
+func (o *cachedOpen) OpenAttr() fsapi.Attr { return o.openAttr }
 
 // ReadAt implements vfs.File.
-func (g *cachedOpen) ReadAt(ctx context.Context, p []byte, off int64) (int, error) {
-	if g.closed.Load() {
-		return 0, g.errClosed()
+func (o *cachedOpen) ReadAt(ctx context.Context, p []byte, off int64) (int, error) {
+	if o.closed.Load() {
+		return 0, o.errClosed()
 	}
 	if off < 0 {
 		return 0, fsapi.Errorf(fsapi.Invalid, "offset %d is negative", off)
 	}
-	if !g.isPointInTime() && !g.isCurrent(ctx) {
-		f, err := g.promote(ctx)
+	if !o.isPointInTime() && !o.isCurrent(ctx) {
+		f, err := o.promote(ctx)
 		if err == nil {
 			return f.ReadAt(ctx, p, off)
 		}
-		if !g.isDeleted() {
+		if !o.isDeleted() {
 			return 0, err
 		}
 	}
-	if g.flags&vfs.OpenNoAtime == 0 && !atimeIsCurrent(&g.openAttr, g.fs.o.Clock.Now()) && !g.readReported.Swap(true) {
-		g.fs.notify(message.NoticeRead, &message.Inode{Ino: g.openAttr.Ino})
-		g.fs.cache.invalidate(ctx, g.openAttr.Ino, afterRead)
+	if o.flags&vfs.OpenNoAtime == 0 && !atimeIsCurrent(&o.openAttr, o.fs.o.Clock.Now()) && !o.readReported.Swap(true) {
+		o.fs.notify(message.NoticeRead, &message.Inode{Ino: o.openAttr.Ino})
+		o.fs.cache.invalidate(ctx, o.openAttr.Ino, afterRead)
 	}
-	return copy(p, g.data[min(off, int64(len(g.data))):]), nil
+	return copy(p, o.data[min(off, int64(len(o.data))):]), nil
 }
 
-// isDeleted reports whether the file was deleted. g.data is then its final content.
-func (g *cachedOpen) isDeleted() bool {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	return g.deletedErr != nil
+// isDeleted reports whether the file was deleted. o.data is then its final content.
+func (o *cachedOpen) isDeleted() bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.deletedErr != nil
 }
 
 // Attr implements vfs.File.
-func (g *cachedOpen) Attr(ctx context.Context) (fsapi.Attr, error) {
-	if g.isPointInTime() {
-		return g.openAttr, nil
+func (o *cachedOpen) Attr(ctx context.Context) (fsapi.Attr, error) {
+	if o.isPointInTime() {
+		return o.openAttr, nil
 	}
-	if err := g.fs.dirLease.flushInode(ctx, g.openAttr.Ino); err != nil {
+	if err := o.fs.dirLease.flushInode(ctx, o.openAttr.Ino); err != nil {
 		return fsapi.Attr{}, err
 	}
-	if a, ok := g.fs.cache.attr(ctx, g.openAttr.Ino); ok && !g.closed.Load() {
+	if a, ok := o.fs.cache.attr(ctx, o.openAttr.Ino); ok && !o.closed.Load() {
 		return a, nil
 	}
-	f, err := g.promote(ctx)
+	f, err := o.promote(ctx)
 	if err == nil {
 		return f.Attr(ctx)
 	}
-	if !g.isDeleted() {
+	if !o.isDeleted() {
 		return fsapi.Attr{}, err
 	}
-	a := g.openAttr
+	a := o.openAttr
 	a.Nlink, a.Change = 0, math.MaxUint64 // it was renamed before, say, and changes no more
 	return a, nil
 }
 
 // WriteAt implements vfs.File.
-func (g *cachedOpen) WriteAt(context.Context, []byte, int64) (int, error) { return 0, g.errReadOnly() }
+func (o *cachedOpen) WriteAt(context.Context, []byte, int64) (int, error) { return 0, o.errReadOnly() }
 
-func (g *cachedOpen) errReadOnly() error {
-	return fsapi.Errorf(fsapi.BadHandle, "the handle of inode %d is not open for writing", g.openAttr.Ino)
+func (o *cachedOpen) errReadOnly() error {
+	return fsapi.Errorf(fsapi.BadHandle, "the handle of inode %d is not open for writing", o.openAttr.Ino)
 }
 
 // Truncate implements vfs.File.
-func (g *cachedOpen) Truncate(context.Context, int64) error { return g.errReadOnly() }
+func (o *cachedOpen) Truncate(context.Context, int64) error { return o.errReadOnly() }
 
 // Allocate implements vfs.File.
-func (g *cachedOpen) Allocate(context.Context, vfs.AllocMode, int64, int64) error {
-	return g.errReadOnly()
+func (o *cachedOpen) Allocate(context.Context, vfs.AllocMode, int64, int64) error {
+	return o.errReadOnly()
 }
 
 // promoted returns the real handle or nil, and an error if there can never be one.
-func (g *cachedOpen) promoted() (vfs.File, error) {
-	if g.closed.Load() {
-		return nil, g.errClosed()
+func (o *cachedOpen) promoted() (vfs.File, error) {
+	if o.closed.Load() {
+		return nil, o.errClosed()
 	}
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	return g.real, g.deletedErr
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.real, o.deletedErr
 }
 
 // Flush implements vfs.File. It needs the server only if owner has POSIX locks, perhaps through another handle.
 // Otherwise it must not block: execve(2) closes files, too.
-func (g *cachedOpen) Flush(ctx context.Context, owner vfs.LockOwner) error {
-	f, err := g.promoted()
-	if f == nil && err == nil && g.fs.hasPOSIXLocks(g.openAttr.Ino, owner) {
-		f, err = g.promote(ctx)
+func (o *cachedOpen) Flush(ctx context.Context, owner vfs.LockOwner) error {
+	f, err := o.promoted()
+	if f == nil && err == nil && o.fs.hasPOSIXLocks(o.openAttr.Ino, owner) {
+		f, err = o.promote(ctx)
 	}
-	if g.isDeleted() {
+	if o.isDeleted() {
 		return nil
 	}
 	if f == nil || err != nil {
@@ -294,9 +294,9 @@ func (g *cachedOpen) Flush(ctx context.Context, owner vfs.LockOwner) error {
 }
 
 // Sync implements vfs.File. It covers other clients' writes, too.
-func (g *cachedOpen) Sync(ctx context.Context, dataOnly bool) error {
-	f, err := g.promote(ctx)
-	if g.isDeleted() {
+func (o *cachedOpen) Sync(ctx context.Context, dataOnly bool) error {
+	f, err := o.promote(ctx)
+	if o.isDeleted() {
 		return nil
 	}
 	if err != nil {
@@ -306,19 +306,19 @@ func (g *cachedOpen) Sync(ctx context.Context, dataOnly bool) error {
 }
 
 // Seek implements vfs.File.
-func (g *cachedOpen) Seek(ctx context.Context, off int64, hole bool) (int64, error) {
-	if !g.isPointInTime() { // else holes count as data, as lseek(2) allows
-		f, err := g.promote(ctx)
+func (o *cachedOpen) Seek(ctx context.Context, off int64, hole bool) (int64, error) {
+	if !o.isPointInTime() { // else holes count as data, as lseek(2) allows
+		f, err := o.promote(ctx)
 		if err == nil {
 			return f.Seek(ctx, off, hole)
 		}
-		if !g.isDeleted() {
+		if !o.isDeleted() {
 			return 0, err
 		}
 	}
-	switch size := int64(len(g.data)); {
+	switch size := int64(len(o.data)); {
 	case off < 0 || off >= size:
-		return 0, fsapi.Errorf(fsapi.NoDevice, "inode %d has no data at offset %d", g.openAttr.Ino, off)
+		return 0, fsapi.Errorf(fsapi.NoDevice, "inode %d has no data at offset %d", o.openAttr.Ino, off)
 	case hole:
 		return size, nil
 	}
@@ -326,13 +326,13 @@ func (g *cachedOpen) Seek(ctx context.Context, off int64, hole bool) (int64, err
 }
 
 // CopyRange implements vfs.File.
-func (g *cachedOpen) CopyRange(ctx context.Context, off int64, dst vfs.File, dstOff, n int64) (int64, error) {
-	if g.isPointInTime() {
-		return 0, fsapi.Errorf(fsapi.CrossDevice, "only this machine is sure to have the opened content of inode %d", g.openAttr.Ino)
+func (o *cachedOpen) CopyRange(ctx context.Context, off int64, dst vfs.File, dstOff, n int64) (int64, error) {
+	if o.isPointInTime() {
+		return 0, fsapi.Errorf(fsapi.CrossDevice, "only this machine is sure to have the opened content of inode %d", o.openAttr.Ino)
 	}
-	f, err := g.promote(ctx)
-	if g.isDeleted() { // the kernel, like cp(1), then reads and writes
-		return 0, fsapi.Errorf(fsapi.CrossDevice, "inode %d was deleted, and only this machine has its bytes", g.openAttr.Ino)
+	f, err := o.promote(ctx)
+	if o.isDeleted() { // the kernel, like cp(1), then reads and writes
+		return 0, fsapi.Errorf(fsapi.CrossDevice, "inode %d was deleted, and only this machine has its bytes", o.openAttr.Ino)
 	}
 	if err != nil {
 		return 0, err
@@ -341,8 +341,8 @@ func (g *cachedOpen) CopyRange(ctx context.Context, off int64, dst vfs.File, dst
 }
 
 // GetLock implements vfs.File.
-func (g *cachedOpen) GetLock(ctx context.Context, l vfs.Lock) (vfs.Lock, error) {
-	f, err := g.promote(ctx)
+func (o *cachedOpen) GetLock(ctx context.Context, l vfs.Lock) (vfs.Lock, error) {
+	f, err := o.promote(ctx)
 	if err != nil {
 		return vfs.Lock{}, err
 	}
@@ -350,25 +350,25 @@ func (g *cachedOpen) GetLock(ctx context.Context, l vfs.Lock) (vfs.Lock, error) 
 }
 
 // SetLock implements vfs.File. Reads under a lock go to the server.
-func (g *cachedOpen) SetLock(ctx context.Context, l vfs.Lock, wait bool) error {
-	f, err := g.promote(ctx)
+func (o *cachedOpen) SetLock(ctx context.Context, l vfs.Lock, wait bool) error {
+	f, err := o.promote(ctx)
 	if err != nil {
 		return err
 	}
-	g.stale.Store(true)
+	o.stale.Store(true)
 	return f.SetLock(ctx, l, wait)
 }
 
 // Close implements vfs.File.
-func (g *cachedOpen) Close() error {
-	if g.closed.Swap(true) {
-		return g.errClosed()
+func (o *cachedOpen) Close() error {
+	if o.closed.Swap(true) {
+		return o.errClosed()
 	}
-	g.fs.cachedOpens.remove(g)
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if g.real == nil {
+	o.fs.cachedOpens.remove(o)
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.real == nil {
 		return nil
 	}
-	return g.real.Close()
+	return o.real.Close()
 }

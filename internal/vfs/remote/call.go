@@ -165,23 +165,23 @@ type abandonedCalls struct {
 	all []<-chan struct{} // closed when it is known; guarded by mu
 }
 
-func (v *abandonedCalls) add(resolved <-chan struct{}) {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	v.all = append(v.all, resolved)
+func (c *abandonedCalls) add(resolved <-chan struct{}) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.all = append(c.all, resolved)
 }
 
 // wait returns when the outcome of every abandoned call is known, or the caller stops waiting.
-func (v *abandonedCalls) wait(ctx context.Context, fs *FS) error {
+func (c *abandonedCalls) wait(ctx context.Context, fs *FS) error {
 	for p := deadlineOf(ctx, fs); ; {
-		v.mu.Lock()
-		v.pruneLocked()
-		if len(v.all) == 0 {
-			v.mu.Unlock()
+		c.mu.Lock()
+		c.pruneLocked()
+		if len(c.all) == 0 {
+			c.mu.Unlock()
 			return nil
 		}
-		first := v.all[0]
-		v.mu.Unlock()
+		first := c.all[0]
+		c.mu.Unlock()
 		if err := p.check(); err != nil {
 			return err
 		}
@@ -192,16 +192,16 @@ func (v *abandonedCalls) wait(ctx context.Context, fs *FS) error {
 }
 
 // count is the number of calls whose outcome is still unknown.
-func (v *abandonedCalls) count() int {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	v.pruneLocked()
-	return len(v.all)
+func (c *abandonedCalls) count() int {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.pruneLocked()
+	return len(c.all)
 }
 
-// pruneLocked forgets the calls whose outcome is known. REQUIRES v.mu.
-func (v *abandonedCalls) pruneLocked() {
-	v.all = slices.DeleteFunc(v.all, func(resolved <-chan struct{}) bool {
+// pruneLocked forgets the calls whose outcome is known. REQUIRES c.mu.
+func (c *abandonedCalls) pruneLocked() {
+	c.all = slices.DeleteFunc(c.all, func(resolved <-chan struct{}) bool {
 		return chans.IsClosed(resolved)
 	})
 }

@@ -32,16 +32,16 @@ func excludesReaders(c vfs.Claim) bool {
 }
 
 // Claim implements vfs.NFSClient. If ctx ends first, the releasing part of the change still happens, and the rest is undone.
-func (h *nfsClient) Claim(ctx context.Context, ino fsapi.Ino, c vfs.Claim, reclaim bool) error {
+func (nc *nfsClient) Claim(ctx context.Context, ino fsapi.Ino, c vfs.Claim, reclaim bool) error {
 	done := make(chan struct{})
-	k, previous := h.enqueueClaim(ino, done)
+	k, previous := nc.enqueueClaim(ino, done)
 	switch {
 	case k == nil && c == vfs.Claim{}:
 		return nil
 	case k == nil:
 		return errNotEnrolled
 	}
-	return runDetached(ctx, h.fs, func(deliver func(error) bool) {
+	return runDetached(ctx, nc.fs, func(deliver func(error) bool) {
 		defer k.endCall(done)
 		if previous != nil {
 			<-previous
@@ -53,27 +53,27 @@ func (h *nfsClient) Claim(ctx context.Context, ino fsapi.Ino, c vfs.Claim, recla
 }
 
 // enqueueClaim queues a call for a file. It may run when previous is nil or closed. k is nil if the client is not enrolled.
-func (h *nfsClient) enqueueClaim(ino fsapi.Ino, done chan struct{}) (k *claim, previous <-chan struct{}) {
-	cs := &h.fs.nfsClients
+func (nc *nfsClient) enqueueClaim(ino fsapi.Ino, done chan struct{}) (k *claim, previous <-chan struct{}) {
+	cs := &nc.fs.nfsClients
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
-	if h.state != clientEnrolled {
+	if nc.state != clientEnrolled {
 		return nil, nil
 	}
-	if k = h.claims[ino]; k == nil {
-		k = &claim{client: h, ino: ino}
-		h.claims[ino], cs.byIno[ino] = k, append(cs.byIno[ino], k)
+	if k = nc.claims[ino]; k == nil {
+		k = &claim{client: nc, ino: ino}
+		nc.claims[ino], cs.byIno[ino] = k, append(cs.byIno[ino], k)
 	}
 	previous, k.last = k.last, done
 	return k, previous
 }
 
-func (k *claim) endCall(done chan struct{}) {
-	cs := &k.client.fs.nfsClients
+func (cl *claim) endCall(done chan struct{}) {
+	cs := &cl.client.fs.nfsClients
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
-	if close(done); k.last == done && k.held == (vfs.Claim{}) {
-		cs.dropLocked(k)
+	if close(done); cl.last == done && cl.held == (vfs.Claim{}) {
+		cs.dropLocked(cl)
 	}
 }
 
@@ -85,56 +85,56 @@ func (cs *nfsClients) dropLocked(k *claim) {
 }
 
 // replace replaces the claim at the server. common is the intersection of the old claim and c.
-func (k *claim) replace(c vfs.Claim, reclaim bool) (common vfs.Claim, err error) {
-	fs, cs := k.client.fs, &k.client.fs.nfsClients
+func (cl *claim) replace(c vfs.Claim, reclaim bool) (common vfs.Claim, err error) {
+	fs, cs := cl.client.fs, &cl.client.fs.nfsClients
 	cs.mu.Lock()
-	before, resumes := k.held, k.client.resumes
+	before, resumes := cl.held, cl.client.resumes
 	common = intersectClaims(before, c)
-	k.held, k.requested = common, c
+	cl.held, cl.requested = common, c
 	cs.mu.Unlock()
 	switch {
 	case common != c && !reclaim:
-		err = k.checkLocalOpens(before, c)
+		err = cl.checkLocalOpens(before, c)
 	case common != c: // a reclaim succeeds despite open files, but the server must know of them
-		fs.cache.invalidate(fs.ctx, k.ino, beforeChange)
+		fs.cache.invalidate(fs.ctx, cl.ino, beforeChange)
 	}
 	if err == nil {
-		q := &message.Claim{Handle: k.client.handle, Ino: k.ino, Claim: c, Reclaim: reclaim}
+		q := &message.Claim{Handle: cl.client.handle, Ino: cl.ino, Claim: c, Reclaim: reclaim}
 		_, err = fs.execute(fs.ctx, &onceCall{op: message.OpClaim, req: q, reply: &message.Empty{}, onReply: func() {
 			cs.mu.Lock()
 			defer cs.mu.Unlock()
-			k.held = c
+			cl.held = c
 		}})
 	}
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
-	if k.requested = (vfs.Claim{}); err != nil && k.client.resumes == resumes {
-		k.held = before
+	if cl.requested = (vfs.Claim{}); err != nil && cl.client.resumes == resumes {
+		cl.held = before
 	}
 	return common, err
 }
 
 // checkLocalOpens refuses a claim that conflicts with a cachedOpen, of which the server knows nothing, and waits for pending
 // closes. Promoting a cachedOpen beside a write delegation would make the client's own writes wait for the recall.
-func (k *claim) checkLocalOpens(before, c vfs.Claim) error {
-	fs := k.client.fs
+func (cl *claim) checkLocalOpens(before, c vfs.Claim) error {
+	fs := cl.client.fs
 	switch {
-	case excludesReaders(before) || !excludesReaders(c) || !fs.cachedOpens.has(k.ino):
+	case excludesReaders(before) || !excludesReaders(c) || !fs.cachedOpens.has(cl.ino):
 		return fs.awaitCloses(fs.ctx)
 	case c.Deny&vfs.OpenRead != 0:
 		return vfs.ErrShareDenied
 	}
-	return fsapi.Errorf(fsapi.WouldBlock, "inode %d is open elsewhere", k.ino)
+	return fsapi.Errorf(fsapi.WouldBlock, "inode %d is open elsewhere", cl.ino)
 }
 
 // resumedClaims returns the calls that reclaim the client's claims at a new server.
-func (h *nfsClient) resumedClaims() (list []*message.Claim) {
-	h.fs.nfsClients.mu.Lock()
-	defer h.fs.nfsClients.mu.Unlock()
-	h.resumes++
-	for ino, k := range h.claims {
+func (nc *nfsClient) resumedClaims() (list []*message.Claim) {
+	nc.fs.nfsClients.mu.Lock()
+	defer nc.fs.nfsClients.mu.Unlock()
+	nc.resumes++
+	for ino, k := range nc.claims {
 		if k.held != (vfs.Claim{}) {
-			list = append(list, &message.Claim{Handle: h.handle, Ino: ino, Claim: k.held, Reclaim: true, Resumed: true})
+			list = append(list, &message.Claim{Handle: nc.handle, Ino: ino, Claim: k.held, Reclaim: true, Resumed: true})
 		}
 	}
 	return list

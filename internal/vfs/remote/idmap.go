@@ -24,14 +24,14 @@ type idMap struct {
 }
 
 // ownsAll reports whether the user is root on the server, as one without a uid may be, but not locally.
-func (o *idMap) ownsAll() bool { return o.server.Uid == 0 && o.local.Uid != 0 }
+func (im *idMap) ownsAll() bool { return im.server.Uid == 0 && im.local.Uid != 0 }
 
-func (o *idMap) uid(serverID uint32) uint32 {
-	return localID(serverID, o.local.Uid, serverID == o.server.Uid || o.ownsAll())
+func (im *idMap) uid(serverID uint32) uint32 {
+	return localID(serverID, im.local.Uid, serverID == im.server.Uid || im.ownsAll())
 }
 
-func (o *idMap) gid(serverID uint32) uint32 {
-	return localID(serverID, o.local.Gid, o.server.InGroup(serverID) || o.ownsAll())
+func (im *idMap) gid(serverID uint32) uint32 {
+	return localID(serverID, im.local.Gid, im.server.InGroup(serverID) || im.ownsAll())
 }
 
 func localID(id, local uint32, own bool) uint32 {
@@ -45,20 +45,20 @@ func localID(id, local uint32, own bool) uint32 {
 }
 
 // mapAttr translates attributes from the server.
-func (o *idMap) mapAttr(a *fsapi.Attr) {
+func (im *idMap) mapAttr(a *fsapi.Attr) {
 	if a.Ino == 0 {
 		return
 	}
-	a.Uid, a.Gid = o.uid(a.Uid), o.gid(a.Gid)
-	if a.Ino == fsapi.RootIno && o.local.Private {
-		a.Uid, a.Gid, a.Mode = o.local.Uid, o.local.Gid, 0o700
+	a.Uid, a.Gid = im.uid(a.Uid), im.gid(a.Gid)
+	if a.Ino == fsapi.RootIno && im.local.Private {
+		a.Uid, a.Gid, a.Mode = im.local.Uid, im.local.Gid, 0o700
 	}
 }
 
 // mapChown translates a change of a file that is shown as a. Several ids may be shown as one, so a
 // change to what is shown already, as cp -a and rsync make it, changes nothing.
-func (o *idMap) mapChown(s *vfs.SetAttr, a *fsapi.Attr) {
-	s.Uid, s.Gid = chownID(s.Uid, a.Uid, o.local.Uid, o.server.Uid), chownID(s.Gid, a.Gid, o.local.Gid, o.server.Gid)
+func (im *idMap) mapChown(s *vfs.SetAttr, a *fsapi.Attr) {
+	s.Uid, s.Gid = chownID(s.Uid, a.Uid, im.local.Uid, im.server.Uid), chownID(s.Gid, a.Gid, im.local.Gid, im.server.Gid)
 }
 
 func chownID(id *uint32, now, local, own uint32) *uint32 {
@@ -77,9 +77,9 @@ const (
 	defaultACL = "system.posix_acl_default"
 )
 
-// mapACL translates the ids in the value of an extended attribute, if it is an ACL. o may be nil.
-func (o *idMap) mapACL(name string, value []byte, toServer bool) []byte {
-	if o == nil || name != accessACL && name != defaultACL {
+// mapACL translates the ids in the value of an extended attribute, if it is an ACL. im may be nil.
+func (im *idMap) mapACL(name string, value []byte, toServer bool) []byte {
+	if im == nil || name != accessACL && name != defaultACL {
 		return value
 	}
 	acl, err := vfs.ParseACL(value)
@@ -88,24 +88,24 @@ func (o *idMap) mapACL(name string, value []byte, toServer bool) []byte {
 	}
 	for n := range acl {
 		switch e := &acl[n]; {
-		case e.Tag == vfs.ACLUser && toServer && e.ID == o.local.Uid:
-			e.ID = o.server.Uid
-		case e.Tag == vfs.ACLGroup && toServer && e.ID == o.local.Gid:
-			e.ID = o.server.Gid
-		case toServer || o.ownsAll():
+		case e.Tag == vfs.ACLUser && toServer && e.ID == im.local.Uid:
+			e.ID = im.server.Uid
+		case e.Tag == vfs.ACLGroup && toServer && e.ID == im.local.Gid:
+			e.ID = im.server.Gid
+		case toServer || im.ownsAll():
 		case e.Tag == vfs.ACLUser:
-			e.ID = o.uid(e.ID)
+			e.ID = im.uid(e.ID)
 		case e.Tag == vfs.ACLGroup:
-			e.ID = o.gid(e.ID)
+			e.ID = im.gid(e.ID)
 		}
 	}
 	return acl.Bytes()
 }
 
-// decode reads a message of the server, with owners as this machine shows them. o may be nil.
-func (o *idMap) decode(b []byte, m message.Message) error {
-	if o != nil {
-		return message.UnmarshalMapped(b, m, o.mapAttr)
+// decode reads a message of the server, with owners as this machine shows them. im may be nil.
+func (im *idMap) decode(b []byte, m message.Message) error {
+	if im != nil {
+		return message.UnmarshalMapped(b, m, im.mapAttr)
 	}
 	return message.Unmarshal(b, m)
 }

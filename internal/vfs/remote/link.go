@@ -194,14 +194,14 @@ func deadlineOf(ctx context.Context, fs *FS) *deadline {
 }
 
 // check returns fsapi.TimedOut once the deadline has passed, unless Options.NoTimeout exempts the call.
-func (p *deadline) check() error {
-	if p == nil || p.fs.o.Clock.Now().Sub(p.since) < p.fs.o.Timeout {
+func (d *deadline) check() error {
+	if d == nil || d.fs.o.Clock.Now().Sub(d.since) < d.fs.o.Timeout {
 		return nil
 	}
-	if exempt := p.fs.o.NoTimeout; exempt != nil && exempt(p.ctx) {
-		return contextError(p.ctx)
+	if exempt := d.fs.o.NoTimeout; exempt != nil && exempt(d.ctx) {
+		return contextError(d.ctx)
 	}
-	return fsapi.Errorf(fsapi.TimedOut, "the server of volume %s is unreachable: retrying until it is back", p.fs.volume)
+	return fsapi.Errorf(fsapi.TimedOut, "the server of volume %s is unreachable: retrying until it is back", d.fs.volume)
 }
 
 // awaitLink waits for a link other than one that was lost.

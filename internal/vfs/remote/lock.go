@@ -68,9 +68,9 @@ func (h heldLock) inside(l *vfs.Lock) heldLock {
 }
 
 // replaceRange replaces the locks of l's owner in l's range with parts.
-func (k *lockSet) replaceRange(l vfs.Lock, parts ...heldLock) {
-	held := make([]heldLock, 0, len(k.held)+2)
-	for _, h := range k.held {
+func (s *lockSet) replaceRange(l vfs.Lock, parts ...heldLock) {
+	held := make([]heldLock, 0, len(s.held)+2)
+	for _, h := range s.held {
 		held = append(held, h.outside(&l)...)
 	}
 	for _, p := range parts {
@@ -78,8 +78,8 @@ func (k *lockSet) replaceRange(l vfs.Lock, parts ...heldLock) {
 			held = append(held, p)
 		}
 	}
-	k.held = mergeAdjacent(held)
-	k.version++
+	s.held = mergeAdjacent(held)
+	s.version++
 }
 
 func mergeAdjacent(held []heldLock) []heldLock {
@@ -99,9 +99,9 @@ func mergeAdjacent(held []heldLock) []heldLock {
 }
 
 // splitRange returns the locks of l's owner in l's range, in order, with LockNone for the gaps.
-func (k *lockSet) splitRange(l vfs.Lock) (parts []heldLock) {
+func (s *lockSet) splitRange(l vfs.Lock) (parts []heldLock) {
 	from := l.Start
-	for _, h := range k.held {
+	for _, h := range s.held {
 		if !h.overlaps(&l) {
 			continue
 		}
@@ -127,8 +127,8 @@ func unlockedRange(l vfs.Lock, start, end int64) vfs.Lock {
 
 // applyDowngrade records the releasing part of a call before it is sent. waits reports that the call also acquires
 // something, changed that the set was modified.
-func (k *lockSet) applyDowngrade(l vfs.Lock, wait bool) (waits, changed bool) {
-	parts := k.splitRange(l)
+func (s *lockSet) applyDowngrade(l vfs.Lock, wait bool) (waits, changed bool) {
+	parts := s.splitRange(l)
 	for n := range parts {
 		p := &parts[n]
 		switch {
@@ -142,7 +142,7 @@ func (k *lockSet) applyDowngrade(l vfs.Lock, wait bool) (waits, changed bool) {
 		}
 	}
 	if changed {
-		k.replaceRange(l, parts...)
+		s.replaceRange(l, parts...)
 	}
 	return waits, changed
 }
@@ -310,16 +310,16 @@ func (i *inode) dropFlocks(f *file) bool {
 }
 
 // reclaimLock takes a lock again. The file that it was taken through may be closed: POSIX locks are their owner's.
-func (b *reclaimer) reclaimLock(i *inode, h heldLock) {
+func (r *reclaimer) reclaimLock(i *inode, h heldLock) {
 	handle := h.via.handle
 	if h.via.closed.Load() {
 		handle = i.fs.newHandle()
-		b.callBestEffort(message.OpReopen, &message.Reopen{Handle: handle, Token: h.via.token})
-		defer b.callBestEffort(message.OpClose, &message.Range{Handle: handle})
+		r.callBestEffort(message.OpReopen, &message.Reopen{Handle: handle, Token: h.via.token})
+		defer r.callBestEffort(message.OpClose, &message.Range{Handle: handle})
 	}
 	l := h.Lock
 	l.Reclaim = true
-	if err := b.call(message.OpSetLock, &message.Lock{Handle: handle, Lock: l}, nil); err != nil && b.linkError() == nil {
+	if err := r.call(message.OpSetLock, &message.Lock{Handle: handle, Lock: l}, nil); err != nil && r.linkError() == nil {
 		h.markLost(err)
 		i.recordLock(unlockedRange(h.Lock, h.Start, h.End), h.via)
 	}

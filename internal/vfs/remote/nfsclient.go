@@ -145,44 +145,44 @@ func (cs *nfsClients) list(match func(*nfsClient) bool) []*nfsClient {
 }
 
 // knownToServer REQUIRES nfsClients.mu.
-func (h *nfsClient) knownToServer() bool {
-	return h.state == clientEnrolled || h.state == clientLeaving
+func (nc *nfsClient) knownToServer() bool {
+	return nc.state == clientEnrolled || nc.state == clientLeaving
 }
 
 // advanceState returns the previous state. It drops the claims of a client that is no longer enrolled.
-func (h *nfsClient) advanceState(state clientState) (was clientState) {
-	cs := &h.fs.nfsClients
+func (nc *nfsClient) advanceState(state clientState) (was clientState) {
+	cs := &nc.fs.nfsClients
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
-	was, h.state = h.state, max(h.state, state)
-	if h.state > clientEnrolled {
-		h.reclaiming.Store(false)
-		for _, k := range h.claims {
+	was, nc.state = nc.state, max(nc.state, state)
+	if nc.state > clientEnrolled {
+		nc.reclaiming.Store(false)
+		for _, k := range nc.claims {
 			cs.dropLocked(k)
 		}
 	}
 	return was
 }
 
-func (h *nfsClient) unregister() {
-	h.advanceState(clientGone)
-	cs := &h.fs.nfsClients
+func (nc *nfsClient) unregister() {
+	nc.advanceState(clientGone)
+	cs := &nc.fs.nfsClients
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
-	if cs.all[h.handle] != nil {
-		delete(cs.all, h.handle)
+	if cs.all[nc.handle] != nil {
+		delete(cs.all, nc.handle)
 		cs.count.Add(-1)
 	}
 }
 
-func (h *nfsClient) enroll() error {
+func (nc *nfsClient) enroll() error {
 	var a message.Enrolled
-	_, err := h.fs.execute(h.fs.ctx, &onceCall{op: message.OpEnroll, req: &message.Enroll{Handle: h.handle, Enrollment: h.enrollment}, reply: &a, onReply: func() {
-		h.reclaiming.Store(a.Reclaiming)
-		h.advanceState(clientEnrolled)
+	_, err := nc.fs.execute(nc.fs.ctx, &onceCall{op: message.OpEnroll, req: &message.Enroll{Handle: nc.handle, Enrollment: nc.enrollment}, reply: &a, onReply: func() {
+		nc.reclaiming.Store(a.Reclaiming)
+		nc.advanceState(clientEnrolled)
 	}})
 	if err != nil {
-		h.unregister()
+		nc.unregister()
 	}
 	return err
 }
@@ -191,58 +191,58 @@ const gracePollInterval = time.Second
 
 // pollGrace polls until the client's grace period has ended. A call in another volume may end it, and the next server
 // must not restart it.
-func (h *nfsClient) pollGrace() {
-	for h.reclaiming.Load() && clock.Sleep(h.fs.ctx, h.fs.o.Clock, gracePollInterval) == nil {
-		h.Reclaiming()
+func (nc *nfsClient) pollGrace() {
+	for nc.reclaiming.Load() && clock.Sleep(nc.fs.ctx, nc.fs.o.Clock, gracePollInterval) == nil {
+		nc.Reclaiming()
 	}
 }
 
 // Reclaiming implements vfs.NFSClient. While it is true, it asks the server.
-func (h *nfsClient) Reclaiming() bool {
+func (nc *nfsClient) Reclaiming() bool {
 	var a message.Enrolled
-	if !h.reclaiming.Load() || h.fs.call(h.fs.ctx, message.OpReclaiming, &message.NFSClient{Handle: h.handle}, &a) != nil {
+	if !nc.reclaiming.Load() || nc.fs.call(nc.fs.ctx, message.OpReclaiming, &message.NFSClient{Handle: nc.handle}, &a) != nil {
 		return false
 	}
 	if !a.Reclaiming {
-		h.reclaiming.Store(false)
+		nc.reclaiming.Store(false)
 	}
 	return a.Reclaiming
 }
 
 // Withdraw implements vfs.NFSClient. After an error of the server, the client stays until it is called again.
-func (h *nfsClient) Withdraw(ctx context.Context) error {
-	if h.advanceState(clientLeaving) > clientLeaving {
+func (nc *nfsClient) Withdraw(ctx context.Context) error {
+	if nc.advanceState(clientLeaving) > clientLeaving {
 		return nil
 	}
-	return runDetached(ctx, h.fs, func(deliver func(error) bool) { deliver(h.withdraw()) })
+	return runDetached(ctx, nc.fs, func(deliver func(error) bool) { deliver(nc.withdraw()) })
 }
 
-func (h *nfsClient) withdraw() error {
-	_, err := h.fs.execute(h.fs.ctx, &onceCall{op: message.OpWithdraw, req: &message.NFSClient{Handle: h.handle}, reply: &message.Empty{}, onReply: h.unregister})
+func (nc *nfsClient) withdraw() error {
+	_, err := nc.fs.execute(nc.fs.ctx, &onceCall{op: message.OpWithdraw, req: &message.NFSClient{Handle: nc.handle}, reply: &message.Empty{}, onReply: nc.unregister})
 	return err
 }
 
 // Abandon implements vfs.NFSClient. It does not wait for an unreachable server, which is notified before any later call.
-func (h *nfsClient) Abandon() {
-	if h.advanceState(clientAbandoned) == clientGone {
+func (nc *nfsClient) Abandon() {
+	if nc.advanceState(clientAbandoned) == clientGone {
 		return
 	}
-	fs := h.fs
+	fs := nc.fs
 	fs.nfsClients.linking.Lock()
 	fs.mu.Lock()
 	l := fs.link
 	fs.mu.Unlock()
 	fs.nfsClients.linking.Unlock()
 	if l != nil {
-		h.sendAbandon(l)
+		nc.sendAbandon(l)
 	}
 }
 
 // sendAbandon notifies the server. If the link breaks, publishLink repeats it.
-func (h *nfsClient) sendAbandon(l *link) {
-	_, _, err := l.control.Call(h.fs.ctx, message.OpAbandon, message.Marshal(&message.NFSClient{Handle: h.handle}), nil, nil)
+func (nc *nfsClient) sendAbandon(l *link) {
+	_, _, err := l.control.Call(nc.fs.ctx, message.OpAbandon, message.Marshal(&message.NFSClient{Handle: nc.handle}), nil, nil)
 	if !errors.Is(err, rpc.ErrBroken) {
-		h.unregister()
+		nc.unregister()
 	}
 }
 
@@ -277,9 +277,9 @@ func (cs *nfsClients) onNotice(fs *FS, op uint16, head []byte) {
 	})
 }
 
-func (h *nfsClient) notifyConflict(ino fsapi.Ino) {
-	if h.enrollment.OnConflict != nil {
-		h.enrollment.OnConflict(ino)
+func (nc *nfsClient) notifyConflict(ino fsapi.Ino) {
+	if nc.enrollment.OnConflict != nil {
+		nc.enrollment.OnConflict(ino)
 	}
 }
 
@@ -306,14 +306,14 @@ func (cs *nfsClients) evictLost(fs *FS) {
 	}
 }
 
-func (h *nfsClient) resume(b *reclaimer) error {
-	q := &message.Enroll{Handle: h.handle, Enrollment: h.enrollment}
-	q.Enrollment.Recovering = h.reclaiming.Load()
+func (nc *nfsClient) resume(b *reclaimer) error {
+	q := &message.Enroll{Handle: nc.handle, Enrollment: nc.enrollment}
+	q.Enrollment.Recovering = nc.reclaiming.Load()
 	if err := b.call(message.OpResume, q, nil); err != nil {
 		return err
 	}
 	var failed atomic.Pointer[error]
-	forEachParallel(h.resumedClaims(), func(q *message.Claim) {
+	forEachParallel(nc.resumedClaims(), func(q *message.Claim) {
 		if err := b.call(message.OpClaim, q, nil); err != nil {
 			failed.Store(&err)
 		}
@@ -326,9 +326,9 @@ func (h *nfsClient) resume(b *reclaimer) error {
 
 // markLost gives up a client that the server no longer has. Others may be using its claimed files, so their write
 // handles fail (D13).
-func (h *nfsClient) markLost() {
-	fs, claimed := h.fs, map[fsapi.Ino]bool{}
-	for _, q := range h.resumedClaims() {
+func (nc *nfsClient) markLost() {
+	fs, claimed := nc.fs, map[fsapi.Ino]bool{}
+	for _, q := range nc.resumedClaims() {
 		claimed[q.Ino] = true
 	}
 	err := fsapi.Errorf(fsapi.Lost, "this node timed out: other clients may now use the file that was delegated or reserved")
@@ -339,8 +339,8 @@ func (h *nfsClient) markLost() {
 		}
 	}
 	fs.mu.Unlock()
-	if h.advanceState(clientLost) != clientEnrolled {
-		h.unregister()
+	if nc.advanceState(clientLost) != clientEnrolled {
+		nc.unregister()
 	}
 }
 

@@ -91,49 +91,49 @@ type reclaimer struct {
 	err error // the link is broken; guarded by mu
 }
 
-func (b *reclaimer) linkError() error {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.err
+func (r *reclaimer) linkError() error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.err
 }
 
-func (b *reclaimer) call(op uint16, q message.Message, data []byte) error {
-	if err := b.linkError(); err != nil {
+func (r *reclaimer) call(op uint16, q message.Message, data []byte) error {
+	if err := r.linkError(); err != nil {
 		return err
 	}
-	_, _, err := b.l.connFor(op).Call(context.Background(), op, message.Marshal(q), data, nil)
+	_, _, err := r.l.connFor(op).Call(context.Background(), op, message.Marshal(q), data, nil)
 	if errors.Is(err, rpc.ErrBroken) {
-		b.mu.Lock()
-		defer b.mu.Unlock()
-		b.err = err
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.err = err
 	}
 	return err
 }
 
-func (b *reclaimer) callBestEffort(op uint16, q message.Message) { _ = b.call(op, q, nil) }
+func (r *reclaimer) callBestEffort(op uint16, q message.Message) { _ = r.call(op, q, nil) }
 
 // reopenFile reopens a handle by its token. If that fails, for example because the file was removed, the handle becomes
 // fsapi.Stale.
-func (b *reclaimer) reopenFile(f *file) {
+func (r *reclaimer) reopenFile(f *file) {
 	if f.creator != nil && f.token == nil { // the backlog opens it
 		return
 	}
 	f.stableAtServer.Store(false)
-	err := b.call(message.OpReopen, &message.Reopen{Handle: f.handle, Token: f.token}, nil)
-	if err != nil && b.linkError() == nil {
+	err := r.call(message.OpReopen, &message.Reopen{Handle: f.handle, Token: f.token}, nil)
+	if err != nil && r.linkError() == nil {
 		err = fsapi.Wrap(fsapi.Stale, err, "open a file again after a restart of the server")
 		f.fatalErr.CompareAndSwap(nil, &err)
 	}
 }
 
 // reclaimInode reclaims a file's locks, and replays its uncommitted writes in order.
-func (b *reclaimer) reclaimInode(i *inode) {
+func (r *reclaimer) reclaimInode(i *inode) {
 	i.mu.Lock()
 	locks, writes, token := slices.Clone(i.locks.held), slices.Clone(i.uncommitted), i.token
 	acked := i.ackedBelowLocked()
 	i.mu.Unlock()
 	for _, h := range locks {
-		b.reclaimLock(i, h)
+		r.reclaimLock(i, h)
 	}
 	if len(writes) == 0 {
 		return
@@ -141,8 +141,8 @@ func (b *reclaimer) reclaimInode(i *inode) {
 	handle, err := uint64(0), error(nil)
 	if token != nil {
 		handle = i.fs.newHandle()
-		err = b.call(message.OpReopen, &message.Reopen{Handle: handle, Token: token, ForReplay: true}, nil)
-		defer b.callBestEffort(message.OpClose, &message.Range{Handle: handle})
+		err = r.call(message.OpReopen, &message.Reopen{Handle: handle, Token: token, ForReplay: true}, nil)
+		defer r.callBestEffort(message.OpClose, &message.Range{Handle: handle})
 	}
 	for _, k := range writes {
 		if err != nil {
@@ -152,14 +152,14 @@ func (b *reclaimer) reclaimInode(i *inode) {
 		d.AckedBelow = min(acked, d.Seq)
 		switch {
 		case k.set != nil:
-			err = b.call(message.OpSetattr, &message.Setattr{Cred: k.cred, Ino: i.ino, Set: *k.set, Data: d}, nil)
+			err = r.call(message.OpSetattr, &message.Setattr{Cred: k.cred, Ino: i.ino, Set: *k.set, Data: d}, nil)
 		case k.truncateTo != nil:
-			err = b.call(message.OpTruncate, &message.Range{Handle: handle, Off: *k.truncateTo, Data: d}, nil)
+			err = r.call(message.OpTruncate, &message.Range{Handle: handle, Off: *k.truncateTo, Data: d}, nil)
 		default:
-			err = b.call(message.OpWrite, &message.Write{Handle: handle, Off: k.off, Data: d}, k.data)
+			err = r.call(message.OpWrite, &message.Write{Handle: handle, Off: k.off, Data: d}, k.data)
 		}
 	}
-	if err != nil && b.linkError() == nil {
+	if err != nil && r.linkError() == nil {
 		i.onReplayFailed(err)
 	}
 }

@@ -43,15 +43,15 @@ func NewReplayBudget(limit int64) *ReplayBudget { return &ReplayBudget{limit: li
 
 const guaranteedBytes = 2 << 20
 
-// full reports whether an FS that uses own bytes must wait for n more. m may be nil.
-func (m *ReplayBudget) full(own, n int64) bool {
-	return m != nil && own+n > guaranteedBytes && m.used.Load()+n > m.limit
+// full reports whether an FS that uses own bytes must wait for n more. b may be nil.
+func (b *ReplayBudget) full(own, n int64) bool {
+	return b != nil && own+n > guaranteedBytes && b.used.Load()+n > b.limit
 }
 
-// add may be called where m is nil.
-func (m *ReplayBudget) add(n int64) {
-	if m != nil {
-		m.used.Add(n)
+// add may be called where b is nil.
+func (b *ReplayBudget) add(n int64) {
+	if b != nil {
+		b.used.Add(n)
 	}
 }
 
@@ -61,105 +61,105 @@ const (
 	commitPollInterval = 250 * time.Millisecond
 )
 
-func (k *replayBuffer) init(fs *FS) {
-	k.fs, k.wakeup = fs, make(chan struct{}, 1)
-	k.limit = int64(fs.o.MemoryScale.Buffer(128<<20, 16<<20))
+func (b *replayBuffer) init(fs *FS) {
+	b.fs, b.wakeup = fs, make(chan struct{}, 1)
+	b.limit = int64(fs.o.MemoryScale.Buffer(128<<20, 16<<20))
 }
 
 // reserve waits for n bytes of space. While the buffer is full, it fails if commits fail, if the server is unreachable
 // for Options.Timeout, and as waitOrPoll does.
-func (k *replayBuffer) reserve(ctx context.Context, n int64) error {
-	p := deadlineOf(ctx, k.fs)
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	for k.bytes > 0 && (k.bytes+n > k.limit || k.fs.o.ReplayBudget.full(k.bytes, n)) {
-		if k.err != nil {
-			return k.err
+func (b *replayBuffer) reserve(ctx context.Context, n int64) error {
+	p := deadlineOf(ctx, b.fs)
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for b.bytes > 0 && (b.bytes+n > b.limit || b.fs.o.ReplayBudget.full(b.bytes, n)) {
+		if b.err != nil {
+			return b.err
 		}
-		if !k.fs.linked.Load() {
+		if !b.fs.linked.Load() {
 			if err := p.check(); err != nil {
 				return err
 			}
 		}
-		k.wake()
-		freed := k.freed.Next()
-		k.mu.Unlock()
-		err := k.fs.waitOrPoll(ctx, freed)
-		k.mu.Lock()
+		b.wake()
+		freed := b.freed.Next()
+		b.mu.Unlock()
+		err := b.fs.waitOrPoll(ctx, freed)
+		b.mu.Lock()
 		if err != nil {
 			return err
 		}
 	}
-	k.bytes += n
-	k.fs.o.ReplayBudget.add(n)
+	b.bytes += n
+	b.fs.o.ReplayBudget.add(n)
 	return nil
 }
 
-func (k *replayBuffer) releaseAll() {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.fs.o.ReplayBudget.add(-k.bytes)
-	k.bytes = 0
+func (b *replayBuffer) releaseAll() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.fs.o.ReplayBudget.add(-b.bytes)
+	b.bytes = 0
 }
 
-func (k *replayBuffer) wake() { chans.Wake(k.wakeup) }
+func (b *replayBuffer) wake() { chans.Wake(b.wakeup) }
 
-func (k *replayBuffer) release(n int64) {
+func (b *replayBuffer) release(n int64) {
 	if n == 0 {
 		return
 	}
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.bytes -= n
-	k.fs.o.ReplayBudget.add(-n)
-	k.freed.Notify()
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.bytes -= n
+	b.fs.o.ReplayBudget.add(-n)
+	b.freed.Notify()
 }
 
 // noteCommitted records that an inode's writes below a number will not be replayed.
-func (k *replayBuffer) noteCommitted(ino fsapi.Ino, below uint64) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.committed = append(k.committed, message.CommittedFile{Ino: ino, Below: below})
+func (b *replayBuffer) noteCommitted(ino fsapi.Ino, below uint64) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.committed = append(b.committed, message.CommittedFile{Ino: ino, Below: below})
 }
 
-func (k *replayBuffer) setCommitError(err error) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.err = err
-	k.freed.Notify()
+func (b *replayBuffer) setCommitError(err error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.err = err
+	b.freed.Notify()
 }
 
 // run commits old writes, or all under memory pressure, until the FS is closed.
-func (k *replayBuffer) run() {
+func (b *replayBuffer) run() {
 	for {
 		select {
-		case <-k.fs.ctx.Done():
+		case <-b.fs.ctx.Done():
 			return
-		case <-k.wakeup:
+		case <-b.wakeup:
 		}
-		for k.hasUncommitted() {
-			k.setCommitError(k.commit(k.fs.ctx, func(at time.Time) bool { return k.underPressure() || k.fs.o.Clock.Now().Sub(at) >= commitAge }))
-			k.reportCommitted()
+		for b.hasUncommitted() {
+			b.setCommitError(b.commit(b.fs.ctx, func(at time.Time) bool { return b.underPressure() || b.fs.o.Clock.Now().Sub(at) >= commitAge }))
+			b.reportCommitted()
 			select {
-			case <-k.fs.ctx.Done():
+			case <-b.fs.ctx.Done():
 				return
-			case <-k.wakeup:
-			case <-k.fs.o.Clock.After(commitPollInterval):
+			case <-b.wakeup:
+			case <-b.fs.o.Clock.After(commitPollInterval):
 			}
 		}
-		k.reportCommitted() // of files that their programs have synced
+		b.reportCommitted() // of files that their programs have synced
 	}
 }
 
 // underPressure reports whether writers may soon have to wait.
-func (k *replayBuffer) underPressure() bool {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return k.bytes > k.limit/2 || k.fs.o.ReplayBudget.full(k.bytes, 0)
+func (b *replayBuffer) underPressure() bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.bytes > b.limit/2 || b.fs.o.ReplayBudget.full(b.bytes, 0)
 }
 
-func (k *replayBuffer) hasUncommitted() bool {
-	for _, i := range k.fs.allInodes() {
+func (b *replayBuffer) hasUncommitted() bool {
+	for _, i := range b.fs.allInodes() {
 		if !i.oldestUncommitted().IsZero() {
 			return true
 		}
@@ -168,14 +168,14 @@ func (k *replayBuffer) hasUncommitted() bool {
 }
 
 // commit makes the changes of those files durable whose oldest one is due.
-func (k *replayBuffer) commit(ctx context.Context, due func(at time.Time) bool) error {
+func (b *replayBuffer) commit(ctx context.Context, due func(at time.Time) bool) error {
 	var mu sync.Mutex
 	var errs []error
-	list := slices.DeleteFunc(k.fs.allInodes(), func(i *inode) bool {
+	list := slices.DeleteFunc(b.fs.allInodes(), func(i *inode) bool {
 		at := i.oldestUncommitted()
 		return at.IsZero() || !due(at)
 	})
-	forEachParallel(k.commitInBatches(ctx, list), func(i *inode) {
+	forEachParallel(b.commitInBatches(ctx, list), func(i *inode) {
 		if err := i.commit(ctx); err != nil {
 			mu.Lock()
 			defer mu.Unlock()
@@ -188,17 +188,17 @@ func (k *replayBuffer) commit(ctx context.Context, due func(at time.Time) bool) 
 const maxFilesPerCommit = 256
 
 // commitInBatches commits many files per call, and returns those that must be committed singly.
-func (k *replayBuffer) commitInBatches(ctx context.Context, list []*inode) (left []*inode) {
-	for len(list) > 1 && k.fs.cache.enabled() {
+func (b *replayBuffer) commitInBatches(ctx context.Context, list []*inode) (left []*inode) {
+	for len(list) > 1 && b.fs.cache.enabled() {
 		part := list[:min(len(list), maxFilesPerCommit)]
 		list = list[len(part):]
 		below, inos := make([]uint64, len(part)), make([]fsapi.Ino, len(part))
-		startSeq, _ := k.fs.cache.beginFill()
+		startSeq, _ := b.fs.cache.beginFill()
 		for n, i := range part {
 			below[n], inos[n] = i.ackedBelow(), i.ino
 		}
 		var a message.Attrs
-		if k.fs.call(ctx, message.OpCommits, &message.Inodes{Inos: inos}, &a) != nil {
+		if b.fs.call(ctx, message.OpCommits, &message.Inodes{Inos: inos}, &a) != nil {
 			return append(left, append(part, list...)...)
 		}
 		done := make(map[fsapi.Ino]*fsapi.Attr, len(a.List))
@@ -208,7 +208,7 @@ func (k *replayBuffer) commitInBatches(ctx context.Context, list []*inode) (left
 		for n, i := range part {
 			if attr := done[i.ino]; attr != nil {
 				i.dropCommitted(below[n])
-				k.fs.cache.fillAfterCommit(startSeq, i.ino, attr)
+				b.fs.cache.fillAfterCommit(startSeq, i.ino, attr)
 			} else {
 				left = append(left, i)
 			}
@@ -218,20 +218,20 @@ func (k *replayBuffer) commitInBatches(ctx context.Context, list []*inode) (left
 }
 
 // commitAll commits every write. It returns fsapi.Lost with the amount that is left.
-func (k *replayBuffer) commitAll(ctx context.Context) error {
-	err := k.commit(ctx, func(time.Time) bool { return true })
+func (b *replayBuffer) commitAll(ctx context.Context) error {
+	err := b.commit(ctx, func(time.Time) bool { return true })
 	if err == nil {
 		return nil
 	}
 	files, bytes := 0, int64(0)
-	for _, i := range k.fs.allInodes() {
+	for _, i := range b.fs.allInodes() {
 		if !i.oldestUncommitted().IsZero() {
 			files++
 		}
 	}
-	k.mu.Lock()
-	bytes = k.bytes
-	k.mu.Unlock()
+	b.mu.Lock()
+	bytes = b.bytes
+	b.mu.Unlock()
 	if files == 0 && bytes == 0 {
 		return nil
 	}
@@ -239,17 +239,17 @@ func (k *replayBuffer) commitAll(ctx context.Context) error {
 }
 
 // reportCommitted lets the server forget the writes that will not be replayed.
-func (k *replayBuffer) reportCommitted() {
-	k.mu.Lock()
-	done := k.committed
-	k.committed = nil
-	k.mu.Unlock()
+func (b *replayBuffer) reportCommitted() {
+	b.mu.Lock()
+	done := b.committed
+	b.committed = nil
+	b.mu.Unlock()
 	if len(done) > 0 {
-		k.fs.notify(message.NoticeCommitted, &message.Committed{Files: done}) // else it remembers a little longer than it must
+		b.fs.notify(message.NoticeCommitted, &message.Committed{Files: done}) // else it remembers a little longer than it must
 	}
-	if k.sinceTrim += len(done); k.sinceTrim >= trimEvery {
-		k.sinceTrim = 0
-		k.trimServerRecords()
+	if b.sinceTrim += len(done); b.sinceTrim >= trimEvery {
+		b.sinceTrim = 0
+		b.trimServerRecords()
 	}
 }
 
@@ -257,15 +257,15 @@ func (k *replayBuffer) reportCommitted() {
 const trimEvery = 1024
 
 // trimServerRecords makes the server delete its stored records of writes that will not be replayed.
-func (k *replayBuffer) trimServerRecords() {
+func (b *replayBuffer) trimServerRecords() {
 	// After an error the next call removes them. An older server keeps them until the session ends.
-	_ = k.fs.call(k.fs.ctx, message.OpTrimRecords, &message.Number{N: int64(k.replayFloor())}, &message.Empty{})
+	_ = b.fs.call(b.fs.ctx, message.OpTrimRecords, &message.Number{N: int64(b.replayFloor())}, &message.Empty{})
 }
 
 // replayFloor returns a number below which no write of any file will be resent. It advances all files past the highest
 // number so far, so that an idle open file does not hold the next floor down.
-func (k *replayBuffer) replayFloor() uint64 {
-	fs := k.fs
+func (b *replayBuffer) replayFloor() uint64 {
+	fs := b.fs
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
 	for _, i := range fs.inodes {
@@ -293,9 +293,9 @@ func (fs *FS) allInodes() []*inode {
 }
 
 // resendWrite sends the bytes of a write that a node's staging buffer has lost.
-func (k *replayBuffer) resendWrite(m message.WriteID) {
-	fs := k.fs
-	data, ok := k.findWrite(m)
+func (b *replayBuffer) resendWrite(m message.WriteID) {
+	fs := b.fs
+	data, ok := b.findWrite(m)
 	head := message.Marshal(&message.Resend{WriteID: m, Missing: !ok})
 	for l := (*link)(nil); ; {
 		var err error
@@ -308,8 +308,8 @@ func (k *replayBuffer) resendWrite(m message.WriteID) {
 	}
 }
 
-func (k *replayBuffer) findWrite(m message.WriteID) (data []byte, ok bool) {
-	i := findInode(k.fs, m.Ino)
+func (b *replayBuffer) findWrite(m message.WriteID) (data []byte, ok bool) {
+	i := findInode(b.fs, m.Ino)
 	if i == nil {
 		return nil, false
 	}

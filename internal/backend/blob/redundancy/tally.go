@@ -126,28 +126,28 @@ func clonePlaced(p *meta.SegmentState) *meta.SegmentState {
 }
 
 // applyChange counts a change unless the snapshot included it. An unknown drive is assumed to be newly added.
-func (n *generation) applyChange(c meta.SegmentChange) {
-	if c.Seq <= n.seq {
+func (g *generation) applyChange(c meta.SegmentChange) {
+	if c.Seq <= g.seq {
 		return
 	}
-	n.last = max(n.last, c.Seq)
-	n.add(-1, c.Old, true)
-	n.add(1, c.New, true)
+	g.last = max(g.last, c.Seq)
+	g.add(-1, c.Old, true)
+	g.add(1, c.New, true)
 }
 
 // add adds or subtracts a segment. available is the status assumed for unknown drives.
-func (n *generation) add(sign int64, p *meta.SegmentState, available bool) {
+func (g *generation) add(sign int64, p *meta.SegmentState, available bool) {
 	if p == nil {
 		return
 	}
 	for i := range p.Copies {
 		for _, id := range p.Copies[i].Drives {
-			if _, ok := n.allDrives[id]; !ok {
-				n.allDrives[id] = DriveStatus{Available: available, Domain: id.String()}
+			if _, ok := g.allDrives[id]; !ok {
+				g.allDrives[id] = DriveStatus{Available: available, Domain: id.String()}
 			}
 		}
 	}
-	n.sums.count(sign, p, n.allDrives)
+	g.sums.count(sign, p, g.allDrives)
 }
 
 // Run counts, and recounts whenever a drive's status changes, until ctx ends.

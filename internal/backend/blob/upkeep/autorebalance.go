@@ -36,53 +36,53 @@ type tierDrives struct {
 }
 
 // RebalanceNote explains to the user how a new drive of this kind receives existing data.
-func (u *scheduler) RebalanceNote(kind string) string {
-	if u.o.RebalanceAfter <= 0 || kind == bucketKind {
+func (sched *scheduler) RebalanceNote(kind string) string {
+	if sched.o.RebalanceAfter <= 0 || kind == bucketKind {
 		return "'strake job start rebalance' moves old data there, too"
 	}
 	return "if the other drives are fuller, Strake moves its share of the old data there soon ('strake job list')"
 }
 
 // startDueRebalances detects new drives and starts rebalance jobs for their tiers.
-func (u *scheduler) startDueRebalances(ctx context.Context) error {
-	if u.o.RebalanceAfter <= 0 {
+func (sched *scheduler) startDueRebalances(ctx context.Context) error {
+	if sched.o.RebalanceAfter <= 0 {
 		return nil
 	}
-	tiers, degraded, err := u.countDrives(ctx)
+	tiers, degraded, err := sched.countDrives(ctx)
 	if err != nil {
 		return err
 	}
 	var errs []error
 	for name, t := range tiers {
-		if t.GrownAtMs == 0 || degraded[name] || u.ageOf(t.GrownAtMs) < u.o.RebalanceAfter {
+		if t.GrownAtMs == 0 || degraded[name] || sched.ageOf(t.GrownAtMs) < sched.o.RebalanceAfter {
 			continue
 		}
-		finished, err := u.startRebalance(ctx, name, time.UnixMilli(t.GrownAtMs))
+		finished, err := sched.startRebalance(ctx, name, time.UnixMilli(t.GrownAtMs))
 		if errs = append(errs, err); finished {
 			t.GrownAtMs = 0
 			tiers[name] = t
 		}
 	}
-	if prev := u.drives.stored.Tiers; prev == nil || !maps.Equal(tiers, prev) {
-		u.drives.stored.Tiers = tiers
-		errs = append(errs, u.saveSchedule(ctx))
+	if prev := sched.drives.stored.Tiers; prev == nil || !maps.Equal(tiers, prev) {
+		sched.drives.stored.Tiers = tiers
+		errs = append(errs, sched.saveSchedule(ctx))
 	}
 	return errors.Join(errs...)
 }
 
 // ageOf returns the age of a stored Unix ms time. If the clock was set back, it returns the absolute distance.
-func (u *scheduler) ageOf(ms int64) time.Duration {
-	return u.o.Clock.Now().Sub(time.UnixMilli(ms)).Abs()
+func (sched *scheduler) ageOf(ms int64) time.Duration {
+	return sched.o.Clock.Now().Sub(time.UnixMilli(ms)).Abs()
 }
 
 // countDrives compares the drive records with the stored summary. On the first count no drive is new. degraded lists
 // the tiers with an offline drive that may return soon.
-func (u *scheduler) countDrives(ctx context.Context) (tiers map[string]tierDrives, degraded map[string]bool, err error) {
-	records, err := u.o.Meta.Drives(ctx)
+func (sched *scheduler) countDrives(ctx context.Context) (tiers map[string]tierDrives, degraded map[string]bool, err error) {
+	records, err := sched.o.Meta.Drives(ctx)
 	if err != nil {
 		return nil, nil, err
 	}
-	table := &u.drives.stored
+	table := &sched.drives.stored
 	tiers, degraded = map[string]tierDrives{}, map[string]bool{}
 	for i := range records {
 		r := &records[i]
@@ -92,14 +92,14 @@ func (u *scheduler) countDrives(ctx context.Context) (tiers map[string]tierDrive
 		t := tiers[r.Tier]
 		t.Count, t.IDSum = t.Count+1, t.IDSum+uint64(r.ID)
 		tiers[r.Tier] = t
-		if at, offline := table.OfflineSince[r.ID.String()]; offline && u.ageOf(at) < rebalanceOutage {
+		if at, offline := table.OfflineSince[r.ID.String()]; offline && sched.ageOf(at) < rebalanceOutage {
 			degraded[r.Tier] = true
 		}
 	}
 	for name, t := range tiers {
 		prev := table.Tiers[name]
 		if t.GrownAtMs = prev.GrownAtMs; table.Tiers != nil && t.IDSum != prev.IDSum && t.Count >= prev.Count {
-			t.GrownAtMs = u.o.Clock.Now().UnixMilli()
+			t.GrownAtMs = sched.o.Clock.Now().UnixMilli()
 		}
 		tiers[name] = t
 	}
@@ -108,24 +108,24 @@ func (u *scheduler) countDrives(ctx context.Context) (tiers map[string]tierDrive
 
 // driveReturned marks a tier for rebalancing when one of its drives is online again. A drained drive counts as new. An
 // offline drive was omitted from any plan made meanwhile, for example after a failover, so that job is repeated.
-func (u *scheduler) driveReturned(ctx context.Context, id fsapi.DriveID, wasOffline bool) error {
-	d, err := u.o.Drives.Drive(id)
+func (sched *scheduler) driveReturned(ctx context.Context, id fsapi.DriveID, wasOffline bool) error {
+	d, err := sched.o.Drives.Drive(id)
 	if err != nil || d.Info().Kind == bucketKind {
 		return nil //nolint:nilerr // it was removed
 	}
 	name := d.Info().Tier
-	t, known := u.drives.stored.Tiers[name]
-	if drained := u.drives.needJob[id] == drive.Draining; !known || !drained && (!wasOffline || t.GrownAtMs == 0) {
+	t, known := sched.drives.stored.Tiers[name]
+	if drained := sched.drives.needJob[id] == drive.Draining; !known || !drained && (!wasOffline || t.GrownAtMs == 0) {
 		return nil
 	}
-	t.GrownAtMs = u.o.Clock.Now().UnixMilli()
-	u.drives.stored.Tiers[name] = t
-	return u.saveSchedule(ctx)
+	t.GrownAtMs = sched.o.Clock.Now().UnixMilli()
+	sched.drives.stored.Tiers[name] = t
+	return sched.saveSchedule(ctx)
 }
 
 // startRebalance starts the job for a tier that has grown, unless one exists. finished means that no further job is needed.
-func (u *scheduler) startRebalance(ctx context.Context, tier string, grown time.Time) (finished bool, err error) {
-	jobs, err := u.Runner.Jobs(ctx)
+func (sched *scheduler) startRebalance(ctx context.Context, tier string, grown time.Time) (finished bool, err error) {
+	jobs, err := sched.Runner.Jobs(ctx)
 	if err != nil {
 		return false, err
 	}
@@ -140,7 +140,7 @@ func (u *scheduler) startRebalance(ctx context.Context, tier string, grown time.
 		case j.Created.Before(grown):
 		case j.State == job.Done:
 			return true, nil
-		case u.ageOf(j.Ended.UnixMilli()) < rebalanceRetry:
+		case sched.ageOf(j.Ended.UnixMilli()) < rebalanceRetry:
 			return false, nil
 		default:
 			failed++
@@ -149,11 +149,11 @@ func (u *scheduler) startRebalance(ctx context.Context, tier string, grown time.
 	if failed >= rebalanceAttempts {
 		return true, nil
 	}
-	p, err := u.planRebalance(ctx, args)
+	p, err := sched.planRebalance(ctx, args)
 	if err != nil || p.remainingBytes() == 0 {
 		return err == nil, err
 	}
-	_, err = u.Runner.Start(ctx, JobRebalance, args, false)
+	_, err = sched.Runner.Start(ctx, JobRebalance, args, false)
 	return false, err
 }
 
@@ -162,7 +162,7 @@ type balanceFunc func(ctx context.Context, p *rebalancePlan, seg *fsapi.Segment)
 
 // atHalfDuty wraps balance to move one segment at a time and then sleep for as long as the move took. That leaves
 // clients at least half of the slowest disk or link involved, which no fixed rate can guarantee.
-func (u *migrator) atHalfDuty(balance balanceFunc) balanceFunc {
+func (mg *migrator) atHalfDuty(balance balanceFunc) balanceFunc {
 	mu := newStepMutex()
 	return func(ctx context.Context, p *rebalancePlan, seg *fsapi.Segment) (int64, error) {
 		unlock, err := mu.lock(ctx)
@@ -170,10 +170,10 @@ func (u *migrator) atHalfDuty(balance balanceFunc) balanceFunc {
 			return 0, err
 		}
 		defer unlock()
-		begun := u.o.Clock.Now()
+		begun := mg.o.Clock.Now()
 		moved, err := balance(ctx, p, seg)
-		if took := u.o.Clock.Now().Sub(begun); moved > 0 && took > 0 {
-			_ = clock.Sleep(ctx, u.o.Clock, took) // the caller sees that ctx has ended
+		if took := mg.o.Clock.Now().Sub(begun); moved > 0 && took > 0 {
+			_ = clock.Sleep(ctx, mg.o.Clock, took) // the caller sees that ctx has ended
 		}
 		return moved, err
 	}

@@ -26,35 +26,35 @@ type CollectReport struct {
 //
 // o.SkipDelay skips the delay. With o.DeleteUnreadable, a full metadata scan replaces a directory that is damaged in
 // every copy, provided that all drives of the segment are readable.
-func (u *collector) Collect(ctx context.Context, o GCOptions) (CollectReport, error) {
+func (gc *collector) Collect(ctx context.Context, o GCOptions) (CollectReport, error) {
 	var r CollectReport
-	err := u.collectInto(ctx, o, &r)
+	err := gc.collectInto(ctx, o, &r)
 	return r, err
 }
 
 // collectInto is like Collect, but adds to an existing report.
-func (u *collector) collectInto(ctx context.Context, o GCOptions, r *CollectReport) error {
-	unlock, err := u.mu.lock(ctx)
+func (gc *collector) collectInto(ctx context.Context, o GCOptions, r *CollectReport) error {
+	unlock, err := gc.mu.lock(ctx)
 	if err != nil {
 		return err
 	}
 	defer unlock()
 	if o.SkipDelay {
-		if err := u.defrag.backUpRecentSwaps(ctx); err != nil {
+		if err := gc.defrag.backUpRecentSwaps(ctx); err != nil {
 			return err
 		}
 	}
 	var after fsapi.SegmentID
 	for {
-		page, err := u.nextCandidates(ctx, &after)
+		page, err := gc.nextCandidates(ctx, &after)
 		if err != nil {
 			return err
 		}
 		if len(page) == 0 {
-			return u.deleteUnreadableSegments(ctx, r)
+			return gc.deleteUnreadableSegments(ctx, r)
 		}
 		for _, s := range page {
-			if err := u.collectSegment(ctx, s, o, r); err != nil {
+			if err := gc.collectSegment(ctx, s, o, r); err != nil {
 				return err
 			}
 		}
@@ -62,9 +62,9 @@ func (u *collector) collectInto(ctx context.Context, o GCOptions, r *CollectRepo
 }
 
 // nextCandidates returns the next page of segments that are condemned or have no live data, and advances after.
-func (u *collector) nextCandidates(ctx context.Context, after *fsapi.SegmentID) ([]meta.SegmentUse, error) {
+func (gc *collector) nextCandidates(ctx context.Context, after *fsapi.SegmentID) ([]meta.SegmentUse, error) {
 	var page []meta.SegmentUse
-	err := u.o.Meta.Segments(ctx, *after, func(s meta.SegmentUse) bool {
+	err := gc.o.Meta.Segments(ctx, *after, func(s meta.SegmentUse) bool {
 		*after = s.ID
 		if s.LiveBytes <= 0 || !s.Condemned.IsZero() {
 			page = append(page, s)
@@ -75,15 +75,15 @@ func (u *collector) nextCandidates(ctx context.Context, after *fsapi.SegmentID) 
 }
 
 // collectSegment condemns, reinstates or deletes one candidate, as its state requires.
-func (u *collector) collectSegment(ctx context.Context, s meta.SegmentUse, o GCOptions, r *CollectReport) error {
+func (gc *collector) collectSegment(ctx context.Context, s meta.SegmentUse, o GCOptions, r *CollectReport) error {
 	switch {
 	case s.LiveBytes < 0:
-		u.reportSkipped(&r.Skipped, SkippedItem{Segment: s.ID, Err: fsapi.Errorf(fsapi.Corrupt, "%d bytes are counted live: run fsck", s.LiveBytes)})
+		gc.reportSkipped(&r.Skipped, SkippedItem{Segment: s.ID, Err: fsapi.Errorf(fsapi.Corrupt, "%d bytes are counted live: run fsck", s.LiveBytes)})
 		return nil
 	case s.LiveBytes > 0:
-		return ignoreNotExist(u.o.Meta.Uncondemn(ctx, s.ID))
+		return ignoreNotExist(gc.o.Meta.Uncondemn(ctx, s.ID))
 	case s.Condemned.IsZero():
-		err := u.o.Meta.Condemn(ctx, s.ID)
+		err := gc.o.Meta.Condemn(ctx, s.ID)
 		if errors.Is(err, fsapi.Busy) || errors.Is(err, fsapi.NotExist) {
 			return nil
 		}
@@ -95,15 +95,15 @@ func (u *collector) collectSegment(ctx context.Context, s meta.SegmentUse, o GCO
 			return nil
 		}
 	}
-	if age := u.o.Clock.Now().Sub(s.Condemned); !o.SkipDelay && age < u.o.DeleteDelay {
+	if age := gc.o.Clock.Now().Sub(s.Condemned); !o.SkipDelay && age < gc.o.DeleteDelay {
 		r.Waiting++
 		return nil
 	}
-	if !o.SkipDelay && !u.copies.mayDelete(&s.Segment) {
+	if !o.SkipDelay && !gc.copies.mayDelete(&s.Segment) {
 		r.Waiting++
 		return nil
 	}
-	return u.verifyAndDelete(ctx, s.Segment, o, r)
+	return gc.verifyAndDelete(ctx, s.Segment, o, r)
 }
 
 func ignoreNotExist(err error) error {
@@ -114,26 +114,26 @@ func ignoreNotExist(err error) error {
 }
 
 // verifyAndDelete deletes a condemned segment after proving that it is dead.
-func (u *collector) verifyAndDelete(ctx context.Context, s fsapi.Segment, o GCOptions, r *CollectReport) error {
+func (gc *collector) verifyAndDelete(ctx context.Context, s fsapi.Segment, o GCOptions, r *CollectReport) error {
 	if len(s.Copies) == 0 { // lost with its drive: only the record remains
-		return u.deleteSegment(ctx, s, nil, r)
+		return gc.deleteSegment(ctx, s, nil, r)
 	}
-	if u.o.MustKeep != nil && u.o.MustKeep(&s) || u.successors.stillAwaited(ctx, &s) {
+	if gc.o.MustKeep != nil && gc.o.MustKeep(&s) || gc.successors.stillAwaited(ctx, &s) {
 		r.Waiting++
 		return nil
 	}
-	reader, err := u.o.Store.Open(ctx, &s)
+	reader, err := gc.o.Store.Open(ctx, &s)
 	switch {
 	case err != nil && ctx.Err() != nil:
 		return err
-	case err != nil && (o.DeleteUnreadable || isLost(&s)) && fsapi.KindOf(err) != fsapi.NotSupported && len(u.copies.unreadableDrives(&s)) == 0:
+	case err != nil && (o.DeleteUnreadable || isLost(&s)) && fsapi.KindOf(err) != fsapi.NotSupported && len(gc.copies.unreadableDrives(&s)) == 0:
 		r.unreadable = append(r.unreadable, s)
 		return nil
 	case err != nil:
-		u.reportSkipped(&r.Skipped, SkippedItem{Segment: s.ID, Err: withUnreadableHint(err)})
+		gc.reportSkipped(&r.Skipped, SkippedItem{Segment: s.ID, Err: withUnreadableHint(err)})
 		return nil
 	}
-	if ok, err := u.successors.isSuperseded(ctx, &s, reader); err != nil || !ok {
+	if ok, err := gc.successors.isSuperseded(ctx, &s, reader); err != nil || !ok {
 		r.Waiting++
 		return err
 	}
@@ -142,7 +142,7 @@ func (u *collector) verifyAndDelete(ctx context.Context, s fsapi.Segment, o GCOp
 	for i, e := range dir {
 		ids[i] = e.Chunk
 	}
-	return u.deleteSegment(ctx, s, ids, r)
+	return gc.deleteSegment(ctx, s, ids, r)
 }
 
 // withUnreadableHint adds the remedy to a corruption error that prevents a deletion.
@@ -154,7 +154,7 @@ func withUnreadableHint(err error) error {
 }
 
 // deleteUnreadableSegments deletes the segments in r.unreadable to which a full metadata scan finds no reference.
-func (u *collector) deleteUnreadableSegments(ctx context.Context, r *CollectReport) error {
+func (gc *collector) deleteUnreadableSegments(ctx context.Context, r *CollectReport) error {
 	if len(r.unreadable) == 0 {
 		return nil
 	}
@@ -162,17 +162,17 @@ func (u *collector) deleteUnreadableSegments(ctx context.Context, r *CollectRepo
 	for _, s := range r.unreadable {
 		ids[s.ID] = true
 	}
-	referrers, err := u.o.Meta.ReferencedSegments(ctx, ids)
+	referrers, err := gc.o.Meta.ReferencedSegments(ctx, ids)
 	if err != nil {
 		return err
 	}
 	for _, s := range r.unreadable {
 		if referrer, ok := referrers[s.ID]; ok {
-			u.reportSkipped(&r.Skipped, SkippedItem{Segment: s.ID, Err: fsapi.Errorf(fsapi.Corrupt, "it cannot be read, and %s, though nothing is counted live in it: run fsck", referrer)})
+			gc.reportSkipped(&r.Skipped, SkippedItem{Segment: s.ID, Err: fsapi.Errorf(fsapi.Corrupt, "it cannot be read, and %s, though nothing is counted live in it: run fsck", referrer)})
 			continue
 		}
-		u.o.Log.Warn("deleting a dead segment that cannot be read: nothing in the metadata refers to it", "segment", s.ID)
-		if err := u.deleteSegment(ctx, s, nil, r); err != nil {
+		gc.o.Log.Warn("deleting a dead segment that cannot be read: nothing in the metadata refers to it", "segment", s.ID)
+		if err := gc.deleteSegment(ctx, s, nil, r); err != nil {
 			return err
 		}
 	}
@@ -181,27 +181,27 @@ func (u *collector) deleteUnreadableSegments(ctx context.Context, r *CollectRepo
 
 // deleteSegment deletes a condemned segment unless one of chunks is still located in it. Once the record is deleted, it
 // continues despite cancellation so as not to leave orphans.
-func (u *collector) deleteSegment(ctx context.Context, s fsapi.Segment, chunks []fsapi.ChunkID, r *CollectReport) error {
-	err := u.o.Meta.DropSegment(ctx, s.ID, chunks)
+func (gc *collector) deleteSegment(ctx context.Context, s fsapi.Segment, chunks []fsapi.ChunkID, r *CollectReport) error {
+	err := gc.o.Meta.DropSegment(ctx, s.ID, chunks)
 	switch {
 	case errors.Is(err, fsapi.Busy):
-		u.reportSkipped(&r.Skipped, SkippedItem{Segment: s.ID, Err: err})
-		return ignoreNotExist(u.o.Meta.Uncondemn(ctx, s.ID))
+		gc.reportSkipped(&r.Skipped, SkippedItem{Segment: s.ID, Err: err})
+		return ignoreNotExist(gc.o.Meta.Uncondemn(ctx, s.ID))
 	case err != nil:
 		return err
 	}
 	ctx, cancel := withCancelGrace(ctx)
 	defer cancel()
-	if err := u.o.Meta.Sync(ctx); err != nil {
+	if err := gc.o.Meta.Sync(ctx); err != nil {
 		return err
 	}
 	r.Deleted++
-	u.counters.deleted.Add(1)
-	u.o.Store.InvalidateLocation(s.ID)
+	gc.counters.deleted.Add(1)
+	gc.o.Store.InvalidateLocation(s.ID)
 	for i := range s.Copies {
 		for n, id := range s.Copies[i].Drives {
 			if id != 0 {
-				u.deletePart(ctx, s, &s.Copies[i], n, r)
+				gc.deletePart(ctx, s, &s.Copies[i], n, r)
 			}
 		}
 	}
@@ -209,14 +209,14 @@ func (u *collector) deleteSegment(ctx context.Context, s fsapi.Segment, chunks [
 }
 
 // deletePart deletes one replica or shard. On failure the part is left to the orphan sweep.
-func (u *collector) deletePart(ctx context.Context, s fsapi.Segment, c *fsapi.Placement, n int, r *CollectReport) {
-	if err := u.o.Store.RemovePart(ctx, s.ID, c, n); err != nil {
-		if u.o.Drives.State(c.Drives[n]).Readable() { // an offline drive is already logged
-			u.o.Log.Info("a dead replica is left to the orphan sweep", "segment", s.ID, "drive", c.Drives[n], "err", err)
+func (gc *collector) deletePart(ctx context.Context, s fsapi.Segment, c *fsapi.Placement, n int, r *CollectReport) {
+	if err := gc.o.Store.RemovePart(ctx, s.ID, c, n); err != nil {
+		if gc.o.Drives.State(c.Drives[n]).Readable() { // an offline drive is already logged
+			gc.o.Log.Info("a dead replica is left to the orphan sweep", "segment", s.ID, "drive", c.Drives[n], "err", err)
 		}
 		return
 	}
 	size := blob.PartSize(s.Size, c, n)
 	r.Bytes += size
-	u.counters.bytesFreed.Add(uint64(size))
+	gc.counters.bytesFreed.Add(uint64(size))
 }

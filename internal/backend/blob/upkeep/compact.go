@@ -43,42 +43,42 @@ func (r *CompactReport) mergePass(o CompactReport) {
 
 // Compact moves the live frames out of mostly dead segments and merges small ones, so that Collect can delete them.
 // With wake it also wakes drives that are spun down.
-func (u *compactor) Compact(ctx context.Context, wake bool) (CompactReport, error) {
+func (cp *compactor) Compact(ctx context.Context, wake bool) (CompactReport, error) {
 	var r CompactReport
-	unlock, err := u.mu.lock(ctx)
+	unlock, err := cp.mu.lock(ctx)
 	if err != nil {
 		return r, err
 	}
 	defer unlock()
-	cands, _, err := u.findCandidates(ctx, fsapi.SegmentID{}, maxSegmentID(), maxCandidates, wake, &r)
+	cands, _, err := cp.findCandidates(ctx, fsapi.SegmentID{}, maxSegmentID(), maxCandidates, wake, &r)
 	if err == nil {
-		err = u.compactAll(ctx, cands, &r)
+		err = cp.compactAll(ctx, cands, &r)
 	}
 	return r, err
 }
 
 // Vacate moves the live chunks of one segment into new segments and reports whether none remains. It retires a segment
 // whose damage affects no live chunk, or a different chunk in each replica.
-func (u *compactor) Vacate(ctx context.Context, id fsapi.SegmentID) (bool, error) {
-	unlock, err := u.mu.lock(ctx)
+func (cp *compactor) Vacate(ctx context.Context, id fsapi.SegmentID) (bool, error) {
+	unlock, err := cp.mu.lock(ctx)
 	if err != nil {
 		return false, err
 	}
 	defer unlock()
-	p, live, err := u.o.Meta.SegmentState(ctx, id)
+	p, live, err := cp.o.Meta.SegmentState(ctx, id)
 	if err == nil {
-		err = u.compactGroup(ctx, []meta.SegmentUse{{Segment: p.Segment, LiveBytes: live}}, &CompactReport{})
+		err = cp.compactGroup(ctx, []meta.SegmentUse{{Segment: p.Segment, LiveBytes: live}}, &CompactReport{})
 	}
 	if err == nil {
-		_, live, err = u.o.Meta.SegmentState(ctx, id)
+		_, live, err = cp.o.Meta.SegmentState(ctx, id)
 	}
 	return err == nil && live == 0, err
 }
 
-func (u *compactor) compactAll(ctx context.Context, cands []meta.SegmentUse, r *CompactReport) error {
+func (cp *compactor) compactAll(ctx context.Context, cands []meta.SegmentUse, r *CompactReport) error {
 	for len(cands) > 0 {
 		n := sameLayoutRun(cands)
-		if err := u.compactGroup(ctx, cands[:n], r); err != nil {
+		if err := cp.compactGroup(ctx, cands[:n], r); err != nil {
 			return err
 		}
 		cands = cands[n:]
@@ -99,10 +99,10 @@ func maxSegmentID() (id fsapi.SegmentID) {
 
 // runCompact implements JobCompact for the segments that exist when it starts. It skips its own output, or it might
 // never finish: highly compressible data yields small segments again.
-func (u *compactor) runCompact(ctx context.Context, t *job.Task) error {
+func (cp *compactor) runCompact(ctx context.Context, t *job.Task) error {
 	_, after := parseSegmentCursor(t.Cursor(), 0)
 	var until fsapi.SegmentID
-	if err := u.o.Meta.Segments(ctx, after, func(s meta.SegmentUse) bool {
+	if err := cp.o.Meta.Segments(ctx, after, func(s meta.SegmentUse) bool {
 		until = s.ID
 		return true
 	}); err != nil {
@@ -111,7 +111,7 @@ func (u *compactor) runCompact(ctx context.Context, t *job.Task) error {
 	var all CompactReport
 	for {
 		var r CompactReport
-		last, err := u.compactPage(ctx, after, until, &r)
+		last, err := cp.compactPage(ctx, after, until, &r)
 		if err != nil {
 			return err
 		}
@@ -128,7 +128,7 @@ func (u *compactor) runCompact(ctx context.Context, t *job.Task) error {
 		}
 		after = last
 	}
-	u.noteOutcome(all.Segments > 0 && all.Waiting == 0)
+	cp.noteOutcome(all.Segments > 0 && all.Waiting == 0)
 	switch {
 	case len(all.Skipped) > 0:
 		t.SetNote("kept because it may still be needed: " + all.Skipped[0].String())
@@ -140,17 +140,17 @@ func (u *compactor) runCompact(ctx context.Context, t *job.Task) error {
 
 // compactPage compacts the next segments in (after, until]. It returns the last ID examined, which is after at the end
 // of the range.
-func (u *compactor) compactPage(ctx context.Context, after, until fsapi.SegmentID, r *CompactReport) (fsapi.SegmentID, error) {
-	unlock, err := u.mu.lock(ctx)
+func (cp *compactor) compactPage(ctx context.Context, after, until fsapi.SegmentID, r *CompactReport) (fsapi.SegmentID, error) {
+	unlock, err := cp.mu.lock(ctx)
 	if err != nil {
 		return after, err
 	}
 	defer unlock()
-	cands, last, err := u.findCandidates(ctx, after, until, compactStep, false, r)
+	cands, last, err := cp.findCandidates(ctx, after, until, compactStep, false, r)
 	if err != nil {
 		return after, err
 	}
-	return last, u.compactAll(ctx, cands, r)
+	return last, cp.compactAll(ctx, cands, r)
 }
 
 // A segment is small if its payload is below 1/mergeFactor of a full one. Small segments are merged once a volume has
@@ -160,32 +160,32 @@ const mergeFactor = 16
 // findCandidates returns about limit segments in (after, until] that are mostly dead, or small and numerous, grouped by
 // volume and layout. last is the last ID examined. Segments that must wait are omitted and counted in r. With wake,
 // sleeping drives are no reason to wait.
-func (u *compactor) findCandidates(ctx context.Context, after, until fsapi.SegmentID, limit int, wake bool, r *CompactReport) (cands []meta.SegmentUse, last fsapi.SegmentID, err error) {
+func (cp *compactor) findCandidates(ctx context.Context, after, until fsapi.SegmentID, limit int, wake bool, r *CompactReport) (cands []meta.SegmentUse, last fsapi.SegmentID, err error) {
 	var small []meta.SegmentUse
 	last = after
 	addCandidate := func(s meta.SegmentUse) {
-		if err := u.copies.checkMovable(&s.Segment, wake); err != nil {
+		if err := cp.copies.checkMovable(&s.Segment, wake); err != nil {
 			r.addPostponed(1, err)
 		} else {
 			cands = append(cands, s)
 		}
 	}
-	tiny := u.o.Store.Options().SegmentBytes / mergeFactor
+	tiny := cp.o.Store.Options().SegmentBytes / mergeFactor
 	full := map[string]bool{} // by layoutKey
 	lowOnSpace := func(s meta.SegmentUse) bool {
 		key := layoutKey(s)
 		if _, ok := full[key]; !ok {
-			full[key] = u.nearlyFull(ctx, s.Want, wake)
+			full[key] = cp.nearlyFull(ctx, s.Want, wake)
 		}
 		return full[key]
 	}
-	err = u.o.Meta.Segments(ctx, after, func(s meta.SegmentUse) bool {
+	err = cp.o.Meta.Segments(ctx, after, func(s meta.SegmentUse) bool {
 		if compareIDs(s.ID, until) > 0 {
 			return false
 		}
 		last = s.ID
 		switch {
-		case liveBelow(s, u.o.LiveRatio), liveBelow(s, lowSpaceLiveRatio) && lowOnSpace(s):
+		case liveBelow(s, cp.o.LiveRatio), liveBelow(s, lowSpaceLiveRatio) && lowOnSpace(s):
 			addCandidate(s)
 		case s.LiveBytes > 0 && s.Payload < tiny:
 			small = append(small, s)
@@ -216,15 +216,15 @@ func liveBelow(s meta.SegmentUse, ratio float64) bool {
 
 // nearlyFull reports whether the drives of a pinned copy lack the space for one segment. Sleeping drives are measured
 // only with wake.
-func (u *compactor) nearlyFull(ctx context.Context, want []fsapi.CopySpec, wake bool) bool {
-	return u.lacksSpace(ctx, want, u.o.Store.Options().SegmentBytes, wake)
+func (cp *compactor) nearlyFull(ctx context.Context, want []fsapi.CopySpec, wake bool) bool {
+	return cp.lacksSpace(ctx, want, cp.o.Store.Options().SegmentBytes, wake)
 }
 
 // lacksSpace reports whether the free space on the drives of a pinned copy is below both size bytes and a quarter of
 // their capacity.
-func (u *compactor) lacksSpace(ctx context.Context, want []fsapi.CopySpec, size int64, wake bool) bool {
+func (cp *compactor) lacksSpace(ctx context.Context, want []fsapi.CopySpec, size int64, wake bool) bool {
 	return slices.ContainsFunc(want, func(c fsapi.CopySpec) bool {
-		return !c.Evictable && (wake || !u.copies.tierSpinsDown(c.Tier)) && u.o.Drives.NearlyFull(ctx, c, size)
+		return !c.Evictable && (wake || !cp.copies.tierSpinsDown(c.Tier)) && cp.o.Drives.NearlyFull(ctx, c, size)
 	})
 }
 
@@ -254,25 +254,25 @@ const lowSpaceBatch = 4 << 20
 
 // compactGroup rewrites segments of one volume and layout. If the drives are full, it uses their reserve in small
 // batches. Segments with the least live data then go first, because only a completely emptied segment frees space.
-func (u *compactor) compactGroup(ctx context.Context, group []meta.SegmentUse, r *CompactReport) error {
-	emptied, err := u.rewriteGroup(ctx, group, u.o.BatchBytes, r)
+func (cp *compactor) compactGroup(ctx context.Context, group []meta.SegmentUse, r *CompactReport) error {
+	emptied, err := cp.rewriteGroup(ctx, group, cp.o.BatchBytes, r)
 	if errors.Is(err, fsapi.NoSpace) {
 		group = slices.SortedStableFunc(slices.Values(group), func(a, b meta.SegmentUse) int { return cmp.Compare(a.LiveBytes, b.LiveBytes) })
-		emptied, err = u.rewriteGroup(drive.Reclaiming(ctx), group, min(u.o.BatchBytes, lowSpaceBatch), r)
+		emptied, err = cp.rewriteGroup(drive.Reclaiming(ctx), group, min(cp.o.BatchBytes, lowSpaceBatch), r)
 	}
 	if errors.Is(err, fsapi.NoSpace) {
-		if failed := u.compactIntoScratch(ctx, group, r); failed != nil {
+		if failed := cp.compactIntoScratch(ctx, group, r); failed != nil {
 			err = failed
 		}
 	}
 	if isPostponed(err) || errors.Is(err, fsapi.NoSpace) {
-		u.o.Log.Warn("segments are compacted later", "segments", len(group), "err", err)
+		cp.o.Log.Warn("segments are compacted later", "segments", len(group), "err", err)
 		r.addPostponed(len(group), err)
 		return nil
 	}
 	if err == nil {
 		r.Segments += emptied
-		u.counters.compacted.Add(uint64(emptied))
+		cp.counters.compacted.Add(uint64(emptied))
 	}
 	return err
 }
@@ -286,25 +286,25 @@ type scratchUse struct {
 // compactIntoScratch empties the first sparse segment of a group into the drives' scratch space. Deleting that segment
 // frees more than the move used, which restores the scratch space. No other segment is started until then, because
 // several half-moved ones could exhaust it permanently. REQUIRES mu.
-func (u *compactor) compactIntoScratch(ctx context.Context, group []meta.SegmentUse, r *CompactReport) error {
+func (cp *compactor) compactIntoScratch(ctx context.Context, group []meta.SegmentUse, r *CompactReport) error {
 	// A segment that remains long after its delay was skipped by Collect: stop waiting for it.
-	if isRecent(u.o.Clock.Now(), u.scratch.at, u.o.DeleteDelay+compactBackoff) {
-		if _, err := u.o.Meta.Segment(ctx, u.scratch.segment); !errors.Is(err, fsapi.NotExist) {
+	if isRecent(cp.o.Clock.Now(), cp.scratch.at, cp.o.DeleteDelay+compactBackoff) {
+		if _, err := cp.o.Meta.Segment(ctx, cp.scratch.segment); !errors.Is(err, fsapi.NotExist) {
 			return err
 		}
 	}
 	for i, s := range group {
-		if !liveBelow(s, max(u.o.LiveRatio, lowSpaceLiveRatio)) {
+		if !liveBelow(s, max(cp.o.LiveRatio, lowSpaceLiveRatio)) {
 			continue
 		}
-		emptied, err := u.rewriteGroup(drive.LastResort(ctx), group[i:i+1], min(u.o.BatchBytes, lowSpaceBatch), r)
+		emptied, err := cp.rewriteGroup(drive.LastResort(ctx), group[i:i+1], min(cp.o.BatchBytes, lowSpaceBatch), r)
 		if err != nil {
 			return err
 		}
 		if emptied > 0 { // else it cannot be read
-			u.scratch = scratchUse{s.ID, u.o.Clock.Now()}
+			cp.scratch = scratchUse{s.ID, cp.o.Clock.Now()}
 			r.Segments++
-			u.counters.compacted.Add(1)
+			cp.counters.compacted.Add(1)
 			return nil
 		}
 	}
@@ -313,19 +313,19 @@ func (u *compactor) compactIntoScratch(ctx context.Context, group []meta.Segment
 
 // rewriteGroup rewrites segments, batch bytes at a time, and returns how many it emptied. The new segments keep the
 // layout of the old ones, because a directory's policy may differ from its volume's.
-func (u *compactor) rewriteGroup(ctx context.Context, group []meta.SegmentUse, batch int64, r *CompactReport) (emptied int, err error) {
-	class, err := u.classOf(ctx, group[0].Volume)
+func (cp *compactor) rewriteGroup(ctx context.Context, group []meta.SegmentUse, batch int64, r *CompactReport) (emptied int, err error) {
+	class, err := cp.classOf(ctx, group[0].Volume)
 	if err != nil {
 		return 0, err
 	}
 	class.Copies = group[0].Want
-	w := u.copies.newRewriter(group[0].Volume, class)
+	w := cp.copies.newRewriter(group[0].Volume, class)
 	w.maxBytes, w.inheritWant = batch, true
 	defer w.abort()
 	for _, s := range group {
-		err = u.moveLiveFrames(ctx, w, s, r)
+		err = cp.moveLiveFrames(ctx, w, s, r)
 		if errors.Is(err, fsapi.Corrupt) || errors.Is(err, fsapi.NotExist) {
-			err = u.skipUnreadable(ctx, s.ID, err, r)
+			err = cp.skipUnreadable(ctx, s.ID, err, r)
 		} else if err == nil {
 			emptied++
 		}
@@ -341,28 +341,28 @@ func (u *compactor) rewriteGroup(ctx context.Context, group []meta.SegmentUse, b
 }
 
 // skipUnreadable reports a segment as unreadable, unless it was deleted concurrently.
-func (u *compactor) skipUnreadable(ctx context.Context, id fsapi.SegmentID, why error, r *CompactReport) error {
+func (cp *compactor) skipUnreadable(ctx context.Context, id fsapi.SegmentID, why error, r *CompactReport) error {
 	if errors.Is(why, fsapi.NotExist) {
-		if _, err := u.o.Meta.Segment(ctx, id); errors.Is(err, fsapi.NotExist) || ctx.Err() != nil {
+		if _, err := cp.o.Meta.Segment(ctx, id); errors.Is(err, fsapi.NotExist) || ctx.Err() != nil {
 			return ctx.Err()
 		}
 	}
-	u.reportSkipped(&r.Skipped, SkippedItem{Segment: id, Err: why})
+	cp.reportSkipped(&r.Skipped, SkippedItem{Segment: id, Err: why})
 	return nil
 }
 
 // moveLiveFrames passes the live frames of a segment to the rewriter.
-func (u *compactor) moveLiveFrames(ctx context.Context, w *rewriter, s meta.SegmentUse, r *CompactReport) error {
-	dir, err := u.copies.readDirectory(ctx, s.Segment)
+func (cp *compactor) moveLiveFrames(ctx context.Context, w *rewriter, s meta.SegmentUse, r *CompactReport) error {
+	dir, err := cp.copies.readDirectory(ctx, s.Segment)
 	if err != nil {
 		return err
 	}
 	for page := range slices.Chunk(dir, framesPerLookup) {
-		live, owners, err := u.liveChunks(ctx, s, page)
+		live, owners, err := cp.liveChunks(ctx, s, page)
 		if err != nil {
 			return err
 		}
-		err = u.o.Store.ScanChunks(ctx, s.Volume, live, func(i int, data []byte, err error) error {
+		err = cp.o.Store.ScanChunks(ctx, s.Volume, live, func(i int, data []byte, err error) error {
 			e := owners[i]
 			if err == nil {
 				err = w.add(ctx, e.Chunk, live[i].Loc, e.Ino, e.FileOff, data)
@@ -371,7 +371,7 @@ func (u *compactor) moveLiveFrames(ctx context.Context, w *rewriter, s meta.Segm
 				return err
 			}
 			r.Bytes += int64(len(data))
-			return u.limiter.Wait(ctx, int64(e.Length))
+			return cp.limiter.Wait(ctx, int64(e.Length))
 		})
 		if err != nil {
 			return err
@@ -384,9 +384,9 @@ func (u *compactor) moveLiveFrames(ctx context.Context, w *rewriter, s meta.Segm
 const framesPerLookup = 4096
 
 // liveChunks returns the chunks whose records still point at the given directory entries, and those entries.
-func (u *compactor) liveChunks(ctx context.Context, s meta.SegmentUse, dir []blob.DirEntry) (live []fsapi.Chunk, entries []blob.DirEntry, err error) {
+func (cp *compactor) liveChunks(ctx context.Context, s meta.SegmentUse, dir []blob.DirEntry) (live []fsapi.Chunk, entries []blob.DirEntry, err error) {
 	for _, e := range dir {
-		c, err := u.o.Meta.Chunk(ctx, s.Volume, e.Chunk)
+		c, err := cp.o.Meta.Chunk(ctx, s.Volume, e.Chunk)
 		if errors.Is(err, fsapi.NotExist) {
 			continue
 		}
@@ -401,8 +401,8 @@ func (u *compactor) liveChunks(ctx context.Context, s meta.SegmentUse, dir []blo
 }
 
 // readDirectory reads a segment's frame directory from the first copy that opens and matches the record.
-func (u *copyManager) readDirectory(ctx context.Context, s fsapi.Segment) ([]blob.DirEntry, error) {
-	r, err := u.o.Store.Open(ctx, &s)
+func (m *copyManager) readDirectory(ctx context.Context, s fsapi.Segment) ([]blob.DirEntry, error) {
+	r, err := m.o.Store.Open(ctx, &s)
 	if err != nil {
 		return nil, err
 	}

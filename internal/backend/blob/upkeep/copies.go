@@ -22,13 +22,13 @@ import (
 
 // CompleteCopies writes the missing copies of a segment and, once none is missing, removes surplus ones. After an
 // error, the parts that were written remain recorded.
-func (u *copyManager) CompleteCopies(ctx context.Context, id fsapi.SegmentID) error {
-	return u.completeCopiesExcept(ctx, id, func(fsapi.CopySpec, int64) bool { return false })
+func (m *copyManager) CompleteCopies(ctx context.Context, id fsapi.SegmentID) error {
+	return m.completeCopiesExcept(ctx, id, func(fsapi.CopySpec, int64) bool { return false })
 }
 
 // completeCopiesExcept is like CompleteCopies, but skips the copies for which deferred returns true.
-func (u *copyManager) completeCopiesExcept(ctx context.Context, id fsapi.SegmentID, deferred func(spec fsapi.CopySpec, size int64) bool) error {
-	seg, err := u.o.Meta.Segment(ctx, id)
+func (m *copyManager) completeCopiesExcept(ctx context.Context, id fsapi.SegmentID, deferred func(spec fsapi.CopySpec, size int64) bool) error {
+	seg, err := m.o.Meta.Segment(ctx, id)
 	if err != nil || !seg.Condemned.IsZero() {
 		return ignoreNotExist(err)
 	}
@@ -37,7 +37,7 @@ func (u *copyManager) completeCopiesExcept(ctx context.Context, id fsapi.Segment
 		if deferred(spec, seg.Size) {
 			continue
 		}
-		if err := u.fillCopy(ctx, &seg, spec); err != nil {
+		if err := m.fillCopy(ctx, &seg, spec); err != nil {
 			errs = append(errs, err)
 		}
 	}
@@ -47,22 +47,22 @@ func (u *copyManager) completeCopiesExcept(ctx context.Context, id fsapi.Segment
 	if len(seg.PendingCopies()) > 0 {
 		return nil // a copy was deferred
 	}
-	return u.dropSurplus(ctx, id)
+	return m.dropSurplus(ctx, id)
 }
 
 // fillCopy writes and records the missing parts of one copy, on drives other than avoid. It updates seg.
-func (u *copyManager) fillCopy(ctx context.Context, seg *fsapi.Segment, spec fsapi.CopySpec, avoid ...fsapi.DriveID) error {
-	unlock, err := u.locks.lockForWrite(ctx, seg.ID)
+func (m *copyManager) fillCopy(ctx context.Context, seg *fsapi.Segment, spec fsapi.CopySpec, avoid ...fsapi.DriveID) error {
+	unlock, err := m.locks.lockForWrite(ctx, seg.ID)
 	if err != nil {
 		return err
 	}
 	defer unlock()
-	added, err := u.o.Store.FillCopy(ctx, seg, spec, append(u.unreadableDrives(seg), avoid...))
+	added, err := m.o.Store.FillCopy(ctx, seg, spec, append(m.unreadableDrives(seg), avoid...))
 	if added.Count() == 0 {
 		return err
 	}
-	u.countParts(seg, &added)
-	updated, rerr := u.recordParts(ctx, seg.ID, spec, added)
+	m.countParts(seg, &added)
+	updated, rerr := m.recordParts(ctx, seg.ID, spec, added)
 	if rerr != nil {
 		return errors.Join(err, rerr)
 	}
@@ -71,11 +71,11 @@ func (u *copyManager) fillCopy(ctx context.Context, seg *fsapi.Segment, spec fsa
 }
 
 // unreadableDrives returns the drives of a segment that are currently unreadable.
-func (u *copyManager) unreadableDrives(seg *fsapi.Segment) []fsapi.DriveID {
+func (m *copyManager) unreadableDrives(seg *fsapi.Segment) []fsapi.DriveID {
 	var ids []fsapi.DriveID
 	for i := range seg.Copies {
 		for _, d := range seg.Copies[i].Drives {
-			if d != 0 && !u.o.Drives.State(d).Readable() {
+			if d != 0 && !m.o.Drives.State(d).Readable() {
 				ids = append(ids, d)
 			}
 		}
@@ -86,45 +86,45 @@ func (u *copyManager) unreadableDrives(seg *fsapi.Segment) []fsapi.DriveID {
 // recordParts adds durable parts to a segment's record. It deletes the parts whose slot is taken, or all of them if the
 // segment is gone. If the outcome of the commit is unknown, they stay. It continues despite cancellation so as not to
 // leave strays. The caller holds the segment's write lock.
-func (u *copyManager) recordParts(ctx context.Context, id fsapi.SegmentID, spec fsapi.CopySpec, added fsapi.Placement) (fsapi.Segment, error) {
+func (m *copyManager) recordParts(ctx context.Context, id fsapi.SegmentID, spec fsapi.CopySpec, added fsapi.Placement) (fsapi.Segment, error) {
 	ctx, cancel := withCancelGrace(ctx)
 	defer cancel()
 	var rejected fsapi.Placement
-	updated, err := u.o.Meta.ChangeSegment(ctx, id, func(seg *fsapi.Segment) error {
+	updated, err := m.o.Meta.ChangeSegment(ctx, id, func(seg *fsapi.Segment) error {
 		if !seg.Condemned.IsZero() {
 			return fsapi.Errorf(fsapi.NotExist, "segment %v is to be deleted", id)
 		}
 		rejected = mergeParts(seg, spec, added)
 		return nil
 	})
-	u.o.Store.InvalidateLocation(id)
+	m.o.Store.InvalidateLocation(id)
 	switch {
 	case errors.Is(err, fsapi.NotExist):
-		u.discardParts(ctx, id, added)
+		m.discardParts(ctx, id, added)
 		return updated, nil
 	case err != nil: // it may have committed; if not, the orphan sweep removes the parts
 		return updated, err
 	}
-	u.discardParts(ctx, id, rejected)
+	m.discardParts(ctx, id, rejected)
 	return updated, nil
 }
 
 // discardParts deletes those of parts that the record does not list, despite cancellation. The caller holds the write
 // lock. If the segment has other writers, it leaves the parts to the orphan sweep, because they may have accepted these
 // blobs as their own.
-func (u *copyManager) discardParts(ctx context.Context, id fsapi.SegmentID, parts fsapi.Placement) {
+func (m *copyManager) discardParts(ctx context.Context, id fsapi.SegmentID, parts fsapi.Placement) {
 	if parts.Count() == 0 {
 		return
 	}
-	unlock, ok := u.locks.tryUpgradeToDelete(id)
+	unlock, ok := m.locks.tryUpgradeToDelete(id)
 	if !ok {
 		return
 	}
 	defer unlock()
 	ctx, cancel := withCancelGrace(ctx)
 	defer cancel()
-	seg, err := u.o.Meta.Segment(ctx, id)
-	if err != nil && !errors.Is(err, fsapi.NotExist) || u.o.Meta.Sync(ctx) != nil {
+	seg, err := m.o.Meta.Segment(ctx, id)
+	if err != nil && !errors.Is(err, fsapi.NotExist) || m.o.Meta.Sync(ctx) != nil {
 		return // the record must be durable first
 	}
 	parts = parts.Clone()
@@ -133,7 +133,7 @@ func (u *copyManager) discardParts(ctx context.Context, id fsapi.SegmentID, part
 			parts.Drives[n] = 0
 		}
 	}
-	u.removeParts(ctx, id, []fsapi.Placement{parts})
+	m.removeParts(ctx, id, []fsapi.Placement{parts})
 }
 
 // mergeParts adds new parts to a copy of seg and returns those that have no free slot.
@@ -177,16 +177,16 @@ func mergePart(c *fsapi.Placement, spec fsapi.CopySpec, n int, d fsapi.DriveID) 
 
 // removeParts deletes unrecorded replicas and shards, leaving failures to the orphan sweep. The caller holds the delete
 // lock. It ignores cancellation, because an abandoned delete could take effect after the part is written again.
-func (u *copyManager) removeParts(ctx context.Context, id fsapi.SegmentID, places []fsapi.Placement) {
+func (m *copyManager) removeParts(ctx context.Context, id fsapi.SegmentID, places []fsapi.Placement) {
 	ctx = context.WithoutCancel(ctx)
 	for i := range places {
 		for n, d := range places[i].Drives {
 			if d == 0 {
 				continue
 			}
-			err := u.o.Store.RemovePart(ctx, id, &places[i], n)
+			err := m.o.Store.RemovePart(ctx, id, &places[i], n)
 			if err != nil && !errors.Is(err, fsapi.NotExist) && !blob.IsUnavailable(err) { // an offline drive is already logged
-				u.o.Log.Info("a part of a segment without a record is left to the orphan sweep", "segment", id, "drive", d, "err", err)
+				m.o.Log.Info("a part of a segment without a record is left to the orphan sweep", "segment", id, "drive", d, "err", err)
 			}
 		}
 	}
@@ -195,25 +195,25 @@ func (u *copyManager) removeParts(ctx context.Context, id fsapi.SegmentID, place
 // dropSurplus removes the parts that no wanted copy needs. All wanted copies must be complete, and the remaining parts
 // of a pinned copy are verified first (deletion fails closed, D4, D5): an earlier verification does not count, since
 // the surplus may by now be the only good copy.
-func (u *copyManager) dropSurplus(ctx context.Context, id fsapi.SegmentID) error {
-	seg, err := u.o.Meta.Segment(ctx, id)
+func (m *copyManager) dropSurplus(ctx context.Context, id fsapi.SegmentID) error {
+	seg, err := m.o.Meta.Segment(ctx, id)
 	if err != nil || len(seg.SurplusCopies()) == 0 || !seg.Condemned.IsZero() {
 		return ignoreNotExist(err)
 	}
-	if u.sortHealthyFirst(&seg) {
-		seg, err = u.o.Meta.ChangeSegment(ctx, id, func(seg *fsapi.Segment) error {
-			u.sortHealthyFirst(seg)
+	if m.sortHealthyFirst(&seg) {
+		seg, err = m.o.Meta.ChangeSegment(ctx, id, func(seg *fsapi.Segment) error {
+			m.sortHealthyFirst(seg)
 			return nil
 		})
 		if err != nil {
 			return ignoreNotExist(err)
 		}
 	}
-	if err := u.verifyRemaining(ctx, &seg); err != nil {
+	if err := m.verifyRemaining(ctx, &seg); err != nil {
 		return err
 	}
-	return u.dropParts(ctx, id, func(seg *fsapi.Segment) ([]fsapi.Placement, error) {
-		if len(seg.PendingCopies()) > 0 || u.verifiedPinned(seg, -1) == nil {
+	return m.dropParts(ctx, id, func(seg *fsapi.Segment) ([]fsapi.Placement, error) {
+		if len(seg.PendingCopies()) > 0 || m.verifiedPinned(seg, -1) == nil {
 			return nil, fsapi.Errorf(fsapi.Busy, "segment %v has changed meanwhile", id)
 		}
 		return splitSurplus(seg), nil
@@ -222,9 +222,9 @@ func (u *copyManager) dropSurplus(ctx context.Context, id fsapi.SegmentID) error
 
 // sortHealthyFirst orders replicas by the health of their drives, because surplus replicas are cut from the end. It
 // reports whether the order changed.
-func (u *copyManager) sortHealthyFirst(seg *fsapi.Segment) (changed bool) {
+func (m *copyManager) sortHealthyFirst(seg *fsapi.Segment) (changed bool) {
 	rank := func(id fsapi.DriveID) int {
-		switch st := u.o.Drives.State(id); {
+		switch st := m.o.Drives.State(id); {
 		case !st.Readable():
 			return 3
 		case st == drive.Suspect:
@@ -249,15 +249,15 @@ func (u *copyManager) sortHealthyFirst(seg *fsapi.Segment) (changed bool) {
 
 // dropParts lets fn remove parts from a segment's record, syncs, and then deletes them. It returns fsapi.Busy if the
 // segment is locked.
-func (u *copyManager) dropParts(ctx context.Context, id fsapi.SegmentID, fn func(seg *fsapi.Segment) ([]fsapi.Placement, error)) error {
-	unlock, ok := u.locks.tryLockForDelete(id)
+func (m *copyManager) dropParts(ctx context.Context, id fsapi.SegmentID, fn func(seg *fsapi.Segment) ([]fsapi.Placement, error)) error {
+	unlock, ok := m.locks.tryLockForDelete(id)
 	if !ok {
 		return fsapi.Errorf(fsapi.Busy, "parts of segment %v are being written", id)
 	}
 	defer unlock()
-	removed, err := u.unrecordParts(ctx, id, fn)
+	removed, err := m.unrecordParts(ctx, id, fn)
 	if err == nil {
-		u.removeParts(ctx, id, removed)
+		m.removeParts(ctx, id, removed)
 	}
 	return err
 }
@@ -277,8 +277,8 @@ func withoutRecorded(seg *fsapi.Segment, places []fsapi.Placement) []fsapi.Place
 
 // unrecordParts lets fn remove parts from a segment's record and syncs. The sync continues despite cancellation so that
 // the caller can still delete the parts.
-func (u *copyManager) unrecordParts(ctx context.Context, id fsapi.SegmentID, fn func(seg *fsapi.Segment) ([]fsapi.Placement, error)) (removed []fsapi.Placement, err error) {
-	_, err = u.o.Meta.ChangeSegment(ctx, id, func(seg *fsapi.Segment) (err error) {
+func (m *copyManager) unrecordParts(ctx context.Context, id fsapi.SegmentID, fn func(seg *fsapi.Segment) ([]fsapi.Placement, error)) (removed []fsapi.Placement, err error) {
+	_, err = m.o.Meta.ChangeSegment(ctx, id, func(seg *fsapi.Segment) (err error) {
 		if removed, err = fn(seg); err == nil {
 			removed = withoutRecorded(seg, removed)
 		}
@@ -287,10 +287,10 @@ func (u *copyManager) unrecordParts(ctx context.Context, id fsapi.SegmentID, fn 
 	if err != nil {
 		return nil, err
 	}
-	u.o.Store.InvalidateLocation(id)
+	m.o.Store.InvalidateLocation(id)
 	ctx, cancel := withCancelGrace(ctx)
 	defer cancel()
-	return removed, u.o.Meta.Sync(ctx)
+	return removed, m.o.Meta.Sync(ctx)
 }
 
 // cancelGrace bounds how long a cancelled operation may take to finish, so that a stalled metadata log cannot block shutdown.
@@ -327,9 +327,9 @@ func splitSurplus(seg *fsapi.Segment) (removed []fsapi.Placement) {
 }
 
 // verifiedPinned returns a complete, verified and currently readable pinned copy on a tier colder than rank, or nil.
-func (u *copyManager) verifiedPinned(seg *fsapi.Segment, rank int) *fsapi.Placement {
+func (m *copyManager) verifiedPinned(seg *fsapi.Segment, rank int) *fsapi.Placement {
 	for _, w := range seg.Want {
-		if c := u.usablePinned(seg, w, rank); c != nil && !c.Verified.IsZero() {
+		if c := m.usablePinned(seg, w, rank); c != nil && !c.Verified.IsZero() {
 			return c
 		}
 	}
@@ -338,9 +338,9 @@ func (u *copyManager) verifiedPinned(seg *fsapi.Segment, rank int) *fsapi.Placem
 
 // usablePinned returns the copy for w if it is pinned, complete, currently readable and on a tier colder than rank.
 // Otherwise it returns nil.
-func (u *copyManager) usablePinned(seg *fsapi.Segment, w fsapi.CopySpec, rank int) *fsapi.Placement {
+func (m *copyManager) usablePinned(seg *fsapi.Segment, w fsapi.CopySpec, rank int) *fsapi.Placement {
 	c := seg.FindCopy(w)
-	if w.Evictable || c == nil || !c.Complete(w) || fsapi.TierRank(w.Tier) <= rank || !u.isAvailable(c) {
+	if w.Evictable || c == nil || !c.Complete(w) || fsapi.TierRank(w.Tier) <= rank || !m.isAvailable(c) {
 		return nil
 	}
 	return c
@@ -348,10 +348,10 @@ func (u *copyManager) usablePinned(seg *fsapi.Segment, w fsapi.CopySpec, rank in
 
 // isAvailable reports whether healthy drives hold enough parts of c to read it. A verified copy is useless while its
 // bucket is unreachable.
-func (u *copyManager) isAvailable(c *fsapi.Placement) bool {
+func (m *copyManager) isAvailable(c *fsapi.Placement) bool {
 	n := 0
 	for _, d := range c.Drives {
-		if st := u.o.Drives.State(d); d != 0 && st.Readable() && st != drive.Suspect && u.o.Drives.Reconciled(d) {
+		if st := m.o.Drives.State(d); d != 0 && st.Readable() && st != drive.Suspect && m.o.Drives.Reconciled(d) {
 			n++
 		}
 	}
@@ -359,27 +359,27 @@ func (u *copyManager) isAvailable(c *fsapi.Placement) bool {
 }
 
 // verifyPinned ensures that a pinned copy on a tier colder than rank is verified, reading one back if necessary.
-func (u *copyManager) verifyPinned(ctx context.Context, seg *fsapi.Segment, rank int) error {
-	if u.verifiedPinned(seg, rank) != nil {
+func (m *copyManager) verifyPinned(ctx context.Context, seg *fsapi.Segment, rank int) error {
+	if m.verifiedPinned(seg, rank) != nil {
 		return nil
 	}
-	return u.verifyAnyPinned(ctx, seg, rank, func(_ fsapi.CopySpec, c *fsapi.Placement) error {
-		return u.o.Store.VerifyCopy(ctx, seg, c)
+	return m.verifyAnyPinned(ctx, seg, rank, func(_ fsapi.CopySpec, c *fsapi.Placement) error {
+		return m.o.Store.VerifyCopy(ctx, seg, c)
 	})
 }
 
 // verifyAnyPinned tries verify on the usable pinned copies colder than rank, and marks the first that passes. It
 // returns fsapi.Busy if there is none to try.
-func (u *copyManager) verifyAnyPinned(ctx context.Context, seg *fsapi.Segment, rank int, verify func(fsapi.CopySpec, *fsapi.Placement) error) error {
+func (m *copyManager) verifyAnyPinned(ctx context.Context, seg *fsapi.Segment, rank int, verify func(fsapi.CopySpec, *fsapi.Placement) error) error {
 	var errs []error
 	for _, w := range seg.Want {
-		c := u.usablePinned(seg, w, rank)
+		c := m.usablePinned(seg, w, rank)
 		if c == nil {
 			continue
 		}
 		err := verify(w, c)
 		if err == nil {
-			return u.markVerified(ctx, seg, w, c)
+			return m.markVerified(ctx, seg, w, c)
 		}
 		errs = append(errs, err)
 	}
@@ -391,34 +391,34 @@ func (u *copyManager) verifyAnyPinned(ctx context.Context, seg *fsapi.Segment, r
 
 // verifyRemaining reads back the parts of a pinned copy that will remain without the surplus, even if they were
 // verified before. It repairs bad parts from the others.
-func (u *copyManager) verifyRemaining(ctx context.Context, seg *fsapi.Segment) error {
-	return u.verifyAnyPinned(ctx, seg, -1, func(w fsapi.CopySpec, c *fsapi.Placement) error {
+func (m *copyManager) verifyRemaining(ctx context.Context, seg *fsapi.Segment) error {
+	return m.verifyAnyPinned(ctx, seg, -1, func(w fsapi.CopySpec, c *fsapi.Placement) error {
 		remaining := c.Clone()
 		if !c.Sharded() {
 			remaining.Drives = remaining.Drives[:w.Replicas]
 		}
-		err := u.o.Store.VerifyCopy(ctx, seg, &remaining)
+		err := m.o.Store.VerifyCopy(ctx, seg, &remaining)
 		if errors.Is(err, fsapi.Corrupt) || errors.Is(err, fsapi.NotExist) {
-			err = u.repairCopy(ctx, seg, &remaining)
+			err = m.repairCopy(ctx, seg, &remaining)
 		}
 		return err
 	})
 }
 
 // repairCopy repairs the bad parts of a copy and verifies it again.
-func (u *copyManager) repairCopy(ctx context.Context, seg *fsapi.Segment, c *fsapi.Placement) error {
+func (m *copyManager) repairCopy(ctx context.Context, seg *fsapi.Segment, c *fsapi.Placement) error {
 	for _, d := range c.Drives {
-		if err := u.o.Store.Repair(ctx, seg.ID, d); err != nil {
+		if err := m.o.Store.Repair(ctx, seg.ID, d); err != nil {
 			return err
 		}
 	}
-	return u.o.Store.VerifyCopy(ctx, seg, c)
+	return m.o.Store.VerifyCopy(ctx, seg, c)
 }
 
 // markVerified records that a copy was verified. It returns fsapi.Busy if the copy has moved since.
-func (u *copyManager) markVerified(ctx context.Context, seg *fsapi.Segment, w fsapi.CopySpec, old *fsapi.Placement) error {
-	at := u.o.Clock.Now()
-	updated, err := u.o.Meta.ChangeSegment(ctx, seg.ID, func(s *fsapi.Segment) error {
+func (m *copyManager) markVerified(ctx context.Context, seg *fsapi.Segment, w fsapi.CopySpec, old *fsapi.Placement) error {
+	at := m.o.Clock.Now()
+	updated, err := m.o.Meta.ChangeSegment(ctx, seg.ID, func(s *fsapi.Segment) error {
 		c := s.FindCopy(w)
 		if c == nil || !slices.Equal(c.Drives, old.Drives) {
 			return fsapi.Errorf(fsapi.Busy, "segment %v was moved while it was read back", seg.ID)
@@ -434,18 +434,18 @@ func (u *copyManager) markVerified(ctx context.Context, seg *fsapi.Segment, w fs
 
 // Evict removes the evictable copy on a tier after verifying a colder pinned copy (verify before evicting, D5). It
 // returns fsapi.Busy if no such pinned copy is available, or if the tier has no copy to evict.
-func (u *copyManager) Evict(ctx context.Context, id fsapi.SegmentID, tier string) error {
-	seg, err := u.o.Meta.Segment(ctx, id)
+func (m *copyManager) Evict(ctx context.Context, id fsapi.SegmentID, tier string) error {
+	seg, err := m.o.Meta.Segment(ctx, id)
 	if err != nil {
 		return err
 	}
 	rank := fsapi.TierRank(tier)
-	if err := u.verifyPinned(ctx, &seg, rank); err != nil {
+	if err := m.verifyPinned(ctx, &seg, rank); err != nil {
 		return err
 	}
-	err = u.dropParts(ctx, id, func(seg *fsapi.Segment) ([]fsapi.Placement, error) {
+	err = m.dropParts(ctx, id, func(seg *fsapi.Segment) ([]fsapi.Placement, error) {
 		i := slices.IndexFunc(seg.Want, func(w fsapi.CopySpec) bool { return w.Tier == tier && w.Evictable })
-		if i < 0 || u.verifiedPinned(seg, rank) == nil {
+		if i < 0 || m.verifiedPinned(seg, rank) == nil {
 			return nil, fsapi.Errorf(fsapi.Busy, "segment %v has no evictable copy on tier %s beside a verified pinned one", id, tier)
 		}
 		at := slices.IndexFunc(seg.Copies, func(c fsapi.Placement) bool { return c.MatchesLayout(seg.Want[i]) })
@@ -457,15 +457,15 @@ func (u *copyManager) Evict(ctx context.Context, id fsapi.SegmentID, tier string
 		return removed, nil
 	})
 	if err == nil {
-		u.counters.evicted.Add(1)
-		u.counters.bytesEvicted.Add(uint64(seg.Size))
+		m.counters.evicted.Add(1)
+		m.counters.bytesEvicted.Add(uint64(seg.Size))
 	}
 	return err
 }
 
 // Promote restores an evicted copy. It does nothing if the copy exists or is not wanted on that tier.
-func (u *copyManager) Promote(ctx context.Context, id fsapi.SegmentID, tier string) error {
-	seg, err := u.o.Meta.Segment(ctx, id)
+func (m *copyManager) Promote(ctx context.Context, id fsapi.SegmentID, tier string) error {
+	seg, err := m.o.Meta.Segment(ctx, id)
 	if err != nil || !seg.Condemned.IsZero() {
 		return ignoreNotExist(err)
 	}
@@ -473,16 +473,16 @@ func (u *copyManager) Promote(ctx context.Context, id fsapi.SegmentID, tier stri
 	if i < 0 || seg.FindCopy(seg.Want[i]) != nil {
 		return nil
 	}
-	return u.fillCopy(ctx, &seg, seg.Want[i])
+	return m.fillCopy(ctx, &seg, seg.Want[i])
 }
 
 // MoveOff moves a segment's parts from one drive to another of the same tier, and deletes the old parts if their drive
 // is reachable. If to is 0, it chooses the target, and evicts an evictable copy instead of moving it where possible. It
 // returns fsapi.NoSpace if no drive can take a part.
-func (u *copyManager) MoveOff(ctx context.Context, id fsapi.SegmentID, from, to fsapi.DriveID) error {
-	seg, err := u.o.Meta.Segment(ctx, id)
-	if err == nil && len(seg.SurplusCopies()) > 0 && u.CompleteCopies(ctx, id) == nil { // the part may be surplus
-		seg, err = u.o.Meta.Segment(ctx, id)
+func (m *copyManager) MoveOff(ctx context.Context, id fsapi.SegmentID, from, to fsapi.DriveID) error {
+	seg, err := m.o.Meta.Segment(ctx, id)
+	if err == nil && len(seg.SurplusCopies()) > 0 && m.CompleteCopies(ctx, id) == nil { // the part may be surplus
+		seg, err = m.o.Meta.Segment(ctx, id)
 	}
 	if err != nil || !seg.Condemned.IsZero() {
 		return ignoreNotExist(err)
@@ -493,10 +493,10 @@ func (u *copyManager) MoveOff(ctx context.Context, id fsapi.SegmentID, from, to 
 			if d != from {
 				continue
 			}
-			if to == 0 && u.isEvictable(&seg, c) && u.Evict(ctx, id, c.Tier) == nil {
+			if to == 0 && m.isEvictable(&seg, c) && m.Evict(ctx, id, c.Tier) == nil {
 				break
 			}
-			if err := u.movePart(ctx, &seg, c, n, to); err != nil {
+			if err := m.movePart(ctx, &seg, c, n, to); err != nil {
 				return err
 			}
 		}
@@ -504,35 +504,35 @@ func (u *copyManager) MoveOff(ctx context.Context, id fsapi.SegmentID, from, to 
 	return nil
 }
 
-func (u *copyManager) isEvictable(seg *fsapi.Segment, c *fsapi.Placement) bool {
+func (m *copyManager) isEvictable(seg *fsapi.Segment, c *fsapi.Placement) bool {
 	return slices.ContainsFunc(seg.Want, func(w fsapi.CopySpec) bool { return c.MatchesLayout(w) && w.Evictable })
 }
 
-func (u *copyManager) movePart(ctx context.Context, seg *fsapi.Segment, c *fsapi.Placement, n int, to fsapi.DriveID) error {
-	unlock, err := u.locks.lockForWrite(ctx, seg.ID)
+func (m *copyManager) movePart(ctx context.Context, seg *fsapi.Segment, c *fsapi.Placement, n int, to fsapi.DriveID) error {
+	unlock, err := m.locks.lockForWrite(ctx, seg.ID)
 	if err != nil {
 		return err
 	}
 	defer unlock()
-	target, err := u.chooseTarget(ctx, seg, c, n, to)
+	target, err := m.chooseTarget(ctx, seg, c, n, to)
 	if err != nil {
 		return err
 	}
-	if err := u.o.Store.CopyPart(ctx, seg, c, n, target); err != nil {
+	if err := m.o.Store.CopyPart(ctx, seg, c, n, target); err != nil {
 		return err
 	}
-	u.counters.partsCopied.Add(1)
-	u.counters.bytesCopied.Add(uint64(blob.PartSize(seg.Size, c, n)))
+	m.counters.partsCopied.Add(1)
+	m.counters.bytesCopied.Add(uint64(blob.PartSize(seg.Size, c, n)))
 	next := c.Clone()
 	next.Drives[n] = target.Info().ID
-	removed, err := u.unrecordParts(ctx, seg.ID, func(s *fsapi.Segment) ([]fsapi.Placement, error) {
+	removed, err := m.unrecordParts(ctx, seg.ID, func(s *fsapi.Segment) ([]fsapi.Placement, error) {
 		return replacePart(s, c, n, next.Drives[n])
 	})
 	switch {
 	case err == nil:
-		u.discardParts(ctx, seg.ID, removed[0])
+		m.discardParts(ctx, seg.ID, removed[0])
 	case errors.Is(err, fsapi.Busy), errors.Is(err, fsapi.NotExist), errors.Is(err, fsapi.Interrupted):
-		u.discardParts(ctx, seg.ID, singlePart(&next, n))
+		m.discardParts(ctx, seg.ID, singlePart(&next, n))
 	}
 	return err // after any other error the new part may be recorded
 }
@@ -579,7 +579,7 @@ func (e *movedError) Error() string {
 func (e *movedError) Unwrap() error { return fsapi.Busy }
 
 // chooseTarget returns the drive to move part n of c to. If to is not 0, it only validates that choice.
-func (u *copyManager) chooseTarget(ctx context.Context, seg *fsapi.Segment, c *fsapi.Placement, n int, to fsapi.DriveID) (drive.Drive, error) {
+func (m *copyManager) chooseTarget(ctx context.Context, seg *fsapi.Segment, c *fsapi.Placement, n int, to fsapi.DriveID) (drive.Drive, error) {
 	from := c.Drives[n]
 	if to == 0 {
 		avoid := []fsapi.DriveID{from}
@@ -588,10 +588,10 @@ func (u *copyManager) chooseTarget(ctx context.Context, seg *fsapi.Segment, c *f
 				avoid = append(avoid, o.Drives[n])
 			}
 		}
-		return u.o.Store.ChooseNewDrive(ctx, seg, c, avoid)
+		return m.o.Store.ChooseNewDrive(ctx, seg, c, avoid)
 	}
 	if slices.Contains(c.Drives, to) || seg.HasPartOn(c.Sharded(), n, to) {
 		return nil, fsapi.Errorf(fsapi.Exist, "drive %v holds a part of segment %v already", to, seg.ID)
 	}
-	return u.o.Drives.Drive(to)
+	return m.o.Drives.Drive(to)
 }

@@ -61,8 +61,8 @@ const (
 	defragAuto = "auto"
 )
 
-func (o *Defrag) defaults() {
-	o.IdleTime, o.MinDeadBytes, o.MinExtents = cmp.Or(o.IdleTime, defragAfter), cmp.Or(o.MinDeadBytes, 16<<10), cmp.Or(o.MinExtents, 8)
+func (d *Defrag) defaults() {
+	d.IdleTime, d.MinDeadBytes, d.MinExtents = cmp.Or(d.IdleTime, defragAfter), cmp.Or(d.MinDeadBytes, 16<<10), cmp.Or(d.MinExtents, 8)
 }
 
 // DefragReport is the result of a defragmentation pass.
@@ -106,9 +106,9 @@ func checkDefragArgs(args []string) ([]string, error) {
 
 // startDueDefrag runs periodically. It drops the marks that promise no gain, which is cheap, and starts a job for the
 // others, at most once per Defrag.IdleTime.
-func (u *scheduler) startDueDefrag(ctx context.Context) error {
-	d, now := u.defrag, u.o.Clock.Now()
-	if u.o.Defrag.Volume == nil || u.o.Defrag.IdleTime < 0 || isRecent(now, d.lastJob, u.o.Defrag.IdleTime) {
+func (sched *scheduler) startDueDefrag(ctx context.Context) error {
+	d, now := sched.defrag, sched.o.Clock.Now()
+	if sched.o.Defrag.Volume == nil || sched.o.Defrag.IdleTime < 0 || isRecent(now, d.lastJob, sched.o.Defrag.IdleTime) {
 		return nil
 	}
 	if err := d.surveyVolumes(ctx, surveyPages, false); err != nil {
@@ -126,31 +126,31 @@ func (u *scheduler) startDueDefrag(ctx context.Context) error {
 		return err
 	}
 	d.lastJob = now
-	_, err = u.Runner.Start(ctx, JobDefrag, []string{defragAuto}, false)
+	_, err = sched.Runner.Start(ctx, JobDefrag, []string{defragAuto}, false)
 	return err
 }
 
 // surveyVolumes continues the search for fragments in volumes that were written without marks. It scans at most steps
 // pages, or all if steps is negative.
-func (u *defragmenter) surveyVolumes(ctx context.Context, steps int, restart bool) error {
-	vols, err := u.o.Meta.Volumes(ctx)
+func (d *defragmenter) surveyVolumes(ctx context.Context, steps int, restart bool) error {
+	vols, err := d.o.Meta.Volumes(ctx)
 	if err != nil {
 		return err
 	}
-	unlock, err := u.surveyMu.lock(ctx)
+	unlock, err := d.surveyMu.lock(ctx)
 	if err != nil {
 		return err
 	}
 	defer unlock()
 	for _, v := range vols {
-		if open := u.o.Defrag.Volume(v.ID); open == nil || open.Frozen() { // a replica is searched once it is promoted
+		if open := d.o.Defrag.Volume(v.ID); open == nil || open.Frozen() { // a replica is searched once it is promoted
 			continue
 		}
 		if restart {
-			err = u.o.Meta.RestartFragmentSurvey(ctx, v.ID)
+			err = d.o.Meta.RestartFragmentSurvey(ctx, v.ID)
 		}
 		for more := true; more && steps != 0 && err == nil; {
-			if more, err = u.o.Meta.SurveyFragments(ctx, v.ID, surveyPage); more {
+			if more, err = d.o.Meta.SurveyFragments(ctx, v.ID, surveyPage); more {
 				steps--
 			}
 			err = cmp.Or(err, ctx.Err())
@@ -163,14 +163,14 @@ func (u *defragmenter) surveyVolumes(ctx context.Context, steps int, restart boo
 }
 
 // runDefrag implements JobDefrag.
-func (u *defragmenter) runDefrag(ctx context.Context, t *job.Task) error {
-	if u.o.Defrag.Volume == nil {
+func (d *defragmenter) runDefrag(ctx context.Context, t *job.Task) error {
+	if d.o.Defrag.Volume == nil {
 		return nil
 	}
-	p := &defragPass{defragmenter: u, manual: !slices.Contains(t.Args(), defragAuto)}
+	p := &defragPass{defragmenter: d, manual: !slices.Contains(t.Args(), defragAuto)}
 	from := cursorRegion(t.Cursor())
 	if p.manual {
-		if err := u.surveyVolumes(ctx, -1, len(t.Cursor()) == 0 && slices.Contains(t.Args(), defragAll)); err != nil {
+		if err := d.surveyVolumes(ctx, -1, len(t.Cursor()) == 0 && slices.Contains(t.Args(), defragAll)); err != nil {
 			return err
 		}
 	}
@@ -201,12 +201,12 @@ func cursorRegion(b []byte) meta.Region {
 }
 
 // defragNow runs a complete manual pass, for GC.
-func (u *defragmenter) defragNow(ctx context.Context) (DefragReport, error) {
-	if u.o.Defrag.Volume == nil || u.o.Defrag.IdleTime < 0 {
+func (d *defragmenter) defragNow(ctx context.Context) (DefragReport, error) {
+	if d.o.Defrag.Volume == nil || d.o.Defrag.IdleTime < 0 {
 		return DefragReport{}, nil
 	}
-	p := &defragPass{defragmenter: u, manual: true, wake: true}
-	err := u.surveyVolumes(ctx, -1, false)
+	p := &defragPass{defragmenter: d, manual: true, wake: true}
+	err := d.surveyVolumes(ctx, -1, false)
 	if err == nil {
 		err = p.processMarks(ctx, meta.Region{}, func(meta.Region, int64) error { return ctx.Err() })
 	}

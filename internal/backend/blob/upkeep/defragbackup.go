@@ -10,30 +10,30 @@ import (
 // Options.DeleteDelay normally gives the backups time to catch up. An operation that skips the delay must update them first.
 
 // backUpMetadata brings all copies of the metadata up to date.
-func (u *defragmenter) backUpMetadata(ctx context.Context) error {
-	if u.o.Defrag.BackUpMetadata == nil {
+func (d *defragmenter) backUpMetadata(ctx context.Context) error {
+	if d.o.Defrag.BackUpMetadata == nil {
 		return nil
 	}
-	last := u.swapAwaitingBackup.Load()
-	if err := u.o.Defrag.BackUpMetadata(ctx); err != nil {
+	last := d.swapAwaitingBackup.Load()
+	if err := d.o.Defrag.BackUpMetadata(ctx); err != nil {
 		return fsapi.Wrap(fsapi.KindOf(err), err, "a copy of the metadata cannot be brought up to date ('strake status' names it)")
 	}
-	u.swapAwaitingBackup.CompareAndSwap(last, nil)
+	d.swapAwaitingBackup.CompareAndSwap(last, nil)
 	return nil
 }
 
 // noteSwap notes a swap that may have been committed.
-func (u *defragmenter) noteSwap() {
-	now := u.o.Clock.Now()
-	u.swapAwaitingBackup.Store(&now)
+func (d *defragmenter) noteSwap() {
+	now := d.o.Clock.Now()
+	d.swapAwaitingBackup.Store(&now)
 }
 
 // backUpRecentSwaps ensures that every metadata copy has the swaps that are younger than Options.DeleteDelay.
-func (u *defragmenter) backUpRecentSwaps(ctx context.Context) error {
-	if last := u.swapAwaitingBackup.Load(); last == nil || u.o.Clock.Now().Sub(*last) >= u.o.DeleteDelay {
+func (d *defragmenter) backUpRecentSwaps(ctx context.Context) error {
+	if last := d.swapAwaitingBackup.Load(); last == nil || d.o.Clock.Now().Sub(*last) >= d.o.DeleteDelay {
 		return nil
 	}
-	err := u.backUpMetadata(ctx)
+	err := d.backUpMetadata(ctx)
 	return fsapi.Wrap(fsapi.KindOf(err), err, "files were just defragmented, and their old data stays for gc.delay")
 }
 

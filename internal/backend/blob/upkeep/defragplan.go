@@ -29,8 +29,8 @@ type writeBudget struct {
 func defaultBudget() writeBudget { return writeBudget{perDeadByte: 4, perExtent: 32 << 10} }
 func coldBudget() writeBudget    { return writeBudget{perDeadByte: 1, perExtent: 8 << 10} }
 
-func (o *Defrag) worthRewriting(c *extentCluster, p writeBudget) bool {
-	return c.deadBytes >= o.MinDeadBytes && c.liveBytes <= c.deadBytes*p.perDeadByte || c.extentsSaved >= o.MinExtents && c.liveBytes <= c.extentsSaved*p.perExtent
+func (d *Defrag) worthRewriting(c *extentCluster, p writeBudget) bool {
+	return c.deadBytes >= d.MinDeadBytes && c.liveBytes <= c.deadBytes*p.perDeadByte || c.extentsSaved >= d.MinExtents && c.liveBytes <= c.extentsSaved*p.perExtent
 }
 
 func (c *extentCluster) isShared() bool {

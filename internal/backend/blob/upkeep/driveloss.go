@@ -9,22 +9,22 @@ import (
 
 // AcceptDriveLoss removes a drive from the records of the segments that are unreadable without it, and returns their number and
 // live bytes. That data is lost, unless the drive is added again: its parts are then adopted as pending copies.
-func (u *copyManager) AcceptDriveLoss(ctx context.Context, id fsapi.DriveID) (segments int, bytes int64, err error) {
-	return u.unrecordDrive(ctx, id, func(s *meta.SegmentUse) bool { return u.diskTolerance(&s.Segment, id) < 0 })
+func (m *copyManager) AcceptDriveLoss(ctx context.Context, id fsapi.DriveID) (segments int, bytes int64, err error) {
+	return m.unrecordDrive(ctx, id, func(s *meta.SegmentUse) bool { return m.diskTolerance(&s.Segment, id) < 0 })
 }
 
 // UnrecordDeadParts removes a retired drive from the records of segments without live data. No job rebuilds those, so they
 // would reference the drive until GC deletes them, which GC cannot do without the drive.
-func (u *copyManager) UnrecordDeadParts(ctx context.Context, id fsapi.DriveID) error {
-	_, _, err := u.unrecordDrive(ctx, id, func(s *meta.SegmentUse) bool { return s.LiveBytes == 0 })
+func (m *copyManager) UnrecordDeadParts(ctx context.Context, id fsapi.DriveID) error {
+	_, _, err := m.unrecordDrive(ctx, id, func(s *meta.SegmentUse) bool { return s.LiveBytes == 0 })
 	return err
 }
 
 // unrecordDrive removes a drive from the records of matching segments, and returns their number and live bytes. It
 // deletes nothing on the drive.
-func (u *copyManager) unrecordDrive(ctx context.Context, id fsapi.DriveID, match func(*meta.SegmentUse) bool) (segments int, bytes int64, err error) {
+func (m *copyManager) unrecordDrive(ctx context.Context, id fsapi.DriveID, match func(*meta.SegmentUse) bool) (segments int, bytes int64, err error) {
 	var list []meta.SegmentUse
-	err = u.o.Meta.Segments(ctx, fsapi.SegmentID{}, func(s meta.SegmentUse) bool {
+	err = m.o.Meta.Segments(ctx, fsapi.SegmentID{}, func(s meta.SegmentUse) bool {
 		if hasPartOn(&s.Segment, id) && match(&s) {
 			list = append(list, s)
 		}
@@ -34,16 +34,16 @@ func (u *copyManager) unrecordDrive(ctx context.Context, id fsapi.DriveID, match
 		return 0, 0, err
 	}
 	for _, s := range list {
-		_, err := u.o.Meta.ChangeSegment(ctx, s.ID, func(seg *fsapi.Segment) error {
+		_, err := m.o.Meta.ChangeSegment(ctx, s.ID, func(seg *fsapi.Segment) error {
 			seg.Copies = fsapi.SurvivingCopies(seg.Copies, func(d fsapi.DriveID) bool { return d == id })
 			return nil
 		})
 		if err := ignoreNotExist(err); err != nil {
 			return segments, bytes, err
 		}
-		u.o.Store.InvalidateLocation(s.ID)
+		m.o.Store.InvalidateLocation(s.ID)
 		segments++
 		bytes += s.LiveBytes
 	}
-	return segments, bytes, u.o.Meta.Sync(ctx)
+	return segments, bytes, m.o.Meta.Sync(ctx)
 }

@@ -64,19 +64,19 @@ func bytesAbove(c drive.Capacity, fraction float64) int64 {
 }
 
 // overfullDrives returns an empty plan for each drive that needs eviction and is not backing off.
-func (u *tierManager) overfullDrives(ctx context.Context) []*evictionPlan {
-	requested := u.state.takeSpaceRequests()
+func (tm *tierManager) overfullDrives(ctx context.Context) []*evictionPlan {
+	requested := tm.state.takeSpaceRequests()
 	var list []*evictionPlan
-	for _, d := range u.o.Drives.All() {
+	for _, d := range tm.o.Drives.All() {
 		i := d.Info()
-		if !u.o.Drives.State(i.ID).Readable() || u.inBackoff(i.ID) {
+		if !tm.o.Drives.State(i.ID).Readable() || tm.inBackoff(i.ID) {
 			continue
 		}
-		c, err := u.o.Drives.Capacity(ctx, i.ID)
+		c, err := tm.o.Drives.Capacity(ctx, i.ID)
 		if err != nil || c.Total <= 0 {
 			continue // unreachable, or of unknown size
 		}
-		m := u.o.Tiering.watermarksFor(i.Tier)
+		m := tm.o.Tiering.watermarksFor(i.Tier)
 		need := bytesAbove(c, m.Low)
 		if need > 0 && (bytesAbove(c, m.High) > 0 || requested[i.Tier]) {
 			list = append(list, &evictionPlan{d: d, marks: m, needBytes: need})
@@ -87,73 +87,73 @@ func (u *tierManager) overfullDrives(ctx context.Context) []*evictionPlan {
 
 // inBackoff reports whether eviction recently failed to free enough on a drive. Newly copied parts shorten the backoff,
 // since they may make more copies evictable.
-func (u *tierManager) inBackoff(id fsapi.DriveID) bool {
-	r := u.state.backoff[id]
+func (tm *tierManager) inBackoff(id fsapi.DriveID) bool {
+	r := tm.state.backoff[id]
 	if r == nil {
 		return false
 	}
 	until := r.until
-	if r.copied != u.counters.partsCopied.Load() && r.pause > minEvictionBackoff {
+	if r.copied != tm.counters.partsCopied.Load() && r.pause > minEvictionBackoff {
 		until = until.Add(minEvictionBackoff - r.pause)
 	}
-	return u.o.Clock.Now().Before(until)
+	return tm.o.Clock.Now().Before(until)
 }
 
 // offerVictim offers a copy to the plans of its drives.
-func (u *tierManager) offerVictim(full []*evictionPlan, s *fsapi.Segment, c *fsapi.Placement, now time.Time) {
+func (tm *tierManager) offerVictim(full []*evictionPlan, s *fsapi.Segment, c *fsapi.Placement, now time.Time) {
 	for _, p := range full {
 		n := slices.Index(c.Drives, p.d.Info().ID)
 		if n < 0 {
 			continue
 		}
-		h, _ := u.o.Tiering.Heat.Lookup(s.ID)
-		p.offer(victim{seg: s.ID, size: blob.PartSize(s.Size, c, n), score: u.o.Tiering.Weights.Score(h, s.Created, now)})
+		h, _ := tm.o.Tiering.Heat.Lookup(s.ID)
+		p.offer(victim{seg: s.ID, size: blob.PartSize(s.Size, c, n), score: tm.o.Tiering.Weights.Score(h, s.Created, now)})
 	}
 }
 
 // evictPlanned evicts the victims, coldest first, until the drive reaches its low watermark. It measures the drive
 // before each, because other data may share the disk.
-func (u *tierManager) evictPlanned(ctx context.Context, p *evictionPlan, r *TierReport) error {
+func (tm *tierManager) evictPlanned(ctx context.Context, p *evictionPlan, r *TierReport) error {
 	i := p.d.Info()
 	slices.SortFunc(p.victims, func(a, b victim) int { return cmp.Compare(a.score, b.score) })
 	low := false
 	for _, v := range p.victims {
-		if low = u.reachedLowMark(ctx, p); low {
+		if low = tm.reachedLowMark(ctx, p); low {
 			break
 		}
-		s, err := u.o.Meta.Segment(ctx, v.seg)
+		s, err := tm.o.Meta.Segment(ctx, v.seg)
 		if err != nil {
 			continue // deleted meanwhile
 		}
-		u.tryEvict(ctx, &s, i.Tier, r, new(int))
+		tm.tryEvict(ctx, &s, i.Tier, r, new(int))
 		if err := ctx.Err(); err != nil {
 			return fsapi.Wrap(fsapi.KindOf(err), err, "evict from drive "+i.Name)
 		}
 	}
-	if low || u.reachedLowMark(ctx, p) {
-		delete(u.state.backoff, i.ID)
+	if low || tm.reachedLowMark(ctx, p) {
+		delete(tm.state.backoff, i.ID)
 		return nil
 	}
 	if len(p.victims) < maxVictims {
 		r.FullDrives = append(r.FullDrives, i.Name)
-		u.extendBackoff(i.ID)
+		tm.extendBackoff(i.ID)
 	}
 	return nil
 }
 
-func (u *tierManager) reachedLowMark(ctx context.Context, p *evictionPlan) bool {
-	c, err := u.o.Drives.Capacity(ctx, p.d.Info().ID)
+func (tm *tierManager) reachedLowMark(ctx context.Context, p *evictionPlan) bool {
+	c, err := tm.o.Drives.Capacity(ctx, p.d.Info().ID)
 	return err == nil && bytesAbove(c, p.marks.Low) <= 0
 }
 
 // extendBackoff suspends eviction from a drive, for twice as long each time.
-func (u *tierManager) extendBackoff(id fsapi.DriveID) {
-	r := u.state.backoff[id]
+func (tm *tierManager) extendBackoff(id fsapi.DriveID) {
+	r := tm.state.backoff[id]
 	if r == nil {
 		r = &evictionBackoff{pause: minEvictionBackoff / 2}
-		u.state.backoff[id] = r
+		tm.state.backoff[id] = r
 	}
 	r.pause = min(2*r.pause, maxEvictionBackoff)
-	r.until = u.o.Clock.Now().Add(r.pause)
-	r.copied = u.counters.partsCopied.Load()
+	r.until = tm.o.Clock.Now().Add(r.pause)
+	r.copied = tm.counters.partsCopied.Load()
 }

@@ -39,42 +39,42 @@ const sweepStep = 1 << 16
 
 // GC frees unreferenced data. It sweeps chunk records, deletes dead segments, compacts, deletes the emptied segments
 // and sweeps orphans. Every step but compaction works on full drives.
-func (u *collector) GC(ctx context.Context, o GCOptions) (GCReport, error) {
-	r, err := u.gcRecorded(ctx, o)
+func (gc *collector) GC(ctx context.Context, o GCOptions) (GCReport, error) {
+	r, err := gc.gcRecorded(ctx, o)
 	if err == nil {
-		r.Orphans, err = u.SweepOrphans(ctx, o)
+		r.Orphans, err = gc.SweepOrphans(ctx, o)
 	}
 	return r, err
 }
 
 // gcRecorded is GC without the orphan sweep.
-func (u *collector) gcRecorded(ctx context.Context, o GCOptions) (GCReport, error) {
+func (gc *collector) gcRecorded(ctx context.Context, o GCOptions) (GCReport, error) {
 	var r GCReport
 	var err error
-	if r.Swept, err = u.Sweep(ctx); err != nil {
+	if r.Swept, err = gc.Sweep(ctx); err != nil {
 		return r, err
 	}
-	if r.Collect, err = u.Collect(ctx, o); err != nil { // frees space for compaction
+	if r.Collect, err = gc.Collect(ctx, o); err != nil { // frees space for compaction
 		return r, err
 	}
 	if o.Defrag {
-		if r.Defrag, err = u.defrag.defragNow(ctx); err != nil {
+		if r.Defrag, err = gc.defrag.defragNow(ctx); err != nil {
 			return r, err
 		}
-		swept, err := u.Sweep(ctx)
+		swept, err := gc.Sweep(ctx)
 		if r.Swept += swept; err != nil {
 			return r, err
 		}
 	}
 	for more := true; more; {
-		c, err := u.compactor.Compact(ctx, o.SkipDelay)
+		c, err := gc.compactor.Compact(ctx, o.SkipDelay)
 		r.Compact.mergePass(c)
 		if err != nil {
 			return r, err
 		}
 		r.Collect.Waiting, r.Collect.Skipped, r.Collect.unreadable = 0, nil, nil // the next pass finds them again
 		had := r.Collect.Deleted
-		if err := u.collectInto(ctx, o, &r.Collect); err != nil {
+		if err := gc.collectInto(ctx, o, &r.Collect); err != nil {
 			return r, err
 		}
 		more = c.Waiting > 0 && r.Collect.Deleted > had // more space is free now
@@ -86,41 +86,41 @@ func (u *collector) gcRecorded(ctx context.Context, o GCOptions) (GCReport, erro
 const compactBackoff = 10 * time.Minute
 
 // periodicGC sweeps and deletes, which is cheap, and starts a job if there is anything to compact.
-func (u *scheduler) periodicGC(ctx context.Context) error {
-	found, err := u.collector.sweepAndCollect(ctx)
+func (sched *scheduler) periodicGC(ctx context.Context) error {
+	found, err := sched.collector.sweepAndCollect(ctx)
 	if err != nil || !found {
 		return err
 	}
-	_, err = u.Runner.Start(ctx, JobCompact, []string{}, false)
+	_, err = sched.Runner.Start(ctx, JobCompact, []string{}, false)
 	return err
 }
 
-func (u *collector) sweepAndCollect(ctx context.Context) (needsCompaction bool, err error) {
-	if _, err = u.Sweep(ctx); err != nil {
+func (gc *collector) sweepAndCollect(ctx context.Context) (needsCompaction bool, err error) {
+	if _, err = gc.Sweep(ctx); err != nil {
 		return false, err
 	}
-	if _, err = u.Collect(ctx, GCOptions{}); err != nil {
+	if _, err = gc.Collect(ctx, GCOptions{}); err != nil {
 		return false, err
 	}
-	if isRecent(u.o.Clock.Now(), time.Unix(0, u.compactor.lastFutile.Load()), compactBackoff) {
+	if isRecent(gc.o.Clock.Now(), time.Unix(0, gc.compactor.lastFutile.Load()), compactBackoff) {
 		return false, nil
 	}
-	cands, _, err := u.compactor.findCandidates(ctx, fsapi.SegmentID{}, maxSegmentID(), 1, false, new(CompactReport))
+	cands, _, err := gc.compactor.findCandidates(ctx, fsapi.SegmentID{}, maxSegmentID(), 1, false, new(CompactReport))
 	return len(cands) > 0, err
 }
 
 // noteOutcome records whether a compaction job made progress.
-func (u *compactor) noteOutcome(progressed bool) {
+func (cp *compactor) noteOutcome(progressed bool) {
 	if progressed {
-		u.lastFutile.Store(0)
+		cp.lastFutile.Store(0)
 	} else {
-		u.lastFutile.Store(u.o.Clock.Now().UnixNano())
+		cp.lastFutile.Store(cp.o.Clock.Now().UnixNano())
 	}
 }
 
 // runGC implements JobGC.
-func (u *collector) runGC(ctx context.Context, t *job.Task) error {
-	r, err := u.gcRecorded(ctx, GCOptions{})
+func (gc *collector) runGC(ctx context.Context, t *job.Task) error {
+	r, err := gc.gcRecorded(ctx, GCOptions{})
 	if err != nil {
 		return err
 	}
@@ -130,15 +130,15 @@ func (u *collector) runGC(ctx context.Context, t *job.Task) error {
 }
 
 // Sweep deletes the records of unreferenced chunks and returns their number.
-func (u *collector) Sweep(ctx context.Context) (swept int, err error) {
-	unlock, err := u.mu.lock(ctx)
+func (gc *collector) Sweep(ctx context.Context) (swept int, err error) {
+	unlock, err := gc.mu.lock(ctx)
 	if err != nil {
 		return 0, err
 	}
 	defer unlock()
 	for more := true; more; {
 		var n int
-		n, more, err = u.o.Meta.SweepChunks(ctx, sweepStep)
+		n, more, err = gc.o.Meta.SweepChunks(ctx, sweepStep)
 		swept += n
 		if err != nil {
 			return swept, err

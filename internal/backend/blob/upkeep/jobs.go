@@ -62,22 +62,22 @@ const jobPage = 64
 
 // scanLimit bounds the records scanned for one page when few of them match. It grows with the number of drives so that one drive's
 // segments still fill jobPage entries, which bounds a repair's concurrency. Larger pages may be partly filled.
-func (u *sharedState) scanLimit(size int) int {
-	return max(64, len(u.o.Drives.All())) * max(jobPage, size/16)
+func (ss *sharedState) scanLimit(size int) int {
+	return max(64, len(ss.o.Drives.All())) * max(jobPage, size/16)
 }
 
 // nextPage returns the next jobPage segment records.
-func (u *sharedState) nextPage(ctx context.Context, after fsapi.SegmentID) (page []meta.SegmentUse, err error) {
-	page, _, err = u.nextMatching(ctx, after, jobPage, anySegment)
+func (ss *sharedState) nextPage(ctx context.Context, after fsapi.SegmentID) (page []meta.SegmentUse, err error) {
+	page, _, err = ss.nextMatching(ctx, after, jobPage, anySegment)
 	return page, err
 }
 
 func anySegment(*meta.SegmentUse) bool { return true }
 
 // nextMatching returns up to size matching segment records and the last ID scanned, which is zero at the end.
-func (u *sharedState) nextMatching(ctx context.Context, after fsapi.SegmentID, size int, match func(*meta.SegmentUse) bool) (page []meta.SegmentUse, last fsapi.SegmentID, err error) {
-	scanned, limit := 0, u.scanLimit(size)
-	err = u.o.Meta.Segments(ctx, after, func(s meta.SegmentUse) bool {
+func (ss *sharedState) nextMatching(ctx context.Context, after fsapi.SegmentID, size int, match func(*meta.SegmentUse) bool) (page []meta.SegmentUse, last fsapi.SegmentID, err error) {
+	scanned, limit := 0, ss.scanLimit(size)
+	err = ss.o.Meta.Segments(ctx, after, func(s meta.SegmentUse) bool {
 		last = s.ID
 		if match(&s) {
 			page = append(page, s)
@@ -91,18 +91,18 @@ func (u *sharedState) nextMatching(ctx context.Context, after fsapi.SegmentID, s
 // walkSegments calls fn for pages of matching segments after the given ID. After each page it reports progress, with
 // prefix plus the last ID as the cursor. Filtering comes before paging because fn processes a page concurrently, and
 // one drive among thousands appears in few segments.
-func (u *sharedState) walkSegments(ctx context.Context, t *job.Task, prefix []byte, after fsapi.SegmentID, match func(*meta.SegmentUse) bool, fn func(page []meta.SegmentUse) (items, bytes int64, err error)) error {
-	return u.walkPages(ctx, t, prefix, after, func() int { return jobPage }, match, fn)
+func (ss *sharedState) walkSegments(ctx context.Context, t *job.Task, prefix []byte, after fsapi.SegmentID, match func(*meta.SegmentUse) bool, fn func(page []meta.SegmentUse) (items, bytes int64, err error)) error {
+	return ss.walkPages(ctx, t, prefix, after, func() int { return jobPage }, match, fn)
 }
 
 // walkWide is like walkSegments, with pages large enough to keep all nodes busy. Jobs that restore redundancy use it.
-func (u *sharedState) walkWide(ctx context.Context, t *job.Task, prefix []byte, after fsapi.SegmentID, match func(*meta.SegmentUse) bool, fn func(page []meta.SegmentUse) (items, bytes int64, err error)) error {
-	return u.walkPages(ctx, t, prefix, after, func() int { return max(jobPage, pageWidthFactor*u.extraWidth(false)) }, match, fn)
+func (ss *sharedState) walkWide(ctx context.Context, t *job.Task, prefix []byte, after fsapi.SegmentID, match func(*meta.SegmentUse) bool, fn func(page []meta.SegmentUse) (items, bytes int64, err error)) error {
+	return ss.walkPages(ctx, t, prefix, after, func() int { return max(jobPage, pageWidthFactor*ss.extraWidth(false)) }, match, fn)
 }
 
-func (u *sharedState) walkPages(ctx context.Context, t *job.Task, prefix []byte, after fsapi.SegmentID, size func() int, match func(*meta.SegmentUse) bool, fn func(page []meta.SegmentUse) (items, bytes int64, err error)) error {
+func (ss *sharedState) walkPages(ctx context.Context, t *job.Task, prefix []byte, after fsapi.SegmentID, size func() int, match func(*meta.SegmentUse) bool, fn func(page []meta.SegmentUse) (items, bytes int64, err error)) error {
 	for {
-		page, last, err := u.nextMatching(ctx, after, size(), match)
+		page, last, err := ss.nextMatching(ctx, after, size(), match)
 		if err != nil || last.IsZero() {
 			return err
 		}
@@ -154,9 +154,9 @@ func partOn(id fsapi.DriveID) func(*meta.SegmentUse) bool {
 }
 
 // reportTotal sets a job's totals from the segments for which size is positive.
-func (u *sharedState) reportTotal(ctx context.Context, t *job.Task, size func(s *meta.SegmentUse) int64) error {
+func (ss *sharedState) reportTotal(ctx context.Context, t *job.Task, size func(s *meta.SegmentUse) int64) error {
 	var items, bytes int64
-	err := u.o.Meta.Segments(ctx, fsapi.SegmentID{}, func(s meta.SegmentUse) bool {
+	err := ss.o.Meta.Segments(ctx, fsapi.SegmentID{}, func(s meta.SegmentUse) bool {
 		if n := size(&s); n > 0 {
 			items++
 			bytes += n

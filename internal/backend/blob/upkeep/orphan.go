@@ -46,22 +46,22 @@ func (r *OrphanReport) String() string {
 // If the segment has no record, its directory must be readable and list no chunk whose record points into it. Shards that are too
 // few to decode are deleted only if every drive was listed. If the segment has a record, see sweepStray. Unreadable and foreign
 // blobs are reported and kept; with o.DeleteUnreadable, a full metadata scan decides about unreadable ones.
-func (u *collector) SweepOrphans(ctx context.Context, o GCOptions) (OrphanReport, error) {
+func (gc *collector) SweepOrphans(ctx context.Context, o GCOptions) (OrphanReport, error) {
 	var r OrphanReport
-	unlock, err := u.mu.lock(ctx)
+	unlock, err := gc.mu.lock(ctx)
 	if err != nil {
 		return r, err
 	}
 	defer unlock()
-	err = u.sweepOrphans(ctx, o, &r)
+	err = gc.sweepOrphans(ctx, o, &r)
 	return r, err
 }
 
-func (u *collector) sweepOrphans(ctx context.Context, o GCOptions, r *OrphanReport) error {
+func (gc *collector) sweepOrphans(ctx context.Context, o GCOptions, r *OrphanReport) error {
 	var errs []error
-	for _, d := range u.o.Drives.All() {
+	for _, d := range gc.o.Drives.All() {
 		for prefix, after := 0, ""; prefix < len(orphanPrefixes); {
-			last, err := u.sweepOrphanPage(ctx, d, orphanPrefixes[prefix], after, o, r)
+			last, err := gc.sweepOrphanPage(ctx, d, orphanPrefixes[prefix], after, o, r)
 			if err != nil {
 				errs = append(errs, r.skipDrive(err))
 				break // skip the rest of this drive
@@ -77,13 +77,13 @@ func (u *collector) sweepOrphans(ctx context.Context, o GCOptions, r *OrphanRepo
 			return err
 		}
 	}
-	return errors.Join(append(errs, u.deleteUnreadableOrphans(ctx, r))...)
+	return errors.Join(append(errs, gc.deleteUnreadableOrphans(ctx, r))...)
 }
 
 // UnreadableOrphans reports the unrecorded replicas and shards whose directory is unreadable, which are deleted only on
 // request. It changes nothing. progress receives the number of blobs examined so far.
-func (u *collector) UnreadableOrphans(ctx context.Context, progress func(blobs int), report func(SkippedItem)) error {
-	unlock, err := u.mu.lock(ctx)
+func (gc *collector) UnreadableOrphans(ctx context.Context, progress func(blobs int), report func(SkippedItem)) error {
+	unlock, err := gc.mu.lock(ctx)
 	if err != nil {
 		return err
 	}
@@ -96,11 +96,11 @@ func (u *collector) UnreadableOrphans(ctx context.Context, progress func(blobs i
 		r.Skipped = nil
 		progress(r.Blobs)
 	}
-	return u.sweepOrphans(ctx, GCOptions{SkipDelay: true}, &r)
+	return gc.sweepOrphans(ctx, GCOptions{SkipDelay: true}, &r)
 }
 
 // deleteUnreadableOrphans deletes the blobs in r.unreadable to which a full metadata scan finds no reference.
-func (u *collector) deleteUnreadableOrphans(ctx context.Context, r *OrphanReport) error {
+func (gc *collector) deleteUnreadableOrphans(ctx context.Context, r *OrphanReport) error {
 	if len(r.unreadable) == 0 {
 		return nil
 	}
@@ -108,22 +108,22 @@ func (u *collector) deleteUnreadableOrphans(ctx context.Context, r *OrphanReport
 	for _, p := range r.unreadable {
 		ids[p.id] = true
 	}
-	referrers, err := u.o.Meta.ReferencedSegments(ctx, ids)
+	referrers, err := gc.o.Meta.ReferencedSegments(ctx, ids)
 	if err != nil {
 		return err
 	}
 	for _, p := range r.unreadable {
-		err := u.confirmUnrecorded(ctx, p.id)
+		err := gc.confirmUnrecorded(ctx, p.id)
 		if referrer, ok := referrers[p.id]; ok {
 			err = fsapi.Errorf(fsapi.Corrupt, "it has no record and cannot be read, and %s: run fsck", referrer)
 		}
 		if err == nil {
-			u.o.Log.Warn("deleting an orphan that cannot be read: nothing in the metadata refers to it", "name", p.blob.Name, "drive", p.drive())
-			if err = u.deleteBlob(ctx, p, r); err == nil {
+			gc.o.Log.Warn("deleting an orphan that cannot be read: nothing in the metadata refers to it", "name", p.blob.Name, "drive", p.drive())
+			if err = gc.deleteBlob(ctx, p, r); err == nil {
 				r.Unreadable++
 			}
 		}
-		if err := u.skipOnError(ctx, p, err, r); err != nil {
+		if err := gc.skipOnError(ctx, p, err, r); err != nil {
 			return err
 		}
 	}
@@ -132,12 +132,12 @@ func (u *collector) deleteUnreadableOrphans(ctx context.Context, r *OrphanReport
 
 // noteUnreadable handles the parts of one unreadable orphan segment. It skips them or, with o.DeleteUnreadable, queues
 // them for deleteUnreadableOrphans.
-func (u *collector) noteUnreadable(ctx context.Context, parts []*storedPart, err error, o GCOptions, r *OrphanReport) error {
+func (gc *collector) noteUnreadable(ctx context.Context, parts []*storedPart, err error, o GCOptions, r *OrphanReport) error {
 	if o.DeleteUnreadable && fsapi.KindOf(err) != fsapi.NotSupported {
 		r.unreadable = append(r.unreadable, parts...)
 		return ctxErr(ctx)
 	}
-	return u.skipOnError(ctx, parts[0], withUnreadableHint(err), r)
+	return gc.skipOnError(ctx, parts[0], withUnreadableHint(err), r)
 }
 
 // orphanPrefixes are the blob name prefixes to sweep, in order.
@@ -145,7 +145,7 @@ var orphanPrefixes = [...]string{blob.SegmentPrefix, blob.ShardPrefix}
 
 // runOrphans implements JobOrphans. Its cursor is a drive ID (8 bytes, big-endian), an index into orphanPrefixes and
 // the last name examined.
-func (u *collector) runOrphans(ctx context.Context, t *job.Task) error {
+func (gc *collector) runOrphans(ctx context.Context, t *job.Task) error {
 	var at fsapi.DriveID
 	prefix, after := 0, ""
 	if c := t.Cursor(); len(c) > 8 && int(c[8]) < len(orphanPrefixes) {
@@ -153,7 +153,7 @@ func (u *collector) runOrphans(ctx context.Context, t *job.Task) error {
 	}
 	var r OrphanReport
 	var errs []error
-	for _, d := range u.o.Drives.All() {
+	for _, d := range gc.o.Drives.All() {
 		id := d.Info().ID
 		if id < at {
 			continue
@@ -162,7 +162,7 @@ func (u *collector) runOrphans(ctx context.Context, t *job.Task) error {
 			prefix, after = 0, ""
 		}
 		for prefix < len(orphanPrefixes) {
-			last, bytes, err := u.lockAndSweepPage(ctx, d, orphanPrefixes[prefix], after, &r)
+			last, bytes, err := gc.lockAndSweepPage(ctx, d, orphanPrefixes[prefix], after, &r)
 			if ctx.Err() != nil { // the page may be incomplete, so the cursor must stay
 				return ctxErr(ctx)
 			}
@@ -190,14 +190,14 @@ func (u *collector) runOrphans(ctx context.Context, t *job.Task) error {
 	return errors.Join(errs...)
 }
 
-func (u *collector) lockAndSweepPage(ctx context.Context, d drive.Drive, prefix, after string, r *OrphanReport) (last string, bytes int64, err error) {
-	unlock, err := u.mu.lock(ctx)
+func (gc *collector) lockAndSweepPage(ctx context.Context, d drive.Drive, prefix, after string, r *OrphanReport) (last string, bytes int64, err error) {
+	unlock, err := gc.mu.lock(ctx)
 	if err != nil {
 		return "", 0, err
 	}
 	defer unlock()
 	before := r.Bytes
-	last, err = u.sweepOrphanPage(ctx, d, prefix, after, GCOptions{}, r)
+	last, err = gc.sweepOrphanPage(ctx, d, prefix, after, GCOptions{}, r)
 	return last, r.Bytes - before, err
 }
 
@@ -207,9 +207,9 @@ const UnadoptedSetting = "drive.unadopted."
 
 // awaitsAdoption reports whether a drive with an UnadoptedSetting is attached again. No drive is swept then, because a
 // segment's shards are deleted on all drives at once.
-func (u *collector) awaitsAdoption(ctx context.Context) (back bool, err error) {
-	err = u.o.Meta.Settings(ctx, UnadoptedSetting, func(name string, _ []byte) bool {
-		back = slices.ContainsFunc(u.o.Drives.All(), func(d drive.Drive) bool { return name == UnadoptedSetting+d.Info().ID.String() })
+func (gc *collector) awaitsAdoption(ctx context.Context) (back bool, err error) {
+	err = gc.o.Meta.Settings(ctx, UnadoptedSetting, func(name string, _ []byte) bool {
+		back = slices.ContainsFunc(gc.o.Drives.All(), func(d drive.Drive) bool { return name == UnadoptedSetting+d.Info().ID.String() })
 		return !back
 	})
 	return back, err
@@ -219,11 +219,11 @@ func (u *collector) awaitsAdoption(ctx context.Context) (back bool, err error) {
 const orphanPageSize = 1024
 
 // sweepOrphanPage examines the next blobs of a drive. It returns the name to continue after, or "" at the end.
-func (u *collector) sweepOrphanPage(ctx context.Context, d drive.Drive, prefix, after string, o GCOptions, r *OrphanReport) (last string, err error) {
-	if !u.o.Drives.State(d.Info().ID).Readable() {
+func (gc *collector) sweepOrphanPage(ctx context.Context, d drive.Drive, prefix, after string, o GCOptions, r *OrphanReport) (last string, err error) {
+	if !gc.o.Drives.State(d.Info().ID).Readable() {
 		return "", nil
 	}
-	if wait, err := u.awaitsAdoption(ctx); err != nil || wait {
+	if wait, err := gc.awaitsAdoption(ctx); err != nil || wait {
 		return "", err
 	}
 	var found []drive.Blob
@@ -240,7 +240,7 @@ func (u *collector) sweepOrphanPage(ctx context.Context, d drive.Drive, prefix, 
 			return "", err
 		}
 		r.Blobs++
-		err = u.sweepBlob(ctx, &storedPart{d: d, blob: b}, o, r)
+		err = gc.sweepBlob(ctx, &storedPart{d: d, blob: b}, o, r)
 	}
 	return last, err
 }
@@ -285,42 +285,42 @@ func (p *storedPart) isRecordedIn(s *fsapi.Segment) bool {
 }
 
 // sweepBlob compares one blob with its segment record, and keeps, adopts or deletes it.
-func (u *collector) sweepBlob(ctx context.Context, p *storedPart, o GCOptions, r *OrphanReport) error {
+func (gc *collector) sweepBlob(ctx context.Context, p *storedPart, o GCOptions, r *OrphanReport) error {
 	if err := p.parseName(); err != nil {
 		if r.dryRun {
 			return nil
 		}
-		u.reportSkipped(&r.Skipped, SkippedItem{Name: p.blob.Name, Drive: p.drive(), Err: err})
+		gc.reportSkipped(&r.Skipped, SkippedItem{Name: p.blob.Name, Drive: p.drive(), Err: err})
 		return nil
 	}
-	seg, err := u.o.Meta.Segment(ctx, p.id)
+	seg, err := gc.o.Meta.Segment(ctx, p.id)
 	switch {
 	case err == nil && p.isRecordedIn(&seg), err == nil && !seg.Condemned.IsZero():
 		return ctxErr(ctx)
 	case err == nil && r.dryRun:
 		return ctxErr(ctx)
 	case err == nil:
-		return u.sweepStray(ctx, p, o, r)
+		return gc.sweepStray(ctx, p, o, r)
 	case !errors.Is(err, fsapi.NotExist):
 		return err
 	case p.isShard:
-		return u.sweepOrphanShards(ctx, p, o, r)
-	case !u.oldEnough(p.id, p.blob, o.SkipDelay):
+		return gc.sweepOrphanShards(ctx, p, o, r)
+	case !gc.oldEnough(p.id, p.blob, o.SkipDelay):
 		r.Waiting++
 		return ctxErr(ctx)
 	}
-	return u.deleteOrphan(ctx, p, o, r)
+	return gc.deleteOrphan(ctx, p, o, r)
 }
 
 // oldEnough reports whether an unrecorded segment can no longer be about to be committed. Segments of this process are
 // aged by the monotonic clock. skipDelay applies only to those of earlier processes.
-func (u *collector) oldEnough(id fsapi.SegmentID, b drive.Blob, skipDelay bool) bool {
-	t := u.o.Clock.Now()
-	if made, ok := u.o.Store.IssuedAt(id); ok {
+func (gc *collector) oldEnough(id fsapi.SegmentID, b drive.Blob, skipDelay bool) bool {
+	t := gc.o.Clock.Now()
+	if made, ok := gc.o.Store.IssuedAt(id); ok {
 		return t.Sub(made) >= orphanDelay
 	}
 	at := blob.SegmentTime(id)
-	if skipDelay && at.Before(u.started) {
+	if skipDelay && at.Before(gc.started) {
 		return true
 	}
 	return t.Sub(at) >= orphanDelay && t.Sub(b.Created) >= orphanDelay
@@ -332,23 +332,23 @@ func ctxErr(ctx context.Context) error {
 }
 
 // deleteOrphan deletes a replica whose directory proves that nothing needs it.
-func (u *collector) deleteOrphan(ctx context.Context, p *storedPart, o GCOptions, r *OrphanReport) error {
-	sr, err := u.o.Store.OpenSegment(ctx, p.d, p.id)
+func (gc *collector) deleteOrphan(ctx context.Context, p *storedPart, o GCOptions, r *OrphanReport) error {
+	sr, err := gc.o.Store.OpenSegment(ctx, p.d, p.id)
 	if err != nil {
-		return u.noteUnreadable(ctx, []*storedPart{p}, err, o, r)
+		return gc.noteUnreadable(ctx, []*storedPart{p}, err, o, r)
 	}
 	if r.dryRun {
 		return ctxErr(ctx)
 	}
-	err = u.proveOrphanDead(ctx, p.id, sr.Directory())
+	err = gc.proveOrphanDead(ctx, p.id, sr.Directory())
 	if err == nil {
-		err = u.deleteBlob(ctx, p, r)
+		err = gc.deleteBlob(ctx, p, r)
 	}
-	return u.skipOnError(ctx, p, err, r)
+	return gc.skipOnError(ctx, p, err, r)
 }
 
 // skipOnError reports p as skipped if err is not nil. It returns only the error of ctx.
-func (u *collector) skipOnError(ctx context.Context, p *storedPart, err error, r *OrphanReport) error {
+func (gc *collector) skipOnError(ctx context.Context, p *storedPart, err error, r *OrphanReport) error {
 	if err == nil {
 		return nil
 	}
@@ -363,7 +363,7 @@ func (u *collector) skipOnError(ctx context.Context, p *storedPart, err error, r
 	if r.dryRun {
 		r.Skipped = append(r.Skipped, d)
 	} else {
-		u.reportSkipped(&r.Skipped, d)
+		gc.reportSkipped(&r.Skipped, d)
 	}
 	return nil
 }
@@ -379,20 +379,20 @@ func isUnresponsive(err error) bool {
 
 // deleteBlob deletes a blob that was proven dead. It ignores cancellation, because an abandoned delete could take
 // effect after the part is written again.
-func (u *collector) deleteBlob(ctx context.Context, p *storedPart, r *OrphanReport) error {
+func (gc *collector) deleteBlob(ctx context.Context, p *storedPart, r *OrphanReport) error {
 	if err := ignoreNotExist(p.d.Delete(context.WithoutCancel(ctx), p.blob.Name)); err != nil {
 		return err
 	}
 	r.Deleted++
 	r.Bytes += p.blob.Size
-	u.counters.orphans.Add(1)
+	gc.counters.orphans.Add(1)
 	return nil
 }
 
 // proveOrphanDead returns nil if no chunk record points into a segment and the absence of its own record is durable.
-func (u *collector) proveOrphanDead(ctx context.Context, id fsapi.SegmentID, dir []blob.DirEntry) error {
+func (gc *collector) proveOrphanDead(ctx context.Context, id fsapi.SegmentID, dir []blob.DirEntry) error {
 	for _, e := range dir {
-		c, err := u.o.Meta.Chunk(ctx, e.Volume, e.Chunk)
+		c, err := gc.o.Meta.Chunk(ctx, e.Volume, e.Chunk)
 		switch {
 		case errors.Is(err, fsapi.NotExist):
 		case err != nil:
@@ -401,17 +401,17 @@ func (u *collector) proveOrphanDead(ctx context.Context, id fsapi.SegmentID, dir
 			return fsapi.Errorf(fsapi.Corrupt, "chunk %v lies in segment %v, which has no record: run fsck", e.Chunk, id)
 		}
 	}
-	return u.confirmUnrecorded(ctx, id)
+	return gc.confirmUnrecorded(ctx, id)
 }
 
 // confirmUnrecorded returns nil if a segment has no record.
-func (u *collector) confirmUnrecorded(ctx context.Context, id fsapi.SegmentID) error {
-	_, err := u.o.Meta.Segment(ctx, id)
+func (gc *collector) confirmUnrecorded(ctx context.Context, id fsapi.SegmentID) error {
+	_, err := gc.o.Meta.Segment(ctx, id)
 	if err == nil {
 		return fsapi.Errorf(fsapi.Busy, "segment %v has been recorded meanwhile", id)
 	}
 	if !errors.Is(err, fsapi.NotExist) {
 		return err
 	}
-	return u.o.Meta.Sync(ctx) // the absence must be durable
+	return gc.o.Meta.Sync(ctx) // the absence must be durable
 }

@@ -28,8 +28,8 @@ type shardCopy struct {
 
 // sweepOrphanShards deletes all shards of an unrecorded segment together if they are proven dead. It acts only when p
 // is the group's first shard, and so once per sweep.
-func (u *collector) sweepOrphanShards(ctx context.Context, p *storedPart, o GCOptions, r *OrphanReport) error {
-	g, err := u.groupShards(ctx, p.id)
+func (gc *collector) sweepOrphanShards(ctx context.Context, p *storedPart, o GCOptions, r *OrphanReport) error {
+	g, err := gc.groupShards(ctx, p.id)
 	if err != nil {
 		return err
 	}
@@ -37,14 +37,14 @@ func (u *collector) sweepOrphanShards(ctx context.Context, p *storedPart, o GCOp
 		return ctxErr(ctx)
 	}
 	for _, q := range g.parts {
-		if !u.oldEnough(q.id, q.blob, o.SkipDelay) {
+		if !gc.oldEnough(q.id, q.blob, o.SkipDelay) {
 			r.Waiting += len(g.parts)
 			return ctxErr(ctx)
 		}
 	}
-	dead, err := u.proveShardsDead(ctx, g)
+	dead, err := gc.proveShardsDead(ctx, g)
 	if err != nil {
-		return u.noteUnreadable(ctx, g.parts, err, o, r)
+		return gc.noteUnreadable(ctx, g.parts, err, o, r)
 	}
 	if !dead {
 		r.Waiting += len(g.parts)
@@ -53,7 +53,7 @@ func (u *collector) sweepOrphanShards(ctx context.Context, p *storedPart, o GCOp
 		return ctxErr(ctx)
 	}
 	for _, q := range g.parts {
-		if err := u.skipOnError(ctx, q, u.deleteBlob(ctx, q, r), r); err != nil {
+		if err := gc.skipOnError(ctx, q, gc.deleteBlob(ctx, q, r), r); err != nil {
 			return err
 		}
 	}
@@ -61,14 +61,14 @@ func (u *collector) sweepOrphanShards(ctx context.Context, p *storedPart, o GCOp
 }
 
 // groupShards finds all shards of a segment on the drives that can be read.
-func (u *collector) groupShards(ctx context.Context, id fsapi.SegmentID) (*shardGroup, error) {
+func (gc *collector) groupShards(ctx context.Context, id fsapi.SegmentID) (*shardGroup, error) {
 	g := &shardGroup{id: id}
 	var err error
-	if g.allDrivesListed, err = u.allReadable(ctx); err != nil {
+	if g.allDrivesListed, err = gc.allReadable(ctx); err != nil {
 		return nil, err
 	}
-	for _, d := range u.o.Drives.All() {
-		if !u.o.Drives.State(d.Info().ID).Readable() {
+	for _, d := range gc.o.Drives.All() {
+		if !gc.o.Drives.State(d.Info().ID).Readable() {
 			continue
 		}
 		err := d.List(ctx, blob.ShardNamePrefix(id), "", func(b drive.Blob) error {
@@ -86,7 +86,7 @@ func (u *collector) groupShards(ctx context.Context, id fsapi.SegmentID) (*shard
 		}
 	}
 	for _, p := range g.parts {
-		h, err := u.o.Store.IdentifyShard(ctx, p.d, p.blob)
+		h, err := gc.o.Store.IdentifyShard(ctx, p.d, p.blob)
 		switch {
 		case err == nil:
 			g.add(p, h)
@@ -118,18 +118,18 @@ func (g *shardGroup) add(p *storedPart, h erasure.Header) {
 }
 
 // allReadable reports whether every recorded or attached drive is readable.
-func (u *collector) allReadable(ctx context.Context) (bool, error) {
-	recs, err := u.o.Meta.Drives(ctx)
+func (gc *collector) allReadable(ctx context.Context) (bool, error) {
+	recs, err := gc.o.Meta.Drives(ctx)
 	if err != nil {
 		return false, err
 	}
 	for _, rec := range recs {
-		if !u.o.Drives.State(rec.ID).Readable() {
+		if !gc.o.Drives.State(rec.ID).Readable() {
 			return false, nil
 		}
 	}
-	for _, d := range u.o.Drives.All() {
-		if !u.o.Drives.State(d.Info().ID).Readable() {
+	for _, d := range gc.o.Drives.All() {
+		if !gc.o.Drives.State(d.Info().ID).Readable() {
 			return false, nil
 		}
 	}
@@ -142,14 +142,14 @@ func (g *shardGroup) tooFewToDecode() bool {
 }
 
 // openShards opens the segment from the first layout with enough shards. It returns nil, nil if there is none.
-func (u *collector) openShards(ctx context.Context, g *shardGroup) (r *blob.SegmentReader, err error) {
+func (gc *collector) openShards(ctx context.Context, g *shardGroup) (r *blob.SegmentReader, err error) {
 	var errs []error
 	for i := range g.layouts {
 		c := &g.layouts[i]
 		if !c.Readable() {
 			continue
 		}
-		r, err := u.o.Store.OpenShards(ctx, g.id, c.size, &c.Placement)
+		r, err := gc.o.Store.OpenShards(ctx, g.id, c.size, &c.Placement)
 		if err == nil {
 			return r, nil
 		}
@@ -160,17 +160,17 @@ func (u *collector) openShards(ctx context.Context, g *shardGroup) (r *blob.Segm
 
 // proveShardsDead reports whether the shards of an unrecorded segment are dead: either its directory proves it, or they are
 // too few to decode and no drive can hold more. False without an error means that a later sweep must decide.
-func (u *collector) proveShardsDead(ctx context.Context, g *shardGroup) (dead bool, err error) {
+func (gc *collector) proveShardsDead(ctx context.Context, g *shardGroup) (dead bool, err error) {
 	for i := range g.layouts {
 		c := &g.layouts[i]
 		if !c.Readable() {
 			continue
 		}
-		sr, err := u.o.Store.OpenShards(ctx, g.id, c.size, &c.Placement)
+		sr, err := gc.o.Store.OpenShards(ctx, g.id, c.size, &c.Placement)
 		if err != nil {
 			return false, err
 		}
-		if err := u.proveOrphanDead(ctx, g.id, sr.Directory()); err != nil {
+		if err := gc.proveOrphanDead(ctx, g.id, sr.Directory()); err != nil {
 			return false, err
 		}
 		dead = true
@@ -183,5 +183,5 @@ func (u *collector) proveShardsDead(ctx context.Context, g *shardGroup) (dead bo
 	case !g.tooFewToDecode():
 		return false, fsapi.Errorf(fsapi.Corrupt, "%d of %d shards of segment %v, which has no record, have no readable header", g.unidentified, len(g.parts), g.id)
 	}
-	return true, u.confirmUnrecorded(ctx, g.id)
+	return true, gc.confirmUnrecorded(ctx, g.id)
 }

@@ -26,64 +26,64 @@ type PackReport struct {
 
 // Pack moves the frames of small writes from the journal, which is part of the metadata, into segments, with stronger
 // compression. Frames written concurrently may remain. Frames that fail verification remain and are reported.
-func (u *journalPacker) Pack(ctx context.Context) (PackReport, error) {
+func (jp *journalPacker) Pack(ctx context.Context) (PackReport, error) {
 	var r PackReport
-	unlock, err := u.mu.lock(ctx)
+	unlock, err := jp.mu.lock(ctx)
 	if err != nil {
 		return r, err
 	}
 	defer unlock()
-	vols, err := u.o.Meta.Volumes(ctx)
+	vols, err := jp.o.Meta.Volumes(ctx)
 	if err != nil {
 		return r, err
 	}
 	for _, v := range vols {
-		if err := u.packVolume(ctx, v.ID, &r); err != nil {
+		if err := jp.packVolume(ctx, v.ID, &r); err != nil {
 			return r, err
 		}
 	}
-	u.stalled.Store(r.Waiting > 0)
+	jp.stalled.Store(r.Waiting > 0)
 	return r, nil
 }
 
 // setJournalCopies changes the wanted copies of all frames in a volume's journal. It waits for a running Pack, whose
 // frames are then in segments.
-func (u *journalPacker) setJournalCopies(ctx context.Context, vol fsapi.VolumeID, want []fsapi.CopySpec) error {
-	unlock, err := u.mu.lock(ctx)
+func (jp *journalPacker) setJournalCopies(ctx context.Context, vol fsapi.VolumeID, want []fsapi.CopySpec) error {
+	unlock, err := jp.mu.lock(ctx)
 	if err != nil {
 		return err
 	}
 	defer unlock()
-	return u.o.Meta.SetJournalCopies(ctx, vol, want)
+	return jp.o.Meta.SetJournalCopies(ctx, vol, want)
 }
 
 // setFrameCopies replaces the wanted copies of one frame with the result of fn. inJournal is false if the frame was
 // already packed.
-func (u *journalPacker) setFrameCopies(ctx context.Context, vol fsapi.VolumeID, loc fsapi.Location, fn func(have []fsapi.CopySpec) []fsapi.CopySpec) (inJournal bool, err error) {
-	unlock, err := u.mu.lock(ctx)
+func (jp *journalPacker) setFrameCopies(ctx context.Context, vol fsapi.VolumeID, loc fsapi.Location, fn func(have []fsapi.CopySpec) []fsapi.CopySpec) (inJournal bool, err error) {
+	unlock, err := jp.mu.lock(ctx)
 	if err != nil {
 		return false, err
 	}
 	defer unlock()
-	return u.o.Meta.ChangeFrameCopies(ctx, vol, loc, fn)
+	return jp.o.Meta.ChangeFrameCopies(ctx, vol, loc, fn)
 }
 
-func (u *journalPacker) packVolume(ctx context.Context, vol fsapi.VolumeID, r *PackReport) error {
-	class, err := u.classOf(ctx, vol)
+func (jp *journalPacker) packVolume(ctx context.Context, vol fsapi.VolumeID, r *PackReport) error {
+	class, err := jp.classOf(ctx, vol)
 	if err != nil {
 		return err
 	}
-	ackRemote, err := u.o.Meta.AcksRemote(ctx, vol)
+	ackRemote, err := jp.o.Meta.AcksRemote(ctx, vol)
 	if err != nil {
 		return err
 	}
 	if ackRemote {
-		u.stalled.Store(true) // writing the remote copies may take long
+		jp.stalled.Store(true) // writing the remote copies may take long
 	}
 	blocked := map[string]error{}
 	for {
 		bad := r.Bad
-		p := packBatch{packer: u, vol: vol, class: class, r: r, ackRemote: ackRemote, blocked: blocked, rewriters: map[string]*rewriter{}}
+		p := packBatch{packer: jp, vol: vol, class: class, r: r, ackRemote: ackRemote, blocked: blocked, rewriters: map[string]*rewriter{}}
 		n, more, err := p.packOldest(ctx)
 		// If nothing moved, the rest is corrupt or changing, so retry later. If everything was listed, newer frames
 		// would not fill a segment, and finding them means scanning over fresh tombstones.
@@ -197,45 +197,45 @@ func (p *packBatch) notePostponed(copies string, n int, err error) error {
 const busyJournalFactor = 4
 
 // packIfLarge packs a journal above JournalMaxBytes once it stops growing fast or reaches busyJournalFactor.
-func (u *journalPacker) packIfLarge(ctx context.Context) error {
-	n, err := u.o.Meta.JournalBytes(ctx)
+func (jp *journalPacker) packIfLarge(ctx context.Context) error {
+	n, err := jp.o.Meta.JournalBytes(ctx)
 	if err != nil {
 		return err
 	}
-	busy := n-u.lastSize > u.o.JournalMaxBytes/64
-	u.lastSize = n
-	if n < u.o.JournalMaxBytes || busy && n < busyJournalFactor*u.o.JournalMaxBytes {
+	busy := n-jp.lastSize > jp.o.JournalMaxBytes/64
+	jp.lastSize = n
+	if n < jp.o.JournalMaxBytes || busy && n < busyJournalFactor*jp.o.JournalMaxBytes {
 		return nil
 	}
-	err = u.packWithBackoff(ctx)
-	u.lastSize = 0
+	err = jp.packWithBackoff(ctx)
+	jp.lastSize = 0
 	return err
 }
 
 // packWithBackoff calls Pack, at most once per postponedRetry while the journal is stalled.
-func (u *journalPacker) packWithBackoff(ctx context.Context) error {
-	if u.stalled.Load() && isRecent(u.o.Clock.Now(), u.lastPack, postponedRetry) {
+func (jp *journalPacker) packWithBackoff(ctx context.Context) error {
+	if jp.stalled.Load() && isRecent(jp.o.Clock.Now(), jp.lastPack, postponedRetry) {
 		return nil
 	}
-	_, err := u.Pack(ctx)
-	u.lastPack = u.o.Clock.Now()
+	_, err := jp.Pack(ctx)
+	jp.lastPack = jp.o.Clock.Now()
 	return err
 }
 
 // fullJournalFactor is the multiple of JournalMaxBytes at which a stalled journal blocks writers.
 const fullJournalFactor = 16
 
-// updateFull updates u.full from the journal's size.
-func (u *journalPacker) updateFull(ctx context.Context) error {
+// updateFull updates jp.full from the journal's size.
+func (jp *journalPacker) updateFull(ctx context.Context) error {
 	full := false
-	if u.stalled.Load() {
-		n, err := u.o.Meta.JournalBytes(ctx)
+	if jp.stalled.Load() {
+		n, err := jp.o.Meta.JournalBytes(ctx)
 		if err != nil {
 			return err
 		}
-		full = n >= fullJournalFactor*u.o.JournalMaxBytes
+		full = n >= fullJournalFactor*jp.o.JournalMaxBytes
 	}
-	u.full.Store(full)
+	jp.full.Store(full)
 	return nil
 }
 
@@ -258,7 +258,7 @@ func (u *Upkeep) sweepAndPack(ctx context.Context, limit int64) (PackReport, err
 	return u.Pack(ctx)
 }
 
-func (u *journalPacker) journalBelow(ctx context.Context, limit int64) bool {
-	n, err := u.o.Meta.JournalBytes(ctx)
+func (jp *journalPacker) journalBelow(ctx context.Context, limit int64) bool {
+	n, err := jp.o.Meta.JournalBytes(ctx)
 	return err == nil && n < limit
 }

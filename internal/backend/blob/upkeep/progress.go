@@ -8,16 +8,16 @@ import (
 
 // SetRate sets the combined byte rate of all jobs until the next restart. A negative rate means no limit. It returns
 // fsapi.Invalid for 0.
-func (u *sharedState) SetRate(bytesPerSecond int64) error {
+func (ss *sharedState) SetRate(bytesPerSecond int64) error {
 	if bytesPerSecond == 0 {
 		return fsapi.Errorf(fsapi.Invalid, "a rate of 0 would stop upkeep: pause its jobs instead")
 	}
-	u.limiter.SetRate(bytesPerSecond)
+	ss.limiter.SetRate(bytesPerSecond)
 	return nil
 }
 
 // Rate returns the current limit in bytes per second.
-func (u *sharedState) Rate() int64 { return u.limiter.Rate() }
+func (ss *sharedState) Rate() int64 { return ss.limiter.Rate() }
 
 // Progress counts the work done since New. The counters only grow.
 type Progress struct {
@@ -51,8 +51,8 @@ type counters struct {
 }
 
 // Progress reads the counters.
-func (u *sharedState) Progress() Progress {
-	c := &u.counters
+func (ss *sharedState) Progress() Progress {
+	c := &ss.counters
 	return Progress{
 		Defragged: c.defragged.Load(), DefragDead: c.defragDead.Load(), DefragExtents: c.defragExtents.Load(),
 		FramesPacked: c.framesPacked.Load(), Compacted: c.compacted.Load(),

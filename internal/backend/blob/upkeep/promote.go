@@ -9,16 +9,16 @@ import (
 
 // promoteCandidates promotes frequently read segments to a hotter tier. A segment that does not fit is skipped; later
 // reads make it a candidate again.
-func (u *tierManager) promoteCandidates(ctx context.Context, r *TierReport) error {
-	for _, id := range u.o.Tiering.Heat.TakeCandidates(promoteStep) {
-		n, err := u.PromoteIfSpace(ctx, id, "")
+func (tm *tierManager) promoteCandidates(ctx context.Context, r *TierReport) error {
+	for _, id := range tm.o.Tiering.Heat.TakeCandidates(promoteStep) {
+		n, err := tm.PromoteIfSpace(ctx, id, "")
 		if ctx.Err() != nil {
 			return fsapi.Wrap(fsapi.KindOf(ctx.Err()), ctx.Err(), "promote segments")
 		}
 		switch {
 		case err != nil && !errors.Is(err, fsapi.NoSpace):
 			r.Failed++
-			u.o.Log.Warn("a segment that is read often could not be promoted", "segment", id, "err", err)
+			tm.o.Log.Warn("a segment that is read often could not be promoted", "segment", id, "err", err)
 		case err == nil && n > 0:
 			r.Promoted++
 		}
@@ -28,8 +28,8 @@ func (u *tierManager) promoteCandidates(ctx context.Context, r *TierReport) erro
 
 // PromoteIfSpace writes a segment's missing evictable copy on tier, or the hottest one if tier is "". It returns the segment's size, or
 // 0 if nothing was missing. It returns fsapi.NoSpace if too few drives would stay below their low watermark.
-func (u *tierManager) PromoteIfSpace(ctx context.Context, id fsapi.SegmentID, tier string) (int64, error) {
-	seg, err := u.o.Meta.Segment(ctx, id)
+func (tm *tierManager) PromoteIfSpace(ctx context.Context, id fsapi.SegmentID, tier string) (int64, error) {
+	seg, err := tm.o.Meta.Segment(ctx, id)
 	if err != nil || !seg.Condemned.IsZero() {
 		return 0, ignoreNotExist(err)
 	}
@@ -37,18 +37,18 @@ func (u *tierManager) PromoteIfSpace(ctx context.Context, id fsapi.SegmentID, ti
 	if w == nil {
 		return 0, nil
 	}
-	high, low := u.splitByLowMark(ctx, w.Tier, seg.Size)
+	high, low := tm.splitByLowMark(ctx, w.Tier, seg.Size)
 	if low < w.Width() {
 		return 0, fsapi.Errorf(fsapi.NoSpace, "segment %v would need %d drives of tier %s below their low watermark: there are %d", id, w.Width(), w.Tier, low)
 	}
-	if err := u.promoteLimiter.Wait(ctx, seg.Size); err != nil {
+	if err := tm.promoteLimiter.Wait(ctx, seg.Size); err != nil {
 		return 0, err
 	}
-	if err := u.copies.fillCopy(ctx, &seg, *w, high...); err != nil {
+	if err := tm.copies.fillCopy(ctx, &seg, *w, high...); err != nil {
 		return 0, err
 	}
-	u.counters.promoted.Add(1)
-	u.counters.bytesPromoted.Add(uint64(seg.Size))
+	tm.counters.promoted.Add(1)
+	tm.counters.bytesPromoted.Add(uint64(seg.Size))
 	return seg.Size, nil
 }
 
@@ -77,14 +77,14 @@ func missingEvictable(seg *fsapi.Segment, tier string) *fsapi.CopySpec {
 
 // splitByLowMark counts the writable drives of a tier that would stay below their low watermark with size more bytes,
 // and lists the others in high.
-func (u *tierManager) splitByLowMark(ctx context.Context, tier string, size int64) (high []fsapi.DriveID, low int) {
-	for _, d := range u.o.Drives.All() {
+func (tm *tierManager) splitByLowMark(ctx context.Context, tier string, size int64) (high []fsapi.DriveID, low int) {
+	for _, d := range tm.o.Drives.All() {
 		i := d.Info()
-		if i.Tier != tier || !u.o.Drives.State(i.ID).Writable() {
+		if i.Tier != tier || !tm.o.Drives.State(i.ID).Writable() {
 			continue
 		}
-		c, err := u.o.Drives.Capacity(ctx, i.ID)
-		if err == nil && bytesAbove(c, u.o.Tiering.watermarksFor(tier).Low)+size <= 0 {
+		c, err := tm.o.Drives.Capacity(ctx, i.ID)
+		if err == nil && bytesAbove(c, tm.o.Tiering.watermarksFor(tier).Low)+size <= 0 {
 			low++
 		} else {
 			high = append(high, i.ID)

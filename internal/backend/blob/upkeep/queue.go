@@ -54,17 +54,17 @@ func newQueue() *pendingQueue {
 }
 
 // WakeQueue triggers a scan of the queue, after entries were added or a drive returned.
-func (u *pendingCopier) WakeQueue() { chans.Wake(u.queue.kick) }
+func (c *pendingCopier) WakeQueue() { chans.Wake(c.queue.kick) }
 
 // RetryNow retries all pending copies and failed drive jobs once, ignoring their backoff. Call it when a drive returns
 // or is added, or when space was freed.
-func (u *pendingCopier) RetryNow() {
-	u.queue.mu.Lock()
-	u.queue.tried = make(map[fsapi.SegmentID]bool)
-	u.queue.mu.Unlock()
-	u.rechecks.retryNow.Store(true)
-	u.WakeQueue()
-	u.drives.retryFailedJobs()
+func (c *pendingCopier) RetryNow() {
+	c.queue.mu.Lock()
+	c.queue.tried = make(map[fsapi.SegmentID]bool)
+	c.queue.mu.Unlock()
+	c.rechecks.retryNow.Store(true)
+	c.WakeQueue()
+	c.drives.retryFailedJobs()
 }
 
 func (q *pendingQueue) isDue(p meta.Pending, now time.Time) bool {
@@ -77,19 +77,19 @@ func (q *pendingQueue) isDue(p meta.Pending, now time.Time) bool {
 }
 
 // Backlog returns the result of the last scan.
-func (u *pendingCopier) Backlog() Backlog {
-	u.queue.mu.Lock()
-	defer u.queue.mu.Unlock()
-	return u.queue.backlog
+func (c *pendingCopier) Backlog() Backlog {
+	c.queue.mu.Lock()
+	defer c.queue.mu.Unlock()
+	return c.queue.backlog
 }
 
 // AdmitWrite applies back-pressure to writers. It blocks while the backlog has maxPending segments, or while the
 // journal is far too large and cannot be packed.
-func (u *pendingCopier) AdmitWrite(ctx context.Context) error {
+func (c *pendingCopier) AdmitWrite(ctx context.Context) error {
 	for {
-		q := u.queue
+		q := c.queue
 		q.mu.Lock()
-		full := u.packer.full.Load() || q.backlog.Segments >= maxPending
+		full := c.packer.full.Load() || q.backlog.Segments >= maxPending
 		changed := q.changed.Next()
 		q.mu.Unlock()
 		if !full {
@@ -104,20 +104,20 @@ func (u *pendingCopier) AdmitWrite(ctx context.Context) error {
 }
 
 // awaitPending waits until the segments that are pending now have their copies.
-func (u *pendingCopier) awaitPending(ctx context.Context) error {
+func (c *pendingCopier) awaitPending(ctx context.Context) error {
 	waiting := make(map[fsapi.SegmentID]bool)
-	if err := u.o.Meta.Pending(ctx, fsapi.SegmentID{}, func(p meta.Pending) bool {
+	if err := c.o.Meta.Pending(ctx, fsapi.SegmentID{}, func(p meta.Pending) bool {
 		waiting[p.Segment] = true
 		return true
 	}); err != nil {
 		return err
 	}
 	for len(waiting) > 0 {
-		u.copies.spindown.openAllWindows()
-		u.WakeQueue()
-		changed := u.queue.changed.Next()
+		c.copies.spindown.openAllWindows()
+		c.WakeQueue()
+		changed := c.queue.changed.Next()
 		for id := range waiting {
-			seg, err := u.o.Meta.Segment(ctx, id)
+			seg, err := c.o.Meta.Segment(ctx, id)
 			switch {
 			case ignoreNotExist(err) != nil:
 				return err
@@ -138,56 +138,56 @@ func (u *pendingCopier) awaitPending(ctx context.Context) error {
 }
 
 // runQueue writes pending copies until ctx ends.
-func (u *pendingCopier) runQueue(ctx context.Context) {
+func (c *pendingCopier) runQueue(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	for ctx.Err() == nil {
-		begun := u.o.Clock.Now()
-		if err := u.scanQueue(ctx, u.queueWidth(), &wg); err != nil && ctx.Err() == nil {
-			u.o.Log.Error("the pending copies cannot be read; trying again", "err", err)
+		begun := c.o.Clock.Now()
+		if err := c.scanQueue(ctx, c.queueWidth(), &wg); err != nil && ctx.Err() == nil {
+			c.o.Log.Error("the pending copies cannot be read; trying again", "err", err)
 		}
-		took := u.o.Clock.Now().Sub(begun)
+		took := c.o.Clock.Now().Sub(begun)
 		select {
 		case <-ctx.Done():
-		case <-u.queue.kick:
-		case <-u.o.Clock.After(max(queueTick, took*scanTimeDivisor)):
+		case <-c.queue.kick:
+		case <-c.o.Clock.After(max(queueTick, took*scanTimeDivisor)):
 		}
 	}
 }
 
 // scanQueue starts the due entries, keeping at most width in flight, and publishes the backlog.
-func (u *pendingCopier) scanQueue(ctx context.Context, width int, wg *sync.WaitGroup) error {
+func (c *pendingCopier) scanQueue(ctx context.Context, width int, wg *sync.WaitGroup) error {
 	var seen Backlog
 	var pending map[fsapi.SegmentID]bool // only collected if writes are deferred
-	if u.copies.spindown.hasDeferred() {
+	if c.copies.spindown.hasDeferred() {
 		pending = make(map[fsapi.SegmentID]bool)
 	}
-	if err := u.countRechecks(ctx, &seen); err != nil {
+	if err := c.countRechecks(ctx, &seen); err != nil {
 		seen.PendingPaths, seen.PathErr = max(seen.PendingPaths, 1), err.Error() // does not stop the copying of segments
 	}
 	if seen.PendingPaths > 0 {
-		chans.Wake(u.rechecks.kick)
+		chans.Wake(c.rechecks.kick)
 	}
-	now := u.o.Clock.Now()
-	err := u.o.Meta.Pending(ctx, fsapi.SegmentID{}, func(p meta.Pending) bool {
+	now := c.o.Clock.Now()
+	err := c.o.Meta.Pending(ctx, fsapi.SegmentID{}, func(p meta.Pending) bool {
 		seen.add(p)
 		if pending != nil {
 			pending[p.Segment] = true
 		}
-		if _, deferred := u.copies.spindown.deferralOf(p.Segment); !deferred && u.queue.isDue(p, now) {
-			u.startAttempt(ctx, p, width, wg)
+		if _, deferred := c.copies.spindown.deferralOf(p.Segment); !deferred && c.queue.isDue(p, now) {
+			c.startAttempt(ctx, p, width, wg)
 		}
 		return true
 	})
 	if err == nil {
-		err = u.packer.updateFull(ctx)
+		err = c.packer.updateFull(ctx)
 	}
 	if err == nil {
 		if pending != nil {
-			u.copies.spindown.openDueWindows(func(id fsapi.SegmentID) bool { return pending[id] }, now)
+			c.copies.spindown.openDueWindows(func(id fsapi.SegmentID) bool { return pending[id] }, now)
 		}
-		if u.queue.publish(seen) {
-			u.o.Log.Info("pending copies can be written again")
+		if c.queue.publish(seen) {
+			c.o.Log.Info("pending copies can be written again")
 		}
 	}
 	return err
@@ -217,8 +217,8 @@ func (q *pendingQueue) publish(b Backlog) (recovered bool) {
 }
 
 // startAttempt starts work on an entry, unless it or width others are in flight.
-func (u *pendingCopier) startAttempt(ctx context.Context, p meta.Pending, width int, wg *sync.WaitGroup) {
-	q := u.queue
+func (c *pendingCopier) startAttempt(ctx context.Context, p meta.Pending, width int, wg *sync.WaitGroup) {
+	q := c.queue
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.inFlight[p.Segment] || len(q.inFlight) >= width {
@@ -229,45 +229,45 @@ func (u *pendingCopier) startAttempt(ctx context.Context, p meta.Pending, width 
 		q.tried[p.Segment] = true
 	}
 	wg.Go(func() {
-		err := u.AttemptPending(ctx, p)
+		err := c.AttemptPending(ctx, p)
 		q.mu.Lock()
 		delete(q.inFlight, p.Segment)
 		q.mu.Unlock()
 		if err == nil {
-			u.WakeQueue() // a worker is free
+			c.WakeQueue() // a worker is free
 		}
 	})
 }
 
 // AttemptPending writes the copies of one pending entry, due or not, except those deferred for spun-down drives. On failure it
 // records the error and the time of the next attempt.
-func (u *pendingCopier) AttemptPending(ctx context.Context, p meta.Pending) error {
-	err := u.copies.completeCopiesExcept(drive.Background(ctx), p.Segment, func(spec fsapi.CopySpec, size int64) bool {
-		return u.copies.tierSpinsDown(spec.Tier) && u.copies.spindown.deferWrite(spec.Tier, p.Segment, size, u.o.Clock.Now())
+func (c *pendingCopier) AttemptPending(ctx context.Context, p meta.Pending) error {
+	err := c.copies.completeCopiesExcept(drive.Background(ctx), p.Segment, func(spec fsapi.CopySpec, size int64) bool {
+		return c.copies.tierSpinsDown(spec.Tier) && c.copies.spindown.deferWrite(spec.Tier, p.Segment, size, c.o.Clock.Now())
 	})
-	u.copies.spindown.markAttempted(p.Segment, u.o.Clock.Now())
+	c.copies.spindown.markAttempted(p.Segment, c.o.Clock.Now())
 	if err == nil {
-		u.copies.spindown.markIdle(p.Segment)
+		c.copies.spindown.markIdle(p.Segment)
 	}
 	if err == nil || ctx.Err() != nil {
 		return err
 	}
-	next := u.o.Clock.Now().Add(u.backoff(p.Attempts))
-	if nerr := u.o.Meta.RecordPendingFailure(ctx, p.Segment, next, err); nerr != nil && ctx.Err() == nil {
-		u.o.Log.Error("cannot record a failed copy", "segment", p.Segment, "err", nerr)
+	next := c.o.Clock.Now().Add(c.backoff(p.Attempts))
+	if nerr := c.o.Meta.RecordPendingFailure(ctx, p.Segment, next, err); nerr != nil && ctx.Err() == nil {
+		c.o.Log.Error("cannot record a failed copy", "segment", p.Segment, "err", nerr)
 	}
-	u.queue.mu.Lock()
-	logged := u.queue.failureLogged
-	u.queue.failureLogged = true
-	u.queue.mu.Unlock()
+	c.queue.mu.Lock()
+	logged := c.queue.failureLogged
+	c.queue.failureLogged = true
+	c.queue.mu.Unlock()
 	if !logged { // later failures usually have the same cause, and show in the backlog
-		u.o.Log.Warn("cannot write pending copies; retrying: 'strake pending' lists them", "segment", p.Segment, "err", err)
+		c.o.Log.Warn("cannot write pending copies; retrying: 'strake pending' lists them", "segment", p.Segment, "err", err)
 	}
 	return err
 }
 
 // backoff returns an exponential delay with jitter.
-func (u *pendingCopier) backoff(attempts int) time.Duration {
+func (c *pendingCopier) backoff(attempts int) time.Duration {
 	d := min(queueBackoff<<min(attempts, 20), queueMaxBackoff)
-	return d/2 + time.Duration(u.o.Rand(int64(d/2)))
+	return d/2 + time.Duration(c.o.Rand(int64(d/2)))
 }

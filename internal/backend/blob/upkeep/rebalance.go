@@ -39,23 +39,23 @@ type rebalancePlan struct {
 
 // runRebalance moves parts from the fullest drives of a tier to the emptiest, in one pass over the segments. No move
 // worsens the spread over failure domains. After a restart it plans again and continues from the cursor.
-func (u *migrator) runRebalance(ctx context.Context, t *job.Task) error {
-	p, err := u.planRebalance(ctx, t.Args())
+func (mg *migrator) runRebalance(ctx context.Context, t *job.Task) error {
+	p, err := mg.planRebalance(ctx, t.Args())
 	if err != nil {
 		return err
 	}
-	defer u.copier.RetryNow() // pending copies may fit now
+	defer mg.copier.RetryNow() // pending copies may fit now
 	if len(t.Cursor()) == 0 {
 		t.SetTotal(0, p.remainingBytes())
 	}
 	_, after := parseSegmentCursor(t.Cursor(), 0)
-	m := pageMover{migrator: u, rateLimited: true}
-	balance := u.balanceSegment
+	m := pageMover{migrator: mg, rateLimited: true}
+	balance := mg.balanceSegment
 	if isAutomatic(t.Args()) {
-		balance = u.atHalfDuty(balance)
+		balance = mg.atHalfDuty(balance)
 	}
 	for p.remainingBytes() > 0 {
-		page, err := u.nextPage(ctx, after)
+		page, err := mg.nextPage(ctx, after)
 		if err != nil || len(page) == 0 {
 			return m.jobError(err, "segments could not be moved")
 		}
@@ -77,12 +77,12 @@ func (u *migrator) runRebalance(ctx context.Context, t *job.Task) error {
 }
 
 // planRebalance computes each drive's excess within its tier. args are the job's arguments.
-func (u *sharedState) planRebalance(ctx context.Context, args []string) (*rebalancePlan, error) {
+func (ss *sharedState) planRebalance(ctx context.Context, args []string) (*rebalancePlan, error) {
 	p := &rebalancePlan{drives: make(map[fsapi.DriveID]*driveBalance)}
 	byTier := make(map[string][]driveUsage)
-	for _, d := range u.o.Drives.All() {
-		i := u.o.Drives.WithDiskGroup(d.Info())
-		if u.o.Drives.State(i.ID) != drive.Online || len(args) > 0 && i.Tier != args[0] || isAutomatic(args) && i.Kind == bucketKind {
+	for _, d := range ss.o.Drives.All() {
+		i := ss.o.Drives.WithDiskGroup(d.Info())
+		if ss.o.Drives.State(i.ID) != drive.Online || len(args) > 0 && i.Tier != args[0] || isAutomatic(args) && i.Kind == bucketKind {
 			continue
 		}
 		c, err := d.Capacity(ctx)
@@ -105,7 +105,7 @@ type driveUsage struct {
 }
 
 // usableSize returns the used plus the available bytes.
-func (m driveUsage) usableSize() int64 { return max(m.Total-m.Avail, m.Used) + m.Avail }
+func (u driveUsage) usableSize() int64 { return max(u.Total-u.Avail, u.Used) + u.Avail }
 
 // addTier adds the drives of one tier to the plan, unless all are within fillTolerance of the mean.
 func (p *rebalancePlan) addTier(list []driveUsage) {
@@ -139,7 +139,7 @@ func (p *rebalancePlan) remainingBytes() (n int64) {
 }
 
 // balanceSegment moves the parts of one segment as far as the plan allows, and returns the bytes moved.
-func (u *migrator) balanceSegment(ctx context.Context, p *rebalancePlan, seg *fsapi.Segment) (moved int64, err error) {
+func (mg *migrator) balanceSegment(ctx context.Context, p *rebalancePlan, seg *fsapi.Segment) (moved int64, err error) {
 	if !seg.Condemned.IsZero() || len(seg.PendingCopies()) > 0 {
 		return 0, nil // left to GC or the pending queue
 	}
@@ -147,11 +147,11 @@ func (u *migrator) balanceSegment(ctx context.Context, p *rebalancePlan, seg *fs
 		c := &seg.Copies[i]
 		for n, from := range c.Drives {
 			size := blob.PartSize(seg.Size, c, n)
-			to := p.reserveTarget(u.otherDrives(c, n), from, size, u.mayFill)
+			to := p.reserveTarget(mg.otherDrives(c, n), from, size, mg.mayFill)
 			if to == 0 {
 				continue
 			}
-			if err := u.copies.MoveOff(ctx, seg.ID, from, to); err != nil {
+			if err := mg.copies.MoveOff(ctx, seg.ID, from, to); err != nil {
 				p.cancelReservation(from, to, size)
 				return moved, err
 			}
@@ -164,21 +164,21 @@ func (u *migrator) balanceSegment(ctx context.Context, p *rebalancePlan, seg *fs
 
 // mayFill reports whether a drive should still receive data. A plan may be days old, and a drive drained since must
 // stay empty. Moves to an offline drive are attempted and fail, so that the job is retried.
-func (u *migrator) mayFill(id fsapi.DriveID) bool {
-	st := u.o.Drives.State(id)
+func (mg *migrator) mayFill(id fsapi.DriveID) bool {
+	st := mg.o.Drives.State(id)
 	return !st.Leaving() && st != drive.ReadOnly
 }
 
 // otherDrives returns the drives of a copy except the n-th.
-func (u *migrator) otherDrives(c *fsapi.Placement, n int) []drive.Info {
+func (mg *migrator) otherDrives(c *fsapi.Placement, n int) []drive.Info {
 	var list []drive.Info
 	for i, id := range c.Drives {
 		if i == n || id == 0 {
 			continue
 		}
 		info := drive.Info{ID: id}
-		if d, err := u.o.Drives.Drive(id); err == nil {
-			info = u.o.Drives.WithDiskGroup(d.Info())
+		if d, err := mg.o.Drives.Drive(id); err == nil {
+			info = mg.o.Drives.WithDiskGroup(d.Info())
 		}
 		list = append(list, info)
 	}

@@ -55,29 +55,29 @@ type recheckFailure struct {
 }
 
 // countRechecks adds the records to a backlog.
-func (u *pendingCopier) countRechecks(ctx context.Context, b *Backlog) error {
-	starting := u.rechecks.starting.Load()
-	list, err := u.o.Meta.Rechecks(ctx, meta.Recheck{}, maxCountedRechecks)
+func (c *pendingCopier) countRechecks(ctx context.Context, b *Backlog) error {
+	starting := c.rechecks.starting.Load()
+	list, err := c.o.Meta.Rechecks(ctx, meta.Recheck{}, maxCountedRechecks)
 	if b.PendingPaths = len(list); starting {
 		b.PendingPaths = max(b.PendingPaths, 1)
 	}
 	if len(list) > 0 {
-		u.rechecks.mu.Lock()
-		b.PathErr = u.rechecks.err
-		u.rechecks.mu.Unlock()
+		c.rechecks.mu.Lock()
+		b.PathErr = c.rechecks.err
+		c.rechecks.mu.Unlock()
 	}
 	return err
 }
 
 // BacklogNow is like Backlog, but its result is empty only if nothing committed before the call is pending.
-func (u *pendingCopier) BacklogNow(ctx context.Context) (Backlog, error) {
-	b := u.Backlog()
+func (c *pendingCopier) BacklogNow(ctx context.Context) (Backlog, error) {
+	b := c.Backlog()
 	b.PendingPaths, b.PathErr = 0, ""
 	// In this order: a record is cleared after its segments have become pending.
-	if err := u.countRechecks(ctx, &b); err != nil || b.Segments > 0 {
+	if err := c.countRechecks(ctx, &b); err != nil || b.Segments > 0 {
 		return b, err
 	}
-	err := u.o.Meta.Pending(ctx, fsapi.SegmentID{}, func(p meta.Pending) bool {
+	err := c.o.Meta.Pending(ctx, fsapi.SegmentID{}, func(p meta.Pending) bool {
 		b.add(p)
 		return true
 	})

@@ -38,16 +38,16 @@ func isPostponed(err error) bool {
 const postponedRetry = time.Minute
 
 // postponeJob shows why a job is waiting and sleeps for postponedRetry.
-func (u *sharedState) postponeJob(ctx context.Context, t *job.Task, why error) error {
+func (ss *sharedState) postponeJob(ctx context.Context, t *job.Task, why error) error {
 	t.SetNote("waits: " + why.Error())
-	if err := clock.Sleep(ctx, u.o.Clock, postponedRetry); err != nil {
+	if err := clock.Sleep(ctx, ss.o.Clock, postponedRetry); err != nil {
 		return fsapi.Wrap(fsapi.KindOf(err), err, "upkeep")
 	}
 	return nil
 }
 
 // durableTiers returns the tiers on which s has enough parts of a non-evictable copy. Parts on retired drives do not count.
-func (u *copyManager) durableTiers(s *fsapi.Segment) (tiers []string) {
+func (m *copyManager) durableTiers(s *fsapi.Segment) (tiers []string) {
 	for i := range s.Copies {
 		c := &s.Copies[i]
 		w := slices.IndexFunc(s.Want, func(w fsapi.CopySpec) bool { return c.MatchesLayout(w) })
@@ -55,7 +55,7 @@ func (u *copyManager) durableTiers(s *fsapi.Segment) (tiers []string) {
 		if w >= 0 {
 			need = s.Want[w].WriteQuorum()
 		}
-		if w >= 0 && s.Want[w].Evictable || u.countUnretired(c) < need || slices.Contains(tiers, c.Tier) {
+		if w >= 0 && s.Want[w].Evictable || m.countUnretired(c) < need || slices.Contains(tiers, c.Tier) {
 			continue
 		}
 		tiers = append(tiers, c.Tier)
@@ -64,9 +64,9 @@ func (u *copyManager) durableTiers(s *fsapi.Segment) (tiers []string) {
 }
 
 // countUnretired counts the parts of c that are not on retired drives.
-func (u *copyManager) countUnretired(c *fsapi.Placement) (n int) {
+func (m *copyManager) countUnretired(c *fsapi.Placement) (n int) {
 	for _, d := range c.Drives {
-		if d != 0 && u.o.Drives.State(d) != drive.Retired {
+		if d != 0 && m.o.Drives.State(d) != drive.Retired {
 			n++
 		}
 	}
@@ -106,9 +106,9 @@ func hasInterimReplicas(seg *fsapi.Segment, w fsapi.CopySpec) bool {
 }
 
 // tierWritable reports whether a tier has a writable drive, regardless of free space.
-func (u *copyManager) tierWritable(tier string) bool {
-	for _, d := range u.o.Drives.All() {
-		if i := d.Info(); i.Tier == tier && u.o.Drives.State(i.ID).Writable() {
+func (m *copyManager) tierWritable(tier string) bool {
+	for _, d := range m.o.Drives.All() {
+		if i := d.Info(); i.Tier == tier && m.o.Drives.State(i.ID).Writable() {
 			return true
 		}
 	}
@@ -116,11 +116,11 @@ func (u *copyManager) tierWritable(tier string) bool {
 }
 
 // describeTier lists the states of a tier's drives, to explain why it is not writable.
-func (u *copyManager) describeTier(tier string) string {
+func (m *copyManager) describeTier(tier string) string {
 	var states []string
-	for _, d := range u.o.Drives.All() {
+	for _, d := range m.o.Drives.All() {
 		if i := d.Info(); i.Tier == tier {
-			states = append(states, fmt.Sprintf("drive %s is %v", i.Name, u.o.Drives.State(i.ID)))
+			states = append(states, fmt.Sprintf("drive %s is %v", i.Name, m.o.Drives.State(i.ID)))
 		}
 	}
 	if len(states) == 0 {
@@ -132,12 +132,12 @@ func (u *copyManager) describeTier(tier string) string {
 
 // checkMovable returns a postponedError if the drive states show that the data of s cannot be rewritten with the same
 // redundancy now. With wake, sleeping drives are no obstacle.
-func (u *copyManager) checkMovable(s *fsapi.Segment, wake bool) error {
-	for _, tier := range u.durableTiers(s) {
+func (m *copyManager) checkMovable(s *fsapi.Segment, wake bool) error {
+	for _, tier := range m.durableTiers(s) {
 		switch {
-		case !u.tierWritable(tier):
-			return postponedError{fsapi.Errorf(fsapi.Busy, "segment %v has a copy on a tier that takes no other now: %s", s.ID, u.describeTier(tier))}
-		case !wake && u.tierSpinsDown(tier) && !u.spindown.isAwake(tier, u.o.Clock.Now()):
+		case !m.tierWritable(tier):
+			return postponedError{fsapi.Errorf(fsapi.Busy, "segment %v has a copy on a tier that takes no other now: %s", s.ID, m.describeTier(tier))}
+		case !wake && m.tierSpinsDown(tier) && !m.spindown.isAwake(tier, m.o.Clock.Now()):
 			return postponedError{fsapi.Errorf(fsapi.Busy, "the drives of tier %s, on which segment %v has a copy, sleep", tier, s.ID)}
 		}
 	}
@@ -152,17 +152,17 @@ const (
 
 // matchRedundancy writes copies of new, unrecorded segments until each covers its required tiers. It returns a
 // postponedError unless ctx was cancelled.
-func (u *copyManager) matchRedundancy(ctx context.Context, segs []fsapi.Segment, required map[fsapi.SegmentID][]string) error {
+func (m *copyManager) matchRedundancy(ctx context.Context, segs []fsapi.Segment, required map[fsapi.SegmentID][]string) error {
 	limited, cancel := context.WithTimeout(ctx, copyDeadline)
 	defer cancel()
-	errs := forEachParallel(segs, u.o.Copiers, func(seg *fsapi.Segment) error {
+	errs := forEachParallel(segs, m.o.Copiers, func(seg *fsapi.Segment) error {
 		if coversTiers(seg, required[seg.ID]) {
 			return nil
 		}
-		return u.writeRequiredCopies(limited, seg, required[seg.ID])
+		return m.writeRequiredCopies(limited, seg, required[seg.ID])
 	})
 	for i := range segs { // too close to being deleted as an orphan?
-		if at, ok := u.o.Store.IssuedAt(segs[i].ID); ok && u.o.Clock.Now().Sub(at) >= recordDeadline {
+		if at, ok := m.o.Store.IssuedAt(segs[i].ID); ok && m.o.Clock.Now().Sub(at) >= recordDeadline {
 			errs = append(errs, fsapi.Errorf(fsapi.TimedOut, "segment %v was not written within %v", segs[i].ID, recordDeadline))
 		}
 	}
@@ -175,8 +175,8 @@ func (u *copyManager) matchRedundancy(ctx context.Context, segs []fsapi.Segment,
 }
 
 // writeRequiredCopies writes the copies of one unrecorded segment and adds them to seg.
-func (u *copyManager) writeRequiredCopies(ctx context.Context, seg *fsapi.Segment, required []string) error {
-	unlock, err := u.locks.lockForWrite(ctx, seg.ID)
+func (m *copyManager) writeRequiredCopies(ctx context.Context, seg *fsapi.Segment, required []string) error {
+	unlock, err := m.locks.lockForWrite(ctx, seg.ID)
 	if err != nil {
 		return err
 	}
@@ -187,9 +187,9 @@ func (u *copyManager) writeRequiredCopies(ctx context.Context, seg *fsapi.Segmen
 		if spec.Evictable {
 			continue
 		}
-		added, err := u.o.Store.FillCopy(ctx, seg, spec, u.unreadableDrives(seg))
+		added, err := m.o.Store.FillCopy(ctx, seg, spec, m.unreadableDrives(seg))
 		if added.Count() > 0 {
-			u.countParts(seg, &added)
+			m.countParts(seg, &added)
 			mergeParts(seg, spec, added)
 		}
 		if coversTiers(seg, required) {
@@ -197,37 +197,37 @@ func (u *copyManager) writeRequiredCopies(ctx context.Context, seg *fsapi.Segmen
 		}
 		if err != nil {
 			errs = append(errs, err)
-			full = full && errors.Is(err, fsapi.NoSpace) && u.tierWritable(spec.Tier)
+			full = full && errors.Is(err, fsapi.NoSpace) && m.tierWritable(spec.Tier)
 		}
 	}
 	err = errors.Join(errs...)
 	if full && err != nil {
-		u.o.Log.Warn("a tier is full: rewritten data has fewer copies until it has free space", "segment", seg.ID, "err", err)
+		m.o.Log.Warn("a tier is full: rewritten data has fewer copies until it has free space", "segment", seg.ID, "err", err)
 		return nil
 	}
 	return err
 }
 
-func (u *copyManager) countParts(seg *fsapi.Segment, added *fsapi.Placement) {
+func (m *copyManager) countParts(seg *fsapi.Segment, added *fsapi.Placement) {
 	for n, d := range added.Drives {
 		if d != 0 {
-			u.counters.bytesCopied.Add(uint64(blob.PartSize(seg.Size, added, n)))
-			u.counters.partsCopied.Add(1)
+			m.counters.bytesCopied.Add(uint64(blob.PartSize(seg.Size, added, n)))
+			m.counters.partsCopied.Add(1)
 		}
 	}
 }
 
 // discardSegments deletes new segments that will never be recorded, leaving failures to the orphan sweep.
-func (u *copyManager) discardSegments(ctx context.Context, segs []fsapi.Segment) {
+func (m *copyManager) discardSegments(ctx context.Context, segs []fsapi.Segment) {
 	ctx, cancel := withCancelGrace(ctx)
 	defer cancel()
 	for i := range segs {
-		unlock, err := u.locks.lockForWrite(ctx, segs[i].ID)
+		unlock, err := m.locks.lockForWrite(ctx, segs[i].ID)
 		if err != nil {
 			continue
 		}
 		for _, c := range segs[i].Copies {
-			u.discardParts(ctx, segs[i].ID, c)
+			m.discardParts(ctx, segs[i].ID, c)
 		}
 		unlock()
 	}

@@ -62,45 +62,45 @@ const cursorFormat = 1
 func cursorSetting(vol fsapi.VolumeID) string { return fmt.Sprintf("reencrypt.%d", vol) }
 
 // ReencryptProgress returns a volume's progress, or the zero ReencryptCursor if it was never re-encrypted.
-func (u *reencryptor) ReencryptProgress(ctx context.Context, vol fsapi.VolumeID) (ReencryptCursor, error) {
+func (re *reencryptor) ReencryptProgress(ctx context.Context, vol fsapi.VolumeID) (ReencryptCursor, error) {
 	var c ReencryptCursor
-	if _, err := u.o.Meta.SettingJSON(ctx, cursorSetting(vol), "the progress of re-encryption", &c); err != nil || c.Form != cursorFormat {
+	if _, err := re.o.Meta.SettingJSON(ctx, cursorSetting(vol), "the progress of re-encryption", &c); err != nil || c.Form != cursorFormat {
 		return ReencryptCursor{}, err
 	}
 	return c, nil
 }
 
-func (u *reencryptor) saveCursor(ctx context.Context, vol fsapi.VolumeID, c ReencryptCursor) error {
-	return u.o.Meta.PutSettingJSON(ctx, cursorSetting(vol), c)
+func (re *reencryptor) saveCursor(ctx context.Context, vol fsapi.VolumeID, c ReencryptCursor) error {
+	return re.o.Meta.PutSettingJSON(ctx, cursorSetting(vol), c)
 }
 
 // Reencrypt synchronously re-encrypts up to budget stored bytes across the volumes with old data keys, and drops the
 // keys that are no longer used. skipDelay skips the delay between attempts to drop them.
-func (u *reencryptor) Reencrypt(ctx context.Context, budget int64, skipDelay bool) error {
-	return u.forEachRotated(ctx, func(vol fsapi.VolumeID) error {
-		unlock, err := u.mu.lock(ctx)
+func (re *reencryptor) Reencrypt(ctx context.Context, budget int64, skipDelay bool) error {
+	return re.forEachRotated(ctx, func(vol fsapi.VolumeID) error {
+		unlock, err := re.mu.lock(ctx)
 		if err != nil {
 			return err
 		}
 		defer unlock()
-		spent, err := u.reencryptVolume(ctx, vol, budget, skipDelay)
+		spent, err := re.reencryptVolume(ctx, vol, budget, skipDelay)
 		budget -= spent
 		return err
 	})
 }
 
 // forEachRotated calls fn for each volume with old data keys.
-func (u *reencryptor) forEachRotated(ctx context.Context, fn func(vol fsapi.VolumeID) error) error {
-	if u.o.Keys == nil {
+func (re *reencryptor) forEachRotated(ctx context.Context, fn func(vol fsapi.VolumeID) error) error {
+	if re.o.Keys == nil {
 		return nil
 	}
-	vols, err := u.o.Meta.Volumes(ctx)
+	vols, err := re.o.Meta.Volumes(ctx)
 	if err != nil {
 		return err
 	}
 	var errs []error
 	for _, v := range vols {
-		if len(u.o.Keys.Versions(v.ID)) >= 2 && !v.Deleting {
+		if len(re.o.Keys.Versions(v.ID)) >= 2 && !v.Deleting {
 			errs = append(errs, fn(v.ID))
 		}
 	}
@@ -112,35 +112,35 @@ const reencryptRetry = time.Hour
 
 // startDueReencryption starts re-encryption jobs, and drops unused keys after they finish. A cancelled job is not
 // restarted for the same key while it is in the job history. A failed or incomplete one is restarted after a delay.
-func (u *scheduler) startDueReencryption(ctx context.Context) error {
-	return u.reencryptor.forEachRotated(ctx, func(vol fsapi.VolumeID) error {
-		c, err := u.reencryptor.ReencryptProgress(ctx, vol)
+func (sched *scheduler) startDueReencryption(ctx context.Context) error {
+	return sched.reencryptor.forEachRotated(ctx, func(vol fsapi.VolumeID) error {
+		c, err := sched.reencryptor.ReencryptProgress(ctx, vol)
 		if err != nil {
 			return err
 		}
-		if u.reencryptor.isComplete(vol, c) {
-			unlock, err := u.reencryptor.mu.lock(ctx)
+		if sched.reencryptor.isComplete(vol, c) {
+			unlock, err := sched.reencryptor.mu.lock(ctx)
 			if err != nil {
 				return err
 			}
 			defer unlock()
-			return u.reencryptor.tryPrune(ctx, vol, c, false)
+			return sched.reencryptor.tryPrune(ctx, vol, c, false)
 		}
-		args, err := u.reencryptor.checkReencryptArgs([]string{strconv.FormatUint(uint64(vol), 10)})
+		args, err := sched.reencryptor.checkReencryptArgs([]string{strconv.FormatUint(uint64(vol), 10)})
 		if err != nil {
 			return err
 		}
-		if suppressed, err := u.reencryptSuppressed(ctx, args); suppressed || err != nil {
+		if suppressed, err := sched.reencryptSuppressed(ctx, args); suppressed || err != nil {
 			return err
 		}
-		_, err = u.Runner.Start(ctx, JobReencrypt, args, false)
+		_, err = sched.Runner.Start(ctx, JobReencrypt, args, false)
 		return err
 	})
 }
 
 // reencryptSuppressed reports whether the last job with these arguments was cancelled or ended recently.
-func (u *scheduler) reencryptSuppressed(ctx context.Context, args []string) (bool, error) {
-	jobs, err := u.Runner.Jobs(ctx)
+func (sched *scheduler) reencryptSuppressed(ctx context.Context, args []string) (bool, error) {
+	jobs, err := sched.Runner.Jobs(ctx)
 	if err != nil {
 		return false, err
 	}
@@ -149,13 +149,13 @@ func (u *scheduler) reencryptSuppressed(ctx context.Context, args []string) (boo
 			continue
 		}
 		delay := map[job.State]time.Duration{job.Failed: failedJobRetry, job.Done: reencryptRetry}[j.State]
-		return j.State == job.Cancelled || isRecent(u.o.Clock.Now(), j.Ended, delay), nil
+		return j.State == job.Cancelled || isRecent(sched.o.Clock.Now(), j.Ended, delay), nil
 	}
 	return false, nil
 }
 
 // checkReencryptArgs validates a volume number and a key version, which defaults to the current one.
-func (u *reencryptor) checkReencryptArgs(args []string) ([]string, error) {
+func (re *reencryptor) checkReencryptArgs(args []string) ([]string, error) {
 	if len(args) != 1 && len(args) != 2 {
 		return nil, fsapi.Errorf(fsapi.Invalid, "give a volume")
 	}
@@ -167,24 +167,24 @@ func (u *reencryptor) checkReencryptArgs(args []string) ([]string, error) {
 		_, err := strconv.ParseUint(args[1], 10, 32)
 		return args, fsapi.Wrap(fsapi.Invalid, err, "version of a key")
 	}
-	if u.o.Keys == nil || len(u.o.Keys.Versions(fsapi.VolumeID(n))) < 2 {
+	if re.o.Keys == nil || len(re.o.Keys.Versions(fsapi.VolumeID(n))) < 2 {
 		return nil, fsapi.Errorf(fsapi.Invalid, "volume %d has no old data keys: there is nothing to re-encrypt ('strake key rotate' makes a new one)", n)
 	}
-	return []string{args[0], strconv.FormatUint(uint64(u.currentKey(fsapi.VolumeID(n))), 10)}, nil
+	return []string{args[0], strconv.FormatUint(uint64(re.currentKey(fsapi.VolumeID(n))), 10)}, nil
 }
 
 // runReencrypt re-encrypts a volume with its current key and drops the old keys. If they are still in use,
 // startDueReencryption drops them later.
-func (u *reencryptor) runReencrypt(ctx context.Context, t *job.Task) error {
+func (re *reencryptor) runReencrypt(ctx context.Context, t *job.Task) error {
 	n, err := strconv.ParseUint(t.Args()[0], 10, 32)
 	if err != nil {
 		return fsapi.Wrap(fsapi.Invalid, err, "volume")
 	}
 	vol := fsapi.VolumeID(n)
-	for u.o.Keys != nil && t.Args()[1] == strconv.FormatUint(uint64(u.currentKey(vol)), 10) {
-		c, more, err := u.reencryptStep(ctx, vol, t)
+	for re.o.Keys != nil && t.Args()[1] == strconv.FormatUint(uint64(re.currentKey(vol)), 10) {
+		c, more, err := re.reencryptStep(ctx, vol, t)
 		if isPostponed(err) {
-			if err := u.postponeJob(ctx, t, err); err != nil {
+			if err := re.postponeJob(ctx, t, err); err != nil {
 				return err
 			}
 			continue
@@ -204,27 +204,27 @@ func (u *reencryptor) runReencrypt(ctx context.Context, t *job.Task) error {
 }
 
 // reencryptStep re-encrypts one batch. At the end it tries to drop the old keys and returns more == false.
-func (u *reencryptor) reencryptStep(ctx context.Context, vol fsapi.VolumeID, t *job.Task) (c ReencryptCursor, more bool, err error) {
-	unlock, err := u.mu.lock(ctx)
+func (re *reencryptor) reencryptStep(ctx context.Context, vol fsapi.VolumeID, t *job.Task) (c ReencryptCursor, more bool, err error) {
+	unlock, err := re.mu.lock(ctx)
 	if err != nil {
 		return c, false, err
 	}
 	defer unlock()
-	if c, err = u.ReencryptProgress(ctx, vol); err != nil {
+	if c, err = re.ReencryptProgress(ctx, vol); err != nil {
 		return c, false, err
 	}
-	if u.isComplete(vol, c) {
-		if err := u.tryPrune(ctx, vol, c, false); err != nil {
+	if re.isComplete(vol, c) {
+		if err := re.tryPrune(ctx, vol, c, false); err != nil {
 			return c, false, err
 		}
-		c, err = u.ReencryptProgress(ctx, vol)
+		c, err = re.ReencryptProgress(ctx, vol)
 		return c, false, err
 	}
 	before := c
-	if c, err = u.ReencryptOnce(ctx, vol, u.o.BatchBytes, c); err != nil {
+	if c, err = re.ReencryptOnce(ctx, vol, re.o.BatchBytes, c); err != nil {
 		return c, false, err
 	}
-	if err := u.saveCursor(ctx, vol, c); err != nil {
+	if err := re.saveCursor(ctx, vol, c); err != nil {
 		return c, false, err
 	}
 	done := c.Done
@@ -236,33 +236,33 @@ func (u *reencryptor) reencryptStep(ctx context.Context, vol fsapi.VolumeID, t *
 }
 
 // isComplete reports whether c has finished a pass for the volume's current key.
-func (u *reencryptor) isComplete(vol fsapi.VolumeID, c ReencryptCursor) bool {
-	return c.To != 0 && c.Phase == PhaseWaiting && c.To == u.currentKey(vol)
+func (re *reencryptor) isComplete(vol fsapi.VolumeID, c ReencryptCursor) bool {
+	return c.To != 0 && c.Phase == PhaseWaiting && c.To == re.currentKey(vol)
 }
 
-func (u *reencryptor) reencryptVolume(ctx context.Context, vol fsapi.VolumeID, budget int64, skipDelay bool) (int64, error) {
-	c, err := u.ReencryptProgress(ctx, vol)
+func (re *reencryptor) reencryptVolume(ctx context.Context, vol fsapi.VolumeID, budget int64, skipDelay bool) (int64, error) {
+	c, err := re.ReencryptProgress(ctx, vol)
 	if err != nil {
 		return 0, err
 	}
 	before := c.Done
-	for !u.isComplete(vol, c) {
+	for !re.isComplete(vol, c) {
 		left := budget - (c.Done - before)
 		if left <= 0 {
 			return budget, nil
 		}
-		if c, err = u.ReencryptOnce(ctx, vol, min(left, u.o.BatchBytes), c); err != nil {
+		if c, err = re.ReencryptOnce(ctx, vol, min(left, re.o.BatchBytes), c); err != nil {
 			return c.Done - before, err
 		}
-		if err := u.saveCursor(ctx, vol, c); err != nil {
+		if err := re.saveCursor(ctx, vol, c); err != nil {
 			return c.Done - before, err
 		}
 	}
-	return max(c.Done-before, 0), u.tryPrune(ctx, vol, c, skipDelay)
+	return max(c.Done-before, 0), re.tryPrune(ctx, vol, c, skipDelay)
 }
 
-func (u *reencryptor) currentKey(vol fsapi.VolumeID) fsapi.KeyVersion {
-	all := u.o.Keys.Versions(vol)
+func (re *reencryptor) currentKey(vol fsapi.VolumeID) fsapi.KeyVersion {
+	all := re.o.Keys.Versions(vol)
 	if len(all) == 0 {
 		return 0
 	}
@@ -270,32 +270,32 @@ func (u *reencryptor) currentKey(vol fsapi.VolumeID) fsapi.KeyVersion {
 }
 
 // tryPrune drops the old keys if nothing uses them. If live data still does, it resets the cursor for another pass.
-func (u *reencryptor) tryPrune(ctx context.Context, vol fsapi.VolumeID, c ReencryptCursor, skipDelay bool) error {
-	at := u.o.Clock.Now()
-	if !skipDelay && isRecent(at, c.Looked, u.o.DeleteDelay) {
+func (re *reencryptor) tryPrune(ctx context.Context, vol fsapi.VolumeID, c ReencryptCursor, skipDelay bool) error {
+	at := re.o.Clock.Now()
+	if !skipDelay && isRecent(at, c.Looked, re.o.DeleteDelay) {
 		return nil
 	}
-	use, err := u.CountOldKeyUse(ctx, vol, skipDelay)
+	use, err := re.CountOldKeyUse(ctx, vol, skipDelay)
 	if err != nil {
 		return err
 	}
 	c.Looked, c.Needed = at, use.String()
 	if use.isZero() {
-		if err := u.o.Keys.Prune(ctx, vol, c.To); err != nil {
+		if err := re.o.Keys.Prune(ctx, vol, c.To); err != nil {
 			c.Needed = err.Error()
 		}
 	} else if use.Live > 0 || use.Journal > 0 || use.Inline > 0 {
 		c.Phase, c.Segment, c.Inline, c.Done, c.Total = PhaseJournal, fsapi.SegmentID{}, meta.InlinePosition{}, 0, 0
 	}
-	return u.saveCursor(ctx, vol, c)
+	return re.saveCursor(ctx, vol, c)
 }
 
 // ReencryptOnce re-encrypts about budget stored bytes from c and returns the new cursor, which the caller must save.
 // The work is durable when it returns. The last phase is PhaseWaiting. Unreadable data is skipped and counted in
 // ReencryptCursor.Doubts.
-func (u *reencryptor) ReencryptOnce(ctx context.Context, vol fsapi.VolumeID, budget int64, c ReencryptCursor) (ReencryptCursor, error) {
-	if to := u.currentKey(vol); c.To != to || c.Phase == "" {
-		total, err := u.liveBytes(ctx, vol)
+func (re *reencryptor) ReencryptOnce(ctx context.Context, vol fsapi.VolumeID, budget int64, c ReencryptCursor) (ReencryptCursor, error) {
+	if to := re.currentKey(vol); c.To != to || c.Phase == "" {
+		total, err := re.liveBytes(ctx, vol)
 		if err != nil {
 			return c, err
 		}
@@ -304,22 +304,22 @@ func (u *reencryptor) ReencryptOnce(ctx context.Context, vol fsapi.VolumeID, bud
 	var err error
 	switch c.Phase {
 	case PhaseJournal:
-		err = u.reencryptJournal(ctx, vol, &c)
+		err = re.reencryptJournal(ctx, vol, &c)
 	case PhaseSegments:
-		err = u.reencryptSegments(ctx, vol, budget, &c)
+		err = re.reencryptSegments(ctx, vol, budget, &c)
 	case PhaseInline:
-		err = u.reencryptInline(ctx, vol, budget, &c)
+		err = re.reencryptInline(ctx, vol, budget, &c)
 	}
 	if err != nil {
 		return c, err
 	}
-	return c, u.o.Meta.Sync(ctx)
+	return c, re.o.Meta.Sync(ctx)
 }
 
 // liveBytes sums the live frame bytes in a volume's segments.
-func (u *reencryptor) liveBytes(ctx context.Context, vol fsapi.VolumeID) (int64, error) {
+func (re *reencryptor) liveBytes(ctx context.Context, vol fsapi.VolumeID) (int64, error) {
 	var sum int64
-	err := u.o.Meta.Segments(ctx, fsapi.SegmentID{}, func(s meta.SegmentUse) bool {
+	err := re.o.Meta.Segments(ctx, fsapi.SegmentID{}, func(s meta.SegmentUse) bool {
 		if s.Volume == vol {
 			sum += max(s.LiveBytes, 0)
 		}
@@ -329,13 +329,13 @@ func (u *reencryptor) liveBytes(ctx context.Context, vol fsapi.VolumeID) (int64,
 }
 
 // reencryptJournal packs the journal if a frame of it has an old key.
-func (u *reencryptor) reencryptJournal(ctx context.Context, vol fsapi.VolumeID, c *ReencryptCursor) error {
-	old, err := u.countOldFrames(ctx, vol, c.To)
+func (re *reencryptor) reencryptJournal(ctx context.Context, vol fsapi.VolumeID, c *ReencryptCursor) error {
+	old, err := re.countOldFrames(ctx, vol, c.To)
 	if err != nil {
 		return err
 	}
 	if old > 0 {
-		r, err := u.packer.Pack(ctx)
+		r, err := re.packer.Pack(ctx)
 		if err != nil {
 			return err
 		}
@@ -350,8 +350,8 @@ func (u *reencryptor) reencryptJournal(ctx context.Context, vol fsapi.VolumeID, 
 }
 
 // countOldFrames counts journal frames of a volume with a key below v.
-func (u *reencryptor) countOldFrames(ctx context.Context, vol fsapi.VolumeID, v fsapi.KeyVersion) (old int64, err error) {
-	err = u.o.Meta.EachJournalFrame(ctx, vol, func(frame []byte) bool {
+func (re *reencryptor) countOldFrames(ctx context.Context, vol fsapi.VolumeID, v fsapi.KeyVersion) (old int64, err error) {
+	err = re.o.Meta.EachJournalFrame(ctx, vol, func(frame []byte) bool {
 		if version, err := blob.FrameKeyVersion(frame); err != nil || version < v {
 			old++
 		}
@@ -362,18 +362,18 @@ func (u *reencryptor) countOldFrames(ctx context.Context, vol fsapi.VolumeID, v 
 
 // reencryptSegments moves the live frames out of segments with an old key, as
 // compaction does.
-func (u *reencryptor) reencryptSegments(ctx context.Context, vol fsapi.VolumeID, budget int64, c *ReencryptCursor) error {
-	unlock, err := u.compactor.mu.lock(ctx)
+func (re *reencryptor) reencryptSegments(ctx context.Context, vol fsapi.VolumeID, budget int64, c *ReencryptCursor) error {
+	unlock, err := re.compactor.mu.lock(ctx)
 	if err != nil {
 		return err
 	}
 	defer unlock()
-	group, done, err := u.oldSegments(ctx, vol, budget, c)
+	group, done, err := re.oldSegments(ctx, vol, budget, c)
 	if err != nil {
 		return err
 	}
 	for i := range group {
-		if err := u.copies.checkMovable(&group[i].Segment, true); err != nil {
+		if err := re.copies.checkMovable(&group[i].Segment, true); err != nil {
 			return err
 		}
 	}
@@ -381,7 +381,7 @@ func (u *reencryptor) reencryptSegments(ctx context.Context, vol fsapi.VolumeID,
 	for len(group) > 0 {
 		n := sameLayoutRun(group)
 		var r CompactReport
-		err := u.compactor.compactGroup(ctx, group[:n], &r)
+		err := re.compactor.compactGroup(ctx, group[:n], &r)
 		if err == nil && r.Waiting > 0 {
 			err = r.WaitCause
 		}
@@ -399,9 +399,9 @@ func (u *reencryptor) reencryptSegments(ctx context.Context, vol fsapi.VolumeID,
 
 // oldSegments returns the next segments with live data under an old key, up to budget bytes, and advances the cursor.
 // done means that no more follow.
-func (u *reencryptor) oldSegments(ctx context.Context, vol fsapi.VolumeID, budget int64, c *ReencryptCursor) (group []meta.SegmentUse, done bool, err error) {
+func (re *reencryptor) oldSegments(ctx context.Context, vol fsapi.VolumeID, budget int64, c *ReencryptCursor) (group []meta.SegmentUse, done bool, err error) {
 	var page []meta.SegmentUse
-	err = u.o.Meta.Segments(ctx, c.Segment, func(s meta.SegmentUse) bool {
+	err = re.o.Meta.Segments(ctx, c.Segment, func(s meta.SegmentUse) bool {
 		page = append(page, s)
 		return len(page) < maxCandidates
 	})
@@ -417,7 +417,7 @@ func (u *reencryptor) oldSegments(ctx context.Context, vol fsapi.VolumeID, budge
 			continue
 		}
 		c.Done += s.LiveBytes
-		v, err := u.segmentKeyVersion(ctx, s.Segment)
+		v, err := re.segmentKeyVersion(ctx, s.Segment)
 		if err != nil {
 			if ctx.Err() != nil {
 				return nil, false, err
@@ -435,12 +435,12 @@ func (u *reencryptor) oldSegments(ctx context.Context, vol fsapi.VolumeID, budge
 }
 
 // segmentKeyVersion reads a segment's key version from the first copy that opens.
-func (u *reencryptor) segmentKeyVersion(ctx context.Context, s fsapi.Segment) (fsapi.KeyVersion, error) {
-	r, err := u.o.Store.Open(ctx, &s)
+func (re *reencryptor) segmentKeyVersion(ctx context.Context, s fsapi.Segment) (fsapi.KeyVersion, error) {
+	r, err := re.o.Store.Open(ctx, &s)
 	if err != nil {
 		return 0, err
 	}
-	return r.Header().Key, u.limiter.Wait(ctx, headBytes)
+	return r.Header().Key, re.limiter.Wait(ctx, headBytes)
 }
 
 // headBytes approximates the bytes read to open a segment.
@@ -450,16 +450,16 @@ const headBytes = 64 << 10
 const inlinePage = 4096
 
 // reencryptInline re-encrypts the frames of small files that are stored in the metadata.
-func (u *reencryptor) reencryptInline(ctx context.Context, vol fsapi.VolumeID, budget int64, c *ReencryptCursor) error {
+func (re *reencryptor) reencryptInline(ctx context.Context, vol fsapi.VolumeID, budget int64, c *ReencryptCursor) error {
 	for budget > 0 {
-		list, next, more, err := u.o.Meta.InlineFrames(ctx, vol, c.Inline, inlinePage)
+		list, next, more, err := re.o.Meta.InlineFrames(ctx, vol, c.Inline, inlinePage)
 		if err != nil {
 			return err
 		}
 		fresh := list[:0]
 		for _, in := range list {
 			var ok bool
-			in.Resealed, ok, err = u.o.Store.Reseal(vol, in.Chunk, in.Frame)
+			in.Resealed, ok, err = re.o.Store.Reseal(vol, in.Chunk, in.Frame)
 			switch {
 			case errors.Is(err, fsapi.Corrupt):
 				c.Doubts++
@@ -472,7 +472,7 @@ func (u *reencryptor) reencryptInline(ctx context.Context, vol fsapi.VolumeID, b
 			}
 		}
 		if len(fresh) > 0 {
-			if _, err := u.o.Meta.ReplaceInline(ctx, vol, fresh); err != nil {
+			if _, err := re.o.Meta.ReplaceInline(ctx, vol, fresh); err != nil {
 				return err
 			}
 		}
@@ -481,7 +481,7 @@ func (u *reencryptor) reencryptInline(ctx context.Context, vol fsapi.VolumeID, b
 			c.Phase = PhaseWaiting
 			return nil
 		}
-		if err := u.limiter.Wait(ctx, int64(inlinePage)); err != nil {
+		if err := re.limiter.Wait(ctx, int64(inlinePage)); err != nil {
 			return err
 		}
 	}
@@ -519,37 +519,37 @@ func (k OldKeyUse) String() string {
 
 // CountOldKeyUse scans all data of a volume for uses of old keys. It fails closed: unreadable data counts as a use.
 // skipDelay skips the delay after the last write with an old key; the caller must have committed all such writes.
-func (u *reencryptor) CountOldKeyUse(ctx context.Context, vol fsapi.VolumeID, skipDelay bool) (OldKeyUse, error) {
+func (re *reencryptor) CountOldKeyUse(ctx context.Context, vol fsapi.VolumeID, skipDelay bool) (OldKeyUse, error) {
 	var k OldKeyUse
-	v := u.currentKey(vol)
-	since, idle := u.o.Store.OldKeysIdle(vol, v)
+	v := re.currentKey(vol)
+	since, idle := re.o.Store.OldKeysIdle(vol, v)
 	k.WriteInFlight = !idle
-	k.RecentlyWritten = idle && !skipDelay && !since.IsZero() && u.o.Clock.Now().Sub(since) < u.o.DeleteDelay
-	if err := u.o.Meta.CheckAllTablesKnown(ctx); err != nil {
+	k.RecentlyWritten = idle && !skipDelay && !since.IsZero() && re.o.Clock.Now().Sub(since) < re.o.DeleteDelay
+	if err := re.o.Meta.CheckAllTablesKnown(ctx); err != nil {
 		if fsapi.KindOf(err) != fsapi.NotSupported {
 			return k, err
 		}
 		k.Unproven = err.Error()
 	}
 	var err error
-	if k.Journal, err = u.countOldFrames(ctx, vol, v); err != nil {
+	if k.Journal, err = re.countOldFrames(ctx, vol, v); err != nil {
 		return k, err
 	}
-	if err := u.countInlineUse(ctx, vol, v, &k); err != nil {
+	if err := re.countInlineUse(ctx, vol, v, &k); err != nil {
 		return k, err
 	}
-	if err := u.countSegmentUse(ctx, vol, v, &k); err != nil {
+	if err := re.countSegmentUse(ctx, vol, v, &k); err != nil {
 		return k, err
 	}
-	return k, u.countOrphanUse(ctx, vol, v, &k)
+	return k, re.countOrphanUse(ctx, vol, v, &k)
 }
 
-func (u *reencryptor) countInlineUse(ctx context.Context, vol fsapi.VolumeID, v fsapi.KeyVersion, k *OldKeyUse) error {
+func (re *reencryptor) countInlineUse(ctx context.Context, vol fsapi.VolumeID, v fsapi.KeyVersion, k *OldKeyUse) error {
 	var at meta.InlinePosition
 	for more := true; more; {
 		var list []meta.InlineFrame
 		var err error
-		if list, at, more, err = u.o.Meta.InlineFrames(ctx, vol, at, inlinePage); err != nil {
+		if list, at, more, err = re.o.Meta.InlineFrames(ctx, vol, at, inlinePage); err != nil {
 			return err
 		}
 		for _, in := range list {
@@ -561,11 +561,11 @@ func (u *reencryptor) countInlineUse(ctx context.Context, vol fsapi.VolumeID, v 
 	return nil
 }
 
-func (u *reencryptor) countSegmentUse(ctx context.Context, vol fsapi.VolumeID, v fsapi.KeyVersion, k *OldKeyUse) error {
+func (re *reencryptor) countSegmentUse(ctx context.Context, vol fsapi.VolumeID, v fsapi.KeyVersion, k *OldKeyUse) error {
 	var after fsapi.SegmentID
 	for {
 		var page []meta.SegmentUse
-		err := u.o.Meta.Segments(ctx, after, func(s meta.SegmentUse) bool {
+		err := re.o.Meta.Segments(ctx, after, func(s meta.SegmentUse) bool {
 			after = s.ID
 			if s.Volume == vol {
 				page = append(page, s)
@@ -576,7 +576,7 @@ func (u *reencryptor) countSegmentUse(ctx context.Context, vol fsapi.VolumeID, v
 			return err
 		}
 		for _, s := range page {
-			version, err := u.segmentKeyVersion(ctx, s.Segment)
+			version, err := re.segmentKeyVersion(ctx, s.Segment)
 			switch {
 			case ctx.Err() != nil:
 				return ctxErr(ctx)
@@ -594,11 +594,11 @@ func (u *reencryptor) countSegmentUse(ctx context.Context, vol fsapi.VolumeID, v
 
 // countOrphanUse counts unrecorded segments, replicated or sharded. Missing drives can be ignored, since no recorded data
 // depends on their orphans.
-func (u *reencryptor) countOrphanUse(ctx context.Context, vol fsapi.VolumeID, v fsapi.KeyVersion, k *OldKeyUse) error {
+func (re *reencryptor) countOrphanUse(ctx context.Context, vol fsapi.VolumeID, v fsapi.KeyVersion, k *OldKeyUse) error {
 	sets := map[fsapi.SegmentID]bool{} // shard sets already counted; each spans several drives
-	for _, d := range u.o.Drives.All() {
-		err := u.eachOrphan(ctx, d, blob.SegmentPrefix, func(id fsapi.SegmentID) error {
-			r, err := u.o.Store.OpenSegment(ctx, d, id)
+	for _, d := range re.o.Drives.All() {
+		err := re.eachOrphan(ctx, d, blob.SegmentPrefix, func(id fsapi.SegmentID) error {
+			r, err := re.o.Store.OpenSegment(ctx, d, id)
 			if errors.Is(err, fsapi.NotExist) {
 				return nil // deleted meanwhile
 			}
@@ -607,12 +607,12 @@ func (u *reencryptor) countOrphanUse(ctx context.Context, vol fsapi.VolumeID, v 
 		if err != nil {
 			return err
 		}
-		err = u.eachOrphan(ctx, d, blob.ShardPrefix, func(id fsapi.SegmentID) error {
+		err = re.eachOrphan(ctx, d, blob.ShardPrefix, func(id fsapi.SegmentID) error {
 			if sets[id] {
 				return nil
 			}
 			sets[id] = true
-			return u.countShardUse(ctx, vol, v, id, k)
+			return re.countShardUse(ctx, vol, v, id, k)
 		})
 		if err != nil {
 			return err
@@ -623,12 +623,12 @@ func (u *reencryptor) countOrphanUse(ctx context.Context, vol fsapi.VolumeID, v 
 
 // countShardUse counts one unrecorded sharded segment. It needs no key if its shards are too few to decode and no drive can
 // hold more.
-func (u *reencryptor) countShardUse(ctx context.Context, vol fsapi.VolumeID, v fsapi.KeyVersion, id fsapi.SegmentID, k *OldKeyUse) error {
-	g, err := u.collector.groupShards(ctx, id)
+func (re *reencryptor) countShardUse(ctx context.Context, vol fsapi.VolumeID, v fsapi.KeyVersion, id fsapi.SegmentID, k *OldKeyUse) error {
+	g, err := re.collector.groupShards(ctx, id)
 	if err != nil || len(g.parts) == 0 { // deleted meanwhile
 		return err
 	}
-	r, err := u.collector.openShards(ctx, g)
+	r, err := re.collector.openShards(ctx, g)
 	if r == nil && err == nil {
 		if g.allDrivesListed && g.tooFewToDecode() {
 			return nil
@@ -653,7 +653,7 @@ func (k *OldKeyUse) countOrphan(ctx context.Context, vol fsapi.VolumeID, v fsapi
 
 // eachOrphan calls fn for each replica or shard on d whose segment has no record. Blobs with other names are left to
 // the orphan sweep.
-func (u *reencryptor) eachOrphan(ctx context.Context, d drive.Drive, prefix string, fn func(id fsapi.SegmentID) error) error {
+func (re *reencryptor) eachOrphan(ctx context.Context, d drive.Drive, prefix string, fn func(id fsapi.SegmentID) error) error {
 	var ids []fsapi.SegmentID
 	err := d.List(ctx, prefix, "", func(b drive.Blob) error {
 		if p := (&storedPart{d: d, blob: b}); p.parseName() == nil {
@@ -665,7 +665,7 @@ func (u *reencryptor) eachOrphan(ctx context.Context, d drive.Drive, prefix stri
 		if err != nil {
 			return err
 		}
-		if _, err = u.o.Meta.Segment(ctx, id); errors.Is(err, fsapi.NotExist) {
+		if _, err = re.o.Meta.Segment(ctx, id); errors.Is(err, fsapi.NotExist) {
 			err = fn(id)
 		}
 	}

@@ -75,10 +75,10 @@ func relayoutArgs(vol fsapi.VolumeID, root fsapi.Ino) []string {
 
 // Relayout starts the job that applies an inode's changed policy, or restarts it if it is running. Earlier work is
 // undone only if the new policy requires it. A job for the whole volume replaces the jobs for its subtrees.
-func (u *scheduler) Relayout(ctx context.Context, vol fsapi.VolumeID, root fsapi.Ino) (job.Job, error) {
+func (sched *scheduler) Relayout(ctx context.Context, vol fsapi.VolumeID, root fsapi.Ino) (job.Job, error) {
 	all := strconv.FormatUint(uint64(fsapi.RootIno), 10)
 	args := relayoutArgs(vol, root)
-	jobs, err := u.Runner.Jobs(ctx)
+	jobs, err := sched.Runner.Jobs(ctx)
 	if err != nil {
 		return job.Job{}, err
 	}
@@ -87,15 +87,15 @@ func (u *scheduler) Relayout(ctx context.Context, vol fsapi.VolumeID, root fsapi
 			continue
 		}
 		if j.Args[1] == all {
-			return u.Runner.Start(ctx, JobRelayout, j.Args, true)
+			return sched.Runner.Start(ctx, JobRelayout, j.Args, true)
 		}
 		if args[1] == all {
-			if _, err := u.Runner.Cancel(ctx, j.ID); err != nil && !errors.Is(err, fsapi.Invalid) {
+			if _, err := sched.Runner.Cancel(ctx, j.ID); err != nil && !errors.Is(err, fsapi.Invalid) {
 				return job.Job{}, err
 			}
 		}
 	}
-	return u.Runner.Start(ctx, JobRelayout, args, true)
+	return sched.Runner.Start(ctx, JobRelayout, args, true)
 }
 
 // progressSink receives the progress of a relayout. *job.Task implements it.
@@ -138,64 +138,64 @@ type relayoutRun struct {
 // maxPasses bounds the walks that are repeated because files moved.
 const maxPasses = 5
 
-func (u *migrator) runRelayout(ctx context.Context, t *job.Task) error {
+func (mg *migrator) runRelayout(ctx context.Context, t *job.Task) error {
 	vol, root, err := parseRelayoutArgs(t.Args())
 	if err != nil {
 		return err
 	}
 	c := t.Cursor()
-	l := &relayoutRun{migrator: u, progress: t, vol: vol, roots: []fsapi.Ino{root}, cursor: c, scansLeft: releaseScans, withRetained: true}
+	l := &relayoutRun{migrator: mg, progress: t, vol: vol, roots: []fsapi.Ino{root}, cursor: c, scansLeft: releaseScans, withRetained: true}
 	resumed := len(c) > 0
 	own := []meta.Recheck{{Volume: vol, Ino: root}, {Volume: vol, Ino: root, IsTree: true}}
 	tracked := resumed // the metadata records moved files
 	if !resumed {
-		claimed, err := u.o.Meta.ClaimRechecks(ctx, vol, own, meta.ClaimedByJob)
+		claimed, err := mg.o.Meta.ClaimRechecks(ctx, vol, own, meta.ClaimedByJob)
 		if err != nil {
 			return ignoreDeleted(err)
 		}
 		tracked = slices.ContainsFunc(claimed, func(r meta.Recheck) bool { return r.IsTree })
 	}
-	if l.policyChanged, err = u.policyChanged(ctx, own); err != nil {
+	if l.policyChanged, err = mg.policyChanged(ctx, own); err != nil {
 		return err
 	}
 	for l.pass < maxPasses {
-		if err := u.o.FlushVolume(ctx, vol); err != nil && ctx.Err() == nil { // data flushed later is checked then
-			u.o.Log.Warn("a relayout begins although not all that was written could be stored", "volume", vol, "err", err)
+		if err := mg.o.FlushVolume(ctx, vol); err != nil && ctx.Err() == nil { // data flushed later is checked then
+			mg.o.Log.Warn("a relayout begins although not all that was written could be stored", "volume", vol, "err", err)
 		}
-		moves := u.o.RenameCount(vol)
+		moves := mg.o.RenameCount(vol)
 		volumeWide, err := l.runPhases(ctx, t, c)
 		if isPostponed(err) { // as if it had been paused
-			if err := u.postponeJob(ctx, t, err); err != nil {
+			if err := mg.postponeJob(ctx, t, err); err != nil {
 				return err
 			}
 			c = l.cursor
 			continue
 		}
 		if err != nil {
-			if gone, _ := u.volumeGone(ctx, vol); gone {
+			if gone, _ := mg.volumeGone(ctx, vol); gone {
 				return nil
 			}
 			return err
 		}
-		if volumeWide || tracked || u.o.RenameCount(vol) == moves {
+		if volumeWide || tracked || mg.o.RenameCount(vol) == moves {
 			break
 		}
 		c, l.pass = nil, l.pass+1
 	}
 	if l.stats.moved > 0 { // status counts the emptied segments, with their old copies, until they are condemned
-		if _, err := u.collector.Collect(ctx, GCOptions{}); err != nil && ctx.Err() == nil {
-			u.o.Log.Warn("the segments that a relayout emptied are collected later", "volume", vol, "err", err)
+		if _, err := mg.collector.Collect(ctx, GCOptions{}); err != nil && ctx.Err() == nil {
+			mg.o.Log.Warn("the segments that a relayout emptied are collected later", "volume", vol, "err", err)
 		}
 	}
-	err = u.o.Meta.ClearRechecks(ctx, vol, own, meta.ClaimedByJob)
-	u.copier.WakeQueue()
+	err = mg.o.Meta.ClearRechecks(ctx, vol, own, meta.ClaimedByJob)
+	mg.copier.WakeQueue()
 	return ignoreDeleted(err)
 }
 
 // policyChanged reports whether one of recs is stored and stems from a policy change.
-func (u *migrator) policyChanged(ctx context.Context, recs []meta.Recheck) (bool, error) {
+func (mg *migrator) policyChanged(ctx context.Context, recs []meta.Recheck) (bool, error) {
 	for _, r := range recs {
-		next, err := u.o.Meta.Rechecks(ctx, meta.Recheck{Volume: r.Volume, Ino: r.Ino - 1, IsTree: r.IsTree}, 1)
+		next, err := mg.o.Meta.Rechecks(ctx, meta.Recheck{Volume: r.Volume, Ino: r.Ino - 1, IsTree: r.IsTree}, 1)
 		if err != nil || len(next) > 0 && next[0].Volume == r.Volume && next[0].Ino == r.Ino && next[0].PolicyChanged {
 			return err == nil, err
 		}
@@ -205,8 +205,8 @@ func (u *migrator) policyChanged(ctx context.Context, recs []meta.Recheck) (bool
 
 // exclusiveCopies returns the copies for data that is referenced only by files which want the same copies. That is
 // want, unless a move would reduce the redundancy of a snapshot that has the file at its old path.
-func (l *relayoutRun) exclusiveCopies(have, want []fsapi.CopySpec) []fsapi.CopySpec {
-	if l.protectSnapshots && drivesToLose(want) < drivesToLose(have) {
+func (r *relayoutRun) exclusiveCopies(have, want []fsapi.CopySpec) []fsapi.CopySpec {
+	if r.protectSnapshots && drivesToLose(want) < drivesToLose(have) {
 		return retainedCopies(have, want)
 	}
 	return want
@@ -223,48 +223,48 @@ func drivesToLose(copies []fsapi.CopySpec) (n int) {
 }
 
 // volumeGone reports whether a volume was deleted.
-func (u *sharedState) volumeGone(ctx context.Context, id fsapi.VolumeID) (bool, error) {
-	vols, err := u.o.Meta.Volumes(ctx)
+func (ss *sharedState) volumeGone(ctx context.Context, id fsapi.VolumeID) (bool, error) {
+	vols, err := ss.o.Meta.Volumes(ctx)
 	return err == nil && !slices.ContainsFunc(vols, func(v meta.Volume) bool { return v.ID == id && !v.Deleting }), err
 }
 
 // runPhases runs the remaining phases from cursor c. volumeWide means that no file had to be read.
-func (l *relayoutRun) runPhases(ctx context.Context, t *job.Task, c []byte) (volumeWide bool, err error) {
+func (r *relayoutRun) runPhases(ctx context.Context, t *job.Task, c []byte) (volumeWide bool, err error) {
 	if len(c) == 0 {
-		if c, err = l.firstPhase(ctx, t); err != nil {
+		if c, err = r.firstPhase(ctx, t); err != nil {
 			return false, ignoreDeleted(err)
 		}
 	}
 	if c[0] == layoutVolume {
-		return true, l.relayoutVolume(ctx, t, c)
+		return true, r.relayoutVolume(ctx, t, c)
 	}
-	return false, l.relayoutFiles(ctx, c)
+	return false, r.relayoutFiles(ctx, c)
 }
 
 // relayoutFiles runs the count and rewrite phases from cursor c.
-func (l *relayoutRun) relayoutFiles(ctx context.Context, c []byte) error {
-	defer l.closeGuard()
-	if !l.policyChanged {
-		snaps, err := l.migrator.o.Meta.Snapshots(ctx, l.vol)
+func (r *relayoutRun) relayoutFiles(ctx context.Context, c []byte) error {
+	defer r.closeGuard()
+	if !r.policyChanged {
+		snaps, err := r.migrator.o.Meta.Snapshots(ctx, r.vol)
 		if err != nil {
 			return ignoreDeleted(err)
 		}
-		l.protectSnapshots = len(snaps) > 0
+		r.protectSnapshots = len(snaps) > 0
 	}
 	if c[0] == layoutCount {
-		if err := l.countPhase(ctx, c); err != nil {
+		if err := r.countPhase(ctx, c); err != nil {
 			return err
 		}
 		c = []byte{layoutRewrite}
 	}
-	return l.rewritePhase(ctx, c[1:])
+	return r.rewritePhase(ctx, c[1:])
 }
 
 // eachFile calls fn for the files at and below the roots that still exist.
-func (l *relayoutRun) eachFile(ctx context.Context, after []byte, fn func(meta.WalkedFile) error) error {
-	for _, root := range l.roots {
+func (r *relayoutRun) eachFile(ctx context.Context, after []byte, fn func(meta.WalkedFile) error) error {
+	for _, root := range r.roots {
 		var failed error // from fn, whose NotExist does not mean that the root is gone
-		err := l.migrator.o.Meta.FilesBelow(ctx, l.vol, root, after, func(f meta.WalkedFile) error {
+		err := r.migrator.o.Meta.FilesBelow(ctx, r.vol, root, after, func(f meta.WalkedFile) error {
 			failed = fn(f)
 			return failed
 		})
@@ -276,33 +276,33 @@ func (l *relayoutRun) eachFile(ctx context.Context, after []byte, fn func(meta.W
 }
 
 // renewGuard opens a new guard. Nothing that was read before may be acted on after it.
-func (l *relayoutRun) renewGuard(ctx context.Context) (err error) {
-	l.closeGuard()
-	l.guard, err = l.migrator.o.Meta.GuardCopies(ctx, l.vol)
+func (r *relayoutRun) renewGuard(ctx context.Context) (err error) {
+	r.closeGuard()
+	r.guard, err = r.migrator.o.Meta.GuardCopies(ctx, r.vol)
 	return err
 }
 
-func (l *relayoutRun) closeGuard() {
-	if l.guard != nil {
-		l.guard.Close()
-		l.guard = nil
+func (r *relayoutRun) closeGuard() {
+	if r.guard != nil {
+		r.guard.Close()
+		r.guard = nil
 	}
 }
 
-func (l *relayoutRun) recheckLater(ino fsapi.Ino) {
-	if l.recheck == nil {
-		l.recheck = map[fsapi.Ino]bool{}
+func (r *relayoutRun) recheckLater(ino fsapi.Ino) {
+	if r.recheck == nil {
+		r.recheck = map[fsapi.Ino]bool{}
 	}
-	l.recheck[ino] = true
+	r.recheck[ino] = true
 }
 
 // reportProgress calls Advance, without counting repeated walks twice.
-func (l *relayoutRun) reportProgress(ctx context.Context, cursor []byte, files, bytes int64) error {
-	if l.pass > 0 {
+func (r *relayoutRun) reportProgress(ctx context.Context, cursor []byte, files, bytes int64) error {
+	if r.pass > 0 {
 		files, bytes = 0, 0
 	}
-	l.cursor = cursor
-	return l.progress.Advance(ctx, cursor, files, bytes)
+	r.cursor = cursor
+	return r.progress.Advance(ctx, cursor, files, bytes)
 }
 
 // ignoreDeleted drops the errors that mean that the volume or root was deleted, which leaves nothing to do.
@@ -314,14 +314,14 @@ func ignoreDeleted(err error) error {
 }
 
 // firstPhase returns the initial cursor.
-func (l *relayoutRun) firstPhase(ctx context.Context, t *job.Task) ([]byte, error) {
-	_, uniform, err := l.migrator.o.Meta.UniformCopies(ctx, l.vol)
+func (r *relayoutRun) firstPhase(ctx context.Context, t *job.Task) ([]byte, error) {
+	_, uniform, err := r.migrator.o.Meta.UniformCopies(ctx, r.vol)
 	if err != nil {
 		return nil, err
 	}
-	if uniform && l.roots[0] == fsapi.RootIno {
-		return []byte{layoutVolume}, l.migrator.reportTotal(ctx, t, func(s *meta.SegmentUse) int64 {
-			if s.Volume == l.vol {
+	if uniform && r.roots[0] == fsapi.RootIno {
+		return []byte{layoutVolume}, r.migrator.reportTotal(ctx, t, func(s *meta.SegmentUse) int64 {
+			if s.Volume == r.vol {
 				return s.Size
 			}
 			return 0
@@ -332,34 +332,34 @@ func (l *relayoutRun) firstPhase(ctx context.Context, t *job.Task) ([]byte, erro
 
 // relayoutVolume sets the wanted copies of all segments of the volume. If an inode gets its own policy meanwhile, that
 // change restarts the job.
-func (l *relayoutRun) relayoutVolume(ctx context.Context, t *job.Task, c []byte) error {
-	defer l.closeGuard()
+func (r *relayoutRun) relayoutVolume(ctx context.Context, t *job.Task, c []byte) error {
+	defer r.closeGuard()
 	_, after := parseSegmentCursor(c, 1)
-	want, uniform, err := l.migrator.o.Meta.UniformCopies(ctx, l.vol)
+	want, uniform, err := r.migrator.o.Meta.UniformCopies(ctx, r.vol)
 	if err == nil && uniform { // otherwise the walk reports it
-		err = l.migrator.copier.packer.setJournalCopies(ctx, l.vol, want)
+		err = r.migrator.copier.packer.setJournalCopies(ctx, r.vol, want)
 	}
 	if err != nil {
 		return ignoreDeleted(err)
 	}
-	return l.migrator.walkSegments(ctx, t, []byte{layoutVolume}, after, anySegment, func(page []meta.SegmentUse) (items, bytes int64, err error) {
-		if err := l.renewGuard(ctx); err != nil {
+	return r.migrator.walkSegments(ctx, t, []byte{layoutVolume}, after, anySegment, func(page []meta.SegmentUse) (items, bytes int64, err error) {
+		if err := r.renewGuard(ctx); err != nil {
 			return 0, 0, ignoreDeleted(err)
 		}
-		want, uniform, err := l.migrator.o.Meta.UniformCopies(ctx, l.vol)
+		want, uniform, err := r.migrator.o.Meta.UniformCopies(ctx, r.vol)
 		if err != nil || !uniform {
 			if err == nil {
-				err = fsapi.Errorf(fsapi.Conflict, "a policy was set within volume %d meanwhile: start the job again", l.vol)
+				err = fsapi.Errorf(fsapi.Conflict, "a policy was set within volume %d meanwhile: start the job again", r.vol)
 			}
 			return 0, 0, ignoreDeleted(err)
 		}
 		for _, s := range page {
-			if s.Volume != l.vol {
+			if s.Volume != r.vol {
 				continue
 			}
 			items++
 			bytes += s.Size
-			if err := l.setWant(ctx, s.Segment, want); err != nil {
+			if err := r.setWant(ctx, s.Segment, want); err != nil {
 				return items, bytes, err
 			}
 		}
@@ -368,16 +368,16 @@ func (l *relayoutRun) relayoutVolume(ctx context.Context, t *job.Task, c []byte)
 }
 
 // setWant changes the wanted copies of a segment.
-func (l *relayoutRun) setWant(ctx context.Context, s fsapi.Segment, want []fsapi.CopySpec) error {
+func (r *relayoutRun) setWant(ctx context.Context, s fsapi.Segment, want []fsapi.CopySpec) error {
 	if !s.Condemned.IsZero() || slices.Equal(s.Want, want) {
 		return nil
 	}
-	unlock, err := l.migrator.copies.wantMu.lock(ctx)
+	unlock, err := r.migrator.copies.wantMu.lock(ctx)
 	if err != nil {
 		return err
 	}
-	want = l.guard.AnnounceChange(fsapi.Location{Segment: s.ID}, want)
-	_, err = l.migrator.o.Meta.ChangeSegment(ctx, s.ID, func(seg *fsapi.Segment) error {
+	want = r.guard.AnnounceChange(fsapi.Location{Segment: s.ID}, want)
+	_, err = r.migrator.o.Meta.ChangeSegment(ctx, s.ID, func(seg *fsapi.Segment) error {
 		if slices.Equal(seg.Want, s.Want) {
 			seg.Want = slices.Clone(want)
 		} else { // changed by a concurrent relayout
@@ -387,20 +387,20 @@ func (l *relayoutRun) setWant(ctx context.Context, s fsapi.Segment, want []fsapi
 	})
 	unlock()
 	if err == nil {
-		l.migrator.o.Store.InvalidateLocation(s.ID)
-		l.stats.changed++
-		l.updateNote()
-		l.migrator.copier.WakeQueue()
+		r.migrator.o.Store.InvalidateLocation(s.ID)
+		r.stats.changed++
+		r.updateNote()
+		r.migrator.copier.WakeQueue()
 	}
 	return ignoreNotExist(err)
 }
 
-func (l *relayoutRun) updateNote() {
-	text := fmt.Sprintf("%d segments changed, %d chunks moved", l.stats.changed, l.stats.moved)
-	if l.stats.kept > 0 {
-		text += fmt.Sprintf(", %d chunks stay since others need them as they are", l.stats.kept)
+func (r *relayoutRun) updateNote() {
+	text := fmt.Sprintf("%d segments changed, %d chunks moved", r.stats.changed, r.stats.moved)
+	if r.stats.kept > 0 {
+		text += fmt.Sprintf(", %d chunks stay since others need them as they are", r.stats.kept)
 	}
-	l.progress.SetNote(text)
+	r.progress.SetNote(text)
 }
 
 // refSum is an order-independent checksum of chunk references. Two sums match if they cover the same references and saw
@@ -433,35 +433,35 @@ type refCounter struct {
 }
 
 // refsFor returns the entry of a segment, or nil if it is outside the window.
-func (n *refCounter) refsFor(id fsapi.SegmentID, want []fsapi.CopySpec) *segmentRefs {
-	if id.IsJournal() || compareIDs(id, n.after) <= 0 || compareIDs(id, n.until) > 0 {
+func (c *refCounter) refsFor(id fsapi.SegmentID, want []fsapi.CopySpec) *segmentRefs {
+	if id.IsJournal() || compareIDs(id, c.after) <= 0 || compareIDs(id, c.until) > 0 {
 		return nil
 	}
-	if t := n.segs[id]; t != nil {
+	if t := c.segs[id]; t != nil {
 		return t
 	}
-	if len(n.segs) == countWindow {
-		ids := slices.SortedFunc(maps.Keys(n.segs), compareIDs)
-		n.until = ids[countWindow/2]
+	if len(c.segs) == countWindow {
+		ids := slices.SortedFunc(maps.Keys(c.segs), compareIDs)
+		c.until = ids[countWindow/2]
 		for _, id := range ids[countWindow/2+1:] {
-			delete(n.segs, id)
+			delete(c.segs, id)
 		}
-		return n.refsFor(id, want)
+		return c.refsFor(id, want)
 	}
 	key := policy.Copies(want).String()
-	if n.wants[key] == nil {
-		n.wants[key] = want
+	if c.wants[key] == nil {
+		c.wants[key] = want
 	}
-	n.segs[id] = &segmentRefs{want: n.wants[key]}
-	return n.segs[id]
+	c.segs[id] = &segmentRefs{want: c.wants[key]}
+	return c.segs[id]
 }
 
 func compareIDs(a, b fsapi.SegmentID) int { return slices.Compare(a[:], b[:]) }
 
 // countPhase runs the count phase, one window of segments at a time.
-func (l *relayoutRun) countPhase(ctx context.Context, c []byte) error {
+func (r *relayoutRun) countPhase(ctx context.Context, c []byte) error {
 	for _, after := parseSegmentCursor(c, 1); after != maxSegmentID(); {
-		if err := l.renewGuard(ctx); err != nil {
+		if err := r.renewGuard(ctx); err != nil {
 			return ignoreDeleted(err)
 		}
 		n := &refCounter{
@@ -469,22 +469,22 @@ func (l *relayoutRun) countPhase(ctx context.Context, c []byte) error {
 			segs: map[fsapi.SegmentID]*segmentRefs{}, wants: map[string][]fsapi.CopySpec{}, sharing: map[fsapi.Ino]bool{},
 		}
 		var bytes, files int64
-		err := l.eachFile(ctx, nil, func(f meta.WalkedFile) error {
+		err := r.eachFile(ctx, nil, func(f meta.WalkedFile) error {
 			files++
 			bytes += f.Bytes
-			return l.countFile(ctx, n, f)
+			return r.countFile(ctx, n, f)
 		})
 		if err != nil {
 			return err
 		}
-		if l.pass == 0 {
-			l.progress.SetTotal(2*files, 2*bytes) // the rewrite phase visits them again
+		if r.pass == 0 {
+			r.progress.SetTotal(2*files, 2*bytes) // the rewrite phase visits them again
 		}
-		if err := l.retargetSegments(ctx, n); err != nil {
+		if err := r.retargetSegments(ctx, n); err != nil {
 			return err
 		}
 		after = n.until
-		if err := l.reportProgress(ctx, append([]byte{layoutCount}, after[:]...), files, bytes); err != nil {
+		if err := r.reportProgress(ctx, append([]byte{layoutCount}, after[:]...), files, bytes); err != nil {
 			return err
 		}
 	}
@@ -492,11 +492,11 @@ func (l *relayoutRun) countPhase(ctx context.Context, c []byte) error {
 }
 
 // countFile counts a file's references.
-func (l *relayoutRun) countFile(ctx context.Context, n *refCounter, f meta.WalkedFile) error {
+func (r *relayoutRun) countFile(ctx context.Context, n *refCounter, f meta.WalkedFile) error {
 	if n.sharing[f.Ino] {
 		return ctx.Err()
 	}
-	return l.migrator.o.Meta.FileChunks(ctx, l.vol, f.Ino, func(p *meta.FileChunks) error {
+	return r.migrator.o.Meta.FileChunks(ctx, r.vol, f.Ino, func(p *meta.FileChunks) error {
 		for id, refs := range refsIn(p) {
 			c := p.Chunks[id]
 			t := n.refsFor(c.Loc.Segment, p.Copies)
@@ -529,12 +529,12 @@ func refsIn(p *meta.FileChunks) map[fsapi.ChunkID]int64 {
 
 // retargetSegments sets the wanted copies of the segments that only the counted files reference. A segment that they
 // use entirely but share with other files only gains copies.
-func (l *relayoutRun) retargetSegments(ctx context.Context, n *refCounter) error {
+func (r *relayoutRun) retargetSegments(ctx context.Context, n *refCounter) error {
 	for id, t := range n.segs {
 		if t.mixed {
 			continue
 		}
-		s, err := l.migrator.o.Meta.Segment(ctx, id)
+		s, err := r.migrator.o.Meta.Segment(ctx, id)
 		if err != nil {
 			if ignoreNotExist(err) == nil {
 				continue
@@ -544,15 +544,15 @@ func (l *relayoutRun) retargetSegments(ctx context.Context, n *refCounter) error
 		if slices.Equal(s.Want, t.want) {
 			continue
 		}
-		live, err := l.recordedRefs(ctx, s)
+		live, err := r.recordedRefs(ctx, s)
 		switch {
 		case errors.Is(err, fsapi.Corrupt) || errors.Is(err, fsapi.NotExist) || errors.Is(err, fsapi.IO):
 			continue // left to the rewrite phase
 		case err != nil:
 		case live.sum == t.sum:
-			err = l.setWant(ctx, s, l.exclusiveCopies(s.Want, t.want))
+			err = r.setWant(ctx, s, r.exclusiveCopies(s.Want, t.want))
 		case live.bytes <= t.bytes:
-			err = l.setWant(ctx, s, fsapi.CoverCopies(s.Want, t.want))
+			err = r.setWant(ctx, s, fsapi.CoverCopies(s.Want, t.want))
 		}
 		if err != nil {
 			return err
@@ -562,8 +562,8 @@ func (l *relayoutRun) retargetSegments(ctx context.Context, n *refCounter) error
 }
 
 // recordedRefs sums all references to the chunks in a segment, from the chunk records.
-func (l *relayoutRun) recordedRefs(ctx context.Context, s fsapi.Segment) (all segmentRefs, err error) {
-	dir, err := l.migrator.copies.readDirectory(ctx, s)
+func (r *relayoutRun) recordedRefs(ctx context.Context, s fsapi.Segment) (all segmentRefs, err error) {
+	dir, err := r.migrator.copies.readDirectory(ctx, s)
 	if err != nil {
 		return all, err
 	}
@@ -571,7 +571,7 @@ func (l *relayoutRun) recordedRefs(ctx context.Context, s fsapi.Segment) (all se
 	for i, e := range dir {
 		ids[i] = e.Chunk
 	}
-	list, err := l.migrator.o.Meta.ChunkRefs(ctx, s.Volume, ids)
+	list, err := r.migrator.o.Meta.ChunkRefs(ctx, s.Volume, ids)
 	for i := range list {
 		if c := &list[i]; c.Loc.Segment == s.ID && c.Refs > 0 {
 			all.sum.add(c, c.Refs)
@@ -582,46 +582,46 @@ func (l *relayoutRun) recordedRefs(ctx context.Context, s fsapi.Segment) (all se
 }
 
 // rewritePhase runs the rewrite phase. The cursor advances only past files whose rewritten chunks are committed.
-func (l *relayoutRun) rewritePhase(ctx context.Context, after []byte) error {
-	class, err := l.migrator.classOf(ctx, l.vol)
+func (r *relayoutRun) rewritePhase(ctx context.Context, after []byte) error {
+	class, err := r.migrator.classOf(ctx, r.vol)
 	if err == nil {
-		err = l.renewGuard(ctx)
+		err = r.renewGuard(ctx)
 	}
 	if err != nil {
 		return ignoreDeleted(err)
 	}
-	h := &rewriterSet{migrator: l.migrator, vol: l.vol, class: class, m: make(map[string]*rewriter), buffered: make(map[fsapi.ChunkID]fsapi.Ino)}
+	h := &rewriterSet{migrator: r.migrator, vol: r.vol, class: class, m: make(map[string]*rewriter), buffered: make(map[fsapi.ChunkID]fsapi.Ino)}
 	defer h.abort()
 	var files, bytes int64
 	last := after
 	step := func(end bool) error {
-		err := l.flush(ctx, h)
-		if err == nil && (end || len(l.surplus) >= releaseWindow) {
-			err = l.releaseSurplus(ctx, h)
+		err := r.flush(ctx, h)
+		if err == nil && (end || len(r.surplus) >= releaseWindow) {
+			err = r.releaseSurplus(ctx, h)
 		}
 		if err != nil {
 			return err
 		}
-		l.updateNote()
-		err = l.reportProgress(ctx, append([]byte{layoutRewrite}, last...), files, bytes)
+		r.updateNote()
+		err = r.reportProgress(ctx, append([]byte{layoutRewrite}, last...), files, bytes)
 		files, bytes = 0, 0
 		if err != nil || end {
 			return err
 		}
-		return l.renewGuard(ctx)
+		return r.renewGuard(ctx)
 	}
-	err = l.eachFile(ctx, after, func(f meta.WalkedFile) error {
-		if err := l.rewriteFile(ctx, h, f.Ino); err != nil {
+	err = r.eachFile(ctx, after, func(f meta.WalkedFile) error {
+		if err := r.rewriteFile(ctx, h, f.Ino); err != nil {
 			return err
 		}
 		files, bytes, last = files+1, bytes+f.Bytes, f.Cursor
-		if h.bufferedBytes() >= l.migrator.o.BatchBytes || files >= filesStep {
+		if h.bufferedBytes() >= r.migrator.o.BatchBytes || files >= filesStep {
 			return step(false)
 		}
 		return ctx.Err()
 	})
-	if err == nil && l.withRetained {
-		err = l.rewriteRetained(ctx, h, func() error { return step(false) })
+	if err == nil && r.withRetained {
+		err = r.rewriteRetained(ctx, h, func() error { return step(false) })
 	}
 	if err != nil {
 		return err
@@ -630,27 +630,27 @@ func (l *relayoutRun) rewritePhase(ctx context.Context, after []byte) error {
 }
 
 // flush commits the buffered chunks, and writes a meta.Recheck for each file that may still lack its copies.
-func (l *relayoutRun) flush(ctx context.Context, h *rewriterSet) error {
+func (r *relayoutRun) flush(ctx context.Context, h *rewriterSet) error {
 	moved, missed, err := h.flush(ctx)
-	if l.stats.moved += moved; err != nil {
+	if r.stats.moved += moved; err != nil {
 		return err
 	}
 	if missed {
 		for _, ino := range h.buffered {
-			l.recheckLater(ino)
+			r.recheckLater(ino)
 		}
 	}
 	clear(h.buffered)
 	if moved > 0 {
-		l.migrator.copier.WakeQueue()
+		r.migrator.copier.WakeQueue()
 	}
-	if len(l.recheck) == 0 {
+	if len(r.recheck) == 0 {
 		return nil
 	}
-	if err := l.migrator.o.Meta.QueueRechecks(ctx, l.vol, slices.Collect(maps.Keys(l.recheck))...); err != nil {
+	if err := r.migrator.o.Meta.QueueRechecks(ctx, r.vol, slices.Collect(maps.Keys(r.recheck))...); err != nil {
 		return err
 	}
-	clear(l.recheck)
+	clear(r.recheck)
 	return nil
 }
 
@@ -658,8 +658,8 @@ func (l *relayoutRun) flush(ctx context.Context, h *rewriterSet) error {
 const filesStep = 512
 
 // rewriteFile rewrites the chunks of a file that are in segments with the wrong layout.
-func (l *relayoutRun) rewriteFile(ctx context.Context, h *rewriterSet, ino fsapi.Ino) error {
-	return l.migrator.o.Meta.FileChunks(ctx, l.vol, ino, func(p *meta.FileChunks) error {
+func (r *relayoutRun) rewriteFile(ctx context.Context, h *rewriterSet, ino fsapi.Ino) error {
+	return r.migrator.o.Meta.FileChunks(ctx, r.vol, ino, func(p *meta.FileChunks) error {
 		refs := refsIn(p)
 		for i := range p.Extents {
 			e := &p.Extents[i]
@@ -669,11 +669,11 @@ func (l *relayoutRun) rewriteFile(ctx context.Context, h *rewriterSet, ino fsapi
 			}
 			delete(p.Chunks, c.ID)
 			use := chunkUse{ino: ino, off: max(0, e.Off-int64(e.ChunkOff)), want: p.Copies}
-			if err := l.rewriteChunk(ctx, h, use, c.Chunk, refs[c.ID] == c.Refs); err != nil {
-				return cmp.Or(l.moveChunks(ctx, h), err)
+			if err := r.rewriteChunk(ctx, h, use, c.Chunk, refs[c.ID] == c.Refs); err != nil {
+				return cmp.Or(r.moveChunks(ctx, h), err)
 			}
 		}
-		return l.moveChunks(ctx, h)
+		return r.moveChunks(ctx, h)
 	})
 }
 
@@ -685,38 +685,38 @@ type chunkUse struct {
 }
 
 // rewriteChunk queues a chunk for rewriting if it needs other copies. exclusive means that only this file references it.
-func (l *relayoutRun) rewriteChunk(ctx context.Context, h *rewriterSet, use chunkUse, c fsapi.Chunk, exclusive bool) error {
+func (r *relayoutRun) rewriteChunk(ctx context.Context, h *rewriterSet, use chunkUse, c fsapi.Chunk, exclusive bool) error {
 	if c.Loc.Segment.IsZero() { // deleted
 		return nil
 	}
 	if c.Loc.Segment.IsJournal() {
-		return l.retargetFrame(ctx, use, c, exclusive)
+		return r.retargetFrame(ctx, use, c, exclusive)
 	}
 	have, err := h.segmentWant(ctx, c.Loc.Segment)
 	if errors.Is(err, fsapi.NotExist) {
-		return l.followChunk(ctx, h, use, c)
+		return r.followChunk(ctx, h, use, c)
 	}
 	if err != nil {
 		return err
 	}
-	want := l.exclusiveCopies(have, use.want)
+	want := r.exclusiveCopies(have, use.want)
 	if !exclusive {
 		want = fsapi.CoverCopies(have, use.want)
 	}
 	if slices.Equal(have, want) {
-		if !l.guard.RelyOnCopies(c.Loc, use.want) {
-			l.recheckLater(use.ino)
+		if !r.guard.RelyOnCopies(c.Loc, use.want) {
+			r.recheckLater(use.ino)
 		}
 		if !exclusive && !fsapi.Covers(use.want, have) {
-			l.markSurplus(c.ID, use)
+			r.markSurplus(c.ID, use)
 		}
 		return nil
 	}
 	if _, ok := h.buffered[c.ID]; ok { // already buffered for another file, and about to move
-		if err := l.flush(ctx, h); err != nil {
+		if err := r.flush(ctx, h); err != nil {
 			return err
 		}
-		return l.followChunk(ctx, h, use, c)
+		return r.followChunk(ctx, h, use, c)
 	}
 	if h.unmovable != nil {
 		return h.unmovable
@@ -726,33 +726,33 @@ func (l *relayoutRun) rewriteChunk(ctx context.Context, h *rewriterSet, use chun
 }
 
 // followChunk calls rewriteChunk again for a chunk whose location and references may have changed.
-func (l *relayoutRun) followChunk(ctx context.Context, h *rewriterSet, use chunkUse, c fsapi.Chunk) error {
-	current, err := l.migrator.o.Meta.ChunkRefs(ctx, l.vol, []fsapi.ChunkID{c.ID})
+func (r *relayoutRun) followChunk(ctx context.Context, h *rewriterSet, use chunkUse, c fsapi.Chunk) error {
+	current, err := r.migrator.o.Meta.ChunkRefs(ctx, r.vol, []fsapi.ChunkID{c.ID})
 	if err != nil || current[0].Loc == c.Loc { // its segment has no record, which fsck reports
 		return err
 	}
-	return l.rewriteChunk(ctx, h, use, current[0].Chunk, false)
+	return r.rewriteChunk(ctx, h, use, current[0].Chunk, false)
 }
 
 // retargetFrame changes the wanted copies of a chunk in the journal.
-func (l *relayoutRun) retargetFrame(ctx context.Context, use chunkUse, c fsapi.Chunk, exclusive bool) error {
-	inJournal, err := l.migrator.copier.packer.setFrameCopies(ctx, l.vol, c.Loc, func(have []fsapi.CopySpec) []fsapi.CopySpec {
-		want := l.exclusiveCopies(have, use.want)
+func (r *relayoutRun) retargetFrame(ctx context.Context, use chunkUse, c fsapi.Chunk, exclusive bool) error {
+	inJournal, err := r.migrator.copier.packer.setFrameCopies(ctx, r.vol, c.Loc, func(have []fsapi.CopySpec) []fsapi.CopySpec {
+		want := r.exclusiveCopies(have, use.want)
 		if !exclusive {
 			want = fsapi.CoverCopies(have, use.want)
 		}
-		if !l.guard.RelyOnCopies(c.Loc, use.want) {
-			l.recheckLater(use.ino)
+		if !r.guard.RelyOnCopies(c.Loc, use.want) {
+			r.recheckLater(use.ino)
 		}
 		if slices.Equal(have, want) {
 			return have
 		}
-		return l.guard.AnnounceChange(c.Loc, want)
+		return r.guard.AnnounceChange(c.Loc, want)
 	})
 	if err != nil || inJournal {
 		return err
 	}
-	l.recheckLater(use.ino) // packed concurrently
+	r.recheckLater(use.ino) // packed concurrently
 	return nil
 }
 
@@ -764,38 +764,38 @@ type chunkMove struct {
 }
 
 // moveChunks reads the queued chunks in one batch and passes them to their rewriters.
-func (l *relayoutRun) moveChunks(ctx context.Context, h *rewriterSet) error {
+func (r *relayoutRun) moveChunks(ctx context.Context, h *rewriterSet) error {
 	moving := h.queued
 	h.queued = nil
 	chunks := make([]fsapi.Chunk, len(moving))
 	for i := range moving {
 		chunks[i] = moving[i].chunk
 	}
-	return l.migrator.o.Store.ReadChunks(ctx, l.vol, chunks, func(i int, data []byte, err error) error {
-		return l.moveChunk(ctx, h, moving[i], data, err)
+	return r.migrator.o.Store.ReadChunks(ctx, r.vol, chunks, func(i int, data []byte, err error) error {
+		return r.moveChunk(ctx, h, moving[i], data, err)
 	})
 }
 
 // moveChunk passes one chunk to its rewriter. err is the result of reading it.
-func (l *relayoutRun) moveChunk(ctx context.Context, h *rewriterSet, m chunkMove, data []byte, err error) error {
+func (r *relayoutRun) moveChunk(ctx context.Context, h *rewriterSet, m chunkMove, data []byte, err error) error {
 	c, use, want := m.chunk, m.use, m.want
 	if errors.Is(err, fsapi.Corrupt) || errors.Is(err, fsapi.NotExist) {
 		// Make the copies pending on its segment, in case it becomes readable again.
-		l.migrator.o.Log.Warn("a chunk that cannot be read stays in its segment", "chunk", c.ID, "err", err)
-		s, err := l.migrator.o.Meta.Segment(ctx, c.Loc.Segment)
+		r.migrator.o.Log.Warn("a chunk that cannot be read stays in its segment", "chunk", c.ID, "err", err)
+		s, err := r.migrator.o.Meta.Segment(ctx, c.Loc.Segment)
 		if err != nil {
-			l.recheckLater(use.ino)
+			r.recheckLater(use.ino)
 			return ignoreNotExist(err)
 		}
 		h.seg = fsapi.SegmentID{}
-		return l.setWant(ctx, s, fsapi.CoverCopies(s.Want, want))
+		return r.setWant(ctx, s, fsapi.CoverCopies(s.Want, want))
 	}
 	if err == nil {
 		h.buffered[c.ID] = use.ino
-		err = h.rewriterFor(l.guard.AnnounceChange(c.Loc, want)).add(ctx, c.ID, c.Loc, use.ino, use.off, data)
+		err = h.rewriterFor(r.guard.AnnounceChange(c.Loc, want)).add(ctx, c.ID, c.Loc, use.ino, use.off, data)
 	}
 	if err == nil {
-		err = l.migrator.limiter.Wait(ctx, int64(c.Loc.Length))
+		err = r.migrator.limiter.Wait(ctx, int64(c.Loc.Length))
 	}
 	return err
 }
@@ -816,51 +816,51 @@ type rewriterSet struct {
 }
 
 // segmentWant returns a segment's wanted copies. It caches one result, since consecutive chunks usually share a segment.
-func (h *rewriterSet) segmentWant(ctx context.Context, id fsapi.SegmentID) ([]fsapi.CopySpec, error) {
-	if h.seg != id {
-		s, err := h.migrator.o.Meta.Segment(ctx, id)
+func (rs *rewriterSet) segmentWant(ctx context.Context, id fsapi.SegmentID) ([]fsapi.CopySpec, error) {
+	if rs.seg != id {
+		s, err := rs.migrator.o.Meta.Segment(ctx, id)
 		if err != nil {
 			return nil, err
 		}
-		h.seg, h.want, h.unmovable = id, s.Want, h.migrator.copies.checkMovable(&s, true)
+		rs.seg, rs.want, rs.unmovable = id, s.Want, rs.migrator.copies.checkMovable(&s, true)
 	}
-	return h.want, nil
+	return rs.want, nil
 }
 
-func (h *rewriterSet) rewriterFor(want []fsapi.CopySpec) *rewriter {
+func (rs *rewriterSet) rewriterFor(want []fsapi.CopySpec) *rewriter {
 	key := policy.Copies(want).String()
-	w := h.m[key]
+	w := rs.m[key]
 	if w == nil {
-		class := h.class
+		class := rs.class
 		class.Copies = want
-		w = h.migrator.copies.newRewriter(h.vol, class)
-		h.m[key] = w
+		w = rs.migrator.copies.newRewriter(rs.vol, class)
+		rs.m[key] = w
 	}
 	return w
 }
 
-func (h *rewriterSet) bufferedBytes() (n int64) {
-	for _, w := range h.m {
+func (rs *rewriterSet) bufferedBytes() (n int64) {
+	for _, w := range rs.m {
 		n += w.bytes
 	}
 	return n
 }
 
 // flush commits all rewriters. It returns the number of chunks moved, and whether any lost a race and did not move.
-func (h *rewriterSet) flush(ctx context.Context) (moved int, missed bool, err error) {
-	for key, w := range h.m {
+func (rs *rewriterSet) flush(ctx context.Context) (moved int, missed bool, err error) {
+	for key, w := range rs.m {
 		if err := w.flush(ctx); err != nil {
 			return moved, missed, err
 		}
 		moved, missed = moved+w.moved, missed || w.missed
-		delete(h.m, key)
+		delete(rs.m, key)
 	}
-	h.seg = fsapi.SegmentID{}
+	rs.seg = fsapi.SegmentID{}
 	return moved, missed, nil
 }
 
-func (h *rewriterSet) abort() {
-	for _, w := range h.m {
+func (rs *rewriterSet) abort() {
+	for _, w := range rs.m {
 		w.abort()
 	}
 }

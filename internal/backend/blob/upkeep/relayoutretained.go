@@ -10,23 +10,23 @@ import (
 
 // rewriteRetained adds the copies that data in the trash and in snapshots lacks below the root. It runs after the walk of the live
 // files, to catch those deleted meanwhile. It has no cursor: a resumed job skips the chunks that are done.
-func (l *relayoutRun) rewriteRetained(ctx context.Context, h *rewriterSet, step func() error) error {
+func (r *relayoutRun) rewriteRetained(ctx context.Context, h *rewriterSet, step func() error) error {
 	pages := 0
-	return l.migrator.o.Meta.DetachedChunks(ctx, l.vol, l.roots[0], func(p *meta.FileChunks) error {
+	return r.migrator.o.Meta.DetachedChunks(ctx, r.vol, r.roots[0], func(p *meta.FileChunks) error {
 		for i := range p.Extents {
 			e := &p.Extents[i]
 			if c, first := p.Chunks[e.Chunk]; first {
 				delete(p.Chunks, c.ID)
 				use := chunkUse{ino: p.Ino, off: max(0, e.Off-int64(e.ChunkOff)), want: p.Copies}
-				if err := l.rewriteRetainedChunk(ctx, h, use, c.Chunk); err != nil {
+				if err := r.rewriteRetainedChunk(ctx, h, use, c.Chunk); err != nil {
 					return err
 				}
 			}
 		}
-		if err := l.moveChunks(ctx, h); err != nil {
+		if err := r.moveChunks(ctx, h); err != nil {
 			return err
 		}
-		if pages++; h.bufferedBytes() >= l.migrator.o.BatchBytes || pages%filesStep == 0 {
+		if pages++; h.bufferedBytes() >= r.migrator.o.BatchBytes || pages%filesStep == 0 {
 			return step()
 		}
 		return nil
@@ -34,7 +34,7 @@ func (l *relayoutRun) rewriteRetained(ctx context.Context, h *rewriterSet, step 
 }
 
 // rewriteRetainedChunk only adds copies. It does not rewrite a chunk merely to pin an evictable copy.
-func (l *relayoutRun) rewriteRetainedChunk(ctx context.Context, h *rewriterSet, use chunkUse, c fsapi.Chunk) error {
+func (r *relayoutRun) rewriteRetainedChunk(ctx context.Context, h *rewriterSet, use chunkUse, c fsapi.Chunk) error {
 	if at := c.Loc.Segment; !at.IsZero() && !at.IsJournal() {
 		have, err := h.segmentWant(ctx, at)
 		if ignoreNotExist(err) != nil {
@@ -49,5 +49,5 @@ func (l *relayoutRun) rewriteRetainedChunk(ctx context.Context, h *rewriterSet, 
 			return nil
 		}
 	}
-	return l.rewriteChunk(ctx, h, use, c, false)
+	return r.rewriteChunk(ctx, h, use, c, false)
 }

@@ -31,32 +31,32 @@ type Pin struct {
 
 // DropUnwantedCopies synchronously applies the policies at and below an inode, and removes the copies that no file wants any more.
 // It returns up to 100 reasons why some remain.
-func (u *migrator) DropUnwantedCopies(ctx context.Context, vol fsapi.VolumeID, root fsapi.Ino) ([]Pin, error) {
-	l := &relayoutRun{migrator: u, progress: noProgress{}, vol: vol, roots: []fsapi.Ino{root}, scansLeft: releaseScans}
+func (mg *migrator) DropUnwantedCopies(ctx context.Context, vol fsapi.VolumeID, root fsapi.Ino) ([]Pin, error) {
+	l := &relayoutRun{migrator: mg, progress: noProgress{}, vol: vol, roots: []fsapi.Ino{root}, scansLeft: releaseScans}
 	err := l.relayoutFiles(ctx, []byte{layoutCount})
 	return l.pins, err
 }
 
 // markSurplus queues a chunk for releaseSurplus.
-func (l *relayoutRun) markSurplus(id fsapi.ChunkID, s chunkUse) {
-	if l.scansLeft == 0 {
-		l.stats.kept++
+func (r *relayoutRun) markSurplus(id fsapi.ChunkID, s chunkUse) {
+	if r.scansLeft == 0 {
+		r.stats.kept++
 		return
 	}
-	if l.surplus == nil {
-		l.surplus = map[fsapi.ChunkID]chunkUse{}
+	if r.surplus == nil {
+		r.surplus = map[fsapi.ChunkID]chunkUse{}
 	}
-	l.surplus[id] = s
+	r.surplus[id] = s
 }
 
 // releaseSurplus reduces the marked chunks to the copies that their referrers need.
-func (l *relayoutRun) releaseSurplus(ctx context.Context, h *rewriterSet) error {
-	surplus := l.surplus
-	if l.surplus = nil; len(surplus) == 0 {
+func (r *relayoutRun) releaseSurplus(ctx context.Context, h *rewriterSet) error {
+	surplus := r.surplus
+	if r.surplus = nil; len(surplus) == 0 {
 		return nil
 	}
-	l.scansLeft--
-	found, err := l.migrator.o.Meta.ChunkReferrers(ctx, l.vol, slices.Collect(maps.Keys(surplus)))
+	r.scansLeft--
+	found, err := r.migrator.o.Meta.ChunkReferrers(ctx, r.vol, slices.Collect(maps.Keys(surplus)))
 	if err != nil {
 		return err
 	}
@@ -64,61 +64,61 @@ func (l *relayoutRun) releaseSurplus(ctx context.Context, h *rewriterSet) error 
 	for id, c := range found {
 		if c.LinkedRefs > 0 && !c.Loc.Segment.IsJournal() {
 			bySegment[c.Loc.Segment] = append(bySegment[c.Loc.Segment], c)
-			l.notePins(surplus[id], c)
+			r.notePins(surplus[id], c)
 		}
 	}
 	for id, chunks := range bySegment {
-		if err := ignoreNotExist(l.releaseSegment(ctx, h, id, chunks, surplus)); err != nil {
+		if err := ignoreNotExist(r.releaseSegment(ctx, h, id, chunks, surplus)); err != nil {
 			return err
 		}
 	}
-	return l.flush(ctx, h)
+	return r.flush(ctx, h)
 }
 
-func (l *relayoutRun) notePins(s chunkUse, c *meta.Referrers) {
+func (r *relayoutRun) notePins(s chunkUse, c *meta.Referrers) {
 	for _, f := range c.Files {
 		known := func(p Pin) bool { return p.File == s.ino && p.SharedWith == f.Ino }
-		if len(l.pins) < maxPins && !fsapi.Covers(s.want, f.Copies) && !slices.ContainsFunc(l.pins, known) {
-			l.pins = append(l.pins, Pin{File: s.ino, SharedWith: f.Ino, Want: s.want, Copies: f.Copies})
+		if len(r.pins) < maxPins && !fsapi.Covers(s.want, f.Copies) && !slices.ContainsFunc(r.pins, known) {
+			r.pins = append(r.pins, Pin{File: s.ino, SharedWith: f.Ino, Want: s.want, Copies: f.Copies})
 		}
 	}
 }
 
 // releaseSegment releases chunks of one segment. If they are all its live data and need the same copies, only the
 // record changes.
-func (l *relayoutRun) releaseSegment(ctx context.Context, h *rewriterSet, id fsapi.SegmentID, chunks []*meta.Referrers, surplus map[fsapi.ChunkID]chunkUse) error {
-	s, err := l.migrator.o.Meta.Segment(ctx, id)
+func (r *relayoutRun) releaseSegment(ctx context.Context, h *rewriterSet, id fsapi.SegmentID, chunks []*meta.Referrers, surplus map[fsapi.ChunkID]chunkUse) error {
+	s, err := r.migrator.o.Meta.Segment(ctx, id)
 	if err != nil {
 		return err
 	}
 	before := len(chunks)
-	chunks = slices.DeleteFunc(chunks, func(c *meta.Referrers) bool { return fsapi.Covers(l.neededCopies(c, s.Want), s.Want) })
-	if l.stats.kept += before - len(chunks); len(chunks) == 0 {
+	chunks = slices.DeleteFunc(chunks, func(c *meta.Referrers) bool { return fsapi.Covers(r.neededCopies(c, s.Want), s.Want) })
+	if r.stats.kept += before - len(chunks); len(chunks) == 0 {
 		return nil
 	}
 	slices.SortFunc(chunks, func(a, b *meta.Referrers) int { return int(a.Loc.Offset) - int(b.Loc.Offset) })
-	first, same, bytes := l.neededCopies(chunks[0], s.Want), true, int64(0)
+	first, same, bytes := r.neededCopies(chunks[0], s.Want), true, int64(0)
 	for _, c := range chunks {
-		same = same && slices.Equal(l.neededCopies(c, s.Want), first)
+		same = same && slices.Equal(r.neededCopies(c, s.Want), first)
 		bytes += int64(c.Loc.Length)
 	}
-	if live, err := l.recordedRefs(ctx, s); err == nil && same && live.bytes == bytes {
-		return l.setWant(ctx, s, first)
+	if live, err := r.recordedRefs(ctx, s); err == nil && same && live.bytes == bytes {
+		return r.setWant(ctx, s, first)
 	}
-	if err := l.migrator.copies.checkMovable(&s, true); err != nil {
+	if err := r.migrator.copies.checkMovable(&s, true); err != nil {
 		return err
 	}
 	var queued int64
 	for i, c := range chunks {
-		h.queued = append(h.queued, chunkMove{c.Chunk, surplus[c.ID], l.neededCopies(c, s.Want)})
-		if queued += int64(c.Len); h.bufferedBytes()+queued < l.migrator.o.BatchBytes && i < len(chunks)-1 {
+		h.queued = append(h.queued, chunkMove{c.Chunk, surplus[c.ID], r.neededCopies(c, s.Want)})
+		if queued += int64(c.Len); h.bufferedBytes()+queued < r.migrator.o.BatchBytes && i < len(chunks)-1 {
 			continue
 		}
-		if err := l.moveChunks(ctx, h); err != nil {
+		if err := r.moveChunks(ctx, h); err != nil {
 			return err
 		}
-		if queued = 0; h.bufferedBytes() >= l.migrator.o.BatchBytes {
-			if err := l.flush(ctx, h); err != nil {
+		if queued = 0; h.bufferedBytes() >= r.migrator.o.BatchBytes {
+			if err := r.flush(ctx, h); err != nil {
 				return err
 			}
 		}
@@ -127,12 +127,12 @@ func (l *relayoutRun) releaseSegment(ctx context.Context, h *rewriterSet, id fsa
 }
 
 // neededCopies returns the copies that the referrers of a chunk require, given those it has.
-func (l *relayoutRun) neededCopies(c *meta.Referrers, have []fsapi.CopySpec) (want []fsapi.CopySpec) {
+func (r *relayoutRun) neededCopies(c *meta.Referrers, have []fsapi.CopySpec) (want []fsapi.CopySpec) {
 	for _, f := range c.Files {
 		want = fsapi.CoverCopies(want, f.Copies)
 	}
 	if c.LinkedRefs == c.Refs {
-		return l.exclusiveCopies(have, want)
+		return r.exclusiveCopies(have, want)
 	}
 	return retainedCopies(have, want)
 }
@@ -150,20 +150,20 @@ func retainedCopies(have, want []fsapi.CopySpec) []fsapi.CopySpec {
 }
 
 // startReleases starts a relayout of each volume whose files may have different policies.
-func (u *scheduler) startReleases(ctx context.Context) error {
-	vols, err := u.o.Meta.Volumes(ctx)
+func (sched *scheduler) startReleases(ctx context.Context) error {
+	vols, err := sched.o.Meta.Volumes(ctx)
 	if err != nil {
 		return err
 	}
 	for _, v := range vols {
-		_, uniform, err := u.o.Meta.UniformCopies(ctx, v.ID)
+		_, uniform, err := sched.o.Meta.UniformCopies(ctx, v.ID)
 		if err != nil || uniform || v.Deleting {
 			continue // it is tried again next time
 		}
-		if partial, err := u.o.Meta.Receiving(ctx, v.ID); err != nil || partial {
+		if partial, err := sched.o.Meta.Receiving(ctx, v.ID); err != nil || partial {
 			continue
 		}
-		if _, err := u.Runner.Start(ctx, JobRelayout, relayoutArgs(v.ID, fsapi.RootIno), false); err != nil {
+		if _, err := sched.Runner.Start(ctx, JobRelayout, relayoutArgs(v.ID, fsapi.RootIno), false); err != nil {
 			return err
 		}
 	}

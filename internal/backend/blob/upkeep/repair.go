@@ -15,31 +15,31 @@ import (
 
 // diskTolerance returns the number of further disk failures that a segment is certain to survive, or -1 if it is
 // unreadable. The drive without, unless 0, counts as lost.
-func (u *copyManager) diskTolerance(seg *fsapi.Segment, without fsapi.DriveID) int {
-	return u.toleranceOn(seg, func(d fsapi.DriveID) bool { return d != without && u.o.Drives.State(d).Readable() })
+func (m *copyManager) diskTolerance(seg *fsapi.Segment, without fsapi.DriveID) int {
+	return m.toleranceOn(seg, func(d fsapi.DriveID) bool { return d != without && m.o.Drives.State(d).Readable() })
 }
 
 // toleranceOn is like diskTolerance, but counts only the available drives.
-func (u *copyManager) toleranceOn(seg *fsapi.Segment, available func(fsapi.DriveID) bool) int {
+func (m *copyManager) toleranceOn(seg *fsapi.Segment, available func(fsapi.DriveID) bool) int {
 	return blob.DiskTolerance(seg, func(id fsapi.DriveID) (drive.Info, bool) {
-		d, err := u.o.Drives.Drive(id)
+		d, err := m.o.Drives.Drive(id)
 		if err != nil || !available(id) {
 			return drive.Info{}, false
 		}
-		return u.o.Drives.WithDiskGroup(d.Info()), true
+		return m.o.Drives.WithDiskGroup(d.Info()), true
 	})
 }
 
 // EachLostWithout calls fn, until it returns false, for each live segment on a drive that would be unreadable without it,
 // including those that already are. They must be copied before the drive is removed. Suspect drives and drives that
 // await reconciliation count as lost.
-func (u *copyManager) EachLostWithout(ctx context.Context, id fsapi.DriveID, fn func(meta.SegmentUse) bool) error {
+func (m *copyManager) EachLostWithout(ctx context.Context, id fsapi.DriveID, fn func(meta.SegmentUse) bool) error {
 	reliable := func(d fsapi.DriveID) bool {
-		st := u.o.Drives.State(d)
-		return d != id && st.Readable() && st != drive.Suspect && u.o.Drives.Reconciled(d)
+		st := m.o.Drives.State(d)
+		return d != id && st.Readable() && st != drive.Suspect && m.o.Drives.Reconciled(d)
 	}
-	return u.o.Meta.Segments(ctx, fsapi.SegmentID{}, func(s meta.SegmentUse) bool {
-		if s.LiveBytes == 0 || !hasPartOn(&s.Segment, id) || u.toleranceOn(&s.Segment, reliable) >= 0 {
+	return m.o.Meta.Segments(ctx, fsapi.SegmentID{}, func(s meta.SegmentUse) bool {
+		if s.LiveBytes == 0 || !hasPartOn(&s.Segment, id) || m.toleranceOn(&s.Segment, reliable) >= 0 {
 			return true
 		}
 		return fn(s)
@@ -47,8 +47,8 @@ func (u *copyManager) EachLostWithout(ctx context.Context, id fsapi.DriveID, fn 
 }
 
 // CountSegmentsOn returns the number and total size of the segments with a part on a drive. A drive without any can be removed.
-func (u *copyManager) CountSegmentsOn(ctx context.Context, id fsapi.DriveID) (segments int, bytes int64, err error) {
-	err = u.o.Meta.Segments(ctx, fsapi.SegmentID{}, func(s meta.SegmentUse) bool {
+func (m *copyManager) CountSegmentsOn(ctx context.Context, id fsapi.DriveID) (segments int, bytes int64, err error) {
+	err = m.o.Meta.Segments(ctx, fsapi.SegmentID{}, func(s meta.SegmentUse) bool {
 		if hasPartOn(&s.Segment, id) {
 			segments++
 			bytes += s.Size
@@ -59,12 +59,12 @@ func (u *copyManager) CountSegmentsOn(ctx context.Context, id fsapi.DriveID) (se
 }
 
 // runRescue rebuilds the unreachable parts of all segments that would not survive another drive failure.
-func (u *migrator) runRescue(ctx context.Context, t *job.Task) error {
-	m := pageMover{migrator: u, task: t}
+func (mg *migrator) runRescue(ctx context.Context, t *job.Task) error {
+	m := pageMover{migrator: mg, task: t}
 	_, after := parseSegmentCursor(t.Cursor(), 0)
 	if after.IsZero() {
-		if err := u.reportTotal(ctx, t, func(s *meta.SegmentUse) int64 {
-			if u.isCritical(s) {
+		if err := mg.reportTotal(ctx, t, func(s *meta.SegmentUse) int64 {
+			if mg.isCritical(s) {
 				return s.Size
 			}
 			return 0
@@ -72,14 +72,14 @@ func (u *migrator) runRescue(ctx context.Context, t *job.Task) error {
 			return err
 		}
 	}
-	err := u.walkWide(ctx, t, nil, after, u.isCritical, func(page []meta.SegmentUse) (int64, int64, error) {
+	err := mg.walkWide(ctx, t, nil, after, mg.isCritical, func(page []meta.SegmentUse) (int64, int64, error) {
 		return m.movePage(ctx, page, func(s *meta.SegmentUse) (bool, error) {
-			if !u.isCritical(s) {
+			if !mg.isCritical(s) {
 				return false, nil
 			}
 			var errs []error
-			for _, d := range u.copies.unreadableDrives(&s.Segment) {
-				err := u.copies.MoveOff(ctx, s.ID, d, 0)
+			for _, d := range mg.copies.unreadableDrives(&s.Segment) {
+				err := mg.copies.MoveOff(ctx, s.ID, d, 0)
 				if moved := (*movedError)(nil); !errors.As(err, &moved) { // otherwise a concurrent job has rebuilt it
 					errs = append(errs, err)
 				}
@@ -91,8 +91,8 @@ func (u *migrator) runRescue(ctx context.Context, t *job.Task) error {
 }
 
 // isCritical reports whether a segment has unreachable parts and would not survive another drive failure.
-func (u *migrator) isCritical(s *meta.SegmentUse) bool {
-	return s.Condemned.IsZero() && u.copies.diskTolerance(&s.Segment, 0) == 0 && len(u.copies.unreadableDrives(&s.Segment)) > 0
+func (mg *migrator) isCritical(s *meta.SegmentUse) bool {
+	return s.Condemned.IsZero() && mg.copies.diskTolerance(&s.Segment, 0) == 0 && len(mg.copies.unreadableDrives(&s.Segment)) > 0
 }
 
 // The passes of a repair, by the number of further failures that a segment tolerates.
@@ -104,27 +104,27 @@ const (
 )
 
 // runRepair rebuilds the data of an unreadable drive, least redundant segments first. It stops if the drive returns.
-func (u *migrator) runRepair(ctx context.Context, t *job.Task) error {
+func (mg *migrator) runRepair(ctx context.Context, t *job.Task) error {
 	id, err := fsapi.ParseDriveID(t.Args()[0])
 	if err != nil {
 		return err
 	}
 	prefix, after := parseSegmentCursor(t.Cursor(), 1)
 	if len(t.Cursor()) == 0 {
-		if err := u.reportDriveTotal(ctx, t, id); err != nil {
+		if err := mg.reportDriveTotal(ctx, t, id); err != nil {
 			return err
 		}
 	}
 	var m pageMover
 	lost := new(atomic.Int64)
 	for pass := int(prefix[0]); pass < passCount; pass++ {
-		m = pageMover{migrator: u, task: t} // every pass retries failures; only the last one reports them
-		err := u.walkWide(ctx, t, []byte{byte(pass)}, after, partOn(id), func(page []meta.SegmentUse) (int64, int64, error) {
-			if u.o.Drives.State(id).Readable() {
+		m = pageMover{migrator: mg, task: t} // every pass retries failures; only the last one reports them
+		err := mg.walkWide(ctx, t, []byte{byte(pass)}, after, partOn(id), func(page []meta.SegmentUse) (int64, int64, error) {
+			if mg.o.Drives.State(id).Readable() {
 				return 0, 0, errDriveReturned
 			}
 			return m.movePage(ctx, page, func(s *meta.SegmentUse) (bool, error) {
-				n := u.copies.diskTolerance(&s.Segment, 0)
+				n := mg.copies.diskTolerance(&s.Segment, 0)
 				if n > pass && pass != passRest {
 					return false, nil
 				}
@@ -134,7 +134,7 @@ func (u *migrator) runRepair(ctx context.Context, t *job.Task) error {
 					}
 					return false, nil
 				}
-				return true, u.copies.MoveOff(ctx, s.ID, id, 0)
+				return true, mg.copies.MoveOff(ctx, s.ID, id, 0)
 			})
 		})
 		if errors.Is(err, errDriveReturned) {
@@ -157,8 +157,8 @@ func (u *migrator) runRepair(ctx context.Context, t *job.Task) error {
 var errDriveReturned = errors.New("the drive is back")
 
 // reportDriveTotal sets a job's totals from the segments on a drive.
-func (u *migrator) reportDriveTotal(ctx context.Context, t *job.Task, id fsapi.DriveID) error {
-	return u.reportTotal(ctx, t, func(s *meta.SegmentUse) int64 {
+func (mg *migrator) reportDriveTotal(ctx context.Context, t *job.Task, id fsapi.DriveID) error {
+	return mg.reportTotal(ctx, t, func(s *meta.SegmentUse) int64 {
 		if partOn(id)(s) {
 			return s.Size
 		}
@@ -167,27 +167,27 @@ func (u *migrator) reportDriveTotal(ctx context.Context, t *job.Task, id fsapi.D
 }
 
 // runEvacuate moves data off a draining drive until it is empty.
-func (u *migrator) runEvacuate(ctx context.Context, t *job.Task) error {
+func (mg *migrator) runEvacuate(ctx context.Context, t *job.Task) error {
 	id, err := fsapi.ParseDriveID(t.Args()[0])
 	if err != nil {
 		return err
 	}
 	_, after := parseSegmentCursor(t.Cursor(), 0)
 	if after.IsZero() {
-		if err := u.reportDriveTotal(ctx, t, id); err != nil {
+		if err := mg.reportDriveTotal(ctx, t, id); err != nil {
 			return err
 		}
 	}
 	for {
-		if st := u.o.Drives.State(id); !st.Leaving() {
+		if st := mg.o.Drives.State(id); !st.Leaving() {
 			return fsapi.Errorf(fsapi.Invalid, "drive %v is %v and would be filled again: 'strake drive evacuate' stops that and moves what it holds", id, st)
 		}
-		m := pageMover{migrator: u, task: t, rateLimited: true}
+		m := pageMover{migrator: mg, task: t, rateLimited: true}
 		found := new(atomic.Int64)
-		err := u.walkSegments(ctx, t, nil, after, partOn(id), func(page []meta.SegmentUse) (int64, int64, error) {
+		err := mg.walkSegments(ctx, t, nil, after, partOn(id), func(page []meta.SegmentUse) (int64, int64, error) {
 			return m.movePage(ctx, page, func(s *meta.SegmentUse) (bool, error) {
 				found.Add(1)
-				err := u.copies.MoveOff(ctx, s.ID, id, 0)
+				err := mg.copies.MoveOff(ctx, s.ID, id, 0)
 				if moved := (*movedError)(nil); errors.As(err, &moved) { // for example by a relayout; the next pass checks again
 					return false, nil
 				}

@@ -29,7 +29,7 @@ func checkReplaceArgs(args []string) ([]string, error) {
 // runReplace moves the data of a drive to its replacement, least redundant segments first. Each part is read from the
 // best source: the old drive, another replica, or shards. The old drive is removed only after a full pass finds no
 // record that lists it.
-func (u *migrator) runReplace(ctx context.Context, t *job.Task) error {
+func (mg *migrator) runReplace(ctx context.Context, t *job.Task) error {
 	args, err := checkReplaceArgs(t.Args())
 	if err != nil {
 		return err
@@ -37,15 +37,15 @@ func (u *migrator) runReplace(ctx context.Context, t *job.Task) error {
 	from, _ := fsapi.ParseDriveID(args[0])
 	to, _ := fsapi.ParseDriveID(args[1])
 	if len(t.Cursor()) == 0 {
-		if err := u.reportDriveTotal(ctx, t, from); err != nil {
+		if err := mg.reportDriveTotal(ctx, t, from); err != nil {
 			return err
 		}
 	}
 	prefix, after := parseSegmentCursor(t.Cursor(), 1)
 	for pass := min(int(prefix[0]), passRest); ; pass = min(pass+1, passRest) {
-		r := replacePass{migrator: u, from: from, to: to, pass: pass}
-		m := pageMover{migrator: u, task: t}
-		err := u.walkSegments(ctx, t, []byte{byte(pass)}, after, func(s *meta.SegmentUse) bool { return hasPartOn(&s.Segment, from) }, func(page []meta.SegmentUse) (int64, int64, error) {
+		r := replacePass{migrator: mg, from: from, to: to, pass: pass}
+		m := pageMover{migrator: mg, task: t}
+		err := mg.walkSegments(ctx, t, []byte{byte(pass)}, after, func(s *meta.SegmentUse) bool { return hasPartOn(&s.Segment, from) }, func(page []meta.SegmentUse) (int64, int64, error) {
 			return m.movePage(ctx, page, func(s *meta.SegmentUse) (bool, error) { return r.moveSegment(ctx, s) })
 		})
 		fullPass := after.IsZero()
@@ -56,7 +56,7 @@ func (u *migrator) runReplace(ctx context.Context, t *job.Task) error {
 		if pass < passRest {
 			continue // the next pass retries failures
 		}
-		if err := u.collector.deleteUnreadableSegments(ctx, &CollectReport{unreadable: r.dead}); err != nil {
+		if err := mg.collector.deleteUnreadableSegments(ctx, &CollectReport{unreadable: r.dead}); err != nil {
 			return err
 		}
 		if n := r.lost.Load(); n > 0 {
@@ -68,7 +68,7 @@ func (u *migrator) runReplace(ctx context.Context, t *job.Task) error {
 		}
 		if fullPass && r.found.Load() == 0 {
 			t.SetNote("everything is copied: the old disk can be removed")
-			return u.o.OnReplaced(ctx, from)
+			return mg.o.OnReplaced(ctx, from)
 		}
 	}
 }

@@ -18,9 +18,9 @@ const probeTimeout = time.Minute
 // EachFileUnderRetention calls fn, until it returns false, for each file under retention (WORM) with data in the segments. readable
 // means that one of the drives can still read some of that data. The drives are probed regardless of their recorded
 // state, which an administrator could change to evade retention.
-func (u *copyManager) EachFileUnderRetention(ctx context.Context, drives []fsapi.DriveID, segments map[fsapi.SegmentID]bool, fn func(f meta.AffectedFile, readable bool) bool) error {
-	p := &segmentProber{u: u, drives: slices.Clone(drives), found: map[fsapi.SegmentID]bool{}}
-	err := u.o.Meta.FilesInSegments(ctx, segments, func(f meta.AffectedFile) bool {
+func (m *copyManager) EachFileUnderRetention(ctx context.Context, drives []fsapi.DriveID, segments map[fsapi.SegmentID]bool, fn func(f meta.AffectedFile, readable bool) bool) error {
+	p := &segmentProber{u: m, drives: slices.Clone(drives), found: map[fsapi.SegmentID]bool{}}
+	err := m.o.Meta.FilesInSegments(ctx, segments, func(f meta.AffectedFile) bool {
 		return !f.Retained || fn(f, slices.ContainsFunc(f.Segments, func(id fsapi.SegmentID) bool { return p.canReadSegment(ctx, id) }))
 	})
 	return errors.Join(err, p.err, ctx.Err()) // a probe that was cancelled proves nothing

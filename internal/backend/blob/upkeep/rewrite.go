@@ -29,40 +29,40 @@ type rewriter struct {
 	missed bool
 }
 
-func (u *copyManager) newRewriter(vol fsapi.VolumeID, class blob.Class) *rewriter {
-	return &rewriter{copies: u, vol: vol, class: class, maxBytes: u.o.BatchBytes}
+func (m *copyManager) newRewriter(vol fsapi.VolumeID, class blob.Class) *rewriter {
+	return &rewriter{copies: m, vol: vol, class: class, maxBytes: m.o.BatchBytes}
 }
 
 // add buffers a chunk that is currently stored at from. It takes ownership of data.
-func (w *rewriter) add(ctx context.Context, id fsapi.ChunkID, from fsapi.Location, ino fsapi.Ino, off int64, data []byte) error {
-	if w.batch == nil {
-		w.batch = w.copies.o.Store.NewRepack(ctx, w.vol, w.class)
-		w.oldLocations = make(map[fsapi.ChunkID]fsapi.Location)
+func (r *rewriter) add(ctx context.Context, id fsapi.ChunkID, from fsapi.Location, ino fsapi.Ino, off int64, data []byte) error {
+	if r.batch == nil {
+		r.batch = r.copies.o.Store.NewRepack(ctx, r.vol, r.class)
+		r.oldLocations = make(map[fsapi.ChunkID]fsapi.Location)
 	}
-	if _, ok := w.oldLocations[id]; ok {
+	if _, ok := r.oldLocations[id]; ok {
 		return nil
 	}
-	if err := w.batch.AddChunk(ctx, id, ino, off, data); err != nil {
-		w.abort()
+	if err := r.batch.AddChunk(ctx, id, ino, off, data); err != nil {
+		r.abort()
 		return err
 	}
-	w.oldLocations[id] = from
-	w.bytes += int64(len(data))
-	w.copies.counters.bytesMoved.Add(uint64(len(data)))
-	if w.bytes >= w.maxBytes {
-		return w.flush(ctx)
+	r.oldLocations[id] = from
+	r.bytes += int64(len(data))
+	r.copies.counters.bytesMoved.Add(uint64(len(data)))
+	if r.bytes >= r.maxBytes {
+		return r.flush(ctx)
 	}
 	return nil
 }
 
 // flush writes the buffered chunks and relocates them. If their redundancy cannot be matched now, it leaves them in
 // place and returns a postponedError.
-func (w *rewriter) flush(ctx context.Context) error {
-	if w.batch == nil {
+func (r *rewriter) flush(ctx context.Context) error {
+	if r.batch == nil {
 		return nil
 	}
-	b := w.batch
-	w.batch, w.bytes = nil, 0
+	b := r.batch
+	r.batch, r.bytes = nil, 0
 	st, err := b.Finish(ctx, blob.Segment)
 	if err != nil {
 		return err
@@ -70,41 +70,41 @@ func (w *rewriter) flush(ctx context.Context) error {
 	moves := make([]fsapi.ChunkMove, 0, len(st.Chunks))
 	sources := map[fsapi.SegmentID][]fsapi.SegmentID{}
 	for _, c := range st.Chunks {
-		from := w.oldLocations[c.ID]
+		from := r.oldLocations[c.ID]
 		moves = append(moves, fsapi.ChunkMove{Chunk: c.ID, From: from, To: c.Loc})
 		if to := c.Loc.Segment; !slices.Contains(sources[to], from.Segment) {
 			sources[to] = append(sources[to], from.Segment)
 		}
 	}
-	required, err := w.requiredTiers(ctx, sources)
+	required, err := r.requiredTiers(ctx, sources)
 	if err == nil {
-		err = w.copies.matchRedundancy(ctx, st.Segments, required)
+		err = r.copies.matchRedundancy(ctx, st.Segments, required)
 	}
 	if err != nil {
-		w.copies.discardSegments(ctx, st.Segments)
+		r.copies.discardSegments(ctx, st.Segments)
 		return err
 	}
-	n, err := w.relocate(ctx, st.Segments, moves, sources)
-	w.moved, w.missed = w.moved+n, w.missed || n < len(moves)
+	n, err := r.relocate(ctx, st.Segments, moves, sources)
+	r.moved, r.missed = r.moved+n, r.missed || n < len(moves)
 	if err == nil {
 		for to, from := range sources {
-			w.copies.o.Tiering.Heat.Inherit(to, from)
+			r.copies.o.Tiering.Heat.Inherit(to, from)
 		}
 	}
 	return err
 }
 
 // relocate commits the new segments. A relayout may have raised a source's Want since it was read.
-func (w *rewriter) relocate(ctx context.Context, segs []fsapi.Segment, moves []fsapi.ChunkMove, sources map[fsapi.SegmentID][]fsapi.SegmentID) (int, error) {
-	if w.inheritWant {
-		unlock, err := w.copies.wantMu.lock(ctx)
+func (r *rewriter) relocate(ctx context.Context, segs []fsapi.Segment, moves []fsapi.ChunkMove, sources map[fsapi.SegmentID][]fsapi.SegmentID) (int, error) {
+	if r.inheritWant {
+		unlock, err := r.copies.wantMu.lock(ctx)
 		if err != nil {
 			return 0, err
 		}
 		defer unlock()
 		for i := range segs {
 			for _, id := range sources[segs[i].ID] {
-				from, err := w.copies.o.Meta.Segment(ctx, id)
+				from, err := r.copies.o.Meta.Segment(ctx, id)
 				if ignoreNotExist(err) != nil {
 					return 0, err
 				}
@@ -112,11 +112,11 @@ func (w *rewriter) relocate(ctx context.Context, segs []fsapi.Segment, moves []f
 			}
 		}
 	}
-	return w.copies.o.Meta.Relocate(ctx, w.vol, segs, moves)
+	return r.copies.o.Meta.Relocate(ctx, r.vol, segs, moves)
 }
 
 // requiredTiers returns, for each new segment, the tiers on which its sources have pinned copies.
-func (w *rewriter) requiredTiers(ctx context.Context, sources map[fsapi.SegmentID][]fsapi.SegmentID) (map[fsapi.SegmentID][]string, error) {
+func (r *rewriter) requiredTiers(ctx context.Context, sources map[fsapi.SegmentID][]fsapi.SegmentID) (map[fsapi.SegmentID][]string, error) {
 	known := map[fsapi.SegmentID][]string{}
 	required := make(map[fsapi.SegmentID][]string, len(sources))
 	for to, from := range sources {
@@ -124,7 +124,7 @@ func (w *rewriter) requiredTiers(ctx context.Context, sources map[fsapi.SegmentI
 			tiers, ok := known[id]
 			if !ok {
 				var err error
-				if tiers, err = w.sourceTiers(ctx, id); err != nil {
+				if tiers, err = r.sourceTiers(ctx, id); err != nil {
 					return nil, err
 				}
 				known[id] = tiers
@@ -138,31 +138,31 @@ func (w *rewriter) requiredTiers(ctx context.Context, sources map[fsapi.SegmentI
 }
 
 // sourceTiers returns the tiers on which one source has pinned copies.
-func (w *rewriter) sourceTiers(ctx context.Context, id fsapi.SegmentID) ([]string, error) {
+func (r *rewriter) sourceTiers(ctx context.Context, id fsapi.SegmentID) ([]string, error) {
 	if id.IsJournal() {
-		if w.ackRemote {
-			return pinnedTiers(w.class.Copies), nil
+		if r.ackRemote {
+			return pinnedTiers(r.class.Copies), nil
 		}
 		return nil, nil
 	}
-	s, err := w.copies.o.Meta.Segment(ctx, id)
+	s, err := r.copies.o.Meta.Segment(ctx, id)
 	if err != nil {
 		return nil, ignoreNotExist(err)
 	}
-	return w.copies.durableTiers(&s), nil
+	return r.copies.durableTiers(&s), nil
 }
 
 // abort discards the buffered chunks.
-func (w *rewriter) abort() {
-	if w.batch != nil {
-		w.batch.Abort()
-		w.batch, w.bytes = nil, 0
+func (r *rewriter) abort() {
+	if r.batch != nil {
+		r.batch.Abort()
+		r.batch, r.bytes = nil, 0
 	}
 }
 
 // classOf returns a volume's storage class, or the default if the volume was deleted.
-func (u *sharedState) classOf(ctx context.Context, vol fsapi.VolumeID) (blob.Class, error) {
-	p, err := u.o.Meta.VolumePolicy(ctx, vol)
+func (ss *sharedState) classOf(ctx context.Context, vol fsapi.VolumeID) (blob.Class, error) {
+	p, err := ss.o.Meta.VolumePolicy(ctx, vol)
 	return blob.ClassOf(p), err
 }
 
@@ -175,22 +175,22 @@ type SkippedItem struct {
 }
 
 // String names the item and the reason for keeping it.
-func (d SkippedItem) String() string {
-	what := d.Name
-	if !d.Segment.IsZero() {
-		what = "segment " + d.Segment.String()
+func (i SkippedItem) String() string {
+	what := i.Name
+	if !i.Segment.IsZero() {
+		what = "segment " + i.Segment.String()
 	}
-	if d.Drive != 0 {
-		what += fmt.Sprintf(" on drive %v", d.Drive)
+	if i.Drive != 0 {
+		what += fmt.Sprintf(" on drive %v", i.Drive)
 	}
-	return what + ": " + d.Err.Error()
+	return what + ": " + i.Err.Error()
 }
 
-func (u *sharedState) reportSkipped(list *[]SkippedItem, d SkippedItem) {
-	u.counters.skipped.Add(1)
-	x := skippedEntry{segment: d.Segment, text: d.String(), lastSeen: u.o.Clock.Now()}
-	if u.skipped.add(fmt.Sprint(d.Segment, d.Drive, d.Name), x) {
-		u.o.Log.Warn("kept because it may still be needed", "what", x.text)
+func (ss *sharedState) reportSkipped(list *[]SkippedItem, d SkippedItem) {
+	ss.counters.skipped.Add(1)
+	x := skippedEntry{segment: d.Segment, text: d.String(), lastSeen: ss.o.Clock.Now()}
+	if ss.skipped.add(fmt.Sprint(d.Segment, d.Drive, d.Name), x) {
+		ss.o.Log.Warn("kept because it may still be needed", "what", x.text)
 	}
 	*list = append(*list, d)
 }

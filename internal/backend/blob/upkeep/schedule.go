@@ -58,19 +58,19 @@ type periodicJob struct {
 	start func(context.Context) error
 }
 
-func (u *scheduler) periodicJobs() []periodicJob {
+func (sched *scheduler) periodicJobs() []periodicJob {
 	job := func(kind string, args ...string) func(context.Context) error {
 		return func(ctx context.Context) error {
-			_, err := u.Runner.Start(ctx, kind, args, false)
+			_, err := sched.Runner.Start(ctx, kind, args, false)
 			return err
 		}
 	}
 	return []periodicJob{
-		{name: "orphans", every: u.o.OrphanEvery, start: job(JobOrphans)},
-		{name: "spread", every: u.o.SpreadEvery, start: job(JobSpread)},
-		{name: "scrub shallow", every: u.o.ScrubEvery, start: job(JobScrub, "shallow")},
-		{name: "scrub deep", every: u.o.DeepScrubEvery, start: job(JobScrub, "deep")},
-		{name: "release", every: releaseEvery, start: u.startReleases},
+		{name: "orphans", every: sched.o.OrphanEvery, start: job(JobOrphans)},
+		{name: "spread", every: sched.o.SpreadEvery, start: job(JobSpread)},
+		{name: "scrub shallow", every: sched.o.ScrubEvery, start: job(JobScrub, "shallow")},
+		{name: "scrub deep", every: sched.o.DeepScrubEvery, start: job(JobScrub, "deep")},
+		{name: "release", every: releaseEvery, start: sched.startReleases},
 	}
 }
 
@@ -106,48 +106,48 @@ func newDriveTracker() *driveTracker {
 //   - retired: all its data is rebuilt
 //   - draining: all its data is moved to other drives
 //   - otherwise: the drive's jobs are cancelled
-func (u *scheduler) DriveChanged(id fsapi.DriveID, st drive.State) {
-	w := u.drives
+func (sched *scheduler) DriveChanged(id fsapi.DriveID, st drive.State) {
+	w := sched.drives
 	w.mu.Lock()
 	w.changes[id] = st
 	w.mu.Unlock()
 	w.wake()
 }
 
-func (w *driveTracker) retryFailedJobs() {
-	w.mu.Lock()
-	w.retry = true
-	w.mu.Unlock()
-	w.wake()
+func (t *driveTracker) retryFailedJobs() {
+	t.mu.Lock()
+	t.retry = true
+	t.mu.Unlock()
+	t.wake()
 }
 
-func (w *driveTracker) wake() { chans.Wake(w.kick) }
+func (t *driveTracker) wake() { chans.Wake(t.kick) }
 
 // runScheduler starts periodic jobs and the jobs that drive states require, until ctx ends.
-func (u *scheduler) runScheduler(ctx context.Context) {
+func (sched *scheduler) runScheduler(ctx context.Context) {
 	for ctx.Err() == nil {
-		err := u.loadSchedule(ctx)
+		err := sched.loadSchedule(ctx)
 		if err == nil {
 			break
 		}
-		u.o.Log.Error("the schedule of jobs cannot be read; trying again", "err", err)
-		_ = clock.Sleep(ctx, u.o.Clock, schedulerTick)
+		sched.o.Log.Error("the schedule of jobs cannot be read; trying again", "err", err)
+		_ = clock.Sleep(ctx, sched.o.Clock, schedulerTick)
 	}
 	lastErr := ""
 	for ctx.Err() == nil {
-		if err := u.scheduleOnce(ctx); ctx.Err() == nil {
-			lastErr = u.logIfChanged(lastErr, err, "a job that is due could not be started; trying again")
+		if err := sched.scheduleOnce(ctx); ctx.Err() == nil {
+			lastErr = sched.logIfChanged(lastErr, err, "a job that is due could not be started; trying again")
 		}
 		select {
 		case <-ctx.Done():
-		case <-u.drives.kick:
-		case <-u.o.Clock.After(schedulerTick):
+		case <-sched.drives.kick:
+		case <-sched.o.Clock.After(schedulerTick):
 		}
 	}
 }
 
-func (u *scheduler) loadSchedule(ctx context.Context) error {
-	b, err := u.o.Meta.Setting(ctx, scheduleSetting)
+func (sched *scheduler) loadSchedule(ctx context.Context) error {
+	b, err := sched.o.Meta.Setting(ctx, scheduleSetting)
 	t := scheduleState{Format: scheduleFormat}
 	if err == nil {
 		t, err = parseSchedule(b)
@@ -161,24 +161,24 @@ func (u *scheduler) loadSchedule(ctx context.Context) error {
 	if t.OfflineSince == nil {
 		t.OfflineSince = make(map[string]int64)
 	}
-	u.drives.stored = t
+	sched.drives.stored = t
 	return nil
 }
 
-func (u *scheduler) saveSchedule(ctx context.Context) error {
-	return u.o.Meta.PutSettingJSON(ctx, scheduleSetting, u.drives.stored)
+func (sched *scheduler) saveSchedule(ctx context.Context) error {
+	return sched.o.Meta.PutSettingJSON(ctx, scheduleSetting, sched.drives.stored)
 }
 
-func (u *scheduler) scheduleOnce(ctx context.Context) error {
-	return errors.Join(u.handleDriveChanges(ctx), u.startDriveJobs(ctx), u.startPeriodicJobs(ctx), u.startDueRebalances(ctx))
+func (sched *scheduler) scheduleOnce(ctx context.Context) error {
+	return errors.Join(sched.handleDriveChanges(ctx), sched.startDriveJobs(ctx), sched.startPeriodicJobs(ctx), sched.startDueRebalances(ctx))
 }
 
 // startPeriodicJobs starts the periodic jobs that are due. A job that never ran first becomes due one interval from now.
-func (u *scheduler) startPeriodicJobs(ctx context.Context) error {
-	now := u.o.Clock.Now()
+func (sched *scheduler) startPeriodicJobs(ctx context.Context) error {
+	now := sched.o.Clock.Now()
 	changed := false
-	for _, d := range u.periodicJobs() {
-		last, ok := u.drives.stored.LastStarted[d.name]
+	for _, d := range sched.periodicJobs() {
+		last, ok := sched.drives.stored.LastStarted[d.name]
 		if d.every < 0 || ok && isRecent(now, time.UnixMilli(last), d.every) {
 			continue
 		}
@@ -187,17 +187,17 @@ func (u *scheduler) startPeriodicJobs(ctx context.Context) error {
 				return err
 			}
 		}
-		u.drives.stored.LastStarted[d.name], changed = now.UnixMilli(), true
+		sched.drives.stored.LastStarted[d.name], changed = now.UnixMilli(), true
 	}
 	if !changed {
 		return nil
 	}
-	return u.saveSchedule(ctx)
+	return sched.saveSchedule(ctx)
 }
 
 // handleDriveChanges processes the changes queued by DriveChanged.
-func (u *scheduler) handleDriveChanges(ctx context.Context) error {
-	w := u.drives
+func (sched *scheduler) handleDriveChanges(ctx context.Context) error {
+	w := sched.drives
 	w.mu.Lock()
 	changes, retry := w.changes, w.retry
 	w.changes, w.retry = make(map[fsapi.DriveID]drive.State), false
@@ -207,7 +207,7 @@ func (u *scheduler) handleDriveChanges(ctx context.Context) error {
 	}
 	var errs []error
 	for _, id := range slices.Sorted(maps.Keys(changes)) {
-		if err := u.handleDriveChange(ctx, id, changes[id]); err != nil {
+		if err := sched.handleDriveChange(ctx, id, changes[id]); err != nil {
 			errs = append(errs, err)
 			w.mu.Lock()
 			if _, newer := w.changes[id]; !newer {
@@ -219,22 +219,22 @@ func (u *scheduler) handleDriveChanges(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-func (u *scheduler) handleDriveChange(ctx context.Context, id fsapi.DriveID, st drive.State) error {
-	w := u.drives
+func (sched *scheduler) handleDriveChange(ctx context.Context, id fsapi.DriveID, st drive.State) error {
+	w := sched.drives
 	delete(w.tried, id)
 	delete(w.emptyBackoff, id)
 	_, offline := w.stored.OfflineSince[id.String()]
 	if st == drive.Online {
-		if err := u.driveReturned(ctx, id, offline); err != nil {
+		if err := sched.driveReturned(ctx, id, offline); err != nil {
 			return err
 		}
 	}
 	if st == drive.Offline != offline {
 		delete(w.stored.OfflineSince, id.String())
 		if st == drive.Offline {
-			w.stored.OfflineSince[id.String()] = u.o.Clock.Now().UnixMilli()
+			w.stored.OfflineSince[id.String()] = sched.o.Clock.Now().UnixMilli()
 		}
-		if err := u.saveSchedule(ctx); err != nil {
+		if err := sched.saveSchedule(ctx); err != nil {
 			return err
 		}
 	}
@@ -242,26 +242,26 @@ func (u *scheduler) handleDriveChange(ctx context.Context, id fsapi.DriveID, st 
 		delete(w.needJob, id)
 		w.returned[id] = true
 		clear(w.tried) // failed jobs may find space now
-		u.copier.WakeQueue()
-		return u.cancelDriveJobs(ctx, id, JobRepair, JobEvacuate, JobReplace)
+		sched.copier.WakeQueue()
+		return sched.cancelDriveJobs(ctx, id, JobRepair, JobEvacuate, JobReplace)
 	}
 	w.needJob[id] = st
 	if st == drive.Draining {
-		return u.cancelDriveJobs(ctx, id, JobRepair)
+		return sched.cancelDriveJobs(ctx, id, JobRepair)
 	}
-	if err := u.cancelDriveJobs(ctx, id, JobEvacuate); err != nil {
+	if err := sched.cancelDriveJobs(ctx, id, JobEvacuate); err != nil {
 		return err
 	}
-	if u.o.ReplacementOf(id) != 0 {
+	if sched.o.ReplacementOf(id) != 0 {
 		return nil // the replace job starts with the critical segments
 	}
-	_, err := u.Runner.Start(ctx, JobRescue, nil, true)
+	_, err := sched.Runner.Start(ctx, JobRescue, nil, true)
 	return err
 }
 
 // cancelDriveJobs cancels the unfinished jobs of some kinds for a drive.
-func (u *scheduler) cancelDriveJobs(ctx context.Context, id fsapi.DriveID, kinds ...string) error {
-	jobs, err := u.Runner.Jobs(ctx)
+func (sched *scheduler) cancelDriveJobs(ctx context.Context, id fsapi.DriveID, kinds ...string) error {
+	jobs, err := sched.Runner.Jobs(ctx)
 	if err != nil {
 		return err
 	}
@@ -269,7 +269,7 @@ func (u *scheduler) cancelDriveJobs(ctx context.Context, id fsapi.DriveID, kinds
 		if j.State.Ended() || !slices.Contains(kinds, j.Kind) || j.Args[0] != id.String() {
 			continue
 		}
-		if _, err := u.Runner.Cancel(ctx, j.ID); err != nil && !errors.Is(err, fsapi.Invalid) { // it has ended
+		if _, err := sched.Runner.Cancel(ctx, j.ID); err != nil && !errors.Is(err, fsapi.Invalid) { // it has ended
 			return err
 		}
 	}
@@ -277,9 +277,9 @@ func (u *scheduler) cancelDriveJobs(ctx context.Context, id fsapi.DriveID, kinds
 }
 
 // startDriveJobs starts or retries the repairs, evacuations and verifications that drives need.
-func (u *scheduler) startDriveJobs(ctx context.Context) error {
-	w := u.drives
-	now := u.o.Clock.Now()
+func (sched *scheduler) startDriveJobs(ctx context.Context) error {
+	w := sched.drives
+	now := sched.o.Clock.Now()
 	var errs []error
 	kinds := map[fsapi.DriveID]string{}
 	offline := false
@@ -291,7 +291,7 @@ func (u *scheduler) startDriveJobs(ctx context.Context) error {
 			kind = JobEvacuate
 		case drive.Offline:
 			age := now.Sub(time.UnixMilli(w.stored.OfflineSince[id.String()]))
-			ready = u.o.RepairAfter >= 0 && age >= u.o.RepairAfter || u.o.ReplacementOf(id) != 0 // a replaced drive will not return
+			ready = sched.o.RepairAfter >= 0 && age >= sched.o.RepairAfter || sched.o.ReplacementOf(id) != 0 // a replaced drive will not return
 		}
 		if last, ok := w.tried[id]; !ready || ok && isRecent(now, last, max(failedJobRetry, w.emptyBackoff[id])) {
 			continue
@@ -299,20 +299,20 @@ func (u *scheduler) startDriveJobs(ctx context.Context) error {
 		w.tried[id] = now
 		kinds[id] = kind
 	}
-	errs = append(errs, u.startForDrives(ctx, kinds))
+	errs = append(errs, sched.startForDrives(ctx, kinds))
 	if offline {
-		errs = append(errs, u.retryRescue(ctx, now))
+		errs = append(errs, sched.retryRescue(ctx, now))
 	}
-	return errors.Join(append(errs, u.retryVerifications(ctx, now))...)
+	return errors.Join(append(errs, sched.retryVerifications(ctx, now))...)
 }
 
 // retryRescue restarts the rescue job if the last one failed.
-func (u *scheduler) retryRescue(ctx context.Context, now time.Time) error {
+func (sched *scheduler) retryRescue(ctx context.Context, now time.Time) error {
 	const noDrive = 0
-	if last, ok := u.drives.tried[noDrive]; ok && isRecent(now, last, failedJobRetry) {
+	if last, ok := sched.drives.tried[noDrive]; ok && isRecent(now, last, failedJobRetry) {
 		return nil
 	}
-	jobs, err := u.Runner.Jobs(ctx)
+	jobs, err := sched.Runner.Jobs(ctx)
 	if err != nil {
 		return err
 	}
@@ -320,25 +320,25 @@ func (u *scheduler) retryRescue(ctx context.Context, now time.Time) error {
 	if i < 0 || jobs[i].State != job.Failed {
 		return nil
 	}
-	u.drives.tried[noDrive] = now
-	_, err = u.Runner.Start(ctx, JobRescue, nil, false)
+	sched.drives.tried[noDrive] = now
+	_, err = sched.Runner.Start(ctx, JobRescue, nil, false)
 	return err
 }
 
 // startForDrives starts the given kind of job for each non-empty drive, unless that job is unfinished. A drive with a
 // successor gets JobReplace instead.
-func (u *scheduler) startForDrives(ctx context.Context, kinds map[fsapi.DriveID]string) error {
+func (sched *scheduler) startForDrives(ctx context.Context, kinds map[fsapi.DriveID]string) error {
 	if len(kinds) == 0 {
 		return nil
 	}
-	jobs, err := u.Runner.Jobs(ctx)
+	jobs, err := sched.Runner.Jobs(ctx)
 	if err != nil {
 		return err
 	}
 	args := map[fsapi.DriveID][]string{}
 	for id, kind := range kinds {
 		args[id] = []string{id.String()}
-		if next := u.o.ReplacementOf(id); next != 0 {
+		if next := sched.o.ReplacementOf(id); next != 0 {
 			kind, args[id] = JobReplace, append(args[id], next.String())
 			kinds[id] = kind
 		}
@@ -347,30 +347,30 @@ func (u *scheduler) startForDrives(ctx context.Context, kinds map[fsapi.DriveID]
 			delete(args, id)
 		}
 	}
-	used, err := u.drivesInUse(ctx, args)
+	used, err := sched.drivesInUse(ctx, args)
 	if err != nil {
 		return err
 	}
 	var errs []error
 	for _, id := range slices.Sorted(maps.Keys(args)) {
 		if !used[id] && kinds[id] != JobReplace {
-			u.drives.emptyBackoff[id] = min(max(4*u.drives.emptyBackoff[id], failedJobRetry), emptyDriveRecheck)
+			sched.drives.emptyBackoff[id] = min(max(4*sched.drives.emptyBackoff[id], failedJobRetry), emptyDriveRecheck)
 			continue
 		}
-		delete(u.drives.emptyBackoff, id)
-		_, err := u.Runner.Start(ctx, kinds[id], args[id], false)
+		delete(sched.drives.emptyBackoff, id)
+		_, err := sched.Runner.Start(ctx, kinds[id], args[id], false)
 		errs = append(errs, err)
 	}
 	return errors.Join(errs...)
 }
 
 // drivesInUse returns those of ids that hold any part. One scan serves all, since a failed rack has hundreds of drives.
-func (u *scheduler) drivesInUse(ctx context.Context, ids map[fsapi.DriveID][]string) (used map[fsapi.DriveID]bool, err error) {
+func (sched *scheduler) drivesInUse(ctx context.Context, ids map[fsapi.DriveID][]string) (used map[fsapi.DriveID]bool, err error) {
 	used = map[fsapi.DriveID]bool{}
 	if len(ids) == 0 {
 		return used, nil
 	}
-	err = u.o.Meta.Segments(ctx, fsapi.SegmentID{}, func(s meta.SegmentUse) bool {
+	err = sched.o.Meta.Segments(ctx, fsapi.SegmentID{}, func(s meta.SegmentUse) bool {
 		for i := range s.Copies {
 			for _, id := range s.Copies[i].Drives {
 				if _, ok := ids[id]; ok && s.Condemned.IsZero() {

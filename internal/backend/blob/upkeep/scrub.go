@@ -36,20 +36,20 @@ type ScrubReport struct {
 
 // Scrub checks every replica and shard, and repairs bad ones from intact copies. A shallow scrub checks presence and
 // size, and skips drives that spin down. A deep scrub verifies every frame.
-func (u *scrubber) Scrub(ctx context.Context, deep bool) (ScrubReport, error) {
+func (scrub *scrubber) Scrub(ctx context.Context, deep bool) (ScrubReport, error) {
 	var r ScrubReport
-	unlock, err := u.mu.lock(ctx)
+	unlock, err := scrub.mu.lock(ctx)
 	if err != nil {
 		return r, err
 	}
 	defer unlock()
 	var after fsapi.SegmentID
 	for {
-		page, err := u.nextPage(ctx, after)
+		page, err := scrub.nextPage(ctx, after)
 		if err != nil || len(page) == 0 {
 			return r, err
 		}
-		if err := u.scrubPage(ctx, page, scrubScope{deep: deep}, &r); err != nil {
+		if err := scrub.scrubPage(ctx, page, scrubScope{deep: deep}, &r); err != nil {
 			return r, err
 		}
 		after = page[len(page)-1].ID
@@ -64,23 +64,23 @@ type scrubScope struct {
 }
 
 // scrubPage checks segments sequentially, or concurrently if other nodes do the reading.
-func (u *scrubber) scrubPage(ctx context.Context, page []meta.SegmentUse, sc scrubScope, r *ScrubReport) error {
-	if extra := u.extraWidth(true); extra > 0 {
-		return u.scrubParallel(ctx, page, 1+extra, sc, r)
+func (scrub *scrubber) scrubPage(ctx context.Context, page []meta.SegmentUse, sc scrubScope, r *ScrubReport) error {
+	if extra := scrub.extraWidth(true); extra > 0 {
+		return scrub.scrubParallel(ctx, page, 1+extra, sc, r)
 	}
 	for _, s := range page {
-		if err := u.scrubSegment(ctx, s.Segment, sc, r); err != nil {
+		if err := scrub.scrubSegment(ctx, s.Segment, sc, r); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (u *scrubber) scrubParallel(ctx context.Context, page []meta.SegmentUse, width int, sc scrubScope, r *ScrubReport) error {
+func (scrub *scrubber) scrubParallel(ctx context.Context, page []meta.SegmentUse, width int, sc scrubScope, r *ScrubReport) error {
 	var mu sync.Mutex
 	return cmp.Or(forEachParallel(page, width, func(s *meta.SegmentUse) error {
 		var one ScrubReport
-		err := u.scrubSegment(ctx, s.Segment, sc, &one)
+		err := scrub.scrubSegment(ctx, s.Segment, sc, &one)
 		mu.Lock()
 		defer mu.Unlock()
 		r.Segments += one.Segments
@@ -104,7 +104,7 @@ func checkScrubArgs(args []string) ([]string, error) {
 }
 
 // runScrub implements JobScrub, for all drives or one.
-func (u *scrubber) runScrub(ctx context.Context, t *job.Task) error {
+func (scrub *scrubber) runScrub(ctx context.Context, t *job.Task) error {
 	sc := scrubScope{deep: t.Args()[0] == "deep"}
 	if len(t.Args()) == 2 {
 		var err error
@@ -113,31 +113,31 @@ func (u *scrubber) runScrub(ctx context.Context, t *job.Task) error {
 		}
 	}
 	if sc.onlyDrive != 0 {
-		return u.scrubAll(ctx, t, sc, nil)
+		return scrub.scrubAll(ctx, t, sc, nil)
 	}
 	var metaErr error // of the metadata; it must not keep the data from being scrubbed
-	if sc.deep && u.o.ScrubMeta != nil && len(t.Cursor()) == 0 {
-		metaErr = u.o.ScrubMeta(ctx)
+	if sc.deep && scrub.o.ScrubMeta != nil && len(t.Cursor()) == 0 {
+		metaErr = scrub.o.ScrubMeta(ctx)
 	}
-	log, err := u.openScrubLog(ctx, t.Args()[0], len(t.Cursor()) > 0)
+	log, err := scrub.openScrubLog(ctx, t.Args()[0], len(t.Cursor()) > 0)
 	if err == nil {
-		err = u.scrubAll(ctx, t, sc, log)
+		err = scrub.scrubAll(ctx, t, sc, log)
 	}
-	return cmp.Or(err, metaErr, u.o.Damage.Flush(ctx))
+	return cmp.Or(err, metaErr, scrub.o.Damage.Flush(ctx))
 }
 
 // scrubAll checks all segments from the job's cursor. It records the findings in log unless that is nil.
-func (u *scrubber) scrubAll(ctx context.Context, t *job.Task, sc scrubScope, log *scrubLog) error {
+func (scrub *scrubber) scrubAll(ctx context.Context, t *job.Task, sc scrubScope, log *scrubLog) error {
 	size := func(s *meta.SegmentUse) int64 { return bytesToScrub(&s.Segment, sc.onlyDrive) }
 	_, after := parseSegmentCursor(t.Cursor(), 0)
 	if after.IsZero() {
-		if err := u.reportTotal(ctx, t, size); err != nil {
+		if err := scrub.reportTotal(ctx, t, size); err != nil {
 			return err
 		}
 	}
 	var r ScrubReport
-	err := u.walkSegments(ctx, t, nil, after, anySegment, func(page []meta.SegmentUse) (items, bytes int64, err error) {
-		unlock, err := u.mu.lock(ctx)
+	err := scrub.walkSegments(ctx, t, nil, after, anySegment, func(page []meta.SegmentUse) (items, bytes int64, err error) {
+		unlock, err := scrub.mu.lock(ctx)
 		if err != nil {
 			return 0, 0, err
 		}
@@ -148,7 +148,7 @@ func (u *scrubber) scrubAll(ctx context.Context, t *job.Task, sc scrubScope, log
 				bytes += n
 			}
 		}
-		err = u.scrubPage(ctx, page, sc, &r)
+		err = scrub.scrubPage(ctx, page, sc, &r)
 		if len(r.Bad) > 0 || r.Archived > 0 {
 			t.SetNote(r.summary())
 		}
@@ -201,7 +201,7 @@ func (r *ScrubReport) archivedSummary() string {
 	return fmt.Sprintf("%d parts are in an archive of their object store and cannot be read before it restores them", r.Archived)
 }
 
-func (u *scrubber) scrubSegment(ctx context.Context, s fsapi.Segment, sc scrubScope, r *ScrubReport) error {
+func (scrub *scrubber) scrubSegment(ctx context.Context, s fsapi.Segment, sc scrubScope, r *ScrubReport) error {
 	if !s.Condemned.IsZero() {
 		return nil
 	}
@@ -212,35 +212,35 @@ func (u *scrubber) scrubSegment(ctx context.Context, s fsapi.Segment, sc scrubSc
 			if id == 0 || sc.onlyDrive != 0 && id != sc.onlyDrive {
 				continue
 			}
-			readable := u.o.Drives.State(id).Readable()
+			readable := scrub.o.Drives.State(id).Readable()
 			if !readable && !sc.since.IsZero() {
 				return fsapi.Errorf(fsapi.NoDevice, "drive %v is unreachable: its latest writes are verified when it is back", id)
 			}
-			if !readable || !sc.deep && sc.since.IsZero() && u.spinsDown(id) {
+			if !readable || !sc.deep && sc.since.IsZero() && scrub.spinsDown(id) {
 				continue // unreadable drives are left to repair
 			}
 			r.Replicas++
 			scope := sc
-			scope.deep = sc.deep || u.o.Damage.Has(s.ID, id) // only a deep check clears known damage
-			n, err := u.copies.checkPart(ctx, &s, c, part, scope)
+			scope.deep = sc.deep || scrub.o.Damage.Has(s.ID, id) // only a deep check clears known damage
+			n, err := scrub.copies.checkPart(ctx, &s, c, part, scope)
 			r.Bytes += n
-			u.counters.bytesScrubbed.Add(uint64(n))
+			scrub.counters.bytesScrubbed.Add(uint64(n))
 			if errors.Is(err, fsapi.Archived) {
 				r.Archived++
 				err = nil
 			}
-			if err != nil && ctx.Err() == nil && u.driveFailed(id, err) {
+			if err != nil && ctx.Err() == nil && scrub.driveFailed(id, err) {
 				if !sc.since.IsZero() {
 					return err
 				}
 				continue
 			}
 			if err == nil && scope.deep {
-				u.o.Damage.Clear(ctx, s.ID, id)
-			} else if err != nil && ctx.Err() == nil && u.copies.stillExists(ctx, s.ID) {
-				u.repairPart(ctx, BadPart{Segment: s.ID, Drive: id, Err: err}, r)
+				scrub.o.Damage.Clear(ctx, s.ID, id)
+			} else if err != nil && ctx.Err() == nil && scrub.copies.stillExists(ctx, s.ID) {
+				scrub.repairPart(ctx, BadPart{Segment: s.ID, Drive: id, Err: err}, r)
 			}
-			if err := u.limiter.Wait(ctx, n); err != nil {
+			if err := scrub.limiter.Wait(ctx, n); err != nil {
 				return err
 			}
 		}
@@ -249,36 +249,36 @@ func (u *scrubber) scrubSegment(ctx context.Context, s fsapi.Segment, sc scrubSc
 }
 
 // driveFailed reports whether err is due to an unreachable drive, and so says nothing about the part.
-func (u *scrubber) driveFailed(id fsapi.DriveID, err error) bool {
-	return blob.IsUnavailable(err) || !u.o.Drives.State(id).Readable()
+func (scrub *scrubber) driveFailed(id fsapi.DriveID, err error) bool {
+	return blob.IsUnavailable(err) || !scrub.o.Drives.State(id).Readable()
 }
 
-func (u *scrubber) spinsDown(id fsapi.DriveID) bool {
-	d, err := u.o.Drives.Drive(id)
+func (scrub *scrubber) spinsDown(id fsapi.DriveID) bool {
+	d, err := scrub.o.Drives.Drive(id)
 	return err == nil && d.Info().Spindown
 }
 
 // stillExists reports whether a segment has been neither condemned nor deleted.
-func (u *copyManager) stillExists(ctx context.Context, id fsapi.SegmentID) bool {
-	s, err := u.o.Meta.Segment(ctx, id)
+func (m *copyManager) stillExists(ctx context.Context, id fsapi.SegmentID) bool {
+	s, err := m.o.Meta.Segment(ctx, id)
 	return err == nil && s.Condemned.IsZero()
 }
 
 // checkPart checks one replica or shard and returns the number of bytes read.
-func (u *copyManager) checkPart(ctx context.Context, s *fsapi.Segment, c *fsapi.Placement, part int, sc scrubScope) (int64, error) {
+func (m *copyManager) checkPart(ctx context.Context, s *fsapi.Segment, c *fsapi.Placement, part int, sc scrubScope) (int64, error) {
 	size := blob.PartSize(s.Size, c, part)
 	if !sc.deep {
-		b, err := u.statPart(ctx, blob.PartName(s.ID, c, part), size, c.Drives[part])
+		b, err := m.statPart(ctx, blob.PartName(s.ID, c, part), size, c.Drives[part])
 		if err != nil || sc.since.IsZero() || b.Created.Before(sc.since) {
 			return 0, err
 		}
 	}
-	return size, u.o.Store.VerifyPart(ctx, s, c, part)
+	return size, m.o.Store.VerifyPart(ctx, s, c, part)
 }
 
 // statPart returns fsapi.Corrupt if a part has the wrong size.
-func (u *copyManager) statPart(ctx context.Context, name string, size int64, on fsapi.DriveID) (drive.Blob, error) {
-	d, err := u.o.Drives.Drive(on)
+func (m *copyManager) statPart(ctx context.Context, name string, size int64, on fsapi.DriveID) (drive.Blob, error) {
+	d, err := m.o.Drives.Drive(on)
 	if err != nil {
 		return drive.Blob{}, err
 	}
@@ -289,16 +289,16 @@ func (u *copyManager) statPart(ctx context.Context, name string, size int64, on 
 	return b, err
 }
 
-func (u *scrubber) repairPart(ctx context.Context, b BadPart, r *ScrubReport) {
-	u.counters.bad.Add(1)
-	b.RepairErr = u.o.Store.Repair(ctx, b.Segment, b.Drive)
+func (scrub *scrubber) repairPart(ctx context.Context, b BadPart, r *ScrubReport) {
+	scrub.counters.bad.Add(1)
+	b.RepairErr = scrub.o.Store.Repair(ctx, b.Segment, b.Drive)
 	b.Repaired = b.RepairErr == nil
 	if b.Repaired {
-		u.o.Damage.Clear(ctx, b.Segment, b.Drive)
-		u.counters.repaired.Add(1)
-		u.o.Log.Warn("repaired a replica", "segment", b.Segment, "drive", b.Drive, "was", b.Err)
-	} else if u.o.Damage.Add(ctx, b.Segment, b.Drive, damage.ByScrub, b.Err) {
-		u.o.Log.Error("a replica is bad and cannot be repaired", "segment", b.Segment, "drive", b.Drive, "was", b.Err, "err", b.RepairErr)
+		scrub.o.Damage.Clear(ctx, b.Segment, b.Drive)
+		scrub.counters.repaired.Add(1)
+		scrub.o.Log.Warn("repaired a replica", "segment", b.Segment, "drive", b.Drive, "was", b.Err)
+	} else if scrub.o.Damage.Add(ctx, b.Segment, b.Drive, damage.ByScrub, b.Err) {
+		scrub.o.Log.Error("a replica is bad and cannot be repaired", "segment", b.Segment, "drive", b.Drive, "was", b.Err, "err", b.RepairErr)
 	}
 	r.Bad = append(r.Bad, b)
 }

@@ -28,10 +28,10 @@ const (
 )
 
 // LastScrubs returns the last finished shallow and deep scrubs of all drives, if any.
-func (u *scrubber) LastScrubs(ctx context.Context) ([]ScrubResult, error) {
+func (scrub *scrubber) LastScrubs(ctx context.Context) ([]ScrubResult, error) {
 	var list []ScrubResult
 	for _, kind := range []string{"shallow", "deep"} {
-		s, err := u.loadResult(ctx, lastScrubSetting+kind)
+		s, err := scrub.loadResult(ctx, lastScrubSetting+kind)
 		if err != nil {
 			return list, err
 		}
@@ -43,9 +43,9 @@ func (u *scrubber) LastScrubs(ctx context.Context) ([]ScrubResult, error) {
 }
 
 // loadResult returns the zero result if the setting is missing or has an unknown format version.
-func (u *scrubber) loadResult(ctx context.Context, name string) (ScrubResult, error) {
+func (scrub *scrubber) loadResult(ctx context.Context, name string) (ScrubResult, error) {
 	var s ScrubResult
-	if _, err := u.o.Meta.SettingJSON(ctx, name, "the result of a scrub", &s); err != nil || s.Format != scrubResultFormat {
+	if _, err := scrub.o.Meta.SettingJSON(ctx, name, "the result of a scrub", &s); err != nil || s.Format != scrubResultFormat {
 		return ScrubResult{}, err
 	}
 	return s, nil
@@ -59,16 +59,16 @@ type scrubLog struct {
 }
 
 // openScrubLog starts a new log, or continues the stored one if resume is set.
-func (u *scrubber) openScrubLog(ctx context.Context, kind string, resume bool) (*scrubLog, error) {
-	l := &scrubLog{scrubber: u}
+func (scrub *scrubber) openScrubLog(ctx context.Context, kind string, resume bool) (*scrubLog, error) {
+	l := &scrubLog{scrubber: scrub}
 	if resume {
 		var err error
-		if l.result, err = u.loadResult(ctx, runningScrubSetting+kind); err != nil && !errors.Is(err, fsapi.Corrupt) {
+		if l.result, err = scrub.loadResult(ctx, runningScrubSetting+kind); err != nil && !errors.Is(err, fsapi.Corrupt) {
 			return l, err
 		}
 	}
 	if l.result.Format == 0 {
-		l.result = ScrubResult{Format: scrubResultFormat, Kind: kind, Started: u.o.Clock.Now().UnixMilli()}
+		l.result = ScrubResult{Format: scrubResultFormat, Kind: kind, Started: scrub.o.Clock.Now().UnixMilli()}
 	}
 	return l, l.save(ctx, runningScrubSetting)
 }

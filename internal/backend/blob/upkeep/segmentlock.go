@@ -23,20 +23,20 @@ type segmentLock struct {
 func newSegmentLocks() *segmentLocks { return &segmentLocks{m: make(map[fsapi.SegmentID]*segmentLock)} }
 
 // lockForWrite registers the caller as a writer of the segment, after waiting for any deleter.
-func (c *segmentLocks) lockForWrite(ctx context.Context, id fsapi.SegmentID) (unlock func(), err error) {
+func (sl *segmentLocks) lockForWrite(ctx context.Context, id fsapi.SegmentID) (unlock func(), err error) {
 	for {
-		c.mu.Lock()
-		l := c.m[id]
+		sl.mu.Lock()
+		l := sl.m[id]
 		if l == nil {
 			l = &segmentLock{}
-			c.m[id] = l
+			sl.m[id] = l
 		}
 		if l.deleting == nil {
 			l.writers++
-			c.mu.Unlock()
-			return func() { c.unlockWrite(id) }, nil
+			sl.mu.Unlock()
+			return func() { sl.unlockWrite(id) }, nil
 		}
-		c.mu.Unlock()
+		sl.mu.Unlock()
 		select {
 		case <-l.deleting:
 		case <-ctx.Done():
@@ -45,46 +45,46 @@ func (c *segmentLocks) lockForWrite(ctx context.Context, id fsapi.SegmentID) (un
 	}
 }
 
-func (c *segmentLocks) unlockWrite(id fsapi.SegmentID) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.m[id].writers--; c.m[id].writers == 0 {
-		delete(c.m, id)
+func (sl *segmentLocks) unlockWrite(id fsapi.SegmentID) {
+	sl.mu.Lock()
+	defer sl.mu.Unlock()
+	if sl.m[id].writers--; sl.m[id].writers == 0 {
+		delete(sl.m, id)
 	}
 }
 
 // tryUpgradeToDelete lets the only writer of a segment delete parts; new writers wait. Release this lock before the
 // write lock.
-func (c *segmentLocks) tryUpgradeToDelete(id fsapi.SegmentID) (unlock func(), ok bool) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	l := c.m[id]
+func (sl *segmentLocks) tryUpgradeToDelete(id fsapi.SegmentID) (unlock func(), ok bool) {
+	sl.mu.Lock()
+	defer sl.mu.Unlock()
+	l := sl.m[id]
 	if l.writers > 1 || l.deleting != nil {
 		return nil, false
 	}
 	done := make(chan struct{})
 	l.deleting = done
 	return func() {
-		c.mu.Lock()
-		defer c.mu.Unlock()
+		sl.mu.Lock()
+		defer sl.mu.Unlock()
 		l.deleting = nil
 		close(done)
 	}, true
 }
 
 // tryLockForDelete lets the caller delete parts of a segment. It fails if the segment is locked.
-func (c *segmentLocks) tryLockForDelete(id fsapi.SegmentID) (unlock func(), ok bool) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.m[id] != nil {
+func (sl *segmentLocks) tryLockForDelete(id fsapi.SegmentID) (unlock func(), ok bool) {
+	sl.mu.Lock()
+	defer sl.mu.Unlock()
+	if sl.m[id] != nil {
 		return nil, false
 	}
 	done := make(chan struct{})
-	c.m[id] = &segmentLock{deleting: done}
+	sl.m[id] = &segmentLock{deleting: done}
 	return func() {
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		delete(c.m, id)
+		sl.mu.Lock()
+		defer sl.mu.Unlock()
+		delete(sl.m, id)
 		close(done)
 	}, true
 }

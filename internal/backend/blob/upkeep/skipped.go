@@ -32,30 +32,30 @@ type skippedEntry struct {
 }
 
 // add stores an entry and reports whether it is new.
-func (t *skippedSet) add(key string, x skippedEntry) bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	_, known := t.all[key]
-	if t.all == nil {
-		t.all = map[string]skippedEntry{}
+func (s *skippedSet) add(key string, x skippedEntry) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	_, known := s.all[key]
+	if s.all == nil {
+		s.all = map[string]skippedEntry{}
 	}
-	if known || len(t.all) < maxReported {
-		t.all[key] = x
+	if known || len(s.all) < maxReported {
+		s.all[key] = x
 	}
 	return !known
 }
 
-func (t *skippedSet) remove(key string) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	delete(t.all, key)
+func (s *skippedSet) remove(key string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.all, key)
 }
 
 // listCurrent drops obsolete entries and returns the sorted descriptions of the rest.
-func (t *skippedSet) listCurrent(ctx context.Context, u *sharedState) (list []string) {
-	t.mu.Lock()
-	all := maps.Clone(t.all)
-	t.mu.Unlock()
+func (s *skippedSet) listCurrent(ctx context.Context, u *sharedState) (list []string) {
+	s.mu.Lock()
+	all := maps.Clone(s.all)
+	s.mu.Unlock()
 	for key, x := range all {
 		gone := u.o.Clock.Now().Sub(x.lastSeen) > skippedExpiry
 		if !gone && !x.segment.IsZero() && !x.segment.IsJournal() {
@@ -63,7 +63,7 @@ func (t *skippedSet) listCurrent(ctx context.Context, u *sharedState) (list []st
 			gone = errors.Is(err, fsapi.NotExist)
 		}
 		if gone {
-			t.remove(key)
+			s.remove(key)
 			continue
 		}
 		list = append(list, x.text)
@@ -73,20 +73,20 @@ func (t *skippedSet) listCurrent(ctx context.Context, u *sharedState) (list []st
 }
 
 // Skipped describes the items that are currently kept because they may still be needed.
-func (u *sharedState) Skipped(ctx context.Context) []string { return u.skipped.listCurrent(ctx, u) }
+func (ss *sharedState) Skipped(ctx context.Context) []string { return ss.skipped.listCurrent(ctx, ss) }
 
 // Damage returns the register of the parts that were found missing or damaged.
-func (u *scrubber) Damage() *damage.Register { return u.o.Damage }
+func (scrub *scrubber) Damage() *damage.Register { return scrub.o.Damage }
 
 // BadPartsOn counts, up to 1,000, the needed parts on a drive that are missing or damaged and not yet repaired.
-func (u *scrubber) BadPartsOn(ctx context.Context, id fsapi.DriveID) int {
-	return u.o.Damage.CountOn(ctx, id, maxReported)
+func (scrub *scrubber) BadPartsOn(ctx context.Context, id fsapi.DriveID) int {
+	return scrub.o.Damage.CountOn(ctx, id, maxReported)
 }
 
 // EachBad calls fn for the segments in use that have parts which were found missing or damaged and
 // could not be repaired yet, with the drives of those parts.
-func (u *scrubber) EachBad(ctx context.Context, fn func(s *meta.SegmentState, on []fsapi.DriveID)) error {
-	list, err := u.o.Damage.Segments(ctx)
+func (scrub *scrubber) EachBad(ctx context.Context, fn func(s *meta.SegmentState, on []fsapi.DriveID)) error {
+	list, err := scrub.o.Damage.Segments(ctx)
 	for _, s := range list {
 		fn(s.SegmentState, s.Drives())
 	}

@@ -31,20 +31,20 @@ type tierBatch struct {
 	woken      time.Time                 // when a window was last open; initially began
 }
 
-func (g *spindownBatcher) batchFor(tier string) *tierBatch {
-	t := g.tiers[tier]
+func (b *spindownBatcher) batchFor(tier string) *tierBatch {
+	t := b.tiers[tier]
 	if t == nil {
-		t = &tierBatch{deferred: make(map[fsapi.SegmentID]int64), idle: make(map[fsapi.SegmentID]bool), woken: g.began}
-		g.tiers[tier] = t
+		t = &tierBatch{deferred: make(map[fsapi.SegmentID]int64), idle: make(map[fsapi.SegmentID]bool), woken: b.began}
+		b.tiers[tier] = t
 	}
 	return t
 }
 
 // deferWrite registers a pending write to a tier and reports whether it must wait.
-func (g *spindownBatcher) deferWrite(tier string, id fsapi.SegmentID, size int64, now time.Time) bool {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	t := g.batchFor(tier)
+func (b *spindownBatcher) deferWrite(tier string, id fsapi.SegmentID, size int64, now time.Time) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	t := b.batchFor(tier)
 	if _, known := t.deferred[id]; !known {
 		if len(t.deferred) == 0 {
 			t.since = now
@@ -52,15 +52,15 @@ func (g *spindownBatcher) deferWrite(tier string, id fsapi.SegmentID, size int64
 		t.deferred[id] = size
 		t.bytes += size
 	}
-	t.windowOpen = t.windowOpen || t.bytes >= g.minBytes
+	t.windowOpen = t.windowOpen || t.bytes >= b.minBytes
 	return !t.windowOpen
 }
 
 // markIdle notes that a segment has no work left but its deferred writes.
-func (g *spindownBatcher) markIdle(id fsapi.SegmentID) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	for _, t := range g.tiers {
+func (b *spindownBatcher) markIdle(id fsapi.SegmentID) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for _, t := range b.tiers {
 		if _, ok := t.deferred[id]; ok {
 			t.idle[id] = true
 		}
@@ -68,10 +68,10 @@ func (g *spindownBatcher) markIdle(id fsapi.SegmentID) {
 }
 
 // markAttempted removes a segment from the batches whose window is open.
-func (g *spindownBatcher) markAttempted(id fsapi.SegmentID, now time.Time) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	for _, t := range g.tiers {
+func (b *spindownBatcher) markAttempted(id fsapi.SegmentID, now time.Time) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for _, t := range b.tiers {
 		if t.windowOpen {
 			t.remove(id, now)
 		}
@@ -89,25 +89,25 @@ func (t *tierBatch) remove(id fsapi.SegmentID, now time.Time) {
 }
 
 // openDueWindows forgets the segments that are no longer pending, and opens the windows that have waited maxDelay.
-func (g *spindownBatcher) openDueWindows(pending func(fsapi.SegmentID) bool, now time.Time) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	for _, t := range g.tiers {
+func (b *spindownBatcher) openDueWindows(pending func(fsapi.SegmentID) bool, now time.Time) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for _, t := range b.tiers {
 		for id := range t.deferred {
 			if !pending(id) {
 				t.remove(id, now)
 			}
 		}
-		if age := now.Sub(t.since); len(t.deferred) > 0 && (age >= g.maxDelay || age < 0) {
+		if age := now.Sub(t.since); len(t.deferred) > 0 && (age >= b.maxDelay || age < 0) {
 			t.windowOpen = true
 		}
 	}
 }
 
-func (g *spindownBatcher) hasDeferred() bool {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	for _, t := range g.tiers {
+func (b *spindownBatcher) hasDeferred() bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for _, t := range b.tiers {
 		if len(t.deferred) > 0 {
 			return true
 		}
@@ -116,33 +116,33 @@ func (g *spindownBatcher) hasDeferred() bool {
 }
 
 // openAllWindows releases all deferred writes, because a caller is waiting for them.
-func (g *spindownBatcher) openAllWindows() {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	for _, t := range g.tiers {
+func (b *spindownBatcher) openAllWindows() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for _, t := range b.tiers {
 		t.windowOpen = len(t.deferred) > 0
 	}
 }
 
 // isAwake reports whether a tier is awake: its window is open or closed recently. A tier that has slept for maxDelay
 // is woken just for deletions.
-func (g *spindownBatcher) isAwake(tier string, now time.Time) bool {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	t := g.batchFor(tier)
+func (b *spindownBatcher) isAwake(tier string, now time.Time) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	t := b.batchFor(tier)
 	slept := now.Sub(t.woken)
-	if slept >= g.maxDelay || slept < 0 {
+	if slept >= b.maxDelay || slept < 0 {
 		t.woken, slept = now, 0
 	}
-	return t.windowOpen || slept < g.awakeFor
+	return t.windowOpen || slept < b.awakeFor
 }
 
 // tierSpinsDown reports whether a tier has writable drives and all of them spin down.
-func (u *copyManager) tierSpinsDown(tier string) bool {
+func (m *copyManager) tierSpinsDown(tier string) bool {
 	some := false
-	for _, d := range u.o.Drives.All() {
+	for _, d := range m.o.Drives.All() {
 		i := d.Info()
-		if i.Tier != tier || !u.o.Drives.State(i.ID).Writable() {
+		if i.Tier != tier || !m.o.Drives.State(i.ID).Writable() {
 			continue
 		}
 		if !i.Spindown {
@@ -154,10 +154,10 @@ func (u *copyManager) tierSpinsDown(tier string) bool {
 }
 
 // mayDelete reports whether a segment can be deleted without waking a drive.
-func (u *copyManager) mayDelete(s *fsapi.Segment) bool {
-	now := u.o.Clock.Now()
+func (m *copyManager) mayDelete(s *fsapi.Segment) bool {
+	now := m.o.Clock.Now()
 	for i := range s.Copies {
-		if tier := s.Copies[i].Tier; u.tierSpinsDown(tier) && !u.spindown.isAwake(tier, now) {
+		if tier := s.Copies[i].Tier; m.tierSpinsDown(tier) && !m.spindown.isAwake(tier, now) {
 			return false
 		}
 	}

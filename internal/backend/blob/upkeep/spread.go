@@ -12,34 +12,34 @@ import (
 
 // runSpread separates replicas and shards that share a failure domain if better drives are now available, for example
 // after a machine was added or returned from a long outage.
-func (u *migrator) runSpread(ctx context.Context, t *job.Task) error {
+func (mg *migrator) runSpread(ctx context.Context, t *job.Task) error {
 	_, after := parseSegmentCursor(t.Cursor(), 0)
-	m := pageMover{migrator: u, task: t, rateLimited: true}
-	err := u.walkSegments(ctx, t, nil, after, anySegment, func(page []meta.SegmentUse) (int64, int64, error) {
-		return m.movePage(ctx, page, func(s *meta.SegmentUse) (bool, error) { return u.spreadSegment(ctx, &s.Segment) })
+	m := pageMover{migrator: mg, task: t, rateLimited: true}
+	err := mg.walkSegments(ctx, t, nil, after, anySegment, func(page []meta.SegmentUse) (int64, int64, error) {
+		return m.movePage(ctx, page, func(s *meta.SegmentUse) (bool, error) { return mg.spreadSegment(ctx, &s.Segment) })
 	})
 	return m.jobError(err, "segments could not be spread")
 }
 
 // spreadSegment separates the parts of one segment and reports whether any needed moving.
-func (u *migrator) spreadSegment(ctx context.Context, seg *fsapi.Segment) (moved bool, err error) {
+func (mg *migrator) spreadSegment(ctx context.Context, seg *fsapi.Segment) (moved bool, err error) {
 	if !seg.Condemned.IsZero() || len(seg.PendingCopies()) > 0 { // left to GC or the pending queue
 		return false, nil
 	}
 	for i := range seg.Copies {
 		c := &seg.Copies[i]
-		if u.copies.isEvictable(seg, c) {
+		if mg.copies.isEvictable(seg, c) {
 			continue
 		}
 		for n, from := range c.Drives {
-			to, err := u.findBetterDrive(ctx, seg, i, n)
+			to, err := mg.findBetterDrive(ctx, seg, i, n)
 			if err != nil {
 				return moved, err
 			}
 			if to == 0 {
 				continue
 			}
-			if err := u.copies.MoveOff(ctx, seg.ID, from, to); err != nil {
+			if err := mg.copies.MoveOff(ctx, seg.ID, from, to); err != nil {
 				return true, err
 			}
 			c.Drives[n], moved = to, true
@@ -50,26 +50,26 @@ func (u *migrator) spreadSegment(ctx context.Context, seg *fsapi.Segment) (moved
 
 // findBetterDrive returns a drive with free space on which part n of copy i would share fewer failure domains with the
 // other parts, or 0.
-func (u *migrator) findBetterDrive(ctx context.Context, seg *fsapi.Segment, i, n int) (fsapi.DriveID, error) {
+func (mg *migrator) findBetterDrive(ctx context.Context, seg *fsapi.Segment, i, n int) (fsapi.DriveID, error) {
 	c := &seg.Copies[i]
 	from := c.Drives[n]
-	d, err := u.o.Drives.Drive(from)
-	if err != nil || u.o.Drives.State(from) != drive.Online {
+	d, err := mg.o.Drives.Drive(from)
+	if err != nil || mg.o.Drives.State(from) != drive.Online {
 		return 0, nil //nolint:nilerr // left to repair or evacuation
 	}
-	others := u.otherDrives(c, n)
+	others := mg.otherDrives(c, n)
 	for k := range seg.Copies {
 		if k != i {
-			others = append(others, u.otherDrives(&seg.Copies[k], -1)...)
+			others = append(others, mg.otherDrives(&seg.Copies[k], -1)...)
 		}
 	}
 	better := func(to drive.Info) bool {
-		return to.Tier == c.Tier && blob.ImprovesSpread(others, u.o.Drives.WithDiskGroup(d.Info()), u.o.Drives.WithDiskGroup(to))
+		return to.Tier == c.Tier && blob.ImprovesSpread(others, mg.o.Drives.WithDiskGroup(d.Info()), mg.o.Drives.WithDiskGroup(to))
 	}
-	if !u.anyOnline(better) { // the common case, which avoids measuring free space
+	if !mg.anyOnline(better) { // the common case, which avoids measuring free space
 		return 0, nil
 	}
-	to, err := u.copies.chooseTarget(ctx, seg, c, n, 0)
+	to, err := mg.copies.chooseTarget(ctx, seg, c, n, 0)
 	if fsapi.KindOf(err) == fsapi.NoSpace || err == nil && !better(to.Info()) {
 		return 0, nil
 	}
@@ -79,9 +79,9 @@ func (u *migrator) findBetterDrive(ctx context.Context, seg *fsapi.Segment, i, n
 	return to.Info().ID, nil
 }
 
-func (u *migrator) anyOnline(match func(drive.Info) bool) bool {
-	for _, d := range u.o.Drives.All() {
-		if match(d.Info()) && u.o.Drives.State(d.Info().ID) == drive.Online {
+func (mg *migrator) anyOnline(match func(drive.Info) bool) bool {
+	for _, d := range mg.o.Drives.All() {
+		if match(d.Info()) && mg.o.Drives.State(d.Info().ID) == drive.Online {
 			return true
 		}
 	}

@@ -12,64 +12,64 @@ import (
 // returned after a rebuild. If it fills a pending copy, it is verified and adopted. Otherwise it is deleted, provided
 // that it is old enough, no copy is pending, every recorded part is present on a readable drive, and a pinned copy has
 // been verified (deletion fails closed, D4).
-func (u *collector) sweepStray(ctx context.Context, p *storedPart, o GCOptions, r *OrphanReport) error {
-	if !u.strayOldEnough(p, o.SkipDelay) {
+func (gc *collector) sweepStray(ctx context.Context, p *storedPart, o GCOptions, r *OrphanReport) error {
+	if !gc.strayOldEnough(p, o.SkipDelay) {
 		r.Waiting++
 		return ctxErr(ctx)
 	}
-	unlock, ok := u.copies.locks.tryLockForDelete(p.id)
+	unlock, ok := gc.copies.locks.tryLockForDelete(p.id)
 	if !ok { // its parts are being written
 		r.Waiting++
 		return ctxErr(ctx)
 	}
 	defer unlock()
-	seg, err := u.o.Meta.Segment(ctx, p.id)
+	seg, err := gc.o.Meta.Segment(ctx, p.id)
 	if err != nil || p.isRecordedIn(&seg) || !seg.Condemned.IsZero() {
 		return ignoreNotExist(err)
 	}
-	if c, spec, n := u.findSlot(p, &seg); c != nil {
-		return u.adoptPart(ctx, p, &seg, c, spec, n, r)
+	if c, spec, n := gc.findSlot(p, &seg); c != nil {
+		return gc.adoptPart(ctx, p, &seg, c, spec, n, r)
 	}
-	if len(seg.PendingCopies()) > 0 || len(u.copies.unreadableDrives(&seg)) > 0 {
+	if len(seg.PendingCopies()) > 0 || len(gc.copies.unreadableDrives(&seg)) > 0 {
 		r.Waiting++
 		return ctxErr(ctx)
 	}
-	err = u.proveStrayUnneeded(ctx, p, &seg)
+	err = gc.proveStrayUnneeded(ctx, p, &seg)
 	if err == nil {
-		err = u.deleteBlob(ctx, p, r)
+		err = gc.deleteBlob(ctx, p, r)
 	}
-	return u.skipOnError(ctx, p, err, r)
+	return gc.skipOnError(ctx, p, err, r)
 }
 
 // strayOldEnough reports whether a part is too old to be an uncommitted write. Writes of this process are also
 // protected by segmentLocks.
-func (u *collector) strayOldEnough(p *storedPart, skipDelay bool) bool {
-	if skipDelay && p.blob.Created.Before(u.started) {
+func (gc *collector) strayOldEnough(p *storedPart, skipDelay bool) bool {
+	if skipDelay && p.blob.Created.Before(gc.started) {
 		return true
 	}
-	return u.o.Clock.Now().Sub(p.blob.Created) >= orphanDelay
+	return gc.o.Clock.Now().Sub(p.blob.Created) >= orphanDelay
 }
 
 // proveStrayUnneeded returns nil if a segment is safe without the unrecorded part p.
-func (u *collector) proveStrayUnneeded(ctx context.Context, p *storedPart, seg *fsapi.Segment) error {
+func (gc *collector) proveStrayUnneeded(ctx context.Context, p *storedPart, seg *fsapi.Segment) error {
 	for i := range seg.Copies {
 		c := &seg.Copies[i]
 		for n, d := range c.Drives {
 			if d == 0 {
 				continue
 			}
-			if _, err := u.copies.checkPart(ctx, seg, c, n, scrubScope{}); err != nil {
+			if _, err := gc.copies.checkPart(ctx, seg, c, n, scrubScope{}); err != nil {
 				return err
 			}
 		}
 	}
-	if err := u.copies.verifyPinned(ctx, seg, -1); err != nil {
+	if err := gc.copies.verifyPinned(ctx, seg, -1); err != nil {
 		return err
 	}
-	if err := u.o.Meta.Sync(ctx); err != nil { // the record must be durable first
+	if err := gc.o.Meta.Sync(ctx); err != nil { // the record must be durable first
 		return err
 	}
-	now, err := u.o.Meta.Segment(ctx, p.id)
+	now, err := gc.o.Meta.Segment(ctx, p.id)
 	if err == nil && (p.isRecordedIn(&now) || len(now.PendingCopies()) > 0) {
 		err = fsapi.Errorf(fsapi.Busy, "segment %v has changed meanwhile", p.id)
 	}
@@ -78,8 +78,8 @@ func (u *collector) proveStrayUnneeded(ctx context.Context, p *storedPart, seg *
 
 // findSlot finds an empty slot of a pending copy that p can fill. It returns the copy with p added, its spec and the
 // slot's index, or nil.
-func (u *collector) findSlot(p *storedPart, seg *fsapi.Segment) (*fsapi.Placement, fsapi.CopySpec, int) {
-	if st := u.o.Drives.State(p.drive()); !st.Readable() || st.Leaving() {
+func (gc *collector) findSlot(p *storedPart, seg *fsapi.Segment) (*fsapi.Placement, fsapi.CopySpec, int) {
+	if st := gc.o.Drives.State(p.drive()); !st.Readable() || st.Leaving() {
 		return nil, fsapi.CopySpec{}, 0
 	}
 	for _, w := range seg.PendingCopies() {
@@ -108,11 +108,11 @@ func (u *collector) findSlot(p *storedPart, seg *fsapi.Segment) (*fsapi.Placemen
 }
 
 // adoptPart verifies a stray and adds it to the segment's record.
-func (u *collector) adoptPart(ctx context.Context, p *storedPart, seg *fsapi.Segment, c *fsapi.Placement, spec fsapi.CopySpec, n int, r *OrphanReport) error {
-	err := u.o.Store.VerifyPart(ctx, seg, c, n)
+func (gc *collector) adoptPart(ctx context.Context, p *storedPart, seg *fsapi.Segment, c *fsapi.Placement, spec fsapi.CopySpec, n int, r *OrphanReport) error {
+	err := gc.o.Store.VerifyPart(ctx, seg, c, n)
 	if err == nil {
 		added := singlePart(c, n)
-		_, err = u.o.Meta.ChangeSegment(ctx, seg.ID, func(s *fsapi.Segment) error {
+		_, err = gc.o.Meta.ChangeSegment(ctx, seg.ID, func(s *fsapi.Segment) error {
 			if !s.Condemned.IsZero() || !slices.ContainsFunc(s.PendingCopies(), spec.SameLayout) {
 				return fsapi.Errorf(fsapi.Busy, "segment %v has changed meanwhile", s.ID)
 			}
@@ -127,11 +127,11 @@ func (u *collector) adoptPart(ctx context.Context, p *storedPart, seg *fsapi.Seg
 		return ctxErr(ctx)
 	}
 	if err != nil {
-		return u.skipOnError(ctx, p, err, r)
+		return gc.skipOnError(ctx, p, err, r)
 	}
-	u.o.Store.InvalidateLocation(seg.ID)
+	gc.o.Store.InvalidateLocation(seg.ID)
 	r.Adopted++
-	u.counters.adopted.Add(1)
-	u.o.Log.Info("recorded an existing part of a pending copy", "segment", seg.ID, "drive", p.drive())
+	gc.counters.adopted.Add(1)
+	gc.o.Log.Info("recorded an existing part of a pending copy", "segment", seg.ID, "drive", p.drive())
 	return nil
 }

@@ -21,11 +21,11 @@ type successorChecker struct {
 
 // isSuperseded reports whether every chunk of a dead segment is deleted or equally redundant at its new location. It
 // restores chunks whose new segment is lost from the dead one.
-func (u *successorChecker) isSuperseded(ctx context.Context, s *fsapi.Segment, r *blob.SegmentReader) (bool, error) {
+func (sc *successorChecker) isSuperseded(ctx context.Context, s *fsapi.Segment, r *blob.SegmentReader) (bool, error) {
 	moved := map[fsapi.SegmentID][]fsapi.Chunk{}
 	var targets []fsapi.SegmentID
 	for _, e := range r.Directory() {
-		c, err := u.copies.o.Meta.Chunk(ctx, s.Volume, e.Chunk)
+		c, err := sc.copies.o.Meta.Chunk(ctx, s.Volume, e.Chunk)
 		if ignoreNotExist(err) != nil {
 			return false, err
 		}
@@ -37,20 +37,20 @@ func (u *successorChecker) isSuperseded(ctx context.Context, s *fsapi.Segment, r
 		}
 	}
 	for _, id := range targets {
-		wait, lost, err := u.successorState(ctx, s, id)
+		wait, lost, err := sc.successorState(ctx, s, id)
 		if lost != nil {
-			if err := u.restoreChunks(ctx, r, lost, moved[id]); err != nil {
-				u.copies.o.Log.Warn("cannot restore lost chunks from an older segment yet", "segment", s.ID, "err", err)
+			if err := sc.restoreChunks(ctx, r, lost, moved[id]); err != nil {
+				sc.copies.o.Log.Warn("cannot restore lost chunks from an older segment yet", "segment", s.ID, "err", err)
 			} else {
-				u.copies.o.Log.Info("restored lost chunks from an older segment", "segment", s.ID, "chunks", len(moved[id]))
+				sc.copies.o.Log.Info("restored lost chunks from an older segment", "segment", s.ID, "chunks", len(moved[id]))
 			}
 			return false, ctx.Err() // the next pass checks their new segment
 		}
 		if wait {
-			if u.awaited == nil {
-				u.awaited = map[fsapi.SegmentID]fsapi.ChunkID{}
+			if sc.awaited == nil {
+				sc.awaited = map[fsapi.SegmentID]fsapi.ChunkID{}
 			}
-			u.awaited[s.ID] = moved[id][0].ID
+			sc.awaited[s.ID] = moved[id][0].ID
 		}
 		if wait || err != nil {
 			return false, err
@@ -61,60 +61,60 @@ func (u *successorChecker) isSuperseded(ctx context.Context, s *fsapi.Segment, r
 
 // stillAwaited reports whether the chunk that last kept a dead segment still keeps it. It reads only
 // metadata, so that waiting costs no requests to a bucket.
-func (u *successorChecker) stillAwaited(ctx context.Context, s *fsapi.Segment) bool {
-	id, ok := u.awaited[s.ID]
+func (sc *successorChecker) stillAwaited(ctx context.Context, s *fsapi.Segment) bool {
+	id, ok := sc.awaited[s.ID]
 	if !ok {
 		return false
 	}
-	if c, err := u.copies.o.Meta.Chunk(ctx, s.Volume, id); err == nil {
-		if wait, _, err := u.successorState(ctx, s, c.Loc.Segment); err == nil && wait {
+	if c, err := sc.copies.o.Meta.Chunk(ctx, s.Volume, id); err == nil {
+		if wait, _, err := sc.successorState(ctx, s, c.Loc.Segment); err == nil && wait {
 			return true
 		}
 	}
-	delete(u.awaited, s.ID)
+	delete(sc.awaited, s.ID)
 	return false
 }
 
 // successorState checks a segment to which chunks of old have moved. wait means that it is still less redundant than
 // old. lost is its record if too few parts remain to read it.
-func (u *successorChecker) successorState(ctx context.Context, old *fsapi.Segment, id fsapi.SegmentID) (wait bool, lost *fsapi.Segment, err error) {
+func (sc *successorChecker) successorState(ctx context.Context, old *fsapi.Segment, id fsapi.SegmentID) (wait bool, lost *fsapi.Segment, err error) {
 	if id.IsJournal() { // packing writes only the first copy at once
 		return len(old.Want) > 1, nil, nil
 	}
-	s, err := u.copies.o.Meta.Segment(ctx, id)
+	s, err := sc.copies.o.Meta.Segment(ctx, id)
 	switch {
 	case err != nil:
 		return false, nil, ignoreNotExist(err)
 	case isLost(&s):
 		return false, &s, nil
-	case u.copies.diskTolerance(&s, 0) < 0:
+	case sc.copies.diskTolerance(&s, 0) < 0:
 		return true, nil, nil
 	}
-	return slices.ContainsFunc(u.copies.durableTiers(old), func(tier string) bool {
-		return !coversTiers(&s, []string{tier}) && !u.needsSpace(ctx, &s, tier)
+	return slices.ContainsFunc(sc.copies.durableTiers(old), func(tier string) bool {
+		return !coversTiers(&s, []string{tier}) && !sc.needsSpace(ctx, &s, tier)
 	}), nil, nil
 }
 
 // needsSpace reports whether a segment's pending copy on a tier waits for free space, which only deleting can give.
-func (u *successorChecker) needsSpace(ctx context.Context, s *fsapi.Segment, tier string) bool {
-	return u.copies.tierWritable(tier) && slices.ContainsFunc(s.PendingCopies(), func(c fsapi.CopySpec) bool {
+func (sc *successorChecker) needsSpace(ctx context.Context, s *fsapi.Segment, tier string) bool {
+	return sc.copies.tierWritable(tier) && slices.ContainsFunc(s.PendingCopies(), func(c fsapi.CopySpec) bool {
 		if c.Tier != tier {
 			return false
 		}
 		size := blob.PartSize(s.Size, &fsapi.Placement{K: c.K, M: c.M}, 0)
-		_, err := u.copies.o.Drives.Place(ctx, blob.PlacementRequest{Tier: tier, Min: c.WriteQuorum(), BytesPerDrive: size})
+		_, err := sc.copies.o.Drives.Place(ctx, blob.PlacementRequest{Tier: tier, Min: c.WriteQuorum(), BytesPerDrive: size})
 		return errors.Is(err, fsapi.NoSpace)
 	})
 }
 
 // restoreChunks writes chunks of a lost segment again, from their frames in another one.
-func (u *successorChecker) restoreChunks(ctx context.Context, from *blob.SegmentReader, lost *fsapi.Segment, chunks []fsapi.Chunk) error {
-	class, err := u.copies.classOf(ctx, lost.Volume)
+func (sc *successorChecker) restoreChunks(ctx context.Context, from *blob.SegmentReader, lost *fsapi.Segment, chunks []fsapi.Chunk) error {
+	class, err := sc.copies.classOf(ctx, lost.Volume)
 	if err != nil {
 		return err
 	}
 	class.Copies = lost.Want
-	w := u.copies.newRewriter(lost.Volume, class)
+	w := sc.copies.newRewriter(lost.Volume, class)
 	defer w.abort()
 	var unread error
 	for _, e := range from.Directory() { // chunks are in the same order

@@ -94,11 +94,11 @@ const (
 )
 
 // RequestSpace triggers eviction from a tier on which a segment did not fit.
-func (u *tierManager) RequestSpace(tier string) {
-	u.state.mu.Lock()
-	u.state.needSpace[tier] = true
-	u.state.mu.Unlock()
-	chans.Wake(u.state.kick)
+func (tm *tierManager) RequestSpace(tier string) {
+	tm.state.mu.Lock()
+	tm.state.needSpace[tier] = true
+	tm.state.mu.Unlock()
+	chans.Wake(tm.state.kick)
 }
 
 func (t *tierState) takeSpaceRequests() map[string]bool {
@@ -110,47 +110,47 @@ func (t *tierState) takeSpaceRequests() map[string]bool {
 }
 
 // runTiering runs tiering passes and saves the access statistics until ctx ends.
-func (u *tierManager) runTiering(ctx context.Context) {
-	if err := u.LoadHeat(ctx); err != nil && ctx.Err() == nil {
-		u.o.Log.Error("cannot read the access statistics; starting from zero", "err", err)
+func (tm *tierManager) runTiering(ctx context.Context) {
+	if err := tm.LoadHeat(ctx); err != nil && ctx.Err() == nil {
+		tm.o.Log.Error("cannot read the access statistics; starting from zero", "err", err)
 	}
-	saved := u.o.Clock.Now()
+	saved := tm.o.Clock.Now()
 	for {
 		select {
 		case <-ctx.Done():
-			if err := u.SaveHeat(context.WithoutCancel(ctx)); err != nil {
-				u.o.Log.Warn("the latest access statistics of segments are lost", "err", err)
+			if err := tm.SaveHeat(context.WithoutCancel(ctx)); err != nil {
+				tm.o.Log.Warn("the latest access statistics of segments are lost", "err", err)
 			}
 			return
-		case <-u.state.kick:
-		case <-u.o.Clock.After(u.o.Tiering.Interval):
+		case <-tm.state.kick:
+		case <-tm.o.Clock.After(tm.o.Tiering.Interval):
 		}
-		if _, err := u.TierOnce(ctx); err != nil && ctx.Err() == nil {
-			u.o.Log.Error("tiering failed; it will be retried on schedule", "err", err)
+		if _, err := tm.TierOnce(ctx); err != nil && ctx.Err() == nil {
+			tm.o.Log.Error("tiering failed; it will be retried on schedule", "err", err)
 		}
-		if now := u.o.Clock.Now(); now.Sub(saved) >= u.o.Tiering.SaveEvery {
+		if now := tm.o.Clock.Now(); now.Sub(saved) >= tm.o.Tiering.SaveEvery {
 			saved = now
-			if err := u.SaveHeat(ctx); err != nil && ctx.Err() == nil {
-				u.o.Log.Error("cannot save the access statistics of segments; retrying", "err", err)
+			if err := tm.SaveHeat(ctx); err != nil && ctx.Err() == nil {
+				tm.o.Log.Error("cannot save the access statistics of segments; retrying", "err", err)
 			}
 		}
 	}
 }
 
 // LoadHeat loads the saved access statistics.
-func (u *tierManager) LoadHeat(ctx context.Context) error {
-	if u.o.Tiering.Heat == nil {
+func (tm *tierManager) LoadHeat(ctx context.Context) error {
+	if tm.o.Tiering.Heat == nil {
 		return nil
 	}
-	return u.o.Meta.Heats(ctx, u.o.Tiering.Heat.Load)
+	return tm.o.Meta.Heats(ctx, tm.o.Tiering.Heat.Load)
 }
 
 // SaveHeat saves the changed access statistics.
-func (u *tierManager) SaveHeat(ctx context.Context) error {
+func (tm *tierManager) SaveHeat(ctx context.Context) error {
 	for {
-		list := u.o.Tiering.Heat.TakeChanged(heatStep)
+		list := tm.o.Tiering.Heat.TakeChanged(heatStep)
 		if len(list) > 0 {
-			if err := u.o.Meta.PutHeats(ctx, list); err != nil {
+			if err := tm.o.Meta.PutHeats(ctx, list); err != nil {
 				return err
 			}
 		}
@@ -162,37 +162,37 @@ func (u *tierManager) SaveHeat(ctx context.Context) error {
 
 // TierOnce brings drives above their high watermark down to the low one, evicts the copies that were unread for their
 // EvictAfter, and promotes frequently read segments.
-func (u *tierManager) TierOnce(ctx context.Context) (TierReport, error) {
+func (tm *tierManager) TierOnce(ctx context.Context) (TierReport, error) {
 	var r TierReport
-	unlock, err := u.mu.lock(ctx)
+	unlock, err := tm.mu.lock(ctx)
 	if err != nil {
 		return r, err
 	}
 	defer unlock()
 	ctx = drive.Background(ctx)
-	full := u.overfullDrives(ctx)
-	now := u.o.Clock.Now()
-	aging := !now.Before(u.state.nextAgeScan)
+	full := tm.overfullDrives(ctx)
+	now := tm.o.Clock.Now()
+	aging := !now.Before(tm.state.nextAgeScan)
 	if len(full) > 0 || aging {
-		if err := u.scanForEviction(ctx, full, aging, &r); err != nil {
+		if err := tm.scanForEviction(ctx, full, aging, &r); err != nil {
 			return r, err
 		}
 	}
 	for _, p := range full {
-		if err := u.evictPlanned(ctx, p, &r); err != nil {
+		if err := tm.evictPlanned(ctx, p, &r); err != nil {
 			return r, err
 		}
 	}
-	return r, u.promoteCandidates(ctx, &r)
+	return r, tm.promoteCandidates(ctx, &r)
 }
 
 // scanForEviction scans all segments. If aging is set, it evicts expired copies at once. It offers the other evictable
 // copies to the plans of full drives.
-func (u *tierManager) scanForEviction(ctx context.Context, full []*evictionPlan, aging bool, r *TierReport) error {
-	now := u.o.Clock.Now()
+func (tm *tierManager) scanForEviction(ctx context.Context, full []*evictionPlan, aging bool, r *TierReport) error {
+	now := tm.o.Clock.Now()
 	next := now.Add(maxAgeScanInterval)
-	err := u.o.Meta.Segments(ctx, fsapi.SegmentID{}, func(s meta.SegmentUse) bool {
-		if age := now.Sub(s.Created); age < u.o.Tiering.MinAge || !s.Condemned.IsZero() || len(s.PendingCopies()) > 0 {
+	err := tm.o.Meta.Segments(ctx, fsapi.SegmentID{}, func(s meta.SegmentUse) bool {
+		if age := now.Sub(s.Created); age < tm.o.Tiering.MinAge || !s.Condemned.IsZero() || len(s.PendingCopies()) > 0 {
 			return true
 		}
 		for _, w := range s.Want {
@@ -200,21 +200,21 @@ func (u *tierManager) scanForEviction(ctx context.Context, full []*evictionPlan,
 			if c == nil || !w.Evictable || !hasColderPinned(&s.Segment, w.Tier) {
 				continue
 			}
-			if due := u.evictionTime(&s.Segment, w); aging && !due.IsZero() {
+			if due := tm.evictionTime(&s.Segment, w); aging && !due.IsZero() {
 				if !due.After(now) {
-					u.tryEvict(ctx, &s.Segment, w.Tier, r, &r.Aged)
+					tm.tryEvict(ctx, &s.Segment, w.Tier, r, &r.Aged)
 					continue
 				}
 				if due.Before(next) {
 					next = due
 				}
 			}
-			u.offerVictim(full, &s.Segment, c, now)
+			tm.offerVictim(full, &s.Segment, c, now)
 		}
 		return true
 	})
 	if err == nil && aging {
-		u.state.nextAgeScan = now.Add(max(minAgeScanInterval, next.Sub(now)))
+		tm.state.nextAgeScan = now.Add(max(minAgeScanInterval, next.Sub(now)))
 	}
 	return err
 }
@@ -231,32 +231,32 @@ func hasColderPinned(s *fsapi.Segment, tier string) bool {
 }
 
 // evictionTime returns when an unread copy expires, or zero if it never does.
-func (u *tierManager) evictionTime(s *fsapi.Segment, w fsapi.CopySpec) time.Time {
+func (tm *tierManager) evictionTime(s *fsapi.Segment, w fsapi.CopySpec) time.Time {
 	if w.EvictAfter <= 0 {
 		return time.Time{}
 	}
 	last := s.Created
-	if h, ok := u.o.Tiering.Heat.Lookup(s.ID); ok && h.LastRead.After(last) {
+	if h, ok := tm.o.Tiering.Heat.Lookup(s.ID); ok && h.LastRead.After(last) {
 		last = h.LastRead
 	}
 	return last.Add(w.EvictAfter)
 }
 
 // tryEvict calls Evict and logs a failure. On success it increments both r.Evicted and count.
-func (u *tierManager) tryEvict(ctx context.Context, s *fsapi.Segment, tier string, r *TierReport, count *int) {
-	verified := u.copies.verifiedPinned(s, fsapi.TierRank(tier)) != nil
-	err := u.copies.Evict(ctx, s.ID, tier)
+func (tm *tierManager) tryEvict(ctx context.Context, s *fsapi.Segment, tier string, r *TierReport, count *int) {
+	verified := tm.copies.verifiedPinned(s, fsapi.TierRank(tier)) != nil
+	err := tm.copies.Evict(ctx, s.ID, tier)
 	switch {
 	case err == nil:
 		r.Evicted++
 		*count++
-	case ctx.Err() != nil || errors.Is(err, fsapi.Busy) || !u.copies.stillExists(ctx, s.ID):
+	case ctx.Err() != nil || errors.Is(err, fsapi.Busy) || !tm.copies.stillExists(ctx, s.ID):
 		return // it has changed meanwhile
 	default:
 		r.Failed++
-		u.o.Log.Warn("not evicting a copy: the copy that should replace it could not be read back", "segment", s.ID, "tier", tier, "err", err)
+		tm.o.Log.Warn("not evicting a copy: the copy that should replace it could not be read back", "segment", s.ID, "tier", tier, "err", err)
 	}
 	if !verified {
-		_ = u.limiter.Wait(ctx, s.Size) // charge the read-back; the caller checks ctx
+		_ = tm.limiter.Wait(ctx, s.Size) // charge the read-back; the caller checks ctx
 	}
 }

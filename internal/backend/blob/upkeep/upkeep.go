@@ -253,10 +253,10 @@ type stepMutex chan struct{}
 
 func newStepMutex() stepMutex { return make(stepMutex, 1) }
 
-func (t stepMutex) lock(ctx context.Context) (unlock func(), err error) {
+func (m stepMutex) lock(ctx context.Context) (unlock func(), err error) {
 	select {
-	case t <- struct{}{}:
-		return func() { <-t }, nil
+	case m <- struct{}{}:
+		return func() { <-m }, nil
 	case <-ctx.Done():
 		return nil, fsapi.Wrap(fsapi.KindOf(ctx.Err()), ctx.Err(), "wait for another upkeep step")
 	}
@@ -328,7 +328,7 @@ func (u *Upkeep) runIfDue(ctx context.Context, s *periodicStep) {
 func isRecent(now, t time.Time, d time.Duration) bool { return !t.After(now) && now.Sub(t) < d }
 
 // logIfChanged logs an error that differs from lastErr, or the recovery from lastErr. It returns the next lastErr.
-func (u *sharedState) logIfChanged(lastErr string, err error, msg string, args ...any) string {
+func (ss *sharedState) logIfChanged(lastErr string, err error, msg string, args ...any) string {
 	text := ""
 	if err != nil {
 		text = err.Error()
@@ -336,9 +336,9 @@ func (u *sharedState) logIfChanged(lastErr string, err error, msg string, args .
 	switch {
 	case text == lastErr:
 	case err != nil:
-		u.o.Log.Error(msg, append(args, "err", err)...)
+		ss.o.Log.Error(msg, append(args, "err", err)...)
 	default:
-		u.o.Log.Info("a failing upkeep task works again", append(args, "failed", lastErr)...)
+		ss.o.Log.Info("a failing upkeep task works again", append(args, "failed", lastErr)...)
 	}
 	return text
 }

@@ -30,20 +30,20 @@ func checkVerifyArgs(args []string) ([]string, error) {
 
 // runVerify checks that all parts recorded on a drive exist, and verifies those written since a given time, which an unclean detach
 // may have damaged. It repairs bad parts. If the drive is unreachable it fails, and retryVerifications starts it again.
-func (u *scrubber) runVerify(ctx context.Context, t *job.Task) error {
+func (scrub *scrubber) runVerify(ctx context.Context, t *job.Task) error {
 	args, err := checkVerifyArgs(t.Args())
 	if err != nil {
 		return err
 	}
 	on, _ := fsapi.ParseDriveID(args[0])
 	since, _ := time.Parse(time.RFC3339, args[1])
-	return u.scrubAll(ctx, t, scrubScope{onlyDrive: on, since: since.Add(-verifySlack)}, nil)
+	return scrub.scrubAll(ctx, t, scrubScope{onlyDrive: on, since: since.Add(-verifySlack)}, nil)
 }
 
 // retryVerifications restarts failed verify jobs of readable drives, after failedJobRetry or as soon as the drive
 // returns. The drive no longer records that it needs verification, so only the job does.
-func (u *scheduler) retryVerifications(ctx context.Context, now time.Time) error {
-	jobs, err := u.Runner.Jobs(ctx)
+func (sched *scheduler) retryVerifications(ctx context.Context, now time.Time) error {
+	jobs, err := sched.Runner.Jobs(ctx)
 	if err != nil {
 		return err
 	}
@@ -54,11 +54,11 @@ func (u *scheduler) retryVerifications(ctx context.Context, now time.Time) error
 			continue
 		}
 		id, err := fsapi.ParseDriveID(j.Args[0])
-		if err != nil || isRecent(now, j.Ended, failedJobRetry) && !u.drives.returned[id] || !u.o.Drives.State(id).Readable() {
+		if err != nil || isRecent(now, j.Ended, failedJobRetry) && !sched.drives.returned[id] || !sched.o.Drives.State(id).Readable() {
 			continue
 		}
-		delete(u.drives.returned, id)
-		_, err = u.Runner.Start(ctx, JobVerify, j.Args, false)
+		delete(sched.drives.returned, id)
+		_, err = sched.Runner.Start(ctx, JobVerify, j.Args, false)
 		errs = append(errs, err)
 	}
 	return errors.Join(errs...)

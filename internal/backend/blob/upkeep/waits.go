@@ -10,22 +10,22 @@ import (
 
 // WaitReason describes what a pending entry is waiting for: a free worker, its next attempt, or the batch for spun-down
 // drives.
-func (u *pendingCopier) WaitReason(p meta.Pending) string {
-	now := u.o.Clock.Now()
-	u.queue.mu.Lock()
-	busy := u.queue.inFlight[p.Segment]
-	u.queue.mu.Unlock()
+func (c *pendingCopier) WaitReason(p meta.Pending) string {
+	now := c.o.Clock.Now()
+	c.queue.mu.Lock()
+	busy := c.queue.inFlight[p.Segment]
+	c.queue.mu.Unlock()
 	if busy {
 		return "under way"
 	}
-	if h, ok := u.copies.spindown.deferralOf(p.Segment); ok {
+	if h, ok := c.copies.spindown.deferralOf(p.Segment); ok {
 		return fmt.Sprintf("drives of tier %s spin down: gathered until there are %d bytes (%d so far) or it is %s",
-			h.tier, u.copies.spindown.minBytes, h.bytes, h.until.UTC().Format(time.RFC3339))
+			h.tier, c.copies.spindown.minBytes, h.bytes, h.until.UTC().Format(time.RFC3339))
 	}
-	if !u.queue.isDue(p, now) {
+	if !c.queue.isDue(p, now) {
 		return "its next attempt"
 	}
-	return fmt.Sprintf("its turn: %d segments are written at a time", u.queueWidth())
+	return fmt.Sprintf("its turn: %d segments are written at a time", c.queueWidth())
 }
 
 // deferral describes the batch that a segment is waiting in.
@@ -36,12 +36,12 @@ type deferral struct {
 }
 
 // deferralOf returns the batch of a segment that is waiting only for its window.
-func (g *spindownBatcher) deferralOf(id fsapi.SegmentID) (h deferral, ok bool) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	for tier, t := range g.tiers {
+func (b *spindownBatcher) deferralOf(id fsapi.SegmentID) (h deferral, ok bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for tier, t := range b.tiers {
 		if t.idle[id] && !t.windowOpen {
-			return deferral{tier, t.bytes, t.since.Add(g.maxDelay)}, true
+			return deferral{tier, t.bytes, t.since.Add(b.maxDelay)}, true
 		}
 	}
 	return h, false

@@ -14,13 +14,13 @@ const (
 )
 
 // extraWidth returns the additional concurrency that cluster nodes provide, or 0 without a cluster.
-func (u *sharedState) extraWidth(rateLimited bool) int {
-	nodes, _ := u.o.Store.TaskCounts()
+func (ss *sharedState) extraWidth(rateLimited bool) int {
+	nodes, _ := ss.o.Store.TaskCounts()
 	if nodes == 0 {
 		return 0
 	}
-	n := min(nodes*widthPerNode+len(u.o.Drives.All())*widthPerDrive, maxWidth)
-	if rate := u.limiter.Rate(); rateLimited && rate >= 0 {
+	n := min(nodes*widthPerNode+len(ss.o.Drives.All())*widthPerDrive, maxWidth)
+	if rate := ss.limiter.Rate(); rateLimited && rate >= 0 {
 		return int(min(int64(n), rate/ratePerSegment))
 	}
 	return n
@@ -28,10 +28,10 @@ func (u *sharedState) extraWidth(rateLimited bool) int {
 
 // queueWidth returns the limit of pending entries in flight. It grows only as nodes accept work, so that bucket
 // uploads, which the leader does itself, cannot queue up ahead of its other copies.
-func (u *sharedState) queueWidth() int {
-	_, tasks := u.o.Store.TaskCounts()
+func (ss *sharedState) queueWidth() int {
+	_, tasks := ss.o.Store.TaskCounts()
 	if tasks == 0 {
-		return u.o.Copiers
+		return ss.o.Copiers
 	}
-	return u.o.Copiers + min(tasks, u.extraWidth(false))
+	return ss.o.Copiers + min(tasks, ss.extraWidth(false))
 }

@@ -203,11 +203,11 @@ func NewOwnership(owner *Owner, where string, now func() time.Time, read func(co
 
 // TakeoverError returns fsapi.NoDevice if a takeover has been detected, with fsapi.CodeTakenByStore or
 // fsapi.CodeTakenByClone. It does no I/O.
-func (c *Ownership) TakeoverError() error {
-	if c == nil {
+func (o *Ownership) TakeoverError() error {
+	if o == nil {
 		return nil
 	}
-	if lost := c.lost.Load(); lost != nil {
+	if lost := o.lost.Load(); lost != nil {
 		return *lost
 	}
 	return nil
@@ -215,40 +215,40 @@ func (c *Ownership) TakeoverError() error {
 
 // Verify reads the owner record, unless it was verified less than age ago. It returns fsapi.NoDevice if the location
 // has another owner or none, or the read's error.
-func (c *Ownership) Verify(ctx context.Context, age time.Duration) error {
-	if c == nil {
+func (o *Ownership) Verify(ctx context.Context, age time.Duration) error {
+	if o == nil {
 		return nil
 	}
-	now := c.now()
-	c.mu.Lock()
-	fresh := now.Sub(c.verifiedAt) < age && !now.Before(c.verifiedAt)
-	c.mu.Unlock()
-	if lost := c.TakeoverError(); lost != nil || fresh {
+	now := o.now()
+	o.mu.Lock()
+	fresh := now.Sub(o.verifiedAt) < age && !now.Before(o.verifiedAt)
+	o.mu.Unlock()
+	if lost := o.TakeoverError(); lost != nil || fresh {
 		return lost
 	}
-	found, err := c.read(ctx)
+	found, err := o.read(ctx)
 	switch {
 	case errors.Is(err, fsapi.NotExist):
-		return fsapi.Errorf(fsapi.NoDevice, "%s no longer belongs to a store", c.where)
+		return fsapi.Errorf(fsapi.NoDevice, "%s no longer belongs to a store", o.where)
 	case err != nil:
 		return err
-	case found.sameIncarnation(c.owner):
-		c.mu.Lock()
-		c.verifiedAt = now
-		c.mu.Unlock()
+	case found.sameIncarnation(o.owner):
+		o.mu.Lock()
+		o.verifiedAt = now
+		o.mu.Unlock()
 		return nil
 	}
-	lost := c.newTakeoverError(found)
-	c.lost.Store(&lost)
+	lost := o.newTakeoverError(found)
+	o.lost.Store(&lost)
 	return lost
 }
 
-func (c *Ownership) newTakeoverError(found Owner) error {
+func (o *Ownership) newTakeoverError(found Owner) error {
 	code, by, advice := fsapi.CodeTakenByStore, "taken over by another store", ""
-	if found.Store == c.owner.Store {
+	if found.Store == o.owner.Store {
 		code, by = fsapi.CodeTakenByClone, "opened by another copy of this store"
 		advice = ". The data directory or the machine was copied, or set back while it ran: see that only one of them runs; 'strake drive set --take-over' gets the drive back"
 	}
 	return fsapi.Codef(fsapi.NoDevice, code, "%s was %s (%s, from host %s on %s): this server no longer uses it%s",
-		c.where, by, found.Store, found.Host, found.Since.UTC().Format(time.DateOnly), advice)
+		o.where, by, found.Store, found.Host, found.Since.UTC().Format(time.DateOnly), advice)
 }

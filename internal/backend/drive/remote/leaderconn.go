@@ -21,7 +21,7 @@ type leaderConn struct {
 var _ rpc.Handler = (*leaderConn)(nil)
 
 // Notice implements rpc.Handler.
-func (s *leaderConn) Notice(uint16, []byte) {}
+func (lc *leaderConn) Notice(uint16, []byte) {}
 
 // operation is a call on an open drive. A fenced operation requires the current term.
 type operation struct {
@@ -50,12 +50,12 @@ var operations = map[uint16]operation{
 }
 
 // Call implements rpc.Handler.
-func (s *leaderConn) Call(ctx context.Context, c *rpc.Call) (rpc.Reply, error) {
+func (lc *leaderConn) Call(ctx context.Context, c *rpc.Call) (rpc.Reply, error) {
 	var q request
 	if err := decode(c.Head, &q); err != nil {
 		return rpc.Reply{}, err
 	}
-	a, data, err := s.dispatch(withClass(ctx, q.IOClass), &q, c)
+	a, data, err := lc.dispatch(withClass(ctx, q.IOClass), &q, c)
 	if err != nil || a == nil {
 		return rpc.Reply{Data: data}, err
 	}
@@ -63,31 +63,31 @@ func (s *leaderConn) Call(ctx context.Context, c *rpc.Call) (rpc.Reply, error) {
 	return rpc.Reply{Head: head, Data: data}, err
 }
 
-func (s *leaderConn) dispatch(ctx context.Context, q *request, c *rpc.Call) (*response, []byte, error) {
+func (lc *leaderConn) dispatch(ctx context.Context, q *request, c *rpc.Call) (*response, []byte, error) {
 	if c.Op == opListDrives {
-		return &response{Offers: s.server.Offers()}, nil, nil
+		return &response{Offers: lc.server.Offers()}, nil, nil
 	}
-	d, offer, err := s.server.findDrive(q.Drive)
+	d, offer, err := lc.server.findDrive(q.Drive)
 	if err != nil {
 		return nil, nil, err
 	}
 	if q.Inspect {
-		return s.inspect(ctx, offer, q, c)
+		return lc.inspect(ctx, offer, q, c)
 	}
 	switch c.Op {
 	case opReadOwner:
-		owner, err := s.server.ownerRecord(offer)
+		owner, err := lc.server.ownerRecord(offer)
 		return &response{Owner: owner, Idle: d.idleTime()}, nil, err
 	case opHighestTerm:
 		return &response{Term: d.fence.highestTerm()}, nil, nil
 	case opIssuePermit:
-		a, err := s.server.issuePermit(d, q)
+		a, err := lc.server.issuePermit(d, q)
 		return a, nil, err
 	case opAttach:
-		a, err := s.server.attach(d, offer, q)
+		a, err := lc.server.attach(d, offer, q)
 		return a, nil, err
 	case opRelease:
-		return nil, nil, s.server.release(d, offer, q)
+		return nil, nil, lc.server.release(d, offer, q)
 	}
 	open, err := d.resolveHandle(q.Token)
 	if err != nil {
@@ -107,7 +107,7 @@ func (s *leaderConn) dispatch(ctx context.Context, q *request, c *rpc.Call) (*re
 		}
 		defer leave()
 	}
-	a, data, err := op.run(s, ctx, open, q, c)
+	a, data, err := op.run(lc, ctx, open, q, c)
 	if errors.Is(err, fsapi.Closed) { // the drive was reopened during the call
 		err = errReopen
 	}
@@ -115,11 +115,11 @@ func (s *leaderConn) dispatch(ctx context.Context, q *request, c *rpc.Call) (*re
 }
 
 // inspect serves a read-only call without a handle, whoever has the drive open.
-func (s *leaderConn) inspect(ctx context.Context, o Offer, q *request, c *rpc.Call) (*response, []byte, error) {
+func (lc *leaderConn) inspect(ctx context.Context, o Offer, q *request, c *rpc.Call) (*response, []byte, error) {
 	if c.Op != opRead && c.Op != opStat && c.Op != opListBlobs && c.Op != opCapacity {
 		return nil, nil, fsapi.Errorf(fsapi.ReadOnly, "drive %s is open read-only here", o.Name)
 	}
-	d, err := dir.Open(dir.Options{FS: s.server.o.FS, Path: o.Path, Expect: o.ID, Name: o.Name, ReadOnly: true, Clock: s.server.o.Clock})
+	d, err := dir.Open(dir.Options{FS: lc.server.o.FS, Path: o.Path, Expect: o.ID, Name: o.Name, ReadOnly: true, Clock: lc.server.o.Clock})
 	if errors.Is(err, fsapi.NotExist) {
 		err = fsapi.Errorf(fsapi.NoDevice, "%v", err) // not wrapped: no blob is missing
 	}
@@ -127,43 +127,43 @@ func (s *leaderConn) inspect(ctx context.Context, o Offer, q *request, c *rpc.Ca
 		return nil, nil, err
 	}
 	defer func() { _ = d.Close() }() // nothing was written
-	return operations[c.Op].run(s, ctx, d, q, c)
+	return operations[c.Op].run(lc, ctx, d, q, c)
 }
 
-func (s *leaderConn) create(ctx context.Context, d *dir.Drive, q *request, _ *rpc.Call) (*response, []byte, error) {
+func (lc *leaderConn) create(ctx context.Context, d *dir.Drive, q *request, _ *rpc.Call) (*response, []byte, error) {
 	w, err := d.Create(context.WithoutCancel(ctx), q.Name, q.Size) // the writer outlives the call
 	if err != nil {
 		return nil, nil, err
 	}
-	a, err := s.add(w)
+	a, err := lc.add(w)
 	return a, nil, err
 }
 
-func (s *leaderConn) write(_ context.Context, _ *dir.Drive, q *request, c *rpc.Call) (*response, []byte, error) {
-	return nil, nil, s.writerTable.write(q, c.Data)
+func (lc *leaderConn) write(_ context.Context, _ *dir.Drive, q *request, c *rpc.Call) (*response, []byte, error) {
+	return nil, nil, lc.writerTable.write(q, c.Data)
 }
 
-func (s *leaderConn) commit(ctx context.Context, _ *dir.Drive, q *request, _ *rpc.Call) (*response, []byte, error) {
-	return nil, nil, s.writerTable.commit(ctx, q)
+func (lc *leaderConn) commit(ctx context.Context, _ *dir.Drive, q *request, _ *rpc.Call) (*response, []byte, error) {
+	return nil, nil, lc.writerTable.commit(ctx, q)
 }
 
-func (s *leaderConn) abort(_ context.Context, _ *dir.Drive, q *request, _ *rpc.Call) (*response, []byte, error) {
-	s.writerTable.abort(q)
+func (lc *leaderConn) abort(_ context.Context, _ *dir.Drive, q *request, _ *rpc.Call) (*response, []byte, error) {
+	lc.writerTable.abort(q)
 	return nil, nil, nil
 }
 
-func (s *leaderConn) read(ctx context.Context, d *dir.Drive, q *request, c *rpc.Call) (*response, []byte, error) {
+func (lc *leaderConn) read(ctx context.Context, d *dir.Drive, q *request, c *rpc.Call) (*response, []byte, error) {
 	reply, err := serveRead(ctx, d, q, c, rpc.MaxData)
 	return nil, reply.Data, err
 }
 
-func (s *leaderConn) stat(ctx context.Context, d *dir.Drive, q *request, _ *rpc.Call) (*response, []byte, error) {
+func (lc *leaderConn) stat(ctx context.Context, d *dir.Drive, q *request, _ *rpc.Call) (*response, []byte, error) {
 	b, err := d.Stat(ctx, q.Name)
 	return &response{Blobs: []drive.Blob{b}}, nil, err
 }
 
 // listBlobs returns one page of the blobs with prefix q.Name.
-func (s *leaderConn) listBlobs(ctx context.Context, d *dir.Drive, q *request, _ *rpc.Call) (*response, []byte, error) {
+func (lc *leaderConn) listBlobs(ctx context.Context, d *dir.Drive, q *request, _ *rpc.Call) (*response, []byte, error) {
 	out := &response{}
 	err := d.List(ctx, q.Name, q.After, func(b drive.Blob) error {
 		if len(out.Blobs) == listPageSize {
@@ -176,27 +176,27 @@ func (s *leaderConn) listBlobs(ctx context.Context, d *dir.Drive, q *request, _ 
 	return out, nil, err
 }
 
-func (s *leaderConn) delete(ctx context.Context, d *dir.Drive, q *request, _ *rpc.Call) (*response, []byte, error) {
+func (lc *leaderConn) delete(ctx context.Context, d *dir.Drive, q *request, _ *rpc.Call) (*response, []byte, error) {
 	if q.Name != "" {
 		return nil, nil, d.Delete(ctx, q.Name)
 	}
 	return nil, nil, d.DeleteMany(ctx, q.Names)
 }
 
-func (s *leaderConn) capacity(ctx context.Context, d *dir.Drive, _ *request, _ *rpc.Call) (*response, []byte, error) {
+func (lc *leaderConn) capacity(ctx context.Context, d *dir.Drive, _ *request, _ *rpc.Call) (*response, []byte, error) {
 	c, err := d.Capacity(ctx)
 	return &response{Capacity: &c}, nil, err
 }
 
-func (s *leaderConn) replace(ctx context.Context, d *dir.Drive, q *request, c *rpc.Call) (*response, []byte, error) {
+func (lc *leaderConn) replace(ctx context.Context, d *dir.Drive, q *request, c *rpc.Call) (*response, []byte, error) {
 	return nil, nil, d.Replace(ctx, q.Name, c.Data)
 }
 
-func (s *leaderConn) checkOwner(ctx context.Context, d *dir.Drive, _ *request, _ *rpc.Call) (*response, []byte, error) {
+func (lc *leaderConn) checkOwner(ctx context.Context, d *dir.Drive, _ *request, _ *rpc.Call) (*response, []byte, error) {
 	return nil, nil, d.CheckOwner(ctx)
 }
 
-func (s *leaderConn) acknowledgeUnclean(_ context.Context, d *dir.Drive, _ *request, _ *rpc.Call) (*response, []byte, error) {
+func (lc *leaderConn) acknowledgeUnclean(_ context.Context, d *dir.Drive, _ *request, _ *rpc.Call) (*response, []byte, error) {
 	d.AcknowledgeUnclean()
 	return nil, nil, nil
 }

@@ -40,7 +40,7 @@ func NewPermit(ctx context.Context, n Node, id fsapi.DriveID, t Term) (Permit, e
 	return Permit{id, a.Token}, err
 }
 
-func (l *Server) issuePermit(d *servedDrive, q *request) (*response, error) {
+func (s *Server) issuePermit(d *servedDrive, q *request) (*response, error) {
 	leave, err := d.fence.beginMutation(q.Term)
 	if err != nil {
 		return nil, err
@@ -49,26 +49,26 @@ func (l *Server) issuePermit(d *servedDrive, q *request) (*response, error) {
 	if d.openDrive() == nil {
 		return nil, errReopen
 	}
-	now := l.o.Clock.Now()
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for n, p := range l.permits {
+	now := s.o.Clock.Now()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for n, p := range s.permits {
 		if now.After(p.expires) {
-			delete(l.permits, n)
+			delete(s.permits, n)
 		}
 	}
 	a := &response{Token: newCapability()}
-	l.permits[a.Token] = permitState{d, q.Term, now.Add(permitTTL)}
+	s.permits[a.Token] = permitState{d, q.Term, now.Add(permitTTL)}
 	return a, nil
 }
 
 // DriveForPermit returns a view of a drive that can read and create blobs, but not delete or replace them. It returns
 // fsapi.Access if the permit is unknown or expired.
-func (l *Server) DriveForPermit(p Permit) (drive.Drive, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	found, ok := l.permits[p.Token]
-	if !ok || l.drives[p.Drive] != found.d || l.o.Clock.Now().After(found.expires) {
+func (s *Server) DriveForPermit(p Permit) (drive.Drive, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	found, ok := s.permits[p.Token]
+	if !ok || s.drives[p.Drive] != found.d || s.o.Clock.Now().After(found.expires) {
 		return nil, fsapi.Errorf(fsapi.Access, "the leader has not permitted this, or the permit has expired")
 	}
 	open := found.d.openDrive()

@@ -9,10 +9,10 @@ import (
 
 // ReadOnlyDrive returns a read-only view of a local drive that a leader has open, or fsapi.NoDevice. Mutations must go
 // through the fence, so the view rejects them.
-func (l *Server) ReadOnlyDrive(id fsapi.DriveID) (drive.Drive, error) {
-	l.mu.Lock()
-	d := l.drives[id]
-	l.mu.Unlock()
+func (s *Server) ReadOnlyDrive(id fsapi.DriveID) (drive.Drive, error) {
+	s.mu.Lock()
+	d := s.drives[id]
+	s.mu.Unlock()
 	if d != nil {
 		if open := d.openDrive(); open != nil {
 			return readOnlyDrive{open}, nil

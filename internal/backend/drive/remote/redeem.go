@@ -42,9 +42,9 @@ type ticketClient struct {
 	t           drive.Ticket
 }
 
-func (d *ticketClient) call(ctx context.Context, op uint16, q request, into []byte) (a response, n int, err error) {
-	q.Drive, q.Token = d.t.Drive, d.t.Token
-	c, err := d.node.Bulk(ctx)
+func (tc *ticketClient) call(ctx context.Context, op uint16, q request, into []byte) (a response, n int, err error) {
+	q.Drive, q.Token = tc.t.Drive, tc.t.Token
+	c, err := tc.node.Bulk(ctx)
 	if err != nil {
 		return a, 0, err
 	}
@@ -53,10 +53,10 @@ func (d *ticketClient) call(ctx context.Context, op uint16, q request, into []by
 }
 
 // ReadAt implements drive.Drive.
-func (d *ticketClient) ReadAt(ctx context.Context, name string, off int64, p []byte) (done int, err error) {
+func (tc *ticketClient) ReadAt(ctx context.Context, name string, off int64, p []byte) (done int, err error) {
 	for done < len(p) {
 		piece := p[done:min(done+maxTransferBytes, len(p))]
-		_, n, err := d.call(ctx, opRead, request{Name: name, Off: off + int64(done), Size: int64(len(piece))}, piece)
+		_, n, err := tc.call(ctx, opRead, request{Name: name, Off: off + int64(done), Size: int64(len(piece))}, piece)
 		if done += n; err != nil {
 			return done, err
 		}
@@ -68,8 +68,8 @@ func (d *ticketClient) ReadAt(ctx context.Context, name string, off int64, p []b
 }
 
 // Stat implements drive.Drive.
-func (d *ticketClient) Stat(ctx context.Context, name string) (drive.Blob, error) {
-	a, _, err := d.call(ctx, opStat, request{Name: name}, nil)
+func (tc *ticketClient) Stat(ctx context.Context, name string) (drive.Blob, error) {
+	a, _, err := tc.call(ctx, opStat, request{Name: name}, nil)
 	if err != nil {
 		return drive.Blob{}, err
 	}

@@ -55,24 +55,24 @@ func NewServer(o ServerOptions) *Server {
 }
 
 // SetOffers replaces the list of drives to serve.
-func (l *Server) SetOffers(offers []Offer) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.offers = offers
+func (s *Server) SetOffers(offers []Offer) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.offers = offers
 }
 
 // Offers returns the list of drives to serve.
-func (l *Server) Offers() []Offer {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.offers
+func (s *Server) Offers() []Offer {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.offers
 }
 
 // IsOpen reports whether a leader has a drive open.
-func (l *Server) IsOpen(id fsapi.DriveID) bool {
-	l.mu.Lock()
-	d := l.drives[id]
-	l.mu.Unlock()
+func (s *Server) IsOpen(id fsapi.DriveID) bool {
+	s.mu.Lock()
+	d := s.drives[id]
+	s.mu.Unlock()
 	if d == nil {
 		return false
 	}
@@ -82,10 +82,10 @@ func (l *Server) IsOpen(id fsapi.DriveID) bool {
 }
 
 // Close closes all drives.
-func (l *Server) Close() error {
-	l.mu.Lock()
-	all := slices.Collect(maps.Values(l.drives))
-	l.mu.Unlock()
+func (s *Server) Close() error {
+	s.mu.Lock()
+	all := slices.Collect(maps.Values(s.drives))
+	s.mu.Unlock()
 	errs := make([]error, len(all))
 	for i, d := range all {
 		errs[i] = d.close()
@@ -94,32 +94,32 @@ func (l *Server) Close() error {
 }
 
 // Handler returns the handler for one connection from the leader.
-func (l *Server) Handler() rpc.Handler { return &leaderConn{server: l} }
+func (s *Server) Handler() rpc.Handler { return &leaderConn{server: s} }
 
 // findDrive returns a served drive and its offer, or fsapi.NoDevice.
-func (l *Server) findDrive(id fsapi.DriveID) (*servedDrive, Offer, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	i := slices.IndexFunc(l.offers, func(o Offer) bool { return o.ID == id && id != 0 })
+func (s *Server) findDrive(id fsapi.DriveID) (*servedDrive, Offer, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	i := slices.IndexFunc(s.offers, func(o Offer) bool { return o.ID == id && id != 0 })
 	if i < 0 {
 		return nil, Offer{}, fsapi.Errorf(fsapi.NoDevice, "drive %s is not on this machine now: its disk is not mounted, or the configuration has no [[drive]] for it", id)
 	}
-	o := l.offers[i]
-	d := l.drives[id]
+	o := s.offers[i]
+	d := s.drives[id]
 	if d == nil {
-		f, err := openFence(l.o.FS, l.o.FallbackTermDir, dir.Private(o.Path), id, o.Name)
+		f, err := openFence(s.o.FS, s.o.FallbackTermDir, dir.Private(o.Path), id, o.Name)
 		if err != nil {
 			return nil, o, err
 		}
 		d = &servedDrive{fence: f}
-		l.drives[id] = d
+		s.drives[id] = d
 	}
 	return d, o, nil
 }
 
 // ownerRecord returns the text of a drive's owner record, or "" if it has none.
-func (l *Server) ownerRecord(o Offer) (string, error) {
-	found, err := dir.ReadOwner(l.o.FS, o.Path)
+func (s *Server) ownerRecord(o Offer) (string, error) {
+	found, err := dir.ReadOwner(s.o.FS, o.Path)
 	if errors.Is(err, fsapi.NotExist) {
 		return "", nil
 	}
@@ -130,7 +130,7 @@ func (l *Server) ownerRecord(o Offer) (string, error) {
 }
 
 // attach opens a drive for a leader, and invalidates any earlier handle.
-func (l *Server) attach(d *servedDrive, o Offer, q *request) (*response, error) {
+func (s *Server) attach(d *servedDrive, o Offer, q *request) (*response, error) {
 	a := q.Attach
 	if a == nil {
 		return nil, fsapi.Errorf(fsapi.Invalid, "the request to open a drive has no parameters")
@@ -150,8 +150,8 @@ func (l *Server) attach(d *servedDrive, o Offer, q *request) (*response, error) 
 		return nil, err
 	}
 	open, err := dir.Open(dir.Options{
-		FS: l.o.FS, Path: o.Path, Expect: q.Drive, Owner: &owner, TakeOver: a.TakeOver, Clock: l.o.Clock,
-		Name: a.Name, Tier: a.Tier, Reserve: a.Reserve, Quota: a.Quota, Buffer: l.o.Buffer,
+		FS: s.o.FS, Path: o.Path, Expect: q.Drive, Owner: &owner, TakeOver: a.TakeOver, Clock: s.o.Clock,
+		Name: a.Name, Tier: a.Tier, Reserve: a.Reserve, Quota: a.Quota, Buffer: s.o.Buffer,
 		Claiming: func(_ context.Context, found identity.Owner) error {
 			text := ""
 			if found != (identity.Owner{}) {
@@ -167,7 +167,7 @@ func (l *Server) attach(d *servedDrive, o Offer, q *request) (*response, error) 
 		return nil, err
 	}
 	out := &response{Token: newCapability()}
-	if out.Owner, err = l.ownerRecord(o); err != nil {
+	if out.Owner, err = s.ownerRecord(o); err != nil {
 		return nil, errors.Join(err, open.Close())
 	}
 	if since, risk := open.UncleanSince(); risk {
@@ -180,7 +180,7 @@ func (l *Server) attach(d *servedDrive, o Offer, q *request) (*response, error) 
 }
 
 // release closes a drive and removes its owner record.
-func (l *Server) release(d *servedDrive, o Offer, q *request) error {
+func (s *Server) release(d *servedDrive, o Offer, q *request) error {
 	leave, err := d.fence.beginMutation(q.Term)
 	if err != nil {
 		return err
@@ -191,7 +191,7 @@ func (l *Server) release(d *servedDrive, o Offer, q *request) error {
 	if err := d.closeLocked(); err != nil {
 		return err
 	}
-	return dir.Release(l.o.FS, o.Path, o.ID)
+	return dir.Release(s.o.FS, o.Path, o.ID)
 }
 
 func (d *servedDrive) close() error {

@@ -23,41 +23,41 @@ type ticketState struct {
 }
 
 // issueTicket handles opReadTicket and opWriteTicket.
-func (s *leaderConn) issueTicket(_ context.Context, open *dir.Drive, q *request, c *rpc.Call) (*response, []byte, error) {
-	d, _, err := s.server.findDrive(q.Drive)
+func (lc *leaderConn) issueTicket(_ context.Context, open *dir.Drive, q *request, c *rpc.Call) (*response, []byte, error) {
+	d, _, err := lc.server.findDrive(q.Drive)
 	if err != nil {
 		return nil, nil, err
 	}
 	a := &response{Ticket: newCapability()}
-	s.server.mu.Lock()
-	defer s.server.mu.Unlock()
-	s.server.tickets[drive.Ticket{Drive: q.Drive, Token: a.Ticket}] = &ticketState{
-		issuer: s, open: open, fence: d.fence, term: q.Term, class: q.IOClass, name: q.Name, write: c.Op == opWriteTicket,
+	lc.server.mu.Lock()
+	defer lc.server.mu.Unlock()
+	lc.server.tickets[drive.Ticket{Drive: q.Drive, Token: a.Ticket}] = &ticketState{
+		issuer: lc, open: open, fence: d.fence, term: q.Term, class: q.IOClass, name: q.Name, write: c.Op == opWriteTicket,
 	}
 	return a, nil, nil
 }
 
-func (s *leaderConn) endTicket(_ context.Context, _ *dir.Drive, q *request, _ *rpc.Call) (*response, []byte, error) {
-	s.server.mu.Lock()
-	defer s.server.mu.Unlock()
-	delete(s.server.tickets, drive.Ticket{Drive: q.Drive, Token: q.Ticket})
+func (lc *leaderConn) endTicket(_ context.Context, _ *dir.Drive, q *request, _ *rpc.Call) (*response, []byte, error) {
+	lc.server.mu.Lock()
+	defer lc.server.mu.Unlock()
+	delete(lc.server.tickets, drive.Ticket{Drive: q.Drive, Token: q.Ticket})
 	return nil, nil, nil
 }
 
 // Close aborts the connection's writers and revokes its tickets.
-func (s *leaderConn) Close() error {
-	s.server.mu.Lock()
-	maps.DeleteFunc(s.server.tickets, func(_ drive.Ticket, t *ticketState) bool { return t.issuer == s })
-	s.server.mu.Unlock()
-	return s.writerTable.Close()
+func (lc *leaderConn) Close() error {
+	lc.server.mu.Lock()
+	maps.DeleteFunc(lc.server.tickets, func(_ drive.Ticket, t *ticketState) bool { return t.issuer == lc })
+	lc.server.mu.Unlock()
+	return lc.writerTable.Close()
 }
 
 var errNoTicket = fsapi.Errorf(fsapi.Access, "the leader has issued no ticket for this, or the ticket has ended")
 
 // DriveForTicket returns a local drive for the bearer of a ticket. It does no I/O. Calls fail with fsapi.Access unless the
 // ticket covers them, and with fsapi.Fenced once another leader has the drive.
-func (l *Server) DriveForTicket(info drive.Info, t drive.Ticket) drive.Drive {
-	return ticketedDrive{server: l, info: info, ticket: t}
+func (s *Server) DriveForTicket(info drive.Info, t drive.Ticket) drive.Drive {
+	return ticketedDrive{server: s, info: info, ticket: t}
 }
 
 type ticketedDrive struct {
@@ -151,25 +151,25 @@ func (w ticketedWriter) Commit(ctx context.Context) error {
 }
 
 // TicketHandler returns the handler for one connection from a node that uses tickets.
-func (l *Server) TicketHandler() rpc.Handler { return ticketConn{&permitConn{server: l}} }
+func (s *Server) TicketHandler() rpc.Handler { return ticketConn{&permitConn{server: s}} }
 
 // ticketConn checks tickets. It leaves writes, commits and aborts of open writers to permitConn, which has the writer table.
 type ticketConn struct{ *permitConn }
 
 // Call implements rpc.Handler. A request's Token is that of the ticket.
-func (r ticketConn) Call(ctx context.Context, c *rpc.Call) (rpc.Reply, error) {
+func (tc ticketConn) Call(ctx context.Context, c *rpc.Call) (rpc.Reply, error) {
 	if c.Op != opRead && c.Op != opStat && c.Op != opCreate {
-		return r.permitConn.Call(ctx, c)
+		return tc.permitConn.Call(ctx, c)
 	}
 	var q request
 	if err := decode(c.Head, &q); err != nil {
 		return rpc.Reply{}, err
 	}
-	d := r.server.DriveForTicket(drive.Info{ID: q.Drive}, drive.Ticket{Drive: q.Drive, Token: q.Token})
+	d := tc.server.DriveForTicket(drive.Info{ID: q.Drive}, drive.Ticket{Drive: q.Drive, Token: q.Token})
 	if c.Op == opRead {
 		return serveRead(ctx, d, &q, c, maxTransferBytes)
 	}
-	a, err := r.statOrCreate(ctx, d, &q, c.Op)
+	a, err := tc.statOrCreate(ctx, d, &q, c.Op)
 	if err != nil {
 		return rpc.Reply{}, err
 	}
@@ -177,7 +177,7 @@ func (r ticketConn) Call(ctx context.Context, c *rpc.Call) (rpc.Reply, error) {
 	return rpc.Reply{Head: head}, err
 }
 
-func (r ticketConn) statOrCreate(ctx context.Context, d drive.Drive, q *request, op uint16) (*response, error) {
+func (tc ticketConn) statOrCreate(ctx context.Context, d drive.Drive, q *request, op uint16) (*response, error) {
 	if op == opStat {
 		b, err := d.Stat(ctx, q.Name)
 		return &response{Blobs: []drive.Blob{b}}, err
@@ -186,5 +186,5 @@ func (r ticketConn) statOrCreate(ctx context.Context, d drive.Drive, q *request,
 	if err != nil {
 		return nil, err
 	}
-	return r.add(w)
+	return tc.add(w)
 }

@@ -178,11 +178,11 @@ func roundTrip(ctx context.Context, c *rpc.Client, op uint16, q *request, data, 
 }
 
 // singleBlob returns the result of opStat.
-func (a *response) singleBlob(name string) (drive.Blob, error) {
-	if len(a.Blobs) != 1 {
-		return drive.Blob{}, fsapi.Errorf(fsapi.Invalid, "stat %s: the node answered with %d blobs", name, len(a.Blobs))
+func (r *response) singleBlob(name string) (drive.Blob, error) {
+	if len(r.Blobs) != 1 {
+		return drive.Blob{}, fsapi.Errorf(fsapi.Invalid, "stat %s: the node answered with %d blobs", name, len(r.Blobs))
 	}
-	return a.Blobs[0], nil
+	return r.Blobs[0], nil
 }
 
 // serveRead handles a read of at most limit bytes. The client infers EOF from a short reply.

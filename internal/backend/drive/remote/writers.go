@@ -101,33 +101,33 @@ var _ rpc.Handler = (*permitConn)(nil)
 
 // DirectHandler returns the handler for one connection from a node that serves clients. That node may read the drives
 // that a leader has open, and write with permits. authorize is called before each call and may reject the node.
-func (l *Server) DirectHandler(authorize func() error) rpc.Handler {
-	return directConn{&permitConn{server: l}, authorize}
+func (s *Server) DirectHandler(authorize func() error) rpc.Handler {
+	return directConn{&permitConn{server: s}, authorize}
 }
 
 // Call implements rpc.Handler.
-func (t directConn) Call(ctx context.Context, c *rpc.Call) (rpc.Reply, error) {
-	if err := t.authorize(); err != nil && c.Op != opAbort {
+func (dc directConn) Call(ctx context.Context, c *rpc.Call) (rpc.Reply, error) {
+	if err := dc.authorize(); err != nil && c.Op != opAbort {
 		return rpc.Reply{}, err
 	}
 	if c.Op != opDirectRead && c.Op != opPut {
-		return t.permitConn.Call(ctx, c)
+		return dc.permitConn.Call(ctx, c)
 	}
 	var q request
 	if err := decode(c.Head, &q); err != nil {
 		return rpc.Reply{}, err
 	}
 	if ctx = withClass(ctx, q.IOClass); c.Op == opDirectRead {
-		return t.read(ctx, &q, c)
+		return dc.read(ctx, &q, c)
 	}
-	return rpc.Reply{}, t.put(ctx, &q, c.Data)
+	return rpc.Reply{}, dc.put(ctx, &q, c.Data)
 }
 
 // Notice implements rpc.Handler.
-func (t *permitConn) Notice(uint16, []byte) {}
+func (pc *permitConn) Notice(uint16, []byte) {}
 
 // Call implements rpc.Handler.
-func (t *permitConn) Call(ctx context.Context, c *rpc.Call) (rpc.Reply, error) {
+func (pc *permitConn) Call(ctx context.Context, c *rpc.Call) (rpc.Reply, error) {
 	var q request
 	err := decode(c.Head, &q)
 	if err != nil {
@@ -137,15 +137,15 @@ func (t *permitConn) Call(ctx context.Context, c *rpc.Call) (rpc.Reply, error) {
 	switch ctx = withClass(ctx, q.IOClass); c.Op {
 	case opCreate:
 		var w drive.Writer
-		if w, err = t.create(context.WithoutCancel(ctx), &q); err == nil { // the writer outlives the call
-			a, err = t.add(w)
+		if w, err = pc.create(context.WithoutCancel(ctx), &q); err == nil { // the writer outlives the call
+			a, err = pc.add(w)
 		}
 	case opWrite:
-		err = t.write(&q, c.Data)
+		err = pc.write(&q, c.Data)
 	case opCommit:
-		err = t.commit(ctx, &q)
+		err = pc.commit(ctx, &q)
 	case opAbort:
-		t.abort(&q)
+		pc.abort(&q)
 	default:
 		err = fsapi.Errorf(fsapi.Unauthorized, "only the leader may ask for this")
 	}
@@ -156,8 +156,8 @@ func (t *permitConn) Call(ctx context.Context, c *rpc.Call) (rpc.Reply, error) {
 	return rpc.Reply{Head: head}, err
 }
 
-func (t *permitConn) create(ctx context.Context, q *request) (drive.Writer, error) {
-	d, err := t.server.DriveForPermit(Permit{q.Drive, q.Token})
+func (pc *permitConn) create(ctx context.Context, q *request) (drive.Writer, error) {
+	d, err := pc.server.DriveForPermit(Permit{q.Drive, q.Token})
 	if err != nil {
 		return nil, err
 	}
@@ -165,9 +165,9 @@ func (t *permitConn) create(ctx context.Context, q *request) (drive.Writer, erro
 }
 
 // put writes a whole blob.
-func (t directConn) put(ctx context.Context, q *request, data []byte) error {
+func (dc directConn) put(ctx context.Context, q *request, data []byte) error {
 	q.Size = int64(len(data))
-	w, err := t.create(ctx, q)
+	w, err := dc.create(ctx, q)
 	if err != nil {
 		return err
 	}
@@ -178,8 +178,8 @@ func (t directConn) put(ctx context.Context, q *request, data []byte) error {
 	return w.Commit(ctx)
 }
 
-func (t directConn) read(ctx context.Context, q *request, c *rpc.Call) (rpc.Reply, error) {
-	d, err := t.server.ReadOnlyDrive(q.Drive)
+func (dc directConn) read(ctx context.Context, q *request, c *rpc.Call) (rpc.Reply, error) {
+	d, err := dc.server.ReadOnlyDrive(q.Drive)
 	if err != nil {
 		return rpc.Reply{}, err
 	}

@@ -118,25 +118,25 @@ type abandonedWrites struct {
 	calls map[string]int // by blob; guarded by mu
 }
 
-func (b *abandonedWrites) containsAny(blobs []string) bool {
+func (w *abandonedWrites) containsAny(blobs []string) bool {
 	if len(blobs) == 0 {
 		return false
 	}
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return slices.ContainsFunc(blobs, func(name string) bool { return b.calls[name] > 0 })
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return slices.ContainsFunc(blobs, func(name string) bool { return w.calls[name] > 0 })
 }
 
 // add adds n, which may be negative, to each blob's count.
-func (b *abandonedWrites) add(blobs []string, n int) {
+func (w *abandonedWrites) add(blobs []string, n int) {
 	if len(blobs) == 0 {
 		return
 	}
-	b.mu.Lock()
-	defer b.mu.Unlock()
+	w.mu.Lock()
+	defer w.mu.Unlock()
 	for _, name := range blobs {
-		if b.calls[name] += n; b.calls[name] == 0 {
-			delete(b.calls, name)
+		if w.calls[name] += n; w.calls[name] == 0 {
+			delete(w.calls, name)
 		}
 	}
 }
@@ -155,28 +155,28 @@ const (
 )
 
 // tryAbandon returns false if the call has already completed.
-func (f *inflightCall) tryAbandon() bool {
-	f.d.stuck.Add(1)
-	f.d.abandoned.add(f.modifies, 1)
-	if f.state.CompareAndSwap(callRunning, callAbandoned) {
+func (c *inflightCall) tryAbandon() bool {
+	c.d.stuck.Add(1)
+	c.d.abandoned.add(c.modifies, 1)
+	if c.state.CompareAndSwap(callRunning, callAbandoned) {
 		return true
 	}
-	f.untrack()
+	c.untrack()
 	return false
 }
 
 // untrack removes the call from the counts of abandoned calls.
-func (f *inflightCall) untrack() {
-	f.d.abandoned.add(f.modifies, -1)
-	f.d.stuck.Add(-1)
+func (c *inflightCall) untrack() {
+	c.d.abandoned.add(c.modifies, -1)
+	c.d.stuck.Add(-1)
 }
 
 // tryComplete returns false if the call was already abandoned.
-func (f *inflightCall) tryComplete() bool {
-	if f.state.CompareAndSwap(callRunning, callCompleted) {
+func (c *inflightCall) tryComplete() bool {
+	if c.state.CompareAndSwap(callRunning, callCompleted) {
 		return true
 	}
-	f.untrack()
+	c.untrack()
 	return false
 }
 

@@ -32,43 +32,43 @@ type generationStore struct {
 
 var _ kv.Store = (*generationStore)(nil)
 
-func (v *generationStore) current() *generation {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	return v.cur
+func (s *generationStore) current() *generation {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.cur
 }
 
 // acquire keeps the newest generation open until release.
-func (v *generationStore) acquire() *generation {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	v.cur.refs++
-	return v.cur
+func (s *generationStore) acquire() *generation {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.cur.refs++
+	return s.cur
 }
 
-func (v *generationStore) release(g *generation) {
-	v.mu.Lock()
+func (s *generationStore) release(g *generation) {
+	s.mu.Lock()
 	g.refs--
 	last := g.refs == 0
-	v.mu.Unlock()
+	s.mu.Unlock()
 	if !last {
 		return
 	}
 	err := g.close()
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	v.err = errors.Join(v.err, err)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.err = errors.Join(s.err, err)
 }
 
 // replace makes g the current generation, which holds one reference.
-func (v *generationStore) replace(g *generation) {
+func (s *generationStore) replace(g *generation) {
 	g.refs = 1
-	v.mu.Lock()
-	old := v.cur
-	v.cur = g
-	v.mu.Unlock()
+	s.mu.Lock()
+	old := s.cur
+	s.cur = g
+	s.mu.Unlock()
 	if old != nil {
-		v.release(old)
+		s.release(old)
 	}
 }
 
@@ -78,38 +78,38 @@ func (g *generation) close() error {
 }
 
 // Apply implements kv.Store.
-func (v *generationStore) Apply(c kv.Commit) error { return v.current().tables.Apply(c) }
+func (s *generationStore) Apply(c kv.Commit) error { return s.current().tables.Apply(c) }
 
 // Admit implements kv.Store.
-func (v *generationStore) Admit(ctx context.Context) error { return v.current().tables.Admit(ctx) }
+func (s *generationStore) Admit(ctx context.Context) error { return s.current().tables.Admit(ctx) }
 
 // Sync implements kv.Store.
-func (v *generationStore) Sync() error { return nil }
+func (s *generationStore) Sync() error { return nil }
 
 // Stats implements kv.Store.
-func (v *generationStore) Stats() kv.Stats {
-	g := v.acquire()
-	defer v.release(g)
+func (s *generationStore) Stats() kv.Stats {
+	g := s.acquire()
+	defer s.release(g)
 	return g.tables.Stats()
 }
 
 // NewReader implements kv.Store.
-func (v *generationStore) NewReader() (kv.StoreReader, error) {
-	g := v.acquire()
+func (s *generationStore) NewReader() (kv.StoreReader, error) {
+	g := s.acquire()
 	r, err := g.tables.NewReader()
 	if err != nil {
-		v.release(g)
+		s.release(g)
 		return nil, err
 	}
-	return &generationReader{StoreReader: r, v: v, g: g}, nil
+	return &generationReader{StoreReader: r, v: s, g: g}, nil
 }
 
 // Close implements kv.Store.
-func (v *generationStore) Close() error {
-	v.release(v.current())
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	return v.err
+func (s *generationStore) Close() error {
+	s.release(s.current())
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.err
 }
 
 // generationReader releases its generation on Close.

@@ -199,16 +199,16 @@ func (r *journalRecord) nextNumber() uint64 {
 }
 
 // readJournal reads and verifies journal object n. ok is false if it does not exist.
-func (r *bucketClient) readJournal(ctx context.Context, n uint64) (rec journalRecord, ok bool, err error) {
+func (c *bucketClient) readJournal(ctx context.Context, n uint64) (rec journalRecord, ok bool, err error) {
 	key := journalKey(n)
-	h, plain, o, err := r.loadObject(ctx, key, 64<<10)
+	h, plain, o, err := c.loadObject(ctx, key, 64<<10)
 	switch {
 	case errors.Is(err, fsapi.NotExist):
 		return rec, false, nil
 	case err != nil:
 		return rec, false, err
 	case h.number != n || h.kind != kindBatches && h.kind != kindFence && h.kind != kindLegacyFence:
-		return rec, false, r.wrapError(key, fsapi.Errorf(fsapi.Corrupt, "it is object %d of kind %d", h.number, h.kind))
+		return rec, false, c.wrapError(key, fsapi.Errorf(fsapi.Corrupt, "it is object %d of kind %d", h.number, h.kind))
 	}
 	return journalRecord{number: n, kind: h.kind, epoch: h.epoch, plain: plain, size: o.Size}, true, nil
 }

@@ -185,13 +185,13 @@ func (s *store) takeHead(ctx context.Context) error {
 }
 
 // loadHead reads the head. It returns fsapi.NotExist if the bucket is empty.
-func (r *bucketClient) loadHead(ctx context.Context) (h head, v object.Version, err error) {
-	hd, plain, o, err := r.loadObject(ctx, keyHead, 0)
+func (c *bucketClient) loadHead(ctx context.Context) (h head, v object.Version, err error) {
+	hd, plain, o, err := c.loadObject(ctx, keyHead, 0)
 	if err != nil {
 		return h, v, err
 	}
 	h, err = decodeHead(hd, plain)
-	return h, o.Version, r.wrapError(keyHead, err)
+	return h, o.Version, c.wrapError(keyHead, err)
 }
 
 // newHeadPut seals h with a fresh salt for a conditional write.
@@ -227,9 +227,9 @@ func (s *store) resolveHeadPut(ctx context.Context) (won bool, err error) {
 }
 
 // loadManifest reads a manifest and checks that its header matches its key.
-func (r *bucketClient) loadManifest(ctx context.Context, at objectRef) (m manifest, err error) {
+func (c *bucketClient) loadManifest(ctx context.Context, at objectRef) (m manifest, err error) {
 	key := at.manifestKey()
-	h, plain, _, err := r.loadObject(ctx, key, 256<<10)
+	h, plain, _, err := c.loadObject(ctx, key, 256<<10)
 	if err != nil {
 		return m, err
 	}
@@ -237,7 +237,7 @@ func (r *bucketClient) loadManifest(ctx context.Context, at objectRef) (m manife
 	if err == nil && m.objectRef != at {
 		err = fsapi.Errorf(fsapi.Corrupt, "it is manifest %d of epoch %d", m.number, m.epoch)
 	}
-	return m, r.wrapError(key, err)
+	return m, c.wrapError(key, err)
 }
 
 // openTables opens the cache and the tables of the current manifest.

@@ -26,37 +26,37 @@ type bucketClient struct {
 	maxAttempts int
 }
 
-func (r *bucketClient) newSalt() (s salt) {
-	r.random(s[:])
+func (c *bucketClient) newSalt() (s salt) {
+	c.random(s[:])
 	return s
 }
 
 // loadObject reads, authenticates and decrypts a whole object.
-func (r *bucketClient) loadObject(ctx context.Context, key string, sizeHint int64) (header, []byte, object.Object, error) {
-	b, o, err := object.ReadAll(ctx, r.Store, key, sizeHint, maxPlaintextBytes)
+func (c *bucketClient) loadObject(ctx context.Context, key string, sizeHint int64) (header, []byte, object.Object, error) {
+	b, o, err := object.ReadAll(ctx, c.Store, key, sizeHint, maxPlaintextBytes)
 	if err != nil {
 		return header{}, nil, o, err
 	}
-	h, plain, err := unseal(r.key, b)
-	return h, plain, o, r.wrapError(key, err)
+	h, plain, err := unseal(c.key, b)
+	return h, plain, o, c.wrapError(key, err)
 }
 
 // wrapError adds the bucket's URL and key to a non-nil error.
-func (r *bucketClient) wrapError(key string, err error) error {
+func (c *bucketClient) wrapError(key string, err error) error {
 	if err == nil {
 		return nil
 	}
-	return fsapi.Wrap(fsapi.KindOf(err), err, fmt.Sprintf("%s: %s", r.Info().URL, key))
+	return fsapi.Wrap(fsapi.KindOf(err), err, fmt.Sprintf("%s: %s", c.Info().URL, key))
 }
 
 // putIf writes an object conditionally. won is false if another writer got there first. After an error the outcome is unknown, and
 // repeating the call resolves it: body contains a unique salt, so an identical object must be this writer's.
-func (r *bucketClient) putIf(ctx context.Context, key string, body []byte, cond object.Condition) (v object.Version, won bool, err error) {
-	v, err = object.PutBytes(ctx, r.Store, key, body, cond)
+func (c *bucketClient) putIf(ctx context.Context, key string, body []byte, cond object.Condition) (v object.Version, won bool, err error) {
+	v, err = object.PutBytes(ctx, c.Store, key, body, cond)
 	if err == nil || !errors.Is(err, fsapi.Precondition) {
 		return v, err == nil, err
 	}
-	existing, o, err := object.ReadAll(ctx, r.Store, key, int64(len(body)), maxPlaintextBytes)
+	existing, o, err := object.ReadAll(ctx, c.Store, key, int64(len(body)), maxPlaintextBytes)
 	switch {
 	case errors.Is(err, fsapi.NotExist), errors.Is(err, fsapi.TooBig):
 		return "", false, nil
@@ -76,18 +76,18 @@ func isPermanent(err error) bool {
 }
 
 // retry calls attempt with backoff until it succeeds, fails permanently, reaches maxAttempts or ctx ends.
-func (r *bucketClient) retry(ctx context.Context, attempt func(context.Context) error) error {
+func (c *bucketClient) retry(ctx context.Context, attempt func(context.Context) error) error {
 	for n := 0; ; n++ {
 		err := attempt(ctx)
 		if err == nil {
-			r.outage.recordSuccess()
+			c.outage.recordSuccess()
 			return nil
 		}
-		if isPermanent(err) || ctx.Err() != nil || n+1 == r.maxAttempts {
+		if isPermanent(err) || ctx.Err() != nil || n+1 == c.maxAttempts {
 			return err
 		}
-		r.outage.recordFailure(r.clock.Now(), err)
-		if clock.Sleep(ctx, r.clock, r.retryPolicy.Wait(n)) != nil {
+		c.outage.recordFailure(c.clock.Now(), err)
+		if clock.Sleep(ctx, c.clock, c.retryPolicy.Wait(n)) != nil {
 			return err
 		}
 	}

@@ -16,9 +16,9 @@ const replayAhead = 16
 
 // scanJournal calls fn for each journal object from n on, in order. It skips the gap after each fence, and stops at the
 // first missing object.
-func (r *bucketClient) scanJournal(ctx context.Context, n uint64, fn func(journalRecord) error) error {
+func (c *bucketClient) scanJournal(ctx context.Context, n uint64, fn func(journalRecord) error) error {
 	for {
-		next, err := r.scanRun(ctx, n, fn)
+		next, err := c.scanRun(ctx, n, fn)
 		if err != nil || next == 0 {
 			return err
 		}
@@ -27,8 +27,8 @@ func (r *bucketClient) scanJournal(ctx context.Context, n uint64, fn func(journa
 }
 
 // scanRun scans one run of consecutive objects. It returns the start of the next run, or 0 at the end of the journal.
-func (r *bucketClient) scanRun(ctx context.Context, n uint64, fn func(journalRecord) error) (next uint64, err error) {
-	known, err := r.firstUnlisted(ctx, n)
+func (c *bucketClient) scanRun(ctx context.Context, n uint64, fn func(journalRecord) error) (next uint64, err error) {
+	known, err := c.firstUnlisted(ctx, n)
 	if err != nil {
 		return 0, err
 	}
@@ -36,14 +36,14 @@ func (r *bucketClient) scanRun(ctx context.Context, n uint64, fn func(journalRec
 	var reads sync.WaitGroup
 	defer reads.Wait()
 	defer cancel()
-	for results := r.prefetch(ctx, &reads, numberRange(n, known)); ; n++ {
+	for results := c.prefetch(ctx, &reads, numberRange(n, known)); ; n++ {
 		var rec journalRecord
 		var ok bool
 		if f, more := <-results; more {
 			got := <-f
 			rec, ok, err = got.rec, got.ok, got.err
 		} else {
-			rec, ok, err = r.readJournal(ctx, n)
+			rec, ok, err = c.readJournal(ctx, n)
 		}
 		if err != nil || !ok {
 			return 0, err
@@ -58,12 +58,12 @@ func (r *bucketClient) scanRun(ctx context.Context, n uint64, fn func(journalRec
 }
 
 // firstUnlisted returns the first journal number from n on that a listing does not contain.
-func (r *bucketClient) firstUnlisted(ctx context.Context, n uint64) (uint64, error) {
+func (c *bucketClient) firstUnlisted(ctx context.Context, n uint64) (uint64, error) {
 	after := ""
 	if n > 0 {
 		after = journalKey(n - 1)
 	}
-	err := r.List(ctx, prefixJournal, after, func(o object.Object) error {
+	err := c.List(ctx, prefixJournal, after, func(o object.Object) error {
 		if got, ok := parseJournalKey(o.Key); !ok || got != n {
 			return errGap
 		}
@@ -94,7 +94,7 @@ func numberRange(from, to uint64) iter.Seq[uint64] {
 
 // prefetch reads journal objects concurrently and yields one result channel for each, in order. Its goroutines are
 // added to reads and stop with ctx.
-func (r *bucketClient) prefetch(ctx context.Context, reads *sync.WaitGroup, numbers iter.Seq[uint64]) <-chan chan prefetchResult {
+func (c *bucketClient) prefetch(ctx context.Context, reads *sync.WaitGroup, numbers iter.Seq[uint64]) <-chan chan prefetchResult {
 	results := make(chan chan prefetchResult, replayAhead)
 	reads.Go(func() {
 		defer close(results)
@@ -106,7 +106,7 @@ func (r *bucketClient) prefetch(ctx context.Context, reads *sync.WaitGroup, numb
 				return
 			}
 			reads.Go(func() {
-				rec, ok, err := r.readJournal(ctx, n)
+				rec, ok, err := c.readJournal(ctx, n)
 				f <- prefetchResult{rec, ok, err}
 			})
 		}

@@ -290,7 +290,7 @@ type tableWriter struct {
 }
 
 // Close implements vfs.File.
-func (f *tableWriter) Close() error { return errors.Join(f.File.Close(), f.t.openLocal()) }
+func (w *tableWriter) Close() error { return errors.Join(w.File.Close(), w.t.openLocal()) }
 
 // tableFile is a table open for reading.
 type tableFile struct {

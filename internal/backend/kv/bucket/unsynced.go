@@ -10,8 +10,8 @@ import (
 type noSyncFS struct{ osfs.FS }
 
 // OpenFile implements osfs.FS.
-func (u noSyncFS) OpenFile(name string, flag int, perm fs.FileMode) (osfs.File, error) {
-	f, err := u.FS.OpenFile(name, flag, perm)
+func (sf noSyncFS) OpenFile(name string, flag int, perm fs.FileMode) (osfs.File, error) {
+	f, err := sf.FS.OpenFile(name, flag, perm)
 	if err != nil {
 		return nil, err
 	}

@@ -57,8 +57,8 @@ const (
 type tableBackoff struct{ failures atomic.Int32 }
 
 // nextDelay counts a failure and returns the delay for it.
-func (r *tableBackoff) nextDelay() time.Duration {
-	n := r.failures.Add(1) - maxFlushFailures
+func (b *tableBackoff) nextDelay() time.Duration {
+	n := b.failures.Add(1) - maxFlushFailures
 	return min(tableRetry<<min(max(n, 0), 10), maxTableRetry)
 }
 

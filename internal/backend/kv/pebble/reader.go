@@ -21,14 +21,14 @@ type sharedSnapshot struct {
 }
 
 // acquire takes a reference. It returns false if the snapshot is being closed.
-func (p *sharedSnapshot) acquire() bool { return addRef(&p.refs) }
+func (s *sharedSnapshot) acquire() bool { return addRef(&s.refs) }
 
-func (p *sharedSnapshot) release() error {
-	if p.refs.Add(-1) > 0 {
+func (s *sharedSnapshot) release() error {
+	if s.refs.Add(-1) > 0 {
 		return nil
 	}
-	err := p.snap.Close()
-	p.d.release()
+	err := s.snap.Close()
+	s.d.release()
 	return readError(err)
 }
 

@@ -38,10 +38,10 @@ type writeThrottle struct {
 }
 
 // recordWrite accounts for n bytes written to the memtable.
-func (l *writeThrottle) recordWrite(n int) {
-	if l.refreshBytes > 0 && l.written.Add(int64(n)) >= l.refreshBytes {
-		l.written.Store(0)
-		l.metricsStale.Store(true)
+func (t *writeThrottle) recordWrite(n int) {
+	if t.refreshBytes > 0 && t.written.Add(int64(n)) >= t.refreshBytes {
+		t.written.Store(0)
+		t.metricsStale.Store(true)
 	}
 }
 
@@ -51,9 +51,9 @@ const memTables = 3
 // maxSublevels is the read amplification of level 0 above which Update stalls, unless compactions are disabled.
 const maxSublevels = 24
 
-func (l *writeThrottle) init(o Options) {
-	l.maxMemBytes, l.maxL0Sublevels = memTables*o.MemTableBytes, maxSublevels
-	l.metricsStale.Store(true)
+func (t *writeThrottle) init(o Options) {
+	t.maxMemBytes, t.maxL0Sublevels = memTables*o.MemTableBytes, maxSublevels
+	t.metricsStale.Store(true)
 }
 
 // admit implements kv.Store.Admit.

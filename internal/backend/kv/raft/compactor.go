@@ -52,86 +52,86 @@ func newLogCompactor(n *Node) *logCompactor {
 
 // snapshot returns an offer of the newest checkpoint if it includes the configuration change at confIndex. Otherwise it
 // requests a new one in the background. It runs on the loop.
-func (k *logCompactor) snapshot(confIndex uint64) (*pb.Snapshot, error) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if n := len(k.checkpoints); n > 0 && k.checkpoints[n-1].pos.index >= confIndex {
-		c := k.checkpoints[n-1]
-		c.lastUsed = k.node.opts.Clock.Now()
-		o := snapshotOffer{node: k.node.opts.ID, id: c.id, files: c.files}
+func (lc *logCompactor) snapshot(confIndex uint64) (*pb.Snapshot, error) {
+	lc.mu.Lock()
+	defer lc.mu.Unlock()
+	if n := len(lc.checkpoints); n > 0 && lc.checkpoints[n-1].pos.index >= confIndex {
+		c := lc.checkpoints[n-1]
+		c.lastUsed = lc.node.opts.Clock.Now()
+		o := snapshotOffer{node: lc.node.opts.ID, id: c.id, files: c.files}
 		return &pb.Snapshot{Data: o.encode(), Metadata: &pb.SnapshotMetadata{ConfState: c.conf, Index: new(c.pos.index), Term: new(c.pos.term)}}, nil
 	}
-	k.checkpointWanted = true
-	chans.Wake(k.wake)
+	lc.checkpointWanted = true
+	chans.Wake(lc.wake)
 	return nil, etcd.ErrSnapshotTemporarilyUnavailable
 }
 
 // run creates and expires checkpoints and truncates the log until ctx ends.
-func (k *logCompactor) run(ctx context.Context) {
+func (lc *logCompactor) run(ctx context.Context) {
 	failing := false
 	for ctx.Err() == nil {
-		k.mu.Lock()
-		wanted := k.checkpointWanted
-		k.checkpointWanted = false
-		k.mu.Unlock()
+		lc.mu.Lock()
+		wanted := lc.checkpointWanted
+		lc.checkpointWanted = false
+		lc.mu.Unlock()
 		var err error
 		if wanted {
-			err = k.createCheckpoint(ctx)
+			err = lc.createCheckpoint(ctx)
 		}
-		if err == nil && k.node.log.size() > 2*k.node.opts.LogBytes {
-			err = k.truncateLog(ctx)
+		if err == nil && lc.node.log.size() > 2*lc.node.opts.LogBytes {
+			err = lc.truncateLog(ctx)
 		}
 		if err != nil && ctx.Err() == nil && !failing {
-			k.node.opts.Log.Warn("metadata: cannot truncate the log or write a checkpoint; retrying", "dir", k.node.opts.Dir, "err", err)
+			lc.node.opts.Log.Warn("metadata: cannot truncate the log or write a checkpoint; retrying", "dir", lc.node.opts.Dir, "err", err)
 		}
 		failing = err != nil
-		k.removeIdleCheckpoints()
+		lc.removeIdleCheckpoints()
 		select {
 		case <-ctx.Done():
-		case <-k.wake:
-		case <-k.node.opts.Clock.After(k.node.opts.electionTimeout()):
+		case <-lc.wake:
+		case <-lc.node.opts.Clock.After(lc.node.opts.electionTimeout()):
 		}
 	}
 }
 
 // flushTables flushes the memtables and returns an index up to which all entries are on disk.
-func (k *logCompactor) flushTables(ctx context.Context) (index uint64, err error) {
-	index = k.node.replica.applied.Load()
-	return index, k.node.replica.currentTables().Flush(ctx)
+func (lc *logCompactor) flushTables(ctx context.Context) (index uint64, err error) {
+	index = lc.node.replica.applied.Load()
+	return index, lc.node.replica.currentTables().Flush(ctx)
 }
 
-func (k *logCompactor) createCheckpoint(ctx context.Context) error {
-	index, err := k.flushTables(ctx)
+func (lc *logCompactor) createCheckpoint(ctx context.Context) error {
+	index, err := lc.flushTables(ctx)
 	if err != nil {
 		return err
 	}
-	c := &checkpoint{id: uint64(1 + firstTablesID + k.node.opts.Rand(1<<62)), pos: logPosition{index: index}, lastUsed: k.node.opts.Clock.Now()}
-	s, err := queryLoop(ctx, k.node, func() (logState, error) { return k.node.loop.state, nil })
+	c := &checkpoint{id: uint64(1 + firstTablesID + lc.node.opts.Rand(1<<62)), pos: logPosition{index: index}, lastUsed: lc.node.opts.Clock.Now()}
+	s, err := queryLoop(ctx, lc.node, func() (logState, error) { return lc.node.loop.state, nil })
 	if err != nil || s.confIndex > index { // a configuration change is not applied yet; Raft will ask again
 		return err
 	}
 	c.conf = s.conf
-	if c.pos.term, err = k.node.log.Term(index); err != nil {
+	if c.pos.term, err = lc.node.log.Term(index); err != nil {
 		return nil // a snapshot from another node has replaced the log
 	}
-	c.dir = path.Join(k.node.opts.Dir, checkpointsName, strconv.FormatUint(c.id, 16))
-	if err := k.linkTables(c); err != nil {
-		_ = k.node.opts.FS.RemoveAll(c.dir) // the next start removes any leftovers
+	c.dir = path.Join(lc.node.opts.Dir, checkpointsName, strconv.FormatUint(c.id, 16))
+	if err := lc.linkTables(c); err != nil {
+		_ = lc.node.opts.FS.RemoveAll(c.dir) // the next start removes any leftovers
 		return err
 	}
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.checkpoints = append(k.checkpoints, c)
+	lc.mu.Lock()
+	defer lc.mu.Unlock()
+	lc.checkpoints = append(lc.checkpoints, c)
 	return nil
 }
 
 // linkTables creates the checkpoint's directory and records its files.
-func (k *logCompactor) linkTables(c *checkpoint) error {
-	fsys := k.node.opts.FS
+func (lc *logCompactor) linkTables(c *checkpoint) error {
+	fsys := lc.node.opts.FS
 	if err := fsys.MkdirAll(path.Dir(c.dir), 0o700); err != nil {
 		return diskError(err, "make "+path.Dir(c.dir))
 	}
-	if err := k.node.replica.currentTables().Checkpoint(c.dir); err != nil {
+	if err := lc.node.replica.currentTables().Checkpoint(c.dir); err != nil {
 		return err
 	}
 	names, err := fsys.ReadDir(c.dir)
@@ -149,45 +149,45 @@ func (k *logCompactor) linkTables(c *checkpoint) error {
 }
 
 // truncateLog drops flushed entries, except for the newest LogBytes and those after any checkpoint.
-func (k *logCompactor) truncateLog(ctx context.Context) error {
-	index, err := k.flushTables(ctx)
+func (lc *logCompactor) truncateLog(ctx context.Context) error {
+	index, err := lc.flushTables(ctx)
 	if err != nil {
 		return err
 	}
-	index = k.node.log.indexRetaining(index, k.node.opts.LogBytes)
-	k.mu.Lock()
-	for _, c := range k.checkpoints {
+	index = lc.node.log.indexRetaining(index, lc.node.opts.LogBytes)
+	lc.mu.Lock()
+	for _, c := range lc.checkpoints {
 		index = min(index, c.pos.index)
 	}
-	k.mu.Unlock()
-	return k.node.runOnLoop(ctx, func() error { return k.node.loop.truncateLog(index) })
+	lc.mu.Unlock()
+	return lc.node.runOnLoop(ctx, func() error { return lc.node.loop.truncateLog(index) })
 }
 
-func (k *logCompactor) removeIdleCheckpoints() {
-	now := k.node.opts.Clock.Now()
-	k.mu.Lock()
+func (lc *logCompactor) removeIdleCheckpoints() {
+	now := lc.node.opts.Clock.Now()
+	lc.mu.Lock()
 	var old, rest []*checkpoint
-	for _, c := range k.checkpoints {
-		if c.openFiles == 0 && now.Sub(c.lastUsed) > checkpointIdleTimeouts*k.node.opts.electionTimeout() {
+	for _, c := range lc.checkpoints {
+		if c.openFiles == 0 && now.Sub(c.lastUsed) > checkpointIdleTimeouts*lc.node.opts.electionTimeout() {
 			old = append(old, c)
 		} else {
 			rest = append(rest, c)
 		}
 	}
-	k.checkpoints = rest
-	k.mu.Unlock()
+	lc.checkpoints = rest
+	lc.mu.Unlock()
 	for _, c := range old {
-		if err := k.node.opts.FS.RemoveAll(c.dir); err != nil {
-			k.node.opts.Log.Warn("metadata: a checkpoint is left until the next start", "dir", c.dir, "err", err)
+		if err := lc.node.opts.FS.RemoveAll(c.dir); err != nil {
+			lc.node.opts.Log.Warn("metadata: a checkpoint is left until the next start", "dir", c.dir, "err", err)
 		}
 	}
 }
 
 // pinCheckpoint returns the checkpoint that contains f, and f's size. The checkpoint cannot expire until unpinCheckpoint.
-func (k *logCompactor) pinCheckpoint(f CheckpointFile) (c *checkpoint, size int64, ok bool) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	for _, c := range k.checkpoints {
+func (lc *logCompactor) pinCheckpoint(f CheckpointFile) (c *checkpoint, size int64, ok bool) {
+	lc.mu.Lock()
+	defer lc.mu.Unlock()
+	for _, c := range lc.checkpoints {
 		for _, o := range c.files {
 			if c.id == f.Checkpoint && o.name == f.Name {
 				c.openFiles++
@@ -198,11 +198,11 @@ func (k *logCompactor) pinCheckpoint(f CheckpointFile) (c *checkpoint, size int6
 	return nil, 0, false
 }
 
-func (k *logCompactor) unpinCheckpoint(c *checkpoint) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
+func (lc *logCompactor) unpinCheckpoint(c *checkpoint) {
+	lc.mu.Lock()
+	defer lc.mu.Unlock()
 	c.openFiles--
-	c.lastUsed = k.node.opts.Clock.Now()
+	c.lastUsed = lc.node.opts.Clock.Now()
 }
 
 // ReadFile serves Transport.Fetch: it opens a checkpoint file for reading from offset. The caller must close the

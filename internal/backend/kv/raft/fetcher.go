@@ -37,62 +37,62 @@ func newSnapshotFetcher(n *Node) *snapshotFetcher {
 }
 
 // queueOffer queues a MsgSnap, replacing any that is still pending.
-func (c *snapshotFetcher) queueOffer(m *pb.Message) {
-	c.mu.Lock()
-	c.pending = m
-	c.mu.Unlock()
-	chans.Wake(c.wake)
+func (sf *snapshotFetcher) queueOffer(m *pb.Message) {
+	sf.mu.Lock()
+	sf.pending = m
+	sf.mu.Unlock()
+	chans.Wake(sf.wake)
 }
 
-func (c *snapshotFetcher) takeOffer() *pb.Message {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	m := c.pending
-	c.pending = nil
+func (sf *snapshotFetcher) takeOffer() *pb.Message {
+	sf.mu.Lock()
+	defer sf.mu.Unlock()
+	m := sf.pending
+	sf.pending = nil
 	return m
 }
 
 // run processes offers until ctx ends. A newer offer does not abort a download: each new leader offers its own
 // checkpoint, so with frequent elections a large one would never finish.
-func (c *snapshotFetcher) run(ctx context.Context) {
+func (sf *snapshotFetcher) run(ctx context.Context) {
 	for ctx.Err() == nil {
-		m := c.takeOffer()
+		m := sf.takeOffer()
 		if m == nil {
 			select {
 			case <-ctx.Done():
-			case <-c.wake:
+			case <-sf.wake:
 			}
 			continue
 		}
-		err := c.fetchCheckpoint(ctx, m)
+		err := sf.fetchCheckpoint(ctx, m)
 		if err == nil {
-			err = c.deliverToRaft(ctx, m)
+			err = sf.deliverToRaft(ctx, m)
 		}
 		if err == nil {
-			err = c.removeUnused(ctx)
+			err = sf.removeUnused(ctx)
 		}
 		if err != nil && ctx.Err() == nil {
-			c.node.opts.Log.Warn("metadata: cannot copy a checkpoint; waiting for the next one", "from", m.GetFrom(), "err", err)
-			_ = clock.Sleep(ctx, c.node.opts.Clock, c.node.opts.electionTimeout())
+			sf.node.opts.Log.Warn("metadata: cannot copy a checkpoint; waiting for the next one", "from", m.GetFrom(), "err", err)
+			_ = clock.Sleep(ctx, sf.node.opts.Clock, sf.node.opts.electionTimeout())
 		}
 	}
 }
 
-func (c *snapshotFetcher) dir(id uint64) string {
-	return path.Join(c.node.opts.Dir, incomingName, strconv.FormatUint(id, 16))
+func (sf *snapshotFetcher) dir(id uint64) string {
+	return path.Join(sf.node.opts.Dir, incomingName, strconv.FormatUint(id, 16))
 }
 
 // fetchCheckpoint downloads and syncs the missing files of the checkpoint that m offers.
-func (c *snapshotFetcher) fetchCheckpoint(ctx context.Context, m *pb.Message) error {
+func (sf *snapshotFetcher) fetchCheckpoint(ctx context.Context, m *pb.Message) error {
 	o, err := decodeOffer(m.GetSnapshot().GetData())
 	if err != nil {
 		return err
 	}
-	fsys, dir := c.node.opts.FS, c.dir(o.id)
-	if _, err := fsys.Stat(tablesDir(c.node.opts.Dir, o.id)); err == nil {
+	fsys, dir := sf.node.opts.FS, sf.dir(o.id)
+	if _, err := fsys.Stat(tablesDir(sf.node.opts.Dir, o.id)); err == nil {
 		return nil // already promoted, but the log write that followed failed
 	}
-	if err := c.removeAllExcept(o.id); err != nil {
+	if err := sf.removeAllExcept(o.id); err != nil {
 		return err
 	}
 	if err := osfs.MkdirSynced(fsys, dir, 0o700); err != nil {
@@ -103,7 +103,7 @@ func (c *snapshotFetcher) fetchCheckpoint(ctx context.Context, m *pb.Message) er
 		if st, err := fsys.Stat(name); err == nil && st.Size() == f.size {
 			continue
 		}
-		if err := c.fetchFile(ctx, &o, f, name); err != nil {
+		if err := sf.fetchFile(ctx, &o, f, name); err != nil {
 			return err
 		}
 	}
@@ -111,15 +111,15 @@ func (c *snapshotFetcher) fetchCheckpoint(ctx context.Context, m *pb.Message) er
 }
 
 // removeAllExcept removes the downloads of all checkpoints other than id.
-func (c *snapshotFetcher) removeAllExcept(id uint64) error {
-	incoming := path.Join(c.node.opts.Dir, incomingName)
-	names, err := c.node.opts.FS.ReadDir(incoming)
+func (sf *snapshotFetcher) removeAllExcept(id uint64) error {
+	incoming := path.Join(sf.node.opts.Dir, incomingName)
+	names, err := sf.node.opts.FS.ReadDir(incoming)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return diskError(err, "list "+incoming)
 	}
 	for _, name := range names {
-		if name != path.Base(c.dir(id)) {
-			if err := c.node.opts.FS.RemoveAll(path.Join(incoming, name)); err != nil {
+		if name != path.Base(sf.dir(id)) {
+			if err := sf.node.opts.FS.RemoveAll(path.Join(incoming, name)); err != nil {
 				return diskError(err, "remove "+name)
 			}
 		}
@@ -131,21 +131,21 @@ func (c *snapshotFetcher) removeAllExcept(id uint64) error {
 const maxFetchAttempts = 10
 
 // fetchFile downloads f to a temporary file, syncs it and renames it to name.
-func (c *snapshotFetcher) fetchFile(ctx context.Context, o *snapshotOffer, f offeredFile, name string) (err error) {
+func (sf *snapshotFetcher) fetchFile(ctx context.Context, o *snapshotOffer, f offeredFile, name string) (err error) {
 	part := name + ".part"
-	w, err := c.node.opts.FS.OpenFile(part, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	w, err := sf.node.opts.FS.OpenFile(part, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
 		return diskError(err, "make "+part)
 	}
 	defer func() {
 		err = errors.Join(err, diskError(w.Close(), "write "+part))
 		if err == nil {
-			err = diskError(c.node.opts.FS.Rename(part, name), "rename "+part)
+			err = diskError(sf.node.opts.FS.Rename(part, name), "rename "+part)
 		}
 	}()
 	offset := int64(0)
 	for failed := 0; offset < f.size; {
-		n, err := c.fetchFrom(ctx, w, o, f, offset)
+		n, err := sf.fetchFrom(ctx, w, o, f, offset)
 		offset += n
 		if failed++; n > 0 {
 			failed = 0
@@ -156,14 +156,14 @@ func (c *snapshotFetcher) fetchFile(ctx context.Context, o *snapshotOffer, f off
 		if k := fsapi.KindOf(err); k == fsapi.NotExist || failed == maxFetchAttempts || ctx.Err() != nil {
 			return err
 		}
-		_ = clock.Sleep(ctx, c.node.opts.Clock, c.node.opts.electionTimeout())
+		_ = clock.Sleep(ctx, sf.node.opts.Clock, sf.node.opts.electionTimeout())
 	}
 	return diskError(w.Sync(), "write "+part)
 }
 
 // fetchFrom copies f to w, starting at offset, and returns the number of bytes copied.
-func (c *snapshotFetcher) fetchFrom(ctx context.Context, w io.Writer, o *snapshotOffer, f offeredFile, offset int64) (int64, error) {
-	r, err := c.node.opts.Transport.Fetch(ctx, o.node, CheckpointFile{Checkpoint: o.id, Name: f.name}, offset)
+func (sf *snapshotFetcher) fetchFrom(ctx context.Context, w io.Writer, o *snapshotOffer, f offeredFile, offset int64) (int64, error) {
+	r, err := sf.node.opts.Transport.Fetch(ctx, o.node, CheckpointFile{Checkpoint: o.id, Name: f.name}, offset)
 	if err != nil {
 		return 0, err
 	}
@@ -177,43 +177,43 @@ func (c *snapshotFetcher) fetchFrom(ctx context.Context, w io.Writer, o *snapsho
 
 // deliverToRaft waits until a leader is known and steps m as if that leader had sent it. This is safe because the
 // snapshot is committed, and so is a prefix of any later leader's log.
-func (c *snapshotFetcher) deliverToRaft(ctx context.Context, m *pb.Message) error {
+func (sf *snapshotFetcher) deliverToRaft(ctx context.Context, m *pb.Message) error {
 	for {
-		delivered, err := queryLoop(ctx, c.node, func() (bool, error) {
-			s := c.node.loop.raw.BasicStatus()
-			if s.Lead == 0 || s.Lead == uint64(c.node.opts.ID) {
+		delivered, err := queryLoop(ctx, sf.node, func() (bool, error) {
+			s := sf.node.loop.raw.BasicStatus()
+			if s.Lead == 0 || s.Lead == uint64(sf.node.opts.ID) {
 				return s.Lead != 0, nil
 			}
 			m := proto.CloneOf(m)
 			m.From, m.Term = new(s.Lead), new(s.GetTerm())
-			return true, c.node.loop.raw.Step(m)
+			return true, sf.node.loop.raw.Step(m)
 		})
 		if delivered || err != nil {
 			return err
 		}
-		if clock.Sleep(ctx, c.node.opts.Clock, c.node.opts.Heartbeat) != nil {
+		if clock.Sleep(ctx, sf.node.opts.Clock, sf.node.opts.Heartbeat) != nil {
 			return nil
 		}
 	}
 }
 
 // removeUnused removes a download that Raft ignored because the log had caught up.
-func (c *snapshotFetcher) removeUnused(ctx context.Context) error {
+func (sf *snapshotFetcher) removeUnused(ctx context.Context) error {
 	// An empty call is a barrier: if the loop accepts the snapshot, it does so before it takes more work.
-	if err := c.node.runOnLoop(ctx, func() error { return nil }); err != nil {
+	if err := sf.node.runOnLoop(ctx, func() error { return nil }); err != nil {
 		return err
 	}
-	return c.removeAllExcept(0)
+	return sf.removeAllExcept(0)
 }
 
 // promoteDownload durably renames a complete download to the tables directory numbered id. It runs on the loop.
-func (c *snapshotFetcher) promoteDownload(id uint64) error {
-	fsys, tables := c.node.opts.FS, tablesDir(c.node.opts.Dir, id)
+func (sf *snapshotFetcher) promoteDownload(id uint64) error {
+	fsys, tables := sf.node.opts.FS, tablesDir(sf.node.opts.Dir, id)
 	if _, err := fsys.Stat(tables); err == nil {
 		return nil
 	}
-	if err := fsys.Rename(c.dir(id), tables); err != nil {
-		return diskError(err, "rename "+c.dir(id))
+	if err := fsys.Rename(sf.dir(id), tables); err != nil {
+		return diskError(err, "rename "+sf.dir(id))
 	}
-	return diskError(errors.Join(fsys.SyncDir(c.node.opts.Dir), fsys.SyncDir(path.Join(c.node.opts.Dir, incomingName))), "rename "+c.dir(id))
+	return diskError(errors.Join(fsys.SyncDir(sf.node.opts.Dir), fsys.SyncDir(path.Join(sf.node.opts.Dir, incomingName))), "rename "+sf.dir(id))
 }

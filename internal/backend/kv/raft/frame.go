@@ -194,37 +194,37 @@ type decoder struct {
 	bad  bool
 }
 
-func (r *decoder) fail() {
-	r.rest, r.bad = nil, true
+func (d *decoder) fail() {
+	d.rest, d.bad = nil, true
 }
 
-func (r *decoder) uvarint() uint64 {
-	n, w := binary.Uvarint(r.rest)
-	if w <= 0 || w > 1 && r.rest[w-1] == 0 {
-		r.fail()
+func (d *decoder) uvarint() uint64 {
+	n, w := binary.Uvarint(d.rest)
+	if w <= 0 || w > 1 && d.rest[w-1] == 0 {
+		d.fail()
 		return 0
 	}
-	r.rest = r.rest[w:]
+	d.rest = d.rest[w:]
 	return n
 }
 
-func (r *decoder) byte() byte {
-	if len(r.rest) == 0 {
-		r.fail()
+func (d *decoder) byte() byte {
+	if len(d.rest) == 0 {
+		d.fail()
 		return 0
 	}
-	b := r.rest[0]
-	r.rest = r.rest[1:]
+	b := d.rest[0]
+	d.rest = d.rest[1:]
 	return b
 }
 
-func (r *decoder) bytes() []byte {
-	n := r.uvarint()
-	if n > uint64(len(r.rest)) {
-		r.fail()
+func (d *decoder) bytes() []byte {
+	n := d.uvarint()
+	if n > uint64(len(d.rest)) {
+		d.fail()
 		return nil
 	}
-	b := r.rest[:n:n]
-	r.rest = r.rest[n:]
+	b := d.rest[:n:n]
+	d.rest = d.rest[n:]
 	return b
 }

@@ -23,43 +23,43 @@ type commitWaiter struct {
 }
 
 // reached returns a channel that is closed once seq is committed.
-func (p *commitWatermark) reached(seq kv.Seq) <-chan struct{} {
-	p.mu.Lock()
-	defer p.mu.Unlock()
+func (cw *commitWatermark) reached(seq kv.Seq) <-chan struct{} {
+	cw.mu.Lock()
+	defer cw.mu.Unlock()
 	c := make(chan struct{})
-	if seq <= p.seq {
+	if seq <= cw.seq {
 		close(c)
 	} else {
-		p.waiting = append(p.waiting, commitWaiter{seq, c})
+		cw.waiting = append(cw.waiting, commitWaiter{seq, c})
 	}
 	return c
 }
 
 // last returns the highest committed Seq.
-func (p *commitWatermark) last() kv.Seq {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.seq
+func (cw *commitWatermark) last() kv.Seq {
+	cw.mu.Lock()
+	defer cw.mu.Unlock()
+	return cw.seq
 }
 
 // advance records that all batches up to seq are committed.
-func (p *commitWatermark) advance(seq kv.Seq) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if seq <= p.seq {
+func (cw *commitWatermark) advance(seq kv.Seq) {
+	cw.mu.Lock()
+	defer cw.mu.Unlock()
+	if seq <= cw.seq {
 		return
 	}
-	p.seq = seq
-	rest := p.waiting[:0]
-	for _, w := range p.waiting {
+	cw.seq = seq
+	rest := cw.waiting[:0]
+	for _, w := range cw.waiting {
 		if w.seq <= seq {
 			close(w.done)
 		} else {
 			rest = append(rest, w)
 		}
 	}
-	clear(p.waiting[len(rest):])
-	p.waiting = rest
+	clear(cw.waiting[len(rest):])
+	cw.waiting = rest
 }
 
 // leaderTerm is a term that this node leads. It starts when the term's first entry commits, after which no batch of an

@@ -66,9 +66,9 @@ func newStrainHint(deposals, allDeposals, stretch int) strainHint {
 	return strainHint(min(deposals, 0xff)) | strainHint(min(allDeposals, 0xff))<<8 | strainHint(stretch-1)<<16
 }
 
-func (a strainHint) deposals() int    { return int(a & 0xff) }
-func (a strainHint) allDeposals() int { return int(a >> 8 & 0xff) }
-func (a strainHint) stretch() int     { return min(int(a>>16&0xff)+1, maxStretch) }
+func (h strainHint) deposals() int    { return int(h & 0xff) }
+func (h strainHint) allDeposals() int { return int(h >> 8 & 0xff) }
+func (h strainHint) stretch() int     { return min(int(h>>16&0xff)+1, maxStretch) }
 
 // stall is a time in which the process, or its loop, did not run.
 type stall struct {

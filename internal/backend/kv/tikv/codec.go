@@ -38,11 +38,11 @@ type keyspace struct{ prefix []byte }
 // newKeyspace terminates name with NUL, so that no store's prefix is a prefix of another's.
 func newKeyspace(name string) keyspace { return keyspace{prefix: append([]byte("strake/"+name), 0)} }
 
-func (s keyspace) table(t byte) []byte { return append(slices.Clip(s.prefix), t) }
+func (k keyspace) table(t byte) []byte { return append(slices.Clip(k.prefix), t) }
 
-func (s keyspace) key(t byte, key []byte) []byte {
-	b := make([]byte, 0, len(s.prefix)+1+len(key))
-	return append(append(append(b, s.prefix...), t), key...)
+func (k keyspace) key(t byte, key []byte) []byte {
+	b := make([]byte, 0, len(k.prefix)+1+len(key))
+	return append(append(append(b, k.prefix...), t), key...)
 }
 
 // longRef refers to a value of size bytes that is stored in pieces.
@@ -80,10 +80,10 @@ func decodeLongRef(b []byte) (r longRef, err error) {
 	return r, nil
 }
 
-func (s keyspace) pieceKeys(r longRef) [][]byte {
+func (k keyspace) pieceKeys(r longRef) [][]byte {
 	keys := make([][]byte, 0, (r.size+pieceBytes-1)/pieceBytes)
 	for n := range cap(keys) {
-		keys = append(keys, binary.BigEndian.AppendUint32(r.id.append(s.table(tabPiece)), uint32(n)))
+		keys = append(keys, binary.BigEndian.AppendUint32(r.id.append(k.table(tabPiece)), uint32(n)))
 	}
 	return keys
 }

@@ -40,39 +40,39 @@ func (r *reader) newCursor(from, to []byte) (*scanCursor, error) {
 }
 
 // fetchPage requests the page that starts at from.
-func (w *scanCursor) fetchPage(from []byte) error {
-	snap := w.r.snapshot()
-	snap.SetScanBatchSize(w.pageKeys)
-	it, err := snap.Iter(from, w.to)
+func (c *scanCursor) fetchPage(from []byte) error {
+	snap := c.r.snapshot()
+	snap.SetScanBatchSize(c.pageKeys)
+	it, err := snap.Iter(from, c.to)
 	if err != nil {
-		return w.r.s.wrapError(err, "scan")
+		return c.r.s.wrapError(err, "scan")
 	}
-	w.it, w.left, w.filled = it, w.pageKeys, 0
-	w.loadEntry()
+	c.it, c.left, c.filled = it, c.pageKeys, 0
+	c.loadEntry()
 	return nil
 }
 
 // loadEntry sets key and value from the iterator.
-func (w *scanCursor) loadEntry() {
-	if !w.it.Valid() {
-		w.key, w.value = nil, nil
+func (c *scanCursor) loadEntry() {
+	if !c.it.Valid() {
+		c.key, c.value = nil, nil
 		return
 	}
-	w.key, w.value = w.it.Key()[w.prefixLen:], w.it.Value()
-	w.filled += len(w.key) + len(w.value)
+	c.key, c.value = c.it.Key()[c.prefixLen:], c.it.Value()
+	c.filled += len(c.key) + len(c.value)
 }
 
 // next advances the cursor. At the end of a page, it adapts the page size to the entries seen.
-func (w *scanCursor) next() error {
-	if w.left--; w.left > 0 {
-		if err := w.it.Next(); err != nil {
-			return w.r.s.wrapError(err, "scan")
+func (c *scanCursor) next() error {
+	if c.left--; c.left > 0 {
+		if err := c.it.Next(); err != nil {
+			return c.r.s.wrapError(err, "scan")
 		}
-		w.loadEntry()
+		c.loadEntry()
 		return nil
 	}
-	w.pageKeys = min(8*w.pageKeys, max(2, w.pageKeys*pageBytes/max(w.filled, 1)), maxPageKeys)
-	after := append(w.r.s.keyspace.key(tabKey, w.key), 0)
-	w.it.Close()
-	return w.fetchPage(after)
+	c.pageKeys = min(8*c.pageKeys, max(2, c.pageKeys*pageBytes/max(c.filled, 1)), maxPageKeys)
+	after := append(c.r.s.keyspace.key(tabKey, c.key), 0)
+	c.it.Close()
+	return c.fetchPage(after)
 }

@@ -67,13 +67,13 @@ func (s *store) start(ctx context.Context) (kv.Engine, error) {
 }
 
 // decodeState decodes the head and the position. Both are zero for an empty store.
-func (s keyspace) decodeState(found map[string]client.ValueEntry) (h head, p kv.Position, err error) {
-	if b := found[string(s.table(tabHead))].Value; len(b) > 0 {
+func (k keyspace) decodeState(found map[string]client.ValueEntry) (h head, p kv.Position, err error) {
+	if b := found[string(k.table(tabHead))].Value; len(b) > 0 {
 		if h, err = decodeHead(b); err != nil {
 			return h, p, err
 		}
 	}
-	if b := found[string(s.key(tabKey, kv.StateKey()))].Value; len(b) > 0 {
+	if b := found[string(k.key(tabKey, kv.StateKey()))].Value; len(b) > 0 {
 		p, err = kv.DecodePosition(b[1:])
 	}
 	return h, p, err

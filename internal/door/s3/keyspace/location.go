@@ -105,7 +105,7 @@ func (b *Bucket) historyPath(p *Location) string {
 }
 
 // IsFolder reports whether the key ends in a slash, so that an empty object is stored as a directory.
-func (p *Location) IsFolder() bool { return p.Base == vfs.EmptyName && len(p.Dirs) > 0 }
+func (l *Location) IsFolder() bool { return l.Base == vfs.EmptyName && len(l.Dirs) > 0 }
 
 // KeyOf decodes a path into a key, or returns "" if it is not a key. It looks up only hashed names, because the files
 // of a removed key may be gone.

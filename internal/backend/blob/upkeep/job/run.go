@@ -232,26 +232,26 @@ type rateMeter struct {
 	hasLast bool
 }
 
-func (w *rateMeter) add(now time.Time, bytes int64) {
-	if d := now.Sub(w.start); d >= windowLen || d < 0 {
-		w.last, w.hasLast = w.currentRate(now), true
-		w.start, w.bytes = now, 0
+func (m *rateMeter) add(now time.Time, bytes int64) {
+	if d := now.Sub(m.start); d >= windowLen || d < 0 {
+		m.last, m.hasLast = m.currentRate(now), true
+		m.start, m.bytes = now, 0
 	}
-	w.bytes += bytes
+	m.bytes += bytes
 }
 
-func (w *rateMeter) currentRate(now time.Time) int64 {
-	d := now.Sub(w.start)
+func (m *rateMeter) currentRate(now time.Time) int64 {
+	d := now.Sub(m.start)
 	if d <= 0 {
 		return 0
 	}
-	return int64(float64(w.bytes) / d.Seconds())
+	return int64(float64(m.bytes) / d.Seconds())
 }
 
 // rate returns the rate of the last complete window or, if there is no recent one, of the current window.
-func (w *rateMeter) rate(now time.Time) int64 {
-	if w.hasLast && now.Sub(w.start) < windowLen {
-		return w.last
+func (m *rateMeter) rate(now time.Time) int64 {
+	if m.hasLast && now.Sub(m.start) < windowLen {
+		return m.last
 	}
-	return w.currentRate(now)
+	return m.currentRate(now)
 }
