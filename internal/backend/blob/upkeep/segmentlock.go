@@ -31,14 +31,15 @@ func (sl *segmentLocks) lockForWrite(ctx context.Context, id fsapi.SegmentID) (u
 			l = &segmentLock{}
 			sl.m[id] = l
 		}
-		if l.deleting == nil {
+		deleting := l.deleting // the deleter resets the field
+		if deleting == nil {
 			l.writers++
 			sl.mu.Unlock()
 			return func() { sl.unlockWrite(id) }, nil
 		}
 		sl.mu.Unlock()
 		select {
-		case <-l.deleting:
+		case <-deleting:
 		case <-ctx.Done():
 			return nil, fsapi.Wrap(fsapi.KindOf(ctx.Err()), ctx.Err(), "wait for the deletion of parts of segment "+id.String())
 		}
