@@ -62,8 +62,7 @@ type Options struct {
 
 	Scale memory.Scale // of the memory for requests in flight: 1
 
-	MaxWrite      int // bytes in a request: 1 MiB, the kernel's limit, or less where memory is short
-	MaxBackground int // asynchronous requests under way: 64
+	MaxWrite int // bytes in a request: 1 MiB, the kernel's limit, or less where memory is short
 	// ReadAhead is how many bytes the kernel reads ahead of a sequential
 	// reader: 8 MiB. Only root may set it above 128 KiB; otherwise it stays.
 	ReadAhead int64
@@ -93,7 +92,6 @@ func (o *Options) setDefaults() error {
 	}
 	// Each request takes a buffer of this size, also one that waits for a lock: so they shrink before they get few.
 	o.MaxWrite = cmp.Or(o.MaxWrite, min(1<<20, 1<<(bits.Len64(uint64(o.inflight()/64))-1)))
-	o.MaxBackground = cmp.Or(o.MaxBackground, 64)
 	o.ReadAhead = cmp.Or(o.ReadAhead, 8<<20)
 	o.Log = cmp.Or(o.Log, slog.Default())
 	return nil

@@ -25,7 +25,7 @@ import (
 func (o *Options) connOptions() fuseconn.Options {
 	return fuseconn.Options{
 		Capabilities: o.capabilities(),
-		MaxWrite:     o.MaxWrite, MaxReadAhead: o.MaxWrite, MaxBackground: o.MaxBackground, MaxMemory: o.inflight(),
+		MaxWrite:     o.MaxWrite, MaxReadAhead: o.MaxWrite, MaxBackground: 64, MaxMemory: o.inflight(),
 		OnPanic: func(v any) fuse.Status {
 			o.Log.Error("a request panicked: this is a defect", "panic", v, "stack", stack())
 			return fuse.EIO

@@ -201,3 +201,16 @@ func (q *request) deleteObjects() error {
 	}
 	return q.replyXML(http.StatusOK, out)
 }
+
+// preauthorizeDeleteObjects rejects DeleteObjects before its body is parsed if the user can delete nothing in the bucket. Each key
+// is still authorized separately.
+func (q *request) preauthorizeDeleteObjects() error {
+	if q.bucket.authorizer.Reachable(q.user) {
+		return nil
+	}
+	err := q.authorize("s3:DeleteObject", "*")
+	if err != nil && q.authorize("s3:DeleteObjectVersion", "*") == nil {
+		return nil
+	}
+	return err
+}

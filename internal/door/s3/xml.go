@@ -17,19 +17,6 @@ const namespace = "http://s3.amazonaws.com/doc/2006-03-01/"
 // with a checksum, has 40,000.
 const maxXMLNodes = 100_000
 
-// preauthorizeDeleteObjects rejects DeleteObjects before its body is parsed if the user can delete nothing in the bucket. Each key
-// is still authorized separately.
-func (q *request) preauthorizeDeleteObjects() error {
-	if q.bucket.authorizer.Reachable(q.user) {
-		return nil
-	}
-	err := q.authorize("s3:DeleteObject", "*")
-	if err != nil && q.authorize("s3:DeleteObjectVersion", "*") == nil {
-		return nil
-	}
-	return err
-}
-
 // ownerXML identifies a user in responses.
 type ownerXML struct {
 	ID          string

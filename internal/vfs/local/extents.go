@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"sort"
-	"strconv"
 
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -126,5 +125,3 @@ func (v *volume) loadExtents(ctx context.Context, n *node, off, end int64, limit
 	})
 	return exts, err
 }
-
-func itoa(n uint64) string { return strconv.FormatUint(n, 10) }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"strconv"
 	"time"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -242,3 +243,5 @@ func (n *node) atimeDue(now time.Time) bool {
 	}
 	return !a.After(n.in.Mtime) || !a.After(n.in.Ctime) || now.Sub(a) >= 24*time.Hour
 }
+
+func itoa(n uint64) string { return strconv.FormatUint(n, 10) }

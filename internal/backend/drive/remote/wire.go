@@ -36,7 +36,9 @@ const (
 	opIssuePermit        = 19 // returns the Token of a Permit, with which another node may create blobs
 	opDirectRead         = 20 // opRead for a node that serves clients
 	opPut                = 21 // opCreate, opWrite and opCommit in one, for a node with a permit
-	// Limits, not opcodes.
+)
+
+const (
 	listPageSize     = 1000
 	maxTransferBytes = 1 << 20 // size into which transfers are split; also limits ticketed reads
 )
