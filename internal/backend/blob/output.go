@@ -13,9 +13,9 @@ type batchOutput struct {
 	bytes    int64           // of the staged frames
 	unsealed []sealJob       // placed by the current owner, which seals them after passing ownership on
 	cur      *segWriter
-	segs     []*segWriter // all, cur included
-	tokens   chan struct{}
-	returned bool // Finish has returned segs, to be recorded
+	segs     []*segWriter  // all, cur included
+	tokens   chan struct{} // semaphore: limits the write blocks in flight
+	returned bool          // Finish has returned segs, to be recorded
 }
 
 // frameSlot is the reserved, unfilled space for a frame in a segment.
@@ -112,7 +112,7 @@ func (b *Batch) sizeHint() int64 {
 	return min(max(b.size.Load(), 1<<20), b.store.o.SegmentBytes)
 }
 
-// seal fills the slot.
+// seal encrypts a chunk into the slot.
 func (s *frameSlot) seal(it *pendingChunk) {
 	h := s.w.b.frameHeader(it, s.w.id, s.index)
 	s.w.key.Seal(s.buf, &h, it.body)
@@ -120,7 +120,7 @@ func (s *frameSlot) seal(it *pendingChunk) {
 	s.blk.markFilled()
 }
 
-// tailSize returns the bytes of directory and footer for entries+1 frames.
+// tailSize bounds the size of the encrypted directory and the footer for entries+1 frames.
 func tailSize(entries int) int64 { return int64(entries+1)*segment.EntrySize + segment.FooterSize + 64 }
 
 // isFull reports whether a frame of n bytes should go to the next segment.

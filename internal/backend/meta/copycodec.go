@@ -52,8 +52,8 @@ func (d *decoder) specs() []fsapi.CopySpec {
 	return list
 }
 
-// putCopyPlace encodes the drives that hold one copy of a segment: its replicas, or exactly K+M shards.
-func putCopyPlace(b []byte, c *fsapi.Placement) []byte {
+// putPlacement encodes the drives that hold one copy of a segment: its replicas, or exactly K+M shards.
+func putPlacement(b []byte, c *fsapi.Placement) []byte {
 	b = putStr(b, c.Tier)
 	b = putUint(putUint(b, uint64(c.K)), uint64(c.M))
 	b = putUint(b, uint64(len(c.Drives)))
@@ -63,7 +63,7 @@ func putCopyPlace(b []byte, c *fsapi.Placement) []byte {
 	return putOptionalTime(b, c.Verified)
 }
 
-func (d *decoder) copyPlace() (c fsapi.Placement) {
+func (d *decoder) placement() (c fsapi.Placement) {
 	c.Tier = d.str()
 	c.K, c.M = int(d.u32()), int(d.u32())
 	n := d.uint()

@@ -10,7 +10,7 @@ import (
 )
 
 // This file lets key rotation find and re-encrypt ("reseal") the file data that is stored in the metadata: inline
-// extents and journal frames.
+// extents. Journal frames are only listed.
 
 // InlinePosition identifies an inline extent by snapshot history, inode and end offset. Live extents sort first, and the zero
 // value sorts before all.
@@ -136,7 +136,7 @@ func (s *Store) ReplaceInline(ctx context.Context, vol fsapi.VolumeID, list []In
 	changed := 0
 	_, err := s.Update(ctx, vol, kv.UpdateOptions{}, func(tx *Tx) error {
 		changed = 0
-		defer tx.hist.preserveInto(-1)() // snapshots may see the new frame, too: the bytes are the same
+		defer tx.hist.preserveInto(-1)() // no copy-on-write for snapshots: the plaintext is unchanged
 		for i := range list {
 			replace := tx.replaceInline
 			if list[i].Position.Snapshot != 0 {
@@ -153,7 +153,7 @@ func (s *Store) ReplaceInline(ctx context.Context, vol fsapi.VolumeID, list []In
 	return changed, err
 }
 
-// replaceInline also rewrites the unchanged inode, to conflict with transactions that peeked at its extents.
+// replaceInline also rewrites the unchanged inode, to conflict with transactions that read its extents untracked.
 func (tx *Tx) replaceInline(in *InlineFrame) (int, error) {
 	file, err := tx.Inode(in.Position.Ino)
 	if errors.Is(err, fsapi.Stale) {

@@ -25,7 +25,7 @@ func appendSegment(b []byte, s *fsapi.Segment) []byte {
 	b = putSpecs(b, s.Want)
 	b = putUint(b, uint64(len(s.Copies)))
 	for i := range s.Copies {
-		b = putCopyPlace(b, &s.Copies[i])
+		b = putPlacement(b, &s.Copies[i])
 	}
 	return putOptionalTime(b, s.Condemned)
 }
@@ -43,7 +43,7 @@ func decodeSegment(key, v []byte) (fsapi.Segment, error) {
 	s.Created = d.time(0)
 	s.Want = d.specs()
 	for n := d.uint(); n > 0 && !d.bad; n-- {
-		s.Copies = append(s.Copies, d.copyPlace())
+		s.Copies = append(s.Copies, d.placement())
 	}
 	s.Condemned = d.optionalTime()
 	return s, d.finish(key, "segment")

@@ -220,7 +220,7 @@ func (l *Link) dial(ctx context.Context) (*rpc.Client, error) {
 	return nil, fsapi.Errorf(fsapi.NoDevice, "the node cannot be reached: %w", errors.Join(errs...))
 }
 
-// dialStagger is how long an address has to itself before the next is tried, too: a dead machine must not hold up the
+// dialStagger is the delay before the next address is dialled in parallel: a dead machine must not hold up the
 // search for the leader.
 const dialStagger = 250 * time.Millisecond
 

@@ -5,7 +5,7 @@ type DriveReplace struct {
 	Name string `json:"name"`
 	Path string `json:"path"` // absolute path, which may be the old one, or URL of a bucket
 	DriveSettings
-	// Keys are those of the new bucket. Without them, stored keys are kept if the bucket is the same.
+	// Keys are the new bucket's credentials. Without them, stored keys are kept if the bucket is the same.
 	Keys *BucketKeys `json:"keys,omitempty"`
 	// TakeOver claims a location that belongs to another store, or to a copy of this one.
 	TakeOver bool `json:"take_over,omitempty"`

@@ -18,7 +18,7 @@ import (
 
 // Bounds of the wait for a delegation.
 const (
-	recallInterval       = time.Second // a recall is repeated, and a caller with Cred.NoWait gives up
+	recallInterval       = time.Second // between repeated recalls; also the longest wait with Cred.NoWait
 	defaultRecallTimeout = 90 * time.Second
 )
 

@@ -10,7 +10,8 @@ import (
 )
 
 // restoreTarget resolves the destination of a trash entry, and restores or creates its missing parent directories.
-// These never expose the entry to a user who could not reach it before.
+// It rejects a directory that replaced a trashed parent if its mode gives group or others more read or search access.
+// Owner, group and ACL are not compared.
 type restoreTarget struct {
 	fs    *FS
 	c     *fsapi.Cred

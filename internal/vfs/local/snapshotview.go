@@ -30,7 +30,7 @@ func errSnapshotReadOnly(ino fsapi.Ino) error {
 }
 
 // snapshotView serves the read-only trees under .strake/snapshots. It bypasses the inode cache, checks permissions as
-// they were in the snapshot, and returns fsapi.Stale once the snapshot is deleted.
+// they were in the snapshot, and returns fsapi.Stale once the snapshot is deleted. Open handles may still serve cached data.
 type snapshotView struct{ fs *FS }
 
 func (fs *FS) snapshotView() snapshotView { return snapshotView{fs} }

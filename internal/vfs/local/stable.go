@@ -116,8 +116,8 @@ func (s *stableFile) Close() error {
 	return s.file.Close()
 }
 
-// revalidateStableReadersLocked keeps the stable handles valid whose content a write at off has left as it was: those that end
-// before off, and the unaffected ones. before is the content version before the write. REQUIRES n.mu.
+// revalidateStableReadersLocked keeps stable handles valid after a write at off: those whose size is at most off,
+// and those in unaffected. before is the content version before the write. REQUIRES n.mu.
 func (n *node) revalidateStableReadersLocked(before fsapi.ContentVersion, off int64, unaffected []*stableFile) {
 	for _, s := range n.stableReaders {
 		if s.version == before && (off >= s.attr.Size || slices.Contains(unaffected, s)) {
@@ -157,9 +157,9 @@ func (n *node) hasStableReaders() bool {
 	return slices.ContainsFunc(n.stableReaders, (*stableFile).isCurrent)
 }
 
-// cloneForReaders moves the stable handles of a quiesced file to a clone, before it is overwritten with newBytes. It only
+// cloneForReaders moves the stable handles of a quiesced file to a clone, before newSize bytes overwrite it. It only
 // logs a failure: a reader must not fail a writer. REQUIRES gate, and n.ns exclusively.
-func (fs *FS) cloneForReaders(n *node, newBytes int64) {
+func (fs *FS) cloneForReaders(n *node, newSize int64) {
 	if !n.hasStableReaders() {
 		return
 	}
@@ -167,7 +167,7 @@ func (fs *FS) cloneForReaders(n *node, newBytes int64) {
 	seq, err := fs.update(func(tx *meta.Tx) error {
 		in, err := n.loadStored(tx)
 		if err == nil {
-			stored, err = tx.CloneAsOrphan(in, newBytes, maxClonedExtents)
+			stored, err = tx.CloneAsOrphan(in, newSize, maxClonedExtents)
 		}
 		return err
 	})

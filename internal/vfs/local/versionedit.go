@@ -40,7 +40,7 @@ func (v *versionTx) applyVersionOp() error {
 	if op.IfChange != 0 && f.in != nil && f.in.Ino == op.IfIno {
 		x.requestQuiesce(f.in)
 	}
-	if op.Kind == vfs.OpDeleteVersion && !x.sharesTx { // a full quota must not prevent pinning the other ids
+	if op.Kind == vfs.OpDeleteVersion && !x.sharesTx { // a full quota must not prevent storing the remaining versions' derived ids
 		x.tx.SkipQuotas()
 	}
 	edits, err := v.history(k).Plan(op, current, x.tx.Now())
@@ -60,7 +60,7 @@ func (v *versionTx) resolveKey(path string) (k objectKey, f keyFile, err error) 
 	if f.in, err = x.lookupRaw(f.dir, f.name); f.in == nil || f.in.Type != fsapi.TypeDirectory {
 		return k, f, err
 	}
-	if f.dir, f.name = f.in, vfs.SelfName; f.dir.Rdev != 0 {
+	if f.dir, f.name = f.in, vfs.SelfName; f.dir.Rdev != 0 { // marks a deleted directory: see deletedDirRdev
 		x.deletedDirs = append(x.deletedDirs, f.dir)
 	}
 	f.in, err = x.lookupRaw(f.dir, f.name)
@@ -109,8 +109,8 @@ func (v *versionTx) history(k objectKey) objectmeta.History {
 	}
 }
 
-// supersede prepares the history of k for a new version that another door writes, and returns that version's name.
-// deleted means that k had no file. Only an HTTP request replaces the null version of a suspended bucket.
+// supersede prepares the history of k for a new version that a non-S3 door writes, and returns that version's name.
+// deleted means that k had no file. Only fsapi.RoleRequest replaces the null version of a suspended bucket.
 func (v *versionTx) supersede(k objectKey, deleted bool) (name string, err error) {
 	null := k.bucket.suspended()
 	newest, edits, err := v.history(k).Supersede(deleted, null && v.role == fsapi.RoleRequest)
@@ -143,8 +143,9 @@ func (v *versionTx) applyEdits(k objectKey, f keyFile, edits []objectmeta.Edit) 
 	return nil
 }
 
-// permitEdit checks the file modes for an edit of the entry at. Other doors have been checked for their own operation.
-// A change of history needs write permission on its folder: its own mode is a copy, which a later chmod does not reach.
+// permitEdit checks the file modes for an edit of the entry at. Non-S3 doors have already checked their own operation.
+// A change of history needs write permission on folder, the key's parent: the history directory copies that mode at
+// creation and misses a later chmod.
 func (v *versionTx) permitEdit(e objectmeta.Edit, at keyFile, folder, keyDir *meta.Inode) error {
 	switch x := v.txOp; {
 	case v.role != fsapi.RoleVersionOwner:

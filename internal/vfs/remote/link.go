@@ -99,7 +99,7 @@ func (fs *FS) keepConnected(l *link) {
 			return
 		}
 		l.closeAndDrain()
-		fs.dirLease.release(false) // the next server may have none
+		fs.dirLease.release(false) // the next server may not know the lease
 		fs.setLink(nil, nil)
 		if fs.ctx.Err() != nil {
 			return
@@ -125,9 +125,9 @@ func (fs *FS) keepConnected(l *link) {
 	}
 }
 
-// refusedLimit is for how long a credential is tried that the server does not know. That may pass, as when a server was
-// started on the wrong directory; but every attempt with a wrong secret counts against this machine's address.
-const refusedLimit = time.Hour
+// authRetryTimeout is how long a rejected credential is retried. The rejection may be temporary, as when the server
+// was started on the wrong directory, but each attempt counts as a failed login from this machine's address.
+const authRetryTimeout = time.Hour
 
 // reconnect tries until it succeeds; nil: the FS was closed, or its credential is not accepted any more.
 func (fs *FS) reconnect() *link {
@@ -157,7 +157,7 @@ func (fs *FS) reconnect() *link {
 			refusedSince = time.Time{}
 		case refusedSince.IsZero():
 			refusedSince = now
-		case now.Sub(refusedSince) >= refusedLimit:
+		case now.Sub(refusedSince) >= authRetryTimeout:
 			fs.o.Log.Error("the server still refuses this client, which has stopped retrying: unmount it", "err", err)
 			return nil
 		default:
@@ -178,7 +178,7 @@ func (fs *FS) setLink(l *link, refused error) {
 	fs.linkChanged.Notify()
 }
 
-// deadline bounds how long a call waits that was not sent yet.
+// deadline bounds how long an unsent call waits.
 type deadline struct {
 	fs    *FS
 	ctx   context.Context // of the call
@@ -205,7 +205,7 @@ func (d *deadline) check() error {
 }
 
 // awaitLink waits for a link other than one that was lost.
-func (fs *FS) awaitLink(ctx context.Context, lost *link, p *deadline) (*link, error) {
+func (fs *FS) awaitLink(ctx context.Context, lost *link, d *deadline) (*link, error) {
 	for {
 		fs.mu.Lock()
 		up, changed := fs.link, fs.linkChanged.Next()
@@ -216,7 +216,7 @@ func (fs *FS) awaitLink(ctx context.Context, lost *link, p *deadline) (*link, er
 		case up != nil && up != lost:
 			return up, nil
 		}
-		if err := p.check(); err != nil {
+		if err := d.check(); err != nil {
 			return nil, err
 		}
 		if err := fs.waitOrPoll(ctx, changed); err != nil {
@@ -257,7 +257,7 @@ func (fs *FS) connect(ctx context.Context) (*link, error) {
 	w, first, err := fs.handshake(ctx, l)
 	if err == nil && (w.State != message.StateLive || fs.reclaimPending) {
 		err = fs.reclaim(l, w.State == message.StateNew && !first)
-		fs.reclaimPending = err != nil && w.State != message.StateRestored // else the server knows whether it has all
+		fs.reclaimPending = err != nil && w.State != message.StateRestored // the server repeats StateRestored until a reclaim completes
 	}
 	if err != nil {
 		l.close()
@@ -285,8 +285,8 @@ func (fs *FS) handshake(ctx context.Context, l *link) (w message.Welcome, first 
 		return w, first, err
 	}
 	if fs.o.IdleTimeout != nil {
-		if silence := fs.o.IdleTimeout(); silence > 0 {
-			l.control.SetIdleTimeout(silence)
+		if timeout := fs.o.IdleTimeout(); timeout > 0 {
+			l.control.SetIdleTimeout(timeout)
 		}
 	}
 	if w.User != nil && fs.o.LocalUser != nil {
@@ -303,7 +303,7 @@ func (fs *FS) handshake(ctx context.Context, l *link) (w message.Welcome, first 
 	if w.VolumeID != 0 {
 		fs.volumeID = w.VolumeID
 	}
-	if !w.VolumeCreated.IsZero() { // else the server could not read it: the next one must still be able to tell
+	if !w.VolumeCreated.IsZero() { // zero if the server could not read it: keep the old value, which identifies the volume
 		fs.volumeCreated = w.VolumeCreated
 	}
 	hello.Session, hello.VolumeID, hello.Bulk = w.Session, fs.volumeID, true

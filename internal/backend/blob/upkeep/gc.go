@@ -12,11 +12,11 @@ import (
 
 // GCOptions configures GC and its steps.
 type GCOptions struct {
-	// SkipDelay skips the delays, to free space on request. Segments that this process is still writing are never touched.
+	// SkipDelay skips the grace periods, to free space on request. Segments that this process is still writing are never touched.
 	SkipDelay bool
 	// DeleteUnreadable also deletes dead segments whose directory is damaged, if a full metadata scan finds no reference to them.
 	DeleteUnreadable bool
-	// Defrag also defragments files, including recently written ones.
+	// Defrag also defragments files, including recently written ones, unless automatic defragmentation is off.
 	Defrag bool
 }
 
@@ -38,17 +38,17 @@ func (r *GCReport) Skipped() []SkippedItem {
 const sweepStep = 1 << 16
 
 // GC frees unreferenced data. It sweeps chunk records, deletes dead segments, compacts, deletes the emptied segments
-// and sweeps orphans. Every step but compaction works on full drives.
+// and sweeps orphans. Only compaction and defragmentation need free space.
 func (gc *collector) GC(ctx context.Context, o GCOptions) (GCReport, error) {
-	r, err := gc.gcRecorded(ctx, o)
+	r, err := gc.gcExceptOrphans(ctx, o)
 	if err == nil {
 		r.Orphans, err = gc.SweepOrphans(ctx, o)
 	}
 	return r, err
 }
 
-// gcRecorded is GC without the orphan sweep.
-func (gc *collector) gcRecorded(ctx context.Context, o GCOptions) (GCReport, error) {
+// gcExceptOrphans is GC without the orphan sweep.
+func (gc *collector) gcExceptOrphans(ctx context.Context, o GCOptions) (GCReport, error) {
 	var r GCReport
 	var err error
 	if r.Swept, err = gc.Sweep(ctx); err != nil {
@@ -120,7 +120,7 @@ func (cp *compactor) noteOutcome(progressed bool) {
 
 // runGC implements JobGC.
 func (gc *collector) runGC(ctx context.Context, t *job.Task) error {
-	r, err := gc.gcRecorded(ctx, GCOptions{})
+	r, err := gc.gcExceptOrphans(ctx, GCOptions{})
 	if err != nil {
 		return err
 	}

@@ -23,18 +23,18 @@ type spindownBatcher struct {
 
 // tierBatch holds the deferred writes of one tier. Guarded by spindownBatcher.mu.
 type tierBatch struct {
-	windowOpen bool
-	since      time.Time // when the oldest write was deferred
-	bytes      int64
-	deferred   map[fsapi.SegmentID]int64 // size by segment
-	idle       map[fsapi.SegmentID]bool  // deferred segments with no work on other tiers
-	woken      time.Time                 // when a window was last open; initially began
+	windowOpen   bool
+	since        time.Time // when the oldest write was deferred
+	bytes        int64
+	deferred     map[fsapi.SegmentID]int64 // size by segment
+	onlyDeferred map[fsapi.SegmentID]bool  // deferred segments with no work on other tiers
+	woken        time.Time                 // when a window was last open; initially began
 }
 
 func (b *spindownBatcher) batchFor(tier string) *tierBatch {
 	t := b.tiers[tier]
 	if t == nil {
-		t = &tierBatch{deferred: make(map[fsapi.SegmentID]int64), idle: make(map[fsapi.SegmentID]bool), woken: b.began}
+		t = &tierBatch{deferred: make(map[fsapi.SegmentID]int64), onlyDeferred: make(map[fsapi.SegmentID]bool), woken: b.began}
 		b.tiers[tier] = t
 	}
 	return t
@@ -62,7 +62,7 @@ func (b *spindownBatcher) markIdle(id fsapi.SegmentID) {
 	defer b.mu.Unlock()
 	for _, t := range b.tiers {
 		if _, ok := t.deferred[id]; ok {
-			t.idle[id] = true
+			t.onlyDeferred[id] = true
 		}
 	}
 }
@@ -81,7 +81,7 @@ func (b *spindownBatcher) markAttempted(id fsapi.SegmentID, now time.Time) {
 func (t *tierBatch) remove(id fsapi.SegmentID, now time.Time) {
 	t.bytes -= t.deferred[id]
 	delete(t.deferred, id)
-	delete(t.idle, id)
+	delete(t.onlyDeferred, id)
 	if t.windowOpen {
 		t.woken = now
 		t.windowOpen = len(t.deferred) > 0

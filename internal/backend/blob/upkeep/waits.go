@@ -32,15 +32,15 @@ func (c *pendingCopier) WaitReason(p meta.Pending) string {
 type deferral struct {
 	tier  string
 	bytes int64     // deferred for the tier so far
-	until time.Time // when its window opens at the latest
+	until time.Time // when the batch is written at the latest
 }
 
-// deferralOf returns the batch of a segment that is waiting only for its window.
+// deferralOf returns the batch of a segment that is waiting only for the tier's write window.
 func (b *spindownBatcher) deferralOf(id fsapi.SegmentID) (h deferral, ok bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for tier, t := range b.tiers {
-		if t.idle[id] && !t.windowOpen {
+		if t.onlyDeferred[id] && !t.windowOpen {
 			return deferral{tier, t.bytes, t.since.Add(b.maxDelay)}, true
 		}
 	}

@@ -19,7 +19,7 @@ const (
 // objectRef identifies a manifest or table. Its fields appear in both the object's key and its header.
 type objectRef struct {
 	epoch  uint64
-	number uint64 // 0 for a table
+	number uint64 // the manifest's sequence number; 0 for a table
 	salt   salt
 }
 

@@ -12,7 +12,7 @@ import (
 // loses no committed batch.
 type walStore struct {
 	*store
-	generation     *generationFS // used only by Install
+	generation     *generationFS // redirects open readers when Install moves the directory aside
 	renameUnsynced bool          // Install has swapped the directory, and its parent needs a sync
 }
 
@@ -22,7 +22,7 @@ var (
 )
 
 // Recover implements kv.Recoverer. Reopening flushes the failed WAL's content into tables, so nothing depends on that
-// file any more. The engine supplies the batches that it lacks.
+// file any more. missing supplies the committed batches that the WAL lacks.
 func (s *walStore) Recover(missing func(after kv.Seq) iter.Seq2[kv.Commit, error]) error {
 	old := s.cur.Load()
 	n, err := s.reopen(missing)
