@@ -236,7 +236,11 @@ func (b *batch) updateChangeCounters() {
 	done := map[fsapi.Ino]bool{}
 	for i := len(b.attrs) - 1; i >= 0; i-- {
 		a := &b.attrs[i]
-		if u := b.m.findUse(a.Ino); u != nil && u.n != nil && u.isChanged() && !done[a.Ino] {
+		switch u := b.m.findUse(a.Ino); {
+		case u == nil || !u.isChanged() || done[a.Ino]:
+		case u.created: // it was not locked, so its node may have another caller's change already
+			a.Change, done[a.Ino] = u.in.Change, true
+		default:
 			a.Change, done[a.Ino] = u.n.attr().Change, true
 		}
 	}

@@ -328,7 +328,7 @@ func (wb *writeback) needsFlush(n *node) bool {
 // flushGroup flushes files taken from the queue: small ones in shared batches, then those with staged writes, then
 // large ones singly. It never waits for a node.flushMu while holding another.
 func (wb *writeback) flushGroup(group []*node) {
-	g := smallFileBatcher{wb: wb, maxBytes: maxSharedBatchBytes, onError: wb.retryEach}
+	g := smallFileBatcher{wb: wb, maxBytes: maxSharedBatchBytes}
 	var big, withStaged []*node
 	for _, n := range group {
 		n.mu.Lock()
@@ -346,6 +346,9 @@ func (wb *writeback) flushGroup(group []*node) {
 		}
 	}
 	g.flush()
+	for _, f := range g.failed {
+		wb.retryEach(f)
+	}
 	wb.flushStagedFiles(withStaged)
 	for _, n := range big {
 		if wb.flushLargeFile(n) {
@@ -417,12 +420,12 @@ type smallFileBatcher struct {
 	wb *writeback
 	// maxBytes limits the dirty bytes of a batch with several files.
 	maxBytes int64
-	// onError handles the failure of a batch with several files, or of any batch if alwaysOnError is set. The error is
-	// not recorded in the files, and their node.flushMu is unlocked.
-	onError       func(*flushBatch)
-	alwaysOnError bool
-	batch         *flushBatch
-	locked        []*node // the files of batch, whose node.flushMu is held
+	// failed collects the failed batches with several files, or all failed ones if collectAll is set. Their errors are
+	// not recorded in the files. The caller handles them after the last flush, when no node.flushMu is held.
+	failed     []*flushBatch
+	collectAll bool
+	batch      *flushBatch
+	locked     []*node // the files of batch, whose node.flushMu is held
 }
 
 // addQueued adds a file from the queue, unless another goroutine is flushing it.
@@ -515,10 +518,10 @@ func (b *smallFileBatcher) abort(err error) {
 
 func (b *smallFileBatcher) seal() {
 	b.wb.sealBatch(b.batch)
-	b.batch.callerHandlesErr = b.alwaysOnError || len(b.batch.inodes) > 1
+	b.batch.callerHandlesErr = b.collectAll || len(b.batch.inodes) > 1
 }
 
-// finishBatch unlocks the files of a completed batch and handles its error.
+// finishBatch unlocks the files of a completed batch and collects it if it has failed.
 func (b *smallFileBatcher) finishBatch() {
 	f := b.batch
 	for _, n := range b.locked {
@@ -526,7 +529,7 @@ func (b *smallFileBatcher) finishBatch() {
 	}
 	b.batch, b.locked = nil, nil
 	if f.err != nil && f.callerHandlesErr {
-		b.onError(f)
+		b.failed = append(b.failed, f)
 	}
 }
 

@@ -144,17 +144,18 @@ func (wb *writeback) needsRemoteFlush(n *node) bool {
 
 // commitGroup flushes the group's files and syncs the log. If the log is in an unreachable bucket, it blocks until ctx ends.
 func (wb *writeback) commitGroup(ctx context.Context, group *syncGroup) {
-	g := smallFileBatcher{wb: wb, maxBytes: maxGroupCommitBytes, alwaysOnError: true, onError: func(f *flushBatch) {
-		for _, l := range f.inodes {
-			group.skipped = append(group.skipped, l.n)
-		}
-	}}
+	g := smallFileBatcher{wb: wb, maxBytes: maxGroupCommitBytes, collectAll: true}
 	for _, n := range group.nodes {
 		if !g.addForSync(n) {
 			group.skipped = append(group.skipped, n)
 		}
 	}
 	g.flush()
+	for _, f := range g.failed {
+		for _, l := range f.inodes {
+			group.skipped = append(group.skipped, l.n)
+		}
+	}
 	if len(group.skipped) == len(group.nodes) {
 		return
 	}

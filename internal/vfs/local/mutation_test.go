@@ -30,6 +30,8 @@ type txSpy struct {
 	atMarker      atomic.Pointer[func()] // when the name "marker" is stored
 	beforeCommit  atomic.Pointer[func()]
 	afterCommit   atomic.Pointer[func()]
+	beforeView    atomic.Pointer[func()]
+	afterView     atomic.Pointer[func()]
 }
 
 type spiedTx struct {
@@ -70,6 +72,12 @@ func (e *txSpy) Update(ctx context.Context, o kv.UpdateOptions, fn func(kv.Tx) e
 
 func (e *txSpy) View(ctx context.Context, fn func(kv.Reader) error) error {
 	e.views.Add(1)
+	if hook := e.beforeView.Swap(nil); hook != nil {
+		(*hook)()
+	}
+	if hook := e.afterView.Swap(nil); hook != nil {
+		defer (*hook)()
+	}
 	return e.Engine.View(ctx, fn)
 }
 

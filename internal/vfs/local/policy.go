@@ -46,29 +46,36 @@ func (ps *policyCache) intern(p policy.Policy, gen uint64) *effectivePolicy {
 	return e
 }
 
-// policyOf returns n's effective storage policy, and caches it in n.
+// policyOf returns n's effective storage policy, and caches it unless n has changed meanwhile. It returns fsapi.Stale
+// only if n itself is deleted: write-back then discards its dirty data.
 func (i *inheritance) policyOf(ctx context.Context, n *node) (*effectivePolicy, error) {
 	gen := i.policies.gen.Load()
 	n.mu.RLock()
-	e, hardLinked := n.policy, n.in.Nlink > 1 && !n.isDir()
+	e, seq, hardLinked := n.policy, n.seq, n.in.Nlink > 1 && !n.isDir()
 	n.mu.RUnlock()
 	if e != nil && e.gen == gen {
 		return e, nil
 	}
+	e, err := i.resolvePolicy(ctx, n, gen, hardLinked)
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if err == nil && n.seq == seq {
+		n.policy = e
+	}
+	return e, err
+}
+
+// resolvePolicy takes n's policy from its cached parent, or else from the metadata.
+func (i *inheritance) resolvePolicy(ctx context.Context, n *node, gen uint64, hardLinked bool) (*effectivePolicy, error) {
 	var parent *node
 	if !hardLinked { // the parents of all hard links contribute to the copies
 		parent = i.names.pinInheritedFrom(n, meta.HasPolicy)
 	}
 	if parent != nil {
 		defer parent.unpin()
-		e, err := i.policyOf(ctx, parent)
-		if err != nil {
-			return nil, err
+		if e, err := i.policyOf(ctx, parent); fsapi.KindOf(err) != fsapi.Stale { // else n has left it meanwhile
+			return e, err
 		}
-		n.mu.Lock()
-		n.policy = e
-		n.mu.Unlock()
-		return e, nil
 	}
 	var p policy.Policy
 	err := i.view(ctx, func(tx *meta.Tx) error {
@@ -84,11 +91,7 @@ func (i *inheritance) policyOf(ctx context.Context, n *node) (*effectivePolicy, 
 	if err != nil {
 		return nil, err
 	}
-	e = i.policies.intern(p, gen)
-	n.mu.Lock()
-	n.policy = e
-	n.mu.Unlock()
-	return e, nil
+	return i.policies.intern(p, gen), nil
 }
 
 // pinInheritedFrom returns n's pinned parent if it is cached and n inherits a setting from it, that is, if n lacks

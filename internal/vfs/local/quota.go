@@ -67,25 +67,31 @@ func (qs *quotaCache) intern(limits []meta.ByteLimit, gen uint64) (r *quotaLimit
 	return r
 }
 
-// quotaOf returns the innermost directory quota that applies to n, and caches it in n.
+// quotaOf returns the innermost directory quota that applies to n, and caches it unless n has changed meanwhile.
 func (adm *admission) quotaOf(ctx context.Context, n *node) (*quotaLimit, error) {
 	gen := adm.quotas.gen.Load()
 	n.mu.RLock()
-	r := n.quota
+	r, seq := n.quota, n.seq
 	n.mu.RUnlock()
 	if r != nil && r.gen == gen {
 		return r, nil
 	}
+	r, err := adm.resolveQuota(ctx, n, gen)
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if err == nil && n.seq == seq {
+		n.quota = r
+	}
+	return r, err
+}
+
+// resolveQuota takes n's quota from its cached parent, or else from the metadata.
+func (adm *admission) resolveQuota(ctx context.Context, n *node, gen uint64) (*quotaLimit, error) {
 	if parent := adm.names.pinInheritedFrom(n, meta.HasQuota); parent != nil {
 		defer parent.unpin()
-		r, err := adm.quotaOf(ctx, parent)
-		if err != nil {
-			return nil, err
+		if r, err := adm.quotaOf(ctx, parent); fsapi.KindOf(err) != fsapi.Stale { // else n has left it meanwhile
+			return r, err
 		}
-		n.mu.Lock()
-		n.quota = r
-		n.mu.Unlock()
-		return r, nil
 	}
 	var limits []meta.ByteLimit
 	err := adm.view(ctx, func(tx *meta.Tx) error {
@@ -99,11 +105,7 @@ func (adm *admission) quotaOf(ctx context.Context, n *node) (*quotaLimit, error)
 	if err != nil {
 		return nil, err
 	}
-	r = adm.quotas.intern(limits, gen)
-	n.mu.Lock()
-	n.quota = r
-	n.mu.Unlock()
-	return r, nil
+	return adm.quotas.intern(limits, gen), nil
 }
 
 // appendOffset stands for the offset of an append.

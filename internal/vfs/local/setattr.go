@@ -318,12 +318,18 @@ func timesAfter(s *vfs.SetAttr, atime, mtime, now time.Time) (a, m time.Time) {
 // setTimes buffers the times of a regular file. They are flushed with its dirty data, which would otherwise overwrite them.
 func (fs *FS) setTimes(ctx context.Context, c *fsapi.Cred, n *node, s *vfs.SetAttr) error {
 	now := c.Call.Write.Timestamp(fs.now())
-	for n.mu.Lock(); n.ownedByOtherLocked(c.Call.Session); n.mu.Lock() {
+	for {
+		n.io.RLock() // the buffered mtime carries the content version, which must not be replaced meanwhile
+		if n.mu.Lock(); !n.ownedByOtherLocked(c.Call.Session) {
+			break
+		}
 		n.mu.Unlock()
+		n.io.RUnlock()
 		if err := fs.syncOtherSession(ctx, n, c.Call.Session); err != nil {
 			return err
 		}
 	}
+	defer n.io.RUnlock()
 	n.recordAppliedLocked(c, -1)
 	if s.Atime != nil || s.TouchAtime {
 		n.dirtyAttrs |= attrAtime

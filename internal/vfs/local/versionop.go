@@ -201,16 +201,15 @@ func (v *versionTx) isWritableElsewhere(in *meta.Inode) bool {
 	return (in.Nlink > 1 || v.hasWriters(in)) && in.Type == fsapi.TypeRegular && v.txOp.tx.CheckMutable(in) == nil
 }
 
-// hasWriters reports whether a file is open for writing.
+// hasWriters reports whether a file is open for writing, and prevents further opens until the mutation ends.
 func (v *versionTx) hasWriters(in *meta.Inode) bool {
-	n := v.txOp.m.fs.names.nodes.pinCached(in.Ino)
-	if n == nil {
+	u := v.txOp.m.use(in.Ino)
+	if u.created || !u.tryLock() { // without the lock, the transaction is restarted
 		return false
 	}
-	defer n.unpin()
-	n.mu.RLock()
-	defer n.mu.RUnlock()
-	return n.writers > 0
+	u.n.mu.RLock()
+	defer u.n.mu.RUnlock()
+	return u.n.writers > 0
 }
 
 // renameIgnoringRetention renames within history or into it. Retention does not prevent that, because the file remains a version
