@@ -70,7 +70,7 @@ type Leader struct {
 	Leave func() error
 	// Confirm checks that the term has not ended.
 	Confirm func(context.Context) error
-	// After is meta.Options.After, and Apart blob.Options.MinNodes.
+	// After is meta.Options.MinTime, and Apart blob.Options.MinNodes.
 	After func() time.Time
 	Apart func(tier string) int
 	// StepDown asks another voter to take over, and reports whether one will. hadRoom: the disk was

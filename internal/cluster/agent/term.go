@@ -144,7 +144,7 @@ func (t *Term) After() time.Time {
 	return newest
 }
 
-// Apart returns blob.Options.Apart: with n voters, an acknowledged write survives the loss of
+// Apart returns blob.Options.MinNodes: with n voters, an acknowledged write survives the loss of
 // (n-1)/2 nodes. storing is leader.Storing: a tier on fewer nodes does what it can.
 func (t *Term) Apart(storing func(tier string) int) func(tier string) int {
 	return func(tier string) int {

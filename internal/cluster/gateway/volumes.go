@@ -180,7 +180,7 @@ func (vs *Volumes) Encrypted(name string) bool {
 	return err == nil && v.now.Load().Encrypted
 }
 
-// Retain implements s3.Options.Retain. Only the leader overrides a retention: fsapi.NotPermitted.
+// Retain implements s3.Options.SetRetention. Only the leader overrides a retention: fsapi.NotPermitted.
 func (vs *Volumes) Retain(ctx context.Context, name string, ino fsapi.Ino, r policy.Retained, override bool) error {
 	if override {
 		return fsapi.Errorf(fsapi.NotPermitted, "only the leader ends a retention early")

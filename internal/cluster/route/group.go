@@ -88,7 +88,7 @@ func (g *groupClient) dial(ctx context.Context, _, _ string) (net.Conn, error) {
 	}
 }
 
-// Elsewhere implements rest.Options.Elsewhere. It waits while a move switches the volume.
+// Elsewhere implements rest.Options.UpstreamOf. It waits while a move switches the volume.
 func (t *Table) Elsewhere(volume string) *rest.Upstream {
 	if rt := t.Named(volume); rt != nil {
 		t.o.Await(rt.id)

@@ -16,7 +16,7 @@
 // writes or takes a lock that has an owner. A client that does not reconnect in time loses its session.
 //
 //   - D9: a reply is sent only when everything it depends on is durable.
-//   - D12: a file's unsynced data belongs to one session, which can replay it: see fsapi.DataCall.
+//   - D12: a file's unsynced data belongs to one session, which can replay it: see fsapi.WriteSeq.
 //   - D13: the end of a session, or the revocation of its locks, is durable before others get the locks.
 //
 // A session ends at the client's request, or after a day of silence. A client that is silent for LockLease loses the locks

@@ -117,7 +117,7 @@ func (vs *Table) Place(_ context.Context, req api.VolumeNumber) (api.VolumePlace
 	return api.VolumePlace{}, fsapi.Errorf(fsapi.NotExist, "there is no volume %d", req.ID)
 }
 
-// ReserveLocks implements nlm.Options.ReserveLocks. It returns nil for a volume that is not local.
+// ReserveLocks implements nlm.Options.Reserve. It returns nil for a volume that is not local.
 func (vs *Table) ReserveLocks(id fsapi.VolumeID, inodes map[fsapi.Ino]bool) (release func()) {
 	if _, _, v := vs.locate(id); v != nil {
 		return v.Local.Locks().Reserve(inodes)

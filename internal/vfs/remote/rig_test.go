@@ -37,7 +37,7 @@ type rig struct {
 
 	records records
 	key     string // of the next server
-	// confirm is session.Options.Confirm of the next server.
+	// confirm is session.Options.ConfirmLeadership of the next server.
 	confirm func() func(context.Context) error
 	// through, if set, changes the volume as the sessions of the next server get it.
 	through func(*session.Volume)

@@ -15,7 +15,7 @@
 // Each component serializes its work with its mu; defragmentation uses the compactor's. The lock order is
 //
 //	reencryptor.mu or rechecker.mu
-//	one other component's mu, or migrator.moving of a segment
+//	one other component's mu, or migrator.moveLocks of a segment
 //	one segment lock (see segmentLocks), or copyManager.wantMu
 //	leaves: limiters, pendingQueue, driveTracker, tierState, spindownBatcher, job.Runner
 package upkeep
