@@ -2,6 +2,7 @@ package remote_test
 
 import (
 	"context"
+	"errors"
 	"net"
 	"sync/atomic"
 	"testing"
@@ -60,26 +61,41 @@ func giveUp(t *testing.T, do func(t *testing.T, fs vfs.FS) (first, then func(con
 	})
 }
 
-// TestGivenUpWrite: something else is written to the same place. That stays.
+// TestGivenUpWrite: a cancelled change of content never overwrites a later write.
 func TestGivenUpWrite(t *testing.T) {
-	giveUp(t, func(t *testing.T, fs vfs.FS) (first, then func(context.Context) error, look func()) {
-		_, f, err := fs.Create(t.Context(), fsapi.Root, fsapi.RootIno, "f", vfs.NewNode{Mode: 0o600}, vfs.OpenRead|vfs.OpenWrite)
-		if err != nil {
-			t.Fatal(err)
-		}
-		write := func(text string) func(context.Context) error {
-			return func(ctx context.Context) error {
-				_, err := f.WriteAt(ctx, []byte(text), 0)
-				return err
-			}
-		}
-		return write("old"), write("new"), func() {
-			got := make([]byte, 3)
-			if _, err := f.ReadAt(t.Context(), got, 0); err != nil || string(got) != "new" {
-				t.Errorf("the file has %q, %v", got, err)
-			}
-		}
-	})
+	write := func(ctx context.Context, f vfs.File, text string) error {
+		_, err := f.WriteAt(ctx, []byte(text), 0)
+		return err
+	}
+	for name, change := range map[string]func(context.Context, vfs.File) error{
+		"write": func(ctx context.Context, f vfs.File) error { return write(ctx, f, "old") },
+		"punch": func(ctx context.Context, f vfs.File) error {
+			return f.Allocate(ctx, vfs.AllocPunch|vfs.AllocKeepSize, 0, 3)
+		},
+		"copy": func(ctx context.Context, f vfs.File) error {
+			_, err := f.CopyRange(ctx, 3, f, 0, 3)
+			return err
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			giveUp(t, func(t *testing.T, fs vfs.FS) (first, then func(context.Context) error, look func()) {
+				_, f, err := fs.Create(t.Context(), fsapi.Root, fsapi.RootIno, "f", vfs.NewNode{Mode: 0o600}, vfs.OpenRead|vfs.OpenWrite)
+				if err != nil {
+					t.Fatal(err)
+				}
+				first = func(ctx context.Context) error { return change(ctx, f) }
+				then = func(ctx context.Context) error { // syncs, or the next change would be cancelled before it is sent
+					return errors.Join(write(ctx, f, "newold"), f.Sync(ctx, false))
+				}
+				return first, then, func() {
+					got := make([]byte, 3)
+					if _, err := f.ReadAt(t.Context(), got, 0); err != nil || string(got) != "new" {
+						t.Errorf("the file has %q, %v", got, err)
+					}
+				}
+			})
+		})
+	}
 }
 
 // TestGivenUpRemoval: another file gets the name of one that was to be removed. It stays.

@@ -401,14 +401,14 @@ func (f *file) runExclusive(ctx context.Context, op uint16, q request, a message
 	if err := f.inode.beginWrite(ctx, pending); err != nil {
 		return err
 	}
-	defer f.inode.endWrite(pending, false)
+	end := func() { f.inode.endWrite(pending, false) }
 	if !f.inode.oldestUncommitted().IsZero() {
 		if err := f.inode.commit(ctx); err != nil {
+			end()
 			return err
 		}
 	}
-	_, err := f.fs.execute(ctx, &onceCall{op: op, via: f, req: q, reply: a})
-	return err
+	return f.inode.sendWrite(ctx, pending, &onceCall{op: op, via: f, req: q, reply: a, onReply: end, onLateReply: end})
 }
 
 // Allocate implements vfs.File.
@@ -440,10 +440,10 @@ func (f *file) CopyRange(ctx context.Context, off int64, dst vfs.File, dstOff, n
 	}
 	var a message.Number
 	err := d.runExclusive(ctx, message.OpCopyRange, &message.CopyRange{From: f.handle, To: d.handle, Off: off, ToOff: dstOff, N: n}, &a)
-	if err == nil {
-		err = f.verifyStable(ctx)
+	if err != nil { // a late reply may still be decoded into a
+		return 0, err
 	}
-	return a.N, err
+	return a.N, f.verifyStable(ctx)
 }
 
 // GetLock implements vfs.File.
