@@ -35,6 +35,7 @@ func (s *Store) BeginReceive(ctx context.Context, vol fsapi.VolumeID, next fsapi
 // EndReceive ends a replication pass, and returns once all received entries are durable.
 func (s *Store) EndReceive(ctx context.Context, vol fsapi.VolumeID) error {
 	s.extentEnds.forgetVolume(vol)
+	s.retainedDirs.get(vol).invalidate() // a reader may have filled it before the last Receive committed
 	if err := s.DeleteSetting(ctx, receivingSetting(vol)); err != nil {
 		return err
 	}

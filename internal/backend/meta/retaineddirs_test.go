@@ -114,3 +114,22 @@ func TestRenameOfLargeTreeStaysCheap(t *testing.T) {
 		t.Errorf("the directory of the retained files: %d keys read, %v", keys, err)
 	}
 }
+
+// A reader that completes the filter just before received files commit does not hide them.
+func TestFilterFilledDuringReceive(t *testing.T) {
+	a, b, ctx := newFixture(t), newFixture(t), t.Context()
+	dir := a.make(fsapi.RootIno, "d", fsapi.TypeDirectory)
+	a.mustRetain(a.make(dir, "f", fsapi.TypeRegular), policy.Retained{Hold: true})
+	list, _, err := a.s.ReplicationEntries(ctx, a.vol, SnapshotRange{To: a.snapshot("pass")}, nil, 1<<20)
+	if err := errors.Join(err, b.s.BeginReceive(ctx, b.vol, 1000)); err != nil {
+		t.Fatal(err)
+	}
+	fill := func(tx *Tx) error { return tx.CheckMutableBelow(fsapi.RootIno) }
+	b.do(func(tx *Tx) error { return errors.Join(tx.Receive(list, false), b.s.View(ctx, b.vol, fill)) })
+	if err := b.s.EndReceive(ctx, b.vol); err != nil {
+		t.Fatal(err)
+	}
+	if err := b.rename(fsapi.RootIno, "d", fsapi.RootIno, "other"); !errors.Is(err, fsapi.Immutable) {
+		t.Errorf("rename of a directory above a retained file: %v", err)
+	}
+}
