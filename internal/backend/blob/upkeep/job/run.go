@@ -59,7 +59,7 @@ func (r *Runner) dispatch(ctx context.Context, wg *sync.WaitGroup) {
 		if ctx.Err() != nil || e.job.State != Queued || busy[e.job.Kind] {
 			continue
 		}
-		if k == nil {
+		if k == nil { // not saved, so a release that knows the kind resumes the job, unless pruneHistory has deleted it
 			r.setState(e, Failed, fmt.Sprintf("this version has no jobs of kind %s", e.job.Kind))
 			continue
 		}
