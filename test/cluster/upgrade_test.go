@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"crypto/rand"
+	"encoding/xml"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -85,13 +86,16 @@ func (s *storm) lead(m *machine) {
 	s.say("the leader %s runs %s", m.host, m.other)
 }
 
-// loadS3 starts a program for each node, which replaces objects there and reads them at the next node.
+// loadS3 starts a program for each node, which replaces objects of a versioned bucket there and reads them at the next
+// node. Every other object is deleted and restored in between.
 func (s *storm) loadS3(client, home *machine) {
 	s.t.Helper()
 	home.run("user", "create", "ann", "--policy", "readwrite")
 	key := told[api.AccessKey](home, "access-key", "create", "ann")
 	c := web{client, key.ID + ":" + key.Secret}
 	c.want("200", home, "/shop", "-X", "PUT")
+	c.want("200", home, "/shop?versioning=", "-X", "PUT", "-H", "Content-Type: application/xml",
+		"-d", "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>")
 	sizes := []int{100, 100_000, 2 << 20}
 	for i, m := range s.nodes {
 		file, next := filepath.Join(s.t.TempDir(), "object"), s.nodes[(i+1)%len(s.nodes)]
@@ -102,10 +106,15 @@ func (s *storm) loadS3(client, home *machine) {
 			if err := os.WriteFile(file, data, 0o600); err != nil {
 				return err
 			}
-			if _, err := c.insist(m, name, "-T", file); err != nil {
+			if _, err := c.insist("200", m, name, "-T", file); err != nil {
 				return err
 			}
 			stored[name] = string(data)
+			if step%2 == 0 {
+				if err := c.deleteAndRestore(m, next, name); err != nil {
+					return err
+				}
+			}
 			return c.finds(next, name, stored[name])
 		}
 		s.start("S3 at "+m.host, step, func(_ string, home *machine) {
@@ -118,12 +127,37 @@ func (s *storm) loadS3(client, home *machine) {
 	}
 }
 
-// insist repeats a request, as S3 clients do, while its connection fails or the node is unavailable.
-func (c web) insist(at *machine, path string, args ...string) (body string, err error) {
+// deleteAndRestore hides an object behind a delete marker at one node, and removes the marker at another.
+func (c web) deleteAndRestore(at, other *machine, path string) error {
+	if _, err := c.insist("204", at, path, "-X", "DELETE"); err != nil {
+		return err
+	}
+	bucket, key, _ := strings.Cut(path[1:], "/")
+	text, err := c.insist("200", other, "/"+bucket+"?prefix="+key+"&versions=")
+	if err != nil {
+		return err
+	}
+	var list struct {
+		Markers []string `xml:"DeleteMarker>VersionId"` // several if the deletion was repeated
+	}
+	if xml.Unmarshal([]byte(text), &list) != nil || len(list.Markers) == 0 {
+		return fmt.Errorf("%s has no delete marker at %s: %s", path, other.host, text)
+	}
+	for _, id := range list.Markers {
+		if _, err := c.insist("204", other, path+"?versionId="+id, "-X", "DELETE"); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// insist repeats a request, as S3 clients do, while its connection fails or the node is unavailable. It must end
+// with status.
+func (c web) insist(status string, at *machine, path string, args ...string) (body string, err error) {
 	for end := time.Now().Add(bearable); ; time.Sleep(200 * time.Millisecond) {
 		// The last -w counts. It adds curl's exit code, which tells of a body that was cut short.
 		exit, body := c.s3(at, path, slices.Concat(args, []string{"-w", "%{http_code}  %{exitcode}"})...)
-		if body, ok := strings.CutSuffix(body, "200"); ok && exit == "  0" {
+		if body, ok := strings.CutSuffix(body, status); ok && exit == "  0" {
 			return body, nil
 		}
 		if exit == "  0" && !strings.HasSuffix(body, "503") || time.Now().After(end) {
@@ -134,7 +168,7 @@ func (c web) insist(at *machine, path string, args ...string) (body string, err 
 
 // finds checks the content of an object.
 func (c web) finds(at *machine, path, want string) error {
-	got, err := c.insist(at, path)
+	got, err := c.insist("200", at, path)
 	if err == nil && got != want {
 		err = fmt.Errorf("%s has %d bytes at %s, other than the %d written", path, len(got), at.host, len(want))
 	}
