@@ -162,6 +162,10 @@ func (q *request) updateSettings(change func(*bucketSettings)) error {
 	}
 	s := q.bucket.settings
 	change(&s)
+	// The handlers check this too, but before the lock. A bucket that is in this state already accepts other changes.
+	if s.lockLacksVersioning() && !q.bucket.settings.lockLacksVersioning() {
+		return apiErrorf("InvalidBucketState", "Versioning must be 'Enabled' on a bucket with an Object Lock configuration")
+	}
 	text, err := json.Marshal(s)
 	if err != nil {
 		return fsapi.Wrap(fsapi.Other, err, "encode the settings of a bucket")
@@ -172,6 +176,8 @@ func (q *request) updateSettings(change func(*bucketSettings)) error {
 	q.bucket.settings = s
 	return q.syncBucket()
 }
+
+func (s *bucketSettings) lockLacksVersioning() bool { return s.Lock != nil && !s.versioningEnabled() }
 
 // updateSettingsAndReply updates the settings and sends an empty response with status.
 func (q *request) updateSettingsAndReply(status int, change func(*bucketSettings)) error {

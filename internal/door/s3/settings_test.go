@@ -2,8 +2,10 @@ package s3
 
 import (
 	"net/http"
+	"net/http/httptrace"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
@@ -101,6 +103,30 @@ func TestTypeOfFilesFromOtherDoors(t *testing.T) {
 	for key, want := range map[string]string{"a.png": "image/png", "copy": "image/png", "untyped.png": "binary/octet-stream", "typed.png": "text/x"} {
 		if resp, _ := r.do(http.MethodHead, "/box/"+key, ""); resp.Header.Get("Content-Type") != want {
 			t.Errorf("%s is %s, want %s", key, resp.Header.Get("Content-Type"), want)
+		}
+	}
+}
+
+// Of two concurrent requests that enable Object Lock and suspend versioning, the later one fails.
+func TestLockRacesWithSuspension(t *testing.T) {
+	requests := []struct{ path, body string }{
+		{"/box?object-lock", "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled></ObjectLockConfiguration>"},
+		{"/box?versioning", "<VersioningConfiguration><Status>Suspended</Status></VersioningConfiguration>"},
+	}
+	transport := &http.Transport{ExpectContinueTimeout: time.Hour}
+	defer transport.CloseIdleConnections()
+	for i, slow := range requests {
+		r, fast := newVolumeRig(t), requests[1-i]
+		var fastStatus int
+		// The door has read the settings when it asks for the body.
+		trace := &httptrace.ClientTrace{Got100Continue: func() { fastStatus, _ = r.asAdmin("PUT", fast.path, fast.body) }}
+		req := r.signedBy(r.admin, "PUT", slow.path, slow.body)
+		req.Header.Set("Expect", "100-continue")
+		resp, err := transport.RoundTrip(req.WithContext(httptrace.WithClientTrace(t.Context(), trace)))
+		must(t, err)
+		must(t, resp.Body.Close())
+		if fastStatus != http.StatusOK || resp.StatusCode != http.StatusConflict {
+			t.Errorf("%s: %d, then %s: %d; want 200, then 409", fast.path, fastStatus, slow.path, resp.StatusCode)
 		}
 	}
 }
