@@ -199,7 +199,7 @@ func (q *request) putBucketACL() error {
 }
 
 func (q *request) getObjectACL() error {
-	o, err := q.findAuthorized("s3:GetObjectAcl")
+	o, err := q.findAuthorized("s3:GetObjectAcl", nil)
 	if err != nil {
 		return err
 	}
@@ -210,7 +210,7 @@ func (q *request) getObjectACL() error {
 }
 
 func (q *request) putObjectACL() error {
-	o, err := q.findAuthorized("s3:PutObjectAcl")
+	o, err := q.findAuthorized("s3:PutObjectAcl", nil)
 	if err != nil {
 		return err
 	}
@@ -218,7 +218,7 @@ func (q *request) putObjectACL() error {
 	if err != nil {
 		return err
 	}
-	if err := q.updateRecord(o, "s3:PutObjectAcl", func(r *objectmeta.Record) { setACL(r, list) }); err != nil {
+	if err := q.updateRecord(o, "s3:PutObjectAcl", nil, func(r *objectmeta.Record) { setACL(r, list) }); err != nil {
 		return err
 	}
 	return q.replyEmpty(http.StatusOK)

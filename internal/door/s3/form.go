@@ -290,7 +290,7 @@ func (q *request) storeForm(f *uploadForm, minSize, maxSize int64) error {
 			return apiErrorf("MalformedXML", "The field tagging is not understood")
 		}
 		rec.Tags = in.TagSet.Tag
-		if err := errors.Join(checkTags(rec.Tags, maxTags), q.authorize("s3:PutObjectTagging", q.key)); err != nil {
+		if err := errors.Join(checkTags(rec.Tags, maxTags), q.authorizeWith("s3:PutObjectTagging", q.key, requestTags(rec.Tags), false)); err != nil {
 			return err
 		}
 	}

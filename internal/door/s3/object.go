@@ -2,6 +2,7 @@ package s3
 
 import (
 	"errors"
+	"maps"
 	"strings"
 
 	"github.com/strakefs/strake/internal/door/s3/keyspace"
@@ -9,7 +10,8 @@ import (
 )
 
 // findAuthorized returns the requested version if action is allowed on it. action is the name for the current version.
-func (q *request) findAuthorized(action string) (*keyspace.Object, error) {
+// newTags are the tags that the request sets, if any.
+func (q *request) findAuthorized(action string, newTags []objectmeta.Tag) (*keyspace.Object, error) {
 	if q.query.Has("versionId") {
 		action = versionAction(action)
 	}
@@ -21,6 +23,7 @@ func (q *request) findAuthorized(action string) (*keyspace.Object, error) {
 	granted := false
 	if o != nil {
 		tags, granted = existingTags(o.Record.Tags), q.bucket.authorizer.ObjectGrants(q.user, action, o.Record.Grants)
+		maps.Copy(tags, requestTags(newTags))
 	}
 	if err != nil { // only users who may list learn that a key is missing
 		if q.authorizeWith("s3:ListBucket", "", map[string][]string{"s3:prefix": {q.key}}, false) != nil {
@@ -62,13 +65,13 @@ func versionAction(action string) string {
 
 // updateRecord changes the record of the requested object. If the object changed concurrently, it looks it up,
 // authorizes action again and retries.
-func (q *request) updateRecord(o *keyspace.Object, action string, change func(*objectmeta.Record)) error {
+func (q *request) updateRecord(o *keyspace.Object, action string, newTags []objectmeta.Tag, change func(*objectmeta.Record)) error {
 	for try := 0; ; try++ {
 		err := q.tryUpdateRecord(o, change)
 		if err == nil || !keyspace.LostRace(err) || try == keyspace.MaxTries {
 			return err
 		}
-		latest, err := q.findAuthorized(action)
+		latest, err := q.findAuthorized(action, newTags)
 		if err != nil {
 			return err
 		}

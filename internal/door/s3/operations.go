@@ -13,12 +13,22 @@ type operation struct {
 	subresource   string // query parameter that selects it; may be ""
 	header        string // header that selects it; may be ""
 	action        string // policy action to authorize; "" if the handler does that
+	tagged        bool   // action is authorized with the tags in x-amz-tagging
 	createsBucket bool
 	// service marks an operation that addresses no bucket.
 	service bool
 	// anyNode marks a mutation that need not run on the leader: see Door.servableByAnyNode.
 	anyNode bool
 	run     func(*request) error
+}
+
+// tagKeys returns the policy condition keys for the tags that op takes from the headers.
+func (op *operation) tagKeys(h http.Header) map[string][]string {
+	if !op.tagged {
+		return nil
+	}
+	list, _ := tagsOfHeader(h.Get("X-Amz-Tagging")) // the handler rejects an invalid header
+	return requestTags(list)
 }
 
 // operations returns the dispatch table. The first match wins.
@@ -94,7 +104,7 @@ func operations() []operation {
 		{method: get, object: true, subresource: "uploadId", action: "s3:ListMultipartUploadParts", run: (*request).listParts},
 		{method: put, object: true, subresource: "uploadId", header: "X-Amz-Copy-Source", action: "s3:PutObject", anyNode: true, run: (*request).copyPart},
 		{method: put, object: true, subresource: "uploadId", action: "s3:PutObject", anyNode: true, run: (*request).putPart},
-		{method: post, object: true, subresource: "uploads", action: "s3:PutObject", anyNode: true, run: (*request).createUpload},
+		{method: post, object: true, subresource: "uploads", action: "s3:PutObject", tagged: true, anyNode: true, run: (*request).createUpload},
 		{method: post, object: true, subresource: "uploadId", action: "s3:PutObject", run: (*request).completeUpload},
 		{method: del, object: true, subresource: "uploadId", action: "s3:AbortMultipartUpload", run: (*request).abortUpload},
 		{method: get, object: true, run: (*request).getObject},

@@ -22,7 +22,7 @@ type objectReader struct {
 func readObject(q *request, action string, read func(*objectReader) error) error {
 	var found *keyspace.Object
 	return vfs.ReadCurrent(q.ctx, func() (_ fsapi.Attr, err error) {
-		if found, err = q.findAuthorized(action); err != nil {
+		if found, err = q.findAuthorized(action, nil); err != nil {
 			return fsapi.Attr{}, err
 		}
 		return found.Attr, nil

@@ -69,7 +69,7 @@ func (q *request) recordFromHeaders() (r record, err error) {
 		err = q.assignOwner(&r.Record)
 	}
 	if err == nil && len(r.Tags) > 0 { // policies can depend on tags, so tagging needs its own permission
-		err = q.authorize("s3:PutObjectTagging", q.key)
+		err = q.authorizeWith("s3:PutObjectTagging", q.key, requestTags(r.Tags), false)
 	}
 	return r, err
 }

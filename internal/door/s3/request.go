@@ -125,7 +125,7 @@ func (q *request) serve() error {
 		}
 	})
 	if op.action != "" {
-		if err := q.authorize(op.action, q.key); err != nil && !q.limitToSharedFolders(op, err) && !allowedAsUpload(q, op) {
+		if err := q.authorizeWith(op.action, q.key, op.tagKeys(q.r.Header), false); err != nil && !q.limitToSharedFolders(op, err) && !allowedAsUpload(q, op) {
 			return err
 		}
 	}

@@ -217,19 +217,22 @@ func (q *request) deleteEncryption() error {
 	return q.updateSettingsAndReply(http.StatusNoContent, func(s *bucketSettings) { s.SSE, s.SSERule = "", encryptionRule{} })
 }
 
-// allowedAsUpload repeats a denied check for UploadPart or CompleteMultipartUpload with the upload's encryption as
-// condition keys. Clients send those headers only when they create the upload.
+// allowedAsUpload repeats a denied check for UploadPart or CompleteMultipartUpload with the upload's tags and
+// encryption as condition keys. Clients send those headers only when they create the upload.
 func allowedAsUpload(q *request, op *operation) bool {
 	if op.subresource != "uploadId" || op.action != "s3:PutObject" {
 		return false
 	}
 	u, err := q.openUpload()
-	if err != nil || u.Record.SSE == "" {
+	if err != nil {
 		return false
 	}
-	initial := map[string][]string{"s3:x-amz-server-side-encryption": {u.Record.SSE}}
+	initial := requestTags(u.Record.Tags)
+	if u.Record.SSE != "" {
+		initial["s3:x-amz-server-side-encryption"] = []string{u.Record.SSE}
+	}
 	if u.Record.KMSKey != "" {
 		initial["s3:x-amz-server-side-encryption-aws-kms-key-id"] = []string{u.Record.KMSKey}
 	}
-	return q.authorizeWith(op.action, q.key, initial, false) == nil
+	return len(initial) > 0 && q.authorizeWith(op.action, q.key, initial, false) == nil
 }

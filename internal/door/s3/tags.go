@@ -1,6 +1,7 @@
 package s3
 
 import (
+	"cmp"
 	"encoding/xml"
 	"net/http"
 	"net/url"
@@ -103,7 +104,7 @@ func (q *request) readTags(limit int) ([]objectmeta.Tag, error) {
 }
 
 func (q *request) getTags() error {
-	o, err := q.findAuthorized("s3:GetObjectTagging")
+	o, err := q.findAuthorized("s3:GetObjectTagging", nil)
 	if err != nil {
 		return err
 	}
@@ -111,24 +112,31 @@ func (q *request) getTags() error {
 	return q.replyTags(o.Record.Tags)
 }
 
-func (q *request) putTags() error { return q.changeTags("s3:PutObjectTagging", http.StatusOK) }
+func (q *request) putTags() error {
+	const action = "s3:PutObjectTagging"
+	if !q.bucket.authorizer.Reachable(q.user) { // no policy can allow it, so decide before reading the body
+		if _, err := q.findAuthorized(action, nil); err != nil {
+			return err
+		}
+	}
+	return q.changeTags(action, http.StatusOK)
+}
 
 func (q *request) deleteTags() error {
 	return q.changeTags("s3:DeleteObjectTagging", http.StatusNoContent)
 }
 
 func (q *request) changeTags(action string, status int) error {
-	o, err := q.findAuthorized(action)
-	if err != nil {
+	var list []objectmeta.Tag
+	var bodyErr error
+	if status == http.StatusOK {
+		list, bodyErr = q.readTags(maxTags)
+	}
+	o, err := q.findAuthorized(action, list)
+	if err := cmp.Or(err, bodyErr); err != nil {
 		return err
 	}
-	var list []objectmeta.Tag
-	if status == http.StatusOK {
-		if list, err = q.readTags(maxTags); err != nil {
-			return err
-		}
-	}
-	if err := q.updateRecord(o, action, func(r *objectmeta.Record) { r.Tags = list }); err != nil {
+	if err := q.updateRecord(o, action, list, func(r *objectmeta.Record) { r.Tags = list }); err != nil {
 		return err
 	}
 	q.setVersionHeader(o.ID)
