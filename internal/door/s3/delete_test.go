@@ -96,19 +96,20 @@ func identifiers(out *s3.ListObjectVersionsOutput) (all []types.ObjectIdentifier
 
 func TestTwoDeletionsUncoverAVersion(t *testing.T) {
 	for first := range 2 {
-		r := newRig(t)
-		r.versioning(types.BucketVersioningStatusEnabled)
-		r.put("k", "old")
-		marker, err := r.DeleteObject(t.Context(), &s3.DeleteObjectInput{Bucket: box(), Key: aws.String("k")})
-		must(t, err)
-		ids := []string{*marker.VersionId, *r.put("k", "new").VersionId}
-		node := r.otherNode()
-		other := sync.OnceFunc(func() { node.deleteVersion("k", ids[1-first]) })
-		r.fs.hook = func(vfs.Op) { other() }
-		r.deleteVersion("k", ids[first])
-		if got := r.get("k"); got != "old" {
-			t.Errorf("the key has %q", got)
-		}
+		onBothServers(t, func(t *testing.T, r *rig) {
+			r.versioning(types.BucketVersioningStatusEnabled)
+			r.put("k", "old")
+			marker, err := r.DeleteObject(t.Context(), &s3.DeleteObjectInput{Bucket: box(), Key: aws.String("k")})
+			must(t, err)
+			ids := []string{*marker.VersionId, *r.put("k", "new").VersionId}
+			node := r.otherNode()
+			other := sync.OnceFunc(func() { node.deleteVersion("k", ids[1-first]) })
+			r.fs.hook = func(vfs.Op) { other() }
+			r.deleteVersion("k", ids[first])
+			if got := r.get("k"); got != "old" {
+				t.Errorf("the key has %q", got)
+			}
+		})
 	}
 }
 

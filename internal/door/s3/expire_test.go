@@ -13,7 +13,7 @@ import (
 )
 
 func TestLifecycle(t *testing.T) {
-	r := newRig(t)
+	r := newUnversionedRig(t).rig
 	const day = 24 * time.Hour
 	rule := func(id string, f *types.LifecycleRuleFilter) types.LifecycleRule {
 		return types.LifecycleRule{ID: &id, Status: types.ExpirationStatusEnabled, Filter: f}

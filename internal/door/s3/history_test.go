@@ -220,7 +220,7 @@ func TestEditedPartIsMissing(t *testing.T) {
 
 // Versions expire by when they were replaced, not by the time that a program gave the new file.
 func TestOldTimeExpiresNoVersion(t *testing.T) {
-	r := newRig(t)
+	r := newUnversionedRig(t).rig
 	r.versioning(types.BucketVersioningStatusEnabled)
 	must(t, r.lifecycle(types.LifecycleRule{NoncurrentVersionExpiration: &types.NoncurrentVersionExpiration{NoncurrentDays: aws.Int32(30)}}))
 	r.put("doc", "one")

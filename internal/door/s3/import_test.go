@@ -36,7 +36,7 @@ type migration struct {
 }
 
 func newMigration(t *testing.T) *migration {
-	m := &migration{t: t, from: newRig(t), to: newUnversionedRig(t).rig}
+	m := &migration{t: t, from: newUnversionedRig(t).rig, to: newUnversionedRig(t).rig}
 	serve := func(r *rig, filter *atomic.Pointer[func(http.ResponseWriter, *http.Request) bool]) string {
 		s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 			if r == m.from && req.Method != http.MethodGet && req.Method != http.MethodHead {
@@ -112,11 +112,6 @@ func (r *rig) everything() (lines []string) {
 	return lines
 }
 
-func (r *rig) setVersioning(status types.BucketVersioningStatus) {
-	_, err := r.PutBucketVersioning(r.t.Context(), &s3.PutBucketVersioningInput{Bucket: aws.String("box"), VersioningConfiguration: &types.VersioningConfiguration{Status: status}})
-	must(r.t, err)
-}
-
 func (r *rig) drop(key string, version *string) *string {
 	out, err := r.DeleteObject(r.t.Context(), &s3.DeleteObjectInput{Bucket: aws.String("box"), Key: &key, VersionId: version})
 	must(r.t, err)
@@ -146,7 +141,7 @@ func TestImportCatchesUp(t *testing.T) {
 	m.run(s3migrate.Options{Verify: true}, 0)
 	m.equal()
 
-	from.setVersioning("Enabled")
+	from.versioning("Enabled")
 	second := from.put("nulls", "2").VersionId
 	marker := from.drop("a/b", nil)
 	from.put("dir/", "now a file")
@@ -156,7 +151,7 @@ func TestImportCatchesUp(t *testing.T) {
 	m.equal()
 
 	from.put("nulls", "3")
-	from.setVersioning("Suspended")
+	from.versioning("Suspended")
 	from.put("nulls", "4")
 	from.drop("a", nil)
 	from.drop("nulls", second)
@@ -164,7 +159,7 @@ func TestImportCatchesUp(t *testing.T) {
 	m.run(s3migrate.Options{}, 0)
 	m.equal()
 
-	from.setVersioning("Enabled")
+	from.versioning("Enabled")
 	middle := from.put("nulls", "5").VersionId
 	from.put("nulls", "6")
 	m.run(s3migrate.Options{}, 0)
@@ -260,7 +255,7 @@ func (d *damaged) Write(p []byte) (int, error) {
 
 func TestImportChecksAndResumes(t *testing.T) {
 	m := newMigration(t)
-	m.from.setVersioning("Enabled")
+	m.from.versioning("Enabled")
 	for i := range 6 {
 		m.from.put(fmt.Sprint("key", i%2), fmt.Sprint("content", i))
 	}

@@ -122,7 +122,7 @@ type oldOne struct {
 }
 
 func TestVersions(t *testing.T) {
-	r := newRig(t)
+	r := newUnversionedRig(t).rig
 	m := versionsModel{}
 	rnd := rand.New(rand.NewPCG(3, 4))
 	state := func(s types.BucketVersioningStatus) {

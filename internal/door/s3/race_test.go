@@ -31,16 +31,6 @@ func (r *rig) once(what func(op vfs.Op) bool, fn func()) (called func() bool) {
 	return func() bool { return done }
 }
 
-func (r *rig) versions(on bool) {
-	r.t.Helper()
-	status := types.BucketVersioningStatusSuspended
-	if on {
-		status = types.BucketVersioningStatusEnabled
-	}
-	_, err := r.PutBucketVersioning(r.t.Context(), &s3.PutBucketVersioningInput{Bucket: box(), VersioningConfiguration: &types.VersioningConfiguration{Status: status}})
-	must(r.t, err)
-}
-
 func tagsOf(text string) *types.Tagging {
 	return &types.Tagging{TagSet: []types.Tag{{Key: aws.String("k"), Value: &text}}}
 }
@@ -102,13 +92,14 @@ func TestTagsWhileReplaced(t *testing.T) {
 }
 
 // A delete marker that goes brings back what was before it, but not over what was written since.
-func TestMarkerGoesWhileWritten(t *testing.T) {
-	r := newRig(t)
-	r.versions(true)
+func TestMarkerGoesWhileWritten(t *testing.T) { onBothServers(t, testMarkerGoesWhileWritten) }
+
+func testMarkerGoesWhileWritten(t *testing.T, r *rig) {
+	r.versioning(types.BucketVersioningStatusEnabled)
 	r.put("f", "old")
 	out, err := r.DeleteObject(t.Context(), &s3.DeleteObjectInput{Bucket: box(), Key: aws.String("f")})
 	must(t, err)
-	called := r.once(func(op vfs.Op) bool { return op.Kind == vfs.OpRemove }, func() { r.put("f", "new") })
+	called := r.once(func(op vfs.Op) bool { return op.Kind == vfs.OpDeleteVersion || op.Kind == vfs.OpRemove }, func() { r.put("f", "new") })
 	_, err = r.DeleteObject(t.Context(), &s3.DeleteObjectInput{Bucket: box(), Key: aws.String("f"), VersionId: out.VersionId})
 	must(t, err)
 	if got := r.get("f"); !called() || got != "new" {
@@ -120,7 +111,7 @@ func TestMarkerGoesWhileWritten(t *testing.T) {
 func TestVersionGoesWhilePromoted(t *testing.T) { onBothServers(t, testVersionGoesWhilePromoted) }
 
 func testVersionGoesWhilePromoted(t *testing.T, r *rig) {
-	r.versions(true)
+	r.versioning(types.BucketVersioningStatusEnabled)
 	node := r.otherNode()
 	remove := func(r *rig, version *string) {
 		if _, err := r.DeleteObject(t.Context(), &s3.DeleteObjectInput{Bucket: box(), Key: aws.String("f"), VersionId: version}); err != nil {
@@ -225,9 +216,9 @@ func TestUploadsOfAKey(t *testing.T) {
 
 // A bucket that begins to keep versions while an object is being sent keeps the one before it.
 func TestVersionsWhileSent(t *testing.T) {
-	r := newRig(t)
+	r := newUnversionedRig(t).rig
 	r.put("f", "old")
-	called := r.once(func(op vfs.Op) bool { return op.Kind == vfs.OpPut }, func() { r.versions(true) })
+	called := r.once(func(op vfs.Op) bool { return op.Kind == vfs.OpPut }, func() { r.versioning(types.BucketVersioningStatusEnabled) })
 	r.put("f", strings.Repeat("n", maxSmallPutBytes+1))
 	out, err := r.ListObjectVersions(t.Context(), &s3.ListObjectVersionsInput{Bucket: box()})
 	must(t, err)
@@ -268,8 +259,8 @@ func TestCopyWhileReplaced(t *testing.T) {
 
 // An upload that two requests complete at a time makes one version, and both hear of it.
 func TestCompletedTwice(t *testing.T) {
-	r := newRig(t)
-	r.versions(true)
+	r := newUnversionedRig(t).rig
+	r.versioning(types.BucketVersioningStatusEnabled)
 	up, err := r.CreateMultipartUpload(t.Context(), &s3.CreateMultipartUploadInput{Bucket: box(), Key: aws.String("f")})
 	must(t, err)
 	part, err := r.UploadPart(t.Context(), &s3.UploadPartInput{Bucket: box(), Key: aws.String("f"), UploadId: up.UploadId, PartNumber: aws.Int32(1), Body: strings.NewReader("content")})
@@ -282,7 +273,7 @@ func TestCompletedTwice(t *testing.T) {
 		return err
 	}
 	other := make(chan error, 1)
-	called := r.once(func(op vfs.Op) bool { return op.Kind == vfs.OpLink }, func() {
+	called := r.once(func(op vfs.Op) bool { return op.Kind == vfs.OpPutVersion }, func() {
 		go func() { other <- complete() }()
 		select {
 		case err := <-other: // it must wait, and does not come this way

@@ -167,6 +167,8 @@ func (r *rig) DemoteTo(_ context.Context, _ string, ino fsapi.Ino, tier string) 
 	return true, nil
 }
 
+// newRig serves the model, which has no version operations: versioning there runs only the fallback for older leaders.
+// Test versioning with newVolumeRig, newUnversionedRig or onBothServers.
 func newRig(t *testing.T, with ...func(*Options)) *rig {
 	t.Helper()
 	fs := &hooked{FS: model.New(model.Options{})}

@@ -69,7 +69,7 @@ func TestChunksOfNobody(t *testing.T) {
 
 // The rule of a bucket holds for all objects, however they come, and not for folders.
 func TestLockRule(t *testing.T) {
-	r := newRig(t)
+	r := newUnversionedRig(t).rig
 	name := aws.String("ledger")
 	_, err := r.CreateBucket(t.Context(), &s3.CreateBucketInput{Bucket: name, ObjectLockEnabledForBucket: aws.Bool(true), ACL: types.BucketCannedACLPublicReadWrite})
 	must(t, err)
@@ -78,14 +78,18 @@ func TestLockRule(t *testing.T) {
 		Rule:              &types.ObjectLockRule{DefaultRetention: &types.DefaultRetention{Mode: types.ObjectLockRetentionModeGovernance, Days: aws.Int32(1)}},
 	}})
 	must(t, err)
-	held := func() (n int) {
-		r.held.Range(func(any, any) bool { n++; return true })
-		return n
+	lockMode := func(key string) types.ObjectLockMode {
+		h, err := r.HeadObject(t.Context(), &s3.HeadObjectInput{Bucket: name, Key: &key})
+		must(t, err)
+		return h.ObjectLockMode
 	}
 	_, err = r.PutObject(t.Context(), &s3.PutObjectInput{Bucket: name, Key: aws.String("folder/")})
 	must(t, err)
-	if n := held(); n != 0 {
-		t.Errorf("%d folders are locked", n)
+	if mode := lockMode("folder/"); mode != "" {
+		t.Errorf("the folder has the lock mode %q", mode)
+	}
+	for ino := range r.held.Range {
+		t.Errorf("inode %v was locked in a second step", ino)
 	}
 	var b bytes.Buffer
 	w := multipart.NewWriter(&b)
@@ -98,8 +102,8 @@ func TestLockRule(t *testing.T) {
 	if resp, answer := r.do("POST", "/ledger", b.String(), "Content-Type", w.FormDataContentType()); resp.StatusCode != http.StatusNoContent {
 		t.Fatalf("%s: %s", resp.Status, answer)
 	}
-	if n := held(); n != 1 {
-		t.Errorf("%d objects of a form are locked, want 1", n)
+	if mode := lockMode("form"); mode != types.ObjectLockModeGovernance {
+		t.Errorf("the object of a form has the lock mode %q", mode)
 	}
 }
 
@@ -162,9 +166,10 @@ func TestErrorHeaders(t *testing.T) {
 }
 
 // Keys with parts that are no names have versions as all others.
-func TestLongNamesVersions(t *testing.T) {
-	r := newRig(t)
-	r.versions(true)
+func TestLongNamesVersions(t *testing.T) { onBothServers(t, testLongNamesVersions) }
+
+func testLongNamesVersions(t *testing.T, r *rig) {
+	r.versioning(types.BucketVersioningStatusEnabled)
 	keys := []string{"d/" + strings.Repeat("l", 300), ".s3~self", "a//b", "a/..", "a/..b", "a/-"}
 	for _, key := range keys {
 		r.put(key, "content")

@@ -27,7 +27,7 @@ func TestNeighbours(t *testing.T) {
 		t.Run(fmt.Sprint("versions=", versions), func(t *testing.T) {
 			r := newRig(t)
 			if versions {
-				r.versions(true)
+				r = newVolumeRig(t).rig
 			}
 			var all sync.WaitGroup
 			for i, key := range []string{"a", "a/b", "a/b/c", "a/b/c/d", "a/", "a/b/", "a//b", "a/" + strings.Repeat("l", 300) + "/x"} {

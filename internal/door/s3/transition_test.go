@@ -34,7 +34,7 @@ func lifecycle(rules ...types.LifecycleRule) *s3.PutBucketLifecycleConfiguration
 }
 
 func TestTransitions(t *testing.T) {
-	r := newRig(t)
+	r := newUnversionedRig(t).rig
 	const day = 24 * time.Hour
 	_, err := r.PutBucketVersioning(t.Context(), &s3.PutBucketVersioningInput{Bucket: box(), VersioningConfiguration: &types.VersioningConfiguration{Status: types.BucketVersioningStatusEnabled}})
 	must(t, err)
