@@ -119,7 +119,9 @@ func (vs *Table) EndGrace() error {
 // Get returns a local volume. An empty name means the default volume. The error is fsapi.NotSupported for a
 // volume of another group, else fsapi.NotExist.
 func (vs *Table) Get(name string) (*Volume, error) {
-	name = cmp.Or(name, vs.o.Config.Volume.Name)
+	if name == "" {
+		name = vs.o.Config.Volume.Name
+	}
 	vs.mu.RLock()
 	defer vs.mu.RUnlock()
 	v, ok := vs.open[name]
