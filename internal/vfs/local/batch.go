@@ -228,6 +228,34 @@ func (b *batch) apply(x *txOp) error {
 			b.attrs[i] = x.visibleAttr(in)
 		}
 	}
+	return x.requireQuotaLock()
+}
+
+// requireQuotaLock restarts the transaction with admission.commitMu if it has created or moved an inode under a quota.
+func (x *txOp) requireQuotaLock() error {
+	m := x.m
+	if m.underQuota || m.exclusiveGate {
+		return nil
+	}
+	checkOwners := !m.fs.admission.quotas.owners.Load().knownEmpty.Load()
+	for _, u := range m.uses {
+		if u.in == nil || u.in.Nlink == 0 || u.in.Parent == u.parent {
+			continue
+		}
+		_, q, err := x.tx.NearestQuota(u.in)
+		limited := q.Inodes > 0 || q.Bytes > 0 // an inode quota may enclose a byte quota
+		if err == nil && !limited && u.created && checkOwners {
+			checkOwners = false
+			limited, err = x.tx.HasOwnerQuotas()
+		}
+		if err != nil {
+			return err
+		}
+		if limited {
+			m.foundQuota = true
+			return errRestart
+		}
+	}
 	return nil
 }
 

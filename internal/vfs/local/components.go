@@ -78,8 +78,8 @@ type admission struct {
 	reclaimer *reclaimer
 	quotas    quotaCache
 	space     freeSpaceCache
-	// commitMu serializes the mutations that bring data under a byte quota, because transactions read usage without
-	// conflict detection.
+	// commitMu serializes the mutations that bring data under a byte quota, and the batches that bring inodes under
+	// any quota, because transactions read usage without conflict detection.
 	commitMu sync.Mutex
 }
 

@@ -124,6 +124,7 @@ func (ns *namespace) pinChild(ctx context.Context, d *node, name string) (*node,
 		return nil, meta.ErrMissing(d.ino, name)
 	}
 	evictions := ns.nodes.evictions.Load()
+	seq := ns.o.Meta.LastSeq()
 	var in *meta.Inode
 	err := ns.view(ctx, func(tx *meta.Tx) (err error) {
 		in, err = tx.Lookup(d.ino, name)
@@ -133,7 +134,7 @@ func (ns *namespace) pinChild(ctx context.Context, d *node, name string) (*node,
 		return nil, err
 	}
 	ns.cacheEntry(d, name, in.Ino)
-	if n := ns.nodes.addLoaded(in, evictions); n != nil {
+	if n := ns.nodes.addLoaded(in, seq, evictions); n != nil {
 		return n, nil
 	}
 	return ns.pinNode(ctx, in.Ino)

@@ -27,6 +27,7 @@ type mutation struct {
 
 	exclusiveGate bool   // take volume.gate exclusively (M3)
 	underQuota    bool   // take admission.commitMu
+	foundQuota    bool   // set underQuota for the next attempt
 	dryRun        bool   // roll back instead of committing
 	putBytes      int64  // the data that the mutation adds
 	afterInstall  func() // if set, called after the caches are updated, with the locks held
@@ -252,6 +253,7 @@ func (m *mutation) attempt(apply func(x *txOp) error) error {
 	seq, err := fs.update(func(tx *meta.Tx) error { return m.transact(tx, apply) })
 	if err != nil {
 		m.exclusiveGate = exclusive || m.inheritanceChanged
+		m.underQuota = m.underQuota || m.foundQuota
 		return err
 	}
 	m.publish(seq)

@@ -34,7 +34,7 @@ type node struct {
 	committedSize int64      // the size in the metadata
 	dirtyAttrs    attrMask   // dirty fields of in that no flush has taken yet
 	opens         int32      // handles
-	writers       int32      // of these, for writing
+	writers       int32      // handles for writing, and truncations without a handle
 	handles       openCount  // open handles, for share reservations and delegations
 	gone          bool       // deleted from the metadata
 	lastWriteDoor string     // of the last write
@@ -289,9 +289,8 @@ func (c *nodeCache) pinOrLoad(ctx context.Context, ino fsapi.Ino) (*node, error)
 // a newer change of this inode.
 func (c *nodeCache) loadInode(ctx context.Context, shard *cacheShard, ino fsapi.Ino, l *inodeLoad) {
 	for {
-		// The read below sees every transaction up to seq.
-		seq := c.names.o.Meta.LastSeq()
 		epoch := c.evictions.Load()
+		seq := c.names.o.Meta.LastSeq() // covers the nodes evicted before epoch; the read below sees all up to it
 		var in *meta.Inode
 		l.err = c.names.view(ctx, func(tx *meta.Tx) (err error) {
 			in, err = tx.Inode(ino)
@@ -308,8 +307,7 @@ func (c *nodeCache) loadInode(ctx context.Context, shard *cacheShard, ino fsapi.
 				shard.mu.Unlock()
 				continue
 			} else {
-				l.n = c.addLocked(shard, in)
-				l.n.seq = seq
+				l.n = c.addLocked(shard, in, seq)
 			}
 		}
 		delete(shard.loads, ino)
@@ -334,8 +332,8 @@ func (c *nodeCache) awaitLoad(ctx context.Context, ino fsapi.Ino, l *inodeLoad) 
 	return c.pinOrLoad(ctx, ino)
 }
 
-func (c *nodeCache) addLocked(shard *cacheShard, in *meta.Inode) *node {
-	n := &node{ino: in.Ino, typ: in.Type, firstIno: &c.names.firstIno, in: *in, committedSize: in.Size}
+func (c *nodeCache) addLocked(shard *cacheShard, in *meta.Inode, seq kv.Seq) *node {
+	n := &node{ino: in.Ino, typ: in.Type, firstIno: &c.names.firstIno, in: *in, seq: seq, committedSize: in.Size}
 	n.pin()
 	shard.nodes[in.Ino] = n
 	if len(shard.nodes) > c.perShard {
@@ -401,8 +399,7 @@ func (c *nodeCache) addCommitted(in *meta.Inode, seq kv.Seq) *node {
 	}
 	n := shard.nodes[in.Ino]
 	if n == nil {
-		n = c.addLocked(shard, in)
-		n.seq = seq
+		n = c.addLocked(shard, in, seq)
 		shard.mu.Unlock()
 		return n
 	}
@@ -412,9 +409,9 @@ func (c *nodeCache) addCommitted(in *meta.Inode, seq kv.Seq) *node {
 	return n
 }
 
-// addLoaded caches an inode that the caller read after the eviction count was epoch, and returns its node pinned. It
-// returns nil if the inode may be outdated and must be read again.
-func (c *nodeCache) addLoaded(in *meta.Inode, epoch uint64) *node {
+// addLoaded caches an inode that the caller read after the eviction count was epoch and the log had reached seq, and
+// returns its node pinned. It returns nil if the inode may be outdated and must be read again.
+func (c *nodeCache) addLoaded(in *meta.Inode, seq kv.Seq, epoch uint64) *node {
 	shard := c.shardOf(in.Ino)
 	shard.mu.Lock()
 	defer shard.mu.Unlock()
@@ -426,7 +423,7 @@ func (c *nodeCache) addLoaded(in *meta.Inode, epoch uint64) *node {
 	if c.evictions.Load() != epoch || shard.loads[in.Ino] != nil {
 		return nil
 	}
-	return c.addLocked(shard, in)
+	return c.addLocked(shard, in, seq)
 }
 
 // remove takes the node of a deleted inode out of the cache. Existing pins stay usable.

@@ -74,6 +74,10 @@ func (fs *FS) Setattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, s vfs.S
 		return fsapi.Attr{}, err
 	}
 	defer n.endUse()
+	if s.Size != nil {
+		n.beginTruncate()
+		defer n.endTruncate()
+	}
 	if n.claims.Load() != nil { // a client may have changed the file before it returned its delegation
 		err = check()
 	}
@@ -87,6 +91,22 @@ func (fs *FS) Setattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, s vfs.S
 		return fsapi.Attr{}, err
 	}
 	return n.attr(), nil
+}
+
+// beginTruncate counts a truncation without a handle as a writer, so that a concurrent mutation puts S3 versions into
+// other inodes (versionTx.hasWriters).
+func (n *node) beginTruncate() {
+	n.ns.RLock()
+	defer n.ns.RUnlock()
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.writers++
+}
+
+func (n *node) endTruncate() {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.writers--
 }
 
 // setattrInSteps applies a Setattr that has passed its checks. Only the last step may record the caller's request, or a
@@ -320,6 +340,10 @@ func (fs *FS) setTimes(ctx context.Context, c *fsapi.Cred, n *node, s *vfs.SetAt
 	now := c.Call.Write.Timestamp(fs.now())
 	for {
 		n.io.RLock() // the buffered mtime carries the content version, which must not be replaced meanwhile
+		if err := fs.checkMutable(ctx, n); err != nil && (setsMoreThanAtime(s) || fsapi.KindOf(err) != fsapi.Immutable) {
+			n.io.RUnlock()
+			return err
+		}
 		if n.mu.Lock(); !n.ownedByOtherLocked(c.Call.Session) {
 			break
 		}

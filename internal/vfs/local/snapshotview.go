@@ -52,8 +52,10 @@ func (v snapshotView) withInode(ctx context.Context, ino fsapi.Ino, fn func(tx *
 		return fn(tx, in)
 	})
 	if err != nil && fsapi.KindOf(err) == fsapi.NotExist {
-		if _, lookupErr := v.fs.o.Meta.SnapshotByID(ctx, v.fs.vol, id); lookupErr != nil {
+		if _, lookupErr := v.fs.o.Meta.SnapshotByID(ctx, v.fs.vol, id); fsapi.KindOf(lookupErr) == fsapi.NotExist {
 			return fsapi.Errorf(fsapi.Stale, "snapshot %d was deleted", id)
+		} else if lookupErr != nil {
+			return lookupErr
 		}
 	}
 	return err
@@ -281,7 +283,7 @@ func (f *snapshotFile) readExtents(ctx context.Context, exts []fsapi.Extent, p [
 			continue
 		}
 		if err := f.readExtent(ctx, e, lo, p[lo-off:hi-off]); err != nil {
-			if _, lookupErr := f.fs.o.Meta.SnapshotByID(ctx, f.fs.vol, f.id); lookupErr != nil && ctx.Err() == nil {
+			if _, lookupErr := f.fs.o.Meta.SnapshotByID(ctx, f.fs.vol, f.id); fsapi.KindOf(lookupErr) == fsapi.NotExist {
 				return fsapi.Errorf(fsapi.Stale, "snapshot %d was deleted", f.id)
 			}
 			return fsapi.Wrap(fsapi.KindOf(err), err, "read inode "+itoa(uint64(f.origIno))+" of a snapshot")
