@@ -195,7 +195,7 @@ func older(t *testing.T) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	was := regexp.MustCompile(`Newest = \w+`).ReplaceAllString(string(text), "Newest = LevelAdminState - 1")
+	was := regexp.MustCompile(`NewestLevel = \w+`).ReplaceAllString(string(text), "NewestLevel = LevelAdminState - 1")
 	if was == string(text) {
 		t.Fatal("the newest level is not where this test looks for it")
 	}
