@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"strings"
 	"syscall"
 
 	"golang.org/x/sys/unix"
@@ -42,6 +43,7 @@ func (m *mount) attach() (err error) {
 	if err := os.MkdirAll(m.dir(), 0o755); err != nil {
 		return err
 	}
+	earlier := m.timesMounted()
 	startClient := func(args ...string) (err error) {
 		cmd := exec.Command(m.w.program, append([]string{"mount", m.dir(), "--foreground", "--volume", m.volume}, args...)...)
 		m.client, err = m.w.processes.start(cmd, m.dir()+".log")
@@ -71,9 +73,18 @@ func (m *mount) attach() (err error) {
 		if err = m.mounted(); !m.client.running() {
 			return nil
 		}
+		if m.timesMounted() == earlier { // the mount answers before its client has finished starting
+			return errors.New("the client has not reported it")
+		}
 		return err
 	})
 	return err
+}
+
+// timesMounted returns how often the mount's clients have reported that they are ready.
+func (m *mount) timesMounted() int {
+	log, _ := os.ReadFile(m.dir() + ".log") // missing before the first client
+	return strings.Count(string(log), "mounted at "+m.dir())
 }
 
 // mounted fails until the mount answers. The user has no .strake.

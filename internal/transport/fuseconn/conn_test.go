@@ -449,3 +449,14 @@ func BenchmarkRequest(b *testing.B) {
 		one()
 	}
 }
+
+// A process that is killed with a file of its own mount open can exit only if closing it needs no reply.
+func TestProbeClosesWithoutFlush(t *testing.T) {
+	k, _ := serve(t, newFiles(), testOptions())
+	k.send(opOpen, probeNode, bytesOf(&fuse.OpenIn{})[inHeaderSize:])
+	var opened fuse.OpenOut
+	h, reply := k.answer()
+	if copy(bytesOf(&opened), reply); h.Status != 0 || opened.OpenFlags&fuse.FOPEN_NOFLUSH == 0 {
+		t.Errorf("status %d, flags %#x", h.Status, opened.OpenFlags)
+	}
+}

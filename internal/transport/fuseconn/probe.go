@@ -42,7 +42,9 @@ func serveProbe(r *request) fuse.Status {
 		out[fuse.AttrOut](r).Attr = attr
 	case opGetxattr: // the kernel looks for an ACL
 		return fuse.ENODATA
-	case opOpen, opFlush, opRelease, opForget:
+	case opOpen: // if this process is killed with the file open, it would wait for its own reply to FLUSH forever
+		out[fuse.OpenOut](r).OpenFlags = fuse.FOPEN_NOFLUSH
+	case opFlush, opRelease, opForget:
 	default:
 		return fuse.ERANGE
 	}
