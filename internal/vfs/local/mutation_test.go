@@ -101,7 +101,7 @@ func TestLateCreatorCachesNoOutdatedInode(t *testing.T) {
 		r, spy := newSpiedRig(t)
 		r.mkdir("/d")
 		synctest.Wait() // for the janitor
-		spy.afterCommit.Store(new(func() {
+		spy.afterCommit.Store(hookOf(func() {
 			r.ok(r.tryBatch(vfs.Op{Kind: vfs.OpSetattr, Path: "/d/f", Set: vfs.SetAttr{Size: new(int64(3))}}))
 			r.ok(r.fs.DropCaches(r.ctx))
 		}))
@@ -119,7 +119,7 @@ func TestRemovedFileIsStaleNotBare(t *testing.T) {
 		ino := r.path("/f").Ino
 		synctest.Wait() // for the janitor
 		var err error
-		spy.afterCommit.Store(new(func() {
+		spy.afterCommit.Store(hookOf(func() {
 			r.fs.ReclaimNow()
 			_, err = r.fs.Getxattr(r.ctx, fsapi.Root, ino, "user.tag")
 		}))
@@ -178,7 +178,7 @@ func TestBatchLeavesTheRestOfTheVolumeAlone(t *testing.T) {
 		}
 
 		// With a lock on the whole volume, this would deadlock.
-		spy.beforeCommit.Store(new(func() { r.upload("/other/g", "meanwhile") }))
+		spy.beforeCommit.Store(hookOf(func() { r.upload("/other/g", "meanwhile") }))
 		r.upload("/b/f", "last")
 		r.holdsText("/other/g", "meanwhile")
 		r.holdsText("/b/f", "last")
@@ -216,7 +216,7 @@ func TestBatchTruncatesAFileThatIsFlushedMeanwhile(t *testing.T) {
 		defer f.Close()
 		r.write(f, []byte("dirty"), 0)
 		synctest.Wait()
-		spy.afterSnapshot.Store(new(func() { r.ok(f.Sync(r.ctx, false)) }))
+		spy.afterSnapshot.Store(hookOf(func() { r.ok(f.Sync(r.ctx, false)) }))
 		r.batch(vfs.Op{Kind: vfs.OpSetattr, Path: "f", Set: vfs.SetAttr{Size: new(int64(0))}})
 		r.wants(f, nil)
 	})
@@ -249,10 +249,10 @@ func TestOpenFileSurvivesAContendedRemoval(t *testing.T) {
 		synctest.Wait()
 
 		release, released := make(chan struct{}), make(chan error)
-		spy.beforeCommit.Store(new(func() { <-release }))
+		spy.beforeCommit.Store(hookOf(func() { <-release }))
 		go func() { released <- r.fs.Removexattr(r.ctx, fsapi.Root, f.Ino(), "user.missing") }()
 		synctest.Wait()
-		spy.atMarker.Store(new(func() {
+		spy.atMarker.Store(hookOf(func() {
 			close(release)
 			r.fails(fsapi.NoAttr, <-released)
 		}))
@@ -271,7 +271,7 @@ func TestCloseDuringUnlinkLeavesNoOrphan(t *testing.T) {
 		r, spy := newSpiedRig(t)
 		f := r.create("f")
 		synctest.Wait()
-		spy.beforeCommit.Store(new(func() { r.ok(f.Close()) }))
+		spy.beforeCommit.Store(hookOf(func() { r.ok(f.Close()) }))
 		r.ok(r.fs.Unlink(r.ctx, fsapi.Root, fsapi.RootIno, "f"))
 		time.Sleep(time.Minute)
 		if _, u, err := r.fs.Quota(r.ctx, fsapi.RootIno); err != nil || u.Inodes != 1 {
@@ -387,3 +387,6 @@ func (r *rig) mutateAtRandom(rnd *rand.Rand, paths []string) error {
 	}
 	return err
 }
+
+// hookOf returns a pointer to fn. With new(fn), staticcheck misses the variables that fn uses.
+func hookOf[F any](fn F) *F { return &fn }

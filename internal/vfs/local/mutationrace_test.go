@@ -35,7 +35,7 @@ func TestDirtyFileSurvivesTheRemovalOfItsFormerDirectory(t *testing.T) {
 				r.write(f, []byte("dirty"), 0)
 				r.fs.VolumeChanged()
 				synctest.Wait()
-				spy.beforeView.Store(new(func() {
+				spy.beforeView.Store(hookOf(func() {
 					r.batch(vfs.Op{Kind: vfs.OpRename, Path: "d/f", To: "f"}, vfs.Op{Kind: vfs.OpRemove, Path: "d"})
 				}))
 				call(r, f)
@@ -53,7 +53,7 @@ func TestFileThatMovesDuringAWriteGetsItsNewQuota(t *testing.T) {
 		defer f.Close()
 		r.fs.VolumeChanged()
 		synctest.Wait()
-		spy.afterView.Store(new(func() { r.mv("/f", "/d/f") }))
+		spy.afterView.Store(hookOf(func() { r.mv("/f", "/d/f") }))
 		r.write(f, []byte("x"), 0)
 		_, err := f.WriteAt(r.ctx, noise(1, 5000), 0)
 		r.fails(fsapi.Quota, err)
@@ -68,7 +68,7 @@ func TestFileThatMovesDuringAnFsyncGetsItsNewPolicy(t *testing.T) {
 		defer f.Close()
 		r.ok(r.fs.SetPolicy(r.ctx, fsapi.Root, dir, policy.Policy{Ack: policy.AckAsync}))
 		synctest.Wait()
-		spy.afterView.Store(new(func() { r.mv("/scratch/f", "/f") }))
+		spy.afterView.Store(hookOf(func() { r.mv("/scratch/f", "/f") }))
 		r.ok(f.Sync(r.ctx, false))
 		r.write(f, []byte("data"), 0)
 		r.ok(f.Sync(r.ctx, false))
@@ -83,7 +83,7 @@ func TestBatchReturnsTheCounterOfItsOwnContent(t *testing.T) {
 		r, spy := newSpiedRig(t)
 		r.mkdir("/d")
 		synctest.Wait()
-		spy.afterCommit.Store(new(func() { r.batch(vfs.Op{Kind: vfs.OpSetattr, Path: "d/f", Set: vfs.SetAttr{Size: new(int64(3))}}) }))
+		spy.afterCommit.Store(hookOf(func() { r.batch(vfs.Op{Kind: vfs.OpSetattr, Path: "d/f", Set: vfs.SetAttr{Size: new(int64(3))}}) }))
 		attrs, err := r.fs.Batch(r.ctx, byRequest, []vfs.Op{{Kind: vfs.OpPut, Path: "d/f", Data: []byte("first")}})
 		r.ok(err)
 		r.fails(fsapi.Precondition, r.tryBatch(vfs.Op{Kind: vfs.OpRemove, Path: "d/f", IfChange: attrs[0].Change}))
@@ -94,7 +94,7 @@ func TestBatchReturnsTheCounterOfItsOwnContent(t *testing.T) {
 // for that.
 func overtake(call func() error) (hook *func(), result <-chan error) {
 	done := make(chan error, 1)
-	return new(func() {
+	return hookOf(func() {
 		go func() { done <- call() }()
 		for i := 0; i < 20_000 && len(done) == 0; i++ {
 			runtime.Gosched()
@@ -131,7 +131,7 @@ func TestFileOpenedDuringItsRemovalStaysOutOfHistory(t *testing.T) {
 		r.open(func(o *local.Options) { hooked.Blob, o.Blob = o.Blob, hooked })
 		r.bucket("Enabled", local.Quota{})
 		var ino fsapi.Ino
-		hooked.finish.Store(new(func() error { // too late for the batch to lock the file in advance
+		hooked.finish.Store(hookOf(func() error { // too late for the batch to lock the file in advance
 			r.upload("/b/f", "version")
 			ino = r.path("/b/f").Ino
 			return nil
@@ -142,7 +142,7 @@ func TestFileOpenedDuringItsRemovalStaysOutOfHistory(t *testing.T) {
 			return err
 		})
 		beforeCommit := false
-		spy.atMarker.Store(new(func() {
+		spy.atMarker.Store(hookOf(func() {
 			(*open)()
 			beforeCommit = len(opened) > 0
 		}))
@@ -197,7 +197,7 @@ func TestFailedFlushDoesNotDeadlockWithABatch(t *testing.T) {
 		}
 		r.ok(r.fs.SetPolicy(r.ctx, fsapi.Root, r.path("/c").Ino, policy.Policy{Atime: policy.StrictAtime}))
 		done := make(chan error, 1)
-		hooked.finish.Store(new(func() error {
+		hooked.finish.Store(hookOf(func() error {
 			go func() { done <- r.tryBatch(vfs.Op{Kind: vfs.OpPut, Path: "a"}, vfs.Op{Kind: vfs.OpPut, Path: "c"}) }()
 			synctest.Wait()
 			return fsapi.TimedOut

@@ -25,7 +25,7 @@ func TestEarlierTruncateCannotCutAnUpload(t *testing.T) {
 		_, err := r.fs.Setattr(r.ctx, byMount, ino, vfs.SetAttr{Size: new(int64(4))})
 		r.ok(err)
 		synctest.Wait()
-		spy.afterView.Store(new(func() { r.upload("/b/f", "second") }))
+		spy.afterView.Store(hookOf(func() { r.upload("/b/f", "second") }))
 		if _, err = r.fs.Setattr(r.ctx, byMount, ino, vfs.SetAttr{Size: new(int64(3))}); fsapi.KindOf(err) != fsapi.Stale {
 			r.ok(err)
 		}
@@ -49,7 +49,7 @@ func TestTouchFailsIfTheFileBecomesImmutableMeanwhile(t *testing.T) {
 			ino := r.path("/b/f").Ino
 			r.fs.VolumeChanged() // Setattr reads the bucket again, after its checks
 			synctest.Wait()
-			spy.afterView.Store(new(func() { r.ok(protect(r, ino)) }))
+			spy.afterView.Store(hookOf(func() { r.ok(protect(r, ino)) }))
 			_, err := r.fs.Setattr(r.ctx, byMount, ino, vfs.SetAttr{TouchMtime: true})
 			r.fails(want, err)
 		})
@@ -74,7 +74,7 @@ func TestConcurrentBatchesKeepAnInodeQuota(t *testing.T) {
 				synctest.Wait()
 				other, done := overtake(func() error { return r.tryBatch(vfs.Op{Kind: vfs.OpPut, Path: "q/b/f"}) })
 				if spy.beforeCommit.Store(other); afterRestart {
-					spy.beforeCommit.Store(new(func() { spy.beforeCommit.Store(other) }))
+					spy.beforeCommit.Store(hookOf(func() { spy.beforeCommit.Store(other) }))
 				}
 				first := r.tryBatch(vfs.Op{Kind: vfs.OpPut, Path: "q/a/f"})
 				if spy.beforeCommit.Swap(nil) != nil {
