@@ -92,7 +92,7 @@ type FS struct {
 	o              Options
 	ctx            context.Context
 	cancel         context.CancelFunc
-	running        sync.WaitGroup
+	running        backgroundTasks
 	volume         string
 	watch          vfs.Watchers
 	slots          slotTable
