@@ -112,9 +112,11 @@ func (c *pendingCopier) awaitPending(ctx context.Context) error {
 	}); err != nil {
 		return err
 	}
-	for len(waiting) > 0 {
-		c.copies.spindown.openAllWindows()
-		c.WakeQueue()
+	for first := true; len(waiting) > 0; first = false {
+		// Each scan wakes this loop, so waking the queue every time would spin while a drive is unreachable.
+		if opened := c.copies.spindown.openAllWindows(); first || opened {
+			c.WakeQueue()
+		}
 		changed := c.queue.changed.Next()
 		for id := range waiting {
 			seg, err := c.o.Meta.Segment(ctx, id)

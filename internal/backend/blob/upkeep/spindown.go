@@ -115,13 +115,16 @@ func (b *spindownBatcher) hasDeferred() bool {
 	return false
 }
 
-// openAllWindows releases all deferred writes, because a caller is waiting for them.
-func (b *spindownBatcher) openAllWindows() {
+// openAllWindows releases all deferred writes, because a caller is waiting for them. It reports whether it has
+// opened a window.
+func (b *spindownBatcher) openAllWindows() (opened bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for _, t := range b.tiers {
+		opened = opened || !t.windowOpen && len(t.deferred) > 0
 		t.windowOpen = len(t.deferred) > 0
 	}
+	return opened
 }
 
 // isAwake reports whether a tier is awake: its window is open or closed recently. A tier that has slept for maxDelay
