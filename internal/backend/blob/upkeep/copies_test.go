@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -15,6 +16,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/core/clock/clocktest"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
 )
@@ -592,4 +594,32 @@ func TestLeftoverIsNotTakenOver(t *testing.T) {
 			t.Errorf("good: %v; %v, %+v", good, err, s.Copies)
 		}
 	}
+}
+
+// A caller that waits for a copy which cannot be written does not keep the queue scanning.
+func TestAwaitCopiesDoesNotSpin(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := copiesRig(t, "hot:1,cold:1", map[string]int{"hot": 1})
+		r.write("a", blob.Segment, random(1, 100_000))
+		var timers atomic.Int64 // each scan sets one; none fires
+		stopped := clocktest.WithTimers(r.clock, func(time.Duration) <-chan time.Time { timers.Add(1); return nil })
+		var err error
+		if r.up, err = upkeep.New(upkeep.Options{Store: r.store, Meta: r.meta, Drives: r.set, Clock: stopped, BytesPerSecond: -1}); err != nil {
+			t.Fatal(err)
+		}
+		defer r.run()()
+		ctx, cancel := context.WithCancel(t.Context())
+		result := make(chan error, 1)
+		go func() { result <- r.up.AwaitCopies(ctx) }()
+		synctest.Wait()
+		timers.Store(0)
+		r.up.WakeQueue()
+		if synctest.Wait(); timers.Load() != 1 {
+			t.Errorf("one wake-up caused %d scans", timers.Load())
+		}
+		cancel()
+		if err := <-result; fsapi.KindOf(err) != fsapi.Interrupted {
+			t.Errorf("without a cold drive, the wait ended with %v", err)
+		}
+	})
 }
