@@ -42,15 +42,17 @@ func (f *file) allocate(ctx context.Context, call fsapi.Call, mode vfs.AllocMode
 			return err
 		}
 	}
-	if err := f.preserveBeforeWrite(ctx, &f.cred); err != nil {
-		return err
-	}
+	r := &extentEdit{fs: fs, n: n, off: off, end: off + length, keepSize: mode&vfs.AllocKeepSize != 0, cred: f.cred, call: call}
+	return fs.retryWrite(ctx, &f.cred, n, &f.version, func() error { return f.tryAllocate(ctx, op, r) })
+}
+
+func (f *file) tryAllocate(ctx context.Context, op allocOperation, r *extentEdit) error {
+	fs, n := f.fs, f.n
 	n.io.Lock()
 	defer n.io.Unlock()
-	if err := cmp.Or(fs.checkMutable(ctx, n), fs.syncOtherSessionLocked(ctx, n, f.cred.Call.Session)); err != nil {
+	if err := cmp.Or(f.version.check(ctx, fs, &f.cred, n), fs.checkMutable(ctx, n), fs.syncOtherSessionLocked(ctx, n, f.cred.Call.Session)); err != nil {
 		return err
 	}
-	r := &extentEdit{fs: fs, n: n, off: off, end: off + length, keepSize: mode&vfs.AllocKeepSize != 0, cred: f.cred, call: call}
 	if op.check != nil {
 		if err := op.check(r); err != nil {
 			return err
@@ -65,7 +67,7 @@ func (f *file) allocate(ctx context.Context, call fsapi.Call, mode vfs.AllocMode
 	if err := op.apply(r); err != nil {
 		return err
 	}
-	fs.notify(fsapi.Change{Kind: fsapi.ChangeContent, Ino: n.ino, Type: fsapi.TypeRegular, Off: off, Len: -1, Door: f.cred.Door.Name})
+	fs.notify(fsapi.Change{Kind: fsapi.ChangeContent, Ino: n.ino, Type: fsapi.TypeRegular, Off: r.off, Len: -1, Door: f.cred.Door.Name})
 	return nil
 }
 

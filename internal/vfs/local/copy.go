@@ -73,13 +73,11 @@ func (f *file) cloneFrom(ctx context.Context, s *cloneSource, off, dstOff, lengt
 			return 0, err
 		}
 	}
-	if err := f.preserveBeforeWrite(ctx, &f.cred); err != nil {
-		return 0, err
-	}
-	if err := f.fs.writeback.dropPrivilegesBeforeWrite(&f.cred, f.n); err != nil {
-		return 0, err
-	}
-	done, err := f.cloneExtents(s, off, dstOff, length)
+	var done int64
+	err := f.fs.retryWrite(ctx, &f.cred, f.n, &f.version, func() (err error) {
+		done, err = f.cloneExtents(s, off, dstOff, length)
+		return err
+	})
 	if done > 0 {
 		f.fs.notify(fsapi.Change{Kind: fsapi.ChangeContent, Ino: f.n.ino, Type: fsapi.TypeRegular, Off: dstOff, Len: done, Door: f.cred.Door.Name})
 		return done, nil
@@ -115,7 +113,10 @@ func (f *file) cloneExtents(s *cloneSource, off, dstOff, length int64) (int64, e
 	}
 	unlock := lockCopy(s.n, f.n)
 	defer unlock()
-	if err := cmp.Or(fs.checkMutable(fs.ctx, f.n), fs.syncOtherSessionLocked(fs.ctx, f.n, f.cred.Call.Session)); err != nil {
+	if err := cmp.Or(f.version.check(fs.ctx, fs, &f.cred, f.n), fs.checkMutable(fs.ctx, f.n), fs.syncOtherSessionLocked(fs.ctx, f.n, f.cred.Call.Session)); err != nil {
+		return 0, err
+	}
+	if err := fs.writeback.dropPrivilegesBeforeWrite(&f.cred, f.n); err != nil {
 		return 0, err
 	}
 	for _, n := range []*node{s.n, f.n} {

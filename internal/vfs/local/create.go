@@ -140,7 +140,7 @@ func (fs *FS) create(ctx context.Context, c *fsapi.Cred, d *node, name string, n
 	if m.willChange(d); flags != nil {
 		m.afterInstall = func() { // before anybody can remove it
 			created.f = fs.openNode(c, m.use(created.in.Ino).n, *flags)
-			created.f.versionSaved.Store(created.f.singleVersion) // it has no earlier version
+			created.f.version.savedAt.Store(1) // it has no earlier version
 		}
 	}
 	err := m.run(func(x *txOp) (err error) {

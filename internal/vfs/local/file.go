@@ -3,6 +3,7 @@ package local
 import (
 	"cmp"
 	"context"
+	"errors"
 	"sync/atomic"
 	"time"
 
@@ -33,8 +34,7 @@ type file struct {
 
 	flocked atomic.Bool // an flock may have been taken through it
 
-	singleVersion bool        // not opened by a mount, so all its writes form one object version
-	versionSaved  atomic.Bool // with singleVersion: the previous version has been saved
+	version versionGuard
 }
 
 var _ vfs.File = (*file)(nil)
@@ -54,7 +54,6 @@ func (fs *FS) openLocked(c *fsapi.Cred, n *node, flags vfs.OpenFlags) *file {
 	}
 	n.pin()
 	f := &file{fs: fs, n: n, cred: *c, flags: flags}
-	f.singleVersion = flags&vfs.OpenWrite != 0 && c.Door.Role != fsapi.RoleMount
 	f.cred.Call = fsapi.Call{Session: c.Call.Session} // operations on the handle have their own call numbers
 	f.countOpenLocked(1)
 	if n.flushErr != nil {
@@ -117,11 +116,7 @@ func (fs *FS) truncateOnOpen(ctx context.Context, f *file, d fsapi.WriteSeq) err
 	if f.flags&vfs.OpenTrunc == 0 {
 		return nil
 	}
-	c := f.credFor(d)
-	err := f.preserveBeforeWrite(ctx, c)
-	if err == nil {
-		err = fs.truncate(ctx, c, f.n, 0, true)
-	}
+	err := fs.truncate(ctx, f.credFor(d), f.n, &f.version, 0, true)
 	if err != nil {
 		_ = f.Close()
 	}
@@ -232,22 +227,13 @@ func (f *file) writeAs(ctx context.Context, c *fsapi.Cred, p []byte, off int64) 
 	if len(p) == 0 {
 		return 0, 0, nil
 	}
-	if err := f.preserveBeforeWrite(ctx, c); err != nil {
-		return 0, 0, err
-	}
 	for done < len(p) {
-		n, at, err := f.writePart(ctx, c, p[done:min(len(p), done+maxAtomicWrite)], off+int64(done))
-		if err == errOtherSession || err == errStaged { //nolint:errorlint // they are never wrapped
-			if err == errStaged { //nolint:errorlint // as above
-				err = f.fs.writeback.drainStaged(f.n)
-			} else {
-				err = f.fs.syncOtherSession(ctx, f.n, f.cred.Call.Session)
-			}
-			if err != nil {
-				return done, start, err
-			}
-			continue
-		}
+		var n int
+		var at int64
+		err := f.fs.retryWrite(ctx, c, f.n, &f.version, func() (err error) {
+			n, at, err = f.writePart(ctx, c, p[done:min(len(p), done+maxAtomicWrite)], off+int64(done))
+			return err
+		})
 		if done == 0 {
 			start = at
 		}
@@ -261,6 +247,24 @@ func (f *file) writeAs(ctx context.Context, c *fsapi.Cred, p []byte, off int64) 
 		return done, start, f.Sync(ctx, f.flags&vfs.OpenSync == 0)
 	}
 	return done, start, nil
+}
+
+// retryWrite calls try, which changes the content of n under n.io. If try reports a precondition that it cannot meet
+// under that lock, retryWrite meets it and calls try again. The caller must hold no lock of a node.
+func (fs *FS) retryWrite(ctx context.Context, c *fsapi.Cred, n *node, g *versionGuard, try func() error) (err error) {
+	for err == nil {
+		switch err = try(); {
+		case errors.Is(err, errUnsavedVersion):
+			err = g.preserve(ctx, fs, c, n)
+		case errors.Is(err, errOtherSession):
+			err = fs.syncOtherSession(ctx, n, c.Call.Session)
+		case errors.Is(err, errStaged):
+			err = fs.writeback.drainStaged(n)
+		default:
+			return err
+		}
+	}
+	return err
 }
 
 // maxAtomicWrite is how many bytes are admitted and copied in one step. An append is atomic only within a step, so this
@@ -280,13 +284,13 @@ func (f *file) writePart(ctx context.Context, c *fsapi.Cred, p []byte, off int64
 	if err != nil {
 		return 0, 0, err
 	}
-	if err := fs.writeback.dropPrivilegesBeforeWrite(c, n); err != nil {
-		return 0, 0, err
-	}
 	unaffected := f.stableReadersUnaffectedBy(ctx, p, off)
 	n.io.RLock()
 	defer n.io.RUnlock()
-	if err := fs.checkMutable(ctx, n); err != nil {
+	if err := cmp.Or(f.version.check(ctx, fs, c, n), fs.checkMutable(ctx, n)); err != nil {
+		return 0, 0, err
+	}
+	if err := fs.writeback.dropPrivilegesBeforeWrite(c, n); err != nil {
 		return 0, 0, err
 	}
 	n.mu.Lock()
@@ -345,37 +349,31 @@ func (f *file) truncateAs(ctx context.Context, c *fsapi.Cred, size int64) error 
 	if err := f.checkUsable(vfs.OpenWrite); err != nil {
 		return err
 	}
-	if err := f.preserveBeforeWrite(ctx, c); err != nil {
-		return err
-	}
-	return f.fs.truncate(ctx, c, f.n, size, true)
+	return f.fs.truncate(ctx, c, f.n, &f.version, size, true)
 }
 
 // truncate sets a file's size in memory, and hides the stored extents beyond it. touchTimes sets the times even if the
 // size stays, as Linux does for ftruncate(2) and O_TRUNC but not for truncate(2).
-func (fs *FS) truncate(ctx context.Context, c *fsapi.Cred, n *node, size int64, touchTimes bool) error {
-	for {
-		err := fs.tryTruncate(ctx, c, n, size, touchTimes)
-		if err != errOtherSession { //nolint:errorlint // it is never wrapped
-			return err
-		}
-		if err := fs.syncOtherSession(ctx, n, c.Call.Session); err != nil {
-			return err
-		}
-	}
+func (fs *FS) truncate(ctx context.Context, c *fsapi.Cred, n *node, g *versionGuard, size int64, touchTimes bool) error {
+	return fs.retryWrite(ctx, c, n, g, func() error { return fs.tryTruncate(ctx, c, n, g, size, touchTimes) })
 }
 
-// tryTruncate is one attempt of truncate. It returns errOtherSession if another session's writes must be synced first.
-func (fs *FS) tryTruncate(ctx context.Context, c *fsapi.Cred, n *node, size int64, touchTimes bool) error {
+// tryTruncate is one attempt of truncate: see retryWrite.
+func (fs *FS) tryTruncate(ctx context.Context, c *fsapi.Cred, n *node, g *versionGuard, size int64, touchTimes bool) error {
 	if err := checkFileSize(size); err != nil {
-		return err
-	}
-	if err := fs.writeback.dropPrivilegesBeforeWrite(c, n); err != nil {
 		return err
 	}
 	n.io.RLock()
 	defer n.io.RUnlock()
+	if touchTimes || size != n.attr().Size {
+		if err := g.check(ctx, fs, c, n); err != nil {
+			return err
+		}
+	}
 	if err := fs.checkMutable(ctx, n); err != nil {
+		return err
+	}
+	if err := fs.writeback.dropPrivilegesBeforeWrite(c, n); err != nil {
 		return err
 	}
 	n.mu.Lock()

@@ -91,6 +91,7 @@ type inodeState struct {
 
 	created, attrsSet, atimeSet, overwritten bool
 	truncated                                bool            // even to the size that it had
+	madeCurrent                              bool            // it has become the current S3 version of a key
 	replaced                                 bool            // another inode has taken one of its names
 	keep                                     meta.UnlinkMode // if it has lost its last link
 }

@@ -111,6 +111,9 @@ func (m *mutation) installChanged(u *inodeUse, seq kv.Seq) {
 			return
 		}
 	}
+	if u.overwritten || u.madeCurrent {
+		n.versionSeq.Add(1)
+	}
 	if u.atimeSet {
 		n.in.Atime, n.dirtyAttrs = in.Atime, n.dirtyAttrs&^attrAtime
 	}

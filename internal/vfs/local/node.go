@@ -34,7 +34,7 @@ type node struct {
 	committedSize int64      // the size in the metadata
 	dirtyAttrs    attrMask   // dirty fields of in that no flush has taken yet
 	opens         int32      // handles
-	writers       int32      // handles for writing, and truncations without a handle
+	writers       int32      // handles for writing, and calls that write without one
 	handles       openCount  // open handles, for share reservations and delegations
 	gone          bool       // deleted from the metadata
 	lastWriteDoor string     // of the last write
@@ -62,6 +62,9 @@ type node struct {
 	entriesCompleteAt uint64
 
 	zone atomic.Pointer[dirZone] // cached versioning state of this directory, or of a file's parent; may be nil
+	// versionSeq counts the puts, renames and restores that have made the file a new S3 version (see versionGuard). It
+	// changes under io and ns.
+	versionSeq atomic.Uint64
 
 	claims     atomic.Pointer[claimState] // nil: no client of NFSv4 has used the file; set once, under mu
 	activeUses atomic.Int32               // calls between beginUse and endUse, which prevent a new delegation

@@ -75,17 +75,18 @@ func (fs *FS) Setattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, s vfs.S
 	}
 	defer n.endUse()
 	if s.Size != nil {
-		n.beginTruncate()
-		defer n.endTruncate()
+		n.addWriter()
+		defer n.removeWriter()
 	}
 	if n.claims.Load() != nil { // a client may have changed the file before it returned its delegation
 		err = check()
 	}
+	var version versionGuard
 	if err == nil {
-		err = preserveBeforeSetattr(ctx, fs, c, n, &s)
+		err = preserveBeforeSetattr(ctx, fs, c, n, &version, &s)
 	}
 	if err == nil {
-		err = fs.setattrInSteps(ctx, c, n, &s)
+		err = fs.setattrInSteps(ctx, c, n, &version, &s)
 	}
 	if err != nil {
 		return fsapi.Attr{}, err
@@ -93,9 +94,9 @@ func (fs *FS) Setattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, s vfs.S
 	return n.attr(), nil
 }
 
-// beginTruncate counts a truncation without a handle as a writer, so that a concurrent mutation puts S3 versions into
+// addWriter counts a call without a handle as a writer, so that a concurrent mutation puts S3 versions into
 // other inodes (versionTx.hasWriters).
-func (n *node) beginTruncate() {
+func (n *node) addWriter() {
 	n.ns.RLock()
 	defer n.ns.RUnlock()
 	n.mu.Lock()
@@ -103,7 +104,7 @@ func (n *node) beginTruncate() {
 	n.writers++
 }
 
-func (n *node) endTruncate() {
+func (n *node) removeWriter() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.writers--
@@ -111,7 +112,7 @@ func (n *node) endTruncate() {
 
 // setattrInSteps applies a Setattr that has passed its checks. Only the last step may record the caller's request, or a
 // retransmission after a crash would skip the others. If that step is no transaction, requestCache.runOnce records it.
-func (fs *FS) setattrInSteps(ctx context.Context, finalCred *fsapi.Cred, n *node, s *vfs.SetAttr) (err error) {
+func (fs *FS) setattrInSteps(ctx context.Context, finalCred *fsapi.Cred, n *node, g *versionGuard, s *vfs.SetAttr) (err error) {
 	c, committed, isFile := finalCred, *s, n.typ == fsapi.TypeRegular
 	if isFile {
 		committed = vfs.SetAttr{Mode: s.Mode, Uid: s.Uid, Gid: s.Gid, Ctime: s.Ctime}
@@ -127,7 +128,7 @@ func (fs *FS) setattrInSteps(ctx context.Context, finalCred *fsapi.Cred, n *node
 		err = fs.mutateInode(ctx, c, n, func(x *txOp, in *meta.Inode) error { return x.setattr(primaryName(in), in, &committed) })
 	}
 	if err == nil && s.Size != nil {
-		err = fs.truncate(ctx, c, n, *s.Size, false)
+		err = fs.truncate(ctx, c, n, g, *s.Size, false)
 	}
 	if err == nil && buffersTimes {
 		err = fs.setTimes(ctx, c, n, s)

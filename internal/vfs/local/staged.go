@@ -1,6 +1,7 @@
 package local
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -113,52 +114,30 @@ func (fs *FS) StageWrite(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, appe
 		return 0, false, err
 	}
 	defer n.unpin()
-	if ok, err := saveVersionBeforeStaging(ctx, fs, c, n); !ok || err != nil {
-		return 0, false, err
-	}
-	for {
-		switch off, ok, err = fs.tryStageWrite(ctx, c, n, appends, p); {
-		case errors.Is(err, errOtherSession):
-			err = fs.syncOtherSession(ctx, n, c.Call.Session)
-		case errors.Is(err, errStaged):
-			err = fs.writeback.drainStaged(n)
-		default:
-			return off, ok, err
+	var version versionGuard
+	err = fs.retryWrite(ctx, c, n, &version, func() (err error) {
+		off, ok, err = fs.tryStageWrite(ctx, c, n, &version, appends, p)
+		if errors.Is(err, errUnsavedVersion) && c.Door.Role != fsapi.RoleMount {
+			return nil // only the handle of a request knows whether it has preserved the version
 		}
-		if err != nil {
-			return 0, false, err
-		}
-	}
+		return err
+	})
+	return off, ok, err
 }
 
-// saveVersionBeforeStaging is preserveBeforeWrite without a handle. ok is false if a handle is needed: all writes of a
-// request form one object version, and only its handle knows whether the previous version was saved.
-func saveVersionBeforeStaging(ctx context.Context, fs *FS, c *fsapi.Cred, n *node) (ok bool, err error) {
-	if r := c.Door.Role; r == fsapi.RoleRequest || r == fsapi.RoleServer {
-		z, err := fs.inherited.zoneAt(ctx, n)
-		if err != nil || z.bucket == nil {
-			return err == nil, err
-		}
-		if is, err := fs.inherited.isVersion(ctx, z, n, r); err != nil || is {
-			return false, err
-		}
-	}
-	return true, preserveBeforeWrite(ctx, fs, c, n)
-}
-
-func (fs *FS) tryStageWrite(ctx context.Context, c *fsapi.Cred, n *node, appends bool, p vfs.StagedWrite) (off int64, ok bool, err error) {
+func (fs *FS) tryStageWrite(ctx context.Context, c *fsapi.Cred, n *node, g *versionGuard, appends bool, p vfs.StagedWrite) (off int64, ok bool, err error) {
 	if p.Off < 0 || p.Off > fsapi.MaxFileSize-p.N {
 		return 0, false, nil // the ordinary write reports the error
 	}
 	if err := fs.admission.admitWrite(ctx, n, writeOffset(p.Off, appends), p.N); err != nil {
 		return 0, false, err
 	}
-	if err := fs.writeback.dropPrivilegesBeforeWrite(c, n); err != nil {
-		return 0, false, err
-	}
 	n.io.RLock()
 	defer n.io.RUnlock()
-	if err := fs.checkMutable(ctx, n); err != nil {
+	if err := cmp.Or(g.check(ctx, fs, c, n), fs.checkMutable(ctx, n)); err != nil {
+		return 0, false, err
+	}
+	if err := fs.writeback.dropPrivilegesBeforeWrite(c, n); err != nil {
 		return 0, false, err
 	}
 	n.mu.Lock()

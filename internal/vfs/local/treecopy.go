@@ -124,7 +124,12 @@ func (t *treeCopy) copyEntry(ctx context.Context, dir fsapi.Ino, name string, sr
 	case t.lastComplete:
 		return nil
 	}
-	return t.skipIfRetained(ctx, dir, name, t.updateFile(ctx, ino, in))
+	if err = t.updateFile(ctx, ino, in); err != nil && t.inPlace {
+		if live, lookupErr := t.fs.Lookup(ctx, t.c, dir, name); lookupErr == nil && live.Ino != ino {
+			return nil // another client has replaced the file, as if after the restore
+		}
+	}
+	return t.skipIfRetained(ctx, dir, name, err)
 }
 
 // ensureEntry makes dir/name the live counterpart of in, and returns its number. That is the original inode if it still
@@ -450,11 +455,20 @@ func (t *treeCopy) updateFile(ctx context.Context, ino fsapi.Ino, source *meta.I
 		return err
 	}
 	defer n.endUse()
-	if err := t.preserveVersion(ctx, n, source); err != nil {
-		return err
-	}
+	n.addWriter()
+	defer n.removeWriter()
+	var version versionGuard
+	return t.fs.retryWrite(ctx, t.c, n, &version, func() error { return t.tryUpdateFile(ctx, n, &version, source) })
+}
+
+func (t *treeCopy) tryUpdateFile(ctx context.Context, n *node, g *versionGuard, source *meta.Inode) error {
 	n.io.Lock()
 	defer n.io.Unlock()
+	if a := n.attr(); !a.HasContent(source.ContentStamp()) { // else it is the snapshot's version, or a partial restore of it
+		if err := g.check(ctx, t.fs, t.c, n); err != nil {
+			return err
+		}
+	}
 	if err := t.fs.writeback.flushNode(n); err != nil {
 		return err
 	}
@@ -480,7 +494,7 @@ func (t *treeCopy) updateFile(ctx context.Context, ino fsapi.Ino, source *meta.I
 	}
 	if changed {
 		t.counts.Changed++
-		t.fs.notify(fsapi.Change{Kind: fsapi.ChangeContent, Ino: ino, Type: source.Type, Len: -1, Door: t.c.Door.Name})
+		t.fs.notify(fsapi.Change{Kind: fsapi.ChangeContent, Ino: n.ino, Type: source.Type, Len: -1, Door: t.c.Door.Name})
 	}
 	return nil
 }
@@ -540,6 +554,7 @@ func (t *treeCopy) updateInode(ctx context.Context, n *node, fn func(tx, snap *m
 	n.mu.Lock()
 	n.dirtyAttrs &^= attrAtime
 	n.installLocked(stored, seq)
+	n.versionSeq.Add(1)
 	n.extents.clear()
 	n.acl = nil
 	n.noCapability.Store(false)

@@ -353,6 +353,7 @@ func (v *versionTx) makeCurrent(k objectKey, in *meta.Inode, wasVersion, replace
 	if k.hasDefaultRetention() {
 		v.newVersions = append(v.newVersions, newVersion{in, k.zone})
 	}
+	v.txOp.m.use(in.Ino).madeCurrent = true
 	return v.assignVersionID(k, in, true, !replaced)
 }
 
@@ -417,7 +418,7 @@ func (v *versionTx) beforePut(k objectKey, dir *meta.Inode, name string, in *met
 		if err := v.cloneToHistory(k, in); err != nil || in.Nlink > 1 || !v.hasWriters(in) {
 			return in, err
 		}
-		// Writes in flight have already passed preserveBeforeWrite, and must not modify the new version.
+		// Open handles keep the old inode, so that their later writes do not mix with the upload.
 		temp := historyTempName()
 		created, err := v.createLike(dir, temp, in, v.txOp.newIno)
 		if err != nil {

@@ -92,14 +92,6 @@ func (t *treeCopy) outsideHistory(ctx context.Context, in *meta.Inode) (*meta.In
 	return in, err
 }
 
-// preserveVersion saves the current version of n, unless it already has the snapshot's content.
-func (t *treeCopy) preserveVersion(ctx context.Context, n *node, old *meta.Inode) error {
-	if a := n.attr(); a.HasContent(old.ContentStamp()) { // or is a partial restore of it
-		return nil
-	}
-	return preserveBeforeWrite(ctx, t.fs, t.c, n)
-}
-
 // rmdir removes a directory. A bucket that holds old versions stays, and is reported as retained files are.
 func (t *treeCopy) rmdir(ctx context.Context, dir fsapi.Ino, name string, ino fsapi.Ino) error {
 	err := t.fs.Rmdir(ctx, t.c, dir, name)

@@ -3,6 +3,8 @@ package local
 import (
 	"cmp"
 	"context"
+	"errors"
+	"sync/atomic"
 
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -41,45 +43,54 @@ func checkNotHistory(ctx context.Context, fs *FS, c *fsapi.Cred, n *node) error 
 	return errHistoryReadOnly()
 }
 
-// preserveBeforeWrite saves the current version of n before its content changes (V1). The caller must hold no lock.
-func preserveBeforeWrite(ctx context.Context, fs *FS, c *fsapi.Cred, n *node) error {
-	z, err := fs.inherited.zoneAt(ctx, n)
-	if err != nil || z.bucket == nil {
-		return err
-	}
-	r := c.Door.Role
-	if r == fsapi.RoleVersionOwner {
-		return nil
-	}
-	if z.inHistory {
-		return errHistoryReadOnly()
-	}
-	if is, err := fs.inherited.isVersion(ctx, z, n, r); err != nil || !is {
-		return err
-	}
-	cred := *c
-	cred.Call = fsapi.Call{Session: c.Call.Session, Write: c.Call.Write} // the caller's own call must not be recorded as executed yet
-	return fs.mutateInode(ctx, &cred, n, func(x *txOp, in *meta.Inode) error { return x.versions.beforeOverwrite(primaryName(in), in) })
+// errUnsavedVersion reports that a writer must release node.io and call versionGuard.preserve.
+var errUnsavedVersion = errors.New("the current version of the file must be preserved first")
+
+// versionGuard enforces V1 and V2 for a handle, or a call without one, that changes a file's content in place. All its
+// writes form one version, until another caller makes a new version in the same inode. A mount needs no such state: the
+// object record shows whether the file is a version. The zero value has preserved nothing. Safe for concurrent use.
+type versionGuard struct {
+	savedAt atomic.Uint64 // 1 + node.versionSeq when the previous version was preserved, or there was none
 }
 
-// preserveBeforeWrite saves the current version of the handle's file. All writes of a fsapi.RoleRequest handle form one
-// version.
-func (f *file) preserveBeforeWrite(ctx context.Context, c *fsapi.Cred) error {
-	if f.versionSaved.Load() {
-		return checkNotHistory(ctx, f.fs, c, f.n)
+// check returns errUnsavedVersion if a write would alter a version. The result stays valid while the caller holds n.io.
+func (g *versionGuard) check(ctx context.Context, fs *FS, c *fsapi.Cred, n *node) error {
+	role, seq := c.Door.Role, n.versionSeq.Load()
+	if role == fsapi.RoleVersionOwner || role != fsapi.RoleMount && g.savedAt.Load() > seq {
+		return checkNotHistory(ctx, fs, c, n)
 	}
-	err := preserveBeforeWrite(ctx, f.fs, c, f.n)
-	if err == nil && f.singleVersion {
-		f.versionSaved.Store(true)
+	z, err := fs.inherited.zoneAt(ctx, n)
+	if err != nil || z.inHistory {
+		return cmp.Or(err, errHistoryReadOnly())
+	}
+	if is, err := fs.inherited.isVersion(ctx, z, n, role); err != nil || is {
+		return cmp.Or(err, errUnsavedVersion)
+	}
+	g.savedAt.Store(seq + 1)
+	return nil
+}
+
+// preserve saves the current version of n in history. The caller must hold no lock.
+func (g *versionGuard) preserve(ctx context.Context, fs *FS, c *fsapi.Cred, n *node) error {
+	cred := *c
+	cred.Call = fsapi.Call{Session: c.Call.Session, Write: c.Call.Write} // the caller's own call must not be recorded as executed yet
+	var seq uint64
+	err := fs.mutateInode(ctx, &cred, n, func(x *txOp, in *meta.Inode) error {
+		seq = n.versionSeq.Load()
+		return x.versions.beforeOverwrite(primaryName(in), in)
+	})
+	if err == nil {
+		g.savedAt.Store(seq + 1)
 	}
 	return err
 }
 
-// preserveBeforeSetattr applies V1 and V2 to a Setattr that has passed its other checks.
-func preserveBeforeSetattr(ctx context.Context, fs *FS, c *fsapi.Cred, n *node, s *vfs.SetAttr) error {
+// preserveBeforeSetattr applies V1 and V2 to a Setattr that has passed its other checks. It precedes all steps, so that
+// the old version keeps its mode and owner.
+func preserveBeforeSetattr(ctx context.Context, fs *FS, c *fsapi.Cred, n *node, g *versionGuard, s *vfs.SetAttr) error {
 	switch {
 	case s.Size != nil && *s.Size != n.attr().Size:
-		return preserveBeforeWrite(ctx, fs, c, n)
+		return fs.retryWrite(ctx, c, n, g, func() error { return g.check(ctx, fs, c, n) })
 	case setsMoreThanAtime(s):
 		return checkNotHistory(ctx, fs, c, n)
 	}
