@@ -439,3 +439,29 @@ func TestCloneSharesAndIsApart(t *testing.T) {
 	}
 	r.check()
 }
+
+// After a failover, a replayed write would overwrite the restored content, or be refused and reported as lost (D12).
+func TestRestoreAndRetentionStopTheReplayOfEarlierWrites(t *testing.T) {
+	for name, change := range map[string]func(*rig, fsapi.Ino){
+		"restore": func(r *rig, _ fsapi.Ino) { r.restore(local.RestoreRequest{Snapshot: "s"}) },
+		"retention": func(r *rig, ino fsapi.Ino) {
+			r.ok(r.fs.SetRetention(r.ctx, fsapi.Root, ino, policy.Retained{Hold: true}, false))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newRig(t, rigOptions{})
+			r.put("f", []byte("good"))
+			r.snapshot("s")
+			call := fsapi.Call{Session: 7, Write: fsapi.WriteSeq{Seq: 1, AckedBelow: 1}}
+			f, err := r.fs.Open(r.ctx, &fsapi.Cred{Call: call}, r.path("f").Ino, rw)
+			r.ok(err)
+			_, _, err = f.(vfs.SessionFile).Mutate(r.ctx, &vfs.Mutation{Kind: vfs.MutateWrite, Data: []byte("bad"), Call: call})
+			r.ok(err)
+			r.ok(f.Close())
+			change(r, f.Ino())
+			if applied, err := r.fs.AppliedWrites(r.ctx, call.Session, f.Ino()); err != nil || !applied.Has(call.Write.Seq) {
+				t.Errorf("the write would be replayed: %+v, %v", applied, err)
+			}
+		})
+	}
+}

@@ -1,6 +1,7 @@
 package local
 
 import (
+	"cmp"
 	"context"
 	"strings"
 	"time"
@@ -70,7 +71,7 @@ func (fs *FS) setRetention(ctx context.Context, c *fsapi.Cred, n *node, override
 	}
 	n.io.Lock()
 	defer n.io.Unlock()
-	if err := fs.writeback.flushNode(n); err != nil {
+	if err := cmp.Or(fs.syncOtherSessionLocked(ctx, n, c.Call.Session), fs.writeback.flushNode(n)); err != nil {
 		return err
 	}
 	err := fs.names.updateInode(c, n, func(tx *meta.Tx, in *meta.Inode) error {

@@ -469,7 +469,7 @@ func (t *treeCopy) tryUpdateFile(ctx context.Context, n *node, g *versionGuard, 
 			return err
 		}
 	}
-	if err := t.fs.writeback.flushNode(n); err != nil {
+	if err := cmp.Or(t.fs.syncOtherSessionLocked(ctx, n, t.c.Call.Session), t.fs.writeback.flushNode(n)); err != nil {
 		return err
 	}
 	changed := false
