@@ -1,8 +1,10 @@
 package local
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -10,8 +12,7 @@ import (
 )
 
 // restoreTarget resolves the destination of a trash entry, and restores or creates its missing parent directories.
-// It rejects a directory that replaced a trashed parent if its mode gives group or others more read or search access.
-// Owner, group and ACL are not compared.
+// It rejects a directory that replaced a trashed parent if that could expose the entry to more users.
 type restoreTarget struct {
 	fs    *FS
 	c     *fsapi.Cred
@@ -87,11 +88,39 @@ func (t *restoreTarget) restoreParent(ctx context.Context, ino fsapi.Ino, depth 
 		return 0, err
 	case current.Type != fsapi.TypeDirectory:
 		return 0, fsapi.Errorf(fsapi.Exist, "/%s is a %s now, and was a directory; restore to another place: strake trash restore %d PATH", d.Path, typeText(current.Type), t.entry.Ino)
-	case current.Mode&0o055&^deleted.Mode != 0:
+	}
+	var exposes bool
+	err = fs.view(ctx, func(tx *meta.Tx) (err error) {
+		exposes, err = mayAdmitMore(tx, &current, &deleted)
+		return err
+	})
+	if err == nil && exposes {
 		return 0, fsapi.Errorf(fsapi.Exist, "/%s is another directory now, which more people may enter than the one that was deleted; if that is right, name the place: strake trash restore %d /%s",
 			d.Path, t.entry.Ino, t.entry.Path)
 	}
-	return current.Ino, nil
+	return current.Ino, err
+}
+
+// mayAdmitMore reports whether some user might list or search the directory current, but not deleted. The members of
+// groups are unknown, so with another owner, group or ACL it accepts only the access that all users had.
+func mayAdmitMore(tx *meta.Tx, current, deleted *fsapi.Attr) (bool, error) {
+	currentACLs, errCurrent := readACLs(tx, current.Ino)
+	deletedACLs, errDeleted := readACLs(tx, deleted.Ino)
+	if err := cmp.Or(errCurrent, errDeleted); err != nil {
+		return false, err
+	}
+	public := deleted.Mode & (deleted.Mode >> 3)
+	for _, e := range deletedACLs.access {
+		public &= uint32(e.Perm)
+	}
+	restricted := (mayRead | mayExec) &^ public
+	switch {
+	case current.Uid != deleted.Uid && current.Uid != 0: // an owner can change the mode
+		return restricted != 0, nil
+	case current.Gid != deleted.Gid || !slices.Equal(currentACLs.access, deletedACLs.access):
+		return (current.Mode|current.Mode>>3)&restricted != 0, nil // the group bits are the mask of an ACL
+	}
+	return current.Mode&0o055&^deleted.Mode != 0, nil
 }
 
 // maxRestoredParents is how many deleted directories are restored above an entry.

@@ -313,3 +313,49 @@ func TestUndeleteThatWasBrokenOff(t *testing.T) {
 		})
 	}
 }
+
+func TestUndeleteIntoAReplacedDirectory(t *testing.T) {
+	type perms struct {
+		mode, uid, gid uint32
+		acl            vfs.ACL
+	}
+	grant := func(uid uint32, perm uint16) vfs.ACL {
+		return vfs.ACL{{Tag: vfs.ACLUserObj}, {Tag: vfs.ACLUser, ID: uid, Perm: perm}, {Tag: vfs.ACLGroupObj, Perm: 5}, {Tag: vfs.ACLMask}, {Tag: vfs.ACLOther}}
+	}
+	for name, tc := range map[string]struct {
+		deleted, current perms
+		refused          bool
+	}{
+		"another owner":        {perms{0o700, 5, 5, nil}, perms{0o700, 6, 5, nil}, true},
+		"another group":        {perms{0o750, 5, 5, nil}, perms{0o750, 5, 6, nil}, true},
+		"group was shut out":   {perms{0o705, 5, 5, nil}, perms{0o705, 5, 6, nil}, true},
+		"ACL admits a user":    {perms{0o750, 5, 5, nil}, perms{0o750, 5, 5, grant(6, 5)}, true},
+		"ACL shut a user out":  {perms{0o755, 5, 5, grant(6, 0)}, perms{0o755, 5, 5, nil}, true},
+		"same ACL":             {perms{0o750, 5, 5, grant(6, 5)}, perms{0o750, 5, 5, grant(6, 5)}, false},
+		"group without access": {perms{0o750, 5, 5, nil}, perms{0o700, 5, 6, nil}, false},
+		"owned by root":        {perms{0o700, 5, 5, nil}, perms{0o700, 0, 0, nil}, false},
+		"was public":           {perms{0o775, 5, 5, grant(7, 7)}, perms{0o755, 6, 6, nil}, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := trashRig(t)
+			mkdir := func(p perms) {
+				if r.mkdir("d"); p.acl != nil {
+					r.setxattr("d", "system.posix_acl_access", string(p.acl.Bytes()))
+				}
+				r.batch(vfs.Op{Kind: vfs.OpSetattr, Path: "d", Set: vfs.SetAttr{Mode: &p.mode, Uid: &p.uid, Gid: &p.gid}})
+			}
+			mkdir(tc.deleted)
+			r.put("d/f", []byte("secret"))
+			r.rmr("d")
+			mkdir(tc.current)
+			q := local.Undelete{Path: "/d/f"}
+			if tc.refused {
+				_, err := r.fs.Undelete(r.ctx, fsapi.Root, q)
+				r.fails(fsapi.Exist, err)
+				q.To = q.Path // as the error suggests
+			}
+			r.undelete(q)
+			r.holdsText("/d/f", "secret")
+		})
+	}
+}
