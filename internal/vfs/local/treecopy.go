@@ -243,11 +243,32 @@ func (t *treeCopy) canReuse(ctx context.Context, live *fsapi.Attr, in *meta.Inod
 	if !isDir && (live.Nlink > 1 && in.Nlink == 1 || in.Nlink > 1 && t.hardLinks[in.Ino] != 0) {
 		return false, nil
 	}
+	// Files of one batch share a content stamp. Versioning, ETags and stable handles would all miss the overwrite.
+	if !isDir && live.HasContent(in.ContentStamp()) {
+		if isCopy, err := t.isEarlierCopy(ctx, live, in); err != nil || !isCopy {
+			return false, err
+		}
+	}
 	if !t.inPlace || t.top == 0 {
 		return true, nil
 	}
 	needed, err := t.linkedInSnapshot(ctx, live.Ino)
 	return !needed, err
+}
+
+// isEarlierCopy reports whether a live file has the extents that createCopy gives to a copy of in.
+func (t *treeCopy) isEarlierCopy(ctx context.Context, live *fsapi.Attr, in *meta.Inode) (is bool, err error) {
+	err = t.fs.view(ctx, func(tx *meta.Tx) error {
+		snap, err := tx.AtSnapshot(t.snapshot)
+		if err != nil {
+			return err
+		}
+		wanted, errWanted := snap.Extents(in.Ino, 0, fsapi.MaxFileSize, extentsPerTx)
+		current, errCurrent := tx.Extents(live.Ino, 0, fsapi.MaxFileSize, extentsPerTx)
+		is = slices.EqualFunc(wanted, current, sameExtent) && (live.Size == in.Size || len(wanted) == extentsPerTx)
+		return cmp.Or(errWanted, errCurrent)
+	})
+	return is, err
 }
 
 // linkedInSnapshot reports whether a live inode has a name in the snapshot.

@@ -4,7 +4,6 @@ import (
 	"slices"
 	"testing"
 	"testing/synctest"
-	"time"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
@@ -137,13 +136,29 @@ func TestRestoreKeepsAConcurrentUpload(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			atEachStep(t, func(r *rig, race func(call, rival func() error)) {
 				r.bucket("Enabled", local.Quota{})
-				r.upload("/b/f", "first")
+				r.upload("/b/f", "")
+				r.upload("/b/f", "first") // the clock stands still: this gives it another content stamp than a new file's
 				r.snapshot("s")
 				r.upload("/b/f", "second")
-				time.Sleep(time.Second) // so that a new file gets another content stamp
 				race(r.tryRestore, func() error { return r.tryBatch(ops...) })
 				r.keepsVersions("first", "second", "uploaded")
 			})
 		})
 	}
+}
+
+// Files of one batch have the same content stamp.
+func TestRestoreKeepsAVersionWithTheSameContentStamp(t *testing.T) {
+	r := newRig(t, rigOptions{})
+	r.bucket("Enabled", local.Quota{})
+	r.batch(vfs.Op{Kind: vfs.OpPut, Path: "b/f", Data: []byte("first")}, vfs.Op{Kind: vfs.OpPut, Path: "g", Data: []byte("other")})
+	r.snapshot("s")
+	r.mv("/g", "/b/f")
+	r.ok(r.tryRestore())
+	r.holdsText("/b/f", "first")
+	r.keepsVersions("other")
+
+	restored := r.image("/b")
+	r.ok(r.tryRestore())
+	r.same("restored again", r.image("/b"), restored)
 }
