@@ -3,6 +3,9 @@ package harness
 import (
 	"errors"
 	"fmt"
+	"runtime"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 )
@@ -48,4 +51,16 @@ func Until(t testing.TB, what string, holds func() bool) {
 		}
 		return nil
 	})
+}
+
+// OnStack reports whether one goroutine of this process is inside all of the named functions. It shows that a call
+// has reached a lock where testing/synctest cannot: at a sync.Mutex, or behind a socket. It is not for parallel tests.
+func OnStack(funcs ...string) bool {
+	all := make([]byte, 8<<20)
+	for stack := range strings.SplitSeq(string(all[:runtime.Stack(all, true)]), "\n\n") {
+		if !slices.ContainsFunc(funcs, func(f string) bool { return !strings.Contains(stack, f+"(") }) {
+			return true
+		}
+	}
+	return false
 }

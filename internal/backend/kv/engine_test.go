@@ -1,20 +1,18 @@
 package kv
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
-	"runtime"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
-	"time"
 
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/test/harness"
 )
 
 // stub is a Store of nothing whose calls a test decides.
@@ -193,22 +191,9 @@ func TestCommitWhileWaiting(t *testing.T) {
 			t.Errorf("%d runs, %v", runs, err)
 		}
 	})
-	for !waits("(*engine).retryUntilCommitted") {
-		time.Sleep(time.Millisecond)
-	}
+	harness.Until(t, "the second transaction waits", func() bool { return harness.OnStack("(*engine).retryUntilCommitted", "(*Mutex).Lock") })
 	close(release)
 	wg.Wait()
-}
-
-// waits says whether a goroutine is in a function and waits for a lock there.
-func waits(in string) bool {
-	all := make([]byte, 1<<20)
-	for g := range bytes.SplitSeq(all[:runtime.Stack(all, true)], []byte("\n\n")) {
-		if bytes.Contains(g, []byte(in)) && bytes.Contains(g, []byte("sync.(*Mutex).Lock")) {
-			return true
-		}
-	}
-	return false
 }
 
 // TestFailsClosed: after the log of a store that does not recover failed,

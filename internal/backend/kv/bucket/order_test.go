@@ -1,16 +1,14 @@
 package bucket
 
 import (
-	"bytes"
 	"context"
-	"runtime"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/object/mem"
 	"github.com/strakefs/strake/internal/core/osfs/osfstest"
+	"github.com/strakefs/strake/test/harness"
 )
 
 // TestSyncDuringApply: who syncs, or makes a checkpoint, while a batch is in the
@@ -29,13 +27,10 @@ func TestSyncDuringApply(t *testing.T) {
 	must(t, s.Tables.Apply(c))
 	synced := make(chan error, 1)
 	go func() { synced <- s.Sync() }()
-	for !waits("(*store).uploadApplied") {
-		select {
-		case err := <-synced:
-			s.applyMu.Unlock()
-			t.Fatalf("it did not wait for the batch that is being applied: %v", err)
-		case <-time.After(time.Millisecond):
-		}
+	harness.Until(t, "Sync waits or returns", func() bool { return len(synced) > 0 || harness.OnStack("(*store).uploadApplied", "(*Mutex).Lock") })
+	if len(synced) > 0 {
+		s.applyMu.Unlock()
+		t.Fatalf("it did not wait for the batch that is being applied: %v", <-synced)
 	}
 	s.queue.add(c, o.ObjectBytes)
 	s.applyMu.Unlock()
@@ -77,15 +72,4 @@ func TestManifestFollowsJournal(t *testing.T) {
 	}
 	g.set(nil)
 	must(t, e.Checkpoint(t.Context()))
-}
-
-// waits says whether a goroutine is in a function and waits for a lock there.
-func waits(in string) bool {
-	all := make([]byte, 1<<20)
-	for g := range bytes.SplitSeq(all[:runtime.Stack(all, true)], []byte("\n\n")) {
-		if bytes.Contains(g, []byte(in)) && bytes.Contains(g, []byte("sync.(*Mutex).Lock")) {
-			return true
-		}
-	}
-	return false
 }

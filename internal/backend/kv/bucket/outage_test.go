@@ -76,22 +76,28 @@ func TestOutage(t *testing.T) {
 	}
 	far := uncached(t, e, 3000)
 	made := 0
-	for err = nil; err == nil && made < 100; made++ {
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-		_, err = e.Update(ctx, kv.UpdateOptions{}, func(tx kv.Tx) error {
+	write := func(ctx context.Context) error {
+		made++
+		_, err := e.Update(ctx, kv.UpdateOptions{}, func(tx kv.Tx) error {
 			tx.Put(fmt.Appendf(nil, "o%06d", made), make([]byte, 4096))
 			return nil
 		})
-		cancel()
+		return err
 	}
-	if fsapi.KindOf(err) != fsapi.Interrupted || made < 10 || made > 40 {
-		t.Errorf("after %d writes: %v", made, err)
+	for e.s.queue.waitIfFull(o.PendingBytes) == nil && made < 100 {
+		must(t, write(t.Context()))
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+	defer cancel()
+	if err := write(ctx); fsapi.KindOf(err) != fsapi.Interrupted || made < 10 || made > 40 {
+		t.Errorf("after %d writes: %v", made, err)
+	}
+	ctx, cancel = context.WithTimeout(t.Context(), time.Second)
 	defer cancel()
 	if err := e.Sync(ctx); fsapi.KindOf(err) != fsapi.Interrupted {
 		t.Errorf("Sync: %v", err)
 	}
+	harness.Until(t, "the outage is reported", func() bool { return e.Outage() != nil })
 	if err := e.Outage(); !errors.Is(err, errDown) || e.s.queue.waitIfFull(64<<10) == nil {
 		t.Errorf("want an outage and a full queue: %v", err)
 	}
@@ -155,26 +161,28 @@ func uncached(t *testing.T, e kv.Engine, n int) (far string) {
 // TestHangingStore: a store that takes requests and never answers holds up a read
 // of what is not cached for ReadTimeout only.
 func TestHangingStore(t *testing.T) {
-	b := mem.New(mem.Options{})
-	e, err := Open(t.Context(), small(opened(t, b), osfstest.NewMem(osfstest.MemOptions{})))
-	must(t, err)
-	fill(t, e, 0, 600)
-	must(t, e.Checkpoint(t.Context()))
-	must(t, e.Close())
-	o := small(opened(t, b), osfstest.NewMem(osfstest.MemOptions{}))
-	o.ReadTimeout, o.disableCompactions = 50*time.Millisecond, true
-	e, err = Open(t.Context(), o)
-	must(t, err)
-	defer func() { must(t, e.Close()) }()
-	b.SetRule(func(r mem.Request) mem.Outcome { return mem.Outcome{Hang: r.Op == mem.Get} })
-	_, err = get(e, "f000300")
-	if err == nil || fsapi.KindOf(err) != fsapi.TimedOut {
-		t.Errorf("got %v", err)
-	}
-	b.SetRule(nil)
-	if ok, err := get(e, "f000300"); !ok || err != nil {
-		t.Errorf("after it answers again: %v, %v", ok, err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		b := mem.New(mem.Options{})
+		e, err := Open(t.Context(), small(opened(t, b), osfstest.NewMem(osfstest.MemOptions{})))
+		must(t, err)
+		fill(t, e, 0, 600)
+		must(t, e.Checkpoint(t.Context()))
+		must(t, e.Close())
+		o := small(opened(t, b), osfstest.NewMem(osfstest.MemOptions{}))
+		o.ReadTimeout, o.disableCompactions = 50*time.Millisecond, true
+		e, err = Open(t.Context(), o)
+		must(t, err)
+		defer func() { must(t, e.Close()) }()
+		b.SetRule(func(r mem.Request) mem.Outcome { return mem.Outcome{Hang: r.Op == mem.Get} })
+		_, err = get(e, "f000300")
+		if err == nil || fsapi.KindOf(err) != fsapi.TimedOut {
+			t.Errorf("got %v", err)
+		}
+		b.SetRule(nil)
+		if ok, err := get(e, "f000300"); !ok || err != nil {
+			t.Errorf("after it answers again: %v, %v", ok, err)
+		}
+	})
 }
 
 // TestCloseInOutage: Close gives up after CloseTimeout and says what that means.
@@ -298,19 +306,20 @@ func (c *scripted) After(time.Duration) <-chan time.Time {
 
 // TestLeaseLost: who finds another's lease writes no more.
 func TestLeaseLost(t *testing.T) {
-	b := mem.New(mem.Options{IgnoreConditions: true})
-	s := opened(t, b)
-	o := small(s, osfstest.NewMem(osfstest.MemOptions{}))
-	o.Lease = &Lease{Duration: 200 * time.Millisecond}
-	e, err := Open(t.Context(), o)
-	must(t, err)
-	_, err = object.PutBytes(t.Context(), s, keyLease, []byte("another's lease, which is as long as ours"), object.Condition{})
-	must(t, err)
-	for err == nil {
+	synctest.Test(t, func(t *testing.T) {
+		b := mem.New(mem.Options{IgnoreConditions: true})
+		s := opened(t, b)
+		o := small(s, osfstest.NewMem(osfstest.MemOptions{}))
+		o.Lease = &Lease{Duration: 200 * time.Millisecond}
+		e, err := Open(t.Context(), o)
+		must(t, err)
+		_, err = object.PutBytes(t.Context(), s, keyLease, []byte("another's lease, which is as long as ours"), object.Condition{})
+		must(t, err)
+		time.Sleep(o.Lease.Duration / 2)
 		_, err = e.Update(t.Context(), kv.UpdateOptions{Sync: true}, func(tx kv.Tx) error { tx.Put([]byte("k"), nil); return nil })
-	}
-	wantFenced(t, err)
-	_ = e.Close()
+		wantFenced(t, err)
+		_ = e.Close()
+	})
 }
 
 // TestIdle: an engine that nobody writes to makes no requests but the rare look at

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -47,75 +48,78 @@ func (h *hanging) hang(ends chan struct{}) {
 // TestDiskHangs: a home whose disk does not answer any more gives up its term, though it
 // cannot hear that another leads, and follows when the disk answers again.
 func TestDiskHangs(t *testing.T) {
-	s := newSite(3)
-	s.change = func(o *Options) { o.ElectionTicks = 40 }
-	s.fs = func(NodeID) osfs.FS { return newHanging() }
-	g := s.start(t)
-	defer func() { g.Close() }()
-	old := g.Engine.(*Leader)
-	put(t, old, "k", "one")
-	must(t, old.Sync(t.Context()))
-	disk, ends := s.disks[old.node.opts.ID].(*hanging), make(chan struct{})
-	disk.hang(ends)
-	put(t, old, "k", "two")
-	wantKind(t, old.Sync(t.Context()), fsapi.Fenced)
-	wantKind(t, old.node.Status().Failure, fsapi.TimedOut)
-	_ = old.Close()
-	h := g.lead(t)
-	if h.node == old.node {
-		t.Fatal("the same node leads again")
-	}
-	g.Engine = h
-	put(t, h, "k", "three")
-	must(t, h.Sync(t.Context()))
-	disk.hang(nil)
-	close(ends)
-	harness.Until(t, "the old home follows", func() bool {
-		return old.node.Status().Failure == nil && old.node.Follower().LastSeq() == h.LastSeq()
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite(3)
+		s.change = func(o *Options) { o.ElectionTicks = 40 }
+		s.fs = func(NodeID) osfs.FS { return newHanging() }
+		g := s.start(t)
+		defer func() { g.Close() }()
+		old := g.Engine.(*Leader)
+		put(t, old, "k", "one")
+		must(t, old.Sync(t.Context()))
+		disk, ends := s.disks[old.node.opts.ID].(*hanging), make(chan struct{})
+		disk.hang(ends)
+		put(t, old, "k", "two")
+		wantKind(t, old.Sync(t.Context()), fsapi.Fenced)
+		wantKind(t, old.node.Status().Failure, fsapi.TimedOut)
+		_ = old.Close()
+		h := g.lead(t)
+		if h.node == old.node {
+			t.Fatal("the same node leads again")
+		}
+		g.Engine = h
+		put(t, h, "k", "three")
+		must(t, h.Sync(t.Context()))
+		disk.hang(nil)
+		close(ends)
+		harness.Until(t, "the old home follows", func() bool {
+			return old.node.Status().Failure == nil && old.node.Follower().LastSeq() == h.LastSeq()
+		})
+		if got := get(t, old.node.Follower(), "k"); got != "three" {
+			t.Errorf("the old home shows %q", got)
+		}
 	})
-	if got := get(t, old.node.Follower(), "k"); got != "three" {
-		t.Errorf("the old home shows %q", got)
-	}
 }
 
 // TestDamagedTables: a home that finds its tables damaged lets another node answer, and does
 // not lead again.
 func TestDamagedTables(t *testing.T) {
-	s := newSite(3)
-	s.change = hasty
-	s.fs = func(NodeID) osfs.FS { return osfs.OS{} }
-	root := t.TempDir()
-	s.change = func(o *Options) { hasty(o); o.Dir, o.Heartbeat = fmt.Sprintf("%s/%d", root, o.ID), DefaultHeartbeat/5 }
-	g := s.start(t)
-	defer func() { g.Close() }()
-	old := g.Engine.(*Leader)
-	for i := range 100 {
-		put(t, old, fmt.Sprint(i), strings.Repeat("v", 1000))
-	}
-	_, err := old.node.compactor.flushTables(t.Context())
-	must(t, err)
-	tables, err := filepath.Glob(filepath.Join(old.node.opts.Dir, "tables-*", "*.sst"))
-	must(t, err)
-	for _, name := range tables {
-		spoil(t, name)
-	}
-	err = nil
-	for i := range 100 {
-		if err == nil {
-			err = old.View(t.Context(), func(r kv.Reader) error { _, _, err := r.Get([]byte(fmt.Sprint(i))); return err })
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite(3)
+		s.fs = func(NodeID) osfs.FS { return osfs.OS{} }
+		root := t.TempDir()
+		s.change = func(o *Options) { hasty(o); o.Dir, o.Heartbeat = fmt.Sprintf("%s/%d", root, o.ID), DefaultHeartbeat/5 }
+		g := s.start(t)
+		defer func() { g.Close() }()
+		old := g.Engine.(*Leader)
+		for i := range 100 {
+			put(t, old, fmt.Sprint(i), strings.Repeat("v", 1000))
 		}
-	}
-	if err == nil {
-		t.Fatalf("%d damaged tables read well", len(tables))
-	}
-	<-old.Done()
-	_ = old.Close()
-	h := g.lead(t)
-	g.Engine = h
-	if h.node == old.node || get(t, h, "7") == "" {
-		t.Errorf("node %d leads after node %d", h.node.opts.ID, old.node.opts.ID)
-	}
-	wantKind(t, old.node.Status().Failure, fsapi.Corrupt)
+		_, err := old.node.compactor.flushTables(t.Context())
+		must(t, err)
+		tables, err := filepath.Glob(filepath.Join(old.node.opts.Dir, "tables-*", "*.sst"))
+		must(t, err)
+		for _, name := range tables {
+			spoil(t, name)
+		}
+		err = nil
+		for i := range 100 {
+			if err == nil {
+				err = old.View(t.Context(), func(r kv.Reader) error { _, _, err := r.Get([]byte(fmt.Sprint(i))); return err })
+			}
+		}
+		if err == nil {
+			t.Fatalf("%d damaged tables read well", len(tables))
+		}
+		<-old.Done()
+		_ = old.Close()
+		h := g.lead(t)
+		g.Engine = h
+		if h.node == old.node || get(t, h, "7") == "" {
+			t.Errorf("node %d leads after node %d", h.node.opts.ID, old.node.opts.ID)
+		}
+		wantKind(t, old.node.Status().Failure, fsapi.Corrupt)
+	})
 }
 
 // spoil changes bytes in the middle of a file.
@@ -169,26 +173,28 @@ func TestTailAfterRestart(t *testing.T) {
 
 // A follower reads few of its tables: a scrub finds what a failover would.
 func TestScrubOfFollower(t *testing.T) {
-	s := newSite(3)
-	s.fs = func(NodeID) osfs.FS { return osfs.OS{} }
-	root := t.TempDir()
-	s.change = func(o *Options) { hasty(o); o.Dir, o.Heartbeat = fmt.Sprintf("%s/%d", root, o.ID), DefaultHeartbeat/5 }
-	g := s.start(t)
-	defer func() { g.Close() }()
-	leader := g.Engine.(*Leader)
-	put(t, leader, "k", strings.Repeat("v", 1000))
-	must(t, leader.Sync(t.Context()))
-	n := g.nodes[leader.node.opts.ID%3+1]
-	harness.Until(t, "the follower has the batch", func() bool { return n.Follower().LastSeq() == leader.LastSeq() })
-	_, err := n.compactor.flushTables(t.Context())
-	must(t, err)
-	must(t, n.Scrub(t.Context()))
-	tables, err := filepath.Glob(filepath.Join(n.opts.Dir, "tables-*", "*.sst"))
-	must(t, err)
-	for _, name := range tables {
-		spoil(t, name)
-	}
-	wantKind(t, n.Scrub(t.Context()), fsapi.Corrupt)
-	harness.Until(t, "the follower reports it", func() bool { return fsapi.KindOf(n.Status().Failure) == fsapi.Corrupt })
-	must(t, leader.Scrub(t.Context()))
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite(3)
+		s.fs = func(NodeID) osfs.FS { return osfs.OS{} }
+		root := t.TempDir()
+		s.change = func(o *Options) { hasty(o); o.Dir, o.Heartbeat = fmt.Sprintf("%s/%d", root, o.ID), DefaultHeartbeat/5 }
+		g := s.start(t)
+		defer func() { g.Close() }()
+		leader := g.Engine.(*Leader)
+		put(t, leader, "k", strings.Repeat("v", 1000))
+		must(t, leader.Sync(t.Context()))
+		n := g.nodes[leader.node.opts.ID%3+1]
+		harness.Until(t, "the follower has the batch", func() bool { return n.Follower().LastSeq() == leader.LastSeq() })
+		_, err := n.compactor.flushTables(t.Context())
+		must(t, err)
+		must(t, n.Scrub(t.Context()))
+		tables, err := filepath.Glob(filepath.Join(n.opts.Dir, "tables-*", "*.sst"))
+		must(t, err)
+		for _, name := range tables {
+			spoil(t, name)
+		}
+		wantKind(t, n.Scrub(t.Context()), fsapi.Corrupt)
+		harness.Until(t, "the follower reports it", func() bool { return fsapi.KindOf(n.Status().Failure) == fsapi.Corrupt })
+		must(t, leader.Scrub(t.Context()))
+	})
 }

@@ -153,7 +153,7 @@ func (p *site) start(t testing.TB) *group {
 // lead is the home, whichever node that is.
 func (g *group) lead(t testing.TB) *Leader {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), harness.Timeout)
 	defer cancel()
 	homes := make(chan *Leader, len(g.nodes))
 	for _, n := range g.nodes {
@@ -181,7 +181,11 @@ func TestConformanceOfThree(t *testing.T) { conformance(t, 3) }
 
 func conformance(t *testing.T, size int) {
 	kvtest.Run(t, kvtest.Subject{
-		Open:    func(t *testing.T) kv.Engine { return newSite(size).start(t) },
+		Open: func(t *testing.T) kv.Engine {
+			s := newSite(size)
+			s.change = func(o *Options) { o.ElectionTicks = 6000 } // half a minute: these tests run in real time, and need no election
+			return s.start(t)
+		},
 		Durable: func(*testing.T) kvtest.Place { return newSite(size) },
 	})
 }

@@ -67,6 +67,19 @@ func wired(t testing.TB) (o Options, set func(rule func(tikvrpc.CmdType) fate)) 
 	}
 }
 
+// withShortReads runs fn while lost reads fail soon. On a busy machine others may fail too, so fn must not need a read
+// to succeed at its first attempt.
+func withShortReads(e *Engine, fn func() error) error {
+	set := func(d time.Duration) {
+		e.s.commitMu.Lock() // only commits read in the background
+		defer e.s.commitMu.Unlock()
+		e.s.opts.ReadTimeout = d
+	}
+	set(200 * time.Millisecond)
+	defer set(DefaultReadTimeout)
+	return fn()
+}
+
 // counted is what the engine has for the keys that TestLostAnswers writes.
 func counted(t *testing.T, e kv.Engine) (sum int64, last string) {
 	t.Helper()
@@ -104,7 +117,7 @@ func TestLostAnswers(t *testing.T) {
 		return fate(1 + rnd.IntN(2))
 	}
 	o.beforeCommit = func() error { attempts++; return nil }
-	o.ReadTimeout, o.Clock = 200*time.Millisecond, clocktest.FixedTimers(clock.Real, time.Millisecond)
+	o.Clock = clocktest.FixedTimers(clock.Real, time.Millisecond)
 	want := int64(0)
 	for round := range 3 {
 		e := open(t, o)
@@ -113,10 +126,13 @@ func TestLostAnswers(t *testing.T) {
 		}
 		set(lossy)
 		for i := range 8 {
-			_, err := e.Update(t.Context(), kv.UpdateOptions{Sync: true}, func(tx kv.Tx) error {
-				tx.Add([]byte("n"), 1)
-				tx.Put([]byte("last"), fmt.Append(nil, round, i))
-				return nil
+			err := withShortReads(e, func() error {
+				_, err := e.Update(t.Context(), kv.UpdateOptions{Sync: true}, func(tx kv.Tx) error {
+					tx.Add([]byte("n"), 1)
+					tx.Put([]byte("last"), fmt.Append(nil, round, i))
+					return nil
+				})
+				return err
 			})
 			must(t, err)
 			want++
@@ -232,7 +248,7 @@ func TestTakeOverDuringCommit(t *testing.T) {
 // more is taken; afterwards all of it is there.
 func TestAway(t *testing.T) {
 	o, set := wired(t)
-	o.SyncTimeout, o.ReadTimeout = -1, 100*time.Millisecond
+	o.SyncTimeout = -1
 	e := open(t, o)
 	put := func(key string) error {
 		_, err := e.Update(t.Context(), kv.UpdateOptions{}, func(tx kv.Tx) error { tx.Put([]byte(key), []byte("v")); return nil })
@@ -240,7 +256,7 @@ func TestAway(t *testing.T) {
 	}
 	must(t, put("a"))
 	set(func(tikvrpc.CmdType) fate { return isLost })
-	if err := e.Sync(t.Context()); err == nil {
+	if err := withShortReads(e, func() error { return e.Sync(t.Context()) }); err == nil {
 		t.Fatal("a cluster that is away has taken something")
 	}
 	if err := put("refused"); err == nil {
