@@ -1,6 +1,7 @@
 package samba
 
 import (
+	"bytes"
 	"fmt"
 	"io"
 	"math/rand/v2"
@@ -9,7 +10,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -172,7 +172,7 @@ func TestTimeMachine(t *testing.T) {
 func TestKilled(t *testing.T) {
 	r := start(t)
 	kept := noise(1 << 20)
-	large := r.local("large", noise(200<<20))
+	part := noise(64 << 20)
 	r.do("files", "put "+r.local("kept", kept)+" kept")
 	f, err := os.Open(filepath.Join(r.mount, "kept"))
 	if err == nil {
@@ -186,17 +186,18 @@ func TestKilled(t *testing.T) {
 		func() { r.killSamba(); r.share() },
 		func() { r.killStrake(); r.serve() },
 	} {
-		c := r.client("files", "put "+large+" half")
+		c := r.client("files", "put - half")
+		gate, open := io.Pipe() // the upload cannot end before the kill
+		c.Stdin = io.MultiReader(bytes.NewReader(part), gate, bytes.NewReader(part))
 		if err := c.Start(); err != nil {
 			t.Fatal(err)
 		}
-		for { // until it is in the middle
-			if st, err := os.Stat(filepath.Join(r.mount, "half")); err == nil && st.Size() > 1<<20 {
-				break
-			}
-			time.Sleep(time.Millisecond)
-		}
+		harness.Until(t, "the upload is under way", func() bool {
+			st, err := os.Stat(filepath.Join(r.mount, "half"))
+			return err == nil && st.Size() > 1<<20
+		})
 		kill()
+		_ = open.Close()
 		if err := c.Wait(); err == nil {
 			t.Error("the client was told that everything is written")
 		}

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -37,20 +38,24 @@ func validated(t *testing.T, o Options) Report {
 }
 
 func TestRun(t *testing.T) {
-	dir := t.TempDir()
-	if err := os.WriteFile(filepath.Join(dir, "mine"), []byte("x"), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	r := validated(t, options(dir, 500*time.Millisecond))
-	if r.Found != 0 || r.Checks == 0 || r.Written == 0 || r.Read == 0 {
-		t.Errorf("got %+v", r)
-	}
-	if list, err := os.ReadDir(dir); err != nil || len(list) != 1 || list[0].Name() != "mine" {
-		t.Errorf("it left %v, %v", list, err)
-	}
-	if _, err := Run(t.Context(), Options{Dir: dir}, nil); !errors.Is(err, fsapi.NotExist) {
-		t.Errorf("nothing to resume: %v", err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		dir := t.TempDir()
+		if err := os.WriteFile(filepath.Join(dir, "mine"), []byte("x"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		o := options(dir, 500*time.Millisecond)
+		o.Rate = 16 << 20 // simulated time passes only while the workers wait
+		r := validated(t, o)
+		if r.Found != 0 || r.Checks == 0 || r.Written == 0 || r.Read == 0 {
+			t.Errorf("got %+v", r)
+		}
+		if list, err := os.ReadDir(dir); err != nil || len(list) != 1 || list[0].Name() != "mine" {
+			t.Errorf("it left %v, %v", list, err)
+		}
+		if _, err := Run(t.Context(), Options{Dir: dir}, nil); !errors.Is(err, fsapi.NotExist) {
+			t.Errorf("nothing to resume: %v", err)
+		}
+	})
 }
 
 // killed is a directory in which a run was killed.

@@ -86,6 +86,7 @@ type testNode struct {
 	port           string // for NFS
 	as             member.DoorHost
 	opened, leased atomic.Bool
+	lookups        atomic.Int64             // calls of ProxyOptions.Leader
 	term           atomic.Pointer[Receiver] // nil: it does not lead
 }
 
@@ -100,9 +101,13 @@ func (c *testCluster) node(name string, serves bool) *testNode {
 	must(c.T, err)
 	cfg := config.Default()
 	cfg.NFS.Listen, cfg.NFS.PortMap = "127.0.0.1:0", "off"
-	n := &testNode{c: c, Proxy: NewProxy(ProxyOptions{
-		Config: config.NewLive(cfg), Log: slog.New(slog.DiscardHandler), Member: m, Leader: func() ([]string, string) { return []string{c.leader}, "first" },
-	})}
+	n := &testNode{c: c}
+	n.Proxy = NewProxy(ProxyOptions{
+		Config: config.NewLive(cfg), Log: slog.New(slog.DiscardHandler), Member: m, Leader: func() ([]string, string) {
+			n.lookups.Add(1)
+			return []string{c.leader}, "first"
+		},
+	})
 	n.opened.Store(serves)
 	n.leased.Store(serves)
 	gates, _ := n.Host(n)
@@ -201,9 +206,10 @@ func TestNFSClientOfNodeWithoutKeys(t *testing.T) {
 	c.reaches(n.dial(), other)
 
 	n.Spread(nil) // a new leader has not heard of any yet
+	n.lookups.Store(0)
 	waiting := n.dial()
 	hosts[other].lead()
-	time.Sleep(LeaderPoll / 4)
+	harness.Until(t, "the first attempt, with its two lookups, has failed", func() bool { return n.lookups.Load() > 2 })
 	n.Spread(both)
 	c.reaches(waiting, other)
 	c.reaches(first, other)

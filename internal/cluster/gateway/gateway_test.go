@@ -26,35 +26,39 @@ import (
 )
 
 func TestChangesHoldWhenTheyReturn(t *testing.T) {
-	r := newRig(t)
-	n := r.serving()
-	k := r.key()
-	secret, who, err := n.Users.Key(k.ID)
-	if err != nil || secret != k.Secret {
-		t.Fatalf("a new key: %v", err)
-	}
-	token, err := r.tokens.Create(t.Context(), api.TokenCreate{Name: "t", Role: "read"})
-	r.ok(err)
-	r.ok(r.leases.Publish(t.Context()))
-	_, err = n.Tokens.Authenticate(t.Context(), token.Secret)
-	r.ok(err)
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		r.cfg.S3.Listen = "off" // a socket would stop the simulated time
+		r.start()
+		n := <-r.opened
+		k := r.key()
+		secret, who, err := n.Users.Key(k.ID)
+		if err != nil || secret != k.Secret {
+			t.Fatalf("a new key: %v", err)
+		}
+		token, err := r.tokens.Create(t.Context(), api.TokenCreate{Name: "t", Role: "read"})
+		r.ok(err)
+		r.ok(r.leases.Publish(t.Context()))
+		_, err = n.Tokens.Authenticate(t.Context(), token.Secret)
+		r.ok(err)
 
-	// A request that ends slowly keeps the revocation waiting.
-	held, done := n.Access.Hold(t.Context(), &access.Principal{Credential: access.UserCredential(n.Users, who)})
-	var ended atomic.Bool
-	context.AfterFunc(held, func() {
-		time.Sleep(2 * recheckWait)
-		ended.Store(true)
-		done()
+		// A request that ends slowly keeps the revocation waiting.
+		held, done := n.Access.Hold(t.Context(), &access.Principal{Credential: access.UserCredential(n.Users, who)})
+		var ended atomic.Bool
+		context.AfterFunc(held, func() {
+			time.Sleep(2 * recheckWait)
+			ended.Store(true)
+			done()
+		})
+		r.ok(r.users.DeleteKey(t.Context(), k.ID))
+		r.ok(r.leases.Revoked(t.Context()))
+		if !ended.Load() {
+			t.Error("the revocation returned before the request had ended")
+		}
+		if _, _, err := n.Users.Key(k.ID); !errors.Is(err, fsapi.Unauthorized) {
+			t.Errorf("a deleted key: %v", err)
+		}
 	})
-	r.ok(r.users.DeleteKey(t.Context(), k.ID))
-	r.ok(r.leases.Revoked(t.Context()))
-	if !ended.Load() {
-		t.Error("the revocation returned before the request had ended")
-	}
-	if _, _, err := n.Users.Key(k.ID); !errors.Is(err, fsapi.Unauthorized) {
-		t.Errorf("a deleted key: %v", err)
-	}
 }
 
 // TestCutOff: a revocation that cannot reach a node returns when that node has stopped serving, also under a new

@@ -179,10 +179,14 @@ func (r *rig) open(_ context.Context, n *Node) Doors {
 	if err != nil {
 		panic(err)
 	}
-	server := s3.New(s3.Options{Volumes: n.Volumes, Access: n.Access, Users: n.Users, Clock: clock.Real, Log: n.o.Log, RemoteVolumes: true}).Serve(l, nil)
-	r.url = "http://" + l.Addr().String()
+	doors := Doors{Shut: func() error { return nil }, States: func() []api.Door { return nil }}
+	if l != nil {
+		server := s3.New(s3.Options{Volumes: n.Volumes, Access: n.Access, Users: n.Users, Clock: clock.Real, Log: n.o.Log, RemoteVolumes: true}).Serve(l, nil)
+		r.url = "http://" + l.Addr().String()
+		doors.Shut = func() error { return server.Shutdown(context.Background()) }
+	}
 	r.opened <- n
-	return Doors{Shut: func() error { return server.Shutdown(context.Background()) }, States: func() []api.Door { return nil }}
+	return doors
 }
 
 // serving starts the node, and returns when it takes clients.

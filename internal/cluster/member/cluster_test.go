@@ -19,6 +19,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/transport/rpc"
+	"github.com/strakefs/strake/test/harness"
 )
 
 func must(t testing.TB, err error) {
@@ -214,7 +215,7 @@ func TestRemove(t *testing.T) {
 	h.server.Disconnect(2)
 	select {
 	case <-c.Done():
-	case <-time.After(5 * time.Second):
+	case <-time.After(harness.Timeout):
 		t.Error("the connection of a removed node goes on")
 	}
 	if _, err := l.Control(ctx); fsapi.KindOf(err) != fsapi.Unauthorized || !strings.Contains(err.Error(), "was removed") {

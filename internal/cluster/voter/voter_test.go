@@ -96,6 +96,7 @@ func members(t *testing.T) []*node {
 func (n *node) open(t *testing.T) {
 	t.Helper()
 	o := raft.Options{ID: raft.NodeID(n.NodeID), FS: osfs.OS{}, Dir: filepath.Join(n.dir, "raft"), Transport: n.transport, LogBytes: 1 << 20}
+	o.ElectionTicks = 300 // half a minute: a slow fsync must not end the term
 	if n.book.First() {
 		must(t, raft.Bootstrap(o, ""))
 	}
@@ -113,7 +114,7 @@ func TestTransport(t *testing.T) {
 	for _, n := range all {
 		n.open(t)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), harness.Timeout)
 	defer cancel()
 	home, err := all[0].raft.AwaitLeadership(ctx)
 	must(t, err)

@@ -63,9 +63,9 @@ func serve(dir string) int {
 		os.Stderr.WriteString(err.Error() + "\n")
 		return 1
 	}
-	os.Stdout.WriteString("ready\n")
 	stop := make(chan os.Signal, 1)
 	signal.Notify(stop, unix.SIGTERM)
+	os.Stdout.WriteString("ready\n")
 	select {
 	case <-stop:
 	case <-s.Done():

@@ -74,7 +74,7 @@ func lists(t *testing.T, s *Server, want string) {
 
 func settle(t *testing.T, s *Server) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), harness.Timeout)
 	defer cancel()
 	must(t, s.Settle(ctx))
 }

@@ -17,6 +17,7 @@ import (
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
+	"github.com/strakefs/strake/test/harness"
 )
 
 // once calls fn before the first change that is about what.
@@ -275,11 +276,7 @@ func TestCompletedTwice(t *testing.T) {
 	other := make(chan error, 1)
 	called := r.once(func(op vfs.Op) bool { return op.Kind == vfs.OpPutVersion }, func() {
 		go func() { other <- complete() }()
-		select {
-		case err := <-other: // it must wait, and does not come this way
-			other <- err
-		case <-time.After(100 * time.Millisecond):
-		}
+		harness.Until(t, "the other request waits or returns", func() bool { return len(other) > 0 || harness.OnStack("(*request).lockUpload") })
 	})
 	must(t, complete())
 	if !called() {

@@ -2,11 +2,11 @@ package local_test
 
 import (
 	"testing"
-	"time"
 
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs/local"
+	"github.com/strakefs/strake/test/harness"
 )
 
 // TestFreezeAgainWaits asks twice to freeze a volume, as somebody does whose first call took too long: the second
@@ -29,13 +29,9 @@ func TestFreezeAgainWaits(t *testing.T) {
 	go func() { answers <- r.fs.Freeze(r.ctx) }()
 	<-writing
 	go func() { answers <- r.fs.Freeze(r.ctx) }()
-	select {
-	case err := <-answers:
-		t.Errorf("the volume is frozen, and not all is stored: %v", err)
-		close(stored)
-		r.ok(<-answers)
-		return
-	case <-time.After(200 * time.Millisecond):
+	harness.Until(t, "the second call waits or returns", func() bool { return len(answers) > 0 || harness.OnStack("(*FS).Freeze", "(*Mutex).Lock") })
+	if len(answers) > 0 {
+		t.Error("the volume is frozen, and not all is stored")
 	}
 	close(stored)
 	r.ok(<-answers)

@@ -466,25 +466,25 @@ func TestConcurrentSyncsShare(t *testing.T) {
 // What one barrier has taken from the queue and is still storing, another must
 // wait for.
 func TestSyncfsWaitsForWhatAnotherStores(t *testing.T) {
-	r := newRig(t, rigOptions{options: idle})
-	b := &blocked{entered: make(chan struct{}, 1), release: make(chan struct{})}
-	f := r.create("f")
-	defer f.Close()
-	r.write(f, noise(1, 3<<20), 0)
-	r.drive.Fail = b.hook
-	first, second := make(chan error, 1), make(chan error, 1)
-	go func() { first <- r.fs.Syncfs(r.ctx) }()
-	<-b.entered
-	go func() { second <- r.fs.Syncfs(r.ctx) }()
-	select {
-	case err := <-second:
-		t.Errorf("the second barrier returned (%v) before the data was stored", err)
-		second <- err
-	case <-time.After(100 * time.Millisecond): // it waits, as it should
-	}
-	close(b.release)
-	r.ok(<-first)
-	r.ok(<-second)
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, rigOptions{options: idle})
+		b := &blocked{entered: make(chan struct{}, 1), release: make(chan struct{})}
+		f := r.create("f")
+		defer f.Close()
+		r.write(f, noise(1, 3<<20), 0)
+		r.drive.Fail = b.hook
+		first, second := make(chan error, 1), make(chan error, 1)
+		go func() { first <- r.fs.Syncfs(r.ctx) }()
+		<-b.entered
+		go func() { second <- r.fs.Syncfs(r.ctx) }()
+		synctest.Wait()
+		if len(second) > 0 {
+			t.Error("the second barrier returned before the data was stored")
+		}
+		close(b.release)
+		r.ok(<-first)
+		r.ok(<-second)
+	})
 }
 
 // What write-back has of a file that is removed while it is being streamed is

@@ -119,54 +119,56 @@ func TestChangesAreSeenAtOnce(t *testing.T) {
 	harness.Slow(t)
 	for _, breaks := range []bool{false, true} {
 		t.Run(fmt.Sprintf("breaks=%v", breaks), func(t *testing.T) {
-			r := newRig(t)
-			all := []vfs.FS{r.settled(), r.client(nil), r.client(nil), r.client(nil)}
-			names := []string{"a", "b", "c"}
-			now := map[string]string{} // missing: there is none
-			for n := range 600 {
-				name := names[rand.IntN(len(names))]
-				by := all[rand.IntN(len(all))]
-				_, there := now[name]
-				switch {
-				case there && rand.IntN(3) == 0:
-					if err := by.Unlink(t.Context(), fsapi.Root, fsapi.RootIno, name); err != nil {
-						t.Fatal(err)
-					}
-					delete(now, name)
-				case there && rand.IntN(3) == 0:
-					to := names[rand.IntN(len(names))]
-					if err := by.Rename(t.Context(), fsapi.Root, fsapi.RootIno, name, fsapi.RootIno, to, 0); err != nil {
-						t.Fatal(err)
-					}
-					text := now[name]
-					delete(now, name)
-					now[to] = text
-				default:
-					now[name] = fmt.Sprint("text ", n)
-					put(t, by, name, now[name])
-				}
-				if breaks && n%7 == 0 {
-					r.cut()
-				}
-				if n%50 == 0 {
-					time.Sleep(time.Second) // nobody contests anything any more
-				}
-				var wg sync.WaitGroup
-				for i, fs := range all {
-					wg.Go(func() {
-						for _, name := range names {
-							want, there := now[name]
-							got, err := read(t, fs, name)
-							if got != want || there != (err == nil) || !there && fsapi.KindOf(err) != fsapi.NotExist {
-								t.Errorf("after change %d, client %d reads %q of %s, %v: it is %q", n, i, got, name, err, want)
-							}
+			synctest.Test(t, func(t *testing.T) {
+				r := newRig(t)
+				all := []vfs.FS{r.settled(), r.client(nil), r.client(nil), r.client(nil)}
+				names := []string{"a", "b", "c"}
+				now := map[string]string{} // missing: there is none
+				for n := range 600 {
+					name := names[rand.IntN(len(names))]
+					by := all[rand.IntN(len(all))]
+					_, there := now[name]
+					switch {
+					case there && rand.IntN(3) == 0:
+						if err := by.Unlink(t.Context(), fsapi.Root, fsapi.RootIno, name); err != nil {
+							t.Fatal(err)
 						}
-					})
+						delete(now, name)
+					case there && rand.IntN(3) == 0:
+						to := names[rand.IntN(len(names))]
+						if err := by.Rename(t.Context(), fsapi.Root, fsapi.RootIno, name, fsapi.RootIno, to, 0); err != nil {
+							t.Fatal(err)
+						}
+						text := now[name]
+						delete(now, name)
+						now[to] = text
+					default:
+						now[name] = fmt.Sprint("text ", n)
+						put(t, by, name, now[name])
+					}
+					if breaks && n%7 == 0 {
+						r.cut()
+					}
+					if n%50 == 0 {
+						time.Sleep(time.Second) // nobody contests anything any more
+					}
+					var wg sync.WaitGroup
+					for i, fs := range all {
+						wg.Go(func() {
+							for _, name := range names {
+								want, there := now[name]
+								got, err := read(t, fs, name)
+								if got != want || there != (err == nil) || !there && fsapi.KindOf(err) != fsapi.NotExist {
+									t.Errorf("after change %d, client %d reads %q of %s, %v: it is %q", n, i, got, name, err, want)
+								}
+							}
+						})
+					}
+					if wg.Wait(); t.Failed() {
+						return
+					}
 				}
-				if wg.Wait(); t.Failed() {
-					return
-				}
-			}
+			})
 		})
 	}
 }
@@ -219,45 +221,46 @@ func TestSilentClientWithLease(t *testing.T) {
 
 // TestOpenFileOutlivesItsName removes files that a client has open, and of which the server does not know that.
 func TestOpenFileOutlivesItsName(t *testing.T) {
-	harness.Slow(t)
-	r := newRig(t)
-	fs, other := r.client(nil), r.client(nil)
-	for n, remover := range []vfs.FS{fs, other, r.settled()} {
-		for _, change := range []string{"", "write", "chmod"} {
-			name := fmt.Sprint("f", n, change)
-			a := put(t, remover, name, "first")
-			time.Sleep(1100 * time.Millisecond)
-			if _, err := read(t, fs, name); err != nil {
-				t.Fatal(err)
-			}
-			f, err := fs.Open(t.Context(), fsapi.Root, a.Ino, vfs.OpenRead)
-			r.ok(err)
-			want, mode := "first", uint32(0o644)
-			switch change {
-			case "write":
-				want = "second"
-				put(t, remover, name, want)
-			case "chmod":
-				mode = 0o600
-				_, err := remover.Setattr(t.Context(), fsapi.Root, a.Ino, vfs.SetAttr{Mode: &mode})
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		fs, other := r.client(nil), r.client(nil)
+		for n, remover := range []vfs.FS{fs, other, r.settled()} {
+			for _, change := range []string{"", "write", "chmod"} {
+				name := fmt.Sprint("f", n, change)
+				a := put(t, remover, name, "first")
+				time.Sleep(1100 * time.Millisecond)
+				if _, err := read(t, fs, name); err != nil {
+					t.Fatal(err)
+				}
+				f, err := fs.Open(t.Context(), fsapi.Root, a.Ino, vfs.OpenRead)
 				r.ok(err)
+				want, mode := "first", uint32(0o644)
+				switch change {
+				case "write":
+					want = "second"
+					put(t, remover, name, want)
+				case "chmod":
+					mode = 0o600
+					_, err := remover.Setattr(t.Context(), fsapi.Root, a.Ino, vfs.SetAttr{Mode: &mode})
+					r.ok(err)
+				}
+				named, err := r.local.Getattr(t.Context(), a.Ino)
+				r.ok(err)
+				r.ok(remover.Unlink(t.Context(), fsapi.Root, fsapi.RootIno, name))
+				p := make([]byte, 10)
+				if m, err := f.ReadAt(t.Context(), p, 0); err != nil || string(p[:m]) != want {
+					t.Errorf("%s: read %q, %v", name, p[:m], err)
+				}
+				if a, err := f.Attr(t.Context()); err != nil || a.Nlink != 0 || a.Mode != mode || a.Change <= named.Change {
+					t.Errorf("%s: %d names, mode %#o, change %d after %d, %v", name, a.Nlink, a.Mode, a.Change, named.Change, err)
+				}
+				if _, err := f.Seek(t.Context(), 0, true); err != nil && remover == vfs.FS(fs) {
+					t.Errorf("%s: seek: %v", name, err)
+				}
+				r.ok(f.Close())
 			}
-			named, err := r.local.Getattr(t.Context(), a.Ino)
-			r.ok(err)
-			r.ok(remover.Unlink(t.Context(), fsapi.Root, fsapi.RootIno, name))
-			p := make([]byte, 10)
-			if m, err := f.ReadAt(t.Context(), p, 0); err != nil || string(p[:m]) != want {
-				t.Errorf("%s: read %q, %v", name, p[:m], err)
-			}
-			if a, err := f.Attr(t.Context()); err != nil || a.Nlink != 0 || a.Mode != mode || a.Change <= named.Change {
-				t.Errorf("%s: %d names, mode %#o, change %d after %d, %v", name, a.Nlink, a.Mode, a.Change, named.Change, err)
-			}
-			if _, err := f.Seek(t.Context(), 0, true); err != nil && remover == vfs.FS(fs) {
-				t.Errorf("%s: seek: %v", name, err)
-			}
-			r.ok(f.Close())
 		}
-	}
+	})
 }
 
 // TestLocksEndWithAnyFile closes a file that the server does not know to be open, after the same program locked it through another.

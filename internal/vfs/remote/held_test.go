@@ -8,7 +8,6 @@ import (
 	"sync"
 	"testing"
 	"testing/synctest"
-	"time"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/transport/rpc"
@@ -92,71 +91,75 @@ func TestSilentWriter(t *testing.T) {
 // TestRestartWhileAsked: the machine has lost what a client wrote, and the server ends while it asks for that, as somebody else reads the
 // file. The client writes it again.
 func TestRestartWhileAsked(t *testing.T) {
-	r, fs := newNear(t)
-	want := make([]byte, 1<<20)
-	_, _ = rand.Read(want)
-	a, f, err := fs.Create(t.Context(), fsapi.Root, fsapi.RootIno, "f", vfs.NewNode{Mode: 0o600}, vfs.OpenRead|vfs.OpenWrite)
-	r.ok(err)
-	_, err = f.WriteAt(t.Context(), want, 0)
-	r.ok(err)
-	r.node.StagingBuffer = relay.NewStagingBuffer(0)
-	srv := r.server
-	r.mu.Lock()
-	r.server = nil // no client gets through
-	r.mu.Unlock()
-	r.cut()
-	other, err := r.local.Open(t.Context(), fsapi.Root, a.Ino, vfs.OpenRead)
-	r.ok(err)
-	read := make(chan int)
-	go func() {
-		n, _ := other.ReadAt(context.Background(), make([]byte, 1), 0)
-		read <- n
-	}()
-	time.Sleep(50 * time.Millisecond) // it may ask by now
-	r.mu.Lock()
-	r.server = srv
-	r.mu.Unlock()
-	r.stop()
-	<-read
-	r.start()
-	got := make([]byte, len(want))
-	n, err := f.ReadAt(t.Context(), got, 0)
-	r.ok(err)
-	if !bytes.Equal(got[:n], want) {
-		t.Errorf("read %d bytes, not those that were written", n)
-	}
-	r.ok(f.Close())
+	synctest.Test(t, func(t *testing.T) {
+		r, fs := newNear(t)
+		want := make([]byte, 1<<20)
+		_, _ = rand.Read(want)
+		a, f, err := fs.Create(t.Context(), fsapi.Root, fsapi.RootIno, "f", vfs.NewNode{Mode: 0o600}, vfs.OpenRead|vfs.OpenWrite)
+		r.ok(err)
+		_, err = f.WriteAt(t.Context(), want, 0)
+		r.ok(err)
+		r.node.StagingBuffer = relay.NewStagingBuffer(0)
+		srv := r.server
+		r.mu.Lock()
+		r.server = nil // no client gets through
+		r.mu.Unlock()
+		r.cut()
+		other, err := r.local.Open(t.Context(), fsapi.Root, a.Ino, vfs.OpenRead)
+		r.ok(err)
+		read := make(chan int)
+		go func() {
+			n, _ := other.ReadAt(context.Background(), make([]byte, 1), 0)
+			read <- n
+		}()
+		synctest.Wait() // the server has asked
+		r.mu.Lock()
+		r.server = srv
+		r.mu.Unlock()
+		r.stop()
+		<-read
+		r.start()
+		got := make([]byte, len(want))
+		n, err := f.ReadAt(t.Context(), got, 0)
+		r.ok(err)
+		if !bytes.Equal(got[:n], want) {
+			t.Errorf("read %d bytes, not those that were written", n)
+		}
+		r.ok(f.Close())
+	})
 }
 
 // TestSavedAtTheEnd: a server that ends stores everything before it closes the volume, and does not wait for what a machine has lost of a
 // client's writes: the client writes that again to the next.
 func TestSavedAtTheEnd(t *testing.T) {
-	r, fs := newNear(t)
-	want := make([]byte, 1<<20)
-	_, _ = rand.Read(want)
-	_, f, err := fs.Create(t.Context(), fsapi.Root, fsapi.RootIno, "f", vfs.NewNode{Mode: 0o600}, vfs.OpenRead|vfs.OpenWrite)
-	r.ok(err)
-	_, err = f.WriteAt(t.Context(), want, 0)
-	r.ok(err)
-	r.node.StagingBuffer = relay.NewStagingBuffer(0)
-	local, srv := r.local, r.server
-	r.mu.Lock()
-	r.server = nil // no client gets through
-	r.mu.Unlock()
-	srv.Close()
-	r.ok(local.FlushAll())
-	r.mu.Lock()
-	r.server = srv
-	r.mu.Unlock()
-	r.stop()
-	r.start()
-	got := make([]byte, len(want))
-	n, err := f.ReadAt(t.Context(), got, 0)
-	r.ok(err)
-	if !bytes.Equal(got[:n], want) {
-		t.Errorf("read %d bytes, not those that were written", n)
-	}
-	r.ok(f.Close())
+	synctest.Test(t, func(t *testing.T) {
+		r, fs := newNear(t)
+		want := make([]byte, 1<<20)
+		_, _ = rand.Read(want)
+		_, f, err := fs.Create(t.Context(), fsapi.Root, fsapi.RootIno, "f", vfs.NewNode{Mode: 0o600}, vfs.OpenRead|vfs.OpenWrite)
+		r.ok(err)
+		_, err = f.WriteAt(t.Context(), want, 0)
+		r.ok(err)
+		r.node.StagingBuffer = relay.NewStagingBuffer(0)
+		local, srv := r.local, r.server
+		r.mu.Lock()
+		r.server = nil // no client gets through
+		r.mu.Unlock()
+		srv.Close()
+		r.ok(local.FlushAll())
+		r.mu.Lock()
+		r.server = srv
+		r.mu.Unlock()
+		r.stop()
+		r.start()
+		got := make([]byte, len(want))
+		n, err := f.ReadAt(t.Context(), got, 0)
+		r.ok(err)
+		if !bytes.Equal(got[:n], want) {
+			t.Errorf("read %d bytes, not those that were written", n)
+		}
+		r.ok(f.Close())
+	})
 }
 
 // TestEndedTwice ends a session from several sides at a time, as those do who wait for what a silent client has.

@@ -86,32 +86,34 @@ func refused(t *testing.T, f vfs.File, l vfs.Lock) {
 // TestUpgradedBeforeRestart restarts the server after it has made a shared lock exclusive, and before the client has noted
 // that. The lock stays exclusive.
 func TestUpgradedBeforeRestart(t *testing.T) {
-	r := newRig(t)
-	first := r.client(nil)
-	a, f, err := first.Create(t.Context(), fsapi.Root, fsapi.RootIno, "f", vfs.NewNode{Mode: 0o644}, rw)
-	r.ok(err)
-	g, err := r.client(nil).Open(t.Context(), fsapi.Root, a.Ino, rw)
-	r.ok(err)
-	defer func() { r.ok(errors.Join(f.Close(), g.Close())) }()
-	r.ok(f.SetLock(t.Context(), whole(1, vfs.LockRead), false))
-	answered, noted := make(chan struct{}), make(chan struct{})
-	first.OnAnswer(func(op uint16) {
-		if op == message.OpSetLock {
-			close(answered)
-			<-noted
-		}
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		first := r.client(nil)
+		a, f, err := first.Create(t.Context(), fsapi.Root, fsapi.RootIno, "f", vfs.NewNode{Mode: 0o644}, rw)
+		r.ok(err)
+		g, err := r.client(nil).Open(t.Context(), fsapi.Root, a.Ino, rw)
+		r.ok(err)
+		defer func() { r.ok(errors.Join(f.Close(), g.Close())) }()
+		r.ok(f.SetLock(t.Context(), whole(1, vfs.LockRead), false))
+		answered, noted := make(chan struct{}), make(chan struct{})
+		first.OnAnswer(func(op uint16) {
+			if op == message.OpSetLock {
+				close(answered)
+				<-noted
+			}
+		})
+		upgraded := make(chan error)
+		go func() { upgraded <- f.SetLock(t.Context(), whole(1, vfs.LockWrite), false) }()
+		<-answered
+		r.stop()
+		r.start()
+		time.Sleep(200 * time.Millisecond) // the client could be back by now
+		close(noted)
+		r.ok(<-upgraded)
+		refused(t, g, whole(1, vfs.LockRead))
+		_, err = f.WriteAt(t.Context(), []byte("mine"), 0)
+		r.ok(err)
 	})
-	upgraded := make(chan error)
-	go func() { upgraded <- f.SetLock(t.Context(), whole(1, vfs.LockWrite), false) }()
-	<-answered
-	r.stop()
-	r.start()
-	time.Sleep(200 * time.Millisecond) // the client could be back by now
-	close(noted)
-	r.ok(<-upgraded)
-	refused(t, g, whole(1, vfs.LockRead))
-	_, err = f.WriteAt(t.Context(), []byte("mine"), 0)
-	r.ok(err)
 }
 
 // TestDowngradedBeforeRestart restarts the server after it has made a part of an exclusive lock shared, and before the client hears of
@@ -240,22 +242,21 @@ func TestInterruptedWaiter(t *testing.T) {
 // TestInterruptedNeighbour interrupts a call that has got a lock. Another program of the same machine can have the lock as
 // soon as the call has ended.
 func TestInterruptedNeighbour(t *testing.T) {
-	r, i, f, g := lockers(t)
-	i.freeze()
-	ctx, interrupt := context.WithCancel(t.Context())
-	first, second := make(chan error), make(chan error)
-	go func() { first <- f.SetLock(ctx, whole(1, vfs.LockWrite), true) }()
-	for held := false; !held; time.Sleep(time.Millisecond) {
-		l, err := g.GetLock(t.Context(), whole(1, vfs.LockWrite))
-		r.ok(err)
-		held = l.Type != vfs.LockNone
-	}
-	interrupt()
-	if err := <-first; fsapi.KindOf(err) != fsapi.Interrupted {
-		t.Fatalf("an interrupted call: %v", err)
-	}
-	go func() { second <- f.SetLock(t.Context(), whole(2, vfs.LockWrite), false) }()
-	time.Sleep(50 * time.Millisecond) // it reaches the server, if it is sent
-	i.melt()
-	r.ok(<-second)
+	synctest.Test(t, func(t *testing.T) {
+		r, i, f, g := lockers(t)
+		i.freeze()
+		ctx, interrupt := context.WithCancel(t.Context())
+		first, second := make(chan error), make(chan error)
+		go func() { first <- f.SetLock(ctx, whole(1, vfs.LockWrite), true) }()
+		synctest.Wait()
+		refused(t, g, whole(1, vfs.LockWrite))
+		interrupt()
+		if err := <-first; fsapi.KindOf(err) != fsapi.Interrupted {
+			t.Fatalf("an interrupted call: %v", err)
+		}
+		go func() { second <- f.SetLock(t.Context(), whole(2, vfs.LockWrite), false) }()
+		synctest.Wait() // it reaches the server, if it is sent
+		i.melt()
+		r.ok(<-second)
+	})
 }

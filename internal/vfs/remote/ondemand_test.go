@@ -14,6 +14,7 @@ import (
 	"github.com/strakefs/strake/internal/vfs/ondemand"
 	"github.com/strakefs/strake/internal/vfs/remote"
 	"github.com/strakefs/strake/internal/vfs/vfstest"
+	"github.com/strakefs/strake/test/harness"
 )
 
 // onDemand is a client that connects when it is used.
@@ -23,7 +24,7 @@ func (r *rig) onDemand(patience time.Duration) *ondemand.FS {
 		return remote.Open(ctx, remote.Options{Dial: r.dial, Timeout: patience, NoTimeout: isPatient, SinceBoot: func() time.Duration { return time.Hour + time.Since(start) }})
 	}})
 	r.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+		ctx, cancel := context.WithTimeout(context.Background(), harness.Timeout)
 		defer cancel()
 		if err := fs.Close(ctx, fsapi.Errorf(fsapi.Closed, "the test is over")); err != nil && !r.Failed() {
 			r.Errorf("close: %v", err)

@@ -19,23 +19,25 @@ import (
 func TestTimesOutliveRestart(t *testing.T) {
 	for name, size := range map[string]int64{"another size": 3, "the same size": 5} {
 		t.Run(name, func(t *testing.T) {
-			r := newRig(t)
-			fs := r.client(nil)
-			a := put(t, fs, "f", "first")
-			r.ok(fs.Syncfs(t.Context()))
-			old := time.Unix(1e9, 0)
-			_, err := fs.Setattr(t.Context(), fsapi.Root, a.Ino, vfs.SetAttr{Mtime: &old})
-			r.ok(err)
-			want, err := fs.Setattr(t.Context(), fsapi.Root, a.Ino, vfs.SetAttr{Size: &size})
-			r.ok(err)
-			if want.Mtime.Equal(old) != (size == a.Size) {
-				t.Fatalf("changed at %v", want.Mtime)
-			}
-			r.stop()
-			r.start()
-			if got, err := fs.Getattr(t.Context(), a.Ino); err != nil || got.Size != size || !got.Mtime.Equal(want.Mtime) {
-				t.Errorf("%d bytes, changed at %v, not at %v, %v", got.Size, got.Mtime, want.Mtime, err)
-			}
+			synctest.Test(t, func(t *testing.T) {
+				r := newRig(t)
+				fs := r.client(nil)
+				a := put(t, fs, "f", "first")
+				r.ok(fs.Syncfs(t.Context()))
+				old := time.Unix(1e9, 0)
+				_, err := fs.Setattr(t.Context(), fsapi.Root, a.Ino, vfs.SetAttr{Mtime: &old})
+				r.ok(err)
+				want, err := fs.Setattr(t.Context(), fsapi.Root, a.Ino, vfs.SetAttr{Size: &size})
+				r.ok(err)
+				if want.Mtime.Equal(old) != (size == a.Size) {
+					t.Fatalf("changed at %v", want.Mtime)
+				}
+				r.stop()
+				r.start()
+				if got, err := fs.Getattr(t.Context(), a.Ino); err != nil || got.Size != size || !got.Mtime.Equal(want.Mtime) {
+					t.Errorf("%d bytes, changed at %v, not at %v, %v", got.Size, got.Mtime, want.Mtime, err)
+				}
+			})
 		})
 	}
 }

@@ -23,6 +23,7 @@ import (
 	"github.com/strakefs/strake/internal/vfs/relay/relaytest"
 	"github.com/strakefs/strake/internal/vfs/remote"
 	"github.com/strakefs/strake/internal/vfs/trace"
+	"github.com/strakefs/strake/test/harness"
 )
 
 // rig is a volume with a server of sessions, which can be ended and started anew.
@@ -220,7 +221,7 @@ func (r *rig) client(change func(*remote.Options)) *remote.FS {
 	fs, err := remote.Open(r.Context(), o)
 	r.ok(err)
 	r.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+		ctx, cancel := context.WithTimeout(context.Background(), harness.Timeout)
 		defer cancel()
 		if err := fs.Close(ctx); err != nil && !r.Failed() {
 			r.Errorf("close: %v", err)

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/transport/rpc"
@@ -67,26 +68,28 @@ func TestStableAtAnotherNode(t *testing.T) {
 
 // TestStableFails: a write in place, or a restart that loses the overwritten version, is an error and never a mix.
 func TestStableFails(t *testing.T) {
-	r, ctx := newRig(t), t.Context()
-	fs := r.client(nil)
-	ino, old := r.putRandom(fs, 1<<20, 1)
-	overwritten := r.openStable(fs, ino)
-	_, current := r.putRandom(fs, 1<<20, 2)
-	untouched := r.openStable(fs, ino)
-	r.crash()
-	r.start()
-	if err := readsAs(ctx, overwritten, old); !errors.Is(err, vfs.ErrChanged) {
-		t.Errorf("after a restart: %v", err)
-	}
-	r.ok(readsAs(ctx, untouched, current))
-	w, err := fs.Open(ctx, fsapi.Root, ino, vfs.OpenWrite)
-	r.ok(err)
-	_, err = w.WriteAt(ctx, []byte("changed"), 0)
-	r.ok(err)
-	if err := readsAs(ctx, untouched, current); !errors.Is(err, vfs.ErrChanged) {
-		t.Errorf("after a write: %v", err)
-	}
-	r.ok(errors.Join(w.Close(), untouched.Close(), overwritten.Close()))
+	synctest.Test(t, func(t *testing.T) {
+		r, ctx := newRig(t), t.Context()
+		fs := r.client(nil)
+		ino, old := r.putRandom(fs, 1<<20, 1)
+		overwritten := r.openStable(fs, ino)
+		_, current := r.putRandom(fs, 1<<20, 2)
+		untouched := r.openStable(fs, ino)
+		r.crash()
+		r.start()
+		if err := readsAs(ctx, overwritten, old); !errors.Is(err, vfs.ErrChanged) {
+			t.Errorf("after a restart: %v", err)
+		}
+		r.ok(readsAs(ctx, untouched, current))
+		w, err := fs.Open(ctx, fsapi.Root, ino, vfs.OpenWrite)
+		r.ok(err)
+		_, err = w.WriteAt(ctx, []byte("changed"), 0)
+		r.ok(err)
+		if err := readsAs(ctx, untouched, current); !errors.Is(err, vfs.ErrChanged) {
+			t.Errorf("after a write: %v", err)
+		}
+		r.ok(errors.Join(w.Close(), untouched.Close(), overwritten.Close()))
+	})
 }
 
 // TestReplacedNameIsNeverMissing: the server reports a rename over a file as a removal and a rename, and the cache must

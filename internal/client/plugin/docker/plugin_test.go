@@ -98,6 +98,22 @@ func TestKilled(t *testing.T) {
 	}
 }
 
+// dropConnection returns when a client has tried to reach the killed server, and failed.
+func (r *rig) dropConnection() {
+	r.t.Helper()
+	l, err := net.Listen("tcp", r.listen)
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	defer l.Close()
+	_ = l.(*net.TCPListener).SetDeadline(time.Now().Add(harness.Timeout))
+	conn, err := l.Accept()
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	_ = conn.Close()
+}
+
 // With --via fuse and --server, a program in a container keeps its files open though the plugin and the server are killed.
 func TestRemote(t *testing.T) {
 	harness.Slow(t)
@@ -121,19 +137,16 @@ func TestRemote(t *testing.T) {
 	if _, err := fmt.Fprintf(c.in, "exec 3>>%s/f\n", dir); err != nil {
 		t.Fatal(err)
 	}
+	c.run("true") // the shell has opened the file
 	r.plugin.Kill()
 	r.server.Kill()
-	back := make(chan struct{})
-	go func() {
-		defer close(back)
-		time.Sleep(time.Second) // the container waits that long
-		r.serve()
-		r.plug()
-	}()
-	if said := c.run("echo two >&3 && sync " + dir + "/f && cat " + dir + "/f"); said != "one two" {
+	c.start("echo two >&3 && sync " + dir + "/f && cat " + dir + "/f")
+	r.dropConnection()
+	r.serve()
+	r.plug()
+	if said := c.output(); said != "one two" {
 		t.Errorf("after a restart: %q", said)
 	}
-	<-back
 	if _, failed := r.ask("Remove", object{"Name": "data"}); !strings.Contains(failed, "in use by 1 container") {
 		t.Errorf("removed: %q", failed)
 	}

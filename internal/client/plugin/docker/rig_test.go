@@ -170,11 +170,22 @@ func (c *container) end() {
 // run runs a command there. What it prints is one line.
 func (c *container) run(command string) string {
 	c.t.Helper()
+	c.start(command)
+	return c.output()
+}
+
+func (c *container) start(command string) {
+	c.t.Helper()
 	if _, err := fmt.Fprintf(c.in, "echo $( (%s) 2>&1)\n", command); err != nil {
 		c.t.Fatal(err)
 	}
+}
+
+// output waits for the command that was started.
+func (c *container) output() string {
+	c.t.Helper()
 	if !c.out.Scan() {
-		c.t.Fatalf("%s: the container has ended", command)
+		c.t.Fatal("the container has ended")
 	}
 	return c.out.Text()
 }
