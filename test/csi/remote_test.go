@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -142,19 +143,19 @@ func playRemote(k *kube) {
 	want(read(reader+"/f") == "one", "pods see different files")
 
 	// The process behind the mount dies: new programs of running containers go on, as they had it.
-	pod := exec.Command("unshare", "-m", "--propagation", "private", "sh", "-c", "mount --bind "+reader+" /mnt; for i in $(seq 300); do cat /mnt/f 2>/dev/null && [ -e /gone ] && break; sleep 0.2; done; touch /mnt/g")
-	var said bytes.Buffer
-	pod.Stdout, pod.Stderr = &said, &said
+	pod := exec.Command("unshare", "-m", "--propagation", "private", "sh", "-c",
+		"exec 2>&1; mount --bind "+reader+" /mnt; echo; read killed; for i in $(seq 600); do cat /mnt/f 2>/dev/null && break; sleep 0.2; done; touch /mnt/g")
+	stdin, stdout := got(pod.StdinPipe()), got(pod.StdoutPipe())
 	must(pod.Start())
-	for said.Len() == 0 {
-		time.Sleep(50 * time.Millisecond)
-	}
+	got(stdout.Read(make([]byte, 1)))
+	old := got(os.Open(a)) // stays on the dead connection, however soon the driver mounts again
 	must(syscall.Kill(mountProcess(), syscall.SIGKILL))
-	_, err = os.ReadFile(a + "/f")
-	want(err != nil, "the process is still there")
-	must(os.WriteFile("/gone", nil, 0o600))
+	want(syscall.Fstatfs(int(old.Fd()), new(syscall.Statfs_t)) != nil, "the process is still there")
+	_ = old.Close()
+	must(stdin.Close())
+	said := string(got(io.ReadAll(stdout)))
 	_ = pod.Wait()
-	want(strings.HasSuffix(strings.TrimSpace(said.String()), "Read-only file system") && strings.Contains(said.String(), "one"), "the container says %q", &said)
+	want(strings.HasPrefix(said, "one") && strings.HasSuffix(said, "Read-only file system\n"), "the container says %q", said)
 	write(a+"/f", "two")
 
 	// A volume that was made for NFS, and a path that an administrator gives.
