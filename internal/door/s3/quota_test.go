@@ -137,6 +137,33 @@ func TestPartsCountToQuotas(t *testing.T) {
 	}
 }
 
+// An empty folder with a quota is not pruned: the next upload would create it again without one.
+func TestEmptyFolderKeepsItsQuota(t *testing.T) {
+	for name, empty := range map[string]func(r *quotaRig){
+		"delete": func(r *quotaRig) {
+			r.put("ann/sub/a", "a")
+			r.drop("ann/sub/a", nil)
+		},
+		"delete a version": func(r *quotaRig) {
+			r.versioning(types.BucketVersioningStatusEnabled)
+			r.drop("ann/a", r.put("ann/a", "a").VersionId)
+		},
+		"refused upload": func(*quotaRig) {},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newQuotaRig(t)
+			_, err := r.local.Batch(t.Context(), fsapi.Root, []vfs.Op{{Kind: vfs.OpSetattr, Path: "/box", Set: vfs.SetAttr{Uid: aws.Uint32(7)}}})
+			must(t, err)
+			must(t, r.local.SetQuota(t.Context(), fsapi.Root, r.ann, local.Quota{Bytes: 100_000}))
+			empty(r)
+			for range 2 {
+				_, err = r.PutObject(t.Context(), &s3.PutObjectInput{Bucket: box(), Key: aws.String("ann/big"), Body: strings.NewReader(strings.Repeat("x", 2<<20))})
+				overQuota(t, err)
+			}
+		})
+	}
+}
+
 func TestUploadWithMuchMetadataNeedsNoRoomTwice(t *testing.T) {
 	r := newQuotaRig(t)
 	must(t, r.local.SetQuota(t.Context(), fsapi.Root, r.ann, local.Quota{Bytes: 110_000}))

@@ -188,7 +188,7 @@ func (b *Bucket) SaveRecord(ctx context.Context, c *fsapi.Cred, o *Object) error
 }
 
 // pruneEmptyDirs removes the directories dirs, innermost first. It stops at one that is not empty, that the user may not
-// remove, or that has an attribute such as a record or a storage policy.
+// remove, or that has a quota or an attribute such as a record or a storage policy.
 func (b *Bucket) pruneEmptyDirs(ctx context.Context, dirs []string) {
 	for ; len(dirs) > 0; dirs = dirs[:len(dirs)-1] {
 		dir, err := b.lookupPath(ctx, dirs...)
@@ -201,6 +201,9 @@ func (b *Bucket) pruneEmptyDirs(ctx context.Context, dirs []string) {
 			c, xattrs = b.ServerCred, slices.DeleteFunc(slices.Clone(xattrs), func(name string) bool { return strings.HasPrefix(name, "system.posix_acl_") })
 		}
 		if err != nil || len(xattrs) > 0 && !isHash(dirs[len(dirs)-1]) {
+			return
+		}
+		if _, err := b.FS.Getxattr(ctx, b.ServerCred, dir.Ino, vfs.QuotaXattr); !errors.Is(err, fsapi.NoAttr) { // Listxattr omits it
 			return
 		}
 		op := vfs.Op{Kind: vfs.OpRemove, Path: b.Path + "/" + strings.Join(dirs, "/"), IfIno: dir.Ino, IfChange: dir.Change}
