@@ -185,7 +185,7 @@ func (n *Metrics) upkeepSamples() []telemetry.Sample {
 		telemetry.Counter("upkeep_copied_bytes_total", "Bytes of these.", u.BytesCopied),
 		telemetry.Counter("upkeep_orphans_total", "Replicas and shards deleted that no record knew.", u.Orphans),
 		telemetry.Counter("upkeep_adopted_total", "Replicas and shards found on drives and put on record, since they were owed.", u.Adopted),
-		telemetry.Counter("upkeep_doubts_total", "Things kept because of a doubt.", u.Skipped),
+		telemetry.Counter("upkeep_doubts_total", "Segments and blobs that upkeep skipped because they may still be needed.", u.Skipped),
 		telemetry.Counter("upkeep_evicted_copies_total", "Copies taken from their tier while a colder one stays.", u.Evicted),
 		telemetry.Counter("upkeep_evicted_bytes_total", "Bytes of their segments.", u.BytesEvicted),
 		telemetry.Counter("upkeep_promoted_segments_total", "Segments written to a hotter tier again.", u.Promoted),

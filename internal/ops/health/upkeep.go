@@ -31,13 +31,13 @@ type Maintenance struct {
 	Jobs      *admin.Jobs
 }
 
-// Problems reports damage that could not be repaired, data kept because of a doubt, and failed jobs,
+// Problems reports damage that could not be repaired, data that upkeep skipped, and failed jobs,
 // copies and schedules.
 func (n *Maintenance) Problems(ctx context.Context) (out []problem.Problem) {
 	out = append(n.damagedCopies(ctx), recovery.FsckProblems(ctx, n.Meta)...)
-	if doubts := n.Upkeep.Skipped(ctx); len(doubts) > 0 {
-		out = append(out, problem.New("upkeep_doubts", problem.Warning, "", "upkeep keeps %d things because of a doubt: 'strake gc' names them. The first: %s", len(doubts), doubts[0]).
-			WithText("Strake keeps %d things that it would delete, because it is not sure that nothing needs them. The first: %s", len(doubts), doubts[0]).
+	if skipped := n.Upkeep.Skipped(ctx); len(skipped) > 0 {
+		out = append(out, problem.New("upkeep_doubts", problem.Warning, "", "upkeep skipped %d segments or blobs that may still be needed: 'strake gc' names them. The first: %s", len(skipped), skipped[0]).
+			WithText("Strake has not deleted %d segments or blobs, because it cannot prove that they are unused. The first: %s", len(skipped), skipped[0]).
 			WithAdvice("'strake gc' names them."))
 	}
 	if b := n.Upkeep.Backlog(); b.Failing > 0 {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/blob"
@@ -36,7 +37,7 @@ type OrphanReport struct {
 
 // String summarizes the report in one line.
 func (r *OrphanReport) String() string {
-	return fmt.Sprintf("%d blobs checked, %d deleted (%d bytes), %d adopted, %d wait, %d doubts", r.Blobs, r.Deleted, r.Bytes, r.Adopted, r.Waiting, len(r.Skipped))
+	return fmt.Sprintf("%d blobs checked, %d deleted (%d bytes), %d adopted, %d wait, %d skipped", r.Blobs, r.Deleted, r.Bytes, r.Adopted, r.Waiting, len(r.Skipped))
 }
 
 // SweepOrphans deletes unrecorded replicas and shards. They are left by a crash between writing and recording, by
@@ -235,12 +236,19 @@ func (gc *collector) sweepOrphanPage(ctx context.Context, d drive.Drive, prefix,
 		}
 		return nil
 	})
+	earlier := len(r.Skipped)
 	for _, b := range found { // not while the drive is listing
 		if err != nil {
 			return "", err
 		}
 		r.Blobs++
 		err = gc.sweepBlob(ctx, &storedPart{d: d, blob: b}, o, r)
+	}
+	if err == nil && !r.dryRun {
+		inPage := func(name string) bool {
+			return strings.HasPrefix(name, prefix) && name > after && (last == "" || name <= last)
+		}
+		gc.skipped.forgetSwept(d.Info().ID, inPage, r.Skipped[earlier:])
 	}
 	return last, err
 }
@@ -359,7 +367,7 @@ func (gc *collector) skipOnError(ctx context.Context, p *storedPart, err error, 
 		r.Waiting++ // nothing is known of this part yet
 		return nil
 	}
-	d := SkippedItem{Segment: p.id, Drive: p.drive(), Err: err}
+	d := SkippedItem{Segment: p.id, Drive: p.drive(), Name: p.blob.Name, Err: err}
 	if r.dryRun {
 		r.Skipped = append(r.Skipped, d)
 	} else {

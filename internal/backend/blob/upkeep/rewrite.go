@@ -170,7 +170,7 @@ func (ss *sharedState) classOf(ctx context.Context, vol fsapi.VolumeID) (blob.Cl
 type SkippedItem struct {
 	Segment fsapi.SegmentID // zero if the blob is not part of a segment
 	Drive   fsapi.DriveID   // zero if no single drive is concerned
-	Name    string          // of the blob, if Segment is zero
+	Name    string          // of the blob, if a single one is concerned
 	Err     error
 }
 
@@ -188,8 +188,8 @@ func (i SkippedItem) String() string {
 
 func (ss *sharedState) reportSkipped(list *[]SkippedItem, d SkippedItem) {
 	ss.counters.skipped.Add(1)
-	x := skippedEntry{segment: d.Segment, text: d.String(), lastSeen: ss.o.Clock.Now()}
-	if ss.skipped.add(fmt.Sprint(d.Segment, d.Drive, d.Name), x) {
+	x := skippedEntry{text: d.String(), lastSeen: ss.o.Clock.Now()}
+	if ss.skipped.add(skippedKey{d.Segment, d.Drive, d.Name}, x) {
 		ss.o.Log.Warn("kept because it may still be needed", "what", x.text)
 	}
 	*list = append(*list, d)

@@ -18,26 +18,32 @@ const (
 	skippedExpiry = 25 * time.Hour // for entries that are not seen again; slightly above OrphanEvery
 )
 
-// skippedSet remembers each SkippedItem for status reports until it expires or its segment is deleted. Safe for
-// concurrent use.
+// skippedSet remembers each SkippedItem for status reports until it expires. A recorded segment is forgotten when it is
+// deleted, and a blob when a sweep no longer skips it or its drive is detached. Safe for concurrent use.
 type skippedSet struct {
 	mu  sync.Mutex
-	all map[string]skippedEntry // by segment, drive and name; guarded by mu
+	all map[skippedKey]skippedEntry // guarded by mu
+}
+
+// skippedKey identifies a SkippedItem.
+type skippedKey struct {
+	segment fsapi.SegmentID
+	drive   fsapi.DriveID
+	name    string
 }
 
 type skippedEntry struct {
-	segment  fsapi.SegmentID // may be zero
 	text     string
 	lastSeen time.Time
 }
 
 // add stores an entry and reports whether it is new.
-func (s *skippedSet) add(key string, x skippedEntry) bool {
+func (s *skippedSet) add(key skippedKey, x skippedEntry) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	_, known := s.all[key]
 	if s.all == nil {
-		s.all = map[string]skippedEntry{}
+		s.all = map[skippedKey]skippedEntry{}
 	}
 	if known || len(s.all) < maxReported {
 		s.all[key] = x
@@ -45,10 +51,19 @@ func (s *skippedSet) add(key string, x skippedEntry) bool {
 	return !known
 }
 
-func (s *skippedSet) remove(key string) {
+func (s *skippedSet) remove(key skippedKey) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.all, key)
+}
+
+// forgetSwept drops the blobs of a drive whose names a sweep has covered, except those that it skipped again.
+func (s *skippedSet) forgetSwept(id fsapi.DriveID, covered func(name string) bool, again []SkippedItem) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	maps.DeleteFunc(s.all, func(k skippedKey, _ skippedEntry) bool {
+		return k.drive == id && covered(k.name) && !slices.ContainsFunc(again, func(i SkippedItem) bool { return i.Name == k.name })
+	})
 }
 
 // listCurrent drops obsolete entries and returns the sorted descriptions of the rest.
@@ -58,8 +73,11 @@ func (s *skippedSet) listCurrent(ctx context.Context, u *sharedState) (list []st
 	s.mu.Unlock()
 	for key, x := range all {
 		gone := u.o.Clock.Now().Sub(x.lastSeen) > skippedExpiry
-		if !gone && !x.segment.IsZero() && !x.segment.IsJournal() {
-			_, err := u.o.Meta.Segment(ctx, x.segment)
+		if !gone && key.drive != 0 { // an orphan has no record to look for
+			_, err := u.o.Drives.Drive(key.drive)
+			gone = err != nil
+		} else if !gone && !key.segment.IsZero() && !key.segment.IsJournal() {
+			_, err := u.o.Meta.Segment(ctx, key.segment)
 			gone = errors.Is(err, fsapi.NotExist)
 		}
 		if gone {

@@ -74,7 +74,13 @@ func TestUnreadableOrphan(t *testing.T) {
 			if list := r.unreadable(); len(list) != len(rep.Orphans.Skipped) || r.blobs() != all {
 				t.Errorf("of %d blobs %d are left; named: %v", all, r.blobs(), list)
 			}
+			if list := r.up.Skipped(t.Context()); len(list) != len(rep.Orphans.Skipped) {
+				t.Errorf("the sweep skipped %v, but status gets %q", rep.Orphans.Skipped, list)
+			}
 			rep = r.gc(upkeep.GCOptions{DeleteUnreadable: true})
+			if list := r.up.Skipped(t.Context()); len(list) != 0 {
+				t.Errorf("status still gets deleted orphans: %q", list)
+			}
 			if rep.Orphans.Deleted != orphans || rep.Orphans.Unreadable != orphans || len(rep.Skipped()) != 0 || r.blobs() != all-orphans {
 				t.Fatalf("asked: %+v, %d of %d blobs", rep.Orphans, r.blobs(), all)
 			}
@@ -83,6 +89,31 @@ func TestUnreadableOrphan(t *testing.T) {
 			}
 			r.check()
 		})
+	}
+}
+
+// A skipped orphan leaves the status with its drive, or when the next sweep finds that it was deleted by hand.
+func TestSkippedOrphanIsForgotten(t *testing.T) {
+	r := newRig(t, 2)
+	r.orphaned(2)
+	r.rot(true)
+	r.clock.Advance(2 * time.Hour)
+	r.gc(upkeep.GCOptions{})
+	if _, err := r.set.Remove(r.drives[1].Info().ID); err != nil {
+		t.Fatal(err)
+	}
+	names := r.drives[0].Names()
+	if list := r.up.Skipped(t.Context()); len(list) == 0 || len(list) != len(names) {
+		t.Fatalf("the remaining drive has %q, but status gets %q", names, list)
+	}
+	for _, name := range names {
+		if err := r.drives[0].Delete(t.Context(), name); err != nil {
+			t.Fatal(err)
+		}
+	}
+	r.gc(upkeep.GCOptions{})
+	if list := r.up.Skipped(t.Context()); len(list) != 0 {
+		t.Errorf("status still gets deleted orphans: %q", list)
 	}
 }
 
