@@ -96,7 +96,7 @@ func New(o Options) *API {
 			config: cfg, keys: o.Node.Keys, meta: o.Meta, drives: table, upkeep: o.Upkeep, volumes: o.Volumes,
 			routes: o.Routes, moves: o.Moves, devices: devices, failover: o.Failover, nodes: o.Nodes,
 		},
-		Drives: &Drives{meta: o.Meta, drives: table, manager: o.Drives, upkeep: o.Upkeep, tally: o.Tally, volumes: o.Volumes, nodes: o.Nodes, jobs: jobs, log: log, firstDrive: o.Node.Dir.MainDrive()},
+		Drives: &Drives{meta: o.Meta, drives: table, manager: o.Drives, upkeep: o.Upkeep, tally: o.Tally, volumes: o.Volumes, nodes: o.Nodes, jobs: jobs, log: log, firstDrive: o.Node.Dir.MainDrive(), gcDelay: cfg.GC.Delay},
 		Copies: &Copies{config: cfg, meta: o.Meta, drives: table, blob: o.Blob, upkeep: o.Upkeep, tally: o.Tally, nodes: o.Nodes, jobs: jobs, clock: clk, started: o.Started},
 		Tiers:  &Tiers{volumes: o.Volumes, upkeep: o.Upkeep, log: log},
 		SignIn: NewWebSignIn(o.Settings, o.Users, clk),

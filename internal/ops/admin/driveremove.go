@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/strakefs/strake/internal/backend/blob"
+	"github.com/strakefs/strake/internal/backend/blob/redundancy"
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
 	"github.com/strakefs/strake/internal/backend/blob/upkeep/job"
 	"github.com/strakefs/strake/internal/backend/drive"
@@ -161,9 +162,12 @@ func (h *Drives) driveReplicas(ctx context.Context, req api.ReplicasReq) (api.Re
 	return out, err
 }
 
-// driveNote returns a note for the operator about a drive with held segments. For a drive that is
-// leaving, it says whether the disk may be pulled.
-func (h *Drives) driveNote(ctx context.Context, id fsapi.DriveID, held int64) (string, error) {
+// driveNote returns a note for the operator about a drive. For a drive that is leaving, it says whether the disk may be
+// pulled.
+func (h *Drives) driveNote(ctx context.Context, id fsapi.DriveID, counted *redundancy.Summary) (string, error) {
+	if !counted.Ready { // every drive looks empty
+		return "", nil
+	}
 	if h.drives.Guard.Preserved(id) {
 		return "it has newer metadata than the store was recovered from, and is left unchanged: 'strake status' shows how to get its files", nil
 	}
@@ -171,6 +175,8 @@ func (h *Drives) driveNote(ctx context.Context, id fsapi.DriveID, held int64) (s
 	if !h.drives.Wanted(rec).Leaving() {
 		return problem.Lines(h.drives.SharedDiskWarning(id), h.drives.Versioning.Warning(id)), nil
 	}
+	usage := counted.Drives[id]
+	held := usage.Parts.Segments
 	if held == 0 && rec.Where == h.firstDrive && h.drives.Successor(id) == 0 {
 		return "it holds no files any more, only a copy of the metadata, from which 'strake fsck --rebuild' finds the other drives", nil
 	}
@@ -183,7 +189,12 @@ func (h *Drives) driveNote(ctx context.Context, id fsapi.DriveID, held int64) (s
 	if err != nil {
 		return "", err
 	}
-	text := pullText(held, only, bytes, h.drives.Set.State(id).Readable())
+	readable := h.drives.Set.State(id).Readable()
+	if held > 0 && usage.Segments == 0 && only == 0 && readable && h.drives.Successor(id) == 0 { // an evacuation leaves condemned segments to GC
+		return fmt.Sprintf("all data in use is copied. Leave its disk in until %s of deleted data expire: Strake keeps them for %s (gc.delay), in case older metadata is restored",
+			units.FormatSize(usage.Parts.Bytes), units.FormatTime(h.gcDelay)), nil
+	}
+	text := pullText(held, only, bytes, readable)
 	if held == 0 && h.drives.Successor(id) == 0 {
 		text += fmt.Sprintf(". 'strake drive remove %s' forgets it", rec.Name)
 	}
@@ -201,7 +212,7 @@ func pullText(held, only, bytes int64, readable bool) string {
 	case only > 0:
 		return fmt.Sprintf("%s of data are nowhere else, and it cannot be read: keep its disk, and bring it back if that is possible", units.FormatSize(bytes))
 	case readable:
-		return "leave its disk in until all is copied. If it must go now, no data is lost, but until the copying ends another failure may lose some"
+		return "leave its disk in until all is copied, and deleted data has expired (gc.delay). If it must go now, no data is lost, but until the copying ends another failure may lose some"
 	}
 	return "its disk may be pulled now: nothing reads it any more, and all it held is on other drives, too"
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"time"
 
 	"github.com/strakefs/strake/internal/backend/blob/redundancy"
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
@@ -31,6 +32,7 @@ type Drives struct {
 	log     *slog.Logger
 
 	firstDrive string // the path of the drive in the data directory
+	gcDelay    time.Duration
 }
 
 func (h *Drives) addDrive(ctx context.Context, req api.DriveAdd) (api.Drive, error) {
@@ -99,7 +101,7 @@ func (h *Drives) List(ctx context.Context) (api.Drives, error) {
 	for _, rec := range h.drives.List() {
 		id := rec.ID
 		d := h.drives.Describe(ctx, id, s.Drives[id])
-		if d.Note, err = h.driveNote(ctx, id, s.Drives[id].Parts.Segments); err != nil {
+		if d.Note, err = h.driveNote(ctx, id, &s); err != nil {
 			return out, err
 		}
 		out.Drives = append(out.Drives, d)
@@ -125,7 +127,7 @@ func (h *Drives) describeDrive(ctx context.Context, id fsapi.DriveID) (api.Drive
 		return api.Drive{}, err
 	}
 	d := h.drives.Describe(ctx, id, s.Drives[id])
-	d.Note, err = h.driveNote(ctx, id, s.Drives[id].Parts.Segments)
+	d.Note, err = h.driveNote(ctx, id, &s)
 	return d, err
 }
 
