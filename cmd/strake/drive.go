@@ -150,13 +150,18 @@ func (c *driveSetCmd) Run(g *globals) error {
 type driveListCmd struct{}
 
 func (c *driveListCmd) Run(g *globals) error {
-	return report(g, "GET", "/v1/admin/drives", nil, func(w io.Writer, l api.Drives) { printDrives(w, l.Drives) })
+	return report(g, "GET", "/v1/admin/drives", nil, func(w io.Writer, l api.Drives) { printDrives(w, l.Drives, true) })
 }
 
-func printDrives(w io.Writer, ds []api.Drive) {
+// printDrives prints a table of drives. Their segments are counted only by the server that runs the store.
+func printDrives(w io.Writer, ds []api.Drive, counted bool) {
 	var t [][]any
 	for _, d := range ds {
-		t = append(t, []any{d.Name, d.Tier, d.State, size(d.Bytes), size(d.AvailBytes), size(d.TotalBytes), d.Domain, d.Location})
+		segments := "-"
+		if counted {
+			segments = size(d.Bytes)
+		}
+		t = append(t, []any{d.Name, d.Tier, d.State, segments, size(d.AvailBytes), size(d.TotalBytes), d.Domain, d.Location})
 	}
 	rows(w, []any{"DRIVE", "TIER", "STATE", "SEGMENTS", "AVAIL", "SIZE", "DOMAIN", "WHERE"}, t)
 	said := map[string]bool{} // what is so of several drives

@@ -18,7 +18,7 @@ func (c *gcCmd) Run(g *globals) error {
 	return report(g, "POST", "/v1/admin/gc", api.GC{SkipDelay: c.Now, Unreadable: c.Unreadable}, func(w io.Writer, r api.GCReport) {
 		fmt.Fprintf(w, "freed %s\n", size(r.FreedBytes))
 		if r.Condemned > 0 && !c.Now {
-			fmt.Fprintln(w, "more will be freed after gc.delay; --now does not wait")
+			fmt.Fprintln(w, "more will be freed after gc.delay; --now does not wait, but is refused in a cluster with failover")
 		}
 		fmt.Fprintf(w, "packed %d frames, swept %d chunks, compacted %d segments, condemned %d, deleted %d, %d orphan files\n",
 			r.Packed, r.Swept, r.Compacted, r.Condemned, r.Deleted, r.Orphans)

@@ -202,7 +202,7 @@ func printStatus(w io.Writer, s api.Status) {
 	fmt.Fprintln(w)
 	printVolumes(w, s.Volumes)
 	fmt.Fprintln(w)
-	printDrives(w, s.Drives)
+	printDrives(w, s.Drives, true)
 }
 
 func printNodeCount(w io.Writer, n *api.NodeCount) {
@@ -229,7 +229,7 @@ func printLending(w io.Writer, s *api.Status) {
 		fmt.Fprintf(w, "copies %s\n", strings.Join(append(redundancyLines(&s.Redundancy), survivalLines(s)...), "\n       "))
 	}
 	fmt.Fprintln(w)
-	printDrives(w, s.Drives)
+	printDrives(w, s.Drives, false)
 }
 
 // redundancyLines say how many copies are missing, then what the next failure would

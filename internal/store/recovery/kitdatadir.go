@@ -100,7 +100,7 @@ func (r *kitRebuild) refuseStore(ctx context.Context) error {
 		if same || r.has(filepath.Join(r.run.Dir.Path, config.KeptEngineFile)) {
 			return nil
 		}
-		return refuse("the keyring of another store", other)
+		return refuse("the keyring of another store, or one older than the kit", other)
 	}
 	switch unused, err := r.unused(ctx, same); {
 	case err == nil && unused:
