@@ -92,7 +92,10 @@ func (b *batchCheck) check(op vfs.Op) error {
 	var a fsapi.Attr
 	var dir fsapi.Ino
 	if b.Confined() || op.Kind == vfs.OpRename && b.isBucket(path) {
-		dir, a, _ = b.resolve(fsapi.Root, op.Path) // the batch reports it, once that is allowed
+		var err error
+		if dir, a, err = b.resolve(fsapi.Root, op.Path); unlessMissing(err) != nil {
+			return err
+		}
 		b.at, b.ino = path, a.Ino
 	}
 	if b.User != nil {

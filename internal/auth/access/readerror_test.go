@@ -46,5 +46,8 @@ func TestRenameFailsIfItCannotBeChecked(t *testing.T) {
 		if err := u.v.Rename(t.Context(), fsapi.Root, b.Ino, "source", b.Ino, "target", 0); !errors.Is(err, fsapi.IO) {
 			t.Errorf("with an unreadable %s: %v", name, err)
 		}
+		if _, err := u.v.Batch(t.Context(), fsapi.Root, []vfs.Op{{Kind: vfs.OpRename, Path: "b/source", To: "b/target"}}); !errors.Is(err, fsapi.IO) {
+			t.Errorf("batch with an unreadable %s: %v", name, err)
+		}
 	}
 }

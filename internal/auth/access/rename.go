@@ -84,7 +84,7 @@ func (d *decision) moveOf(c *fsapi.Cred, source, target string, from dentry) mov
 	return m
 }
 
-// unlessMissing returns nil if a lookup's error proves that nothing has the name: the rename reports that, once it is
+// unlessMissing returns nil if a lookup's error proves that nothing has the name: the operation reports that, once it is
 // allowed. After any other error, a directory must not be checked as if it were a file.
 func unlessMissing(err error) error {
 	switch fsapi.KindOf(err) {
