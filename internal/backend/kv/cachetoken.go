@@ -18,6 +18,8 @@ type CacheValidator interface {
 	// Unchanged reports whether key's group certainly has the same content in this view as in the view that returned
 	// since. It may return false spuriously.
 	Unchanged(key []byte, since CacheToken) bool
+	// LastWrite returns an upper bound of the batch that wrote key's value in this view, or false if the view has no token.
+	LastWrite(key []byte) (Seq, bool)
 }
 
 var _ CacheValidator = (*view)(nil)
@@ -35,4 +37,12 @@ func (v *view) CacheToken() (CacheToken, bool) {
 func (v *view) Unchanged(key []byte, since CacheToken) bool {
 	now, ok := v.CacheToken()
 	return ok && since.e == now.e && since.seq <= now.seq && len(key) >= GroupPrefixLen && v.e.versions.groupSlot(key).Load() <= uint64(since.seq)
+}
+
+// LastWrite implements CacheValidator. The snapshot is opened first, so the version table has all of its batches.
+func (v *view) LastWrite(key []byte) (Seq, bool) {
+	if _, ok := v.CacheToken(); !ok {
+		return 0, false
+	}
+	return max(Seq(v.e.versions.slot(v.e.versions.hash(key)).Load()), v.e.openSeq), true
 }

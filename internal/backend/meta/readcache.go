@@ -156,3 +156,15 @@ func (tx *Tx) CachedXattr(ino fsapi.Ino, name string) ([]byte, error) {
 	}
 	return append([]byte{}, value...), nil
 }
+
+// LastWrite returns an upper bound of the batch that stored in, capped at limit. Only a View of a writable engine's live
+// tree can return less than limit.
+func (tx *Tx) LastWrite(in *Inode, limit kv.Seq) kv.Seq {
+	if v, ok := tx.r.(kv.CacheValidator); ok {
+		tx.key = tx.recordKey(tx.key, in)
+		if seq, ok := v.LastWrite(tx.key); ok {
+			return min(seq, limit)
+		}
+	}
+	return limit
+}

@@ -127,7 +127,9 @@ func (ns *namespace) pinChild(ctx context.Context, d *node, name string) (*node,
 	seq := ns.o.Meta.LastSeq()
 	var in *meta.Inode
 	err := ns.view(ctx, func(tx *meta.Tx) (err error) {
-		in, err = tx.Lookup(d.ino, name)
+		if in, err = tx.Lookup(d.ino, name); err == nil {
+			seq = tx.LastWrite(in, seq)
+		}
 		return err
 	})
 	if err != nil {

@@ -296,7 +296,9 @@ func (c *nodeCache) loadInode(ctx context.Context, shard *cacheShard, ino fsapi.
 		seq := c.names.o.Meta.LastSeq() // covers the nodes evicted before epoch; the read below sees all up to it
 		var in *meta.Inode
 		l.err = c.names.view(ctx, func(tx *meta.Tx) (err error) {
-			in, err = tx.Inode(ino)
+			if in, err = tx.Inode(ino); err == nil {
+				seq = tx.LastWrite(in, seq) // so that AwaitDurable does not wait for changes of other inodes
+			}
 			return err
 		})
 		if l.err == nil && in.Flags&meta.Orphan != 0 && !c.names.reclaiming.Load() {
@@ -412,7 +414,7 @@ func (c *nodeCache) addCommitted(in *meta.Inode, seq kv.Seq) *node {
 	return n
 }
 
-// addLoaded caches an inode that the caller read after the eviction count was epoch and the log had reached seq, and
+// addLoaded caches an inode that the caller read after the eviction count was epoch, with seq from meta.Tx.LastWrite, and
 // returns its node pinned. It returns nil if the inode may be outdated and must be read again.
 func (c *nodeCache) addLoaded(in *meta.Inode, seq kv.Seq, epoch uint64) *node {
 	shard := c.shardOf(in.Ino)

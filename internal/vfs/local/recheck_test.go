@@ -118,6 +118,39 @@ func TestAwaitDurableSyncsAnInodeLoadedByLookup(t *testing.T) {
 	}
 }
 
+// Loading an inode that is durable needs no sync, even if changes of others are not.
+func TestLoadedInodeIsDurableBesideAWriter(t *testing.T) {
+	base, err := mem.Open(mem.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	r := newRig(t, rigOptions{engine: &lazyEngine{Engine: base}, options: idle})
+	paths := map[fsapi.Ino]string{}
+	for _, p := range []string{"/a", "/b", "/c", "/d"} { // several, as a hash collision can make any one look changed
+		r.mkdir(p)
+		paths[r.path(p).Ino] = p
+	}
+	r.ok(r.meta.Sync(r.ctx))
+	r.mkdir("/new")
+	unsynced := r.path("/new").Ino
+	paths[unsynced] = "/new"
+	for _, byName := range []bool{true, false} {
+		r.ok(r.fs.DropCaches(r.ctx))
+		anyDurable := false
+		for ino, p := range paths {
+			if byName {
+				r.path(p)
+			}
+			_, err := r.fs.Getattr(r.ctx, ino)
+			r.ok(err)
+			anyDurable = anyDurable || r.fs.IsDurable(ino)
+		}
+		if !anyDurable || r.fs.IsDurable(unsynced) || r.fs.IsDurable(fsapi.RootIno) {
+			t.Errorf("by name %v: durable are old directories %v, the new one %v, its parent %v", byName, anyDurable, r.fs.IsDurable(unsynced), r.fs.IsDurable(fsapi.RootIno))
+		}
+	}
+}
+
 func TestReadErrorIsNotADeletedSnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		base, err := mem.Open(mem.Options{})
