@@ -240,7 +240,7 @@ func (i *importer) update(q *request) error {
 	if err != nil {
 		return err
 	}
-	done, err := q.locks.LockContext(q.ctx, "lock/"+q.bucket.name+"/"+q.key)
+	done, err := q.locks.LockContext(q.ctx, versionsLock(q.bucket.name, q.key))
 	if err != nil {
 		return err
 	}

@@ -216,10 +216,13 @@ func (q *request) putRetention() error {
 	})
 }
 
-// changeRetention durably updates the retention of the requested version, and replies. It holds a lock so that a new
-// date and a legal hold cannot undo each other.
+// versionsLock names the lock for deleting a key's versions or changing their retention. Options.SetRetention replaces
+// both the date and the legal hold, so without it a new date or a governance bypass could undo a concurrent hold.
+func versionsLock(bucket, key string) string { return "versions/" + bucket + "/" + key }
+
+// changeRetention durably updates the retention of the requested version, and replies.
 func (q *request) changeRetention(bypass bool, change func(old policy.Retained) (policy.Retained, error)) error {
-	done, err := q.locks.LockContext(q.ctx, "lock/"+q.bucket.name+"/"+q.key)
+	done, err := q.locks.LockContext(q.ctx, versionsLock(q.bucket.name, q.key))
 	if err != nil {
 		return err
 	}
@@ -246,6 +249,7 @@ func (q *request) mayBypass(key string) bool {
 }
 
 // releaseGovernance clears the governance retention of a version before its deletion, if mayBypass allows it.
+// REQUIRES versionsLock.
 func (q *request) releaseGovernance(o *keyspace.Object) error {
 	if q.bucket.settings.Lock == nil || o.HiddenVersion != nil || !q.mayBypass(o.Key) {
 		return nil

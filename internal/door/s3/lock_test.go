@@ -1,8 +1,10 @@
 package s3
 
 import (
+	"context"
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -129,4 +131,30 @@ func TestLabelsOfLocked(t *testing.T) {
 	}
 	fails(t, fsapi.Immutable, r.local.Removexattr(ctx, keeper.c, ino, vfs.ObjectXattr))
 	must(t, set(keeper, "{", tags))
+}
+
+// A deletion that bypasses governance clears the whole retention, and so must exclude a concurrent legal hold.
+func TestBypassAndLegalHoldShareALock(t *testing.T) {
+	r, ctx, key := newVolumeRig(t), t.Context(), aws.String("k")
+	var locked atomic.Int32
+	r.door.opts.SetRetention = func(ctx context.Context, _ string, ino fsapi.Ino, p policy.Retained, bypass bool) error {
+		if unlock, free := r.door.locks.TryLock("versions/box/k"); free {
+			unlock()
+		} else {
+			locked.Add(1)
+		}
+		return r.local.SetRetention(ctx, fsapi.Root, ino, p, bypass)
+	}
+	r.lockByDefault()
+	put, err := r.PutObject(ctx, &s3.PutObjectInput{
+		Bucket: box(), Key: key, ObjectLockMode: types.ObjectLockModeGovernance, ObjectLockRetainUntilDate: aws.Time(time.Now().Add(time.Hour)),
+	})
+	must(t, err)
+	_, err = r.PutObjectLegalHold(ctx, &s3.PutObjectLegalHoldInput{Bucket: box(), Key: key, LegalHold: &types.ObjectLockLegalHold{Status: types.ObjectLockLegalHoldStatusOff}})
+	must(t, err)
+	_, err = r.DeleteObject(ctx, &s3.DeleteObjectInput{Bucket: box(), Key: key, VersionId: put.VersionId, BypassGovernanceRetention: aws.Bool(true)})
+	must(t, err)
+	if n := locked.Load(); n != 2 {
+		t.Errorf("%d of 2 requests held the lock", n)
+	}
 }
