@@ -114,9 +114,19 @@ func (fs *FS) defaultRetention(ctx context.Context, n *node) (policy.Retention, 
 }
 
 // applyDefaultRetention puts a file under its default retention, if any. It never shortens or weakens an existing one.
+// An unfinished file is queued instead.
 func (fs *FS) applyDefaultRetention(ctx context.Context, c *fsapi.Cred, n *node) error {
 	want, err := fs.defaultRetention(ctx, n)
 	if err != nil || !want.On() {
+		return err
+	}
+	unfinished, err := fs.isUnfinished(ctx, n)
+	if err != nil {
+		return err
+	}
+	if unfinished {
+		later := meta.AutoCommit{Ino: n.ino, Due: fs.o.Meta.RetentionNow().Add(max(want.Grace, time.Second))}
+		_, err = fs.updateShared(func(tx *meta.Tx) error { return tx.AddAutoCommit(later) })
 		return err
 	}
 	root := &fsapi.Cred{Door: c.Door, Client: c.Client, Call: fsapi.Call{Session: c.Call.Session, Record: c.Call.Record}}
@@ -134,7 +144,7 @@ func (fs *FS) applyDefaultRetention(ctx context.Context, c *fsapi.Cred, n *node)
 	})
 }
 
-// scheduleRetention queues a new file for automatic retention after the grace period of its directory's policy.
+// scheduleRetention queues a new or restored file for automatic retention after the grace period of its directory's policy.
 func (x *txOp) scheduleRetention(dir, in *meta.Inode) error {
 	if in.Type != fsapi.TypeRegular {
 		return nil
@@ -214,7 +224,7 @@ func (fs *FS) retainIfIdle(ctx context.Context, d meta.AutoCommit, now time.Time
 	if err != nil {
 		return err
 	}
-	unfinished, err := fs.inTempDir(ctx, n)
+	unfinished, err := fs.isUnfinished(ctx, n)
 	if err != nil {
 		return err
 	}
@@ -239,9 +249,15 @@ func (fs *FS) retainIfIdle(ctx context.Context, d meta.AutoCommit, now time.Time
 	return fs.dequeueRetention(d, nil)
 }
 
-// inTempDir reports whether a file is below a directory that a copy has not finished. Retention
-// would keep that directory from getting its name, and from being removed.
-func (fs *FS) inTempDir(ctx context.Context, n *node) (temp bool, err error) {
+// isUnfinished reports whether a file, or a directory above it, has the temporary name of an upload or copy. Retention
+// would keep that from getting its final name, and from being removed.
+func (fs *FS) isUnfinished(ctx context.Context, n *node) (temp bool, err error) {
+	n.mu.RLock()
+	temp = n.in.Nlink == 1 && vfs.IsUploadTemp(n.in.Name)
+	n.mu.RUnlock()
+	if temp {
+		return true, nil
+	}
 	err = fs.view(ctx, func(tx *meta.Tx) error {
 		temp = false
 		for dir, level := n.parent(), 0; dir > fsapi.RootIno && !temp && level < fsapi.MaxDepth; level++ {

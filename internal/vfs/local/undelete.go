@@ -560,6 +560,7 @@ func (fs *FS) relink(ctx context.Context, c *fsapi.Cred, n *node, dir fsapi.Ino,
 		} else {
 			_, err = attach(x.tx, parent)
 		}
-		return err
+		// A file leaves the retention queue if its grace period ends in the trash.
+		return cmp.Or(err, x.scheduleRetention(parent, in), x.versions.scheduleRetention(parent, name, in))
 	})
 }

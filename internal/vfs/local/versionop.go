@@ -331,6 +331,9 @@ func (v *versionTx) assignVersionID(k objectKey, in *meta.Inode, version, wasDel
 	if err != nil {
 		return err
 	}
+	if rec.Stamp < 0 && in.HasContent(^rec.Stamp) { // undo suspendRecord
+		rec.Stamp = ^rec.Stamp
+	}
 	if rec.Restamp(&in.Attr); !version {
 		rec.Stamp = objectmeta.NoContent
 	}
@@ -343,8 +346,10 @@ func (v *versionTx) assignVersionID(k objectKey, in *meta.Inode, version, wasDel
 // version of another key, and replaced that k had a file before.
 func (v *versionTx) makeCurrent(k objectKey, in *meta.Inode, wasVersion, replaced bool) error {
 	switch {
-	case !k.hasKeys() || in.Type != fsapi.TypeRegular || k.inTemp && !wasVersion:
+	case !k.hasKeys() || in.Type != fsapi.TypeRegular:
 		return nil
+	case k.inTemp && !wasVersion:
+		return v.suspendRecord(k, in)
 	case k.inTemp: // renamed to a temporary name; its old key has preserved it
 		return v.assignVersionID(k, in, false, false)
 	case v.role == fsapi.RoleMount && !wasVersion:
@@ -355,6 +360,20 @@ func (v *versionTx) makeCurrent(k objectKey, in *meta.Inode, wasVersion, replace
 	}
 	v.txOp.m.use(in.Ino).madeCurrent = true
 	return v.assignVersionID(k, in, true, !replaced)
+}
+
+// suspendRecord inverts the stamp of a clone that has got a temporary name. With the valid record of its source, it would
+// pass for an S3 object of that key (zone.isVersion). Its ETag and checksums become valid again at its final name.
+func (v *versionTx) suspendRecord(k objectKey, in *meta.Inode) error {
+	if v.role == fsapi.RoleMount || in.Nlink > 1 || !vfs.IsUploadTemp(k.name) {
+		return nil
+	}
+	rec, err := readObjectRecord(v.txOp.tx, in)
+	if err != nil || !rec.Describes(&in.Attr) {
+		return err
+	}
+	rec.Stamp = ^rec.Stamp
+	return v.storeRecord(in, &rec)
 }
 
 // applyDefaultRetention locks the new versions. It runs last, because later operations could not set the times of a

@@ -1,6 +1,7 @@
 package local_test
 
 import (
+	"crypto/rand"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -10,6 +11,7 @@ import (
 	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/vfs"
 	"github.com/strakefs/strake/internal/vfs/local"
+	"github.com/strakefs/strake/internal/vfs/objectmeta"
 )
 
 // Where versioning meets open files, quotas and retention. Package door/s3 tests what clients see of it.
@@ -151,4 +153,117 @@ func TestRetentionWaitsForATemporaryDirectory(t *testing.T) {
 		r.ok(r.fs.Rename(r.ctx, byRequest, fsapi.RootIno, temp, fsapi.RootIno, "copy", 0))
 		advanceUntil(t, c, "retention of the copy", func() bool { return r.isRetained("/copy/d/f") })
 	})
+}
+
+// A retained file could neither get its name nor be discarded.
+func TestReadOnlyCopyIsRetainedOnlyUnderItsName(t *testing.T) {
+	id := rand.Text()
+	for name, tc := range map[string]struct{ temp, below string }{
+		"folder":    {fsapi.TempPrefix + "copy-" + id, "/f"},
+		"copy":      {temp: fsapi.TempPrefix + "copy-" + id},
+		"upload":    {temp: fsapi.TempPrefix + "put-" + id},
+		"S3 upload": {temp: vfs.S3TempPrefix + id},
+		"restore":   {temp: fsapi.TempPrefix + "restore-" + id},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := newManualClock()
+				r := newRig(t, rigOptions{clock: c})
+				file, readOnly := "/"+tc.temp+tc.below, vfs.SetAttr{Mode: new(uint32(0o444))}
+				r.batch(vfs.Op{Kind: vfs.OpPut, Path: file, Parents: true}) // before the policy, so only chmod queues it
+				r.retainBelow("/")
+				_, err := r.fs.Setattr(r.ctx, byRequest, r.path(file).Ino, readOnly)
+				r.ok(err)
+				r.batch(vfs.Op{Kind: vfs.OpSetattr, Path: file, Set: readOnly})
+				const ordinary = "/" + fsapi.TempPrefix + "notes"
+				r.put(ordinary, nil)
+				advanceUntil(t, c, "retention", func() bool { return r.isRetained(ordinary) })
+
+				r.mv("/"+tc.temp, "/final")
+				advanceUntil(t, c, "retention of the copy", func() bool { return r.isRetained("/final" + tc.below) })
+				r.check()
+			})
+		})
+	}
+}
+
+func (r *rig) retainBelow(path string) {
+	retention := policy.Retention{Mode: policy.Compliance, Period: 24 * time.Hour, Grace: 10 * time.Minute}
+	r.ok(r.fs.SetPolicy(r.ctx, fsapi.Root, r.path(path).Ino, policy.Policy{Retention: retention}))
+}
+
+func (r *rig) lockBucket(path string) {
+	r.setxattr(path, vfs.BucketXattr, `{"versioning":"Enabled","lock":{"mode":"COMPLIANCE","days":1}}`)
+}
+
+func TestFileFromTheTrashIsRetained(t *testing.T) {
+	for rule, protect := range map[string]func(*rig, string){"policy": (*rig).retainBelow, "object lock": (*rig).lockBucket} {
+		for name, restore := range map[string]func(*rig){
+			"file":      func(r *rig) { r.undelete(local.Undelete{Path: "/b/d/f"}) },
+			"directory": func(r *rig) { r.undelete(local.Undelete{Path: "/b/d"}) },
+			"snapshot":  func(r *rig) { r.restore(local.RestoreRequest{Snapshot: "s", Path: "/b/d"}) },
+		} {
+			t.Run(rule+"/"+name, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					c := newManualClock()
+					r := newRig(t, rigOptions{clock: c, policy: withTrash})
+					r.mkdir("/b")
+					r.mkdir("/b/d")
+					protect(r, "/b")
+					b, d := r.path("/b").Ino, r.path("/b/d").Ino
+					for _, dir := range []fsapi.Ino{d, b} {
+						_, err := r.fs.Mknod(r.ctx, byMount, dir, "f", vfs.NewNode{Type: fsapi.TypeRegular, Mode: 0o644})
+						r.ok(err)
+					}
+					r.snapshot("s")
+					r.ok(r.fs.Unlink(r.ctx, byMount, d, "f"))
+					r.ok(r.fs.Rmdir(r.ctx, byMount, b, "d"))
+					advanceUntil(t, c, "retention", func() bool { return r.isRetained("/b/f") })
+
+					restore(r)
+					advanceUntil(t, c, "retention of the restored file", func() bool { return r.isRetained("/b/d/f") })
+					r.check()
+				})
+			})
+		}
+	}
+}
+
+// strake cp replaces a file by a clone with a temporary name.
+func TestTemporaryCloneIsNoVersion(t *testing.T) {
+	for _, locked := range []bool{false, true} {
+		r := newRig(t, rigOptions{})
+		dir := r.bucket("Enabled", local.Quota{})
+		r.upload("/source", "copied")
+		source := r.path("/source")
+		record, err := (&objectmeta.Record{Stamp: source.ContentStamp(), ETag: "abcd"}).Encode()
+		r.ok(err)
+		r.setxattr("/source", vfs.ObjectXattr, string(record))
+		if locked {
+			r.lockBucket("/b")
+		}
+		r.upload("/b/f", "first")
+		renamed, discarded := fsapi.TempPrefix+"copy-"+rand.Text(), fsapi.TempPrefix+"copy-"+rand.Text()
+		for _, temp := range []string{renamed, discarded} {
+			_, err = r.fs.Clone(r.ctx, fsapi.Root, "/source", "/b/"+temp, nil)
+			r.ok(err)
+		}
+		r.ok(r.fs.Rename(r.ctx, byRequest, dir, renamed, dir, "f", 0))
+		r.ok(r.fs.Unlink(r.ctx, byRequest, dir, discarded))
+
+		r.keepsVersions("first", "copied")
+		if keys := r.names(r.path("/b/"+vfs.VersionsName).Ino, fsapi.Root); len(keys) != 1 {
+			t.Errorf("keys with history: %q, want only f", keys)
+		}
+		copied := r.path("/b/f")
+		record, err = r.fs.Getxattr(r.ctx, fsapi.Root, copied.Ino, vfs.ObjectXattr)
+		r.ok(err)
+		if rec := objectmeta.Parse(record); rec.ETagOf(&copied) != "abcd" {
+			t.Errorf("the copy has lost its ETag: %s", record)
+		}
+		if got := r.isRetained("/b/f"); got != locked {
+			t.Errorf("the copy is retained: %v, want %v", got, locked)
+		}
+		r.check()
+	}
 }
