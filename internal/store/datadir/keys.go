@@ -108,6 +108,17 @@ func (n *Node) kms(c *config.KMS) (keyring.Wrapper, error) {
 // is on this machine first, then services, which are asked again for keys.wait
 // while they do not answer.
 func (n *Node) Unlock(ctx context.Context) (*keyring.Keyring, error) {
+	return unlock(n, func(keks []keyring.KEK) (*keyring.Keyring, error) {
+		return keyring.OpenWith(ctx, n.KeyFS, n.Dir.Keyring(), keks...)
+	})
+}
+
+// UnlockCopy is Node.Unlock for a wrapped keyring that stays in memory.
+func UnlockCopy(ctx context.Context, n *Node, data []byte) (*keyring.Keyring, error) {
+	return unlock(n, func(keks []keyring.KEK) (*keyring.Keyring, error) { return keyring.ParseWith(ctx, data, keks...) })
+}
+
+func unlock(n *Node, open func([]keyring.KEK) (*keyring.Keyring, error)) (*keyring.Keyring, error) {
 	keks, err := n.KEKs(func(w keyring.Wrapper) keyring.Wrapper {
 		return keyring.Patient(w, n.Clock, n.Config.Keys.Wait, func(err error, pause time.Duration) {
 			n.Log.Warn("waiting for a key that opens the keyring", "kms", w.Identity().Name, "again_in", pause, "err", err)
@@ -115,7 +126,7 @@ func (n *Node) Unlock(ctx context.Context) (*keyring.Keyring, error) {
 	})
 	var keys *keyring.Keyring
 	if err == nil {
-		keys, err = keyring.OpenWith(ctx, n.KeyFS, n.Dir.Keyring(), keks...)
+		keys, err = open(keks)
 	}
 	if kind := fsapi.KindOf(err); err != nil && (kind == fsapi.Unauthorized || kind == fsapi.NotExist || kind == fsapi.Invalid) {
 		err = fsapi.Errorf(kind, "%w. %s", err, kitAdvice(n))

@@ -55,6 +55,9 @@ func MetaRestore(ctx context.Context, open Opener, cfg config.Config, req Restor
 		return out, err
 	}
 	r.chosen = true
+	if req.DryRun {
+		beginDryRun(r)
+	}
 	out, err = r.restoreAt(ctx, req)
 	if err := errors.Join(err, r.CloseLayers()); err != nil || req.DryRun {
 		return out, err
@@ -66,6 +69,11 @@ func MetaRestore(ctx context.Context, open Opener, cfg config.Config, req Restor
 func (r *rebuild) restoreAt(ctx context.Context, req RestoreRequest) (out RestoreResult, err error) {
 	if err := r.prepare(ctx, func() error { return r.openSources(ctx, req) }); err != nil {
 		return out, err
+	}
+	if r.vacant {
+		if err := useScratchDir(r); err != nil {
+			return out, err
+		}
 	}
 	t := &openedTarget{target: r.target(req.DryRun)}
 	from := append(slices.Clone(r.backups), r.drives...)
@@ -172,6 +180,7 @@ func MetaHistory(ctx context.Context, cfg config.Config, req RestoreRequest) (sp
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, r.CloseLayers()) }()
+	beginDryRun(r)
 	if err := r.prepare(ctx, func() error { return r.openSources(ctx, req) }); err != nil {
 		return nil, err
 	}

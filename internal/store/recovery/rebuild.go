@@ -58,6 +58,8 @@ type rebuild struct {
 	backups []drive.Drive
 	skipped []string // configured drives that could not be opened, and why
 	chosen  bool     // the user asked for this state, whatever the reachable drives have
+	dryRun  bool     // nothing may stay in the data directory
+	vacant  bool     // a dry run has found nothing to lock there
 	// keys returns the keys to open a bucket with, or nil for those of the environment. It may be nil.
 	keys func(where string) *api.BucketKeys
 }
@@ -176,11 +178,13 @@ func (r *rebuild) keysFor(where string) *api.BucketKeys {
 
 // prepare locks the data directory, opens the sources, and then the keyring, which may exist only in them.
 func (r *rebuild) prepare(ctx context.Context, open func() error) error {
-	lock, err := r.Dir.Take(r.FS)
-	if err != nil {
-		return err
+	if !r.vacant {
+		lock, err := r.Dir.Take(r.FS)
+		if err != nil {
+			return err
+		}
+		r.OnClose(lock.Close)
 	}
-	r.OnClose(lock.Close)
 	if err := open(); err != nil {
 		return err
 	}
@@ -313,16 +317,27 @@ func (r *rebuild) openDrive(ctx context.Context, where string) (drive.Drive, err
 }
 
 // unlock opens the keyring of the data directory. It first copies one from a drive or backup if there is none,
-// or if the directory is only a cache, which may have another store's.
+// or if the directory is only a cache, which may have another store's. A dry run keeps that copy in memory.
 func (r *rebuild) unlock(ctx context.Context) (err error) {
 	made, err := r.Dir.Exists(r.FS)
 	if err != nil {
 		return err
 	}
-	if !made || r.Config.Engine.Shared() {
-		if err := r.copyKeyring(ctx); err != nil {
-			return err
+	if made && !r.Config.Engine.Shared() {
+		return r.openKeyring(ctx)
+	}
+	data, err := r.newestKeyring(ctx)
+	if err != nil {
+		return err
+	}
+	if r.dryRun {
+		if r.Keys, err = datadir.UnlockCopy(ctx, &r.Node, data); err == nil {
+			r.OnClose(r.Keys.Close)
 		}
+		return err
+	}
+	if err := r.putKeyring(data); err != nil {
+		return err
 	}
 	return r.openKeyring(ctx)
 }
@@ -345,17 +360,17 @@ func (r *rebuild) renewKeyring(ctx context.Context, from []drive.Drive) error {
 	return r.emit(api.FsckEvent{Problem: err.Error()})
 }
 
-// copyKeyring copies the newest keyring that a drive or backup has.
-func (r *rebuild) copyKeyring(ctx context.Context) error {
+// newestKeyring returns the newest keyring that a drive or backup has.
+func (r *rebuild) newestKeyring(ctx context.Context) ([]byte, error) {
 	copies, err := checkpoint.Keyrings(ctx, append(slices.Clone(r.drives), r.backups...))
 	best := keyring.Newest(copies)
 	if best == nil {
 		if err == nil {
 			err = errors.New("the copies that were found are damaged")
 		}
-		return fsapi.Errorf(fsapi.NotExist, "neither %s nor any drive or backup has a keyring: name more of them with --drive or --from (%v)", r.Dir.Path, err)
+		return nil, fsapi.Errorf(fsapi.NotExist, "neither %s nor any drive or backup has a keyring: name more of them with --drive or --from (%v)", r.Dir.Path, err)
 	}
-	return r.putKeyring(best)
+	return best, nil
 }
 
 // restoreInto fills a target by calling restore with the drives, and reports the progress.

@@ -1,0 +1,38 @@
+package recovery
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/osfs"
+)
+
+// scratchPrefix begins the name of a dry run's temporary directory.
+const scratchPrefix = "strake-dry-run-"
+
+// beginDryRun keeps r from leaving anything in the data directory, which a recovery would then refuse. An empty or
+// missing directory is not locked: that would create it, and a lock file cannot be removed safely.
+func beginDryRun(r *rebuild) {
+	names, err := osfs.Contents(r.FS, r.Dir.Path)
+	empty := len(names) == 0 || slices.Equal(names, []string{filepath.Base(r.Dir.Password())})
+	r.dryRun, r.vacant = true, errors.Is(err, os.ErrNotExist) || err == nil && empty
+}
+
+// useScratchDir replaces a vacant data directory by a temporary one on the same disk, which must have space for the
+// metadata anyway.
+func useScratchDir(r *rebuild) error {
+	for parent := r.Dir.Path; ; parent = filepath.Dir(parent) {
+		scratch, err := os.MkdirTemp(parent, scratchPrefix)
+		if err == nil {
+			r.Dir.Path = scratch
+			r.OnClose(func() error { return os.RemoveAll(scratch) })
+			return nil
+		}
+		if !errors.Is(err, os.ErrNotExist) || parent == filepath.Dir(parent) {
+			return fsapi.Wrap(fsapi.IO, err, "create a directory for the dry run")
+		}
+	}
+}
