@@ -12,7 +12,8 @@
 // else is done, so that its times and default ACL are those of the source.
 // Small files travel many at a time; large ones are written beside their name
 // and take it when they are whole. Further names of a file are linked when its
-// first one is there.
+// first one is there. A read-only file gets its mode after its links and
+// extended attributes, because under a retention policy that chmod commits it.
 //
 // # Memory
 //

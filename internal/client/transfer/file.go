@@ -69,6 +69,7 @@ func (r *Run) fileOnce(ctx context.Context, s Source, e *Entry, op Op) (changed 
 	}
 	f := &checkedReader{Reader: opened}
 	data, whole, err := readSmall(ctx, f)
+	finish := r.keepWritable(ctx, e, &op, whole)
 	if err == nil && !whole {
 		err = r.o.Dest.Store(ctx, op.Entry, op.Drop, f, func(n int64) { r.Bytes.Add(n) })
 	}
@@ -79,14 +80,14 @@ func (r *Run) fileOnce(ctx context.Context, s Source, e *Entry, op Op) (changed 
 		return false, err
 	case !whole:
 		r.Files.Add(1)
-		r.done(ctx, e)
+		finish()
 		return false, nil
 	}
 	op.Data = data
 	r.batch.add(ctx, op, func() {
 		r.Files.Add(1)
 		r.Bytes.Add(int64(len(data)))
-		r.done(ctx, e)
+		finish()
 	})
 	return false, nil
 }

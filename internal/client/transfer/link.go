@@ -2,6 +2,8 @@ package transfer
 
 import (
 	"context"
+	"maps"
+	"slices"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
@@ -20,14 +22,25 @@ func (r *Run) firstName(s Source, e, to, old *Entry) bool {
 		r.first[id] = to.Path
 		return true
 	}
-	r.links = append(r.links, Op{Kind: OpLink, Entry: to, First: first, Replace: old != nil})
+	r.links[first] = append(r.links[first], Op{Kind: OpLink, Entry: to, First: first, Replace: old != nil})
 	return false
 }
 
-// linkAll makes the further names of files, unless they are that already.
+// linkAll makes the remaining hard links. No worker may be running.
 func (r *Run) linkAll(ctx context.Context) {
-	for i := range r.links {
-		op := &r.links[i]
+	for _, first := range slices.Sorted(maps.Keys(r.links)) {
+		r.linkTo(ctx, first)
+	}
+}
+
+// linkTo makes the further names of a file, unless they are that already.
+func (r *Run) linkTo(ctx context.Context, first string) {
+	r.mu.Lock()
+	links := r.links[first]
+	delete(r.links, first)
+	r.mu.Unlock()
+	for i := range links {
+		op := &links[i]
 		if ctx.Err() != nil {
 			return
 		}

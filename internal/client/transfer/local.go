@@ -110,6 +110,8 @@ func (l *Local) apply(op *Op) error {
 	switch {
 	case op.Kind == OpLink:
 		return l.wrap(link(l.at(op.First), l.at(e.Path)), "link", e.Path)
+	case op.Kind == OpMode:
+		return l.wrap(chmod(l.at(e.Path), e.Mode), "set the mode of", e.Path)
 	case op.Kind == OpAttr:
 	case e.Type == fsapi.TypeDirectory:
 		// For its maker to write into; the rest of the mode comes at the end.

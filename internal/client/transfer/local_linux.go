@@ -44,6 +44,7 @@ func localKind(err error) fsapi.Kind {
 func checkName(string) error { return nil }
 
 func link(first, name string) error        { return unix.Link(first, name) }
+func chmod(name string, mode uint32) error { return unix.Chmod(name, mode) }
 func mkdir(name string, mode uint32) error { return unix.Mkdir(name, mode) }
 
 // create makes or empties a file, not what a symlink leads to.

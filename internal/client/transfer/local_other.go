@@ -49,6 +49,8 @@ func checkName(p string) error {
 
 func link(first, name string) error { return os.Link(first, name) }
 
+func chmod(name string, mode uint32) error { return os.Chmod(name, fs.FileMode(mode).Perm()) }
+
 func mkdir(name string, mode fs.FileMode) error { return os.Mkdir(name, mode) }
 
 // create makes a file in the place of what is there.

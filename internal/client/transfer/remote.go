@@ -213,6 +213,11 @@ func (r *Remote) batchOps(op *Op) (list []api.BatchOp) {
 		b.To, b.RawTo = text(r.at(e.Path))
 		return append(list, b)
 	}
+	if op.Kind == OpMode {
+		b := r.op("setattr", e.Path)
+		b.Mode = &e.Mode
+		return append(list, b)
+	}
 	if op.Kind == OpMake {
 		list = append(list, r.makeOp(e, op.Data))
 		if e.Type == fsapi.TypeDirectory {

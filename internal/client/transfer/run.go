@@ -62,11 +62,12 @@ type Run struct {
 	places chan struct{} // one token for each further goroutine
 	batch  batcher
 
-	mu       sync.Mutex
-	failures []Failure         // guarded by mu
-	first    map[string]string // by inode of a source: the destination of its first name; guarded by mu
-	links    []Op              // guarded by mu
-	dirs     []dirJob          // guarded by mu
+	mu        sync.Mutex
+	failures  []Failure         // guarded by mu
+	first     map[string]string // by inode of a source: the destination of its first name; guarded by mu
+	links     map[string][]Op   // by Op.First; guarded by mu
+	postponed []func()          // see postpone; guarded by mu
+	dirs      []dirJob          // guarded by mu
 }
 
 // dirJob is a directory whose attributes are to be set.
@@ -84,7 +85,7 @@ func New(o Options) (*Run, error) {
 		o.Workers = 8
 	}
 	o.Owner = o.Owner && keepsOwners
-	r := &Run{o: o, places: make(chan struct{}, o.Workers-1), first: map[string]string{}}
+	r := &Run{o: o, places: make(chan struct{}, o.Workers-1), first: map[string]string{}, links: map[string][]Op{}}
 	r.batch.r = r
 	return r, nil
 }
@@ -103,6 +104,7 @@ func (r *Run) Do(ctx context.Context) error {
 			return errors.Join(err, r.o.Journal.Flush())
 		}
 	}
+	r.copyPostponed(ctx)
 	r.batch.flush(ctx)
 	r.linkAll(ctx)
 	r.finishDirs(ctx)
@@ -254,15 +256,19 @@ func (r *Run) entry(ctx context.Context, s Source, e, old *Entry, heir bool) {
 	case err != nil:
 		r.fail(ctx, to.Path, err)
 	case !same && e.Type == fsapi.TypeRegular:
-		r.file(ctx, s, e, op)
+		r.postpone(e, func(e *Entry) { r.file(ctx, s, e, op) })
 	case !same:
 		r.say("make", to.Path)
 		r.batch.add(ctx, op, func() { r.Other.Add(1) })
 	case !r.sameAttrs(e, old):
 		r.say("attributes", to.Path)
-		r.batch.add(ctx, Op{Kind: OpAttr, Entry: &to, Drop: dropped(e, old)}, func() {
-			r.Attrs.Add(1)
-			r.done(ctx, e)
+		op = Op{Kind: OpAttr, Entry: &to, Drop: dropped(e, old)}
+		r.postpone(e, func(e *Entry) {
+			finish := r.keepWritable(ctx, e, &op, true)
+			r.batch.add(ctx, op, func() {
+				r.Attrs.Add(1)
+				finish()
+			})
 		})
 	default:
 		r.Same.Add(1)

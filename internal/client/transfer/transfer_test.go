@@ -52,8 +52,13 @@ func (noFeed) Follow(context.Context, uint64, func(uint64, []fsapi.Change) error
 // server runs a REST door over a volume in memory.
 func server(t *testing.T) *client.Client {
 	t.Helper()
+	return serve(t, model.New(model.Options{}))
+}
+
+func serve(t *testing.T, fs vfs.FS) *client.Client {
+	t.Helper()
 	d := rest.New(rest.Options{
-		Volumes: one{model.New(model.Options{})}, Tokens: anyone{}, Feed: noFeed{}, Metrics: http.NotFoundHandler(),
+		Volumes: one{fs}, Tokens: anyone{}, Feed: noFeed{}, Metrics: http.NotFoundHandler(),
 		Ready: func() error { return nil }, Log: slog.New(slog.DiscardHandler), Version: "test",
 	})
 	l, err := net.Listen("tcp", "127.0.0.1:0")

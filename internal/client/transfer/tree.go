@@ -91,6 +91,7 @@ const (
 	OpMake OpKind = iota // what Entry says, with its attributes; a directory gets these later
 	OpLink               // Entry.Path becomes a further name of First
 	OpAttr               // the attributes of Entry are set
+	OpMode               // only the mode of Entry is set
 )
 
 // Op is a small change.
@@ -119,9 +120,11 @@ const tmpPrefix = fsapi.TempPrefix + "copy-"
 // the store's own.
 func copied(name string) bool { return name != "user.strake.policy" }
 
-// ofBucket reports whether an attribute is one that the server gives a bucket or an object. A
+// setByServer reports whether an attribute is one that the server gives a bucket, an object or a retained file. A
 // destination keeps it although the source has none.
-func ofBucket(name string) bool { return strings.HasPrefix(name, "user.s3.") }
+func setByServer(name string) bool {
+	return strings.HasPrefix(name, "user.s3.") || name == fsapi.RetentionXattr
+}
 
 // dropped names the attributes of old that are not in e.
 func dropped(e, old *Entry) (names []string) {
@@ -129,7 +132,7 @@ func dropped(e, old *Entry) (names []string) {
 		return nil
 	}
 	for name := range old.Xattrs {
-		if _, ok := e.Xattrs[name]; !ok && !ofBucket(name) {
+		if _, ok := e.Xattrs[name]; !ok && !setByServer(name) {
 			names = append(names, name)
 		}
 	}
@@ -145,6 +148,6 @@ const (
 // sameXattrs compares the attributes of a source with those of its destination.
 func sameXattrs(a, b map[string][]byte) bool {
 	b = maps.Clone(b)
-	maps.DeleteFunc(b, func(name string, _ []byte) bool { _, ok := a[name]; return !ok && ofBucket(name) })
+	maps.DeleteFunc(b, func(name string, _ []byte) bool { _, ok := a[name]; return !ok && setByServer(name) })
 	return maps.EqualFunc(a, b, func(x, y []byte) bool { return string(x) == string(y) })
 }
