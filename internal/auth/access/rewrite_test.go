@@ -22,3 +22,20 @@ func TestRewriteHasTheOwnerAtOnce(t *testing.T) {
 		t.Errorf("the temporary file belongs to %d:%d, want 2000:2000", a.Uid, a.Gid)
 	}
 }
+
+// The default ACL of a directory adds no reader to a file that is replaced in it.
+func TestRewriteIgnoresDefaultACL(t *testing.T) {
+	r, ctx := newRig(t), t.Context()
+	ann := r.user("ann", 0, statement("Allow", "s3:*", "b/*"))
+	r.has(vfs.Op{Kind: vfs.OpMkdir, Path: "/b"}, vfs.Op{Kind: vfs.OpPut, Path: "/b/f", Mode: 0o640})
+	dir, old, temp := r.stat("/b").Ino, r.stat("/b/f"), ann.v.RewriteName("f")
+	acl := vfs.ACL{{Tag: vfs.ACLUserObj, Perm: 6}, {Tag: vfs.ACLUser, Perm: 4, ID: 9}, {Tag: vfs.ACLGroupObj}, {Tag: vfs.ACLMask, Perm: 4}, {Tag: vfs.ACLOther}}
+	r.ok(r.volumes["main"].Setxattr(ctx, fsapi.Root, dir, "system.posix_acl_default", acl.Bytes(), 0))
+	a, f, err := ann.v.Create(ctx, fsapi.Root, dir, temp, vfs.NewNode{Type: fsapi.TypeRegular, Mode: old.Mode}, vfs.OpenWrite|vfs.OpenExcl)
+	r.ok(err)
+	r.ok(f.Close())
+	r.ok(ann.v.Inherit(ctx, fsapi.Root, &old, dir, temp, nil))
+	if r.volumes["main"].Access(ctx, &fsapi.Cred{Uid: 9, Gid: 9}, a.Ino, 4) == nil {
+		t.Error("uid 9 may read the new file")
+	}
+}

@@ -126,6 +126,10 @@ func (v *View) Inherit(ctx context.Context, c *fsapi.Cred, old *fsapi.Attr, dir 
 		set.Mode = mode
 	}
 	server := &fsapi.Cred{Door: c.Door} // what it copies was allowed when it was set
+	// The directory's default ACL may name users who cannot read old.
+	if err := v.fs.Removexattr(ctx, server, made.Ino, "system.posix_acl_access"); err != nil && !errors.Is(err, fsapi.NoAttr) {
+		return err
+	}
 	if _, err := v.fs.Setattr(ctx, server, made.Ino, set); err != nil {
 		return err
 	}
