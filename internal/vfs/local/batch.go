@@ -215,8 +215,18 @@ func (b *batch) apply(x *txOp) error {
 		}
 	}
 	x.sharesTx = len(b.ops) > 1
+	defer func() { x.c = b.m.c }() // undoes skipPermissionChecks
+	replaced, err := x.beginReplace(b.ops)
+	if err != nil {
+		return err
+	}
 	for i := range b.ops {
 		x.op, x.newIno = &b.ops[i], b.puts[i].ino
+		if x.op == replaced.recordOp {
+			if err := x.finishReplace(&replaced); err != nil {
+				return err
+			}
+		}
 		in, err := x.applyPathOp(b.puts[i].extents)
 		if err == nil && x.versions.role == fsapi.RoleVersionOwner {
 			err = x.versions.reviveParents(in)

@@ -131,7 +131,7 @@ func (b *Bucket) CreateTemp(ctx context.Context, t *Target, mode uint32) (*TempF
 		}
 		var f vfs.File
 		if err == nil {
-			_, f, err = b.FS.Create(ctx, b.UserCred, dir.Ino, name, vfs.NewNode{Type: fsapi.TypeRegular, Mode: mode}, vfs.OpenWrite|vfs.OpenExcl)
+			f, err = b.createTempIn(ctx, t, dir.Ino, name, mode)
 		}
 		if err == nil {
 			return &TempFile{f, name, dir.Ino, t.Dirs}, nil
@@ -143,6 +143,27 @@ func (b *Bucket) CreateTemp(ctx context.Context, t *Target, mode uint32) (*TempF
 			return nil, err
 		}
 	}
+}
+
+// createTempIn creates the file of CreateTemp. The replacement of a private file is private until Put gives it that
+// file's mode. The replacement of a file that the user may write needs no permission on the directory.
+func (b *Bucket) createTempIn(ctx context.Context, t *Target, dir fsapi.Ino, name string, mode uint32) (vfs.File, error) {
+	const mayWrite = 2 // as in access(2)
+	node, replaces := vfs.NewNode{Type: fsapi.TypeRegular, Mode: mode}, t.Current != nil && !t.CurrentIsFolder()
+	if replaces && t.Current.Attr.Mode&0o044 != 0o044 {
+		node.Mode &= 0o700
+	}
+	_, f, err := b.FS.Create(ctx, b.UserCred, dir, name, node, vfs.OpenWrite|vfs.OpenExcl)
+	if !replaces || !errors.Is(err, fsapi.Access) {
+		return f, err
+	}
+	if err := b.FS.Access(ctx, b.UserCred, t.Current.Attr.Ino, mayWrite); err != nil {
+		return nil, err
+	}
+	writer := *b.UserCred
+	writer.KernelChecked = true
+	_, f, err = b.FS.Create(ctx, &writer, dir, name, node, vfs.OpenWrite|vfs.OpenExcl)
+	return f, err
 }
 
 // DiscardTemp removes a temporary file, if it still exists, and the directories that this leaves empty.
