@@ -37,8 +37,9 @@ func (x *txOp) beginReplace(ops []vfs.Op) (r replacedFile, err error) {
 			r.recordOp = &ops[i]
 		}
 	}
-	if r.recordOp == nil {
-		return r, nil
+	// The folder object "f/" takes the path of the file "f", which moves into it.
+	if r.recordOp == nil || slices.ContainsFunc(ops, func(op vfs.Op) bool { return op.Kind == vfs.OpMkdir && op.Path == r.recordOp.Path }) {
+		return replacedFile{}, nil
 	}
 	x.op = r.recordOp
 	old, err := x.lookupPath(x.op.Path)
