@@ -34,8 +34,24 @@ func TestRewriteIgnoresDefaultACL(t *testing.T) {
 	a, f, err := ann.v.Create(ctx, fsapi.Root, dir, temp, vfs.NewNode{Type: fsapi.TypeRegular, Mode: old.Mode}, vfs.OpenWrite|vfs.OpenExcl)
 	r.ok(err)
 	r.ok(f.Close())
-	r.ok(ann.v.Inherit(ctx, fsapi.Root, &old, dir, temp, nil))
+	r.ok(ann.v.Inherit(ctx, fsapi.Root, &old, a.Ino, dir, temp, nil))
 	if r.volumes["main"].Access(ctx, &fsapi.Cred{Uid: 9, Gid: 9}, a.Ino, 4) == nil {
 		t.Error("uid 9 may read the new file")
+	}
+}
+
+// A private file that is renamed to the temporary name keeps its mode.
+func TestRewriteWithSwappedTempFile(t *testing.T) {
+	r, ctx := newRig(t), t.Context()
+	ann := r.user("ann", 0, statement("Allow", "s3:*", "b/*"))
+	r.has(vfs.Op{Kind: vfs.OpMkdir, Path: "/b"}, vfs.Op{Kind: vfs.OpPut, Path: "/b/f"}, vfs.Op{Kind: vfs.OpPut, Path: "/b/private", Mode: 0o600})
+	dir, old, temp := r.stat("/b").Ino, r.stat("/b/f"), ann.v.RewriteName("f")
+	a, f, err := ann.v.Create(ctx, fsapi.Root, dir, temp, vfs.NewNode{Type: fsapi.TypeRegular, Mode: old.Mode}, vfs.OpenWrite|vfs.OpenExcl)
+	r.ok(err)
+	r.ok(f.Close())
+	r.has(vfs.Op{Kind: vfs.OpRename, Path: "/b/private", To: "/b/" + temp})
+	err = ann.v.Inherit(ctx, fsapi.Root, &old, a.Ino, dir, temp, nil)
+	if mode := r.stat("/b/" + temp).Mode; fsapi.KindOf(err) != fsapi.Conflict || mode != 0o600 {
+		t.Errorf("the private file has mode %o: %v", mode, err)
 	}
 }

@@ -85,10 +85,10 @@ func (d *decision) replaces(c *fsapi.Cred, dir fsapi.Ino, name string) bool {
 	return err == nil && a.Type == fsapi.TypeRegular && d.v.fs.Access(d.ctx, c, a.Ino, mayWrite) == nil
 }
 
-// Inherit gives the file under a temporary name what it keeps of the one that it replaces: owner,
+// Inherit gives the file ino under a temporary name what it keeps of the one that it replaces: owner,
 // extended attributes and, with a nil mode, the mode. It keeps neither retention nor, as after a write
 // in place, the privileges of a program. fsapi.Stale if old is gone.
-func (v *View) Inherit(ctx context.Context, c *fsapi.Cred, old *fsapi.Attr, dir fsapi.Ino, temp string, mode *uint32) error {
+func (v *View) Inherit(ctx context.Context, c *fsapi.Cred, old *fsapi.Attr, ino, dir fsapi.Ino, temp string, mode *uint32) error {
 	d, path, err := v.at(ctx, dir, temp)
 	if err == nil {
 		err = d.allow(path, false, PutObject)
@@ -113,6 +113,9 @@ func (v *View) Inherit(ctx context.Context, c *fsapi.Cred, old *fsapi.Attr, dir 
 	made, err := v.fs.Lookup(ctx, c, dir, temp)
 	if err != nil {
 		return err
+	}
+	if made.Ino != ino { // it may be another user's private file
+		return fsapi.Errorf(fsapi.Conflict, "the temporary file of %s was replaced meanwhile: send the file again", final)
 	}
 	if mode == nil {
 		kept := old.Mode

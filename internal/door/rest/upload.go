@@ -260,7 +260,7 @@ func (u *upload) writeAndRename(f vfs.File, tmpPath string) (a fsapi.Attr, err e
 		if u.modeParam != "" {
 			mode = &u.mode
 		}
-		err := u.fs.Inherit(u.ctx, cred, &u.old, u.dir.Ino, baseName(tmpPath), mode)
+		err := u.fs.Inherit(u.ctx, cred, &u.old, f.Ino(), u.dir.Ino, baseName(tmpPath), mode)
 		if err == nil {
 			break
 		}

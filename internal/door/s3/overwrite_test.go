@@ -139,3 +139,44 @@ func TestOverwriteDuringChmod(t *testing.T) {
 		t.Errorf("the file has mode %o: %v", a.Mode, err)
 	}
 }
+
+// The folder "f/" takes the path of the object "f", but does not replace that object.
+func TestFolderIsNoOverwrite(t *testing.T) {
+	r, ctx := newUnversionedRig(t), t.Context()
+	r.mounted(vfs.Op{Kind: vfs.OpMkdir, Path: "/box/d", Mode: 0o755})
+	r.mounted(vfs.Op{Kind: vfs.OpPut, Path: "/box/d/f", Mode: 0o666})
+	must(t, r.users.CreateUser(ctx, iam.User{Name: "writer", Uid: 7, Gid: 7, Policies: []string{"readwrite"}}))
+	k, err := r.users.CreateKey(ctx, iam.AccessKey{User: "writer"})
+	must(t, err)
+	if _, err = r.as(k).PutObject(ctx, &s3.PutObjectInput{Bucket: box(), Key: new("d/f/")}); err == nil {
+		t.Error("a user has created a folder without permission on its parent")
+	}
+	r.put("d/f/", "")
+	if a, err := vfs.Walk(ctx, r.local, fsapi.Root, "/box/d/f", false); err != nil || a.Mode&0o111 != 0o111 {
+		t.Errorf("the folder has mode %o: %v", a.Mode, err)
+	}
+}
+
+// A private file that is renamed to the temporary name of an upload does not get the mode of the upload's target.
+func TestOverwriteWithSwappedTempFile(t *testing.T) {
+	for _, status := range []types.BucketVersioningStatus{"", types.BucketVersioningStatusEnabled} {
+		r := newUnversionedRig(t)
+		r.mounted(vfs.Op{Kind: vfs.OpPut, Path: "/box/private", Mode: 0o600, Data: []byte("secret")})
+		if r.put("f", "old"); status != "" {
+			r.versioning(status)
+		}
+		var temp string
+		called := r.once(func(op vfs.Op) bool {
+			if vfs.IsUploadTemp(op.Path) {
+				temp = "/box/" + op.Path
+			}
+			return op.Kind == vfs.OpRename || op.Kind == vfs.OpPutVersion
+		}, func() {
+			r.mounted(vfs.Op{Kind: vfs.OpRename, Path: "/box/private", To: temp})
+		})
+		err := overwrite(t, r.Client, "large", "f")
+		if got := r.get("f"); !called() || err == nil || got != "old" {
+			t.Errorf("versioning %q: the object has %.6q: %v", status, got, err)
+		}
+	}
+}

@@ -236,7 +236,7 @@ func (q *request) putViaTempFile(t *keyspace.Target, rec *record, fill func(f vf
 	if t, err = q.resolveForWrite(); err != nil { // the key may have changed during the upload
 		return a, err
 	}
-	return q.commit(t, rec, keyspace.NewVersion{TempName: f.Name})
+	return q.commit(t, rec, keyspace.NewVersion{Temp: f})
 }
 
 func setContentLength(h http.Header, n int64) { h.Set("Content-Length", strconv.FormatInt(n, 10)) }

@@ -231,7 +231,7 @@ func (u *upload) place(ino fsapi.Ino, tmp string) (a fsapi.Attr, err error) {
 			}
 			continue
 		}
-		if err = u.p.fs.Inherit(u.ctx, cred, &u.old, dir, tmp, nil); err == nil {
+		if err = u.p.fs.Inherit(u.ctx, cred, &u.old, ino, dir, tmp, nil); err == nil {
 			a, err = u.commit(vfs.Op{Kind: vfs.OpRename, Path: parentOf(u.p.path) + "/" + tmp, To: u.p.path})
 		}
 		if !errors.Is(err, fsapi.Stale) && !errors.Is(err, fsapi.Precondition) {

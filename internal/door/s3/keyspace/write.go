@@ -23,8 +23,8 @@ const maxOverwriteBytes = 1 << 20
 // NewVersion describes an object or delete marker to write.
 type NewVersion struct {
 	Record    *objectmeta.Record // with its Version set
-	Data      []byte             // the content, unless TempName is set
-	TempName  string             // the Name of a TempFile with the content
+	Data      []byte             // the content, unless Temp is set
+	Temp      *TempFile          // has the content
 	Mtime     *time.Time         // nil: the time of the write
 	Retention policy.Retained
 }
@@ -80,21 +80,25 @@ func (b *Bucket) Put(ctx context.Context, t *Target, v *NewVersion, ifUnmodified
 // contentOps returns the operations that put the content of v at the target's path, where the file old is expected, or
 // none. Unless ifUnmodified is set, they may replace any file.
 func (b *Bucket) contentOps(t *Target, old *Object, v *NewVersion, ifUnmodified bool) []vfs.Op {
-	temp := b.dirPath(&t.Location) + "/" + v.TempName
-	put, rename := vfs.Op{Kind: vfs.OpPut, Path: t.path, Data: v.Data}, vfs.Op{Kind: vfs.OpRename, Path: temp, To: t.path}
+	put := vfs.Op{Kind: vfs.OpPut, Path: t.path, Data: v.Data}
 	switch {
-	case v.TempName == "" && old != nil && (old.Attr.Size > maxOverwriteBytes || old.Attr.Nlink > 1): // its other names keep the content
+	case v.Temp == nil && old != nil && (old.Attr.Size > maxOverwriteBytes || old.Attr.Nlink > 1): // its other names keep the content
 		return []vfs.Op{withPrecondition(vfs.Op{Kind: vfs.OpRemove, Path: t.path}, old, ifUnmodified), put}
-	case v.TempName == "" && ifUnmodified:
+	case v.Temp == nil && ifUnmodified:
 		return []vfs.Op{withPrecondition(put, old, true)}
-	case v.TempName == "":
+	case v.Temp == nil:
 		return []vfs.Op{put}
+	}
+	// IfIno keeps another file, renamed to the temporary name, from getting the owner and mode of the target.
+	temp := b.dirPath(&t.Location) + "/" + v.Temp.Name
+	rename := vfs.Op{Kind: vfs.OpRename, Path: temp, To: t.path, IfIno: v.Temp.Ino()}
+	switch {
 	case !ifUnmodified:
 		return []vfs.Op{rename}
 	case old != nil:
 		return []vfs.Op{withPrecondition(vfs.Op{Kind: vfs.OpSetattr, Path: t.path}, old, true), rename}
 	}
-	return []vfs.Op{{Kind: vfs.OpLink, Path: temp, To: t.path}, {Kind: vfs.OpRemove, Path: temp}} // a link never replaces
+	return []vfs.Op{{Kind: vfs.OpLink, Path: temp, To: t.path, IfIno: v.Temp.Ino()}, {Kind: vfs.OpRemove, Path: temp}} // a link never replaces
 }
 
 func recordOp(file string, json []byte) vfs.Op {
