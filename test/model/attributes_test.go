@@ -38,7 +38,7 @@ func attributesAfterPut(door string, old *file) attributes {
 	switch {
 	case old == nil:
 		return defaultAttributes()
-	case door == "rest":
+	case door == "rest" || door == "s3":
 		return old.attributes
 	case door == "webdav":
 		return attributes{mode: old.mode}
