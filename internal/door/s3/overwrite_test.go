@@ -180,3 +180,18 @@ func TestOverwriteWithSwappedTempFile(t *testing.T) {
 		}
 	}
 }
+
+// The door of an earlier release does not say which inode it has uploaded, so the leader must not widen that file's mode.
+func TestOverwriteOfOldDoorExposesNothing(t *testing.T) {
+	r := newUnversionedRig(t)
+	r.put("f", "old")
+	r.mounted(vfs.Op{Kind: vfs.OpPut, Path: "/box/private", Mode: 0o600, Data: []byte("secret")})
+	attrs, err := r.local.Batch(t.Context(), r.door.serverCred, []vfs.Op{
+		{Kind: vfs.OpRename, Path: "/box/private", To: "/box/f"},
+		{Kind: vfs.OpXattr, Path: "/box/f", To: vfs.ObjectXattr, Data: []byte("{}"), WithContentStamp: true},
+	})
+	must(t, err)
+	if attrs[1].Mode != 0o600 {
+		t.Errorf("the mode is %o", attrs[1].Mode)
+	}
+}

@@ -30,6 +30,15 @@ func isUploadRecord(op vfs.Op) bool {
 	return op.Kind == vfs.OpXattr && op.To == vfs.ObjectXattr && op.WithContentStamp && !strings.Contains(op.Path, "/"+vfs.UploadsName+"/")
 }
 
+// placesOtherInode reports whether op may put something other than the uploaded file at path: the folder object "f/",
+// into which the file "f" moves, or whatever has a temporary name by now. The door of an earlier release sends no IfIno.
+func placesOtherInode(op *vfs.Op, path string) bool {
+	if op.Kind == vfs.OpRename || op.Kind == vfs.OpLink {
+		return op.To == path && op.IfIno == 0
+	}
+	return op.Kind == vfs.OpMkdir && op.Path == path
+}
+
 // beginReplace authorizes a batch that is an S3 upload over a file. It returns the zero value for other batches.
 func (x *txOp) beginReplace(ops []vfs.Op) (r replacedFile, err error) {
 	for i := range ops { // the last one: the door of an earlier release may store a delete marker first
@@ -37,8 +46,7 @@ func (x *txOp) beginReplace(ops []vfs.Op) (r replacedFile, err error) {
 			r.recordOp = &ops[i]
 		}
 	}
-	// The folder object "f/" takes the path of the file "f", which moves into it.
-	if r.recordOp == nil || slices.ContainsFunc(ops, func(op vfs.Op) bool { return op.Kind == vfs.OpMkdir && op.Path == r.recordOp.Path }) {
+	if r.recordOp == nil || slices.ContainsFunc(ops, func(op vfs.Op) bool { return placesOtherInode(&op, r.recordOp.Path) }) {
 		return replacedFile{}, nil
 	}
 	x.op = r.recordOp
