@@ -27,6 +27,8 @@ type network struct {
 	bin    string
 	bridge *harness.Netns // has br0, with one port for each machine
 	last   int
+
+	settings string // further tables for the configuration of each node of a trio
 }
 
 // newNetwork makes a network for machines that run the program, built with tags where there are any.

@@ -166,6 +166,7 @@ func overwrite(t *testing.T, path, local string, off int64) {
 func TestBytesBypassLeader(t *testing.T) {
 	const mib, small = 1 << 20, 8
 	n := newNetwork(t)
+	n.settings = noCompaction
 	all := n.trio("hot:2", 0)
 	home, _ := n.home(all...)
 	others := slices.DeleteFunc(slices.Clone(all), func(m *machine) bool { return m == home })

@@ -10,6 +10,9 @@ import (
 	"github.com/strakefs/strake/internal/core/api"
 )
 
+// noCompaction is for tests that count the leader's traffic: it reads and writes the segments that it compacts.
+const noCompaction = "[gc]\ninterval = \"1h\"\n"
+
 // traffic is the bytes that the machine's network card has received and sent.
 func (m *machine) traffic() (bytes int) {
 	m.t.Helper()

@@ -23,7 +23,7 @@ func (n *network) trio(copies string, more int, initFlags ...string) (all []*mac
 		for i := range more {
 			text += fmt.Sprintf("[[drive]]\nname = \"disk%d\"\npath = %q\n", i, filepath.Join(n.t.TempDir(), "disk"))
 		}
-		m.config(text)
+		m.config(text + n.settings)
 		all = append(all, m)
 	}
 	one := all[0]
