@@ -31,6 +31,7 @@ func TestDrill(t *testing.T) {
 	n := newNetwork(t)
 	all := []*machine{n.machine(), n.machine(), n.machine()}
 	one := all[0]
+	one.config(noWriteBack)
 	one.start()
 	one.run("cluster", "init", "--manual")
 	file, single := n.file(2<<20), n.file(2<<20)

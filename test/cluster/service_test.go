@@ -14,6 +14,10 @@ import (
 	"github.com/strakefs/strake/internal/core/api"
 )
 
+// noWriteBack is for tests that count segments or their bytes: write-back would split a slow upload, and may leave its
+// end in the journal.
+const noWriteBack = "[write]\nflush_age = \"1h\"\n"
+
 // trio is three nodes that keep the metadata together. Each has some drives besides its own.
 func (n *network) trio(copies string, more int, initFlags ...string) (all []*machine) {
 	n.t.Helper()
@@ -120,6 +124,7 @@ func TestService(t *testing.T) {
 // the next would cost, and that a node could not open the keys.
 func TestCheck(t *testing.T) {
 	n := newNetwork(t)
+	n.settings = noWriteBack
 	all := n.trio("hot:4+2", 2)
 	home, _ := n.home(all...)
 	home.run("put", n.file(20<<20), "/file")
