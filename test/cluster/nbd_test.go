@@ -44,6 +44,7 @@ func TestDiskIsFreed(t *testing.T) {
 		_ = holds.Process.Kill()
 		_ = holds.Wait()
 	})
+	home.prints("nbd", "lock", "list") // a probe that came first could have the holder refused
 	n.until("the client has the disk", func() string {
 		if out, err := use(home).CombinedOutput(); err == nil || !strings.Contains(string(out), "in use") {
 			return string(out)

@@ -64,7 +64,7 @@ func TestEveryNodeServes(t *testing.T) {
 	all := []*machine{n.machine(), n.machine(), n.machine(), n.machine(), n.machine()}
 	first, gateway, keyless := all[0], all[3], all[4]
 	for _, m := range all {
-		m.config(doors + noCompaction)
+		m.config(doors + noCompaction + noWriteBack)
 	}
 	first.start()
 	first.run("cluster", "init")

@@ -14,8 +14,8 @@ import (
 	"github.com/strakefs/strake/internal/core/api"
 )
 
-// noWriteBack is for tests that count segments or their bytes: write-back would split a slow upload, and may leave its
-// end in the journal.
+// noWriteBack is for tests that count segments, their bytes or the leader's traffic: write-back would split a slow upload,
+// and may leave its end in the journal.
 const noWriteBack = "[write]\nflush_age = \"1h\"\n"
 
 // trio is three nodes that keep the metadata together. Each has some drives besides its own.

@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -195,7 +196,9 @@ func TestOthersVote(t *testing.T) {
 	w := newAppender(t, filepath.Join(client.mount(home, one), "log"))
 	four.join(home)
 	home.drives(4)
-	home.run("cluster", "voters", home.host, "n2", "n4")
+	followers := slices.DeleteFunc(slices.Clone(all[:3]), func(m *machine) bool { return m == home })
+	kept, replaced := followers[0].host, followers[1].host
+	home.run("cluster", "voters", home.host, kept, "n4")
 	home.until("any node may fail", func() string {
 		v, code := home.check()
 		if code != "" {
@@ -206,10 +209,10 @@ func TestOthersVote(t *testing.T) {
 		}
 		return ""
 	})
-	n.until("n4 has the metadata, and n3 has not", func() string {
+	n.until("n4 has the metadata, and "+replaced+" has not", func() string {
 		_, c := n.home(all...)
 		for _, v := range c.Nodes {
-			if v.Voter != (v.Name != "n3") {
+			if v.Voter != (v.Name != replaced) {
 				return fmt.Sprintf("%+v", c.Nodes)
 			}
 		}
