@@ -10,7 +10,6 @@ import (
 	"encoding/json"
 	"encoding/xml"
 	"errors"
-	"fmt"
 	"io"
 	"net/http"
 	"os"
@@ -23,6 +22,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/credentials"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 
+	"github.com/strakefs/strake/internal/auth/access"
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/config"
@@ -358,11 +358,8 @@ func TestRevocationReachesReadOnlyServer(t *testing.T) {
 
 	reader.must(os.Rename(bucket, bucket+".away"))
 	defer func() { reader.must(os.Rename(bucket+".away", bucket)) }()
-	// TestLease in auth/access checks how soon.
-	harness.Eventually(t, "the reader refuses credentials without the bucket", func() error {
-		if status, text := reader.ask(admin, "GET", reader.rest+"/v1/ls/", ""); status < 500 || !strings.Contains(text, "cannot check") {
-			return fmt.Errorf("%d %s", status, text)
-		}
-		return nil
-	})
+	time.Sleep(access.LeaseWait) // as long as a writer that the reader cannot see would wait
+	if status, text := reader.ask(admin, "GET", reader.rest+"/v1/ls/", ""); status < 500 || !strings.Contains(text, "cannot check") {
+		t.Errorf("without the bucket: %d %s", status, text)
+	}
 }
