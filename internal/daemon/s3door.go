@@ -133,7 +133,7 @@ func (n *bucketVolumes) otherVolumes() (names []string) {
 }
 
 // retain sets what holds a file of a volume.
-func (n *bucketVolumes) retain(ctx context.Context, volume string, ino fsapi.Ino, r policy.Retained, override bool) error {
+func (n *bucketVolumes) retain(ctx context.Context, volume string, ino fsapi.Ino, r policy.Retained, override policy.Override) error {
 	if l := n.routes.Named(volume); l != nil {
 		return l.Retain(ctx, ino, r, override)
 	}

@@ -62,4 +62,28 @@ func TestRulesInAnotherGroup(t *testing.T) {
 	if err != nil || *o.ETag != *locked.ETag {
 		t.Errorf("the locked version is %v: %v", o, err)
 	}
+
+	// The legal hold of an old version outlasts an extension and a bypass, and ends when it is released.
+	key = aws.String("held")
+	held, err := c.PutObject(ctx, &s3.PutObjectInput{Bucket: bucket, Key: key})
+	r.ok(err)
+	_, err = c.PutObject(ctx, &s3.PutObjectInput{Bucket: bucket, Key: key})
+	r.ok(err)
+	hold := &s3.PutObjectLegalHoldInput{Bucket: bucket, Key: key, VersionId: held.VersionId, LegalHold: &types.ObjectLockLegalHold{Status: "ON"}}
+	_, err = c.PutObjectLegalHold(ctx, hold)
+	r.ok(err)
+	_, err = c.PutObjectRetention(ctx, &s3.PutObjectRetentionInput{
+		Bucket: bucket, Key: key, VersionId: held.VersionId,
+		Retention: &types.ObjectLockRetention{Mode: "GOVERNANCE", RetainUntilDate: aws.Time(time.Now().Add(time.Hour))},
+	})
+	r.ok(err)
+	bypass := &s3.DeleteObjectInput{Bucket: bucket, Key: key, VersionId: held.VersionId, BypassGovernanceRetention: aws.Bool(true)}
+	if _, err := c.DeleteObject(ctx, bypass); err == nil {
+		t.Error("a version under legal hold was deleted")
+	}
+	hold.LegalHold.Status = "OFF"
+	_, err = c.PutObjectLegalHold(ctx, hold)
+	r.ok(err)
+	_, err = c.DeleteObject(ctx, bypass)
+	r.ok(err)
 }

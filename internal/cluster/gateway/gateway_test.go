@@ -182,7 +182,7 @@ func TestRetainOldVersion(t *testing.T) {
 	})
 	r.ok(err)
 	old := attrs[len(attrs)-1].Ino
-	r.ok(n.Volumes.Retain(t.Context(), "main", old, policy.Retained{Mode: policy.Governance, Until: time.Now().Add(time.Hour)}, false))
+	r.ok(n.Volumes.Retain(t.Context(), "main", old, policy.Retained{Mode: policy.Governance, Until: time.Now().Add(time.Hour)}, policy.Override{}))
 	_, err = r.fs.Getxattr(t.Context(), fsapi.Root, old, vfs.RetentionXattr)
 	r.ok(err)
 }

@@ -181,8 +181,8 @@ func (vs *Volumes) Encrypted(name string) bool {
 }
 
 // Retain implements s3.Options.SetRetention. Only the leader overrides a retention: fsapi.NotPermitted.
-func (vs *Volumes) Retain(ctx context.Context, name string, ino fsapi.Ino, r policy.Retained, override bool) error {
-	if override {
+func (vs *Volumes) Retain(ctx context.Context, name string, ino fsapi.Ino, r policy.Retained, override policy.Override) error {
+	if override != (policy.Override{}) {
 		return fsapi.Errorf(fsapi.NotPermitted, "only the leader ends a retention early")
 	}
 	v, err := vs.named(name)
@@ -190,7 +190,8 @@ func (vs *Volumes) Retain(ctx context.Context, name string, ino fsapi.Ino, r pol
 		return err
 	}
 	// Another write may have made the file an old version meanwhile, which only fsapi.RoleVersionOwner may change.
-	return v.served.Setxattr(ctx, &fsapi.Cred{Door: fsapi.ParseDoor("s3")}, ino, vfs.RetentionXattr, []byte(r.String()), 0)
+	// An unprivileged caller cannot release a legal hold.
+	return v.served.Setxattr(ctx, &fsapi.Cred{Door: fsapi.ParseDoor("s3"), Unprivileged: true}, ino, vfs.RetentionXattr, []byte(r.String()), 0)
 }
 
 // How long a session stays open that nobody uses. The next leader waits for the sessions of one that died, so

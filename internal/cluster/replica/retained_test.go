@@ -15,7 +15,7 @@ func (s *site) hold(dir string) {
 	s.Helper()
 	attrs, err := s.fs.Batch(s.Context(), fsapi.Root, []vfs.Op{{Kind: vfs.OpMkdir, Path: dir}, {Kind: vfs.OpPut, Path: dir + "/f", Data: []byte("x")}})
 	s.ok(err)
-	s.ok(s.fs.SetRetention(s.Context(), fsapi.Root, attrs[1].Ino, policy.Retained{Hold: true}, false))
+	s.ok(s.fs.SetRetention(s.Context(), fsapi.Root, attrs[1].Ino, policy.Retained{Hold: true}, policy.Override{}))
 }
 
 // Retained files that arrived are protected after a promotion. Those that never did leave the

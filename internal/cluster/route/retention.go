@@ -12,18 +12,22 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// Retain sets the retention of a file for the S3 door. With override it may shorten a governance period.
-func (rt *Route) Retain(ctx context.Context, ino fsapi.Ino, r policy.Retained, override bool) error {
-	if !override {
-		return rt.served.Setxattr(ctx, fsapi.Root, ino, vfs.RetentionXattr, []byte(r.String()), 0)
+// Retain sets the retention of a file for the S3 door.
+func (rt *Route) Retain(ctx context.Context, ino fsapi.Ino, r policy.Retained, override policy.Override) error {
+	if !override.Governance {
+		// An old version can be changed only through the S3 door, and a hold released only by a privileged caller.
+		c := &fsapi.Cred{Door: fsapi.ParseDoor("s3"), Unprivileged: !override.Hold}
+		return rt.served.Setxattr(ctx, c, ino, vfs.RetentionXattr, []byte(r.String()), 0)
 	}
 	path, err := vfs.PathOf(ctx, rt.served, ino)
 	if err != nil {
 		return err
 	}
 	rec := rt.Record()
-	req := api.RetentionSet{Volume: rec.There, Path: path, Mode: string(r.Mode), Until: r.Until, Hold: &r.Hold, Override: true}
-	req.Mode = cmp.Or(req.Mode, "none")
+	req := api.RetentionSet{Volume: rec.There, Path: path, Mode: cmp.Or(string(r.Mode), "none"), Until: r.Until, Override: true}
+	if r.Hold || override.Hold {
+		req.Hold = &r.Hold
+	}
 	ctx, cancel := context.WithTimeout(ctx, ChangeTimeout)
 	defer cancel()
 	_, err = client.Call[api.Retention](ctx, rt.table.group(rec.Group).api, http.MethodPost, "/v1/admin/retention", req)

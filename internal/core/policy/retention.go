@@ -79,6 +79,13 @@ type Retained struct {
 	Hold  bool
 }
 
+// Override names the protections that a new Retained may weaken. Callers derive the new value from one that they have
+// read, so with the zero Override a change fails rather than undo a concurrent one.
+type Override struct {
+	Governance bool // shorten or end a governance period
+	Hold       bool // release a legal hold
+}
+
 // Active reports whether r holds a file at a time.
 func (r Retained) Active(now time.Time) bool { return r.Hold || r.Timed(now) }
 

@@ -120,7 +120,7 @@ func TestV4Retention(t *testing.T) {
 	c := s.client()
 	f, other := c.file(c.root, "f", "content"), c.file(c.root, "other", "other content")
 	opened := c.use(f)
-	ok(t, s.st.Local.SetRetention(t.Context(), fsapi.Root, s.stat("/f").Ino, policy.Retained{Hold: true}, false))
+	ok(t, s.st.Local.SetRetention(t.Context(), fsapi.Root, s.stat("/f").Ino, policy.Retained{Hold: true}, policy.Override{}))
 	before := s.image()
 	for _, id := range []nfs4.StateID{{}, opened} {
 		for _, op := range []nfs4.Args{

@@ -279,7 +279,7 @@ func (i *importer) extendLock(q *request, o *keyspace.Object) error {
 		r = old
 	}
 	r.Hold = old.Hold || i.lock.Hold
-	return q.opts.SetRetention(q.ctx, q.bucket.volume, o.Attr.Ino, r, false)
+	return q.opts.SetRetention(q.ctx, q.bucket.volume, o.Attr.Ino, r, policy.Override{})
 }
 
 // remove deletes a version, unless it is locked.

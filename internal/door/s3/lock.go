@@ -201,7 +201,7 @@ func (q *request) putRetention() error {
 		return err
 	}
 	bypass := q.mayBypass(q.key)
-	return q.changeRetention(bypass, func(old policy.Retained) (r policy.Retained, err error) {
+	return q.changeRetention(policy.Override{Governance: bypass}, func(old policy.Retained) (r policy.Retained, err error) {
 		if in.Mode != "" || in.Until != "" {
 			if in.Mode != "GOVERNANCE" && in.Mode != "COMPLIANCE" || in.Until == "" {
 				return r, apiErrorf("MalformedXML", "The XML you provided was not well-formed or did not validate against our published schema: give Mode, GOVERNANCE or COMPLIANCE, and RetainUntilDate")
@@ -217,11 +217,11 @@ func (q *request) putRetention() error {
 }
 
 // versionsLock names the lock for deleting a key's versions or changing their retention. Options.SetRetention replaces
-// both the date and the legal hold, so without it a new date or a governance bypass could undo a concurrent hold.
+// both the date and the legal hold, so without it one of two concurrent changes would be refused.
 func versionsLock(bucket, key string) string { return "versions/" + bucket + "/" + key }
 
 // changeRetention durably updates the retention of the requested version, and replies.
-func (q *request) changeRetention(bypass bool, change func(old policy.Retained) (policy.Retained, error)) error {
+func (q *request) changeRetention(override policy.Override, change func(old policy.Retained) (policy.Retained, error)) error {
 	done, err := q.locks.LockContext(q.ctx, versionsLock(q.bucket.name, q.key))
 	if err != nil {
 		return err
@@ -232,7 +232,7 @@ func (q *request) changeRetention(bypass bool, change func(old policy.Retained) 
 		r, err = change(r)
 	}
 	if err == nil {
-		err = q.opts.SetRetention(q.ctx, q.bucket.volume, o.Attr.Ino, r, bypass)
+		err = q.opts.SetRetention(q.ctx, q.bucket.volume, o.Attr.Ino, r, override)
 	}
 	if err == nil {
 		err = q.syncBucket()
@@ -258,7 +258,7 @@ func (q *request) releaseGovernance(o *keyspace.Object) error {
 	if err != nil || r.Mode != policy.Governance || r.Hold {
 		return err
 	}
-	return q.opts.SetRetention(q.ctx, q.bucket.volume, o.Attr.Ino, policy.Retained{}, true)
+	return q.opts.SetRetention(q.ctx, q.bucket.volume, o.Attr.Ino, policy.Retained{}, policy.Override{Governance: true})
 }
 
 type legalHoldXML struct {
@@ -283,7 +283,7 @@ func (q *request) putLegalHold() error {
 	if in.Status != "ON" && in.Status != "OFF" {
 		return apiErrorf("MalformedXML", "The XML you provided was not well-formed or did not validate against our published schema: Status is ON or OFF")
 	}
-	return q.changeRetention(false, func(r policy.Retained) (policy.Retained, error) {
+	return q.changeRetention(policy.Override{Hold: true}, func(r policy.Retained) (policy.Retained, error) {
 		r.Hold = in.Status == "ON"
 		return r, nil
 	})

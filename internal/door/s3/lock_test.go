@@ -86,7 +86,7 @@ func TestLockedAtEarlierLeader(t *testing.T) {
 func TestLabelsOfLocked(t *testing.T) {
 	r, ctx := newVolumeRig(t), t.Context()
 	must(t, r.mount.write("plain", "text", 0))
-	must(t, r.local.SetRetention(ctx, fsapi.Root, r.mount.ino("plain"), policy.Retained{Hold: true}, false))
+	must(t, r.local.SetRetention(ctx, fsapi.Root, r.mount.ino("plain"), policy.Retained{Hold: true}, policy.Override{}))
 	r.lockByDefault()
 	must(t, r.web.put("web", "text"))
 	old, err := r.PutObject(ctx, &s3.PutObjectInput{Bucket: box(), Key: aws.String("k"), Metadata: map[string]string{"a": "<b>"}, Body: strings.NewReader("old")})
@@ -137,13 +137,13 @@ func TestLabelsOfLocked(t *testing.T) {
 func TestBypassAndLegalHoldShareALock(t *testing.T) {
 	r, ctx, key := newVolumeRig(t), t.Context(), aws.String("k")
 	var locked atomic.Int32
-	r.door.opts.SetRetention = func(ctx context.Context, _ string, ino fsapi.Ino, p policy.Retained, bypass bool) error {
+	r.door.opts.SetRetention = func(ctx context.Context, _ string, ino fsapi.Ino, p policy.Retained, override policy.Override) error {
 		if unlock, free := r.door.locks.TryLock("versions/box/k"); free {
 			unlock()
 		} else {
 			locked.Add(1)
 		}
-		return r.local.SetRetention(ctx, fsapi.Root, ino, p, bypass)
+		return r.local.SetRetention(ctx, fsapi.Root, ino, p, override)
 	}
 	r.lockByDefault()
 	put, err := r.PutObject(ctx, &s3.PutObjectInput{
@@ -156,5 +156,41 @@ func TestBypassAndLegalHoldShareALock(t *testing.T) {
 	must(t, err)
 	if n := locked.Load(); n != 2 {
 		t.Errorf("%d of 2 requests held the lock", n)
+	}
+}
+
+// Another door sets a legal hold after the request has read the retention.
+func TestConcurrentLegalHoldSurvives(t *testing.T) {
+	key, until := aws.String("k"), time.Now().Add(time.Hour).UTC().Truncate(time.Second)
+	held := policy.Retained{Mode: policy.Governance, Until: until, Hold: true}
+	for name, request := range map[string]func(r *rig, version *string) error{
+		"bypass": func(r *rig, version *string) error {
+			_, err := r.DeleteObject(t.Context(), &s3.DeleteObjectInput{Bucket: box(), Key: key, VersionId: version, BypassGovernanceRetention: aws.Bool(true)})
+			return err
+		},
+		"extension": func(r *rig, version *string) error {
+			longer := &types.ObjectLockRetention{Mode: "GOVERNANCE", RetainUntilDate: aws.Time(until.Add(time.Hour))}
+			_, err := r.PutObjectRetention(t.Context(), &s3.PutObjectRetentionInput{Bucket: box(), Key: key, VersionId: version, Retention: longer})
+			return err
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newVolumeRig(t)
+			r.door.opts.SetRetention = func(ctx context.Context, _ string, ino fsapi.Ino, p policy.Retained, override policy.Override) error {
+				if err := r.local.SetRetention(ctx, fsapi.Root, ino, held, policy.Override{}); err != nil {
+					return err
+				}
+				return r.local.SetRetention(ctx, fsapi.Root, ino, p, override)
+			}
+			r.lockByDefault()
+			put, err := r.PutObject(t.Context(), &s3.PutObjectInput{Bucket: box(), Key: key, ObjectLockMode: "GOVERNANCE", ObjectLockRetainUntilDate: &until})
+			must(t, err)
+			if request(r.rig, put.VersionId) == nil {
+				t.Fatal("the request succeeded")
+			}
+			if got, err := r.local.Retention(t.Context(), r.mount.ino("k")); got != held || err != nil {
+				t.Errorf("retention %v, want %v: %v", got, held, err)
+			}
+		})
 	}
 }

@@ -173,7 +173,7 @@ func (q *request) commitOnce(t *keyspace.Target, rec *record, v keyspace.NewVers
 	if a, err = q.keys().Put(q.ctx, t, &v, isConditional(q.r.Header), new(vfs.DirSync)); err != nil {
 		return a, err
 	}
-	return a, q.opts.SetRetention(q.detachedCtx(), q.bucket.volume, a.Ino, q.retention, false)
+	return a, q.opts.SetRetention(q.detachedCtx(), q.bucket.volume, a.Ino, q.retention, policy.Override{})
 }
 
 // detachedCtx returns a context for work that must finish even if the client disconnects.

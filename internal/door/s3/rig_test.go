@@ -179,7 +179,7 @@ func newRig(t *testing.T, with ...func(*Options)) *rig {
 	d := New(Options{
 		Volumes: v, VolumeNames: func() []string { return nil }, Access: access.New(v, "main"), Users: users, Region: "us-east-1", Clock: now,
 		Log: slog.New(slog.DiscardHandler), Tiers: r, IsEncrypted: func(string) bool { return true },
-		SetRetention: func(_ context.Context, _ string, ino fsapi.Ino, p policy.Retained, _ bool) error {
+		SetRetention: func(_ context.Context, _ string, ino fsapi.Ino, p policy.Retained, _ policy.Override) error {
 			r.held.Store(ino, p)
 			return nil
 		},

@@ -42,8 +42,8 @@ type Options struct {
 	// WebIdentity issues temporary credentials for the subject of an OpenID Connect token. from is the client's
 	// address. It returns fsapi.Unauthorized if the token is invalid.
 	WebIdentity func(ctx context.Context, from, token string, policy []byte, lifetime time.Duration) (k iam.Temporary, user string, err error)
-	// SetRetention sets a file's retention as the superuser. override bypasses governance retention.
-	SetRetention func(ctx context.Context, volume string, ino fsapi.Ino, r policy.Retained, override bool) error
+	// SetRetention sets a file's retention as the superuser. It weakens only what override names.
+	SetRetention func(ctx context.Context, volume string, ino fsapi.Ino, r policy.Retained, override policy.Override) error
 	Tiers        Tiers
 	IsEncrypted  func(volume string) bool // reports whether a volume is encrypted
 	KMSKeyIDs    []string                 // accepted aliases of a volume's key, the default first; may be empty

@@ -179,7 +179,8 @@ func (h *snapshotAdmin) setRetention(ctx context.Context, req api.RetentionSet) 
 	if _, err := policy.ParseRetained(r.String()); err != nil {
 		return api.Retention{}, err
 	}
-	if err := p.v.Local.SetRetention(ctx, volumes.Admin, p.attr.Ino, r, req.Override); err != nil {
+	override := policy.Override{Governance: req.Override, Hold: req.Hold != nil}
+	if err := p.v.Local.SetRetention(ctx, volumes.Admin, p.attr.Ino, r, override); err != nil {
 		return api.Retention{}, err
 	}
 	return h.showRetention(ctx, at)

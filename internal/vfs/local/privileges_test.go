@@ -27,7 +27,7 @@ func TestUnprivilegedRootClearsSetID(t *testing.T) {
 			_, err = r.fs.Batch(r.ctx, token, []vfs.Op{{Kind: vfs.OpPut, Path: name, Data: []byte("x")}})
 			r.ok(err)
 		case "retained":
-			r.ok(r.fs.SetRetention(r.ctx, fsapi.Root, ino, policy.Retained{Hold: true}, false))
+			r.ok(r.fs.SetRetention(r.ctx, fsapi.Root, ino, policy.Retained{Hold: true}, policy.Override{}))
 			_, err = f.WriteAt(r.ctx, []byte("x"), 0)
 			r.fails(fsapi.Immutable, err)
 		}

@@ -39,7 +39,7 @@ func TestTouchFailsIfTheFileBecomesImmutableMeanwhile(t *testing.T) {
 	for want, protect := range map[fsapi.Kind]func(*rig, fsapi.Ino) error{
 		fsapi.ReadOnly: func(r *rig, _ fsapi.Ino) error { return r.fs.Freeze(r.ctx) },
 		fsapi.Immutable: func(r *rig, ino fsapi.Ino) error {
-			return r.fs.SetRetention(r.ctx, fsapi.Root, ino, policy.Retained{Hold: true}, false)
+			return r.fs.SetRetention(r.ctx, fsapi.Root, ino, policy.Retained{Hold: true}, policy.Override{})
 		},
 	} {
 		synctest.Test(t, func(t *testing.T) {

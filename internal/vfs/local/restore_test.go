@@ -445,7 +445,7 @@ func TestRestoreAndRetentionStopTheReplayOfEarlierWrites(t *testing.T) {
 	for name, change := range map[string]func(*rig, fsapi.Ino){
 		"restore": func(r *rig, _ fsapi.Ino) { r.restore(local.RestoreRequest{Snapshot: "s"}) },
 		"retention": func(r *rig, ino fsapi.Ino) {
-			r.ok(r.fs.SetRetention(r.ctx, fsapi.Root, ino, policy.Retained{Hold: true}, false))
+			r.ok(r.fs.SetRetention(r.ctx, fsapi.Root, ino, policy.Retained{Hold: true}, policy.Override{}))
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

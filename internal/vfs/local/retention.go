@@ -49,9 +49,8 @@ func (fs *FS) Retention(ctx context.Context, ino fsapi.Ino) (r policy.Retained, 
 }
 
 // SetRetention sets a file's retention. The caller must own the file. Only the superuser sets a legal hold, and only an
-// administrator releases one. Shortening an active retention returns fsapi.Immutable, unless an administrator overrides
-// governance mode.
-func (fs *FS) SetRetention(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, r policy.Retained, override bool) error {
+// administrator uses override. Weakening an active protection that override does not name returns fsapi.Immutable.
+func (fs *FS) SetRetention(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, r policy.Retained, override policy.Override) error {
 	n, err := fs.names.recallLeaseAndPin(ctx, ino)
 	if err != nil {
 		return err
@@ -62,11 +61,11 @@ func (fs *FS) SetRetention(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, r 
 
 // setRetention durably replaces n's retention with the result of fn. It flushes n first, because a retained file cannot
 // be changed.
-func (fs *FS) setRetention(ctx context.Context, c *fsapi.Cred, n *node, override bool, fn func(old policy.Retained) (policy.Retained, error)) error {
+func (fs *FS) setRetention(ctx context.Context, c *fsapi.Cred, n *node, override policy.Override, fn func(old policy.Retained) (policy.Retained, error)) error {
 	if err := fs.checkOwner(c, n); err != nil {
 		return err
 	}
-	if override && !isAdmin(c) {
+	if override.Governance && !isAdmin(c) {
 		return fsapi.Errorf(fsapi.NotPermitted, "only an administrator overrides retention")
 	}
 	n.io.Lock()
@@ -86,10 +85,12 @@ func (fs *FS) setRetention(ctx context.Context, c *fsapi.Cred, n *node, override
 		switch {
 		case old.Hold && !r.Hold && !isAdmin(c):
 			return fsapi.Errorf(fsapi.NotPermitted, "inode %d is under legal hold: only an administrator releases it, with 'strake retention release'", n.ino)
+		case old.Hold && !r.Hold && !override.Hold:
+			return fsapi.Errorf(fsapi.Immutable, "inode %d was put under legal hold meanwhile: check its retention and try again", n.ino)
 		case r.Hold && !old.Hold && c.Uid != 0:
 			return fsapi.Errorf(fsapi.NotPermitted, "only the superuser sets a legal hold")
 		}
-		return tx.SetRetention(in, r, override)
+		return tx.SetRetention(in, r, override.Governance)
 	})
 	if err != nil {
 		return err
@@ -130,7 +131,7 @@ func (fs *FS) applyDefaultRetention(ctx context.Context, c *fsapi.Cred, n *node)
 		return err
 	}
 	root := &fsapi.Cred{Door: c.Door, Client: c.Client, Call: fsapi.Call{Session: c.Call.Session, Record: c.Call.Record}}
-	return fs.setRetention(ctx, root, n, false, func(old policy.Retained) (policy.Retained, error) {
+	return fs.setRetention(ctx, root, n, policy.Override{}, func(old policy.Retained) (policy.Retained, error) {
 		now := fs.o.Meta.RetentionNow()
 		until := now.Add(want.Period).Truncate(time.Second)
 		if old.Timed(now) && !until.After(old.Until) {

@@ -93,7 +93,7 @@ func TestRestoreLeavesWhatIsRetained(t *testing.T) {
 	hold := policy.Retained{Hold: true}
 	r.put("top", []byte("later"))
 	for _, name := range []string{"d/kept", "d/later", "top"} {
-		r.ok(r.fs.SetRetention(r.ctx, fsapi.Root, r.path(name).Ino, hold, false))
+		r.ok(r.fs.SetRetention(r.ctx, fsapi.Root, r.path(name).Ino, hold, policy.Override{}))
 	}
 	done := r.restore(local.RestoreRequest{Snapshot: "s"})
 	slices.Sort(done.RetainedPaths)
@@ -122,7 +122,7 @@ func TestRestoreAroundRetainedDirectories(t *testing.T) {
 	r.mkdir("b")
 	for _, name := range []string{"moved/kept", "b/kept"} {
 		r.put(name, []byte("now"))
-		r.ok(r.fs.SetRetention(r.ctx, fsapi.Root, r.path(name).Ino, policy.Retained{Hold: true}, false))
+		r.ok(r.fs.SetRetention(r.ctx, fsapi.Root, r.path(name).Ino, policy.Retained{Hold: true}, policy.Override{}))
 	}
 	done := r.restore(local.RestoreRequest{Snapshot: "s"})
 	slices.Sort(done.RetainedPaths)

@@ -226,7 +226,7 @@ func (fs *FS) changeSettingXattr(ctx context.Context, c *fsapi.Cred, n *node, ch
 	if ch.name == vfs.PolicyXattr {
 		return fs.setPolicy(ctx, c, n, change)
 	}
-	return fs.setRetention(ctx, c, n, false, func(policy.Retained) (policy.Retained, error) { return retained, nil })
+	return fs.setRetention(ctx, c, n, policy.Override{Hold: true}, func(policy.Retained) (policy.Retained, error) { return retained, nil })
 }
 
 // changeXattr implements setxattr(2) and removexattr(2).

@@ -14,7 +14,7 @@ import (
 type Retainer interface {
 	vfs.FS
 	Retention(ctx context.Context, ino fsapi.Ino) (policy.Retained, error)
-	SetRetention(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, r policy.Retained, override bool) error
+	SetRetention(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, r policy.Retained, override policy.Override) error
 }
 
 // RunRetention runs the cases about retention, each on what open returns, as
@@ -62,7 +62,7 @@ func (e *keepEnv) kept(r policy.Retained) (dir, ino fsapi.Ino) {
 	ino = e.file(dir, "f", 0o644)
 	e.put(ino, []byte("content"))
 	e.ok(e.fs.Setxattr(e.ctx, fsapi.Root, ino, "user.a", []byte("b"), 0))
-	e.ok(e.keep.SetRetention(e.ctx, fsapi.Root, ino, r, false))
+	e.ok(e.keep.SetRetention(e.ctx, fsapi.Root, ino, r, policy.Override{}))
 	return dir, ino
 }
 
@@ -137,7 +137,7 @@ func keepOpenHandle(e *keepEnv) {
 	f := e.file(root, "f", 0o644)
 	h := e.open(f, rw)
 	e.write(h, []byte("before"), 0)
-	e.ok(e.keep.SetRetention(e.ctx, fsapi.Root, f, until(policy.Compliance, 1), false))
+	e.ok(e.keep.SetRetention(e.ctx, fsapi.Root, f, until(policy.Compliance, 1), policy.Override{}))
 	_, err := h.WriteAt(e.ctx, []byte("after"), 0)
 	e.fails(fsapi.Immutable, err)
 	e.fails(fsapi.Immutable, h.Truncate(e.ctx, 0))
@@ -170,7 +170,7 @@ func keepAllows(e *keepEnv) {
 func keepGrows(e *keepEnv) {
 	_, f := e.kept(until(policy.Governance, 2))
 	set := func(r policy.Retained, override bool) error {
-		return e.keep.SetRetention(e.ctx, fsapi.Root, f, r, override)
+		return e.keep.SetRetention(e.ctx, fsapi.Root, f, r, policy.Override{Governance: override, Hold: true})
 	}
 	e.ok(set(until(policy.Governance, 3), false))
 	e.fails(fsapi.Immutable, set(until(policy.Governance, 1), false))
@@ -205,7 +205,8 @@ func keepHold(e *keepEnv) {
 	r, err := e.keep.Retention(e.ctx, f)
 	e.ok(err)
 	e.equal("retention", r, policy.Retained{Hold: true})
-	e.ok(e.keep.SetRetention(e.ctx, fsapi.Root, f, policy.Retained{}, false))
+	e.fails(fsapi.Immutable, e.keep.SetRetention(e.ctx, fsapi.Root, f, policy.Retained{}, policy.Override{Governance: true}))
+	e.ok(e.keep.SetRetention(e.ctx, fsapi.Root, f, policy.Retained{}, policy.Override{Hold: true}))
 	e.ok(e.fs.Unlink(e.ctx, fsapi.Root, d, "f"))
 }
 
@@ -224,7 +225,7 @@ func keepXattr(e *keepEnv) {
 	e.equal("names", names, []string{vfs.RetentionXattr})
 	e.fails(fsapi.Immutable, e.fs.Removexattr(e.ctx, fsapi.Root, f, vfs.RetentionXattr))
 	e.fails(fsapi.Immutable, e.truncate(fsapi.Root, f, 1))
-	e.ok(e.keep.SetRetention(e.ctx, fsapi.Root, f, policy.Retained{}, true))
+	e.ok(e.keep.SetRetention(e.ctx, fsapi.Root, f, policy.Retained{}, policy.Override{Governance: true}))
 	_, err = e.fs.Getxattr(e.ctx, fsapi.Root, f, vfs.RetentionXattr)
 	e.fails(fsapi.NoAttr, err)
 	e.ok(e.truncate(fsapi.Root, f, 1))
@@ -255,7 +256,7 @@ func keepCommits(e *keepEnv) {
 func keepWho(e *keepEnv) {
 	f := e.fileOf(alice(), e.dir(root, "d", 0o777), "f", 0o666)
 	set := func(c *fsapi.Cred, r policy.Retained, override bool) error {
-		return e.keep.SetRetention(e.ctx, c, f, r, override)
+		return e.keep.SetRetention(e.ctx, c, f, r, policy.Override{Governance: override, Hold: true})
 	}
 	e.fails(fsapi.NotPermitted, set(bob(), until(policy.Governance, 1), false))
 	e.fails(fsapi.NotPermitted, set(alice(), policy.Retained{Hold: true}, false))
@@ -272,6 +273,6 @@ func keepWho(e *keepEnv) {
 func keepFiles(e *keepEnv) {
 	d, l := e.dir(root, "d", 0o777), e.symlink(root, "l", "x")
 	for _, ino := range []fsapi.Ino{d, l} {
-		e.fails(fsapi.Invalid, e.keep.SetRetention(e.ctx, fsapi.Root, ino, until(policy.Governance, 1), false))
+		e.fails(fsapi.Invalid, e.keep.SetRetention(e.ctx, fsapi.Root, ino, until(policy.Governance, 1), policy.Override{}))
 	}
 }
