@@ -44,6 +44,7 @@ func (n *network) home(machines ...*machine) (home *machine, c api.Cluster) {
 				why = append(why, failure)
 				continue
 			}
+			c = api.Cluster{} // Unmarshal would keep an earlier answer's flags where this one omits them
 			if err := json.Unmarshal([]byte(text), &c); err != nil {
 				n.t.Fatal(err)
 			}
