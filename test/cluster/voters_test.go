@@ -219,14 +219,19 @@ func TestOthersVote(t *testing.T) {
 		}
 		return ""
 	})
-	w.slow.Store(true)
-	time.Sleep(16 * time.Second) // a mount asks every 15 s who can be the home
-	w.slow.Store(false)
 	w.reach(1)
 	home.run("cluster", "move", "n4")
 	n.until("n4 is the home", func() string {
 		if h, _ := n.home(all...); h != four {
 			return h.host
+		}
+		return ""
+	})
+	// The old nodes forward the mount, so its progress alone does not show that it has learned of n4.
+	n.until("the mount has dialed n4", func() string {
+		out, err := client.outside(t.Context(), "ss", "-Htan").CombinedOutput()
+		if !strings.Contains(string(out), four.address+":7420") {
+			return fmt.Sprint(string(out), err)
 		}
 		return ""
 	})
@@ -280,7 +285,6 @@ type appender struct {
 	stop    chan struct{}
 	ended   chan error
 	longest atomic.Int64 // nanoseconds that a record took
-	slow    atomic.Bool  // it takes long pauses between records
 }
 
 func newAppender(t *testing.T, path string) *appender {
@@ -309,14 +313,10 @@ func (a *appender) run(path string) error {
 		default:
 		}
 		a.count <- i
-		pause := 5 * time.Millisecond
-		if a.slow.Load() {
-			pause = 500 * time.Millisecond
-		}
 		select {
 		case <-a.stop:
 			return f.Close()
-		case <-time.After(pause):
+		case <-time.After(5 * time.Millisecond):
 		}
 	}
 }
