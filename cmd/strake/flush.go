@@ -44,10 +44,9 @@ func (c *flushCmd) Run(g *globals) error {
 		left := w.Backlog.Segments + w.Backlog.Paths
 		if left == 0 {
 			bar.clear()
-			if first > 0 { // the drives' metadata does not know the new copies yet
-				if _, err := client.Call[api.Empty](g.ctx, server, "POST", "/v1/admin/flush", api.Empty{}); err != nil {
-					return err
-				}
+			// Even if no backlog was seen, the last copy may have been recorded after the first flush.
+			if _, err := client.Call[api.Empty](g.ctx, server, "POST", "/v1/admin/flush", api.Empty{}); err != nil {
+				return err
 			}
 			return g.out.done(api.Empty{}, "all that was written is durable, with all its copies")
 		}
