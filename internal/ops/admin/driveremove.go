@@ -52,6 +52,11 @@ func (h *Drives) removeDrive(ctx context.Context, req api.DriveRemove) (api.Driv
 			return api.Drive{}, err
 		}
 	}
+	// Leave starts or retries the rebuild, so the failure is read first: the answer must not depend on how fast that job is.
+	failure := ""
+	if rec, _ := h.drives.Record(id); h.drives.Wanted(rec) == drive.Retired {
+		failure = h.LastFailure(ctx, id)
+	}
 	d, err := h.Leave(ctx, req.Name, drive.Retired)
 	if err != nil {
 		return d, err
@@ -76,8 +81,8 @@ func (h *Drives) removeDrive(ctx context.Context, req api.DriveRemove) (api.Driv
 		return d, err
 	}
 	d.Error = fmt.Sprintf("it is retired: %d segments (%s) of it are being rebuilt on other drives. 'strake drive list' shows when that is done: then run this command again", held, units.FormatSize(bytes))
-	if why := h.LastFailure(ctx, id); why != "" {
-		d.Error = fmt.Sprintf("it is retired, and %d segments (%s) of it cannot be rebuilt on other drives yet: %s", held, units.FormatSize(bytes), why)
+	if failure != "" {
+		d.Error = fmt.Sprintf("it is retired, and %d segments (%s) of it cannot be rebuilt on other drives yet: %s", held, units.FormatSize(bytes), failure)
 	}
 	return d, nil
 }

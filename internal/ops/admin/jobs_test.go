@@ -28,12 +28,11 @@ func (noNodes) Within(*meta.DriveRecord) [redundancy.UnitCount]string {
 	return [redundancy.UnitCount]string{}
 }
 
-// A failed job is reported as long as its work is still needed.
-func TestFailedJobsThatStillMatter(t *testing.T) {
-	cfg := config.Default()
-	root := t.TempDir()
+// openStore creates a store with the named hot drives below root. None of its background loops run.
+func openStore(t *testing.T, cfg config.Config, root string, names ...string) *store.Store {
+	t.Helper()
 	cfg.Data.Dir = filepath.Join(root, "data")
-	for _, name := range []string{"there", "away", "leaving", "replaced", "new"} {
+	for _, name := range names {
 		cfg.Drives = append(cfg.Drives, config.Drive{Name: name, Path: filepath.Join(root, name), Tier: "hot"})
 	}
 	n := store.New(store.Options{
@@ -46,12 +45,19 @@ func TestFailedJobsThatStillMatter(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	jobs := &Jobs{drives: n.Drives, volumes: n.Volumes, upkeep: n.Upkeep, tally: n.Tally, clock: n.Clock}
 	t.Cleanup(func() {
 		if err := n.Close(t.Context()); err != nil {
 			t.Error(err)
 		}
 	})
+	return n
+}
+
+// A failed job is reported as long as its work is still needed.
+func TestFailedJobsThatStillMatter(t *testing.T) {
+	root := t.TempDir()
+	n := openStore(t, config.Default(), root, "there", "away", "leaving", "replaced", "new")
+	jobs := &Jobs{drives: n.Drives, volumes: n.Volumes, upkeep: n.Upkeep, tally: n.Tally, clock: n.Clock}
 	id := func(name string) string { return n.Drives.ByName(name).String() }
 	for _, name := range []string{"leaving", "replaced"} {
 		if err := n.DriveManager.SetState(t.Context(), n.Drives.ByName(name), drive.Draining); err != nil {
