@@ -212,7 +212,9 @@ func restoreImage(w *world, m *machine, disks []string, mayAsk bool) error {
 	if err := readAllVolumes(w); err != nil {
 		return violated("rollback", "after the old copy came back: %v", err)
 	}
-	if err := errors.Join(collect(w, step{}), complete(w, step{})); err != nil {
+	// The first sweep may run before the restored drive is repaired. It then skips the unrecorded parts of
+	// incomplete segments, and the status warns of them until the next sweep.
+	if err := errors.Join(collect(w, step{}), complete(w, step{}), collect(w, step{})); err != nil {
 		return err
 	}
 	return readBack(w)
