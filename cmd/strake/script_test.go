@@ -7,6 +7,7 @@ import (
 	"crypto/rand"
 	"crypto/x509"
 	"crypto/x509/pkix"
+	"encoding/json"
 	"encoding/pem"
 	"errors"
 	"fmt"
@@ -29,6 +30,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/keyring/kms/kmstest"
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/client/manual"
+	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/test/harness"
 	"github.com/strakefs/strake/test/servers"
@@ -90,6 +92,7 @@ func TestScripts(t *testing.T) {
 			"waittiers":   waitTiers,
 			"waitpending": waitPending,
 			"waitstatus":  waitStatus,
+			"waitcounted": waitCounted,
 			"smalldisk":   smallDisk,
 			"waitjob":     waitJob,
 			"cert":        makeCert,
@@ -147,6 +150,16 @@ func waitPending(ts *testscript.TestScript, _ bool, args []string) {
 // waitStatus PATTERN waits until what `strake status` says matches.
 func waitStatus(ts *testscript.TestScript, _ bool, args []string) {
 	waitOutput(ts, args[0], regexp.MustCompile(args[0]).MatchString, "status")
+}
+
+// waitCounted waits until the server has counted the copies of all segments. Status itself waits only
+// briefly for that, and then answers without a verdict.
+func waitCounted(ts *testscript.TestScript, _ bool, _ []string) {
+	waitOutput(ts, "a current count of copies", func(out string) bool {
+		var s api.Status
+		ts.Check(json.Unmarshal([]byte(out), &s))
+		return s.Redundancy.State != api.RedundancyCounting && !s.Redundancy.Stale
+	}, "status", "--json")
 }
 
 // makeCert DIR writes a certificate that signs itself, for 127.0.0.1, to cert.pem and
