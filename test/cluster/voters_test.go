@@ -244,10 +244,10 @@ func TestOthersVote(t *testing.T) {
 func TestMostAreLost(t *testing.T) {
 	n := newNetwork(t)
 	all := []*machine{n.machine(), n.machine(), n.machine()}
-	one, two := all[0], all[1]
+	one := all[0]
 	one.start()
 	one.run("cluster", "init")
-	two.join(one)
+	all[1].join(one)
 	all[2].join(one)
 	one.drives(3)
 	one.run("policy", "set", "/", "copies=hot:3")
@@ -257,24 +257,29 @@ func TestMostAreLost(t *testing.T) {
 	home.run("put", file, "/file")
 	home.whole()
 
-	one.kill()
-	all[2].kill()
-	two.stop()
-	if text := two.run("cluster", "recover"); !strings.Contains(text, "node n2 has term") {
+	// A commit needs only one follower, so the survivor may lack the file. Once the other follower is dead, any durable
+	// change proves that the survivor has the log up to it.
+	followers := slices.DeleteFunc(slices.Clone(all), func(m *machine) bool { return m == home })
+	survivor, other := followers[0], followers[1]
+	other.kill()
+	home.invite()
+	home.kill()
+	survivor.stop()
+	if text := survivor.run("cluster", "recover"); !strings.Contains(text, "node "+survivor.host+" has term") {
 		t.Error(text)
 	}
-	two.run("cluster", "recover", "--alone")
-	two.start()
-	if h, c := n.home(two); h != two || len(c.Nodes) != 3 {
+	survivor.run("cluster", "recover", "--alone")
+	survivor.start()
+	if h, c := n.home(survivor); h != survivor || len(c.Nodes) != 3 {
 		t.Errorf("%+v", c)
 	}
-	two.holds("/file", file)
-	two.run("policy", "set", "/", "copies=hot:1") // there is one drive
-	two.run("put", file, "/more")
-	for _, lost := range []string{"n1", "n3"} {
-		two.run("cluster", "remove", lost)
+	survivor.holds("/file", file)
+	survivor.run("policy", "set", "/", "copies=hot:1") // there is one drive
+	survivor.run("put", file, "/more")
+	for _, lost := range []*machine{home, other} {
+		survivor.run("cluster", "remove", lost.host)
 	}
-	two.holds("/more", file)
+	survivor.holds("/more", file)
 }
 
 // appender appends numbered lines to a file, each durable before the next.
