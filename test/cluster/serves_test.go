@@ -3,6 +3,7 @@ package cluster
 import (
 	"crypto/md5"
 	"fmt"
+	"io"
 	"os"
 	"regexp"
 	"slices"
@@ -29,8 +30,12 @@ func (c web) ask(args ...string) (status, body string) {
 
 // s3 makes a signed request of a node.
 func (c web) s3(at *machine, path string, args ...string) (status, body string) {
-	signed := []string{"--aws-sigv4", "aws:amz:us-east-1:s3", "--user", c.key, "-H", "x-amz-content-sha256: UNSIGNED-PAYLOAD", "http://" + at.address + ":7421" + path}
-	return c.ask(append(signed, args...)...)
+	return c.ask(append(c.signed(at, path), args...)...)
+}
+
+// signed returns curl's arguments for an S3 request.
+func (c web) signed(at *machine, path string) []string {
+	return []string{"--aws-sigv4", "aws:amz:us-east-1:s3", "--user", c.key, "-H", "x-amz-content-sha256: UNSIGNED-PAYLOAD", "http://" + at.address + ":7421" + path}
 }
 
 // want is s3 for a request that must have a status.
@@ -182,22 +187,40 @@ func TestEveryNodeServes(t *testing.T) {
 	leader.serving(follower)
 
 	t.Log("a download ends with its key")
-	slow := make(chan string, 1)
-	before := c.traffic()
-	go func() {
-		_, body := c.s3(follower, "/shop/large", "--limit-rate", "2M")
-		slow <- body
-	}()
-	n.until("the download has begun", func() string {
-		if now := c.traffic(); now < before+1<<20 {
-			return fmt.Sprint(now-before, " bytes")
-		}
-		return ""
-	})
+	finish := c.holdDownload(follower, "/shop/large")
 	leader.run("access-key", "delete", key.ID)
 	c.want("403", follower, "/shop/100")
-	if body := <-slow; len(body) == 24<<20 {
+	if finish() == 24<<20 {
 		t.Error("the download went on to its end")
+	}
+}
+
+// holdDownload reads the first MiB of an object. finish reads the rest, and returns how many bytes came in all.
+func (c web) holdDownload(at *machine, path string) (finish func() int64) {
+	c.t.Helper()
+	// The kernel could otherwise grow the receive buffer until the whole object fits.
+	if out, err := c.outside(c.t.Context(), "sh", "-c", "echo 4096 131072 131072 >/proc/sys/net/ipv4/tcp_rmem").CombinedOutput(); err != nil {
+		c.t.Fatalf("limit the receive buffer: %v: %s", err, out)
+	}
+	curl := c.outside(c.t.Context(), "curl", append(c.signed(at, path), "-s", "--max-time", fmt.Sprint(harness.Timeout.Seconds()))...)
+	body, err := curl.StdoutPipe()
+	if err == nil {
+		err = curl.Start()
+	}
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	c.t.Cleanup(func() { _ = curl.Wait() }) // it fails if the download is cut off
+	first, err := io.CopyN(io.Discard, body, 1<<20)
+	if err != nil {
+		c.t.Fatalf("the download ended after %d bytes: %v", first, err)
+	}
+	return func() int64 {
+		rest, err := io.Copy(io.Discard, body)
+		if err != nil {
+			c.t.Fatal(err)
+		}
+		return first + rest
 	}
 }
 
