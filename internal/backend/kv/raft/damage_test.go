@@ -135,7 +135,7 @@ func spoil(t *testing.T, name string) {
 
 // TestLogIsGone: a node that has run does not begin as one that promised nothing.
 func TestLogIsGone(t *testing.T) {
-	s := newSite(1)
+	s := newSteadySite(1)
 	g := s.start(t)
 	must(t, g.Close())
 	o := s.options(1, s.wires)
@@ -150,7 +150,7 @@ func TestLogIsGone(t *testing.T) {
 
 // TestTailAfterRestart: who followed the home before a node began anew goes on where it was.
 func TestTailAfterRestart(t *testing.T) {
-	s := newSite(1)
+	s := newSteadySite(1)
 	g := s.start(t)
 	for i := range 50 {
 		put(t, g, fmt.Sprint(i), "v")

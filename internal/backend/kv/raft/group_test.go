@@ -11,6 +11,8 @@ import (
 	"testing"
 	"time"
 
+	pb "go.etcd.io/raft/v3/raftpb"
+
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/kv/kvtest"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -82,10 +84,34 @@ func newSite(size int) *site {
 	}
 }
 
+// newSteadySite is newSite for tests in real time. Node 1 always leads, as no stall reaches the election timeout.
+func newSteadySite(size int) *site {
+	s := newSite(size)
+	s.change = func(o *Options) {
+		o.ElectionTicks = int(harness.Timeout / o.Heartbeat)
+		o.Transport = noHandoverWire{o.Transport}
+	}
+	return s
+}
+
+// noHandoverWire drops leadership transfers. A successor that is elected while the group closes would have a later term
+// than node 1, whose campaign at the next start would then fail.
+type noHandoverWire struct{ Transport }
+
+// Send implements Transport.
+func (w noHandoverWire) Send(m Message) {
+	if !m.Bulk {
+		if d, err := decodeMessage(m.Data, only(1), m.To); err == nil && d.GetType() == pb.MsgTimeoutNow {
+			return
+		}
+	}
+	w.Transport.Send(m)
+}
+
 func (p *site) options(id NodeID, w *wires) Options {
 	o := Options{
 		ID: id, FS: p.disks[id], Dir: "/raft", Transport: wire{w, id}, Heartbeat: 5 * time.Millisecond,
-		ElectionTicks: 400, // two seconds: a busy machine must not cost the lead
+		ElectionTicks: 400, // two seconds, for simulated time: see newSteadySite
 		MemTableBytes: 256 << 10, CacheBytes: 1 << 20, LogBytes: 1 << 20, Log: slog.New(slog.DiscardHandler),
 	}
 	p.change(&o)
@@ -181,12 +207,8 @@ func TestConformanceOfThree(t *testing.T) { conformance(t, 3) }
 
 func conformance(t *testing.T, size int) {
 	kvtest.Run(t, kvtest.Subject{
-		Open: func(t *testing.T) kv.Engine {
-			s := newSite(size)
-			s.change = func(o *Options) { o.ElectionTicks = 6000 } // half a minute: these tests run in real time, and need no election
-			return s.start(t)
-		},
-		Durable: func(*testing.T) kvtest.Place { return newSite(size) },
+		Open:    func(t *testing.T) kv.Engine { return newSteadySite(size).start(t) },
+		Durable: func(*testing.T) kvtest.Place { return newSteadySite(size) },
 	})
 }
 

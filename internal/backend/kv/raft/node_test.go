@@ -257,7 +257,7 @@ func TestPreferredSuccessor(t *testing.T) {
 
 // TestReconfigureRefuses what would end a group.
 func TestReconfigureRefuses(t *testing.T) {
-	g := newSite(1).start(t)
+	g := newSteadySite(1).start(t)
 	defer g.Close()
 	n := g.nodes[1]
 	for _, m := range []Members{{}, {Voters: []NodeID{1, 1}}, {Voters: []NodeID{1}, Learners: []NodeID{1}}, {Voters: []NodeID{0, 1}}, {Voters: []NodeID{1, 2}}} {
@@ -454,7 +454,7 @@ func TestBootstrapInterrupted(t *testing.T) {
 	for after := int64(0); !done; after += 1 + after/20 {
 		r := rand.New(rand.NewPCG(uint64(after), 1))
 		disk := newSimDisk(full.CrashClone(r, osfstest.CrashKeep))
-		s := newSite(1)
+		s := newSteadySite(1)
 		o := s.options(1, nil)
 		var calls atomic.Int64
 		fault := osfstest.NewFault(disk.Mem, func(osfstest.Call) osfstest.Outcome {
