@@ -138,7 +138,7 @@ func (ns *Nodes) clocks() nodeClocks { return nodeClocks{ns} }
 func (c nodeClocks) cluster(at time.Time) Span {
 	var all, able []time.Time
 	for _, p := range c.ns.Peers() {
-		if _, status, _, err := p.Status(); err == nil && c.ns.isVoter(p.Number) {
+		if _, status, _, err := p.Status(); err == nil && inRaft(c.ns.o.Term, p.Number) {
 			all = append(all, status.Clock(at))
 			if status.Trouble == "" && !status.Full && !status.Witness {
 				able = append(able, status.Clock(at))

@@ -9,14 +9,23 @@ import (
 	"github.com/strakefs/strake/internal/backend/kv/raft"
 	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/cluster/peer"
+	"github.com/strakefs/strake/internal/cluster/voter"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// isVoter reports whether a node has a vote in Raft now.
+// isVoter reports whether a node has a vote in Raft now. A node that has lost its metadata has none, though Raft lists its
+// old incarnation until the new one has caught up.
 func (ns *Nodes) isVoter(n member.NodeID) bool {
-	return ns.o.Term != nil && ns.o.Term.RaftID(n) != 0
+	if !inRaft(ns.o.Term, n) {
+		return false
+	}
+	m := ns.Member(n)
+	return m.Leader || ns.o.Term.RaftID(n) == voter.ID(&m)
 }
+
+// inRaft reports whether Raft lists any incarnation of a node as a voter. t may be nil.
+func inRaft(t Term, n member.NodeID) bool { return t != nil && t.RaftID(n) != 0 }
 
 // VotesWithout returns how many voters would be in sync if the nodes that gone selects failed, and how many an
 // election needs. Without voters the leader counts as the only one.
