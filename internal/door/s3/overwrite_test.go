@@ -195,3 +195,38 @@ func TestOverwriteOfOldDoorExposesNothing(t *testing.T) {
 		t.Errorf("the mode is %o", attrs[1].Mode)
 	}
 }
+
+func TestOverwriteKeepsStoragePolicy(t *testing.T) {
+	const want = "copies=hot:1,cold:1 retention=governance:1h"
+	for _, status := range []types.BucketVersioningStatus{"", types.BucketVersioningStatusEnabled, types.BucketVersioningStatusSuspended} {
+		r, ctx := newUnversionedRig(t), t.Context()
+		if r.put("source", "new"); status != "" {
+			r.versioning(status)
+		}
+		for _, how := range []string{"small", "small over large", "large", "copy", "multipart"} {
+			t.Run(fmt.Sprint(status, ",", how), func(t *testing.T) {
+				current := func() fsapi.Ino {
+					a, err := vfs.Walk(ctx, r.local, fsapi.Root, inBox(how), false)
+					must(t, err)
+					return a.Ino
+				}
+				if r.put(how, "old"); how == "small over large" {
+					must(t, overwrite(t, r.Client, "large", how))
+				}
+				must(t, r.local.Setxattr(ctx, fsapi.Root, current(), vfs.PolicyXattr, []byte(want), 0))
+				before, _, err := r.local.EffectivePolicy(ctx, current())
+				must(t, err)
+				must(t, overwrite(t, r.Client, how, how))
+				if after, _, err := r.local.EffectivePolicy(ctx, current()); err != nil || !after.Equal(before) {
+					t.Fatalf("the policy is %q, want %q: %v", after, before, err)
+				}
+				// Retention after chmod a-w shows that the cached policy is current, too.
+				_, err = r.local.Setattr(ctx, fsapi.Root, current(), vfs.SetAttr{Mode: new(uint32(0o444))})
+				must(t, err)
+				if held, err := r.local.Retention(ctx, current()); err != nil || held.Mode == "" {
+					t.Errorf("the policy is not in effect: %v", err)
+				}
+			})
+		}
+	}
+}

@@ -124,6 +124,9 @@ func (m *mutation) installChanged(u *inodeUse, seq kv.Seq) {
 	if u.attrsSet {
 		n.acl = nil
 		n.noCapability.Store(false)
+		if in.Flags&meta.HasPolicy != 0 { // it may come from a replaced file: see finishReplace
+			n.policy = nil
+		}
 	}
 	if u.have&needQuiesce != 0 {
 		n.extents.clear()

@@ -7,12 +7,14 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/vfs"
 )
 
 // An S3 upload is one batch, which puts the content at the key's path and then stamps its record. Depending on size and
 // versioning, the key gets another inode. This file gives that the result of a write in place, as access.View.Inherit
-// does for other doors: it needs write permission on the file only, and keeps the owner, mode and extended attributes.
+// does for other doors: it needs write permission on the file only, and keeps the owner, mode, extended attributes
+// and storage policy.
 //
 // S3 users who share a folder also replace each other's objects, which they may only read. That needs permission on the
 // directory, and makes the uploader the owner. Neither case adds a reader.
@@ -23,6 +25,7 @@ type replacedFile struct {
 	ino            fsapi.Ino
 	mode, uid, gid uint32
 	xattrs         []xattrChange
+	policy         policy.Policy // its own
 }
 
 // isUploadRecord reports whether op stores the record of a new object. A part is none: it belongs to its sender.
@@ -62,6 +65,11 @@ func (x *txOp) beginReplace(ops []vfs.Op) (r replacedFile, err error) {
 		r.uid = x.c.Uid
 	default:
 		return r, fsapi.Wrap(fsapi.KindOf(err), err, x.op.Path)
+	}
+	if old.Flags&meta.HasPolicy != 0 {
+		if r.policy, err = x.tx.Policy(old.Ino); err != nil {
+			return r, err
+		}
 	}
 	r.xattrs, err = keptXattrs(x.tx, old)
 	return r, err
@@ -125,5 +133,8 @@ func (x *txOp) finishReplace(r *replacedFile) error {
 			return err
 		}
 	}
-	return nil
+	if r.policy.IsZero() { // SetPolicy reruns the transaction under meta's exclusive volume lock
+		return nil
+	}
+	return x.tx.SetPolicy(in, r.policy) // also queues the copies that the new content lacks (D15)
 }

@@ -42,7 +42,8 @@ func withPrecondition(op vfs.Op, o *Object, ifUnmodified bool) vfs.Op {
 // Put makes v the current version of t and returns its attributes. It is durable after dirSync.Wait. A server of an
 // earlier release may return fsapi.Invalid if v has a retention.
 //
-// The server recognizes the batch by its record, and keeps the owner, mode and ACL of a replaced file (vfs/local/replace.go).
+// The server recognizes the batch by its record, and keeps the owner, mode, ACL and storage policy of a replaced file
+// (vfs/local/replace.go).
 func (b *Bucket) Put(ctx context.Context, t *Target, v *NewVersion, ifUnmodified bool, dirSync *vfs.DirSync) (fsapi.Attr, error) {
 	text, err := v.Record.JSON()
 	if err != nil {
