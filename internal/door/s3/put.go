@@ -123,12 +123,20 @@ func (q *request) commit(t *keyspace.Target, rec *record, v keyspace.NewVersion)
 		detached.ctx = q.detachedCtx()
 		q = &detached
 	}
-	dirSync := &vfs.DirSync{Dir: q.bucket.root.Ino}
-	for try := 0; ; try++ {
+	return writeKey(q, t, func(t *keyspace.Target, dirSync *vfs.DirSync) (fsapi.Attr, error) {
 		a, err := q.commitOnce(t, rec, v, dirSync)
 		if err == nil && t.CurrentIsFolder() { // a file has replaced the folder object
 			dirSync.Done, err = false, q.bucket.fs.Removexattr(q.ctx, q.cred, t.Current.Attr.Ino, vfs.ObjectXattr)
 		}
+		return a, err
+	})
+}
+
+// writeKey calls write and syncs its result. After a lost race it evaluates the preconditions again and retries.
+func writeKey(q *request, t *keyspace.Target, write func(*keyspace.Target, *vfs.DirSync) (fsapi.Attr, error)) (fsapi.Attr, error) {
+	dirSync := &vfs.DirSync{Dir: q.bucket.root.Ino}
+	for try := 0; ; try++ {
+		a, err := write(t, dirSync)
 		if err == nil {
 			return a, dirSync.Wait(q.ctx, q.bucket.fs)
 		}
@@ -186,11 +194,9 @@ func (q *request) syncBucket() error {
 
 // putFolder stores an empty object whose key ends in a slash as a directory with a record.
 func (q *request) putFolder(t *keyspace.Target, rec *record) (fsapi.Attr, error) {
-	a, err := q.keys().PutFolder(q.ctx, t, &rec.Record)
-	if err != nil {
-		return a, err
-	}
-	return a, q.syncBucket()
+	return writeKey(q, t, func(t *keyspace.Target, dirSync *vfs.DirSync) (fsapi.Attr, error) {
+		return q.keys().PutFolder(q.ctx, t, &rec.Record, isConditional(q.r.Header), dirSync)
+	})
 }
 
 // putLarge streams the body into a temporary file and commits that. It fails if the body is shorter than minSize bytes.

@@ -341,3 +341,60 @@ func TestCopyPartWhileReplaced(t *testing.T) {
 		t.Errorf("the part has the tag %s, and its source had %s", *part.CopyPartResult.ETag, *old.ETag)
 	}
 }
+
+func (r *rig) putIfAbsent(key, body, by string) error {
+	_, err := r.PutObject(r.t.Context(), &s3.PutObjectInput{Bucket: box(), Key: &key, Body: strings.NewReader(body), IfNoneMatch: new("*"), Metadata: map[string]string{"by": by}})
+	return err
+}
+
+// A conditional put of a folder key is overtaken before each of its batches. With a body, the object is a file.
+func TestFolderIsCreatedOnce(t *testing.T) { onBothServers(t, testFolderIsCreatedOnce) }
+
+func testFolderIsCreatedOnce(t *testing.T, r *rig) {
+	node, keys := r.otherNode(), 0
+	race := func(existing, slow, fast string, batch int) (overtaken bool) {
+		keys++
+		dir := fmt.Sprint("d", keys)
+		r.put(dir+existing, "x")
+		called := r.once(func(vfs.Op) bool { batch--; return batch == 0 }, func() { must(t, node.putIfAbsent(dir+"/", fast, "fast")) })
+		err := r.putIfAbsent(dir+"/", slow, "slow")
+		if r.fs.hook = nil; !called() {
+			must(t, err)
+			return false
+		}
+		refused(t, err, "PreconditionFailed")
+		head, err := r.HeadObject(t.Context(), &s3.HeadObjectInput{Bucket: box(), Key: new(dir + "/")})
+		if must(t, err); head.Metadata["by"] != "fast" {
+			t.Errorf("%s/ has the metadata %v", dir, head.Metadata)
+		}
+		return true
+	}
+	for range 2 {
+		for _, existing := range []string{"-unrelated", "", "/child", "//child"} {
+			for _, bodies := range [][2]string{{"", ""}, {"", "x"}, {"x", ""}} {
+				for batch := 1; race(existing, bodies[0], bodies[1], batch); {
+					batch++
+				}
+			}
+		}
+		r.versioning(types.BucketVersioningStatusEnabled)
+	}
+}
+
+// The condition neither depends on the other keys in the folder, nor costs the key its null version.
+func TestFolderIsCreatedBesideWriters(t *testing.T) {
+	r := newUnversionedRig(t)
+	r.put("d/", "null")
+	r.versioning(types.BucketVersioningStatusEnabled)
+	_, err := r.DeleteObject(t.Context(), &s3.DeleteObjectInput{Bucket: box(), Key: new("d/")})
+	must(t, err)
+	r.fs.hook = func(vfs.Op) { r.put("d/child", "x") }
+	must(t, r.putIfAbsent("d/", "", "me"))
+	r.fs.hook = nil
+	_, err = r.DeleteObject(t.Context(), &s3.DeleteObjectInput{Bucket: box(), Key: new("d/")})
+	must(t, err)
+	old, err := r.HeadObject(t.Context(), &s3.HeadObjectInput{Bucket: box(), Key: new("d/"), VersionId: new("null")})
+	if must(t, err); *old.ContentLength != 4 {
+		t.Errorf("the null version has %d bytes", *old.ContentLength)
+	}
+}

@@ -62,6 +62,8 @@ func (b *Bucket) Put(ctx context.Context, t *Target, v *NewVersion, ifUnmodified
 		} else {
 			ifUnmodified = true // a version that arrives meanwhile must not be overwritten
 		}
+	} else {
+		ops = append(ops, b.vacantFolderOps(t, ifUnmodified)...)
 	}
 	ops = append(ops, b.contentOps(t, old, v, ifUnmodified)...)
 	if v.Mtime != nil { // before the record is stamped
@@ -111,26 +113,30 @@ func (t *Target) nameOps(file string) []vfs.Op {
 	return hashedNameOps(file, t.Base, t.parts[len(t.Dirs)])
 }
 
-// PutFolder stores a folder object, which has no versions, and returns its attributes.
-func (b *Bucket) PutFolder(ctx context.Context, t *Target, rec *objectmeta.Record) (fsapi.Attr, error) {
+// PutFolder stores a folder object, which has no versions, and returns its attributes. It is durable after dirSync.Wait.
+func (b *Bucket) PutFolder(ctx context.Context, t *Target, rec *objectmeta.Record, ifUnmodified bool, dirSync *vfs.DirSync) (fsapi.Attr, error) {
 	rec.IsFolder, rec.Version = true, ""
 	text, err := rec.JSON()
 	if err != nil {
 		return fsapi.Attr{}, err
 	}
 	dir := b.dirPath(&t.Location)
-	for try := 0; ; try++ {
-		attrs, err := b.FS.Batch(ctx, b.UserCred, append(slices.Clone(t.mkdirOps), vfs.Op{Kind: vfs.OpMkdir, Path: dir, Parents: true}, recordOp(dir, text)))
-		if err == nil {
-			return attrs[len(attrs)-1], nil
-		}
-		if !LostRace(err) || try == MaxTries {
-			return fsapi.Attr{}, err
-		}
-		if t, err = b.Resolve(ctx, t.Key); err != nil {
-			return fsapi.Attr{}, err
-		}
+	ops := slices.Concat(t.mkdirOps, []vfs.Op{{Kind: vfs.OpMkdir, Path: dir, Parents: true}}, b.vacantFolderOps(t, ifUnmodified), []vfs.Op{recordOp(dir, text)})
+	attrs, err := b.batch(ctx, &t.Location, ops, dirSync)
+	if err != nil {
+		return fsapi.Attr{}, err
 	}
+	return attrs[len(attrs)-1], nil
+}
+
+// vacantFolderOps makes a conditional write of a folder key that had no object fail if it has one now. That object may
+// be a record on the directory, which only a version operation sees. Its id is not stored, but must not be the null
+// version, which would be dropped from history.
+func (b *Bucket) vacantFolderOps(t *Target, ifUnmodified bool) []vfs.Op {
+	if !ifUnmodified || !t.IsFolder() || t.Current != nil {
+		return nil
+	}
+	return []vfs.Op{{Kind: vfs.OpPutVersion, To: b.filePath(&t.Location), Target: "folder", IfAbsent: true}}
 }
 
 // PutDeleteMarker makes a delete marker with the Record and Mtime of v the newest version of t.
