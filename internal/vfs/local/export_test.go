@@ -10,3 +10,6 @@ func (fs *FS) ResumeAndExpire() { fs.trashRestorer.resumeAndExpire(fs) }
 
 // SnapshotRandomLimit returns how many extents a random read of a snapshot's file loads.
 func SnapshotRandomLimit(f vfs.File) int { return f.(*snapshotFile).extents.randomLimit }
+
+// ExtentsPerTx is how many extents a restore copies in one transaction.
+const ExtentsPerTx = extentsPerTx

@@ -11,6 +11,7 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/vfs"
 )
 
@@ -411,7 +412,7 @@ func (t *treeCopy) createCopy(ctx context.Context, dir fsapi.Ino, name string, i
 			return nil
 		}
 		snap, err := x.tx.AtSnapshot(t.snapshot)
-		if err := cmp.Or(err, x.scheduleRetention(parent, created)); err != nil {
+		if err != nil {
 			return err
 		}
 		if _, err := t.copyAttrs(x.tx, snap, created, in); err != nil {
@@ -419,6 +420,13 @@ func (t *treeCopy) createCopy(ctx context.Context, dir fsapi.Ino, name string, i
 		}
 		end, err := cloneExtents(x.tx, snap, created, in, 0)
 		t.lastComplete = end == fsapi.MaxFileSize
+		switch {
+		case err != nil:
+		case !t.inPlace: // its temporary name postpones retention, and renameIntoPlace adds the bucket's
+			err = x.scheduleRetention(parent, created)
+		case t.lastComplete: // else tryUpdateFile does this: retention would freeze a partial file
+			err = cmp.Or(x.scheduleRetention(parent, created), x.versions.scheduleRetention(parent, name, created))
+		}
 		return cmp.Or(err, x.tx.SetInode(created))
 	})
 	return ino, err
@@ -485,10 +493,15 @@ func (t *treeCopy) updateFile(ctx context.Context, ino fsapi.Ino, source *meta.I
 func (t *treeCopy) tryUpdateFile(ctx context.Context, n *node, g *versionGuard, source *meta.Inode) error {
 	n.io.Lock()
 	defer n.io.Unlock()
-	if a := n.attr(); !a.HasContent(source.ContentStamp()) { // else it is the snapshot's version, or a partial restore of it
-		if err := g.check(ctx, t.fs, t.c, n); err != nil {
-			return err
-		}
+	var retention policy.Retention
+	var err error
+	if a := n.attr(); !a.HasContent(source.ContentStamp()) {
+		err = g.check(ctx, t.fs, t.c, n)
+	} else if t.inPlace && (a.Size != source.Size || a.Used != source.Used) { // createCopy has begun it
+		retention, err = t.fs.defaultRetention(ctx, n)
+	}
+	if err != nil {
+		return err
 	}
 	if err := cmp.Or(t.fs.syncOtherSessionLocked(ctx, n, t.c.Call.Session), t.fs.writeback.flushNode(n)); err != nil {
 		return err
@@ -504,7 +517,9 @@ func (t *treeCopy) tryUpdateFile(ctx context.Context, n *node, g *versionGuard, 
 			}
 			attrsChanged := false
 			if end == fsapi.MaxFileSize {
-				attrsChanged, err = t.copyAttrs(tx, snap, in, source)
+				if attrsChanged, err = t.copyAttrs(tx, snap, in, source); err == nil && retention.On() {
+					return true, tx.AddAutoCommit(meta.AutoCommit{Ino: in.Ino, Due: t.fs.o.Meta.RetentionNow().Add(retention.Grace)})
+				}
 			}
 			return attrsChanged || in.Change != before || in.Size != size, err
 		})
