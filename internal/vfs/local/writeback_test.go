@@ -572,9 +572,12 @@ func TestStreamFillsSegments(t *testing.T) {
 type looked struct {
 	kv.Engine
 	look atomic.Pointer[func()]
+	mu   sync.Mutex // nothing commits during a look, as after a crash
 }
 
 func (e *looked) Update(ctx context.Context, o kv.UpdateOptions, fn func(kv.Tx) error) (kv.Seq, error) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
 	seq, err := e.Engine.Update(ctx, o, fn)
 	if look := e.look.Load(); look != nil {
 		(*look)()
