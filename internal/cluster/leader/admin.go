@@ -127,9 +127,6 @@ func (a *Admin) show(ctx context.Context, _ api.Empty) (api.Cluster, error) {
 	if rest.IsNonAdminUser(ctx) { // the route admits confined grants for the mounts of tokens; those of users have their own
 		return api.Cluster{}, fsapi.Errorf(fsapi.Access, "you may not do this")
 	}
-	if rest.IsNonAdminUser(ctx) { // their mounts learn the addresses elsewhere
-		return api.Cluster{}, fsapi.Errorf(fsapi.Access, "only an administrator may see the cluster")
-	}
 	c, err := a.ns.Describe()
 	if err != nil {
 		return c, err
