@@ -40,9 +40,9 @@ func (o *Options) capabilities() uint64 {
 		fuse.CAP_POSIX_LOCKS | fuse.CAP_FLOCK_LOCKS | fuse.CAP_POSIX_ACL | fuse.CAP_CACHE_SYMLINKS |
 		fuse.CAP_DONT_MASK | fuse.CAP_ATOMIC_O_TRUNC | fuse.CAP_READDIRPLUS | fuse.CAP_READDIRPLUS_AUTO |
 		fuse.CAP_HANDLE_KILLPRIV_V2 | fuse.CAP_SETXATTR_EXT | fuse.CAP_DIRECT_IO_ALLOW_MMAP | fuse.CAP_EXPORT_SUPPORT)
-	if o.Shared {
+	if o.Shared || o.ReadOnly {
 		// The kernel may learn of a new size before Watch tells of the data: it is to drop its pages itself then, or
-		// it shows zeros there.
+		// it shows zeros there. A read-only server applies the writer's changes before it tells of them, too.
 		c |= fuse.CAP_AUTO_INVAL_DATA
 	} else {
 		c |= fuse.CAP_EXPLICIT_INVAL_DATA

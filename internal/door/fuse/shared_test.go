@@ -22,9 +22,14 @@ func (late) Watch(func(fsapi.Change)) (stop func()) { return func() {} }
 
 // TestOthersAppend: who reads a file that grows on another machine sees no byte that nobody wrote.
 func TestOthersAppend(t *testing.T) {
+	t.Run("remote mount", func(t *testing.T) { othersAppend(t, Options{Shared: true}) })
+	t.Run("read-only server", func(t *testing.T) { othersAppend(t, Options{ReadOnly: true}) })
+}
+
+func othersAppend(t *testing.T, kind Options) {
 	fs := model.New(model.Options{})
 	s := mountFS(t, late{fs}, func(o *Options) {
-		o.Shared, o.AttrTimeout = true, time.Millisecond
+		o.Shared, o.ReadOnly, o.AttrTimeout = kind.Shared, kind.ReadOnly, time.Millisecond
 	})
 	a := put(t, fs, "log", "one ")
 	f, err := os.Open(filepath.Join(s.Dir(), "log"))
