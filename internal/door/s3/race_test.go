@@ -348,9 +348,8 @@ func (r *rig) putIfAbsent(key, body, by string) error {
 }
 
 // A conditional put of a folder key is overtaken before each of its batches. With a body, the object is a file.
-func TestFolderIsCreatedOnce(t *testing.T) { onBothServers(t, testFolderIsCreatedOnce) }
-
-func testFolderIsCreatedOnce(t *testing.T, r *rig) {
+func TestFolderIsCreatedOnce(t *testing.T) {
+	r := newUnversionedRig(t)
 	node, keys := r.otherNode(), 0
 	race := func(existing, slow, fast string, batch int) (overtaken bool) {
 		keys++

@@ -23,35 +23,11 @@ func (b *Bucket) batch(ctx context.Context, p *Location, ops []vfs.Op, durable *
 	if i < 0 || !errors.Is(err, fsapi.Invalid) {
 		return attrs, err
 	}
-	before := ops[:i]
-	if p.IsFolder() && ops[i].Kind == vfs.OpPutVersion && ops[i].IfAbsent {
-		if before, err = b.unchangedFolderOps(ctx, p, before); err != nil {
-			return nil, err
-		}
-	}
 	basic, err := b.expandVersionOp(ctx, p, &ops[i])
-	if ops = slices.Concat(before, basic, ops[i+1:]); err != nil || len(ops) == 0 {
+	if ops = slices.Concat(ops[:i], basic, ops[i+1:]); err != nil || len(ops) == 0 {
 		return nil, err
 	}
 	return durable.Batch(ctx, b.FS, b.UserCred, ops)
-}
-
-// unchangedFolderOps runs mkdirOps, and returns operations that fail if the directory of the folder key p has changed
-// since. No basic operation can require that the directory has no record.
-func (b *Bucket) unchangedFolderOps(ctx context.Context, p *Location, mkdirOps []vfs.Op) ([]vfs.Op, error) {
-	check := vfs.Op{Kind: vfs.OpSetattr, Path: b.dirPath(p)}
-	attrs, err := b.FS.Batch(ctx, b.UserCred, append(slices.Clip(mkdirOps), check))
-	if err != nil {
-		return nil, err
-	}
-	dir := attrs[len(attrs)-1]
-	check.IfIno, check.IfChange = dir.Ino, dir.Change
-	// If keys such as "dir//f" exist, the key's file would be created one level down.
-	below, err := b.FS.Lookup(ctx, b.ServerCred, dir.Ino, p.Base)
-	if errors.Is(err, fsapi.NotExist) {
-		return []vfs.Op{check}, nil
-	}
-	return []vfs.Op{check, {Kind: vfs.OpSetattr, Path: b.filePath(p), IfIno: below.Ino, IfChange: below.Change}}, err
 }
 
 // expandVersionOp translates a version operation into basic ones. Edits that only store a version's id are applied
