@@ -80,7 +80,7 @@ type Retained struct {
 }
 
 // Override names the protections that a new Retained may weaken. Callers derive the new value from one that they have
-// read, so with the zero Override a change fails rather than undo a concurrent one.
+// read, so with the zero Override a change fails rather than undo protection that was added meanwhile.
 type Override struct {
 	Governance bool // shorten or end a governance period
 	Hold       bool // release a legal hold

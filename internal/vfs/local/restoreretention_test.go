@@ -1,6 +1,7 @@
 package local_test
 
 import (
+	"cmp"
 	"context"
 	"sync/atomic"
 	"testing"
@@ -13,6 +14,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
 	"github.com/strakefs/strake/internal/vfs/local"
+	"github.com/strakefs/strake/internal/vfs/objectmeta"
 )
 
 // stoppingEngine fails all transactions while stop is set and returns true.
@@ -26,14 +28,6 @@ func (e *stoppingEngine) Update(ctx context.Context, o kv.UpdateOptions, fn func
 		return 0, fsapi.Errorf(fsapi.IO, "injected")
 	}
 	return e.Engine.Update(ctx, o, fn)
-}
-
-func TestRetentionPolicyWaitsForRestore(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) { interruptRestore(t, (*rig).retainBelow) })
-}
-
-func TestObjectLockWaitsForRestore(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) { interruptRestore(t, (*rig).lockBucket) })
 }
 
 func TestRecreatedObjectIsLocked(t *testing.T) {
@@ -52,51 +46,86 @@ func TestRecreatedObjectIsLocked(t *testing.T) {
 	})
 }
 
-// interruptRestore stops a restore that has begun to recreate a file, and restarts the volume.
-func interruptRestore(t *testing.T, protect func(*rig, string)) {
-	base, err := mem.Open(mem.Options{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	c, engine := newManualClock(), &stoppingEngine{Engine: base}
-	r := newRig(t, rigOptions{clock: c, engine: engine})
-	r.mkdir("/b")
-	protect(r, "/b")
-	dir := r.path("/b").Ino
-	_, f, err := r.fs.Create(r.ctx, byMount, dir, "f", vfs.NewNode{Mode: 0o644}, rw)
+// interruptRestore takes the snapshot "s" of a file with many extents, and removes the file. It stops the request once that
+// has created the name partial, and restarts the volume. It returns the file's attributes.
+func (e *stoppingEngine) interruptRestore(r *rig, c *fsapi.Cred, dir fsapi.Ino, name, partial string, request local.RestoreRequest) fsapi.Attr {
+	_, f, err := r.fs.Create(r.ctx, c, dir, name, vfs.NewNode{Mode: 0o644}, rw)
 	r.ok(err)
 	for i := range int64(local.ExtentsPerTx + 1) {
 		r.ok(f.Allocate(r.ctx, 0, i*8192, 4096))
 	}
 	r.snapshot("s")
-	want := r.path("/b/f")
+	want, err := f.Attr(r.ctx)
+	r.ok(err)
 	r.ok(f.Close())
-	r.ok(r.fs.Unlink(r.ctx, byMount, dir, "f"))
+	r.ok(r.fs.Unlink(r.ctx, c, dir, name))
 
-	engine.stop.Store(new(func() (begun bool) {
-		_ = r.meta.View(r.ctx, r.vol.ID, func(tx *meta.Tx) error {
-			_, err := tx.Lookup(dir, "f")
-			begun = err == nil
-			return nil
-		})
-		return begun
+	e.stop.Store(new(func() bool {
+		return r.meta.View(r.ctx, r.vol.ID, func(tx *meta.Tx) error {
+			_, err := tx.Lookup(dir, partial)
+			return err
+		}) == nil
 	}))
-	request := local.RestoreRequest{Snapshot: "s", Path: "/b"}
 	_, err = r.fs.RestoreSnapshot(r.ctx, fsapi.Root, request, nil)
-	engine.stop.Store(nil)
+	e.stop.Store(nil)
 	r.fails(fsapi.IO, err)
 	r.ok(r.fs.Close(r.ctx))
 	r.open(nil)
-	later := c.Now().Add(time.Hour)
-	advanceUntil(t, c, "the next hour", func() bool { return c.Now().After(later) })
-	if size := r.path("/b/f").Size; size == want.Size || r.isRetained("/b/f") {
-		t.Fatalf("the file has %d of %d bytes; retained: %v", size, want.Size, r.isRetained("/b/f"))
-	}
+	return want
+}
 
+func newStoppingEngine(t *testing.T) *stoppingEngine {
+	base, err := mem.Open(mem.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return &stoppingEngine{Engine: base}
+}
+
+func TestRetentionWaitsForRestore(t *testing.T) {
+	for rule, protect := range map[string]func(*rig, string){"policy": (*rig).retainBelow, "object lock": (*rig).lockBucket} {
+		for partial, request := range map[string]local.RestoreRequest{
+			"f":       {Snapshot: "s", Path: "/b"},
+			".g.part": {Snapshot: "s", Path: "/b/f", To: "/b/g"},
+		} {
+			t.Run(rule+"/"+partial, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					c, engine := newManualClock(), newStoppingEngine(t)
+					r := newRig(t, rigOptions{clock: c, engine: engine})
+					r.mkdir("/b")
+					protect(r, "/b")
+					want := engine.interruptRestore(r, byMount, r.path("/b").Ino, "f", partial, request)
+					later := c.Now().Add(time.Hour)
+					advanceUntil(t, c, "the next hour", func() bool { return c.Now().After(later) })
+					if size, retained := r.path("/b/"+partial).Size, r.isRetained("/b/"+partial); size == want.Size || retained {
+						t.Fatalf("the file has %d of %d bytes; retained: %v", size, want.Size, retained)
+					}
+
+					r.restore(request)
+					final := cmp.Or(request.To, "/b/f")
+					if got := r.path(final); got.Size != want.Size || got.Used != want.Used || !got.Mtime.Equal(want.Mtime) {
+						t.Errorf("restored %+v, want %+v", got, want)
+					}
+					advanceUntil(t, c, "retention", func() bool { return r.isRetained(final) })
+					r.check()
+				})
+			})
+		}
+	}
+}
+
+func TestRepeatedRestoreCompletesOldVersion(t *testing.T) {
+	engine, s3 := newStoppingEngine(t), &fsapi.Cred{Door: fsapi.ParseDoor("s3")}
+	r := newRig(t, rigOptions{engine: engine})
+	r.bucket("Enabled", local.Quota{})
+	history, version := "/b/"+vfs.VersionsName+"/f", objectmeta.NewVersionName(time.Now(), "", false)
+	_, err := r.fs.Batch(r.ctx, s3, []vfs.Op{{Kind: vfs.OpMkdir, Path: history, Parents: true}})
+	r.ok(err)
+	request := local.RestoreRequest{Snapshot: "s", Path: "/b"}
+	want := engine.interruptRestore(r, s3, r.path(history).Ino, version, version, request)
 	r.restore(request)
-	if got := r.path("/b/f"); got.Size != want.Size || got.Used != want.Used || !got.Mtime.Equal(want.Mtime) {
+	if got := r.path(history + "/" + version); got.Size != want.Size || got.Used != want.Used {
 		t.Errorf("restored %+v, want %+v", got, want)
 	}
-	advanceUntil(t, c, "retention", func() bool { return r.isRetained("/b/f") })
 	r.check()
 }

@@ -420,12 +420,10 @@ func (t *treeCopy) createCopy(ctx context.Context, dir fsapi.Ino, name string, i
 		}
 		end, err := cloneExtents(x.tx, snap, created, in, 0)
 		t.lastComplete = end == fsapi.MaxFileSize
-		switch {
-		case err != nil:
-		case !t.inPlace: // its temporary name postpones retention, and renameIntoPlace adds the bucket's
-			err = x.scheduleRetention(parent, created)
-		case t.lastComplete: // else tryUpdateFile does this: retention would freeze a partial file
-			err = cmp.Or(x.scheduleRetention(parent, created), x.versions.scheduleRetention(parent, name, created))
+		if err == nil && t.lastComplete { // else see pendingRetention
+			if err = x.scheduleRetention(parent, created); err == nil && t.inPlace {
+				err = x.versions.scheduleRetention(parent, name, created)
+			}
 		}
 		return cmp.Or(err, x.tx.SetInode(created))
 	})
@@ -490,16 +488,37 @@ func (t *treeCopy) updateFile(ctx context.Context, ino fsapi.Ino, source *meta.I
 	return t.fs.retryWrite(ctx, t.c, n, &version, func() error { return t.tryUpdateFile(ctx, n, &version, source) })
 }
 
+// isPartialCopy reports whether live looks like a copy of source that createCopy has begun and nobody has finished.
+func isPartialCopy(live, source *fsapi.Attr) bool {
+	return live.Type == fsapi.TypeRegular && live.Ino != source.Ino && live.HasContent(source.ContentStamp()) &&
+		(live.Size < source.Size || live.Used < source.Used)
+}
+
+// pendingRetention returns the automatic retention that n is to be queued for once it is complete. Queued earlier,
+// a file that was interrupted would be locked as it is.
+func (t *treeCopy) pendingRetention(ctx context.Context, n *node, source *meta.Inode) (policy.Retention, error) {
+	if t.inPlace && isPartialCopy(new(n.attr()), &source.Attr) {
+		return t.fs.defaultRetention(ctx, n)
+	}
+	if t.inPlace || n.typ != fsapi.TypeRegular {
+		return policy.Retention{}, nil
+	}
+	p, err := t.fs.inherited.policyOf(ctx, n) // a bucket's default retention begins in renameIntoPlace
+	if err != nil {
+		return policy.Retention{}, err
+	}
+	return p.Retention, nil
+}
+
 func (t *treeCopy) tryUpdateFile(ctx context.Context, n *node, g *versionGuard, source *meta.Inode) error {
 	n.io.Lock()
 	defer n.io.Unlock()
-	var retention policy.Retention
-	var err error
-	if a := n.attr(); !a.HasContent(source.ContentStamp()) {
-		err = g.check(ctx, t.fs, t.c, n)
-	} else if t.inPlace && (a.Size != source.Size || a.Used != source.Used) { // createCopy has begun it
-		retention, err = t.fs.defaultRetention(ctx, n)
+	if a := n.attr(); !a.HasContent(source.ContentStamp()) { // else it is the snapshot's version, or a partial restore of it
+		if err := g.check(ctx, t.fs, t.c, n); err != nil {
+			return err
+		}
 	}
+	retention, err := t.pendingRetention(ctx, n, source)
 	if err != nil {
 		return err
 	}

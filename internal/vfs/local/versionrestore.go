@@ -57,7 +57,11 @@ func withoutVersioning(c *fsapi.Cred) *fsapi.Cred {
 // addHistory recursively copies the parts of a snapshot's history entry that the live directory lacks.
 func (t *treeCopy) addHistory(ctx context.Context, dir fsapi.Ino, e *fsapi.Dirent) error {
 	live, err := t.fs.Lookup(ctx, withoutVersioning(t.c), dir, e.Name)
-	if fsapi.KindOf(err) == fsapi.NotExist {
+	missing := fsapi.KindOf(err) == fsapi.NotExist
+	if err == nil && isPartialCopy(&live, &e.Attr) { // of an interrupted restore
+		missing, err = t.isEarlierCopy(ctx, &live, &meta.Inode{Attr: e.Attr})
+	}
+	if missing {
 		plain := &treeCopy{fs: t.fs, c: withoutVersioning(t.c), snapshot: t.snapshot, inPlace: true, hardLinks: map[fsapi.Ino]fsapi.Ino{}}
 		err = plain.copyEntry(ctx, dir, e.Name, e.Ino)
 		t.counts.Changed += plain.counts.Changed
