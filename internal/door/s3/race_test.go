@@ -347,6 +347,15 @@ func (r *rig) putIfAbsent(key, body, by string) error {
 	return err
 }
 
+func TestConditionalFolderPut(t *testing.T) {
+	onBothServers(t, func(t *testing.T, r *rig) {
+		for key, body := range map[string]string{"a/directory/": "", "b/file/": "x"} {
+			must(t, r.putIfAbsent(key, body, "first"))
+			refused(t, r.putIfAbsent(key, body, "second"), "PreconditionFailed")
+		}
+	})
+}
+
 // A conditional put of a folder key is overtaken before each of its batches. With a body, the object is a file.
 func TestFolderIsCreatedOnce(t *testing.T) {
 	r := newUnversionedRig(t)
