@@ -37,27 +37,33 @@ func TestRecreatedObjectIsLocked(t *testing.T) {
 		r.mkdir("/b")
 		r.lockBucket("/b")
 		r.upload("/b/f", "content")
+		r.fragmented(byMount, r.path("/b").Ino, "full", local.ExtentsPerTx)
 		r.snapshot("s")
 		r.ok(r.fs.Unlink(r.ctx, byRequest, r.path("/b").Ino, "f"))
+		r.ok(r.fs.Unlink(r.ctx, byRequest, r.path("/b").Ino, "full"))
 		r.restore(local.RestoreRequest{Snapshot: "s"})
-		advanceUntil(t, c, "retention", func() bool { return r.isRetained("/b/f") })
+		advanceUntil(t, c, "retention", func() bool { return r.isRetained("/b/f") && r.isRetained("/b/full") })
 		r.holdsText("/b/f", "content")
 		r.check()
 	})
 }
 
+func (r *rig) fragmented(c *fsapi.Cred, dir fsapi.Ino, name string, extents int64) {
+	_, f, err := r.fs.Create(r.ctx, c, dir, name, vfs.NewNode{Mode: 0o644}, rw)
+	r.ok(err)
+	for i := range extents {
+		r.ok(f.Allocate(r.ctx, 0, i*8192, 4096))
+	}
+	r.ok(f.Close())
+}
+
 // interruptRestore takes the snapshot "s" of a file with many extents, and removes the file. It stops the request once that
 // has created the name partial, and restarts the volume. It returns the file's attributes.
 func (e *stoppingEngine) interruptRestore(r *rig, c *fsapi.Cred, dir fsapi.Ino, name, partial string, request local.RestoreRequest) fsapi.Attr {
-	_, f, err := r.fs.Create(r.ctx, c, dir, name, vfs.NewNode{Mode: 0o644}, rw)
-	r.ok(err)
-	for i := range int64(local.ExtentsPerTx + 1) {
-		r.ok(f.Allocate(r.ctx, 0, i*8192, 4096))
-	}
+	r.fragmented(c, dir, name, local.ExtentsPerTx+1)
 	r.snapshot("s")
-	want, err := f.Attr(r.ctx)
+	want, err := r.fs.Lookup(r.ctx, c, dir, name)
 	r.ok(err)
-	r.ok(f.Close())
 	r.ok(r.fs.Unlink(r.ctx, c, dir, name))
 
 	e.stop.Store(new(func() bool {

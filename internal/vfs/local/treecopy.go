@@ -420,7 +420,7 @@ func (t *treeCopy) createCopy(ctx context.Context, dir fsapi.Ino, name string, i
 		}
 		end, err := cloneExtents(x.tx, snap, created, in, 0)
 		t.lastComplete = end == fsapi.MaxFileSize
-		if err == nil && t.lastComplete { // else see pendingRetention
+		if err == nil && (t.lastComplete || !isPartialCopy(&created.Attr, &in.Attr)) { // else see pendingRetention
 			if err = x.scheduleRetention(parent, created); err == nil && t.inPlace {
 				err = x.versions.scheduleRetention(parent, name, created)
 			}
