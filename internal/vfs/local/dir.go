@@ -134,7 +134,7 @@ func (h *dirHandle) ReadNames(ctx context.Context, after, xattr string, fn func(
 	for page := min(vfs.NamesWanted(ctx, minNamesPage), entriesPerPage); ; page = min(max(2*page, minNamesPage), entriesPerPage) {
 		var es []fsapi.Dirent
 		var values [][]byte
-		err := h.fs.view(ctx, func(tx *meta.Tx) (err error) {
+		err := h.viewEntries(ctx, func(tx *meta.Tx) (err error) {
 			es, values, err = tx.ListDir(h.n.ino, after, page, xattr)
 			return err
 		})
@@ -274,10 +274,20 @@ func (h *dirHandle) nameAt(ctx context.Context, cookie uint64) (name string, err
 	return name, err
 }
 
+// viewEntries reads stored entries, and then waits for a mutation of the directory that may have committed them but
+// not yet updated their nodes (M1). Otherwise a listed file could still report its former name. The lock is not held
+// during the read, which would delay writers.
+func (h *dirHandle) viewEntries(ctx context.Context, read func(*meta.Tx) error) error {
+	err := h.fs.view(ctx, read)
+	h.n.ns.RLock()
+	defer h.n.ns.RUnlock()
+	return err
+}
+
 // readPage fills the buffer with the entries after name.
 func (h *dirHandle) readPage(ctx context.Context, cookie uint64, name string, attrs bool) error {
 	var es []fsapi.Dirent
-	err := h.fs.view(ctx, func(tx *meta.Tx) (err error) {
+	err := h.viewEntries(ctx, func(tx *meta.Tx) (err error) {
 		es, err = tx.ReadDir(h.n.ino, name, entriesPerPage)
 		return err
 	})

@@ -47,6 +47,7 @@
 //	requestCache.slotLocks      held for a whole call
 //	FS.copyMu               held by a restore or clone
 //	quotaLimit.mu           held while usage is measured
+//	dirHandle.mu
 //	node.io                 several: by inode number
 //	node.flushMu            several: by inode number, or TryLock
 //	offloads.mu

@@ -102,6 +102,43 @@ func overtake(call func() error) (hook *func(), result <-chan error) {
 	}), done
 }
 
+// A user's rights depend on the path of a file. If a listing showed a new version while its node still had the hidden
+// name of the upload, opening it would be denied, and an archive would leave it out.
+func TestListedFileHasItsNewName(t *testing.T) {
+	for name, list := range map[string]func(context.Context, vfs.Dir, func(fsapi.Dirent) bool) error{
+		"Read": func(ctx context.Context, d vfs.Dir, fn func(fsapi.Dirent) bool) error {
+			return d.Read(ctx, vfs.AfterDots, true, fn)
+		},
+		"ReadNames": func(ctx context.Context, d vfs.Dir, fn func(fsapi.Dirent) bool) error {
+			return d.ReadNames(ctx, "", "", func(e fsapi.Dirent, _ []byte) bool { return fn(e) })
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r, spy := newSpiedRig(t)
+				r.mkdir("/d")
+				r.upload("/staged", "new")
+				dir, err := r.fs.OpenDir(r.ctx, fsapi.Root, r.path("/d").Ino)
+				r.ok(err)
+				defer dir.Close()
+				synctest.Wait()
+				var listed string
+				hook, result := overtake(func() error {
+					return list(r.ctx, dir, func(e fsapi.Dirent) bool {
+						_, listed, _ = r.fs.Parent(r.ctx, e.Ino)
+						return false
+					})
+				})
+				spy.afterCommit.Store(hook)
+				r.mv("/staged", "/d/f")
+				if r.ok(<-result); listed != "f" {
+					t.Errorf("the file that is listed as f has the name %q", listed)
+				}
+			})
+		})
+	}
+}
+
 // ETags and stable handles rest on the content version.
 func TestTouchDuringAPutKeepsTheNewContentVersion(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
