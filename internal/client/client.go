@@ -120,11 +120,11 @@ func (c *Client) TrustPEM(pem []byte, name string) {
 
 // Do sends one request with a body (nil: none) and returns the response, whose
 // body the caller closes. A status of 400 or more is an error of the kind the
-// server named.
+// server named. The download of a file resumes if its connection is cut.
 func (c *Client) Do(ctx context.Context, method, path string, q url.Values, header http.Header, body io.Reader) (*http.Response, error) {
-	resp, err := c.do(ctx, method, path, q, header, body)
-	if err == nil && method == http.MethodGet && resp.Header.Get("Accept-Ranges") == "bytes" {
-		resp.Body = c.explained(ctx, path, q, resp)
+	resp, err := c.doPatiently(ctx, method, path, q, header, body)
+	if err == nil && method == http.MethodGet {
+		resp.Body = c.resumable(ctx, path, q, header, resp)
 	}
 	return resp, err
 }
@@ -291,7 +291,7 @@ func Follow[Event any](ctx context.Context, c *Client, method, path string, req 
 
 func (c *Client) send(ctx context.Context, method, path string, req any) (*http.Response, error) {
 	if method == http.MethodGet || method == http.MethodDelete {
-		return c.Do(ctx, method, path, query(req), nil, nil)
+		return c.do(ctx, method, path, query(req), nil, nil)
 	}
 	if s := unsayable(req); s != "" {
 		return nil, fsapi.Errorf(fsapi.NotSupported, "%q is not valid UTF-8: this command cannot name it; use the mount", s)
@@ -300,7 +300,7 @@ func (c *Client) send(ctx context.Context, method, path string, req any) (*http.
 	if err != nil {
 		return nil, fsapi.Wrap(fsapi.Invalid, err, "encode request")
 	}
-	return c.Do(ctx, method, path, nil, http.Header{"Content-Type": {"application/json"}}, bytes.NewReader(b))
+	return c.do(ctx, method, path, nil, http.Header{"Content-Type": {"application/json"}}, bytes.NewReader(b))
 }
 
 // unsayable is a string of a request that JSON would change, which would name another

@@ -1,71 +1,91 @@
 package client
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"net/url"
+	"strings"
+	"sync/atomic"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// A server that cannot read the rest of a file can only cut the connection. It does say why to a
-// request that starts at the unreadable byte, which lies within probeBytes of the cut.
-const (
-	probeBytes = 1 << 20
-	maxProbes  = 32
-)
-
-// download is the body of a file. It replaces the error of a cut connection by the server's reason.
+// download is the body of a file. If its connection is cut, it asks for the rest of the same version (D23). That
+// outlasts a failover, and also finds the reason for the cut: a server that cannot read on can only close the
+// connection, but it answers a request that starts at the unreadable byte with the error.
+// Close may be called during a Read.
 type download struct {
-	io.ReadCloser
-	off int64 // in the file, of the next byte
-	why func(off int64) error
+	body   atomic.Pointer[io.ReadCloser]
+	cancel context.CancelFunc // of the requests for the rest
+	off    int64              // in the file, of the next byte
+	last   int64              // in the file, of the last byte
+	asked  int64              // off at the last request for the rest; -1: there was none
+	rest   func(first, last int64) (*http.Response, error)
 }
 
-// explained wraps the body of the answer to a GET that supports ranges.
-func (c *Client) explained(ctx context.Context, path string, q url.Values, resp *http.Response) io.ReadCloser {
+// resumable wraps the body of the answer to a GET, if that is one range of a file with an entity tag.
+func (c *Client) resumable(ctx context.Context, path string, q url.Values, header http.Header, resp *http.Response) io.ReadCloser {
 	etag := resp.Header.Get("ETag")
-	d := &download{ReadCloser: resp.Body, why: func(off int64) error { return c.probe(ctx, path, q, etag, off) }}
-	_, _ = fmt.Sscanf(resp.Header.Get("Content-Range"), "bytes %d-", &d.off) // without the header it starts at 0
+	if resp.Header.Get("Accept-Ranges") != "bytes" || etag == "" || resp.ContentLength <= 0 {
+		return resp.Body
+	}
+	d := &download{last: resp.ContentLength - 1, asked: -1}
+	if resp.StatusCode != http.StatusOK {
+		if _, err := fmt.Sscanf(resp.Header.Get("Content-Range"), "bytes %d-%d", &d.off, &d.last); err != nil {
+			return resp.Body
+		}
+	}
+	d.body.Store(new(resp.Body))
+	ctx, d.cancel = context.WithCancel(ctx)
+	d.rest = func(first, last int64) (*http.Response, error) {
+		h := http.Header{}
+		maps.Copy(h, header)
+		h.Set("Range", fmt.Sprintf("bytes=%d-%d", first, last))
+		h.Set("If-Match", etag)
+		return c.doPatiently(ctx, http.MethodGet, path, q, h, nil)
+	}
 	return d
 }
 
 // Read implements io.Reader.
 func (d *download) Read(p []byte) (int, error) {
-	n, err := d.ReadCloser.Read(p)
-	d.off += int64(n)
-	if err != nil && !errors.Is(err, io.EOF) {
-		if why := d.why(d.off); why != nil {
-			err = why
+	for {
+		n, err := (*d.body.Load()).Read(p)
+		d.off += int64(n)
+		if err == nil || errors.Is(err, io.EOF) || d.off == d.asked || d.off > d.last {
+			return n, err
+		}
+		if err := d.resume(err); err != nil || n > 0 {
+			return n, err
 		}
 	}
-	return n, err
 }
 
-// probe returns why the server cannot read a file at or shortly after off; nil: it can, or does not say.
-func (c *Client) probe(ctx context.Context, path string, q url.Values, etag string, off int64) error {
-	end := off + probeBytes
-	for range maxProbes {
-		resp, err := c.do(ctx, http.MethodGet, path, q, http.Header{"Range": {fmt.Sprintf("bytes=%d-%d", off, end)}, "If-Match": {cmp.Or(etag, "*")}}, nil)
-		if errors.Is(err, fsapi.Precondition) {
-			return fsapi.Errorf(fsapi.Conflict, "the download was cut, and the file has changed: try again, or read it from a snapshot")
-		}
-		if err != nil {
-			if errors.Is(err, fsapi.IO) || errors.Is(err, fsapi.Corrupt) || errors.Is(err, fsapi.TimedOut) || errors.Is(err, fsapi.Archived) {
-				return err
-			}
-			return nil
-		}
-		n, err := io.Copy(io.Discard, io.LimitReader(resp.Body, probeBytes))
-		_ = resp.Body.Close() // it was only read
-		if err == nil || n == 0 {
-			return nil
-		}
-		off += n
+// resume replaces the body that ended with the error cut. It returns cut unless it succeeds or learns the reason.
+func (d *download) resume(cut error) error {
+	d.asked = d.off
+	resp, err := d.rest(d.off, d.last)
+	switch {
+	case errors.Is(err, fsapi.Precondition):
+		return fsapi.Errorf(fsapi.Conflict, "the download was cut, and the file has changed: try again, or read it from a snapshot")
+	case errors.Is(err, fsapi.IO), errors.Is(err, fsapi.Corrupt), errors.Is(err, fsapi.TimedOut), errors.Is(err, fsapi.Archived):
+		return err
+	case err != nil:
+		return cut
+	case !strings.HasPrefix(resp.Header.Get("Content-Range"), fmt.Sprintf("bytes %d-%d/", d.off, d.last)): // a proxy may ignore Range
+		_ = resp.Body.Close()
+		return cut
 	}
+	_ = (*d.body.Swap(&resp.Body)).Close() // it has failed already
 	return nil
+}
+
+// Close implements io.Closer.
+func (d *download) Close() error {
+	d.cancel()
+	return (*d.body.Load()).Close()
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"net/http"
+	"net/url"
 	"strings"
 	"syscall"
 	"time"
@@ -25,7 +26,7 @@ func isCut(err error) bool {
 		strings.Contains(err.Error(), "server closed idle connection") // which net/http does not export
 }
 
-// Patient has Call repeat a request that a stopping server or leader has cut off, if it does no harm twice.
+// Patient has Call and Do repeat a request that a stopping server or leader has cut off, if it does no harm twice.
 func (c *Client) Patient() { c.patient = true }
 
 // Few repetitions suffice, since a node lets each of them wait for the next leader.
@@ -39,6 +40,16 @@ func (c *Client) repeats(ctx context.Context, method, path string, err error, at
 	interrupted := errors.Is(err, ErrNoAnswer) || errors.Is(err, fsapi.Fenced) || errors.Is(err, fsapi.Closed)
 	return c.patient && interrupted && attempts <= repetitions && idempotent(method, path) &&
 		clock.Sleep(ctx, clock.Real, repeatPause<<(attempts-1)) == nil
+}
+
+// doPatiently is do, with repetitions for a request without a body.
+func (c *Client) doPatiently(ctx context.Context, method, path string, q url.Values, header http.Header, body io.Reader) (*http.Response, error) {
+	for attempts := 1; ; attempts++ {
+		resp, err := c.do(ctx, method, path, q, header, body)
+		if err == nil || body != nil || !c.repeats(ctx, method, path, err, attempts) {
+			return resp, err
+		}
+	}
 }
 
 // idempotent reports whether a request may be sent twice. A second invite merely expires unused.
