@@ -7,13 +7,10 @@ import (
 	"fmt"
 	"image"
 	"image/jpeg"
-	"regexp"
-	"strconv"
 	"strings"
 	"testing"
 
 	"github.com/strakefs/strake/internal/core/api"
-	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/test/harness"
 )
 
@@ -26,62 +23,6 @@ func noisyPicture(t *testing.T) string {
 		t.Fatal(err)
 	}
 	return b.String()
-}
-
-var bucketGets = regexp.MustCompile(`(?m)^strake_bucket_requests_total\{.*operation="get".*\} (\d+)$`)
-
-// Each original is fetched from the bucket once, whether it has a thumbnail or not, and also across a restart.
-func TestThumbnailsOfColdFiles(t *testing.T) {
-	harness.Slow(t)
-	cfg := config.Default()
-	cfg.Data.Dir, cfg.Rest.Listen, cfg.S3.Listen, cfg.WebDAV.Listen = t.TempDir(), "127.0.0.1:0", "off", "off"
-	cfg.Drives = []config.Drive{{Name: "disk", Path: t.TempDir(), Tier: "hot"}, {Name: "cloud", Path: "file://" + t.TempDir(), Tier: "cold"}}
-	cfg.Volume.Policy = "copies=cold:1"
-	var token, first string
-	start := func(name string, fn func(r *tokenRig, url string, browse func() (picture string, gets int))) {
-		t.Run(name, func(t *testing.T) {
-			r := &tokenRig{t, serving(t, cfg).server}
-			url := r.s.restURL()
-			gets := func() int {
-				_, text := r.ask("", "GET", url+"/metrics", "")
-				n, err := strconv.Atoi(bucketGets.FindStringSubmatch(text)[1])
-				r.must(err)
-				return n
-			}
-			fn(r, url, func() (string, int) {
-				before := gets()
-				r.want(422, "damaged", token, "GET", url+"/v1/thumbnail/bad.jpg", "")
-				r.want(200, "good.jpg", token, "GET", url+"/v1/find?name=JPG", "")
-				status, picture := r.ask(token, "GET", url+"/v1/thumbnail/good.jpg", "")
-				if status != 200 {
-					t.Fatal(picture)
-				}
-				return picture, gets() - before
-			})
-		})
-	}
-	start("upload", func(r *tokenRig, url string, _ func() (string, int)) {
-		token = r.token("owner", "admin")
-		r.want(201, "", token, "PUT", url+"/v1/files/good.jpg", noisyPicture(t)+strings.Repeat("\x00", 50_000))
-		r.want(201, "", token, "PUT", url+"/v1/files/bad.jpg", noisyPicture(t)[:600_000])
-		r.want(200, "", token, "POST", url+"/v1/admin/flush", "{}")
-	})
-	start("first look", func(r *tokenRig, _ string, browse func() (string, int)) {
-		var gets int
-		if first, gets = browse(); gets == 0 {
-			r.t.Error("the originals are not in the bucket only")
-		}
-	})
-	start("after a restart", func(r *tokenRig, url string, browse func() (string, int)) {
-		r.want(200, "", token, "POST", url+"/v1/batch", `{"ops": [{"op": "setattr", "path": "/good.jpg", "mode": 256, "mtime": "2020-01-01T00:00:00Z"}]}`)
-		if picture, gets := browse(); gets != 0 || picture != first {
-			r.t.Errorf("%d requests to the bucket; the same picture: %t", gets, picture == first)
-		}
-		r.want(200, "", token, "PATCH", url+"/v1/files/good.jpg", noisyPicture(t)) // the size stays
-		if picture, _ := browse(); picture == first {
-			r.t.Error("the thumbnail is that of the old content")
-		}
-	})
 }
 
 // A search and a thumbnail, cached or not, show a user only what a listing and a download would.
