@@ -72,15 +72,16 @@ func openLocal(kek, sealed, bind, params []byte) ([]byte, bool) {
 
 // password is the KEK that Argon2id makes of a password.
 type password struct {
-	text []byte
-	p    Params
+	text  []byte
+	p     Params
+	cache *KeyCache // for opening; may be nil
 }
 
 // Password is the key made of a password, which stays the caller's to wipe. It may
 // come as a file holds it: it wraps as typed says and opens what any of its
 // spellings does.
 // Params are for wrapping: opening takes those of the file.
-func Password(text []byte, p Params) KEK { return &password{text, p} }
+func Password(text []byte, p Params) KEK { return &password{text: text, p: p} }
 
 func (w *password) Name() string { return KindPassword.String() }
 func (w *password) kind() Kind   { return KindPassword }
@@ -106,7 +107,7 @@ func (w *password) open(_ context.Context, params, sealed, bind []byte) ([]byte,
 		return nil, err
 	}
 	for _, text := range spellings(w.text) {
-		kek := derive(text, params[:saltLen], p)
+		kek := w.cache.derive(text, params, p)
 		seed, ok := openLocal(kek, sealed, bind, params)
 		clear(kek)
 		if ok {
@@ -135,14 +136,17 @@ func parsePassword(params []byte) (Params, error) {
 
 // passwordFile is a password in a file that ChangePasswordFile keeps.
 type passwordFile struct {
-	fs   osfs.FS
-	path string
+	fs    osfs.FS
+	path  string
+	cache *KeyCache // may be nil
 }
 
 // PasswordFile is the key made of the password in a file. Opening a keyring
 // with it finishes or drops a ChangePasswordFile that was cut short. It opens
-// only; to wrap, read the file and use Password.
-func PasswordFile(fsys osfs.FS, path string) KEK { return &passwordFile{fsys, path} }
+// only; to wrap, read the file and use Password. cache may be nil.
+func PasswordFile(fsys osfs.FS, path string, cache *KeyCache) KEK {
+	return &passwordFile{fsys, path, cache}
+}
 
 func (w *passwordFile) Name() string { return KindPassword.String() }
 func (w *passwordFile) kind() Kind   { return KindPassword }
@@ -186,7 +190,7 @@ func (w *passwordFile) openFrom(ctx context.Context, path string, params, sealed
 		return nil, err
 	}
 	defer clear(text)
-	return Password(text, Params{}).open(ctx, params, sealed, bind)
+	return w.cache.Password(text).open(ctx, params, sealed, bind)
 }
 
 // asked is a password that a person is asked for.

@@ -503,7 +503,7 @@ func TestAdopt(t *testing.T) {
 
 // OpenWithFile is OpenWith a PasswordFile.
 func OpenWithFile(fsys osfs.FS, path, file string) (*Keyring, error) {
-	return OpenWith(context.Background(), fsys, path, PasswordFile(fsys, file))
+	return OpenWith(context.Background(), fsys, path, PasswordFile(fsys, file, nil))
 }
 
 // Create is CreateWith one password, which stays the caller's to wipe.

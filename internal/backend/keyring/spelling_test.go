@@ -86,7 +86,7 @@ func TestPasswordsAsTheyWere(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, was := range []string{string(saved), string([]rune(string(saved)))} { // from the file, and through JSON
-			kek := &asIs{password{[]byte(was), cheap}}
+			kek := &asIs{password{text: []byte(was), p: cheap}}
 			k, err := CreateWith(context.Background(), osfs.OS{}, ring, kek)
 			if err != nil {
 				t.Fatal(err)

@@ -16,6 +16,7 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/drive/dir"
 	"github.com/strakefs/strake/internal/backend/drive/remote"
+	"github.com/strakefs/strake/internal/backend/keyring"
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/cluster/forward"
 	"github.com/strakefs/strake/internal/cluster/member"
@@ -63,7 +64,6 @@ type Agent struct {
 
 	term    atomic.Uint64 // of the last heartbeat
 	voterMu sync.Mutex    // held by becomeVoter
-	opened  openedKeys    // guarded by voterMu
 
 	mu            sync.Mutex
 	lastHeartbeat time.Time // zero: none yet; guarded by mu
@@ -108,6 +108,9 @@ func New(cfg config.Config, log *slog.Logger) (*Agent, error) {
 	l.Settings = openSettings(&l.Node, l.leaderLink, l.term.Load)
 	l.lender = remote.NewServer(remote.ServerOptions{FS: l.FS, FallbackTermDir: l.termsDir(), Clock: l.Clock, Buffer: int(l.Config.NodeBuffer(dir.DefaultBuffer, dir.LeastBuffer))})
 	if book != nil {
+		// A new leader opens the keyring and has each voter check it. Argon2id would then take the processors from Raft
+		// just when no voter can be spared.
+		l.KeyCache = new(keyring.KeyCache)
 		l.replica = newReplica(&l.Node, m, book, l.restart)
 	}
 	l.direct = newDirectIO(l)

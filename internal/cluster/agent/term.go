@@ -111,6 +111,7 @@ func (t *Term) OpenNode(ctx context.Context, n *datadir.Node, mode datadir.Mode)
 	if err != nil {
 		return err
 	}
+	n.KeyCache = t.v.node.KeyCache
 	keys, err := openLoggedKeyring(ctx, n, t.Engine, onlyVoter)
 	if err == nil && t.Alone() { // afterwards: no keyring is taken from a drive with a fork point
 		err = recordForkPoint(ctx, keys.records, end, n.Clock.Now())

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"path/filepath"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -217,7 +216,7 @@ func (l *Agent) becomeVoter(ctx context.Context, q *peer.VoterKeys) error {
 	if err := writeSecret(l.FS, tried, q.Keyring); err != nil {
 		return err
 	}
-	if err := l.checkKeyring(ctx, tried, q.Keyring); err != nil {
+	if err := l.checkKeyring(ctx, tried); err != nil {
 		return err
 	}
 	if l.replica == nil {
@@ -233,24 +232,8 @@ func (l *Agent) becomeVoter(ctx context.Context, q *peer.VoterKeys) error {
 	return fsapi.Wrap(fsapi.IO, err, "write "+l.Dir.Keyring())
 }
 
-// openedKeys is the keyring that a node has opened last.
-type openedKeys struct {
-	at        time.Time
-	wrappings []keyring.Wrapping
-}
-
-// checkKeyring fails unless this node can open the keyring at path. Each new volume changes the
-// keyring, and a password is slow by design: wrappings that have just opened are not tried again. REQUIRES l.voterMu.
-func (l *Agent) checkKeyring(ctx context.Context, path string, data []byte) error {
-	wrappings, err := keyring.Wrappings(data)
-	if err != nil {
-		return err
-	}
-	same := slices.EqualFunc(wrappings, l.opened.wrappings, func(a, b keyring.Wrapping) bool { return a.ID == b.ID })
-	if generation, _ := keyring.Generation(data); same && l.replica != nil && generation > l.replica.generation() && time.Since(l.opened.at) < leader.KeysRetry {
-		return nil
-	}
-	l.opened = openedKeys{}
+// checkKeyring fails unless this node can open the keyring at path.
+func (l *Agent) checkKeyring(ctx context.Context, path string) error {
 	keks, err := l.KEKs(func(w keyring.Wrapper) keyring.Wrapper { return w })
 	if err != nil {
 		return err
@@ -259,7 +242,6 @@ func (l *Agent) checkKeyring(ctx context.Context, path string, data []byte) erro
 	if err != nil {
 		return fsapi.Errorf(fsapi.Unauthorized, "node %s cannot open the keys of the store: give its server what the leader opens them with, such as --password-file, and start it again (%w)", l.member.Name(), err)
 	}
-	l.opened = openedKeys{time.Now(), wrappings}
 	return keys.Close()
 }
 

@@ -155,11 +155,11 @@ func (n *Node) KEKs(decorate func(keyring.Wrapper) keyring.Wrapper) ([]keyring.K
 	_, generated := n.FS.Stat(n.Dir.Password())
 	switch {
 	case given != nil:
-		keks = append(keks, keyring.Password(given, keyring.Params{}))
+		keks = append(keks, n.KeyCache.Password(given))
 	case n.Asked != nil && errors.Is(generated, os.ErrNotExist):
 		keks = append(keks, n.Asked)
 	default:
-		keks = append(keks, keyring.PasswordFile(n.FS, n.Dir.Password()))
+		keks = append(keks, keyring.PasswordFile(n.FS, n.Dir.Password(), n.KeyCache))
 	}
 	for i := range n.Config.KMS {
 		w, err := n.kms(&n.Config.KMS[i])

@@ -28,13 +28,14 @@ type Node struct {
 	Log    *slog.Logger
 	Clock  clock.Clock
 
-	Part    PartOpener       // of the bucket that holds everything
-	Cluster ClusterOpener    // that holds the metadata
-	KeyFS   osfs.FS          // for the keyring's file
-	Held    bool             // the data directory is locked by who made this
-	Asked   keyring.KEK      // the password that a person is asked for; nil: nobody
-	Keys    *keyring.Keyring // nil: not open yet
-	Shared  *BucketKeyring   // nil: the store is on this machine
+	Part     PartOpener        // of the bucket that holds everything
+	Cluster  ClusterOpener     // that holds the metadata
+	KeyFS    osfs.FS           // for the keyring's file
+	Held     bool              // the data directory is locked by who made this
+	Asked    keyring.KEK       // the password that a person is asked for; nil: nobody
+	KeyCache *keyring.KeyCache // for the password; nil: each open runs Argon2id
+	Keys     *keyring.Keyring  // nil: not open yet
+	Shared   *BucketKeyring    // nil: the store is on this machine
 
 	tikv    *tikvClient    // nil: not connected
 	left    *LoadMark      // of a load into the bucket that has come to its end; nil: there is none
