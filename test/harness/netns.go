@@ -5,7 +5,10 @@ import (
 	"context"
 	"crypto/rand"
 	"fmt"
+	"os"
 	"os/exec"
+	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 )
@@ -27,12 +30,36 @@ func NewNetns(t testing.TB) *Netns {
 	if out, err := exec.Command("ip", "netns", "add", n.Name).CombinedOutput(); err != nil {
 		Missing(t, fmt.Sprintf("a network namespace (%s)", bytes.TrimSpace(out)))
 	}
-	t.Cleanup(func() { n.ip("netns delete " + n.Name) })
+	t.TempDir() // so that the test's directories are removed after the processes that write to them
+	t.Cleanup(func() {
+		Eventually(t, "no process is left in the network namespace", n.killAll)
+		n.ip("netns delete " + n.Name)
+	})
 	n.IP("link set lo up")
 	return n
 }
 
 func (n *Netns) path() string { return "/run/netns/" + n.Name }
+
+// killAll kills the other processes in the namespace, and returns nil if there were none. The server of a metadata
+// group, for one, outlives a killed parent by some seconds.
+func (n *Netns) killAll() error {
+	ns, err := os.Stat(n.path())
+	if err != nil {
+		return err
+	}
+	links, _ := filepath.Glob("/proc/[0-9]*/ns/net") // the pattern is valid
+	for _, link := range links {
+		pid, _ := strconv.Atoi(strings.Split(link, "/")[2])
+		if in, statErr := os.Stat(link); statErr == nil && os.SameFile(in, ns) && pid != os.Getpid() {
+			err = fmt.Errorf("process %d is still there", pid)
+			if p, findErr := os.FindProcess(pid); findErr == nil {
+				_, _ = p.Kill(), p.Release() // it may have just ended
+			}
+		}
+	}
+	return err
+}
 
 func (n *Netns) ip(command string) {
 	n.t.Helper()
