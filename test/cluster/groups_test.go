@@ -1,7 +1,11 @@
 package cluster
 
 import (
+	"bufio"
+	"bytes"
+	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"slices"
@@ -75,7 +79,7 @@ func TestGroup(t *testing.T) {
 	if g.Leader == home.host {
 		t.Errorf("both homes are on %s", g.Leader)
 	}
-	file, later := n.file(5<<20), n.file(3<<20)
+	file, later := n.file(20<<20), n.file(3<<20) // the first is more than sockets hold
 	home.in(1).run("volume", "create", "photos", "--policy", "copies=hot:2")
 	home.in(1).run("put", file, "/file", "--volume", "photos")
 	home.refused("has volumes", "cluster", "group", "remove", "1")
@@ -93,10 +97,12 @@ func TestGroup(t *testing.T) {
 	t.Logf("the server of %s is killed, where the home of the group is", g.Leader)
 	dead := all[slices.IndexFunc(all, func(m *machine) bool { return m.host == g.Leader })]
 	left := slices.DeleteFunc(slices.Clone(all), func(m *machine) bool { return m == dead })
+	finish := left[1].in(1).beginDownload("photos", "/file", file)
 	dead.kill()
 	left[0].in(1).same("photos", "/file", file)
 	left[1].in(1).run("put", later, "/later", "--volume", "photos")
 	n.until("the server of its part ends, too", func() string { return strings.Join(dead.servers(), " ") })
+	finish()
 	dead.start()
 	n.groups(1, all...)
 
@@ -144,5 +150,30 @@ func (m *machine) same(volume, path, local string) {
 	}
 	if got := m.run("cat", path, "--volume", volume); got != string(want) {
 		m.t.Errorf("%s has %d bytes, other than the %d written", path, len(got), len(want))
+	}
+}
+
+// beginDownload starts 'strake cat', and stalls it after its first byte. finish reads the rest, and checks that all is the same as a local file.
+func (m *machine) beginDownload(volume, path, local string) (finish func()) {
+	m.t.Helper()
+	var stderr bytes.Buffer
+	cat := m.command(m.t.Context(), "cat", path, "--volume", volume, "--data", m.data)
+	cat.Stderr = &stderr
+	pipe, err := cat.StdoutPipe()
+	if err == nil {
+		err = cat.Start()
+	}
+	if err != nil {
+		m.t.Fatal(err)
+	}
+	out := bufio.NewReader(pipe)
+	_, peekErr := out.Peek(1)
+	return func() {
+		m.t.Helper()
+		got, readErr := io.ReadAll(out)
+		want, err := os.ReadFile(local)
+		if err = errors.Join(err, peekErr, readErr, cat.Wait()); err != nil || !bytes.Equal(got, want) {
+			m.t.Errorf("the download of %s has %d of %d bytes: %v: %s", path, len(got), len(want), err, &stderr)
+		}
 	}
 }
