@@ -106,11 +106,17 @@ func (w *password) open(_ context.Context, params, sealed, bind []byte) ([]byte,
 	if err != nil {
 		return nil, err
 	}
+	if kek := w.cache.get(params, w.text); kek != nil {
+		defer clear(kek)
+		if seed, ok := openLocal(kek, sealed, bind, params); ok {
+			return seed, nil
+		}
+	}
 	for _, text := range spellings(w.text) {
-		kek := w.cache.derive(text, params, p)
-		seed, ok := openLocal(kek, sealed, bind, params)
-		clear(kek)
-		if ok {
+		kek := derive(text, params[:saltLen], p)
+		defer clear(kek)
+		if seed, ok := openLocal(kek, sealed, bind, params); ok {
+			w.cache.put(params, w.text, kek)
 			return seed, nil
 		}
 	}

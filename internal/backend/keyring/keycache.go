@@ -7,11 +7,11 @@ import (
 	"sync"
 )
 
-// KeyCache remembers the last key that Argon2id derived, for a process that opens its keyring repeatedly. Each open
+// KeyCache remembers the Argon2id key that last opened a keyring, for a process that does so repeatedly. Each open
 // still needs the password. The cache holds a fast hash of it, so it suits only a process that can read the password
 // at any time anyway. A nil KeyCache remembers nothing. Safe for concurrent use.
 type KeyCache struct {
-	mu    sync.Mutex        // held during a derivation, so that concurrent opens share it
+	mu    sync.Mutex
 	input [sha256.Size]byte // hash of salt, cost and password; guarded by mu
 	key   []byte            // guarded by mu
 }
@@ -19,19 +19,33 @@ type KeyCache struct {
 // Password is a KEK that opens through c. text stays the caller's to wipe.
 func (c *KeyCache) Password(text []byte) KEK { return &password{text: text, cache: c} }
 
-// derive returns a key that the caller may wipe. params is the stored form of the salt and p.
-func (c *KeyCache) derive(text, params []byte, p Params) []byte {
+// get returns the key that a password, as it was saved, gave with these stored parameters, or nil. The caller may wipe it.
+func (c *KeyCache) get(params, saved []byte) []byte {
 	if c == nil {
-		return derive(text, params[:saltLen], p)
+		return nil
 	}
-	both := slices.Concat(params, text)
-	input := sha256.Sum256(both)
-	clear(both)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if input != c.input {
-		clear(c.key)
-		c.input, c.key = input, derive(text, params[:saltLen], p)
+	if c.input != hashInput(params, saved) {
+		return nil
 	}
 	return bytes.Clone(c.key)
+}
+
+// put remembers a copy of a key that has opened a keyring.
+func (c *KeyCache) put(params, saved, key []byte) {
+	if c == nil {
+		return
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	clear(c.key)
+	c.input, c.key = hashInput(params, saved), bytes.Clone(key)
+}
+
+// hashInput is unambiguous because params has a fixed length.
+func hashInput(params, saved []byte) [sha256.Size]byte {
+	both := slices.Concat(params, saved)
+	defer clear(both)
+	return sha256.Sum256(both)
 }

@@ -29,6 +29,7 @@ func TestKeyCache(t *testing.T) {
 		{"third open", "/first", "right", false, nil},
 		{"other salt", "/second", "right", true, nil},
 		{"changed password file", "/second", "wrong", true, fsapi.Unauthorized},
+		{"after a wrong password", "/second", "right", false, nil},
 	} {
 		if err := osfs.ReplaceFile(fsys, "/password", []byte(c.password), 0o600); err != nil {
 			t.Fatal(err)
