@@ -257,7 +257,7 @@ func callOnce[Resp any](ctx context.Context, c *Client, method, path string, req
 // Download is a request whose answer is bytes, which go to w. An answer that the
 // server could not finish is an error.
 func (c *Client) Download(ctx context.Context, path string, req any, w io.Writer) error {
-	resp, err := c.send(ctx, http.MethodGet, path, req)
+	resp, err := c.Do(ctx, http.MethodGet, path, query(req), nil, nil)
 	if err != nil {
 		return err
 	}

@@ -59,5 +59,5 @@ func idempotent(method, path string) bool {
 		"/v1/cluster/auto", "/v1/cluster/one-copy", "/v1/admin/config", "/v1/admin/network", "/v1/admin/policy", "/v1/admin/quota":
 		return true
 	}
-	return method == http.MethodGet
+	return method == http.MethodGet && strings.HasPrefix(path, "/v1/") // a health check wants the present state
 }
