@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/strakefs/strake/internal/backend/kv"
+	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
 )
@@ -43,23 +44,20 @@ func (e *after) Update(ctx context.Context, o kv.UpdateOptions, fn func(kv.Tx) e
 	return seq, nil
 }
 
-// TestNameInNewDirectory: somebody finds a directory in a listing, and makes a file in it, before its maker has the answer.
+// TestNameInNewDirectory: somebody learns the inode number of a directory, and makes a file in it, before its maker has the answer.
 func TestNameInNewDirectory(t *testing.T) {
 	e := &after{counted: newCounted(t), name: "new-directory"}
 	r := newRig(t, rigOptions{engine: e, options: idle})
 	var file fsapi.Ino
 	other := func() {
-		root, err := r.fs.OpenDir(r.ctx, fsapi.Root, fsapi.RootIno)
-		r.ok(err)
-		defer root.Close()
-		r.ok(root.Read(r.ctx, 0, false, func(e fsapi.Dirent) bool {
-			if e.Name == "new-directory" {
-				a, err := r.fs.Mknod(r.ctx, fsapi.Root, e.Ino, "f", vfs.NewNode{Type: fsapi.TypeRegular, Mode: 0o600})
-				r.ok(err)
-				file = a.Ino
-			}
-			return true
+		var dir *meta.Inode // a listing would wait for the maker
+		r.ok(r.meta.View(r.ctx, r.vol.ID, func(tx *meta.Tx) (err error) {
+			dir, err = tx.Lookup(fsapi.RootIno, e.name)
+			return err
 		}))
+		a, err := r.fs.Mknod(r.ctx, fsapi.Root, dir.Ino, "f", vfs.NewNode{Type: fsapi.TypeRegular, Mode: 0o600})
+		r.ok(err)
+		file = a.Ino
 	}
 	e.do.Store(&other)
 	d, err := r.fs.Mknod(r.ctx, fsapi.Root, fsapi.RootIno, e.name, vfs.NewNode{Type: fsapi.TypeDirectory, Mode: 0o700})

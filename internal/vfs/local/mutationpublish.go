@@ -80,7 +80,7 @@ func (m *mutation) installCreated(u *inodeUse, seq kv.Seq) {
 	d.mu.RUnlock()
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.in.Change != in.Change { // found in a listing, and changed already
+	if n.in.Change != in.Change { // found by its number, and changed already
 		return
 	}
 	if in.Flags&meta.HasPolicy == 0 && (n.isDir() || in.Nlink == 1) {
