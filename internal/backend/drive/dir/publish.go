@@ -157,7 +157,7 @@ func (d *Drive) Replace(ctx context.Context, name string, data []byte) error {
 	}
 	err := d.touch()
 	if err == nil {
-		err = d.replace(name, data)
+		err = d.replace(ctx, name, data)
 	}
 	if err != nil {
 		return d.fail(notBlobs(err), "replace", name)
@@ -165,12 +165,15 @@ func (d *Drive) Replace(ctx context.Context, name string, data []byte) error {
 	return nil
 }
 
-func (d *Drive) replace(name string, data []byte) error {
+func (d *Drive) replace(ctx context.Context, name string, data []byte) error {
 	temp, size := d.tempName(), int64(len(data))
 	if old, err := d.fs.Stat(d.file(name)); err == nil {
 		size -= old.Size()
 	}
 	err := osfs.WriteSynced(d.fs, temp, data, 0o600)
+	if err == nil { // another image may have taken the directory's place; one that does so later lacks temp
+		err = d.claimed.Verify(ctx, 0)
+	}
 	if err == nil {
 		err = d.syncedDir(path.Dir(name))
 	}
