@@ -142,5 +142,4 @@ func TestUsers(t *testing.T) {
 	m.run(p.sh("Users and permissions of files"))
 	m.run("strake access-key create ann --id SKOLD")
 	m.run(p.sh("Replace a key"))
-	p.skip("Sign in with another service", "it needs an issuer; internal/auth/oidc has one")
 }
