@@ -90,7 +90,7 @@ func TestLinkPassword(t *testing.T) {
 	past, cancel := context.WithCancel(t.Context())
 	cancel()
 	for range 100 {
-		r.s.store.Users.Failed(past, "link "+made.Shares[0].ID)
+		_ = r.s.store.Users.Guard().Failed(past, iam.Attempt{From: "link " + made.Shares[0].ID}, nil)
 	}
 	r.expect(429, "too many", "GET", other+"a.txt", "", basicHeader("", "sesäme"))
 }

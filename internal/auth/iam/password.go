@@ -6,6 +6,7 @@ import (
 	"crypto/hmac"
 	"crypto/rand"
 	"crypto/sha256"
+	"fmt"
 	"strings"
 	"sync"
 	"time"
@@ -89,37 +90,37 @@ func (t *Table) putPassword(ctx context.Context, u *User, password string, hash 
 
 // SignInByPassword is SignIn that takes no secret of an access key.
 func (t *Table) SignInByPassword(ctx context.Context, name, password, from string) (*Identity, error) {
-	if err := t.guard.admit(from); err != nil {
-		return nil, err
-	}
 	s, err := t.trusted()
 	if err != nil {
 		return nil, err
 	}
 	name = s.meant(name)
 	p, has := s.password(name)
-	if !has {
+	if !has || s.users[name].Disabled {
 		p = passwordRecord{}
 	}
+	// With the salt, a wrong password is checked again once another has been set.
+	a := Attempt{From: from, Name: name, Secret: fmt.Sprintf("%x %s", p.Hash.Salt, password)}
+	if err := t.guard.Admit(a); err != nil {
+		return nil, err
+	}
 	right := false
-	if len(s.passwords) > 0 { // a wrong name takes as long as a wrong password
-		if right, err = t.verify(ctx, name, &p, fromLatin1(password), from); err != nil {
+	if len(s.passwords) > 0 && !t.guard.Repeats(a) { // a wrong name takes as long as a wrong password
+		if right, err = t.verify(ctx, a, &p, fromLatin1(password)); err != nil {
 			return nil, err
 		}
 	}
-	if right {
-		if who, err := t.state().passwordHolder(name, p.Of, p.Hash.Salt); err == nil {
-			t.guard.passed(from)
-			SMBOf(t).learn(ctx, name, fromLatin1(password), &p)
-			return who, nil
-		}
+	if !right {
+		return nil, t.guard.Failed(ctx, a, errWrongSecret)
 	}
-	t.guard.failed(ctx, from)
-	return nil, fsapi.Errorf(fsapi.Unauthorized, "no such user or access key, or a wrong secret or password")
+	t.guard.Passed(from)
+	SMBOf(t).learn(ctx, name, fromLatin1(password), &p)
+	return t.state().passwordHolder(name, p.Of, p.Hash.Salt)
 }
 
 // verify reports whether a password is that of a record, which may be zero.
-func (t *Table) verify(ctx context.Context, name string, p *passwordRecord, password, from string) (bool, error) {
+func (t *Table) verify(ctx context.Context, a Attempt, p *passwordRecord, password string) (bool, error) {
+	name := a.Name
 	known := func() bool { return t.recent.has(name, p.Hash.Salt, password, t.clock.Now()) }
 	if known() {
 		return true, nil
@@ -129,7 +130,7 @@ func (t *Table) verify(ctx context.Context, name string, p *passwordRecord, pass
 		return false, err
 	}
 	defer leave()
-	if err := t.guard.admit(from); err != nil { // guesses that waited together stop together
+	if err := t.guard.Admit(a); err != nil { // guesses that waited together stop together
 		return false, err
 	}
 	if known() { // a file manager begins with many requests at once

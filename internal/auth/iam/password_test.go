@@ -3,6 +3,7 @@ package iam_test
 import (
 	"bytes"
 	"encoding/json"
+	"strconv"
 	"testing"
 
 	"github.com/strakefs/strake/internal/auth/iam"
@@ -32,11 +33,11 @@ func TestPassword(t *testing.T) {
 	r.open()
 	who, err := r.SignIn(ctx, "Ann", "first password", "192.0.2.1")
 	r.ok(err)
-	for range 5 {
-		_, err = r.SignIn(ctx, "ann", "a guess", "192.0.2.2")
+	for i := range 5 {
+		_, err = r.SignIn(ctx, "ann", "guess "+strconv.Itoa(i), "192.0.2.2")
 		r.fails(fsapi.Unauthorized, err)
 	}
-	if !r.Braked("192.0.2.2") {
+	if !r.Guard().Braked("192.0.2.2") {
 		t.Error("guessing is not slowed")
 	}
 	r.ok(r.SetPassword(ctx, "ann", "second password"))

@@ -3,29 +3,52 @@ package iam
 import (
 	"context"
 	"crypto/subtle"
+	"strings"
+
+	"github.com/strakefs/strake/internal/core/fsapi"
 )
+
+var errWrongSecret = fsapi.Errorf(fsapi.Unauthorized, "no such user or access key, or a wrong secret or password")
 
 // SignIn is who has a name and a secret, for protocols that send both: the name is that of
 // an access key or of its user, whose password does, too. fsapi.Unauthorized, after a time that grows with each
-// wrong attempt from the same address; fsapi.Busy where there are too many of them.
+// wrong attempt from the same address; fsapi.Busy where there are too many of them. See Guard.
 func (t *Table) SignIn(ctx context.Context, name, secret, from string) (*Identity, error) {
-	if err := t.guard.admit(from); err != nil {
+	s, err := t.trusted()
+	if err != nil {
 		return nil, err
 	}
-	if _, err := t.trusted(); err != nil {
-		return nil, err
-	}
+	user := s.meant(name)
 	ids := []string{name}
-	if user := t.Meant(name); user != "" { // which would be the keys of all
+	if user != "" { // which would be the keys of all
 		for _, k := range t.Keys(user) {
 			ids = append(ids, k.ID)
 		}
 	}
 	for _, id := range ids {
-		if want, who, err := t.Key(id); err == nil && subtle.ConstantTimeCompare([]byte(want), []byte(secret)) == 1 {
-			t.guard.passed(from)
-			return who, nil
+		want, who, err := t.Key(id)
+		if err != nil || subtle.ConstantTimeCompare([]byte(want), []byte(secret)) != 1 {
+			continue
 		}
+		if who.Guessable(want) {
+			if err := t.guard.Admit(Attempt{From: from, Name: user}); err != nil {
+				return nil, err
+			}
+			t.guard.Passed(from)
+		}
+		return who, nil
 	}
 	return t.SignInByPassword(ctx, name, secret, from)
+}
+
+// Guessable reports whether the secret of the identity's access key or temporary credentials may have been
+// chosen by a person. One that the server drew has 100 bits or more, and needs no Guard.Admit.
+func (who *Identity) Guessable(secret string) bool {
+	if who.state != nil && who.state.keys[who.Key].Device != "" {
+		return false
+	}
+	// Records do not say who made a secret, but nobody makes up one of the form that CreateKey and Issue draw.
+	const lower, upper = 26, 14
+	return len(secret) != lower+upper ||
+		strings.Trim(secret[:lower], "abcdefghijklmnopqrstuvwxyz234567") != "" || strings.Trim(secret[lower:], "ABCDEFGHIJKLMNOPQRSTUVWXYZ234567") != ""
 }

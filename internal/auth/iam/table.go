@@ -67,7 +67,7 @@ type Table struct {
 	records  Records
 	storeKey []byte
 	clock    clock.Clock
-	guard    guard
+	guard    *Guard
 	hasher   Hasher
 	recent   recentPasswords
 	fresh    func() error // see Require; nil: always
@@ -102,8 +102,7 @@ type state struct {
 
 // Open reads the records. storeKey is what secrets are sealed with; it is not copied.
 func Open(ctx context.Context, r Records, storeKey []byte, c clock.Clock) (*Table, error) {
-	t := &Table{records: r, storeKey: storeKey, clock: c}
-	t.guard.clock = c
+	t := &Table{records: r, storeKey: storeKey, clock: c, guard: newGuard(c)}
 	return t, t.Reload(ctx)
 }
 

@@ -17,7 +17,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/strakefs/strake/internal/auth/audit"
 	"github.com/strakefs/strake/internal/auth/iam"
 	"github.com/strakefs/strake/internal/door/httpdoor"
 	"github.com/strakefs/strake/internal/transport/wire/sigv4"
@@ -133,29 +132,22 @@ func (q *request) authenticateForm(f *uploadForm) error {
 	if policy == "" || id == "" || f.fields["signature"]+f.fields["x-amz-signature"] == "" {
 		return apiErrorf("InvalidArgument", "Bucket POST must contain a field named 'policy' and one with the access key")
 	}
-	if err := q.opts.Users.Admit(audit.ClientAddress(q.r)); err != nil {
+	user, err := q.signer(id, f.fields["x-amz-security-token"], func(secret string) (err error) {
+		want, got := sigv4.OldPolicySignature(secret, policy), f.fields["signature"]
+		if !sigV2 {
+			if want, err = sigv4.PolicySignature(secret, credential, policy); err != nil {
+				return err
+			}
+			got = f.fields["x-amz-signature"]
+		}
+		if !hmac.Equal([]byte(want), []byte(got)) {
+			return apiErrorf("SignatureDoesNotMatch", "The request signature we calculated does not match the signature you provided. Check your key and signing method.")
+		}
+		return nil
+	})
+	if err != nil {
 		return err
 	}
-	secret, user, err := q.opts.Users.Key(id)
-	if token := f.fields["x-amz-security-token"]; token != "" {
-		secret, user, err = q.opts.Users.Session(token, id)
-	}
-	if err != nil {
-		q.opts.Users.Failed(q.ctx, audit.ClientAddress(q.r))
-		return apiErrorf("InvalidAccessKeyId", "The AWS Access Key Id you provided does not exist in our records.")
-	}
-	want, got := sigv4.OldPolicySignature(secret, policy), f.fields["signature"]
-	if !sigV2 {
-		if want, err = sigv4.PolicySignature(secret, credential, policy); err != nil {
-			return err
-		}
-		got = f.fields["x-amz-signature"]
-	}
-	if !hmac.Equal([]byte(want), []byte(got)) {
-		q.opts.Users.Failed(q.ctx, audit.ClientAddress(q.r))
-		return apiErrorf("SignatureDoesNotMatch", "The request signature we calculated does not match the signature you provided. Check your key and signing method.")
-	}
-	q.opts.Users.Passed(audit.ClientAddress(q.r))
 	q.setUser(user)
 	return nil
 }

@@ -180,39 +180,56 @@ func (q *request) authenticate() error {
 	if sig.Payload == "" {
 		sig.Payload = q.bodySHA256
 	}
-	if err := q.opts.Users.Admit(audit.ClientAddress(q.r)); err != nil {
-		return err
-	}
-	secret, user, err := q.opts.Users.Key(sig.AccessKey)
-	if errors.Is(err, fsapi.TimedOut) { // this node's copy of the users is not current
-		return err
-	}
-	if sig.Token != "" {
-		if secret, user, err = q.opts.Users.Session(sig.Token, sig.AccessKey); err != nil {
-			q.opts.Users.Failed(q.ctx, audit.ClientAddress(q.r))
-			return apiErrorf("InvalidToken", "The provided token is malformed or otherwise invalid: %v", err)
-		}
-	}
+	user, err := q.signer(sig.AccessKey, sig.Token, func(secret string) error { return sig.Verify(q.r, secret, q.opts.Clock.Now()) })
 	if err != nil {
-		q.opts.Users.Failed(q.ctx, audit.ClientAddress(q.r))
-		return apiErrorf("InvalidAccessKeyId", "The AWS Access Key Id you provided does not exist in our records.")
-	}
-	if err := sig.Verify(q.r, secret, q.opts.Clock.Now()); err != nil {
-		if toAPIError(err).Code == "SignatureDoesNotMatch" {
-			q.opts.Users.Failed(q.ctx, audit.ClientAddress(q.r))
-		}
 		return err
 	}
 	if sig.Presigned && !user.SignedAfterDeletion(sig.Time) {
 		return apiErrorf("AccessDenied", "This URL was signed with an access key that has been deleted since: sign it again")
 	}
-	q.opts.Users.Passed(audit.ClientAddress(q.r))
 	q.sig = sig
 	q.setUser(user)
 	if sig.Presigned {
 		q.copyQueryToHeaders()
 	}
 	return nil
+}
+
+// signer returns the user of an access key, or of temporary credentials if token is set, once verify has accepted
+// their secret. It slows down wrong signatures: see iam.Guard.
+func (q *request) signer(keyID, token string, verify func(secret string) error) (*iam.Identity, error) {
+	guard, attempt := q.opts.Users.Guard(), iam.Attempt{From: audit.ClientAddress(q.r), Name: keyID}
+	secret, user, err := q.opts.Users.Key(keyID)
+	if token != "" {
+		secret, user, err = q.opts.Users.Session(token, keyID)
+	}
+	switch {
+	case errors.Is(err, fsapi.TimedOut): // this node's copy of the users is not current
+		return nil, err
+	case err != nil && token != "":
+		return nil, guard.Reject(q.ctx, attempt.From, apiErrorf("InvalidToken", "The provided token is malformed or otherwise invalid: %v", err))
+	case err != nil:
+		return nil, guard.Reject(q.ctx, attempt.From, apiErrorf("InvalidAccessKeyId", "The AWS Access Key Id you provided does not exist in our records."))
+	}
+	guessable := user.Guessable(secret)
+	if guessable {
+		if err := guard.Admit(attempt); err != nil {
+			return nil, err
+		}
+	}
+	switch err := verify(secret); {
+	case err == nil:
+	case toAPIError(err).Code != "SignatureDoesNotMatch":
+		return nil, err
+	case guessable:
+		return nil, guard.Failed(q.ctx, attempt, err)
+	default:
+		return nil, guard.Reject(q.ctx, attempt.From, err)
+	}
+	if guessable {
+		guard.Passed(attempt.From)
+	}
+	return user, nil
 }
 
 // copyQueryToHeaders turns the x-amz-* parameters of a presigned URL into headers. It skips checksums, because SDKs

@@ -91,16 +91,12 @@ func (w *Console) signIn(ctx context.Context, from string, c console.Credentials
 		}
 		return withRole(ctx, console.Who{Name: id.Name, Account: id.Name, Key: id.Key, Credential: byKey, Grant: access.UserCredential(w.users, id)})
 	}
-	if err := w.users.Admit(from); err != nil {
-		return console.Who{}, err
-	}
 	if strings.HasPrefix(c.Token, linkPrefix) {
 		return w.signInByLink(ctx, from, c.Token)
 	}
 	grant, err := w.tokens.Authenticate(ctx, c.Token)
 	if fsapi.KindOf(err) == fsapi.Unauthorized {
-		w.users.Failed(ctx, from)
-		err = fsapi.Errorf(fsapi.Unauthorized, "there is no such token: 'strake token create NAME' makes one; that of the first start is in the file 'token' in the data directory")
+		err = w.users.Guard().Reject(ctx, from, fsapi.Errorf(fsapi.Unauthorized, "there is no such token: 'strake token create NAME' makes one; that of the first start is in the file 'token' in the data directory"))
 	}
 	if err != nil {
 		return console.Who{}, err
@@ -109,7 +105,6 @@ func (w *Console) signIn(ctx context.Context, from string, c console.Credentials
 	if len(rec.Volumes) > 0 {
 		return console.Who{}, fsapi.Errorf(fsapi.Access, "this token is for single volumes, and the console shows the whole server: sign in as a user, or with another token")
 	}
-	w.users.Passed(from)
 	return withRole(ctx, console.Who{Name: "token " + rec.Name, Account: "token/" + rec.Name, Credential: byToken, Grant: grant})
 }
 

@@ -129,13 +129,11 @@ func (l *SignInLinks) take(secret string) (console.Who, bool) {
 	return one.who, l.Clock.Now().Before(one.expires)
 }
 
-// signInByLink signs in with the secret of a link. The client has been admitted.
+// signInByLink signs in with the secret of a link.
 func (w *Console) signInByLink(ctx context.Context, from, secret string) (console.Who, error) {
 	who, ok := w.signIns.take(secret)
 	if !ok {
-		w.users.Failed(ctx, from)
-		return console.Who{}, fsapi.Errorf(fsapi.Unauthorized, "this link was used already, or has expired: 'strake console' on the server prints a new one")
+		return console.Who{}, w.users.Guard().Reject(ctx, from, fsapi.Errorf(fsapi.Unauthorized, "this link was used already, or has expired: 'strake console' on the server prints a new one"))
 	}
-	w.users.Passed(from)
 	return withRole(ctx, who)
 }

@@ -65,17 +65,13 @@ func (w *WebSignIn) issue(ctx context.Context, from string, policy []byte, life 
 		return k, "", errNoIssuer
 	}
 	users := w.users
-	if err := users.Admit(from); err != nil {
-		return k, "", err
-	}
 	p, err := identify(w.verifierFor(c))
 	if fsapi.KindOf(err) == fsapi.Unauthorized {
-		users.Failed(ctx, from) // each attempt may fetch the issuer's keys
+		err = users.Guard().Reject(ctx, from, err)
 	}
 	if err != nil {
 		return k, "", err
 	}
-	users.Passed(from)
 	if len(p.Policies) == 0 {
 		p.Policies = c.Policies
 	}

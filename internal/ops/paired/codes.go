@@ -93,13 +93,16 @@ func (a *API) stillOffered(ctx context.Context, user string) func() error {
 // clientKey is where the context of a request to redeem has the client's address.
 type clientKey struct{}
 
+// codeAttempt is the name under which wrong pairing codes are counted.
+const codeAttempt = "pairing code"
+
 // admit refuses requests to redeem that others could read, and clients that guess.
 func (a *API) admit(r *http.Request) (context.Context, error) {
 	if !httpdoor.Private(r) {
 		return nil, fsapi.Errorf(fsapi.Access, "pairing codes are taken over TLS only: %s", openAdvice)
 	}
 	from := httpdoor.Client(r).Address
-	return context.WithValue(r.Context(), clientKey{}, from), a.o.Users.Admit(from)
+	return context.WithValue(r.Context(), clientKey{}, from), a.o.Users.Guard().Admit(iam.Attempt{From: from, Name: codeAttempt})
 }
 
 func (a *API) redeem(ctx context.Context, req api.PairingRedeem) (api.Pairing, error) {
@@ -109,8 +112,7 @@ func (a *API) redeem(ctx context.Context, req api.PairingRedeem) (api.Pairing, e
 	user, err := a.pending.Take(req.Secret)
 	if err != nil {
 		from, _ := ctx.Value(clientKey{}).(string)
-		a.o.Users.Failed(ctx, from)
-		return api.Pairing{}, err
+		return api.Pairing{}, a.o.Users.Guard().Failed(ctx, iam.Attempt{From: from, Name: codeAttempt, Secret: req.Secret}, err)
 	}
 	k, err := a.add(ctx, iam.AccessKey{User: user, Note: req.Name, Device: api.DeviceComputer})
 	if err != nil {

@@ -12,6 +12,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/strakefs/strake/internal/auth/access"
+	"github.com/strakefs/strake/internal/auth/iam"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/httpdoor"
@@ -181,8 +182,10 @@ func (s *Shares) password(r *shareRecord) *share.Password {
 		case <-ctx.Done():
 			return ctx.Err()
 		}
-		ok, err := false, cmp.Or(users.Admit(from), users.Admit(link))
-		if err == nil {
+		guard, byAddress := users.Guard(), iam.Attempt{From: from, Name: link, Secret: password}
+		byLink := iam.Attempt{From: link, Name: link, Secret: password}
+		ok, err := false, cmp.Or(guard.Admit(byAddress), guard.Admit(byLink))
+		if err == nil && !guard.Repeats(byAddress) {
 			ok, err = users.Hasher().Verify(ctx, *r.Password, password)
 		}
 		<-s.checking
@@ -190,10 +193,9 @@ func (s *Shares) password(r *shareRecord) *share.Password {
 			return err
 		}
 		var both sync.WaitGroup // the delays overlap
-		both.Go(func() { users.Failed(ctx, link) })
-		users.Failed(ctx, from)
-		both.Wait()
-		return fsapi.Errorf(fsapi.Unauthorized, "wrong password for the link %s", r.ID)
+		defer both.Wait()
+		both.Go(func() { _ = guard.Failed(ctx, byLink, nil) })
+		return guard.Failed(ctx, byAddress, fsapi.Errorf(fsapi.Unauthorized, "wrong password for the link %s", r.ID))
 	}
 	return &share.Password{Check: check, Key: r.Password.Sum}
 }
