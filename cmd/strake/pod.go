@@ -4,7 +4,6 @@ package main
 
 import (
 	"context"
-	"io"
 	"log/slog"
 	"net"
 	"net/http"
@@ -73,6 +72,5 @@ func (c *servePodCmd) serve(g *globals, p *pod.Pod, cfg *config.Config) error {
 	ctx, cancel := context.WithCancel(g.ctx)
 	defer cancel()
 	go p.Tend(ctx)
-	// The first start announces a token and a password, which must not get into the pod's log.
-	return daemon.Serve(g.ctx, g.end.serving(), *cfg, io.Discard)
+	return daemon.Serve(g.ctx, g.end.serving(), *cfg, os.Stdout)
 }

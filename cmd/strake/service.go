@@ -124,7 +124,7 @@ func (c *serviceInstallCmd) Run(g *globals) error {
 		"the server starts now and at each %s, as %s, on %s. Its log is %s; 'strake status' shows whether it runs", when, s.user.Username, data, job.Log)
 }
 
-// createLog makes the log private to the user, unless it exists: a first start prints a link that signs in.
+// createLog makes the log private to the user, unless it exists: it names files and users.
 func (s service) createLog(name string) error {
 	f, err := os.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if errors.Is(err, os.ErrExist) {

@@ -1,6 +1,6 @@
 'use strict'
 // The server of Strake that a job has: a process in the background with a directory of
-// its own. Its standard output has credentials, so it goes to a file that nobody else
+// its own. Older releases print credentials, so its output goes to a file that nobody else
 // may read, and only its error messages are ever shown.
 
 const fs = require('node:fs')

@@ -26,12 +26,7 @@ func (s *server) announce(out io.Writer, secret string) error {
 	if _, err := os.Stat(s.store.Dir.Password()); err == nil {
 		p.Line("password in %s: keep a copy elsewhere, or a recovery kit ('strake kit'); nothing can be read without one", s.store.Dir.Password())
 	}
-	if secret != "" {
-		p.Line("token   %s (shown once; also in %s)", secret, s.store.Dir.Token())
-	}
-	if s.first.Secret != "" {
-		p.Line("user    %s signs in to S3 and WebDAV with access key %s and secret %s (shown once; also in %s)", s.first.User, s.first.ID, s.first.Secret, s.store.Dir.Credentials())
-	}
+	s.announceCredentials(p, secret)
 	for _, d := range slices.Backward(s.doors.list()) {
 		d.Announce(p)
 	}
@@ -43,8 +38,32 @@ func (s *server) announce(out io.Writer, secret string) error {
 	return p.Err
 }
 
-// announceLink prints the link of the first start, set apart from the lines that scripts read.
+// announceCredentials prints what the first start has made. A log gets only the names of the files.
+func (s *server) announceCredentials(p *banner.Printer, token string) {
+	dir, key := s.store.Dir, &s.first
+	switch {
+	case token == "":
+	case p.Private():
+		p.Line("token   %s (shown once; also in %s)", token, dir.Token())
+	default:
+		p.Line("token   in %s", dir.Token())
+	}
+	switch {
+	case key.Secret == "":
+	case p.Private():
+		p.Line("user    %s signs in to S3 and WebDAV with access key %s and secret %s (shown once; also in %s)", key.User, key.ID, key.Secret, dir.Credentials())
+	default:
+		p.Line("user    %s signs in to S3 and WebDAV with the access key in %s", key.User, dir.Credentials())
+	}
+}
+
+// announceLink prints the link of the first start, set apart from the lines that scripts read. Whoever reads a log
+// must not become an administrator, so a log gets the command that prints a link.
 func (s *server) announceLink(p *banner.Printer) {
+	if !p.Private() {
+		p.Box("To set up Strake, run 'strake setup', or 'strake console' for a link to the", "same guide in a browser.")
+		return
+	}
 	link, err := s.pages.links.Local()
 	if err != nil { // there is no console
 		return

@@ -14,7 +14,7 @@ import (
 const firstUserName = "admin"
 
 // firstUser makes an administrator where there is no user, with an access key that is
-// printed once and kept in a file that only the owner can read. On files he is who runs the
+// kept in a file that only the owner can read. On files he is who runs the
 // server, to whom the volume's root belongs.
 func (s *server) firstUser(ctx context.Context) (k iam.AccessKey, err error) {
 	n := s.store

@@ -278,8 +278,8 @@ func (s *server) openAudit() (*audit.Log, error) {
 	return audit.Open(audit.Options{FS: s.store.FS, Path: s.store.Dir.Audit(), All: c.Audit == "all", Clock: s.store.Clock, Log: s.log})
 }
 
-// firstToken makes the administrator's token at the first start. It is printed
-// once and kept in a file that only the owner can read.
+// firstToken makes the administrator's token at the first start. It is
+// kept in a file that only the owner can read.
 func (s *server) firstToken(ctx context.Context) (string, error) {
 	if !s.store.Tokens.Empty() || s.store.Follower != nil {
 		return "", nil

@@ -46,7 +46,7 @@ func (r *rig) provider() map[string]string {
 	if out, err := exec.Command(r.strake, "--data", data, "mkdir", "/family").CombinedOutput(); err != nil {
 		r.Fatalf("%v: %s", err, out)
 	}
-	key := regexp.MustCompile(`access key (\S+) and secret (\S+)`).FindStringSubmatch(server.Output())
+	key := regexp.MustCompile(`key_id = (\S+)\s+\w+ = (\S+)`).FindStringSubmatch(string(r.read(filepath.Join(data, "credentials"))))
 	return map[string]string{"provider": "s3", "endpoint": server.URL("s3"), "bucket": "family", "access_key": key[1], "secret_key": key[2]}
 }
 
@@ -97,7 +97,7 @@ func (r *rig) openNetwork() string {
 	return fingerprint
 }
 
-// walkGuide goes through the guide from the link of the first start to its end, with mistakes, a reload and the move
+// walkGuide goes through the guide from a sign-in link to its end, with mistakes, a reload and the move
 // to HTTPS. It returns the file of the recovery kit.
 func (r *home) walkGuide(link string, disks []string, bucket map[string]string) (kit string) {
 	r.do(chromedp.Navigate(link))
@@ -178,7 +178,7 @@ func (r *home) askSafety() {
 	r.shot("safety")
 }
 
-// signInByLink tries the link of the first start again, and then a new one.
+// signInByLink tries a used link again, and then a new one.
 func (r *home) signInByLink(link string) {
 	r.press("Sign out")
 	r.do(chromedp.WaitVisible("#token"), chromedp.Navigate(strings.Replace(link, "http:", "https:", 1)))

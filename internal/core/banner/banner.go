@@ -5,13 +5,23 @@ package banner
 import (
 	"fmt"
 	"io"
+	"os"
 	"strings"
+
+	"golang.org/x/term"
 )
 
 // Printer prints lines, and remembers the first error. Not safe for concurrent use.
 type Printer struct {
 	Out io.Writer
 	Err error // after it nothing more is printed
+}
+
+// Private reports whether only a person sees the lines, so that they may have secrets: Out is a terminal, and not
+// that of a container's first process or its child, which the container's log records.
+func (p *Printer) Private() bool {
+	f, ok := p.Out.(*os.File)
+	return ok && term.IsTerminal(int(f.Fd())) && os.Getpid() != 1 && os.Getppid() != 1
 }
 
 // Line prints one line, formatted as by fmt.Printf.

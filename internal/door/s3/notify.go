@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/url"
 	"strconv"
 	"time"
 
@@ -139,6 +140,9 @@ func (n *notifier) post(ctx context.Context, body []byte) error {
 		r.Header.Set("Authorization", "Bearer "+n.hook.Token)
 	}
 	resp, err := n.client.Do(r)
+	if u, ok := errors.AsType[*url.Error](err); ok { // the URL may hold a secret, and the error goes to the log
+		return fmt.Errorf("%s: %w", r.URL.Host, u.Err)
+	}
 	if err != nil {
 		return err
 	}
