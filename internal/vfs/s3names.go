@@ -13,3 +13,7 @@ const (
 	ObjectXattr = "user.s3.object" // the record of an object
 	KeyXattr    = "user.s3.name"   // the part of a key that a hashed name stands for
 )
+
+// PurgeReplaced, as the Op.Target of the OpXattr that stores an uploaded object's record, keeps the file that the upload
+// replaces out of the trash. It counts only for fsapi.RoleVersionOwner, and earlier releases ignore it.
+const PurgeReplaced = "purge"

@@ -114,6 +114,7 @@ func (q *request) putCopy(t *keyspace.Target, s *copySource, rec *record) (fsapi
 			return err
 		}
 		if !s.sameKey(rec) {
+			rec.rekeyed = s.rekeys(q, rec)
 			return s.reencrypt(q, f, rec)
 		}
 		if rec.sseKey != nil { // the copy shares the ciphertext

@@ -171,7 +171,7 @@ func (q *request) commitOnce(t *keyspace.Target, rec *record, v keyspace.NewVers
 	if err != nil {
 		return a, err
 	}
-	v.Retention = q.retention
+	v.Retention, v.PurgeReplaced = q.retention, rec.hides(t.Current)
 	a, err = q.keys().Put(q.ctx, t, &v, isConditional(q.r.Header), dirSync)
 	if !errors.Is(err, fsapi.Invalid) || v.Retention == (policy.Retained{}) {
 		return a, err

@@ -15,7 +15,8 @@ import (
 // becomes an extended attribute of the file. Store only the result of forStorage.
 type record struct {
 	objectmeta.Record
-	sseKey *objectKey // nil without SSE-C
+	sseKey  *objectKey // nil without SSE-C
+	rekeyed bool       // the content was copied from the same object, which had another SSE-C key or none
 }
 
 // storedHeaders lists the request headers that are stored and returned with the object.
@@ -87,7 +88,7 @@ func parseStorageClass(name string) (string, error) {
 
 // setHeaders sets the headers that describe an object.
 func (o *objectReader) setHeaders(h http.Header) {
-	r := record{o.Record, o.sseKey}
+	r := record{Record: o.Record, sseKey: o.sseKey}
 	h.Set("ETag", `"`+o.ETag()+`"`)
 	h.Set("Last-Modified", httpTime(o.Attr.Mtime))
 	h.Set("Content-Type", cmp.Or(mediaType(o.Object), "binary/octet-stream"))

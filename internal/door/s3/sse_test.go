@@ -15,12 +15,14 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/transport/wire/checksum"
 	"github.com/strakefs/strake/internal/vfs"
 )
@@ -29,7 +31,12 @@ import (
 type sseRig struct{ *volumeRig }
 
 func newSSERig(t *testing.T, statements ...string) sseRig {
-	r := sseRig{newVolumeRig(t)}
+	return sseRig{newVolumeRig(t)}.public(statements...)
+}
+
+// public opens the bucket to everybody, with further statements of its policy.
+func (r sseRig) public(statements ...string) sseRig {
+	t := r.t
 	statements = append(statements, `{"Effect":"Allow","Principal":"*","Action":"s3:*","Resource":["arn:aws:s3:::box","arn:aws:s3:::box/*"]}`)
 	_, err := r.PutBucketPolicy(t.Context(), &s3.PutBucketPolicyInput{Bucket: box(), Policy: aws.String(`{"Version":"2012-10-17","Statement":[` + strings.Join(statements, ",") + `]}`)})
 	must(t, err)
@@ -280,6 +287,79 @@ func TestClientKeysOfCopies(t *testing.T) {
 	if _, answer := r.ok("PUT", "source", "", copyOf("source", "b", withKey("b", "X-Amz-Checksum-Algorithm", "SHA1")...)...); !strings.Contains(answer, sumOf(checksum.SHA1, text)) {
 		t.Errorf("a copy with a new checksum: %s", answer)
 	}
+}
+
+// copyInParts is a multipart copy of a whole object, completed without a key.
+func (r sseRig) copyInParts(source, from, name, to string) (status int) {
+	r.t.Helper()
+	u := r.upload(name, withKey(to)...)
+	_, answer := r.ok("PUT", u+"&partNumber=1", "", copyOf(source, from, withKey(to)...)...)
+	resp, _ := r.do("POST", "/box/"+u, completion(between(answer, "<ETag>", "<")))
+	return resp.StatusCode
+}
+
+// trashed empties the trash, and returns the number of files that were in it.
+func (r sseRig) trashed() (n int) {
+	r.t.Helper()
+	list, _, err := r.local.Trash(r.t.Context(), 0)
+	must(r.t, err)
+	for _, e := range list {
+		if e.Attr.Type == fsapi.TypeRegular {
+			n++
+		}
+	}
+	_, err = r.local.EmptyTrash(r.t.Context(), 0, time.Time{})
+	must(r.t, err)
+	return n
+}
+
+// An object that gets a key, or another one, leaves nothing in the trash. Other overwrites can still be undone.
+func TestNewKeyLeavesNothingInTheTrash(t *testing.T) {
+	r := sseRig{newUnversionedRig(t)}.public()
+	text := secretText(maxSmallEncryptedPutBytes + 1)
+	inPlace := func(from, to string) { r.ok("PUT", "f", "", copyOf("f", from, withKey(to)...)...) }
+	for _, step := range []struct {
+		name, key string
+		trashed   int
+		do        func()
+	}{
+		{"multipart upload", "", 0, func() {
+			u := r.upload("f")
+			r.ok("PUT", u+"&partNumber=1", text)
+			h, _ := r.ok("PUT", u+"&partNumber=1", text)
+			r.ok("POST", u, completion(h.Get("ETag")))
+		}},
+		{"first key", "a", 0, func() { inPlace("", "a") }},
+		{"other key", "b", 0, func() { inPlace("a", "b") }},
+		{"other key in parts", "a", 0, func() { r.copyInParts("f", "b", "f", "a") }},
+		{"overwrite with the same key", "a", 1, func() { r.ok("PUT", "f", text, withKey("a")...) }},
+		{"copy of another object", "b", 1, func() {
+			r.ok("PUT", "g", text)
+			r.ok("PUT", "f", "", copyOf("g", "", withKey("b")...)...)
+		}},
+		{"no key", "", 1, func() { inPlace("b", "") }},
+		{"first key in parts", "a", 0, func() { r.copyInParts("f", "", "f", "a") }},
+		{"upload with a key over other content", "a", 1, func() {
+			r.ok("PUT", "f", text+"more")
+			r.ok("PUT", "f", text, withKey("a")...)
+		}},
+		{"no key again", "", 1, func() { inPlace("a", "") }},
+		{"upload again with a key", "a", 0, func() { r.ok("PUT", "f", text, withKey("a")...) }},
+	} {
+		step.do()
+		r.holds("f", step.key, text)
+		if n := r.trashed(); n != step.trashed {
+			t.Errorf("%s: %d files are in the trash, want %d", step.name, n, step.trashed)
+		}
+	}
+
+	r.ok("PUT", "held", text)
+	must(t, r.local.SetRetention(t.Context(), fsapi.Root, r.mount.ino("held"), policy.Retained{Hold: true}, policy.Override{}))
+	r.fails("AccessDenied", "PUT", "held", copyOf("held", "", withKey("a")...)...)
+	if status := r.copyInParts("held", "", "held", "a"); status != http.StatusForbidden {
+		t.Errorf("a multipart copy onto a retained object: %d", status)
+	}
+	r.holds("held", "", text)
 }
 
 func TestClientKeysThroughOtherDoors(t *testing.T) {

@@ -97,6 +97,21 @@ func (s *copySource) sameKey(rec *record) bool {
 	return subtle.ConstantTimeCompare(from.customer, rec.sseKey.customer) == 1
 }
 
+// rekeys reports whether the copy gives the source object itself an SSE-C key that it did not have.
+func (s *copySource) rekeys(q *request, rec *record) bool {
+	return rec.sseKey != nil && !s.sameKey(rec) && s.from.bucket.name == q.bucket.name && s.from.key == q.key
+}
+
+// hides reports whether the new object puts the content of old, which may be nil, under a new SSE-C key, so that the
+// trash would give it away. Clients also encrypt by uploading again, which only the equal size shows.
+func (r *record) hides(old *keyspace.Object) bool {
+	if old == nil || !r.IsSSEC() {
+		return false
+	}
+	size, encrypted := old.Record.PlainSize(&old.Attr)
+	return r.rekeyed || !encrypted && r.HasPlainSize(size)
+}
+
 // reencrypt writes a copy whose SSE-C key differs from the source's; either may have none. The copy has one part and a
 // new ETag and checksum.
 func (s *copySource) reencrypt(q *request, f vfs.File, rec *record) error {
@@ -158,7 +173,7 @@ func (u *upload) newPart(summed bool) (record, error) {
 	if u.Record.sseKey == nil {
 		return record{}, nil
 	}
-	return record{objectmeta.Record{EncryptedPart: &objectmeta.EncryptedPart{HasChecksum: summed}}, u.Record.sseKey}, nil
+	return record{Record: objectmeta.Record{EncryptedPart: &objectmeta.EncryptedPart{HasChecksum: summed}}, sseKey: u.Record.sseKey}, nil
 }
 
 // encryptionHeader returns the SSE-C header that precedes the parts, or nil, and marks rec. As at AWS, only checksums
@@ -175,6 +190,7 @@ func (u *upload) encryptionHeader(h http.Header, rec *record, chosen []keyspace.
 			return nil, apiErrorf("InvalidPart", "Part %d is not encrypted with the key of the upload: send it again", p.Number)
 		}
 		parts = append(parts, ssec.Part{ID: c.ID, Size: c.Size})
+		rec.rekeyed = rec.rekeyed || c.Rekeyed
 		stored, plain = stored+p.Attr.Size, plain+c.Size
 	}
 	summed := slices.ContainsFunc(chosen, func(p keyspace.Part) bool { return p.Record.EncryptedPart.HasChecksum })

@@ -215,6 +215,9 @@ func (q *request) copyPartOnce(u *upload, n int, s *copySource) error {
 	if err != nil {
 		return err
 	}
+	if s.rekeys(q, &rec) {
+		rec.EncryptedPart.Rekeyed = true
+	}
 	err = q.storePart(u, n, &rec, func(f vfs.File) error {
 		if rec.sseKey != nil || s.object.encrypted != nil {
 			return s.hashRange(q, part, u.Algorithm, &rec, &fileWriter{ctx: q.ctx, file: f})

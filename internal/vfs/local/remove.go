@@ -84,7 +84,7 @@ func (x *txOp) chooseKeep(name string, in *meta.Inode) (meta.UnlinkMode, error) 
 	abandonedUpload := in.Type == fsapi.TypeRegular && strings.HasPrefix(name, fsapi.TempPrefix) && x.visibleAttr(in).Size == 0
 	u.keep = meta.UnlinkDelete
 	switch {
-	case p.Trash > 0 && !abandonedUpload:
+	case p.Trash > 0 && !abandonedUpload && in.Ino != x.purgedIno && !x.isUploadData(name, in):
 		u.keep = meta.UnlinkToTrash
 	case !u.created && u.tryLock(): // now nobody can open it
 		u.n.mu.RLock()
@@ -94,4 +94,20 @@ func (x *txOp) chooseKeep(name string, in *meta.Inode) (meta.UnlinkMode, error) 
 		u.n.mu.RUnlock()
 	}
 	return u.keep, nil
+}
+
+// isUploadData reports whether the S3 door removes a part of an upload, or an object that it never committed. Nobody
+// has deleted these, and in the trash they would keep content readable after the object was encrypted or purged.
+func (x *txOp) isUploadData(name string, in *meta.Inode) bool {
+	if x.versions.role != fsapi.RoleVersionOwner || in.Type != fsapi.TypeRegular || in.Nlink > 1 {
+		return false
+	}
+	if strings.HasPrefix(name, vfs.S3TempPrefix) {
+		return true
+	}
+	dir, err := x.tx.Inode(in.Parent)
+	if err == nil && dir.Parent != 0 {
+		dir, err = x.tx.Inode(dir.Parent)
+	}
+	return err == nil && dir.Name == vfs.UploadsName // in doubt it goes to the trash
 }

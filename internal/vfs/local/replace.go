@@ -58,6 +58,9 @@ func (x *txOp) beginReplace(ops []vfs.Op) (r replacedFile, err error) {
 		return replacedFile{}, err
 	}
 	r.ino, r.mode, r.uid, r.gid = old.Ino, modeAfterWrite(x.c, old.Mode, old.Gid), old.Uid, old.Gid
+	if r.recordOp.Target == vfs.PurgeReplaced {
+		x.purgedIno = old.Ino
+	}
 	switch err := x.checkAccess(old, mayWrite); {
 	case err == nil:
 		x.skipPermissionChecks()

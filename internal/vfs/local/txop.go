@@ -21,6 +21,7 @@ type txOp struct {
 	versions *versionTx
 
 	newIno      fsapi.Ino     // reserved for the file that the operation creates; 0: none
+	purgedIno   fsapi.Ino     // the replaced file that must not go to the trash (vfs.PurgeReplaced); 0: none
 	sharesTx    bool          // the transaction has other operations
 	deletedDirs []*meta.Inode // on the path that was resolved last
 }

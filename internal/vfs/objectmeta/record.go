@@ -78,8 +78,9 @@ type Transition struct {
 // EncryptedPart describes a part of an SSE-C upload.
 type EncryptedPart struct {
 	ID          []byte `json:"id"`
-	Size        int64  `json:"size"`             // of the plaintext, in bytes
-	HasChecksum bool   `json:"summed,omitempty"` // the client sent a checksum
+	Size        int64  `json:"size"`              // of the plaintext, in bytes
+	HasChecksum bool   `json:"summed,omitempty"`  // the client sent a checksum
+	Rekeyed     bool   `json:"rekeyed,omitempty"` // copied from the upload's own object, which had another key or none
 }
 
 // Checksum is the checksum of an object or a part.
@@ -169,6 +170,11 @@ func (r *Record) MarkSSEC(stored, plain int64) {
 
 // IsSSEC reports whether S3 wrote the file with a customer key.
 func (r *Record) IsSSEC() bool { return strings.HasPrefix(r.SSE, ssecPrefix) }
+
+// HasPlainSize reports whether the record is that of an SSE-C object with n bytes of plaintext.
+func (r *Record) HasPlainSize(n int64) bool {
+	return r.IsSSEC() && strings.HasSuffix(r.SSE, "/"+strconv.FormatInt(n, 10))
+}
 
 // SizeOf returns the size in bytes that clients see for the file.
 func (r *Record) SizeOf(a *fsapi.Attr) int64 {

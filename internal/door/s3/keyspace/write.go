@@ -27,6 +27,8 @@ type NewVersion struct {
 	Temp      *TempFile          // has the content
 	Mtime     *time.Time         // nil: the time of the write
 	Retention policy.Retained
+	// PurgeReplaced keeps a replaced file out of the trash. Retention and versioning still protect it.
+	PurgeReplaced bool
 }
 
 // withPrecondition makes op conditional on the version o, or on there being none.
@@ -69,7 +71,11 @@ func (b *Bucket) Put(ctx context.Context, t *Target, v *NewVersion, ifUnmodified
 	if v.Mtime != nil { // before the record is stamped
 		ops = append(ops, vfs.Op{Kind: vfs.OpSetattr, Path: t.path, Set: vfs.SetAttr{Mtime: v.Mtime}})
 	}
-	ops = append(append(ops, recordOp(t.path, text)), t.nameOps(t.path)...)
+	record := recordOp(t.path, text)
+	if v.PurgeReplaced {
+		record.Target = vfs.PurgeReplaced
+	}
+	ops = append(append(ops, record), t.nameOps(t.path)...)
 	if v.Retention != (policy.Retained{}) {
 		ops = append(ops, vfs.Op{Kind: vfs.OpXattr, Path: t.path, To: vfs.RetentionXattr, Data: []byte(v.Retention.String())})
 	}
