@@ -2,7 +2,6 @@ package authority
 
 import (
 	"crypto/ecdsa"
-	"crypto/rand"
 	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
@@ -10,7 +9,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -33,8 +31,10 @@ type Options struct {
 	FS  osfs.FS
 	Dir string // is made where it is missing
 	// Host is the names and addresses by which clients reach the server.
-	Host  func() []string
-	Clock clock.Clock
+	Host func() []string
+	// Configured are those of Host that an administrator has named.
+	Configured []string
+	Clock      clock.Clock
 	// Backup is what Authority.Backup returned, and Key the key it was given. The authority is
 	// restored from it where Dir has neither its certificate nor its key. Nil: there is none.
 	Backup, Key []byte
@@ -53,10 +53,13 @@ type Authority struct {
 	key    *ecdsa.PrivateKey
 	origin Origin
 
-	mu     sync.Mutex
-	now    *tls.Certificate // guarded by mu
-	names  []string         // that now is for; guarded by mu
-	looked time.Time        // at the host's names and addresses; guarded by mu
+	mu       sync.Mutex
+	now      *tls.Certificate            // for the names that cert permits; guarded by mu
+	names    []string                    // of the host when now was made; guarded by mu
+	later    []string                    // those of names that only extended permits, sorted; guarded by mu
+	extended *x509.Certificate           // cert, if later is empty; guarded by mu
+	leaves   map[string]*tls.Certificate // for names in later, made at first use; guarded by mu
+	looked   time.Time                   // at the host's names and addresses; guarded by mu
 }
 
 // Open reads the authority, restores it, or makes it at the first start.
@@ -92,7 +95,7 @@ func (a *Authority) find() error {
 // Pair is the authority's certificate and its secret key, as PEM.
 func (a *Authority) Pair() ([]byte, error) {
 	key, err := a.keyPEM()
-	return append(a.PEM(), key...), fsapi.Wrap(fsapi.Other, err, "encode the key of the certificate authority")
+	return append(encode(a.cert), key...), fsapi.Wrap(fsapi.Other, err, "encode the key of the certificate authority")
 }
 
 // Path is the file with the authority's certificate, for clients to trust.
@@ -100,14 +103,44 @@ func (a *Authority) Path() string { return filepath.Join(a.o.Dir, "ca.pem") }
 
 func (a *Authority) keyPath() string { return filepath.Join(a.o.Dir, "ca-key.pem") }
 
-// PEM is what is in the file at Path.
+// PEM is the certificate for clients to trust: that in the file at Path, extended by the names of Later.
 func (a *Authority) PEM() []byte {
-	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: a.cert.Raw})
+	cert, _ := a.current()
+	return encode(cert)
 }
 
-// Fingerprint is the SHA-256 of the authority's certificate, as browsers and openssl show it.
+// Fingerprint is the SHA-256 of the certificate from PEM, as browsers and openssl show it.
 func (a *Authority) Fingerprint() string {
-	sum := sha256.Sum256(a.cert.Raw)
+	cert, _ := a.current()
+	return fingerprint(cert)
+}
+
+// FileFingerprint is Fingerprint for the file at Path.
+func (a *Authority) FileFingerprint() string { return fingerprint(a.cert) }
+
+// Later returns the names and addresses that the host has got since the authority was made, and that the name
+// constraints of the file at Path do not permit.
+func (a *Authority) Later() []string {
+	_, later := a.current()
+	return later
+}
+
+// current returns extended and later for what the host is called now.
+func (a *Authority) current() (*x509.Certificate, []string) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if !slices.Equal(a.later, a.laterOf(a.o.Host())) {
+		_ = a.renew() // the next handshake reports the error
+	}
+	return a.extended, slices.Clone(a.later)
+}
+
+func encode(cert *x509.Certificate) []byte {
+	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert.Raw})
+}
+
+func fingerprint(cert *x509.Certificate) string {
+	sum := sha256.Sum256(cert.Raw)
 	return strings.ReplaceAll(fmt.Sprintf("% X", sum[:]), " ", ":")
 }
 
@@ -152,11 +185,13 @@ func (a *Authority) parse(cert, key []byte) error {
 
 // create makes the authority.
 func (a *Authority) create() (err error) {
-	host := "this server"
-	if names := a.o.Host(); len(names) > 0 {
+	host, names := "this server", a.o.Host()
+	if len(names) > 0 {
 		host = names[0]
 	}
-	if a.cert, a.key, err = NewRoot("Strake at "+host, a.o.Clock.Now(), early); err != nil {
+	t := rootTemplate("Strake at "+host, a.o.Clock.Now(), early)
+	constrain(t, names)
+	if a.cert, a.key, err = newRoot(t); err != nil {
 		return err
 	}
 	return a.write()
@@ -173,7 +208,7 @@ func (a *Authority) write() error {
 		err = osfs.ReplaceFile(a.o.FS, a.keyPath(), key, 0o600)
 	}
 	if err == nil {
-		err = osfs.ReplaceFile(a.o.FS, a.Path(), a.PEM(), 0o644)
+		err = osfs.ReplaceFile(a.o.FS, a.Path(), encode(a.cert), 0o644)
 	}
 	return fsapi.Wrap(fsapi.IO, err, "write the certificate authority")
 }
@@ -181,64 +216,4 @@ func (a *Authority) write() error {
 func (a *Authority) keyPEM() ([]byte, error) {
 	der, err := x509.MarshalPKCS8PrivateKey(a.key)
 	return pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der}), err
-}
-
-// renew makes the server's certificate for what the host is called now. REQUIRES mu, but in
-// Open.
-func (a *Authority) renew() error {
-	key, err := NewKey()
-	if err != nil {
-		return err
-	}
-	now := a.o.Clock.Now()
-	t := Leaf(a.cert, now, early, x509.ExtKeyUsageServerAuth)
-	names := a.o.Host()
-	for _, name := range names {
-		if ip := net.ParseIP(name); ip != nil {
-			t.IPAddresses = append(t.IPAddresses, ip)
-		} else {
-			t.DNSNames = append(t.DNSNames, name)
-		}
-	}
-	if len(t.DNSNames) > 0 && len(t.DNSNames[0]) <= 64 { // RFC 5280 has no longer common names
-		t.Subject.CommonName = t.DNSNames[0]
-	}
-	raw, err := x509.CreateCertificate(rand.Reader, t, a.cert, key.Public(), a.key)
-	if err != nil {
-		return fsapi.Wrap(fsapi.Other, err, "make the server's certificate")
-	}
-	leaf, err := x509.ParseCertificate(raw)
-	if err != nil {
-		return fsapi.Wrap(fsapi.Other, err, "read the server's new certificate")
-	}
-	a.now, a.names = &tls.Certificate{Certificate: [][]byte{raw, a.cert.Raw}, PrivateKey: key, Leaf: leaf}, names
-	return nil
-}
-
-// Certificate is tls.Config.GetCertificate.
-func (a *Authority) Certificate(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	now := a.o.Clock.Now()
-	old := Renewable(a.now.Leaf, now) && a.now.Leaf.NotAfter.Before(a.cert.NotAfter)
-	if old || a.moved(hello, now) {
-		if err := a.renew(); err != nil {
-			return nil, err
-		}
-	}
-	return a.now, nil
-}
-
-// moved reports whether a client has reached the host by an address or name that the certificate
-// does not have, and the host has others now, as after it took over a shared address. REQUIRES mu.
-func (a *Authority) moved(hello *tls.ClientHelloInfo, now time.Time) bool {
-	if hello == nil || hello.Conn == nil || now.Sub(a.looked).Abs() < lookEvery {
-		return false
-	}
-	lacks := func(name string) bool { return name != "" && a.now.Leaf.VerifyHostname(name) != nil }
-	if at, ok := hello.Conn.LocalAddr().(*net.TCPAddr); !lacks(hello.ServerName) && (!ok || !lacks(at.IP.String())) {
-		return false
-	}
-	a.looked = now
-	return !slices.Equal(a.names, a.o.Host())
 }

@@ -23,23 +23,37 @@ const (
 func NewKey() (*ecdsa.PrivateKey, error) { return ecdsa.GenerateKey(elliptic.P256(), rand.Reader) }
 
 // NewRoot makes the certificate of an authority, which lasts for 20 years, and its key. early is for
-// how long before now it is valid, for machines whose clocks are behind.
+// how long before now it is valid, for machines whose clocks are behind. It has no name constraints, so it is
+// not for the trust store of a device.
 func NewRoot(name string, now time.Time, early time.Duration) (*x509.Certificate, *ecdsa.PrivateKey, error) {
-	key, err := NewKey()
-	if err != nil {
-		return nil, nil, err
-	}
-	t := &x509.Certificate{
+	return newRoot(rootTemplate(name, now, early))
+}
+
+func rootTemplate(name string, now time.Time, early time.Duration) *x509.Certificate {
+	return &x509.Certificate{
 		SerialNumber: serial(), NotBefore: now.Add(-early), NotAfter: now.Add(rootLife),
 		Subject: pkix.Name{CommonName: name, Organization: []string{"Strake"}},
 		IsCA:    true, MaxPathLenZero: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
 	}
-	raw, err := x509.CreateCertificate(rand.Reader, t, t, key.Public(), key)
+}
+
+func newRoot(t *x509.Certificate) (*x509.Certificate, *ecdsa.PrivateKey, error) {
+	key, err := NewKey()
 	if err != nil {
-		return nil, nil, fsapi.Wrap(fsapi.Other, err, "make a certificate authority")
+		return nil, nil, err
+	}
+	cert, err := selfSign(t, key)
+	return cert, key, err
+}
+
+// selfSign is deterministic (RFC 6979): the same template and key give the same certificate on every node.
+func selfSign(t *x509.Certificate, key *ecdsa.PrivateKey) (*x509.Certificate, error) {
+	raw, err := x509.CreateCertificate(nil, t, t, key.Public(), key)
+	if err != nil {
+		return nil, fsapi.Wrap(fsapi.Other, err, "make a certificate authority")
 	}
 	cert, err := x509.ParseCertificate(raw)
-	return cert, key, fsapi.Wrap(fsapi.Other, err, "read the new certificate authority")
+	return cert, fsapi.Wrap(fsapi.Other, err, "read the new certificate authority")
 }
 
 // Leaf is a certificate to be signed by a root: for 90 days, but not longer than the root lasts. The

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"io"
 	"slices"
+	"strings"
 
 	"github.com/strakefs/strake/internal/auth/authority"
 	"github.com/strakefs/strake/internal/core/api"
@@ -37,7 +38,7 @@ func (t *Set) openAuthority(ctx context.Context) (a *authority.Authority, err er
 		return t.authority, nil
 	}
 	o := authority.Options{
-		FS: t.o.FS, Dir: t.o.AuthorityDir, Clock: t.o.Clock, Pair: pair, Shared: t.o.Voters,
+		FS: t.o.FS, Dir: t.o.AuthorityDir, Clock: t.o.Clock, Pair: pair, Shared: t.o.Voters, Configured: names,
 		Host: func() []string { return append(authority.Host(names), t.o.Hosts()...) },
 	}
 	if t.o.Leader != nil {
@@ -108,7 +109,7 @@ func (t *Set) forNode(ctx context.Context) (*authority.Authority, error) {
 	defer t.authorityMu.Unlock()
 	if err == nil && t.o.Config().Mode == "off" && !t.warned {
 		t.warned = true
-		t.o.Log.Warn("another node has tls.mode = own and this one has no TLS: only that node's clients get HTTPS. 'strake config set tls.mode=own' sets it for all nodes", "authority", a.Path(), "sha256", a.Fingerprint())
+		t.o.Log.Warn("another node has tls.mode = own and this one has no TLS: only that node's clients get HTTPS. 'strake config set tls.mode=own' sets it for all nodes", "authority", a.Path(), "sha256", a.FileFingerprint())
 	}
 	return a, err
 }
@@ -135,7 +136,10 @@ func (t *Set) Announce(p *banner.Printer) {
 	if a == nil || t.o.Leader != nil || t.o.Config().Mode != "own" {
 		return
 	}
-	p.Line("tls     clients trust %s, with the SHA-256 fingerprint %s", a.Path(), a.Fingerprint())
+	p.Line("tls     clients trust %s, with the SHA-256 fingerprint %s", a.Path(), a.FileFingerprint())
+	if later := a.Later(); len(later) > 0 {
+		p.Line("        clients that use %s need /v1/ca.pem instead, with the fingerprint %s", strings.Join(later, " or "), a.Fingerprint())
+	}
 	switch a.Origin() {
 	case authority.Created:
 		p.Line("        this certificate authority is new: give the file to every client, also to those that trusted an earlier one")

@@ -3,6 +3,7 @@ package pairing
 import (
 	"crypto/tls"
 	"crypto/x509"
+	"encoding/pem"
 	"net"
 	"slices"
 	"strings"
@@ -45,9 +46,16 @@ func verify(id *api.ServerIdentity, more []byte, chain []*x509.Certificate) erro
 		if system, err := x509.SystemCertPool(); err == nil {
 			o.Roots = system
 		}
-		o.Roots.AppendCertsFromPEM(more)
+		o.Roots.AppendCertsFromPEM(slices.Concat(more, []byte("\n"+id.Authority)))
+	} else if block, _ := pem.Decode([]byte(id.Authority)); block != nil {
+		own, err := x509.ParseCertificate(block.Bytes)
+		if err != nil {
+			return fsapi.Errorf(fsapi.Unauthorized, "its certificate authority cannot be read: %w", err)
+		}
+		// This authority is trusted for one server only, which may have got names that it does not permit.
+		own.PermittedDNSDomains, own.PermittedIPRanges = nil, nil
+		o.Roots.AddCert(own)
 	}
-	o.Roots.AppendCertsFromPEM([]byte(id.Authority))
 	for _, c := range chain[1:] {
 		o.Intermediates.AddCert(c)
 	}

@@ -268,6 +268,8 @@ func (s *sharedSettings) describe(out *api.SettingsChanged, after []answer, valu
 			note += ", and trust the store's certificate authority, which is at /v1/ca.pem"
 		}
 		out.Notes = append(out.Notes, note+". Mount again what 'strake mount --server' has mounted")
+	} else if slices.Contains(out.Changed, "tls.names") && values["tls.names"] != "" {
+		out.Notes = append(out.Notes, "clients that use a new public name or address need the certificate authority from /v1/ca.pem again; paired computers do not")
 	}
 }
 

@@ -1,0 +1,123 @@
+package authority
+
+import (
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"net"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/strakefs/strake/internal/core/fsapi"
+)
+
+// A client refuses a certificate if any of its names is outside the constraints that it trusts. So the server's
+// certificate has only the names that the first ca.pem permits, and each later name gets a certificate of its own.
+
+// renew makes the server's certificate for what the host is called now. REQUIRES mu, but in Open.
+func (a *Authority) renew() error {
+	names := a.o.Host()
+	later := a.laterOf(names)
+	extended, err := a.extend(later)
+	if err != nil {
+		return err
+	}
+	cert, err := a.issue(a.cert, slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !permits(a.cert, name) }))
+	if err == nil {
+		a.now, a.names, a.later, a.extended, a.leaves = cert, names, later, extended, map[string]*tls.Certificate{}
+	}
+	return err
+}
+
+// issue makes a server's certificate for names, with root at the end of its chain.
+func (a *Authority) issue(root *x509.Certificate, names []string) (*tls.Certificate, error) {
+	key, err := NewKey()
+	if err != nil {
+		return nil, err
+	}
+	t := Leaf(root, a.o.Clock.Now(), early, x509.ExtKeyUsageServerAuth)
+	for _, name := range names {
+		if ip := net.ParseIP(name); ip != nil {
+			t.IPAddresses = append(t.IPAddresses, ip)
+		} else {
+			t.DNSNames = append(t.DNSNames, name)
+		}
+	}
+	if len(t.DNSNames) > 0 && len(t.DNSNames[0]) <= 64 { // RFC 5280 has no longer common names
+		t.Subject.CommonName = t.DNSNames[0]
+	}
+	raw, err := x509.CreateCertificate(rand.Reader, t, root, key.Public(), a.key)
+	if err != nil {
+		return nil, fsapi.Wrap(fsapi.Other, err, "make the server's certificate")
+	}
+	leaf, err := x509.ParseCertificate(raw)
+	if err != nil {
+		return nil, fsapi.Wrap(fsapi.Other, err, "read the server's new certificate")
+	}
+	return &tls.Certificate{Certificate: [][]byte{raw, root.Raw}, PrivateKey: key, Leaf: leaf}, nil
+}
+
+// Certificate is tls.Config.GetCertificate. With a nil hello it returns the certificate that most clients get.
+func (a *Authority) Certificate(hello *tls.ClientHelloInfo) (cert *tls.Certificate, err error) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	now := a.o.Clock.Now()
+	old := Renewable(a.now.Leaf, now) && a.now.Leaf.NotAfter.Before(a.cert.NotAfter)
+	if old || a.moved(hello, now) {
+		if err := a.renew(); err != nil {
+			return nil, err
+		}
+	}
+	names := a.laterFor(hello)
+	if len(names) == 0 {
+		return a.now, nil
+	}
+	id := strings.Join(names, " ")
+	if a.leaves[id] == nil {
+		a.leaves[id], err = a.issue(a.extended, names)
+	}
+	return a.leaves[id], err
+}
+
+// laterFor returns the later names by which a client has reached the host. A client does not send an address that it
+// dials, and behind a router that is not the connection's either: one from the internet gets the configured ones.
+// REQUIRES mu.
+func (a *Authority) laterFor(hello *tls.ClientHelloInfo) []string {
+	if hello == nil || hello.Conn == nil || len(a.later) == 0 {
+		return nil
+	}
+	local, remote := ipOf(hello.Conn.LocalAddr()), ipOf(hello.Conn.RemoteAddr())
+	routed := isLocal(local) && remote != nil && !isLocal(remote)
+	return slices.DeleteFunc(slices.Clone(a.later), func(name string) bool {
+		ip := net.ParseIP(name)
+		if hello.ServerName != "" || ip == nil {
+			return !strings.EqualFold(name, hello.ServerName)
+		}
+		return !ip.Equal(local) && (!routed || !slices.Contains(a.o.Configured, name))
+	})
+}
+
+// ipOf returns nil for an address that is not one of TCP.
+func ipOf(at net.Addr) net.IP {
+	if tcp, ok := at.(*net.TCPAddr); ok {
+		return tcp.IP
+	}
+	return nil
+}
+
+func isLocal(ip net.IP) bool { return ip.IsPrivate() || ip.IsLoopback() }
+
+// moved reports whether a client has reached the host by an address or name that the certificate
+// does not have, and the host has others now, as after it took over a shared address. REQUIRES mu.
+func (a *Authority) moved(hello *tls.ClientHelloInfo, now time.Time) bool {
+	if hello == nil || hello.Conn == nil || now.Sub(a.looked).Abs() < lookEvery {
+		return false
+	}
+	lacks := func(name string) bool { return name != "" && a.now.Leaf.VerifyHostname(name) != nil }
+	if at := ipOf(hello.Conn.LocalAddr()); !lacks(hello.ServerName) && (at == nil || !lacks(at.String())) {
+		return false
+	}
+	a.looked = now
+	return !slices.Equal(a.names, a.o.Host())
+}
