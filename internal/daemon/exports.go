@@ -2,8 +2,12 @@ package daemon
 
 import (
 	"context"
+	"os"
 	"slices"
+	"time"
 
+	"github.com/strakefs/strake/internal/auth/iam"
+	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/door/export"
 	"github.com/strakefs/strake/internal/transport/discovery"
@@ -14,9 +18,39 @@ func exportsOf(c *config.Config) (list []export.Export) {
 	for _, e := range c.Exports {
 		list = append(list, export.Export{
 			Path: e.Path, Clients: e.Clients, ReadOnly: e.ReadOnly, Squash: export.Squash(e.Squash), Uid: e.UID, Gid: e.GID, AnyPort: e.AnyPort,
+			ManageGIDs: e.ManageGIDs,
 		})
 	}
 	return list
+}
+
+// groupsOf finds the groups of the users whom NFS and 9P clients name.
+func groupsOf(users *iam.Table) *export.Groups {
+	return &export.Groups{Own: users.GidsByUid(uint32(os.Geteuid())), Host: export.HostGroups, Clock: clock.Real}
+}
+
+// markExports marks the directories of exports when the settings change, and every minute for those that are created later.
+func (s *server) markExports(ctx context.Context) error {
+	changed := make(chan struct{}, 1)
+	defer s.live.Follow(func(context.Context, *config.Config) error {
+		select {
+		case changed <- struct{}{}:
+		default:
+		}
+		return nil
+	})()
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-changed:
+		case <-time.After(time.Minute):
+		}
+		rules, _ := export.Check(exportsOf(s.live.Now())) // the doors report bad ones
+		if err := export.NewChecker(s.store.Volumes, nil).Mark(ctx, rules); err != nil && ctx.Err() == nil {
+			s.log.Warn("cannot record the directory of an export: it loses its options if it is renamed", "err", err)
+		}
+	}
 }
 
 // warnOfExports logs which exports clients cannot mount. That does not keep the server from
@@ -37,7 +71,7 @@ func (s *server) warnOfExports(ctx context.Context, c *config.Config) {
 		return // the doors have refused them, or are off
 	}
 	for _, x := range rules {
-		if _, _, err := x.Find(ctx, s.store.Volumes, x.Path); err != nil && ctx.Err() == nil {
+		if _, _, err := export.Walk(ctx, s.store.Volumes, x.Path); err != nil && ctx.Err() == nil {
 			s.log.Warn("clients cannot mount an export: make the directory, or correct its path", "path", x.Path, "err", err)
 		}
 	}

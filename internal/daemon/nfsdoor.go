@@ -33,8 +33,8 @@ func openNFS(ctx context.Context, s *server, cfg *config.Config) (door, error) {
 	if l == nil || err != nil {
 		return nil, err
 	}
-	o := nfs.Options{Volumes: s.store.Volumes, Exports: exportsOf(cfg), Key: filehandleKey(s.store.Keys.StoreKey()), Guests: &s.stack.guests, Log: s.log}
-	if o.V4 = nfs4Options(cfg, 0, s.store.Volumes.Numbers.Original, s.stack.nodes.Table.AllServeNFS4); o.V4 != nil {
+	o := nfs.Options{Volumes: s.store.Volumes, Exports: exportsOf(cfg), Groups: groupsOf(s.store.Users), Key: filehandleKey(s.store.Keys.StoreKey()), Guests: &s.stack.guests, Log: s.log}
+	if o.V4 = nfs4Options(cfg, 0, s.store.Volumes.Numbers.Original, s.volumeNames, s.stack.nodes.Table.AllServeNFS4); o.V4 != nil {
 		_, o.V4.Cluster = s.stack.nodes.Table.Leader()
 	}
 	beyond := discovery.Beyond(l.Addr().String())
@@ -55,13 +55,22 @@ func openNFS(ctx context.Context, s *server, cfg *config.Config) (door, error) {
 	return &nfsDoor{srv, d, l.Addr().String(), locks}, nil
 }
 
+// volumeNames implements compound.Options.Names.
+func (s *server) volumeNames() (names []string) {
+	for _, e := range s.store.Volumes.Entries() {
+		names = append(names, e.Name)
+	}
+	slices.Sort(names)
+	return names
+}
+
 // nfs4Options is nil if version 4 is off.
-func nfs4Options(c *config.Config, host vfs.HostID, original func(fsapi.VolumeID) fsapi.VolumeID, offered func() bool) *compound.Options {
+func nfs4Options(c *config.Config, host vfs.HostID, original func(fsapi.VolumeID) fsapi.VolumeID, names func() []string, offered func() bool) *compound.Options {
 	if !c.NFS.V4 {
 		return nil
 	}
 	return &compound.Options{
-		Host: host, Original: original, Offered: offered, Lease: c.NFS.Lease, Grace: c.NFS.Grace, Delegations: c.NFS.Delegations, Clock: clock.Real,
+		Host: host, Original: original, Names: names, Offered: offered, Lease: c.NFS.Lease, Grace: c.NFS.Grace, Delegations: c.NFS.Delegations, Clock: clock.Real,
 		Cluster: host != 0,
 	}
 }

@@ -34,7 +34,7 @@ func openNineP(_ context.Context, s *server, cfg *config.Config) (door, error) {
 	if !c.Socket && c.Listen == "off" {
 		return nil, nil //nolint:nilnil // nobody wants it
 	}
-	served, err := newNineP(s.store.Volumes, cfg, s.log)
+	served, err := newNineP(s.store.Volumes, groupsOf(s.store.Users), cfg, s.log)
 	if err != nil {
 		return nil, err
 	}
@@ -79,13 +79,13 @@ func (d *ninepDoor) adjust(_ context.Context, was, now *config.Config) (bool, er
 	return true, d.open(now)
 }
 
-func newNineP(volumes export.Volumes, cfg *config.Config, log *slog.Logger) (*ninep.Door, error) {
+func newNineP(volumes export.Volumes, groups *export.Groups, cfg *config.Config, log *slog.Logger) (*ninep.Door, error) {
 	c := &cfg.NineP
 	token, err := ninepToken(c.TokenFile)
 	if err != nil {
 		return nil, err
 	}
-	return ninep.New(ninep.Options{Volumes: volumes, Exports: exportsOf(cfg), Token: token, User: userNamed, Connections: c.Connections, Memory: cfg.MemorySizes().NineP, Log: log})
+	return ninep.New(ninep.Options{Volumes: volumes, Exports: exportsOf(cfg), Groups: groups, Token: token, User: userNamed, Connections: c.Connections, Memory: cfg.MemorySizes().NineP, Log: log})
 }
 
 // ninepToken is what clients on the network must name; "": nothing.

@@ -43,8 +43,8 @@ func openNodeNFS(_ context.Context, h *doorHost) (door, error) {
 		return nil, err
 	}
 	d, err := nfs.New(nfs.Options{
-		Volumes: h.volumes, Exports: exportsOf(h.cfg), Key: filehandleKey(h.storeKey), Guests: &h.node.Guests, Remote: true, Log: h.log,
-		V4: nfs4Options(h.cfg, vfs.HostID(h.node.Number()), h.node.Volumes.Original, h.node.AllServeNFS4),
+		Volumes: h.volumes, Exports: exportsOf(h.cfg), Groups: groupsOf(h.users), Key: filehandleKey(h.storeKey), Guests: &h.node.Guests, Remote: true, Log: h.log,
+		V4: nfs4Options(h.cfg, vfs.HostID(h.node.Number()), h.node.Volumes.Original, h.node.Volumes.AllNames, h.node.AllServeNFS4),
 	})
 	if err != nil {
 		return nil, errors.Join(err, l.Close())
@@ -109,7 +109,7 @@ func openNodeNineP(_ context.Context, h *doorHost) (door, error) {
 	if l == nil || err != nil {
 		return nil, err
 	}
-	d, err := newNineP(h.volumes, h.cfg, h.log)
+	d, err := newNineP(h.volumes, groupsOf(h.users), h.cfg, h.log)
 	if err != nil {
 		return nil, errors.Join(err, l.Close())
 	}

@@ -241,6 +241,9 @@ func (s *server) start(ctx context.Context, out io.Writer) error {
 		return err
 	}
 	s.background("look at exports", func(ctx context.Context) error { s.warnOfExports(ctx, s.live.Now()); return nil }) // it waits for mounts to come back
+	if s.writes() && s.live.Now().Group == 0 {
+		s.background("mark exports", s.markExports)
+	}
 	s.ready.Store(true)
 	s.served.Store(true)
 	client.EndRestart(s.store.Dir.Path)

@@ -15,10 +15,13 @@ const narrow = `
 listen = "` + vm.Server + `:7421"
 [nfs]
 listen = "` + vm.Server + `:2050"
+[ninep]
+listen = "` + vm.Server + `:565"
 [[export]]
 path = "/srv/open"
 clients = ["` + vm.Server + `/24"]
 squash = "none"
+manage_gids = true
 [[export]]
 path = "/srv/open/nested"
 clients = ["` + vm.Server + `/24"]
@@ -42,6 +45,8 @@ func TestNFS4(t *testing.T) {
 		{"volume", "create", "media", "--data", r.data},
 		{"mkdir", "-p", "/srv/open/nested", "/srv/hidden", "/refused", "--data", second},
 		{"mkdir", "--mode", "777", "/squashed", "--data", second},
+		{"group", "create", "team", "--gid", "5020", "--data", second},
+		{"user", "create", "ann", "--uid", "1000", "--gid", "1000", "--group", "team", "--data", second},
 	} {
 		if out, err := r.Command(r.strake, args...).CombinedOutput(); err != nil {
 			t.Fatalf("strake %v: %v\n%s", args, err, out)

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/transport/wire/nfs4"
 	"github.com/strakefs/strake/test/nfs4c"
 )
@@ -81,9 +82,9 @@ func (d *NFS4) Read(p string) ([]byte, error) {
 	return data, errors.Join(err, f.Close())
 }
 
-// ReadDir lists a directory that fits one reply.
+// ReadDir lists a directory that fits one reply, without the links to other volumes.
 func (d *NFS4) ReadDir(dir string) (list []Entry, err error) {
-	r, err := d.call(d.at(dir, &nfs4.ReaddirArgs{MaxCount: nfsTransfer, Want: nfs4.BitmapOf(nfs4.AttrType)})...)
+	r, err := d.call(d.at(dir, &nfs4.ReaddirArgs{MaxCount: nfsTransfer, Want: nfs4.BitmapOf(nfs4.AttrType, nfs4.AttrFileID)})...)
 	if err != nil {
 		return nil, err
 	}
@@ -92,7 +93,9 @@ func (d *NFS4) ReadDir(dir string) (list []Entry, err error) {
 		if err != nil {
 			return nil, err
 		}
-		list = append(list, Entry{e.Name, attrs.Type == nfs4.Directory})
+		if attrs.Type != nfs4.Symlink || attrs.FileID <= fsapi.MaxSerial {
+			list = append(list, Entry{e.Name, attrs.Type == nfs4.Directory})
+		}
 	}
 	return list, nil
 }

@@ -174,6 +174,13 @@ func (vs *Volumes) Names() (names []string) {
 	return slices.Insert(names, 0, vs.home)
 }
 
+// AllNames returns the volumes of all metadata groups, sorted.
+func (vs *Volumes) AllNames() []string {
+	vs.mu.RLock()
+	defer vs.mu.RUnlock()
+	return slices.Sorted(maps.Keys(vs.byName))
+}
+
 // Encrypted implements s3.Options.IsEncrypted.
 func (vs *Volumes) Encrypted(name string) bool {
 	v, err := vs.named(name)

@@ -278,6 +278,8 @@ type Export struct {
 	UID      uint32   `toml:"uid" doc:"Uid of the anonymous user." default:"65534"`
 	GID      uint32   `toml:"gid" doc:"Gid of the anonymous user." default:"65534"`
 	AnyPort  bool     `toml:"any_port" doc:"Accept requests from ports above 1023, too. Any user of a client can then impersonate another."`
+	// Unless set, it is left out of encodings, which then are those that earlier releases read and compare.
+	ManageGIDs bool `toml:"manage_gids" json:",omitzero" doc:"Look up the groups of users on the server, instead of taking the at most 16 that an NFS client sends."`
 }
 
 // OIDC is [oidc].

@@ -102,7 +102,9 @@ func inline(v reflect.Value) string {
 		return "[" + strings.Join(parts, ", ") + "]"
 	case reflect.Struct:
 		for i := range v.NumField() {
-			parts = append(parts, v.Type().Field(i).Tag.Get("toml")+" = "+inline(v.Field(i)))
+			if tag := v.Type().Field(i).Tag; tag.Get("json") != ",omitzero" || !v.Field(i).IsZero() {
+				parts = append(parts, tag.Get("toml")+" = "+inline(v.Field(i)))
+			}
 		}
 		return "{" + strings.Join(parts, ", ") + "}"
 	}

@@ -148,3 +148,13 @@ func TestLiveReportsFollowers(t *testing.T) {
 		t.Errorf("a follower that has stopped: %v", l.Trouble())
 	}
 }
+
+// A node of an earlier release refuses a shared export with a key that it does not know.
+func TestSharedExportOmitsUnusedKey(t *testing.T) {
+	for _, key := range []string{"", "manage_gids = true"} {
+		c := parsed(t, "[[export]]\npath = \"/\"\n"+key)
+		if text := c.Text("export"); !strings.HasSuffix(text, strings.TrimSuffix("any_port = false, "+key, ", ")+"}]") {
+			t.Errorf("%q is shared as %s", key, text)
+		}
+	}
+}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"strings"
 
 	"github.com/strakefs/strake/internal/auth/access"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -27,18 +28,6 @@ func (x *Rule) Open(ctx context.Context, in Volumes, volume fsapi.VolumeID, root
 	return x.lookAgain(ctx, in, fs, volume, root) // after a restart, or a move of the volume
 }
 
-// Mount is Find for a client that mounts. From then on the export is the directory that is at its
-// path now, also for clients that mounted an earlier one.
-func (x *Rule) Mount(ctx context.Context, in Volumes, path string) (fs vfs.FS, volume fsapi.VolumeID, a fsapi.Attr, err error) {
-	if volume, a, err = x.Find(ctx, in, path); err == nil {
-		fs, err = in.Numbered(volume)
-	}
-	if err == nil && !x.whole(a.Ino) {
-		fs, err = x.lookAgain(ctx, in, fs, volume, a.Ino)
-	}
-	return fs, volume, a, err
-}
-
 // whole reports whether a client that has mounted root needs no view. Nothing can be moved out of a
 // snapshot, and Lookup stops at root.
 func (x *Rule) whole(root fsapi.Ino) bool {
@@ -47,8 +36,8 @@ func (x *Rule) whole(root fsapi.Ino) bool {
 
 // lookAgain is Open by what is at the export's path now.
 func (x *Rule) lookAgain(ctx context.Context, in Volumes, fs vfs.FS, volume fsapi.VolumeID, root fsapi.Ino) (vfs.FS, error) {
-	id, top, err := x.Find(ctx, in, x.Path)
-	if err != nil && !errors.Is(err, fsapi.NotExist) && !errors.Is(err, fsapi.NotDir) {
+	id, top, err := Walk(ctx, in, x.Path)
+	if err != nil && !leadsNowhere(err) {
 		return nil, err
 	}
 	if now, _ := in.Numbered(id); err != nil || now != fs { // it was renamed: the client keeps what it mounted
@@ -58,8 +47,11 @@ func (x *Rule) lookAgain(ctx context.Context, in Volumes, fs vfs.FS, volume fsap
 }
 
 // MayChangeXattr refuses a user of Rule.As the attributes that say who may use a bucket, as for a token: a right given there
-// would reach beyond the export, and outlive it. fsapi.NotPermitted.
+// would reach beyond the export, and outlive it. So it does with the marks of exports. fsapi.NotPermitted.
 func MayChangeXattr(who *fsapi.Cred, name string) error {
+	if who.Unprivileged && strings.HasPrefix(name, markPrefix) {
+		return fsapi.Errorf(fsapi.NotPermitted, "only an administrator changes the attribute %s", name)
+	}
 	if who.Unprivileged && (name == access.PolicyXattr || name == access.BucketXattr) {
 		return fsapi.Errorf(fsapi.NotPermitted, "only an administrator changes the attribute %s: use S3 to change the settings of a bucket", name)
 	}

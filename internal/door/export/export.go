@@ -43,6 +43,8 @@ type Export struct {
 	// AnyPort takes calls from ports above 1023, from which every user of a client can
 	// call and say that he is another.
 	AnyPort bool
+	// ManageGIDs replaces the supplementary groups that a client sends by those of Groups.Of.
+	ManageGIDs bool
 }
 
 // Rule is an Export that has been checked. Safe for concurrent use.
@@ -181,7 +183,7 @@ func (x *Rule) Admits(ctx context.Context, from netip.AddrPort) bool {
 // As is who somebody may be whom a client names: the one, or the anonymous user. Only the superuser
 // of this machine administers the server.
 func (x *Rule) As(c fsapi.Cred) fsapi.Cred {
-	c.Unprivileged, c.FSetID = len(x.Clients) > 0 || x.AnyPort, true
+	c.Unprivileged, c.FSetID = c.Unprivileged || len(x.Clients) > 0 || x.AnyPort, true
 	switch {
 	case x.Squash == SquashAll || x.Squash == SquashRoot && c.Uid == 0:
 		c.Uid, c.Gid, c.Groups = x.Uid, x.Gid, nil

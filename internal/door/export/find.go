@@ -21,35 +21,59 @@ type Volumes interface {
 // Clean is a path as exports have it: with a slash before each name, and nowhere else.
 func Clean(path string) string { return slashpath.Clean("/" + path) }
 
-// Find is the directory that a client asks for by a clean path, which the export covers. Links
-// are followed on the way to what is exported, and not below it, where clients make them:
-// fsapi.NotDir.
-func (x *Rule) Find(ctx context.Context, in Volumes, path string) (volume fsapi.VolumeID, a fsapi.Attr, err error) {
-	fs, volume, from, err := volumeOf(ctx, in, path)
-	if err != nil {
-		return 0, a, err
-	}
-	exported := x.Path[min(from, len(x.Path)):]
-	if a, err = vfs.Walk(ctx, fs, fsapi.Root, exported, true); err != nil {
-		return 0, a, err
-	}
-	for name := range strings.FieldsFuncSeq(path[from+len(exported):], func(r rune) bool { return r == '/' }) {
-		if name, err = vfs.NormalizedName(ctx, fs, a.Ino, name); err != nil {
-			return 0, a, err
-		}
-		if a, err = fs.Lookup(ctx, fsapi.Root, a.Ino, name); err != nil {
-			return 0, a, err
-		}
-	}
-	if a.Type != fsapi.TypeDirectory {
-		return 0, a, fsapi.Errorf(fsapi.NotDir, "%s is not a directory", path)
-	}
-	return volume, a, nil
-}
-
 // Walk is the directory at a clean path, whether or not that is exported. It follows links.
 func Walk(ctx context.Context, in Volumes, path string) (fsapi.VolumeID, fsapi.Attr, error) {
-	return (&Rule{Export: Export{Path: path}}).Find(ctx, in, path)
+	fs, volume, from, err := volumeOf(ctx, in, path)
+	if err != nil {
+		return 0, fsapi.Attr{}, err
+	}
+	a, _, err := resolve(ctx, fs, path[from:])
+	return volume, a, err
+}
+
+// locate is resolve for the export's path. dir is 0 if that leads to no directory of fs.
+func (x *Rule) locate(ctx context.Context, in Volumes, fs vfs.FS) (dir fsapi.Ino, passed []fsapi.Ino, err error) {
+	var a fsapi.Attr
+	its, _, from, err := volumeOf(ctx, in, x.Path)
+	if err == nil && its == fs {
+		a, passed, err = resolve(ctx, fs, x.Path[from:])
+	}
+	if leadsNowhere(err) {
+		return 0, nil, nil
+	}
+	return a.Ino, passed, err
+}
+
+// resolve finds the directory at a path of a volume, and the inodes of all names that lead there.
+func resolve(ctx context.Context, fs vfs.FS, path string) (a fsapi.Attr, passed []fsapi.Ino, err error) {
+	r := &resolver{FS: fs, who: fsapi.Root}
+	if a, err = vfs.Walk(ctx, r, r.who, path, true); err == nil && a.Type != fsapi.TypeDirectory {
+		err = fsapi.Errorf(fsapi.NotDir, "%s is not a directory", path)
+	}
+	return a, r.passed, err
+}
+
+// resolver is a volume for one vfs.Walk. It follows a link with the permissions of its owner: a user who puts one at the path of
+// an export must not export somebody else's private folder.
+type resolver struct {
+	vfs.FS
+	who    *fsapi.Cred
+	passed []fsapi.Ino
+}
+
+// Lookup implements vfs.FS.
+func (r *resolver) Lookup(ctx context.Context, _ *fsapi.Cred, dir fsapi.Ino, name string) (fsapi.Attr, error) {
+	a, err := r.FS.Lookup(ctx, r.who, dir, name)
+	if err != nil {
+		return a, err
+	}
+	if r.passed = append(r.passed, a.Ino); a.Type == fsapi.TypeSymlink && a.Uid != 0 {
+		r.who = &fsapi.Cred{Uid: a.Uid, Gid: a.Gid}
+	}
+	if a.Type == fsapi.TypeDirectory && r.who.Uid != 0 {
+		_, err = r.FS.Lookup(ctx, r.who, a.Ino, ".") // the walk may end here, in the private folder itself
+	}
+	return a, err
 }
 
 // volumeOf is the volume of a clean path. The path within it begins at from. Names in the root

@@ -2,6 +2,7 @@ package nfs
 
 import (
 	"encoding/binary"
+	"errors"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/nfs/fsal"
@@ -20,7 +21,7 @@ func verfTimes(v nfs3.Verf) nfs3.SetAttr {
 }
 
 func (c *call) getattr() {
-	t, err := c.findReadable(nfs3.ReadHandle(&c.r.Args))
+	t, err := c.findIf(nfs3.ReadHandle(&c.r.Args), c.fsal.Readable)
 	if c.status(err); err == nil {
 		n := attrOf(t.Volume, &t.Was)
 		c.r.Results = n.Append(c.r.Results)
@@ -58,6 +59,9 @@ func (c *call) set(t *fsal.Target, args *nfs3.SetattrArgs) error {
 func (c *call) access() {
 	args := nfs3.ReadAccess(&c.r.Args)
 	t, err := c.findReadable(args.Handle)
+	if t != nil && errors.Is(err, fsapi.Access) { // a directory above the mounted one is closed to the user
+		args.Want, err = 0, nil
+	}
 	c.status(err)
 	if c.post(t, t.Attr(c)); err == nil {
 		c.r.Results = xdr.AppendUint32(c.r.Results, args.Want&uint32(c.fsal.Allowed(t)))
@@ -77,7 +81,7 @@ func (c *call) readlink() {
 }
 
 func (c *call) fsstat() {
-	t, err := c.find(nfs3.ReadHandle(&c.r.Args))
+	t, err := c.findAttrs(nfs3.ReadHandle(&c.r.Args))
 	var s fsapi.StatFS
 	if err == nil {
 		s, err = t.FS.Statfs(c, t.Ino)
@@ -93,7 +97,7 @@ func (c *call) fsstat() {
 }
 
 func (c *call) fsinfo() {
-	t, err := c.find(nfs3.ReadHandle(&c.r.Args))
+	t, err := c.findAttrs(nfs3.ReadHandle(&c.r.Args))
 	c.status(err)
 	if c.post(t, t.Attr(c)); err != nil {
 		return
@@ -109,7 +113,7 @@ func (c *call) fsinfo() {
 }
 
 func (c *call) pathconf() {
-	t, err := c.find(nfs3.ReadHandle(&c.r.Args))
+	t, err := c.findAttrs(nfs3.ReadHandle(&c.r.Args))
 	c.status(err)
 	if c.post(t, t.Attr(c)); err != nil {
 		return

@@ -110,12 +110,24 @@ func (d *Door) serve(ctx context.Context, r *oncrpc.Request) rpcmsg.AcceptStat {
 // find is the file of a handle, which is stale once the file has no name any more. Its export
 // may be read-only.
 func (c *call) find(filehandle []byte) (*fsal.Target, error) {
+	return c.usable(c.findAttrs(filehandle))
+}
+
+// findAttrs is find for the calls by which a client mounts, which tell only attributes.
+func (c *call) findAttrs(filehandle []byte) (*fsal.Target, error) {
 	return c.findIf(filehandle, (*fsal.Target).Named)
 }
 
 // findReadable is find for the calls that a reader makes.
 func (c *call) findReadable(filehandle []byte) (*fsal.Target, error) {
-	return c.findIf(filehandle, c.fsal.Readable)
+	return c.usable(c.findIf(filehandle, c.fsal.Readable))
+}
+
+func (c *call) usable(t *fsal.Target, err error) (*fsal.Target, error) {
+	if err == nil {
+		err = c.fsal.MayUse(t)
+	}
+	return t, err
 }
 
 func (c *call) findIf(filehandle []byte, check func(*fsal.Target) error) (*fsal.Target, error) {

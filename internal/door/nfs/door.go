@@ -23,6 +23,8 @@ type Options struct {
 	Volumes export.Volumes
 	// Exports there are; none: everything, for the superuser of this machine.
 	Exports []export.Export
+	// Groups is for exports that look groups up; nil: the server knows nobody's.
+	Groups *export.Groups
 	// Users are the uids whose calls are answered, whatever the exports allow; nil: all.
 	Users []uint32
 	// Key makes handles that nobody can forge. It must stay the same for as long as clients
@@ -48,7 +50,7 @@ type Door struct {
 
 // New makes a door: fsapi.Invalid for exports that cannot be. Close ends it.
 func New(o Options) (*Door, error) {
-	layer, err := fsal.New(fsal.Options{Volumes: o.Volumes, Exports: o.Exports, Users: o.Users, Key: o.Key, Guests: o.Guests, Remote: o.Remote, Log: o.Log})
+	layer, err := fsal.New(fsal.Options{Volumes: o.Volumes, Exports: o.Exports, Groups: o.Groups, Users: o.Users, Key: o.Key, Guests: o.Guests, Remote: o.Remote, Log: o.Log})
 	if err != nil {
 		return nil, err
 	}

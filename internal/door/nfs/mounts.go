@@ -71,7 +71,11 @@ func (d *Door) serveMount(ctx context.Context, r *oncrpc.Request) rpcmsg.AcceptS
 		if r.Args.End() != nil || r.Version != nfs3.MountVersion { // others have no room for a handle
 			return rpcmsg.GarbageArgs
 		}
-		filehandle, err := d.mount(ctx, r, path)
+		c, ok := d.layer.Begin(ctx, r)
+		if !ok {
+			return r.Refuse(rpcmsg.AuthBadCred)
+		}
+		filehandle, err := d.mount(&c, path)
 		if err != nil {
 			d.o.Log.Info("nfs: a mount was refused", "client", r.Client, "path", path, "err", err)
 			r.Results = xdr.AppendUint32(r.Results, uint32(fsal.StatusOf(err)))
@@ -102,17 +106,17 @@ func (d *Door) serveMount(ctx context.Context, r *oncrpc.Request) rpcmsg.AcceptS
 }
 
 // mount is the handle of what a client may mount.
-func (d *Door) mount(ctx context.Context, r *oncrpc.Request, path string) ([]byte, error) {
+func (d *Door) mount(c *fsal.Call, path string) ([]byte, error) {
 	path = export.Clean(path)
-	x, err := d.layer.Exports().For(ctx, path, r.Client)
+	x, err := d.layer.Exports().For(c, path, c.RPC.Client)
 	if err != nil {
 		return nil, err
 	}
-	_, volume, a, err := x.Mount(ctx, d.o.Volumes, path)
+	h, err := c.Mount(x, path)
 	if err != nil {
 		return nil, err
 	}
-	return d.layer.Seal(fsal.Handle{Volume: volume, Export: x.ID, Root: a.Ino, Ino: a.Ino}), nil
+	return d.layer.Seal(h), nil
 }
 
 // shown is the export as showmount(8) has it.

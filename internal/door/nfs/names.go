@@ -1,6 +1,7 @@
 package nfs
 
 import (
+	"cmp"
 	"errors"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -16,6 +17,15 @@ func (c *call) in(find func(filehandle []byte) (*fsal.Target, error), n *nfs3.Na
 	t, err := find(n.Dir)
 	if err == nil {
 		n.Name, err = c.fsal.Spelling(t, n.Name)
+	}
+	return t, err
+}
+
+// removable is the directory of a name that is to be removed or replaced.
+func (c *call) removable(n *nfs3.Name) (*fsal.Target, error) {
+	t, err := c.in(c.change, n)
+	if err == nil {
+		err = c.fsal.MayRemove(t, n.Name)
 	}
 	return t, err
 }
@@ -118,14 +128,26 @@ func (c *call) regular(t *fsal.Target, args *nfs3.CreateArgs) (a fsapi.Attr, cha
 		a, err = c.existing(t, args, err)
 	}
 	if err == nil && a.Type == fsapi.TypeRegular && args.Set.Size != nil && uint64(a.Size) != *args.Set.Size {
-		if err = c.fsal.Resize(t.Beside(&a), int64(min(*args.Set.Size, 1<<63-1))); err == nil {
-			err = c.fsal.Commit(t.Beside(&a))
-		}
-		if err == nil {
+		if err = c.resize(t, &a, int64(min(*args.Set.Size, 1<<63-1))); err == nil {
 			a, err = t.FS.Getattr(c, a.Ino)
 		}
 	}
 	return a, changes, c.settle(t, err)
+}
+
+// resize sets the size of a file in a directory, and makes that durable.
+func (c *call) resize(dir *fsal.Target, a *fsapi.Attr, size int64) error {
+	t, err := c.fsal.Step(dir, a)
+	if err == nil {
+		err = t.Writable()
+	}
+	if err == nil {
+		err = c.fsal.Resize(t, size)
+	}
+	if err != nil {
+		return err
+	}
+	return c.fsal.Commit(t)
 }
 
 // existing is the file that a CREATE finds; exist where it may not take it.
@@ -159,7 +181,7 @@ func (c *call) rmdir() {
 // take takes away a name.
 func (c *call) take(run func(t *fsal.Target, name string) error) {
 	args := nfs3.ReadName(&c.r.Args)
-	t, err := c.in(c.change, &args)
+	t, err := c.removable(&args)
 	if err == nil {
 		err = c.settle(t, run(t, args.Name))
 	}
@@ -177,16 +199,13 @@ func changes(err error) uint64 {
 
 func (c *call) rename() {
 	args := nfs3.ReadRename(&c.r.Args)
-	from, err := c.in(c.change, &args.From)
-	to, terr := c.in(c.change, &args.To)
+	from, err := c.removable(&args.From)
+	to, terr := c.removable(&args.To)
 	var n uint64
-	switch {
-	case err != nil:
-	case terr != nil:
-		err = terr
-	case from.Volume != to.Volume:
-		err = fsapi.Errorf(fsapi.CrossDevice, "volumes %d and %d", from.Volume, to.Volume)
-	default:
+	if err = cmp.Or(err, terr); err == nil {
+		err = from.SameFS(to)
+	}
+	if err == nil {
 		if !c.same(from, args.From.Name, to, args.To.Name) {
 			n = 1
 		}
@@ -214,13 +233,10 @@ func (c *call) link() {
 	args := nfs3.ReadLink(&c.r.Args)
 	file, err := c.change(args.Handle)
 	dir, derr := c.in(c.change, &args.To)
-	switch {
-	case err != nil:
-	case derr != nil:
-		err = derr
-	case file.Volume != dir.Volume:
-		err = fsapi.Errorf(fsapi.CrossDevice, "volumes %d and %d", file.Volume, dir.Volume)
-	default:
+	if err = cmp.Or(err, derr); err == nil {
+		err = file.SameFS(dir)
+	}
+	if err == nil {
 		_, err = dir.FS.Link(c, dir.WithRequest(c.request()).Who, file.Ino, dir.Ino, args.To.Name)
 		err = c.settle(dir, err)
 	}

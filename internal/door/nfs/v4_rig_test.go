@@ -82,6 +82,7 @@ type site struct {
 	other   vfs.FS
 	exports []export.Export
 	wrap    func(vfs.FS) vfs.FS // the main volume for the next doors; nil: nothing does
+	names   []string            // of the volumes that are listed
 	offered func() bool         // of the next doors
 	door    *server             // that clients connect to
 	clients int
@@ -107,7 +108,8 @@ func (s *site) up(host vfs.HostID) {
 	}
 	d, err := New(Options{
 		Volumes: v, Exports: s.exports, Key: []byte("the key of the test's server"), Log: log,
-		V4: &compound.Options{Host: host, Lease: lease, Grace: grace, Delegations: true, Offered: s.offered, Clock: s.jumping},
+		V4: &compound.Options{Host: host, Lease: lease, Grace: grace, Delegations: true, Offered: s.offered, Clock: s.jumping,
+			Names: func() []string { return slices.Clone(s.names) }},
 	})
 	ok(s, err)
 	l, err := net.Listen("tcp", "127.0.0.1:0")

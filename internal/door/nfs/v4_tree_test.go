@@ -105,7 +105,6 @@ func TestV4VolumesByName(t *testing.T) {
 	c := s.client()
 	other := c.find("/other")
 	f := c.file(other, "f", "text")
-	same(t, "the root", c.list(c.root), map[string][]byte{})
 	same(t, "above a volume", c.handle(put(other), lookupP), c.root)
 	c.want(nfs4.ErrNoEnt, walkTo("/other/other")...)
 	c.want(nfs4.ErrNoEnt, put(c.root), &nfs4.RemoveArgs{Name: "other"})
@@ -113,6 +112,54 @@ func TestV4VolumesByName(t *testing.T) {
 	c.want(nfs4.ErrXDev, put(f), saveFH, put(c.file(c.root, "g", "")), &nfs4.CloneArgs{})
 	same(t, "a name hides a volume", c.dir(c.root, "other"), c.find("/other"))
 	same(t, "the hidden volume's file", c.content(f), "text")
+}
+
+// Under an export of /, a volume is a listed link, so that programs which copy to the root or empty it stay out of the volume.
+func TestV4VolumesAreLinks(t *testing.T) {
+	s := newSite(t)
+	c := s.client()
+	want := map[string][]byte{}
+	for _, name := range []string{"a", "b", "c", "d"} { // more than a page
+		want[name] = c.dir(c.root, name)
+	}
+	before := c.attrs(c.root)
+	s.names = []string{"other"}
+	if c.attrs(c.root).Change == before.Change {
+		t.Error("clients go on using their listing from before the volume")
+	}
+	other := &nfs4.LookupArgs{Name: "other"}
+	link := c.handle(put(c.root), other)
+	want["other"] = link
+	same(t, "the root", c.list(c.root), want)
+	same(t, "the type", c.attrs(link).Type, nfs4.Symlink)
+	same(t, "the file system", c.attrs(link).FSID, before.FSID)
+	c.want(nfs4.ErrSymlink, put(link), creating("f"))
+	c.want(nfs4.ErrSymlink, put(c.root), &nfs4.OpenArgs{Access: nfs4.ShareRead, Name: "other"})
+	c.want(nfs4.ErrPerm, put(c.root), &nfs4.RemoveArgs{Name: "other"})
+	c.want(nfs4.ErrPerm, put(c.root), saveFH, &nfs4.RenameArgs{From: "other", To: "moved"})
+	target := nfs4c.Last[nfs4.ReadlinkRes](c.do(put(link), nfs4.Bare(nfs4.OpReadlink))).Target
+	volume := c.find("/other")
+	same(t, "where it leads", c.find(target), volume)
+	dir := c.find("/.strake/volumes")
+	same(t, "the volumes", c.list(dir), map[string][]byte{"other": volume})
+	same(t, "their directory", c.list(c.handle(put(dir), lookupP))["volumes"], dir)
+	same(t, "the change of the root", nfs4c.Last[nfs4.CreateRes](c.do(put(c.root), mkdir("e"))).Dir.After, c.attrs(c.root).Change)
+
+	s.export(open, with("/other", readOnly))
+	same(t, "with an export of its own", c.list(c.root)["other"], c.handle(put(c.root), other))
+	c.want(nfs4.ErrROFS, append(walkTo(target), mkdir("d"))...)
+	s.export(open, with("/other", elsewhere))
+	same(t, "a volume of others", c.list(c.root)["other"], nil)
+	c.want(nfs4.ErrAccess, walkTo(target)...)
+	c.want(nfs4.ErrStale, put(link))
+	s.export(with("/a", nil))
+	c.want(nfs4.ErrStale, put(dir))
+	c.want(nfs4.ErrNoEnt, walkTo(target)...)
+
+	s.export(open)
+	hides := c.dir(c.root, "other")
+	same(t, "a name hides a volume", c.list(c.root)["other"], hides)
+	same(t, "also here", c.list(dir), map[string][]byte{})
 }
 
 // A handle is the same for both versions and at all doors, and so is the scope in which clients may reclaim.

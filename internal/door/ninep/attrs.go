@@ -62,7 +62,7 @@ func (r *request) getattr(in *ninep.Tgetattr) (ninep.Message, error) {
 		return nil, err
 	}
 	defer r.leave(p)
-	a, err := p.fs.Getattr(r, p.ino)
+	a, err := p.FS.Getattr(r, p.ino)
 	if err != nil {
 		return nil, err
 	}
@@ -133,11 +133,11 @@ func (r *request) setattr(in *ninep.Tsetattr) (ninep.Message, error) {
 		gid = *set.Gid
 	}
 	err = p.as(r, gid, func(c *fsapi.Cred) error {
-		_, err := p.fs.Setattr(r, c, p.ino, set)
+		_, err := p.FS.Setattr(r, c, p.ino, set)
 		return err
 	}, p.ino)
 	if errors.Is(err, fsapi.NotPermitted) && r.unprivileges(p, &set) {
-		_, err = p.fs.Setattr(r, &fsapi.Cred{Door: fsapi.ParseDoor(doorName)}, p.ino, set)
+		_, err = p.FS.Setattr(r, &fsapi.Cred{Door: fsapi.ParseDoor(doorName)}, p.ino, set)
 	}
 	return &ninep.Rsetattr{}, err
 }
@@ -148,12 +148,12 @@ func (r *request) unprivileges(p place, set *vfs.SetAttr) bool {
 	if set.Mode == nil || *set != (vfs.SetAttr{Mode: set.Mode}) {
 		return false
 	}
-	a, err := p.fs.Getattr(r, p.ino)
+	a, err := p.FS.Getattr(r, p.ino)
 	const privileges = fsapi.ModeSetuid | fsapi.ModeSetgid
 	if err != nil || a.Type != fsapi.TypeRegular || *set.Mode&privileges&^a.Mode != 0 || *set.Mode&^privileges != a.Mode&^privileges {
 		return false
 	}
-	return p.open != nil && p.open.writes || p.as(r, noGroup, func(c *fsapi.Cred) error { return p.fs.Access(r, c, p.ino, 2) }, p.ino) == nil
+	return p.open != nil && p.open.writes || p.as(r, noGroup, func(c *fsapi.Cred) error { return p.FS.Access(r, c, p.ino, 2) }, p.ino) == nil
 }
 
 func (r *request) statfs(in *ninep.Tstatfs) (ninep.Message, error) {
@@ -162,9 +162,9 @@ func (r *request) statfs(in *ninep.Tstatfs) (ninep.Message, error) {
 		return nil, err
 	}
 	defer r.leave(p)
-	s, err := p.fs.Statfs(r, p.ino)
+	s, err := p.FS.Statfs(r, p.ino)
 	return &ninep.Rstatfs{
 		FSType: fsType, BlockSize: block, Blocks: uint64(s.Total) / block, BlocksFree: uint64(s.Free) / block, BlocksAvail: uint64(s.Avail) / block,
-		Files: uint64(s.Inodes + s.InodesFree), FilesFree: uint64(s.InodesFree), FSID: uint64(p.volume), NameLen: fsapi.MaxName,
+		Files: uint64(s.Inodes + s.InodesFree), FilesFree: uint64(s.InodesFree), FSID: uint64(p.Volume), NameLen: fsapi.MaxName,
 	}, err
 }

@@ -47,6 +47,9 @@ type rig struct {
 func newRig(t testing.TB, o Options) *rig {
 	t.Helper()
 	r := &rig{TB: t, volumes: volumes{model.New(model.Options{}), model.New(model.Options{})}, log: &bytes.Buffer{}, unix: filepath.Join(t.TempDir(), "s")}
+	if given, ok := o.Volumes.(volumes); ok {
+		r.volumes = given
+	}
 	o.Volumes, o.Log = r.volumes, slog.New(slog.NewTextHandler(r.log, nil))
 	var err error
 	r.door, err = New(o)

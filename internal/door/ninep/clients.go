@@ -25,13 +25,23 @@ func (d *Door) Clients() []Client {
 	return out
 }
 
-// mounted remembers what a client has attached to, once for all of its users.
-func (c *conn) mounted(path string) {
+// mounted remembers what a client has attached to, once for all of its users. byRoot says that it has mounted the path.
+func (c *conn) mounted(path string, byRoot bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	if byRoot {
+		c.rootMount = path
+	}
 	if i, found := slices.BinarySearch(c.mounts, path); !found && len(c.mounts) < maxMounts {
 		c.mounts = slices.Insert(c.mounts, i, path)
 	}
+}
+
+// hasMounted reports whether the client's root has mounted a path. Linux has a connection for each mount.
+func (c *conn) hasMounted(path string) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.rootMount == path
 }
 
 func (c *conn) attachedTo() []string {

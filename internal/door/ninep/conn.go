@@ -45,10 +45,11 @@ type conn struct {
 	out   sync.Mutex // held while a message is sent
 	reply []byte     // guarded by out
 
-	mu      sync.Mutex
-	under   map[uint16]*request // those under way, by tag; guarded by mu
-	waiting int                 // of these that wait for a lock; guarded by mu
-	mounts  []string            // what was attached to, sorted; guarded by mu
+	mu        sync.Mutex
+	under     map[uint16]*request // those under way, by tag; guarded by mu
+	waiting   int                 // of these that wait for a lock; guarded by mu
+	mounts    []string            // what was attached to, sorted; guarded by mu
+	rootMount string              // the path that its root has attached to last; guarded by mu
 }
 
 func newConn(d *Door, sc *stream.Conn) *conn {

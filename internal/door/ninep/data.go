@@ -56,7 +56,7 @@ func (r *request) readdir(in *ninep.Treaddir) (ninep.Message, error) {
 	defer p.open.mu.Unlock()
 	b, full := r.p.Buf[:ninep.DataHeaderSize], false
 	err = vfs.ResumeDir(r, p.open.dir, in.Offset, false, func(e fsapi.Dirent) bool {
-		if p.ino == p.root && e.Name == ".." { // nothing is above it
+		if p.ino == p.Root && e.Name == ".." { // nothing is above it
 			e.Ino = p.ino
 		}
 		d := ninep.Dirent{Qid: ninep.Qid{Type: qidType(e.Type), Path: e.Ino.Serial()}, Offset: e.Cookie, Type: uint8(formats[e.Type] >> 12), Name: e.Name}

@@ -12,7 +12,8 @@
 //
 // 9P does not say in which groups a user is. The client's kernel knows, and has checked the mode
 // of a file before it asks: so the server takes the user for a member of the group of what he
-// uses, where he may do it as that. NFS clients are believed as much.
+// uses, where he may do it as that. NFS clients are believed as much. Above the mounted directory, and in an
+// export that looks groups up, he has only the groups that the server knows.
 //
 // # Durability
 //

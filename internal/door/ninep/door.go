@@ -26,6 +26,8 @@ type Options struct {
 	// Exports are for clients on the network; none: everything, for the superuser of this
 	// machine.
 	Exports []export.Export
+	// Groups finds the groups of users, which 9P does not send; nil: the server knows nobody's.
+	Groups *export.Groups
 	// Token, where it is not empty, must be in what clients on the network attach to.
 	Token string
 	// User is the number of a user who is given by name; nil: there are no names.
@@ -42,6 +44,7 @@ type Door struct {
 	o       Options
 	exports atomic.Pointer[export.Rules] // for clients on the network
 	local   export.Rules                 // for those of this machine
+	checker *export.Checker
 	pool    *window.Pool
 	fids    atomic.Int64 // of all connections
 	crew    *stream.Crew
@@ -51,7 +54,7 @@ type Door struct {
 // New makes a door that listens nowhere yet: fsapi.Invalid for exports that cannot be. Shutdown
 // ends it.
 func New(o Options) (*Door, error) {
-	d := &Door{o: o, pool: window.NewPool(o.Memory), crew: stream.NewCrew(), net: stream.New(stream.Options[*conn]{Name: "9P", Most: cmp.Or(o.Connections, 512), Log: o.Log})}
+	d := &Door{o: o, checker: export.NewChecker(o.Volumes, o.Groups), pool: window.NewPool(o.Memory), crew: stream.NewCrew(), net: stream.New(stream.Options[*conn]{Name: "9P", Most: cmp.Or(o.Connections, 512), Log: o.Log})}
 	exports, err := export.Check(o.Exports)
 	if err != nil {
 		return nil, err
@@ -91,20 +94,25 @@ func (d *Door) Shutdown(ctx context.Context) error {
 	return d.net.Shutdown(ctx)
 }
 
+// rules are the exports in force for a client.
+func (d *Door) rules(client netip.AddrPort) export.Rules {
+	if client.IsValid() {
+		return *d.exports.Load()
+	}
+	return d.local
+}
+
 // find is the export by which a client may use what it attaches to, and the path of that.
 func (d *Door) find(ctx context.Context, client netip.AddrPort, aname string) (x *export.Rule, path string, err error) {
-	rules := d.local
-	if client.IsValid() {
-		if rules = *d.exports.Load(); d.o.Token != "" {
-			token, rest, _ := strings.Cut(aname, "@")
-			have, want := sha256.Sum256([]byte(token)), sha256.Sum256([]byte(d.o.Token))
-			if subtle.ConstantTimeCompare(have[:], want[:]) == 0 {
-				return nil, "", fsapi.Errorf(fsapi.Unauthorized, "no token, or a wrong one: mount with aname=TOKEN@/DIRECTORY")
-			}
-			aname = rest
+	if client.IsValid() && d.o.Token != "" {
+		token, rest, _ := strings.Cut(aname, "@")
+		have, want := sha256.Sum256([]byte(token)), sha256.Sum256([]byte(d.o.Token))
+		if subtle.ConstantTimeCompare(have[:], want[:]) == 0 {
+			return nil, "", fsapi.Errorf(fsapi.Unauthorized, "no token, or a wrong one: mount with aname=TOKEN@/DIRECTORY")
 		}
+		aname = rest
 	}
 	path = export.Clean(aname)
-	x, err = rules.For(ctx, path, client)
+	x, err = d.rules(client).For(ctx, path, client)
 	return x, path, err
 }

@@ -1,6 +1,7 @@
 package ninep
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"sync"
@@ -82,7 +83,7 @@ func flagsOf(f ninep.OpenFlags) (out vfs.OpenFlags) {
 }
 
 func (r *request) open(in *ninep.Tlopen) (ninep.Message, error) {
-	p, err := r.use(in.Fid)
+	p, err := r.enter(in.Fid)
 	if err != nil {
 		return nil, err
 	}
@@ -90,13 +91,13 @@ func (r *request) open(in *ninep.Tlopen) (ninep.Message, error) {
 	if p.open != nil {
 		return nil, errOpen
 	}
-	a, err := p.fs.Getattr(r, p.ino)
+	a, err := p.FS.Getattr(r, p.ino)
 	if err != nil {
 		return nil, err
 	}
 	flags := flagsOf(in.Flags) &^ vfs.OpenExcl
 	if flags&(vfs.OpenWrite|vfs.OpenTrunc) != 0 {
-		if err := p.change(); err != nil {
+		if err := p.terms.Writable(); err != nil {
 			return nil, err
 		}
 	}
@@ -106,12 +107,12 @@ func (r *request) open(in *ninep.Tlopen) (ninep.Message, error) {
 		case a.Type != fsapi.TypeDirectory && in.Flags&ninep.OpenDirectory != 0:
 			return fsapi.Errorf(fsapi.NotDir, "inode %d is not a directory", p.ino)
 		case a.Type != fsapi.TypeDirectory:
-			o.file, err = openFile(r, p.fs, c, p.ino, flags)
+			o.file, err = openFile(r, p.FS, c, p.ino, flags)
 		case o.writes || flags&vfs.OpenTrunc != 0:
 			return fsapi.Errorf(fsapi.IsDir, "inode %d is a directory", p.ino)
 		default:
 			c.NoAtime = flags&vfs.OpenNoAtime != 0
-			o.dir, err = p.fs.OpenDir(r, c, p.ino)
+			o.dir, err = p.FS.OpenDir(r, c, p.ino)
 		}
 		return err
 	}, p.ino)
@@ -147,10 +148,13 @@ func (r *request) create(in *ninep.Tlcreate) (ninep.Message, error) {
 		return nil, errOpen
 	}
 	flags := flagsOf(in.Flags)
+	if err := p.mayOpenExisting(r, in.Name, flags); err != nil {
+		return nil, err
+	}
 	o := &opened{reads: flags&vfs.OpenRead != 0, writes: flags&vfs.OpenWrite != 0}
 	var a fsapi.Attr
 	err = p.as(r, in.Gid, func(c *fsapi.Cred) (err error) {
-		a, o.file, err = p.fs.Create(r, c, p.ino, in.Name, vfs.NewNode{Mode: in.Mode & fsapi.ModeMask}, flags)
+		a, o.file, err = p.FS.Create(r, c, p.ino, in.Name, vfs.NewNode{Mode: in.Mode & fsapi.ModeMask}, flags)
 		return err
 	}, p.ino)
 	if err != nil {
@@ -160,6 +164,23 @@ func (r *request) create(in *ninep.Tlcreate) (ninep.Message, error) {
 		return nil, err
 	}
 	return &ninep.Rlcreate{Qid: qidOf(&a)}, p.f.become(a.Ino, o)
+}
+
+// mayOpenExisting refuses a Tlcreate that would open a file which has other terms than its directory, by another of its names.
+func (p *place) mayOpenExisting(ctx context.Context, name string, flags vfs.OpenFlags) error {
+	if flags&vfs.OpenExcl != 0 || len(p.d.rules(p.Client)) < 2 {
+		return nil
+	}
+	a, err := p.FS.Lookup(ctx, fsapi.Root, p.ino, name)
+	if err != nil || a.Nlink < 2 {
+		return nil //nolint:nilerr // the creation has the same error, or none
+	}
+	file := *p
+	file.ino = a.Ino
+	if err := file.enter(ctx); err != nil {
+		return err
+	}
+	return cmp.Or(file.terms.Writable(), file.terms.Same(p.terms))
 }
 
 func (r *request) fsync(in *ninep.Tfsync) (ninep.Message, error) {

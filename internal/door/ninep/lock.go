@@ -81,7 +81,7 @@ func (p *place) lockable(ctx context.Context, t vfs.LockType) (vfs.File, error) 
 	defer ls.mu.Unlock()
 	if ls.both == nil {
 		var err error
-		if ls.both, err = p.fs.Open(ctx, fsapi.Root, p.ino, vfs.OpenRead|vfs.OpenWrite|vfs.OpenNoAtime); err != nil {
+		if ls.both, err = p.FS.Open(ctx, fsapi.Root, p.ino, vfs.OpenRead|vfs.OpenWrite|vfs.OpenNoAtime); err != nil {
 			return nil, err
 		}
 	}

@@ -1,6 +1,9 @@
 package ninep
 
 import (
+	"cmp"
+	"context"
+
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/export"
 	"github.com/strakefs/strake/internal/transport/wire/ninep"
@@ -10,9 +13,10 @@ import (
 // place is a fid that a request uses.
 type place struct {
 	*attached
-	f    *fid
-	ino  fsapi.Ino
-	open *opened // nil: it is not open
+	f     *fid
+	ino   fsapi.Ino
+	open  *opened      // nil: it is not open
+	terms export.Terms // set by enter
 }
 
 // use is the place of a fid, until leave.
@@ -26,13 +30,25 @@ func (r *request) use(n uint32) (place, error) {
 	return p, nil
 }
 
-// change is use for a place where something is to be changed.
-func (r *request) change(n uint32) (place, error) {
+// enter is use and place.enter.
+func (r *request) enter(n uint32) (place, error) {
 	p, err := r.use(n)
 	if err != nil {
 		return p, err
 	}
-	if err = p.change(); err != nil {
+	if err = p.enter(r); err != nil {
+		r.leave(p)
+	}
+	return p, err
+}
+
+// change is enter for a place where something is to be changed.
+func (r *request) change(n uint32) (place, error) {
+	p, err := r.enter(n)
+	if err != nil {
+		return p, err
+	}
+	if err = p.terms.Writable(); err != nil {
 		r.leave(p)
 	}
 	return p, err
@@ -47,20 +63,15 @@ func (r *request) walk(in *ninep.Twalk) (ninep.Message, error) {
 	}
 	defer r.leave(p)
 	out := &ninep.Rwalk{Qids: make([]ninep.Qid, 0, len(in.Names))}
-	ino := p.ino
 	for _, name := range in.Names {
-		var a fsapi.Attr
-		err := p.as(r, noGroup, func(c *fsapi.Cred) (err error) {
-			a, err = export.Lookup(r, p.fs, c, p.root, ino, name)
-			return err
-		}, ino)
+		a, err := p.lookup(r, name)
 		if err != nil && len(out.Qids) > 0 {
 			return out, nil // how far it went says what is wrong
 		}
 		if err != nil {
 			return nil, err
 		}
-		ino = a.Ino
+		p.ino = a.Ino
 		out.Qids = append(out.Qids, qidOf(&a))
 	}
 	var old *fid
@@ -69,7 +80,24 @@ func (r *request) walk(in *ninep.Twalk) (ninep.Message, error) {
 			return nil, errOpen
 		}
 	}
-	return out, r.c.fids.add(in.NewFid, &fid{at: p.attached, ino: ino}, old)
+	return out, r.c.fids.add(in.NewFid, &fid{at: p.attached, ino: p.ino}, old)
+}
+
+// lookup finds a name in a directory.
+func (p *place) lookup(ctx context.Context, name string) (a fsapi.Attr, err error) {
+	if err := p.enter(ctx); err != nil {
+		return a, err
+	}
+	err = p.as(ctx, noGroup, func(c *fsapi.Cred) (err error) {
+		a, err = export.Lookup(ctx, p.FS, c, p.Root, p.ino, name)
+		return err
+	}, p.ino)
+	return a, err
+}
+
+// mayRemove is export.Checker.MayRemove.
+func (at *attached) mayRemove(ctx context.Context, dir fsapi.Ino, name string) error {
+	return at.d.checker.MayRemove(ctx, at.d.rules(at.Client), &at.Mount, dir, name)
 }
 
 // make makes something in a directory.
@@ -81,7 +109,7 @@ func (r *request) make(dir uint32, name string, gid uint32, n vfs.NewNode) (q ni
 	defer r.leave(p)
 	n.Mode &= fsapi.ModeMask
 	err = p.as(r, gid, func(c *fsapi.Cred) error {
-		a, err := p.fs.Mknod(r, c, p.ino, name, n)
+		a, err := p.FS.Mknod(r, c, p.ino, name, n)
 		q = qidOf(&a)
 		return err
 	}, p.ino)
@@ -116,16 +144,16 @@ func (r *request) mknod(in *ninep.Tmknod) (ninep.Message, error) {
 }
 
 func (r *request) readlink(in *ninep.Treadlink) (ninep.Message, error) {
-	p, err := r.use(in.Fid)
+	p, err := r.enter(in.Fid)
 	if err != nil {
 		return nil, err
 	}
 	defer r.leave(p)
-	target, err := p.fs.Readlink(r, p.ino)
+	target, err := p.FS.Readlink(r, p.ino)
 	return &ninep.Rreadlink{Target: target}, err
 }
 
-// both calls do with two places of one volume.
+// both calls do with two places of one volume that have the same terms.
 func (r *request) both(first, second uint32, do func(a, b place) error) error {
 	a, err := r.change(first)
 	if err != nil {
@@ -137,8 +165,11 @@ func (r *request) both(first, second uint32, do func(a, b place) error) error {
 		return err
 	}
 	defer r.leave(b)
-	if a.volume != b.volume {
-		return fsapi.Errorf(fsapi.CrossDevice, "volumes %d and %d", a.volume, b.volume)
+	if a.Volume != b.Volume {
+		return fsapi.Errorf(fsapi.CrossDevice, "volumes %d and %d", a.Volume, b.Volume)
+	}
+	if err := a.terms.Same(b.terms); err != nil {
+		return err
 	}
 	return do(a, b)
 }
@@ -146,7 +177,7 @@ func (r *request) both(first, second uint32, do func(a, b place) error) error {
 func (r *request) link(in *ninep.Tlink) (ninep.Message, error) {
 	return &ninep.Rlink{}, r.both(in.Dir, in.Fid, func(dir, file place) error {
 		return dir.as(r, noGroup, func(c *fsapi.Cred) error {
-			_, err := dir.fs.Link(r, c, file.ino, dir.ino, in.Name)
+			_, err := dir.FS.Link(r, c, file.ino, dir.ino, in.Name)
 			return err
 		}, dir.ino)
 	})
@@ -159,8 +190,11 @@ func (r *request) renameat(in *ninep.Trenameat) (ninep.Message, error) {
 }
 
 func (r *request) move(from place, dir fsapi.Ino, name string, to place, newName string) error {
+	if err := cmp.Or(from.mayRemove(r, dir, name), to.mayRemove(r, to.ino, newName)); err != nil {
+		return err
+	}
 	return from.as(r, noGroup, func(c *fsapi.Cred) error {
-		return from.fs.Rename(r, c, dir, name, to.ino, newName, 0)
+		return from.FS.Rename(r, c, dir, name, to.ino, newName, 0)
 	}, dir, to.ino)
 }
 
@@ -177,16 +211,16 @@ func (r *request) rename(in *ninep.Trename) (ninep.Message, error) {
 // parent is the directory and name of a place. A fid does not remember by which name it was
 // found: so a file must have only one.
 func (r *request) parent(p place) (dir fsapi.Ino, name string, err error) {
-	a, err := p.fs.Getattr(r, p.ino)
+	a, err := p.FS.Getattr(r, p.ino)
 	switch {
 	case err != nil:
 		return 0, "", err
-	case p.ino == p.root:
+	case p.ino == p.Root:
 		return 0, "", fsapi.Errorf(fsapi.Busy, "it is what the client has attached to")
 	case a.Type != fsapi.TypeDirectory && a.Nlink > 1:
 		return 0, "", fsapi.Errorf(fsapi.NotSupported, "the file has %d names: name the one that is meant", a.Nlink)
 	}
-	return p.fs.Parent(r, p.ino)
+	return p.FS.Parent(r, p.ino)
 }
 
 func (r *request) unlinkat(in *ninep.Tunlinkat) (ninep.Message, error) {
@@ -203,11 +237,14 @@ func (r *request) unlinkat(in *ninep.Tunlinkat) (ninep.Message, error) {
 
 // take takes away a name.
 func (r *request) take(p place, dir fsapi.Ino, name string, isDir bool) error {
+	if err := p.mayRemove(r, dir, name); err != nil {
+		return err
+	}
 	return p.as(r, noGroup, func(c *fsapi.Cred) error {
 		if isDir {
-			return p.fs.Rmdir(r, c, dir, name)
+			return p.FS.Rmdir(r, c, dir, name)
 		}
-		return p.fs.Unlink(r, c, dir, name)
+		return p.FS.Unlink(r, c, dir, name)
 	}, dir)
 }
 
@@ -222,7 +259,7 @@ func (r *request) remove(in *ninep.Tremove) (ninep.Message, error) {
 	if err != nil {
 		return nil, err
 	}
-	a, err := p.fs.Getattr(r, p.ino)
+	a, err := p.FS.Getattr(r, p.ino)
 	if err != nil {
 		return nil, err
 	}

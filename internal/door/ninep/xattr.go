@@ -58,7 +58,7 @@ func (v *value) write(ctx context.Context, b []byte, off uint64) (int, error) {
 }
 
 func (r *request) xattrwalk(in *ninep.Txattrwalk) (ninep.Message, error) {
-	p, err := r.use(in.Fid)
+	p, err := r.enter(in.Fid)
 	if err != nil {
 		return nil, err
 	}
@@ -66,10 +66,10 @@ func (r *request) xattrwalk(in *ninep.Txattrwalk) (ninep.Message, error) {
 	v := &value{}
 	err = p.as(r, noGroup, func(c *fsapi.Cred) (err error) {
 		if in.Name != "" {
-			v.b, err = p.fs.Getxattr(r, c, p.ino, in.Name)
+			v.b, err = p.FS.Getxattr(r, c, p.ino, in.Name)
 			return err
 		}
-		names, err := p.fs.Listxattr(r, c, p.ino)
+		names, err := p.FS.Listxattr(r, c, p.ino)
 		if len(names) > 0 {
 			v.b = []byte(strings.Join(names, "\x00") + "\x00")
 		}
@@ -101,18 +101,18 @@ func (r *request) xattrcreate(in *ninep.Txattrcreate) (ninep.Message, error) {
 	if in.Size > fsapi.MaxXattr {
 		return nil, fsapi.Errorf(fsapi.TooBig, "an extended attribute of %d bytes: %d are the most", in.Size, fsapi.MaxXattr)
 	}
-	if err := export.MayChangeXattr(p.cred(noGroup, nil), in.Name); err != nil {
+	if err := export.MayChangeXattr(p.cred(r, noGroup, nil), in.Name); err != nil {
 		return nil, err
 	}
 	flags := vfs.XattrFlags(in.Flags)
 	v := &value{b: make([]byte, in.Size), size: int(in.Size)}
 	v.set = func(ctx context.Context, b []byte) error {
-		return p.as(ctx, noGroup, func(c *fsapi.Cred) error { return p.fs.Setxattr(ctx, c, p.ino, in.Name, b, flags) }, p.ino)
+		return p.as(ctx, noGroup, func(c *fsapi.Cred) error { return p.FS.Setxattr(ctx, c, p.ino, in.Name, b, flags) }, p.ino)
 	}
 	if in.Size == 0 { // nothing follows
 		// Linux removes an attribute in this way, and replaces one by nothing alike.
 		if flags&vfs.XattrReplace != 0 {
-			err = p.as(r, noGroup, func(c *fsapi.Cred) error { return p.fs.Removexattr(r, c, p.ino, in.Name) }, p.ino)
+			err = p.as(r, noGroup, func(c *fsapi.Cred) error { return p.FS.Removexattr(r, c, p.ino, in.Name) }, p.ino)
 		} else {
 			err = v.set(r, nil)
 		}

@@ -51,6 +51,12 @@ mount -t nfs server:/media /n
 echo film >/n/f
 umount /n
 is film "$(cat /m/media/f)"
+is "/m/media -> .strake/volumes/media" "$(find /m -maxdepth 1 -type l -printf '%p -> %l')"
+mkdir /root/media
+echo other >/root/media/f
+fails "cannot overwrite" cp -r /root/media /m/
+fails "not permitted" rm -rf /m/med*
+is film "$(cat /m/media/f)"
 mount -t nfs -o port=2050 server:/ /n
 is "squashed srv" "$(cd /n && echo *)"
 is open "$(ls /n/srv)"
@@ -81,6 +87,33 @@ for version in 3,nolock,proto=tcp,mountport=2050,mountproto=tcp 4.2; do
 	fails "Read-only" touch /n/f
 	umount /n
 done
+
+echo "Directories above a mount. Root is squashed, and mounts for the users."
+as1000=(setpriv --reuid 1000 --regid 1000 --clear-groups)
+as1001=(setpriv --reuid 1001 --regid 1001 --clear-groups)
+v3=(mount -t nfs -o port=2050,vers=3,nolock,proto=tcp,mountport=2050,mountproto=tcp)
+v9=(mount -t 9p -o trans=tcp,port=565,privport,version=9p2000.L)
+modprobe -a 9p 9pnet_fd
+"${v3[@]}" server:/squashed /n
+"${as1001[@]}" sh -c 'mkdir -m 700 /n/private && mkdir /n/private/in && echo secret >/n/private/in/f'
+umount /n
+for via in nfs 9p; do
+	case $via in
+	nfs) "${v3[@]}" server:/squashed/private/in /n ;;
+	9p) "${v9[@]}" -o aname=/squashed/private/in "$(getent hosts server | cut -d' ' -f1)" /n ;;
+	esac
+	is secret "$("${as1001[@]}" cat /n/f)"
+	fails "Permission denied" "${as1000[@]}" cat /n/f
+	fails "Permission denied" "${as1000[@]}" ls /n
+	umount /n
+done
+
+echo "Groups. The server knows that uid 1000 is in the group 5020; the client sends only the first 16."
+mount -t nfs -o port=2050 server:/srv/open /n
+install -m 640 -g 5020 /root/media/f /n/team
+is other "$(setpriv --reuid 1000 --regid 1000 --groups "$(seq -s, 5001 5020)" cat /n/team)"
+fails "Permission denied" "${as1001[@]}" cat /n/team
+umount /n
 cd /m || exit
 
 echo "Extended attributes."
@@ -93,7 +126,6 @@ is blue "$(getfattr --only-values -n user.colour g)"
 fails "No such attribute" getfattr -n user.colour f
 
 echo "ACLs."
-as1000=(setpriv --reuid 1000 --regid 1000 --clear-groups)
 chmod 600 f
 fails "Permission denied" "${as1000[@]}" cat f
 nfs4_setfacl -a A::1000:RW f

@@ -45,7 +45,7 @@ func parseID(text string) (id, error) {
 	return id{volume, name}, nil
 }
 
-// top holds all that the driver keeps in a Strake volume, but for disks.
+// top holds all that the driver keeps in a Strake volume, but for disks. Package door/export knows the path of id.files.
 const top = "/csi"
 
 // What is below top.

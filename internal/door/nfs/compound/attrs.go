@@ -64,16 +64,12 @@ func fillAttrs(c *compound, out *nfs4.Attrs, o *object, want nfs4.Bitmap) error 
 		out.Filehandle = c.filehandle(o)
 	}
 	if o.Target == nil {
-		out.Type, out.Mode, out.NumLinks, out.Owner, out.OwnerGroup = nfs4.Directory, 0o555, 2, "0", "0"
-		out.FileID = mountPoint(pathSum(o.pseudo))
-		out.MountedOnFileID, out.ACL = out.FileID, acl.FromPOSIX(out.Mode, true, nil, nil)
-		out.Change = pathSum(strings.Join(below(admitted(c), o.pseudo), "/"))
-		return nil
+		return fillPseudo(c, out, o)
 	}
 	a := &o.Was
 	out.Type, out.Mode, out.NumLinks = nfs4.Type(fsal.TypeOf(a.Type)), a.Mode, a.Nlink
-	out.Change, out.Size, out.SpaceUsed = a.Change, uint64(a.Size), uint64(a.Used)
-	out.FSID, out.FileID, out.MountedOnFileID = [2]uint64{uint64(o.Volume), 1<<32 | uint64(o.Export)}, a.Serial(), a.Serial()
+	out.Change, out.Size, out.SpaceUsed = a.Change+changeOffset(c, o.Target), uint64(a.Size), uint64(a.Used)
+	out.FSID, out.FileID, out.MountedOnFileID = fsidOf(o.Target), a.Serial(), a.Serial()
 	if o.Ino == o.Root && want.Has(nfs4.AttrMountedOnFileID) && !isRoot(c, o.Target) {
 		out.MountedOnFileID = mountPoint(uint64(o.Export)<<32 ^ uint64(o.Volume)<<8)
 	}
@@ -93,6 +89,24 @@ func fillAttrs(c *compound, out *nfs4.Attrs, o *object, want nfs4.Bitmap) error 
 	out.FilesAvail, out.FilesFree, out.FilesTotal = uint64(s.InodesFree), uint64(s.InodesFree), uint64(s.Inodes+s.InodesFree)
 	out.SpaceAvail, out.SpaceFree, out.SpaceTotal = uint64(s.Avail), uint64(s.Free), uint64(s.Total)
 	return fsal.Stale(err)
+}
+
+func fsidOf(t *fsal.Target) [2]uint64 { return [2]uint64{uint64(t.Volume), 1<<32 | uint64(t.Export)} }
+
+// fillPseudo is fillAttrs for a pseudo directory, or a link to a volume.
+func fillPseudo(c *compound, out *nfs4.Attrs, o *object) error {
+	out.Owner, out.OwnerGroup, out.FileID = "0", "0", mountPoint(pathSum(o.pseudo))
+	out.MountedOnFileID = out.FileID
+	if o.link != nil {
+		out.Type, out.Mode, out.NumLinks, out.Size, out.FSID = nfs4.Symlink, 0o777, 1, uint64(len(o.linkTarget())), fsidOf(o.link)
+		out.ACL = acl.FromPOSIX(out.Mode, false, nil, nil)
+		return nil
+	}
+	out.Type, out.Mode, out.NumLinks = nfs4.Directory, 0o555, 2
+	out.ACL = acl.FromPOSIX(out.Mode, true, nil, nil)
+	names, err := pseudoNames(c, o.pseudo)
+	out.Change = pathSum(strings.Join(names, "/"))
+	return err
 }
 
 // The extended attributes that hold POSIX ACLs.

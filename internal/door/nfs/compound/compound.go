@@ -40,8 +40,10 @@ type compound struct {
 
 // object is what the current or the saved filehandle stands for. The zero value is none.
 type object struct {
-	*fsal.Target        // nil: it is no file of a volume
-	pseudo       string // the path of a directory that only leads to exports; empty: it is none
+	*fsal.Target              // nil: it is no file of a volume
+	pseudo       string       // the path of a directory that only leads to exports; empty: it is none
+	link         *fsal.Target // where set, pseudo is the target of a link to a volume, which is in this directory
+	fromRoot     bool         // PUTROOTFH has made it current
 	state        nfs4.StateID
 	seen         int // compound.changes when Target.Was was read
 }

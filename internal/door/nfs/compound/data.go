@@ -168,7 +168,7 @@ func share(c *compound, a *nfs4.CloneArgs, whole bool) (done int64, verf uint64,
 		return 0, 0, err
 	}
 	defer to.Put()
-	if err := cmp.Or(c.sameFS(), c.refresh(&c.saved)); err != nil {
+	if err := cmp.Or(c.saved.SameFS(c.current.Target), c.refresh(&c.saved)); err != nil {
 		return 0, 0, err
 	}
 	rest, count := c.saved.Was.Size-offset(a.FromOffset), offset(a.Count)

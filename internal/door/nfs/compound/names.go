@@ -1,6 +1,7 @@
 package compound
 
 import (
+	"cmp"
 	"errors"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -90,6 +91,9 @@ func remove(c *compound, a *nfs4.RemoveArgs) error {
 		return err
 	}
 	dir := c.current.Target
+	if err := c.call.MayRemove(dir, name); err != nil {
+		return err
+	}
 	err = c.once(dir, func(dir *fsal.Target) error {
 		err := dir.FS.Unlink(&c.call, dir.Who, dir.Ino, name)
 		if errors.Is(err, fsapi.IsDir) {
@@ -98,18 +102,10 @@ func remove(c *compound, a *nfs4.RemoveArgs) error {
 		return err
 	})
 	if err != nil {
-		return err
+		return unlessLink(c, dir, name, err)
 	}
 	c.reply(new(c.changed(&c.current)))
 	return c.settle(dir)
-}
-
-// sameFS refuses a saved and a current file of two file systems: their exports may have different rules.
-func (c *compound) sameFS() error {
-	if a, b := c.saved.Target, c.current.Target; a.Volume != b.Volume || a.Export != b.Export {
-		return nfs4.ErrXDev
-	}
-	return nil
 }
 
 func link(c *compound, a *nfs4.LinkArgs) error {
@@ -124,7 +120,7 @@ func link(c *compound, a *nfs4.LinkArgs) error {
 	if file.Was.Type == fsapi.TypeDirectory {
 		return nfs4.ErrIsDir
 	}
-	if err := c.sameFS(); err != nil {
+	if err := c.saved.SameFS(c.current.Target); err != nil {
 		return err
 	}
 	dir := c.current.Target
@@ -151,14 +147,17 @@ func rename(c *compound, a *nfs4.RenameArgs) error {
 	if err != nil {
 		return err
 	}
-	if err := c.sameFS(); err != nil {
+	if err := c.saved.SameFS(c.current.Target); err != nil {
 		return err
 	}
 	dir := c.saved.Target
+	if err := cmp.Or(c.call.MayRemove(dir, from), c.call.MayRemove(c.current.Target, to)); err != nil {
+		return err
+	}
 	if err := c.once(dir, func(dir *fsal.Target) error {
 		return dir.FS.Rename(&c.call, dir.Who, dir.Ino, from, c.current.Ino, to, 0)
 	}); err != nil {
-		return err
+		return unlessLink(c, dir, from, err)
 	}
 	c.reply(&nfs4.RenameRes{From: c.changed(&c.saved), To: c.changed(&c.current)})
 	return c.settle(dir)

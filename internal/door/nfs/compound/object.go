@@ -35,6 +35,9 @@ func (o *object) file(ifPseudo error) (*fsal.Target, error) {
 
 // regular is the object as a regular file.
 func (o *object) regular() (*fsal.Target, error) {
+	if o.link != nil {
+		return nil, nfs4.ErrSymlink
+	}
 	t, err := o.file(nfs4.ErrIsDir)
 	if err != nil {
 		return nil, err
@@ -59,6 +62,8 @@ func (o *object) mustBeDir() error {
 	switch {
 	case o.none():
 		return nfs4.ErrNoFileHandle
+	case o.link != nil:
+		return nfs4.ErrSymlink
 	case o.Target == nil || o.Was.Type == fsapi.TypeDirectory:
 		return nil
 	case o.Was.Type == fsapi.TypeSymlink:
@@ -104,11 +109,11 @@ func (c *compound) holds(t *fsal.Target) bool {
 
 // changed is what an operation that changed an object once tells the client. The object's attributes must be of before that.
 func (c *compound) changed(o *object) nfs4.ChangeInfo {
-	before := o.Was.Change
+	before, offset := o.Was.Change, changeOffset(c, o.Target)
 	if c.refresh(o) != nil {
-		return nfs4.ChangeInfo{Before: before, After: before + 1}
+		return nfs4.ChangeInfo{Before: before + offset, After: before + offset + 1}
 	}
-	return nfs4.ChangeInfo{Atomic: fsal.ChangedOnce(before, &o.Was), Before: before, After: o.Was.Change}
+	return nfs4.ChangeInfo{Atomic: fsal.ChangedOnce(before, &o.Was), Before: before + offset, After: o.Was.Change + offset}
 }
 
 // checkName refuses what is no name in a directory. As on a local disk, a name need not be UTF-8.

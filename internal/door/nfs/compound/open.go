@@ -123,7 +123,8 @@ func (o *opening) find() error {
 		}
 	}
 	if dir.Target != nil {
-		o.res.Dir = nfs4.ChangeInfo{Atomic: true, Before: dir.Was.Change, After: dir.Was.Change}
+		change := dir.Was.Change + changeOffset(o.compound, dir.Target)
+		o.res.Dir = nfs4.ChangeInfo{Atomic: true, Before: change, After: change}
 	}
 	if o.file, err = child(o.compound, dir, name); err != nil {
 		if errors.Is(refused, fsapi.Exist) && statusOf(err) == nfs4.ErrNoEnt { // it was deleted in between

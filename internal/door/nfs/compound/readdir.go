@@ -38,12 +38,7 @@ func readdir(c *compound, a *nfs4.ReaddirArgs) error {
 	}
 	l := listing{compound: c, want: want, end: len(c.r.Results) + min(int(min(a.MaxCount, fsal.MaxTransfer)), c.left()) - nfs4.EndSize}
 	c.r.Results = xdr.AppendUint64(c.r.Results, 0) // cookies stay valid, and need no verifier
-	if dir.Target == nil {
-		l.pseudo(a.Cookie)
-	} else {
-		inEntry := nfs4.BitmapOf(nfs4.AttrRdattrError, nfs4.AttrType, nfs4.AttrFileID, nfs4.AttrMountedOnFileID)
-		err = c.call.List(dir.Target, a.Cookie, want.Without(inEntry).Any(), l.real)
-	}
+	err = l.list(a.Cookie)
 	if err = cmp.Or(fsal.Stale(err), l.err); err != nil {
 		return err
 	}
@@ -54,6 +49,27 @@ func readdir(c *compound, a *nfs4.ReaddirArgs) error {
 	return nil
 }
 
+// addedCookies is added to the cookies of addedNames. They follow a directory's own names, whose cookies are lower.
+const addedCookies = 1 << 62
+
+// list adds the entries after a cookie.
+func (l *listing) list(after uint64) error {
+	dir := l.current.Target
+	if dir == nil {
+		names, err := pseudoNames(l.compound, l.current.pseudo)
+		l.pseudo(names, 0, after)
+		return err
+	}
+	if after < addedCookies || dir.Ino != fsapi.RootIno && dir.Ino != fsapi.FirstVirtualIno {
+		inEntry := nfs4.BitmapOf(nfs4.AttrRdattrError, nfs4.AttrType, nfs4.AttrFileID, nfs4.AttrMountedOnFileID)
+		if err := l.call.List(dir, after, l.want.Without(inEntry).Any(), l.real); err != nil || l.full || l.err != nil {
+			return err
+		}
+	}
+	l.pseudo(addedNames(l.compound, dir), addedCookies, after)
+	return nil
+}
+
 // pseudoCookie depends on the name alone, so that it stays valid when the exports change.
 func pseudoCookie(name string) uint64 {
 	h := fnv.New64a()
@@ -61,16 +77,19 @@ func pseudoCookie(name string) uint64 {
 	return fsal.AfterDots + 1 + h.Sum64()>>2 // clients use it as a signed offset
 }
 
-func (l *listing) pseudo(after uint64) {
-	names := below(admitted(l.compound), l.current.pseudo)
+// pseudo adds the names that no volume stores, if their cookies come after one. base is added to those.
+func (l *listing) pseudo(names []string, base, after uint64) {
 	slices.SortFunc(names, func(a, b string) int { return cmp.Compare(pseudoCookie(a), pseudoCookie(b)) })
 	for _, name := range names {
-		cookie := pseudoCookie(name)
+		cookie := base + pseudoCookie(name)
 		if cookie <= after {
 			continue
 		}
 		o, err := child(l.compound, &l.current, name)
-		if errors.Is(err, fsapi.NotExist) || errors.Is(err, fsapi.NotDir) { // the exported directory is missing
+		if errors.Is(err, fsapi.NotExist) || errors.Is(err, fsapi.NotDir) || errors.Is(err, nfs4.ErrNoEnt) { // the exported directory is missing
+			continue
+		}
+		if l.current.Target != nil && (err != nil || o.pseudo == "") { // the directory has the name itself, or may not be searched
 			continue
 		}
 		if !l.add(cookie, name, &o, err) {

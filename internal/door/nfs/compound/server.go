@@ -26,6 +26,8 @@ type Options struct {
 	Host vfs.HostID
 	// Original is the number that a volume was created with, which its filehandles keep; nil: volumes do not move.
 	Original func(fsapi.VolumeID) fsapi.VolumeID
+	// Names returns those of all volumes, sorted, in a new slice; nil: there is only the default one.
+	Names func() []string
 	// Offered reports whether new clients are accepted; nil: always. Others are told that there is no such minor version.
 	Offered      func() bool
 	Lease, Grace time.Duration

@@ -21,8 +21,7 @@ import (
 //
 //   - An export is at its path, also inside another one. It is a file system of its own.
 //   - A path that leads to exports, and lies in none, is a pseudo directory that lists the ways on.
-//   - In the root of an export of /, a name that does not exist finds the volume of that name. Volumes are not listed there:
-//     a program that mirrors or empties that directory must not descend into them.
+//   - The root of an export of / has a symbolic link for each other volume: see volumes.go.
 //
 // Only the exports that admit the client count.
 
@@ -95,15 +94,21 @@ func walk(c *compound, dir string) (object, error) {
 
 // mount is the top of an export, or of a volume in the export of /.
 func mount(c *compound, x *export.Rule, dir string) (object, error) {
-	_, volume, a, err := x.Mount(&c.call, c.s.volumes(), dir)
+	h, err := c.call.Mount(x, dir)
 	if err != nil {
 		return object{}, err
 	}
-	t, err := c.call.Reach(fsal.Handle{Volume: volume, Export: x.ID, Root: a.Ino, Ino: a.Ino}, x)
-	if err != nil {
-		return object{}, err
+	if original := c.s.o.Original; original != nil {
+		h.Volume = original(h.Volume)
 	}
-	return c.at(t), nil
+	t, err := c.call.Reach(h, x)
+	return c.at(t), err
+}
+
+// step is a file that a lookup in a directory has found.
+func step(c *compound, dir *fsal.Target, a *fsapi.Attr) (object, error) {
+	t, err := c.call.Step(dir, a)
+	return c.at(t), err
 }
 
 // junction is the export that has a name in a directory of another one, or nil.
@@ -122,7 +127,12 @@ func junction(c *compound, dir *fsal.Target, name string) *export.Rule {
 
 // isRoot reports whether a directory is where the walks of clients begin.
 func isRoot(c *compound, t *fsal.Target) bool {
-	if t.Rule.Path != "/" || t.Ino != fsapi.RootIno {
+	return t.Ino == fsapi.RootIno && inRootVolume(c, t)
+}
+
+// inRootVolume reports whether a file is in the default volume, and of the export of /.
+func inRootVolume(c *compound, t *fsal.Target) bool {
+	if t.Rule.Path != "/" {
 		return false
 	}
 	first, err := c.s.volumes().Number("")
@@ -131,35 +141,25 @@ func isRoot(c *compound, t *fsal.Target) bool {
 
 // child is what a checked name stands for in a directory.
 func child(c *compound, dir *object, name string) (object, error) {
-	if dir.Target == nil {
+	switch {
+	case dir.pseudo == volumesDir:
+		return enterVolume(c, name)
+	case dir.Target == nil:
 		return walk(c, path.Join(dir.pseudo, name))
+	case name == path.Base(volumesDir) && holdsVolumes(c, dir.Target):
+		return object{pseudo: volumesDir}, nil
+	}
+	a, err := dir.FS.Lookup(&c.call, dir.Who, dir.Ino, name)
+	if errors.Is(err, fsapi.NotExist) && isRoot(c, dir.Target) {
+		return volumeLink(c, dir.Target, name)
 	}
 	if x := junction(c, dir.Target, name); x != nil {
 		return mount(c, x, x.Path)
 	}
-	a, err := dir.FS.Lookup(&c.call, dir.Who, dir.Ino, name)
-	if err == nil {
-		return c.at(dir.Beside(&a)), nil
-	}
-	if !errors.Is(err, fsapi.NotExist) || !isRoot(c, dir.Target) {
+	if err != nil {
 		return object{}, err
 	}
-	return volumeNamed(c, dir.Target, name)
-}
-
-// volumeNamed is what a name stands for that the root does not have.
-func volumeNamed(c *compound, root *fsal.Target, name string) (object, error) {
-	volume, err := c.s.volumes().Number(name)
-	if err != nil {
-		return object{}, nfs4.ErrNoEnt
-	}
-	// A volume with an export of its own is only for the clients of that. The default volume is not found in itself: that
-	// would be a loop.
-	at := "/" + name
-	if volume == root.Volume || slices.ContainsFunc(c.s.o.Layer.Exports(), func(x *export.Rule) bool { return x.Path == at }) {
-		return walk(c, at)
-	}
-	return mount(c, root.Rule, at)
+	return step(c, dir.Target, &a)
 }
 
 func lookup(c *compound, name string) error {
@@ -167,7 +167,11 @@ func lookup(c *compound, name string) error {
 	if err != nil {
 		return err
 	}
-	return c.setCurrent(child(c, &c.current, name))
+	o, err := child(c, &c.current, name)
+	if err == nil && o.link != nil && c.current.fromRoot {
+		o, err = enterVolume(c, name)
+	}
+	return c.setCurrent(o, err)
 }
 
 func (c *compound) setCurrent(o object, err error) error {
@@ -189,7 +193,10 @@ func parent(c *compound) (object, error) {
 		return object{}, nfs4.ErrNoEnt
 	case o.Target != nil && o.Ino != o.Root:
 		a, err := export.Lookup(&c.call, o.FS, o.Who, o.Root, o.Ino, "..")
-		return c.at(o.Beside(&a)), err
+		if err != nil {
+			return object{}, err
+		}
+		return step(c, o.Target, &a)
 	case o.Target != nil:
 		at = o.Rule.Path
 	}
@@ -197,6 +204,9 @@ func parent(c *compound) (object, error) {
 	for name := range strings.FieldsFuncSeq(path.Dir(at), func(r rune) bool { return r == '/' }) {
 		if err == nil {
 			up, err = child(c, &up, name)
+		}
+		if err == nil && up.link != nil {
+			up, err = enterVolume(c, name)
 		}
 	}
 	return up, err
@@ -209,6 +219,9 @@ func putFH(c *compound, filehandle []byte) error {
 	t, err := c.call.Find(filehandle)
 	if err == nil && t.Was.Nlink == 0 && !c.holds(t) {
 		err = c.call.Readable(t)
+	}
+	if err == nil { // a client may use the filehandle of a mount of version 3
+		err = c.call.MayUse(t)
 	}
 	if err != nil {
 		return err
@@ -228,7 +241,7 @@ func putPseudo(c *compound, filehandle []byte) error {
 			}
 		}
 	}
-	return nfs4.ErrStale
+	return c.setCurrent(volumeObject(c, filehandle))
 }
 
 // secinfo answers SECINFO after its lookup. That uses up the current filehandle.
@@ -254,7 +267,9 @@ func secinfoNoName(c *compound, a *nfs4.SecinfoNoNameArgs) error {
 func bare(c *compound, op nfs4.Op) error {
 	switch {
 	case op == nfs4.OpPutRootFH || op == nfs4.OpPutPubFH:
-		return c.setCurrent(walk(c, "/"))
+		root, err := walk(c, "/")
+		root.fromRoot = true
+		return c.setCurrent(root, err)
 	case op == nfs4.OpLookupP:
 		return c.setCurrent(parent(c))
 	case op == nfs4.OpReadlink:
@@ -274,6 +289,10 @@ func bare(c *compound, op nfs4.Op) error {
 }
 
 func readlink(c *compound) error {
+	if c.current.link != nil {
+		c.reply(&nfs4.ReadlinkRes{Target: c.current.linkTarget()})
+		return nil
+	}
 	t, err := c.current.file(nfs4.ErrWrongType)
 	if err != nil {
 		return err

@@ -49,16 +49,17 @@ func (c *Call) Value(key any) any {
 // Target is a file that a call names.
 type Target struct {
 	Handle
-	Rule *export.Rule
-	FS   vfs.FS
-	Who  *fsapi.Cred // as the export lets the user be
-	Was  fsapi.Attr  // when it was found
+	Rule  *export.Rule
+	Terms export.Terms
+	FS    vfs.FS
+	Who   *fsapi.Cred // as the terms let the user be
+	Was   fsapi.Attr  // when it was found
 }
 
 // Inode is the target's file.
 func (t *Target) Inode() Inode { return Inode{t.Volume, t.Ino} }
 
-// Beside is another file of the same export, which has these attributes now.
+// Beside is another file with the same terms, which has these attributes now. See also Call.Step.
 func (t *Target) Beside(a *fsapi.Attr) *Target {
 	o := *t
 	o.Ino, o.Was = a.Ino, *a
@@ -85,12 +86,15 @@ func (t *Target) Attr(ctx context.Context) *fsapi.Attr {
 	return &a
 }
 
-// Writable is fsapi.ReadOnly if the target's export is.
-func (t *Target) Writable() error {
-	if t.Rule.ReadOnly {
-		return fsapi.Errorf(fsapi.ReadOnly, "export %s is read-only", t.Rule.Path)
+// Writable is fsapi.ReadOnly if the target lies in a read-only export.
+func (t *Target) Writable() error { return t.Terms.Writable() }
+
+// SameFS is fsapi.CrossDevice unless a link or rename may join two targets.
+func (t *Target) SameFS(other *Target) error {
+	if t.Volume != other.Volume {
+		return fsapi.Errorf(fsapi.CrossDevice, "volumes %d and %d", t.Volume, other.Volume)
 	}
-	return nil
+	return t.Terms.Same(other.Terms)
 }
 
 // Find is the file of a filehandle, with or without a name. Its export may be read-only. Errors are those of Resolve.
@@ -115,8 +119,38 @@ func (c *Call) Reach(h Handle, x *export.Rule) (*Target, error) {
 	if err != nil {
 		return nil, Stale(err)
 	}
-	who := x.As(c.Who)
-	return &Target{h, x, fs, &who, a}, nil
+	return c.Step(&Target{Handle: h, Rule: x, FS: fs}, &a)
+}
+
+// Step is Target.Beside for a file that may lie in another nested export.
+func (c *Call) Step(from *Target, a *fsapi.Attr) (*Target, error) {
+	t, k := from.Beside(a), c.layer.checker
+	var err error
+	if t.Terms, err = k.Terms(c, c.layer.Exports(), c.mountOf(t), t.Ino); err != nil {
+		return nil, Stale(err)
+	}
+	t.Who = new(k.As(c, t.Terms, c.Who))
+	return t, nil
+}
+
+func (c *Call) mountOf(t *Target) *export.Mount {
+	return &export.Mount{Rule: t.Rule, FS: t.FS, Volume: t.Volume, Root: t.Root, Client: c.RPC.Client}
+}
+
+// Mount is the handle of the directory at a clean path, which x covers. Errors are those of export.Checker.Mount.
+func (c *Call) Mount(x *export.Rule, path string) (Handle, error) {
+	m, _, err := c.layer.checker.Mount(c, x, c.RPC.Client, c.Who, path)
+	return Handle{Volume: m.Volume, Export: x.ID, Root: m.Root, Ino: m.Root}, err
+}
+
+// MayUse is export.Checker.MayUse. Only attributes may be read without it, since a client's root needs those to mount.
+func (c *Call) MayUse(t *Target) error {
+	return Stale(c.layer.checker.MayUse(c, c.mountOf(t), t.Terms, t.Who))
+}
+
+// MayRemove is export.Checker.MayRemove.
+func (c *Call) MayRemove(dir *Target, name string) error {
+	return c.layer.checker.MayRemove(c, c.layer.Exports(), c.mountOf(dir), dir.Ino, name)
 }
 
 // Filehandle is that of a target.
@@ -200,7 +234,7 @@ func (c *Call) Allowed(t *Target) (may Access) {
 			may |= AccessExecute
 		}
 	}
-	if !t.Rule.ReadOnly && can(2) {
+	if t.Writable() == nil && can(2) {
 		may |= AccessModify | AccessExtend
 		if dir {
 			may |= AccessDelete

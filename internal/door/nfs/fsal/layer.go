@@ -27,6 +27,8 @@ type Options struct {
 	Volumes export.Volumes
 	// Exports there are; none: everything, for the superuser of this machine.
 	Exports []export.Export
+	// Groups is for exports that look groups up; nil: the server knows nobody's.
+	Groups *export.Groups
 	// Users are the uids whose calls are answered, whatever the exports allow; nil: all.
 	Users []uint32
 	// Key makes handles that nobody can forge. It must stay the same for as long as clients
@@ -43,6 +45,7 @@ type Options struct {
 type Layer struct {
 	o       Options
 	exports atomic.Pointer[export.Rules]
+	checker *export.Checker
 	handles *sealer
 	files   *files
 	guests  guests
@@ -58,7 +61,7 @@ func New(o Options) (*Layer, error) {
 	if err != nil {
 		return nil, err
 	}
-	l := &Layer{o: o, handles: newSealer(o.Key), roots: map[fsapi.VolumeID]*root{}}
+	l := &Layer{o: o, checker: export.NewChecker(o.Volumes, o.Groups), handles: newSealer(o.Key), roots: map[fsapi.VolumeID]*root{}}
 	l.exports.Store(&exports)
 	var b [8]byte
 	rand.Read(b[:])
