@@ -17,6 +17,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/strakefs/strake/internal/auth/audit"
 	"github.com/strakefs/strake/internal/auth/iam"
 	"github.com/strakefs/strake/internal/door/httpdoor"
 	"github.com/strakefs/strake/internal/transport/wire/sigv4"
@@ -132,7 +133,7 @@ func (q *request) authenticateForm(f *uploadForm) error {
 	if policy == "" || id == "" || f.fields["signature"]+f.fields["x-amz-signature"] == "" {
 		return apiErrorf("InvalidArgument", "Bucket POST must contain a field named 'policy' and one with the access key")
 	}
-	user, err := q.signer(id, f.fields["x-amz-security-token"], func(secret string) (err error) {
+	user, err := signer(q.ctx, q.opts.Users, audit.ClientAddress(q.r), id, f.fields["x-amz-security-token"], func(secret string) (err error) {
 		want, got := sigv4.OldPolicySignature(secret, policy), f.fields["signature"]
 		if !sigV2 {
 			if want, err = sigv4.PolicySignature(secret, credential, policy); err != nil {

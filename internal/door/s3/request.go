@@ -180,7 +180,9 @@ func (q *request) authenticate() error {
 	if sig.Payload == "" {
 		sig.Payload = q.bodySHA256
 	}
-	user, err := q.signer(sig.AccessKey, sig.Token, func(secret string) error { return sig.Verify(q.r, secret, q.opts.Clock.Now()) })
+	user, err := signer(q.ctx, q.opts.Users, audit.ClientAddress(q.r), sig.AccessKey, sig.Token, func(secret string) error {
+		return sig.Verify(q.r, secret, q.opts.Clock.Now())
+	})
 	if err != nil {
 		return err
 	}
@@ -193,43 +195,6 @@ func (q *request) authenticate() error {
 		q.copyQueryToHeaders()
 	}
 	return nil
-}
-
-// signer returns the user of an access key, or of temporary credentials if token is set, once verify has accepted
-// their secret. It slows down wrong signatures: see iam.Guard.
-func (q *request) signer(keyID, token string, verify func(secret string) error) (*iam.Identity, error) {
-	guard, attempt := q.opts.Users.Guard(), iam.Attempt{From: audit.ClientAddress(q.r), Name: keyID}
-	secret, user, err := q.opts.Users.Key(keyID)
-	if token != "" {
-		secret, user, err = q.opts.Users.Session(token, keyID)
-	}
-	switch {
-	case errors.Is(err, fsapi.TimedOut): // this node's copy of the users is not current
-		return nil, err
-	case err != nil && token != "":
-		return nil, guard.Reject(q.ctx, attempt.From, apiErrorf("InvalidToken", "The provided token is malformed or otherwise invalid: %v", err))
-	case err != nil:
-		return nil, guard.Reject(q.ctx, attempt.From, apiErrorf("InvalidAccessKeyId", "The AWS Access Key Id you provided does not exist in our records."))
-	}
-	guessable := user.Guessable(secret)
-	if guessable {
-		if err := guard.Admit(attempt); err != nil {
-			return nil, err
-		}
-	}
-	switch err := verify(secret); {
-	case err == nil:
-	case toAPIError(err).Code != "SignatureDoesNotMatch":
-		return nil, err
-	case guessable:
-		return nil, guard.Failed(q.ctx, attempt, err)
-	default:
-		return nil, guard.Reject(q.ctx, attempt.From, err)
-	}
-	if guessable {
-		guard.Passed(attempt.From)
-	}
-	return user, nil
 }
 
 // copyQueryToHeaders turns the x-amz-* parameters of a presigned URL into headers. It skips checksums, because SDKs
