@@ -68,3 +68,11 @@ func (c *userPasswdCmd) Run(g *globals) error {
 	}
 	return change(g, "/v1/password", req, name, "changed the password of %s: browsers must sign in again, devices stay connected")
 }
+
+type userResetSecondFactorCmd struct {
+	Name string `arg:"" help:"Name of the user."`
+}
+
+func (c *userResetSecondFactorCmd) Run(g *globals) error {
+	return change(g, "/v1/admin/users/reset-second-factor", api.Named{Name: c.Name}, c.Name, "removed the second factor of %s: the password alone signs in again")
+}

@@ -19,6 +19,8 @@ type userCmd struct {
 	Show   userShowCmd   `cmd:"" help:"Show a user, with access keys."`
 	Set    userSetCmd    `cmd:"" help:"Change a user's groups, policies, uid or gid; disable or enable a user."`
 	Delete userDeleteCmd `cmd:"" help:"Delete a user with all access keys. Files stay."`
+
+	ResetSecondFactor userResetSecondFactorCmd `cmd:"" help:"Remove the second factor of a user who has lost it. Run it on the server."`
 }
 
 type userCreateCmd struct {
@@ -97,7 +99,11 @@ func (c *userShowCmd) Run(g *globals) error {
 		return err
 	}
 	return g.out.value(userShown{u, k.Keys}, func(w io.Writer) {
-		fmt.Fprintf(w, "user      %s\non files  uid %d, gid %d\ngroups    %s\npolicies  %s\ncreated   %s\n\n", strings.TrimSpace(u.Name+" "+state(u.Disabled)), u.UID, u.GID, joined(u.Groups), joined(u.Policies), when(u.Created))
+		fmt.Fprintf(w, "user      %s\non files  uid %d, gid %d\ngroups    %s\npolicies  %s\ncreated   %s\n", strings.TrimSpace(u.Name+" "+state(u.Disabled)), u.UID, u.GID, joined(u.Groups), joined(u.Policies), when(u.Created))
+		if u.SecondFactor {
+			fmt.Fprintln(w, "sign-in   password and second factor")
+		}
+		fmt.Fprintln(w)
 		printAccessKeys(w, k.Keys)
 	})
 }

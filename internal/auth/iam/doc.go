@@ -1,6 +1,6 @@
 // Package iam says who makes a request, and what they may do.
 //
-// It owns: users, groups, passwords, access keys, access policies and shared folders with their records, how secrets
+// It owns: users, groups, passwords, second factors, access keys, access policies and shared folders with their records, how secrets
 // are kept, the language of policies and its evaluation, temporary credentials, and what
 // slows down those who guess. It must not know protocols, paths' contents or doors: these
 // name an action and a resource, as S3 does, and every door that people sign in to asks
@@ -31,6 +31,10 @@
 // iam/password/NAME holds an Argon2id hash, sealed like a secret with the info "strake password v1".
 // iam/folder-share/ID holds a folder and its recipient, from which the policy is made when the record is
 // read. Both name their users with the time of creation. Releases that do not know them allow less.
+//
+// iam/second-factor/NAME holds a TOTP secret, sealed with the info "strake second factor v1". While it exists, the
+// user's password is sealed with another info, so that releases that do not know the record refuse the password.
+// iam/guest/NAME holds the issuer and subject of the guest who has that name.
 //
 // Temporary credentials are not recorded. Their sealed token names the issuing key by its id and
 // the salt of its secret. A token without a key ends with the user's field key_revoked.

@@ -3,10 +3,12 @@ package iam
 import (
 	"bytes"
 	"context"
+	"crypto/cipher"
 	"crypto/hmac"
 	"crypto/rand"
 	"crypto/sha256"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -16,8 +18,13 @@ import (
 	"github.com/strakefs/strake/internal/core/sealed"
 )
 
-// passwordInfo tells the keys that seal hashes of passwords from those of other things.
-const passwordInfo = "strake password v1"
+// These tell the keys that seal hashes of passwords from those of other things.
+const (
+	passwordInfo = "strake password v1"
+	// factorPasswordInfo is for users with a second factor. A release that would not ask for it cannot
+	// unseal the hash, and takes every password for wrong.
+	factorPasswordInfo = "strake password with second factor v1"
+)
 
 // Bounds of a password, in characters.
 const minPassword, maxPassword = 8, 256
@@ -32,6 +39,31 @@ type passwordRecord struct {
 	Of   time.Time    `json:"of"`
 	Hash PasswordHash `json:"hash"`         // Sum is sealed, so that the metadata alone allows no guessing
 	NT   []byte       `json:"nt,omitempty"` // sealed; see SMB
+
+	NeedsFactor bool `json:"needs_factor,omitempty"` // Sum is sealed with factorPasswordInfo
+}
+
+func (p passwordRecord) cipher(storeKey []byte) cipher.AEAD {
+	if p.NeedsFactor {
+		return sealed.Cipher(storeKey, p.Hash.Salt, factorPasswordInfo)
+	}
+	return sealed.Cipher(storeKey, p.Hash.Salt, passwordInfo)
+}
+
+// sealed is the record to store, of one whose hash is in the clear.
+func (p passwordRecord) sealed(storeKey []byte, name string) passwordRecord {
+	p.Hash.Sum = p.cipher(storeKey).Seal(nil, sealed.Nonce(0, true), p.Hash.Sum, []byte(name))
+	return p
+}
+
+// unsealed is the hash of a stored record. No password matches that of a zero or damaged one.
+func (p passwordRecord) unsealed(storeKey []byte, name string) PasswordHash {
+	hash := p.Hash
+	var err error
+	if hash.Sum, err = p.cipher(storeKey).Open(nil, sealed.Nonce(0, true), hash.Sum, []byte(name)); err != nil {
+		return unmatchable()
+	}
+	return hash
 }
 
 // password is the record of a user's password, if they have one.
@@ -63,8 +95,8 @@ func CheckPassword(name, password string) error {
 	return nil
 }
 
-// SetPassword gives a user a password. Whoever signed in with the earlier one is signed out; access keys stay.
-// fsapi.Invalid as by CheckPassword, fsapi.NotExist, fsapi.Busy.
+// SetPassword gives a user a password. Whoever signed in with the earlier one is signed out; access keys and
+// a second factor stay. fsapi.Invalid as by CheckPassword, fsapi.NotExist, fsapi.Busy.
 func (t *Table) SetPassword(ctx context.Context, name, password string) error {
 	if err := CheckPassword(name, password); err != nil {
 		return err
@@ -84,12 +116,22 @@ func (t *Table) SetPassword(ctx context.Context, name, password string) error {
 
 // putPassword stores the hash of a password. REQUIRES changing.
 func (t *Table) putPassword(ctx context.Context, u *User, password string, hash PasswordHash) error {
-	hash.Sum = sealed.Cipher(t.storeKey, hash.Salt, passwordInfo).Seal(nil, sealed.Nonce(0, true), hash.Sum, []byte(u.Name))
-	return t.put(ctx, passwordPrefix+u.Name, passwordRecord{Of: u.Created, Hash: hash, NT: SMBOf(t).seal(u.Name, password, hash.Salt)})
+	p := passwordRecord{Of: u.Created, Hash: hash}
+	if _, p.NeedsFactor = t.state().factor(u.Name); !p.NeedsFactor {
+		p.NT = SMBOf(t).seal(u.Name, password, hash.Salt)
+	}
+	return t.put(ctx, passwordPrefix+u.Name, p.sealed(t.storeKey, u.Name))
 }
 
-// SignInByPassword is SignIn that takes no secret of an access key.
-func (t *Table) SignInByPassword(ctx context.Context, name, password, from string) (*Identity, error) {
+// VerifyPassword checks the password of a user who has signed in already, with the errors of SignIn. It takes no
+// secret of an access key, and asks for no second factor.
+func (t *Table) VerifyPassword(ctx context.Context, name, password, from string) error {
+	_, err := t.byPassword(ctx, name, password, from)
+	return err
+}
+
+// byPassword is who has a password. If the identity LacksSecondFactor, it must not be let in.
+func (t *Table) byPassword(ctx context.Context, name, password, from string) (*Identity, error) {
 	s, err := t.trusted()
 	if err != nil {
 		return nil, err
@@ -115,7 +157,12 @@ func (t *Table) SignInByPassword(ctx context.Context, name, password, from strin
 	}
 	t.guard.Passed(from)
 	SMBOf(t).learn(ctx, name, fromLatin1(password), &p)
-	return t.state().passwordHolder(name, p.Of, p.Hash.Salt)
+	who, err := s.user(name, p.Of)
+	if err != nil {
+		return nil, err
+	}
+	who.proof.password = p.Hash.Salt
+	return who, nil
 }
 
 // verify reports whether a password is that of a record, which may be zero.
@@ -136,10 +183,7 @@ func (t *Table) verify(ctx context.Context, a Attempt, p *passwordRecord, passwo
 	if known() { // a file manager begins with many requests at once
 		return true, nil
 	}
-	hash := p.Hash
-	if hash.Sum, err = sealed.Cipher(t.storeKey, hash.Salt, passwordInfo).Open(nil, sealed.Nonce(0, true), hash.Sum, []byte(name)); err != nil {
-		hash = unmatchable()
-	}
+	hash := p.unsealed(t.storeKey, name)
 	if !hash.matches(password) {
 		return false, nil
 	}
@@ -147,16 +191,23 @@ func (t *Table) verify(ctx context.Context, a Attempt, p *passwordRecord, passwo
 	return true, nil
 }
 
-// passwordHolder is the identity of a user whose password still has a salt: fsapi.Unauthorized.
-func (s *state) passwordHolder(name string, created time.Time, salt []byte) (*Identity, error) {
+// passwordHolder is the identity of a user whose password, followed by their second factor if they have one,
+// still has the given salts: fsapi.Unauthorized.
+func (s *state) passwordHolder(name string, created time.Time, salts []byte) (*Identity, error) {
 	who, err := s.user(name, created)
 	if err != nil {
 		return nil, err
 	}
-	if p, ok := s.password(name); !ok || !bytes.Equal(p.Hash.Salt, salt) {
-		return nil, fsapi.Errorf(fsapi.Unauthorized, "the password of %s was changed: sign in again", name)
+	p, ok := s.password(name)
+	f, hasFactor := s.factor(name)
+	switch {
+	case ok && bytes.Equal(salts, slices.Concat(p.Hash.Salt, f.Salt)):
+	case hasFactor && bytes.Equal(salts, p.Hash.Salt):
+		return nil, fsapi.Errorf(fsapi.Unauthorized, "%s has a second factor, so the password works only in the console: make an app password there, under Devices", name)
+	default:
+		return nil, fsapi.Errorf(fsapi.Unauthorized, "the password or the second factor of %s was changed: sign in again", name)
 	}
-	who.proof.password = salt
+	who.proof.password = salts
 	return who, nil
 }
 

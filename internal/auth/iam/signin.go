@@ -13,7 +13,17 @@ var errWrongSecret = fsapi.Errorf(fsapi.Unauthorized, "no such user or access ke
 // SignIn is who has a name and a secret, for protocols that send both: the name is that of
 // an access key or of its user, whose password does, too. fsapi.Unauthorized, after a time that grows with each
 // wrong attempt from the same address; fsapi.Busy where there are too many of them. See Guard.
+// The password of a user with a second factor is refused: see SecondFactors.SignIn.
 func (t *Table) SignIn(ctx context.Context, name, secret, from string) (*Identity, error) {
+	who, err := t.byKeyOrPassword(ctx, name, secret, from)
+	if err != nil || who.Key != "" {
+		return who, err
+	}
+	return t.state().passwordHolder(who.Name, who.proof.created, who.proof.password)
+}
+
+// byKeyOrPassword is who has the secret of an access key, or else as byPassword.
+func (t *Table) byKeyOrPassword(ctx context.Context, name, secret, from string) (*Identity, error) {
 	s, err := t.trusted()
 	if err != nil {
 		return nil, err
@@ -38,7 +48,7 @@ func (t *Table) SignIn(ctx context.Context, name, secret, from string) (*Identit
 		}
 		return who, nil
 	}
-	return t.SignInByPassword(ctx, name, secret, from)
+	return t.byPassword(ctx, name, secret, from)
 }
 
 // Guessable reports whether the secret of the identity's access key or temporary credentials may have been

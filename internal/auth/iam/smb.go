@@ -6,6 +6,8 @@ import (
 	"encoding/binary"
 	"encoding/hex"
 	"slices"
+	"strings"
+	"time"
 	"unicode/utf16"
 
 	"golang.org/x/crypto/md4" //nolint:staticcheck // NTLM is defined with it
@@ -32,6 +34,8 @@ type SMBUser struct {
 	Name   string
 	Origin string // see Identity.Origin
 	NTHash string // in hexadecimal; empty: not known
+	// SecondFactor says that NTHash is not that of the password, but of the app password named SMB.
+	SecondFactor bool
 }
 
 // Enable begins to keep NT hashes, or ends it and removes those that there are.
@@ -69,7 +73,9 @@ func (m SMB) Users() (list []SMBUser, enabled bool) {
 			continue
 		}
 		one := SMBUser{Name: u.Name, Origin: s.identity(&u).Origin()}
-		if p, ok := s.password(u.Name); ok && p.NT != nil {
+		if _, one.SecondFactor = s.factor(u.Name); one.SecondFactor {
+			one.NTHash = m.appPasswordHash(u.Name)
+		} else if p, ok := s.password(u.Name); ok && p.NT != nil {
 			hash, _ := sealed.Cipher(m.t.storeKey, p.Hash.Salt, ntInfo).Open(nil, sealed.Nonce(0, true), p.NT, []byte(u.Name)) // a damaged one is not known
 			one.NTHash = hex.EncodeToString(hash)
 		}
@@ -83,22 +89,41 @@ func (m SMB) seal(name, password string, salt []byte) []byte {
 	if !m.t.state().smb {
 		return nil
 	}
+	return sealed.Cipher(m.t.storeKey, salt, ntInfo).Seal(nil, sealed.Nonce(0, true), ntHash(password), []byte(name))
+}
+
+func ntHash(password string) []byte {
 	h := md4.New()
 	for _, unit := range utf16.Encode([]rune(password)) {
 		h.Write(binary.LittleEndian.AppendUint16(nil, unit))
 	}
-	return sealed.Cipher(m.t.storeKey, salt, ntInfo).Seal(nil, sealed.Nonce(0, true), h.Sum(nil), []byte(name))
+	return h.Sum(nil)
+}
+
+// appPasswordHash is SMBUser.NTHash of a user's newest working app password named SMB. Samba has one password
+// for each account.
+func (m SMB) appPasswordHash(user string) (hash string) {
+	var newest time.Time
+	for _, k := range m.t.Keys(user) {
+		if k.Device == "" || !strings.EqualFold(k.Note, "SMB") || k.Created.Before(newest) {
+			continue
+		}
+		if secret, _, err := m.t.Key(k.ID); err == nil {
+			hash, newest = hex.EncodeToString(ntHash(secret)), k.Created
+		}
+	}
+	return hash
 }
 
 // learn adds the NT hash to the record of a password that was found right, if it lacks one.
 func (m SMB) learn(ctx context.Context, name, password string, checked *passwordRecord) {
 	t := m.t
-	if checked.NT != nil || !t.state().smb {
+	if checked.NT != nil || checked.NeedsFactor || !t.state().smb {
 		return
 	}
 	t.changing.Lock()
 	defer t.changing.Unlock()
-	if p, ok := t.state().password(name); ok && p.NT == nil && bytes.Equal(p.Hash.Salt, checked.Hash.Salt) {
+	if p, ok := t.state().password(name); ok && p.NT == nil && !p.NeedsFactor && bytes.Equal(p.Hash.Salt, checked.Hash.Salt) {
 		p.NT = m.seal(name, password, p.Hash.Salt)
 		_ = t.put(ctx, passwordPrefix+name, p) // only the leader can store it, and the console's sign-in comes there
 	}

@@ -85,6 +85,7 @@ type state struct {
 	keys     map[string]keyRecord
 
 	passwords map[string]passwordRecord
+	factors   map[string]factorRecord
 	smb       bool                    // see SMB
 	shares    map[string]*shareRecord // by Share.id
 
@@ -113,6 +114,7 @@ func (t *Table) Reload(ctx context.Context) error {
 	s := &state{users: map[string]User{}, groups: map[string]Group{}, policies: builtin(), keys: map[string]keyRecord{}}
 	s.deletedUsers, s.deletedKeys = map[string]tombstone{}, map[string]tombstone{}
 	s.passwords, s.shares = map[string]passwordRecord{}, map[string]*shareRecord{}
+	s.factors = map[string]factorRecord{}
 	var bad error
 	err := t.records.Settings(ctx, RecordPrefix, func(name string, value []byte) bool {
 		if err := s.read(name, value); err != nil {
@@ -142,6 +144,8 @@ func (s *state) read(name string, value []byte) (err error) {
 		err = readInto(s.keys, name[len(keyPrefix):], value)
 	case strings.HasPrefix(name, limitedKeyPrefix):
 		err = s.readLimitedKey(name[len(limitedKeyPrefix):], value)
+	case strings.HasPrefix(name, factorPrefix):
+		err = readInto(s.factors, name[len(factorPrefix):], value)
 	case name == smbRecord:
 		err = json.Unmarshal(value, &s.smb)
 	case strings.HasPrefix(name, passwordPrefix):
@@ -176,6 +180,7 @@ func (s *state) clone() *state {
 	return &state{
 		users: maps.Clone(s.users), groups: maps.Clone(s.groups), policies: maps.Clone(s.policies), keys: maps.Clone(s.keys),
 		passwords: maps.Clone(s.passwords), smb: s.smb, shares: maps.Clone(s.shares),
+		factors: maps.Clone(s.factors),
 		deletedUsers: maps.Clone(s.deletedUsers), deletedKeys: maps.Clone(s.deletedKeys), generation: s.generation + 1,
 	}
 }
@@ -216,6 +221,7 @@ func (t *Table) drop(ctx context.Context, name string) error {
 	delete(next.policies, strings.TrimPrefix(name, policyPrefix))
 	delete(next.keys, strings.TrimPrefix(name, keyPrefix))
 	delete(next.keys, strings.TrimPrefix(name, limitedKeyPrefix))
+	delete(next.factors, strings.TrimPrefix(name, factorPrefix))
 	delete(next.passwords, strings.TrimPrefix(name, passwordPrefix))
 	delete(next.shares, strings.TrimPrefix(name, sharePrefix))
 	t.mu.Lock()
@@ -344,6 +350,11 @@ func (t *Table) DeleteUser(ctx context.Context, name string) error {
 	}
 	if _, ok := s.passwords[name]; ok {
 		if err := t.drop(ctx, passwordPrefix+name); err != nil {
+			return err
+		}
+	}
+	if _, ok := s.factors[name]; ok {
+		if err := t.drop(ctx, factorPrefix+name); err != nil {
 			return err
 		}
 	}

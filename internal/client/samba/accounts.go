@@ -151,6 +151,8 @@ func people(users []api.SambaUser, hashes map[string]string) []Person {
 			p.Obstacle = "Samba has an account of this name already, which is left alone: 'smbpasswd -x " + u.Name + "' removes it"
 		case slices.ContainsFunc(users[:i], func(o api.SambaUser) bool { return strings.EqualFold(o.Name, u.Name) }):
 			p.Obstacle = "SMB cannot tell this name from that of an older user, which differs only in case"
+		case u.SecondFactor && u.NTHash == "":
+			p.Obstacle = "has a second factor, and needs an app password named SMB: the console makes one, under Devices"
 		case !ntHash.MatchString(u.NTHash):
 			p.Obstacle = "must first sign in to the console with their password, or get one by 'strake user passwd " + u.Name + "'"
 		}

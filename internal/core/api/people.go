@@ -34,6 +34,9 @@ type Me struct {
 	Guest       bool          `json:"guest,omitempty"` // signed in with another service, and has no user here
 	Volumes     []string      `json:"volumes"`         // that the caller reaches, the default one first
 	Shared      []FolderShare `json:"shared"`          // with the caller
+
+	SecondFactor  bool `json:"second_factor,omitempty"`
+	RecoveryCodes int  `json:"recovery_codes,omitempty"` // that are unused
 }
 
 // Rights lists the caller's permissions on a file, or on the content of a folder.

@@ -12,6 +12,8 @@ type SambaUser struct {
 	ID string `json:"id"`
 	// NTHash is MD4 of the password in UTF-16, as 32 hexadecimal digits; empty while it is not known.
 	NTHash string `json:"nt_hash,omitempty"`
+	// SecondFactor says that NTHash is that of the user's app password named SMB.
+	SecondFactor bool `json:"second_factor,omitempty"`
 }
 
 // SambaUsers is a list of such users, the oldest first. It is empty unless Enabled.

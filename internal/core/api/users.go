@@ -13,8 +13,9 @@ type User struct {
 	Created  time.Time `json:"created"`
 	KeyCount int       `json:"access_keys"`
 
-	HasPassword bool   `json:"has_password,omitempty"`
-	HomeDir     string `json:"home,omitempty"` // the private folder
+	HasPassword  bool   `json:"has_password,omitempty"`
+	SecondFactor bool   `json:"second_factor,omitempty"`
+	HomeDir      string `json:"home,omitempty"` // the private folder
 }
 
 // Users is a list of users, by name.

@@ -194,7 +194,7 @@ func (c *Console) signIn(w http.ResponseWriter, r *http.Request) error {
 	d := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxCredentials))
 	d.DisallowUnknownFields()
 	if err := d.Decode(&given); err != nil {
-		return fsapi.Errorf(fsapi.Invalid, `this takes {"token":…} or {"user":…,"password":…}: %w`, err)
+		return fsapi.Errorf(fsapi.Invalid, `this takes {"token":…} or {"user":…,"password":…,"code":…}: %w`, err)
 	}
 	given.Token, given.User = strings.TrimSpace(given.Token), strings.TrimSpace(given.User)
 	if given.Token == "" && (given.User == "" || given.Password == "") {

@@ -38,6 +38,7 @@ type Credentials struct {
 	Token    string `json:"token,omitempty"`
 	User     string `json:"user,omitempty"`
 	Password string `json:"password,omitempty"`
+	Code     string `json:"code,omitempty"` // of a second factor
 }
 
 // sessions are those who signed in. Safe for concurrent use.

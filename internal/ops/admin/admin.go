@@ -79,6 +79,7 @@ type API struct {
 	tokens    *tokenAdmin
 	users     *userAdmin
 	people    *peopleAdmin
+	factors   factorAdmin
 	quotas    *quotaAdmin
 	Metadata  *Metadata
 	locks     lockAdmin
@@ -104,6 +105,7 @@ func New(o Options) *API {
 		paths:     &pathAdmin{meta: o.Meta, drives: table, blob: o.Blob, upkeep: o.Upkeep, volumes: o.Volumes, jobs: jobs},
 		snapshots: &snapshotAdmin{meta: o.Meta, volumes: o.Volumes, routes: o.Routes},
 		trash:     &trashAdmin{meta: o.Meta, volumes: o.Volumes, access: o.Access},
+		factors:   factorAdmin{users: o.Users, access: o.Access},
 		people:    &peopleAdmin{users: o.Users, access: o.Access, volumes: o.Volumes, routes: o.Routes},
 		keys:      &keyAdmin{node: o.Node, nodes: o.Nodes, upkeep: o.Upkeep, volumes: o.Volumes, backups: o.Backups, groups: o.Groups, routes: o.Routes, failover: o.Failover},
 		tokens:    &tokenAdmin{tokens: o.Tokens},
@@ -136,7 +138,7 @@ func (a *API) Endpoints(d Doors) []rest.Endpoint {
 	deleteVolume := func(ctx context.Context, req api.VolumeDelete) (api.Empty, error) {
 		return a.Volumes.deleteVolume(ctx, req, d.RefuseMounted)
 	}
-	return slices.Concat(a.users.endpoints(), a.people.endpoints(), a.quotas.endpoints(), a.Kits.endpoints(), []rest.Endpoint{
+	return slices.Concat(a.users.endpoints(), a.people.endpoints(), a.factors.endpoints(), a.quotas.endpoints(), a.Kits.endpoints(), []rest.Endpoint{
 		rest.JSON("POST", "/v1/session", rest.RoleNone, "Exchange a token of the configured OIDC issuer for temporary credentials.", a.SignIn.create),
 		rest.JSON("GET", "/v1/admin/shares", read, "List links to files, the newest first; a member gets their own.", server.shares.List).AllowUsers(),
 		rest.JSON("POST", "/v1/admin/shares", write, "Create an expiring link that lets anyone read a file or directory, or add files; it is shown once.", server.createShare).VolumeScoped().NeverForward().AllowUsers(),

@@ -85,7 +85,7 @@ func (w *Console) Principal(r *http.Request) (p *access.Principal, ok bool, err 
 
 func (w *Console) signIn(ctx context.Context, from string, c console.Credentials) (console.Who, error) {
 	if c.Token == "" {
-		id, err := w.users.SignIn(ctx, c.User, c.Password, from)
+		id, err := iam.SecondFactorsOf(w.users).SignIn(ctx, c.User, c.Password, c.Code, from)
 		if err != nil {
 			return console.Who{}, err
 		}
@@ -114,6 +114,8 @@ func withRole(_ context.Context, who console.Who) (console.Who, error) {
 	switch {
 	case err != nil:
 		return console.Who{}, err
+	case g.User != nil && g.User.LacksSecondFactor():
+		return console.Who{}, fsapi.Errorf(fsapi.Unauthorized, "%s has a second factor: sign in with the password, not with an app password or access key", g.User.Name)
 	case g.Administers():
 		who.Role = tokens.RoleNames[rest.RoleAdmin]
 	case g.User != nil:

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/auth/access"
-	"github.com/strakefs/strake/internal/auth/audit"
 	"github.com/strakefs/strake/internal/auth/iam"
 	"github.com/strakefs/strake/internal/cluster/route"
 	"github.com/strakefs/strake/internal/core/api"
@@ -206,6 +205,11 @@ func (h *peopleAdmin) setPassword(ctx context.Context, req api.PasswordChange) (
 	if err != nil {
 		return api.Empty{}, fsapi.InField("user", err)
 	}
+	if own := rest.UserOf(ctx); own != nil && own.Name == name {
+		if err := requireSecondFactor(own); err != nil {
+			return api.Empty{}, err
+		}
+	}
 	if err := iam.CheckPassword(name, req.Password); err != nil {
 		return api.Empty{}, fsapi.InField("password", err)
 	}
@@ -222,13 +226,7 @@ func (h *peopleAdmin) checkOld(ctx context.Context, name, old string) error {
 	if !h.users.HasPassword(name) {
 		return fsapi.Errorf(fsapi.Access, "%s has no password yet: an administrator sets the first one ('strake user passwd %s')", name, name)
 	}
-	from := ""
-	audit.Note(ctx, func(e *audit.Event) { from = e.Address })
-	_, err := h.users.SignInByPassword(ctx, name, old, from)
-	if errors.Is(err, fsapi.Unauthorized) {
-		return fsapi.Errorf(fsapi.Access, "this is not the present password")
-	}
-	return err
+	return wrongPassword(h.users.VerifyPassword(ctx, name, old, clientAddress(ctx)))
 }
 
 // volumeTimeout bounds the look at a volume whose metadata group does not answer.
@@ -242,6 +240,7 @@ func (h *peopleAdmin) me(ctx context.Context, _ api.Empty) (api.Me, error) {
 	}
 	_, missing := h.users.User(who.Name)
 	out.User, out.HasPassword, out.Guest = who.Name, h.users.HasPassword(who.Name), missing != nil
+	out.SecondFactor, out.RecoveryCodes = iam.SecondFactorsOf(h.users).Status(who.Name)
 	if _, ok := who.Home(); ok {
 		out.HomeDir = homePath(who.Name)
 	}

@@ -58,7 +58,7 @@ func (h sambaAdmin) list(context.Context, api.Empty) (api.SambaUsers, error) {
 	users, enabled := iam.SMBOf(h.users).Users()
 	out := api.SambaUsers{Enabled: enabled, Users: []api.SambaUser{}}
 	for _, u := range users {
-		out.Users = append(out.Users, api.SambaUser{Name: u.Name, ID: u.Origin, NTHash: u.NTHash})
+		out.Users = append(out.Users, api.SambaUser{Name: u.Name, ID: u.Origin, NTHash: u.NTHash, SecondFactor: u.SecondFactor})
 	}
 	return out, nil
 }

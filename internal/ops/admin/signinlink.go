@@ -57,6 +57,9 @@ func (l *SignInLinks) Endpoint() rest.Endpoint {
 		func(ctx context.Context, _ api.Empty) (api.ConsoleLink, error) {
 			name, account := localAdministrator, ""
 			if who := rest.UserOf(ctx); who != nil {
+				if err := requireSecondFactor(who); err != nil {
+					return api.ConsoleLink{}, err
+				}
 				name = who.Name
 			}
 			audit.Note(ctx, func(e *audit.Event) { account = e.User })

@@ -52,6 +52,7 @@ func (h *userAdmin) describe(u iam.User) api.User {
 		Name: u.Name, UID: u.Uid, GID: u.Gid, Groups: listed(u.Groups), Policies: listed(u.Policies),
 		Disabled: u.Disabled, Created: u.Created, KeyCount: len(h.users.Keys(u.Name)), HasPassword: h.users.HasPassword(u.Name),
 	}
+	out.SecondFactor, _ = iam.SecondFactorsOf(h.users).Status(u.Name)
 	if who, err := h.users.Identity(u.Name); err == nil {
 		if _, ok := who.Home(); ok {
 			out.HomeDir = homePath(u.Name)

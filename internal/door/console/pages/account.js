@@ -1,8 +1,9 @@
-// One's own account: the password, and what one has shared.
+// One's own account: the password, the second factor, and what one has shared.
 import { h, section, sh } from './dom.js'
 import { post, signIn, me } from './api.js'
 import { attempt, toast } from './ask.js'
 import { form, Wrong } from './form.js'
+import { factorSection } from './factor.js'
 import { self } from './rights.js'
 import { folderLink, shareList } from './sharing.js'
 
@@ -19,10 +20,11 @@ export function typedTwice(v) {
   return v.password
 }
 
-// setPassword changes a password. That ends the user's sessions, so one's own begins anew.
+// setPassword changes a password. That ends the user's sessions, so one's own begins anew, or with a second
+// factor at the sign-in page.
 export async function setPassword(user, password, old) {
   await post('password', { user, password, old })
-  if (user === me.user) await signIn({ user, password })
+  if (user === me.user) await signIn({ user, password }).catch(e => { if (e.field !== 'code') throw e })
   toast('The password is changed.')
 }
 
@@ -32,6 +34,7 @@ export default async function open(main) {
   if (!i.user) { main.append(section('', h('p', 'You signed in with a token or a link, which has no password and no folder. Under People you can add yourself.'))); return }
   main.append(section(i.user, h('p', i.admin ? 'You are an administrator. ' : '', i.home && ['Your private folder is ', folderLink(i.volumes[0], i.home), '. Administrators can read it, too.'])),
     section('Password', i.has_password || i.admin ? passwordForm(i) : h('p', 'You have no password here. An administrator can set one.')),
+    i.has_password ? factorSection(i, act) : '',
     i.home && !i.admin ? section('Folders that you share', await shareList(i.volumes[0], act), h('p', 'To share one, open it under Files and choose This folder.')) : '')
 }
 

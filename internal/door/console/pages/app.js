@@ -115,20 +115,26 @@ function askWho(why) {
   const token = h('input', { id: 'token', type: 'password', autocomplete: 'off' })
   const user = h('input', { id: 'user', name: 'username', autocomplete: 'username', autocapitalize: 'none' })
   const password = h('input', { id: 'password', type: 'password', autocomplete: 'current-password' })
+  const code = h('input', { id: 'code', autocomplete: 'one-time-code', autocapitalize: 'none', spellcheck: 'false' })
+  const codeRow = h('div.field', { hidden: true }, h('label', { for: 'code' }, 'Code'), code, h('small', 'From your authenticator app, or a recovery code.'))
   const submit = async e => {
     e.preventDefault()
     error.textContent = ''
     try {
-      await signIn(token.value ? { token: token.value } : { user: user.value, password: password.value })
+      await signIn(token.value ? { token: token.value } : { user: user.value, password: password.value, code: code.value })
       await begin()
-    } catch (err) { error.textContent = err.message }
+    } catch (err) {
+      const asksForCode = err.field === 'code'
+      if (!asksForCode || !codeRow.hidden) error.textContent = err.message
+      if (asksForCode) { codeRow.hidden = false; code.value = ''; code.focus() }
+    }
   }
   document.title = 'Sign in · Strake'
   app.replaceChildren(h('div.signin', h('section', h('span.brand', logo()), h('h1', 'Strake'), error,
     providerButton(text => { error.textContent = text }),
     h('form', { onsubmit: submit },
       h('div.field', h('label', { for: 'user' }, 'Name'), user),
-      h('div.field', h('label', { for: 'password' }, 'Password'), password),
+      h('div.field', h('label', { for: 'password' }, 'Password'), password), codeRow,
       h('div.row.end', h('button.primary', 'Sign in'))),
     h('form', { onsubmit: submit },
       h('div.field', h('label', { for: 'token' }, 'Or a token'), token, h('small', 'Without either: ', h('code', 'strake console'), ' on the server prints a link that signs in.')),

@@ -14,7 +14,7 @@ export default async function open(main, at) {
   const people = users.filter(u => u.home || u.has_password)
   const quotas = await Promise.all(people.map(u => u.home && get('admin/quota', { path: u.home }).catch(() => null)))
   const row = (u, q) => h('li',
-    h('div', h('b', u.name), u.policies.includes('admin') && ', administrator', u.disabled && h('span.warn', ', disabled'),
+    h('div', h('b', u.name), u.policies.includes('admin') && ', administrator', u.second_factor && ', second factor', u.disabled && h('span.warn', ', disabled'),
       u.home && h('small', folderLink(volume, u.home), q?.bytes > 0 && ', ' + part(q.used_bytes, q.bytes)), u.groups.length > 0 && h('small', 'In ' + u.groups.join(', '))),
     h('button', { onclick: act(() => password(u)) }, 'Password…'), q && h('button', { onclick: act(() => quota(u, q)) }, 'Quota…'), h('button', { onclick: act(() => remove(u)) }, 'Remove…'))
   main.append(h('h1', 'People'),
