@@ -131,7 +131,7 @@ var layers = []layer{
 	{pkg: "vfs/local", imports: "vfs vfs/objectmeta backend/meta backend/blob backend/kv"}, // of kv only what words says
 
 	// Who a caller is, and what it may do.
-	{pkg: "auth/oidc"},
+	{pkg: "auth/oidc", imports: "core/ratelimit"},
 	{pkg: "auth/oidc/oidctest", support: true},
 	{pkg: "auth/authority", imports: "core/osfs"},
 	{pkg: "auth/audit", imports: "core/osfs"},

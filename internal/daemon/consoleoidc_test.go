@@ -104,6 +104,24 @@ func TestConsoleOIDC(t *testing.T) {
 	other.finish(other.visit(), `"user":"f:0b1c:ann%2Fx","role":"files"`)
 	configure(map[string]string{"oidc.policy_claim": "policy"})
 
+	// A name that people choose stays with the first who used it, until an administrator frees it.
+	configure(map[string]string{"oidc.user_claim": "preferred_username", "oidc.allowed_claims": "team=a"})
+	as := func(subject, team, want string) {
+		t.Helper()
+		register("", oidctest.Claims{"sub": subject, "preferred_username": "kim", "policy": "readonly", "team": team})
+		other.finish(other.visit(), want)
+	}
+	as("0", "b", "oidc.allowed_claims")
+	as("1", "a", `"user":"kim"`)
+	as("2", "a", "strake user delete kim")
+	as("1", "a", `"user":"kim"`)
+	r.expect(200, "", "POST", r.rest+"/v1/admin/users/delete", `{"name": "kim"}`, r.boss)
+	if text, _ := other.send("GET", r.rest+"/v1/files/box/a.txt", ""); text == "private" {
+		t.Error("the former owner of the name is still signed in")
+	}
+	as("2", "a", `"user":"kim"`)
+	configure(map[string]string{"oidc.user_claim": "sub", "oidc.allowed_claims": "[]"})
+
 	const secret = "s3cr3t/+"
 	register(secret, oidctest.Claims{"policy": "admin"})
 	b.finish(b.visit(), "oidc.client_secret")

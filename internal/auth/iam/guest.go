@@ -1,6 +1,7 @@
 package iam
 
 import (
+	"context"
 	"fmt"
 	"strings"
 	"unicode/utf8"
@@ -38,4 +39,49 @@ func EscapeName(text string) string {
 // reserved reports whether a text means something else than a name in a path or among principals.
 func reserved(text string) bool {
 	return text == "." || text == ".." || strings.HasPrefix(text, "arn:")
+}
+
+// guestPrefix has the guestRecord of each name.
+const guestPrefix = RecordPrefix + "guest/"
+
+// guestRecord says whose a guest's name is.
+type guestRecord struct {
+	Issuer  string `json:"issuer"`
+	Subject string `json:"subject"`
+	Account string `json:"account"` // of the name at that time; the record ends with it
+}
+
+// Guests keeps names that people can choose at their provider from passing from one person to another, together
+// with the folder and the buckets of that name.
+type Guests struct{ t *Table }
+
+// GuestsOf returns the guests of a table.
+func GuestsOf(t *Table) Guests { return Guests{t} }
+
+// Bind gives a name, as GuestName makes it, to the first subject of an issuer who uses it. It fails with
+// fsapi.Unauthorized for every other, until DeleteUser frees the name. With another issuer, names are bound again.
+func (g Guests) Bind(ctx context.Context, name, issuer, subject string) error {
+	t := g.t
+	t.changing.Lock()
+	defer t.changing.Unlock()
+	s := t.state()
+	switch bound, mine := s.guests[name], (guestRecord{issuer, subject, s.account(name)}); {
+	case bound == mine:
+		return nil
+	case bound.Issuer == issuer && bound.Account == mine.Account:
+		return fsapi.Errorf(fsapi.Unauthorized, "another person at %s has signed in here as %s before: an administrator can free the name with 'strake user delete %s'", issuer, name, name)
+	default:
+		return t.put(ctx, guestPrefix+name, mine)
+	}
+}
+
+// release is DeleteUser for a name without a user. REQUIRES changing.
+func (g Guests) release(ctx context.Context, name string) error {
+	if _, ok := g.t.state().guests[name]; !ok {
+		return noUser(name)
+	}
+	if err := g.t.retire(ctx, name); err != nil {
+		return err
+	}
+	return g.t.drop(ctx, guestPrefix+name)
 }

@@ -86,6 +86,7 @@ type state struct {
 
 	passwords map[string]passwordRecord
 	factors   map[string]factorRecord
+	guests    map[string]guestRecord
 	smb       bool                    // see SMB
 	shares    map[string]*shareRecord // by Share.id
 
@@ -114,7 +115,7 @@ func (t *Table) Reload(ctx context.Context) error {
 	s := &state{users: map[string]User{}, groups: map[string]Group{}, policies: builtin(), keys: map[string]keyRecord{}}
 	s.deletedUsers, s.deletedKeys = map[string]tombstone{}, map[string]tombstone{}
 	s.passwords, s.shares = map[string]passwordRecord{}, map[string]*shareRecord{}
-	s.factors = map[string]factorRecord{}
+	s.factors, s.guests = map[string]factorRecord{}, map[string]guestRecord{}
 	var bad error
 	err := t.records.Settings(ctx, RecordPrefix, func(name string, value []byte) bool {
 		if err := s.read(name, value); err != nil {
@@ -146,6 +147,8 @@ func (s *state) read(name string, value []byte) (err error) {
 		err = s.readLimitedKey(name[len(limitedKeyPrefix):], value)
 	case strings.HasPrefix(name, factorPrefix):
 		err = readInto(s.factors, name[len(factorPrefix):], value)
+	case strings.HasPrefix(name, guestPrefix):
+		err = readInto(s.guests, name[len(guestPrefix):], value)
 	case name == smbRecord:
 		err = json.Unmarshal(value, &s.smb)
 	case strings.HasPrefix(name, passwordPrefix):
@@ -180,7 +183,7 @@ func (s *state) clone() *state {
 	return &state{
 		users: maps.Clone(s.users), groups: maps.Clone(s.groups), policies: maps.Clone(s.policies), keys: maps.Clone(s.keys),
 		passwords: maps.Clone(s.passwords), smb: s.smb, shares: maps.Clone(s.shares),
-		factors: maps.Clone(s.factors),
+		factors: maps.Clone(s.factors), guests: maps.Clone(s.guests),
 		deletedUsers: maps.Clone(s.deletedUsers), deletedKeys: maps.Clone(s.deletedKeys), generation: s.generation + 1,
 	}
 }
@@ -222,6 +225,7 @@ func (t *Table) drop(ctx context.Context, name string) error {
 	delete(next.keys, strings.TrimPrefix(name, keyPrefix))
 	delete(next.keys, strings.TrimPrefix(name, limitedKeyPrefix))
 	delete(next.factors, strings.TrimPrefix(name, factorPrefix))
+	delete(next.guests, strings.TrimPrefix(name, guestPrefix))
 	delete(next.passwords, strings.TrimPrefix(name, passwordPrefix))
 	delete(next.shares, strings.TrimPrefix(name, sharePrefix))
 	t.mu.Lock()
@@ -338,7 +342,7 @@ func (t *Table) DeleteUser(ctx context.Context, name string) error {
 	defer t.changing.Unlock()
 	s := t.state()
 	if _, ok := s.users[name]; !ok {
-		return noUser(name)
+		return GuestsOf(t).release(ctx, name)
 	}
 	for id, k := range s.keys {
 		if k.User != name {

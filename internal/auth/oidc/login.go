@@ -110,16 +110,22 @@ func (v *Verifier) Finish(ctx context.Context, l Login, a Answer) (Person, error
 	if err != nil {
 		return Person{}, err
 	}
-	var claims struct {
-		Party string `json:"azp"`
-	}
-	switch err := t.Claims(&claims); { // 3.1.3.7, steps 3 to 5 and 11
-	case err != nil || claims.Party != v.o.ClientID && (claims.Party != "" || len(t.Audience) > 1):
+	switch party := t.claims.text("azp"); { // 3.1.3.7, steps 3 to 5 and 11
+	case party != v.o.ClientID && (party != "" || len(t.Audience) > 1):
 		return Person{}, fsapi.Errorf(fsapi.Unauthorized, "the token was issued to another client than %s (oidc.client_id)", v.o.ClientID)
 	case !l.has("nonce", t.Nonce):
 		return Person{}, fsapi.Errorf(fsapi.Unauthorized, "the token belongs to another sign-in: sign in again")
 	}
-	return v.person(t)
+	said := assertions{t.claims}
+	if v.needsUserInfo(t) {
+		info, err := v.userInfo(ctx, t, tokens.AccessToken)
+		if err != nil {
+			return Person{}, err
+		}
+		said = append(said, info)
+	}
+	granted, _ := tokens.Extra("scope").(string)
+	return v.person(t, said, granted)
 }
 
 // explain says what to do about an error of the token endpoint (RFC 6749, 5.2). It leaves out bodies that are no such error.

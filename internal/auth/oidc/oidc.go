@@ -1,7 +1,7 @@
 // Package oidc says whom a token of OpenID Connect is about.
 //
 // It owns: how the issuer and its keys are found, what a token must have to be believed,
-// which of its claims are a name and policies, and how a browser gets one. It must not know users, nor what becomes
+// which of its claims are a name and policies, who is allowed in, and how a browser gets one. It must not know users, nor what becomes
 // of who was believed.
 //
 // It starts no goroutine, but go-oidc has one while it fetches keys, which the timeout of the
@@ -10,10 +10,9 @@ package oidc
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"net/http"
-	"strings"
+	"slices"
 	"sync"
 	"time"
 
@@ -22,12 +21,14 @@ import (
 
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/ratelimit"
 )
 
 // Bounds of asking the issuer.
 const (
-	answerTime = 10 * time.Second
-	retryAfter = 5 * time.Second // it was asked who it is, and did not say
+	answerTime   = 10 * time.Second
+	retryAfter   = 5 * time.Second // it was asked who it is, and did not say
+	keyFetchRate = 4               // per second
 )
 
 // Options of New.
@@ -40,13 +41,26 @@ type Options struct {
 	// UserClaim and PolicyClaim name the claims that hold somebody's name, and the names of
 	// their policies: a list, or a text with commas or spaces. Dots lead into nested objects.
 	UserClaim, PolicyClaim string
-	Clock                  clock.Clock
+	// NoUserInfo says that tokens have all claims, so that UserInfo is never asked for those that they lack.
+	NoUserInfo bool
+	// TrustedClients are the other clients whose tokens Verify accepts, if ClientID is in their audience.
+	TrustedClients []string
+	// TrustEmail takes the claim email as verified, whatever email_verified says.
+	TrustEmail bool
+	// AllowedDomains, unless empty, has the domains of the email addresses of those who may sign in.
+	AllowedDomains []string
+	// AllowedClaims has entries CLAIM=VALUE. Each claim that is named must have one of its values.
+	AllowedClaims []string
+	Clock         clock.Clock
 }
 
 // Person is whom a token is about.
 type Person struct {
 	Name     string
-	Policies []string
+	Policies []string // none: the provider names none, so a default may apply
+	// Subject is set if Name is from a claim that another person can have, too, or later (OpenID Connect Core 1.0, 5.7).
+	// With the issuer, it tells them apart.
+	Subject string
 }
 
 // Verifier checks tokens. Safe for concurrent use.
@@ -67,8 +81,10 @@ type Verifier struct {
 // provider is what discovery found.
 type provider struct {
 	*oidc.IDTokenVerifier
-	endpoint oauth2.Endpoint
-	methods  []string // by which a client may show its secret
+	keys        oidc.KeySet // for signed responses of UserInfo
+	endpoint    oauth2.Endpoint
+	userInfoURL string   // empty: it has none
+	methods     []string // by which a client may show its secret
 }
 
 // New makes a verifier. The issuer is asked when the first token comes: a server starts
@@ -93,75 +109,80 @@ func (v *Verifier) issuer(ctx context.Context) (*provider, error) {
 	}
 	var more struct {
 		Methods []string `json:"token_endpoint_auth_methods_supported"`
+		Keys    string   `json:"jwks_uri"`
 	}
 	_ = p.Claims(&more) // without them, the default method holds
-	v.provider, v.failed = &provider{p.Verifier(&oidc.Config{ClientID: v.o.ClientID, Now: v.o.Clock.Now}), p.Endpoint(), more.Methods}, nil
+	forKeys := oidc.ClientContext(context.Background(), &http.Client{Timeout: answerTime, Transport: throttled{ratelimit.New(clock.Real, keyFetchRate)}})
+	v.provider, v.failed = &provider{
+		IDTokenVerifier: p.VerifierContext(forKeys, &oidc.Config{ClientID: v.o.ClientID, Now: v.o.Clock.Now}),
+		keys:            oidc.NewRemoteKeySet(forKeys, more.Keys),
+		endpoint:        p.Endpoint(), userInfoURL: p.UserInfoEndpoint(), methods: more.Methods,
+	}, nil
 	return v.provider, nil
 }
 
-// Verify says whom a token is about: fsapi.Unauthorized where it is not to be believed,
-// fsapi.TimedOut where the issuer cannot be asked.
+// Verify says whom a token is about, for a program that has nothing else: an ID token, or an access token in the form of
+// a JWT. fsapi.Unauthorized where it is not to be believed or its person not allowed, fsapi.TimedOut where the issuer
+// cannot be asked.
 func (v *Verifier) Verify(ctx context.Context, token string) (Person, error) {
 	t, err := v.verify(ctx, token)
 	if err != nil {
 		return Person{}, err
 	}
-	return v.person(t)
+	a := assertions{t.claims}
+	if v.needsUserInfo(t) {
+		info, err := v.userInfo(ctx, t, token)
+		switch {
+		case err == nil:
+			a = append(a, info)
+		case !errors.Is(err, errNoAccessToken):
+			return Person{}, err
+		case a.find(v.o.PolicyClaim) == nil && v.expectsPolicies():
+			return Person{}, fsapi.Errorf(fsapi.Unauthorized, "the token has no claim %q (oidc.policy_claim), and %s does not accept it for UserInfo: "+
+				"have the provider put that claim into its tokens. If it does so for all who have policies, set oidc.userinfo = false", v.o.PolicyClaim, v.o.Issuer)
+		}
+	}
+	return v.person(t, a, t.claims.text("scope"))
 }
 
-// verify checks the signature, issuer, audience and expiry of a token.
-func (v *Verifier) verify(ctx context.Context, token string) (*oidc.IDToken, error) {
+// token is a verified token.
+type token struct {
+	*oidc.IDToken
+	claims claims
+	from   *provider
+}
+
+// verify checks the signature, issuer, audience, authorized party and expiry of a token (OpenID Connect Core 1.0, 3.1.3.7).
+func (v *Verifier) verify(ctx context.Context, raw string) (*token, error) {
 	issuer, err := v.issuer(ctx)
 	if err != nil {
 		return nil, err
 	}
-	t, err := issuer.Verify(ctx, token)
+	t := &token{from: issuer}
+	if t.IDToken, err = issuer.Verify(ctx, raw); err == nil {
+		err = t.Claims(&t.claims)
+	}
 	var expired *oidc.TokenExpiredError
-	switch {
+	switch party := t.claims.text("azp"); {
 	case errors.As(err, &expired):
 		return nil, fsapi.Errorf(fsapi.Unauthorized, "the token expired at %s: get another from %s", expired.Expiry.UTC().Format(time.RFC3339), v.o.Issuer)
 	case err != nil:
 		return nil, fsapi.Errorf(fsapi.Unauthorized, "the token is not valid: %w", err)
+	case t.Subject == "":
+		return nil, fsapi.Errorf(fsapi.Unauthorized, "the token is not valid: it has no claim sub")
+	case party != "" && party != v.o.ClientID && !slices.Contains(v.o.TrustedClients, party):
+		return nil, fsapi.Errorf(fsapi.Unauthorized, "the token was issued to another client, %.100q: get one for %s, or have an administrator add that client to oidc.trusted_clients", party, v.o.ClientID)
 	}
 	return t, nil
 }
 
-func (v *Verifier) person(t *oidc.IDToken) (Person, error) {
-	var claims map[string]json.RawMessage
-	if err := t.Claims(&claims); err != nil {
-		return Person{}, fsapi.Errorf(fsapi.Unauthorized, "the token is not understood: %w", err)
-	}
-	var p Person
-	if err := json.Unmarshal(claim(claims, v.o.UserClaim), &p.Name); err != nil || p.Name == "" {
-		return Person{}, fsapi.Errorf(fsapi.Unauthorized, "the token has no name in its claim %q (oidc.user_claim)", v.o.UserClaim)
-	}
-	p.Policies = list(claim(claims, v.o.PolicyClaim))
-	return p, nil
-}
+// throttled is a transport that limits requests. Every forged token makes go-oidc fetch the keys again.
+type throttled struct{ limit *ratelimit.Limiter }
 
-// claim is the value at a path such as realm_access.roles; nil: there is none. Names may have dots themselves, as
-// https://example.org/roles has: at each level the longest name that the object has is taken.
-func claim(object map[string]json.RawMessage, path string) json.RawMessage {
-	if value, ok := object[path]; ok {
-		return value
+// RoundTrip implements http.RoundTripper.
+func (t throttled) RoundTrip(r *http.Request) (*http.Response, error) {
+	if err := t.limit.Wait(r.Context(), 1); err != nil {
+		return nil, err
 	}
-	for end := strings.LastIndexByte(path, '.'); end > 0; end = strings.LastIndexByte(path[:end], '.') {
-		var inner map[string]json.RawMessage
-		if json.Unmarshal(object[path[:end]], &inner) == nil {
-			return claim(inner, path[end+1:])
-		}
-	}
-	return nil
-}
-
-// list reads names from a list or a text; nil where it is neither.
-func list(claim json.RawMessage) (names []string) {
-	if json.Unmarshal(claim, &names) == nil {
-		return names
-	}
-	var text string
-	if json.Unmarshal(claim, &text) != nil {
-		return nil
-	}
-	return strings.FieldsFunc(text, func(r rune) bool { return r == ',' || r == ' ' })
+	return http.DefaultTransport.RoundTrip(r)
 }

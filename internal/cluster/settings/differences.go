@@ -107,7 +107,8 @@ func aspects() (list []aspect) {
 	equal(problem.Warning, "what clients have mounted at one node is refused at another", open("nfs", "ninep"), "export")
 	equal(problem.Warning, "clients cannot mount or lock alike at every node", open("nfs"), "nfs.locks", "nfs.portmap", "nfs.v4", "nfs.lease")
 	equal(problem.Warning, "requests that work at one node fail at another", open("s3"), "s3.region", "s3.domains", "s3.kms_key_ids")
-	equal(problem.Warning, "users cannot sign in alike at every node", open("rest", "s3"), "oidc.issuer", "oidc.client_id", "oidc.user_claim", "oidc.policy_claim", "oidc.policies")
+	equal(problem.Warning, "users cannot sign in alike at every node", open("rest", "s3"), "oidc.issuer", "oidc.client_id", "oidc.user_claim", "oidc.policy_claim", "oidc.policies",
+		"oidc.allowed_domains", "oidc.allowed_claims")
 	equal(problem.Warning, "messages stop or go elsewhere after a failover", func(r *Report) bool { return r.Voter }, "webhook", "notify.webhook", "notify.email.to")
 	equal(problem.Info, "a name that is valid at one node may not be at another", all, "tls.names", "tls.domains")
 	equal(problem.Info, "not every node has the console", open("rest"), "console.enabled")

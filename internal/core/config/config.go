@@ -54,7 +54,7 @@ type Config struct {
 	Notify     Notify     `toml:"notify" doc:"Notifications about problems that need attention. See docs/guides/monitoring.md."`
 	Console    Console    `toml:"console" doc:"The web console, on the HTTP server. See docs/guides/console.md."`
 	Exports    []Export   `toml:"export" doc:"Directories that clients of NFS, and of 9P on the network, may mount. Without one, the superuser of this machine may mount everything."`
-	OIDC       OIDC       `toml:"oidc" doc:"Signing in with the tokens of another service, by OpenID Connect. See docs/guides/users.md."`
+	OIDC       OIDC       `toml:"oidc" doc:"Signing in with the tokens of another service, by OpenID Connect. See docs/guides/sign-in.md."`
 	Cluster    Cluster    `toml:"cluster" doc:"Several machines whose disks serve one store. See docs/guides/cluster-setup.md."`
 	Discovery  Discovery  `toml:"discovery" doc:"Announcing the server in the local network, for 'strake discover'."`
 	Memory     Memory     `toml:"memory" doc:"The memory of the server, with the processes of further metadata groups. It sizes all caches and buffers that are not set. See docs/guides/memory.md."`
@@ -284,13 +284,18 @@ type Export struct {
 
 // OIDC is [oidc].
 type OIDC struct {
-	Issuer       string   `toml:"issuer" doc:"URL of the issuer, such as 'https://sso.example.org/realms/home'. Empty: OpenID Connect is off."`
-	ClientID     string   `toml:"client_id" doc:"Client id for which the issuer creates this server's tokens."`
-	ClientSecret string   `toml:"client_secret" secret:"true" doc:"Secret of the client, for signing in to the console. Empty: the client is a public one."`
-	Scopes       []string `toml:"scopes" doc:"Scopes that the console asks for besides 'openid', if user_claim or policy_claim needs them: such as 'profile', 'email' or 'groups'."`
-	UserClaim    string   `toml:"user_claim" doc:"Claim with the user's name. It must be unique, and users must not be able to change it. Dots lead into nested claims."`
-	PolicyClaim  string   `toml:"policy_claim" doc:"Claim with the names of the user's access policies, such as 'groups' or 'realm_access.roles'."`
-	Policies     []string `toml:"policies" doc:"Access policies of users whose token names none."`
+	Issuer         string   `toml:"issuer" doc:"URL of the issuer, such as 'https://sso.example.org/realms/home'. Empty: OpenID Connect is off."`
+	ClientID       string   `toml:"client_id" doc:"Client id for which the issuer creates this server's tokens."`
+	ClientSecret   string   `toml:"client_secret" secret:"true" doc:"Secret of the client, for signing in to the console. Empty: the client is a public one."`
+	Scopes         []string `toml:"scopes" doc:"Scopes that the console asks for besides 'openid', if user_claim or policy_claim needs them: such as 'profile', 'email' or 'groups'."`
+	UserClaim      string   `toml:"user_claim" doc:"Claim with the user's name. It must be unique, and users must not be able to change it. A name from 'email' or 'preferred_username' belongs to the first person who signs in with it. Dots lead into nested claims."`
+	PolicyClaim    string   `toml:"policy_claim" doc:"Claim with the names of the user's access policies, such as 'groups' or 'realm_access.roles'."`
+	Policies       []string `toml:"policies" doc:"Access policies of users for whom the provider names none. Choose the narrowest that anybody is to have."`
+	UserInfo       bool     `toml:"userinfo" doc:"Ask the provider's UserInfo endpoint for claims that a token lacks. Turn it off only if tokens have all claims."`
+	AllowedDomains []string `toml:"allowed_domains" doc:"Only people with a verified email address in one of these domains may sign in. Empty: no such limit."`
+	AllowedClaims  []string `toml:"allowed_claims" doc:"Entries such as 'groups=family'. Each claim that is named must have one of the values given for it. Empty: no such limit."`
+	TrustEmail     bool     `toml:"trust_email" doc:"Take email addresses as verified without the claim email_verified. Only for providers at which people cannot choose their address."`
+	TrustedClients []string `toml:"trusted_clients" doc:"Other clients of the provider (claim azp) whose tokens may be exchanged for temporary credentials, if client_id is in their audience."`
 }
 
 // Discovery is [discovery].
@@ -428,7 +433,7 @@ func Default() Config {
 		Drill:      defaultDrill(),
 		Notify:     defaultNotify(),
 		Containerd: defaultContainerd(),
-		OIDC:       OIDC{UserClaim: "sub", PolicyClaim: "policy"},
+		OIDC:       OIDC{UserClaim: "sub", PolicyClaim: "policy", UserInfo: true},
 		Cluster:    defaultCluster(),
 		Users:      Users{Audit: "changes", Umask: "022"},
 		NBD:        NBD{Socket: true, Listen: "off"},

@@ -343,6 +343,8 @@ func TestOIDC(t *testing.T) {
 	for _, bad := range []string{
 		`issuer = "https://a.example"`, "issuer = \"http://a.example\"\nclient_id = \"x\"", "issuer = \"a\"\nclient_id = \"x\"",
 		"issuer = \"https://a.example\"\nclient_id = \"x\"\nuser_claim = \"\"",
+		"issuer = \"https://a.example\"\nclient_id = \"x\"\nallowed_domains = [\"*.example.org\"]",
+		"issuer = \"https://a.example\"\nclient_id = \"x\"\nallowed_claims = [\"family\"]",
 	} {
 		if _, err := Parse([]byte("[oidc]\n"+bad+"\n"), env(nil)); !errors.Is(err, fsapi.Invalid) || !strings.Contains(err.Error(), "oidc.") {
 			t.Errorf("%s: %v", bad, err)

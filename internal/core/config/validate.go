@@ -428,6 +428,16 @@ func (o *OIDC) validate() error {
 	case o.UserClaim == "" || o.PolicyClaim == "":
 		return refuse("oidc.user_claim", "or oidc.policy_claim is empty: want the names of claims")
 	}
+	for _, domain := range o.AllowedDomains {
+		if domain == "" || strings.ContainsAny(domain, "@*/ ") || domain[0] == '.' {
+			return refuse("oidc.allowed_domains", "has %q: want a domain such as example.org, and each subdomain by itself", domain)
+		}
+	}
+	for _, rule := range o.AllowedClaims {
+		if claim, value, _ := strings.Cut(rule, "="); claim == "" || value == "" || strings.TrimSpace(claim) != claim {
+			return refuse("oidc.allowed_claims", "has %q: want CLAIM=VALUE, such as groups=family", rule)
+		}
+	}
 	return nil
 }
 

@@ -43,7 +43,9 @@ func (w *WebSignIn) verifierFor(c *config.OIDC) *oidc.Verifier {
 	if w.verifier == nil || !reflect.DeepEqual(&w.of, c) {
 		w.of = *c
 		w.verifier = oidc.New(oidc.Options{
-			Issuer: c.Issuer, ClientID: c.ClientID, ClientSecret: c.ClientSecret, Scopes: c.Scopes, UserClaim: c.UserClaim, PolicyClaim: c.PolicyClaim, Clock: w.clock,
+			Issuer: c.Issuer, ClientID: c.ClientID, ClientSecret: c.ClientSecret, Scopes: c.Scopes, UserClaim: c.UserClaim, PolicyClaim: c.PolicyClaim,
+			NoUserInfo: !c.UserInfo, TrustedClients: c.TrustedClients, TrustEmail: c.TrustEmail, AllowedDomains: c.AllowedDomains, AllowedClaims: c.AllowedClaims,
+			Clock: w.clock,
 		})
 	}
 	return w.verifier
@@ -53,22 +55,25 @@ func (w *WebSignIn) verifierFor(c *config.OIDC) *oidc.Verifier {
 // AssumeRoleWithWebIdentity of AWS. policy restricts them, unless it is nil. from is the client's
 // address without its port. On files they act as the server's uid and gid, as users do by default.
 func (w *WebSignIn) Session(ctx context.Context, from, token string, policy []byte, life time.Duration) (k iam.Temporary, name string, err error) {
-	return w.issue(ctx, from, policy, life, func(v *oidc.Verifier) (oidc.Person, error) { return v.Verify(ctx, token) })
+	return w.issue(ctx, policy, life, func(v *oidc.Verifier) (oidc.Person, error) {
+		person, err := v.Verify(ctx, token)
+		if fsapi.KindOf(err) == fsapi.Unauthorized {
+			err = w.users.Guard().Reject(ctx, from, err)
+		}
+		return person, err
+	})
 }
 
 var errNoIssuer = fsapi.Errorf(fsapi.NotSupported, "sign-in with OIDC tokens is not configured: set oidc.issuer in the server's configuration")
 
 // issue is Session for the person whom identify names.
-func (w *WebSignIn) issue(ctx context.Context, from string, policy []byte, life time.Duration, identify func(*oidc.Verifier) (oidc.Person, error)) (k iam.Temporary, name string, err error) {
+func (w *WebSignIn) issue(ctx context.Context, policy []byte, life time.Duration, identify func(*oidc.Verifier) (oidc.Person, error)) (k iam.Temporary, name string, err error) {
 	c := &w.settings.Now().OIDC
 	if c.Issuer == "" {
 		return k, "", errNoIssuer
 	}
 	users := w.users
 	p, err := identify(w.verifierFor(c))
-	if fsapi.KindOf(err) == fsapi.Unauthorized {
-		err = users.Guard().Reject(ctx, from, err)
-	}
 	if err != nil {
 		return k, "", err
 	}
@@ -82,7 +87,14 @@ func (w *WebSignIn) issue(ctx context.Context, from string, policy []byte, life 
 		Name: p.Name, Policy: policy, Life: life,
 		Guest: &iam.Guest{Policies: p.Policies, Uid: uint32(os.Geteuid()), Gid: uint32(os.Getegid())},
 	})
-	return k, iam.EscapeName(p.Name), err
+	name = iam.EscapeName(p.Name)
+	if err == nil && p.Subject != "" {
+		err = iam.GuestsOf(users).Bind(ctx, name, c.Issuer, p.Subject)
+	}
+	if err != nil {
+		return iam.Temporary{}, "", err
+	}
+	return k, name, nil
 }
 
 // consoleProvider implements console.Provider. People get the identity that Session gives them.
@@ -111,8 +123,17 @@ func (p consoleProvider) Begin(ctx context.Context, l console.Login) (string, er
 
 // Finish implements console.Provider.
 func (p consoleProvider) Finish(ctx context.Context, from string, l console.Login, a console.Answer) (console.Who, error) {
-	k, _, err := p.issue(ctx, from, nil, min(max(p.life, iam.MinSession), iam.MaxSession), func(v *oidc.Verifier) (oidc.Person, error) {
-		return v.Finish(ctx, oidc.Login(l), oidc.Answer(a))
+	attempt := iam.Attempt{From: from, Name: "authorization code"}
+	k, _, err := p.issue(ctx, nil, min(max(p.life, iam.MinSession), iam.MaxSession), func(v *oidc.Verifier) (oidc.Person, error) {
+		// No guess, but each attempt is a request to the provider in this server's name.
+		if err := p.users.Guard().Admit(attempt); err != nil {
+			return oidc.Person{}, err
+		}
+		person, err := v.Finish(ctx, oidc.Login(l), oidc.Answer(a))
+		if fsapi.KindOf(err) == fsapi.Unauthorized {
+			err = p.users.Guard().Failed(ctx, attempt, err)
+		}
+		return person, err
 	})
 	if err != nil {
 		return console.Who{}, err
@@ -129,14 +150,12 @@ const defaultSession = time.Hour
 
 // create answers POST /v1/session.
 func (w *WebSignIn) create(ctx context.Context, req api.SessionCreate) (api.Session, error) {
-	from := ""
-	audit.Note(ctx, func(e *audit.Event) { from = e.Address })
 	var policy []byte
 	if req.Policy != "" {
 		policy = []byte(req.Policy)
 	}
 	req.Lifetime = cmp.Or(req.Lifetime, defaultSession)
-	k, name, err := w.Session(ctx, from, req.Token, policy, req.Lifetime)
+	k, name, err := w.Session(ctx, clientAddress(ctx), req.Token, policy, req.Lifetime)
 	if err != nil {
 		return api.Session{}, err
 	}

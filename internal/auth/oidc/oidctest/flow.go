@@ -1,6 +1,7 @@
 package oidctest
 
 import (
+	"cmp"
 	"crypto/rand"
 	"crypto/sha256"
 	"fmt"
@@ -18,7 +19,13 @@ type Client struct {
 	Redirect string
 	Secret   string // "": a public client
 	Claims   Claims // as for Token
+	Scope    string // that the token endpoint says it granted
+	// UserInfo is what that endpoint answers to any token: Claims, or a string that is a signed response.
+	// With nil it has only the subject, for the code flow's access token.
+	UserInfo any
 }
+
+const accessToken = "opaque"
 
 // Register replaces the client.
 func (i *Issuer) Register(c Client) {
@@ -74,5 +81,22 @@ func (i *Issuer) token(w http.ResponseWriter, r *http.Request) {
 	}
 	claims := Claims{"nonce": asked.Get("nonce")}
 	maps.Copy(claims, client.Claims)
-	i.answer(w, map[string]string{"access_token": "unused", "token_type": "Bearer", "id_token": i.Token(time.Now(), claims)})
+	i.answer(w, map[string]string{"access_token": accessToken, "scope": client.Scope, "token_type": "Bearer", "id_token": i.Token(time.Now(), claims)})
+}
+
+func (i *Issuer) userInfo(w http.ResponseWriter, r *http.Request) {
+	i.mu.Lock()
+	client := i.client
+	i.mu.Unlock()
+	switch signed, isSigned := client.UserInfo.(string); {
+	case isSigned:
+		w.Header().Set("Content-Type", "application/jwt")
+		_, _ = fmt.Fprint(w, signed) // the client may have gone
+	case client.UserInfo != nil:
+		i.answer(w, client.UserInfo)
+	case r.Header.Get("Authorization") == "Bearer "+accessToken:
+		i.answer(w, Claims{"sub": cmp.Or(client.Claims["sub"], "ann")})
+	default:
+		w.WriteHeader(http.StatusUnauthorized)
+	}
 }

@@ -50,11 +50,12 @@ func Start(t testing.TB) *Issuer {
 		i.answer(w, map[string]any{
 			"issuer": i.URL, "jwks_uri": i.URL + "/keys", "id_token_signing_alg_values_supported": []string{"ES256"},
 			"authorization_endpoint": strings.Replace(i.URL, "127.0.0.1", "localhost", 1) + "/authorize", // to browsers, another site
-			"token_endpoint":         i.URL + "/token",
+			"token_endpoint":         i.URL + "/token", "userinfo_endpoint": i.URL + "/userinfo",
 		})
 	})
 	mux.HandleFunc("GET /authorize", i.authorize)
 	mux.HandleFunc("POST /token", i.token)
+	mux.HandleFunc("GET /userinfo", i.userInfo)
 	mux.HandleFunc("/keys", func(w http.ResponseWriter, _ *http.Request) { i.answer(w, map[string]any{"keys": []any{i.public()}}) })
 	s := httptest.NewServer(mux)
 	t.Cleanup(s.Close)
