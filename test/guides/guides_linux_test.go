@@ -142,4 +142,8 @@ func TestUsers(t *testing.T) {
 	m.run(p.sh("Users and permissions of files"))
 	m.run("strake access-key create ann --id SKOLD")
 	m.run(p.sh("Replace a key"))
+
+	p = read(t, "guides/sign-in.md")
+	m.run("(" + p.sh("Second factor") + ") >said 2>&1 || true; grep 'anna has no second factor' said")
+	p.skip("Tokens of programs", "it needs an issuer; internal/auth/oidc has one")
 }
