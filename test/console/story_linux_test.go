@@ -172,7 +172,7 @@ func TestStory(t *testing.T) {
 	r.checkPeople()
 
 	r.changeSettings()
-	r.signInByLink(links[0])
+	r.signInByLink(link)
 	r.quiet()
 }
 
