@@ -222,6 +222,10 @@ const (
 	AllocZero     AllocMode = 0x10
 	AllocInsert   AllocMode = 0x20
 	AllocUnshare  AllocMode = 0x40
+
+	// AllocCheckQuota, alone, is Strake's own mode. It changes and reserves nothing, and returns fsapi.Quota if a write
+	// of the range would now. A server of an earlier release returns fsapi.NotSupported.
+	AllocCheckQuota AllocMode = 1 << 30
 )
 
 // LockType is the type of a lock.
@@ -316,6 +320,10 @@ type Op struct {
 	IfIno    fsapi.Ino
 	IfAbsent bool
 }
+
+// RenameContinues, as the Target of an OpRename, declares that the file begins with all the content of the one that it
+// replaces, as when an upload is resumed. That one then does not go to the trash. Earlier releases ignore it.
+const RenameContinues = "continues"
 
 // ParentMode is the mode of the missing directories that Parents makes: 0755, or the permission bits
 // of Set.Mode in an operation that has no other use for it.

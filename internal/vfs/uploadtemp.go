@@ -11,9 +11,13 @@ import (
 func IsUploadTemp(name string) bool {
 	for _, prefix := range [...]string{S3TempPrefix, fsapi.TempPrefix + "put-", fsapi.TempPrefix + "link-", fsapi.TempPrefix + "copy-", fsapi.TempPrefix + "restore-"} {
 		if id, ok := strings.CutPrefix(name, prefix); ok {
-			return len(id) == 26 && strings.Trim(id, "ABCDEFGHIJKLMNOPQRSTUVWXYZ234567") == "" || // of rand.Text
-				len(id) == 24 && strings.Trim(id, "0123456789abcdef") == ""
+			return IsRandomID(id) || len(id) == 24 && strings.Trim(id, "0123456789abcdef") == ""
 		}
 	}
 	return false
+}
+
+// IsRandomID reports whether id can be from crypto/rand.Text, as are those of temporary files and of multipart uploads.
+func IsRandomID(id string) bool {
+	return len(id) == 26 && strings.Trim(id, "ABCDEFGHIJKLMNOPQRSTUVWXYZ234567") == ""
 }

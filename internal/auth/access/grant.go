@@ -88,6 +88,7 @@ func (g *Grant) cred(c *fsapi.Cred) *fsapi.Cred {
 	out := *cmp.Or(c, fsapi.Root)
 	if u := g.User; u != nil {
 		out.Uid, out.Gid, out.Groups, out.KernelChecked = u.Cred.Uid, u.Cred.Gid, u.Cred.Groups, false
+		out.Account = u.AccountNumber()
 	}
 	out.Unprivileged = out.Unprivileged || !g.Administers()
 	return &out

@@ -153,13 +153,22 @@ func (v *View) Inherit(ctx context.Context, c *fsapi.Cred, old *fsapi.Attr, ino,
 }
 
 // Discard removes the file or tree under a temporary name, if it is there. It works after ctx has ended
-// and the credential was revoked: the principal made all of it, or was allowed to delete it.
+// and the credential was revoked: the principal made all of it, or was allowed to delete it. What it
+// made (see vfs.IsUploadTemp) does not go to the trash.
 func (v *View) Discard(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, temp string) error {
 	if _, ok := v.judged(temp); !ok {
 		return fsapi.Errorf(fsapi.Invalid, "%s is not a temporary name", temp)
 	}
 	ctx, c = context.WithoutCancel(ctx), &fsapi.Cred{Door: c.Door, Unprivileged: true}
+	if g, err := v.grant(); err == nil {
+		c.Account = g.cred(c).Account
+	}
 	a, err := v.fs.Lookup(ctx, c, dir, temp)
+	if err == nil && a.Type == fsapi.TypeDirectory && vfs.IsUploadTemp(temp) {
+		// The volume knows an unfinished file by its name, but not those in an unfinished tree. If this fails, they
+		// only go to the trash.
+		_ = v.fs.Setxattr(ctx, c, a.Ino, vfs.PolicyXattr, []byte("trash=off"), 0)
+	}
 	if err == nil {
 		err = removeTree(ctx, v.fs, c, dir, fsapi.Dirent{Name: temp, Ino: a.Ino, Type: a.Type})
 	}

@@ -2,6 +2,7 @@ package iam
 
 import (
 	"context"
+	"hash/fnv"
 	"slices"
 	"strconv"
 	"strings"
@@ -29,6 +30,16 @@ func (s *state) account(name string) string {
 // Account is what to record, and to compare by equality, as the owner of a bucket, an upload or a
 // lock. Unlike the name, it is not passed on to a later user. Empty for Nobody.
 func (who *Identity) Account() string { return who.account }
+
+// AccountNumber is Account as an fsapi.Cred has it: a hash with the top bit set, or 0 for Nobody. It is stored.
+func (who *Identity) AccountNumber() uint64 {
+	if who.account == "" {
+		return 0
+	}
+	h := fnv.New64a()
+	_, _ = h.Write([]byte(who.account)) // never fails
+	return h.Sum64() | 1<<63
+}
 
 // Account is Identity.Account of the user who has a name now.
 func (t *Table) Account(name string) string { return t.state().account(name) }

@@ -40,7 +40,7 @@ func Nobody() *Identity {
 // As is the same with the name of a door in what changes tell of it.
 func (who *Identity) As(door string) *fsapi.Cred {
 	c := *who.Cred
-	c.Door = fsapi.ParseDoor(door)
+	c.Door, c.Account = fsapi.ParseDoor(door), who.AccountNumber()
 	return &c
 }
 

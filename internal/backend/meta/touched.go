@@ -69,7 +69,7 @@ func TouchedBy(b kv.Batch) (vols []*Touched, store bool, err error) {
 		}
 		switch tab := op.Key[0]; tab {
 		case tabDrive, tabSetting, tabVolName:
-			store = store || !isMarkKey(op.Key) && !isRequestKey(op.Key) && !isTombstoneKey(op.Key)
+			store = store || !isMarkKey(op.Key) && !isRequestKey(op.Key) && !isTombstoneKey(op.Key) && !isTrashIndexKey(op.Key) && !isUploadKey(op.Key)
 		case tabVolume:
 			if len(op.Key) != volKeyLen {
 				return nil, false, corrupt(op.Key, "bad key")

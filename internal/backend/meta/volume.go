@@ -436,7 +436,7 @@ func (s *Store) ReclaimVolume(ctx context.Context, id fsapi.VolumeID, max int) (
 				return nil
 			}
 		}
-		for _, prefix := range [][]byte{requestsKey(nil, id), tombstonesKey(nil, id)} {
+		for _, prefix := range [][]byte{requestsKey(nil, id), tombstonesKey(nil, id), trashIndexKey(nil, id), uploadsKey(nil, id)} {
 			n, _, err := deleteRange(w, w, prefix, prefixEnd(nil, prefix), left)
 			if more = n >= left; err != nil || more {
 				return err

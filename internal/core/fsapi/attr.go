@@ -96,6 +96,9 @@ type Cred struct {
 	Client ClientID
 	// NoWait has a call wait about a second at most for the recall of a delegation. Then it fails with vfs.ErrRecalling.
 	NoWait bool
+	// Account tells users apart who act as the same uid, so that each has a trash of their own under a quota. It is
+	// above all uids, or 0 if the caller is no user. It grants nothing.
+	Account uint64
 }
 
 // ClientID names a client of NFSv4. It is the same at every node, and after a restart of either side. It is never 0.

@@ -33,10 +33,29 @@ func Unfinished(err error) error {
 	return fsapi.Errorf(fsapi.Invalid, "the body broke off: %w", err)
 }
 
+// CheckQuota returns fsapi.Quota if the n bytes that a request announces for f, from an offset on, would exceed a quota.
+// Called before the body is read, it spares a client that expects "100 Continue" from sending it. It reserves nothing,
+// and leaves all other errors to the writes. A negative n is an unknown length.
+func CheckQuota(ctx context.Context, f vfs.File, off, n int64) error {
+	if n <= receiveBuffer { // the first write tells as much
+		return nil
+	}
+	if err := f.Allocate(ctx, vfs.AllocCheckQuota, off, n); errors.Is(err, fsapi.Quota) {
+		return err
+	}
+	return nil
+}
+
+// receiveBuffer is the most bytes that Receive writes at once.
+const receiveBuffer = 1 << 20
+
 // Receive writes a body into a file from an offset on, and says how many bytes came. It fails
-// unless all of the body did.
-func Receive(ctx context.Context, f vfs.File, off int64, body io.Reader) (n int64, err error) {
-	buf, release := Borrow(ctx, 1<<20)
+// unless all of the body did. length is what the request announces, for CheckQuota.
+func Receive(ctx context.Context, f vfs.File, off int64, body io.Reader, length int64) (n int64, err error) {
+	if err := CheckQuota(ctx, f, off, length); err != nil {
+		return 0, err
+	}
+	buf, release := Borrow(ctx, receiveBuffer)
 	defer release()
 	for {
 		m, err := Fill(body, buf)

@@ -82,6 +82,9 @@ func parseBatchOp(b *api.BatchOp) (vfs.Op, error) {
 			*raw.text = string(raw.bytes)
 		}
 	}
+	if kind == vfs.OpRename {
+		op.Target = "" // vfs.RenameContinues is not for clients to declare
+	}
 	if kind == vfs.OpMknod {
 		if op.Type, op.Rdev = parseSpecialType(b.Type), b.Rdev; op.Type == 0 {
 			return op, fsapi.Errorf(fsapi.Invalid, "type %q is not one of chardev blockdev fifo socket", b.Type)

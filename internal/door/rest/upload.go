@@ -279,7 +279,11 @@ func (u *upload) writeAndRename(f vfs.File, tmpPath string) (a fsapi.Attr, err e
 		}
 		return u.renameNoReplace(baseName(tmpPath))
 	}
-	return u.commit(vfs.Op{Kind: vfs.OpRename, Path: tmpPath, To: u.path})
+	rename := vfs.Op{Kind: vfs.OpRename, Path: tmpPath, To: u.path}
+	if u.part != nil && u.replaces && start >= u.old.Size {
+		rename.Target = vfs.RenameContinues
+	}
+	return u.commit(rename)
 }
 
 // renameNoReplace durably renames the temporary file, or returns fsapi.Precondition if the name is taken.
@@ -299,7 +303,7 @@ func (u *upload) renameNoReplace(tmp string) (fsapi.Attr, error) {
 
 // copyBody writes the request body to f at offset start. It fails if the body is incomplete.
 func (u *upload) copyBody(f vfs.File, start int64) error {
-	n, err := httpdoor.Receive(u.ctx, f, start, u.r.Body)
+	n, err := httpdoor.Receive(u.ctx, f, start, u.r.Body, u.r.ContentLength)
 	if err != nil {
 		return err
 	}

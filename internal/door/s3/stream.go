@@ -15,6 +15,9 @@ const maxUnhashedBuffers = 8
 // uploads, and may continue while the caller syncs f. The caller must call in.digest to wait for it, even after an error.
 func (q *request) streamToFile(in *requestBody, f vfs.File) error {
 	in.asyncMD5 = q.md5.Open()
+	if err := httpdoor.CheckQuota(q.ctx, f, 0, in.size); err != nil {
+		return err
+	}
 	for off := int64(0); ; {
 		buf, release := httpdoor.Borrow(q.ctx, int(in.bufferSize()))
 		n, err := in.fill(buf)

@@ -140,7 +140,7 @@ func (u *upload) store(w http.ResponseWriter, r *http.Request, mode uint32) erro
 	if err != nil {
 		return err
 	}
-	if _, err = httpdoor.Receive(u.ctx, f, 0, body); body.refused != nil {
+	if _, err = httpdoor.Receive(u.ctx, f, 0, body, r.ContentLength); body.refused != nil {
 		err = body.refused
 	}
 	if err == nil {
@@ -152,13 +152,7 @@ func (u *upload) store(w http.ResponseWriter, r *http.Request, mode uint32) erro
 	if err == nil {
 		return errors.Join(f.Close(), u.fs.SyncDir(u.ctx, cred, dir))
 	}
-	// With its content the file would go to the trash, where broken uploads would add up without a limit. A rename
-	// that reported an error may have happened, so the name is asked first.
-	after := context.WithoutCancel(u.ctx)
-	if _, gone := u.fs.Lookup(after, cred, dir, temp); gone == nil {
-		_ = f.Truncate(after, 0) // it fails if the link has ended
-	}
-	return errors.Join(err, f.Close(), u.fs.Discard(after, cred, dir, temp))
+	return errors.Join(err, f.Close(), u.fs.Discard(u.ctx, cred, dir, temp))
 }
 
 // findName goes on to the next name that nothing has: "a.txt", "a (2).txt" and so on.

@@ -197,7 +197,7 @@ func (u *upload) large() (fsapi.Attr, error) {
 	if err != nil {
 		return fsapi.Attr{}, err
 	}
-	n, err := httpdoor.Receive(u.ctx, f, 0, u.body)
+	n, err := httpdoor.Receive(u.ctx, f, 0, u.body, u.r.ContentLength)
 	if err == nil {
 		err = u.whole(n)
 	}

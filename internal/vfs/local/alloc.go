@@ -32,6 +32,9 @@ func (f *file) allocate(ctx context.Context, call fsapi.Call, mode vfs.AllocMode
 	if off > fsapi.MaxFileSize-length {
 		return fsapi.Errorf(fsapi.FileTooBig, "fallocate of %d bytes at %d goes past %d", length, off, int64(fsapi.MaxFileSize))
 	}
+	if mode == vfs.AllocCheckQuota {
+		return f.fs.admission.chargeQuotas(ctx, f.n, off, length)
+	}
 	op, err := allocOperationFor(mode)
 	if err != nil {
 		return err

@@ -5,6 +5,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
 )
@@ -76,6 +77,7 @@ type admission struct {
 	inherited *inheritance
 	writeback *writeback
 	reclaimer *reclaimer
+	trimmer   *trashTrimmer
 	quotas    quotaCache
 	space     freeSpaceCache
 	// commitMu serializes the mutations that bring data under a byte quota, and the batches that bring inodes under
@@ -114,6 +116,9 @@ func (fs *FS) initComponents(o Options) {
 	c := &fs.reclaimer
 	c.volume, c.names, c.writeback = v, &fs.names, w
 	c.wake = make(chan struct{}, 1)
+	t := &fs.trashTrimmer
+	t.volume, t.reclaimer, t.restorer, l.trimmer = v, c, &fs.trashRestorer, t
+	t.rooms, t.due, t.open = map[meta.TrashScope]*trashRoom{}, map[meta.TrashScope]bool{}, map[fsapi.Ino][]meta.TrashBound{}
 	r := &fs.requests
 	r.volume, r.names, r.start = v, n, v.now()
 }

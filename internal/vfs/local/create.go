@@ -145,6 +145,9 @@ func (fs *FS) create(ctx context.Context, c *fsapi.Cred, d *node, name string, n
 	}
 	err := m.run(func(x *txOp) (err error) {
 		created.in, err = x.createPreset(d.ino, name, nn, c.Call.Preset)
+		if err == nil && flags != nil && c.Door.Role != fsapi.RoleMount && vfs.IsUploadTemp(name) { // a mount may be copying one
+			err = meta.AddUpload(x.tx, created.in.Ino)
+		}
 		return err
 	})
 	if err != nil {

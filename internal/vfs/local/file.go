@@ -525,6 +525,9 @@ func (fs *FS) closeLocked(n *node) {
 		return
 	}
 	n.extents.shrink()
+	if n.in.Flags&meta.Trashed != 0 {
+		fs.trashTrimmer.fileClosed(n)
+	}
 	if n.gone || n.in.Nlink > 0 || n.in.Flags&meta.Trashed != 0 {
 		return
 	}

@@ -24,6 +24,7 @@ type FS struct {
 	requests  requestCache
 
 	trashRestorer trashRestorer
+	trashTrimmer  trashTrimmer
 	copyMu        sync.Mutex // serializes restores and clones
 	freezeMu      sync.Mutex // serializes Freeze and Thaw
 

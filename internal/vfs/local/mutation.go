@@ -94,6 +94,7 @@ type inodeState struct {
 	madeCurrent                              bool            // it has become the current S3 version of a key
 	replaced                                 bool            // another inode has taken one of its names
 	keep                                     meta.UnlinkMode // if it has lost its last link
+	trash                                    trashCharge     // if it has gone to the trash
 }
 
 // isChanged relies on package meta advancing Change whenever it stores an inode.

@@ -25,6 +25,9 @@ func (m *mutation) publish(seq kv.Seq) {
 		} else if u.isChanged() {
 			m.installChanged(u, seq)
 		}
+		if u.trash.bounds != nil {
+			fs.trashTrimmer.deleted(u)
+		}
 	}
 	if m.inheritanceChanged {
 		fs.VolumeChanged()

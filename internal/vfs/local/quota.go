@@ -129,6 +129,12 @@ func (adm *admission) admitWrite(ctx context.Context, n *node, off, length int64
 	if err := adm.space.reserve(ctx, adm, n, length); err != nil {
 		return err
 	}
+	return adm.chargeQuotas(ctx, n, off, length)
+}
+
+// chargeQuotas is the part of admitWrite that concerns quotas. A charge for bytes that are never written takes nothing
+// from others: it only makes the usage be measured sooner.
+func (adm *admission) chargeQuotas(ctx context.Context, n *node, off, length int64) error {
 	r, err := adm.quotaOf(ctx, n)
 	for ; err == nil && r != nil && r.limit > 0; r = r.outer {
 		err = adm.chargeQuota(ctx, r, n, off, length)
@@ -232,11 +238,12 @@ func (adm *admission) unallocatedBytes(ctx context.Context, n *node, off, length
 	return length, nil
 }
 
-// measureHeadroom sets r.headroom from the exact usage. It first flushes all dirty data and deletes closed orphans.
-// REQUIRES r.mu.
+// measureHeadroom sets r.headroom from the exact usage. It first flushes all dirty data, deletes closed orphans and
+// trims the trash. REQUIRES r.mu.
 func (adm *admission) measureHeadroom(ctx context.Context, r *quotaLimit) error {
 	_ = adm.writeback.flushVolume() // fsync reports a failure to the writer
 	adm.reclaimer.orphans.dropAll(adm.reclaimer)
+	adm.trimmer.trim()
 	granted, unlinked := adm.grantedBytes(r), adm.unlinkedBytes(r)
 	return adm.view(ctx, func(tx *meta.Tx) error {
 		u, err := r.usage(tx)

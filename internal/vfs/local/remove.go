@@ -2,7 +2,6 @@ package local
 
 import (
 	"context"
-	"strings"
 
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -61,7 +60,7 @@ func (x *txOp) remove(dir *meta.Inode, name string, in *meta.Inode, rmdir bool) 
 
 // unlink removes an entry, without regard to permissions and versioning.
 func (x *txOp) unlink(dir *meta.Inode, name string, in *meta.Inode) error {
-	keep, err := x.chooseKeep(name, in)
+	keep, err := x.chooseKeep(dir, name, in)
 	if err != nil {
 		return err
 	}
@@ -74,18 +73,21 @@ func (x *txOp) unlink(dir *meta.Inode, name string, in *meta.Inode) error {
 
 // chooseKeep decides what becomes of an inode if name is its last link: it goes to the trash, stays as an orphan while
 // it is open, or is deleted. A file that is replaced also lingers (linger.go).
-func (x *txOp) chooseKeep(name string, in *meta.Inode) (meta.UnlinkMode, error) {
+func (x *txOp) chooseKeep(dir *meta.Inode, name string, in *meta.Inode) (meta.UnlinkMode, error) {
 	p, err := x.tx.EffectivePolicy(in)
+	if err != nil {
+		return 0, err
+	}
+	upload, err := x.isUpload(dir, name, in)
 	if err != nil {
 		return 0, err
 	}
 	fs, u := x.m.fs, x.m.use(in.Ino)
 	u.replaced = x.op.Kind == vfs.OpRename || x.op.Kind == vfs.OpPut
-	abandonedUpload := in.Type == fsapi.TypeRegular && strings.HasPrefix(name, fsapi.TempPrefix) && x.visibleAttr(in).Size == 0
 	u.keep = meta.UnlinkDelete
 	switch {
-	case p.Trash > 0 && !abandonedUpload && in.Ino != x.purgedIno && !x.isUploadData(name, in):
-		u.keep = meta.UnlinkToTrash
+	case p.Trash > 0 && !upload && in.Ino != x.purgedIno:
+		u.keep, err = meta.UnlinkToTrash, x.chargeTrash(u, in)
 	case !u.created && u.tryLock(): // now nobody can open it
 		u.n.mu.RLock()
 		if u.n.opens > 0 || x.m.lingers(u) || fs.reclaiming.Load() { // in the grace period, a session may still reopen it
@@ -93,21 +95,5 @@ func (x *txOp) chooseKeep(name string, in *meta.Inode) (meta.UnlinkMode, error) 
 		}
 		u.n.mu.RUnlock()
 	}
-	return u.keep, nil
-}
-
-// isUploadData reports whether the S3 door removes a part of an upload, or an object that it never committed. Nobody
-// has deleted these, and in the trash they would keep content readable after the object was encrypted or purged.
-func (x *txOp) isUploadData(name string, in *meta.Inode) bool {
-	if x.versions.role != fsapi.RoleVersionOwner || in.Type != fsapi.TypeRegular || in.Nlink > 1 {
-		return false
-	}
-	if strings.HasPrefix(name, vfs.S3TempPrefix) {
-		return true
-	}
-	dir, err := x.tx.Inode(in.Parent)
-	if err == nil && dir.Parent != 0 {
-		dir, err = x.tx.Inode(dir.Parent)
-	}
-	return err == nil && dir.Name == vfs.UploadsName // in doubt it goes to the trash
+	return u.keep, err
 }

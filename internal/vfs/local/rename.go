@@ -161,7 +161,7 @@ func (x *txOp) flushBeforeRename(dir, in, to *meta.Inode, replaces bool) error {
 func (x *txOp) renameEntry(dir *meta.Inode, name string, in, to *meta.Inode, toName string, victim *meta.Inode) (err error) {
 	keep := meta.UnlinkDelete
 	if victim != nil {
-		if keep, err = x.chooseKeep(toName, victim); err != nil {
+		if keep, err = x.chooseKeep(to, toName, victim); err != nil {
 			return err
 		}
 		x.notify(fsapi.Change{Kind: fsapi.ChangeRemove, Ino: victim.Ino, Dir: to.Ino, Name: toName, Type: victim.Type})

@@ -301,7 +301,7 @@ func (v *volume) isUploadPart(ctx context.Context, n *node) (is bool, err error)
 		if err == nil {
 			in, err = tx.Inode(in.Parent)
 		}
-		is = err == nil && in.Name == vfs.UploadsName && in.Uid == 0 && in.Mode&0o077 == 0 // as only the server makes it
+		is = err == nil && isUploadsDir(in) && in.Mode&0o077 == 0 // as only the server makes it
 		return err
 	})
 	if fsapi.KindOf(err) == fsapi.Stale {

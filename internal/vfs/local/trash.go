@@ -27,13 +27,16 @@ const (
 )
 
 // runJanitor frees the storage of removed files and deleted snapshots until the volume is closed. Periodically it also
-// expires the trash, request records and tombstones, and applies automatic retention. It never frees an open file.
+// expires the trash, abandoned uploads, request records and tombstones, and applies automatic retention. It never frees
+// an open file.
 func (fs *FS) runJanitor() {
 	if !fs.readOnly() {
 		fs.trashRestorer.resumePlans(fs)
 	}
+	removeAbandonedUploads(fs)
 	tick := fs.o.Clock.After(janitorInterval) // not reset by other wake-ups
 	for {
+		fs.trashTrimmer.trim()
 		fs.reclaimer.reclaimInodes()
 		fs.reclaimer.reclaimSnapshots()
 		select {
@@ -51,6 +54,10 @@ func (fs *FS) runJanitor() {
 				continue
 			}
 			fs.trashRestorer.resumeAndExpire(fs)
+			if err := meta.ExpireTrashIndex(fs.ctx, fs.o.Meta, fs.vol); err != nil {
+				fs.o.Log.Warn("the index of the trash could not be cleaned up; retrying", "err", err)
+			}
+			removeAbandonedUploads(fs)
 			if err := fs.requests.deleteExpired(); err != nil {
 				fs.o.Log.Warn("old requests of NFS clients could not be deleted", "err", err)
 			}
@@ -87,6 +94,7 @@ func (fs *FS) ReclaimNow() {
 		return
 	}
 	fs.reclaimer.orphans.dropAll(&fs.reclaimer)
+	fs.trashTrimmer.trim()
 	fs.reclaimer.reclaimInodes()
 	fs.reclaimer.reclaimSnapshots()
 }
@@ -243,12 +251,7 @@ func (r *reclaimer) forEachTrashPage(ctx context.Context, fn func([]meta.TrashEn
 // expireTrash purges the entries that have expired, except those that an unfinished restore needs.
 func (r *reclaimer) expireTrash(ctx context.Context, now time.Time, restoring []undeletePlan) (int, error) {
 	return r.purgeTrash(ctx, func(e *meta.TrashEntry) bool {
-		for i := range restoring {
-			if restoring[i].covers(e) {
-				return false
-			}
-		}
-		return !e.Expires.After(now)
+		return !e.Expires.After(now) && !isBeingRestored(restoring, e)
 	})
 }
 
@@ -259,53 +262,61 @@ func (r *reclaimer) purgeTrash(ctx context.Context, match func(*meta.TrashEntry)
 		return count, err
 	}
 	err = r.forEachTrashPage(ctx, func(page []meta.TrashEntry) (bool, error) {
-		r.gate.RLock()
-		defer r.gate.RUnlock()
-		var nodes []*node
 		var inos []fsapi.Ino
-		defer func() {
-			for _, n := range nodes {
-				n.ns.Unlock()
-				n.unpin()
-			}
-		}()
 		for i := range page {
-			if !match(&page[i]) {
-				continue
-			}
-			n, err := r.names.pinNode(ctx, page[i].Ino)
-			if errors.Is(err, fsapi.Stale) {
-				continue // purged concurrently
-			}
-			if err != nil {
-				return false, err
-			}
-			if !n.ns.TryLock() { // it is being opened or restored
-				n.unpin()
-				continue
-			}
-			nodes = append(nodes, n)
-			if n.isPurgeable() {
-				inos = append(inos, n.ino)
+			if match(&page[i]) {
+				inos = append(inos, page[i].Ino)
 			}
 		}
-		if err := r.dropStep(inos, (*meta.Tx).TrashDrop); err != nil {
-			return false, err
-		}
-		for _, n := range nodes {
-			n.mu.Lock()
-			if n.opens == 0 && n.in.Flags&meta.Trashed != 0 {
-				r.writeback.markDeletedLocked(n)
-			}
-			n.mu.Unlock()
-		}
-		count += len(inos)
-		return true, nil
+		n, err := r.purgeInodes(ctx, inos)
+		count += n
+		return true, err
 	})
-	if count > 0 {
-		r.wakeReclaim()
-	}
 	return count, err
+}
+
+// purgeInodes permanently deletes, in one transaction, those of some inodes that are in the trash and not open. It
+// returns their number.
+func (r *reclaimer) purgeInodes(ctx context.Context, candidates []fsapi.Ino) (int, error) {
+	r.gate.RLock()
+	defer r.gate.RUnlock()
+	var nodes []*node
+	var inos []fsapi.Ino
+	defer func() {
+		for _, n := range nodes {
+			n.ns.Unlock()
+			n.unpin()
+		}
+	}()
+	for _, ino := range candidates {
+		n, err := r.names.pinNode(ctx, ino)
+		if errors.Is(err, fsapi.Stale) {
+			continue // purged concurrently
+		}
+		if err != nil {
+			return 0, err
+		}
+		if !n.ns.TryLock() { // it is being opened or restored
+			n.unpin()
+			continue
+		}
+		nodes = append(nodes, n)
+		if n.isPurgeable() {
+			inos = append(inos, n.ino)
+		}
+	}
+	if err := r.dropStep(inos, (*meta.Tx).TrashDrop); err != nil || len(inos) == 0 {
+		return 0, err
+	}
+	for _, n := range nodes {
+		n.mu.Lock()
+		if n.opens == 0 && n.in.Flags&meta.Trashed != 0 {
+			r.writeback.markDeletedLocked(n)
+		}
+		n.mu.Unlock()
+	}
+	r.wakeReclaim()
+	return len(inos), nil
 }
 
 // purgeRemovedLinks deletes the matching trash entries of removed hard links.
@@ -338,6 +349,7 @@ func (fs *FS) Trash(ctx context.Context, limit int) (entries []TrashEntry, more 
 	if err := fs.leases.recallAll(ctx, nil); err != nil {
 		return nil, false, err
 	}
+	fs.trashTrimmer.trim()
 	err = fs.reclaimer.forEachTrashPage(ctx, func(page []meta.TrashEntry) (bool, error) {
 		for _, e := range page {
 			if limit > 0 && len(entries) == limit {

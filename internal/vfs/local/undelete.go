@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -82,6 +83,11 @@ func (p *undeletePlan) covers(e *TrashEntry) bool {
 	return p.Since <= at && at <= p.Until
 }
 
+// isBeingRestored reports whether one of the plans may still need an entry.
+func isBeingRestored(plans []undeletePlan, e *TrashEntry) bool {
+	return slices.ContainsFunc(plans, func(p undeletePlan) bool { return p.covers(e) })
+}
+
 func (p *undeletePlan) cred() *fsapi.Cred { return &fsapi.Cred{Door: fsapi.ParseDoor(p.Door)} }
 
 func (p *undeletePlan) result() Undeleted {
@@ -98,10 +104,10 @@ func (p *undeletePlan) matches(q *Undelete) bool {
 
 func cleanPath(p string) string { return "/" + strings.Join(splitPath(p), "/") }
 
-func (tr *trashRestorer) planPrefix(fs *FS) string { return fmt.Sprintf("undelete/%d/", fs.vol) }
+func (tr *trashRestorer) planPrefix(v *volume) string { return fmt.Sprintf("undelete/%d/", v.vol) }
 
 func (tr *trashRestorer) planKey(fs *FS, top fsapi.Ino) string {
-	return tr.planPrefix(fs) + strconv.FormatUint(uint64(top), 10)
+	return tr.planPrefix(&fs.volume) + strconv.FormatUint(uint64(top), 10)
 }
 
 func (tr *trashRestorer) savePlan(ctx context.Context, fs *FS, p *undeletePlan) error {
@@ -117,22 +123,22 @@ func (tr *trashRestorer) deletePlan(ctx context.Context, fs *FS, p *undeletePlan
 }
 
 // loadPlans returns the stored plans, after replacing malformed ones: see isLost.
-func (tr *trashRestorer) loadPlans(fs *FS) (list []undeletePlan, err error) {
+func (tr *trashRestorer) loadPlans(v *volume) (list []undeletePlan, err error) {
 	lost := map[string]undeletePlan{}
-	err = fs.o.Meta.Settings(fs.ctx, tr.planPrefix(fs), func(name string, value []byte) bool {
+	err = v.o.Meta.Settings(v.ctx, tr.planPrefix(v), func(name string, value []byte) bool {
 		var p undeletePlan
 		if e := json.Unmarshal(value, &p); e != nil {
-			top, _ := strconv.ParseUint(strings.TrimPrefix(name, tr.planPrefix(fs)), 10, 64) // only needed to delete it
-			p = undeletePlan{Top: fsapi.Ino(top), Until: fs.now().UnixNano(), Ended: fs.now()}
+			top, _ := strconv.ParseUint(strings.TrimPrefix(name, tr.planPrefix(v)), 10, 64) // only needed to delete it
+			p = undeletePlan{Top: fsapi.Ino(top), Until: v.now().UnixNano(), Ended: v.now()}
 			lost[name] = p
-			fs.o.Log.Error("the record of an interrupted trash restore is corrupt; repeat the restore before the trash expires",
+			v.o.Log.Error("the record of an interrupted trash restore is corrupt; repeat the restore before the trash expires",
 				"ino", top, "until", p.Ended.Add(lostPlanTTL), "err", e)
 		}
 		list = append(list, p)
 		return true
 	})
 	for name, p := range lost {
-		err = cmp.Or(err, fs.o.Meta.PutSettingJSON(fs.ctx, name, p))
+		err = cmp.Or(err, v.o.Meta.PutSettingJSON(v.ctx, name, p))
 	}
 	return list, err
 }
@@ -161,7 +167,7 @@ func (tr *trashRestorer) resumePlans(fs *FS) {
 
 // resumePlansLocked returns the plans that could not be completed yet, and whether all plans could be read.
 func (tr *trashRestorer) resumePlansLocked(fs *FS) (left []undeletePlan, complete bool) {
-	plans, err := tr.loadPlans(fs)
+	plans, err := tr.loadPlans(&fs.volume)
 	if complete = err == nil; !complete {
 		fs.o.Log.Warn("cannot read the record of an interrupted trash restore; the trash does not expire meanwhile", "err", err)
 	}
@@ -228,7 +234,7 @@ func (fs *FS) Undelete(ctx context.Context, c *fsapi.Cred, q Undelete) (Undelete
 
 // resumeMatching completes the stored plan that matches q and returns its result. It reports whether there was one.
 func (tr *trashRestorer) resumeMatching(ctx context.Context, fs *FS, q *Undelete) (Undeleted, bool, error) {
-	plans, err := tr.loadPlans(fs)
+	plans, err := tr.loadPlans(&fs.volume)
 	if err != nil {
 		return Undeleted{}, false, err
 	}

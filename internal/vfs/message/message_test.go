@@ -49,10 +49,10 @@ func fill(v reflect.Value, r *rand.Rand) {
 			v.FieldByName("Enrollment").FieldByName("Session").SetZero()
 		case *Welcome:
 			user := v.FieldByName("User").Interface().(*fsapi.Cred)
-			user.Client, user.NoWait = 0, false
+			user.Client, user.NoWait, user.Account = 0, false, 0
 		case *Access, *PathAhead, *DeferredChange: // they meet no delegation or share reservation
 			c := v.FieldByName("Cred").Addr().Interface().(*fsapi.Cred)
-			c.Client, c.NoWait = 0, false
+			c.Client, c.NoWait, c.Account = 0, false, 0
 		}
 		if a, ok := v.Addr().Interface().(*fsapi.Attr); ok { // it has either a device number or a content version
 			if a.Type == fsapi.TypeRegular || r.IntN(2) == 0 {

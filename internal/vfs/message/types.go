@@ -36,6 +36,7 @@ func cred(c *Coder, p *fsapi.Cred) {
 func credTail(c *Coder, p *fsapi.Cred) {
 	num(c, &p.Client)
 	flag(c, &p.NoWait)
+	num(c, &p.Account)
 	c.noWait = p.NoWait
 }
 
