@@ -17,7 +17,7 @@ import (
 type trashCmd struct {
 	List    trashListCmd    `cmd:"" help:"List deleted files, newest first. A directory is one line, with the size of its contents."`
 	Restore trashRestoreCmd `cmd:"" help:"Restore a deleted file, or a directory with its contents."`
-	Empty   trashEmptyCmd   `cmd:"" help:"Delete files from the trash permanently."`
+	Empty   trashEmptyCmd   `cmd:"" help:"Delete files from the trash permanently. A member deletes those of their private folder."`
 }
 
 type trashListCmd struct {

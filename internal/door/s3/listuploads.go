@@ -3,10 +3,14 @@ package s3
 import (
 	"cmp"
 	"encoding/xml"
+	"errors"
 	"net/http"
 	"slices"
 	"strings"
 
+	"github.com/strakefs/strake/internal/auth/access"
+	"github.com/strakefs/strake/internal/auth/iam"
+	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs/objectmeta"
 )
 
@@ -93,10 +97,36 @@ func uploadsAfter(all []*upload, key, id string) []*upload {
 	return all[i:]
 }
 
+const listUploadsAction = "s3:ListBucketMultipartUploads"
+
+// limitToOwnUploads reports whether a denied listing of uploads can instead show the user's own. Policies cannot say
+// that, as the action applies to the whole bucket. It holds for those who have a private or shared folder in the bucket,
+// unless a policy denies the action or their key's own policy lacks it. It sets q.onlyOwnUploads.
+func limitToOwnUploads(q *request, op *operation, refusal error) bool {
+	if op.action != listUploadsAction || q.bucket == nil || !errors.Is(refusal, fsapi.Access) {
+		return false
+	}
+	home, hasHome := q.user.Home()
+	hasFolder := hasHome && home.Bucket == q.bucketName || slices.ContainsFunc(q.user.Shared(), func(sh iam.Share) bool { return sh.Bucket == q.bucketName })
+	q.onlyOwnUploads = hasFolder && q.authorizeWith(op.action, "", nil, true) == nil
+	return q.onlyOwnUploads
+}
+
+// isOwnUpload reports whether the user began an upload, or it takes space in their private folder, and they may list
+// its parts.
+func isOwnUpload(q *request, u *upload) bool {
+	p := access.Place{Bucket: q.bucketName, Key: u.Key}
+	return (u.Owner == q.user.Account() || access.InHome(q.user, p)) &&
+		q.bucket.authorizer.May(q.user, &iam.Request{Action: "s3:ListMultipartUploadParts", Resource: p.Resource(), Context: q.conditionKeys()}, false) == nil
+}
+
 func (q *request) listUploads() error {
 	all, err := q.activeUploads()
 	if err != nil {
 		return err
+	}
+	if q.onlyOwnUploads {
+		all = slices.DeleteFunc(all, func(u *upload) bool { return !isOwnUpload(q, u) })
 	}
 	l, err := q.newListPage("max-uploads")
 	if err != nil {

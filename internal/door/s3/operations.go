@@ -80,7 +80,7 @@ func operations() []operation {
 		{method: get, subresource: "logging", action: "s3:GetBucketLogging", run: (*request).getLogging},
 		{method: get, subresource: "accelerate", action: "s3:GetAccelerateConfiguration", run: (*request).getAcceleration},
 		{method: get, subresource: "requestPayment", action: "s3:GetBucketRequestPayment", run: (*request).getPayer},
-		{method: get, subresource: "uploads", action: "s3:ListBucketMultipartUploads", run: (*request).listUploads},
+		{method: get, subresource: "uploads", action: listUploadsAction, run: (*request).listUploads},
 		{method: get, subresource: "events", run: serveEvents},
 		{method: get, subresource: "versions", action: "s3:ListBucketVersions", run: (*request).listVersions},
 		{method: get, subresource: "list-type", action: "s3:ListBucket", run: (*request).listV2},

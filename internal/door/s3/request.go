@@ -48,6 +48,7 @@ type request struct {
 	bucket *bucket     // nil unless the request addresses an existing bucket
 
 	visiblePrefixes []string // if set, a listing shows only these
+	onlyOwnUploads  bool     // see limitToOwnUploads
 
 	retention policy.Retained // of the object being written
 
@@ -125,7 +126,7 @@ func (q *request) serve() error {
 		}
 	})
 	if op.action != "" {
-		if err := q.authorizeWith(op.action, q.key, op.tagKeys(q.r.Header), false); err != nil && !q.limitToSharedFolders(op, err) && !allowedAsUpload(q, op) {
+		if err := q.authorizeWith(op.action, q.key, op.tagKeys(q.r.Header), false); err != nil && !q.limitToSharedFolders(op, err) && !limitToOwnUploads(q, op, err) && !allowedAsUpload(q, op) {
 			return err
 		}
 	}

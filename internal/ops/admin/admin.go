@@ -166,7 +166,7 @@ func (a *API) Endpoints(d Doors) []rest.Endpoint {
 
 		rest.JSON("GET", "/v1/admin/trash", read, "List the trash: file by file, oldest first, or (thrown) by deleted tree. A member gets what they may restore, by tree.", a.trash.listTrash).VolumeScoped().AllowUsers(),
 		rest.JSON("POST", "/v1/admin/trash/restore", write, "Bring back a deleted file, or a directory with all in it.", a.trash.restoreTrash).VolumeScoped().AllowUsers(),
-		rest.JSON("POST", "/v1/admin/trash/empty", admin, "Remove deleted files permanently.", a.trash.emptyTrash).VolumeScoped(),
+		rest.JSON("POST", "/v1/admin/trash/empty", admin, "Remove deleted files permanently. A member removes those of their private folder.", a.trash.emptyTrash).VolumeScoped().AllowUsers(),
 
 		rest.JSON("GET", "/v1/admin/locks", read, "List the locks of files that are held now.", locks.listLocks),
 		rest.JSON("POST", "/v1/admin/locks/free", admin, "Free the locks of a client that does not come back: of NFS, or of strake mount --server.", locks.freeLocks),

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"path"
@@ -162,16 +163,42 @@ func (h *trashAdmin) undelete(ctx context.Context, v *volumes.Volume, c *fsapi.C
 }
 
 func (h *trashAdmin) emptyTrash(ctx context.Context, req api.TrashEmpty) (api.Count, error) {
+	if rest.IsNonAdminUser(ctx) {
+		return h.emptyOwn(ctx, req)
+	}
 	v, err := h.volumes.Get(req.Volume)
 	if err != nil {
 		return api.Count{}, err
 	}
 	var count int
 	if req.Path != "" {
-		count, err = v.Local.PurgeTrashedTree(ctx, req.Path)
+		count, err = v.Local.PurgeTrash(ctx, local.TrashPurge{Path: req.Path})
 	} else {
 		count, err = v.Local.EmptyTrash(ctx, fsapi.Ino(req.Ino), req.Before)
 	}
+	if err != nil {
+		return api.Count{}, err
+	}
+	return api.Count{Count: int64(count)}, h.meta.Sync(ctx)
+}
+
+// emptyOwn purges those entries of listOwn that were in the member's private folder.
+func (h *trashAdmin) emptyOwn(ctx context.Context, req api.TrashEmpty) (api.Count, error) {
+	v, view, err := h.ownVolume(ctx, req.Volume)
+	if err != nil {
+		return api.Count{}, err
+	}
+	q := local.TrashPurge{Ino: fsapi.Ino(req.Ino), Before: req.Before, Filter: func(e *local.TrashEntry) bool {
+		return view.MayPurge(ctx, e.Path, e.Attr.Type == fsapi.TypeDirectory) == nil && view.MayRestore(ctx, e.Path, &e.Attr, e.Deleted) == nil
+	}}
+	if req.Path != "" {
+		q.Ino, q.Path = 0, path.Clean("/"+req.Path)
+	}
+	// A credential that can purge nothing there is told so, and costs no scan of the trash.
+	if err := view.MayPurge(ctx, cmp.Or(q.Path, homePath(rest.UserOf(ctx).Name)+"/*"), false); err != nil {
+		return api.Count{}, err
+	}
+	count, err := v.Local.PurgeTrash(ctx, q)
 	if err != nil {
 		return api.Count{}, err
 	}

@@ -37,7 +37,7 @@ func TestTrashReportsReadErrors(t *testing.T) {
 			return err
 		},
 		"purge": func(r *rig) error {
-			_, err := r.fs.PurgeTrashedTree(r.ctx, "/d")
+			_, err := r.fs.PurgeTrash(r.ctx, local.TrashPurge{Path: "/d"})
 			return err
 		},
 	} {

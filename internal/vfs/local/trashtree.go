@@ -3,7 +3,6 @@ package local
 import (
 	"cmp"
 	"context"
-	"errors"
 	"slices"
 
 	"github.com/strakefs/strake/internal/backend/meta"
@@ -34,6 +33,7 @@ func (fs *FS) TrashedTrees(ctx context.Context, q TrashQuery) (list []TrashedTre
 	if err := fs.leases.recallAll(ctx, nil); err != nil {
 		return nil, false, err
 	}
+	fs.trashTrimmer.trim()
 	l := &trashGrouper{limit: q.Limit, roots: map[fsapi.Ino]int{}}
 	if l.limit <= 0 {
 		l.limit = 1000
@@ -171,53 +171,4 @@ func (g *trashGrouper) isComplete(e *TrashEntry) bool {
 		}
 	}
 	return true
-}
-
-// PurgeTrashedTree permanently deletes the tree that was last removed from a path, and returns the number of entries.
-// It skips open files, and returns fsapi.NotExist if the trash has no such tree.
-func (fs *FS) PurgeTrashedTree(ctx context.Context, path string) (int, error) {
-	if err := fs.leases.recallAll(ctx, nil); err != nil {
-		return 0, err
-	}
-	u := &fs.trashRestorer
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	top, err := fs.findTrash(ctx, &Undelete{Path: path})
-	if err != nil {
-		return 0, err
-	}
-	if top == nil {
-		return 0, fsapi.Errorf(fsapi.NotExist, "nothing that was at %s is in the trash (strake trash list shows what is)", cleanPath(path))
-	}
-	isTop := func(e *TrashEntry) bool {
-		return e.Ino == top.Ino && e.IsRemovedLink == top.IsRemovedLink && e.Deleted.Equal(top.Deleted)
-	}
-	if top.Attr.Type != fsapi.TypeDirectory {
-		return fs.reclaimer.purgeTrash(ctx, isTop)
-	}
-	p := undeletePlan{Top: top.Ino, Dir: top.Parent, Until: top.Deleted.UnixNano()}
-	if err := u.findDeletionStart(ctx, fs, &p, false); err != nil {
-		return 0, err
-	}
-	// Purge the directory last: its descendants are found through it.
-	var unreadable error
-	n, err := fs.reclaimer.purgeTrash(ctx, func(e *TrashEntry) bool {
-		if unreadable != nil || !p.covers(e) {
-			return false
-		}
-		below := false
-		err := fs.view(ctx, func(tx *meta.Tx) (err error) {
-			below, err = tx.IsAncestor(p.Top, e.Parent)
-			return err
-		})
-		if !errors.Is(err, fsapi.Stale) { // Stale: a purged directory cuts the entry off
-			unreadable = err
-		}
-		return err == nil && below
-	})
-	if err = cmp.Or(err, unreadable); err != nil {
-		return n, err
-	}
-	m, err := fs.reclaimer.purgeTrash(ctx, isTop)
-	return n + m, err
 }

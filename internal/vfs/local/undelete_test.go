@@ -249,7 +249,7 @@ func TestThrownListsWhatWasThrownAway(t *testing.T) {
 	if len(list) == 0 {
 		t.Error("nothing was in d/sub")
 	}
-	n, err := r.fs.PurgeTrashedTree(r.ctx, "/d")
+	n, err := r.fs.PurgeTrash(r.ctx, local.TrashPurge{Path: "/d"})
 	r.ok(err)
 	if int64(n) != held+1 {
 		t.Errorf("%d entries were given up, want %d", n, held+1)

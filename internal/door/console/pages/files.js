@@ -23,7 +23,7 @@ export default async function open(main, at, signal) {
   main.append(h('div.row.head', crumbs(here),
     volumes.length > 1 && h('select', { 'aria-label': 'Volume', onchange: e => { location.hash = '#files/' + encodeURIComponent(e.target.value) } }, volumes.map(v => h('option', { selected: v === volume }, v)))))
   main.append(places(i))
-  if (at.query.has('trash')) return trash(main, here)
+  if (at.query.has('trash')) return trash(main, here, i.home)
   await browse(main, here, at.query, signal)
 }
 
@@ -163,13 +163,14 @@ export function move(here, entries) {
   })
 }
 
-async function trash(main, here) {
+async function trash(main, here, home) {
   const path = asText(here.names)
   const again = () => { window.dispatchEvent(new HashChangeEvent('hashchange')) }
   const t = await get('admin/trash', { volume: here.volume, thrown: true, limit: 1000, path: here.names.length ? path : '' })
+  const own = member() && home && here.main && t.entries.some(e => e.path.startsWith(home + '/'))
   main.append(h('div.row', h('a.button', { href: hash(here) }, 'Back to the files'),
-    mayAdmin() && t.entries.length > 0 && h('button', { onclick: () => attempt(() => ask({
-      title: 'Empty the trash', label: 'Empty it', danger: true, text: 'Everything in the trash of this volume is deleted permanently, except from snapshots.',
+    (own || mayAdmin() && t.entries.length > 0) && h('button', { onclick: () => attempt(() => ask({
+      title: 'Empty the trash', label: 'Empty it', danger: true, text: `Everything in the trash of ${own ? home + ' and its folders' : 'this volume'} is deleted permanently, except from snapshots.`,
       command: () => 'strake trash empty' + flag(here), go: () => post('admin/trash/empty', { volume: here.volume }),
     }).then(ok => ok && again())) }, 'Empty the trash…')),
   section(here.names.length ? 'What was deleted from here' : 'What was deleted',
