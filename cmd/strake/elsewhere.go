@@ -31,6 +31,7 @@ func (c *clusterRecoverCmd) Run(*globals) error    { return onLinux("cluster rec
 func (c *clusterGroupServeCmd) Run(*globals) error { return onLinux("cluster group serve") }
 func (c *recoverCmd) Run(*globals) error           { return onLinux("recover") }
 func (c *extractCmd) Run(*globals) error           { return onLinux("extract") }
+func (c *keyUnlockCmd) Run(*globals) error         { return onLinux("key unlock") }
 func (c *metaLoadCmd) Run(*globals) error          { return onLinux("meta load") }
 func (c *metaHistoryCmd) Run(*globals) error       { return onLinux("meta history") }
 func (c *metaRestoreCmd) Run(*globals) error       { return onLinux("meta restore") }
@@ -61,6 +62,8 @@ func metaDumpHere(context.Context, config.Config, api.MetaDump, io.Writer) error
 }
 
 func (c *mountCmd) attach(*globals, string) error { return onLinux("mount") }
+
+func (g *globals) orLocked(err error) error { return err }
 
 func attached(string) bool { return false }
 

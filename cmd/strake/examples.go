@@ -157,6 +157,8 @@ var examples = map[string][]string{
 	"access-policy list":       {""},
 	"access-policy delete":     {"photos"},
 	"key passwd":               {""},
+	"key protect":              {"", "--off"},
+	"key unlock":               {""},
 	"key list":                 {""},
 	"key wrap":                 {"file", "password"},
 	"key unwrap":               {"file"},

@@ -18,11 +18,13 @@ import (
 
 type keyCmd struct {
 	inGroup
-	Passwd keyPasswdCmd `cmd:"" help:"Change the password that wraps the keys."`
-	List   keyListCmd   `cmd:"" help:"List the versions of data keys, and what opens the keyring."`
-	Wrap   keyWrapCmd   `cmd:"" help:"Add a way to open the keyring (a password, a key file or a KMS), or wrap it again."`
-	Unwrap keyUnwrapCmd `cmd:"" help:"Remove a way to open the keyring."`
-	Rotate keyRotateCmd `cmd:"" help:"Create a new data key for a volume; its data is re-encrypted in the background."`
+	Passwd  keyPasswdCmd  `cmd:"" help:"Change the password that wraps the keys."`
+	Protect keyProtectCmd `cmd:"" help:"Protect against theft: set a password that is on no disk, and that you give after each boot."`
+	Unlock  keyUnlockCmd  `cmd:"" help:"Give a protected store its password after a boot."`
+	List    keyListCmd    `cmd:"" help:"List the versions of data keys, and what opens the keyring."`
+	Wrap    keyWrapCmd    `cmd:"" help:"Add a way to open the keyring (a password, a key file or a KMS), or wrap it again."`
+	Unwrap  keyUnwrapCmd  `cmd:"" help:"Remove a way to open the keyring."`
+	Rotate  keyRotateCmd  `cmd:"" help:"Create a new data key for a volume; its data is re-encrypted in the background."`
 }
 
 type keyPasswdCmd struct {
@@ -50,7 +52,41 @@ func (c *keyPasswdCmd) Run(g *globals) error {
 	if b, err := os.ReadFile(generated); err == nil && g.Server == "" && string(textfile.TrimEnd(textfile.Decode(b))) == string(textfile.TrimEnd([]byte(fresh))) {
 		return g.out.done(api.Empty{}, "the password was changed, in %s, too: keep a new copy of that file elsewhere", generated)
 	}
+	if keys, err := client.Call[api.Keys](g.ctx, g.client(), "GET", "/v1/admin/keys", nil); err == nil && keys.Password == api.PasswordInMemory {
+		return g.out.done(api.Empty{}, "the password was changed: give the new one after the next boot, and renew a copy that systemd keeps")
+	}
 	return g.out.done(api.Empty{}, "the password was changed: put the new one where the server gets it at its next start (--password-file, data.password_file or STRAKE_PASSWORD)")
+}
+
+// passwordOnDisk is what people must know about a store that is not protected.
+const passwordOnDisk = "The password lies in clear in the data directory, so whoever steals the machine can read all files.\n" +
+	"'strake key protect' sets one that you give after each boot instead."
+
+type keyProtectCmd struct {
+	NewFile string `help:"File with the new password (default: ask)." type:"existingfile" xor:"off"`
+	Off     bool   `help:"Store the password in the data directory again, so that the server starts unattended." xor:"off"`
+}
+
+func (c *keyProtectCmd) Run(g *globals) (err error) {
+	req := api.KeyProtect{Off: c.Off}
+	if !c.Off {
+		if req.New, err = newPassword(c.NewFile); err != nil {
+			return err
+		}
+	}
+	if _, err := client.Call[api.Empty](g.ctx, g.client(), "POST", "/v1/admin/keys/protect", req); err != nil {
+		return err
+	}
+	if c.Off {
+		return g.out.done(api.Empty{}, "the password is in the data directory again: whoever steals the machine can read all files")
+	}
+	return g.out.done(api.Empty{}, "the old password is erased, and the new one is kept in memory only.\n"+
+		"After each boot the server waits for 'strake key unlock'. Without the password or a recovery kit ('strake kit'), all data is lost.\n"+
+		"A thief can still read the names and sizes of files: see docs/guides/keys.md")
+}
+
+type keyUnlockCmd struct {
+	PasswordFile string `help:"File with the password (default: ask)." type:"existingfile"`
 }
 
 // newPassword reads a new password, twice where a person types it.
@@ -120,6 +156,12 @@ func printKeys(w io.Writer, l api.Keys) {
 	}
 	fmt.Fprintln(w)
 	rows(w, []any{"OPENED BY", "KIND", "KEY", "SINCE", "ID"}, t)
+	switch l.Password {
+	case api.PasswordOnDisk:
+		fmt.Fprintln(w, "\n"+passwordOnDisk)
+	case api.PasswordInMemory:
+		fmt.Fprintln(w, "\nThe store is protected: its password is on no disk.")
+	}
 }
 
 // keyState says what a version is for.

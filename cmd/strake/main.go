@@ -175,7 +175,7 @@ func run(args []string) int {
 	if err := volumePaths(&c.globals, k.Selected()); err != nil {
 		return exitCode(ctx, err)
 	}
-	return exitCode(ctx, k.Run(&c.globals))
+	return exitCode(ctx, c.orLocked(k.Run(&c.globals)))
 }
 
 func parse(args []string, options ...kong.Option) (*cli, *kong.Context, error) {

@@ -98,7 +98,7 @@ func (c *setupCmd) steps(s *setupSteps) (steps []func() error, err error) {
 		}
 	}
 	add(c.Person != "", func() error { return s.person(c.Person, password) })
-	add(c.Kit != "", func() error { return s.kit(c.Kit) })
+	add(c.Kit != "", func() error { s.warnOfTheft(); return s.kit(c.Kit) })
 	add(c.Browser, s.link)
 	return steps, nil
 }
@@ -215,6 +215,13 @@ func (s *setupSteps) kit(file string) error {
 		return err
 	}
 	return s.mark(api.SetupMark{Step: api.StepKit, Finished: new(true)})
+}
+
+// warnOfTheft says so if the password is on the server's disk.
+func (s *setupSteps) warnOfTheft() {
+	if keys, err := client.Call[api.Keys](s.g.ctx, s.g.client(), "GET", "/v1/admin/keys", nil); err == nil && keys.Password == api.PasswordOnDisk {
+		s.say("\n" + passwordOnDisk)
+	}
 }
 
 // setupOverview is what 'strake setup --json' prints.

@@ -291,6 +291,7 @@ func (d *setupDialog) askPeople() error {
 }
 
 func (d *setupDialog) askKit(st *api.Setup) error {
+	d.warnOfTheft()
 	d.say("\nRecovery kit: everything that you need when this machine is gone")
 	for usual := !slices.Contains(st.DoneSteps, api.StepKit); d.confirm("Make a kit now?", usual); usual = false {
 		file := d.ask("File to save it in (Enter for one in this folder):")

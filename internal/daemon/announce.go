@@ -23,7 +23,9 @@ func (s *server) announce(out io.Writer, secret string) error {
 	} else if s.store.IsShared() {
 		p.Line("bucket  %s holds everything; the data directory is a cache", s.cfg.Engine.URL)
 	}
-	if _, err := os.Stat(s.store.Dir.Password()); err == nil {
+	if _, err := os.Stat(s.store.Dir.Password()); err == nil && s.store.Dir.Protected() {
+		p.Line("password in memory only: after each boot, 'strake key unlock' asks for it")
+	} else if err == nil {
 		p.Line("password in %s: keep a copy elsewhere, or a recovery kit ('strake kit'); nothing can be read without one", s.store.Dir.Password())
 	}
 	s.announceCredentials(p, secret)

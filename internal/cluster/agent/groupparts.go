@@ -239,8 +239,8 @@ func (ps *groupParts) order(ctx context.Context, q *peer.GroupOrder) error {
 	case has: // the group does not know this node any more, which was removed from it and has come back
 		ps.halt(q.Number, (*groupServer).stop)
 	}
-	if q.Invite == "" && len(q.Password) > 0 { // what opens the first store is to open that which is made, too
-		if err := writeSecret(ps.node.FS, ps.node.Dir.Group(q.Number).Password(), q.Password); err != nil {
+	if q.Invite == "" { // what opens the first store is to open that which is made, too
+		if err := ps.node.Dir.Group(q.Number).WritePassword(ps.node.FS, datadir.StoredPassword{Disk: q.Password, Memory: q.MemoryPassword}); err != nil {
 			return err
 		}
 	}

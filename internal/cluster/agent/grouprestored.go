@@ -63,10 +63,10 @@ func RecordRestored(cfg config.Config, number uint32) error {
 // group gets the node's password file, as a new one does.
 func (ps *groupParts) restoredConfig(number uint32) (config.Config, error) {
 	n := ps.node
-	if own := n.Dir.Group(number).Password(); !isFile(n.FS, own) && isFile(n.FS, n.Dir.Password()) {
-		password, err := osfs.ReadFile(n.FS, n.Dir.Password())
+	if own := n.Dir.Group(number); !isFile(n.FS, own.Password()) {
+		password, err := n.Dir.ReadPassword(n.FS)
 		if err == nil {
-			err = writeSecret(n.FS, own, password)
+			err = own.WritePassword(n.FS, password)
 		}
 		if err != nil {
 			return config.Config{}, fsapi.Wrap(fsapi.IO, err, "give the group the password")

@@ -166,6 +166,9 @@ func (v *replica) retire(why string, aside bool) {
 // forgetMetadata removes a former voter's metadata and keys, or puts them aside: into the directory
 // "before" of its data directory. The voter state goes last, since it says that this is to be done.
 func forgetMetadata(n *datadir.Node, aside bool) error {
+	if err := n.Dir.Unprotect(n.FS); err != nil {
+		return err
+	}
 	before := filepath.Join(n.Dir.Path, "before")
 	if aside {
 		if err := osfs.MkdirSynced(n.FS, before, 0o700); err != nil {
@@ -207,10 +210,8 @@ func (l *Agent) becomeVoter(ctx context.Context, q *peer.VoterKeys) error {
 			return err
 		}
 	}
-	if len(q.Password) > 0 {
-		if err := writeSecret(l.FS, l.Dir.Password(), q.Password); err != nil {
-			return err
-		}
+	if err := l.Dir.WritePassword(l.FS, datadir.StoredPassword{Disk: q.Password, Memory: q.MemoryPassword}); err != nil {
+		return err
 	}
 	tried := filepath.Join(l.Dir.Cluster(), "keyring")
 	if err := writeSecret(l.FS, tried, q.Keyring); err != nil {
@@ -228,6 +229,9 @@ func (l *Agent) becomeVoter(ctx context.Context, q *peer.VoterKeys) error {
 	err := l.FS.Rename(tried, l.Dir.Keyring())
 	if err == nil {
 		err = l.FS.SyncDir(l.Dir.Path)
+	}
+	if err == nil && len(q.MemoryPassword) > 0 {
+		return l.Dir.EraseDiskPassword(ctx, l.FS)
 	}
 	return fsapi.Wrap(fsapi.IO, err, "write "+l.Dir.Keyring())
 }

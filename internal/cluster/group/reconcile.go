@@ -3,7 +3,6 @@ package group
 import (
 	"context"
 	"errors"
-	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -13,7 +12,6 @@ import (
 	"github.com/strakefs/strake/internal/cluster/peer"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/core/problem"
 )
 
@@ -197,10 +195,14 @@ func (gs *Groups) bootstrap(ctx context.Context, r *Record) error {
 	}
 	part, has := about.Groups[r.Number]
 	if !has {
-		q := peer.GroupOrder{Number: r.Number}
-		if q.Password, err = osfs.ReadFile(gs.o.FS, gs.o.Dir.Password()); err != nil && !errors.Is(err, os.ErrNotExist) {
-			return fsapi.Wrap(fsapi.IO, err, "read the password")
+		password, err := gs.o.Dir.ReadPassword(gs.o.FS)
+		if err != nil {
+			return err
 		}
+		if password.Memory != nil && !about.Protects { // it would generate a password of its own
+			return fsapi.Errorf(fsapi.NotSupported, "node %s must create it, but cannot keep a password in memory: upgrade it", name)
+		}
+		q := peer.GroupOrder{Number: r.Number, Password: password.Disk, MemoryPassword: password.Memory}
 		if _, err := peer.Call[api.Empty](ctx, p.Link, peer.OpGroup, q); err != nil {
 			return fsapi.Wrap(fsapi.KindOf(err), err, "node "+name)
 		}

@@ -5,6 +5,7 @@ import (
 	"sync"
 
 	"github.com/strakefs/strake/internal/cluster/member"
+	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
 // ShareKeys sends the keyring and the password file to the reachable voters now, and waits for them. The Raft log
@@ -23,4 +24,28 @@ func ShareKeys(ctx context.Context, ns *Nodes) {
 		}
 	}
 	sends.Wait()
+}
+
+// CheckProtection fails with fsapi.Busy unless every voter that has the password is reachable, can keep it in memory,
+// and has opened the keyring that it was sent last. Another voter would keep the old password on its disk.
+func CheckProtection(ns *Nodes) error {
+	for _, p := range ns.Peers() {
+		m := ns.Member(p.Number)
+		if !m.Voter || m.Leader || m.Role == member.RoleWitness {
+			continue
+		}
+		_, status, _, err := p.Status()
+		p.mu.Lock()
+		failed := p.keysErr
+		p.mu.Unlock()
+		switch {
+		case err != nil:
+			return fsapi.Errorf(fsapi.Busy, "voter %s is unreachable, and has the password on its disk: start it, or remove it from the cluster", m.Name)
+		case !status.Protects:
+			return fsapi.Errorf(fsapi.Busy, "voter %s cannot keep a password in memory: upgrade it", m.Name)
+		case failed != nil:
+			return fsapi.Errorf(fsapi.Busy, "voter %s has not taken the keys: %v", m.Name, failed)
+		}
+	}
+	return nil
 }

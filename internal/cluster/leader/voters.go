@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -376,9 +375,11 @@ func readKeys(n *datadir.Node) (q peer.VoterKeys, err error) {
 	if q.Keyring, err = osfs.ReadFile(n.FS, n.Dir.Keyring()); err != nil {
 		return q, fsapi.Wrap(fsapi.IO, err, "read the keyring")
 	}
-	if q.Password, err = osfs.ReadFile(n.FS, n.Dir.Password()); err != nil && !errors.Is(err, os.ErrNotExist) {
-		return q, fsapi.Wrap(fsapi.IO, err, "read the password")
+	password, err := n.Dir.ReadPassword(n.FS)
+	if err != nil {
+		return q, err
 	}
+	q.Password, q.MemoryPassword = password.Disk, password.Memory
 	for _, name := range []string{"ca-key.pem", "ca.pem"} {
 		b, err := osfs.ReadFile(n.FS, filepath.Join(n.Dir.TLS(), name))
 		if err == nil {

@@ -79,6 +79,8 @@ type NodeStatus struct {
 	Witness bool `json:"witness,omitempty"`
 	// Tasks says that it knows OpTask, and that its drives issue tickets.
 	Tasks bool `json:"tasks,omitempty"`
+	// Protects says that it knows VoterKeys.MemoryPassword.
+	Protects bool `json:"protects,omitempty"`
 	// NFS4 says that its release has NFS version 4.
 	NFS4 bool `json:"nfs4,omitempty"`
 
@@ -93,10 +95,12 @@ func (s *NodeStatus) Clock(at time.Time) time.Time { return time.UnixMilli(s.Now
 
 // VoterKeys is what a node needs, besides the metadata, to become a voter and to lead.
 type VoterKeys struct {
-	Members  []member.Member   `json:"members"`
-	Keyring  []byte            `json:"keyring"`            // content of the keyring file
-	Password []byte            `json:"password,omitempty"` // the generated password, if there is one
-	TLS      map[string][]byte `json:"tls,omitempty"`      // files of the certificate authority, by name
+	Members  []member.Member `json:"members"`
+	Keyring  []byte          `json:"keyring"`            // content of the keyring file
+	Password []byte          `json:"password,omitempty"` // the generated password, if there is one
+	// MemoryPassword takes its place in a protected store, and must stay off the disk. Earlier releases ignore it.
+	MemoryPassword []byte            `json:"memory_password,omitempty"`
+	TLS            map[string][]byte `json:"tls,omitempty"` // files of the certificate authority, by name
 }
 
 // Registration tells the leader a node's address.

@@ -5,10 +5,11 @@ import "encoding/json"
 // GroupOrder tells a node to create, join or drop a further metadata group. The leader of the first group
 // sends it.
 type GroupOrder struct {
-	Number   uint32 `json:"number"`
-	Invite   string `json:"invite,omitempty"`   // to join the group with; "": the node creates its store
-	Password []byte `json:"password,omitempty"` // the generated password for that store
-	Drop     bool   `json:"drop,omitempty"`     // delete all that the node has of the group
+	Number         uint32 `json:"number"`
+	Invite         string `json:"invite,omitempty"`          // to join the group with; "": the node creates its store
+	Password       []byte `json:"password,omitempty"`        // the generated password for that store
+	MemoryPassword []byte `json:"memory_password,omitempty"` // as in VoterKeys
+	Drop           bool   `json:"drop,omitempty"`            // delete all that the node has of the group
 }
 
 // GroupRequest is a REST request for the administration socket of a node's server in a group. Until the

@@ -309,6 +309,21 @@ type Keys struct {
 	Keys      []Key      `json:"keys"`
 	Wrappings []Wrapping `json:"wrappings"`
 	Reencrypt []Rekeying `json:"reencrypt"`
+	// Password says where the server keeps the password itself: PasswordOnDisk, PasswordInMemory, or "" if it does not.
+	Password string `json:"password,omitempty"`
+}
+
+// Values of Keys.Password.
+const (
+	PasswordOnDisk   = "disk" // in clear, in the data directory
+	PasswordInMemory = "memory"
+)
+
+// KeyProtect replaces the password on the server's disk by a new one that it keeps in memory. With Off, it stores the
+// present password on the disk again.
+type KeyProtect struct {
+	New string `json:"new,omitempty"`
+	Off bool   `json:"off,omitempty"`
 }
 
 // Wrapping is one key that opens the keyring.

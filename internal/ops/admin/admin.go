@@ -194,6 +194,7 @@ func (a *API) Endpoints(d Doors) []rest.Endpoint {
 
 		rest.JSON("GET", "/v1/admin/keys", admin, "List the versions of data keys, what still needs old ones, and what opens the keyring.", a.All.listKeys),
 		rest.JSON("POST", "/v1/admin/keys/passwd", admin, "Change the password.", a.keys.passwd),
+		rest.JSON("POST", "/v1/admin/keys/protect", admin, "Set a new password that the server keeps only in memory, or store it on the disk again.", a.keys.protect),
 		rest.JSON("POST", "/v1/admin/keys/wrap", admin, "Let another key open the keyring, or rewrap it with one that does.", a.keys.wrapKeys),
 		rest.JSON("POST", "/v1/admin/keys/unwrap", admin, "Take a key's right to open the keyring away.", a.keys.unwrapKeys),
 		rest.JSON("POST", "/v1/admin/keys/rotate", admin, "Make a new data key for a volume, or drop those that nothing needs.", a.keys.rotateKey),

@@ -3,10 +3,13 @@ package admin
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
 	"os"
 	"slices"
 	"strconv"
+	"strings"
+	"unicode/utf8"
 
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
 	"github.com/strakefs/strake/internal/backend/keyring"
@@ -75,6 +78,45 @@ func (h *keyAdmin) passwd(ctx context.Context, req api.Passwd) (api.Empty, error
 	return api.Empty{}, errors.Join(h.backups.Flush(ctx), h.inGroups(ctx, "passwd", req)) // the copies on the drives
 }
 
+// minProtectedLen is the least length of a password that must hold against a thief's guesses, in characters.
+const minProtectedLen = 12
+
+// protect takes the password off the disks of the server and all voters, or puts it back.
+func (h *keyAdmin) protect(ctx context.Context, req api.KeyProtect) (api.Empty, error) {
+	n := h.node
+	stored, err := n.Dir.ReadPassword(n.FS)
+	given, errGiven := n.GivenPassword()
+	switch {
+	case err != nil || errGiven != nil:
+		err = errors.Join(err, errGiven)
+	case given != nil:
+		err = fsapi.Errorf(fsapi.Invalid, "the server gets its password from --password-file, data.password_file or the environment: put it into %s instead, restart the server without that setting, and try again", n.Dir.Password())
+	case stored.Disk == nil && stored.Memory == nil:
+		err = fsapi.Errorf(fsapi.Invalid, "the server keeps no password: 'strake key list' shows what opens its keyring")
+	case req.Off && req.New != "":
+		err = fsapi.Errorf(fsapi.Invalid, "ending the protection takes no new password: change it with 'strake key passwd'")
+	case req.Off:
+		err = n.Dir.WritePassword(n.FS, datadir.StoredPassword{Disk: stored.Memory})
+	case utf8.RuneCountInString(strings.TrimSpace(req.New)) < minProtectedLen:
+		err = fsapi.InField("new", fsapi.Errorf(fsapi.Invalid, "a thief can try passwords without limit: choose one of at least %d characters, such as five random words", minProtectedLen))
+	default:
+		if err = leader.CheckProtection(h.nodes); err == nil {
+			err = datadir.Protect(n, []byte(req.New))
+		}
+	}
+	if err != nil {
+		return api.Empty{}, err
+	}
+	leader.ShareKeys(ctx, h.nodes)
+	if !req.Off {
+		err = errors.Join(h.backups.Flush(ctx), n.Dir.EraseDiskPassword(ctx, n.FS), leader.CheckProtection(h.nodes))
+	}
+	if err != nil {
+		err = fmt.Errorf("the new password is in use, but the old one may still open copies of the keyring: run the command again (%w)", err)
+	}
+	return api.Empty{}, errors.Join(err, h.inGroups(ctx, "protect", req))
+}
+
 // wrapKeys lets another key open the keyring. A password that is not the
 // configured one replaces the generated file, which would open nothing.
 func (h *keyAdmin) wrapKeys(ctx context.Context, req api.KeyWrap) (api.Empty, error) {
@@ -127,7 +169,7 @@ func (h *keyAdmin) unwrapKeys(ctx context.Context, req api.Named) (api.Empty, er
 	if err := h.node.FS.Remove(h.node.Dir.Password()); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return api.Empty{}, fsapi.Wrap(fsapi.IO, err, "remove the obsolete password file")
 	}
-	return api.Empty{}, nil
+	return api.Empty{}, h.node.Dir.Unprotect(h.node.FS)
 }
 
 // rotateKey creates a data key, which new frames use at once, or drops unused old ones. Upkeep
@@ -201,6 +243,11 @@ func (h *keyAdmin) pruneNow(ctx context.Context, vol fsapi.VolumeID, now bool) e
 
 func (h *keyAdmin) listKeys(ctx context.Context, _ api.Empty) (api.Keys, error) {
 	out := api.Keys{Keys: []api.Key{}, Wrappings: []api.Wrapping{}, Reencrypt: []api.Rekeying{}}
+	if _, missing := h.node.FS.Stat(h.node.Dir.Password()); h.node.Dir.Protected() {
+		out.Password = api.PasswordInMemory
+	} else if missing == nil {
+		out.Password = api.PasswordOnDisk
+	}
 	for _, w := range h.node.Keys.Wrappings() {
 		one := api.Wrapping{ID: w.ID, Kind: w.Kind.String(), Name: w.Name, Provider: w.Provider, Key: w.Key, Created: w.Created}
 		if w.RecoveryID() != "" {

@@ -10,6 +10,7 @@
 //
 //	lock           one process at a time
 //	password       the generated password, mode 0600; absent where one was given
+//	protected      if it exists, that file is in /dev/shm instead (protect.go)
 //	keyring        data keys, wrapped by a password, a key file, services
 //	meta/          the metadata engine
 //	bucket/        instead of it, what is cached of the bucket that has everything

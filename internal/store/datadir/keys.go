@@ -18,6 +18,10 @@ import (
 
 // Open opens what a process has, from the lock to the keyring.
 func (n *Node) Open(ctx context.Context, mode Mode) error {
+	// A voter does not wait: it would be a leader that serves nobody, while another may have the password.
+	if err := awaitUnlock(ctx, n, mode != OpenExisting && !n.Held); err != nil {
+		return err
+	}
 	if err := n.openDir(ctx, mode); err != nil {
 		return err
 	}
@@ -73,6 +77,11 @@ func (n *Node) FreshKEK(name, text string) (keyring.KEK, error) {
 	given, err := n.GivenPassword()
 	if err != nil {
 		return nil, err
+	}
+	if given == nil && n.Dir.Locked() { // nobody could type a generated password after the next boot
+		if err := n.Dir.Unprotect(n.FS); err != nil {
+			return nil, err
+		}
 	}
 	if given == nil {
 		var generated bool // a file that was there already may hold a person's password

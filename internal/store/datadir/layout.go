@@ -19,9 +19,6 @@ type Layout struct{ Path string }
 
 func (l Layout) lock() string { return filepath.Join(l.Path, "lock") }
 
-// Password is the file with the generated password.
-func (l Layout) Password() string { return filepath.Join(l.Path, "password") }
-
 // Keyring is the file with the wrapped keys.
 func (l Layout) Keyring() string { return filepath.Join(l.Path, "keyring") }
 

@@ -124,7 +124,7 @@ func (n *Node) refuseForeign() error {
 	}
 	for _, name := range names {
 		switch name {
-		case "lock", "password", filepath.Base(n.Dir.Reserve()), filepath.Base(n.Dir.run()):
+		case "lock", "password", filepath.Base(n.Dir.marker()), filepath.Base(n.Dir.Reserve()), filepath.Base(n.Dir.run()):
 		default:
 			return fsapi.Errorf(fsapi.Exist, "%s holds %s but no Strake store: give an empty directory", n.Dir.Path, name)
 		}

@@ -28,7 +28,7 @@ func (r *kitRebuild) staysInPlace(path string) bool {
 	name := filepath.Base(path)
 	own := []string{r.run.Dir.Password(), r.run.Dir.Reserve(), r.run.Dir.Recovering(), dirTarget{r.run}.aside()}
 	prefixed := strings.HasPrefix(name, asidePrefix) || strings.HasPrefix(name, scratchPrefix)
-	if filepath.Dir(path) == r.run.Dir.Path && (slices.Contains(own, path) || slices.Contains([]string{"lock", "run"}, name) || prefixed) {
+	if filepath.Dir(path) == r.run.Dir.Path && (slices.Contains(own, path) || slices.Contains([]string{"lock", "run", "protected"}, name) || prefixed) {
 		return true
 	}
 	needed := append(r.Places(), r.run.Config.File, r.run.Config.Data.PasswordFile, r.run.Config.Keys.File)
@@ -169,7 +169,7 @@ func (r *kitRebuild) moveAside(paths []string, aside string) error {
 	if err := osfs.MkdirSynced(r.run.FS, aside, 0o700); err != nil {
 		return err
 	}
-	if password, err := osfs.ReadFile(r.run.FS, r.run.Dir.Password()); err == nil { // both keyrings need it
+	if password, err := osfs.ReadFile(r.run.FS, r.run.Dir.Password()); err == nil && !r.run.Dir.Protected() { // both keyrings need it
 		if err := osfs.ReplaceFile(r.run.FS, datadir.Layout{Path: aside}.Password(), password, 0o600); err != nil {
 			return err
 		}

@@ -93,7 +93,7 @@ func (k *KitRecovery) setPassword(ctx context.Context, fsys osfs.FS, at datadir.
 	cost := keyring.DefaultParams()
 	if generated {
 		cost = keyring.GeneratedParams()
-		err = fsapi.Wrap(fsapi.IO, osfs.ReplaceFile(fsys, at.Password(), fmt.Appendf(nil, "%s\n", password), 0o600), "write "+at.Password())
+		err = at.WritePassword(fsys, datadir.StoredPassword{Disk: fmt.Appendf(nil, "%s\n", password)})
 	}
 	if err == nil {
 		err = keys.Wrap(ctx, keyring.Password(password, cost))

@@ -36,7 +36,7 @@ function doors(s) {
   ]))
 }
 
-function encryption({ keys, wrappings, reencrypt }) {
+function encryption({ keys, wrappings, reencrypt, password }) {
   const passwd = () => ask({
     title: 'Change the password', label: 'Change it', text: 'It opens the keys, without which nothing can be read. Keep the new one somewhere else, too.',
     fields: [{ name: 'old', label: 'The old one', type: 'password', required: true, rest: true }, { name: 'fresh', label: 'The new one', type: 'password', required: true }, { name: 'again', label: 'The new one again', type: 'password', required: true }],
@@ -51,6 +51,8 @@ function encryption({ keys, wrappings, reencrypt }) {
   return section('', h('div.row.head', h('h2', 'Keys'), h('button', { onclick: () => attempt(passwd) }, 'Change the password…')),
     table(['Volume', 'Key', 'Cipher', ''], keys.map(k => [k.volume, `version ${k.version}${k.current ? '' : ', old'}`, k.cipher, k.current && h('button', { onclick: () => attempt(() => rotate(k)) }, 'New key…')])),
     h('p', 'What opens them: ' + wrappings.map(w => w.name).join(', ')),
+    password === 'disk' && h('p', 'The password lies in clear on the server, so a thief can read all files. ', h('code', 'strake key protect'), ' prevents that.'),
+    password === 'memory' && h('p', 'The password is on no disk. After each boot, give it with ', h('code', 'strake key unlock'), '.'),
     reencrypt.map(r => h('p', `${r.volume} is being re-encrypted: ${bytes(r.done)} of ${bytes(r.total)}`)))
 }
 

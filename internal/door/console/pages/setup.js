@@ -79,8 +79,12 @@ async function network() {
 }
 
 async function kit(_, next) {
-  const [{ kitPanel }, { state }] = await Promise.all([import('./kit.js'), get('admin/kits')])
-  return { content: section('', kitPanel({ onSaved: next })), done: state === 'saved' }
+  const [{ kitPanel }, { state }, keys] = await Promise.all([import('./kit.js'), get('admin/kits'), get('admin/keys')])
+  const theft = keys.password === 'disk' && section('If the server is stolen',
+    h('p', 'Your files are encrypted, but the password lies in clear on the server, so that it can start by itself. Whoever steals the machine can read them all.'),
+    h('p', 'To prevent that, save the kit, and run ', h('code', 'strake key protect'), ' on the server. After each boot it then waits until you give a password with ', h('code', 'strake key unlock'),
+      '. The names and sizes of files stay readable, unless the disk itself is encrypted.'))
+  return { content: h('div', section('', kitPanel({ onSaved: next })), theft), done: state === 'saved' }
 }
 
 async function finish(state) {

@@ -1,0 +1,263 @@
+package datadir
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/strakefs/strake/internal/backend/keyring"
+	"github.com/strakefs/strake/internal/core/clock"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/mountinfo"
+	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/sdnotify"
+	"github.com/strakefs/strake/internal/core/shell"
+)
+
+// A protected data directory has its password file in the machine's memory. So a restart of the server finds it, and a
+// machine that was switched off has lost it: the directory is then locked until somebody gives the password.
+
+const (
+	memoryMount    = "/dev/shm"
+	unlockInterval = 200 * time.Millisecond // between looks of a server that waits for its password
+)
+
+func (l Layout) marker() string       { return filepath.Join(l.Path, "protected") }
+func (l Layout) diskPassword() string { return filepath.Join(l.Path, "password") }
+
+// memoryPassword depends on the real path of the data directory, so that a copy of it is locked.
+func (l Layout) memoryPassword() string {
+	path, _ := filepath.Abs(l.Path) // it fails only without a working directory
+	if resolved, err := filepath.EvalSymlinks(path); err == nil {
+		path = resolved
+	}
+	sum := sha256.Sum256([]byte(path))
+	return fmt.Sprintf("%s/strake-%x/password", memoryMount, sum[:12])
+}
+
+// Password is the file with the password that Strake keeps itself: in the data directory, or in memory if that is protected.
+func (l Layout) Password() string {
+	if l.Protected() {
+		return l.memoryPassword()
+	}
+	return l.diskPassword()
+}
+
+// Protected reports whether the password must stay off the disk.
+func (l Layout) Protected() bool { return exists(osfs.OS{}, l.marker()) }
+
+// Locked reports whether the data directory is protected, and has not been given its password since the machine started.
+func (l Layout) Locked() bool { return l.Protected() && !exists(osfs.OS{}, l.memoryPassword()) }
+
+// UnlockAdvice is the next step for a locked data directory.
+func (l Layout) UnlockAdvice() string {
+	return "the store is locked: give its password with 'strake key unlock --data " + shell.Quote(l.First().Path) + "'"
+}
+
+// owner is the user of the server: the owner of the marker, else of this process.
+func (l Layout) owner() int {
+	var st syscall.Stat_t
+	if syscall.Stat(l.marker(), &st) != nil {
+		return os.Geteuid()
+	}
+	return int(st.Uid)
+}
+
+// makeMemoryDir makes the directory of memoryPassword. All users may write to its parent, so it may be somebody else's.
+func (l Layout) makeMemoryDir() error {
+	at, _ := filepath.EvalSymlinks(memoryMount) // none is no mount
+	if m, _ := mountinfo.At(mountinfo.Table("self"), at); m.Type != "tmpfs" {
+		return fsapi.Errorf(fsapi.NotSupported, "this machine cannot keep the password in memory, as %s is not a tmpfs: encrypt the disk, or use a key file on other storage (docs/guides/keys.md)", memoryMount)
+	}
+	dir := filepath.Dir(l.memoryPassword())
+	err := os.Mkdir(dir, 0o700)
+	if err == nil {
+		err = os.Lchown(dir, l.owner(), -1)
+	}
+	var st syscall.Stat_t
+	if err == nil || errors.Is(err, os.ErrExist) {
+		err = syscall.Lstat(dir, &st)
+	}
+	if err == nil && (int(st.Uid) != l.owner() || st.Mode&(syscall.S_IFMT|0o777) != syscall.S_IFDIR|0o700) {
+		return fsapi.Errorf(fsapi.NotPermitted, "%s is not a private directory of the server's user, and must not get the password: remove it", dir)
+	}
+	return fsapi.Wrap(fsapi.IO, err, "make a directory for the password")
+}
+
+// StoredPassword is the content of Layout.Password on its way to another node or group. At most one field is set.
+// Earlier releases ignore Memory, so they never write it to a disk.
+type StoredPassword struct {
+	Disk, Memory []byte
+}
+
+// ReadPassword returns the zero value if Strake keeps no password here.
+func (l Layout) ReadPassword(fs osfs.FS) (StoredPassword, error) {
+	text, err := osfs.ReadFile(fs, l.Password())
+	if err != nil && !errors.Is(err, os.ErrNotExist) {
+		return StoredPassword{}, fsapi.Wrap(fsapi.IO, err, "read the password")
+	}
+	if l.Protected() {
+		return StoredPassword{Memory: text}, nil
+	}
+	return StoredPassword{Disk: text}, nil
+}
+
+// WritePassword stores p durably, and protects the data directory or ends its protection to match. It does nothing with
+// the zero value. A password that is on the disk stays there until EraseDiskPassword.
+func (l Layout) WritePassword(fs osfs.FS, p StoredPassword) (err error) {
+	if len(p.Disk)+len(p.Memory) == 0 {
+		return nil
+	}
+	if err := osfs.MkdirSynced(fs, l.Path, 0o700); err != nil {
+		return fsapi.Wrap(fsapi.IO, err, "make "+l.Path)
+	}
+	if len(p.Memory) == 0 {
+		if err := osfs.ReplaceFile(fs, l.diskPassword(), p.Disk, 0o600); err != nil {
+			return fsapi.Wrap(fsapi.IO, err, "write "+l.diskPassword())
+		}
+		return l.Unprotect(fs)
+	}
+	if err := l.makeMemoryDir(); err != nil {
+		return err
+	}
+	if err = osfs.ReplaceFile(fs, l.memoryPassword(), p.Memory, 0o600); err == nil {
+		err = os.Lchown(l.memoryPassword(), l.owner(), -1)
+	}
+	if err == nil && !l.Protected() {
+		err = osfs.ReplaceFile(fs, l.marker(), []byte("The password is not on this disk. 'strake key unlock' asks for it.\n"), 0o600)
+	}
+	return fsapi.Wrap(fsapi.IO, err, "keep the password in memory")
+}
+
+// Unprotect forgets the password in memory, and makes Layout.Password the file in the data directory again.
+func (l Layout) Unprotect(fs osfs.FS) error {
+	if !l.Protected() {
+		return nil
+	}
+	err := fs.Remove(l.marker())
+	if err == nil {
+		err = errors.Join(fs.SyncDir(l.Path), fs.RemoveAll(filepath.Dir(l.memoryPassword())))
+	}
+	return fsapi.Wrap(fsapi.IO, err, "end the protection of "+l.Path)
+}
+
+// EraseDiskPassword overwrites and removes the password files in a protected data directory, and in those that were
+// put aside in it. Keyrings there that they open get the password in memory first. The keyring in use must have that already.
+func (l Layout) EraseDiskPassword(ctx context.Context, fs osfs.FS) error {
+	fresh, err := keyring.PasswordFrom(keyring.Sources{FS: fs, File: l.memoryPassword()})
+	if err != nil {
+		return err
+	}
+	defer clear(fresh)
+	return eraseIn(ctx, fs, l, fresh, false)
+}
+
+// eraseIn is EraseDiskPassword in one directory. The groups of a directory that is in use have servers that do it.
+func eraseIn(ctx context.Context, fs osfs.FS, l Layout, fresh []byte, aside bool) error {
+	names, err := fs.ReadDir(l.Path)
+	if errors.Is(err, syscall.ENOTDIR) {
+		return nil
+	}
+	old, unusable := keyring.PasswordFrom(keyring.Sources{FS: fs, File: l.diskPassword()})
+	defer clear(old)
+	for _, name := range names {
+		switch path := filepath.Join(l.Path, name); {
+		case strings.HasPrefix(name, "before"), aside && (name == "groups" || filepath.Base(l.Path) == "groups"):
+			err = errors.Join(err, eraseIn(ctx, fs, Layout{path}, fresh, true))
+		case unusable == nil && (strings.HasPrefix(name, "keyring.") || aside && name == "keyring"):
+			if keys, closed := keyring.OpenWith(ctx, fs, path, keyring.Password(old, keyring.Params{})); closed == nil {
+				err = errors.Join(err, keys.Wrap(ctx, keyring.Password(fresh, keyring.DefaultParams())), keys.Close())
+			}
+		}
+	}
+	for _, name := range []string{"password.tmp", "password.next", "password"} { // the first two after a crash
+		if err == nil && slices.Contains(names, name) {
+			err = overwriteAndRemove(fs, filepath.Join(l.Path, name))
+		}
+	}
+	return fsapi.Wrap(fsapi.IO, err, "erase the old password in "+l.Path)
+}
+
+// overwriteAndRemove destroys a small file as far as the file system and the disk write in place. A symlink is only removed.
+func overwriteAndRemove(fs osfs.FS, path string) error {
+	if st, err := os.Lstat(path); err == nil && st.Mode().IsRegular() {
+		f, err := fs.OpenFile(path, os.O_WRONLY, 0)
+		if err != nil {
+			return err
+		}
+		_, err = f.Write(make([]byte, st.Size()))
+		if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
+			return err
+		}
+	}
+	return errors.Join(fs.Remove(path), fs.SyncDir(filepath.Dir(path)))
+}
+
+// Unlock gives a protected data directory its password, whether or not its server runs. fsapi.Unauthorized if that
+// does not open the keyring.
+func (l Layout) Unlock(ctx context.Context, password []byte) error {
+	fs := osfs.OS{}
+	keys, err := keyring.OpenWith(ctx, fs, l.Keyring(), keyring.Password(password, keyring.Params{}))
+	if err != nil {
+		return err
+	}
+	return errors.Join(keys.Close(), l.WritePassword(fs, StoredPassword{Memory: password}))
+}
+
+// Protect moves the password that Strake keeps into memory, and changes it to fresh. After a crash, fresh or the
+// password that is still on the disk opens the keyring. The caller renews the keyring's copies, and calls EraseDiskPassword.
+func Protect(n *Node, fresh []byte) error {
+	old, err := keyring.PasswordFrom(keyring.Sources{FS: n.FS, File: n.Dir.Password()})
+	if err != nil {
+		return err
+	}
+	defer clear(old)
+	if !n.Dir.Protected() && bytes.Equal(bytes.TrimSpace(old), bytes.TrimSpace(fresh)) {
+		return fsapi.Errorf(fsapi.Invalid, "this password has been on the disk: choose another")
+	}
+	if err := n.Dir.WritePassword(n.FS, StoredPassword{Memory: old}); err != nil {
+		return err
+	}
+	return n.Keys.ChangePasswordFile(n.KeyFS, n.Dir.Password(), old, fresh, keyring.DefaultParams())
+}
+
+// awaitUnlock prepares a protected data directory. With wait, and no other way to open the keyring, it returns when the
+// directory is unlocked or ctx ends.
+func awaitUnlock(ctx context.Context, n *Node, wait bool) error {
+	if !n.Dir.Protected() {
+		return nil
+	}
+	err := n.Dir.makeMemoryDir()
+	if given, _ := n.GivenPassword(); given != nil || n.Config.Keys.File != "" || len(n.Config.KMS) > 0 || !n.Dir.Locked() {
+		return nil
+	}
+	if left, _ := keyring.PasswordFrom(keyring.Sources{FS: n.FS, File: n.Dir.diskPassword()}); left != nil && n.Dir.Unlock(ctx, left) == nil {
+		n.Log.Warn("'strake key protect' was interrupted, and the old password on the disk still opens the store: run it again")
+		return nil
+	}
+	switch {
+	case n.Asked != nil:
+		return nil
+	case err != nil:
+		return err
+	case !wait:
+		return fsapi.Errorf(fsapi.Unauthorized, "%s", n.Dir.UnlockAdvice())
+	}
+	n.Log.Warn(n.Dir.UnlockAdvice())
+	sdnotify.Notify("STATUS=locked: run 'strake key unlock'")
+	defer sdnotify.Notify("STATUS=")
+	for n.Dir.Locked() {
+		if err := clock.Sleep(ctx, n.Clock, unlockInterval); err != nil {
+			return fsapi.Wrap(fsapi.Interrupted, err, "wait for the password")
+		}
+	}
+	return nil
+}
