@@ -1,6 +1,13 @@
 package vfs
 
-import "github.com/strakefs/strake/internal/core/fsapi"
+import (
+	"context"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/strakefs/strake/internal/core/fsapi"
+)
 
 // PolicyXattr is the extended attribute that holds a policy as text.
 const PolicyXattr = "user.strake.policy"
@@ -11,6 +18,29 @@ const CapabilityXattr = "security.capability"
 // QuotaXattr is an attribute that the superuser can read on a directory with a quota of its own,
 // other than the root. It is empty, and not listed.
 const QuotaXattr = "trusted.strake.quota"
+
+// PathXattrPrefix begins the attributes that tell where a directory was: see PathAt. They are not listed.
+const PathXattrPrefix = "trusted.strake.path"
+
+// pathAtXattr and a time in Unix nanoseconds are the attribute that has the path of that time.
+const pathAtXattr = PathXattrPrefix + "@"
+
+// PathAt is the path that a live or trashed directory had at a time: /a/b, or "" for the root. It returns
+// fsapi.NotExist if the volume no longer knows, and fsapi.NoAttr from a leader of an earlier release.
+func PathAt(ctx context.Context, fs FS, dir fsapi.Ino, t time.Time) (string, error) {
+	path, err := fs.Getxattr(ctx, fsapi.Root, dir, pathAtXattr+strconv.FormatInt(t.UnixNano(), 10))
+	return string(path), err
+}
+
+// ParsePathAt is the time in the name of the attribute that PathAt reads; ok is false for other names.
+func ParsePathAt(xattr string) (t time.Time, ok bool) {
+	text, ok := strings.CutPrefix(xattr, pathAtXattr)
+	if !ok {
+		return t, false
+	}
+	nanos, err := strconv.ParseInt(text, 10, 64)
+	return time.Unix(0, nanos), err == nil
+}
 
 // RetentionXattr is the extended attribute that holds a file's retention, as
 // policy.Retained's text.

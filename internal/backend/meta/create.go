@@ -194,6 +194,11 @@ func (tx *Tx) relinkUnlinked(dir *Inode, name string, in *Inode) error {
 	if err != nil {
 		return err
 	}
+	if in.Type == fsapi.TypeDirectory && (in.Parent != dir.Ino || in.Name != name) {
+		if err := tx.recordMove(in); err != nil {
+			return err
+		}
+	}
 	switch {
 	case in.Flags&Orphan != 0:
 		tx.key = inoKey(tx.key, tabOrphan, tx.vol, in.Ino)

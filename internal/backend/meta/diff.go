@@ -267,7 +267,7 @@ func (d *differ) reportIfModified(was, is *Inode) error {
 }
 
 // recordFlags are the flags that indicate separate records of an inode.
-const recordFlags = HasXattr | HasACL | HasDefACL | HasPolicy | HasQuota
+const recordFlags = HasACL | HasDefACL | HasPolicy | HasQuota
 
 func (d *differ) sameInode(was, is *Inode) (bool, error) {
 	switch {
@@ -329,7 +329,9 @@ func (tx *Tx) encodeXattrsAndPolicy(ino fsapi.Ino) ([]byte, error) {
 	}
 	all := appendPolicy(nil, p)
 	err = scanPrefix(tx.peek, inoKey(nil, tabXattr, tx.vol, ino), func(k, v []byte) (bool, error) {
-		all = putStr(putStr(all, string(k[inoKeyLen:])), string(v))
+		if name := string(k[inoKeyLen:]); name != formerPathsXattr {
+			all = putStr(putStr(all, name), string(v))
+		}
 		return true, nil
 	})
 	return all, err

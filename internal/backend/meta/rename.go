@@ -146,6 +146,11 @@ func (tx *Tx) moveName(from *Inode, fromName string, in, to *Inode, toName strin
 	if err := tx.recheckCopiesAfterMove(in, from.Ino, to.Ino); err != nil {
 		return err
 	}
+	if in.Type == fsapi.TypeDirectory {
+		if err := tx.recordMove(in); err != nil {
+			return err
+		}
+	}
 	tx.touchCtime(in)
 	if in.Type == fsapi.TypeDirectory && from != to {
 		tx.dropSubdir(from, in)

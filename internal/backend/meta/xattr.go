@@ -72,6 +72,8 @@ func (tx *Tx) checkXattr(name string, value []byte) error {
 		return fsapi.Errorf(fsapi.TooBig, "attribute %q of %d bytes; the limit is %d", name, len(value), fsapi.MaxXattr)
 	case name == fsapi.RetentionXattr:
 		return fsapi.Errorf(fsapi.NotPermitted, "attribute %q is set as retention", name)
+	case name == formerPathsXattr:
+		return fsapi.Errorf(fsapi.NotPermitted, "attribute %q is set by renaming", name)
 	}
 	return nil
 }
@@ -114,6 +116,9 @@ func (tx *Tx) RemoveXattr(in *Inode, name string) error {
 	if name == fsapi.RetentionXattr {
 		return fsapi.Errorf(fsapi.NotPermitted, "attribute %q is removed as retention", name)
 	}
+	if name == formerPathsXattr {
+		return errNoXattr(in.Ino, name)
+	}
 	if err := tx.CheckMutable(in); err != nil {
 		return err
 	}
@@ -152,7 +157,9 @@ func (tx *Tx) RemoveXattr(in *Inode, name string) error {
 func (tx *Tx) Xattrs(ino fsapi.Ino) ([]string, error) {
 	var names []string
 	err := scanPrefix(tx.r, inoKey(nil, tabXattr, tx.vol, ino), func(k, _ []byte) (bool, error) {
-		names = append(names, string(k[inoKeyLen:]))
+		if name := string(k[inoKeyLen:]); name != formerPathsXattr {
+			names = append(names, name)
+		}
 		return true, nil
 	})
 	return names, err

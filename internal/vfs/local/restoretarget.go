@@ -72,7 +72,7 @@ func (t *restoreTarget) restoreParent(ctx context.Context, ino fsapi.Ino, depth 
 	if depth == maxRestoredParents {
 		return 0, fsapi.Errorf(fsapi.Corrupt, "inode %d was more than %d directories deep; name a place to restore it to", t.entry.Ino, maxRestoredParents)
 	}
-	d, err := fs.trashEntry(ctx, ino)
+	d, err := fs.TrashEntry(ctx, ino)
 	if err != nil {
 		return 0, err
 	}

@@ -54,7 +54,7 @@ func (fs *FS) PurgeTrash(ctx context.Context, q TrashPurge) (int, error) {
 		return p.purge(isTop)
 	}
 	plan := undeletePlan{Top: top.Ino, Dir: top.Parent, Until: top.Deleted.UnixNano()}
-	if err := u.findDeletionStart(ctx, fs, &plan, false); err != nil {
+	if err := u.findDeletionStart(ctx, fs, &plan, &Undelete{}); err != nil {
 		return 0, err
 	}
 	// Purge the directory last: its descendants are found through it.

@@ -31,6 +31,9 @@ type Undelete struct {
 	IncludeEarlier bool
 	// Authorize, if set, authorizes the restore. It gets the entry found, or nil if there is none, and may read the volume.
 	Authorize func(*TrashEntry) error
+	// StopAt, if set, is asked about the descendants, the newest first. The first one that it accepts stays in the trash,
+	// with all older ones. It may read the volume.
+	StopAt func(*TrashEntry) bool
 }
 
 // Undeleted is the result of a restore from the trash.
@@ -284,7 +287,7 @@ func (tr *trashRestorer) restoreEntry(ctx context.Context, fs *FS, c *fsapi.Cred
 	p := &undeletePlan{
 		Top: e.Ino, Until: e.Deleted.UnixNano(), Dir: dir, Name: []byte(name), From: []byte(cleanPath(e.Path)), Path: []byte(at), Door: c.Door.Name,
 	}
-	return tr.startPlan(ctx, fs, p, q.IncludeEarlier)
+	return tr.startPlan(ctx, fs, p, q)
 }
 
 // restoreContents restores the deleted contents of a live directory.
@@ -309,7 +312,7 @@ func (tr *trashRestorer) restoreContents(ctx context.Context, fs *FS, c *fsapi.C
 	if c.Uid != 0 && c.Uid != top.Uid {
 		return Undeleted{}, fsapi.Errorf(fsapi.NotPermitted, "only the owner of %s may restore what was in it", at)
 	}
-	r, err := tr.startPlan(ctx, fs, p, q.IncludeEarlier)
+	r, err := tr.startPlan(ctx, fs, p, q)
 	if err == nil && r.Entries+r.Skipped == 0 {
 		return r, none
 	}
@@ -317,8 +320,8 @@ func (tr *trashRestorer) restoreContents(ctx context.Context, fs *FS, c *fsapi.C
 }
 
 // startPlan stores a new plan, runs it and deletes it.
-func (tr *trashRestorer) startPlan(ctx context.Context, fs *FS, p *undeletePlan, all bool) (Undeleted, error) {
-	if err := tr.findDeletionStart(ctx, fs, p, all); err != nil {
+func (tr *trashRestorer) startPlan(ctx context.Context, fs *FS, p *undeletePlan, q *Undelete) (Undeleted, error) {
+	if err := tr.findDeletionStart(ctx, fs, p, q); err != nil {
 		return Undeleted{}, err
 	}
 	if err := tr.savePlan(ctx, fs, p); err != nil {
@@ -353,8 +356,8 @@ func (fs *FS) isTrashed(ino fsapi.Ino) (bool, error) {
 	return n.flags()&meta.Trashed != 0, nil
 }
 
-// findDeletionStart sets p.Since to the first removal of the deletion or, with all, to the first below p.Top.
-func (tr *trashRestorer) findDeletionStart(ctx context.Context, fs *FS, p *undeletePlan, all bool) error {
+// findDeletionStart sets p.Since to the first removal of the deletion or, with q.IncludeEarlier, to the first below p.Top.
+func (tr *trashRestorer) findDeletionStart(ctx context.Context, fs *FS, p *undeletePlan, q *Undelete) error {
 	last := int64(0)
 	if p.Dir != 0 {
 		last = p.Until
@@ -362,8 +365,18 @@ func (tr *trashRestorer) findDeletionStart(ctx context.Context, fs *FS, p *undel
 	p.Since = p.Until
 	return tr.forEachEntry(ctx, fs, p, func(e *TrashEntry, below bool) (bool, error) {
 		at := e.Deleted.UnixNano()
-		if !all && last != 0 && last-at > int64(maxDeletionGap) {
+		if !q.IncludeEarlier && last != 0 && last-at > int64(maxDeletionGap) {
 			return false, nil
+		}
+		if below && q.StopAt != nil {
+			err := fs.view(ctx, func(tx *meta.Tx) (err error) {
+				e.Path, err = tx.TrashPath(e)
+				return err
+			})
+			if err != nil || q.StopAt(e) {
+				p.Since = max(p.Since, at+1)
+				return false, err
+			}
 		}
 		if below {
 			p.Since, last = at, at
@@ -414,7 +427,7 @@ func (tr *trashRestorer) runPlan(fs *FS, p *undeletePlan) error {
 			return err
 		}
 		if trashed {
-			top, err := fs.trashEntry(fs.ctx, p.Top)
+			top, err := fs.TrashEntry(fs.ctx, p.Top)
 			if err == nil {
 				err = fs.relinkEntry(fs.ctx, p.cred(), top, p.Dir, string(p.Name), false)
 			}
@@ -459,7 +472,7 @@ func (tr *trashRestorer) restoreInPlace(fs *FS, p *undeletePlan, e *TrashEntry) 
 // findTrash returns the entry that q selects. It returns nil if a path has none; the path may then be a live directory.
 func (fs *FS) findTrash(ctx context.Context, q *Undelete) (*TrashEntry, error) {
 	if q.Ino != 0 {
-		e, err := fs.trashEntry(ctx, q.Ino)
+		e, err := fs.TrashEntry(ctx, q.Ino)
 		if fsapi.KindOf(err) != fsapi.NotExist {
 			return e, err
 		}
@@ -511,8 +524,8 @@ func (fs *FS) searchTrash(ctx context.Context, before time.Time, match func(tx *
 	return found, err
 }
 
-// trashEntry returns the entry of a trashed inode, or fsapi.NotExist.
-func (fs *FS) trashEntry(ctx context.Context, ino fsapi.Ino) (*TrashEntry, error) {
+// TrashEntry returns the entry of a trashed inode, or fsapi.NotExist.
+func (fs *FS) TrashEntry(ctx context.Context, ino fsapi.Ino) (*TrashEntry, error) {
 	var e *TrashEntry
 	err := fs.view(ctx, func(tx *meta.Tx) (err error) {
 		e, err = tx.TrashEntry(ino)

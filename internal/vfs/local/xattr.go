@@ -124,10 +124,18 @@ func (fs *FS) Getxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name s
 	if name == vfs.PolicyXattr {
 		return fs.inherited.policyText(ctx, n, flags)
 	}
+	var value []byte
+	if t, ok := vfs.ParsePathAt(name); ok && n.isDir() {
+		err = fs.view(ctx, func(tx *meta.Tx) error {
+			path, err := tx.PathAt(ino, t)
+			value = []byte(path)
+			return err
+		})
+		return value, err
+	}
 	if flags&(meta.HasXattr|meta.HasACL|meta.HasDefACL) == 0 {
 		return nil, errNoAttr(ino, name)
 	}
-	var value []byte
 	err = fs.view(ctx, func(tx *meta.Tx) (err error) {
 		value, err = tx.CachedXattr(ino, name)
 		return err

@@ -1,0 +1,145 @@
+package meta
+
+import (
+	"slices"
+	"time"
+
+	"github.com/strakefs/strake/internal/core/fsapi"
+)
+
+// The trash of a directory moves with it. To tell who could reach an entry when it was deleted, a directory that is
+// renamed records the paths that it had.
+
+const (
+	// formerPathsXattr holds them. As an attribute it follows its directory into snapshots and replicas. It is not
+	// listed, and cannot be changed.
+	formerPathsXattr   = "trusted.strake.paths"
+	formerPathsVersion = 1
+	// maxFormerPaths bounds the value, in bytes, so that it alone is not charged to a quota: see chargedAttrBytes.
+	maxFormerPaths = 1000
+)
+
+// formerPath is the path that a directory had up to and including a time.
+type formerPath struct {
+	until int64  // Unix nanoseconds
+	path  string // with a leading slash; empty: it is no longer known
+}
+
+// pathHistory is all paths of a directory.
+type pathHistory struct {
+	former  []formerPath // the oldest first
+	present string       // "" for the root
+}
+
+// PathAt returns the path that a live or trashed directory had at a time, with a leading slash, or "" for the root. It
+// returns fsapi.NotExist if that is no longer known: the directory has moved too often since, or one above it was purged.
+func (tx *Tx) PathAt(dir fsapi.Ino, t time.Time) (string, error) {
+	h, err := tx.pathHistory(dir)
+	if fsapi.KindOf(err) != fsapi.Stale {
+		i := slices.IndexFunc(h.former, func(p formerPath) bool { return p.until >= t.UnixNano() })
+		if i < 0 {
+			return h.present, err
+		}
+		if path := h.former[i].path; path != "" {
+			return path, nil
+		}
+	}
+	return "", fsapi.Errorf(fsapi.NotExist, "the path that directory %d had at %s is not known", dir, t.UTC().Format(time.RFC3339))
+}
+
+// pathHistory returns fsapi.Stale if the directory or one above it is gone. It reads no dentry, and so does not conflict
+// with changes in the directories above.
+func (tx *Tx) pathHistory(dir fsapi.Ino) (h pathHistory, err error) {
+	type step struct {
+		ino  fsapi.Ino
+		name string
+	}
+	var way []step
+	for at := dir; at != fsapi.RootIno; {
+		if len(way) == maxDepth {
+			return h, errDepth(dir)
+		}
+		parent, name, err := tx.primaryName(at)
+		if err != nil {
+			return h, err
+		}
+		way, at = append(way, step{at, name}), parent
+	}
+	for _, s := range slices.Backward(way) {
+		own, err := tx.formerPaths(s.ino)
+		if err != nil {
+			return pathHistory{}, err
+		}
+		for _, p := range h.former { // a directory's own record includes the earlier moves of those above it
+			if len(own) == 0 || p.until > own[len(own)-1].until {
+				if p.path != "" {
+					p.path += "/" + s.name
+				}
+				own = append(own, p)
+			}
+		}
+		h.former, h.present = own, h.present+"/"+s.name
+	}
+	return h, nil
+}
+
+func (tx *Tx) formerPaths(dir fsapi.Ino) ([]formerPath, error) {
+	v, err := tx.storedXattr(dir, formerPathsXattr)
+	if v == nil {
+		return nil, err
+	}
+	return decodeFormerPaths(tx.key, v)
+}
+
+func decodeFormerPaths(key, v []byte) (list []formerPath, err error) {
+	d := newDecoder(v, formerPathsVersion)
+	for len(d.b) > 0 && !d.bad {
+		list = append(list, formerPath{d.int(), d.str()})
+	}
+	return list, d.finish(key, "former paths")
+}
+
+// encodeFormerPaths forgets the oldest paths that do not fit.
+func encodeFormerPaths(list []formerPath) []byte {
+	for {
+		b := []byte{formerPathsVersion}
+		for _, p := range list {
+			b = putStr(putInt(b, p.until), p.path)
+		}
+		if len(b) <= maxFormerPaths {
+			return b
+		}
+		if list[0].path == "" {
+			list = list[1:]
+		}
+		list[0].path = ""
+	}
+}
+
+// recordMove records the path of a directory that is about to get another. The caller stores the inode.
+func (tx *Tx) recordMove(dir *Inode) error {
+	h, err := tx.pathHistory(dir.Ino)
+	if fsapi.KindOf(err) == fsapi.Stale { // it comes back from the trash, and its parent was purged
+		h, err = pathHistory{}, nil
+	}
+	if err != nil {
+		return err
+	}
+	// The store's own time: a mount may set that of its transaction. No name in the directory changed after its ctime.
+	until := max(tx.s.now().UnixNano(), dir.Ctime.UnixNano())
+	if n := len(h.former); n == 0 || h.former[n-1].until < until {
+		h.former = append(h.former, formerPath{until, h.present})
+	}
+	value := encodeFormerPaths(h.former)
+	was, old, err := tx.acct.attrBytes(dir, formerPathsXattr)
+	if err == nil {
+		err = tx.acct.accountAttrs(dir, was, was-old+int64(len(formerPathsXattr)+len(value)))
+	}
+	if err != nil {
+		return err
+	}
+	tx.key = xattrKey(tx.key, tx.vol, dir.Ino, formerPathsXattr)
+	tx.w.Put(tx.key, value)
+	dir.Flags |= HasXattr
+	return nil
+}
