@@ -6,6 +6,7 @@ import (
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/inert"
 )
 
 type accessKeyCmd struct {
@@ -64,13 +65,16 @@ type accessKeyID struct {
 }
 
 type (
-	accessKeyDeleteCmd  struct{ accessKeyID }
+	accessKeyDeleteCmd struct {
+		accessKeyID
+		keepFlag
+	}
 	accessKeyDisableCmd struct{ accessKeyID }
 	accessKeyEnableCmd  struct{ accessKeyID }
 )
 
 func (c *accessKeyDeleteCmd) Run(g *globals) error {
-	return change(g, "/v1/admin/access-keys/delete", api.Named{Name: c.ID}, c.ID, "deleted access key %s")
+	return c.revoke(g, "/v1/admin/access-keys/delete", c.ID, "deleted access key %s")
 }
 
 func (c *accessKeyDisableCmd) Run(g *globals) error {
@@ -83,8 +87,12 @@ func (c *accessKeyEnableCmd) Run(g *globals) error {
 
 func (c *accessKeyID) set(g *globals, disabled bool, said string) error {
 	req := api.AccessKeySet{ID: c.ID, Disabled: disabled}
-	if _, err := client.Call[api.Empty](g.ctx, g.client(), "POST", "/v1/admin/access-keys/set", req); err != nil {
+	done, err := client.Call[api.Revoked](g.ctx, g.client(), "POST", "/v1/admin/access-keys/set", req)
+	if err != nil {
 		return err
 	}
-	return g.out.done(req, said, c.ID)
+	return g.out.value(req, func(w io.Writer) {
+		inert.Fprintf(w, said+"\n", c.ID)
+		printGrants(w, "these are disabled with it:", done.Ended)
+	})
 }

@@ -77,6 +77,11 @@ func (c *disconnectCmd) leave(g *globals, s *connection.Server) error {
 	if !c.Force && slices.ContainsFunc(own.Devices, func(d api.PairedDevice) bool { return d.ID == s.Device.ID && d.Mounted }) {
 		return fsapi.Errorf(fsapi.Busy, "this computer has another mount of the server: end it with 'strake umount DIR', and run this again")
 	}
+	for _, d := range own.Devices {
+		if d.ID == s.Device.ID {
+			printGrants(onTerminal(os.Stderr), "strake: these were made on this computer, and end with it:", d.Made)
+		}
+	}
 	return revokeSelf(g.ctx, s)
 }
 

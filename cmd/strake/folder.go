@@ -29,7 +29,10 @@ func (c *folderWith) set(g *globals, access api.FolderAccess, text string) error
 		return fsapi.Errorf(fsapi.Invalid, "say with whom: a person's name after the folder, --group GROUP or --everybody")
 	}
 	req := api.FolderShareSet{Volume: c.Volume, Path: c.Path, User: c.User, Group: c.Group, Everybody: c.Everybody, Access: access}
-	return report(g, "POST", "/v1/folders", req, func(w io.Writer, s api.FolderShare) { inert.Fprintf(w, text, s.Path, recipient(&s)) })
+	return report(g, "POST", "/v1/folders", req, func(w io.Writer, s api.FolderShare) {
+		inert.Fprintf(w, text, s.Path, recipient(&s))
+		printGrants(w, alsoEnded, s.Ended)
+	})
 }
 
 func recipient(s *api.FolderShare) string {
@@ -49,7 +52,7 @@ func (c *folderShareCmd) Help() string {
   strake folder share /photos --everybody
   strake folder share /home/anna/holiday ben --write
 
-A share goes by the path. A folder that is renamed is no longer shared, and a new folder at the old path is.`
+A share follows its folder when that is renamed or moved.`
 }
 
 func (c *folderShareCmd) Run(g *globals) error {
@@ -74,8 +77,15 @@ func (c *folderListCmd) Run(g *globals) error {
 		var t [][]any
 		for i := range l.Shares {
 			s, note := &l.Shares[i], ""
-			if s.Missing {
+			switch {
+			case s.Missing && s.ByPath:
 				note = "no folder has this path now"
+			case s.Missing:
+				note = "the folder is gone"
+			case s.Suspended:
+				note = "suspended: who shared it is disabled, or no longer an administrator"
+			case s.ByPath:
+				note = "goes by the path"
 			}
 			t = append(t, []any{s.Volume, s.Path, recipient(s), string(s.Access), cmp.Or(s.From, "-"), note})
 		}

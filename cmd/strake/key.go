@@ -267,8 +267,9 @@ func (c *tokenListCmd) Run(g *globals) error {
 
 type tokenDeleteCmd struct {
 	Name string `arg:"" help:"Name of the token."`
+	keepFlag
 }
 
 func (c *tokenDeleteCmd) Run(g *globals) error {
-	return change(g, "/v1/admin/tokens/delete", api.Named{Name: c.Name}, c.Name, "token %s is revoked")
+	return c.revoke(g, "/v1/admin/tokens/delete", c.Name, "token %s is revoked")
 }

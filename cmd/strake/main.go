@@ -115,6 +115,7 @@ type cli struct {
 
 	User         userCmd         `cmd:"" group:"users" help:"User accounts."`
 	Folder       folderCmd       `cmd:"" group:"users" help:"Folders that are shared with people."`
+	Access       accessCmd       `cmd:"" group:"users" help:"Show who can reach a file or folder, and why."`
 	Group        groupCmd        `cmd:"" group:"users" help:"Groups of users."`
 	AccessKey    accessKeyCmd    `cmd:"" group:"users" help:"Access keys, with which users sign in."`
 	AccessPolicy accessPolicyCmd `cmd:"" group:"users" help:"Access policies, in the language of AWS IAM."`

@@ -28,7 +28,7 @@ func (c *pairCmd) Run(g *globals) error {
 
 type pairedCmd struct {
 	List   pairedListCmd   `cmd:"" default:"1" help:"List the computers and apps that have access."`
-	Revoke pairedRevokeCmd `cmd:"" help:"Take a device's access away, at once."`
+	Revoke pairedRevokeCmd `cmd:"" help:"Take a device's access away at once, with all that was made on it."`
 }
 
 type pairedListCmd struct {
@@ -56,17 +56,20 @@ func (c *pairedListCmd) Run(g *globals) error {
 type pairedRevokeCmd struct {
 	Device string `arg:"" help:"Name or id, as strake paired list shows it."`
 	User   string `help:"Owner of the device, if several have its name." placeholder:"NAME"`
+	keepFlag
 }
 
 func (c *pairedRevokeCmd) Run(g *globals) error {
-	return report(g, "POST", api.PairedRevokePath, api.PairedRevoke{Name: c.Device, User: c.User}, func(w io.Writer, d api.PairedDevice) {
+	return report(g, "POST", api.PairedRevokePath, api.PairedRevoke{Name: c.Device, User: c.User, Keep: c.Keep}, func(w io.Writer, d api.PairedDevice) {
 		inert.Fprintf(w, "revoked %s of %s\n", d.Name, d.User)
+		printGrants(w, alsoEnded, d.Ended)
 	})
 }
 
 type appPasswordCmd struct {
-	Device string `arg:"" help:"Name of the phone or computer, for the list of devices."`
-	User   string `help:"User whose files it gets (default: you; on the server, admin)." placeholder:"NAME"`
+	Device    string `arg:"" help:"Name of the phone or computer, for the list of devices."`
+	User      string `help:"User whose files it gets (default: you; on the server, admin)." placeholder:"NAME"`
+	AllRights bool   `help:"It may also make links and shares, and administer if its user may (default: it reaches files only)."`
 }
 
 const webdavSteps = `
@@ -76,7 +79,7 @@ Phone:     in an app that speaks WebDAV, add a server with these three values
 `
 
 func (c *appPasswordCmd) Run(g *globals) error {
-	return report(g, "POST", "/v1/paired/app-password", api.AppPasswordCreate{User: c.User, Name: c.Device}, func(w io.Writer, p api.AppPassword) {
+	return report(g, "POST", "/v1/paired/app-password", api.AppPasswordCreate{User: c.User, Name: c.Device, AllRights: c.AllRights}, func(w io.Writer, p api.AppPassword) {
 		if _, ok := w.(terminal); ok {
 			printQR(g.out.raw, p.QR)
 		}

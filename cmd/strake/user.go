@@ -8,6 +8,7 @@ import (
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/inert"
 )
 
 type userCmd struct {
@@ -128,17 +129,17 @@ func (c *userSetCmd) Run(g *globals) error {
 	if req.UID == nil && req.GID == nil && req.Disabled == nil && len(c.Group)+len(c.NoGroup)+len(c.Policy)+len(c.NoPolicy) == 0 {
 		return fsapi.Errorf(fsapi.Invalid, "nothing to change: see 'strake help user set'")
 	}
-	u, err := client.Call[api.User](g.ctx, g.client(), "POST", "/v1/admin/users/set", req)
-	if err != nil {
-		return err
-	}
-	return g.out.done(u, "changed user %s", u.Name)
+	return report(g, "POST", "/v1/admin/users/set", req, func(w io.Writer, u api.User) {
+		inert.Fprintf(w, "changed user %s\n", u.Name)
+		printGrants(w, "these no longer work:", u.Ended)
+	})
 }
 
 type userDeleteCmd struct {
 	Name string `arg:"" help:"Name of the user."`
+	keepFlag
 }
 
 func (c *userDeleteCmd) Run(g *globals) error {
-	return change(g, "/v1/admin/users/delete", api.Named{Name: c.Name}, c.Name, "deleted user %s with all access keys")
+	return c.revoke(g, "/v1/admin/users/delete", c.Name, "deleted user %s with all access keys")
 }

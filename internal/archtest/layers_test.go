@@ -212,8 +212,9 @@ var layers = []layer{
 	// Administration and monitoring.
 	{pkg: "ops/extract", below: true},
 	{pkg: "ops/top", below: true},
-	{pkg: "ops/admin", below: true},
-	{pkg: "ops/paired", imports: "auth/access auth/audit auth/iam auth/pairing door/httpdoor door/rest door/session transport/discovery core/config"},
+	{pkg: "ops/grants", below: true},
+	{pkg: "ops/admin", imports: "ops/grants", below: true},
+	{pkg: "ops/paired", imports: "ops/grants auth/access auth/audit auth/iam auth/pairing door/httpdoor door/rest door/session transport/discovery core/config"},
 	{pkg: "ops/setup", below: true},
 	{pkg: "ops/health", imports: "ops/admin ops/history ops/notice", below: true},
 	{pkg: "ops/notice", imports: "core/osfs"},

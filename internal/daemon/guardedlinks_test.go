@@ -101,19 +101,27 @@ func TestGuardedLinksInEarlierRelease(t *testing.T) {
 	locked, _ := r.link(r.boss, `"path": "/box", "password": "sesame"`)
 	blind, _ := r.link(r.boss, `"path": "/box", "upload_only": true`)
 	plain, _ := r.link(r.boss, `"path": "/box"`)
+	file, _ := r.link(r.boss, `"path": "/box/a.txt"`)
 	var list []map[string]json.RawMessage
-	_, err := r.s.store.Meta.SettingJSON(t.Context(), "rest.shares", "links", &list)
-	r.must(err)
-	for _, record := range list {
-		if strings.Contains(string(record["password"]), "sesame") {
+	meta := r.s.store.Meta
+	r.must(meta.EachSetting(t.Context(), "rest.link/", func(name string, value []byte) error {
+		var record map[string]json.RawMessage
+		r.must(json.Unmarshal(value, &record))
+		if strings.Contains(string(value), "sesame") {
 			t.Error("the password is stored")
 		}
-		delete(record, "password")
-		delete(record, "uploads")
-	}
-	r.must(r.s.store.Meta.PutSettingJSON(t.Context(), "rest.shares", list))
+		for _, unknown := range []string{"password", "uploads", "file", "issuer"} {
+			delete(record, unknown)
+		}
+		list = append(list, record)
+		return meta.DeleteSetting(t.Context(), name)
+	}))
+	r.must(meta.PutSettingJSON(t.Context(), "rest.shares", list))
 	r.must(r.s.store.Shares.Load(t.Context()))
 	r.expect(200, "private", "GET", plain+"a.txt", "")
+	r.expect(200, "private", "GET", file, "")
+	r.expect(200, "", "PUT", r.s.restURL()+"/v1/files/box/a.txt", "another", r.boss)
+	r.expect(404, "", "GET", file, "") // an upgrade does not widen a link
 	for _, link := range []string{locked, blind} {
 		r.expect(404, "", "GET", link+"a.txt", "")
 		r.expect(404, "", "GET", strings.Replace(link, "/share/", "/share/guarded%2F", 1)+"a.txt", "")

@@ -12,7 +12,7 @@ import (
 func (s *server) pairedEndpoints() []rest.Endpoint {
 	st := s.store
 	return paired.New(paired.Options{
-		Store: st.Owner().Store.String(), DefaultUser: firstUserName, Users: st.Users, Access: st.Access, Clock: st.Clock, Config: s.live.Now,
+		Store: st.Owner().Store.String(), DefaultUser: firstUserName, Users: st.Users, Grants: s.stack.admin.Grants, Clock: st.Clock, Config: s.live.Now,
 		REST: s.restURLs, WebDAV: s.webdavURLs, Trust: s.certs.Trust, Sessions: st.Sessions.Load,
 		Cluster: func() (api.Cluster, error) { return s.stack.nodes.Describe() },
 		Publish: func(ctx context.Context) error { return s.leases.Publish(ctx) },

@@ -38,6 +38,7 @@ func openRestSocket(_ context.Context, s *server, _ *config.Config) (door, error
 		Publish: s.leases.Publish, StoreID: s.store.Owner().Store.String(),
 	})
 	s.background("binding of links", s.store.Shares.BindAll)
+	s.background("links that follow saves", s.store.Shares.FollowSaves)
 	own, err := s.listenOwn()
 	if err != nil {
 		return nil, err

@@ -325,7 +325,7 @@ func (n *Store) OpenVolumes(ctx context.Context, mode datadir.Mode) error {
 	if err != nil {
 		return err
 	}
-	if n.Shares, err = tokens.OpenShares(ctx, n.Tokens); err != nil {
+	if n.Shares, err = tokens.OpenShares(ctx, n.Tokens, n.Volumes.Feed()); err != nil {
 		return err
 	}
 	return n.Volumes.Open(ctx, mode)

@@ -17,6 +17,7 @@ import (
 	"sync"
 
 	"github.com/strakefs/strake/internal/auth/iam"
+	"github.com/strakefs/strake/internal/core/keymutex"
 	"github.com/strakefs/strake/internal/vfs"
 )
 
@@ -48,6 +49,7 @@ type Checker struct {
 	serverUid uint32
 	umask     uint32
 	holds     holds
+	naming    *keymutex.Mutex // by account: see View.lockNames
 
 	mu      sync.Mutex
 	buckets map[bucketKey]*Bucket // guarded by mu
@@ -61,7 +63,7 @@ func WithUsers(users *iam.Table) Option { return func(c *Checker) { c.users = us
 
 // New makes a checker. home is the name of the default volume.
 func New(v Volumes, home string, options ...Option) *Checker {
-	c := &Checker{volumes: v, home: home, serverUid: uint32(os.Geteuid()), umask: defaultUmask, buckets: map[bucketKey]*Bucket{}}
+	c := &Checker{volumes: v, home: home, serverUid: uint32(os.Geteuid()), umask: defaultUmask, naming: new(keymutex.Mutex), buckets: map[bucketKey]*Bucket{}}
 	for _, set := range options {
 		set(c)
 	}

@@ -43,6 +43,15 @@ func (v *View) Batch(ctx context.Context, c *fsapi.Cred, ops []vfs.Op) ([]fsapi.
 	if err != nil {
 		return nil, err
 	}
+	if slices.ContainsFunc(ops, func(op vfs.Op) bool {
+		return op.Kind == vfs.OpLink || op.Kind == vfs.OpRename && parentOf(op.Path) != parentOf(op.To)
+	}) {
+		unlock, err := v.lockNames(&d)
+		if err != nil {
+			return nil, err
+		}
+		defer unlock()
+	}
 	b := &batchCheck{decision: &d, c: c}
 	for i := range ops {
 		if err := cmp.Or(ctx.Err(), b.check(ops[i])); err != nil {
@@ -161,6 +170,7 @@ func (b *batchCheck) createBucket(op *vfs.Op, path, to string) error {
 }
 
 func (b *batchCheck) rename(op vfs.Op, m move) error {
+	m.afterLink = slices.ContainsFunc(b.out.ops, func(o vfs.Op) bool { return o.Kind == vfs.OpLink })
 	if err := b.move(&m); err != nil {
 		return err
 	}
@@ -195,7 +205,7 @@ func (d *decision) allowOp(op *vfs.Op, path, to string, t fsapi.FileType) error 
 	case vfs.OpRemove:
 		return d.remove(path, dir)
 	case vfs.OpLink:
-		return cmp.Or(d.allow(path, false, GetObject, PutObject), d.allow(to, false, PutObject))
+		return d.link(path, to)
 	case vfs.OpSetattr:
 		if op.Set == (vfs.SetAttr{}) { // only a precondition
 			return d.see(path, dir)

@@ -48,7 +48,7 @@ func (r *Rules) Block() PublicBlock {
 	return *r.Public
 }
 
-// Bucket is a bucket at one moment. It is not changed once it was returned. One with only a name
+// Bucket is a bucket at one moment, for decisions within the context in which it was found. It is not changed once it was returned. One with only a name
 // stands for a bucket that does not exist.
 type Bucket struct {
 	Name     string
@@ -59,6 +59,7 @@ type Bucket struct {
 	Rules
 
 	checker    *Checker
+	folders    *locator // nil: the bucket does not exist
 	versioned  bool
 	policyText []byte
 	policy     *iam.Document
@@ -133,7 +134,15 @@ func (b *Bucket) May(who *iam.Identity, r *iam.Request, granted bool) error {
 		return fsapi.Errorf(fsapi.Access, "The bucket %s blocks public access: sign in", b.Name)
 	}
 	need, _ := needs(r.Action)
-	return who.May(r, b.policy, granted || b.OwnedBy(who) || b.has(b.Grants, who, need))
+	granted = granted || b.OwnedBy(who) || b.has(b.Grants, who, need)
+	err := who.May(r, b.policy, granted)
+	if err == nil || !who.HasShares() {
+		return err
+	}
+	if who, err = b.Locate(who); err != nil {
+		return err
+	}
+	return who.May(r, b.policy, granted)
 }
 
 // reaches is iam.Identity.Reaches for a directory in the bucket, with its owner and ACL.
@@ -141,7 +150,11 @@ func (b *Bucket) reaches(who *iam.Identity, p Place) (named, possible bool) {
 	if b.broken != nil || who.Name == "" && b.Block().Restrict {
 		return false, false
 	}
-	named, possible = who.Reaches(p.Resource()+"/", b.policy)
+	if named, possible = who.Reaches(p.Resource()+"/", b.policy); !named && who.HasShares() {
+		if located, err := b.Locate(who); err == nil { // else May reports the error
+			named, possible = located.Reaches(p.Resource()+"/", b.policy)
+		}
+	}
 	return named, possible || b.OwnedBy(who) || b.has(b.Grants, who, "WRITE")
 }
 
@@ -197,6 +210,7 @@ func (c *Checker) bucketIn(ctx context.Context, in, name string) (*Bucket, error
 	// The root of every volume has the same number.
 	current := known != nil && b.Root.Ino == root.Ino && b.Root.Change == root.Change && b.Root.Btime.Equal(root.Btime)
 	b.Name, b.Volume, b.FS, b.Root, b.checker = name, volume, c.masked(fs), root, c
+	b.folders = &locator{ctx: ctx, checker: c, fs: fs, volume: volume}
 	if current {
 		return &b, nil
 	}
@@ -208,7 +222,9 @@ func (c *Checker) bucketIn(ctx context.Context, in, name string) (*Bucket, error
 	if len(c.buckets) >= mostCached {
 		clear(c.buckets)
 	}
-	c.buckets[key] = &b
+	cached := b
+	cached.folders = nil
+	c.buckets[key] = &cached
 	return &b, nil
 }
 

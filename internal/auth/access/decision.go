@@ -53,6 +53,13 @@ func (v *View) begin(ctx context.Context) (decision, error) {
 	return d, err
 }
 
+// as is the decision for another identity of its user.
+func (d *decision) as(who *iam.Identity) *decision {
+	other, g := *d, *d.Grant
+	g.User, other.Grant = who, &g
+	return &other
+}
+
 // hidden reports whether a path leads to bytes that policies know by another path.
 func hidden(path string) bool {
 	return below(path, "/"+vfs.VirtualName) || strings.Contains(path, "/"+ownPrefix)
@@ -314,6 +321,16 @@ func (v *View) May(ctx context.Context, path string, dir bool, action string) er
 		return err
 	}
 	return d.allow(v.clean(path), dir, action)
+}
+
+// MayReachBelow reports whether the principal may be allowed something below a path, whatever conditions and denials say.
+func (v *View) MayReachBelow(ctx context.Context, path string) bool {
+	d, err := v.begin(ctx)
+	if err != nil {
+		return false
+	}
+	named, possible := d.leads(v.clean(path))
+	return named || possible && path != "/"
 }
 
 // MayDescribe checks that a listing could show the principal a path. Lookup tells more: also what a

@@ -97,7 +97,7 @@ func (o oneVolume) Volume(name string) (vfs.FS, string, error) {
 // through this view.
 func (c *Checker) SessionView(who *Principal, fs vfs.FS, volume string) *View {
 	own := New(ownFirst{oneVolume{fs, volume}, c}, c.home)
-	own.users, own.serverUid, own.umask = c.users, c.serverUid, c.umask
+	own.users, own.serverUid, own.umask, own.naming = c.users, c.serverUid, c.umask, c.naming
 	return own.View(who, fs, volume)
 }
 

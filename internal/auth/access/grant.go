@@ -48,6 +48,8 @@ type Grant struct {
 	// Origin names the token or user for what must end with it, such as a share link or a lock. It is no
 	// secret, and no later token or user has the same. Empty: nothing that can be revoked.
 	Origin string
+	// Issuer is what a key, share, token or link records that is made with the grant.
+	Issuer iam.Issuer
 }
 
 // Confined reports whether decisions depend on paths. Such a grant does not reach snapshots, the

@@ -117,7 +117,7 @@ func (v *View) Getxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name 
 	d, path, t, err := v.change(ctx, ino)
 	switch dir := t == fsapi.TypeDirectory; {
 	case err != nil:
-	case d.Confined() && strings.HasPrefix(name, s3Xattrs):
+	case d.Confined() && (strings.HasPrefix(name, s3Xattrs) || strings.HasPrefix(name, vfs.PathXattrPrefix)):
 		if err = d.see(path, dir); err == nil {
 			err = fsapi.Errorf(fsapi.NoAttr, "%s has no attribute %s", path, name)
 		}

@@ -178,15 +178,24 @@ func (d *decision) asOwnerOfFinal(c *fsapi.Cred, dir fsapi.Ino, temp string) *fs
 	return &owner
 }
 
-// Link implements vfs.FS. A new name could give every right to the file, so it needs them at the old one.
+// Link implements vfs.FS. It returns fsapi.CrossDevice at the edge of a share.
 func (v *View) Link(ctx context.Context, c *fsapi.Cred, ino, dir fsapi.Ino, name string) (fsapi.Attr, error) {
-	d, _, err := v.on(ctx, ino, GetObject, PutObject)
+	d, err := v.begin(ctx)
 	if err != nil {
 		return fsapi.Attr{}, err
 	}
-	path, err := d.child(dir, name)
+	unlock, err := v.lockNames(&d)
+	if err != nil {
+		return fsapi.Attr{}, err
+	}
+	defer unlock()
+	d, from, err := v.on(ctx, ino, GetObject, PutObject)
+	if err != nil {
+		return fsapi.Attr{}, err
+	}
+	to, err := d.child(dir, name)
 	if err == nil {
-		err = d.allow(path, false, PutObject)
+		err = d.link(from, to)
 	}
 	if err != nil {
 		return fsapi.Attr{}, err

@@ -14,47 +14,24 @@ import (
 	"github.com/strakefs/strake/internal/vfs/objectmeta"
 )
 
-// The past of a path: what was deleted there, and the earlier versions of its file. A user reaches it with the
-// rights at the path itself, and only from the time on that they have had them: see iam.Identity.AsOf.
+// The past of a path: what was deleted there, and the earlier versions of its file. A user reaches it if they have the
+// rights at the path now, and had them where it was when it was last there: see asOf.
 
 func errNoPast() error {
 	return fsapi.Errorf(fsapi.Access, "this credential is for one directory, and does not reach the trash or earlier versions")
 }
 
-// asOf is the decision for what was last at its path at a time.
+// asOf is the decision for the paths of a time. Its user has the shares of that time, where their folders were then.
 func (d *decision) asOf(t time.Time) (*decision, error) {
-	if d.Dir != 0 {
-		return nil, errNoPast()
-	}
 	if d.User == nil {
 		return d, nil
 	}
-	then, g := *d, *d.Grant
-	var existed bool
-	if g.User, existed = d.User.AsOf(t); !existed {
+	then, existed := d.User.AsOf(t)
+	if !existed {
 		return nil, fsapi.Errorf(fsapi.Access, "this is from before %s was a user", d.User.Name)
 	}
-	then.Grant = &g
-	return &then, nil
-}
-
-// MayRestore checks that the principal may know of a file or directory that was deleted from a path at a time, and
-// put it back. That takes the rights to read and to write there, and of a user with a uid that they own it.
-func (v *View) MayRestore(ctx context.Context, path string, a *fsapi.Attr, deleted time.Time) error {
-	now, err := v.begin(ctx)
-	if err != nil {
-		return err
-	}
-	d, err := now.asOf(deleted)
-	if err != nil {
-		return err
-	}
-	if uid := d.cred(nil).Uid; uid != 0 && uid != a.Uid {
-		return fsapi.Errorf(fsapi.Access, "%s belongs to another uid", path)
-	}
-	path = v.clean(path)
-	d.at, d.ino = path, a.Ino // its own ACL and tags count, not those of a file that has the path now
-	return d.allow(path, a.Type == fsapi.TypeDirectory, GetObject, PutObject)
+	then, err := d.locator().locateAt(then, t)
+	return d.as(then), err
 }
 
 // Version is an earlier content of a file.

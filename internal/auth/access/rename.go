@@ -13,12 +13,20 @@ import (
 // Rename implements vfs.FS. It needs the rights of a copy and a delete, for everything in a directory.
 // A user who moves a directory to the root of the default volume owns that bucket.
 func (v *View) Rename(ctx context.Context, c *fsapi.Cred, fromDir fsapi.Ino, from string, toDir fsapi.Ino, to string, flags vfs.RenameFlags) error {
-	d, source, err := v.at(ctx, fromDir, from)
+	d, err := v.begin(ctx)
 	if err != nil {
 		return err
 	}
-	target, err := d.child(toDir, to)
-	if err != nil {
+	if fromDir != toDir {
+		unlock, err := v.lockNames(&d)
+		if err != nil {
+			return err
+		}
+		defer unlock()
+	}
+	source, errFrom := d.child(fromDir, from)
+	target, errTo := d.child(toDir, to)
+	if err := cmp.Or(errFrom, errTo); err != nil {
 		return err
 	}
 	m := d.moveOf(c, source, target, dentry{fromDir, from})
@@ -69,6 +77,7 @@ type move struct {
 	topLevel       bool       // the source is in the root of the default volume
 	prepared       bool       // the source is a temporary name for the target
 	replacesBucket bool       // set by decision.move
+	afterLink      bool       // an earlier operation of its batch gives a file another name
 }
 
 func (m *move) isDir() bool { return m.attr.Type == fsapi.TypeDirectory }
@@ -135,11 +144,18 @@ func (d *decision) move(m *move) error {
 	if d.User == nil {
 		return nil
 	}
+	crosses, err := d.crossesShare(m.source, m.target, dir)
+	if err != nil {
+		return err
+	}
+	if crosses && m.afterLink {
+		return fsapi.Errorf(fsapi.Invalid, "%s is moved into or out of a shared folder after a link in one batch: send two batches", m.source)
+	}
 	if _, err := d.bucketAt(m.source, dir); err != nil {
 		return err
 	}
 	// Versions stay at their keys, unless the whole bucket moves.
-	t := treeMove{decision: d, c: d.cred(m.c), aside: m.source == m.target, versionsStay: d.bucket.versioned && !m.topLevel}
+	t := treeMove{decision: d, c: d.cred(m.c), aside: m.source == m.target, versionsStay: d.bucket.versioned && !m.topLevel, crosses: crosses}
 	return t.content(m.source, m.target, m.attr.Ino, dir)
 }
 
@@ -149,6 +165,7 @@ type treeMove struct {
 	c            *fsapi.Cred
 	aside        bool // to a temporary name, under which it is discarded
 	versionsStay bool
+	crosses      bool // see crossesShare
 }
 
 func (t *treeMove) content(source, target string, ino fsapi.Ino, dir bool) error {
@@ -157,7 +174,14 @@ func (t *treeMove) content(source, target string, ino fsapi.Ino, dir bool) error
 		return nil
 	case !dir:
 		t.at, t.ino = keyPath(source), ino
-		return t.ask(t.at, false, GetObject)
+		if err := t.ask(t.at, false, GetObject); err != nil || !t.crosses || ino == 0 {
+			return err
+		}
+		a, err := t.v.fs.Getattr(t.ctx, ino)
+		if err == nil && a.Nlink > 1 {
+			return errLinkCrosses(source)
+		}
+		return unlessMissing(err)
 	case t.aside:
 		if err := t.v.fs.Access(t.ctx, t.c, ino, mayWrite|maySearch); err != nil {
 			return err

@@ -17,7 +17,7 @@ import (
 // policies and groups, and ends as iam.Table.Current says.
 func UserCredential(users *iam.Table, who *iam.Identity) Credential {
 	var last atomic.Pointer[Grant]
-	last.Store(&Grant{User: who, Origin: who.Origin()})
+	last.Store(&Grant{User: who, Origin: who.Origin(), Issuer: who.Issuer()})
 	return func() (*Grant, error) {
 		g := last.Load()
 		now, err := users.Current(g.User)
@@ -25,7 +25,7 @@ func UserCredential(users *iam.Table, who *iam.Identity) Credential {
 			return nil, err
 		}
 		if now != g.User {
-			g = &Grant{User: now, Origin: g.Origin}
+			g = &Grant{User: now, Origin: g.Origin, Issuer: g.Issuer}
 			last.Store(g)
 		}
 		return g, nil

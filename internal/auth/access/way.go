@@ -11,6 +11,9 @@ import (
 // Way is what a user who may not list a prefix of the bucket is shown there: the next prefixes, in order, that lead
 // to their private folder and to those shared with them. prefix is empty, or ends in a slash.
 func (b *Bucket) Way(who *iam.Identity, prefix string, conditions map[string][]string) (next []string) {
+	if located, err := b.Locate(who); err == nil { // else May refuses them
+		who = located
+	}
 	var folders []iam.Folder
 	if home, ok := who.Home(); ok {
 		folders = append(folders, home)

@@ -36,7 +36,7 @@ func (t *Table) Current(who *Identity) (*Identity, error) {
 	if err != nil {
 		return nil, err
 	}
-	if who.state == s && (who.Expires.IsZero() || t.clock.Now().Before(who.Expires)) {
+	if end := earlier(who.Expires, who.recheck); who.state == s && (end.IsZero() || t.clock.Now().Before(end)) {
 		return who, nil
 	}
 	switch p := &who.proof; {
@@ -91,7 +91,7 @@ func (who *Identity) Origin() string {
 		return ""
 	case who.proof.session != nil && who.proof.session.Guest != nil:
 		return guestOrigin + who.account
-	case who.limitedKey(): // what it makes must not get the rights of its user
+	case who.LimitedKey(): // what it makes must not get the rights of its user
 		return keyOrigin + who.Key + "/" + who.account
 	}
 	return userOrigin + who.Name + "/" + strconv.FormatInt(who.proof.created.UnixNano(), 10)
@@ -99,12 +99,18 @@ func (who *Identity) Origin() string {
 
 // OriginName is the user's name in an Identity.Origin, for display; empty if it is not a user's.
 func OriginName(origin string) string {
-	rest, isUser := strings.CutPrefix(origin, userOrigin)
-	if !isUser {
-		return ""
-	}
-	name, _, _ := strings.Cut(rest, "/")
+	name, _, _ := parseUserOrigin(origin)
 	return name
+}
+
+func parseUserOrigin(origin string) (name string, created time.Time, ok bool) {
+	rest, isUser := strings.CutPrefix(origin, userOrigin)
+	name, text, _ := strings.Cut(rest, "/")
+	nanos, err := strconv.ParseInt(text, 10, 64)
+	if !isUser || err != nil {
+		return "", created, false
+	}
+	return name, time.Unix(0, nanos), true
 }
 
 // ByOrigin is the user of an Identity.Origin, without a key. fsapi.Unauthorized if the user was
@@ -114,11 +120,9 @@ func (t *Table) ByOrigin(origin string) (*Identity, error) {
 	if err != nil {
 		return nil, err
 	}
-	rest, isUser := strings.CutPrefix(origin, userOrigin)
-	name, created, _ := strings.Cut(rest, "/")
-	nanos, err := strconv.ParseInt(created, 10, 64)
-	if !isUser || err != nil {
+	name, created, ok := parseUserOrigin(origin)
+	if !ok {
 		return nil, fsapi.Errorf(fsapi.Unauthorized, "%s is not a user of this server", origin)
 	}
-	return s.user(name, time.Unix(0, nanos))
+	return s.user(name, created)
 }

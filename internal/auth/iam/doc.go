@@ -36,6 +36,11 @@
 // user's password is sealed with another info, so that releases that do not know the record refuse the password.
 // iam/guest/NAME holds the issuer and subject of the guest who has that name.
 //
+// iam/bound-share/ID is a share with the inode number and the birth time of its folder, whose path at that time
+// it has, too. Releases that do not know it allow less.
+//
+// Keys and shares have their Issuer in the field issuer. A release that drops it leaves a right that is its user's own.
+//
 // Temporary credentials are not recorded. Their sealed token names the issuing key by its id and
 // the salt of its secret. A token without a key ends with the user's field key_revoked.
 //

@@ -15,21 +15,24 @@ type Identity struct {
 	Name    string      // of the user; empty for somebody who did not sign in
 	Key     string      // id of the access key that was used; empty: none
 	Cred    *fsapi.Cred // with which files are reached
-	Expires time.Time   // of temporary credentials; zero: they do not end
+	Expires time.Time   // of the key, its issuers or temporary credentials; zero: they do not end
 
 	docs    []*Document // one that allows is enough
 	shares  []*received // likewise
+	located bool        // shares are those of Locate
 	home    bool        // docs has PrivateFolder
 	session *Document   // of temporary credentials or of the key, which must allow too; nil: none
 
 	account string    // see Account
 	since   time.Time // when the previous user of the name was deleted; zero: there was none
 	proof   proof
-	state   *state // that it was made from
+	state   *state    // that it was made from
+	recheck time.Time // when the issuer of one of shares expires; zero: never
 }
 
-// limitedKey reports whether the identity is that of an access key with a policy of its own.
-func (who *Identity) limitedKey() bool { return who.session != nil && who.proof.key.ID != "" }
+// LimitedKey reports whether the identity is that of an access key with a policy of its own, such as an app password
+// for files only. It makes no links, shares, devices or temporary credentials.
+func (who *Identity) LimitedKey() bool { return who.session != nil && who.proof.key.ID != "" }
 
 // Nobody is who did not sign in: what is public is all they reach, with the rights of the
 // user nobody.

@@ -28,6 +28,7 @@ type keyRecord struct {
 	Expires  time.Time `json:"expires,omitzero"`
 	Disabled bool      `json:"disabled,omitempty"`
 	Created  time.Time `json:"created"`
+	Issuer   Issuer    `json:"issuer,omitempty"`
 
 	// Policy must allow, too; nil: the key has all rights of its user. UserCreated goes with it: see isOf.
 	Policy      []byte    `json:"policy,omitempty"`
@@ -65,10 +66,21 @@ type AccessKey struct {
 	Secret   string // where it was just made; empty otherwise
 	Note     string // for people
 	Device   string // the kind of paired device that has it, which Note names; empty: none
-	Policy   string // must allow, too; empty: none. Only an Import makes such keys
+	Policy   string // must allow, too; empty: none
 	Expires  time.Time
 	Disabled bool
 	Created  time.Time
+	Issuer   Issuer
+	Self     Issuer // what the rights record that are made with the key; set by Keys
+}
+
+// FilesOnly is the AccessKey.Policy of an app password. It leaves out administration, and the settings and ACLs of
+// buckets, by which a right could outlive the key.
+func FilesOnly() string {
+	return string(text([]string{
+		"s3:Get*", "s3:List*", "s3:CreateBucket", "s3:DeleteBucket", "s3:PutObject", "s3:PutObjectTagging",
+		"s3:DeleteObject", "s3:DeleteObjectTagging", "s3:AbortMultipartUpload",
+	}))
 }
 
 // A key id that the server draws is drawnPrefix and drawnLen random characters.
@@ -100,7 +112,7 @@ func (t *Table) CreateKey(ctx context.Context, k AccessKey) (AccessKey, error) {
 		k.Secret = strings.ToLower(rand.Text()) + rand.Text()[:14]
 	}
 	switch {
-	case k.Policy != "":
+	case k.Policy != "" && k.Policy != FilesOnly():
 		return k, fsapi.Errorf(fsapi.NotSupported, "only an imported access key can have a policy of its own")
 	case len(k.ID) < minKeyID || len(k.ID) > maxKeyID || strings.ContainsAny(k.ID, "/:=, \t\n"):
 		return k, fsapi.Errorf(fsapi.Invalid, "the id %q of an access key: give %d to %d characters without / : = , and spaces", k.ID, minKeyID, maxKeyID)
@@ -119,10 +131,18 @@ func (t *Table) CreateKey(ctx context.Context, k AccessKey) (AccessKey, error) {
 	if wait := s.deletedKeys[k.ID].Deleted.Truncate(time.Second).Add(time.Second).Sub(t.clock.Now()); wait > 0 {
 		<-t.clock.After(min(wait, time.Second))
 	}
+	if _, err := s.checkIssuer(k.Issuer, k.User); err != nil {
+		return k, err
+	}
 	k.Created = t.clock.Now()
-	return k, t.put(ctx, keyPrefix+k.ID, keyRecord{
-		ID: k.ID, User: k.User, Secret: sealSecret(t.storeKey, k.ID, k.Secret), Note: k.Note, Device: k.Device, Expires: k.Expires, Disabled: k.Disabled, Created: k.Created,
-	})
+	r := keyRecord{
+		ID: k.ID, User: k.User, Secret: sealSecret(t.storeKey, k.ID, k.Secret), Note: k.Note, Device: k.Device,
+		Expires: k.Expires, Disabled: k.Disabled, Created: k.Created, Issuer: k.Issuer,
+	}
+	if k.Policy != "" {
+		r.Policy, r.UserCreated = []byte(k.Policy), s.users[k.User].Created
+	}
+	return k, t.put(ctx, r.record(), r)
 }
 
 // DisableKey has an access key not work, or work again.
@@ -196,7 +216,10 @@ func (t *Table) noteRevoked(ctx context.Context, user string) error {
 func (t *Table) Keys(user string) (list []AccessKey) {
 	for _, k := range sorted(t.state().keys) {
 		if user == "" || k.User == user {
-			list = append(list, AccessKey{ID: k.ID, User: k.User, Note: k.Note, Device: k.Device, Policy: string(k.Policy), Expires: k.Expires, Disabled: k.Disabled, Created: k.Created})
+			list = append(list, AccessKey{
+				ID: k.ID, User: k.User, Note: k.Note, Device: k.Device, Policy: string(k.Policy),
+				Expires: k.Expires, Disabled: k.Disabled, Created: k.Created, Issuer: k.Issuer, Self: k.ref().issuer(),
+			})
 		}
 	}
 	return list
@@ -254,10 +277,14 @@ func (s *state) keyHolder(ref keyRef, now time.Time) (*Identity, error) {
 	case k.expired(now):
 		return nil, fsapi.Errorf(fsapi.Unauthorized, "the access key %s expired at %s", ref.ID, k.Expires.UTC().Format(time.RFC3339))
 	}
+	until, err := s.checkIssuer(k.Issuer, k.User)
+	if err != nil {
+		return nil, fsapi.Errorf(fsapi.Unauthorized, "the access key %s does not work: %w", ref.ID, err)
+	}
 	who := s.identity(&u)
-	who.Key, who.Expires, who.proof.key = ref.ID, k.Expires, ref
-	if k.limit != nil { // a private folder would let it share what it may not read
-		who.session, who.home = k.limit, false
+	who.Key, who.Expires, who.proof.key = ref.ID, earlier(k.Expires, until), ref
+	if k.limit != nil { // an imported key may not reach the private folder
+		who.session, who.home = k.limit, who.home && k.Device != ""
 	}
 	return who, nil
 }
@@ -269,6 +296,9 @@ func (s *state) identity(u *User) *Identity {
 	who := s.ownIdentity(u)
 	if !u.Created.IsZero() {
 		who.shares = s.sharedWith(u)
+	}
+	for _, r := range who.shares {
+		who.recheck = earlier(who.recheck, r.until)
 	}
 	return who
 }

@@ -25,6 +25,8 @@ type Portable struct {
 type portableShare struct {
 	Policy []byte    `json:"policy"`
 	By     *Portable `json:"by,omitempty"`
+	// Share is what Identity.Locate needs. An earlier release ignores it, and allows nothing by a bound share.
+	Share Share `json:"share"`
 }
 
 // Portable is the identity as it is now.
@@ -36,7 +38,7 @@ func (who *Identity) Portable() *Portable {
 		}
 	}
 	for _, sh := range who.shares {
-		one := portableShare{Policy: sh.policy.text}
+		one := portableShare{Policy: sh.policy.text, Share: sh.Share}
 		if sh.by != nil {
 			one.By = sh.by.Portable()
 		}
@@ -60,7 +62,7 @@ func (p *Portable) Identity() (who *Identity, err error) {
 		who.docs = append(who.docs, d)
 	}
 	for _, sh := range p.Shares {
-		one := new(received)
+		one := &received{Share: sh.Share}
 		if one.policy, err = ParseIdentity(sh.Policy); err == nil && sh.By != nil {
 			one.by, err = sh.By.Identity()
 		}

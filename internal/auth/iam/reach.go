@@ -1,6 +1,9 @@
 package iam
 
-import "strings"
+import (
+	"slices"
+	"strings"
+)
 
 // Reaches reports whether a statement of the user's policies, or of the bucket's (nil: none), allows
 // something on a resource that begins with prefix, as in "home/ann/". named: a statement spells the
@@ -12,7 +15,7 @@ func (who *Identity) Reaches(prefix string, bucket *Document) (named, possible b
 		docs = append(docs, sh.policy)
 	}
 	named, possible = who.reachesBy(docs, prefix)
-	if possible && who.limitedKey() { // it is not shown the way to what only its user may use
+	if possible && who.LimitedKey() { // it is not shown the way to what only its user may use
 		namedByKey, byKey := who.reachesBy([]*Document{who.session}, prefix)
 		return byKey && (named || namedByKey), byKey
 	}
@@ -67,4 +70,20 @@ func (s *statement) onObjects() bool {
 		}
 	}
 	return false
+}
+
+// PoliciesFor are the names of the policies of a user and their groups that may allow something in a folder, as by Reaches.
+func (t *Table) PoliciesFor(user string, f Folder) (names []string) {
+	s := t.state()
+	u := s.users[user]
+	who, all := s.ownIdentity(&u), slices.Clone(u.Policies)
+	for _, g := range u.Groups {
+		all = append(all, s.groups[g].Policies...)
+	}
+	for _, name := range all {
+		if _, ok := who.reachesBy([]*Document{s.policies[name]}, strings.TrimPrefix(f.Bucket+"/"+f.Prefix(), "/")); ok && !slices.Contains(names, name) {
+			names = append(names, name)
+		}
+	}
+	return names
 }

@@ -64,7 +64,7 @@ type session struct {
 
 // prepare gives the name and the policy the form in which a token has them.
 func (f *SessionFor) prepare() (err error) {
-	if f.By != nil && f.By.limitedKey() {
+	if f.By != nil && f.By.LimitedKey() {
 		return fsapi.Errorf(fsapi.Access, "the access key %s has a policy of its own, and gives no temporary credentials: sign with another key", f.By.Key)
 	}
 	if f.Policy != nil {

@@ -5,7 +5,9 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
+	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -35,9 +37,12 @@ type Recipient struct {
 	Group string `json:"group,omitempty"`
 }
 
-// Share is the access policy for one folder and one recipient. It goes by the folder's path, as all policies do.
+// Share is the access policy for one folder and one recipient. It is bound to the folder's inode, and allows something
+// only after Identity.Locate. A share of an earlier release has no inode, and goes by the path.
 type Share struct {
-	Folder
+	Folder           // where it was when it was shared
+	Ino    fsapi.Ino `json:"ino,omitempty"`
+	Btime  time.Time `json:"btime,omitzero"`   // tells the inode from one of a later volume of the same name
 	Volume string    `json:"volume,omitempty"` // that has the folder; empty: the default one
 	To     Recipient `json:"to"`
 	Write  bool      `json:"write,omitempty"`
@@ -45,6 +50,7 @@ type Share struct {
 	// Empty: an administrator.
 	By      string    `json:"by,omitempty"`
 	Created time.Time `json:"created"`
+	Issuer  Issuer    `json:"issuer,omitempty"`
 }
 
 // shareRecord is a share as stored. The times tell its users and group from later ones of the same name.
@@ -56,14 +62,28 @@ type shareRecord struct {
 	policy *Document
 }
 
-func (sh *Share) id() string {
-	sum := sha256.Sum256([]byte(strings.Join([]string{sh.Bucket, sh.Key, sh.To.User, sh.To.Group}, "\x00")))
-	return hex.EncodeToString(sum[:16])
+// record is the name under which the share is stored.
+func (sh *Share) record() string {
+	prefix, parts := sharePrefix, []string{sh.Bucket, sh.Key, sh.To.User, sh.To.Group}
+	if sh.Ino != 0 {
+		prefix, parts[0], parts[1] = boundSharePrefix, sh.Volume, fmt.Sprint(sh.Ino, sh.Btime.UnixNano())
+	}
+	sum := sha256.Sum256([]byte(strings.Join(parts, "\x00")))
+	return prefix + hex.EncodeToString(sum[:16])
 }
 
-func (sh *Share) document() (*Document, error) {
+// ShareID names one share, and no later one of the same folder and recipient.
+type ShareID string
+
+// ID is valid for a share of the table.
+func (sh *Share) ID() ShareID {
+	return ShareID(sh.record()[len(RecordPrefix):] + "@" + strconv.FormatInt(sh.Created.UnixNano(), 36))
+}
+
+// document is the policy of the share for a folder.
+func (sh *Share) document(f Folder) (*Document, error) {
 	literal := strings.NewReplacer("*", "${*}", "?", "${?}", "$", "${$}")
-	return ParseIdentity(folderPolicy(literal.Replace(sh.Bucket), literal.Replace(sh.Prefix()), sh.Write))
+	return ParseIdentity(folderPolicy(literal.Replace(f.Bucket), literal.Replace(f.Prefix()), sh.Write))
 }
 
 // folderPolicy is the text of a policy for the keys that begin with prefix. Both are patterns. It does not allow to
@@ -101,8 +121,12 @@ func folderPolicy(bucket, prefix string, write bool) []byte {
 func readShare(value []byte) (*shareRecord, error) {
 	r := new(shareRecord)
 	err := json.Unmarshal(value, r)
-	if err == nil {
-		r.policy, err = r.document()
+	switch {
+	case err != nil:
+	case r.Ino != 0: // all that it allows wherever the folder is
+		r.policy, err = ParseIdentity(text([]string{"s3:ListAllMyBuckets"}))
+	default:
+		r.policy, err = r.document(r.Folder)
 	}
 	return r, err
 }
@@ -122,10 +146,11 @@ func (s *state) created(to Recipient) (time.Time, error) {
 	return g.Created, nil
 }
 
-// stands reports whether the users and the group of a share are still those that it was made for.
+// stands reports whether the users and the group of a share are still those that it was made for, and its issuer is there.
 func (s *state) stands(r *shareRecord) bool {
 	to, err := s.created(r.To)
-	return err == nil && to.Equal(r.ToCreated) && (r.By == "" || s.users[r.By].Name != "" && s.users[r.By].Created.Equal(r.ByCreated))
+	_, issued := s.chain(r.Issuer)
+	return err == nil && issued && to.Equal(r.ToCreated) && (r.By == "" || s.users[r.By].Name != "" && s.users[r.By].Created.Equal(r.ByCreated))
 }
 
 // Shares are all shares, by folder.
@@ -146,7 +171,7 @@ func (t *Table) PutShare(ctx context.Context, sh Share) error {
 	t.changing.Lock()
 	defer t.changing.Unlock()
 	s := t.state()
-	if _, err := sh.document(); err != nil {
+	if _, err := sh.document(sh.Folder); err != nil {
 		return fsapi.Errorf(fsapi.Invalid, "the path of this folder is too long to be shared")
 	}
 	r := shareRecord{Share: sh, ByCreated: s.users[sh.By].Created}
@@ -159,16 +184,18 @@ func (t *Table) PutShare(ctx context.Context, sh Share) error {
 		return err
 	}
 	if r.Created = t.clock.Now(); old != nil {
-		r.Created = old.Created
+		if r.Created = old.Created; old.By == sh.By && (old.Write || !sh.Write) && s.inForce(old) { // the caller adds no right
+			r.Issuer = old.Issuer
+		}
 	} else if err := s.roomFor(sh.By); err != nil {
 		return err
 	}
-	return t.put(ctx, sharePrefix+sh.id(), r)
+	return t.put(ctx, sh.record(), r)
 }
 
 // changeable is the share that sh would replace; nil: none.
 func (s *state) changeable(sh *Share) (old *shareRecord, err error) {
-	if r := s.shares[sh.id()]; r != nil && s.stands(r) {
+	if r := s.shares[sh.record()]; r != nil && s.stands(r) {
 		old = r
 	}
 	if old != nil && sh.By != "" && old.By != sh.By {
@@ -201,83 +228,51 @@ func (t *Table) DeleteShare(ctx context.Context, sh Share) error {
 	if old == nil {
 		return fsapi.Errorf(fsapi.NotExist, "the folder is not shared in that way ('strake folder list' shows how it is)")
 	}
-	return t.drop(ctx, sharePrefix+sh.id())
+	return t.drop(ctx, sh.record())
 }
 
-// DeleteSharesIn takes back the shares of a folder and of all folders in it.
-func (t *Table) DeleteSharesIn(ctx context.Context, f Folder) error {
-	t.changing.Lock()
-	defer t.changing.Unlock()
-	return t.dropShares(ctx, func(sh *Share) bool { return f.Holds(sh.Folder) })
+// Receives reports whether a share still exists, is for a user, and allows writing if write is set. It may be
+// suspended, as while its issuer is disabled.
+func (t *Table) Receives(user string, id ShareID, write bool) bool {
+	s := t.state()
+	name, _, _ := strings.Cut(string(id), "@")
+	r := s.shares[RecordPrefix+name]
+	return r != nil && r.ID() == id && s.stands(r) && (r.Write || !write) &&
+		(r.To == Recipient{} || r.To.User == user || slices.Contains(s.users[user].Groups, r.To.Group))
+}
+
+// BoundTo reports whether a share is bound to the inode that has a number and a birth time.
+func (t *Table) BoundTo(ino fsapi.Ino, btime time.Time) bool {
+	for _, r := range t.state().shares {
+		if r.Ino == ino && r.Btime.Equal(btime) {
+			return true
+		}
+	}
+	return false
+}
+
+// InForce reports whether a share of the table is not suspended.
+func (t *Table) InForce(sh *Share) bool {
+	s := t.state()
+	r := s.shares[sh.record()]
+	return r != nil && s.inForce(r)
+}
+
+func (s *state) inForce(r *shareRecord) bool {
+	_, err := s.checkIssuer(r.Issuer, r.By)
+	return err == nil && s.stands(r) && !s.users[r.By].Disabled
 }
 
 // dropShares removes the shares that are picked, and those that no longer stand. REQUIRES changing.
 func (t *Table) dropShares(ctx context.Context, pick func(*Share) bool) error {
 	s := t.state()
-	for id, r := range s.shares {
+	for name, r := range s.shares {
 		if !pick(&r.Share) && s.stands(r) {
 			continue
 		}
-		if err := t.drop(ctx, sharePrefix+id); err != nil {
+		if err := t.drop(ctx, name); err != nil {
 			return err
 		}
 	}
 	return nil
-}
-
-// received is a share as its recipient has it.
-type received struct {
-	Share
-	policy *Document
-	by     *Identity // who must be allowed, too; nil: an administrator shared it
-}
-
-func (r *received) allows(who *Identity, req *Request, bucket *Document) bool {
-	return r.policy.decide(who, req) == Allowed && (r.by == nil || r.by.May(req, bucket, false) == nil)
-}
-
-// sharedWith are the shares that are in force for a user of the table.
-func (s *state) sharedWith(u *User) []*received {
-	if len(s.shares) == 0 {
-		return nil
-	}
-	s.indexed.Do(s.indexShares)
-	list := slices.Concat(s.byRecipient[Recipient{}], s.byRecipient[Recipient{User: u.Name}])
-	for _, g := range u.Groups {
-		list = append(list, s.byRecipient[Recipient{Group: g}]...)
-	}
-	return list
-}
-
-func (s *state) indexShares() {
-	s.byRecipient = map[Recipient][]*received{}
-	for _, r := range sorted(s.shares) {
-		by := s.users[r.By]
-		if !s.stands(r) || by.Disabled {
-			continue
-		}
-		one := &received{Share: r.Share, policy: r.policy}
-		if r.By != "" {
-			one.by = s.ownIdentity(&by)
-		}
-		s.byRecipient[r.To] = append(s.byRecipient[r.To], one)
-	}
-}
-
-// Shared are the folders that others have shared with the user.
-func (who *Identity) Shared() (list []Share) {
-	for _, r := range who.shares {
-		if r.By != who.Name {
-			list = append(list, r.Share)
-		}
-	}
-	return list
-}
-
-// AsOf is the identity for what was last there at a time, such as a deleted file: it has only the shares that existed
-// then. ok is false if the user did not exist yet, so that nobody sees what an earlier user of their name had.
-func (who *Identity) AsOf(t time.Time) (then *Identity, ok bool) {
-	c := *who
-	c.shares = slices.DeleteFunc(slices.Clone(who.shares), func(r *received) bool { return t.Before(r.Created) })
-	return &c, !t.Before(who.proof.created) && !t.Before(who.since) // a guest has no time of creation
 }

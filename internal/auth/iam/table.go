@@ -34,6 +34,8 @@ const (
 
 	passwordPrefix = RecordPrefix + "password/"
 	sharePrefix    = RecordPrefix + "folder-share/"
+	// boundSharePrefix has the shares that follow their folder, where releases that would go by its first path do not find them.
+	boundSharePrefix = RecordPrefix + "bound-share/"
 
 	deletedUserPrefix = RecordPrefix + "deleted-user/"
 	deletedKeyPrefix  = RecordPrefix + "deleted-key/"
@@ -71,6 +73,7 @@ type Table struct {
 	hasher   Hasher
 	recent   recentPasswords
 	fresh    func() error // see Require; nil: always
+	tokens   TokenLookup  // see UseTokens
 
 	changing sync.Mutex // held while something is changed
 	mu       sync.RWMutex
@@ -79,6 +82,9 @@ type Table struct {
 
 // state is what the table knows.
 type state struct {
+	clock  clock.Clock
+	tokens TokenLookup // nil: there are none
+
 	users    map[string]User
 	groups   map[string]Group
 	policies map[string]*Document
@@ -88,7 +94,7 @@ type state struct {
 	factors   map[string]factorRecord
 	guests    map[string]guestRecord
 	smb       bool                    // see SMB
-	shares    map[string]*shareRecord // by Share.id
+	shares    map[string]*shareRecord // by Share.record
 
 	deletedUsers, deletedKeys map[string]tombstone
 
@@ -112,7 +118,7 @@ func Open(ctx context.Context, r Records, storeKey []byte, c clock.Clock) (*Tabl
 func (t *Table) Reload(ctx context.Context) error {
 	t.changing.Lock() // what is stored meanwhile would be forgotten
 	defer t.changing.Unlock()
-	s := &state{users: map[string]User{}, groups: map[string]Group{}, policies: builtin(), keys: map[string]keyRecord{}}
+	s := &state{clock: t.clock, tokens: t.tokens, users: map[string]User{}, groups: map[string]Group{}, policies: builtin(), keys: map[string]keyRecord{}}
 	s.deletedUsers, s.deletedKeys = map[string]tombstone{}, map[string]tombstone{}
 	s.passwords, s.shares = map[string]passwordRecord{}, map[string]*shareRecord{}
 	s.factors, s.guests = map[string]factorRecord{}, map[string]guestRecord{}
@@ -153,8 +159,8 @@ func (s *state) read(name string, value []byte) (err error) {
 		err = json.Unmarshal(value, &s.smb)
 	case strings.HasPrefix(name, passwordPrefix):
 		err = readInto(s.passwords, name[len(passwordPrefix):], value)
-	case strings.HasPrefix(name, sharePrefix):
-		s.shares[name[len(sharePrefix):]], err = readShare(value)
+	case strings.HasPrefix(name, sharePrefix), strings.HasPrefix(name, boundSharePrefix):
+		s.shares[name], err = readShare(value)
 	case strings.HasPrefix(name, deletedUserPrefix):
 		err = readInto(s.deletedUsers, name[len(deletedUserPrefix):], value)
 	case strings.HasPrefix(name, deletedKeyPrefix):
@@ -181,6 +187,7 @@ func (t *Table) state() *state {
 // clone is a copy that can be changed.
 func (s *state) clone() *state {
 	return &state{
+		clock: s.clock, tokens: s.tokens,
 		users: maps.Clone(s.users), groups: maps.Clone(s.groups), policies: maps.Clone(s.policies), keys: maps.Clone(s.keys),
 		passwords: maps.Clone(s.passwords), smb: s.smb, shares: maps.Clone(s.shares),
 		factors: maps.Clone(s.factors), guests: maps.Clone(s.guests),
@@ -227,7 +234,7 @@ func (t *Table) drop(ctx context.Context, name string) error {
 	delete(next.factors, strings.TrimPrefix(name, factorPrefix))
 	delete(next.guests, strings.TrimPrefix(name, guestPrefix))
 	delete(next.passwords, strings.TrimPrefix(name, passwordPrefix))
-	delete(next.shares, strings.TrimPrefix(name, sharePrefix))
+	delete(next.shares, name)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.now = next

@@ -19,7 +19,8 @@ const maxPerUser = 5
 
 // Offer is what a code stands for.
 type Offer struct {
-	User string
+	User   string
+	Issuer string // the credential of its maker, which the device records
 	// Holds returns an error if the offer was withdrawn, as when its maker has lost the right to make it.
 	Holds func() error
 }
@@ -66,12 +67,12 @@ func (p *Pending) expire() {
 	p.codes = slices.DeleteFunc(p.codes, func(c pendingCode) bool { return !now.Before(c.expires) })
 }
 
-// Take uses up the code that has a secret, and returns its user. fsapi.Unauthorized, which does not say why.
-func (p *Pending) Take(secret string) (user string, err error) {
+// Take uses up the code that has a secret, and returns its offer. fsapi.Unauthorized, which does not say why.
+func (p *Pending) Take(secret string) (Offer, error) {
 	if o, ok := p.remove(secret); ok && o.Holds() == nil {
-		return o.User, nil
+		return o, nil
 	}
-	return "", fsapi.Errorf(fsapi.Unauthorized, "this pairing code was used already, or has expired: get a new one from the console or 'strake pair'")
+	return Offer{}, fsapi.Errorf(fsapi.Unauthorized, "this pairing code was used already, or has expired: get a new one from the console or 'strake pair'")
 }
 
 func (p *Pending) remove(secret string) (o Offer, ok bool) {

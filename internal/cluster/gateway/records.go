@@ -43,6 +43,3 @@ func (r *records) SettingJSON(_ context.Context, name, what string, v any) (foun
 
 // PutSettingJSON implements tokens.Settings.
 func (*records) PutSettingJSON(context.Context, string, any) error { return errCopy }
-
-// Sync implements tokens.Settings.
-func (*records) Sync(context.Context) error { return nil }

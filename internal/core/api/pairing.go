@@ -56,13 +56,17 @@ type Pairing struct {
 
 // PairedDevice is an access key that belongs to one device.
 type PairedDevice struct {
-	ID       string    `json:"id"` // of the access key
-	User     string    `json:"user"`
-	Name     string    `json:"name"`
-	Kind     string    `json:"kind"` // DeviceComputer or DeviceApp
-	Created  time.Time `json:"created"`
-	Disabled bool      `json:"disabled,omitempty"`
-	Mounted  bool      `json:"mounted,omitempty"` // it has a session of strake mount now, in metadata group 0
+	ID        string    `json:"id"` // of the access key
+	User      string    `json:"user"`
+	Name      string    `json:"name"`
+	Kind      string    `json:"kind"` // DeviceComputer or DeviceApp
+	Created   time.Time `json:"created"`
+	Disabled  bool      `json:"disabled,omitempty"`
+	Mounted   bool      `json:"mounted,omitempty"`    // it has a session of strake mount now, in metadata group 0
+	FilesOnly bool      `json:"files_only,omitempty"` // it neither administers nor makes links, shares or devices
+	// Made is what was made with it, and ends with it. In the answer to a revocation that is Ended.
+	Made  []Grant `json:"made,omitempty"`
+	Ended []Grant `json:"ended,omitempty"`
 }
 
 // PairedDevices lists devices, sorted by user and name.
@@ -79,12 +83,14 @@ type PairedDevicesReq struct {
 type PairedRevoke struct {
 	Name string `json:"name"`
 	User string `json:"user,omitempty"` // only among this user's
+	Keep bool   `json:"keep,omitempty" doc:"What was made with it keeps working, as if the caller had made it. Not after a theft."`
 }
 
 // AppPasswordCreate asks for an app password. User is as in PairingCreate.
 type AppPasswordCreate struct {
-	User string `json:"user,omitempty"`
-	Name string `json:"name"` // of the device
+	User      string `json:"user,omitempty"`
+	Name      string `json:"name"` // of the device
+	AllRights bool   `json:"all_rights,omitempty" doc:"It may do all that its user may. Default: it reaches files only."`
 }
 
 // AppPassword is what a WebDAV client needs. Password is shown once.

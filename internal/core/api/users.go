@@ -16,6 +16,8 @@ type User struct {
 	HasPassword  bool   `json:"has_password,omitempty"`
 	SecondFactor bool   `json:"second_factor,omitempty"`
 	HomeDir      string `json:"home,omitempty"` // the private folder
+
+	Ended []Grant `json:"ended,omitempty"` // in the answer to a change: the rights that no longer work
 }
 
 // Users is a list of users, by name.
@@ -90,7 +92,7 @@ type AccessKey struct {
 	Secret   string    `json:"secret,omitempty"`
 	Note     string    `json:"note,omitempty"`
 	Device   string    `json:"device,omitempty"` // PairedDevice.Kind; then Note is the device's name
-	Policy   string    `json:"policy,omitempty"` // further restricts an imported key
+	Policy   string    `json:"policy,omitempty"` // further restricts an imported key, or an app password
 	Expires  time.Time `json:"expires,omitzero"` // zero: never
 	Disabled bool      `json:"disabled,omitempty"`
 	Created  time.Time `json:"created"`

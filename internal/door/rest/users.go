@@ -23,6 +23,9 @@ func (e Endpoint) AllowUsers() Endpoint {
 // an OIDC issuer has no record in the user table.
 func UserOf(ctx context.Context) *iam.Identity { return callerOf(ctx).user }
 
+// IssuerOf returns what a right records that the caller makes.
+func IssuerOf(ctx context.Context) iam.Issuer { return callerOf(ctx).grant.Issuer }
+
 // IsAdmin reports whether the caller is an administrator.
 func IsAdmin(ctx context.Context) bool { return callerOf(ctx).grant.Administers() }
 
@@ -59,7 +62,7 @@ func (d *Door) signIn(r *http.Request, name, secret string) (access.Credential, 
 // asAdministrator gives an administrating user the grant of an admin token, which can also browse snapshots.
 func asAdministrator(g Grant) Grant {
 	if g.User != nil && g.Administers() {
-		return Grant{Role: RoleAdmin, Origin: g.Origin}
+		return Grant{Role: RoleAdmin, Origin: g.Origin, Issuer: g.Issuer}
 	}
 	return g
 }

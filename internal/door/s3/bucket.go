@@ -96,7 +96,7 @@ func (d *Door) openBucket(ctx context.Context, name string) (*bucket, error) {
 
 // keysOf returns the keys of b as a user sees them.
 func (d *Door) keysOf(b *bucket, user *fsapi.Cred) *keyspace.Bucket {
-	return &keyspace.Bucket{FS: b.fs, Root: &b.root, Path: b.path, Versioned: b.settings.Versioning != "", UserCred: user, ServerCred: d.serverCred}
+	return &keyspace.Bucket{FS: b.fs, Root: &b.root, Path: b.path, Versioned: b.settings.Versioning != "", UserCred: user, ServerCred: d.serverCred, Shares: b.authorizer}
 }
 
 // keys returns the keys of the request's bucket. Do not keep the result: authorization can change the credentials.
@@ -372,7 +372,11 @@ func (q *request) listBuckets() error {
 			}
 			return err
 		}
-		if !b.authorizer.OwnedBy(q.user) && q.user.May(&iam.Request{Action: "s3:ListBucket", Resource: name, Context: q.conditionKeys()}, nil, false) != nil &&
+		user, err := b.authorizer.Locate(q.user)
+		if err != nil {
+			return err
+		}
+		if !b.authorizer.OwnedBy(user) && user.May(&iam.Request{Action: "s3:ListBucket", Resource: name, Context: q.conditionKeys()}, nil, false) != nil &&
 			len(b.authorizer.Way(q.user, "", q.conditionKeys())) == 0 {
 			continue
 		}

@@ -106,8 +106,12 @@ func limitToOwnUploads(q *request, op *operation, refusal error) bool {
 	if op.action != listUploadsAction || q.bucket == nil || !errors.Is(refusal, fsapi.Access) {
 		return false
 	}
-	home, hasHome := q.user.Home()
-	hasFolder := hasHome && home.Bucket == q.bucketName || slices.ContainsFunc(q.user.Shared(), func(sh iam.Share) bool { return sh.Bucket == q.bucketName })
+	user, err := q.bucket.authorizer.Locate(q.user)
+	if err != nil {
+		return false
+	}
+	home, hasHome := user.Home()
+	hasFolder := hasHome && home.Bucket == q.bucketName || slices.ContainsFunc(user.Shared(), func(sh iam.Share) bool { return sh.Bucket == q.bucketName })
 	q.onlyOwnUploads = hasFolder && q.authorizeWith(op.action, "", nil, true) == nil
 	return q.onlyOwnUploads
 }

@@ -31,6 +31,15 @@ func (q *request) findAuthorized(action string, newTags []objectmeta.Tag) (*keys
 		}
 		return nil, err
 	}
+	if o.Noncurrent && q.user.HasShares() { // a share does not reach back
+		then := *q
+		if then.user, err = q.bucket.authorizer.AsOf(q.user, o.Attr.Ctime); err == nil {
+			err = then.authorizeWith(action, q.key, tags, granted)
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
 	return o, q.authorizeWith(action, q.key, tags, granted)
 }
 

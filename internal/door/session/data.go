@@ -287,7 +287,7 @@ func setLock(ctx context.Context, s *session, req *message.Lock, _ []byte) (mess
 		if err := f.SetLock(ctx, req.Lock, req.Wait); err != nil || req.Lock.Type == vfs.LockNone {
 			return &message.Empty{}, err
 		}
-		if s.recordLock(req.Slot, f.Ino(), before) {
+		if f.wasLocked.Store(true); s.recordLock(req.Slot, f.Ino(), before) {
 			return &message.Empty{}, nil
 		}
 	}

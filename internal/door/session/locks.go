@@ -1,6 +1,7 @@
 package session
 
 import (
+	"errors"
 	"maps"
 	"slices"
 	"sync"
@@ -14,6 +15,8 @@ import (
 // has a number. Invariant (D13): a loss is durable before others get the locks, and the client learns of it before it
 // can make another call (session.attach).
 type lockState struct {
+	releasing sync.Mutex // held by releaseLostLocks, before all other locks
+
 	mu         sync.Mutex
 	revocable  bool                    // the client can lose single locks; guarded by mu
 	contended  map[fsapi.Ino]time.Time // when another client last wanted a lock of each file; guarded by mu
@@ -102,10 +105,12 @@ func (s *session) contendedFiles() (inos []fsapi.Ino) {
 func (s *session) recordLockLosses(inos []fsapi.Ino) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.conns[0] != nil || s.conns[1] != nil {
-		return
+	if s.conns[0] == nil && s.conns[1] == nil {
+		s.locks.lose(inos)
 	}
-	l := &s.locks
+}
+
+func (l *lockState) lose(inos []fsapi.Ino) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, ino := range inos {
@@ -116,24 +121,58 @@ func (s *session) recordLockLosses(inos []fsapi.Ino) {
 	l.unreleased = append(l.unreleased, inos...)
 }
 
-// revokeContendedLocks revokes the contended locks of a client that was silent for LockLease. It first stores the loss
-// (D13) and waits for the client's in-flight mutations. After a failure the next call continues.
+// revokeContendedLocks revokes the contended locks of a client that was silent for LockLease.
 func (s *session) revokeContendedLocks(silent time.Duration) {
 	if silent >= LockLease && !s.nfsClients.hasAny() {
 		if inos := s.contendedFiles(); len(inos) > 0 {
 			s.recordLockLosses(inos)
 		}
 	}
+	if n := s.releaseLostLocks(); n > 0 {
+		s.srv.o.Log.Warn("an unresponsive client lost locks that other clients were waiting for", "host", s.rec.Host, "dir", s.rec.Dir, "address", s.address(), "files", n)
+	}
+}
+
+// revokeUnreachableLocks revokes the locks of the files that a confined client may no longer see (D24).
+func (s *session) revokeUnreachableLocks() {
+	if !s.rights.Load().confined {
+		return
+	}
+	s.mu.Lock()
+	files := slices.DeleteFunc(slices.Collect(maps.Values(s.files)), func(f *file) bool { return !f.wasLocked.Load() })
+	s.mu.Unlock()
+	var inos []fsapi.Ino
+	for _, f := range files {
+		if _, err := f.Attr(s.ctx); errors.Is(err, fsapi.Access) && f.wasLocked.Swap(false) {
+			inos = append(inos, f.Ino())
+		}
+	}
+	switch {
+	case len(inos) == 0:
+	case !s.canLoseLocks():
+		s.srv.endSession(s, 0)
+	default:
+		s.locks.lose(inos)
+		s.disconnect() // the next Welcome reports the loss
+		s.releaseLostLocks()
+	}
+}
+
+// releaseLostLocks stores the losses (D13), waits for the client's in-flight mutations and releases the locks. It returns
+// the number of files. After a failure the next call continues.
+func (s *session) releaseLostLocks() int {
 	l := &s.locks
+	l.releasing.Lock()
+	defer l.releasing.Unlock()
 	l.mu.Lock()
 	due := slices.Clone(l.unreleased)
 	l.mu.Unlock()
 	if len(due) == 0 {
-		return
+		return 0
 	}
 	if err := s.save(); err != nil {
-		s.srv.o.Log.Warn("cannot store that an unresponsive client lost its locks: other clients wait for them until that succeeds", "host", s.rec.Host, "err", err)
-		return
+		s.srv.o.Log.Warn("cannot store that a client lost its locks: other clients wait for them until that succeeds", "host", s.rec.Host, "err", err)
+		return 0
 	}
 	s.changing.Lock()
 	for _, ino := range due {
@@ -141,7 +180,7 @@ func (s *session) revokeContendedLocks(silent time.Duration) {
 	}
 	s.changing.Unlock()
 	s.forgetRevokedLocks(due)
-	s.srv.o.Log.Warn("an unresponsive client lost locks that other clients were waiting for", "host", s.rec.Host, "dir", s.rec.Dir, "address", s.address(), "files", len(due))
+	return len(due)
 }
 
 // forgetRevokedLocks completes a revocation. It drops the cached replies that granted the locks, so a retransmission

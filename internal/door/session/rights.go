@@ -190,6 +190,7 @@ func (s *session) onCredentialChange(r *rights, cause error) {
 	if errors.Is(cause, access.ErrChanged) {
 		if cause = s.renewRights(r); cause == nil {
 			s.invalidateCaches("")
+			s.revokeUnreachableLocks()
 			s.disconnect() // the next Welcome says who the user is now
 			return
 		}
@@ -257,7 +258,7 @@ func (s *session) redactChange(r *rights, c fsapi.Change) (visible []fsapi.Chang
 	switch {
 	case to && (from || c.Kind != fsapi.ChangeRename):
 		return []fsapi.Change{c}
-	case from && c.Type == fsapi.TypeDirectory: // with all that the client knows below it
+	case c.Type == fsapi.TypeDirectory && (from || c.Kind == fsapi.ChangeRename && r.view.MovesShare(s.ctx, c.Ino)): // with all that the client knows below it
 		return everything
 	case from:
 		visible = append(visible, fsapi.Change{Kind: fsapi.ChangeRemove, Volume: c.Volume, Ino: c.Ino, Dir: c.FromDir, Name: c.From, Type: c.Type, Door: c.Door})

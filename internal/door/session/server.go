@@ -207,6 +207,7 @@ func (srv *Server) expireSessions() {
 				srv.endSession(s, silent)
 			default:
 				s.revokeContendedLocks(silent)
+				s.revokeUnreachableLocks() // a file may have been moved out of the client's reach
 			}
 		}
 	}

@@ -288,6 +288,7 @@ type file struct {
 	flags vfs.OpenFlags
 	cred  *fsapi.Cred
 	*positionalHandle
+	wasLocked *atomic.Bool // a lock was taken through it
 }
 
 // positionalHandle is a second handle without OpenAppend, for replaying appends at their original offsets.
@@ -297,7 +298,7 @@ type positionalHandle struct {
 }
 
 func (f *file) withView(v *access.View) *file {
-	return &file{access.Adopt(v, f.File), f.flags, f.cred, f.positionalHandle}
+	return &file{access.Adopt(v, f.File), f.flags, f.cred, f.positionalHandle, f.wasLocked}
 }
 
 // dir is an open directory of the client.
@@ -356,7 +357,7 @@ func (s *session) addFile(handle uint64, f vfs.File, flags vfs.OpenFlags, c *fsa
 	own.Call = fsapi.Call{Session: s.id}
 	s.mu.Lock()
 	old := s.files[handle]
-	s.files[handle] = &file{access.Adopt(s.rights.Load().view, f), flags, &own, &positionalHandle{}} // the rights may be newer than f
+	s.files[handle] = &file{access.Adopt(s.rights.Load().view, f), flags, &own, &positionalHandle{}, new(atomic.Bool)} // the rights may be newer than f
 	s.mu.Unlock()
 	s.subscriber.track(f.Ino()) // after it is in s.files, so that a concurrent reset keeps it
 	if old != nil {             // two connections opened it at once

@@ -30,6 +30,7 @@ type Link struct {
 	ID      string // for people, no secret
 	Volume  string
 	Path    string // where it was when the link was made
+	Ino     fsapi.Ino
 	Expires time.Time
 	// Credential grants the link's inode, as its Dir, while the link and its maker's rights last. It may
 	// allow more than the link: the door only reads, and adds files where Uploads says so.
@@ -109,12 +110,20 @@ func (d *Door) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 		http.Error(w, text, http.StatusMethodNotAllowed)
 	case link.Password == nil || d.unlock(w, r, secret, link.Password):
-		d.serve(w, r, link, below)
+		for err = d.serve(w, r, link, below); gone(err); err = d.serve(w, r, link, below) {
+			was := link.Ino // the file may have been saved since it was found
+			if link, _ = d.o.Find(r.Context(), secret); link.Ino == 0 || link.Ino == was {
+				break
+			}
+		}
+		if err != nil {
+			d.refuse(w, err)
+		}
 	}
 }
 
-// serve answers a visitor who may use a link.
-func (d *Door) serve(w http.ResponseWriter, r *http.Request, link Link, below string) {
+// serve answers a visitor who may use a link, unless it returns an error.
+func (d *Door) serve(w http.ResponseWriter, r *http.Request, link Link, below string) error {
 	who := &access.Principal{Credential: link.Credential, Conditions: httpdoor.Conditions(r)}
 	ctx, done := d.o.Access.Hold(r.Context(), who)
 	defer done()
@@ -146,13 +155,11 @@ func (d *Door) serve(w http.ResponseWriter, r *http.Request, link Link, below st
 		}
 		return nil
 	})
-	if err != nil {
-		d.refuse(w, err)
-	}
 	if failed != nil {
 		d.o.Log.Warn("share: response cut short", "link", link.ID, "err", failed)
 		panic(http.ErrAbortHandler) // nobody is to take a part for the whole
 	}
+	return err
 }
 
 func (d *Door) refuse(w http.ResponseWriter, err error) {

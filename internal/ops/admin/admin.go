@@ -20,6 +20,7 @@ import (
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/door/rest"
+	"github.com/strakefs/strake/internal/ops/grants"
 	"github.com/strakefs/strake/internal/store/backup"
 	"github.com/strakefs/strake/internal/store/datadir"
 	"github.com/strakefs/strake/internal/store/drives"
@@ -70,6 +71,7 @@ type API struct {
 	Tiers   *Tiers
 	SignIn  *WebSignIn
 	Kits    *Kits
+	Grants  *grants.Registry
 	All     *AllGroups
 
 	paths     *pathAdmin
@@ -91,8 +93,9 @@ func New(o Options) *API {
 	cfg, clk, log, table := &o.Node.Config, o.Node.Clock, o.Node.Log, o.Drives.Table
 	jobs := &Jobs{drives: table, volumes: o.Volumes, upkeep: o.Upkeep, tally: o.Tally, clock: clk}
 	devices := &Devices{config: cfg, meta: o.Meta, volumes: o.Volumes, socket: o.NBDSocket}
+	rights := grants.New(grants.Options{Users: o.Users, Tokens: o.Tokens, Links: o.Shares, Access: o.Access, Volumes: o.Volumes, Config: o.Settings.Now})
 	a := &API{
-		Jobs: jobs, Devices: devices,
+		Grants: rights, Jobs: jobs, Devices: devices,
 		Volumes: &Volumes{
 			config: cfg, keys: o.Node.Keys, meta: o.Meta, drives: table, upkeep: o.Upkeep, volumes: o.Volumes,
 			routes: o.Routes, moves: o.Moves, devices: devices, failover: o.Failover, nodes: o.Nodes,
@@ -106,10 +109,10 @@ func New(o Options) *API {
 		snapshots: &snapshotAdmin{meta: o.Meta, volumes: o.Volumes, routes: o.Routes},
 		trash:     &trashAdmin{meta: o.Meta, volumes: o.Volumes, access: o.Access},
 		factors:   factorAdmin{users: o.Users, access: o.Access},
-		people:    &peopleAdmin{users: o.Users, access: o.Access, volumes: o.Volumes, routes: o.Routes},
+		people:    &peopleAdmin{users: o.Users, access: o.Access, grants: rights, volumes: o.Volumes, routes: o.Routes},
 		keys:      &keyAdmin{node: o.Node, nodes: o.Nodes, upkeep: o.Upkeep, volumes: o.Volumes, backups: o.Backups, groups: o.Groups, routes: o.Routes, failover: o.Failover},
-		tokens:    &tokenAdmin{tokens: o.Tokens},
-		users:     &userAdmin{users: o.Users, access: o.Access},
+		tokens:    &tokenAdmin{tokens: o.Tokens, grants: rights},
+		users:     &userAdmin{users: o.Users, access: o.Access, grants: rights},
 		quotas:    &quotaAdmin{config: cfg, meta: o.Meta, volumes: o.Volumes, users: o.Users, nodes: o.Nodes, routes: o.Routes, failover: o.Failover},
 		Metadata:  &Metadata{engine: o.Engine, meta: o.Meta, upkeep: o.Upkeep, budget: o.Budget, volumes: o.Volumes, backups: o.Backups, routes: o.Routes, failover: o.Failover},
 		locks:     lockAdmin{volumes: o.Volumes, routes: o.Routes},
@@ -140,9 +143,10 @@ func (a *API) Endpoints(d Doors) []rest.Endpoint {
 	}
 	return slices.Concat(a.users.endpoints(), a.people.endpoints(), a.factors.endpoints(), a.quotas.endpoints(), a.Kits.endpoints(), []rest.Endpoint{
 		rest.JSON("POST", "/v1/session", rest.RoleNone, "Exchange a token of the configured OIDC issuer for temporary credentials.", a.SignIn.create),
+		a.Grants.Endpoint(),
 		rest.JSON("GET", "/v1/admin/shares", read, "List links to files, the newest first; a member gets their own.", server.shares.List).AllowUsers(),
 		rest.JSON("POST", "/v1/admin/shares", write, "Create an expiring link that lets anyone read a file or directory, or add files; it is shown once.", server.createShare).VolumeScoped().NeverForward().AllowUsers(),
-		rest.JSON("POST", "/v1/admin/shares/delete", write, "End a link; a member ends their own.", server.shares.Delete).AllowUsers(),
+		rest.JSON("POST", "/v1/admin/shares/delete", write, "End a link; a member ends their own, and those into their private folder.", server.shares.Delete).AllowUsers(),
 		rest.JSON("GET", "/v1/admin/audit", admin, "List the audit log, newest first.", server.listAudit),
 		rest.JSON("GET", "/v1/admin/volumes", read, "List volumes.", a.Volumes.List).ChecksOwnVolumes(),
 		rest.JSON("GET", "/v1/admin/volumes/show", read, "Show one volume.", a.Volumes.showVolume).ChecksOwnVolumes(),
@@ -200,7 +204,7 @@ func (a *API) Endpoints(d Doors) []rest.Endpoint {
 		rest.JSON("POST", "/v1/admin/keys/rotate", admin, "Make a new data key for a volume, or drop those that nothing needs.", a.keys.rotateKey),
 		rest.JSON("GET", "/v1/admin/tokens", admin, "List tokens.", a.tokens.listTokens),
 		rest.JSON("POST", "/v1/admin/tokens", admin, "Make a token; its secret is shown once.", a.tokens.createToken),
-		rest.JSON("POST", "/v1/admin/tokens/delete", admin, "Revoke a token.", a.tokens.deleteToken),
+		rest.JSON("POST", "/v1/admin/tokens/delete", admin, "Revoke a token, and what was made with it.", a.tokens.deleteToken),
 
 		rest.Stream("POST", "/v1/admin/meta/backup", admin, "Write an encrypted backup of all metadata, and verify it.", backupFailed, a.All.backup),
 		rest.Raw("GET", "/v1/admin/meta/dump", admin, "All metadata as of one moment, as lines of JSON, or with encrypt as a sealed file of them.", a.Metadata.backups.Dump),

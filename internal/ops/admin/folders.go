@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"path"
 	"slices"
 	"strings"
 
@@ -13,42 +12,77 @@ import (
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/rest"
+	"github.com/strakefs/strake/internal/ops/grants"
 	"github.com/strakefs/strake/internal/store/volumes"
 )
 
-// sharePath is the path of a shared folder in its volume.
-func sharePath(sh *iam.Share) string {
-	if sh.Volume != "" {
-		return "/" + sh.Key
-	}
-	return path.Join("/", sh.Bucket, sh.Key)
+// locatedShare is a share with the place of its folder.
+type locatedShare struct {
+	iam.Share
+	at      iam.Folder // where it is now; if it is missing, where it was shared
+	missing bool
 }
 
-func (h *peopleAdmin) describeShare(ctx context.Context, sh *iam.Share) api.FolderShare {
+func (sh *locatedShare) path() string { return grants.Path(sh.Volume, sh.at) }
+
+func (h *peopleAdmin) locate(ctx context.Context, sh *iam.Share) (locatedShare, error) {
+	ctx, cancel := context.WithTimeout(ctx, volumeTimeout)
+	defer cancel()
+	out := locatedShare{Share: *sh, at: sh.Folder}
+	at, ok, err := h.access.SharedFolder(ctx, sh)
+	if ok {
+		out.at = at
+	}
+	if out.missing = !ok && err == nil; sh.Ino != 0 {
+		return out, err
+	}
+	fs, _, err := h.volumes.Volume(sh.Volume)
+	if err == nil {
+		_, err = plainWalk(ctx, fs, volumes.Admin, out.path())
+	}
+	out.missing = errors.Is(err, fsapi.NotExist) || errors.Is(err, fsapi.NotDir)
+	return out, nil
+}
+
+// findShares returns the picked shares. It fails if one of those could not be located.
+func (h *peopleAdmin) findShares(ctx context.Context, pick func(*locatedShare) bool) (list []locatedShare, err error) {
+	for _, sh := range h.users.Shares() {
+		one, failed := h.locate(ctx, &sh)
+		if pick(&one) {
+			list, err = append(list, one), cmp.Or(err, failed)
+		}
+	}
+	return list, err
+}
+
+func (h *peopleAdmin) describeShare(sh *locatedShare) api.FolderShare {
 	out := api.FolderShare{
-		Volume: cmp.Or(sh.Volume, h.volumes.Names()[0]), Path: sharePath(sh), From: sh.By,
+		Volume: cmp.Or(sh.Volume, h.volumes.Names()[0]), Path: sh.path(), From: sh.By,
 		User: sh.To.User, Group: sh.To.Group, Everybody: sh.To == iam.Recipient{}, Access: api.FolderRead,
+		Missing: sh.missing, ByPath: sh.Ino == 0, Suspended: !h.users.InForce(&sh.Share),
 	}
 	if sh.Write {
 		out.Access = api.FolderWrite
 	}
-	ctx, cancel := context.WithTimeout(ctx, volumeTimeout)
-	defer cancel()
-	fs, _, err := h.volumes.Volume(sh.Volume)
-	if err == nil {
-		_, err = plainWalk(ctx, fs, volumes.Admin, out.Path)
-	}
-	out.Missing = errors.Is(err, fsapi.NotExist) || errors.Is(err, fsapi.NotDir)
 	return out
 }
 
 // manages reports whether the caller may share a folder: an administrator any, a member those in their private folder.
-func manages(ctx context.Context, sh *iam.Share) bool {
+func manages(ctx context.Context, sh *locatedShare) bool {
 	if !rest.IsNonAdminUser(ctx) {
 		return true
 	}
-	home, ok := rest.UserOf(ctx).Home()
-	return ok && sh.Volume == "" && home.Holds(sh.Folder)
+	who := rest.UserOf(ctx)
+	home, ok := who.Home()
+	return ok && !who.LimitedKey() && sh.Volume == "" && home.Holds(sh.at)
+}
+
+// asListed is a share as the caller may know it. A member does not learn where their folder was taken.
+func asListed(ctx context.Context, sh *locatedShare) bool {
+	if !manages(ctx, sh) && sh.By == rest.UserOf(ctx).Name {
+		sh.at, sh.missing = sh.Folder, true
+	}
+	return manages(ctx, sh)
 }
 
 // recipients are whom the caller may share with. A member gets the other people and their own groups, and so does
@@ -87,11 +121,11 @@ func (h *peopleAdmin) hasHome(name string) bool {
 func (h *peopleAdmin) listShares(ctx context.Context, _ api.Empty) (api.FolderShares, error) {
 	out := api.FolderShares{Shares: []api.FolderShare{}}
 	out.Users, out.Groups = h.recipients(ctx)
-	for _, sh := range h.users.Shares() {
-		if manages(ctx, &sh) {
-			out.Shares = append(out.Shares, h.describeShare(ctx, &sh))
-		}
+	list, _ := h.findShares(ctx, func(sh *locatedShare) bool { return asListed(ctx, sh) }) // a volume that does not answer leaves the first path
+	for i := range list {
+		out.Shares = append(out.Shares, h.describeShare(&list[i]))
 	}
+	slices.SortStableFunc(out.Shares, func(a, b api.FolderShare) int { return strings.Compare(a.Path, b.Path) })
 	return out, nil
 }
 
@@ -103,23 +137,72 @@ func (h *peopleAdmin) setShare(ctx context.Context, req api.FolderShareSet) (api
 	if err != nil {
 		return api.FolderShare{}, err
 	}
-	change := h.users.DeleteShare
-	if req.Access != api.FolderNone {
-		if err := h.checkShare(ctx, &sh); err != nil {
-			return api.FolderShare{}, err
+	same, err := h.findShares(ctx, func(o *locatedShare) bool {
+		return o.To == sh.To && o.Volume == sh.Volume && asListed(ctx, o) && o.at == sh.at
+	})
+	var done api.Revoked
+	switch {
+	case req.Access != api.FolderNone && err == nil:
+		done, err = h.putShare(ctx, &sh, same)
+	case req.Access != api.FolderNone:
+	case len(same) == 0:
+		err = fsapi.Errorf(fsapi.NotExist, "the folder is not shared in that way ('strake folder list' shows how it is)")
+	default:
+		for i := range same {
+			same[i].By = sh.By // who takes it back
 		}
-		change = h.users.PutShare
+		sh.Ino, sh.missing = same[0].Ino, same[0].missing
+		done, err = h.deleteShares(ctx, same)
 	}
-	if err := h.access.Revoke(ctx, func() error { return change(ctx, sh) }); err != nil {
+	if err != nil {
 		return api.FolderShare{}, err
 	}
-	out := h.describeShare(ctx, &sh)
-	out.Access = req.Access
+	out := h.describeShare(&sh)
+	out.Access, out.Ended, out.Suspended = req.Access, done.Ended, false
 	return out, nil
 }
 
+// putShare adds a share, or changes the one that is among same. One that goes by its path stays that way.
+func (h *peopleAdmin) putShare(ctx context.Context, sh *locatedShare, same []locatedShare) (api.Revoked, error) {
+	if err := h.checkShare(ctx, sh); err != nil {
+		return api.Revoked{}, err
+	}
+	var changed []iam.Share
+	for _, old := range same {
+		if !old.missing {
+			one := sh.Share
+			one.Folder, one.Ino, one.Btime = old.Folder, old.Ino, old.Btime
+			changed = append(changed, one)
+		}
+	}
+	if len(changed) == 0 {
+		changed = append(changed, sh.Share)
+	}
+	sh.Share = changed[0]
+	return h.grants.Revoke(ctx, grants.Revocation{Change: func() (err error) {
+		for _, one := range changed {
+			err = errors.Join(err, h.users.PutShare(ctx, one))
+		}
+		return err
+	}})
+}
+
+func (h *peopleAdmin) deleteShares(ctx context.Context, list []locatedShare) (api.Revoked, error) {
+	var rev grants.Revocation
+	for i := range list {
+		rev.Shares = append(rev.Shares, list[i].Share)
+	}
+	rev.Change = func() (err error) {
+		for _, sh := range rev.Shares {
+			err = errors.Join(err, h.users.DeleteShare(ctx, sh))
+		}
+		return err
+	}
+	return h.grants.Revoke(ctx, rev)
+}
+
 // shareOf is the share that a request is about, if the caller manages its folder. The folder need not exist.
-func (h *peopleAdmin) shareOf(ctx context.Context, req *api.FolderShareSet) (sh iam.Share, err error) {
+func (h *peopleAdmin) shareOf(ctx context.Context, req *api.FolderShareSet) (sh locatedShare, err error) {
 	if !slices.Contains([]api.FolderAccess{api.FolderRead, api.FolderWrite, api.FolderNone}, req.Access) {
 		return sh, fsapi.InField("access", fsapi.Errorf(fsapi.Invalid, "access is %q: give read, write or none", req.Access))
 	}
@@ -129,14 +212,14 @@ func (h *peopleAdmin) shareOf(ctx context.Context, req *api.FolderShareSet) (sh 
 	if req.Volume != h.volumes.Names()[0] {
 		sh.Volume = req.Volume
 	}
-	p := h.access.Place(sh.Volume, req.Path, true)
-	sh.Folder, sh.Write = iam.Folder{Bucket: p.Bucket, Key: p.Key}, req.Access == api.FolderWrite
+	sh.at = h.access.Folder(sh.Volume, req.Path)
+	sh.Folder, sh.Write, sh.Issuer = sh.at, req.Access == api.FolderWrite, rest.IssuerOf(ctx)
 	sh.To = iam.Recipient{User: h.users.Meant(req.User), Group: req.Group}
 	if sh.To.User == "" && req.User != "" { // it must not become everybody
 		sh.To.User = req.User
 	}
 	if !manages(ctx, &sh) {
-		return sh, fsapi.InField("path", fsapi.Errorf(fsapi.Access, "you can share only your private folder and the folders in it: ask an administrator for others"))
+		return sh, fsapi.InField("path", fsapi.Errorf(fsapi.Access, "you can share only your private folder and the folders in it, and not with an app password for files: ask an administrator for others"))
 	}
 	if rest.IsNonAdminUser(ctx) {
 		sh.By = rest.UserOf(ctx).Name
@@ -145,7 +228,7 @@ func (h *peopleAdmin) shareOf(ctx context.Context, req *api.FolderShareSet) (sh 
 }
 
 // checkShare refuses a share that would not work, or would open more than its folder.
-func (h *peopleAdmin) checkShare(ctx context.Context, sh *iam.Share) error {
+func (h *peopleAdmin) checkShare(ctx context.Context, sh *locatedShare) error {
 	users, groups := h.recipients(ctx)
 	switch to := sh.To; {
 	case sh.By != "" && !h.hasHome(sh.By):
@@ -157,7 +240,7 @@ func (h *peopleAdmin) checkShare(ctx context.Context, sh *iam.Share) error {
 	}
 	if sh.Volume == "" {
 		if sh.Bucket == "" || sh.Folder == (iam.Folder{Bucket: iam.HomeBucket}) {
-			return fsapi.InField("path", fsapi.Errorf(fsapi.Invalid, "sharing %s would open everybody's private folder: share the folders in it", sharePath(sh)))
+			return fsapi.InField("path", fsapi.Errorf(fsapi.Invalid, "sharing %s would open everybody's private folder: share the folders in it", sh.path()))
 		}
 		if err := h.refuseAmbiguous(sh.Bucket); err != nil {
 			return fsapi.InField("path", err)
@@ -166,8 +249,8 @@ func (h *peopleAdmin) checkShare(ctx context.Context, sh *iam.Share) error {
 	return h.checkFolder(ctx, sh)
 }
 
-// checkFolder checks that the folder of a share is there, and that its modes let a user with a uid in.
-func (h *peopleAdmin) checkFolder(ctx context.Context, sh *iam.Share) error {
+// checkFolder binds a share to its folder, and checks that its modes let a user with a uid in.
+func (h *peopleAdmin) checkFolder(ctx context.Context, sh *locatedShare) error {
 	fs, _, err := h.volumes.Volume(sh.Volume)
 	if err != nil {
 		return fsapi.InField("volume", err)
@@ -175,8 +258,8 @@ func (h *peopleAdmin) checkFolder(ctx context.Context, sh *iam.Share) error {
 	if b, err := h.access.Bucket(ctx, sh.Bucket); sh.Volume != "" && err == nil && b.Volume != sh.Volume {
 		return fsapi.InField("path", h.refuseAmbiguous(sh.Bucket))
 	}
-	a, err := plainWalk(ctx, fs, volumes.Admin, sharePath(sh))
-	if err != nil || sh.To.User == "" {
+	a, err := plainWalk(ctx, fs, volumes.Admin, sh.path())
+	if sh.Ino, sh.Btime = a.Ino, a.Btime; err != nil || sh.To.User == "" {
 		return fsapi.InField("path", err)
 	}
 	who, err := h.users.Identity(sh.To.User)
@@ -187,7 +270,7 @@ func (h *peopleAdmin) checkFolder(ctx context.Context, sh *iam.Share) error {
 	if sh.Write {
 		want = 0o7
 	}
-	if _, err = plainWalk(ctx, fs, who.Cred, sharePath(sh)); err == nil {
+	if _, err = plainWalk(ctx, fs, who.Cred, sh.path()); err == nil {
 		err = fs.Access(ctx, who.Cred, a.Ino, want)
 	}
 	if errors.Is(err, fsapi.Access) {

@@ -32,13 +32,13 @@ func (h *userAdmin) createGroup(ctx context.Context, req api.GroupCreate) (api.E
 	return api.Empty{}, h.users.CreateGroup(ctx, iam.Group{Name: req.Name, Gid: req.GID, Policies: with(nil, req.Policies, nil)})
 }
 
-func (h *userAdmin) setGroup(ctx context.Context, req api.GroupSet) (api.Empty, error) {
+func (h *userAdmin) setGroup(ctx context.Context, req api.GroupSet) (api.Revoked, error) {
 	for _, g := range h.users.Groups() {
 		if g.Name != req.Name {
 			continue
 		}
 		if err := refuseMissing(req.Name, g.Policies, req.RemovePolicies); err != nil {
-			return api.Empty{}, err
+			return api.Revoked{}, err
 		}
 	}
 	change := func(g *iam.Group) {
@@ -91,6 +91,6 @@ func (h *userAdmin) putPolicy(ctx context.Context, req api.AccessPolicyPut) (api
 	return api.AccessPolicyStored{Name: req.Name, Notes: notes}, err
 }
 
-func (h *userAdmin) deletePolicy(ctx context.Context, req api.Named) (api.Empty, error) {
+func (h *userAdmin) deletePolicy(ctx context.Context, req api.Named) (api.Revoked, error) {
 	return h.revoking(ctx, func() error { return h.users.DeletePolicy(ctx, req.Name) }) // a guest may have it
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/rest"
+	"github.com/strakefs/strake/internal/ops/grants"
 	"github.com/strakefs/strake/internal/store/volumes"
 	"github.com/strakefs/strake/internal/vfs"
 	"github.com/strakefs/strake/internal/vfs/local"
@@ -23,6 +24,7 @@ import (
 type peopleAdmin struct {
 	users   *iam.Table
 	access  *access.Checker
+	grants  *grants.Registry
 	volumes *volumes.Table
 	routes  *route.Table
 
@@ -140,7 +142,9 @@ func (h *peopleAdmin) makeHome(ctx context.Context, name string, keep bool) (mad
 
 // plainWalk finds a directory without following symbolic links, as policies do. path is clean.
 func plainWalk(ctx context.Context, fs vfs.FS, c *fsapi.Cred, path string) (a fsapi.Attr, err error) {
-	a = fsapi.Attr{Ino: fsapi.RootIno, Type: fsapi.TypeDirectory}
+	if a, err = fs.Getattr(ctx, fsapi.RootIno); err != nil {
+		return a, err
+	}
 	for name := range strings.FieldsFuncSeq(path, func(r rune) bool { return r == '/' }) {
 		if a, err = fs.Lookup(ctx, c, a.Ino, name); errors.Is(err, fsapi.NotExist) {
 			return a, fsapi.Errorf(fsapi.NotExist, "there is no folder %s", path)
@@ -186,7 +190,12 @@ func (h *peopleAdmin) giveHome(ctx context.Context, name string, req *api.Person
 		}
 	}
 	if !req.ReuseFolder { // shares of an earlier folder at this path would open the new one
-		if err := h.access.Revoke(ctx, func() error { return h.users.DeleteSharesIn(ctx, iam.Folder{Bucket: iam.HomeBucket, Key: name}) }); err != nil {
+		home := iam.Folder{Bucket: iam.HomeBucket, Key: name}
+		old, err := h.findShares(ctx, func(sh *locatedShare) bool { return sh.Volume == "" && home.Holds(sh.at) })
+		if err == nil {
+			_, err = h.deleteShares(ctx, old)
+		}
+		if err != nil {
 			return err
 		}
 	}
@@ -245,8 +254,8 @@ func (h *peopleAdmin) me(ctx context.Context, _ api.Empty) (api.Me, error) {
 		out.HomeDir = homePath(who.Name)
 	}
 	for _, sh := range who.Shared() {
-		if one := h.describeShare(ctx, &sh); !one.Missing {
-			out.Shared = append(out.Shared, one)
+		if one, _ := h.locate(ctx, &sh); !one.missing { // a volume that does not answer leaves the first path
+			out.Shared = append(out.Shared, h.describeShare(&one))
 		}
 	}
 	if rest.IsNonAdminUser(ctx) {

@@ -90,7 +90,7 @@ func (h *trashAdmin) listOwn(ctx context.Context, req api.TrashList) (api.Trash,
 	within := strings.TrimSuffix(path.Clean("/"+req.Path), "/") + "/"
 	return listThrown(ctx, v, local.TrashQuery{Limit: min(req.Limit, mostOwn), Filter: func(e *local.TrashEntry) bool {
 		at := "/" + strings.TrimPrefix(e.Path, "/")
-		return strings.HasPrefix(at, within) && view.MayRestore(ctx, at, &e.Attr, e.Deleted) == nil
+		return strings.HasPrefix(at, within) && view.MayRestore(ctx, deleted(ctx, v, e), "") == nil
 	}})
 }
 
@@ -114,7 +114,7 @@ func (h *trashAdmin) restoreOwn(ctx context.Context, req api.TrashRestore, q loc
 		}
 	}
 	q.Authorize = func(e *local.TrashEntry) error {
-		if e == nil || view.MayRestore(ctx, e.Path, &e.Attr, e.Deleted) != nil {
+		if e == nil || view.MayRestore(ctx, deleted(ctx, v, e), q.To) != nil {
 			return fsapi.Errorf(fsapi.NotExist, "that is not in your trash (strake trash list shows what is)")
 		}
 		if q.To != "" && e.Attr.Type == fsapi.TypeDirectory {
@@ -122,9 +122,21 @@ func (h *trashAdmin) restoreOwn(ctx context.Context, req api.TrashRestore, q loc
 		}
 		return nil
 	}
+	q.StopAt = func(e *local.TrashEntry) bool { return view.Exposes(ctx, deleted(ctx, v, e)) }
 	c := rest.UserOf(ctx).As(volumes.Admin.Door.Name)
 	c.Unprivileged = true
 	return h.undelete(ctx, v, c, q)
+}
+
+// deleted is an entry as package access judges it.
+func deleted(ctx context.Context, v *volumes.Volume, e *local.TrashEntry) *access.Deleted {
+	d := &access.Deleted{Path: e.Path, Dir: e.Parent, Attr: &e.Attr, At: e.Deleted, IsName: e.IsRemovedLink}
+	if e.IsRemovedLink {
+		if last, err := v.Local.TrashEntry(ctx, e.Ino); err == nil { // else the file is judged by its path, if it has one
+			d.Last = deleted(ctx, v, last)
+		}
+	}
+	return d
 }
 
 func trashEntry(e *local.TrashEntry) api.TrashEntry {
@@ -189,7 +201,7 @@ func (h *trashAdmin) emptyOwn(ctx context.Context, req api.TrashEmpty) (api.Coun
 		return api.Count{}, err
 	}
 	q := local.TrashPurge{Ino: fsapi.Ino(req.Ino), Before: req.Before, Filter: func(e *local.TrashEntry) bool {
-		return view.MayPurge(ctx, e.Path, e.Attr.Type == fsapi.TypeDirectory) == nil && view.MayRestore(ctx, e.Path, &e.Attr, e.Deleted) == nil
+		return view.MayPurge(ctx, e.Path, e.Attr.Type == fsapi.TypeDirectory) == nil && view.MayRestore(ctx, deleted(ctx, v, e), "") == nil
 	}}
 	if req.Path != "" {
 		q.Ino, q.Path = 0, path.Clean("/"+req.Path)

@@ -10,6 +10,7 @@ import (
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/rest"
+	"github.com/strakefs/strake/internal/ops/grants"
 	"github.com/strakefs/strake/internal/store/tokens"
 )
 
@@ -17,6 +18,7 @@ import (
 type userAdmin struct {
 	users  *iam.Table
 	access *access.Checker
+	grants *grants.Registry
 }
 
 // endpoints are those for users, groups, access keys and access policies.
@@ -38,7 +40,7 @@ func (h *userAdmin) endpoints() []rest.Endpoint {
 		rest.JSON("GET", "/v1/admin/access-keys", admin, "List the access keys of a user, or all.", h.listKeys),
 		rest.JSON("POST", "/v1/admin/access-keys", admin, "Make an access key; its secret is shown once.", h.createKey),
 		rest.JSON("POST", "/v1/admin/access-keys/set", admin, "Disable an access key, or have it work again.", h.setKey),
-		rest.JSON("POST", "/v1/admin/access-keys/delete", admin, "Delete an access key.", h.deleteKey),
+		rest.JSON("POST", "/v1/admin/access-keys/delete", admin, "Delete an access key, and what was made with it.", h.deleteKey),
 
 		rest.JSON("GET", "/v1/admin/access-policies", admin, "List access policies.", h.listPolicies),
 		rest.JSON("GET", "/v1/admin/access-policies/show", admin, "Show one access policy.", h.showPolicy),
@@ -154,14 +156,17 @@ func (h *userAdmin) setUser(ctx context.Context, req api.UserSet) (api.User, err
 		}
 		u.Groups, u.Policies = with(u.Groups, req.Groups, req.LeaveGroups), with(u.Policies, req.Policies, req.RemovePolicies)
 	}
-	if _, err := h.revoking(ctx, func() error { return h.users.SetUser(ctx, req.Name, change) }); err != nil {
+	done, err := h.revoking(ctx, func() error { return h.users.SetUser(ctx, req.Name, change) })
+	if err != nil {
 		return api.User{}, err
 	}
-	return h.showUser(ctx, api.Named{Name: req.Name})
+	out, err := h.showUser(ctx, api.Named{Name: req.Name})
+	out.Ended = done.Ended
+	return out, err
 }
 
-func (h *userAdmin) deleteUser(ctx context.Context, req api.Named) (api.Empty, error) {
-	return h.revoking(ctx, func() error { return h.users.DeleteUser(ctx, req.Name) })
+func (h *userAdmin) deleteUser(ctx context.Context, req api.Revoke) (api.Revoked, error) {
+	return h.grants.Revoke(ctx, grants.Revocation{Of: grants.User(req.Name), Keep: req.Keep, Change: func() error { return h.users.DeleteUser(ctx, req.Name) }})
 }
 
 func (h *userAdmin) listKeys(_ context.Context, req api.AccessKeysReq) (api.AccessKeys, error) {
@@ -172,35 +177,42 @@ func (h *userAdmin) listKeys(_ context.Context, req api.AccessKeysReq) (api.Acce
 		}
 	}
 	for _, k := range h.users.Keys(req.User) {
-		out.Keys = append(out.Keys, api.AccessKey(k))
+		out.Keys = append(out.Keys, describeKey(&k))
 	}
 	return out, nil
 }
 
 func (h *userAdmin) createKey(ctx context.Context, req api.AccessKeyCreate) (api.AccessKey, error) {
-	k, err := h.users.CreateKey(ctx, iam.AccessKey{User: req.User, ID: req.ID, Secret: req.Secret, Note: req.Note, Expires: req.Expires})
+	k, err := h.users.CreateKey(ctx, iam.AccessKey{User: req.User, ID: req.ID, Secret: req.Secret, Note: req.Note, Expires: req.Expires, Issuer: h.users.DeviceOf(rest.IssuerOf(ctx))})
 	if err != nil {
 		return api.AccessKey{}, err
 	}
-	return api.AccessKey(k), nil
+	return describeKey(&k), nil
 }
 
-func (h *userAdmin) setKey(ctx context.Context, req api.AccessKeySet) (api.Empty, error) {
-	return h.revoking(ctx, func() error { return h.users.DisableKey(ctx, req.ID, req.Disabled) })
+func describeKey(k *iam.AccessKey) api.AccessKey {
+	return api.AccessKey{
+		ID: k.ID, User: k.User, Secret: k.Secret, Note: k.Note, Device: k.Device, Policy: k.Policy, Expires: k.Expires, Disabled: k.Disabled, Created: k.Created,
+	}
 }
 
-func (h *userAdmin) deleteKey(ctx context.Context, req api.Named) (api.Empty, error) {
-	return h.revoking(ctx, func() error { return h.users.DeleteKey(ctx, req.Name) })
+func (h *userAdmin) setKey(ctx context.Context, req api.AccessKeySet) (api.Revoked, error) {
+	return h.grants.Revoke(ctx, grants.Revocation{Of: grants.Key(req.ID), Change: func() error { return h.users.DisableKey(ctx, req.ID, req.Disabled) }})
+}
+
+func (h *userAdmin) deleteKey(ctx context.Context, req api.Revoke) (api.Revoked, error) {
+	return h.grants.Revoke(ctx, grants.Revocation{Of: grants.Key(req.Name), Keep: req.Keep, Change: func() error { return h.users.DeleteKey(ctx, req.Name) }})
 }
 
 // revoking applies a change that may remove rights, and returns once nothing uses them any more.
-func (h *userAdmin) revoking(ctx context.Context, change func() error) (api.Empty, error) {
-	return api.Empty{}, h.access.Revoke(ctx, change)
+func (h *userAdmin) revoking(ctx context.Context, change func() error) (api.Revoked, error) {
+	return h.grants.Revoke(ctx, grants.Revocation{Change: change})
 }
 
 // tokenAdmin manages API tokens.
 type tokenAdmin struct {
 	tokens *tokens.Table
+	grants *grants.Registry
 }
 
 func (h *tokenAdmin) listTokens(ctx context.Context, _ api.Empty) (api.Tokens, error) {
@@ -211,6 +223,6 @@ func (h *tokenAdmin) createToken(ctx context.Context, req api.TokenCreate) (api.
 	return h.tokens.Create(ctx, req)
 }
 
-func (h *tokenAdmin) deleteToken(ctx context.Context, req api.Named) (api.Empty, error) {
-	return api.Empty{}, h.tokens.Delete(ctx, req.Name)
+func (h *tokenAdmin) deleteToken(ctx context.Context, req api.Revoke) (api.Revoked, error) {
+	return h.grants.Revoke(ctx, grants.Revocation{Of: grants.Token(req.Name), Keep: req.Keep, Change: func() error { return h.tokens.Delete(ctx, req.Name) }})
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/strakefs/strake/internal/auth/pairing"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/door/rest"
 )
 
 // createAppPassword makes the key last, so that a failure leaves none.
@@ -38,8 +39,11 @@ func (a *API) createAppPassword(ctx context.Context, req api.AppPasswordCreate) 
 	if err != nil {
 		return api.AppPassword{}, err
 	}
-	k, err := a.add(ctx, iam.AccessKey{User: user, Secret: out.Password, Note: req.Name, Device: api.DeviceApp})
-	if err != nil {
+	k := iam.AccessKey{User: user, Secret: out.Password, Note: req.Name, Device: api.DeviceApp, Issuer: rest.IssuerOf(ctx)}
+	if !req.AllRights {
+		k.Policy = iam.FilesOnly()
+	}
+	if k, err = a.add(ctx, k); err != nil {
 		return api.AppPassword{}, err
 	}
 	out.Device = describe(&k)

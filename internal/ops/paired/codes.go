@@ -54,7 +54,7 @@ func (a *API) createCode(ctx context.Context, req api.PairingCreate) (out api.Pa
 	if err != nil {
 		return out, err
 	}
-	code, expires := a.pending.Add(&id, pairing.Offer{User: out.User, Holds: a.stillOffered(ctx, out.User)})
+	code, expires := a.pending.Add(&id, pairing.Offer{User: out.User, Issuer: string(rest.IssuerOf(ctx)), Holds: a.stillOffered(ctx, out.User)})
 	out.Code, out.Expires, out.Warning, out.Address = code.Text(), expires, warning, at.Host
 	if at.Port() == "7420" { // which strake connect assumes
 		out.Address = at.Hostname()
@@ -109,16 +109,16 @@ func (a *API) redeem(ctx context.Context, req api.PairingRedeem) (api.Pairing, e
 	if err := checkName(req.Name); err != nil {
 		return api.Pairing{}, err
 	}
-	user, err := a.pending.Take(req.Secret)
+	offer, err := a.pending.Take(req.Secret)
 	if err != nil {
 		from, _ := ctx.Value(clientKey{}).(string)
 		return api.Pairing{}, a.o.Users.Guard().Failed(ctx, iam.Attempt{From: from, Name: codeAttempt, Secret: req.Secret}, err)
 	}
-	k, err := a.add(ctx, iam.AccessKey{User: user, Note: req.Name, Device: api.DeviceComputer})
+	k, err := a.add(ctx, iam.AccessKey{User: offer.User, Note: req.Name, Device: api.DeviceComputer, Issuer: iam.Issuer(offer.Issuer)})
 	if err != nil {
 		return api.Pairing{}, err
 	}
-	audit.Note(ctx, func(e *audit.Event) { e.User, e.Key = user, k.ID })
+	audit.Note(ctx, func(e *audit.Event) { e.User, e.Key = k.User, k.ID })
 	_ = a.o.Publish(ctx) // the key exists: the device must get it, even if a node learns of it late
 	return api.Pairing{Device: describe(&k), Secret: k.Secret, URLs: a.allURLs()}, nil
 }

@@ -8,7 +8,6 @@ import (
 	"sync"
 	"unicode/utf8"
 
-	"github.com/strakefs/strake/internal/auth/access"
 	"github.com/strakefs/strake/internal/auth/audit"
 	"github.com/strakefs/strake/internal/auth/iam"
 	"github.com/strakefs/strake/internal/auth/pairing"
@@ -19,14 +18,21 @@ import (
 	"github.com/strakefs/strake/internal/core/inert"
 	"github.com/strakefs/strake/internal/door/rest"
 	"github.com/strakefs/strake/internal/door/session"
+	"github.com/strakefs/strake/internal/ops/grants"
 )
+
+// Grants is the part of grants.Registry that devices need.
+type Grants interface {
+	MadeWith() map[string][]api.Grant
+	Revoke(context.Context, grants.Revocation) (api.Revoked, error)
+}
 
 // Options of New. The functions are called for each request.
 type Options struct {
 	Store       string // its id
 	DefaultUser string // for whom a token pairs if it names nobody
 	Users       *iam.Table
-	Access      *access.Checker
+	Grants      Grants
 	Clock       clock.Clock
 	Config      func() *config.Config
 	// REST and WebDAV return the URLs of these doors, without a path and the best first; nil: the door is off.
@@ -57,7 +63,7 @@ func (a *API) Endpoints() []rest.Endpoint {
 		rest.JSON("POST", api.PairingRedeemPath, open, "Exchange the secret of a pairing code for an access key, over TLS or on this machine.", a.redeem).WithAuth(a.admit),
 		rest.JSON("GET", "/v1/paired", admin, "List paired devices. A member sees their own.", a.list).AllowUsers(),
 		rest.JSON("POST", "/v1/paired/app-password", admin, "Make a password for one WebDAV client; it is shown once. A member may, for themselves.", a.createAppPassword).AllowUsers(),
-		rest.JSON("POST", api.PairedRevokePath, admin, "Revoke a device, which ends its connections. A member may revoke their own.", a.revoke).AllowUsers(),
+		rest.JSON("POST", api.PairedRevokePath, admin, "Revoke a device, which ends its connections and what was made with it. A member may revoke their own.", a.revoke).AllowUsers(),
 	}
 }
 
@@ -75,6 +81,9 @@ func (a *API) whose(ctx context.Context, named string) (string, error) {
 	user, err := rest.TargetUser(ctx, named)
 	if err != nil {
 		return "", err
+	}
+	if rest.UserOf(ctx).LimitedKey() {
+		return "", fsapi.Errorf(fsapi.Access, "an app password for files, or a key with its own policy, does not manage devices: sign in with your password")
 	}
 	if _, err := a.o.Users.ByOrigin(rest.UserOf(ctx).Origin()); err != nil { // a guest may have the name of a user
 		return "", fsapi.Errorf(fsapi.Access, "devices belong to users of this server: ask an administrator to add you")
@@ -137,7 +146,7 @@ func (a *API) add(ctx context.Context, k iam.AccessKey) (iam.AccessKey, error) {
 }
 
 func describe(k *iam.AccessKey) api.PairedDevice {
-	return api.PairedDevice{ID: k.ID, User: k.User, Name: k.Note, Kind: k.Device, Created: k.Created, Disabled: k.Disabled}
+	return api.PairedDevice{ID: k.ID, User: k.User, Name: k.Note, Kind: k.Device, Created: k.Created, Disabled: k.Disabled, FilesOnly: k.Policy != ""}
 }
 
 // devices are those of a user, or of all.
@@ -145,6 +154,7 @@ func (a *API) devices(user string) []api.PairedDevice {
 	list := []api.PairedDevice{}
 	for _, k := range a.o.Users.Keys(user) {
 		if k.Device != "" {
+			k.Disabled = k.Disabled || a.o.Users.CheckIssuer(k.Issuer, k.User) != nil
 			list = append(list, describe(&k))
 		}
 	}
@@ -168,9 +178,9 @@ func (a *API) list(ctx context.Context, req api.PairedDevicesReq) (api.PairedDev
 			mounted[m.AccessKeyID] = mounted[m.AccessKeyID] || m.SilentFor == 0
 		}
 	}
-	list := a.devices(user)
+	list, made := a.devices(user), a.o.Grants.MadeWith()
 	for i := range list {
-		list[i].Mounted = mounted[list[i].ID]
+		list[i].Mounted, list[i].Made = mounted[list[i].ID], made[list[i].ID]
 	}
 	return api.PairedDevices{Devices: list}, nil
 }
@@ -185,7 +195,9 @@ func (a *API) revoke(ctx context.Context, req api.PairedRevoke) (api.PairedDevic
 		return d, err
 	}
 	audit.Note(ctx, func(e *audit.Event) { e.Resource = d.User + " " + d.Name + " " + d.ID })
-	return d, a.o.Access.Revoke(ctx, func() error { return a.o.Users.DeleteKey(ctx, d.ID) })
+	done, err := a.o.Grants.Revoke(ctx, grants.Revocation{Of: grants.Key(d.ID), Keep: req.Keep, Change: func() error { return a.o.Users.DeleteKey(ctx, d.ID) }})
+	d.Ended = done.Ended
+	return d, err
 }
 
 // find returns the device that has an id, or else the only one that has it as its name.

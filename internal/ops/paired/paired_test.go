@@ -35,6 +35,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/rest"
 	"github.com/strakefs/strake/internal/door/session"
+	"github.com/strakefs/strake/internal/ops/grants"
 	"github.com/strakefs/strake/internal/vfs"
 )
 
@@ -47,6 +48,14 @@ func (nothing) Settings(context.Context, string, func(string, []byte) bool) erro
 	return nil
 }
 func (nothing) Volume(string) (vfs.FS, string, error) { return nil, "", fsapi.NotExist }
+
+// keysOnly implements Grants for a store without links, shares and tokens.
+type keysOnly struct{ access *access.Checker }
+
+func (keysOnly) MadeWith() map[string][]api.Grant { return nil }
+func (k keysOnly) Revoke(ctx context.Context, rev grants.Revocation) (api.Revoked, error) {
+	return api.Revoked{}, k.access.Revoke(ctx, rev.Change)
+}
 
 func must(t *testing.T, err error) {
 	t.Helper()
@@ -129,7 +138,7 @@ func newServer(t *testing.T, name string) *server {
 	must(t, err)
 	checker, urls := access.New(nothing{}, ""), func() []string { return s.doors }
 	s.api = New(Options{
-		Store: name, Users: s.users, Access: checker, Clock: s.clock, Config: func() *config.Config { return cfg }, REST: urls, WebDAV: urls, Trust: set.Trust,
+		Store: name, Users: s.users, Grants: keysOnly{checker}, Clock: s.clock, Config: func() *config.Config { return cfg }, REST: urls, WebDAV: urls, Trust: set.Trust,
 		Cluster: func() (api.Cluster, error) { return api.Cluster{}, fsapi.NotExist }, Sessions: func() *session.Server { return nil },
 		Publish: func(context.Context) error { return nil },
 	})

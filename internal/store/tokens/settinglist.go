@@ -11,7 +11,8 @@ import (
 type Settings interface {
 	SettingJSON(ctx context.Context, name, what string, v any) (found bool, err error)
 	PutSettingJSON(ctx context.Context, name string, v any) error
-	Sync(ctx context.Context) error
+	Settings(ctx context.Context, prefix string, fn func(name string, value []byte) bool) error
+	DeleteSetting(ctx context.Context, name string) error
 }
 
 // settingList is a short list stored as JSON in one setting. Safe for concurrent use.

@@ -5,7 +5,6 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
-	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -41,8 +40,8 @@ func (s *Shares) Create(ctx context.Context, req api.ShareCreate) (api.Share, er
 	if err != nil {
 		return api.Share{}, err
 	}
-	if r.Origin, r.Member = creator.Origin, isMember(creator); s.orphaned(*r) {
-		return api.Share{}, fsapi.Errorf(fsapi.Access, "a link belongs to a user of this server, and you signed in through another service, or with a key that has its own policy: ask an administrator for a link or a user")
+	if r.Origin, r.Issuer, r.Member = creator.Origin, creator.Issuer, isMember(creator); s.ended(r) {
+		return api.Share{}, fsapi.Errorf(fsapi.Access, "you signed in through another service, with an app password for files, or with a key that has its own policy, and none of these makes links: sign in with a password, or ask an administrator")
 	}
 	if err := s.aim(ctx, who, &req, r); err != nil {
 		return api.Share{}, err
@@ -105,8 +104,8 @@ func (s *Shares) aim(ctx context.Context, who *access.Principal, req *api.ShareC
 	if err != nil {
 		return err
 	}
-	r.Volume, r.Path, r.Ino = fs.Volume(), req.Path, a.Ino
 	dir := a.Type == fsapi.TypeDirectory
+	r.Volume, r.Path, r.Ino, r.File = fs.Volume(), req.Path, a.Ino, !dir && a.Ino < fsapi.FirstSnapshotIno
 	if real, err := vfs.PathOf(ctx, fs, a.Ino); err == nil && a.Nlink < 2 || dir { // else another hard link may be meant
 		r.Path = cmp.Or(real, r.Path)
 	}
@@ -120,9 +119,37 @@ func (s *Shares) aim(ctx context.Context, who *access.Principal, req *api.ShareC
 	case r.Uploads != nil && (!dir || a.Ino >= fsapi.FirstSnapshotIno):
 		return fsapi.InField("upload", fsapi.Errorf(fsapi.Invalid, "%s cannot take uploads: name a directory outside of snapshots", req.Path))
 	case r.Member:
-		return mayOffer(ctx, fs, r, dir)
+		return s.findShares(ctx, who, r, dir)
 	}
 	return nil
+}
+
+// findShares sets r.Through, or fails as mayOffer does.
+func (s *Shares) findShares(ctx context.Context, who *access.Principal, r *shareRecord, dir bool) error {
+	g, err := who.Credential()
+	if err != nil || g.User == nil { // they have become an administrator meanwhile
+		return cmp.Or(err, fsapi.Errorf(fsapi.Conflict, "your rights have just changed: try again"))
+	}
+	try := func(id iam.ShareID) error {
+		user := g.User.Only(func(sh *iam.Share) bool { return sh.ID() == id })
+		fs, err := s.o.Access.Open(&access.Principal{Credential: access.Fixed(access.Grant{User: user}), Conditions: who.Conditions}, r.Volume)
+		if err != nil {
+			return err
+		}
+		return mayOffer(ctx, fs, r, dir)
+	}
+	refusal := try("")
+	if !errors.Is(refusal, fsapi.Access) {
+		return refusal
+	}
+	for _, sh := range g.User.Shared() {
+		if err := try(sh.ID()); err == nil {
+			r.Through, refusal = append(r.Through, sh.ID()), nil
+		} else if !errors.Is(err, fsapi.Access) {
+			return err
+		}
+	}
+	return refusal
 }
 
 // mayOffer refuses a member's link that would not work now. The view checks each use again.
@@ -147,29 +174,24 @@ func mayOffer(ctx context.Context, fs *access.View, r *shareRecord, dir bool) (e
 
 // add stores a new link durably.
 func (s *Shares) add(ctx context.Context, r *shareRecord) error {
-	err := s.change(ctx, func(list []shareRecord) ([]shareRecord, error) {
-		list = slices.DeleteFunc(list, s.expired)
-		if len(list) >= maxShares {
-			list = slices.DeleteFunc(list, s.orphaned)
-		}
-		if len(list) >= maxShares {
-			return nil, fsapi.Errorf(fsapi.NoSpace, "there are %d links already: delete some with 'strake share delete'", maxShares)
-		}
-		own := 0
-		for i := range list {
-			if list[i].Origin == r.Origin {
-				own++
-			}
-		}
-		if r.Member && own >= maxMemberShares {
-			return nil, fsapi.Errorf(fsapi.NoSpace, "you have %d links already: delete some with 'strake share delete'", own)
-		}
-		return append(list, *r), nil
-	})
-	if err != nil {
+	if err := errors.Join(s.Prune(ctx), s.catchUp(ctx)); err != nil { // so that no earlier change counts as a save
 		return err
 	}
-	return s.meta.Sync(ctx)
+	s.changing.Lock()
+	defer s.changing.Unlock()
+	list, own := s.all(), 0
+	for _, other := range list {
+		if other.Origin == r.Origin {
+			own++
+		}
+	}
+	switch {
+	case len(list) >= maxShares:
+		return fsapi.Errorf(fsapi.NoSpace, "there are %d links already: delete some with 'strake share delete'", maxShares)
+	case r.Member && own >= maxMemberShares:
+		return fsapi.Errorf(fsapi.NoSpace, "you have %d links already: delete some with 'strake share delete'", own)
+	}
+	return s.replace(ctx, nil, r)
 }
 
 // password checks the visitors of a link. Wrong attempts count against their address, as at sign-in, and

@@ -16,12 +16,8 @@ import (
 	"github.com/strakefs/strake/internal/auth/iam"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/door/rest"
 	"github.com/strakefs/strake/internal/door/share"
 )
-
-// sharesSetting is the settings record that holds the links, as JSON.
-const sharesSetting = "rest.shares"
 
 // Limits of share links.
 const (
@@ -42,13 +38,21 @@ type shareRecord struct {
 	// VolumeID and Ino are the link's target. Where they are missing, bind resolves Volume and Path.
 	VolumeID fsapi.VolumeID `json:"volume_id,omitempty"`
 	Ino      fsapi.Ino      `json:"ino,omitempty"`
-	// Origin is the access.Grant.Origin of the creator. The link ends when that is revoked.
-	Origin string `json:"origin,omitempty"`
+	// File says that the target is a file, and that the link passes to one that replaces it: see sharefollow.go.
+	File bool `json:"file,omitempty"`
+	// Origin is the access.Grant.Origin of the creator, and Issuer their credential. The link ends when either is revoked.
+	Origin string     `json:"origin,omitempty"`
+	Issuer iam.Issuer `json:"issuer,omitempty"`
+	// Through are the shares by which a member reached the target; none: their own rights were enough. The link uses no
+	// other share, and ends with the last of them.
+	Through []iam.ShareID `json:"through,omitempty"`
 	// Member says that the creator was a user who did not administer. The link has that user's rights.
 	Member   bool              `json:"member,omitempty"`
 	Password *iam.PasswordHash `json:"password,omitempty"`
 	// Uploads is replaced, never changed in place.
 	Uploads *api.ShareUploads `json:"uploads,omitempty"`
+
+	legacy bool // it is in legacySetting, and has neither File, Issuer nor Through
 }
 
 // guarded reports whether the link has a limit that earlier releases do not know.
@@ -67,9 +71,10 @@ func shareHash(secret string, guarded bool) []byte {
 
 // Shares holds the share links, which give access without an account. Safe for concurrent use.
 type Shares struct {
-	settingList[shareRecord]
+	shareStore
 	o      *Options
 	tokens *Table
+	saves  saves
 
 	// checking has a value while a password is checked. One at a time leaves the hasher free for sign-ins, and
 	// guesses that arrive together are refused together.
@@ -79,21 +84,32 @@ type Shares struct {
 	receiving map[string]*uploadUse // of links with uploads in progress, by id; guarded by mu
 }
 
-// OpenShares reads the share links from the metadata. A link ends with the token or user that created it.
-func OpenShares(ctx context.Context, t *Table) (*Shares, error) {
+// OpenShares reads the share links from the metadata. A link ends with the credential that created it.
+func OpenShares(ctx context.Context, t *Table, feed Feed) (*Shares, error) {
 	s := &Shares{
 		o: &t.o, tokens: t, checking: make(chan struct{}, 1), receiving: map[string]*uploadUse{},
-		settingList: settingList[shareRecord]{meta: t.o.Meta, setting: sharesSetting, what: "the links to files"},
+		shareStore: shareStore{meta: t.o.Meta}, saves: saves{feed: feed, seen: feed.Last(), pending: map[inode]*save{}},
 	}
 	return s, s.Load(ctx)
 }
 
-func (s *Shares) expired(r shareRecord) bool { return !s.o.Clock.Now().Before(r.Expires) }
+func (s *Shares) expired(r *shareRecord) bool { return !s.o.Clock.Now().Before(r.Expires) }
 
-// orphaned reports whether the creator of a link was deleted or disabled.
-func (s *Shares) orphaned(r shareRecord) bool {
-	_, err := s.tokens.ByOrigin(r.Origin)
-	return errors.Is(err, fsapi.Unauthorized)
+// ended reports whether a link can never work again.
+func (s *Shares) ended(r *shareRecord) bool {
+	users := s.o.Users
+	_, issued := users.Chain(r.Issuer)
+	_, owned := users.Chain(iam.Issuer(r.Origin))
+	received := func(id iam.ShareID) bool { return users.Receives(iam.OriginName(r.Origin), id, r.Uploads != nil) }
+	return s.expired(r) || !issued || !owned || len(r.Through) > 0 && !slices.ContainsFunc(r.Through, received)
+}
+
+// uses reports whether a member's link has the rights of a share. One that is made later must not revive it.
+func (r *shareRecord) uses(sh *iam.Share) bool {
+	if r.legacy {
+		return !r.Created.Before(sh.Created)
+	}
+	return slices.Contains(r.Through, sh.ID())
 }
 
 // Door serves the links.
@@ -106,70 +122,144 @@ var errNoShare = fsapi.Errorf(fsapi.NotExist, "there is no such link, or it has 
 // find returns the link for a secret, or fsapi.NotExist if it is unknown or expired.
 func (s *Shares) find(ctx context.Context, secret string) (share.Link, error) {
 	plain, guarded, list := shareHash(secret, false), shareHash(secret, true), s.all()
-	i := slices.IndexFunc(list, func(r shareRecord) bool {
+	i := slices.IndexFunc(list, func(r *shareRecord) bool {
 		if r.guarded() {
 			return bytes.Equal(r.Hash, guarded)
 		}
 		return bytes.Equal(r.Hash, plain)
 	})
-	if i < 0 || s.expired(list[i]) {
+	if i < 0 {
 		return share.Link{}, errNoShare
 	}
-	r, err := s.bind(ctx, list[i])
+	r, _, err := s.locate(ctx, list[i])
 	if err != nil {
 		return share.Link{}, err
 	}
-	credential, err := s.credential(&r)
+	credential, err := s.credential(r)
 	volume := s.o.Volumes.NameOf(r.VolumeID)
 	if err != nil || volume == "" {
 		return share.Link{}, cmp.Or(err, errNoShare)
 	}
-	link := share.Link{ID: r.ID, Volume: volume, Path: r.Path, Expires: r.Expires, Credential: credential, Uploads: r.Uploads}
+	link := share.Link{ID: r.ID, Volume: volume, Path: r.Path, Ino: r.Ino, Expires: r.Expires, Credential: credential, Uploads: r.Uploads}
 	if r.Uploads != nil {
 		link.Admit = func() (share.Ticket, error) { return s.admit(r.ID) }
 	}
 	if r.Password != nil {
-		link.Password = s.password(&r)
+		link.Password = s.password(r)
 	}
 	return link, nil
 }
 
+// locate returns the present record of a link, and the path of its target: "" if that is deleted or in a snapshot.
+// fsapi.NotExist if the link has expired, or does not follow its target to that place.
+func (s *Shares) locate(ctx context.Context, r *shareRecord) (_ *shareRecord, path string, err error) {
+	if r.File {
+		err = s.catchUp(ctx)
+		r = s.byID(r.ID)
+	}
+	if err != nil || r == nil || s.expired(r) {
+		return nil, "", cmp.Or(err, errNoShare)
+	}
+	if r, err = s.bind(ctx, r); err != nil {
+		return nil, "", err
+	}
+	fs, err := s.o.Volumes.Numbered(r.VolumeID)
+	if err != nil {
+		return nil, "", err
+	}
+	a, err := fs.Getattr(ctx, r.Ino)
+	if err == nil {
+		path, err = access.DirPath(ctx, fs, r.Ino)
+	}
+	switch {
+	case errors.Is(err, fsapi.NotExist) || errors.Is(err, fsapi.Stale):
+		return r, "", nil
+	case err != nil || a.Type != fsapi.TypeDirectory && a.Nlink > 1: // the path may be that of another name
+		return r, path, err
+	}
+	return r, path, s.follows(ctx, r, path)
+}
+
+// follows refuses a path in somebody else's private folder, or outside the shares that a link uses.
+func (s *Shares) follows(ctx context.Context, r *shareRecord, path string) error {
+	c, volume := s.o.Access, s.o.Volumes.NameOf(r.VolumeID)
+	is := c.Folder(volume, path)
+	if len(r.Through) == 0 {
+		if volume == s.o.DefaultVolume && c.Intrudes(c.Folder(volume, r.Path), is, iam.OriginName(r.Origin)) {
+			return errNoShare
+		}
+		return nil
+	}
+	for _, sh := range s.o.Users.Shares() {
+		if !r.uses(&sh) {
+			continue
+		}
+		if f, ok, err := c.SharedFolder(ctx, &sh); err != nil || ok && f.Holds(is) {
+			return err
+		}
+	}
+	return errNoShare
+}
+
 // credential allows a link's target until the link ends. A member's link has the member's rights of the
-// moment. That of an administrator ends when they no longer are one.
+// moment. That of an administrator ends when they no longer are one. fsapi.Unauthorized if it does not work now.
 func (s *Shares) credential(r *shareRecord) (access.Credential, error) {
 	creator, err := s.tokens.ByOrigin(r.Origin)
 	if err != nil {
 		return nil, err
 	}
-	g := &access.Grant{Role: access.RoleRead, Dir: r.Ino}
-	if r.Uploads != nil {
-		g.Role = access.RoleWrite
+	type answer struct { // of the last call, with what it depends on
+		list    *[]*shareRecord
+		creator *access.Grant
+		record  *shareRecord
+		grant   *access.Grant
 	}
-	var seen atomic.Pointer[[]shareRecord] // the last list that contained the link
-	return func() (*access.Grant, error) {
+	var last atomic.Pointer[answer]
+	credential := func() (*access.Grant, error) {
 		m, err := creator()
 		if err != nil {
 			return nil, err
 		}
-		list := s.list.Load()
-		there := list == seen.Load() || slices.ContainsFunc(*list, func(o shareRecord) bool { return o.ID == r.ID })
-		if !there || s.expired(*r) || m.User != nil && !r.Member && !m.Administers() {
+		a := last.Load()
+		if list := s.list.Load(); a == nil || a.list != list || a.creator != m {
+			a = &answer{list, m, s.byID(r.ID), r.grant(m)}
+			if a.record != nil && s.ended(a.record) {
+				a.record = nil
+			}
+			last.Store(a)
+		}
+		if a.record == nil || !s.works(a.record, m) {
 			return nil, fsapi.Errorf(fsapi.Unauthorized, "the link %s has ended", r.ID)
 		}
-		seen.Store(list)
-		if r.Member {
-			return &access.Grant{User: m.User, Dir: r.Ino}, nil
-		}
-		return g, nil
-	}, nil
+		return a.grant, nil
+	}
+	_, err = credential()
+	return credential, err
+}
+
+// works reports whether the creator's grant and credential allow a link now.
+func (s *Shares) works(r *shareRecord, creator *access.Grant) bool {
+	return !s.expired(r) && (creator.User == nil || r.Member || creator.Administers()) && s.o.Users.CheckIssuer(r.Issuer, iam.OriginName(r.Origin)) == nil
+}
+
+// grant is what a link allows, given the grant of its creator.
+func (r *shareRecord) grant(creator *access.Grant) *access.Grant {
+	switch {
+	case r.Member:
+		return &access.Grant{User: creator.User.Only(r.uses), Dir: r.Ino}
+	case r.Uploads != nil:
+		return &access.Grant{Role: access.RoleWrite, Dir: r.Ino}
+	}
+	return &access.Grant{Role: access.RoleRead, Dir: r.Ino}
 }
 
 // bind resolves a link that has only a path, and stores the inode. A link whose path does not exist is
 // dropped, so that it never exposes a file created there later.
-func (s *Shares) bind(ctx context.Context, r shareRecord) (shareRecord, error) {
-	if r.Ino != 0 {
-		return r, nil
+func (s *Shares) bind(ctx context.Context, old *shareRecord) (*shareRecord, error) {
+	if old.Ino != 0 {
+		return old, nil
 	}
+	r := new(*old)
 	fs, _, found := s.o.Volumes.Volume(r.Volume)
 	if found == nil {
 		r.VolumeID, found = s.o.Volumes.Number(r.Volume)
@@ -180,20 +270,14 @@ func (s *Shares) bind(ctx context.Context, r shareRecord) (shareRecord, error) {
 	if found != nil && !errors.Is(found, fsapi.NotExist) || s.o.Follower { // a follower stores nothing
 		return r, found
 	}
-	err := s.change(ctx, func(list []shareRecord) ([]shareRecord, error) {
-		switch i := slices.IndexFunc(list, func(o shareRecord) bool { return o.ID == r.ID }); {
-		case i < 0:
-		case list[i].Ino != 0:
-			r, found = list[i], nil
-		case found != nil:
-			list = slices.Delete(list, i, i+1)
-		default:
-			list[i] = r
-		}
-		return list, nil
-	})
-	if err != nil { // the link works all the same, and the next request tries again
-		s.o.Log.Warn("cannot store the inode of a share link", "link", r.ID, "err", err)
+	var store func(*shareRecord)
+	if found == nil {
+		store = func(next *shareRecord) { next.VolumeID, next.Ino = r.VolumeID, r.Ino }
+	}
+	if _, err := s.change(ctx, func(o *shareRecord) bool { return o.ID == r.ID && o.Ino == 0 }, store); err != nil {
+		s.o.Log.Warn("cannot store the inode of a share link", "link", r.ID, "err", err) // it works all the same
+	} else if now := s.byID(r.ID); now != nil { // another request may have been first
+		return now, nil
 	}
 	return r, found
 }
@@ -207,62 +291,4 @@ func (s *Shares) BindAll(ctx context.Context) error {
 		}
 	}
 	return nil
-}
-
-func (r *shareRecord) describe() api.Share {
-	return api.Share{
-		ID: r.ID, Volume: r.Volume, Path: r.Path, Created: r.Created, Expires: r.Expires,
-		User: iam.OriginName(r.Origin), Protected: r.Password != nil, Uploads: r.Uploads,
-	}
-}
-
-// isMember reports whether a grant is that of a user who does not administer.
-func isMember(g *access.Grant) bool { return g.User != nil && !g.Administers() }
-
-// managed returns a test for the links that the principal of ctx may list and delete: a member's own, else all.
-func managed(ctx context.Context) (func(*shareRecord) bool, error) {
-	g, err := rest.PrincipalOf(ctx).Credential()
-	if err != nil {
-		return nil, err
-	}
-	member := isMember(g)
-	return func(r *shareRecord) bool { return !member || r.Origin == g.Origin }, nil
-}
-
-// List returns the caller's links that still work, newest first, without their secrets.
-func (s *Shares) List(ctx context.Context, _ api.Empty) (api.Shares, error) {
-	out := api.Shares{Shares: []api.Share{}}
-	own, err := managed(ctx)
-	if err != nil {
-		return out, err
-	}
-	for _, r := range slices.Backward(s.all()) {
-		if own(&r) && !s.expired(r) && !s.orphaned(r) {
-			out.Shares = append(out.Shares, r.describe())
-		}
-	}
-	return out, nil
-}
-
-// Delete revokes a link. It returns fsapi.NotExist for an unknown ID, or that of another's link.
-func (s *Shares) Delete(ctx context.Context, req api.ShareID) (api.Empty, error) {
-	own, err := managed(ctx)
-	if err != nil {
-		return api.Empty{}, err
-	}
-	return api.Empty{}, s.o.Access.Revoke(ctx, func() error { return s.remove(ctx, req.ID, own) })
-}
-
-func (s *Shares) remove(ctx context.Context, id string, own func(*shareRecord) bool) error {
-	err := s.change(ctx, func(list []shareRecord) ([]shareRecord, error) {
-		i := slices.IndexFunc(list, func(r shareRecord) bool { return r.ID == id && own(&r) })
-		if i < 0 {
-			return nil, fsapi.Errorf(fsapi.NotExist, "there is no link %q: 'strake share list' names them", id)
-		}
-		return slices.Delete(list, i, i+1), nil
-	})
-	if err != nil {
-		return err
-	}
-	return s.meta.Sync(ctx)
 }

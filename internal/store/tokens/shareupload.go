@@ -3,7 +3,6 @@ package tokens
 import (
 	"context"
 	"errors"
-	"slices"
 
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -32,12 +31,11 @@ func (s *Shares) admit(id string) (share.Ticket, error) {
 	defer s.mu.Unlock()
 	use := s.receiving[id]
 	if use == nil {
-		list := s.all()
-		i := slices.IndexFunc(list, func(r shareRecord) bool { return r.ID == id })
-		if i < 0 {
+		r := s.byID(id)
+		if r == nil {
 			return nil, errNoShare
 		}
-		use = &uploadUse{ShareUploads: *list[i].Uploads}
+		use = &uploadUse{ShareUploads: *r.Uploads}
 	}
 	if use.Files >= use.MaxFiles {
 		return nil, fsapi.Errorf(fsapi.TooBig, "This link accepts no more files: its limit is %d.", use.MaxFiles)
@@ -74,16 +72,15 @@ func (t *ticket) Store(ctx context.Context, name func() error) error {
 
 // count adds the file to the link's record, or with -1 takes it away.
 func (t *ticket) count(ctx context.Context, files int64) error {
-	return t.s.change(ctx, func(list []shareRecord) ([]shareRecord, error) {
-		i := slices.IndexFunc(list, func(r shareRecord) bool { return r.ID == t.id })
-		if i < 0 {
-			return nil, errNoShare
-		}
-		u := *list[i].Uploads
+	n, err := t.s.change(ctx, hasID(t.id), func(r *shareRecord) {
+		u := *r.Uploads
 		u.Files, u.Bytes = u.Files+files, u.Bytes+files*t.bytes
-		list[i].Uploads = &u
-		return list, nil
+		r.Uploads = &u
 	})
+	if err == nil && n == 0 {
+		return errNoShare
+	}
+	return err
 }
 
 // Close implements share.Ticket.

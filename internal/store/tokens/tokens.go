@@ -39,12 +39,11 @@ type Record struct {
 	// Dir limits a token for one volume to a directory; 0: no limit. Path is the directory's path at creation.
 	Dir  fsapi.Ino `json:"dir,omitempty"`
 	Path string    `json:"path,omitempty"`
+	// Issuer is the paired device that the token ends with: see iam.Table.DeviceOf.
+	Issuer iam.Issuer `json:"issuer,omitempty"`
 }
 
-// tokenOrigin is the prefix of a token's access.Grant.Origin.
-const tokenOrigin = "token/"
-
-func (r *Record) origin() string { return tokenOrigin + hex.EncodeToString(r.Hash) }
+func (r *Record) origin() string { return iam.TokenOrigin + hex.EncodeToString(r.Hash) }
 
 // hashOf returns the SHA-256 of a token with the limits of this record. Each kind of limit gives a different
 // hash, so that a release that does not know the limit does not find the token, and grants nothing.
@@ -97,7 +96,24 @@ type Table struct {
 func Open(ctx context.Context, o Options) (*Table, error) {
 	t := &Table{settingList: settingList[Record]{meta: o.Meta, setting: Setting, what: "the tokens"}, o: o}
 	t.fresh = func() error { return nil }
-	return t, t.Load(ctx)
+	if err := t.Load(ctx); err != nil {
+		return nil, err
+	}
+	o.Users.UseTokens(func(i iam.Issuer) (string, iam.Issuer, bool) {
+		rec, ok := t.byOrigin(string(i))
+		return rec.Name, rec.Issuer, ok
+	})
+	return t, nil
+}
+
+func (t *Table) byOrigin(origin string) (Record, bool) {
+	text, isToken := strings.CutPrefix(origin, iam.TokenOrigin)
+	hash, _ := hex.DecodeString(text)
+	list := t.all()
+	if i := slices.IndexFunc(list, func(r Record) bool { return bytes.Equal(r.Hash, hash) }); i >= 0 && isToken {
+		return list[i], true
+	}
+	return Record{}, false
 }
 
 // Require makes every authentication fail while fresh does, as on a server whose list may be out of date. Call it
@@ -132,7 +148,7 @@ func (t *Table) Authenticate(ctx context.Context, token string) (access.Credenti
 
 // credential grants a token's rights until the token is deleted.
 func (t *Table) credential(rec *Record) access.Credential {
-	g := &access.Grant{Role: rec.Role, Dir: rec.Dir, Origin: rec.origin()}
+	g := &access.Grant{Role: rec.Role, Dir: rec.Dir, Origin: rec.origin(), Issuer: iam.Issuer(rec.origin())}
 	if len(rec.Volumes) > 0 {
 		g.Within = func(volume string) error { return t.within(rec, volume) }
 	}
@@ -146,6 +162,12 @@ func (t *Table) credential(rec *Record) access.Credential {
 				return nil, fsapi.Errorf(fsapi.Unauthorized, "the token %s was deleted (strake token create makes another)", rec.Name)
 			}
 			seen.Store(list)
+		}
+		if rec.Issuer == "" {
+			return g, nil
+		}
+		if err := t.o.Users.CheckIssuer(g.Issuer, ""); err != nil { // by its present record, which Reissue may have changed
+			return nil, fsapi.Errorf(fsapi.Unauthorized, "the token %s does not work: %w", rec.Name, err)
 		}
 		return g, nil
 	}
@@ -161,17 +183,15 @@ func (t *Table) ByOrigin(origin string) (access.Credential, error) {
 		g := &access.Grant{Role: access.RoleAdmin}
 		return func() (*access.Grant, error) { return g, t.fresh() }, nil
 	}
-	if !strings.HasPrefix(origin, tokenOrigin) {
+	if !strings.HasPrefix(origin, iam.TokenOrigin) {
 		who, err := t.o.Users.ByOrigin(origin)
 		if err != nil {
 			return nil, err
 		}
 		return access.UserCredential(t.o.Users, who), nil
 	}
-	for _, rec := range t.all() {
-		if rec.origin() == origin {
-			return t.credential(&rec), nil
-		}
+	if rec, ok := t.byOrigin(origin); ok {
+		return t.credential(&rec), nil
 	}
 	return nil, fsapi.Errorf(fsapi.Unauthorized, "the token was deleted (strake token create makes another)")
 }
@@ -203,7 +223,7 @@ func (t *Table) names(rec *Record) (names []string) {
 // Empty reports whether there is no token.
 func (t *Table) Empty() bool { return len(t.all()) == 0 }
 
-// Create creates a token. Only the result has its secret.
+// Create creates a token for the caller of ctx, if there is one. Only the result has its secret.
 func (t *Table) Create(ctx context.Context, req api.TokenCreate) (api.Token, error) {
 	name, role, r := req.Name, req.Role, rest.RoleNone
 	for k, n := range RoleNames {
@@ -215,7 +235,7 @@ func (t *Table) Create(ctx context.Context, req api.TokenCreate) (api.Token, err
 		return api.Token{}, fsapi.Errorf(fsapi.Invalid, "a token needs a name and a role of read, write or admin; got %q and %q", name, role)
 	}
 	secret := "strake-" + rand.Text()
-	rec := Record{Name: name, Role: r, Created: t.o.Clock.Now()}
+	rec := Record{Name: name, Role: r, Created: t.o.Clock.Now(), Issuer: t.o.Users.DeviceOf(rest.IssuerOf(ctx))}
 	for _, volume := range req.Volumes {
 		if volume == "" {
 			return api.Token{}, fsapi.Errorf(fsapi.Invalid, "a volume name is empty: omit volumes for a token that covers all of them")
@@ -289,12 +309,53 @@ func (t *Table) path(ctx context.Context, rec *Record) (path string, deleted boo
 	return cmp.Or(path, rec.Path), errors.Is(err, fsapi.NotExist)
 }
 
-// Delete revokes a token. It returns fsapi.NotExist for an unknown name.
-func (t *Table) Delete(ctx context.Context, name string) error {
-	return t.o.Access.Revoke(ctx, func() error { return t.remove(ctx, name) })
+// PathIn returns the directory that the token of a name reaches in a volume, or "" if it reaches none.
+func (t *Table) PathIn(ctx context.Context, name, volume string) (string, error) {
+	for _, rec := range t.all() {
+		switch {
+		case rec.Name != name || len(rec.Volumes) > 0 && t.within(&rec, volume) != nil:
+		case rec.Dir == 0:
+			return "/", nil
+		default:
+			if path, deleted := t.path(ctx, &rec); !deleted {
+				return path, nil
+			}
+		}
+	}
+	return "", ctx.Err()
 }
 
-func (t *Table) remove(ctx context.Context, name string) error {
+// Working returns the tokens whose issuers let them work.
+func (t *Table) Working() []Record {
+	return slices.DeleteFunc(slices.Clone(t.all()), func(r Record) bool { return t.o.Users.CheckIssuer(r.Issuer, "") != nil })
+}
+
+// Prune deletes the tokens whose issuer was revoked.
+func (t *Table) Prune(ctx context.Context) error {
+	revoked := func(r Record) bool {
+		_, ok := t.o.Users.Chain(r.Issuer)
+		return !ok
+	}
+	if !slices.ContainsFunc(t.all(), revoked) {
+		return nil
+	}
+	return t.change(ctx, func(list []Record) ([]Record, error) { return slices.DeleteFunc(list, revoked), nil })
+}
+
+// Reissue is iam.Table.Reissue for tokens.
+func (t *Table) Reissue(ctx context.Context, picked func(iam.Issuer) bool, to iam.Issuer) error {
+	return t.change(ctx, func(list []Record) ([]Record, error) {
+		for i := range list {
+			if picked(list[i].Issuer) {
+				list[i].Issuer = t.o.Users.DeviceOf(to)
+			}
+		}
+		return list, nil
+	})
+}
+
+// Delete removes a token, within access.Checker.Revoke. It returns fsapi.NotExist for an unknown name.
+func (t *Table) Delete(ctx context.Context, name string) error {
 	return t.change(ctx, func(list []Record) ([]Record, error) {
 		i := slices.IndexFunc(list, func(o Record) bool { return o.Name == name })
 		if i < 0 {

@@ -2,6 +2,7 @@ package volumes
 
 import (
 	"context"
+	"math"
 
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/meta"
@@ -19,6 +20,11 @@ func (f Feed) Last() uint64 { return uint64(f.vs.o.Engine.LastSeq()) }
 
 // Follow implements rest.Feed.
 func (f Feed) Follow(ctx context.Context, from uint64, fn func(seq uint64, changes []fsapi.Change) error) error {
+	return f.Read(ctx, from, math.MaxUint64, fn)
+}
+
+// Read implements tokens.Feed.
+func (f Feed) Read(ctx context.Context, from, to uint64, fn func(seq uint64, changes []fsapi.Change) error) error {
 	t, err := f.vs.o.Engine.Tail(kv.Seq(from))
 	if err != nil {
 		return err
@@ -30,13 +36,10 @@ func (f Feed) Follow(ctx context.Context, from uint64, fn func(seq uint64, chang
 			return err
 		}
 		changes, err := meta.Changes(b)
-		if err != nil {
-			return err
+		if err == nil && len(changes) > 0 {
+			err = fn(uint64(b.Seq), changes)
 		}
-		if len(changes) == 0 {
-			continue
-		}
-		if err := fn(uint64(b.Seq), changes); err != nil {
+		if err != nil || uint64(b.Seq) >= to {
 			return err
 		}
 	}

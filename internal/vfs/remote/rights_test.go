@@ -213,6 +213,8 @@ func TestConfinedSession(t *testing.T) {
 				f.fails("batch", err, fsapi.Access)
 				_, err = m.Lookup(ctx, kernel, fsapi.RootIno, vfs.VirtualName)
 				f.fails("snapshots", err, fsapi.Access)
+				_, err = vfs.PathAt(ctx, m, f.ann, time.Now())
+				f.fails("former paths", err, fsapi.NoAttr)
 
 				// It hears the names of its own directory only, and its cache follows a file that leaves.
 				_, err = m.Lookup(ctx, kernel, f.ann, "a")
@@ -322,5 +324,41 @@ func TestParentFollowsRenames(t *testing.T) {
 		}
 		f.ok(by.Rename(ctx, fsapi.Root, from, "a", to, "a", 0))
 		from, to = to, from
+	}
+}
+
+// The locks and the cache of a mount end with the share that they were taken under, while the mount goes on.
+func TestShareEndsLocks(t *testing.T) {
+	for _, how := range []string{"taken back", "moved away"} {
+		t.Run(how, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				f, ctx := newFamily(t), t.Context()
+				dir := f.node(f.bob, "shared", fsapi.TypeDirectory, 1002)
+				ino := f.node(dir, "f", fsapi.TypeRegular, 1002)
+				a, err := f.settled().Getattr(ctx, dir)
+				f.ok(err)
+				share := iam.Share{Folder: iam.Folder{Bucket: "home", Key: "bob/shared"}, Ino: dir, Btime: a.Btime, To: iam.Recipient{User: "ann"}, Write: true}
+				f.ok(f.users.PutShare(ctx, share))
+				m := f.mountAs(f.annsKey(), nil)
+				for _, ino := range []fsapi.Ino{ino, f.a} {
+					file, err := m.Open(ctx, kernel, ino, vfs.OpenRead|vfs.OpenWrite)
+					f.ok(err)
+					f.ok(file.SetLock(ctx, vfs.Lock{Type: vfs.LockWrite, End: 10, Owner: vfs.LockOwner{Owner: 1}}, false))
+				}
+				if how == "taken back" {
+					f.ok(f.access.Revoke(ctx, func() error { return f.users.DeleteShare(ctx, share) }))
+				} else {
+					f.ok(f.settled().Rename(ctx, fsapi.Root, dir, "f", f.bob, "f", 0))
+					time.Sleep(session.LockLease)
+				}
+				if locks := f.local.Locks().Held(); len(locks) != 1 || len(locks[f.a]) != 1 {
+					t.Errorf("the locks are %+v, want that of ann's own file", locks)
+				}
+				_, err = m.Getattr(ctx, ino)
+				f.fails("the shared file", err, fsapi.Access)
+				_, err = m.Lookup(ctx, kernel, f.ann, "a")
+				f.ok(err)
+			})
+		})
 	}
 }

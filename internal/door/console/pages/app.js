@@ -7,7 +7,7 @@ import { providerButton, finishSignIn } from './oidc.js'
 const sees = () => me.role !== 'files'
 const pages = [
   ['safety', 'Safety', sees], ['files', 'Files', () => true], ['people', 'People', mayAdmin], ['devices', 'Devices', () => mayAdmin() || !sees()],
-  ['link', 'Links', () => !sees()],
+  ['link', 'Links', () => !sees()], ['access', 'Access', () => mayAdmin() || !sees()],
   ['drives', 'Drives', sees], ['machines', 'Machines', sees], ['activity', 'Activity', sees], ['volumes', 'Volumes', sees],
   ['users', 'Users', mayAdmin], ['settings', 'Settings', mayAdmin],
   ['setup', 'Set-up', mayAdmin],

@@ -3,8 +3,7 @@ import { h, section, time, when, sh, put, command, copy } from './dom.js'
 import { me, get, post, mayAdmin } from './api.js'
 import { ask, attempt, toast } from './ask.js'
 import { every } from './app.js'
-
-const kinds = { computer: 'Computer', app: 'App password' }
+import { kinds, listed, sayEnded } from './grants.js'
 
 export default async function open(main, at, signal) {
   const list = h('div')
@@ -12,7 +11,7 @@ export default async function open(main, at, signal) {
     const { devices } = await get('paired')
     put(list, !devices.length ? h('p', 'No device has access yet.') : h('ul.devices', devices.map(d => h('li',
       h('div', h('b', { title: d.id }, d.name), d.mounted && h('small.good', ' mounted now'), d.disabled && h('small.warn', ' disabled'),
-        h('p', kinds[d.kind] || d.kind, mayAdmin() && ` of ${d.user}`, ', added ', time(d.created))),
+        h('p', kinds[d.kind] || d.kind, d.files_only && ' for files', mayAdmin() && ` of ${d.user}`, ', added ', time(d.created))),
       h('button', { 'aria-label': `Revoke ${d.name}`, onclick: act(() => revoke(d)) }, 'Revoke…')))))
   }
   const act = fn => () => attempt(async () => { await fn(); if (!signal.aborted) await refresh() })
@@ -139,7 +138,8 @@ function show(title, children, follow) {
 function revoke(d) {
   return ask({
     title: `Revoke ${d.name}`, label: 'Revoke', danger: true,
-    text: 'It loses its access at once, and what it has not saved yet. The files on the server stay.',
-    command: () => `strake paired revoke ${sh(d.id)}`, go: () => post('paired/revoke', { name: d.id }),
+    text: 'It loses its access at once, and what it has not saved yet. The files on the server stay.' + (d.made ? ` It has made ${listed(d.made)}.` : ''),
+    fields: d.made ? [{ name: 'keep', label: 'What it has made', choices: [['', 'ends too: it was lost or stolen'], ['keep', 'keeps working: I only stop using it']], value: '' }] : [],
+    command: v => `strake paired revoke ${sh(d.id)}${v.keep ? ' --keep' : ''}`, go: v => post('paired/revoke', { name: d.id, keep: !!v.keep }).then(sayEnded),
   })
 }

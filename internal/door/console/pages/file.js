@@ -8,7 +8,7 @@ import { planks } from './planks.js'
 import { preview } from './preview.js'
 import { versions } from './past.js'
 import { member, rights, self } from './rights.js'
-import { shareButton } from './sharing.js'
+import { shareButton, accessButton } from './sharing.js'
 import { remove, move, flag } from './files.js'
 
 // details shows an entry of a folder, or the folder itself where that is null.
@@ -32,6 +32,7 @@ export async function details(here, entry, again) {
       may.read && h('a.button', { href: isDir ? url('archive', here.volume, names) : address, download: isDir ? true : entry.name }, 'Download'),
       mayLink && path !== undefined && h('button', { onclick: act(() => makeLink({ volume: here.volume, path, dir: isDir, flag: flag(here) })) }, 'Link…'),
       isDir && await shareButton(here, path, act),
+      await accessButton(here, path),
       removable && h('button', { onclick: act(() => move(here, [entry])) }, 'Move or rename…'),
       mayWrite() && path !== undefined && h('button', { onclick: act(() => policy(here, path)) }, 'Policy…'),
       mayAdmin() && isDir && path !== undefined && h('button', { onclick: act(() => quota(here, path)) }, 'Quota…'),

@@ -1,4 +1,5 @@
 // People: who has a password and a private folder, and which folders they share. Keys, groups and policies are in users.js.
+import { sayEnded } from './grants.js'
 import { h, section, sh, bytes, part } from './dom.js'
 import { get, post } from './api.js'
 import { ask, attempt, toast } from './ask.js'
@@ -71,7 +72,7 @@ function quota(u, q) {
 
 function remove(u) {
   return ask({
-    title: `Remove ${u.name}`, label: 'Remove', danger: true, text: `Their password, devices, links and shares end at once. Their files stay${u.home ? ' in ' + u.home : ''}.`,
-    command: () => 'strake user delete ' + sh(u.name), go: () => post('admin/users/delete', { name: u.name }),
+    title: `Remove ${u.name}`, label: 'Remove', danger: true, text: `Their password, devices, links and shares end at once, and so do those that they made for others. Their files stay${u.home ? ' in ' + u.home : ''}.`,
+    command: () => 'strake user delete ' + sh(u.name), go: () => post('admin/users/delete', { name: u.name }).then(sayEnded),
   })
 }

@@ -3,6 +3,7 @@ import { h, sh } from './dom.js'
 import { get, post } from './api.js'
 import { ask, attempt, toast } from './ask.js'
 import { self, member } from './rights.js'
+import { sayEnded } from './grants.js'
 
 const names = path => path.split('/').filter(Boolean)
 const whom = s => s.user || (s.group ? 'the group ' + s.group : 'everybody')
@@ -24,9 +25,18 @@ export function places(i) {
 // shareButton is the button for a folder that this person may share, else null.
 export async function shareButton(here, path, act) {
   if (path === undefined || path.startsWith('/.strake/') || here.main && (path === '/' || path === '/home')) return null
+  return await owns(here, path) ? h('button', { onclick: act(() => shareFolder(here, path)) }, 'Share with people…') : null
+}
+
+// accessButton leads to the page Access, for a path that this person may ask about; else null.
+export async function accessButton(here, path) {
+  if (path === undefined || path.startsWith('/.strake/') || !await owns(here, path)) return null
+  return h('a.button', { href: '#access?' + new URLSearchParams({ volume: here.volume, path }) }, 'Who has access')
+}
+
+async function owns(here, path) {
   const i = await self()
-  if (!i.admin && !(here.main && i.home && (path + '/').startsWith(i.home + '/'))) return null
-  return h('button', { onclick: act(() => shareFolder(here, path)) }, 'Share with people…')
+  return i.admin || here.main && i.home && (path + '/').startsWith(i.home + '/')
 }
 
 // shareFolder asks with whom to share a folder; without a path, also which.
@@ -44,7 +54,7 @@ export async function shareFolder(here, path) {
   }
   return ask({
     title: path ? 'Share ' + path : 'Share a folder', label: 'Share it',
-    text: ['They get this folder and all in it, and do not see what is beside it. The share goes by the folder’s name and place: if you rename or move the folder, share it again, and take the old share back.', now.map(shown)],
+    text: ['They get this folder and all in it, and do not see what is beside it. The share follows the folder if you rename or move it.', now.map(shown)],
     fields: [
       !path && { name: 'path', label: 'Folder', required: true, placeholder: '/photos' },
       { name: 'user', label: 'With', required: true, choices: [['', 'Choose…'], ...users.map(u => ['user:' + u, u]), ...groups.map(g => ['group:' + g, 'the group ' + g]), ['everybody', 'everybody who has an account here']] },
@@ -55,7 +65,7 @@ export async function shareFolder(here, path) {
   })
 }
 
-const takeBack = s => post('folders', { volume: s.volume, path: s.path, user: s.user, group: s.group, everybody: s.everybody, access: 'none' })
+const takeBack = s => post('folders', { volume: s.volume, path: s.path, user: s.user, group: s.group, everybody: s.everybody, access: 'none' }).then(sayEnded)
 
 // shareList lists the shares that this person manages. main is the name of the default volume.
 export async function shareList(main, act) {
@@ -68,6 +78,7 @@ export async function shareList(main, act) {
   return h('ul.people', shares.map(s => h('li',
     h('div', s.volume !== main && s.volume + ': ', s.missing ? s.path : folderLink(s.volume, s.path),
       h('small', `With ${whom(s)}, to ${may(s)}. Shared by ${s.from || 'an administrator'}.`),
-      s.missing && h('small.warn', 'No folder has this path now. A new one there would be shared.')),
+      s.missing && h('small.warn', s.by_path ? 'No folder has this path now. A new one there would be shared.' : 'The folder is gone.'),
+      s.suspended && h('small.warn', 'Suspended: who shared it is disabled, or no longer an administrator.')),
     (!member() || s.from) && h('button', { onclick: act(() => end(s)) }, 'Take back…'))))
 }

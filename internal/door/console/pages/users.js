@@ -3,6 +3,7 @@ import { h, section, table, time, sh, count, none } from './dom.js'
 import { get, post } from './api.js'
 import { ask, attempt, toast, tell } from './ask.js'
 import { linkList } from './link.js'
+import { sayEnded } from './grants.js'
 
 const tabs = [['people', 'Users', people], ['groups', 'Groups', groups], ['policies', 'Access policies', policies], ['tokens', 'Tokens', tokens], ['links', 'Links', linkList], ['log', 'Audit log', log]]
 const again = () => { window.dispatchEvent(new HashChangeEvent('hashchange')) }
@@ -16,7 +17,7 @@ export default async function open(main, at, signal) {
 }
 
 function danger(title, text, typed, path, body) {
-  return act(() => ask({ title, text, label: 'Delete', danger: true, command: () => typed, go: async () => { await post(path, body); return true } }))
+  return act(() => ask({ title, text, label: 'Delete', danger: true, command: () => typed, go: async () => { sayEnded(await post(path, body)); return true } }))
 }
 
 async function people() {

@@ -1,0 +1,77 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+
+	"github.com/strakefs/strake/internal/client"
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/inert"
+)
+
+type accessCmd struct {
+	Path   string `arg:"" in:"volume" help:"The file or folder."`
+	Volume string `help:"Volume." short:"V"`
+}
+
+func (c *accessCmd) Run(g *globals) error {
+	return report(g, "GET", "/v1/access", api.PathReq{Volume: c.Volume, Path: c.Path}, func(w io.Writer, l api.Grants) {
+		var t [][]any
+		for _, one := range l.Grants {
+			t = append(t, []any{string(one.Kind), grantee(&one), one.Access, one.Path, one.Why})
+		}
+		rows(w, []any{"KIND", "WHO", "MAY", "AT", "WHY"}, t)
+	})
+}
+
+// grantee names who has a grant, so that it can be found in the list of its kind.
+func grantee(g *api.Grant) string {
+	name := cmp.Or(g.Name, g.ID)
+	if g.Kind == api.GrantKey {
+		name = g.ID
+	}
+	if g.User == "" || g.Kind == api.GrantShare {
+		return name
+	}
+	return name + " of " + g.User
+}
+
+// printGrants lists rights below a heading, if there are any.
+func printGrants(w io.Writer, heading string, list []api.Grant) {
+	if len(list) > 0 {
+		fmt.Fprintln(w, heading)
+	}
+	for _, g := range list {
+		switch g.Kind {
+		case api.GrantShare:
+			inert.Fprintf(w, "  share of %s with %s\n", g.Path, g.Name)
+		case api.GrantLink:
+			inert.Fprintf(w, "  link %s to %s\n", grantee(&g), g.Path)
+		default:
+			inert.Fprintf(w, "  %s %s\n", string(g.Kind), grantee(&g))
+		}
+	}
+}
+
+const alsoEnded = "these have ended with it:"
+
+// keepFlag is for commands that delete a credential.
+type keepFlag struct {
+	Keep bool `help:"Keep the devices, shares and links that were made with it, as if you had made them. Not after a theft."`
+}
+
+// revoke deletes a token, key or user, and lists what has ended with it. format has one %s, for the name.
+func (k keepFlag) revoke(g *globals, path, name, format string) error {
+	done, err := client.Call[api.Revoked](g.ctx, g.client(), "POST", path, api.Revoke{Name: name, Keep: k.Keep})
+	if err != nil {
+		return err
+	}
+	return g.out.value(struct {
+		api.Named
+		api.Revoked
+	}{api.Named{Name: name}, done}, func(w io.Writer) {
+		inert.Fprintf(w, format+"\n", name)
+		printGrants(w, alsoEnded, done.Ended)
+	})
+}

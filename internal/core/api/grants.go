@@ -1,0 +1,50 @@
+package api
+
+// GrantKind says what gives access.
+type GrantKind string
+
+// The kinds of grants.
+const (
+	GrantUser     GrantKind = "user"         // a user, by policies or as the owner of a bucket
+	GrantShare    GrantKind = "share"        // a shared folder
+	GrantLink     GrantKind = "link"         // a link for people without an account
+	GrantComputer GrantKind = DeviceComputer // a paired computer
+	GrantApp      GrantKind = DeviceApp      // an app password
+	GrantKey      GrantKind = "key"          // any other access key
+	GrantToken    GrantKind = "token"
+	GrantPublic   GrantKind = "public"    // everybody, by a bucket's policy or ACL
+	GrantProvider GrantKind = "provider"  // people who sign in with the OpenID Connect provider
+	GrantExport   GrantKind = "export"    // clients of NFS and 9P
+	GrantHardLink GrantKind = "hard-link" // whoever reaches another name of the file
+)
+
+// Grant is one right, with where it came from.
+type Grant struct {
+	Kind GrantKind `json:"kind"`
+	ID   string    `json:"id,omitempty"`   // of a key or a link
+	Name string    `json:"name,omitempty"` // of a user, device or token; the recipient of a share; the clients of an export
+	User string    `json:"user,omitempty"` // whose key or link it is; the member who shared
+	// Volume and Path are what a share, a link, an export or a token for one directory leads to.
+	Volume string `json:"volume,omitempty"`
+	Path   string `json:"path,omitempty"`
+	Access string `json:"access,omitempty" doc:"read, write, upload (write only), or partly (below the path, or under conditions)."`
+	Why    string `json:"why,omitempty" doc:"For people: the policy that allows it, or the credential that made it."`
+}
+
+// Grants lists what gives access to a path, or to something below it.
+type Grants struct {
+	Volume string  `json:"volume"`
+	Path   string  `json:"path"`
+	Grants []Grant `json:"grants"`
+}
+
+// Revoke names a token, an access key or a user to delete.
+type Revoke struct {
+	Name string `json:"name"`
+	Keep bool   `json:"keep,omitempty" doc:"What was made with it keeps working, as if the caller had made it. Not after a theft."`
+}
+
+// Revoked is the answer to a change that may take rights away.
+type Revoked struct {
+	Ended []Grant `json:"ended,omitempty"` // the other rights that no longer work
+}

@@ -1,0 +1,33 @@
+// Access: who can reach a path, and why.
+import { h, section, table, sh, command } from './dom.js'
+import { get, post } from './api.js'
+import { ask, attempt } from './ask.js'
+import { self } from './rights.js'
+import { kinds, grantee } from './grants.js'
+
+const may = { read: 'read', write: 'read and write', upload: 'only add files', partly: 'some of it, or under conditions' }
+
+export default async function open(main, at) {
+  const i = await self()
+  const volume = at.query.get('volume') || i.volumes[0], path = at.query.get('path') || i.home || '/'
+  const flag = volume === i.volumes[0] ? '' : ' -V ' + sh(volume)
+  const field = h('input', { id: 'path', value: path, required: true })
+  const go = e => {
+    e.preventDefault()
+    location.hash = 'access?' + new URLSearchParams({ volume, path: field.value })
+  }
+  const body = h('div')
+  const end = g => attempt(async () => {
+    const go = () => post('admin/shares/delete', { id: g.id })
+    if (await ask({ title: 'End the link', danger: true, text: `The link no longer gives access to ${g.path}.`, command: () => `strake share delete ${g.id}`, go })) await draw()
+  })
+  const row = g => [kinds[g.kind] || g.kind, grantee(g), may[g.access] || '', g.path || '', g.why || '', g.kind === 'link' ? h('button', { onclick: () => end(g) }, 'End it…') : '']
+  const draw = async () => {
+    const { grants } = await get('access', { volume, path })
+    body.replaceChildren(table(['Kind', 'Who', 'May', 'At', 'Why', ''], grants.map(row), 'Only the server itself.'))
+  }
+  main.append(h('h1', 'Access'),
+    h('form.row', { onsubmit: go }, h('div.field', h('label', { for: 'path' }, 'File or folder'), field), h('button', 'Show')))
+  await draw()
+  main.append(section('Who can reach ' + path, body, command(`strake access ${sh(path)}${flag}`)))
+}

@@ -1,0 +1,20 @@
+// Rights as the server lists them: those that reach a path, and those that end with a credential.
+import { toast } from './ask.js'
+
+export const kinds = {
+  user: 'User', share: 'Shared with', link: 'Link', computer: 'Computer', app: 'App password', key: 'Access key', token: 'Token',
+  public: 'Public', provider: 'Sign-in service', export: 'NFS or 9P', 'hard-link': 'Hard link',
+}
+
+export const grantee = g => ((g.kind !== 'key' && g.name) || g.id || '') + (g.user && g.kind !== 'share' ? ' of ' + g.user : '')
+
+const named = g => g.kind === 'share' ? `the share of ${g.path} with ${g.name}` : g.kind === 'link' ? `a link to ${g.path}` : `the ${kinds[g.kind].toLowerCase()} ${grantee(g)}`
+
+// listed names rights in a sentence.
+export const listed = grants => grants.map(named).join(', ')
+
+// sayEnded shows what else a revocation has ended, and passes its answer on.
+export function sayEnded(answer) {
+  if (answer.ended?.length) toast('Also ended: ' + listed(answer.ended) + '.')
+  return answer
+}

@@ -1,0 +1,232 @@
+package grants
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"path"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/strakefs/strake/internal/auth/access"
+	"github.com/strakefs/strake/internal/auth/iam"
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/config"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/door/rest"
+	"github.com/strakefs/strake/internal/store/tokens"
+)
+
+// Options of New. All are required.
+type Options struct {
+	Users   *iam.Table
+	Tokens  *tokens.Table
+	Links   *tokens.Shares
+	Access  *access.Checker
+	Volumes access.Volumes
+	Config  func() *config.Config // as it holds now
+}
+
+// Registry lists and revokes rights. Safe for concurrent use.
+type Registry struct {
+	o        Options
+	revoking sync.Mutex // so that a revocation reports only what it has ended itself
+}
+
+// New returns a Registry. It does no I/O.
+func New(o Options) *Registry { return &Registry{o: o} }
+
+// right is a derived right that works now.
+type right struct {
+	api.Grant
+	key    string // unique among all rights
+	issuer iam.Issuer
+	share  *iam.Share // nil for other kinds
+}
+
+// rights does no I/O, so shares and links have the paths for which they were made.
+func (r *Registry) rights() []right {
+	var list []right
+	add := func(key string, g api.Grant, issuer iam.Issuer, sh *iam.Share) {
+		list = append(list, right{g, string(g.Kind) + "/" + key, issuer, sh})
+	}
+	for _, k := range r.o.Users.Keys("") {
+		if r.o.Users.CheckIssuer(k.Self, k.User) == nil {
+			add(k.ID, api.Grant{Kind: cmp.Or(api.GrantKind(k.Device), api.GrantKey), ID: k.ID, Name: k.Note, User: k.User}, k.Issuer, nil)
+		}
+	}
+	for _, t := range r.o.Tokens.Working() {
+		add(t.Name, api.Grant{Kind: api.GrantToken, Name: t.Name, Path: t.Path, Access: level(true, t.Role >= rest.RoleWrite)}, t.Issuer, nil)
+	}
+	for _, sh := range r.o.Users.Shares() {
+		if r.o.Users.InForce(&sh) {
+			add(string(sh.ID()), api.Grant{
+				Kind: api.GrantShare, Name: recipient(sh.To), User: sh.By, Volume: sh.Volume, Path: Path(sh.Volume, sh.Folder), Access: level(true, sh.Write),
+			}, sh.Issuer, &sh)
+		}
+	}
+	for _, l := range r.o.Links.Working() {
+		blind := l.Uploads != nil && l.Uploads.UploadOnly
+		add(l.ID, api.Grant{Kind: api.GrantLink, ID: l.ID, User: l.User, Volume: l.Volume, Path: l.Path, Access: level(!blind, l.Uploads != nil)}, l.Issuer, nil)
+	}
+	return list
+}
+
+// level is api.Grant.Access.
+func level(read, write bool) string {
+	switch {
+	case read && write:
+		return "write"
+	case read:
+		return "read"
+	case write:
+		return "upload"
+	}
+	return ""
+}
+
+func recipient(to iam.Recipient) string {
+	if to.Group != "" {
+		return "group " + to.Group
+	}
+	return cmp.Or(to.User, "everybody")
+}
+
+// Path is the path of a folder in its volume, "" being the default one.
+func Path(volume string, f iam.Folder) string {
+	if volume != "" {
+		return "/" + f.Key
+	}
+	return path.Join("/", f.Bucket, f.Key)
+}
+
+// madeWith says for people where a right came from. Only its user and administrators learn the names of devices.
+func (r *Registry) madeWith(ctx context.Context, issuer iam.Issuer) string {
+	chain, _ := r.o.Users.Chain(issuer)
+	if len(chain) == 0 {
+		return ""
+	}
+	c := chain[0]
+	switch own := rest.UserOf(ctx); {
+	case c.User == "":
+		return "made with the token " + c.Name
+	case c.Key == "" || rest.IsNonAdminUser(ctx) && own.Name != c.User:
+		return "made by " + c.User
+	case c.Device != "":
+		return "made by " + c.User + " on " + c.Name
+	}
+	return "made by " + c.User + " with the access key " + c.Key
+}
+
+// volumeTimeout bounds the look at volumes whose metadata group does not answer.
+const volumeTimeout = 5 * time.Second
+
+// describe gives shares their present paths, where it can.
+func (r *Registry) describe(ctx context.Context, list []right) (out []api.Grant) {
+	ctx, cancel := context.WithTimeout(ctx, volumeTimeout)
+	defer cancel()
+	for i := range list {
+		g := list[i].Grant
+		if sh := list[i].share; sh != nil {
+			if f, ok, _ := r.o.Access.SharedFolder(ctx, sh); ok {
+				g.Path = Path(sh.Volume, f)
+			}
+		}
+		out = append(out, g)
+	}
+	return out
+}
+
+// MadeWith returns the working rights that would end with each access key, by its id. Shares and links have the paths
+// for which they were made.
+func (r *Registry) MadeWith() map[string][]api.Grant {
+	made := map[string][]api.Grant{}
+	for _, one := range r.rights() {
+		chain, _ := r.o.Users.Chain(one.issuer)
+		for _, c := range chain {
+			if c.Key != "" {
+				made[c.Key] = append(made[c.Key], one.Grant)
+			}
+		}
+	}
+	return made
+}
+
+// Revocation is a change that may take rights away.
+type Revocation struct {
+	Change func() error
+	// Of picks the credentials that Change deletes or disables; nil: none. With Keep, the caller of the request becomes
+	// the issuer of what was made with them.
+	Of   func(iam.Credential) bool
+	Keep bool
+	// Shares are those that Change deletes. Like the credentials of Of, they are not reported.
+	Shares []iam.Share
+}
+
+// Revoke runs a change, deletes the rights that can never work again, and returns once nothing uses them, as
+// access.Checker.Revoke does. It reports the other rights that have stopped working.
+func (r *Registry) Revoke(ctx context.Context, rev Revocation) (api.Revoked, error) {
+	var ended []right
+	err := r.o.Access.Revoke(ctx, func() error {
+		r.revoking.Lock()
+		defer r.revoking.Unlock()
+		if rev.Keep {
+			if err := r.adopt(ctx, rev.Of); err != nil {
+				return err
+			}
+		}
+		ended = slices.DeleteFunc(r.rights(), rev.isAbout)
+		if err := rev.Change(); err != nil {
+			return err
+		}
+		left := map[string]bool{}
+		for _, one := range r.rights() {
+			left[one.key] = true
+		}
+		ended = slices.DeleteFunc(ended, func(one right) bool { return left[one.key] })
+		return errors.Join(r.o.Users.Prune(ctx), r.o.Tokens.Prune(ctx), r.o.Links.Prune(ctx))
+	})
+	if err != nil {
+		return api.Revoked{}, err
+	}
+	return api.Revoked{Ended: r.describe(ctx, ended)}, nil
+}
+
+func (rev *Revocation) isAbout(one right) bool {
+	switch {
+	case one.share != nil:
+		return slices.ContainsFunc(rev.Shares, func(sh iam.Share) bool { return sh.ID() == one.share.ID() })
+	case rev.Of == nil || one.Kind == api.GrantLink:
+		return false
+	}
+	return rev.Of(iam.Credential{Key: one.ID, User: one.User, Name: one.Name})
+}
+
+// adopt makes the caller the issuer of what was made with the picked credentials.
+func (r *Registry) adopt(ctx context.Context, of func(iam.Credential) bool) error {
+	caller := rest.IssuerOf(ctx)
+	if chain, _ := r.o.Users.Chain(caller); slices.ContainsFunc(chain, of) { // else a thief could free what they have made
+		return fsapi.Errorf(fsapi.Access, "your own credential ends with this one, so it cannot keep anything: do this on the server, or with another")
+	}
+	picked := func(issuer iam.Issuer) bool {
+		chain, _ := r.o.Users.Chain(issuer)
+		return len(chain) > 0 && of(chain[0])
+	}
+	return errors.Join(r.o.Users.Reissue(ctx, picked, caller), r.o.Tokens.Reissue(ctx, picked, caller), r.o.Links.Reissue(ctx, picked, caller))
+}
+
+// Key picks the access key of an id.
+func Key(id string) func(iam.Credential) bool {
+	return func(c iam.Credential) bool { return c.Key != "" && c.Key == id }
+}
+
+// Token picks the token of a name.
+func Token(name string) func(iam.Credential) bool {
+	return func(c iam.Credential) bool { return c.User == "" && c.Name == name }
+}
+
+// User picks a user and their keys.
+func User(name string) func(iam.Credential) bool {
+	return func(c iam.Credential) bool { return c.User != "" && c.User == name }
+}
