@@ -39,10 +39,10 @@ func TestEveryDoor(t *testing.T) {
 	client := n.machine()
 	one, lends := all[0], all[3]
 	for _, m := range all {
-		m.config(doors)
+		m.config(doors + nestedExport)
 	}
 	always := filepath.Join(t.TempDir(), "always")
-	all[2].config(doors + "[fuse]\nmount = \"" + always + "\"\n")
+	all[2].config(doors + nestedExport + "[fuse]\nmount = \"" + always + "\"\n")
 	t.Cleanup(func() { _ = exec.Command("umount", "-l", always).Run() })
 	one.start()
 	one.run("cluster", "init", "--manual")
@@ -84,6 +84,8 @@ func TestEveryDoor(t *testing.T) {
 		two = all[2]
 	}
 	two.holds("/file", file)
+	home.serving(two)
+	client.renamesExport(two, home)
 	lends.refused("is not its leader", "ls", "/")
 	lends.refused("is not its leader", "token", "create", "thief")
 

@@ -36,7 +36,7 @@ func (d NFS) call(program, procedure uint32, args []byte) (*xdr.Decoder, error) 
 	if status == nfs3.OK {
 		return &results, nil
 	}
-	errnos := map[nfs3.Status]error{nfs3.NoEnt: syscall.ENOENT, nfs3.Perm: syscall.EPERM, nfs3.Acces: syscall.EACCES, nfs3.DQuot: syscall.EDQUOT}
+	errnos := map[nfs3.Status]error{nfs3.NoEnt: syscall.ENOENT, nfs3.Perm: syscall.EPERM, nfs3.Acces: syscall.EACCES, nfs3.DQuot: syscall.EDQUOT, nfs3.ROFS: syscall.EROFS}
 	return nil, errors.Join(fmt.Errorf("NFS procedure %d: status %d", procedure, status), errnos[status])
 }
 

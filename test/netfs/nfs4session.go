@@ -146,6 +146,7 @@ func withErrno(r nfs4.Reply, err error) error {
 	}
 	errnos := map[nfs4.Status]error{
 		nfs4.ErrNoEnt: syscall.ENOENT, nfs4.ErrPerm: syscall.EPERM, nfs4.ErrAccess: syscall.EACCES, nfs4.ErrDQuot: syscall.EDQUOT, nfs4.ErrNoSpc: syscall.ENOSPC,
+		nfs4.ErrROFS: syscall.EROFS,
 	}
 	return errors.Join(fmt.Errorf("NFSv4 operation %d: %w", r.Results[len(r.Results)-1].Op, err), errnos[status])
 }

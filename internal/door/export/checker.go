@@ -43,11 +43,11 @@ type Mount struct {
 	Client netip.AddrPort
 }
 
-// Mount finds the directory at a clean path, which x covers, for a client's user who mounts it. Below the exported directory
+// Mount finds the directory at a clean path, which x of rs covers, for a client's user who mounts it. Below the exported directory
 // that needs search permission (fsapi.Access), and follows no links, since clients make those (fsapi.NotDir).
 //
 // From then on the export is the directory that is at its path now, also for clients that mounted an earlier one.
-func (k *Checker) Mount(ctx context.Context, x *Rule, client netip.AddrPort, who fsapi.Cred, path string) (m Mount, a fsapi.Attr, err error) {
+func (k *Checker) Mount(ctx context.Context, rs Rules, x *Rule, client netip.AddrPort, who fsapi.Cred, path string) (m Mount, a fsapi.Attr, err error) {
 	fs, volume, from, err := volumeOf(ctx, k.volumes, path)
 	if err != nil {
 		return m, a, err
@@ -55,6 +55,11 @@ func (k *Checker) Mount(ctx context.Context, x *Rule, client netip.AddrPort, who
 	exported := x.Path[min(from, len(x.Path)):]
 	if a, _, err = resolve(ctx, fs, exported); err != nil {
 		return m, a, err
+	}
+	if slices.ContainsFunc(rs, x.narrows) {
+		if _, err = k.marked(ctx, fs, volume, []mark{{x.ID, a.Ino}}); err != nil {
+			return m, a, err
+		}
 	}
 	user := k.As(ctx, Terms{x}, who)
 	for name := range strings.FieldsFuncSeq(path[from+len(exported):], func(r rune) bool { return r == '/' }) {

@@ -31,8 +31,8 @@ type marks struct {
 	failure         error // why some are unsaved
 }
 
-// Mark marks the directories of all exports that are narrower than another. Checker.Terms does so too, but only when a client
-// calls. Exports that do not exist, and read-only volumes, are no error.
+// Mark marks the directories of all exports that are narrower than another. Checker.Mount and Checker.Terms do so too, but only
+// when a client calls. Exports that do not exist, and read-only volumes, are no error.
 func (k *Checker) Mark(ctx context.Context, rs Rules) error {
 	var errs []error
 	for _, x := range rs {

@@ -196,6 +196,17 @@ func TestNestedExportIsRenamed(t *testing.T) {
 	})
 }
 
+// A mount of the inner export alone is enough for the server to know its directory.
+func TestMountMarksExport(t *testing.T) {
+	s := newSite(t)
+	s.export(open, with("/a/ro", readOnly))
+	s.batch(putFile("a/ro/f"))
+	s.door.mount(t, "/a/ro")
+	s.batch(vfs.Op{Kind: vfs.OpRename, Path: "a", To: "b"})
+	p := s.door.mount(t, "/")
+	p.want("write", p.writes("b/ro/f"), nfs3.ROFS)
+}
+
 // renamed are volumes of which "other" has got another name.
 type renamed struct{ volumes }
 

@@ -39,7 +39,7 @@ func (r *request) attach(in *ninep.Tattach) (ninep.Message, error) {
 				who.Groups = d.o.Groups.Of(r, at.uid, nil)
 			}
 		}
-		at.Mount, a, err = d.checker.Mount(r, x, r.c.Client, who, path)
+		at.Mount, a, err = d.checker.Mount(r, d.rules(r.c.Client), x, r.c.Client, who, path)
 	}
 	if err != nil {
 		d.o.Log.Info("9p: a mount was refused", "client", r.c.Name(), "path", path, "err", err)

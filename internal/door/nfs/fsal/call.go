@@ -139,7 +139,7 @@ func (c *Call) mountOf(t *Target) *export.Mount {
 
 // Mount is the handle of the directory at a clean path, which x covers. Errors are those of export.Checker.Mount.
 func (c *Call) Mount(x *export.Rule, path string) (Handle, error) {
-	m, _, err := c.layer.checker.Mount(c, x, c.RPC.Client, c.Who, path)
+	m, _, err := c.layer.checker.Mount(c, c.layer.Exports(), x, c.RPC.Client, c.Who, path)
 	return Handle{Volume: m.Volume, Export: x.ID, Root: m.Root, Ino: m.Root}, err
 }
 
