@@ -121,7 +121,7 @@ function askWho(why) {
     e.preventDefault()
     error.textContent = ''
     try {
-      await signIn(token.value ? { token: token.value } : { user: user.value, password: password.value, code: code.value })
+      await signIn(token.value ? { token: token.value } : { user: user.value, password: password.value, code: code.value || undefined })
       await begin()
     } catch (err) {
       const asksForCode = err.field === 'code'
