@@ -82,7 +82,9 @@ func (r *rig) serve() {
 		r.Fatal(err)
 	}
 	server := harness.ServeUntilEnd(r, exec.Command(r.strake, "serve", "--config", file))
-	r.url, r.token = strings.TrimSuffix(server.Field("console"), "/"), server.Field("token")
+	token, err := os.ReadFile(filepath.Join(server.Field("data"), "token"))
+	r.must(err)
+	r.url, r.token = strings.TrimSuffix(server.Field("console"), "/"), strings.TrimSpace(string(token))
 }
 
 func (r *rig) drive(i int) string { return filepath.Join(r.dir, fmt.Sprintf("disk%d", i)) }
