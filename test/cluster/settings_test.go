@@ -73,6 +73,8 @@ func TestSharedSettings(t *testing.T) {
 	if out := next.run("config", "set", "tls.names=files.example.org"); !strings.Contains(out, "node "+leader.host+" did not answer") {
 		t.Error(out)
 	}
+	client.fetch("--cacert", ca, "-o", ca+".extended", "https://"+next.address+":7420/v1/ca.pem") // it permits the new name
+	ca += ".extended"
 	leader.start()
 	leader.away = false
 	for _, m := range all {

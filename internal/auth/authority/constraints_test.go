@@ -139,6 +139,17 @@ func TestLaterNames(t *testing.T) {
 	}
 }
 
+// A node that has joined later is reached as NAME.local with the first ca.pem.
+func TestLaterNode(t *testing.T) {
+	r := newRig(t)
+	ca := r.a.PEM()
+	r.host = append(r.host, authority.WithLocal([]string{"attic", "10.1.2.3"})...)
+	r.clock.Advance(time.Minute)
+	if _, err := r.connect(ca, "attic.local"); err != nil {
+		t.Error(err)
+	}
+}
+
 // An authority of an earlier release stays as it is, and signs for any name.
 func TestUnconstrainedAuthority(t *testing.T) {
 	r := newRig(t)

@@ -35,3 +35,15 @@ func Host(more []string) []string {
 	}
 	return list
 }
+
+// WithLocal returns hosts, and NAME.local for each that is a name without a domain. Clients accept that from an
+// authority that is older than the host, but not NAME.
+func WithLocal(hosts []string) []string {
+	list := slices.Clone(hosts)
+	for _, h := range hosts {
+		if !strings.ContainsAny(h, ".:") && isDomain(h) {
+			list = append(list, h+".local")
+		}
+	}
+	return list
+}

@@ -39,7 +39,7 @@ func (t *Set) openAuthority(ctx context.Context) (a *authority.Authority, err er
 	}
 	o := authority.Options{
 		FS: t.o.FS, Dir: t.o.AuthorityDir, Clock: t.o.Clock, Pair: pair, Shared: t.o.Voters, Configured: names,
-		Host: func() []string { return append(authority.Host(names), t.o.Hosts()...) },
+		Host: func() []string { return append(authority.Host(names), authority.WithLocal(t.o.Hosts())...) },
 	}
 	if t.o.Leader != nil {
 		a, err = authority.Open(o)
