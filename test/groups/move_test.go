@@ -64,7 +64,7 @@ func (r *rig) write(name string) *writers {
 		})
 	}
 	w.running.Go(func() {
-		token := r.first.Field("token")
+		token := r.token()
 		var all bytes.Buffer
 		w.until(func() error { return w.ways["rest"].put("log", "") })
 		for i := 0; !w.stop.Load(); i++ {

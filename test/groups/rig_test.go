@@ -156,10 +156,19 @@ func (r *rig) admin() (c *s3.Client, key []string) {
 	return s3.New(s3.Options{Region: "us-east-1", BaseEndpoint: aws.String(r.url("s3")), UsePathStyle: true, Credentials: credentials.NewStaticCredentialsProvider(key[1], key[2], "")}), key
 }
 
+// token is the administrator's, from the first start.
+func (r *rig) token() string {
+	b, err := os.ReadFile(filepath.Join(r.data, "token"))
+	if err != nil {
+		r.Error(err) // not Fatal: writers call this from their goroutines
+	}
+	return strings.TrimSpace(string(b))
+}
+
 // ways are all there are to a volume, but by a mount.
 func (r *rig) ways(volume string) map[string]way {
 	c, key := r.admin()
-	token := r.first.Field("token")
+	token := r.token()
 	return map[string]way{
 		"rest": byHTTP(func(q *http.Request) { q.Header.Set("Authorization", "Bearer "+token) }, func(name string) string {
 			return r.url("rest") + "/v1/files/" + name + "?volume=" + volume

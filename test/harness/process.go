@@ -168,7 +168,7 @@ func (p *Process) Ready() error {
 }
 
 // Field returns the word that follows name at the start of a line of standard
-// output, such as the token after "token", or "" if there is none. During a Restart
+// output, such as the address after "nfs", or "" if there is none. During a Restart
 // it answers from the previous start, so that clients can keep trying.
 func (p *Process) Field(name string) string {
 	var text string
