@@ -155,6 +155,10 @@ func TestShareFollowsItsFolder(t *testing.T) {
 	_, err := c.DeleteObject(t.Context(), &s3.DeleteObjectInput{Bucket: aws.String("home"), Key: aws.String("anna/b/shared/f")})
 	f.must(err)
 	f.as("ben", 201, "", "PUT /home/anna/b/shared/g", "S3 keeps a shared folder without objects")
+	f.as("ben", 201, "", "PUT /home/ben/only", "and a private one")
+	_, err = c.DeleteObject(t.Context(), &s3.DeleteObjectInput{Bucket: aws.String("home"), Key: aws.String("ben/only")})
+	f.must(err)
+	f.as("ben", 200, "", "GET /v1/ls/home/ben", "")
 
 	f.as("anna", 204, "", "DELETE /v1/files/home/anna/b/shared?recursive", "")
 	f.as("anna", 201, "", "MKCOL /home/anna/b/shared", "")
@@ -175,7 +179,7 @@ func TestShareFollowsItsFolder(t *testing.T) {
 	f.want(200, "", "", "GET", link+"/f", "")
 
 	// A share of an earlier release stays at its path.
-	f.must(f.s.store.Users.PutShare(t.Context(), iam.Share{Folder: iam.Folder{Bucket: "home", Key: "anna/a"}, To: iam.Recipient{User: "ben"}, By: "anna"}))
+	f.must(f.s.store.Users.Shares().Put(t.Context(), iam.Share{Folder: iam.Folder{Bucket: "home", Key: "anna/a"}, To: iam.Recipient{User: "ben"}, By: "anna"}))
 	f.share("anna", 200, "/home/anna/a", toBen, api.FolderWrite)
 	f.as("ben", 201, "", "PUT /home/anna/a/g", "")
 	f.op("anna", 200, "rename", "/home/anna/a", "/home/anna/c")

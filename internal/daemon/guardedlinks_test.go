@@ -120,7 +120,7 @@ func TestGuardedLinksInEarlierRelease(t *testing.T) {
 	r.must(r.s.store.Shares.Load(t.Context()))
 	r.expect(200, "private", "GET", plain+"a.txt", "")
 	r.expect(200, "private", "GET", file, "")
-	r.expect(200, "", "PUT", r.s.restURL()+"/v1/files/box/a.txt", "another", r.boss)
+	r.expect(200, "", "POST", r.rest+"/v1/batch", `{"ops": [{"op": "put", "path": "/box/new"}, {"op": "rename", "path": "/box/new", "to": "/box/a.txt"}]}`, r.boss)
 	r.expect(404, "", "GET", file, "") // an upgrade does not widen a link
 	for _, link := range []string{locked, blind} {
 		r.expect(404, "", "GET", link+"a.txt", "")

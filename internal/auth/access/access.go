@@ -49,7 +49,7 @@ type Checker struct {
 	serverUid uint32
 	umask     uint32
 	holds     holds
-	naming    *keymutex.Mutex // by account: see View.lockNames
+	naming    *keymutex.Mutex // by account: see decision.lockNames
 
 	mu      sync.Mutex
 	buckets map[bucketKey]*Bucket // guarded by mu

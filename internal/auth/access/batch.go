@@ -46,7 +46,7 @@ func (v *View) Batch(ctx context.Context, c *fsapi.Cred, ops []vfs.Op) ([]fsapi.
 	if slices.ContainsFunc(ops, func(op vfs.Op) bool {
 		return op.Kind == vfs.OpLink || op.Kind == vfs.OpRename && parentOf(op.Path) != parentOf(op.To)
 	}) {
-		unlock, err := v.lockNames(&d)
+		unlock, err := d.lockNames()
 		if err != nil {
 			return nil, err
 		}

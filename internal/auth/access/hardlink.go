@@ -63,9 +63,9 @@ func (d *decision) link(from, to string) error {
 }
 
 // lockNames keeps a user with shares from linking a file between the check and the execution of its move, on this server.
-func (v *View) lockNames(d *decision) (unlock func(), err error) {
+func (d *decision) lockNames() (unlock func(), err error) {
 	if d.User == nil || !d.User.HasShares() {
 		return func() {}, nil
 	}
-	return v.checker.naming.LockContext(d.ctx, d.User.Account())
+	return d.v.checker.naming.LockContext(d.ctx, d.User.Account())
 }

@@ -184,7 +184,7 @@ func (v *View) Link(ctx context.Context, c *fsapi.Cred, ino, dir fsapi.Ino, name
 	if err != nil {
 		return fsapi.Attr{}, err
 	}
-	unlock, err := v.lockNames(&d)
+	unlock, err := d.lockNames()
 	if err != nil {
 		return fsapi.Attr{}, err
 	}

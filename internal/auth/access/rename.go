@@ -18,7 +18,7 @@ func (v *View) Rename(ctx context.Context, c *fsapi.Cred, fromDir fsapi.Ino, fro
 		return err
 	}
 	if fromDir != toDir {
-		unlock, err := v.lockNames(&d)
+		unlock, err := d.lockNames()
 		if err != nil {
 			return err
 		}

@@ -84,7 +84,7 @@ func (c *Checker) follows(sh *iam.Share, f iam.Folder) bool {
 		return false
 	}
 	maker := sh.By
-	if chain, _ := c.users.Chain(sh.Issuer); maker == "" && len(chain) > 0 {
+	if chain, _ := c.users.Issuers().Chain(sh.Issuer); maker == "" && len(chain) > 0 {
 		maker = chain[0].User
 	}
 	if by, err := c.users.Identity(sh.By); err == nil { // else recipients would be shown the way to a folder that they cannot use
@@ -105,10 +105,11 @@ func (c *Checker) Folder(volume, path string) iam.Folder {
 func (c *Checker) Intrudes(was, is iam.Folder, maker string) bool {
 	name, _, _ := strings.Cut(is.Key, "/")
 	home := iam.Folder{Bucket: iam.HomeBucket, Key: name}
-	if c.users == nil || !home.Holds(is) || home.Holds(was) || name == maker {
-		return false
-	}
-	owner, err := c.users.Identity(name)
+	return c.users != nil && home.Holds(is) && !home.Holds(was) && name != maker && c.hasHome(name)
+}
+
+func (c *Checker) hasHome(user string) bool {
+	owner, err := c.users.Identity(user)
 	if err != nil {
 		return false
 	}
@@ -144,9 +145,14 @@ func (b *Bucket) AsOf(who *iam.Identity, t time.Time) (*iam.Identity, error) {
 	return b.folders.locateAt(then, t)
 }
 
-// IsShared reports whether a share is bound to a directory of the bucket, and would end with it.
-func (b *Bucket) IsShared(dir *fsapi.Attr) bool {
-	return b.checker != nil && b.checker.users != nil && b.checker.users.BoundTo(dir.Ino, dir.Btime)
+// Keeps reports whether the directory at a key must stay without files: it is a private folder, which would lose its mode,
+// or a share would end with it.
+func (b *Bucket) Keeps(key string, dir *fsapi.Attr) bool {
+	c := b.checker
+	if c == nil || c.users == nil {
+		return false
+	}
+	return b.Name == iam.HomeBucket && c.isDefault(b.Volume) && c.hasHome(key) || c.users.Shares().BoundTo(dir.Ino, dir.Btime)
 }
 
 // MovesShare reports whether a directory is, or lies above, a folder that is shared with the principal. It says yes

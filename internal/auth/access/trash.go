@@ -4,11 +4,19 @@ import (
 	"context"
 	"errors"
 	slashpath "path"
+	"strings"
 	"time"
 
+	"github.com/strakefs/strake/internal/auth/iam"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
 )
+
+// Trash decides about the trash of a volume for one principal. Safe for concurrent use.
+type Trash struct{ v *View }
+
+// TrashOf is the trash as a view's principal may use it.
+func TrashOf(v *View) Trash { return Trash{v} }
 
 // Deleted is an entry of the trash.
 type Deleted struct {
@@ -24,8 +32,8 @@ type Deleted struct {
 // MayRestore checks that the principal may know of an entry and put it back, or to another path if to is not empty.
 // That takes the rights to read and to write at its path, now and where it was deleted, and of a user with a uid that
 // they own it.
-func (v *View) MayRestore(ctx context.Context, e *Deleted, to string) error {
-	d, err := v.begin(ctx)
+func (t Trash) MayRestore(ctx context.Context, e *Deleted, to string) error {
+	d, err := t.v.begin(ctx)
 	if err == nil {
 		err = d.hasNow(e)
 	}
@@ -38,16 +46,16 @@ func (v *View) MayRestore(ctx context.Context, e *Deleted, to string) error {
 	if to == "" {
 		to = e.Path
 	}
-	return d.had(e, v.clean(to))
+	return d.had(e, t.v.clean(to))
 }
 
 // Exposes reports whether an entry that came back with its directory would give the principal what MayRestore refuses.
-func (v *View) Exposes(ctx context.Context, e *Deleted) bool {
-	d, err := v.begin(ctx)
+func (t Trash) Exposes(ctx context.Context, e *Deleted) bool {
+	d, err := t.v.begin(ctx)
 	if err != nil {
 		return true
 	}
-	d.at, d.ino = v.clean(e.Path), e.Attr.Ino
+	d.at, d.ino = t.v.clean(e.Path), e.Attr.Ino
 	if err := d.allow(d.at, e.Attr.Type == fsapi.TypeDirectory, GetObject); err != nil {
 		return !errors.Is(err, fsapi.Access) // a policy that denies it holds after the restore, too
 	}
@@ -98,4 +106,25 @@ func (d *decision) had(e *Deleted, to string) error {
 		return err
 	}
 	return d.link(from, to)
+}
+
+// MayPurge checks that a user may delete for good what was at a path: that takes the right to delete there, in their
+// own private folder. A share or another policy is not enough, because the trash is the owner's protection against
+// those who may write. The caller also checks MayRestore. fsapi.Access.
+func (t Trash) MayPurge(ctx context.Context, path string, dir bool) error {
+	v := t.v
+	d, err := v.begin(ctx)
+	if err != nil {
+		return err
+	}
+	if path = v.clean(path); d.User == nil || !v.checker.isDefault(v.volume) || !InHome(d.User, v.checker.Place(v.volume, path, dir)) {
+		return fsapi.Errorf(fsapi.Access, "you can empty the trash only of what was inside your private folder: ask the folder's owner, or an administrator")
+	}
+	return d.allow(path, dir, DeleteObject)
+}
+
+// InHome reports whether a place lies below the private folder of a user.
+func InHome(who *iam.Identity, p Place) bool {
+	home, ok := who.Home()
+	return ok && p.Bucket == home.Bucket && strings.HasPrefix(p.Key, home.Prefix())
 }

@@ -41,12 +41,19 @@ func (who *Identity) Issuer() Issuer {
 	return Issuer(who.Origin())
 }
 
+// Issuers follows the chains of issuers in a table. Safe for concurrent use.
+type Issuers struct{ t *Table }
+
+// Issuers is the part of the table that knows who made what.
+func (t *Table) Issuers() Issuers { return Issuers{t} }
+
 // TokenLookup finds the token that an issuer names, and returns its name and its own issuer. It does no I/O.
 type TokenLookup func(Issuer) (name string, issuer Issuer, ok bool)
 
 // UseTokens lets tokens be issuers. Whoever deletes one calls Prune; a server that reads the records of another loads
 // the tokens before it calls Reload. Call it before the table is shared.
-func (t *Table) UseTokens(find TokenLookup) {
+func (is Issuers) UseTokens(find TokenLookup) {
+	t := is.t
 	t.tokens = find
 	t.now = t.now.clone()
 	t.now.tokens = find
@@ -127,20 +134,20 @@ func earlier(a, b time.Time) time.Time {
 	return a
 }
 
-// CheckIssuer fails with fsapi.Unauthorized while a right that was made for a user, or for none (""), must not work.
+// Check fails with fsapi.Unauthorized while a right that was made for a user, or for none (""), must not work.
 // It does no I/O.
-func (t *Table) CheckIssuer(i Issuer, user string) error {
-	_, err := t.state().checkIssuer(i, user)
+func (is Issuers) Check(i Issuer, user string) error {
+	_, err := is.t.state().checkIssuer(i, user)
 	return err
 }
 
 // Chain is an issuer and those before it. ok is false if one of them was revoked, which is for good.
-func (t *Table) Chain(i Issuer) (list []Credential, ok bool) { return t.state().chain(i) }
+func (is Issuers) Chain(i Issuer) (list []Credential, ok bool) { return is.t.state().chain(i) }
 
 // DeviceOf is the paired device that an issuer is, or was made with; empty: none. Tokens and the keys of programs record
 // only that, so that one can be replaced by making the next with it.
-func (t *Table) DeviceOf(i Issuer) Issuer {
-	list, _ := t.Chain(i)
+func (is Issuers) DeviceOf(i Issuer) Issuer {
+	list, _ := is.Chain(i)
 	if at := slices.IndexFunc(list, func(c Credential) bool { return c.Device != "" }); at >= 0 {
 		return list[at].Self
 	}
@@ -148,7 +155,8 @@ func (t *Table) DeviceOf(i Issuer) Issuer {
 }
 
 // Prune deletes the keys and shares whose issuer was revoked. They do not work anyway, but for an earlier release.
-func (t *Table) Prune(ctx context.Context) error {
+func (is Issuers) Prune(ctx context.Context) error {
+	t := is.t
 	t.changing.Lock()
 	defer t.changing.Unlock()
 	s := t.state()
@@ -164,7 +172,8 @@ func (t *Table) Prune(ctx context.Context) error {
 }
 
 // Reissue gives the keys and shares whose issuer is picked another one, which must not derive from them.
-func (t *Table) Reissue(ctx context.Context, picked func(Issuer) bool, to Issuer) error {
+func (is Issuers) Reissue(ctx context.Context, picked func(Issuer) bool, to Issuer) error {
+	t := is.t
 	t.changing.Lock()
 	defer t.changing.Unlock()
 	s := t.state()
@@ -173,7 +182,7 @@ func (t *Table) Reissue(ctx context.Context, picked func(Issuer) bool, to Issuer
 			continue
 		}
 		if k.Issuer = to; k.Device == "" {
-			k.Issuer = t.DeviceOf(to)
+			k.Issuer = is.DeviceOf(to)
 		}
 		if err := t.put(ctx, k.record(), k); err != nil {
 			return err

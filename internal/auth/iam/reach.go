@@ -72,12 +72,12 @@ func (s *statement) onObjects() bool {
 	return false
 }
 
-// PoliciesFor are the names of the policies of a user and their groups that may allow something in a folder, as by Reaches.
-func (t *Table) PoliciesFor(user string, f Folder) (names []string) {
-	s := t.state()
-	u := s.users[user]
-	who, all := s.ownIdentity(&u), slices.Clone(u.Policies)
-	for _, g := range u.Groups {
+// PoliciesFor are the names of the policies of the user and their groups that may allow something in a folder, as by
+// Reaches. The identity must be of a table.
+func (who *Identity) PoliciesFor(f Folder) (names []string) {
+	s := who.state
+	all := slices.Clone(s.users[who.Name].Policies)
+	for _, g := range s.users[who.Name].Groups {
 		all = append(all, s.groups[g].Policies...)
 	}
 	for _, name := range all {

@@ -153,9 +153,15 @@ func (s *state) stands(r *shareRecord) bool {
 	return err == nil && issued && to.Equal(r.ToCreated) && (r.By == "" || s.users[r.By].Name != "" && s.users[r.By].Created.Equal(r.ByCreated))
 }
 
-// Shares are all shares, by folder.
-func (t *Table) Shares() (list []Share) {
-	s := t.state()
+// Shares are the shared folders of a table. Safe for concurrent use.
+type Shares struct{ t *Table }
+
+// Shares is the part of the table that has the shared folders.
+func (t *Table) Shares() Shares { return Shares{t} }
+
+// All returns the shares, by the folder that they were made for.
+func (ss Shares) All() (list []Share) {
+	s := ss.t.state()
 	for _, r := range sorted(s.shares) {
 		if s.stands(r) {
 			list = append(list, r.Share)
@@ -165,9 +171,10 @@ func (t *Table) Shares() (list []Share) {
 	return list
 }
 
-// PutShare adds a share, or changes that of the same folder and recipient. A member cannot change an administrator's:
+// Put adds a share, or changes that of the same folder and recipient. A member cannot change an administrator's:
 // fsapi.Access. fsapi.NotExist for an unknown recipient, fsapi.Invalid beyond the bounds.
-func (t *Table) PutShare(ctx context.Context, sh Share) error {
+func (ss Shares) Put(ctx context.Context, sh Share) error {
+	t := ss.t
 	t.changing.Lock()
 	defer t.changing.Unlock()
 	s := t.state()
@@ -217,8 +224,9 @@ func (s *state) roomFor(by string) error {
 	return nil
 }
 
-// DeleteShare takes back the share with the folder and recipient of sh. fsapi.NotExist; fsapi.Access as for PutShare.
-func (t *Table) DeleteShare(ctx context.Context, sh Share) error {
+// Delete takes back the share with the folder and recipient of sh. fsapi.NotExist; fsapi.Access as for Put.
+func (ss Shares) Delete(ctx context.Context, sh Share) error {
+	t := ss.t
 	t.changing.Lock()
 	defer t.changing.Unlock()
 	old, err := t.state().changeable(&sh)
@@ -233,8 +241,8 @@ func (t *Table) DeleteShare(ctx context.Context, sh Share) error {
 
 // Receives reports whether a share still exists, is for a user, and allows writing if write is set. It may be
 // suspended, as while its issuer is disabled.
-func (t *Table) Receives(user string, id ShareID, write bool) bool {
-	s := t.state()
+func (ss Shares) Receives(user string, id ShareID, write bool) bool {
+	s := ss.t.state()
 	name, _, _ := strings.Cut(string(id), "@")
 	r := s.shares[RecordPrefix+name]
 	return r != nil && r.ID() == id && s.stands(r) && (r.Write || !write) &&
@@ -242,8 +250,8 @@ func (t *Table) Receives(user string, id ShareID, write bool) bool {
 }
 
 // BoundTo reports whether a share is bound to the inode that has a number and a birth time.
-func (t *Table) BoundTo(ino fsapi.Ino, btime time.Time) bool {
-	for _, r := range t.state().shares {
+func (ss Shares) BoundTo(ino fsapi.Ino, btime time.Time) bool {
+	for _, r := range ss.t.state().shares {
 		if r.Ino == ino && r.Btime.Equal(btime) {
 			return true
 		}
@@ -252,8 +260,8 @@ func (t *Table) BoundTo(ino fsapi.Ino, btime time.Time) bool {
 }
 
 // InForce reports whether a share of the table is not suspended.
-func (t *Table) InForce(sh *Share) bool {
-	s := t.state()
+func (ss Shares) InForce(sh *Share) bool {
+	s := ss.t.state()
 	r := s.shares[sh.record()]
 	return r != nil && s.inForce(r)
 }

@@ -73,7 +73,7 @@ type Table struct {
 	hasher   Hasher
 	recent   recentPasswords
 	fresh    func() error // see Require; nil: always
-	tokens   TokenLookup  // see UseTokens
+	tokens   TokenLookup  // see Issuers.UseTokens
 
 	changing sync.Mutex // held while something is changed
 	mu       sync.RWMutex

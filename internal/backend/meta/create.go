@@ -195,7 +195,7 @@ func (tx *Tx) relinkUnlinked(dir *Inode, name string, in *Inode) error {
 		return err
 	}
 	if in.Type == fsapi.TypeDirectory && (in.Parent != dir.Ino || in.Name != name) {
-		if err := tx.recordMove(in); err != nil {
+		if err := recordMove(tx, in); err != nil {
 			return err
 		}
 	}

@@ -33,8 +33,8 @@ type pathHistory struct {
 
 // PathAt returns the path that a live or trashed directory had at a time, with a leading slash, or "" for the root. It
 // returns fsapi.NotExist if that is no longer known: the directory has moved too often since, or one above it was purged.
-func (tx *Tx) PathAt(dir fsapi.Ino, t time.Time) (string, error) {
-	h, err := tx.pathHistory(dir)
+func PathAt(tx *Tx, dir fsapi.Ino, t time.Time) (string, error) {
+	h, err := readPathHistory(tx, dir)
 	if fsapi.KindOf(err) != fsapi.Stale {
 		i := slices.IndexFunc(h.former, func(p formerPath) bool { return p.until >= t.UnixNano() })
 		if i < 0 {
@@ -47,9 +47,9 @@ func (tx *Tx) PathAt(dir fsapi.Ino, t time.Time) (string, error) {
 	return "", fsapi.Errorf(fsapi.NotExist, "the path that directory %d had at %s is not known", dir, t.UTC().Format(time.RFC3339))
 }
 
-// pathHistory returns fsapi.Stale if the directory or one above it is gone. It reads no dentry, and so does not conflict
+// readPathHistory returns fsapi.Stale if the directory or one above it is gone. It reads no dentry, and so does not conflict
 // with changes in the directories above.
-func (tx *Tx) pathHistory(dir fsapi.Ino) (h pathHistory, err error) {
+func readPathHistory(tx *Tx, dir fsapi.Ino) (h pathHistory, err error) {
 	type step struct {
 		ino  fsapi.Ino
 		name string
@@ -59,14 +59,21 @@ func (tx *Tx) pathHistory(dir fsapi.Ino) (h pathHistory, err error) {
 		if len(way) == maxDepth {
 			return h, errDepth(dir)
 		}
-		parent, name, err := tx.primaryName(at)
-		if err != nil {
-			return h, err
+		v, err := inodeValue{in: tx.loaded.find(at)}, error(nil)
+		if v.in == nil {
+			v, err = tx.readInodeValue(at)
 		}
-		way, at = append(way, step{at, name}), parent
+		switch {
+		case err != nil:
+			return h, err
+		case v.in != nil:
+			way, at = append(way, step{at, v.in.Name}), v.in.Parent
+		default:
+			way, at = append(way, step{at, string(v.name)}), v.dir
+		}
 	}
 	for _, s := range slices.Backward(way) {
-		own, err := tx.formerPaths(s.ino)
+		own, err := readFormerPaths(tx, s.ino)
 		if err != nil {
 			return pathHistory{}, err
 		}
@@ -83,7 +90,7 @@ func (tx *Tx) pathHistory(dir fsapi.Ino) (h pathHistory, err error) {
 	return h, nil
 }
 
-func (tx *Tx) formerPaths(dir fsapi.Ino) ([]formerPath, error) {
+func readFormerPaths(tx *Tx, dir fsapi.Ino) ([]formerPath, error) {
 	v, err := tx.storedXattr(dir, formerPathsXattr)
 	if v == nil {
 		return nil, err
@@ -117,8 +124,8 @@ func encodeFormerPaths(list []formerPath) []byte {
 }
 
 // recordMove records the path of a directory that is about to get another. The caller stores the inode.
-func (tx *Tx) recordMove(dir *Inode) error {
-	h, err := tx.pathHistory(dir.Ino)
+func recordMove(tx *Tx, dir *Inode) error {
+	h, err := readPathHistory(tx, dir.Ino)
 	if fsapi.KindOf(err) == fsapi.Stale { // it comes back from the trash, and its parent was purged
 		h, err = pathHistory{}, nil
 	}

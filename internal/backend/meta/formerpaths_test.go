@@ -53,7 +53,7 @@ func TestPathAt(t *testing.T) {
 		f.view(func(tx *Tx) error {
 			for i, m := range past {
 				for dir, want := range m.paths {
-					got, err := tx.PathAt(dir, m.at)
+					got, err := PathAt(tx, dir, m.at)
 					if errors.Is(err, fsapi.NotExist) && i < step-10 {
 						forgotten++
 					} else if got != want || err != nil {

@@ -207,24 +207,18 @@ func (tx *Tx) followPointer(ino fsapi.Ino, p inodeValue) (*Inode, error) {
 
 // parentOf returns the directory of an inode's primary name, or 0 for the root and orphans. It is cheaper than Inode.
 func (tx *Tx) parentOf(ino fsapi.Ino) (fsapi.Ino, error) {
-	dir, _, err := tx.primaryName(ino)
-	return dir, err
-}
-
-// primaryName is parentOf with the name.
-func (tx *Tx) primaryName(ino fsapi.Ino) (dir fsapi.Ino, name string, err error) {
 	if in := tx.loaded.find(ino); in != nil {
-		return in.Parent, in.Name, nil
+		return in.Parent, nil
 	}
 	p, err := tx.readInodeValue(ino)
 	if err != nil {
-		return 0, "", err
+		return 0, err
 	}
 	if p.in != nil {
 		tx.loaded.add(p.in)
-		return p.in.Parent, p.in.Name, nil
+		return p.in.Parent, nil
 	}
-	return p.dir, string(p.name), nil
+	return p.dir, nil
 }
 
 // putInode writes an inode's record and updates the ledger.

@@ -147,7 +147,7 @@ func (tx *Tx) moveName(from *Inode, fromName string, in, to *Inode, toName strin
 		return err
 	}
 	if in.Type == fsapi.TypeDirectory {
-		if err := tx.recordMove(in); err != nil {
+		if err := recordMove(tx, in); err != nil {
 			return err
 		}
 	}

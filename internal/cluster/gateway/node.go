@@ -79,7 +79,7 @@ func (n *Node) apply(ctx context.Context, g *grant) error {
 	if g.Records == nil {
 		return nil
 	}
-	return errors.Join(n.Tokens.Load(ctx), n.Users.Reload(ctx)) // in this order: see iam.Table.UseTokens
+	return errors.Join(n.Tokens.Load(ctx), n.Users.Reload(ctx)) // in this order: see iam.Issuers.UseTokens
 }
 
 // build makes the tables of the first catalog.

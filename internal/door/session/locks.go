@@ -101,15 +101,7 @@ func (s *session) contendedFiles() (inos []fsapi.Ino) {
 	return inos
 }
 
-// recordLockLosses marks the locks of the files as lost, unless the client has reconnected.
-func (s *session) recordLockLosses(inos []fsapi.Ino) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.conns[0] == nil && s.conns[1] == nil {
-		s.locks.lose(inos)
-	}
-}
-
+// lose marks the locks of the files as lost.
 func (l *lockState) lose(inos []fsapi.Ino) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -125,7 +117,11 @@ func (l *lockState) lose(inos []fsapi.Ino) {
 func (s *session) revokeContendedLocks(silent time.Duration) {
 	if silent >= LockLease && !s.nfsClients.hasAny() {
 		if inos := s.contendedFiles(); len(inos) > 0 {
-			s.recordLockLosses(inos)
+			s.mu.Lock()
+			if s.conns[0] == nil && s.conns[1] == nil { // else the client has reconnected
+				s.locks.lose(inos)
+			}
+			s.mu.Unlock()
 		}
 	}
 	if n := s.releaseLostLocks(); n > 0 {

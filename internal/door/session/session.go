@@ -253,7 +253,7 @@ func (s *session) localCred(c fsapi.Cred, call fsapi.Call) *fsapi.Cred {
 	}
 	c.Unprivileged = c.Unprivileged || r.unprivileged
 	c.FSetID = trusted && (c.Door.Name == "nfs" || c.Door.Name == "9p") // as export.Rule.As has set it on the client's side
-	if !trusted { // an access.View sets that of its user
+	if !trusted {                                                       // an access.View sets that of its user
 		c.Account = 0
 	}
 	if c.Client != 0 && !isNode(s) {

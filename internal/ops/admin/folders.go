@@ -46,7 +46,7 @@ func (h *peopleAdmin) locate(ctx context.Context, sh *iam.Share) (locatedShare, 
 
 // findShares returns the picked shares. It fails if one of those could not be located.
 func (h *peopleAdmin) findShares(ctx context.Context, pick func(*locatedShare) bool) (list []locatedShare, err error) {
-	for _, sh := range h.users.Shares() {
+	for _, sh := range h.users.Shares().All() {
 		one, failed := h.locate(ctx, &sh)
 		if pick(&one) {
 			list, err = append(list, one), cmp.Or(err, failed)
@@ -59,7 +59,7 @@ func (h *peopleAdmin) describeShare(sh *locatedShare) api.FolderShare {
 	out := api.FolderShare{
 		Volume: cmp.Or(sh.Volume, h.volumes.Names()[0]), Path: sh.path(), From: sh.By,
 		User: sh.To.User, Group: sh.To.Group, Everybody: sh.To == iam.Recipient{}, Access: api.FolderRead,
-		Missing: sh.missing, ByPath: sh.Ino == 0, Suspended: !h.users.InForce(&sh.Share),
+		Missing: sh.missing, ByPath: sh.Ino == 0, Suspended: !h.users.Shares().InForce(&sh.Share),
 	}
 	if sh.Write {
 		out.Access = api.FolderWrite
@@ -181,7 +181,7 @@ func (h *peopleAdmin) putShare(ctx context.Context, sh *locatedShare, same []loc
 	sh.Share = changed[0]
 	return h.grants.Revoke(ctx, grants.Revocation{Change: func() (err error) {
 		for _, one := range changed {
-			err = errors.Join(err, h.users.PutShare(ctx, one))
+			err = errors.Join(err, h.users.Shares().Put(ctx, one))
 		}
 		return err
 	}})
@@ -194,7 +194,7 @@ func (h *peopleAdmin) deleteShares(ctx context.Context, list []locatedShare) (ap
 	}
 	rev.Change = func() (err error) {
 		for _, sh := range rev.Shares {
-			err = errors.Join(err, h.users.DeleteShare(ctx, sh))
+			err = errors.Join(err, h.users.Shares().Delete(ctx, sh))
 		}
 		return err
 	}

@@ -90,7 +90,7 @@ func (h *trashAdmin) listOwn(ctx context.Context, req api.TrashList) (api.Trash,
 	within := strings.TrimSuffix(path.Clean("/"+req.Path), "/") + "/"
 	return listThrown(ctx, v, local.TrashQuery{Limit: min(req.Limit, mostOwn), Filter: func(e *local.TrashEntry) bool {
 		at := "/" + strings.TrimPrefix(e.Path, "/")
-		return strings.HasPrefix(at, within) && view.MayRestore(ctx, deleted(ctx, v, e), "") == nil
+		return strings.HasPrefix(at, within) && access.TrashOf(view).MayRestore(ctx, deleted(ctx, v, e), "") == nil
 	}})
 }
 
@@ -114,7 +114,7 @@ func (h *trashAdmin) restoreOwn(ctx context.Context, req api.TrashRestore, q loc
 		}
 	}
 	q.Authorize = func(e *local.TrashEntry) error {
-		if e == nil || view.MayRestore(ctx, deleted(ctx, v, e), q.To) != nil {
+		if e == nil || access.TrashOf(view).MayRestore(ctx, deleted(ctx, v, e), q.To) != nil {
 			return fsapi.Errorf(fsapi.NotExist, "that is not in your trash (strake trash list shows what is)")
 		}
 		if q.To != "" && e.Attr.Type == fsapi.TypeDirectory {
@@ -122,7 +122,7 @@ func (h *trashAdmin) restoreOwn(ctx context.Context, req api.TrashRestore, q loc
 		}
 		return nil
 	}
-	q.StopAt = func(e *local.TrashEntry) bool { return view.Exposes(ctx, deleted(ctx, v, e)) }
+	q.StopAt = func(e *local.TrashEntry) bool { return access.TrashOf(view).Exposes(ctx, deleted(ctx, v, e)) }
 	c := rest.UserOf(ctx).As(volumes.Admin.Door.Name)
 	c.Unprivileged = true
 	return h.undelete(ctx, v, c, q)
@@ -201,13 +201,13 @@ func (h *trashAdmin) emptyOwn(ctx context.Context, req api.TrashEmpty) (api.Coun
 		return api.Count{}, err
 	}
 	q := local.TrashPurge{Ino: fsapi.Ino(req.Ino), Before: req.Before, Filter: func(e *local.TrashEntry) bool {
-		return view.MayPurge(ctx, e.Path, e.Attr.Type == fsapi.TypeDirectory) == nil && view.MayRestore(ctx, deleted(ctx, v, e), "") == nil
+		return access.TrashOf(view).MayPurge(ctx, e.Path, e.Attr.Type == fsapi.TypeDirectory) == nil && access.TrashOf(view).MayRestore(ctx, deleted(ctx, v, e), "") == nil
 	}}
 	if req.Path != "" {
 		q.Ino, q.Path = 0, path.Clean("/"+req.Path)
 	}
 	// A credential that can purge nothing there is told so, and costs no scan of the trash.
-	if err := view.MayPurge(ctx, cmp.Or(q.Path, homePath(rest.UserOf(ctx).Name)+"/*"), false); err != nil {
+	if err := access.TrashOf(view).MayPurge(ctx, cmp.Or(q.Path, homePath(rest.UserOf(ctx).Name)+"/*"), false); err != nil {
 		return api.Count{}, err
 	}
 	count, err := v.Local.PurgeTrash(ctx, q)

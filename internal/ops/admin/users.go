@@ -183,7 +183,7 @@ func (h *userAdmin) listKeys(_ context.Context, req api.AccessKeysReq) (api.Acce
 }
 
 func (h *userAdmin) createKey(ctx context.Context, req api.AccessKeyCreate) (api.AccessKey, error) {
-	k, err := h.users.CreateKey(ctx, iam.AccessKey{User: req.User, ID: req.ID, Secret: req.Secret, Note: req.Note, Expires: req.Expires, Issuer: h.users.DeviceOf(rest.IssuerOf(ctx))})
+	k, err := h.users.CreateKey(ctx, iam.AccessKey{User: req.User, ID: req.ID, Secret: req.Secret, Note: req.Note, Expires: req.Expires, Issuer: h.users.Issuers().DeviceOf(rest.IssuerOf(ctx))})
 	if err != nil {
 		return api.AccessKey{}, err
 	}

@@ -52,15 +52,15 @@ func (r *Registry) rights() []right {
 		list = append(list, right{g, string(g.Kind) + "/" + key, issuer, sh})
 	}
 	for _, k := range r.o.Users.Keys("") {
-		if r.o.Users.CheckIssuer(k.Self, k.User) == nil {
+		if r.o.Users.Issuers().Check(k.Self, k.User) == nil {
 			add(k.ID, api.Grant{Kind: cmp.Or(api.GrantKind(k.Device), api.GrantKey), ID: k.ID, Name: k.Note, User: k.User}, k.Issuer, nil)
 		}
 	}
 	for _, t := range r.o.Tokens.Working() {
 		add(t.Name, api.Grant{Kind: api.GrantToken, Name: t.Name, Path: t.Path, Access: level(true, t.Role >= rest.RoleWrite)}, t.Issuer, nil)
 	}
-	for _, sh := range r.o.Users.Shares() {
-		if r.o.Users.InForce(&sh) {
+	for _, sh := range r.o.Users.Shares().All() {
+		if r.o.Users.Shares().InForce(&sh) {
 			add(string(sh.ID()), api.Grant{
 				Kind: api.GrantShare, Name: recipient(sh.To), User: sh.By, Volume: sh.Volume, Path: Path(sh.Volume, sh.Folder), Access: level(true, sh.Write),
 			}, sh.Issuer, &sh)
@@ -103,7 +103,7 @@ func Path(volume string, f iam.Folder) string {
 
 // madeWith says for people where a right came from. Only its user and administrators learn the names of devices.
 func (r *Registry) madeWith(ctx context.Context, issuer iam.Issuer) string {
-	chain, _ := r.o.Users.Chain(issuer)
+	chain, _ := r.o.Users.Issuers().Chain(issuer)
 	if len(chain) == 0 {
 		return ""
 	}
@@ -143,7 +143,7 @@ func (r *Registry) describe(ctx context.Context, list []right) (out []api.Grant)
 func (r *Registry) MadeWith() map[string][]api.Grant {
 	made := map[string][]api.Grant{}
 	for _, one := range r.rights() {
-		chain, _ := r.o.Users.Chain(one.issuer)
+		chain, _ := r.o.Users.Issuers().Chain(one.issuer)
 		for _, c := range chain {
 			if c.Key != "" {
 				made[c.Key] = append(made[c.Key], one.Grant)
@@ -185,7 +185,7 @@ func (r *Registry) Revoke(ctx context.Context, rev Revocation) (api.Revoked, err
 			left[one.key] = true
 		}
 		ended = slices.DeleteFunc(ended, func(one right) bool { return left[one.key] })
-		return errors.Join(r.o.Users.Prune(ctx), r.o.Tokens.Prune(ctx), r.o.Links.Prune(ctx))
+		return errors.Join(r.o.Users.Issuers().Prune(ctx), r.o.Tokens.Prune(ctx), r.o.Links.Prune(ctx))
 	})
 	if err != nil {
 		return api.Revoked{}, err
@@ -206,14 +206,14 @@ func (rev *Revocation) isAbout(one right) bool {
 // adopt makes the caller the issuer of what was made with the picked credentials.
 func (r *Registry) adopt(ctx context.Context, of func(iam.Credential) bool) error {
 	caller := rest.IssuerOf(ctx)
-	if chain, _ := r.o.Users.Chain(caller); slices.ContainsFunc(chain, of) { // else a thief could free what they have made
+	if chain, _ := r.o.Users.Issuers().Chain(caller); slices.ContainsFunc(chain, of) { // else a thief could free what they have made
 		return fsapi.Errorf(fsapi.Access, "your own credential ends with this one, so it cannot keep anything: do this on the server, or with another")
 	}
 	picked := func(issuer iam.Issuer) bool {
-		chain, _ := r.o.Users.Chain(issuer)
+		chain, _ := r.o.Users.Issuers().Chain(issuer)
 		return len(chain) > 0 && of(chain[0])
 	}
-	return errors.Join(r.o.Users.Reissue(ctx, picked, caller), r.o.Tokens.Reissue(ctx, picked, caller), r.o.Links.Reissue(ctx, picked, caller))
+	return errors.Join(r.o.Users.Issuers().Reissue(ctx, picked, caller), r.o.Tokens.Reissue(ctx, picked, caller), r.o.Links.Reissue(ctx, picked, caller))
 }
 
 // Key picks the access key of an id.

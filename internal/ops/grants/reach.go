@@ -139,7 +139,7 @@ func (q *report) why(who *iam.Identity) string {
 	if (&access.Grant{User: who}).Administers() {
 		return "administrator"
 	}
-	switch policies := q.o.Users.PoliciesFor(who.Name, q.o.Access.Folder(q.Volume, q.Path)); {
+	switch policies := who.PoliciesFor(q.o.Access.Folder(q.Volume, q.Path)); {
 	case slices.Equal(policies, []string{iam.PrivateFolder}):
 		return "their private folder"
 	case len(policies) > 0:

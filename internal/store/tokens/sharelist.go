@@ -123,10 +123,10 @@ func (s *Shares) Prune(ctx context.Context) error {
 	return err
 }
 
-// Reissue is iam.Table.Reissue for links. The link of a picked token or administrator becomes that of the new issuer.
+// Reissue is iam.Issuers.Reissue for links. The link of a picked token or administrator becomes that of the new issuer.
 func (s *Shares) Reissue(ctx context.Context, picked func(iam.Issuer) bool, to iam.Issuer) error {
 	origin := string(to)
-	if chain, _ := s.o.Users.Chain(to); len(chain) > 0 && chain[0].Key != "" {
+	if chain, _ := s.o.Users.Issuers().Chain(to); len(chain) > 0 && chain[0].Key != "" {
 		who, err := s.o.Users.Identity(chain[0].User)
 		if err != nil {
 			return err

@@ -98,9 +98,11 @@ func (s *Shares) expired(r *shareRecord) bool { return !s.o.Clock.Now().Before(r
 // ended reports whether a link can never work again.
 func (s *Shares) ended(r *shareRecord) bool {
 	users := s.o.Users
-	_, issued := users.Chain(r.Issuer)
-	_, owned := users.Chain(iam.Issuer(r.Origin))
-	received := func(id iam.ShareID) bool { return users.Receives(iam.OriginName(r.Origin), id, r.Uploads != nil) }
+	_, issued := users.Issuers().Chain(r.Issuer)
+	_, owned := users.Issuers().Chain(iam.Issuer(r.Origin))
+	received := func(id iam.ShareID) bool {
+		return users.Shares().Receives(iam.OriginName(r.Origin), id, r.Uploads != nil)
+	}
 	return s.expired(r) || !issued || !owned || len(r.Through) > 0 && !slices.ContainsFunc(r.Through, received)
 }
 
@@ -190,7 +192,7 @@ func (s *Shares) follows(ctx context.Context, r *shareRecord, path string) error
 		}
 		return nil
 	}
-	for _, sh := range s.o.Users.Shares() {
+	for _, sh := range s.o.Users.Shares().All() {
 		if !r.uses(&sh) {
 			continue
 		}
@@ -239,7 +241,7 @@ func (s *Shares) credential(r *shareRecord) (access.Credential, error) {
 
 // works reports whether the creator's grant and credential allow a link now.
 func (s *Shares) works(r *shareRecord, creator *access.Grant) bool {
-	return !s.expired(r) && (creator.User == nil || r.Member || creator.Administers()) && s.o.Users.CheckIssuer(r.Issuer, iam.OriginName(r.Origin)) == nil
+	return !s.expired(r) && (creator.User == nil || r.Member || creator.Administers()) && s.o.Users.Issuers().Check(r.Issuer, iam.OriginName(r.Origin)) == nil
 }
 
 // grant is what a link allows, given the grant of its creator.

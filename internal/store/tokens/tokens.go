@@ -39,7 +39,7 @@ type Record struct {
 	// Dir limits a token for one volume to a directory; 0: no limit. Path is the directory's path at creation.
 	Dir  fsapi.Ino `json:"dir,omitempty"`
 	Path string    `json:"path,omitempty"`
-	// Issuer is the paired device that the token ends with: see iam.Table.DeviceOf.
+	// Issuer is the paired device that the token ends with: see iam.Issuers.DeviceOf.
 	Issuer iam.Issuer `json:"issuer,omitempty"`
 }
 
@@ -99,7 +99,7 @@ func Open(ctx context.Context, o Options) (*Table, error) {
 	if err := t.Load(ctx); err != nil {
 		return nil, err
 	}
-	o.Users.UseTokens(func(i iam.Issuer) (string, iam.Issuer, bool) {
+	o.Users.Issuers().UseTokens(func(i iam.Issuer) (string, iam.Issuer, bool) {
 		rec, ok := t.byOrigin(string(i))
 		return rec.Name, rec.Issuer, ok
 	})
@@ -166,7 +166,7 @@ func (t *Table) credential(rec *Record) access.Credential {
 		if rec.Issuer == "" {
 			return g, nil
 		}
-		if err := t.o.Users.CheckIssuer(g.Issuer, ""); err != nil { // by its present record, which Reissue may have changed
+		if err := t.o.Users.Issuers().Check(g.Issuer, ""); err != nil { // by its present record, which Reissue may have changed
 			return nil, fsapi.Errorf(fsapi.Unauthorized, "the token %s does not work: %w", rec.Name, err)
 		}
 		return g, nil
@@ -235,7 +235,7 @@ func (t *Table) Create(ctx context.Context, req api.TokenCreate) (api.Token, err
 		return api.Token{}, fsapi.Errorf(fsapi.Invalid, "a token needs a name and a role of read, write or admin; got %q and %q", name, role)
 	}
 	secret := "strake-" + rand.Text()
-	rec := Record{Name: name, Role: r, Created: t.o.Clock.Now(), Issuer: t.o.Users.DeviceOf(rest.IssuerOf(ctx))}
+	rec := Record{Name: name, Role: r, Created: t.o.Clock.Now(), Issuer: t.o.Users.Issuers().DeviceOf(rest.IssuerOf(ctx))}
 	for _, volume := range req.Volumes {
 		if volume == "" {
 			return api.Token{}, fsapi.Errorf(fsapi.Invalid, "a volume name is empty: omit volumes for a token that covers all of them")
@@ -327,13 +327,13 @@ func (t *Table) PathIn(ctx context.Context, name, volume string) (string, error)
 
 // Working returns the tokens whose issuers let them work.
 func (t *Table) Working() []Record {
-	return slices.DeleteFunc(slices.Clone(t.all()), func(r Record) bool { return t.o.Users.CheckIssuer(r.Issuer, "") != nil })
+	return slices.DeleteFunc(slices.Clone(t.all()), func(r Record) bool { return t.o.Users.Issuers().Check(r.Issuer, "") != nil })
 }
 
 // Prune deletes the tokens whose issuer was revoked.
 func (t *Table) Prune(ctx context.Context) error {
 	revoked := func(r Record) bool {
-		_, ok := t.o.Users.Chain(r.Issuer)
+		_, ok := t.o.Users.Issuers().Chain(r.Issuer)
 		return !ok
 	}
 	if !slices.ContainsFunc(t.all(), revoked) {
@@ -342,12 +342,12 @@ func (t *Table) Prune(ctx context.Context) error {
 	return t.change(ctx, func(list []Record) ([]Record, error) { return slices.DeleteFunc(list, revoked), nil })
 }
 
-// Reissue is iam.Table.Reissue for tokens.
+// Reissue is iam.Issuers.Reissue for tokens.
 func (t *Table) Reissue(ctx context.Context, picked func(iam.Issuer) bool, to iam.Issuer) error {
 	return t.change(ctx, func(list []Record) ([]Record, error) {
 		for i := range list {
 			if picked(list[i].Issuer) {
-				list[i].Issuer = t.o.Users.DeviceOf(to)
+				list[i].Issuer = t.o.Users.Issuers().DeviceOf(to)
 			}
 		}
 		return list, nil

@@ -127,7 +127,7 @@ func (fs *FS) Getxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name s
 	var value []byte
 	if t, ok := vfs.ParsePathAt(name); ok && n.isDir() {
 		err = fs.view(ctx, func(tx *meta.Tx) error {
-			path, err := tx.PathAt(ino, t)
+			path, err := meta.PathAt(tx, ino, t)
 			value = []byte(path)
 			return err
 		})

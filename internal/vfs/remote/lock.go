@@ -342,7 +342,7 @@ func (i *inode) loseLocks() (held []heldLock) {
 	if len(held) == 0 {
 		return nil
 	}
-	err := fsapi.Errorf(fsapi.Lost, "this mount timed out: other clients may now hold the locks of inode %d", i.ino)
+	err := fsapi.Errorf(fsapi.Lost, "this mount timed out, or lost its right to the file: other clients may now hold the locks of inode %d", i.ino)
 	for _, h := range held {
 		h.via.fatalErr.Store(&err)
 	}

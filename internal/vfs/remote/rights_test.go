@@ -338,7 +338,7 @@ func TestShareEndsLocks(t *testing.T) {
 				a, err := f.settled().Getattr(ctx, dir)
 				f.ok(err)
 				share := iam.Share{Folder: iam.Folder{Bucket: "home", Key: "bob/shared"}, Ino: dir, Btime: a.Btime, To: iam.Recipient{User: "ann"}, Write: true}
-				f.ok(f.users.PutShare(ctx, share))
+				f.ok(f.users.Shares().Put(ctx, share))
 				m := f.mountAs(f.annsKey(), nil)
 				for _, ino := range []fsapi.Ino{ino, f.a} {
 					file, err := m.Open(ctx, kernel, ino, vfs.OpenRead|vfs.OpenWrite)
@@ -346,7 +346,7 @@ func TestShareEndsLocks(t *testing.T) {
 					f.ok(file.SetLock(ctx, vfs.Lock{Type: vfs.LockWrite, End: 10, Owner: vfs.LockOwner{Owner: 1}}, false))
 				}
 				if how == "taken back" {
-					f.ok(f.access.Revoke(ctx, func() error { return f.users.DeleteShare(ctx, share) }))
+					f.ok(f.access.Revoke(ctx, func() error { return f.users.Shares().Delete(ctx, share) }))
 				} else {
 					f.ok(f.settled().Rename(ctx, fsapi.Root, dir, "f", f.bob, "f", 0))
 					time.Sleep(session.LockLease)

@@ -41,8 +41,10 @@ type Bucket struct {
 	Versioned  bool        // versioning is enabled or suspended
 	UserCred   *fsapi.Cred // for the keys, which are subject to file modes
 	ServerCred *fsapi.Cred // for reserved names and attributes
-	// Shares, if set, names the directories that stay without keys, because a share would end with them.
-	Shares interface{ IsShared(dir *fsapi.Attr) bool }
+	// Access, if set, names further directories that stay when their last key is deleted.
+	Access interface {
+		Keeps(key string, dir *fsapi.Attr) bool
+	}
 	// Lookahead, if set, is ended by the first lookup of a key, so that retries see fresh results.
 	Lookahead *vfs.Lookahead
 }

@@ -207,11 +207,11 @@ func (b *Bucket) SaveRecord(ctx context.Context, c *fsapi.Cred, o *Object) error
 }
 
 // pruneEmptyDirs removes the directories dirs, innermost first. It stops at one that is not empty, that the user may not
-// remove, or that is shared, or has a quota or an attribute such as a record or a storage policy.
+// remove, or that is shared or private, or has a quota or an attribute such as a record or a storage policy.
 func (b *Bucket) pruneEmptyDirs(ctx context.Context, dirs []string) {
 	for ; len(dirs) > 0; dirs = dirs[:len(dirs)-1] {
 		dir, err := b.lookupPath(ctx, dirs...)
-		if err != nil || b.Shares != nil && b.Shares.IsShared(&dir) {
+		if err != nil || b.Access != nil && b.Access.Keeps(strings.Join(dirs, "/"), &dir) {
 			return
 		}
 		xattrs, err := b.FS.Listxattr(ctx, b.ServerCred, dir.Ino)
