@@ -217,7 +217,8 @@ func remove(w *world, s step) error {
 		apply: func() {
 			w.supersede(s.door, s.path, false)
 			delete(w.files, s.path)
-			if !w.trashOff && len(w.names(f)) == 0 && !below(s.path, versionsDir) {
+			limited := w.quota > 0 && below(s.path, quotaDir) // later deletions may push it out of the trash
+			if !w.trashOff && !limited && len(w.names(f)) == 0 && !below(s.path, versionsDir) {
 				w.trash[s.path] = trashed{meta.Ino, f}
 			}
 		},

@@ -180,7 +180,7 @@ func (adm *admission) chargeQuota(ctx context.Context, r *quotaLimit, n *node, o
 			return meta.ErrOwnerQuota(*r.owner, r.limit-r.headroom, r.limit, "bytes")
 		}
 		if measured {
-			return fsapi.Errorf(fsapi.Quota, "directory %d holds %d of %d bytes: delete something, or raise its quota", r.ino, r.limit-r.headroom, r.limit)
+			return fsapi.Errorf(fsapi.Quota, "directory %d holds %d of %d bytes, and %d more do not fit: delete something, or raise its quota", r.ino, r.limit-r.headroom, r.limit, grow)
 		}
 		if err := adm.measureHeadroom(ctx, r); err != nil {
 			return err
