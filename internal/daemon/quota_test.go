@@ -192,3 +192,16 @@ func TestMembersListOwnUploads(t *testing.T) {
 		t.Errorf("in a bucket without a folder of hers: %v", err)
 	}
 }
+
+// A folder takes its trash along, but not the right to empty it.
+func TestRecipientCannotEmptyTrashOfMovedFolder(t *testing.T) {
+	f := newFamily(t)
+	f.as("ben", 201, "", "PUT /v1/files/home/ben/both/sub/his", "his")
+	f.share("ben", 200, "/home/ben/both", `"user": "anna"`, api.FolderWrite)
+	f.as("ben", 204, "", "DELETE /home/ben/both/sub/his", "")
+	f.as("", 200, "", "POST /v1/admin/quota", `{"path": "/home/anna", "bytes": 0}`) // no directory moves into a quota
+	f.as("anna", 200, "", "POST /v1/batch", `{"ops": [{"op": "rename", "path": "/home/ben/both/sub", "to": "/home/anna/sub"}]}`)
+	f.as("anna", 204, "", "DELETE /v1/files/home/anna/sub", "")
+	f.as("anna", 200, `"count":0`, "POST /v1/admin/trash/empty", `{}`)
+	f.wantsTrash("/home/anna/sub/his", "/home/anna/sub")
+}

@@ -1,6 +1,7 @@
 package access
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	slashpath "path"
@@ -108,10 +109,23 @@ func (d *decision) had(e *Deleted, to string) error {
 	return d.link(from, to)
 }
 
-// MayPurge checks that a user may delete for good what was at a path: that takes the right to delete there, in their
-// own private folder. A share or another policy is not enough, because the trash is the owner's protection against
-// those who may write. The caller also checks MayRestore. fsapi.Access.
-func (t Trash) MayPurge(ctx context.Context, path string, dir bool) error {
+// MayPurge checks that a user may delete an entry for good. That takes MayRestore, and MayPurgeAt both at its path and
+// where it was deleted: the recipient of a share may have moved its directory since.
+func (t Trash) MayPurge(ctx context.Context, e *Deleted) error {
+	isDir := e.Attr.Type == fsapi.TypeDirectory
+	if err := t.MayPurgeAt(ctx, e.Path, isDir); err != nil {
+		return err
+	}
+	dir, err := vfs.PathAt(ctx, t.v.fs, e.Dir, e.At)
+	if err != nil {
+		return err
+	}
+	return cmp.Or(t.MayPurgeAt(ctx, dir+"/"+slashpath.Base(e.Path), isDir), t.MayRestore(ctx, e, ""))
+}
+
+// MayPurgeAt checks that a user may delete at a path, in their own private folder. A share or another policy is not
+// enough to purge, because the trash is the owner's protection against those who may write. fsapi.Access.
+func (t Trash) MayPurgeAt(ctx context.Context, path string, dir bool) error {
 	v := t.v
 	d, err := v.begin(ctx)
 	if err != nil {

@@ -201,13 +201,13 @@ func (h *trashAdmin) emptyOwn(ctx context.Context, req api.TrashEmpty) (api.Coun
 		return api.Count{}, err
 	}
 	q := local.TrashPurge{Ino: fsapi.Ino(req.Ino), Before: req.Before, Filter: func(e *local.TrashEntry) bool {
-		return access.TrashOf(view).MayPurge(ctx, e.Path, e.Attr.Type == fsapi.TypeDirectory) == nil && access.TrashOf(view).MayRestore(ctx, deleted(ctx, v, e), "") == nil
+		return access.TrashOf(view).MayPurge(ctx, deleted(ctx, v, e)) == nil
 	}}
 	if req.Path != "" {
 		q.Ino, q.Path = 0, path.Clean("/"+req.Path)
 	}
 	// A credential that can purge nothing there is told so, and costs no scan of the trash.
-	if err := access.TrashOf(view).MayPurge(ctx, cmp.Or(q.Path, homePath(rest.UserOf(ctx).Name)+"/*"), false); err != nil {
+	if err := access.TrashOf(view).MayPurgeAt(ctx, cmp.Or(q.Path, homePath(rest.UserOf(ctx).Name)+"/*"), false); err != nil {
 		return api.Count{}, err
 	}
 	count, err := v.Local.PurgeTrash(ctx, q)

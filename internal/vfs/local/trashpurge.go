@@ -18,8 +18,8 @@ type TrashPurge struct {
 	Ino    fsapi.Ino
 	Path   string
 	Before time.Time
-	// Filter, unless nil, limits the selection. A directory stays with an entry below it that the filter rejects. Filter
-	// may call the FS.
+	// Filter, unless nil, limits the selection. A directory then stays as long as an entry below it does, which may be
+	// somebody else's. Filter may call the FS.
 	Filter func(*TrashEntry) bool
 }
 
@@ -71,21 +71,18 @@ type trashPurger struct {
 	fs     *FS
 	ctx    context.Context
 	filter func(*TrashEntry) bool
-	needed map[fsapi.Ino]bool // directories that lead to entries which the filter has rejected
+	needed map[fsapi.Ino]bool // directories that lead to entries which stay; empty without a filter
 	err    error              // of the first read that failed; nothing more is purged
 }
 
 // purge deletes the selected entries that the filter accepts. They come oldest first, so a directory follows its contents.
 func (p *trashPurger) purge(selected func(*TrashEntry) bool) (int, error) {
 	n, err := p.fs.reclaimer.purgeTrash(p.ctx, func(e *TrashEntry) bool {
-		if p.err != nil || !p.needed[e.Ino] && !selected(e) {
-			return false
-		}
-		if p.needed[e.Ino] || p.filter != nil && !p.accepts(e) {
+		purge := p.err == nil && !p.needed[e.Ino] && selected(e) && (p.filter == nil || p.accepts(e))
+		if !purge && p.filter != nil {
 			p.needed[e.Parent] = true
-			return false
 		}
-		return true
+		return purge
 	})
 	return n, cmp.Or(err, p.err)
 }
