@@ -62,7 +62,7 @@ func protectedDirs(g *globals) ([]datadir.Layout, error) {
 // orLocked says why no server answers on a data directory that is locked.
 func (g *globals) orLocked(err error) error {
 	if dir := (datadir.Layout{Path: g.Data}); errors.Is(err, client.ErrNoServer) && g.Server == "" && dir.Locked() {
-		return fsapi.Errorf(fsapi.KindOf(err), "%w: %s", client.ErrNoServer, dir.UnlockAdvice())
+		return fsapi.Errorf(fsapi.KindOf(err), "%w, as %w: %s", client.ErrNoServer, datadir.ErrLocked, dir.UnlockAdvice())
 	}
 	return err
 }

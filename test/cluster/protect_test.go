@@ -56,6 +56,12 @@ func TestProtectedCluster(t *testing.T) {
 	for _, m := range all {
 		m.start()
 	}
+	n.until("status says what to do", func() string {
+		if out, failure := all[1].try("status"); !strings.Contains(out, "strake key unlock") {
+			return out + failure
+		}
+		return ""
+	})
 	all[1].run("key", "unlock", "--password-file", password)
 	n.until("the leaders unlock the other voters", func() string {
 		for _, m := range all {

@@ -44,7 +44,7 @@ func (l *Agent) storeNodes(ctx context.Context, _ api.Empty) (api.Cluster, error
 	if o == nil || err != nil {
 		return own, err
 	}
-	own.Outage = new(o.finding(l.member.Name()))
+	own.Outage = new(o.finding(l))
 	if all := o.nodes(); len(all) > 0 {
 		own.Nodes = all
 	} else {
@@ -59,7 +59,7 @@ func (l *Agent) storeCheck(ctx context.Context, _ api.Empty) (api.ClusterCheck, 
 	v, o, err := askOrSurvey(ctx, l, peer.HealthRequest{Check: true}, 2*group.CheckTimeout, electionPatience)
 	switch {
 	case o != nil:
-		return api.ClusterCheck{Health: api.HealthLost, Losses: []api.ClusterLoss{}, Findings: []api.ClusterFinding{o.finding(l.member.Name())}}, nil
+		return api.ClusterCheck{Health: api.HealthLost, Losses: []api.ClusterLoss{}, Findings: []api.ClusterFinding{o.finding(l)}}, nil
 	case err != nil:
 		return api.ClusterCheck{}, fsapi.Wrap(fsapi.KindOf(err), err, "ask the leader to check the cluster")
 	case v.Check == nil:
@@ -81,7 +81,7 @@ func (l *Agent) storeStatus(ctx context.Context, _ api.Empty) (api.Status, error
 		out.Health = api.HealthAttention
 		out.Problems = append(out.Problems, "the leader does not say how the whole store is: "+err.Error())
 	default:
-		f := cmp.Or(o, &outage{err: err}).finding(l.member.Name())
+		f := cmp.Or(o, &outage{err: err}).finding(l)
 		out.Health = api.HealthLost
 		out.Problems = append([]string{f.Text + ". " + f.Remedy}, out.Problems...)
 	}

@@ -85,13 +85,16 @@ func leaderAway(err error) bool {
 	return false
 }
 
-// finding says what is wrong, as seen from the node self, and what to do.
-func (o *outage) finding(self string) api.ClusterFinding {
+// finding says what is wrong, as seen from the node l, and what to do.
+func (o *outage) finding(l *Agent) api.ClusterFinding {
+	self := l.member.Name()
 	f := api.ClusterFinding{Kind: kindNoLeader, Level: string(problem.Critical)}
 	f.Text = "the leader of the cluster cannot be reached from node " + self + ", so that nobody here knows how the whole store is: " + problem.OneLine(o.err)
 	switch _, voters := o.survey.Votes(); {
 	case o.survey.Leader != "":
 		f.Remedy = "The leader runs at " + o.survey.Leader + ", and may be starting: try again soon, or read its log."
+	case o.survey.Hopeful() && l.replica != nil && l.replica.locked.Load():
+		f.Text, f.Remedy = "the cluster has no leader, and node "+self+" is locked", "On one voter, "+l.Dir.UnlockAdvice()+"."
 	case o.survey.Hopeful():
 		f.Text = "the cluster has no leader, though enough voters answer node " + self
 		f.Remedy = "An election may be under way: try again soon. Otherwise check that the voters reach each other, and read their logs."

@@ -37,6 +37,7 @@ type replica struct {
 	// monotonic reading: a wall clock that is set back must not keep the node from leading.
 	backedOff atomic.Pointer[time.Time]
 
+	locked       atomic.Bool // it has failed to lead for lack of the password, and waits for that
 	recordFailed atomic.Bool // the last heartbeat's members could not be stored
 
 	mu      sync.Mutex
@@ -69,7 +70,7 @@ func (v *replica) mayLead() bool {
 		return v.witnessMayStand()
 	}
 	at := v.backedOff.Load()
-	return (at == nil || time.Since(*at) >= leadBackoff) && v.clock.Skew() == 0
+	return !v.locked.Load() && (at == nil || time.Since(*at) >= leadBackoff) && v.clock.Skew() == 0
 }
 
 // leadBackoff is how long a node avoids leading after it failed to.
@@ -103,6 +104,9 @@ func (v *replica) lead(ctx context.Context, serve func(*Term) error) error {
 		v.node.Log.Info("this node is the leader now", "term", e.Term())
 		if err := serve(&Term{v: v, raft: r, begun: time.Now(), Engine: e}); ctx.Err() != nil {
 			return err
+		} else if errors.Is(err, datadir.ErrLocked) {
+			v.node.Log.Warn("this node cannot lead until it, or another voter, is unlocked", "err", problem.OneLine(err))
+			v.locked.Store(true)
 		} else if err != nil && !errors.Is(err, datadir.ErrRestart) {
 			select {
 			case <-e.Done(): // what could not be stored then is with the clients
@@ -113,6 +117,10 @@ func (v *replica) lead(ctx context.Context, serve func(*Term) error) error {
 			}
 		}
 		_ = e.Close() // its term has ended, or does now
+		if v.locked.Load() {
+			_ = v.node.Dir.AwaitPassword(ctx, v.node.Clock) // the next round notices that ctx has ended
+			v.locked.Store(false)
+		}
 	}
 }
 

@@ -19,7 +19,7 @@ import (
 // Open opens what a process has, from the lock to the keyring.
 func (n *Node) Open(ctx context.Context, mode Mode) error {
 	// A voter does not wait: it would be a leader that serves nobody, while another may have the password.
-	if err := awaitUnlock(ctx, n, mode != OpenExisting && !n.Held); err != nil {
+	if err := prepareProtected(ctx, n, mode != OpenExisting && !n.Held); err != nil {
 		return err
 	}
 	if err := n.openDir(ctx, mode); err != nil {

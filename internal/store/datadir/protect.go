@@ -30,6 +30,9 @@ const (
 	unlockInterval = 200 * time.Millisecond // between looks of a server that waits for its password
 )
 
+// ErrLocked is in the error of opening a locked data directory, if nothing else could open its keyring.
+var ErrLocked = errors.New("the store is locked")
+
 func (l Layout) marker() string       { return filepath.Join(l.Path, "protected") }
 func (l Layout) diskPassword() string { return filepath.Join(l.Path, "password") }
 
@@ -59,7 +62,7 @@ func (l Layout) Locked() bool { return l.Protected() && !exists(osfs.OS{}, l.mem
 
 // UnlockAdvice is the next step for a locked data directory.
 func (l Layout) UnlockAdvice() string {
-	return "the store is locked: give its password with 'strake key unlock --data " + shell.Quote(l.First().Path) + "'"
+	return "give its password with 'strake key unlock --data " + shell.Quote(l.First().Path) + "'"
 }
 
 // owner is the user of the server: the owner of the marker, else of this process.
@@ -229,9 +232,9 @@ func Protect(n *Node, fresh []byte) error {
 	return n.Keys.ChangePasswordFile(n.KeyFS, n.Dir.Password(), old, fresh, keyring.DefaultParams())
 }
 
-// awaitUnlock prepares a protected data directory. With wait, and no other way to open the keyring, it returns when the
-// directory is unlocked or ctx ends.
-func awaitUnlock(ctx context.Context, n *Node, wait bool) error {
+// prepareProtected comes before a keyring is opened. With wait, and no other way to open it, it returns when the
+// data directory is unlocked or ctx ends.
+func prepareProtected(ctx context.Context, n *Node, wait bool) error {
 	if !n.Dir.Protected() {
 		return nil
 	}
@@ -249,13 +252,18 @@ func awaitUnlock(ctx context.Context, n *Node, wait bool) error {
 	case err != nil:
 		return err
 	case !wait:
-		return fsapi.Errorf(fsapi.Unauthorized, "%s", n.Dir.UnlockAdvice())
+		return fsapi.Errorf(fsapi.Unauthorized, "%w: %s", ErrLocked, n.Dir.UnlockAdvice())
 	}
-	n.Log.Warn(n.Dir.UnlockAdvice())
+	n.Log.Warn(ErrLocked.Error() + ": " + n.Dir.UnlockAdvice())
 	sdnotify.Notify("STATUS=locked: run 'strake key unlock'")
 	defer sdnotify.Notify("STATUS=")
-	for n.Dir.Locked() {
-		if err := clock.Sleep(ctx, n.Clock, unlockInterval); err != nil {
+	return n.Dir.AwaitPassword(ctx, n.Clock)
+}
+
+// AwaitPassword returns when the data directory is not locked, or with fsapi.Interrupted when ctx ends.
+func (l Layout) AwaitPassword(ctx context.Context, c clock.Clock) error {
+	for l.Locked() {
+		if err := clock.Sleep(ctx, c, unlockInterval); err != nil {
 			return fsapi.Wrap(fsapi.Interrupted, err, "wait for the password")
 		}
 	}
