@@ -62,12 +62,12 @@ func (s *server) announceCredentials(p *banner.Printer, token string) {
 // announceLink prints the link of the first start, set apart from the lines that scripts read. Whoever reads a log
 // must not become an administrator, so a log gets the command that prints a link.
 func (s *server) announceLink(p *banner.Printer) {
-	if !p.Private() {
-		p.Box("To set up Strake, run 'strake setup', or 'strake console' for a link to the", "same guide in a browser.")
-		return
-	}
 	link, err := s.pages.links.Local()
 	if err != nil { // there is no console
+		return
+	}
+	if !p.Private() {
+		p.Box("To set up Strake, run 'strake setup', or 'strake console' for a link to the", "same guide in a browser.")
 		return
 	}
 	lines := []string{"Open this link in a browser to set up Strake:", "", "    " + link.URL, "",
