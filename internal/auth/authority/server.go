@@ -23,11 +23,16 @@ func (a *Authority) renew() error {
 	if err != nil {
 		return err
 	}
-	cert, err := a.issue(a.cert, slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !permits(a.cert, name) }))
+	cert, err := a.issue(a.cert, a.firstOf(names))
 	if err == nil {
 		a.now, a.names, a.later, a.extended, a.leaves = cert, names, later, extended, map[string]*tls.Certificate{}
 	}
 	return err
+}
+
+// firstOf returns the names that the first ca.pem permits.
+func (a *Authority) firstOf(names []string) []string {
+	return slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !permits(a.cert, name) })
 }
 
 // issue makes a server's certificate for names, with root at the end of its chain.
@@ -75,7 +80,7 @@ func (a *Authority) Certificate(hello *tls.ClientHelloInfo) (cert *tls.Certifica
 	}
 	id := strings.Join(names, " ")
 	if a.leaves[id] == nil {
-		a.leaves[id], err = a.issue(a.extended, names)
+		a.leaves[id], err = a.issue(a.extended, append(names, a.firstOf(a.names)...)) // laterFor may have guessed
 	}
 	return a.leaves[id], err
 }
@@ -106,7 +111,12 @@ func ipOf(at net.Addr) net.IP {
 	return nil
 }
 
-func isLocal(ip net.IP) bool { return ip.IsPrivate() || ip.IsLoopback() }
+// sharedSpace is that of RFC 6598, which VPNs use.
+var sharedSpace = net.IPNet{IP: net.IPv4(100, 64, 0, 0), Mask: net.CIDRMask(10, 32)}
+
+func isLocal(ip net.IP) bool {
+	return ip.IsPrivate() || ip.IsLoopback() || ip.IsLinkLocalUnicast() || sharedSpace.Contains(ip)
+}
 
 // moved reports whether a client has reached the host by an address or name that the certificate
 // does not have, and the host has others now, as after it took over a shared address. REQUIRES mu.
