@@ -40,7 +40,7 @@ func CheckProtection(ns *Nodes) error {
 		p.mu.Unlock()
 		switch {
 		case err != nil:
-			return fsapi.Errorf(fsapi.Busy, "voter %s is unreachable, and has the password on its disk: start it, or remove it from the cluster", m.Name)
+			return fsapi.Errorf(fsapi.Busy, "voter %s is unreachable, and would miss the change of its password file: start it, or remove it from the cluster", m.Name)
 		case !status.Protects:
 			return fsapi.Errorf(fsapi.Busy, "voter %s cannot keep a password in memory: upgrade it", m.Name)
 		case failed != nil:

@@ -61,6 +61,9 @@ func (h *keyAdmin) passwd(ctx context.Context, req api.Passwd) (api.Empty, error
 	if req.New == "" {
 		return api.Empty{}, fsapi.Errorf(fsapi.Invalid, "the new password is empty")
 	}
+	if h.node.Dir.Protected() && isGuessable(req.New) {
+		return api.Empty{}, errGuessable
+	}
 	old, fresh := []byte(req.Old), []byte(req.New)
 	given, err := h.node.GivenPassword()
 	if err != nil {
@@ -81,6 +84,12 @@ func (h *keyAdmin) passwd(ctx context.Context, req api.Passwd) (api.Empty, error
 // minProtectedLen is the least length of a password that must hold against a thief's guesses, in characters.
 const minProtectedLen = 12
 
+var errGuessable = fsapi.InField("new", fsapi.Errorf(fsapi.Invalid, "a thief can try passwords without limit: choose one of at least %d characters, such as five random words", minProtectedLen))
+
+func isGuessable(password string) bool {
+	return utf8.RuneCountInString(strings.TrimSpace(password)) < minProtectedLen
+}
+
 // protect takes the password off the disks of the server and all voters, or puts it back.
 func (h *keyAdmin) protect(ctx context.Context, req api.KeyProtect) (api.Empty, error) {
 	n := h.node
@@ -96,9 +105,11 @@ func (h *keyAdmin) protect(ctx context.Context, req api.KeyProtect) (api.Empty, 
 	case req.Off && req.New != "":
 		err = fsapi.Errorf(fsapi.Invalid, "ending the protection takes no new password: change it with 'strake key passwd'")
 	case req.Off:
-		err = n.Dir.WritePassword(n.FS, datadir.StoredPassword{Disk: stored.Memory})
-	case utf8.RuneCountInString(strings.TrimSpace(req.New)) < minProtectedLen:
-		err = fsapi.InField("new", fsapi.Errorf(fsapi.Invalid, "a thief can try passwords without limit: choose one of at least %d characters, such as five random words", minProtectedLen))
+		if err = leader.CheckProtection(h.nodes); err == nil { // a voter that missed it would stay locked
+			err = n.Dir.WritePassword(n.FS, datadir.StoredPassword{Disk: stored.Memory})
+		}
+	case isGuessable(req.New):
+		err = errGuessable
 	default:
 		if err = leader.CheckProtection(h.nodes); err == nil {
 			err = datadir.Protect(n, []byte(req.New))
@@ -109,7 +120,9 @@ func (h *keyAdmin) protect(ctx context.Context, req api.KeyProtect) (api.Empty, 
 	}
 	leader.ShareKeys(ctx, h.nodes)
 	if !req.Off {
-		err = errors.Join(h.backups.Flush(ctx), n.Dir.EraseDiskPassword(ctx, n.FS), leader.CheckProtection(h.nodes))
+		if err = h.backups.Flush(ctx); err == nil { // until then the drives' keyrings need the old password
+			err = errors.Join(n.Dir.EraseDiskPassword(ctx, n.FS), leader.CheckProtection(h.nodes))
+		}
 	}
 	if err != nil {
 		err = fmt.Errorf("the new password is in use, but the old one may still open copies of the keyring: run the command again (%w)", err)
