@@ -4,9 +4,13 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"os"
+
+	"golang.org/x/term"
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/inert"
 )
 
@@ -61,8 +65,26 @@ type keepFlag struct {
 	Keep bool `help:"Keep the devices, shares and links that were made with it, as if you had made them. Not after a theft."`
 }
 
-// revoke deletes a token, key or user, and lists what has ended with it. format has one %s, for the name.
-func (k keepFlag) revoke(g *globals, path, name, format string) error {
+// confirmEnd asks on a terminal whether rights are to end. advice says how to keep them.
+func confirmEnd(g *globals, list []api.Grant, advice string) error {
+	if len(list) == 0 || !term.IsTerminal(int(os.Stdin.Fd())) {
+		return nil
+	}
+	if printGrants(onTerminal(os.Stderr), "These were made with it, and would end, too:", list); !agrees(g, advice+" End them?") {
+		return fsapi.Errorf(fsapi.Interrupted, "nothing was revoked")
+	}
+	return nil
+}
+
+// revoke deletes the token, key or user of what, and lists what has ended with it. format has one %s, for the name.
+func (k keepFlag) revoke(g *globals, path string, what api.MadeWithReq, format string) error {
+	name := cmp.Or(what.User, what.Key, what.Token)
+	if !k.Keep && term.IsTerminal(int(os.Stdin.Fd())) {
+		made, _ := client.Call[api.Revoked](g.ctx, g.client(), "GET", api.MadeWithPath, what) // an earlier release has no such route
+		if err := confirmEnd(g, made.Ended, "--keep would keep them."); err != nil {
+			return err
+		}
+	}
 	done, err := client.Call[api.Revoked](g.ctx, g.client(), "POST", path, api.Revoke{Name: name, Keep: k.Keep})
 	if err != nil {
 		return err

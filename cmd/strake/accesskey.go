@@ -74,7 +74,7 @@ type (
 )
 
 func (c *accessKeyDeleteCmd) Run(g *globals) error {
-	return c.revoke(g, "/v1/admin/access-keys/delete", c.ID, "deleted access key %s")
+	return c.revoke(g, "/v1/admin/access-keys/delete", api.MadeWithReq{Key: c.ID}, "deleted access key %s")
 }
 
 func (c *accessKeyDisableCmd) Run(g *globals) error {

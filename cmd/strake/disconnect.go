@@ -46,13 +46,20 @@ func (c *disconnectCmd) Run(g *globals) error {
 
 // leave unmounts, and then gives the access key back: the mount needs it to save what was written.
 func (c *disconnectCmd) leave(g *globals, s *connection.Server) error {
-	_, reachErr := ownDevices(g.ctx, s)
+	before, reachErr := ownDevices(g.ctx, s)
 	refused := errors.Is(reachErr, fsapi.Unauthorized)
 	if g.ctx.Err() != nil {
 		return reachErr
 	}
 	if reachErr != nil && !refused && !c.Force {
 		return fmt.Errorf("%w\nNothing was changed. 'strake disconnect --force' disconnects without the server, and loses what is not saved there", reachErr)
+	}
+	var made []api.Grant
+	if i := slices.IndexFunc(before.Devices, func(d api.PairedDevice) bool { return d.ID == s.Device.ID }); i >= 0 {
+		made = before.Devices[i].Made
+	}
+	if err := confirmEnd(g, made, "To keep them, first revoke this computer in the console."); err != nil {
+		return err
 	}
 	if s.Dir != "" {
 		switch err := detach(g, s.Dir, c.Force); {
@@ -77,12 +84,11 @@ func (c *disconnectCmd) leave(g *globals, s *connection.Server) error {
 	if !c.Force && slices.ContainsFunc(own.Devices, func(d api.PairedDevice) bool { return d.ID == s.Device.ID && d.Mounted }) {
 		return fsapi.Errorf(fsapi.Busy, "this computer has another mount of the server: end it with 'strake umount DIR', and run this again")
 	}
-	for _, d := range own.Devices {
-		if d.ID == s.Device.ID {
-			printGrants(onTerminal(os.Stderr), "strake: these were made on this computer, and end with it:", d.Made)
-		}
+	if err := revokeSelf(g.ctx, s); err != nil {
+		return err
 	}
-	return revokeSelf(g.ctx, s)
+	printGrants(onTerminal(os.Stderr), "strake: these were made on this computer, and have ended with it:", made)
+	return nil
 }
 
 // revokeSelf has the server delete this computer's access key.

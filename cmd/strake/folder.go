@@ -81,7 +81,7 @@ func (c *folderListCmd) Run(g *globals) error {
 			case s.Missing && s.ByPath:
 				note = "no folder has this path now"
 			case s.Missing:
-				note = "the folder is gone"
+				note = "the folder is gone, or where the share does not follow"
 			case s.Suspended:
 				note = "suspended: who shared it is disabled, or no longer an administrator"
 			case s.ByPath:

@@ -271,5 +271,5 @@ type tokenDeleteCmd struct {
 }
 
 func (c *tokenDeleteCmd) Run(g *globals) error {
-	return c.revoke(g, "/v1/admin/tokens/delete", c.Name, "token %s is revoked")
+	return c.revoke(g, "/v1/admin/tokens/delete", api.MadeWithReq{Token: c.Name}, "token %s is revoked")
 }

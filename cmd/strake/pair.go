@@ -63,6 +63,7 @@ func (c *pairedRevokeCmd) Run(g *globals) error {
 	return report(g, "POST", api.PairedRevokePath, api.PairedRevoke{Name: c.Device, User: c.User, Keep: c.Keep}, func(w io.Writer, d api.PairedDevice) {
 		inert.Fprintf(w, "revoked %s of %s\n", d.Name, d.User)
 		printGrants(w, alsoEnded, d.Ended)
+		inert.Fprintf(w, "an administrator sees what it has changed with: strake audit --user %s\n", d.ID)
 	})
 }
 

@@ -80,6 +80,9 @@ func (c *shareListCmd) Run(g *globals) error {
 }
 
 func shareAllows(s *api.Share) string {
+	if s.Missing {
+		return "nothing now: it is gone, or where the link does not follow"
+	}
 	var list []string
 	u := s.Uploads
 	if u == nil || !u.UploadOnly {
@@ -106,7 +109,7 @@ func (c *shareDeleteCmd) Run(g *globals) error {
 }
 
 type auditCmd struct {
-	User   string   `help:"Only users and tokens whose name contains this text." placeholder:"NAME"`
+	User   string   `help:"Only users and tokens whose name contains this text, or the access key with this id." placeholder:"NAME"`
 	Text   string   `help:"Only actions and paths that contain this text." placeholder:"TEXT"`
 	Before timeFlag `help:"Before a moment, as in 2027-01-31." placeholder:"TIME"`
 	Limit  int      `help:"How many, at most 1000." default:"100"`

@@ -141,5 +141,5 @@ type userDeleteCmd struct {
 }
 
 func (c *userDeleteCmd) Run(g *globals) error {
-	return c.revoke(g, "/v1/admin/users/delete", c.Name, "deleted user %s with all access keys")
+	return c.revoke(g, "/v1/admin/users/delete", api.MadeWithReq{User: c.Name}, "deleted user %s with all access keys")
 }

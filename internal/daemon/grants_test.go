@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/credentials"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 
@@ -88,9 +89,11 @@ func TestRevokedDeviceEndsWhatItMade(t *testing.T) {
 		f.as("", 200, "", "POST /v1/admin/access-keys/set", fmt.Sprintf(`{"id": %q, "disabled": %v}`, id, disabled))
 		works(!disabled)
 	}
+	made := []string{"computer second", "app phone", "share ben", "link /home/anna/d"}
+	f.grants(answer[api.Revoked](f, "", "GET "+api.MadeWithPath+"?key="+id, "").Ended, made...)
 	f.as(second, 403, "cannot keep", "POST "+api.PairedRevokePath, `{"name": "laptop", "keep": true}`)
 	ended := answer[api.PairedDevice](f, desktop, "POST "+api.PairedRevokePath, `{"name": "laptop"}`).Ended
-	f.grants(ended, "computer second", "app phone", "share ben", "link /home/anna/d", "link /home/anna/d/diary")
+	f.grants(ended, append(made, "link /home/anna/d/diary")...)
 	works(false)
 	f.lacks(f.as("", 200, "desktop", "GET /v1/admin/access-keys", ""), "second", "phone")
 
@@ -138,6 +141,15 @@ func TestAppPasswordReachesFilesOnly(t *testing.T) {
 		f.as(app, 403, "", "POST /v1/admin/shares", fmt.Sprintf(`{"path": "/home/anna/d", "expires": %q}`, time.Now().Add(time.Hour).Format(time.RFC3339)))
 		f.share(app, 403, "/home/anna/d", toBen, api.FolderRead)
 	}
+	app := answer[api.AppPassword](f, "", "POST /v1/paired/app-password", `{"name": "backup"}`)
+	c := s3.New(f.server.client().Options(), func(o *s3.Options) {
+		o.Credentials = credentials.NewStaticCredentialsProvider(app.Device.ID, app.Password, "")
+	})
+	for acl, allowed := range map[types.BucketCannedACL]bool{"": true, types.BucketCannedACLPublicReadWrite: false} {
+		if _, err := c.CreateBucket(t.Context(), &s3.CreateBucketInput{Bucket: aws.String(fmt.Sprint("made-", allowed)), ACL: acl}); (err == nil) != allowed {
+			t.Errorf("a bucket with the ACL %q: %v", acl, err)
+		}
+	}
 	full := "admin:" + answer[api.AppPassword](f, "", "POST /v1/paired/app-password", `{"name": "script", "all_rights": true}`).Password
 	f.as(full, 200, "", "GET /v1/admin/users", "")
 }
@@ -177,6 +189,9 @@ func TestShareFollowsItsFolder(t *testing.T) {
 	f.op("ben", 200, "rename", "/home/ben/trip", "/family/journey")
 	f.as("anna", 200, "", "GET /family/journey/f", "")
 	f.want(200, "", "", "GET", link+"/f", "")
+	f.op("ben", 200, "rename", "/family/journey", "/home/ben/trip")
+	f.share("ben", 200, "/home/ben/trip", `"user": "anna"`, api.FolderRead)
+	f.as("anna", 200, "", "GET /home/ben/trip/f", "")
 
 	// A share of an earlier release stays at its path.
 	f.must(f.s.store.Users.Shares().Put(t.Context(), iam.Share{Folder: iam.Folder{Bucket: "home", Key: "anna/a"}, To: iam.Recipient{User: "ben"}, By: "anna"}))
@@ -244,6 +259,27 @@ func TestLinkFollowsSaves(t *testing.T) {
 		put("f", "private")
 		f.want(404, "", "", "GET", link, "")
 	}
+}
+
+// The other names of a linked file neither hide a save or a deletion, nor keep the link alive.
+func TestLinkKeepsToItsName(t *testing.T) {
+	f := newFamily(t)
+	f.as("", 201, "", "PUT /v1/files/family/f", "first")
+	link := f.link("", "/family/f")
+	f.op("", 200, "link", "/family/f", "/family/other")
+	f.as("", 200, "", "PUT /v1/files/family/f", "saved")
+	f.want(200, "saved", "", "GET", link, "")
+
+	f.op("", 200, "link", "/family/f", "/family/kept")
+	f.op("", 200, "rename", "/family/f", "/home/anna/f")
+	f.want(404, "", "", "GET", link, "")
+	f.op("", 200, "rename", "/home/anna/f", "/family/g")
+	f.as("", 200, `"path":"/family/g"`, "GET /v1/admin/shares", "")
+	f.as("", 204, "", "DELETE /v1/files/family/g", "")
+	f.want(404, "", "", "GET", link, "")
+	f.as("", 200, `"missing":true`, "GET /v1/admin/shares", "")
+	f.as("", 200, "", "POST /v1/admin/trash/restore", `{"path": "/family/g"}`)
+	f.want(200, "saved", "", "GET", link, "")
 }
 
 // Links do not have to fit into one record together.
@@ -320,11 +356,17 @@ func TestHistoryStaysWhereItWasMade(t *testing.T) {
 		return out.VersionId
 	}
 	private := put("private")
+	put("hidden!")
 	f.as("", 200, "", "POST /v1/admin/snapshots", `{"name": "then"}`)
 	f.op("anna", 200, "rename", home+"/docs", home+"/old")
 	f.op("anna", 200, "rename", home+"/renamed", home+"/docs")
 	shared := put("when it is shared")
 	put("now")
+	_, err = c.PutObjectTagging(t.Context(), &s3.PutObjectTaggingInput{ // it changes the version's ctime
+		Bucket: aws.String("home"), Key: aws.String("anna/docs/note"), VersionId: private,
+		Tagging: &types.Tagging{TagSet: []types.Tag{{Key: aws.String("seen"), Value: aws.String("later")}}},
+	})
+	f.must(err)
 	bens := f.s3("ben")
 	for id, allowed := range map[*string]bool{private: false, shared: true} {
 		if _, err := bens.HeadObject(t.Context(), &s3.HeadObjectInput{Bucket: aws.String("home"), Key: aws.String("anna/docs/note"), VersionId: id}); (err == nil) != allowed {
@@ -332,6 +374,33 @@ func TestHistoryStaysWhereItWasMade(t *testing.T) {
 		}
 	}
 	f.lacks(f.as("ben", 200, `"size":17`, "GET /v1/versions?path=/home/anna/docs/note", ""), `"size":7,`)
+}
+
+func TestHistoryBeginsWithMembership(t *testing.T) {
+	f := newFamily(t)
+	f.as("", 200, "", "POST /v1/admin/groups", `{"name": "all"}`)
+	f.as("", 201, "", "PUT /v1/files/family/before", "x")
+	f.as("", 201, "", "PUT /v1/files/family/after", "x")
+	f.share("", 200, "/family", `"group": "all"`, api.FolderWrite)
+	f.as("", 204, "", "DELETE /v1/files/family/before", "")
+	f.as("", 200, "", "POST /v1/admin/users/set", `{"name": "ben", "groups": ["all"]}`)
+	f.as("", 204, "", "DELETE /v1/files/family/after", "")
+	f.lacks(f.as("ben", 200, "after", "GET /v1/admin/trash", ""), "before")
+}
+
+// A recipient cannot hide the owner's trash by making a folder forget its former paths.
+func TestTrashOutlastsManyRenames(t *testing.T) {
+	f := newFamily(t)
+	dir := "/home/anna/shared/d"
+	f.as("anna", 201, "", "PUT /v1/files"+dir+"/precious", "x")
+	f.share("anna", 200, "/home/anna/shared", toBen, api.FolderWrite)
+	f.as("ben", 204, "", "DELETE /v1/files"+dir+"/precious", "")
+	for i := range 10 {
+		next := fmt.Sprint("/home/anna/shared/", strings.Repeat("d", 200), i)
+		f.op("ben", 200, "rename", dir, next)
+		dir = next
+	}
+	f.as("anna", 200, "", "POST /v1/admin/trash/restore", `{"path": "`+dir+`/precious"}`)
 }
 
 func TestWhoHasAccess(t *testing.T) {

@@ -25,8 +25,8 @@ const PathXattrPrefix = "trusted.strake.path"
 // pathAtXattr and a time in Unix nanoseconds are the attribute that has the path of that time.
 const pathAtXattr = PathXattrPrefix + "@"
 
-// PathAt is the path that a live or trashed directory had at a time: /a/b, or "" for the root. It returns
-// fsapi.NotExist if the volume no longer knows, and fsapi.NoAttr from a leader of an earlier release.
+// PathAt is the path that a live or trashed directory had at a time: /a/b, or "" for the root. A name that is a NUL
+// stands for those that the volume no longer knows. It returns fsapi.NoAttr from a leader of an earlier release.
 func PathAt(ctx context.Context, fs FS, dir fsapi.Ino, t time.Time) (string, error) {
 	path, err := fs.Getxattr(ctx, fsapi.Root, dir, pathAtXattr+strconv.FormatInt(t.UnixNano(), 10))
 	return string(path), err

@@ -44,7 +44,8 @@ func (v *View) Batch(ctx context.Context, c *fsapi.Cred, ops []vfs.Op) ([]fsapi.
 		return nil, err
 	}
 	if slices.ContainsFunc(ops, func(op vfs.Op) bool {
-		return op.Kind == vfs.OpLink || op.Kind == vfs.OpRename && parentOf(op.Path) != parentOf(op.To)
+		_, temp := v.temp(op.Path[strings.LastIndexByte(op.Path, '/')+1:])
+		return op.Kind == vfs.OpLink || op.Kind == vfs.OpRename && !temp
 	}) {
 		unlock, err := d.lockNames()
 		if err != nil {

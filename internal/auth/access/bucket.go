@@ -146,11 +146,12 @@ func (b *Bucket) May(who *iam.Identity, r *iam.Request, granted bool) error {
 }
 
 // reaches is iam.Identity.Reaches for a directory in the bucket, with its owner and ACL.
-func (b *Bucket) reaches(who *iam.Identity, p Place) (named, possible bool) {
+// Unless byName is set, named may be false where possible is true: that saves finding the shared folders.
+func (b *Bucket) reaches(who *iam.Identity, p Place, byName bool) (named, possible bool) {
 	if b.broken != nil || who.Name == "" && b.Block().Restrict {
 		return false, false
 	}
-	if named, possible = who.Reaches(p.Resource()+"/", b.policy); !named && who.HasShares() {
+	if named, possible = who.Reaches(p.Resource()+"/", b.policy); !named && (byName || !possible) && who.HasShares() {
 		if located, err := b.Locate(who); err == nil { // else May reports the error
 			named, possible = located.Reaches(p.Resource()+"/", b.policy)
 		}
@@ -161,7 +162,7 @@ func (b *Bucket) reaches(who *iam.Identity, p Place) (named, possible bool) {
 // Reachable reports whether a user may be allowed something with some key of the bucket. It is for
 // refusing a request before its body names the keys; May decides about each.
 func (b *Bucket) Reachable(who *iam.Identity) bool {
-	_, possible := b.reaches(who, Place{Bucket: b.Name})
+	_, possible := b.reaches(who, Place{Bucket: b.Name}, false)
 	return possible
 }
 

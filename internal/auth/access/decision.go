@@ -249,9 +249,15 @@ func (d *decision) place(path string, dir bool) error {
 	return d.allow(path, dir, PutObject)
 }
 
-// leads reports whether the grant allows something below a directory: named, if it does so for this
-// directory by name, and possible, if it may by a wildcard.
-func (d *decision) leads(path string) (named, possible bool) {
+// names reports whether the grant allows something below a directory, and does so for this directory by name.
+func (d *decision) names(path string) bool {
+	named, _ := d.leads(path, true)
+	return named
+}
+
+// leads reports whether the grant allows something below a directory: named as for names, and possible, if it may by
+// a wildcard. byName is as for Bucket.reaches.
+func (d *decision) leads(path string, byName bool) (named, possible bool) {
 	switch {
 	case d.hidden(path):
 		return false, false
@@ -266,7 +272,7 @@ func (d *decision) leads(path string) (named, possible bool) {
 	if err != nil {
 		return false, false
 	}
-	return d.bucket.reaches(d.User, p)
+	return d.bucket.reaches(d.User, p, byName)
 }
 
 // listed checks that the principal may read or list a path, or list its directory.
@@ -289,7 +295,7 @@ func (d *decision) see(path string, dir bool) error {
 		return d.allow(path, dir, GetObject)
 	}
 	if dir {
-		if _, possible := d.leads(path); possible {
+		if _, possible := d.leads(path, false); possible {
 			return nil
 		}
 	}
@@ -329,7 +335,7 @@ func (v *View) MayReachBelow(ctx context.Context, path string) bool {
 	if err != nil {
 		return false
 	}
-	named, possible := d.leads(v.clean(path))
+	named, possible := d.leads(v.clean(path), false)
 	return named || possible && path != "/"
 }
 
@@ -340,10 +346,8 @@ func (v *View) MayDescribe(ctx context.Context, path string, dir bool) error {
 	if err != nil {
 		return err
 	}
-	if path = v.clean(path); dir {
-		if named, _ := d.leads(path); named {
-			return nil
-		}
+	if path = v.clean(path); dir && d.names(path) {
+		return nil
 	}
 	return d.listed(path, dir)
 }
@@ -373,10 +377,6 @@ func (v *View) Sees(ctx context.Context, dir fsapi.Ino, name string, t fsapi.Fil
 	if err != nil {
 		return false
 	}
-	if t == fsapi.TypeDirectory && d.Confined() {
-		if named, _ := d.leads(path); named {
-			return true
-		}
-	}
-	return d.listed(path, t == fsapi.TypeDirectory) == nil
+	isDir := t == fsapi.TypeDirectory
+	return d.listed(path, isDir) == nil || isDir && d.Confined() && d.names(path)
 }

@@ -53,7 +53,7 @@ func (h *directory) begin(ctx context.Context) (l listing, err error) {
 		return l, err
 	}
 	denied := err
-	if named, _ := l.leads(l.path); !named {
+	if !l.names(l.path) {
 		return l, denied
 	}
 	if h.way || l.path == "" {
@@ -82,8 +82,7 @@ func (l *listing) shows(e *fsapi.Dirent) bool {
 	case e.Type != fsapi.TypeDirectory:
 		return l.Dir != 0 && path == l.top
 	}
-	named, _ := l.leads(path)
-	return named || l.allow(path, true, ListBucket) == nil
+	return l.names(path) || l.allow(path, true, ListBucket) == nil
 }
 
 // pageSize is how many entries are read before they are checked.

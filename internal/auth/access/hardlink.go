@@ -62,7 +62,7 @@ func (d *decision) link(from, to string) error {
 	return err
 }
 
-// lockNames keeps a user with shares from linking a file between the check and the execution of its move, on this server.
+// lockNames keeps a user with shares from linking or renaming between the check and the execution of a move, on this server.
 func (d *decision) lockNames() (unlock func(), err error) {
 	if d.User == nil || !d.User.HasShares() {
 		return func() {}, nil

@@ -160,7 +160,57 @@ func (d *decision) findVersion(c *fsapi.Cred, path, id string, snapshots []vfs.S
 	if _, _, err = d.resolve(d.cred(c), parentOf(path)+"/."); err == nil { // the modes on the way count
 		_, one.Attr, err = d.resolve(asServer(c), historyOf(path)+"/"+name)
 	}
-	return one, one.Attr.Ctime, err
+	if at = one.Attr.Ctime; err == nil && d.User != nil && d.User.HasShares() {
+		at, err = supersededAt(d.ctx, d.v.fs, &one.Attr)
+	}
+	return one, at, err
+}
+
+// supersededAt is when a noncurrent version of S3 was last the current one, or somewhat earlier. That is its ctime, unless
+// its tags or retention were changed since; so it is no later than when the next version was written.
+func supersededAt(ctx context.Context, fs vfs.FS, version *fsapi.Attr) (time.Time, error) {
+	next, err := nextVersion(ctx, fs, version.Ino)
+	written := next.Mtime
+	if next.Btime.After(written) { // programs set the mtime of a copy to that of its original
+		written = next.Btime
+	}
+	if next.Ino != 0 && written.Before(version.Ctime) {
+		return written, err
+	}
+	return version.Ctime, unlessMissing(err)
+}
+
+// nextVersion is the version or delete marker that follows a noncurrent one: see package objectmeta.
+func nextVersion(ctx context.Context, fs vfs.FS, version fsapi.Ino) (next fsapi.Attr, err error) {
+	history, name, err := fs.Parent(ctx, version)
+	if err != nil {
+		return next, err
+	}
+	h, err := fs.OpenDir(ctx, fsapi.Root, history)
+	if err != nil {
+		return next, err
+	}
+	defer h.Close()
+	err = h.ReadNames(ctx, "", "", func(e fsapi.Dirent, _ []byte) bool { // the newest first
+		if e.Name < name {
+			next = e.Attr
+		}
+		return e.Name < name
+	})
+	if err != nil || next.Ino != 0 {
+		return next, err
+	}
+	dir, key, err := fs.Parent(ctx, history)
+	if err == nil {
+		dir, _, err = fs.Parent(ctx, dir)
+	}
+	if err == nil {
+		next, err = fs.Lookup(ctx, fsapi.Root, dir, key)
+	}
+	if err == nil && next.Type == fsapi.TypeDirectory {
+		return fs.Lookup(ctx, fsapi.Root, next.Ino, vfs.SelfName)
+	}
+	return next, err
 }
 
 // OpenVersion opens one of Versions for reading: fsapi.NotExist. The rights are checked once, so the caller must

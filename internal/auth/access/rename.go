@@ -17,7 +17,7 @@ func (v *View) Rename(ctx context.Context, c *fsapi.Cred, fromDir fsapi.Ino, fro
 	if err != nil {
 		return err
 	}
-	if fromDir != toDir {
+	if _, temp := v.temp(from); !temp { // uploads need not wait for each other
 		unlock, err := d.lockNames()
 		if err != nil {
 			return err

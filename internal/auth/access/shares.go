@@ -69,13 +69,14 @@ func (l *locator) folder(sh *iam.Share, t time.Time) (f iam.Folder, ok bool, err
 	default:
 		path, err = vfs.PathAt(l.ctx, l.fs, sh.Ino, t)
 	}
-	if errors.Is(err, fsapi.NotExist) || errors.Is(err, fsapi.Stale) || errors.Is(err, fsapi.NoAttr) {
+	if errors.Is(err, fsapi.NotExist) || errors.Is(err, fsapi.Stale) || errors.Is(err, fsapi.NoAttr) || strings.Contains(path, "\x00") {
 		return f, false, nil
 	}
-	if f = c.Folder(l.volume, path); err != nil || sh.Volume != "" || f == sh.Folder {
-		return f, err == nil, err
+	if err != nil {
+		return f, false, err
 	}
-	return f, c.follows(sh, f), nil
+	f = c.Folder(l.volume, path)
+	return f, sh.Volume != "" || f == sh.Folder || c.follows(sh, f), nil
 }
 
 // follows reports whether a share holds for its folder at a new place in the default volume.
@@ -117,8 +118,8 @@ func (c *Checker) hasHome(user string) bool {
 	return private
 }
 
-// SharedFolder is where the folder of a share is now. ok is false if the share gives nothing, because its folder was
-// deleted, or taken where the share does not follow. A share of an earlier release is always at its path.
+// SharedFolder is where the folder of a share is now. ok is false if the share gives nothing: its folder was
+// taken where the share does not follow, or it was deleted, and f is zero. A share of an earlier release is always at its path.
 func (c *Checker) SharedFolder(ctx context.Context, sh *iam.Share) (f iam.Folder, ok bool, err error) {
 	if sh.Ino == 0 {
 		return sh.Folder, true, nil
@@ -136,13 +137,18 @@ func (c *Checker) SharedFolder(ctx context.Context, sh *iam.Share) (f iam.Folder
 // Locate is who with the shared folders of the bucket's volume where they are now, for iam.Identity.May.
 func (b *Bucket) Locate(who *iam.Identity) (*iam.Identity, error) { return b.folders.locate(who) }
 
-// AsOf is who for a version that was superseded at a time: with the shares of that time, where their folders were.
-func (b *Bucket) AsOf(who *iam.Identity, t time.Time) (*iam.Identity, error) {
-	then, _ := who.AsOf(t) // a policy for a bucket's versions also gives those from before its user
-	if b.folders == nil {
-		return then, nil
+// AsOf is who for a noncurrent version: with the shares of the time when it was superseded, where their folders were.
+func (b *Bucket) AsOf(who *iam.Identity, version *fsapi.Attr) (*iam.Identity, error) {
+	l := b.folders
+	if l == nil {
+		return who.Own(), nil
 	}
-	return b.folders.locateAt(then, t)
+	t, err := supersededAt(l.ctx, l.fs, version)
+	if err != nil {
+		return nil, err
+	}
+	then, _ := who.AsOf(t) // a policy for a bucket's versions also gives those from before its user
+	return l.locateAt(then, t)
 }
 
 // Keeps reports whether the directory at a key must stay without files: it is a private folder, which would lose its mode,

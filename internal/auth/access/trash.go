@@ -50,6 +50,15 @@ func (t Trash) MayRestore(ctx context.Context, e *Deleted, to string) error {
 	return d.had(e, t.v.clean(to))
 }
 
+// Lock keeps the principal's links and moves apart from a restore, which gives files names, too.
+func (t Trash) Lock(ctx context.Context) (unlock func(), err error) {
+	d, err := t.v.begin(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return d.lockNames()
+}
+
 // Exposes reports whether an entry that came back with its directory would give the principal what MayRestore refuses.
 func (t Trash) Exposes(ctx context.Context, e *Deleted) bool {
 	d, err := t.v.begin(ctx)
@@ -84,7 +93,7 @@ func (d *decision) had(e *Deleted, to string) error {
 	}
 	dir, err := vfs.PathAt(d.ctx, d.v.fs, e.Dir, e.At)
 	if errors.Is(err, fsapi.NotExist) || errors.Is(err, fsapi.Stale) { // only rights to everything reach such a path
-		dir, err = "/#", nil
+		dir, err = "/\x00", nil
 	}
 	if err != nil {
 		return err

@@ -113,9 +113,13 @@ func (who *Identity) Locate(find func(*Share) (f Folder, ok bool, err error)) (*
 	return &c, nil
 }
 
-// AsOf is the identity for what was last there at a time, such as a deleted file: it has only the shares that existed
+// AsOf is the identity for what was last there at a time, such as a deleted file: it has only the shares that the user had
 // then. ok is false if the user did not exist yet, so that nobody sees what an earlier user of their name had.
 func (who *Identity) AsOf(t time.Time) (then *Identity, ok bool) {
-	then = who.Only(func(sh *Share) bool { return !t.Before(sh.Created) })
+	var joined map[string]time.Time
+	if who.state != nil {
+		joined = who.state.users[who.Name].Joined
+	}
+	then = who.Only(func(sh *Share) bool { return !t.Before(sh.Created) && !t.Before(joined[sh.To.Group]) })
 	return then, !t.Before(who.proof.created) && !t.Before(who.since) // a guest has no time of creation
 }

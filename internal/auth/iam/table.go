@@ -53,6 +53,8 @@ type User struct {
 	Imported bool      `json:"imported,omitempty"` // an Import made it, and another may change it
 	// KeyRevoked is when one of the user's access keys was last deleted or disabled.
 	KeyRevoked time.Time `json:"key_revoked,omitzero"`
+	// Joined is when SetUser added the user to each of Groups. The others count from the user's creation.
+	Joined map[string]time.Time `json:"joined,omitempty"`
 }
 
 // Group gives its members its number and its policies.
@@ -339,7 +341,15 @@ func (t *Table) SetUser(ctx context.Context, name string, change func(*User)) er
 	}
 	u.Groups, u.Policies = slices.Clone(u.Groups), slices.Clone(u.Policies)
 	change(&u)
-	u.Name = name
+	was := t.state().users[name]
+	u.Name, u.Joined = name, map[string]time.Time{}
+	for _, g := range u.Groups {
+		if !slices.Contains(was.Groups, g) {
+			u.Joined[g] = t.clock.Now()
+		} else if at, ok := was.Joined[g]; ok {
+			u.Joined[g] = at
+		}
+	}
 	return t.putUser(ctx, u)
 }
 

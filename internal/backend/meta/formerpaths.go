@@ -2,6 +2,7 @@ package meta
 
 import (
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -17,12 +18,14 @@ const (
 	formerPathsVersion = 1
 	// maxFormerPaths bounds the value, in bytes, so that it alone is not charged to a quota: see chargedAttrBytes.
 	maxFormerPaths = 1000
+	// forgotten stands in a path for one or more names that are no longer known. No name has a NUL.
+	forgotten = "/\x00"
 )
 
 // formerPath is the path that a directory had up to and including a time.
 type formerPath struct {
 	until int64  // Unix nanoseconds
-	path  string // with a leading slash; empty: it is no longer known
+	path  string // with a leading slash
 }
 
 // pathHistory is all paths of a directory.
@@ -31,20 +34,18 @@ type pathHistory struct {
 	present string       // "" for the root
 }
 
-// PathAt returns the path that a live or trashed directory had at a time, with a leading slash, or "" for the root. It
-// returns fsapi.NotExist if that is no longer known: the directory has moved too often since, or one above it was purged.
+// PathAt returns the path that a live or trashed directory had at a time, with a leading slash, or "" for the root. A
+// name that is a NUL stands for those that are no longer known: the directory has moved too often since, or one above it
+// was purged.
 func PathAt(tx *Tx, dir fsapi.Ino, t time.Time) (string, error) {
 	h, err := readPathHistory(tx, dir)
-	if fsapi.KindOf(err) != fsapi.Stale {
-		i := slices.IndexFunc(h.former, func(p formerPath) bool { return p.until >= t.UnixNano() })
-		if i < 0 {
-			return h.present, err
-		}
-		if path := h.former[i].path; path != "" {
-			return path, nil
-		}
+	if fsapi.KindOf(err) == fsapi.Stale {
+		return forgotten, nil
 	}
-	return "", fsapi.Errorf(fsapi.NotExist, "the path that directory %d had at %s is not known", dir, t.UTC().Format(time.RFC3339))
+	if i := slices.IndexFunc(h.former, func(p formerPath) bool { return p.until >= t.UnixNano() }); i >= 0 {
+		return h.former[i].path, nil
+	}
+	return h.present, err
 }
 
 // readPathHistory returns fsapi.Stale if the directory or one above it is gone. It reads no dentry, and so does not conflict
@@ -79,10 +80,7 @@ func readPathHistory(tx *Tx, dir fsapi.Ino) (h pathHistory, err error) {
 		}
 		for _, p := range h.former { // a directory's own record includes the earlier moves of those above it
 			if len(own) == 0 || p.until > own[len(own)-1].until {
-				if p.path != "" {
-					p.path += "/" + s.name
-				}
-				own = append(own, p)
+				own = append(own, formerPath{p.until, p.path + "/" + s.name})
 			}
 		}
 		h.former, h.present = own, h.present+"/"+s.name
@@ -106,7 +104,8 @@ func decodeFormerPaths(key, v []byte) (list []formerPath, err error) {
 	return list, d.finish(key, "former paths")
 }
 
-// encodeFormerPaths forgets the oldest paths that do not fit.
+// encodeFormerPaths merges the oldest paths that do not fit into the directory that they were all in. So whoever may
+// rename within a folder cannot hide its trash from the owner.
 func encodeFormerPaths(list []formerPath) []byte {
 	for {
 		b := []byte{formerPathsVersion}
@@ -116,18 +115,28 @@ func encodeFormerPaths(list []formerPath) []byte {
 		if len(b) <= maxFormerPaths {
 			return b
 		}
-		if list[0].path == "" {
-			list = list[1:]
+		oldest, other := list[0].path, list[0].path[:min(len(list[0].path), maxFormerPaths/2)]
+		if len(list) > 1 {
+			list, other = list[1:], list[1].path
 		}
-		list[0].path = ""
+		list[0].path = commonDir(oldest, other) + forgotten
 	}
+}
+
+// commonDir is the deepest known directory that has two paths below it.
+func commonDir(a, b string) string {
+	n := 0
+	for n < len(a) && n < len(b) && a[n] == b[n] && a[n] != 0 {
+		n++
+	}
+	return a[:max(strings.LastIndexByte(a[:n], '/'), 0)]
 }
 
 // recordMove records the path of a directory that is about to get another. The caller stores the inode.
 func recordMove(tx *Tx, dir *Inode) error {
 	h, err := readPathHistory(tx, dir.Ino)
 	if fsapi.KindOf(err) == fsapi.Stale { // it comes back from the trash, and its parent was purged
-		h, err = pathHistory{}, nil
+		h, err = pathHistory{present: forgotten}, nil
 	}
 	if err != nil {
 		return err

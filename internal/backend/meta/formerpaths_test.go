@@ -5,13 +5,14 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// After random moves, each directory has for every earlier moment the path that it had then, or none at all.
+// After random moves, each directory has for every earlier moment the path that it had then, or else a directory above that.
 func TestPathAt(t *testing.T) {
 	f, random := newFixture(t), rand.New(rand.NewPCG(1, 2))
 	dirs := []fsapi.Ino{fsapi.RootIno}
@@ -54,7 +55,7 @@ func TestPathAt(t *testing.T) {
 			for i, m := range past {
 				for dir, want := range m.paths {
 					got, err := PathAt(tx, dir, m.at)
-					if errors.Is(err, fsapi.NotExist) && i < step-10 {
+					if above, _, cut := strings.Cut(got, "\x00"); cut && i < step-10 && strings.HasPrefix(want, above) {
 						forgotten++
 					} else if got != want || err != nil {
 						t.Fatalf("after step %d, directory %d was at %q (%v) before step %d; want %q", step, dir, got, err, i, want)
@@ -74,7 +75,7 @@ func TestPathAt(t *testing.T) {
 }
 
 func FuzzFormerPaths(f *testing.F) {
-	f.Add(encodeFormerPaths([]formerPath{{1, ""}, {2, "/a/b"}}))
+	f.Add(encodeFormerPaths([]formerPath{{1, "/a" + forgotten}, {2, "/a/b"}}))
 	f.Fuzz(func(t *testing.T, v []byte) {
 		list, err := decodeFormerPaths(nil, v)
 		if err != nil {

@@ -116,7 +116,7 @@ func (s *Server) ClientAt(at string) *client.Client {
 func (s *Server) client(base string, dial func(context.Context) (net.Conn, error)) *client.Client {
 	c := client.Through(base, s.Server.Store, dial)
 	c.SignIn(s.Device.ID, s.Secret)
-	c.OnRefusal(fsapi.Errorf(fsapi.Unauthorized, "the server refuses this computer: it was revoked, or the user %s is disabled. To connect anew, run 'strake disconnect', and then 'strake connect' with a new code", s.Device.User))
+	c.OnRefusal(fsapi.Errorf(fsapi.Unauthorized, "the server refuses this computer: it was revoked, or the user %s or whoever paired it is disabled. To connect anew, run 'strake disconnect', and then 'strake connect' with a new code", s.Device.User))
 	return c
 }
 

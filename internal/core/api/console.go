@@ -41,6 +41,8 @@ type Share struct {
 	User      string        `json:"user,omitempty"`
 	Protected bool          `json:"protected,omitempty"` // by a password
 	Uploads   *ShareUploads `json:"uploads,omitempty"`   // nil: it accepts none
+	// Missing says that it leads to nothing now: its target is deleted, or where it does not follow. Path is then the first one.
+	Missing bool `json:"missing,omitempty"`
 }
 
 // Shares is a list of links, the newest first.

@@ -66,7 +66,7 @@ type FolderShare struct {
 	Everybody bool         `json:"everybody,omitempty"`
 	Access    FolderAccess `json:"access"`
 	From      string       `json:"from,omitempty"`    // the member who shared it; empty: an administrator
-	Missing   bool         `json:"missing,omitempty"` // its folder is not there now; Path is where it was shared
+	Missing   bool         `json:"missing,omitempty"` // its folder is gone, or where the share does not follow
 	// ByPath marks a share of an earlier release. It does not follow its folder, and applies to a new one at its path.
 	ByPath bool `json:"by_path,omitempty"`
 	// Suspended says that it allows nothing now, because who made it is disabled or no longer administers.

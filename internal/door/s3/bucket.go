@@ -239,6 +239,9 @@ func (q *request) createBucket() error {
 		s.Versioning, s.Lock = "Enabled", &lockRule{}
 	}
 	grants, err := q.parseACLHeaders(q.user.Account(), q.user.Account())
+	if err == nil && grants != nil && q.user.LimitedKey() { // the owner may, but the key's own policy must allow it, too
+		err = q.authorizeWith("s3:PutBucketAcl", "", nil, true)
+	}
 	if err != nil {
 		return err
 	}

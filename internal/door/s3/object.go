@@ -33,7 +33,7 @@ func (q *request) findAuthorized(action string, newTags []objectmeta.Tag) (*keys
 	}
 	if o.Noncurrent && q.user.HasShares() { // a share does not reach back
 		then := *q
-		if then.user, err = q.bucket.authorizer.AsOf(q.user, o.Attr.Ctime); err == nil {
+		if then.user, err = q.bucket.authorizer.AsOf(q.user, &o.Attr); err == nil {
 			err = then.authorizeWith(action, q.key, tags, granted)
 		}
 		if err != nil {

@@ -141,9 +141,8 @@ func (a *API) Endpoints(d Doors) []rest.Endpoint {
 	deleteVolume := func(ctx context.Context, req api.VolumeDelete) (api.Empty, error) {
 		return a.Volumes.deleteVolume(ctx, req, d.RefuseMounted)
 	}
-	return slices.Concat(a.users.endpoints(), a.people.endpoints(), a.factors.endpoints(), a.quotas.endpoints(), a.Kits.endpoints(), []rest.Endpoint{
+	return slices.Concat(a.users.endpoints(), a.people.endpoints(), a.factors.endpoints(), a.quotas.endpoints(), a.Kits.endpoints(), a.Grants.Endpoints(), []rest.Endpoint{
 		rest.JSON("POST", "/v1/session", rest.RoleNone, "Exchange a token of the configured OIDC issuer for temporary credentials.", a.SignIn.create),
-		a.Grants.Endpoint(),
 		rest.JSON("GET", "/v1/admin/shares", read, "List links to files, the newest first; a member gets their own.", server.shares.List).AllowUsers(),
 		rest.JSON("POST", "/v1/admin/shares", write, "Create an expiring link that lets anyone read a file or directory, or add files; it is shown once.", server.createShare).VolumeScoped().NeverForward().AllowUsers(),
 		rest.JSON("POST", "/v1/admin/shares/delete", write, "End a link; a member ends their own, and those into their private folder.", server.shares.Delete).AllowUsers(),

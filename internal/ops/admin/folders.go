@@ -19,8 +19,8 @@ import (
 // locatedShare is a share with the place of its folder.
 type locatedShare struct {
 	iam.Share
-	at      iam.Folder // where it is now; if it is missing, where it was shared
-	missing bool
+	at      iam.Folder // where it is now; if it is gone, where it was shared
+	missing bool       // it is gone, or where the share does not follow
 }
 
 func (sh *locatedShare) path() string { return grants.Path(sh.Volume, sh.at) }
@@ -30,9 +30,7 @@ func (h *peopleAdmin) locate(ctx context.Context, sh *iam.Share) (locatedShare, 
 	defer cancel()
 	out := locatedShare{Share: *sh, at: sh.Folder}
 	at, ok, err := h.access.SharedFolder(ctx, sh)
-	if ok {
-		out.at = at
-	}
+	out.at = cmp.Or(at, sh.Folder)
 	if out.missing = !ok && err == nil; sh.Ino != 0 {
 		return out, err
 	}
@@ -138,7 +136,7 @@ func (h *peopleAdmin) setShare(ctx context.Context, req api.FolderShareSet) (api
 		return api.FolderShare{}, err
 	}
 	same, err := h.findShares(ctx, func(o *locatedShare) bool {
-		return o.To == sh.To && o.Volume == sh.Volume && asListed(ctx, o) && o.at == sh.at
+		return o.To == sh.To && o.Volume == sh.Volume && asListed(ctx, o) && (o.at == sh.at || o.missing && o.Folder == sh.at)
 	})
 	var done api.Revoked
 	switch {
@@ -167,38 +165,41 @@ func (h *peopleAdmin) putShare(ctx context.Context, sh *locatedShare, same []loc
 	if err := h.checkShare(ctx, sh); err != nil {
 		return api.Revoked{}, err
 	}
-	var changed []iam.Share
+	var stale, changed []iam.Share
 	for _, old := range same {
 		if !old.missing {
 			one := sh.Share
 			one.Folder, one.Ino, one.Btime = old.Folder, old.Ino, old.Btime
 			changed = append(changed, one)
+		} else if old.Ino == sh.Ino { // it has not followed the folder to its new owner
+			stale = append(stale, old.Share)
 		}
 	}
 	if len(changed) == 0 {
 		changed = append(changed, sh.Share)
 	}
 	sh.Share = changed[0]
-	return h.grants.Revoke(ctx, grants.Revocation{Change: func() (err error) {
-		for _, one := range changed {
-			err = errors.Join(err, h.users.Shares().Put(ctx, one))
-		}
-		return err
-	}})
+	return h.changeShares(ctx, stale, changed)
 }
 
 func (h *peopleAdmin) deleteShares(ctx context.Context, list []locatedShare) (api.Revoked, error) {
-	var rev grants.Revocation
+	var shares []iam.Share
 	for i := range list {
-		rev.Shares = append(rev.Shares, list[i].Share)
+		shares = append(shares, list[i].Share)
 	}
-	rev.Change = func() (err error) {
-		for _, sh := range rev.Shares {
+	return h.changeShares(ctx, shares, nil)
+}
+
+func (h *peopleAdmin) changeShares(ctx context.Context, remove, put []iam.Share) (api.Revoked, error) {
+	return h.grants.Revoke(ctx, grants.Revocation{Shares: remove, Change: func() (err error) {
+		for _, sh := range remove {
 			err = errors.Join(err, h.users.Shares().Delete(ctx, sh))
 		}
+		for _, sh := range put {
+			err = errors.Join(err, h.users.Shares().Put(ctx, sh))
+		}
 		return err
-	}
-	return h.grants.Revoke(ctx, rev)
+	}})
 }
 
 // shareOf is the share that a request is about, if the caller manages its folder. The folder need not exist.

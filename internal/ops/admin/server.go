@@ -36,7 +36,7 @@ func (h *serverAdmin) listAudit(_ context.Context, req api.AuditReq) (api.AuditL
 	}
 	has := func(text, part string) bool { return strings.Contains(strings.ToLower(text), strings.ToLower(part)) }
 	list, err := h.audit.Last(req.Limit, req.Before, func(e *audit.Event) bool {
-		return has(e.User, req.User) && has(e.Action+" "+e.Resource, req.Text)
+		return (has(e.User, req.User) || e.Key == req.User) && has(e.Action+" "+e.Resource, req.Text)
 	})
 	out := api.AuditLog{Events: make([]api.Audited, 0, len(list)), Disabled: h.audit == nil}
 	for _, e := range list {

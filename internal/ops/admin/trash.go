@@ -122,6 +122,11 @@ func (h *trashAdmin) restoreOwn(ctx context.Context, req api.TrashRestore, q loc
 		}
 		return nil
 	}
+	unlock, err := access.TrashOf(view).Lock(ctx)
+	if err != nil {
+		return api.TrashRestored{}, err
+	}
+	defer unlock()
 	q.StopAt = func(e *local.TrashEntry) bool { return access.TrashOf(view).Exposes(ctx, deleted(ctx, v, e)) }
 	c := rest.UserOf(ctx).As(volumes.Admin.Door.Name)
 	c.Unprivileged = true

@@ -37,38 +37,48 @@ type Registry struct {
 // New returns a Registry. It does no I/O.
 func New(o Options) *Registry { return &Registry{o: o} }
 
-// right is a derived right that works now.
+// Endpoints returns the routes.
+func (r *Registry) Endpoints() []rest.Endpoint {
+	return []rest.Endpoint{
+		rest.JSON("GET", "/v1/access", rest.RoleAdmin, "Who can reach a path or something below it, and why. A member asks about their private folder.", r.reach).AllowUsers().NeverForward(),
+		rest.JSON("GET", api.MadeWithPath, rest.RoleAdmin, "What was made by a user, or with an access key or a token, and would end with it.", r.madeWithOne),
+	}
+}
+
+// right is a derived right whose issuer has not been revoked.
 type right struct {
 	api.Grant
 	key    string // unique among all rights
 	issuer iam.Issuer
 	share  *iam.Share // nil for other kinds
+	works  bool       // it is not suspended, as while its issuer is disabled
 }
 
 // rights does no I/O, so shares and links have the paths for which they were made.
-func (r *Registry) rights() []right {
-	var list []right
-	add := func(key string, g api.Grant, issuer iam.Issuer, sh *iam.Share) {
-		list = append(list, right{g, string(g.Kind) + "/" + key, issuer, sh})
+func (r *Registry) rights() (list []right) {
+	issuers := r.o.Users.Issuers()
+	add := func(key string, one right) {
+		if _, ok := issuers.Chain(one.issuer); ok {
+			one.key = string(one.Kind) + "/" + key
+			list = append(list, one)
+		}
 	}
 	for _, k := range r.o.Users.Keys("") {
-		if r.o.Users.Issuers().Check(k.Self, k.User) == nil {
-			add(k.ID, api.Grant{Kind: cmp.Or(api.GrantKind(k.Device), api.GrantKey), ID: k.ID, Name: k.Note, User: k.User}, k.Issuer, nil)
-		}
+		g := api.Grant{Kind: cmp.Or(api.GrantKind(k.Device), api.GrantKey), ID: k.ID, Name: k.Note, User: k.User}
+		add(k.ID, right{Grant: g, issuer: k.Issuer, works: issuers.Check(k.Self, k.User) == nil})
 	}
-	for _, t := range r.o.Tokens.Working() {
-		add(t.Name, api.Grant{Kind: api.GrantToken, Name: t.Name, Path: t.Path, Access: level(true, t.Role >= rest.RoleWrite)}, t.Issuer, nil)
+	for _, t := range r.o.Tokens.All() {
+		g := api.Grant{Kind: api.GrantToken, Name: t.Name, Path: t.Path, Access: level(true, t.Role >= rest.RoleWrite)}
+		add(t.Name, right{Grant: g, issuer: t.Issuer, works: issuers.Check(t.Issuer, "") == nil})
 	}
 	for _, sh := range r.o.Users.Shares().All() {
-		if r.o.Users.Shares().InForce(&sh) {
-			add(string(sh.ID()), api.Grant{
-				Kind: api.GrantShare, Name: recipient(sh.To), User: sh.By, Volume: sh.Volume, Path: Path(sh.Volume, sh.Folder), Access: level(true, sh.Write),
-			}, sh.Issuer, &sh)
-		}
+		g := api.Grant{Kind: api.GrantShare, Name: recipient(sh.To), User: sh.By, Volume: sh.Volume, Path: Path(sh.Volume, sh.Folder), Access: level(true, sh.Write)}
+		add(string(sh.ID()), right{Grant: g, issuer: sh.Issuer, share: &sh, works: r.o.Users.Shares().InForce(&sh)})
 	}
-	for _, l := range r.o.Links.Working() {
+	for _, l := range r.o.Links.All() {
 		blind := l.Uploads != nil && l.Uploads.UploadOnly
-		add(l.ID, api.Grant{Kind: api.GrantLink, ID: l.ID, User: l.User, Volume: l.Volume, Path: l.Path, Access: level(!blind, l.Uploads != nil)}, l.Issuer, nil)
+		g := api.Grant{Kind: api.GrantLink, ID: l.ID, User: l.User, Volume: l.Volume, Path: l.Path, Access: level(!blind, l.Uploads != nil)}
+		add(l.ID, right{Grant: g, issuer: l.Issuer, works: !l.Suspended})
 	}
 	return list
 }
@@ -105,7 +115,7 @@ func Path(volume string, f iam.Folder) string {
 func (r *Registry) madeWith(ctx context.Context, issuer iam.Issuer) string {
 	chain, _ := r.o.Users.Issuers().Chain(issuer)
 	if len(chain) == 0 {
-		return ""
+		return "made on the server, or by an earlier release"
 	}
 	c := chain[0]
 	switch own := rest.UserOf(ctx); {
@@ -138,7 +148,7 @@ func (r *Registry) describe(ctx context.Context, list []right) (out []api.Grant)
 	return out
 }
 
-// MadeWith returns the working rights that would end with each access key, by its id. Shares and links have the paths
+// MadeWith returns the rights that would end with each access key, by its id. Shares and links have the paths
 // for which they were made.
 func (r *Registry) MadeWith() map[string][]api.Grant {
 	made := map[string][]api.Grant{}
@@ -153,6 +163,15 @@ func (r *Registry) MadeWith() map[string][]api.Grant {
 	return made
 }
 
+// madeWithOne answers what would end with a credential.
+func (r *Registry) madeWithOne(ctx context.Context, req api.MadeWithReq) (api.Revoked, error) {
+	rev := Revocation{Of: func(c iam.Credential) bool { return User(req.User)(c) || Key(req.Key)(c) || Token(req.Token)(c) }}
+	return api.Revoked{Ended: r.describe(ctx, slices.DeleteFunc(r.rights(), func(one right) bool {
+		chain, _ := r.o.Users.Issuers().Chain(one.issuer)
+		return rev.isAbout(one) || !slices.ContainsFunc(chain, rev.Of)
+	}))}, nil
+}
+
 // Revocation is a change that may take rights away.
 type Revocation struct {
 	Change func() error
@@ -165,7 +184,7 @@ type Revocation struct {
 }
 
 // Revoke runs a change, deletes the rights that can never work again, and returns once nothing uses them, as
-// access.Checker.Revoke does. It reports the other rights that have stopped working.
+// access.Checker.Revoke does. It reports the other rights that have stopped working, or are gone.
 func (r *Registry) Revoke(ctx context.Context, rev Revocation) (api.Revoked, error) {
 	var ended []right
 	err := r.o.Access.Revoke(ctx, func() error {
@@ -180,11 +199,14 @@ func (r *Registry) Revoke(ctx context.Context, rev Revocation) (api.Revoked, err
 		if err := rev.Change(); err != nil {
 			return err
 		}
-		left := map[string]bool{}
+		works := map[string]bool{}
 		for _, one := range r.rights() {
-			left[one.key] = true
+			works[one.key] = one.works
 		}
-		ended = slices.DeleteFunc(ended, func(one right) bool { return left[one.key] })
+		ended = slices.DeleteFunc(ended, func(was right) bool {
+			now, left := works[was.key]
+			return left && (now || !was.works)
+		})
 		return errors.Join(r.o.Users.Issuers().Prune(ctx), r.o.Tokens.Prune(ctx), r.o.Links.Prune(ctx))
 	})
 	if err != nil {
@@ -207,7 +229,7 @@ func (rev *Revocation) isAbout(one right) bool {
 func (r *Registry) adopt(ctx context.Context, of func(iam.Credential) bool) error {
 	caller := rest.IssuerOf(ctx)
 	if chain, _ := r.o.Users.Issuers().Chain(caller); slices.ContainsFunc(chain, of) { // else a thief could free what they have made
-		return fsapi.Errorf(fsapi.Access, "your own credential ends with this one, so it cannot keep anything: do this on the server, or with another")
+		return fsapi.Errorf(fsapi.Access, "your own credential ends with this one, so it cannot keep anything: sign in to the console with your password and revoke it there, or do this on the server")
 	}
 	picked := func(issuer iam.Issuer) bool {
 		chain, _ := r.o.Users.Issuers().Chain(issuer)
@@ -223,7 +245,7 @@ func Key(id string) func(iam.Credential) bool {
 
 // Token picks the token of a name.
 func Token(name string) func(iam.Credential) bool {
-	return func(c iam.Credential) bool { return c.User == "" && c.Name == name }
+	return func(c iam.Credential) bool { return c.User == "" && c.Name == name && name != "" }
 }
 
 // User picks a user and their keys.

@@ -16,11 +16,6 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// Endpoint is the route of 'strake access'.
-func (r *Registry) Endpoint() rest.Endpoint {
-	return rest.JSON("GET", "/v1/access", rest.RoleAdmin, "Who can reach a path or something below it, and why. A member asks about their private folder.", r.reach).AllowUsers().NeverForward()
-}
-
 // report is the answer about one path, while it is collected.
 type report struct {
 	api.Grants
@@ -37,7 +32,7 @@ func (r *Registry) reach(ctx context.Context, req api.PathReq) (api.Grants, erro
 	if err != nil {
 		return api.Grants{}, err
 	}
-	rights := r.rights()
+	rights := slices.DeleteFunc(r.rights(), func(one right) bool { return !one.works })
 	if err := errors.Join(q.addUsers(), q.addTargets(rights), q.addHardLinks()); err != nil {
 		return api.Grants{}, err
 	}

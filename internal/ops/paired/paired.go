@@ -154,7 +154,7 @@ func (a *API) devices(user string) []api.PairedDevice {
 	list := []api.PairedDevice{}
 	for _, k := range a.o.Users.Keys(user) {
 		if k.Device != "" {
-			k.Disabled = k.Disabled || a.o.Users.Issuers().Check(k.Issuer, k.User) != nil
+			k.Disabled = k.Disabled || a.o.Users.Issuers().Check(k.Self, k.User) != nil
 			list = append(list, describe(&k))
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"path"
 	"strings"
 	"sync"
 	"time"
@@ -105,7 +106,7 @@ func (s *Shares) aim(ctx context.Context, who *access.Principal, req *api.ShareC
 		return err
 	}
 	dir := a.Type == fsapi.TypeDirectory
-	r.Volume, r.Path, r.Ino, r.File = fs.Volume(), req.Path, a.Ino, !dir && a.Ino < fsapi.FirstSnapshotIno
+	r.Volume, r.Path, r.Ino = fs.Volume(), req.Path, a.Ino
 	if real, err := vfs.PathOf(ctx, fs, a.Ino); err == nil && a.Nlink < 2 || dir { // else another hard link may be meant
 		r.Path = cmp.Or(real, r.Path)
 	}
@@ -118,10 +119,25 @@ func (s *Shares) aim(ctx context.Context, who *access.Principal, req *api.ShareC
 		return fsapi.Errorf(fsapi.Invalid, "%s is deleted, or an old version: restore it, and share that", req.Path)
 	case r.Uploads != nil && (!dir || a.Ino >= fsapi.FirstSnapshotIno):
 		return fsapi.InField("upload", fsapi.Errorf(fsapi.Invalid, "%s cannot take uploads: name a directory outside of snapshots", req.Path))
-	case r.Member:
+	case !dir && a.Ino < fsapi.FirstSnapshotIno:
+		r.File, err = nameOf(ctx, fs, r.Path, a.Ino)
+	}
+	if err == nil && r.Member {
 		return s.findShares(ctx, who, r, dir)
 	}
-	return nil
+	return err
+}
+
+// nameOf is the name of a file at a path or, if that ends in a symbolic link, any of its names.
+func nameOf(ctx context.Context, fs vfs.FS, at string, ino fsapi.Ino) (*fileName, error) {
+	parent, name := path.Split(at)
+	if dir, err := vfs.Walk(ctx, fs, fsapi.Root, parent, true); err == nil {
+		if a, err := fs.Lookup(ctx, fsapi.Root, dir.Ino, name); err == nil && a.Ino == ino {
+			return &fileName{Dir: dir.Ino, Name: []byte(name)}, nil
+		}
+	}
+	dir, name, err := fs.Parent(ctx, ino)
+	return &fileName{Dir: dir, Name: []byte(name)}, err
 }
 
 // findShares sets r.Through, or fails as mayOffer does.

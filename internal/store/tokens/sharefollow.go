@@ -1,6 +1,7 @@
 package tokens
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -34,20 +35,29 @@ type Feed interface {
 	Read(ctx context.Context, from, to uint64, fn func(seq uint64, changes []fsapi.Change) error) error
 }
 
-// inode is a file of a volume.
-type inode struct {
-	volume fsapi.VolumeID
-	ino    fsapi.Ino
+// fileName is the name by which a link knows its file, which may have others.
+type fileName struct {
+	Dir  fsapi.Ino `json:"dir"`
+	Name []byte    `json:"name"`
+	// Removed says that the file has lost this name. The link works again only if it gets it back.
+	Removed bool `json:"removed,omitempty"`
+}
+
+// dentry is one name of a file.
+type dentry struct {
+	volume   fsapi.VolumeID
+	dir, ino fsapi.Ino
+	name     string
 }
 
 // save is a linked file that has left a name.
 type save struct {
-	dir  fsapi.Ino
-	name string
+	left dentry
 	at   time.Time
-	// heir has taken that name. earlierHeir had taken the name before it, and counts only in the transaction of the change.
-	heir, earlierHeir fsapi.Ino
-	backup            bool // the new name is that of a backup
+	// heir has taken that name; zero: none has. earlierHeir had taken the one before.
+	heir, earlierHeir dentry
+	gone              bool // it has no new name, or is an old version now
+	backup            bool // its new name is that of a backup
 }
 
 // saves is the state of following the feed.
@@ -55,10 +65,10 @@ type saves struct {
 	feed Feed
 
 	mu      sync.Mutex
-	seen    uint64          // the last transaction that was handled; guarded by mu
-	pending map[inode]*save // guarded by mu
-	linked  map[inode]bool  // the files that links follow; guarded by mu
-	of      *[]*shareRecord // the list that linked was made of; guarded by mu
+	seen    uint64           // the last transaction that was handled; guarded by mu
+	pending map[dentry]*save // by the name that the link has now; guarded by mu
+	linked  map[dentry]bool  // the names that links follow; guarded by mu
+	of      *[]*shareRecord  // the list that linked was made of; guarded by mu
 }
 
 // FollowSaves passes links on to the files that replace theirs, until ctx ends.
@@ -99,108 +109,95 @@ func (s *Shares) index() {
 	if list == sv.of {
 		return
 	}
-	sv.of, sv.linked = list, map[inode]bool{}
+	sv.of, sv.linked = list, map[dentry]bool{}
 	for _, r := range *list {
-		if r.File && !s.expired(r) {
+		if r.File != nil && !s.expired(r) {
 			sv.linked[s.target(r)] = true
 		}
 	}
 }
 
-func (s *Shares) target(r *shareRecord) inode { return inode{s.o.Renumbered(r.VolumeID), r.Ino} }
+func (s *Shares) target(r *shareRecord) dentry {
+	return dentry{s.o.Renumbered(r.VolumeID), r.File.Dir, r.Ino, string(r.File.Name)}
+}
 
-// follow handles one transaction. REQUIRES saves.mu.
-func (s *Shares) follow(ctx context.Context, changes []fsapi.Change) error {
-	sv := &s.saves
+// retarget points the links of one name to another. REQUIRES saves.mu.
+func (s *Shares) retarget(ctx context.Context, from, to dentry, removed bool) error {
+	_, err := s.change(ctx, func(r *shareRecord) bool { return r.File != nil && s.target(r) == from }, func(r *shareRecord) {
+		r.Ino, r.File = to.ino, &fileName{to.dir, []byte(to.name), removed}
+	})
 	s.index()
-	left := sv.noteDepartures(changes, s.o.Clock.Now())
-	if len(sv.pending) == 0 {
-		return nil
+	return err
+}
+
+// follow handles one transaction. Departures come first, because an exchange reports an arrival before one.
+// REQUIRES saves.mu.
+func (s *Shares) follow(ctx context.Context, changes []fsapi.Change) error {
+	sv, now := &s.saves, s.o.Clock.Now()
+	s.index()
+	maps.DeleteFunc(sv.pending, func(_ dentry, p *save) bool { return now.Sub(p.at) > saveWindow })
+	for i := range changes {
+		if err := s.noteDeparture(ctx, &changes[i], now); err != nil {
+			return err
+		}
 	}
-	sv.noteArrivals(changes)
-	for old, p := range sv.pending {
-		heir, done := p.heir, p.backup && p.heir != 0
-		if c := left[old]; c != nil {
-			gone, err := s.isGone(ctx, c)
-			if err != nil {
-				return err
-			}
-			if heir == 0 {
-				heir = p.earlierHeir
-			}
-			if done = done || gone; !gone && c.Kind == fsapi.ChangeRemove { // one of several names
-				done, heir = true, 0
+	for is, p := range sv.pending {
+		for i := range changes {
+			c := &changes[i]
+			arrives := c.Type == fsapi.TypeRegular && (c.Kind == fsapi.ChangeCreate || c.Kind == fsapi.ChangeRename)
+			if arrives && c.Volume == is.volume && c.Ino != is.ino && c.Dir == p.left.dir && c.Name == p.left.name {
+				p.heir = dentry{c.Volume, c.Dir, c.Ino, c.Name}
 			}
 		}
-		if !done {
+		if !p.gone && (!p.backup || p.heir.ino == 0) {
 			continue
 		}
-		if heir != 0 {
-			if _, err := s.change(ctx, func(r *shareRecord) bool { return r.File && s.target(r) == old }, func(r *shareRecord) { r.Ino = heir }); err != nil {
-				return err
-			}
+		to := cmp.Or(p.heir, p.earlierHeir, is)
+		if err := s.retarget(ctx, is, to, to == is); err != nil {
+			return err
 		}
-		delete(sv.pending, old)
+		delete(sv.pending, is)
 	}
 	return nil
 }
 
-// noteDepartures returns the linked files that leave a name, with the last such change of each.
-func (sv *saves) noteDepartures(changes []fsapi.Change, now time.Time) (left map[inode]*fsapi.Change) {
-	maps.DeleteFunc(sv.pending, func(_ inode, p *save) bool { return now.Sub(p.at) > saveWindow })
-	for i := range changes {
-		c := &changes[i]
-		if c.Kind != fsapi.ChangeRemove && c.Kind != fsapi.ChangeRename {
-			continue
-		}
-		for old, p := range sv.pending {
-			if old.volume == c.Volume && p.heir == c.Ino {
-				p.heir = 0
-			}
-		}
-		file := inode{c.Volume, c.Ino}
-		if !sv.linked[file] {
-			continue
-		}
-		p := &save{dir: c.Dir, name: c.Name, at: now}
-		if c.Kind == fsapi.ChangeRename {
-			p.dir, p.name, p.backup = c.FromDir, c.From, c.Name == c.From+"~" || c.Name == c.From+".bak"
-		}
-		if before := sv.pending[file]; before != nil {
-			p.earlierHeir = before.heir
-		}
-		if left == nil {
-			left = map[inode]*fsapi.Change{}
-		}
-		sv.pending[file], left[file] = p, c
+// noteDeparture handles a change by which a file may leave a name. REQUIRES saves.mu.
+func (s *Shares) noteDeparture(ctx context.Context, c *fsapi.Change, now time.Time) error {
+	sv := &s.saves
+	from := dentry{c.Volume, c.Dir, c.Ino, c.Name}
+	to := from
+	if c.Kind == fsapi.ChangeRename {
+		from.dir, from.name = c.FromDir, c.From
+	} else if c.Kind != fsapi.ChangeRemove {
+		return nil
 	}
-	return left
-}
-
-func (sv *saves) noteArrivals(changes []fsapi.Change) {
-	for i := range changes {
-		c := &changes[i]
-		if c.Type != fsapi.TypeRegular || c.Kind != fsapi.ChangeCreate && c.Kind != fsapi.ChangeRename {
-			continue
-		}
-		for old, p := range sv.pending {
-			if old.volume == c.Volume && old.ino != c.Ino && p.dir == c.Dir && p.name == c.Name {
-				p.heir = c.Ino
-			}
+	for _, p := range sv.pending {
+		if p.heir == from {
+			p.heir = dentry{}
 		}
 	}
-}
-
-// isGone reports whether a change has taken a file's last name, or made it an old version.
-func (s *Shares) isGone(ctx context.Context, c *fsapi.Change) (bool, error) {
-	fs, err := s.o.Volumes.Numbered(c.Volume)
-	if err == nil && c.Kind == fsapi.ChangeRemove {
-		_, err = access.DirPath(ctx, fs, c.Ino)
-	} else if err == nil { // by its directory, since the file may have been deleted since
-		_, err = access.DirPath(ctx, fs, c.Dir)
+	if !sv.linked[from] {
+		return nil
 	}
-	if errors.Is(err, fsapi.NotExist) {
-		return true, nil
+	p := &save{left: from, at: now, gone: true, backup: to.name == from.name+"~" || to.name == from.name+".bak"}
+	if before := sv.pending[from]; before != nil {
+		p.earlierHeir = before.heir
 	}
-	return false, err
+	if c.Kind == fsapi.ChangeRename {
+		fs, err := s.o.Volumes.Numbered(c.Volume)
+		if err == nil {
+			_, err = access.DirPath(ctx, fs, c.Dir)
+		}
+		if err == nil {
+			err = s.retarget(ctx, from, to, false)
+		}
+		if p.gone = errors.Is(err, fsapi.NotExist); err != nil && !p.gone {
+			return err
+		}
+	}
+	if delete(sv.pending, from); p.gone {
+		to = from
+	}
+	sv.pending[to] = p
+	return nil
 }

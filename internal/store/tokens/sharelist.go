@@ -1,6 +1,7 @@
 package tokens
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -28,34 +29,40 @@ func isMember(g *access.Grant) bool { return g.User != nil && !g.Administers() }
 type Issued struct {
 	api.Share
 	Issuer iam.Issuer
-	origin string
+	// Suspended says that it does not work now, as while its creator is disabled.
+	Suspended bool
+	origin    string
+	volume    fsapi.VolumeID
 }
 
-// Working returns the links whose creators let them work, the oldest first. It does no I/O, and so includes those whose
-// target is gone.
-func (s *Shares) Working() (list []Issued) {
+// All returns the links that have not ended, the oldest first. It does no I/O, and so includes those whose target is gone.
+func (s *Shares) All() (list []Issued) {
 	for _, r := range s.all() {
-		if _, err := s.credential(r); errors.Is(err, fsapi.Unauthorized) {
-			continue
+		if !s.ended(r) {
+			_, err := s.credential(r)
+			list = append(list, Issued{r.describe(), cmp.Or(r.Issuer, iam.Issuer(r.Origin)), errors.Is(err, fsapi.Unauthorized), r.Origin, r.VolumeID})
 		}
-		one := Issued{r.describe(), r.Issuer, r.Origin}
-		if one.Issuer == "" {
-			one.Issuer = iam.Issuer(r.Origin)
-		}
-		list = append(list, one)
 	}
 	return list
 }
 
-// List returns the links of Working, newest first, without their secrets. A member gets their own.
+// List returns the links that work, newest first, without their secrets. A member gets their own.
 func (s *Shares) List(ctx context.Context, _ api.Empty) (api.Shares, error) {
 	out := api.Shares{Shares: []api.Share{}}
 	g, err := rest.PrincipalOf(ctx).Credential()
 	if err != nil {
 		return out, err
 	}
-	for _, l := range slices.Backward(s.Working()) {
-		if !isMember(g) || l.origin == g.Origin {
+	ctx, cancel := context.WithTimeout(ctx, pathTimeout)
+	defer cancel()
+	for _, l := range slices.Backward(s.All()) {
+		if !l.Suspended && (!isMember(g) || l.origin == g.Origin) {
+			volume := cmp.Or(s.o.Volumes.NameOf(l.volume), l.Volume)
+			if path, err := s.PathIn(ctx, l.ID, volume); path != "" && !strings.HasPrefix(l.Path, "/"+vfs.VirtualName+"/") {
+				l.Path = path
+			} else {
+				l.Missing = err == nil && path == "" // a volume that does not answer leaves the first path
+			}
 			out.Shares = append(out.Shares, l.Share)
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"crypto/sha256"
 	"errors"
 	"log/slog"
+	slashpath "path"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -17,6 +18,7 @@ import (
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/share"
+	"github.com/strakefs/strake/internal/vfs"
 )
 
 // Limits of share links.
@@ -38,8 +40,8 @@ type shareRecord struct {
 	// VolumeID and Ino are the link's target. Where they are missing, bind resolves Volume and Path.
 	VolumeID fsapi.VolumeID `json:"volume_id,omitempty"`
 	Ino      fsapi.Ino      `json:"ino,omitempty"`
-	// File says that the target is a file, and that the link passes to one that replaces it: see sharefollow.go.
-	File bool `json:"file,omitempty"`
+	// File is the name of a target that is a file. The link passes to one that replaces it there: see sharefollow.go.
+	File *fileName `json:"file,omitempty"`
 	// Origin is the access.Grant.Origin of the creator, and Issuer their credential. The link ends when either is revoked.
 	Origin string     `json:"origin,omitempty"`
 	Issuer iam.Issuer `json:"issuer,omitempty"`
@@ -88,7 +90,7 @@ type Shares struct {
 func OpenShares(ctx context.Context, t *Table, feed Feed) (*Shares, error) {
 	s := &Shares{
 		o: &t.o, tokens: t, checking: make(chan struct{}, 1), receiving: map[string]*uploadUse{},
-		shareStore: shareStore{meta: t.o.Meta}, saves: saves{feed: feed, seen: feed.Last(), pending: map[inode]*save{}},
+		shareStore: shareStore{meta: t.o.Meta}, saves: saves{feed: feed, seen: feed.Last(), pending: map[dentry]*save{}},
 	}
 	return s, s.Load(ctx)
 }
@@ -152,10 +154,11 @@ func (s *Shares) find(ctx context.Context, secret string) (share.Link, error) {
 	return link, nil
 }
 
-// locate returns the present record of a link, and the path of its target: "" if that is deleted or in a snapshot.
+// locate returns the present record of a link, and the path of its target: "" if that is in a snapshot, or
+// perhaps deleted.
 // fsapi.NotExist if the link has expired, or does not follow its target to that place.
 func (s *Shares) locate(ctx context.Context, r *shareRecord) (_ *shareRecord, path string, err error) {
-	if r.File {
+	if r.File != nil {
 		err = s.catchUp(ctx)
 		r = s.byID(r.ID)
 	}
@@ -169,17 +172,32 @@ func (s *Shares) locate(ctx context.Context, r *shareRecord) (_ *shareRecord, pa
 	if err != nil {
 		return nil, "", err
 	}
-	a, err := fs.Getattr(ctx, r.Ino)
-	if err == nil {
-		path, err = access.DirPath(ctx, fs, r.Ino)
-	}
-	switch {
-	case errors.Is(err, fsapi.NotExist) || errors.Is(err, fsapi.Stale):
+	if path, err = r.presentPath(ctx, fs); errors.Is(err, fsapi.NotExist) && r.File == nil {
 		return r, "", nil
-	case err != nil || a.Type != fsapi.TypeDirectory && a.Nlink > 1: // the path may be that of another name
-		return r, path, err
 	}
-	return r, path, s.follows(ctx, r, path)
+	if err == nil {
+		err = s.follows(ctx, r, path)
+	}
+	return r, path, err
+}
+
+// presentPath is where the target of a link is: fsapi.NotExist. Of the names of a file, that is the link's own.
+func (r *shareRecord) presentPath(ctx context.Context, fs vfs.FS) (string, error) {
+	if f := r.File; f != nil {
+		a, err := fs.Lookup(ctx, fsapi.Root, f.Dir, string(f.Name))
+		switch {
+		case err == nil && a.Ino == r.Ino:
+			dir, err := access.DirPath(ctx, fs, f.Dir)
+			return slashpath.Join(dir, string(f.Name)), err
+		case err != nil && !errors.Is(err, fsapi.NotExist) && !errors.Is(err, fsapi.Stale):
+			return "", err
+		case f.Removed:
+			return "", errNoShare
+		}
+	} else if ino, _ := share.Bind(ctx, fs, r.Path); ino == r.Ino && ino < fsapi.FirstVirtualIno {
+		return r.Path, nil
+	}
+	return access.DirPath(ctx, fs, r.Ino) // it was renamed, and the feed has not said so
 }
 
 // follows refuses a path in somebody else's private folder, or outside the shares that a link uses.

@@ -325,10 +325,8 @@ func (t *Table) PathIn(ctx context.Context, name, volume string) (string, error)
 	return "", ctx.Err()
 }
 
-// Working returns the tokens whose issuers let them work.
-func (t *Table) Working() []Record {
-	return slices.DeleteFunc(slices.Clone(t.all()), func(r Record) bool { return t.o.Users.Issuers().Check(r.Issuer, "") != nil })
-}
+// All returns the tokens, which the caller must not modify.
+func (t *Table) All() []Record { return t.all() }
 
 // Prune deletes the tokens whose issuer was revoked.
 func (t *Table) Prune(ctx context.Context) error {

@@ -1,11 +1,11 @@
 // Access: who can reach a path, and why.
-import { h, section, table, sh, command } from './dom.js'
+import { h, section, sh, command } from './dom.js'
 import { get, post } from './api.js'
 import { ask, attempt } from './ask.js'
 import { self } from './rights.js'
 import { kinds, grantee } from './grants.js'
 
-const may = { read: 'read', write: 'read and write', upload: 'only add files', partly: 'some of it, or under conditions' }
+const may = { read: 'read', write: 'read and write', upload: 'only add files', partly: 'use a part, or under conditions' }
 
 export default async function open(main, at) {
   const i = await self()
@@ -21,10 +21,13 @@ export default async function open(main, at) {
     const go = () => post('admin/shares/delete', { id: g.id })
     if (await ask({ title: 'End the link', danger: true, text: `The link no longer gives access to ${g.path}.`, command: () => `strake share delete ${g.id}`, go })) await draw()
   })
-  const row = g => [kinds[g.kind] || g.kind, grantee(g), may[g.access] || '', g.path || '', g.why || '', g.kind === 'link' ? h('button', { onclick: () => end(g) }, 'End it…') : '']
+  const row = g => h('li',
+    h('div', h('b', kinds[g.kind] || g.kind), ' ', grantee(g),
+      h('small', [g.access && 'May ' + may[g.access], g.path && 'at ' + g.path].filter(Boolean).join(' ')), h('small', g.why)),
+    g.kind === 'link' && h('button', { onclick: () => end(g) }, 'End it…'))
   const draw = async () => {
     const { grants } = await get('access', { volume, path })
-    body.replaceChildren(table(['Kind', 'Who', 'May', 'At', 'Why', ''], grants.map(row), 'Only the server itself.'))
+    body.replaceChildren(grants.length ? h('ul.people', grants.map(row)) : h('p', 'Only the server itself.'))
   }
   main.append(h('h1', 'Access'),
     h('form.row', { onsubmit: go }, h('div.field', h('label', { for: 'path' }, 'File or folder'), field), h('button', 'Show')))

@@ -3,7 +3,7 @@ import { h, section, time, when, sh, put, command, copy } from './dom.js'
 import { me, get, post, mayAdmin } from './api.js'
 import { ask, attempt, toast } from './ask.js'
 import { every } from './app.js'
-import { kinds, listed, sayEnded } from './grants.js'
+import { kinds, keepField, sayEnded } from './grants.js'
 
 export default async function open(main, at, signal) {
   const list = h('div')
@@ -138,8 +138,7 @@ function show(title, children, follow) {
 function revoke(d) {
   return ask({
     title: `Revoke ${d.name}`, label: 'Revoke', danger: true,
-    text: 'It loses its access at once, and what it has not saved yet. The files on the server stay.' + (d.made ? ` It has made ${listed(d.made)}.` : ''),
-    fields: d.made ? [{ name: 'keep', label: 'What it has made', choices: [['', 'ends too: it was lost or stolen'], ['keep', 'keeps working: I only stop using it']], value: '' }] : [],
+    text: 'It loses its access at once, and what it has not saved yet. The files on the server stay.', fields: keepField(d.made),
     command: v => `strake paired revoke ${sh(d.id)}${v.keep ? ' --keep' : ''}`, go: v => post('paired/revoke', { name: d.id, keep: !!v.keep }).then(sayEnded),
   })
 }

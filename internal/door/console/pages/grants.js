@@ -10,11 +10,17 @@ export const grantee = g => ((g.kind !== 'key' && g.name) || g.id || '') + (g.us
 
 const named = g => g.kind === 'share' ? `the share of ${g.path} with ${g.name}` : g.kind === 'link' ? `a link to ${g.path}` : `the ${kinds[g.kind].toLowerCase()} ${grantee(g)}`
 
-// listed names rights in a sentence.
-export const listed = grants => grants.map(named).join(', ')
+// listed names the first rights in a sentence.
+export const listed = grants => grants.slice(0, 5).map(named).join(', ') + (grants.length > 5 ? ` and ${grants.length - 5} more` : '')
 
 // sayEnded shows what else a revocation has ended, and passes its answer on.
 export function sayEnded(answer) {
   if (answer.ended?.length) toast('Also ended: ' + listed(answer.ended) + '.')
   return answer
 }
+
+// keepField asks what is to become of the rights that were made with a credential, if there are any.
+export const keepField = made => !made?.length ? [] : [{
+  name: 'keep', label: 'What was made with it', value: '', hint: 'That is ' + listed(made) + '.',
+  choices: [['', 'ends too: after a loss or theft'], ['keep', 'keeps working']],
+}]

@@ -54,7 +54,7 @@ export async function linkList() {
     const go = () => post('admin/shares/delete', { id: s.id })
     if (await ask({ title: 'End the link', danger: true, text: `The link no longer gives access to ${s.path}.`, command: () => `strake share delete ${s.id}`, go })) await draw()
   })
-  const row = s => [all ? `${s.volume}: ${s.path}` : s.path, h('div', allows(s)), [time(s.created), all && s.user && ' by ' + s.user], time(s.expires), h('button', { onclick: () => end(s) }, 'End it…')]
+  const row = s => [all ? `${s.volume}: ${s.path}` : s.path, h('div', s.missing ? h('span.warn', 'nothing now: the file is gone') : allows(s)), [time(s.created), all && s.user && ' by ' + s.user], time(s.expires), h('button', { onclick: () => end(s) }, 'End it…')]
   const draw = async () => {
     const { shares } = await get('admin/shares')
     body.replaceChildren(table(['Path', 'Visitors may', 'Made', 'Works until', ''], shares.map(row), 'Nothing is shared by a link. Open a file or folder under Files to make one.'))

@@ -1,9 +1,9 @@
 // People: who has a password and a private folder, and which folders they share. Keys, groups and policies are in users.js.
-import { sayEnded } from './grants.js'
 import { h, section, sh, bytes, part } from './dom.js'
 import { get, post } from './api.js'
 import { ask, attempt, toast } from './ask.js'
 import { self } from './rights.js'
+import { keepField, sayEnded } from './grants.js'
 import { newPassword, typedTwice, setPassword } from './account.js'
 import { folderLink, shareFolder, shareList } from './sharing.js'
 
@@ -70,9 +70,11 @@ function quota(u, q) {
   })
 }
 
-function remove(u) {
+async function remove(u) {
+  const { ended } = await get('admin/made-with', { user: u.name })
   return ask({
-    title: `Remove ${u.name}`, label: 'Remove', danger: true, text: `Their password, devices, links and shares end at once, and so do those that they made for others. Their files stay${u.home ? ' in ' + u.home : ''}.`,
-    command: () => 'strake user delete ' + sh(u.name), go: () => post('admin/users/delete', { name: u.name }).then(sayEnded),
+    title: `Remove ${u.name}`, label: 'Remove', danger: true, text: `Their password, devices, links and shares end at once. Their files stay${u.home ? ' in ' + u.home : ''}.`,
+    fields: keepField(ended?.filter(g => g.user !== u.name)),
+    command: v => 'strake user delete ' + sh(u.name) + (v.keep ? ' --keep' : ''), go: v => post('admin/users/delete', { name: u.name, keep: !!v.keep }).then(sayEnded),
   })
 }

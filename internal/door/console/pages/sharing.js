@@ -78,7 +78,7 @@ export async function shareList(main, act) {
   return h('ul.people', shares.map(s => h('li',
     h('div', s.volume !== main && s.volume + ': ', s.missing ? s.path : folderLink(s.volume, s.path),
       h('small', `With ${whom(s)}, to ${may(s)}. Shared by ${s.from || 'an administrator'}.`),
-      s.missing && h('small.warn', s.by_path ? 'No folder has this path now. A new one there would be shared.' : 'The folder is gone.'),
+      s.missing && h('small.warn', s.by_path ? 'No folder has this path now. A new one there would be shared.' : 'The folder is gone, or where the share does not follow.'),
       s.suspended && h('small.warn', 'Suspended: who shared it is disabled, or no longer an administrator.')),
     (!member() || s.from) && h('button', { onclick: act(() => end(s)) }, 'Take back…'))))
 }
