@@ -145,14 +145,14 @@ func TestMemberTrash(t *testing.T) {
 	f.as("ben", 403, "private folder", empty, `{"path": "/home/anna/both/hers"}`)
 	f.as("ben", 403, "private folder", empty, `{"path": "/home/ben/../anna/both/hers"}`)
 	f.as("ben", 200, `"count":1`, empty, `{}`)
-	f.wantsTrash("/home/anna/both/hers", "/home/anna/both/s3")
+	f.wantsTrash("/home/anna/both/hers", "/home/anna/both/dav2", "/home/anna/both/s3")
 
 	discard("ben", "/home/ben/his", "his")
 	f.as("anna", 201, "", "PUT /v1/files/home/anna/tree/in/it", "it")
 	f.as("anna", 204, "", "DELETE /v1/files/home/anna/tree?recursive", "")
 	f.as("anna", 200, `"count":3`, empty, `{"path": "/home/anna/tree"}`)
 	f.as("anna", 200, `"count":0`, empty, `{"before": "2020-01-01T00:00:00Z"}`)
-	f.as("anna", 200, `"count":2`, empty, `{}`)
+	f.as("anna", 200, `"count":3`, empty, `{}`)
 	f.wantsTrash("/home/ben/his")
 }
 

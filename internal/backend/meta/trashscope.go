@@ -15,9 +15,9 @@ import (
 
 const (
 	trashIndexPrefix = "trash-by-quota/"
-	trashScopeKeyLen = 1 + len(trashIndexPrefix) + 4 + 8 + 8 // volume, quota, deleter
-	trashIndexKeyLen = trashScopeKeyLen + 8 + 8              // time of the deletion, inode
-	ownerScopeBit    = 1 << 63                               // tells an ownerID from a directory
+	trashScopeKeyLen = 1 + len(trashIndexPrefix) + 4 + 8 + 8 + 1 // volume, quota, deleter, class
+	trashIndexKeyLen = trashScopeKeyLen + 8 + 8                  // time of the deletion, inode
+	ownerScopeBit    = 1 << 63                                   // tells an ownerID from a directory
 )
 
 // TrashScope is what one deleter has put into the trash from under one quota, other than the volume's.
@@ -25,6 +25,29 @@ type TrashScope struct {
 	Dir     fsapi.Ino   // has the quota; 0: Owner has it
 	Owner   fsapi.Owner // of the deleted files
 	Deleter uint64      // fsapi.Cred.Account, or else the uid
+}
+
+// TrashClass orders the entries of a scope by how likely they are to be missed, least likely first. It is stored.
+type TrashClass uint8
+
+// The values of TrashClass.
+const (
+	TrashChurn        TrashClass = iota // replaced by a save, or deleted while open for writing
+	TrashLivedSeconds                   // deleted within a minute of its creation
+	TrashLivedMinutes                   // within an hour
+	TrashLivedLong
+	TrashClasses // their number
+)
+
+// TrashClassOf returns the class of an inode that is deleted at an age, unless it is TrashChurn.
+func TrashClassOf(age time.Duration) TrashClass {
+	switch {
+	case age < time.Minute:
+		return TrashLivedSeconds
+	case age < time.Hour:
+		return TrashLivedMinutes
+	}
+	return TrashLivedLong
 }
 
 // TrashBound is a scope with its quota.
@@ -36,6 +59,7 @@ type TrashBound struct {
 // ScopedTrashEntry is an entry of a TrashScope.
 type ScopedTrashEntry struct {
 	Ino     fsapi.Ino
+	Class   TrashClass
 	Deleted time.Time
 	Gone    bool        // it has left the trash; Bytes and Held mean nothing
 	Bytes   int64       // what a quota would count for it
@@ -50,26 +74,26 @@ func isTrashIndexKey(k []byte) bool {
 	return len(k) == trashIndexKeyLen && k[0] == tabSetting && string(k[1:1+len(trashIndexPrefix)]) == trashIndexPrefix
 }
 
-func (s TrashScope) key(vol fsapi.VolumeID) []byte {
+func (s TrashScope) key(vol fsapi.VolumeID, class TrashClass) []byte {
 	quota := uint64(s.Dir)
 	if s.Dir == 0 {
 		quota = ownerScopeBit | ownerID(s.Owner)
 	}
-	return be64(be64(trashIndexKey(nil, vol), quota), s.Deleter)
+	return append(be64(be64(trashIndexKey(nil, vol), quota), s.Deleter), byte(class))
 }
 
-func (s TrashScope) entryKey(vol fsapi.VolumeID, deleted time.Time, ino fsapi.Ino) []byte {
-	return be64(be64(s.key(vol), uint64(deleted.UnixNano())), uint64(ino))
+func (s TrashScope) entryKey(vol fsapi.VolumeID, class TrashClass, deleted time.Time, ino fsapi.Ino) []byte {
+	return be64(be64(s.key(vol, class), uint64(deleted.UnixNano())), uint64(ino))
 }
 
 // IndexTrash adds an inode to the scope of each quota that it counts towards, and returns those scopes with the bytes
 // that its attributes are charged. Call it just before this transaction moves the inode to the trash.
-func IndexTrash(tx *Tx, in *Inode, deleter uint64) (bounds []TrashBound, attrBytes int64, err error) {
+func IndexTrash(tx *Tx, in *Inode, deleter uint64, class TrashClass) (bounds []TrashBound, attrBytes int64, err error) {
 	if err := tx.checkWritable(); err != nil {
 		return nil, 0, err
 	}
 	add := func(s TrashScope, q Quota, held fsapi.Usage) {
-		tx.w.Put(s.entryKey(tx.vol, tx.Now(), in.Ino), putInt(putInt(nil, held.Bytes), held.Inodes))
+		tx.w.Put(s.entryKey(tx.vol, class, tx.Now(), in.Ino), putInt(putInt(nil, held.Bytes), held.Inodes))
 		bounds = append(bounds, TrashBound{s, q})
 	}
 	chain, err := tx.quotaChain(in.Parent)
@@ -110,19 +134,19 @@ func (s TrashScope) ReadQuota(tx *Tx) (Quota, error) {
 	return q.Quota, err
 }
 
-// Entries returns up to limit entries of a scope that follow after, oldest first. nil starts at the beginning.
-func (s TrashScope) Entries(tx *Tx, after *ScopedTrashEntry, limit int) (list []ScopedTrashEntry, err error) {
-	from := s.key(tx.vol)
+// Entries returns up to limit entries of a class that follow after, oldest first. nil starts at the beginning.
+func (s TrashScope) Entries(tx *Tx, class TrashClass, after *ScopedTrashEntry, limit int) (list []ScopedTrashEntry, err error) {
+	from := s.key(tx.vol, class)
 	to := prefixEnd(nil, from)
 	if after != nil {
-		from = s.entryKey(tx.vol, after.Deleted, after.Ino+1)
+		from = s.entryKey(tx.vol, class, after.Deleted, after.Ino+1)
 	}
 	err = tx.peek.Scan(from, to, func(k, v []byte) (bool, error) {
 		if isTrashIndexKey(k) {
 			d := decoder{b: v}
 			list = append(list, ScopedTrashEntry{
 				Ino: fsapi.Ino(keyU64(k, trashScopeKeyLen+8)), Deleted: timeOf(int64(keyU64(k, trashScopeKeyLen))),
-				Held: fsapi.Usage{Bytes: d.int(), Inodes: d.int()},
+				Class: class, Held: fsapi.Usage{Bytes: d.int(), Inodes: d.int()},
 			})
 		}
 		return len(list) < limit, nil
@@ -153,14 +177,14 @@ func (s TrashScope) DropGone(tx *Tx, list []ScopedTrashEntry) error {
 	}
 	for i := range list {
 		if e := &list[i]; e.Gone {
-			tx.w.Delete(s.entryKey(tx.vol, e.Deleted, e.Ino))
+			tx.w.Delete(s.entryKey(tx.vol, e.Class, e.Deleted, e.Ino))
 		}
 	}
 	return nil
 }
 
-// ExpireTrashIndex deletes the oldest entries of each scope while they have left the trash. Beyond those it reads one
-// entry per scope, and writes nothing. Safe for concurrent use.
+// ExpireTrashIndex deletes the oldest entries of each class of a scope while they have left the trash. Beyond those it reads one
+// entry per class, and writes nothing. Safe for concurrent use.
 func ExpireTrashIndex(ctx context.Context, s *Store, vol fsapi.VolumeID) error {
 	from := trashIndexKey(nil, vol)
 	to := prefixEnd(nil, from)

@@ -42,6 +42,13 @@ func DropUpload(tx *Tx, ino fsapi.Ino) error {
 	return nil
 }
 
+// HasUpload reports whether AddUpload has listed a file.
+func HasUpload(tx *Tx, ino fsapi.Ino) (bool, error) {
+	tx.key = be64(uploadsKey(tx.key, tx.vol), uint64(ino))
+	_, listed, err := tx.peek.Get(tx.key)
+	return listed, err
+}
+
 // Uploads returns up to limit files of AddUpload with numbers above after, in ascending order.
 func Uploads(tx *Tx, after fsapi.Ino, limit int) (list []fsapi.Ino, err error) {
 	all := uploadsKey(nil, tx.vol)

@@ -118,7 +118,8 @@ func (fs *FS) initComponents(o Options) {
 	c.wake = make(chan struct{}, 1)
 	t := &fs.trashTrimmer
 	t.volume, t.reclaimer, t.restorer, l.trimmer = v, c, &fs.trashRestorer, t
-	t.rooms, t.due, t.open = map[meta.TrashScope]*trashRoom{}, map[meta.TrashScope]bool{}, map[fsapi.Ino][]meta.TrashBound{}
+	t.rooms, t.due, t.open = map[meta.TrashScope]*trashRoom{}, map[meta.TrashScope]bool{}, map[fsapi.Ino]trashCharge{}
+	t.evicted = map[meta.TrashScope]evictionReport{}
 	r := &fs.requests
 	r.volume, r.names, r.start = v, n, v.now()
 }

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -12,11 +13,9 @@ import (
 
 // The trash does not count towards the quotas of directories, users and groups, so that deleting frees quota at once.
 // Writing and deleting in turn must still not fill the store. So what one deleter has in the trash from under one quota
-// (a meta.TrashScope) may be as large as that quota, and beyond that its oldest entries are purged.
+// (a meta.TrashScope) may be as large as that quota, and beyond that a deletion evicts earlier ones (trashevict.go).
 //
 //   - Each deleter has a scope of their own, so nobody can push another person's deletions out of the trash.
-//   - An entry stays while its scope is no larger than the usage was at its deletion. So a tree that exceeded its
-//     quota can be deleted and restored whole.
 //   - A deletion never waits for this, nor fails by it. The janitor trims, and so does a writer who has used up the
 //     headroom of a quota, who therefore cannot outrun it.
 
@@ -30,73 +29,110 @@ type trashTrimmer struct {
 	reclaimer *reclaimer
 	restorer  *trashRestorer
 
-	trimMu sync.Mutex // serializes trim; taken before restorer.mu
+	trimMu   sync.Mutex                         // serializes trim; taken before restorer.mu
+	evicted  map[meta.TrashScope]evictionReport // not logged yet; guarded by trimMu
+	loggedAt time.Time                          // guarded by trimMu
 
-	mu    sync.Mutex                      // taken below node.mu and above nothing
-	rooms map[meta.TrashScope]*trashRoom  // of the scopes that have been measured; guarded by mu
-	due   map[meta.TrashScope]bool        // to be measured; guarded by mu
-	open  map[fsapi.Ino][]meta.TrashBound // files that were open when they were deleted, and still are; guarded by mu
+	mu    sync.Mutex                     // taken below node.mu and above nothing
+	rooms map[meta.TrashScope]*trashRoom // of the scopes that have grown; guarded by mu
+	due   map[meta.TrashScope]bool       // to be measured; guarded by mu
+	open  map[fsapi.Ino]trashCharge      // files that were open when they were deleted, and still are; guarded by mu
 }
 
-// trashRoom is how much a scope may grow before it is measured again.
+// trashRoom is how much a scope may grow before it is measured again, and how it has grown. Without it, as after a
+// restart or a change of the quota, the scope keeps what it has.
 type trashRoom struct {
 	quota     meta.Quota
 	left      fsapi.Usage
 	measuring bool // left is only the negated growth since the measurement began
+	classes   [meta.TrashClasses]trashGrowth
 }
 
 func (r *trashRoom) isUsedUp() bool {
 	return !r.measuring && (r.quota.Bytes > 0 && r.left.Bytes < 0 || r.quota.Inodes > 0 && r.left.Inodes < 0)
 }
 
-// trashCharge is what an inode adds to the trash, beyond its data.
+// trashCharge is what an inode adds to the trash.
 type trashCharge struct {
 	bounds    []meta.TrashBound
+	class     meta.TrashClass
+	changed   time.Time // it has had its size since then
 	attrBytes int64
+	dataBytes int64 // set by deleted
 }
 
 // chargeTrash indexes an inode that loses a name in meta.UnlinkToTrash mode, if that name is its last.
 func (x *txOp) chargeTrash(u *inodeUse, in *meta.Inode) (err error) {
-	if in.Nlink == 1 || in.Type == fsapi.TypeDirectory {
-		u.trash.bounds, u.trash.attrBytes, err = meta.IndexTrash(x.tx, in, cmp.Or(x.c.Account, uint64(x.c.Uid)))
+	c, isDir := &u.trash, in.Type == fsapi.TypeDirectory
+	if in.Nlink != 1 && !isDir {
+		return nil
+	}
+	c.class = meta.TrashClassOf(x.tx.Now().Sub(in.Btime))
+	if _, writers := x.m.fs.trashTrimmer.handles(in.Ino); !isDir && (u.replaced || writers) {
+		c.class = meta.TrashChurn
+	}
+	c.bounds, c.attrBytes, err = meta.IndexTrash(x.tx, in, cmp.Or(x.c.Account, uint64(x.c.Uid)), c.class)
+	if c.changed = in.Btime; !isDir || c.attrBytes > 0 { // rm -r changes a directory by emptying it
+		c.changed = maxTime(in.Btime, in.Ctime)
 	}
 	return err
 }
 
+// handles reports whether a file is open, and whether for writing.
+func (t *trashTrimmer) handles(ino fsapi.Ino) (open, writers bool) {
+	n := t.reclaimer.names.nodes.pinCached(ino)
+	if n == nil {
+		return false, false
+	}
+	defer n.unpin()
+	n.mu.RLock()
+	defer n.mu.RUnlock()
+	return n.opens > 0, n.writers > 0
+}
+
 // deleted notes an inode that a committed mutation has moved to the trash.
 func (t *trashTrimmer) deleted(u *inodeUse) {
-	bytes, open := u.in.Used, false
+	c, open := u.trash, false
+	c.dataBytes = u.in.Used
 	if n := u.n; n != nil {
 		n.mu.RLock()
 		defer n.mu.RUnlock() // so that fileClosed comes after this
-		bytes, open = n.attrLocked().Used, n.opens > 0
+		c.dataBytes, open = n.attrLocked().Used, n.opens > 0
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if open {
-		t.open[u.ino] = u.trash.bounds
+		t.open[u.ino] = c
 	}
-	t.growLocked(u.trash.bounds, fsapi.Usage{Bytes: bytes + u.trash.attrBytes, Inodes: 1})
+	t.growLocked(&c, fsapi.Usage{Bytes: c.dataBytes + c.attrBytes, Inodes: 1}, 0)
 }
 
 // fileClosed notes the last close of a file in the trash, which may have been written since its deletion. REQUIRES n.mu.
 func (t *trashTrimmer) fileClosed(n *node) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if bounds, ok := t.open[n.ino]; ok {
+	if c, ok := t.open[n.ino]; ok {
 		delete(t.open, n.ino)
-		t.growLocked(bounds, fsapi.Usage{Bytes: n.attrLocked().Used})
+		grown := max(n.attrLocked().Used-c.dataBytes, 0)
+		if grown > 0 {
+			c.changed = t.now()
+		}
+		t.growLocked(&c, fsapi.Usage{Bytes: grown}, c.dataBytes)
 	}
 }
 
-func (t *trashTrimmer) growLocked(bounds []meta.TrashBound, by fsapi.Usage) {
-	for _, b := range bounds {
+// growLocked adds to the scopes of c. Bytes that were closed use up room too, since they can be evicted now.
+func (t *trashTrimmer) growLocked(c *trashCharge, by fsapi.Usage, closed int64) {
+	for _, b := range c.bounds {
 		r := t.rooms[b.TrashScope]
-		if r != nil {
-			r.left.Bytes -= by.Bytes
-			r.left.Inodes -= by.Inodes
+		if r == nil || r.quota != b.Quota {
+			r = &trashRoom{quota: b.Quota}
+			t.rooms[b.TrashScope] = r
 		}
-		if r == nil || r.quota != b.Quota || r.isUsedUp() {
+		r.classes[c.class].add(by, c.changed, t.now(), r.quota)
+		r.left.Bytes -= by.Bytes + closed
+		r.left.Inodes -= by.Inodes
+		if r.isUsedUp() {
 			t.due[b.TrashScope] = true
 			t.reclaimer.wakeReclaim()
 		}
@@ -108,6 +144,7 @@ func (t *trashTrimmer) growLocked(bounds []meta.TrashBound, by fsapi.Usage) {
 func (t *trashTrimmer) trim() {
 	t.trimMu.Lock()
 	defer t.trimMu.Unlock()
+	defer t.logEvictions()
 	t.mu.Lock()
 	due := slices.Collect(maps.Keys(t.due))
 	t.mu.Unlock()
@@ -129,30 +166,43 @@ func (t *trashTrimmer) trim() {
 
 // trimScope measures a scope, purges its excess and gives it a new room. It keeps what unfinished restores need.
 func (t *trashTrimmer) trimScope(s meta.TrashScope, restoring []undeletePlan) error {
-	room := &trashRoom{measuring: true}
+	var q meta.Quota
 	err := t.view(t.ctx, func(tx *meta.Tx) (err error) {
-		room.quota, err = s.ReadQuota(tx)
+		q, err = s.ReadQuota(tx)
 		return err
 	})
 	if err != nil {
 		return err
 	}
 	t.mu.Lock()
+	room := t.rooms[s]
+	if room == nil || room.quota != q {
+		room = &trashRoom{quota: q}
+	}
 	if len(t.rooms) > maxCachedQuotas {
-		clear(t.rooms)
+		maps.DeleteFunc(t.rooms, func(s meta.TrashScope, _ *trashRoom) bool { return !t.due[s] })
 	}
 	t.rooms[s] = room
 	delete(t.due, s)
+	grown := room.classes
+	room.left, room.measuring = fsapi.Usage{}, true
+	for i := range room.classes {
+		room.classes[i].added, room.classes[i].overQuota = fsapi.Usage{}, false
+	}
 	t.mu.Unlock()
 
-	q := room.quota
-	size, err := t.measure(s)
-	if err == nil {
-		size, err = t.purgeOldest(s, q, size, restoring)
+	ev := eviction{t: t, scope: s, quota: q, restoring: restoring}
+	for class := meta.TrashClasses; class > 0 && err == nil; {
+		class--
+		err = ev.trimClass(class, &grown[class])
 	}
+	size := ev.size
 
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	for i := range grown {
+		room.classes[i].pending = grown[i].pending
+	}
 	room.measuring = false
 	room.left.Bytes += max(q.Bytes-size.Bytes, 0) + q.Bytes/trashSlack
 	room.left.Inodes += max(q.Inodes-size.Inodes, 0) + q.Inodes/trashSlack
@@ -162,13 +212,13 @@ func (t *trashTrimmer) trimScope(s meta.TrashScope, restoring []undeletePlan) er
 	return err
 }
 
-// forEachPage calls fn for pages of a scope, oldest first, until it returns false. Bytes includes dirty data.
-func (t *trashTrimmer) forEachPage(s meta.TrashScope, fn func([]meta.ScopedTrashEntry) (more bool, err error)) error {
+// forEachPage calls fn for pages of a class, oldest first, until it returns false. Bytes includes dirty data.
+func (t *trashTrimmer) forEachPage(s meta.TrashScope, class meta.TrashClass, fn func([]meta.ScopedTrashEntry) (more bool, err error)) error {
 	var after *meta.ScopedTrashEntry
 	for !t.closed.Load() {
 		var page []meta.ScopedTrashEntry
 		err := t.view(t.ctx, func(tx *meta.Tx) (err error) {
-			page, err = s.Entries(tx, after, trashEntriesPerTx)
+			page, err = s.Entries(tx, class, after, trashEntriesPerTx)
 			return err
 		})
 		if err != nil || len(page) == 0 {
@@ -187,9 +237,9 @@ func (t *trashTrimmer) forEachPage(s meta.TrashScope, fn func([]meta.ScopedTrash
 	return t.errClosed()
 }
 
-// measure returns the size of a scope, and drops the entries that have left the trash from its index.
-func (t *trashTrimmer) measure(s meta.TrashScope) (size fsapi.Usage, err error) {
-	err = t.forEachPage(s, func(page []meta.ScopedTrashEntry) (more bool, err error) {
+// measure returns the size of a class, and drops the entries that have left the trash from its index.
+func (t *trashTrimmer) measure(s meta.TrashScope, class meta.TrashClass) (size fsapi.Usage, err error) {
+	err = t.forEachPage(s, class, func(page []meta.ScopedTrashEntry) (more bool, err error) {
 		anyGone := false
 		for _, e := range page {
 			if anyGone = anyGone || e.Gone; !e.Gone {
@@ -201,33 +251,6 @@ func (t *trashTrimmer) measure(s meta.TrashScope) (size fsapi.Usage, err error) 
 			_, err = t.updateShared(func(tx *meta.Tx) error { return s.DropGone(tx, page) })
 		}
 		return true, err
-	})
-	return size, err
-}
-
-// purgeOldest brings a scope of a size within q, and returns its new size. An open file cannot be purged, but counts as
-// if it were: newer entries must not go in its place.
-func (t *trashTrimmer) purgeOldest(s meta.TrashScope, q meta.Quota, size fsapi.Usage, restoring []undeletePlan) (fsapi.Usage, error) {
-	err := t.forEachPage(s, func(page []meta.ScopedTrashEntry) (more bool, err error) {
-		var inos []fsapi.Ino
-		more = true
-		for _, e := range page {
-			if e.Gone || isBeingRestored(restoring, &TrashEntry{Deleted: e.Deleted}) {
-				continue
-			}
-			manyBytes := q.Bytes > 0 && size.Bytes > max(q.Bytes, e.Held.Bytes)
-			manyInodes := q.Inodes > 0 && size.Inodes > max(q.Inodes, e.Held.Inodes)
-			if more = manyBytes || manyInodes; !more {
-				break
-			}
-			if manyInodes || e.Bytes > 0 { // a directory frees no bytes, and may be the way to newer entries
-				inos = append(inos, e.Ino)
-				size.Bytes -= e.Bytes
-				size.Inodes--
-			}
-		}
-		_, err = t.reclaimer.purgeInodes(t.ctx, inos)
-		return more, err
 	})
 	return size, err
 }

@@ -15,7 +15,7 @@ import (
 // it receives, and renames it right after that.
 const abandonedAfter = 10 * time.Minute
 
-// isUploadTemp reports whether in is the temporary file of an upload. A file that was renamed to such a name is not.
+// isUploadTemp reports whether in is named like the temporary file of an upload, and was not renamed to that.
 func isUploadTemp(in *meta.Inode) bool {
 	return in.Type != fsapi.TypeDirectory && in.HasFirstName() && vfs.IsUploadTemp(in.Name)
 }
@@ -23,10 +23,15 @@ func isUploadTemp(in *meta.Inode) bool {
 // isUploadsDir reports whether in holds S3 multipart uploads, or pointers to them.
 func isUploadsDir(in *meta.Inode) bool { return in.Name == vfs.UploadsName && in.Uid == 0 }
 
-// isUpload reports whether the entry name of dir, which is in, belongs to an unfinished upload.
+// isUpload reports whether the entry name of dir, which is in, belongs to an unfinished upload. A name alone
+// does not decide it, since users may choose any.
 func (x *txOp) isUpload(dir *meta.Inode, name string, in *meta.Inode) (bool, error) {
-	if isUploadTemp(in) || isUploadsDir(dir) || in.Type == fsapi.TypeDirectory && isUploadsDir(in) {
+	byS3 := x.c.Door.Role == fsapi.RoleVersionOwner // no key of an object maps to vfs.UploadsName
+	if byS3 && (isUploadsDir(dir) || in.Type == fsapi.TypeDirectory && isUploadsDir(in)) {
 		return true, nil
+	}
+	if isUploadTemp(in) {
+		return meta.HasUpload(x.tx, in.Ino)
 	}
 	if x.op.Kind == vfs.OpRename && x.op.Target == vfs.RenameContinues {
 		return in.Type == fsapi.TypeRegular, nil
@@ -34,7 +39,7 @@ func (x *txOp) isUpload(dir *meta.Inode, name string, in *meta.Inode) (bool, err
 	if in.Type != fsapi.TypeDirectory && in.Nlink > 1 { // a conditional S3 upload gets its key as a second name
 		return vfs.IsUploadTemp(name), nil
 	}
-	if !vfs.IsRandomID(dir.Name) { // spares other removals the read
+	if !byS3 || !vfs.IsRandomID(dir.Name) { // spares other removals the read
 		return false, nil
 	}
 	above, err := x.tx.Inode(dir.Parent)

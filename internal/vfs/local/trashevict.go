@@ -1,0 +1,159 @@
+package local
+
+import (
+	"path"
+	"time"
+
+	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/core/fsapi"
+)
+
+// This file chooses what a scope of the trash loses when it exceeds its quota (see trashbound.go).
+//
+//   - An entry goes only if the rest of its class and the higher classes fill the quota without it. So churn never
+//     pushes out a real deletion.
+//   - Deletions evict no more than they add, so lowering a quota takes nothing away.
+//   - The latest deletion of each class stays whole. The trash does not know which removals were one command. But
+//     those since the last change of any deleted file were all under the quota at once, so churn cannot inflate them.
+//
+// Each class can therefore reach the quota, and exceed it by one file, if the lower ones are filled after the higher.
+
+// evictionLogInterval is the shortest time between two reports of a volume's evictions.
+const evictionLogInterval = time.Minute
+
+// trashGrowth is what deletions have added to one class of a scope.
+type trashGrowth struct {
+	added   fsapi.Usage // since the last trim
+	pending fsapi.Usage // added earlier, when the entries to evict were open or too large
+	changed time.Time   // the latest trashCharge.changed; what was deleted from then on stays
+
+	// The latest removals of inodes that all existed at runStart. If they exceed the quota, changed stands still until
+	// the next trim: a later deletion must not evict them with what they have added themselves.
+	run       fsapi.Usage
+	runStart  time.Time
+	overQuota bool
+}
+
+func (g *trashGrowth) add(by fsapi.Usage, changed, now time.Time, q meta.Quota) {
+	if changed.After(now) { // by the clock of a client
+		changed = now
+	}
+	if !g.overQuota {
+		if g.changed = maxTime(g.changed, changed); changed.After(g.runStart) {
+			g.run, g.runStart = fsapi.Usage{}, now
+		}
+	}
+	addUsage(&g.added, by.Bytes, by.Inodes)
+	addUsage(&g.run, by.Bytes, by.Inodes)
+	g.overQuota = q.Bytes > 0 && g.run.Bytes > q.Bytes || q.Inodes > 0 && g.run.Inodes > q.Inodes
+}
+
+// addUsage adds amounts that may be negative to u, which stops at zero.
+func addUsage(u *fsapi.Usage, bytes, inodes int64) {
+	u.Bytes, u.Inodes = max(u.Bytes+bytes, 0), max(u.Inodes+inodes, 0)
+}
+
+// eviction is one trim of a scope, from its highest class to its lowest. REQUIRES trimMu.
+type eviction struct {
+	t         *trashTrimmer
+	scope     meta.TrashScope
+	quota     meta.Quota
+	restoring []undeletePlan
+
+	size   fsapi.Usage // of the classes so far
+	credit fsapi.Usage // what deletions have added to those, and not evicted yet
+}
+
+// trimClass evicts from a class, oldest first, and updates g.pending.
+func (ev *eviction) trimClass(class meta.TrashClass, g *trashGrowth) error {
+	own, err := ev.t.measure(ev.scope, class)
+	if err != nil {
+		return err
+	}
+	q, size, credit := ev.quota, &ev.size, &ev.credit
+	addUsage(size, own.Bytes, own.Inodes)
+	addUsage(credit, g.added.Bytes, g.added.Inodes)
+	var skipped fsapi.Usage
+	err = ev.t.forEachPage(ev.scope, class, func(page []meta.ScopedTrashEntry) (more bool, err error) {
+		var inos []fsapi.Ino
+		var bytes int64
+		more = true
+		for _, e := range page {
+			if e.Gone {
+				continue
+			}
+			var pending fsapi.Usage
+			if skipped.Inodes == 0 { // it was saved up for the oldest entry, and newer ones must not go in its place
+				pending = g.pending
+			}
+			// Held keeps a tree whole in which files changed during its deletion, as those with several names do.
+			manyBytes := q.Bytes > 0 && size.Bytes > max(q.Bytes, e.Held.Bytes) && credit.Bytes+pending.Bytes > 0
+			manyInodes := q.Inodes > 0 && size.Inodes > max(q.Inodes, e.Held.Inodes) && credit.Inodes+pending.Inodes > 0
+			if more = e.Deleted.Before(g.changed) && (manyInodes || manyBytes && skipped.Inodes < trashEntriesPerTx); !more {
+				break
+			}
+			if !manyInodes && e.Bytes == 0 { // a directory frees no bytes, and may be the way to newer entries
+				continue
+			}
+			tooLarge := !manyInodes && e.Bytes > min(credit.Bytes+pending.Bytes, size.Bytes-q.Bytes)
+			if open, _ := ev.t.handles(e.Ino); tooLarge || open || isBeingRestored(ev.restoring, &TrashEntry{Deleted: e.Deleted}) {
+				addUsage(&skipped, e.Bytes, 1)
+				continue
+			}
+			inos, bytes = append(inos, e.Ino), bytes+e.Bytes
+			addUsage(size, -e.Bytes, -1)
+			paid := fsapi.Usage{Bytes: min(e.Bytes, pending.Bytes), Inodes: min(1, pending.Inodes)}
+			addUsage(&g.pending, -paid.Bytes, -paid.Inodes)
+			addUsage(credit, paid.Bytes-e.Bytes, paid.Inodes-1)
+		}
+		return more, ev.purge(inos, bytes)
+	})
+	was := g.pending
+	if g.pending = (fsapi.Usage{}); !g.overQuota {
+		addUsage(&g.pending, min(was.Bytes+credit.Bytes, skipped.Bytes, size.Bytes-q.Bytes), min(was.Inodes+credit.Inodes, skipped.Inodes, size.Inodes-q.Inodes))
+	}
+	addUsage(credit, min(was.Bytes-g.pending.Bytes, 0), min(was.Inodes-g.pending.Inodes, 0))
+	return err
+}
+
+// evictionReport is what a scope has lost since it was last logged.
+type evictionReport struct {
+	dir     string // of the first entry
+	entries int
+	bytes   int64
+}
+
+// purge evicts inodes that have bytes in all.
+func (ev *eviction) purge(inos []fsapi.Ino, bytes int64) error {
+	if len(inos) == 0 {
+		return nil
+	}
+	t := ev.t
+	r := t.evicted[ev.scope]
+	if r.dir == "" {
+		_ = t.view(t.ctx, func(tx *meta.Tx) error { // else the log lacks the directory
+			e, err := tx.TrashEntry(inos[0])
+			if err == nil {
+				r.dir = path.Dir(cleanPath(e.Path))
+			}
+			return err
+		})
+	}
+	n, err := t.reclaimer.purgeInodes(t.ctx, inos)
+	if n > 0 {
+		t.evicted[ev.scope] = evictionReport{r.dir, r.entries + n, r.bytes + bytes}
+	}
+	return err
+}
+
+// logEvictions reports the evictions since the last report, unless that was recent. REQUIRES trimMu.
+func (t *trashTrimmer) logEvictions() {
+	if len(t.evicted) == 0 || t.now().Sub(t.loggedAt) < evictionLogInterval {
+		return
+	}
+	for _, r := range t.evicted {
+		t.o.Log.Info("the trash exceeded a quota, so deleted files were evicted before they expired", "dir", r.dir, "entries", r.entries, "bytes", r.bytes)
+	}
+	clear(t.evicted)
+	t.loggedAt = t.now()
+}
