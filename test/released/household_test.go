@@ -5,12 +5,16 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/base64"
+	"encoding/json"
+	"fmt"
 	"net/http"
 	"os"
 	"slices"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/pquerna/otp/totp"
 
 	"github.com/strakefs/strake/test/harness"
 )
@@ -125,6 +129,49 @@ func (h *household) useAll() {
 	h.answers()
 	h.useCredentials()
 	h.useCustomerKey()
+	if _, err := os.Stat(clientsDir + "/totp"); err == nil { // from v11 on
+		h.useSecondFactor()
+		h.useDerivedRights()
+	}
+}
+
+func (h *household) useSecondFactor() {
+	const password = "the password of cyd"
+	next, err := totp.GenerateCode(h.saved("totp"), time.Now().Add(h.ahead+30*time.Second)) // the present one may be used up
+	h.must(err)
+	for code, status := range map[string]int{"": http.StatusUnauthorized, next: http.StatusOK, h.saved("recovery-code"): http.StatusOK} {
+		body := fmt.Sprintf(`{"user": "cyd", "password": %q, "code": %q}`, password, code)
+		q := h.request(http.MethodPost, restURL+"/console/session", body)
+		q.Header.Set("Content-Type", "application/json")
+		h.expect("sign-in with "+body, q, status, "")
+	}
+}
+
+// useDerivedRights uses what the laptop has made, and ends it by disabling the laptop's key.
+func (h *household) useDerivedRights() {
+	const day = "/home/ann/moved/trip/day"
+	as := func(user, password, method, path, body string) *http.Request {
+		q := h.request(method, restURL+path, body)
+		q.SetBasicAuth(user, password)
+		return q
+	}
+	bob := func(method, path, body string) *http.Request {
+		return as("bob", "the password of bob", method, path, body)
+	}
+	use := func(share, link, tablet int) {
+		h.expect("share of a moved folder", bob(http.MethodGet, "/v1/files"+day+"/kept", ""), share, "")
+		h.expect("the laptop's link", h.request(http.MethodGet, restURL+h.saved("derived-link"), ""), link, "")
+		h.expect("the laptop's app password", as("ann", h.saved("tablet"), http.MethodGet, "/v1/files/home/ann/diary", ""), tablet, "")
+	}
+	for name, status := range map[string]int{"private": http.StatusNotFound, "shared": http.StatusOK} {
+		h.expect("restore of "+name, bob(http.MethodPost, "/v1/admin/trash/restore", `{"path": "`+day+"/"+name+`"}`), status, "")
+	}
+	var laptop struct{ Device struct{ ID string } }
+	h.must(json.Unmarshal([]byte(h.saved("strake/connection.json")), &laptop))
+	h.strake("access-key", "disable", laptop.Device.ID)
+	use(http.StatusForbidden, http.StatusNotFound, http.StatusUnauthorized)
+	h.strake("access-key", "enable", laptop.Device.ID)
+	use(http.StatusOK, http.StatusOK, http.StatusOK)
 }
 
 func (h *household) useCredentials() {
