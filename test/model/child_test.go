@@ -43,7 +43,8 @@ func childMain() {
 	}
 	w := &world{program: r.Program, s3Program: r.S3Program, root: r.Root, volume: &volume{volumeName: mainVolume}}
 	w.volumes = map[string]*volume{mainVolume: w.volume}
-	w.doors, w.userMount = newDoors(w, w.volume), &mount{w: w, volume: mainVolume, name: "user-mount", remote: true, byUser: true}
+	w.doors, w.userMount = newDoors(w, w.volume), &mount{w: w, volume: mainVolume, name: "user-mount", remote: true}
+	w.userMount.key = func() (id, secret string) { return w.user.keyID, w.user.secret }
 	steps := generate(w, r)
 	if r.Story != "" {
 		st, err := parseStory(r.Story)

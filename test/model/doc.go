@@ -9,6 +9,9 @@
 // Steps run one after the other, each in one volume. The steps named race-… have two clients
 // work at once, and those named dirty-… change a file before its write-back.
 //
+// Stories with the feature sharing have people, devices, shares and links instead. After each step,
+// every credential must reach just what the model in rights_test.go allows.
+//
 // A seed generates a story. A step that does not apply in the state it meets is skipped, so
 // every part of a story is a story, and a failing one shrinks by dropping lines.
 //

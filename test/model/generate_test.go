@@ -51,7 +51,11 @@ func generate(w *world, r request) iter.Seq[step] {
 	return func(yield func(step) bool) {
 		g := &generator{Rand: rand.New(rand.NewPCG(uint64(r.Seed), 0)), w: w}
 		kind := cmp.Or(r.Store, storeOf(r.Seed))
-		features := map[string]bool{"": true, "space": r.Features == "", "disasters": r.Features == ""}
+		if r.Features == sharing {
+			g.playScene(kind, r.Steps, yield)
+			return
+		}
+		features := map[string]bool{"": true, sharing: false, "space": r.Features == "", "disasters": r.Features == ""}
 		for name := range strings.SplitSeq(r.Features, ",") {
 			features[name] = true
 		}

@@ -25,7 +25,7 @@ import (
 	"github.com/strakefs/strake/internal/client"
 )
 
-const subnet = "10.20.0."
+const subnet, loopback = "10.20.0.", "127.0.0.1"
 
 // Sizes of disks in bytes. A tmpfs takes only the memory that is used.
 const (
@@ -234,7 +234,8 @@ func (m *machine) disks() []string {
 	return disks
 }
 
-// machineConfig takes the name and the address of the machine. Steps start a rebalance, and no timer: see prepareLoss.
+// machineConfig takes the name and the address of the machine, and the address of its REST and WebDAV doors.
+// Steps start a rebalance, and no timer: see prepareLoss.
 const machineConfig = `
 [cluster]
 name = %q
@@ -242,11 +243,11 @@ address = "%s:7425"
 [jobs]
 rebalance = "0s"
 [rest]
-listen = "0.0.0.0:7420"
+listen = "%[3]s:7420"
 [s3]
 listen = "0.0.0.0:7421"
 [webdav]
-listen = "0.0.0.0:7422"
+listen = "%[3]s:7422"
 [nfs]
 listen = "0.0.0.0:2049"
 locks = false
@@ -268,7 +269,7 @@ func newMachine(w *world, drives []drive) (*machine, error) {
 	name := fmt.Sprint("n", w.machines)
 	m := &machine{w: w, name: name, member: name, address: fmt.Sprint(subnet, w.machines), disk: w.root + "/" + name, drives: drives}
 	m.api = client.Dial("", "", m.data())
-	config := fmt.Sprintf(machineConfig, m.name, m.address)
+	config := fmt.Sprintf(machineConfig, m.name, m.address, w.listen)
 	if w.kind == bucket {
 		config += fmt.Sprintf("[engine]\nkind = \"bucket\"\nurl = %q\n", bucketURL)
 	}
@@ -322,9 +323,14 @@ func (m *machine) inside(fn func() error) error {
 }
 
 // dial connects to a port of the machine from the machine itself, as WebDAV without TLS requires.
-func (m *machine) dial(ctx context.Context, port string) (c net.Conn, err error) {
+func (m *machine) dial(ctx context.Context, port string) (net.Conn, error) {
+	return m.dialFrom(ctx, nil, port)
+}
+
+// dialFrom is dial from one of the machine's loopback addresses; nil: the usual one.
+func (m *machine) dialFrom(ctx context.Context, from net.IP, port string) (c net.Conn, err error) {
 	err = m.inside(func() (err error) {
-		c, err = new(net.Dialer).DialContext(ctx, "tcp4", "127.0.0.1:"+port)
+		c, err = (&net.Dialer{LocalAddr: &net.TCPAddr{IP: from}}).DialContext(ctx, "tcp4", "127.0.0.1:"+port)
 		return err
 	})
 	return c, err

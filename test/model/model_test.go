@@ -59,19 +59,29 @@ func TestSeeds(t *testing.T) {
 	}
 	bin := programPath(t)
 	for _, seed := range seeds {
-		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			t.Parallel() // stories share nothing, and mostly wait
-			took := check(t, request{Program: bin, Seed: seed, Steps: *stepsFlag, Store: *storeFlag, Features: *featuresFlag, Doors: *doorsFlag})
-			if t.Failed() || *seedsFlag+*storeFlag+*featuresFlag+*doorsFlag != "" {
-				return
-			}
-			for _, name := range tourOf(seed, storeOf(seed)) {
-				if !slices.ContainsFunc(took, func(s step) bool { return s.op == name }) {
-					t.Errorf("the story no longer covers %s:\n%s", name, took)
-				}
-			}
-		})
+		r := request{Program: bin, Seed: seed, Steps: *stepsFlag, Store: *storeFlag, Features: *featuresFlag, Doors: *doorsFlag}
+		runSeed(t, fmt.Sprint(seed), r, tourOf(seed, storeOf(seed)))
+		if hasScene(seed) && r.Features+r.Doors == "" {
+			r.Features = sharing
+			runSeed(t, fmt.Sprint(sharing, "-", seed), r, sceneTour)
+		}
 	}
+}
+
+// runSeed runs a generated story as a subtest. Without flags, it must have every operation of its tour.
+func runSeed(t *testing.T, name string, r request, tour []string) {
+	t.Run(name, func(t *testing.T) {
+		t.Parallel() // stories share nothing, and mostly wait
+		took := check(t, r)
+		if t.Failed() || *seedsFlag+*storeFlag+*featuresFlag+*doorsFlag != "" {
+			return
+		}
+		for _, name := range tour {
+			if !slices.ContainsFunc(took, func(s step) bool { return s.op == name }) {
+				t.Errorf("the story no longer covers %s:\n%s", name, took)
+			}
+		}
+	})
 }
 
 // TestStories replays stories that once failed.

@@ -22,9 +22,9 @@ type mount struct {
 	volume string
 	name   string
 	remote bool
-	byUser bool     // it is remote, with the user's key
-	host   *machine // that it is mounted on; nil: none, or it is remote
-	client *process // that serves it; nil: none, or the server itself
+	key    func() (id, secret string) // of a user's remote mount; nil: it is the operator's
+	host   *machine                   // that it is mounted on; nil: none, or it is remote
+	client *process                   // that serves it; nil: none, or the server itself
 }
 
 func (m *mount) dir() string { return m.w.root + "/" + m.name }
@@ -50,11 +50,12 @@ func (m *mount) attach() (err error) {
 		return err
 	}
 	switch front := m.w.front; {
-	case m.byUser: // on the server's machine, as a secret goes elsewhere only over TLS
+	case m.key != nil: // on the server's machine, as a secret goes elsewhere only over TLS
+		id, secret := m.key()
 		m.host, err = m.w.leader()
-		if err = errors.Join(err, os.WriteFile(m.dir()+".secret", []byte(m.w.user.secret), 0o600)); err == nil {
+		if err = errors.Join(err, os.WriteFile(m.dir()+".secret", []byte(secret), 0o600)); err == nil {
 			err = m.host.inside(func() error {
-				return startClient("--data", m.dir()+".data", "--server", "http://127.0.0.1:7420", "--user", m.w.user.keyID, "--secret-file", m.dir()+".secret")
+				return startClient("--data", m.dir()+".data", "--server", "http://127.0.0.1:7420", "--user", id, "--secret-file", m.dir()+".secret")
 			})
 		}
 	case m.remote:
@@ -107,6 +108,13 @@ func (m *mount) detach() {
 func (w *world) detach(which func(*mount) bool) {
 	if which(w.userMount) {
 		w.userMount.detach()
+	}
+	if w.scene != nil {
+		for _, c := range w.scene.credentials {
+			if c.mount != nil && which(c.mount) {
+				c.unmount()
+			}
+		}
 	}
 	for _, v := range w.volumes {
 		for _, d := range v.doors {

@@ -126,6 +126,23 @@ var operations = []operation{
 	{name: "user-remove", feature: "users", weight: 2, door: userDoor(can[remover]), via: anyDoor, draw: drawForUser(drawRemove), run: asUser(remove)},
 	{name: "user-rename", feature: "users", weight: 2, door: userDoor(can[renamer]), via: anyDoor, draw: drawForUser(drawRename), run: asUser(rename)},
 
+	{name: "person-add", feature: sharing, weight: 1, draw: drawPerson, run: addPerson},
+	{name: "person-set", feature: sharing, weight: 5, draw: drawPersonChange, run: setPerson},
+	{name: "credential-add", feature: sharing, weight: 5, draw: drawCredential, run: addCredential},
+	{name: "credential-set", feature: sharing, weight: 4, draw: drawCredentialChange, run: setCredential},
+	{name: "share", feature: sharing, weight: 8, draw: drawShare, run: shareFolder},
+	{name: "unshare", feature: sharing, weight: 3, draw: drawUnshare, run: unshareFolder},
+	{name: "publish", feature: sharing, weight: 6, draw: drawPublish, run: publish},
+	{name: "unpublish", feature: sharing, weight: 1, draw: drawUnpublish, run: unpublish},
+	{name: "save", feature: sharing, weight: 8, door: sceneDoor(anyDoor), draw: drawSave, run: save},
+	{name: "move", feature: sharing, weight: 10, door: sceneDoor(can[renamer]), draw: drawMove, run: move},
+	{name: "hard-link", feature: sharing, weight: 4, door: sceneDoor(can[linker]), draw: drawHardLink, run: hardLink},
+	{name: "delete", feature: sharing, weight: 6, door: sceneDoor(can[remover]), draw: drawDelete, run: deletePath},
+	{name: "undelete", feature: sharing, weight: 5, draw: drawUndelete, run: undelete},
+	{name: "scene-snapshot", feature: sharing, weight: 1, draw: drawSnapshot, run: snapshotScene},
+	{name: "hold-lock", feature: sharing, weight: 2, draw: drawHoldLock, run: holdLock},
+	{name: "scene-restart", feature: sharing, draw: drawHow("kill", "stop"), run: restartScene},
+
 	{name: "take-turns", feature: "locks", weight: 2, door: can[opener], via: can[opener], draw: drawRepeated, run: takeTurns, anyVolume: true},
 	{name: "lock-through-restart", feature: "crashes", weight: 1, door: can[nfs4Door], via: can[opener], draw: drawLocked, run: lockThroughRestart},
 	{name: "recall", door: can[patcher], via: can[nfs4Door], run: recall},
@@ -181,6 +198,9 @@ func (op operation) perform(w *world, s step) error {
 	if op.door != nil && !fits(w.doors[s.door], op.door, s) ||
 		s.via != "" && (op.via == nil || !fits(w.doors[s.via], op.via, s)) {
 		return errSkip
+	}
+	if op.feature == sharing {
+		return performInScene(w, op, s)
 	}
 	return op.run(w, s)
 }

@@ -17,11 +17,14 @@ type step struct {
 	volume string // empty: the default one
 	door   string // does the operation
 	via    string // a second door, which looks at the result or takes turns with the first
+	by     string // the credential that does it in a scene; empty: the operator
+	user   string // whom it is for in a scene
 	path   string
 	to     string
 	name   string // of a snapshot, drive, policy, volume, attribute or kind of store; a link's target
 	how    string // a variant of the operation
 	keys   string // what opens the keyring of a new store: "file", or by default a password
+	listen string // where REST and WebDAV of a new store listen: "loopback", or by default everywhere
 	off    int    // bytes
 	size   int    // bytes
 	salt   int    // chooses the content: see content
@@ -39,10 +42,11 @@ type field struct {
 
 func (s *step) fields() []field {
 	return []field{
-		{key: "volume", text: &s.volume},
+		{key: "volume", text: &s.volume}, {key: "by", text: &s.by}, {key: "user", text: &s.user},
 		{key: "door", text: &s.door}, {key: "path", text: &s.path}, {key: "to", text: &s.to}, {key: "name", text: &s.name},
 		{key: "how", text: &s.how}, {key: "off", number: &s.off}, {key: "size", number: &s.size},
 		{key: "salt", number: &s.salt}, {key: "n", number: &s.n}, {key: "via", text: &s.via}, {key: "keys", text: &s.keys},
+		{key: "listen", text: &s.listen},
 	}
 }
 

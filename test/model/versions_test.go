@@ -12,12 +12,14 @@ import (
 	"syscall"
 )
 
+const enabledVersioning = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
+
 func enableVersioning(w *world, _ step) error {
 	if w.versioning {
 		return errSkip
 	}
 	w.versioning = true
-	return s3Door{w}.put(versionsDir+"?versioning=", []byte("<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"))
+	return s3Door{w}.put(versionsDir+"?versioning=", []byte(enabledVersioning))
 }
 
 // putVersion is a put in versionsDir, through S3 unless the step names a door.

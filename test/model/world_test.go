@@ -41,6 +41,9 @@ type world struct {
 	s3Program string
 	root      string
 	kind      string
+	listen    string      // address of the REST and WebDAV doors
+	scene     *scene      // nil: the story has no people
+	clients   httpClients // of the scene
 	nodes     []*machine
 	front     *machine     // the node that mounts and commands use
 	turn      atomic.Int64 // of nextNode
@@ -205,6 +208,9 @@ func makeStore(w *world, s step) error {
 		return errSkip
 	}
 	w.kind, w.images = s.name, map[string]string{}
+	if w.listen = "0.0.0.0"; s.listen == "loopback" {
+		w.listen = loopback
+	}
 	if s.keys == "file" {
 		w.keyFile = w.root + "/key"
 	}
