@@ -15,8 +15,9 @@ import (
 // becomes an extended attribute of the file. Store only the result of forStorage.
 type record struct {
 	objectmeta.Record
-	sseKey  *objectKey // nil without SSE-C
-	rekeyed bool       // the content was copied from the same object, which had another SSE-C key or none
+	sseKey   *objectKey // nil without SSE-C
+	rekeyed  bool       // the content was copied from the same object, which had another SSE-C key or none
+	plainMD5 string     // in hexadecimal, of what was uploaded with sseKey in one part
 }
 
 // storedHeaders lists the request headers that are stored and returned with the object.

@@ -340,7 +340,7 @@ func TestNewKeyLeavesNothingInTheTrash(t *testing.T) {
 		{"no key", "", 1, func() { inPlace("b", "") }},
 		{"first key in parts", "a", 0, func() { r.copyInParts("f", "", "f", "a") }},
 		{"upload with a key over other content", "a", 1, func() {
-			r.ok("PUT", "f", text+"more")
+			r.ok("PUT", "f", strings.Repeat("x", len(text)))
 			r.ok("PUT", "f", text, withKey("a")...)
 		}},
 		{"no key again", "", 1, func() { inPlace("a", "") }},

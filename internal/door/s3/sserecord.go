@@ -18,7 +18,7 @@ type objectKey struct {
 // setETag sets the ETag from the MD5 of the plaintext.
 func (r *record) setETag(md5 []byte) {
 	if r.sseKey != nil {
-		r.ETag = r.sseKey.ETag(md5)
+		r.ETag, r.plainMD5 = r.sseKey.ETag(md5), hex.EncodeToString(md5)
 		return
 	}
 	r.ETag = hex.EncodeToString(md5)

@@ -103,13 +103,9 @@ func (s *copySource) rekeys(q *request, rec *record) bool {
 }
 
 // hides reports whether the new object puts the content of old, which may be nil, under a new SSE-C key, so that the
-// trash would give it away. Clients also encrypt by uploading again, which only the equal size shows.
+// trash would give it away. Clients also encrypt by uploading again, which the ETag shows.
 func (r *record) hides(old *keyspace.Object) bool {
-	if old == nil || !r.IsSSEC() {
-		return false
-	}
-	size, encrypted := old.Record.PlainSize(&old.Attr)
-	return r.rekeyed || !encrypted && r.HasPlainSize(size)
+	return old != nil && r.IsSSEC() && (r.rekeyed || r.plainMD5 == old.ETag())
 }
 
 // reencrypt writes a copy whose SSE-C key differs from the source's; either may have none. The copy has one part and a

@@ -171,11 +171,6 @@ func (r *Record) MarkSSEC(stored, plain int64) {
 // IsSSEC reports whether S3 wrote the file with a customer key.
 func (r *Record) IsSSEC() bool { return strings.HasPrefix(r.SSE, ssecPrefix) }
 
-// HasPlainSize reports whether the record is that of an SSE-C object with n bytes of plaintext.
-func (r *Record) HasPlainSize(n int64) bool {
-	return r.IsSSEC() && strings.HasSuffix(r.SSE, "/"+strconv.FormatInt(n, 10))
-}
-
 // SizeOf returns the size in bytes that clients see for the file.
 func (r *Record) SizeOf(a *fsapi.Attr) int64 {
 	n, _ := r.PlainSize(a)
