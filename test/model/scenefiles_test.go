@@ -206,6 +206,9 @@ func undelete(w *world, s step) error {
 		return expect(false, err)
 	}
 	sc.addName(to, d.node)
+	for _, l := range sc.linksTo(d.node) { // a link is promised to return only with the name that it had
+		l.vague = l.vague || to != s.path
+	}
 	for _, e := range content {
 		sc.addName(e.path(), e.node)
 	}
