@@ -65,7 +65,11 @@ func TestWebDAVDoor(t *testing.T) {
 		t.Fatalf("it is announced at %q", at["webdav"])
 	}
 	do(http.MethodPut, at["webdav"]+"f", "hello", func(r *http.Request) { r.SetBasicAuth(s.first.User, s.first.Secret) })
-	token := func(r *http.Request) { r.Header.Set("Authorization", "Bearer "+at["token"]) }
+	secret, err := os.ReadFile(s.store.Dir.Token())
+	if err != nil {
+		t.Fatal(err)
+	}
+	token := func(r *http.Request) { r.Header.Set("Authorization", "Bearer "+strings.TrimSpace(string(secret))) }
 	if got := do(http.MethodGet, at["rest"]+"/files/f", "", token) + do(http.MethodGet, at["webdav"]+"f", "", token); got != "hellohello" {
 		t.Errorf("the doors read %q", got)
 	}

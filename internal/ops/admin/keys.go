@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -61,8 +62,8 @@ func (h *keyAdmin) passwd(ctx context.Context, req api.Passwd) (api.Empty, error
 	if req.New == "" {
 		return api.Empty{}, fsapi.Errorf(fsapi.Invalid, "the new password is empty")
 	}
-	if h.node.Dir.Protected() && isGuessable(req.New) {
-		return api.Empty{}, errGuessable
+	if err := checkProtectedLen(req.New); err != nil && h.node.Dir.Protected() {
+		return api.Empty{}, err
 	}
 	old, fresh := []byte(req.Old), []byte(req.New)
 	given, err := h.node.GivenPassword()
@@ -84,10 +85,11 @@ func (h *keyAdmin) passwd(ctx context.Context, req api.Passwd) (api.Empty, error
 // minProtectedLen is the least length of a password that must hold against a thief's guesses, in characters.
 const minProtectedLen = 12
 
-var errGuessable = fsapi.InField("new", fsapi.Errorf(fsapi.Invalid, "a thief can try passwords without limit: choose one of at least %d characters, such as five random words", minProtectedLen))
-
-func isGuessable(password string) bool {
-	return utf8.RuneCountInString(strings.TrimSpace(password)) < minProtectedLen
+func checkProtectedLen(password string) error {
+	if utf8.RuneCountInString(strings.TrimSpace(password)) < minProtectedLen {
+		return fsapi.InField("new", fsapi.Errorf(fsapi.Invalid, "a thief can try passwords without limit: choose one of at least %d characters, such as five random words", minProtectedLen))
+	}
+	return nil
 }
 
 // protect takes the password off the disks of the server and all voters, or puts it back.
@@ -108,10 +110,8 @@ func (h *keyAdmin) protect(ctx context.Context, req api.KeyProtect) (api.Empty, 
 		if err = leader.CheckProtection(h.nodes); err == nil { // a voter that missed it would stay locked
 			err = n.Dir.WritePassword(n.FS, datadir.StoredPassword{Disk: stored.Memory})
 		}
-	case isGuessable(req.New):
-		err = errGuessable
 	default:
-		if err = leader.CheckProtection(h.nodes); err == nil {
+		if err = cmp.Or(checkProtectedLen(req.New), leader.CheckProtection(h.nodes)); err == nil {
 			err = datadir.Protect(n, []byte(req.New))
 		}
 	}
