@@ -152,6 +152,7 @@ func open(t *testing.T, archive string) *store {
 	}
 	if kind == "bucket" {
 		s.serve = []string{"--bucket", "file://" + dir + "/objects", "--password-file", dir + "/password"}
+		s.varying = []string{"password"} // where it is kept: the data directory that had it is not in the archive
 		return s
 	}
 	config := dir + "/config.toml"
