@@ -131,6 +131,7 @@ func TestUsers(t *testing.T) {
 	typed := strings.NewReplacer("user add ", "user add --password-file password ", "user passwd ", "user passwd --password-file password ")
 	m.run(typed.Replace(p.sh("Add a person")))
 	m.run(p.sh("Share a folder"))
+	m.run(strings.TrimSpace(p.sh("Who has access")) + " | grep 'anna.*their private folder'")
 	m.run(typed.Replace(p.sh("Change a password")))
 	m.run(p.sh("Users for programs"))
 	m.write("family.json", p.next("One policy for a group", "json"))
