@@ -97,7 +97,7 @@ func (c *mountCmd) attach(g *globals, server string) error {
 		}
 		a.Dial = route.Dial
 	}
-	return mount.Run(g.ctx, g.end.serving(), a, func(hides bool) {
+	return c.runMount(g, a, func(hides bool) {
 		if g.behind {
 			fmt.Println(attachedLine, hides)
 			_ = os.Stdout.Close() // who started this waits for the end of it

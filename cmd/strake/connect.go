@@ -134,6 +134,9 @@ func (c *connectCmd) join(g *globals, file connection.File, o connection.JoinOpt
 		return connectResult{}, err
 	}
 	saved.Dir, saved.MadeDir, saved.Volume = c.Dir, madeDir, c.Volume
+	if fi, err := os.Stat(c.Dir); err == nil {
+		saved.DirPerm = fi.Mode().Perm()
+	}
 	s := file.Server(saved, nil)
 	result := connectResult{Server: s.URLs[0], Device: s.Device, Mount: s.Dir}
 	if err = file.Save(saved); err == nil && s.Dir != "" {
@@ -147,6 +150,9 @@ func (c *connectCmd) join(g *globals, file connection.File, o connection.JoinOpt
 	if err == nil {
 		result.Home = privateFolder(g.ctx, s)
 		return result, nil
+	}
+	if s.Dir != "" {
+		giveDirBack(s)
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(g.ctx), time.Minute)
 	defer cancel()
@@ -225,8 +231,10 @@ func reconnect(g *globals) error {
 	if err == nil {
 		s, err = savedServer() // with the address that has answered
 	}
-	if err == nil && s.Dir != "" && !attached(s.Dir) {
-		err = mountSaved(g, s, false)
+	if err == nil && s.Dir != "" {
+		if bringIn(g.ctx, s); !attached(s.Dir) {
+			err = mountSaved(g, s, false)
+		}
 	}
 	if err != nil {
 		return err

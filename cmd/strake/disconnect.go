@@ -38,8 +38,11 @@ func (c *disconnectCmd) Run(g *globals) error {
 	if err := errors.Join(connection.RemoveLogin(g.ctx), file.Remove()); err != nil {
 		return err
 	}
-	if s.MadeDir {
-		_ = os.Remove(s.Dir) // it stays if files were put there while nothing was mounted
+	if s.Dir != "" {
+		giveDirBack(s)
+		if at := strayDir(s); at != "" {
+			fmt.Fprintf(onTerminal(os.Stderr), "strake: files that were saved while nothing was mounted are not on the server: they stay in %q\n", at)
+		}
 	}
 	return g.out.done(s.Device, "disconnected from %s", s.URLs[0])
 }

@@ -6,6 +6,7 @@ import (
 	"context"
 	"io"
 
+	"github.com/strakefs/strake/internal/client/connection"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -66,6 +67,10 @@ func (c *mountCmd) attach(*globals, string) error { return onLinux("mount") }
 func (g *globals) orLocked(err error) error { return err }
 
 func attached(string) bool { return false }
+
+func bringIn(context.Context, *connection.Server) {}
+func strayDir(*connection.Server) string          { return "" }
+func giveDirBack(*connection.Server)              {}
 
 // detach finds nothing: this program mounts nothing itself.
 func detach(_ *globals, dir string, _ bool) error {

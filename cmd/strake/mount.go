@@ -118,8 +118,11 @@ func otherMounts(system, server string) string {
 
 func (c *mountCmd) mounted(g *globals, hides bool) error {
 	text := "mounted at %s"
-	if hides {
-		text += "; the files that were there are hidden until it is unmounted"
+	const hidden = "the files that were there are hidden until it is unmounted"
+	if hides && g.JSON {
+		fmt.Fprintln(os.Stderr, "strake:", hidden)
+	} else if hides {
+		text += "; " + hidden
 	}
 	return g.out.done(map[string]string{"mount": c.Dir}, text, c.Dir)
 }

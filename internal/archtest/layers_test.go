@@ -174,6 +174,7 @@ var layers = []layer{
 	{pkg: "client/samba", imports: "core/osfs"},
 	{pkg: "client/s3migrate", imports: "transport/wire/*"},
 	{pkg: "client/validate"},
+	{pkg: "client/mountpoint", imports: "client door/localmount"},
 	{pkg: "client/mount", imports: "door/fuse door/localmount transport/stream vfs/remote core/osfs"},
 	{pkg: "client/manual", imports: "core/config"},
 	{pkg: "client/topscreen"},

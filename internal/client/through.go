@@ -4,6 +4,7 @@ import (
 	"context"
 	"net"
 	"net/http"
+	"time"
 )
 
 // idleConns is how many connections Through keeps for transfers that run in parallel.
@@ -13,7 +14,7 @@ const idleConns = 16
 // as from Base. An answer of another store than the one named counts as none; "" accepts any.
 func Through(base, store string, dial func(context.Context) (net.Conn, error)) *Client {
 	open := func(ctx context.Context, _, _ string) (net.Conn, error) { return dial(ctx) }
-	t := &http.Transport{DialContext: open, DialTLSContext: open, MaxIdleConnsPerHost: idleConns}
+	t := &http.Transport{DialContext: open, DialTLSContext: open, MaxIdleConnsPerHost: idleConns, ExpectContinueTimeout: 10 * time.Second}
 	c := &Client{http: &http.Client{CheckRedirect: stay, Transport: t}, base: base, where: base, pin: new(StorePin)}
 	c.pin.id.Store(&store)
 	return c

@@ -19,9 +19,10 @@ type Saved struct {
 	Device api.PairedDevice   `json:"device"`
 	Secret string             `json:"secret"`
 
-	Dir     string `json:"dir,omitempty"` // where it is mounted; empty: nowhere
-	MadeDir bool   `json:"made_dir,omitempty"`
-	Volume  string `json:"volume,omitempty"`
+	Dir     string      `json:"dir,omitempty"` // where it is mounted; empty: nowhere
+	MadeDir bool        `json:"made_dir,omitempty"`
+	DirPerm fs.FileMode `json:"dir_perm,omitempty"` // that Dir had before; 0: not known
+	Volume  string      `json:"volume,omitempty"`
 }
 
 // File is the path of a saved connection.

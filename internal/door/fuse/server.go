@@ -84,7 +84,7 @@ func Mount(o Options) (*Server, error) {
 	if err := o.allowed(); err != nil {
 		return nil, err
 	}
-	if err := prepare(o.Dir); err != nil {
+	if err := Prepare(o.Dir); err != nil {
 		return nil, err
 	}
 	r := &raw{o: o, fs: o.FS, log: o.Log, creds: creds{door: fsapi.ParseDoor(o.Door)}, gaveUp: make(chan struct{})}
@@ -317,13 +317,13 @@ func unmountOnce(dir string) error {
 	return err
 }
 
-// prepare makes dir ready to be mounted on.
-func prepare(dir string) error {
+// Prepare makes dir ready to be mounted on, as Mount does, with its errors.
+func Prepare(dir string) error {
 	if dead(dir) {
 		if err := detachStale(dir); err != nil {
 			return fsapi.Wrap(fsapi.Busy, err, "unmounting what a dead server left on "+dir)
 		}
-		return prepare(dir) // there may be one more below it
+		return Prepare(dir) // there may be one more below it
 	}
 	var st unix.Stat_t
 	err := unix.Stat(dir, &st)

@@ -40,3 +40,7 @@ type Server interface {
 // Mount mounts o.FS on o.Dir and serves it until Unmount. What a dead process left mounted there is unmounted first.
 // fsapi.Busy where a live one has mounted it.
 func Mount(o Options) (Server, error) { return mount(&o) }
+
+// Prepare does what Mount does first: it unmounts what a dead process left on a directory, and makes one that is
+// missing. fsapi.Busy where a live one has mounted it.
+func Prepare(dir string) error { return prepare(dir) }

@@ -4,6 +4,8 @@ import "github.com/strakefs/strake/internal/vfs/remote"
 
 func mount(o *Options) (Server, error) { return mountNFS(o, macKernel{}) }
 
+func prepare(dir string) error { return (&nfsMount{kernel: macKernel{}}).prepare(dir) }
+
 // Suit sets the options of a session that depend on how it is mounted. An NFS door takes the defaults, as on a node:
 // it must have no directory leases, since its replies promise that names are durable.
 func Suit(*remote.Options, *Options) {}

@@ -13,6 +13,8 @@ func mount(o *Options) (Server, error) {
 	return s, nil
 }
 
+func prepare(dir string) error { return fuse.Prepare(dir) }
+
 // Suit sets the options of a session that depend on how it is mounted.
 func Suit(r *remote.Options, o *Options) {
 	r.QuietDoor, r.SelectiveNotices, r.DirLeases = "fuse", true, !o.NoDirLeases

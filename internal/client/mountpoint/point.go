@@ -1,0 +1,144 @@
+//go:build linux || darwin
+
+package mountpoint
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/mountinfo"
+	"github.com/strakefs/strake/internal/door/localmount"
+)
+
+// Point is an open mount point. It reaches the directory itself, also beneath a mount. Not safe for concurrent use.
+type Point struct {
+	path string
+	dir  *os.File
+}
+
+// Open makes the directory if it is missing, and unmounts what a dead process left there. fsapi.Busy: something is
+// mounted there.
+func Open(path string) (*Point, error) {
+	if err := localmount.Prepare(path); err != nil {
+		return nil, err
+	}
+	dir, err := os.Open(path)
+	if err != nil {
+		return nil, fsapi.Wrap(fsapi.IO, err, "open the mount point")
+	}
+	if isMounted(path) { // checked after the open: the root of a mount must never be taken for the directory
+		_ = dir.Close()
+		return nil, fsapi.Errorf(fsapi.Busy, "another file system is mounted at %s", path)
+	}
+	return &Point{path, dir}, nil
+}
+
+func isMounted(path string) bool {
+	if target, err := filepath.EvalSymlinks(path); err == nil {
+		path = target
+	}
+	_, ok := mountinfo.At(mountinfo.Table("self"), path)
+	return ok
+}
+
+// Close leaves the directory as it is.
+func (p *Point) Close() { _ = p.dir.Close() }
+
+// Seal makes the directory refuse new files. That outlasts the mount, however it ends. It does not bind root, and does
+// nothing to a directory of another owner.
+func (p *Point) Seal() { p.chmod(0o222, 0) }
+
+// Unseal lets the owner write, which fusermount3(1) demands of whoever mounts.
+func (p *Point) Unseal() { p.chmod(0, 0o200) }
+
+func (p *Point) chmod(remove, add fs.FileMode) {
+	if fi, err := p.dir.Stat(); err == nil {
+		_ = p.dir.Chmod(fi.Mode()&^remove | add) // where that fails, SetAside finds what gets in
+	}
+}
+
+// Release gives the directory back with the permissions that it had, or, if these are 0, writable for its owner.
+func (p *Point) Release(perm fs.FileMode) {
+	if perm == 0 {
+		p.Unseal()
+	} else {
+		p.chmod(fs.ModePerm, perm)
+	}
+}
+
+// SetAside moves everything in the directory to Aside, and reports whether there was anything. Programs that have such
+// a file open keep it. If there was, the directory is sealed afterwards.
+func (p *Point) SetAside() (found bool, err error) {
+	var names []string
+	if _, err = p.dir.Seek(0, io.SeekStart); err == nil {
+		names, err = p.dir.Readdirnames(0)
+	}
+	if err != nil || len(names) == 0 {
+		return false, fsapi.Wrap(fsapi.IO, err, "list the mount point")
+	}
+	p.Unseal()
+	defer p.Seal()
+	aside := Aside(p.path)
+	if err = os.Mkdir(aside, 0o700); errors.Is(err, fs.ErrExist) {
+		err = nil
+	}
+	for _, name := range names {
+		if err == nil {
+			err = p.move(name, aside)
+		}
+	}
+	if err != nil {
+		_ = os.Remove(aside) // if it is empty
+		return true, fsapi.Errorf(fsapi.Exist, "%s has files, which the mount would hide, and they cannot be moved to %q (%v): run 'chmod u+w' on it, move them elsewhere, and run 'strake connect'", p.path, aside, err)
+	}
+	return true, nil
+}
+
+// move renames an entry into a directory, where it replaces nothing.
+func (p *Point) move(name, to string) error {
+	for n := 0; ; n++ {
+		target := filepath.Join(to, name)
+		if n > 0 {
+			target = filepath.Join(to, marked(name, fmt.Sprint(n+1)))
+		}
+		if _, err := os.Lstat(target); errors.Is(err, fs.ErrNotExist) {
+			return unix.Renameat(int(p.dir.Fd()), name, unix.AT_FDCWD, target)
+		} else if err != nil {
+			return err
+		}
+	}
+}
+
+// Aside is the directory in which the strays of a mount point wait for the server. It exists only while there are any.
+// It is beside the mount point, or in the home directory if the user cannot write there.
+func Aside(path string) string {
+	parent := filepath.Dir(path)
+	if home, err := os.UserHomeDir(); err == nil && unix.Access(parent, unix.W_OK) != nil {
+		parent = home
+	}
+	return filepath.Join(parent, filepath.Base(path)+" (saved while unmounted)")
+}
+
+// maxName is the longest name of a file, in bytes.
+const maxName = 255
+
+// marked puts a note before the extension of a name, which it shortens as needed.
+func marked(name, note string) string {
+	ext := filepath.Ext(name)
+	if ext == name || len(ext) > maxName/4 {
+		ext = ""
+	}
+	stem, rest := strings.TrimSuffix(name, ext), " ("+note+")"+ext
+	if len(stem)+len(rest) > maxName {
+		stem = strings.ToValidUTF8(stem[:max(0, maxName-len(rest))], "")
+	}
+	return stem + rest
+}
