@@ -53,6 +53,16 @@ func PersonName(typed string) (string, error) {
 // Meant is the user's name that somebody means by what they typed. There may be no such user.
 func (t *Table) Meant(typed string) string { return t.state().meant(typed) }
 
+// Find is Meant if there is such a user. Otherwise it returns what was typed, for the caller to report.
+func (t *Table) Find(typed string) string {
+	s := t.state()
+	name := s.meant(typed)
+	if _, ok := s.users[name]; !ok {
+		return typed
+	}
+	return name
+}
+
 func (s *state) meant(typed string) string {
 	_, isUser := s.users[typed]
 	if _, isKey := s.keys[typed]; isUser || isKey || len(typed) > 4*maxPersonName {

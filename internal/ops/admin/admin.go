@@ -116,7 +116,7 @@ func New(o Options) *API {
 		quotas:    &quotaAdmin{config: cfg, meta: o.Meta, volumes: o.Volumes, users: o.Users, nodes: o.Nodes, routes: o.Routes, failover: o.Failover},
 		Metadata:  &Metadata{engine: o.Engine, meta: o.Meta, upkeep: o.Upkeep, budget: o.Budget, volumes: o.Volumes, backups: o.Backups, routes: o.Routes, failover: o.Failover},
 		locks:     lockAdmin{volumes: o.Volumes, routes: o.Routes},
-		server:    serverAdmin{shares: o.Shares},
+		server:    serverAdmin{users: o.Users, shares: o.Shares},
 	}
 	a.Kits = &Kits{node: o.Node, meta: o.Meta, drives: table, nodes: o.Nodes, keys: a.keys, metadata: a.Metadata}
 	a.All = &AllGroups{routes: o.Routes, fs: o.Node.FS, place: o.GroupPlace, drives: a.Drives, jobs: jobs, keys: a.keys, metadata: a.Metadata}

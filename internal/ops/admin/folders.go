@@ -215,10 +215,7 @@ func (h *peopleAdmin) shareOf(ctx context.Context, req *api.FolderShareSet) (sh 
 	}
 	sh.at = h.access.Folder(sh.Volume, req.Path)
 	sh.Folder, sh.Write, sh.Issuer = sh.at, req.Access == api.FolderWrite, rest.IssuerOf(ctx)
-	sh.To = iam.Recipient{User: h.users.Meant(req.User), Group: req.Group}
-	if sh.To.User == "" && req.User != "" { // it must not become everybody
-		sh.To.User = req.User
-	}
+	sh.To = iam.Recipient{User: h.users.Find(req.User), Group: req.Group}
 	if !manages(ctx, &sh) {
 		return sh, fsapi.InField("path", fsapi.Errorf(fsapi.Access, "you can share only your private folder and the folders in it, and not with an app password for files: ask an administrator for others"))
 	}

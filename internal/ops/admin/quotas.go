@@ -63,6 +63,7 @@ func (h *quotaAdmin) owner(user, group string) (fsapi.Owner, error) {
 		return fsapi.Owner{Group: group != "", ID: uint32(id)}, nil
 	}
 	if user != "" {
+		user = h.users.Find(user)
 		u, err := h.users.User(user)
 		if err != nil {
 			return fsapi.Owner{}, fsapi.Errorf(fsapi.NotExist, "there is no user %q: 'strake user list' shows them. For an account of the operating system, give its uid", user)

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/strakefs/strake/internal/auth/audit"
+	"github.com/strakefs/strake/internal/auth/iam"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/store/tokens"
@@ -14,6 +15,7 @@ import (
 // serverAdmin answers for share links and the audit log.
 type serverAdmin struct {
 	shares *tokens.Shares
+	users  *iam.Table
 	audit  *audit.Log // nil: off
 	urls   func() []string
 }
@@ -35,8 +37,9 @@ func (h *serverAdmin) listAudit(_ context.Context, req api.AuditReq) (api.AuditL
 		return api.AuditLog{}, fsapi.Errorf(fsapi.Invalid, "limit=%d is not a number from 1 to %d", req.Limit, maxAuditPage)
 	}
 	has := func(text, part string) bool { return strings.Contains(strings.ToLower(text), strings.ToLower(part)) }
+	person := h.users.Find(req.User)
 	list, err := h.audit.Last(req.Limit, req.Before, func(e *audit.Event) bool {
-		return (has(e.User, req.User) || e.Key == req.User) && has(e.Action+" "+e.Resource, req.Text)
+		return (has(e.User, req.User) || e.User == person || e.Key == req.User) && has(e.Action+" "+e.Resource, req.Text)
 	})
 	out := api.AuditLog{Events: make([]api.Audited, 0, len(list)), Disabled: h.audit == nil}
 	for _, e := range list {

@@ -75,7 +75,7 @@ func (h *userAdmin) listUsers(context.Context, api.Empty) (api.Users, error) {
 }
 
 func (h *userAdmin) showUser(_ context.Context, req api.Named) (api.User, error) {
-	u, err := h.users.User(req.Name)
+	u, err := h.users.User(h.users.Find(req.Name))
 	if err != nil {
 		return api.User{}, err
 	}
@@ -137,6 +137,7 @@ func refuseMissing(whose string, list, less []string) error {
 }
 
 func (h *userAdmin) setUser(ctx context.Context, req api.UserSet) (api.User, error) {
+	req.Name = h.users.Find(req.Name)
 	u, err := h.users.User(req.Name)
 	if err == nil {
 		err = refuseMissing(req.Name, slices.Concat(u.Groups, u.Policies), slices.Concat(req.LeaveGroups, req.RemovePolicies))
@@ -166,10 +167,12 @@ func (h *userAdmin) setUser(ctx context.Context, req api.UserSet) (api.User, err
 }
 
 func (h *userAdmin) deleteUser(ctx context.Context, req api.Revoke) (api.Revoked, error) {
+	req.Name = h.users.Find(req.Name)
 	return h.grants.Revoke(ctx, grants.Revocation{Of: grants.User(req.Name), Keep: req.Keep, Change: func() error { return h.users.DeleteUser(ctx, req.Name) }})
 }
 
 func (h *userAdmin) listKeys(_ context.Context, req api.AccessKeysReq) (api.AccessKeys, error) {
+	req.User = h.users.Find(req.User)
 	out := api.AccessKeys{Keys: []api.AccessKey{}}
 	if req.User != "" {
 		if _, err := h.users.User(req.User); err != nil {
@@ -183,6 +186,7 @@ func (h *userAdmin) listKeys(_ context.Context, req api.AccessKeysReq) (api.Acce
 }
 
 func (h *userAdmin) createKey(ctx context.Context, req api.AccessKeyCreate) (api.AccessKey, error) {
+	req.User = h.users.Find(req.User)
 	k, err := h.users.CreateKey(ctx, iam.AccessKey{User: req.User, ID: req.ID, Secret: req.Secret, Note: req.Note, Expires: req.Expires, Issuer: h.users.Issuers().DeviceOf(rest.IssuerOf(ctx))})
 	if err != nil {
 		return api.AccessKey{}, err

@@ -165,6 +165,7 @@ func (r *Registry) MadeWith() map[string][]api.Grant {
 
 // madeWithOne answers what would end with a credential.
 func (r *Registry) madeWithOne(ctx context.Context, req api.MadeWithReq) (api.Revoked, error) {
+	req.User = r.o.Users.Find(req.User)
 	rev := Revocation{Of: func(c iam.Credential) bool { return User(req.User)(c) || Key(req.Key)(c) || Token(req.Token)(c) }}
 	return api.Revoked{Ended: r.describe(ctx, slices.DeleteFunc(r.rights(), func(one right) bool {
 		chain, _ := r.o.Users.Issuers().Chain(one.issuer)

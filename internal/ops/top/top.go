@@ -40,7 +40,8 @@ type Options struct {
 	Budget       *local.Budget
 	Jobs         func(context.Context) ([]job.Job, error)
 	DescribeJob  func(context.Context, job.Job) api.Job
-	RoutedVolume func(vfs.FS) string // names a volume of another metadata group; "": unknown
+	FindUser     func(typed string) string // as iam.Table.Find
+	RoutedVolume func(vfs.FS) string       // names a volume of another metadata group; "": unknown
 	Clock        clock.Clock
 }
 

@@ -52,7 +52,7 @@ func (w *Monitor) trace(ctx context.Context, req api.TraceReq, emit func(api.Tra
 // filter validates a request, and converts it.
 func (w *Monitor) filter(req *api.TraceReq) (f live.Filter, err error) {
 	f = live.Filter{
-		Ops: list(req.Operations), Path: req.Path, Volume: req.Volume, User: req.User, Client: req.Client,
+		Ops: list(req.Operations), Path: req.Path, Volume: req.Volume, User: w.o.FindUser(req.User), Client: req.Client,
 		Door: req.Door, Drive: req.Drive, Slower: time.Duration(req.MinDurationNanos), Failed: req.OnlyErrors,
 	}
 	layers := []live.Layer{live.File, live.Drive, live.Bucket}
