@@ -63,19 +63,22 @@ func (s *server) host(c *config.Config) *doorHost {
 	}
 }
 
-// listenWeb opens the port of an HTTP door; l is nil if the door is off. url is where clients reach it now, without a path.
-func (h *doorHost) listenWeb(section, certFile, keyFile string) (l net.Listener, secure *tls.Config, url string, err error) {
+// listenWeb opens the port of an HTTP door; l is nil if the door is off. urls tells where clients reach it at the
+// time of the call, the best first and without a path.
+func (h *doorHost) listenWeb(section, certFile, keyFile string) (l net.Listener, secure *tls.Config, urls func() []string, err error) {
 	if l, err = h.listen(section); l == nil || err != nil {
 		h.certs.Forget(section)
-		return nil, nil, "", err
+		return nil, nil, nil, err
 	}
 	if secure, err = h.certs.ForDoor(section, certFile, keyFile); err != nil {
-		return nil, nil, "", errors.Join(err, l.Close())
+		return nil, nil, nil, errors.Join(err, l.Close())
 	}
-	if secure != nil {
-		return l, secure, "https://" + discovery.Address(l.Addr().String(), h.certs.Names(section)...), nil
-	}
-	return l, nil, "http://" + discovery.Address(l.Addr().String()), nil
+	return l, secure, func() []string {
+		if secure == nil {
+			return discovery.URLs("http", l.Addr().String())
+		}
+		return discovery.URLs("https", l.Addr().String(), h.certs.Names(section)...)
+	}, nil
 }
 
 // nodeOpener opens the door of a section on a node.

@@ -92,11 +92,11 @@ type restDoor struct {
 }
 
 func openRest(_ context.Context, s *server, c *config.Config) (door, error) {
-	tcp, secure, url, err := s.host(c).listenWeb("rest", c.Rest.TLSCert, c.Rest.TLSKey)
+	tcp, secure, urls, err := s.host(c).listenWeb("rest", c.Rest.TLSCert, c.Rest.TLSKey)
 	if tcp == nil {
 		return nil, err
 	}
-	d := &restDoor{scheme: "http", listen: tcp.Addr().String(), url: url, console: c.Console.Enabled}
+	d := &restDoor{scheme: "http", listen: tcp.Addr().String(), url: urls()[0], console: c.Console.Enabled}
 	switch {
 	case secure != nil:
 		d.scheme = "https"

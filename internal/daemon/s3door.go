@@ -25,14 +25,15 @@ import (
 
 // s3Door is the S3 door with its address.
 type s3Door struct {
-	server      *s3.Server // not embedded: no successor may serve while this door has requests, so it is no retirer
-	url, listen string
-	endLoops    func() // and waits for them
+	server   *s3.Server // not embedded: no successor may serve while this door has requests, so it is no retirer
+	urls     func() []string
+	listen   string
+	endLoops func() // and waits for them
 }
 
 func openS3(_ context.Context, s *server, c *config.Config) (door, error) {
 	h := s.host(c)
-	l, secure, url, err := h.listenWeb("s3", h.cfg.S3.TLSCert, h.cfg.S3.TLSKey)
+	l, secure, urls, err := h.listenWeb("s3", h.cfg.S3.TLSCert, h.cfg.S3.TLSKey)
 	if l == nil {
 		return nil, err
 	}
@@ -60,7 +61,7 @@ func openS3(_ context.Context, s *server, c *config.Config) (door, error) {
 			loops.Go(func() { d.RunWebhook(ctx, name) })
 		}
 	}
-	return &s3Door{d.Serve(l, secure), url, l.Addr().String(), func() { cancel(); loops.Wait() }}, nil
+	return &s3Door{d.Serve(l, secure), urls, l.Addr().String(), func() { cancel(); loops.Wait() }}, nil
 }
 
 // Shutdown implements door.
@@ -70,18 +71,18 @@ func (d *s3Door) Shutdown(ctx context.Context) error {
 }
 
 func openNodeS3(_ context.Context, h *doorHost) (door, error) {
-	l, secure, url, err := h.listenWeb("s3", h.cfg.S3.TLSCert, h.cfg.S3.TLSKey)
+	l, secure, urls, err := h.listenWeb("s3", h.cfg.S3.TLSCert, h.cfg.S3.TLSKey)
 	if l == nil {
 		return nil, err
 	}
 	o := h.s3Options()
 	o.SetRetention, o.IsEncrypted, o.RemoteVolumes = h.node.Volumes.Retain, h.node.Volumes.Encrypted, true
-	return &s3Door{s3.New(o).Serve(l, secure), url, l.Addr().String(), func() {}}, nil
+	return &s3Door{s3.New(o).Serve(l, secure), urls, l.Addr().String(), func() {}}, nil
 }
 
 // State implements health.DoorReporter.
 func (d *s3Door) State() api.Door {
-	return api.Door{Name: "s3", Listen: d.listen, URL: d.url, Connections: d.server.Connections()}
+	return api.Door{Name: "s3", Listen: d.listen, URL: d.urls()[0], Connections: d.server.Connections()}
 }
 
 func (h *doorHost) s3Options() s3.Options {
@@ -93,7 +94,7 @@ func (h *doorHost) s3Options() s3.Options {
 }
 
 func (d *s3Door) Announce(p *banner.Printer) {
-	p.Line("s3      %s (path-style; buckets are the directories at the root)", d.url)
+	p.Line("s3      %s (path-style; buckets are the directories at the root)", d.urls()[0])
 }
 
 // bucketVolumes answers what the S3 door asks of volumes beyond their files.

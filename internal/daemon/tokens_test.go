@@ -181,7 +181,7 @@ func TestTokenOfOneVolume(t *testing.T) {
 	dav := ""
 	for _, d := range r.s.doors.list() {
 		if d, ok := d.(*webdavDoor); ok {
-			dav = d.url
+			dav = d.State().URL
 		}
 	}
 	r.want(201, "", token, "PUT", dav+"@photos/b", "mine")

@@ -2,19 +2,17 @@ package daemon
 
 import (
 	"context"
-	"strings"
 
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/banner"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/door/webdav"
-	"github.com/strakefs/strake/internal/transport/discovery"
 )
 
 // webdavDoor is the WebDAV door with its address.
 type webdavDoor struct {
 	*webdav.Server
-	url    string // when it was opened
+	urls   func() []string
 	listen string
 }
 
@@ -33,27 +31,26 @@ func openNodeWebDAV(_ context.Context, h *doorHost) (door, error) {
 }
 
 func (h *doorHost) serveDAV(d *webdav.Door) (door, error) {
-	l, secure, url, err := h.listenWeb("webdav", h.cfg.WebDAV.TLSCert, h.cfg.WebDAV.TLSKey)
+	l, secure, urls, err := h.listenWeb("webdav", h.cfg.WebDAV.TLSCert, h.cfg.WebDAV.TLSKey)
 	if l == nil {
 		return nil, err
 	}
-	return &webdavDoor{d.Serve(l, secure), url + "/", l.Addr().String()}, nil
+	return &webdavDoor{d.Serve(l, secure), urls, l.Addr().String()}, nil
 }
 
 // webdavURLs is restURLs for the WebDAV door.
 func (s *server) webdavURLs() []string {
 	for _, d := range doorsWith[*webdavDoor](s) {
-		scheme, _, _ := strings.Cut(d.url, ":")
-		return discovery.URLs(scheme, d.listen, s.certs.Names("webdav")...)
+		return d.urls()
 	}
 	return nil
 }
 
 // State implements health.DoorReporter.
 func (d *webdavDoor) State() api.Door {
-	return api.Door{Name: "webdav", Listen: d.listen, URL: d.url, Connections: d.Connections()}
+	return api.Door{Name: "webdav", Listen: d.listen, URL: d.urls()[0] + "/", Connections: d.Connections()}
 }
 
 func (d *webdavDoor) Announce(p *banner.Printer) {
-	p.Line("webdav  %s (sign in with a name and its password, or an access key)", d.url)
+	p.Line("webdav  %s/ (sign in with a name and its password, or an access key)", d.urls()[0])
 }

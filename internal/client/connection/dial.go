@@ -8,17 +8,14 @@ import (
 	"net"
 	"net/netip"
 	"net/url"
-	"slices"
 	"sync"
+	"time"
 
 	"github.com/strakefs/strake/internal/auth/pairing"
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
-
-// maxURLs bounds the addresses that are remembered.
-const maxURLs = 12
 
 // endpoint is the TCP side of a URL.
 type endpoint struct {
@@ -79,7 +76,7 @@ type Server struct {
 	search Search
 
 	mu   sync.Mutex
-	urls []string // guarded by mu; not changed in place
+	urls []string // guarded by mu; never empty, and not changed in place
 }
 
 // Open loads a saved connection, with the errors of Load. It does not connect yet. search may be nil.
@@ -121,21 +118,38 @@ func (s *Server) client(base string, dial func(context.Context) (net.Conn, error
 }
 
 func (s *Server) dial(ctx context.Context) (net.Conn, error) {
-	s.mu.Lock()
-	known := s.urls
-	s.mu.Unlock()
+	known := s.known()
+	at, conn, err := s.dialAny(ctx, known, s.search)
+	if err != nil {
+		return nil, err
+	}
+	if at != known[0] {
+		s.prefer(at)
+	}
+	return watch(conn, func(ctx context.Context) error {
+		_, again, err := s.dialAny(ctx, []string{at}, nil)
+		if err == nil {
+			_ = again.Close()
+		}
+		return err
+	}), nil
+}
+
+// dialTimeout is how long a saved server is looked for. Away from it, commands fail after this time.
+const dialTimeout = 4 * time.Second
+
+// dialAny connects to the first of some addresses, and of those that search finds, at which the server answers.
+func (s *Server) dialAny(ctx context.Context, urls []string, search Search) (at string, conn net.Conn, err error) {
 	r := race[net.Conn]{
 		try:     func(ctx context.Context, at string) (net.Conn, error) { return dialVerified(ctx, at, &s.Server, s.CA) },
 		discard: func(c net.Conn) { _ = c.Close() },
+		timeout: dialTimeout,
 	}
-	at, conn, failures := r.run(ctx, known, s.search)
+	at, conn, failures := r.run(ctx, urls, search)
 	if at == "" {
-		return nil, s.unreachable(ctx, known[0], failures[known[0]])
+		err = s.unreachable(ctx, urls[0], failures[urls[0]])
 	}
-	if at != known[0] {
-		s.remember(at)
-	}
-	return conn, nil
+	return at, conn, err
 }
 
 // unreachable is fsapi.NoDevice also where a stranger answers: a mount must go on waiting for its own server.
@@ -143,45 +157,8 @@ func (s *Server) unreachable(ctx context.Context, at string, cause error) error 
 	if errors.Is(ctx.Err(), context.Canceled) {
 		return ctx.Err()
 	}
-	return fsapi.Errorf(fsapi.NoDevice, "%w as the one that this computer is connected to (%s: %v). Check that it runs; if it has a new address, give that: strake connect --server ADDRESS", client.ErrNoServer, at, cause)
-}
-
-// remember tries an address first from now on, also in other processes.
-func (s *Server) remember(at string) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.urls = preferring(at, s.urls)
-	if now, err := s.file.Load(); err == nil && now.Device.ID == s.Device.ID {
-		now.URLs = preferring(at, now.URLs)
-		_ = s.file.Save(now) // else the next process searches again
+	if errors.Is(cause, context.DeadlineExceeded) {
+		cause = errors.New("timed out")
 	}
-}
-
-// preferring returns a new list with an address at its head.
-func preferring(at string, others []string) []string {
-	list := []string{at}
-	for _, other := range others {
-		if !slices.Contains(list, other) && len(list) < maxURLs {
-			list = append(list, other)
-		}
-	}
-	return list
-}
-
-// Moved verifies that the server is at an address, as people write it, and saves that.
-func (s *Server) Moved(ctx context.Context, address string) error {
-	urls, err := candidates(address)
-	if err != nil {
-		return err
-	}
-	there := *s.Saved
-	there.URLs = urls
-	probe := File("").Server(&there, nil)
-	conn, err := probe.dial(ctx)
-	if err != nil {
-		return err
-	}
-	_ = conn.Close()
-	there.URLs = preferring(probe.urls[0], s.URLs)
-	return s.file.Save(&there)
+	return fsapi.Errorf(fsapi.NoDevice, "%w as the one that this computer is connected to (%s: %v). Check this computer's network, and that the server runs; if it has a new address, give that: strake connect --server ADDRESS", client.ErrNoServer, at, cause)
 }

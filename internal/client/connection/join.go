@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/strakefs/strake/internal/auth/pairing"
 	"github.com/strakefs/strake/internal/client"
@@ -32,6 +33,9 @@ type JoinOptions struct {
 // maxIdentity bounds what an unverified server can make a client read, in bytes.
 const maxIdentity = 256 << 10
 
+// joinTimeout is how long Join looks for the server.
+const joinTimeout = 10 * time.Second
+
 // Join finds the server that made a code, and uses the code up for an access key. It saves nothing. The code stays
 // usable after every error but the server's own refusal, or a connection that breaks at the very end.
 func Join(ctx context.Context, o JoinOptions) (*Saved, error) {
@@ -52,6 +56,7 @@ func Join(ctx context.Context, o JoinOptions) (*Saved, error) {
 	r := race[*api.ServerIdentity]{
 		try:     func(ctx context.Context, at string) (*api.ServerIdentity, error) { return prove(ctx, at, code, o.CA) },
 		discard: func(*api.ServerIdentity) {},
+		timeout: joinTimeout,
 	}
 	at, id, failures := r.run(ctx, known, o.Search)
 	if ctx.Err() != nil {
@@ -63,13 +68,17 @@ func Join(ctx context.Context, o JoinOptions) (*Saved, error) {
 	c := client.Through(at, "", func(ctx context.Context) (net.Conn, error) { return dialVerified(ctx, at, id, o.CA) })
 	defer c.CloseIdle()
 	// Not to be interrupted: the server might make a key that nobody gets.
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 6*raceTimeout)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 6*joinTimeout)
 	defer cancel()
 	got, err := client.Call[api.Pairing](ctx, c, http.MethodPost, api.PairingRedeemPath, api.PairingRedeem{Secret: code.Secret(), Name: o.Name})
 	if err != nil {
 		return nil, err
 	}
-	return &Saved{Server: *id, CA: o.CA, URLs: preferring(at, got.URLs), Device: got.Device, Secret: got.Secret}, nil
+	s := &Saved{Server: *id, CA: o.CA, URLs: merged(maxURLs, []string{at}, got.URLs), Device: got.Device, Secret: got.Secret}
+	if o.Address != "" {
+		s.Given = []string{at}
+	}
+	return s, nil
 }
 
 // candidates are the URLs that an address can mean. Without a scheme it is https, and on this machine also http.

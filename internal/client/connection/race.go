@@ -13,7 +13,6 @@ type Search func(ctx context.Context, found func(url string))
 // Bounds of a race.
 const (
 	headStart     = 300 * time.Millisecond // of the first address
-	raceTimeout   = 10 * time.Second
 	maxCandidates = 64
 )
 
@@ -21,6 +20,7 @@ const (
 type race[T any] struct {
 	try     func(ctx context.Context, url string) (T, error)
 	discard func(T) // a success that came too late
+	timeout time.Duration
 
 	running sync.WaitGroup
 	finish  context.CancelFunc
@@ -34,7 +34,7 @@ type race[T any] struct {
 // run returns the first success among the known addresses and those that search finds; search may be nil. Without one,
 // url is empty, and failures has the error of each address.
 func (r *race[T]) run(ctx context.Context, known []string, search Search) (url string, result T, failures map[string]error) {
-	ctx, r.finish = context.WithTimeout(ctx, raceTimeout)
+	ctx, r.finish = context.WithTimeout(ctx, r.timeout)
 	defer r.finish()
 	r.tried = map[string]error{}
 	if len(known) > 0 {

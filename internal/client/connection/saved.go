@@ -1,6 +1,7 @@
 package connection
 
 import (
+	"bytes"
 	"encoding/json"
 	"errors"
 	"io/fs"
@@ -16,8 +17,11 @@ type Saved struct {
 	Server api.ServerIdentity `json:"server"`
 	CA     string             `json:"ca,omitempty"` // more authorities in PEM, as for pairing.ClientTLS
 	URLs   []string           `json:"urls"`         // never empty; the one that answered last comes first
-	Device api.PairedDevice   `json:"device"`
-	Secret string             `json:"secret"`
+	// Given are the addresses that the user has typed, the newest first. The server may not know them, as that of a
+	// forwarded port, so they stay when its own push them out of URLs.
+	Given  []string         `json:"given,omitempty"`
+	Device api.PairedDevice `json:"device"`
+	Secret string           `json:"secret"`
 
 	Dir     string      `json:"dir,omitempty"` // where it is mounted; empty: nowhere
 	MadeDir bool        `json:"made_dir,omitempty"`
@@ -59,6 +63,25 @@ func (f File) Save(s *Saved) error {
 	return fsapi.Wrap(fsapi.IO, err, "save the connection")
 }
 
+// Update changes the file, and loses no change that another process makes with Update. It writes nothing if the
+// change is none. fsapi.NotExist: the file is no longer that of the device.
+func (f File) Update(deviceID string, change func(*Saved)) error {
+	defer lockDir(filepath.Dir(string(f)))()
+	s, err := f.Load()
+	if err != nil {
+		return err
+	}
+	if s.Device.ID != deviceID {
+		return fsapi.Errorf(fsapi.NotExist, "this computer was connected anew meanwhile")
+	}
+	before, _ := json.Marshal(s) //nolint:gosec // only compared; on an error Save fails, too
+	change(s)
+	if after, err := json.Marshal(s); err == nil && bytes.Equal(before, after) { //nolint:gosec // as above
+		return nil
+	}
+	return f.Save(s)
+}
+
 // Writable returns an error if Save would fail for lack of rights.
 func (f File) Writable() error {
 	tmp, err := createBeside(string(f))
@@ -69,7 +92,10 @@ func (f File) Writable() error {
 }
 
 // Remove removes the file, which need not exist.
-func (f File) Remove() error { return fsapi.Wrap(fsapi.IO, remove(string(f)), "forget the connection") }
+func (f File) Remove() error {
+	defer lockDir(filepath.Dir(string(f)))() // or an Update could bring it back
+	return fsapi.Wrap(fsapi.IO, remove(string(f)), "forget the connection")
+}
 
 func createBeside(name string) (*os.File, error) {
 	if err := os.MkdirAll(filepath.Dir(name), 0o700); err != nil {

@@ -31,6 +31,7 @@ import (
 	"github.com/strakefs/strake/internal/core/sdnotify"
 	"github.com/strakefs/strake/internal/door/rest"
 	"github.com/strakefs/strake/internal/store/datadir"
+	"github.com/strakefs/strake/internal/transport/discovery"
 	"github.com/strakefs/strake/internal/transport/rpc"
 	"github.com/strakefs/strake/internal/transport/stream"
 )
@@ -53,11 +54,12 @@ type Agent struct {
 	tasks   *tasks // set by run
 	proxy   *forward.Proxy
 	search  *addressSearch
-	parts   *groupParts    // in further groups of the cluster
-	server  *member.Server // set by run
-	socket  *rest.Server   // answers on the administration socket while this node does not lead; set by run
-	waiting *forward.Gate  // of socket; set by run
-	port    string         // on which the leader reaches this machine
+	parts   *groupParts        // in further groups of the cluster
+	server  *member.Server     // set by run
+	socket  *rest.Server       // answers on the administration socket while this node does not lead; set by run
+	waiting *forward.Gate      // of socket; set by run
+	port    string             // on which the leader reaches this machine
+	urls    discovery.URLCache // of the REST door, for heartbeats
 
 	// Settings are the shared settings, and the certificates that follow them.
 	Settings *Settings
@@ -309,6 +311,7 @@ func (c *leaderCalls) Call(ctx context.Context, q *rpc.Call) (rpc.Reply, error) 
 			if about.Witness = c.l.replica.witness; about.Witness {
 				about.HTTP = "" // clients must not take it for a server that can lead
 			}
+			about.URLs = c.l.urls.Get(about.HTTP, c.l.Clock.Now())
 			about.Full = c.l.replica.disk.Full() != nil
 			strain := c.l.replica.strain()
 			about.Strain, about.Starved = strain.String(), strain.Starved

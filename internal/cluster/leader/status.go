@@ -57,7 +57,7 @@ func (ns *Nodes) describePeer(v *api.ClusterNode) {
 		return // just removed
 	}
 	offers, status, since, err := p.Status()
-	v.Version, v.HTTP = status.Version, forward.ReachedAt(status.HTTP, v.Address)
+	v.Version, v.HTTP, v.URLs = status.Version, forward.ReachedAt(status.HTTP, v.Address), status.URLs
 	if !since.IsZero() {
 		v.Since = &since
 	}

@@ -62,6 +62,7 @@ type NodeStatus struct {
 	Rack        string       `json:"rack,omitempty"`
 	Now         int64        `json:"now"`                   // its clock, in Unix milliseconds
 	HTTP        string       `json:"http,omitempty"`        // URL of its REST door; an empty host means the node's address
+	URLs        []string     `json:"urls,omitempty"`        // HTTP at each of its interfaces
 	Votes       bool         `json:"votes,omitempty"`       // it runs as a voter
 	Keys        uint64       `json:"keys,omitempty,string"` // generation of its keyring
 	Level       member.Level `json:"level,omitempty"`       // the newest cluster version that it supports

@@ -80,9 +80,11 @@ type ClusterNode struct {
 	Role    string `json:"role,omitempty"`  // full, storage, gateway or witness
 	Address string `json:"address"`
 	HTTP    string `json:"http,omitempty"` // its URL while it leads; empty if other machines cannot reach it or it cannot lead
-	Site    string `json:"site,omitempty"`
-	Rack    string `json:"rack,omitempty"`
-	State   string `json:"state"`
+	// URLs is HTTP at each of the node's interfaces, such as that of a VPN; empty for the leader.
+	URLs  []string `json:"urls,omitempty"`
+	Site  string   `json:"site,omitempty"`
+	Rack  string   `json:"rack,omitempty"`
+	State string   `json:"state"`
 	// Since is when State began, as far as the responding node knows.
 	Since   *time.Time `json:"since,omitempty"`
 	Error   string     `json:"error,omitempty"` // why it is unreachable

@@ -7,6 +7,7 @@ const (
 	PairingIdentityPath = "/v1/pairing/identity"
 	PairingRedeemPath   = "/v1/pairing/redeem"
 	PairedRevokePath    = "/v1/paired/revoke"
+	PairedAddressesPath = "/v1/paired/addresses"
 )
 
 // The kinds of paired devices.
@@ -52,6 +53,11 @@ type Pairing struct {
 	Device PairedDevice `json:"device"`
 	Secret string       `json:"secret"`
 	URLs   []string     `json:"urls"` // of the server, and of the other nodes of its cluster
+}
+
+// ServerAddresses are where a device may reach the server now.
+type ServerAddresses struct {
+	URLs []string `json:"urls"` // as in Pairing
 }
 
 // PairedDevice is an access key that belongs to one device.

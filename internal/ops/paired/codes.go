@@ -123,12 +123,21 @@ func (a *API) redeem(ctx context.Context, req api.PairingRedeem) (api.Pairing, e
 	return api.Pairing{Device: describe(&k), Secret: k.Secret, URLs: a.allURLs()}, nil
 }
 
-// allURLs are those of the REST door here and on the other nodes.
+func (a *API) addresses(context.Context, api.Empty) (api.ServerAddresses, error) {
+	return api.ServerAddresses{URLs: a.allURLs()}, nil
+}
+
+// allURLs are those of the REST door here and on the other nodes. Each node's best one comes before any node's further
+// ones, since a device keeps only so many.
 func (a *API) allURLs() []string {
-	list := a.o.REST()
+	list := append([]string{}, a.o.REST()...)
 	cluster, _ := a.o.Cluster() // without one it has no nodes
+	var best, further []string
 	for i := range cluster.Nodes {
-		if at := cluster.Nodes[i].HTTP; at != "" && !slices.Contains(list, at) {
+		best, further = append(best, cluster.Nodes[i].HTTP), append(further, cluster.Nodes[i].URLs...)
+	}
+	for _, at := range slices.Concat(best, further) {
+		if at != "" && !slices.Contains(list, at) {
 			list = append(list, at)
 		}
 	}

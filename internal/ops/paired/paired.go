@@ -62,6 +62,7 @@ func (a *API) Endpoints() []rest.Endpoint {
 		rest.JSON("GET", api.PairingIdentityPath, open, "How to verify this server. A pairing code proves the answer.", a.identity),
 		rest.JSON("POST", api.PairingRedeemPath, open, "Exchange the secret of a pairing code for an access key, over TLS or on this machine.", a.redeem).WithAuth(a.admit),
 		rest.JSON("GET", "/v1/paired", admin, "List paired devices. A member sees their own.", a.list).AllowUsers(),
+		rest.JSON("GET", api.PairedAddressesPath, admin, "List the addresses of the server and its nodes, which connected computers keep. A member may.", a.addresses).AllowUsers(),
 		rest.JSON("POST", "/v1/paired/app-password", admin, "Make a password for one WebDAV client; it is shown once. A member may, for themselves.", a.createAppPassword).AllowUsers(),
 		rest.JSON("POST", api.PairedRevokePath, admin, "Revoke a device, which ends its connections and what was made with it. A member may revoke their own.", a.revoke).AllowUsers(),
 	}
@@ -75,6 +76,7 @@ const (
 
 // whose is the user whose devices a request may see and revoke; "" is every user.
 func (a *API) whose(ctx context.Context, named string) (string, error) {
+	named = a.o.Users.Find(named)
 	if rest.IsAdmin(ctx) {
 		return named, nil
 	}

@@ -9,12 +9,14 @@ import (
 	"encoding/json"
 	"encoding/pem"
 	"errors"
+	"fmt"
 	"log/slog"
 	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -273,7 +275,7 @@ func TestServerIsFoundAfterRenewalAndMove(t *testing.T) {
 	saved, err := join(t, s.code("anna", ""), s.url)
 	must(t, err)
 	file := connection.File(filepath.Join(t.TempDir(), "connection.json"))
-	saved.URLs = []string{other.url} // which has got the address
+	saved.URLs, saved.Given = []string{other.url}, nil // which has got the address
 	must(t, file.Save(saved))
 	list := func(search connection.Search) error {
 		srv, err := file.Open(search)
@@ -287,6 +289,33 @@ func TestServerIsFoundAfterRenewalAndMove(t *testing.T) {
 	moved := s.listen(s.issuer.serverTLS(t, "nas.example.org"))
 	must(t, list(func(_ context.Context, found func(string)) { found(other.url); found(moved) }))
 	must(t, list(nil))
+}
+
+// A server's addresses come and go, as IPv6 addresses do daily. It does not know that of a forwarded port.
+func TestGivenAddressOutlastsTheServersOwn(t *testing.T) {
+	s := newServer(t, "nas.example.org")
+	saved, err := join(t, s.code("anna", ""), s.url)
+	must(t, err)
+	file := connection.File(filepath.Join(t.TempDir(), "connection.json"))
+	must(t, file.Save(saved))
+	mount, err := file.Open(nil)
+	must(t, err)
+	c := mount.Client()
+	defer c.CloseIdle()
+	must(t, mount.Learn(t.Context(), c)) // which opens the connection that the later calls use
+
+	forwarded := s.listen(s.issuer.serverTLS(t, "nas.example.org"))
+	must(t, file.Server(saved, nil).Moved(t.Context(), forwarded))
+	must(t, file.Server(saved, nil).Moved(t.Context(), s.url))
+	for day := range 60 {
+		s.doors = []string{fmt.Sprintf("https://day%d.invalid", day), "http://plain.invalid"}
+		must(t, mount.Learn(t.Context(), c))
+	}
+	now, err := file.Load()
+	must(t, err)
+	if now.URLs[0] != s.url || now.URLs[1] != s.doors[0] || slices.Contains(now.URLs, s.doors[1]) || len(now.URLs) > 50 || !slices.Contains(now.Given, forwarded) {
+		t.Errorf("the computer knows %v and %v", now.URLs, now.Given)
+	}
 }
 
 // With ACME the identity has names only, and an authority that the client trusts by itself signs for them.

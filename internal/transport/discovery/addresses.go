@@ -6,10 +6,12 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"sync"
+	"time"
 )
 
 // maxAddresses bounds the addresses of interfaces that Addresses lists: machines with containers have many.
-const maxAddresses = 6
+const maxAddresses = 8
 
 // Addresses returns where clients reach a door that listens at HOST:PORT, as HOST:PORT, the best first. It is never
 // empty, and never has 0.0.0.0 or [::]. names are those of the door's certificate: they come first, unless the door
@@ -75,11 +77,21 @@ func ownAddresses() (list []ownAddress) {
 func rank(all []ownAddress) (hosts []string) {
 	all = slices.DeleteFunc(all, func(a ownAddress) bool { return !a.ip.IsGlobalUnicast() })
 	slices.SortStableFunc(all, func(a, b ownAddress) int { return cmp.Or(a.distance()-b.distance(), a.ip.BitLen()-b.ip.BitLen()) })
+	// The many IPv6 addresses of one interface must not push out the only one of a VPN.
+	for i := len(all) - 1; i > 0 && len(all) > maxAddresses; i-- {
+		alike := func(a ownAddress) bool { return a.iface.Name == all[i].iface.Name && a.ip.Is4() == all[i].ip.Is4() }
+		if all[i].distance() > vpnDistance || slices.ContainsFunc(all[:i], alike) {
+			all = slices.Delete(all, i, i+1)
+		}
+	}
 	for _, a := range all[:min(len(all), maxAddresses)] {
 		hosts = append(hosts, a.ip.String())
 	}
 	return hosts
 }
+
+// vpnDistance is the distance of a VPN's address.
+const vpnDistance = 1
 
 // distance grows with how unlikely other machines are to reach the address.
 func (a ownAddress) distance() int {
@@ -90,8 +102,34 @@ func (a ownAddress) distance() int {
 		return 3
 	case a.iface.Flags&net.FlagRunning == 0: // no cable
 		return 2
-	case a.iface.Flags&net.FlagPointToPoint != 0: // a VPN
-		return 1
+	case a.iface.Flags&net.FlagPointToPoint != 0:
+		return vpnDistance
 	}
 	return 0
+}
+
+// lookInterval is how often the interfaces are listed to notice a change. On a machine with many, that takes milliseconds.
+const lookInterval = 5 * time.Second
+
+// URLCache is URLs for a caller that asks often. The zero value is ready. Safe for concurrent use.
+type URLCache struct {
+	mu   sync.Mutex
+	door string    // guarded by mu
+	at   time.Time // guarded by mu
+	urls []string  // guarded by mu
+}
+
+// Get returns the URLs, some seconds old at most, of a door that listens at SCHEME://HOST:PORT; nil for "". The caller
+// must not modify them.
+func (c *URLCache) Get(door string, now time.Time) []string {
+	scheme, listen, ok := strings.Cut(door, "://")
+	if !ok {
+		return nil
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if door != c.door || now.Sub(c.at).Abs() >= lookInterval {
+		c.door, c.at, c.urls = door, now, URLs(scheme, listen)
+	}
+	return c.urls
 }

@@ -40,4 +40,11 @@ func TestTheLocalNetworkComesFirst(t *testing.T) {
 	if want := []string{"192.168.1.5", "fd00::5", "100.64.0.1", "10.0.0.2", "172.17.0.1"}; !slices.Equal(got, want) {
 		t.Errorf("%v, want %v", got, want)
 	}
+	many := []ownAddress{on("100.64.0.1", "wg0", running|net.FlagPointToPoint), on("192.168.1.5", "eth0", running)}
+	for _, digit := range "123456789" {
+		many = append(many, on("2001:db8::"+string(digit), "eth0", running))
+	}
+	if got := rank(many); len(got) != maxAddresses || got[0] != "192.168.1.5" || got[maxAddresses-1] != "100.64.0.1" {
+		t.Errorf("with many IPv6 addresses: %v", got)
+	}
 }

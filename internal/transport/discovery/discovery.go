@@ -24,6 +24,7 @@ import (
 
 	"github.com/brutella/dnssd"
 
+	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -65,11 +66,29 @@ func Beyond(address string) bool {
 
 // Announce announces a server until ctx ends: on every interface, or where it
 // listens at one address on the interface that has it. A server that listens
-// on loopback only is not announced: fsapi.Invalid.
+// on loopback only is not announced: fsapi.Invalid. The library keeps to the interfaces
+// that it found at its start, so it starts again when the machine's addresses change.
 func Announce(ctx context.Context, s Service) error {
-	return announce(ctx, s.Address, dnssd.Config{
-		Name: s.Name, Type: service, Text: map[string]string{"v": "1", "version": s.Version, "tls": strconv.FormatBool(s.TLS)},
-	})
+	c := dnssd.Config{Name: s.Name, Type: service, Text: map[string]string{"v": "1", "version": s.Version, "tls": strconv.FormatBool(s.TLS)}}
+	for ctx.Err() == nil {
+		before := rank(ownAddresses())
+		round, changed := context.WithCancel(ctx)
+		go func() {
+			defer changed()
+			for clock.Sleep(round, clock.Real, lookInterval) == nil {
+				if !slices.Equal(before, rank(ownAddresses())) {
+					return
+				}
+			}
+		}()
+		err := announce(round, s.Address, c)
+		if err != nil && (len(before) > 0 || errors.Is(err, fsapi.Invalid)) { // else the network is not up yet
+			changed()
+			return err
+		}
+		<-round.Done()
+	}
+	return nil
 }
 
 // announce announces c, with the port and the interfaces of an address.
