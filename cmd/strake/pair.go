@@ -3,18 +3,46 @@ package main
 import (
 	"fmt"
 	"io"
+	"os"
+	"slices"
 	"strings"
 
+	"golang.org/x/term"
+
+	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/inert"
 )
 
 type pairCmd struct {
-	User string `arg:"" optional:"" help:"User whose files the computer gets (default: you; on the server, admin)."`
+	User string `arg:"" optional:"" help:"User whose files the computer gets (default: you; on the server, the first person at a terminal, and admin in a script)."`
+}
+
+// deviceUser returns the user to ask a new device for; "" leaves that to the server, which takes the caller, and admin
+// for a token. At a terminal, the first person takes the place of admin. how is the way to name a user.
+func deviceUser(g *globals, named, how string) string {
+	if named != "" {
+		return named
+	}
+	if me, err := client.Call[api.Me](g.ctx, g.client(), "GET", "/v1/me", nil); err != nil || me.User != "" {
+		return "" // the request for the device reports an error
+	}
+	all, _ := client.Call[api.Users](g.ctx, g.client(), "GET", "/v1/admin/users", nil) // as above
+	people := slices.DeleteFunc(all.Users, func(u api.User) bool { return u.HomeDir == "" || u.Disabled || u.Name == firstUser })
+	if len(people) == 0 {
+		return ""
+	}
+	first := slices.MinFunc(people, func(a, b api.User) int { return a.Created.Compare(b.Created) }).Name
+	if _, ok := g.out.w.(terminal); ok && term.IsTerminal(int(os.Stdin.Fd())) {
+		inert.Fprintf(os.Stderr, "strake: this is for %s. For somebody else, add %sNAME\n", first, how)
+		return first
+	}
+	inert.Fprintf(os.Stderr, "strake: warning: no user was named, so the device acts as %s and can change all files and settings. For a person's device, add their name: %s%s\n", firstUser, how, first)
+	return ""
 }
 
 func (c *pairCmd) Run(g *globals) error {
-	return report(g, "POST", "/v1/pairing/codes", api.PairingCreate{User: c.User}, func(w io.Writer, p api.PairingCode) {
+	return report(g, "POST", "/v1/pairing/codes", api.PairingCreate{User: deviceUser(g, c.User, "")}, func(w io.Writer, p api.PairingCode) {
 		inert.Fprintf(w, "To connect a computer as %s, run this on it:\n\n    %s\n\n", p.User, p.Command)
 		fmt.Fprintf(w, "The code works once, until %s.\n", p.Expires.Local().Format("15:04"))
 		if strings.HasSuffix(p.Command, p.Code) {
@@ -69,7 +97,7 @@ func (c *pairedRevokeCmd) Run(g *globals) error {
 
 type appPasswordCmd struct {
 	Device    string `arg:"" help:"Name of the phone or computer, for the list of devices."`
-	User      string `help:"User whose files it gets (default: you; on the server, admin)." placeholder:"NAME"`
+	User      string `help:"User whose files it gets (default: as for strake pair)." placeholder:"NAME"`
 	AllRights bool   `help:"It may also make links and shares, and administer if its user may (default: it reaches files only)."`
 }
 
@@ -80,7 +108,7 @@ Phone:     in an app that speaks WebDAV, add a server with these three values
 `
 
 func (c *appPasswordCmd) Run(g *globals) error {
-	return report(g, "POST", "/v1/paired/app-password", api.AppPasswordCreate{User: c.User, Name: c.Device, AllRights: c.AllRights}, func(w io.Writer, p api.AppPassword) {
+	return report(g, "POST", "/v1/paired/app-password", api.AppPasswordCreate{User: deviceUser(g, c.User, "--user "), Name: c.Device, AllRights: c.AllRights}, func(w io.Writer, p api.AppPassword) {
 		if _, ok := w.(terminal); ok {
 			printQR(g.out.raw, p.QR)
 		}
