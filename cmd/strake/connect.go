@@ -220,16 +220,16 @@ func ownDevices(ctx context.Context, s *connection.Server) (api.PairedDevices, e
 	return client.Call[api.PairedDevices](ctx, c, "GET", "/v1/paired", api.PairedDevicesReq{User: s.Device.User})
 }
 
-// reconnect mounts the saved server unless it is mounted. --server gives its new address.
+// reconnect mounts the saved server unless it is mounted. --server gives a further address.
 func reconnect(g *globals) error {
 	s, err := savedServer()
 	if err == nil && g.Server != "" {
 		err = s.Moved(g.ctx, g.Server)
-	} else if err == nil {
-		_, err = ownDevices(g.ctx, s)
 	}
 	if err == nil {
-		s, err = savedServer() // with the address that has answered
+		c := s.Client()
+		err = s.Learn(g.ctx, c)
+		c.CloseIdle()
 	}
 	if err == nil && s.Dir != "" {
 		if bringIn(g.ctx, s); !attached(s.Dir) {
@@ -239,7 +239,7 @@ func reconnect(g *globals) error {
 	if err != nil {
 		return err
 	}
-	result := connectResult{Server: s.URLs[0], Device: s.Device, Mount: s.Dir}
+	result := connectResult{Server: s.Address(), Device: s.Device, Mount: s.Dir}
 	if s.Dir == "" {
 		return g.out.done(result, "connected to %s as %s", result.Server, s.Device.User)
 	}

@@ -44,7 +44,7 @@ func (c *disconnectCmd) Run(g *globals) error {
 			fmt.Fprintf(onTerminal(os.Stderr), "strake: files that were saved while nothing was mounted are not on the server: they stay in %q\n", at)
 		}
 	}
-	return g.out.done(s.Device, "disconnected from %s", s.URLs[0])
+	return g.out.done(s.Device, "disconnected from %s", s.Address())
 }
 
 // leave unmounts, and then gives the access key back: the mount needs it to save what was written.

@@ -68,6 +68,8 @@ func (g *globals) orLocked(err error) error { return err }
 
 func attached(string) bool { return false }
 
+func mountSaves(context.Context, string) (bool, error) { return false, fsapi.NotExist }
+
 func bringIn(context.Context, *connection.Server) {}
 func strayDir(*connection.Server) string          { return "" }
 func giveDirBack(*connection.Server)              {}

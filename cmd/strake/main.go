@@ -4,7 +4,7 @@
 // daemon or client, a print. It must hold no logic of its own.
 //
 // Exit codes: 0 done; 1 it failed; 2 the command line or configuration is
-// wrong; 3 fsck, drill or extract found problems; 130 interrupted. status --check has codes of its own.
+// wrong; 3 fsck, drill, extract or a member's status found problems; 130 interrupted. status --check has codes of its own.
 package main
 
 import (
@@ -62,7 +62,7 @@ type cli struct {
 	Setup  setupCmd  `cmd:"" group:"server" help:"Set the running server up, step by step: disks, NAS, bucket, copies, network, people and the recovery kit."`
 	Mount  mountCmd  `cmd:"" group:"server" help:"Mount a volume, of the server here or, with --server, of one elsewhere."`
 	Umount umountCmd `cmd:"" group:"server" help:"Unmount a volume, after everything is saved."`
-	Status statusCmd `cmd:"" group:"server" help:"Show the state of the server."`
+	Status statusCmd `cmd:"" group:"server" help:"Show the state of the server; on a connected computer, whether it is connected and everything is saved."`
 
 	Service  serviceCmd  `cmd:"" group:"server" help:"Run the server in the background on macOS, by launchd."`
 	Flush    flushCmd    `cmd:"" group:"server" help:"Wait until everything written is durable. sync(1) does not do that for a mount."`

@@ -26,8 +26,15 @@ const (
 	maxStrayPause = 10 * time.Minute
 )
 
-// runMount is mount.Run, and keeps a mount at the directory of strake connect from hiding files.
+// runMount is mount.Run. For a saved server it also keeps up with the addresses, and keeps a mount at the directory of
+// strake connect from hiding files.
 func (c *mountCmd) runMount(g *globals, o mount.Options, ready func(hides bool)) error {
+	ctx, stop := context.WithCancel(g.ctx)
+	defer stop()
+	if c.saved != nil {
+		o.Server = c.saved.Device.User + "@strake" // the kernel cannot change the source of a mount, so an address would go stale
+		go c.saved.Follow(ctx)
+	}
 	p, err := c.mountPoint()
 	if err != nil {
 		return err
@@ -41,7 +48,6 @@ func (c *mountCmd) runMount(g *globals, o mount.Options, ready func(hides bool))
 		p.Unseal()
 		return err
 	}
-	ctx, stop := context.WithCancel(g.ctx)
 	var watched chan struct{}
 	err = mount.Run(g.ctx, g.end.serving(), o, func(hides bool) {
 		p.Seal()
@@ -143,4 +149,10 @@ func giveDirBack(s *connection.Server) {
 	if s.MadeDir {
 		_ = os.Remove(s.Dir) // it stays if it has files
 	}
+}
+
+// mountSaves reports whether the mount at a directory has saved everything, with the errors of mount.StateOf.
+func mountSaves(ctx context.Context, dir string) (bool, error) {
+	state, err := mount.StateOf(ctx, dir)
+	return state.Saved, err
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -9,13 +10,14 @@ import (
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/config"
+	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/inert"
 	"github.com/strakefs/strake/internal/transport/discovery"
 )
 
 type statusCmd struct {
 	inGroup
-	Check bool `help:"For monitoring: print only what needs attention, and which failures would lose data. Exit with 0 if the data has the copies that its policies ask for, 1 if something needs attention (a drive is unreachable, copies are missing or share a disk, a cluster of three would not survive a node), 2 if data cannot be read or the server does not answer. On any node of a cluster, it reports on the whole store. Without this flag the exit code is 0 whenever the server answers."`
+	Check bool `help:"For monitoring: print only what needs attention, and which failures would lose data. Exit with 0 if the data has the copies that its policies ask for, 1 if something needs attention (a drive is unreachable, copies are missing or share a disk, a cluster of three would not survive a node), 2 if data cannot be read or the server does not answer. On any node of a cluster, it reports on the whole store. Without this flag the exit code is 0 whenever the server answers; for a member on a connected computer it is 3 if the directory is not mounted or something is not saved."`
 }
 
 // Exit codes of status --check, as monitoring plugins have them.
@@ -25,7 +27,14 @@ const (
 )
 
 func (c *statusCmd) Run(g *globals) error {
+	saved, _ := g.connected() // g.client reports an error
+	if saved != nil && !c.Check {
+		return c.onConnected(g, saved)
+	}
 	s, err := client.Call[api.Status](g.ctx, g.client(), "GET", "/v1/status", nil)
+	if saved != nil && errors.Is(err, fsapi.Access) { // a member checks their own computer
+		return c.onConnected(g, saved)
+	}
 	if !c.Check {
 		if err != nil {
 			return err

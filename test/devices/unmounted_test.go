@@ -63,6 +63,7 @@ func TestUnmountedDirectory(t *testing.T) {
 	harness.Root(t)
 	harness.FUSE(t)
 	harness.Tool(t, "fusermount3")
+	t.Parallel()
 	nas := newMachine(t, harness.Program(t))
 	harness.Serve(t, nas.Command(nas.strake, "serve"))
 	nas.addPerson("Anna")
@@ -73,9 +74,13 @@ func TestUnmountedDirectory(t *testing.T) {
 		u.sh("", "mkdir -m 775 files; strake connect --no-login --dir files "+nas.code().Code+" 127.0.0.1; strake umount files")
 		u.sh("refused", save)
 
-		login := u.Command("nsenter", u.args("exec strake connect --foreground")...)
+		login := u.Command("nsenter", u.args("exec strake connect --foreground 9<files")...)
 		p := harness.Start(t, login)
 		u.eventually("test -d files/home/anna")
+		harness.Until(t, "the mount is complete", func() bool {
+			beneath, err := os.Stat("/proc/" + strconv.Itoa(login.Process.Pid) + "/fd/9")
+			return err == nil && beneath.Mode().Perm() == 0o555
+		})
 		must(t, login.Process.Signal(syscall.SIGKILL))
 		harness.Until(t, "the crash", p.Exited)
 		u.sh("refused", save)

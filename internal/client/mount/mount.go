@@ -261,6 +261,9 @@ func (a *remoteMount) answer(c net.Conn) {
 	defer func() { _ = c.Close() }()
 	_ = c.SetDeadline(time.Now().Add(time.Second))
 	word, err := bufio.NewReader(c).ReadString('\n')
+	if word == stateRequest {
+		a.answerState(c)
+	}
 	if err != nil {
 		return
 	}

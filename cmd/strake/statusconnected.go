@@ -1,0 +1,140 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"sync"
+	"time"
+
+	"github.com/strakefs/strake/internal/client"
+	"github.com/strakefs/strake/internal/client/connection"
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/inert"
+)
+
+// connectionStatus is what status says of a connected computer.
+type connectionStatus struct {
+	Connected bool   `json:"connected"`
+	Server    string `json:"server"` // the address that answered last
+	User      string `json:"user"`
+	Error     string `json:"error,omitempty"` // why it is not connected
+	Dir       string `json:"dir,omitempty"`   // where it mounts; empty: nowhere
+	Mounted   bool   `json:"mounted"`
+	Saved     bool   `json:"saved"`                 // all that was written to Dir is durable on the server
+	MountErr  string `json:"mount_error,omitempty"` // why Saved is not known
+	Strays    string `json:"strays,omitempty"`      // directory with files that were saved while nothing was mounted
+}
+
+// answerTimeout is how long status waits for the server of a connected computer. It is longer than the search for it.
+const answerTimeout = 6 * time.Second
+
+// onConnected is status on a computer that strake connect has set up. A user who may see the status of the server gets
+// that as well, with its exit codes.
+func (c *statusCmd) onConnected(g *globals, s *connection.Server) error {
+	st := connectionStatus{User: s.Device.User, Dir: s.Dir, Saved: true}
+	var asking sync.WaitGroup
+	if s.Dir != "" {
+		asking.Go(func() { st.askMount(g.ctx, s) })
+	}
+	server, err := askServer(g.ctx, s)
+	asking.Wait()
+	if g.ctx.Err() != nil {
+		return fsapi.Wrap(fsapi.Interrupted, g.ctx.Err(), "ask for the status")
+	}
+	if st.Server, st.Connected = s.Address(), err == nil; err != nil {
+		st.Error = err.Error()
+	}
+	if server != nil && !g.JSON {
+		atRoot(g, server.Volumes)
+	}
+	both := struct {
+		*api.Status
+		Connection *connectionStatus `json:"connection"`
+	}{server, &st}
+	err = g.out.value(both, func(w io.Writer) {
+		if st.print(w); server != nil {
+			fmt.Fprint(w, "\non the server: ")
+			printStatus(w, *server)
+		}
+	})
+	if err != nil || server != nil {
+		return err
+	}
+	return st.exit(c.Check)
+}
+
+// askServer returns an error unless the server answers this computer. status is nil if its user may not see it.
+func askServer(ctx context.Context, s *connection.Server) (status *api.Status, err error) {
+	c := s.Client()
+	defer c.CloseIdle()
+	soon, cancel := context.WithTimeout(ctx, answerTimeout)
+	defer cancel()
+	switch err := s.Learn(soon, c); {
+	case errors.Is(err, fsapi.NoDevice) || errors.Is(err, fsapi.Unauthorized):
+		return nil, err
+	case err != nil: // a cluster without a leader still has a status
+		ctx, cancel = context.WithTimeout(ctx, answerTimeout)
+		defer cancel()
+	}
+	c.Patient()
+	if status, err = client.Call[*api.Status](ctx, c, "GET", "/v1/status", nil); errors.Is(err, fsapi.Access) {
+		return nil, nil //nolint:nilnil // a member
+	}
+	return status, err
+}
+
+func (st *connectionStatus) askMount(ctx context.Context, s *connection.Server) {
+	saved, err := mountSaves(ctx, s.Dir)
+	if st.Mounted = !errors.Is(err, fsapi.NotExist); st.Mounted {
+		if st.Saved = saved; err != nil {
+			st.MountErr = err.Error()
+		}
+	}
+	if st.Strays = strayDir(s); st.Strays != "" {
+		st.Saved = false
+	}
+}
+
+func (st *connectionStatus) print(w io.Writer) {
+	if st.Connected {
+		inert.Fprintf(w, "connected to %s as %s\n", st.Server, st.User)
+	} else {
+		inert.Fprintf(w, "not connected as %s: %s\n", st.User, st.Error)
+	}
+	switch {
+	case st.Dir == "":
+		return
+	case st.Mounted:
+		inert.Fprintf(w, "mounted at %s\n", st.Dir)
+	default:
+		inert.Fprintf(w, "%s is not mounted: 'strake connect' mounts it\n", st.Dir)
+	}
+	switch {
+	case st.Strays != "":
+		inert.Fprintf(w, "not saved on the server yet: the files in %q, which 'strake connect' sends\n", st.Strays)
+	case st.MountErr != "":
+		inert.Fprintf(w, "it is not known whether everything is saved: %s\n", st.MountErr)
+	case !st.Saved:
+		fmt.Fprintln(w, "some changes are not saved on the server yet: the mount sends them as soon as it can")
+	case st.Mounted:
+		fmt.Fprintln(w, "everything is saved")
+	}
+}
+
+// exit ends status with the code for st; check selects those of monitoring.
+func (st *connectionStatus) exit(check bool) error {
+	unreachable, attention := 1, exitProblems
+	if check {
+		unreachable, attention = exitLost, exitAttention
+	}
+	switch {
+	case !st.Connected:
+		return exitError{unreachable, nil}
+	case !st.Saved || st.Dir != "" && !st.Mounted:
+		return exitError{attention, nil}
+	}
+	return nil
+}
