@@ -163,7 +163,7 @@ func (n *Store) OpenMeta(ctx context.Context, mode datadir.Mode) (err error) {
 		return err
 	}
 	n.Space = n.newSpace()
-	o := meta.Options{Clock: n.Clock, CheckDiskSpace: n.Space.MetaFull, DefaultVolume: n.Config.Volume.Name}
+	o := meta.Options{Clock: n.Clock, CheckDiskSpace: n.Space.MetaFull, DefaultVolume: n.Config.Volume.Name, Grace: n.Config.GC.Grace}
 	o.ReadCacheBytes = int(n.Config.Buffer(meta.DefaultReadCacheBytes, 1<<20))
 	if l := n.o.Leader; l != nil {
 		o.MinTime = l.After()

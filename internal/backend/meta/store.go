@@ -28,7 +28,8 @@ type Store struct {
 	reads           *readCache
 	extentEnds      extentEndCache
 	fragmentMarks   markCache
-	checkDiskSpace  func() error // Options.CheckDiskSpace
+	checkDiskSpace  func() error  // Options.CheckDiskSpace
+	grace           time.Duration // Options.Grace
 	grants          grantCounters
 	quotaChains     dirCache[[]dirQuota]                // quotas above directories
 	depths          dirCache[int]                       // of directories
@@ -76,7 +77,7 @@ func Open(ctx context.Context, e kv.Engine, o Options) (*Store, error) {
 
 func newStore(e kv.Engine, o Options) *Store {
 	o.Clock = cmp.Or(o.Clock, clock.Real)
-	s := &Store{inodes: new(inodeCache), engine: e, clock: o.Clock, checkDiskSpace: o.CheckDiskSpace, defaultVolume: o.DefaultVolume, volumes: map[fsapi.VolumeID]*volumeState{}}
+	s := &Store{inodes: new(inodeCache), engine: e, clock: o.Clock, checkDiskSpace: o.CheckDiskSpace, grace: o.Grace, defaultVolume: o.DefaultVolume, volumes: map[fsapi.VolumeID]*volumeState{}}
 	s.reads = newReadCache(cmp.Or(o.ReadCacheBytes, DefaultReadCacheBytes))
 	if !o.MinTime.IsZero() {
 		s.lastTime.Store(o.MinTime.UnixNano())

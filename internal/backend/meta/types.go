@@ -138,4 +138,6 @@ type Options struct {
 	DefaultVolume string
 	// ReadCacheBytes bounds the bytes that are kept for ListDir and CachedXattr. 0: DefaultReadCacheBytes.
 	ReadCacheBytes int
+	// Grace is how long the copies that a change of policy drops are kept: see Grace. 0: not at all.
+	Grace time.Duration
 }

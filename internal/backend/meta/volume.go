@@ -400,6 +400,9 @@ func (s *Store) changeVolume(ctx context.Context, id fsapi.VolumeID, fn func(w k
 		if slices.Equal(rec.Policy.Copies, v.rec.Policy.Copies) {
 			return nil
 		}
+		if err := noteVolumeGrace(s, w, id, v.rec.Policy, rec.Policy); err != nil {
+			return err
+		}
 		return v.queueVolumeRecheck(w, Recheck{PolicyChanged: true, Since: s.now()})
 	})
 	if err != nil {

@@ -376,6 +376,7 @@ type DiskCache struct {
 // GC is [gc].
 type GC struct {
 	Delay       time.Duration `toml:"delay" doc:"How long Strake waits before it deletes a segment that nothing needs."`
+	Grace       time.Duration `toml:"grace" doc:"How long copies stay after a storage policy has stopped asking for them, so that the change can be undone without copying. 0: they are removed at once."`
 	Ratio       float64       `toml:"ratio" doc:"Strake rewrites a segment when less than this part of it is needed. 0: only on drives that are nearly full."`
 	Interval    time.Duration `toml:"interval" doc:"Time between two passes."`
 	DefragAfter time.Duration `toml:"defrag_after" doc:"How long a fragmented part of a file must be unchanged before Strake rewrites it. 0: only with 'strake job start defrag'."`
@@ -451,7 +452,7 @@ func Default() Config {
 			Gather: 1 << 30, GatherAge: time.Hour,
 		},
 		DiskCache: DiskCache{Page: 256 << 10, Bucket: 8 << 30, Thumbnails: 4 << 30},
-		GC:        GC{Delay: 10 * time.Minute, Ratio: 0.5, Interval: time.Minute, DefragAfter: 10 * time.Minute},
+		GC:        GC{Delay: 10 * time.Minute, Grace: 7 * 24 * time.Hour, Ratio: 0.5, Interval: time.Minute, DefragAfter: 10 * time.Minute},
 		Scrub:     Scrub{Shallow: 24 * time.Hour, Deep: 30 * 24 * time.Hour},
 		Repair:    Repair{After: time.Hour},
 		Jobs:      Jobs{Running: 2, Rate: 64 << 20, Orphans: 24 * time.Hour, Rebalance: time.Minute},

@@ -509,6 +509,7 @@ func (c *Config) times() error {
 		{"jobs.orphans", c.Jobs.Orphans, 0, 10 * 365 * 24 * time.Hour},
 		{"jobs.rebalance", c.Jobs.Rebalance, 0, 365 * 24 * time.Hour},
 		{"gc.delay", c.GC.Delay, 0, 90 * 24 * time.Hour},
+		{"gc.grace", c.GC.Grace, 0, 365 * 24 * time.Hour},
 		{"gc.defrag_after", c.GC.DefragAfter, 0, 365 * 24 * time.Hour},
 		{"gc.interval", c.GC.Interval, time.Second, 24 * time.Hour},
 		{"tiering.min_age", c.Tiering.MinAge, time.Second, 90 * 24 * time.Hour},

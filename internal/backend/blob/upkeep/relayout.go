@@ -38,6 +38,8 @@ import (
 // A snapshot holds no reference to data that the live file still has. So while snapshots exist, only a policy change,
 // never a move, reduces redundancy: see exclusiveCopies.
 //
+// Copies that a change of policy drops stay for a while: see grace.go.
+//
 // Changing a segment in place only sets its Want. The pending queue then writes the new copies before it removes the old ones.
 
 // The phases, as the first byte of a cursor.
@@ -130,6 +132,8 @@ type relayoutRun struct {
 	guard   *meta.CopyGuard    // opened before reading anything that is acted on
 	recheck map[fsapi.Ino]bool // files to check again later
 
+	spared fsapi.Segment // the last one that withGrace left unchanged, with the Want asked for: its chunks come in a row
+
 	scansLeft int // for releaseSurplus
 	surplus   map[fsapi.ChunkID]chunkUse
 	pins      []Pin
@@ -189,6 +193,9 @@ func (mg *migrator) runRelayout(ctx context.Context, t *job.Task) error {
 	}
 	err = mg.o.Meta.ClearRechecks(ctx, vol, own, meta.ClaimedByJob)
 	mg.copier.WakeQueue()
+	if l.stats.changed+l.stats.moved > 0 {
+		mg.copier.drives.retryFailedJobs() // a drive that could not be emptied may have less to move now
+	}
 	return ignoreDeleted(err)
 }
 
@@ -206,20 +213,10 @@ func (mg *migrator) policyChanged(ctx context.Context, recs []meta.Recheck) (boo
 // exclusiveCopies returns the copies for data that is referenced only by files which want the same copies. That is
 // want, unless a move would reduce the redundancy of a snapshot that has the file at its old path.
 func (r *relayoutRun) exclusiveCopies(have, want []fsapi.CopySpec) []fsapi.CopySpec {
-	if r.protectSnapshots && drivesToLose(want) < drivesToLose(have) {
+	if r.protectSnapshots && policy.DrivesToLose(want) < policy.DrivesToLose(have) {
 		return retainedCopies(have, want)
 	}
 	return want
-}
-
-// drivesToLose returns the number of drive failures that it takes to lose all pinned copies.
-func drivesToLose(copies []fsapi.CopySpec) (n int) {
-	for _, c := range copies {
-		if !c.Evictable {
-			n += c.FaultTolerance() + 1
-		}
-	}
-	return n
 }
 
 // volumeGone reports whether a volume was deleted.
@@ -369,8 +366,9 @@ func (r *relayoutRun) relayoutVolume(ctx context.Context, t *job.Task, c []byte)
 
 // setWant changes the wanted copies of a segment.
 func (r *relayoutRun) setWant(ctx context.Context, s fsapi.Segment, want []fsapi.CopySpec) error {
-	if !s.Condemned.IsZero() || slices.Equal(s.Want, want) {
-		return nil
+	want, err := r.withGrace(ctx, &s, want)
+	if err != nil || !s.Condemned.IsZero() || slices.Equal(s.Want, want) {
+		return err
 	}
 	unlock, err := r.migrator.copies.wantMu.lock(ctx)
 	if err != nil {
@@ -703,6 +701,9 @@ func (r *relayoutRun) rewriteChunk(ctx context.Context, h *rewriterSet, use chun
 	if !exclusive {
 		want = fsapi.CoverCopies(have, use.want)
 	}
+	if want, err = r.withGrace(ctx, &h.record, want); err != nil {
+		return err
+	}
 	if slices.Equal(have, want) {
 		if !r.guard.RelyOnCopies(c.Loc, use.want) {
 			r.recheckLater(use.ino)
@@ -811,7 +812,7 @@ type rewriterSet struct {
 	buffered map[fsapi.ChunkID]fsapi.Ino // since the last flush, and for which file
 
 	seg       fsapi.SegmentID // cached by segmentWant, like the next two fields
-	want      []fsapi.CopySpec
+	record    fsapi.Segment
 	unmovable error // why its data cannot move now
 }
 
@@ -822,9 +823,9 @@ func (rs *rewriterSet) segmentWant(ctx context.Context, id fsapi.SegmentID) ([]f
 		if err != nil {
 			return nil, err
 		}
-		rs.seg, rs.want, rs.unmovable = id, s.Want, rs.migrator.copies.checkMovable(&s, true)
+		rs.seg, rs.record, rs.unmovable = id, s, rs.migrator.copies.checkMovable(&s, true)
 	}
-	return rs.want, nil
+	return rs.record.Want, nil
 }
 
 func (rs *rewriterSet) rewriterFor(want []fsapi.CopySpec) *rewriter {

@@ -92,14 +92,20 @@ func (r *relayoutRun) releaseSegment(ctx context.Context, h *rewriterSet, id fsa
 		return err
 	}
 	before := len(chunks)
-	chunks = slices.DeleteFunc(chunks, func(c *meta.Referrers) bool { return fsapi.Covers(r.neededCopies(c, s.Want), s.Want) })
+	needed := map[*meta.Referrers][]fsapi.CopySpec{}
+	for _, c := range chunks {
+		if needed[c], err = r.withGrace(ctx, &s, r.neededCopies(c, s.Want)); err != nil {
+			return err
+		}
+	}
+	chunks = slices.DeleteFunc(chunks, func(c *meta.Referrers) bool { return fsapi.Covers(needed[c], s.Want) })
 	if r.stats.kept += before - len(chunks); len(chunks) == 0 {
 		return nil
 	}
 	slices.SortFunc(chunks, func(a, b *meta.Referrers) int { return int(a.Loc.Offset) - int(b.Loc.Offset) })
-	first, same, bytes := r.neededCopies(chunks[0], s.Want), true, int64(0)
+	first, same, bytes := needed[chunks[0]], true, int64(0)
 	for _, c := range chunks {
-		same = same && slices.Equal(r.neededCopies(c, s.Want), first)
+		same = same && slices.Equal(needed[c], first)
 		bytes += int64(c.Loc.Length)
 	}
 	if live, err := r.recordedRefs(ctx, s); err == nil && same && live.bytes == bytes {
@@ -110,7 +116,7 @@ func (r *relayoutRun) releaseSegment(ctx context.Context, h *rewriterSet, id fsa
 	}
 	var queued int64
 	for i, c := range chunks {
-		h.queued = append(h.queued, chunkMove{c.Chunk, surplus[c.ID], r.neededCopies(c, s.Want)})
+		h.queued = append(h.queued, chunkMove{c.Chunk, surplus[c.ID], needed[c]})
 		if queued += int64(c.Len); h.bufferedBytes()+queued < r.migrator.o.BatchBytes && i < len(chunks)-1 {
 			continue
 		}

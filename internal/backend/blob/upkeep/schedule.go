@@ -170,7 +170,7 @@ func (sched *scheduler) saveSchedule(ctx context.Context) error {
 }
 
 func (sched *scheduler) scheduleOnce(ctx context.Context) error {
-	return errors.Join(sched.handleDriveChanges(ctx), sched.startDriveJobs(ctx), sched.startPeriodicJobs(ctx), sched.startDueRebalances(ctx))
+	return errors.Join(sched.handleDriveChanges(ctx), sched.startDriveJobs(ctx), sched.grace.endDue(ctx), sched.startPeriodicJobs(ctx), sched.startDueRebalances(ctx))
 }
 
 // startPeriodicJobs starts the periodic jobs that are due. A job that never ran first becomes due one interval from now.

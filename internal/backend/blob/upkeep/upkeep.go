@@ -73,6 +73,7 @@ type Meta interface {
 	DeleteSetting(ctx context.Context, name string) error
 	Settings(ctx context.Context, prefix string, fn func(name string, value []byte) bool) error
 	Drives(ctx context.Context) ([]meta.DriveRecord, error)
+	UsesTier(ctx context.Context, tier string) (bool, error)
 	Snapshots(ctx context.Context, vol fsapi.VolumeID) ([]meta.Snapshot, error)
 	UniformCopies(ctx context.Context, vol fsapi.VolumeID) (copies []fsapi.CopySpec, ok bool, err error)
 	FilesInSegments(ctx context.Context, segments map[fsapi.SegmentID]bool, fn func(meta.AffectedFile) bool) error
@@ -120,7 +121,8 @@ type Options struct {
 	Store  *blob.Store
 	Meta   Meta
 	Drives Drives
-	Keys   Keys // nil disables re-encryption
+	Keys   Keys   // nil disables re-encryption
+	Graces Graces // nil: surplus copies are removed at once
 	// Damage is where scrubs record what they cannot repair; nil: in memory only.
 	Damage *damage.Register
 	// FlushVolume writes back a volume's dirty data. May be nil.
@@ -233,6 +235,7 @@ type Upkeep struct {
 	*migrator
 	*scheduler
 	rechecker *rechecker
+	Grace     *GraceKeeper
 }
 
 // New returns an Upkeep. Background work starts with Run.
@@ -244,7 +247,7 @@ func New(o Options) (*Upkeep, error) {
 	u := newComponents(o)
 	var err error
 	u.Runner, err = job.New(job.Options{Store: o.Meta, Kinds: u.jobKinds(), MaxRunning: o.MaxJobs, Clock: o.Clock, Log: o.Log})
-	u.rechecker.runner = u.Runner
+	u.rechecker.runner, u.Grace.runner = u.Runner, u.Runner
 	return u, err
 }
 

@@ -160,6 +160,11 @@ type rig struct {
 
 func newRig(t *testing.T, replicas int) *rig {
 	t.Helper()
+	return newRigWithGrace(t, replicas, 0)
+}
+
+func newRigWithGrace(t *testing.T, replicas int, grace time.Duration) *rig {
+	t.Helper()
 	ctx := t.Context()
 	c := clocktest.NewManual(time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC))
 	e, err := mem.Open(mem.Options{})
@@ -167,7 +172,7 @@ func newRig(t *testing.T, replicas int) *rig {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { e.Close() })
-	m, err := meta.Open(ctx, e, meta.Options{Clock: clocktest.FixedTimers(c, 0)})
+	m, err := meta.Open(ctx, e, meta.Options{Clock: clocktest.FixedTimers(c, 0), Grace: grace})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -221,7 +226,7 @@ func (r *rig) open() {
 	}
 	s := r.store
 	r.t.Cleanup(func() { s.Close() })
-	r.up, err = upkeep.New(upkeep.Options{Store: r.store, Meta: r.meta, Drives: r.set, Keys: rotated, FlushVolume: r.settled, RenameCount: func(fsapi.VolumeID) uint64 { return r.moves.Load() }, ReplacementOf: func(id fsapi.DriveID) fsapi.DriveID { return r.by[id] }, OnReplaced: func(context.Context, fsapi.DriveID) error { return nil }, Clock: clocktest.FixedTimers(r.clock, 0), BytesPerSecond: -1, BatchBytes: 512 << 10, JournalMaxBytes: r.journalMax, RebalanceAfter: time.Minute})
+	r.up, err = upkeep.New(upkeep.Options{Store: r.store, Meta: r.meta, Graces: meta.Graces{Store: r.meta.Store}, Drives: r.set, Keys: rotated, FlushVolume: r.settled, RenameCount: func(fsapi.VolumeID) uint64 { return r.moves.Load() }, ReplacementOf: func(id fsapi.DriveID) fsapi.DriveID { return r.by[id] }, OnReplaced: func(context.Context, fsapi.DriveID) error { return nil }, Clock: clocktest.FixedTimers(r.clock, 0), BytesPerSecond: -1, BatchBytes: 512 << 10, JournalMaxBytes: r.journalMax, RebalanceAfter: time.Minute})
 	if err != nil {
 		r.t.Fatal(err)
 	}
