@@ -193,10 +193,11 @@ func (c *clusterAutoCmd) Run(g *globals) error {
 
 type clusterOneCopyCmd struct {
 	Choice string `arg:"" enum:"accept,refuse" help:"accept: acknowledge them with one copy; refuse: fail them."`
+	yesFlag
 }
 
 func (c *clusterOneCopyCmd) Run(g *globals) error {
-	v, err := client.Call[api.ClusterChanged](g.ctx, g.client(), "POST", "/v1/cluster/one-copy", api.ClusterOneCopy{Choice: c.Choice})
+	v, err := postConfirmed[api.ClusterChanged](g, c.yesFlag, "/v1/cluster/one-copy", api.ClusterOneCopy{Choice: c.Choice})
 	if err != nil {
 		return err
 	}
@@ -205,10 +206,11 @@ func (c *clusterOneCopyCmd) Run(g *globals) error {
 
 type clusterVotersCmd struct {
 	Names []string `arg:"" name:"name" help:"Names of three or five nodes."`
+	yesFlag
 }
 
 func (c *clusterVotersCmd) Run(g *globals) error {
-	v, err := client.Call[api.ClusterChanged](g.ctx, g.client(), "POST", "/v1/cluster/voters", api.ClusterVoters{Names: c.Names})
+	v, err := postConfirmed[api.ClusterChanged](g, c.yesFlag, "/v1/cluster/voters", api.ClusterVoters{Names: c.Names})
 	if err != nil {
 		return err
 	}
@@ -247,10 +249,11 @@ func (c *clusterLeaveCmd) Run(g *globals) error {
 type clusterRemoveCmd struct {
 	Name string `arg:"" help:"Name of the node."`
 	Lose bool   `help:"Even if data is lost with it."`
+	yesFlag
 }
 
 func (c *clusterRemoveCmd) Run(g *globals) error {
-	v, err := client.Call[api.ClusterLeft](g.ctx, g.client(), "POST", "/v1/cluster/remove", api.ClusterRemove{Name: c.Name, AcceptLoss: c.Lose})
+	v, err := postConfirmed[api.ClusterLeft](g, c.yesFlag, "/v1/cluster/remove", api.ClusterRemove{Name: c.Name, AcceptLoss: c.Lose})
 	if err != nil {
 		return err
 	}

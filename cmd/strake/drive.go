@@ -23,6 +23,7 @@ type driveCmd struct {
 	Add driveAddCmd `cmd:"" help:"Add a directory on a disk or NAS, or a bucket, as a drive."`
 	Set driveSetCmd `cmd:"" help:"Change a drive."`
 
+	Mirror   driveMirrorCmd   `cmd:"" help:"Keep a second copy of all files, now that there is a drive for it. The copies in a bucket or on a NAS stay."`
 	Replace  driveReplaceCmd  `cmd:"" help:"Replace a dead, failing or too small drive with a new disk, and copy or rebuild its data there."`
 	Evacuate driveEvacuateCmd `cmd:"" help:"Move all data from a drive to other drives."`
 	Remove   driveRemoveCmd   `cmd:"" help:"Remove a drive; refused while it holds the only copy of any data."`
@@ -38,6 +39,7 @@ type driveAddCmd struct {
 	Tier    string   `help:"hot, warm or cold." default:"hot" enum:"hot,warm,cold"`
 	Domain  string   `help:"Failure domain: drives of one domain fail together. A path such as rack1/node2 spreads over racks first (default: the drive's name)."`
 	Reserve sizeFlag `help:"Space to leave free on it (0: the usual 256 MiB)." placeholder:"SIZE"`
+	Mirror  *bool    `help:"Keep another copy of all files with it, as 'strake drive mirror' does (default: ask on a terminal; otherwise it only adds space)." negatable:""`
 
 	bucketKeyFlags
 
@@ -69,7 +71,10 @@ func (c *driveAddCmd) Run(g *globals) error {
 	if err != nil {
 		return err
 	}
-	return g.out.done(d, "added drive %s at %s with %s available%s", d.Name, d.Location, size(d.AvailBytes), noteText(d.Note))
+	if err := g.out.done(d, "added drive %s at %s with %s available%s", d.Name, d.Location, size(d.AvailBytes), noteText(d.Note)); err != nil {
+		return err
+	}
+	return c.mirror(g, &d)
 }
 
 // onNode is a directory of another node, as in nas2:/mnt/disk1.
@@ -113,10 +118,11 @@ type driveSetCmd struct {
 	bucketKeyFlags
 	ForgetKeys bool `help:"Remove the stored keys of a bucket. The server then looks for credentials in its environment."`
 	TakeOver   bool `help:"Claim its place back from another store, or another copy of this one, that took it over. On a server that is read-only after a rollback: keep the present metadata, and claim all drives. For a drive with newer metadata than the store was recovered from: discard that metadata."`
+	yesFlag
 }
 
 func (c *driveSetCmd) Run(g *globals) error {
-	if *c == (driveSetCmd{Name: c.Name}) {
+	if *c == (driveSetCmd{Name: c.Name, yesFlag: c.yesFlag}) {
 		return fsapi.Errorf(fsapi.Invalid, "nothing to change: give a flag such as --tier cold ('strake help drive set' lists them)")
 	}
 	if c.ForgetKeys && c.AccessKey != "" {
@@ -137,7 +143,7 @@ func (c *driveSetCmd) Run(g *globals) error {
 		}
 		req.Path = &path
 	}
-	d, err := client.Call[api.Drive](g.ctx, g.client(), "POST", "/v1/admin/drives/set", req)
+	d, err := postConfirmed[api.Drive](g, c.yesFlag, "/v1/admin/drives/set", req)
 	if err == nil {
 		d, err = afterRestart(g.ctx, g.client(), d)
 	}
@@ -239,10 +245,11 @@ func limitsText(l api.DriveLimits) string {
 
 type driveEvacuateCmd struct {
 	Name string `arg:"" help:"Name of the drive."`
+	yesFlag
 }
 
 func (c *driveEvacuateCmd) Run(g *globals) error {
-	d, err := client.Call[api.Drive](g.ctx, g.client(), "POST", "/v1/admin/drives/evacuate", api.Named{Name: c.Name})
+	d, err := postConfirmed[api.Drive](g, c.yesFlag, "/v1/admin/drives/evacuate", api.Named{Name: c.Name})
 	if err != nil {
 		return err
 	}
@@ -252,10 +259,11 @@ func (c *driveEvacuateCmd) Run(g *globals) error {
 type driveRemoveCmd struct {
 	Name string `arg:"" help:"Name of the drive."`
 	Lose bool   `help:"Even if data is lost with it. Refused while the drive can still read the only copy of a file under retention."`
+	yesFlag
 }
 
 func (c *driveRemoveCmd) Run(g *globals) error {
-	d, err := client.Call[api.Drive](g.ctx, g.client(), "POST", "/v1/admin/drives/remove", api.DriveRemove{Name: c.Name, AcceptLoss: c.Lose})
+	d, err := postConfirmed[api.Drive](g, c.yesFlag, "/v1/admin/drives/remove", api.DriveRemove{Name: c.Name, AcceptLoss: c.Lose})
 	if err != nil {
 		return err
 	}

@@ -12,11 +12,16 @@ type gcCmd struct {
 	inGroup
 	Now        bool `help:"Do not wait for gc.delay before deleting, and defragment files first."`
 	Unreadable bool `help:"Also delete dead or unrecorded segments that are too damaged to list their contents, after checking that no metadata refers to them."`
+	Surplus    bool `help:"End the grace period of the copies that a changed policy no longer asks for. They are removed in the background."`
+	yesFlag
 }
 
 func (c *gcCmd) Run(g *globals) error {
-	return report(g, "POST", "/v1/admin/gc", api.GC{SkipDelay: c.Now, Unreadable: c.Unreadable}, func(w io.Writer, r api.GCReport) {
+	return reportConfirmed(g, c.yesFlag, "/v1/admin/gc", api.GC{SkipDelay: c.Now, Unreadable: c.Unreadable, Surplus: c.Surplus}, func(w io.Writer, r api.GCReport) {
 		fmt.Fprintf(w, "freed %s\n", size(r.FreedBytes))
+		if c.Surplus {
+			fmt.Fprintln(w, "surplus copies are removed in the background: 'strake flush --copies' waits for that")
+		}
 		if r.Condemned > 0 && !c.Now {
 			fmt.Fprintln(w, "more will be freed after gc.delay; --now does not wait, but is refused in a cluster with failover")
 		}

@@ -26,15 +26,16 @@ type policyCmd struct {
 
 type policySetCmd struct {
 	target
-	Policy []string `arg:"" help:"key=value pairs, such as copies=hot:2 compression=zstd-9. key=inherit removes one key, all=inherit all that are not named."`
+	Policy []string `arg:"" help:"key=value pairs, such as copies=hot:2,cold:1 compression=zstd-9; copies names all copies, not only further ones. key=inherit removes one key, all=inherit all that are not named."`
+	yesFlag
 }
 
 func (c *policySetCmd) Run(g *globals) error {
-	return setPolicy(g, c.target, strings.Join(c.Policy, " "))
+	return setPolicy(g, c.yesFlag, c.target, strings.Join(c.Policy, " "))
 }
 
-func setPolicy(g *globals, t target, text string) error {
-	return report(g, "POST", "/v1/admin/policy", api.PolicySet{Volume: t.Volume, Path: t.Path, Policy: text}, printPolicy)
+func setPolicy(g *globals, yes yesFlag, t target, text string) error {
+	return reportConfirmed(g, yes, "/v1/admin/policy", api.PolicySet{Volume: t.Volume, Path: t.Path, Policy: text}, printPolicy)
 }
 
 func printPolicy(w io.Writer, p api.Policy) {
@@ -63,6 +64,9 @@ func (c *policyShowCmd) Run(g *globals) error {
 	return report(g, "GET", "/v1/admin/policy", c.req(), printPolicy)
 }
 
-type policyUnsetCmd struct{ target }
+type policyUnsetCmd struct {
+	target
+	yesFlag
+}
 
-func (c *policyUnsetCmd) Run(g *globals) error { return setPolicy(g, c.target, "") }
+func (c *policyUnsetCmd) Run(g *globals) error { return setPolicy(g, c.yesFlag, c.target, "") }

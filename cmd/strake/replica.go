@@ -153,10 +153,11 @@ func (c *replicaPromoteCmd) Run(g *globals) error {
 type replicaForgetCmd struct {
 	As     string `arg:"" help:"What 'strake replica list' shows as FOLLOWED BY."`
 	Volume string `help:"Volume." short:"V"`
+	yesFlag
 }
 
 func (c *replicaForgetCmd) Run(g *globals) error {
-	e, err := client.Call[api.Empty](g.ctx, g.client(), "POST", "/v1/admin/replicas/forget", api.ReplicaForget{Volume: c.Volume, ReplicaName: c.As})
+	e, err := postConfirmed[api.Warned](g, c.yesFlag, "/v1/admin/replicas/forget", api.ReplicaForget{Volume: c.Volume, ReplicaName: c.As})
 	if err != nil {
 		return err
 	}

@@ -40,6 +40,7 @@ type retentionSetCmd struct {
 	For      spanFlag `help:"How long from now, as in 365d." placeholder:"TIME" xor:"end"`
 	Until    timeFlag `help:"Until when, as in 2027-01-31T00:00:00Z." placeholder:"TIME" xor:"end"`
 	Override bool     `help:"End governance retention sooner."`
+	yesFlag
 }
 
 func (c *retentionSetCmd) Run(g *globals) error {
@@ -47,21 +48,24 @@ func (c *retentionSetCmd) Run(g *globals) error {
 	if end.IsZero() {
 		end = c.For.ends().Truncate(time.Second)
 	}
-	return setRetention(g, api.RetentionSet{Volume: c.Volume, Path: c.Path, Mode: c.Mode, Until: end, Override: c.Override})
+	return setRetention(g, c.yesFlag, api.RetentionSet{Volume: c.Volume, Path: c.Path, Mode: c.Mode, Until: end, Override: c.Override})
 }
 
-func setRetention(g *globals, req api.RetentionSet) error {
-	return report(g, "POST", "/v1/admin/retention", req, printRetention)
+func setRetention(g *globals, yes yesFlag, req api.RetentionSet) error {
+	return reportConfirmed(g, yes, "/v1/admin/retention", req, printRetention)
 }
 
 type retentionHoldCmd struct{ target }
 
-func (c *retentionHoldCmd) Run(g *globals) error { return setHold(g, c.target, true) }
+func (c *retentionHoldCmd) Run(g *globals) error { return setHold(g, yesFlag{}, c.target, true) }
 
-type retentionReleaseCmd struct{ target }
+type retentionReleaseCmd struct {
+	target
+	yesFlag
+}
 
-func (c *retentionReleaseCmd) Run(g *globals) error { return setHold(g, c.target, false) }
+func (c *retentionReleaseCmd) Run(g *globals) error { return setHold(g, c.yesFlag, c.target, false) }
 
-func setHold(g *globals, t target, on bool) error {
-	return setRetention(g, api.RetentionSet{Volume: t.Volume, Path: t.Path, Hold: &on})
+func setHold(g *globals, yes yesFlag, t target, on bool) error {
+	return setRetention(g, yes, api.RetentionSet{Volume: t.Volume, Path: t.Path, Hold: &on})
 }

@@ -36,6 +36,7 @@ type setupCmd struct {
 	Kit            string `help:"Save a recovery kit in this file, which finishes the set-up." type:"path" placeholder:"FILE"`
 	Browser        bool   `help:"Open the server to the local network, and print a link to go on in a browser."`
 	Show           bool   `help:"Ask nothing, and list the disks, the drives and the proposals of copies."`
+	yesFlag
 }
 
 // Help implements kong.HelpProvider.
@@ -45,7 +46,7 @@ func (*setupCmd) Help() string {
 }
 
 func (c *setupCmd) Run(g *globals) error {
-	s := &setupSteps{g: g, w: g.out.w}
+	s := &setupSteps{g: g, w: g.out.w, yes: c.yesFlag}
 	if g.JSON {
 		s.w = io.Discard
 	}
@@ -121,8 +122,9 @@ func personPassword(file, name string) (string, error) {
 
 // setupSteps makes the calls of the set-up, for flags and for the dialog, and says what each has done.
 type setupSteps struct {
-	g *globals
-	w io.Writer
+	g   *globals
+	w   io.Writer
+	yes yesFlag
 }
 
 func (s *setupSteps) say(format string, args ...any) { inert.Fprintf(s.w, format+"\n", args...) }
@@ -167,7 +169,7 @@ func (s *setupSteps) bucket(req api.SetupBucket) error {
 }
 
 func (s *setupSteps) copies(req api.ProposalChoice) error {
-	a, err := client.Call[api.ProposalApplied](s.g.ctx, s.g.client(), "POST", "/v1/admin/setup/copies", req)
+	a, err := postConfirmed[api.ProposalApplied](s.g, s.yes, "/v1/admin/setup/copies", req)
 	if err == nil {
 		s.say("Copies: %s (%s).\n%s%s", a.Proposal.Title, a.Proposal.ID, a.Proposal.SurvivesText, noteText(a.Note))
 	}

@@ -214,26 +214,28 @@ type scheduleSetCmd struct {
 	Daily   *int   `help:"Daily snapshots to keep." placeholder:"N"`
 	Weekly  *int   `help:"Weekly snapshots to keep." placeholder:"N"`
 	Monthly *int   `help:"Monthly snapshots to keep." placeholder:"N"`
+	yesFlag
 }
 
 func (c *scheduleSetCmd) Run(g *globals) error {
 	if c.Hourly == nil && c.Daily == nil && c.Weekly == nil && c.Monthly == nil {
 		return fsapi.Errorf(fsapi.Invalid, "give how many to keep, as in --hourly 24 --daily 7; 'strake snapshot schedule unset' ends a schedule")
 	}
-	return setSchedule(g, api.ScheduleSet{Volume: c.Volume, Hourly: c.Hourly, Daily: c.Daily, Weekly: c.Weekly, Monthly: c.Monthly})
+	return setSchedule(g, c.yesFlag, api.ScheduleSet{Volume: c.Volume, Hourly: c.Hourly, Daily: c.Daily, Weekly: c.Weekly, Monthly: c.Monthly})
 }
 
 type scheduleUnsetCmd struct {
 	Volume string `help:"Volume." short:"V"`
+	yesFlag
 }
 
 func (c *scheduleUnsetCmd) Run(g *globals) error {
 	none := new(int)
-	return setSchedule(g, api.ScheduleSet{Volume: c.Volume, Hourly: none, Daily: none, Weekly: none, Monthly: none})
+	return setSchedule(g, c.yesFlag, api.ScheduleSet{Volume: c.Volume, Hourly: none, Daily: none, Weekly: none, Monthly: none})
 }
 
-func setSchedule(g *globals, change api.ScheduleSet) error {
-	s, err := client.Call[api.Schedule](g.ctx, g.client(), "POST", "/v1/admin/snapshots/schedules", change)
+func setSchedule(g *globals, yes yesFlag, change api.ScheduleSet) error {
+	s, err := postConfirmed[api.Schedule](g, yes, "/v1/admin/snapshots/schedules", change)
 	if err != nil {
 		return err
 	}

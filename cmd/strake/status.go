@@ -157,6 +157,7 @@ func printStatus(w io.Writer, s api.Status) {
 		inert.Fprintf(w, "problem: %s\n", p)
 	}
 	printRisks(w, &s)
+	printSurplus(w, s.Surplus)
 	printKitReminder(w, s.Kit)
 	fmt.Fprintf(w, "\nstrake %s, up since %s\ndata   %s\n", s.Version, when(s.Started), s.DataDir)
 	if s.StorageNode != nil {

@@ -154,13 +154,14 @@ type volumeSetCmd struct {
 	QuotaInodes *int64    `help:"New limit of inodes (0: none)."`
 
 	Normalization *string `help:"nfc: WebDAV and NFS find a name however its accents are encoded, as Macs need. none: names are bytes." placeholder:"none|nfc"`
+	yesFlag
 }
 
 func (c *volumeSetCmd) Run(g *globals) error {
 	if c.Rename == nil && c.Policy == nil && c.QuotaBytes == nil && c.QuotaInodes == nil && c.Normalization == nil {
 		return fsapi.Errorf(fsapi.Invalid, "nothing to change: give --rename, --policy, --quota-bytes, --quota-inodes or --normalization")
 	}
-	v, err := client.Call[api.Volume](g.ctx, g.client(), "POST", "/v1/admin/volumes/set", api.VolumeSet{
+	v, err := postConfirmed[api.Volume](g, c.yesFlag, "/v1/admin/volumes/set", api.VolumeSet{
 		Name: c.Name, Rename: c.Rename, Policy: c.Policy, QuotaBytes: (*int64)(c.QuotaBytes), QuotaInodes: c.QuotaInodes, Normalization: c.Normalization,
 	})
 	if err != nil {

@@ -300,7 +300,11 @@ func (c *Client) send(ctx context.Context, method, path string, req any) (*http.
 	if err != nil {
 		return nil, fsapi.Wrap(fsapi.Invalid, err, "encode request")
 	}
-	return c.do(ctx, method, path, nil, http.Header{"Content-Type": {"application/json"}}, bytes.NewReader(b))
+	header := http.Header{"Content-Type": {"application/json"}}
+	if ctx.Value(askKey{}) != nil {
+		header.Set(api.ConfirmHeader, api.ConfirmAsk)
+	}
+	return c.do(ctx, method, path, nil, header, bytes.NewReader(b))
 }
 
 // unsayable is a string of a request that JSON would change, which would name another

@@ -38,7 +38,7 @@ func (s *stack) openOps(ctx context.Context, _ datadir.Mode) error {
 		Config: &st.Config, DataDir: st.Dir.Path, Engine: st.Engine, Meta: st.Meta, Drives: st.Drives, Tally: st.Tally, Volumes: st.Volumes,
 		Backups: st.Backups, Members: s.nodes.Table, Voters: failover, Nodes: s.nodes, VotersAdvice: s.nodes.Auto.Advice,
 	}
-	s.admin.Kits.Policies = s.survival.Policies
+	s.admin.Kits.Policies, s.admin.Drives.Policies = s.survival.Policies, s.survival.Policies
 	s.drills = admin.NewDrills(admin.DrillOptions{
 		Node: &st.Node, Engine: st.Engine, Meta: st.Meta, Drives: st.Drives, Backups: st.Backups, Budget: st.Budget,
 		Nodes: s.nodes, Groups: s.groups, Routes: s.routes, Failover: failover, GroupClient: s.term.GroupClient, Survival: s.survival.Judge,

@@ -45,6 +45,7 @@ type Groups interface {
 type DriveAdmin interface {
 	Leave(ctx context.Context, name string, st drive.State) (api.Drive, error)
 	LastFailure(ctx context.Context, id fsapi.DriveID) string
+	LossesWithout(ctx context.Context, what string, ids ...fsapi.DriveID) ([]string, error)
 	FilesOf(ctx context.Context, limit int, each func(func(meta.SegmentUse) bool) error) (api.LostFiles, error)
 	RetainedOn(ctx context.Context, ids []fsapi.DriveID, each func(func(meta.SegmentUse) bool) error, what, advice string) (note string, err error)
 }
@@ -263,6 +264,9 @@ func (a *Admin) remove(ctx context.Context, req api.ClusterRemove) (out api.Clus
 		if retained, err = a.o.Drives.RetainedOn(ctx, ids, a.onlyOnNode(ctx, ids), "node "+m.Name, "run 'strake cluster leave' on it, which moves them first"); err != nil {
 			return out, err
 		}
+	}
+	if err := a.confirmRemoval(ctx, m, ids, &only); err != nil {
+		return out, err
 	}
 	grouped := a.o.Groups.Any(ctx) // they need an odd number of voters
 	vote, err := a.releaseVote(ctx, m, grouped)

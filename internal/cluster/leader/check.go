@@ -233,7 +233,7 @@ func (a *Admin) lossFindings(domains []failureDomain, sum *redundancy.Summary, c
 		out = append(out, problem.New(KindVoters, problem.Info, "", "if %s fails, all files are unavailable until it is back: it has a majority of the voters", which).
 			WithAdvice("Choose voters in three places, with 'strake cluster voters'."))
 	}
-	todo := "Ask for another copy, as with 'strake policy set / copies=hot:2' (and --volume NAME). Where the policy asks for two, 'strake job start relayout VOLUME' gives them to older data, the trash and snapshots, and 'strake job start spread' moves them apart."
+	todo := "Ask for another copy with 'strake drive mirror' (and --volume NAME). Where the policy asks for two, 'strake job start relayout VOLUME' gives them to older data, the trash and snapshots, and 'strake job start spread' moves them apart."
 	if sum.Classes[redundancy.Critical].Segments > 0 {
 		todo = "Bring back the unreachable drives or nodes, or wait until Strake has rebuilt their copies: 'strake status' shows the progress."
 	}

@@ -19,6 +19,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/core/problem"
+	"github.com/strakefs/strake/internal/door/rest"
 	"github.com/strakefs/strake/internal/store/datadir"
 )
 
@@ -31,6 +32,9 @@ func (a *Admin) setVoters(ctx context.Context, req api.ClusterVoters) (out api.C
 	defer p.mu.Unlock()
 	want, err := a.namedVoters(req.Names)
 	if err != nil {
+		return out, err
+	}
+	if err := rest.Confirm(ctx, voterLosses(a.ns.Table.Members(), len(want))...); err != nil {
 		return out, err
 	}
 	rules := a.ns.Table.Rules()
@@ -51,7 +55,7 @@ func (a *Admin) setVoters(ctx context.Context, req api.ClusterVoters) (out api.C
 		out.Note = problem.Lines(out.Note, "Strake no longer chooses the voters: 'strake cluster auto' has it do so again")
 	}
 	if len(want) > 1 && len(alone) > 0 {
-		out.Note = problem.Lines(out.Note, fmt.Sprintf("volume %s has one copy of new files: when its node dies, they cannot be read. 'strake policy set / copies=hot:2' makes two", strings.Join(alone, ", ")))
+		out.Note = problem.Lines(out.Note, fmt.Sprintf("volume %s has one copy of new files: when its node dies, they cannot be read. 'strake drive mirror --volume NAME' makes two", strings.Join(alone, ", ")))
 	}
 	return out, a.changeVotersLocked(ctx, numbersOf(want))
 }

@@ -138,6 +138,18 @@ func Refused(err error) bool {
 func (t *Table) Set(ctx context.Context, rt *Route, req api.VolumeSet) (api.Volume, error) {
 	rec := rt.Record()
 	g := t.group(rec.Group)
+	var warned api.Warned
+	if req.Policy != nil || req.QuotaBytes != nil || req.QuotaInodes != nil || req.Normalization != nil { // first: the group may refuse
+		there := req
+		there.Name, there.Rename = rec.There, nil
+		ctx, cancel := context.WithTimeout(ctx, ChangeTimeout)
+		defer cancel()
+		v, err := client.Call[api.Volume](ctx, g.api, http.MethodPost, "/v1/admin/volumes/set", there)
+		if err != nil || req.Rename == nil {
+			return rec.localize(v), err
+		}
+		warned = v.Warned
+	}
 	if req.Rename != nil && *req.Rename != rec.Name {
 		g.changing.Lock()
 		from := rec.Name
@@ -149,14 +161,9 @@ func (t *Table) Set(ctx context.Context, rt *Route, req api.VolumeSet) (api.Volu
 			return api.Volume{}, err
 		}
 	}
-	if req.Policy == nil && req.QuotaBytes == nil && req.QuotaInodes == nil && req.Normalization == nil {
-		return t.Show(ctx, rt)
-	}
-	ctx, cancel := context.WithTimeout(ctx, ChangeTimeout)
-	defer cancel()
-	req.Name, req.Rename = rec.There, nil
-	v, err := client.Call[api.Volume](ctx, g.api, http.MethodPost, "/v1/admin/volumes/set", req)
-	return rec.localize(v), err
+	v, err := t.Show(ctx, rt)
+	v.Warned = warned
+	return v, err
 }
 
 // localize gives a group's description of a volume the name and number that it has here.

@@ -32,7 +32,7 @@ func (r *Replicas) adminEndpoints() []rest.Endpoint {
 		rest.JSON("GET", "/v1/admin/replicas", read, "List volumes that follow those of other servers, and replicas elsewhere of volumes here.", r.list),
 		rest.JSON("POST", "/v1/admin/replicas", admin, "Make a replica of a volume of another server, or let a volume follow one.", r.create).NeverForward(),
 		rest.JSON("POST", "/v1/admin/replicas/promote", admin, "Make a replica a volume that can be changed.", r.promote),
-		rest.JSON("POST", "/v1/admin/replicas/forget", admin, "Give up what is kept here for a replica elsewhere.", r.forgetStandby),
+		rest.JSON("POST", "/v1/admin/replicas/forget", admin, "Give up what is kept here for a replica elsewhere.", r.confirmForget),
 	}
 }
 
@@ -353,4 +353,13 @@ func (r *Replicas) standbys(ctx context.Context, v *volumes.Volume) ([]api.Stand
 		}
 	}
 	return out, nil
+}
+
+// confirmForget is forgetStandby for an operator (D25).
+func (r *Replicas) confirmForget(ctx context.Context, req api.ReplicaForget) (api.Warned, error) {
+	err := rest.Confirm(ctx, "Nothing is kept any more for the site replica "+req.ReplicaName+". Unless it follows again, changes from now on do not survive the loss of this site.")
+	if err == nil {
+		_, err = r.forgetStandby(ctx, req)
+	}
+	return api.Warned{}, err
 }

@@ -67,6 +67,7 @@ type Volume struct {
 	ShadowedInS3 bool `json:"hidden,omitempty"`
 	// BucketSettings holds the volume's S3 bucket settings, if VolumesReq.Buckets requested them.
 	BucketSettings json.RawMessage `json:"bucket,omitempty"`
+	Warned
 }
 
 // VolumesReq selects the details in a list of volumes.
@@ -149,6 +150,7 @@ type Drive struct {
 	LastError string `json:"last_error,omitempty"`
 	// Group is set if only that metadata group has the drive. Otherwise the values are totals over all groups.
 	Group uint32 `json:"group,omitempty"`
+	Warned
 }
 
 // DriveLimits limits the use of a drive. Zero means no limit, or the default.
@@ -267,6 +269,7 @@ type Policy struct {
 	Backlog Backlog `json:"backlog"`
 	// Note warns if the copies are less safe than they look, as on drives that share a disk.
 	Note string `json:"note,omitempty"`
+	Warned
 }
 
 // QuotaSet sets the quota of a directory; zeros unset it.
@@ -387,6 +390,7 @@ type Count struct {
 type GC struct {
 	SkipDelay  bool `json:"now,omitempty"`
 	Unreadable bool `json:"unreadable,omitempty"`
+	Surplus    bool `json:"surplus,omitempty"` // end the grace period of surplus copies
 }
 
 // Evict is POST /v1/admin/evict: it drops evictable copies. An empty Tier means any tier, and an empty Path all files.
@@ -437,6 +441,7 @@ type GCReport struct {
 	// Unreadable counts the deleted files whose content could not be listed.
 	Unreadable  int64    `json:"unreadable_files"`
 	SkipReasons []string `json:"kept"` // skipped or postponed deletions, with reasons
+	Warned
 }
 
 // Fsck runs a consistency check. Deep reads every byte; Repair fixes what it can.
@@ -806,6 +811,7 @@ type Schedule struct {
 	Daily   int    `json:"daily"`
 	Weekly  int    `json:"weekly"`
 	Monthly int    `json:"monthly"`
+	Warned
 }
 
 // ScheduleSet changes a volume's Schedule. Nil fields are unchanged; all zeros disable it.
@@ -840,6 +846,7 @@ type Retention struct {
 	Until  time.Time `json:"until,omitzero"`
 	Hold   bool      `json:"hold"`
 	Active bool      `json:"active"`
+	Warned
 }
 
 // Job is a long-running maintenance task. Args are as on the command line.

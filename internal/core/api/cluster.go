@@ -142,6 +142,7 @@ type ClusterVoters struct {
 // ClusterChanged describes the effect of a change.
 type ClusterChanged struct {
 	Note string `json:"note"`
+	Warned
 }
 
 // ClusterLeft reports whether a node has left, or what must finish first.
@@ -149,6 +150,7 @@ type ClusterLeft struct {
 	Name    string `json:"name"`
 	HasLeft bool   `json:"left"`
 	Note    string `json:"note,omitempty"`
+	Warned
 }
 
 // ClusterCheck says what the next failure would cost a cluster.

@@ -179,4 +179,5 @@ type ProposalChoice struct {
 type ProposalApplied struct {
 	Proposal Proposal `json:"proposal"`
 	Note     string   `json:"note,omitempty"`
+	Warned
 }

@@ -18,6 +18,8 @@ type Status struct {
 	Volumes  []Volume `json:"volumes"`
 	Drives   []Drive  `json:"drives"`
 	Metadata Metadata `json:"metadata"`
+	// Surplus lists the copies that are kept for a grace period after a change of policy.
+	Surplus []Surplus `json:"surplus,omitempty"`
 	// Following is set if the server is a read-only follower.
 	Following  *Following `json:"following,omitempty"`
 	Write      WriteState `json:"write"`

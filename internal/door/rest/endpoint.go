@@ -99,10 +99,12 @@ func JSON[Req, Resp any](method, path string, role Role, summary string, fn func
 			return err
 		}
 		auditResource(r.Context(), req)
-		resp, err := fn(r.Context(), req)
+		ctx, lowered := withConfirmation(r)
+		resp, err := fn(ctx, req)
 		if err = awaitPublish(r.Context(), err); err != nil {
 			return withVolume(req, err)
 		}
+		lowered.addTo(&resp)
 		return writeJSON(w, http.StatusOK, resp)
 	}
 	return e

@@ -105,7 +105,7 @@ func New(o Options) *API {
 		Tiers:  &Tiers{volumes: o.Volumes, upkeep: o.Upkeep, log: log},
 		SignIn: NewWebSignIn(o.Settings, o.Users, clk),
 
-		paths:     &pathAdmin{meta: o.Meta, drives: table, blob: o.Blob, upkeep: o.Upkeep, volumes: o.Volumes, jobs: jobs},
+		paths:     &pathAdmin{meta: o.Meta, drives: table, blob: o.Blob, upkeep: o.Upkeep, volumes: o.Volumes, jobs: jobs, grace: cfg.GC.Grace},
 		snapshots: &snapshotAdmin{meta: o.Meta, volumes: o.Volumes, routes: o.Routes},
 		trash:     &trashAdmin{meta: o.Meta, volumes: o.Volumes, access: o.Access},
 		factors:   factorAdmin{users: o.Users, access: o.Access},
@@ -119,7 +119,7 @@ func New(o Options) *API {
 		server:    serverAdmin{users: o.Users, shares: o.Shares},
 	}
 	a.Kits = &Kits{node: o.Node, meta: o.Meta, drives: table, nodes: o.Nodes, keys: a.keys, metadata: a.Metadata}
-	a.All = &AllGroups{routes: o.Routes, fs: o.Node.FS, place: o.GroupPlace, drives: a.Drives, jobs: jobs, keys: a.keys, metadata: a.Metadata}
+	a.All = &AllGroups{routes: o.Routes, fs: o.Node.FS, place: o.GroupPlace, paths: a.paths, drives: a.Drives, jobs: jobs, keys: a.keys, metadata: a.Metadata}
 	return a
 }
 
@@ -164,6 +164,8 @@ func (a *API) Endpoints(d Doors) []rest.Endpoint {
 
 		rest.JSON("GET", "/v1/admin/policy", read, "A path's own and effective storage policy.", a.paths.showPolicy).VolumeScoped(),
 		rest.JSON("POST", "/v1/admin/policy", write, "Change the keys of a path's policy that are named; KEY=inherit takes one away, an empty text all.", a.paths.setPolicy).VolumeScoped(),
+		rest.JSON("GET", "/v1/admin/mirror", read, "The copies that a volume would have with one more on a tier.", a.paths.planMirror).VolumeScoped(),
+		rest.JSON("POST", "/v1/admin/mirror", write, "Give a volume's files one more copy on a tier, and keep all that they have.", a.paths.mirror).VolumeScoped(),
 		rest.JSON("GET", "/v1/admin/quota", read, "A directory's quota and use.", a.paths.showQuota).VolumeScoped(),
 		rest.JSON("POST", "/v1/admin/quota", admin, "Set or (zeros) unset a directory's quota.", a.paths.setQuota).VolumeScoped(),
 
@@ -186,7 +188,7 @@ func (a *API) Endpoints(d Doors) []rest.Endpoint {
 		rest.Stream("GET", "/v1/admin/snapshots/diff", read, "What differs between two snapshots, or one and the present.", diffFailed, a.snapshots.diffSnapshots).VolumeScoped(),
 		rest.Stream("POST", "/v1/admin/snapshots/restore", admin, "Restore a volume or a path from a snapshot, in place or as a copy.", copyFailed, a.snapshots.restoreSnapshot).VolumeScoped(),
 		rest.JSON("GET", "/v1/admin/snapshots/schedules", read, "List the schedules by which snapshots are taken.", a.snapshots.listSchedules),
-		rest.JSON("POST", "/v1/admin/snapshots/schedules", admin, "Change a volume's schedule: what is not given stays. Zeros for all end it.", a.snapshots.volumes.SetSchedule).VolumeScoped(),
+		rest.JSON("POST", "/v1/admin/snapshots/schedules", admin, "Change a volume's schedule: what is not given stays. Zeros for all end it.", a.snapshots.setSchedule).VolumeScoped(),
 		rest.Stream("POST", "/v1/admin/clone", admin, "Copy a file or directory by sharing its content.", copyFailed, a.snapshots.clone).VolumeScoped(),
 		rest.JSON("GET", "/v1/admin/retention", read, "A file's retention and legal hold.", a.snapshots.showRetention).VolumeScoped(),
 		rest.JSON("POST", "/v1/admin/retention", admin, "Put a file under retention, or change it.", a.snapshots.setRetention).VolumeScoped(),

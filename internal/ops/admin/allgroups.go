@@ -21,6 +21,7 @@ type AllGroups struct {
 	routes   *route.Table
 	fs       osfs.FS
 	place    func(where string, number uint32) (string, error)
+	paths    *pathAdmin
 	drives   *Drives
 	jobs     *Jobs
 	keys     *keyAdmin
@@ -44,6 +45,14 @@ func (h *AllGroups) volumeNames() func(group uint32, name string) string {
 }
 
 func (h *AllGroups) gc(ctx context.Context, req api.GC) (api.GCReport, error) {
+	if req.Surplus {
+		if req.SkipDelay && h.metadata.failover {
+			return api.GCReport{}, errNotNow
+		}
+		if err := h.endGraces(ctx); err != nil {
+			return api.GCReport{}, err
+		}
+	}
 	out, err := h.metadata.GC(ctx, req)
 	if err != nil {
 		return out, err

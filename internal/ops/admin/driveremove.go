@@ -20,6 +20,9 @@ import (
 // evacuateDrive starts a job that moves everything off a drive. The drive takes no new data from then
 // on.
 func (h *Drives) evacuateDrive(ctx context.Context, req api.Named) (api.Drive, error) {
+	if err := h.confirmWithout(ctx, req.Name); err != nil {
+		return api.Drive{}, err
+	}
 	return h.Leave(ctx, req.Name, drive.Draining)
 }
 
@@ -35,6 +38,9 @@ func (h *Drives) removeDrive(ctx context.Context, req api.DriveRemove) (api.Driv
 		return api.Drive{}, err
 	}
 	if held == 0 {
+		if err := h.confirmWithout(ctx, req.Name); err != nil {
+			return api.Drive{}, err
+		}
 		return h.forget(ctx, id)
 	}
 	only, err := h.onlyOn(ctx, id, drives.MaxFilesInMessage)
@@ -51,6 +57,9 @@ func (h *Drives) removeDrive(ctx context.Context, req api.DriveRemove) (api.Driv
 		if retained, err = h.RetainedOn(ctx, []fsapi.DriveID{id}, each, "drive "+req.Name, advice); err != nil {
 			return api.Drive{}, err
 		}
+	}
+	if err := h.confirmWithout(ctx, req.Name, drives.GivenUpLosses(&only, "drive "+req.Name)...); err != nil {
+		return api.Drive{}, err
 	}
 	// Leave starts or retries the rebuild, so the failure is read first: the answer must not depend on how fast that job is.
 	failure := ""
@@ -123,6 +132,9 @@ func (h *Drives) Leave(ctx context.Context, name string, st drive.State) (api.Dr
 	id := h.drives.ByName(name)
 	if id == 0 {
 		return api.Drive{}, fsapi.Errorf(fsapi.NotExist, "there is no drive named %q", name)
+	}
+	if err := h.upkeep.Grace.YieldTo(ctx, id); err != nil {
+		h.log.Warn("surplus copies are given up later", "drive", name, "err", err)
 	}
 	if err := h.manager.SetState(ctx, id, st); err != nil {
 		return api.Drive{}, err

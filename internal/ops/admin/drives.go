@@ -8,6 +8,7 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/blob/redundancy"
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
+	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/drive/dir"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/cluster/leader"
@@ -16,11 +17,15 @@ import (
 	"github.com/strakefs/strake/internal/core/problem"
 	"github.com/strakefs/strake/internal/core/units"
 	"github.com/strakefs/strake/internal/store/drives"
+	"github.com/strakefs/strake/internal/store/survival"
 	"github.com/strakefs/strake/internal/store/volumes"
 )
 
 // Drives adds, changes, lists and removes drives.
 type Drives struct {
+	// Policies returns the copies that the volumes ask for. It must be set before the first request.
+	Policies func(context.Context) ([]survival.Policy, error)
+
 	meta    *meta.Store
 	drives  *drives.Table
 	manager *drives.Manager
@@ -142,6 +147,12 @@ func (h *Drives) setDrive(ctx context.Context, req api.DriveSet) (api.Drive, err
 			return api.Drive{}, err
 		}
 		return api.Drive{ID: id.String(), Name: req.Name, Restarting: true}, nil
+	}
+	rec, _ := h.drives.Record(id)
+	if req.Tier != nil && *req.Tier != rec.Tier && fsapi.TierRank(*req.Tier) >= 0 || req.State != nil && *req.State == drive.ReadOnly.String() {
+		if err := h.confirmWithout(ctx, req.Name); err != nil {
+			return api.Drive{}, err
+		}
 	}
 	if err := h.manager.Change(ctx, id, req); err != nil {
 		return api.Drive{}, err

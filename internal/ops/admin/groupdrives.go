@@ -17,6 +17,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/core/problem"
+	"github.com/strakefs/strake/internal/door/rest"
 	"github.com/strakefs/strake/internal/store/drives"
 )
 
@@ -272,6 +273,12 @@ func (h *AllGroups) removeDrive(ctx context.Context, req api.DriveRemove) (api.D
 			return api.Drive{}, refusedLoss(req.Name, &only)
 		}
 	}
+	if rest.Asks(ctx) { // the further groups come first, and do not ask
+		only, _ := h.only(ctx, api.DriveOnlyReq{Name: req.Name, Limit: 1}, ps)
+		if err := h.drives.confirmWithout(ctx, req.Name, drives.GivenUpLosses(&only, "drive "+req.Name)...); err != nil {
+			return api.Drive{}, err
+		}
+	}
 	var notes, waiting string
 	if err := route.Failures(ps); err != nil { // with Lose: a group that is gone for good must not keep a dead drive
 		notes = "it was not removed from " + problem.OneLine(err)
@@ -295,9 +302,11 @@ func (h *AllGroups) removeDrive(ctx context.Context, req api.DriveRemove) (api.D
 	var err error
 	if waiting == "" {
 		d, err = h.drives.removeDrive(ctx, req)
-	} else if d, err = h.drives.Leave(ctx, req.Name, drive.Retired); err == nil {
-		d = h.whole(ctx, d)
-		d.Error = waiting
+	} else if err = h.drives.confirmWithout(ctx, req.Name); err == nil {
+		if d, err = h.drives.Leave(ctx, req.Name, drive.Retired); err == nil {
+			d = h.whole(ctx, d)
+			d.Error = waiting
+		}
 	}
 	d.Note = problem.Lines(d.Note, notes)
 	return d, err

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
@@ -25,6 +26,7 @@ type pathAdmin struct {
 	upkeep  *upkeep.Upkeep
 	volumes *volumes.Table
 	jobs    *Jobs
+	grace   time.Duration // gc.grace
 }
 
 // place is a resolved path of a volume.
@@ -73,6 +75,9 @@ func (h *pathAdmin) setPolicy(ctx context.Context, req api.PolicySet) (api.Polic
 	}
 	change, err := policy.ParseChange(req.Policy)
 	if err != nil {
+		return api.Policy{}, err
+	}
+	if err := h.confirmAt(ctx, p, change); err != nil {
 		return api.Policy{}, err
 	}
 	if err := local.ChangePolicy(ctx, p.v.Local, volumes.Admin, p.attr.Ino, change); err != nil {

@@ -9,6 +9,7 @@ import (
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
+	"github.com/strakefs/strake/internal/door/rest"
 	"github.com/strakefs/strake/internal/store/volumes"
 	"github.com/strakefs/strake/internal/vfs"
 	"github.com/strakefs/strake/internal/vfs/local"
@@ -158,6 +159,7 @@ func (h *snapshotAdmin) setRetention(ctx context.Context, req api.RetentionSet) 
 	if err != nil {
 		return api.Retention{}, err
 	}
+	was := r
 	switch mode := policy.RetentionMode(req.Mode); {
 	case mode == policy.Governance || mode == policy.Compliance:
 		if req.Until.IsZero() {
@@ -177,6 +179,9 @@ func (h *snapshotAdmin) setRetention(ctx context.Context, req api.RetentionSet) 
 		r.Hold = *req.Hold
 	}
 	if _, err := policy.ParseRetained(r.String()); err != nil {
+		return api.Retention{}, err
+	}
+	if err := rest.Confirm(ctx, retentionLosses(p.path, was, r, req.Override, h.meta.RetentionNow())...); err != nil {
 		return api.Retention{}, err
 	}
 	override := policy.Override{Governance: req.Override, Hold: req.Hold != nil}

@@ -11,6 +11,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
 	"github.com/strakefs/strake/internal/backend/keyring"
 	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/cluster/leader"
 	"github.com/strakefs/strake/internal/cluster/move"
 	"github.com/strakefs/strake/internal/cluster/route"
@@ -184,6 +185,9 @@ func (h *Volumes) changeVolume(ctx context.Context, req api.VolumeSet) (api.Volu
 		}
 	}
 	if l := h.routes.Named(req.Name); l != nil {
+		if rest.Asks(ctx) {
+			ctx = client.AskFirst(ctx)
+		}
 		return h.routes.Set(ctx, l, req)
 	}
 	rec, err := h.volumes.Record(ctx, req.Name)
@@ -196,10 +200,14 @@ func (h *Volumes) changeVolume(ctx context.Context, req api.VolumeSet) (api.Volu
 		if err != nil {
 			return api.Volume{}, err
 		}
-		rec.Policy = change.Apply(rec.Policy).Or(policy.Default())
-		if err := h.drives.CheckPolicy(change.Asks(rec.Policy, rec.Policy), rec.Policy); err != nil {
+		next := change.Apply(rec.Policy).Or(policy.Default())
+		if err := h.drives.CheckPolicy(change.Asks(next, next), next); err != nil {
 			return api.Volume{}, err
 		}
+		if err := h.confirmVolume(ctx, &rec, next); err != nil {
+			return api.Volume{}, err
+		}
+		rec.Policy = next
 	}
 	if req.QuotaBytes != nil {
 		rec.Quota.Bytes = *req.QuotaBytes

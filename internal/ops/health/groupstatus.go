@@ -32,6 +32,7 @@ func (n *Status) addGroups(ctx context.Context, out *api.Status) {
 			out.Problems = append(out.Problems, fmt.Sprintf("group %d: %s", number, text))
 		}
 	}
+	out.Surplus, _ = n.AllGroups.Surplus(ctx, groups) // status must work on damaged metadata
 	out.Drives = n.AllGroups.AddParts(ctx, out.Drives, lists)
 	if out.Health = health(out); lost {
 		out.Health = api.HealthLost

@@ -1,11 +1,13 @@
 package drives
 
 import (
+	"fmt"
 	"strings"
 
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/inert"
 	"github.com/strakefs/strake/internal/core/problem"
+	"github.com/strakefs/strake/internal/core/units"
 )
 
 // MaxFilesInMessage is how many files a message names.
@@ -37,4 +39,12 @@ func GivenUpText(lost *api.LostFiles, retained string) string {
 		return problem.Lines(text, retained)
 	}
 	return text
+}
+
+// GivenUpLosses says, before it happens, that the data which is only on what is given up; nothing if there is none.
+func GivenUpLosses(only *api.LostFiles, what string) []string {
+	if only.Segments == 0 {
+		return nil
+	}
+	return []string{fmt.Sprintf("%s of data have no copy without %s, and are given up.", units.FormatSize(only.Bytes), what)}
 }

@@ -1,4 +1,5 @@
 // Requests. The pages use what everybody uses: /v1/openapi.json describes it.
+import { ask } from './ask.js'
 
 export const me = { user: '', role: '', csrf: '' }
 export const mayAdmin = () => me.role === 'admin'
@@ -40,9 +41,16 @@ export async function get(path, query = {}) {
   return (await request('GET', '/v1/' + path + '?' + q)).json()
 }
 
+// post makes a change. If the server says that it lowers protection, the person is asked first.
 export async function post(path, body = {}) {
-  const resp = await request('POST', '/v1/' + path, { body: JSON.stringify(body), headers: { 'Content-Type': 'application/json' } })
-  return resp.json()
+  const send = async headers => (await request('POST', '/v1/' + path, { body: JSON.stringify(body), headers: { ...headers, 'Content-Type': 'application/json' } })).json()
+  try {
+    return await send({ 'Strake-Confirm': 'ask' })
+  } catch (e) {
+    if (e.field !== 'Strake-Confirm') throw e
+    if (!await ask({ title: 'This lowers protection', label: 'Do it anyway', danger: true, text: e.message.split('\n'), go: () => {} })) throw new Refused(0, { message: 'Nothing was changed.' })
+    return send()
+  }
 }
 
 // stream posts, and gives each line of the answer to fn. The last line may have an error.

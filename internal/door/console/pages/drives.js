@@ -5,13 +5,18 @@ import { every } from './app.js'
 import { ask, attempt, toast } from './ask.js'
 import { planks, away } from './planks.js'
 import { diskForm, nasForm, bucketForm, copiesForm } from './places.js'
+import { offerMirror } from './copies.js'
 
 export default async function open(main, at, signal) {
   const chosen = at.rest[0] ? decodeURIComponent(at.rest[0]) : ''
   const all = h('div'), one = h('div')
   main.append(h('h1', 'Drives'), h('p', 'One line for each, by tier. Choose one to see its details.'), all, one)
   const setup = mayAdmin() && await get('admin/setup')
-  const offer = (text, spec) => h('button', { onclick: () => attempt(async () => { await ask(await spec()); await look() }) }, text)
+  const offer = (text, spec) => h('button', { onclick: () => attempt(async () => {
+    const added = await ask(await spec())
+    await look()
+    if (added?.tier) await offerMirror(added)
+  }) }, text)
   const look = async () => {
     const { drives } = await get('admin/drives')
     put(all, section('', planks(drives, { open: d => { location.hash = '#drives/' + encodeURIComponent(d.name) } }),
@@ -43,6 +48,7 @@ function details(d, again) {
       d.kind === 'bucket' && h('button', { onclick: act(() => newKeys(d)) }, 'New keys…'),
       d.state === 'readonly' ? h('button', { onclick: act(() => simple(d, 'Let it take data again', `strake drive set ${sh(d.name)} --state online`, 'admin/drives/set', { name: d.name, state: 'online' })) }, 'Let it take data')
         : h('button', { onclick: act(() => simple(d, 'Only read from it', `strake drive set ${sh(d.name)} --state readonly`, 'admin/drives/set', { name: d.name, state: 'readonly' })) }, 'Only read from it'),
+      d.state === 'online' && h('button', { onclick: act(() => offerMirror(d, true)) }, 'Keep another copy…'),
       replaceable(d) && h('button', { onclick: act(() => replaceDrive(d)) }, 'Replace…'),
       h('button', { onclick: act(() => simple(d, 'Empty it', `strake drive evacuate ${sh(d.name)}`, 'admin/drives/evacuate', { name: d.name }, 'Strake moves all its data to other drives. Then it can be removed.')) }, 'Empty it…'),
       h('button', { onclick: act(() => removeDrive(d)) }, 'Remove…')))

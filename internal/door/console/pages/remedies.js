@@ -48,6 +48,7 @@ const remedies = [
   [/^strake cluster check$/, 'Check the cluster…', clusterCheck],
   [/^strake drill --without/, 'Try a recovery…', drill],
   [/^strake drive add\b/, 'Add a drive', '#drives'],
+  [/^strake drive mirror\b/, 'Open Drives', '#drives'],
   [/^strake drive (set|replace|evacuate|remove|show) ([\w.-]+)/, 'Open the drive', m => '#drives/' + m[2]],
   [/^strake setup\b/, 'Open the guide', '#setup'],
   [/^strake policy set \/ copies=/, 'Choose the copies', '#setup/copies'],

@@ -7,6 +7,7 @@ import { planks, away } from './planks.js'
 import { replaceable, replaceDrive } from './drives.js'
 import { lastDrill } from './drill.js'
 import { kitCard } from './kit.js'
+import { surplusCard } from './copies.js'
 import { ask } from './ask.js'
 import { remedy, withCommands } from './remedies.js'
 
@@ -19,7 +20,7 @@ export default async function open(main, _, signal) {
     const [s, jobs, notices, open] = await Promise.all([get('status'), get('admin/jobs'), get('admin/notices', { limit: 12 }).catch(() => none), get('admin/notices', { open: true }).catch(() => none)])
     put(head, headline(s, jobs.jobs, open.notices))
     put(cards, next(s, chance))
-    put(needs, problems(s), kitCard(s))
+    put(needs, problems(s), surplusCard(s), kitCard(s))
     put(lies, whereItLies(s, Object.fromEntries(open.notices.filter(n => n.kind === 'drive_away').map(n => [n.subject, n.time]))))
     put(drill, lastDrill(s.drill))
     put(events, news(notices.notices))

@@ -1,0 +1,46 @@
+package leader
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/strakefs/strake/internal/cluster/member"
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/door/rest"
+	"github.com/strakefs/strake/internal/store/drives"
+)
+
+// voterLosses describes a change to so many voters, if they tolerate fewer failures than the present ones (D25).
+func voterLosses(members []member.Member, next int) []string {
+	switch was, now := (countVoters(members)-1)/2, (next-1)/2; {
+	case now >= was:
+		return nil
+	case now == 0:
+		return []string{"With fewer than three voters, the store stops when one of them fails."}
+	default:
+		return []string{fmt.Sprintf("With %d voters, the store stops when %d of them fail, instead of %d.", next, now+1, was+1)}
+	}
+}
+
+func countVoters(members []member.Member) (n int) {
+	for i := range members {
+		if members[i].Voter {
+			n++
+		}
+	}
+	return n
+}
+
+// confirmRemoval confirms the removal of a node with the drives ids, which alone have the data only.
+func (a *Admin) confirmRemoval(ctx context.Context, m member.Member, ids []fsapi.DriveID, only *api.LostFiles) error {
+	if m.Leader {
+		return nil // it is refused
+	}
+	copies, _ := a.o.Drives.LossesWithout(ctx, "node "+m.Name, ids...) // damaged metadata must not keep a dead node
+	losses := append(drives.GivenUpLosses(only, "node "+m.Name), copies...)
+	if members := a.ns.Table.Members(); m.Voter {
+		losses = append(losses, voterLosses(members, countVoters(members)-1)...)
+	}
+	return rest.Confirm(ctx, losses...)
+}

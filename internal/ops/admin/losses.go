@@ -1,0 +1,238 @@
+package admin
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/policy"
+	"github.com/strakefs/strake/internal/core/units"
+	"github.com/strakefs/strake/internal/door/rest"
+	"github.com/strakefs/strake/internal/store/drives"
+)
+
+// This file words what a change gives up, for rest.Confirm (D25).
+
+// tierDrives are drives that are meant to keep data, reachable or not.
+type tierDrives []drives.Entry
+
+func stayingDrives(table *drives.Table) tierDrives {
+	return slices.DeleteFunc(table.List(), func(e drives.Entry) bool { return table.Wanted(e.DriveRecord).Leaving() })
+}
+
+func (ds tierDrives) on(tier string) tierDrives {
+	return slices.DeleteFunc(slices.Clone(ds), func(e drives.Entry) bool { return e.Tier != tier })
+}
+
+func (ds tierDrives) names() (list []string) {
+	for i := range ds {
+		list = append(list, ds[i].Name)
+	}
+	return list
+}
+
+// where names the drives as the place of a copy: "in bucket cloud", "on drives a, b".
+func (ds tierDrives) where() string {
+	names := strings.Join(ds.names(), ", ")
+	switch {
+	case len(ds) > 1:
+		return "on drives " + names
+	case len(ds) == 1 && ds[0].Kind == drives.KindBucket:
+		return "in bucket " + names
+	case len(ds) == 1 && ds[0].Share != "":
+		return "on the NAS (drive " + names + ")"
+	}
+	return "on drive " + names
+}
+
+// possible returns the pinned copies as far as the drives can hold them.
+func (ds tierDrives) possible(copies []policy.Copy) (out []policy.Copy) {
+	for _, c := range copies {
+		n := len(ds.on(c.Tier))
+		if c.Evictable || n < max(1, c.K) {
+			continue
+		}
+		c.Replicas, c.M, c.Min = min(c.Replicas, n), min(c.M, n-c.K), 0
+		out = append(out, c)
+	}
+	return out
+}
+
+// inBucket reports whether one of the copies can be in a bucket.
+func (ds tierDrives) inBucket(copies []policy.Copy) bool {
+	return slices.ContainsFunc(ds, func(e drives.Entry) bool {
+		return e.Kind == drives.KindBucket && slices.ContainsFunc(copies, func(c policy.Copy) bool { return c.Tier == e.Tier })
+	})
+}
+
+// consequence says which failures are no longer survived when the possible copies from, on the drives before, become
+// to, on the drives after. It is empty, or ends a sentence.
+func consequence(before tierDrives, from []policy.Copy, after tierDrives, to []policy.Copy) (text string) {
+	switch was, now := policy.DrivesToLose(from), policy.DrivesToLose(to); {
+	case now == 0:
+		return ": no drive is left for them"
+	case now >= was:
+	case now == 1:
+		text = ": one dead drive then loses them"
+	default:
+		text = fmt.Sprintf(": %d dead drives then lose them, instead of %d", now, was)
+	}
+	if before.inBucket(from) && !after.inBucket(to) {
+		text += ". Without a copy in a bucket, they do not survive a fire or theft here"
+	}
+	return text
+}
+
+// confirmPolicy confirms the change of an effective policy. where names its files, as in "in /photos". grace is how
+// long dropped copies stay.
+func confirmPolicy(ctx context.Context, table *drives.Table, where string, from, to policy.Policy, grace time.Duration) error {
+	ds := stayingDrives(table)
+	was, now := ds.possible(from.Copies), ds.possible(to.Copies)
+	var gone, losses []string
+	for _, c := range policy.Dropped(was, now) {
+		on := ds.on(c.Tier).where()
+		if i := slices.IndexFunc(now, func(o policy.Copy) bool { return o.Tier == c.Tier }); i < 0 {
+			gone = append(gone, "their permanent copy "+on)
+		} else {
+			gone = append(gone, fmt.Sprintf("redundancy %s (%s instead of %s)", on, policy.Layout(now[i]), policy.Layout(c)))
+		}
+	}
+	if len(gone) > 0 {
+		then := "The surplus copies are removed at once."
+		if grace > 0 {
+			then = fmt.Sprintf("Existing copies stay for %s unless space runs short, and 'strake status' shows how to undo this.", units.FormatTime(grace))
+		}
+		losses = append(losses, fmt.Sprintf("With copies=%s instead of %s, the files %s lose %s%s. %s",
+			policy.Copies(to.Copies), policy.Copies(from.Copies), where, strings.Join(gone, " and "), consequence(ds, was, ds, now), then))
+	}
+	for _, text := range policy.Weakened(from, to) {
+		losses = append(losses, fmt.Sprintf("For the files %s, %s.", where, text))
+	}
+	return rest.Confirm(ctx, losses...)
+}
+
+// confirmAt confirms a change of the policy at a path.
+func (h *pathAdmin) confirmAt(ctx context.Context, p place, change policy.Change) error {
+	var own, above policy.Policy
+	err := h.meta.View(ctx, p.v.ID, func(tx *meta.Tx) error {
+		in, err := tx.Inode(p.attr.Ino)
+		if err != nil {
+			return err
+		}
+		if own, err = tx.Policy(in.Ino); err != nil {
+			return err
+		}
+		bare := *in
+		bare.Flags &^= meta.HasPolicy
+		above, err = tx.EffectivePolicy(&bare)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	next := change.Apply(own)
+	if err := h.drives.CheckPolicy(change.Asks(next, next.Or(above)), next.Or(above)); err != nil { // before anybody is asked
+		return err
+	}
+	return confirmPolicy(ctx, h.drives, "in "+p.path, own.Or(above), next.Or(above), h.grace)
+}
+
+// confirmVolume confirms a change of the policy in a volume's record. The policy of its root wins over that.
+func (h *Volumes) confirmVolume(ctx context.Context, rec *meta.Volume, next policy.Policy) error {
+	var root policy.Policy
+	err := h.meta.View(ctx, rec.ID, func(tx *meta.Tx) (err error) {
+		root, err = tx.Policy(fsapi.RootIno)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	return confirmPolicy(ctx, h.drives, "in the volume", root.Or(rec.Policy), root.Or(next), h.config.GC.Grace)
+}
+
+// LossesWithout describes the copies that policies ask for, and that would have no place if some drives took no more
+// data. what names those drives, as in "drive disk2".
+func (h *Drives) LossesWithout(ctx context.Context, what string, ids ...fsapi.DriveID) (losses []string, err error) {
+	before := tierDrives(slices.DeleteFunc(h.drives.List(), func(e drives.Entry) bool { return !h.drives.Wanted(e.DriveRecord).Writable() }))
+	after := slices.DeleteFunc(slices.Clone(before), func(e drives.Entry) bool { return slices.Contains(ids, e.ID) })
+	if len(after) == len(before) {
+		return nil, nil
+	}
+	policies, err := h.Policies(ctx)
+	seen := map[string]bool{}
+	for _, p := range policies {
+		was, now, text := before.possible(p.Copies), after.possible(p.Copies), policy.Copies(p.Copies).String()
+		if seen[text] || fsapi.Covers(now, was) && before.inBucket(was) == after.inBucket(now) {
+			continue
+		}
+		seen[text] = true
+		losses = append(losses, fmt.Sprintf("Without %s, files with copies=%s (%s in volume %s) cannot get all their copies%s.",
+			what, text, p.Path, p.Volume, consequence(before, was, after, now)))
+	}
+	return losses, err
+}
+
+// confirmWithout confirms that a drive takes no more data for its tier, together with further losses. Policies that
+// cannot be read must not keep a dead drive in the store.
+func (h *Drives) confirmWithout(ctx context.Context, name string, further ...string) error {
+	id := h.drives.ByName(name)
+	rec, _ := h.drives.Record(id)
+	losses, _ := h.LossesWithout(ctx, "drive "+name+" on tier "+rec.Tier, id)
+	return rest.Confirm(ctx, append(further, losses...)...)
+}
+
+// setSchedule confirms a schedule that keeps fewer snapshots, and sets it.
+func (h *snapshotAdmin) setSchedule(ctx context.Context, req api.ScheduleSet) (api.Schedule, error) {
+	v, err := h.volumes.Get(req.Volume)
+	if err != nil {
+		return api.Schedule{}, err
+	}
+	was, err := h.volumes.Schedule(ctx, v.ID)
+	if err != nil {
+		return api.Schedule{}, err
+	}
+	var fewer []string
+	left := 0
+	for _, p := range []struct {
+		name string
+		was  int
+		now  *int
+	}{{"hourly", was.Hourly, req.Hourly}, {"daily", was.Daily, req.Daily}, {"weekly", was.Weekly, req.Weekly}, {"monthly", was.Monthly, req.Monthly}} {
+		if p.now == nil {
+			p.now = &p.was
+		}
+		if *p.now < 0 {
+			return h.volumes.SetSchedule(ctx, req) // which refuses it
+		}
+		if left += *p.now; *p.now < p.was {
+			fewer = append(fewer, fmt.Sprintf("%d %s snapshots instead of %d", *p.now, p.name, p.was))
+		}
+	}
+	switch {
+	case len(fewer) == 0:
+	case left == 0:
+		err = rest.Confirm(ctx, "Without a schedule no more snapshots are taken: a file that is overwritten, or encrypted by ransomware, can only be brought back from the existing ones.")
+	default:
+		err = rest.Confirm(ctx, "The schedule keeps "+strings.Join(fewer, ", and ")+". The older ones are deleted at once, with the versions of files that only they have.")
+	}
+	if err != nil {
+		return api.Schedule{}, err
+	}
+	return h.volumes.SetSchedule(ctx, req)
+}
+
+// retentionLosses describes how a file is held less by next than by was. Only an override shortens a period.
+func retentionLosses(path string, was, next policy.Retained, override bool, now time.Time) (losses []string) {
+	if was.Hold && !next.Hold {
+		losses = append(losses, "The legal hold no longer protects "+path+" from change and deletion.")
+	}
+	if override && was.Mode == policy.Governance && was.Timed(now) && (next.Mode == "" || next.Until.Before(was.Until)) {
+		losses = append(losses, fmt.Sprintf("%s is no longer protected from change and deletion until %s.", path, was.Until.Format(time.DateOnly)))
+	}
+	return losses
+}

@@ -1,0 +1,97 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/cluster/route"
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/policy"
+	"github.com/strakefs/strake/internal/core/shell"
+	"github.com/strakefs/strake/internal/door/rest"
+	"github.com/strakefs/strake/internal/vfs"
+)
+
+// surplus lists the copies of this metadata group that are in their grace period, without the commands.
+func (h *pathAdmin) surplus(ctx context.Context) (out []api.Surplus, err error) {
+	list, err := meta.Graces{Store: h.meta}.List(ctx)
+	for _, g := range list {
+		v := h.volumes.ByID(g.Volume)
+		if v == nil {
+			continue
+		}
+		s := api.Surplus{Volume: v.Name(), Until: g.Until, Drives: []string{}}
+		if g.Scope != meta.GraceMany {
+			_, holds, err := v.Local.EffectivePolicy(ctx, g.Ino)
+			if g.Held = policy.Uncovered(g.Held, holds.Copies); err != nil || len(g.Held) == 0 {
+				continue // deleted, or another policy asks for the copies again
+			}
+			s.Policy = "copies=" + cmp.Or(g.Undo, policy.Inherit)
+		}
+		if g.Scope == meta.GraceInode {
+			if s.Path, err = vfs.PathOf(ctx, v.Local, g.Ino); err != nil {
+				err = nil
+				continue // in the trash
+			}
+		}
+		s.Copies = g.Held.String()
+		for _, c := range g.Held {
+			s.Drives = append(s.Drives, stayingDrives(h.drives).on(c.Tier).names()...)
+		}
+		out = append(out, s)
+	}
+	return out, err
+}
+
+// Surplus lists the copies that are in their grace period: those of the first group, and of the further groups whose
+// statuses are given by number.
+func (h *AllGroups) Surplus(ctx context.Context, groups map[uint32]*api.Status) ([]api.Surplus, error) {
+	list, err := h.paths.surplus(ctx)
+	name := h.volumeNames()
+	for number, g := range groups {
+		for i := 0; g != nil && i < len(g.Surplus); i++ {
+			s := g.Surplus[i]
+			s.Volume = name(number, s.Volume)
+			list = append(list, s)
+		}
+	}
+	for i := range list {
+		switch s := &list[i]; {
+		case s.Policy == "":
+		case s.Path == "":
+			s.Undo = fmt.Sprintf("strake volume set %s --policy %s", shell.Quote(s.Volume), s.Policy)
+		default:
+			s.Undo = fmt.Sprintf("strake policy set %s %s --volume %s", shell.Quote(s.Path), s.Policy, shell.Quote(s.Volume))
+		}
+	}
+	slices.SortFunc(list, func(a, b api.Surplus) int {
+		return cmp.Or(strings.Compare(a.Volume, b.Volume), strings.Compare(a.Path, b.Path))
+	})
+	return list, err
+}
+
+// endGraces confirms the end of the grace periods in all groups, and ends those of this one.
+func (h *AllGroups) endGraces(ctx context.Context) error {
+	groups := map[uint32]*api.Status{}
+	for _, a := range route.CallEach[api.Status](ctx, h.routes, http.MethodGet, "/v1/status", nil) {
+		groups[a.Group] = &a.Value
+	}
+	list, err := h.Surplus(ctx, groups)
+	if err != nil {
+		return err
+	}
+	var losses []string
+	for _, s := range list {
+		losses = append(losses, fmt.Sprintf("The surplus copies %s of %s in volume %s are removed from %s. Asking for them again then copies all data.",
+			s.Copies, cmp.Or(s.Path, "the files"), s.Volume, strings.Join(s.Drives, ", ")))
+	}
+	if err := rest.Confirm(ctx, losses...); err != nil {
+		return err
+	}
+	return h.paths.upkeep.Grace.EndAll(ctx)
+}
