@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/textfile"
 )
 
 // maxFile bounds one unpacked file of an export, in bytes.
@@ -119,7 +120,9 @@ func readFile[T any](z *zip.Reader, name string, to *map[string]T) error {
 	defer func() { _ = f.Close() }()
 	text, err := io.ReadAll(io.LimitReader(f, maxFile))
 	if err == nil {
-		err = json.Unmarshal(text, to)
+		if err = json.Unmarshal(text, to); err != nil {
+			err = textfile.JSONError(text, 0, err)
+		}
 	}
 	return fsapi.Wrap(fsapi.Invalid, err, "read "+name)
 }

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/strakefs/strake/internal/auth/iam"
+	"github.com/strakefs/strake/internal/core/textfile"
 )
 
 const (
@@ -60,7 +61,7 @@ func translate(text []byte) ([]byte, iam.Remarks) {
 	d := json.NewDecoder(bytes.NewReader(text))
 	d.DisallowUnknownFields() // one might be a limit
 	if err := d.Decode(&in); err != nil {
-		return nil, iam.Remarks{Obstacle: "the policy is not understood: " + err.Error()}
+		return nil, iam.Remarks{Obstacle: "the policy is not understood: " + textfile.JSONError(text, 0, err).Error()}
 	}
 	var t translation
 	for i := range in.Statement {

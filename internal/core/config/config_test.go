@@ -413,3 +413,21 @@ func TestProblems(t *testing.T) {
 		}
 	}
 }
+
+// The parser reads bytes; the message names the character.
+func TestNonASCIICharacterIsNamed(t *testing.T) {
+	for text, want := range map[string]string{
+		"[log]\n\u00a0level = \"info\"":   "U+00A0 (no-break space)",
+		"[log]\nlevel =\u00a0\"info\"":    "U+00A0 (no-break space)",
+		"[log]\nlevel\u00a0= \"info\"":    "no-break space",
+		"[log]\nlevel = \"\u00e4\"\u200b": "U+200B (invisible)",
+		"[log]\nlevel = \u201cinfo\u201d": "U+201C",
+		"[log]\nlevel\u2003= \"info\"":    "U+2003",
+		"[log]\nlevel = \"\\\u00e4\"":     "U+00E4",
+	} {
+		_, err := Parse([]byte(text), env(nil))
+		if err == nil || !strings.Contains(err.Error(), want) || strings.ContainsAny(err.Error(), "ÂÃâ") {
+			t.Errorf("%q: %v; want %s", text, err, want)
+		}
+	}
+}

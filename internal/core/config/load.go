@@ -103,7 +103,18 @@ func decode(text []byte) (doc map[string]any, err error) {
 	case errors.As(err, &de):
 		row, col := de.Position()
 		p := Problem{Line: row, Column: col, Message: err.Error()}
-		switch line := bytes.Split(text, []byte("\n"))[max(0, row-1)]; {
+		line := bytes.Split(text, []byte("\n"))[max(0, row-1)]
+		for at := max(col-1, 0); at < len(line); at++ { // the parser takes the first byte of a character for all of it
+			if misread := fmt.Sprintf("%#U", line[at]); line[at] >= utf8.RuneSelf && strings.Contains(p.Message, misread) {
+				p.Message = strings.Replace(p.Message, misread, textfile.NameNonASCII(line, at), 1)
+				break
+			}
+		}
+		if name := textfile.NameNonASCII(line, col-1); !strings.Contains(p.Message, name) {
+			p.Message += ", at " + name
+		}
+		p.Column = utf8.RuneCount(line[:min(max(col-1, 0), len(line))]) + 1
+		switch {
 		case bytes.ContainsAny(line, "“”„‘’«»"):
 			p.Message += ": write straight quotes, \", where this line has others"
 		case bytes.ContainsAny(line, "\u00a0\u2007\u202f"):

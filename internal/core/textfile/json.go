@@ -15,6 +15,10 @@ func JSONError(text []byte, from int, err error) error {
 	at := from
 	if e, ok := errors.AsType[*json.SyntaxError](err); ok {
 		at += int(e.Offset) - 1
+		if name := NameNonASCII(text, at); name != "" { // encoding/json names its first byte
+			_, context, _ := strings.Cut(e.Error(), "' ")
+			err = fmt.Errorf("invalid character %s %s", name, context)
+		}
 	} else if e, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
 		at += int(e.Offset) - 1
 	} else if name, ok := strings.CutPrefix(err.Error(), "json: unknown field "); ok { // it has no type, and no offset

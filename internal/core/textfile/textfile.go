@@ -8,7 +8,9 @@ package textfile
 import (
 	"bytes"
 	"encoding/binary"
+	"fmt"
 	"strings"
+	"unicode"
 	"unicode/utf16"
 	"unicode/utf8"
 )
@@ -90,3 +92,21 @@ func Value(b []byte) string { return strings.Trim(string(Decode(b)), blanks) }
 
 // TrimEnd is a text without the blanks and line ends after it.
 func TrimEnd(b []byte) []byte { return bytes.TrimRight(b, blanks) }
+
+// NameNonASCII names the character that begins at a byte of text, as in "U+00A0 (no-break space)". It is for the
+// errors of parsers that look at single bytes. It returns "" for ASCII, and for an offset outside the text.
+func NameNonASCII(text []byte, offset int) string {
+	if offset < 0 || offset >= len(text) || text[offset] < utf8.RuneSelf {
+		return ""
+	}
+	switch r, size := utf8.DecodeRune(text[offset:]); {
+	case size == 1:
+		return fmt.Sprintf("0x%02X (not UTF-8)", text[offset])
+	case strings.ContainsRune("\u00a0\u2007\u202f", r):
+		return fmt.Sprintf("%U (no-break space)", r)
+	case !unicode.IsPrint(r):
+		return fmt.Sprintf("%U (invisible)", r)
+	default:
+		return fmt.Sprintf("%#U", r)
+	}
+}

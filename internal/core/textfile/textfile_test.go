@@ -2,6 +2,7 @@ package textfile
 
 import (
 	"bytes"
+	"encoding/json"
 	"testing"
 	"unicode/utf16"
 )
@@ -58,5 +59,13 @@ func TestValue(t *testing.T) {
 	}
 	if got := string(TrimEnd([]byte(" two words \r\n\n"))); got != " two words" {
 		t.Errorf("%q", got)
+	}
+}
+
+func TestJSONErrorNamesTheCharacter(t *testing.T) {
+	text := []byte("{\n\u00a0\"a\": 1}")
+	const want = "line 2: invalid character U+00A0 (no-break space) looking for beginning of object key string"
+	if err := JSONError(text, 0, json.Unmarshal(text, new(any))); err.Error() != want {
+		t.Errorf("%v; want %s", err, want)
 	}
 }
