@@ -52,12 +52,23 @@ var otherNames = map[string]string{
 	"list": "ls", "dir": "ls", "lsf": "ls", "lsd": "ls", "tree": "ls", "md": "mkdir", "upload": "put", "import": "put", "download": "get", "export": "get", "copyto": "put",
 	"unmount": "umount", "start": "serve", "server": "serve", "run": "serve", "daemon": "serve", "format": "init", "create": "init", "df": "status", "size": "du", "usage": "du",
 	"check": "fsck", "verify": "fsck", "scrub": "job start scrub", "repair": "fsck", "prune": "gc", "forget": "snapshot delete", "snapshots": "snapshot list", "snap": "snapshot",
-	"restore": "snapshot restore", "undelete": "trash restore", "backup": "snapshot create", "passwd": "key passwd", "rsync": "sync", "login": "token", "about": "status", "ln": "cp", "fsync": "flush",
+	"restore": "snapshot restore", "undelete": "trash restore", "passwd": "key passwd", "rsync": "sync", "login": "token", "about": "status", "ln": "cp", "fsync": "flush",
 }
+
+// backupAdvice answers strake backup.
+const backupAdvice = `A backup is a copy that outlives this machine and its disks:
+  strake setup             adds a bucket, which keeps a copy of all files
+  strake kit               makes the recovery kit, which you need to read that copy
+  strake replica create    keeps a copy of a volume on another server
+  strake drill             tries a recovery, as with --without machine
+A snapshot is no backup: it undoes mistakes, but is lost with the drives that hold it.`
 
 // unknownCommand names the command that was meant, as far as that can be told.
 func unknownCommand(at *kong.Node, above, name string) error {
 	said := command("strake", above, name)
+	if name == "backup" && above == "" {
+		return fsapi.Errorf(fsapi.Invalid, "there is no command %s. %s", said, backupAdvice)
+	}
 	if other := otherNames[name]; other != "" && above == "" {
 		return fsapi.Errorf(fsapi.Invalid, "there is no command %s: did you mean strake %s?", said, other)
 	}
