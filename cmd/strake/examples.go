@@ -138,7 +138,7 @@ var examples = map[string][]string{
 	"folder unshare":           {"/photos --everybody", "/home/anna/holiday ben"},
 	"access":                   {"/home/anna", "/2026 -V photos"},
 	"folder list":              {""},
-	"versions":                 {"/plans/house.odt", "/plans/house.odt --restore snapshot/monday"},
+	"versions":                 {"/plans/house.odt", "/plans/house.odt --restore snapshot/monday", "/plans --restore snapshot/monday --in-place"},
 	"user create":              {"ann --policy readwrite", "bob --uid 1001 --gid 1001 --group family"},
 	"user import":              {"old-iam-info.zip --dry-run", "old-iam-info.zip --root-user minioadmin --root-secret-file root.txt"},
 	"user list":                {""},

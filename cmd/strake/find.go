@@ -26,7 +26,7 @@ const longToken = 2000
 
 func (c *findCmd) Run(g *globals) error {
 	if strings.HasPrefix(c.Name, "/") {
-		return fsapi.Errorf(fsapi.Invalid, "the name comes first, then the directory: strake find NAME %s", c.Name)
+		return fsapi.Errorf(fsapi.Invalid, "the name comes first, then the directory: %s", g.advice("strake find NAME %s --volume %s", c.Name, c.Volume))
 	}
 	r, ls := g.remote(c.Volume), lsCmd{Long: c.Long}
 	for after := ""; ; {

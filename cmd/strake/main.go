@@ -48,6 +48,7 @@ type globals struct {
 	out   *printer
 	group *groupNumber   // see inGroup; nil: all groups
 	found *client.Client // once it was looked for
+	typed []typedFlag    // see advice
 
 	behind bool // another strake started this one in the background
 	local  bool // the command takes a server that is not named for one on this machine, so it must not use a saved one
@@ -105,7 +106,7 @@ type cli struct {
 	Evict      evictCmd      `cmd:"" group:"storage" help:"Remove evictable copies from a tier, for one path or all."`
 	Device     deviceCmd     `cmd:"" group:"storage" help:"Disks for kernels and virtual machines, served by NBD."`
 	Lock       lockCmd       `cmd:"" group:"storage" help:"File locks, taken through any protocol."`
-	Versions   versionsCmd   `cmd:"" group:"storage" help:"List or restore the earlier versions of a file."`
+	Versions   versionsCmd   `cmd:"" group:"storage" help:"List or restore the earlier versions of a file or folder."`
 	Trash      trashCmd      `cmd:"" group:"storage" help:"Deleted files."`
 
 	Snapshot  snapshotCmd  `cmd:"" group:"storage" help:"Snapshots of volumes."`
@@ -171,7 +172,7 @@ func run(args []string) int {
 		return usage(onTerminal(os.Stderr), err)
 	}
 	c.ctx, c.end, c.out = ctx, end, newPrinter(c.JSON)
-	c.group = selectedGroup(k)
+	c.group, c.typed = selectedGroup(k), serverFlags(k)
 	c.behind = os.Getenv(behindEnv) != ""
 	if err := volumePaths(&c.globals, k.Selected()); err != nil {
 		return exitCode(ctx, err)

@@ -10,6 +10,7 @@ import (
 	"syscall"
 
 	"github.com/strakefs/strake/internal/client"
+	"github.com/strakefs/strake/internal/core/shell"
 	"github.com/strakefs/strake/internal/daemon"
 )
 
@@ -69,5 +70,5 @@ func (c *initCmd) Run(g *globals) error {
 	if err := daemon.Init(g.ctx, cfg, os.Stdout); err != nil {
 		return err
 	}
-	return g.out.done(map[string]string{"data": cfg.Data.Dir}, "made %s; start it with: strake serve --data %s", cfg.Data.Dir, cfg.Data.Dir)
+	return g.out.done(map[string]string{"data": cfg.Data.Dir}, "made %s; start it with: strake serve --data %s", cfg.Data.Dir, shell.Quote(cfg.Data.Dir))
 }

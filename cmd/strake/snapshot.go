@@ -136,22 +136,35 @@ type snapshotRestoreCmd struct {
 	Path   string `arg:"" optional:"" in:"volume" help:"File or directory to restore (default: everything)."`
 	To     string `in:"volume" help:"Make a copy at this path instead of restoring in place." placeholder:"PATH"`
 	Volume string `help:"Volume." short:"V"`
+
+	RemoveMissing bool `help:"Remove the path if the snapshot does not have it."`
 }
 
 func (c *snapshotRestoreCmd) Run(g *globals) error {
-	return followCopy(g, "/v1/admin/snapshots/restore", api.SnapshotRestore{Volume: c.Volume, Name: c.Name, Path: c.Path, To: c.To})
+	req := api.SnapshotRestore{Volume: c.Volume, Name: c.Name, Path: c.Path, To: c.To, RemoveMissing: c.RemoveMissing}
+	return followCopy(g, "/v1/admin/snapshots/restore", req, func(e *api.CopyEvent) string {
+		at := "/" + strings.TrimLeft(c.Path, "/")
+		switch {
+		case at == "/":
+			return g.advice("strake snapshot restore %s --volume %s", e.UndoSnapshot, c.Volume)
+		case e.WasMissing:
+			return g.advice("strake snapshot restore %s %s --remove-missing --volume %s", e.UndoSnapshot, at, c.Volume)
+		}
+		return g.advice("strake snapshot restore %s %s --volume %s", e.UndoSnapshot, at, c.Volume)
+	})
 }
 
-// followCopy shows how a restore or clone comes along, and what it did.
-func followCopy(g *globals, path string, req any) error {
+// followCopy shows how a restore or clone comes along, and what it did. undo spells the command that undoes it, for
+// an event that names a snapshot.
+func followCopy(g *globals, path string, req any, undo func(*api.CopyEvent) string) error {
 	bar := newProgress(g)
 	defer bar.clear()
 	var last api.CopyEvent
 	err := client.Follow(g.ctx, g.client(), "POST", path, req, func(e api.CopyEvent) error {
-		last = e
 		if e.Error != "" {
 			return errors.New(e.Error)
 		}
+		last = e
 		if g.JSON {
 			return json.NewEncoder(g.out.w).Encode(e)
 		}
@@ -159,20 +172,24 @@ func followCopy(g *globals, path string, req any) error {
 		return nil
 	})
 	bar.clear()
-	switch {
-	case err != nil:
+	if err == nil && !last.End {
+		err = errCutShort
+	}
+	if err != nil && last.UndoSnapshot != "" {
+		return fmt.Errorf("%w\nto undo what was restored so far: %s", err, undo(&last))
+	}
+	if err != nil || g.JSON {
 		return err
-	case !last.End:
-		return errCutShort
-	case g.JSON:
-		return nil
 	}
 	fmt.Fprintf(g.out.w, "made or changed %d, removed %d, unchanged %d\n", last.Changed, last.Removed, max(0, last.Examined-last.Changed))
 	if last.UndoSnapshot != "" {
-		fmt.Fprintf(g.out.w, "to undo this: strake snapshot restore %s\n", last.UndoSnapshot)
+		fmt.Fprintf(g.out.w, "to undo this: %s\n", undo(&last))
 	}
 	for _, p := range last.Skipped {
 		inert.Fprintf(g.out.w, "under retention, left unchanged: %s\n", p)
+	}
+	for _, p := range last.Denied {
+		inert.Fprintf(g.out.w, "not allowed, left unchanged: %s\n", p)
 	}
 	return nil
 }
@@ -270,7 +287,7 @@ type cloneCmd struct {
 }
 
 func (c *cloneCmd) Run(g *globals) error {
-	return followCopy(g, "/v1/admin/clone", api.Clone{Volume: c.Volume, From: c.From, To: c.To})
+	return followCopy(g, "/v1/admin/clone", api.Clone{Volume: c.Volume, From: c.From, To: c.To}, nil)
 }
 
 // listed is a path in a list that programs read, too: in a pipe, a name in another encoding than

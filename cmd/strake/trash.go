@@ -109,7 +109,7 @@ func (c *trashRestoreCmd) Run(g *globals) error {
 		}
 		fmt.Fprintln(w)
 		if r.Skipped > 0 {
-			inert.Fprintf(w, "%d stay in the trash because their names are taken: strake trash list %s\n", r.Skipped, r.Path)
+			inert.Fprintf(w, "%d stay in the trash because their names are taken: %s\n", r.Skipped, g.advice("strake trash list %s --volume %s", r.Path, c.Volume))
 		}
 	})
 }

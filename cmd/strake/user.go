@@ -39,7 +39,7 @@ func (c *userCreateCmd) Run(g *globals) error {
 	}, func(w io.Writer, u api.UserCreated) {
 		fmt.Fprintf(w, "made user %s, who is uid %d and gid %d on files\n", u.User.Name, u.User.UID, u.User.GID)
 		if len(u.User.Policies)+len(u.User.Groups) == 0 {
-			fmt.Fprintf(w, "no policy allows %s anything yet: strake user set %s --policy readwrite\n", u.User.Name, u.User.Name)
+			fmt.Fprintf(w, "no policy allows %s anything yet: %s\n", u.User.Name, g.advice("strake user set %s --policy readwrite", u.User.Name))
 		}
 		if u.Key != nil {
 			printSecret(w, *u.Key)

@@ -10,6 +10,7 @@ import (
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
+	"github.com/strakefs/strake/internal/core/shell"
 )
 
 type volumeCmd struct {
@@ -45,7 +46,7 @@ func (c *volumeCreateCmd) Run(g *globals) error {
 // warnHidden says so if a bucket has the name of a volume.
 func warnHidden(w io.Writer, v *api.Volume) {
 	if v.ShadowedInS3 {
-		fmt.Fprintf(w, "warning: the bucket %s exists already, as a directory of the default volume, and S3 serves it in place of this volume: rename the directory with 'strake mv', or the volume with 'strake volume set %s --rename NEW'\n", v.Name, v.Name)
+		fmt.Fprintf(w, "warning: the bucket %s exists already, as a directory of the default volume, and S3 serves it in place of this volume: rename the directory with 'strake mv', or the volume with %s\n", v.Name, shell.Inline("strake volume set %s --rename NEW", v.Name))
 	}
 }
 
@@ -172,7 +173,7 @@ func (c *volumeSetCmd) Run(g *globals) error {
 		fmt.Fprintf(w, "changed volume %s\n", v.Name)
 		warnHidden(w, &v)
 		if c.Policy != nil && err == nil && root.Explicit != "" {
-			fmt.Fprintf(w, "its top directory has a policy of its own, which wins: %s; 'strake policy unset /' removes it\n", root.Explicit)
+			fmt.Fprintf(w, "its top directory has a policy of its own, which wins: %s; %s removes it\n", root.Explicit, shell.Inline("strake policy unset / --volume %s", v.Name))
 		}
 	})
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/shell"
 )
 
 type volumeMoveCmd struct {
@@ -51,7 +52,7 @@ func (c *volumeMoveCmd) Run(g *globals) error {
 			fmt.Fprintln(os.Stderr, moveLine(v.Moving))
 		}
 		if clock.Sleep(g.ctx, clock.Real, moveLook) != nil {
-			return fsapi.Errorf(fsapi.Interrupted, "volume %s is still moving: 'strake volume move %[1]s --cancel' cancels the move", c.Name)
+			return fsapi.Errorf(fsapi.Interrupted, "volume %s is still moving: %s cancels the move", c.Name, shell.Inline("strake volume move %s --cancel", c.Name))
 		}
 	}
 }

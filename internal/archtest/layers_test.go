@@ -5,7 +5,7 @@ var folders = []string{"core", "transport", "backend", "vfs", "auth", "door", "c
 
 // everywhere may be imported by any package outside core. Not among them: osfs, through which a
 // package touches local disks, and config, since most packages take Options of their own.
-const everywhere = "core/api core/backoff core/banner core/chans core/clock core/host core/keymutex core/lru core/memory core/mountinfo core/policy core/problem core/ratelimit core/sdnotify core/sealed core/telemetry core/textfile core/units"
+const everywhere = "core/api core/backoff core/banner core/chans core/clock core/host core/keymutex core/lru core/memory core/mountinfo core/policy core/problem core/ratelimit core/sdnotify core/sealed core/shell core/telemetry core/textfile core/units"
 
 // layer says what a package may import of the module. Patterns are those of
 // path.Match, below internal/ unless they begin with cmd, test or bench.
@@ -31,7 +31,7 @@ var layers = []layer{
 	{pkg: "core/backoff", imports: "core/clock"},
 	{pkg: "core/policy", imports: "core/units"},
 	{pkg: "core/units"},
-	{pkg: "core/shell", std: true},
+	{pkg: "core/shell"},
 	{pkg: "core/textfile", std: true},
 	{pkg: "core/telemetry"},
 	{pkg: "core/osfs", std: true},
@@ -164,7 +164,7 @@ var layers = []layer{
 
 	// Programs beside a server.
 	{pkg: "client"},
-	{pkg: "client/kernelmount", imports: "core/shell transport/oncrpc transport/wire/*"},
+	{pkg: "client/kernelmount", imports: "transport/oncrpc transport/wire/*"},
 	{pkg: "client/connection", imports: "client client/launchd auth/pairing"},
 	{pkg: "client/fusemount"},
 	{pkg: "client/launchd"},
@@ -180,7 +180,7 @@ var layers = []layer{
 	{pkg: "client/topscreen"},
 
 	// One open store, which knows nothing of other nodes.
-	{pkg: "store/datadir", imports: "core/shell client backend/drive/identity backend/keyring backend/keyring/kms backend/kv backend/kv/* backend/object backend/object/* core/config core/osfs"},
+	{pkg: "store/datadir", imports: "client backend/drive/identity backend/keyring backend/keyring/kms backend/kv backend/kv/* backend/object backend/object/* core/config core/osfs"},
 	{pkg: "store/durability"},
 	{pkg: "store/survival"},
 	{pkg: "store/kit", imports: "backend/drive/identity backend/keyring core/api core/textfile"},
@@ -222,7 +222,7 @@ var layers = []layer{
 	{pkg: "ops/history", imports: "core/osfs"},
 
 	// Wiring and tests.
-	{pkg: "cmd/*", imports: "daemon ops/extract store/datadir store/recovery cluster/agent cluster/forward cluster/locate client client/* client/plugin/* core/config core/shell transport/discovery"},
+	{pkg: "cmd/*", imports: "daemon ops/extract store/datadir store/recovery cluster/agent cluster/forward cluster/locate client client/* client/plugin/* core/config transport/discovery"},
 	{pkg: "daemon", any: true}, // wires everything: the only one
 	{pkg: "archtest", support: true},
 	{pkg: "test/*", any: true, support: true},

@@ -5,6 +5,7 @@ import (
 
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/shell"
 	"github.com/strakefs/strake/internal/door/fuse/mounts"
 	"github.com/strakefs/strake/internal/store"
 	"github.com/strakefs/strake/internal/vfs"
@@ -24,7 +25,7 @@ func (s *server) newMounts() *mounts.Table {
 // localVolume opens a volume of this metadata group.
 func (s *server) localVolume(name string) (vfs.FS, string, error) {
 	if r := s.stack.routes.Named(name); r != nil {
-		return nil, "", fsapi.Errorf(fsapi.NotSupported, "group %d keeps volume %s: 'strake mount DIR --volume %[2]s' mounts it", r.Record().Group, name)
+		return nil, "", fsapi.Errorf(fsapi.NotSupported, "group %d keeps volume %s: %s mounts it", r.Record().Group, name, shell.Inline("strake mount DIR --volume %s", name))
 	}
 	return s.store.Volumes.Volume(name)
 }

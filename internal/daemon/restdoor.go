@@ -18,6 +18,7 @@ import (
 	"github.com/strakefs/strake/internal/door/thumbnail"
 	"github.com/strakefs/strake/internal/ops/admin"
 	"github.com/strakefs/strake/internal/store/datadir"
+	"github.com/strakefs/strake/internal/store/volumes"
 	"github.com/strakefs/strake/internal/transport/discovery"
 	"github.com/strakefs/strake/internal/transport/stream"
 )
@@ -33,7 +34,7 @@ func openRestSocket(_ context.Context, s *server, _ *config.Config) (door, error
 	s.rest = rest.New(rest.Options{
 		Console: &s.pages,
 		Volumes: s.store.Volumes, Tokens: s.store.Tokens, Users: s.store.Users, Access: s.store.Access, Feed: s.store.Volumes.Feed(), Endpoints: s.endpoints(),
-		Tiers: s.store.Volumes.Tiers, Snapshots: s.store.Volumes.Snapshots, UpstreamOf: s.stack.routes.Elsewhere, Thumbnails: s.newThumbnails(),
+		Tiers: s.store.Volumes.Tiers, Snapshots: &volumes.History{Volumes: s.store.Volumes}, UpstreamOf: s.stack.routes.Elsewhere, Thumbnails: s.newThumbnails(),
 		Metrics: s.store.Metrics.Handler(), Ready: s.mayServe, Log: s.log, Version: api.Version(), Audit: s.audit,
 		Publish: s.leases.Publish, StoreID: s.store.Owner().Store.String(),
 	})

@@ -1,6 +1,7 @@
 package vfs
 
 import (
+	"strings"
 	"time"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -21,3 +22,9 @@ type Snapshot struct {
 	// perhaps older ones.
 	Held int64
 }
+
+// UndoPrefix begins the names of the automatic snapshots that are taken before a user restores a folder.
+const UndoPrefix = "undo-"
+
+// IsUndo reports whether the snapshot was taken before a user restored a folder.
+func (s *Snapshot) IsUndo() bool { return s.Auto && strings.HasPrefix(s.Name, UndoPrefix) }

@@ -298,7 +298,13 @@ func checkEarlier(c caller) error {
 		}
 		var listed, current []int
 		for _, v := range list.Versions {
-			listed = append(listed, int(v.Size))
+			if v.Path == "" {
+				listed = append(listed, int(v.Size))
+			} else if !slices.ContainsFunc(sc.earlier, func(e *earlierVersion) bool {
+				return e.id == snapshotVersion+v.Snapshot && e.then.path == v.Path && len(e.data) == int(v.Size) && e.then.allows(c.credential, reading)
+			}) {
+				return violated("history", "%s has the version %+v, which they could not read there", p, v)
+			}
 		}
 		if n := sc.at(p); n != nil { // a version that equals the file may be left out
 			current = []int{len(n.data)}

@@ -93,6 +93,7 @@ var operations = []operation{
 	{name: "snapshot", feature: "snapshots", weight: 3, draw: drawSnapshot, run: snapshot, anyVolume: true},
 	{name: "snapshot-delete", feature: "snapshots", weight: 1, draw: drawSnapshot, run: deleteSnapshot, anyVolume: true},
 	{name: "snapshot-copy", feature: "snapshots", weight: 4, via: anyDoor, draw: drawFromSnapshot, run: copyFromSnapshot, anyVolume: true},
+	{name: "folder-restore", feature: "snapshots", via: can[lister], run: restoreFolder},
 	{name: "snapshot-restore", feature: "snapshots", weight: 2, via: can[lister], draw: drawSnapshot, run: restoreSnapshot, anyVolume: true},
 
 	{name: "trash", feature: "trash", weight: 1, draw: drawHow("off", "24h"), run: setTrash, anyVolume: true},

@@ -309,7 +309,8 @@ func (sc *scene) seesDeleted(c *credential, d *deletion) bool {
 	return sc.may(c, writing, d.path()) && d.then.allows(c, writing)
 }
 
-// earlierVersion is a file in a snapshot, or a noncurrent version of S3. Both stay at their paths.
+// earlierVersion is a file in a snapshot, or a noncurrent version of S3. Both stay at their paths; a renamed
+// file also lists the former.
 type earlierVersion struct {
 	then place
 	data []byte

@@ -17,6 +17,7 @@ const ownPrefix = vfs.S3Prefix
 
 // The permissions of vfs.FS.Access.
 const (
+	mayRead   = 4
 	mayWrite  = 2
 	maySearch = 1
 )

@@ -1,6 +1,7 @@
 package access
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -38,17 +39,33 @@ func (d *decision) asOf(t time.Time) (*decision, error) {
 type Version struct {
 	ID       string
 	Snapshot string // that has it; empty: a noncurrent version of S3
+	Path     string // that the file had then, if that was another
 	Attr     fsapi.Attr
 }
 
-// What the ids of versions begin with.
-const snapshotID, s3ID = "snapshot/", "s3/"
+// What the ids of versions begin with. snapshotID names the file that a snapshot has at the path or, without one, the
+// file under its former path. movedID names the latter if the snapshot has both.
+const snapshotID, movedID, s3ID = "snapshot/", "moved/", "s3/"
 
 // mostVersions bounds the snapshots, and the versions of S3, that Versions looks at.
 const mostVersions = 200
 
+// recent are the snapshots that are searched for versions, the newest first. Undo snapshots are counted apart, so that
+// users cannot push the others out.
+func recent(snapshots []vfs.Snapshot) (list []vfs.Snapshot) {
+	count := map[bool]int{}
+	for _, s := range slices.Backward(snapshots) {
+		if !s.Deleting && count[s.IsUndo()] < mostVersions {
+			list = append(list, s)
+			count[s.IsUndo()]++
+		}
+	}
+	return list
+}
+
 // Versions are the earlier contents of the file at a path that the principal may read, the newest first. That takes
-// s3:GetObjectVersion, too. snapshots are those of the volume, the oldest first. No symbolic link is followed.
+// s3:GetObjectVersion, too. snapshots are those of the volume, the oldest first. Those from snapshots follow renames of the
+// file and of the directories above it. No symbolic link is followed.
 func (v *View) Versions(ctx context.Context, c *fsapi.Cred, path string, snapshots []vfs.Snapshot) ([]Version, error) {
 	d, path, err := v.history(ctx, path)
 	if err != nil {
@@ -58,7 +75,7 @@ func (v *View) Versions(ctx context.Context, c *fsapi.Cred, path string, snapsho
 	if err != nil {
 		return nil, err
 	}
-	for _, s := range slices.Backward(snapshots[max(len(snapshots)-mostVersions, 0):]) {
+	for _, s := range recent(snapshots) {
 		ids = append(ids, snapshotID+s.Name)
 	}
 	type content struct{ size, mtime int64 }
@@ -66,17 +83,54 @@ func (v *View) Versions(ctx context.Context, c *fsapi.Cred, path string, snapsho
 	if _, a, err := d.resolve(d.cred(c), path); err == nil {
 		seen[content{a.Size, a.Mtime.UnixNano()}] = true
 	}
-	var list []Version
+	var found, list []Version
 	for _, id := range ids {
 		one, err := d.version(c, path, id, snapshots)
-		if err != nil && !unreachable(err) {
+		if err == nil {
+			found = append(found, one)
+		} else if !unreachable(err) {
 			return nil, err
 		}
-		if key := (content{one.Attr.Size, one.Attr.Mtime.UnixNano()}); err == nil && !seen[key] {
+	}
+	moved, err := d.movedVersions(c, path, snapshots)
+	if err != nil {
+		return nil, err
+	}
+	for _, one := range append(found, moved...) {
+		if key := (content{one.Attr.Size, one.Attr.Mtime.UnixNano()}); !seen[key] {
 			list, seen[key] = append(list, one), true
 		}
 	}
 	slices.SortStableFunc(list, func(a, b Version) int { return b.Attr.Mtime.Compare(a.Attr.Mtime) })
+	return list, nil
+}
+
+// movedVersions are the versions that the file at a path has in snapshots under other paths, and that the principal
+// could read there.
+func (d *decision) movedVersions(c *fsapi.Cred, path string, snapshots []vfs.Snapshot) (list []Version, err error) {
+	if _, _, err := d.resolve(d.cred(c), parentOf(path)+"/."); errors.Is(err, fsapi.Access) { // the modes on the way count
+		return nil, nil
+	}
+	t, err := d.trailOf(path, fsapi.TypeRegular)
+	if err != nil {
+		return nil, err
+	}
+	for _, s := range recent(snapshots) {
+		was, err := t.back(&s)
+		if err == nil && was != path {
+			var one Version
+			if one, err = d.version(c, was, snapshotID+s.Name, []vfs.Snapshot{s}); err == nil {
+				if _, other, _ := d.resolve(fsapi.Root, snapshotPath(&s, path)); other.Type == fsapi.TypeRegular {
+					one.ID = movedID + s.Name
+				}
+				one.Path = was
+				list = append(list, one)
+			}
+		}
+		if err != nil && !unreachable(err) {
+			return nil, err
+		}
+	}
 	return list, nil
 }
 
@@ -150,7 +204,7 @@ func (d *decision) findVersion(c *fsapi.Cred, path, id string, snapshots []vfs.S
 	one.ID = id
 	if i := slices.IndexFunc(snapshots, func(s vfs.Snapshot) bool { return id == snapshotID+s.Name && !s.Deleting }); i >= 0 {
 		one.Snapshot = snapshots[i].Name
-		_, one.Attr, err = d.resolve(d.cred(c), "/"+vfs.VirtualName+"/snapshots/"+one.Snapshot+path)
+		_, one.Attr, err = d.resolve(d.cred(c), snapshotPath(&snapshots[i], path))
 		return one, snapshots[i].Created, err
 	}
 	name, ok := strings.CutPrefix(id, s3ID)
@@ -221,6 +275,13 @@ func (v *View) OpenVersion(ctx context.Context, c *fsapi.Cred, path, id string, 
 		return nil, err
 	}
 	one, err := d.version(c, path, id, snapshots)
+	if errors.Is(err, fsapi.NotExist) {
+		moved, errMoved := d.movedVersions(c, path, snapshots)
+		if i := slices.IndexFunc(moved, func(m Version) bool { return id == m.ID }); i >= 0 {
+			one, err = moved[i], nil
+		}
+		err = cmp.Or(errMoved, err)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -254,7 +315,13 @@ func (v *View) RestoreVersion(ctx context.Context, c *fsapi.Cred, path, id strin
 		return "", err
 	}
 	temp := v.TempName("restore", name)
-	if err = v.copyTo(ctx, c, old, &a, dir.Ino, temp); err == nil {
+	err = v.copyTo(ctx, c, old, &a, dir.Ino, temp, func(made fsapi.Ino, dst vfs.File) error {
+		if _, err := v.fs.Setattr(ctx, c, made, vfs.SetAttr{Mode: new(a.Mode & 0o777)}); err != nil {
+			return err
+		}
+		return dst.Sync(ctx, false)
+	})
+	if err == nil {
 		err = v.fs.Rename(ctx, c, dir.Ino, temp, dir.Ino, name, vfs.RenameNoReplace)
 	}
 	if errors.Is(err, fsapi.Exist) {
@@ -280,8 +347,8 @@ func datedName(name string, t time.Time) string {
 	return fmt.Sprintf("%s (%s)%s", stem, t.Local().Format("2006-01-02 15.04.05"), ext)
 }
 
-// copyTo makes a durable new file with the content, mode and time of src, whose attributes a is.
-func (v *View) copyTo(ctx context.Context, c *fsapi.Cred, src vfs.File, a *fsapi.Attr, dir fsapi.Ino, name string) (err error) {
+// copyTo makes a private new file with the content and time of src, whose attributes a is, and calls finish with it.
+func (v *View) copyTo(ctx context.Context, c *fsapi.Cred, src vfs.File, a *fsapi.Attr, dir fsapi.Ino, name string, finish func(fsapi.Ino, vfs.File) error) (err error) {
 	made, dst, err := v.fs.Create(ctx, c, dir, name, vfs.NewNode{Type: fsapi.TypeRegular, Mode: 0o600}, vfs.OpenWrite|vfs.OpenExcl)
 	if err != nil {
 		return err
@@ -297,9 +364,8 @@ func (v *View) copyTo(ctx context.Context, c *fsapi.Cred, src vfs.File, a *fsapi
 		}
 		off += n
 	}
-	mode := a.Mode & 0o777
-	if _, err := v.fs.Setattr(ctx, c, made.Ino, vfs.SetAttr{Mode: &mode, Mtime: &a.Mtime}); err != nil {
+	if _, err := v.fs.Setattr(ctx, c, made.Ino, vfs.SetAttr{Mtime: &a.Mtime}); err != nil {
 		return err
 	}
-	return dst.Sync(ctx, false)
+	return finish(made.Ino, dst)
 }

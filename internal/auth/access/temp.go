@@ -44,6 +44,13 @@ func (v *View) newTemp(purpose string, t tempName) string {
 	return temp
 }
 
+// forgetTemp frees the memory of a temporary name that is no longer used.
+func forgetTemp(v *View, temp string) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	delete(v.temps, temp)
+}
+
 // judged is the name that policies are asked about for a name, and whether that is another one.
 func (v *View) judged(name string) (string, bool) {
 	if t, ok := v.temp(name); ok {

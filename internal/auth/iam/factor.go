@@ -16,6 +16,7 @@ import (
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/sealed"
+	"github.com/strakefs/strake/internal/core/shell"
 )
 
 // factorPrefix has the factorRecord of each user who has one.
@@ -230,7 +231,7 @@ func (m SecondFactors) open(name string) (f factorRecord, secret string, err err
 	}
 	text, err := sealed.Cipher(m.t.storeKey, f.Salt, factorInfo).Open(nil, sealed.Nonce(0, true), f.Secret, []byte(name))
 	if err != nil {
-		return f, "", fsapi.Errorf(fsapi.Corrupt, "the second factor of %s is damaged: run 'strake user reset-second-factor %s' on the server", name, name)
+		return f, "", fsapi.Errorf(fsapi.Corrupt, "the second factor of %s is damaged: run %s on the server", name, shell.Inline("strake user reset-second-factor %s", name))
 	}
 	return f, string(text), nil
 }

@@ -146,16 +146,20 @@ func recordMove(tx *Tx, dir *Inode) error {
 	if n := len(h.former); n == 0 || h.former[n-1].until < until {
 		h.former = append(h.former, formerPath{until, h.present})
 	}
-	value := encodeFormerPaths(h.former)
-	was, old, err := tx.acct.attrBytes(dir, formerPathsXattr)
+	return putFormerPaths(tx, dir, encodeFormerPaths(h.former))
+}
+
+// putFormerPaths writes formerPathsXattr, whatever quotas and retention say. The caller stores the inode.
+func putFormerPaths(tx *Tx, in *Inode, value []byte) error {
+	was, old, err := tx.acct.attrBytes(in, formerPathsXattr)
 	if err == nil {
-		err = tx.acct.accountAttrs(dir, was, was-old+int64(len(formerPathsXattr)+len(value)))
+		err = tx.acct.accountAttrs(in, was, was-old+int64(len(formerPathsXattr)+len(value)))
 	}
 	if err != nil {
 		return err
 	}
-	tx.key = xattrKey(tx.key, tx.vol, dir.Ino, formerPathsXattr)
+	tx.key = xattrKey(tx.key, tx.vol, in.Ino, formerPathsXattr)
 	tx.w.Put(tx.key, value)
-	dir.Flags |= HasXattr
+	in.Flags |= HasXattr
 	return nil
 }

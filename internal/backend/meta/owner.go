@@ -190,6 +190,6 @@ func (a *accountant) checkOwnerQuota(o fsapi.Owner, limitKind, usedKind byte, mo
 
 // ErrOwnerQuota returns the fsapi.Quota error of a user or group. unit is "bytes" or "inodes".
 func ErrOwnerQuota(o fsapi.Owner, used, limit int64, unit string) error {
-	return fsapi.Errorf(fsapi.Quota, "%s owns %d of %d %s in this volume: delete something, or raise the quota with 'strake quota set --%s %d'",
-		o, used, limit, unit, o.Kind(), o.ID)
+	return fsapi.Errorf(fsapi.Quota, "%s owns %d of %d %s in this volume: delete something, or raise the quota with 'strake quota set --%s %d --%s MORE'",
+		o, used, limit, unit, o.Kind(), o.ID, unit)
 }

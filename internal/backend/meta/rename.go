@@ -30,6 +30,11 @@ func (tx *Tx) Rename(from *Inode, fromName string, in *Inode, to *Inode, toName 
 			return err
 		}
 	}
+	if in.Type == fsapi.TypeRegular && !exchange {
+		if err := recordFormerName(tx, from, fromName, in, victim); err != nil {
+			return err
+		}
+	}
 	if err := tx.retireCookie(from.Ino, fromName, in); err != nil {
 		return err
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/shell"
 )
 
 // Sighting is what a starting server finds at the place of a drive, before it claims any.
@@ -177,7 +178,7 @@ func (h *Hold) Cause() string {
 
 // Advice says what to do, in sentences.
 func (h *Hold) Advice() string {
-	accept := fmt.Sprintf("'strake drive set %s --take-over'", h.Drives[0].Name)
+	accept := shell.Inline("strake drive set %s --take-over", h.Drives[0].Name)
 	const found = " Content that this metadata does not know then goes to lost+found."
 	switch h.Reason {
 	case InUse:
@@ -188,22 +189,14 @@ func (h *Hold) Advice() string {
 			if d.Remote {
 				return "To keep the metadata here, run " + accept + "." + found
 			}
-			restore += " --drive " + ShellWord(d.Where)
+			restore += " --drive " + shell.QuoteInline(d.Where)
 		}
 		return "To continue with the history on the drive, stop this server and run '" + restore + "'. To keep the metadata here, run " + accept + "." + found
 	case Incomplete:
 		return "To continue from that moment, run " + accept + "." + found
 	case Waiting:
-		move := fmt.Sprintf("'strake drive set %s --path NEW'", h.Drives[0].Name)
+		move := shell.Inline("strake drive set %s --path NEW", h.Drives[0].Name)
 		return "Bring the drive back: the server then continues by itself. If it has moved, run " + move + ". If it is gone for good, run " + accept + "."
 	}
 	return "Remove the cause and restart the server. To discard the newer metadata, run " + accept + "." + found
-}
-
-// ShellWord quotes a path or URL for a command that stands in single quotes itself.
-func ShellWord(s string) string {
-	if strings.ContainsAny(s, " ?&;*#()") {
-		return `"` + s + `"`
-	}
-	return s
 }

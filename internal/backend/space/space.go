@@ -13,6 +13,7 @@ import (
 
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/shell"
 	"github.com/strakefs/strake/internal/core/units"
 )
 
@@ -142,7 +143,7 @@ type Drive struct {
 }
 
 // ReserveAdvice says that a reserve takes much of its disk, as a sentence, and gives the
-// command that lowers it. Both are empty where it does not, or a lower one would not help.
+// command that lowers it, in quotes. Both are empty where it does not, or a lower one would not help.
 func ReserveAdvice(d Drive) (cause, command string) {
 	const mib, enough = 1 << 20, 16 << 20 // enough to compact the smallest segments
 	lower := max(min(max(d.Total/16, enough), d.Total/4)/mib, 1) * mib
@@ -154,5 +155,5 @@ func ReserveAdvice(d Drive) (cause, command string) {
 		which = "default reserve"
 	}
 	return fmt.Sprintf("Drive %s has a disk of %s, and its %s keeps %s free.", d.Name, units.Size(d.Total).Short(), which, units.Size(d.Reserve).Short()),
-		fmt.Sprintf("strake drive set %s --reserve %dMiB", d.Name, lower/mib)
+		shell.Inline("strake drive set %s --reserve %dMiB", d.Name, lower/mib)
 }

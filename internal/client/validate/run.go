@@ -15,6 +15,7 @@ import (
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/ratelimit"
+	"github.com/strakefs/strake/internal/core/shell"
 )
 
 // Bounds of Options.
@@ -253,5 +254,5 @@ func (r *run) lost(err error) error {
 		return r.failed(r.recordName(), "writing the record", err)
 	}
 	r.dead.Store(true)
-	return fsapi.Errorf(fsapi.IO, "the run's record cannot be written: %s; when the mount works again, 'strake validate --resume %s' checks what was durable", cause(err), r.o.Dir)
+	return fsapi.Errorf(fsapi.IO, "the run's record cannot be written: %s; when the mount works again, %s checks what was durable", cause(err), shell.Inline("strake validate %s --resume", r.o.Dir))
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/cluster/peer"
+	"github.com/strakefs/strake/internal/core/shell"
 	"github.com/strakefs/strake/internal/store/drives"
 	"github.com/strakefs/strake/internal/store/survival"
 )
@@ -156,7 +157,7 @@ func obstacleOf(ns *Nodes, p *Peer, gone func(member.Member) bool) *survival.Obs
 		if why, failed := report.Buckets[rec.Where]; failed {
 			return &survival.Obstacle{
 				Text: fmt.Sprintf("node %s cannot open drive %s (%s)", name, rec.Name, why),
-				Todo: fmt.Sprintf("Make %s reachable from every voter. If credentials are missing there, store them for all nodes with 'strake drive set %s --access-key ID'.", rec.Where, rec.Name),
+				Todo: fmt.Sprintf("Make %s reachable from every voter. If credentials are missing there, store them for all nodes with %s.", rec.Where, shell.Inline("strake drive set %s --access-key ID", rec.Name)),
 			}
 		}
 	}

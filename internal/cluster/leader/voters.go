@@ -19,6 +19,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/core/problem"
+	"github.com/strakefs/strake/internal/core/shell"
 	"github.com/strakefs/strake/internal/door/rest"
 	"github.com/strakefs/strake/internal/store/datadir"
 )
@@ -84,7 +85,7 @@ func (a *Admin) namedVoters(names []string) (want []member.Member, err error) {
 	case len(want)%2 == 0 || len(want) == 1 && a.term == nil:
 		return nil, fsapi.Errorf(fsapi.Invalid, "name three nodes, or five: three voters survive one failure, five survive two. An even number survives no more than the odd number below it")
 	case a.term == nil && len(mounted) > 0:
-		return nil, fsapi.Errorf(fsapi.Busy, "the files are mounted at %s by this server, and that mount would not survive a failover: run 'strake umount %s', then this again. What the configuration mounts comes back by itself, the rest by 'strake mount'", mounted[0], mounted[0])
+		return nil, fsapi.Errorf(fsapi.Busy, "the files are mounted at %s by this server, and that mount would not survive a failover: run %s, then this again. What the configuration mounts comes back by itself, the rest by 'strake mount'", mounted[0], shell.Inline("strake umount %s", mounted[0]))
 	case !slices.Contains(numbersOf(want), self.NodeID):
 		return nil, fsapi.Errorf(fsapi.Invalid, "%s is the leader: name it, too, or make another node the leader first, with 'strake cluster move'", self.Name)
 	case witnesses(want)*2 > len(want):

@@ -12,6 +12,7 @@ import (
 	"github.com/strakefs/strake/internal/cluster/site"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/shell"
 	"github.com/strakefs/strake/internal/door/rest"
 	"github.com/strakefs/strake/internal/door/s3"
 	"github.com/strakefs/strake/internal/store/volumes"
@@ -101,7 +102,7 @@ func (m *move) repeat(ctx context.Context, req *api.VolumeMove) (api.Moving, err
 		return api.Moving{}, fsapi.Errorf(fsapi.Busy, "an earlier move of volume %s is being ended: try again when 'strake volume list' does not show it any more", req.Name)
 	}
 	if to := m.record().To; to != req.Group {
-		return api.Moving{}, fsapi.Errorf(fsapi.Busy, "volume %s is moving to group %d: end that first with 'strake volume move %[1]s --cancel'", req.Name, to)
+		return api.Moving{}, fsapi.Errorf(fsapi.Busy, "volume %s is moving to group %d: end that first with %s", req.Name, to, shell.Inline("strake volume move %s --cancel", req.Name))
 	}
 	if req.WithoutHistory {
 		if err := m.change(ctx, func(r *record) { r.WithoutHistory = true }); err != nil {
@@ -241,5 +242,6 @@ func (p place) refuseHistory(ctx context.Context, name string, rec *record) erro
 	if len(what) == 0 {
 		return nil
 	}
-	return fsapi.Errorf(fsapi.NotEmpty, "volume %s has %s, which move only if all nodes run this release from the start of the move: upgrade them, and move it again. To give them up: strake volume move %[1]s --group %[3]d --without-history", name, strings.Join(what, " and "), rec.To)
+	return fsapi.Errorf(fsapi.NotEmpty, "volume %s has %s, which move only if all nodes run this release from the start of the move: upgrade them, and move it again. To give them up: %s",
+		name, strings.Join(what, " and "), shell.Command("strake volume move %s --group %d --without-history", name, rec.To))
 }

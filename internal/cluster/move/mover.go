@@ -22,6 +22,7 @@ import (
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/problem"
+	"github.com/strakefs/strake/internal/core/shell"
 	"github.com/strakefs/strake/internal/door/session"
 	"github.com/strakefs/strake/internal/store/datadir"
 	"github.com/strakefs/strake/internal/store/volumes"
@@ -242,7 +243,7 @@ func (mv *Mover) Refuse(name string) error {
 	if err != nil || mv.get(id) == nil {
 		return nil //nolint:nilerr // the caller's own lookup reports it
 	}
-	return fsapi.Errorf(fsapi.Busy, "volume %s is moving to another group: wait, or end that with 'strake volume move %[1]s --cancel'", name)
+	return fsapi.Errorf(fsapi.Busy, "volume %s is moving to another group: wait, or end that with %s", name, shell.Inline("strake volume move %s --cancel", name))
 }
 
 func (m *move) record() record {

@@ -16,6 +16,7 @@ import (
 	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/shell"
 	"github.com/strakefs/strake/internal/vfs"
 	"github.com/strakefs/strake/internal/vfs/local"
 )
@@ -207,8 +208,8 @@ func (s *Origin) BeginPass(ctx context.Context, r Request) (point SyncPoint, err
 	var old []string
 	if i := slices.IndexFunc(all, func(o Standby) bool { return o.Name == r.ReplicaName }); i >= 0 {
 		if all[i].ReplicaID != "" && all[i].ReplicaID != r.ReplicaID {
-			return point, fsapi.Errorf(fsapi.Invalid, "another replica of this volume is called %s, and last connected at %s: give this one another name with --as, or release that one here with 'strake replica forget %s'",
-				r.ReplicaName, all[i].LastContact.UTC().Format(time.RFC3339), r.ReplicaName)
+			return point, fsapi.Errorf(fsapi.Invalid, "another replica of this volume is called %s, and last connected at %s: give this one another name with --as, or release that one here with %s",
+				r.ReplicaName, all[i].LastContact.UTC().Format(time.RFC3339), shell.Inline("strake replica forget %s", r.ReplicaName))
 		}
 		old = all[i].SyncPoints
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/problem"
+	"github.com/strakefs/strake/internal/core/shell"
 	"github.com/strakefs/strake/internal/door/rest"
 	"github.com/strakefs/strake/internal/store/datadir"
 	"github.com/strakefs/strake/internal/store/volumes"
@@ -65,7 +66,7 @@ func (r *Replicas) follow(ctx context.Context, req *api.ReplicaCreate) (out api.
 	r.changing.Lock()
 	defer r.changing.Unlock()
 	if req.Server == "" && req.Group == nil || req.Volume == "" {
-		return out, false, fsapi.Errorf(fsapi.Invalid, "say which volume is to be the replica, and which server has its source, as in: strake replica create photos --from https://nas.example.org:7420 --token-file FILE")
+		return out, false, fsapi.Errorf(fsapi.Invalid, "say which volume is to be the replica, and which server has its source, as in: strake replica create photos --from https://nas.example.org:7420 --from-token FILE")
 	}
 	if req.WithHistory && (req.Group == nil || !strings.HasPrefix(req.ReplicaName, MovingAs)) {
 		return out, false, fsapi.Errorf(fsapi.Invalid, "snapshots and trash are copied only by 'strake volume move'")
@@ -135,7 +136,8 @@ func (r *Replicas) volumeFor(ctx context.Context, req *api.ReplicaCreate, d *rep
 		v, err = r.createVolume(ctx, req.Volume, d)
 		return v, err == nil, err
 	case !req.DemoteExisting:
-		return nil, false, fsapi.Errorf(fsapi.Exist, "there is a volume %s already: choose another name (--source says what it is called there). If it should follow the other one, 'strake replica follow %s' keeps what it has in a snapshot", req.Volume, req.Volume)
+		return nil, false, fsapi.Errorf(fsapi.Exist, "there is a volume %s already: choose another name (--source says what it is called there). If it should follow the other one, %s keeps what it has in a snapshot",
+			req.Volume, shell.Inline("strake replica follow %s --from %s --from-token FILE --source %s", req.Volume, req.Server, req.Source))
 	}
 	if f := r.follower(v.ID); f != nil {
 		if s, _ := f.State(); s.SourceID != d.SourceID || s.Promoting || req.Group != nil {
@@ -241,7 +243,7 @@ func (r *Replicas) prepareSource(ctx context.Context, f *replica.Follower, s *re
 	case err != nil:
 		return nil // the source is lost
 	case !req.Switchover:
-		return fsapi.Errorf(fsapi.Busy, "the source %s answers, and would keep taking writes. 'strake replica promote %s --switch' makes it read-only and brings its last changes; --anyway leaves it as it is", s.SourceLabel, req.Volume)
+		return fsapi.Errorf(fsapi.Busy, "the source %s answers, and would keep taking writes. %s makes it read-only and brings its last changes; --anyway leaves it as it is", s.SourceLabel, shell.Inline("strake replica promote %s --switch", req.Volume))
 	}
 	if err := src.Freeze(ctx, s.Name, false); err != nil {
 		if !replica.IsRefusal(err) { // the freeze may have happened anyway

@@ -17,6 +17,7 @@ import (
 	"github.com/strakefs/strake/internal/cluster/replica"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/shell"
 )
 
 // Paths of the calls that a replica makes to its source.
@@ -59,7 +60,7 @@ func (s *source) Describe(ctx context.Context) (d replica.Description, err error
 		}
 	}
 	if errors.Is(err, fsapi.Access) {
-		err = fsapi.Errorf(fsapi.Access, "the source refuses the token, which must have the role admin ('strake token create NAME --role admin --volume %s' there): %w", s.volume, err)
+		err = fsapi.Errorf(fsapi.Access, "the source refuses the token, which must have the role admin (%s there): %w", shell.Inline("strake token create NAME --role admin --volume %s", s.volume), err)
 	}
 	if err != nil {
 		return d, err

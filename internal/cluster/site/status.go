@@ -9,6 +9,7 @@ import (
 	"github.com/strakefs/strake/internal/cluster/replica"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/problem"
+	"github.com/strakefs/strake/internal/core/shell"
 	"github.com/strakefs/strake/internal/core/telemetry"
 	"github.com/strakefs/strake/internal/core/units"
 )
@@ -46,7 +47,7 @@ func (r *Replicas) Problems(ctx context.Context) (out []problem.Problem, err err
 			why = cmp.Or(why, "much has changed, or the network is slow")
 			behind := time.Duration(*x.LagSeconds) * time.Second
 			out = append(out, problem.New("replica_behind", problem.Warning, x.Volume, "replica %s is %v behind %s: %s", x.Volume, behind, x.From, why).
-				WithAdvice("Strake goes on by itself when it can. If the source is lost, 'strake replica promote %s' makes this one the volume.", x.Volume))
+				WithAdvice("Strake goes on by itself when it can. If the source is lost, %s makes this one the volume.", shell.Inline("strake replica promote %s", x.Volume)))
 		}
 	}
 	for _, v := range r.o.Volumes.All() {
@@ -71,7 +72,7 @@ func (r *Replicas) Problems(ctx context.Context) (out []problem.Problem, err err
 			}
 			out = append(out, problem.New("standby_gone", problem.Warning, s.Volume+"/"+s.ReplicaName, "%s has not asked since %s, and %s are kept for it",
 				what, s.LastContact.UTC().Format(time.RFC3339), units.FormatSize(s.PinnedBytes)).
-				WithAdvice("See that it runs and reaches this server. If it is gone for good, 'strake replica forget --volume %s \"%s\"' releases the space.", s.Volume, s.ReplicaName))
+				WithAdvice("See that it runs and reaches this server. If it is gone for good, %s releases the space.", shell.Inline("strake replica forget %s --volume %s", s.ReplicaName, s.Volume)))
 		}
 	}
 	return out, nil

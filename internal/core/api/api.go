@@ -780,6 +780,9 @@ type SnapshotRestore struct {
 	Name   string `json:"name"`
 	Path   string `json:"path,omitempty"`
 	To     string `json:"to,omitempty"`
+	// RemoveMissing removes Path if the snapshot lacks it, with the directories above it that the snapshot lacks and that
+	// are empty then.
+	RemoveMissing bool `json:"remove_missing,omitempty"`
 }
 
 // Clone makes a copy of From at To that shares its content. From may be below
@@ -795,11 +798,13 @@ type Clone struct {
 
 // CopyEvent is a line of a running restore or clone: progress, or the end.
 type CopyEvent struct {
-	Examined     int64    `json:"seen"`             // inodes
-	Changed      int64    `json:"changed"`          // created, moved or updated
-	Removed      int64    `json:"removed"`          // names removed
-	Skipped      []string `json:"kept,omitempty"`   // left unchanged because of retention
-	UndoSnapshot string   `json:"before,omitempty"` // snapshot of the state before the restore
+	Examined     int64    `json:"seen"`                  // inodes
+	Changed      int64    `json:"changed"`               // created, moved or updated
+	Removed      int64    `json:"removed"`               // names removed
+	Skipped      []string `json:"kept,omitempty"`        // left unchanged because of retention
+	UndoSnapshot string   `json:"before,omitempty"`      // snapshot of the state before the restore
+	WasMissing   bool     `json:"was_missing,omitempty"` // UndoSnapshot lacks the path: the undo needs RemoveMissing
+	Denied       []string `json:"denied,omitempty"`      // left unchanged for lack of a right
 	End          bool     `json:"end,omitempty"`
 	Error        string   `json:"error,omitempty"`
 }

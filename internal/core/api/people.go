@@ -95,6 +95,7 @@ type FolderShares struct {
 type FileVersion struct {
 	ID       string    `json:"id"`
 	Snapshot string    `json:"snapshot,omitempty"` // empty: an S3 version
+	Path     string    `json:"path,omitempty"`     // that the file had then, if it was renamed or moved since
 	Size     int64     `json:"size"`
 	Mtime    time.Time `json:"mtime"`
 }
@@ -102,9 +103,18 @@ type FileVersion struct {
 // FileVersions are those of one file, the newest first.
 type FileVersions struct {
 	Versions []FileVersion `json:"versions"`
+	// Folder has the earlier states of the path if it is a folder, the newest first.
+	Folder []FolderVersion `json:"folder,omitempty"`
 }
 
-// FileVersionReq names a FileVersion.
+// FolderVersion is a folder as a snapshot has it.
+type FolderVersion struct {
+	ID    string    `json:"id"`
+	Taken time.Time `json:"taken"`
+	Undo  bool      `json:"undo,omitempty"` // the snapshot was taken before a user restored a folder
+}
+
+// FileVersionReq names a FileVersion or a FolderVersion.
 type FileVersionReq struct {
 	Volume string `json:"volume,omitempty"`
 	Path   string `json:"path" need:"true"`

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/shell"
 	"github.com/strakefs/strake/internal/vfs"
 )
 
@@ -57,3 +58,25 @@ func withPaths(ctx context.Context, fs vfs.FS, err error) error {
 	}
 	return fsapi.InField(fsapi.FieldOf(err), &fsapi.Error{Kind: fsapi.KindOf(err), Msg: strings.Join(parts, `"`)})
 }
+
+// volumeCommand matches the name of a command that works in one volume, where an error message advises it.
+var volumeCommand = regexp.MustCompile(`(?:['(]|: )strake (?:(?:trash|snapshot|quota|retention) (?:list|restore|set|release)|replica forget|versions|ls)\b`)
+
+// withVolumeFlag adds the request's volume to the commands that err advises. The lower layers do not know its name.
+func withVolumeFlag(volume string, err error) error {
+	if volume == "" || !volumeCommand.MatchString(err.Error()) {
+		return err
+	}
+	flag := " --volume=" + shell.QuoteInline(volume)
+	text := volumeCommand.ReplaceAllStringFunc(err.Error(), func(command string) string { return command + flag })
+	return &rewordedError{text, err}
+}
+
+// rewordedError is an error with another message.
+type rewordedError struct {
+	text string
+	err  error
+}
+
+func (e *rewordedError) Error() string { return e.text }
+func (e *rewordedError) Unwrap() error { return e.err }

@@ -53,8 +53,8 @@ type Options struct {
 	Endpoints []Endpoint // administration
 	// UpstreamOf returns the server of the metadata group that owns a volume, or nil if this server does. Optional.
 	UpstreamOf func(volume string) *Upstream
-	// Snapshots lists the snapshots of a local volume, oldest first, as a source of file versions. Optional.
-	Snapshots func(ctx context.Context, volume string) ([]vfs.Snapshot, error)
+	// Snapshots are the source of earlier versions. Optional.
+	Snapshots Snapshots
 	// Tiers is the bitmask of tiers on which all bytes of a file can be read: bit
 	// 0 hot, 1 warm, 2 cold.
 	Tiers   func(ctx context.Context, volume string, ino fsapi.Ino) (uint8, error)
@@ -223,6 +223,7 @@ func (d *Door) handleError(w http.ResponseWriter, r *http.Request, err error) {
 		if fs, verr := d.openView(r.Context(), of.volume); verr == nil {
 			err = withPaths(r.Context(), fs, err)
 		}
+		err = withVolumeFlag(of.volume, err)
 	}
 	kind := fsapi.KindOf(err)
 	status := httpdoor.Status(kind)

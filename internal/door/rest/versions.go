@@ -2,7 +2,9 @@ package rest
 
 import (
 	"context"
+	"errors"
 	"net/http"
+	"time"
 
 	"github.com/strakefs/strake/internal/auth/access"
 	"github.com/strakefs/strake/internal/core/api"
@@ -11,13 +13,23 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// versionEndpoints returns the endpoints that list, read and restore earlier versions of a file.
+// Snapshots are those of the volumes of this metadata group.
+type Snapshots interface {
+	// Snapshots lists them, the oldest first.
+	Snapshots(ctx context.Context, volume string) ([]vfs.Snapshot, error)
+	// TakeUndoSnapshot takes the one that undoes a user's restore from source, or returns fsapi.Busy at its limits.
+	TakeUndoSnapshot(ctx context.Context, volume, user string, source *vfs.Snapshot) (vfs.Snapshot, error)
+}
+
+// versionEndpoints returns the endpoints that list, read and restore earlier versions of a file or folder.
 func (d *Door) versionEndpoints() []Endpoint {
 	return []Endpoint{
-		JSON("GET", "/v1/versions", RoleRead, "The earlier versions of a file, from snapshots and from S3's versioning, the newest first.", d.listVersions).VolumeScoped().AllowConfined(),
+		JSON("GET", "/v1/versions", RoleRead, "The earlier versions of a file, from snapshots and from S3's versioning, or the earlier states of a folder. The newest comes first.", d.listVersions).VolumeScoped().AllowConfined(),
 		httpEndpoint[api.FileVersionReq, api.Empty]("GET", "/v1/versions/content", RoleRead, "Read an earlier version of a file, or parts of it.",
 			httpSpec{headers: readHeaders, response: "*/*", statuses: []int{http.StatusOK, http.StatusPartialContent, http.StatusNotModified}}, d.getVersion).VolumeScoped().AllowConfined(),
 		JSON("POST", "/v1/versions/restore", RoleWrite, "Restore an earlier version as a copy beside the file, with its date in the name.", d.restoreVersion).VolumeScoped().AllowConfined(),
+		Stream("POST", "/v1/versions/restore-folder", RoleWrite, "Restore a folder in place, as far as the caller's rights go. A snapshot for the undo is taken first.",
+			func(err error) api.CopyEvent { return api.CopyEvent{End: true, Error: err.Error()} }, d.restoreFolder).VolumeScoped().AllowConfined(),
 	}
 }
 
@@ -30,7 +42,7 @@ func (d *Door) viewWithSnapshots(ctx context.Context, volume string) (*access.Vi
 	if d.inOtherGroup(fs.Volume()) {
 		return nil, nil, fsapi.Errorf(fsapi.NotSupported, "another metadata group keeps volume %s: ask an administrator for earlier versions of its files", fs.Volume())
 	}
-	snapshots, err := d.o.Snapshots(ctx, fs.Volume())
+	snapshots, err := d.o.Snapshots.Snapshots(ctx, fs.Volume())
 	return fs, snapshots, err
 }
 
@@ -40,10 +52,21 @@ func (d *Door) listVersions(ctx context.Context, req api.PathReq) (api.FileVersi
 	if err != nil {
 		return out, err
 	}
+	states, err := access.FoldersOf(fs).Versions(ctx, cred, req.Path, snapshots)
+	if err != nil {
+		return out, err
+	}
+	for i := range states {
+		s := &states[i].Snapshot
+		out.Folder = append(out.Folder, api.FolderVersion{ID: states[i].ID, Taken: s.Created, Undo: s.IsUndo()})
+	}
 	list, err := fs.Versions(ctx, cred, req.Path, snapshots)
+	if len(states) > 0 && errors.Is(err, fsapi.Access) { // a right to all that is in a folder need not cover its own name
+		return out, nil
+	}
 	for i := range list {
 		v := &list[i]
-		out.Versions = append(out.Versions, api.FileVersion{ID: v.ID, Snapshot: v.Snapshot, Size: v.Attr.Size, Mtime: api.ClampTime(v.Attr.Mtime)})
+		out.Versions = append(out.Versions, api.FileVersion{ID: v.ID, Snapshot: v.Snapshot, Path: v.Path, Size: v.Attr.Size, Mtime: api.ClampTime(v.Attr.Mtime)})
 	}
 	return out, err
 }
@@ -78,4 +101,41 @@ func (d *Door) restoreVersion(ctx context.Context, req api.FileVersionReq) (api.
 	}
 	path, err := fs.RestoreVersion(ctx, cred, req.Path, req.ID, snapshots)
 	return api.FileVersionRestored{Path: path}, err
+}
+
+// progressInterval is the least time between two events of a restore.
+const progressInterval = 200 * time.Millisecond
+
+func (d *Door) restoreFolder(ctx context.Context, req api.FileVersionReq, emit func(api.CopyEvent) error) error {
+	fs, snapshots, err := d.viewWithSnapshots(ctx, req.Volume)
+	if err != nil {
+		return err
+	}
+	user := "(token)" // all tokens share one allowance; no user has this name
+	if who := UserOf(ctx); who != nil {
+		user = who.Name
+	}
+	event := func(r *access.FolderRestored) api.CopyEvent {
+		return api.CopyEvent{Examined: r.Visited, Changed: r.Changed, Removed: r.Removed, UndoSnapshot: r.Undo}
+	}
+	var sent time.Time
+	done, err := access.FoldersOf(fs).Restore(ctx, cred, access.FolderRestore{
+		Path: req.Path, ID: req.ID, Snapshots: snapshots,
+		TakeUndo: func(ctx context.Context, source *vfs.Snapshot) (vfs.Snapshot, error) {
+			sent = time.Time{} // the caller learns of the undo before anything changes
+			return d.o.Snapshots.TakeUndoSnapshot(ctx, fs.Volume(), user, source)
+		},
+		Progress: func(r *access.FolderRestored) {
+			if r.Undo != "" && time.Since(sent) >= progressInterval {
+				sent = time.Now()
+				_ = emit(event(r)) // if the caller is gone, ctx ends
+			}
+		},
+	})
+	if err != nil {
+		return err
+	}
+	last := event(&done)
+	last.Skipped, last.Denied, last.End = done.Retained, done.Denied, true
+	return emit(last)
 }

@@ -7,6 +7,7 @@ import (
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/shell"
 	"github.com/strakefs/strake/internal/core/units"
 	"github.com/strakefs/strake/internal/door/nbd"
 	"github.com/strakefs/strake/internal/store/volumes"
@@ -62,7 +63,8 @@ func (h *Devices) RefuseAttached(ctx context.Context, volume string) error {
 	}
 	for _, d := range list.Devices {
 		if d.OpenMode != "" {
-			return fsapi.Errorf(fsapi.Busy, "disk %s of volume %s is in use: detach it first. If its client is gone for good, 'strake device remove --volume %[2]s --force %[1]s' removes it all the same", d.Name, volume)
+			return fsapi.Errorf(fsapi.Busy, "disk %s of volume %s is in use: detach it first. If its client is gone for good, %s removes it all the same",
+				d.Name, volume, shell.Inline("strake device remove %s --force --volume %s", d.Name, volume))
 		}
 	}
 	return nil

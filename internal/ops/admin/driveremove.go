@@ -13,6 +13,7 @@ import (
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/problem"
+	"github.com/strakefs/strake/internal/core/shell"
 	"github.com/strakefs/strake/internal/core/units"
 	"github.com/strakefs/strake/internal/store/drives"
 )
@@ -53,7 +54,7 @@ func (h *Drives) removeDrive(ctx context.Context, req api.DriveRemove) (api.Driv
 	retained := ""
 	if only.Segments > 0 || err != nil {
 		each := func(fn func(meta.SegmentUse) bool) error { return h.upkeep.EachLostWithout(ctx, id, fn) }
-		advice := "run 'strake drive evacuate " + req.Name + "', and remove the drive when that is done"
+		advice := "run " + shell.Inline("strake drive evacuate %s", req.Name) + ", and remove the drive when that is done"
 		if retained, err = h.RetainedOn(ctx, []fsapi.DriveID{id}, each, "drive "+req.Name, advice); err != nil {
 			return api.Drive{}, err
 		}
@@ -123,8 +124,9 @@ func (h *Drives) LastFailure(ctx context.Context, id fsapi.DriveID) string {
 // refusedLoss is the fsapi.Busy error for a drive whose removal would lose data.
 func refusedLoss(name string, only *api.LostFiles) error {
 	return fsapi.Errorf(fsapi.Busy,
-		"drive %s holds the only readable copy of %d segments (%s):%s\nif the drive works, run 'strake drive evacuate %s' first; if it is unreachable, bring it back; if it is dead, 'strake drive remove %[5]s --lose' gives these files up",
-		name, only.Segments, units.FormatSize(only.Bytes), drives.FileLines(only, "strake drive only "+name), name)
+		"drive %s holds the only readable copy of %d segments (%s):%s\nif the drive works, run %s first; if it is unreachable, bring it back; if it is dead, %s gives these files up",
+		name, only.Segments, units.FormatSize(only.Bytes), drives.FileLines(only, "strake drive only "+shell.QuoteInline(name)),
+		shell.Inline("strake drive evacuate %s", name), shell.Inline("strake drive remove %s --lose", name))
 }
 
 // Leave drains or retires a drive, which starts moving its data to other drives.
@@ -213,7 +215,7 @@ func (h *Drives) driveNote(ctx context.Context, id fsapi.DriveID, counted *redun
 	}
 	text := pullText(held, only, bytes, readable)
 	if held == 0 && h.drives.Successor(id) == 0 {
-		text += fmt.Sprintf(". 'strake drive remove %s' forgets it", rec.Name)
+		text += ". " + shell.Inline("strake drive remove %s", rec.Name) + " forgets it"
 	}
 	return text, nil
 }

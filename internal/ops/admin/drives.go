@@ -15,6 +15,7 @@ import (
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/problem"
+	"github.com/strakefs/strake/internal/core/shell"
 	"github.com/strakefs/strake/internal/core/units"
 	"github.com/strakefs/strake/internal/store/drives"
 	"github.com/strakefs/strake/internal/store/survival"
@@ -70,7 +71,7 @@ func fullReason(d *api.Drive) string {
 		reserve = dir.DefaultReserve
 	}
 	if free := d.TotalBytes - d.UsedBytes; free > 0 && free <= reserve {
-		return fmt.Sprintf("its disk has %s free, and %s are reserved. 'strake drive set %s --reserve' changes that", units.FormatSize(free), units.FormatSize(reserve), d.Name)
+		return fmt.Sprintf("its disk has %s free, and %s are reserved. %s changes that", units.FormatSize(free), units.FormatSize(reserve), shell.Inline("strake drive set %s --reserve SIZE", d.Name))
 	}
 	return "it is full"
 }

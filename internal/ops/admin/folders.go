@@ -11,6 +11,7 @@ import (
 	"github.com/strakefs/strake/internal/auth/iam"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/shell"
 	"github.com/strakefs/strake/internal/door/rest"
 	"github.com/strakefs/strake/internal/ops/grants"
 	"github.com/strakefs/strake/internal/store/volumes"
@@ -273,7 +274,7 @@ func (h *peopleAdmin) checkFolder(ctx context.Context, sh *locatedShare) error {
 	}
 	if errors.Is(err, fsapi.Access) {
 		return fsapi.InField("user", fsapi.Errorf(fsapi.Conflict,
-			"%s acts as uid %d, and the owners and modes on the way to this folder keep that uid out: change them, or let policies alone decide ('strake user set %s --uid 0')", who.Name, who.Cred.Uid, who.Name))
+			"%s acts as uid %d, and the owners and modes on the way to this folder keep that uid out: change them, or let policies alone decide (%s)", who.Name, who.Cred.Uid, shell.Inline("strake user set %s --uid 0", who.Name)))
 	}
 	return nil
 }

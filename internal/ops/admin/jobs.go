@@ -15,6 +15,7 @@ import (
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/shell"
 	"github.com/strakefs/strake/internal/store/drives"
 	"github.com/strakefs/strake/internal/store/volumes"
 )
@@ -224,7 +225,14 @@ func (h *Jobs) Name(j job.Job) string {
 	if j.Kind == upkeep.JobReencrypt && len(args) == 2 {
 		args = args[:1] // a new job takes the current key version
 	}
-	return strings.Join(append([]string{j.Kind}, args...), " ")
+	words := []string{j.Kind}
+	if slices.ContainsFunc(args, func(arg string) bool { return strings.HasPrefix(arg, "-") }) {
+		words = append(words, "--")
+	}
+	for _, arg := range args {
+		words = append(words, shell.QuoteInline(arg))
+	}
+	return strings.Join(words, " ")
 }
 
 // reportFailureFor is how long a failed evacuation is reported after the operator has called it off.

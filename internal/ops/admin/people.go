@@ -13,6 +13,7 @@ import (
 	"github.com/strakefs/strake/internal/cluster/route"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/shell"
 	"github.com/strakefs/strake/internal/door/rest"
 	"github.com/strakefs/strake/internal/ops/grants"
 	"github.com/strakefs/strake/internal/store/volumes"
@@ -233,7 +234,7 @@ func (h *peopleAdmin) setPassword(ctx context.Context, req api.PasswordChange) (
 // checkOld takes no access key in place of the password: a lost device must not be able to take the account over.
 func (h *peopleAdmin) checkOld(ctx context.Context, name, old string) error {
 	if !h.users.HasPassword(name) {
-		return fsapi.Errorf(fsapi.Access, "%s has no password yet: an administrator sets the first one ('strake user passwd %s')", name, name)
+		return fsapi.Errorf(fsapi.Access, "%s has no password yet: an administrator sets the first one (%s)", name, shell.Inline("strake user passwd %s", name))
 	}
 	return wrongPassword(h.users.VerifyPassword(ctx, name, old, clientAddress(ctx)))
 }

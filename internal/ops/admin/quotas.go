@@ -19,6 +19,7 @@ import (
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/shell"
 	"github.com/strakefs/strake/internal/door/rest"
 	"github.com/strakefs/strake/internal/store/volumes"
 	"github.com/strakefs/strake/internal/vfs"
@@ -72,7 +73,7 @@ func (h *quotaAdmin) owner(user, group string) (fsapi.Owner, error) {
 			return fsapi.Owner{}, fsapi.Errorf(fsapi.Invalid, "user %s has no uid of their own: limit their private folder, with 'strake quota set %s --bytes SIZE'", user, homePath(user))
 		}
 		if u.Uid == uint32(os.Geteuid()) {
-			return fsapi.Owner{}, fsapi.Errorf(fsapi.Invalid, "user %s has no uid of their own and acts as the server's uid %d: set one with 'strake user set %s --uid UID', and chown their files", user, u.Uid, user)
+			return fsapi.Owner{}, fsapi.Errorf(fsapi.Invalid, "user %s has no uid of their own and acts as the server's uid %d: set one with %s, and chown their files", user, u.Uid, shell.Inline("strake user set %s --uid UID", user))
 		}
 		return fsapi.Owner{ID: u.Uid}, nil
 	}
@@ -82,7 +83,7 @@ func (h *quotaAdmin) owner(user, group string) (fsapi.Owner, error) {
 	case i < 0:
 		return fsapi.Owner{}, fsapi.Errorf(fsapi.NotExist, "there is no group %q: 'strake group list' shows them. For a group of the operating system, give its gid", group)
 	case groups[i].Gid == nil:
-		return fsapi.Owner{}, fsapi.Errorf(fsapi.Invalid, "group %s has no gid, so no file belongs to it: set one with 'strake group set %s --gid GID'", group, group)
+		return fsapi.Owner{}, fsapi.Errorf(fsapi.Invalid, "group %s has no gid, so no file belongs to it: set one with %s", group, shell.Inline("strake group set %s --gid GID", group))
 	}
 	return fsapi.Owner{Group: true, ID: *groups[i].Gid}, nil
 }

@@ -113,13 +113,13 @@ func (h *snapshotAdmin) restoreSnapshot(ctx context.Context, req api.SnapshotRes
 	}
 	ctx, cancel, progress := follow(ctx, emit)
 	defer cancel()
-	done, err := v.Local.RestoreSnapshot(ctx, volumes.Admin, local.RestoreRequest{Snapshot: req.Name, Path: req.Path, To: req.To}, progress)
+	done, err := v.Local.RestoreSnapshot(ctx, volumes.Admin, local.RestoreRequest{Snapshot: req.Name, Path: req.Path, To: req.To, RemoveMissing: req.RemoveMissing}, progress)
 	v.Served.Publish(ctx, volumes.Admin.Door.Name)
 	if err != nil {
 		return err
 	}
 	e := copyEvent(&done.CopyProgress)
-	e.UndoSnapshot, e.End = done.SafetySnapshot, true
+	e.UndoSnapshot, e.WasMissing, e.End = done.SafetySnapshot, done.WasMissing, true
 	return emit(e)
 }
 

@@ -8,6 +8,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
+	"github.com/strakefs/strake/internal/core/shell"
 	"github.com/strakefs/strake/internal/store/volumes"
 	"github.com/strakefs/strake/internal/vfs"
 )
@@ -38,8 +39,8 @@ func (h *Tiers) CheckDemoteTo(ctx context.Context, volume string, dir fsapi.Ino,
 	if err != nil {
 		return err
 	}
-	return fsapi.Errorf(fsapi.Invalid, "the policy of %s keeps copies=%s for good, on a tier faster than %s; first type 'strake policy set %s copies=%s:1:evictable,%s:1'",
-		path, policy.Copies(stays), tier, path, stays[0].Tier, tier)
+	return fsapi.Errorf(fsapi.Invalid, "the policy of %s keeps copies=%s for good, on a tier faster than %s; first type %s",
+		path, policy.Copies(stays), tier, shell.Inline("strake policy set %s copies=%s:1:evictable,%s:1 --volume %s", path, stays[0].Tier, tier, v.Name()))
 }
 
 // faster reports whether a tier is faster than another.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/problem"
+	"github.com/strakefs/strake/internal/core/shell"
 	"github.com/strakefs/strake/internal/core/telemetry"
 	"github.com/strakefs/strake/internal/core/units"
 	"github.com/strakefs/strake/internal/store/drives"
@@ -61,11 +62,11 @@ func redundancyProblems(r *api.Redundancy, away, given []string, dead string, st
 	if r.Lost.Segments > 0 {
 		todo := "'strake fsck --online' names the files: restore them from a backup."
 		if all := slices.Concat(away, given); len(all) > 0 {
-			list := "drive only " + all[0]
+			list := shell.Inline("strake drive only %s", all[0])
 			if r.Unverified.Segments > 0 { // that command would name those files, too
-				list = "fsck --online"
+				list = "'strake fsck --online'"
 			}
-			todo = fmt.Sprintf("Bring back %s. 'strake %s' names the files.", theDrives(all), list)
+			todo = fmt.Sprintf("Bring back %s. %s names the files.", theDrives(all), list)
 		}
 		add(kindLost, problem.Critical, fmt.Sprintf("%s cannot be read: no copy is there now.", units.FormatSize(r.Lost.Bytes)), todo)
 	}
@@ -126,9 +127,10 @@ func unreachableAdvice(d *api.Drive) string {
 		return fmt.Sprintf("Mount its disk on node %s. %s.", node, drives.NewDiskAdvice(d.Name, node))
 	}
 	if strings.HasPrefix(d.Location, "s3:") || strings.HasPrefix(d.Location, "az:") {
-		return fmt.Sprintf("See that this machine reaches the bucket. If its keys were changed, run 'strake drive set %s --access-key ID'. If it is gone, run 'strake drive replace %[1]s URL'.", d.Name)
+		return fmt.Sprintf("See that this machine reaches the bucket. If its keys were changed, run %s. If it is gone, run %s.",
+			shell.Inline("strake drive set %s --access-key ID", d.Name), shell.Inline("strake drive replace %s URL", d.Name))
 	}
-	return fmt.Sprintf("Bring it back: mount it, or see that this machine reaches it. If it is dead, put in another and run 'strake drive replace %s PATH'.", d.Name)
+	return fmt.Sprintf("Bring it back: mount it, or see that this machine reaches it. If it is dead, put in another and run %s.", shell.Inline("strake drive replace %s PATH", d.Name))
 }
 
 // deadAdvice is the advice, as half a sentence, in case the named drives are dead.
@@ -146,7 +148,7 @@ func (n *Checker) deadAdvice(names []string) string {
 		parts = append(parts, "'strake drive replace' replaces a dead drive with a new disk")
 	}
 	if len(lent) == 1 {
-		parts = append(parts, fmt.Sprintf("if %s is dead, 'strake drive remove %[1]s' has its copies written again on others", lent[0]))
+		parts = append(parts, fmt.Sprintf("if %s is dead, %s has its copies written again on others", lent[0], shell.Inline("strake drive remove %s", lent[0])))
 	} else if len(lent) > 1 {
 		parts = append(parts, "if a node's drive is dead, 'strake drive remove' has its copies written again on others")
 	}

@@ -3,12 +3,14 @@ package health
 import (
 	"context"
 	"fmt"
+	"strings"
 
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/space"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/core/problem"
+	"github.com/strakefs/strake/internal/core/shell"
 	"github.com/strakefs/strake/internal/core/units"
 	"github.com/strakefs/strake/internal/store/drives"
 	"github.com/strakefs/strake/internal/store/volumes"
@@ -69,13 +71,17 @@ func FullVolumes(ctx context.Context, ds *drives.Table, table *volumes.Table, se
 		}
 		what := "delete something and run 'strake gc --now'"
 		if trash := table.Trash.Current(ctx).Bytes; trash > 0 {
-			what = fmt.Sprintf("empty the trash (%s) with 'strake trash empty' and run 'strake gc --now'", units.FormatSize(trash))
+			var empty []string
+			for _, volume := range table.Trash.Volumes() {
+				empty = append(empty, shell.Inline("strake trash empty --volume %s", volume))
+			}
+			what = fmt.Sprintf("empty the trash (%s) with %s and run 'strake gc --now'", units.FormatSize(trash), strings.Join(empty, ", "))
 		}
 		full := fmt.Sprintf("volume %s is nearly full: its drives have room for %s with copies=%s.", name, units.FormatSize(r.room.AllCopies), policy.Copies(r.copies))
 		todo := fmt.Sprintf("Add a drive, or %s.", what)
 		for _, d := range disks {
 			if cause, command := space.ReserveAdvice(d); cause != "" {
-				full, todo = full+" "+cause, fmt.Sprintf("Lower the reserve with '%s', add a drive, or %s.", command, what)
+				full, todo = full+" "+cause, fmt.Sprintf("Lower the reserve with %s, add a drive, or %s.", command, what)
 				break
 			}
 		}

@@ -24,6 +24,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/core/problem"
+	"github.com/strakefs/strake/internal/core/shell"
 	"github.com/strakefs/strake/internal/store/drives"
 )
 
@@ -169,7 +170,7 @@ func (b *Manager) Problems(st checkpoint.Status) (list []problem.Problem) {
 	for _, where := range slices.Sorted(maps.Keys(b.errs)) {
 		list = append(list, problem.New("backup_away", problem.Warning, where, "metadata backup: %v", b.errs[where]).
 			WithText("The metadata is not backed up to %s: %v", where, b.errs[where]).
-			WithAdvice("Check that the place exists and is writable. 'strake meta backup --to %s' tries it now.", where))
+			WithAdvice("Check that the place exists and is writable. %s tries it now.", shell.Inline("strake meta backup --to %s", where)))
 	}
 	for _, d := range st.Drives {
 		_, ours := b.open[d.Name]
@@ -177,7 +178,7 @@ func (b *Manager) Problems(st checkpoint.Status) (list []problem.Problem) {
 		case d.Err == nil:
 		case ours:
 			list = append(list, problem.New("backup_behind", problem.Warning, d.Name, "metadata backup to %s is behind: %v", d.Name, d.Err).
-				WithAdvice("Check that the place exists and is writable. 'strake meta backup --to %s' tries it now.", d.Name))
+				WithAdvice("Check that the place exists and is writable. %s tries it now.", shell.Inline("strake meta backup --to %s", d.Name)))
 		case !blob.IsUnavailable(d.Err): // an unreachable drive is reported as such elsewhere
 			list = append(list, driveBehind(d.Name, d.Err))
 		}
@@ -187,7 +188,7 @@ func (b *Manager) Problems(st checkpoint.Status) (list []problem.Problem) {
 
 // driveBehind is the problem of a reachable drive that does not accept the metadata.
 func driveBehind(name string, err error) problem.Problem {
-	why, todo := watch.Cause(err).Error(), "Strake tries again by itself. If this lasts, the drive may be failing: 'strake drive show "+name+"' says more."
+	why, todo := watch.Cause(err).Error(), "Strake tries again by itself. If this lasts, the drive may be failing: "+shell.Inline("strake drive show %s", name)+" says more."
 	if fsapi.KindOf(err) == fsapi.NoSpace {
 		why, todo = "it is full", "Make room on its disk. 'strake drive list' shows how much is left."
 	}

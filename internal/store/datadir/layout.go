@@ -12,6 +12,7 @@ import (
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/shell"
 )
 
 // Layout names what is in a data directory.
@@ -111,7 +112,7 @@ func (l Layout) Take(fs osfs.FS) (io.Closer, error) {
 	}
 	lock, err := fs.Lock(l.lock())
 	if errors.Is(err, syscall.EWOULDBLOCK) {
-		return nil, fsapi.Errorf(fsapi.Busy, "data directory %s is in use by another strake process: 'strake status --data %[1]s' shows its state. Stop it first to start another", l.Path)
+		return nil, fsapi.Errorf(fsapi.Busy, "data directory %s is in use by another strake process: %s shows its state. Stop it first to start another", l.Path, shell.Inline("strake status --data %s", l.Path))
 	}
 	if err != nil {
 		return nil, fsapi.Wrap(fsapi.IO, err, "lock data directory "+l.Path)

@@ -62,7 +62,7 @@ func (l Layout) Locked() bool { return l.Protected() && !exists(osfs.OS{}, l.mem
 
 // UnlockAdvice is the next step for a locked data directory.
 func (l Layout) UnlockAdvice() string {
-	return "give its password with 'strake key unlock --data " + shell.Quote(l.First().Path) + "'"
+	return "give its password with " + shell.Inline("strake key unlock --data %s", l.First().Path)
 }
 
 // owner is the user of the server: the owner of the marker, else of this process.

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/shell"
 )
 
 // Sum is the result of one failure for two stores: that of the first with the figures,
@@ -37,10 +38,11 @@ func Command(loss api.DrillLoss) string {
 	words := []string{"strake drill"}
 	add := func(flag string, names []string) {
 		for _, name := range names {
-			if strings.ContainsAny(name, " ?&;*") {
-				name = `"` + name + `"`
+			if strings.HasPrefix(name, "-") {
+				words = append(words, flag+"="+shell.QuoteInline(name))
+			} else {
+				words = append(words, flag, shell.QuoteInline(name))
 			}
-			words = append(words, flag, name)
 		}
 	}
 	add("--without", loss.Failed)

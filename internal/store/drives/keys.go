@@ -19,6 +19,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/inert"
 	"github.com/strakefs/strake/internal/core/sealed"
+	"github.com/strakefs/strake/internal/core/shell"
 	"github.com/strakefs/strake/internal/store/datadir"
 )
 
@@ -59,7 +60,7 @@ func OpenKeys(storeKey []byte, rec meta.DriveRecord) (*api.BucketKeys, error) {
 			return &keys, nil
 		}
 	}
-	return nil, fsapi.Errorf(fsapi.Corrupt, "the stored keys of drive %s cannot be read: give them again with 'strake drive set %[1]s --access-key ID'", rec.Name)
+	return nil, fsapi.Errorf(fsapi.Corrupt, "the stored keys of drive %s cannot be read: give them again with %s", rec.Name, shell.Inline("strake drive set %s --access-key ID", rec.Name))
 }
 
 // StoredKeys is OpenKeys with the key of this store.

@@ -16,6 +16,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/rollback"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/problem"
+	"github.com/strakefs/strake/internal/core/shell"
 )
 
 // A drive that returns after a recovery with newer metadata is preserved: it is opened read-only and
@@ -145,8 +146,8 @@ func (g *Guard) PreservedProblems() (out []problem.Problem) {
 			Kind: "drive_newer", Level: problem.Warning, Subject: d.Name,
 			Text: fmt.Sprintf("Drive %s has newer metadata than the store was recovered from: another history, up to %s, whose changes are missing here. The drive is left unchanged, and its copies do not count. Deleting older files frees no space meanwhile.",
 				d.Name, r.Newer.Stamp.Time().UTC().Format(time.RFC3339)),
-			Todo: fmt.Sprintf("To copy its files out, run 'strake extract KIT --history %s --to DIR'%s (without a recovery kit, give the old password with --password-file). Then run 'strake drive set %s --take-over' to discard that history and use the drive again.",
-				rollback.ShellWord(where), on, rollback.ShellWord(d.Name)),
+			Todo: fmt.Sprintf("To copy its files out, run %s%s (without a recovery kit, give the old password with --password-file). Then run %s to discard that history and use the drive again.",
+				shell.Inline("strake extract KIT --history %s --to DIR", where), on, shell.Inline("strake drive set %s --take-over", d.Name)),
 		}
 		out = append(out, problem.Problem{Fact: f, Line: f.Text + " " + f.Todo})
 	}

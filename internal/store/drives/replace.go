@@ -11,6 +11,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/shell"
 )
 
 // A replacement drive takes the name and settings of the old one at once. The old one is renamed
@@ -81,7 +82,7 @@ func (m *Manager) Replace(ctx context.Context, id fsapi.DriveID, req api.DriveRe
 		return 0, err
 	}
 	if m.Table.Recorded(rec.ID) && rec.Kind == KindNode {
-		return 0, fsapi.Errorf(fsapi.Exist, "%s is drive %s already, as the disks of nodes are added automatically: run 'strake drive remove %s', and its copies are written again on others", req.Path, m.Table.Label(rec.ID), old.Name)
+		return 0, fsapi.Errorf(fsapi.Exist, "%s is drive %s already, as the disks of nodes are added automatically: run %s, and its copies are written again on others", req.Path, m.Table.Label(rec.ID), shell.Inline("strake drive remove %s", old.Name))
 	}
 	if m.Table.Recorded(rec.ID) {
 		return 0, fsapi.Errorf(fsapi.Exist, "%s is drive %s already: mount the new disk there first, or give another place", req.Path, m.Table.Label(rec.ID))
@@ -170,5 +171,5 @@ func (m *Manager) ForgetReplaced(ctx context.Context, id fsapi.DriveID) error {
 
 // NewDiskAdvice says what to do if the disk of a node is dead. The text has no final full stop.
 func NewDiskAdvice(name, node string) string {
-	return fmt.Sprintf("If it is dead, put in another, replace its [[drive]] in the configuration of %s by one with a new name, and restart the server there. Then run 'strake drive remove %s'", node, name)
+	return fmt.Sprintf("If it is dead, put in another, replace its [[drive]] in the configuration of %s by one with a new name, and restart the server there. Then run %s", node, shell.Inline("strake drive remove %s", name))
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/drive/bucket"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/problem"
+	"github.com/strakefs/strake/internal/core/shell"
 )
 
 // How often a bucket is asked whether it keeps deleted objects, and how long it has to answer.
@@ -97,7 +98,7 @@ func (v *Versioning) problems() (out []problem.Problem) {
 		if line := v.Warning(rec.ID); line != "" {
 			out = append(out, problem.New("bucket_keeps_deleted", problem.Warning, rec.Name, "%s", line).
 				WithText(versioningCause, rec.Name).
-				WithAdvice("%s Then 'strake drive show %s' checks again.", problem.Sentence(versioningAdvice), rec.Name))
+				WithAdvice("%s Then %s checks again.", problem.Sentence(versioningAdvice), shell.Inline("strake drive show %s", rec.Name)))
 		}
 	}
 	slices.SortFunc(out, func(a, b problem.Problem) int { return strings.Compare(a.Subject, b.Subject) })

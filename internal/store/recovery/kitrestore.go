@@ -19,6 +19,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/core/problem"
+	"github.com/strakefs/strake/internal/core/shell"
 	"github.com/strakefs/strake/internal/core/units"
 	"github.com/strakefs/strake/internal/store"
 	"github.com/strakefs/strake/internal/store/datadir"
@@ -339,7 +340,7 @@ func (r *kitRebuild) complete(ctx context.Context, n *store.Store) error {
 		if d.Err == nil || drives.WantedState(d.DriveRecord) == drive.Retired {
 			continue
 		}
-		command := "strake drive replace " + d.Name + " NEW"
+		command := shell.Command("strake drive replace %s NEW", d.Name)
 		if node, _, onNode := drives.SplitNodePath(d.Where); onNode {
 			command = "strake cluster remove " + node
 		}

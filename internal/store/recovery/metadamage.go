@@ -10,12 +10,13 @@ import (
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/problem"
+	"github.com/strakefs/strake/internal/core/shell"
 	"github.com/strakefs/strake/internal/store/datadir"
 )
 
 // RebuildAdvice tells an administrator how to replace damaged metadata from the drives.
 func RebuildAdvice(dir datadir.Layout) string {
-	return "run 'mv " + dir.Meta() + " " + dir.Meta() + ".damaged' and 'strake fsck --rebuild --data " + dir.Path + "', which restores the newest copy on the drives"
+	return "run " + shell.Inline("mv %s %s.damaged", dir.Meta(), dir.Meta()) + " and " + shell.Inline("strake fsck --rebuild --data %s", dir.Path) + ", which restores the newest copy on the drives"
 }
 
 // RepairAtStart is for a server whose start failed with fsapi.Corrupt. If the cause is damaged

@@ -6,6 +6,7 @@ import (
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/problem"
+	"github.com/strakefs/strake/internal/core/shell"
 )
 
 // Hidden reports whether a directory of the default volume has a volume's name, so that S3 serves the
@@ -28,7 +29,7 @@ func (vs *Table) HiddenProblems(ctx context.Context) (out []problem.Problem) {
 	for _, name := range append(names, vs.router.RoutedNames()...) {
 		if vs.Hidden(ctx, name) {
 			out = append(out, problem.New("volume_hidden", problem.Warning, name, "volume %s is hidden from S3 by the directory /%s of the default volume: rename one of them", name, name).
-				WithAdvice("Rename the directory with 'strake mv', or the volume with 'strake volume set %s --rename NEW'.", name))
+				WithAdvice("Rename the directory with 'strake mv', or the volume with %s.", shell.Inline("strake volume set %s --rename NEW", name)))
 		}
 	}
 	return out

@@ -42,7 +42,7 @@ func (vs *Table) RunSchedules(ctx context.Context) error {
 	for {
 		failed := map[string]error{}
 		for _, v := range vs.All() {
-			err := vs.applySchedule(ctx, v)
+			err := errors.Join(expireUndoSnapshots(ctx, v, vs.o.Clock.Now()), vs.applySchedule(ctx, v))
 			if ctx.Err() != nil {
 				return nil
 			}
@@ -142,13 +142,4 @@ func (vs *Table) SetSchedule(ctx context.Context, req api.ScheduleSet) (api.Sche
 		return api.Schedule{}, err
 	}
 	return now, vs.applySchedule(ctx, v)
-}
-
-// Snapshots are those of a volume of this metadata group, the oldest first.
-func (vs *Table) Snapshots(ctx context.Context, name string) ([]vfs.Snapshot, error) {
-	v, err := vs.Get(name)
-	if err != nil {
-		return nil, err
-	}
-	return v.Local.Snapshots(ctx)
 }

@@ -25,6 +25,7 @@ type TrashUsage struct {
 
 	mu   sync.Mutex
 	last api.Kept      // guarded by mu
+	full []string      // see Volumes; guarded by mu
 	next time.Time     // earliest start of the next scan; guarded by mu
 	busy chan struct{} // closed when the running scan ends; nil: none runs; guarded by mu
 }
@@ -35,6 +36,13 @@ func (t *TrashUsage) Cached() api.Kept {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.last
+}
+
+// Volumes returns the volumes whose trash had data at the last scan; "" is the default one.
+func (t *TrashUsage) Volumes() []string {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.full
 }
 
 // refresh starts a scan if one is due. It returns a channel that closes when the running scan ends, or nil.
@@ -65,11 +73,11 @@ func (t *TrashUsage) Current(ctx context.Context) api.Kept {
 
 func (t *TrashUsage) count(ctx context.Context, busy chan struct{}) {
 	begun := t.o.Clock.Now()
-	sum, err := t.sum(ctx)
+	sum, full, err := t.sum(ctx)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if err == nil {
-		t.last = sum
+		t.last, t.full = sum, full
 	} else if ctx.Err() == nil {
 		t.o.Log.Warn("cannot measure the trash", "err", err)
 	}
@@ -79,8 +87,9 @@ func (t *TrashUsage) count(ctx context.Context, busy chan struct{}) {
 	close(busy)
 }
 
-func (t *TrashUsage) sum(ctx context.Context) (sum api.Kept, err error) {
+func (t *TrashUsage) sum(ctx context.Context) (sum api.Kept, full []string, err error) {
 	for _, v := range t.volumes.All() {
+		before := sum.Bytes
 		var last *meta.TrashEntry
 		for more := true; more; {
 			err = t.o.Meta.View(ctx, v.ID, func(tx *meta.Tx) error {
@@ -95,9 +104,14 @@ func (t *TrashUsage) sum(ctx context.Context) (sum api.Kept, err error) {
 				return err
 			})
 			if err != nil {
-				return sum, err
+				return sum, nil, err
 			}
 		}
+		if def, _ := t.volumes.Get(""); sum.Bytes > before && v == def {
+			full = append(full, "")
+		} else if sum.Bytes > before {
+			full = append(full, v.Name())
+		}
 	}
-	return sum, nil
+	return sum, full, nil
 }

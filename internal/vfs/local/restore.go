@@ -20,12 +20,15 @@ type RestoreRequest struct {
 	Path string
 	// To is the path at which to create a copy. If it is empty, Path is restored in place.
 	To string
+	// RemoveMissing removes Path if the snapshot lacks it, instead of failing with fsapi.NotExist.
+	RemoveMissing bool
 }
 
 // RestoreResult is the result of a restore.
 type RestoreResult struct {
 	CopyProgress
 	SafetySnapshot string // the name of the snapshot taken first; "" for a copy
+	WasMissing     bool   // SafetySnapshot lacks the path
 }
 
 // RestoreSnapshot reverts the volume or a subtree to a snapshot, after taking a safety snapshot, or copies it to r.To.
@@ -39,8 +42,11 @@ func (fs *FS) RestoreSnapshot(ctx context.Context, c *fsapi.Cred, r RestoreReque
 	if err != nil {
 		return done, err
 	}
+	if r.RemoveMissing && r.To != "" {
+		return done, fsapi.Errorf(fsapi.Invalid, "a restore as a copy removes nothing: leave out --to or --remove-missing")
+	}
 	src, err := fs.resolveInSnapshot(ctx, s.ID, r.Path)
-	if err != nil {
+	if err != nil && (!r.RemoveMissing || fsapi.KindOf(err) != fsapi.NotExist) {
 		return done, err
 	}
 	resume, err := fs.leases.suspend(ctx)
@@ -57,7 +63,16 @@ func (fs *FS) RestoreSnapshot(ctx context.Context, c *fsapi.Cred, r RestoreReque
 	if done.SafetySnapshot, err = fs.createAutoSnapshot(ctx, c, "before-restore"); err != nil {
 		return done, err
 	}
-	done.CopyProgress, err = fs.restoreInPlace(ctx, c, s.ID, src, r.Path, progress)
+	before, err := fs.Snapshot(ctx, done.SafetySnapshot)
+	if err != nil {
+		return done, err
+	}
+	_, err = fs.resolveInSnapshot(ctx, before.ID, r.Path)
+	if done.WasMissing = err != nil && fsapi.KindOf(err) == fsapi.NotExist; src == 0 {
+		done.CopyProgress, err = fs.removeMissing(ctx, c, s.ID, r.Path)
+	} else {
+		done.CopyProgress, err = fs.restoreInPlace(ctx, c, s.ID, src, r.Path, progress)
+	}
 	if err == nil {
 		err = fs.Syncfs(ctx)
 	}
@@ -139,6 +154,39 @@ func (fs *FS) restoreInPlace(ctx context.Context, c *fsapi.Cred, id fsapi.Snapsh
 	t.top = live.Ino
 	err = t.copyDir(ctx, src, live.Ino)
 	return t.counts, err
+}
+
+// removeMissing removes a path that a snapshot lacks, and then the empty directories above it that the snapshot lacks too.
+func (fs *FS) removeMissing(ctx context.Context, c *fsapi.Cred, id fsapi.SnapshotID, at string) (CopyProgress, error) {
+	t := &treeCopy{fs: fs, c: c, snapshot: id, inPlace: true}
+	names, live := splitPath(at), []fsapi.Attr{{Ino: fsapi.RootIno}} // live[i] is the directory of names[i]
+	for i, name := range names {
+		a, err := fs.Lookup(ctx, c, live[i].Ino, name)
+		if errors.Is(err, fsapi.NotExist) {
+			return t.counts, nil
+		}
+		if err != nil {
+			return t.counts, err
+		}
+		live = append(live, a)
+	}
+	last := len(names) - 1
+	if err := t.removeTree(ctx, live[last].Ino, names[last], &live[last+1]); err != nil {
+		return t.counts, t.skipIfRetained(ctx, live[last].Ino, names[last], err)
+	}
+	for i := last - 1; i >= 0; i-- {
+		_, err := fs.resolveInSnapshot(ctx, id, path.Join(names[:i+1]...))
+		if !errors.Is(err, fsapi.NotExist) {
+			return t.counts, err
+		}
+		if err := fs.Rmdir(ctx, c, live[i].Ino, names[i]); errors.Is(err, fsapi.NotEmpty) {
+			break
+		} else if err != nil {
+			return t.counts, err
+		}
+		t.counts.Removed++
+	}
+	return t.counts, nil
 }
 
 // copyTo copies an inode of a snapshot to an unused path. It builds the copy under the name .NAME.part, where an

@@ -8,6 +8,7 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/shell"
 	"github.com/strakefs/strake/internal/vfs"
 )
 
@@ -95,8 +96,8 @@ func (t *restoreTarget) restoreParent(ctx context.Context, ino fsapi.Ino, depth 
 		return err
 	})
 	if err == nil && exposes {
-		return 0, fsapi.Errorf(fsapi.Exist, "/%s is another directory now, which more people may enter than the one that was deleted; if that is right, name the place: strake trash restore %d /%s",
-			d.Path, t.entry.Ino, t.entry.Path)
+		return 0, fsapi.Errorf(fsapi.Exist, "/%s is another directory now, which more people may enter than the one that was deleted; if that is right, name the place: strake trash restore %d %s",
+			d.Path, t.entry.Ino, shell.Quote("/"+t.entry.Path))
 	}
 	return current.Ino, err
 }
@@ -135,8 +136,8 @@ func (t *restoreTarget) checkUnused(ctx context.Context, dir fsapi.Ino, name, at
 	if err != nil {
 		return err
 	}
-	return fsapi.Errorf(fsapi.Exist, "there is a %s at %s, and nothing was changed: move it away, or restore to another place: strake trash restore %d %s-restored",
-		typeText(a.Type), at, t.entry.Ino, at)
+	return fsapi.Errorf(fsapi.Exist, "there is a %s at %s, and nothing was changed: move it away, or restore to another place: strake trash restore %d %s",
+		typeText(a.Type), at, t.entry.Ino, shell.Quote(at+"-restored"))
 }
 
 func typeText(t fsapi.FileType) string {

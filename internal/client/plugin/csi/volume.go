@@ -11,6 +11,7 @@ import (
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/shell"
 )
 
 // record is what the file volume.json says: all of a volume that does not change.
@@ -120,7 +121,7 @@ func (s *volumes) open(ctx context.Context, volume string) error {
 		return err
 	}
 	if volume != s.home {
-		return fsapi.Errorf(fsapi.Invalid, "the server has no volume %s, which the storage class names: make it with `strake volume create %[1]s`, or correct the class", volume)
+		return fsapi.Errorf(fsapi.Invalid, "the server has no volume %s, which the storage class names: make it with `%s`, or correct the class", volume, shell.Command("strake volume create %s", volume))
 	}
 	_, err = client.Call[api.Volume](ctx, s.c, http.MethodPost, "/v1/admin/volumes", api.VolumeCreate{Name: volume})
 	if err = present(err); err != nil {

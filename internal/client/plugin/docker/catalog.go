@@ -14,6 +14,7 @@ import (
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/shell"
 )
 
 // catalog is the Docker volumes that a server has. Safe for concurrent use.
@@ -59,7 +60,7 @@ func (c *catalog) volumes(ctx context.Context) (names []string, err error) {
 	}
 	home, err := client.Call[api.Volume](ctx, c.c, http.MethodGet, "/v1/admin/volumes/show", api.Named{Name: c.home})
 	if errors.Is(err, fsapi.NotExist) { // which must not pass for a Docker volume that is gone
-		return nil, fsapi.Errorf(fsapi.Invalid, "the Strake volume %s, which --volume names, does not exist: create it with: strake volume create %[1]s", c.home)
+		return nil, fsapi.Errorf(fsapi.Invalid, "the Strake volume %s, which --volume names, does not exist: create it with: %s", c.home, shell.Command("strake volume create %s", c.home))
 	}
 	if err != nil {
 		return nil, err

@@ -4,12 +4,12 @@ import { form } from './form.js'
 
 // ask shows a form (see form.js) in a dialog, and calls go with its values until that succeeds. It answers
 // what go did, or undefined where the person changed their mind. text is a paragraph, or a list of them.
-export function ask({ title, text, label = title, ...rest }) {
+export function ask({ title, text, label = title, cancel = 'Cancel', ...rest }) {
   return new Promise(done => {
     const close = result => { dialog.close(); dialog.remove(); done(result) }
     const dialog = h('dialog', { 'aria-label': title, oncancel: e => { e.preventDefault(); close() } }, form({
       ...rest, id: 'ask', label, head: [h('h2', title), [text].flat().map(t => t && h('p', t))], done: result => close(result ?? true),
-      buttons: h('button', { type: 'button', onclick: () => close() }, 'Cancel'),
+      buttons: h('button', { type: 'button', onclick: () => close() }, cancel),
     }))
     document.body.append(dialog)
     dialog.showModal()

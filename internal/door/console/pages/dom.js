@@ -95,10 +95,22 @@ export function time(t) {
 export function sh(word) {
   word = String(word)
   if (inert(word) !== word || /[\n\r]/.test(word)) return "$'" + inert(word.replace(/['\\]/g, '\\$&')).replace(/[\n\r]/g, code) + "'"
-  return /^[\w@%+=:,./~-]+$/.test(word) ? word : "'" + word.replaceAll("'", "'\\''") + "'"
+  return /^(?!-)[\w@%+=:,./-]+$/.test(word) ? word : "'" + word.replaceAll("'", "'\\''") + "'"
+}
+
+// withoutFalseFlags keeps a name that begins with a dash, which sh has quoted, from being read as a flag. The arguments of
+// a command stand before its flags.
+function withoutFalseFlags(text) {
+  const words = text.match(/(?:\$'(?:\\.|[^'])*'|'[^']*'|\\.|\S)+/g) || [], dashed = w => /^\$?'-/.test(w)
+  if (words.includes('--') || !words.some(dashed)) return text
+  const flags = words.splice((words.findIndex(w => w[0] === '-') + 1 || words.length + 1) - 1)
+  const behind = words.some(dashed) ? ['--', ...words.splice(words.findIndex(dashed))] : []
+  const joined = flags.map((w, i) => dashed(w) ? (flags[i - 1] === '-V' ? '' : '=') + w : ' ' + w).join('')
+  return [words.join(' ') + joined, ...behind].join(' ')
 }
 
 export function command(text) {
+  text = withoutFalseFlags(text)
   return h('span.command', h('code', text), h('button.quiet', {
     type: 'button', title: 'Copy the command', 'aria-label': 'Copy the command',
     onclick: e => copy(text, e.currentTarget),

@@ -6,7 +6,7 @@ import { encoded, asText, url } from './paths.js'
 import { makeLink } from './link.js'
 import { planks } from './planks.js'
 import { preview } from './preview.js'
-import { versions } from './past.js'
+import { versions, restoreFolderButton } from './past.js'
 import { member, rights, self } from './rights.js'
 import { shareButton, accessButton } from './sharing.js'
 import { remove, move, flag } from './files.js'
@@ -33,6 +33,7 @@ export async function details(here, entry, again) {
       mayLink && path !== undefined && h('button', { onclick: act(() => makeLink({ volume: here.volume, path, dir: isDir, flag: flag(here) })) }, 'Link…'),
       isDir && await shareButton(here, path, act),
       await accessButton(here, path),
+      isDir && may.write && await restoreFolderButton(here, path, act),
       removable && h('button', { onclick: act(() => move(here, [entry])) }, 'Move or rename…'),
       mayWrite() && path !== undefined && h('button', { onclick: act(() => policy(here, path)) }, 'Policy…'),
       mayAdmin() && isDir && path !== undefined && h('button', { onclick: act(() => quota(here, path)) }, 'Quota…'),

@@ -49,7 +49,7 @@ const remedies = [
   [/^strake drill --without/, 'Try a recovery…', drill],
   [/^strake drive add\b/, 'Add a drive', '#drives'],
   [/^strake drive mirror\b/, 'Open Drives', '#drives'],
-  [/^strake drive (set|replace|evacuate|remove|show) ([\w.-]+)/, 'Open the drive', m => '#drives/' + m[2]],
+  [/^strake drive (set|replace|evacuate|remove|show) (\w[\w.-]*)(?: |$)/, 'Open the drive', m => '#drives/' + m[2]],
   [/^strake setup\b/, 'Open the guide', '#setup'],
   [/^strake policy set \/ copies=/, 'Choose the copies', '#setup/copies'],
   [/^strake (policy set|volume set|snapshot)\b/, 'Open Volumes', '#volumes'],
@@ -68,5 +68,5 @@ export function remedy(typed) {
 
 // withCommands sets what stands in quotes and is a command of ours as one.
 export function withCommands(text) {
-  return text.split(/('strake [^']+')/).map(part => part.startsWith("'strake ") ? remedy(part.slice(1, -1)) : part)
+  return text.split(/('strake (?:\\.|"(?:\\.|[^"\\])*"|\$'(?:\\.|[^'\\])*'|[^'"\\])+')/).map(part => part.startsWith("'strake ") ? remedy(part.slice(1, -1)) : part)
 }

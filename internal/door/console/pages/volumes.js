@@ -97,7 +97,7 @@ function setSchedule(v, s = {}, flag) {
   return ask({
     title: `Snapshot schedule of ${v.name}`, label: 'Set it', text: 'How many of each are kept. Zeros: none is taken.',
     fields: periods.map(p => ({ name: p, label: p[0].toUpperCase() + p.slice(1), value: s[p] || 0, check: x => /^\d+$/.test(x) ? '' : 'Enter a number.' })),
-    command: x => periods.some(p => +x[p]) ? 'strake snapshot schedule set' + periods.filter(p => +x[p]).map(p => ` --${p} ${x[p]}`).join('') + flag : 'strake snapshot schedule unset' + flag,
+    command: x => periods.some(p => +x[p]) ? 'strake snapshot schedule set' + periods.filter(p => +x[p] || s[p]).map(p => ` --${p} ${x[p] || 0}`).join('') + flag : 'strake snapshot schedule unset' + flag,
     go: async x => { await post('admin/snapshots/schedules', { volume: v.name, ...Object.fromEntries(periods.map(p => [p, Number(x[p] || 0)])) }); return true },
   })
 }
@@ -109,7 +109,7 @@ function restore(v, s, flag) {
     command: x => `strake snapshot restore ${sh(s.name)}${x.path ? ' ' + sh(x.path) : ''}${x.to ? ' --to ' + sh(x.to) : ''}${flag}`,
     go: async (x, say) => {
       const end = await stream('admin/snapshots/restore', { volume: v.name, name: s.name, path: x.path, to: x.to }, e => say(`${count(e.seen, 'file')} looked at, ${e.changed} changed`))
-      toast(end.before ? `It is restored. The previous state is in the snapshot ${end.before}.` : 'It is restored.')
+      toast(end.before ? `It is restored. To undo this, ${end.was_missing ? `delete ${x.path}` : `restore ${x.path || 'the volume'} from the snapshot ${end.before}`}.` : 'It is restored.')
       return true
     },
   })

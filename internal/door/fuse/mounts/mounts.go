@@ -23,6 +23,7 @@ import (
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/mountinfo"
+	"github.com/strakefs/strake/internal/core/shell"
 	"github.com/strakefs/strake/internal/door/fuse"
 	"github.com/strakefs/strake/internal/door/localmount"
 	"github.com/strakefs/strake/internal/vfs"
@@ -287,7 +288,7 @@ func (m *Table) Check() error {
 	for _, o := range m.List() {
 		// The table has the directory without symlinks, such as /tmp on macOS.
 		if _, ok := mountinfo.At(table, o.Dir); !ok && !o.server.Attached() {
-			return fsapi.Errorf(fsapi.NoDevice, "%s is not mounted any more: mount it again, or run strake umount %s", o.Dir, o.Dir)
+			return fsapi.Errorf(fsapi.NoDevice, "%s is not mounted any more: mount it again, or run strake umount %s", o.Dir, shell.Quote(o.Dir))
 		}
 	}
 	return nil
@@ -297,7 +298,7 @@ func (m *Table) Check() error {
 func (m *Table) RefuseMounted(volume string) error {
 	for _, o := range m.List() {
 		if o.Volume == volume {
-			return fsapi.Errorf(fsapi.Busy, "volume %s is mounted at %s: strake umount it first", volume, o.Dir)
+			return fsapi.Errorf(fsapi.Busy, "volume %s is mounted at %s: first run %s", volume, o.Dir, shell.Inline("strake umount %s", o.Dir))
 		}
 	}
 	return nil

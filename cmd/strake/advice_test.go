@@ -1,0 +1,191 @@
+package main
+
+import (
+	"fmt"
+	"go/ast"
+	"go/parser"
+	"go/token"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/alecthomas/kong"
+)
+
+// computed stands in a collected text for what the program fills in.
+const computed = "\x00"
+
+// adviceText is a string of the product. isCommand says that all of it is one complete command.
+type adviceText struct {
+	where, text string
+	isCommand   bool
+}
+
+// Every strake command in the strings of the program and of the console exists, has the flags that it is given, and takes
+// as many arguments. testdata/advice.txtar runs the advice that changes something.
+func TestAdviceNamesRealCommands(t *testing.T) {
+	k, err := newParser(&cli{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	// A command in quotes is complete. In running text, only its name and its flags can be told from the words after it.
+	command := regexp.MustCompile("'strake ([^']*)'|`strake ([^`]*)`|(?:\\(|: )strake ([a-z][^()\n]*)")
+	checked := 0
+	for _, a := range collectAdvice(t) {
+		found := command.FindAllStringSubmatch(a.text, -1)
+		if line, ok := strings.CutPrefix(a.text, "strake "); ok && a.isCommand {
+			found = [][]string{{a.text, line, "", ""}}
+		}
+		for _, m := range found {
+			if err := checkAdvice(k.Model.Node, strings.Fields(m[1]+m[2]+m[3]), m[3] == ""); err != nil {
+				t.Errorf("%s: %s: %v", a.where, strings.ReplaceAll(m[0], computed, "…"), err)
+			}
+			checked++
+		}
+	}
+	if checked < 500 {
+		t.Errorf("only %d commands were found", checked)
+	}
+}
+
+// checkAdvice holds the words after "strake" against the tree of commands. A command's name alone is a mention, and needs
+// no arguments.
+func checkAdvice(at *kong.Node, words []string, complete bool) error {
+	for len(words) > 0 && len(at.Children) > 0 && words[0][0] != '-' {
+		next := slices.IndexFunc(at.Children, func(n *kong.Node) bool { return n.Name == words[0] })
+		switch {
+		case next >= 0:
+			at, words = at.Children[next], words[1:]
+		case strings.Contains(words[0], computed) || words[0] == "COMMAND":
+			return nil
+		case at.DefaultCmd != nil:
+			at = at.DefaultCmd
+		default:
+			return fmt.Errorf("there is no command %q", words[0])
+		}
+	}
+	if at.DefaultCmd != nil {
+		at = at.DefaultCmd
+	}
+	flags, given, args := slices.Concat(at.AllFlags(false)...), map[*kong.Flag]bool{}, 0
+	for i := 0; i < len(words); i++ {
+		name, _, joined := strings.Cut(strings.TrimRight(words[i], ".,;:"), "=")
+		if name == "" || name[0] != '-' {
+			if args++; !complete && strings.ContainsAny(words[i], ".,;") { // the sentence goes on
+				break
+			}
+			continue
+		}
+		if strings.Contains(name, computed) || name == "--" {
+			return nil
+		}
+		f := slices.IndexFunc(flags, func(f *kong.Flag) bool { return name == "--"+f.Name || name == "-"+string(f.Short) })
+		if f < 0 {
+			return fmt.Errorf("%s has no flag %s", at.FullPath(), name)
+		}
+		if given[flags[f]] = true; !joined && !flags[f].IsBool() {
+			i++
+		}
+	}
+	// What is computed at the end of a word may be further arguments and flags.
+	open := slices.ContainsFunc(words, func(w string) bool { return len(w) > 1 && strings.HasSuffix(w, computed) })
+	if !complete || args == 0 {
+		return nil
+	}
+	if n := len(at.Positional); args > n && !open && (n == 0 || !at.Positional[n-1].IsCumulative()) {
+		return fmt.Errorf("%s takes %d arguments, not %d", at.FullPath(), n, args)
+	}
+	if args < len(at.Positional) && at.Positional[args].Required && !open {
+		return fmt.Errorf("<%s> is missing", at.Positional[args].Name)
+	}
+	if f := slices.IndexFunc(flags, func(f *kong.Flag) bool { return f.Required && !given[f] }); f >= 0 && !open {
+		return fmt.Errorf("--%s is missing", flags[f].Name)
+	}
+	return nil
+}
+
+func collectAdvice(t *testing.T) (list []adviceText) {
+	for _, top := range []string{".", "../../internal"} {
+		err := filepath.WalkDir(top, func(file string, _ fs.DirEntry, err error) error {
+			isGo := strings.HasSuffix(file, ".go") && !strings.HasSuffix(file, "_test.go")
+			if err != nil || !isGo && !strings.HasSuffix(file, ".js") {
+				return err
+			}
+			source, err := os.ReadFile(file)
+			switch {
+			case !strings.Contains(string(source), "strake "):
+			case isGo:
+				list = append(list, goStrings(t, file, source)...)
+			default:
+				list = append(list, scriptCommands(file, string(source))...)
+			}
+			return err
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	return list
+}
+
+// goStrings are the string expressions of a Go file.
+func goStrings(t *testing.T, file string, source []byte) (list []adviceText) {
+	files := token.NewFileSet()
+	tree, err := parser.ParseFile(files, file, source, parser.SkipObjectResolution)
+	if err != nil {
+		t.Fatal(err)
+	}
+	verb := regexp.MustCompile(`%(\[\d\])?[a-z]`)
+	var textOf func(ast.Expr) string
+	textOf = func(e ast.Expr) string {
+		if sum, ok := e.(*ast.BinaryExpr); ok && sum.Op == token.ADD {
+			return textOf(sum.X) + textOf(sum.Y)
+		}
+		if lit, ok := e.(*ast.BasicLit); ok && lit.Kind == token.STRING {
+			text, _ := strconv.Unquote(lit.Value) // the parser has accepted it
+			return verb.ReplaceAllString(text, computed)
+		}
+		return computed
+	}
+	ast.Inspect(tree, func(n ast.Node) bool {
+		isCommand := false
+		if call, ok := n.(*ast.CallExpr); ok && len(call.Args) > 0 {
+			if f, ok := call.Fun.(*ast.SelectorExpr); ok && slices.Contains([]string{"Command", "Inline", "advice"}, f.Sel.Name) {
+				n, isCommand = call.Args[0], true
+			}
+		}
+		if e, ok := n.(ast.Expr); ok && strings.Contains(textOf(e), "strake ") {
+			list = append(list, adviceText{files.Position(n.Pos()).String(), textOf(e), isCommand})
+		}
+		return true
+	})
+	return list
+}
+
+// scriptCommands are the strings and templates of a script that begin with a command.
+func scriptCommands(file, source string) (list []adviceText) {
+	innermost := regexp.MustCompile(`\$?\{[^{}]*\}`)
+	literal := regexp.MustCompile("(?:^|[^\"(]|[^/]\\()(?:'(strake [a-z][^']*)'|`(strake [^`]*)`)( \\+)?")
+	for i, line := range strings.Split(source, "\n") {
+		for at := strings.Index(line, "`strake "); at >= 0; {
+			next := line[:at] + innermost.ReplaceAllString(line[at:], computed)
+			if next == line {
+				break
+			}
+			line = next
+		}
+		for _, m := range literal.FindAllStringSubmatch(line, -1) {
+			text := m[1] + m[2]
+			if m[3] != "" {
+				text += computed
+			}
+			list = append(list, adviceText{fmt.Sprintf("%s:%d", file, i+1), text, true})
+		}
+	}
+	return list
+}

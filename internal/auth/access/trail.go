@@ -1,0 +1,126 @@
+package access
+
+import (
+	"errors"
+	slashpath "path"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/vfs"
+)
+
+// formerNamesXattr lists the names that a regular file was renamed from, the oldest first. Each entry is
+// "UNTIL/DIRECTORY/NAME" and a NUL, with a time in Unix nanoseconds and an inode number.
+const formerNamesXattr = vfs.PathXattrPrefix + "s"
+
+// originalIno masks the part of an inode number in a snapshot that is the number of the live inode.
+const originalIno = 1<<fsapi.SnapshotShift - 1
+
+// inSnapshot is the number under which a snapshot serves an inode, live or of another snapshot.
+func inSnapshot(s *vfs.Snapshot, ino fsapi.Ino) fsapi.Ino {
+	return fsapi.FirstSnapshotIno | fsapi.Ino(s.ID)<<fsapi.SnapshotShift | ino&originalIno
+}
+
+// snapshotPath is where a snapshot serves a path.
+func snapshotPath(s *vfs.Snapshot, path string) string {
+	return "/" + vfs.VirtualName + "/snapshots/" + s.Name + path
+}
+
+// trail follows a file or directory back through snapshots, across renames and replacements. It needs a few lookups for
+// each snapshot, and checks no rights.
+type trail struct {
+	d    *decision
+	kind fsapi.FileType
+	// The last known state, live or in the snapshot that was asked before.
+	attr   fsapi.Attr // zero: nothing has the path
+	entry  dentry
+	path   string
+	former string // formerNamesXattr
+}
+
+// trailOf begins at a live path, which need not exist.
+func (d *decision) trailOf(path string, kind fsapi.FileType) (*trail, error) {
+	t := &trail{d: d, kind: kind, path: path}
+	_, dir, err := d.resolve(fsapi.Root, parentOf(path))
+	if err != nil {
+		return t, unlessMissing(err)
+	}
+	t.entry = dentry{dir.Ino, slashpath.Base(path)}
+	_, a, err := d.resolve(fsapi.Root, path)
+	if err != nil || a.Type != kind {
+		return t, unlessMissing(err)
+	}
+	return t, t.moveTo(&a)
+}
+
+func (t *trail) moveTo(a *fsapi.Attr) error {
+	if t.attr = *a; a.Type != fsapi.TypeRegular {
+		return nil
+	}
+	former, err := t.d.v.fs.Getxattr(t.d.ctx, fsapi.Root, a.Ino, formerNamesXattr)
+	if t.former = string(former); errors.Is(err, fsapi.NoAttr) {
+		return nil
+	}
+	return unlessMissing(err)
+}
+
+// entryAt is the name that the file had at a time.
+func (t *trail) entryAt(at time.Time) dentry {
+	for record := range strings.SplitSeq(t.former, "\x00") {
+		if fields := strings.SplitN(record, "/", 3); len(fields) == 3 {
+			until, errUntil := strconv.ParseInt(fields[0], 10, 64)
+			dir, errDir := strconv.ParseUint(fields[1], 10, 64)
+			if errUntil == nil && errDir == nil && until >= at.UnixNano() {
+				return dentry{fsapi.Ino(dir), fields[2]}
+			}
+		}
+	}
+	return t.entry
+}
+
+// back returns the path that it has in a snapshot, or fsapi.NotExist. Snapshots must be asked the newest first.
+func (t *trail) back(s *vfs.Snapshot) (string, error) {
+	a, entry, err := t.find(s)
+	if err != nil {
+		return "", err
+	}
+	path := "/" + entry.name
+	for dir, root := entry.dir, inSnapshot(s, fsapi.RootIno); dir != root; {
+		var name string
+		if dir, name, err = t.d.v.fs.Parent(t.d.ctx, dir); err != nil {
+			return "", err
+		}
+		path = "/" + name + path
+	}
+	t.entry, t.path = entry, path
+	return path, t.moveTo(&a)
+}
+
+// find tries the same inode, then the same name in the same directory, then the same path.
+func (t *trail) find(s *vfs.Snapshot) (a fsapi.Attr, entry dentry, err error) {
+	fs, ctx := t.d.v.fs, t.d.ctx
+	if t.attr.Ino != 0 {
+		if a, err = fs.Getattr(ctx, inSnapshot(s, t.attr.Ino)); err == nil && a.Type == t.kind {
+			entry.dir, entry.name, err = fs.Parent(ctx, a.Ino)
+			return a, entry, err
+		}
+	}
+	if entry = t.entryAt(s.Created); unlessMissing(err) == nil && entry.dir != 0 {
+		entry.dir = inSnapshot(s, entry.dir)
+		if a, err = fs.Lookup(ctx, fsapi.Root, entry.dir, entry.name); err == nil && a.Type == t.kind {
+			return a, entry, nil
+		}
+	}
+	if unlessMissing(err) == nil {
+		entry.name = slashpath.Base(t.path)
+		if entry.dir, a, err = t.d.resolve(fsapi.Root, snapshotPath(s, t.path)); err == nil && a.Type == t.kind {
+			return a, entry, nil
+		}
+	}
+	if unlessMissing(err) == nil {
+		err = fsapi.NotExist
+	}
+	return a, entry, err
+}
