@@ -3,6 +3,7 @@
 package fuse
 
 import (
+	"errors"
 	"syscall"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
@@ -60,6 +61,9 @@ func errno(err error) fuse.Status {
 		return fuse.OK
 	}
 	k := fsapi.KindOf(err)
+	if k == fsapi.TimedOut && errors.Is(err, syscall.EHOSTDOWN) { // of a soft mount
+		return fuse.Status(syscall.EHOSTDOWN)
+	}
 	if int(k) >= len(errnos) {
 		return fuse.EIO
 	}

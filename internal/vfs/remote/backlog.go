@@ -311,7 +311,9 @@ func (d *dirLease) discardLocked(cause error) {
 		return
 	}
 	err := fsapi.Errorf(fsapi.Lost, "up to %d changes of new files and directories were not synced, and are lost: %s", len(b.list), cause.Error())
-	d.fs.o.Log.Error("changes could not be saved", "err", err)
+	if d.fs.o.OnDisconnect == nil || d.fs.linked.Load() {
+		d.fs.o.Log.Error("changes could not be saved", "err", err)
+	}
 	if b.unreported = err; len(b.lost) > maxLost {
 		clear(b.lost)
 		clear(b.damaged)
@@ -331,6 +333,7 @@ func (d *dirLease) discardLocked(cause error) {
 		d.retireLocked(ch, false)
 	}
 	b.list = nil
+	d.fs.Unsaved.discards.Add(1)
 	d.fs.cache.invalidate(d.fs.ctx, everyInode, afterMissedChanges)
 }
 
@@ -338,7 +341,10 @@ func (d *dirLease) onSessionEnded() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.held = false
-	d.discardLocked(errors.New("the server ended this mount's session after a timeout"))
+	earlier := d.backlog.unreported
+	if d.discardLocked(errors.New("the server ended this mount's session after a timeout")); d.fs.o.OnDisconnect != nil {
+		d.backlog.unreported = earlier
+	}
 }
 
 // replay sends the backlog to a restarted server, during its grace period.

@@ -158,6 +158,8 @@ func (o *cachedOpen) promote(ctx context.Context) (vfs.File, error) {
 	select {
 	case o.opening <- struct{}{}:
 		defer func() { <-o.opening }()
+	case <-o.fs.Presence.awayFor(ctx):
+		return nil, ErrAway
 	case <-ctx.Done():
 		return nil, contextError(ctx)
 	}

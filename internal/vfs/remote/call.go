@@ -239,11 +239,12 @@ type onceCall struct {
 	via          *file           // the call is not sent once this handle is unusable; may be nil
 	session      fsapi.SessionID // the only one that the call may be made in; 0: any
 	brokenLink   *link
-	epoch        int   // of the session that it was sent in; 0: it was not sent
-	lossesAtSend int   // how many locks the FS had lost when it was sent first
-	unresolved   bool  // it may have been executed, and there is no reply
-	abandoned    bool  // the caller has given up
-	cancelledOn  *link // the link that delivered the cancellation, or nil
+	epoch        int    // of the session that it was sent in; 0: it was not sent
+	lossesAtSend int    // how many locks the FS had lost when it was sent first
+	absences     uint64 // Presence.absences then
+	unresolved   bool   // it may have been executed, and there is no reply
+	abandoned    bool   // the caller has given up
+	cancelledOn  *link  // the link that delivered the cancellation, or nil
 }
 
 func errOutcomeUnknown() error {
@@ -268,7 +269,10 @@ func (o *onceCall) resolve(ctx context.Context) error {
 		case o.epoch == 0 && o.session != 0 && mutatingOps[o.op] && ctx.Err() != nil: // see vfs.Enrollment.CancelCalls
 			return contextError(ctx)
 		case o.epoch == 0:
-			o.lossesAtSend = o.fs.locksLost()
+			o.lossesAtSend, o.absences = o.fs.locksLost(), o.fs.Presence.absences.Load()
+		case (mutatingOps[o.op] || o.op == message.OpOpen) && o.absences != o.fs.Presence.absences.Load(): // days may have passed since its caller saw it fail
+			o.unresolved = false
+			return ErrAway
 		case l.epoch != o.epoch:
 			o.unresolved = false
 			return errOutcomeUnknown()

@@ -9,6 +9,9 @@
 // got no reply; the server detects those that it had executed. Every reply from the old connection is applied to the
 // client's state before the reclaim begins.
 //
+// With Options.Soft they fail instead, once the server has been unreachable for that long. Package offline keeps the
+// unsaved changes of such an FS on a disk.
+//
 // A cancelled call may still be executed. Its outcome is resolved in the background, and changes that must follow it wait.
 //
 // The server may revoke locks of a client that was silent for long. The locked files then fail at every use, as do the

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"math"
 	"slices"
+	"sync"
 	"sync/atomic"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -29,7 +30,8 @@ type file struct {
 	closed     atomic.Bool
 	fatalErr   atomic.Pointer[error] // fails every use, for example after a lost lock; nil: usable
 
-	stableAtServer atomic.Bool // see verifyStable
+	stableAtServer atomic.Bool  // see verifyStable
+	flushing       sync.RWMutex // read-locked while a Flush needs the handle at the server, perhaps after it has returned
 
 	creator       *fsapi.Cred     // set if the file was created under the directory lease
 	pendingCreate *deferredChange // nil once the server has applied it; guarded by dirLease.mu
@@ -349,7 +351,11 @@ func (f *file) Flush(ctx context.Context, owner vfs.LockOwner) error {
 	}
 	var err error
 	if f.inode.dropPOSIXLocks(owner) {
-		err = f.fs.callOnce(ctx, message.OpFlush, &message.Flush{Handle: f.handle, Owner: owner}, &message.Empty{})
+		f.flushing.RLock()
+		err = f.fs.Presence.releaseAtServer(ctx, func(ctx context.Context) error {
+			defer f.flushing.RUnlock()
+			return f.fs.callOnce(ctx, message.OpFlush, &message.Flush{Handle: f.handle, Owner: owner}, &message.Empty{})
+		})
 	}
 	if lost := f.takeError(); lost != nil {
 		return lost
@@ -472,23 +478,32 @@ func (f *file) Close() error {
 	if f.fs.dirLease.closeUnsent(f) {
 		return nil
 	}
+	if !f.flushing.TryLock() {
+		f.fs.running.Go(func() {
+			f.flushing.Lock()
+			defer f.flushing.Unlock()
+			_ = f.fs.closeHandle(f.handle, false) // it fails only if it waits
+		})
+		return nil
+	}
+	defer f.flushing.Unlock()
 	return f.fs.closeHandle(f.handle, locked)
 }
 
 // closeHandle closes a handle at the server, in the background unless wait is set, as it must be if that releases a lock.
 func (fs *FS) closeHandle(handle uint64, wait bool) error {
-	do := func() error {
-		return fs.callOnce(fs.ctx, message.OpClose, &message.Range{Handle: handle}, &message.Empty{})
+	do := func(ctx context.Context) error {
+		return fs.callOnce(ctx, message.OpClose, &message.Range{Handle: handle}, &message.Empty{})
 	}
 	if wait {
-		return do()
+		return fs.Presence.releaseAtServer(fs.ctx, do)
 	}
 	sent := make(chan struct{})
 	fs.mu.Lock()
 	fs.closing[handle] = sent
 	fs.mu.Unlock()
 	fs.running.Go(func() {
-		_ = do() // it fails where the server has no such handle any more
+		_ = do(fs.ctx) // it fails where the server has no such handle any more
 		fs.mu.Lock()
 		delete(fs.closing, handle)
 		fs.mu.Unlock()
@@ -505,6 +520,8 @@ func (fs *FS) awaitCloses(ctx context.Context) error {
 	for _, sent := range closing {
 		select {
 		case <-sent:
+		case <-fs.Presence.awayFor(ctx):
+			return ErrAway
 		case <-ctx.Done():
 			return ctx.Err()
 		}

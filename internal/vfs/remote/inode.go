@@ -117,7 +117,11 @@ func (i *inode) beginWrite(ctx context.Context, k *pendingWrite) error {
 		return err
 	}
 	_, k.wantLease = i.fs.cache.beginFill(i.ino)
-	k.cacheSeq = i.fs.cache.invalidate(i.fs.ctx, i.ino, beforeChange)
+	uninterruptible := i.fs.ctx // cached handles must be promoted even if the caller gives up
+	if i.fs.o.Soft != 0 {
+		uninterruptible = context.WithoutCancel(ctx)
+	}
+	k.cacheSeq = i.fs.cache.invalidate(uninterruptible, i.ino, beforeChange)
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	for slices.ContainsFunc(i.inFlight, func(o *pendingWrite) bool { return k.off < o.end && o.off < k.end }) || len(i.inFlight) > 0 && i.nextSeq-i.ackedBelowLocked() >= maxInFlight {

@@ -88,8 +88,13 @@ func isRefusal(err error) bool {
 	return false
 }
 
-// keepConnected keeps the FS connected until it is closed.
+// keepConnected keeps the FS connected until it is closed. l is nil if it has never been.
 func (fs *FS) keepConnected(l *link) {
+	if l == nil {
+		if l = fs.reconnect(); l == nil {
+			return
+		}
+	}
 	for {
 		select {
 		case <-l.control.Done():
@@ -101,6 +106,9 @@ func (fs *FS) keepConnected(l *link) {
 		l.closeAndDrain()
 		fs.dirLease.release(false) // the next server may not know the lease
 		fs.setLink(nil, nil)
+		if fs.o.OnDisconnect != nil {
+			fs.o.OnDisconnect()
+		}
 		if fs.ctx.Err() != nil {
 			return
 		}
@@ -117,6 +125,9 @@ func (fs *FS) keepConnected(l *link) {
 			return
 		}
 		fs.o.Log.Warn("the connection to the server was lost: calls wait until it is back")
+		if fs.o.Soft != 0 {
+			fs.Presence.goAwayAfter(fs.o.Soft)
+		}
 		start := time.Now()
 		if l = fs.reconnect(); l == nil {
 			return
@@ -174,7 +185,9 @@ func (fs *FS) setLink(l *link, refused error) {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
 	fs.link, fs.refused = l, refused
-	fs.linked.Store(l != nil)
+	if fs.linked.Store(l != nil); l != nil {
+		fs.Presence.comeBackLocked()
+	}
 	fs.linkChanged.Notify()
 }
 
@@ -201,7 +214,7 @@ func (d *deadline) check() error {
 	if exempt := d.fs.o.NoTimeout; exempt != nil && exempt(d.ctx) {
 		return contextError(d.ctx)
 	}
-	return fsapi.Errorf(fsapi.TimedOut, "the server of volume %s is unreachable: retrying until it is back", d.fs.volume)
+	return fsapi.Errorf(fsapi.TimedOut, "the server of volume %s is unreachable: retrying until it is back", d.fs.Volume())
 }
 
 // awaitLink waits for a link other than one that was lost.
@@ -226,7 +239,7 @@ func (fs *FS) awaitLink(ctx context.Context, lost *link, d *deadline) (*link, er
 }
 
 // waitOrPoll waits until changed is closed, but at most maxBackoff; callers loop. It fails if ctx has ended, the
-// calling process is exiting, the server refuses this client, or the FS is closed.
+// calling process is exiting, the server refuses this client, or the FS is away or closed.
 func (fs *FS) waitOrPoll(ctx context.Context, changed <-chan struct{}) error {
 	fs.mu.Lock()
 	refused := fs.refused
@@ -239,6 +252,8 @@ func (fs *FS) waitOrPoll(ctx context.Context, changed <-chan struct{}) error {
 	}
 	select {
 	case <-changed:
+	case <-fs.Presence.awayFor(ctx):
+		return ErrAway
 	case <-fs.o.Clock.After(maxBackoff): // to check the calling process again
 	case <-fs.ctx.Done():
 		return fsapi.Errorf(fsapi.Closed, "the volume is closed")
@@ -263,7 +278,7 @@ func (fs *FS) connect(ctx context.Context) (*link, error) {
 		l.close()
 		return nil, err
 	}
-	if !first { // before any call is answered: a lock must not be granted on top of outdated caches
+	if !first || fs.o.Soft != 0 { // before any call is answered: a lock must not be granted on top of outdated caches
 		fs.cache.invalidate(fs.ctx, everyInode, afterMissedChanges)
 	}
 	fs.o.ServersChanged()

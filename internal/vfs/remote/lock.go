@@ -272,6 +272,8 @@ func (i *inode) awaitInterrupted(ctx context.Context, l vfs.Lock) error {
 		i.mu.Unlock()
 		select {
 		case <-resolved:
+		case <-i.fs.Presence.awayFor(ctx):
+			return ErrAway
 		case <-ctx.Done():
 			return fsapi.Wrap(fsapi.KindOf(ctx.Err()), ctx.Err(), "wait for a lock")
 		}

@@ -74,6 +74,7 @@ func (i *inode) discardWrites(files []*file, err error) {
 		i.fs.replay.release(int64(len(k.data)))
 	}
 	i.uncommitted = nil
+	i.fs.Unsaved.discards.Add(1)
 	for _, f := range files {
 		if f.inode == i {
 			if i.lost == nil {

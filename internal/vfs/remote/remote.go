@@ -49,6 +49,12 @@ type Options struct {
 	Timeout time.Duration
 	// NoTimeout, where set, reports whether a call is exempt from Timeout.
 	NoTimeout func(context.Context) bool
+	// Soft, unless it is 0, is how long after the loss of the connection the FS goes away: until it has connected again,
+	// calls fail at once with ErrAway. A change that failed so may have been made, and is not sent again.
+	Soft time.Duration
+	// OnDisconnect, where set, is called after the loss of a connection, before the next one is made. It takes charge of
+	// Unsaved.List, should the session end. It must not block.
+	OnDisconnect func()
 
 	// IsExiting, if set, reports whether a calling process (vfs.Caller.Pid) is exiting. Its calls then stop waiting for the
 	// server.
@@ -89,11 +95,13 @@ type RoutedConn struct {
 
 // FS is a volume of a server. Safe for concurrent use.
 type FS struct {
+	Presence Presence
+	Unsaved  Unsaved
+
 	o              Options
 	ctx            context.Context
 	cancel         context.CancelFunc
 	running        backgroundTasks
-	volume         string
 	watch          vfs.Watchers
 	slots          slotTable
 	abandoned      abandonedCalls
@@ -106,6 +114,7 @@ type FS struct {
 	refused        error           // why the server rejects this client, or nil; guarded by mu
 	linkChanged    chans.Broadcast // notified when link or refused change
 	linked         atomic.Bool     // link is not nil
+	volume         string          // guarded by mu
 	session        fsapi.SessionID // guarded by mu
 	epoch          int             // counts sessions; guarded by mu
 	ackedLoss      uint64          // number of the newest lock loss that was applied; guarded by mu
@@ -132,7 +141,7 @@ type FS struct {
 
 var _ vfs.FS = (*FS)(nil)
 
-// Open connects to a server. It fails where that cannot be done at once.
+// Open connects to a server. It fails where that cannot be done at once; with Options.Soft only if the server refuses.
 func Open(ctx context.Context, o Options) (*FS, error) {
 	o.Clock = cmp.Or(o.Clock, clock.Real)
 	o.Log = cmp.Or(o.Log, slog.New(slog.DiscardHandler))
@@ -140,15 +149,20 @@ func Open(ctx context.Context, o Options) (*FS, error) {
 		o.ServersChanged = func() {}
 	}
 	o.MemoryScale = min(cmp.Or(o.MemoryScale, 1), 1)
-	fs := &FS{o: o, files: map[uint64]*file{}, dirs: map[uint64]*dir{}, closing: map[uint64]chan struct{}{}, inodes: map[fsapi.Ino]*inode{}}
+	fs := &FS{o: o, volume: o.Volume, files: map[uint64]*file{}, dirs: map[uint64]*dir{}, closing: map[uint64]chan struct{}{}, inodes: map[fsapi.Ino]*inode{}}
 	fs.ctx, fs.cancel = context.WithCancel(context.Background())
+	fs.Presence.fs, fs.Presence.away, fs.Unsaved.fs = fs, make(chan struct{}), fs
 	fs.replay.init(fs)
 	fs.cache.init(fs)
 	fs.dirLease.init(fs)
 	l, err := fs.connect(ctx)
 	if err != nil {
-		fs.cancel()
-		return nil, err
+		if o.Soft == 0 || isRefusal(err) || ctx.Err() != nil {
+			fs.cancel()
+			return nil, err
+		}
+		o.Log.Warn("waiting for the server: calls fail until it is there", "err", err)
+		close(fs.Presence.away)
 	}
 	fs.running.Go(func() { fs.keepConnected(l) })
 	fs.running.Go(fs.replay.run)
@@ -158,8 +172,12 @@ func Open(ctx context.Context, o Options) (*FS, error) {
 	return fs, nil
 }
 
-// Volume is the name of the volume.
-func (fs *FS) Volume() string { return fs.volume }
+// Volume is the name of the volume; Options.Volume before the first connection.
+func (fs *FS) Volume() string {
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	return fs.volume
+}
 
 // Close has the server make everything durable, and ends the session. Where that is not done before ctx
 // ends, the error says what is lost. Nothing may be called after it.

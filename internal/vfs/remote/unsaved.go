@@ -1,0 +1,110 @@
+package remote
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/vfs"
+	"github.com/strakefs/strake/internal/vfs/message"
+)
+
+// Unsaved gives access to the changes that an FS has acknowledged, and the server may not have made durable. Safe for
+// concurrent use.
+type Unsaved struct {
+	fs       *FS
+	discards atomic.Uint64
+}
+
+// UnsavedInode has those of one inode.
+type UnsavedInode struct {
+	Ino     fsapi.Ino
+	Made    *vfs.NewNode  // nil: the server has the inode
+	OldName *vfs.HardLink // its name before a rename that the server may lack; nil: there is none
+	Mode    *uint32       // nil: unchanged
+	Writes  []Write       // in order
+	Newest  time.Time     // of the last change, by the server's clock
+}
+
+// Write is a change of a file's content or modification time.
+type Write struct {
+	Off   int64
+	Data  []byte    // must not be modified
+	Size  *int64    // a truncation; nil: none
+	Mtime time.Time // of the file afterwards; zero: unchanged
+}
+
+// List returns what would be lost with the session, by inode number. Removals are left out. It is complete only while
+// no call can succeed, as in Options.OnDisconnect.
+func (s *Unsaved) List() []UnsavedInode {
+	fs := s.fs
+	all := map[fsapi.Ino]*UnsavedInode{}
+	of := func(ino fsapi.Ino, at time.Time) *UnsavedInode {
+		if all[ino] == nil {
+			all[ino] = &UnsavedInode{Ino: ino}
+		}
+		if at.After(all[ino].Newest) {
+			all[ino].Newest = at
+		}
+		return all[ino]
+	}
+	add := func(ino fsapi.Ino, k *pendingWrite) {
+		u := of(ino, k.AckedAt)
+		u.Writes = append(u.Writes, k.export())
+	}
+	fs.dirLease.mu.Lock() // or a write might be seen in both lists, or in none
+	defer fs.dirLease.mu.Unlock()
+	for _, i := range fs.allInodes() {
+		i.mu.Lock()
+		for _, k := range i.uncommitted {
+			add(i.ino, k)
+		}
+		i.mu.Unlock()
+	}
+	for _, ch := range fs.dirLease.backlog.list {
+		switch u := of(ch.Ino, ch.At); {
+		case ch.Kind == message.DeferMake:
+			u.Made = &ch.Node
+		case ch.Kind == message.DeferRename && u.OldName == nil:
+			u.OldName = &vfs.HardLink{Dir: ch.Dir, Name: ch.Name}
+		case ch.Kind == message.DeferSetattr:
+			u.Mode = cmp.Or(ch.Set.Mode, u.Mode)
+		}
+		if ch.write != nil {
+			add(ch.Ino, ch.write)
+		}
+	}
+	list := make([]UnsavedInode, 0, len(all))
+	for _, ino := range slices.Sorted(maps.Keys(all)) {
+		list = append(list, *all[ino])
+	}
+	return list
+}
+
+func (k *pendingWrite) export() Write {
+	w := Write{Off: k.off, Data: k.data, Size: k.truncateTo, Mtime: k.AckedAt}
+	if k.set != nil {
+		if w.Size = k.set.Size; k.set.Mtime != nil {
+			w.Mtime = *k.set.Mtime
+		} else if !k.set.TouchMtime {
+			w.Mtime = time.Time{}
+		}
+	}
+	return w
+}
+
+// Discards counts the times that the FS has given up changes which it had acknowledged.
+func (s *Unsaved) Discards() uint64 { return s.discards.Load() }
+
+// Commit returns when the changes that this FS has acknowledged are durable, or given up: see Discards. Unlike Syncfs,
+// it leaves a loss for the programs to hear of.
+func (s *Unsaved) Commit(ctx context.Context) error {
+	if err := s.fs.dirLease.flushAll(ctx); err != nil {
+		return err
+	}
+	return s.fs.replay.commit(ctx, func(time.Time) bool { return true })
+}
