@@ -121,6 +121,7 @@ var layers = []layer{
 	{pkg: "vfs"},
 	{pkg: "vfs/message", imports: "vfs"},
 	{pkg: "vfs/remote", imports: "vfs vfs/message transport/rpc"},
+	{pkg: "vfs/offline", imports: "vfs vfs/remote core/osfs"},
 	{pkg: "vfs/ondemand", imports: "vfs"},
 	{pkg: "vfs/relay", imports: "vfs vfs/message transport/rpc"},
 	{pkg: "vfs/relay/relaytest", imports: "backend/blob vfs vfs/relay door/session", support: true},
@@ -175,7 +176,7 @@ var layers = []layer{
 	{pkg: "client/s3migrate", imports: "transport/wire/*"},
 	{pkg: "client/validate"},
 	{pkg: "client/mountpoint", imports: "client door/localmount"},
-	{pkg: "client/mount", imports: "door/fuse door/localmount transport/stream vfs/remote core/osfs"},
+	{pkg: "client/mount", imports: "door/fuse door/localmount transport/stream vfs vfs/remote vfs/offline core/osfs"},
 	{pkg: "client/manual", imports: "core/config"},
 	{pkg: "client/topscreen"},
 

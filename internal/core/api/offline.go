@@ -1,0 +1,27 @@
+package api
+
+import "time"
+
+// OfflineStatus says what a connected computer keeps on its own disk.
+type OfflineStatus struct {
+	UnsentFiles int    `json:"unsent_files"`
+	UnsentBytes int64  `json:"unsent_bytes"`
+	UnsentError string `json:"unsent_error,omitempty"` // why the last attempt to keep or to send them failed
+	// Conflicts are the paths, in the volume, of the conflict copies that the running mount has made.
+	Conflicts []string `json:"conflicts,omitempty"`
+	// Refused are the local paths of unsent files that the server would not take.
+	Refused []string `json:"refused,omitempty"`
+
+	Folders   []OfflineFolder `json:"folders,omitempty"`
+	Limit     int64           `json:"limit"`              // of the folders' files in the cache, in bytes
+	Refreshed time.Time       `json:"refreshed,omitzero"` // when the cache last agreed with the server
+}
+
+// OfflineFolder is the state of a folder that is marked for offline use.
+type OfflineFolder struct {
+	Path    string `json:"path"`  // in the volume
+	Files   int    `json:"files"` // in the cache
+	Bytes   int64  `json:"bytes"`
+	Missing int    `json:"missing"`           // files and directories that are not
+	Problem string `json:"problem,omitempty"` // why the first of them is not
+}

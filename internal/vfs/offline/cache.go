@@ -1,0 +1,186 @@
+package offline
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/chans"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/vfs/remote"
+)
+
+// cache has the marked folders, and the listings of the directories that lead to them. Each listing and each version
+// of a file is a local file, which is complete once it has its name. Anything in it may be deleted. Safe for concurrent use.
+type cache struct {
+	dir    Dir
+	cred   *fsapi.Cred
+	wakeup chan struct{} // capacity 1
+
+	mu       sync.Mutex // guards all below
+	top      top
+	listings map[fsapi.Ino]*listing
+	nodes    map[fsapi.Ino]*node // the entries of listings
+	contents map[string]int64    // sizes by contentName
+	bytes    int64               // their sum
+
+	dirty     map[fsapi.Ino]bool // changed since the last pass began
+	allDirty  bool
+	inPass    bool
+	requested chan struct{} // closed after the next pass; nil: nobody waits
+
+	folders []api.OfflineFolder // as of the last pass
+	limit   int64
+}
+
+// top is what the mount point shows. It is stored.
+type top struct {
+	Root      node
+	StatFS    fsapi.StatFS
+	Refreshed time.Time
+}
+
+const (
+	topName       = "top"
+	listingPrefix = "d"
+	contentPrefix = "f"
+)
+
+func listingName(ino fsapi.Ino) string { return fmt.Sprint(listingPrefix, uint64(ino)) }
+
+func contentName(a *fsapi.Attr) string {
+	return fmt.Sprintf("%s%d-%x-%x-%d", contentPrefix, uint64(a.Ino), a.Btime.UnixNano(), a.ContentVersion(), a.Size)
+}
+
+func (c *cache) path(name string) string { return filepath.Join(c.dir.join(cacheName), name) }
+
+// load reads what earlier mounts have cached. It passes over what is damaged, which is fetched again.
+func (c *cache) load(dir Dir, cred *fsapi.Cred) {
+	c.dir, c.cred, c.wakeup, c.allDirty = dir, cred, make(chan struct{}, 1), true
+	c.listings, c.nodes, c.contents, c.dirty = map[fsapi.Ino]*listing{}, map[fsapi.Ino]*node{}, map[string]int64{}, map[fsapi.Ino]bool{}
+	if loadRecord(c.path(topName), &c.top) != nil {
+		c.top = top{Root: node{Attr: fsapi.Attr{Ino: fsapi.RootIno, Type: fsapi.TypeDirectory, Mode: 0o700, Uid: cred.Uid, Gid: cred.Gid, Nlink: 2, Mtime: time.Now()}}}
+	}
+	entries, _ := os.ReadDir(c.path("")) // else the cache is empty
+	for _, e := range entries {
+		l := &listing{}
+		if strings.HasPrefix(e.Name(), listingPrefix) && loadRecord(c.path(e.Name()), l) == nil && e.Name() == listingName(l.Ino) {
+			c.setListingLocked(l)
+		} else if info, err := e.Info(); err == nil && strings.HasPrefix(e.Name(), contentPrefix) {
+			c.contents[e.Name()] = info.Size()
+			c.bytes += info.Size()
+		} else if e.Name() != topName {
+			_ = os.Remove(c.path(e.Name())) // it only takes space
+		}
+	}
+}
+
+func (c *cache) setListingLocked(l *listing) {
+	c.listings[l.Ino] = l
+	for _, n := range l.Entries {
+		c.nodes[n.Attr.Ino] = n
+	}
+}
+
+// node returns nil if the inode is not cached.
+func (c *cache) node(ino fsapi.Ino) *node {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if ino == fsapi.RootIno {
+		return new(c.top.Root)
+	}
+	return c.nodes[ino]
+}
+
+// listing returns nil if the directory is not cached.
+func (c *cache) listing(ino fsapi.Ino) *listing {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.listings[ino]
+}
+
+// lookup is vfs.FS.Lookup. It returns remote.ErrAway if the directory is not cached.
+func (c *cache) lookup(dir fsapi.Ino, name string) (fsapi.Attr, error) {
+	l := c.listing(dir)
+	if l == nil {
+		return fsapi.Attr{}, remote.ErrAway
+	}
+	n := l.find(name)
+	if ino, ok := map[string]fsapi.Ino{".": l.Ino, "..": l.Parent}[name]; ok {
+		n = c.node(ino)
+	}
+	if n == nil {
+		return fsapi.Attr{}, fsapi.Errorf(fsapi.NotExist, "directory %d had no %q when it was cached", dir, name)
+	}
+	return n.Attr, nil
+}
+
+func (c *cache) hasContent(a *fsapi.Attr) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	size, ok := c.contents[contentName(a)]
+	return ok && size == a.Size
+}
+
+// openContent returns nil unless the cache has that version of the file.
+func (c *cache) openContent(a *fsapi.Attr) *os.File {
+	if !c.hasContent(a) {
+		return nil
+	}
+	f, err := os.Open(c.path(contentName(a)))
+	if err != nil {
+		c.dropContent(a.Ino)
+		return nil
+	}
+	return f
+}
+
+// dropContent follows this mount's own change of a file. Somebody who saves and leaves at once must get an error, and
+// not the old content.
+func (c *cache) dropContent(ino fsapi.Ino) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if n := c.nodes[ino]; n != nil {
+		c.removeContentLocked(contentName(&n.Attr))
+	}
+	c.outdateLocked(ino)
+}
+
+func (c *cache) removeContentLocked(name string) {
+	if size, ok := c.contents[name]; ok {
+		_ = os.Remove(c.path(name)) // else the next mount finds that no listing has it
+		delete(c.contents, name)
+		c.bytes -= size
+	}
+}
+
+// apply notes a change that the server reports.
+func (c *cache) apply(m *fsapi.Change) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if m.Kind == fsapi.ChangeUnknown {
+		c.allDirty = true
+		chans.Wake(c.wakeup)
+	}
+	for _, ino := range [...]fsapi.Ino{m.Ino, m.Dir, m.FromDir} {
+		c.outdateLocked(ino)
+	}
+}
+
+// outdate has the next pass ask the server about an inode.
+func (c *cache) outdate(ino fsapi.Ino) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.outdateLocked(ino)
+}
+
+func (c *cache) outdateLocked(ino fsapi.Ino) {
+	if ino != 0 && (c.inPass || ino == fsapi.RootIno || c.nodes[ino] != nil) { // a pass may be about to add it
+		c.dirty[ino] = true
+		chans.Wake(c.wakeup)
+	}
+}

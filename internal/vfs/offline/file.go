@@ -1,0 +1,209 @@
+package offline
+
+import (
+	"context"
+	"errors"
+	"io"
+	"os"
+	"sync"
+
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/vfs"
+)
+
+// file is an open file. It reads from the cache while the server is away, and one that was opened then is opened at the
+// server when that is back.
+type file struct {
+	fs    *FS
+	cred  *fsapi.Cred
+	flags vfs.OpenFlags
+	attr  fsapi.Attr // at the open
+	place *place     // nil: it cannot change the file
+
+	mu      sync.Mutex
+	opened  vfs.File // at the server; nil: not yet; guarded by mu
+	content *os.File // in the cache, as of attr; nil: not open; guarded by mu
+	closed  bool     // guarded by mu
+}
+
+func (f *file) setOpened(opened vfs.File) {
+	f.opened, f.attr = opened, opened.(interface{ OpenAttr() fsapi.Attr }).OpenAttr()
+}
+
+// atServer returns the session's handle.
+func (f *file) atServer(ctx context.Context) (vfs.File, error) {
+	if opened := f.openedOrNil(); opened != nil {
+		return opened, nil
+	}
+	opened, err := f.fs.session.Open(ctx, f.cred, f.attr.Ino, f.flags)
+	if err != nil {
+		return nil, err
+	}
+	f.mu.Lock()
+	if f.opened == nil && !f.closed {
+		f.opened, opened = opened, nil
+	}
+	first := f.opened
+	f.mu.Unlock()
+	if opened != nil {
+		_ = opened.Close() // it has done nothing
+	}
+	if first == nil {
+		return nil, fsapi.Errorf(fsapi.BadHandle, "the handle of inode %d is closed", f.attr.Ino)
+	}
+	return first, nil
+}
+
+func (f *file) openedOrNil() vfs.File {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.opened
+}
+
+// cachedContent returns the content that the file had at the open, or nil if the cache has none or another.
+func (f *file) cachedContent() *os.File {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.content == nil && !f.closed {
+		f.content = f.fs.cache.openContent(&f.attr)
+	}
+	return f.content
+}
+
+// fromCache reports whether a call that has ended with err is to be served by cachedContent. A file that was deleted
+// while this machine was away stays readable, as after any unlink.
+func (f *file) fromCache(err error) bool {
+	gone := errors.Is(err, fsapi.Stale) || errors.Is(err, fsapi.NotExist)
+	return f.place == nil && (away(err) || gone && f.openedOrNil() == nil) && f.cachedContent() != nil
+}
+
+// withServer calls fn with the session's handle.
+func withServer[T any](ctx context.Context, f *file, fn func(vfs.File) (T, error)) (v T, err error) {
+	opened, err := f.atServer(ctx)
+	if err != nil {
+		return v, err
+	}
+	return fn(opened)
+}
+
+// do is withServer without a result.
+func (f *file) do(ctx context.Context, fn func(vfs.File) error) error {
+	opened, err := f.atServer(ctx)
+	if err != nil {
+		return err
+	}
+	return fn(opened)
+}
+
+// changed follows a change of the content, and returns its error.
+func (f *file) changed(err error) error {
+	if err == nil && f.place != nil {
+		f.fs.places.changed(f.place, &f.attr)
+		f.fs.cache.dropContent(f.attr.Ino)
+	}
+	return err
+}
+
+// Ino implements vfs.File, as do the methods below.
+func (f *file) Ino() fsapi.Ino { return f.attr.Ino }
+
+// OpenAttr returns the attributes at the time of the open.
+func (f *file) OpenAttr() fsapi.Attr { return f.attr }
+
+func (f *file) Attr(ctx context.Context) (fsapi.Attr, error) {
+	a, err := withServer(ctx, f, func(o vfs.File) (fsapi.Attr, error) { return o.Attr(ctx) })
+	if err != nil && f.fromCache(err) {
+		return f.attr, nil
+	}
+	return a, err
+}
+
+func (f *file) ReadAt(ctx context.Context, p []byte, off int64) (int, error) {
+	n, err := withServer(ctx, f, func(o vfs.File) (int, error) { return o.ReadAt(ctx, p, off) })
+	if err == nil || !f.fromCache(err) {
+		return n, err
+	}
+	if n, err = f.cachedContent().ReadAt(p, off); errors.Is(err, io.EOF) {
+		err = nil
+	}
+	return n, fsapi.Wrap(fsapi.IO, err, "read an offline file")
+}
+
+func (f *file) Seek(ctx context.Context, off int64, hole bool) (int64, error) {
+	at, err := withServer(ctx, f, func(o vfs.File) (int64, error) { return o.Seek(ctx, off, hole) })
+	switch {
+	case err == nil || !f.fromCache(err):
+		return at, err
+	case off < 0 || off >= f.attr.Size:
+		return 0, fsapi.Errorf(fsapi.NoDevice, "inode %d has no data at offset %d", f.attr.Ino, off)
+	case hole: // holes count as data, as lseek(2) allows
+		return f.attr.Size, nil
+	}
+	return off, nil
+}
+
+func (f *file) WriteAt(ctx context.Context, p []byte, off int64) (int, error) {
+	f.fs.spool.await(ctx)
+	n, err := withServer(ctx, f, func(o vfs.File) (int, error) { return o.WriteAt(ctx, p, off) })
+	if n > 0 {
+		_ = f.changed(nil)
+	}
+	return n, err
+}
+
+func (f *file) Truncate(ctx context.Context, size int64) error {
+	return f.changed(f.do(ctx, func(o vfs.File) error { return o.Truncate(ctx, size) }))
+}
+
+func (f *file) Allocate(ctx context.Context, mode vfs.AllocMode, off, n int64) error {
+	return f.changed(f.do(ctx, func(o vfs.File) error { return o.Allocate(ctx, mode, off, n) }))
+}
+
+func (f *file) CopyRange(ctx context.Context, off int64, dst vfs.File, dstOff, n int64) (int64, error) {
+	to, ok := dst.(*file)
+	if !ok {
+		return 0, fsapi.Errorf(fsapi.CrossDevice, "the files to copy between are of two volumes")
+	}
+	target, err := to.atServer(ctx)
+	if err != nil {
+		return 0, err
+	}
+	n, err = withServer(ctx, f, func(o vfs.File) (int64, error) { return o.CopyRange(ctx, off, target, dstOff, n) })
+	return n, to.changed(err)
+}
+
+func (f *file) Sync(ctx context.Context, dataOnly bool) error {
+	if err := f.do(ctx, func(o vfs.File) error { return o.Sync(ctx, dataOnly) }); err != nil {
+		return err
+	}
+	return f.fs.spool.check(ctx, f.attr.Ino)
+}
+
+func (f *file) GetLock(ctx context.Context, l vfs.Lock) (vfs.Lock, error) {
+	return withServer(ctx, f, func(o vfs.File) (vfs.Lock, error) { return o.GetLock(ctx, l) })
+}
+
+func (f *file) SetLock(ctx context.Context, l vfs.Lock, wait bool) error {
+	return f.do(ctx, func(o vfs.File) error { return o.SetLock(ctx, l, wait) })
+}
+
+func (f *file) Flush(ctx context.Context, owner vfs.LockOwner) error {
+	if opened := f.openedOrNil(); opened != nil {
+		return opened.Flush(ctx, owner)
+	}
+	return nil
+}
+
+func (f *file) Close() error {
+	f.mu.Lock()
+	opened, content := f.opened, f.content
+	f.closed = true
+	f.mu.Unlock()
+	if content != nil {
+		_ = content.Close() // it was only read
+	}
+	if opened != nil {
+		return opened.Close()
+	}
+	return nil
+}

@@ -1,0 +1,140 @@
+package offline
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/vfs"
+	"github.com/strakefs/strake/internal/vfs/remote"
+)
+
+const lockName = "lock"
+
+// FS is a remote.FS with a disk tier. Safe for concurrent use.
+type FS struct {
+	vfs.FS // session, without its optional interfaces, whose calls would pass the tier by
+
+	session *remote.FS
+	log     *slog.Logger
+	lock    io.Closer
+	places  places
+	spool   spool
+	cache   cache
+
+	slowUntil atomic.Int64 // Unix nanoseconds: see promptly
+	unwatch   func()
+	stop      context.CancelFunc
+	running   sync.WaitGroup
+}
+
+// Open opens a session as remote.Open does. o.Soft and o.LocalUser must be set. fsapi.Busy if another FS uses dir.
+func Open(ctx context.Context, dir Dir, o remote.Options) (*FS, error) {
+	fs := &FS{log: cmp.Or(o.Log, slog.New(slog.DiscardHandler))}
+	for _, name := range []string{spoolName, cacheName} {
+		if err := osfs.MkdirSynced(osfs.OS{}, dir.join(name), 0o700); err != nil {
+			return nil, fsapi.Wrap(fsapi.IO, err, "make the directory for unsent and offline files")
+		}
+	}
+	var err error
+	if fs.lock, err = (osfs.OS{}).Lock(dir.join(lockName)); err != nil {
+		return nil, fsapi.Wrap(fsapi.Busy, err, "another mount uses "+string(dir))
+	}
+	opened := make(chan struct{})
+	o.OnDisconnect = func() {
+		<-opened
+		fs.keepUnsaved()
+	}
+	fs.spool = spool{dir: dir, log: fs.log, wakeup: make(chan struct{}, 1)}
+	if err = fs.spool.load(); err == nil {
+		fs.session, err = remote.Open(ctx, o)
+	}
+	if err != nil {
+		return nil, errors.Join(err, fs.lock.Close())
+	}
+	defer close(opened)
+	fs.FS = fs.session
+	user := &fsapi.Cred{Uid: o.LocalUser.Uid, Gid: o.LocalUser.Gid}
+	fs.places.init(fs.session)
+	fs.cache.load(dir, user)
+	fs.spool.courier = courier{session: fs.session, cred: user, host: o.Host}
+	fs.unwatch = fs.session.Watch(func(c fsapi.Change) {
+		fs.places.apply(&c)
+		fs.cache.apply(&c)
+	})
+	background, stop := context.WithCancel(context.Background())
+	fs.stop = stop
+	fs.running.Go(func() { fs.spool.run(background) })
+	fs.running.Go(func() { fs.cache.run(background, fs.session) })
+	return fs, nil
+}
+
+// keepUnsaved starts to write what the session has not saved to the spool. It returns the batch; nil: there is nothing.
+func (fs *FS) keepUnsaved() *batch {
+	b := newBatch(fs.spool.dir, fs.session.Unsaved.List(), &fs.places)
+	if b != nil {
+		b.discards = fs.session.Unsaved.Discards()
+		fs.spool.add(b)
+	}
+	return b
+}
+
+// Close saves everything at the server, or else in the spool, and ends the session. It fails if something is lost, or
+// the server refuses the credential. ctx bounds the wait for the server.
+func (fs *FS) Close(ctx context.Context) error {
+	fs.stop()
+	fs.running.Wait()
+	fs.unwatch()
+	if fs.session.Presence.Connected() {
+		fs.spool.settle(ctx)
+	}
+	var err error
+	if unsaved := fs.session.Unsaved.Commit(ctx); unsaved == nil {
+		err = fs.session.Close(ctx)
+	} else {
+		fs.keepUnsaved()
+		now, cancel := context.WithCancel(ctx)
+		cancel()
+		if lost := fs.session.Close(now); errors.Is(unsaved, fsapi.Unauthorized) {
+			err = lost
+		}
+	}
+	return errors.Join(err, fs.spool.close(), fs.lock.Close())
+}
+
+// Commit is remote.Unsaved.Commit. It also fails while the spool has changes that the session does not.
+func (fs *FS) Commit(ctx context.Context) error {
+	if err := fs.session.Unsaved.Commit(ctx); err != nil {
+		return err
+	}
+	return fs.spool.check(ctx, 0)
+}
+
+// Volume is remote.FS.Volume.
+func (fs *FS) Volume() string { return fs.session.Volume() }
+
+// Session is the connection to the server. Changes that are made through it are not spooled.
+func (fs *FS) Session() *remote.FS { return fs.session }
+
+// Contended is remote.FS.Contended.
+func (fs *FS) Contended(ino fsapi.Ino) bool { return fs.session.Contended(ino) }
+
+// Status does not wait for the server.
+func (fs *FS) Status() api.OfflineStatus {
+	s := fs.spool.status()
+	fs.cache.mu.Lock()
+	defer fs.cache.mu.Unlock()
+	s.Folders, s.Limit, s.Refreshed = fs.cache.folders, fs.cache.limit, fs.cache.top.Refreshed
+	return s
+}
+
+// Refresh reads the Settings again. The channel is closed when the cache has been compared with the server, as far as
+// that is reachable; never if the FS is closed first.
+func (fs *FS) Refresh() <-chan struct{} { return fs.cache.requestPass() }

@@ -1,0 +1,299 @@
+package offline
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/chans"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/osfs"
+)
+
+// spool keeps batches until the server has their changes. Safe for concurrent use.
+type spool struct {
+	dir     Dir
+	log     *slog.Logger
+	courier courier
+	wakeup  chan struct{} // capacity 1
+	storing sync.WaitGroup
+	pending atomic.Bool // batches is not empty
+
+	mu        sync.Mutex
+	batches   []*batch // oldest first; guarded by mu
+	err       error    // of the last attempt; guarded by mu
+	conflicts []string // guarded by mu
+	leftovers []string // directories without an index
+}
+
+const (
+	// retryInterval is the pause after the server has failed to take a batch, as for lack of space.
+	retryInterval = time.Minute
+	// awaitTimeout is how long after its return the mount's calls wait for the delivery of a batch.
+	awaitTimeout = 5 * time.Second
+)
+
+// load reads the batches of earlier mounts. It changes nothing.
+func (s *spool) load() error {
+	entries, err := os.ReadDir(s.dir.join(spoolName))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return fsapi.Wrap(fsapi.IO, err, "read the unsent files")
+	}
+	for _, e := range entries {
+		b := &batch{dir: filepath.Join(s.dir.join(spoolName), e.Name()), stored: true, tried: make(chan struct{})}
+		switch err := loadRecord(filepath.Join(b.dir, indexName), &b.index); {
+		case errors.Is(err, fs.ErrNotExist):
+			s.leftovers = append(s.leftovers, b.dir)
+		case err != nil || b.index.Version != indexVersion:
+			return fsapi.Errorf(fsapi.Corrupt, "%s has unsent files, but is damaged or of a later release: upgrade, or move it elsewhere", b.dir)
+		default:
+			s.batches = append(s.batches, b)
+		}
+	}
+	s.pending.Store(len(s.batches) > 0)
+	return nil
+}
+
+func (s *spool) all() []*batch {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Clone(s.batches)
+}
+
+func (s *spool) setError(err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if err != nil && (s.err == nil || s.err.Error() != err.Error()) {
+		s.log.Error("unsent files are not saved yet", "err", err)
+	}
+	s.err = err
+}
+
+// add stores a batch in the background, so that it does not delay the reconnection after a failover. The batch replaces
+// the earlier ones of its session, which are either in it or saved.
+func (s *spool) add(b *batch) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	earlier := slices.Clone(s.batches)
+	s.batches = append(s.batches, b)
+	s.pending.Store(true)
+	chans.Wake(s.wakeup)
+	s.storing.Go(func() {
+		if s.store(b) != nil {
+			return
+		}
+		for _, old := range earlier {
+			if old.inSession && old.discards == b.discards {
+				s.remove(old)
+			}
+		}
+	})
+}
+
+func (s *spool) store(b *batch) error {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	err := fsapi.Wrap(fsapi.Lost, b.storeLocked(), "keep unsent files on this computer")
+	if err != nil {
+		s.setError(err)
+	}
+	return err
+}
+
+func (s *spool) remove(b *batch) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if err := b.removeLocked(); err != nil {
+		s.setError(err)
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.batches = slices.DeleteFunc(s.batches, func(o *batch) bool { return o == b })
+	s.pending.Store(len(s.batches) > 0)
+	b.triedOnce.Do(func() { close(b.tried) })
+}
+
+// close stores what is not yet stored. It returns fsapi.Lost if that fails.
+func (s *spool) close() (err error) {
+	s.storing.Wait()
+	for _, b := range s.all() {
+		err = errors.Join(err, s.store(b))
+	}
+	return err
+}
+
+// run settles the batches whenever the server is there, until ctx ends.
+func (s *spool) run(ctx context.Context) {
+	for _, dir := range s.leftovers {
+		_ = os.RemoveAll(dir) // it only takes space
+	}
+	for {
+		var again <-chan time.Time
+		switch {
+		case !s.pending.Load():
+		case s.courier.session.Presence.Connected() && !s.settle(ctx) && s.courier.session.Presence.Connected():
+			again = time.After(retryInterval)
+		default:
+			again = time.After(time.Second)
+		}
+		select {
+		case <-s.wakeup:
+		case <-again:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// orphaned reports whether only the spool has the changes of a batch.
+func (s *spool) orphaned(b *batch) bool {
+	return !b.inSession || b.discards != s.courier.session.Unsaved.Discards()
+}
+
+// settle removes the batches that the session has saved, and delivers the others. It reports whether it has succeeded.
+func (s *spool) settle(ctx context.Context) bool {
+	var failed error
+	for _, b := range s.all() {
+		var err error
+		if !s.orphaned(b) {
+			err = s.courier.session.Unsaved.Commit(ctx)
+		}
+		if s.orphaned(b) {
+			err = s.deliver(ctx, b)
+			b.triedOnce.Do(func() { close(b.tried) })
+		}
+		if err == nil {
+			s.remove(b)
+		}
+		failed = errors.Join(failed, err)
+	}
+	if ctx.Err() == nil && !away(failed) {
+		s.setError(failed)
+	}
+	return failed == nil
+}
+
+// deliver sends a batch. After an error the batch has the entries that are left.
+func (s *spool) deliver(ctx context.Context, b *batch) error {
+	if err := s.store(b); err != nil {
+		return err
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	var left []*entry
+	var failed error
+	var conflicts []string
+	for _, e := range b.index.Entries {
+		if b.removed {
+			return nil
+		}
+		conflict, err := s.courier.deliver(ctx, b, e)
+		if isRefusal(err) {
+			err = s.setAside(b, e, err)
+		}
+		if err != nil {
+			left, failed = append(left, e), fsapi.Wrap(fsapi.KindOf(err), err, "send "+e.name())
+		} else if conflict != "" {
+			s.log.Warn("a file was changed on the server while this computer was away: both versions are kept", "copy", conflict)
+			conflicts = append(conflicts, conflict)
+		}
+	}
+	s.mu.Lock()
+	progress := len(left) < len(b.index.Entries)
+	b.index.Entries, s.conflicts = left, append(s.conflicts, conflicts...)
+	s.mu.Unlock()
+	if failed != nil && progress {
+		return errors.Join(failed, b.saveIndexLocked())
+	}
+	return failed
+}
+
+// setAside keeps the bytes of an entry that the server refuses where the user can get at them.
+func (s *spool) setAside(b *batch, e *entry, why error) error {
+	s.log.Error("the server refuses an unsent change", "path", "/"+strings.Join(e.Path, "/"), "err", why)
+	if len(e.Ranges) == 0 {
+		return nil
+	}
+	dir := filepath.Join(s.dir.join(refusedName), filepath.Base(b.dir)+"-"+filepath.Base(b.dataPath(e)))
+	if err := osfs.MkdirSynced(osfs.OS{}, dir, 0o700); err != nil {
+		return err
+	}
+	if err := os.Link(b.dataPath(e), filepath.Join(dir, e.name())); err != nil && !errors.Is(err, fs.ErrExist) {
+		return err
+	}
+	return osfs.OS{}.SyncDir(dir)
+}
+
+// await holds a call back while batches are delivered, so that programs find what they wrote, and do not conflict with it.
+func (s *spool) await(ctx context.Context) {
+	if !s.pending.Load() || !s.courier.session.Presence.Connected() {
+		return
+	}
+	for _, b := range s.all() {
+		if !s.orphaned(b) || chans.IsClosed(b.tried) {
+			continue
+		}
+		s.mu.Lock()
+		if b.deadline.IsZero() {
+			b.deadline = time.Now().Add(awaitTimeout)
+			chans.Wake(s.wakeup)
+		}
+		left := time.Until(b.deadline)
+		s.mu.Unlock()
+		select {
+		case <-b.tried:
+		case <-time.After(left):
+		case <-ctx.Done():
+		}
+	}
+}
+
+// check is await for a sync of an inode, or of all if ino is 0. It fails if changes of it are still only in the spool.
+func (s *spool) check(ctx context.Context, ino fsapi.Ino) error {
+	s.await(ctx)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, b := range s.batches {
+		if s.orphaned(b) && slices.ContainsFunc(b.index.Entries, func(e *entry) bool { return ino == 0 || e.Ino == ino }) {
+			return fsapi.Errorf(fsapi.TimedOut, "earlier writes are only on this computer so far")
+		}
+	}
+	return nil
+}
+
+// status fills in the spool's part of a Status.
+func (s *spool) status() (st api.OfflineStatus) {
+	dirs, _ := os.ReadDir(s.dir.join(refusedName)) // it is seldom there
+	for _, d := range dirs {
+		dir := filepath.Join(s.dir.join(refusedName), d.Name())
+		files, _ := os.ReadDir(dir)
+		for _, f := range files {
+			st.Refused = append(st.Refused, filepath.Join(dir, f.Name()))
+		}
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	sizes := map[fsapi.Ino]int64{} // a batch may not have replaced the one before it yet
+	for _, b := range s.batches {
+		for _, e := range b.index.Entries {
+			sizes[e.Ino] = max(sizes[e.Ino], e.bytes())
+		}
+	}
+	for _, n := range sizes {
+		st.UnsentFiles, st.UnsentBytes = st.UnsentFiles+1, st.UnsentBytes+n
+	}
+	if st.Conflicts = slices.Clone(s.conflicts); s.err != nil && len(sizes) > 0 {
+		st.UnsentError = s.err.Error()
+	}
+	return st
+}

@@ -1,0 +1,96 @@
+package offline
+
+import (
+	"bytes"
+	"encoding/gob"
+	"encoding/json"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/osfs"
+)
+
+// Dir is the directory in which a computer keeps the state of its mount. docs/internals/formats.md describes it.
+type Dir string
+
+func (d Dir) join(name string) string { return filepath.Join(string(d), name) }
+
+const (
+	settingsName = "settings.json"
+	cacheName    = "cache"
+	spoolName    = "unsent"
+	refusedName  = "refused"
+)
+
+// Settings say what is kept for offline use.
+type Settings struct {
+	Folders []string `json:"folders"` // clean paths from the root of the volume, with a leading slash
+	Limit   int64    `json:"limit"`   // of their files' bytes in the cache
+}
+
+// DefaultLimit is Settings.Limit until it is changed.
+const DefaultLimit = 10 << 30
+
+// Settings returns the saved settings, or the defaults.
+func (d Dir) Settings() (Settings, error) {
+	s := Settings{Limit: DefaultLimit}
+	b, err := os.ReadFile(d.join(settingsName))
+	if errors.Is(err, fs.ErrNotExist) {
+		return s, nil
+	}
+	if err == nil {
+		err = json.Unmarshal(b, &s)
+	}
+	return s, fsapi.Wrap(fsapi.IO, err, "read "+d.join(settingsName))
+}
+
+// SaveSettings replaces the settings. A running FS applies them at FS.Refresh.
+func (d Dir) SaveSettings(s Settings) error {
+	b, err := json.Marshal(s)
+	if err == nil {
+		err = osfs.MkdirSynced(osfs.OS{}, string(d), 0o700)
+	}
+	if err == nil {
+		err = osfs.ReplaceFile(osfs.OS{}, d.join(settingsName), b, 0o600)
+	}
+	return fsapi.Wrap(fsapi.IO, err, "save the offline folders")
+}
+
+// Status is FS.Status for a Dir that is not mounted. It lists no folders.
+func (d Dir) Status() (api.OfflineStatus, error) {
+	s := spool{dir: d}
+	err := s.load()
+	return s.status(), err
+}
+
+// Remove deletes a Dir that is not mounted, but for the files that the server lacks. It reports whether any stay.
+func (d Dir) Remove() (left bool, err error) {
+	for _, name := range []string{cacheName, settingsName, lockName} {
+		err = errors.Join(err, os.RemoveAll(d.join(name)))
+	}
+	_ = os.Remove(d.join(spoolName)) // these fail unless they are empty
+	_ = os.Remove(d.join(refusedName))
+	last := os.Remove(string(d))
+	return last != nil && !errors.Is(last, fs.ErrNotExist), fsapi.Wrap(fsapi.IO, err, "delete the offline folders")
+}
+
+// saveRecord and loadRecord use gob, since JSON would change names that are not UTF-8.
+func saveRecord[T any](name string, v *T) error {
+	var b bytes.Buffer
+	if err := gob.NewEncoder(&b).Encode(v); err != nil {
+		return err
+	}
+	return osfs.ReplaceFile(osfs.OS{}, name, b.Bytes(), 0o600)
+}
+
+func loadRecord[T any](name string, v *T) error {
+	b, err := os.ReadFile(name)
+	if err != nil {
+		return err
+	}
+	return gob.NewDecoder(bytes.NewReader(b)).Decode(v)
+}
