@@ -16,7 +16,6 @@ import (
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/client/connection"
 	"github.com/strakefs/strake/internal/core/api"
-	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/inert"
 	"github.com/strakefs/strake/internal/core/textfile"
@@ -31,7 +30,7 @@ type connectCmd struct {
 	Name       string `help:"Name of this computer in the list of devices (default: its host name)." placeholder:"NAME"`
 	NoMount    bool   `help:"Only save the server, for commands such as strake ls."`
 	NoLogin    bool   `help:"Do not mount again at login."`
-	Foreground bool   `help:"Without a code: wait for the server, and stay in the foreground until unmounted. This is what runs at login."`
+	Foreground bool   `help:"Without a code: stay in the foreground until unmounted. This is what runs at login."`
 }
 
 // connectResult is what connect prints.
@@ -230,6 +229,9 @@ func reconnect(g *globals) error {
 		c := s.Client()
 		err = s.Learn(g.ctx, c)
 		c.CloseIdle()
+		if errors.Is(err, fsapi.NoDevice) && s.Dir != "" && (attached(s.Dir) || mountSaved(g, s, false) == nil) {
+			return fmt.Errorf("%w\n%s is mounted with its offline folders, and connects when the server is reachable", err, s.Dir)
+		}
 	}
 	if err == nil && s.Dir != "" {
 		if bringIn(g.ctx, s); !attached(s.Dir) {
@@ -246,35 +248,21 @@ func reconnect(g *globals) error {
 	return g.out.done(result, "connected to %s as %s; your files are in %s", result.Server, s.Device.User, s.Dir)
 }
 
-// maxLoginPause is the longest pause between two attempts to mount at login.
-const maxLoginPause = 30 * time.Second
-
-// mountAtLogin waits for the saved server, and serves the mount. It ends without one if the computer is disconnected
-// meanwhile or revoked, or another process has mounted.
+// mountAtLogin serves the mount, which does not need the server to start. It ends without one if the computer is
+// disconnected or revoked, or another process has mounted.
 func mountAtLogin(g *globals) error {
-	said := ""
-	for pause := time.Second; ; pause = min(2*pause, maxLoginPause) {
-		s, err := savedServer()
-		if errors.Is(err, fsapi.NotExist) || err == nil && (s.Dir == "" || attached(s.Dir)) {
-			return nil
-		}
-		if err != nil {
-			return err
-		}
-		if _, err = ownDevices(g.ctx, s); err == nil {
-			if err = mountSaved(g, s, true); !errors.Is(err, fsapi.NoDevice) {
-				return err
-			}
-		}
-		if errors.Is(err, fsapi.Unauthorized) { // after a failure it would be started again, which counts as guessing
-			return exitError{0, err}
-		}
-		if err.Error() != said && g.ctx.Err() == nil {
-			said = err.Error()
-			fmt.Fprintln(onTerminal(os.Stderr), "strake: waiting for the server:", said)
-		}
-		if clock.Sleep(g.ctx, clock.Real, pause) != nil {
-			return nil //nolint:nilerr // it was asked to stop
-		}
+	s, err := savedServer()
+	if errors.Is(err, fsapi.NotExist) || err == nil && (s.Dir == "" || attached(s.Dir)) {
+		return nil
 	}
+	if err == nil {
+		err = mountSaved(g, s, true)
+	}
+	if g.ctx.Err() != nil && errors.Is(err, context.Canceled) { // it was asked to stop
+		return nil
+	}
+	if errors.Is(err, fsapi.Unauthorized) { // after a failure it would be started again, which counts as guessing
+		return exitError{0, err}
+	}
+	return err
 }

@@ -14,7 +14,7 @@ import (
 )
 
 type disconnectCmd struct {
-	Force bool `help:"Disconnect even if files are open or the server is unreachable. Unsaved data is lost."`
+	Force bool `help:"Disconnect even if files are open or the server is unreachable. Unsaved data is never sent."`
 }
 
 func (c *disconnectCmd) Run(g *globals) error {
@@ -40,6 +40,7 @@ func (c *disconnectCmd) Run(g *globals) error {
 	}
 	if s.Dir != "" {
 		giveDirBack(s)
+		forgetOffline(s)
 		if at := strayDir(s); at != "" {
 			fmt.Fprintf(onTerminal(os.Stderr), "strake: files that were saved while nothing was mounted are not on the server: they stay in %q\n", at)
 		}
@@ -55,7 +56,7 @@ func (c *disconnectCmd) leave(g *globals, s *connection.Server) error {
 		return reachErr
 	}
 	if reachErr != nil && !refused && !c.Force {
-		return fmt.Errorf("%w\nNothing was changed. 'strake disconnect --force' disconnects without the server, and loses what is not saved there", reachErr)
+		return fmt.Errorf("%w\nNothing was changed. 'strake disconnect --force' disconnects without the server, and never sends what is not saved there", reachErr)
 	}
 	var made []api.Grant
 	if i := slices.IndexFunc(before.Devices, func(d api.PairedDevice) bool { return d.ID == s.Device.ID }); i >= 0 {
@@ -71,6 +72,9 @@ func (c *disconnectCmd) leave(g *globals, s *connection.Server) error {
 			fmt.Fprintln(onTerminal(os.Stderr), "strake:", err)
 		default:
 			return err
+		}
+		if _, kept, _ := mountState(g.ctx, s); kept.UnsentFiles > 0 && !refused && !c.Force {
+			return fsapi.Errorf(fsapi.Busy, "the server lacks changes of %s that this computer keeps: run 'strake connect', and wait until 'strake status' says that everything is saved", number(int64(kept.UnsentFiles), "file"))
 		}
 	}
 	switch {

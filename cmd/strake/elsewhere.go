@@ -68,7 +68,15 @@ func (g *globals) orLocked(err error) error { return err }
 
 func attached(string) bool { return false }
 
-func mountSaves(context.Context, string) (bool, error) { return false, fsapi.NotExist }
+func mountState(context.Context, *connection.Server) (bool, api.OfflineStatus, error) {
+	return false, api.OfflineStatus{}, fsapi.NotExist
+}
+
+func forgetOffline(*connection.Server) {}
+
+func (*offlineCmd) Run(*globals) error {
+	return fsapi.Errorf(fsapi.NotSupported, "offline folders are part of a mount, and this build mounts nothing")
+}
 
 func bringIn(context.Context, *connection.Server) {}
 func strayDir(*connection.Server) string          { return "" }

@@ -76,6 +76,7 @@ type cli struct {
 	Pair        pairCmd        `cmd:"" group:"devices" help:"Show a code with which a computer connects."`
 	Connect     connectCmd     `cmd:"" group:"devices" help:"Connect this computer to a server with such a code, and mount the files, now and at each login."`
 	Disconnect  disconnectCmd  `cmd:"" group:"devices" help:"Undo strake connect: unmount, give up the access and forget the server."`
+	Offline     offlineCmd     `cmd:"" group:"devices" help:"Keep folders of this computer's mount readable without a network."`
 	AppPassword appPasswordCmd `cmd:"" group:"devices" help:"Make a password for a phone, Finder or Explorer, which connect by WebDAV."`
 	Paired      pairedCmd      `cmd:"" group:"devices" help:"List and revoke the computers and phones that have access."`
 

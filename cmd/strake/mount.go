@@ -220,7 +220,7 @@ func reach(g *globals, d api.Door, t *kernelmount.Target) error {
 
 type umountCmd struct {
 	Dir   string `arg:"" help:"Directory it is mounted at." type:"path"`
-	Force bool   `help:"Disconnect programs that have files open there. If the server is unreachable, unsaved data is lost."`
+	Force bool   `help:"Disconnect programs that have files open there. If the server is unreachable, unsaved data is lost, except in the mount of strake connect."`
 }
 
 func (c *umountCmd) Run(g *globals) error {
@@ -230,6 +230,10 @@ func (c *umountCmd) Run(g *globals) error {
 	if fsapi.KindOf(err) != fsapi.NotExist {
 		if err != nil {
 			return err
+		}
+		if s, err := savedServer(); err == nil && s.Dir != "" && realPath(s.Dir) == realPath(dir) {
+			_, kept, _ := mountState(g.ctx, s)
+			printUnsent(onTerminal(os.Stderr), s.Dir, &kept)
 		}
 		return g.out.done(map[string]string{"mount": c.Dir}, "unmounted %s", c.Dir)
 	}

@@ -27,7 +27,7 @@ const (
 )
 
 // runMount is mount.Run. For a saved server it also keeps up with the addresses, and keeps a mount at the directory of
-// strake connect from hiding files.
+// strake connect from hanging and from hiding files.
 func (c *mountCmd) runMount(g *globals, o mount.Options, ready func(hides bool)) error {
 	ctx, stop := context.WithCancel(g.ctx)
 	defer stop()
@@ -42,6 +42,9 @@ func (c *mountCmd) runMount(g *globals, o mount.Options, ready func(hides bool))
 		return mount.Run(g.ctx, g.end.serving(), o, ready)
 	}
 	defer p.Close()
+	if c.Volume == c.saved.Volume {
+		o.Offline = offlineDir(c.saved)
+	}
 	p.Seal()
 	o.BeforeMount = func(context.Context) error {
 		_, err := p.SetAside()
@@ -149,10 +152,4 @@ func giveDirBack(s *connection.Server) {
 	if s.MadeDir {
 		_ = os.Remove(s.Dir) // it stays if it has files
 	}
-}
-
-// mountSaves reports whether the mount at a directory has saved everything, with the errors of mount.StateOf.
-func mountSaves(ctx context.Context, dir string) (bool, error) {
-	state, err := mount.StateOf(ctx, dir)
-	return state.Saved, err
 }

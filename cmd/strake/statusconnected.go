@@ -26,6 +26,8 @@ type connectionStatus struct {
 	Saved     bool   `json:"saved"`                 // all that was written to Dir is durable on the server
 	MountErr  string `json:"mount_error,omitempty"` // why Saved is not known
 	Strays    string `json:"strays,omitempty"`      // directory with files that were saved while nothing was mounted
+
+	Offline api.OfflineStatus `json:"offline,omitzero"`
 }
 
 // answerTimeout is how long status waits for the server of a connected computer. It is longer than the search for it.
@@ -87,13 +89,14 @@ func askServer(ctx context.Context, s *connection.Server) (status *api.Status, e
 }
 
 func (st *connectionStatus) askMount(ctx context.Context, s *connection.Server) {
-	saved, err := mountSaves(ctx, s.Dir)
+	saved, kept, err := mountState(ctx, s)
+	st.Offline = kept
 	if st.Mounted = !errors.Is(err, fsapi.NotExist); st.Mounted {
 		if st.Saved = saved; err != nil {
 			st.MountErr = err.Error()
 		}
 	}
-	if st.Strays = strayDir(s); st.Strays != "" {
+	if st.Strays = strayDir(s); st.Strays != "" || printUnsent(io.Discard, "", &kept) {
 		st.Saved = false
 	}
 }
@@ -112,11 +115,13 @@ func (st *connectionStatus) print(w io.Writer) {
 	default:
 		inert.Fprintf(w, "%s is not mounted: 'strake connect' mounts it\n", st.Dir)
 	}
-	switch {
+	printOffline(w, st.Dir, &st.Offline)
+	switch unsent := printUnsent(w, st.Dir, &st.Offline); {
 	case st.Strays != "":
 		inert.Fprintf(w, "not saved on the server yet: the files in %q, which 'strake connect' sends\n", st.Strays)
 	case st.MountErr != "":
 		inert.Fprintf(w, "it is not known whether everything is saved: %s\n", st.MountErr)
+	case unsent:
 	case !st.Saved:
 		fmt.Fprintln(w, "some changes are not saved on the server yet: the mount sends them as soon as it can")
 	case st.Mounted:

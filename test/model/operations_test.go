@@ -170,6 +170,7 @@ var operations = []operation{
 	{name: "old-disk", feature: "disasters", stores: oneMachine, run: returnOldDisk},
 	{name: "old-node", feature: "disasters", stores: []string{cluster}, run: returnOldNode},
 	{name: "newer-disk", feature: "disasters", stores: []string{single, small}, draw: drawHow(byKit, byRebuild), run: returnNewerDisk},
+	{name: "laptop-away", stores: oneMachine, door: canStore, run: laptopAway},
 	{name: "extract", feature: "extract", draw: drawExtract, run: extract},
 }
 

@@ -26,6 +26,8 @@ import (
 	"github.com/strakefs/strake/internal/door/fuse"
 	"github.com/strakefs/strake/internal/door/localmount"
 	"github.com/strakefs/strake/internal/transport/stream"
+	"github.com/strakefs/strake/internal/vfs"
+	"github.com/strakefs/strake/internal/vfs/offline"
 	"github.com/strakefs/strake/internal/vfs/remote"
 )
 
@@ -49,10 +51,19 @@ type Options struct {
 	ServersChanged func()
 	// Revoked, where set, is called when the server has ended the mount's rights for good. It must not block.
 	Revoked func()
+	// Offline, where set, makes the mount one for a laptop: it starts without the server, its calls fail instead of waiting
+	// for that, and it keeps unsent writes and offline folders in this directory. It needs LocalUser.
+	Offline OfflineDir
 }
 
 // LocalUser is the local owner of a user's files.
 type LocalUser = remote.LocalUser
+
+// OfflineDir has the unsent writes and offline folders of a mount, and OfflineSettings say which those folders are.
+type (
+	OfflineDir      = offline.Dir
+	OfflineSettings = offline.Settings
+)
 
 // SessionPath returns the REST route at which a mount opens its session.
 func SessionPath(readOnly bool) string {
@@ -68,6 +79,20 @@ const kernelCacheTimeout = time.Second
 
 // FailoverTimeout is how long a server may be silent before the mount dials again, if there are several.
 const FailoverTimeout = 2500 * time.Millisecond
+
+// A mount with Options.Offline dials again when the server was silent for laptopIdleTimeout, and fails calls after
+// awayTimeout more. That is longer than a cluster takes to elect a leader.
+const (
+	laptopIdleTimeout = 5 * time.Second
+	awayTimeout       = 7 * time.Second
+)
+
+// volume is a remote.FS, or an offline.FS.
+type volume interface {
+	vfs.FS
+	Volume() string
+	Close(ctx context.Context) error
+}
 
 // Run mounts the volume, calls ready, and serves until ctx ends or the volume is unmounted. It then waits
 // until the server has made everything durable, and logs while that takes long. A value on again, sent when
@@ -104,6 +129,8 @@ func Run(ctx context.Context, again <-chan struct{}, a Options, ready func(hides
 		IdleTimeout: func() time.Duration {
 			if a.HasFailover() {
 				return FailoverTimeout
+			} else if a.Offline != "" {
+				return laptopIdleTimeout
 			}
 			return 0
 		},
@@ -111,7 +138,13 @@ func Run(ctx context.Context, again <-chan struct{}, a Options, ready func(hides
 		LocalUser: a.LocalUser, SinceBoot: host.Uptime, Log: log, ServersChanged: a.ServersChanged, OnRevoked: a.Revoked, MemoryScale: a.Scale,
 	}
 	localmount.Suit(&session, &o)
-	fs, err := remote.Open(ctx, session)
+	var fs volume
+	if a.Offline != "" {
+		session.Soft = awayTimeout
+		fs, err = offline.Open(ctx, a.Offline, session)
+	} else {
+		fs, err = remote.Open(ctx, session)
+	}
 	if err != nil {
 		return err
 	}
@@ -142,7 +175,7 @@ func Run(ctx context.Context, again <-chan struct{}, a Options, ready func(hides
 
 // remoteMount is a running mount.
 type remoteMount struct {
-	fs       *remote.FS
+	fs       volume
 	mount    localmount.Server
 	log      *slog.Logger
 	l        net.Listener // the control socket; nil: there is none
@@ -261,8 +294,8 @@ func (a *remoteMount) answer(c net.Conn) {
 	defer func() { _ = c.Close() }()
 	_ = c.SetDeadline(time.Now().Add(time.Second))
 	word, err := bufio.NewReader(c).ReadString('\n')
-	if word == stateRequest {
-		a.answerState(c)
+	if word == stateRequest || word == refreshRequest {
+		a.answerState(c, word == refreshRequest)
 	}
 	if err != nil {
 		return

@@ -1,0 +1,66 @@
+package main
+
+import (
+	"fmt"
+	"io"
+	"path/filepath"
+
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/inert"
+)
+
+type offlineCmd struct {
+	List   offlineListCmd   `cmd:"" default:"1" help:"List the offline folders, and how much of each this computer has."`
+	Add    offlineAddCmd    `cmd:"" help:"Keep folders or files readable without a network, and wait until they are downloaded."`
+	Remove offlineRemoveCmd `cmd:"" help:"Free the space of offline folders on this computer. They stay on the server."`
+	Limit  offlineLimitCmd  `cmd:"" help:"Set how much space the offline folders may take on this computer (10 GiB at first)."`
+}
+
+type offlineListCmd struct{}
+
+type offlineAddCmd struct {
+	Folders []string `arg:"" help:"Paths in the directory of strake connect."`
+}
+
+type offlineRemoveCmd struct {
+	Folders []string `arg:"" help:"Paths in the directory of strake connect, or as strake offline lists them."`
+}
+
+type offlineLimitCmd struct {
+	Size sizeFlag `arg:"" help:"The limit, such as 50GiB."`
+}
+
+// printOffline lists the offline folders of the mount at dir.
+func printOffline(w io.Writer, dir string, s *api.OfflineStatus) {
+	var used int64
+	for _, f := range s.Folders {
+		used += f.Bytes
+		inert.Fprintf(w, "offline: %s has %s, %s", filepath.Join(dir, f.Path), number(int64(f.Files), "file"), size(f.Bytes))
+		if f.Missing > 0 {
+			inert.Fprintf(w, "; %d missing: %s", f.Missing, f.Problem)
+		}
+		fmt.Fprintln(w)
+	}
+	if len(s.Folders) > 0 {
+		fmt.Fprintf(w, "offline folders take %s of %s, as of %s\n", size(used), size(s.Limit), when(s.Refreshed))
+	}
+}
+
+// printUnsent names what the mount at dir has not saved, or has saved under another name. It reports whether the
+// server lacks something.
+func printUnsent(w io.Writer, dir string, s *api.OfflineStatus) bool {
+	if s.UnsentFiles > 0 {
+		fmt.Fprintf(w, "not saved on the server yet: %s, %s. This computer keeps them, and the mount sends them when it reaches the server\n",
+			number(int64(s.UnsentFiles), "file"), size(s.UnsentBytes))
+	}
+	if s.UnsentError != "" {
+		inert.Fprintf(w, "the last attempt failed: %s\n", s.UnsentError)
+	}
+	for _, name := range s.Refused {
+		inert.Fprintf(w, "the server refused what was written to a file: move it elsewhere from %q\n", name)
+	}
+	for _, name := range s.Conflicts {
+		inert.Fprintf(w, "a file was changed on the server meanwhile, so this computer's version is in %q\n", filepath.Join(dir, name))
+	}
+	return s.UnsentFiles+len(s.Refused) > 0
+}

@@ -1,0 +1,157 @@
+//go:build (linux || darwin) && !clientonly
+
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"unicode/utf8"
+
+	"github.com/strakefs/strake/internal/client/connection"
+	"github.com/strakefs/strake/internal/client/mount"
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/inert"
+)
+
+// offlineDir is where the mount of strake connect keeps its unsent writes and offline folders. Unsent writes are not
+// for a cache directory, which programs empty, and each pairing has its own.
+func offlineDir(s *connection.Server) mount.OfflineDir {
+	base := os.Getenv("XDG_STATE_HOME")
+	if !filepath.IsAbs(base) {
+		home, _ := os.UserHomeDir() // else the saved connection was found by XDG_CONFIG_HOME
+		if base = filepath.Join(home, ".local", "state"); home == "" {
+			base, _ = os.UserConfigDir()
+		}
+	}
+	return mount.OfflineDir(filepath.Join(base, "strake", s.Device.ID))
+}
+
+// mountState asks the mount of strake connect, with the errors of mount.StateOf. Without one, state has what is on the disk.
+func mountState(ctx context.Context, s *connection.Server) (saved bool, state api.OfflineStatus, err error) {
+	running, err := mount.StateOf(ctx, s.Dir)
+	if running.Offline != nil {
+		return running.Saved, *running.Offline, err
+	}
+	state, damaged := offlineDir(s).Status()
+	if damaged != nil {
+		state.UnsentError = damaged.Error()
+	}
+	return running.Saved, state, err
+}
+
+// forgetOffline deletes the offline folders of a computer that is disconnected.
+func forgetOffline(s *connection.Server) {
+	left, err := offlineDir(s).Remove()
+	if err != nil {
+		fmt.Fprintln(onTerminal(os.Stderr), "strake:", err)
+	} else if left {
+		inert.Fprintf(os.Stderr, "strake: what the server does not have stays in %q\n", string(offlineDir(s)))
+	}
+}
+
+func (*offlineListCmd) Run(g *globals) error { return changeOffline(g, nil) }
+
+func (c *offlineAddCmd) Run(g *globals) error {
+	return changeOffline(g, func(s *connection.Server, o *mount.OfflineSettings) error {
+		for _, name := range c.Folders {
+			at := pathInMount(s, name)
+			if _, err := os.Lstat(filepath.Join(s.Dir, at)); at == "" || errors.Is(err, fs.ErrNotExist) {
+				return fsapi.Errorf(fsapi.NotExist, "%s is no folder or file in %s", name, s.Dir)
+			}
+			if !utf8.ValidString(at) {
+				return fsapi.Errorf(fsapi.Invalid, "the name of %q is not UTF-8: rename it, or add the folder above it", name)
+			}
+			if !slices.Contains(o.Folders, at) {
+				o.Folders = append(o.Folders, at)
+			}
+		}
+		return nil
+	})
+}
+
+func (c *offlineRemoveCmd) Run(g *globals) error {
+	return changeOffline(g, func(s *connection.Server, o *mount.OfflineSettings) error {
+		for _, name := range c.Folders {
+			i := slices.Index(o.Folders, pathInMount(s, name))
+			if i < 0 {
+				return fsapi.Errorf(fsapi.NotExist, "%s is not marked for offline use: 'strake offline' lists what is", name)
+			}
+			o.Folders = slices.Delete(o.Folders, i, i+1)
+		}
+		return nil
+	})
+}
+
+func (c *offlineLimitCmd) Run(g *globals) error {
+	return changeOffline(g, func(_ *connection.Server, o *mount.OfflineSettings) error {
+		if o.Limit = int64(c.Size); o.Limit <= 0 {
+			return fsapi.Errorf(fsapi.Invalid, "the limit is %v: give a size such as 50GiB", c.Size)
+		}
+		return nil
+	})
+}
+
+// pathInMount returns the path in the volume that a local path stands for. An absolute path outside the mount is one in
+// the volume already, as for strake ls. "": it is neither.
+func pathInMount(s *connection.Server, name string) string {
+	if local, err := filepath.Abs(name); err == nil {
+		if rel, err := filepath.Rel(realPath(s.Dir), realPath(local)); err == nil && filepath.IsLocal(rel) {
+			return path.Join("/", rel)
+		}
+	}
+	if path.IsAbs(name) {
+		return path.Clean(name)
+	}
+	return ""
+}
+
+// changeOffline changes the settings unless change is nil, has the mount apply them, and prints the result.
+func changeOffline(g *globals, change func(*connection.Server, *mount.OfflineSettings) error) error {
+	s, err := savedServer()
+	if err != nil {
+		return err
+	}
+	if s.Dir == "" {
+		return fsapi.Errorf(fsapi.NotSupported, "offline folders are part of the mount, and this computer was connected with --no-mount")
+	}
+	state, err := mount.StateOf(g.ctx, s.Dir)
+	if errors.Is(err, fsapi.NotExist) {
+		return fmt.Errorf("%w: run 'strake connect' first", err)
+	} else if err != nil {
+		return err
+	} else if state.Offline == nil {
+		return fsapi.Errorf(fsapi.NotSupported, "another volume is mounted at %s: unmount it, and run 'strake connect'", s.Dir)
+	}
+	if change != nil {
+		settings, err := offlineDir(s).Settings()
+		if err == nil {
+			err = change(s, &settings)
+		}
+		if err == nil {
+			err = offlineDir(s).SaveSettings(settings)
+		}
+		if err == nil {
+			state, err = mount.Refresh(g.ctx, s.Dir)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	err = g.out.value(state.Offline, func(w io.Writer) {
+		if printOffline(w, s.Dir, state.Offline); len(state.Offline.Folders) == 0 {
+			fmt.Fprintln(w, "no folder is marked for offline use: 'strake offline add FOLDER' marks one")
+		}
+	})
+	if err == nil && slices.ContainsFunc(state.Offline.Folders, func(f api.OfflineFolder) bool { return f.Missing > 0 }) {
+		return exitError{exitProblems, nil}
+	}
+	return err
+}
