@@ -211,7 +211,7 @@ func issue(by caller, c *credential) (err error) {
 		err = by.post("/v1/admin/access-keys", api.AccessKeyCreate{User: c.user.name}, &made)
 	case computer:
 		var offer api.PairingCode
-		if err := by.post("/v1/pairing/codes", api.PairingCreate{User: c.user.name}, &offer); err != nil {
+		if err := by.post("/v1/pairing/codes", api.PairingCreate{User: strings.ToUpper(c.user.name)}, &offer); err != nil {
 			return err
 		}
 		code, parseErr := pairing.Parse(offer.Code)
