@@ -71,12 +71,28 @@ func (c *mountCmd) runMount(g *globals, o mount.Options, ready func(hides bool))
 
 // mountPoint is nil unless the mount is at the directory of strake connect, and nothing else is mounted there.
 func (c *mountCmd) mountPoint() (p *mountpoint.Point, err error) {
-	if c.saved != nil && c.saved.Dir != "" && realPath(c.saved.Dir) == realPath(c.Dir) {
+	if c.saved != nil && c.saved.Dir != "" && mountPath(c.saved.Dir) == mountPath(c.Dir) {
 		if p, err = mountpoint.Open(c.saved.Dir); errors.Is(err, fsapi.Busy) {
 			err = nil // the mount says what it means
 		}
 	}
 	return p, err
+}
+
+// mountPath is realPath for a mount point. It asks nothing of what is mounted there, which may be waiting for its server.
+func mountPath(dir string) string {
+	for range 40 { // as many links as Linux follows
+		dir = filepath.Join(realPath(filepath.Dir(dir)), filepath.Base(dir))
+		target, err := os.Readlink(dir)
+		if err != nil {
+			break
+		}
+		if !filepath.IsAbs(target) {
+			target = filepath.Join(filepath.Dir(dir), target)
+		}
+		dir = filepath.Clean(target)
+	}
+	return dir
 }
 
 // watchStrays sends what is saved beneath a mount to the server, until ctx ends.
@@ -133,7 +149,7 @@ func strayDir(s *connection.Server) string {
 	if entries, _ := os.ReadDir(aside); len(entries) > 0 {
 		return aside
 	}
-	if _, mounted := mountinfo.At(mountinfo.Table("self"), filepath.Join(realPath(filepath.Dir(s.Dir)), filepath.Base(s.Dir))); !mounted && !attached(s.Dir) {
+	if _, mounted := mountinfo.At(mountinfo.Table("self"), mountPath(s.Dir)); !mounted {
 		if entries, _ := os.ReadDir(s.Dir); len(entries) > 0 {
 			return s.Dir
 		}

@@ -38,9 +38,7 @@ func (g *globals) dial() *client.Client {
 	if s, err := g.connected(); err != nil {
 		return client.Refused(err)
 	} else if s != nil {
-		c := s.Client()
-		c.Patient()
-		return c
+		return s.CommandClient()
 	}
 	if err := g.readToken(); err != nil {
 		return client.Refused(err)

@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"net/url"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/strakefs/strake/internal/auth/pairing"
@@ -98,6 +99,31 @@ func (f File) Server(s *Saved, search Search) *Server {
 
 // Client returns a client that signs in as the device. It tries all known addresses, and then searches the network.
 func (s *Server) Client() *client.Client { return s.client(s.URLs[0], s.dial) }
+
+// commandPause is the longest time between the end of a command's request and its next one.
+const commandPause = 500 * time.Millisecond
+
+// CommandClient is a patient Client for a command. If that goes on after a request has found no server, its next
+// request fails at once.
+func (s *Server) CommandClient() *client.Client {
+	type failure struct {
+		at  time.Time
+		err error
+	}
+	var last atomic.Pointer[failure]
+	c := s.client(s.URLs[0], func(ctx context.Context) (net.Conn, error) {
+		if f := last.Load(); f != nil && time.Since(f.at) < commandPause {
+			return nil, f.err
+		}
+		conn, err := s.dial(ctx)
+		if errors.Is(err, client.ErrNoServer) {
+			last.Store(&failure{time.Now(), err})
+		}
+		return conn, err
+	})
+	c.Patient()
+	return c
+}
 
 // ClientAt is Client for one address, such as that of another node of the cluster.
 func (s *Server) ClientAt(at string) *client.Client {
