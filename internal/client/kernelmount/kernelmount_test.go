@@ -105,8 +105,17 @@ func TestPlan(t *testing.T) {
 func TestPlanMacOS(t *testing.T) {
 	mac := Machine{root: t.TempDir(), system: macOS}
 	p, err := mac.Plan(t.Context(), Target{Via: NFS, Host: "nas", Port: 2049, Path: "/media", Dir: "/Volumes/media", Options: "ro"})
-	if got, want := p.Command(), "mount -t nfs -o vers=3,tcp,port=2049,mountport=2049,resvport,hard,nfc,locallocks,ro nas:/media /Volumes/media"; got != want || err != nil {
+	if got, want := p.Command(), "mount -t nfs -o vers=3,tcp,port=2049,mountport=2049,resvport,hard,nfc,rsize=1048576,wsize=1048576,locallocks,ro nas:/media /Volumes/media"; got != want || err != nil {
 		t.Errorf("%s\nwant %s\n%v", got, want, err)
+	}
+	p, err = mac.Plan(t.Context(), Target{Via: NFS, Host: "nas", Port: 2049, Dir: "/m", Options: "vers=4.1"})
+	if got, want := p.Command(), "mount -t nfs -o tcp,port=2049,resvport,hard,nfc,rsize=1048576,wsize=1048576,vers=4.1 nas:/ /m"; got != want || err != nil {
+		t.Errorf("%s\nwant %s\n%v", got, want, err)
+	}
+	for _, version := range []string{"vers=4.2", "nfsvers=4.0", "vers=4"} {
+		if _, err := mac.Plan(t.Context(), Target{Via: NFS, Host: "nas", Port: 2049, Options: version}); !errors.Is(err, fsapi.Invalid) {
+			t.Errorf("%s on macOS: %v", version, err)
+		}
 	}
 	if _, err := mac.Plan(t.Context(), Target{Via: NineP, Host: "nas", Port: 564}); !errors.Is(err, fsapi.NotSupported) {
 		t.Errorf("9P on macOS: %v", err)

@@ -11,8 +11,9 @@ import (
 // macOS is the name of this system for Go.
 const macOS = "darwin"
 
-// planMacOS is for mount_nfs(8) of macOS, which lacks NFS 4.1. Without a lock manager that the server has for this
-// machine, locks hold among its own programs. nfc sends names composed, as other systems write them.
+// planMacOS is for mount_nfs(8) of macOS. All its releases have version 3; only recent ones have 4.1, and none has 4.2.
+// Without a lock manager that the server has for this machine, locks hold among its own programs. nfc sends names
+// composed, as other systems write them. Transfers would be of 32 KiB.
 func (m Machine) planMacOS(t Target, p *Plan) error {
 	if t.Via != NFS {
 		return fsapi.Errorf(fsapi.NotSupported, "macOS cannot mount by 9P: use --via nfs")
@@ -22,8 +23,22 @@ func (m Machine) planMacOS(t Target, p *Plan) error {
 		host = "[" + host + "]"
 	}
 	p.Source = host + ":" + path.Join("/", t.Path)
-	p.Options = fmt.Sprintf("vers=3,tcp,port=%d,mountport=%[1]d,resvport,hard,nfc", t.Port)
-	if !t.Locks {
+	version := "3"
+	for o := range strings.SplitSeq(t.Options, ",") {
+		if key, value, _ := strings.Cut(o, "="); key == "vers" || key == "nfsvers" {
+			version = value
+		}
+	}
+	const common = "resvport,hard,nfc,rsize=1048576,wsize=1048576"
+	switch version {
+	case "3":
+		p.Options = fmt.Sprintf("vers=3,tcp,port=%d,mountport=%[1]d,%s", t.Port, common)
+	case "4.1": // t.Options has the version. It needs no other port, and has its own locks
+		p.Options = fmt.Sprintf("tcp,port=%d,%s", t.Port, common)
+	default:
+		return fsapi.Errorf(fsapi.Invalid, "macOS and Strake have no NFS %s in common: give vers=3, or vers=4.1 on a recent macOS", version)
+	}
+	if version == "3" && !t.Locks {
 		p.Options += ",locallocks"
 	}
 	return nil

@@ -59,9 +59,9 @@ type nfsMount struct {
 // ticotsord. That is in Apple's source, not in the manual page.
 //
 // hard never turns a slow server into lost writes. The door has no lock manager, so locks are local. The kernel
-// cannot be told of changes by others, and trusts attributes for a second.
+// cannot be told of changes by others, and trusts attributes for a second. Transfers would be of 32 KiB.
 func mountArgs(o *Options, socket, dir string) []string {
-	words := []string{"vers=3", "proto=ticotsord", "mountport=" + socket, "noresvport", "hard", "intr", "locallocks", "nfc", "noquota", "actimeo=1", "retrycnt=0"}
+	words := []string{"vers=3", "proto=ticotsord", "mountport=" + socket, "noresvport", "hard", "intr", "locallocks", "nfc", "rsize=1048576", "wsize=1048576", "noquota", "actimeo=1", "retrycnt=0"}
 	for _, f := range []struct {
 		on   bool
 		word string

@@ -98,7 +98,7 @@ func TestMountArgs(t *testing.T) {
 	if err := o.Set("ro,noexec"); err != nil {
 		t.Fatal(err)
 	}
-	const want = "-o vers=3,proto=ticotsord,mountport=/s,noresvport,hard,intr,locallocks,nfc,noquota,actimeo=1,retrycnt=0,nosuid,nodev,noexec,rdonly </s>:/ /d"
+	const want = "-o vers=3,proto=ticotsord,mountport=/s,noresvport,hard,intr,locallocks,nfc,rsize=1048576,wsize=1048576,noquota,actimeo=1,retrycnt=0,nosuid,nodev,noexec,rdonly </s>:/ /d"
 	if got := strings.Join(mountArgs(o, "/s", "/d"), " "); got != want {
 		t.Errorf("%s\nwant %s", got, want)
 	}
