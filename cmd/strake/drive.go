@@ -4,8 +4,10 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"maps"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -183,6 +185,22 @@ func printDrives(w io.Writer, ds []api.Drive, counted bool) {
 		}
 		said[d.Note] = true
 	}
+	printUnwatched(w, ds)
+}
+
+// printUnwatched names the drives whose disks would fail without a warning, by cause.
+func printUnwatched(w io.Writer, ds []api.Drive) {
+	names := map[string][]string{}
+	for _, d := range ds {
+		for _, disk := range d.Disks {
+			if disk.Condition == "unwatched" {
+				names[disk.Detail] = append(names[disk.Detail], d.Name+" ("+disk.Device+")")
+			}
+		}
+	}
+	for _, why := range slices.Sorted(maps.Keys(names)) {
+		inert.Fprintf(w, "disk health is not watched for %s: %s\n", strings.Join(names[why], ", "), why)
+	}
 }
 
 type driveShowCmd struct {
@@ -195,6 +213,9 @@ func (c *driveShowCmd) Run(g *globals) error {
 			d.Name, d.ID, d.Kind, d.Location, d.Tier, d.Domain, strings.TrimSpace(d.State+" "+d.Error), d.Segments, size(d.Bytes), size(d.UsedBytes), size(d.TotalBytes), size(d.AvailBytes), size(d.ReserveBytes))
 		if d.StoredKeys {
 			fmt.Fprintln(w, "keys      stored in the server")
+		}
+		for _, disk := range d.Disks {
+			inert.Fprintf(w, "disk      %s: %s\n", strings.TrimSpace(disk.Device+" "+disk.Model+" "+disk.Serial), strings.TrimSuffix(disk.Condition+", "+disk.Detail, ", "))
 		}
 		if d.Cache > 0 {
 			fmt.Fprintf(w, "cache     %s of %s\n", size(d.CachedBytes), size(d.Cache))

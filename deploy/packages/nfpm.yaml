@@ -16,7 +16,7 @@ description: |
   mounts, NFS, 9P, NBD, S3, WebDAV and REST.
 
   This package has the server, which systemd starts, and the commands.
-recommends: [fuse3]
+recommends: [fuse3, smartmontools]
 contents:
   - {src: "${ROOT}/usr", dst: /usr, type: tree, expand: true}
   - {src: strake.toml, dst: /etc/strake/strake.toml, type: config|noreplace, file_info: {mode: 0644}}

@@ -92,6 +92,6 @@ func checkUnit(t *testing.T, deb string) {
 	if out := run(t, "systemd-analyze", "verify", "--man=no", "--recursive-errors=no", unit); out != "" {
 		t.Errorf("systemd-analyze verify says: %s", out)
 	}
-	// From 0 to 100; systemd calls what is below 50 OK.
-	run(t, "systemd-analyze", "security", "--offline=yes", "--no-pager", "--threshold=49", unit)
+	// From 0 to 100. systemd calls what is below 50 OK; the rights of smartctl bring it to just that.
+	run(t, "systemd-analyze", "security", "--offline=yes", "--no-pager", "--threshold=50", unit)
 }

@@ -64,7 +64,7 @@ func (l *Agent) status() api.Status {
 		out.StorageNode.LastHeartbeat = &at
 	}
 	for _, o := range l.lender.Offers() {
-		d := api.Drive{ID: o.ID.String(), Name: o.Name, Kind: drives.KindDir, Location: o.Path, Tier: o.Tier, Domain: o.FailureDomain, State: "online", Error: o.Error}
+		d := api.Drive{ID: o.ID.String(), Name: o.Name, Kind: drives.KindDir, Location: o.Path, Tier: o.Tier, Domain: o.FailureDomain, State: "online", Error: o.Error, Disks: drives.DescribeDisks(o.Health)}
 		switch {
 		case o.ID == 0:
 			d.State = "offline"

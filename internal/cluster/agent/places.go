@@ -151,7 +151,7 @@ func (p *driveDirs) probe(i int) {
 		o.Error = err.Error()
 	} else {
 		at := device.Of(o.Path)
-		o.ID, o.FS, o.Disk = id, at.FS, at.Disk
+		o.ID, o.FS, o.Disk, o.Health = id, at.FS, at.Disk, device.HealthOf(at.Disk)
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()

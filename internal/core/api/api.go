@@ -151,6 +151,19 @@ type Drive struct {
 	// Group is set if only that metadata group has the drive. Otherwise the values are totals over all groups.
 	Group uint32 `json:"group,omitempty"`
 	Warned
+	// Disks are the local disks that it is on, as far as they are known.
+	Disks []DiskHealth `json:"disks,omitempty"`
+}
+
+// DiskHealth is what SMART last said of a disk.
+type DiskHealth struct {
+	Device string `json:"device"` // on the drive's machine, such as /dev/sda
+	Model  string `json:"model,omitempty"`
+	Serial string `json:"serial,omitempty"`
+	// Condition is good, degraded, failing, unchecked (not yet, as while it sleeps) or unwatched (it cannot be asked).
+	Condition string    `json:"condition"`
+	Detail    string    `json:"detail,omitempty"` // why it is not good
+	Checked   time.Time `json:"checked,omitzero"` // when the disk last answered
 }
 
 // DriveLimits limits the use of a drive. Zero means no limit, or the default.

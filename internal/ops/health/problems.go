@@ -91,6 +91,9 @@ func (n *Checker) Problems(ctx context.Context) (found []problem.Problem, unknow
 	if st.Redundancy.State == api.RedundancyCounting {
 		unknown = []string{kindLost, kindUnverified, kindMissing, leader.KindTogether, api.WeakData}
 	}
+	if _, complete := n.Drives.Table.Disks.Problems(); !complete {
+		unknown = append(unknown, drives.KindDiskFailing)
+	}
 	st.Drives = n.Drives.Table.Failing()
 	found, err = n.problems(ctx, &st)
 	return found, unknown, err

@@ -307,7 +307,8 @@ func (c *configured) retry(ctx context.Context) {
 
 // Problems reports each bucket that keeps deleted objects, and each [[drive]] that could not be added.
 func (m *Manager) Problems() []problem.Problem {
-	out := m.Table.Versioning.problems()
+	out, _ := m.Table.Disks.Problems()
+	out = append(out, m.Table.Versioning.problems()...)
 	c := m.entries
 	c.mu.Lock()
 	defer c.mu.Unlock()

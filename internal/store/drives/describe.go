@@ -22,7 +22,7 @@ func (t *Table) Describe(ctx context.Context, id fsapi.DriveID, h redundancy.Dri
 		ID: id.String(), Name: rec.Name, Kind: rec.Kind, Location: rec.Where, Tier: rec.Tier, Domain: rec.Domain, State: t.Set.State(id).String(),
 		ReserveBytes: rec.Reserve, DriveLimits: api.DriveLimits(rec.DriveLimits), Segments: h.Parts.Segments, Bytes: h.Parts.Bytes,
 	}
-	out.Restarting, out.StoredKeys = t.Guard.Restarting(), rec.Keys != ""
+	out.Restarting, out.StoredKeys, out.Disks = t.Guard.Restarting(), rec.Keys != "", DescribeDisks(t.Disks.of(&rec))
 	if most, schedule := ratesOf(&rec); !schedule.IsZero() {
 		now := t.n.Clock.Now()
 		out.RateNow = schedule.At(now, most).String() + " at " + now.Format("15:04 MST")

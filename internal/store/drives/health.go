@@ -95,6 +95,9 @@ func (m *Manager) checkHealth(ctx context.Context, last map[fsapi.DriveID]drive.
 	m.publishStates(last)
 	m.verifyUnclean(ctx)
 	m.Table.Versioning.check(ctx)
+	for _, rec := range m.Table.OnNode("") {
+		m.Table.Disks.of(&rec) // starts the checks that are due
+	}
 }
 
 // retryOpen tries to open a drive that is not open, unless it has been changed or removed since rec was read:

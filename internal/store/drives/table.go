@@ -29,6 +29,7 @@ type Table struct {
 	Guard      *Guard
 	Closing    *CloseProbe
 	Versioning *Versioning
+	Disks      Disks
 
 	n     *datadir.Node
 	o     *Options
@@ -63,6 +64,7 @@ func newTable(o *Options) *Table {
 		lines: map[fsapi.DriveID]*limit.Line{},
 	}
 	t.Versioning = &Versioning{t: t, answers: map[fsapi.DriveID]versioningAnswer{}}
+	t.Disks = Disks{t}
 	t.Closing = &CloseProbe{n: o.Node, t: t, unresponsive: map[fsapi.DriveID]bool{}}
 	return t
 }

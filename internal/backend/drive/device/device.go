@@ -1,7 +1,7 @@
-// Package device says which disk a directory is on, and where a disk should be
+// Package device says which disk a directory is on, how healthy that is, and where a disk should be
 // mounted and is not.
 //
-// It owns: what the kernel or diskutil(8) tells of mounts and block devices, and fstab(5). It must
+// It owns: what the kernel or diskutil(8) tells of mounts and block devices, fstab(5) and smartctl(8). It must
 // not know drives. On systems without /proc and /sys the device number is all there is.
 package device
 

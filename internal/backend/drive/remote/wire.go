@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/drive"
+	"github.com/strakefs/strake/internal/backend/drive/device"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/transport/rpc"
 )
@@ -112,7 +113,8 @@ type Offer struct {
 	Disk           string        `json:"disk,omitempty"` // identifies the disk within the node
 	Error          string        `json:"error,omitempty"`
 
-	RateSchedule string `json:"rate_schedule,omitempty"`
+	RateSchedule string          `json:"rate_schedule,omitempty"`
+	Health       []device.Health `json:"health,omitempty"` // of its disks
 }
 
 // Term is a leader's fencing token.

@@ -36,6 +36,7 @@ function details(d, again) {
     ['State', [d.state, d.error && h('p.bad', d.error)]], ['Where', h('code', d.where)], ['Tier', d.tier], d.domain !== d.name && ['Failure domain', d.domain],
     ['Holds', `${bytes(d.bytes)} in ${count(d.segments, 'segment')}`], ['Free space', d.kind === 'bucket' && !d.quota ? 'no size limit' : `${bytes(d.avail)} left of ${bytes(d.total)}`],
     ['Errors', d.errors ? [count(d.errors, 'call') + ' failed since the start', d.last_error && h('p', d.last_error)] : 'none since the start'],
+    ...(d.disks || []).map(k => ['Disk ' + k.device, [h({ failing: 'b.bad', degraded: 'b.warn' }[k.condition] || 'span', k.condition), k.detail && ': ' + k.detail, k.model && h('p', `${k.model} ${k.serial || ''}`)]]),
   ]
   for (const [key, name, as] of [['quota', 'Quota', bytes], ['rate', 'Rate', v => bytes(v) + '/s'], ['rate_schedule', 'Rate schedule', String], ['rate_now', 'Rate now', String], ['reserve', 'Reserve', bytes], ['cached', 'In the cache', bytes]]) if (d[key]) facts.push([name, as(d[key])])
   const took = Object.entries(d.latency_ns || {}).sort()
