@@ -93,7 +93,7 @@ var examples = map[string][]string{
 	"durability":               {"", "hot:1,warm:4+2"},
 	"pending":                  {""},
 	"share create":             {"/photos/2026 --for 7d", "/report.pdf --until 2027-01-31 --password", "/inbox --for 30d --upload-only --max-size 2GiB"},
-	"samba enable":             {"", "--share family --volume photos"},
+	"samba enable":             {"", "--time-machine 1TiB", "--share family --volume photos"},
 	"samba disable":            {""},
 	"share list":               {""},
 	"share delete":             {"k3jxw2ab"},

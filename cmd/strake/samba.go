@@ -12,9 +12,10 @@ type sambaConf struct {
 
 type sambaEnableCmd struct {
 	sambaConf
-	Share      string `help:"Name of the share." default:"strake" placeholder:"NAME"`
-	Volume     string `help:"Volume (default: the default one)." short:"V"`
-	Foreground bool   `help:"Keep the users in step in this process, instead of installing a systemd service for it."`
+	Share       string   `help:"Name of the share." default:"strake" placeholder:"NAME"`
+	Volume      string   `help:"Volume (default: the default one)." short:"V"`
+	TimeMachine sizeFlag `help:"Also offer a share for Time Machine, in which each person may keep this much." placeholder:"SIZE"`
+	Foreground  bool     `help:"Keep the users in step in this process, instead of installing a systemd service for it."`
 }
 
 type sambaDisableCmd struct{ sambaConf }

@@ -5,11 +5,13 @@ package main
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net"
 	"os"
 	"runtime"
+	"strings"
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/client/mount"
@@ -39,12 +41,24 @@ func (c *sambaConf) open(g *globals) (samba.Samba, error) {
 
 // sambaShare is the result of strake samba enable.
 type sambaShare struct {
-	Share   string         `json:"share"`
-	Running bool           `json:"smbd_running"`
-	People  []samba.Person `json:"users"`
+	Share string `json:"share"`
+	// TimeMachine is the name of the share for backups, if there is one.
+	TimeMachine string         `json:"time_machine_share,omitempty"`
+	Running     bool           `json:"smbd_running"`
+	People      []samba.Person `json:"users"`
+}
+
+// minTimeMachine catches a size without its unit.
+const minTimeMachine = 1 << 30
+
+func (c *sambaEnableCmd) shares() samba.Shares {
+	return samba.Shares{Name: c.Share, TimeMachine: c.TimeMachine != 0}
 }
 
 func (c *sambaEnableCmd) Run(g *globals) error {
+	if c.TimeMachine != 0 && c.TimeMachine < minTimeMachine {
+		return fsapi.Errorf(fsapi.Invalid, "--time-machine %s is too small for a backup: give about twice the size of a Mac's disk, as in 1TiB", size(int64(c.TimeMachine)))
+	}
 	s, err := c.open(g)
 	if err != nil {
 		return err
@@ -52,7 +66,7 @@ func (c *sambaEnableCmd) Run(g *globals) error {
 	if !c.Foreground && !samba.HasSystemd() {
 		return fsapi.Errorf(fsapi.NotSupported, "this machine has no systemd to keep the users in step: have its service manager run 'strake samba enable --foreground'")
 	}
-	block, err := s.Plan(g.ctx, c.Share)
+	block, err := s.Plan(g.ctx, c.shares())
 	if err != nil {
 		return err
 	}
@@ -65,6 +79,9 @@ func (c *sambaEnableCmd) Run(g *globals) error {
 	now, err := client.Call[api.SambaUsers](g.ctx, server, "POST", "/v1/admin/samba", api.SambaSet{Enabled: true})
 	if err != nil {
 		return err
+	}
+	if c.TimeMachine == 0 && s.OffersTimeMachine() {
+		fmt.Fprintln(os.Stderr, "warning: the share for Time Machine is removed, so Macs no longer back up. Their backups stay: run this again with --time-machine SIZE to offer them")
 	}
 	if err := s.Configure(g.ctx, block); err != nil {
 		return err
@@ -80,6 +97,9 @@ func (c *sambaEnableCmd) Run(g *globals) error {
 		return err
 	}
 	command := []string{self, "samba", "enable", "--foreground", "--data=" + g.Data, "--smb-conf=" + c.SmbConf, "--share=" + c.Share, "--volume=" + c.Volume}
+	if c.TimeMachine != 0 {
+		command = append(command, fmt.Sprintf("--time-machine=%d", int64(c.TimeMachine)))
+	}
 	if err := samba.StartService(g.ctx, command); err != nil {
 		return fmt.Errorf("%w. 'journalctl -u %s' says why; then run this again, or 'strake samba disable'", err, samba.Service)
 	}
@@ -91,10 +111,14 @@ func (c *sambaEnableCmd) describe(g *globals, s samba.Samba, users []api.SambaUs
 	if err != nil {
 		return err
 	}
-	out := sambaShare{Share: c.Share, Running: s.Running(g.ctx), People: people}
+	out := sambaShare{Share: c.Share, TimeMachine: c.shares().Backups(), Running: s.Running(g.ctx), People: people}
 	host, _ := os.Hostname() // it is only shown
 	return g.out.value(out, func(w io.Writer) {
 		fmt.Fprintf(w, "People open \\\\%s\\%s in Windows, or smb://%[1]s/%[2]s on a Mac, with their name and password.\n", host, c.Share)
+		if out.TimeMachine != "" {
+			fmt.Fprintf(w, "For Time Machine, a Mac connects to smb://%s/%s. Each person has %s there.\n", host, out.TimeMachine, size(int64(c.TimeMachine)))
+			fmt.Fprintf(w, "That is a volume %sNAME-ID, which starts with the same copies as the files, also in a bucket.\n", api.TimeMachinePrefix)
+		}
 		for _, p := range people {
 			fmt.Fprintf(w, "  %s: %s\n", p.Name, cmp.Or(p.Obstacle, "can connect"))
 		}
@@ -110,22 +134,51 @@ func (c *sambaEnableCmd) follow(g *globals, s samba.Samba, server *client.Client
 		return err
 	}
 	return s.Follow(g.ctx, samba.Options{
-		Ready: ready, GiveUp: g.end.serving(), Log: log,
+		Ready: ready, GiveUp: g.end.serving(), Log: log, TimeMachine: c.TimeMachine != 0,
 		Users: func(ctx context.Context) ([]api.SambaUser, error) {
 			list, err := client.Call[api.SambaUsers](ctx, server, "GET", "/v1/admin/samba", nil)
 			return list.Users, err
 		},
 		Mount: func(ctx context.Context, m samba.Mount) error {
+			volume, path := c.Volume, api.SambaSessionPath
+			if m.Backups {
+				volume, path = m.User.TimeMachineVolume(), api.TimeMachineSessionPath
+				if err := c.prepareBackups(ctx, server, volume); err != nil {
+					return err
+				}
+			}
 			return mount.Run(ctx, m.GiveUp, mount.Options{
 				// All have the same source, by which Samba knows them for one file system.
-				Server: "samba", Volume: c.Volume, Dir: m.Dir, AllowOther: true, Embedded: true, Scale: sambaScale, Revoked: m.Revoked,
+				Server: "samba", Volume: volume, Dir: m.Dir, AllowOther: true, Embedded: true, Scale: sambaScale, Revoked: m.Revoked,
 				LocalUser: &mount.LocalUser{Uid: m.Uid, Gid: m.Gid, Private: true}, HasFailover: func() bool { return false },
 				Dial: func(ctx context.Context, _ bool) (net.Conn, error) {
-					return server.Upgrade(ctx, api.SambaSessionPath+"/"+m.User, api.SessionProtocol)
+					return server.Upgrade(ctx, path+"/"+m.User.ID, api.SessionProtocol)
 				},
 			}, func(bool) { m.Ready() })
 		},
 	})
+}
+
+// prepareBackups makes a person's volume for Time Machine, or sets its size. A Mac takes the quota for the size of the
+// disk, and deletes its oldest backups to stay within it. So neither the trash nor the snapshots of the files may keep those.
+func (c *sambaEnableCmd) prepareBackups(ctx context.Context, server *client.Client, volume string) error {
+	limit := int64(c.TimeMachine)
+	_, err := client.Call[api.Volume](ctx, server, "POST", "/v1/admin/volumes/set", api.VolumeSet{Name: volume, QuotaBytes: &limit})
+	if !errors.Is(err, fsapi.NotExist) {
+		return err
+	}
+	files, err := client.Call[api.Policy](ctx, server, "GET", "/v1/admin/policy", api.PathReq{Volume: c.Volume, Path: "/"})
+	if err != nil {
+		return err
+	}
+	create := api.VolumeCreate{Name: volume, Policy: "trash=off", QuotaBytes: limit}
+	for setting := range strings.FieldsSeq(files.Explicit) {
+		if strings.HasPrefix(setting, "copies=") { // else the store would survive less than before
+			create.Policy += " " + setting
+		}
+	}
+	_, err = client.Call[api.Volume](ctx, server, "POST", "/v1/admin/volumes", create)
+	return err
 }
 
 func (c *sambaDisableCmd) Run(g *globals) error {

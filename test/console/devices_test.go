@@ -28,6 +28,12 @@ func TestDevices(t *testing.T) {
 	}
 	r.see(evil + " is connected.")
 
+	r.press("Show the steps…")
+	r.see("sudo strake samba enable")
+	r.see(`\\127.0.0.1\strake`)
+	r.shot("devices-samba")
+	r.press("Done")
+
 	r.press("Make an app password…")
 	r.press("Make it")
 	r.see("This field is required.")

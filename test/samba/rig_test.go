@@ -69,7 +69,7 @@ func start(t *testing.T) *rig {
 	t.Cleanup(func() { _ = unix.Unmount(r.mount, unix.MNT_DETACH) }) // of a server that was killed
 	r.server = harness.Serve(t, r.command())
 	t.Cleanup(r.stop)
-	for _, d := range []string{".", "office", "timemachine"} {
+	for _, d := range []string{".", "office"} {
 		if err := os.MkdirAll(filepath.Join(r.mount, d), 0o777); err != nil {
 			t.Fatal(err)
 		}

@@ -158,15 +158,6 @@ func TestLocks(t *testing.T) {
 	r.do("files", "get f /dev/null")
 }
 
-// TestTimeMachine: a Mac is told the quota of the directory as the size of the disk.
-func TestTimeMachine(t *testing.T) {
-	r := start(t)
-	r.run("quota", "set", "/timemachine", "--bytes", "3GiB")
-	if out := r.do("timemachine", "du"); !strings.Contains(out, "3145728 blocks of size 1024") {
-		t.Errorf("the disk is\n%s", out)
-	}
-}
-
 // TestKilled kills each server while a client writes. Everything that was written
 // before is there afterwards, and clients go on.
 func TestKilled(t *testing.T) {

@@ -47,6 +47,27 @@ type household struct {
 	data string
 }
 
+// The configuration of the household's Samba, and its text at first.
+const (
+	conf   = "/etc/samba/smb.conf"
+	before = "[global]\nserver role = standalone server\nobey pam restrictions = yes\ndisable netbios = yes\nload printers = no\n[media]\npath = /usr/share\n"
+)
+
+// newHousehold starts Samba, in the run that isolate made.
+func newHousehold(t *testing.T) *household {
+	t.Helper()
+	h := &household{rig: &rig{t: t, dir: t.TempDir(), strake: os.Getenv(programEnv)}}
+	h.data = filepath.Join(h.dir, "data")
+	h.sh(before, "tee", conf)
+	h.sh("theirs\ntheirs\n", "smbpasswd", "-s", "-a", user)
+	smbd := exec.Command("smbd", "--foreground", "--no-process-group")
+	smbd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	if err := smbd.Start(); err != nil { // it ends with the namespace
+		t.Fatal(err)
+	}
+	return h
+}
+
 func (h *household) sh(stdin string, command ...string) string {
 	h.t.Helper()
 	cmd := exec.Command(command[0], command[1:]...)
@@ -101,18 +122,8 @@ func TestUsersFollow(t *testing.T) {
 	if !isolate(t) {
 		return
 	}
-	h := &household{rig: &rig{t: t, dir: t.TempDir(), strake: os.Getenv(programEnv)}}
-	h.data = filepath.Join(h.dir, "data")
-	const conf = "/etc/samba/smb.conf"
-	before := "[global]\nserver role = standalone server\nobey pam restrictions = yes\ndisable netbios = yes\nload printers = no\n[media]\npath = /usr/share\n"
-	h.sh(before, "tee", conf)
-	h.sh("theirs\ntheirs\n", "smbpasswd", "-s", "-a", user)
+	h := newHousehold(t)
 	accounts := h.sh("", "cat", "/etc/passwd", "/etc/group")
-	smbd := exec.Command("smbd", "--foreground", "--no-process-group")
-	smbd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	if err := smbd.Start(); err != nil { // it ends with the namespace
-		t.Fatal(err)
-	}
 	h.server = harness.Serve(t, exec.Command(h.strake, "serve", "--data", h.data, "--listen", "127.0.0.1:7420"))
 	h.run("user", "add", "anna", h.password("änna's secret"))
 

@@ -66,8 +66,12 @@ func hidden(path string) bool {
 	return below(path, "/"+vfs.VirtualName) || strings.Contains(path, "/"+ownPrefix)
 }
 
-// hidden is the same, but that a grant which was made for a place in a snapshot reaches that place.
+// hidden is the same, but that a grant which was made for a place in a snapshot reaches that place, and
+// that a view may serve the snapshots.
 func (d *decision) hidden(path string) bool {
+	if d.showsPast(path) {
+		return false
+	}
 	if d.Dir >= fsapi.FirstSnapshotIno && below(path, d.top) {
 		return strings.Contains(path, "/"+ownPrefix)
 	}
@@ -131,6 +135,9 @@ func reads(action string) bool {
 
 // allow checks actions on a path, which is or will be a directory or not.
 func (d *decision) allow(path string, dir bool, actions ...string) error {
+	if d.showsPast(path) {
+		return d.allowPast(path, dir, actions)
+	}
 	if d.Confined() && d.hidden(path) {
 		return fsapi.Errorf(fsapi.Access, "%s is not reachable with this credential: snapshots, trash and old versions are not served by path", path)
 	}
@@ -157,6 +164,9 @@ func (d *decision) isBucket(path string) bool {
 
 // bucketAt makes d.bucket that of a path, which need not exist.
 func (d *decision) bucketAt(path string, dir bool) (Place, error) {
+	if _, live, ok := d.inSnapshot(path); ok {
+		path = live
+	}
 	p := d.v.checker.Place(d.v.volume, path, dir)
 	if d.bucket != nil && d.bucket.Name == p.Bucket {
 		return p, nil
@@ -260,6 +270,8 @@ func (d *decision) names(path string) bool {
 // a wildcard. byName is as for Bucket.reaches.
 func (d *decision) leads(path string, byName bool) (named, possible bool) {
 	switch {
+	case d.showsPast(path):
+		return d.leadsPast(path, byName)
 	case d.hidden(path):
 		return false, false
 	case path == "":

@@ -21,11 +21,13 @@ type delegation struct {
 	Dir        fsapi.Ino           `json:"dir,omitempty"`
 	User       *iam.Portable       `json:"user,omitempty"`
 	Conditions map[string][]string `json:"conditions,omitempty"`
+
+	PreviousVersions bool `json:"previous_versions,omitempty"`
 }
 
 // Delegate describes g, a grant of who, for Delegated. The caller has checked Grant.Within.
 func Delegate(who *Principal, g *Grant, volume string) []byte {
-	d := delegation{Origin: g.Origin, Role: g.Role, Dir: g.Dir}
+	d := delegation{Origin: g.Origin, Role: g.Role, Dir: g.Dir, PreviousVersions: who.PreviousVersions}
 	if g.User != nil {
 		d.Volume, d.User, d.Conditions = volume, g.User.Portable(), who.Conditions
 	}
@@ -49,7 +51,7 @@ func Delegated(b []byte) (who *Principal, volume string, err error) {
 			return nil, "", err
 		}
 	}
-	return &Principal{Credential: Fixed(g), Conditions: d.Conditions}, d.Volume, nil
+	return &Principal{Credential: Fixed(g), Conditions: d.Conditions, PreviousVersions: d.PreviousVersions}, d.Volume, nil
 }
 
 // ErrChanged is why HoldAsIs ends a hold whose credential is still valid.

@@ -120,6 +120,9 @@ func (h *directory) Read(ctx context.Context, cookie uint64, attrs bool, fn func
 	if !l.Confined() {
 		return h.h.Read(ctx, cookie, attrs, fn)
 	}
+	if l.path == snapshotsDir && l.showsPast(l.path) {
+		return h.readSnapshots(&l, cookie, attrs, fn)
+	}
 	return entries(ctx, h.h, cookie, attrs, func(e fsapi.Dirent) (bool, error) {
 		if !l.shows(&e) {
 			return true, nil
@@ -137,6 +140,9 @@ func (h *directory) ReadNames(ctx context.Context, after, xattr string, fn func(
 	}
 	if !l.Confined() {
 		return h.h.ReadNames(ctx, after, xattr, fn)
+	}
+	if l.path == snapshotsDir && l.showsPast(l.path) {
+		return fsapi.Errorf(fsapi.NotSupported, "the snapshots are not listed by name")
 	}
 	if strings.HasPrefix(xattr, s3Xattrs) {
 		xattr = ""

@@ -83,6 +83,8 @@ type Principal struct {
 	Credential Credential
 	// Conditions are what policies may ask about the request, as in iam.Request.Context.
 	Conditions map[string][]string
+	// PreviousVersions lets a user's mount for Samba reach the snapshots: see ShowSnapshots.
+	PreviousVersions bool
 }
 
 // cred is c as the grant may act on files.

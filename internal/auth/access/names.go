@@ -19,6 +19,10 @@ func (v *View) Lookup(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name st
 		return fsapi.Attr{}, err
 	}
 	path, err := d.child(dir, name)
+	if err == nil && d.at == snapshotsDir && d.showsPast(d.at) {
+		name, err = d.snapshotNamed(name)
+		path = snapshotsDir + "/" + name
+	}
 	if err == nil && d.User != nil {
 		_, err = d.bucketAt(path, true) // it may lend its ids
 	}

@@ -20,6 +20,8 @@ type View struct {
 	fs      vfs.FS
 	volume  string
 
+	snapshots Snapshots // see ShowSnapshots; nil: not served
+
 	mu    sync.Mutex
 	links map[fsapi.Ino]dentry // the names by which hard-linked files were found; guarded by mu
 	temps map[string]tempName  // temporary names, and the names they stand for; guarded by mu
@@ -82,7 +84,7 @@ func (v *View) found(dir fsapi.Ino, name string, a *fsapi.Attr) {
 // pathOf is the path of an inode as policies see it: /a/b, or "" for the root. fsapi.NotExist for
 // one without a name.
 func (v *View) pathOf(ctx context.Context, ino fsapi.Ino) (string, error) {
-	if ino >= fsapi.FirstVirtualIno && ino < fsapi.FirstSnapshotIno {
+	if ino >= fsapi.FirstVirtualIno && ino < fsapi.FirstSnapshotIno && v.snapshots == nil {
 		return "/" + vfs.VirtualName, nil
 	}
 	var names []string

@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/crypto/md4" //nolint:staticcheck // NTLM is defined with it
 
+	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/sealed"
 )
 
@@ -127,4 +128,13 @@ func (m SMB) learn(ctx context.Context, name, password string, checked *password
 		p.NT = m.seal(name, password, p.Hash.Salt)
 		_ = t.put(ctx, passwordPrefix+name, p) // only the leader can store it, and the console's sign-in comes there
 	}
+}
+
+// InVolume is the user with all files of one volume, and nothing else, whatever their policies say. It is for the
+// volume that has their Time Machine backups.
+func (who *Identity) InVolume(volume string) (*Identity, error) {
+	d, err := (&Share{Write: true}).document(Folder{Bucket: volume})
+	c := who.Own()
+	c.docs, c.home, c.Cred = []*Document{d}, false, &fsapi.Cred{} // root owns a new volume
+	return c, err
 }

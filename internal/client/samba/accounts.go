@@ -29,7 +29,20 @@ func accountOf(u *api.SambaUser) account {
 	return account("strake-" + hex.EncodeToString(sum[:6]))
 }
 
-func (a account) dir() string { return filepath.Join(mountsDir, string(a)) }
+// mountPoint is where an account has the files, or its Time Machine backups.
+type mountPoint struct {
+	account
+	backups bool
+}
+
+func (a account) mountPoints() []mountPoint { return []mountPoint{{a, false}, {a, true}} }
+
+func (p mountPoint) dir() string {
+	if p.backups {
+		return filepath.Join(mountsDir, string(p.account)+backupsSuffix)
+	}
+	return filepath.Join(mountsDir, string(p.account))
+}
 
 // accountComment begins the comment of these accounts in /etc/passwd. Only one with it is ever changed.
 const accountComment = "Strake SMB user "
@@ -161,9 +174,11 @@ func people(users []api.SambaUser, hashes map[string]string) []Person {
 	return list
 }
 
-// removeAccount takes an account from the machine. Its mount has ended.
+// removeAccount takes an account from the machine. Its mounts have ended.
 func removeAccount(ctx context.Context, a account) error {
-	_ = os.Remove(a.dir()) // a mount of a killed process stays until the next boot, and serves nobody
+	for _, p := range a.mountPoints() {
+		_ = os.Remove(p.dir()) // a mount of a killed process stays until the next boot, and serves nobody
+	}
 	_, err := run(ctx, "userdel", string(a))
 	return err
 }

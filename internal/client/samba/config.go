@@ -28,11 +28,8 @@ const (
 	endMark   = "# END strake samba\n"
 )
 
-// shareText is the share, of its name and mountsDir. It also sets what another [global] must not change.
-const shareText = `[%s]
-	comment = Strake
-	path = %s/%%u
-	read only = no
+// commonText is what both shares have. It also sets what another [global] must not change.
+const commonText = `	read only = no
 	guest ok = no
 	force user =
 	force group =
@@ -43,22 +40,78 @@ const shareText = `[%s]
 	directory mask = 0755
 	force create mode = 0
 	map archive = no
-	# fileid lets Samba see that the users' mounts have the same files, for share modes and locks.
-	vfs objects = fileid catia fruit streams_xattr
 	fileid:algorithm = fsname
 	fruit:encoding = native
 	fruit:metadata = stream
 	fruit:veto_appledouble = no
-	fruit:nfs_aces = no
 	ea support = yes
 	store dos attributes = yes
 	strict sync = yes
+	kernel oplocks = no
+`
+
+// filesText is the share of the files, of its name.
+const filesText = `[%s]
+	comment = Strake
+	path = ` + mountsDir + `/%%u
+	# fileid lets Samba see that the users' mounts have the same files, for share modes and locks.
+	vfs objects = fileid catia fruit streams_xattr shadow_copy2
+	# Previous Versions: these mounts name each snapshot by its time.
+	shadow:snapdir = .strake/snapshots
+	shadow:format = @GMT-%%Y.%%m.%%d-%%H.%%M.%%S
+	shadow:localtime = no
+	shadow:sort = desc
 	# Other doors write, too: clients must not cache.
 	oplocks = no
 	level2 oplocks = no
-	kernel oplocks = no
 	posix locking = yes
-`
+	fruit:time machine = no
+` + commonText
+
+// backupsText is the share for Time Machine, of its name.
+const backupsText = `[%s]
+	comment = Time Machine backups
+	path = ` + mountsDir + `/%%u` + backupsSuffix + `
+	vfs objects = fileid catia fruit streams_xattr
+	# A Mac resumes a backup after a short outage only with leases.
+	oplocks = yes
+	level2 oplocks = yes
+	fruit:time machine = yes
+` + commonText
+
+// backupsSuffix ends the names of the share for Time Machine, and of the directories of its mounts.
+const backupsSuffix = "-timemachine"
+
+// Shares says what Samba is to offer.
+type Shares struct {
+	Name        string // of the share of the files
+	TimeMachine bool
+}
+
+// Backups is the name of the share for Time Machine; "": there is none.
+func (s Shares) Backups() string {
+	if !s.TimeMachine {
+		return ""
+	}
+	return s.Name + backupsSuffix
+}
+
+// block is the text for a configuration that has these settings without it.
+func (s Shares) block(now settings, usernameMap string) string {
+	var b strings.Builder
+	b.WriteString("[global]\n")
+	// Samba reads these only here, and they hold for other shares, too: what the owner has chosen stays.
+	for _, p := range [][2]string{{"username map", usernameMap}, {"fruit:nfs_aces", "no"}} {
+		if now[p[0]] == "" {
+			fmt.Fprintf(&b, "\t%s = %s\n", p[0], p[1])
+		}
+	}
+	fmt.Fprintf(&b, filesText, s.Name)
+	if s.TimeMachine {
+		fmt.Fprintf(&b, backupsText, s.Backups())
+	}
+	return b.String()
+}
 
 // Samba is the Samba of this machine. Its methods need root.
 type Samba struct {
@@ -98,7 +151,7 @@ func CheckInstalled(ctx context.Context) error {
 	}
 	_, dir, _ := strings.Cut(out, "MODULESDIR: ")
 	dir, _, _ = strings.Cut(dir, "\n")
-	for _, name := range []string{"fileid", "catia", "fruit", "streams_xattr"} {
+	for _, name := range []string{"fileid", "catia", "fruit", "streams_xattr", "shadow_copy2"} {
 		if _, err := os.Stat(filepath.Join(dir, "vfs", name+".so")); err != nil {
 			return fsapi.Errorf(fsapi.NotSupported, "Samba's module %s is not installed: %s", name, advice)
 		}
@@ -219,7 +272,8 @@ func (s Samba) ownMap() string { return filepath.Join(filepath.Dir(s.Conf), "str
 
 // Plan returns the block for smb.conf, once Samba has accepted it. It changes nothing. fsapi.Invalid if the
 // share does not fit to what is there.
-func (s Samba) Plan(ctx context.Context, share string) (block string, err error) {
+func (s Samba) Plan(ctx context.Context, shares Shares) (block string, err error) {
+	share := shares.Name
 	if !shareName.MatchString(share) || slices.Contains([]string{"global", "homes", "printers"}, strings.ToLower(share)) {
 		return "", fsapi.Errorf(fsapi.Invalid, "%q cannot be the name of the share: give up to 40 letters, digits, - and _, and not global, homes or printers", share)
 	}
@@ -235,17 +289,21 @@ func (s Samba) Plan(ctx context.Context, share string) (block string, err error)
 	if err != nil {
 		return "", fsapi.Errorf(fsapi.Invalid, "Samba does not accept %s as it is, so nothing was changed: %w", s.Conf, err)
 	}
-	if why := now.refuse(share); why != "" {
+	if why := cmp.Or(now.refuse(share), now.refuse(shares.Backups())); why != "" {
 		return "", fsapi.Errorf(fsapi.Invalid, "%s was not changed: %s", s.Conf, why)
 	}
-	if block = fmt.Sprintf(shareText, share, mountsDir); now["username map"] == "" {
-		block = "[global]\n\tusername map = " + s.ownMap() + "\n" + block
-	}
+	block = shares.block(now, s.ownMap())
 	text, err := f.with(block)
 	if err == nil {
 		_, err = load(ctx, text)
 	}
 	return block, err
+}
+
+// OffersTimeMachine reports whether smb.conf has the share for Time Machine now.
+func (s Samba) OffersTimeMachine() bool {
+	f, err := readFile(s.Conf)
+	return err == nil && strings.Contains(f.text, mountsDir+"/%u"+backupsSuffix)
 }
 
 // Configure writes a block of Plan into smb.conf. The first time, it keeps a copy of the file beside it.

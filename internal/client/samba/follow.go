@@ -30,7 +30,8 @@ const (
 
 // Mount is a mount that Options.Mount is to serve.
 type Mount struct {
-	User     string // api.SambaUser.ID
+	User     api.SambaUser
+	Backups  bool // it is of the user's volume for Time Machine
 	Dir      string
 	Uid, Gid uint32 // of the only account that may enter it
 	// Ready is to be called when it is mounted.
@@ -41,8 +42,11 @@ type Mount struct {
 	GiveUp <-chan struct{}
 }
 
-// Options of Follow. All are required.
+// Options of Follow. All but TimeMachine are required.
 type Options struct {
+	// TimeMachine gives each user a second mount, for backups.
+	TimeMachine bool
+
 	Users func(context.Context) ([]api.SambaUser, error)
 	// Mount serves a mount until ctx ends, and returns when everything is saved.
 	Mount func(ctx context.Context, m Mount) error
@@ -57,7 +61,7 @@ type Options struct {
 type follower struct {
 	Samba
 	o      Options
-	mounts map[account]*mounted
+	mounts map[mountPoint]*mounted
 	people []Person // as last logged
 }
 
@@ -74,9 +78,9 @@ type mounted struct {
 // abandon keeps the mount's end from waiting for the server.
 func (m *mounted) abandon() { chans.Wake(m.giveUp) }
 
-// unmount ends the mount of an account, without waiting long for it to save.
-func (f *follower) unmount(a account) {
-	if m := f.mounts[a]; m != nil {
+// unmount ends a mount, without waiting long for it to save.
+func (f *follower) unmount(p mountPoint) {
+	if m := f.mounts[p]; m != nil {
 		m.cancel()
 		timer := time.AfterFunc(saveTimeout, m.abandon)
 		defer timer.Stop()
@@ -84,7 +88,7 @@ func (f *follower) unmount(a account) {
 			m.abandon()
 		}
 		<-m.done
-		delete(f.mounts, a)
+		delete(f.mounts, p)
 	}
 }
 
@@ -96,7 +100,7 @@ func (s Samba) Follow(ctx context.Context, o Options) error {
 		return err
 	}
 	defer lock.Close()
-	f := &follower{Samba: s, o: o, mounts: map[account]*mounted{}}
+	f := &follower{Samba: s, o: o, mounts: map[mountPoint]*mounted{}}
 	var known []api.SambaUser
 	var due time.Time
 	ready, said := sync.OnceFunc(o.Ready), ""
@@ -122,17 +126,17 @@ func (s Samba) Follow(ctx context.Context, o Options) error {
 
 // reap removes the mounts that have ended or were revoked, and reports whether there were any.
 func (f *follower) reap(ctx context.Context) (some bool) {
-	for a, m := range f.mounts {
+	for p, m := range f.mounts {
 		select {
 		case <-m.done:
-			f.o.Log.Warn("a user's mount has ended; mounting it again", "account", a, "err", m.err)
+			f.o.Log.Warn("a user's mount has ended; mounting it again", "dir", p.dir(), "err", m.err)
 		default:
 			if !m.revoked.Load() {
 				continue
 			}
 			_ = f.disconnect(ctx, m.uid) // they only delay the unmount, and reconcile tries again
 		}
-		f.unmount(a)
+		f.unmount(p)
 		some = true
 	}
 	return some
@@ -188,7 +192,9 @@ func (f *follower) withdraw(ctx context.Context, a account, id ids, u *api.Samba
 	if err := f.disconnect(ctx, id.uid); err != nil || u != nil {
 		return err
 	}
-	f.unmount(a)
+	for _, p := range a.mountPoints() {
+		f.unmount(p)
+	}
 	var err error
 	for range 10 { // userdel refuses while a process of the account still ends
 		if err = removeAccount(ctx, a); err == nil || clock.Sleep(ctx, clock.Real, 200*time.Millisecond) != nil {
@@ -198,14 +204,18 @@ func (f *follower) withdraw(ctx context.Context, a account, id ids, u *api.Samba
 	return err
 }
 
-// serve gives a user what is missing of an account, a mount and a password.
+// serve gives a user what is missing of an account, mounts and a password.
 func (f *follower) serve(ctx context.Context, a account, u *api.SambaUser, own map[account]ids, hashes map[string]string) (err error) {
 	id, ok := own[a]
 	if !ok {
 		id, err = addAccount(ctx, a, u.Name)
 	}
-	if err == nil && f.mounts[a] == nil {
-		err = f.mount(ctx, a, u.ID, id)
+	if err == nil {
+		err = f.mount(ctx, mountPoint{a, false}, u, id)
+	}
+	var noBackups error // must not keep the user from the files
+	if err == nil && f.o.TimeMachine {
+		noBackups = f.mount(ctx, mountPoint{a, true}, u, id)
 	}
 	hash, known := hashes[string(a)]
 	if err == nil && known && !strings.EqualFold(hash, u.NTHash) { // left from an account that somebody removed
@@ -214,18 +224,18 @@ func (f *follower) serve(ctx context.Context, a account, u *api.SambaUser, own m
 	if err == nil && !known {
 		err = f.addHash(ctx, a, id.uid, u.NTHash)
 	}
-	if err != nil {
+	if err = errors.Join(err, noBackups); err != nil {
 		return fmt.Errorf("user %s: %w", u.Name, err)
 	}
 	return nil
 }
 
-// mount starts the mount of an account. Without it the directory is root's alone, so no file lands below it.
-func (f *follower) mount(ctx context.Context, a account, user string, id ids) error {
-	if err := os.Mkdir(a.dir(), 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
-		return err
+// mount starts a mount, unless it runs. Without it the directory is root's alone, so no file lands below it.
+func (f *follower) mount(ctx context.Context, p mountPoint, u *api.SambaUser, id ids) error {
+	if f.mounts[p] != nil {
+		return nil
 	}
-	if err := f.disconnect(ctx, id.uid); err != nil { // they would stay with an earlier mount
+	if err := os.Mkdir(p.dir(), 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
 	life, cancel := context.WithCancel(context.WithoutCancel(ctx)) // close ends it, after its clients
@@ -233,7 +243,7 @@ func (f *follower) mount(ctx context.Context, a account, user string, id ids) er
 	go func() {
 		defer close(m.done)
 		m.err = f.o.Mount(life, Mount{
-			User: user, Dir: a.dir(), Uid: id.uid, Gid: id.gid, Ready: func() { close(ready) }, Revoked: func() { m.revoked.Store(true) }, GiveUp: m.giveUp,
+			User: *u, Backups: p.backups, Dir: p.dir(), Uid: id.uid, Gid: id.gid, Ready: func() { close(ready) }, Revoked: func() { m.revoked.Store(true) }, GiveUp: m.giveUp,
 		})
 	}()
 	select {
@@ -243,8 +253,8 @@ func (f *follower) mount(ctx context.Context, a account, user string, id ids) er
 	case <-ready:
 	case <-ctx.Done():
 	}
-	f.mounts[a] = m
-	return nil
+	f.mounts[p] = m
+	return f.disconnect(ctx, id.uid) // they would stay with an earlier mount
 }
 
 // report logs what has changed for whom.

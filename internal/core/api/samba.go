@@ -1,5 +1,11 @@
 package api
 
+import (
+	"crypto/sha256"
+	"fmt"
+	"strings"
+)
+
 // SambaSet says whether the server keeps the NT hashes of passwords, which SMB needs.
 type SambaSet struct {
 	Enabled bool `json:"enabled"`
@@ -24,3 +30,15 @@ type SambaUsers struct {
 
 // SambaSessionPath is where a mount for Samba opens its session, followed by a slash and SambaUser.ID.
 const SambaSessionPath = "/v1/remote/samba"
+
+// TimeMachineSessionPath is SambaSessionPath for a mount of the user's TimeMachineVolume.
+const TimeMachineSessionPath = "/v1/remote/timemachine"
+
+// TimeMachinePrefix begins the name of each TimeMachineVolume.
+const TimeMachinePrefix = "timemachine-"
+
+// TimeMachineVolume names the volume for the user's Time Machine backups. A later user of the same name gets another.
+func (u *SambaUser) TimeMachineVolume() string {
+	sum := sha256.Sum256([]byte(u.ID))
+	return fmt.Sprintf("%s%.32s-%x", TimeMachinePrefix, strings.ToLower(u.Name), sum[:4])
+}

@@ -105,6 +105,7 @@ func (srv *Server) rightsForVolume(r rights, vol *Volume) (*rights, error) {
 		r.volume = srv.currentName(vol)
 		r.view = srv.o.Access.SessionView(r.principal, vol.FS, r.volume)
 	}
+	access.ShowSnapshots(r.view, vol.Local)
 	r.fs = r.view
 	return &r, nil
 }

@@ -51,6 +51,7 @@ type Volume struct {
 
 // Backend is what sessions need of a volume besides vfs.FS. local.FS implements and documents it.
 type Backend interface {
+	access.Snapshots
 	AppliedWrites(ctx context.Context, s fsapi.SessionID, ino fsapi.Ino) (fsapi.AppliedWrites, error)
 	ForgetWrites(s fsapi.SessionID, ino fsapi.Ino, below uint64)
 	NeedsReplay(ctx context.Context, ino fsapi.Ino) bool

@@ -31,6 +31,7 @@ func SambaEndpoints(users *iam.Table, serve func(ctx context.Context, conn net.C
 		rest.JSON("GET", "/v1/admin/samba", rest.RoleAdmin, "For strake samba, on the local socket only: the users, with the NT hashes of their passwords.", h.list).WithAuth(socketOnly),
 		rest.JSON("POST", "/v1/admin/samba", rest.RoleAdmin, "The same, after beginning or ending to keep NT hashes.", h.set).WithAuth(socketOnly),
 		rest.Upgrade(api.SambaSessionPath+"/{path...}", rest.RoleAdmin, "For strake samba, on the local socket only: the connections of a mount with the rights of the user with this id.", api.SessionProtocol, mount).WithAuth(h.asUser).WithAuth(socketOnly),
+		rest.Upgrade(api.TimeMachineSessionPath+"/{path...}", rest.RoleAdmin, "The same, with the right to that user's volume for Time Machine only.", api.SessionProtocol, mount).WithAuth(h.forTimeMachine).WithAuth(socketOnly),
 	}
 }
 
@@ -50,7 +51,29 @@ func (h sambaAdmin) asUser(r *http.Request) (context.Context, error) {
 	}
 	audit.Note(r.Context(), func(e *audit.Event) { e.Resource = id.Name })
 	// The client's address is not known, and its connection may be unencrypted.
-	who := &access.Principal{Credential: access.UserCredential(h.users, id), Conditions: map[string][]string{"aws:securetransport": {"false"}}}
+	who := &access.Principal{Credential: access.UserCredential(h.users, id), Conditions: map[string][]string{"aws:securetransport": {"false"}}, PreviousVersions: true}
+	return context.WithValue(r.Context(), sambaUserKey{}, who), nil
+}
+
+// forTimeMachine gives a mount the user's volume for backups, for as long as they may sign in.
+func (h sambaAdmin) forTimeMachine(r *http.Request) (context.Context, error) {
+	id, err := h.users.ByOrigin(r.PathValue("path"))
+	if err != nil {
+		return nil, err
+	}
+	audit.Note(r.Context(), func(e *audit.Event) { e.Resource = id.Name })
+	user := api.SambaUser{Name: id.Name, ID: id.Origin()}
+	owner, err := id.InVolume(user.TimeMachineVolume())
+	if err != nil {
+		return nil, err
+	}
+	grant, signedIn := &access.Grant{User: owner, Origin: user.ID, Issuer: id.Issuer()}, access.UserCredential(h.users, id)
+	who := &access.Principal{Credential: func() (*access.Grant, error) {
+		if _, err := signedIn(); err != nil {
+			return nil, err
+		}
+		return grant, nil
+	}}
 	return context.WithValue(r.Context(), sambaUserKey{}, who), nil
 }
 

@@ -21,7 +21,8 @@ export default async function open(main, at, signal) {
   main.append(h('h1', 'Devices'),
     h('div.cards',
       way('A computer with Strake', 'One command mounts the files, now and at each login. For Linux and macOS.', 'Connect a computer…', () => connectComputer()),
-      way('A phone, Finder or Explorer', 'These connect by WebDAV, each with a password of its own.', 'Make an app password…', () => connectPhone())),
+      way('Windows or a Mac', 'A network drive by Samba, with Previous Versions and Time Machine. Nothing to install there.', 'Show the steps…', showSamba),
+      way('A phone, Finder or Explorer', 'These connect by WebDAV, each with a password of its own. Windows copies no files over 50 MB that way.', 'Make an app password…', () => connectPhone())),
     section('Devices that have access', list))
   every(5, signal, refresh)
   if (at.rest[0] === 'add') act(() => connectComputer())()
@@ -65,6 +66,22 @@ function showCode(p, before) {
       state.textContent = 'This code has expired. Close this, and make a new one.'
     }
   }))
+}
+
+// showSamba says how to get a network drive. Only root on the server can change its Samba, so there is no button for that.
+function showSamba() {
+  const host = location.hostname
+  return show('A network drive for Windows or a Mac', [
+    h('ol.device-steps',
+      mayAdmin()
+        ? h('li', 'Once, on a Linux server, install the packages samba and samba-vfs-modules, and run: ', command('sudo strake samba enable'),
+          ' To back up Macs, too, add ', h('code', '--time-machine 1TiB'), ' with the space for each person.')
+        : h('li', 'Ask your administrator whether Samba is turned on.'),
+      h('li', 'A password from before that works after its next sign-in here. With a second factor, make an app password named SMB.'),
+      h('li', 'In Explorer, right-click This PC, choose Map network drive, and enter: ', command(`\\\\${host}\\strake`)),
+      h('li', 'In Finder, choose Go, Connect to Server, and enter: ', command(`smb://${host}/strake`)),
+      h('li', 'Sign in with your name and password.')),
+  ])
 }
 
 // connectPhone makes an app password for a user, and resolves when its dialog is closed.
