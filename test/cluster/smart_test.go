@@ -40,7 +40,8 @@ func TestFailingDisk(t *testing.T) {
 		})
 	}
 	one.start()
-	if len(told[api.Status](one, "status").Drives[0].Disks) == 0 {
+	disks := told[api.Status](one, "status").Drives[0].Disks
+	if len(disks) == 0 {
 		t.Skip("the directory of this test is not on a disk")
 	}
 	says(one, "status --check", "attention: ", "drive main: disk /dev/", "may fail soon: media errors: 7")
@@ -52,4 +53,7 @@ func TestFailingDisk(t *testing.T) {
 	says(three, "status", "may fail soon", "drive n2/main: disk /dev/", "(Spinner S2) on node n2 is failing", "not watched for main")
 	says(one, "status", "not watched for n3/main", "lacks the right")
 	says(one, "notice list --open", "critical", "is failing", "strake drive evacuate n2/main")
+	if one.counts(`strake_disk_condition{condition="failing",disk="`+disks[0].Device+`",drive="n2/main"}`) != 1 {
+		t.Error("no metric says that the disk of n2 is failing")
+	}
 }
