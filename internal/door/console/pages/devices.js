@@ -77,7 +77,7 @@ function showSamba() {
         ? h('li', 'Once, on a Linux server, install the packages samba and samba-vfs-modules, and run: ', command('sudo strake samba enable'),
           ' To back up Macs, too, add ', h('code', '--time-machine 1TiB'), ' with the space for each person.')
         : h('li', 'Ask your administrator whether Samba is turned on.'),
-      h('li', 'A password from before that works after its next sign-in here. With a second factor, make an app password named SMB.'),
+      h('li', 'If your password is older than that, sign in here with it once more. With a second factor, make an app password named SMB.'),
       h('li', 'In Explorer, right-click This PC, choose Map network drive, and enter: ', command(`\\\\${host}\\strake`)),
       h('li', 'In Finder, choose Go, Connect to Server, and enter: ', command(`smb://${host}/strake`)),
       h('li', 'Sign in with your name and password.')),
