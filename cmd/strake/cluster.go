@@ -236,10 +236,10 @@ func (c *clusterMoveCmd) Run(g *globals) error {
 	return g.out.done(v, "%s", inert.Lines(v.Note))
 }
 
-type clusterLeaveCmd struct{}
+type clusterLeaveCmd struct{ yesFlag }
 
 func (c *clusterLeaveCmd) Run(g *globals) error {
-	v, err := client.Call[api.ClusterLeft](g.ctx, g.client(), "POST", "/v1/cluster/leave", api.Empty{})
+	v, err := postConfirmed[api.ClusterLeft](g, c.yesFlag, "/v1/cluster/leave", api.Empty{})
 	if err != nil {
 		return err
 	}

@@ -12,10 +12,11 @@ import (
 
 type clusterCordonCmd struct {
 	Name string `arg:"" help:"Name of the node."`
+	yesFlag
 }
 
 func (c *clusterCordonCmd) Run(g *globals) error {
-	v, err := setDuty(g, "cordon", c.Name)
+	v, err := setDuty(g, c.yesFlag, "cordon", c.Name)
 	if err != nil {
 		return err
 	}
@@ -27,7 +28,7 @@ type clusterUncordonCmd struct {
 }
 
 func (c *clusterUncordonCmd) Run(g *globals) error {
-	v, err := setDuty(g, "uncordon", c.Name)
+	v, err := setDuty(g, yesFlag{}, "uncordon", c.Name)
 	if err != nil {
 		return err
 	}
@@ -37,10 +38,11 @@ func (c *clusterUncordonCmd) Run(g *globals) error {
 type clusterDrainCmd struct {
 	Name string `arg:"" help:"Name of the node."`
 	Wait bool   `help:"Show progress until the node can be switched off. Otherwise the drain continues in the background, as it does after Ctrl-C or a restart."`
+	yesFlag
 }
 
 func (c *clusterDrainCmd) Run(g *globals) error {
-	v, err := setDuty(g, "drain", c.Name)
+	v, err := setDuty(g, c.yesFlag, "drain", c.Name)
 	if err != nil {
 		return err
 	}
@@ -50,8 +52,8 @@ func (c *clusterDrainCmd) Run(g *globals) error {
 	return g.out.done(v, "node %s is draining: %s", c.Name, v.Note)
 }
 
-func setDuty(g *globals, verb, name string) (api.ClusterChanged, error) {
-	return client.Call[api.ClusterChanged](g.ctx, g.client(), "POST", "/v1/cluster/"+verb, api.Named{Name: name})
+func setDuty(g *globals, yes yesFlag, verb, name string) (api.ClusterChanged, error) {
+	return postConfirmed[api.ClusterChanged](g, yes, "/v1/cluster/"+verb, api.Named{Name: name})
 }
 
 // failoverTimeout is how long requests may fail while leadership moves.

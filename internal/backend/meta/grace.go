@@ -105,10 +105,12 @@ func noteCopiesChange(w kv.Tx, g Grace, from, to []fsapi.CopySpec) error {
 	return putGrace(w, &g)
 }
 
-// noteInodeGrace is called before the copies in an inode's own policy change from old to next.
-func noteInodeGrace(tx *Tx, in *Inode, old, next policy.Policy) error {
-	if tx.s.grace <= 0 || !holdsData(in.Type, in.Used) {
-		return nil
+// ChangePolicy is Tx.SetPolicy for a change that somebody has asked for, as opposed to a policy that is carried over to
+// new content: the copies that it drops get a Grace.
+func ChangePolicy(tx *Tx, in *Inode, next policy.Policy) error {
+	old, _ := tx.Policy(in.Ino) // a damaged one asks for no copies
+	if err := tx.SetPolicy(in, next); err != nil || slices.Equal(old.Copies, next.Copies) || tx.s.grace <= 0 || !holdsData(in.Type, in.Used) {
+		return err
 	}
 	if in.Type == fsapi.TypeDirectory {
 		if empty, err := tx.IsEmptyDir(in.Ino); err != nil || empty {
@@ -195,7 +197,7 @@ func (gs Graces) Release(ctx context.Context, vol fsapi.VolumeID, keep func(*Gra
 	return changed, err
 }
 
-// Forget deletes the records of a volume that is gone.
+// Forget deletes the records of a volume, without queueing a Recheck.
 func (gs Graces) Forget(ctx context.Context, vol fsapi.VolumeID) error {
 	return gs.Store.update(ctx, kv.UpdateOptions{}, func(w kv.Tx) error {
 		list, err := scanGraces(w, graceKeys(vol))

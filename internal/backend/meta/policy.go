@@ -139,9 +139,6 @@ func (tx *Tx) SetPolicy(in *Inode, p policy.Policy) error {
 		if err := tx.recheckPolicy(in); err != nil {
 			return err
 		}
-		if err := noteInodeGrace(tx, in, old, p); err != nil {
-			return err
-		}
 	}
 	has := !p.IsZero()
 	switch {

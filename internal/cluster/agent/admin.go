@@ -211,6 +211,10 @@ func (l *Agent) show(context.Context, api.Empty) (api.Cluster, error) {
 func (l *Agent) leave(ctx context.Context, _ api.Empty) (api.ClusterLeft, error) {
 	link := l.leaderLink()
 	defer link.Close()
+	h, _ := peer.Call[peer.Health](ctx, link, peer.OpHealth, peer.HealthRequest{Leave: true}) // the next call reports a failure
+	if err := rest.Confirm(ctx, h.Losses...); err != nil {
+		return api.ClusterLeft{}, err
+	}
 	out, err := peer.Call[api.ClusterLeft](ctx, link, peer.OpLeave, api.Empty{})
 	if err != nil || !out.HasLeft {
 		return out, err

@@ -265,7 +265,7 @@ func (a *Admin) remove(ctx context.Context, req api.ClusterRemove) (out api.Clus
 			return out, err
 		}
 	}
-	if err := a.confirmRemoval(ctx, m, ids, &only); err != nil {
+	if err := a.confirmRemoval(ctx, m, &only); err != nil {
 		return out, err
 	}
 	grouped := a.o.Groups.Any(ctx) // they need an odd number of voters

@@ -32,15 +32,23 @@ func countVoters(members []member.Member) (n int) {
 	return n
 }
 
-// confirmRemoval confirms the removal of a node with the drives ids, which alone have the data only.
-func (a *Admin) confirmRemoval(ctx context.Context, m member.Member, ids []fsapi.DriveID, only *api.LostFiles) error {
+// lossesWithout describes what is given up if a node takes no more data, and with forGood no longer votes either.
+func (a *Admin) lossesWithout(ctx context.Context, m member.Member, forGood bool) []string {
+	var ids []fsapi.DriveID
+	for _, rec := range a.ns.drivesOf(m) {
+		ids = append(ids, rec.ID)
+	}
+	losses, _ := a.o.Drives.LossesWithout(ctx, "node "+m.Name, ids...) // damaged metadata must not keep a dead node
+	if members := a.ns.Table.Members(); m.Voter && forGood {
+		losses = append(losses, voterLosses(members, countVoters(members)-1)...)
+	}
+	return losses
+}
+
+// confirmRemoval confirms the removal of a node whose drives alone have the data only.
+func (a *Admin) confirmRemoval(ctx context.Context, m member.Member, only *api.LostFiles) error {
 	if m.Leader {
 		return nil // it is refused
 	}
-	copies, _ := a.o.Drives.LossesWithout(ctx, "node "+m.Name, ids...) // damaged metadata must not keep a dead node
-	losses := append(drives.GivenUpLosses(only, "node "+m.Name), copies...)
-	if members := a.ns.Table.Members(); m.Voter {
-		losses = append(losses, voterLosses(members, countVoters(members)-1)...)
-	}
-	return rest.Confirm(ctx, losses...)
+	return rest.Confirm(ctx, append(drives.GivenUpLosses(only, "node "+m.Name), a.lossesWithout(ctx, m, true)...)...)
 }

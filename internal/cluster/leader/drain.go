@@ -14,6 +14,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/problem"
 	"github.com/strakefs/strake/internal/core/units"
+	"github.com/strakefs/strake/internal/door/rest"
 	"github.com/strakefs/strake/internal/store/drives"
 )
 
@@ -62,6 +63,9 @@ func (a *Admin) setAdminState(ctx context.Context, name string, d member.AdminSt
 		err := a.checkCordon(ctx, m, d)
 		if err == nil {
 			err = a.ns.RequireVersion(ctx, member.LevelAdminState)
+		}
+		if err == nil {
+			err = rest.Confirm(ctx, a.lossesWithout(ctx, m, false)...)
 		}
 		if err != nil {
 			return out, err

@@ -199,10 +199,12 @@ func (m *memberCalls) health(ctx context.Context, c *rpc.Call) (peer.Health, err
 	case q.Nodes:
 		v, err := m.a.show(ctx, api.Empty{})
 		return peer.Health{Nodes: &v}, err
+	case q.Leave:
+		return peer.Health{Losses: m.a.lossesWithout(ctx, m.a.ns.Member(m.from.NodeID), true)}, nil
 	case q.Check:
 		v, err := m.a.check(ctx, api.Empty{})
 		return peer.Health{Check: &v}, err
 	}
 	v, err := m.a.o.Status(ctx, api.Empty{})
-	return peer.Health{Health: v.Health, Problems: v.Problems, Redundancy: v.Redundancy, Survival: v.Survival, Count: v.Nodes, Kit: v.Kit}, err
+	return peer.Health{Surplus: v.Surplus, Health: v.Health, Problems: v.Problems, Redundancy: v.Redundancy, Survival: v.Survival, Count: v.Nodes, Kit: v.Kit}, err
 }

@@ -163,6 +163,8 @@ func SendHeartbeat(ctx context.Context, l *member.Link, h Heartbeat) (NodeStatus
 type HealthRequest struct {
 	Nodes bool `json:"nodes,omitempty"`
 	Check bool `json:"check,omitempty"`
+	// Leave asks for Health.Losses alone. A leader of an earlier release answers without them.
+	Leave bool `json:"leave,omitempty"`
 }
 
 // Health is what the leader answers to OpHealth.
@@ -172,6 +174,8 @@ type Health struct {
 	Redundancy api.Redundancy `json:"redundancy"`
 	Survival   *api.Survival  `json:"survival,omitempty"`
 	Count      *api.NodeCount `json:"count,omitempty"`
+	Surplus    []api.Surplus  `json:"surplus,omitempty"`
+	Losses     []string       `json:"losses,omitempty"` // of protection, if the asking node left
 
 	Nodes *api.Cluster      `json:"nodes,omitempty"` // instead of the above, if it was asked for
 	Check *api.ClusterCheck `json:"check,omitempty"` // likewise

@@ -137,6 +137,10 @@ func (r *Replicas) setRules(ctx context.Context, req api.ReplicationRules) (api.
 				return err
 			}
 		}
+		// The volume had these policies all along: it has no change to undo.
+		if _, err := (meta.Graces{Store: r.o.Meta}).Release(ctx, v.ID, func(*meta.Grace) []fsapi.CopySpec { return nil }); err != nil {
+			return err
+		}
 		return r.o.Meta.Sync(ctx)
 	})
 }

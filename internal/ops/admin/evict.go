@@ -83,7 +83,13 @@ func (h *pathAdmin) evictPath(ctx context.Context, e *eviction, at api.PathReq) 
 		return err
 	}
 	explained := e.release(ctx, p.v, p.attr.Ino)
-	if pinned, err = walk(); err == nil && pinned != 0 && !explained {
+	if pinned, err = walk(); err != nil || pinned == 0 || explained {
+		return err
+	}
+	graces, err := meta.Graces{Store: h.meta}.List(ctx)
+	if slices.ContainsFunc(graces, func(g meta.Grace) bool { return g.Volume == p.v.ID }) {
+		e.keep(p.v.PathOf(ctx, pinned) + " keeps the copies of its former policy for a grace period: 'strake gc --surplus' ends that")
+	} else {
 		e.keep(fmt.Sprintf("%s is pinned by the policy at another of its names, or its data was being moved just now: then try again", p.v.PathOf(ctx, pinned)))
 	}
 	return err

@@ -2,6 +2,7 @@ package admin
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -174,7 +175,11 @@ func (h *Drives) LossesWithout(ctx context.Context, what string, ids ...fsapi.Dr
 		losses = append(losses, fmt.Sprintf("Without %s, files with copies=%s (%s in volume %s) cannot get all their copies%s.",
 			what, text, p.Path, p.Volume, consequence(before, was, after, now)))
 	}
-	return losses, err
+	graces, gerr := meta.Graces{Store: h.meta}.List(ctx)
+	if slices.ContainsFunc(graces, func(g meta.Grace) bool { return !fsapi.Covers(after.possible(g.Held), before.possible(g.Held)) }) {
+		losses = append(losses, "Without "+what+", the surplus copies that 'strake status' lists have no place, and their change can no longer be undone for free.")
+	}
+	return losses, errors.Join(err, gerr)
 }
 
 // confirmWithout confirms that a drive takes no more data for its tier, together with further losses. Policies that

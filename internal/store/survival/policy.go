@@ -61,6 +61,9 @@ func (s *Store) secondCopy(p *Policy, only fsapi.CopySpec, kind string) string {
 	copies := slices.Clone(p.Copies)
 	copies[slices.Index(copies, only)] = fsapi.CopySpec{Tier: only.Tier, Replicas: 2}
 	command := fmt.Sprintf("'strake policy set %s copies=%s --volume %s'", shellWord(p.Path), policy.Copies(copies), p.Volume)
+	if p.Path == "/" {
+		command = fmt.Sprintf("'strake drive mirror --volume %s'", p.Volume)
+	}
 	switch {
 	case s.name(kind, func(f *Failure) bool { return s.exposed(copies, f) }) == "":
 		return "Run " + command + "."

@@ -209,7 +209,7 @@ func (fs *FS) setPolicy(ctx context.Context, c *fsapi.Cred, n *node, change poli
 		p := change.Apply(old)
 		copiesChanged = !slices.Equal(old.Copies, p.Copies)
 		in.Ctime = tx.Now()
-		return tx.SetPolicy(in, p)
+		return meta.ChangePolicy(tx, in, p)
 	})
 	fs.inherited.policies.gen.Add(1)
 	if err == nil && copiesChanged && fs.o.OnCopiesChanged != nil {

@@ -639,7 +639,11 @@ func (t *treeCopy) copyAttrs(tx, snap *meta.Tx, in, source *meta.Inode) (changed
 	}
 	if !own.Equal(have) {
 		changed = true
-		if err := tx.SetPolicy(in, own); err != nil {
+		set := (*meta.Tx).SetPolicy
+		if len(have.Copies) > 0 { // a restore in place may take copies away; a new inode has none to lose
+			set = meta.ChangePolicy
+		}
+		if err := set(tx, in, own); err != nil {
 			return false, err
 		}
 	}

@@ -43,7 +43,7 @@ func (r *rig) setPolicy(name, copies string) fsapi.Ino {
 			return err
 		}
 		ino = in.Ino
-		return tx.SetPolicy(in, policy.Policy{Copies: c})
+		return meta.ChangePolicy(tx, in, policy.Policy{Copies: c})
 	})
 	return ino
 }
