@@ -215,6 +215,9 @@ func printDrillResult(w io.Writer, r *api.DrillResult) {
 	if r.NewerFiles > 0 {
 		fmt.Fprintln(w, "note      the metadata is copied every few seconds: 'strake flush' does it now")
 	}
+	if r.Verdict != nil {
+		fmt.Fprintf(w, "status    %s\n", verdictLine(r.Verdict))
+	}
 	if r.Fault != "" {
 		inert.Fprintf(w, "problem   %s\n", r.Fault)
 	}
@@ -232,6 +235,8 @@ func drillOutcome(d *api.DrillSummary) string {
 		return fmt.Sprintf("%s (%s) would be lost", number(d.LostFiles, "file"), size(d.LostBytes))
 	case d.Fault != "":
 		return "no file would be lost, but the drill found a problem"
+	case d.Verdict != nil && d.Verdict.Outcome == api.OutcomeLoss:
+		return "nothing would be lost of the files that are there now, but the store does not survive this failure"
 	case d.ReadBytes < d.Bytes:
 		return fmt.Sprintf("nothing would be lost, by all records and a sample of %s of %s", size(d.ReadBytes), size(d.Bytes))
 	}

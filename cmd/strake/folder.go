@@ -24,11 +24,11 @@ type folderWith struct {
 	Volume    string `help:"Volume." short:"V"`
 }
 
-func (c *folderWith) set(g *globals, access api.FolderAccess, text string) error {
+func (c *folderWith) set(g *globals, access api.FolderAccess, create bool, text string) error {
 	if c.User == "" && c.Group == "" && !c.Everybody {
 		return fsapi.Errorf(fsapi.Invalid, "say with whom: a person's name after the folder, --group GROUP or --everybody")
 	}
-	req := api.FolderShareSet{Volume: c.Volume, Path: c.Path, User: c.User, Group: c.Group, Everybody: c.Everybody, Access: access}
+	req := api.FolderShareSet{Volume: c.Volume, Path: c.Path, User: c.User, Group: c.Group, Everybody: c.Everybody, Access: access, Create: create}
 	return report(g, "POST", "/v1/folders", req, func(w io.Writer, s api.FolderShare) {
 		inert.Fprintf(w, text, s.Path, recipient(&s))
 		printGrants(w, alsoEnded, s.Ended)
@@ -43,8 +43,9 @@ func recipient(s *api.FolderShare) string {
 }
 
 type folderShareCmd struct {
-	With  folderWith `embed:""`
-	Write bool       `help:"They may add, change and delete files, too."`
+	With   folderWith `embed:""`
+	Write  bool       `help:"They may add, change and delete files, too."`
+	Create bool       `help:"Make the folder if it is missing."`
 }
 
 func (c *folderShareCmd) Help() string {
@@ -57,9 +58,9 @@ A share follows its folder when that is renamed or moved.`
 
 func (c *folderShareCmd) Run(g *globals) error {
 	if c.Write {
-		return c.With.set(g, api.FolderWrite, "shared %s with %s, to read and write\n")
+		return c.With.set(g, api.FolderWrite, c.Create, "shared %s with %s, to read and write\n")
 	}
-	return c.With.set(g, api.FolderRead, "shared %s with %s, to read\n")
+	return c.With.set(g, api.FolderRead, c.Create, "shared %s with %s, to read\n")
 }
 
 type folderUnshareCmd struct {
@@ -67,7 +68,7 @@ type folderUnshareCmd struct {
 }
 
 func (c *folderUnshareCmd) Run(g *globals) error {
-	return c.With.set(g, api.FolderNone, "took back the share of %s with %s\n")
+	return c.With.set(g, api.FolderNone, false, "took back the share of %s with %s\n")
 }
 
 type folderListCmd struct{}

@@ -28,14 +28,26 @@ type setupCmd struct {
 	Prefix   string `help:"Folder in the bucket (default: strake)." placeholder:"NAME"`
 	bucketKeyFlags
 
-	Copies         string `help:"Apply this proposal of copies, or 'recommended'." placeholder:"ID"`
+	Copies         string `help:"Apply this proposal of copies, or 'recommended', which also turns on --snapshots." placeholder:"ID"`
 	KeepSystemDisk bool   `help:"With --copies: leave files on the system disk, although there are other disks."`
+	Snapshots      *bool  `help:"Take hourly snapshots that no paired device can delete, and that give way when space runs short. A schedule that exists is only protected." negatable:""`
 	Network        bool   `help:"Open the server to the local network, with HTTPS."`
-	Person         string `help:"Add a person with a private folder, unless there is one of this name." placeholder:"NAME"`
+	Person         string `help:"Add a person with a private folder, unless there is one of this name. The first time, also make the shared folder /family." placeholder:"NAME"`
 	PasswordFile   string `help:"File that holds the person's password, where it cannot be asked for." type:"path" placeholder:"FILE"`
-	Kit            string `help:"Save a recovery kit in this file, which finishes the set-up." type:"path" placeholder:"FILE"`
-	Browser        bool   `help:"Open the server to the local network, and print a link to go on in a browser."`
-	Show           bool   `help:"Ask nothing, and list the disks, the drives and the proposals of copies."`
+	NoFamilyFolder bool   `help:"With --person: make no folder /family."`
+
+	AlertURL         string `name:"alert-url" help:"Send alerts to this webhook, as of ntfy, Slack or Gotify, if it takes a test message." placeholder:"URL"`
+	AlertFormat      string `help:"Format of the webhook: json, ntfy or slack (default: what its host suggests)." placeholder:"NAME"`
+	AlertEmail       string `help:"Send alerts to these addresses, separated by commas, if the mail server takes a test message." placeholder:"ADDRESS"`
+	SMTPServer       string `name:"smtp-server" help:"Mail server: smtps://HOST, or smtp://HOST for STARTTLS." placeholder:"HOST"`
+	SMTPUser         string `name:"smtp-user" help:"User name at the mail server." placeholder:"NAME"`
+	SMTPPasswordFile string `name:"smtp-password-file" help:"File that holds that user's password, where it cannot be asked for. The server stores it encrypted." type:"path" placeholder:"FILE"`
+	SMTPFrom         string `name:"smtp-from" help:"Address of the sender (default: the user, or the first recipient)." placeholder:"ADDRESS"`
+
+	Decline []string `help:"End the reminder in 'strake status' of snapshots or alerts. Repeatable." enum:"snapshots,alerts" placeholder:"NAME"`
+	Kit     string   `help:"Save a recovery kit in this file, which finishes the set-up." type:"path" placeholder:"FILE"`
+	Browser bool     `help:"Open the server to the local network, and print a link to go on in a browser."`
+	Show    bool     `help:"Ask nothing, and list the disks, the drives and the proposals of copies."`
 	yesFlag
 }
 
@@ -88,7 +100,16 @@ func (c *setupCmd) steps(s *setupSteps) (steps []func() error, err error) {
 		}
 		add(true, func() error { return s.bucket(bucket) })
 	}
-	add(c.Copies != "", func() error { return s.copies(api.ProposalChoice{ID: c.Copies, KeepSystemDisk: c.KeepSystemDisk}) })
+	choice := api.ProposalChoice{ID: c.Copies, KeepSystemDisk: c.KeepSystemDisk}
+	snapshots := c.Snapshots != nil && *c.Snapshots
+	if c.Snapshots != nil && !snapshots && c.Copies == "" {
+		return nil, fsapi.Errorf(fsapi.Invalid, "--no-snapshots goes with --copies: 'strake snapshot schedule unset' ends a schedule, and --decline snapshots the reminder")
+	}
+	if c.Snapshots != nil || slices.Contains(c.Decline, api.RemindSnapshots) {
+		choice.Snapshots = new(false) // they are a step of their own, or unwanted
+	}
+	add(c.Copies != "", func() error { return s.copies(choice) })
+	add(snapshots, func() error { return s.step("snapshots", nil) })
 	add(c.Network || c.Browser, s.network)
 	var password string
 	if c.Person == "" && c.PasswordFile != "" {
@@ -99,16 +120,55 @@ func (c *setupCmd) steps(s *setupSteps) (steps []func() error, err error) {
 		}
 	}
 	add(c.Person != "", func() error { return s.person(c.Person, password) })
+	add(c.Person != "" && !c.NoFamilyFolder, func() error { return s.step("family", nil) })
+	alerts, err := c.alerts()
+	if err != nil {
+		return nil, err
+	}
+	for _, req := range alerts {
+		add(true, func() error { return s.alerts(req) })
+	}
+	for _, kind := range c.Decline {
+		add(true, func() error { return s.decline(kind) })
+	}
 	add(c.Kit != "", func() error { s.warnOfTheft(); return s.kit(c.Kit) })
 	add(c.Browser, s.link)
 	return steps, nil
 }
 
+// alerts returns the receivers that the flags name.
+func (c *setupCmd) alerts() (list []api.SetupAlerts, err error) {
+	switch {
+	case c.AlertURL == "" && c.AlertFormat != "":
+		return nil, fsapi.Errorf(fsapi.Invalid, "--alert-format needs --alert-url, too")
+	case (c.AlertEmail == "") != (c.SMTPServer == ""), c.AlertEmail == "" && c.SMTPUser+c.SMTPFrom != "":
+		return nil, fsapi.Errorf(fsapi.Invalid, "alerts by e-mail need --alert-email and --smtp-server")
+	case c.SMTPUser == "" && c.SMTPPasswordFile != "":
+		return nil, fsapi.Errorf(fsapi.Invalid, "--smtp-password-file needs --smtp-user, too")
+	case c.AlertURL != "":
+		list = append(list, api.SetupAlerts{URL: c.AlertURL, Format: c.AlertFormat})
+	}
+	mail := api.SetupAlerts{Email: c.AlertEmail, Server: c.SMTPServer, User: c.SMTPUser, From: c.SMTPFrom}
+	if mail.User != "" {
+		mail.Password, err = smtpPassword(c.SMTPPasswordFile)
+	}
+	if mail.Email != "" {
+		list = append(list, mail)
+	}
+	return list, err
+}
+
+func smtpPassword(file string) (string, error) {
+	return readPassword(file, "Password at the mail server (not shown): ", "--smtp-password-file")
+}
+
 // flagged names the flag that an error is about.
 func flagged(err error) error {
 	switch field := fsapi.FieldOf(err); field {
-	case "provider", "bucket", "endpoint", "region", "account", "prefix", "access_key":
+	case "provider", "bucket", "endpoint", "region", "account", "prefix", "access_key", "smtp_server", "smtp_user":
 		return fsapi.Wrap(fsapi.KindOf(err), err, "--"+strings.ReplaceAll(field, "_", "-"))
+	case "url", "format", "email":
+		return fsapi.Wrap(fsapi.KindOf(err), err, "--alert-"+field)
 	case "id":
 		return fsapi.Wrap(fsapi.KindOf(err), err, "--copies")
 	}
@@ -170,8 +230,36 @@ func (s *setupSteps) bucket(req api.SetupBucket) error {
 
 func (s *setupSteps) copies(req api.ProposalChoice) error {
 	a, err := postConfirmed[api.ProposalApplied](s.g, s.yes, "/v1/admin/setup/copies", req)
-	if err == nil {
+	switch {
+	case err != nil:
+	case a.Proposal.ID == "":
+		s.say("%s", inert.Lines(a.Note))
+	default:
 		s.say("Copies: %s (%s).\n%s%s", a.Proposal.Title, a.Proposal.ID, a.Proposal.SurvivesText, noteText(a.Note))
+	}
+	return err
+}
+
+// step takes a step whose route answers with api.SetupDone.
+func (s *setupSteps) step(name string, req any) error {
+	done, err := client.Call[api.SetupDone](s.g.ctx, s.g.client(), "POST", "/v1/admin/setup/"+name, req)
+	if done.Note != "" {
+		s.say("%s", inert.Lines(done.Note))
+	}
+	return err
+}
+
+func (s *setupSteps) alerts(req api.SetupAlerts) error {
+	if err := s.step("alerts", req); err != nil {
+		return err
+	}
+	return s.mark(api.SetupMark{Step: api.StepAlerts})
+}
+
+func (s *setupSteps) decline(kind string) error {
+	err := s.mark(api.SetupMark{Decline: kind})
+	if err == nil {
+		s.say("'strake status' no longer reminds you of %s.", kind)
 	}
 	return err
 }

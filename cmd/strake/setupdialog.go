@@ -43,7 +43,7 @@ func (d *setupDialog) run() error {
 		return d.link()
 	}
 	printSetupDrives(d.w, &st)
-	steps := []func() error{d.askDisks, d.askNAS, func() error { return d.askBucket(&st) }, d.askCopies, d.askNetwork, d.askPeople, func() error { return d.askKit(&st) }}
+	steps := []func() error{d.askDisks, d.askNAS, func() error { return d.askBucket(&st) }, d.askCopies, d.askSnapshots, d.askNetwork, d.askPeople, d.askAlerts, func() error { return d.askKit(&st) }}
 	if st.UnavailableReason != "" {
 		d.say("%s", st.UnavailableReason)
 		steps = slices.Concat(steps[2:3], steps[4:])
@@ -59,7 +59,31 @@ func (d *setupDialog) run() error {
 	if d.ended != nil {
 		return d.ended
 	}
-	d.say("\nThe server is set up. 'strake pair NAME' connects that person's laptop, and 'strake console' opens the console.")
+	return d.finish()
+}
+
+// finish ends the guide with what status says of the store, and how the first person connects.
+func (d *setupDialog) finish() error {
+	s, err := client.Call[api.Status](d.g.ctx, d.g.client(), "GET", "/v1/status", nil)
+	if err != nil {
+		return err
+	}
+	st, err := d.state()
+	if err != nil {
+		return err
+	}
+	d.say("\nThe server is set up.")
+	if s.Survival != nil {
+		for i := range s.Survival.Verdicts {
+			d.say("  %s", verdictLine(&s.Survival.Verdicts[i]))
+		}
+	}
+	printReminders(d.w, &s)
+	if len(st.People) > 0 {
+		d.say("'strake pair %s' connects a laptop of %[1]s, and 'strake console' opens the console.", st.People[0])
+	} else {
+		d.say("'strake setup --person NAME' adds a person whose laptop can connect, and 'strake console' opens the console.")
+	}
 	return d.mark(api.SetupMark{Finished: new(true)})
 }
 
@@ -262,6 +286,48 @@ func (d *setupDialog) askCopies() error {
 	}
 }
 
+func (d *setupDialog) askSnapshots() error {
+	st, err := d.state()
+	if err != nil || st.Schedule != nil {
+		return err
+	}
+	d.say("\nSnapshots: they bring back what you have overwritten, or what ransomware has encrypted")
+	if d.confirm("Take one every hour?", !slices.Contains(st.Declined, api.RemindSnapshots)) {
+		d.accepted(d.step("snapshots", nil))
+	}
+	return nil
+}
+
+func (d *setupDialog) askAlerts() error {
+	st, err := d.state()
+	if err != nil {
+		return err
+	}
+	d.say("\nAlerts: a message when a disk dies or space runs short")
+	if len(st.Alerts) > 0 {
+		d.say("They go to %s.", strings.Join(st.Alerts, " and "))
+	}
+	for {
+		to := d.ask("E-mail address, or URL of a webhook such as https://ntfy.sh/YOUR-TOPIC (Enter to go on):")
+		req := api.SetupAlerts{URL: to}
+		if strings.Contains(to, "@") && !strings.Contains(to, "://") {
+			req = api.SetupAlerts{Email: to, Server: d.ask("Mail server (as in smtp.example.org):"), User: d.ask("User name there (Enter for none):")}
+		}
+		if to == "" || d.ended != nil {
+			return nil
+		}
+		if req.User != "" {
+			if req.Password, err = smtpPassword(""); !d.accepted(err) {
+				continue
+			}
+		}
+		d.say("Sending a test message…")
+		if d.accepted(d.alerts(req)) {
+			return nil
+		}
+	}
+}
+
 func (d *setupDialog) askNetwork() error {
 	d.say("\nNetwork")
 	n, err := client.Call[api.Network](d.g.ctx, d.g.client(), "GET", "/v1/admin/network", nil)
@@ -277,15 +343,15 @@ func (d *setupDialog) askNetwork() error {
 }
 
 func (d *setupDialog) askPeople() error {
-	d.say("\nPeople: each gets a password and a private folder")
+	d.say("\nPeople: each gets a password and a private folder, and all share a family folder")
 	for {
-		name := d.ask("Name of a person (Enter to go on):")
+		name := d.ask("Name of a person, yours first (Enter to go on):")
 		if name == "" {
 			return nil
 		}
 		password, err := personPassword("", name)
-		if d.accepted(err) {
-			d.accepted(d.person(name, password))
+		if d.accepted(err) && d.accepted(d.person(name, password)) {
+			d.accepted(d.step("family", nil))
 		}
 	}
 }

@@ -219,10 +219,20 @@ func (c *scheduleListCmd) Run(g *globals) error {
 	return report(g, "GET", "/v1/admin/snapshots/schedules", api.Empty{}, func(w io.Writer, l api.Schedules) {
 		var t [][]any
 		for _, s := range l.Schedules {
-			t = append(t, []any{s.Volume, s.Hourly, s.Daily, s.Weekly, s.Monthly})
+			t = append(t, []any{s.Volume, s.Hourly, s.Daily, s.Weekly, s.Monthly, strings.Join(scheduleMarks(s), ", ")})
 		}
-		rows(w, []any{"VOLUME", "HOURLY", "DAILY", "WEEKLY", "MONTHLY"}, t)
+		rows(w, []any{"VOLUME", "HOURLY", "DAILY", "WEEKLY", "MONTHLY", ""}, t)
 	})
+}
+
+func scheduleMarks(s api.Schedule) (marks []string) {
+	if s.Protected {
+		marks = append(marks, "protected")
+	}
+	if s.GivesWay {
+		marks = append(marks, "gives way")
+	}
+	return marks
 }
 
 type scheduleSetCmd struct {
@@ -231,14 +241,16 @@ type scheduleSetCmd struct {
 	Daily   *int   `help:"Daily snapshots to keep." placeholder:"N"`
 	Weekly  *int   `help:"Weekly snapshots to keep." placeholder:"N"`
 	Monthly *int   `help:"Monthly snapshots to keep." placeholder:"N"`
+	Protect *bool  `help:"Let only commands on the server itself delete these snapshots, or keep fewer." negatable:""`
+	GiveWay *bool  `help:"When less than a tenth of the space is free, delete the oldest early, but for the last 7 daily ones." negatable:""`
 	yesFlag
 }
 
 func (c *scheduleSetCmd) Run(g *globals) error {
-	if c.Hourly == nil && c.Daily == nil && c.Weekly == nil && c.Monthly == nil {
+	if c.Hourly == nil && c.Daily == nil && c.Weekly == nil && c.Monthly == nil && c.Protect == nil && c.GiveWay == nil {
 		return fsapi.Errorf(fsapi.Invalid, "give how many to keep, as in --hourly 24 --daily 7; 'strake snapshot schedule unset' ends a schedule")
 	}
-	return setSchedule(g, c.yesFlag, api.ScheduleSet{Volume: c.Volume, Hourly: c.Hourly, Daily: c.Daily, Weekly: c.Weekly, Monthly: c.Monthly})
+	return setSchedule(g, c.yesFlag, api.ScheduleSet{Volume: c.Volume, Hourly: c.Hourly, Daily: c.Daily, Weekly: c.Weekly, Monthly: c.Monthly, Protected: c.Protect, GivesWay: c.GiveWay})
 }
 
 type scheduleUnsetCmd struct {
@@ -277,7 +289,7 @@ func keeps(s api.Schedule) string {
 	if last := len(parts) - 1; last > 0 {
 		text = strings.Join(parts[:last], ", ") + " and " + parts[last]
 	}
-	return text + " snapshots"
+	return strings.Join(append([]string{text + " snapshots"}, scheduleMarks(s)...), "; ")
 }
 
 type cloneCmd struct {

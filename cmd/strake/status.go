@@ -130,16 +130,12 @@ func survivalLines(s *api.Status) (lines []string) {
 	drives := well && len(v.Weaknesses) == 0
 	for i := range v.Failures {
 		f := &v.Failures[i]
-		if f.Kind != api.LossDisk && f.Kind != api.LossMachine {
-			continue
-		}
-		drives = drives && (f.Survives || f.Kind == api.LossMachine || len(f.Drives) == 0)
-		if f.LosesDataDir && s.Nodes == nil {
-			what := "the disk of the data directory"
-			if f.Kind == api.LossMachine {
-				what = f.Name
-			}
-			lines = append(lines, fmt.Sprintf("if %s is lost: %s", what, f.Why))
+		drives = drives && (f.Survives || f.Kind != api.LossDisk || len(f.Drives) == 0)
+	}
+	for i := range v.Verdicts {
+		k := &v.Verdicts[i]
+		if said := k.Failure == api.LossDisk && drives || k.Failure == api.LossNode && well && v.AnyNode; !said || k.Outcome != api.OutcomeSafe {
+			lines = append(lines, verdictLine(k))
 		}
 	}
 	if well && v.AnyNode {
@@ -151,6 +147,22 @@ func survivalLines(s *api.Status) (lines []string) {
 	return lines
 }
 
+// verdictLine is a verdict as status, the guide and a drill print it.
+func verdictLine(v *api.Verdict) string {
+	line := "if " + v.If + ": " + v.Answer
+	if v.Why != "" {
+		line += " (" + v.Why + ")"
+	}
+	return inert.Line(line)
+}
+
+func printReminders(w io.Writer, s *api.Status) {
+	printKitReminder(w, s.Kit)
+	for _, r := range s.Reminders {
+		inert.Fprintf(w, "reminder: %s\n", r.Text)
+	}
+}
+
 func printStatus(w io.Writer, s api.Status) {
 	fmt.Fprintln(w, summary(&s))
 	for _, p := range s.Problems {
@@ -158,7 +170,7 @@ func printStatus(w io.Writer, s api.Status) {
 	}
 	printRisks(w, &s)
 	printSurplus(w, s.Surplus)
-	printKitReminder(w, s.Kit)
+	printReminders(w, &s)
 	fmt.Fprintf(w, "\nstrake %s, up since %s\ndata   %s\n", s.Version, when(s.Started), s.DataDir)
 	if s.StorageNode != nil {
 		printLending(w, &s)

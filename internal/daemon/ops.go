@@ -36,7 +36,7 @@ func (s *stack) openOps(ctx context.Context, _ datadir.Mode) error {
 	})
 	s.survival = &health.Survival{
 		Config: &st.Config, DataDir: st.Dir.Path, Engine: st.Engine, Meta: st.Meta, Drives: st.Drives, Tally: st.Tally, Volumes: st.Volumes,
-		Backups: st.Backups, Members: s.nodes.Table, Voters: failover, Nodes: s.nodes, VotersAdvice: s.nodes.Auto.Advice,
+		Backups: st.Backups, Members: s.nodes.Table, Voters: failover, Nodes: s.nodes, VotersAdvice: s.nodes.Auto.Advice, Kit: s.admin.Kits.Reminder,
 	}
 	s.admin.Kits.Policies, s.admin.Drives.Policies = s.survival.Policies, s.survival.Policies
 	s.drills = admin.NewDrills(admin.DrillOptions{
@@ -53,6 +53,7 @@ func (s *stack) openOps(ctx context.Context, _ datadir.Mode) error {
 	}
 	s.setup = setup.New(setup.Options{
 		Node: &st.Node, Meta: st.Meta, Drives: st.Drives, Admin: s.admin.Storage(), Policies: s.survival.Policies,
+		Volumes: st.Volumes, Settings: s.settings.Live,
 		Cluster: func() bool { return failover || len(s.nodes.Table.Members()) > 0 },
 	})
 	if st.DriveManager.Created && !failover {
@@ -86,7 +87,7 @@ func (s *server) startNotices(ctx context.Context) error {
 	st := s.store
 	return s.stack.notices.Start(ctx, health.NoticeOptions{
 		Node: &st.Node, Settings: s.live, Drives: st.Drives, Upkeep: st.Upkeep, Backups: st.Backups, Jobs: s.stack.admin.Jobs,
-		Problems: s.checker().Problems, Certificates: s.certificates, Run: st.Run,
+		Problems: s.checker().Problems, Certificates: s.certificates, Run: st.Run, ChangeSettings: s.stack.nodes.ChangeSettings,
 	})
 }
 
@@ -144,6 +145,7 @@ func (s *server) status(ctx context.Context, req api.Empty) (api.Status, error) 
 			out.URLs = s.restURLs()
 			out.Drill, out.Doors = k.drills.Summary(), s.doorHealth().States()
 			out.Nodes, out.Replicas, out.Kit = k.nodes.Count(), k.sites.All(ctx), k.admin.Kits.Reminder(ctx)
+			out.Reminders = k.setup.Reminders(ctx)
 		},
 	}
 	return status.Get(ctx, req)
@@ -166,7 +168,7 @@ func (s *server) endpoints() []rest.Endpoint {
 	fsck := &recovery.Checker{Meta: st.Meta, Drives: st.Drives, Blob: st.Blob, Upkeep: st.Upkeep, Volumes: st.Volumes}
 	authority := func(ctx context.Context, req api.Empty, w io.Writer) error { return s.certs.AuthorityPEM(ctx, req, w) }
 	network := &admin.Network{Settings: s.live, Nodes: k.nodes, Certs: s.certs, URLs: s.restURLs, Doors: s.doorHealth().States}
-	return st.RefuseChanges(slices.Concat(
+	return st.RefuseChanges(k.admin.GuardSnapshots(slices.Concat(
 		network.Endpoints(), []rest.Endpoint{s.pages.links.Endpoint()},
 		s.topEndpoints(), k.notices.Endpoints(), k.recorder.Endpoints(), s.sessionEndpoints(), s.pairedEndpoints(),
 		admin.SambaEndpoints(st.Users, s.serveMount),
@@ -178,7 +180,7 @@ func (s *server) endpoints() []rest.Endpoint {
 			rest.Stream("POST", "/v1/admin/fsck", rest.RoleAdmin, "Check every promise while the server runs.", recovery.FsckFailed, k.admin.All.Fsck(fsck.Fsck)),
 			rest.JSON("POST", "/v1/admin/mount", rest.RoleAdmin, "Mount a volume on this machine.", s.mounts.HandleMount).NeverForward(),
 			rest.JSON("POST", "/v1/admin/umount", rest.RoleAdmin, "Take a mount down.", s.mounts.HandleUnmount).NeverForward(),
-		}))
+		})))
 }
 
 func (s *server) newConsole(c *config.Console) *admin.Console {

@@ -6,6 +6,8 @@ import (
 	"crypto/x509"
 	"fmt"
 	"net"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -83,6 +85,25 @@ func (r *rig) addBucket(values map[string]string) {
 	r.until(`document.querySelector('ul.plain')?.innerText.includes(%q)`, values["bucket"])
 }
 
+// addAlerts does the step of the alerts, with a mistake first.
+func (r *rig) addAlerts() {
+	r.Helper()
+	hook := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+		if req.URL.Path != "/topic" {
+			http.NotFound(w, req)
+		}
+	}))
+	r.Cleanup(hook.Close)
+	r.step("alerts")
+	r.fill(map[string]string{"url": hook.URL + "/typo"})
+	r.press("Send a test message")
+	r.wrong("url", "404")
+	r.shot("alerts")
+	r.fill(map[string]string{"url": hook.URL + "/topic"})
+	r.press("Send a test message")
+	r.until(`document.querySelector('ul.plain')?.innerText.includes('127.0.0.1')`)
+}
+
 // openNetwork does the step of the network, and returns the fingerprint that was announced for the certificate.
 func (r *rig) openNetwork() string {
 	r.Helper()
@@ -124,6 +145,7 @@ func (r *home) walkGuide(link string, disks []string, bucket map[string]string) 
 	r.addBucket(bucket)
 	r.press("Next")
 	r.step("copies")
+	r.until(`document.querySelector('.choices .warn') && ![...document.querySelectorAll('.choices .good')].some(e => e.textContent.includes('not survive'))`)
 	r.shot("copies")
 	r.press("Keep my files this way")
 
@@ -133,6 +155,14 @@ func (r *home) walkGuide(link string, disks []string, bucket map[string]string) 
 	r.until(`location.protocol === 'https:'`)
 	r.step("network")
 	r.press("Next")
+	r.step("people")
+	r.fill(map[string]string{"name": "Anna", "password": password("Anna"), "again": password("Anna"), "admin": "yes"})
+	r.press("Add")
+	r.until(`document.querySelector('ul.plain')?.innerText.includes('anna')`)
+	r.shot("guide-people")
+	r.press("Next")
+	r.addAlerts()
+	r.press("Next")
 	r.step("kit")
 	r.shot("kit-before")
 	r.press("Make the kit")
@@ -141,7 +171,8 @@ func (r *home) walkGuide(link string, disks []string, bucket map[string]string) 
 	kit = r.download("Download")
 	r.press("I have saved it")
 	r.step("done")
-	r.see("Add a person")
+	r.see("A laptop of anna")
+	r.lacks("Do not remind me")
 	r.shot("done")
 	return kit
 }

@@ -139,6 +139,7 @@ func TestStory(t *testing.T) {
 	r.shareHoliday()
 	r.connectLaptop()
 	r.write("home/ben/note.txt", 12)
+	r.write("family/list.txt", 12)
 	r.write("home/ben/films/boat.bin", 6<<20+1)
 	r.checkLaptop()
 
@@ -178,18 +179,21 @@ func TestStory(t *testing.T) {
 
 func password(name string) string { return "the password of " + name }
 
-// addPeople adds the owner, Anna, and Ben. She goes on under her own name.
+// addPeople adds Ben, and a folder for everybody. The owner, Anna, goes on under her own name.
 func (r *home) addPeople() {
 	r.press("Add a person")
-	r.fill(map[string]string{"name": "Anna", "password": password("Anna"), "again": password("Anna"), "admin": "yes"})
-	r.shot("person")
-	r.press("Add")
-	r.see("/home/anna")
-	r.press("Add a person…")
 	r.fill(map[string]string{"name": "Ben", "password": password("Ben"), "again": password("Ben")})
 	r.press("Add")
 	r.see("/home/ben")
+	r.press("Share a folder…")
+	r.fill(map[string]string{"path": "/photos", "user": "everybody"})
+	r.press("Share it")
+	r.see("/photos is shared with everybody")
 	r.shot("people")
+	r.open("#devices", "No device has access yet.")
+	r.press("Connect a computer…")
+	r.until(`document.querySelector('#ask-user')?.value === 'anna'`)
+	r.press("Cancel")
 	r.signInAs("Anna", password("Anna"))
 }
 
@@ -304,8 +308,15 @@ func (r *home) awaitBucket() {
 		}
 		return nil
 	})
-	r.until(`document.body.innerText.includes('only the last moments are lost')`)
-	r.see("the recovery kit brings the rest back")
+	r.see("the recovery kit brings the files back")
+	harness.Eventually(r, "the console says what status does", func() error {
+		cards := r.value(`[...document.querySelectorAll('.verdict')].map(c => 'if ' + c.querySelector('h2').textContent.slice(3) + ': ' + c.querySelector('strong').textContent).join('\n')`)
+		lines, status := strings.Split(cards, "\n"), r.server.look("status")
+		if len(lines) != 3 || !strings.HasSuffix(lines[0], "nothing is lost") || !strings.Contains(status, "any one drive may fail") || !strings.Contains(status, lines[1]) || !strings.Contains(status, lines[2]) {
+			return fmt.Errorf("the console says\n%s\nand status\n%s", cards, status)
+		}
+		return nil
+	})
 }
 
 // checkAuthority fails unless a device that trusts the first server trusts this one.

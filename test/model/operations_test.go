@@ -143,6 +143,7 @@ var operations = []operation{
 	{name: "delete", feature: sharing, weight: 6, door: sceneDoor(can[remover]), draw: drawDelete, run: deletePath},
 	{name: "undelete", feature: sharing, weight: 5, draw: drawUndelete, run: undelete},
 	{name: "scene-snapshot", feature: sharing, weight: 1, draw: drawSnapshot, run: snapshotScene},
+	{name: "end-snapshots", feature: sharing, run: endSnapshots},
 	{name: "hold-lock", feature: sharing, weight: 2, draw: drawHoldLock, run: holdLock},
 	{name: "scene-restart", feature: sharing, draw: drawHow("kill", "stop"), run: restartScene},
 

@@ -149,7 +149,11 @@ func (p place) schedule(ctx context.Context) (*api.ScheduleSet, error) {
 	if i := slices.IndexFunc(list.Schedules, func(s api.Schedule) bool { return s.Volume == p.volume }); i >= 0 {
 		s = list.Schedules[i]
 	}
-	return &api.ScheduleSet{Hourly: &s.Hourly, Daily: &s.Daily, Weekly: &s.Weekly, Monthly: &s.Monthly}, err
+	set := &api.ScheduleSet{Hourly: &s.Hourly, Daily: &s.Daily, Weekly: &s.Weekly, Monthly: &s.Monthly}
+	if s.Protected || s.GivesWay { // a group of an earlier release refuses these fields
+		set.Protected, set.GivesWay = &s.Protected, &s.GivesWay
+	}
+	return set, err
 }
 
 // policyAtRoot merges a volume's policy with that of its root. A replica takes no rules, but its data must have all

@@ -180,4 +180,6 @@ type Health struct {
 	Nodes *api.Cluster      `json:"nodes,omitempty"` // instead of the above, if it was asked for
 	Check *api.ClusterCheck `json:"check,omitempty"` // likewise
 	Kit   *api.KitReminder  `json:"kit,omitempty"`
+
+	Reminders []api.Reminder `json:"reminders,omitempty"`
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/core/shell"
 	"github.com/strakefs/strake/internal/vfs"
 	"github.com/strakefs/strake/internal/vfs/local"
@@ -279,7 +280,8 @@ func (s *Origin) createSyncPoint(ctx context.Context, replica string) (snap vfs.
 // deleteSnapshots deletes the named snapshots, except those in keep.
 func (s *Origin) deleteSnapshots(ctx context.Context, names, keep []string) error {
 	for _, name := range names {
-		if slices.Contains(keep, name) {
+		// A replica may name any snapshot as its base, but those of a schedule are not its to delete.
+		if _, scheduled := policy.ParseSlotName(name); scheduled || slices.Contains(keep, name) {
 			continue
 		}
 		if err := s.o.FS.DeleteSnapshot(ctx, fsapi.Root, name); err != nil && !errors.Is(err, fsapi.NotExist) {

@@ -829,6 +829,10 @@ type Schedule struct {
 	Daily   int    `json:"daily"`
 	Weekly  int    `json:"weekly"`
 	Monthly int    `json:"monthly"`
+	// Protected says that only a command on the server itself deletes its snapshots, or keeps fewer of them.
+	Protected bool `json:"protected,omitempty"`
+	// GivesWay says that its older snapshots are deleted early when space runs short.
+	GivesWay bool `json:"gives_way,omitempty"`
 	Warned
 }
 
@@ -839,6 +843,9 @@ type ScheduleSet struct {
 	Daily   *int   `json:"daily,omitempty"`
 	Weekly  *int   `json:"weekly,omitempty"`
 	Monthly *int   `json:"monthly,omitempty"`
+	// Protected and GivesWay are as in Schedule.
+	Protected *bool `json:"protected,omitempty"`
+	GivesWay  *bool `json:"gives_way,omitempty"`
 }
 
 // Schedules is a list of schedules.

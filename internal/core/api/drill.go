@@ -92,6 +92,8 @@ type DrillSummary struct {
 	NewerFiles   int64 `json:"newer_files"` // of LostFiles, those of reason DrillNewer
 	// Fault describes data that is recorded as stored, and so counted by status, but could not be read.
 	Fault string `json:"fault,omitempty"`
+	// Verdict is what status said of this failure when the drill began; nil if status judges none like it.
+	Verdict *Verdict `json:"verdict,omitempty"`
 	// Error explains why a scheduled drill did not finish.
 	Error string `json:"error,omitempty"`
 }

@@ -82,6 +82,7 @@ type FolderShareSet struct {
 	Group     string       `json:"group,omitempty"`
 	Everybody bool         `json:"everybody,omitempty"`
 	Access    FolderAccess `json:"access" doc:"read, write, or none to take it back."`
+	Create    bool         `json:"create,omitempty" doc:"Makes the folder if it is missing. Its parent must exist."`
 }
 
 // FolderShares lists the shares that the caller may revoke, by path, and the users and groups that it may share with.

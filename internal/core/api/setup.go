@@ -18,6 +18,7 @@ const (
 	StepCopies  = "copies"
 	StepNetwork = "network"
 	StepPeople  = "people"
+	StepAlerts  = "alerts"
 	StepKit     = "kit"
 )
 
@@ -34,12 +35,38 @@ type Setup struct {
 	Copies            string       `json:"copies"` // of the default volume
 	Drives            []SetupDrive `json:"drives"`
 	Providers         []Provider   `json:"providers"`
+	// Schedule is that of the default volume's snapshots, if it has one.
+	Schedule *Schedule `json:"schedule,omitempty"`
+	// Alerts names the receivers of notices.
+	Alerts []string `json:"alerts,omitempty"`
+	// People are the enabled users with a private folder, the first one added first.
+	People []string `json:"people,omitempty"`
+	// Declined are the kinds of Reminder that the owner does not want.
+	Declined []string `json:"declined,omitempty"`
 }
 
 // SetupMark records that a step is done, or that the guide is finished or is to show again.
 type SetupMark struct {
 	Step     string `json:"step,omitempty"`
 	Finished *bool  `json:"finished,omitempty"`
+	Decline  string `json:"decline,omitempty" doc:"Ends a reminder of status: snapshots or alerts."`
+}
+
+// SetupDone says what a step has done.
+type SetupDone struct {
+	Note string `json:"note"` // sentences; empty if there was nothing to do
+}
+
+// SetupAlerts asks to send a test message to a webhook or by e-mail, and to keep that receiver if it takes the message.
+type SetupAlerts struct {
+	URL    string `json:"url,omitempty" doc:"Of a webhook. It replaces the one that is named after the same host."`
+	Format string `json:"format,omitempty" doc:"json, ntfy or slack. Default: what the host suggests."`
+
+	Email    string `json:"email,omitempty" doc:"Addresses, separated by commas."`
+	Server   string `json:"smtp_server,omitempty" doc:"smtps://HOST or smtp://HOST. A bare HOST is smtps, but for the ports 25 and 587."`
+	User     string `json:"smtp_user,omitempty"`
+	Password string `json:"smtp_password,omitempty"`
+	From     string `json:"smtp_from,omitempty" doc:"Default: the user if that is an address, else the first recipient."`
 }
 
 // The kinds of a SetupDrive.
@@ -153,7 +180,9 @@ type Proposal struct {
 	Cost         string   `json:"cost,omitempty"`
 	UsableBytes  int64    `json:"usable_bytes"` // for new files; -1: no limit
 	Survives     Survives `json:"survives"`
-	SurvivesText string   `json:"survives_text"`
+	SurvivesText string   `json:"survives_text"` // Survived, then NotSurvived
+	Survived     string   `json:"survived,omitempty"`
+	NotSurvived  string   `json:"not_survived,omitempty"`
 	Recommended  bool     `json:"recommended"`
 	Current      bool     `json:"current"`
 }
@@ -173,11 +202,14 @@ const RecommendedProposal = "recommended"
 type ProposalChoice struct {
 	ID             string `json:"id"` // or "recommended"
 	KeepSystemDisk bool   `json:"keep_system_disk,omitempty"`
+	// Snapshots gives the default volume the recommended schedule, unless it has one. Default: with the ID
+	// "recommended", unless snapshots were declined.
+	Snapshots *bool `json:"snapshots,omitempty"`
 }
 
 // ProposalApplied is the response to a ProposalChoice.
 type ProposalApplied struct {
-	Proposal Proposal `json:"proposal"`
+	Proposal Proposal `json:"proposal"` // empty where the guide does not choose copies, as in a cluster
 	Note     string   `json:"note,omitempty"`
 	Warned
 }

@@ -32,6 +32,8 @@ type Status struct {
 	Scrubs []Scrub `json:"scrubs"`
 	// Kit is nil from a server of an earlier release, and from one that is read-only.
 	Kit *KitReminder `json:"kit,omitempty"`
+	// Reminders name the protection that the store lacks. They have no part in Health.
+	Reminders []Reminder `json:"reminders,omitempty"`
 	// Drill is the last drill, where there was one.
 	Drill *DrillSummary `json:"drill,omitempty"`
 	// Trash and Snapshots count the space retained by deleted files and by snapshots.
@@ -218,6 +220,8 @@ type Survival struct {
 	AnyNode    bool              `json:"any_node"`
 	Failures   []SurvivalFailure `json:"failures"`
 	Weaknesses []Weakness        `json:"weaknesses"`
+	// Verdicts has the worst verdict of each kind of failure but racks. It is missing from an earlier release.
+	Verdicts []Verdict `json:"verdicts,omitempty"`
 	// Assumptions lists conditions that the result assumes although they do not hold.
 	Assumptions []string `json:"assumptions,omitempty"`
 }
@@ -240,6 +244,41 @@ type SurvivalFailure struct {
 	CausesOutage bool   `json:"stops"`
 	Unreadable   Amount `json:"unreadable"`
 	Why          string `json:"why,omitempty"` // why it is not survived, or what recovery takes
+	// Verdict also covers what the storage policies would write. It is nil from an earlier release.
+	Verdict *Verdict `json:"verdict,omitempty"`
+}
+
+// Outcome is how a failure would end.
+type Outcome string
+
+// The outcomes, from the best.
+const (
+	OutcomeSafe     Outcome = "safe"      // nothing is lost
+	OutcomePending  Outcome = "pending"   // only what is still being copied is lost
+	OutcomeNeedsKit Outcome = "needs_kit" // recovery needs the password, and no recovery kit is known to be saved
+	OutcomeUnknown  Outcome = "unknown"
+	OutcomeLoss     Outcome = "loss" // files are lost or out of reach, or will be once they are written
+)
+
+// Verdict is the answer to "what if this fails?", which every interface shows as it is.
+type Verdict struct {
+	Failure string  `json:"failure"` // LossDisk and its like
+	Outcome Outcome `json:"outcome"`
+	If      string  `json:"if"`            // as in "this machine is lost"
+	Answer  string  `json:"answer"`        // as in "nothing is lost"
+	Why     string  `json:"why,omitempty"` // the reason, and what to do
+}
+
+// The kinds of a Reminder.
+const (
+	RemindSnapshots = "snapshots"
+	RemindAlerts    = "alerts"
+)
+
+// Reminder is a protection that the store lacks, and that its owner has not declined.
+type Reminder struct {
+	Kind string `json:"kind"`
+	Text string `json:"text"` // sentences, with the commands that set it up and decline it
 }
 
 // Kinds of Weakness. They are also the kinds of its notice and its ClusterFinding.

@@ -26,6 +26,7 @@ type NotifyEmail struct {
 	From         string   `toml:"from" doc:"Address of the sender."`
 	Server       string   `toml:"server" doc:"smtps://HOST (TLS, port 465) or smtp://HOST (STARTTLS, port 587). A port may follow. Only to a server on this machine is smtp:// without encryption."`
 	User         string   `toml:"user" doc:"SMTP user name. Empty: no authentication."`
+	Password     string   `toml:"password" secret:"true" doc:"The password itself, as 'strake setup' stores it among the shared settings. In a file, use password_file."`
 	PasswordFile string   `toml:"password_file" doc:"Absolute path of a file with the password. Strake reads it for each message."`
 	CAFile       string   `toml:"ca_file" doc:"PEM certificates to trust besides the system's."`
 	Level        string   `toml:"level" doc:"As notify.level, for e-mail alone. Empty: notify.level."`
@@ -97,7 +98,9 @@ func (e *NotifyEmail) validate() error {
 		return refuse("notify.email.server", "is %q: want smtps://HOST or smtp://HOST, and a port where it is not the usual one", e.Server)
 	case u.User != nil:
 		return refuse("notify.email.server", "has a name or password in it: use notify.email.user and notify.email.password_file")
-	case (e.User == "") != (e.PasswordFile == ""):
+	case e.Password != "" && (e.User == "" || e.PasswordFile != ""):
+		return refuse("notify.email.password", "is set: want notify.email.user with it, and no notify.email.password_file")
+	case e.Password == "" && (e.User == "") != (e.PasswordFile == ""):
 		return refuse("notify.email.user", "is %q and notify.email.password_file is %q: want both or neither", e.User, e.PasswordFile)
 	case e.PasswordFile != "" && !filepath.IsAbs(e.PasswordFile):
 		return refuse("notify.email.password_file", "is %q: want an absolute path", e.PasswordFile)

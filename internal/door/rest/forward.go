@@ -87,6 +87,9 @@ func (d *Door) proxyRequest(w http.ResponseWriter, r *http.Request, e *Endpoint,
 			p.Out.URL.Scheme, p.Out.URL.Host, p.Out.Host = "http", "group", ""
 			p.Out.Header.Del("Authorization")
 			p.Out.Header.Del("Cookie")
+			if !FromServer(r.Context()) {
+				p.Out.Header.Set(remoteHeader, "1")
+			}
 			if g := callerOf(r.Context()).grant; !g.Administers() {
 				p.Out.Header.Set(roleHeader, strconv.Itoa(int(g.Role)))
 			}

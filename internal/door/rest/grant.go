@@ -79,12 +79,16 @@ type caller struct {
 	user      *iam.Identity // nil: a token
 	scope     endpointScope
 	socket    bool // see OnSocket
+	relayed   bool // see remoteHeader
 }
 
 type callerKey struct{}
 
 // roleHeader carries the caller's role in a request that is forwarded to another metadata group. It can only lower a role.
 const roleHeader = "Strake-Role"
+
+// remoteHeader marks a request that is forwarded to another metadata group for a caller who is not FromServer.
+const remoteHeader = "Strake-Remote"
 
 // authorize authenticates a request and checks that the caller may use the endpoint.
 func (d *Door) authorize(r *http.Request, e *Endpoint, onSocket bool) (*caller, error) {
@@ -113,7 +117,7 @@ func (d *Door) authorize(r *http.Request, e *Endpoint, onSocket bool) (*caller, 
 	if first.User != nil {
 		principal.Conditions = httpdoor.Conditions(r)
 	}
-	return &caller{principal, g, first.User, e.scope, onSocket}, e.checkGrant(g)
+	return &caller{principal, g, first.User, e.scope, onSocket, r.Header.Get(remoteHeader) != ""}, e.checkGrant(g)
 }
 
 func (d *Door) authenticate(r *http.Request, onSocket bool) (access.Credential, error) {
@@ -159,6 +163,14 @@ func callerOf(ctx context.Context) *caller {
 // OnSocket reports whether the request of a context came through the socket in the data directory, and so from
 // the administrator of a machine of the store.
 func OnSocket(ctx context.Context) bool { return callerOf(ctx).socket }
+
+// FromServer reports whether the caller has proved access to a machine of the store: it came through the socket, or
+// with a secret that only that machine gives out. No user, token or key that the API makes counts, so a paired device
+// cannot obtain this right.
+func FromServer(ctx context.Context) bool {
+	c := callerOf(ctx)
+	return c.grant.Administers() && c.user == nil && c.grant.Origin == "" && !c.relayed
+}
 
 // PrincipalOf returns the request's principal, never nil. On the socket it is an administrator.
 func PrincipalOf(ctx context.Context) *access.Principal { return callerOf(ctx).principal }

@@ -139,6 +139,9 @@ func (a *API) Endpoints(d Doors) []rest.Endpoint {
 	locks, server := a.locks, a.server
 	locks.lockers, server.audit, server.urls = d.Lockers, d.Audit, d.URLs
 	deleteVolume := func(ctx context.Context, req api.VolumeDelete) (api.Empty, error) {
+		if err := a.snapshots.checkVolumeDeletion(ctx, req.Name); err != nil {
+			return api.Empty{}, err
+		}
 		return a.Volumes.deleteVolume(ctx, req, d.RefuseMounted)
 	}
 	return slices.Concat(a.users.endpoints(), a.people.endpoints(), a.factors.endpoints(), a.quotas.endpoints(), a.Kits.endpoints(), a.Grants.Endpoints(), []rest.Endpoint{

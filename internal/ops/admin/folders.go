@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"path"
 	"slices"
 	"strings"
 
@@ -15,6 +16,7 @@ import (
 	"github.com/strakefs/strake/internal/door/rest"
 	"github.com/strakefs/strake/internal/ops/grants"
 	"github.com/strakefs/strake/internal/store/volumes"
+	"github.com/strakefs/strake/internal/vfs"
 )
 
 // locatedShare is a share with the place of its folder.
@@ -136,6 +138,11 @@ func (h *peopleAdmin) setShare(ctx context.Context, req api.FolderShareSet) (api
 	if err != nil {
 		return api.FolderShare{}, err
 	}
+	if req.Create && req.Access != api.FolderNone {
+		if err := h.makeFolder(ctx, &sh); err != nil {
+			return api.FolderShare{}, err
+		}
+	}
 	same, err := h.findShares(ctx, func(o *locatedShare) bool {
 		return o.To == sh.To && o.Volume == sh.Volume && asListed(ctx, o) && (o.at == sh.at || o.missing && o.Folder == sh.at)
 	})
@@ -164,6 +171,9 @@ func (h *peopleAdmin) setShare(ctx context.Context, req api.FolderShareSet) (api
 // putShare adds a share, or changes the one that is among same. One that goes by its path stays that way.
 func (h *peopleAdmin) putShare(ctx context.Context, sh *locatedShare, same []locatedShare) (api.Revoked, error) {
 	if err := h.checkShare(ctx, sh); err != nil {
+		return api.Revoked{}, err
+	}
+	if err := h.checkFolder(ctx, sh); err != nil {
 		return api.Revoked{}, err
 	}
 	var stale, changed []iam.Share
@@ -245,7 +255,30 @@ func (h *peopleAdmin) checkShare(ctx context.Context, sh *locatedShare) error {
 			return fsapi.InField("path", err)
 		}
 	}
-	return h.checkFolder(ctx, sh)
+	return nil
+}
+
+// makeFolder makes the folder of a share if it is missing, with the caller's rights. It makes none for a share that is
+// refused anyway.
+func (h *peopleAdmin) makeFolder(ctx context.Context, sh *locatedShare) error {
+	if err := h.checkShare(ctx, sh); err != nil {
+		return err
+	}
+	fs, _, err := h.volumes.Volume(sh.Volume)
+	if err != nil {
+		return fsapi.InField("volume", err)
+	}
+	if _, err = plainWalk(ctx, fs, volumes.Admin, sh.path()); !errors.Is(err, fsapi.NotExist) {
+		return fsapi.InField("path", err)
+	}
+	if _, err = plainWalk(ctx, fs, volumes.Admin, path.Dir(sh.path())); err != nil {
+		return fsapi.InField("path", err)
+	}
+	view, err := h.access.Open(rest.PrincipalOf(ctx), sh.Volume)
+	if err == nil {
+		_, err = view.Batch(ctx, volumes.Admin, []vfs.Op{{Kind: vfs.OpMkdir, Path: sh.path(), Mode: 0o755}})
+	}
+	return fsapi.InField("path", err)
 }
 
 // checkFolder binds a share to its folder, and checks that its modes let a user with a uid in.

@@ -15,6 +15,7 @@ import (
 	"github.com/strakefs/strake/internal/core/units"
 	"github.com/strakefs/strake/internal/door/rest"
 	"github.com/strakefs/strake/internal/store/drives"
+	"github.com/strakefs/strake/internal/store/volumes"
 )
 
 // This file words what a change gives up, for rest.Confirm (D25).
@@ -218,15 +219,24 @@ func (h *snapshotAdmin) setSchedule(ctx context.Context, req api.ScheduleSet) (a
 			fewer = append(fewer, fmt.Sprintf("%d %s snapshots instead of %d", *p.now, p.name, p.was))
 		}
 	}
+	var losses []string
+	if was.Protected && req.Protected != nil && !*req.Protected {
+		losses = append(losses, "Any administrator's device or token can then delete the scheduled snapshots.")
+	}
+	if !was.IsZero() && !was.GivesWay && req.GivesWay != nil && *req.GivesWay {
+		losses = append(losses, fmt.Sprintf("When space runs short, all but the last %d daily snapshots may be deleted early.", volumes.KeptDays))
+	}
 	switch {
 	case len(fewer) == 0:
 	case left == 0:
-		err = rest.Confirm(ctx, "Without a schedule no more snapshots are taken: a file that is overwritten, or encrypted by ransomware, can only be brought back from the existing ones.")
+		losses = append(losses, "Without a schedule no more snapshots are taken: a file that is overwritten, or encrypted by ransomware, can only be brought back from the existing ones.")
 	default:
-		err = rest.Confirm(ctx, "The schedule keeps "+strings.Join(fewer, ", and ")+". The older ones are deleted at once, with the versions of files that only they have.")
+		losses = append(losses, "The schedule keeps "+strings.Join(fewer, ", and ")+". The older ones are deleted at once, with the versions of files that only they have.")
 	}
-	if err != nil {
-		return api.Schedule{}, err
+	if !was.Protected || rest.FromServer(ctx) { // others are refused, and need no question first
+		if err := rest.Confirm(ctx, losses...); err != nil {
+			return api.Schedule{}, err
+		}
 	}
 	return h.volumes.SetSchedule(ctx, req)
 }

@@ -53,6 +53,9 @@ func (h *snapshotAdmin) createSnapshot(ctx context.Context, req api.SnapshotCrea
 	if err != nil {
 		return api.Snapshot{}, err
 	}
+	if err := h.volumes.CheckSnapshotName(ctx, v, req.Name); err != nil {
+		return api.Snapshot{}, err
+	}
 	s, err := v.Local.CreateSnapshot(ctx, volumes.Admin, vfs.Snapshot{Name: req.Name, Until: req.Until})
 	return apiSnapshot(&s), err
 }
@@ -60,6 +63,9 @@ func (h *snapshotAdmin) createSnapshot(ctx context.Context, req api.SnapshotCrea
 func (h *snapshotAdmin) deleteSnapshot(ctx context.Context, req api.SnapshotReq) (api.Empty, error) {
 	v, err := h.volumes.Get(req.Volume)
 	if err != nil {
+		return api.Empty{}, err
+	}
+	if err := h.volumes.CheckSnapshotName(ctx, v, req.Name); err != nil {
 		return api.Empty{}, err
 	}
 	return api.Empty{}, v.Local.DeleteSnapshot(ctx, volumes.Admin, req.Name)

@@ -2,8 +2,12 @@ package admin
 
 import (
 	"context"
+	"errors"
+	"slices"
 
+	"github.com/strakefs/strake/internal/auth/iam"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
 // Storage implements setup.Admin with the handlers of the commands.
@@ -43,4 +47,29 @@ func (s Storage) CopyMetadata(ctx context.Context) error { return s.a.Metadata.b
 // EvacuateDrive is 'strake drive evacuate'.
 func (s Storage) EvacuateDrive(ctx context.Context, req api.Named) (api.Drive, error) {
 	return s.a.All.evacuateDrive(ctx, req)
+}
+
+// ShareNewFolder makes a folder in the default volume, and lets everybody write in it. It fails with fsapi.Exist if the
+// path is taken: what is there may be private.
+func (s Storage) ShareNewFolder(ctx context.Context, path string) error {
+	switch _, err := find(ctx, s.a.people.volumes, api.PathReq{Path: path}); {
+	case err == nil:
+		return fsapi.Errorf(fsapi.Exist, "%s exists already", path)
+	case !errors.Is(err, fsapi.NotExist):
+		return err
+	}
+	_, err := s.a.people.setShare(ctx, api.FolderShareSet{Path: path, Everybody: true, Access: api.FolderWrite, Create: true})
+	return err
+}
+
+// People returns the enabled users with a private folder, the first one added first.
+func (s Storage) People() (names []string) {
+	users := s.a.people.users.Users()
+	slices.SortStableFunc(users, func(a, b iam.User) int { return a.Created.Compare(b.Created) })
+	for _, u := range users {
+		if !u.Disabled && s.a.people.hasHome(u.Name) {
+			names = append(names, u.Name)
+		}
+	}
+	return names
 }

@@ -47,6 +47,7 @@ func (n *Notices) Endpoints() []rest.Endpoint {
 	return []rest.Endpoint{
 		rest.JSON("GET", "/v1/admin/notices", rest.RoleRead, "List notices, newest first.", n.list),
 		rest.JSON("POST", "/v1/admin/notices/test", rest.RoleAdmin, "Send a test message to every receiver of notices.", n.test),
+		rest.JSON("POST", "/v1/admin/setup/alerts", rest.RoleAdmin, "Send a test message to a webhook or by e-mail, and keep that receiver of notices if it takes it.", n.addReceiver),
 	}
 }
 
@@ -106,6 +107,7 @@ type noticeLog struct {
 	dataDir string
 	o       NoticeOptions
 	ctx     context.Context // of the tellers
+	adding  sync.Mutex      // held while a receiver is added
 
 	mu     sync.Mutex
 	teller *notice.Teller // nil: [notify] was never usable; guarded by mu
@@ -130,15 +132,20 @@ func (l *noticeLog) follow() (*notice.Teller, error) {
 	if l.stop != nil {
 		l.stop()
 	}
-	name, _ := os.Hostname()
 	teller := notice.NewTeller(notice.TellerOptions{
-		Book: l.book, Receivers: receivers, Server: cmp.Or(c.Name, name, "strake"), After: c.After, Repeat: c.Repeat, Clock: node.Clock, Log: node.Log,
+		Book: l.book, Receivers: receivers, Server: serverName(c), After: c.After, Repeat: c.Repeat, Clock: node.Clock, Log: node.Log,
 	})
 	ctx, cancel := context.WithCancel(l.ctx)
 	ended := make(chan struct{})
 	l.teller, l.of, l.stop = teller, *c, func() { cancel(); <-ended }
 	l.o.Run(ctx, "notice delivery", func(ctx context.Context) error { defer close(ended); return teller.Run(ctx) })
 	return teller, nil
+}
+
+// serverName is what messages call this server.
+func serverName(c *config.Notify) string {
+	host, _ := os.Hostname()
+	return cmp.Or(c.Name, host, "strake")
 }
 
 // failing returns why messages do not arrive, by receiver.
@@ -164,9 +171,10 @@ type NoticeOptions struct {
 	Backups  *backup.Manager
 	Jobs     *admin.Jobs
 
-	Problems     func(context.Context) (found []problem.Problem, unknown []string, err error) // Checker.Problems
-	Certificates func() map[string]*x509.Certificate
-	Run          func(ctx context.Context, name string, loop func(context.Context) error) // starts a background loop
+	ChangeSettings func(context.Context, api.SettingsChange) (api.SettingsChanged, error)       // the shared ones
+	Problems       func(context.Context) (found []problem.Problem, unknown []string, err error) // Checker.Problems
+	Certificates   func() map[string]*x509.Certificate
+	Run            func(ctx context.Context, name string, loop func(context.Context) error) // starts a background loop
 }
 
 // Start opens the log and watches until ctx ends. It fails with fsapi.Invalid for a bad receiver in the
@@ -208,7 +216,7 @@ func noteStart(book *notice.Book, killed bool) {
 // noticeReceivers builds the configured receivers.
 func noticeReceivers(c *config.Notify) (list []notice.Receiver, err error) {
 	if e := &c.Email; len(e.To) > 0 {
-		mail, err := notice.NewEmail(notice.EmailOptions{To: e.To, From: e.From, Server: e.Server, User: e.User, PasswordFile: e.PasswordFile, CAFile: e.CAFile})
+		mail, err := notice.NewEmail(notice.EmailOptions{To: e.To, From: e.From, Server: e.Server, User: e.User, Password: e.Password, PasswordFile: e.PasswordFile, CAFile: e.CAFile})
 		if err != nil {
 			return nil, fsapi.Errorf(fsapi.Invalid, "notify.email: %w", err)
 		}

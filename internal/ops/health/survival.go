@@ -43,6 +43,8 @@ type Survival struct {
 	VotersAdvice func() string
 	Nodes        *leader.Nodes
 	DataDir      string
+	// Kit is admin.Kits.Reminder.
+	Kit func(context.Context) *api.KitReminder
 }
 
 // survivalInput collects what package survival judges.
@@ -71,6 +73,9 @@ func (n *Survival) Judge(ctx context.Context) (*api.Survival, error) {
 	}
 	if in.store.Policies, err = n.Policies(ctx); err != nil {
 		return nil, err
+	}
+	if kit := n.Kit(ctx); kit != nil {
+		in.store.NoKit = kit.State != api.KitSaved
 	}
 	in.addDrives()
 	in.addMetadata(sum.Seq)
@@ -116,11 +121,13 @@ func survivalPlace(domain string, in [redundancy.UnitCount]string) survival.Plac
 func (in *survivalInput) addDrives() {
 	self, _ := in.Members.Leader()
 	in.here = survivalPlace("", leader.PlaceOfMember(self))
+	in.here.Site = cmp.Or(in.singleSite(), in.here.Site)
 	in.drives, in.domains = map[fsapi.DriveID]survival.Place{}, map[string]string{}
 	places := in.Drives.Places()
 	for _, d := range in.Drives.List() { // by name
 		p := places[d.ID]
 		if !p.Available || d.Watch == nil {
+			in.store.Unreachable++
 			continue
 		}
 		at := survivalPlace(p.Domain, p.UnitNames)
@@ -150,6 +157,22 @@ func (in *survivalInput) onDisk(disk string) (at survival.Place) {
 	return at
 }
 
+// singleSite is the house of a store that is in no cluster; "" in a cluster.
+func (in *survivalInput) singleSite() string {
+	if in.store.Nodes > 0 {
+		return ""
+	}
+	return drives.ThisSite
+}
+
+// located puts a place into the house if where is the URL of a bucket with a local address.
+func (in *survivalInput) located(at survival.Place, where string) survival.Place {
+	if drives.Nearby(where) {
+		at.Site = cmp.Or(at.Site, in.singleSite())
+	}
+	return at
+}
+
 // addMetadata adds the copies of the metadata. A current one has every durable batch, and those
 // up to counted, which say where the copies of the data are.
 func (in *survivalInput) addMetadata(counted kv.Seq) {
@@ -163,8 +186,9 @@ func (in *survivalInput) addMetadata(counted kv.Seq) {
 	switch e := &in.Config.Engine; {
 	case e.Bucket():
 		primary.Place = in.onDisk(drives.PlaceOf(&meta.DriveRecord{Kind: drives.KindBucket, Where: e.URL}).Disk)
+		primary.Place = in.located(primary.Place, e.URL)
 	case e.TiKV():
-		primary.Place = survival.Place{} // TiKV answers for its own copies
+		primary.Place = survival.Place{Site: in.singleSite()} // TiKV answers for its own copies
 	}
 	s.Metadata = append(s.Metadata, primary)
 	if !in.Backups.Started() {
@@ -175,6 +199,11 @@ func (in *survivalInput) addMetadata(counted kv.Seq) {
 		at, there := in.drives[d.ID]
 		if b := in.Backups.Find("", d.ID); b != nil {
 			at, there = in.onDisk(b.Info().Disk), true
+			for _, where := range in.Config.Backup.To {
+				if in.Backups.Find(where, 0) == b {
+					at = in.located(at, where)
+				}
+			}
 		}
 		if there && d.Err == nil {
 			s.Metadata = append(s.Metadata, survival.MetadataCopy{Place: at, Current: shipped.HasBase && !d.Behind && d.Seq >= max(durable, counted)})
@@ -199,6 +228,7 @@ func (in *survivalInput) addFailures(sum *redundancy.Summary) {
 	add(api.LossDisk, s.DataDir.Domain, redundancy.Sum{}, none)
 	if s.Nodes == 0 {
 		add(api.LossMachine, drives.ThisMachine, sum.Units[redundancy.Machine][drives.ThisMachine].Unreadable, none)
+		add(api.LossSite, drives.ThisSite, sum.Units[redundancy.Site][drives.ThisSite].Unreadable, none)
 	}
 	for of, kind := range []string{api.LossNode, api.LossRack, api.LossSite} {
 		for _, m := range in.Members.Members() {

@@ -26,6 +26,7 @@ type EmailOptions struct {
 	From         string
 	Server       string // smtps://HOST:PORT or smtp://HOST:PORT
 	User         string // "": no signing in
+	Password     string // "": it is in PasswordFile
 	PasswordFile string
 	CAFile       string // PEM certificates to trust besides the system's; "": none
 }
@@ -144,9 +145,12 @@ func (e *Email) greet(c *smtp.Client, from net.Addr) error {
 	if e.o.User == "" {
 		return nil
 	}
-	password, err := secret(e.o.PasswordFile)
-	if err != nil {
-		return err
+	password := e.o.Password
+	if password == "" {
+		var err error
+		if password, err = secret(e.o.PasswordFile); err != nil {
+			return err
+		}
 	}
 	ok, how := c.Extension("AUTH")
 	if !ok {

@@ -185,20 +185,22 @@ type Outcome struct {
 // nobody.
 func (t *Teller) Test(ctx context.Context) ([]Outcome, error) {
 	if len(t.o.Receivers) == 0 {
-		return nil, fsapi.Errorf(fsapi.NotExist, "no recipients are configured: add [notify.email] or [[notify.webhook]] to the configuration, and restart the server")
+		return nil, fsapi.Errorf(fsapi.NotExist, "no recipients are configured: add one with 'strake setup --alert-url URL' or 'strake setup --alert-email ADDRESS --smtp-server HOST'")
 	}
-	now := t.o.Clock.Now()
-	n := Notice{Time: now, Fact: problem.Fact{Kind: "test", Level: problem.Info, Text: "This is a test: notices of this server arrive here.", Todo: "Nothing."}}
 	out := make([]Outcome, len(t.o.Receivers))
 	var all sync.WaitGroup
 	for i := range t.o.Receivers {
 		r := &t.o.Receivers[i]
-		all.Go(func() {
-			ctx, end := context.WithTimeout(ctx, sendTime/2)
-			defer end()
-			out[i] = Outcome{r.Name, r.Send(ctx, newMessage(t.o.Server, now, []item{{Test, n}}))}
-		})
+		all.Go(func() { out[i] = Outcome{r.Name, SendTest(ctx, r, t.o.Server, t.o.Clock.Now())} })
 	}
 	all.Wait()
 	return out, nil
+}
+
+// SendTest sends one test message, and waits for at most half a minute. server is what the message calls the sender.
+func SendTest(ctx context.Context, to Sender, server string, now time.Time) error {
+	ctx, end := context.WithTimeout(ctx, sendTime/2)
+	defer end()
+	n := Notice{Time: now, Fact: problem.Fact{Kind: "test", Level: problem.Info, Text: "This is a test: notices of this server arrive here.", Todo: "Nothing."}}
+	return to.Send(ctx, newMessage(server, now, []item{{Test, n}}))
 }

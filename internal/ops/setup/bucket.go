@@ -39,7 +39,7 @@ func (g *Guide) addBucket(ctx context.Context, req api.SetupBucket) (api.Drive, 
 		return d, s.blame(err)
 	}
 	g.tick(ctx, api.StepBucket)
-	if strings.Contains(where, "endpoint=http:") && !nearby(where) {
+	if strings.Contains(where, "endpoint=http:") && !drives.Nearby(where) {
 		d.Note = problem.Lines(d.Note, "The endpoint has no HTTPS. Files are encrypted before they leave, but prefer https:// if the service has it.")
 	}
 	return d, nil

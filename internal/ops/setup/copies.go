@@ -1,6 +1,7 @@
 package setup
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -69,11 +70,35 @@ func (g *Guide) copyMetadata(ctx context.Context) {
 	_ = g.o.Admin.CopyMetadata(ctx) // it is tried again in the background, and status reports what lasts
 }
 
-// applyProposal sets the policy first: it holds with or without the first drive, so that a failure
-// between the two changes leaves a sound store, and the call can be repeated.
+// applyProposal sets the copies, and then the snapshots that come with them.
 func (g *Guide) applyProposal(ctx context.Context, req api.ProposalChoice) (out api.ProposalApplied, err error) {
 	g.changing.Lock()
 	defer g.changing.Unlock()
+	p, err := g.progress(ctx)
+	if err != nil {
+		return out, err
+	}
+	recommended := req.ID == api.RecommendedProposal
+	snapshots := *cmp.Or(req.Snapshots, new(recommended && !slices.Contains(p.Declined, api.RemindSnapshots)))
+	if why := g.refusal(); why != nil && recommended && snapshots {
+		out.Note = "The copies stay as they are. " + why.Error()
+	} else if out, err = g.setCopies(ctx, req); err != nil {
+		return out, err
+	}
+	if snapshots {
+		var note string
+		note, err = g.startSchedule(ctx)
+		out.Note = problem.Lines(out.Note, note)
+	}
+	if out.Proposal.ID != "" {
+		g.copyMetadata(ctx)
+	}
+	return out, err
+}
+
+// setCopies sets the policy first: it holds with or without the first drive, so that a failure
+// between the two changes leaves a sound store, and the call can be repeated.
+func (g *Guide) setCopies(ctx context.Context, req api.ProposalChoice) (out api.ProposalApplied, err error) {
 	o, err := g.offer(ctx, req.KeepSystemDisk)
 	if err != nil {
 		return out, err
@@ -95,7 +120,6 @@ func (g *Guide) applyProposal(ctx context.Context, req api.ProposalChoice) (out 
 		return out, fsapi.InField("id", err)
 	}
 	out.Proposal.Current, out.Note = true, set.Note
-	g.copyMetadata(ctx)
 	// The drive is not removed. It goes on getting the metadata, so that 'strake fsck --rebuild' finds
 	// a current copy in the data directory, and in that copy the other drives.
 	if o.evacuate != "" {

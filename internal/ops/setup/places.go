@@ -26,7 +26,7 @@ type place struct {
 	system         bool // on the disk of the operating system
 	first          bool // in the data directory
 	onMachine      bool // as status counts it
-	inHouse        bool
+	inHouse        bool // likewise
 	metadata       bool // it gets copies of the metadata
 	storedKeys     bool
 	unknownDisks   bool
@@ -42,7 +42,7 @@ func (g *Guide) places(ctx context.Context) (list []place) {
 		p := place{
 			id: e.ID, name: e.Name, where: e.Where, tier: e.Tier, kind: api.SetupDriveDisk, fs: e.FS, disk: e.Disk, domain: at[e.ID].Domain,
 			open: e.Readable, writable: t.Wanted(e.DriveRecord).Writable(), first: e.Where == g.o.Node.Dir.MainDrive(),
-			onMachine: at[e.ID].UnitNames[redundancy.Machine] != "", inHouse: true, metadata: !e.Spindown, storedKeys: e.Keys != "",
+			onMachine: at[e.ID].UnitNames[redundancy.Machine] != "", inHouse: at[e.ID].UnitNames[redundancy.Site] != "", metadata: !e.Spindown, storedKeys: e.Keys != "",
 			unknownDisks: e.UnknownDisks, host: cmp.Or(device.Server(e.Share), at[e.ID].UnitNames[redundancy.Machine]),
 		}
 		if c, ok := t.LastCapacity(e.ID); ok {
@@ -50,7 +50,7 @@ func (g *Guide) places(ctx context.Context) (list []place) {
 		}
 		switch {
 		case e.Kind == drives.KindBucket:
-			if p.kind, p.inHouse = api.SetupDriveBucket, nearby(e.Where); e.Quota == 0 {
+			if p.kind = api.SetupDriveBucket; e.Quota == 0 {
 				p.avail = unlimited
 			}
 		case e.Kind == drives.KindNode:

@@ -112,7 +112,7 @@ func (p plan) survives(copies policy.Copies) (s api.Survives, bucket bool) {
 		if d.onMachine {
 			at.Node = thisMachine
 		}
-		if d.onMachine || d.inHouse {
+		if d.inHouse {
 			at.Site = thisHouse
 		}
 		store.Drives = append(store.Drives, survival.Drive{Place: at, Name: d.name, Tier: d.tier, Disk: d.disk, Writable: true})

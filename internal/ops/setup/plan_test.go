@@ -7,6 +7,7 @@ import (
 
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/store/drives"
 	"github.com/strakefs/strake/internal/store/survival"
 )
 
@@ -18,12 +19,12 @@ func disk(name, on string, avail int64) place {
 
 func nas() place {
 	p := disk("nas", "share", 8*tb)
-	p.tier, p.kind = nasTier, api.SetupDriveNAS
+	p.tier, p.kind, p.onMachine = nasTier, api.SetupDriveNAS, false
 	return p
 }
 
 func bucket(where string) place {
-	return place{name: "cloud", where: where, tier: bucketTier, kind: api.SetupDriveBucket, fs: where, disk: "bucket", domain: "cloud", avail: unlimited, inHouse: nearby(where), metadata: true}
+	return place{name: "cloud", where: where, tier: bucketTier, kind: api.SetupDriveBucket, fs: where, disk: "bucket", domain: "cloud", avail: unlimited, inHouse: drives.Nearby(where), metadata: true}
 }
 
 func TestRecommendation(t *testing.T) {
@@ -40,7 +41,7 @@ func TestRecommendation(t *testing.T) {
 		{"two disks", plan{a, b}, "hot:2", api.Survives{Disk: true}, 2 * tb},
 		{"two partitions and a disk", plan{a, disk("a2", "sda", tb), b}, "hot:2", api.Survives{Disk: true}, 2 * tb},
 		{"three disks", plan{a, b, c}, "hot:2", api.Survives{Disk: true}, 4 * tb},
-		{"a NAS", plan{a, nas()}, "hot:1,warm:1", api.Survives{Disk: true}, 4 * tb},
+		{"a NAS", plan{a, nas()}, "hot:1,warm:1", api.Survives{Disk: true, Machine: true}, 4 * tb},
 		{"a bucket", plan{a, far}, "hot:1,cold:1", api.Survives{Disk: true, Machine: true, Site: true}, 4 * tb},
 		{"two disks and a bucket", plan{a, b, far}, "hot:2,cold:1", api.Survives{Disk: true, Machine: true, Site: true}, 2 * tb},
 		{"a stick and a bucket", plan{a, disk("stick", "sdd", tb/32), far}, "hot:1,cold:1", api.Survives{Disk: true, Machine: true, Site: true}, 4*tb + tb/32},
@@ -59,7 +60,7 @@ func TestProposalsSayNoMore(t *testing.T) {
 	a, b := disk("a", "sda", tb), disk("b", "sdb", tb)
 	for _, p := range (plan{a, b, nas(), bucket("s3://b")}).proposals("") {
 		off := strings.Contains(p.ID, "cold")
-		if p.Survives.Site != off || p.Survives.Machine != off || p.Survives.Disk != (p.ID != "hot:1") || (p.Cost != "") != off {
+		if p.Survives.Site != off || p.Survives.Machine != (off || strings.Contains(p.ID, "warm")) || p.Survives.Disk != (p.ID != "hot:1") || (p.Cost != "") != off {
 			t.Errorf("%+v", p)
 		}
 		if strings.Contains(p.ID, "evictable") != strings.Contains(p.SurvivesText, "the loss of the bucket") {

@@ -1,12 +1,11 @@
 package setup
 
 import (
-	"net/netip"
-	"net/url"
 	"slices"
 	"strings"
 
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/store/drives"
 )
 
 // service is a bucket provider: its form, and how its fields become a URL.
@@ -79,22 +78,9 @@ func (s *service) hostPart(host string) (part string, ok bool) {
 	return part, s.host != "" && begins && ends
 }
 
-// endpointHost returns the host in the URL of a drive; "": it is the default of the scheme.
-func endpointHost(where string) (scheme, host string) {
-	u, err := url.Parse(where)
-	if err != nil {
-		return "", ""
-	}
-	e, err := url.Parse(u.Query().Get("endpoint"))
-	if err != nil {
-		return "", ""
-	}
-	return u.Scheme, strings.ToLower(e.Hostname())
-}
-
 // serviceOf finds the provider of a bucket drive; false: it is none of the known ones.
 func serviceOf(where string) (service, bool) {
-	scheme, host := endpointHost(where)
+	scheme, host := drives.EndpointHost(where)
 	byScheme := map[string]string{"s3": "aws", "gs": "gcs", "az": "azure"}
 	for _, s := range services() {
 		if _, ok := s.hostPart(host); ok || host == "" && s.ID == byScheme[scheme] {
@@ -102,17 +88,4 @@ func serviceOf(where string) (service, bool) {
 		}
 	}
 	return service{}, false
-}
-
-// nearby reports whether the address of a bucket is one that only a local network has.
-func nearby(where string) bool {
-	scheme, host := endpointHost(where)
-	if host == "" {
-		return scheme == "file" || scheme == ""
-	}
-	if ip, err := netip.ParseAddr(host); err == nil {
-		return !ip.IsGlobalUnicast() || ip.IsPrivate() || netip.MustParsePrefix("100.64.0.0/10").Contains(ip)
-	}
-	return !strings.Contains(host, ".") || slices.ContainsFunc([]string{".local", ".localhost", ".lan", ".home", ".home.arpa", ".internal", ".fritz.box"},
-		func(end string) bool { return strings.HasSuffix(host, end) })
 }

@@ -10,12 +10,14 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/door/rest"
 	"github.com/strakefs/strake/internal/store/datadir"
 	"github.com/strakefs/strake/internal/store/drives"
 	"github.com/strakefs/strake/internal/store/survival"
+	"github.com/strakefs/strake/internal/store/volumes"
 )
 
 // Admin makes the changes that the guide asks for, as the commands of the same names do.
@@ -28,14 +30,21 @@ type Admin interface {
 	SetVolume(context.Context, api.VolumeSet) (api.Volume, error)
 	// CopyMetadata brings the copies of the metadata on all drives up to date.
 	CopyMetadata(context.Context) error
+	// ShareNewFolder makes a folder in which everybody may write; fsapi.Exist if the path is taken.
+	ShareNewFolder(ctx context.Context, path string) error
+	// People is api.Setup.People.
+	People() []string
 }
 
 // Options are the parts of a store that the guide uses. All are required.
 type Options struct {
-	Node   *datadir.Node
-	Meta   *meta.Store
-	Drives *drives.Table
-	Admin  Admin
+	Node    *datadir.Node
+	Meta    *meta.Store
+	Drives  *drives.Table
+	Admin   Admin
+	Volumes *volumes.Table
+	// Settings is the configuration with the shared settings.
+	Settings *config.Live
 	// Policies returns the copies that each volume asks for, at its root and below.
 	Policies func(context.Context) ([]survival.Policy, error)
 	// Cluster reports whether the store is that of a cluster.
@@ -64,6 +73,8 @@ func (g *Guide) Endpoints() []rest.Endpoint {
 		rest.JSON("POST", "/v1/admin/setup/bucket", admin, "Test a bucket, and add it as a drive with stored keys; repeatable.", g.addBucket),
 		rest.JSON("GET", "/v1/admin/setup/copies", admin, "Propose copies for the present drives, with their space, cost and what they survive.", g.listProposals),
 		rest.JSON("POST", "/v1/admin/setup/copies", admin, "Give the default volume the copies of a proposal.", g.applyProposal),
+		rest.JSON("POST", "/v1/admin/setup/snapshots", admin, "Give the default volume the recommended snapshot schedule, or protect the one that it has.", g.protect),
+		rest.JSON("POST", "/v1/admin/setup/family", admin, "Make the folder /family, in which every user may write. This is done once.", g.makeFamilyFolder),
 	}
 }
 
@@ -76,6 +87,9 @@ type progress struct {
 	Done     []string `json:"done,omitempty"`
 	// Normalized says that the default volume was given its normalization. The owner may take it away again.
 	Normalized bool `json:"normalized,omitempty"`
+	// Family says that the family folder was made. The owner may rename or remove it.
+	Family   bool     `json:"family,omitempty"`
+	Declined []string `json:"declined,omitempty"` // kinds of api.Reminder
 }
 
 // Begin records that the store was created just now, so that the guide opens by itself.
@@ -124,9 +138,12 @@ func (g *Guide) normalize(ctx context.Context) error {
 }
 
 func (g *Guide) mark(ctx context.Context, req api.SetupMark) (api.Setup, error) {
-	steps := []string{api.StepDisks, api.StepNAS, api.StepBucket, api.StepCopies, api.StepNetwork, api.StepPeople, api.StepKit}
+	steps := []string{api.StepDisks, api.StepNAS, api.StepBucket, api.StepCopies, api.StepNetwork, api.StepPeople, api.StepAlerts, api.StepKit}
 	if req.Step != "" && !slices.Contains(steps, req.Step) {
 		return api.Setup{}, invalid("step", "there is no step %q: want one of %s", req.Step, strings.Join(steps, ", "))
+	}
+	if !slices.Contains([]string{"", api.RemindSnapshots, api.RemindAlerts}, req.Decline) {
+		return api.Setup{}, invalid("decline", "there is no reminder %q: want %s or %s", req.Decline, api.RemindSnapshots, api.RemindAlerts)
 	}
 	if req.Finished != nil && *req.Finished {
 		if err := g.normalize(ctx); err != nil {
@@ -134,12 +151,18 @@ func (g *Guide) mark(ctx context.Context, req api.SetupMark) (api.Setup, error) 
 		}
 	}
 	err := g.update(ctx, func(p *progress) {
+		if req.Decline != "" && !slices.Contains(p.Declined, req.Decline) {
+			p.Declined = append(p.Declined, req.Decline)
+		}
 		if p.tick(req.Step); req.Finished != nil {
 			p.Finished = *req.Finished
 		}
 	})
 	if err != nil {
 		return api.Setup{}, err
+	}
+	if req.Finished != nil && *req.Finished && req.Step == api.StepKit {
+		g.copyMetadata(ctx) // the guide's last page shows status
 	}
 	return g.show(ctx, api.Empty{})
 }
@@ -154,6 +177,10 @@ func (g *Guide) show(ctx context.Context, _ api.Empty) (api.Setup, error) {
 		return api.Setup{}, err
 	}
 	out := api.Setup{Finished: p.Finished, DoneSteps: append([]string{}, p.Done...), Drives: []api.SetupDrive{}, Copies: g.currentCopies(policies)}
+	out.Alerts, out.People, out.Declined = g.alerts(), g.o.Admin.People(), p.Declined
+	if out.Schedule, err = g.schedule(ctx); err != nil {
+		return api.Setup{}, err
+	}
 	if err := g.refusal(); err != nil {
 		out.UnavailableReason = err.Error()
 	}

@@ -8,6 +8,7 @@ import (
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/core/units"
+	"github.com/strakefs/strake/internal/store/survival"
 )
 
 // describe puts copies into plain words.
@@ -31,7 +32,8 @@ func (p plan) describe(copies policy.Copies) api.Proposal {
 	out.Title, out.Text, out.Cost = strings.ToUpper(out.Title[:1])+out.Title[1:], strings.Join(texts, " "), strings.Join(costs, " ")
 	var bucket bool
 	out.Survives, bucket = p.survives(copies)
-	out.SurvivesText = survivesText(out.Survives, bucket)
+	out.Survived, out.NotSurvived = survival.Sentences(out.Survives, bucket)
+	out.SurvivesText = strings.TrimSpace(out.Survived + " " + out.NotSurvived)
 	return out
 }
 
@@ -74,31 +76,6 @@ func cost(d *place) string {
 	return fmt.Sprintf("%s charges roughly %s per TB and month; %s. Its price list has today's figures.", s.Name, s.price, s.terms)
 }
 
-func survivesText(s api.Survives, bucket bool) string {
-	var yes, no []string
-	for _, loss := range []struct {
-		survived bool
-		what     string
-	}{{s.Disk, "a dead disk"}, {s.Machine, "the loss of this machine"}, {s.Site, "a fire or burglary"}} {
-		if loss.survived {
-			yes = append(yes, loss.what)
-		} else {
-			no = append(no, loss.what)
-		}
-	}
-	if !bucket {
-		no = append(no, "the loss of the bucket")
-	}
-	var sentences []string
-	if len(yes) > 0 {
-		sentences = append(sentences, "Survives "+words(yes)+".")
-	}
-	if len(no) > 0 {
-		sentences = append(sentences, "Does not survive "+strings.Join(no, ", nor ")+".")
-	}
-	return strings.Join(sentences, " ")
-}
-
 // note says what the proposals assume, and what would make them safer.
 func (p plan) note() string {
 	list := []string{"This holds once the copies are written. Bringing files back on a new machine takes the recovery kit."}
@@ -117,11 +94,8 @@ func (p plan) note() string {
 			list = append(list, "It is assumed that "+d.name+" is not in your house.")
 		}
 	}
-	if slices.ContainsFunc(p, func(d place) bool { return d.kind == api.SetupDriveNAS }) {
-		list = append(list, "A NAS is counted as part of this machine, as status does; 'strake drill' tries what it would bring back.")
-	}
 	if !bucket {
-		list = append(list, "Add a bucket to survive the loss of the machine or the house.")
+		list = append(list, "Add a bucket to survive a fire or burglary.")
 	}
 	return strings.Join(list, " ")
 }

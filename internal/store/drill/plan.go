@@ -231,6 +231,22 @@ func (p *plan) within(f *api.SurvivalFailure) bool {
 	return true
 }
 
+// verdict returns what status says of the failure that takes the same places as the plan; nil: it judges none like it.
+func (p *plan) verdict(s *api.Survival) *api.Verdict {
+	kind := api.LossDisk
+	if len(p.nodes) > 0 {
+		kind = map[bool]string{true: api.LossMachine, false: api.LossNode}[p.Machine == api.DrillMachine]
+	}
+	for i := range s.Failures {
+		f := &s.Failures[i]
+		spared := slices.ContainsFunc(p.left(), func(at *Place) bool { return at.Kind == KindDrive && slices.Contains(f.Drives, at.Name) })
+		if f.Kind == kind && p.within(f) && !spared {
+			return f.Verdict
+		}
+	}
+	return nil
+}
+
 func (p *plan) describe() api.DrillPlan {
 	out := api.DrillPlan{Lost: []api.DrillPlace{}, Surviving: []api.DrillPlace{}}
 	for i := range p.Places {

@@ -81,6 +81,9 @@ func (r *run) do(ctx context.Context) (err error) {
 	if err := r.emit(api.DrillEvent{Plan: &r.out.DrillPlan}); err != nil {
 		return err
 	}
+	if s, err := r.o.Survival(ctx); err == nil { // the drill itself does not depend on status
+		r.out.Verdict = r.plan.verdict(s)
+	}
 	promised := r.promised(ctx)
 	if err := r.recover(ctx); err != nil {
 		return err

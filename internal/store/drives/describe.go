@@ -84,6 +84,9 @@ func latencies(w *watch.Drive) map[string]time.Duration {
 // ThisMachine is the machine of a store that is in no cluster. No node has such a name.
 const ThisMachine = "."
 
+// ThisSite is the house of a store that is in no cluster.
+const ThisSite = "."
+
 // IsOffMachine reports whether a drive is off this machine: on another node, or in a bucket that is not a
 // local directory.
 func IsOffMachine(rec *meta.DriveRecord) bool {

@@ -2,12 +2,16 @@ package drives
 
 import (
 	"cmp"
+	"context"
 	"slices"
+	"strings"
 
 	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/blob/redundancy"
 	"github.com/strakefs/strake/internal/backend/drive"
+	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/policy"
 )
 
 // readableLocked reports whether a drive's data can be read now. REQUIRES: mu held.
@@ -22,7 +26,7 @@ func (t *Table) Places() map[fsapi.DriveID]redundancy.DriveStatus {
 	at := make(map[fsapi.DriveID]redundancy.DriveStatus, len(t.recs))
 	for id, rec := range t.recs {
 		readable, counts := t.readableLocked(id), t.Guard.counts(id)
-		at[id] = redundancy.DriveStatus{Available: readable && counts, Unverified: readable && !counts, Domain: cmp.Or(rec.Domain, id.String()), UnitNames: t.o.Nodes.Within(&rec)}
+		at[id] = redundancy.DriveStatus{Available: readable && counts, Unverified: readable && !counts, Domain: cmp.Or(rec.Domain, id.String()), UnitNames: t.unitsLocked(&rec)}
 	}
 	// Drives fail together if they share a disk, a node or a named domain, also by way of a
 	// third drive. The lowest name stands for all.
@@ -78,4 +82,40 @@ func (t *Table) GivenUp(name string) bool {
 	id := t.ByName(name)
 	rec, _ := t.Record(id)
 	return WantedState(rec) == drive.Retired || t.Successor(id) != 0
+}
+
+// StoredOn returns the bytes of all segments. known is false while they are being counted, or while the free space for
+// these copies says little: a drive of their tiers is unavailable, or too few are writable.
+func (t *Table) StoredOn(ctx context.Context, copies []policy.Copy) (bytes int64, known bool) {
+	sum, err := t.tally.Summary(ctx)
+	for _, c := range sum.Classes {
+		bytes += c.Bytes
+	}
+	known = err == nil && sum.Ready
+	list, places := t.List(), t.Places()
+	for _, c := range copies {
+		writable := 0
+		for i := range list {
+			if d := &list[i]; d.Tier == c.Tier && t.Wanted(d.DriveRecord).Writable() {
+				writable, known = writable+1, known && places[d.ID].Available
+			}
+		}
+		known = known && writable >= c.Width()
+	}
+	return bytes, known
+}
+
+// unitsLocked returns the machine, rack and site of a drive. Outside a cluster, a NAS and a bucket with a local address
+// outlive the machine, but not ThisSite. REQUIRES t.mu.
+func (t *Table) unitsLocked(rec *meta.DriveRecord) [redundancy.UnitCount]string {
+	in := t.o.Nodes.Within(rec)
+	switch r := t.capacities[rec.ID]; {
+	case in[redundancy.Machine] == ThisMachine:
+		if in[redundancy.Site] = ThisSite; r != nil && r.share != "" && !strings.HasPrefix(rec.Where, t.n.Dir.First().Path+"/") {
+			in[redundancy.Machine] = ""
+		}
+	case rec.Kind == KindBucket && in[redundancy.Machine] == "" && Nearby(rec.Where) && t.o.Nodes.Within(&meta.DriveRecord{Kind: KindDir})[redundancy.Machine] == ThisMachine:
+		in[redundancy.Site] = ThisSite
+	}
+	return in
 }

@@ -1,6 +1,11 @@
 package survival
 
-import "github.com/strakefs/strake/internal/core/fsapi"
+import (
+	"strings"
+
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/fsapi"
+)
 
 // WouldSurvive reports whether a failure would leave a copy of the metadata, and all data that has
 // these copies, however it is placed. It looks at s.Drives and s.Metadata only, so these may describe
@@ -14,4 +19,31 @@ func (s *Store) WouldSurvive(copies []fsapi.CopySpec, f Failure) bool {
 	f = *s.atWorst(f)
 	left, _ := s.metadataWithout(&f)
 	return left && len(copies) > 0 && !s.exposed(copies, &f)
+}
+
+// Sentences says what planned copies survive, and what they do not. Either may be empty. bucket says that a bucket may
+// be lost, too.
+func Sentences(s api.Survives, bucket bool) (survived, notSurvived string) {
+	of := map[bool][]string{}
+	of[s.Disk] = append(of[s.Disk], "a dead disk")
+	of[s.Machine] = append(of[s.Machine], "the loss of this machine")
+	of[s.Site] = append(of[s.Site], "a fire or burglary")
+	if !bucket {
+		of[false] = append(of[false], "the loss of the bucket")
+	}
+	if len(of[true]) > 0 {
+		survived = "Survives " + and(of[true]) + "."
+	}
+	if len(of[false]) > 0 {
+		notSurvived = "Does not survive " + strings.Join(of[false], ", nor ") + "."
+	}
+	return survived, notSurvived
+}
+
+// and joins a list as a sentence does.
+func and(list []string) string {
+	if n := len(list); n > 1 {
+		return strings.Join(list[:n-1], ", ") + " and " + list[n-1]
+	}
+	return strings.Join(list, "")
 }

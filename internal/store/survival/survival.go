@@ -73,13 +73,14 @@ type Store struct {
 	Counted bool       // the amounts are known, for the drives that are there now
 	Lost    api.Amount // cannot be read already
 	// Unverified is only on drives that do not count yet, and may be missing there.
-	Unverified api.Amount
-	Writing    api.Amount // new, and its further copies are being written
-	Drives     []Drive
-	Policies   []Policy
-	Failures   []Failure
-	DataDir    Place
-	Nodes      int // 0: there is no cluster
+	Unverified  api.Amount
+	Writing     api.Amount // new, and its further copies are being written
+	Drives      []Drive
+	Unreachable int // drives that are not among Drives
+	Policies    []Policy
+	Failures    []Failure
+	DataDir     Place
+	Nodes       int // 0: there is no cluster
 	// VotersAdvice says how a cluster with fewer than three voters gets them; "": by naming them.
 	VotersAdvice string
 	// Manual says that 'strake cluster auto' would give volumes a second copy.
@@ -91,6 +92,8 @@ type Store struct {
 	// Unsynced says that the record of some counted copy is not durable yet. It is lost with
 	// DataDir, and the copy would not be found.
 	Unsynced bool
+	// NoKit says that no up-to-date recovery kit is known to be saved.
+	NoKit bool
 }
 
 // takes reports whether a place is lost in the failure.
@@ -110,7 +113,9 @@ func (f *Failure) takes(p Place) bool {
 func Judge(s *Store) api.Survival {
 	out := api.Survival{Known: s.Counted, Failures: []api.SurvivalFailure{}, Weaknesses: []api.Weakness{}}
 	for i := range s.Failures {
-		out.Failures = append(out.Failures, s.cost(&s.Failures[i]))
+		cost := s.cost(&s.Failures[i])
+		cost.Verdict = s.verdict(&s.Failures[i], &cost)
+		out.Failures = append(out.Failures, cost)
 	}
 	// Nodes come first: what is lost with a disk is lost with its node, and is said once.
 	for _, kind := range []string{api.LossNode, api.LossDisk} {
@@ -141,6 +146,7 @@ func conclude(v *api.Survival) {
 		}
 		return some && v.Known
 	}
+	v.Verdicts = worstVerdicts(v.Failures)
 	v.AnyDisk = all(api.LossDisk) && len(v.Weaknesses) == 0
 	v.AnyNode = all(api.LossNode) && !slices.ContainsFunc(v.Weaknesses, func(w api.Weakness) bool { return w.Failure == api.LossNode })
 }
@@ -153,6 +159,10 @@ func (s *Store) cost(f *Failure) api.SurvivalFailure {
 		out.Name = cmp.Or(strings.Join(out.Drives, "+"), "metadata")
 	case api.LossMachine:
 		out.Name = "this machine"
+	case api.LossSite:
+		if s.Nodes == 0 {
+			out.Name = "this house"
+		}
 	}
 	left, current := s.metadataWithout(f)
 	if !s.Voters {
@@ -233,7 +243,7 @@ func (s *Store) name(kind string, holds func(*Failure) bool) string {
 		case len(drives) == 1:
 			names = append(names, "drive "+drives[0])
 		default:
-			names = append(names, "the disk or domain of drives "+strings.Join(drives[:len(drives)-1], ", ")+" and "+drives[len(drives)-1])
+			names = append(names, "the disk or domain of drives "+and(drives))
 		}
 	}
 	if n := len(names) - mostNamed; n > 0 {
@@ -309,6 +319,7 @@ func Merge(into, group *api.Survival, number uint32, flags string) {
 		f := &into.Failures[i]
 		if group == nil {
 			f.Survives, f.Why = false, prefix+"it does not report which failures it would survive"
+			mergeVerdict(f, &api.Verdict{Outcome: api.OutcomeUnknown, Answer: notKnown, Why: "it does not report which failures it would survive"}, prefix)
 			continue
 		}
 		for j := range group.Failures {
@@ -317,6 +328,7 @@ func Merge(into, group *api.Survival, number uint32, flags string) {
 			if g.Kind != f.Kind || g.Name != f.Name && !shared {
 				continue
 			}
+			mergeVerdict(f, g.Verdict, prefix)
 			f.CausesOutage = f.CausesOutage || g.CausesOutage
 			f.Unreadable.Segments += g.Unreadable.Segments
 			f.Unreadable.Bytes += g.Unreadable.Bytes

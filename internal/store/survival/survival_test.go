@@ -139,3 +139,46 @@ func TestGroups(t *testing.T) {
 		}
 	}
 }
+
+// The guide plans with WouldSurvive, and status judges with verdicts: once all copies are written, they agree.
+func TestVerdictsAgreeWithThePlan(t *testing.T) {
+	const safe, loss = api.OutcomeSafe, api.OutcomeLoss
+	for _, c := range []struct {
+		name, copies string
+		drives       []string
+		change       func(*survival.Store)
+		want         [3]api.Outcome // of a disk, the machine and the house
+	}{
+		{"one disk", "hot:1", []string{"hot/./a"}, nil, [3]api.Outcome{loss, loss, loss}},
+		{"two disks", "hot:2", []string{"hot/./a", "hot/./b"}, nil, [3]api.Outcome{safe, loss, loss}},
+		{"a NAS", "hot:1,warm:1", []string{"hot/./a", "warm//nas"}, nil, [3]api.Outcome{safe, safe, loss}},
+		{"an unused bucket", "hot:2", []string{"hot/./a", "hot/./b", "cold//far"}, nil, [3]api.Outcome{safe, loss, loss}},
+		{"a bucket", "hot:1,cold:1", []string{"hot/./a", "cold//far"}, nil, [3]api.Outcome{safe, safe, safe}},
+		{"no kit", "hot:1,cold:1", []string{"hot/./a", "cold//far"}, func(s *survival.Store) { s.NoKit = true }, [3]api.Outcome{api.OutcomeNeedsKit, api.OutcomeNeedsKit, api.OutcomeNeedsKit}},
+		{"copies pending", "hot:2,cold:1", []string{"hot/./a", "hot/./b", "cold//far"}, func(s *survival.Store) {
+			s.Writing = api.Amount{Segments: 1, Bytes: 1 << 20}
+			s.Failures[3].Unreadable, s.Failures[4].Unreadable = s.Writing, s.Writing
+		}, [3]api.Outcome{safe, api.OutcomePending, api.OutcomePending}},
+	} {
+		s := store(t, c.copies, c.drives...)
+		for i := range s.Drives {
+			if s.Drives[i].Domain != "far" {
+				s.Drives[i].Site, s.Metadata[i].Site = ".", "."
+			}
+		}
+		s.DataDir.Site = "."
+		s.Failures = append(s.Failures, survival.Failure{Kind: api.LossMachine, Key: "."}, survival.Failure{Kind: api.LossSite, Key: "."})
+		if c.change != nil {
+			c.change(s)
+		}
+		v := survival.Judge(s)
+		if got := [3]api.Outcome{v.Verdicts[0].Outcome, v.Verdicts[1].Outcome, v.Verdicts[2].Outcome}; got != c.want {
+			t.Errorf("%s: %+v, want %v", c.name, v.Verdicts, c.want)
+		}
+		for i, f := range v.Failures {
+			if planned := s.WouldSurvive(s.Policies[0].Copies, s.Failures[i]); planned == (f.Verdict.Outcome == loss) {
+				t.Errorf("%s: the plan says %v of %s, and status %+v", c.name, planned, f.Name, f.Verdict)
+			}
+		}
+	}
+}

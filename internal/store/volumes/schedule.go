@@ -5,8 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
-	"slices"
 	"sync"
 	"time"
 
@@ -15,6 +13,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/core/problem"
+	"github.com/strakefs/strake/internal/door/rest"
 	"github.com/strakefs/strake/internal/vfs"
 )
 
@@ -22,15 +21,51 @@ import (
 
 func scheduleSetting(id fsapi.VolumeID) string { return fmt.Sprintf("schedule/%d", id) }
 
+// Schedule is the stored snapshot schedule of a volume.
+type Schedule struct {
+	policy.Schedule
+	Protected bool    `json:"protected,omitempty"` // as in api.Schedule
+	GivesWay  bool    `json:"gives_way,omitempty"`
+	GaveWay   gaveWay `json:"gave_way,omitzero"`
+}
+
+// keepsLess reports whether s protects less than was.
+func (s *Schedule) keepsLess(was *Schedule) bool {
+	return s.Hourly < was.Hourly || s.Daily < was.Daily || s.Weekly < was.Weekly || s.Monthly < was.Monthly ||
+		was.Protected && !s.Protected || s.GivesWay && !was.GivesWay
+}
+
+// RequireServer fails with fsapi.Access unless the request of ctx is rest.FromServer. what is the refused change to the
+// protected snapshots of a volume.
+func RequireServer(ctx context.Context, volume, what string) error {
+	if rest.FromServer(ctx) {
+		return nil
+	}
+	return fsapi.Errorf(fsapi.Access, "the snapshots of volume %s are protected, so only the server itself may %s: run the command there, or sign in with the link that 'strake console' prints there", volume, what)
+}
+
+// CheckSnapshotName fails with fsapi.Access if the caller may not delete or take the snapshot of this name, because the
+// name belongs to a protected schedule. Taking it would keep the schedule from doing so.
+func (vs *Table) CheckSnapshotName(ctx context.Context, v *Volume, name string) error {
+	if _, scheduled := policy.ParseSlotName(name); !scheduled {
+		return nil
+	}
+	s, err := vs.Schedule(ctx, v.ID)
+	if err != nil || !s.Protected {
+		return err
+	}
+	return RequireServer(ctx, v.Name(), "take or delete "+name)
+}
+
 // Schedule returns a volume's snapshot schedule; zero if it has none.
-func (vs *Table) Schedule(ctx context.Context, id fsapi.VolumeID) (s policy.Schedule, err error) {
+func (vs *Table) Schedule(ctx context.Context, id fsapi.VolumeID) (s Schedule, err error) {
 	_, err = vs.o.Meta.SettingJSON(ctx, scheduleSetting(id), "the schedule of volume "+fmt.Sprint(id), &s)
 	return s, err
 }
 
 // ScheduleOf converts a schedule for the API.
-func ScheduleOf(v *Volume, s policy.Schedule) api.Schedule {
-	return api.Schedule{Volume: v.Name(), Hourly: s.Hourly, Daily: s.Daily, Weekly: s.Weekly, Monthly: s.Monthly}
+func ScheduleOf(v *Volume, s Schedule) api.Schedule {
+	return api.Schedule{Volume: v.Name(), Hourly: s.Hourly, Daily: s.Daily, Weekly: s.Weekly, Monthly: s.Monthly, Protected: s.Protected, GivesWay: s.GivesWay}
 }
 
 // scheduleInterval is how often schedules are checked.
@@ -40,30 +75,40 @@ const scheduleInterval = time.Minute
 // snapshot, however many were missed.
 func (vs *Table) RunSchedules(ctx context.Context) error {
 	for {
-		failed := map[string]error{}
 		for _, v := range vs.All() {
 			err := errors.Join(expireUndoSnapshots(ctx, v, vs.o.Clock.Now()), vs.applySchedule(ctx, v))
 			if ctx.Err() != nil {
 				return nil
 			}
 			if err != nil {
-				failed[v.Name()] = err
 				vs.o.Log.Error("a scheduled snapshot failed; retrying", "volume", v.Name(), "err", err)
 			}
 		}
-		vs.scheduled.set(failed)
 		if clock.Sleep(ctx, vs.o.Clock, scheduleInterval) != nil {
 			return nil
 		}
 	}
 }
 
-// applySchedule creates the snapshot that is due, and deletes surplus ones.
+// applySchedule runs one round of a volume's schedule, and records its problems.
 func (vs *Table) applySchedule(ctx context.Context, v *Volume) error {
+	var found []problem.Problem
 	s, err := vs.Schedule(ctx, v.ID)
-	if err != nil || s.IsZero() || v.Local.ServedSnapshot() != 0 { // a site replica gets its snapshots from the source
-		return err
+	if err == nil && !s.IsZero() && v.Local.ServedSnapshot() == 0 { // a site replica gets its snapshots from the source
+		var short error
+		found, short = vs.giveWay(ctx, v) // first: a full store may refuse the next snapshot
+		err = errors.Join(short, vs.rotate(ctx, v, s.Schedule))
 	}
+	if err != nil {
+		found = append(found, problem.New("schedule_failed", problem.Warning, v.Name(), "snapshots of volume %s could not be taken as scheduled: %s", v.Name(), problem.OneLine(err)).
+			WithAdvice("Strake tries again every minute. 'strake snapshot schedule list' shows the schedules."))
+	}
+	vs.scheduled.set(v.ID, found)
+	return err
+}
+
+// rotate creates the snapshot that is due, and deletes surplus ones.
+func (vs *Table) rotate(ctx context.Context, v *Volume, s policy.Schedule) error {
 	list, err := v.Local.Snapshots(ctx)
 	if err != nil {
 		return err
@@ -95,51 +140,74 @@ func (vs *Table) applySchedule(ctx context.Context, v *Volume) error {
 	return nil
 }
 
-// scheduleFailures holds the errors of the last round of schedules. Safe for concurrent use.
-type scheduleFailures struct {
-	mu     sync.Mutex
-	failed map[string]error // by volume; guarded by mu
+// scheduleState is what the schedules of all volumes share. Safe for concurrent use.
+type scheduleState struct {
+	changing sync.Mutex // held while a stored schedule is read and written back
+
+	mu       sync.Mutex
+	problems map[fsapi.VolumeID][]problem.Problem // of the last round; guarded by mu
 }
 
-func (s *scheduleFailures) set(failed map[string]error) {
+func (s *scheduleState) set(id fsapi.VolumeID, found []problem.Problem) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.failed = failed
+	if s.problems == nil {
+		s.problems = map[fsapi.VolumeID][]problem.Problem{}
+	}
+	if s.problems[id] = found; len(found) == 0 {
+		delete(s.problems, id)
+	}
 }
 
-// ScheduleProblems reports the volumes whose last scheduled snapshot failed.
+// ScheduleProblems reports the volumes whose last scheduled snapshot failed, or whose snapshots lack space.
 func (vs *Table) ScheduleProblems() (out []problem.Problem) {
-	s := &vs.scheduled
+	all, s := vs.All(), &vs.scheduled
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, name := range slices.Sorted(maps.Keys(s.failed)) {
-		out = append(out, problem.New("schedule_failed", problem.Warning, name, "snapshots of volume %s could not be taken as scheduled: %v", name, s.failed[name]).
-			WithAdvice("Strake tries again every minute. 'strake snapshot schedule list' shows the schedules."))
+	for _, v := range all {
+		out = append(out, s.problems[v.ID]...)
 	}
 	return out
 }
 
-// SetSchedule changes a volume's schedule, and applies it at once. A schedule of zeros is removed.
+// SetSchedule changes a volume's schedule, and applies it at once. A schedule of zeros is removed. It fails with
+// fsapi.Access if a protected schedule would keep less, and the request of ctx is not rest.FromServer.
 func (vs *Table) SetSchedule(ctx context.Context, req api.ScheduleSet) (api.Schedule, error) {
 	v, err := vs.Get(req.Volume)
 	if err != nil {
 		return api.Schedule{}, err
 	}
-	s, err := vs.Schedule(ctx, v.ID)
+	s, err := vs.storeSchedule(ctx, v, &req)
 	if err != nil {
 		return api.Schedule{}, err
 	}
+	return ScheduleOf(v, s), vs.applySchedule(ctx, v)
+}
+
+func (vs *Table) storeSchedule(ctx context.Context, v *Volume, req *api.ScheduleSet) (Schedule, error) {
+	vs.scheduled.changing.Lock()
+	defer vs.scheduled.changing.Unlock()
+	was, err := vs.Schedule(ctx, v.ID)
+	if err != nil {
+		return was, err
+	}
+	s := was
 	s.Hourly, s.Daily = *cmp.Or(req.Hourly, &s.Hourly), *cmp.Or(req.Daily, &s.Daily)
 	s.Weekly, s.Monthly = *cmp.Or(req.Weekly, &s.Weekly), *cmp.Or(req.Monthly, &s.Monthly)
+	s.Protected, s.GivesWay = *cmp.Or(req.Protected, &s.Protected), *cmp.Or(req.GivesWay, &s.GivesWay)
 	if err := s.Validate(); err != nil {
-		return api.Schedule{}, err
+		return was, err
 	}
-	now := ScheduleOf(v, s)
-	if s.IsZero() {
-		return now, vs.o.Meta.DeleteSetting(ctx, scheduleSetting(v.ID))
+	if was.Protected && s.keepsLess(&was) {
+		if err := RequireServer(ctx, v.Name(), "shorten or end their schedule"); err != nil {
+			return was, err
+		}
 	}
-	if err := vs.o.Meta.PutSettingJSON(ctx, scheduleSetting(v.ID), s); err != nil {
-		return api.Schedule{}, err
+	switch {
+	case !s.IsZero():
+		return s, vs.o.Meta.PutSettingJSON(ctx, scheduleSetting(v.ID), s)
+	case was.IsZero() && (s.Protected || s.GivesWay):
+		return was, fsapi.Errorf(fsapi.Invalid, "volume %s has no schedule yet: also give how many snapshots to keep, as in --hourly 24 --daily 7", v.Name())
 	}
-	return now, vs.applySchedule(ctx, v)
+	return Schedule{}, vs.o.Meta.DeleteSetting(ctx, scheduleSetting(v.ID))
 }

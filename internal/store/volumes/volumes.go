@@ -95,7 +95,7 @@ type Table struct {
 	o         Options
 	router    Router
 	remote    remoteAck
-	scheduled scheduleFailures
+	scheduled scheduleState
 
 	mu   sync.RWMutex
 	open map[string]*Volume         // guarded by mu

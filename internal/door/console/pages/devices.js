@@ -31,8 +31,13 @@ export default async function open(main, at, signal) {
 // whoField asks an administrator for whom a device is; there is no field if that is known.
 async function whoField(user) {
   if (user || !mayAdmin()) return []
-  const names = (await get('admin/users')).users.filter(u => !u.disabled).map(u => u.name)
-  return [{ name: 'user', label: 'For', choices: names, value: names.includes(me.user) ? me.user : 'admin', hint: 'The device sees what this person may see.' }]
+  const [all, { people = [] }] = await Promise.all([get('admin/users'), get('admin/setup')])
+  const users = all.users.filter(u => !u.disabled), names = users.map(u => u.name)
+  const value = people.includes(me.user) ? me.user : people[0] ?? (names.includes(me.user) ? me.user : 'admin')
+  const hint = v => users.find(u => u.name === v.user)?.policies.includes('admin')
+    ? `This is an administrator: the device, and any malware on it, can change all files.${people.length ? '' : ' Add a person under People first.'}`
+    : 'The device sees what this person may see.'
+  return [{ name: 'user', label: 'For', choices: [...new Set([...people, ...names])], value, hint }]
 }
 
 // connectComputer shows a pairing code for a user, and resolves when its dialog is closed.

@@ -30,9 +30,12 @@ export default async function open(main, at) {
 }
 
 // addPerson asks for a person and adds them. It answers {name, home, admin}, or undefined.
-export function addPerson() {
+export const addPerson = () => ask(personForm())
+
+// personForm is what form and ask take to add a person.
+export function personForm() {
   let taken = false // the server said that the folder has files
-  return ask({
+  return {
     title: 'Add a person', label: 'Add', text: 'They sign in here and in WebDAV, and get a private folder.',
     fields: [
       { name: 'name', label: 'Name', required: true },
@@ -45,13 +48,13 @@ export function addPerson() {
     go: async v => {
       const person = await post('admin/people', { name: v.name, password: typedTwice(v), quota_bytes: v.quota_bytes || 0, admin: v.admin, keep_folder: v.keep_folder }).catch(e => {
         taken ||= e.field === 'keep_folder'
-        document.getElementById('ask-name').dispatchEvent(new Event('input', { bubbles: true })) // shows that field
+        document.querySelector('#ask-name, #setup-name').dispatchEvent(new Event('input', { bubbles: true })) // shows that field
         throw e
       })
       toast(`${person.name} can sign in now.`)
       return person
     },
-  })
+  }
 }
 
 function password(u) {

@@ -3,6 +3,7 @@
 import { h, bytes, sh } from './dom.js'
 import { get, post } from './api.js'
 import { toast } from './ask.js'
+import { snapshotsText } from './protect.js'
 
 const other = 'other'
 const absolute = v => v.startsWith('/') ? '' : 'Enter the whole path, such as /mnt/disk2.'
@@ -73,12 +74,13 @@ export function bucketForm({ providers }) {
 function proposalChoice(p) {
   return [p.id, [
     h('b', p.title, ' ', p.recommended && h('span.tag', 'recommended'), p.current && h('span.tag.dim', 'now')),
-    h('span', p.text), h('small', p.space, p.cost && ' ' + p.cost), h(p.survives.disk ? 'small.good' : 'small.warn', p.survives_text),
+    h('span', p.text), h('small', p.space, p.cost && ' ' + p.cost), p.survived && h('small.good', p.survived), p.not_survived && h('small.warn', p.not_survived),
   ]]
 }
 
-// copiesForm offers the ways to keep copies. They differ with and without the system disk.
-export async function copiesForm() {
+// copiesForm offers the ways to keep copies. They differ with and without the system disk. With snapshots, it offers
+// those, too.
+export async function copiesForm(snapshots) {
   const leaving = await get('admin/setup/copies')
   const keeping = leaving.leave_system_disk && await get('admin/setup/copies', { keep_system_disk: true })
   const choice = (name, { proposals, note }, when) => ({
@@ -92,10 +94,11 @@ export async function copiesForm() {
     fields: [
       keeping && { name: 'leave', label: leaving.leave_system_disk, type: 'checkbox', value: true },
       choice('id', leaving, v => !keep(v)), keeping && choice('keeping', keeping, keep),
+      snapshots && { name: 'snapshots', label: 'Take a snapshot every hour', hint: snapshotsText, type: 'checkbox', value: true },
     ].filter(Boolean),
-    command: v => `strake setup --copies ${sh(id(v) || 'recommended')}${keep(v) ? ' --keep-system-disk' : ''}`,
+    command: v => `strake setup --copies ${sh(id(v) || 'recommended')}${keep(v) ? ' --keep-system-disk' : ''}${v.snapshots ? ' --snapshots' : ''}`,
     go: async v => {
-      const done = await post('admin/setup/copies', { id: id(v), keep_system_disk: keep(v) })
+      const done = await post('admin/setup/copies', { id: id(v), keep_system_disk: keep(v), snapshots: !!v.snapshots })
       toast(done.note || `${done.proposal.title}: this holds now.`)
       return done
     },

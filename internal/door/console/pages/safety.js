@@ -9,6 +9,7 @@ import { lastDrill } from './drill.js'
 import { kitCard } from './kit.js'
 import { surplusCard } from './copies.js'
 import { ask } from './ask.js'
+import { verdictCards, reminders } from './verdicts.js'
 import { remedy, withCommands } from './remedies.js'
 
 export default async function open(main, _, signal) {
@@ -20,7 +21,7 @@ export default async function open(main, _, signal) {
     const [s, jobs, notices, open] = await Promise.all([get('status'), get('admin/jobs'), get('admin/notices', { limit: 12 }).catch(() => none), get('admin/notices', { open: true }).catch(() => none)])
     put(head, headline(s, jobs.jobs, open.notices))
     put(cards, next(s, chance))
-    put(needs, problems(s), surplusCard(s), kitCard(s))
+    put(needs, problems(s), surplusCard(s), reminders(s), kitCard(s))
     put(lies, whereItLies(s, Object.fromEntries(open.notices.filter(n => n.kind === 'drive_away').map(n => [n.subject, n.time]))))
     put(drill, lastDrill(s.drill))
     put(events, news(notices.notices))
@@ -49,7 +50,7 @@ const repairs = ['rescue', 'repair', 'replace', 'evacuate']
 function headline(s, jobs, open) {
   const r = s.redundancy, lost = s.drives.filter(away), names = lost.map(d => d.name).join(', ')
   const costly = r.next_failure[0], worst = open.find(n => n.level === 'critical')
-  const v = s.survival, weak = v.weaknesses[0]
+  const v = s.survival, weak = v.weaknesses[0], disk = v.verdicts?.find(k => k.failure === 'disk')
   const repair = jobs.find(j => j.state === 'running' && repairs.includes(j.kind))
   let first, second = ''
   if (r.state === 'counting') first = ['Strake has just started, and counts your data.']
@@ -62,8 +63,8 @@ function headline(s, jobs, open) {
   else if (r.one_failure_from_loss.bytes) first = ['Your data is complete. ', h('span.warn', 'One more failure would lose ' + bytes((costly ?? r.one_failure_from_loss).bytes) + '.')]
   else if (costly) first = ['Your data is complete. ', h('span.warn', `If ${costly.drives?.join(', ') || costly.domain} fails, ${bytes(costly.bytes)} would be lost.`)]
   else if (weak) first = ['Your data is complete. ', h('span.warn', s.nodes ? 'One failure can lose data or stop the store.' : 'One failure can lose data.')]
-  else if (!v.known) first = ['Your data is complete. ', h('span.warn', 'What it would survive is not known now.')]
-  else if (!drivesMayFail(v)) first = ['Your data is complete. ', h('span.warn', 'The newest changes are still being copied.')]
+  else if (!disk || disk.outcome === 'unknown') first = ['Your data is complete. ', h('span.warn', 'What it would survive is not known now.')]
+  else if (disk.outcome !== 'safe') first = ['Your data is complete. ', h('span.warn', `If ${disk.if}, ${disk.answer}.`)]
   else if (r.fewer_copies.bytes) first = ['Your data is complete. ', h('span.ok', 'Any one more drive may fail.')]
   else if (s.problems.length) first = ['Your data is complete. ', h('span.warn', 'Something needs attention.')]
   else first = ['Your data is complete. ', h('span.ok', v.any_node ? 'Any one node may fail.' : 'Any one drive may fail.')]
@@ -77,9 +78,6 @@ function headline(s, jobs, open) {
   else if (!s.problems.length) second += `Every copy that your policies ask for is there, of ${bytes(r.stored.bytes)}.`
   return [h('h1', first), h('p', second)]
 }
-
-// drivesMayFail says whether what is stored now survives each disk that has a drive.
-const drivesMayFail = v => v.failures.every(f => f.kind !== 'disk' || !f.drives.length || f.survives)
 
 function lostFiles({ files, more }) {
   return [
@@ -99,22 +97,7 @@ function card(title, strong, small) {
   return h('section', h('h2', title), h('strong', strong), h('small', small))
 }
 
-function next(s, chance) {
-  const r = s.redundancy, costly = r.next_failure[0]
-  const v = s.survival, weak = v.weaknesses[0], spare = v.known && !weak && drivesMayFail(v)
-  const here = r.only_on_this_machine.bytes, machine = v.failures.find(f => f.data_dir && (f.kind === 'machine' || f.kind === 'node'))
-  const all = here >= r.stored.bytes - r.lost.bytes && !(machine?.survives && s.nodes)
-  const byKit = machine?.survives && !s.nodes && s.kit?.state === 'saved' && 'the recovery kit brings the rest back'
-  return [
-    card(s.drives.some(away) ? 'If another drive fails now' : 'If a drive fails now',
-      costly ? bytes(costly.bytes) + ' are lost' : spare ? 'nothing is lost' : 'data may be lost',
-      costly ? 'with ' + (costly.drives?.join(', ') || costly.domain) + ', the worst case' : spare ? 'whichever drive it is' : weak?.text || v.failures.find(f => f.kind === 'disk' && !f.survives)?.why || 'it is not known now'),
-    card('If this machine is lost with its drives',
-      all ? 'everything is lost' : here ? bytes(here) + ' are lost' : machine?.survives ? 'only the last moments are lost' : 'data may be lost',
-      all ? 'except for backups. A bucket as a drive would keep it' : here ? 'no bucket has them' : byKit || machine?.why || 'other machines have everything older'),
-    likely(chance),
-  ]
-}
+const next = (s, chance) => [verdictCards(s), likely(chance)]
 
 function likely(chance) {
   const title = 'Chance of loss within a year'

@@ -2,11 +2,14 @@
 // reload, and the move to HTTPS.
 import { h, bytes, section } from './dom.js'
 import { get, post } from './api.js'
-import { attempt } from './ask.js'
+import { attempt, toast } from './ask.js'
 import { form } from './form.js'
 import { redraw } from './app.js'
 import { diskForm, nasForm, bucketForm, copiesForm } from './places.js'
 import { networkPanel, sentence } from './network.js'
+import { personForm } from './people.js'
+import { snapshotsForm, alertsForm } from './protect.js'
+import { verdictCards, reminders } from './verdicts.js'
 
 // Each step's show answers its content, and whether something has been done there: else one goes on by Skip.
 const steps = [
@@ -15,6 +18,8 @@ const steps = [
   { name: 'bucket', tab: 'Bucket', title: 'Keep a copy outside the house?', why: 'A bucket at a storage provider survives fire and theft. The provider gets only encrypted data.', show: bucket },
   { name: 'copies', tab: 'Copies', title: 'How many copies?', why: 'These are the choices with the drives that you have.', show: copies },
   { name: 'network', tab: 'Network', title: 'Reach it from your other devices', show: network },
+  { name: 'people', tab: 'People', title: 'Who will use it?', why: 'Begin with yourself. Each person gets a private folder, and all share a family folder.', show: people },
+  { name: 'alerts', tab: 'Alerts', title: 'Who is told when a disk dies?', why: 'A second copy helps only if somebody replaces the first.', show: alerts },
   { name: 'kit', tab: 'Recovery kit', title: 'Save your recovery kit', show: kit },
 ]
 
@@ -70,7 +75,22 @@ function nas(state) { return state.refused ? refused(state) : adding(state, 'nas
 function bucket(state) { return adding(state, 'bucket', bucketForm(state)) }
 
 async function copies(state, next) {
-  return state.refused ? refused(state) : { content: framed({ ...await copiesForm(), title: '' }, next) }
+  if (!state.refused) return { content: framed({ ...await copiesForm(!state.schedule && !state.declined?.includes('snapshots')), title: '' }, next) }
+  return { content: [refused(state).content, !state.schedule && framed(snapshotsForm(), next)], done: !!state.schedule }
+}
+
+const listed = (title, names) => names.length > 0 && section(title, h('ul.plain', names.map(name => h('li', h('b', name)))))
+
+function people({ people: names = [] }) {
+  const added = () => attempt(async () => {
+    const { note } = await post('admin/setup/family', {}).finally(redraw)
+    if (note) toast(note)
+  })
+  return { content: [listed('Who signs in', names), framed(personForm(), added)], done: names.length > 0 }
+}
+
+function alerts({ alerts: names = [] }) {
+  return { content: [listed('Alerts go to', names), framed(alertsForm(), redraw)], done: names.length > 0 }
 }
 
 async function network() {
@@ -88,19 +108,23 @@ async function kit(_, next) {
 }
 
 async function finish(state) {
-  const [n, kits] = await Promise.all([get('admin/network'), get('admin/kits')])
+  const [n, kits, s] = await Promise.all([get('admin/network'), get('admin/kits'), get('status')])
+  const first = state.people?.[0]
   const card = (title, text, href) => h('section', h('h2', title), h('p', text), h('div.row', h('a.button.primary', { href }, title)))
   const left = [
     state.system_disk && ['disks', sentence(state.system_disk)],
     !n.open && ['network', 'The server is not open to your network with HTTPS.'],
+    !first && ['people', 'Nobody was added yet, so a device would connect as the administrator.'],
     kits.state !== 'saved' && ['kit', 'No up-to-date recovery kit is saved. You need one when this machine is gone.'],
   ].filter(Boolean)
   return {
     content: [
       h('p', 'Now let your family in. ', h('a', { href: '#safety' }, 'Safety'), ' always says how your files are.'),
       h('div.cards',
-        card('Add a person', 'Each gets a password and a private folder. Begin with yourself, as an administrator: then you can sign in without a link.', '#people/add'),
-        card('Connect a device', 'A laptop joins with one command. Phones, Finder and Explorer get an address and a password.', '#devices/add')),
+        card('Add a person', 'Each gets a password and a private folder. An administrator can sign in here without a link.', '#people/add'),
+        card('Connect a device', `A laptop${first ? ' of ' + first : ''} joins with one command. Phones, Finder and Explorer get an address and a password.`, '#devices/add')),
+      h('div.cards', verdictCards(s)),
+      reminders(s),
       left.length > 0 && h('section.needs', h('h2', 'Still open'), h('ul.events', left.map(([name, text]) => h('li', text, ' ', h('a', { href: '#setup/' + name }, 'Do it now'))))),
     ],
   }

@@ -8,7 +8,7 @@ import { sayEnded } from './grants.js'
 const names = path => path.split('/').filter(Boolean)
 const whom = s => s.user || (s.group ? 'the group ' + s.group : 'everybody')
 const may = s => s.access === 'write' ? 'read and write' : 'read'
-const typed = (verb, s, main) => `strake folder ${verb} ${sh(s.path)} ${s.user ? sh(s.user) : s.group ? '--group ' + sh(s.group) : '--everybody'}${s.access === 'write' ? ' --write' : ''}${main ? '' : ' -V ' + sh(s.volume)}`
+const typed = (verb, s, main) => `strake folder ${verb} ${sh(s.path)} ${s.user ? sh(s.user) : s.group ? '--group ' + sh(s.group) : '--everybody'}${s.access === 'write' ? ' --write' : ''}${s.create ? ' --create' : ''}${main ? '' : ' -V ' + sh(s.volume)}`
 
 // folderLink leads to a folder in the file browser.
 export const folderLink = (volume, path, text = path) => h('a', { href: '#files/' + [volume, ...names(path)].map(encodeURIComponent).join('/') }, text)
@@ -45,7 +45,7 @@ export async function shareFolder(here, path) {
   const now = shares.filter(s => s.volume === here.volume && s.path === path)
   const request = v => {
     const [kind, name] = v.user.split(':')
-    return { volume: here.volume, path: path ?? (v.path || 'FOLDER'), [kind]: name ?? true, access: v.access }
+    return { volume: here.volume, path: path ?? (v.path || 'FOLDER'), [kind]: name ?? true, access: v.access, ...(v.create && { create: true }) }
   }
   const shown = s => {
     const line = h('span', h('br'), `Shared with ${whom(s)}, to ${may(s)}. `,
@@ -57,6 +57,7 @@ export async function shareFolder(here, path) {
     text: ['They get this folder and all in it, and do not see what is beside it. The share follows the folder if you rename or move it.', now.map(shown)],
     fields: [
       !path && { name: 'path', label: 'Folder', required: true, placeholder: '/photos' },
+      !path && { name: 'create', label: 'Make the folder if it is missing', type: 'checkbox', value: true },
       { name: 'user', label: 'With', required: true, choices: [['', 'Choose…'], ...users.map(u => ['user:' + u, u]), ...groups.map(g => ['group:' + g, 'the group ' + g]), ['everybody', 'everybody who has an account here']] },
       { name: 'access', label: 'They may', choices: [['read', 'read'], ['write', 'read, add, change and delete']] },
     ].filter(Boolean),

@@ -31,7 +31,7 @@ function volume(v, snapshots, schedule, first) {
   h('dl', h('dt', 'Holds'), h('dd', `${bytes(v.bytes)} in ${count(v.inodes, 'file')}`, v.quota_bytes ? [` of at most ${bytes(v.quota_bytes)}`, h('div.thin', h('div.bar', h('i', { 'width%': 100 * full })))] : ''),
     h('dt', 'Policy'), h('dd', h('code', v.policy)),
     h('dt', 'Encryption'), h('dd', v.encrypted ? `${v.cipher}, key version ${v.key_version}` : 'none'),
-    h('dt', 'Snapshots'), h('dd', schedule ? 'scheduled: ' + ['hourly', 'daily', 'weekly', 'monthly'].filter(p => schedule[p]).map(p => `${schedule[p]} ${p}`).join(', ') : 'no schedule')),
+    h('dt', 'Snapshots'), h('dd', schedule ? 'scheduled: ' + ['hourly', 'daily', 'weekly', 'monthly'].filter(p => schedule[p]).map(p => `${schedule[p]} ${p}`).join(', ') + (schedule.protected ? '; protected' : '') + (schedule.gives_way ? '; gives way' : '') : 'no schedule')),
   snapshots.length > 0 && table(['Snapshot', 'Taken', 'Only it has', ''], [...snapshots].reverse().slice(0, 100).map(s => [
     [h('a', { href: `#files/${encodeURIComponent(v.name)}/.strake/snapshots/${encodeURIComponent(s.name)}` }, s.name), !none(s.until) && h('small', ' kept until ' + when(s.until))],
     time(s.created), bytes(s.held_bytes),

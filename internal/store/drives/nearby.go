@@ -1,0 +1,34 @@
+package drives
+
+import (
+	"net/netip"
+	"net/url"
+	"slices"
+	"strings"
+)
+
+// EndpointHost returns the scheme of a bucket's URL, and the host of its endpoint; "" for what it lacks.
+func EndpointHost(where string) (scheme, host string) {
+	u, err := url.Parse(where)
+	if err != nil {
+		return "", ""
+	}
+	e, err := url.Parse(u.Query().Get("endpoint"))
+	if err != nil {
+		return "", ""
+	}
+	return u.Scheme, strings.ToLower(e.Hostname())
+}
+
+// Nearby reports whether the address of a bucket is one that only a local network has.
+func Nearby(where string) bool {
+	scheme, host := EndpointHost(where)
+	if host == "" {
+		return scheme == "file" || scheme == ""
+	}
+	if ip, err := netip.ParseAddr(host); err == nil {
+		return !ip.IsGlobalUnicast() || ip.IsPrivate() || netip.MustParsePrefix("100.64.0.0/10").Contains(ip)
+	}
+	return !strings.Contains(host, ".") || slices.ContainsFunc([]string{".local", ".localhost", ".lan", ".home", ".home.arpa", ".internal", ".fritz.box"},
+		func(end string) bool { return strings.HasSuffix(host, end) })
+}

@@ -1,0 +1,133 @@
+package survival
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/strakefs/strake/internal/core/api"
+)
+
+const notKnown = "the outcome is not known now"
+
+// verdict judges one failure for the stored data, the metadata and every policy, so that a store without files gets the
+// answer that it will have with them. cost is that of the failure.
+func (s *Store) verdict(f *Failure, cost *api.SurvivalFailure) *api.Verdict {
+	v := &api.Verdict{Failure: f.Kind, If: s.condition(f.Kind)}
+	say := func(outcome api.Outcome, answer, why string) *api.Verdict {
+		v.Outcome, v.Answer, v.Why = outcome, answer, why
+		return v
+	}
+	left, _ := s.metadataWithout(f)
+	exposed := slices.DeleteFunc(slices.Clone(s.Policies), func(p Policy) bool { return !s.exposed(p.Copies, f) })
+	switch {
+	case !s.Counted:
+		return say(api.OutcomeUnknown, notKnown, cost.Why)
+	case !left && s.Voters, f.Obstacle != nil && len(exposed) == 0:
+		return say(api.OutcomeLoss, "files may be out of reach", s.with(f)+cost.Why)
+	case !left:
+		return say(api.OutcomeLoss, s.allLost(f), s.with(f)+cmp.Or(s.remedy(f), "no copy of the metadata would be left"))
+	case len(exposed) > 0:
+		why := fmt.Sprintf("%s in volume %s would have no copy left", exposed[0].Path, exposed[0].Volume)
+		answer := "new files are lost"
+		if f.Unreadable.Segments > 0 {
+			answer = size(f.Unreadable) + " are lost"
+		}
+		return say(api.OutcomeLoss, answer, s.with(f)+cmp.Or(s.remedy(f), why))
+	case s.Lost.Segments > 0:
+		return say(api.OutcomeLoss, size(s.Lost)+" are lost already", "they cannot be read now")
+	case f.Unreadable.Segments > s.Writing.Segments:
+		return say(api.OutcomeLoss, size(f.Unreadable)+" are lost", s.with(f)+"they lack copies that their policy asks for: 'strake pending' shows those that are being made")
+	case s.Unverified.Segments > 0, s.doubtful(f):
+		return say(api.OutcomeUnknown, notKnown, cost.Why)
+	case s.NoKit && cost.LosesDataDir && !s.Voters:
+		return say(api.OutcomeNeedsKit, "the files come back only with the password", s.with(f)+"no up-to-date recovery kit is saved: run 'strake kit'")
+	case f.Unreadable.Segments > 0:
+		return say(api.OutcomePending, "only the newest files are lost", size(f.Unreadable)+" are still being copied")
+	case !cost.Survives:
+		return say(api.OutcomePending, "only the last moments are lost", "the newest changes are still being copied")
+	case cost.LosesDataDir && !s.Voters && f.Kind != api.LossDisk:
+		return say(api.OutcomeSafe, "nothing is lost", "the recovery kit brings the files back")
+	}
+	return say(api.OutcomeSafe, "nothing is lost", "")
+}
+
+// condition is api.Verdict.If.
+func (s *Store) condition(kind string) string {
+	switch {
+	case kind == api.LossDisk:
+		return "a drive fails"
+	case kind == api.LossMachine:
+		return "this machine is lost"
+	case kind == api.LossSite && s.Nodes == 0:
+		return "there is a fire or burglary"
+	}
+	return "a " + kind + " is lost"
+}
+
+// with begins a reason with the name of a failure that is one of several of its kind.
+func (s *Store) with(f *Failure) string {
+	if s.Nodes == 0 && f.Kind != api.LossDisk {
+		return ""
+	}
+	return "without " + s.name(f.Kind, func(o *Failure) bool { return o == f }) + ", "
+}
+
+func (s *Store) allLost(f *Failure) string {
+	if f.Kind == api.LossSite {
+		return "no copy is left"
+	}
+	return "everything is lost"
+}
+
+// remedy says why a single server does not survive the loss of its machine or house, and what to do. It is empty for
+// other failures, which have a Weakness.
+func (s *Store) remedy(f *Failure) string {
+	if s.Nodes > 0 || f.Kind == api.LossDisk {
+		return ""
+	}
+	var spared []string
+	for i := range s.Drives {
+		if d := &s.Drives[i]; d.Writable && !f.takes(d.Place) {
+			spared = append(spared, d.Name)
+		}
+	}
+	switch {
+	case len(spared) > 0:
+		return "not everything has a lasting copy on drive " + and(spared) + ": choose other copies with 'strake setup'"
+	case s.Unreachable > 0:
+		return "no drive that can be reached now would be left"
+	case f.Kind == api.LossSite:
+		return "all drives are in the house, as is any bucket with a local address: add a bucket at a provider with 'strake setup'"
+	}
+	return "all drives are in this machine: add a NAS or a bucket with 'strake setup'"
+}
+
+// severity orders outcomes, the best first.
+func severity(o api.Outcome) int {
+	return slices.Index([]api.Outcome{api.OutcomeSafe, api.OutcomePending, api.OutcomeNeedsKit, api.OutcomeUnknown, api.OutcomeLoss}, o)
+}
+
+// worstVerdicts is api.Survival.Verdicts.
+func worstVerdicts(failures []api.SurvivalFailure) (list []api.Verdict) {
+	for _, kind := range []string{api.LossDisk, api.LossMachine, api.LossNode, api.LossSite} {
+		of := slices.DeleteFunc(slices.Clone(failures), func(f api.SurvivalFailure) bool { return f.Kind != kind || f.Verdict == nil })
+		if len(of) > 0 {
+			list = append(list, *slices.MaxFunc(of, func(a, b api.SurvivalFailure) int {
+				return cmp.Or(cmp.Compare(severity(a.Verdict.Outcome), severity(b.Verdict.Outcome)), cmp.Compare(a.Unreadable.Bytes, b.Unreadable.Bytes))
+			}).Verdict)
+		}
+	}
+	return list
+}
+
+// mergeVerdict gives a failure the verdict of a further metadata group, if that is worse. A group of an earlier release
+// has none.
+func mergeVerdict(into *api.SurvivalFailure, group *api.Verdict, prefix string) {
+	if group == nil {
+		group = &api.Verdict{Outcome: api.OutcomeUnknown, Answer: notKnown, Why: "it runs an earlier release"}
+	}
+	if v := into.Verdict; v != nil && severity(group.Outcome) > severity(v.Outcome) {
+		v.Outcome, v.Answer, v.Why = group.Outcome, group.Answer, prefix+group.Why
+	}
+}

@@ -1,0 +1,134 @@
+package volumes
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/policy"
+	"github.com/strakefs/strake/internal/core/problem"
+	"github.com/strakefs/strake/internal/core/shell"
+	"github.com/strakefs/strake/internal/core/units"
+	"github.com/strakefs/strake/internal/vfs"
+)
+
+const (
+	// KeptDays is how many daily snapshots never give way. Ransomware that rewrites every file fills the store just as
+	// new files do, and must not push out the last good state. A failed write can be repeated; a lost file cannot.
+	KeptDays = 7
+	// shortDivisor says when space is short: less than this part of it is free.
+	shortDivisor = 10
+	// gaveWayShown is how long status reports that snapshots were deleted early.
+	gaveWayShown = 24 * time.Hour
+)
+
+// gaveWay records the snapshots that were deleted early in one shortage.
+type gaveWay struct {
+	Last  time.Time `json:"last"`
+	Count int       `json:"count"`
+	Bytes int64     `json:"bytes"` // that they held
+}
+
+// giveWay deletes scheduled snapshots of a volume while space is short, if its schedule asks for that. It returns what
+// the owner must be told.
+func (vs *Table) giveWay(ctx context.Context, v *Volume) (found []problem.Problem, err error) {
+	vs.scheduled.changing.Lock()
+	defer vs.scheduled.changing.Unlock()
+	s, err := vs.Schedule(ctx, v.ID)
+	if err != nil || !s.GivesWay {
+		return nil, err
+	}
+	now, name := vs.o.Clock.Now(), v.Name()
+	if now.Sub(s.GaveWay.Last).Abs() > gaveWayShown {
+		s.GaveWay = gaveWay{}
+	}
+	free, lack, err := vs.shortage(ctx, v)
+	// Deleted data is free only after the delay of GC. Judging sooner would delete more than is needed.
+	if gc := &vs.o.Config.GC; err == nil && lack > 0 && now.Sub(s.GaveWay.Last).Abs() > gc.Delay+3*gc.Interval {
+		var list []vfs.Snapshot
+		list, err = v.Local.Snapshots(ctx)
+		spare, kept := splitSpare(list, now)
+		switch {
+		case worthDeleting(spare, free):
+			err = vs.deleteEarly(ctx, v, &s, spare, lack)
+		case worthDeleting(kept, free):
+			found = append(found, problem.New("snapshots_hold_space", problem.Warning, name,
+				"volume %s has %s left, and its last daily snapshots hold %s that it no longer has. They are not deleted for space", name, units.FormatSize(free), units.FormatSize(held(kept))).
+				WithAdvice("If you did not change or delete that much, suspect ransomware: 'strake snapshot diff %s --volume %s' lists the changes. Otherwise add a drive, or run 'strake snapshot delete %[1]s --volume %[2]s' on the server.",
+					kept[0].Name, shell.Quote(name)))
+		}
+	}
+	if g := s.GaveWay; g.Count > 0 {
+		found = append(found, problem.New("snapshots_gave_way", problem.Warning, name,
+			"space ran short, so the oldest scheduled snapshots of volume %s were deleted early: %d with %s", name, g.Count, units.FormatSize(g.Bytes)).
+			WithAdvice("If you did not write that much, suspect ransomware: the last %d daily snapshots are kept. Otherwise add a drive, or delete files.", KeptDays))
+	}
+	return found, err
+}
+
+// shortage returns the bytes that still fit into a volume, and how many more must be free to end a shortage. Drives that
+// are away or cannot hold the volume's copies are no shortage: deleting snapshots would not help.
+func (vs *Table) shortage(ctx context.Context, v *Volume) (free, lack int64, err error) {
+	ds := vs.o.Drives
+	_, p, err := v.Local.EffectivePolicy(ctx, fsapi.RootIno)
+	if err == nil {
+		err = ds.RefreshCapacity(ctx, ds.Awake())
+	}
+	if err != nil {
+		return 0, 0, err
+	}
+	stored, known := ds.StoredOn(ctx, p.Copies)
+	if !known {
+		return 0, 0, nil
+	}
+	room, err := ds.LastAvailable(ctx, p.Copies)
+	return room.AllCopies, (room.AllCopies/shortDivisor + stored/shortDivisor) - room.AllCopies, err
+}
+
+// splitSpare returns the scheduled snapshots that may give way, and those that may not. Both keep the order of list.
+func splitSpare(list []vfs.Snapshot, now time.Time) (spare, kept []vfs.Snapshot) {
+	var slots []time.Time
+	var scheduled []vfs.Snapshot
+	for _, s := range list {
+		if t, ok := policy.ParseSlotName(s.Name); ok && s.Auto && !s.Deleting {
+			slots, scheduled = append(slots, t), append(scheduled, s)
+		}
+	}
+	surplus := policy.Schedule{Daily: KeptDays}.Surplus(slots, now)
+	for i, s := range scheduled {
+		if slices.ContainsFunc(surplus, slots[i].Equal) {
+			spare = append(spare, s)
+		} else {
+			kept = append(kept, s)
+		}
+	}
+	return spare, kept
+}
+
+func held(list []vfs.Snapshot) (bytes int64) {
+	for i := range list {
+		bytes += list[i].Held
+	}
+	return bytes
+}
+
+// worthDeleting reports whether snapshots hold a notable amount beside the free bytes. A store that is nearly full of
+// live files keeps its history.
+func worthDeleting(list []vfs.Snapshot, free int64) bool { return held(list) > free/shortDivisor }
+
+// deleteEarly deletes snapshots in their order until they held lack bytes, and records that in s. REQUIRES
+// vs.scheduled.changing.
+func (vs *Table) deleteEarly(ctx context.Context, v *Volume, s *Schedule, spare []vfs.Snapshot, lack int64) (err error) {
+	for ; lack > 0 && held(spare) > 0; spare = spare[1:] {
+		old := &spare[0]
+		if err = v.Local.DeleteSnapshot(ctx, Admin, old.Name); err != nil {
+			break
+		}
+		vs.o.Log.Warn("deleted a scheduled snapshot early, because space is short", "volume", v.Name(), "snapshot", old.Name, "bytes", old.Held)
+		s.GaveWay = gaveWay{Last: vs.o.Clock.Now(), Count: s.GaveWay.Count + 1, Bytes: s.GaveWay.Bytes + old.Held}
+		lack -= old.Held
+	}
+	return errors.Join(IgnoreNotExist(err), vs.o.Meta.PutSettingJSON(ctx, scheduleSetting(v.ID), s))
+}
