@@ -5,6 +5,7 @@ import (
 	"context"
 	"slices"
 
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
 	"github.com/strakefs/strake/internal/vfs/message"
@@ -180,11 +181,11 @@ func (f *file) SetLock(ctx context.Context, l vfs.Lock, wait bool) error {
 	case resolved != nil:
 		f.inode.addInterrupted(l, resolved)
 	case err != nil && changed:
-		f.restoreLocks(l)
+		f.restoreLocksOrLeave(ctx, l)
 	case err == nil && l.Type != vfs.LockNone:
 		if err = f.checkUsable(); err != nil { // it was closed meanwhile, or has lost another lock
 			f.inode.recordLock(unlockedRange(l, l.Start, l.End), f)
-			f.restoreLocks(l)
+			f.restoreLocksOrLeave(ctx, l)
 		}
 	}
 	return err
@@ -212,6 +213,19 @@ func (f *file) restoreLocks(l vfs.Lock) {
 		if same || f.fs.ctx.Err() != nil {
 			return
 		}
+	}
+}
+
+// restoreLocksOrLeave is restoreLocks for a program's call. If the FS goes away, it finishes in the background.
+func (f *file) restoreLocksOrLeave(ctx context.Context, l vfs.Lock) {
+	restored := make(chan struct{})
+	_ = f.fs.Presence.releaseAtServer(ctx, func(context.Context) error { // the caller has an error already
+		defer close(restored)
+		f.restoreLocks(l)
+		return nil
+	})
+	if !chans.IsClosed(restored) {
+		f.inode.addInterrupted(l, restored)
 	}
 }
 
