@@ -50,8 +50,8 @@ const (
 type entry struct {
 	Ino    fsapi.Ino
 	Btime  time.Time
-	Path   []string // names from the root; nil: unknown
-	Newest time.Time
+	Path   []string  // names from the root; nil: unknown
+	Newest time.Time // the last ctime that this mount has caused
 
 	Made    *vfs.NewNode // the three are as in remote.UnsavedInode
 	OldName *vfs.HardLink
@@ -64,7 +64,26 @@ type entry struct {
 	Size      int64     // of the local file
 	Mtime     time.Time // zero: unchanged
 
-	writes []remote.Write // until the batch is stored
+	Begun bool // a delivery may have changed the file in place; guarded by batch.mu
+
+	writes writes // until the batch is stored
+}
+
+// writes are those of one file, in order.
+type writes []remote.Write
+
+// ReadAt fills p with what the writes leave of a file of zeros.
+func (all writes) ReadAt(p []byte, off int64) (int, error) {
+	clear(p)
+	end := off + int64(len(p))
+	for _, w := range all {
+		if w.Size != nil {
+			clear(p[min(max(*w.Size, off), end)-off:])
+		} else if from := max(w.Off, off); from < min(w.Off+int64(len(w.Data)), end) {
+			copy(p[from-off:], w.Data[from-w.Off:])
+		}
+	}
+	return len(p), nil
 }
 
 // span is the bytes [Off, End).
@@ -186,7 +205,7 @@ func storeWrites(name string, writes []remote.Write) error {
 
 // removeLocked deletes the batch, the index first.
 func (b *batch) removeLocked() error {
-	if err := os.Remove(filepath.Join(b.dir, indexName)); err != nil && !errors.Is(err, os.ErrNotExist) {
+	if err := os.Remove(filepath.Join(b.dir, indexName)); err != nil && b.stored && !errors.Is(err, os.ErrNotExist) {
 		return err
 	}
 	b.removed = true

@@ -38,6 +38,7 @@ func ask[T any](ctx context.Context, fs *FS, ino fsapi.Ino, call func(context.Co
 	if ino == fsapi.RootIno {
 		return promptly(ctx, fs, call)
 	}
+	fs.spool.await(ctx)
 	return call(ctx)
 }
 
@@ -136,6 +137,18 @@ func (fs *FS) Listxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) ([]st
 
 // OpenDir implements vfs.FS.
 func (fs *FS) OpenDir(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) (vfs.Dir, error) {
+	open := func(ctx context.Context) (vfs.Dir, error) { return fs.openDir(ctx, c, ino) }
+	if ino != fsapi.RootIno {
+		return open(ctx)
+	}
+	d, err := promptly(ctx, fs, open)
+	if away(err) { // df(1) opens the mount point, and does not read it
+		return &lateDir{open: open}, nil
+	}
+	return d, err
+}
+
+func (fs *FS) openDir(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) (vfs.Dir, error) {
 	fs.spool.await(ctx)
 	d, err := fs.session.OpenDir(ctx, c, ino)
 	if away(err) {
@@ -168,9 +181,15 @@ func (fs *FS) Open(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.
 	return f, nil
 }
 
+// prepare precedes a change of an inode, and returns its place.
+func (fs *FS) prepare(ctx context.Context, ino fsapi.Ino) *place {
+	fs.spool.await(ctx)
+	return fs.places.find(ctx, ino)
+}
+
 // Create implements vfs.FS.
 func (fs *FS) Create(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string, n vfs.NewNode, flags vfs.OpenFlags) (fsapi.Attr, vfs.File, error) {
-	parent := fs.places.find(ctx, dir)
+	parent := fs.prepare(ctx, dir)
 	a, opened, err := fs.session.Create(ctx, c, dir, name, n, flags)
 	if err != nil {
 		return a, nil, err
@@ -184,7 +203,7 @@ func (fs *FS) Create(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name str
 
 // Mknod implements vfs.FS.
 func (fs *FS) Mknod(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string, n vfs.NewNode) (fsapi.Attr, error) {
-	parent := fs.places.find(ctx, dir)
+	parent := fs.prepare(ctx, dir)
 	a, err := fs.session.Mknod(ctx, c, dir, name, n)
 	if err == nil {
 		fs.places.named(&a, parent, name)
@@ -195,7 +214,7 @@ func (fs *FS) Mknod(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name stri
 
 // Link implements vfs.FS.
 func (fs *FS) Link(ctx context.Context, c *fsapi.Cred, ino, dir fsapi.Ino, name string) (fsapi.Attr, error) {
-	parent := fs.places.find(ctx, dir)
+	parent := fs.prepare(ctx, dir)
 	a, err := fs.session.Link(ctx, c, ino, dir, name)
 	if err == nil {
 		fs.places.named(&a, parent, name) // a program that saves by link(2) removes the other name next
@@ -206,12 +225,12 @@ func (fs *FS) Link(ctx context.Context, c *fsapi.Cred, ino, dir fsapi.Ino, name 
 
 // Setattr implements vfs.FS.
 func (fs *FS) Setattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, s vfs.SetAttr) (fsapi.Attr, error) {
-	p := fs.places.find(ctx, ino)
+	p := fs.prepare(ctx, ino)
 	a, err := fs.session.Setattr(ctx, c, ino, s)
 	if err != nil {
 		return a, err
 	}
-	if fs.places.changed(p, &a); s.Size != nil {
+	if fs.places.touched(p, &a); s.Size != nil {
 		fs.cache.dropContent(ino)
 	}
 	fs.cache.outdate(ino)
@@ -230,6 +249,7 @@ func (fs *FS) Rmdir(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name stri
 
 // removing makes a call that takes a name from the inode which has it, if there is one.
 func (fs *FS) removing(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string, call func() error) error {
+	fs.spool.await(ctx)
 	old, missing := fs.session.Lookup(ctx, c, dir, name) // from memory, as the kernel has just asked
 	if err := call(); err != nil {
 		return err
@@ -244,22 +264,37 @@ func (fs *FS) removing(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name s
 
 // Rename implements vfs.FS.
 func (fs *FS) Rename(ctx context.Context, c *fsapi.Cred, fromDir fsapi.Ino, from string, toDir fsapi.Ino, to string, flags vfs.RenameFlags) error {
-	parent := fs.places.find(ctx, toDir)
+	parent := fs.prepare(ctx, toDir)
 	moved, missing := fs.session.Lookup(ctx, c, fromDir, from)
-	err := fs.removing(ctx, c, toDir, to, func() error { return fs.session.Rename(ctx, c, fromDir, from, toDir, to, flags) })
-	if err != nil {
-		return err
+	rename := func() error { return fs.session.Rename(ctx, c, fromDir, from, toDir, to, flags) }
+	if flags&vfs.RenameExchange == 0 {
+		if err := fs.removing(ctx, c, toDir, to, rename); err != nil {
+			return err
+		}
+	} else {
+		source := fs.places.find(ctx, fromDir)
+		other, missing := fs.session.Lookup(ctx, c, toDir, to)
+		if err := rename(); err != nil {
+			return err
+		}
+		if fs.cache.outdate(toDir); missing == nil {
+			fs.renamed(ctx, &other, source, from)
+		}
 	}
 	if missing == nil {
-		fs.places.named(&moved, parent, to)
-	}
-	if flags&vfs.RenameExchange != 0 {
-		if other, err := fs.session.Lookup(ctx, c, fromDir, from); err == nil {
-			fs.places.named(&other, fs.places.find(ctx, fromDir), from)
-		}
+		fs.renamed(ctx, &moved, parent, to)
 	}
 	fs.cache.outdate(fromDir)
 	return nil
+}
+
+// renamed notes the new name of the inode that had the attributes a.
+func (fs *FS) renamed(ctx context.Context, a *fsapi.Attr, parent *place, name string) {
+	if p := fs.places.named(a, parent, name); fs.session.Unsaved.Has(a.Ino) {
+		if now, err := fs.session.Getattr(ctx, a.Ino); err == nil {
+			fs.places.touched(p, &now)
+		}
+	}
 }
 
 // Syncfs implements vfs.FS.

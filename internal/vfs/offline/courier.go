@@ -5,9 +5,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -19,6 +21,7 @@ import (
 // place only if nobody has changed it since, and removes nothing. To deliver an entry again does no harm.
 type courier struct {
 	session *remote.FS
+	places  *places
 	cred    *fsapi.Cred
 	host    string
 }
@@ -40,17 +43,21 @@ type delivery struct {
 	*entry
 	ctx  context.Context
 	b    *batch
-	data *os.File // nil: no bytes were written
+	data io.ReaderAt // nil: no bytes were written
 }
 
 // deliver returns when the entry's changes are durable at the server. conflict is the path of a conflict copy, or "".
 func (c *courier) deliver(ctx context.Context, b *batch, e *entry) (conflict string, err error) {
 	d := &delivery{courier: c, entry: e, ctx: ctx, b: b}
-	if len(e.Ranges) > 0 {
-		if d.data, err = os.Open(b.dataPath(e)); err != nil {
+	if len(e.Ranges) > 0 && !b.stored {
+		d.data = e.writes
+	} else if len(e.Ranges) > 0 {
+		f, err := os.Open(b.dataPath(e))
+		if err != nil {
 			return "", fsapi.Wrap(fsapi.IO, err, "read it")
 		}
-		defer func() { _ = d.data.Close() }()
+		defer func() { _ = f.Close() }()
+		d.data = f
 	}
 	discards := c.session.Unsaved.Discards()
 	if conflict, err = d.run(); err == nil {
@@ -86,6 +93,11 @@ func (d *delivery) run() (conflict string, err error) {
 		return "", d.setAttributes(&a)
 	}
 	same, err := d.isIn(&a)
+	if err == nil && !same && changed && d.Begun {
+		var resumes bool
+		resumes, err = d.breaksOffIn(&a)
+		changed = !resumes
+	}
 	switch {
 	case err != nil && !isRefusal(err):
 		return "", err
@@ -191,7 +203,7 @@ func (d *delivery) eachPart(fn func(p []byte, off int64) error) error {
 		for off := s.Off; off < s.End; off += copyBuffer {
 			p := buf[:min(s.End-off, copyBuffer)]
 			if _, err := d.data.ReadAt(p, off); err != nil {
-				return fsapi.Wrap(fsapi.IO, err, "read "+d.data.Name())
+				return fsapi.Wrap(fsapi.IO, err, "read it")
 			}
 			if err := fn(p, off); err != nil {
 				return err
@@ -206,6 +218,22 @@ func (d *delivery) isIn(a *fsapi.Attr) (bool, error) {
 	if a.Type != fsapi.TypeRegular || a.Size < d.Size || d.Truncated && a.Size != d.Size {
 		return false, nil
 	}
+	return d.agreesWith(a)
+}
+
+// breaksOffIn reports whether the file of a is as an interrupted update leaves it: it ends with the first of the written bytes.
+func (d *delivery) breaksOffIn(a *fsapi.Attr) (bool, error) {
+	if a.Size == 0 {
+		return d.Truncated && d.Floor == 0, nil
+	}
+	if a.Size >= d.Size || !slices.ContainsFunc(d.Ranges, func(s span) bool { return s.Off < a.Size && a.Size <= s.End }) {
+		return false, nil
+	}
+	return d.agreesWith(a)
+}
+
+// agreesWith reports whether the file of a durably has those of the written bytes that are below its size.
+func (d *delivery) agreesWith(a *fsapi.Attr) (bool, error) {
 	f, err := d.session.Open(d.ctx, d.cred, a.Ino, vfs.OpenRead)
 	if err != nil {
 		return false, err
@@ -214,6 +242,9 @@ func (d *delivery) isIn(a *fsapi.Attr) (bool, error) {
 	differs := errors.New("differs")
 	theirs := make([]byte, min(d.bytes(), copyBuffer))
 	err = d.eachPart(func(p []byte, off int64) error {
+		if p = p[:min(int64(len(p)), max(a.Size-off, 0))]; len(p) == 0 {
+			return nil
+		}
 		n, err := f.ReadAt(d.ctx, theirs[:len(p)], off)
 		if err == nil && !bytes.Equal(p, theirs[:n]) {
 			return differs
@@ -230,6 +261,10 @@ func (d *delivery) isIn(a *fsapi.Attr) (bool, error) {
 
 // update applies the entry to the file of a.
 func (d *delivery) update(a *fsapi.Attr) error {
+	d.places.disown(a.Ino) // or another outage would spool a part of these writes as a version of its own
+	if d.Begun = true; d.b.stored && d.bytes() > copyBuffer {
+		_ = d.b.saveIndexLocked() // else a crash during this long update ends in a conflict copy
+	}
 	if a.Mode&0o200 == 0 && a.Uid == d.cred.Uid { // a program may write to a read-only file that it has just created
 		if _, err := d.session.Setattr(d.ctx, d.cred, a.Ino, vfs.SetAttr{Mode: new(a.Mode | 0o200)}); err != nil {
 			return err
@@ -248,16 +283,18 @@ func (d *delivery) update(a *fsapi.Attr) error {
 
 func (d *delivery) write(f vfs.File) error {
 	if d.Truncated {
-		for _, size := range []int64{d.Floor, d.Size} {
-			if err := f.Truncate(d.ctx, size); err != nil {
-				return err
-			}
+		if err := f.Truncate(d.ctx, d.Floor); err != nil {
+			return err
 		}
 	}
-	return d.eachPart(func(p []byte, off int64) error {
+	err := d.eachPart(func(p []byte, off int64) error {
 		_, err := f.WriteAt(d.ctx, p, off)
 		return err
 	})
+	if err == nil && d.Truncated { // last, for breaksOffIn
+		err = f.Truncate(d.ctx, d.Size)
+	}
+	return err
 }
 
 func (d *delivery) modeOr(mode uint32) uint32 {

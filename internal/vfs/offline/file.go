@@ -32,6 +32,7 @@ func (f *file) setOpened(opened vfs.File) {
 
 // atServer returns the session's handle.
 func (f *file) atServer(ctx context.Context) (vfs.File, error) {
+	f.fs.spool.await(ctx)
 	if opened := f.openedOrNil(); opened != nil {
 		return opened, nil
 	}
@@ -143,8 +144,12 @@ func (f *file) Seek(ctx context.Context, off int64, hole bool) (int64, error) {
 }
 
 func (f *file) WriteAt(ctx context.Context, p []byte, off int64) (int, error) {
-	f.fs.spool.await(ctx)
-	n, err := withServer(ctx, f, func(o vfs.File) (int, error) { return o.WriteAt(ctx, p, off) })
+	n, err := withServer(ctx, f, func(o vfs.File) (int, error) {
+		if f.place != nil { // the spool may be written between the reply and the return
+			f.fs.places.changed(f.place, &f.attr)
+		}
+		return o.WriteAt(ctx, p, off)
+	})
 	if n > 0 {
 		_ = f.changed(nil)
 	}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"log/slog"
+	"os"
 	"sync"
 	"sync/atomic"
 
@@ -52,9 +53,19 @@ func Open(ctx context.Context, dir Dir, o remote.Options) (*FS, error) {
 		<-opened
 		fs.keepUnsaved()
 	}
+	revoked := o.OnRevoked
+	o.OnRevoked = func() {
+		<-opened
+		if fs.Refresh(); revoked != nil { // the server refuses the pass, which then deletes the copies
+			revoked()
+		}
+	}
 	fs.spool = spool{dir: dir, log: fs.log, wakeup: make(chan struct{}, 1)}
 	if err = fs.spool.load(); err == nil {
 		fs.session, err = remote.Open(ctx, o)
+	}
+	if errors.Is(err, fsapi.Unauthorized) { // or the next start without a network would show them
+		err = errors.Join(err, os.RemoveAll(dir.join(cacheName)))
 	}
 	if err != nil {
 		return nil, errors.Join(err, fs.lock.Close())
@@ -64,7 +75,7 @@ func Open(ctx context.Context, dir Dir, o remote.Options) (*FS, error) {
 	user := &fsapi.Cred{Uid: o.LocalUser.Uid, Gid: o.LocalUser.Gid}
 	fs.places.init(fs.session)
 	fs.cache.load(dir, user)
-	fs.spool.courier = courier{session: fs.session, cred: user, host: o.Host}
+	fs.spool.courier = courier{session: fs.session, places: &fs.places, cred: user, host: o.Host}
 	fs.unwatch = fs.session.Watch(func(c fsapi.Change) {
 		fs.places.apply(&c)
 		fs.cache.apply(&c)

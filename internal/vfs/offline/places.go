@@ -27,6 +27,7 @@ type place struct {
 	parent   *place // nil: unknown
 	name     string
 	btime    time.Time // tells the inode from one that got its number after a recovery of the store
+	ctime    time.Time // after this mount's last change of its attributes or names
 	removed  bool      // by this mount
 	outdated bool      // another client may have moved it
 	epoch    uint64
@@ -96,6 +97,23 @@ func (t *places) changed(p *place, a *fsapi.Attr) {
 	}
 }
 
+// touched is changed after a change of attributes or names. Its ctime must not pass for another client's change.
+func (t *places) touched(p *place, a *fsapi.Attr) {
+	t.changed(p, a)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	p.ctime = a.Ctime
+}
+
+// disown notes that the next changes of an inode are not those of this mount's programs.
+func (t *places) disown(ino fsapi.Ino) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if p, ok := t.recent.Get(ino); ok {
+		p.btime = time.Time{}
+	}
+}
+
 // named notes the name that this mount has given to an inode.
 func (t *places) named(a *fsapi.Attr, parent *place, name string) *place {
 	t.mu.Lock()
@@ -106,7 +124,7 @@ func (t *places) named(a *fsapi.Attr, parent *place, name string) *place {
 		p = &place{}
 	}
 	t.move(p, parent, name, epoch)
-	t.changed(p, a)
+	t.touched(p, a)
 	return p
 }
 
@@ -128,7 +146,9 @@ func (t *places) describe(e *entry) bool {
 	if !ok || p.btime.IsZero() || p.removed {
 		return false
 	}
-	e.Btime = p.btime
+	if e.Btime = p.btime; p.ctime.After(e.Newest) {
+		e.Newest = p.ctime
+	}
 	for ; p != &t.root; p = p.parent {
 		if p.parent == nil {
 			e.Path = nil

@@ -252,6 +252,9 @@ func (p *pass) list(ino, parent fsapi.Ino, old *listing) (*listing, error) {
 	return l, nil
 }
 
+// mayRead is R_OK of access(2).
+const mayRead = 4
+
 // keepFile caches the content of a file. It returns the node whose content the cache has: was, which may be nil, if the
 // server fails to give a newer one.
 func (p *pass) keepFile(n, was *node, at string, folder *api.OfflineFolder) *node {
@@ -263,6 +266,10 @@ func (p *pass) keepFile(n, was *node, at string, folder *api.OfflineFolder) *nod
 		return n
 	case !p.hasContent(&n.Attr):
 		err = p.download(&n.Attr)
+	case n != was: // its permissions may have changed
+		if denied := p.fs.Access(p.ctx, p.cred, n.Attr.Ino, mayRead); withdrawn(denied) {
+			err = denied
+		}
 	}
 	if err != nil {
 		p.incomplete = p.incomplete || away(err)

@@ -185,9 +185,7 @@ func (s *spool) settle(ctx context.Context) bool {
 
 // deliver sends a batch. After an error the batch has the entries that are left.
 func (s *spool) deliver(ctx context.Context, b *batch) error {
-	if err := s.store(b); err != nil {
-		return err
-	}
+	_ = s.store(b) // else, as on a full disk, it is sent from memory
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	var left []*entry
@@ -198,7 +196,7 @@ func (s *spool) deliver(ctx context.Context, b *batch) error {
 			return nil
 		}
 		conflict, err := s.courier.deliver(ctx, b, e)
-		if isRefusal(err) {
+		if isRefusal(err) && b.stored {
 			err = s.setAside(b, e, err)
 		}
 		if err != nil {
@@ -209,10 +207,9 @@ func (s *spool) deliver(ctx context.Context, b *batch) error {
 		}
 	}
 	s.mu.Lock()
-	progress := len(left) < len(b.index.Entries)
 	b.index.Entries, s.conflicts = left, append(s.conflicts, conflicts...)
 	s.mu.Unlock()
-	if failed != nil && progress {
+	if failed != nil && b.stored {
 		return errors.Join(failed, b.saveIndexLocked())
 	}
 	return failed
@@ -236,7 +233,7 @@ func (s *spool) setAside(b *batch, e *entry, why error) error {
 
 // await holds a call back while batches are delivered, so that programs find what they wrote, and do not conflict with it.
 func (s *spool) await(ctx context.Context) {
-	if !s.pending.Load() || !s.courier.session.Presence.Connected() {
+	if !s.pending.Load() || s.courier.session.Presence.Await(ctx) != nil { // only the next connection tells who has them
 		return
 	}
 	for _, b := range s.all() {

@@ -34,20 +34,30 @@ type laptop struct {
 	dir    offline.Dir
 	out    atomic.Bool // it cannot connect
 	muffle atomic.Bool // what it sends is lost
+	// allowance, if positive, is how many bytes it can send before it is out.
+	allowance atomic.Int64
+	revoked   atomic.Bool
+	// These are of the next boot.
+	user remote.LocalUser
+	soft time.Duration
 }
 
 type stopped struct{ clock.Clock }
 
 func (stopped) Now() time.Time { return time.Unix(1, 0) }
 
-// lossy is a connection that drops what is written while muffled is set.
+// lossy is a connection of a laptop.
 type lossy struct {
 	net.Conn
-	muffled *atomic.Bool
+	l *laptop
 }
 
 func (c lossy) Write(p []byte) (int, error) {
-	if c.muffled.Load() {
+	if c.l.allowance.Load() > 0 && c.l.allowance.Add(-int64(len(p))) <= 0 {
+		c.l.out.Store(true)
+		_ = c.Close()
+	}
+	if c.l.muffle.Load() {
 		if len(p) > 40 { // no ping
 			defer c.Close()
 		}
@@ -57,7 +67,7 @@ func (c lossy) Write(p []byte) (int, error) {
 }
 
 func newLaptop(t *testing.T) *laptop {
-	l := &laptop{rig: newRig(t), dir: offline.Dir(t.TempDir())}
+	l := &laptop{rig: newRig(t), dir: offline.Dir(t.TempDir()), soft: 10 * time.Millisecond}
 	l.boot()
 	t.Cleanup(l.shutDown)
 	return l
@@ -65,20 +75,27 @@ func newLaptop(t *testing.T) *laptop {
 
 func (l *laptop) boot() {
 	l.Helper()
+	var err error
+	l.FS, err = offline.Open(l.Context(), l.dir, l.options())
+	l.ok(err)
+}
+
+func (l *laptop) options() remote.Options {
 	o := remote.Options{
-		Host: "laptop.home", Soft: 10 * time.Millisecond, LocalUser: &remote.LocalUser{}, Clock: stopped{clock.Real}, SinceBoot: func() time.Duration { return time.Hour },
+		Host: "laptop.home", Soft: l.soft, LocalUser: new(l.user), Clock: stopped{clock.Real}, SinceBoot: func() time.Duration { return time.Hour },
 		Dial: func(ctx context.Context) (net.Conn, error) {
 			if l.out.Load() || l.muffle.Load() {
 				return nil, fsapi.Errorf(fsapi.NoDevice, "no network")
 			}
+			if l.revoked.Load() {
+				return nil, fsapi.Errorf(fsapi.Unauthorized, "revoked")
+			}
 			c, err := l.dial(ctx)
-			return lossy{Conn: c, muffled: &l.muffle}, err
+			return lossy{Conn: c, l: l}, err
 		},
 	}
 	leasing(&o)
-	var err error
-	l.FS, err = offline.Open(l.Context(), l.dir, o)
-	l.ok(err)
+	return o
 }
 
 func (l *laptop) shutDown() { l.ok(l.FS.Close(context.Background())) }
@@ -194,6 +211,7 @@ func TestConformanceWithDiskTier(t *testing.T) {
 // TestUnsentWrites has a laptop leave with a write that is not durable, for each way in which it and the server can
 // spend the time, and each thing that somebody else can do to the file meanwhile.
 func TestUnsentWrites(t *testing.T) {
+	t.Parallel()
 	const essay = "/docs/essay.txt"
 	const copied = "/docs/essay (conflict).txt"
 	others := map[string]struct {
@@ -259,6 +277,7 @@ func TestUnsentWrites(t *testing.T) {
 
 // TestUnsentRandomWrites compares a delivered file with what the writes and truncations should have made of it.
 func TestUnsentRandomWrites(t *testing.T) {
+	t.Parallel()
 	for seed := range uint64(12) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
@@ -293,6 +312,7 @@ func TestUnsentRandomWrites(t *testing.T) {
 
 // TestUnsentNewFiles is about files that were made under a directory lease, and that the server has never seen.
 func TestUnsentNewFiles(t *testing.T) {
+	t.Parallel()
 	for _, sessionLost := range []bool{false, true} {
 		l, ctx := newLaptop(t), t.Context()
 		deep := l.mkdir(l.local, l.mkdir(l.local, fsapi.RootIno, "a"), "b") // a refresh of the top would send the backlog
@@ -322,6 +342,7 @@ func TestUnsentNewFiles(t *testing.T) {
 
 // TestUnsentFileIsRefused has the server refuse a file for good: its bytes must stay where the user finds them.
 func TestUnsentFileIsRefused(t *testing.T) {
+	t.Parallel()
 	l := newLaptop(t)
 	docs := l.mkdir(l.local, fsapi.RootIno, "docs")
 	l.save(l.FS, "/docs/essay", "mine")
@@ -341,6 +362,7 @@ func TestUnsentFileIsRefused(t *testing.T) {
 
 // TestFailedChangeIsNotSentLater loses a call on its way. The program saw it fail, so it must not hit the file days later.
 func TestFailedChangeIsNotSentLater(t *testing.T) {
+	t.Parallel()
 	for name, change := range map[string]func(l *laptop, ino fsapi.Ino) error{
 		"unlink": func(l *laptop, _ fsapi.Ino) error {
 			return l.Session().Unlink(l.Context(), fsapi.Root, fsapi.RootIno, "a file with a long name")
@@ -368,6 +390,7 @@ func TestFailedChangeIsNotSentLater(t *testing.T) {
 
 // TestLockIsReleasedOnReturn closes a locked file while away.
 func TestLockIsReleasedOnReturn(t *testing.T) {
+	t.Parallel()
 	l := newLaptop(t)
 	l.save(l.local, "/f", "text")
 	f, err := l.open(l.FS, "/f", vfs.OpenRead|vfs.OpenWrite)
@@ -419,6 +442,7 @@ func (l *laptop) isAway(at string) {
 }
 
 func TestOfflineFolders(t *testing.T) {
+	t.Parallel()
 	l, ctx := newLaptop(t), t.Context()
 	home := l.mkdir(l.local, fsapi.RootIno, "home")
 	docs := l.mkdir(l.local, home, "docs")

@@ -32,6 +32,12 @@ func (p *Presence) Away() bool {
 	return p.fs.refused == nil && chans.IsClosed(p.away)
 }
 
+// Await waits for a connection as a call does, and fails as that would.
+func (p *Presence) Await(ctx context.Context) error {
+	_, err := p.fs.awaitLink(ctx, nil, nil)
+	return err
+}
+
 // awayFor returns a channel that is closed when a call is to stop waiting. It is nil for the FS's own calls, and
 // without Options.Soft.
 func (p *Presence) awayFor(ctx context.Context) <-chan struct{} {

@@ -97,6 +97,12 @@ func (k *pendingWrite) export() Write {
 	return w
 }
 
+// Has reports whether an inode has writes that the server has taken, and may not have made durable.
+func (s *Unsaved) Has(ino fsapi.Ino) bool {
+	i := findInode(s.fs, ino)
+	return i != nil && !i.oldestUncommitted().IsZero()
+}
+
 // Discards counts the times that the FS has given up changes which it had acknowledged.
 func (s *Unsaved) Discards() uint64 { return s.discards.Load() }
 

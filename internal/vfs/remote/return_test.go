@@ -1,0 +1,197 @@
+package remote_test
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/vfs"
+	"github.com/strakefs/strake/internal/vfs/offline"
+	"github.com/strakefs/strake/internal/vfs/remote"
+	"github.com/strakefs/strake/test/harness"
+)
+
+// TestUnlockWhileAway is what SQLite does after an error. It must not wait, and the lock must end on return.
+func TestUnlockWhileAway(t *testing.T) {
+	t.Parallel()
+	l := newLaptop(t)
+	l.save(l.local, "/f", "text")
+	f, err := l.open(l.FS, "/f", vfs.OpenRead|vfs.OpenWrite)
+	l.ok(err)
+	l.ok(f.SetLock(t.Context(), whole(1, vfs.LockWrite), false))
+	l.leave()
+	unlocked := make(chan error, 1)
+	go func() { unlocked <- f.SetLock(t.Context(), whole(1, vfs.LockNone), false) }()
+	harness.Until(t, "the unlock returns", func() bool { return len(unlocked) > 0 })
+	l.comeHome()
+	g, err := l.open(l.local, "/f", vfs.OpenRead|vfs.OpenWrite)
+	l.ok(err)
+	harness.Until(t, "the lock is free", func() bool {
+		held, err := g.GetLock(t.Context(), whole(2, vfs.LockWrite))
+		return err == nil && held.Type == vfs.LockNone
+	})
+	l.ok(errors.Join(f.Close(), g.Close()))
+}
+
+// newPatientLaptop has calls that wait for the next connection.
+func newPatientLaptop(t *testing.T) *laptop {
+	l := newLaptop(t)
+	l.shutDown()
+	l.soft = 10 * harness.Timeout
+	l.boot()
+	return l
+}
+
+func (l *laptop) disconnect() {
+	l.out.Store(true)
+	l.cut()
+	harness.Until(l, "the loss is noticed", func() bool { return !l.Session().Presence.Connected() })
+}
+
+// TestMountPointOpensWithoutServer is what df does before the mount has given up on the server.
+func TestMountPointOpensWithoutServer(t *testing.T) {
+	t.Parallel()
+	l := newPatientLaptop(t)
+	l.disconnect()
+	opened := make(chan vfs.Dir, 1)
+	go func() {
+		d, _ := l.OpenDir(t.Context(), fsapi.Root, fsapi.RootIno)
+		opened <- d
+	}()
+	defer l.out.Store(false)
+	harness.Until(t, "the open returns", func() bool { return len(opened) > 0 })
+	l.save(l.local, "/new", "text")
+	l.comeHome()
+	d, last := <-opened, ""
+	l.ok(errors.Join(d.Read(t.Context(), 0, false, func(e fsapi.Dirent) bool { last = e.Name; return true }), d.Close()))
+	if last != "new" {
+		t.Errorf("its last name is %q", last)
+	}
+}
+
+// TestWaitingWriteFollowsUnsentOnes has a program wait through an outage that ends the session.
+func TestWaitingWriteFollowsUnsentOnes(t *testing.T) {
+	t.Parallel()
+	l := newPatientLaptop(t)
+	l.save(l.local, "/log", "one ")
+	l.ok(l.local.Syncfs(t.Context()))
+	f, err := l.open(l.FS, "/log", vfs.OpenWrite|vfs.OpenAppend)
+	l.ok(err)
+	l.ok(failure(f.WriteAt(t.Context(), []byte("two "), 0)))
+	l.disconnect()
+	harness.Until(t, "the spool", func() bool { return l.Status().UnsentFiles > 0 })
+	written := make(chan error)
+	go func() { written <- failure(f.WriteAt(t.Context(), []byte("three"), 0)) }()
+	l.loseSession()
+	l.comeHome()
+	l.ok(errors.Join(<-written, f.Close()))
+	l.has(map[string]string{"/log": "one two three"})
+}
+
+// TestOwnChangeIsNoConflict changes the ctime of a file after a write that the server then loses.
+func TestOwnChangeIsNoConflict(t *testing.T) {
+	t.Parallel()
+	for name, change := range map[string]func(l *laptop, ino fsapi.Ino) error{
+		"f": func(l *laptop, ino fsapi.Ino) error {
+			return failure(l.Setattr(l.Context(), fsapi.Root, ino, vfs.SetAttr{Mode: new(uint32(0o600))}))
+		},
+		"renamed": func(l *laptop, _ fsapi.Ino) error {
+			return l.Rename(l.Context(), fsapi.Root, fsapi.RootIno, "f", fsapi.RootIno, "renamed", 0)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			l := newLaptop(t)
+			l.save(l.local, "/f", "one ")
+			l.ok(l.local.Syncfs(t.Context()))
+			f, err := l.open(l.FS, "/f", vfs.OpenWrite|vfs.OpenAppend)
+			l.ok(err)
+			l.ok(errors.Join(failure(f.WriteAt(t.Context(), []byte("two"), 0)), f.Close(), change(l, f.Ino())))
+			l.leave()
+			l.loseSession()
+			l.comeHome()
+			l.has(map[string]string{"/" + name: "one two"})
+		})
+	}
+}
+
+// TestOutageDuringDelivery breaks the connection again when the server has half of a file.
+func TestOutageDuringDelivery(t *testing.T) {
+	t.Parallel()
+	mine := strings.Repeat("0123456789", 350_000)
+	for _, then := range []string{"nothing", "restart", "reboot", "overwrite"} {
+		t.Run(then, func(t *testing.T) {
+			t.Parallel()
+			l, want := newLaptop(t), map[string]string{"/f": mine}
+			l.save(l.local, "/f", "the first draft")
+			l.ok(l.local.Syncfs(t.Context()))
+			l.save(l.FS, "/f", mine)
+			l.leave()
+			l.loseSession()
+			l.allowance.Store(int64(len(mine) / 2))
+			l.out.Store(false)
+			harness.Until(t, "the second outage", func() bool { return l.out.Load() && l.Session().Presence.Away() })
+			l.ok(l.local.Syncfs(t.Context()))
+			switch then {
+			case "restart":
+				l.loseSession()
+			case "reboot":
+				l.reboot()
+			case "overwrite":
+				l.save(l.local, "/f", "theirs")
+				want = map[string]string{"/f": "theirs", "/f (conflict)": mine}
+			}
+			l.comeHome()
+			l.has(want)
+		})
+	}
+}
+
+// TestUnsentWritesWithoutDisk has the laptop's disk refuse the spool.
+func TestUnsentWritesWithoutDisk(t *testing.T) {
+	t.Parallel()
+	l := newLaptop(t)
+	spool := filepath.Join(string(l.dir), "unsent")
+	l.ok(errors.Join(os.Remove(spool), os.WriteFile(spool, nil, 0o600)))
+	l.save(l.local, "/f", "")
+	f, err := l.open(l.FS, "/f", vfs.OpenWrite)
+	l.ok(err)
+	l.ok(errors.Join(failure(f.WriteAt(t.Context(), []byte("mistake"), 0)), f.Truncate(t.Context(), 2), failure(f.WriteAt(t.Context(), []byte("ne"), 3)), f.Close()))
+	l.leave()
+	harness.Until(t, "status names the failure", func() bool { return l.Status().UnsentError != "" })
+	l.loseSession()
+	l.comeHome()
+	l.has(map[string]string{"/f": "mi\x00ne"})
+}
+
+// TestCopiesEndWithTheRight takes away the right to read one file, and then the whole credential.
+func TestCopiesEndWithTheRight(t *testing.T) {
+	t.Parallel()
+	l := newLaptop(t)
+	l.shutDown()
+	l.user = remote.LocalUser{Uid: 1000, Gid: 1000}
+	l.boot()
+	l.save(l.local, "/public", "for all")
+	l.save(l.local, "/secret", "for now")
+	if got := l.mark(1<<30, "/"); got[0].Files != 2 {
+		t.Fatalf("marked: %+v", got)
+	}
+	a, err := vfs.Walk(t.Context(), l.local, fsapi.Root, "/secret", true)
+	l.ok(err)
+	l.ok(failure(l.local.Setattr(t.Context(), fsapi.Root, a.Ino, vfs.SetAttr{Mode: new(uint32(0o600))})))
+	if <-l.Refresh(); l.cachedBytes() != int64(len("for all")) {
+		t.Errorf("after chmod the cache has %d bytes", l.cachedBytes())
+	}
+
+	l.shutDown()
+	l.revoked.Store(true)
+	if _, err := offline.Open(t.Context(), l.dir, l.options()); !errors.Is(err, fsapi.Unauthorized) {
+		t.Errorf("the mount of a revoked computer: %v", err)
+	}
+	l.out.Store(true)
+	l.boot()
+	l.isAway("/public")
+}
