@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -41,6 +42,18 @@ func TestGraceOutlastsFailover(t *testing.T) {
 	if s := told[api.Status](next, "status"); len(s.Surplus) > 0 {
 		t.Errorf("after the undo: %+v", s.Surplus)
 	}
+
+	next.run("cluster", "group", "add")
+	n.groups(1, all...)
+	next.run("volume", "create", "far", "--group", "1", "--policy", "copies=hot:2")
+	next.run("put", n.file(1<<20), "/file", "--volume", "far")
+	next.run("volume", "set", "far", "--policy", "copies=hot:1")
+	n.until("status has the undo for a volume of a further group", func() string {
+		if s := told[api.Status](leader, "status").Surplus; len(s) != 1 || s[0].Undo != "strake volume set far --policy copies=hot:2" {
+			return fmt.Sprintf("%+v", s)
+		}
+		return ""
+	})
 
 	if w := told[api.ClusterChanged](next, "cluster", "cordon", leader.host).Warning; !strings.Contains(w, "cannot get all their copies") {
 		t.Errorf("cluster cordon warns %q", w)
