@@ -15,6 +15,7 @@ import (
 	"github.com/strakefs/strake/internal/cluster/forward"
 	"github.com/strakefs/strake/internal/cluster/locate"
 	"github.com/strakefs/strake/internal/cluster/peer"
+	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/httpdoor"
 	"github.com/strakefs/strake/internal/door/rest"
@@ -51,7 +52,7 @@ func (l *Agent) handler() http.Handler {
 	for _, path := range ownPaths {
 		mux.Handle(path, own)
 	}
-	mux.Handle("/", httpdoor.WithSmallBodyRead(&httputil.ReverseProxy{
+	leader := httpdoor.WithSmallBodyRead(&httputil.ReverseProxy{
 		Director:      func(r *http.Request) { r.URL.Scheme, r.URL.Host = "http", "home" },
 		Transport:     &http.Transport{DialContext: dial, DisableCompression: true, IdleConnTimeout: time.Minute},
 		FlushInterval: -1,
@@ -68,7 +69,10 @@ func (l *Agent) handler() http.Handler {
 			}
 			rest.WriteError(w, fsapi.Errorf(fsapi.NoDevice, "%w", err))
 		},
-	}))
+	})
+	for _, path := range []string{"/", api.SambaSessionPath + "/", api.TimeMachineSessionPath + "/"} { // the leader judges Samba's users
+		mux.Handle(path, leader)
+	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {
 		case l.replica != nil && !l.replica.witness || l.Trusted():
