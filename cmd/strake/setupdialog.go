@@ -84,6 +84,9 @@ func (d *setupDialog) finish() error {
 	} else {
 		d.say("'strake setup --person NAME' adds a person whose laptop can connect, and 'strake console' opens the console.")
 	}
+	if runtime.GOOS == "linux" {
+		d.say("'sudo strake samba enable' gives Windows and Macs a network drive, with Previous Versions. Add '--time-machine 1TiB' to back up Macs.")
+	}
 	return d.mark(api.SetupMark{Finished: new(true)})
 }
 

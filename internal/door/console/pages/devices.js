@@ -26,6 +26,7 @@ export default async function open(main, at, signal) {
     section('Devices that have access', list))
   every(5, signal, refresh)
   if (at.rest[0] === 'add') act(() => connectComputer())()
+  if (at.rest[0] === 'samba') showSamba()
 }
 
 // whoField asks an administrator for whom a device is; there is no field if that is known.
