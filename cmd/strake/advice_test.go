@@ -81,7 +81,7 @@ func checkAdvice(at *kong.Node, words []string, complete bool) error {
 			}
 			continue
 		}
-		if strings.Contains(name, computed) || name == "--" {
+		if name = strings.TrimRight(name, computed); strings.Contains(name, computed) || strings.Trim(name, "-") == "" {
 			return nil
 		}
 		f := slices.IndexFunc(flags, func(f *kong.Flag) bool { return name == "--"+f.Name || name == "-"+string(f.Short) })

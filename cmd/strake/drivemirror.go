@@ -7,6 +7,7 @@ import (
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/inert"
+	"github.com/strakefs/strake/internal/core/shell"
 )
 
 const mirrorPath = "/v1/admin/mirror"
@@ -47,7 +48,7 @@ func (c *driveAddCmd) mirror(g *globals, d *api.Drive) error {
 		plan, err := client.Call[api.Mirror](g.ctx, g.client(), "GET", mirrorPath, req)
 		if err == nil && plan.Recommended { // an earlier release has no such route
 			inert.Fprintf(onTerminal(os.Stderr), "It can hold another copy of your files. %s\n", plan.Text)
-			c.Mirror = new(agrees(g, "Keep them that way? Otherwise 'strake drive mirror "+printable(d.Name)+"' does it later."))
+			c.Mirror = new(agrees(g, "Keep them that way? Otherwise "+shell.Inline("strake drive mirror %s", d.Name)+" does it later."))
 		}
 	}
 	if c.Mirror == nil || !*c.Mirror {

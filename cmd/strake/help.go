@@ -10,6 +10,7 @@ import (
 	"github.com/alecthomas/kong"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/inert"
 )
 
 // welcome is what the program says when it is told nothing.
@@ -67,7 +68,7 @@ A snapshot is no backup: it undoes mistakes, but is lost with the drives that ho
 func unknownCommand(at *kong.Node, above, name string) error {
 	said := command("strake", above, name)
 	if name == "backup" && above == "" {
-		return fsapi.Errorf(fsapi.Invalid, "there is no command %s. %s", said, backupAdvice)
+		return fsapi.Errorf(fsapi.Invalid, "there is no command %s. %s", said, inert.Lines(backupAdvice))
 	}
 	if other := otherNames[name]; other != "" && above == "" {
 		return fsapi.Errorf(fsapi.Invalid, "there is no command %s: did you mean strake %s?", said, other)

@@ -1,12 +1,16 @@
 package daemon
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/test/harness"
 )
 
 func (f *family) snapshot(name string) {
@@ -150,4 +154,33 @@ func TestMemberCannotFloodSnapshots(t *testing.T) {
 	f.as("anna", 200, "draft 0", "GET /v1/files/home/anna/f", "")
 	f.save("ben", "/home/ben/f", "second")
 	f.restoreFolder("ben", "/home/ben", "yesterday")
+}
+
+func TestUndoSnapshotsExpire(t *testing.T) {
+	f := newFamily(t)
+	v, err := f.s.store.Volumes.Get("")
+	f.must(err)
+	const day = 24 * time.Hour
+	for _, s := range []meta.Snapshot{
+		{Name: "undo-by-hand", Created: time.Now().Add(-9 * day)},
+		{Name: "undo-expired", Created: time.Now().Add(-8 * day), Auto: true},
+		{Name: "undo-recent", Created: time.Now().Add(-6 * day), Auto: true},
+	} {
+		_, err := f.s.store.Meta.ImportSnapshot(t.Context(), v.ID, s, 0)
+		f.must(err)
+	}
+	ctx, cancel := context.WithCancel(t.Context())
+	ended := make(chan error)
+	go func() { ended <- f.s.store.Volumes.RunSchedules(ctx) }()
+	err = harness.Poll(harness.Timeout, func() error {
+		if _, err := v.Local.Snapshot(ctx, "undo-expired"); err == nil {
+			return fmt.Errorf("the expired snapshot of %s is still there", v.Name())
+		}
+		return nil
+	})
+	cancel()
+	f.must(<-ended)
+	f.must(err)
+	f.as("", 200, "", "GET /v1/admin/snapshots/show?name=undo-by-hand", "")
+	f.as("", 200, "", "GET /v1/admin/snapshots/show?name=undo-recent", "")
 }

@@ -64,9 +64,9 @@ func (h *AllGroups) Surplus(ctx context.Context, groups map[uint32]*api.Status) 
 		switch s := &list[i]; {
 		case s.Policy == "":
 		case s.Path == "":
-			s.Undo = fmt.Sprintf("strake volume set %s --policy %s", shell.Quote(s.Volume), s.Policy)
+			s.Undo = shell.Command("strake volume set %s --policy %s", s.Volume, s.Policy)
 		default:
-			s.Undo = fmt.Sprintf("strake policy set %s %s --volume %s", shell.Quote(s.Path), s.Policy, shell.Quote(s.Volume))
+			s.Undo = shell.Command("strake policy set %s %s --volume %s", s.Path, s.Policy, s.Volume)
 		}
 	}
 	slices.SortFunc(list, func(a, b api.Surplus) int {

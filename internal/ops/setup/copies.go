@@ -12,6 +12,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/core/problem"
+	"github.com/strakefs/strake/internal/core/shell"
 )
 
 // offer is the proposals, with the move off the system disk that they count on.
@@ -32,7 +33,7 @@ func (g *Guide) offer(ctx context.Context, keepSystemDisk bool) (o offer, err er
 	others := slices.DeleteFunc(policies, g.isDefault)
 	p := plan(slices.DeleteFunc(g.places(ctx), func(d place) bool { return !d.writable }))
 	if i := slices.IndexFunc(p, func(d place) bool { return !d.open }); i >= 0 { // which disk it is on is not known
-		return o, fsapi.Errorf(fsapi.Busy, "drive %s cannot be reached, so copies cannot be planned: bring it back, or remove it ('strake drive show %[1]s' says what is wrong)", p[i].name)
+		return o, fsapi.Errorf(fsapi.Busy, "drive %s cannot be reached, so copies cannot be planned: bring it back, or remove it (%s says what is wrong)", p[i].name, shell.Inline("strake drive show %s", p[i].name))
 	}
 	if rest, first := p.withoutSystemDisk(others); first != "" && g.fitsOn(ctx, first, rest) {
 		o.LeaveSystemDisk = "Take files off the system disk: move those in drive " + first + " to the other disks, and store no new ones there."

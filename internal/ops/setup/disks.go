@@ -12,6 +12,7 @@ import (
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/problem"
+	"github.com/strakefs/strake/internal/core/shell"
 	"github.com/strakefs/strake/internal/store/drives"
 )
 
@@ -110,7 +111,7 @@ func (g *Guide) addFolder(ctx context.Context, req api.SetupFolder) (api.Drive, 
 		case e.Where == f.path:
 			d, err := g.o.Admin.ShowDrive(ctx, api.Named{Name: e.Name})
 			if err == nil && d.State == "offline" { // as with a new disk at the old place, after a recovery
-				return api.Drive{}, invalid("path", "drive %s belongs at %s, but is not there. Mount its disk, or if that is gone for good, run: strake drive replace %[1]s %s", d.Name, f.path, quoted(f.path))
+				return api.Drive{}, invalid("path", "drive %s belongs at %s, but is not there. Mount its disk, or if that is gone for good, run: %s", d.Name, f.path, shell.Command("strake drive replace %s %s", d.Name, f.path))
 			}
 			d.Note = problem.Lines("It is drive "+d.Name+" already.", d.Note)
 			return d, err

@@ -7,6 +7,7 @@ import (
 
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/policy"
+	"github.com/strakefs/strake/internal/core/shell"
 	"github.com/strakefs/strake/internal/core/units"
 	"github.com/strakefs/strake/internal/store/survival"
 )
@@ -82,7 +83,7 @@ func (p plan) note() string {
 	bucket := false
 	for _, d := range p {
 		if d.unknownDisks && slices.ContainsFunc(p, func(o place) bool { return o.host == d.host && o.domain != d.domain }) {
-			list = append(list, fmt.Sprintf("The disks below %s cannot be determined. If no other drive is on them, run 'strake drive set %[1]s --domain disk-of-%[1]s'.", d.name))
+			list = append(list, fmt.Sprintf("The disks below %s cannot be determined. If no other drive is on them, run %s.", d.name, shell.Inline("strake drive set %s --domain disk-of-%s", d.name, d.name)))
 		}
 		if d.kind != api.SetupDriveBucket {
 			continue

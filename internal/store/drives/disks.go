@@ -11,6 +11,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/problem"
+	"github.com/strakefs/strake/internal/core/shell"
 	"github.com/strakefs/strake/internal/core/telemetry"
 )
 
@@ -74,10 +75,10 @@ func diskProblem(rec *meta.DriveRecord, h *device.Health) problem.Problem {
 	if label := strings.TrimSpace(h.Model + " " + h.Serial); label != "" {
 		disk += " (" + label + ")"
 	}
-	advice := fmt.Sprintf("Add a new disk, and run 'strake drive replace %s PATH' while this one still answers.", rec.Name)
+	advice := fmt.Sprintf("Add a new disk, and run %s while this one still answers.", shell.Inline("strake drive replace %s PATH", rec.Name))
 	if node, _, ok := SplitNodePath(rec.Where); ok {
 		disk += " on node " + node
-		advice = fmt.Sprintf("Run 'strake drive evacuate %s' while the disk still answers, and give node %s a new one.", rec.Name, node)
+		advice = fmt.Sprintf("Run %s while the disk still answers, and give node %s a new one.", shell.Inline("strake drive evacuate %s", rec.Name), node)
 	}
 	return problem.New(KindDiskFailing, level, rec.Name+" "+h.Device, "drive %s: disk %s %s: %s", rec.Name, disk, is, h.Detail).
 		WithAdvice("%s If it is part of a RAID or pool, replace it there instead. 'smartctl -a %s' shows its full report.", advice, h.Device)

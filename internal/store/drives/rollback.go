@@ -22,6 +22,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/core/problem"
+	"github.com/strakefs/strake/internal/core/shell"
 	"github.com/strakefs/strake/internal/store/datadir"
 )
 
@@ -232,8 +233,8 @@ func (g *Guard) admit(ctx context.Context, rec meta.DriveRecord, found identity.
 // refuseNewer is refuseCopy among voters, which neither roll forward nor fill lost+found.
 func refuseNewer(rec meta.DriveRecord, found identity.Owner) error {
 	return fsapi.Errorf(fsapi.Busy,
-		"%s is newer than the metadata of the voters, and is left as it is: they were restored from a backup, or another copy of this store (host %s) has used it. To keep the newer data, stop all nodes and run 'strake fsck --rebuild' with the newer drives. 'strake drive set %s --take-over' keeps the metadata here, and deletes the content that it does not know",
-		rec.Where, found.Host, rec.Name)
+		"%s is newer than the metadata of the voters, and is left as it is: they were restored from a backup, or another copy of this store (host %s) has used it. To keep the newer data, stop all nodes and run 'strake fsck --rebuild' with the newer drives. %s keeps the metadata here, and deletes the content that it does not know",
+		rec.Where, found.Host, shell.Inline("strake drive set %s --take-over", rec.Name))
 }
 
 // Run tracks the drives until ctx ends. If one turns out to be newer than the metadata, the server

@@ -8,6 +8,7 @@ import (
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
+	"github.com/strakefs/strake/internal/core/shell"
 )
 
 // policyWeaknesses are the policies whose data a failure of some kind can take, whether or not
@@ -60,9 +61,9 @@ func (s *Store) policyWeaknesses(kind string) (out []api.Weakness) {
 func (s *Store) secondCopy(p *Policy, only fsapi.CopySpec, kind string) string {
 	copies := slices.Clone(p.Copies)
 	copies[slices.Index(copies, only)] = fsapi.CopySpec{Tier: only.Tier, Replicas: 2}
-	command := fmt.Sprintf("'strake policy set %s copies=%s --volume %s'", shellWord(p.Path), policy.Copies(copies), p.Volume)
+	command := shell.Inline("strake policy set %s copies=%s --volume %s", p.Path, policy.Copies(copies), p.Volume)
 	if p.Path == "/" {
-		command = fmt.Sprintf("'strake drive mirror --volume %s'", p.Volume)
+		command = shell.Inline("strake drive mirror --volume %s", p.Volume)
 	}
 	switch {
 	case s.name(kind, func(f *Failure) bool { return s.exposed(copies, f) }) == "":
@@ -71,14 +72,6 @@ func (s *Store) secondCopy(p *Policy, only fsapi.CopySpec, kind string) string {
 		return fmt.Sprintf("Give another node a drive of tier %s, then run %s.", only.Tier, command)
 	}
 	return fmt.Sprintf("Add a drive on another disk with 'strake drive add NAME PATH --tier %s', then run %s.", only.Tier, command)
-}
-
-// shellWord quotes a path for a command that is itself shown in single quotes.
-func shellWord(path string) string {
-	if !strings.ContainsAny(path, " \t\n\"'\\$`&|;<>()*?[]{}!#~") {
-		return path
-	}
-	return `"` + strings.NewReplacer(`\`, `\\`, `"`, `\"`, "$", `\$`, "`", "\\`").Replace(path) + `"`
 }
 
 // sharedDisk names drives that share a disk and must both hold a part of one copy, because its

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/shell"
 )
 
 // atWorst returns a disk failure that also takes the places on the same machine whose disks are unknown.
@@ -57,6 +58,6 @@ func (s *Store) unknownDisksWeakness() []api.Weakness {
 	return []api.Weakness{{
 		Kind: api.WeakUnknownDisks, Failure: api.LossDisk,
 		Text:   fmt.Sprintf("the disks below drive %s cannot be determined, so copies that count as separate may be on one disk", strings.Join(names, " and drive ")),
-		Remedy: fmt.Sprintf("Name the disk of each, as with 'strake drive set %s --domain disk-of-%[1]s'. Give drives that share a disk the same domain.", names[0]),
+		Remedy: fmt.Sprintf("Name the disk of each, as with %s. Give drives that share a disk the same domain.", shell.Inline("strake drive set %s --domain disk-of-%s", names[0], names[0])),
 	}}
 }

@@ -56,8 +56,8 @@ func (vs *Table) giveWay(ctx context.Context, v *Volume) (found []problem.Proble
 		case worthDeleting(kept, free):
 			found = append(found, problem.New("snapshots_hold_space", problem.Warning, name,
 				"volume %s has %s left, and its last daily snapshots hold %s that it no longer has. They are not deleted for space", name, units.FormatSize(free), units.FormatSize(held(kept))).
-				WithAdvice("If you did not change or delete that much, suspect ransomware: 'strake snapshot diff %s --volume %s' lists the changes. Otherwise add a drive, or run 'strake snapshot delete %[1]s --volume %[2]s' on the server.",
-					kept[0].Name, shell.Quote(name)))
+				WithAdvice("If you did not change or delete that much, suspect ransomware: %s lists the changes. Otherwise add a drive, or run %s on the server.",
+					shell.Inline("strake snapshot diff %s --volume %s", kept[0].Name, name), shell.Inline("strake snapshot delete %s --volume %s", kept[0].Name, name)))
 		}
 	}
 	if g := s.GaveWay; g.Count > 0 {
@@ -87,13 +87,16 @@ func (vs *Table) shortage(ctx context.Context, v *Volume) (free, lack int64, err
 	return room.AllCopies, (room.AllCopies/shortDivisor + stored/shortDivisor) - room.AllCopies, err
 }
 
-// splitSpare returns the scheduled snapshots that may give way, and those that may not. Both keep the order of list.
+// splitSpare returns the snapshots that may give way, and the scheduled ones that may not. Both keep the order of list,
+// but undo snapshots come first: those that users cause must not push out the scheduled ones.
 func splitSpare(list []vfs.Snapshot, now time.Time) (spare, kept []vfs.Snapshot) {
 	var slots []time.Time
 	var scheduled []vfs.Snapshot
 	for _, s := range list {
 		if t, ok := policy.ParseSlotName(s.Name); ok && s.Auto && !s.Deleting {
 			slots, scheduled = append(slots, t), append(scheduled, s)
+		} else if s.IsUndo() && !s.Deleting {
+			spare = append(spare, s)
 		}
 	}
 	surplus := policy.Schedule{Daily: KeptDays}.Surplus(slots, now)
