@@ -14,7 +14,7 @@ import (
 )
 
 type findCmd struct {
-	Name     string `arg:"" help:"A part of a name, or a quoted pattern for the whole name with *, ? and [a-z]. Case and Unicode normal form do not matter."`
+	Name     string `arg:"" help:"A part of a name, several in quotes and in any order, or a quoted pattern for the whole name with *, ? and [a-z]. Case and Unicode normal form do not matter."`
 	Path     string `arg:"" optional:"" in:"volume" help:"Directory to search, with all below it (default: the root). Snapshots are in /.strake/snapshots, the trash is /.strake/trash."`
 	Long     bool   `short:"l" help:"Show attributes."`
 	Internal bool   `help:"Also find unfinished uploads, and the old versions in S3 buckets."`

@@ -57,8 +57,8 @@ var dependencies = []dependency{
 	{"golang.org/x/net/publicsuffix", "auth/authority", "host names that are also top-level domains"},
 	{"golang.org/x/oauth2", "backend/object/gcs auth/oidc", "credentials for Google Cloud Storage; the authorization code flow"},
 	{"golang.org/x/sync", "backend/blob backend/drive/hedge vfs/local door/thumbnail */session client/s3migrate store/* cluster/*", "errgroup, semaphore, singleflight"},
-	{"golang.org/x/sys", "core/host core/mountinfo core/osfs transport/fuseconn door/fuse door/roam client/fusemount client/mountpoint client/transfer ops/extract", "system calls that package syscall lacks"},
+	{"golang.org/x/sys", "core/host core/mountinfo core/osfs core/sandbox transport/fuseconn door/fuse door/roam client/fusemount client/mountpoint client/transfer ops/extract", "system calls that package syscall lacks"},
 	{"golang.org/x/term", "core/banner backend/keyring cmd/* client/topscreen", "recognising a terminal, passwords without echo, width of the terminal"},
-	{"golang.org/x/text", "vfs door/rest client/transfer", "Unicode normalization"},
+	{"golang.org/x/text", "core/namekey vfs client/transfer", "Unicode normalization"},
 	{"pgregory.net/rapid", "", "property tests"},
 }

@@ -5,7 +5,7 @@ var folders = []string{"core", "transport", "backend", "vfs", "auth", "door", "c
 
 // everywhere may be imported by any package outside core. Not among them: osfs, through which a
 // package touches local disks, and config, since most packages take Options of their own.
-const everywhere = "core/api core/backoff core/banner core/chans core/clock core/host core/keymutex core/lru core/memory core/mountinfo core/policy core/problem core/ratelimit core/sdnotify core/sealed core/shell core/telemetry core/textfile core/units"
+const everywhere = "core/api core/backoff core/banner core/chans core/clock core/host core/keymutex core/lru core/memory core/mountinfo core/namekey core/policy core/problem core/ratelimit core/sdnotify core/sealed core/shell core/telemetry core/textfile core/units"
 
 // layer says what a package may import of the module. Patterns are those of
 // path.Match, below internal/ unless they begin with cmd, test or bench.
@@ -47,6 +47,8 @@ var layers = []layer{
 	{pkg: "core/keymutex", std: true},
 	{pkg: "core/lru", std: true},
 	{pkg: "core/mountinfo", std: true},
+	{pkg: "core/namekey"},
+	{pkg: "core/sandbox"},
 	{pkg: "core/host", std: true},
 	{pkg: "core/memory", imports: "core/host core/mountinfo core/units"},
 	{pkg: "core/sdnotify", imports: "core/clock"},
@@ -158,7 +160,7 @@ var layers = []layer{
 	{pkg: "door/s3/keyspace", imports: "vfs vfs/objectmeta"},
 	{pkg: "door/s3/md5lanes"},
 	{pkg: "door/s3/ssec", std: true},
-	{pkg: "door/thumbnail", imports: "vfs core/osfs"},
+	{pkg: "door/thumbnail", imports: "vfs core/osfs core/sandbox"},
 	{pkg: "door/*", imports: "door/httpdoor door/export door/roam transport/window transport/stream vfs transport/wire/* transport/oncrpc auth/iam auth/access auth/audit door/thumbnail"},
 	{pkg: "door/fuse/plain", imports: "vfs"},
 	{pkg: "door/fuse/mounts", imports: "vfs door/fuse door/localmount core/config"},
@@ -223,7 +225,7 @@ var layers = []layer{
 	{pkg: "ops/history", imports: "core/osfs"},
 
 	// Wiring and tests.
-	{pkg: "cmd/*", imports: "daemon ops/extract store/datadir store/recovery cluster/agent cluster/forward cluster/locate client client/* client/plugin/* core/config transport/discovery"},
+	{pkg: "cmd/*", imports: "daemon ops/extract store/datadir store/recovery cluster/agent cluster/forward cluster/locate client client/* client/plugin/* core/config core/sandbox transport/discovery"},
 	{pkg: "daemon", any: true}, // wires everything: the only one
 	{pkg: "archtest", support: true},
 	{pkg: "test/*", any: true, support: true},

@@ -121,6 +121,8 @@ func TestBrowsing(t *testing.T) {
 	r.press("Search all folders")
 	r.see("13 matches among 538 names")
 
+	r.open("#files/main/photos?find=jpg+img1", "4 matches")
+
 	password := filepath.Join(r.dir, "password")
 	if err := os.WriteFile(password, []byte("anna's password"), 0o600); err != nil {
 		t.Fatal(err)

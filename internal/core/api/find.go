@@ -17,7 +17,7 @@ type Found struct {
 // Find asks for a page of a search: in the query of GET /v1/find/PATH, or as the body of POST.
 type Find struct {
 	Volume   string `json:"volume" doc:"The default one where none is given."`
-	Name     string `json:"name" doc:"A part of a name, or a pattern for the whole name with *, ? and [a-z]. Case and Unicode normal form do not matter." need:"true"`
+	Name     string `json:"name" doc:"Parts of a name, separated by spaces and in any order, or a pattern for the whole name with *, ? and [a-z]. Case and Unicode normal form do not matter." need:"true"`
 	After    string `json:"after" doc:"What the page before gave as next."`
 	Limit    *int   `json:"limit" doc:"Entries of the page, at most 10000. Default: 1000."`
 	Internal bool   `json:"internal" doc:"Also unfinished uploads, and the old versions in S3 buckets."`

@@ -9,6 +9,7 @@ import (
 
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/namekey"
 	"github.com/strakefs/strake/internal/vfs"
 )
 
@@ -39,7 +40,7 @@ func naturalPage(ctx context.Context, dh vfs.Dir, token string, limit int) (p di
 		if key = append(key[:0], 1); e.Type == fsapi.TypeDirectory {
 			key[0] = 0
 		}
-		if key = appendNaturalKey(key, e.Name); bytes.Compare(key, after) > 0 {
+		if key = namekey.AppendNatural(key, e.Name); bytes.Compare(key, after) > 0 {
 			first.add(key, &e)
 		}
 		p.total++
