@@ -22,6 +22,7 @@ import (
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/sandbox"
 )
 
 // Exit codes beyond 0 and 1.
@@ -156,7 +157,10 @@ type cli struct {
 // behindEnv is set for the program that serves a mount in the background.
 const behindEnv = "STRAKE_BEHIND"
 
-func main() { os.Exit(run(helperArgs(os.Args))) }
+func main() {
+	sandbox.Main()
+	os.Exit(run(helperArgs(os.Args)))
+}
 
 func run(args []string) int {
 	ctx, end := newEnding()
