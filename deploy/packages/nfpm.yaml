@@ -16,7 +16,6 @@ description: |
   mounts, NFS, 9P, NBD, S3, WebDAV and REST.
 
   This package has the server, which systemd starts, and the commands.
-recommends: [fuse3, smartmontools]
 contents:
   - {src: "${ROOT}/usr", dst: /usr, type: tree, expand: true}
   - {src: strake.toml, dst: /etc/strake/strake.toml, type: config|noreplace, file_info: {mode: 0644}}
@@ -24,5 +23,7 @@ scripts: {postinstall: postinstall, preremove: preremove, postremove: postremove
 overrides:
   deb:
     depends: [systemd | systemd-standalone-sysusers | systemd-sysusers]
+    recommends: [fuse3, smartmontools, ffmpeg, libheif-examples]
   rpm:
     depends: [systemd]
+    recommends: [fuse3, smartmontools, /usr/bin/ffmpeg, libheif-tools]

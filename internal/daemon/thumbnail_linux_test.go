@@ -68,7 +68,7 @@ func TestThumbnailsOfColdFiles(t *testing.T) {
 	start("upload", func(r *tokenRig, url string, _ func() (string, bool)) {
 		token = r.token("owner", "admin")
 		r.want(201, "", token, "PUT", url+"/v1/files/good.jpg", noisyPicture(t)+strings.Repeat("\x00", 50_000))
-		r.want(201, "", token, "PUT", url+"/v1/files/bad.jpg", noisyPicture(t)[:600_000])
+		r.want(201, "", token, "PUT", url+"/v1/files/bad.jpg", noisyPicture(t)[:300_000])
 		r.want(200, "", token, "POST", url+"/v1/admin/flush", "{}")
 	})
 	start("first look", func(r *tokenRig, _ string, browse func() (string, bool)) {

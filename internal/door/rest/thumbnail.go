@@ -20,7 +20,7 @@ type thumbnailQuery struct {
 }
 
 func (d *Door) thumbnailEndpoint() Endpoint {
-	return httpEndpoint[thumbnailQuery, api.Empty]("GET", "/v1/thumbnail/{path...}", RoleRead, "A smaller copy of a JPEG, PNG, GIF, WebP, BMP or TIFF picture. 422 says why the file has none.",
+	return httpEndpoint[thumbnailQuery, api.Empty]("GET", "/v1/thumbnail/{path...}", RoleRead, "A smaller copy of a JPEG, PNG, GIF, WebP, BMP, TIFF, HEIC or AVIF picture, or a frame of a video. 422 says why the file has none.",
 		httpSpec{headers: []string{"If-None-Match"}, response: "image/jpeg", statuses: []int{http.StatusOK, http.StatusNotModified}}, d.serveThumbnail).VolumeScoped().AllowConfined()
 }
 

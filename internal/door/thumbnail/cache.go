@@ -28,10 +28,11 @@ type entry struct {
 }
 
 // identify derives an entry from what names a file's content. A rename, or a change of mode or times, keeps it. The
-// time of creation tells files apart that had one inode number, as after a restore of the metadata.
+// time of creation tells files apart that had one inode number, as after a restore of the metadata. The number
+// grows when decoders are corrected, so that wrong renditions and failures in caches, browsers' too, are not used again.
 func identify(storeKey []byte, o *Original, size Size) entry {
 	a := &o.Attr
-	info := fmt.Sprintf("thumbnail 1 %s %q %d %d %d %d", size, o.Volume, uint64(a.Ino), a.Btime.UnixNano(), a.Size, a.ContentVersion())
+	info := fmt.Sprintf("thumbnail 2 %s %q %d %d %d %d", size, o.Volume, uint64(a.Ino), a.Btime.UnixNano(), a.Size, a.ContentVersion())
 	b, _ := hkdf.Key(sha256.New, storeKey, nil, info, 48) // fails only for much longer keys
 	return entry{size, hex.EncodeToString(b[:16]), b[16:]}
 }

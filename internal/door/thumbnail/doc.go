@@ -1,8 +1,11 @@
-// Package thumbnail makes small JPEG renditions of pictures, and keeps them.
+// Package thumbnail makes small JPEG renditions of pictures and videos, and keeps them.
 //
 // It owns: which formats are read, the bounds on the time, memory, pixels and concurrency of that work, and the
 // cache. It must not know HTTP or who may read a file: callers pass a file that they opened through a checked view,
 // also when its rendition is cached.
+//
+// HEIC, AVIF and videos are decoded by libheif's converter and ffmpeg, in a sandbox. Content reaches them and comes
+// back through memory, never through a disk.
 //
 // # The cache
 //

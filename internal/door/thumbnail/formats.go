@@ -1,8 +1,6 @@
 package thumbnail
 
 import (
-	"bytes"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"image"
@@ -10,10 +8,11 @@ import (
 	"image/gif"
 	"image/png"
 	"io"
+	"path"
+	"slices"
+	"strings"
 
 	"golang.org/x/image/bmp"
-	"golang.org/x/image/tiff"
-	"golang.org/x/image/webp"
 )
 
 // plan is how a picture will be decoded. Making it reads headers only.
@@ -23,7 +22,21 @@ type plan struct {
 	decode      func() (raster, error)
 }
 
-var errFormat = errors.New("the file is not a JPEG, PNG, GIF, WebP, BMP or TIFF picture")
+var errFormat = errors.New("the file is not a JPEG, PNG, GIF, WebP, BMP, TIFF, HEIC or AVIF picture, or a video")
+
+// IsPicture reports whether a name suggests a picture of a format that can have renditions. Get goes by the content.
+func IsPicture(name string) bool {
+	return hasExtension(name, ".jpg .jpeg .jfif .png .gif .webp .bmp .tif .tiff .heic .heif .hif .avif")
+}
+
+// IsVideo is IsPicture for videos.
+func IsVideo(name string) bool {
+	return hasExtension(name, ".mp4 .m4v .mov .3gp .3g2 .mkv .webm .avi .mts .m2ts .mpg .mpeg .wmv .flv .ogv")
+}
+
+func hasExtension(name, list string) bool {
+	return slices.Contains(strings.Fields(list), strings.ToLower(path.Ext(name)))
+}
 
 // planFor finds a way to decode a picture for a rendition with a longer side of edge, in at most memory bytes.
 func planFor(s *source, edge int, memory int64) (p plan, err error) {
@@ -38,16 +51,18 @@ func planFor(s *source, edge int, memory int64) (p plan, err error) {
 		p, err = planWhole(s, edge, png.DecodeConfig, png.Decode, func(c image.Config) int64 {
 			return pixels(c) * pixelSize(c) * int64(1+min(head[28], 1)) // interlaced passes are decoded apart
 		})
+		p.orientation = pngOrientation(s)
 	case magic[:4] == "GIF8":
 		p, err = planWhole(s, edge, gif.DecodeConfig, gif.Decode, func(c image.Config) int64 { return 2 * pixels(c) })
 	case magic[:2] == "BM":
 		p, err = planWhole(s, edge, bmp.DecodeConfig, bmp.Decode, func(c image.Config) int64 { return 4 * pixels(c) })
+		if errors.Is(err, bmp.ErrUnsupported) {
+			err = &rareError{"bmp", upright}
+		}
 	case magic[:4] == "RIFF" && magic[8:12] == "WEBP":
-		p, err = planWhole(s, edge, webp.DecodeConfig, webp.Decode, func(c image.Config) int64 { return webpMemory(s, c) })
+		p, err = planWebP(s, edge)
 	case magic[:4] == "II*\x00" || magic[:4] == "MM\x00*":
-		tags, _ := readTags(s)
-		p, err = planWhole(s, edge, tiff.DecodeConfig, tiff.Decode, func(c image.Config) int64 { return tiffMemory(tags, c, s.size) })
-		p.orientation = tags.orientation()
+		p, err = planTIFF(s, edge)
 	default:
 		err = errFormat
 	}
@@ -95,39 +110,6 @@ func pixelSize(c image.Config) int64 {
 		return 8
 	}
 	return 4
-}
-
-// webpMemory depends on whether anything is coded losslessly, as transparency is. The header does not tell how many
-// prefix codes that has, and a few bytes can describe a large one, so the most that the decoder accepts is assumed.
-func webpMemory(s *source, c image.Config) int64 {
-	const maxGroups, groupSize = 2600, 52 << 10
-	var chunk [8]byte
-	for off := int64(12); ; {
-		if _, err := s.ReadAt(chunk[:], off); err != nil || string(chunk[:4]) == "ALPH" || string(chunk[:4]) == "VP8L" {
-			tiles := int64((c.Width+3)/4) * int64((c.Height+3)/4)
-			return 8*pixels(c) + min(tiles, maxGroups)*groupSize + s.size
-		}
-		size := int64(binary.LittleEndian.Uint32(chunk[4:]))
-		if bytes.HasPrefix(chunk[:], []byte("VP8 ")) { // the decoder allocates what the chunk claims to have
-			return 2*int64(c.Width+16)*int64(c.Height+16) + 2*size
-		}
-		off += 8 + size + size&1
-	}
-}
-
-// tiffMemory is the picture, the table of its strips or tiles, and one of these in a growing buffer.
-func tiffMemory(t tags, c image.Config, fileSize int64) int64 {
-	w, h := int64(c.Width), int64(c.Height)
-	part, parts := w*t.upTo(tagRowsPerStrip, h), h
-	if _, tiled := t[tagTileWidth]; tiled {
-		part = max(part, t.upTo(tagTileWidth, max(w+16, 1024))*t.upTo(tagTileLength, max(h+16, 1024)))
-		parts = max(h, (w/8+1)*(h/8+1))
-	}
-	buffer := 3 * 8 * part
-	if t[tagCompression] == 1 { // none: it is read 10 MiB at a time
-		buffer = min(buffer, 3*fileSize+10<<20)
-	}
-	return pixels(c)*pixelSize(c) + 32*parts + buffer
 }
 
 // rasterOf shows a picture on white.

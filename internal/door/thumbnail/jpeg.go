@@ -3,9 +3,12 @@ package thumbnail
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"encoding/binary"
 	"errors"
+	"image"
 	"image/color"
+	"image/jpeg"
 	"io"
 	"slices"
 )
@@ -59,6 +62,9 @@ type jpegDecoder struct {
 	orientation orientation // 0: no Exif yet
 	thumbnail   []byte
 
+	usable  bool // half of the first channel has been decoded, at least roughly
+	partial bool // the data ended early, or is damaged
+
 	scaled
 }
 
@@ -102,7 +108,7 @@ func (d *jpegDecoder) scaleFor(edge int) int {
 // shape has black bars, or was made before the picture was cropped.
 func (d *jpegDecoder) embedded(edge int) (raster, bool) {
 	const maxSide = 1024 // its memory is not reserved
-	t, err := readJPEGHeader(&source{ctx: d.s.ctx, file: held(d.thumbnail), size: int64(len(d.thumbnail))})
+	t, err := readJPEGHeader(inMemory(d.s.ctx, d.thumbnail))
 	if err != nil || max(t.w, t.h) < edge*3/4 || max(t.w, t.h) > maxSide {
 		return raster{}, false
 	}
@@ -110,7 +116,7 @@ func (d *jpegDecoder) embedded(edge int) (raster, bool) {
 		return raster{}, false
 	}
 	r, err := t.decode(t.scaleFor(edge))
-	return r, err == nil
+	return r, err == nil && !t.partial
 }
 
 // memory is the bytes for decoding at k/8.
@@ -141,7 +147,20 @@ func readJPEGHeader(s *source) (*jpegDecoder, error) {
 	if err == nil && (!more || d.components == nil) {
 		err = errDamaged
 	}
+	if err == nil && d.huffman == [2][4]huffman{} {
+		d.huffman = standardTables(s.ctx)
+	}
 	return d, err
+}
+
+// standardTables are the Huffman tables of annex K, which webcams and Motion JPEG leave out of their pictures. The
+// standard library's encoder writes them.
+func standardTables(ctx context.Context) [2][4]huffman {
+	var b bytes.Buffer
+	_ = jpeg.Encode(&b, image.NewRGBA(image.Rect(0, 0, 1, 1)), nil) // into memory
+	d := jpegDecoder{bits: bits{s: inMemory(ctx, b.Bytes())}}
+	_, _ = d.nextScan()
+	return d.huffman
 }
 
 // nextScan reads segments until d.segment is the header of a scan, or the picture ends.
@@ -252,12 +271,13 @@ func (d *jpegDecoder) readHuffman(b []byte) error {
 	return nil
 }
 
-// decode reads the scans, from the header of the first, for a picture at k/8.
+// decode reads the scans, from the header of the first, for a picture at k/8. If the data ends early, the rest is
+// grey or lacks detail, as in other viewers.
 func (d *jpegDecoder) decode(k int) (raster, error) {
 	d.scaled = scaleTo(k)
 	for i := range d.components {
 		c := &d.components[i]
-		if c.plane = make([]byte, d.blocks(c)*k*k); d.progressive {
+		if c.plane = bytes.Repeat([]byte{128}, d.blocks(c)*k*k); d.progressive {
 			c.low = make([]int16, d.blocks(c)*k*k)
 		}
 		if d.progressive && k > 1 {
@@ -269,6 +289,9 @@ func (d *jpegDecoder) decode(k int) (raster, error) {
 		// The rest of the file is not read if it cannot add anything.
 		if more = d.progressive && k > 1 || slices.ContainsFunc(d.components, func(c component) bool { return !c.seen }); err == nil && more {
 			more, err = d.nextScan()
+		}
+		if d.partial = errors.Is(err, errDamaged) && d.usable && d.s.ctx.Err() == nil; d.partial {
+			break
 		}
 		if err != nil || scans == maxScans {
 			return raster{}, cmp.Or(err, errDamaged)

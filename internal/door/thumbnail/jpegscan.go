@@ -114,6 +114,9 @@ func (s *jpegScan) run() error {
 		if s.unit(i%across, i/across); s.failed() || i%across == 0 && s.s.ctx.Err() != nil {
 			return errDamaged
 		}
+		if i == across*down/2 && s.first == 0 && s.of[0] == &s.components[0] {
+			s.usable = true
+		}
 	}
 	return nil
 }

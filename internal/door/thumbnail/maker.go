@@ -10,6 +10,7 @@ import (
 	"image/jpeg"
 	"log/slog"
 	"runtime"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -18,6 +19,7 @@ import (
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/keymutex"
+	"github.com/strakefs/strake/internal/core/sandbox"
 	"github.com/strakefs/strake/internal/vfs"
 )
 
@@ -51,19 +53,20 @@ const (
 const (
 	afterTimeout   = 24 * time.Hour
 	afterReadError = 5 * time.Minute
+	afterProgram   = time.Hour // it may have been killed, or get the codec that it lacks
 )
 
 // Options of New.
 type Options struct {
 	Dir    string // of the cache; it is made at first use
 	Space  int64  // bytes that the cache may take; 0: no renditions are made
-	Memory int64  // bytes for all decoders together
+	Memory int64  // bytes for all decoders together; another program may take childMemory times as much
 	Key    []byte // the store key
 	Clock  clock.Clock
 	Log    *slog.Logger
 }
 
-// Maker makes and caches renditions. It has no goroutines. Safe for concurrent use.
+// Maker makes and caches renditions. No goroutine or process outlasts a call. Safe for concurrent use.
 type Maker struct {
 	o       Options
 	cache   cache
@@ -71,6 +74,8 @@ type Maker struct {
 	waiting atomic.Int32
 	workers *semaphore.Weighted
 	memory  *semaphore.Weighted
+	child   *semaphore.Weighted // one program runs at a time
+	warn    sync.Once           // that programs cannot be confined
 }
 
 // New makes a Maker.
@@ -78,6 +83,7 @@ func New(o Options) *Maker {
 	return &Maker{
 		o: o, cache: cache{dir: o.Dir, space: o.Space, clock: o.Clock},
 		workers: semaphore.NewWeighted(int64(min(max(runtime.GOMAXPROCS(0)/2, 2), 4))), memory: semaphore.NewWeighted(o.Memory),
+		child: semaphore.NewWeighted(1),
 	}
 }
 
@@ -132,9 +138,10 @@ const (
 // failure is why there is no rendition.
 type failure struct {
 	Why    string     `json:"why"`
-	Kind   fsapi.Kind `json:"kind,omitzero"`  // of a read error
-	Until  time.Time  `json:"until,omitzero"` // zero: as long as the content
-	Memory int64      `json:"memory"`         // Options.Memory then: with more, it is tried again
+	Kind   fsapi.Kind `json:"kind,omitzero"`   // of a read error
+	Until  time.Time  `json:"until,omitzero"`  // zero: as long as the content
+	Memory int64      `json:"memory"`          // Options.Memory then: with more, it is tried again
+	Needs  []string   `json:"needs,omitempty"` // programs: once one is installed, it is tried again
 }
 
 func (f *failure) err() error {
@@ -154,7 +161,7 @@ func (m *Maker) cached(e entry) ([]byte, error) {
 		return b[1:], nil
 	}
 	var f failure
-	if known := json.Unmarshal(b[1:], &f) == nil; known && f.Memory >= m.o.Memory && (f.Until.IsZero() || m.o.Clock.Now().Before(f.Until)) {
+	if known := json.Unmarshal(b[1:], &f) == nil; known && f.Memory >= m.o.Memory && (f.Until.IsZero() || m.o.Clock.Now().Before(f.Until)) && installed(f.Needs) == "" {
 		return nil, f.err()
 	}
 	return nil, nil
@@ -192,6 +199,13 @@ func (m *Maker) failureOf(err error) *failure {
 	f := &failure{Why: err.Error(), Memory: m.o.Memory}
 	if errors.Is(err, errTimeout) {
 		f.Until = m.o.Clock.Now().Add(afterTimeout)
+	} else if missing, ok := errors.AsType[*program](err); ok {
+		f.Needs = missing.names
+	} else if errors.Is(err, sandbox.ErrUnavailable) {
+		m.warn.Do(func() { m.o.Log.Warn("HEIC, AVIF and videos get no thumbnails", "err", err) })
+		f.Until = m.o.Clock.Now().Add(afterReadError)
+	} else if errors.Is(err, errProgram) {
+		f.Until = m.o.Clock.Now().Add(afterProgram)
 	} else if read, ok := errors.AsType[*readError](err); ok {
 		if !errors.Is(read, fsapi.IO) && !errors.Is(read, fsapi.Corrupt) && !errors.Is(read, fsapi.Lost) {
 			return nil
@@ -203,15 +217,36 @@ func (m *Maker) failureOf(err error) *failure {
 
 var errTimeout = errors.New("reading the picture took more than a minute")
 
-func (m *Maker) render(ctx context.Context, o *Original, size Size) (image []byte, err error) {
-	if o.Attr.Size > maxFile {
+// headSize is the bytes by which a format is recognized.
+const headSize = 8 << 10
+
+func (m *Maker) render(ctx context.Context, o *Original, size Size) ([]byte, error) {
+	s := &source{file: o.File, size: o.Attr.Size}
+	var head [headSize]byte // read past the window of s, so that requests that wait hold little memory
+	err := s.within(ctx, func() error { _, s.err = s.file.ReadAt(s.ctx, head[:min(headSize, s.size)], 0); return s.err })
+	switch demuxer := demuxerFor(head[:]); {
+	case err != nil:
+		return nil, err
+	case demuxer != "":
+		return m.renderVideo(ctx, s, demuxer, size)
+	case s.size > maxFile:
 		return nil, fmt.Errorf("the file is larger than %d MiB", maxFile>>20)
+	case isHEIF(head[:]):
+		return m.renderHEIF(ctx, s, head[:], size)
 	}
+	image, err := m.renderPicture(ctx, s, size, 0)
+	if rare, ok := errors.AsType[*rareError](err); ok {
+		return m.renderRare(ctx, s, rare, size)
+	}
+	return image, err
+}
+
+// renderPicture decodes in this process. If turn is not 0, it replaces the orientation that the picture states.
+func (m *Maker) renderPicture(ctx context.Context, s *source, size Size, turn orientation) (image []byte, err error) {
 	if err := m.workers.Acquire(ctx, 1); err != nil {
 		return nil, err
 	}
 	defer m.workers.Release(1)
-	s := &source{file: o.File, size: o.Attr.Size}
 	var p plan
 	if err := s.within(ctx, func() (err error) { p, err = planFor(s, size.edge(), m.o.Memory); return err }); err != nil {
 		return nil, err
@@ -220,6 +255,7 @@ func (m *Maker) render(ctx context.Context, o *Original, size Size) (image []byt
 		return nil, err
 	}
 	defer m.memory.Release(p.memory)
+	p.orientation = cmp.Or(turn, p.orientation)
 	err = s.within(ctx, func() (err error) { image, err = p.run(size.edge()); return err })
 	return image, err
 }

@@ -131,3 +131,23 @@ type held []byte
 func (h held) ReadAt(_ context.Context, p []byte, off int64) (int, error) {
 	return copy(p, h[off:]), nil
 }
+
+// inMemory is a source of bytes that are at hand.
+func inMemory(ctx context.Context, b []byte) *source {
+	return &source{ctx: ctx, file: held(b), size: int64(len(b))}
+}
+
+// prefixed is some bytes, followed by those of a source from an offset.
+type prefixed struct {
+	head []byte
+	s    *source
+	off  int64
+}
+
+// ReadAt implements fileReader.
+func (f prefixed) ReadAt(_ context.Context, p []byte, off int64) (int, error) {
+	if off < int64(len(f.head)) {
+		return copy(p, f.head[off:]), nil
+	}
+	return f.s.ReadAt(p, f.off+off-int64(len(f.head)))
+}

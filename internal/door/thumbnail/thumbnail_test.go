@@ -33,7 +33,8 @@ import (
 	"github.com/strakefs/strake/test/harness"
 )
 
-// The pictures in testdata are one synthetic pattern of 203 × 131 pixels, encoded by cjpeg and cwebp.
+// The pictures in testdata are one synthetic pattern of 203 × 131 pixels, encoded by cjpeg and cwebp. Those named
+// halves are the picture of that function, and those named fax one page; libtiff and libwebp encoded them.
 
 func fixture(t testing.TB, name string) []byte {
 	t.Helper()
@@ -261,7 +262,7 @@ func TestFailuresAreRemembered(t *testing.T) {
 	huge := otherFormats(halves(8, 8))["gif"]
 	copy(huge[6:], "\x00\x30\x00\x30")
 	for want, data := range map[string][]byte{
-		"not a JPEG": []byte("\x00\x00\x00\x18ftypheic and so on"), "incomplete": fixture(t, "baseline.jpg")[:2000],
+		"not a JPEG": []byte("ffconcat version 1.0\nfile other.mp4\n"), "incomplete": fixture(t, "baseline.jpg")[:2000],
 		"arithmetic": fixture(t, "arithmetic.jpg"), "memory.limit": huge, "beyond the limits": flat(65520, 65520, true)[:200],
 	} {
 		o, f := options(t), file(1, data)
@@ -332,7 +333,7 @@ func TestCacheIsSealed(t *testing.T) {
 	}
 	all.Wait()
 	want, err := f.get(t, New(o), Small)
-	if read := f.read.Swap(0); err != nil || read != f.attr.Size {
+	if read := f.read.Swap(0); err != nil || read != min(headSize, f.attr.Size)+f.attr.Size {
 		t.Fatalf("%d bytes of %d were read: %v", read, f.attr.Size, err)
 	}
 	name := cacheFiles(t, o.Dir)[0]

@@ -3,7 +3,7 @@ import { h, bytes, count, when } from './dom.js'
 import { request } from './api.js'
 import { attempt } from './ask.js'
 import { encoded, encodedPath, shown, url } from './paths.js'
-import { isPicture, thumbnails } from './thumbnails.js'
+import { isPicture, isVideo, thumbnails } from './thumbnails.js'
 
 const pageSize = 500
 const longToken = 2000 // from here it goes in the body: proxies limit URLs
@@ -71,8 +71,8 @@ export async function listing(box, f, grid, on, signal) {
     h('td', link(i, i.entry.name + (isDir(i) ? '/' : ''), i.entry.target && h('small', ' → ' + i.entry.target)), where(i)),
     h('td', isDir(i) ? '' : bytes(i.entry.size)), h('td', when(i.entry.mtime)), h('td', more(i)))
   const tile = i => {
-    const face = h('span.face', { 'aria-hidden': 'true' }, icon(isDir(i)), !isDir(i) && h('small', /\.(\w{1,5})$/.exec(i.entry.name)?.[1]))
-    if (isPicture(i.entry)) picture(face, url('thumbnail', i.folder.volume, i.names))
+    const face = h(isVideo(i.entry) ? 'span.face.video' : 'span.face', { 'aria-hidden': 'true' }, icon(isDir(i)), !isDir(i) && h('small', /\.(\w{1,5})$/.exec(i.entry.name)?.[1]))
+    if (!isDir(i) && (isPicture(i.entry) || isVideo(i.entry))) picture(face, url('thumbnail', i.folder.volume, i.names))
     return h('li', link(i, face, h('span.name', { title: i.entry.name }, i.entry.name)), choice(i), more(i), where(i))
   }
   f.onItems = items => {

@@ -2,11 +2,10 @@
 import { h, bytes } from './dom.js'
 import { request } from './api.js'
 import { url } from './paths.js'
-import { isPicture } from './thumbnails.js'
+import { isPicture, isVideo } from './thumbnails.js'
 
-const images = /\.(jpe?g|jfif|png|gif|webp|avif|heic|heif|bmp|ico|tiff?)$/i
+const images = /\.(jpe?g|jfif|png|gif|webp|avif|heic|heif|hif|bmp|ico|tiff?)$/i
 const media = [
-  [/\.(mp4|webm|mov|m4v|ogv)$/i, u => h('video.preview', { src: u, controls: true, preload: 'metadata' })],
   [/\.(mp3|ogg|opus|flac|wav|m4a|aac)$/i, u => h('audio.preview', { src: u, controls: true, preload: 'metadata' })],
   [/\.pdf$/i, u => h('iframe.preview', { src: u, title: 'Preview' })],
 ]
@@ -15,13 +14,14 @@ const smallPicture = 512 << 10 // no larger than a rendition
 const largePicture = 8 << 20 // the original is loaded only if the person asks
 
 // viewable says whether a file's name promises something to see.
-export const viewable = entry => images.test(entry.name) || media.some(([pattern]) => pattern.test(entry.name)) || /\.(txt|md|log|csv)$/i.test(entry.name)
+export const viewable = entry => images.test(entry.name) || isVideo(entry) || media.some(([pattern]) => pattern.test(entry.name)) || /\.(txt|md|log|csv)$/i.test(entry.name)
 
 // preview is an element, or null where there is nothing to see.
 export async function preview(entry, volume, names, signal) {
   const address = url('files', volume, names)
   if (!entry.size) return null
   if (images.test(entry.name)) return picture(entry, volume, names, signal)
+  if (isVideo(entry)) return video(entry, volume, names)
   const kind = media.find(([pattern]) => pattern.test(entry.name))
   if (kind) return kind[1](address)
   const resp = await request('GET', address, { signal, headers: { Range: `bytes=0-${firstBytes - 1}` } })
@@ -35,7 +35,7 @@ export async function preview(entry, volume, names, signal) {
 
 // rendition is the address of a screen-size copy; undefined where the original is as good, or may be animated.
 export function rendition(entry, volume, names) {
-  const original = !/\.tiff?$/i.test(entry.name) && entry.size <= (/\.gif$/i.test(entry.name) ? largePicture : smallPicture)
+  const original = !/\.(tiff?|heic|heif|hif)$/i.test(entry.name) && entry.size <= (/\.gif$/i.test(entry.name) ? largePicture : smallPicture)
   return isPicture(entry) && !original ? url('thumbnail', volume, names, { size: 'screen' }) : undefined
 }
 
@@ -52,4 +52,13 @@ function picture(entry, volume, names, signal) {
   if (smaller) load(smaller, offer)
   else offer()
   return box
+}
+
+// Many browsers cannot play what phones record. Some then report an error, and others play only the sound.
+function video(entry, volume, names) {
+  const still = () => player.replaceWith(h('div.still',
+    h('img.preview', { alt: entry.name, onerror: e => e.target.remove(), src: url('thumbnail', volume, names, { size: 'screen' }) }),
+    h('p', 'This browser cannot play the video. You can download it.')))
+  const player = h('video.preview', { controls: true, preload: 'metadata', onerror: still, onloadeddata: () => player.videoWidth || still(), src: url('files', volume, names) })
+  return player
 }

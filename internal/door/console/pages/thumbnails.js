@@ -4,8 +4,9 @@ import { h } from './dom.js'
 // A browser has six connections to a server, and a new thumbnail may take a while: some must stay free.
 const atATime = 3
 
-// isPicture says whether the server can probably make a thumbnail.
-export const isPicture = entry => entry.size > 0 && /\.(jpe?g|jfif|png|gif|webp|bmp|tiff?)$/i.test(entry.name)
+// isPicture and isVideo say whether the server can probably make a thumbnail, like their namesakes in door/thumbnail.
+export const isPicture = entry => entry.size > 0 && /\.(jpe?g|jfif|png|gif|webp|bmp|tiff?|heic|heif|hif|avif)$/i.test(entry.name)
+export const isVideo = entry => entry.size > 0 && /\.(mp4|m4v|mov|3gp|3g2|mkv|webm|avi|mts|m2ts|mpe?g|wmv|flv|ogv)$/i.test(entry.name)
 
 // thumbnails returns a function that puts a picture into an element once that is near the screen. Where there is no
 // picture, the element stays as it is.

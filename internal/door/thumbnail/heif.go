@@ -1,0 +1,56 @@
+package thumbnail
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/strakefs/strake/internal/core/sandbox"
+)
+
+// isHEIF reports whether a file begins like a HEIC or AVIF picture. An animated AVIF is a video.
+func isHEIF(head []byte) bool {
+	brands := []string{"heic", "heix", "heim", "heis", "hevc", "hevx", "mif1", "mif2", "msf1", "avif"}
+	return string(head[4:8]) == "ftyp" && slices.Contains(brands, string(head[8:12]))
+}
+
+// renderHEIF has libheif convert a picture at its full size.
+func (m *Maker) renderHEIF(ctx context.Context, s *source, head []byte, size Size) ([]byte, error) {
+	extension := ".jpg"
+	if hasAlpha(head) {
+		extension = ".png" // much slower
+	}
+	j := &job{
+		program: program{[]string{"heif-dec", "heif-convert"}, "libheif-examples or libheif-tools"},
+		args:    []string{sandbox.InputPath, "out" + extension}, dir: filepath.Join(m.o.Dir, "links"),
+	}
+	if err := linkOutput(j.dir, extension); err != nil {
+		return nil, fmt.Errorf("%w: %w", sandbox.ErrUnavailable, err)
+	}
+	// libheif has turned the picture, and some versions pass on the Exif that asks for the same turn.
+	return m.convert(ctx, s, j, size, upright)
+}
+
+// hasAlpha looks for the names by which HEIC and AVIF mark a plane of transparency.
+func hasAlpha(head []byte) bool {
+	return bytes.Contains(head, []byte("hevc:2015:auxid:1\x00")) || bytes.Contains(head, []byte("auxiliary:alpha\x00"))
+}
+
+// linkOutput makes names for the converter's output. It takes the format from the name, and numbers the pictures of a
+// file that has several.
+func linkOutput(dir, extension string) error {
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return err
+	}
+	for _, name := range []string{"out", "out-1"} {
+		if err := os.Symlink(sandbox.OutputPath, filepath.Join(dir, name+extension)); err != nil && !errors.Is(err, fs.ErrExist) {
+			return err
+		}
+	}
+	return nil
+}

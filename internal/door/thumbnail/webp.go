@@ -1,0 +1,93 @@
+package thumbnail
+
+import (
+	"encoding/binary"
+	"image"
+	"io"
+	"slices"
+
+	"golang.org/x/image/webp"
+)
+
+// Bytes before the first chunk of a file, and of a frame of an animation.
+const webpHeader, frameHeader = 12, 16
+
+func planWebP(s *source, edge int) (plan, error) {
+	turn := upright
+	if off, size := findChunk(s, webpHeader, "EXIF"); size > 0 {
+		turn = orientationAt(s, off, size)
+	}
+	// The decoder knows no animations, so the first frame of one is made a picture of its own.
+	if off, size := findChunk(s, webpHeader, "ANMF"); size > frameHeader {
+		var frame [frameHeader + 4]byte
+		if _, err := s.ReadAt(frame[:], off); err != nil {
+			return plan{}, errDamaged
+		}
+		head := slices.Concat([]byte("RIFF....WEBPVP8X\x0a\x00\x00\x00\x00\x00\x00\x00"), frame[6:12])
+		binary.LittleEndian.PutUint32(head[4:], uint32(int64(len(head))-8+size-frameHeader))
+		if string(frame[frameHeader:]) == "ALPH" {
+			head[20] = 1 << 4
+		}
+		return planFrame(s, &source{ctx: s.ctx, file: prefixed{head, s, off + frameHeader}, size: int64(len(head)) + size - frameHeader}, edge, turn)
+	}
+	return planFrame(s, s, edge, turn)
+}
+
+// planFrame plans for a still picture, which is read from the original s.
+func planFrame(s, frame *source, edge int, turn orientation) (plan, error) {
+	p, err := planWhole(frame, edge, webp.DecodeConfig, decodeWebP, func(c image.Config) int64 { return webpMemory(frame, c) })
+	return plan{p.memory, turn, func() (raster, error) {
+		frame.ctx = s.ctx // decoding has a time limit of its own
+		return p.decode()
+	}}, err
+}
+
+// findChunk returns the place of the content of the first chunk from off that has one of some names, or zeros.
+func findChunk(s *source, off int64, names ...string) (_, size int64) {
+	var chunk [8]byte
+	for ; ; off += 8 + size + size&1 {
+		if _, err := s.ReadAt(chunk[:], off); err != nil {
+			return 0, 0
+		}
+		if size = int64(binary.LittleEndian.Uint32(chunk[4:])); slices.Contains(names, string(chunk[:4])) {
+			return off + 8, size
+		}
+	}
+}
+
+// decodeWebP stretches the samples of a lossy picture. They have the range of video, and image.YCbCr that of JPEG.
+func decodeWebP(r io.Reader) (image.Image, error) {
+	m, err := webp.Decode(r)
+	planes, _ := m.(*image.YCbCr)
+	if withAlpha, ok := m.(*image.NYCbCrA); ok {
+		planes = &withAlpha.YCbCr
+	}
+	if planes != nil {
+		stretch(planes.Y, 16, 235)
+		stretch(planes.Cb, 16, 240)
+		stretch(planes.Cr, 16, 240)
+	}
+	return m, err
+}
+
+func stretch(samples []byte, low, high int) {
+	var table [256]byte
+	for v := range table {
+		table[v] = byte(min(max(((v-low)*255+(high-low)/2)/(high-low), 0), 255))
+	}
+	for i, v := range samples {
+		samples[i] = table[v]
+	}
+}
+
+// webpMemory depends on whether anything is coded losslessly, as transparency is. The header does not tell how many
+// prefix codes that has, and a few bytes can describe a large one, so the most that the decoder accepts is assumed.
+func webpMemory(s *source, c image.Config) int64 {
+	const maxGroups, groupSize = 2600, 52 << 10
+	first, _ := findChunk(s, webpHeader, "VP8 ", "ALPH", "VP8L")
+	if lossy, size := findChunk(s, webpHeader, "VP8 "); lossy > 0 && lossy == first { // the decoder allocates what the chunk claims to have
+		return 2*int64(c.Width+16)*int64(c.Height+16) + 2*size
+	}
+	tiles := int64((c.Width+3)/4) * int64((c.Height+3)/4)
+	return 8*pixels(c) + min(tiles, maxGroups)*groupSize + s.size
+}
