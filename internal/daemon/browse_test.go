@@ -9,6 +9,7 @@ import (
 	"image/jpeg"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/test/harness"
@@ -76,4 +77,33 @@ func TestBrowsingNeedsTheRight(t *testing.T) {
 		t.Errorf("a picture that the user may read: %d", status)
 	}
 	r.want(200, "", boss, "GET", url+"/v1/thumbnail/.strake/snapshots/s/pics/open/x.jpg", "")
+}
+
+// A link gives the thumbnail, cached or not, only of a file that it would give.
+func TestThumbnailsOfLinks(t *testing.T) {
+	r := newTokenRig(t)
+	url, boss := r.s.restURL(), r.token("boss", "admin")
+	r.want(201, "", boss, "PUT", url+"/v1/files/album/x.jpg", noisyPicture(t))
+	r.want(201, "", boss, "PUT", url+"/v1/files/album/text.jpg", "no picture")
+	_, want := r.ask(boss, "GET", url+"/v1/thumbnail/album/x.jpg", "")
+	link := func(more string) (id, address string) {
+		var made api.Share
+		_, text := r.ask(boss, "POST", url+"/v1/admin/shares", fmt.Sprintf(`{"path": "/album", "expires": %q%s}`, time.Now().Add(time.Hour).Format(time.RFC3339), more))
+		r.must(json.Unmarshal([]byte(text), &made))
+		return made.ID, url + strings.TrimSuffix(made.Link, "/")
+	}
+	id, open := link("")
+	r.want(200, `src="./x.jpg?thumbnail"`, "", "GET", open+"/", "")
+	r.want(200, want, "", "GET", open+"/x.jpg?thumbnail", "")
+	r.want(422, "no thumbnail", "", "GET", open+"/text.jpg?thumbnail", "")
+	r.want(200, "", boss, "POST", url+"/v1/admin/shares/delete", fmt.Sprintf(`{"id": %q}`, id))
+	r.want(404, "", "", "GET", open+"/x.jpg?thumbnail", "")
+
+	_, locked := link(`, "password": "sesame"`)
+	r.want(401, "", "", "GET", locked+"/x.jpg?thumbnail", "")
+	r.want(200, want, "", "GET", strings.Replace(locked, "://", "://:sesame@", 1)+"/x.jpg?thumbnail", "")
+
+	_, blind := link(`, "upload": true, "upload_only": true`)
+	r.want(200, "Send files", "", "GET", blind+"/?thumbnail", "")
+	r.want(404, "", "", "GET", blind+"/x.jpg?thumbnail", "")
 }

@@ -189,6 +189,6 @@ func (s *server) newConsole(c *config.Console) *admin.Console {
 	return admin.NewConsole(admin.ConsoleOptions{
 		Config: c, Cookie: "strake-" + hex.EncodeToString(id[:4]), OIDC: s.stack.admin.SignIn,
 		SignInLinks: s.pages.links, Before: s.pages.console.Load(),
-		Users: st.Users, Tokens: st.Tokens, Links: st.Shares.Door(s.log), Clock: st.Clock,
+		Users: st.Users, Tokens: st.Tokens, Links: st.Shares.Door(s.pages.thumbnails, s.log), Clock: st.Clock,
 	})
 }

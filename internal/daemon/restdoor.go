@@ -31,10 +31,11 @@ type restSocket struct {
 
 func openRestSocket(_ context.Context, s *server, _ *config.Config) (door, error) {
 	s.pages.links = &admin.SignInLinks{Settings: s.live, Clock: s.store.Clock, Listen: s.restAddress, URLs: s.restURLs}
+	s.pages.thumbnails = s.newThumbnails()
 	s.rest = rest.New(rest.Options{
 		Console: &s.pages,
 		Volumes: s.store.Volumes, Tokens: s.store.Tokens, Users: s.store.Users, Access: s.store.Access, Feed: s.store.Volumes.Feed(), Endpoints: s.endpoints(),
-		Tiers: s.store.Volumes.Tiers, Snapshots: &volumes.History{Volumes: s.store.Volumes}, UpstreamOf: s.stack.routes.Elsewhere, Thumbnails: s.newThumbnails(),
+		Tiers: s.store.Volumes.Tiers, Snapshots: &volumes.History{Volumes: s.store.Volumes}, UpstreamOf: s.stack.routes.Elsewhere, Thumbnails: s.pages.thumbnails,
 		Metrics: s.store.Metrics.Handler(), Ready: s.mayServe, Log: s.log, Version: api.Version(), Audit: s.audit,
 		Publish: s.leases.Publish, StoreID: s.store.Owner().Store.String(),
 	})
@@ -143,6 +144,8 @@ type pages struct {
 	console atomic.Pointer[admin.Console] // nil: the door was never on the network
 	with    config.Console                // belongs to openRest
 	links   *admin.SignInLinks
+
+	thumbnails *thumbnail.Maker
 }
 
 // Routes implements rest.Console.

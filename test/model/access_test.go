@@ -344,7 +344,7 @@ func checkLink(c caller, l *publicLink) error {
 	offers := func(r right) bool { return len(names) > 0 && sc.offers(l, r, names[0]) }
 	if !l.target.isDir() {
 		data, err := c.send(http.MethodGet, l.url, nil)
-		return expectContent(offers(reading), l.target.data, data, err)
+		return cmp.Or(expectContent(offers(reading), l.target.data, data, err), checkThumbnail(c, l.url, offers(reading)))
 	}
 	_, err := c.send(http.MethodGet, l.url+"/", nil)
 	if err := expect(offers(reading), err); err != nil {
@@ -359,6 +359,15 @@ func checkLink(c caller, l *publicLink) error {
 		}
 	}
 	return labelled(checkUpload(c, l, l.upload && offers(writing)), "upload")
+}
+
+// checkThumbnail asks a link for a thumbnail. No file here is a picture, which only a visitor who may read it is told.
+func checkThumbnail(c caller, url string, readable bool) error {
+	_, err := c.send(http.MethodGet, url+"?thumbnail", nil)
+	if status, ok := errors.AsType[*statusError](err); ok && status.code == http.StatusUnprocessableEntity {
+		err = nil
+	}
+	return labelled(expect(readable, err), "thumbnail")
 }
 
 // checkUpload sends a link a file. One that accepts files gets too large a one, so that nothing changes.

@@ -1,6 +1,7 @@
 package share
 
 import (
+	"bytes"
 	"crypto/rand"
 	_ "embed" // for page.html
 	"html/template"
@@ -11,8 +12,10 @@ import (
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/inert"
+	"github.com/strakefs/strake/internal/core/namekey"
 	"github.com/strakefs/strake/internal/core/units"
 	"github.com/strakefs/strake/internal/door/httpdoor"
+	"github.com/strakefs/strake/internal/door/thumbnail"
 )
 
 //go:embed page.html
@@ -32,6 +35,7 @@ type page struct {
 	Listed  bool
 	Up      bool
 	Entries []entry
+	Grid    bool // most files are pictures or videos
 	More    bool
 
 	Room *room // nil: no uploads
@@ -45,7 +49,9 @@ type room struct {
 
 type entry struct {
 	Name, Link, Size, Changed string
-	dir                       bool
+	Dir, Picture, Video       bool
+
+	key []byte // for sorting
 }
 
 func (p *page) write(w http.ResponseWriter, status int) error {
@@ -54,7 +60,7 @@ func (p *page) write(w http.ResponseWriter, status int) error {
 	h.Set("Content-Type", "text/html; charset=utf-8")
 	h.Set("Cache-Control", "no-store")
 	h.Set("X-Frame-Options", "DENY")
-	h.Set("Content-Security-Policy", "default-src 'none'; style-src 'unsafe-inline'; img-src data:; script-src 'nonce-"+p.Nonce+"'; connect-src 'self'; base-uri 'none'; form-action 'self'; frame-ancestors 'none'")
+	h.Set("Content-Security-Policy", "default-src 'none'; style-src 'unsafe-inline'; img-src 'self' data:; script-src 'nonce-"+p.Nonce+"'; connect-src 'self'; base-uri 'none'; form-action 'self'; frame-ancestors 'none'")
 	w.WriteHeader(status)
 	return pageTemplate.Execute(w, p)
 }
@@ -79,7 +85,7 @@ func (p *place) directory(w http.ResponseWriter, r *http.Request) error {
 	return out.write(w, http.StatusOK)
 }
 
-// list fills in the entries of a page, directories first.
+// list fills in the entries of a page, directories first, in natural order.
 func (p *place) list(r *http.Request, out *page) error {
 	d, err := p.fs.OpenDir(r.Context(), cred, p.attr.Ino)
 	if err != nil {
@@ -94,23 +100,30 @@ func (p *place) list(r *http.Request, out *page) error {
 		if out.More = len(dirs)+len(files) == mostShown; out.More {
 			return false
 		}
-		if one := entryOf(&e); one.dir {
+		if one := entryOf(&e); one.Dir {
 			dirs = append(dirs, one)
 		} else {
 			files = append(files, one)
 		}
 		return true
 	})
+	byName := func(a, b entry) int { return bytes.Compare(a.key, b.key) }
+	slices.SortFunc(dirs, byName)
+	slices.SortFunc(files, byName)
 	out.Entries = slices.Concat(dirs, files)
+	pictures := len(slices.DeleteFunc(files, func(e entry) bool { return !e.Picture && !e.Video }))
+	out.Grid = 2*pictures > len(files)
 	return err
 }
 
 func entryOf(e *fsapi.Dirent) entry {
-	out := entry{Name: inert.Line(strings.ToValidUTF8(e.Name, "\uFFFD")), Link: "./" + url.PathEscape(e.Name), Changed: e.Attr.Mtime.UTC().Format("2006-01-02"), dir: e.Attr.Type == fsapi.TypeDirectory}
-	if out.dir {
+	out := entry{Name: inert.Line(strings.ToValidUTF8(e.Name, "\uFFFD")), Link: "./" + url.PathEscape(e.Name), Changed: e.Attr.Mtime.UTC().Format("2006-01-02"), Dir: e.Attr.Type == fsapi.TypeDirectory}
+	out.key = namekey.AppendNatural(nil, e.Name)
+	if out.Dir {
 		out.Name, out.Link = out.Name+"/", out.Link+"/"
 	} else {
 		out.Size = units.Size(e.Attr.Size).Short()
+		out.Picture, out.Video = thumbnail.IsPicture(e.Name), thumbnail.IsVideo(e.Name)
 	}
 	return out
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/httpdoor"
+	"github.com/strakefs/strake/internal/door/thumbnail"
 	"github.com/strakefs/strake/internal/vfs"
 )
 
@@ -60,10 +61,11 @@ func (l *Link) methods() []string {
 // Options of New.
 type Options struct {
 	// Find is the link of a secret: fsapi.NotExist where there is none, or it is over.
-	Find   func(ctx context.Context, secret string) (Link, error)
-	Access *access.Checker
-	Clock  clock.Clock
-	Log    *slog.Logger
+	Find       func(ctx context.Context, secret string) (Link, error)
+	Access     *access.Checker
+	Thumbnails *thumbnail.Maker
+	Clock      clock.Clock
+	Log        *slog.Logger
 }
 
 // Door serves links. Safe for concurrent use.
@@ -144,6 +146,8 @@ func (d *Door) serve(w http.ResponseWriter, r *http.Request, link Link, below st
 		switch {
 		case r.Method == http.MethodPut:
 			d.upload(w, r, p, name)
+		case p.attr.Type == fsapi.TypeRegular && r.URL.Query().Has("thumbnail"):
+			return d.thumbnail(w, r, p)
 		case p.attr.Type == fsapi.TypeRegular:
 			sent, err := p.file(w, r)
 			if !sent {

@@ -18,6 +18,7 @@ import (
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/share"
+	"github.com/strakefs/strake/internal/door/thumbnail"
 	"github.com/strakefs/strake/internal/vfs"
 )
 
@@ -117,8 +118,8 @@ func (r *shareRecord) uses(sh *iam.Share) bool {
 }
 
 // Door serves the links.
-func (s *Shares) Door(log *slog.Logger) *share.Door {
-	return share.New(share.Options{Find: s.find, Access: s.o.Access, Clock: s.o.Clock, Log: log})
+func (s *Shares) Door(thumbnails *thumbnail.Maker, log *slog.Logger) *share.Door {
+	return share.New(share.Options{Find: s.find, Access: s.o.Access, Thumbnails: thumbnails, Clock: s.o.Clock, Log: log})
 }
 
 var errNoShare = fsapi.Errorf(fsapi.NotExist, "there is no such link, or it has expired")
