@@ -62,5 +62,5 @@ func printUnsent(w io.Writer, dir string, s *api.OfflineStatus) bool {
 	for _, name := range s.Conflicts {
 		inert.Fprintf(w, "a file was changed on the server meanwhile, so this computer's version is in %q\n", filepath.Join(dir, name))
 	}
-	return s.UnsentFiles+len(s.Refused) > 0
+	return s.UnsentFiles+len(s.Refused) > 0 || s.UnsentError != ""
 }

@@ -75,7 +75,8 @@ func (f *file) cachedContent() *os.File {
 // while this machine was away stays readable, as after any unlink.
 func (f *file) fromCache(err error) bool {
 	gone := errors.Is(err, fsapi.Stale) || errors.Is(err, fsapi.NotExist)
-	return f.place == nil && (away(err) || gone && f.openedOrNil() == nil) && f.cachedContent() != nil
+	current := away(err) && f.fs.cache.hasContent(&f.attr) // else it may have read a newer version since the last absence
+	return f.place == nil && (current || gone && f.openedOrNil() == nil) && f.cachedContent() != nil
 }
 
 // withServer calls fn with the session's handle.

@@ -120,12 +120,12 @@ func (fs *FS) Close(ctx context.Context) error {
 	return errors.Join(err, fs.spool.close(), fs.lock.Close())
 }
 
-// Commit is remote.Unsaved.Commit. It also fails while the spool has changes that the session does not.
+// Commit is remote.Unsaved.Commit. It also fails while the spool has changes that the session does not, and after a loss.
 func (fs *FS) Commit(ctx context.Context) error {
 	if err := fs.session.Unsaved.Commit(ctx); err != nil {
 		return err
 	}
-	return fs.spool.check(ctx, 0)
+	return cmp.Or(fs.session.Unsaved.Lost(), fs.spool.check(ctx, 0))
 }
 
 // Volume is remote.FS.Volume.
@@ -140,6 +140,9 @@ func (fs *FS) Contended(ino fsapi.Ino) bool { return fs.session.Contended(ino) }
 // Status does not wait for the server.
 func (fs *FS) Status() api.OfflineStatus {
 	s := fs.spool.status()
+	if err := fs.session.Unsaved.Lost(); err != nil {
+		s.UnsentError = err.Error()
+	}
 	fs.cache.mu.Lock()
 	defer fs.cache.mu.Unlock()
 	s.Folders, s.Limit, s.Refreshed = fs.cache.folders, fs.cache.limit, fs.cache.top.Refreshed

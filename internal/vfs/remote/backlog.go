@@ -311,10 +311,11 @@ func (d *dirLease) discardLocked(cause error) {
 		return
 	}
 	err := fsapi.Errorf(fsapi.Lost, "up to %d changes of new files and directories were not synced, and are lost: %s", len(b.list), cause.Error())
-	if d.fs.o.OnDisconnect == nil || d.fs.linked.Load() {
+	if d.fs.o.OnDisconnect == nil || d.fs.linked.Load() { // else OnDisconnect has taken charge of them
 		d.fs.o.Log.Error("changes could not be saved", "err", err)
+		b.unreported = err
 	}
-	if b.unreported = err; len(b.lost) > maxLost {
+	if len(b.lost) > maxLost {
 		clear(b.lost)
 		clear(b.damaged)
 	}
@@ -341,10 +342,7 @@ func (d *dirLease) onSessionEnded() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.held = false
-	earlier := d.backlog.unreported
-	if d.discardLocked(errors.New("the server ended this mount's session after a timeout")); d.fs.o.OnDisconnect != nil {
-		d.backlog.unreported = earlier
-	}
+	d.discardLocked(errors.New("the server ended this mount's session after a timeout"))
 }
 
 // replay sends the backlog to a restarted server, during its grace period.

@@ -1,6 +1,7 @@
 package remote_test
 
 import (
+	"context"
 	"errors"
 	"os"
 	"path/filepath"
@@ -8,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/door/session"
 	"github.com/strakefs/strake/internal/vfs"
 	"github.com/strakefs/strake/internal/vfs/offline"
 	"github.com/strakefs/strake/internal/vfs/remote"
@@ -194,4 +196,49 @@ func TestCopiesEndWithTheRight(t *testing.T) {
 	l.out.Store(true)
 	l.boot()
 	l.isAway("/public")
+}
+
+// TestOpenFileDoesNotGoBack keeps a file open through two absences, between which it changes.
+func TestOpenFileDoesNotGoBack(t *testing.T) {
+	t.Parallel()
+	l, buf := newLaptop(t), make([]byte, 3)
+	l.save(l.local, "/f", "old")
+	l.mark(1<<30, "/f")
+	l.leave()
+	f, err := l.open(l.FS, "/f", vfs.OpenRead)
+	l.ok(err)
+	l.comeHome()
+	l.save(l.FS, "/f", "new")
+	l.leave()
+	if _, err := f.ReadAt(t.Context(), buf, 0); string(buf) != "new" && !errors.Is(err, remote.ErrAway) {
+		t.Errorf("it reads %q: %v", buf, err)
+	}
+	l.ok(f.Close())
+}
+
+// noSymlinks is a volume that has no space for symbolic links.
+type noSymlinks struct{ vfs.FS }
+
+func (fs noSymlinks) Mknod(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string, n vfs.NewNode) (fsapi.Attr, error) {
+	if n.Type == fsapi.TypeSymlink {
+		return fsapi.Attr{}, fsapi.Errorf(fsapi.NoSpace, "the store is full")
+	}
+	return fs.FS.Mknod(ctx, c, dir, name, n)
+}
+
+// TestLossIsNotCalledSaved has a connected server fail a change that the mount has acknowledged.
+func TestLossIsNotCalledSaved(t *testing.T) {
+	t.Parallel()
+	l, ctx := newLaptop(t), t.Context()
+	l.shutDown()
+	l.rig.stop()
+	l.through = func(v *session.Volume) { v.FS = noSymlinks{v.FS} }
+	l.start()
+	l.boot()
+	<-l.Refresh()
+	l.ok(failure(l.Mknod(ctx, mounted, l.mkdir(l.FS, fsapi.RootIno, "d"), "link", vfs.NewNode{Type: fsapi.TypeSymlink, Target: "x"})))
+	if err := l.Commit(ctx); !errors.Is(err, fsapi.Lost) || !strings.Contains(l.Status().UnsentError, "are lost") {
+		t.Errorf("commit: %v, and the status is %+v", err, l.Status())
+	}
+	l.fails("syncfs", l.Syncfs(ctx), fsapi.Lost)
 }

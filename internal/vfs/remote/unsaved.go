@@ -106,6 +106,13 @@ func (s *Unsaved) Has(ino fsapi.Ino) bool {
 // Discards counts the times that the FS has given up changes which it had acknowledged.
 func (s *Unsaved) Discards() uint64 { return s.discards.Load() }
 
+// Lost returns the loss of deferred changes that the next Syncfs or Close will report, or nil.
+func (s *Unsaved) Lost() error {
+	s.fs.dirLease.mu.Lock()
+	defer s.fs.dirLease.mu.Unlock()
+	return s.fs.dirLease.backlog.unreported
+}
+
 // Commit returns when the changes that this FS has acknowledged are durable, or given up: see Discards. Unlike Syncfs,
 // it leaves a loss for the programs to hear of.
 func (s *Unsaved) Commit(ctx context.Context) error {
