@@ -14,11 +14,11 @@ const webpHeader, frameHeader = 12, 16
 
 func planWebP(s *source, edge int) (plan, error) {
 	turn := upright
-	if off, size := findChunk(s, webpHeader, "EXIF"); size > 0 {
+	if off, size := findChunk(s, "EXIF"); size > 0 {
 		turn = orientationAt(s, off, size)
 	}
 	// The decoder knows no animations, so the first frame of one is made a picture of its own.
-	if off, size := findChunk(s, webpHeader, "ANMF"); size > frameHeader {
+	if off, size := findChunk(s, "ANMF"); size > frameHeader {
 		var frame [frameHeader + 4]byte
 		if _, err := s.ReadAt(frame[:], off); err != nil {
 			return plan{}, errDamaged
@@ -42,10 +42,10 @@ func planFrame(s, frame *source, edge int, turn orientation) (plan, error) {
 	}}, err
 }
 
-// findChunk returns the place of the content of the first chunk from off that has one of some names, or zeros.
-func findChunk(s *source, off int64, names ...string) (_, size int64) {
+// findChunk returns the place of the content of the first chunk that has one of some names, or zeros.
+func findChunk(s *source, names ...string) (_, size int64) {
 	var chunk [8]byte
-	for ; ; off += 8 + size + size&1 {
+	for off := int64(webpHeader); ; off += 8 + size + size&1 {
 		if _, err := s.ReadAt(chunk[:], off); err != nil {
 			return 0, 0
 		}
@@ -84,8 +84,8 @@ func stretch(samples []byte, low, high int) {
 // prefix codes that has, and a few bytes can describe a large one, so the most that the decoder accepts is assumed.
 func webpMemory(s *source, c image.Config) int64 {
 	const maxGroups, groupSize = 2600, 52 << 10
-	first, _ := findChunk(s, webpHeader, "VP8 ", "ALPH", "VP8L")
-	if lossy, size := findChunk(s, webpHeader, "VP8 "); lossy > 0 && lossy == first { // the decoder allocates what the chunk claims to have
+	first, _ := findChunk(s, "VP8 ", "ALPH", "VP8L")
+	if lossy, size := findChunk(s, "VP8 "); lossy > 0 && lossy == first { // the decoder allocates what the chunk claims to have
 		return 2*int64(c.Width+16)*int64(c.Height+16) + 2*size
 	}
 	tiles := int64((c.Width+3)/4) * int64((c.Height+3)/4)
