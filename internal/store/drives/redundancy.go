@@ -26,7 +26,7 @@ func (t *Table) Places() map[fsapi.DriveID]redundancy.DriveStatus {
 	at := make(map[fsapi.DriveID]redundancy.DriveStatus, len(t.recs))
 	for id, rec := range t.recs {
 		readable, counts := t.readableLocked(id), t.Guard.counts(id)
-		at[id] = redundancy.DriveStatus{Available: readable && counts, Unverified: readable && !counts, Domain: cmp.Or(rec.Domain, id.String()), UnitNames: t.unitsLocked(&rec)}
+		at[id] = redundancy.DriveStatus{Available: readable && counts, Unverified: readable && !counts, Domain: cmp.Or(rec.Domain, id.String()), UnitNames: unitsLocked(t, &rec)}
 	}
 	// Drives fail together if they share a disk, a node or a named domain, also by way of a
 	// third drive. The lowest name stands for all.
@@ -86,7 +86,7 @@ func (t *Table) GivenUp(name string) bool {
 
 // StoredOn returns the bytes of all segments. known is false while they are being counted, or while the free space for
 // these copies says little: a drive of their tiers is unavailable, or too few are writable.
-func (t *Table) StoredOn(ctx context.Context, copies []policy.Copy) (bytes int64, known bool) {
+func StoredOn(ctx context.Context, t *Table, copies []policy.Copy) (bytes int64, known bool) {
 	sum, err := t.tally.Summary(ctx)
 	for _, c := range sum.Classes {
 		bytes += c.Bytes
@@ -107,7 +107,7 @@ func (t *Table) StoredOn(ctx context.Context, copies []policy.Copy) (bytes int64
 
 // unitsLocked returns the machine, rack and site of a drive. Outside a cluster, a NAS and a bucket with a local address
 // outlive the machine, but not ThisSite. REQUIRES t.mu.
-func (t *Table) unitsLocked(rec *meta.DriveRecord) [redundancy.UnitCount]string {
+func unitsLocked(t *Table, rec *meta.DriveRecord) [redundancy.UnitCount]string {
 	in := t.o.Nodes.Within(rec)
 	switch r := t.capacities[rec.ID]; {
 	case in[redundancy.Machine] == ThisMachine:

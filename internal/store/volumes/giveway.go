@@ -11,6 +11,7 @@ import (
 	"github.com/strakefs/strake/internal/core/problem"
 	"github.com/strakefs/strake/internal/core/shell"
 	"github.com/strakefs/strake/internal/core/units"
+	"github.com/strakefs/strake/internal/store/drives"
 	"github.com/strakefs/strake/internal/vfs"
 )
 
@@ -33,26 +34,26 @@ type gaveWay struct {
 
 // giveWay deletes scheduled snapshots of a volume while space is short, if its schedule asks for that. It returns what
 // the owner must be told.
-func (vs *Table) giveWay(ctx context.Context, v *Volume) (found []problem.Problem, err error) {
-	vs.scheduled.changing.Lock()
-	defer vs.scheduled.changing.Unlock()
-	s, err := vs.Schedule(ctx, v.ID)
+func (sc *scheduler) giveWay(ctx context.Context, v *Volume) (found []problem.Problem, err error) {
+	sc.changing.Lock()
+	defer sc.changing.Unlock()
+	s, err := sc.load(ctx, v.ID)
 	if err != nil || !s.GivesWay {
 		return nil, err
 	}
-	now, name := vs.o.Clock.Now(), v.Name()
+	now, name := sc.o.Clock.Now(), v.Name()
 	if now.Sub(s.GaveWay.Last).Abs() > gaveWayShown {
 		s.GaveWay = gaveWay{}
 	}
-	free, lack, err := vs.shortage(ctx, v)
+	free, lack, err := sc.shortage(ctx, v)
 	// Deleted data is free only after the delay of GC. Judging sooner would delete more than is needed.
-	if gc := &vs.o.Config.GC; err == nil && lack > 0 && now.Sub(s.GaveWay.Last).Abs() > gc.Delay+3*gc.Interval {
+	if gc := &sc.o.Config.GC; err == nil && lack > 0 && now.Sub(s.GaveWay.Last).Abs() > gc.Delay+3*gc.Interval {
 		var list []vfs.Snapshot
 		list, err = v.Local.Snapshots(ctx)
 		spare, kept := splitSpare(list, now)
 		switch {
 		case worthDeleting(spare, free):
-			err = vs.deleteEarly(ctx, v, &s, spare, lack)
+			err = sc.deleteEarly(ctx, v, &s, spare, lack)
 		case worthDeleting(kept, free):
 			found = append(found, problem.New("snapshots_hold_space", problem.Warning, name,
 				"volume %s has %s left, and its last daily snapshots hold %s that it no longer has. They are not deleted for space", name, units.FormatSize(free), units.FormatSize(held(kept))).
@@ -70,8 +71,8 @@ func (vs *Table) giveWay(ctx context.Context, v *Volume) (found []problem.Proble
 
 // shortage returns the bytes that still fit into a volume, and how many more must be free to end a shortage. Drives that
 // are away or cannot hold the volume's copies are no shortage: deleting snapshots would not help.
-func (vs *Table) shortage(ctx context.Context, v *Volume) (free, lack int64, err error) {
-	ds := vs.o.Drives
+func (sc *scheduler) shortage(ctx context.Context, v *Volume) (free, lack int64, err error) {
+	ds := sc.o.Drives
 	_, p, err := v.Local.EffectivePolicy(ctx, fsapi.RootIno)
 	if err == nil {
 		err = ds.RefreshCapacity(ctx, ds.Awake())
@@ -79,7 +80,7 @@ func (vs *Table) shortage(ctx context.Context, v *Volume) (free, lack int64, err
 	if err != nil {
 		return 0, 0, err
 	}
-	stored, known := ds.StoredOn(ctx, p.Copies)
+	stored, known := drives.StoredOn(ctx, ds, p.Copies)
 	if !known {
 		return 0, 0, nil
 	}
@@ -122,16 +123,16 @@ func held(list []vfs.Snapshot) (bytes int64) {
 func worthDeleting(list []vfs.Snapshot, free int64) bool { return held(list) > free/shortDivisor }
 
 // deleteEarly deletes snapshots in their order until they held lack bytes, and records that in s. REQUIRES
-// vs.scheduled.changing.
-func (vs *Table) deleteEarly(ctx context.Context, v *Volume, s *Schedule, spare []vfs.Snapshot, lack int64) (err error) {
+// sc.changing.
+func (sc *scheduler) deleteEarly(ctx context.Context, v *Volume, s *Schedule, spare []vfs.Snapshot, lack int64) (err error) {
 	for ; lack > 0 && held(spare) > 0; spare = spare[1:] {
 		old := &spare[0]
 		if err = v.Local.DeleteSnapshot(ctx, Admin, old.Name); err != nil {
 			break
 		}
-		vs.o.Log.Warn("deleted a scheduled snapshot early, because space is short", "volume", v.Name(), "snapshot", old.Name, "bytes", old.Held)
-		s.GaveWay = gaveWay{Last: vs.o.Clock.Now(), Count: s.GaveWay.Count + 1, Bytes: s.GaveWay.Bytes + old.Held}
+		sc.o.Log.Warn("deleted a scheduled snapshot early, because space is short", "volume", v.Name(), "snapshot", old.Name, "bytes", old.Held)
+		s.GaveWay = gaveWay{Last: sc.o.Clock.Now(), Count: s.GaveWay.Count + 1, Bytes: s.GaveWay.Bytes + old.Held}
 		lack -= old.Held
 	}
-	return errors.Join(IgnoreNotExist(err), vs.o.Meta.PutSettingJSON(ctx, scheduleSetting(v.ID), s))
+	return errors.Join(IgnoreNotExist(err), sc.o.Meta.PutSettingJSON(ctx, scheduleSetting(v.ID), s))
 }

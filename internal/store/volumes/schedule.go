@@ -58,8 +58,12 @@ func (vs *Table) CheckSnapshotName(ctx context.Context, v *Volume, name string) 
 }
 
 // Schedule returns a volume's snapshot schedule; zero if it has none.
-func (vs *Table) Schedule(ctx context.Context, id fsapi.VolumeID) (s Schedule, err error) {
-	_, err = vs.o.Meta.SettingJSON(ctx, scheduleSetting(id), "the schedule of volume "+fmt.Sprint(id), &s)
+func (vs *Table) Schedule(ctx context.Context, id fsapi.VolumeID) (Schedule, error) {
+	return vs.scheduled.load(ctx, id)
+}
+
+func (sc *scheduler) load(ctx context.Context, id fsapi.VolumeID) (s Schedule, err error) {
+	_, err = sc.o.Meta.SettingJSON(ctx, scheduleSetting(id), "the schedule of volume "+fmt.Sprint(id), &s)
 	return s, err
 }
 
@@ -96,8 +100,8 @@ func (vs *Table) applySchedule(ctx context.Context, v *Volume) error {
 	s, err := vs.Schedule(ctx, v.ID)
 	if err == nil && !s.IsZero() && v.Local.ServedSnapshot() == 0 { // a site replica gets its snapshots from the source
 		var short error
-		found, short = vs.giveWay(ctx, v) // first: a full store may refuse the next snapshot
-		err = errors.Join(short, vs.rotate(ctx, v, s.Schedule))
+		found, short = vs.scheduled.giveWay(ctx, v) // first: a full store may refuse the next snapshot
+		err = errors.Join(short, vs.scheduled.rotate(ctx, v, s.Schedule))
 	}
 	if err != nil {
 		found = append(found, problem.New("schedule_failed", problem.Warning, v.Name(), "snapshots of volume %s could not be taken as scheduled: %s", v.Name(), problem.OneLine(err)).
@@ -108,12 +112,12 @@ func (vs *Table) applySchedule(ctx context.Context, v *Volume) error {
 }
 
 // rotate creates the snapshot that is due, and deletes surplus ones.
-func (vs *Table) rotate(ctx context.Context, v *Volume, s policy.Schedule) error {
+func (sc *scheduler) rotate(ctx context.Context, v *Volume, s policy.Schedule) error {
 	list, err := v.Local.Snapshots(ctx)
 	if err != nil {
 		return err
 	}
-	now := vs.o.Clock.Now()
+	now := sc.o.Clock.Now()
 	slot := s.Slot(now)
 	taken := []time.Time{slot}
 	due := true
@@ -140,22 +144,23 @@ func (vs *Table) rotate(ctx context.Context, v *Volume, s policy.Schedule) error
 	return nil
 }
 
-// scheduleState is what the schedules of all volumes share. Safe for concurrent use.
-type scheduleState struct {
+// scheduler keeps and applies the schedules of all volumes. Safe for concurrent use.
+type scheduler struct {
+	o        *Options
 	changing sync.Mutex // held while a stored schedule is read and written back
 
 	mu       sync.Mutex
 	problems map[fsapi.VolumeID][]problem.Problem // of the last round; guarded by mu
 }
 
-func (s *scheduleState) set(id fsapi.VolumeID, found []problem.Problem) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.problems == nil {
-		s.problems = map[fsapi.VolumeID][]problem.Problem{}
+func (sc *scheduler) set(id fsapi.VolumeID, found []problem.Problem) {
+	sc.mu.Lock()
+	defer sc.mu.Unlock()
+	if sc.problems == nil {
+		sc.problems = map[fsapi.VolumeID][]problem.Problem{}
 	}
-	if s.problems[id] = found; len(found) == 0 {
-		delete(s.problems, id)
+	if sc.problems[id] = found; len(found) == 0 {
+		delete(sc.problems, id)
 	}
 }
 
@@ -177,17 +182,17 @@ func (vs *Table) SetSchedule(ctx context.Context, req api.ScheduleSet) (api.Sche
 	if err != nil {
 		return api.Schedule{}, err
 	}
-	s, err := vs.storeSchedule(ctx, v, &req)
+	s, err := vs.scheduled.store(ctx, v, &req)
 	if err != nil {
 		return api.Schedule{}, err
 	}
 	return ScheduleOf(v, s), vs.applySchedule(ctx, v)
 }
 
-func (vs *Table) storeSchedule(ctx context.Context, v *Volume, req *api.ScheduleSet) (Schedule, error) {
-	vs.scheduled.changing.Lock()
-	defer vs.scheduled.changing.Unlock()
-	was, err := vs.Schedule(ctx, v.ID)
+func (sc *scheduler) store(ctx context.Context, v *Volume, req *api.ScheduleSet) (Schedule, error) {
+	sc.changing.Lock()
+	defer sc.changing.Unlock()
+	was, err := sc.load(ctx, v.ID)
 	if err != nil {
 		return was, err
 	}
@@ -205,9 +210,9 @@ func (vs *Table) storeSchedule(ctx context.Context, v *Volume, req *api.Schedule
 	}
 	switch {
 	case !s.IsZero():
-		return s, vs.o.Meta.PutSettingJSON(ctx, scheduleSetting(v.ID), s)
+		return s, sc.o.Meta.PutSettingJSON(ctx, scheduleSetting(v.ID), s)
 	case was.IsZero() && (s.Protected || s.GivesWay):
 		return was, fsapi.Errorf(fsapi.Invalid, "volume %s has no schedule yet: also give how many snapshots to keep, as in --hourly 24 --daily 7", v.Name())
 	}
-	return Schedule{}, vs.o.Meta.DeleteSetting(ctx, scheduleSetting(v.ID))
+	return Schedule{}, sc.o.Meta.DeleteSetting(ctx, scheduleSetting(v.ID))
 }

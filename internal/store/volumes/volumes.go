@@ -95,7 +95,7 @@ type Table struct {
 	o         Options
 	router    Router
 	remote    remoteAck
-	scheduled scheduleState
+	scheduled scheduler
 
 	mu   sync.RWMutex
 	open map[string]*Volume         // guarded by mu
@@ -188,7 +188,7 @@ func (vs *Table) All() []*Volume {
 // New returns an empty table. It does no I/O: Open does.
 func New(o Options) *Table {
 	vs := &Table{o: o, router: noRoutes{}, open: map[string]*Volume{}, ids: map[fsapi.VolumeID]*Volume{}, reclaiming: make(chan struct{}, 1)}
-	vs.remote.o, vs.Trash.o, vs.Trash.volumes = &vs.o, &vs.o, vs
+	vs.scheduled.o, vs.remote.o, vs.Trash.o, vs.Trash.volumes = &vs.o, &vs.o, &vs.o, vs
 	return vs
 }
 
