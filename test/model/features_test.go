@@ -17,7 +17,7 @@ func flush(w *world, _ step) error { return post(w.front, "/v1/admin/flush", api
 
 // collect frees space without the usual delay, which a cluster does not allow.
 func collect(w *world, _ step) error {
-	return post(w.front, "/v1/admin/gc", api.GC{SkipDelay: w.kind != cluster})
+	return post(w.front, "/v1/admin/gc", api.GC{SkipDelay: w.kind != cluster, Surplus: true})
 }
 
 // fsck has the server check its records and read its data.

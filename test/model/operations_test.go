@@ -87,7 +87,7 @@ var operations = []operation{
 	{name: "defrag", feature: "defrag", weight: 3, run: defrag},
 
 	{name: "policy", feature: "policies", weight: 6, draw: drawPolicy, run: setPolicy, anyVolume: true},
-	{name: "end-grace", feature: "policies", weight: 3, run: endGrace},
+	{name: "end-grace", run: endGrace},
 	{name: "kept-copies", run: keptCopies},
 	{name: "evict", feature: "policies", weight: 2, stores: oneMachine, run: evict, anyVolume: true},
 	{name: "complete", feature: "policies", weight: 4, run: complete},

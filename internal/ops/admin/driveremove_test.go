@@ -14,6 +14,7 @@ import (
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/store/survival"
 	"github.com/strakefs/strake/internal/vfs"
 )
 
@@ -36,6 +37,7 @@ func TestRemoveReportsFailureOnlyOnceRetired(t *testing.T) {
 	cfg.Volume.Policy = "copies=hot:2"
 	n := openStore(t, cfg, t.TempDir(), "a", "b")
 	h := &Drives{meta: n.Meta, drives: n.Drives, manager: n.DriveManager, upkeep: n.Upkeep, tally: n.Tally, volumes: n.Volumes, log: n.Log}
+	h.Policies = func(context.Context) ([]survival.Policy, error) { return nil, nil }
 	var running sync.WaitGroup
 	defer running.Wait()
 	ctx, cancel := context.WithCancel(t.Context())
