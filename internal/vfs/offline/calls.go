@@ -176,7 +176,7 @@ func (fs *FS) Open(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.
 		return nil, err
 	}
 	if f.setOpened(opened); flags&vfs.OpenTrunc != 0 {
-		f.changed(nil)
+		_ = f.changed(nil)
 	}
 	return f, nil
 }
@@ -196,7 +196,7 @@ func (fs *FS) Create(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name str
 	}
 	f := &file{fs: fs, cred: c, flags: flags, place: fs.places.named(&a, parent, name)}
 	f.setOpened(opened)
-	f.changed(nil)
+	_ = f.changed(nil)
 	fs.cache.outdate(dir)
 	return a, f, nil
 }

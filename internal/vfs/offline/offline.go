@@ -87,14 +87,12 @@ func Open(ctx context.Context, dir Dir, o remote.Options) (*FS, error) {
 	return fs, nil
 }
 
-// keepUnsaved starts to write what the session has not saved to the spool. It returns the batch; nil: there is nothing.
-func (fs *FS) keepUnsaved() *batch {
-	b := newBatch(fs.spool.dir, fs.session.Unsaved.List(), &fs.places)
-	if b != nil {
+// keepUnsaved starts to write what the session has not saved to the spool.
+func (fs *FS) keepUnsaved() {
+	if b := newBatch(fs.spool.dir, fs.session.Unsaved.List(), &fs.places); b != nil {
 		b.discards = fs.session.Unsaved.Discards()
 		fs.spool.add(b)
 	}
-	return b
 }
 
 // Close saves everything at the server, or else in the spool, and ends the session. It fails if something is lost, or

@@ -98,7 +98,7 @@ func (l *laptop) options() remote.Options {
 	return o
 }
 
-func (l *laptop) shutDown() { l.ok(l.FS.Close(context.Background())) }
+func (l *laptop) shutDown() { l.ok(l.Close(context.Background())) }
 
 func (l *laptop) leave() {
 	l.out.Store(true)

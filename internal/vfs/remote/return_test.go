@@ -231,7 +231,7 @@ func TestLossIsNotCalledSaved(t *testing.T) {
 	t.Parallel()
 	l, ctx := newLaptop(t), t.Context()
 	l.shutDown()
-	l.rig.stop()
+	l.stop()
 	l.through = func(v *session.Volume) { v.FS = noSymlinks{v.FS} }
 	l.start()
 	l.boot()
