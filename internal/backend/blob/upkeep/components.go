@@ -161,7 +161,7 @@ func newComponents(o Options) *Upkeep {
 		sharedState: m, copier: u.pendingCopier, migrator: u.migrator, mu: newStepMutex(), failed: map[recheckID]recheckFailure{}, largeTrees: map[recheckID]bool{},
 	}
 	u.scheduler = &scheduler{sharedState: m, copier: u.pendingCopier, collector: u.collector, reencryptor: u.reencryptor, defrag: defrag, drives: w}
-	u.Grace = &GraceKeeper{sharedState: m, relayout: u.scheduler.Relayout}
-	u.scheduler.grace = u.Grace
+	u.Grace = &GraceKeeper{sharedState: m, relayout: u.Relayout}
+	u.grace = u.Grace
 	return u
 }
