@@ -1,7 +1,6 @@
 package setup
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -80,7 +79,10 @@ func (g *Guide) applyProposal(ctx context.Context, req api.ProposalChoice) (out 
 		return out, err
 	}
 	recommended := req.ID == api.RecommendedProposal
-	snapshots := *cmp.Or(req.Snapshots, new(recommended && !slices.Contains(p.Declined, api.RemindSnapshots)))
+	snapshots := recommended && !slices.Contains(p.Declined, api.RemindSnapshots)
+	if req.Snapshots != nil {
+		snapshots = *req.Snapshots
+	}
 	if why := g.refusal(); why != nil && recommended && snapshots {
 		out.Note = "The copies stay as they are. " + why.Error()
 	} else if out, err = g.setCopies(ctx, req); err != nil {
