@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"path"
+	"slices"
 	"strings"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -44,6 +45,9 @@ func (fs *FS) RestoreSnapshot(ctx context.Context, c *fsapi.Cred, r RestoreReque
 	}
 	if r.RemoveMissing && r.To != "" {
 		return done, fsapi.Errorf(fsapi.Invalid, "a restore as a copy removes nothing: leave out --to or --remove-missing")
+	}
+	if r.RemoveMissing && slices.Contains(splitPath(r.Path), "..") { // the snapshot may lack only a name on the way
+		return done, fsapi.Errorf(fsapi.Invalid, "%q has .. in it: give --remove-missing the plain path", r.Path)
 	}
 	src, err := fs.resolveInSnapshot(ctx, s.ID, r.Path)
 	if err != nil && (!r.RemoveMissing || fsapi.KindOf(err) != fsapi.NotExist) {

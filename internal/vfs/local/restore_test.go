@@ -345,6 +345,21 @@ func TestRestoreOneFile(t *testing.T) {
 	r.check()
 }
 
+// "new/../d" is missing in the snapshot only because of its first name.
+func TestRemoveMissingRefusesDetours(t *testing.T) {
+	r := newRig(t, rigOptions{})
+	r.furnish()
+	r.snapshot("s")
+	_, err := r.fs.Mknod(r.ctx, fsapi.Root, fsapi.RootIno, "new", vfs.NewNode{Type: fsapi.TypeDirectory, Mode: 0o755})
+	r.ok(err)
+	was := r.image("/")
+	for _, path := range []string{"new/../d", "new/.."} {
+		_, err := r.fs.RestoreSnapshot(r.ctx, fsapi.Root, local.RestoreRequest{Snapshot: "s", Path: path, RemoveMissing: true}, nil)
+		r.same("after "+path, r.image("/"), was)
+		r.fails(fsapi.Invalid, err)
+	}
+}
+
 // What is restored while it is open is seen by who has it open.
 func TestRestoreBeneathOpenFiles(t *testing.T) {
 	r := newRig(t, rigOptions{})
