@@ -118,6 +118,28 @@ func TestSnapshotsGiveWay(t *testing.T) {
 		t.Fatalf("with enough space, the snapshots are %q", all)
 	}
 
+	// What another tier holds does not make this one look full.
+	f.as("", 200, "", "POST /v1/admin/drives", fmt.Sprintf(`{"name": "attic", "path": %q, "tier": "cold"}`, t.TempDir()))
+	f.as("", 200, "", "POST /v1/admin/volumes", `{"name": "archive", "policy": "copies=cold:1"}`)
+	large := make([]byte, 64<<20)
+	_, _ = rand.Read(large)
+	if status, text := f.ask(f.boss, "PUT", f.s.restURL()+"/v1/files/f?volume=archive", string(large)); status/100 != 2 {
+		t.Fatal(text)
+	}
+	f.as("", 200, "", "POST /v1/admin/flush", "")
+	harness.Eventually(t, "the oldest snapshot holds its file", func() error {
+		s, err := v.Local.Snapshot(t.Context(), all[0])
+		if err == nil && s.Held == 0 {
+			err = fmt.Errorf("%s holds nothing", s.Name)
+		}
+		return err
+	})
+	f.as("", 200, "", "POST /v1/admin/drives/set", fmt.Sprintf(`{"name": "main", "quota": %d}`, 15<<20))
+	f.as("", 200, "", setSchedule, "{}")
+	if left := f.snapshots(); left[0] != all[0] {
+		t.Fatalf("with a third of the drive free, %q are left of %q", left, all)
+	}
+
 	f.as("", 200, "", "POST /v1/admin/drives/set", `{"name": "main", "quota": 4096}`)
 	harness.Eventually(t, "only the kept snapshots hold space", func() error {
 		f.as("", 200, "", setSchedule, "{}") // runs a round at once

@@ -84,25 +84,20 @@ func (t *Table) GivenUp(name string) bool {
 	return WantedState(rec) == drive.Retired || t.Successor(id) != 0
 }
 
-// StoredOn returns the bytes of all segments. known is false while they are being counted, or while the free space for
-// these copies says little: a drive of their tiers is unavailable, or too few are writable.
-func StoredOn(ctx context.Context, t *Table, copies []policy.Copy) (bytes int64, known bool) {
+// StoredOn returns the bytes that the writable drives of a copy's tier hold, as the data that would fill them with such
+// copies. known is false while they are being counted, or while the free space for the copy says little: one of the
+// drives is unavailable, or they are too few.
+func StoredOn(ctx context.Context, t *Table, c policy.Copy) (bytes int64, known bool) {
 	sum, err := t.tally.Summary(ctx)
-	for _, c := range sum.Classes {
-		bytes += c.Bytes
-	}
 	known = err == nil && sum.Ready
-	list, places := t.List(), t.Places()
-	for _, c := range copies {
-		writable := 0
-		for i := range list {
-			if d := &list[i]; d.Tier == c.Tier && t.Wanted(d.DriveRecord).Writable() {
-				writable, known = writable+1, known && places[d.ID].Available
-			}
+	list, places, writable := t.List(), t.Places(), 0
+	for i := range list {
+		if d := &list[i]; d.Tier == c.Tier && t.Wanted(d.DriveRecord).Writable() {
+			writable, known = writable+1, known && places[d.ID].Available
+			bytes += sum.Drives[d.ID].Parts.Bytes
 		}
-		known = known && writable >= c.Width()
 	}
-	return bytes, known
+	return bytes / int64(c.Width()) * int64(max(c.K, 1)), known && writable >= c.Width()
 }
 
 // unitsLocked returns the machine, rack and site of a drive. Outside a cluster, a NAS and a bucket with a local address

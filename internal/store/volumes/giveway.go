@@ -80,23 +80,30 @@ func (sc *scheduler) shortage(ctx context.Context, v *Volume) (free, lack int64,
 	if err != nil {
 		return 0, 0, err
 	}
-	stored, known := drives.StoredOn(ctx, ds, p.Copies)
-	if !known {
-		return 0, 0, nil
+	free = drives.UnknownCapacity
+	for _, c := range p.Copies { // each tier by itself: a large one must not make a small one look full
+		stored, known := drives.StoredOn(ctx, ds, c)
+		room, err := ds.LastAvailable(ctx, []policy.Copy{c})
+		if err != nil || !known {
+			return 0, 0, err
+		}
+		if !c.Evictable {
+			free, lack = min(free, room.AllCopies), max(lack, room.AllCopies/shortDivisor+stored/shortDivisor-room.AllCopies)
+		}
 	}
-	room, err := ds.LastAvailable(ctx, p.Copies)
-	return room.AllCopies, (room.AllCopies/shortDivisor + stored/shortDivisor) - room.AllCopies, err
+	return free, lack, nil
 }
 
 // splitSpare returns the snapshots that may give way, and the scheduled ones that may not. Both keep the order of list,
-// but undo snapshots come first: those that users cause must not push out the scheduled ones.
+// but undo snapshots come first: those that users cause must not push out the scheduled ones. On its first day an undo
+// snapshot is in neither list, because it may have the only copy of what its restore has replaced.
 func splitSpare(list []vfs.Snapshot, now time.Time) (spare, kept []vfs.Snapshot) {
 	var slots []time.Time
 	var scheduled []vfs.Snapshot
 	for _, s := range list {
 		if t, ok := policy.ParseSlotName(s.Name); ok && s.Auto && !s.Deleting {
 			slots, scheduled = append(slots, t), append(scheduled, s)
-		} else if s.IsUndo() && !s.Deleting {
+		} else if s.IsUndo() && !s.Deleting && now.Sub(s.Created) >= undoProtected {
 			spare = append(spare, s)
 		}
 	}
