@@ -214,11 +214,12 @@ func TestAlertsAreTestedAndKept(t *testing.T) {
 
 	f.as("", 200, "", add, `{"url": "`+hook.URL+`/topic"}`)
 	f.as("", 200, "", add, fmt.Sprintf(mail, "secret"))
-	f.as("", 200, "", add, `{"url": "`+hook.URL+`/topic"}`)
+	f.as("", 200, "ann@example.org no longer gets any", add, strings.Replace(fmt.Sprintf(mail, "secret"), "ann@", "ben@", 1))
+	f.as("", 200, "127.0.0.1 no longer gets any", add, `{"url": "`+hook.URL+`/topic?other"}`)
 	f.lacks(f.as("", 200, "", "GET /v1/status", ""), "No alerts")
 	f.lacks(f.as("", 200, "notify.email.password", "GET /v1/admin/config", ""), `"value":"secret"`, "/topic")
 	f.as("", 200, `[{"name":"e-mail"},{"name":"127.0.0.1"}]`, "POST /v1/admin/notices/test", "")
-	for range 5 {
+	for range 6 {
 		if text := <-got; !strings.Contains(text, "This is a test") {
 			t.Errorf("the message is %q", text)
 		}

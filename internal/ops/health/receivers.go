@@ -56,8 +56,24 @@ func (n *Notices) addReceiver(ctx context.Context, req api.SetupAlerts) (out api
 		return out, invalidField(field, "the test message was not delivered, so nothing was changed: %v", err)
 	}
 	changed, err := current.o.ChangeSettings(ctx, api.SettingsChange{Set: set})
+	changed.Notes = append(displaced(&now.Notify, &c.Notify), changed.Notes...)
 	out.Note = strings.Join(append([]string{"A test message was sent to " + cmp.Or(req.Email, list[0].Name) + ": see that it has arrived. Alerts go there from now on."}, changed.Notes...), "\n")
 	return out, err
+}
+
+// displaced names the receivers of have whose place is taken by the one receiver of added.
+func displaced(have, added *config.Notify) (notes []string) {
+	for _, w := range have.Webhooks {
+		if len(added.Webhooks) > 0 && w.Name == added.Webhooks[0].Name && w.URL != added.Webhooks[0].URL {
+			notes = append(notes, "The earlier webhook at "+w.Name+" no longer gets any. For several at one host, use [[notify.webhook]] in the configuration.")
+		}
+	}
+	for _, to := range have.Email.To {
+		if len(added.Email.To) > 0 && !slices.Contains(added.Email.To, to) {
+			notes = append(notes, to+" no longer gets any. To keep both, give the addresses together, separated by commas.")
+		}
+	}
+	return notes
 }
 
 func invalidField(field, format string, args ...any) error {
