@@ -3,7 +3,6 @@ package main
 import (
 	"fmt"
 
-	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/clock"
 )
@@ -17,6 +16,7 @@ type driveReplaceCmd struct {
 	bucketKeyFlags
 	SameDisk bool `help:"Even if the new place is on the disk of the old one, or of the system."`
 	TakeOver bool `help:"Claim a place that belongs to another store or another copy of this one, which is gone for good: two stores in one place destroy each other's data."`
+	yesFlag
 }
 
 func (c *driveReplaceCmd) Run(g *globals) error {
@@ -28,7 +28,7 @@ func (c *driveReplaceCmd) Run(g *globals) error {
 	if err != nil {
 		return err
 	}
-	r, err := client.Call[api.DriveReplaced](g.ctx, g.client(), "POST", "/v1/admin/drives/replace", api.DriveReplace{
+	r, err := postConfirmed[api.DriveReplaced](g, c.yesFlag, "/v1/admin/drives/replace", api.DriveReplace{
 		Name: c.Name, Path: path, DriveSettings: c.asked(), Keys: keys, SameDisk: c.SameDisk, TakeOver: c.TakeOver,
 	})
 	if err != nil {

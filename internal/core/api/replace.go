@@ -19,4 +19,5 @@ type DriveReplaced struct {
 	Drive Drive `json:"drive"`
 	Old   Drive `json:"old"`
 	Job   Job   `json:"job"`
+	Warned
 }

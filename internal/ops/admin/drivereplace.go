@@ -24,6 +24,9 @@ func (h *Drives) replaceDrive(ctx context.Context, req api.DriveReplace) (api.Dr
 	if err != nil {
 		return out, err
 	}
+	if err := h.confirmReplacement(ctx, id, &req); err != nil {
+		return out, err
+	}
 	by, err := h.manager.Replace(ctx, id, req, s.Drives[id].Parts.Bytes)
 	if err != nil {
 		return out, err

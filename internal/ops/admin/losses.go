@@ -192,6 +192,19 @@ func (h *Drives) confirmWithout(ctx context.Context, name string, further ...str
 	return rest.Confirm(ctx, append(further, losses...)...)
 }
 
+// confirmReplacement confirms a new drive that has another tier than the old one, or is in the house while that was not.
+func (h *Drives) confirmReplacement(ctx context.Context, id fsapi.DriveID, req *api.DriveReplace) error {
+	var losses []string
+	old, _ := h.drives.Record(id)
+	if old.Kind == drives.KindBucket && (!drives.IsURL(req.Path) || drives.Nearby(req.Path) && !drives.Nearby(old.Where)) {
+		losses = append(losses, "Drive "+old.Name+" is a bucket, and the new place is on this site: its copies then do not survive a fire or theft here.")
+	}
+	if req.Tier != nil && *req.Tier != old.Tier && fsapi.TierRank(*req.Tier) >= 0 {
+		return h.confirmWithout(ctx, req.Name, losses...)
+	}
+	return rest.Confirm(ctx, losses...)
+}
+
 // setSchedule confirms a schedule that keeps fewer snapshots, and sets it.
 func (h *snapshotAdmin) setSchedule(ctx context.Context, req api.ScheduleSet) (api.Schedule, error) {
 	v, err := h.volumes.Get(req.Volume)
