@@ -47,6 +47,33 @@ func TestCredentialsStillWork(t *testing.T) {
 	})
 }
 
+// TestLaptopStillComesHome: the offline folder of a release's laptop is readable, and its unsent write arrives.
+func TestLaptopStillComesHome(t *testing.T) {
+	harness.FUSE(t)
+	isolate(t, "v1[2-9]/household.tar.gz", func(c *cluster) {
+		const home = clientsDir + "/away"
+		laptop := func(args ...string) error {
+			cmd := c.command(args...)
+			cmd.Env = []string{"HOME=" + home, "PATH=" + os.Getenv("PATH")}
+			if out, err := cmd.CombinedOutput(); err != nil {
+				return fmt.Errorf("%w: %s", err, out)
+			}
+			return nil
+		}
+		c.Setenv("STRAKE_CLOCK_AHEAD", "") // a paired computer checks the server's certificate by the real time
+		err := laptop("connect")           // it fails without the server, but mounts
+		if got, _ := os.ReadFile(home + "/Strake/family/plan"); string(got) != "of the family" {
+			c.Errorf("the offline file has %q: %v", got, err)
+		}
+		c.data = clusterRoot + "/nas"
+		c.server = harness.Serve(c, c.serveCommand("nas"))
+		harness.Eventually(c, "everything is saved", func() error { return laptop("status") })
+		c.says("written at the door", "cat", "/home/ann/essay")
+		c.must(laptop("umount", home+"/Strake"))
+		c.stop()
+	})
+}
+
 // TestKitStillRecovers: a release's kit and disk bring the store back, without its data directory and password.
 func TestKitStillRecovers(t *testing.T) {
 	isolate(t, households, func(c *cluster) {
