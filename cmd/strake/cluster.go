@@ -186,9 +186,9 @@ func (c *clusterAutoCmd) Run(g *globals) error {
 		return err
 	}
 	if c.DryRun {
-		return g.out.done(v, "nothing was changed. Without --dry-run: %s", v.Note)
+		return g.out.done(v, "nothing was changed. Without --dry-run: %s", inert.Lines(v.Note))
 	}
-	return g.out.done(v, "the cluster is automatic now: %s\n'strake cluster check' exits with 0 when any one node may fail", v.Note)
+	return g.out.done(v, "the cluster is automatic now: %s\n'strake cluster check' exits with 0 when any one node may fail", inert.Lines(v.Note))
 }
 
 type clusterOneCopyCmd struct {
@@ -201,7 +201,7 @@ func (c *clusterOneCopyCmd) Run(g *globals) error {
 	if err != nil {
 		return err
 	}
-	return g.out.done(v, "%s", v.Note)
+	return g.out.done(v, "%s", inert.Lines(v.Note))
 }
 
 type clusterVotersCmd struct {
@@ -214,7 +214,7 @@ func (c *clusterVotersCmd) Run(g *globals) error {
 	if err != nil {
 		return err
 	}
-	return g.out.done(v, "the voters will be %s: %s", strings.Join(c.Names, ", "), v.Note)
+	return g.out.done(v, "the voters will be %s: %s", strings.Join(c.Names, ", "), inert.Lines(v.Note))
 }
 
 type clusterRecoverCmd struct {
@@ -262,7 +262,7 @@ func (c *clusterRemoveCmd) Run(g *globals) error {
 
 func printLeft(g *globals, v *api.ClusterLeft, done string) error {
 	if !v.HasLeft {
-		return g.out.done(v, "node %s has not left yet: %s", v.Name, v.Note)
+		return g.out.done(v, "node %s has not left yet: %s", v.Name, inert.Lines(v.Note))
 	}
 	return g.out.done(v, "node %s %s%s", v.Name, done, noteText(v.Note))
 }
