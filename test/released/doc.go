@@ -15,7 +15,8 @@
 // a store that was killed under a client of NFS version 4. From v9.1 on there is a household:
 // a server with people, shares, links, paired devices, SSE-C objects and a recovery kit, and a
 // cluster with a witness. From v11 on it has rights that a paired computer has made, a shared folder that has
-// moved with its trash, and a second factor.
+// moved with its trash, and a second factor. From v12 on it has a laptop with an unsent write and an offline folder,
+// a protected schedule, a renamed file with history, and copies in their grace period.
 //
 // A release that keeps the stored format of vN is named vN.1, vN.2 and so on. v9.1 is commit 5ae419e9.
 package released

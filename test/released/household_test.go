@@ -93,6 +93,10 @@ func TestWitnessStillVotes(t *testing.T) {
 		for _, name := range []string{"n1", "n2", "witness"} {
 			servers[name] = harness.Start(c, c.serveCommand(name))
 		}
+		if _, err := os.Stat(clientsDir + "/away"); err == nil { // from v12 on
+			c.says("strake policy set /lowered copies=inherit", "status")
+			c.says("", "policy", "set", "/lowered", "copies=inherit")
+		}
 		c.says("", "cluster", "check")
 		var leader string
 		c.untilNodes("there is a leader, and the witness votes", func(nodes []node) bool {
@@ -159,6 +163,9 @@ func (h *household) useAll() {
 	if _, err := os.Stat(clientsDir + "/totp"); err == nil { // from v11 on
 		h.useSecondFactor()
 		h.useDerivedRights()
+	}
+	if _, err := os.Stat(clientsDir + "/away"); err == nil { // from v12 on
+		h.says("/family/draft", "versions", "/family/final")
 	}
 }
 
