@@ -18,7 +18,7 @@ func TestRequestsOfPages(t *testing.T) {
 		t.Fatal(err)
 	}
 	dir := t.TempDir()
-	for name, text := range map[string]string{"api.mjs": string(script), "test.mjs": `
+	for name, text := range map[string]string{"api.mjs": string(script), "package.json": `{"type": "module"}`, "ask.js": "export let ask // it needs a browser", "test.mjs": `
 import assert from 'node:assert'
 import { get } from './api.mjs'
 delete URLSearchParams.prototype.size
