@@ -184,7 +184,7 @@ func TestFailing(t *testing.T) {
 		t.Errorf("%v, %v", out, err)
 	}
 	none, _ := telling(t, b, newHand(0))
-	if _, err := none.Test(t.Context()); err == nil || !strings.Contains(err.Error(), "[notify.email]") {
+	if _, err := none.Test(t.Context()); err == nil || !strings.Contains(err.Error(), "strake setup --alert-url") {
 		t.Errorf("a test without receivers: %v", err)
 	}
 }
