@@ -88,7 +88,10 @@ func (p *Point) SetAside() (found bool, err error) {
 	defer p.Seal()
 	aside := Aside(p.path)
 	if err = os.Mkdir(aside, 0o700); errors.Is(err, fs.ErrExist) {
-		err = nil
+		var st unix.Stat_t
+		if err = unix.Lstat(aside, &st); err == nil && (st.Mode&unix.S_IFMT != unix.S_IFDIR || int(st.Uid) != os.Geteuid()) {
+			err = errors.New("that is not a directory of yours")
+		}
 	}
 	for _, name := range names {
 		if err == nil {
