@@ -27,7 +27,7 @@ func (t *Table) Flush(ctx context.Context) error {
 // counts as pending.
 func (t *Table) AddBacklog(ctx context.Context, b api.Backlog) api.Backlog {
 	silent := t.counts()
-	askAll(ctx, t, http.MethodGet, "/v1/admin/wal", nil, func(g *groupClient, w api.Wal) {
+	_ = askAll(ctx, t, http.MethodGet, "/v1/admin/wal", nil, func(g *groupClient, w api.Wal) {
 		delete(silent, g.number)
 		b = SumBacklogs(b, w.Backlog)
 	})

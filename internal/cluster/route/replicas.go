@@ -15,7 +15,7 @@ import (
 // Replicas implements site.Routes: the replicas and standbys of further groups, under their names here.
 func (t *Table) Replicas(ctx context.Context) (out api.VolumeReplicas) {
 	names := t.Names()
-	askAll(ctx, t, http.MethodGet, "/v1/admin/replicas", api.Empty{}, func(g *groupClient, rt api.VolumeReplicas) {
+	_ = askAll(ctx, t, http.MethodGet, "/v1/admin/replicas", api.Empty{}, func(g *groupClient, rt api.VolumeReplicas) {
 		for _, x := range rt.Replicas {
 			if x.Volume = names[RemoteName{g.number, x.Volume}]; x.Volume != "" {
 				out.Replicas = append(out.Replicas, x)

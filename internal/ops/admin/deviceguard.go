@@ -2,6 +2,7 @@ package admin
 
 import (
 	"context"
+	"errors"
 	"net/http"
 	"slices"
 
@@ -28,7 +29,9 @@ func (a *API) GuardSnapshots(list []rest.Endpoint) []rest.Endpoint {
 		if a.users.users.Issuers().DeviceOf(rest.IssuerOf(ctx)) == "" {
 			return ctx, nil
 		}
+		routed, silent := a.snapshots.routes.Schedules(ctx) // a group that does not answer may have one
 		all, err := a.snapshots.listSchedules(ctx, api.Empty{})
+		all.Schedules, err = append(all.Schedules, routed...), errors.Join(err, silent)
 		if i := slices.IndexFunc(all.Schedules, func(s api.Schedule) bool { return s.Protected }); i >= 0 {
 			err = fsapi.Errorf(fsapi.Access, "a paired device may not do this, because it could destroy the protected snapshots of volume %s: do it on the server, or in the console", all.Schedules[i].Volume)
 		}
@@ -50,7 +53,11 @@ func (h *snapshotAdmin) checkVolumeDeletion(ctx context.Context, name string) (e
 		s, err = h.volumes.Schedule(ctx, v.ID)
 		protected = s.Protected
 	} else if h.routes.Named(name) != nil {
-		protected = slices.ContainsFunc(h.routes.Schedules(ctx), func(s api.Schedule) bool { return s.Volume == name && s.Protected })
+		routed, silent := h.routes.Schedules(ctx)
+		protected = slices.ContainsFunc(routed, func(s api.Schedule) bool { return s.Volume == name && s.Protected })
+		if !protected && silent != nil && volumes.RequireServer(ctx, name, "delete the volume") != nil {
+			err = silent // it may be protected
+		}
 	}
 	if !protected {
 		return err

@@ -208,6 +208,7 @@ func (h *snapshotAdmin) listSchedules(ctx context.Context, _ api.Empty) (api.Sch
 			out.Schedules = append(out.Schedules, volumes.ScheduleOf(v, s))
 		}
 	}
-	out.Schedules = append(out.Schedules, h.routes.Schedules(ctx)...)
+	routed, _ := h.routes.Schedules(ctx) // status names a group that does not answer
+	out.Schedules = append(out.Schedules, routed...)
 	return out, nil
 }
