@@ -15,6 +15,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/inert"
 	"github.com/strakefs/strake/internal/core/units"
+	"github.com/strakefs/strake/internal/store/recovery"
 )
 
 type drillCmd struct {
@@ -25,6 +26,7 @@ type drillCmd struct {
 	Sample       units.Size `help:"About how much to read (default: drill.sample of the configuration)." placeholder:"SIZE" xor:"amount"`
 	PasswordFile string     `help:"File with your copy of the password (default: STRAKE_PASSWORD, else the server's keys that would be left, else ask)." type:"path" placeholder:"FILE" env:"STRAKE_PASSWORD_FILE"`
 	KeyFile      string     `help:"Your copy of the key file, instead of a password." type:"path" placeholder:"FILE"`
+	Kit          string     `help:"Your recovery kit, instead of a password." type:"path" placeholder:"FILE"`
 	Last         bool       `help:"Show the result of the last drill, and run none."`
 }
 
@@ -42,6 +44,7 @@ func (c *drillCmd) Run(g *globals) error {
 	p := &drillPrinter{g: g, bar: newProgress(g), files: []api.DrillFile{}}
 	end, err := p.follow(req)
 	if err == nil && end.NeedsKey && term.IsTerminal(int(os.Stdin.Fd())) {
+		fmt.Fprintln(os.Stderr, "A recovery needs your own copy of the password. If you have a recovery kit instead, press Ctrl-C and add --kit FILE.")
 		if req.Password, err = readPassword("", "Password of the store: ", "--password-file"); err == nil {
 			end, err = p.follow(req)
 		}
@@ -63,6 +66,12 @@ func (c *drillCmd) Run(g *globals) error {
 func (c *drillCmd) request() (req api.Drill, err error) {
 	req = api.Drill{DrillLoss: api.DrillLoss{Failed: c.Without, Spared: c.Keep, OnlyNamed: c.Alone}, ReadAll: c.All, SampleBytes: int64(c.Sample)}
 	switch {
+	case c.Kit != "":
+		var f *os.File
+		if f, err = os.Open(c.Kit); err == nil {
+			defer f.Close()
+			_, req.Key, err = recovery.ReadKit(f) // the server would take a mistyped kit for a key file
+		}
 	case c.KeyFile != "":
 		if req.Key, err = os.ReadFile(c.KeyFile); err == nil && len(req.Key) == 0 {
 			err = fsapi.Errorf(fsapi.Invalid, "the key file %s is empty", c.KeyFile)

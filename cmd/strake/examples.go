@@ -181,7 +181,7 @@ var examples = map[string][]string{
 	"job cancel":               {"12"},
 	"job rate":                 {"50MB/s", "0"},
 	"gc":                       {"", "--now"},
-	"drill":                    {"--without disk2", "--without machine --all --password-file FILE"},
+	"drill":                    {"--without disk2", "--without machine --kit kit.txt", "--without machine --all --password-file FILE"},
 	"fsck":                     {"", "--online"},
 	"meta backup":              {"--to /mnt/usb/strake-meta"},
 	"meta dump":                {"--encrypt meta.dump"},

@@ -188,7 +188,7 @@ var layers = []layer{
 	{pkg: "store/survival"},
 	{pkg: "store/kit", imports: "backend/drive/identity backend/keyring core/api core/textfile"},
 	{pkg: "store/readonly", imports: "backend/blob backend/checkpoint backend/drive backend/kv backend/kv/bucket backend/kv/pebble backend/meta core/osfs"},
-	{pkg: "store/drill", imports: "store/readonly backend/blob backend/checkpoint backend/drive backend/keyring backend/kv backend/meta core/osfs"},
+	{pkg: "store/drill", imports: "store/kit store/readonly backend/blob backend/checkpoint backend/drive backend/keyring backend/kv backend/meta core/osfs"},
 	{pkg: "store/tokens", below: true},
 	{pkg: "store/drives", imports: "store/datadir", below: true},
 	{pkg: "store/backup", imports: "store/datadir store/drives", below: true},

@@ -23,7 +23,7 @@ type Drill struct {
 	ReadAll     bool   `json:"all,omitempty"`    // read every file, not a sample
 	SampleBytes int64  `json:"sample,omitempty"` // about how many bytes to read; 0: drill.sample of the configuration
 	Password    string `json:"password,omitempty"`
-	Key         []byte `json:"key,omitempty"` // the content of a key file
+	Key         []byte `json:"key,omitempty"` // the content of a key file, or of a recovery kit
 }
 
 // DrillEvent is one line of a running drill: a plan, a lost file, progress, or the end.

@@ -70,7 +70,7 @@ type plan struct {
 // newPlan resolves the names of a failure: fsapi.NotExist, fsapi.Invalid.
 func newPlan(l *Layout, loss api.DrillLoss) (*plan, error) {
 	if len(loss.Failed) == 0 {
-		return nil, fsapi.Errorf(fsapi.Invalid, "name what to treat as lost: %s", l.choices())
+		return nil, fsapi.Errorf(fsapi.Invalid, "name what to treat as lost: %s. For example: strake drill --without machine", l.choices())
 	}
 	p := &plan{Layout: l, loss: loss, nodes: map[string]bool{}, disks: map[string]string{}, domains: map[string]string{}}
 	for _, name := range loss.Failed {

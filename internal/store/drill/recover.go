@@ -17,12 +17,13 @@ import (
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/units"
+	"github.com/strakefs/strake/internal/store/kit"
 	"github.com/strakefs/strake/internal/store/readonly"
 )
 
 // ErrNeedsKey is in the error of a drill that was given no password, where all that the
 // server opens the keyring with would be lost.
-var ErrNeedsKey = errors.New("give your own copy with --password-file or --key-file")
+var ErrNeedsKey = errors.New("give the recovery kit with --kit, or your own copy with --password-file or --key-file")
 
 // Key is something with which the server opens the keyring, and where it gets that from.
 type Key struct {
@@ -292,6 +293,9 @@ func (r *run) candidates(from origin, data []byte) ([]Key, error) {
 	case r.req.Password != "":
 		return []Key{{KEK: keyring.Password([]byte(r.req.Password), keyring.Params{}), Name: "the password that you gave"}}, nil
 	case len(r.req.Key) > 0:
+		if k, err := kit.Parse(r.req.Key); err == nil {
+			return []Key{{KEK: k.Key.KEK(), Name: "recovery kit " + k.Key.ID()}}, nil
+		}
 		return []Key{{KEK: keyring.GivenKey(r.req.Key), Name: "the key file that you gave"}}, nil
 	}
 	wraps, err := keyring.Wrappings(data)

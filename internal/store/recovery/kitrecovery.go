@@ -53,17 +53,23 @@ type KitRecovery struct {
 	restored bool // the first group is in it
 }
 
+// ReadKit returns the recovery kit in r, and its text. The errors are those of kit.Parse, and fsapi.IO.
+func ReadKit(r io.Reader) (k *kit.Kit, text []byte, err error) {
+	if text, err = io.ReadAll(io.LimitReader(r, kit.MaxSize+1)); err != nil {
+		return nil, nil, fsapi.Wrap(fsapi.IO, err, "read the recovery kit")
+	}
+	k, err = kit.Parse(text)
+	return k, text, err
+}
+
 // NewKitRecovery reads a kit and looks for the drives. It changes nothing, but puts the keys of a bucket that
 // holds the metadata into the environment of the process. fsapi.NotExist: no drive was found.
 func NewKitRecovery(ctx context.Context, cfg config.Config, req KitRequest) (*KitRecovery, error) {
-	text, err := io.ReadAll(io.LimitReader(req.Kit, kit.MaxSize+1))
+	parsed, _, err := ReadKit(req.Kit)
 	if err != nil {
-		return nil, fsapi.Wrap(fsapi.IO, err, "read the recovery kit")
-	}
-	k := &KitRecovery{req: req, cfg: cfg, absent: map[string]error{}, owner: ownerOf(cfg.Data.Dir)}
-	if k.kit, err = kit.Parse(text); err != nil {
 		return nil, err
 	}
+	k := &KitRecovery{req: req, cfg: cfg, kit: parsed, absent: map[string]error{}, owner: ownerOf(cfg.Data.Dir)}
 	switch e := k.engine(); {
 	case e != nil:
 		if req.Keys != nil { // they win over those of the environment

@@ -88,11 +88,7 @@ func OpenSource(ctx context.Context, req SourceRequest) (*Source, error) {
 	}
 	k := &kit.Kit{}
 	if req.Kit != nil {
-		text, err := io.ReadAll(io.LimitReader(req.Kit, kit.MaxSize+1))
-		if err != nil {
-			return nil, fsapi.Wrap(fsapi.IO, err, "read the recovery kit")
-		}
-		if k, err = kit.Parse(text); err != nil {
+		if k, _, err = ReadKit(req.Kit); err != nil {
 			return nil, err
 		}
 		keks = slices.Insert(keks, 0, k.Key.KEK())

@@ -35,7 +35,7 @@ const drill = async () => {
     title: 'Try a recovery', label: 'Try it', text: 'Strake pretends that something is lost, and reads your files from what is left. Nothing is changed.',
     fields: [
       { name: 'without', label: 'Without', choices: [['machine', 'this machine and its disks'], ...drives.map(d => [d.name, 'drive ' + d.name])], value: 'machine' },
-      { name: 'password', label: 'Password of the store', type: 'password', hint: 'Needed if it would be lost with the machine: the drill proves that your copy of it works.' },
+      { name: 'password', label: 'Password of the store', type: 'password', hint: 'Needed if it would be lost with the machine: the drill proves that your copy of it works. If you have a recovery kit instead, run the command below with --kit FILE.' },
     ],
     command: v => `strake drill --without ${sh(v.without)}`,
     go: async (v, say) => { await stream('admin/drill', { without: [v.without], password: v.password }, e => e.phase && say(e.phase + '…')) },
