@@ -30,7 +30,7 @@ func TestDevices(t *testing.T) {
 
 	r.press("Show the steps…")
 	r.see("sudo strake samba enable")
-	r.see(`\\127.0.0.1\strake`)
+	r.see(`\\SERVER-ADDRESS\strake`) // not 127.0.0.1, which is where this browser has the server
 	r.shot("devices-samba")
 	r.press("Done")
 

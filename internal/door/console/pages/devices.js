@@ -26,7 +26,7 @@ export default async function open(main, at, signal) {
     section('Devices that have access', list))
   every(5, signal, refresh)
   if (at.rest[0] === 'add') act(() => connectComputer())()
-  if (at.rest[0] === 'samba') showSamba()
+  if (at.rest[0] === 'samba') act(showSamba)()
 }
 
 // whoField asks an administrator for whom a device is; there is no field if that is known.
@@ -74,16 +74,23 @@ function showCode(p, before) {
   }))
 }
 
+// hostForOthers is the server's address for another computer, which cannot use that of a browser on the server itself.
+async function hostForOthers() {
+  const hosts = [location.hostname], outward = host => !/^(localhost|127\.[\d.]+|\[::1\])$/.test(host)
+  if (!outward(hosts[0]) && mayAdmin()) hosts.push(...(await get('admin/network')).console.map(url => new URL(url).hostname))
+  return hosts.find(outward) ?? 'SERVER-ADDRESS'
+}
+
 // showSamba says how to get a network drive. Only root on the server can change its Samba, so there is no button for that.
-function showSamba() {
-  const host = location.hostname
+async function showSamba() {
+  const host = await hostForOthers()
   return show('A network drive for Windows or a Mac', [
     h('ol.device-steps',
       mayAdmin()
         ? h('li', 'Once, on a Linux server, install the packages samba and samba-vfs-modules, and run: ', command('sudo strake samba enable'),
           ' To back up Macs, too, add ', h('code', '--time-machine 1TiB'), ' with the space for each person.')
         : h('li', 'Ask your administrator whether Samba is turned on.'),
-      h('li', 'If your password is older than that, sign in here with it once more. With a second factor, make an app password named SMB.'),
+      h('li', 'If you set your password before Samba was turned on, sign in here with it once more. With a second factor, make an app password named SMB.'),
       h('li', 'In Explorer, right-click This PC, choose Map network drive, and enter: ', command(`\\\\${host}\\strake`)),
       h('li', 'In Finder, choose Go, Connect to Server, and enter: ', command(`smb://${host}/strake`)),
       h('li', 'Sign in with your name and password.')),
