@@ -144,7 +144,9 @@ func (n *Checker) deadAdvice(names []string) string {
 		}
 	}
 	var parts []string
-	if len(own) > 0 {
+	if len(own) == 1 && n.Drives.Table.Kind(n.Drives.Table.ByName(own[0])) == drives.KindDir {
+		parts = append(parts, fmt.Sprintf("if %s is dead, mount a new disk and run %s", own[0], shell.Inline("strake drive replace %s PATH", own[0])))
+	} else if len(own) > 0 {
 		parts = append(parts, "'strake drive replace' replaces a dead drive with a new disk")
 	}
 	if len(lent) == 1 {

@@ -65,12 +65,14 @@ function headline(s, jobs, open) {
   else if (weak) first = ['Your data is complete. ', h('span.warn', s.nodes ? 'One failure can lose data or stop the store.' : 'One failure can lose data.')]
   else if (!disk || disk.outcome === 'unknown') first = ['Your data is complete. ', h('span.warn', 'What it would survive is not known now.')]
   else if (disk.outcome !== 'safe') first = ['Your data is complete. ', h('span.warn', `If ${disk.if}, ${disk.answer}.`)]
-  else if (r.fewer_copies.bytes) first = ['Your data is complete. ', h('span.ok', 'Any one more drive may fail.')]
+  else if (r.fewer_copies.bytes) first = ['Your data is complete. ', h('span.warn', 'Copies are missing, but it would survive the loss of one more drive.')]
   else if (s.problems.length) first = ['Your data is complete. ', h('span.warn', 'Something needs attention.')]
   else first = ['Your data is complete. ', h('span.ok', v.any_node ? 'Any one node may fail.' : 'Any one drive may fail.')]
   if (lost.length) second = `${names} ${lost.length > 1 ? 'are' : 'is'} unreachable. `
   if (repair) second += `The missing copies are being rebuilt: ${progress(repair)}.`
-  else if (r.being_written.bytes) second += `${bytes(r.being_written.bytes)} of new data ${lost.length ? 'lack some of their copies' : 'are being copied to the other drives'}.`
+  else if (r.being_written.bytes) second += lost.length
+    ? `${bytes(r.being_written.bytes + r.fewer_copies.bytes + r.one_failure_from_loss.bytes)} lack some of their copies.`
+    : `${bytes(r.being_written.bytes)} of new data are being copied to the other drives.`
   else if (lost.length) second += r.lost.bytes ? 'Bring the drives back, or restore from a backup.' : 'Reads and writes are not affected.'
   else if (r.unverified) second += 'Data on a restored drive counts again when the drive is reconciled.'
   else if (r.pending_paths) second += 'They were moved or copied, or their policy was changed.'
