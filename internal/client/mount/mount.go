@@ -150,7 +150,10 @@ func Run(ctx context.Context, again <-chan struct{}, a Options, ready func(hides
 	}
 	o.FS, o.Log, o.Shared = fs, log, true
 	if o.Name == "" { // else fsname is among the options
-		o.Name = a.Server + "/" + cmp.Or(a.Volume, fs.Volume())
+		o.Name = a.Server
+		if volume := cmp.Or(a.Volume, fs.Volume()); volume != "" { // unknown without the server
+			o.Name += "/" + volume
+		}
 	}
 	o.EntryTimeout, o.AttrTimeout, o.NegativeTimeout = kernelCacheTimeout, kernelCacheTimeout, kernelCacheTimeout
 	o.Watched = func() bool { return true }
