@@ -8,11 +8,13 @@ import (
 	"path/filepath"
 	"strings"
 	"syscall"
+	"time"
 
 	spec "github.com/container-storage-interface/spec/lib/go/csi"
 
 	"github.com/strakefs/strake/internal/client/fusemount"
 	"github.com/strakefs/strake/internal/client/kernelmount"
+	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/mountinfo"
 )
@@ -111,8 +113,16 @@ func (n *node) adopt(ctx context.Context, driver string) {
 			continue
 		}
 		go func() { // each may wait for its server
-			defer n.runner.locks.Lock("volume " + id)()
-			if err := moveDown(m.At); err != nil {
+			move := func() error {
+				defer n.runner.locks.Lock("volume " + id)()
+				return moveDown(m.At)
+			}
+			err := move()
+			// Even a stat(2) by kubelet keeps a mount busy for a moment.
+			for pause := 100 * time.Millisecond; errors.Is(err, fsapi.Busy) && pause < time.Minute && clock.Sleep(ctx, clock.Real, pause) == nil; pause *= 2 {
+				err = move()
+			}
+			if err != nil {
 				n.log.Warn("cannot move the mount of an earlier release: kubelet may not unstage it before the driver restarts", "dir", m.At, "err", err)
 			}
 		}()
