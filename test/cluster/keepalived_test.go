@@ -111,7 +111,9 @@ func TestOneAddress(t *testing.T) {
 	if got := holder.run("cat", "/log"); !bytes.HasPrefix([]byte(got), want) {
 		t.Errorf("NFS wrote %q, and the file holds %q", want, got)
 	}
-	if out, _ := holder.try("cluster", "status", "--json"); !strings.Contains(out, holder.address) || strings.Contains(out, sharedAddress) {
+	out, _ := holder.try("cluster", "status", "--json")
+	out = regexp.MustCompile(`"urls": \[[^]]*]`).ReplaceAllString(out, "") // a paired computer may use every interface
+	if !strings.Contains(out, holder.address) || strings.Contains(out, sharedAddress) {
 		t.Errorf("a node has taken the shared address for its own: %s", out)
 	}
 }
