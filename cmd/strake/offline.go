@@ -60,7 +60,7 @@ func printUnsent(w io.Writer, dir string, s *api.OfflineStatus) bool {
 		inert.Fprintf(w, "the server refused what was written to a file: move it elsewhere from %q\n", name)
 	}
 	for _, name := range s.Conflicts {
-		inert.Fprintf(w, "a file was changed on the server meanwhile, so this computer's changes are in %q. Check it: if only a part was written here, the rest is the server's\n", filepath.Join(dir, name))
+		inert.Fprintf(w, "a file was changed on the server meanwhile, so this computer's changes are in %q. Check it: if only a part of a large file was written here, the rest is the server's\n", filepath.Join(dir, name))
 	}
 	return s.UnsentFiles+len(s.Refused) > 0 || s.UnsentError != ""
 }

@@ -64,6 +64,8 @@ type entry struct {
 	Size      int64     // of the local file
 	Mtime     time.Time // zero: unchanged
 
+	Base []byte // the content that the writes belong on; empty: unknown
+
 	Begun bool // a delivery may have changed the file in place; guarded by batch.mu
 
 	writes writes // until the batch is stored

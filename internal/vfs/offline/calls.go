@@ -178,6 +178,9 @@ func (fs *FS) Open(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.
 	if f.setOpened(opened); flags&vfs.OpenTrunc != 0 {
 		_ = f.changed(nil)
 	}
+	if f.place != nil {
+		fs.shadows.open(ctx, fs.session, c, &f.attr)
+	}
 	return f, nil
 }
 
@@ -197,6 +200,7 @@ func (fs *FS) Create(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name str
 	f := &file{fs: fs, cred: c, flags: flags, place: fs.places.named(&a, parent, name)}
 	f.setOpened(opened)
 	_ = f.changed(nil)
+	fs.shadows.open(ctx, fs.session, c, &a)
 	fs.cache.outdate(dir)
 	return a, f, nil
 }
@@ -231,6 +235,7 @@ func (fs *FS) Setattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, s vfs.S
 		return a, err
 	}
 	if fs.places.touched(p, &a); s.Size != nil {
+		fs.shadows.write(ino, nil, *s.Size, true)
 		fs.cache.dropContent(ino)
 	}
 	fs.cache.outdate(ino)

@@ -376,8 +376,12 @@ func (d *delivery) create(dir fsapi.Ino, name string, base *fsapi.Attr, conflict
 	return path.Join(at, to), nil
 }
 
-// copyBase copies what the entry does not replace of a file, which may be nil.
+// copyBase copies what the entry does not replace: its own Base, or else that of a file, which may be nil.
 func (d *delivery) copyBase(base *fsapi.Attr, to vfs.File) error {
+	if len(d.Base) > 0 {
+		_, err := to.WriteAt(d.ctx, d.Base, 0)
+		return err
+	}
 	if base == nil || d.Made != nil {
 		return nil
 	}

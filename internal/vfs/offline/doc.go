@@ -13,5 +13,5 @@
 // the FS is mounted or dialled.
 //
 // One goroutine refreshes the cache, one delivers the spool, and one writes each batch. batch.mu is above spool.mu; that,
-// cache.mu and places.mu are leaves.
+// cache.mu, places.mu and shadows.mu are leaves.
 package offline

@@ -152,16 +152,22 @@ func (f *file) WriteAt(ctx context.Context, p []byte, off int64) (int, error) {
 		return o.WriteAt(ctx, p, off)
 	})
 	if n > 0 {
+		f.fs.shadows.write(f.attr.Ino, p[:n], off, false) // of an append, off is where the kernel has the end
 		_ = f.changed(nil)
 	}
 	return n, err
 }
 
 func (f *file) Truncate(ctx context.Context, size int64) error {
-	return f.changed(f.do(ctx, func(o vfs.File) error { return o.Truncate(ctx, size) }))
+	err := f.do(ctx, func(o vfs.File) error { return o.Truncate(ctx, size) })
+	if err == nil {
+		f.fs.shadows.write(f.attr.Ino, nil, size, true)
+	}
+	return f.changed(err)
 }
 
 func (f *file) Allocate(ctx context.Context, mode vfs.AllocMode, off, n int64) error {
+	f.fs.shadows.drop(f.attr.Ino)
 	return f.changed(f.do(ctx, func(o vfs.File) error { return o.Allocate(ctx, mode, off, n) }))
 }
 
@@ -174,6 +180,7 @@ func (f *file) CopyRange(ctx context.Context, off int64, dst vfs.File, dstOff, n
 	if err != nil {
 		return 0, err
 	}
+	f.fs.shadows.drop(to.attr.Ino)
 	n, err = withServer(ctx, f, func(o vfs.File) (int64, error) { return o.CopyRange(ctx, off, target, dstOff, n) })
 	return n, to.changed(err)
 }

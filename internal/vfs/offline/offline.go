@@ -27,6 +27,7 @@ type FS struct {
 	log     *slog.Logger
 	lock    io.Closer
 	places  places
+	shadows shadows
 	spool   spool
 	cache   cache
 
@@ -90,6 +91,11 @@ func Open(ctx context.Context, dir Dir, o remote.Options) (*FS, error) {
 // keepUnsaved starts to write what the session has not saved to the spool.
 func (fs *FS) keepUnsaved() {
 	if b := newBatch(fs.spool.dir, fs.session.Unsaved.List(), &fs.places); b != nil {
+		for _, e := range b.index.Entries {
+			if e.Made == nil && (!e.Truncated || e.Floor > 0) { // else the writes are all there is
+				e.Base = fs.shadows.get(e.Ino)
+			}
+		}
 		b.discards = fs.session.Unsaved.Discards()
 		fs.spool.add(b)
 	}

@@ -518,3 +518,27 @@ func TestOfflineFolders(t *testing.T) {
 		t.Errorf("another folder: %+v, and %d bytes", got, l.cachedBytes())
 	}
 }
+
+// TestConflictCopyIsNoBlend appends to a small file, which somebody else then overwrites or deletes.
+func TestConflictCopyIsNoBlend(t *testing.T) {
+	for _, deleted := range []bool{false, true} {
+		l := newLaptop(t)
+		l.save(l.local, "/list", "old\n")
+		l.ok(l.local.Syncfs(t.Context()))
+		f, err := l.open(l.FS, "/list", vfs.OpenWrite|vfs.OpenAppend)
+		l.ok(err)
+		l.ok(errors.Join(failure(f.WriteAt(t.Context(), []byte("mine\n"), 4)), f.Close()))
+		l.leave()
+		l.loseSession()
+		l.reboot()
+		want := map[string]string{"/list (conflict)": "old\nmine\n"}
+		if deleted {
+			l.ok(l.local.Unlink(t.Context(), fsapi.Root, fsapi.RootIno, "list"))
+		} else {
+			want["/list"] = "theirs\n"
+			l.save(l.local, "/list", want["/list"])
+		}
+		l.comeHome()
+		l.has(want)
+	}
+}
