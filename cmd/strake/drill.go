@@ -15,7 +15,6 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/inert"
 	"github.com/strakefs/strake/internal/core/units"
-	"github.com/strakefs/strake/internal/store/recovery"
 )
 
 type drillCmd struct {
@@ -67,11 +66,7 @@ func (c *drillCmd) request() (req api.Drill, err error) {
 	req = api.Drill{DrillLoss: api.DrillLoss{Failed: c.Without, Spared: c.Keep, OnlyNamed: c.Alone}, ReadAll: c.All, SampleBytes: int64(c.Sample)}
 	switch {
 	case c.Kit != "":
-		var f *os.File
-		if f, err = os.Open(c.Kit); err == nil {
-			defer f.Close()
-			_, req.Key, err = recovery.ReadKit(f) // the server would take a mistyped kit for a key file
-		}
+		req.Key, err = readKit(c.Kit) // the server would take a mistyped kit for a key file
 	case c.KeyFile != "":
 		if req.Key, err = os.ReadFile(c.KeyFile); err == nil && len(req.Key) == 0 {
 			err = fsapi.Errorf(fsapi.Invalid, "the key file %s is empty", c.KeyFile)

@@ -37,6 +37,8 @@ func (c *metaLoadCmd) Run(*globals) error          { return onLinux("meta load")
 func (c *metaHistoryCmd) Run(*globals) error       { return onLinux("meta history") }
 func (c *metaRestoreCmd) Run(*globals) error       { return onLinux("meta restore") }
 
+func readKit(string) ([]byte, error) { return nil, onLinux("drill --kit") }
+
 // debugCmd takes what the one on Linux does, to say where that is.
 type debugCmd struct {
 	Args []string `arg:"" optional:"" passthrough:"" help:"Works on Linux and macOS only."`

@@ -161,3 +161,14 @@ func serveMountFlags(m recovery.Mount) string {
 	}
 	return flags
 }
+
+// readKit returns the text of a recovery kit, which it has checked.
+func readKit(name string) ([]byte, error) {
+	f, err := os.Open(name)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	_, text, err := recovery.ReadKit(f)
+	return text, err
+}
