@@ -134,8 +134,11 @@ func (l *laptop) comeHome() {
 func (l *laptop) reboot() {
 	l.Helper()
 	harness.Until(l, "the spool is stored", func() bool { s, _ := l.dir.Status(); return s.UnsentFiles > 0 })
-	disk := l.TempDir()
-	l.ok(os.CopyFS(disk, os.DirFS(string(l.dir))))
+	var disk string
+	harness.Eventually(l, "no file goes while the disk is copied", func() error {
+		disk = l.TempDir()
+		return os.CopyFS(disk, os.DirFS(string(l.dir)))
+	})
 	l.shutDown()
 	l.dir = offline.Dir(disk)
 	l.boot()
