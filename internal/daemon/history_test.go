@@ -86,7 +86,7 @@ func (f *family) restoreFolder(who, path, snapshot string) (last api.CopyEvent) 
 
 func TestMemberRestoresFolder(t *testing.T) {
 	f := newFamily(t)
-	const top = "/home/anna/work"
+	const top = "/home/anna/desk"
 	const files = "/v1/files" + top
 	large := strings.Repeat("x", 600_000) // two do not fit into her quota
 	for name, text := range map[string]string{"/same": "same", "/edited": "first", "/gone/deep/f": large, "/moved/f": "moved", "/kind": "a file", "/secret": "first"} {
@@ -105,9 +105,9 @@ func TestMemberRestoresFolder(t *testing.T) {
 	f.as("anna", 201, "", "PUT /v1/files/home/anna/outside", "stays")
 
 	const restore = "POST /v1/versions/restore-folder"
-	f.as("ben", 403, "", restore, `{"path": "/home/anna/work", "id": "snapshot/yesterday"}`)
+	f.as("ben", 403, "", restore, `{"path": "/home/anna/desk", "id": "snapshot/yesterday"}`)
 	f.share("anna", 200, top, `"user": "ben"`, api.FolderWrite)
-	f.as("ben", 404, "", restore, `{"path": "/home/anna/work", "id": "snapshot/unshared"}`)
+	f.as("ben", 404, "", restore, `{"path": "/home/anna/desk", "id": "snapshot/unshared"}`)
 	f.as("ben", 403, "", restore, `{"path": "/home/anna", "id": "snapshot/yesterday"}`)
 	f.lacks(f.as("ben", 200, "snapshot/yesterday", "GET /v1/versions?path="+top, ""), "unshared")
 	f.lacks(f.as("", 200, "", "GET /v1/admin/snapshots", ""), "undo")
@@ -115,7 +115,7 @@ func TestMemberRestoresFolder(t *testing.T) {
 	f.as("", 200, "", "POST /v1/admin/access-policies", fmt.Sprintf(`{"name": "no-secret", "text": %q}`, `{"Statement": {"Effect": "Deny", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::*/secret"}}`))
 	f.as("", 200, "", "POST /v1/admin/users/set", `{"name": "ben", "policies": ["no-secret"]}`)
 	done := f.restoreFolder("ben", top, "yesterday")
-	if fmt.Sprint(done.Denied) != "[/home/anna/work/secret]" {
+	if fmt.Sprint(done.Denied) != "[/home/anna/desk/secret]" {
 		t.Errorf("left unchanged: %q", done.Denied)
 	}
 	for name, text := range map[string]string{"/same": "same", "/edited": "first", "/gone/deep/f": large, "/moved/f": "moved", "/kind": "a file", "/secret": "second"} {
