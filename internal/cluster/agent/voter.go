@@ -31,8 +31,7 @@ type replica struct {
 	links   *voter.Transport
 	clock   *leader.Clock
 	disk    *datadir.Gauge
-	witness bool                      // it has no keys, and hands on every term that it wins
-	led     atomic.Pointer[time.Time] // when a witness last knew a leader; nil: it has not looked yet
+	witness bool // it has no keys, and so cannot serve a term
 	// backedOff is when the node last failed to lead, or stepped aside; nil: never. It is compared by its
 	// monotonic reading: a wall clock that is set back must not keep the node from leading.
 	backedOff atomic.Pointer[time.Time]
@@ -66,11 +65,8 @@ func (v *replica) options() raft.Options {
 }
 
 func (v *replica) mayLead() bool {
-	if v.witness {
-		return v.witnessMayStand()
-	}
 	at := v.backedOff.Load()
-	return !v.locked.Load() && (at == nil || time.Since(*at) >= leadBackoff) && v.clock.Skew() == 0
+	return !v.witness && !v.locked.Load() && (at == nil || time.Since(*at) >= leadBackoff) && v.clock.Skew() == 0
 }
 
 // leadBackoff is how long a node avoids leading after it failed to.
@@ -96,8 +92,7 @@ func (v *replica) lead(ctx context.Context, serve func(*Term) error) error {
 		if err != nil {
 			return err
 		}
-		if v.witness {
-			v.node.Log.Info("this witness has given its log to the other voters, and hands the leadership on", "term", e.Term())
+		if v.witness { // Raft lets the only voter lead
 			_ = e.Close() // which ends its term
 			continue
 		}
@@ -242,6 +237,18 @@ func (l *Agent) becomeVoter(ctx context.Context, q *peer.VoterKeys) error {
 		return l.Dir.EraseDiskPassword(ctx, l.FS)
 	}
 	return fsapi.Wrap(fsapi.IO, err, "write "+l.Dir.Keyring())
+}
+
+// becomeWitness is becomeVoter for a witness, which stores no keys whatever it is sent. REQUIRES l.voterMu.
+func (l *Agent) becomeWitness(members []member.Member) error {
+	if l.replica != nil {
+		return nil
+	}
+	if err := voter.CreateState(l.FS, l.Dir.Voter(), l.member.NodeID, false, members); err != nil {
+		return err
+	}
+	l.restart()
+	return nil
 }
 
 // checkKeyring fails unless this node can open the keyring at path.

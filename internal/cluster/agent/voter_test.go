@@ -13,8 +13,8 @@ import (
 	"github.com/strakefs/strake/internal/store/datadir"
 )
 
-// A voter that stepped aside may have the longest log, so that no other can win an election. Its
-// backoff must end in time, whatever happens to its wall clock.
+// A voter that stepped aside may be the only one left that can lead. Its backoff must end in time, whatever happens to
+// its wall clock.
 func TestBackoffIgnoresTheWallClock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		v := &replica{node: &datadir.Node{Clock: clock.Real}, clock: leader.NewClock(clock.Real)}

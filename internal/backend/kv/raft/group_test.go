@@ -184,7 +184,10 @@ func (g *group) lead(t testing.TB) *Leader {
 	homes := make(chan *Leader, len(g.nodes))
 	for _, n := range g.nodes {
 		go func() {
-			h, _ := n.AwaitLeadership(ctx)
+			h, err := n.AwaitLeadership(ctx)
+			if err != nil { // it returns the leader of an ended term with that
+				h = nil
+			}
 			homes <- h
 		}()
 	}

@@ -46,7 +46,8 @@ type loop struct {
 	hangErr         atomic.Pointer[error] // set by the watchdog while the loop hangs
 	beatsSinceOffer int                   // heartbeats since snapshot offers were last repeated
 	stepDownBeats   int                   // heartbeats since stepping down began
-	ineligible      bool                  // this node must not campaign
+	ineligible      bool                  // this node must not serve a term
+	laggard         NodeID                // a candidate with a shorter log, since a leader was last heard; 0: none
 	inDiskIO        atomic.Bool
 
 	timeouts       *timeouts
@@ -225,11 +226,27 @@ func (l *loop) tick() {
 func (l *loop) receive(m *pb.Message) {
 	l.timeouts.recordHint(NodeID(m.GetFrom()), strainHint(m.GetVote()))
 	m.Vote = nil
+	l.noteLaggard(m)
 	if m.GetType() == pb.MsgSnap {
 		l.node.fetcher.queueOffer(m)
 		return
 	}
 	_ = l.raw.Step(m) // an error only means that Raft ignored the message
+}
+
+// noteLaggard remembers a candidate that this node's longer log keeps from being elected. If no eligible voter has that
+// log, an ineligible one must win a term to replicate it. It hands that term over without serving it.
+func (l *loop) noteLaggard(m *pb.Message) {
+	switch m.GetType() {
+	case pb.MsgApp, pb.MsgHeartbeat, pb.MsgSnap:
+		l.laggard = 0
+	case pb.MsgPreVote, pb.MsgVote:
+		index, _ := l.log.LastIndex() // neither fails for the last entry
+		term, _ := l.log.Term(index)
+		if m.GetLogTerm() < term || m.GetLogTerm() == term && m.GetIndex() < index {
+			l.laggard = NodeID(m.GetFrom())
+		}
+	}
 }
 
 // checkLeadership ends the term if this node no longer leads it. It must run before anything from a later term is processed.
@@ -347,7 +364,7 @@ func (l *loop) send(messages []*pb.Message, now func(m *pb.Message) bool) (later
 			later = append(later, m)
 			continue
 		}
-		if l.ineligible && (m.GetType() == pb.MsgPreVote || m.GetType() == pb.MsgVote) {
+		if l.ineligible && l.laggard == 0 && (m.GetType() == pb.MsgPreVote || m.GetType() == pb.MsgVote) {
 			continue
 		}
 		if l.hint != 0 {
@@ -432,7 +449,12 @@ func (l *loop) beginTerm(e *pb.Entry) {
 		return
 	}
 	t := newTerm(s.GetTerm(), e.GetIndex())
-	l.term, l.transferring = t, false
+	if l.ineligible { // before the replica sees the term, so that nobody serves it
+		l.node.opts.Log.Info("metadata: this voter may not lead: it replicates its log, and hands the leadership on", "term", t.number)
+		t.preferredSuccessors.Store(&[]NodeID{l.laggard})
+		t.end(fsapi.Errorf(fsapi.Fenced, "kv: node %d must not lead", l.node.opts.ID))
+	}
+	l.term, l.transferring, l.laggard = t, false, 0
 	l.node.replica.updateAndWake(func(r *replica) { r.term = t })
 }
 

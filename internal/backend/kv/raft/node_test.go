@@ -11,6 +11,7 @@ import (
 	"syscall"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
@@ -226,8 +227,41 @@ func TestMayLead(t *testing.T) {
 	})
 }
 
+// TestIneligibleVotersPassOnTheirLog: the only voter that may lead lags, and there is no leader to bring it up to date.
+// The others have nothing to do until it asks for their votes, and must never serve.
+func TestIneligibleVotersPassOnTheirLog(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite(3)
+		var sole atomic.Uint64 // the node that may lead; 0: all
+		s.change = func(o *Options) {
+			id := uint64(o.ID)
+			o.MayLead = func() bool { return sole.Load() == 0 || sole.Load() == id }
+		}
+		g := s.start(t)
+		defer g.Close()
+		old := g.Engine.(*Leader)
+		const next = 3
+		s.wires.cut.Store(next)
+		put(t, old, "k", "v")
+		must(t, old.Sync(t.Context()))
+		sole.Store(next)
+		<-old.Done()
+		_ = old.Close()
+		time.Sleep(20 * time.Second)
+		term := old.node.Status().Term
+		if time.Sleep(20 * time.Second); old.node.Status().Term != term || old.node.Status().Leader != 0 {
+			t.Errorf("voters that may not lead hold elections: term %d, then %+v", term, old.node.Status())
+		}
+		s.wires.cut.Store(0)
+		g.Engine = g.lead(t)
+		if id := g.Engine.(*Leader).node.opts.ID; id != next || get(t, g, "k") != "v" {
+			t.Errorf("node %d leads, and has %q", id, get(t, g, "k"))
+		}
+	})
+}
+
 // TestPreferredSuccessor: the only voter that may lead has just come back, and lags. The leader must hand over to it:
-// the other one would not stand, and with its longer log would keep the first from being elected.
+// by way of the other one, it would take further elections.
 func TestPreferredSuccessor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSite(3)
@@ -248,9 +282,9 @@ func TestPreferredSuccessor(t *testing.T) {
 		<-old.Done()
 		s.wires.cut.Store(0)
 		_ = old.Close()
-		g.Engine = g.lead(t)
-		if id := g.Engine.(*Leader).node.opts.ID; id != next || get(t, g, "k") != "v" {
-			t.Errorf("node %d leads, and has %q", id, get(t, g, "k"))
+		h := g.lead(t)
+		if g.Engine = h; h.node.opts.ID != next || h.Term() != old.Term()+1 || get(t, g, "k") != "v" {
+			t.Errorf("node %d leads %d terms later, and has %q", h.node.opts.ID, h.Term()-old.Term(), get(t, g, "k"))
 		}
 	})
 }

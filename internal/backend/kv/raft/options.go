@@ -43,7 +43,8 @@ type Options struct {
 	// leader whose disk takes longer for one write loses its term. Strain multiplies it by up to eight.
 	ElectionTicks int
 	// MayLead is polled at every heartbeat and must not block. While it returns false, for example because of clock
-	// skew, the node does not campaign and resigns its term, unless it is the only voter. Nil means always eligible.
+	// skew, the node resigns its term and begins none, unless it is the only voter. It campaigns only to replicate
+	// entries that a candidate lacks. Nil means always eligible.
 	MayLead func() bool
 	// LogBytes of the newest entries are kept for followers that lag. One that lags more
 	// copies a checkpoint. The log takes about three times as much. 0: DefaultLogBytes, or
