@@ -1,6 +1,7 @@
 package rest
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -283,9 +284,11 @@ func servableByAnyNode(r *http.Request) bool {
 type publishKey struct{}
 
 // awaitPublish returns err if it is not nil, and otherwise waits until the request's change has reached all nodes.
+// It also waits before fsapi.Exist: the caller may go on to use what another request has just created.
 func awaitPublish(ctx context.Context, err error) error {
-	if publish, ok := ctx.Value(publishKey{}).(func(context.Context) error); ok && err == nil {
-		return publish(ctx)
+	if publish, ok := ctx.Value(publishKey{}).(func(context.Context) error); ok && (err == nil || errors.Is(err, fsapi.Exist)) {
+		published := publish(ctx)
+		return cmp.Or(err, published)
 	}
 	return err
 }

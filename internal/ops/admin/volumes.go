@@ -18,6 +18,7 @@ import (
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/keymutex"
 	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/door/rest"
 	"github.com/strakefs/strake/internal/store/drives"
@@ -39,7 +40,8 @@ type Volumes struct {
 	nodes    *leader.Nodes
 	failover bool
 
-	choosing sync.RWMutex // held shared while a volume is created or changed, and alone while it gets a second copy
+	names    keymutex.Mutex // held while a volume is created or deleted: its name is taken before, and after, it can be used
+	choosing sync.RWMutex   // held shared while a volume is created or changed, and alone while it gets a second copy
 }
 
 // List describes the volumes of all groups that the caller in ctx may see.
@@ -123,6 +125,7 @@ func (h *Volumes) createVolume(ctx context.Context, req api.VolumeCreate) (api.V
 	if err != nil {
 		return api.Volume{}, err
 	}
+	defer h.names.Lock(req.Name)()
 	h.choosing.RLock()
 	defer h.choosing.RUnlock()
 	asked := req.Policy
@@ -261,6 +264,7 @@ func (h *Volumes) deleteVolume(ctx context.Context, req api.VolumeDelete, refuse
 	case req.Name == h.config.Volume.Name:
 		return api.Empty{}, fsapi.Errorf(fsapi.Invalid, "%s is the default volume and cannot be deleted; 'strake rm -r' removes what is in it, and volume.name in the configuration makes another one the default", req.Name)
 	}
+	defer h.names.Lock(req.Name)()
 	if err := h.moves.Refuse(req.Name); err != nil {
 		return api.Empty{}, err
 	}
