@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/strakefs/strake/internal/backend/drive/device"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -192,10 +193,13 @@ func (h *Drives) confirmWithout(ctx context.Context, name string, further ...str
 	return rest.Confirm(ctx, append(further, losses...)...)
 }
 
-// confirmReplacement confirms a new drive that has another tier than the old one, or is in the house while that was not.
+// confirmReplacement confirms a new drive that has another tier than the old one, or is in the house or in this machine while that was not.
 func (h *Drives) confirmReplacement(ctx context.Context, id fsapi.DriveID, req *api.DriveReplace) error {
 	var losses []string
-	old, _ := h.drives.Record(id)
+	old := h.drives.Get(id)
+	if old.Share != "" && !drives.IsURL(req.Path) && device.Of(req.Path).Share == "" {
+		losses = append(losses, "Drive "+old.Name+" is on a NAS, and the new place is in this machine: its copies then do not survive the loss of this machine.")
+	}
 	if old.Kind == drives.KindBucket && (!drives.IsURL(req.Path) || drives.Nearby(req.Path) && !drives.Nearby(old.Where)) {
 		losses = append(losses, "Drive "+old.Name+" is a bucket, and the new place is on this site: its copies then do not survive a fire or theft here.")
 	}
