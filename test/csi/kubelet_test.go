@@ -270,6 +270,7 @@ func playUpgrade(k *kube) {
 	whole := bind(bind(own, k.stagingPath(wholeVolume())), k.dir+"/whole")
 	want(otherRefs(k.stagingPath(wholeVolume())) != nil, "the test does not see why kubelet would not unstage")
 	w := newWriter(whole + "/log")
+	busy := got(os.Open(k.stagingPath(wholeVolume()))) // as while kubelet looks at it
 
 	k.start()
 	repaired(append([]string{a, b, s}, binds...)...)
@@ -281,6 +282,7 @@ func playUpgrade(k *kube) {
 			}
 			return k.stage(v, many)
 		})
+		_ = busy.Close() // the second time it is closed already
 	}
 	k.unpublish(v, "a")
 	cleanSubPaths(binds)
