@@ -56,8 +56,7 @@ func TestNoDeviceEndsProtectedSnapshots(t *testing.T) {
 	f.as(laptop, 200, "", "POST /v1/admin/volumes", `{"name": "photos"}`)
 	f.as(laptop, 200, "", setSchedule, `{"volume": "photos", "daily": 3, "protected": true}`)
 
-	// What a device can make for itself includes credentials that do not record it.
-	f.as(laptop, 200, "", "POST /v1/admin/people", `{"name": "eve", "password": "eve's password", "admin": true}`)
+	f.as("", 200, "", "POST /v1/admin/people", `{"name": "eve", "password": "eve's password", "admin": true}`)
 	key := answer[api.AccessKey](f, laptop, "POST /v1/admin/access-keys", `{"user": "admin"}`)
 	made := key.ID + ":" + key.Secret
 	for _, who := range []string{laptop, made, "eve", ""} {
@@ -69,10 +68,14 @@ func TestNoDeviceEndsProtectedSnapshots(t *testing.T) {
 		f.as(who, 403, "protected", "POST /v1/admin/volumes/delete", `{"name": "photos", "confirm": "photos"}`)
 	}
 	for _, route := range []string{"admin/drives/remove", "cluster/remove", "cluster/invite", "admin/replicas", "admin/volumes/move",
-		"admin/keys/passwd", "admin/keys/protect", "admin/keys/wrap", "admin/keys/unwrap", "admin/kits/revoke"} {
+		"admin/keys/passwd", "admin/keys/protect", "admin/keys/wrap", "admin/keys/unwrap", "admin/kits/revoke",
+		"admin/drives", "admin/drives/replace", "admin/setup/disks", "admin/setup/bucket", "admin/people", "admin/users/import", "admin/config"} {
 		f.as(laptop, 403, "paired device", "POST /v1/"+route, "{}")
 		f.as(made, 403, "paired device", "POST /v1/"+route, "{}")
 	}
+	// A device cannot give itself a password with which to do all that. People still change their own.
+	f.as(laptop, 403, "paired device", "POST /v1/password", `{"user": "eve", "password": "the laptop's choice"}`)
+	f.as(f.pair("", "ben", "ben's laptop"), 200, "", "POST /v1/password", `{"old": "ben's password", "password": "ben's next password"}`)
 	f.as("eve", 404, "", "POST /v1/admin/drives/remove", `{"name": "none"}`)
 	f.as(laptop, 403, "", "DELETE /v1/files/.strake/snapshots/"+first, "")
 

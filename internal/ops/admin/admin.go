@@ -94,6 +94,7 @@ func New(o Options) *API {
 	jobs := &Jobs{drives: table, volumes: o.Volumes, upkeep: o.Upkeep, tally: o.Tally, clock: clk}
 	devices := &Devices{config: cfg, meta: o.Meta, volumes: o.Volumes, socket: o.NBDSocket}
 	rights := grants.New(grants.Options{Users: o.Users, Tokens: o.Tokens, Links: o.Shares, Access: o.Access, Volumes: o.Volumes, Config: o.Settings.Now})
+	snapshots := &snapshotAdmin{meta: o.Meta, users: o.Users, volumes: o.Volumes, routes: o.Routes}
 	a := &API{
 		Grants: rights, Jobs: jobs, Devices: devices,
 		Volumes: &Volumes{
@@ -106,10 +107,10 @@ func New(o Options) *API {
 		SignIn: NewWebSignIn(o.Settings, o.Users, clk),
 
 		paths:     &pathAdmin{meta: o.Meta, drives: table, blob: o.Blob, upkeep: o.Upkeep, volumes: o.Volumes, jobs: jobs, grace: cfg.GC.Grace},
-		snapshots: &snapshotAdmin{meta: o.Meta, volumes: o.Volumes, routes: o.Routes},
+		snapshots: snapshots,
 		trash:     &trashAdmin{meta: o.Meta, volumes: o.Volumes, access: o.Access},
 		factors:   factorAdmin{users: o.Users, access: o.Access},
-		people:    &peopleAdmin{users: o.Users, access: o.Access, grants: rights, volumes: o.Volumes, routes: o.Routes},
+		people:    &peopleAdmin{users: o.Users, access: o.Access, grants: rights, volumes: o.Volumes, routes: o.Routes, refuseDevice: snapshots.refuseDevice},
 		keys:      &keyAdmin{node: o.Node, nodes: o.Nodes, upkeep: o.Upkeep, volumes: o.Volumes, backups: o.Backups, groups: o.Groups, routes: o.Routes, failover: o.Failover},
 		tokens:    &tokenAdmin{tokens: o.Tokens, grants: rights},
 		users:     &userAdmin{users: o.Users, access: o.Access, grants: rights},

@@ -12,37 +12,48 @@ import (
 	"github.com/strakefs/strake/internal/store/volumes"
 )
 
-// endangersSnapshots are the routes that can destroy snapshots without naming one: they drop drives, lock the owner out
-// of the keys, replace a volume, or admit a machine whose socket counts as the server's.
+// endangersSnapshots are the routes that can destroy snapshots without naming one.
 func endangersSnapshots() []string {
 	return []string{
+		// They drop drives or replace a volume, or admit a machine whose socket counts as the server's.
 		"/v1/admin/drives/remove", "/v1/cluster/remove", "/v1/cluster/invite", "/v1/admin/replicas", "/v1/admin/volumes/move",
+		// They add a drive that the caller could empty later.
+		"/v1/admin/drives", "/v1/admin/drives/replace", "/v1/admin/setup/disks", "/v1/admin/setup/bucket",
+		// They lock the owner out of the keys.
 		"/v1/admin/keys/passwd", "/v1/admin/keys/protect", "/v1/admin/keys/wrap", "/v1/admin/keys/unwrap", "/v1/admin/kits/revoke",
+		// They make a credential that does not record the device: a password, an imported key, or an OIDC issuer.
+		"/v1/admin/people", "/v1/admin/users/import", "/v1/admin/config",
 	}
 }
 
 // GuardSnapshots makes the routes in list that endanger snapshots refuse paired devices, and what was made with them,
 // while a volume has a protected schedule. It changes list, and returns it.
 func (a *API) GuardSnapshots(list []rest.Endpoint) []rest.Endpoint {
-	refuseDevice := func(r *http.Request) (context.Context, error) {
-		ctx := r.Context()
-		if a.users.users.Issuers().DeviceOf(rest.IssuerOf(ctx)) == "" {
-			return ctx, nil
-		}
-		routed, silent := a.snapshots.routes.Schedules(ctx) // a group that does not answer may have one
-		all, err := a.snapshots.listSchedules(ctx, api.Empty{})
-		all.Schedules, err = append(all.Schedules, routed...), errors.Join(err, silent)
-		if i := slices.IndexFunc(all.Schedules, func(s api.Schedule) bool { return s.Protected }); i >= 0 {
-			err = fsapi.Errorf(fsapi.Access, "a paired device may not do this, because it could destroy the protected snapshots of volume %s: do it on the server, or in the console", all.Schedules[i].Volume)
-		}
-		return ctx, err
+	guard := func(r *http.Request) (context.Context, error) {
+		return r.Context(), a.snapshots.refuseDevice(r.Context())
 	}
 	for i, e := range list {
 		if e.Method == http.MethodPost && slices.Contains(endangersSnapshots(), e.Path) {
-			list[i] = e.WithAuth(refuseDevice)
+			list[i] = e.WithAuth(guard)
 		}
 	}
 	return list
+}
+
+// refuseDevice fails if the caller's credential derives from a paired device, and a volume has or may have a protected
+// schedule. The error is fsapi.Access if one is known to.
+func (h *snapshotAdmin) refuseDevice(ctx context.Context) error {
+	if h.users.Issuers().DeviceOf(rest.IssuerOf(ctx)) == "" {
+		return nil
+	}
+	routed, silent := h.routes.Schedules(ctx) // a group that does not answer may have one
+	all, err := h.listSchedules(ctx, api.Empty{})
+	for _, s := range append(all.Schedules, routed...) {
+		if s.Protected {
+			return fsapi.Errorf(fsapi.Access, "a paired device may not do this, because ransomware on it could then destroy the protected snapshots of volume %s: do it on the server, or in the console", s.Volume)
+		}
+	}
+	return errors.Join(err, silent)
 }
 
 // checkVolumeDeletion fails with fsapi.Access if a volume's protected snapshots forbid the caller to delete it.

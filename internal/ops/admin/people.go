@@ -29,6 +29,8 @@ type peopleAdmin struct {
 	volumes *volumes.Table
 	routes  *route.Table
 
+	refuseDevice func(context.Context) error // as snapshotAdmin.refuseDevice
+
 	adding sync.Mutex // held while a person is added
 }
 
@@ -227,6 +229,8 @@ func (h *peopleAdmin) setPassword(ctx context.Context, req api.PasswordChange) (
 		if err := h.checkOld(ctx, name, req.Old); err != nil {
 			return api.Empty{}, fsapi.InField("old", err)
 		}
+	} else if err := h.refuseDevice(ctx); err != nil {
+		return api.Empty{}, err
 	}
 	return api.Empty{}, h.access.Revoke(ctx, func() error { return h.users.SetPassword(ctx, name, req.Password) })
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/strakefs/strake/internal/auth/iam"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/cluster/route"
 	"github.com/strakefs/strake/internal/core/api"
@@ -18,6 +19,7 @@ import (
 // snapshotAdmin answers for snapshots, clones and retention.
 type snapshotAdmin struct {
 	meta    *meta.Store
+	users   *iam.Table
 	volumes *volumes.Table
 	routes  *route.Table
 }
