@@ -63,6 +63,7 @@ func TestUnmountedDirectory(t *testing.T) {
 	harness.Root(t)
 	harness.FUSE(t)
 	harness.Tool(t, "fusermount3")
+	harness.Tool(t, "setfattr")
 	t.Parallel()
 	nas := newMachine(t, harness.Program(t))
 	harness.Serve(t, nas.Command(nas.strake, "serve"))
@@ -87,8 +88,10 @@ func TestUnmountedDirectory(t *testing.T) {
 		u.sh("refused", "fusermount3 -u files; "+save)
 
 		// An earlier release left the directory writable.
-		u.sh("home/anna/old", "chmod u+w files; echo early >files/old; strake connect")
-		u.sh("early", "cat files/home/anna/old")
+		u.sh("home/anna/old", `chmod u+w files; mkdir -p files/album/sealed; echo early >files/old; echo photo >files/album/sealed/photo
+			setfattr -n user.xdg.tags -v holiday files/old; chmod a-w files/old files/album/sealed; strake connect`)
+		u.sh("early\nphoto\n444\nholiday", `test ! -e 'files (saved while unmounted)'; cd files/home/anna
+			cat old album/sealed/*; stat -c %a old; getfattr --only-values -n user.xdg.tags old`)
 		u.sh("775", "strake disconnect; stat -c %a files")
 	})
 

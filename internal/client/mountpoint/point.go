@@ -9,13 +9,13 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"strings"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/mountinfo"
 	"github.com/strakefs/strake/internal/door/localmount"
+	"github.com/strakefs/strake/internal/vfs/offline"
 )
 
 // Point is an open mount point. It reaches the directory itself, also beneath a mount. Not safe for concurrent use.
@@ -110,7 +110,7 @@ func (p *Point) move(name, to string) error {
 	for n := 0; ; n++ {
 		target := filepath.Join(to, name)
 		if n > 0 {
-			target = filepath.Join(to, marked(name, fmt.Sprint(n+1)))
+			target = filepath.Join(to, offline.MarkName(name, fmt.Sprint(n+1)))
 		}
 		if _, err := os.Lstat(target); errors.Is(err, fs.ErrNotExist) {
 			return unix.Renameat(int(p.dir.Fd()), name, unix.AT_FDCWD, target)
@@ -128,20 +128,4 @@ func Aside(path string) string {
 		parent = home
 	}
 	return filepath.Join(parent, filepath.Base(path)+" (saved while unmounted)")
-}
-
-// maxName is the longest name of a file, in bytes.
-const maxName = 255
-
-// marked puts a note before the extension of a name, which it shortens as needed.
-func marked(name, note string) string {
-	ext := filepath.Ext(name)
-	if ext == name || len(ext) > maxName/4 {
-		ext = ""
-	}
-	stem, rest := strings.TrimSuffix(name, ext), " ("+note+")"+ext
-	if len(stem)+len(rest) > maxName {
-		stem = strings.ToValidUTF8(stem[:max(0, maxName-len(rest))], "")
-	}
-	return stem + rest
 }

@@ -3,23 +3,30 @@
 package mountpoint
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
+	"maps"
 	"net/http"
 	"net/url"
 	"os"
 	"path"
 	"path/filepath"
 	"strconv"
+	"strings"
 	"syscall"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/strakefs/strake/internal/client"
+	"github.com/strakefs/strake/internal/client/transfer"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/vfs/offline"
 )
 
 // Strays are the files that were set aside from a mount point.
@@ -73,7 +80,13 @@ func (r *sending) directory(ctx context.Context, rel string) error {
 	if isMounted(local) {
 		return fsapi.Errorf(fsapi.Busy, "another file system is mounted at %s", local)
 	}
+	if fi, err := os.Lstat(local); err == nil && fi.Mode()&0o700 != 0o700 {
+		_ = os.Chmod(local, fi.Mode()|0o700) // Access judges
+	}
 	entries, failed := os.ReadDir(local)
+	if err := unix.Access(local, unix.W_OK); err != nil && len(entries) > 0 { // each attempt would send them again
+		return fsapi.Errorf(fsapi.Access, "you cannot remove files from %s: make yourself its owner", local)
+	}
 	if failed == nil && len(entries) == 0 && rel != "." {
 		_, failed = r.place(rel, func(to string) error {
 			return r.Client.Batch(ctx, r.Volume, api.BatchOp{Op: "mkdir", Path: to, Parents: true})
@@ -105,7 +118,11 @@ func (r *sending) file(ctx context.Context, rel string) error {
 		return err
 	}
 	busy := fsapi.Errorf(fsapi.Busy, "a program is using %s", local)
-	create := func(to string) error { return r.upload(ctx, local, before, to) }
+	xattrs, err := userXattrs(ctx, local)
+	if err != nil {
+		return err
+	}
+	create := func(to string) error { return r.upload(ctx, local, before, to, len(xattrs) > 0) }
 	switch {
 	case before.Mode()&fs.ModeSymlink != 0:
 		create = func(to string) error { return r.symlink(ctx, local, to) }
@@ -115,6 +132,11 @@ func (r *sending) file(ctx context.Context, rel string) error {
 		return busy
 	}
 	to, err := r.place(rel, create)
+	if err == nil && len(xattrs) > 0 {
+		if err = r.setXattrs(ctx, to, xattrs, before.Mode().Perm()); err != nil {
+			_ = r.Client.Batch(ctx, r.Volume, api.BatchOp{Op: "remove", Path: to}) // else the next attempt takes another name
+		}
+	}
 	if err != nil {
 		return fmt.Errorf("%s: %w", rel, err)
 	}
@@ -138,9 +160,9 @@ func (r *sending) place(rel string, create func(to string) error) (to string, er
 		for n := range maxNamesakes {
 			name := path.Base(rel)
 			if n == 1 {
-				name = marked(name, "saved while unmounted")
+				name = offline.MarkName(name, "saved while unmounted")
 			} else if n > 1 {
-				name = marked(name, fmt.Sprint("saved while unmounted ", n))
+				name = offline.MarkName(name, fmt.Sprint("saved while unmounted ", n))
 			}
 			to = path.Join(root, path.Dir(rel), name)
 			if err = create(to); !isAny(err, fsapi.Exist, fsapi.Precondition, fsapi.IsDir) {
@@ -163,25 +185,55 @@ func isAny(err error, kinds ...fsapi.Kind) bool {
 	return false
 }
 
-// upload creates a file, which is durable when it returns.
-func (r *sending) upload(ctx context.Context, local string, fi fs.FileInfo, to string) error {
+// upload creates a file, which is durable when it returns. writable lets its owner write, whatever its mode.
+func (r *sending) upload(ctx context.Context, local string, fi fs.FileInfo, to string, writable bool) error {
 	f, err := os.Open(local)
 	if err != nil {
 		return err
 	}
 	defer f.Close()
-	q := url.Values{"mode": {strconv.FormatUint(uint64(fi.Mode().Perm()), 8)}}
-	if r.Volume != "" {
-		q.Set("volume", r.Volume)
+	perm := fi.Mode().Perm()
+	if writable {
+		perm |= 0o200
 	}
 	// Without Expect, a server that refuses a large file cuts the connection, and its reason is lost.
 	h := http.Header{"If-None-Match": {"*"}, "Expect": {"100-continue"}}
 	h.Set(api.MtimeHeader, api.TimeText(fi.ModTime()))
-	resp, err := r.Client.Do(ctx, http.MethodPut, client.FilePath("/v1/files", to), q, h, io.NopCloser(f))
+	return r.put(ctx, client.FilePath("/v1/files", to), url.Values{"mode": {strconv.FormatUint(uint64(perm), 8)}}, h, io.NopCloser(f))
+}
+
+func (r *sending) put(ctx context.Context, route string, q url.Values, h http.Header, body io.Reader) error {
+	if r.Volume != "" {
+		q.Set("volume", r.Volume)
+	}
+	resp, err := r.Client.Do(ctx, http.MethodPut, route, q, h, body)
 	if err != nil {
 		return err
 	}
 	return resp.Body.Close()
+}
+
+// userXattrs returns the extended attributes that programs have set. Labels and ACLs mean something only on this
+// computer, and the server's own attributes would be commands to it.
+func userXattrs(ctx context.Context, local string) (map[string][]byte, error) {
+	e, err := transfer.NewLocal(local).Stat(ctx, "")
+	maps.DeleteFunc(e.Xattrs, func(name string, _ []byte) bool {
+		return !strings.HasPrefix(name, "user.") || strings.HasPrefix(name, "user.strake.") || strings.HasPrefix(name, "user.s3.")
+	})
+	return e.Xattrs, err
+}
+
+// setXattrs gives a writable file on the server extended attributes, and then its mode.
+func (r *sending) setXattrs(ctx context.Context, to string, xattrs map[string][]byte, perm fs.FileMode) error {
+	for name, value := range xattrs {
+		if err := r.put(ctx, client.FilePath("/v1/xattr", to), url.Values{"name": {name}}, nil, bytes.NewReader(value)); err != nil {
+			return err
+		}
+	}
+	if perm&0o200 != 0 {
+		return nil
+	}
+	return r.Client.Batch(ctx, r.Volume, api.BatchOp{Op: "setattr", Path: to, Mode: new(uint32(perm))})
 }
 
 func (r *sending) symlink(ctx context.Context, local, to string) error {

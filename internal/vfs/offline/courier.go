@@ -409,17 +409,23 @@ func (d *delivery) conflictName(name string, attempt int) string {
 		return name
 	}
 	host, _, _ := strings.Cut(strings.ReplaceAll(d.host, "/", "-"), ".")
-	mark := fmt.Sprintf(" (conflict %.40s %s", host, d.b.index.At.Format("2006-01-02 1504"))
+	mark := fmt.Sprintf("conflict %.40s %s", host, d.b.index.At.Format("2006-01-02 1504"))
 	if attempt > 1 {
 		mark += fmt.Sprint(" ", attempt)
 	}
+	return MarkName(name, mark)
+}
+
+// MarkName returns the name for a second version of a file: "essay (mark).txt". It shortens the stem to stay within
+// fsapi.MaxName, for a mark of up to 200 bytes.
+func MarkName(name, mark string) string {
 	ext := path.Ext(name)
 	if ext == name || len(ext) > 16 {
 		ext = ""
 	}
-	stem := strings.TrimSuffix(name, ext)
-	if room := fsapi.MaxName - len(mark) - len(ext) - 1; len(stem) > room {
+	stem, rest := strings.TrimSuffix(name, ext), " ("+mark+")"+ext
+	if room := fsapi.MaxName - len(rest); len(stem) > room {
 		stem = strings.ToValidUTF8(stem[:room], "")
 	}
-	return stem + mark + ")" + ext
+	return stem + rest
 }
