@@ -233,7 +233,7 @@ func (c *umountCmd) Run(g *globals) error {
 		}
 		if s, err := savedServer(); err == nil && s.Dir != "" && realPath(s.Dir) == realPath(dir) {
 			_, kept, _ := mountState(g.ctx, s)
-			printUnsent(onTerminal(os.Stderr), s.Dir, &kept)
+			printUnsent(onTerminal(os.Stderr), s.Dir, &kept, false)
 		}
 		return g.out.done(map[string]string{"mount": c.Dir}, "unmounted %s", c.Dir)
 	}

@@ -47,11 +47,13 @@ func printOffline(w io.Writer, dir string, s *api.OfflineStatus) {
 }
 
 // printUnsent names what the mount at dir has not saved, or has saved under another name. It reports whether the
-// server lacks something.
-func printUnsent(w io.Writer, dir string, s *api.OfflineStatus) bool {
+// server lacks something. refused means that it refuses this computer.
+func printUnsent(w io.Writer, dir string, s *api.OfflineStatus, refused bool) bool {
 	if s.UnsentFiles > 0 {
-		fmt.Fprintf(w, "not saved on the server yet: %s, %s. This computer keeps them, and the mount sends them when it reaches the server\n",
-			number(int64(s.UnsentFiles), "file"), size(s.UnsentBytes))
+		fmt.Fprintf(w, "not saved on the server yet: %s, %s. %s\n", number(int64(s.UnsentFiles), "file"), size(s.UnsentBytes), outlook(s, refused))
+	}
+	if s.DiskError != "" {
+		inert.Fprintf(w, "free some space before you log out: %s\n", s.DiskError)
 	}
 	if s.UnsentError != "" {
 		inert.Fprintf(w, "the last attempt failed: %s\n", s.UnsentError)
@@ -63,4 +65,15 @@ func printUnsent(w io.Writer, dir string, s *api.OfflineStatus) bool {
 		inert.Fprintf(w, "a file was changed on the server meanwhile, so this computer's changes are in %q. Check it: if only a part of a large file was written here, the rest is the server's\n", filepath.Join(dir, name))
 	}
 	return s.UnsentFiles+len(s.Refused) > 0 || s.UnsentError != ""
+}
+
+// outlook says what becomes of unsent files.
+func outlook(s *api.OfflineStatus, refused bool) string {
+	switch {
+	case s.DiskError != "":
+		return "They are only in memory, and are lost if the mount ends"
+	case refused:
+		return "They cannot be sent while the server refuses this computer: 'strake disconnect' leaves them in a folder here"
+	}
+	return "This computer keeps them until the mount can send them"
 }

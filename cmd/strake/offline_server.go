@@ -52,8 +52,9 @@ func forgetOffline(s *connection.Server) {
 	left, err := offlineDir(s).Remove()
 	if err != nil {
 		fmt.Fprintln(onTerminal(os.Stderr), "strake:", err)
-	} else if left {
-		inert.Fprintf(os.Stderr, "strake: what the server does not have stays in %q\n", string(offlineDir(s)))
+	}
+	if left != "" {
+		inert.Fprintf(os.Stderr, "strake: what the server does not have stays in %q. Check each file: a large one has zeros in place of what the server has\n", left)
 	}
 }
 

@@ -28,6 +28,8 @@ type connectionStatus struct {
 	Strays    string `json:"strays,omitempty"`      // directory with files that were saved while nothing was mounted
 
 	Offline api.OfflineStatus `json:"offline,omitzero"`
+
+	refused bool // the server refuses this computer
 }
 
 // answerTimeout is how long status waits for the server of a connected computer. It is longer than the search for it.
@@ -47,7 +49,7 @@ func (c *statusCmd) onConnected(g *globals, s *connection.Server) error {
 		return fsapi.Wrap(fsapi.Interrupted, g.ctx.Err(), "ask for the status")
 	}
 	if st.Server, st.Connected = s.Address(), err == nil; err != nil {
-		st.Error = err.Error()
+		st.Error, st.refused = err.Error(), errors.Is(err, fsapi.Unauthorized)
 	}
 	if server != nil && !g.JSON {
 		atRoot(g, server.Volumes)
@@ -96,7 +98,7 @@ func (st *connectionStatus) askMount(ctx context.Context, s *connection.Server) 
 			st.MountErr = err.Error()
 		}
 	}
-	if st.Strays = strayDir(s); st.Strays != "" || printUnsent(io.Discard, "", &kept) {
+	if st.Strays = strayDir(s); st.Strays != "" || printUnsent(io.Discard, "", &kept, false) {
 		st.Saved = false
 	}
 }
@@ -116,7 +118,7 @@ func (st *connectionStatus) print(w io.Writer) {
 		inert.Fprintf(w, "%s is not mounted: 'strake connect' mounts it\n", st.Dir)
 	}
 	printOffline(w, st.Dir, &st.Offline)
-	switch unsent := printUnsent(w, st.Dir, &st.Offline); {
+	switch unsent := printUnsent(w, st.Dir, &st.Offline, st.refused); {
 	case st.Strays != "":
 		inert.Fprintf(w, "not saved on the server yet: the files in %q, which 'strake connect' sends\n", st.Strays)
 	case st.MountErr != "":

@@ -305,7 +305,7 @@ func (a *remoteMount) answer(c net.Conn) {
 	}
 	force := word == "force\n"
 	if !force {
-		if err := a.mount.Free(); err != nil {
+		if err := a.free(); err != nil {
 			_ = c.SetDeadline(time.Now().Add(time.Second))
 			_, _ = fmt.Fprintln(c, busyPrefix+err.Error())
 			return
@@ -322,6 +322,16 @@ func (a *remoteMount) answer(c net.Conn) {
 		text = strings.ReplaceAll(a.err.Error(), "\n", "; ")
 	}
 	_, _ = fmt.Fprintln(c, text) // the caller may have gone
+}
+
+// free is localmount.Server.Free, unless the end of the mount would lose unsent writes.
+func (a *remoteMount) free() error {
+	if laptop, ok := a.fs.(*offline.FS); ok {
+		if err := laptop.CanClose(); err != nil {
+			return fmt.Errorf("%w: free some space or connect to the server, and try again", err)
+		}
+	}
+	return a.mount.Free()
 }
 
 // Running reports whether Run serves dir, an absolute path, in a process of this user.

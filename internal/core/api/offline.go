@@ -6,7 +6,8 @@ import "time"
 type OfflineStatus struct {
 	UnsentFiles int    `json:"unsent_files"`
 	UnsentBytes int64  `json:"unsent_bytes"`
-	UnsentError string `json:"unsent_error,omitempty"` // why the last attempt to keep or to send them failed
+	UnsentError string `json:"unsent_error,omitempty"` // why the last attempt to send them failed
+	DiskError   string `json:"disk_error,omitempty"`   // why some are only in the memory of the mount
 	// Conflicts are the paths, in the volume, of the conflict copies that the running mount has made.
 	Conflicts []string `json:"conflicts,omitempty"`
 	// Refused are the local paths of unsent files that the server would not take.

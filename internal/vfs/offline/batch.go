@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -23,15 +24,31 @@ type batch struct {
 	// inSession says that the session has these changes too, for as long as its Discards equals discards.
 	inSession bool
 	discards  uint64
-	tried     chan struct{} // closed after the first attempt to settle it
-	triedOnce sync.Once
 
 	mu      sync.Mutex // held while its files are used; guards the fields below
 	stored  bool
 	removed bool
 
-	index    index     // changed under both mu and spool.mu
-	deadline time.Time // of spool.await; guarded by spool.mu
+	index index // changed under both mu and spool.mu
+
+	// spool.mu guards these.
+	deadline time.Time // of spool.await; zero: no call has waited since the last outage
+	stuck    bool      // the server has failed to take it, and no attempt is due
+	storeErr error     // why it is only in memory
+	storedAt time.Time // of the last attempt to store it
+}
+
+// beginsLocked reports whether calls have waited for less than awaitTimeout since the last outage. REQUIRES spool.mu.
+func (b *batch) beginsLocked() bool {
+	if b.deadline.IsZero() {
+		b.deadline = time.Now().Add(awaitTimeout)
+	}
+	return time.Now().Before(b.deadline)
+}
+
+// hasLocked reports whether changes of an inode are left to deliver; of any, if ino is 0. REQUIRES spool.mu.
+func (b *batch) hasLocked(ino fsapi.Ino) bool {
+	return slices.ContainsFunc(b.index.Entries, func(e *entry) bool { return !e.sent && (ino == 0 || e.Ino == ino) })
 }
 
 // index is stored.
@@ -69,6 +86,7 @@ type entry struct {
 	Begun bool // a delivery may have changed the file in place; guarded by batch.mu
 
 	writes writes // until the batch is stored
+	sent   bool   // guarded by spool.mu
 }
 
 // writes are those of one file, in order.
@@ -94,7 +112,7 @@ type span struct{ Off, End int64 }
 // newBatch returns nil if there is nothing to keep.
 func newBatch(dir Dir, unsaved []remote.UnsavedInode, places *places) *batch {
 	now := time.Now()
-	b := &batch{dir: filepath.Join(dir.join(spoolName), now.UTC().Format("20060102-150405.000000000")), inSession: true, tried: make(chan struct{})}
+	b := &batch{dir: filepath.Join(dir.join(spoolName), now.UTC().Format("20060102-150405.000000000")), inSession: true}
 	b.index = index{Version: indexVersion, At: now}
 	for _, u := range unsaved {
 		e := &entry{Ino: u.Ino, Newest: u.Newest, Made: u.Made, OldName: u.OldName, writes: u.Writes}
@@ -155,19 +173,33 @@ func (e *entry) name() string {
 	return e.Path[len(e.Path)-1]
 }
 
+// path is for people.
+func (e *entry) path() string {
+	if len(e.Path) == 0 {
+		return e.name()
+	}
+	return "/" + strings.Join(e.Path, "/")
+}
+
 func (b *batch) dataPath(e *entry) string { return filepath.Join(b.dir, fmt.Sprint(uint64(e.Ino))) }
 
 // storeLocked makes the batch durable, unless it is already.
-func (b *batch) storeLocked() error {
+func (b *batch) storeLocked() (err error) {
 	if b.stored || b.removed {
 		return nil
 	}
+	defer func() {
+		if err != nil {
+			_ = os.RemoveAll(b.dir) // a part is of no use, and other programs need the space
+		}
+	}()
 	if err := osfs.MkdirSynced(osfs.OS{}, b.dir, 0o700); err != nil {
 		return err
 	}
 	for _, e := range b.index.Entries {
 		if len(e.Ranges) > 0 {
-			if err := storeWrites(b.dataPath(e), e.writes); err != nil {
+			// Base makes it the whole file, should the user have to take it from here.
+			if err := storeWrites(b.dataPath(e), append(writes{{Data: e.Base}}, e.writes...)); err != nil {
 				return err
 			}
 		}

@@ -161,7 +161,9 @@ func (fs *FS) openDir(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) (vfs.Di
 
 // Open implements vfs.FS.
 func (fs *FS) Open(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags) (vfs.File, error) {
-	fs.spool.await(ctx)
+	if err := fs.spool.awaitFile(ctx, ino); err != nil {
+		return nil, err
+	}
 	f := &file{fs: fs, cred: c, flags: flags}
 	if flags&(vfs.OpenWrite|vfs.OpenTrunc) != 0 {
 		f.place = fs.places.find(ctx, ino)
@@ -193,6 +195,13 @@ func (fs *FS) prepare(ctx context.Context, ino fsapi.Ino) *place {
 // Create implements vfs.FS.
 func (fs *FS) Create(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string, n vfs.NewNode, flags vfs.OpenFlags) (fsapi.Attr, vfs.File, error) {
 	parent := fs.prepare(ctx, dir)
+	if fs.spool.pending.Load() { // it may open a file that exists
+		if old, missing := fs.session.Lookup(ctx, c, dir, name); missing == nil {
+			if err := fs.spool.awaitFile(ctx, old.Ino); err != nil {
+				return fsapi.Attr{}, nil, err
+			}
+		}
+	}
 	a, opened, err := fs.session.Create(ctx, c, dir, name, n, flags)
 	if err != nil {
 		return a, nil, err
@@ -229,7 +238,10 @@ func (fs *FS) Link(ctx context.Context, c *fsapi.Cred, ino, dir fsapi.Ino, name 
 
 // Setattr implements vfs.FS.
 func (fs *FS) Setattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, s vfs.SetAttr) (fsapi.Attr, error) {
-	p := fs.prepare(ctx, ino)
+	if err := fs.spool.awaitFile(ctx, ino); err != nil {
+		return fsapi.Attr{}, err
+	}
+	p := fs.places.find(ctx, ino)
 	a, err := fs.session.Setattr(ctx, c, ino, s)
 	if err != nil {
 		return a, err
@@ -271,6 +283,11 @@ func (fs *FS) removing(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name s
 func (fs *FS) Rename(ctx context.Context, c *fsapi.Cred, fromDir fsapi.Ino, from string, toDir fsapi.Ino, to string, flags vfs.RenameFlags) error {
 	parent := fs.prepare(ctx, toDir)
 	moved, missing := fs.session.Lookup(ctx, c, fromDir, from)
+	if missing == nil && moved.Type == fsapi.TypeRegular { // a file that lacks writes must not replace a good one (D2)
+		if err := fs.spool.flush(ctx, moved.Ino); err != nil {
+			return err
+		}
+	}
 	rename := func() error { return fs.session.Rename(ctx, c, fromDir, from, toDir, to, flags) }
 	if flags&vfs.RenameExchange == 0 {
 		if err := fs.removing(ctx, c, toDir, to, rename); err != nil {
@@ -307,5 +324,5 @@ func (fs *FS) Syncfs(ctx context.Context) error {
 	if err := fs.session.Syncfs(ctx); err != nil {
 		return err
 	}
-	return fs.spool.check(ctx, 0)
+	return fs.spool.flush(ctx, 0)
 }

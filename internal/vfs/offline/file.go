@@ -32,7 +32,9 @@ func (f *file) setOpened(opened vfs.File) {
 
 // atServer returns the session's handle.
 func (f *file) atServer(ctx context.Context) (vfs.File, error) {
-	f.fs.spool.await(ctx)
+	if err := f.fs.spool.awaitFile(ctx, f.attr.Ino); err != nil {
+		return nil, err
+	}
 	if opened := f.openedOrNil(); opened != nil {
 		return opened, nil
 	}
@@ -189,7 +191,7 @@ func (f *file) Sync(ctx context.Context, dataOnly bool) error {
 	if err := f.do(ctx, func(o vfs.File) error { return o.Sync(ctx, dataOnly) }); err != nil {
 		return err
 	}
-	return f.fs.spool.check(ctx, f.attr.Ino)
+	return f.fs.spool.flush(ctx, f.attr.Ino)
 }
 
 func (f *file) GetLock(ctx context.Context, l vfs.Lock) (vfs.Lock, error) {

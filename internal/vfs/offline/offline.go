@@ -52,6 +52,7 @@ func Open(ctx context.Context, dir Dir, o remote.Options) (*FS, error) {
 	opened := make(chan struct{})
 	o.OnDisconnect = func() {
 		<-opened
+		fs.spool.outages.Add(1)
 		fs.keepUnsaved()
 	}
 	revoked := o.OnRevoked
@@ -101,8 +102,8 @@ func (fs *FS) keepUnsaved() {
 	}
 }
 
-// Close saves everything at the server, or else in the spool, and ends the session. It fails if something is lost, or
-// the server refuses the credential. ctx bounds the wait for the server.
+// Close saves everything at the server, or else in the spool, and ends the session. It fails if something is
+// lost. ctx bounds the wait for the server.
 func (fs *FS) Close(ctx context.Context) error {
 	fs.stop()
 	fs.running.Wait()
@@ -111,25 +112,26 @@ func (fs *FS) Close(ctx context.Context) error {
 		fs.spool.settle(ctx)
 	}
 	var err error
-	if unsaved := fs.session.Unsaved.Commit(ctx); unsaved == nil {
+	if fs.session.Unsaved.Commit(ctx) == nil {
 		err = fs.session.Close(ctx)
 	} else {
 		fs.keepUnsaved()
 		now, cancel := context.WithCancel(ctx)
 		cancel()
-		if lost := fs.session.Close(now); errors.Is(unsaved, fsapi.Unauthorized) {
-			err = lost
-		}
+		_ = fs.session.Close(now) // the spool has what it reports as lost
 	}
 	return errors.Join(err, fs.spool.close(), fs.lock.Close())
 }
 
-// Commit is remote.Unsaved.Commit. It also fails while the spool has changes that the session does not, and after a loss.
+// CanClose returns fsapi.Lost while Close would lose changes that the local disk does not take.
+func (fs *FS) CanClose() error { return fs.spool.storeAgain(0) }
+
+// Commit is remote.Unsaved.Commit. It also delivers the spool, and fails if that does, and after a loss.
 func (fs *FS) Commit(ctx context.Context) error {
 	if err := fs.session.Unsaved.Commit(ctx); err != nil {
 		return err
 	}
-	return cmp.Or(fs.session.Unsaved.Lost(), fs.spool.check(ctx, 0))
+	return cmp.Or(fs.session.Unsaved.Lost(), fs.spool.flush(ctx, 0))
 }
 
 // Volume is remote.FS.Volume.

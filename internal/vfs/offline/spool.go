@@ -1,6 +1,7 @@
 package offline
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io/fs"
@@ -8,13 +9,13 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/chans"
+	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
 )
@@ -26,11 +27,12 @@ type spool struct {
 	courier courier
 	wakeup  chan struct{} // capacity 1
 	storing sync.WaitGroup
-	pending atomic.Bool // batches is not empty
+	pending atomic.Bool   // batches is not empty
+	outages atomic.Uint64 // counts lost connections
 
 	mu        sync.Mutex
 	batches   []*batch // oldest first; guarded by mu
-	err       error    // of the last attempt; guarded by mu
+	err       error    // of the last attempt to send; guarded by mu
 	conflicts []string // guarded by mu
 	leftovers []string // directories without an index
 }
@@ -38,8 +40,11 @@ type spool struct {
 const (
 	// retryInterval is the pause after the server has failed to take a batch, as for lack of space.
 	retryInterval = time.Minute
-	// awaitTimeout is how long after its return the mount's calls wait for the delivery of a batch.
+	// storeInterval is the pause after the local disk has failed to take a batch.
+	storeInterval = 3 * time.Second
+	// awaitTimeout is how long after its return the mount's calls about other files wait for the delivery of a batch.
 	awaitTimeout = 5 * time.Second
+	awaitPoll    = 10 * time.Millisecond
 )
 
 // load reads the batches of earlier mounts. It changes nothing.
@@ -49,7 +54,7 @@ func (s *spool) load() error {
 		return fsapi.Wrap(fsapi.IO, err, "read the unsent files")
 	}
 	for _, e := range entries {
-		b := &batch{dir: filepath.Join(s.dir.join(spoolName), e.Name()), stored: true, tried: make(chan struct{})}
+		b := &batch{dir: filepath.Join(s.dir.join(spoolName), e.Name()), stored: true}
 		switch err := loadRecord(filepath.Join(b.dir, indexName), &b.index); {
 		case errors.Is(err, fs.ErrNotExist):
 			s.leftovers = append(s.leftovers, b.dir)
@@ -102,9 +107,27 @@ func (s *spool) add(b *batch) {
 func (s *spool) store(b *batch) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	err := fsapi.Wrap(fsapi.Lost, b.storeLocked(), "keep unsent files on this computer")
-	if err != nil {
-		s.setError(err)
+	err := fsapi.Wrap(fsapi.Lost, b.storeLocked(), "keep unsent files on this computer's disk")
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if err != nil && b.storeErr == nil {
+		s.log.Error("unsent files are only in memory", "err", err)
+	}
+	b.storeErr, b.storedAt = err, time.Now()
+	return err
+}
+
+// storeAgain tries the batches that the local disk has failed to take at least pause ago. It returns fsapi.Lost if any is
+// still only in memory.
+func (s *spool) storeAgain(pause time.Duration) (err error) {
+	for _, b := range s.all() {
+		s.mu.Lock()
+		failed, due := b.storeErr, time.Since(b.storedAt) >= pause
+		s.mu.Unlock()
+		if failed != nil && due {
+			failed = s.store(b)
+		}
+		err = cmp.Or(err, failed)
 	}
 	return err
 }
@@ -120,16 +143,16 @@ func (s *spool) remove(b *batch) {
 	defer s.mu.Unlock()
 	s.batches = slices.DeleteFunc(s.batches, func(o *batch) bool { return o == b })
 	s.pending.Store(len(s.batches) > 0)
-	b.triedOnce.Do(func() { close(b.tried) })
 }
 
-// close stores what is not yet stored. It returns fsapi.Lost if that fails.
-func (s *spool) close() (err error) {
+// close stores what is not yet stored, if need be in the space of the cache. It returns fsapi.Lost if that fails.
+func (s *spool) close() error {
 	s.storing.Wait()
-	for _, b := range s.all() {
-		err = errors.Join(err, s.store(b))
+	if s.storeAgain(0) == nil {
+		return nil
 	}
-	return err
+	_ = os.RemoveAll(s.dir.join(cacheName)) // the server has all of it
+	return s.storeAgain(0)
 }
 
 // run settles the batches whenever the server is there, until ctx ends.
@@ -144,6 +167,7 @@ func (s *spool) run(ctx context.Context) {
 		case s.courier.session.Presence.Connected() && !s.settle(ctx) && s.courier.session.Presence.Connected():
 			again = time.After(retryInterval)
 		default:
+			_ = s.storeAgain(storeInterval) // status reports it
 			again = time.After(time.Second)
 		}
 		select {
@@ -169,8 +193,7 @@ func (s *spool) settle(ctx context.Context) bool {
 			err = s.courier.session.Unsaved.Commit(ctx)
 		}
 		if s.orphaned(b) {
-			err = s.deliver(ctx, b)
-			b.triedOnce.Do(func() { close(b.tried) })
+			err = s.attempt(ctx, b)
 		}
 		if err == nil {
 			s.remove(b)
@@ -183,6 +206,27 @@ func (s *spool) settle(ctx context.Context) bool {
 	return failed == nil
 }
 
+// attempt is deliver, for which calls wait. After an outage they also wait for the next attempt.
+func (s *spool) attempt(ctx context.Context, b *batch) error {
+	outages := s.outages.Load()
+	s.mu.Lock()
+	b.stuck = false
+	s.mu.Unlock()
+	err := s.deliver(ctx, b)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if away(err) || outages != s.outages.Load() {
+		b.deadline = time.Time{}
+	} else if err != nil {
+		b.stuck, b.deadline = true, time.Now()
+		select {
+		case <-s.wakeup: // of the calls that have waited for this attempt
+		default:
+		}
+	}
+	return err
+}
+
 // deliver sends a batch. After an error the batch has the entries that are left.
 func (s *spool) deliver(ctx context.Context, b *batch) error {
 	_ = s.store(b) // else, as on a full disk, it is sent from memory
@@ -190,24 +234,28 @@ func (s *spool) deliver(ctx context.Context, b *batch) error {
 	defer b.mu.Unlock()
 	var left []*entry
 	var failed error
-	var conflicts []string
 	for _, e := range b.index.Entries {
 		if b.removed {
 			return nil
 		}
 		conflict, err := s.courier.deliver(ctx, b, e)
 		if isRefusal(err) && b.stored {
-			err = s.setAside(b, e, err)
+			s.log.Error("the server refuses an unsent change", "path", e.path(), "err", err)
+			err = s.setAside(b, e)
 		}
 		if err != nil {
-			left, failed = append(left, e), fsapi.Wrap(fsapi.KindOf(err), err, "send "+e.name())
-		} else if conflict != "" {
-			s.log.Warn("a file was changed on the server while this computer was away: both versions are kept", "copy", conflict)
-			conflicts = append(conflicts, conflict)
+			left, failed = append(left, e), fsapi.Wrap(fsapi.KindOf(err), err, "send "+e.path())
+			continue
 		}
+		s.mu.Lock()
+		if e.sent = true; conflict != "" {
+			s.log.Warn("a file was changed on the server while this computer was away: both versions are kept", "copy", conflict)
+			s.conflicts = append(s.conflicts, conflict)
+		}
+		s.mu.Unlock()
 	}
 	s.mu.Lock()
-	b.index.Entries, s.conflicts = left, append(s.conflicts, conflicts...)
+	b.index.Entries = left
 	s.mu.Unlock()
 	if failed != nil && b.stored {
 		return errors.Join(failed, b.saveIndexLocked())
@@ -215,9 +263,8 @@ func (s *spool) deliver(ctx context.Context, b *batch) error {
 	return failed
 }
 
-// setAside keeps the bytes of an entry that the server refuses where the user can get at them.
-func (s *spool) setAside(b *batch, e *entry, why error) error {
-	s.log.Error("the server refuses an unsent change", "path", "/"+strings.Join(e.Path, "/"), "err", why)
+// setAside keeps the bytes of an entry that cannot be sent where the user can get at them.
+func (s *spool) setAside(b *batch, e *entry) error {
 	if len(e.Ranges) == 0 {
 		return nil
 	}
@@ -231,39 +278,51 @@ func (s *spool) setAside(b *batch, e *entry, why error) error {
 	return osfs.OS{}.SyncDir(dir)
 }
 
-// await holds a call back while batches are delivered, so that programs find what they wrote, and do not conflict with it.
+// await holds a call back while batches are delivered, so that programs find what they wrote, but for awaitTimeout at most.
 func (s *spool) await(ctx context.Context) {
-	if !s.pending.Load() || s.courier.session.Presence.Await(ctx) != nil { // only the next connection tells who has them
-		return
-	}
-	for _, b := range s.all() {
-		if !s.orphaned(b) || chans.IsClosed(b.tried) {
-			continue
-		}
-		s.mu.Lock()
-		if b.deadline.IsZero() {
-			b.deadline = time.Now().Add(awaitTimeout)
-			chans.Wake(s.wakeup)
-		}
-		left := time.Until(b.deadline)
-		s.mu.Unlock()
-		select {
-		case <-b.tried:
-		case <-time.After(left):
-		case <-ctx.Done():
-		}
-	}
+	_ = s.awaitWhile(ctx, (*batch).beginsLocked) // the call finds that ctx has ended
 }
 
-// check is await for a sync of an inode, or of all if ino is 0. It fails if changes of it are still only in the spool.
-func (s *spool) check(ctx context.Context, ino fsapi.Ino) error {
-	s.await(ctx)
+// awaitFile is await for a call that uses the content of a file. It also waits until the file is delivered, or an attempt
+// has failed: the delivery would overwrite a change. It fails if ctx ends meanwhile.
+func (s *spool) awaitFile(ctx context.Context, ino fsapi.Ino) error {
+	return s.awaitWhile(ctx, func(b *batch) bool { return b.beginsLocked() || b.hasLocked(ino) })
+}
+
+// awaitWhile waits while the server is there, and holds is true of a batch that is being delivered. It calls that under s.mu.
+func (s *spool) awaitWhile(ctx context.Context, holds func(*batch) bool) error {
+	for s.pending.Load() && s.courier.session.Presence.Await(ctx) == nil { // only the next connection tells who has them
+		s.mu.Lock()
+		held := slices.ContainsFunc(s.batches, func(b *batch) bool { return s.orphaned(b) && !b.stuck && holds(b) })
+		if held {
+			chans.Wake(s.wakeup)
+		}
+		s.mu.Unlock()
+		if !held {
+			break
+		}
+		if err := clock.Sleep(ctx, clock.Real, awaitPoll); err != nil {
+			return fsapi.Wrap(fsapi.KindOf(err), err, "wait until earlier writes are sent")
+		}
+	}
+	return nil
+}
+
+// flush has the changes of an inode delivered now, or all if ino is 0. It fails if any is still only in the spool.
+func (s *spool) flush(ctx context.Context, ino fsapi.Ino) error {
+	has := func(b *batch) bool { return s.orphaned(b) && b.hasLocked(ino) }
+	s.mu.Lock()
+	for _, b := range s.batches {
+		b.stuck = b.stuck && !has(b)
+	}
+	s.mu.Unlock()
+	if err := s.awaitWhile(ctx, has); err != nil {
+		return err
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, b := range s.batches {
-		if s.orphaned(b) && slices.ContainsFunc(b.index.Entries, func(e *entry) bool { return ino == 0 || e.Ino == ino }) {
-			return fsapi.Errorf(fsapi.TimedOut, "earlier writes are only on this computer so far")
-		}
+	if slices.ContainsFunc(s.batches, has) {
+		return fsapi.Errorf(fsapi.TimedOut, "earlier writes are only on this computer so far")
 	}
 	return nil
 }
@@ -283,7 +342,12 @@ func (s *spool) status() (st api.OfflineStatus) {
 	sizes := map[fsapi.Ino]int64{} // a batch may not have replaced the one before it yet
 	for _, b := range s.batches {
 		for _, e := range b.index.Entries {
-			sizes[e.Ino] = max(sizes[e.Ino], e.bytes())
+			if !e.sent {
+				sizes[e.Ino] = max(sizes[e.Ino], e.bytes())
+			}
+		}
+		if b.storeErr != nil {
+			st.DiskError = b.storeErr.Error()
 		}
 	}
 	for _, n := range sizes {

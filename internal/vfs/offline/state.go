@@ -67,15 +67,28 @@ func (d Dir) Status() (api.OfflineStatus, error) {
 	return s.status(), err
 }
 
-// Remove deletes a Dir that is not mounted, but for the files that the server lacks. It reports whether any stay.
-func (d Dir) Remove() (left bool, err error) {
+// Remove deletes a Dir that is not mounted, but for the files that the server lacks. It returns the directory that has
+// those under their names, or "" if there are none.
+func (d Dir) Remove() (left string, err error) {
 	for _, name := range []string{cacheName, settingsName, lockName} {
 		err = errors.Join(err, os.RemoveAll(d.join(name)))
 	}
+	s := spool{dir: d}
+	err = errors.Join(err, s.load())
+	for _, b := range s.batches {
+		for _, e := range b.index.Entries {
+			err = errors.Join(err, s.setAside(b, e))
+		}
+	}
 	_ = os.Remove(d.join(spoolName)) // these fail unless they are empty
 	_ = os.Remove(d.join(refusedName))
-	last := os.Remove(string(d))
-	return last != nil && !errors.Is(last, fs.ErrNotExist), fsapi.Wrap(fsapi.IO, err, "delete the offline folders")
+	_ = os.Remove(string(d))
+	for _, dir := range []string{string(d), d.join(refusedName)} {
+		if _, missing := os.Stat(dir); missing == nil {
+			left = dir
+		}
+	}
+	return left, fsapi.Wrap(fsapi.IO, err, "clear "+string(d))
 }
 
 // saveRecord and loadRecord use gob, since JSON would change names that are not UTF-8.

@@ -6,7 +6,9 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/session"
@@ -163,10 +165,128 @@ func TestUnsentWritesWithoutDisk(t *testing.T) {
 	l.ok(err)
 	l.ok(errors.Join(failure(f.WriteAt(t.Context(), []byte("mistake"), 0)), f.Truncate(t.Context(), 2), failure(f.WriteAt(t.Context(), []byte("ne"), 3)), f.Close()))
 	l.leave()
-	harness.Until(t, "status names the failure", func() bool { return l.Status().UnsentError != "" })
+	harness.Until(t, "status names the failure", func() bool { return l.Status().DiskError != "" })
+	l.fails("an unmount", l.CanClose(), fsapi.Lost)
 	l.loseSession()
 	l.comeHome()
 	l.has(map[string]string{"/f": "mi\x00ne"})
+}
+
+// TestUnsentWritesFindRoom has the laptop's disk take the spool later.
+func TestUnsentWritesFindRoom(t *testing.T) {
+	t.Parallel()
+	l := newLaptop(t)
+	spool := filepath.Join(string(l.dir), "unsent")
+	l.ok(errors.Join(os.Remove(spool), os.WriteFile(spool, nil, 0o600)))
+	l.save(l.FS, "/f", "mine")
+	l.leave()
+	harness.Until(t, "status names the failure", func() bool { return l.Status().DiskError != "" })
+	l.ok(os.Remove(spool))
+	harness.Until(t, "the failure is over", func() bool { return l.Status().DiskError == "" })
+	l.loseSession()
+	l.reboot()
+	l.comeHome()
+	l.has(map[string]string{"/f": "mine"})
+}
+
+// guardedOpens is a volume that calls a function before each open for writing, and fails as that does.
+type guardedOpens struct {
+	vfs.FS
+	before func() error
+}
+
+func (fs guardedOpens) Open(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags) (vfs.File, error) {
+	if flags&vfs.OpenWrite != 0 {
+		if err := fs.before(); err != nil {
+			return nil, err
+		}
+	}
+	return fs.FS.Open(ctx, c, ino, flags)
+}
+
+// leaveWith has the server lose what the laptop has saved at /f, and come back with guardedOpens.
+func (l *laptop) leaveWith(text string, before func() error) {
+	l.save(l.local, "/f", "the first draft")
+	l.ok(l.local.Syncfs(l.Context()))
+	l.save(l.FS, "/f", text)
+	l.leave()
+	l.through = func(v *session.Volume) { v.FS = guardedOpens{v.FS, before} }
+	l.loseSession()
+}
+
+// TestSaveDuringSlowDelivery saves a file again while its earlier version is still on the way.
+func TestSaveDuringSlowDelivery(t *testing.T) {
+	t.Parallel()
+	l := newLaptop(t)
+	var begun atomic.Bool
+	arrived, saved := make(chan struct{}), make(chan struct{})
+	l.leaveWith("what was saved before leaving", func() error {
+		if !begun.Swap(true) {
+			<-arrived
+		}
+		return nil
+	})
+	l.out.Store(false)
+	harness.Until(t, "the delivery", begun.Load)
+	l.save(l.FS, "/other", "is not held up")
+	go func() {
+		defer close(saved)
+		l.save(l.FS, "/f", "newer")
+	}()
+	select {
+	case <-saved:
+	case <-time.After(300 * time.Millisecond): // it waits, as it should
+	}
+	close(arrived)
+	<-saved
+	l.comeHome()
+	l.has(map[string]string{"/f": "newer", "/other": "is not held up"})
+}
+
+// TestUnsentFileWaitsForQuota has the server take a file only after its quota is raised.
+func TestUnsentFileWaitsForQuota(t *testing.T) {
+	t.Parallel()
+	l, ctx := newLaptop(t), t.Context()
+	var raised atomic.Bool
+	l.save(l.local, "/good", "good")
+	l.leaveWith("mine", func() error {
+		if raised.Load() {
+			return nil
+		}
+		return fsapi.Errorf(fsapi.Quota, "it does not fit")
+	})
+	l.out.Store(false)
+	harness.Until(t, "status names the file", func() bool { return strings.Contains(l.Status().UnsentError, "send /f") })
+	l.fails("a rename over a good file", l.Rename(ctx, fsapi.Root, fsapi.RootIno, "f", fsapi.RootIno, "good", 0), fsapi.TimedOut)
+	raised.Store(true)
+	l.ok(l.Commit(ctx))
+	l.has(map[string]string{"/f": "mine", "/good": "good"})
+}
+
+// TestUnsentFilesOfRevokedComputer disconnects a computer whose writes can never be sent.
+func TestUnsentFilesOfRevokedComputer(t *testing.T) {
+	t.Parallel()
+	l := newLaptop(t)
+	l.save(l.local, "/list", "old\n")
+	f, err := l.open(l.FS, "/list", vfs.OpenWrite|vfs.OpenAppend)
+	l.ok(err)
+	l.ok(errors.Join(failure(f.WriteAt(t.Context(), []byte("mine\n"), 4)), f.Close()))
+	l.leave()
+	l.revoked.Store(true)
+	l.out.Store(false)
+	harness.Until(t, "the refusal", func() bool { return !l.Session().Presence.Away() })
+	l.shutDown()
+	left, err := l.dir.Remove()
+	l.ok(err)
+	names, _ := filepath.Glob(filepath.Join(left, "*", "list"))
+	if len(names) != 1 {
+		t.Fatalf("%q has %q", left, names)
+	}
+	if b, err := os.ReadFile(names[0]); string(b) != "old\nmine\n" {
+		t.Errorf("it has %q: %v", b, err)
+	}
+	l.out.Store(true)
+	l.boot() // for the cleanup
 }
 
 // TestCopiesEndWithTheRight takes away the right to read one file, and then the whole credential.
