@@ -5,7 +5,7 @@ var folders = []string{"core", "transport", "backend", "vfs", "auth", "door", "c
 
 // everywhere may be imported by any package outside core. Not among them: osfs, through which a
 // package touches local disks, and config, since most packages take Options of their own.
-const everywhere = "core/api core/backoff core/banner core/chans core/clock core/host core/keymutex core/lru core/memory core/mountinfo core/namekey core/policy core/problem core/ratelimit core/sdnotify core/sealed core/shell core/telemetry core/textfile core/units"
+const everywhere = "core/api core/backoff core/banner core/chans core/clock core/host core/keymutex core/lru core/memory core/mountinfo core/namekey core/namesake core/policy core/problem core/ratelimit core/sdnotify core/sealed core/shell core/telemetry core/textfile core/units"
 
 // layer says what a package may import of the module. Patterns are those of
 // path.Match, below internal/ unless they begin with cmd, test or bench.
@@ -48,6 +48,7 @@ var layers = []layer{
 	{pkg: "core/lru", std: true},
 	{pkg: "core/mountinfo", std: true},
 	{pkg: "core/namekey"},
+	{pkg: "core/namesake"},
 	{pkg: "core/sandbox"},
 	{pkg: "core/host", std: true},
 	{pkg: "core/memory", imports: "core/host core/mountinfo core/units"},
@@ -177,7 +178,7 @@ var layers = []layer{
 	{pkg: "client/samba", imports: "core/osfs"},
 	{pkg: "client/s3migrate", imports: "transport/wire/*"},
 	{pkg: "client/validate"},
-	{pkg: "client/mountpoint", imports: "client door/localmount"},
+	{pkg: "client/mountpoint", imports: "client client/transfer door/localmount"},
 	{pkg: "client/mount", imports: "door/fuse door/localmount transport/stream vfs vfs/remote vfs/offline core/osfs"},
 	{pkg: "client/manual", imports: "core/config"},
 	{pkg: "client/topscreen"},

@@ -14,8 +14,8 @@ import (
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/mountinfo"
+	"github.com/strakefs/strake/internal/core/namesake"
 	"github.com/strakefs/strake/internal/door/localmount"
-	"github.com/strakefs/strake/internal/vfs/offline"
 )
 
 // Point is an open mount point. It reaches the directory itself, also beneath a mount. Not safe for concurrent use.
@@ -110,7 +110,7 @@ func (p *Point) move(name, to string) error {
 	for n := 0; ; n++ {
 		target := filepath.Join(to, name)
 		if n > 0 {
-			target = filepath.Join(to, offline.MarkName(name, fmt.Sprint(n+1)))
+			target = filepath.Join(to, namesake.Mark(name, fmt.Sprint(n+1)))
 		}
 		if _, err := os.Lstat(target); errors.Is(err, fs.ErrNotExist) {
 			return unix.Renameat(int(p.dir.Fd()), name, unix.AT_FDCWD, target)

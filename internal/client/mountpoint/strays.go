@@ -26,7 +26,7 @@ import (
 	"github.com/strakefs/strake/internal/client/transfer"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/vfs/offline"
+	"github.com/strakefs/strake/internal/core/namesake"
 )
 
 // Strays are the files that were set aside from a mount point.
@@ -160,9 +160,9 @@ func (r *sending) place(rel string, create func(to string) error) (to string, er
 		for n := range maxNamesakes {
 			name := path.Base(rel)
 			if n == 1 {
-				name = offline.MarkName(name, "saved while unmounted")
+				name = namesake.Mark(name, "saved while unmounted")
 			} else if n > 1 {
-				name = offline.MarkName(name, fmt.Sprint("saved while unmounted ", n))
+				name = namesake.Mark(name, fmt.Sprint("saved while unmounted ", n))
 			}
 			to = path.Join(root, path.Dir(rel), name)
 			if err = create(to); !isAny(err, fsapi.Exist, fsapi.Precondition, fsapi.IsDir) {

@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/namesake"
 	"github.com/strakefs/strake/internal/vfs"
 	"github.com/strakefs/strake/internal/vfs/remote"
 )
@@ -413,19 +414,5 @@ func (d *delivery) conflictName(name string, attempt int) string {
 	if attempt > 1 {
 		mark += fmt.Sprint(" ", attempt)
 	}
-	return MarkName(name, mark)
-}
-
-// MarkName returns the name for a second version of a file: "essay (mark).txt". It shortens the stem to stay within
-// fsapi.MaxName, for a mark of up to 200 bytes.
-func MarkName(name, mark string) string {
-	ext := path.Ext(name)
-	if ext == name || len(ext) > 16 {
-		ext = ""
-	}
-	stem, rest := strings.TrimSuffix(name, ext), " ("+mark+")"+ext
-	if room := fsapi.MaxName - len(rest); len(stem) > room {
-		stem = strings.ToValidUTF8(stem[:room], "")
-	}
-	return stem + rest
+	return namesake.Mark(name, mark)
 }
