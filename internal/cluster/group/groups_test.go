@@ -2,9 +2,13 @@ package group
 
 import (
 	"errors"
+	"io"
 	"log/slog"
+	"net/http"
+	"net/http/httptest"
 	"slices"
 	"testing"
+	"time"
 
 	kvmem "github.com/strakefs/strake/internal/backend/kv/mem"
 	"github.com/strakefs/strake/internal/backend/meta"
@@ -77,6 +81,20 @@ func TestSilentGroupKeepsNodes(t *testing.T) {
 		t.Error(why)
 	}
 	if err := gs.RemoveNode(t.Context(), api.ClusterRemove{Name: "n1"}); err != nil {
+		t.Error(err)
+	}
+}
+
+// TestKeyCommandWaitsForSlowGroup: a group that is given up on would keep the old password, or change it unnoticed.
+func TestKeyCommandWaitsForSlowGroup(t *testing.T) {
+	slow := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		time.Sleep(callTimeout + time.Second/2)
+		_, _ = io.WriteString(w, "{}")
+	}))
+	defer slow.Close()
+	gs := newGroups(t)
+	gs.o.Client = func(uint32) *client.Client { return client.Dial(slow.URL, "", "") }
+	if err := errors.Join(gs.put(t.Context(), &Record{Number: 1, Settled: true}), gs.ChangeKeys(t.Context(), "passwd", api.Empty{})); err != nil {
 		t.Error(err)
 	}
 }

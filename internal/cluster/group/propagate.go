@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/core/api"
@@ -97,7 +98,7 @@ func (gs *Groups) RemoveNode(ctx context.Context, req api.ClusterRemove) error {
 		if _, has := on[r.Number]; !has || r.Removed {
 			continue
 		}
-		_, err := call[api.ClusterLeft](ctx, gs, r, "POST", "/v1/cluster/remove", req)
+		err := gs.repeat(ctx, r, "/v1/cluster/remove", req)
 		if err != nil && !errors.Is(err, fsapi.NotExist) {
 			return fsapi.Wrap(fsapi.KindOf(err), err, fmt.Sprintf("remove it from group %d first", r.Number))
 		}
@@ -117,10 +118,21 @@ func (gs *Groups) ChangeKeys(ctx context.Context, what string, req any) error {
 		if r.Removed {
 			continue
 		}
-		_, err := call[api.Empty](ctx, gs, r, "POST", "/v1/admin/keys/"+what, req)
-		errs = append(errs, KeysUnchanged(r.Number, err))
+		errs = append(errs, KeysUnchanged(r.Number, gs.repeat(ctx, r, "/v1/admin/keys/"+what, req)))
 	}
 	return errors.Join(errs...)
+}
+
+// commandTimeout bounds an administrator's command in one group. Unlike a step of Run, it is not tried again, and it may
+// wait for every voter to derive a key from a password, which takes seconds on a small or busy machine.
+const commandTimeout = time.Minute
+
+// repeat posts an administrator's command to a group.
+func (gs *Groups) repeat(ctx context.Context, r *Record, path string, req any) error {
+	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
+	defer cancel()
+	_, err := call[api.Empty](ctx, gs, r, "POST", path, req)
+	return err
 }
 
 // KeysUnchanged is the error of a key command that has failed with err in a further group; nil stays nil.
