@@ -4,13 +4,17 @@ package model
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"net/http"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
 func flush(w *world, _ step) error { return post(w.front, "/v1/admin/flush", api.Empty{}) }
@@ -146,13 +150,42 @@ func restoreSnapshot(w *world, s step) error {
 	if err := post(w.front, "/v1/admin/snapshots/restore", api.SnapshotRestore{Volume: w.volumeName, Name: s.name}); err != nil {
 		return err
 	}
-	if err := keepHistory(w, before); err != nil {
+	if err := errors.Join(keepHistory(w, before), keepProtection(w, before)); err != nil {
 		return err
 	}
 	for _, p := range w.under(quotaDir) {
 		w.charges += len(w.files[p].data)
 	}
 	return readAll(w, step{door: s.via})
+}
+
+// keepProtection follows a restore, which leaves a policy alone where the snapshot's protects less. The model does not
+// know which directory is which after moves, so it checks the root and asks for the others.
+func keepProtection(w *world, before tree) error {
+	w.trashOff = w.trashOff && before.trashOff
+	for _, dir := range slices.Concat([]string{"/"}, topDirs, plainDirs, subdirs(), sorted(w.policies), sorted(before.policies)) {
+		p, err := get[api.Policy](w, "/v1/admin/policy", api.PathReq{Volume: w.volumeName, Path: dir})
+		if errors.Is(err, fsapi.NotExist) || errors.Is(err, fsapi.NotDir) {
+			continue
+		} else if err != nil {
+			return err
+		}
+		text := p.Explicit
+		if dir == "/" {
+			text = p.Effective
+		}
+		delete(w.policies, dir)
+		for word := range strings.FieldsSeq(text) {
+			if copies, ok := strings.CutPrefix(word, "copies="); ok {
+				w.policies[dir] = copies
+			}
+		}
+	}
+	was, now := strength(before.policies["/"]), strength(w.policies["/"])
+	if slices.ContainsFunc(sorted(was), func(tier string) bool { return now[tier] < was[tier] }) {
+		return violated("copies", "a restore has lowered the copies of / from %s to %s", before.policies["/"], w.policies["/"])
+	}
+	return nil
 }
 
 func setTrash(w *world, s step) error {

@@ -637,10 +637,15 @@ func (t *treeCopy) copyAttrs(tx, snap *meta.Tx, in, source *meta.Inode) (changed
 	if err != nil {
 		return false, err
 	}
+	if t.inPlace && !own.Equal(have) && (in.Ino == source.Ino || !have.Equal(policy.Policy{})) { // one that was recreated has nothing to lose
+		if own, err = keepProtection(tx, in, have, own); err != nil {
+			return false, err
+		}
+	}
 	if !own.Equal(have) {
 		changed = true
 		set := (*meta.Tx).SetPolicy
-		if len(have.Copies) > 0 { // a restore in place may take copies away; a new inode has none to lose
+		if len(have.Copies) > 0 { // this may end a grace period; a new inode has none
 			set = meta.ChangePolicy
 		}
 		if err := set(tx, in, own); err != nil {
@@ -650,6 +655,26 @@ func (t *treeCopy) copyAttrs(tx, snap *meta.Tx, in, source *meta.Inode) (changed
 	in.Mode, in.Uid, in.Gid, in.Rdev = source.Mode, source.Uid, source.Gid, source.Rdev
 	in.Atime, in.Mtime, in.Skew, in.Ctime = source.Atime, source.Mtime, source.Skew, tx.Now()
 	return changed || xattrsChanged, nil
+}
+
+// keepProtection returns next, which is to replace the own policy have of an inode, with the keys of have wherever next
+// would protect less (D25). Whoever goes back to older files must not lose the bucket that was added since.
+func keepProtection(tx *meta.Tx, in *meta.Inode, have, next policy.Policy) (policy.Policy, error) {
+	bare := *in
+	bare.Flags &^= meta.HasPolicy
+	above, err := tx.EffectivePolicy(&bare)
+	if err != nil {
+		return next, err
+	}
+	above = above.Or(policy.Default())
+	from, to := have.Or(above), next.Or(above)
+	if len(policy.Uncovered(from.Copies, to.Copies)) > 0 {
+		next.Copies = have.Copies
+	}
+	if len(policy.Weakened(from, to)) > 0 {
+		next.Trash, next.Retention, next.Ack = have.Trash, have.Retention, have.Ack
+	}
+	return next, nil
 }
 
 // copyXattrs makes the extended attributes equal, except retention and S3 versioning.
