@@ -145,10 +145,13 @@ func (v *View) history(ctx context.Context, path string) (*decision, string, err
 	if err == nil && d.Dir != 0 {
 		err = errNoPast()
 	}
-	if path = v.clean(path); err == nil && (path == "" || dotted(path) || hidden(path)) {
-		err = fsapi.Errorf(fsapi.Invalid, "%q has no versions: give the path of a file from the root, without . or ..", path)
-	}
-	if err == nil {
+	switch path = v.clean(path); {
+	case err != nil:
+	case path == "":
+		err = fsapi.Errorf(fsapi.Invalid, `"/" is the top folder of the volume, and has no versions: name a file or folder in it`)
+	case dotted(path) || hidden(path):
+		err = fsapi.Errorf(fsapi.Invalid, "%q has no versions: give the path of a file from the root, without . or ..", "/"+path)
+	default:
 		err = d.allow(path, false, getObjectVersion)
 	}
 	return &d, path, err
