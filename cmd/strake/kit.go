@@ -123,11 +123,19 @@ func (c *kitSavedCmd) Run(g *globals) error {
 }
 
 type kitRevokeCmd struct {
+	yesFlag
 	ID string `arg:"" name:"id" help:"The kit's id, which is in its first line."`
 }
 
 func (c *kitRevokeCmd) Run(g *globals) error {
-	return change(g, "/v1/admin/kits/revoke", api.KitID{ID: c.ID}, c.ID, "recovery kit %s is revoked; if others may have it, change the keys of your buckets, too")
+	w, err := postConfirmed[api.Warned](g, c.yesFlag, "/v1/admin/kits/revoke", api.KitID{ID: c.ID})
+	if err != nil {
+		return err
+	}
+	return g.out.done(struct {
+		api.Named
+		api.Warned
+	}{api.Named{Name: c.ID}, w}, "recovery kit %s is revoked; if others may have it, change the keys of your buckets, too", c.ID)
 }
 
 type kitListCmd struct{}

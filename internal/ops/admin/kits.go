@@ -338,20 +338,26 @@ func (h *Kits) saved(ctx context.Context, req api.KitID) (api.Empty, error) {
 	return api.Empty{}, h.meta.PutSettingJSON(ctx, kitSetting+id, &rec)
 }
 
-func (h *Kits) revoke(ctx context.Context, req api.KitID) (api.Empty, error) {
+func (h *Kits) revoke(ctx context.Context, req api.KitID) (out api.Warned, err error) {
 	h.changing.Lock()
 	defer h.changing.Unlock()
 	id := strings.ToLower(req.ID)
 	if !h.isValid(id) {
-		return api.Empty{}, errNoKit(req.ID)
+		return out, errNoKit(req.ID)
+	}
+	list, _ := h.list(ctx) // records that cannot be read must not keep a stolen kit valid
+	if remind(list).State == api.KitSaved && remind(slices.DeleteFunc(list, func(k api.KitInfo) bool { return k.ID == id })).State != api.KitSaved {
+		if err := rest.Confirm(ctx, "No other up-to-date recovery kit is saved: if this machine is lost, the files come back only with the password. 'strake kit' makes a new kit."); err != nil {
+			return out, err
+		}
 	}
 	if err := h.removeEverywhere(ctx, id); err != nil {
-		return api.Empty{}, err
+		return out, err
 	}
 	if err := h.keys.backups.Flush(ctx); err != nil {
-		return api.Empty{}, fsapi.Errorf(fsapi.KindOf(err), "kit %s is revoked, but still opens the keyring on drives that cannot be written now: %w", id, err)
+		return out, fsapi.Errorf(fsapi.KindOf(err), "kit %s is revoked, but still opens the keyring on drives that cannot be written now: %w", id, err)
 	}
-	return api.Empty{}, nil
+	return out, nil
 }
 
 // removeEverywhere begins with the further groups: the kit is listed, and can be revoked again, until all are done.
