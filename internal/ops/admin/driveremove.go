@@ -214,6 +214,15 @@ func (h *Drives) driveNote(ctx context.Context, id fsapi.DriveID, counted *redun
 			units.FormatSize(usage.Parts.Bytes), units.FormatTime(h.gcDelay)), nil
 	}
 	text := pullText(held, only, bytes, readable)
+	if readable { // the path of an unreachable drive may lead to another disk, or hang
+		switch other := h.drives.AlsoOnDisk(id); {
+		case other == "":
+		case held == 0:
+			text = "nothing is on it, but keep its disk: " + other + " is there, too"
+		default:
+			text += ". Keep its disk afterwards: " + other + " is there, too"
+		}
+	}
 	if held == 0 && h.drives.Successor(id) == 0 {
 		text += ". " + shell.Inline("strake drive remove %s", rec.Name) + " forgets it"
 	}

@@ -51,22 +51,45 @@ func DescribeDisks(list []device.Health) (out []api.DiskHealth) {
 	return out
 }
 
-// Problems reports the disks that should be replaced. complete is false while a disk has not been asked since its
-// server started, so that an earlier alert may still hold.
+// Problems reports the disks of drives and of the data directory that should be replaced. complete is false while a
+// disk has not been asked since its server started, so that an earlier alert may still hold.
 func (d Disks) Problems() (out []problem.Problem, complete bool) {
 	complete = true
+	bad := func(h *device.Health) bool {
+		complete = complete && h.Condition != device.Unchecked
+		return h.Condition.Bad()
+	}
+	dir := d.t.n.Dir
+	own := device.HealthOf(device.Of(dir.Path).Disk)
+	moveData := fmt.Sprintf("The data directory is on this disk. Save a recovery kit with 'strake kit', stop the server, copy all of %s to another disk, and mount that at the same path.", dir.Path)
+	reported := map[string]bool{}
 	for _, e := range d.t.List() {
 		for _, h := range d.of(&e.DriveRecord) {
-			complete = complete && h.Condition != device.Unchecked
-			if h.Condition.Bad() {
-				out = append(out, diskProblem(&e.DriveRecord, &h))
+			if !bad(&h) {
+				continue
 			}
+			where, advice := "", fmt.Sprintf("While it still works, mount a new disk and run %s, where PATH is a folder on the new disk.", shell.Inline("strake drive replace %s PATH", e.Name))
+			if node, _, ok := SplitNodePath(e.Where); ok {
+				where = " on node " + node
+				advice = fmt.Sprintf("Run %s while the disk still works, and give node %s a new one.", shell.Inline("strake drive evacuate %s", e.Name), node)
+			} else if slices.ContainsFunc(own, func(o device.Health) bool { return o.Device == h.Device }) {
+				if reported[h.Device], advice = true, advice+" "+moveData; e.Where == dir.MainDrive() { // it moves with the directory
+					advice = moveData
+				}
+			}
+			out = append(out, diskProblem(e.Name, "drive "+e.Name, where, &h, advice))
+		}
+	}
+	for _, h := range own {
+		if bad(&h) && !reported[h.Device] {
+			out = append(out, diskProblem(dir.Path, "the data directory", "", &h, moveData))
 		}
 	}
 	return out, complete
 }
 
-func diskProblem(rec *meta.DriveRecord, h *device.Health) problem.Problem {
+// diskProblem reports a disk. of names what is on it, and where its node, as in " on node nas2".
+func diskProblem(subject, of, where string, h *device.Health, advice string) problem.Problem {
 	level, is := problem.Critical, "is failing"
 	if h.Condition == device.Degraded {
 		level, is = problem.Warning, "may fail soon"
@@ -75,13 +98,9 @@ func diskProblem(rec *meta.DriveRecord, h *device.Health) problem.Problem {
 	if label := strings.TrimSpace(h.Model + " " + h.Serial); label != "" {
 		disk += " (" + label + ")"
 	}
-	advice := fmt.Sprintf("Add a new disk, and run %s while this one still answers.", shell.Inline("strake drive replace %s PATH", rec.Name))
-	if node, _, ok := SplitNodePath(rec.Where); ok {
-		disk += " on node " + node
-		advice = fmt.Sprintf("Run %s while the disk still answers, and give node %s a new one.", shell.Inline("strake drive evacuate %s", rec.Name), node)
-	}
-	return problem.New(KindDiskFailing, level, rec.Name+" "+h.Device, "drive %s: disk %s %s: %s", rec.Name, disk, is, h.Detail).
-		WithAdvice("%s If it is part of a RAID or pool, replace it there instead. 'smartctl -a %s' shows its full report.", advice, h.Device)
+	return problem.New(KindDiskFailing, level, subject+" "+h.Device, "%s: disk %s%s %s: %s. %s", of, disk, where, is, h.Detail, advice).
+		WithText("The disk of %s %s, and should be replaced. It is %s%s, and reports: %s", of, is, disk, where, h.Detail).
+		WithAdvice("%s If the disk is part of a RAID or pool, replace it there instead. 'smartctl -a %s' shows its full report.", advice, h.Device)
 }
 
 // diskSamples returns the metrics of a drive's disks.
