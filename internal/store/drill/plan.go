@@ -241,10 +241,22 @@ func (p *plan) verdict(s *api.Survival) *api.Verdict {
 		f := &s.Failures[i]
 		spared := slices.ContainsFunc(p.left(), func(at *Place) bool { return at.Kind == KindDrive && slices.Contains(f.Drives, at.Name) })
 		if f.Kind == kind && p.within(f) && !spared {
-			return f.Verdict
+			return particular(f.Verdict, s.Verdicts)
 		}
 	}
 	return nil
+}
+
+// particular words a verdict for its own failure alone if it is better than the worst of its kind, which status shows.
+func particular(v *api.Verdict, worst []api.Verdict) *api.Verdict {
+	if v == nil || !slices.ContainsFunc(worst, func(w api.Verdict) bool { return w.Failure == v.Failure && w.Outcome != v.Outcome }) {
+		return v
+	}
+	own := *v
+	if rest, ok := strings.CutPrefix(v.If, "a "); ok {
+		own.If = "only this " + rest
+	}
+	return &own
 }
 
 func (p *plan) describe() api.DrillPlan {
