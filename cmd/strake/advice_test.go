@@ -27,7 +27,7 @@ type adviceText struct {
 }
 
 // Every strake command in the strings of the program and of the console exists, has the flags that it is given, and takes
-// as many arguments. testdata/advice.txtar runs the advice that changes something.
+// as many arguments. testdata/advice.txtar and remedies.txtar run the advice that changes something.
 func TestAdviceNamesRealCommands(t *testing.T) {
 	k, err := newParser(&cli{})
 	if err != nil {

@@ -244,6 +244,15 @@ func (h *Jobs) Failed() (failed []job.Job, err error) {
 	return slices.DeleteFunc(jobs, func(j job.Job) bool { return j.State != job.Failed }), err
 }
 
+// PausedRebuild returns the number of a job that would rebuild missing copies, and is paused; 0: there is none.
+func (h *Jobs) PausedRebuild() (uint64, error) {
+	jobs, err := h.latest()
+	if i := slices.IndexFunc(jobs, func(j job.Job) bool { return j.State == job.Paused && upkeep.IsRebuild(j) }); i >= 0 {
+		return jobs[i].ID, err
+	}
+	return 0, err
+}
+
 // latest returns the newest job of each kind and arguments, except failed ones that no longer matter.
 func (h *Jobs) latest() (last []job.Job, err error) {
 	jobs, err := h.upkeep.Runner.Jobs(context.Background())

@@ -35,7 +35,7 @@ func (n *Maintenance) damagedCopies(ctx context.Context) (out []problem.Problem)
 			kind, text = "scrub_errors", fmt.Sprintf("%d replicas are missing or damaged and could not be repaired yet", count[subject])
 		}
 		out = append(out, problem.New(kind, problem.Warning, subject, "%s. %s The first: %s", text, repairAdvice, first[subject]).
-			WithText("%s. The first: %s", text, first[subject]).WithAdvice("%s A drive that damages data should be replaced.", repairAdvice))
+			WithText("%s", text).WithAdvice("%s A drive that damages data should be replaced: 'strake status' names it.", repairAdvice))
 	}
 	return out
 }

@@ -3,6 +3,7 @@ package health
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -115,7 +116,16 @@ func (n *Checker) problems(ctx context.Context, st *api.Status) (out []problem.P
 	}
 	away, given := n.missing(ctx)
 	damaged, unreadable := n.Damage.Segments(ctx)
-	stuck := slices.ContainsFunc(failed, upkeep.IsRebuild) || len(damaged) > 0 || unreadable != nil
+	paused, err := n.Jobs.PausedRebuild()
+	if err != nil {
+		return out, err
+	}
+	stuck := ""
+	if paused != 0 {
+		stuck = fmt.Sprintf("Their rebuild is paused: run 'strake job resume %d'.", paused)
+	} else if slices.ContainsFunc(failed, upkeep.IsRebuild) || len(damaged) > 0 || unreadable != nil {
+		stuck = "They could not be rebuilt yet: another problem here says why."
+	}
 	out = append(out, redundancyProblems(&st.Redundancy, away, given, n.deadAdvice(away), stuck)...)
 	out = append(out, n.metaDiskProblems(&st.Metadata)...)
 	for i := range st.Drives {
@@ -123,7 +133,7 @@ func (n *Checker) problems(ctx context.Context, st *api.Status) (out []problem.P
 		if d.Error != "" && !n.Drives.Table.GivenUp(d.Name) && !n.Nodes.ReportsUnreachable(d.Location) {
 			why := strings.TrimPrefix(d.Error, "drive "+d.Name+": ")
 			out = append(out, problem.New("drive_away", problem.Warning, d.Name, "drive %s: %s", d.Name, why).
-				WithText("Drive %s (%s) is unreachable: %s", d.Name, d.Location, why).
+				WithText("Drive %s (%s) is unreachable: %s. The error is: %s", d.Name, d.Location, unreachableCause(d), why).
 				WithAdvice("%s", unreachableAdvice(d)))
 		}
 	}

@@ -1,6 +1,7 @@
 package health
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -53,8 +54,8 @@ const (
 )
 
 // redundancyProblems reports lost and under-replicated data. away and given come from Checker.missing,
-// dead from deadAdvice. stuck means that the last rebuild failed or copies are damaged, which is a problem of its own.
-func redundancyProblems(r *api.Redundancy, away, given []string, dead string, stuck bool) (out []problem.Problem) {
+// dead from deadAdvice. stuck says why missing copies are not being rebuilt; "": they are.
+func redundancyProblems(r *api.Redundancy, away, given []string, dead, stuck string) (out []problem.Problem) {
 	add := func(kind string, level problem.Level, text, todo string) {
 		f := problem.Fact{Kind: kind, Level: level, Text: text, Todo: todo}
 		out = append(out, problem.Problem{Fact: f, Line: text + " " + todo})
@@ -75,10 +76,7 @@ func redundancyProblems(r *api.Redundancy, away, given []string, dead string, st
 			"They count again when those drives are reconciled: 'strake status' shows which.")
 	}
 	if fewer := r.Critical.Bytes + r.Degraded.Bytes; r.Critical.Segments+r.Degraded.Segments > 0 {
-		todo := "Strake is rebuilding them: 'strake pending' and 'strake job list' show how far it is."
-		if stuck {
-			todo = "They could not be rebuilt yet: another problem here says why."
-		}
+		todo := cmp.Or(stuck, "Strake is rebuilding them: 'strake pending' and 'strake job list' show how far it is.")
 		if len(away) > 0 {
 			todo = fmt.Sprintf("Bring back %s; %s.", theDrives(away), dead)
 		}
@@ -120,6 +118,14 @@ func (n *Metrics) redundancySamples(ctx context.Context) []telemetry.Sample {
 	return out
 }
 
+// unreachableCause says in everyday words what may have happened to a drive.
+func unreachableCause(d *api.Drive) string {
+	if drives.IsURL(d.Location) {
+		return "the network may be down, or the bucket refuses this server"
+	}
+	return "its disk or NAS may be off, unplugged or dead"
+}
+
 // unreachableAdvice is the advice for an unreachable drive. No command replaces the disk of a node: the node
 // serves the new disk, which then becomes a drive by itself.
 func unreachableAdvice(d *api.Drive) string {
@@ -130,7 +136,11 @@ func unreachableAdvice(d *api.Drive) string {
 		return fmt.Sprintf("See that this machine reaches the bucket. If its keys were changed, run %s. If it is gone, run %s.",
 			shell.Inline("strake drive set %s --access-key ID", d.Name), shell.Inline("strake drive replace %s URL", d.Name))
 	}
-	return fmt.Sprintf("Bring it back: mount it, or see that this machine reaches it. If it is dead, put in another and run %s.", shell.Inline("strake drive replace %s PATH", d.Name))
+	if drives.IsURL(d.Location) {
+		return fmt.Sprintf("See that this machine reaches the bucket. If it is gone, run %s.", shell.Inline("strake drive replace %s URL", d.Name))
+	}
+	return fmt.Sprintf("Check its power and cables, and that it is mounted. If it is dead, mount a new disk and run %s, where PATH is a folder on the new disk.",
+		shell.Inline("strake drive replace %s PATH", d.Name))
 }
 
 // deadAdvice is the advice, as half a sentence, in case the named drives are dead.

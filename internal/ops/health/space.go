@@ -20,6 +20,7 @@ import (
 // volumeSpace is the free space of a volume.
 type volumeSpace struct {
 	v      *volumes.Volume
+	trash  bool // files that are deleted at its root go to the trash
 	copies []policy.Copy
 	room   local.FreeSpace
 	err    error // why the drives cannot hold these copies
@@ -48,14 +49,15 @@ func volumeSpaces(ctx context.Context, ds *drives.Table, table *volumes.Table) (
 			}
 			seen[key] = r
 		}
-		r.v = v
+		r.v, r.trash = v, p.Trash > 0
 		out = append(out, r)
 	}
 	return out
 }
 
-// FullVolumes reports the volumes that have no room for another segment. segment is in bytes.
-func FullVolumes(ctx context.Context, ds *drives.Table, table *volumes.Table, segment int64) (out []problem.Problem) {
+// FullVolumes reports the volumes that have no room for another segment. segment is in bytes. failover says that the
+// leader can change, so that GC cannot be hurried.
+func FullVolumes(ctx context.Context, ds *drives.Table, table *volumes.Table, segment int64, failover bool) (out []problem.Problem) {
 	for _, r := range volumeSpaces(ctx, ds, table) {
 		name := r.v.Name()
 		if r.err != nil {
@@ -69,23 +71,50 @@ func FullVolumes(ctx context.Context, ds *drives.Table, table *volumes.Table, se
 		if r.room.AllCopies >= drive.LowSpaceThreshold(segment, total) {
 			continue
 		}
-		what := "delete something and run 'strake gc --now'"
-		if trash := table.Trash.Current(ctx).Bytes; trash > 0 {
-			var empty []string
-			for _, volume := range table.Trash.Volumes() {
-				empty = append(empty, shell.Inline("strake trash empty --volume %s", volume))
-			}
-			what = fmt.Sprintf("empty the trash (%s) with %s and run 'strake gc --now'", units.FormatSize(trash), strings.Join(empty, ", "))
-		}
-		full := fmt.Sprintf("volume %s is nearly full: its drives have room for %s with copies=%s.", name, units.FormatSize(r.room.AllCopies), policy.Copies(r.copies))
-		todo := fmt.Sprintf("Add a drive, or %s.", what)
-		for _, d := range disks {
+		what := makeRoom(ctx, table, &r, failover)
+		var causes, commands []string
+		for _, d := range disks { // a file with two copies needs room on two of them
 			if cause, command := space.ReserveAdvice(d); cause != "" {
-				full, todo = full+" "+cause, fmt.Sprintf("Lower the reserve with %s, add a drive, or %s.", command, what)
-				break
+				causes, commands = append(causes, " "+cause), append(commands, command)
 			}
 		}
-		out = append(out, problem.New("volume_full", problem.Critical, name, "%s %s", full, todo).WithText("%s", full).WithAdvice("%s", todo))
+		todo := "Add a disk with 'strake drive add NAME PATH', or " + what
+		if len(commands) > 0 {
+			todo = "Lower the reserve with " + strings.Join(commands, " and ") + ". Or add a disk, or " + what
+		}
+		left, why := units.FormatSize(r.room.AllCopies), strings.Join(causes, "")
+		out = append(out, problem.New("volume_full", problem.Critical, name, "volume %s is nearly full: its drives have room for %s with copies=%s.%s %s", name, left, policy.Copies(r.copies), why, todo).
+			WithText("Volume %s is nearly full: there is room for only %s of new files.%s", name, left, why).WithAdvice("%s", todo))
 	}
 	return out
+}
+
+// makeRoom says how to free space, from the middle of a sentence on. A deleted file keeps its space while it is in the
+// trash or in a snapshot.
+func makeRoom(ctx context.Context, table *volumes.Table, r *volumeSpace, failover bool) string {
+	name, steps := r.v.Name(), "delete files"
+	var empty []string
+	if r.trash {
+		empty = append(empty, shell.Inline("strake trash empty --volume %s", name))
+	}
+	table.Trash.Current(ctx) // brings Volumes up to date
+	def, _ := table.Get("")
+	for _, other := range table.Trash.Volumes() {
+		if own := other == name || other == "" && r.v == def; !own || !r.trash {
+			empty = append(empty, shell.Inline("strake trash empty --volume %s", other))
+		}
+	}
+	if len(empty) > 0 {
+		steps += ", empty the trash with " + strings.Join(empty, " and ") + ","
+	}
+	if failover {
+		steps += " and wait until 'strake gc' has freed their space, which takes gc.delay."
+	} else {
+		steps += " and run 'strake gc --now'."
+	}
+	if list, err := r.v.Local.Snapshots(ctx); err == nil && len(list) > 0 {
+		steps += fmt.Sprintf(" Snapshots keep deleted files, too: %s shows how much, and %s on the server gives one up.",
+			shell.Inline("strake snapshot list --volume %s", name), shell.Inline("strake snapshot delete NAME --volume %s", name))
+	}
+	return steps
 }
