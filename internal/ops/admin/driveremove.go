@@ -214,8 +214,8 @@ func (h *Drives) driveNote(ctx context.Context, id fsapi.DriveID, counted *redun
 			units.FormatSize(usage.Parts.Bytes), units.FormatTime(h.gcDelay)), nil
 	}
 	text := pullText(held, only, bytes, readable)
-	if readable { // the path of an unreachable drive may lead to another disk, or hang
-		switch other := h.drives.AlsoOnDisk(id); {
+	if readable {
+		switch other := h.drives.Disks.SharedWith(id); {
 		case other == "":
 		case held == 0:
 			text = "nothing is on it, but keep its disk: " + other + " is there, too"

@@ -77,17 +77,6 @@ func (t *Table) sameDisk(id fsapi.DriveID) (names []string) {
 	return names
 }
 
-// AlsoOnDisk names something else that the store keeps on the disk of an open drive, as in "drive disk2"; "": nothing.
-func (t *Table) AlsoOnDisk(id fsapi.DriveID) string {
-	if rec, _ := t.Record(id); rec.Kind == KindDir && device.Overlap(PlaceOf(&rec).Disk, device.Of(t.n.Dir.Path).Disk) {
-		return "the data directory"
-	}
-	if names := t.sameDisk(id); len(names) > 0 {
-		return "drive " + names[0]
-	}
-	return ""
-}
-
 // SharedDiskWarning warns that a drive shares its disk with others, in the same words for each of them;
 // "": it does not.
 func (t *Table) SharedDiskWarning(id fsapi.DriveID) string {

@@ -10,6 +10,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/drive/remote"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/problem"
 	"github.com/strakefs/strake/internal/core/shell"
 	"github.com/strakefs/strake/internal/core/telemetry"
@@ -21,18 +22,22 @@ const KindDiskFailing = "disk_failing"
 // Disks reports the health of the disks below the drives. Safe for concurrent use.
 type Disks struct{ t *Table }
 
+// below returns the device.Place.Disk that a drive had when it was opened, without touching the drive.
+func (d Disks) below(id fsapi.DriveID) string {
+	d.t.mu.Lock()
+	defer d.t.mu.Unlock()
+	if r := d.t.capacities[id]; r != nil {
+		return r.disk
+	}
+	return ""
+}
+
 // of returns the health of a drive's disks, without waiting for them. Another node reports that of its own.
 func (d Disks) of(rec *meta.DriveRecord) []device.Health {
 	switch t := d.t; {
 	case WantedState(*rec) == drive.Retired:
 	case rec.Kind == KindDir:
-		disks := ""
-		t.mu.Lock()
-		if r := t.capacities[rec.ID]; r != nil {
-			disks = r.disk
-		}
-		t.mu.Unlock()
-		return device.HealthOf(disks)
+		return device.HealthOf(d.below(rec.ID))
 	case rec.Kind == KindNode:
 		node, _, _ := SplitNodePath(rec.Where)
 		offers := t.o.Nodes.Offers(node)
@@ -41,6 +46,17 @@ func (d Disks) of(rec *meta.DriveRecord) []device.Health {
 		}
 	}
 	return nil
+}
+
+// SharedWith names something else that the store keeps on the disk of an open drive, as in "drive disk2"; "": nothing.
+func (d Disks) SharedWith(id fsapi.DriveID) string {
+	if rec, _ := d.t.Record(id); rec.Kind == KindDir && device.Overlap(d.below(id), device.Of(d.t.n.Dir.Path).Disk) {
+		return "the data directory"
+	}
+	if names := d.t.sameDisk(id); len(names) > 0 {
+		return "drive " + names[0]
+	}
+	return ""
 }
 
 // DescribeDisks returns the health of disks as the API shows it.
