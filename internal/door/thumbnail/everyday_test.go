@@ -4,6 +4,9 @@ import (
 	"bytes"
 	"encoding/binary"
 	"errors"
+	"image"
+	"image/color"
+	"image/gif"
 	"image/jpeg"
 	"path/filepath"
 	"slices"
@@ -32,8 +35,10 @@ func TestFax(t *testing.T) {
 			t.Errorf("%s does not look like the page", name)
 		}
 	}
-	if c, _ := jpeg.DecodeConfig(bytes.NewReader(rendition(t, fixture(t, "standard-resolution.tif")))); c.Height != 61 {
-		t.Errorf("at 204 × 98 dpi the page is %d high, want 61", c.Height)
+	for _, name := range []string{"standard-resolution.tif", "standard-resolution-packbits.tif"} {
+		if c, _ := jpeg.DecodeConfig(bytes.NewReader(rendition(t, fixture(t, name)))); c.Height != 61 {
+			t.Errorf("%s: at 204 × 98 dpi the page is %d high, want 61", name, c.Height)
+		}
 	}
 	garbled := fixture(t, "fax-g3.tif")
 	copy(garbled[100:], "\x00\x80\x40")
@@ -53,6 +58,7 @@ func TestEverydayPictures(t *testing.T) {
 	for name, want := range map[string]string{
 		"halves-6.png": turned, "halves-6.webp": turned, "halves-6.tif": turned,
 		"halves-animated.webp": plain, "halves-jpeg.tif": plain, "halves-jpeg-rgb-tiles.tif": plain,
+		"halves-jpeg-cmyk.tif": plain, "halves-old-jpeg.tif": plain,
 	} {
 		m := file(1, fixture(t, name)).picture(t, New(options(t)), Small)
 		if got := redCorner(m); got != want {
@@ -62,6 +68,56 @@ func TestEverydayPictures(t *testing.T) {
 			t.Errorf("%s: blue has become %x %x %x", name, r, g, b)
 		}
 	}
+}
+
+func TestJPEGInTIFFWhereZeroIsWhite(t *testing.T) {
+	if r, _, _, _ := file(1, fixture(t, "white-jpeg.tif")).picture(t, New(options(t)), Small).At(4, 4).RGBA(); r < 0xf000 {
+		t.Error("the page is a negative")
+	}
+}
+
+// Encoders cut the transparent margins off a frame. In these two, it is the bottom right quarter, and red.
+func TestFirstFrameKeepsItsPlace(t *testing.T) {
+	frame := image.NewPaletted(image.Rect(32, 16, 64, 32), color.Palette{color.RGBA{255, 0, 0, 255}})
+	var b bytes.Buffer
+	if err := gif.EncodeAll(&b, &gif.GIF{Image: []*image.Paletted{frame}, Delay: []int{0}, Config: image.Config{Width: 64, Height: 32}}); err != nil {
+		t.Fatal(err)
+	}
+	for name, data := range map[string][]byte{"GIF": b.Bytes(), "WebP": fixture(t, "margins.webp")} {
+		m := file(1, data).picture(t, New(options(t)), Small)
+		_, margin, _, _ := m.At(16, 8).RGBA()
+		if _, red, _, _ := m.At(48, 24).RGBA(); m.Bounds().Dx() != 64 || margin < 0xf000 || red > 0x1000 {
+			t.Errorf("%s: %v, green is %x in the margin and %x in the frame", name, m.Bounds(), margin, red)
+		}
+	}
+}
+
+// FuzzMovie checks that what is loaded of an MP4 or QuickTime file is at its own offset.
+func FuzzMovie(f *testing.F) {
+	boxOf := func(name string, content ...string) string {
+		all := strings.Join(content, "")
+		return string(binary.BigEndian.AppendUint32(nil, uint32(8+len(all)))) + name + all
+	}
+	for _, table := range []string{boxOf("stco", "\x00\x00\x00\x00\x00\x00\x00\x01\x00\x00\x00\x18"), boxOf("co64", strings.Repeat("\xff", 16)), ""} {
+		index := boxOf("moov", boxOf("trak", boxOf("mdia", boxOf("hdlr", "12345678vide1234"), boxOf("minf", boxOf("stbl", table)))))
+		f.Add([]byte(boxOf("ftyp", "isom") + "\x00\x00\x00\x01mdat\x00\x00\x00\x00\x00\x00\x00\x14data" + index))
+		f.Add([]byte(boxOf("ftyp", "isom") + index + "\x00\x00\x00\x00mdatdata"))
+	}
+	f.Fuzz(func(t *testing.T, data []byte) {
+		if err := loadMovie(sameAs(data), inMemory(t.Context(), data)); err != nil && !errors.Is(err, errDamaged) {
+			t.Error(err)
+		}
+	})
+}
+
+// sameAs takes only the bytes that it has at an offset.
+type sameAs []byte
+
+func (s sameAs) WriteAt(p []byte, off int64) (int, error) {
+	if !bytes.HasPrefix(s[off:], p) {
+		return 0, errors.New("other bytes were written")
+	}
+	return len(p), nil
 }
 
 func TestJPEGWithoutHuffmanTables(t *testing.T) {

@@ -27,6 +27,7 @@ const (
 	tagTileLength      = 323
 	tagTileOffsets     = 324
 	tagTileByteCounts  = 325
+	tagExtraSamples    = 338
 	tagJPEGTables      = 347
 	tagThumbnailOffset = 513
 	tagThumbnailLength = 514

@@ -2,7 +2,6 @@ package thumbnail
 
 import (
 	"bytes"
-	"cmp"
 	"io"
 	mathbits "math/bits"
 )
@@ -163,17 +162,12 @@ func (d *faxDecoder) relativeRow(row, above []byte) (ok bool) {
 
 // planFax holds the page with one bit for each pixel.
 func planFax(s *source, t tags, l tiffLayout, edge int) plan {
-	stride, tall := ceilDiv(l.w, 8), 1
-	// At standard resolution, a fax's pixels are twice as high as they are wide.
-	dpi := func(tag uint16) int64 { return t.get(tag) / cmp.Or(t.at(tag, 1), 1) }
-	if x, y := dpi(tagXResolution), dpi(tagYResolution); y > 0 && (x+y/2)/y == 2 {
-		tall = 2
-	}
+	stride := ceilDiv(l.w, 8)
 	shades := [2]byte{0xff, 0}
-	if t.get(tagPhotometric) == 1 {
+	if t.get(tagPhotometric) == photometricBlackIsZero {
 		shades = [2]byte{0, 0xff}
 	}
-	return plan{memory: int64(stride*l.h+2*l.partW) + l.memory() + shrinkMemory(l.w, tall*l.h, edge), decode: func() (raster, error) {
+	return plan{memory: int64(stride*l.h+2*l.partW) + l.memory() + shrinkMemory(l.w, l.h, edge), decode: func() (raster, error) {
 		page, d, intact, all := make([]byte, stride*l.h), newFaxDecoder(t), 0, 0
 		for p := range l.parts(s, t) {
 			all += p.h
@@ -186,8 +180,8 @@ func planFax(s *source, t tags, l tiffLayout, edge int) plan {
 		if 2*intact < all || s.ctx.Err() != nil {
 			return raster{}, errDamaged
 		}
-		return raster{l.w, tall * l.h, func(y int, rgb []byte) {
-			row := page[y/tall*stride:]
+		return raster{l.w, l.h, func(y int, rgb []byte) {
+			row := page[y*stride:]
 			for x := range l.w {
 				v := shades[row[x/8]>>(x%8)&1]
 				rgb[3*x], rgb[3*x+1], rgb[3*x+2] = v, v, v

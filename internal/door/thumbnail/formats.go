@@ -1,6 +1,7 @@
 package thumbnail
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"image"
@@ -44,6 +45,7 @@ func planFor(s *source, edge int, memory int64) (p plan, err error) {
 	if n, _ := s.ReadAt(head[:], 0); n < 16 {
 		return p, errFormat
 	}
+	codec := "" // ffmpeg's, if it may take over
 	switch magic := string(head[:]); {
 	case magic[:3] == "\xff\xd8\xff":
 		p, err = planJPEG(s, edge, memory)
@@ -51,23 +53,28 @@ func planFor(s *source, edge int, memory int64) (p plan, err error) {
 		p, err = planWhole(s, edge, png.DecodeConfig, png.Decode, func(c image.Config) int64 {
 			return pixels(c) * pixelSize(c) * int64(1+min(head[28], 1)) // interlaced passes are decoded apart
 		})
-		p.orientation = pngOrientation(s)
+		codec, p.orientation = "png", pngOrientation(s)
 	case magic[:4] == "GIF8":
 		p, err = planWhole(s, edge, gif.DecodeConfig, gif.Decode, func(c image.Config) int64 { return 2 * pixels(c) })
 	case magic[:2] == "BM":
 		p, err = planWhole(s, edge, bmp.DecodeConfig, bmp.Decode, func(c image.Config) int64 { return 4 * pixels(c) })
-		if errors.Is(err, bmp.ErrUnsupported) {
-			err = &rareError{"bmp", upright}
+		if codec = "bmp"; errors.Is(err, bmp.ErrUnsupported) {
+			err = &rareError{error: err, codec: codec, turn: upright}
 		}
 	case magic[:4] == "RIFF" && magic[8:12] == "WEBP":
+		codec = "webp"
 		p, err = planWebP(s, edge)
 	case magic[:4] == "II*\x00" || magic[:4] == "MM\x00*":
-		p, err = planTIFF(s, edge)
+		codec = "tiff"
+		p, err = planTIFF(s, edge, memory)
 	default:
 		err = errFormat
 	}
 	if err == nil && p.memory > memory {
 		err = fmt.Errorf("the picture needs %d MiB to decode, and memory.limit leaves %d MiB for that", (p.memory+1<<20-1)>>20, memory>>20)
+		if codec != "" {
+			err = &rareError{error: err, codec: codec, turn: cmp.Or(p.orientation, upright)}
+		}
 	}
 	return p, err
 }
@@ -92,11 +99,25 @@ func planWhole(s *source, edge int, config func(io.Reader) (image.Config, error)
 	return plan{memory: cost(c) + shrinkMemory(c.Width, c.Height, edge), decode: func() (raster, error) {
 		s.seek(0)
 		m, err := decode(s)
+		if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
+			err = errDamaged
+		}
 		if err != nil {
 			return raster{}, err
 		}
-		return rasterOf(m)
+		r, err := rasterOf(m)
+		return r.onCanvas(m.Bounds().Min, c.Width, c.Height), err
 	}}, nil
+}
+
+// planEmbedded plans for a picture inside an original. It consists of head, and size bytes of s from an offset.
+func planEmbedded(s *source, head []byte, off, size int64, planner func(*source) (plan, error)) (plan, error) {
+	inner := &source{ctx: s.ctx, file: prefixed{head, s, off}, size: int64(len(head)) + size}
+	p, err := planner(inner)
+	return plan{p.memory, p.orientation, func() (raster, error) {
+		inner.ctx = s.ctx // decoding has a time limit of its own
+		return p.decode()
+	}}, err
 }
 
 func pixels(c image.Config) int64 { return int64(c.Width) * int64(c.Height) }

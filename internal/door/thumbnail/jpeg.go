@@ -306,6 +306,16 @@ func (d *jpegDecoder) decode(k int) (raster, error) {
 	return raster{ceilDiv(d.w*k, 8), ceilDiv(d.h*k, 8), d.row}, nil
 }
 
+// invert negates the decoded samples. In a JPEG file 0 is black, or all ink; in a TIFF it may be white.
+func (d *jpegDecoder) invert() {
+	for i := range d.components {
+		plane := d.components[i].plane
+		for n, v := range plane {
+			plane[n] = ^v
+		}
+	}
+}
+
 // row converts a row of the planes to RGB.
 func (d *jpegDecoder) row(y int, rgb []byte) {
 	var rows [4][]byte

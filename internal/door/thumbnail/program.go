@@ -31,7 +31,7 @@ type program struct {
 }
 
 func (p *program) Error() string {
-	return fmt.Sprintf("this format needs the program %s: install %s on the server", strings.Join(p.names, " or "), p.from)
+	return fmt.Sprintf("it needs the program %s: install %s on the server", strings.Join(p.names, " or "), p.from)
 }
 
 // installed returns the path of the first of some programs that is found, or "".
@@ -120,21 +120,30 @@ func ffmpeg(input []string, size Size, output ...string) *job {
 	)}
 }
 
-// rareError is the error for a kind of TIFF or BMP that only ffmpeg decodes, such as CMYK or run-length coding.
+// rareError is the error for a picture that only ffmpeg may decode: a kind of TIFF or BMP such as CMYK or run-length
+// coding, or one that needs more memory than this process has for it.
 type rareError struct {
-	codec string
-	turn  orientation
+	error
+	codec  string
+	turn   orientation
+	opaque bool // ffmpeg would take a further channel for transparency
 }
-
-func (e *rareError) Error() string { return "this kind of " + e.codec + " is not supported" }
 
 func (m *Maker) renderRare(ctx context.Context, s *source, e *rareError, size Size) ([]byte, error) {
 	input := []string{"-noautorotate", "-f", "image2", "-pattern_type", "none", "-c:v", e.codec}
-	return m.convert(ctx, s, ffmpeg(input, size, "-frames:v", "1", "-pix_fmt", "rgba", "-c:v", "png"), size, e.turn)
+	format := "rgba"
+	if e.opaque {
+		format = "rgb24"
+	}
+	image, err := m.convert(ctx, s, ffmpeg(input, size, "-frames:v", "1", "-pix_fmt", format, "-c:v", "png"), size, e.turn)
+	if err != nil {
+		return nil, fmt.Errorf("%w; %w", e.error, err)
+	}
+	return image, nil
 }
 
 // copyRange copies up to n bytes of an original to the same offset of a file.
-func copyRange(to *os.File, s *source, off, n int64) error {
+func copyRange(to io.WriterAt, s *source, off, n int64) error {
 	_, err := io.Copy(io.NewOffsetWriter(to, off), io.NewSectionReader(s, off, n))
 	return err
 }

@@ -8,12 +8,15 @@ import (
 	"image"
 	"image/draw"
 	"image/png"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
+
+	"golang.org/x/image/tiff"
 
 	"github.com/strakefs/strake/internal/core/sandbox"
 	"github.com/strakefs/strake/test/harness"
@@ -102,6 +105,26 @@ func TestHEIF(t *testing.T) {
 	}
 }
 
+func TestPicturesForFFmpeg(t *testing.T) {
+	s := newStudio(t, "ffmpeg")
+	s.want("CMYK", fixture(t, "halves-6-cmyk.tif"), "32×64 top right")
+	s.want("with an infrared channel", fixture(t, "halves-6-infrared.tif"), "32×64 top right")
+
+	// Many scanners write a page as one strip, for which the decoder of this process needs too much memory.
+	page := encoded(func(w io.Writer, m image.Image) error {
+		return tiff.Encode(w, m, &tiff.Options{Compression: tiff.Deflate})
+	}, halves(3500, 1750))
+	m, f, path := s.maker(), file(1, page), os.Getenv("PATH")
+	t.Setenv("PATH", "")
+	if _, err := f.get(t, m, Small); !errors.Is(err, ErrNone) || !strings.Contains(err.Error(), "memory.limit") || !strings.Contains(err.Error(), "install ffmpeg") {
+		t.Fatalf("without ffmpeg: %v", err)
+	}
+	t.Setenv("PATH", path)
+	if got := redCorner(f.picture(t, m, Small)); got != "320×160 top left" {
+		t.Errorf("a page in one strip: %s", got)
+	}
+}
+
 // padded is a file with gigabytes of zeros in its middle.
 type padded struct {
 	*counted
@@ -129,7 +152,15 @@ func TestVideo(t *testing.T) {
 	for _, rest := range []string{"a.mkv", "a.m2ts", "-movflags frag_keyframe+empty_moov fragments.mp4", "-vf fade=in:5:1 black-at-first.mp4", "-vf scale=320:320,setsar=2 wide-pixels.mp4"} {
 		s.want(rest, s.make(film+rest), "320×160 top left")
 	}
-	s.want("CMYK", fixture(t, "halves-6-cmyk.tif"), "32×64 top right")
+
+	// The last of twelve frames is to be shown, and the others have more than videoStart bytes.
+	s.make("ffmpeg -loop 1 -i halves.png -frames:v 12 -pix_fmt yuv420p -preset ultrafast -b:v 200M -minrate 200M -maxrate 200M -bufsize 8M -nal-hrd cbr -f h264 large.h264")
+	s.make("ffmpeg -i large.h264 -c copy large.mp4")
+	trimmed := s.make("ffmpeg -ss 0.43 -i large.mp4 -c copy trimmed.mp4")
+	if len(trimmed) < videoStart*5/4 {
+		t.Fatalf("the trimmed video has only %d bytes", len(trimmed))
+	}
+	s.want("trimmed", trimmed, "320×160 top left")
 
 	// As a phone writes it: HEVC with 10 bits, turned by the track's matrix, and the index last.
 	phone := s.make("ffmpeg -i halves.png -c:v libx265 -preset ultrafast -pix_fmt yuv420p10le -tag:v hvc1 one-frame.mov")

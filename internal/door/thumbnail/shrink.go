@@ -8,6 +8,22 @@ type raster struct {
 	row  func(y int, rgb []byte)
 }
 
+// onCanvas puts a picture on a white one of w × h, if it fits there. The first frame of an animation lacks its
+// transparent margins.
+func (r raster) onCanvas(at image.Point, w, h int) raster {
+	if at.X+r.w > w || at.Y+r.h > h || r.w == w && r.h == h {
+		return r
+	}
+	return raster{w, h, func(y int, rgb []byte) {
+		for i := range rgb {
+			rgb[i] = 0xff
+		}
+		if y >= at.Y && y < at.Y+r.h {
+			r.row(y-at.Y, rgb[3*at.X:3*(at.X+r.w)])
+		}
+	}}
+}
+
 // orientation is that of Exif: how stored rows and columns are to be shown, from 1 to 8.
 type orientation uint8
 

@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"bytes"
 	"cmp"
-	"errors"
 	"image"
 	"io"
 	"iter"
@@ -20,35 +19,60 @@ const (
 	compressionHuffman = 2
 	compressionGroup3  = 3
 	compressionGroup4  = 4
+	compressionOldJPEG = 6
 	compressionJPEG    = 7
 )
 
+// The values of tagPhotometric that are told apart here.
+const (
+	photometricWhiteIsZero = 0
+	photometricBlackIsZero = 1
+	photometricRGB         = 2
+	photometricCMYK        = 5
+)
+
 // planTIFF plans for the first page.
-func planTIFF(s *source, edge int) (p plan, err error) {
+func planTIFF(s *source, edge int, memory int64) (p plan, err error) {
 	t, _ := readTags(s)
-	switch l, invalid := layoutOf(t); t.get(tagCompression) {
+	l, err := layoutOf(t)
+	if err != nil {
+		return p, err
+	}
+	rare := func(err error) error { return &rareError{err, "tiff", t.orientation(), t.get(tagExtraSamples) == 0} }
+	if t.get(tagPlanar) == 2 && t.get(tagSamplesPerPixel) > 1 {
+		return p, rare(tiff.UnsupportedError("colours in separate planes"))
+	}
+	switch t.get(tagCompression) {
 	case compressionHuffman, compressionGroup3, compressionGroup4:
-		if err = invalid; err == nil {
-			p = planFax(s, t, l, edge)
-		}
+		p = planFax(s, t, l, edge)
+	case compressionOldJPEG: // scanners that still write it store one whole JPEG
+		off := cmp.Or(t.get(tagThumbnailOffset), t.get(tagStripOffsets))
+		p, err = planEmbedded(s, nil, off, s.size-off, func(whole *source) (plan, error) { return planJPEG(whole, edge, memory) })
 	case compressionJPEG:
-		if err = invalid; err == nil {
-			p = planTIFFJPEG(s, t, l, edge)
-		}
+		p = planTIFFJPEG(s, t, l, edge)
 	default:
 		decode, list := tiff.Decode, int64(0)
-		if t.get(tagFillOrder) == 2 && invalid == nil {
+		if t.get(tagFillOrder) == 2 {
 			list = 16 * l.memory() // of the parts, while it grows
 			decode = func(io.Reader) (image.Image, error) {
 				return tiff.Decode(io.NewSectionReader(reversedParts{s, slices.SortedFunc(l.parts(s, t), byOffset)}, 0, s.size))
 			}
 		}
 		p, err = planWhole(s, edge, tiff.DecodeConfig, decode, func(c image.Config) int64 { return list + tiffMemory(t, c, s.size) })
-		if _, unsupported := errors.AsType[tiff.UnsupportedError](err); unsupported || t.get(tagPlanar) == 2 && t.get(tagSamplesPerPixel) > 1 {
-			err = &rareError{"tiff", t.orientation()}
+		if err != nil { // x/image also calls malformed what it does not know, such as a film scanner's infrared channel
+			err = rare(err)
 		}
 	}
 	p.orientation = t.orientation()
+	// At standard resolution, a fax's pixels are twice as high as they are wide.
+	dpi := func(tag uint16) int64 { return t.get(tag) / cmp.Or(t.at(tag, 1), 1) }
+	if x, y, flat := dpi(tagXResolution), dpi(tagYResolution), p.decode; y > 0 && (x+y/2)/y == 2 {
+		p.memory += max(0, shrinkMemory(l.w, 2*l.h, edge)-shrinkMemory(l.w, l.h, edge))
+		p.decode = func() (raster, error) {
+			r, err := flat()
+			return raster{r.w, 2 * r.h, func(y int, rgb []byte) { r.row(y/2, rgb) }}, err
+		}
+	}
 	return p, err
 }
 
@@ -79,10 +103,10 @@ func layoutOf(t tags) (tiffLayout, error) {
 	if t.get(tagTileWidth) != 0 {
 		l.partW, l.partH, l.offsets, l.sizes = int(t.get(tagTileWidth)), int(t.get(tagTileLength)), tagTileOffsets, tagTileByteCounts
 	}
-	if err := checkDimensions(l.w, l.h); err != nil {
-		return l, err
+	if w == 0 { // the directory is often at the end
+		return l, errDamaged
 	}
-	return l, checkDimensions(l.partW, l.partH)
+	return l, cmp.Or(checkDimensions(l.w, l.h), checkDimensions(l.partW, l.partH))
 }
 
 func (l tiffLayout) count() int { return ceilDiv(l.w, l.partW) * ceilDiv(l.h, l.partH) }
@@ -144,7 +168,7 @@ func (r reversedParts) ReadAt(b []byte, off int64) (int, error) {
 
 // planTIFFJPEG plans for what scanners write: each strip or tile is a JPEG, and their tables may be stored once.
 func planTIFFJPEG(s *source, t tags, l tiffLayout, edge int) plan {
-	const photometricRGB, maxTables = 2, 1 << 16
+	const maxTables = 1 << 16
 	k := (&jpegDecoder{w: l.w, h: l.h}).scaleFor(edge)
 	scale := func(n int) int { return ceilDiv(n*k, 8) }
 	w, h := scale(l.w), scale(l.h)
@@ -154,7 +178,7 @@ func planTIFFJPEG(s *source, t tags, l tiffLayout, edge int) plan {
 		tables := make([]byte, min(f.count, maxTables))
 		_, _ = s.ReadAt(tables, f.off) // without them, decoding fails
 		tables = bytes.TrimSuffix(tables, []byte{0xff, markerEOI})
-		page, isRGB := make([]byte, 3*w*h), t.get(tagPhotometric) == photometricRGB
+		page, photometric := make([]byte, 3*w*h), t.get(tagPhotometric)
 		part := &source{ctx: s.ctx, buf: make([]byte, 0, 4096)}
 		var row []byte
 		for p := range l.parts(s, t) {
@@ -166,12 +190,15 @@ func planTIFFJPEG(s *source, t tags, l tiffLayout, edge int) plan {
 			if d.memory(k, 1) > perPart {
 				return raster{}, errDamaged
 			}
-			if isRGB {
+			if photometric == photometricRGB || photometric == photometricCMYK {
 				d.transform = 0
 			}
 			r, err := d.decode(k)
 			if err != nil {
 				return raster{}, err
+			}
+			if photometric == photometricCMYK || photometric == photometricWhiteIsZero && len(d.components) == 1 {
+				d.invert()
 			}
 			row = slices.Grow(row[:0], 3*r.w)[:3*r.w]
 			left, top := scale(p.x), scale(p.y)

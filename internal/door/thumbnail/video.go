@@ -5,6 +5,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"io"
 	"iter"
@@ -59,8 +60,21 @@ func (m *Maker) renderVideo(ctx context.Context, s *source, demuxer string, size
 		return nil, err
 	}
 	defer m.child.Release(1) // also bounds the frames in memory
+	frame, err := m.videoFrame(ctx, s, demuxer, size)
+	// A phone trims a video by an edit list, and may leave more than videoStart before the first frame to be shown.
+	if demuxer == "mov" && errors.Is(err, errProgram) {
+		frame, err = m.videoFrame(ctx, s, demuxer, size, "-ignore_editlist", "1")
+	}
+	if err != nil {
+		return nil, err
+	}
+	return (&plan{decode: func() (raster, error) { return frame, nil }}).run(size.edge())
+}
+
+// videoFrame runs ffmpeg once, with options for the demuxer. The caller holds m.child.
+func (m *Maker) videoFrame(ctx context.Context, s *source, demuxer string, size Size, options ...string) (raster, error) {
 	var frame raster
-	j := ffmpeg([]string{"-f", demuxer}, size, "-frames:v", strconv.Itoa(maxFrames), "-pix_fmt", "rgb24", "-c:v", "ppm")
+	j := ffmpeg(append(options, "-f", demuxer), size, "-frames:v", strconv.Itoa(maxFrames), "-pix_fmt", "rgb24", "-c:v", "ppm")
 	j.load = func(in *os.File) error {
 		if demuxer == "mov" {
 			return loadMovie(in, s)
@@ -72,10 +86,7 @@ func (m *Maker) renderVideo(ctx context.Context, s *source, demuxer string, size
 		return err
 	}
 	err := m.run(ctx, s, j)
-	if err != nil {
-		return nil, err
-	}
-	return (&plan{decode: func() (raster, error) { return frame, nil }}).run(size.edge())
+	return frame, err
 }
 
 // pickFrame reads frames in the PPM format, and returns the first that is bright enough, or else the brightest.
@@ -149,10 +160,10 @@ func (parent box) find(s *source, path ...string) box {
 	return box{}
 }
 
-// loadMovie copies the index of an MP4 or QuickTime file, which cameras write last, the headers that lead to it, and
+// loadMovie copies the index of an MP4 or QuickTime file, which cameras write last, the boxes that lead to it, and
 // the start of the video track. The rest stays a hole, which takes no memory.
-func loadMovie(in *os.File, s *source) error {
-	const maxBefore, headerSize = 64, 256
+func loadMovie(in io.WriterAt, s *source) error {
+	const maxBefore, mostOfEach = 64, 64 << 10
 	before := 0
 	for b := range (box{end: s.size}).children(s) {
 		if b.name == "moov" && b.end-b.off <= maxIndex {
@@ -164,7 +175,7 @@ func loadMovie(in *os.File, s *source) error {
 		if before++; before > maxBefore {
 			break
 		}
-		if err := copyRange(in, s, b.off, headerSize); err != nil {
+		if err := copyRange(in, s, b.off, min(b.end-b.off, mostOfEach)); err != nil {
 			return err
 		}
 	}

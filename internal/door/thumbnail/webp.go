@@ -1,6 +1,7 @@
 package thumbnail
 
 import (
+	"cmp"
 	"encoding/binary"
 	"image"
 	"io"
@@ -12,33 +13,47 @@ import (
 // Bytes before the first chunk of a file, and of a frame of an animation.
 const webpHeader, frameHeader = 12, 16
 
-func planWebP(s *source, edge int) (plan, error) {
-	turn := upright
-	if off, size := findChunk(s, "EXIF"); size > 0 {
-		turn = orientationAt(s, off, size)
-	}
-	// The decoder knows no animations, so the first frame of one is made a picture of its own.
+func planWebP(s *source, edge int) (p plan, err error) {
 	if off, size := findChunk(s, "ANMF"); size > frameHeader {
-		var frame [frameHeader + 4]byte
-		if _, err := s.ReadAt(frame[:], off); err != nil {
-			return plan{}, errDamaged
-		}
-		head := slices.Concat([]byte("RIFF....WEBPVP8X\x0a\x00\x00\x00\x00\x00\x00\x00"), frame[6:12])
-		binary.LittleEndian.PutUint32(head[4:], uint32(int64(len(head))-8+size-frameHeader))
-		if string(frame[frameHeader:]) == "ALPH" {
-			head[20] = 1 << 4
-		}
-		return planFrame(s, &source{ctx: s.ctx, file: prefixed{head, s, off + frameHeader}, size: int64(len(head)) + size - frameHeader}, edge, turn)
+		p, err = planAnimation(s, off, size, edge)
+	} else {
+		p, err = planStill(s, edge)
 	}
-	return planFrame(s, s, edge, turn)
+	if off, size := findChunk(s, "EXIF"); size > 0 {
+		p.orientation = orientationAt(s, off, size)
+	}
+	return p, err
 }
 
-// planFrame plans for a still picture, which is read from the original s.
-func planFrame(s, frame *source, edge int, turn orientation) (plan, error) {
-	p, err := planWhole(frame, edge, webp.DecodeConfig, decodeWebP, func(c image.Config) int64 { return webpMemory(frame, c) })
-	return plan{p.memory, turn, func() (raster, error) {
-		frame.ctx = s.ctx // decoding has a time limit of its own
-		return p.decode()
+func planStill(s *source, edge int) (plan, error) {
+	return planWhole(s, edge, webp.DecodeConfig, decodeWebP, func(c image.Config) int64 { return webpMemory(s, c) })
+}
+
+// planAnimation makes the frame at an offset a picture of its own, as the decoder knows no animations.
+func planAnimation(s *source, off, size int64, edge int) (plan, error) {
+	var frame [frameHeader + 4]byte
+	if _, err := s.ReadAt(frame[:], off); err != nil {
+		return plan{}, errDamaged
+	}
+	s.seek(0)
+	canvas, err := webp.DecodeConfig(s)
+	if err = cmp.Or(err, checkDimensions(canvas.Width, canvas.Height)); err != nil {
+		return plan{}, err
+	}
+	head := slices.Concat([]byte("RIFF....WEBPVP8X\x0a\x00\x00\x00\x00\x00\x00\x00"), frame[6:12])
+	binary.LittleEndian.PutUint32(head[4:], uint32(int64(len(head))-8+size-frameHeader))
+	if string(frame[frameHeader:]) == "ALPH" {
+		head[20] = 1 << 4
+	}
+	const low24 = 1<<24 - 1
+	at := image.Pt(int(binary.LittleEndian.Uint32(frame[:])&low24), int(binary.LittleEndian.Uint32(frame[3:])&low24)).Mul(2)
+	p, err := planEmbedded(s, head, off+frameHeader, size-frameHeader, func(still *source) (plan, error) { return planStill(still, 1) })
+	return plan{memory: p.memory + shrinkMemory(canvas.Width, canvas.Height, edge), decode: func() (raster, error) {
+		r, err := p.decode()
+		if r = r.onCanvas(at, canvas.Width, canvas.Height); r.w != canvas.Width || r.h != canvas.Height {
+			return raster{}, cmp.Or(err, errDamaged)
+		}
+		return r, err
 	}}, err
 }
 
