@@ -121,7 +121,7 @@ func (r *rig) configure() {
 		fmt.Fprintf(&b, "%s = %s\n", d, at)
 	}
 	b.WriteString(strings.ReplaceAll(string(shipped), "/mnt/strake", r.mount))
-	fmt.Fprintf(&b, "[large]\npath = %s\nread only = no\nvfs objects = catia fruit streams_xattr acl_xattr shadow_copy2 glusterfs_fuse\n", r.mount)
+	fmt.Fprintf(&b, "[large]\npath = %s\nread only = no\nvfs objects = shadow_copy2 catia fruit streams_xattr acl_xattr glusterfs_fuse\n", r.mount)
 	for _, share := range []string{"files", "office"} {
 		at := filepath.Join(r.dir, share)
 		if err := os.Mkdir(at, 0o777); err != nil {

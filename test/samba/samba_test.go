@@ -110,6 +110,8 @@ func TestTeam(t *testing.T) {
 func TestPreviousVersions(t *testing.T) {
 	r := start(t)
 	put := func(text string) { r.do("office", "put "+r.local("x", []byte(text))+" Plan.txt") }
+	const deep = `a\b\10` + "\uf022" + `30` // as a Mac sends 10:30
+	r.do("office", `mkdir a; mkdir a\b; mkdir `+deep+"; put "+r.local("x", []byte("a note"))+" "+deep+`\note`)
 	put("Monday")
 	r.run("snapshot", "create", "auto-2026-11-02T08:00Z") // as a schedule names them
 	put("Tuesday")
@@ -123,6 +125,8 @@ func TestPreviousVersions(t *testing.T) {
 		}
 	}
 	back := filepath.Join(r.dir, "back")
+	r.do("office", fmt.Sprintf(`get @GMT-2026.11.02-08.00.00\%s\note %q`, deep, back))
+	holds(t, "a note", back)
 	r.do("office", fmt.Sprintf(`get @GMT-2026.11.02-08.00.00\plan.TXT %q`, back))
 	holds(t, "Monday", back)
 	r.do("office", fmt.Sprintf("put %q Plan.txt", back)) // "Restore" in Windows copies, too

@@ -97,11 +97,13 @@ func TestPreviousVersionsAndTimeMachine(t *testing.T) {
 // previousVersions checks that people get the past of what they may read now, and could read then.
 func previousVersions(h *household, anna, bob, boss string) {
 	h.t.Helper()
-	const plan, denied = `home\anna\trip\Plan.txt`, "NT_STATUS_ACCESS_DENIED"
+	const plan = `home\anna\trip\Plan.txt`
 	put := func(text string) {
 		h.await(anna, "strake", "put "+h.local("x", []byte(text))+" "+plan+"; get "+plan+" -", text)
 	}
 	h.await(anna, "strake", `mkdir home\anna\trip; put `+h.local("x", []byte("deleted since"))+` home\anna\trip\gone; ls home\anna\trip\*`, "gone")
+	const mapped = `home\anna\trip\10` + "\uf022" + `30\note` // as a Mac sends 10:30
+	h.await(anna, "strake", "mkdir "+strings.TrimSuffix(mapped, `\note`)+"; put "+h.local("x", []byte("at half past"))+" "+mapped+"; get "+mapped+" -", "at half past")
 	put("Monday")
 	h.run("snapshot", "create", "by-hand")
 	h.await(anna, "strake", `del home\anna\trip\gone; ls home\anna\trip\*`, "Plan.txt")
@@ -120,6 +122,7 @@ func previousVersions(h *household, anna, bob, boss string) {
 		h.await(login, "strake", "get "+tuesday+plan+" -", "Tuesday")
 		h.await(login, "strake", "ls "+monday+`home\anna\trip\*`, "gone")
 		h.await(login, "strake", "get "+monday+`home\anna\trip\gone -`, "deleted since")
+		h.await(login, "strake", "get "+monday+mapped+" -", "at half past")
 		h.await(login, "strake", "put "+h.local("x", nil)+" "+monday+plan, "NT_STATUS_")
 		h.await(login, "strake", `ls .strake\trash\*`, "NT_STATUS_")
 	}
@@ -130,5 +133,5 @@ func previousVersions(h *household, anna, bob, boss string) {
 		h.t.Errorf("bob sees %s", out)
 	}
 	h.run("folder", "unshare", "/home/anna/trip", "bob")
-	h.await(bob, "strake", "get "+tuesday+plan+" -", denied)
+	h.await(bob, "strake", "get "+tuesday+plan+" -", "opening remote file") // the status depends on the release of Samba
 }

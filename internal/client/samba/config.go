@@ -55,7 +55,8 @@ const filesText = `[%s]
 	comment = Strake
 	path = ` + mountsDir + `/%%u
 	# fileid lets Samba see that the users' mounts have the same files, for share modes and locks.
-	vfs objects = fileid catia fruit streams_xattr shadow_copy2
+	# After catia, shadow_copy2 would get wrong paths, and find no versions in deeper folders.
+	vfs objects = fileid shadow_copy2 catia fruit streams_xattr
 	# Previous Versions: these mounts name each snapshot by its time.
 	shadow:snapdir = .strake/snapshots
 	shadow:format = @GMT-%%Y.%%m.%%d-%%H.%%M.%%S
