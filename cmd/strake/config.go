@@ -23,6 +23,7 @@ type configCmd struct {
 }
 
 type configSetCmd struct {
+	yesFlag
 	Settings []string `arg:"" optional:"" sep:"none" help:"KEY=VALUE, as in s3.listen=0.0.0.0:7421. Separate the values of a list by commas."`
 	File     string   `help:"TOML file with settings, as for lists such as [[export]]. A list replaces the shared one." type:"path" placeholder:"FILE"`
 }
@@ -42,7 +43,7 @@ func (c *configSetCmd) Run(g *globals) error {
 	if len(set) == 0 {
 		return fsapi.Errorf(fsapi.Invalid, "there is nothing to set: give KEY=VALUE, or a file with settings with --file")
 	}
-	return changeSettings(g, api.SettingsChange{Set: set})
+	return changeSettings(g, c.yesFlag, api.SettingsChange{Set: set})
 }
 
 // read returns the settings in the file, if one is given.
@@ -54,15 +55,16 @@ func (c *configSetCmd) read() (config.Shared, error) {
 }
 
 type configUnsetCmd struct {
+	yesFlag
 	Keys []string `arg:"" help:"Keys such as s3.listen, or whole tables such as tls."`
 }
 
 func (c *configUnsetCmd) Run(g *globals) error {
-	return changeSettings(g, api.SettingsChange{Unset: c.Keys})
+	return changeSettings(g, c.yesFlag, api.SettingsChange{Unset: c.Keys})
 }
 
-func changeSettings(g *globals, req api.SettingsChange) error {
-	return report(g, "POST", "/v1/admin/config", req, func(w io.Writer, v api.SettingsChanged) {
+func changeSettings(g *globals, f yesFlag, req api.SettingsChange) error {
+	return reportConfirmed(g, f, "/v1/admin/config", req, func(w io.Writer, v api.SettingsChanged) {
 		switch changed := strings.Join(v.Changed, ", "); {
 		case changed == "":
 			fmt.Fprintln(w, "nothing changed: the shared settings were so already")

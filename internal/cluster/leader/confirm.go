@@ -6,6 +6,7 @@ import (
 
 	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/rest"
 	"github.com/strakefs/strake/internal/store/drives"
@@ -51,4 +52,17 @@ func (a *Admin) confirmRemoval(ctx context.Context, m member.Member, only *api.L
 		return nil // it is refused
 	}
 	return rest.Confirm(ctx, append(drives.GivenUpLosses(only, "node "+m.Name), a.lossesWithout(ctx, m, true)...)...)
+}
+
+// alertLosses warns of a change of the shared settings after which a node with the configuration own sends no alert
+// for a dead disk.
+func alertLosses(own *config.Config, was, next config.Shared) []string {
+	alerts := func(s config.Shared) bool {
+		c, _ := own.With(s) // it is usable even with an error
+		return len(c.Notify.Webhooks)+len(c.Notify.Email.To) > 0 && c.Notify.Level != "critical"
+	}
+	if !alerts(was) || alerts(next) {
+		return nil
+	}
+	return []string{"Nobody is told any more when a disk dies: that takes a receiver of alerts, and a notify.level of warning or info."}
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/problem"
+	"github.com/strakefs/strake/internal/door/rest"
 )
 
 // settingsTimeout is how long a node may take to check shared settings, or to reopen its doors.
@@ -162,6 +163,9 @@ func (s *sharedSettings) change(ctx context.Context, req api.SettingsChange) (ou
 	}
 	out.Changed = settings.Changed(was, next)
 	before, err := s.check(ctx, next)
+	if err == nil {
+		err = rest.Confirm(ctx, alertLosses(s.node.Live.Own(), was, next)...)
+	}
 	if err == nil {
 		err = s.store(ctx, next)
 	}

@@ -111,6 +111,7 @@ type SettingsChanged struct {
 	Changed []string `json:"changed"`         // keys whose shared value changed
 	Nodes   []string `json:"nodes,omitempty"` // that have taken the change; empty without a cluster
 	Notes   []string `json:"notes,omitempty"` // where the change does not apply, and what clients must do
+	Warned
 }
 
 // Settings are all keys, in the order of the reference.
