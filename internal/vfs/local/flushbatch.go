@@ -284,6 +284,10 @@ func (f *inodeFlush) sealLocked() {
 	if f.truncateAt != noTruncate {
 		f.attrMask |= attrSize // the truncation lowers the stored size
 	}
+	if n.gone && f.modifiesFile() { // its dirty size was discarded, but fsck sees an orphan until it is reclaimed
+		f.attrMask, f.attr.Size = f.attrMask|attrSize, f.sizeAfter()
+		return
+	}
 	if !n.hasDirtyDataLocked() {
 		return
 	}
@@ -292,10 +296,7 @@ func (f *inodeFlush) sealLocked() {
 	if f.attrMask&attrSize == 0 {
 		return
 	}
-	size := max(f.sizeBefore(), f.coveredSize) // a truncate may have made the file larger than its data, and fsync must store that size
-	for _, p := range f.pieces {
-		size = max(size, p.end())
-	}
+	size := f.sizeAfter()
 	// Some data is not in this flush. Store no size that covers it, or a crash would leave zeros in its place. If the
 	// file was truncated after the batch was filled, the new size must wait for the flush that deletes the extents.
 	// Otherwise, after a crash, extending the file would expose them.
@@ -303,6 +304,15 @@ func (f *inodeFlush) sealLocked() {
 		f.attr.Size = size
 		n.dirtyAttrs |= attrSize
 	}
+}
+
+// sizeAfter returns the size that covers the data of f and all earlier flushes, and no more. REQUIRES n.mu.
+func (f *inodeFlush) sizeAfter() int64 {
+	size := max(f.sizeBefore(), f.coveredSize) // a truncate may have made the file larger than its data, and fsync must store that size
+	for _, p := range f.pieces {
+		size = max(size, p.end())
+	}
+	return size
 }
 
 // sizeBefore returns the stored size after all earlier flushes and f's own truncation.

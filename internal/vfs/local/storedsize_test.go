@@ -97,6 +97,20 @@ func TestSyncStoresTruncatedSize(t *testing.T) {
 	}
 }
 
+// TestOrphanClosedDuringFlush: the last handle of an unlinked file is closed while its bytes are being stored. Until it is
+// reclaimed, fsck must find nothing wrong with it.
+func TestOrphanClosedDuringFlush(t *testing.T) {
+	r, m := newMeanwhileRig(t, false)
+	f := r.create("f")
+	r.rm("/f")
+	r.write(f, noise(1, 100<<10), 0)
+	m.do = func() { r.ok(f.Close()) }
+	r.ok(r.fs.FlushAll())
+	if r.check(); m.do != nil {
+		t.Fatal("the file was not closed during a flush")
+	}
+}
+
 // TestHeldBehindDirty: a small and a large write are appended during a flush. No size is stored that covers the small one
 // without its bytes: a crash would leave zeros in its place.
 func TestHeldBehindDirty(t *testing.T) {
