@@ -173,16 +173,25 @@ func TestStreamIsStoredWhileItIsWritten(t *testing.T) {
 		t.Fatalf("%d dirty bytes in memory after fsync", s.DirtyBytes)
 	}
 	r.wants(f, data)
-	// Chunks must not end where flushes happened to: writing the same again
-	// finds every chunk but those around the last byte.
-	dup := r.blob.Stats().BytesDup
-	g := r.create("g")
-	defer g.Close()
-	for off := 0; off < len(data); off += 300_000 {
-		r.write(g, data[off:min(off+300_000, len(data))], int64(off))
+}
+
+// Chunks do not end where flushes happened to: writing the same again finds all but those around the last byte. A writer
+// that waits for memory forces a cut, so this one has enough.
+func TestStreamIsChunkedByContent(t *testing.T) {
+	harness.Slow(t)
+	r := newRig(t, rigOptions{options: func(o *local.Options) {
+		o.FlushAge, o.SegmentBytes, o.MaxDirtyBytes = time.Hour, 8<<20, 1<<30
+	}})
+	data := noise(3, 96<<20)
+	for _, step := range []int{1 << 20, 300_000} {
+		f := r.create(fmt.Sprint("f", step))
+		for off := 0; off < len(data); off += step {
+			r.write(f, data[off:min(off+step, len(data))], int64(off))
+		}
+		r.ok(f.Sync(r.ctx, false))
+		r.ok(f.Close())
 	}
-	r.ok(g.Sync(r.ctx, false))
-	if d := int(r.blob.Stats().BytesDup - dup); d < len(data)-4<<20 {
+	if d := int(r.blob.Stats().BytesDup); d < len(data)-4<<20 {
 		t.Fatalf("only %d of %d bytes were found as duplicates", d, len(data))
 	}
 }
