@@ -29,6 +29,7 @@ type migrateCmd struct {
 	Paths    []string `arg:"" in:"volume,last" help:"Local directories, then the directory of the volume that they go to. A directory keeps its name there, unless it ends in a slash: then what it holds goes there. Or buckets of an S3 server: s3://BUCKET for each, or s3:// for all."`
 	Volume   string   `help:"Volume." short:"V"`
 	Verify   bool     `help:"Read everything back at the end and compare it."`
+	Delete   bool     `help:"Move to the trash what an earlier run brought and the source no longer has."`
 	DryRun   bool     `help:"Change nothing; show what would be done."`
 	Checksum bool     `help:"Compare content, not size and time, to find out what is there already."`
 	Workers  int      `help:"Directories and files, or keys, worked on at one time." default:"8"`
