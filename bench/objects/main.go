@@ -86,7 +86,7 @@ func (o *options) run(ctx context.Context) (missed bool, err error) {
 	if o.rounds < 1 || len(o.chosen()) == 0 {
 		return false, errors.New("nothing to measure: see -help for -only and -rounds")
 	}
-	res := results{}
+	res := rig.Results{}
 	for range o.rounds {
 		for _, s := range o.systems() {
 			if err := o.turn(ctx, s, res); err != nil {
@@ -94,11 +94,11 @@ func (o *options) run(ctx context.Context) (missed bool, err error) {
 			}
 		}
 	}
-	return res.print(os.Stdout, o.systems(), o.chosen()), nil
+	return printTable(os.Stdout, res, o.systems(), o.chosen()), nil
 }
 
 // turn takes every measure once, on a new server.
-func (o *options) turn(ctx context.Context, s system, res results) (err error) {
+func (o *options) turn(ctx context.Context, s system, res rig.Results) (err error) {
 	m := &rig.Machine{Name: "n1", Address: "127.0.0.1"}
 	if m.Dir, err = os.MkdirTemp(o.dir, "strake-objects"); err != nil {
 		return err
@@ -131,9 +131,9 @@ func (o *options) turn(ctx context.Context, s system, res results) (err error) {
 		if err != nil {
 			return fmt.Errorf("%s: %w", r.title, err)
 		}
-		res.add(s.name, r.title, rate)
+		res.Add(s.name, r.title, rate)
 	}
 	peak, err := m.PeakMemory()
-	res.add(s.name, peakMemory, peak)
+	res.Add(s.name, peakMemory, peak)
 	return err
 }

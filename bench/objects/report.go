@@ -5,6 +5,8 @@ import (
 	"io"
 	"slices"
 	"text/tabwriter"
+
+	"github.com/strakefs/strake/bench/rig"
 )
 
 // bar is the least ratio of Strake to the best peer.
@@ -12,28 +14,13 @@ const bar = 1.1
 
 const peakMemory = "peak memory, MiB"
 
-// cell names a figure.
-type cell struct{ system, title string }
-
-// results has a figure for each round.
-type results map[cell][]float64
-
-func (r results) add(system, title string, v float64) {
-	r[cell{system, title}] = append(r[cell{system, title}], v)
-}
-
-func (r results) median(system, title string) float64 {
-	list := slices.Sorted(slices.Values(r[cell{system, title}]))
-	return (list[(len(list)-1)/2] + list[len(list)/2]) / 2
-}
-
-// print writes the table, and reports whether a row missed the bar. Strake is the first of the systems.
-func (r results) print(w io.Writer, systems []system, rows []row) (missed bool) {
+// printTable writes the table, and reports whether a row missed the bar. Strake is the first of the systems.
+func printTable(w io.Writer, r rig.Results, systems []system, rows []row) (missed bool) {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	line := func(title string) (figures []float64) {
 		fmt.Fprint(t, "\n", title)
 		for _, s := range systems {
-			v := r.median(s.name, title)
+			v := r.Median(s.name, title)
 			figures = append(figures, v)
 			fmt.Fprintf(t, "\t%.0f", v)
 		}

@@ -1,7 +1,8 @@
 // Package rig runs servers for the benchmarks that compare Strake with other servers.
 //
-// It owns: the network namespace of a run, the processes of servers, how each peer is set up, and a small S3
-// client. It must not know what is measured, nor Strake or its peers but by their command lines and protocols.
+// It owns: the network namespace of a run, the processes of servers, how each peer is set up, a small S3
+// client, and medians over rounds. It must not know what is measured, nor Strake or its peers but by their command
+// lines and protocols.
 package rig
 
 import (
