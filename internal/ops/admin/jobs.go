@@ -244,13 +244,17 @@ func (h *Jobs) Failed() (failed []job.Job, err error) {
 	return slices.DeleteFunc(jobs, func(j job.Job) bool { return j.State != job.Failed }), err
 }
 
-// PausedRebuild returns the number of a job that would rebuild missing copies, and is paused; 0: there is none.
-func (h *Jobs) PausedRebuild() (uint64, error) {
+// StoppedRebuild returns a job that would rebuild missing copies, and is paused, or was cancelled although its drive
+// still needs it. The job is zero if there is none.
+func (h *Jobs) StoppedRebuild() (job.Job, error) {
 	jobs, err := h.latest()
-	if i := slices.IndexFunc(jobs, func(j job.Job) bool { return j.State == job.Paused && upkeep.IsRebuild(j) }); i >= 0 {
-		return jobs[i].ID, err
+	for _, j := range jobs {
+		cancelled := j.State == job.Cancelled && j.Kind != upkeep.JobRescue // a repair also does the work of a rescue
+		if upkeep.IsRebuild(j) && (j.State == job.Paused || cancelled && h.stillMatters(j)) {
+			return j, err
+		}
 	}
-	return 0, err
+	return job.Job{}, err
 }
 
 // latest returns the newest job of each kind and arguments, except failed ones that no longer matter.
@@ -267,7 +271,7 @@ func (h *Jobs) latest() (last []job.Job, err error) {
 	return last, err
 }
 
-// stillMatters reports whether a failed job's work is still needed: a drive that came back needs no
+// stillMatters reports whether a failed or cancelled job's work is still needed: a drive that came back needs no
 // repair.
 func (h *Jobs) stillMatters(j job.Job) bool {
 	if j.Kind == upkeep.JobRescue {

@@ -10,6 +10,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/blob/damage"
 	"github.com/strakefs/strake/internal/backend/blob/redundancy"
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
+	"github.com/strakefs/strake/internal/backend/blob/upkeep/job"
 	"github.com/strakefs/strake/internal/backend/drive/watch"
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/space"
@@ -116,14 +117,17 @@ func (n *Checker) problems(ctx context.Context, st *api.Status) (out []problem.P
 	}
 	away, given := n.missing(ctx)
 	damaged, unreadable := n.Damage.Segments(ctx)
-	paused, err := n.Jobs.PausedRebuild()
+	stopped, err := n.Jobs.StoppedRebuild()
 	if err != nil {
 		return out, err
 	}
 	stuck := ""
-	if paused != 0 {
-		stuck = fmt.Sprintf("Their rebuild is paused: run 'strake job resume %d'.", paused)
-	} else if slices.ContainsFunc(failed, upkeep.IsRebuild) || len(damaged) > 0 || unreadable != nil {
+	switch {
+	case stopped.State == job.Paused:
+		stuck = fmt.Sprintf("Their rebuild is paused: run 'strake job resume %d'.", stopped.ID)
+	case stopped.State == job.Cancelled:
+		stuck = fmt.Sprintf("Their rebuild was cancelled, and starts again within ten minutes. To start it now, run 'strake job start %s'.", n.Jobs.Name(stopped))
+	case slices.ContainsFunc(failed, upkeep.IsRebuild) || len(damaged) > 0 || unreadable != nil:
 		stuck = "They could not be rebuilt yet: another problem here says why."
 	}
 	out = append(out, redundancyProblems(&st.Redundancy, away, given, n.deadAdvice(away), stuck)...)
