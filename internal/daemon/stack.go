@@ -161,6 +161,7 @@ func (s *stack) start(ctx context.Context) error {
 	writing, fenced := context.WithCancel(ctx) // ends when another server takes the store over
 	st.Run(ctx, "log flush", func(ctx context.Context) error { defer fenced(); st.FlushLog(ctx); return nil })
 	st.Run(writing, "upkeep", func(ctx context.Context) error { st.Upkeep.Run(ctx); return nil })
+	st.Run(writing, "removed drives", st.RepairRemovedDrives)
 	st.Run(writing, "space", st.Space.Run)
 	st.Run(writing, "drive generations", st.Drives.Guard.Run)
 	st.Run(writing, "checkpoints", st.Backups.Run)

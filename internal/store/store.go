@@ -164,6 +164,7 @@ func (n *Store) OpenMeta(ctx context.Context, mode datadir.Mode) (err error) {
 	}
 	n.Space = n.newSpace()
 	o := meta.Options{Clock: n.Clock, CheckDiskSpace: n.Space.MetaFull, DefaultVolume: n.Config.Volume.Name, Grace: n.Config.GC.Grace}
+	o.DriveLeaving = func(rec meta.DriveRecord) bool { return drives.WantedState(rec).Leaving() }
 	o.ReadCacheBytes = int(n.Config.Buffer(meta.DefaultReadCacheBytes, 1<<20))
 	if l := n.o.Leader; l != nil {
 		o.MinTime = l.After()

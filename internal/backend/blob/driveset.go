@@ -35,6 +35,7 @@ type DriveSet struct {
 	mu          sync.RWMutex
 	m           map[fsapi.DriveID]*driveEntry // guarded by mu
 	list        []*driveEntry                 // m sorted by id; copy-on-write; guarded by mu
+	withheld    []fsapi.DriveID               // once for each Withhold; copy-on-write; guarded by mu
 }
 
 // driveEntry is an attached drive with its state and cached capacity.
@@ -180,6 +181,20 @@ func (s *DriveSet) SetState(id fsapi.DriveID, st drive.State) error {
 	}
 	m.state.Store(uint32(st))
 	return nil
+}
+
+// Withhold keeps a drive out of placement until release is called, once. The drive need not be attached yet. Hold it while
+// the drive's record changes: writers whose parts the metadata refuses must not choose the same drive again.
+func (s *DriveSet) Withhold(id fsapi.DriveID) (release func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.withheld = append(slices.Clone(s.withheld), id)
+	return func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		at := slices.Index(s.withheld, id)
+		s.withheld = slices.Delete(slices.Clone(s.withheld), at, at+1)
+	}
 }
 
 // Capacity measures a drive. For one that spins down, the result may be an hour old. It returns fsapi.NotExist or the
@@ -354,7 +369,10 @@ type candidate struct {
 // why the other drives were rejected.
 func (s *DriveSet) eligibleDrives(ctx context.Context, w PlacementRequest) (cands []candidate, rejected rejections) {
 	rejected.kind = fsapi.NoSpace
-	for _, m := range s.members() {
+	s.mu.RLock()
+	members, withheld := s.list, s.withheld
+	s.mu.RUnlock()
+	for _, m := range members {
 		i := m.topologyFor(s.WithDiskGroup(m.Info()))
 		if i.Tier != w.Tier || slices.Contains(w.Avoid, i.ID) || slices.Contains(w.SameCopy, i.ID) {
 			continue
@@ -362,6 +380,10 @@ func (s *DriveSet) eligibleDrives(ctx context.Context, w PlacementRequest) (cand
 		if st := drive.State(m.state.Load()); !st.Writable() {
 			rejected.reasons = append(rejected.reasons, i.Name+" is "+st.String())
 			rejected.unreachable = rejected.unreachable || st == drive.Suspect || st == drive.Offline
+			continue
+		}
+		if slices.Contains(withheld, i.ID) {
+			rejected.reasons = append(rejected.reasons, i.Name+" is being added or removed")
 			continue
 		}
 		cands = append(cands, candidate{entry: m, topology: i})

@@ -127,13 +127,14 @@ func (tx *Tx) queueUnusedChunks() {
 
 // RecordStored writes the segment, chunk and journal records of newly stored data. Call SetExtents in the same
 // transaction. A chunk that already has a record keeps its location, and its new frame is garbage, unless st.Moves
-// lists it or it now needs more copies. It returns fsapi.Conflict if the caller must store the data again.
+// lists it or it now needs more copies. It returns fsapi.Conflict, such as ErrDriveLeft, if the caller must store the
+// data again.
 func (tx *Tx) RecordStored(st *fsapi.StoredData) error {
 	if err := tx.checkWritable(); err != nil {
 		return err
 	}
-	for i := range st.Segments {
-		putNewSegment(tx.w, &st.Segments[i])
+	if err := putNewSegments(tx.w, tx.s.drives, st.Segments, false); err != nil {
+		return err
 	}
 	tx.segmentChanges = append(tx.segmentChanges, newSegmentChanges(st.Segments)...)
 	frameAt := 0
@@ -202,13 +203,14 @@ func (tx *Tx) moveChunk(m *fsapi.ChunkMove) error {
 }
 
 // Relocate atomically records new segments and points each chunk that is still at From to To, deleting any journal frame at From.
-// It skips chunks that have moved meanwhile, and returns the number moved. The change is durable after Sync.
+// It skips chunks that have moved meanwhile, and returns the number moved, or ErrDriveLeft. The change is durable
+// after Sync.
 func (s *Store) Relocate(ctx context.Context, vol fsapi.VolumeID, segs []fsapi.Segment, moves []fsapi.ChunkMove) (int, error) {
 	moved := 0
 	err := s.updateSegments(ctx, func(w kv.Tx) ([]SegmentChange, error) {
 		moved = 0
-		for i := range segs {
-			putNewSegment(w, &segs[i])
+		if err := putNewSegments(w, s.drives, segs, isAdopting(ctx)); err != nil {
+			return nil, err
 		}
 		for i := range moves {
 			ok, err := relocateChunk(w, vol, &moves[i])

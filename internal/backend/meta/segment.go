@@ -53,12 +53,19 @@ func putSegment(w kv.Tx, s *fsapi.Segment) {
 	w.Put(segmentKey(nil, tabSegment, s.ID), appendSegment(nil, s))
 }
 
-// putNewSegment records a segment, and a pending entry if it lacks wanted copies.
-func putNewSegment(w kv.Tx, s *fsapi.Segment) {
-	putSegment(w, s)
-	if !s.MatchesPolicy() {
-		putPending(w, &Pending{Segment: s.ID, Size: s.Size, Since: s.Created, NextAttempt: s.Created})
+// putNewSegments records segments, and a pending entry for each that lacks wanted copies. It may return ErrDriveLeft.
+func putNewSegments(w kv.Tx, drives driveGuard, segs []fsapi.Segment, adopting bool) error {
+	for i := range segs {
+		seg := &segs[i]
+		if err := drives.checkNewParts(w, nil, seg, adopting); err != nil {
+			return err
+		}
+		putSegment(w, seg)
+		if !seg.MatchesPolicy() {
+			putPending(w, &Pending{Segment: seg.ID, Size: seg.Size, Since: seg.Created, NextAttempt: seg.Created})
+		}
 	}
+	return nil
 }
 
 func getSegment(r kv.Reader, id fsapi.SegmentID) (fsapi.Segment, error) {
@@ -118,7 +125,7 @@ func (s *Store) Uncondemn(ctx context.Context, id fsapi.SegmentID) error {
 }
 
 // ChangeSegment lets fn modify the Want and Copies of a segment's current record, updates its pending entry, and returns the new
-// record. fn may run several times. It returns fsapi.NotExist or fn's error. The change is durable after Sync.
+// record. fn may run several times. It returns fsapi.NotExist, ErrDriveLeft or fn's error. The change is durable after Sync.
 func (s *Store) ChangeSegment(ctx context.Context, id fsapi.SegmentID, fn func(seg *fsapi.Segment) error) (fsapi.Segment, error) {
 	var now fsapi.Segment
 	err := s.changeSegment(ctx, id, func(w kv.Tx, seg *fsapi.Segment) (bool, error) {
@@ -143,6 +150,9 @@ func (s *Store) changeSegment(ctx context.Context, id fsapi.SegmentID, fn func(w
 		}
 		changed, err := fn(w, &seg)
 		if err != nil || !changed {
+			return nil, err
+		}
+		if err := s.drives.checkNewParts(w, &was.Segment, &seg, isAdopting(ctx)); err != nil {
 			return nil, err
 		}
 		putSegment(w, &seg)

@@ -38,6 +38,7 @@ type Store struct {
 	onSegmentChange atomic.Pointer[func(SegmentChange)] // see WatchSegments
 
 	defaultVolume string // Options.DefaultVolume
+	drives        driveGuard
 
 	retentionClock    retentionClock // set by Open
 	lastRetentionTime atomic.Int64   // latest result of RetentionNow, in Unix nanoseconds
@@ -77,7 +78,7 @@ func Open(ctx context.Context, e kv.Engine, o Options) (*Store, error) {
 
 func newStore(e kv.Engine, o Options) *Store {
 	o.Clock = cmp.Or(o.Clock, clock.Real)
-	s := &Store{inodes: new(inodeCache), engine: e, clock: o.Clock, checkDiskSpace: o.CheckDiskSpace, grace: o.Grace, defaultVolume: o.DefaultVolume, volumes: map[fsapi.VolumeID]*volumeState{}}
+	s := &Store{inodes: new(inodeCache), engine: e, clock: o.Clock, checkDiskSpace: o.CheckDiskSpace, grace: o.Grace, defaultVolume: o.DefaultVolume, drives: driveGuard{o.DriveLeaving}, volumes: map[fsapi.VolumeID]*volumeState{}}
 	s.reads = newReadCache(cmp.Or(o.ReadCacheBytes, DefaultReadCacheBytes))
 	if !o.MinTime.IsZero() {
 		s.lastTime.Store(o.MinTime.UnixNano())

@@ -25,6 +25,7 @@ func (m *Manager) Changed() {
 func (m *Manager) Forget(ctx context.Context, id fsapi.DriveID) (api.Drive, error) {
 	m.changing.Lock() // or a change in progress puts the record back
 	defer m.changing.Unlock()
+	defer m.Table.Set.Withhold(id)()
 	rec, _ := m.Table.Record(id)
 	if err := m.entries.remove(ctx, id); err != nil {
 		return api.Drive{}, err
@@ -144,6 +145,9 @@ func (m *Manager) reclaim(ctx context.Context, rec meta.DriveRecord) error {
 // apply replaces the record old by rec: durably first, then for the open drive. If the drive is not
 // at a new path, or was open and does not open with other keys, the old record is restored.
 func (m *Manager) apply(ctx context.Context, old, rec meta.DriveRecord) error {
+	if WantedState(rec).Leaving() {
+		defer m.Table.Set.Withhold(rec.ID)()
+	}
 	if err := m.o.Meta.PutDrive(ctx, rec); err != nil {
 		return err
 	}

@@ -52,12 +52,15 @@ func (m *Manager) Add(ctx context.Context, req api.DriveAdd) (fsapi.DriveID, err
 			return 0, err
 		}
 	}
-	if err := m.Start(ctx, rec); err != nil {
+	release := m.Table.Set.Withhold(rec.ID) // it takes no data before it has a record
+	if err = m.Start(ctx, rec); err != nil {
 		m.Table.forget(rec.ID)
-		return 0, err
+	} else if err = m.o.Meta.PutDrive(ctx, rec); err != nil {
+		err = errors.Join(err, m.drop(rec.ID))
 	}
-	if err := m.o.Meta.PutDrive(ctx, rec); err != nil {
-		return 0, errors.Join(err, m.drop(rec.ID))
+	release()
+	if err != nil {
+		return 0, err
 	}
 	m.Changed()
 	if req.TakeOver {

@@ -105,6 +105,7 @@ func (m *Manager) Replace(ctx context.Context, id fsapi.DriveID, req api.DriveRe
 	if err := m.Table.SetSuccessor(ctx, id, rec.ID); err != nil {
 		return 0, err
 	}
+	defer m.Table.Set.Withhold(id)()
 	if err := m.o.Meta.PutDrives(ctx, leaving, rec); err != nil {
 		return 0, err
 	}

@@ -104,7 +104,7 @@ func (a *adoption) laterCopies(ctx context.Context, rec *fsapi.Segment, parts *f
 			if on == 0 || rec.HasPartOn(found.Sharded(), part, on) || a.store.Blob.VerifyPart(ctx, rec, found, part) != nil {
 				continue
 			}
-			_, err := a.store.Meta.ChangeSegment(ctx, rec.ID, func(s *fsapi.Segment) error {
+			_, err := a.store.Meta.ChangeSegment(meta.Adopting(ctx), rec.ID, func(s *fsapi.Segment) error {
 				addPart(s, found, part)
 				return nil
 			})
@@ -180,7 +180,7 @@ func (a *adoption) segment(ctx context.Context, id fsapi.SegmentID, parts *found
 			return err
 		}
 	}
-	if _, err := a.store.Meta.Relocate(ctx, rec.Volume, []fsapi.Segment{rec}, moves); err != nil {
+	if _, err := a.store.Meta.Relocate(meta.Adopting(ctx), rec.Volume, []fsapi.Segment{rec}, moves); err != nil {
 		return err
 	}
 	if len(moves) > 0 {

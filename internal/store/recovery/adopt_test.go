@@ -2,12 +2,14 @@ package recovery
 
 import (
 	"bytes"
+	"errors"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/strakefs/strake/internal/backend/blob"
+	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -81,6 +83,41 @@ func TestAdoptsWhatReplacesTheDamaged(t *testing.T) {
 		got := make([]byte, len(data))
 		if err := n.Blob.ReadExtent(ctx, vol, &ext, 0, got); err != nil || !bytes.Equal(got, data) {
 			t.Errorf("the file cannot be read: %v", err)
+		}
+	})
+}
+
+// A retired drive takes no new parts, but what recovery finds there may be the last copy.
+func TestAdoptsFromARetiredDrive(t *testing.T) {
+	r := newStoreRig(t)
+	ctx := t.Context()
+	r.open(func(n *store.Store) {
+		vol := n.Volumes.All()[0].ID
+		p, err := n.Meta.VolumePolicy(ctx, vol)
+		r.must(err)
+		write := func(text string) fsapi.Segment {
+			b := n.Blob.NewBatch(ctx, vol, blob.ClassOf(p))
+			_, err := b.AddNew(ctx, 7, 0, bytes.Repeat([]byte(text), 10_000), false)
+			r.must(err)
+			st, err := b.Finish(ctx, blob.Segment)
+			r.must(err)
+			return st.Segments[0]
+		}
+		unknown, moved := write("unknown"), write("moved")
+		moved.Copies[0].Drives[0] = n.Drives.ByName("nas") // which does not have it
+		_, err = n.Meta.Relocate(ctx, vol, []fsapi.Segment{moved}, nil)
+		r.must(err)
+		disk := n.Drives.ByName("disk")
+		r.must(n.DriveManager.SetState(ctx, disk, drive.Retired))
+
+		present, err := findParts(ctx, n.Drives.Set.All())
+		r.must(err)
+		a := newAdoption(n, present, func(text string) error { return errors.New(text) })
+		for _, id := range []fsapi.SegmentID{unknown.ID, moved.ID} {
+			r.must(a.record(ctx, id, present[id]))
+			if s, err := n.Meta.Segment(ctx, id); err != nil || !s.HasPartOn(false, 0, disk) {
+				t.Errorf("segment %v is recorded on %+v: %v", id, s.Copies, err)
+			}
 		}
 	})
 }

@@ -58,7 +58,7 @@ func (fs *FS) Batch(ctx context.Context, c *fsapi.Cred, ops []vfs.Op) ([]fsapi.A
 	}
 	b.m.afterInstall = b.updateChangeCounters
 	err := b.commit(BlobBatch.Add)
-	for try := 0; fsapi.KindOf(err) == fsapi.Conflict && try < 3; try++ { // a duplicate chunk has been collected meanwhile
+	for try := 0; fsapi.KindOf(err) == fsapi.Conflict && try < 3; try++ { // a duplicate chunk has been collected meanwhile, or a drive has left
 		err = b.commit(BlobBatch.AddNew)
 	}
 	if err != nil {

@@ -368,8 +368,8 @@ func (f *flushBatch) complete(seq kv.Seq, err error) {
 	close(f.done)
 }
 
-// commitWithRetry commits the metadata. If garbage collection has meanwhile removed a deduplicated chunk, it stores all
-// data again.
+// commitWithRetry commits the metadata. If garbage collection has meanwhile removed a deduplicated chunk, or a drive
+// has left (meta.ErrDriveLeft), it stores all data again.
 func (f *flushBatch) commitWithRetry(stored *fsapi.StoredData, mode blob.Mode) (seq kv.Seq, err error) {
 	for try := 0; ; try++ {
 		seq, err = f.wb.commit(f.inodes, stored)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/drive"
+	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -57,17 +58,33 @@ func (m *copyManager) fillCopy(ctx context.Context, seg *fsapi.Segment, spec fsa
 		return err
 	}
 	defer unlock()
-	added, err := m.o.Store.FillCopy(ctx, seg, spec, append(m.unreadableDrives(seg), avoid...))
-	if added.Count() == 0 {
+	return placeAgain(func() error {
+		added, err := m.o.Store.FillCopy(ctx, seg, spec, append(m.unreadableDrives(seg), avoid...))
+		if added.Count() == 0 {
+			return err
+		}
+		m.countParts(seg, &added)
+		updated, rerr := m.recordParts(ctx, seg.ID, spec, added)
+		if rerr != nil {
+			return errors.Join(err, rerr)
+		}
+		*seg = updated
 		return err
+	})
+}
+
+// maxPlacements bounds the attempts of placeAgain.
+const maxPlacements = 4
+
+// placeAgain calls write, which chooses drives and records parts on them. It repeats the call at once if one of those
+// drives, or the segment's record, has changed under it: a failed job would wait for failedJobRetry.
+func placeAgain(write func() error) error {
+	for try := 1; ; try++ {
+		err := write()
+		if try == maxPlacements || !errors.Is(err, meta.ErrDriveLeft) && !isMoved(err) {
+			return err
+		}
 	}
-	m.countParts(seg, &added)
-	updated, rerr := m.recordParts(ctx, seg.ID, spec, added)
-	if rerr != nil {
-		return errors.Join(err, rerr)
-	}
-	*seg = updated
-	return err
 }
 
 // unreadableDrives returns the drives of a segment that are currently unreadable.
@@ -84,8 +101,8 @@ func (m *copyManager) unreadableDrives(seg *fsapi.Segment) []fsapi.DriveID {
 }
 
 // recordParts adds durable parts to a segment's record. It deletes the parts whose slot is taken, or all of them if the
-// segment is gone. If the outcome of the commit is unknown, they stay. It continues despite cancellation so as not to
-// leave strays. The caller holds the segment's write lock.
+// segment is gone or a drive has left. If the outcome of the commit is unknown, they stay. It continues despite
+// cancellation so as not to leave strays. The caller holds the segment's write lock.
 func (m *copyManager) recordParts(ctx context.Context, id fsapi.SegmentID, spec fsapi.CopySpec, added fsapi.Placement) (fsapi.Segment, error) {
 	ctx, cancel := withCancelGrace(ctx)
 	defer cancel()
@@ -102,6 +119,9 @@ func (m *copyManager) recordParts(ctx context.Context, id fsapi.SegmentID, spec 
 	case errors.Is(err, fsapi.NotExist):
 		m.discardParts(ctx, id, added)
 		return updated, nil
+	case errors.Is(err, meta.ErrDriveLeft):
+		m.discardParts(ctx, id, added)
+		return updated, err
 	case err != nil: // it may have committed; if not, the orphan sweep removes the parts
 		return updated, err
 	}
@@ -478,33 +498,39 @@ func (m *copyManager) Promote(ctx context.Context, id fsapi.SegmentID, tier stri
 
 // MoveOff moves a segment's parts from one drive to another of the same tier, and deletes the old parts if their drive
 // is reachable. If to is 0, it chooses the target, and evicts an evictable copy instead of moving it where possible. It
-// returns fsapi.NoSpace if no drive can take a part.
+// returns fsapi.NoSpace if no drive can take a part, and meta.ErrDriveLeft if to is leaving or is removed meanwhile.
 func (m *copyManager) MoveOff(ctx context.Context, id fsapi.SegmentID, from, to fsapi.DriveID) error {
-	seg, err := m.o.Meta.Segment(ctx, id)
-	if err == nil && len(seg.SurplusCopies()) > 0 && m.CompleteCopies(ctx, id) == nil { // the part may be surplus
-		seg, err = m.o.Meta.Segment(ctx, id)
-	}
-	if err != nil || !seg.Condemned.IsZero() {
-		return ignoreNotExist(err)
-	}
-	for i := range seg.Copies {
-		c := &seg.Copies[i]
-		for n, d := range c.Drives {
-			if d != from {
-				continue
-			}
-			if to == 0 && m.isEvictable(&seg, c) && m.Evict(ctx, id, c.Tier) == nil {
-				break
-			}
-			if err := m.movePart(ctx, &seg, c, n, to); err != nil {
-				return err
+	move := func() error {
+		seg, err := m.o.Meta.Segment(ctx, id)
+		if err == nil && len(seg.SurplusCopies()) > 0 && m.CompleteCopies(ctx, id) == nil { // the part may be surplus
+			seg, err = m.o.Meta.Segment(ctx, id)
+		}
+		if err != nil || !seg.Condemned.IsZero() {
+			return ignoreNotExist(err)
+		}
+		for i := range seg.Copies {
+			c := &seg.Copies[i]
+			for n, d := range c.Drives {
+				if d != from {
+					continue
+				}
+				if to == 0 && isEvictable(&seg, c) && m.Evict(ctx, id, c.Tier) == nil {
+					break
+				}
+				if err := m.movePart(ctx, &seg, c, n, to); err != nil {
+					return err
+				}
 			}
 		}
+		return nil
 	}
-	return nil
+	if to != 0 {
+		return move()
+	}
+	return placeAgain(move)
 }
 
-func (m *copyManager) isEvictable(seg *fsapi.Segment, c *fsapi.Placement) bool {
+func isEvictable(seg *fsapi.Segment, c *fsapi.Placement) bool {
 	return slices.ContainsFunc(seg.Want, func(w fsapi.CopySpec) bool { return c.MatchesLayout(w) && w.Evictable })
 }
 
@@ -519,6 +545,9 @@ func (m *copyManager) movePart(ctx context.Context, seg *fsapi.Segment, c *fsapi
 		return err
 	}
 	if err := m.o.Store.CopyPart(ctx, seg, c, n, target); err != nil {
+		if _, detached := m.o.Drives.Drive(target.Info().ID); detached != nil { // its removal has closed it
+			return errors.Join(err, meta.ErrDriveLeft)
+		}
 		return err
 	}
 	m.counters.partsCopied.Add(1)
@@ -531,7 +560,7 @@ func (m *copyManager) movePart(ctx context.Context, seg *fsapi.Segment, c *fsapi
 	switch {
 	case err == nil:
 		m.discardParts(ctx, seg.ID, removed[0])
-	case errors.Is(err, fsapi.Busy), errors.Is(err, fsapi.NotExist), errors.Is(err, fsapi.Interrupted):
+	case errors.Is(err, fsapi.Busy), errors.Is(err, fsapi.NotExist), errors.Is(err, fsapi.Interrupted), errors.Is(err, meta.ErrDriveLeft):
 		m.discardParts(ctx, seg.ID, singlePart(&next, n))
 	}
 	return err // after any other error the new part may be recorded
@@ -578,6 +607,11 @@ func (e *movedError) Error() string {
 // Unwrap returns fsapi.Busy.
 func (e *movedError) Unwrap() error { return fsapi.Busy }
 
+func isMoved(err error) bool {
+	var moved *movedError
+	return errors.As(err, &moved)
+}
+
 // chooseTarget returns the drive to move part n of c to. If to is not 0, it only validates that choice.
 func (m *copyManager) chooseTarget(ctx context.Context, seg *fsapi.Segment, c *fsapi.Placement, n int, to fsapi.DriveID) (drive.Drive, error) {
 	from := c.Drives[n]
@@ -592,6 +626,9 @@ func (m *copyManager) chooseTarget(ctx context.Context, seg *fsapi.Segment, c *f
 	}
 	if slices.Contains(c.Drives, to) || seg.HasPartOn(c.Sharded(), n, to) {
 		return nil, fsapi.Errorf(fsapi.Exist, "drive %v holds a part of segment %v already", to, seg.ID)
+	}
+	if m.o.Drives.State(to).Leaving() {
+		return nil, fmt.Errorf("move segment %v to drive %v: %w", seg.ID, to, meta.ErrDriveLeft)
 	}
 	return m.o.Drives.Drive(to)
 }

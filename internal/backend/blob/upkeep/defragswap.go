@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"sort"
 
@@ -40,7 +41,7 @@ func (p *defragPass) rewriteClusters(ctx context.Context, vol Volume, r meta.Reg
 	var done []int
 	if err == nil {
 		done, err = vol.SwapExtents(swap)
-		if p.noteSwap(); err != nil {
+		if p.noteSwap(); err != nil && !errors.Is(err, meta.ErrDriveLeft) {
 			return err // it may have committed, so leave the segments to the orphan sweep
 		}
 	}

@@ -2,6 +2,7 @@ package upkeep
 
 import (
 	"context"
+	"slices"
 
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -18,6 +19,32 @@ func (m *copyManager) AcceptDriveLoss(ctx context.Context, id fsapi.DriveID) (se
 func (m *copyManager) UnrecordDeadParts(ctx context.Context, id fsapi.DriveID) error {
 	_, _, err := m.unrecordDrive(ctx, id, func(s *meta.SegmentUse) bool { return s.LiveBytes == 0 })
 	return err
+}
+
+// UnrecordRemovedDrives removes drives that the store no longer has from segment records, which makes their parts pending
+// copies. A live segment that cannot be read without them keeps its record, so that adding the drive again restores it.
+func (m *copyManager) UnrecordRemovedDrives(ctx context.Context, ids []fsapi.DriveID) error {
+	removed := func(id fsapi.DriveID) bool { return slices.Contains(ids, id) }
+	for _, id := range ids {
+		lost := 0
+		n, _, err := m.unrecordDrive(ctx, id, func(s *meta.SegmentUse) bool {
+			if s.LiveBytes == 0 || slices.ContainsFunc(fsapi.SurvivingCopies(s.Copies, removed), func(c fsapi.Placement) bool { return c.Readable() }) {
+				return true
+			}
+			lost++
+			return false
+		})
+		if err != nil {
+			return err
+		}
+		if n > 0 {
+			m.o.Log.Warn("copies were recorded on a removed drive: writing them again on others", "drive", id, "segments", n)
+		}
+		if lost > 0 {
+			m.o.Log.Error("data is only on a removed drive: add that drive again with 'strake drive add'", "drive", id, "segments", lost)
+		}
+	}
+	return nil
 }
 
 // unrecordDrive removes a drive from the records of matching segments, and returns their number and live bytes. It

@@ -2,6 +2,7 @@ package upkeep
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -153,6 +154,9 @@ func (mg *migrator) balanceSegment(ctx context.Context, p *rebalancePlan, seg *f
 			}
 			if err := mg.copies.MoveOff(ctx, seg.ID, from, to); err != nil {
 				p.cancelReservation(from, to, size)
+				if errors.Is(err, meta.ErrDriveLeft) { // as if mayFill had known
+					continue
+				}
 				return moved, err
 			}
 			moved += size

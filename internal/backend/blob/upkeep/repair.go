@@ -79,10 +79,7 @@ func (mg *migrator) runRescue(ctx context.Context, t *job.Task) error {
 			}
 			var errs []error
 			for _, d := range mg.copies.unreadableDrives(&s.Segment) {
-				err := mg.copies.MoveOff(ctx, s.ID, d, 0)
-				if moved := (*movedError)(nil); !errors.As(err, &moved) { // otherwise a concurrent job has rebuilt it
-					errs = append(errs, err)
-				}
+				errs = append(errs, mg.copies.MoveOff(ctx, s.ID, d, 0))
 			}
 			return true, errors.Join(errs...)
 		})
@@ -187,11 +184,7 @@ func (mg *migrator) runEvacuate(ctx context.Context, t *job.Task) error {
 		err := mg.walkSegments(ctx, t, nil, after, partOn(id), func(page []meta.SegmentUse) (int64, int64, error) {
 			return m.movePage(ctx, page, func(s *meta.SegmentUse) (bool, error) {
 				found.Add(1)
-				err := mg.copies.MoveOff(ctx, s.ID, id, 0)
-				if moved := (*movedError)(nil); errors.As(err, &moved) { // for example by a relayout; the next pass checks again
-					return false, nil
-				}
-				return true, err
+				return true, mg.copies.MoveOff(ctx, s.ID, id, 0)
 			})
 		})
 		fullPass := after.IsZero()

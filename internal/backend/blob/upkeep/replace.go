@@ -106,10 +106,10 @@ func (r *replacePass) moveSegment(ctx context.Context, s *meta.SegmentUse) (bool
 		}
 	}
 	err := u.copies.MoveOff(ctx, s.ID, r.from, r.to)
-	if errors.Is(err, fsapi.Exist) || errors.Is(err, fsapi.NoSpace) {
-		err = u.copies.MoveOff(ctx, s.ID, r.from, 0) // the new drive has a part already, or is full
+	if errors.Is(err, fsapi.Exist) || errors.Is(err, fsapi.NoSpace) || errors.Is(err, meta.ErrDriveLeft) {
+		err = u.copies.MoveOff(ctx, s.ID, r.from, 0) // the new drive has a part already, is full, or is leaving too
 	}
-	if moved := (*movedError)(nil); errors.As(err, &moved) { // for example by a repair; the next pass checks again
+	if isMoved(err) { // for example by a repair; the next pass checks again
 		return false, nil
 	}
 	return true, err

@@ -2,10 +2,12 @@ package upkeep
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
 	"github.com/strakefs/strake/internal/backend/blob"
+	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -55,8 +57,8 @@ func (r *rewriter) add(ctx context.Context, id fsapi.ChunkID, from fsapi.Locatio
 	return nil
 }
 
-// flush writes the buffered chunks and relocates them. If their redundancy cannot be matched now, it leaves them in
-// place and returns a postponedError.
+// flush writes the buffered chunks and relocates them. If their redundancy cannot be matched now, or a drive has left
+// meanwhile, it leaves them in place and returns a postponedError.
 func (r *rewriter) flush(ctx context.Context) error {
 	if r.batch == nil {
 		return nil
@@ -85,6 +87,10 @@ func (r *rewriter) flush(ctx context.Context) error {
 		return err
 	}
 	n, err := r.relocate(ctx, st.Segments, moves, sources)
+	if errors.Is(err, meta.ErrDriveLeft) {
+		r.copies.discardSegments(ctx, st.Segments)
+		return postponedError{err}
+	}
 	r.moved, r.missed = r.moved+n, r.missed || n < len(moves)
 	if err == nil {
 		for to, from := range sources {

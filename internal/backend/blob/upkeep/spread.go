@@ -2,6 +2,7 @@ package upkeep
 
 import (
 	"context"
+	"errors"
 
 	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/blob/upkeep/job"
@@ -28,7 +29,7 @@ func (mg *migrator) spreadSegment(ctx context.Context, seg *fsapi.Segment) (move
 	}
 	for i := range seg.Copies {
 		c := &seg.Copies[i]
-		if mg.copies.isEvictable(seg, c) {
+		if isEvictable(seg, c) {
 			continue
 		}
 		for n, from := range c.Drives {
@@ -39,7 +40,11 @@ func (mg *migrator) spreadSegment(ctx context.Context, seg *fsapi.Segment) (move
 			if to == 0 {
 				continue
 			}
-			if err := mg.copies.MoveOff(ctx, seg.ID, from, to); err != nil {
+			err = mg.copies.MoveOff(ctx, seg.ID, from, to)
+			if errors.Is(err, meta.ErrDriveLeft) {
+				continue // the next run finds another drive
+			}
+			if err != nil {
 				return true, err
 			}
 			c.Drives[n], moved = to, true

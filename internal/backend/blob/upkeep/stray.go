@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 
+	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -122,7 +123,7 @@ func (gc *collector) adoptPart(ctx context.Context, p *storedPart, seg *fsapi.Se
 			return nil
 		})
 	}
-	if errors.Is(err, fsapi.Busy) {
+	if errors.Is(err, fsapi.Busy) || errors.Is(err, meta.ErrDriveLeft) {
 		r.Waiting++
 		return ctxErr(ctx)
 	}

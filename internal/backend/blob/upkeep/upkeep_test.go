@@ -165,6 +165,11 @@ func newRig(t *testing.T, replicas int) *rig {
 
 func newRigWithGrace(t *testing.T, replicas int, grace time.Duration) *rig {
 	t.Helper()
+	return newRigWithMeta(t, replicas, meta.Options{Grace: grace})
+}
+
+func newRigWithMeta(t *testing.T, replicas int, o meta.Options) *rig {
+	t.Helper()
 	ctx := t.Context()
 	c := clocktest.NewManual(time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC))
 	e, err := mem.Open(mem.Options{})
@@ -172,7 +177,8 @@ func newRigWithGrace(t *testing.T, replicas int, grace time.Duration) *rig {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { e.Close() })
-	m, err := meta.Open(ctx, e, meta.Options{Clock: clocktest.FixedTimers(c, 0), Grace: grace})
+	o.Clock = clocktest.FixedTimers(c, 0)
+	m, err := meta.Open(ctx, e, o)
 	if err != nil {
 		t.Fatal(err)
 	}
