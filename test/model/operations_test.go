@@ -107,6 +107,8 @@ var operations = []operation{
 	{name: "version-prune", feature: "versions", weight: 2, via: anyDoor, draw: drawVersioned, run: pruneVersions},
 	{name: "version-undo", feature: "versions", weight: 2, via: anyDoor, draw: drawVersioned, run: undoVersion},
 	{name: "lifecycle", feature: "versions", weight: 1, run: refuseLifecycleDate},
+	{name: "version-limit", feature: "versions", via: anyDoor, run: limitVersions},
+	{name: "foreign-objects", run: putForeignObjects},
 
 	{name: "quota", feature: "quotas", weight: 3, draw: drawQuota, run: setQuota, anyVolume: true},
 	{name: "chown", feature: "quotas", weight: 2, draw: drawOld, run: chown},

@@ -103,6 +103,8 @@ func (d *Door) keysOf(b *bucket, user *fsapi.Cred) *keyspace.Bucket {
 func (q *request) keys() *keyspace.Bucket {
 	keys := q.keysOf(q.bucket, q.cred)
 	keys.Lookahead = q.lookahead
+	// A source may have a/b beside a locked a. With versions, a locked file has no fixed path anyway.
+	keys.MovesRetained = q.importer != nil && q.bucket.settings.Lock != nil
 	return keys
 }
 

@@ -15,6 +15,9 @@
 // While ACLs are disabled, "grants" holds only a marker and "public" ignores public ACLs; the block that the client set
 // is in "public_set". Earlier releases preserve both (see access.Rules.SetOwnership).
 //
+// In a rule of "life", earlier releases ignore "all_days", "marker_days", and "old_keep" without "old_days", and drop the
+// first two when they change a setting. Either way they delete less.
+//
 // "import" is an s3import.State. If an earlier release has dropped it, or a record's "origin", a migration assumes that a
 // client wrote the setting or version and leaves it alone.
 //

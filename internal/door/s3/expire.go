@@ -79,25 +79,41 @@ func (p *lifecyclePass) applyToKeys() error {
 		if err != nil || !ok {
 			return err
 		}
-		if !k.OnlyNoncurrent {
-			if err := p.applyToCurrent(k.Current()); err != nil {
-				return err
-			}
-		}
-		if versioned && !k.Record.IsFolder {
-			if err := p.applyToNoncurrent(k.Key); err != nil {
-				return err
-			}
+		if err := p.applyToKey(&k, versioned && !k.Record.IsFolder); err != nil {
+			return err
 		}
 	}
 	return nil
 }
 
+// applyToKey applies the rules to all versions of a key. hasVersions is false for a folder object, and without versioning.
+func (p *lifecyclePass) applyToKey(k *keyspace.Entry, hasVersions bool) error {
+	if hasVersions {
+		if expired, err := p.expireAllVersions(k.Key); expired || err != nil {
+			return err
+		}
+	}
+	if !k.OnlyNoncurrent {
+		if err := p.applyToCurrent(k.Current(), hasVersions); err != nil {
+			return err
+		}
+	}
+	if !hasVersions {
+		return nil
+	}
+	return p.applyToNoncurrent(k.Key)
+}
+
+// isDue reports whether an action is due that follows days after since. It never is if days is 0.
+func (p *lifecyclePass) isDue(since time.Time, days int) bool {
+	return days != 0 && !p.now.Before(dueDate(since, days))
+}
+
 // applyToCurrent expires or transitions the current version of a key if a rule is due.
-func (p *lifecyclePass) applyToCurrent(k *keyspace.Object) error {
+func (p *lifecyclePass) applyToCurrent(k *keyspace.Object, hasVersions bool) error {
 	for i := range p.rules {
 		r := &p.rules[i]
-		expired := r.ExpireDays != 0 && !p.now.Before(dueDate(k.Attr.Mtime, r.ExpireDays)) || validDate(r.ExpireDate) && !p.now.Before(r.ExpireDate)
+		expired := p.isDue(k.Attr.Mtime, r.ExpireDays) || !hasVersions && p.isDue(k.Attr.Mtime, r.ExpireAllDays) || validDate(r.ExpireDate) && !p.now.Before(r.ExpireDate)
 		if !expired || !r.appliesTo(k.Key, &k.Attr, &k.Record) {
 			continue
 		}
@@ -109,10 +125,14 @@ func (p *lifecyclePass) applyToCurrent(k *keyspace.Object) error {
 // deleteIfUnchanged deletes the key of o, or its version id, unless o has changed or is locked.
 func (p *lifecyclePass) deleteIfUnchanged(o *keyspace.Object, id string) error {
 	_, err := p.request.deleteKey(o.Key, id, id != "", ifUnchanged(o))
-	if err == nil || errors.Is(err, fsapi.Immutable) || toAPIError(err).Code == "PreconditionFailed" {
+	if isLockedOrChanged(err) {
 		return nil
 	}
 	return err
+}
+
+func isLockedOrChanged(err error) bool {
+	return err != nil && (errors.Is(err, fsapi.Immutable) || toAPIError(err).Code == "PreconditionFailed")
 }
 
 // applyToNoncurrent expires or transitions the noncurrent versions of a key, and removes a delete marker that is its
@@ -156,17 +176,21 @@ func becameCurrent(o *keyspace.Object) time.Time {
 // isExpired reports whether a rule deletes o. newer counts the newer noncurrent versions. since is when o became
 // noncurrent, or zero for a current delete marker. alone means that the key has no other version.
 func (p *lifecyclePass) isExpired(o *keyspace.Object, newer int, since time.Time, alone bool) bool {
+	counted := false // an earlier rule says how many versions to keep
 	for i := range p.rules {
 		r := &p.rules[i]
 		if !r.appliesTo(o.Key, &o.Attr, &o.Record) {
 			continue
 		}
-		if o.Record.IsDeleteMarker && alone && (r.ExpireDeleteMarkers || r.ExpireDays != 0 && !p.now.Before(dueDate(o.Attr.Mtime, r.ExpireDays))) {
+		if o.Record.IsDeleteMarker && alone && (r.ExpireDeleteMarkers || p.isDue(o.Attr.Mtime, r.currentDays())) {
 			return true
 		}
-		if r.NoncurrentDays != 0 && !since.IsZero() && newer >= r.NoncurrentKeep && !p.now.Before(dueDate(since, r.NoncurrentDays)) {
+		// A number without days is MinIO's rule. Up to early 2025 MinIO followed only the first number that applies.
+		due := p.isDue(since, r.NoncurrentDays) || r.NoncurrentDays == 0 && r.NoncurrentKeep != 0 && !counted
+		if due && !since.IsZero() && newer >= r.NoncurrentKeep {
 			return true
 		}
+		counted = counted || r.NoncurrentKeep != 0
 	}
 	return false
 }
@@ -179,7 +203,7 @@ func (p *lifecyclePass) abortOldUploads() error {
 	for _, u := range list {
 		for i := range p.rules {
 			r := &p.rules[i]
-			if r.AbortDays != 0 && !p.now.Before(dueDate(u.dir.Created, r.AbortDays)) && r.appliesTo(u.Key, &fsapi.Attr{}, &u.Record.Record) {
+			if p.isDue(u.dir.Created, r.AbortDays) && r.appliesTo(u.Key, &fsapi.Attr{}, &u.Record.Record) {
 				done, terr := p.request.lockUpload(u.dir.ID)
 				if terr != nil {
 					return terr

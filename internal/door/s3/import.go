@@ -131,11 +131,11 @@ func (i *importer) resolveTarget(q *request) (*keyspace.Target, error) {
 	if year := i.Version.Modified.Year(); year < 1970 || year > 2200 {
 		return nil, apiErrorf("InvalidArgument", "The date %s cannot be stored", i.Version.Modified)
 	}
+	q.importer = i
 	t, err := q.keys().Resolve(q.ctx, q.key)
 	if err != nil {
 		return nil, err
 	}
-	q.importer = i
 	return t, i.checkOrder(q, t)
 }
 

@@ -24,9 +24,14 @@ type lifecycleRule struct {
 	ExpireDays          int              `json:"days,omitempty"`     // age at which the current version expires
 	ExpireDate          time.Time        `json:"date,omitzero"`      // when all current versions expire
 	ExpireDeleteMarkers bool             `json:"markers,omitempty"`  // remove delete markers that hide no version
-	NoncurrentDays      int              `json:"old_days,omitempty"` // until a noncurrent version expires
+	NoncurrentDays      int              `json:"old_days,omitempty"` // until a noncurrent version expires; 0 with NoncurrentKeep: at once
 	NoncurrentKeep      int              `json:"old_keep,omitempty"` // number of newest noncurrent versions that are exempt
 	AbortDays           int              `json:"uploads,omitempty"`  // until an incomplete upload is aborted
+
+	// MinIO's actions that delete a key with all its versions. Earlier releases ignore them, and also NoncurrentKeep
+	// without NoncurrentDays, so they delete less.
+	ExpireAllDays    int `json:"all_days,omitempty"`    // age of the current version; excludes ExpireDays
+	DeletedAfterDays int `json:"marker_days,omitempty"` // age of the delete marker at the top
 
 	Transitions           []transition `json:"moves,omitempty"`
 	NoncurrentTransitions []transition `json:"old_moves,omitempty"`
@@ -47,6 +52,7 @@ type (
 		Prefix                *string             `xml:",omitempty"`
 		Filter                *lifecycleFilterXML `xml:",omitempty"`
 		Expiration            *expirationXML      `xml:",omitempty"`
+		DelMarker             *delMarkerXML       `xml:"DelMarkerExpiration,omitempty"`
 		Noncurrent            *noncurrentXML      `xml:"NoncurrentVersionExpiration,omitempty"`
 		Abort                 *abortXML           `xml:"AbortIncompleteMultipartUpload,omitempty"`
 		Transitions           []transitionXML     `xml:"Transition,omitempty"`
@@ -65,11 +71,19 @@ type (
 		Days   *int       `xml:",omitempty"`
 		Date   string     `xml:",omitempty"`
 		Marker *bool      `xml:"ExpiredObjectDeleteMarker,omitempty"`
+		All    bool       `xml:"ExpiredObjectAllVersions,omitempty"`
+		Others unknownXML `xml:",any"`
+	}
+	delMarkerXML struct {
+		Days   *int       `xml:",omitempty"`
 		Others unknownXML `xml:",any"`
 	}
 	noncurrentXML struct {
 		Days       int  `xml:"NoncurrentDays,omitempty"`
 		KeepNewest *int `xml:"NewerNoncurrentVersions,omitempty"`
+		// Max is MinIO's former name for KeepNewest. It is never sent: a client that edits the rules would drop it.
+		Max    int        `xml:"MaxNoncurrentVersions,omitempty"`
+		Others unknownXML `xml:",any"`
 	}
 	abortXML struct {
 		Days int `xml:"DaysAfterInitiation"`
@@ -90,22 +104,15 @@ func (x *lifecycleRuleXML) parse() (r lifecycleRule, err error) {
 	if err := cmp.Or(x.Others.rejectIfSet("a lifecycle rule"), r.readFilter(x)); err != nil {
 		return r, err
 	}
-	if x.Expiration != nil {
-		if err := r.readExpiration(x.Expiration); err != nil {
-			return r, err
-		}
-	}
-	if n := x.Noncurrent; n != nil {
-		if r.NoncurrentDays, r.NoncurrentKeep = n.Days, readOptional(n.KeepNewest, &r.Syntax, syntaxZeroKeep); n.Days < 1 || r.NoncurrentKeep < 0 {
-			return bad("NoncurrentDays must be a positive integer")
-		}
+	if err := cmp.Or(r.readExpiration(x.Expiration), r.readDelMarker(x.DelMarker), r.readNoncurrent(x.Noncurrent)); err != nil {
+		return r, err
 	}
 	if a := x.Abort; a != nil {
 		if r.AbortDays = a.Days; a.Days < 1 {
 			return bad("DaysAfterInitiation must be a positive integer")
 		}
 	}
-	if x.Expiration == nil && x.Noncurrent == nil && x.Abort == nil && len(x.Transitions)+len(x.NoncurrentTransitions) == 0 {
+	if x.Expiration == nil && r.DeletedAfterDays == 0 && x.Noncurrent == nil && x.Abort == nil && len(x.Transitions)+len(x.NoncurrentTransitions) == 0 {
 		return bad("At least one action needs to be specified in a rule")
 	}
 	if r.Transitions, err = readTransitions(x.Transitions, false); err != nil {
@@ -117,10 +124,18 @@ func (x *lifecycleRuleXML) parse() (r lifecycleRule, err error) {
 	return r, r.checkOrder()
 }
 
+// currentDays returns the age in days at which the current version expires, alone or with all others; 0: never.
+func (r *lifecycleRule) currentDays() int { return cmp.Or(r.ExpireDays, r.ExpireAllDays) }
+
+// expiresAllVersions reports whether the rule is enabled and can delete a key with all its versions.
+func (r *lifecycleRule) expiresAllVersions() bool {
+	return !r.Disabled && (r.ExpireAllDays != 0 || r.DeletedAfterDays != 0)
+}
+
 // checkOrder rejects a rule that expires objects before it would transition them.
 func (r *lifecycleRule) checkOrder() error {
 	for _, t := range r.Transitions {
-		if r.ExpireDays != 0 && t.Date.IsZero() && t.Days >= r.ExpireDays {
+		if days := r.currentDays(); days != 0 && t.Date.IsZero() && t.Days >= days {
 			return apiErrorf("InvalidArgument", "'Days' in the Expiration action for rule '%s' must be greater than 'Days' in the Transition action", r.ID)
 		}
 	}
@@ -181,8 +196,11 @@ func (r *lifecycleRule) toXML() lifecycleRuleXML {
 		x.Status = "Disabled"
 	}
 	r.writeFilter(&x)
-	if r.NoncurrentDays != 0 {
-		x.Noncurrent = &noncurrentXML{r.NoncurrentDays, writeOptional(r.NoncurrentKeep, r.Syntax, syntaxZeroKeep)}
+	if r.DeletedAfterDays != 0 {
+		x.DelMarker = &delMarkerXML{Days: &r.DeletedAfterDays}
+	}
+	if r.NoncurrentDays != 0 || r.NoncurrentKeep != 0 {
+		x.Noncurrent = &noncurrentXML{Days: r.NoncurrentDays, KeepNewest: writeOptional(r.NoncurrentKeep, r.Syntax, syntaxZeroKeep)}
 	}
 	if r.AbortDays != 0 {
 		x.Abort = &abortXML{r.AbortDays}
@@ -223,6 +241,9 @@ func (q *request) putLifecycle() error {
 		}
 		if id := rules[i].ID; ids[id] {
 			return apiErrorf("InvalidArgument", "Rule ID must be unique. Found same ID for more than one rule: %s", id)
+		}
+		if rules[i].expiresAllVersions() && q.bucket.settings.Lock != nil {
+			return apiErrorf("InvalidArgument", "ExpiredObjectAllVersions and DelMarkerExpiration do not apply to a bucket with Object Lock: use NoncurrentVersionExpiration in rule '%s'", rules[i].ID)
 		}
 		ids[rules[i].ID] = true
 	}

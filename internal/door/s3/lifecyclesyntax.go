@@ -18,6 +18,7 @@ const (
 	syntaxZeroDays                               // Days 0 beside another kind of expiration
 	syntaxNoMarker                               // ExpiredObjectDeleteMarker false
 	syntaxZeroKeep                               // NewerNoncurrentVersions 0
+	syntaxNoFilter                               // neither Filter nor Prefix, which MinIO allows
 )
 
 func (s ruleSyntax) has(bit ruleSyntax) bool { return s&bit != 0 }
@@ -46,9 +47,8 @@ func writeOptional[T comparable](v T, f, bit ruleSyntax) *T {
 // intended.
 func (r *lifecycleRule) readFilter(x *lifecycleRuleXML) error {
 	if x.Filter == nil && x.Prefix == nil {
-		return apiErrorf("MalformedXML", "A lifecycle rule needs a Filter")
-	}
-	if x.Filter == nil {
+		r.Syntax |= syntaxNoFilter
+	} else if x.Filter == nil {
 		r.Syntax |= syntaxBare
 	}
 	if x.Filter != nil && x.Filter.And != nil {
@@ -83,6 +83,7 @@ func (r *lifecycleRule) writeFilter(x *lifecycleRuleXML) {
 		SizeGreaterThan: writeOptional(r.SizeGreaterThan, r.Syntax, syntaxZeroMinSize), SizeLessThan: writeOptional(r.SizeLessThan, 0, 0),
 	}
 	switch {
+	case r.Syntax.has(syntaxNoFilter):
 	case r.Syntax.has(syntaxBare):
 		x.Prefix = f.Prefix
 	case r.Syntax.has(syntaxAnd), len(f.Tag)+countTrue(f.Prefix != nil, f.SizeGreaterThan != nil, f.SizeLessThan != nil) > 1:
@@ -92,8 +93,11 @@ func (r *lifecycleRule) writeFilter(x *lifecycleRuleXML) {
 	}
 }
 
-// readExpiration parses when current versions and lone delete markers expire.
+// readExpiration parses when current versions and lone delete markers expire. e may be nil.
 func (r *lifecycleRule) readExpiration(e *expirationXML) (err error) {
+	if e == nil {
+		return nil
+	}
 	r.ExpireDays, r.ExpireDeleteMarkers = readOptional(e.Days, &r.Syntax, syntaxZeroDays), readOptional(e.Marker, &r.Syntax, syntaxNoMarker)
 	if e.Date != "" {
 		if r.ExpireDate, err = parseLifecycleDate(e.Date); err != nil {
@@ -105,18 +109,51 @@ func (r *lifecycleRule) readExpiration(e *expirationXML) (err error) {
 		return apiErrorf("InvalidArgument", "'Days' for Expiration action must be a positive integer")
 	case n > 1:
 		return apiErrorf("MalformedXML", "Expiration has either Days, Date or ExpiredObjectDeleteMarker")
+	case e.All && r.ExpireDays == 0:
+		return apiErrorf("InvalidArgument", "ExpiredObjectAllVersions needs 'Days' in its Expiration")
+	case e.All:
+		r.ExpireDays, r.ExpireAllDays = 0, r.ExpireDays
 	case n == 0: // Terraform sends that for an empty block
 		r.Syntax |= syntaxEmptyExpiration
 	}
 	return e.Others.rejectIfSet("an Expiration")
 }
 
-// writeExpiration is the inverse of readExpiration. It returns nil if the rule has no expiration.
-func (r *lifecycleRule) writeExpiration() *expirationXML {
-	if r.ExpireDays == 0 && r.ExpireDate.IsZero() && !r.ExpireDeleteMarkers && !r.Syntax.has(syntaxEmptyExpiration) {
+// readDelMarker parses when deleted keys lose all their versions. d may be nil or empty.
+func (r *lifecycleRule) readDelMarker(d *delMarkerXML) error {
+	switch {
+	case d == nil:
+		return nil
+	case d.Days == nil:
+	case *d.Days < 1:
+		return apiErrorf("InvalidArgument", "'Days' for DelMarkerExpiration must be a positive integer")
+	case len(r.Tags) > 0:
+		return apiErrorf("InvalidArgument", "A rule with DelMarkerExpiration cannot filter by tags, because delete markers have none")
+	default:
+		r.DeletedAfterDays = *d.Days
+	}
+	return d.Others.rejectIfSet("a DelMarkerExpiration")
+}
+
+// readNoncurrent parses when noncurrent versions expire. n may be nil.
+func (r *lifecycleRule) readNoncurrent(n *noncurrentXML) error {
+	if n == nil {
 		return nil
 	}
-	e := &expirationXML{Days: writeOptional(r.ExpireDays, r.Syntax, syntaxZeroDays), Marker: writeOptional(r.ExpireDeleteMarkers, r.Syntax, syntaxNoMarker)}
+	keep := readOptional(n.KeepNewest, &r.Syntax, syntaxZeroKeep)
+	r.NoncurrentDays, r.NoncurrentKeep = n.Days, max(keep, n.Max)
+	if min(n.Days, keep, n.Max) < 0 || n.Days == 0 && r.NoncurrentKeep == 0 {
+		return apiErrorf("MalformedXML", "NoncurrentVersionExpiration needs NoncurrentDays, NewerNoncurrentVersions or both, as positive integers")
+	}
+	return n.Others.rejectIfSet("a NoncurrentVersionExpiration")
+}
+
+// writeExpiration is the inverse of readExpiration. It returns nil if the rule has no expiration.
+func (r *lifecycleRule) writeExpiration() *expirationXML {
+	if r.currentDays() == 0 && r.ExpireDate.IsZero() && !r.ExpireDeleteMarkers && !r.Syntax.has(syntaxEmptyExpiration) {
+		return nil
+	}
+	e := &expirationXML{Days: writeOptional(r.currentDays(), r.Syntax, syntaxZeroDays), All: r.ExpireAllDays != 0, Marker: writeOptional(r.ExpireDeleteMarkers, r.Syntax, syntaxNoMarker)}
 	if !r.ExpireDate.IsZero() {
 		e.Date = xmlTime(r.ExpireDate)
 	}

@@ -2,6 +2,7 @@ package s3
 
 import (
 	"cmp"
+	"encoding/json"
 	"net/http"
 	"strconv"
 	"strings"
@@ -25,26 +26,42 @@ func storedHeaders() []string {
 	return []string{"Cache-Control", "Content-Disposition", "Content-Encoding", "Content-Language", "Expires", "X-Amz-Website-Redirect-Location"}
 }
 
-// maxUserMetadataBytes limits the names and values of user metadata, in bytes, as at AWS.
-const maxUserMetadataBytes = 2 << 10
+// Limits on user metadata, in bytes. AWS and MinIO allow 2 KiB, but Ceph allows 16 KB, and Garage and SeaweedFS more. It must
+// fit in the header of a request and, beside tags and an ACL, in one extended attribute.
+const (
+	maxUserMetadataBytes = 32 << 10 // names and values
+	maxUserMetadataJSON  = 48 << 10 // as stored, where some characters take six bytes
+)
+
+// userMetadataOf collects the x-amz-meta-* headers. It returns nil if there are none.
+func userMetadataOf(h http.Header) (meta map[string]string, err error) {
+	size := 0
+	for name, values := range h {
+		if name, ok := strings.CutPrefix(strings.ToLower(name), "x-amz-meta-"); ok {
+			if meta == nil {
+				meta = map[string]string{}
+			}
+			meta[name] = strings.Join(values, ",")
+			size += len(name) + len(meta[name])
+		}
+	}
+	if size > maxUserMetadataBytes {
+		return nil, apiErrorf("MetadataTooLarge", "Your metadata headers have %d bytes, and exceed the maximum allowed metadata size of %d bytes", size, maxUserMetadataBytes)
+	}
+	if size > maxUserMetadataJSON/12 { // checked now, because a multipart upload would only fail at its end
+		if text, err := json.Marshal(meta); err != nil || len(text) > maxUserMetadataJSON {
+			return nil, apiErrorf("MetadataTooLarge", "Your metadata headers take %d bytes as JSON, and the limit is %d: <, > and & take six bytes each", len(text), maxUserMetadataJSON)
+		}
+	}
+	return meta, nil
+}
 
 // recordFromHeaders builds and authorizes the record of a new object.
 func (q *request) recordFromHeaders() (r record, err error) {
 	h := q.r.Header
 	r.ContentType = h.Get("Content-Type")
-	size := 0
-	for name, values := range h {
-		low := strings.ToLower(name)
-		if meta, ok := strings.CutPrefix(low, "x-amz-meta-"); ok {
-			if r.UserMeta == nil {
-				r.UserMeta = map[string]string{}
-			}
-			r.UserMeta[meta] = strings.Join(values, ",")
-			size += len(meta) + len(r.UserMeta[meta])
-		}
-	}
-	if size > maxUserMetadataBytes {
-		return r, apiErrorf("MetadataTooLarge", "Your metadata headers exceed the maximum allowed metadata size of %d bytes", maxUserMetadataBytes)
+	if r.UserMeta, err = userMetadataOf(h); err != nil {
+		return r, err
 	}
 	for _, name := range storedHeaders() {
 		v := h.Get(name)

@@ -40,7 +40,6 @@ func TestSettingsComeBackAsPut(t *testing.T) {
 			"<QueueConfiguration><Id>q</Id><Queue>" + hook + "</Queue>" + event + "<Filter><S3Key><FilterRule><Name>suffix</Name><Value>.a</Value></FilterRule></S3Key></Filter></QueueConfiguration>" +
 			"<CloudFunctionConfiguration><Id>f</Id><CloudFunction>" + hook + "</CloudFunction>" + event + "</CloudFunctionConfiguration></NotificationConfiguration>"},
 		{"versioning", "<VersioningConfiguration><Status>Enabled</Status><MfaDelete>Disabled</MfaDelete></VersioningConfiguration>"},
-		{"object-lock", "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule><DefaultRetention><Mode>GOVERNANCE</Mode><Years>1</Years></DefaultRetention></Rule></ObjectLockConfiguration>"},
 		{"tagging", "<Tagging><TagSet><Tag><Key>z</Key><Value></Value></Tag>" + someTag + "</TagSet></Tagging>"},
 		{"cors", "<CORSConfiguration><CORSRule><ID>a</ID><AllowedOrigin>*</AllowedOrigin><AllowedMethod>PUT</AllowedMethod><AllowedMethod>GET</AllowedMethod><MaxAgeSeconds>0</MaxAgeSeconds></CORSRule></CORSConfiguration>"},
 	}
@@ -57,10 +56,14 @@ func TestSettingsComeBackAsPut(t *testing.T) {
 		"<Filter></Filter><Expiration><Days>3</Days><ExpiredObjectDeleteMarker>false</ExpiredObjectDeleteMarker></Expiration>",
 		"<Filter></Filter><Expiration><Days>0</Days><ExpiredObjectDeleteMarker>true</ExpiredObjectDeleteMarker></Expiration>",
 		"<Filter></Filter><Expiration><ExpiredObjectDeleteMarker>false</ExpiredObjectDeleteMarker></Expiration>",
+		"<Filter></Filter><Expiration><Days>3</Days><ExpiredObjectAllVersions>true</ExpiredObjectAllVersions></Expiration>",
+		"<Filter></Filter><DelMarkerExpiration><Days>1</Days></DelMarkerExpiration>",
+		keepNewest(2),
 		"<Filter></Filter><Transition><Days>0</Days><StorageClass>GLACIER</StorageClass></Transition>",
 	} {
 		cases = append(cases, [2]string{"lifecycle", lifecycleOf(rule)})
 	}
+	cases = append(cases, [2]string{"object-lock", "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule><DefaultRetention><Mode>GOVERNANCE</Mode><Years>1</Years></DefaultRetention></Rule></ObjectLockConfiguration>"})
 	for _, c := range cases {
 		_, answer := r.do("PUT", "/box?"+c[0], c[1])
 		_, got := r.do("GET", "/box?"+c[0], "")
@@ -76,8 +79,13 @@ func TestNoPartOfASettingIsDropped(t *testing.T) {
 	for _, c := range [][3]string{
 		{"notification", "<NotificationConfiguration><EventBridgeConfiguration/></NotificationConfiguration>", "NotImplemented"},
 		{"versioning", "<VersioningConfiguration><Status>Enabled</Status><ExcludeFolders>true</ExcludeFolders></VersioningConfiguration>", "NotImplemented"},
-		{"lifecycle", lifecycleOf("<Filter/><Expiration><Days>3</Days><ExpiredObjectAllVersions>true</ExpiredObjectAllVersions></Expiration>"), "NotImplemented"},
-		{"lifecycle", lifecycleOf("<Filter/><DelMarkerExpiration><Days>1</Days></DelMarkerExpiration>"), "NotImplemented"},
+		{"lifecycle", lifecycleOf("<Filter/><Expiration><ExpiredObjectAllVersions>true</ExpiredObjectAllVersions></Expiration>"), "InvalidArgument"},
+		{"lifecycle", lifecycleOf("<Filter/><DelMarkerExpiration><Days>0</Days></DelMarkerExpiration>"), "InvalidArgument"},
+		{"lifecycle", lifecycleOf("<Filter>" + someTag + "</Filter>" + deletedForThreeDays), "InvalidArgument"},
+		{"lifecycle", lifecycleOf(keepNewest(0)), "MalformedXML"},
+		{"lifecycle", lifecycleOf(keepNewest(-1)), "MalformedXML"},
+		{"lifecycle", lifecycleOf("<Filters><Prefix>a</Prefix></Filters>" + inThreeDays), "NotImplemented"},
+		{"lifecycle", lifecycleOf("<NoncurrentVersionExpiration><NoncurrentDays>1</NoncurrentDays><Keep>3</Keep></NoncurrentVersionExpiration>"), "NotImplemented"},
 		{"lifecycle", lifecycleOf("<Filter><Suffix>.tmp</Suffix></Filter>" + inThreeDays), "NotImplemented"},
 		{"lifecycle", lifecycleOf("<Filter><ObjectSizeLessThan>0</ObjectSizeLessThan></Filter>" + inThreeDays), "InvalidArgument"},
 		{"lifecycle", lifecycleOf("<Prefix>a</Prefix><Filter><Prefix>b</Prefix></Filter>" + inThreeDays), "MalformedXML"},

@@ -41,6 +41,8 @@ type Bucket struct {
 	Versioned  bool        // versioning is enabled or suspended
 	UserCred   *fsapi.Cred // for the keys, which are subject to file modes
 	ServerCred *fsapi.Cred // for reserved names and attributes
+	// MovesRetained lets a retained file a become a/.s3~self, for a key a/b. Its key and its retention stay.
+	MovesRetained bool
 	// Access, if set, names further directories that stay when their last key is deleted.
 	Access interface {
 		Keeps(key string, dir *fsapi.Attr) bool

@@ -232,6 +232,14 @@ func (b *Bucket) DeleteMarker(ctx context.Context, key string) (marker *Object, 
 	return marker, err
 }
 
+// Newest returns the current version of a key, or else the delete marker that hides it. It returns nil if the key has no version.
+func (b *Bucket) Newest(ctx context.Context, key string) (*Object, error) {
+	if current, err := b.findCurrentWithID(ctx, key); err != nil || current != nil {
+		return current, err
+	}
+	return b.DeleteMarker(ctx, key)
+}
+
 // FindVersion returns the version or delete marker with an id, or NoSuchVersion. A version that is promoted during a
 // search is missed, so it counts as missing only after two searches have seen the same current version.
 func (b *Bucket) FindVersion(ctx context.Context, key, id string) (*Object, error) {

@@ -49,7 +49,7 @@ func (b *Bucket) resolveOnce(ctx context.Context, key string) (*Target, error) {
 		case err != nil:
 			return nil, err
 		case at.Type == fsapi.TypeRegular:
-			t.convertToDir(dirPath, at.Ino)
+			t.convertToDir(dirPath, at.Ino, b.MovesRetained)
 			t.createDirs(b.Path, i) // from i, whose name may be hashed
 			return t, nil
 		case at.Type != fsapi.TypeDirectory:
@@ -97,13 +97,13 @@ func hashedNameOps(file, name, part string) []vfs.Op {
 }
 
 // convertToDir plans to replace an object's file with a directory that contains it as vfs.SelfName. A retained file
-// refuses that, because its path would change.
-func (t *Target) convertToDir(file string, ino fsapi.Ino) {
+// refuses that unless movesRetained is set, because its path would change.
+func (t *Target) convertToDir(file string, ino fsapi.Ino, movesRetained bool) {
 	temp := path.Join(path.Dir(file), vfs.S3TempPrefix+rand.Text())
 	t.mkdirOps = append(t.mkdirOps,
-		vfs.Op{Kind: vfs.OpRename, Path: file, To: temp, IfIno: ino},
+		vfs.Op{Kind: vfs.OpRename, Path: file, To: temp, IfIno: ino, MayMoveRetained: movesRetained},
 		vfs.Op{Kind: vfs.OpMkdir, Path: file, IfAbsent: true},
-		vfs.Op{Kind: vfs.OpRename, Path: temp, To: file + "/" + vfs.SelfName},
+		vfs.Op{Kind: vfs.OpRename, Path: temp, To: file + "/" + vfs.SelfName, MayMoveRetained: movesRetained},
 	)
 }
 
