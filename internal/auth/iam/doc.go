@@ -23,6 +23,9 @@
 // release that drops it only keeps later imports from changing the record. Policies are stored in the
 // language that every release reads: see Adapt.
 //
+// iam/import-mark/KIND/NAME holds the source of an imported item, and an HMAC under the store key of what the import
+// left. It gives no rights, and releases that do not know it ignore it.
+//
 // iam/deleted-user/NAME holds when a user of that name was last deleted. From then on the name has
 // another account (Identity.Account): NAME#, and that time in nanoseconds in base 36. Owners are
 // recorded by account. iam/deleted-key/ID does the same for keys whose id was chosen, so that the

@@ -1,9 +1,8 @@
 package iam
 
 import (
-	"bytes"
+	"cmp"
 	"context"
-	"crypto/subtle"
 	"fmt"
 	"slices"
 	"strings"
@@ -22,14 +21,18 @@ type Import struct {
 	Keys     []ImportedKey
 
 	DryRun bool
-	// Replace updates what an earlier import made. Without it, nothing that exists is changed.
+	// Replace updates what an earlier import made, even if it was changed here since.
 	Replace bool
+	// Source names the other server. With it, the items of earlier imports follow that server: they are updated unless
+	// they were changed here, and users and keys that it has deleted are disabled. Empty: only Replace changes what exists.
+	Source string
 }
 
 // Remarks are what the source of an import says about one item.
 type Remarks struct {
 	Notes    []string // for the report
 	Obstacle string   // why the item is left out; empty: nothing
+	Optional bool     // other imports from the source may lack the item, which does not mean that it was deleted
 }
 
 // ImportedPolicy is an access policy of an Import.
@@ -67,6 +70,7 @@ const (
 	Replaced  Result = "replaced"
 	Unchanged Result = "unchanged"
 	LeftOut   Result = "left out"
+	Disabled  Result = "disabled"  // the source has deleted it
 	OnlyHere  Result = "only here" // an earlier import made it or its user, and this one does not have it
 )
 
@@ -103,8 +107,10 @@ type importRun struct {
 type step struct {
 	kind, name string
 	Remarks
-	exists, same bool
-	write        func() error
+	exists    bool
+	has, want string // see importRun.digest
+	disabled  bool   // at the source
+	write     func() error
 }
 
 // block keeps the first reason to leave the item out.
@@ -134,32 +140,48 @@ func (im *Import) Into(ctx context.Context, t *Table) ([]Outcome, error) {
 		plans = append(plans, func() step { return r.key(ctx, &im.Keys[i]) })
 	}
 	for _, plan := range plans {
-		if err := r.take(plan()); err != nil {
+		if err := r.take(ctx, plan()); err != nil {
 			return nil, err
 		}
 	}
-	r.leftovers()
+	if err := r.leftovers(ctx); err != nil {
+		return nil, err
+	}
 	return r.report, nil
 }
 
-func (r *importRun) take(s step) error {
+func (r *importRun) take(ctx context.Context, s step) error {
 	_, twice := r.done[[2]string{s.kind, s.name}]
 	s.block(twice, "another %s of the import has this name", s.kind)
 	s.block(!printable(s.name) || s.kind != "key" && !Importable(s.name), "the name is too long, or has characters that cannot be stored")
-	s.block(s.exists && !s.same && !r.Replace, "it differs from the one here, which stays: 'strake user import --replace' replaces it")
+	mark, followed := r.followed(s.kind, s.name)
+	untouched := followed && mark.Digest == s.has
+	s.block(s.exists && s.has != s.want && !r.Replace && !untouched, "it differs from the one here, which stays: --replace replaces it")
 	result := Created
 	switch {
 	case s.Obstacle != "":
 		result, s.Notes = LeftOut, append([]string{s.Obstacle}, s.Notes...)
-	case s.exists && s.same:
+	case s.exists && s.has == s.want:
 		result = Unchanged
 	case s.exists:
 		result = Replaced
 	}
+	var err error
 	if !r.DryRun && (result == Created || result == Replaced) {
-		if err := s.write(); err != nil {
-			return fsapi.Errorf(fsapi.KindOf(err), "import the %s %s: %w. Run the import again to go on", s.kind, s.name, err)
+		err = s.write()
+	}
+	if err == nil && result != LeftOut {
+		err = r.mark(ctx, s.kind, s.name, importMark{Source: cmp.Or(r.Source, mark.Source), Digest: s.want, Optional: s.Optional})
+	}
+	// What cannot follow the source must not keep the rights that the source has taken away.
+	if result == LeftOut && followed && !twice && (s.disabled || untouched && s.has != s.want) {
+		var did bool
+		if did, err = r.disable(ctx, s.kind, s.name); did {
+			s.Notes = append(s.Notes, "it has changed at the source, so the one here is disabled")
 		}
+	}
+	if err != nil {
+		return fsapi.Errorf(fsapi.KindOf(err), "import the %s %s: %w. Run the import again to go on", s.kind, s.name, err)
 	}
 	r.done[[2]string{s.kind, s.name}] = result
 	r.report = append(r.report, Outcome{s.kind, s.name, result, s.Notes})
@@ -174,18 +196,14 @@ func (r *importRun) need(s *step, kind string, names ...string) {
 	}
 }
 
-func sameSet(a, b []string) bool {
-	return slices.Equal(slices.Sorted(slices.Values(a)), slices.Sorted(slices.Values(b)))
-}
-
 func (r *importRun) policy(ctx context.Context, p *ImportedPolicy) step {
 	now := r.t.state()
 	old := now.policies[p.Name]
-	s := step{kind: "policy", name: p.Name, Remarks: p.Remarks, exists: old != nil, same: old != nil && bytes.Equal(old.text, p.Text)}
+	s := step{kind: "policy", name: p.Name, Remarks: p.Remarks, exists: old != nil, has: r.digestHere("policy", p.Name), want: r.digest(p.Text)}
 	_, err := ParseIdentity(p.Text)
 	s.block(err != nil, "%v", err)
 	s.block(Builtin(p.Name) || p.Name == PrivateFolder, "Strake has its own policy of this name")
-	if s.exists && !s.same {
+	if s.exists && s.has != s.want {
 		holder := now.nativeHolder(p.Name)
 		s.block(holder != "", "%s has another policy of this name here: give that one another name", holder)
 	}
@@ -210,7 +228,7 @@ func (s *state) nativeHolder(policy string) string {
 
 func (r *importRun) group(ctx context.Context, g *ImportedGroup) step {
 	old, exists := r.t.state().groups[g.Name]
-	s := step{kind: "group", name: g.Name, Remarks: g.Remarks, exists: exists, same: sameSet(old.Policies, g.Policies)}
+	s := step{kind: "group", name: g.Name, Remarks: g.Remarks, exists: exists, has: r.digestHere("group", g.Name), want: r.digest(set(g.Policies))}
 	s.block(exists && !old.Imported, "there is a group of this name that no import made: delete it, or rename the other")
 	r.need(&s, "policy", g.Policies...)
 	s.write = func() error {
@@ -226,8 +244,8 @@ func (r *importRun) group(ctx context.Context, g *ImportedGroup) step {
 func (r *importRun) user(ctx context.Context, u *ImportedUser) step {
 	now := r.t.state()
 	old, exists := now.users[u.Name]
-	s := step{kind: "user", name: u.Name, Remarks: u.Remarks, exists: exists}
-	s.same = sameSet(old.Policies, u.Policies) && sameSet(old.Groups, u.Groups) && old.Disabled == u.Disabled
+	s := step{kind: "user", name: u.Name, Remarks: u.Remarks, exists: exists, disabled: u.Disabled}
+	s.has, s.want = r.digestHere("user", u.Name), r.userDigest(&u.User)
 	s.block(exists && !old.Imported, "there is a user of this name that no import made: delete it, or give this one a key by hand")
 	k, taken := now.keys[u.Name]
 	s.block(taken && !exists, "%s is an access key of %s here", u.Name, k.User)
@@ -245,7 +263,8 @@ func (r *importRun) user(ctx context.Context, u *ImportedUser) step {
 
 func (r *importRun) key(ctx context.Context, k *ImportedKey) step {
 	old, exists := r.t.state().keys[k.ID]
-	s := step{kind: "key", name: k.ID, Remarks: k.Remarks, exists: exists, same: exists && r.sameKey(&old, k)}
+	s := step{kind: "key", name: k.ID, Remarks: k.Remarks, exists: exists, disabled: k.Disabled}
+	s.has, s.want = r.digestHere("key", k.ID), r.keyDigest(&k.AccessKey, k.Policy)
 	r.need(&s, "user", k.User)
 	s.block(exists && old.User != k.User, "%s has a key of this id here", old.User)
 	s.block(strings.Contains(k.ID, ","), "a signature cannot name an id with a comma")
@@ -272,30 +291,8 @@ func (r *importRun) key(ctx context.Context, k *ImportedKey) step {
 	return s
 }
 
-func (r *importRun) sameKey(old *keyRecord, k *ImportedKey) bool {
-	secret, err := old.unseal(r.t.storeKey)
-	return err == nil && subtle.ConstantTimeCompare([]byte(secret), []byte(k.Secret)) == 1 && old.Disabled == k.Disabled &&
-		old.Expires.Equal(k.Expires) && bytes.Equal(old.Policy, k.Policy) && old.isOf(r.t.state().users[k.User].Created)
-}
-
 // isOf reports whether a key belongs to the user of its name who was created at a time. An earlier release
 // deletes a user without the keys that it does not see.
 func (k *keyRecord) isOf(created time.Time) bool {
 	return k.Policy == nil || k.UserCreated.Equal(created)
-}
-
-// leftovers reports the users and keys that may have been deleted at the source since an earlier import.
-func (r *importRun) leftovers() {
-	now := r.t.state()
-	for _, u := range sorted(now.users) {
-		if _, ok := r.done[[2]string{"user", u.Name}]; u.Imported && !ok {
-			r.report = append(r.report, Outcome{"user", u.Name, OnlyHere, []string{"it is not in this import, and stays: 'strake user delete' removes it"}})
-		}
-	}
-	for _, k := range sorted(now.keys) {
-		_, ok := r.done[[2]string{"key", k.ID}]
-		if _, withUser := r.done[[2]string{"user", k.User}]; !ok && withUser && now.users[k.User].Imported {
-			r.report = append(r.report, Outcome{"key", k.ID, OnlyHere, []string{"it is not in this import, and stays: 'strake access-key delete' removes it"}})
-		}
-	}
 }

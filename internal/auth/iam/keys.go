@@ -162,6 +162,27 @@ func (t *Table) DisableKey(ctx context.Context, id string, disabled bool) error 
 	return t.put(ctx, k.record(), k)
 }
 
+// RenewKey has an access key that expires work for life from now on, unless it lasts longer already. Requests that
+// are under way go on. fsapi.NotExist; fsapi.Invalid if the key does not expire, or life is not positive.
+func (t *Table) RenewKey(ctx context.Context, id string, life time.Duration) error {
+	t.changing.Lock()
+	defer t.changing.Unlock()
+	k, ok := t.state().keys[id]
+	end := t.clock.Now().Add(life)
+	switch {
+	case !ok:
+		return noKey(id)
+	case k.Expires.IsZero():
+		return fsapi.Errorf(fsapi.Invalid, "the access key %s does not expire, and needs no renewal", id)
+	case life <= 0:
+		return fsapi.Errorf(fsapi.Invalid, "an access key is renewed for at least a second")
+	case end.Before(k.Expires):
+		return nil
+	}
+	k.Expires = end
+	return t.put(ctx, k.record(), k)
+}
+
 func noKey(id string) error {
 	return fsapi.Errorf(fsapi.NotExist, "there is no access key %s (strake access-key list shows them)", id)
 }

@@ -37,6 +37,8 @@ const (
 	// boundSharePrefix has the shares that follow their folder, where releases that would go by its first path do not find them.
 	boundSharePrefix = RecordPrefix + "bound-share/"
 
+	importMarkPrefix = RecordPrefix + "import-mark/"
+
 	deletedUserPrefix = RecordPrefix + "deleted-user/"
 	deletedKeyPrefix  = RecordPrefix + "deleted-key/"
 )
@@ -99,6 +101,7 @@ type state struct {
 	shares    map[string]*shareRecord // by Share.record
 
 	deletedUsers, deletedKeys map[string]tombstone
+	importMarks               map[string]importMark // by KIND/NAME
 
 	// byRecipient has the shares that are in force, once indexed is done. A clone begins without it.
 	indexed     sync.Once
@@ -124,6 +127,7 @@ func (t *Table) Reload(ctx context.Context) error {
 	s.deletedUsers, s.deletedKeys = map[string]tombstone{}, map[string]tombstone{}
 	s.passwords, s.shares = map[string]passwordRecord{}, map[string]*shareRecord{}
 	s.factors, s.guests = map[string]factorRecord{}, map[string]guestRecord{}
+	s.importMarks = map[string]importMark{}
 	var bad error
 	err := t.records.Settings(ctx, RecordPrefix, func(name string, value []byte) bool {
 		if err := s.read(name, value); err != nil {
@@ -167,6 +171,8 @@ func (s *state) read(name string, value []byte) (err error) {
 		err = readInto(s.deletedUsers, name[len(deletedUserPrefix):], value)
 	case strings.HasPrefix(name, deletedKeyPrefix):
 		err = readInto(s.deletedKeys, name[len(deletedKeyPrefix):], value)
+	case strings.HasPrefix(name, importMarkPrefix):
+		err = readInto(s.importMarks, name[len(importMarkPrefix):], value)
 	case strings.HasPrefix(name, policyPrefix):
 		s.policies[name[len(policyPrefix):]], err = ParseIdentity(value)
 	}
@@ -192,7 +198,7 @@ func (s *state) clone() *state {
 		clock: s.clock, tokens: s.tokens,
 		users: maps.Clone(s.users), groups: maps.Clone(s.groups), policies: maps.Clone(s.policies), keys: maps.Clone(s.keys),
 		passwords: maps.Clone(s.passwords), smb: s.smb, shares: maps.Clone(s.shares),
-		factors: maps.Clone(s.factors), guests: maps.Clone(s.guests),
+		factors: maps.Clone(s.factors), guests: maps.Clone(s.guests), importMarks: maps.Clone(s.importMarks),
 		deletedUsers: maps.Clone(s.deletedUsers), deletedKeys: maps.Clone(s.deletedKeys), generation: s.generation + 1,
 	}
 }

@@ -159,9 +159,11 @@ func (c *converter) addRoot() {
 	}
 	u := c.newUser(c.o.RootUser)
 	u.Policies, u.Notes = []string{readWrite}, append(u.Notes, "MinIO's root user may use all buckets, and does not administer Strake")
+	u.Optional = true
 	c.out.Users = append(c.out.Users, u)
 	if c.o.RootSecret != "" {
 		c.addOwnKey(c.o.RootUser, c.o.RootSecret)
+		c.out.Keys[len(c.out.Keys)-1].Optional = true
 	}
 }
 

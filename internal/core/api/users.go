@@ -123,6 +123,12 @@ type AccessKeySet struct {
 	Disabled bool   `json:"disabled"`
 }
 
+// AccessKeyRenew extends the life of an access key that expires.
+type AccessKeyRenew struct {
+	ID      string `json:"id"`
+	Seconds int32  `json:"seconds"` // from now, by the server's clock; at least 1
+}
+
 // AccessPolicy is a policy in the language of AWS. Text is left out of lists.
 type AccessPolicy struct {
 	Name    string   `json:"name"`
@@ -171,6 +177,9 @@ type UsersImport struct {
 	DryRun bool   `json:"dry_run,omitempty"`
 	// Replace updates what an earlier import made, where it differs.
 	Replace bool `json:"replace,omitempty"`
+	// Source names the MinIO. With it, what earlier imports made follows the export unless it was changed here,
+	// and users and keys that are no longer in the export are disabled.
+	Source string `json:"source,omitempty"`
 	// RootUser is MinIO's root user, who is not in the export. With RootSecret, that user's key is made, too.
 	RootUser   string `json:"root_user,omitempty"`
 	RootSecret string `json:"root_secret,omitempty"`
@@ -187,6 +196,6 @@ type UsersImported struct {
 type ImportedItem struct {
 	Kind   string   `json:"kind"` // policy, group, user or key
 	Name   string   `json:"name"`
-	Result string   `json:"result"` // created, replaced, unchanged, left out, or only here
+	Result string   `json:"result"` // created, replaced, unchanged, left out, disabled, or only here
 	Notes  []string `json:"notes,omitempty"`
 }

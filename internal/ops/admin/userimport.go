@@ -15,7 +15,7 @@ func (h *userAdmin) importUsers(ctx context.Context, req api.UsersImport) (api.U
 	if err != nil {
 		return out, err
 	}
-	im.DryRun, im.Replace = req.DryRun, req.Replace
+	im.DryRun, im.Replace, im.Source = req.DryRun, req.Replace, req.Source
 	if err := h.retireNames(ctx, im); err != nil {
 		return out, err
 	}

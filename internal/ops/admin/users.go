@@ -4,6 +4,7 @@ import (
 	"context"
 	"os"
 	"slices"
+	"time"
 
 	"github.com/strakefs/strake/internal/auth/access"
 	"github.com/strakefs/strake/internal/auth/iam"
@@ -40,6 +41,7 @@ func (h *userAdmin) endpoints() []rest.Endpoint {
 		rest.JSON("GET", "/v1/admin/access-keys", admin, "List the access keys of a user, or all.", h.listKeys),
 		rest.JSON("POST", "/v1/admin/access-keys", admin, "Make an access key; its secret is shown once.", h.createKey),
 		rest.JSON("POST", "/v1/admin/access-keys/set", admin, "Disable an access key, or have it work again.", h.setKey),
+		rest.JSON("POST", "/v1/admin/access-keys/renew", admin, "Extend the life of an access key that expires.", h.renewKey),
 		rest.JSON("POST", "/v1/admin/access-keys/delete", admin, "Delete an access key, and what was made with it.", h.deleteKey),
 
 		rest.JSON("GET", "/v1/admin/access-policies", admin, "List access policies.", h.listPolicies),
@@ -202,6 +204,10 @@ func describeKey(k *iam.AccessKey) api.AccessKey {
 
 func (h *userAdmin) setKey(ctx context.Context, req api.AccessKeySet) (api.Revoked, error) {
 	return h.grants.Revoke(ctx, grants.Revocation{Of: grants.Key(req.ID), Change: func() error { return h.users.DisableKey(ctx, req.ID, req.Disabled) }})
+}
+
+func (h *userAdmin) renewKey(ctx context.Context, req api.AccessKeyRenew) (api.Empty, error) {
+	return api.Empty{}, h.users.RenewKey(ctx, req.ID, time.Duration(req.Seconds)*time.Second)
 }
 
 func (h *userAdmin) deleteKey(ctx context.Context, req api.Revoke) (api.Revoked, error) {
