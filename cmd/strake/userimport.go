@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -17,6 +18,8 @@ type userImportCmd struct {
 	Replace        bool   `help:"Update what an earlier import made, where it differs. Strake's own users and groups are never replaced."`
 	RootUser       string `help:"MinIO's root user, who is not in the export: gets the policy readwrite, and their service accounts." placeholder:"NAME"`
 	RootSecretFile string `help:"File with the root user's password, to keep that access key, too." type:"path" placeholder:"FILE"`
+
+	source string // api.UsersImport.Source; strake migrate sets it
 }
 
 func (c *userImportCmd) Run(g *globals) error {
@@ -27,16 +30,12 @@ func (c *userImportCmd) Run(g *globals) error {
 	return err
 }
 
-// importIAM is 'strake user import' without options. It prints the report, and returns how many items were left out.
-func importIAM(g *globals, file string, dryRun bool) (int, error) {
-	return (&userImportCmd{File: file, DryRun: dryRun}).run(g)
-}
-
 // maxExport is the largest export that fits into a request, in bytes.
 const maxExport = 11 << 20
 
+// run prints the report, and returns how many items were left out.
 func (c *userImportCmd) run(g *globals) (int, error) {
-	req := api.UsersImport{DryRun: c.DryRun, Replace: c.Replace, RootUser: c.RootUser}
+	req := api.UsersImport{DryRun: c.DryRun, Replace: c.Replace, RootUser: c.RootUser, Source: c.source}
 	f, err := os.Open(c.File)
 	if err != nil {
 		return 0, err
@@ -54,6 +53,10 @@ func (c *userImportCmd) run(g *globals) (int, error) {
 		}
 	}
 	out, err := client.Call[api.UsersImported](g.ctx, g.client(), "POST", "/v1/admin/users/import", req)
+	if errors.Is(err, fsapi.Invalid) && strings.Contains(err.Error(), `"source"`) { // a server before 0.14.0 reports changes, and does not follow them
+		req.Source = ""
+		out, err = client.Call[api.UsersImported](g.ctx, g.client(), "POST", "/v1/admin/users/import", req)
+	}
 	if err != nil {
 		return 0, err
 	}

@@ -230,11 +230,13 @@ func (w *world) says(line string, words ...string) {
 	}
 }
 
-func (w *world) fails(line string) {
+func (w *world) fails(line string) string {
 	w.Helper()
-	if out, err := w.command(line).CombinedOutput(); err == nil {
+	out, err := w.command(line).CombinedOutput()
+	if err == nil {
 		w.Errorf("%s succeeds:\n%s", line, out)
 	}
+	return string(out)
 }
 
 func status(url string) error {
@@ -258,7 +260,7 @@ func move(t *testing.T) {
 	if out := w.run("strake access-key list") + w.run("strake ls /"); strings.Contains(out, "migrate") || strings.Contains(out, "ann") || strings.Contains(out, "plain") {
 		t.Fatalf("a dry run leaves:\n%s", out)
 	}
-	w.says(migrate+" --verify", "copied 22 versions", "2 delete markers", "verified 22", "0 failed")
+	w.says(migrate+" --verify", "copied 22 versions", "2 delete markers", "verified 22", "0 failed", "The source can be erased")
 	w.compare()
 
 	w.put("plain", "described", "replaced")
@@ -273,6 +275,9 @@ func move(t *testing.T) {
 	w.put("history", "doc", "another null version")
 	w.says(migrate, "copied 1 version,")
 	w.compare()
+
+	w.takeAway()
+	w.hiddenKeys()
 
 	w.run("mc retention clear old/locked/kept")
 	w.says("strake migrate s3://locked --alias old", "keeps its lock in Strake")

@@ -25,24 +25,28 @@ type bucketCopy struct {
 	encrypted bool
 	state     s3import.State
 	mixed     bool // Strake has objects in it that are not from the source; known after copyKeys
+	shadows   shadows
 
 	incomplete atomic.Bool // a key has failed
-	noted      sync.Map    // texts of noteOnce
+	stale      atomic.Bool // a version stays that the source does not have
+	noted      sync.Map    // texts of findOnce
 }
 
-func (b *bucketCopy) note(key, format string, args ...any) {
-	b.run.report(Finding{Bucket: b.from.name, Key: key, Text: fmt.Sprintf(format, args...)})
+func (b *bucketCopy) find(kind Kind, key, format string, args ...any) {
+	b.run.report(Finding{Bucket: b.from.name, Key: key, Kind: kind, Text: fmt.Sprintf(format, args...)})
 }
 
-func (b *bucketCopy) noteOnce(text string) {
+func (b *bucketCopy) findOnce(kind Kind, text string) {
 	if _, said := b.noted.LoadOrStore(text, true); !said {
-		b.note("", "%s", text)
+		b.find(kind, "", "%s", text)
 	}
 }
 
-func (b *bucketCopy) fail(key string, err error) {
-	b.run.report(Finding{Bucket: b.from.name, Key: key, Text: err.Error(), Failed: true})
-}
+func (b *bucketCopy) note(key, format string, args ...any) { b.find(Remark, key, format, args...) }
+
+func (b *bucketCopy) noteOnce(text string) { b.findOnce(Remark, text) }
+
+func (b *bucketCopy) fail(key string, err error) { b.find(NotCopied, key, "%v", err) }
 
 func (b *bucketCopy) failKey(key string, err error) {
 	b.incomplete.Store(true)
@@ -71,6 +75,7 @@ func (b *bucketCopy) do(ctx context.Context) error {
 	if err := b.run.retry(ctx, func() error { return b.prepare(ctx) }); err != nil {
 		return err
 	}
+	b.copyUrgentSettings(ctx)
 	if err := b.copyKeys(ctx); err != nil {
 		return err
 	}
@@ -100,11 +105,15 @@ func (b *bucketCopy) prepare(ctx context.Context) error {
 	}
 	status := valueOf(versioning, "Status")
 	b.from.versioned, b.from.locked = status == "Enabled" || status == "Suspended", valueOf(lock, "ObjectLockEnabled") == "Enabled"
+	if err := b.from.recognize(ctx); err != nil {
+		return err
+	}
+	b.from.askTags = !b.from.minio || b.run.o.Verify // other servers do not count tags in a HEAD
 	if err := b.open(ctx); err != nil {
 		return err
 	}
 	b.state.Created, b.state.Copying = b.from.created, true
-	if err := b.saveState(ctx); err != nil || !b.from.versioned {
+	if err := b.noteSetting(ctx, sourceNote, b.to.source); err != nil || !b.from.versioned {
 		return err
 	}
 	for _, l := range leavesOf(versioning) {
@@ -112,7 +121,7 @@ func (b *bucketCopy) prepare(ctx context.Context) error {
 			b.noteOnce("versioning applies to all keys in Strake, without " + l.name + " " + l.value)
 		}
 	}
-	err = b.carry(ctx, "versioning", []byte("<VersioningConfiguration><Status>"+status+"</Status></VersioningConfiguration>"))
+	err = b.carry(ctx, "versioning", versioningDocument(status))
 	if errors.Is(err, errSettingConflict) { // versions can be imported in either state
 		b.noteOnce(err.Error())
 	} else if err != nil {
@@ -121,15 +130,20 @@ func (b *bucketCopy) prepare(ctx context.Context) error {
 	return b.enableLock(ctx)
 }
 
+func versioningDocument(status string) []byte {
+	return []byte("<VersioningConfiguration><Status>" + status + "</Status></VersioningConfiguration>")
+}
+
 // open reads the state of the bucket in Strake, which it makes if there is none.
 func (b *bucketCopy) open(ctx context.Context) error {
 	p, err := b.to.page(ctx, "key", "-")
-	if refusalOf(err).Code == "NoSuchBucket" {
+	if refusalOf(err).Code == noSuchBucket {
 		if b.would("create", "", "") {
 			return nil
 		}
 		if _, _, err = b.to.to.fetch(ctx, call{method: http.MethodPut, bucket: b.to.name}); err == nil {
 			p, err = b.to.page(ctx, "key", "-")
+			p.State.Settings = map[string]string{madeNote: "yes"}
 		}
 	}
 	b.exists, b.encrypted, b.state = true, p.Encrypted, p.State
@@ -151,9 +165,16 @@ func (b *bucketCopy) enableLock(ctx context.Context) error {
 
 // copyKeys goes through both listings, and has the workers bring each key up to date.
 func (b *bucketCopy) copyKeys(ctx context.Context) error {
+	if err := b.copyEach(ctx, b.eachKey); err != nil {
+		return err
+	}
+	return b.copyEach(ctx, b.eachHiddenKey)
+}
+
+func (b *bucketCopy) copyEach(ctx context.Context, each func(context.Context, func(*keyCopy)) error) error {
 	workers, ctx := errgroup.WithContext(ctx)
 	workers.SetLimit(b.run.o.Workers)
-	err := b.eachKey(ctx, func(k *keyCopy) {
+	err := each(ctx, func(k *keyCopy) {
 		k.added, k.fresh = map[string]bool{}, !b.exists
 		workers.Go(func() error { return k.do(ctx) })
 	})
@@ -165,6 +186,8 @@ func (b *bucketCopy) copyKeys(ctx context.Context) error {
 
 func isForeign(v s3import.Version) bool { return !v.Imported && !v.Marker }
 
+func isImported(v s3import.Version) bool { return v.Imported }
+
 // eachKey calls fn for the keys of the source, and for those in Strake that have imported versions.
 func (b *bucketCopy) eachKey(ctx context.Context, fn func(*keyCopy)) error {
 	var s history
@@ -174,25 +197,46 @@ func (b *bucketCopy) eachKey(ctx context.Context, fn func(*keyCopy)) error {
 	nextTarget := func() (err error) { t, err = targets.next(ctx); return err }
 	err := errors.Join(b.run.retry(ctx, nextSource), b.run.retry(ctx, nextTarget))
 	empty := s.key == ""
+	passed := ""
 	for err == nil && ctx.Err() == nil && (s.key != "" || t.Name != nil) {
+		if s.key != "" && s.key < passed { // SeaweedFS lists "a/x" before "a-"
+			err = errors.Join(b.lateKey(ctx, s, fn), b.run.retry(ctx, nextSource))
+			continue
+		}
 		k := &keyCopy{bucketCopy: b, key: s.key}
 		if s.key == "" || t.Name != nil && bytes.Compare(t.Name, []byte(s.key)) <= 0 {
 			k.key, k.target = string(t.Name), t.Versions
 			b.mixed = b.mixed || slices.ContainsFunc(k.target, isForeign)
 			err = b.run.retry(ctx, nextTarget)
 		}
-		if k.key == s.key {
+		if passed = k.key; k.key == s.key {
 			k.source = s.versions
+			b.shadows.see(s.key)
 			err = errors.Join(err, b.run.retry(ctx, nextSource))
 		}
 		switch {
-		case k.source == nil && !slices.ContainsFunc(k.target, func(v s3import.Version) bool { return v.Imported }):
-		case empty && !b.run.o.Overwrite:
-			b.fail("", errors.New("the bucket is empty at the source, so the copy in Strake may be the only one: it is kept; --overwrite deletes it"))
+		case k.source == nil && !slices.ContainsFunc(k.target, isImported):
+			if b.run.o.Verify {
+				b.find(OnlyInStrake, k.key, "only Strake has this key, and no migration from this address brought it")
+			}
+		case empty && !b.run.o.Overwrite && !b.run.o.Delete:
+			b.fail("", errors.New("the bucket is empty at the source, so the copy in Strake may be the only one: it is kept; --delete moves it to the trash"))
 			return err
 		default:
 			fn(k)
 		}
 	}
 	return errors.Join(err, ctx.Err())
+}
+
+// lateKey calls fn for a key that the source lists out of order, unless eachKey has had it from Strake's listing.
+func (b *bucketCopy) lateKey(ctx context.Context, h history, fn func(*keyCopy)) (err error) {
+	var target []s3import.Version
+	if b.exists {
+		err = b.run.retry(ctx, func() (err error) { target, err = b.to.lookUp(ctx, h.key); return err })
+	}
+	if err == nil && !slices.ContainsFunc(target, isImported) {
+		fn(&keyCopy{bucketCopy: b, key: h.key, source: h.versions, target: target})
+	}
+	return err
 }

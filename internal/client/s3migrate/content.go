@@ -3,10 +3,8 @@ package s3migrate
 import (
 	"bytes"
 	"context"
-	"crypto/sha256"
 	"encoding/hex"
 	"errors"
-	"fmt"
 	"hash"
 	"io"
 	"net/http"
@@ -142,47 +140,5 @@ func (k *keyCopy) headers(v *version) http.Header {
 			k.noteOnce("objects with " + sse + " are encrypted with the volume's key, and show AES256")
 		}
 	}
-	if v.header.Get("X-Amz-Missing-Meta") != "" {
-		k.note(k.key, "version %s has metadata that the source cannot send as headers", v.ID)
-	}
 	return h
-}
-
-// verify reads versions from both sides, and compares their content and metadata.
-func (k *keyCopy) verify(ctx context.Context, list []version) error {
-	for _, v := range list {
-		if v.Marker {
-			continue
-		}
-		c := call{method: http.MethodGet, bucket: k.from.name, key: k.key, query: k.from.of(v.ID, "")}
-		want, wantHeader, err := digestOf(ctx, k.from.from, c)
-		if err != nil {
-			return err
-		}
-		got, header, err := digestOf(ctx, k.to.to, c)
-		if err != nil {
-			return err
-		}
-		if got != want {
-			return fmt.Errorf("version %s has other content in Strake than at the source", v.ID)
-		}
-		for name, values := range metadata(wantHeader) {
-			if a, b := strings.Join(values, ","), strings.Join(header[name], ","); a != b {
-				return fmt.Errorf("version %s has %s %q at the source, and %q in Strake", v.ID, name, a, b)
-			}
-		}
-		k.run.Verified.Add(1)
-	}
-	return nil
-}
-
-func digestOf(ctx context.Context, e *endpoint, c call) (string, http.Header, error) {
-	resp, err := e.send(ctx, c)
-	if err != nil {
-		return "", nil, err
-	}
-	defer resp.Body.Close()
-	sum := sha256.New()
-	_, err = io.Copy(sum, resp.Body)
-	return string(sum.Sum(nil)), resp.Header, err
 }

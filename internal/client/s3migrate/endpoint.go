@@ -10,6 +10,7 @@ import (
 	"crypto/x509"
 	"encoding/base64"
 	"encoding/hex"
+	"encoding/json"
 	"encoding/xml"
 	"errors"
 	"fmt"
@@ -19,7 +20,7 @@ import (
 	"net/http"
 	"net/url"
 	"strings"
-	"sync/atomic"
+	"sync"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
@@ -49,9 +50,9 @@ type endpoint struct {
 	role   string // for messages: "the source" or "Strake"
 	base   url.URL
 	keys   aws.Credentials
-	region atomic.Pointer[string]
+	routes sync.Map // route by bucket; "": of the others
 	signer *v4.Signer
-	http   *http.Transport // no http.Client: a redirect must not be followed
+	http   *http.Transport // no http.Client: route decides which redirects are followed
 }
 
 func newEndpoint(role string, s Server, roots *x509.CertPool, connections int) (*endpoint, error) {
@@ -71,8 +72,7 @@ func newEndpoint(role string, s Server, roots *x509.CertPool, connections int) (
 			ReadBufferSize: 64 << 10, WriteBufferSize: 64 << 10,
 		},
 	}
-	region := cmp.Or(s.Region, "us-east-1")
-	e.region.Store(&region)
+	e.routes.Store("", route{host: e.base.Host, region: cmp.Or(s.Region, "us-east-1")})
 	return e, nil
 }
 
@@ -89,11 +89,13 @@ type call struct {
 
 // refusal is an answer that is no success.
 type refusal struct {
-	role    string
-	status  int
-	Code    string
-	Message string
-	Region  string
+	role     string
+	status   int
+	inJSON   bool // as MinIO's admin API answers
+	Code     string
+	Message  string
+	Region   string // of the bucket; "": not named
+	Endpoint string // host and port at which the server wants the request; "": not named
 }
 
 // Error implements error.
@@ -103,6 +105,8 @@ func (r *refusal) Error() string {
 	}
 	return fmt.Sprintf("%s answers %s: %s", r.role, r.Code, r.Message)
 }
+
+const noSuchBucket = "NoSuchBucket"
 
 // refusalOf returns the refusal in err, or an empty one.
 func refusalOf(err error) *refusal {
@@ -129,18 +133,21 @@ var errConnection = errors.New("the connection failed")
 
 // send returns a successful answer, whose body the caller closes, or a *refusal.
 func (e *endpoint) send(ctx context.Context, c call) (*http.Response, error) {
-	region := *e.region.Load()
-	resp, err := e.sendIn(ctx, c, region)
-	if other := refusalOf(err).Region; other != "" && other != region && c.stream == nil {
-		e.region.Store(&other)
-		return e.sendIn(ctx, c, other)
+	by := e.routeOf(c.bucket)
+	for hops := 0; ; hops++ {
+		resp, err := e.sendBy(ctx, c, by)
+		next := by.after(refusalOf(err))
+		if next == by || hops == maxHops || c.stream != nil {
+			return resp, e.explainRedirect(err)
+		}
+		by = next
+		e.routes.Store(c.bucket, by)
 	}
-	return resp, err
 }
 
-func (e *endpoint) sendIn(ctx context.Context, c call, region string) (*http.Response, error) {
+func (e *endpoint) sendBy(ctx context.Context, c call, by route) (*http.Response, error) {
 	ctx, cancel := context.WithCancel(ctx)
-	req, err := e.request(ctx, c, region)
+	req, err := e.request(ctx, c, by)
 	if err != nil {
 		cancel()
 		return nil, err
@@ -156,7 +163,11 @@ func (e *endpoint) sendIn(ctx context.Context, c call, region string) (*http.Res
 	}
 	defer resp.Body.Close()
 	r := &refusal{role: e.role, status: resp.StatusCode}
-	_ = xml.NewDecoder(io.LimitReader(resp.Body, 64<<10)).Decode(r) // without a document the status counts
+	text, _ := io.ReadAll(io.LimitReader(resp.Body, 64<<10)) // without a document the status counts
+	if xml.Unmarshal(text, r) != nil {
+		r.inJSON = json.Unmarshal(text, r) == nil && r.Code != ""
+	}
+	r.readRedirect(resp.Header)
 	return nil, r
 }
 
@@ -167,8 +178,8 @@ func (e *endpoint) broken(err error) error {
 	return fmt.Errorf("%s at %s: %w: %w", e.role, e.base.Host, errConnection, err)
 }
 
-func (e *endpoint) request(ctx context.Context, c call, region string) (*http.Request, error) {
-	u := e.base
+func (e *endpoint) request(ctx context.Context, c call, by route) (*http.Request, error) {
+	u := url.URL{Scheme: e.base.Scheme, Host: by.host}
 	if u.Path = "/" + c.bucket; c.key != "" {
 		u.Path += "/" + c.key
 	}
@@ -190,7 +201,7 @@ func (e *endpoint) request(ctx context.Context, c call, region string) (*http.Re
 	}
 	req.Header.Set("X-Amz-Content-Sha256", payload)
 	req.Header.Set("User-Agent", "strake-migrate")
-	return req, e.signer.SignHTTP(ctx, e.keys, req, payload, "s3", region, time.Now())
+	return req, e.signer.SignHTTP(ctx, e.keys, req, payload, "s3", by.region, time.Now())
 }
 
 // fetch sends a request, and reads the whole answer.
@@ -202,6 +213,36 @@ func (e *endpoint) fetch(ctx context.Context, c call) ([]byte, http.Header, erro
 	defer resp.Body.Close()
 	text, err := io.ReadAll(io.LimitReader(resp.Body, maxDocument))
 	return text, resp.Header, err
+}
+
+// listBuckets returns the dates of the buckets by their names.
+func (e *endpoint) listBuckets(ctx context.Context) (map[string]time.Time, error) {
+	created, query := map[string]time.Time{}, url.Values{}
+	for {
+		var doc struct {
+			XMLName xml.Name `xml:"ListAllMyBucketsResult"`
+			Buckets []struct {
+				Name         string
+				CreationDate time.Time
+			} `xml:"Buckets>Bucket"`
+			ContinuationToken string
+		}
+		text, _, err := e.fetch(ctx, call{method: http.MethodGet, query: query})
+		if err != nil {
+			return nil, err
+		}
+		if xml.Unmarshal(text, &doc) != nil {
+			return nil, fsapi.Errorf(fsapi.Invalid, "%s does not answer as an S3 server does: give the address of its API, not of its console", e.base.Host)
+		}
+		before := len(created)
+		for _, b := range doc.Buckets {
+			created[b.Name] = b.CreationDate
+		}
+		if doc.ContinuationToken == "" || len(created) == before {
+			return created, nil
+		}
+		query.Set("continuation-token", doc.ContinuationToken)
+	}
 }
 
 // watchedBody ends a request whose answer stalls, and marks errors as those of the connection.

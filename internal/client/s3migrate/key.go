@@ -85,10 +85,7 @@ func (k *keyCopy) attempt(ctx context.Context) error {
 	if err := k.apply(ctx, &p); err != nil || !k.run.o.Verify || k.run.o.DryRun {
 		return err
 	}
-	for _, pair := range p.kept {
-		p.add = append(slices.Clip(p.add), pair.source)
-	}
-	return k.verify(ctx, p.add)
+	return k.verify(ctx, &p)
 }
 
 // readable describes the versions of the source, and leaves out those that need a customer's key.
@@ -104,6 +101,9 @@ func (k *keyCopy) readable(ctx context.Context) (list []version, err error) {
 			continue
 		case err != nil:
 			return nil, fmt.Errorf("version %s: %w", v.ID, err)
+		}
+		if v.header.Get("X-Amz-Missing-Meta") != "" {
+			k.find(Differs, k.key, "version %s has metadata that the source cannot send as headers", v.ID)
 		}
 		v.Folder = len(k.source) == 1 && strings.HasSuffix(k.key, "/") && v.ID == nullVersion && v.Size == 0 && !v.Marker && v.Lock == s3import.Lock{}
 		list = append(list, v)
@@ -132,6 +132,13 @@ func (k *keyCopy) apply(ctx context.Context, p *plan) error {
 	}
 	for _, v := range p.stale {
 		errs = append(errs, k.removeStale(ctx, v))
+	}
+	for _, v := range p.left {
+		if v.Imported {
+			k.keepStale(DeletedAtSource, v, "although the source does not have it, as clients have written the key since")
+		} else if k.run.o.Verify {
+			k.find(OnlyInStrake, k.key, "version %s was written in Strake", v.ID)
+		}
 	}
 	return errors.Join(errs...)
 }
@@ -172,7 +179,7 @@ func (k *keyCopy) update(ctx context.Context, p *pair) error {
 	if k.run.o.Overwrite || want.Imported && !want.Retagged {
 		want.Tags = p.source.Tags
 	} else if want.Tags != p.source.Tags {
-		k.note(k.key, "version %s keeps the tags that it has in Strake; --overwrite replaces them", want.ID)
+		k.find(Differs, k.key, "version %s keeps the tags that it has in Strake; --overwrite replaces them", want.ID)
 	}
 	if want.Tags == p.target.Tags && sameLock(want.Lock, p.target.Lock) {
 		if !k.added[want.ID] {
@@ -196,15 +203,20 @@ func (k *keyCopy) removeStale(ctx context.Context, v s3import.Version) error {
 			return err
 		}
 		if !gone {
-			k.note(k.key, "version %s stays in Strake: the source does not list it, but does not confirm that it was deleted", v.ID)
+			k.keepStale(Differs, v, "without being compared: the source does not list it, but does not confirm that it was deleted")
 			return nil
 		}
 	}
 	if isLocked(v) {
-		k.note(k.key, "version %s stays in Strake, where it is locked, although the source does not have it", v.ID)
+		k.keepStale(DeletedAtSource, v, "under its lock, although the source does not have it")
 		return nil
 	}
 	return k.remove(ctx, v)
+}
+
+func (k *keyCopy) keepStale(kind Kind, v s3import.Version, why string) {
+	k.stale.Store(true)
+	k.find(kind, k.key, "version %s stays in Strake %s", v.ID, why)
 }
 
 func (k *keyCopy) remove(ctx context.Context, v s3import.Version) error {

@@ -20,6 +20,8 @@ type plan struct {
 	// stale were deleted at the source. They go last, so that the key is never without a version.
 	stale []s3import.Version
 	kept  []pair
+	// left are versions that the source does not have, and that stay because clients have written the key.
+	left []s3import.Version
 }
 
 // pair is a version that both sides have.
@@ -68,13 +70,13 @@ func newPlan(source []version, target []s3import.Version, overwrite bool) (plan,
 	p.add = source[len(p.kept):]
 	switch {
 	case len(source) == 0 && foreign: // only Strake has the key, whatever overwrite says
-		return plan{}, nil
+		return plan{left: p.stale}, nil
 	case !foreign || overwrite:
 		return p, nil
 	case onlyMarkers && target[len(target)-1].Marker && !slices.ContainsFunc(p.add, func(v version) bool { return !v.Marker }):
-		return plan{kept: p.kept}, nil // deleted on both sides, as by their lifecycles
+		return plan{kept: p.kept, left: p.stale}, nil // deleted on both sides, as by their lifecycles
 	case len(p.add) == 0: // clients have gone on in Strake
-		return plan{kept: p.kept}, nil
+		return plan{kept: p.kept, left: p.stale}, nil
 	}
 	return plan{}, errConflict
 }

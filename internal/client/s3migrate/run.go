@@ -4,13 +4,10 @@ import (
 	"cmp"
 	"context"
 	"crypto/x509"
-	"encoding/xml"
 	"errors"
 	"fmt"
-	"net/http"
-	"net/url"
+	"maps"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -30,11 +27,11 @@ type Options struct {
 	Pause    time.Duration // before the first retry, doubled for each of the next seven; 0: 250 ms
 
 	DryRun    bool
-	Verify    bool // read every version from both sides, and compare
+	Verify    bool // read every version from both sides and compare; every difference that remains is reported
 	Overwrite bool // replace what clients have written to Strake, at keys that the source has
+	Delete    bool // remove what earlier runs brought into buckets that the source has emptied or deleted
 
-	// SetQuota gives a bucket of Strake a quota in bytes; nil: quotas are not read.
-	SetQuota func(ctx context.Context, bucket string, bytes int64) error
+	Quotas Quotas // nil: quotas are not read
 	// Report gets each finding, and Say each action of a dry run. They are not called concurrently. Both may be nil.
 	Report func(Finding)
 	Say    func(action, what string)
@@ -44,9 +41,22 @@ type Options struct {
 type Finding struct {
 	Bucket string `json:"bucket,omitempty"`
 	Key    string `json:"key,omitempty"`
+	Kind   Kind   `json:"kind"`
 	Text   string `json:"text"`
-	Failed bool   `json:"failed"` // something was not copied; otherwise it is a note
+	Failed bool   `json:"failed"` // otherwise it is a note
 }
+
+// Kind classifies a Finding for programs.
+type Kind string
+
+// The kinds. NotCopied always fails. Differs and DeletedAtSource fail with Options.Verify, and the others never.
+const (
+	NotCopied       Kind = "not_copied"
+	Differs         Kind = "differs"
+	DeletedAtSource Kind = "deleted_at_source" // an earlier run brought it
+	OnlyInStrake    Kind = "only_in_strake"    // no run brought it
+	Remark          Kind = "note"
+)
 
 // Counts are what a run has done, or would do. They can be read while it runs.
 type Counts struct {
@@ -67,6 +77,7 @@ type Run struct {
 	o       Options
 	from    *endpoint
 	buckets []*sourceBucket
+	missing map[string]error // the source's answer for each of Options.Buckets that it does not have
 
 	mu    sync.Mutex // for Report and Say
 	noted sync.Map
@@ -82,7 +93,7 @@ func Open(ctx context.Context, o Options) (*Run, error) {
 	if err != nil {
 		return nil, err
 	}
-	r := &Run{o: o, from: from}
+	r := &Run{o: o, from: from, missing: map[string]error{}}
 	if err := r.findBuckets(ctx); err != nil {
 		r.Close()
 		return nil, err
@@ -93,38 +104,36 @@ func Open(ctx context.Context, o Options) (*Run, error) {
 // Close ends the connections to the source.
 func (r *Run) Close() { r.from.http.CloseIdleConnections() }
 
+// Source names the source in what Strake remembers of it.
+func (r *Run) Source() string { return r.from.base.Host }
+
 // Total is the number of buckets that are copied.
 func (r *Run) Total() int { return len(r.buckets) }
 
 func (r *Run) findBuckets(ctx context.Context) error {
-	var doc struct {
-		XMLName xml.Name `xml:"ListAllMyBucketsResult"`
-		Buckets []struct {
-			Name         string
-			CreationDate time.Time
-		} `xml:"Buckets>Bucket"`
-	}
-	text, h, err := r.from.fetch(ctx, call{method: http.MethodGet})
-	if err == nil && xml.Unmarshal(text, &doc) != nil {
-		err = fsapi.Errorf(fsapi.Invalid, "%s does not answer as an S3 server does: give the address of its API, not of its console", r.from.base.Host)
+	created, err := r.from.listBuckets(ctx)
+	for try := 0; try < 3 && transient(err) && ctx.Err() == nil; try++ { // fewer than retries: the address may be mistyped
+		r.pause(ctx, try)
+		created, err = r.from.listBuckets(ctx)
 	}
 	if err != nil && (len(r.o.Buckets) == 0 || refusalOf(err).Code != "AccessDenied") { // a key may be good for some buckets only
 		return err
 	}
-	names, created := slices.Clone(r.o.Buckets), map[string]time.Time{}
-	for _, b := range doc.Buckets {
-		if created[b.Name] = b.CreationDate; len(r.o.Buckets) == 0 {
-			names = append(names, b.Name)
-		}
+	names := slices.Compact(slices.Sorted(slices.Values(r.o.Buckets)))
+	if len(names) == 0 {
+		names = slices.Sorted(maps.Keys(created))
 	}
-	slices.Sort(names)
-	for _, name := range slices.Compact(names) {
+	for _, name := range names {
+		b := &sourceBucket{from: r.from, name: name, created: created[name]}
 		if _, listed := created[name]; !listed {
-			if _, _, err := r.from.fetch(ctx, call{method: http.MethodGet, bucket: name, query: url.Values{"max-keys": {"1"}}}); err != nil { // a HEAD would not say why
+			if err := b.probe(ctx); refusalOf(err).Code == noSuchBucket {
+				r.missing[name] = err
+				continue
+			} else if err != nil {
 				return fmt.Errorf("bucket %s: %w", name, err)
 			}
 		}
-		r.buckets = append(r.buckets, &sourceBucket{from: r.from, name: name, created: created[name], minio: strings.HasPrefix(h.Get("Server"), "MinIO")})
+		r.buckets = append(r.buckets, b)
 	}
 	return nil
 }
@@ -140,22 +149,38 @@ func (r *Run) Do(ctx context.Context, target Server) error {
 	if to.base == r.from.base {
 		return fsapi.Errorf(fsapi.Invalid, "the source is this Strake itself: name the server that has the buckets")
 	}
+	if err := r.retireDeleted(ctx, to); err != nil { // first: the copy may take days
+		return err
+	}
 	for _, from := range r.buckets {
-		b := &bucketCopy{run: r, from: from, to: &targetBucket{to: to, name: from.name, source: r.from.base.Host, overwrite: r.o.Overwrite}}
-		switch err := b.do(ctx); {
-		case ctx.Err() != nil:
-			return ctx.Err()
-		case errors.Is(err, errConnection):
-			return fmt.Errorf("bucket %s: %w; run the command again to go on", from.name, err)
-		case err != nil:
-			b.fail("", fmt.Errorf("the bucket is not complete: %w", err))
+		b := r.newCopy(from, to)
+		if err := b.conclude(ctx, b.do(ctx)); err != nil {
+			return err
 		}
 		r.Buckets.Add(1)
 	}
 	return nil
 }
 
+func (r *Run) newCopy(from *sourceBucket, to *endpoint) *bucketCopy {
+	return &bucketCopy{run: r, from: from, to: &targetBucket{to: to, name: from.name, source: r.Source(), overwrite: r.o.Overwrite}}
+}
+
+// conclude reports the error of a bucket, or returns it if it ends the run.
+func (b *bucketCopy) conclude(ctx context.Context, err error) error {
+	switch {
+	case ctx.Err() != nil:
+		return ctx.Err()
+	case errors.Is(err, errConnection):
+		return fmt.Errorf("bucket %s: %w; run the command again to go on", b.from.name, err)
+	case err != nil:
+		b.fail("", fmt.Errorf("the bucket is not complete: %w", err))
+	}
+	return nil
+}
+
 func (r *Run) report(f Finding) {
+	f.Failed = f.Kind == NotCopied || r.o.Verify && (f.Kind == Differs || f.Kind == DeletedAtSource)
 	if f.Failed {
 		r.Failed.Add(1)
 	}
@@ -168,7 +193,7 @@ func (r *Run) report(f Finding) {
 
 func (r *Run) noteOnce(text string) {
 	if _, said := r.noted.LoadOrStore(text, true); !said {
-		r.report(Finding{Text: text})
+		r.report(Finding{Kind: Remark, Text: text})
 	}
 }
 

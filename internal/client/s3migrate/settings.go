@@ -63,7 +63,7 @@ func valueOf(doc []byte, name string) string {
 func readSetting(ctx context.Context, e *endpoint, bucket, name string) ([]byte, error) {
 	doc, _, err := e.fetch(ctx, call{method: http.MethodGet, bucket: bucket, query: url.Values{name: {""}}})
 	switch r := refusalOf(err); {
-	case r.status == http.StatusNotFound && r.Code != "NoSuchBucket", r.status == http.StatusNotImplemented, r.status == http.StatusMethodNotAllowed:
+	case r.status == http.StatusNotFound && r.Code != noSuchBucket, r.status == http.StatusNotImplemented, r.status == http.StatusMethodNotAllowed:
 		return nil, nil
 	case err != nil:
 		return nil, err
@@ -75,12 +75,28 @@ func readSetting(ctx context.Context, e *endpoint, bucket, name string) ([]byte,
 	return doc, nil
 }
 
+// carriedSettings are the subresources of a bucket that are copied after its objects, in their order.
+func carriedSettings() []string {
+	return []string{"tagging", "cors", "website", "encryption", "ownershipControls", "policy", "publicAccessBlock", "notification", "object-lock", "lifecycle"}
+}
+
+// copyUrgentSettings carries the changes that cannot wait for the objects: an outdated policy would open the
+// new ones, and an outdated quota refuse them. copySettings meets their errors again, and reports them.
+func (b *bucketCopy) copyUrgentSettings(ctx context.Context) {
+	if b.run.o.DryRun {
+		return
+	}
+	if b.brought("policy") {
+		_ = b.run.retry(ctx, func() error { return b.copySetting(ctx, "policy") })
+	}
+	if b.broughtQuota() != 0 {
+		_ = b.run.retry(ctx, func() error { return b.copyQuota(ctx, true) })
+	}
+}
+
 // copySettings carries the settings of the bucket, and reports those that Strake does not take.
 func (b *bucketCopy) copySettings(ctx context.Context) error {
-	for _, name := range []string{
-		"tagging", "cors", "website", "encryption", "ownershipControls", "policy", "publicAccessBlock", "notification", "object-lock", "lifecycle",
-		"replication", "logging", "acl", "quota",
-	} {
+	for _, name := range append(carriedSettings(), "versioning", "replication", "logging", "acl", "quota") {
 		err := b.run.retry(ctx, func() error { return b.copySetting(ctx, name) })
 		if errors.Is(err, errConnection) || ctx.Err() != nil {
 			return errors.Join(err, ctx.Err())
@@ -89,34 +105,124 @@ func (b *bucketCopy) copySettings(ctx context.Context) error {
 			b.fail("", fmt.Errorf("setting %s: %w", name, err))
 		}
 	}
-	if !b.from.minio { // which has none
+	if b.from.minio { // which has no access control lists
+		b.run.noteOnce(hidesKeys)
+	} else {
 		b.run.noteOnce("access control lists of objects are not read: objects are private in Strake, unless a policy opens them")
 	}
 	return nil
 }
 
 func (b *bucketCopy) copySetting(ctx context.Context, name string) error {
-	if name == "quota" {
-		return b.copyQuota(ctx)
+	switch {
+	case name == "quota":
+		return b.copyQuota(ctx, false)
+	case name == "versioning" && b.from.versioned: // prepare has set it
+		return nil
 	}
 	doc, err := readSetting(ctx, b.from.from, b.from.name, name)
 	switch {
 	case err != nil:
 		return err
-	case name == "acl" && bytes.Count(doc, []byte("<Grant>")) <= 1, doc == nil && b.state.Settings[name] == "":
+	case name == "acl" && bytes.Count(doc, []byte("<Grant>")) <= 1:
 		return nil
+	case doc == nil && b.state.Settings[name] == "":
+		return b.reportOwnSetting(ctx, name)
+	case doc == nil && (name == "versioning" || name == "object-lock"): // the source has a new bucket of this name
+		return b.withdraw(ctx, name)
 	case name == "acl":
 		return errors.New("its grants name accounts of the source, and are not carried: give access with a bucket policy")
 	case name == "replication", name == "logging":
 		return errors.New("it is not carried, as Strake does not have this part of S3")
 	case name == "lifecycle" && doc != nil && b.incomplete.Load():
-		return errors.New("it waits until all keys are copied: run again, or set it yourself")
+		return b.withdrawOutdated(ctx, name, doc, errors.New("it waits until all keys are copied: run again, or set it yourself"))
 	case name == "policy" && b.from.minio && bindsUsers(doc):
 		b.noteOnce("its policy denies something or names users: MinIO applies that to anonymous requests only, Strake to users as well")
 	case name == "notification" && doc != nil:
 		doc = regexp.MustCompile(`arn:minio:sqs:[^:<]*:([^:<]*):webhook`).ReplaceAll(doc, []byte("arn:strake:webhook:::$1"))
 	}
+	err = b.carry(ctx, name, doc)
+	if opensOrDeletes(name) && refusalOf(err).status != 0 && !transient(err) {
+		return b.withdrawOutdated(ctx, name, doc, err)
+	}
+	return err
+}
+
+// reportOwnSetting names a setting that only Strake has, if the run verifies. Those with a default are left out.
+func (b *bucketCopy) reportOwnSetting(ctx context.Context, name string) error {
+	if !b.run.o.Verify || !b.exists || !slices.Contains([]string{"tagging", "cors", "website", "policy", "notification", "lifecycle", "object-lock", "versioning"}, name) {
+		return nil
+	}
+	has, err := readSetting(ctx, b.to.to, b.to.name, name)
+	if has != nil {
+		b.findOnce(OnlyInStrake, "only Strake has the setting "+name)
+	}
+	return err
+}
+
+// brought reports whether an earlier run has put a setting, and none has deleted it since.
+func (b *bucketCopy) brought(name string) bool {
+	note := b.state.Settings[name]
+	return note != "" && !strings.HasPrefix(note, mark(nil))
+}
+
+// withdrawOutdated ends the effect of a setting that the source has replaced by doc, which why keeps from being set.
+func (b *bucketCopy) withdrawOutdated(ctx context.Context, name string, doc []byte, why error) error {
+	if !b.brought(name) || strings.HasPrefix(b.state.Settings[name], mark(doc)) {
+		return why
+	}
+	if err := b.withdraw(ctx, name); err != nil {
+		return errors.Join(why, err)
+	}
+	return fmt.Errorf("%w; the source's earlier %s no longer applies in Strake", why, name)
+}
+
+// withdraw ends the effect of a setting that an earlier run has put, as far as S3 allows. A policy keeps what it denies.
+func (b *bucketCopy) withdraw(ctx context.Context, name string) error {
+	has, err := readSetting(ctx, b.to.to, b.to.name, name)
+	if err != nil || has == nil {
+		return err
+	}
+	var doc []byte
+	switch name {
+	case "policy":
+		doc = denials(has)
+	case "object-lock":
+		b.findOnce(OnlyInStrake, "object lock and versioning cannot be turned off, and stay on in Strake")
+		doc = []byte(lockWithoutRule)
+	case "versioning":
+		if lock, err := readSetting(ctx, b.to.to, b.to.name, "object-lock"); err != nil || lock != nil {
+			return err
+		}
+		doc = versioningDocument("Suspended")
+	}
+	if _, left, _ := strings.Cut(b.state.Settings[name], " "); left != mark(has) && left != "" && !b.run.o.Overwrite {
+		return fmt.Errorf("%s: %w", name, errSettingConflict)
+	}
 	return b.carry(ctx, name, doc)
+}
+
+// denials returns a bucket policy without the statements that allow; nil if none is left.
+func denials(policy []byte) []byte {
+	var doc struct {
+		Version   string `json:",omitempty"`
+		Statement json.RawMessage
+	}
+	_ = json.Unmarshal(policy, &doc) // Strake has accepted it
+	var list []json.RawMessage
+	if json.Unmarshal(doc.Statement, &list) != nil {
+		list = []json.RawMessage{doc.Statement}
+	}
+	list = slices.DeleteFunc(list, func(text json.RawMessage) bool {
+		var s struct{ Effect string }
+		return json.Unmarshal(text, &s) != nil || s.Effect != "Deny"
+	})
+	if len(list) == 0 {
+		return nil
+	}
+	doc.Statement, _ = json.Marshal(list) //nolint:errchkjson // they were parsed above
+	text, _ := json.Marshal(doc)          //nolint:errchkjson // as above
+	return text
 }
 
 // bindsUsers reports whether a bucket policy does more than allow something to everyone.
@@ -134,17 +240,6 @@ func bindsUsers(policy []byte) bool {
 		}
 	}
 	return false
-}
-
-func (b *bucketCopy) copyQuota(ctx context.Context) error {
-	if !b.from.minio || b.run.o.SetQuota == nil {
-		return nil
-	}
-	size, err := b.from.quota(ctx)
-	if err != nil || size == 0 || b.would("set quota of", "", "") {
-		return err
-	}
-	return b.run.o.SetQuota(ctx, b.to.name, size)
 }
 
 func mark(doc []byte) string { return fmt.Sprintf("%.8x", sha256.Sum256(doc)) }
@@ -167,7 +262,7 @@ func (b *bucketCopy) carry(ctx context.Context, name string, doc []byte) (err er
 	switch {
 	case source == mark(doc) && ours, bytes.Equal(doc, has), note == "" && name == "versioning" && lacks(doc, has) == nil:
 		return lacks(doc, has)
-	case b.mixed && has == nil && note == "" && opensOrDeletes(name):
+	case b.mixed && has == nil && !b.brought(name) && opensOrDeletes(name):
 		return errMixed
 	case b.run.o.Overwrite || ours:
 	case source == mark(doc):

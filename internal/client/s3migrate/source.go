@@ -3,7 +3,6 @@ package s3migrate
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"encoding/xml"
 	"errors"
 	"fmt"
@@ -37,7 +36,9 @@ type sourceBucket struct {
 	from      *endpoint
 	name      string
 	created   time.Time
-	minio     bool // the server says that it is MinIO
+	deleted   bool // the source has said so
+	minio     bool // see recognize
+	askTags   bool // also for versions whose HEAD counts none
 	versioned bool // now or earlier
 	locked    bool
 }
@@ -46,10 +47,16 @@ func (s *sourceBucket) get(ctx context.Context, key string, query url.Values) ([
 	return s.from.fetch(ctx, call{method: http.MethodGet, bucket: s.name, key: key, query: query})
 }
 
+// probe returns the error of a listing. A HEAD would not say why.
+func (s *sourceBucket) probe(ctx context.Context) error {
+	_, _, err := s.get(ctx, "", url.Values{"max-keys": {"1"}})
+	return err
+}
+
 // of is the query that names a version, and a subresource if sub is not empty.
 func (s *sourceBucket) of(id, sub string) url.Values {
 	query := url.Values{}
-	if s.versioned {
+	if s.versioned || id != nullVersion { // the latter: of a deleted bucket of this name
 		query.Set("versionId", id)
 	}
 	if sub != "" {
@@ -92,6 +99,9 @@ type sourceLister struct {
 }
 
 func (s *sourceBucket) list(prefix string, pageSize int) *sourceLister {
+	if s.deleted {
+		return &sourceLister{}
+	}
 	query := url.Values{"prefix": {prefix}, "encoding-type": {"url"}, "max-keys": {strconv.Itoa(pageSize)}}
 	if s.versioned {
 		query.Set("versions", "")
@@ -209,6 +219,9 @@ func (l *sourceLister) advance(p *listPage) error {
 // lookUp returns the versions that a key has now.
 func (s *sourceBucket) lookUp(ctx context.Context, key string) ([]version, error) {
 	h, err := s.list(key, 100).next(ctx)
+	if err == nil && h.key != key && s.minio && !s.versioned { // for a page of one, MinIO also finds a key that it hides
+		h, err = s.list(key, 1).next(ctx)
+	}
 	if err != nil || h.key != key {
 		return nil, err
 	}
@@ -236,7 +249,7 @@ func (s *sourceBucket) describe(ctx context.Context, key string, v *version) (er
 	if v.Size, err = strconv.ParseInt(v.header.Get("Content-Length"), 10, 64); err != nil {
 		return fmt.Errorf("the source does not tell the size: %w", err)
 	}
-	if !s.minio || v.header.Get("X-Amz-Tagging-Count") != "" { // other servers do not count tags in a HEAD
+	if s.askTags || v.header.Get("X-Amz-Tagging-Count") != "" {
 		if v.Tags, err = s.tags(ctx, key, v.ID); err != nil {
 			return err
 		}
@@ -342,17 +355,4 @@ func (s *sourceBucket) gone(ctx context.Context, key, id string) (bool, error) {
 		return false, err
 	}
 	return refusalOf(err).status == http.StatusNotFound, nil
-}
-
-// quota returns the quota of a MinIO bucket in bytes; 0: none.
-func (s *sourceBucket) quota(ctx context.Context) (int64, error) {
-	text, _, err := s.from.fetch(ctx, call{method: http.MethodGet, bucket: "minio", key: "admin/v3/get-bucket-quota", query: url.Values{"bucket": {s.name}}})
-	if refusalOf(err).status == http.StatusNotFound {
-		return 0, nil
-	}
-	var doc struct{ Quota, Size int64 }
-	if err == nil {
-		err = json.Unmarshal(text, &doc)
-	}
-	return cmp.Or(doc.Size, doc.Quota), err
 }

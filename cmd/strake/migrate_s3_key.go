@@ -1,0 +1,83 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/strakefs/strake/internal/client"
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/clock"
+	"github.com/strakefs/strake/internal/core/fsapi"
+)
+
+const (
+	// firstUser is the administrator that a new server has.
+	firstUser = "admin"
+
+	migrateKeyNote = "strake migrate"
+	// migrateKeyLife ends the key of a run that was killed. It covers the error that S3 allows in a client's clock.
+	migrateKeyLife    = 15 * time.Minute
+	migrateKeyRenewal = time.Minute
+	// unrenewedKeyLife is for a server before 0.14.0, which renews no keys.
+	unrenewedKeyLife = 30 * 24 * time.Hour
+)
+
+// borrowKey makes an access key of an administrator for one migration, and renews it until release deletes it.
+// One key serves the whole run, since an upload ends with the key that began it.
+func borrowKey(ctx context.Context, c *client.Client, clk clock.Clock, owner string) (key api.AccessKey, release func() error, err error) {
+	create := func(life time.Duration) (api.AccessKey, error) {
+		req := api.AccessKeyCreate{User: cmp.Or(owner, firstUser), Note: migrateKeyNote, Expires: clk.Now().Add(life)}
+		return client.Call[api.AccessKey](ctx, c, "POST", "/v1/admin/access-keys", req)
+	}
+	renew := func(ctx context.Context) error {
+		ctx, cancel := context.WithTimeout(ctx, migrateKeyRenewal)
+		defer cancel()
+		_, err := client.Call[api.Empty](ctx, c, "POST", "/v1/admin/access-keys/renew", api.AccessKeyRenew{ID: key.ID, Seconds: int32(migrateKeyLife / time.Second)})
+		return err
+	}
+	if key, err = create(migrateKeyLife); errors.Is(err, fsapi.NotExist) {
+		return key, nil, fmt.Errorf("%w: name an administrator with --owner", err)
+	} else if err != nil {
+		return key, nil, err
+	}
+	deleteExpiredKeys(ctx, c, key.Created)
+	if err := renew(ctx); errors.Is(err, fsapi.NotExist) || errors.Is(err, fsapi.NotSupported) {
+		_ = deleteKey(ctx, c, key.ID) // it expires anyway
+		key, err = create(unrenewedKeyLife)
+		return key, func() error { return deleteKey(ctx, c, key.ID) }, err
+	}
+	renewing, stop := context.WithCancel(ctx)
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		for clock.Sleep(renewing, clk, migrateKeyRenewal) == nil {
+			_ = renew(renewing) // the key outlasts many failures; then the S3 door says that it has expired
+		}
+	})
+	return key, func() error {
+		stop()
+		wg.Wait()
+		return deleteKey(ctx, c, key.ID)
+	}, nil
+}
+
+// deleteKey deletes an access key, even if ctx has ended.
+func deleteKey(ctx context.Context, c *client.Client, id string) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
+	defer cancel()
+	_, err := client.Call[api.Empty](ctx, c, "POST", "/v1/admin/access-keys/delete", api.Named{Name: id})
+	return err
+}
+
+// deleteExpiredKeys clears away the keys of killed runs. They no longer work, so a failure does not matter.
+func deleteExpiredKeys(ctx context.Context, c *client.Client, now time.Time) {
+	list, _ := client.Call[api.AccessKeys](ctx, c, "GET", "/v1/admin/access-keys", api.AccessKeysReq{})
+	for _, k := range list.Keys {
+		if k.Note == migrateKeyNote && !k.Expires.IsZero() && k.Expires.Before(now) {
+			_ = deleteKey(ctx, c, k.ID)
+		}
+	}
+}

@@ -1,0 +1,212 @@
+package s3
+
+import (
+	"net/http"
+	"strings"
+	"testing"
+
+	"github.com/strakefs/strake/internal/client/s3migrate"
+)
+
+const (
+	allowAll      = `{"Effect":"Allow","Principal":"*","Action":"s3:GetObject","Resource":"arn:aws:s3:::box/*"}`
+	denyOne       = `{"Effect":"Deny","Principal":"*","Action":"s3:GetObject","Resource":"arn:aws:s3:::box/denied"}`
+	expireInAYear = `<LifecycleConfiguration><Rule><ID>r</ID><Filter/><Status>Enabled</Status><Expiration><Days>365</Days></Expiration></Rule></LifecycleConfiguration>`
+)
+
+// wantClass sends a request as the administrator, and wants this class of status, such as 2.
+func (r *rig) wantClass(class int, method, path, body string) string {
+	r.t.Helper()
+	status, text := r.asAdmin(method, path, body)
+	if status/100 != class {
+		r.t.Fatal(method, path, status, text)
+	}
+	return text
+}
+
+func (m *migration) public(key string) bool {
+	resp, err := http.Get(m.toURL + "/box/" + key)
+	if err != nil {
+		m.t.Error(err)
+		return false
+	}
+	resp.Body.Close()
+	return resp.StatusCode == http.StatusOK
+}
+
+func TestImportFollowsRemovedSettings(t *testing.T) {
+	m := newMigration(t)
+	m.from.put("a", "x")
+	settings := map[string]string{
+		"policy":    `{"Statement":[` + allowAll + `]}`,
+		"lifecycle": expireInAYear,
+		"tagging":   `<Tagging><TagSet><Tag><Key>k</Key><Value>v</Value></Tag></TagSet></Tagging>`,
+		"cors":      `<CORSConfiguration><CORSRule><AllowedOrigin>*</AllowedOrigin><AllowedMethod>GET</AllowedMethod></CORSRule></CORSConfiguration>`,
+		"website":   `<WebsiteConfiguration><IndexDocument><Suffix>index.html</Suffix></IndexDocument></WebsiteConfiguration>`,
+	}
+	for name, doc := range settings {
+		m.from.wantClass(2, "PUT", "/box?"+name, doc)
+	}
+	m.run(s3migrate.Options{}, 0)
+	for name := range settings {
+		m.to.wantClass(2, "GET", "/box?"+name, "")
+		m.from.wantClass(2, "DELETE", "/box?"+name, "")
+	}
+	m.from.put("private", "x")
+	early := func(_ http.ResponseWriter, r *http.Request) bool {
+		if r.URL.Path == "/box/private" && m.public("a") {
+			t.Error("a private object is copied under the earlier public policy")
+		}
+		return false
+	}
+	m.toFilter.Store(&early)
+	m.run(s3migrate.Options{Verify: true}, 0)
+	for name := range settings {
+		m.to.wantClass(4, "GET", "/box?"+name, "")
+	}
+}
+
+func TestImportEndsSettingsThatItCannotUpdate(t *testing.T) {
+	m := newMigration(t)
+	m.from.put("a", "x")
+	m.from.wantClass(2, "PUT", "/box?policy", `{"Statement":[`+allowAll+`]}`)
+	m.from.wantClass(2, "PUT", "/box?lifecycle", expireInAYear)
+	m.run(s3migrate.Options{}, 0)
+	foreign := func(w http.ResponseWriter, r *http.Request) bool {
+		switch {
+		case r.URL.Query().Has("policy"):
+			w.Write([]byte(`{"Statement":[{"Effect":"Perhaps"}]}`))
+		case r.URL.Query().Has("lifecycle"):
+			w.Write([]byte(strings.Replace(expireInAYear, "365", "never", 1)))
+		default:
+			return false
+		}
+		return true
+	}
+	m.fromFilter.Store(&foreign)
+	m.run(s3migrate.Options{}, 2, "setting policy", "earlier lifecycle no longer applies")
+	m.to.wantClass(4, "GET", "/box?policy", "")
+	m.to.wantClass(4, "GET", "/box?lifecycle", "")
+	m.fromFilter.Store(nil)
+	if m.run(s3migrate.Options{}, 0); !m.public("a") {
+		t.Fatal("the policy does not come back")
+	}
+}
+
+func TestImportOfDeletedBucket(t *testing.T) {
+	for _, own := range []bool{false, true} {
+		m := newMigration(t)
+		m.to.wantClass(2, "DELETE", "/box", "")
+		m.to.wantClass(2, "PUT", "/ours", "")
+		m.from.put("a", "x")
+		m.from.wantClass(2, "PUT", "/box?policy", `{"Statement":[`+allowAll+","+denyOne+`]}`)
+		m.from.wantClass(2, "PUT", "/box?lifecycle", expireInAYear)
+		m.run(s3migrate.Options{}, 0)
+		if own {
+			m.to.put("own", "client")
+		}
+		m.from.drop("a", nil)
+		m.from.wantClass(2, "DELETE", "/box", "")
+
+		if m.run(s3migrate.Options{DryRun: true, Delete: true}, 0); !m.public("a") {
+			t.Fatal("a dry run changes the bucket")
+		}
+		m.run(s3migrate.Options{}, 0, "deleted at the source")
+		if m.public("a") || m.to.get("a") != "x" || !strings.Contains(m.to.wantClass(2, "GET", "/box?policy", ""), "Deny") {
+			t.Fatal("the bucket is still public, or has lost its object or what its policy denies")
+		}
+		m.run(s3migrate.Options{Verify: true}, 1, "true : the bucket was deleted at the source")
+		m.run(s3migrate.Options{Verify: true, Buckets: []string{"box"}}, 1, "deleted at the source")
+		if _, err := m.try(s3migrate.Options{Delete: true, Buckets: []string{"ours"}}); err == nil || !strings.Contains(err.Error(), "NoSuchBucket") {
+			t.Fatal("a bucket that the source never had:", err)
+		}
+
+		m.run(s3migrate.Options{Delete: true, Verify: true}, 0)
+		m.to.wantClass(2, "HEAD", "/ours", "")
+		if own {
+			m.to.wantClass(2, "HEAD", "/box/own", "")
+			m.to.wantClass(4, "HEAD", "/box/a", "")
+			m.to.wantClass(4, "GET", "/box?lifecycle", "")
+		} else {
+			m.to.wantClass(4, "HEAD", "/box", "")
+		}
+		if m.run(s3migrate.Options{Verify: true}, 0); len(m.findings) > 0 {
+			t.Fatal(m.findings)
+		}
+	}
+}
+
+// A source that only stops listing a bucket has not deleted it.
+func TestImportKeepsUnlistedBucket(t *testing.T) {
+	m := newMigration(t)
+	m.from.put("a", "x")
+	m.run(s3migrate.Options{}, 0)
+	refuse := func(w http.ResponseWriter, r *http.Request) bool {
+		if r.URL.Path != "/" {
+			w.WriteHeader(http.StatusForbidden)
+		}
+		w.Write([]byte("<ListAllMyBucketsResult/>"))
+		return true
+	}
+	m.fromFilter.Store(&refuse)
+	m.run(s3migrate.Options{Delete: true}, 1, "does not confirm")
+	m.to.wantClass(2, "HEAD", "/box/a", "")
+}
+
+func TestImportOfBucketThatWasMadeAgain(t *testing.T) {
+	m := newMigration(t)
+	m.from.versioning("Enabled")
+	old := m.from.put("a", "old").VersionId
+	m.run(s3migrate.Options{}, 0)
+	m.from.drop("a", old)
+	m.from.wantClass(2, "DELETE", "/box", "")
+	m.from.wantClass(2, "PUT", "/box", "")
+	m.from.put("a", "new")
+	for range 2 {
+		m.run(s3migrate.Options{Verify: true}, 0)
+	}
+	m.equal()
+	if got := m.to.wantClass(2, "GET", "/box?versioning", ""); !strings.Contains(got, "Suspended") {
+		t.Fatal(got)
+	}
+}
+
+func TestImportVerifiesBothWays(t *testing.T) {
+	m := newMigration(t)
+	m.from.versioning("Enabled")
+	m.from.put("tagged", "x")
+	m.from.put("written", "1")
+	deleted := m.from.put("written", "2").VersionId
+	m.run(s3migrate.Options{}, 0)
+	m.to.put("own", "x")
+	m.to.put("written", "3")
+	m.to.wantClass(2, "PUT", "/box?lifecycle", expireInAYear)
+	m.run(s3migrate.Options{Verify: true}, 0, "false own: only Strake has", "was written in Strake", "only Strake has the setting lifecycle")
+
+	m.to.setTag("tagged", "client")
+	m.from.drop("written", deleted)
+	m.run(s3migrate.Options{}, 0)
+	m.run(s3migrate.Options{Verify: true}, 2, "true tagged: ", "true written: version "+*deleted+" stays in Strake")
+}
+
+// A server may call itself MinIO, and still not count tags in a HEAD.
+func TestImportIgnoresServerHeader(t *testing.T) {
+	m := newMigration(t)
+	m.from.put("a", "x")
+	m.from.setTag("a", "1")
+	pose := func(w http.ResponseWriter, r *http.Request) bool {
+		m.from.door.ServeHTTP(posing{w}, r)
+		return true
+	}
+	m.fromFilter.Store(&pose)
+	m.run(s3migrate.Options{}, 0)
+	m.equal()
+}
+
+type posing struct{ http.ResponseWriter }
+
+func (p posing) WriteHeader(status int) {
+	p.Header().Set("Server", "MinIO")
+	p.Header().Del("X-Amz-Tagging-Count")
+	p.ResponseWriter.WriteHeader(status)
+}
