@@ -177,7 +177,7 @@ var layers = []layer{
 	{pkg: "client/plugin/*", imports: "client client/fusemount client/kernelmount transport/wire/nbd"},
 	{pkg: "client/pod", imports: "core/config client"},
 	{pkg: "client/samba", imports: "core/osfs"},
-	{pkg: "client/s3migrate", imports: "transport/wire/*"},
+	{pkg: "client/s3migrate", imports: "auth/minio transport/wire/*"},
 	{pkg: "client/validate"},
 	{pkg: "client/mountpoint", imports: "client client/transfer door/localmount"},
 	{pkg: "client/mount", imports: "door/fuse door/localmount transport/stream vfs vfs/remote vfs/offline core/osfs"},

@@ -31,10 +31,12 @@ const (
 	insideEnv      = "STRAKE_TEST_MINIO"
 )
 
-// TestMove runs the test binary again in a network of its own, where MinIO reaches nothing.
-func TestMove(t *testing.T) {
+func TestMove(t *testing.T) { inOwnNetwork(t, move) }
+
+// inOwnNetwork runs the test binary again in a network of its own, where MinIO reaches nothing.
+func inOwnNetwork(t *testing.T, test func(*testing.T)) {
 	if os.Getenv(insideEnv) != "" {
-		move(t)
+		test(t)
 		return
 	}
 	harness.Slow(t)
@@ -43,7 +45,7 @@ func TestMove(t *testing.T) {
 	if _, err := exec.LookPath("minio"); err != nil {
 		path = filepath.Dir(servers.Find(t, "minio.env/bin/minio")) + ":" + path
 	}
-	cmd := harness.NewMachine(t).Command(os.Args[0], "-test.run=^TestMove$", "-test.v", "-test.timeout=5m")
+	cmd := harness.NewMachine(t).Command(os.Args[0], "-test.run=^"+t.Name()+"$", "-test.v", "-test.timeout=5m")
 	cmd.Env = append(cmd.Env, insideEnv+"=1", "PATH="+path, "STRAKE_BIN="+harness.Program(t))
 	out, err := cmd.CombinedOutput()
 	if t.Logf("%s", out); err != nil {
@@ -56,6 +58,7 @@ type world struct {
 	*testing.T
 	dir      string
 	old, now *s3.Client
+	strake   *harness.Process
 }
 
 func (w *world) must(_ any, err error) {
@@ -247,11 +250,17 @@ func status(url string) error {
 	return err
 }
 
-func move(t *testing.T) {
-	w := &world{T: t, dir: t.TempDir(), old: clientOf(oldURL), now: clientOf(newURL)}
-	minio := harness.Start(t, w.command("minio server --address 127.0.0.1:9000 minio"))
-	harness.ServeUntilEnd(t, w.command("strake serve"))
+// newWorld starts both servers.
+func newWorld(t *testing.T) (w *world, minio *harness.Process) {
+	w = &world{T: t, dir: t.TempDir(), old: clientOf(oldURL), now: clientOf(newURL)}
+	minio = harness.Start(t, w.command("minio server --address 127.0.0.1:9000 minio"))
+	w.strake = harness.ServeUntilEnd(t, w.command("strake serve"))
 	w.must(nil, minio.Await(func() error { return status(oldURL + "/minio/health/cluster") }))
+	return w, minio
+}
+
+func move(t *testing.T) {
+	w, minio := newWorld(t)
 	w.fill()
 	w.run("mc admin cluster iam export old")
 

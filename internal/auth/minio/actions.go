@@ -10,6 +10,7 @@ import (
 const (
 	getObject        = "s3:GetObject"
 	getObjectVersion = "s3:GetObjectVersion"
+	deleteVersion    = "s3:DeleteObjectVersion"
 	listBucket       = "s3:ListBucket"
 	listAllBuckets   = "s3:ListAllMyBuckets"
 	putBucketPolicy  = "s3:PutBucketPolicy"
@@ -33,7 +34,7 @@ func (s *statement) governs(action string) bool {
 	switch action {
 	case getObjectVersion:
 		return s.names(getObject)
-	case "s3:DeleteObjectVersion":
+	case deleteVersion:
 		return s.names("s3:DeleteObject") || s.denies() && s.names(action)
 	case "s3:GetObjectVersionTagging", "s3:PutObjectVersionTagging", "s3:DeleteObjectVersionTagging":
 		return s.names(strings.Replace(action, "Version", "", 1))

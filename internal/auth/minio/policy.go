@@ -77,7 +77,7 @@ func translate(text []byte) ([]byte, iam.Remarks) {
 		t.out = []statement{{Effect: allow, Action: []string{"strake:Nothing"}, Resource: []string{"*"}}}
 	}
 	out, _ := json.Marshal(document{Version: "2012-10-17", Statement: t.out}) //nolint:errchkjson // strings can always be encoded
-	return out, iam.Remarks{Notes: set(t.notes)}
+	return out, iam.Remarks{Notes: append(set(t.notes), userPolicyChanges(in.Statement, out)...)}
 }
 
 // set orders a list, which MinIO writes in another order each time.

@@ -14,6 +14,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/strakefs/strake/internal/auth/minio"
 )
 
 var errSettingConflict = errors.New("it was set otherwise in Strake, and stays so; --overwrite replaces it")
@@ -121,6 +123,9 @@ func (b *bucketCopy) copySetting(ctx context.Context, name string) error {
 		return nil
 	}
 	doc, err := readSetting(ctx, b.from.from, b.from.name, name)
+	if name == "lifecycle" {
+		doc = b.portableLifecycle(doc)
+	}
 	switch {
 	case err != nil:
 		return err
@@ -136,8 +141,10 @@ func (b *bucketCopy) copySetting(ctx context.Context, name string) error {
 		return errors.New("it is not carried, as Strake does not have this part of S3")
 	case name == "lifecycle" && doc != nil && b.incomplete.Load():
 		return b.withdrawOutdated(ctx, name, doc, errors.New("it waits until all keys are copied: run again, or set it yourself"))
-	case name == "policy" && b.from.minio && bindsUsers(doc):
-		b.noteOnce("its policy denies something or names users: MinIO applies that to anonymous requests only, Strake to users as well")
+	case name == "policy" && b.from.minio:
+		for _, change := range minio.BucketPolicyChanges(doc, b.to.name) {
+			b.noteOnce("its policy changes its meaning: " + change)
+		}
 	case name == "notification" && doc != nil:
 		doc = regexp.MustCompile(`arn:minio:sqs:[^:<]*:([^:<]*):webhook`).ReplaceAll(doc, []byte("arn:strake:webhook:::$1"))
 	}
@@ -223,23 +230,6 @@ func denials(policy []byte) []byte {
 	doc.Statement, _ = json.Marshal(list) //nolint:errchkjson // they were parsed above
 	text, _ := json.Marshal(doc)          //nolint:errchkjson // as above
 	return text
-}
-
-// bindsUsers reports whether a bucket policy does more than allow something to everyone.
-func bindsUsers(policy []byte) bool {
-	var doc struct {
-		Statement []struct {
-			Effect    string
-			Principal json.RawMessage
-		}
-	}
-	_ = json.Unmarshal(policy, &doc) // Strake refuses what is no policy
-	for _, s := range doc.Statement {
-		if s.Effect != "Allow" || !bytes.Contains(s.Principal, []byte(`"*"`)) {
-			return true
-		}
-	}
-	return false
 }
 
 func mark(doc []byte) string { return fmt.Sprintf("%.8x", sha256.Sum256(doc)) }
