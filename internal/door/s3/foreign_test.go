@@ -5,6 +5,7 @@ import (
 	"io"
 	"maps"
 	"math/rand/v2"
+	"net/http"
 	"net/url"
 	"slices"
 	"strings"
@@ -168,5 +169,30 @@ func TestImportBelowLockedKey(t *testing.T) {
 		must(t, err)
 		_, err = m.to.DeleteObject(t.Context(), &s3.DeleteObjectInput{Bucket: box(), Key: &key, VersionId: h.VersionId})
 		refused(t, err, "AccessDenied")
+	}
+}
+
+// SeaweedFS does not limit the tags of an upload.
+func TestImportManyTags(t *testing.T) {
+	m := newMigration(t)
+	m.from.put("k", "x")
+	for _, count := range []int{30, 40} { // a new object, then a change
+		tags := func(w http.ResponseWriter, r *http.Request) bool {
+			if r.URL.Path != "/box/k" || !r.URL.Query().Has("tagging") {
+				return false
+			}
+			text := ""
+			for i := range count {
+				text += fmt.Sprintf("<Tag><Key>k%d</Key><Value>%s</Value></Tag>", i, strings.Repeat("v", 400))
+			}
+			fmt.Fprintf(w, "<Tagging><TagSet>%s</TagSet></Tagging>", text)
+			return true
+		}
+		m.fromFilter.Store(&tags)
+		m.run(s3migrate.Options{Verify: true}, 0)
+		got, err := m.to.GetObjectTagging(t.Context(), &s3.GetObjectTaggingInput{Bucket: box(), Key: aws.String("k")})
+		if must(t, err); len(got.TagSet) != count {
+			t.Errorf("%d tags, want %d", len(got.TagSet), count)
+		}
 	}
 }

@@ -236,7 +236,7 @@ func (i *importer) findVersion(q *request) (*keyspace.Object, error) {
 
 // update sets the tags of a version, and extends its lock.
 func (i *importer) update(q *request) error {
-	tags, err := tagsOfHeader(i.Version.Tags)
+	tags, err := tagsOfHeader(i.Version.Tags, true)
 	if err != nil {
 		return err
 	}

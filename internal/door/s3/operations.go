@@ -27,7 +27,7 @@ func (op *operation) tagKeys(h http.Header) map[string][]string {
 	if !op.tagged {
 		return nil
 	}
-	list, _ := tagsOfHeader(h.Get("X-Amz-Tagging")) // the handler rejects an invalid header
+	list, _ := tagsOfHeader(h.Get("X-Amz-Tagging"), false) // the handler rejects an invalid header
 	return requestTags(list)
 }
 

@@ -78,7 +78,7 @@ func (q *request) recordFromHeaders() (r record, err error) {
 	if r.Class, err = parseStorageClass(h.Get("X-Amz-Storage-Class")); err != nil {
 		return r, err
 	}
-	if r.Tags, err = tagsOfHeader(h.Get("X-Amz-Tagging")); err != nil {
+	if r.Tags, err = tagsOfHeader(h.Get("X-Amz-Tagging"), q.importer != nil); err != nil {
 		return r, err
 	}
 	if err = chooseEncryption(q, &r); err != nil {

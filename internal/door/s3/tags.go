@@ -48,8 +48,8 @@ func checkTags(list []objectmeta.Tag, limit int) error {
 	return nil
 }
 
-// tagsOfHeader reads the header x-amz-tagging.
-func tagsOfHeader(text string) ([]objectmeta.Tag, error) {
+// tagsOfHeader reads the header x-amz-tagging. Imported tags need not be within the limits, which some sources lack.
+func tagsOfHeader(text string, imported bool) ([]objectmeta.Tag, error) {
 	var list []objectmeta.Tag
 	for pair := range strings.SplitSeq(text, "&") {
 		if pair == "" {
@@ -64,6 +64,9 @@ func tagsOfHeader(text string) ([]objectmeta.Tag, error) {
 		list = append(list, objectmeta.Tag{Key: k, Value: v})
 	}
 	slices.SortFunc(list, func(a, b objectmeta.Tag) int { return strings.Compare(a.Key, b.Key) })
+	if imported {
+		return list, nil
+	}
 	return list, checkTags(list, maxTags)
 }
 
