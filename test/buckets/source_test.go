@@ -19,25 +19,36 @@ import (
 )
 
 func TestCephAsSource(t *testing.T) {
-	isolated(t, func() { startCeph(t); testAsSource(t, abilities{versions: true, tags: true, anyKey: true}) })
+	isolated(t, func() {
+		startCeph(t)
+		testAsSource(t, abilities{versions: true, tags: true, keys: []string{"a", "a/b", "/lead", "two//slashes", "up/../down"}})
+	})
 }
 
 func TestGarageAsSource(t *testing.T) {
-	isolated(t, func() { startGarage(t); testAsSource(t, abilities{anyKey: true, largeMetadata: true}) })
+	isolated(t, func() {
+		startGarage(t)
+		testAsSource(t, abilities{largeMetadata: true, keys: []string{"a", "a/b", "two//slashes"}, warns: "leading slash"})
+	})
 }
 
 func TestSeaweedFSAsSource(t *testing.T) {
-	isolated(t, func() { startSeaweedFS(t); testAsSource(t, abilities{versions: true, tags: true, largeMetadata: true}) })
+	isolated(t, func() {
+		startSeaweedFS(t)
+		testAsSource(t, abilities{versions: true, tags: true, largeMetadata: true, keys: []string{"a", "a/b"}, warns: "leading slash"})
+	})
 }
 
 func TestMinIOAsSource(t *testing.T) {
-	isolated(t, func() { startMinIO(t); testAsSource(t, abilities{versions: true, tags: true}) })
+	isolated(t, func() { startMinIO(t); testAsSource(t, abilities{versions: true, tags: true, warns: "MinIO hides"}) })
 }
 
 // abilities are what a service can store.
 type abilities struct {
 	versions, tags, largeMetadata bool
-	anyKey                        bool // such as a/b beside a
+
+	keys  []string // that not every service has
+	warns string   // what a migration says of the keys that it lacks
 }
 
 const followerURL = "http://127.0.0.1:7521"
@@ -119,10 +130,7 @@ func (s *source) fill(can abilities) {
 		s.ok(s.c.CreateBucket(s.t.Context(), &s3.CreateBucketInput{Bucket: &name}))
 	}
 	s.put("withdrawn", "a", "text")
-	keys := []string{"a b+c%2F&<ü>?#", "d-", "d.x/y", "d/x", "d/y/z", "gone", "replaced"}
-	if can.anyKey {
-		keys = append(keys, "a", "a/b", "/lead", "two//slashes", "up/../down")
-	}
+	keys := append([]string{"a b+c%2F&<ü>?#", "d-", "d.x/y", "d/x", "d/y/z", "gone", "replaced"}, can.keys...)
 	for i := range 1010 { // more than a page, which SeaweedFS lists before m-; only some are read back
 		s.ok(s.c.PutObject(s.t.Context(), &s3.PutObjectInput{Bucket: aws.String(bucketName), Key: aws.String(fmt.Sprint("m/", i))}))
 	}
@@ -145,6 +153,8 @@ func (s *source) fill(can abilities) {
 	if can.versions {
 		s.ok(s.c.PutBucketVersioning(s.t.Context(), &s3.PutBucketVersioningInput{Bucket: aws.String("history"), VersioningConfiguration: &types.VersioningConfiguration{Status: "Enabled"}}))
 		s.written[versionName{"history", "doc", "null"}] = true
+		s.ok(s.c.CreateBucket(s.t.Context(), &s3.CreateBucketInput{Bucket: aws.String("locked"), ObjectLockEnabledForBucket: aws.Bool(true)}))
+		s.put("locked", "free", "x")
 	}
 	s.put("history", "doc", "second")
 	s.remove("history", "doc", nil)
@@ -203,6 +213,9 @@ func testAsSource(t *testing.T, can abilities) {
 		return out
 	}
 	first := migrate("; 0 unchanged; updated 0; deleted 0")
+	if !bytes.Contains(first, []byte(can.warns)) {
+		t.Errorf("no warning with %q", can.warns)
+	}
 	if again := migrate("copied 0 versions, 0 B, and 0 delete markers"); !bytes.Contains(again, regexp.MustCompile(`updated .* failed`).Find(first)) {
 		t.Error("the second run verifies another number of versions")
 	}

@@ -26,10 +26,12 @@ type bucketCopy struct {
 	state     s3import.State
 	mixed     bool // Strake has objects in it that are not from the source; known after copyKeys
 	shadows   shadows
+	filled    []string // directories of the source that have content
 
-	incomplete atomic.Bool // a key has failed
-	stale      atomic.Bool // a version stays that the source does not have
-	noted      sync.Map    // texts of findOnce
+	incomplete     atomic.Bool // a key has failed
+	stale          atomic.Bool // a version stays that the source does not have
+	slashesChecked atomic.Bool
+	noted          sync.Map // texts of findOnce
 }
 
 func (b *bucketCopy) find(kind Kind, key, format string, args ...any) {
@@ -168,7 +170,9 @@ func (b *bucketCopy) copyKeys(ctx context.Context) error {
 	if err := b.copyEach(ctx, b.eachKey); err != nil {
 		return err
 	}
-	return b.copyEach(ctx, b.eachHiddenKey)
+	return b.copyEach(ctx, func(ctx context.Context, fn func(*keyCopy)) error {
+		return errors.Join(b.eachHiddenKey(ctx, fn), b.eachFilledDirectory(ctx, fn))
+	})
 }
 
 func (b *bucketCopy) copyEach(ctx context.Context, each func(context.Context, func(*keyCopy)) error) error {
@@ -193,14 +197,14 @@ func (b *bucketCopy) eachKey(ctx context.Context, fn func(*keyCopy)) error {
 	var s history
 	var t s3import.Key
 	sources, targets := b.from.list("", b.run.o.PageSize), &targetLister{bucket: b.to, end: !b.exists}
-	nextSource := func() (err error) { s, err = sources.next(ctx); return err }
+	nextSource := func() (err error) { s, err = b.nextKey(ctx, sources, s.key); return err }
 	nextTarget := func() (err error) { t, err = targets.next(ctx); return err }
-	err := errors.Join(b.run.retry(ctx, nextSource), b.run.retry(ctx, nextTarget))
+	err := errors.Join(nextSource(), b.run.retry(ctx, nextTarget))
 	empty := s.key == ""
 	passed := ""
 	for err == nil && ctx.Err() == nil && (s.key != "" || t.Name != nil) {
 		if s.key != "" && s.key < passed { // SeaweedFS lists "a/x" before "a-"
-			err = errors.Join(b.lateKey(ctx, s, fn), b.run.retry(ctx, nextSource))
+			err = errors.Join(b.lateKey(ctx, s, fn), nextSource())
 			continue
 		}
 		k := &keyCopy{bucketCopy: b, key: s.key}
@@ -212,7 +216,7 @@ func (b *bucketCopy) eachKey(ctx context.Context, fn func(*keyCopy)) error {
 		if passed = k.key; k.key == s.key {
 			k.source = s.versions
 			b.shadows.see(s.key)
-			err = errors.Join(err, b.run.retry(ctx, nextSource))
+			err = errors.Join(err, nextSource())
 		}
 		switch {
 		case k.source == nil && !slices.ContainsFunc(k.target, isImported):
@@ -227,6 +231,16 @@ func (b *bucketCopy) eachKey(ctx context.Context, fn func(*keyCopy)) error {
 		}
 	}
 	return errors.Join(err, ctx.Err())
+}
+
+// nextKey returns the key that the source lists after before; one without a name at the end.
+func (b *bucketCopy) nextKey(ctx context.Context, l *sourceLister, before string) (h history, err error) {
+	for standIn := true; standIn && err == nil; before = h.key {
+		if err = b.run.retry(ctx, func() (err error) { h, err = l.next(ctx); return err }); err == nil {
+			err = b.run.retry(ctx, func() (err error) { standIn, err = b.searchDirectories(ctx, h, before); return err })
+		}
+	}
+	return h, err
 }
 
 // lateKey calls fn for a key that the source lists out of order, unless eachKey has had it from Strake's listing.

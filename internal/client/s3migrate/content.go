@@ -62,7 +62,7 @@ func (k *keyCopy) stream(ctx context.Context, v *version, c s3import.Change, tra
 		return nil, err
 	}
 	defer resp.Body.Close()
-	if strings.Trim(resp.Header.Get("Etag"), `"`) != v.ETag || resp.ContentLength >= 0 && resp.ContentLength != v.Size {
+	if etagOf(resp.Header) != v.ETag || resp.ContentLength >= 0 && resp.ContentLength != v.Size {
 		return nil, errChanged
 	}
 	body := &trailedReader{in: resp.Body, crc: checksum.CRC64NVME.New(), trailer: trailer, total: &k.run.Bytes}

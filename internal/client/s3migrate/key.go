@@ -64,7 +64,7 @@ func worthAgain(err error) bool {
 
 func (k *keyCopy) lookUp(ctx context.Context) (err error) {
 	k.fresh = true
-	if k.source, err = k.from.lookUp(ctx, k.key); err == nil {
+	if k.source, err = k.from.lookUp(ctx, k.key); err == nil && k.exists {
 		k.target, err = k.to.lookUp(ctx, k.key)
 	}
 	return err
@@ -105,6 +105,7 @@ func (k *keyCopy) readable(ctx context.Context) (list []version, err error) {
 		if v.header.Get("X-Amz-Missing-Meta") != "" {
 			k.find(Differs, k.key, "version %s has metadata that the source cannot send as headers", v.ID)
 		}
+		k.checkSlashes(ctx, &v)
 		v.Folder = len(k.source) == 1 && strings.HasSuffix(k.key, "/") && v.ID == nullVersion && v.Size == 0 && !v.Marker && v.Lock == s3import.Lock{}
 		list = append(list, v)
 	}

@@ -57,8 +57,7 @@ func (s *sourceBucket) recognize(ctx context.Context) error {
 	return nil
 }
 
-const hidesKeys = "MinIO hides a key a/b from its listings while there is a key a, and lists a key with a leading slash without it: " +
-	"hidden keys are neither copied nor verified, and clients must leave out that slash"
+const hidesKeys = "MinIO hides a key a/b from its listings while there is a key a: such keys are neither copied nor verified"
 
 // shadows finds the folder objects "a/" beside an object "a", in keys that come in order.
 type shadows struct {

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/strakefs/strake/internal/transport/wire/s3import"
@@ -41,6 +42,10 @@ type sourceBucket struct {
 	askTags   bool // also for versions whose HEAD counts none
 	versioned bool // now or earlier
 	locked    bool
+
+	// Whether a GET finds the directories of keys. Until one was asked for, neither is true.
+	directories bool // only searchDirectories uses it
+	flat        atomic.Bool
 }
 
 func (s *sourceBucket) get(ctx context.Context, key string, query url.Values) ([]byte, http.Header, error) {
@@ -222,10 +227,17 @@ func (s *sourceBucket) lookUp(ctx context.Context, key string) ([]version, error
 	if err == nil && h.key != key && s.minio && !s.versioned { // for a page of one, MinIO also finds a key that it hides
 		h, err = s.list(key, 1).next(ctx)
 	}
-	if err != nil || h.key != key {
-		return nil, err
+	if h.key != key {
+		h.versions = nil
 	}
-	return h.versions, nil
+	if err != nil || slices.ContainsFunc(h.versions, func(v version) bool { return v.ID == nullVersion }) {
+		return h.versions, err
+	}
+	v, err := s.inDirectory(ctx, key)
+	if v != nil {
+		h.versions = slices.Insert(h.versions, 0, *v)
+	}
+	return h.versions, err
 }
 
 func (s *sourceBucket) head(ctx context.Context, key string, query url.Values) (http.Header, error) {
@@ -240,10 +252,12 @@ var (
 
 // describe adds what listings leave out: headers, tags and the lock.
 func (s *sourceBucket) describe(ctx context.Context, key string, v *version) (err error) {
-	if v.header, err = s.head(ctx, key, s.of(v.ID, "")); err != nil {
-		return s.whyNot(ctx, key, v.ID, err)
+	if v.header == nil {
+		if v.header, err = s.head(ctx, key, s.of(v.ID, "")); err != nil {
+			return s.whyNot(ctx, key, v.ID, err)
+		}
 	}
-	if strings.Trim(v.header.Get("Etag"), `"`) != v.ETag {
+	if etagOf(v.header) != v.ETag {
 		return errChanged
 	}
 	if v.Size, err = strconv.ParseInt(v.header.Get("Content-Length"), 10, 64); err != nil {
@@ -281,7 +295,8 @@ func (s *sourceBucket) whyNot(ctx context.Context, key, id string, err error) er
 // document reads a subresource of a version. It leaves into as it is if there is none.
 func (s *sourceBucket) document(ctx context.Context, key, id, sub string, into any) error {
 	text, _, err := s.get(ctx, key, s.of(id, sub))
-	if r := refusalOf(err); r.Code == "NoSuchObjectLockConfiguration" || r.Code == "NoSuchTagSet" || r.status == http.StatusNotImplemented {
+	if r := refusalOf(err); r.status == http.StatusNotImplemented ||
+		slices.Contains([]string{"NoSuchObjectLockConfiguration", "ObjectLockConfigurationNotFoundError", "NoSuchTagSet"}, r.Code) {
 		return nil
 	}
 	if err == nil {
@@ -350,9 +365,9 @@ func (s *sourceBucket) parts(ctx context.Context, key string, v *version) ([]int
 // gone reports whether the source confirms that a version does not exist. A listing alone is not
 // reason enough to delete.
 func (s *sourceBucket) gone(ctx context.Context, key, id string) (bool, error) {
-	_, err := s.head(ctx, key, s.of(id, ""))
+	h, err := s.peek(ctx, key, id)
 	if transient(err) {
 		return false, err
 	}
-	return refusalOf(err).status == http.StatusNotFound, nil
+	return err == nil && (h == nil || h.Get("Content-Length") == "0" && etagOf(h) == ""), nil // the latter is a directory
 }

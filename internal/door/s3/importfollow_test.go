@@ -1,7 +1,11 @@
 package s3
 
 import (
+	"crypto/md5"
+	"fmt"
 	"net/http"
+	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -209,4 +213,35 @@ func (p posing) WriteHeader(status int) {
 	p.Header().Set("Server", "MinIO")
 	p.Header().Del("X-Amz-Tagging-Count")
 	p.ResponseWriter.WriteHeader(status)
+}
+
+// SeaweedFS lists an object "a" as "a/" once there is an "a/b", and lists "m/x" before "m-".
+func TestImportFromDirectories(t *testing.T) {
+	m := newMigration(t)
+	for _, key := range []string{"a", "a/b", "m-", "m/1", "m/2", "m/3", "m/4"} {
+		m.from.put(key, key)
+	}
+	quirks := func(w http.ResponseWriter, r *http.Request) bool {
+		q := r.URL.Query()
+		if r.Method == http.MethodHead && r.URL.Path == "/box/a" {
+			w.WriteHeader(http.StatusNotFound)
+			return true
+		} else if !q.Has("list-type") {
+			return false
+		}
+		keys := slices.DeleteFunc([]string{"a/", "a/b", "m/1", "m/2", "m/3", "m/4", "m-"}, func(key string) bool { return !strings.HasPrefix(key, q.Get("prefix")) })
+		at, _ := strconv.Atoi(q.Get("continuation-token"))
+		fmt.Fprintf(w, "<ListBucketResult><IsTruncated>%v</IsTruncated><NextContinuationToken>%d</NextContinuationToken>", at+1 < len(keys), at+1)
+		for _, key := range keys[at:min(at+1, len(keys))] {
+			fmt.Fprintf(w, "<Contents><Key>%s</Key><ETag>%x</ETag><LastModified>2026-01-01T00:00:00Z</LastModified></Contents>", key, md5.Sum([]byte(strings.TrimSuffix(key, "/"))))
+		}
+		fmt.Fprint(w, "</ListBucketResult>")
+		return true
+	}
+	m.fromFilter.Store(&quirks)
+	for _, copied := range []int64{7, 0} {
+		if run := m.run(s3migrate.Options{Verify: true}, 0); run.Versions.Load() != copied || run.Verified.Load() != 7 || m.to.get("a") != "a" {
+			t.Fatalf("copied %d and verified %d versions", run.Versions.Load(), run.Verified.Load())
+		}
+	}
 }
