@@ -78,21 +78,23 @@ func (c *migrateCmd) copyAll(g *globals, run *s3migrate.Run, screen *bucketScree
 			return 0, err
 		}
 	}
+	key, release, err := borrowKey(g.ctx, g.client(), clock.Real, c.Owner)
+	if err != nil {
+		return 0, err
+	}
+	defer func() { err = errors.Join(err, release()) }()
+	to.AccessKey, to.SecretKey = key.ID, key.Secret
+	if err := run.Check(g.ctx, to); err != nil {
+		return 0, err
+	}
 	if c.IAM != "" {
 		users := userImportCmd{File: c.IAM, DryRun: c.DryRun, Replace: c.Replace, source: run.Source()}
 		if leftOut, err = users.run(g); err != nil {
 			return 0, err
 		}
 	}
-	key, release, err := borrowKey(g.ctx, g.client(), clock.Real, c.Owner)
-	if err != nil {
-		return 0, err
-	}
-	to.AccessKey, to.SecretKey = key.ID, key.Secret
-	stop := screen.follow(g.ctx, run)
-	err = run.Do(g.ctx, to)
-	stop()
-	return leftOut, errors.Join(err, release())
+	defer screen.follow(g.ctx, run)()
+	return leftOut, run.Do(g.ctx, to)
 }
 
 func withTrustHint(err error) error {

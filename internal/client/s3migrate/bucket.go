@@ -223,8 +223,8 @@ func (b *bucketCopy) eachKey(ctx context.Context, fn func(*keyCopy)) error {
 			if b.run.o.Verify {
 				b.find(OnlyInStrake, k.key, "only Strake has this key, and no migration from this address brought it")
 			}
-		case empty && !b.run.o.Overwrite && !b.run.o.Delete:
-			b.fail("", errors.New("the bucket is empty at the source, so the copy in Strake may be the only one: it is kept; --delete moves it to the trash"))
+		case empty && !b.run.o.Overwrite && !b.from.deleted:
+			b.fail("", errors.New("the bucket is empty at the source, so the copy in Strake may be the only one: it is kept; --overwrite deletes it"))
 			return err
 		default:
 			fn(k)

@@ -1,6 +1,7 @@
 package s3migrate
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,6 +17,23 @@ const (
 	sourceNote = "source" // the source of the last run
 	madeNote   = "made"   // not empty: a run has made the bucket
 )
+
+// Check returns the source's error for a bucket that was named, unless the source has it or an earlier run brought it.
+// It changes nothing.
+func (r *Run) Check(ctx context.Context, target Server) error {
+	to, err := r.connect(target)
+	if err != nil {
+		return err
+	}
+	defer to.http.CloseIdleConnections()
+	for _, name := range slices.Sorted(maps.Keys(r.missing)) {
+		b := r.newCopy(&sourceBucket{from: r.from, name: name}, to)
+		if err := r.retry(ctx, func() error { return b.openBrought(ctx) }); err != nil || !b.exists {
+			return fmt.Errorf("bucket %s: %w", name, cmp.Or(err, r.missing[name]))
+		}
+	}
+	return nil
+}
 
 // retireDeleted deals with the buckets that earlier runs brought and the source no longer has.
 func (r *Run) retireDeleted(ctx context.Context, to *endpoint) error {
@@ -36,11 +54,8 @@ func (r *Run) retireDeleted(ctx context.Context, to *endpoint) error {
 	for _, name := range names {
 		b := r.newCopy(&sourceBucket{from: r.from, name: name}, to)
 		err := r.retry(ctx, func() error { return b.openBrought(ctx) })
-		switch {
-		case err == nil && b.exists:
+		if err == nil && b.exists {
 			err = b.retire(ctx)
-		case err == nil && r.missing[name] != nil:
-			return fmt.Errorf("bucket %s: %w", name, r.missing[name])
 		}
 		if err := b.conclude(ctx, err); err != nil {
 			return err
@@ -85,6 +100,10 @@ func (b *bucketCopy) retire(ctx context.Context) error {
 	}
 	if !b.run.o.Delete {
 		b.find(DeletedAtSource, "", "the bucket was deleted at the source, and stays in Strake.%s --delete moves its objects to the trash", closed)
+		return nil
+	}
+	if len(b.run.buckets)+len(b.run.o.Buckets) == 0 {
+		b.fail("", fmt.Errorf("the source has no bucket at all, so the copy in Strake may be the only one: it is kept; to delete it, name it as s3://%s", b.from.name))
 		return nil
 	}
 	if err := b.copyKeys(ctx); err != nil || b.incomplete.Load() {

@@ -74,10 +74,11 @@ func (b *bucketCopy) searchDirectories(ctx context.Context, h history, before st
 			if _, err = b.from.head(ctx, dir, b.from.of(nullVersion, "")); transient(err) {
 				return false, err
 			}
-			return refusalOf(err).status == http.StatusNotFound, nil
+			standIn = refusalOf(err).status == http.StatusNotFound
+			b.from.directories = b.from.directories || standIn
 		}
 	}
-	return false, nil
+	return standIn, nil
 }
 
 // eachFilledDirectory calls fn for the directories with content that Strake does not have yet.

@@ -29,7 +29,7 @@ type Options struct {
 	DryRun    bool
 	Verify    bool // read every version from both sides and compare; every difference that remains is reported
 	Overwrite bool // replace what clients have written to Strake, at keys that the source has
-	Delete    bool // remove what earlier runs brought into buckets that the source has emptied or deleted
+	Delete    bool // remove what earlier runs brought into buckets that the source has deleted
 
 	Quotas Quotas // nil: quotas are not read
 	// Report gets each finding, and Say each action of a dry run. They are not called concurrently. Both may be nil.
@@ -141,14 +141,14 @@ func (r *Run) findBuckets(ctx context.Context) error {
 // Do copies the buckets to the S3 door of a Strake, with the keys of an administrator. What cannot be copied
 // is reported and counted in Failed. An error says that the run has ended early.
 func (r *Run) Do(ctx context.Context, target Server) error {
-	to, err := newEndpoint("Strake", target, r.o.Roots, r.o.Workers+1)
+	if err := r.Check(ctx, target); err != nil {
+		return err
+	}
+	to, err := r.connect(target)
 	if err != nil {
 		return err
 	}
 	defer to.http.CloseIdleConnections()
-	if to.base == r.from.base {
-		return fsapi.Errorf(fsapi.Invalid, "the source is this Strake itself: name the server that has the buckets")
-	}
 	if err := r.retireDeleted(ctx, to); err != nil { // first: the copy may take days
 		return err
 	}
@@ -160,6 +160,14 @@ func (r *Run) Do(ctx context.Context, target Server) error {
 		r.Buckets.Add(1)
 	}
 	return nil
+}
+
+func (r *Run) connect(target Server) (*endpoint, error) {
+	to, err := newEndpoint("Strake", target, r.o.Roots, r.o.Workers+1)
+	if err == nil && to.base == r.from.base {
+		return nil, fsapi.Errorf(fsapi.Invalid, "the source is this Strake itself: name the server that has the buckets")
+	}
+	return to, err
 }
 
 func (r *Run) newCopy(from *sourceBucket, to *endpoint) *bucketCopy {

@@ -296,7 +296,7 @@ func (s *sourceBucket) whyNot(ctx context.Context, key, id string, err error) er
 func (s *sourceBucket) document(ctx context.Context, key, id, sub string, into any) error {
 	text, _, err := s.get(ctx, key, s.of(id, sub))
 	if r := refusalOf(err); r.status == http.StatusNotImplemented ||
-		slices.Contains([]string{"NoSuchObjectLockConfiguration", "ObjectLockConfigurationNotFoundError", "NoSuchTagSet"}, r.Code) {
+		slices.Contains([]string{"NoSuchObjectLockConfiguration", "ObjectLockConfigurationNotFoundError", "NoSuchObjectLegalHold", "NoSuchTagSet"}, r.Code) {
 		return nil
 	}
 	if err == nil {

@@ -112,7 +112,7 @@ func TestImportOfDeletedBucket(t *testing.T) {
 		m.from.drop("a", nil)
 		m.from.wantClass(2, "DELETE", "/box", "")
 
-		if m.run(s3migrate.Options{DryRun: true, Delete: true}, 0); !m.public("a") {
+		if m.run(s3migrate.Options{DryRun: true, Delete: true, Buckets: []string{"box"}}, 0); !m.public("a") {
 			t.Fatal("a dry run changes the bucket")
 		}
 		m.run(s3migrate.Options{}, 0, "deleted at the source")
@@ -125,6 +125,9 @@ func TestImportOfDeletedBucket(t *testing.T) {
 			t.Fatal("a bucket that the source never had:", err)
 		}
 
+		m.run(s3migrate.Options{Delete: true}, 1, "no bucket at all")
+		m.to.wantClass(2, "HEAD", "/box/a", "")
+		m.from.wantClass(2, "PUT", "/other", "")
 		m.run(s3migrate.Options{Delete: true, Verify: true}, 0)
 		m.to.wantClass(2, "HEAD", "/ours", "")
 		if own {
@@ -134,8 +137,8 @@ func TestImportOfDeletedBucket(t *testing.T) {
 		} else {
 			m.to.wantClass(4, "HEAD", "/box", "")
 		}
-		if m.run(s3migrate.Options{Verify: true}, 0); len(m.findings) > 0 {
-			t.Fatal(m.findings)
+		if m.run(s3migrate.Options{Verify: true}, 0); len(m.findings) > 1 {
+			t.Fatal("more than the note on access control lists:", m.findings)
 		}
 	}
 }
