@@ -68,9 +68,9 @@ func (r *bucketReport) judge(failures int64, all, users bool) {
 	case r.Buckets == 0:
 		r.verdict = "Do not erase the source: it shows no bucket to this access key, so nothing was verified."
 	case all:
-		r.verdict = fmt.Sprintf("The source can be erased: Strake has everything that it lists for this access key, in %s.", number(r.Buckets, "bucket"))
+		r.verdict = fmt.Sprintf("Strake has all that the source lists for this access key, in %s: the source can be erased.", number(r.Buckets, "bucket"))
 	default:
-		r.verdict = fmt.Sprintf("The named buckets can be erased at the source: Strake has everything that it lists in %s.", number(r.Buckets, "bucket"))
+		r.verdict = fmt.Sprintf("Strake has all that the source lists in the %s that you named: that part of the source can be erased.", number(r.Buckets, "bucket"))
 	}
 	if *r.Erasable && all && !users {
 		r.verdict += " Its users were not compared."

@@ -204,7 +204,7 @@ func testAsSource(t *testing.T, can abilities) {
 	migrate := func(says string, flags ...string) []byte {
 		t.Helper()
 		out, err := node.command(t.Context(), append(args, flags...)...).CombinedOutput()
-		if t.Logf("%s", out); err != nil || !bytes.Contains(out, []byte(says)) || !bytes.Contains(out, []byte("The source can be erased")) {
+		if t.Logf("%s", out); err != nil || !bytes.Contains(out, []byte(says)) || !bytes.Contains(out, []byte(": the source can be erased")) {
 			t.Fatalf("got %v, want success and %q", err, says)
 		}
 		if diff := cmp.Diff(s.read(s.c, can), s.read(clientAt(followerURL), can)); diff != "" {

@@ -81,7 +81,7 @@ func (w *world) takeAway() {
 	if report.Erasable == nil || *report.Erasable || !slices.Contains(report.Findings, finding{"withdrawn", "deleted_at_source", true}) {
 		w.Errorf("the verdict with a deleted bucket:\n%s", out)
 	}
-	w.says(migrate+" --delete --verify", "deleted 1", "The source can be erased")
+	w.says(migrate+" --delete --verify", "deleted 1", ": the source can be erased")
 	w.fails("strake ls /withdrawn")
 	w.says("strake trash list", "/withdrawn")
 

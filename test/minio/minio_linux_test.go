@@ -269,7 +269,7 @@ func move(t *testing.T) {
 	if out := w.run("strake access-key list") + w.run("strake ls /"); strings.Contains(out, "migrate") || strings.Contains(out, "ann") || strings.Contains(out, "plain") {
 		t.Fatalf("a dry run leaves:\n%s", out)
 	}
-	w.says(migrate+" --verify", "copied 22 versions", "2 delete markers", "verified 22", "0 failed", "The source can be erased")
+	w.says(migrate+" --verify", "copied 22 versions", "2 delete markers", "verified 22", "0 failed", ": the source can be erased")
 	w.compare()
 
 	w.put("plain", "described", "replaced")
