@@ -109,8 +109,8 @@ func (c *migrateCmd) bucketOptions(g *globals) (o s3migrate.Options, err error) 
 	if c.Replace && c.IAM == "" {
 		return o, fsapi.Errorf(fsapi.Invalid, "--replace is for the users of --iam FILE; --overwrite replaces objects and settings")
 	}
-	if c.Volume != "" || c.Checksum || c.Journal != "" {
-		return o, fsapi.Errorf(fsapi.Invalid, "--volume, --checksum and --journal are for local directories; a bucket goes to the volume of its name, if there is one")
+	if c.Volume != "" || c.Checksum || c.Journal != "" || c.VerifyOnly || len(c.Exclude)+len(c.ExcludeFrom) > 0 {
+		return o, fsapi.Errorf(fsapi.Invalid, "--volume, --checksum, --journal, --verify-only and --exclude are for local directories; a bucket goes to the volume of its name, if there is one")
 	}
 	for _, p := range c.Paths {
 		name := strings.TrimSuffix(strings.TrimPrefix(p, bucketScheme), "/")

@@ -69,47 +69,6 @@ func (r remote) nearest(ctx context.Context, p string) transfer.Tree {
 	return transfer.NewRemote(r.c, r.q.Get("volume"), p)
 }
 
-// without is a local tree in which some mounts are not seen, and not removed with what
-// is around them. Hard links between it and other sources become files of their own.
-type without struct {
-	*transfer.Local
-	mounts []string // relative
-}
-
-// leaveOut hides mounts in a tree.
-func leaveOut(l *transfer.Local, mounts []string) transfer.Tree {
-	if len(mounts) == 0 {
-		return l
-	}
-	root := l.String()
-	if at, err := filepath.EvalSymlinks(root); err == nil {
-		root = at
-	}
-	w := without{Local: l}
-	for _, m := range mounts {
-		if rel, err := filepath.Rel(root, m); err == nil {
-			w.mounts = append(w.mounts, rel)
-		}
-	}
-	return w
-}
-
-// List implements transfer.Tree.
-func (w without) List(ctx context.Context, dir string) ([]transfer.Entry, error) {
-	list, err := w.Local.List(ctx, dir)
-	return slices.DeleteFunc(list, func(e transfer.Entry) bool { return slices.Contains(w.mounts, e.Path) }), err
-}
-
-// Remove implements transfer.Tree.
-func (w without) Remove(ctx context.Context, p string) error {
-	for _, m := range w.mounts {
-		if m == p || strings.HasPrefix(m, p+"/") {
-			return fsapi.Errorf(fsapi.Busy, "a volume is mounted at %s, and would be emptied: unmount it first", path.Join(w.String(), m))
-		}
-	}
-	return w.Local.Remove(ctx, p)
-}
-
 // sayLeftOut names the mounts that a copy passes over.
 func sayLeftOut(mounts []string) {
 	for _, m := range mounts {

@@ -52,6 +52,14 @@ type Client struct {
 // socketHost is the host of requests that go to a socket in a data directory.
 const socketHost = "strake"
 
+// overTCP is http.DefaultTransport with more idle connections. With its two, a copy of many files would connect anew
+// for most requests, and run out of ports.
+var overTCP = func() *http.Transport {
+	t := http.DefaultTransport.(*http.Transport).Clone()
+	t.MaxIdleConnsPerHost = idleConns
+	return t
+}()
+
 // Socket is where the server of a data directory listens.
 func Socket(dataDir string) string { return filepath.Join(dataDir, "run", "strake.sock") }
 
@@ -65,13 +73,13 @@ func Dial(address, token, dataDir string) *Client {
 	}
 	if address != "" {
 		base, err := Base(address)
-		return &Client{http: &http.Client{CheckRedirect: stay}, base: base, token: cleanToken(token), where: base, err: err}
+		return &Client{http: &http.Client{CheckRedirect: stay, Transport: overTCP}, base: base, token: cleanToken(token), where: base, err: err}
 	}
 	sock := Socket(dataDir)
 	dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
 		return (&net.Dialer{Timeout: 5 * time.Second}).DialContext(ctx, "unix", sock)
 	}
-	return &Client{http: &http.Client{Transport: &http.Transport{DialContext: dial}}, base: "http://" + socketHost, where: sock, dataDir: dataDir}
+	return &Client{http: &http.Client{Transport: &http.Transport{DialContext: dial, MaxIdleConnsPerHost: idleConns}}, base: "http://" + socketHost, where: sock, dataDir: dataDir}
 }
 
 // cleanToken is a token as it was copied from somewhere, without what came along.
@@ -114,7 +122,8 @@ func (c *Client) TrustPEM(pem []byte, name string) {
 		c.err = fsapi.Errorf(fsapi.Invalid, "%s holds no certificate in PEM", name)
 	}
 	c.http.Transport = &http.Transport{
-		Proxy: http.ProxyFromEnvironment, ForceAttemptHTTP2: true, TLSClientConfig: &tls.Config{RootCAs: roots, MinVersion: tls.VersionTLS12},
+		Proxy: http.ProxyFromEnvironment, ForceAttemptHTTP2: true, MaxIdleConnsPerHost: idleConns,
+		TLSClientConfig: &tls.Config{RootCAs: roots, MinVersion: tls.VersionTLS12},
 	}
 }
 

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// idleConns is how many connections Through keeps for transfers that run in parallel.
+// idleConns is how many connections a client keeps for transfers that run in parallel.
 const idleConns = 16
 
 // Through makes a client whose connections come from dial, which has set up TLS and verified the server. base is a URL

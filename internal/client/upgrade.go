@@ -84,7 +84,7 @@ func (c *Client) connectBase(ctx context.Context) (net.Conn, error) {
 // connect opens a connection to where requests go.
 func (c *Client) connect(ctx context.Context, u *url.URL) (net.Conn, error) {
 	t, _ := c.http.Transport.(*http.Transport)
-	if t != nil && t.DialContext != nil { // the socket in the data directory, several nodes, or Through
+	if t != nil && t != overTCP && t.DialContext != nil { // the socket in the data directory, several nodes, or Through
 		return t.DialContext(ctx, "", "")
 	}
 	port := cmp.Or(u.Port(), ports[u.Scheme])

@@ -2,54 +2,116 @@ package transfer
 
 import (
 	"context"
+	"strings"
 	"sync"
+	"time"
 )
 
 // Bounds of what is gathered before it is sent.
 const (
-	batchOps   = 256
-	batchBytes = 4 << 20
+	batchChanges = 256
+	batchBytes   = 4 << 20
 )
 
-// batcher gathers small changes from all goroutines. Whoever fills it sends it.
+// job is a change of the destination that the walk does not wait for.
+type job struct {
+	Change
+	to     string // for messages
+	temp   string // a file that goes if the job cannot be finished; "": none
+	failed bool   // a failure has been reported
+	// done is called at the end. finished says that no step has failed that others depend on.
+	done func(finished bool)
+}
+
+// batcher gathers jobs from all goroutines, for a destination with transactions. Whoever fills it sends it.
 type batcher struct {
-	r     *Run
+	*Run
 	mu    sync.Mutex
-	ops   []Op     // guarded by mu
-	then  []func() // by op: when it succeeded; guarded by mu
-	bytes int      // guarded by mu
+	jobs  []*job // guarded by mu
+	bytes int    // guarded by mu
 }
 
-// add takes a change; then is called when it is done.
-func (b *batcher) add(ctx context.Context, op Op, then func()) {
-	if b.r.o.DryRun {
-		then()
+func (b *batcher) add(ctx context.Context, j *job) {
+	if !b.can.Transactions {
+		b.run(ctx, []*job{j})
 		return
 	}
+	var full []*job
 	b.mu.Lock()
-	b.ops, b.then = append(b.ops, op), append(b.then, then)
-	b.bytes += len(op.Data)
-	full := len(b.ops) >= batchOps || b.bytes >= batchBytes
+	b.jobs = append(b.jobs, j)
+	for i := range j.Steps {
+		b.bytes += len(j.Steps[i].Data)
+	}
+	if len(b.jobs) >= batchChanges || b.bytes >= batchBytes {
+		full, b.jobs, b.bytes = b.jobs, nil, 0
+	}
 	b.mu.Unlock()
-	if full {
-		b.flush(ctx)
+	b.run(ctx, full)
+}
+
+// drain runs all jobs, and those that they add. No other goroutine may be running.
+func (b *batcher) drain(ctx context.Context) {
+	for len(b.jobs) > 0 {
+		jobs := b.jobs
+		b.jobs, b.bytes = nil, 0
+		b.run(ctx, jobs)
 	}
 }
 
-// flush sends what was gathered.
-func (b *batcher) flush(ctx context.Context) {
-	b.mu.Lock()
-	ops, then := b.ops, b.then
-	b.ops, b.then, b.bytes = nil, nil, 0
-	b.mu.Unlock()
-	if len(ops) == 0 {
-		return
-	}
-	for i, err := range b.r.o.Dest.Apply(ctx, ops) {
-		if err != nil {
-			b.r.fail(ctx, ops[i].Entry.Path, err)
-			continue
+func (b *batcher) run(ctx context.Context, jobs []*job) {
+	for len(jobs) > 0 {
+		changes := make([]*Change, len(jobs))
+		for i, j := range jobs {
+			changes[i] = &j.Change
 		}
-		then[i]()
+		b.apply(ctx, changes...)
+		var rest []*job
+		for _, j := range jobs {
+			if j.Err == nil {
+				j.done(true)
+			} else if b.report(ctx, j); ctx.Err() == nil && j.skipFailed() {
+				rest = append(rest, j)
+			} else {
+				b.discard(ctx, j.temp)
+				j.done(false)
+			}
+		}
+		jobs = rest
+	}
+}
+
+// report counts the first failure of a file, and that of each further name.
+func (b *batcher) report(ctx context.Context, j *job) {
+	switch s := &j.Steps[0]; {
+	case s.Op == OpLink:
+		b.Links.Add(-1)
+		b.fail(ctx, s.Name, j.Err)
+	case !j.failed || s.Op == OpRename:
+		j.failed = true
+		b.fail(ctx, j.to, &renamedError{j.Err, j.temp, j.to})
+	}
+}
+
+// renamedError speaks of a file by its own name instead of its temporary one.
+type renamedError struct {
+	err      error
+	temp, to string
+}
+
+func (e *renamedError) Unwrap() error { return e.err }
+
+func (e *renamedError) Error() string {
+	if e.temp == "" {
+		return e.err.Error()
+	}
+	return strings.ReplaceAll(e.err.Error(), e.temp, e.to)
+}
+
+// discard removes a temporary file, if there is one. The next copy removes what stays.
+func (r *Run) discard(ctx context.Context, temp string) {
+	if temp != "" {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
+		defer cancel()
+		_ = do(ctx, r.o.Dest, Step{Op: OpRemove, Path: temp})
 	}
 }

@@ -10,12 +10,9 @@ func TestBucketAttributesStay(t *testing.T) {
 	if !keepsXattrs {
 		t.Skip("this system has no extended attributes")
 	}
-	source, dest := &Entry{}, &Entry{Xattrs: map[string][]byte{"user.s3.object": {1}}}
-	if !sameXattrs(source.Xattrs, dest.Xattrs) {
-		t.Error("a record makes a file differ from its source")
-	}
-	dest.Xattrs["user.other"] = nil
-	if got := dropped(source, dest); !slices.Equal(got, []string{"user.other"}) || sameXattrs(source.Xattrs, dest.Xattrs) {
-		t.Errorf("dropped are %q", got)
+	can := posixCapabilities(true, nil)
+	source, dest := &Entry{}, &Entry{Xattrs: map[string][]byte{"user.s3.object": {1}, "user.other": nil}}
+	if got := can.xattrsDiffer(source, dest); !slices.Equal(got, []string{"user.other"}) {
+		t.Errorf("to be removed are %q", got)
 	}
 }

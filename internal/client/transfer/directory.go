@@ -4,174 +4,146 @@ import (
 	"context"
 	"errors"
 	"path"
-	"slices"
-	"strings"
-	"sync"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/vfs"
 )
 
-// dir copies what a directory holds, and then what is below.
-func (r *Run) dir(ctx context.Context, wg *sync.WaitGroup, s Source, p string) {
+// copier is the visitor that makes the destination like the sources.
+type copier struct {
+	*Run
+	batch   batcher
+	inodes  map[inodeKey]*inode // of the sources, with names that have not been found yet; guarded by mu
+	claimed map[FileID]struct{} // see claim; guarded by mu
+}
+
+// Copy copies. The error is of what ended the copy as a whole; what could not be
+// copied is in Failures. After an error, or when ctx ended, running it again
+// goes on.
+func (r *Run) Copy(ctx context.Context) error {
+	c := &copier{Run: r, batch: batcher{Run: r}, inodes: map[inodeKey]*inode{}, claimed: map[FileID]struct{}{}}
+	var err error
+	for i := 0; i < len(r.o.Sources) && err == nil; i++ {
+		err = c.copySource(ctx, &r.o.Sources[i])
+	}
+	c.settleRest(ctx)
+	c.batch.drain(ctx)
+	if !r.o.DryRun {
+		err = errors.Join(err, r.o.Journal.Flush(), r.o.Dest.Sync(ctx))
+	}
 	if ctx.Err() != nil {
-		return
+		return ctx.Err()
 	}
-	list, err := s.list(ctx, p)
-	if err != nil {
-		r.fail(ctx, path.Join(s.Tree.String(), p), err)
-		return
-	}
-	old, err := r.oldNames(ctx, path.Join(s.Into, p))
-	var dest Entry
-	if err == nil && old != nil {
-		dest, err = r.o.Dest.Stat(ctx, path.Join(s.Into, p))
+	return err
+}
+
+func (c *copier) copySource(ctx context.Context, s *Source) error {
+	root, err := c.rootOf(ctx, s)
+	if err == nil {
+		err = c.refuseEmpty(ctx, root)
 	}
 	if err != nil {
-		r.fail(ctx, path.Join(r.o.Dest.String(), s.Into, p), err)
-		return
+		return err
 	}
-	r.mu.Lock()
-	r.dirs = append(r.dirs, dirJob{s, p})
-	r.mu.Unlock()
-	if r.o.Delete {
-		r.deleteExtra(ctx, list, old)
+	c.walk(ctx, c, root)
+	c.batch.drain(ctx)
+	return nil
+}
+
+// refuseEmpty keeps a migration from deleting all that it brought, when its source is not mounted or has been erased.
+func (c *copier) refuseEmpty(ctx context.Context, root *dir) error {
+	if !c.o.Delete || !c.o.Journal.continues() {
+		return nil
 	}
-	if _, local := r.o.Dest.(*Local); local {
-		var names Names
-		list = slices.DeleteFunc(list, func(e Entry) bool {
-			err := names.Admit(e.Name())
-			r.fail(ctx, e.Path, err)
-			return err != nil
-		})
+	for range root.src.Tree.List(ctx, "") {
+		return nil
 	}
-	_, heir := dest.Xattrs[defaultACL]
-	below := r.makeDirs(ctx, s, list, old)
-	for i := range list {
-		if e := &list[i]; e.Type != fsapi.TypeDirectory {
-			r.spawn(wg, func() { r.entry(ctx, s, e, old[e.Name()], heir) })
+	return fsapi.Errorf(fsapi.Invalid, "%s is empty, so --delete would remove all that it brought: mount it, or leave --delete out", root.src.Tree)
+}
+
+// MakeAll is mkdir -p, with directories that only their owner may use.
+func MakeAll(ctx context.Context, t Tree, p string) error {
+	_, err := t.Stat(ctx, p)
+	if p == "" || !errors.Is(err, fsapi.NotExist) {
+		return err
+	}
+	if parent := path.Dir(p); parent != "." {
+		if err := MakeAll(ctx, t, parent); err != nil {
+			return err
 		}
 	}
-	for _, sub := range below {
-		r.spawn(wg, func() { r.dir(ctx, wg, s, sub) })
-	}
+	return do(ctx, t, Step{Op: OpCreate, Path: p, Entry: &Entry{Type: fsapi.TypeDirectory}})
 }
 
-// Unfinished reports whether a name is that of an upload under way, which the copy of a tree leaves out.
-func Unfinished(name string) bool { return vfs.IsUploadTemp(name) }
-
-// list is Tree.List without the uploads that are under way.
-func (s Source) list(ctx context.Context, dir string) ([]Entry, error) {
-	list, err := s.Tree.List(ctx, dir)
-	return slices.DeleteFunc(list, func(e Entry) bool { return Unfinished(e.Name()) }), err
-}
-
-// oldNames is what a directory of the destination holds; what a copy that was
-// cut short left there goes.
-func (r *Run) oldNames(ctx context.Context, p string) (map[string]*Entry, error) {
-	list, err := r.o.Dest.List(ctx, p)
-	if r.o.DryRun && (errors.Is(err, fsapi.NotExist) || errors.Is(err, fsapi.NotDir)) {
-		return nil, nil
+// enter makes the directories that are missing.
+func (c *copier) enter(ctx context.Context, dirs []*dir) (entered []*dir) {
+	changes := make([]*Change, len(dirs))
+	for i, d := range dirs {
+		changes[i] = &Change{}
+		if brought, _ := c.o.Journal.brought(d.to, d.old); d.old.isDir() {
+			c.o.Journal.add(d.to, d.entry, brought, false)
+			continue
+		}
+		c.o.Journal.add(d.to, d.entry, true, false)
+		if d.parent != nil {
+			c.say("mkdir", d.to)
+			c.modify(ctx, d.parent)
+		}
+		changes[i].Steps = c.can.mkdirSteps(d)
 	}
-	if err != nil {
-		return nil, err
-	}
-	old := make(map[string]*Entry, len(list))
-	for i := range list {
-		e := &list[i]
-		if !strings.HasPrefix(e.Name(), tmpPrefix) {
-			old[e.Name()] = e
-		} else if !r.o.DryRun {
-			if err := r.o.Dest.Remove(ctx, e.Path); err != nil {
-				return nil, err
+	c.apply(ctx, changes...)
+	for i, d := range dirs {
+		if c.fail(ctx, d.to, changes[i].Err); changes[i].Err != nil && !changes[i].Steps[0].isXattr() {
+			continue
+		}
+		d.hold()
+		if entered = append(entered, d); d.parent != nil {
+			d.parent.hold()
+			if !d.old.isDir() {
+				c.Dirs.Add(1)
 			}
 		}
 	}
-	return old, nil
+	return entered
 }
 
-func (r *Run) deleteExtra(ctx context.Context, list []Entry, old map[string]*Entry) {
-	keep := make(map[string]bool, len(list))
-	for i := range list {
-		keep[list[i].Name()] = true
-	}
-	for name, e := range old {
-		if !keep[name] {
-			r.remove(ctx, e)
-		}
-	}
-}
-
-func (r *Run) remove(ctx context.Context, e *Entry) {
-	r.say("delete", e.Path)
+// apply is Tree.Apply on the destination, after the journal has noted what is coming.
+func (r *Run) apply(ctx context.Context, changes ...*Change) {
 	if !r.o.DryRun {
-		if err := r.o.Dest.Remove(ctx, e.Path); err != nil {
-			r.fail(ctx, e.Path, err)
-			return
-		}
+		_ = r.o.Journal.Flush() // the error stays, and Copy returns it
+		r.o.Dest.Apply(ctx, changes...)
 	}
-	r.Deleted.Add(1)
 }
 
-// makeDirs makes the directories of a directory, and says which to go on with.
-func (r *Run) makeDirs(ctx context.Context, s Source, list []Entry, old map[string]*Entry) (below []string) {
-	var ops []Op
-	for i := range list {
-		e := list[i]
-		if e.Type != fsapi.TypeDirectory {
-			continue
+// modify must be called before a name in d is changed.
+func (c *copier) modify(ctx context.Context, d *dir) {
+	d.once.Do(func() {
+		d.changed = true
+		if c.can.locked(d.old) {
+			c.apply(ctx, &Change{Steps: []Step{unlockStep(d.to, d.old)}}) // if this fails, so does the change
 		}
-		was := old[e.Name()]
-		below = append(below, e.Path)
-		if was != nil && was.Type == fsapi.TypeDirectory {
-			continue
-		}
-		to := e
-		to.Path = path.Join(s.Into, e.Path)
-		r.say("mkdir", to.Path)
-		ops = append(ops, Op{Entry: &to, Replace: was != nil})
-	}
-	if r.o.DryRun {
-		r.Dirs.Add(int64(len(ops)))
-		return below
-	}
-	for i, err := range r.o.Dest.Apply(ctx, ops) {
-		if err == nil {
-			r.Dirs.Add(1)
-		}
-		r.fail(ctx, ops[i].Entry.Path, err)
-	}
-	return below
+	})
 }
 
-// finishDirs sets the attributes of directories.
-func (r *Run) finishDirs(ctx context.Context) {
-	var wg sync.WaitGroup
-	for i := range r.dirs {
-		r.spawn(&wg, func() { r.finishDir(ctx, &r.dirs[i]) })
+func (d *dir) hold() { d.pending.Add(1) }
+
+// release ends one piece of work in d. After the last one d gets its attributes: until then its times would
+// change again, its default ACL would pass to new files, and its mode might forbid writing.
+func (c *copier) release(ctx context.Context, d *dir) {
+	if d == nil || d.pending.Add(-1) > 0 || ctx.Err() != nil {
+		return
 	}
-	wg.Wait()
-	r.batch.flush(ctx)
+	var old *Entry
+	if d.old.isDir() {
+		old = d.old
+	}
+	steps := c.can.attrSteps(d.to, d.entry, old, d.changed).all()
+	if len(steps) == 0 {
+		c.release(ctx, d.parent)
+		return
+	}
+	c.batch.add(ctx, &job{to: d.to, Change: Change{Steps: steps}, done: func(bool) { c.release(ctx, d.parent) }})
 }
 
-func (r *Run) finishDir(ctx context.Context, j *dirJob) {
-	e, err := j.src.Tree.Stat(ctx, j.path)
-	to := e
-	to.Path = path.Join(j.src.Into, j.path)
-	if err != nil {
-		r.fail(ctx, to.Path, err)
-		return
-	}
-	old, err := r.o.Dest.Stat(ctx, to.Path)
-	if r.o.DryRun && (errors.Is(err, fsapi.NotExist) || errors.Is(err, fsapi.NotDir)) {
-		return
-	}
-	if err != nil {
-		r.fail(ctx, to.Path, err)
-		return
-	}
-	if r.sameAttrs(&e, &old) && e.Mtime.Equal(old.Mtime) {
-		return
-	}
-	r.batch.add(ctx, Op{Kind: OpAttr, Entry: &to, Drop: dropped(&e, &old)}, func() {})
-}
+func (c *copier) leave(ctx context.Context, d *dir) { c.release(ctx, d) }
+
+func (c *copier) unreadable(ctx context.Context, to string, err error) { c.fail(ctx, to, err) }

@@ -2,28 +2,26 @@
 // server: content with its holes, modes, owners, times, extended attributes,
 // ACLs, symlinks, special files, hard links.
 //
-// It owns: what makes two files the same, in which order a tree is made, what
-// is remembered of a copy that was cut short. It must not know how its progress
-// is shown, nor how the server stores anything.
+// It owns: what makes two files the same, in which order a tree is made, and
+// what is remembered of earlier copies. It must not know how its progress is
+// shown, nor how the server stores anything.
 //
-// # Order
+// # Structure
 //
-// A directory is made before what is in it and gets its attributes when all
-// else is done, so that its times and default ACL are those of the source.
-// Small files travel many at a time; large ones are written beside their name
-// and take it when they are whole. Further names of a file are linked when its
-// first one is there. A read-only file gets its mode after its links and
-// extended attributes, because under a retention policy that chmod commits it.
+// Copy and Verify share one walk (walk.go), which merges the sorted listings of
+// source and destination, and one comparison (compare.go). Every change is a
+// list of steps in the order that plan.go gives them. A Tree only carries the
+// steps out, and says what it can store (capabilities.go).
 //
 // # Memory
 //
-// It grows with the number of directories that are changed, of files with
-// several names, and by 16 bytes with each file in a journal.
+// Listings are streamed, but for the names of a local directory. Memory grows
+// with the hard links of files whose names have not all been found, with the
+// differences, and by 16 bytes with each record of the journal.
 //
 // # Goroutines
 //
-// Run starts at most Options.Workers goroutines at a time, which walk and copy,
-// and waits for all. A goroutine that finds no place for another does that
-// one's work itself. Locks (batcher.mu, run.mu, Journal.mu) are leaves; none is
-// held while bytes are read or written.
+// Options.Workers goroutines walk directories, and as many copy or compare
+// files. Locks (batcher.mu, Run.mu, Journal.mu) are leaves; none is held while
+// a file is read or written.
 package transfer

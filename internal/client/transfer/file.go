@@ -9,6 +9,9 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
+// small is the size up to which the content of files travels with their attributes, in bytes.
+const small = 256 << 10
+
 // attempts is how often a file is copied that changes meanwhile.
 const attempts = 3
 
@@ -29,84 +32,117 @@ func (c *checkedReader) Ranges(ctx context.Context, fn func(off, n int64) error)
 	return cmp.Or(err, cerr)
 }
 
-// file copies a regular file.
-func (r *Run) file(ctx context.Context, s Source, e *Entry, op Op) {
-	r.say("copy", op.Entry.Path)
-	if r.o.DryRun {
-		r.Files.Add(1)
-		r.Bytes.Add(e.Size)
-		return
+// create makes a new copy of an inode under all its names. Unless it fails, it releases these.
+func (c *copier) create(ctx context.Context, in *inode) error {
+	first := &in.names[0]
+	to, counter := first.to(), &c.Other
+	c.modify(ctx, first.dir)
+	data, temp := []byte(nil), ""
+	if in.entry.Type != fsapi.TypeRegular {
+		c.say("make", to)
+	} else if c.say("copy", to); c.o.DryRun {
+		counter = &c.Files
+		c.Bytes.Add(in.entry.Size)
+	} else {
+		var err error
+		if data, temp, err = c.read(ctx, in); err != nil {
+			return err
+		}
+		counter = &c.Files
 	}
-	for try := 1; ; try++ {
-		changed, err := r.fileOnce(ctx, s, e, op)
-		if err != nil {
-			r.fail(ctx, op.Entry.Path, err)
-			return
-		}
-		if !changed {
-			return
-		}
-		if try == attempts {
-			r.fail(ctx, op.Entry.Path, fsapi.Errorf(fsapi.Stale, "%s/%s changed while it was copied, %d times: copy it again when it is not being written", s.Tree, e.Path, attempts))
-			return
-		}
+	c.announceLinks(ctx, in.names[1:])
+	e := in.entry
+	for i := range in.names {
+		// If the old copy looks right, the next run could not tell whether it has been replaced.
+		c.o.Journal.add(in.names[i].to(), e, true, in.names[i].like == unlike)
 	}
+	var steps []Step
+	if temp == "" {
+		if first.taken || !c.appearsWhole(e, first.dir) {
+			temp = c.tempBeside(to)
+		}
+		steps = append(steps, Step{Op: OpCreate, Path: cmp.Or(temp, to), Entry: e, Data: data})
+	}
+	steps = append(steps, c.can.finishSteps(cmp.Or(temp, to), e, in.names)...)
+	c.batch.add(ctx, &job{to: to, temp: temp, Change: Change{Steps: steps}, done: func(finished bool) {
+		if finished {
+			counter.Add(1)
+			c.Bytes.Add(int64(len(data)))
+			c.Links.Add(int64(len(in.names) - 1))
+		}
+		c.releaseNames(ctx, in.names)
+	}})
+	return nil
 }
 
-// fileOnce copies a file and reports whether it changed meanwhile.
-func (r *Run) fileOnce(ctx context.Context, s Source, e *Entry, op Op) (changed bool, err error) {
-	opened, err := s.Tree.Open(ctx, e.Path)
+// appearsWhole reports whether e can be created in d under its own name, without anybody seeing a part of it.
+func (c *copier) appearsWhole(e *Entry, d *dir) bool {
+	return e.Type != fsapi.TypeRegular || c.can.Transactions && len(e.Xattrs) == 0 && !d.passesACL()
+}
+
+// read returns the content of a small file, or else writes it to the temporary file temp. It updates in.entry if
+// the file has changed since it was listed.
+func (c *copier) read(ctx context.Context, in *inode) (data []byte, temp string, err error) {
+	for range attempts {
+		var changed bool
+		if data, temp, changed, err = c.readOnce(ctx, in); !changed {
+			return data, temp, err
+		}
+	}
+	return nil, "", fsapi.Errorf(fsapi.Stale, "%s changed while it was copied, %d times: copy it again when it is not being written", join(in.src.String(), in.entry.Path), attempts)
+}
+
+func (c *copier) readOnce(ctx context.Context, in *inode) (data []byte, temp string, changed bool, err error) {
+	opened, err := in.src.Open(ctx, in.entry.Path, in.entry.Size)
 	if err != nil {
-		return false, err
+		return nil, "", false, err
 	}
 	defer opened.Close()
-	if !describes(e, opened) {
-		if e, err = entryOfOpened(ctx, s.Tree, e, opened); err != nil {
-			return false, err
+	to := in.names[0].to()
+	if !describes(in.entry, opened) {
+		e, err := c.entryOfOpened(ctx, in, opened)
+		if err != nil {
+			return nil, "", false, err
 		}
-		to := *e
-		to.Path, op.Entry = op.Entry.Path, &to
+		in.entry = e
 	}
 	f := &checkedReader{Reader: opened}
 	data, whole, err := readSmall(ctx, f)
-	finish := r.keepWritable(ctx, e, &op, whole)
-	if err == nil && !whole {
-		err = r.o.Dest.Store(ctx, op.Entry, op.Drop, f, func(n int64) { r.Bytes.Add(n) })
+	if err != nil || whole {
+		return data, "", f.changed, err
 	}
-	switch {
-	case f.changed:
-		return true, nil
-	case err != nil:
-		return false, err
-	case !whole:
-		r.Files.Add(1)
-		finish()
-		return false, nil
+	temp = c.tempBeside(to)
+	if err := c.o.Dest.Write(ctx, temp, f, func(n int64) { c.Bytes.Add(n) }); err != nil {
+		c.discard(ctx, temp)
+		return nil, "", f.changed, &renamedError{err, temp, to}
 	}
-	op.Data = data
-	r.batch.add(ctx, op, func() {
-		r.Files.Add(1)
-		r.Bytes.Add(int64(len(data)))
-		finish()
-	})
-	return false, nil
+	return nil, temp, false, nil
 }
 
 func describes(e *Entry, f Reader) bool { return e.Size == f.Size() && e.Mtime.Equal(f.Mtime()) }
 
+// restat examines a file of a source again, for its copy at the path to.
+func (r *Run) restat(ctx context.Context, src Tree, p, to string) (*Entry, error) {
+	e, err := src.Stat(ctx, p)
+	if err == nil {
+		r.fit(e, to)
+	}
+	return e, err
+}
+
 // entryOfOpened describes an open file that is newer than its listed entry. If it has been replaced once more, its
 // mode is unknown: it gets only the permissions that the versions before and after it both have.
-func entryOfOpened(ctx context.Context, t Tree, listed *Entry, f Reader) (*Entry, error) {
-	e, err := t.Stat(ctx, listed.Path)
+func (c *copier) entryOfOpened(ctx context.Context, in *inode, f Reader) (*Entry, error) {
+	e, err := c.restat(ctx, in.src, in.entry.Path, in.names[0].to())
 	switch {
 	case err != nil:
 		return nil, err
-	case e.Type != fsapi.TypeRegular:
+	case e.Type != fsapi.TypeRegular, len(in.names) > 1 && e.ID != in.entry.ID: // the other names have other content
 		return nil, errChanged
-	case !describes(&e, f):
-		e.Size, e.Mtime, e.Mode = f.Size(), f.Mtime(), e.Mode&listed.Mode
+	case !describes(e, f):
+		e.Size, e.Mtime, e.Mode = f.Size(), f.Mtime(), e.Mode&in.entry.Mode
 	}
-	return &e, nil
+	return e, nil
 }
 
 // readSmall reads a small file that has no holes.
@@ -125,9 +161,12 @@ func readSmall(ctx context.Context, f Reader) (data []byte, whole bool, err erro
 		m, err := io.ReadFull(s, data[off:off+n])
 		got += int64(m)
 		if errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, io.EOF) {
-			return nil // Changed will say
+			return errShort
 		}
 		return fsapi.Wrap(fsapi.KindOf(err), err, "read")
 	})
 	return data, got == f.Size(), err
 }
+
+// errShort is of a file that has fewer bytes than its size says, as those of /sys do, or whose download was cut.
+var errShort = fsapi.Errorf(fsapi.IO, "the file ended before its size")

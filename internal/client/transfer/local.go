@@ -1,35 +1,44 @@
 package transfer
 
 import (
+	"cmp"
 	"context"
-	"crypto/sha256"
 	"errors"
-	"fmt"
 	"io"
+	"iter"
 	"os"
 	"path"
+	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
 // Local is a directory of this machine.
 type Local struct {
-	root string
-	own  bool // owners can be given away
+	name   string   // as it was given
+	root   string   // without symlinks
+	mounts []string // see Without
 }
 
 var _ Tree = (*Local)(nil)
 
-// NewLocal is the tree below a directory. Owners are kept where the process is
-// root's.
-func NewLocal(root string) *Local { return &Local{root, keepsOwners && os.Geteuid() == 0} }
+// NewLocal is the tree below a directory, or below the one that a symlink leads to.
+func NewLocal(dir string) *Local {
+	root, err := filepath.EvalSymlinks(dir)
+	if err != nil { // the first use says why
+		root = dir
+	}
+	return &Local{name: dir, root: root}
+}
+
+// Without returns the tree without some mounts of volumes in it, which are absolute paths without symlinks. They are
+// not listed, and the directories around them cannot be removed.
+func (l *Local) Without(mounts []string) *Local { return &Local{l.name, l.root, mounts} }
 
 // String implements Tree.
-func (l *Local) String() string { return l.root }
-
-// Owns reports whether owners can be set.
-func (l *Local) Owns() bool { return l.own }
+func (l *Local) String() string { return l.name }
 
 func (l *Local) at(p string) string { return path.Join(l.root, p) }
 
@@ -37,7 +46,11 @@ func (l *Local) wrap(err error, what, p string) error {
 	if err == nil {
 		return nil
 	}
-	return fsapi.Wrap(localKind(err), err, what+" "+l.at(p))
+	kind := fsapi.KindOf(err)
+	if kind == fsapi.Other {
+		kind = localKind(err)
+	}
+	return fsapi.Wrap(kind, err, what+" "+l.at(p))
 }
 
 // Perm is the permissions that a copy of a local file gets.
@@ -52,118 +65,132 @@ func Perm(fi os.FileInfo) os.FileMode {
 }
 
 // List implements Tree.
-func (l *Local) List(_ context.Context, dir string) ([]Entry, error) {
-	if err := checkName(dir); err != nil {
-		return nil, l.wrap(err, "list", dir)
-	}
-	d, err := os.Open(l.at(dir))
-	if err != nil {
-		return nil, l.wrap(err, "list", dir)
-	}
-	names, err := d.Readdirnames(-1)
-	d.Close()
-	if err != nil {
-		return nil, l.wrap(err, "list", dir)
-	}
-	slices.Sort(names)
-	list := make([]Entry, 0, len(names))
-	for _, name := range names {
-		e, err := l.stat(path.Join(dir, name))
-		if errors.Is(err, fsapi.NotExist) { // removed meanwhile
-			continue
+func (l *Local) List(_ context.Context, dir string) iter.Seq2[*Entry, error] {
+	return func(yield func(*Entry, error) bool) {
+		names, err := l.names(dir)
+		for _, name := range names {
+			p := join(dir, name)
+			if len(l.mounts) > 0 && slices.Contains(l.mounts, l.at(p)) {
+				continue
+			}
+			e, err := l.stat(p)
+			if errors.Is(err, fsapi.NotExist) { // removed meanwhile
+				continue
+			}
+			if e.Path, e.Err = p, err; !yield(e, nil) {
+				return
+			}
 		}
 		if err != nil {
-			return nil, err
+			yield(nil, l.wrap(err, "list", dir))
 		}
-		list = append(list, e)
 	}
-	return list, nil
+}
+
+// names returns the sorted names of a directory. After an error it returns none: a part of them would make
+// others seem deleted.
+func (l *Local) names(dir string) ([]string, error) {
+	if err := checkName(dir); err != nil {
+		return nil, err
+	}
+	d, err := openDir(l.at(dir))
+	if err != nil {
+		return nil, err
+	}
+	defer d.Close()
+	names, err := d.Readdirnames(-1)
+	if err != nil {
+		return nil, err
+	}
+	slices.Sort(names)
+	return slices.Compact(names), nil // NFS may repeat a name of a directory that changes
 }
 
 // Stat implements Tree.
-func (l *Local) Stat(_ context.Context, p string) (Entry, error) {
+func (l *Local) Stat(_ context.Context, p string) (*Entry, error) {
 	if err := checkName(p); err != nil {
-		return Entry{}, l.wrap(err, "stat", p)
+		return &Entry{}, l.wrap(err, "stat", p)
 	}
 	return l.stat(p)
 }
 
+// opTexts say in messages what a step does.
+var opTexts = [...]string{
+	OpCreate: "create", OpRemove: "remove", OpLink: "link", OpRename: "rename", OpChown: "set the owner of", OpChgrp: "set the group of",
+	OpChmod: "set the mode of", OpTimes: "set the times of", OpSetXattr: "set %s of", OpRemoveXattr: "remove %s of",
+}
+
+func (s *Step) verb() string { return strings.Replace(opTexts[s.Op], "%s", s.Name, 1) }
+
 // Apply implements Tree.
-func (l *Local) Apply(_ context.Context, ops []Op) []error {
-	errs := make([]error, len(ops))
-	for i := range ops {
-		errs[i] = l.apply(&ops[i])
-	}
-	return errs
-}
-
-func (l *Local) apply(op *Op) error {
-	e := op.Entry
-	if err := errors.Join(checkName(e.Path), checkName(op.First)); err != nil {
-		return l.wrap(err, "make", e.Path)
-	}
-	if op.Replace {
-		if err := os.Remove(l.at(e.Path)); err != nil && !errors.Is(err, os.ErrNotExist) {
-			return l.wrap(err, "replace", e.Path)
+func (l *Local) Apply(_ context.Context, changes ...*Change) {
+	for _, c := range changes {
+		for ; len(c.Steps) > 0; c.Steps = c.Steps[1:] {
+			if err := l.step(&c.Steps[0]); err != nil {
+				c.Err = l.wrap(err, c.Steps[0].verb(), c.Steps[0].Path)
+				break
+			}
 		}
 	}
-	switch {
-	case op.Kind == OpLink:
-		return l.wrap(link(l.at(op.First), l.at(e.Path)), "link", e.Path)
-	case op.Kind == OpMode:
-		return l.wrap(chmod(l.at(e.Path), e.Mode), "set the mode of", e.Path)
-	case op.Kind == OpAttr:
-	case e.Type == fsapi.TypeDirectory:
-		// For its maker to write into; the rest of the mode comes at the end.
-		return l.wrap(mkdir(l.at(e.Path), 0o700), "make directory", e.Path)
-	case e.Type == fsapi.TypeRegular:
-		return l.whole(e, op.Drop, func(f *os.File) error {
-			_, err := f.Write(op.Data)
+}
+
+func (l *Local) step(s *Step) error {
+	if err := checkName(s.Path); err != nil {
+		return err
+	}
+	name := l.at(s.Path)
+	switch s.Op {
+	case OpCreate:
+		return l.create(name, s)
+	case OpRemove:
+		if i := slices.IndexFunc(l.mounts, func(m string) bool { return strings.HasPrefix(m, name+"/") }); i >= 0 {
+			return fsapi.Errorf(fsapi.Busy, "a volume is mounted at %s, and would be emptied: unmount it first", l.mounts[i])
+		}
+		return bare(os.Remove(name))
+	case OpLink, OpRename:
+		if err := checkName(s.Name); err != nil {
 			return err
-		})
-	default:
-		if err := l.mknod(e); err != nil {
-			return l.wrap(err, "make", e.Path)
 		}
+		if s.Op == OpLink {
+			return bare(os.Link(name, l.at(s.Name)))
+		}
+		return bare(os.Rename(name, l.at(s.Name)))
 	}
-	return l.attrs(e, e.Path, op.Drop)
+	return setAttr(name, s)
 }
 
-// tmpFor is where a file is written until it is whole.
-func tmpFor(p string) string {
-	h := sha256.Sum256([]byte(path.Base(p)))
-	return path.Join(path.Dir(p), fmt.Sprintf("%s%x", tmpPrefix, h[:12]))
+// bare drops the call and the path from an error of package os: wrap adds them.
+func bare(err error) error { return cmp.Or(errors.Unwrap(err), err) }
+
+func (l *Local) create(name string, s *Step) error {
+	switch s.Entry.Type {
+	case fsapi.TypeDirectory:
+		return bare(os.Mkdir(name, 0o700))
+	case fsapi.TypeSymlink:
+		return bare(os.Symlink(filepath.FromSlash(s.Entry.Target), name))
+	case fsapi.TypeRegular:
+		return createFile(name, func(f *os.File) error {
+			_, err := f.Write(s.Data)
+			return bare(err)
+		})
+	}
+	return mknod(name, s.Entry)
 }
 
-// whole writes a file beside its name and renames it. One whose attributes cannot all be set
-// is there all the same: its content counts more.
-func (l *Local) whole(e *Entry, drop []string, write func(f *os.File) error) error {
-	tmp := tmpFor(e.Path)
-	f, err := create(l.at(tmp))
+func createFile(name string, write func(f *os.File) error) error {
+	f, err := os.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
-		return l.wrap(err, "write", e.Path)
+		return bare(err)
 	}
-	err = l.wrap(write(f), "write", e.Path)
-	if cerr := f.Close(); err == nil {
-		err = l.wrap(cerr, "write", e.Path)
-	}
-	if err != nil {
-		return errors.Join(err, os.Remove(l.at(tmp)))
-	}
-	unset := l.attrs(e, tmp, drop)
-	if err := l.wrap(os.Rename(l.at(tmp), l.at(e.Path)), "rename", e.Path); err != nil {
-		return errors.Join(err, os.Remove(l.at(tmp)))
-	}
-	return unset
+	return cmp.Or(write(f), f.Close())
 }
 
-// Store implements Tree. Zeros in the source's data are written as they are;
-// its holes stay holes.
-func (l *Local) Store(ctx context.Context, e *Entry, drop []string, from Reader, tick func(int64)) error {
-	if err := checkName(e.Path); err != nil {
-		return l.wrap(err, "write", e.Path)
+// Write implements Tree. Zeros in the source's data are written as they are.
+func (l *Local) Write(ctx context.Context, p string, from Reader, tick func(int64)) error {
+	if err := checkName(p); err != nil {
+		return l.wrap(err, "write", p)
 	}
-	return l.whole(e, drop, func(f *os.File) error {
+	return l.wrap(createFile(l.at(p), func(f *os.File) error {
 		buf := make([]byte, 1<<20)
 		err := from.Ranges(ctx, func(off, n int64) error {
 			s, err := from.Section(ctx, off, n)
@@ -171,18 +198,31 @@ func (l *Local) Store(ctx context.Context, e *Entry, drop []string, from Reader,
 				return err
 			}
 			defer s.Close()
-			w := &ticking{w: io.NewOffsetWriter(f, off), tick: tick}
-			_, err = io.CopyBuffer(w, s, buf)
+			_, err = io.CopyBuffer(&ticking{io.NewOffsetWriter(f, off), tick}, &exactReader{s, n}, buf)
 			return err
 		})
 		if err != nil {
 			return err
 		}
-		if err := f.Truncate(e.Size); err != nil {
+		if err := f.Truncate(from.Size()); err != nil {
 			return err
 		}
 		return f.Sync()
-	})
+	}), "write", p)
+}
+
+// exactReader fails if it ends before n bytes, where the copy would get zeros.
+type exactReader struct {
+	r io.Reader
+	n int64
+}
+
+func (e *exactReader) Read(p []byte) (int, error) {
+	n, err := e.r.Read(p)
+	if e.n -= int64(n); errors.Is(err, io.EOF) && e.n > 0 {
+		err = errShort
+	}
+	return n, err
 }
 
 // ticking counts what is written through it.
@@ -195,9 +235,4 @@ func (t *ticking) Write(p []byte) (int, error) {
 	n, err := t.w.Write(p)
 	t.tick(int64(n))
 	return n, err
-}
-
-// Remove implements Tree.
-func (l *Local) Remove(_ context.Context, p string) error {
-	return l.wrap(os.RemoveAll(l.at(p)), "remove", p)
 }

@@ -5,7 +5,6 @@ package transfer
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"os"
 	"path/filepath"
@@ -22,6 +21,9 @@ const (
 	keepsOwners = true
 	keepsModes  = true
 	keepsXattrs = true
+
+	keepsSymlinkTimes = true
+	keptModeBits      = 0o7777
 )
 
 // localKinds are errnos whose kind matters.
@@ -29,6 +31,7 @@ var localKinds = map[unix.Errno]fsapi.Kind{
 	unix.ENOENT: fsapi.NotExist, unix.EEXIST: fsapi.Exist, unix.ENOTDIR: fsapi.NotDir, unix.EISDIR: fsapi.IsDir, unix.ENOTEMPTY: fsapi.NotEmpty,
 	unix.EACCES: fsapi.Access, unix.EPERM: fsapi.NotPermitted, unix.ENOSPC: fsapi.NoSpace, unix.EDQUOT: fsapi.Quota,
 	unix.EOPNOTSUPP: fsapi.NotSupported, unix.ENODATA: fsapi.NoAttr, unix.ELOOP: fsapi.Loop, unix.EROFS: fsapi.ReadOnly,
+	unix.ENOSYS: fsapi.NotSupported, unix.EINVAL: fsapi.Invalid,
 }
 
 func localKind(err error) fsapi.Kind {
@@ -43,29 +46,28 @@ func localKind(err error) fsapi.Kind {
 // checkName refuses what is no name on this system: Linux has all those of a volume.
 func checkName(string) error { return nil }
 
-func link(first, name string) error        { return unix.Link(first, name) }
-func chmod(name string, mode uint32) error { return unix.Chmod(name, mode) }
-func mkdir(name string, mode uint32) error { return unix.Mkdir(name, mode) }
-
-// create makes or empties a file, not what a symlink leads to.
-func create(name string) (*os.File, error) {
-	return os.OpenFile(name, os.O_RDWR|os.O_CREATE|os.O_TRUNC|unix.O_NOFOLLOW, 0o600)
+// openDir does not follow a symlink that has taken the place of a directory since it was listed.
+func openDir(name string) (*os.File, error) {
+	f, err := os.OpenFile(name, os.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW, 0)
+	return f, bare(err)
 }
 
-func (l *Local) stat(p string) (Entry, error) {
+// stat returns an entry without a type, or with incomplete Xattrs, beside an error.
+func (l *Local) stat(p string) (*Entry, error) {
+	name := l.at(p)
 	var st unix.Stat_t
-	if err := unix.Lstat(l.at(p), &st); err != nil {
-		return Entry{}, l.wrap(err, "stat", p)
+	err := unix.Lstat(name, &st)
+	if err != nil {
+		return &Entry{}, l.wrap(err, "stat", p)
 	}
 	e := entryOf(p, &st)
-	var err error
 	if e.Type == fsapi.TypeSymlink {
-		if e.Target, err = os.Readlink(l.at(p)); err != nil {
-			return e, l.wrap(err, "readlink", p)
+		if e.Target, err = os.Readlink(name); err != nil {
+			return &Entry{}, l.wrap(bare(err), "readlink", p)
 		}
 	}
-	e.Xattrs, err = l.xattrs(p)
-	return e, err
+	e.Xattrs, err = xattrs(name)
+	return e, l.wrap(err, "read the extended attributes of", p)
 }
 
 // Above implements Tree. A mount is asked anew, whatever the kernel remembers
@@ -92,11 +94,11 @@ var localTypes = map[uint32]fsapi.FileType{
 	unix.S_IFBLK: fsapi.TypeBlockDev, unix.S_IFIFO: fsapi.TypeFIFO, unix.S_IFSOCK: fsapi.TypeSocket,
 }
 
-func entryOf(p string, st *unix.Stat_t) Entry {
-	e := Entry{
+func entryOf(p string, st *unix.Stat_t) *Entry {
+	e := &Entry{
 		Path: p, Type: localTypes[st.Mode&unix.S_IFMT], Mode: st.Mode & 0o7777, Uid: st.Uid, Gid: st.Gid, Nlink: uint32(st.Nlink),
 		Atime: time.Unix(st.Atim.Unix()), Mtime: time.Unix(st.Mtim.Unix()), Ctime: time.Unix(st.Ctim.Unix()),
-		ID: fmt.Sprintf("%d:%d", st.Dev, st.Ino),
+		ID: FileID{st.Dev, st.Ino},
 	}
 	switch e.Type {
 	case fsapi.TypeRegular:
@@ -109,32 +111,25 @@ func entryOf(p string, st *unix.Stat_t) Entry {
 
 // xattrs reads all that can be read: who may not see a name space does not
 // copy it.
-func (l *Local) xattrs(p string) (map[string][]byte, error) {
-	names, err := grow(func(b []byte) (int, error) { return unix.Llistxattr(l.at(p), b) })
-	if errors.Is(err, unix.EOPNOTSUPP) || len(names) == 0 && err == nil {
+func xattrs(file string) (all map[string][]byte, failed error) {
+	names, err := grow(func(b []byte) (int, error) { return unix.Llistxattr(file, b) })
+	if errors.Is(err, unix.EOPNOTSUPP) || errors.Is(err, unix.ENOSYS) {
 		return nil, nil
 	}
-	if err != nil {
-		return nil, l.wrap(err, "list extended attributes of", p)
+	if err != nil || len(names) == 0 {
+		return nil, err
 	}
-	var all map[string][]byte
-	for _, name := range strings.Split(strings.TrimSuffix(string(names), "\x00"), "\x00") {
-		if !copied(name) {
-			continue
+	all = map[string][]byte{}
+	for name := range strings.SplitSeq(strings.TrimSuffix(string(names), "\x00"), "\x00") {
+		switch v, err := grow(func(b []byte) (int, error) { return unix.Lgetxattr(file, name, b) }); {
+		case !copied(name), errors.Is(err, unix.ENODATA), errors.Is(err, unix.EPERM), errors.Is(err, unix.EOPNOTSUPP):
+		case err != nil:
+			failed = err
+		default:
+			all[name] = v
 		}
-		v, err := grow(func(b []byte) (int, error) { return unix.Lgetxattr(l.at(p), name, b) })
-		if errors.Is(err, unix.ENODATA) || errors.Is(err, unix.EPERM) || errors.Is(err, unix.EOPNOTSUPP) {
-			continue
-		}
-		if err != nil {
-			return nil, l.wrap(err, "read "+name+" of", p)
-		}
-		if all == nil {
-			all = map[string][]byte{}
-		}
-		all[name] = v
 	}
-	return all, nil
+	return all, failed
 }
 
 // grow calls fn with a buffer that is large enough.
@@ -162,10 +157,10 @@ type localReader struct {
 
 // Open implements Tree. What is no regular file is not opened, as a FIFO would
 // wait.
-func (l *Local) Open(_ context.Context, p string) (Reader, error) {
+func (l *Local) Open(_ context.Context, p string, _ int64) (Reader, error) {
 	f, err := os.OpenFile(l.at(p), os.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0)
 	if err != nil {
-		return nil, l.wrap(err, "open", p)
+		return nil, l.wrap(bare(err), "open", p)
 	}
 	r := &localReader{l: l, p: p, f: f}
 	if err := unix.Fstat(int(f.Fd()), &r.st); err != nil || r.st.Mode&unix.S_IFMT != unix.S_IFREG {
@@ -183,6 +178,9 @@ func (r *localReader) Close()      { r.f.Close() }
 
 // Ranges is lseek(2) with SEEK_DATA and SEEK_HOLE.
 func (r *localReader) Ranges(_ context.Context, fn func(off, n int64) error) error {
+	if size := r.st.Size; size > 0 && size <= small && r.st.Blocks*512 >= size {
+		return fn(0, size)
+	}
 	for at := int64(0); at < r.st.Size; {
 		off, err := unix.Seek(int(r.f.Fd()), at, unix.SEEK_DATA)
 		if errors.Is(err, unix.ENXIO) {
@@ -219,60 +217,37 @@ func (r *localReader) Changed(context.Context) (bool, error) {
 	return now.Size != r.st.Size || now.Mtim != r.st.Mtim, nil
 }
 
-func (l *Local) mknod(e *Entry) error {
-	switch e.Type {
-	case fsapi.TypeSymlink:
-		return unix.Symlink(e.Target, l.at(e.Path))
-	case fsapi.TypeFIFO:
-		return unix.Mknod(l.at(e.Path), unix.S_IFIFO|0o600, 0)
-	case fsapi.TypeSocket:
-		return unix.Mknod(l.at(e.Path), unix.S_IFSOCK|0o600, 0)
-	case fsapi.TypeCharDev:
-		return unix.Mknod(l.at(e.Path), unix.S_IFCHR|0o600, int(e.Rdev))
-	case fsapi.TypeBlockDev:
-		return unix.Mknod(l.at(e.Path), unix.S_IFBLK|0o600, int(e.Rdev))
+func mknod(name string, e *Entry) error {
+	for format, t := range localTypes {
+		if t == e.Type {
+			return unix.Mknod(name, format|0o600, int(e.Rdev))
+		}
 	}
 	return unix.EINVAL
 }
 
-// attrs sets owner, mode, extended attributes and times, in this order: chown
-// takes set-id bits and capabilities away, and an ACL goes with the mode. It sets what it
-// can. Without its owner or ACL a file is left to whoever copies it: others might be let in
-// whom these kept out.
-func (l *Local) attrs(e *Entry, at string, drop []string) error {
-	var errs []error
-	failed := func(err error, what string) bool {
-		if err != nil {
-			errs = append(errs, l.wrap(err, what, e.Path))
+func setAttr(name string, s *Step) error {
+	switch e := s.Entry; s.Op {
+	case OpChown:
+		return unix.Lchown(name, int(e.Uid), int(e.Gid))
+	case OpChgrp:
+		return unix.Lchown(name, -1, int(e.Gid))
+	case OpChmod:
+		return unix.Chmod(name, e.Mode)
+	case OpSetXattr:
+		return unix.Lsetxattr(name, s.Name, s.Data, 0)
+	case OpRemoveXattr:
+		if err := unix.Lremovexattr(name, s.Name); !errors.Is(err, unix.ENODATA) {
+			return err
 		}
-		return err != nil
+		return nil
 	}
-	name, mode := l.at(at), e.Mode
-	if l.own && failed(unix.Lchown(name, int(e.Uid), int(e.Gid)), "set the owner of") {
-		mode &= 0o700
+	atime, aerr := unix.TimeToTimespec(s.Entry.Atime)
+	mtime, merr := unix.TimeToTimespec(s.Entry.Mtime)
+	if err := errors.Join(aerr, merr); err != nil {
+		return err
 	}
-	if e.Type != fsapi.TypeSymlink {
-		failed(unix.Chmod(name, mode), "set the mode of")
-	}
-	for _, x := range drop {
-		if err := unix.Lremovexattr(name, x); !errors.Is(err, unix.ENODATA) {
-			failed(err, "remove "+x+" of")
-		}
-	}
-	for x, v := range e.Xattrs {
-		if failed(unix.Lsetxattr(name, x, v, 0), "set "+x+" of") && x == accessACL {
-			failed(unix.Chmod(name, mode&0o700), "set the mode of")
-		}
-	}
-	times := make([]unix.Timespec, 2)
-	for i, t := range []time.Time{e.Atime, e.Mtime} {
-		var err error
-		if times[i], err = unix.TimeToTimespec(t); err != nil {
-			return errors.Join(append(errs, l.wrap(err, "set the times of", e.Path))...)
-		}
-	}
-	failed(unix.UtimesNanoAt(unix.AT_FDCWD, name, times, unix.AT_SYMLINK_NOFOLLOW), "set the times of")
-	return errors.Join(errs...)
+	return unix.UtimesNanoAt(unix.AT_FDCWD, name, []unix.Timespec{atime, mtime}, unix.AT_SYMLINK_NOFOLLOW)
 }
 
 // SetMtime sets the time at which a local file was last changed, also one that

@@ -20,6 +20,9 @@ const (
 	keepsOwners = false
 	keepsModes  = runtime.GOOS != "windows"
 	keepsXattrs = false
+
+	keepsSymlinkTimes = false
+	keptModeBits      = 0o777
 )
 
 func localKind(err error) fsapi.Kind {
@@ -47,26 +50,16 @@ func checkName(p string) error {
 	return nil
 }
 
-func link(first, name string) error { return os.Link(first, name) }
+func openDir(name string) (*os.File, error) { return os.Open(name) }
 
-func chmod(name string, mode uint32) error { return os.Chmod(name, fs.FileMode(mode).Perm()) }
-
-func mkdir(name string, mode fs.FileMode) error { return os.Mkdir(name, mode) }
-
-// create makes a file in the place of what is there.
-func create(name string) (*os.File, error) {
-	if err := os.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, err
-	}
-	return os.OpenFile(name, os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600)
-}
-
-func (l *Local) stat(p string) (Entry, error) {
+// stat returns an entry without a type beside an error.
+func (l *Local) stat(p string) (*Entry, error) {
 	fi, err := os.Lstat(l.at(p))
 	if err != nil {
-		return Entry{}, l.wrap(err, "stat", p)
+		return &Entry{}, l.wrap(bare(err), "stat", p)
 	}
-	e := Entry{Path: p, Type: fsapi.TypeRegular, Mode: uint32(Perm(fi)), Nlink: 1, ID: l.at(p), Atime: fi.ModTime(), Mtime: fi.ModTime(), Ctime: fi.ModTime()}
+	e := &Entry{Path: p, Type: fsapi.TypeRegular, Mode: uint32(Perm(fi)), Atime: fi.ModTime(), Mtime: fi.ModTime(), Ctime: fi.ModTime()}
+	e.ID, e.Nlink = inodeOf(fi)
 	switch m := fi.Mode(); {
 	case m.IsRegular():
 		e.Size = fi.Size()
@@ -75,7 +68,7 @@ func (l *Local) stat(p string) (Entry, error) {
 	case m&fs.ModeSymlink != 0:
 		e.Type = fsapi.TypeSymlink
 		if e.Target, err = os.Readlink(l.at(p)); err != nil {
-			return e, l.wrap(err, "readlink", p)
+			return &Entry{}, l.wrap(err, "readlink", p)
 		}
 		e.Target = filepath.ToSlash(e.Target)
 	case m&fs.ModeNamedPipe != 0:
@@ -83,7 +76,7 @@ func (l *Local) stat(p string) (Entry, error) {
 	case m&fs.ModeSocket != 0:
 		e.Type = fsapi.TypeSocket
 	default:
-		return e, l.wrap(errors.ErrUnsupported, "read the kind of", p)
+		return &Entry{}, l.wrap(errors.ErrUnsupported, "read the kind of", p)
 	}
 	return e, nil
 }
@@ -106,7 +99,7 @@ type localReader struct {
 }
 
 // Open implements Tree. What is no regular file is not opened, as a FIFO would wait.
-func (l *Local) Open(_ context.Context, p string) (Reader, error) {
+func (l *Local) Open(_ context.Context, p string, _ int64) (Reader, error) {
 	was, err := os.Lstat(l.at(p))
 	if err == nil && !was.Mode().IsRegular() {
 		err = fs.ErrInvalid
@@ -154,24 +147,19 @@ func (r *localReader) Changed(context.Context) (bool, error) {
 	return now.Size() != r.st.Size() || !now.ModTime().Equal(r.st.ModTime()), nil
 }
 
-func (l *Local) mknod(e *Entry) error {
-	if e.Type != fsapi.TypeSymlink {
-		return errors.ErrUnsupported
-	}
-	return os.Symlink(filepath.FromSlash(e.Target), l.at(e.Path))
-}
+func mknod(string, *Entry) error { return errors.ErrUnsupported }
 
-// attrs sets mode and time. A symlink has none of its own here.
-func (l *Local) attrs(e *Entry, at string, _ []string) error {
-	if e.Type == fsapi.TypeSymlink {
+// setAttr sets a mode or a time. A symlink has none of its own here.
+func setAttr(name string, s *Step) error {
+	switch {
+	case s.Op == OpChmod:
+		return bare(os.Chmod(name, fs.FileMode(s.Entry.Mode).Perm()))
+	case s.Op != OpTimes:
+		return errors.ErrUnsupported
+	case s.Entry.Type == fsapi.TypeSymlink:
 		return nil
 	}
-	if keepsModes {
-		if err := os.Chmod(l.at(at), fs.FileMode(e.Mode&0o777)); err != nil {
-			return l.wrap(err, "set the mode of", e.Path)
-		}
-	}
-	return l.wrap(os.Chtimes(l.at(at), time.Time{}, e.Mtime), "set the times of", e.Path)
+	return bare(os.Chtimes(name, time.Time{}, s.Entry.Mtime))
 }
 
 // SetMtime sets the time at which a local file was last changed. A symlink is followed.

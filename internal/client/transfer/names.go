@@ -14,13 +14,18 @@ import (
 // Names decides which names of one directory of a volume can be copied to this machine. A volume compares bytes.
 // Windows and macOS do not, so one file would silently replace another. The zero value is ready. Not for concurrent use.
 type Names struct {
-	goos string            // "": this system
-	seen map[string]string // by folded name
+	goos      string            // "": this system
+	foldsCase bool              // the file system does, as exFAT
+	remote    bool              // the names go to a volume, which has them all
+	seen      map[string]string // by folded name
 }
 
 // Admit refuses a name that the system cannot store, or takes for one admitted before: fsapi.NotSupported.
 func (n *Names) Admit(name string) error {
 	goos := cmp.Or(n.goos, runtime.GOOS)
+	if n.remote || goos != "windows" && goos != "darwin" && !n.foldsCase {
+		return nil
+	}
 	folded := strings.ToUpper(name)
 	switch goos {
 	case "windows": // it takes \ for a path, : for a stream and CON for a device, and drops a last dot or space
@@ -29,11 +34,9 @@ func (n *Names) Admit(name string) error {
 		}
 	case "darwin":
 		folded = norm.NFD.String(folded)
-	default:
-		return nil
 	}
 	if first, ok := n.seen[folded]; ok {
-		return fsapi.Errorf(fsapi.NotSupported, "this system takes %q for the same name as %q: rename one in the volume", name, first)
+		return fsapi.Errorf(fsapi.NotSupported, "the destination takes %q for the same name as %q: rename one in the volume", name, first)
 	}
 	if n.seen == nil {
 		n.seen = map[string]string{}

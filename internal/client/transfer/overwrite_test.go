@@ -17,9 +17,7 @@ func TestChangingFileLeavesTheCopy(t *testing.T) {
 	must(t, os.WriteFile(filepath.Join(from, "f"), bytes.Repeat([]byte("mix"), 1<<20), 0o644))
 	must(t, os.WriteFile(filepath.Join(to, "f"), []byte("good"), 0o644))
 	src := &odd{Local: transfer.NewLocal(from), changes: func(string) bool { return true }}
-	r, err := transfer.New(transfer.Options{Sources: source(src), Dest: transfer.NewLocal(to)})
-	must(t, err)
-	must(t, r.Do(t.Context()))
+	r := copied(t, transfer.Options{Sources: source(src), Dest: transfer.NewLocal(to)})
 	if got, err := os.ReadFile(filepath.Join(to, "f")); string(got) != "good" || len(r.Failures()) != 1 {
 		t.Errorf("the copy has %d bytes (%v); failures: %v", len(got), err, r.Failures())
 	}
@@ -31,10 +29,10 @@ type overwritten struct {
 	upload func()
 }
 
-func (o overwritten) Open(ctx context.Context, p string) (transfer.Reader, error) {
+func (o overwritten) Open(ctx context.Context, p string, size int64) (transfer.Reader, error) {
 	o.upload()
 	defer o.upload()
-	return o.Tree.Open(ctx, p)
+	return o.Tree.Open(ctx, p, size)
 }
 
 func TestOverwrittenFileIsCopied(t *testing.T) {
@@ -47,8 +45,8 @@ func TestOverwrittenFileIsCopied(t *testing.T) {
 		}
 	}
 	upload()
-	run(t, transfer.Options{Sources: source(overwritten{transfer.NewRemote(c, "", "/"), upload}), Dest: transfer.NewLocal(to)})
-	if got, err := os.ReadFile(filepath.Join(to, "f")); !bytes.Equal(got, version(2)) {
+	r := copied(t, transfer.Options{Sources: source(overwritten{transfer.NewRemote(c, "", "/"), upload}), Dest: transfer.NewLocal(to)})
+	if got, err := os.ReadFile(filepath.Join(to, "f")); !bytes.Equal(got, version(2)) || r.Failed.Load() > 0 {
 		t.Errorf("the copy has %d bytes (%v), and is not the version that was opened", len(got), err)
 	}
 }

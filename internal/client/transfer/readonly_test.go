@@ -14,14 +14,15 @@ import (
 	"github.com/strakefs/strake/internal/backend/blob/blobtest"
 	"github.com/strakefs/strake/internal/backend/kv/mem"
 	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/client/transfer"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
 	"github.com/strakefs/strake/internal/vfs/local"
 )
 
-// retainingTree is a real volume with a retention policy, which the model lacks.
-func retainingTree(t *testing.T) transfer.Tree {
+// realServer serves a real volume with a policy, which the model lacks.
+func realServer(t *testing.T, policy string) *client.Client {
 	engine, err := mem.Open(mem.Options{})
 	must(t, err)
 	m, err := meta.Open(t.Context(), engine, meta.Options{})
@@ -33,14 +34,14 @@ func retainingTree(t *testing.T) transfer.Tree {
 	fs, err := local.New(local.Options{Meta: m, Blob: local.AdaptBlobStore(b), Volume: vol.ID})
 	must(t, err)
 	t.Cleanup(func() { must(t, errors.Join(fs.Close(context.Background()), b.Close(), engine.Close())) })
-	must(t, fs.Setxattr(t.Context(), fsapi.Root, fsapi.RootIno, vfs.PolicyXattr, []byte("retention=compliance:1d"), 0))
-	return transfer.NewRemote(serve(t, fs), "", "/")
+	must(t, fs.Setxattr(t.Context(), fsapi.Root, fsapi.RootIno, vfs.PolicyXattr, []byte(policy), 0))
+	return serve(t, fs)
 }
 
 func TestReadOnlyFilesUnderRetention(t *testing.T) {
-	from, dest := t.TempDir(), retainingTree(t)
+	from, dest := t.TempDir(), transfer.NewRemote(realServer(t, "retention=compliance:1d"), "", "/")
 	at := func(name string) string { return filepath.Join(from, name) }
-	o := transfer.Options{Sources: source(transfer.NewLocal(from)), Dest: dest, Verify: true}
+	o := transfer.Options{Sources: source(transfer.NewLocal(from)), Dest: dest}
 	must(t, os.WriteFile(at("earlier"), []byte("only its attributes will change"), 0o644))
 	run(t, o)
 	for name, size := range map[string]int{"small": 9, "large": 1 << 20, "small-linked": 9, "large-linked": 1 << 20} {

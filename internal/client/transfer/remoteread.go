@@ -28,11 +28,16 @@ type remoteReader struct {
 	off  atomic.Int64  // how much of body was read; the request to a remote destination does that
 }
 
+// minSparse is the size in bytes up to which the holes of a file are not worth a request.
+const minSparse = 64 << 10
+
 // Open implements Tree.
-func (r *Remote) Open(ctx context.Context, p string) (Reader, error) {
-	page, err := get[api.Ranges](ctx, r, "/v1/ranges", p, nil)
-	if err != nil {
-		return nil, err
+func (r *Remote) Open(ctx context.Context, p string, size int64) (_ Reader, err error) {
+	var page api.Ranges
+	if size > minSparse {
+		if page, err = get[api.Ranges](ctx, r, "/v1/ranges", p, nil); err != nil {
+			return nil, err
+		}
 	}
 	if (page.Size == 0 || len(page.Ranges) == 1 && page.Ranges[0].Len == page.Size) && !r.older.Load() {
 		resp, err := r.do(ctx, "GET", "/v1/files", p, nil, http.Header{"Accept-Encoding": {"identity"}}, nil)

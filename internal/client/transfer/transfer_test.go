@@ -130,15 +130,14 @@ func fill(t *testing.T, root string) {
 func picture(t *testing.T, tree transfer.Tree) map[string]string {
 	t.Helper()
 	all := map[string]string{}
-	ids := map[string]string{}
+	ids := map[transfer.FileID]string{}
 	var walk func(dir string)
 	walk = func(dir string) {
-		list, err := tree.List(t.Context(), dir)
-		must(t, err)
-		for _, e := range list {
+		for e, err := range tree.List(t.Context(), dir) {
+			must(t, err)
 			content := ""
 			if e.Type == fsapi.TypeRegular {
-				f, err := tree.Open(t.Context(), e.Path)
+				f, err := tree.Open(t.Context(), e.Path, e.Size)
 				must(t, err)
 				data := make([]byte, f.Size())
 				must(t, f.Ranges(t.Context(), func(off, n int64) error {
@@ -170,13 +169,22 @@ func picture(t *testing.T, tree transfer.Tree) map[string]string {
 	return all
 }
 
-// run copies and wants no failures.
+// copied copies, whatever fails.
+func copied(t *testing.T, o transfer.Options) *transfer.Run {
+	t.Helper()
+	r, err := transfer.New(t.Context(), o)
+	must(t, err)
+	must(t, r.Copy(t.Context()))
+	return r
+}
+
+// run copies, verifies unless it is a dry run, and wants no failures.
 func run(t *testing.T, o transfer.Options) *transfer.Run {
 	t.Helper()
-	o.Owner = os.Geteuid() == 0
-	r, err := transfer.New(o)
-	must(t, err)
-	must(t, r.Do(t.Context()))
+	r := copied(t, o)
+	if !o.DryRun {
+		must(t, r.Verify(t.Context()))
+	}
 	for _, f := range r.Failures() {
 		t.Errorf("%q: %v", f.Path, f.Err)
 	}
@@ -196,7 +204,7 @@ func TestThereAndBack(t *testing.T) {
 	from, back := t.TempDir(), t.TempDir()
 	fill(t, from)
 	local, remote := transfer.NewLocal(from), transfer.NewRemote(c, "", "/")
-	r := run(t, transfer.Options{Sources: source(local), Dest: remote, Verify: true})
+	r := run(t, transfer.Options{Sources: source(local), Dest: remote})
 	want := picture(t, local)
 	if diff := cmp.Diff(want, picture(t, remote)); diff != "" {
 		t.Errorf("on the server:\n%s", diff)
@@ -204,7 +212,7 @@ func TestThereAndBack(t *testing.T) {
 	if r.Links.Load() != 3 || r.Verified.Load() == 0 {
 		t.Errorf("%d links, %d verified", r.Links.Load(), r.Verified.Load())
 	}
-	run(t, transfer.Options{Sources: source(remote), Dest: transfer.NewLocal(back), Verify: true})
+	run(t, transfer.Options{Sources: source(remote), Dest: transfer.NewLocal(back)})
 	if diff := cmp.Diff(want, picture(t, transfer.NewLocal(back))); diff != "" {
 		t.Errorf("back:\n%s", diff)
 	}
@@ -252,7 +260,7 @@ func TestSync(t *testing.T) {
 
 	dry := run(t, transfer.Options{Sources: source(local), Dest: remote, Delete: true, DryRun: true})
 	before := picture(t, remote)
-	r := run(t, transfer.Options{Sources: source(local), Dest: remote, Delete: true, Verify: true})
+	r := run(t, transfer.Options{Sources: source(local), Dest: remote, Delete: true})
 	if cmp.Diff(before, picture(t, remote)) == "" {
 		t.Error("nothing was changed")
 	}
@@ -274,13 +282,13 @@ type odd struct {
 	changes func(path string) bool
 }
 
-func (o *odd) Open(ctx context.Context, p string) (transfer.Reader, error) {
+func (o *odd) Open(ctx context.Context, p string, size int64) (transfer.Reader, error) {
 	if o.open != nil {
 		if err := o.open(p); err != nil {
 			return nil, err
 		}
 	}
-	r, err := o.Local.Open(ctx, p)
+	r, err := o.Local.Open(ctx, p, size)
 	return &oddReader{r, o, p}, err
 }
 
@@ -309,16 +317,9 @@ func TestFileForDirectory(t *testing.T) {
 	local := transfer.NewLocal(from)
 	for _, dest := range []transfer.Tree{transfer.NewLocal(t.TempDir()), transfer.NewRemote(server(t), "", "/")} {
 		for _, name := range []string{"a", "b", "link"} {
-			for _, err := range dest.Apply(t.Context(), []transfer.Op{
-				{Entry: &transfer.Entry{Path: name, Type: fsapi.TypeDirectory, Mode: 0o755}},
-				{Entry: &transfer.Entry{Path: name + "/kept", Type: fsapi.TypeRegular, Mode: 0o644}},
-			}) {
-				must(t, err)
-			}
+			must(t, transfer.MakeAll(t.Context(), dest, name+"/kept"))
 		}
-		r, err := transfer.New(transfer.Options{Sources: source(local), Dest: dest})
-		must(t, err)
-		must(t, r.Do(t.Context()))
+		r := copied(t, transfer.Options{Sources: source(local), Dest: dest})
 		got := map[string]fsapi.Kind{}
 		for _, f := range r.Failures() {
 			got[f.Path] = fsapi.KindOf(f.Err)
@@ -352,14 +353,14 @@ func TestIntoItself(t *testing.T) {
 		{"a/in", "", true, false},
 		{"a/in", "", false, true},
 	} {
-		r, err := transfer.New(transfer.Options{Sources: source(tree(c.src)), Dest: tree(c.dest), Delete: c.del})
-		must(t, err)
-		if err := r.Do(t.Context()); c.ok != (err == nil) || !c.ok && !errors.Is(err, fsapi.Invalid) {
+		_, err := transfer.New(t.Context(), transfer.Options{Sources: source(tree(c.src)), Dest: tree(c.dest), Delete: c.del})
+		if c.ok != (err == nil) || !c.ok && !errors.Is(err, fsapi.Invalid) {
 			t.Errorf("%q to %q: %v", c.src, c.dest, err)
 		}
 	}
-	if n := len(picture(t, tree(""))); n != 3 {
-		t.Errorf("%d things are there, want 3", n)
+	// The source keeps its name, and so lands on itself.
+	if _, err := transfer.New(t.Context(), transfer.Options{Sources: []transfer.Source{{Tree: tree("a"), Into: "a"}}, Dest: tree("")}); !errors.Is(err, fsapi.Invalid) {
+		t.Errorf("onto itself: %v", err)
 	}
 }
 
@@ -381,9 +382,7 @@ func TestNamesFromServer(t *testing.T) {
 		to := filepath.Join(t.TempDir(), "to")
 		must(t, os.Mkdir(to, 0o755))
 		remote := transfer.NewRemote(client.Dial("http://"+l.Addr().String(), "token", ""), "", "/")
-		r, err := transfer.New(transfer.Options{Sources: source(remote), Dest: transfer.NewLocal(to)})
-		must(t, err)
-		must(t, r.Do(t.Context()))
+		r := copied(t, transfer.Options{Sources: source(remote), Dest: transfer.NewLocal(to)})
 		if f := r.Failures(); len(f) != 1 || !errors.Is(f[0].Err, fsapi.Corrupt) {
 			t.Errorf("%q: %v", name, f)
 		}
@@ -410,9 +409,7 @@ func TestFailures(t *testing.T) {
 		changes: func(p string) bool { return p == "a/small10" || p == "big" && !once.Swap(true) },
 	}
 	remote := transfer.NewRemote(c, "", "/")
-	r, err := transfer.New(transfer.Options{Sources: source(src), Dest: remote})
-	must(t, err)
-	must(t, r.Do(t.Context()))
+	r := copied(t, transfer.Options{Sources: source(src), Dest: remote})
 	got := map[string]fsapi.Kind{}
 	for _, f := range r.Failures() {
 		got[f.Path] = fsapi.KindOf(f.Err)
@@ -423,48 +420,6 @@ func TestFailures(t *testing.T) {
 	all := picture(t, remote)
 	if all["big"] == "" || all["a/small11"] == "" || all["a/small9"] != "" {
 		t.Error("other files are missing")
-	}
-}
-
-// strange has an attribute that files of this machine cannot have, and ACLs that are none.
-type strange struct{ *transfer.Local }
-
-func (s strange) List(ctx context.Context, dir string) ([]transfer.Entry, error) {
-	list, err := s.Local.List(ctx, dir)
-	for i := range list {
-		list[i].Xattrs = map[string][]byte{"strange.name": []byte("v"), "user.known": []byte("v")}
-		if list[i].Name() == "shared" {
-			list[i].Xattrs["system.posix_acl_access"] = []byte("none")
-		}
-	}
-	return list, err
-}
-
-// What the destination cannot keep of a file withholds neither its content nor the rest.
-func TestAttributesThatCannotBeKept(t *testing.T) {
-	from, to := t.TempDir(), t.TempDir()
-	at := time.Unix(1e9, 0)
-	for name, size := range map[string]int{"small": 10, "large": 1 << 20, "shared": 1} {
-		name = filepath.Join(from, name)
-		must(t, os.WriteFile(name, make([]byte, size), 0o664))
-		must(t, os.Chmod(name, 0o664))
-		must(t, os.Chtimes(name, at, at))
-	}
-	r, err := transfer.New(transfer.Options{Sources: source(strange{transfer.NewLocal(from)}), Dest: transfer.NewLocal(to)})
-	must(t, err)
-	must(t, r.Do(t.Context()))
-	if n := r.Failed.Load(); n != 3 {
-		t.Errorf("%d files are told of: %v", n, r.Failures())
-	}
-	for name, mode := range map[string]os.FileMode{"small": 0o664, "large": 0o664, "shared": 0o600} {
-		st, err := os.Stat(filepath.Join(to, name))
-		must(t, err)
-		if st.Mode() != mode || !st.ModTime().Equal(at) {
-			t.Errorf("%s: %v, %v", name, st.Mode(), st.ModTime())
-		}
-		if _, err := unix.Lgetxattr(filepath.Join(to, name), "user.known", make([]byte, 9)); err != nil {
-			t.Errorf("%s: %v", name, err)
-		}
 	}
 }
 
@@ -485,14 +440,13 @@ func TestVerify(t *testing.T) {
 	must(t, err)
 	must(t, f.Close())
 	must(t, os.Chtimes(name, st.ModTime(), st.ModTime()))
-	r, err := transfer.New(transfer.Options{Sources: source(remote), Dest: transfer.NewLocal(to), Verify: true})
-	must(t, err)
-	must(t, r.Do(t.Context()))
+	r := copied(t, transfer.Options{Sources: source(remote), Dest: transfer.NewLocal(to)})
+	must(t, r.Verify(t.Context()))
 	fs := r.Failures()
 	if len(fs) != 1 || fs[0].Path != "big" || !errors.Is(fs[0].Err, fsapi.Corrupt) {
 		t.Errorf("%v", fs)
 	}
-	r = run(t, transfer.Options{Sources: source(remote), Dest: transfer.NewLocal(to), Checksum: true, Verify: true})
+	r = run(t, transfer.Options{Sources: source(remote), Dest: transfer.NewLocal(to), Checksum: true})
 	if r.Files.Load() != 1 {
 		t.Errorf("%d files were mended", r.Files.Load())
 	}
@@ -506,26 +460,26 @@ func TestResume(t *testing.T) {
 	remote := transfer.NewRemote(c, "", "/")
 	journal := func() *transfer.Journal {
 		t.Helper()
-		j, err := transfer.OpenJournal(name, "this")
+		j, err := transfer.OpenJournal(name, "this", false)
 		must(t, err)
 		return j
 	}
 	j := journal()
 	ctx, cancel := context.WithCancel(t.Context())
 	said := 0
-	r, err := transfer.New(transfer.Options{Sources: source(transfer.NewLocal(from)), Dest: remote, Journal: j, Workers: 1, Say: func(action, path string) {
+	r, err := transfer.New(ctx, transfer.Options{Sources: source(transfer.NewLocal(from)), Dest: remote, Journal: j, Workers: 1, Say: func(action, path string) {
 		if said++; said == 20 {
 			cancel()
 		}
 	}})
 	must(t, err)
-	if err := r.Do(ctx); !errors.Is(err, context.Canceled) {
+	if err := r.Copy(ctx); !errors.Is(err, context.Canceled) {
 		t.Fatalf("cut short: %v", err)
 	}
 	must(t, j.Close())
 
 	j = journal()
-	run(t, transfer.Options{Sources: source(transfer.NewLocal(from)), Dest: remote, Journal: j, Verify: true})
+	run(t, transfer.Options{Sources: source(transfer.NewLocal(from)), Dest: remote, Journal: j})
 	must(t, j.Close())
 	if diff := cmp.Diff(picture(t, transfer.NewLocal(from)), picture(t, remote)); diff != "" {
 		t.Error(diff)
@@ -543,12 +497,12 @@ func TestResume(t *testing.T) {
 	must(t, err)
 	must(t, torn.Close())
 	j = journal()
-	r = run(t, transfer.Options{Sources: source(transfer.NewLocal(from)), Dest: remote, Journal: j, Verify: true})
+	r = run(t, transfer.Options{Sources: source(transfer.NewLocal(from)), Dest: remote, Journal: j})
 	must(t, j.Close())
 	if r.Files.Load() != 1 {
 		t.Errorf("%d files were copied again", r.Files.Load())
 	}
-	if _, err := transfer.OpenJournal(name, "that"); !errors.Is(err, fsapi.Exist) {
+	if _, err := transfer.OpenJournal(name, "that", false); !errors.Is(err, fsapi.Exist) {
 		t.Errorf("another copy's journal: %v", err)
 	}
 }
@@ -562,10 +516,10 @@ func TestSources(t *testing.T) {
 	must(t, os.WriteFile(filepath.Join(from, "x", "f"), []byte("shared"), 0o644))
 	must(t, os.Link(filepath.Join(from, "x", "f"), filepath.Join(from, "y", "g")))
 	remote := transfer.NewRemote(c, "", "/")
-	list := []transfer.Source{{Tree: transfer.NewLocal(from + "/x"), Into: "in/x"}, {Tree: transfer.NewLocal(from + "/y"), Into: "in/y"}}
-	run(t, transfer.Options{Sources: list, Dest: remote, Verify: true})
+	list := []transfer.Source{{Tree: transfer.NewLocal(from + "/x"), Into: "x"}, {Tree: transfer.NewLocal(from + "/y"), Into: "y"}}
+	run(t, transfer.Options{Sources: list, Dest: remote})
 	all := picture(t, remote)
-	if !strings.Contains(all["in/y/g"], "links 2") || !strings.Contains(all["in/y/g"], "is in/x/f") {
-		t.Error(all["in/y/g"])
+	if !strings.Contains(all["y/g"], "links 2") || !strings.Contains(all["y/g"], "is x/f") {
+		t.Error(all["y/g"])
 	}
 }

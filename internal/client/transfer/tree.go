@@ -3,8 +3,7 @@ package transfer
 import (
 	"context"
 	"io"
-	"maps"
-	"path"
+	"iter"
 	"strings"
 	"time"
 
@@ -19,13 +18,31 @@ type Entry struct {
 	Uid, Gid uint32
 	Nlink    uint32
 	Rdev     uint32
-	Size     int64
+	Size     int64 // bytes of a regular file
 	Atime    time.Time
 	Mtime    time.Time
 	Ctime    time.Time
-	Target   string            // of a symlink
-	ID       string            // the same for all names of an inode
+	Target   string // of a symlink
+	ID       FileID
 	Xattrs   map[string][]byte // nil where there are none
+	// Err says why a listed name could not be examined. If Type is set, only Xattrs is incomplete.
+	Err error
+}
+
+// FileID is the same for all names of an inode.
+type FileID struct{ Dev, Ino uint64 }
+
+// Name is the last part of Path.
+func (e *Entry) Name() string { return e.Path[strings.LastIndexByte(e.Path, '/')+1:] }
+
+func (e *Entry) isDir() bool { return e != nil && e.Type == fsapi.TypeDirectory }
+
+// join is path.Join for paths that are clean.
+func join(dir, name string) string {
+	if dir == "" || name == "" {
+		return dir + name
+	}
+	return dir + "/" + name
 }
 
 // Place tells a directory from others, also one on the server from a mount of
@@ -36,33 +53,29 @@ type Place struct {
 	MtimeNano, CtimeNano int64 // Unix
 }
 
-// Name is the last part of Path.
-func (e *Entry) Name() string { return path.Base(e.Path) }
-
 // Tree is a file system below one directory. Safe for concurrent use. Errors are
 // of fsapi kinds and name the path.
 type Tree interface {
 	// String says where it is, for messages.
 	String() string
-	// List is the entries of a directory in order of name, with their
-	// extended attributes: fsapi.NotExist, fsapi.NotDir.
-	List(ctx context.Context, dir string) ([]Entry, error)
+	// List yields the entries of a directory in byte order of their names, with
+	// their extended attributes. An error ends it: fsapi.NotExist, fsapi.NotDir.
+	List(ctx context.Context, dir string) iter.Seq2[*Entry, error]
 	// Stat is one entry.
-	Stat(ctx context.Context, path string) (Entry, error)
+	Stat(ctx context.Context, path string) (*Entry, error)
 	// Above is the root, which must be there, and the directories above it.
 	Above(ctx context.Context) ([]Place, error)
-	// Open opens a regular file for reading.
-	Open(ctx context.Context, path string) (Reader, error)
+	// Open opens a regular file for reading. size is the one expected, in bytes.
+	Open(ctx context.Context, path string, size int64) (Reader, error)
 
-	// Apply does small changes and says how each ended. None waits for
-	// another, except that they are done in order.
-	Apply(ctx context.Context, ops []Op) []error
-	// Store writes a regular file whole and puts it, with its attributes, in
-	// the place of what has its name, which must be no directory. tick is told
-	// of bytes as they go. drop is as in Op.
-	Store(ctx context.Context, e *Entry, drop []string, from Reader, tick func(int64)) error
-	// Remove removes a name, of a directory with all that it holds.
-	Remove(ctx context.Context, path string) error
+	// Capabilities says what the caller can store. What cannot be found out counts as possible.
+	Capabilities(ctx context.Context) Capabilities
+	// Apply carries out the steps of each change in order, until one fails.
+	// Changes must not depend on each other.
+	Apply(ctx context.Context, changes ...*Change)
+	// Write creates a private regular file with the content and the holes of
+	// from, durably. tick is told of bytes as they go.
+	Write(ctx context.Context, path string, from Reader, tick func(int64)) error
 	// Sync returns when everything done is durable.
 	Sync(ctx context.Context) error
 }
@@ -83,71 +96,53 @@ type Reader interface {
 	Close()
 }
 
-// OpKind is what an Op does.
-type OpKind uint8
+// Change is the steps that remain to be done to one file. After Tree.Apply,
+// Steps is empty, or begins with the step that failed with Err.
+type Change struct {
+	Steps []Step
+	Err   error
+}
 
-// The kinds.
+// Step is one system call on Path. None follows a symlink.
+type Step struct {
+	Op    Op
+	Path  string
+	Entry *Entry // has the values to set
+	Name  string // of an extended attribute; the new path of OpLink and OpRename
+	Data  []byte // content of a regular file; value of an extended attribute
+}
+
+// Op is what a Step does.
+type Op uint8
+
+// The operations.
 const (
-	OpMake OpKind = iota // what Entry says, with its attributes; a directory gets these later
-	OpLink               // Entry.Path becomes a further name of First
-	OpAttr               // the attributes of Entry are set
-	OpMode               // only the mode of Entry is set
+	OpCreate Op = iota // a file of Entry's type, which only its owner may use
+	OpRemove           // a name, or an empty directory
+	OpLink
+	OpRename
+	OpChown // owner and group
+	OpChgrp
+	OpChmod
+	OpTimes
+	OpSetXattr
+	OpRemoveXattr
 )
 
-// Op is a small change.
-type Op struct {
-	Kind  OpKind
-	Entry *Entry
-	Data  []byte // of a regular file
-	First string // OpLink
-	// Replace has what is there removed first: it is no directory.
-	Replace bool
-	// Drop names extended attributes that are there, or may be, and are not in
-	// Entry.
-	Drop []string
+// do carries out steps that depend on each other, and returns the first error.
+func do(ctx context.Context, t Tree, steps ...Step) error {
+	c := Change{Steps: steps}
+	t.Apply(ctx, &c)
+	return c.Err
 }
 
-// attributes reports whether an Op sets attributes.
-func (op *Op) attributes() bool {
-	return op.Kind == OpAttr || op.Kind == OpMake && op.Entry.Type != fsapi.TypeDirectory
-}
-
-// tmpPrefix starts the names under which files are written until they are
-// whole: the same in each run, so that what was cut short is found.
-const tmpPrefix = fsapi.TempPrefix + "copy-"
+// The attributes that hold POSIX ACLs.
+const (
+	aclPrefix  = "system.posix_acl_"
+	accessACL  = aclPrefix + "access"
+	defaultACL = aclPrefix + "default"
+)
 
 // copied reports whether an extended attribute is copied: a policy is
 // the store's own.
 func copied(name string) bool { return name != "user.strake.policy" }
-
-// setByServer reports whether an attribute is one that the server gives a bucket, an object or a retained file. A
-// destination keeps it although the source has none.
-func setByServer(name string) bool {
-	return strings.HasPrefix(name, "user.s3.") || name == fsapi.RetentionXattr
-}
-
-// dropped names the attributes of old that are not in e.
-func dropped(e, old *Entry) (names []string) {
-	if !keepsXattrs {
-		return nil
-	}
-	for name := range old.Xattrs {
-		if _, ok := e.Xattrs[name]; !ok && !setByServer(name) {
-			names = append(names, name)
-		}
-	}
-	return names
-}
-
-// accessACL is what a new file may inherit, and defaultACL from what.
-const (
-	accessACL  = "system.posix_acl_access"
-	defaultACL = "system.posix_acl_default"
-)
-
-// sameXattrs compares the attributes of a source with those of its destination.
-func sameXattrs(a, b map[string][]byte) bool {
-	b = maps.Clone(b)
-	maps.DeleteFunc(b, func(name string, _ []byte) bool { _, ok := a[name]; return !ok && setByServer(name) })
-	return maps.EqualFunc(a, b, func(x, y []byte) bool { return string(x) == string(y) })
-}

@@ -2,77 +2,169 @@ package transfer
 
 import (
 	"context"
-	"path"
-	"sync"
+	"strings"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// verifyAll reads everything of the sources and of the destination again and
-// compares it.
-func (r *Run) verifyAll(ctx context.Context) {
-	for _, s := range r.o.Sources {
-		var wg sync.WaitGroup
-		r.verifyDir(ctx, &wg, s, "")
-		wg.Wait()
-	}
+// verifier is the visitor that compares the destination with the sources, and changes nothing.
+type verifier struct {
+	*Run
+	copies  map[inodeKey]linkedCopy // by inode of a source, for those with hard links; guarded by mu
+	sources map[FileID]inodeKey     // likewise, by inode of the destination; guarded by mu
 }
 
-func (r *Run) verifyDir(ctx context.Context, wg *sync.WaitGroup, s Source, p string) {
-	list, err := s.list(ctx, p)
-	if err != nil {
-		r.fail(ctx, path.Join(s.Tree.String(), p), err)
-		return
-	}
-	to := path.Join(s.Into, p)
-	there, err := r.o.Dest.List(ctx, to)
-	if err != nil {
-		r.fail(ctx, to, err)
-		return
-	}
-	have := make(map[string]*Entry, len(there))
-	for i := range there {
-		have[there[i].Name()] = &there[i]
-	}
-	for i := range list {
-		e := &list[i]
-		r.spawn(wg, func() { r.fail(ctx, path.Join(s.Into, e.Path), r.verify(ctx, s, e, have[e.Name()])) })
-	}
-	for i := range list {
-		if e := &list[i]; e.Type == fsapi.TypeDirectory && ctx.Err() == nil {
-			r.spawn(wg, func() { r.verifyDir(ctx, wg, s, e.Path) })
-		}
-	}
+// linkedCopy is the file that was found first under a name of an inode.
+type linkedCopy struct {
+	id        FileID
+	sameBytes bool // known to have the inode's content
 }
 
-// verify says in what the copy of one name differs.
-func (r *Run) verify(ctx context.Context, s Source, e, got *Entry) error {
-	differs := func(what string) error {
-		return fsapi.Errorf(fsapi.Corrupt, "the copy of %s/%s differs: %s", s.Tree, e.Path, what)
-	}
-	switch {
-	case ctx.Err() != nil:
-		return nil
-	case got == nil:
-		return differs("it is not there")
-	case got.Type != e.Type || got.Size != e.Size || got.Target != e.Target || got.Rdev != e.Rdev:
-		return differs("type, size, target or device")
-	case !r.sameAttrs(e, got) || !e.Mtime.Equal(got.Mtime):
-		return differs("owner, mode, time or extended attributes")
-	}
-	if e.Type == fsapi.TypeRegular {
-		a, err := hashOf(ctx, s.Tree, e.Path)
+// Verify compares the sources and the destination in both directions, reading all data. It replaces Differences,
+// Losses and Excluded. Each path that differs is a failure, but for an Extra one that Options.Delete would leave.
+// The error is of what ended it as a whole.
+func (r *Run) Verify(ctx context.Context) error {
+	r.differences, r.losses = nil, map[string]Loss{}
+	r.Excluded.Store(0)
+	v := &verifier{Run: r, copies: map[inodeKey]linkedCopy{}, sources: map[FileID]inodeKey{}}
+	for i := range r.o.Sources {
+		root, err := r.rootOf(ctx, &r.o.Sources[i])
 		if err != nil {
 			return err
 		}
-		b, err := hashOf(ctx, r.o.Dest, got.Path)
-		if err != nil {
-			return err
+		r.walk(ctx, v, root)
+	}
+	return ctx.Err()
+}
+
+// explanations complete the sentence "the copy ...".
+var explanations = map[Kind]string{
+	Missing: "is missing", Leftover: "is left from an earlier run: the source no longer has it", Extra: "has no source",
+	DiffType: "is another type of file", DiffContent: "has other content", DiffTarget: "points elsewhere", DiffDevice: "is another device",
+	DiffOwner: "has another owner", DiffGroup: "has another group", DiffMode: "has another mode", DiffMtime: "has another time",
+	DiffLinks: "has other hard links", DiffACL: "has another ACL", DiffXattr: "has other extended attributes",
+}
+
+// wrong records the ways in which a path differs, as one failure.
+func (v *verifier) wrong(ctx context.Context, to string, kinds ...Kind) {
+	var texts []string
+	for _, k := range kinds {
+		v.differs(to, k)
+		texts = append(texts, explanations[k])
+	}
+	v.fail(ctx, to, fsapi.Errorf(fsapi.Corrupt, "the copy %s", strings.Join(texts, ", ")))
+}
+
+// conclude compares the attributes of a copy that has the right type, and differs in kinds so far.
+func (v *verifier) conclude(ctx context.Context, e, got *Entry, kinds ...Kind) {
+	if v.can.Owners && keepsOwners && (e.Uid != got.Uid && !v.can.setsOwner() || e.Gid != got.Gid && !v.can.setsGroup(e.Gid)) {
+		v.lose("owners", got.Path, false)
+	}
+	if !e.Mtime.Equal(got.Mtime) && v.can.sameTime(e.Mtime, got.Mtime) {
+		v.lose("exact times", got.Path, false)
+	}
+	if kinds = append(kinds, v.can.attrsDiffer(e, got)...); len(kinds) > 0 {
+		v.wrong(ctx, got.Path, kinds...)
+	} else if e.Path != "" {
+		v.Verified.Add(1)
+		v.VerifiedBytes.Add(e.Size)
+	}
+}
+
+func (v *verifier) enter(ctx context.Context, dirs []*dir) (entered []*dir) {
+	for _, d := range dirs {
+		if k := shapeDiffers(d.entry, d.old); k != "" {
+			v.wrong(ctx, d.to, k)
+			continue
 		}
-		if a != b {
-			return differs("its bytes")
+		if !v.inOtherSource(ctx, d.src, d.to) { // a directory cannot have the attributes of both
+			v.conclude(ctx, d.entry, d.old)
+		}
+		entered = append(entered, d)
+	}
+	return entered
+}
+
+func (v *verifier) file(ctx context.Context, d *dir, e, got *Entry) {
+	k := shapeDiffers(e, got)
+	if k == Missing || k == DiffType {
+		v.wrong(ctx, join(d.to, e.Name()), k)
+		return
+	}
+	var kinds []Kind
+	sameLinks, sameBytes := v.pair(e, got)
+	if !sameLinks {
+		kinds = append(kinds, DiffLinks)
+	}
+	if k != "" {
+		kinds = append(kinds, k)
+	}
+	if k != "" || sameBytes || e.Type != fsapi.TypeRegular {
+		v.conclude(ctx, e, got, kinds...)
+		return
+	}
+	v.work(func() {
+		switch same, err := v.sameBytes(ctx, d.src.Tree, e, got.Path); {
+		case err != nil:
+			v.unreadable(ctx, got.Path, err)
+			return
+		case !same:
+			kinds = append(kinds, DiffContent)
+		case sameLinks && e.Nlink > 1:
+			v.mu.Lock()
+			v.copies[keyOf(e)] = linkedCopy{got.ID, true}
+			v.mu.Unlock()
+		}
+		v.conclude(ctx, e, got, kinds...)
+	})
+}
+
+// pair checks that names which share an inode on one side share one on the other. sameBytes says that the two inodes
+// have been compared under another name.
+func (v *verifier) pair(e, got *Entry) (sameLinks, sameBytes bool) {
+	if e.Nlink <= 1 && got.Nlink <= 1 || !v.can.HardLinks {
+		return true, false
+	}
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	key := keyOf(e)
+	copied, hasCopy := v.copies[key]
+	source, hasSource := v.sources[got.ID]
+	if hasCopy && copied.id != got.ID || hasSource && source != key {
+		return false, false
+	}
+	if !hasCopy {
+		v.copies[key], v.sources[got.ID] = linkedCopy{id: got.ID}, key
+	}
+	return true, copied.sameBytes
+}
+
+func (v *verifier) extra(ctx context.Context, _ *dir, got *Entry) {
+	v.sortExtras(ctx, v, got, func(to string, k Kind) {
+		if k == Leftover || v.o.Delete && v.o.Journal == nil && !v.protects(ctx, got) {
+			v.wrong(ctx, to, k)
+		} else {
+			v.differs(to, k)
+		}
+	})
+}
+
+// protects reports whether got is a directory with an excluded name below it, which keeps it from being deleted.
+func (v *verifier) protects(ctx context.Context, got *Entry) bool {
+	if !got.isDir() {
+		return false
+	}
+	for e, err := range v.o.Dest.List(ctx, got.Path) {
+		if err == nil && (v.isOthers(e) || v.protects(ctx, e)) {
+			return true
 		}
 	}
-	r.Verified.Add(1)
-	return nil
+	return false
 }
+
+func (v *verifier) unreadable(ctx context.Context, to string, err error) {
+	v.differs(to, Unreadable)
+	v.fail(ctx, to, err)
+}
+
+func (v *verifier) leave(context.Context, *dir) {}

@@ -34,6 +34,7 @@ type Me struct {
 	Guest       bool          `json:"guest,omitempty"` // signed in with another service, and has no user here
 	Volumes     []string      `json:"volumes"`         // that the caller reaches, the default one first
 	Shared      []FolderShare `json:"shared"`          // with the caller
+	Gids        []uint32      `json:"gids,omitempty"`  // the groups that a user with a uid may give files to
 
 	SecondFactor  bool `json:"second_factor,omitempty"`
 	RecoveryCodes int  `json:"recovery_codes,omitempty"` // that are unused

@@ -254,6 +254,9 @@ func (h *peopleAdmin) me(ctx context.Context, _ api.Empty) (api.Me, error) {
 	}
 	_, missing := h.users.User(who.Name)
 	out.User, out.HasPassword, out.Guest = who.Name, h.users.HasPassword(who.Name), missing != nil
+	if who.Cred.Uid != 0 {
+		out.Gids = append([]uint32{who.Cred.Gid}, who.Cred.Groups...)
+	}
 	out.SecondFactor, out.RecoveryCodes = iam.SecondFactorsOf(h.users).Status(who.Name)
 	if _, ok := who.Home(); ok {
 		out.HomeDir = homePath(who.Name)

@@ -13,7 +13,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/strakefs/strake/internal/client/transfer/exclude"
+	"github.com/strakefs/strake/internal/client/exclude"
 	"github.com/strakefs/strake/test/harness"
 )
 

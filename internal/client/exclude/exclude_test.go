@@ -5,7 +5,7 @@ import (
 	"testing"
 	"unicode/utf16"
 
-	"github.com/strakefs/strake/internal/client/transfer/exclude"
+	"github.com/strakefs/strake/internal/client/exclude"
 )
 
 func list(t testing.TB, patterns ...string) *exclude.List {

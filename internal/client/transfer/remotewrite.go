@@ -1,0 +1,205 @@
+package transfer
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"net/url"
+	"slices"
+	"strconv"
+	"unicode/utf8"
+
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/fsapi"
+)
+
+// Bounds of a request to /v1/batch, well below the server's.
+const (
+	maxSteps = 2048
+	maxData  = 6 << 20 // bytes
+)
+
+// prefix is the first n steps of a change.
+type prefix struct {
+	*Change
+	n int
+}
+
+// Apply implements Tree, in as few transactions as will do. Extended attributes take a request each.
+func (r *Remote) Apply(ctx context.Context, changes ...*Change) {
+	for changes = slices.Clone(changes); ; {
+		if changes = slices.DeleteFunc(changes, func(c *Change) bool { return c.Err != nil || len(c.Steps) == 0 }); len(changes) == 0 {
+			return
+		}
+		var parts []prefix
+		steps, data := 0, 0
+		for _, c := range changes {
+			n := 0
+			for ; n < len(c.Steps) && !c.Steps[n].isXattr() && steps < maxSteps && (n > 0 || data < maxData); n++ {
+				steps, data = steps+1, data+len(c.Steps[n].Data)
+			}
+			if n > 0 {
+				parts = append(parts, prefix{c, n})
+			}
+		}
+		r.together(ctx, parts...)
+		for _, c := range changes {
+			for c.Err == nil && len(c.Steps) > 0 && c.Steps[0].isXattr() {
+				if c.Err = r.xattr(ctx, &c.Steps[0]); c.Err == nil {
+					c.Steps = c.Steps[1:]
+				}
+			}
+		}
+	}
+}
+
+func (s *Step) isXattr() bool { return s.Op == OpSetXattr || s.Op == OpRemoveXattr }
+
+// together sends one transaction. One that is refused is halved, to find the steps that fail.
+func (r *Remote) together(ctx context.Context, parts ...prefix) {
+	if len(parts) == 0 {
+		return
+	}
+	var ops []api.BatchOp
+	for _, p := range parts {
+		ops = r.appendOps(ops, p.Steps[:p.n])
+	}
+	switch err, first := r.c.Batch(ctx, r.volume, ops...), parts[0]; {
+	case err == nil:
+		for _, p := range parts {
+			p.Steps = p.Steps[p.n:]
+		}
+	case ctx.Err() != nil, len(parts) == 1 && first.n == 1:
+		for _, p := range parts {
+			p.Err = fsapi.Wrap(fsapi.KindOf(err), err, p.Steps[0].verb())
+		}
+	case len(parts) > 1:
+		r.together(ctx, parts[:len(parts)/2]...)
+		r.together(ctx, parts[len(parts)/2:]...)
+	default:
+		if r.together(ctx, prefix{first.Change, first.n / 2}); first.Err == nil {
+			r.together(ctx, prefix{first.Change, first.n - first.n/2})
+		}
+	}
+}
+
+// text puts a name where JSON can carry it.
+func text(s string) (plain string, raw []byte) {
+	if utf8.ValidString(s) {
+		return s, nil
+	}
+	return "", []byte(s)
+}
+
+// op is a batch's operation on a path.
+func (r *Remote) op(kind, p string) api.BatchOp {
+	b := api.BatchOp{Op: kind}
+	b.Path, b.RawPath = text(r.at(p))
+	return b
+}
+
+var opNames = map[Op]string{OpRemove: "remove", OpLink: "link", OpRename: "rename"}
+
+// appendOps translates the steps of one change. Attributes that follow each other share an operation.
+func (r *Remote) appendOps(ops []api.BatchOp, steps []Step) []api.BatchOp {
+	for i := range steps {
+		s := &steps[i]
+		switch s.Op {
+		case OpCreate:
+			ops = append(ops, r.createOp(s))
+			continue
+		case OpRemove, OpLink, OpRename:
+			b := r.op(opNames[s.Op], s.Path)
+			if s.Op != OpRemove {
+				b.To, b.RawTo = text(r.at(s.Name))
+			}
+			ops = append(ops, b)
+			continue
+		}
+		if i == 0 || ops[len(ops)-1].Op != "setattr" || steps[i-1].Path != s.Path {
+			ops = append(ops, r.op("setattr", s.Path))
+		}
+		switch b, e := &ops[len(ops)-1], s.Entry; s.Op {
+		case OpChown:
+			b.Uid, b.Gid = &e.Uid, &e.Gid
+		case OpChgrp:
+			b.Gid = &e.Gid
+		case OpChmod:
+			b.Mode = &e.Mode
+		case OpTimes:
+			b.SetTimes(e.Atime, e.Mtime)
+		}
+	}
+	return ops
+}
+
+func (r *Remote) createOp(s *Step) api.BatchOp {
+	b := r.op("mknod", s.Path)
+	b.Mode = new(uint32(0o600))
+	switch e := s.Entry; e.Type {
+	case fsapi.TypeDirectory:
+		b.Op, *b.Mode = "mkdir", 0o700
+	case fsapi.TypeRegular:
+		b.Op, b.Data = "put", s.Data
+	case fsapi.TypeSymlink:
+		b.Op, b.Mode = "symlink", nil
+		b.Target, b.RawTarget = text(e.Target)
+	default:
+		b.Type, b.Rdev = api.TypeName(e.Type), e.Rdev
+	}
+	return b
+}
+
+func (r *Remote) xattr(ctx context.Context, s *Step) (err error) {
+	q := url.Values{"name": {s.Name}}
+	if s.Op == OpSetXattr {
+		err = r.send(ctx, "PUT", "/v1/xattr", s.Path, q, bytes.NewReader(s.Data))
+	} else if err = r.send(ctx, "DELETE", "/v1/xattr", s.Path, q, nil); errors.Is(err, fsapi.NoAttr) {
+		return nil
+	}
+	return fsapi.Wrap(fsapi.KindOf(err), err, s.verb())
+}
+
+// maxPatch bounds the body of one request, so that a lost connection does not
+// cost a whole large file's worth of waiting, in bytes.
+const maxPatch = 256 << 20
+
+// Write implements Tree.
+func (r *Remote) Write(ctx context.Context, p string, from Reader, tick func(int64)) error {
+	if err := do(ctx, r, Step{Op: OpCreate, Path: p, Entry: &Entry{Type: fsapi.TypeRegular}}); err != nil {
+		return err
+	}
+	size, end := from.Size(), int64(0)
+	err := from.Ranges(ctx, func(off, n int64) error {
+		for end = off + n; off < end; off += maxPatch {
+			if err := r.patch(ctx, p, from, off, min(end-off, maxPatch), tick); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	if err != nil || end == size {
+		return err
+	}
+	if err := r.send(ctx, "PATCH", "/v1/files", p, url.Values{"sync": {"true"}}, nil); err != nil {
+		return err
+	}
+	hole := r.op("setattr", p)
+	hole.Size = &size
+	return r.c.Batch(ctx, r.volume, hole)
+}
+
+// patch writes a part of a file. The part at its end makes all durable.
+func (r *Remote) patch(ctx context.Context, p string, from Reader, off, n int64, tick func(int64)) error {
+	s, err := from.Section(ctx, off, n)
+	if err != nil {
+		return err
+	}
+	defer s.Close()
+	q := url.Values{"offset": {strconv.FormatInt(off, 10)}, "sync": {strconv.FormatBool(off+n == from.Size())}}
+	return r.send(ctx, "PATCH", "/v1/files", p, q, io.TeeReader(&exactReader{s, n}, &ticking{io.Discard, tick}))
+}
+
+// Sync implements Tree: every answer of the server was durable.
+func (r *Remote) Sync(context.Context) error { return nil }
