@@ -49,10 +49,11 @@ func sumOf(text string, numbers ...int64) record {
 }
 
 func copySum(e *Entry) uint32 {
-	if e.isDir() { // its time changes with what it holds
-		return 0
+	var mtime int64
+	if e.Type == fsapi.TypeRegular { // of others it says nothing about the content
+		mtime = e.Mtime.UnixNano()
 	}
-	return sumOf(e.Target, int64(e.Type), e.Size, e.Mtime.UnixNano(), int64(e.Rdev)).copy &^ broughtBit
+	return sumOf(e.Target, int64(e.Type), e.Size, mtime, int64(e.Rdev)).copy &^ broughtBit
 }
 
 func sourceSum(e *Entry) uint32 {

@@ -14,7 +14,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Bounds of a request to /v1/batch, well below the server's.
+// A request to /v1/batch takes no further change beyond these bounds, which are well below the server's.
 const (
 	maxSteps = 2048
 	maxData  = 6 << 20 // bytes
@@ -35,8 +35,11 @@ func (r *Remote) Apply(ctx context.Context, changes ...*Change) {
 		var parts []prefix
 		steps, data := 0, 0
 		for _, c := range changes {
+			if steps >= maxSteps || data >= maxData {
+				break
+			}
 			n := 0
-			for ; n < len(c.Steps) && !c.Steps[n].isXattr() && steps < maxSteps && (n > 0 || data < maxData); n++ {
+			for ; n < min(len(c.Steps), maxSteps) && !c.Steps[n].isXattr(); n++ {
 				steps, data = steps+1, data+len(c.Steps[n].Data)
 			}
 			if n > 0 {
