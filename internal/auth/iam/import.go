@@ -101,6 +101,7 @@ type importRun struct {
 	t      *Table
 	report []Outcome
 	done   map[[2]string]Result // by kind and name
+	stale  map[[2]string]bool   // policies and groups that cannot follow the source
 }
 
 // step is the plan for one item.
@@ -110,6 +111,7 @@ type step struct {
 	exists    bool
 	has, want string // see importRun.digest
 	disabled  bool   // at the source
+	stale     bool   // it needs something that cannot follow the source
 	write     func() error
 }
 
@@ -125,7 +127,7 @@ func (s *step) block(blocked bool, format string, args ...any) {
 func (im *Import) Into(ctx context.Context, t *Table) ([]Outcome, error) {
 	t.changing.Lock()
 	defer t.changing.Unlock()
-	r := &importRun{Import: im, t: t, done: map[[2]string]Result{}}
+	r := &importRun{Import: im, t: t, done: map[[2]string]Result{}, stale: map[[2]string]bool{}}
 	var plans []func() step // each is made once those before it are carried out
 	for i := range im.Policies {
 		plans = append(plans, func() step { return r.policy(ctx, &im.Policies[i]) })
@@ -174,11 +176,12 @@ func (r *importRun) take(ctx context.Context, s step) error {
 		err = r.mark(ctx, s.kind, s.name, importMark{Source: cmp.Or(r.Source, mark.Source), Digest: s.want, Optional: s.Optional})
 	}
 	// What cannot follow the source must not keep the rights that the source has taken away.
-	if result == LeftOut && followed && !twice && (s.disabled || untouched && s.has != s.want) {
+	if result == LeftOut && followed && !twice && (s.disabled || s.stale || untouched && s.has != s.want) {
 		var did bool
 		if did, err = r.disable(ctx, s.kind, s.name); did {
-			s.Notes = append(s.Notes, "it has changed at the source, so the one here is disabled")
+			s.Notes = append(s.Notes, "its rights have changed at the source, so the one here is disabled")
 		}
+		r.stale[[2]string{s.kind, s.name}] = !did
 	}
 	if err != nil {
 		return fsapi.Errorf(fsapi.KindOf(err), "import the %s %s: %w. Run the import again to go on", s.kind, s.name, err)
@@ -192,6 +195,7 @@ func (r *importRun) take(ctx context.Context, s step) error {
 func (r *importRun) need(s *step, kind string, names ...string) {
 	for _, name := range names {
 		result, ok := r.done[[2]string{kind, name}]
+		s.stale = s.stale || r.stale[[2]string{kind, name}]
 		s.block(result == LeftOut || !ok && (kind != "policy" || !Builtin(name)), "it needs the %s %s, which is left out", kind, name)
 	}
 }

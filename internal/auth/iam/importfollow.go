@@ -131,7 +131,7 @@ func (r *importRun) leftover(ctx context.Context, kind, name, command string, im
 		return nil
 	}
 	disabled := false
-	if mark, followed := r.followed(kind, name); followed && !mark.Optional && (mark.Source != "" || r.Replace) {
+	if mark, followed := r.followed(kind, name); followed && !mark.Optional && mark.Source != "" {
 		disabled, err = r.disable(ctx, kind, name)
 	}
 	removal := fmt.Sprintf("'strake %s delete' removes it", command)

@@ -163,7 +163,7 @@ func (t *Table) DisableKey(ctx context.Context, id string, disabled bool) error 
 }
 
 // RenewKey has an access key that expires work for life from now on, unless it lasts longer already. Requests that
-// are under way go on. fsapi.NotExist; fsapi.Invalid if the key does not expire, or life is not positive.
+// are under way go on. fsapi.NotExist; fsapi.Invalid if the key does not expire or has expired, or life is not positive.
 func (t *Table) RenewKey(ctx context.Context, id string, life time.Duration) error {
 	t.changing.Lock()
 	defer t.changing.Unlock()
@@ -174,6 +174,8 @@ func (t *Table) RenewKey(ctx context.Context, id string, life time.Duration) err
 		return noKey(id)
 	case k.Expires.IsZero():
 		return fsapi.Errorf(fsapi.Invalid, "the access key %s does not expire, and needs no renewal", id)
+	case !t.clock.Now().Before(k.Expires): // what was made with it would work again, too
+		return fsapi.Errorf(fsapi.Invalid, "the access key %s has expired: make a new one", id)
 	case life <= 0:
 		return fsapi.Errorf(fsapi.Invalid, "an access key is renewed for at least a second")
 	case end.Before(k.Expires):

@@ -37,8 +37,10 @@ func TestRenewKey(t *testing.T) {
 	clk.Advance(time.Minute)
 	_, err = table.Current(underWay)
 	is(err, fsapi.Unauthorized)
+	is(table.RenewKey(ctx, k.ID, time.Hour), fsapi.Invalid)
 
-	is(table.DisableKey(ctx, k.ID, true), nil)
+	k, err = table.CreateKey(ctx, iam.AccessKey{User: "ann", Expires: clk.Now().Add(time.Minute), Disabled: true})
+	is(err, nil)
 	is(table.RenewKey(ctx, k.ID, time.Hour), nil)
 	_, _, err = table.Key(k.ID)
 	is(err, fsapi.Unauthorized)

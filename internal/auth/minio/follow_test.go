@@ -81,3 +81,28 @@ func TestFollowChanges(t *testing.T) {
 		t.Errorf("alice-all has the secret %q and the rights %s", secret, rights(who))
 	}
 }
+
+// Users of 'strake user import' may be those of another server.
+func TestFollowLeavesOtherImports(t *testing.T) {
+	table := open(t, records{})
+	into(t, read(t), table, "")
+	want(t, into(t, &iam.Import{Source: "another", Replace: true}, table, iam.Disabled))
+	works(t, table, true, "alice", "dave")
+}
+
+func TestFollowPolicyThatIsLeftOut(t *testing.T) {
+	table := open(t, records{})
+	with := func(text string) *iam.Import {
+		return &iam.Import{
+			Source: "old", Policies: []iam.ImportedPolicy{{Name: "p", Text: []byte(text)}},
+			Groups: []iam.ImportedGroup{{Group: iam.Group{Name: "g", Policies: []string{"p"}}}},
+			Users:  []iam.ImportedUser{{User: iam.User{Name: "ann", Groups: []string{"g"}}}},
+			Keys:   []iam.ImportedKey{{AccessKey: iam.AccessKey{ID: "ann", User: "ann", Secret: "ann-secret"}}},
+		}
+	}
+	into(t, with(everything), table, "")
+	into(t, with(`{"Statement":[{"Effect":"Perhaps"}]}`), table, "")
+	works(t, table, false, "ann")
+	into(t, with(everything), table, "")
+	works(t, table, true, "ann")
+}
