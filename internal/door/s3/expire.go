@@ -113,7 +113,7 @@ func (p *lifecyclePass) isDue(since time.Time, days int) bool {
 func (p *lifecyclePass) applyToCurrent(k *keyspace.Object, hasVersions bool) error {
 	for i := range p.rules {
 		r := &p.rules[i]
-		expired := p.isDue(k.Attr.Mtime, r.ExpireDays) || !hasVersions && p.isDue(k.Attr.Mtime, r.ExpireAllDays) || validDate(r.ExpireDate) && !p.now.Before(r.ExpireDate)
+		expired := p.isDue(k.Attr.Mtime, r.ExpireDays) || !hasVersions && p.isDue(writtenAt(k), r.ExpireAllDays) || validDate(r.ExpireDate) && !p.now.Before(r.ExpireDate)
 		if !expired || !r.appliesTo(k.Key, &k.Attr, &k.Record) {
 			continue
 		}

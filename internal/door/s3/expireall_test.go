@@ -116,6 +116,10 @@ func TestExpireAllWithoutVersioning(t *testing.T) {
 	r := newUnversionedRig(t)
 	r.setRules(allInThreeDays)
 	r.write("k", "1")
+	long := time.Now().AddDate(-1, 0, 0) // as after cp -p
+	r.mounted(vfs.Op{Kind: vfs.OpSetattr, Path: "/box/k", Set: vfs.SetAttr{Mtime: &long}})
+	r.expireAfter(2)
+	r.wantClass(2, "HEAD", "/box/k", "")
 	r.expireAfter(5)
 	r.has("k", "")
 }
