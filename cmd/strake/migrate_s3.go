@@ -23,6 +23,7 @@ type migrateS3Flags struct {
 	KeysFile  string `help:"For --from: a file with those variables, or MINIO_ROOT_USER and MINIO_ROOT_PASSWORD, as NAME=VALUE lines." type:"path" placeholder:"FILE"`
 	IAM       string `name:"iam" help:"For s3://: first import the users, keys, groups and policies in this file of mc admin cluster iam export." type:"path" placeholder:"FILE"`
 	Replace   bool   `help:"For --iam: also update imported users, keys, groups and policies that were changed in Strake."`
+	RootUser  string `help:"For --iam: MinIO's root user, who is not in the export: gets the policy readwrite, and their service accounts." placeholder:"NAME"`
 	Owner     string `help:"For s3://: the administrator who owns the new buckets (default: admin)." placeholder:"USER"`
 	To        string `help:"For s3://: the address of Strake's S3 door (default: the one that the server names)." placeholder:"URL"`
 	Overwrite bool   `help:"For s3://: replace objects, tags and settings that clients have changed in Strake with those of the source."`
@@ -58,6 +59,9 @@ func (c *migrateCmd) buckets(g *globals) error {
 	failures := rep.Failed + int64(leftOut)
 	if c.Verify {
 		rep.judge(failures, len(o.Buckets) == 0, c.IAM != "")
+		if *rep.Erasable && run.MayHideKeys() {
+			rep.verdict += " But first copy any key a/b that your clients wrote beside a key a: MinIO does not list those."
+		}
 	}
 	if !g.JSON {
 		rep.print(g.out.w)
@@ -88,7 +92,7 @@ func (c *migrateCmd) copyAll(g *globals, run *s3migrate.Run, screen *bucketScree
 		return 0, err
 	}
 	if c.IAM != "" {
-		users := userImportCmd{File: c.IAM, DryRun: c.DryRun, Replace: c.Replace, source: run.Source()}
+		users := userImportCmd{File: c.IAM, DryRun: c.DryRun, Replace: c.Replace, RootUser: c.RootUser, source: run.Source()}
 		if leftOut, err = users.run(g); err != nil {
 			return 0, err
 		}
@@ -106,8 +110,8 @@ func withTrustHint(err error) error {
 
 func (c *migrateCmd) bucketOptions(g *globals) (o s3migrate.Options, err error) {
 	o = s3migrate.Options{Workers: c.Workers, DryRun: c.DryRun, Verify: c.Verify, Overwrite: c.Overwrite, Delete: c.Delete, Quotas: bucketQuotas{g}}
-	if c.Replace && c.IAM == "" {
-		return o, fsapi.Errorf(fsapi.Invalid, "--replace is for the users of --iam FILE; --overwrite replaces objects and settings")
+	if (c.Replace || c.RootUser != "") && c.IAM == "" {
+		return o, fsapi.Errorf(fsapi.Invalid, "--replace and --root-user are for the users of --iam FILE; --overwrite replaces objects and settings")
 	}
 	if c.Volume != "" || c.Checksum || c.Journal != "" || c.VerifyOnly || len(c.Exclude)+len(c.ExcludeFrom) > 0 {
 		return o, fsapi.Errorf(fsapi.Invalid, "--volume, --checksum, --journal, --verify-only and --exclude are for local directories; a bucket goes to the volume of its name, if there is one")

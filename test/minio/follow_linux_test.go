@@ -85,6 +85,14 @@ func (w *world) takeAway() {
 	w.fails("strake ls /withdrawn")
 	w.says("strake trash list", "/withdrawn")
 
+	w.run("mc admin user svcacct add old root --access-key of-root --secret-key secret-key")
+	w.Setenv("MC_HOST_root", "http://of-root:secret-key@127.0.0.1:7421")
+	export()
+	w.run(migrate+" --root-user root", "mc cat root/plain/described", "mc admin user svcacct remove old of-root")
+	export()
+	w.run(migrate + " --root-user root")
+	w.fails("mc cat root/plain/described")
+
 	w.run("mc mb old/proxied old/blocked", "mc quota set old/proxied --size 2GiB")
 	w.says("strake migrate s3://proxied --from "+w.proxy("/nothing"), "MinIO hides")
 	w.says("strake quota show /proxied", "2.0 GiB")
@@ -126,7 +134,7 @@ func (w *world) hiddenKeys() {
 		}
 		w.put(bucket, "h/", "")
 	}
-	w.says(migrate+" --verify", "MinIO hides a key a/b", "copied 20 versions", "verified 20")
+	w.says(migrate+" --verify", "MinIO hides a key a/b", "copied 20 versions", "verified 20", "But first copy any key a/b")
 	w.says(migrate, "20 unchanged")
 	for _, key := range below {
 		w.says("mc cat ann/hidden/"+key+" ann/hidden-versions/"+key, key+key)

@@ -180,7 +180,7 @@ func (c *converter) addAccount(id string) {
 		}
 	}
 	if _, ok := c.users[a.Parent]; !ok && a.Parent != c.o.RootUser {
-		k.Obstacle = fmt.Sprintf("its user %s is not in the export. If that is MinIO's root user, run 'strake user import' with --root-user. "+
+		k.Obstacle = fmt.Sprintf("its user %s is not in the export. If that is MinIO's root user, name it with --root-user. "+
 			"Users of LDAP and OpenID Connect cannot have access keys here", a.Parent)
 	}
 	c.out.Keys = append(c.out.Keys, k)

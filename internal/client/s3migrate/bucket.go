@@ -114,8 +114,7 @@ func (b *bucketCopy) prepare(ctx context.Context) error {
 	if err := b.open(ctx); err != nil {
 		return err
 	}
-	b.state.Created, b.state.Copying = b.from.created, true
-	if err := b.noteSetting(ctx, sourceNote, b.to.source); err != nil || !b.from.versioned {
+	if err := b.claim(ctx); err != nil || !b.from.versioned {
 		return err
 	}
 	for _, l := range leavesOf(versioning) {

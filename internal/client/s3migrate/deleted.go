@@ -9,23 +9,45 @@ import (
 	"net/http"
 	"slices"
 
+	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/transport/wire/s3import"
 )
 
 // Notes in the state of a bucket, beside those on its settings.
 const (
 	sourceNote = "source" // the source of the last run
+	keyNote    = "key"    // the mark of its access key
 	madeNote   = "made"   // not empty: a run has made the bucket
 )
 
-// Check returns the source's error for a bucket that was named, unless the source has it or an earlier run brought it.
-// It changes nothing.
+func (b *bucketCopy) keyMark() string { return mark([]byte(b.run.o.Source.AccessKey)) }
+
+// claim notes that the bucket follows this source. What another source has brought counts as Strake's own from then on.
+// The date tells the same bucket under another address from another bucket.
+func (b *bucketCopy) claim(ctx context.Context) error {
+	if other := b.state.Settings[sourceNote]; other != "" && other != b.to.source && !b.state.Created.Equal(b.from.created) {
+		b.noteOnce("it has the objects and settings of another bucket of this name, from " + other + ": those stay, and apply to what is copied now")
+		b.state.Settings = nil
+	}
+	if b.state.Settings == nil {
+		b.state.Settings = map[string]string{}
+	}
+	b.state.Created, b.state.Copying = b.from.created, true
+	b.state.Settings[sourceNote], b.state.Settings[keyNote] = b.to.source, b.keyMark()
+	return b.saveState(ctx)
+}
+
+// Check returns the source's error for a bucket that was named, unless the source has it or an earlier run brought it,
+// and fsapi.Invalid if the source is the target. It changes nothing.
 func (r *Run) Check(ctx context.Context, target Server) error {
 	to, err := r.connect(target)
 	if err != nil {
 		return err
 	}
 	defer to.http.CloseIdleConnections()
+	if r.from.isSameAs(ctx, to) {
+		return fsapi.Errorf(fsapi.Invalid, "the source is this Strake itself: name the server that has the buckets")
+	}
 	for _, name := range slices.Sorted(maps.Keys(r.missing)) {
 		b := r.newCopy(&sourceBucket{from: r.from, name: name}, to)
 		if err := r.retry(ctx, func() error { return b.openBrought(ctx) }); err != nil || !b.exists {
@@ -56,6 +78,8 @@ func (r *Run) retireDeleted(ctx context.Context, to *endpoint) error {
 		err := r.retry(ctx, func() error { return b.openBrought(ctx) })
 		if err == nil && b.exists {
 			err = b.retire(ctx)
+		} else if other := b.state.Settings[sourceNote]; err == nil && other != "" {
+			b.find(OnlyInStrake, "", "it came from %s, and stays as it is: if that is this source, which no longer lists it, run the command with that address", other)
 		}
 		if err := b.conclude(ctx, err); err != nil {
 			return err
@@ -80,9 +104,13 @@ func (b *bucketCopy) openBrought(ctx context.Context) error {
 
 // retire closes a bucket that the source does not list, and with Options.Delete removes what was brought.
 func (b *bucketCopy) retire(ctx context.Context) error {
+	sameKey := b.state.Settings[keyNote] == b.keyMark()
 	switch err := b.run.retry(ctx, func() error { return b.from.probe(ctx) }); {
 	case err == nil:
 		b.find(Differs, "", "the source has it but does not list it, so it was not compared: name it as s3://%s", b.from.name)
+		return nil
+	case refusalOf(err).status == http.StatusForbidden && !sameKey: // at Garage, each application has a key for its buckets
+		b.find(Differs, "", "it was not compared: an earlier run brought it, and this access key may not read it")
 		return nil
 	case refusalOf(err).Code != noSuchBucket:
 		return fmt.Errorf("the source no longer lists it, and does not confirm that it was deleted: %w", err)
@@ -104,6 +132,10 @@ func (b *bucketCopy) retire(ctx context.Context) error {
 	}
 	if len(b.run.buckets)+len(b.run.o.Buckets) == 0 {
 		b.fail("", fmt.Errorf("the source has no bucket at all, so the copy in Strake may be the only one: it is kept; to delete it, name it as s3://%s", b.from.name))
+		return nil
+	}
+	if len(b.run.o.Buckets) == 0 && !sameKey && b.state.Settings[keyNote] != "" {
+		b.fail("", fmt.Errorf("it was copied with another access key, and may be of another tenant or server at this address: it is kept; to delete it, name it as s3://%s", b.from.name))
 		return nil
 	}
 	if err := b.copyKeys(ctx); err != nil || b.incomplete.Load() {

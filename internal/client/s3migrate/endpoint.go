@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/md5" //nolint:gosec // S3 asks for Content-MD5
+	"crypto/rand"
 	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
@@ -243,6 +244,23 @@ func (e *endpoint) listBuckets(ctx context.Context) (map[string]time.Time, error
 		}
 		query.Set("continuation-token", doc.ContinuationToken)
 	}
+}
+
+// isSameAs reports whether the server is a Strake under another address. If it answers like that one, it is asked for a
+// bucket that nobody has, with the other's keys: only the same server accepts them, and the request is of no use to any other.
+func (e *endpoint) isSameAs(ctx context.Context, strake *endpoint) bool {
+	if e.base == strake.base {
+		return true
+	}
+	const hostID = "X-Amz-Id-2"
+	_, theirs, _ := e.fetch(ctx, call{method: http.MethodGet})
+	if _, ours, err := strake.fetch(ctx, call{method: http.MethodGet}); err != nil || theirs.Get(hostID) != ours.Get(hostID) {
+		return false
+	}
+	twin := &endpoint{base: e.base, keys: strake.keys, signer: e.signer, http: e.http}
+	twin.routes.Store("", e.routeOf(""))
+	_, _, err := twin.fetch(ctx, call{method: http.MethodGet, bucket: strings.ToLower(rand.Text())})
+	return refusalOf(err).Code == noSuchBucket
 }
 
 // watchedBody ends a request whose answer stalls, and marks errors as those of the connection.

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/strakefs/strake/internal/transport/wire/s3import"
 )
@@ -30,7 +31,7 @@ var errLookAgain = errors.New("the listings are not enough")
 // keyAttempts is how often a key is begun anew after a failure that may pass.
 const keyAttempts = 4
 
-// do reports what becomes of the key. Its error ends the run: a server cannot be reached.
+// do reports what becomes of the key. Its error ends the bucket: a server cannot be reached, or refuses its access key.
 func (k *keyCopy) do(ctx context.Context) error {
 	err := k.attempt(ctx)
 	for try := 0; try < keyAttempts && worthAgain(err) && ctx.Err() == nil; try++ {
@@ -46,6 +47,9 @@ func (k *keyCopy) do(ctx context.Context) error {
 	}
 	if ctx.Err() != nil {
 		return ctx.Err()
+	}
+	if refusalOf(err).Code == "InvalidAccessKeyId" { // it has expired, as while the machine slept: all other keys would fail, too
+		return err
 	}
 	for _, id := range k.unreadable {
 		k.failKey(k.key, fmt.Errorf("version %s: %w", id, errUnreadable))
@@ -104,6 +108,11 @@ func (k *keyCopy) readable(ctx context.Context) (list []version, err error) {
 		}
 		if v.header.Get("X-Amz-Missing-Meta") != "" {
 			k.find(Differs, k.key, "version %s has metadata that the source cannot send as headers", v.ID)
+		}
+		for name, values := range metadata(v.header) {
+			if !k.run.o.Verify && !utf8.ValidString(strings.Join(values, ",")) { // verify compares the two
+				k.find(Differs, k.key, "version %s has %s %q, which is not UTF-8: Strake replaces the invalid bytes", v.ID, name, values[0])
+			}
 		}
 		k.checkSlashes(ctx, &v)
 		v.Folder = len(k.source) == 1 && strings.HasSuffix(k.key, "/") && v.ID == nullVersion && v.Size == 0 && !v.Marker && v.Lock == s3import.Lock{}

@@ -59,6 +59,12 @@ func (s *sourceBucket) recognize(ctx context.Context) error {
 
 const hidesKeys = "MinIO hides a key a/b from its listings while there is a key a: such keys are neither copied nor verified"
 
+// MayHideKeys reports whether the run has met a source that can serve keys which it does not list.
+func (r *Run) MayHideKeys() bool {
+	_, said := r.noted.Load(hidesKeys)
+	return said
+}
+
 // shadows finds the folder objects "a/" beside an object "a", in keys that come in order.
 type shadows struct {
 	prefixes []string // the keys so far that begin the last one

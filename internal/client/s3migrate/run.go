@@ -163,11 +163,7 @@ func (r *Run) Do(ctx context.Context, target Server) error {
 }
 
 func (r *Run) connect(target Server) (*endpoint, error) {
-	to, err := newEndpoint("Strake", target, r.o.Roots, r.o.Workers+1)
-	if err == nil && to.base == r.from.base {
-		return nil, fsapi.Errorf(fsapi.Invalid, "the source is this Strake itself: name the server that has the buckets")
-	}
-	return to, err
+	return newEndpoint("Strake", target, r.o.Roots, r.o.Workers+1)
 }
 
 func (r *Run) newCopy(from *sourceBucket, to *endpoint) *bucketCopy {

@@ -291,9 +291,6 @@ func (b *bucketCopy) put(ctx context.Context, name string, doc []byte) error {
 }
 
 func (b *bucketCopy) noteSetting(ctx context.Context, name, note string) error {
-	if b.state.Settings == nil {
-		b.state.Settings = map[string]string{}
-	}
 	b.state.Settings[name] = note
 	return b.saveState(ctx)
 }

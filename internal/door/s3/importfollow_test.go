@@ -4,6 +4,7 @@ import (
 	"crypto/md5"
 	"fmt"
 	"net/http"
+	"net/http/httptest"
 	"slices"
 	"strconv"
 	"strings"
@@ -67,6 +68,19 @@ func TestImportFollowsRemovedSettings(t *testing.T) {
 	m.run(s3migrate.Options{Verify: true}, 0)
 	for name := range settings {
 		m.to.wantClass(4, "GET", "/box?"+name, "")
+	}
+}
+
+func TestImportFollowsRemovedNotification(t *testing.T) {
+	m := newMigration(t)
+	m.from.door.opts.Webhooks = map[string]Webhook{"index": {URL: "http://127.0.0.1:1"}}
+	m.to.door.opts.Webhooks = m.from.door.opts.Webhooks
+	for _, queue := range []string{"<QueueConfiguration><Queue>arn:minio:sqs::index:webhook</Queue><Event>s3:ObjectCreated:*</Event></QueueConfiguration>", "", ""} {
+		m.from.wantClass(2, "PUT", "/box?notification", "<NotificationConfiguration>"+queue+"</NotificationConfiguration>")
+		m.run(s3migrate.Options{Verify: true}, 0)
+		if got := m.to.wantClass(2, "GET", "/box?notification", ""); strings.Contains(got, "index") != (queue != "") {
+			t.Fatalf("after %q Strake has %s", queue, got)
+		}
 	}
 }
 
@@ -247,4 +261,98 @@ func TestImportFromDirectories(t *testing.T) {
 			t.Fatalf("copied %d and verified %d versions", run.Versions.Load(), run.Verified.Load())
 		}
 	}
+}
+
+// reach makes a door the source, under a new address.
+func (m *migration) reach(r *rig) {
+	s := httptest.NewServer(r.door)
+	m.t.Cleanup(s.Close)
+	m.from, m.fromURL = r, s.URL
+}
+
+// It would verify against itself, and call the source erasable.
+func TestImportRefusesItself(t *testing.T) {
+	m := newMigration(t)
+	m.reach(m.to)
+	if _, err := m.try(s3migrate.Options{Verify: true}); err == nil || !strings.Contains(err.Error(), "itself") {
+		t.Fatal(err)
+	}
+}
+
+func TestImportFromTwoSources(t *testing.T) {
+	m := newMigration(t)
+	m.from.put("first", "x")
+	m.from.wantClass(2, "PUT", "/only-first", "")
+	m.from.wantClass(2, "PUT", "/box?policy", `{"Statement":[`+allowAll+`]}`)
+	m.from.wantClass(2, "PUT", "/box?lifecycle", expireInAYear)
+	m.run(s3migrate.Options{}, 0)
+	m.reach(m.from)
+	m.from.wantClass(2, "PUT", "/box?policy", `{"Statement":[`+denyOne+`]}`)
+	if m.run(s3migrate.Options{}, 0); m.public("first") {
+		t.Fatal("the same bucket is not followed under another address")
+	}
+
+	m.reach(newUnversionedRig(t).rig)
+	m.from.put("second", "x")
+	m.from.wantClass(2, "PUT", "/box?policy", `{"Statement":[`+allowAll+`]}`)
+	m.from.wantClass(2, "PUT", "/box?lifecycle", strings.Replace(expireInAYear, "365", "1", 1))
+	m.run(s3migrate.Options{Delete: true}, 2, "another bucket of this name", "it came from 127.0.0.1")
+	m.to.expireAfter(5)
+	m.to.wantClass(2, "HEAD", "/only-first", "")
+	if m.to.wantClass(2, "HEAD", "/box/first", ""); m.public("first") {
+		t.Fatal("the second source's policy opens the objects of the first")
+	}
+}
+
+// Each tenant of Ceph has its own names of buckets, and one tunnel may lead to several servers in turn.
+func TestImportKeepsBucketOfAnotherKey(t *testing.T) {
+	m := newMigration(t)
+	m.from.wantClass(2, "PUT", "/first", "")
+	m.run(s3migrate.Options{}, 0)
+	m.from = newUnversionedRig(t).rig
+	tenant := func(w http.ResponseWriter, r *http.Request) bool { m.from.door.ServeHTTP(w, r); return true }
+	lesser := func(w http.ResponseWriter, r *http.Request) bool {
+		if r.URL.Path != "/first" {
+			return tenant(w, r)
+		}
+		w.WriteHeader(http.StatusForbidden)
+		return true
+	}
+	m.fromFilter.Store(&lesser)
+	m.run(s3migrate.Options{Delete: true}, 0, "may not read it")
+	m.run(s3migrate.Options{Verify: true}, 1, "may not read it")
+	m.fromFilter.Store(&tenant)
+	m.run(s3migrate.Options{Delete: true}, 1, "another access key")
+	m.to.wantClass(2, "HEAD", "/first", "")
+	m.run(s3migrate.Options{Delete: true, Buckets: []string{"first"}}, 0)
+	m.to.wantClass(4, "HEAD", "/first", "")
+}
+
+func TestImportNamesMetadataThatIsNotUTF8(t *testing.T) {
+	m := newMigration(t)
+	m.from.put("a", "x")
+	latin1 := func(w http.ResponseWriter, _ *http.Request) bool {
+		w.Header().Set("X-Amz-Meta-Name", "M\xfcller")
+		return false
+	}
+	m.fromFilter.Store(&latin1)
+	m.run(s3migrate.Options{}, 0, "not UTF-8")
+	m.run(s3migrate.Options{Verify: true}, 1, "X-Amz-Meta-Name")
+}
+
+func TestImportEndsWithItsAccessKey(t *testing.T) {
+	m := newMigration(t)
+	for i := range 10 {
+		m.from.put(strconv.Itoa(i), "x")
+	}
+	end := func(_ http.ResponseWriter, r *http.Request) bool {
+		if strings.HasPrefix(r.URL.Path, "/box/") {
+			if err := m.to.users.DisableKey(t.Context(), m.key.ID, true); err != nil {
+				t.Error(err)
+			}
+		}
+		return false
+	}
+	m.toFilter.Store(&end)
+	m.run(s3migrate.Options{}, 1, "the bucket is not complete", "InvalidAccessKeyId")
 }
