@@ -61,5 +61,5 @@ func Init(ctx context.Context, cfg config.Config, out io.Writer) error {
 		return err
 	}
 	// Closing a store whose backups are started writes the first copy of the metadata to the drives.
-	return errors.Join(s.store.Backups.Start(s.store.DriveManager.Restored()), s.close(ctx))
+	return errors.Join(s.store.Backups.Start(s.store.DriveManager.Restored), s.close(ctx))
 }

@@ -164,7 +164,9 @@ func (n *Store) OpenMeta(ctx context.Context, mode datadir.Mode) (err error) {
 	}
 	n.Space = n.newSpace()
 	o := meta.Options{Clock: n.Clock, CheckDiskSpace: n.Space.MetaFull, DefaultVolume: n.Config.Volume.Name, Grace: n.Config.GC.Grace}
-	o.DriveLeaving = func(rec meta.DriveRecord) bool { return drives.WantedState(rec).Leaving() }
+	o.DriveLeaving = func(rec meta.DriveRecord) bool {
+		return drives.WantedState(rec).Leaving() || n.Drives != nil && n.Drives.Set.Withheld(rec.ID) // see Manager.Bar
+	}
 	o.ReadCacheBytes = int(n.Config.Buffer(meta.DefaultReadCacheBytes, 1<<20))
 	if l := n.o.Leader; l != nil {
 		o.MinTime = l.After()
@@ -336,7 +338,7 @@ func (n *Store) OpenVolumes(ctx context.Context, mode datadir.Mode) error {
 // The caller then starts the loops with Run.
 func (n *Store) Start(ctx context.Context) error {
 	n.ctx, n.stop = context.WithCancel(context.WithoutCancel(ctx))
-	if err := n.Backups.Start(n.DriveManager.Restored()); err != nil {
+	if err := n.Backups.Start(n.DriveManager.Restored); err != nil {
 		return err
 	}
 	n.Drives.ExpectArrivals()

@@ -197,6 +197,13 @@ func (s *DriveSet) Withhold(id fsapi.DriveID) (release func()) {
 	}
 }
 
+// Withheld reports whether a Withhold of the drive is in force.
+func (s *DriveSet) Withheld(id fsapi.DriveID) bool {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	return slices.Contains(s.withheld, id)
+}
+
 // Capacity measures a drive. For one that spins down, the result may be an hour old. It returns fsapi.NotExist or the
 // drive's error.
 func (s *DriveSet) Capacity(ctx context.Context, id fsapi.DriveID) (drive.Capacity, error) {

@@ -140,7 +140,7 @@ type Options struct {
 	ReadCacheBytes int
 	// Grace is how long the copies that a change of policy drops are kept: see Grace. 0: not at all.
 	Grace time.Duration
-	// DriveLeaving reports whether a drive's data must move to others. New parts on such a drive, or on one without a
+	// DriveLeaving reports whether a drive is being emptied or removed. New parts on such a drive, or on one without a
 	// record, are refused with ErrDriveLeft. It runs inside transactions and must not block. If it is nil, drives are
 	// not checked and need no records.
 	DriveLeaving func(DriveRecord) bool

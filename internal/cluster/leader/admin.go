@@ -249,21 +249,9 @@ func (a *Admin) remove(ctx context.Context, req api.ClusterRemove) (out api.Clus
 	for i := range recs {
 		ids[i] = recs[i].ID
 	}
-	var only api.LostFiles
-	if !m.Leader {
-		if only, err = a.o.Drives.FilesOf(ctx, drives.MaxFilesInMessage, a.onlyOnNode(ctx, ids)); err != nil && !req.AcceptLoss {
-			return out, err
-		}
-	}
-	if only.Segments > 0 && !req.AcceptLoss {
-		return out, fsapi.Errorf(fsapi.Busy, "node %s has the only copy of %s of data:%s\nRun 'strake cluster leave' on it, which moves them first; or bring it or other nodes back. 'strake cluster remove %[1]s --lose' gives them up",
-			m.Name, units.FormatSize(only.Bytes), drives.FileLines(&only, "strake drive only NAME"))
-	}
-	retained := ""
-	if only.Segments > 0 || err != nil {
-		if retained, err = a.o.Drives.RetainedOn(ctx, ids, a.onlyOnNode(ctx, ids), "node "+m.Name, "run 'strake cluster leave' on it, which moves them first"); err != nil {
-			return out, err
-		}
+	only, retained, err := a.checkLoss(ctx, m, ids, req.AcceptLoss) // without a bar: a refusal or a question must not disturb writers
+	if err != nil {
+		return out, err
 	}
 	if err := a.confirmRemoval(ctx, m, &only); err != nil {
 		return out, err
@@ -276,7 +264,15 @@ func (a *Admin) remove(ctx context.Context, req api.ClusterRemove) (out api.Clus
 	if vote != "" && grouped {
 		return out, fsapi.Errorf(fsapi.Busy, "%s is not removed yet: %s, and the further groups follow. Run this command again when 'strake cluster group list' shows no change under way", m.Name, vote)
 	}
-	if !m.Leader && !a.ns.Member(m.NodeID).Voter {
+	if !m.Leader && !a.ns.Member(m.NodeID).Voter { // otherwise Remove refuses
+		release, err := a.manager.Bar(ctx, ids...)
+		if err != nil {
+			return out, err
+		}
+		defer release()
+		if only, retained, err = a.checkLoss(ctx, m, ids, req.AcceptLoss); err != nil { // for what was written meanwhile
+			return out, err
+		}
 		if err := a.o.Groups.RemoveNode(ctx, req); err != nil {
 			return out, err
 		}
@@ -310,6 +306,25 @@ func (a *Admin) remove(ctx context.Context, req api.ClusterRemove) (out api.Clus
 	out.Note = problem.Lines(out.Note, vote, drives.GivenUpText(&only, retained))
 	a.ns.membersChanged(m.NodeID) // to forget its drives when they are empty
 	return out, nil
+}
+
+// checkLoss returns what only the drives ids of a node hold, and a note on the files under retention among it. It fails
+// if that may not be given up.
+func (a *Admin) checkLoss(ctx context.Context, m member.Member, ids []fsapi.DriveID, acceptLoss bool) (only api.LostFiles, retained string, err error) {
+	if m.Leader {
+		return only, "", nil // its removal is refused
+	}
+	if only, err = a.o.Drives.FilesOf(ctx, drives.MaxFilesInMessage, a.onlyOnNode(ctx, ids)); err != nil && !acceptLoss {
+		return only, "", err
+	}
+	if only.Segments > 0 && !acceptLoss {
+		return only, "", fsapi.Errorf(fsapi.Busy, "node %s has the only copy of %s of data:%s\nRun 'strake cluster leave' on it, which moves them first; or bring it or other nodes back. 'strake cluster remove %[1]s --lose' gives them up",
+			m.Name, units.FormatSize(only.Bytes), drives.FileLines(&only, "strake drive only NAME"))
+	}
+	if only.Segments > 0 || err != nil {
+		retained, err = a.o.Drives.RetainedOn(ctx, ids, a.onlyOnNode(ctx, ids), "node "+m.Name, "run 'strake cluster leave' on it, which moves them first")
+	}
+	return only, retained, err
 }
 
 // onlyOnNode returns a function that visits the segments which cannot be read without the drives of a node.

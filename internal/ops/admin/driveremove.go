@@ -44,20 +44,9 @@ func (h *Drives) removeDrive(ctx context.Context, req api.DriveRemove) (api.Driv
 		}
 		return h.forget(ctx, id)
 	}
-	only, err := h.onlyOn(ctx, id, drives.MaxFilesInMessage)
-	if err != nil && !req.AcceptLoss { // damaged metadata must not keep a dead drive in the store
+	only, _, err := h.checkLoss(ctx, id, req) // without a bar: a refusal or a question must not disturb writers
+	if err != nil {
 		return api.Drive{}, err
-	}
-	if only.Segments > 0 && !req.AcceptLoss {
-		return api.Drive{}, refusedLoss(req.Name, &only)
-	}
-	retained := ""
-	if only.Segments > 0 || err != nil {
-		each := func(fn func(meta.SegmentUse) bool) error { return h.upkeep.EachLostWithout(ctx, id, fn) }
-		advice := "run " + shell.Inline("strake drive evacuate %s", req.Name) + ", and remove the drive when that is done"
-		if retained, err = h.RetainedOn(ctx, []fsapi.DriveID{id}, each, "drive "+req.Name, advice); err != nil {
-			return api.Drive{}, err
-		}
 	}
 	if err := h.confirmWithout(ctx, req.Name, drives.GivenUpLosses(&only, "drive "+req.Name)...); err != nil {
 		return api.Drive{}, err
@@ -67,7 +56,7 @@ func (h *Drives) removeDrive(ctx context.Context, req api.DriveRemove) (api.Driv
 	if rec, _ := h.drives.Record(id); h.drives.Wanted(rec) == drive.Retired {
 		failure = h.LastFailure(ctx, id)
 	}
-	d, err := h.Leave(ctx, req.Name, drive.Retired)
+	d, givenUp, err := h.retire(ctx, req)
 	if err != nil {
 		return d, err
 	}
@@ -79,7 +68,7 @@ func (h *Drives) removeDrive(ctx context.Context, req api.DriveRemove) (api.Driv
 		if lost > 0 {
 			h.log.Warn("data was given up with a drive: 'strake fsck --online' names the files", "drive", req.Name, "segments", lost, "bytes", bytes)
 		}
-		d.Note = drives.GivenUpText(&only, retained)
+		d.Note = givenUp
 	}
 	held, bytes, err := h.upkeep.CountSegmentsOn(ctx, id)
 	if err != nil {
@@ -87,7 +76,7 @@ func (h *Drives) removeDrive(ctx context.Context, req api.DriveRemove) (api.Driv
 	}
 	if held == 0 {
 		d, err = h.forget(ctx, id)
-		d.Note = problem.Lines(d.Note, drives.GivenUpText(&only, retained))
+		d.Note = problem.Lines(d.Note, givenUp)
 		return d, err
 	}
 	d.Error = fmt.Sprintf("it is retired: %d segments (%s) of it are being rebuilt on other drives. 'strake drive list' shows when that is done: then run this command again", held, units.FormatSize(bytes))
@@ -95,6 +84,40 @@ func (h *Drives) removeDrive(ctx context.Context, req api.DriveRemove) (api.Driv
 		d.Error = fmt.Sprintf("it is retired, and %d segments (%s) of it cannot be rebuilt on other drives yet: %s", held, units.FormatSize(bytes), failure)
 	}
 	return d, nil
+}
+
+// checkLoss returns what only a drive holds, and a note on the files under retention among it. It fails if req may not
+// give that up.
+func (h *Drives) checkLoss(ctx context.Context, id fsapi.DriveID, req api.DriveRemove) (only api.LostFiles, retained string, err error) {
+	only, err = h.onlyOn(ctx, id, drives.MaxFilesInMessage)
+	if err != nil && !req.AcceptLoss { // damaged metadata must not keep a dead drive in the store
+		return only, "", err
+	}
+	if only.Segments > 0 && !req.AcceptLoss {
+		return only, "", refusedLoss(req.Name, &only)
+	}
+	if only.Segments > 0 || err != nil {
+		each := func(fn func(meta.SegmentUse) bool) error { return h.upkeep.EachLostWithout(ctx, id, fn) }
+		advice := "run " + shell.Inline("strake drive evacuate %s", req.Name) + ", and remove the drive when that is done"
+		retained, err = h.RetainedOn(ctx, []fsapi.DriveID{id}, each, "drive "+req.Name, advice)
+	}
+	return only, retained, err
+}
+
+// retire retires a drive if checkLoss allows it while nothing can be added to the drive. givenUp names the lost files.
+func (h *Drives) retire(ctx context.Context, req api.DriveRemove) (d api.Drive, givenUp string, err error) {
+	id := h.drives.ByName(req.Name)
+	release, err := h.manager.Bar(ctx, id)
+	if err != nil {
+		return d, "", err
+	}
+	defer release()
+	only, retained, err := h.checkLoss(ctx, id, req)
+	if err != nil {
+		return d, "", err
+	}
+	d, err = h.Leave(ctx, req.Name, drive.Retired)
+	return d, drives.GivenUpText(&only, retained), err
 }
 
 // forget forgets a drive at an operator's request, and keeps its node from adding it again.

@@ -10,7 +10,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/cluster/route"
 	"github.com/strakefs/strake/internal/core/api"
@@ -303,7 +302,7 @@ func (h *AllGroups) removeDrive(ctx context.Context, req api.DriveRemove) (api.D
 	if waiting == "" {
 		d, err = h.drives.removeDrive(ctx, req)
 	} else if err = h.drives.confirmWithout(ctx, req.Name); err == nil {
-		if d, err = h.drives.Leave(ctx, req.Name, drive.Retired); err == nil {
+		if d, _, err = h.drives.retire(ctx, req); err == nil {
 			d = h.whole(ctx, d)
 			d.Error = waiting
 		}

@@ -20,6 +20,33 @@ func (m *Manager) Changed() {
 	}
 }
 
+// Bar keeps new replicas and shards off drives until release is called, once. After it returns, a scan of the segments
+// sees all that the drives will hold. The bar is only in memory, so a crash leaves nothing to undo.
+func (m *Manager) Bar(ctx context.Context, ids ...fsapi.DriveID) (release func(), err error) {
+	m.changing.Lock()
+	defer m.changing.Unlock()
+	recs, err := m.o.Meta.Drives(ctx)
+	if err != nil {
+		return nil, err
+	}
+	recs = slices.DeleteFunc(recs, func(rec meta.DriveRecord) bool { return !slices.Contains(ids, rec.ID) })
+	var releases []func()
+	for _, rec := range recs {
+		releases = append(releases, m.Table.Set.Withhold(rec.ID))
+	}
+	release = func() {
+		for _, r := range releases {
+			r()
+		}
+	}
+	// A transaction that has already passed the metadata's check has read the record. Rewriting it makes that one run again.
+	if err := m.o.Meta.PutDrives(ctx, recs...); err != nil {
+		release()
+		return nil, err
+	}
+	return release, nil
+}
+
 // Forget removes the record of an empty drive. Its identity and its metadata backups stay on it;
 // another store may then add it.
 func (m *Manager) Forget(ctx context.Context, id fsapi.DriveID) (api.Drive, error) {

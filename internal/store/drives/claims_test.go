@@ -185,7 +185,7 @@ func TestClaimsAfterRestore(t *testing.T) {
 	r.mark(identity.NewIncarnation())
 	r.open(func(n *rig) {
 		r.wantWritable(n, true)
-		if !n.restored {
+		if !n.Restored {
 			t.Error("the copies of the metadata go on")
 		}
 	})
@@ -199,7 +199,7 @@ func TestClaimsAfterRestore(t *testing.T) {
 	r.mark(identity.NewIncarnation())
 	r.open(func(n *rig) {
 		r.wantWritable(n, false)
-		if n.restored {
+		if n.Restored {
 			t.Error("it is restored for ever")
 		}
 	})

@@ -66,6 +66,8 @@ type Manager struct {
 	Table *Table
 	// Created says that Open found a store without drives, and added its first. It does not change afterwards.
 	Created bool
+	// Restored says that this is the first server to open the metadata since it was restored or accepted. Open sets it.
+	Restored bool
 
 	n        *datadir.Node
 	o        *Options
@@ -74,7 +76,6 @@ type Manager struct {
 	entries  *configured
 	uploads  *provider.Memory // shared by all bucket drives
 	changing sync.Mutex       // held while a record is changed; taken before Table.mu
-	restored bool             // see Restored
 	wakeup   chan struct{}    // holds a token when a drive may have changed
 }
 
@@ -103,10 +104,6 @@ func New(ctx context.Context, o Options) (*Manager, error) {
 func (m *Manager) Attach(u *upkeep.Upkeep, tally *redundancy.Tally) {
 	m.upkeep, m.Table.tally = u, tally
 }
-
-// Restored reports whether this is the first server to open the metadata since it was restored
-// or accepted.
-func (m *Manager) Restored() bool { return m.restored }
 
 // Open opens every recorded drive, and for a server adds those of the configuration. A drive that
 // cannot be opened is noted and left out: its replicas may exist elsewhere. ErrReopen says that the
@@ -158,8 +155,8 @@ func (m *Manager) Open(ctx context.Context, mode datadir.Mode) error {
 	}
 	m.Created = len(recs) == 0
 	m.Table.warnSharedDisks()
-	m.restored, err = m.claims.finishRestore(ctx, recs)
-	m.restored = m.restored || guard.accepted
+	m.Restored, err = m.claims.finishRestore(ctx, recs)
+	m.Restored = m.Restored || guard.accepted
 	return err
 }
 

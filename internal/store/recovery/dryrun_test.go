@@ -13,7 +13,7 @@ import (
 
 func TestDryRunLeavesNothing(t *testing.T) {
 	r := newStoreRig(t)
-	r.open(func(n *store.Store) { r.must(n.Backups.Start(n.DriveManager.Restored())) })
+	r.open(func(n *store.Store) { r.must(n.Backups.Start(n.DriveManager.Restored)) })
 	cfg := r.cfg
 	cfg.Data.PasswordFile = datadir.Layout{Path: cfg.Data.Dir}.Password()
 	req := RestoreRequest{Drives: []string{cfg.Drives[0].Path}, At: time.Now().Add(time.Hour), DryRun: true}
