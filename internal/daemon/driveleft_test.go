@@ -224,3 +224,47 @@ func TestCopiesOnARemovedDriveAreRepaired(t *testing.T) {
 	}
 	r.must(r.store.Blob.VerifyCopy(ctx, &single, &single.Copies[0]))
 }
+
+// interrupted is a context that ends as soon as it is asked while when holds.
+type interrupted struct {
+	context.Context
+	cancel context.CancelFunc
+	when   func() bool
+}
+
+func (c interrupted) Err() error {
+	if c.when() {
+		c.cancel()
+	}
+	return c.Context.Err()
+}
+
+// A command that is interrupted between its commit and the sync has taken effect. If placement did not know, it would
+// choose a drive that the metadata refuses, and writes would fail until a restart.
+func TestInterruptedDepartureOfADrive(t *testing.T) {
+	for how, leave := range map[string]func(context.Context, *threeDrives, fsapi.DriveID) error{
+		"evacuate": func(ctx context.Context, r *threeDrives, id fsapi.DriveID) error {
+			return r.store.DriveManager.SetState(ctx, id, drive.Draining)
+		},
+		"remove": func(ctx context.Context, r *threeDrives, id fsapi.DriveID) error {
+			_, err := r.store.DriveManager.Forget(ctx, id)
+			return err
+		},
+		"replace": func(ctx context.Context, r *threeDrives, id fsapi.DriveID) error {
+			_, err := r.store.DriveManager.Replace(ctx, id, api.DriveReplace{Path: filepath.Join(r.root, "new"), SameDisk: true}, 0)
+			return err
+		},
+	} {
+		t.Run(how, func(t *testing.T) {
+			r := openThreeDrives(t, t.TempDir())
+			was := r.record("a")
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			if err := leave(interrupted{ctx, cancel, func() bool { return r.record("a") != was }}, r, was.ID); !errors.Is(err, fsapi.Interrupted) {
+				t.Fatalf("got %v, want an interruption", err)
+			}
+			r.setReplicas(4, 2) // on every drive that placement knows
+			r.write("f", false)
+		})
+	}
+}

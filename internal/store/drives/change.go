@@ -58,6 +58,9 @@ func (m *Manager) Forget(ctx context.Context, id fsapi.DriveID) (api.Drive, erro
 		return api.Drive{}, err
 	}
 	if err := m.o.Meta.DeleteDrive(ctx, id); err != nil {
+		if isCommitted(ctx, m.o.Meta, id, meta.DriveRecord{}) {
+			_ = m.drop(id) // it may not be open
+		}
 		return api.Drive{}, err
 	}
 	err := m.drop(id)
@@ -175,11 +178,12 @@ func (m *Manager) apply(ctx context.Context, old, rec meta.DriveRecord) error {
 	if WantedState(rec).Leaving() {
 		defer m.Table.Set.Withhold(rec.ID)()
 	}
-	if err := m.o.Meta.PutDrive(ctx, rec); err != nil {
-		return err
-	}
 	reopen := rec
 	reopen.State, reopen.Rate, reopen.RateSchedule = old.State, old.Rate, old.RateSchedule
+	putErr := m.o.Meta.PutDrive(ctx, rec)
+	if putErr != nil && (reopen != old || !isCommitted(ctx, m.o.Meta, rec.ID, rec)) {
+		return putErr
+	}
 	if reopen == old { // the place is the same, and may be unreachable
 		m.Table.mu.Lock()
 		m.Table.recs[rec.ID] = rec
@@ -192,7 +196,7 @@ func (m *Manager) apply(ctx context.Context, old, rec meta.DriveRecord) error {
 		}
 		m.Changed()
 		m.Retry(ctx, rec.ID)
-		return nil
+		return putErr
 	}
 	err := m.drop(rec.ID)
 	notOpen := errors.Is(err, fsapi.NotExist)
@@ -216,6 +220,18 @@ func (m *Manager) apply(ctx context.Context, old, rec meta.DriveRecord) error {
 		return nil // it was unreachable before, or is retired: the new record stands
 	}
 	return err
+}
+
+// isCommitted reports whether want is the record of drive id; the zero record stands for none. A change that fails while
+// it waits for the sync, as when the operator interrupts it, has committed all the same. The table must then follow, or
+// placement would keep choosing a drive on which the metadata refuses parts.
+func isCommitted(ctx context.Context, store *meta.Store, id fsapi.DriveID, want meta.DriveRecord) bool {
+	recs, err := store.Drives(context.WithoutCancel(ctx))
+	var have meta.DriveRecord
+	if i := slices.IndexFunc(recs, func(r meta.DriveRecord) bool { return r.ID == id }); i >= 0 {
+		have = recs[i]
+	}
+	return err == nil && have == want
 }
 
 // Reload makes a follower's table match the recorded drives. The health loop retries a drive that

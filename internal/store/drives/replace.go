@@ -1,6 +1,7 @@
 package drives
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -106,8 +107,9 @@ func (m *Manager) Replace(ctx context.Context, id fsapi.DriveID, req api.DriveRe
 		return 0, err
 	}
 	defer m.Table.Set.Withhold(id)()
-	if err := m.o.Meta.PutDrives(ctx, leaving, rec); err != nil {
-		return 0, err
+	putErr := m.o.Meta.PutDrives(ctx, leaving, rec)
+	if putErr != nil && !isCommitted(ctx, m.o.Meta, id, leaving) {
+		return 0, putErr
 	}
 	if err := m.entries.moved(ctx, id, rec.ID); err != nil {
 		m.n.Log.Warn("the next start will say that a drive differs from the configuration", "drive", rec.Name, "err", err)
@@ -131,7 +133,7 @@ func (m *Manager) Replace(ctx context.Context, id fsapi.DriveID, req api.DriveRe
 	if req.TakeOver {
 		m.tookOver(rec)
 	}
-	return rec.ID, err
+	return rec.ID, cmp.Or(putErr, err)
 }
 
 // successorOf returns the record for the drive that replaces old.
