@@ -223,6 +223,8 @@ func (a *Admin) decommission(ctx context.Context, m member.Member) (out api.Clus
 			return out, nil
 		}
 	}
+	a.ns.adopter.leaving.Lock()
+	defer a.ns.adopter.leaving.Unlock()
 	for _, rec := range a.drives.OnNode(m.Name) {
 		if _, err := a.manager.Forget(ctx, rec.ID); err != nil {
 			return out, err

@@ -45,6 +45,10 @@ func (ns *Nodes) Offers(name string) (offers []remote.Offer) {
 type adopter struct {
 	ns *Nodes
 
+	// leaving is held from when the drives of a node are forgotten until it is no member, as it still offers them. add
+	// holds it for reading.
+	leaving sync.RWMutex
+
 	mu      sync.Mutex
 	refused map[fsapi.DriveID]refusedOffer // guarded by mu
 }
@@ -79,6 +83,13 @@ func (a *adopter) adopt(ctx context.Context, p *Peer) {
 
 // add adds an offered drive to the store, unless an administrator removed it. After a failure it backs off.
 func (a *adopter) add(ctx context.Context, m member.Member, o *remote.Offer) {
+	if !a.leaving.TryRLock() {
+		return // the next heartbeat brings the offer again
+	}
+	defer a.leaving.RUnlock()
+	if a.ns.Member(m.NodeID).Name == "" { // it has left since its heartbeat
+		return
+	}
 	if _, err := a.ns.o.Meta.Setting(ctx, DeclinedSetting+o.ID.String()); !errors.Is(err, fsapi.NotExist) {
 		return
 	}
