@@ -10,7 +10,9 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/client/transfer"
+	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/mountinfo"
 )
@@ -22,15 +24,47 @@ func volumeMounts(dir string) (below []string) {
 	if err != nil {
 		return nil
 	}
-	if at, err := filepath.EvalSymlinks(dir); err == nil {
-		dir = at
-	}
+	dir = realPath(dir)
 	for _, m := range mountinfo.Table("self") { // other systems have none
 		if m.Strake() && m.At != dir && strings.HasPrefix(m.At, strings.TrimSuffix(dir, "/")+"/") && !slices.Contains(below, m.At) {
 			below = append(below, m.At)
 		}
 	}
 	return below
+}
+
+// realPath is a path without symlinks, if it exists.
+func realPath(p string) string {
+	if at, err := filepath.EvalSymlinks(p); err == nil {
+		return at
+	}
+	return p
+}
+
+// storeDirs are the data directory and the drives of the server, as far as they are on this machine and the caller may know.
+func storeDirs(g *globals) (dirs []string) {
+	has := func(name string) bool { _, err := os.Stat(name); return err == nil }
+	if data, err := filepath.Abs(g.Data); err == nil && has(client.Socket(data)) {
+		dirs = append(dirs, realPath(data))
+	}
+	list, _ := client.Call[api.Drives](g.ctx, g.client(), "GET", "/v1/admin/drives", nil)
+	for _, d := range list.Drives {
+		if filepath.IsAbs(d.Location) && has(filepath.Join(d.Location, ".strake")) {
+			dirs = append(dirs, realPath(d.Location))
+		}
+	}
+	return dirs
+}
+
+// within returns those of the paths that are dir or below it, and not below an earlier one.
+func within(dir string, paths []string) (list []string) {
+	holds := func(dir, p string) bool { return strings.HasPrefix(p+"/", strings.TrimSuffix(dir, "/")+"/") }
+	for _, p := range paths {
+		if holds(realPath(dir), p) && !slices.ContainsFunc(list, func(above string) bool { return holds(above, p) }) {
+			list = append(list, p)
+		}
+	}
+	return list
 }
 
 // holding are those of the directories in which dest is, by way of a mount: what is

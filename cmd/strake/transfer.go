@@ -30,6 +30,8 @@ type copyFlags struct {
 	Exclude     []string `help:"Neither copy nor delete what matches this pattern, by the rules of rsync. May be repeated." placeholder:"PATTERN" sep:"none"`
 	ExcludeFrom []string `help:"Read such patterns from a file, one in each line; - is standard input. They come after those of --exclude." placeholder:"FILE" sep:"none"`
 	Workers     int      `help:"Directories and files, or keys, worked on at one time." default:"8"`
+
+	inUse []string // directories in the sources that the server needs: erasing them would destroy the copy
 }
 
 // options returns all but the two ends of a copy.
@@ -105,6 +107,7 @@ func (c *migrateCmd) runWithJournal(g *globals, o transfer.Options) (err error) 
 func (f *copyFlags) into(g *globals, o *transfer.Options, dest string, dirs []string) error {
 	to := transfer.NewRemote(g.client(), f.Volume, dest).Resolved(g.ctx)
 	near := g.remote(f.Volume).nearest(g.ctx, dest)
+	stores := storeDirs(g)
 	for _, dir := range dirs {
 		abs, err := filepath.Abs(dir)
 		if err != nil {
@@ -115,7 +118,12 @@ func (f *copyFlags) into(g *globals, o *transfer.Options, dest string, dirs []st
 			return err
 		}
 		sayLeftOut(mounts)
-		s := transfer.Source{Tree: transfer.NewLocal(abs).Without(mounts)}
+		own := within(abs, stores)
+		for _, dir := range own {
+			fmt.Fprintf(os.Stderr, "strake: skipped %s: the server keeps its data there\n", printable(dir))
+		}
+		f.inUse = slices.Concat(f.inUse, mounts, own)
+		s := transfer.Source{Tree: transfer.NewLocal(abs).Without(slices.Concat(mounts, own)...)}
 		if !endsInSlash(dir) && abs != filepath.Dir(abs) {
 			s.Into = filepath.Base(abs)
 		}
@@ -149,7 +157,11 @@ func (c *migrateCmd) openJournal(o transfer.Options) (*transfer.Journal, error) 
 			}
 		}
 	}
-	return transfer.OpenJournal(name, what, o.DryRun)
+	j, err := transfer.OpenJournal(name, what, o.DryRun)
+	for i, s := range o.Sources { // it changes while it would be copied
+		o.Sources[i].Tree = s.Tree.(*transfer.Local).Without(realPath(name))
+	}
+	return j, err
 }
 
 type syncCmd struct {
@@ -193,7 +205,7 @@ func (f *copyFlags) outOf(g *globals, o *transfer.Options, from, dir string) err
 	if err == nil && !o.DryRun {
 		err = os.MkdirAll(dir, 0o755)
 	}
-	o.Dest = transfer.NewLocal(dir).Without(volumeMounts(dir))
+	o.Dest = transfer.NewLocal(dir).Without(slices.Concat(volumeMounts(dir), within(dir, storeDirs(g)))...)
 	return err
 }
 
@@ -232,7 +244,7 @@ func (f *copyFlags) run(g *globals, o transfer.Options) error {
 			return err
 		}
 		rep = reportOf(run, f.DryRun, start)
-		rep.judge()
+		rep.judge(f.inUse)
 	}
 	return rep.finish(g)
 }

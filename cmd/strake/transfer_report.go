@@ -39,6 +39,7 @@ type transferReport struct {
 	Differences []transferDifference `json:"differences"`
 	NotStored   []transferLoss       `json:"not_stored"`
 	Erasable    *bool                `json:"source_can_be_erased,omitempty"` // only after a verification
+	Verdict     string               `json:"verdict,omitempty"`              // likewise
 }
 
 type transferFailure struct {
@@ -101,19 +102,21 @@ func (r *transferReport) lacks() (list []string) {
 	return list
 }
 
-// judge gives the verdict after a verification.
-func (r *transferReport) judge() { r.Erasable = new(r.Failed == 0 && len(r.lacks()) == 0) }
-
-func (r *transferReport) verdict() string {
-	switch extra := len(r.paths(transfer.Extra)); {
+// judge gives the verdict after a verification. inUse are directories in the source that the server needs.
+func (r *transferReport) judge(inUse []string) {
+	r.Erasable = new(false)
+	switch lacks, extra := r.lacks(), len(r.paths(transfer.Extra)); {
 	case r.Failed > 0:
-		return "Do not erase the source: the copy is not the same. --json lists every difference."
-	case !*r.Erasable:
-		return "The copy is right, but erase the source only if you can do without: " + strings.Join(r.lacks(), ", ") + "."
-	case extra > 0:
-		return "The copy has all that the source has: the source can be erased. First check the " + number(int64(extra), "name") + " that only the destination has."
+		r.Verdict = "Do not erase the source: the copy is not the same. --json lists every difference."
+	case len(inUse) > 0:
+		r.Verdict = "Do not erase the source as a whole: that would destroy the copy, which is stored or mounted in " + strings.Join(inUse, " and ") + ". The rest has been copied."
+	case len(lacks) > 0:
+		r.Verdict = "The copy is right, but erase the source only if you can do without: " + strings.Join(lacks, ", ") + "."
+	case extra > 0: // one may be left from a copy that this run knows nothing of
+		r.Verdict = "The copy has all that the source has, and " + number(int64(extra), "name") + " more. Erase the source only when you have checked that these belong there."
+	default:
+		r.Erasable, r.Verdict = new(true), "The copy is the same as the source: the source can be erased."
 	}
-	return "The copy is the same as the source: the source can be erased."
 }
 
 // finish prints the report, and returns the command's error.
@@ -121,7 +124,7 @@ func (r *transferReport) finish(g *globals) error {
 	if err := g.out.value(r, func(w io.Writer) {
 		r.printNotes(os.Stderr)
 		if r.print(w); r.Erasable != nil {
-			inert.Fprintf(w, "%s\n", r.verdict())
+			inert.Fprintf(w, "%s\n", r.Verdict)
 		}
 	}); err != nil || r.Failed == 0 {
 		return err

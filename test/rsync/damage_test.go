@@ -151,7 +151,7 @@ func (r *trial) verifyDamage(d damage, erasable bool) {
 			r.t.Errorf("--verify lists %q, which is not damaged", diff.Path)
 		}
 	}
-	if r.t.Failed() || !found || rep.exit != exit || rep.Erasable != (erasable && exit == 0) {
+	if r.t.Failed() || !found || rep.exit != exit || rep.Erasable {
 		r.t.Fatalf("want %q of %q and exit status %d, got %d:\n%s", kind, allowed, exit, rep.exit, rep.output)
 	}
 }

@@ -186,10 +186,10 @@ func (tx *Tx) readDirPage(dir fsapi.Ino, afterName string, limit int) (*dirPage,
 		if len(list) == fewEntries {
 			list = slices.Grow(list, min(limit, manyEntries)-fewEntries)
 		}
-		p.noXattrs = append(p.noXattrs, e.embedded && e.flags&(HasXattr|HasACL|HasDefACL|HasRetention) == 0)
+		noXattrs := e.flags&(HasXattr|HasACL|HasDefACL|HasRetention|HasPolicy) == 0
 		names = append(names, k[inoKeyLen:]...)
 		ends = append(ends, len(names))
-		list = append(list, fsapi.Dirent{Ino: e.Ino, Type: e.Type, Cookie: e.cookie, Attr: e.Attr})
+		list = append(list, fsapi.Dirent{Ino: e.Ino, Type: e.Type, Cookie: e.cookie, Attr: e.Attr, NoXattrs: noXattrs})
 		return len(list) < limit, nil
 	})
 	if err != nil {
@@ -216,7 +216,7 @@ func (tx *Tx) loadLinkedAttr(e *dentry) error {
 	if p.in == nil {
 		return corrupt(tx.key, "a name refers to this inode, which is stored under another name")
 	}
-	e.Attr = p.in.Attr
+	e.Attr, e.flags = p.in.Attr, p.in.Flags
 	return nil
 }
 

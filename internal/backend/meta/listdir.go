@@ -11,10 +11,9 @@ import (
 // dirPage is a page of directory entries. It is immutable once cached.
 type dirPage struct {
 	entries     []fsapi.Dirent
-	noXattrs    []bool // per entry: known to have no xattrs
-	isLast      bool   // last page of the directory
-	hasHardLink bool   // has a hard link, whose attributes can change without its dentry: not cacheable
-	bytes       int    // size of the names; once cached, of the whole page
+	isLast      bool // last page of the directory
+	hasHardLink bool // has a hard link, whose attributes can change without its dentry: not cacheable
+	bytes       int  // size of the names; once cached, of the whole page
 	mark        kv.CacheToken
 }
 
@@ -33,7 +32,7 @@ func (tx *Tx) ListDir(dir fsapi.Ino, afterName string, limit int, xattr string) 
 	}
 	entries = p.entries[:min(limit, len(p.entries))]
 	if xattr != "" {
-		values, err = c.xattrsOf(entries, p.noXattrs)
+		values, err = c.xattrsOf(entries)
 	}
 	return entries, values, err
 }
@@ -45,11 +44,11 @@ type xattrWanted struct {
 }
 
 // xattrsOf returns each entry's xattr, copied into one allocation.
-func (c *cachedReads) xattrsOf(entries []fsapi.Dirent, noXattrs []bool) ([][]byte, error) {
+func (c *cachedReads) xattrsOf(entries []fsapi.Dirent) ([][]byte, error) {
 	values := make([][]byte, len(entries))
 	var wanted []xattrWanted
 	for i := range entries {
-		ok := noXattrs[i]
+		ok := entries[i].NoXattrs
 		if !ok {
 			values[i], ok = c.get(entries[i].Ino)
 		}

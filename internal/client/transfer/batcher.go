@@ -18,7 +18,8 @@ type job struct {
 	Change
 	to     string // for messages
 	temp   string // a file that goes if the job cannot be finished; "": none
-	failed bool   // a failure has been reported
+	links  int64  // that are to be made, and have not failed
+	failed bool   // a step has failed
 	// done is called at the end. finished says that no step has failed that others depend on.
 	done func(finished bool)
 }
@@ -68,6 +69,7 @@ func (b *batcher) run(ctx context.Context, jobs []*job) {
 		var rest []*job
 		for _, j := range jobs {
 			if j.Err == nil {
+				b.Links.Add(j.links)
 				j.done(true)
 			} else if b.report(ctx, j); ctx.Err() == nil && j.skipFailed() {
 				rest = append(rest, j)
@@ -80,16 +82,14 @@ func (b *batcher) run(ctx context.Context, jobs []*job) {
 	}
 }
 
-// report counts the first failure of a file, and that of each further name.
 func (b *batcher) report(ctx context.Context, j *job) {
-	switch s := &j.Steps[0]; {
-	case s.Op == OpLink:
-		b.Links.Add(-1)
-		b.fail(ctx, s.Name, j.Err)
-	case !j.failed || s.Op == OpRename:
-		j.failed = true
-		b.fail(ctx, j.to, &renamedError{j.Err, j.temp, j.to})
+	to := j.to
+	if s := &j.Steps[0]; s.Op == OpLink {
+		j.links--
+		to = s.Name
 	}
+	j.failed = true
+	b.fail(ctx, to, &renamedError{j.Err, j.temp, j.to})
 }
 
 // renamedError speaks of a file by its own name instead of its temporary one.

@@ -1,6 +1,7 @@
 package transfer
 
 import (
+	"cmp"
 	"encoding/binary"
 	"maps"
 	"slices"
@@ -72,8 +73,8 @@ func (r *Run) lose(what, path string, harmless bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	l, ok := r.losses[what]
-	if !ok || l.Harmless && !harmless {
-		l.What, l.Example, l.Harmless = what, path, harmless
+	if !ok || l.Example == "." || l.Harmless && !harmless {
+		l.What, l.Example, l.Harmless = what, cmp.Or(path, "."), harmless && (!ok || l.Harmless)
 	}
 	l.Files++
 	r.losses[what] = l

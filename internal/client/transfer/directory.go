@@ -3,6 +3,7 @@ package transfer
 import (
 	"context"
 	"errors"
+	"fmt"
 	"path"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -20,6 +21,8 @@ type copier struct {
 // copied is in Failures. After an error, or when ctx ended, running it again
 // goes on.
 func (r *Run) Copy(ctx context.Context) error {
+	ctx, r.abort = context.WithCancelCause(ctx)
+	defer r.abort(nil)
 	c := &copier{Run: r, batch: batcher{Run: r}, inodes: map[inodeKey]*inode{}, claimed: map[FileID]struct{}{}}
 	var err error
 	for i := 0; i < len(r.o.Sources) && err == nil; i++ {
@@ -31,9 +34,14 @@ func (r *Run) Copy(ctx context.Context) error {
 		err = errors.Join(err, r.o.Journal.Flush(), r.o.Dest.Sync(ctx))
 	}
 	if ctx.Err() != nil {
-		return ctx.Err()
+		return stopped(ctx)
 	}
 	return err
+}
+
+// stopped returns why ctx has ended.
+func stopped(ctx context.Context) error {
+	return fmt.Errorf("%w. Run the command again to go on", context.Cause(ctx))
 }
 
 func (c *copier) copySource(ctx context.Context, s *Source) error {

@@ -64,11 +64,10 @@ func (c *copier) create(ctx context.Context, in *inode) error {
 		steps = append(steps, Step{Op: OpCreate, Path: cmp.Or(temp, to), Entry: e, Data: data})
 	}
 	steps = append(steps, c.can.finishSteps(cmp.Or(temp, to), e, in.names)...)
-	c.batch.add(ctx, &job{to: to, temp: temp, Change: Change{Steps: steps}, done: func(finished bool) {
+	c.batch.add(ctx, &job{to: to, temp: temp, links: int64(len(in.names) - 1), Change: Change{Steps: steps}, done: func(finished bool) {
 		if finished {
 			counter.Add(1)
 			c.Bytes.Add(int64(len(data)))
-			c.Links.Add(int64(len(in.names) - 1))
 		}
 		c.releaseNames(ctx, in.names)
 	}})
@@ -77,7 +76,7 @@ func (c *copier) create(ctx context.Context, in *inode) error {
 
 // appearsWhole reports whether e can be created in d under its own name, without anybody seeing a part of it.
 func (c *copier) appearsWhole(e *Entry, d *dir) bool {
-	return e.Type != fsapi.TypeRegular || c.can.Transactions && len(e.Xattrs) == 0 && !d.passesACL()
+	return c.can.Transactions && len(e.Xattrs) == 0 && !d.passesACL()
 }
 
 // read returns the content of a small file, or else writes it to the temporary file temp. It updates in.entry if

@@ -201,10 +201,7 @@ func (c *copier) keep(ctx context.Context, in *inode, kept *name) {
 	}
 	c.Same.Add(int64(same))
 	steps := slices.Concat(plan.first, linkSteps(to, links), plan.mode, plan.retention)
-	c.batch.add(ctx, &job{to: to, Change: Change{Steps: steps}, done: func(bool) {
-		c.Links.Add(int64(len(links)))
-		c.releaseNames(ctx, in.names)
-	}})
+	c.batch.add(ctx, &job{to: to, links: int64(len(links)), Change: Change{Steps: steps}, done: func(bool) { c.releaseNames(ctx, in.names) }})
 }
 
 func (c *copier) announceLinks(ctx context.Context, links []name) {

@@ -7,11 +7,11 @@ import (
 	"io"
 	"iter"
 	"os"
-	"path"
 	"path/filepath"
 	"slices"
 	"strings"
 
+	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -19,7 +19,7 @@ import (
 type Local struct {
 	name   string   // as it was given
 	root   string   // without symlinks
-	mounts []string // see Without
+	hidden []string // see Without
 }
 
 var _ Tree = (*Local)(nil)
@@ -33,14 +33,21 @@ func NewLocal(dir string) *Local {
 	return &Local{name: dir, root: root}
 }
 
-// Without returns the tree without some mounts of volumes in it, which are absolute paths without symlinks. They are
-// not listed, and the directories around them cannot be removed.
-func (l *Local) Without(mounts []string) *Local { return &Local{l.name, l.root, mounts} }
+// Without returns the tree without some names in it, such as mounts of volumes, which are absolute paths without
+// symlinks. They are not listed, and the directories around them cannot be removed.
+func (l *Local) Without(names ...string) *Local {
+	return &Local{l.name, l.root, slices.Concat(l.hidden, names)}
+}
 
 // String implements Tree.
 func (l *Local) String() string { return l.name }
 
-func (l *Local) at(p string) string { return path.Join(l.root, p) }
+func (l *Local) at(p string) string {
+	if p == "" {
+		return l.root
+	}
+	return strings.TrimSuffix(l.root, "/") + "/" + p
+}
 
 func (l *Local) wrap(err error, what, p string) error {
 	if err == nil {
@@ -70,7 +77,7 @@ func (l *Local) List(_ context.Context, dir string) iter.Seq2[*Entry, error] {
 		names, err := l.names(dir)
 		for _, name := range names {
 			p := join(dir, name)
-			if len(l.mounts) > 0 && slices.Contains(l.mounts, l.at(p)) {
+			if len(l.hidden) > 0 && slices.Contains(l.hidden, l.at(p)) {
 				continue
 			}
 			e, err := l.stat(p)
@@ -127,11 +134,25 @@ func (l *Local) Apply(_ context.Context, changes ...*Change) {
 	for _, c := range changes {
 		for ; len(c.Steps) > 0; c.Steps = c.Steps[1:] {
 			if err := l.step(&c.Steps[0]); err != nil {
-				c.Err = l.wrap(err, c.Steps[0].verb(), c.Steps[0].Path)
+				c.Err = l.wrap(explain(err, &c.Steps[0]), c.Steps[0].verb(), c.Steps[0].Path)
 				break
 			}
 		}
 	}
+}
+
+// explain says what file systems such as exFAT mean by their errors.
+func explain(err error, s *Step) error {
+	switch kind := localKind(err); {
+	case s.Op == OpCreate && s.Entry.Type != fsapi.TypeRegular && !s.Entry.isDir() && (kind == fsapi.NotSupported || kind == fsapi.NotPermitted || kind == fsapi.IO):
+		return fsapi.Errorf(kind, "%w: if the destination cannot store a %s, --exclude it", err, api.TypeName(s.Entry.Type))
+	case s.Op != OpRename && (s.Op != OpCreate || !s.Entry.isDir()):
+	case kind == fsapi.NotExist, kind == fsapi.Invalid:
+		return fsapi.Errorf(kind, "%w: if the destination does not accept this name, rename it or --exclude it", err)
+	case kind == fsapi.Exist:
+		return fsapi.Errorf(kind, "%w: if the destination has the name in another case, rename it there, or use --delete", err)
+	}
+	return err
 }
 
 func (l *Local) step(s *Step) error {
@@ -143,8 +164,8 @@ func (l *Local) step(s *Step) error {
 	case OpCreate:
 		return l.create(name, s)
 	case OpRemove:
-		if i := slices.IndexFunc(l.mounts, func(m string) bool { return strings.HasPrefix(m, name+"/") }); i >= 0 {
-			return fsapi.Errorf(fsapi.Busy, "a volume is mounted at %s, and would be emptied: unmount it first", l.mounts[i])
+		if i := slices.IndexFunc(l.hidden, func(m string) bool { return strings.HasPrefix(m, name+"/") }); i >= 0 {
+			return fsapi.Errorf(fsapi.Busy, "a volume is mounted at %s, and would be emptied: unmount it first (or the server keeps its data there)", l.hidden[i])
 		}
 		return bare(os.Remove(name))
 	case OpLink, OpRename:

@@ -4,11 +4,13 @@ import (
 	"context"
 	"crypto/rand"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/mountinfo"
 )
 
 // probeACL is u::rw-,u:1:---,g::---,m::---,o::--- in the kernel's form.
@@ -24,7 +26,7 @@ func (l *Local) Capabilities(ctx context.Context) Capabilities {
 	name, link := tempPrefix+id, tempPrefix+rand.Text()
 	want := &Entry{Type: fsapi.TypeRegular, Uid: 1, Gid: 1, Mode: 0o741, Mtime: time.Unix(1e9+1, 987654321)}
 	if err != nil || do(ctx, l, Step{Op: OpCreate, Path: name, Entry: want}) != nil {
-		return can
+		return l.guess(can)
 	}
 	defer func() { // what stays is removed by the next copy
 		for _, s := range []Step{{Op: OpRemove, Path: name}, {Op: OpRemove, Path: link}, {Op: OpTimes, Entry: root}} {
@@ -58,6 +60,20 @@ func (l *Local) Capabilities(ctx context.Context) Capabilities {
 	}
 	_, err = l.Stat(ctx, tempPrefix+strings.ToLower(id))
 	can.FoldsCase = err == nil
+	return can
+}
+
+// guess judges by the type of a file system that cannot be tried, because it is read-only or full.
+func (l *Local) guess(can Capabilities) Capabilities {
+	table := mountinfo.Table("self")
+	for dir, below := l.root, ""; dir != below; dir, below = filepath.Dir(dir), dir {
+		if m, ok := mountinfo.At(table, dir); ok {
+			if slices.Contains([]string{"vfat", "msdos", "exfat", "ntfs", "ntfs3", "fuseblk"}, m.Type) {
+				return Capabilities{Superuser: can.Superuser, Resolution: 2 * time.Second}
+			}
+			break
+		}
+	}
 	return can
 }
 

@@ -1,6 +1,7 @@
 package transfer
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -16,6 +17,7 @@ import (
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/vfs"
 )
 
 // Remote is a directory of a volume of a server.
@@ -77,7 +79,7 @@ func (r *Remote) send(ctx context.Context, method, prefix, p string, q url.Value
 func (r *Remote) List(ctx context.Context, dir string) iter.Seq2[*Entry, error] {
 	return func(yield func(*Entry, error) bool) {
 		for after, last := "", ""; ; {
-			page, err := get[api.Listing](ctx, r, "/v1/ls", dir, url.Values{"after": {after}, "xattrs": {"true"}})
+			page, err := r.page(ctx, dir, after)
 			var list []*Entry
 			if err == nil {
 				list, err = r.entriesOf(dir, &page, last)
@@ -98,6 +100,22 @@ func (r *Remote) List(ctx context.Context, dir string) iter.Seq2[*Entry, error] 
 	}
 }
 
+func (r *Remote) page(ctx context.Context, dir, after string) (page api.Listing, err error) {
+	resp, err := r.do(ctx, "GET", "/v1/ls", dir, url.Values{"after": {after}, "xattrs": {"true"}}, http.Header{"Accept": {api.PackedListing}}, nil)
+	if err != nil {
+		return page, err
+	}
+	defer resp.Body.Close()
+	var body bytes.Buffer
+	body.Grow(16 << 10)
+	if _, err = body.ReadFrom(resp.Body); err == nil && resp.Header.Get("Content-Type") == api.PackedListing {
+		page, err = api.UnpackListing(body.Bytes())
+	} else if err == nil { // before 0.14.0
+		err = json.Unmarshal(body.Bytes(), &page)
+	}
+	return page, fsapi.Wrap(fsapi.IO, err, "read the server's answer")
+}
+
 // entriesOf checks and sorts a page of a listing, whose paths must all follow last.
 func (r *Remote) entriesOf(dir string, page *api.Listing, last string) ([]*Entry, error) {
 	list := make([]*Entry, len(page.Entries))
@@ -106,7 +124,7 @@ func (r *Remote) entriesOf(dir string, page *api.Listing, last string) ([]*Entry
 		if name == "" || name == "." || name == ".." || strings.ContainsAny(name, "/\x00") {
 			return nil, fsapi.Errorf(fsapi.Corrupt, "%s: the server lists %q, which is not a valid name", r.at(dir), name)
 		}
-		if list[i] = entryFrom(join(dir, name), &page.Entries[i]); list[i].Path <= last {
+		if list[i] = r.entryOf(join(dir, name), &page.Entries[i]); list[i].Path <= last {
 			return nil, fsapi.Errorf(fsapi.Corrupt, "%s: the server lists %q out of order", r.at(dir), name)
 		}
 	}
@@ -117,7 +135,7 @@ func (r *Remote) entriesOf(dir string, page *api.Listing, last string) ([]*Entry
 // Stat implements Tree.
 func (r *Remote) Stat(ctx context.Context, p string) (*Entry, error) {
 	m, err := get[api.Meta](ctx, r, "/v1/meta", p, nil)
-	return entryFrom(p, &m), err
+	return r.entryOf(p, &m), err
 }
 
 // Resolved returns the tree that r's root leads to if that is a symlink, and else r.
@@ -158,13 +176,19 @@ func (r *Remote) Above(ctx context.Context) (list []Place, err error) {
 	}
 }
 
-func entryFrom(p string, m *api.Meta) *Entry {
+const snapshots = "/" + vfs.VirtualName + "/snapshots/"
+
+func (r *Remote) entryOf(p string, m *api.Meta) *Entry {
 	e := &Entry{
 		Path: p, Type: api.TypeNamed(m.Type), Mode: m.Mode, Uid: m.Uid, Gid: m.Gid, Nlink: m.Nlink, Rdev: m.Rdev,
 		Atime: m.Atime, Mtime: m.Mtime, Ctime: m.Ctime, Target: api.TextOrRaw(m.Target, m.RawTarget), ID: FileID{Ino: m.Ino},
 	}
 	if e.Type == fsapi.TypeRegular {
 		e.Size = m.Size
+	}
+	if e.Nlink > 1 && strings.HasPrefix(r.at(p), snapshots) { // each snapshot numbers its inodes like the volume
+		name, _, _ := strings.Cut(strings.TrimPrefix(r.at(p), snapshots), "/")
+		e.ID.Dev = sumOf(name).path
 	}
 	for name, v := range m.Xattrs {
 		if !copied(name) {

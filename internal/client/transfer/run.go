@@ -9,7 +9,9 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"syscall"
 
+	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/client/exclude"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
@@ -73,11 +75,13 @@ type Run struct {
 
 	walkers, workers chan struct{} // a token for each goroutine
 	running          sync.WaitGroup
+	abort            context.CancelCauseFunc // ends the present Copy or Verify
 
 	mu          sync.Mutex
-	failures    []Failure       // guarded by mu
-	differences []Difference    // guarded by mu
-	losses      map[string]Loss // by What; guarded by mu
+	failures    []Failure           // guarded by mu
+	failed      map[uint64]struct{} // hashes of their paths, all of them; guarded by mu
+	differences []Difference        // guarded by mu
+	losses      map[string]Loss     // by What; guarded by mu
 }
 
 // New prepares a copy. It fails if a source is no directory, or if the copy would go into itself.
@@ -91,7 +95,7 @@ func New(ctx context.Context, o Options) (*Run, error) {
 	// The destination itself gets its time after the others have been made in it.
 	o.Sources = slices.SortedStableFunc(slices.Values(o.Sources), func(a, b Source) int { return min(len(b.Into), 1) - min(len(a.Into), 1) })
 	r := &Run{
-		o: o, temp: tempPrefix + rand.Text()[:tempIDLen/2], losses: map[string]Loss{},
+		o: o, temp: tempPrefix + rand.Text()[:tempIDLen/2], losses: map[string]Loss{}, failed: map[uint64]struct{}{},
 		walkers: make(chan struct{}, o.Workers-1), workers: make(chan struct{}, o.Workers),
 	}
 	for _, s := range o.Sources {
@@ -164,14 +168,28 @@ func (r *Run) Failures() []Failure {
 	return slices.Clone(r.failures)
 }
 
+// fatal reports whether an error would be that of all other files too.
+func fatal(err error) bool {
+	return errors.Is(err, client.ErrNoServer) || errors.Is(err, fsapi.Unauthorized) || errors.Is(err, syscall.EROFS)
+}
+
+// fail counts the first failure of a path, or ends the run.
 func (r *Run) fail(ctx context.Context, p string, err error) {
 	if err == nil || ctx.Err() != nil {
 		return
 	}
-	r.Failed.Add(1)
+	if fatal(err) {
+		r.abort(err)
+		return
+	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if len(r.failures) < maxFailures {
+	key := sumOf(p).path
+	if _, again := r.failed[key]; again {
+		return
+	}
+	r.failed[key] = struct{}{}
+	if r.Failed.Add(1); len(r.failures) < maxFailures {
 		r.failures = append(r.failures, Failure{cmp.Or(p, "."), err})
 	}
 }

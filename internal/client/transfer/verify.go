@@ -24,6 +24,8 @@ type linkedCopy struct {
 // Losses and Excluded. Each path that differs is a failure, but for an Extra one that Options.Delete would leave.
 // The error is of what ended it as a whole.
 func (r *Run) Verify(ctx context.Context) error {
+	ctx, r.abort = context.WithCancelCause(ctx)
+	defer r.abort(nil)
 	r.differences, r.losses = nil, map[string]Loss{}
 	r.Excluded.Store(0)
 	v := &verifier{Run: r, copies: map[inodeKey]linkedCopy{}, sources: map[FileID]inodeKey{}}
@@ -34,7 +36,7 @@ func (r *Run) Verify(ctx context.Context) error {
 		}
 		r.walk(ctx, v, root)
 	}
-	return ctx.Err()
+	return context.Cause(ctx)
 }
 
 // explanations complete the sentence "the copy ...".

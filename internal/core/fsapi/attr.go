@@ -69,6 +69,8 @@ type Dirent struct {
 	Type   FileType
 	Cookie uint64 // position after this entry: unique within the directory for as long as the entry lives; > 2
 	Attr   Attr   // set where the reader asked for attributes
+	// NoXattrs, if set, says that the file had no extended attributes when Attr was read. It does not cross the wire.
+	NoXattrs bool
 }
 
 // Cred holds the effective ids of the caller, and the options and identity of its call. Groups are the supplementary

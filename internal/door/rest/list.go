@@ -45,7 +45,7 @@ func (d *Door) serveList(w http.ResponseWriter, r *http.Request, q listQuery) er
 	for i := range p.entries {
 		e, m := &p.entries[i], &page.Entries[i]
 		removed, err := vfs.ReadEntry(ctx, t.fs, cred, dir, e, func(a *fsapi.Attr) (err error) {
-			if *m, err = t.entryMeta(ctx, &fsapi.Dirent{Name: e.Name, Attr: *a}); err == nil && q.Xattrs {
+			if *m, err = t.entryMeta(ctx, &fsapi.Dirent{Name: e.Name, Attr: *a}); err == nil && q.Xattrs && (!e.NoXattrs || a.Ino != e.Ino) {
 				m.Xattrs, err = readXattrs(ctx, t.fs, a.Ino)
 			}
 			return err
@@ -54,7 +54,13 @@ func (d *Door) serveList(w http.ResponseWriter, r *http.Request, q listQuery) er
 			return err
 		}
 	}
-	return writeJSON(w, http.StatusOK, page)
+	if r.Header.Get("Accept") != api.PackedListing {
+		return writeJSON(w, http.StatusOK, page)
+	}
+	w.Header().Set("Content-Type", api.PackedListing)
+	w.Header().Set("Cache-Control", "no-store") // a cache would not tell it from the JSON
+	_, err = w.Write(page.Pack())
+	return err
 }
 
 // resolveDir returns the target's inode number, or fsapi.NotDir.

@@ -355,6 +355,7 @@ func (m *mutation) checkLeases(endSeq uint64) error {
 // refreshLeasedEntry updates the attributes of a listed entry, after recalling any lease on it.
 func (fs *FS) refreshLeasedEntry(ctx context.Context, e *fsapi.Dirent) error {
 	if fs.leases.leasedToOther(ctx, e.Ino) {
+		e.NoXattrs = false
 		a, err := fs.Getattr(ctx, e.Ino)
 		if err == nil {
 			e.Attr = a
