@@ -33,13 +33,8 @@ func volumeMounts(dir string) (below []string) {
 	return below
 }
 
-// realPath is a path without symlinks, if it exists.
-func realPath(p string) string {
-	if at, err := filepath.EvalSymlinks(p); err == nil {
-		return at
-	}
-	return p
-}
+// driveMark is in the directory of every drive.
+const driveMark = ".strake"
 
 // storeDirs are the data directory and the drives of the server, as far as they are on this machine and the caller may know.
 func storeDirs(g *globals) (dirs []string) {
@@ -49,7 +44,7 @@ func storeDirs(g *globals) (dirs []string) {
 	}
 	list, _ := client.Call[api.Drives](g.ctx, g.client(), "GET", "/v1/admin/drives", nil)
 	for _, d := range list.Drives {
-		if filepath.IsAbs(d.Location) && has(filepath.Join(d.Location, ".strake")) {
+		if filepath.IsAbs(d.Location) && has(filepath.Join(d.Location, driveMark)) {
 			dirs = append(dirs, realPath(d.Location))
 		}
 	}

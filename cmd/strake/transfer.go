@@ -20,6 +20,9 @@ import (
 // remoteMark starts a path on the server, where both kinds are possible.
 const remoteMark = "strake:"
 
+// errEmptyPath keeps an unset variable of a script from meaning the current directory.
+var errEmptyPath = fsapi.Errorf(fsapi.Invalid, "a path is empty: write . for the current directory, or / for the top of the volume")
+
 // copyFlags are those that migrate and sync share.
 type copyFlags struct {
 	Volume      string   `help:"Volume." short:"V"`
@@ -65,7 +68,7 @@ func addPatterns(list *exclude.List, file string) error {
 type migrateCmd struct {
 	Paths []string `arg:"" in:"volume,last" help:"Local directories, then the directory of the volume that they go to. A directory keeps its name there, unless it ends in a slash: then what it holds goes there. Or buckets of an S3 server: s3://BUCKET for each, or s3:// for all."`
 	copyFlags
-	Delete  bool   `help:"Move to the trash what an earlier run brought and the source no longer has."`
+	Delete  bool   `help:"Remove what an earlier run brought and the source no longer has. It goes to the trash, unless the policy turns that off."`
 	Journal string `help:"Journal file, which remembers what earlier runs brought (default: one for these directories in the user's cache)." type:"path" placeholder:"FILE"`
 	migrateS3Flags
 }
@@ -79,6 +82,9 @@ func (c *migrateCmd) Run(g *globals) error {
 	}
 	if len(c.Paths) < 2 {
 		return fsapi.Errorf(fsapi.Invalid, "name one or more local directories, and where they go")
+	}
+	if slices.Contains(c.Paths, "") {
+		return errEmptyPath
 	}
 	o, err := c.options(c.Delete)
 	if err != nil {
@@ -127,7 +133,7 @@ func (f *copyFlags) into(g *globals, o *transfer.Options, dest string, dirs []st
 		if !endsInSlash(dir) && abs != filepath.Dir(abs) {
 			s.Into = filepath.Base(abs)
 		}
-		if _, err := s.Tree.Above(g.ctx); err != nil { // before anything is made
+		if _, err := s.Root(g.ctx); err != nil { // before anything is made
 			return err
 		}
 		o.Sources = append(o.Sources, s)
@@ -177,6 +183,9 @@ func (c *syncCmd) Run(g *globals) error {
 	if in == out {
 		return fsapi.Errorf(fsapi.Invalid, "one of the two is on the server, written as strake:/PATH, and the other a directory of this machine")
 	}
+	if c.From == "" || c.To == "" {
+		return errEmptyPath
+	}
 	o, err := c.options(c.Delete)
 	if err != nil {
 		return err
@@ -201,6 +210,9 @@ func (f *copyFlags) outOf(g *globals, o *transfer.Options, from, dir string) err
 		return err
 	}
 	o.Sources = []transfer.Source{{Tree: transfer.NewRemote(g.client(), f.Volume, from).Resolved(g.ctx)}}
+	if _, err := o.Sources[0].Root(g.ctx); err != nil { // before anything is made
+		return err
+	}
 	dir, err := filepath.Abs(dir)
 	if err == nil && !o.DryRun {
 		err = os.MkdirAll(dir, 0o755)
@@ -232,7 +244,7 @@ func (f *copyFlags) run(g *globals, o transfer.Options) error {
 	rep := reportOf(run, f.DryRun, start)
 	if n := len(rep.paths(transfer.Leftover)); n > 0 && !o.DryRun && attended(g) {
 		rep.print(os.Stderr)
-		rep.list(os.Stderr, transfer.Leftover, "no longer in the source")
+		listPaths(os.Stderr, "no longer in the source", rep.paths(transfer.Leftover))
 		if agrees(g, fmt.Sprintf("Move %s that earlier runs brought to the trash?", number(int64(n), "name"))) {
 			return errDeleteWanted
 		}

@@ -37,6 +37,7 @@ type transferReport struct {
 	Failures  []transferFailure `json:"failures"`
 
 	Differences []transferDifference `json:"differences"`
+	Replaced    []string             `json:"replaced"`
 	NotStored   []transferLoss       `json:"not_stored"`
 	Erasable    *bool                `json:"source_can_be_erased,omitempty"` // only after a verification
 	Verdict     string               `json:"verdict,omitempty"`              // likewise
@@ -67,6 +68,7 @@ func reportOf(run *transfer.Run, dry bool, start time.Time) *transferReport {
 		Attrs: c.Attrs.Load(), Same: c.Same.Load(), SameBytes: c.SameBytes.Load(), Deleted: c.Deleted.Load(), Excluded: c.Excluded.Load(),
 		Verified: c.Verified.Load(), Failed: c.Failed.Load(), Seconds: time.Since(start).Seconds(),
 		Failures: []transferFailure{}, Differences: []transferDifference{}, NotStored: []transferLoss{},
+		Replaced: append([]string{}, run.Replaced()...),
 	}
 	for _, f := range run.Failures() {
 		rep.Failures = append(rep.Failures, transferFailure{f.Path, f.Err.Error()})
@@ -108,6 +110,8 @@ func (r *transferReport) judge(inUse []string) {
 	switch lacks, extra := r.lacks(), len(r.paths(transfer.Extra)); {
 	case r.Failed > 0:
 		r.Verdict = "Do not erase the source: the copy is not the same. --json lists every difference."
+	case r.Verified == 0 && r.Excluded == 0 && len(inUse) == 0:
+		r.Verdict = "The source is empty, so nothing was compared. Is it mounted?"
 	case len(inUse) > 0:
 		r.Verdict = "Do not erase the source as a whole: that would destroy the copy, which is stored or mounted in " + strings.Join(inUse, " and ") + ". The rest has been copied."
 	case len(lacks) > 0:
@@ -152,23 +156,27 @@ func (r *transferReport) printNotes(w io.Writer) {
 	for _, l := range r.NotStored {
 		inert.Fprintf(w, "note: the destination cannot store %s (%s, such as %s)\n", l.What, number(l.Files, "file"), l.Example)
 	}
-	r.list(w, transfer.Extra, "only in the destination, and left alone")
+	listPaths(w, "only in the destination, and left alone", r.paths(transfer.Extra))
+	if r.DryRun {
+		listPaths(w, "created or changed in Strake, and would be replaced", r.Replaced)
+	} else {
+		listPaths(w, "created or changed in Strake, and replaced (see strake trash list)", r.Replaced)
+	}
 	for _, f := range r.Failures {
 		inert.Fprintf(w, "strake: %s: %s\n", f.Path, f.Error)
 	}
 	if n := len(r.paths(transfer.Leftover)); n > 0 {
 		if r.Erasable == nil { // else they are among the failures
-			r.list(w, transfer.Leftover, "no longer in the source")
+			listPaths(w, "no longer in the source", r.paths(transfer.Leftover))
 		}
 		fmt.Fprintf(w, "warning: the source no longer has %s that earlier runs brought. A program may misread such a file, as a database its old log: "+
 			"run this again with --delete to move them to the trash\n", number(int64(n), "name"))
 	}
 }
 
-// list prints the first paths that differ in one way.
-func (r *transferReport) list(w io.Writer, kind transfer.Kind, label string) {
+// listPaths prints the first paths, each after a label.
+func listPaths(w io.Writer, label string, paths []string) {
 	const most = 100
-	paths := r.paths(kind)
 	for _, p := range paths[:min(len(paths), most)] {
 		inert.Fprintf(w, "%s: %s\n", label, p)
 	}

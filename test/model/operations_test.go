@@ -109,6 +109,7 @@ var operations = []operation{
 	{name: "lifecycle", feature: "versions", weight: 1, run: refuseLifecycleDate},
 	{name: "version-limit", feature: "versions", via: anyDoor, run: limitVersions},
 	{name: "foreign-objects", run: putForeignObjects},
+	{name: "migrate", via: can[lister], run: migrate},
 
 	{name: "quota", feature: "quotas", weight: 3, draw: drawQuota, run: setQuota, anyVolume: true},
 	{name: "chown", feature: "quotas", weight: 2, draw: drawOld, run: chown},

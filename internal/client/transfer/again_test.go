@@ -16,6 +16,8 @@ import (
 	"github.com/strakefs/strake/internal/client/transfer"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/vfs"
+	"github.com/strakefs/strake/internal/vfs/model"
 )
 
 // migration is a copy with a journal, which is run again and again.
@@ -222,4 +224,41 @@ func TestLargeDirectory(t *testing.T) {
 	}
 	r := run(t, m.Options)
 	equal(t, "copied, unchanged and deleted", []int64{r.Files.Load(), r.Same.Load(), r.Deleted.Load()}, []int64{834 + 833, 833, 834})
+}
+
+// restarting is a volume that loses what was written through a handle and not synced, as if its server
+// restarted after every request.
+type restarting struct{ vfs.FS }
+
+type volatileFile struct {
+	vfs.File
+	lose func() // nil: nothing is unsynced
+}
+
+func (r restarting) Open(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags) (vfs.File, error) {
+	f, err := r.FS.Open(ctx, c, ino, flags)
+	if err != nil || flags&vfs.OpenWrite == 0 {
+		return f, err
+	}
+	a, err := f.Attr(ctx)
+	return &volatileFile{f, func() { _, _ = r.Setattr(ctx, c, ino, vfs.SetAttr{Size: &a.Size}) }}, err
+}
+
+func (f *volatileFile) Sync(ctx context.Context, dataOnly bool) error {
+	f.lose = nil
+	return f.File.Sync(ctx, dataOnly)
+}
+
+func (f *volatileFile) Close() error {
+	if f.lose != nil {
+		f.lose()
+	}
+	return f.File.Close()
+}
+
+// A file that takes several requests has all its parts, whenever the server restarts.
+func TestRestartBetweenParts(t *testing.T) {
+	m := newMigration(t, transfer.NewRemote(serve(t, restarting{model.New(model.Options{})}), "", "/"), map[string]string{"sparse": "first"})
+	m.sh("truncate -s 1M sparse; echo last >>sparse")
+	run(t, m.Options)
 }

@@ -2,9 +2,12 @@ package transfer
 
 import (
 	"context"
+	"errors"
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
 // Bounds of what is gathered before it is sent.
@@ -16,10 +19,11 @@ const (
 // job is a change of the destination that the walk does not wait for.
 type job struct {
 	Change
-	to     string // for messages
-	temp   string // a file that goes if the job cannot be finished; "": none
-	links  int64  // that are to be made, and have not failed
-	failed bool   // a step has failed
+	to           string // for messages
+	temp         string // a file that goes if the job cannot be finished; "": none
+	links        int64  // that are to be made, and have not failed
+	mayBeRefused bool   // a lack of permission is no failure
+	failed       bool   // a step has failed
 	// done is called at the end. finished says that no step has failed that others depend on.
 	done func(finished bool)
 }
@@ -83,6 +87,10 @@ func (b *batcher) run(ctx context.Context, jobs []*job) {
 }
 
 func (b *batcher) report(ctx context.Context, j *job) {
+	if j.mayBeRefused && (errors.Is(j.Err, fsapi.Access) || errors.Is(j.Err, fsapi.NotPermitted)) {
+		j.Steps = j.Steps[:1] // nor may its mode be changed in part
+		return
+	}
 	to := j.to
 	if s := &j.Steps[0]; s.Op == OpLink {
 		j.links--

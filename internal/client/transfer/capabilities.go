@@ -1,12 +1,15 @@
 package transfer
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/binary"
 	"maps"
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/strakefs/strake/internal/vfs"
 )
 
 // Capabilities is what a caller can store in a tree.
@@ -53,9 +56,24 @@ func (c *Capabilities) sameTime(t, stored time.Time) bool {
 	return t.Sub(stored).Abs() < c.Resolution
 }
 
+// The years in which the dates of FAT, ext4 and XFS begin and end, in any time zone.
+var (
+	firstYears = []int{1901, 1979, 1980}
+	lastYears  = []int{2038, 2107, 2108, 2446, 2486}
+)
+
+// bestTime reports whether stored is the same time as t, or the nearest date that a local file system has.
+func (c *Capabilities) bestTime(t, stored time.Time) bool {
+	if c.sameTime(t, stored) {
+		return true
+	}
+	year, wanted := stored.UTC().Year(), t.UTC().Year()
+	return !c.Transactions && (wanted < year && slices.Contains(firstYears, year) || wanted > year && slices.Contains(lastYears, year))
+}
+
 // Loss is something of the source that the destination cannot store.
 type Loss struct {
-	What    string // "owners", "modes", "hard links", "exact times", or "attribute NAME"
+	What    string // "owners", "modes", "hard links", "exact times", "earlier versions of objects", or "attribute NAME"
 	Files   int64
 	Example string // a path in the destination
 	// Harmless says that it only configures the source's file system, or repeats the mode.
@@ -89,6 +107,9 @@ func (r *Run) fit(e *Entry, to string) {
 			r.lose("attribute "+name, to, harmlessXattr(name, value))
 			private = private || name == accessACL
 		}
+	}
+	if bytes.Contains(e.Xattrs[vfs.BucketXattr], []byte(`"versioning"`)) {
+		r.lose("earlier versions of objects", to, false)
 	}
 	if private { // without its ACL, the mode might admit somebody whom that kept out
 		e.Mode &= 0o700

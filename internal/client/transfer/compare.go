@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/vfs"
 )
 
 // Kind is the way in which a copy differs from its source. The values appear in JSON.
@@ -64,7 +65,7 @@ func (c *Capabilities) attrsDiffer(e, old *Entry) (kinds []Kind) {
 	add(DiffOwner, e.Uid != old.Uid && c.setsOwner())
 	add(DiffGroup, e.Gid != old.Gid && c.setsGroup(e.Gid))
 	add(DiffMode, (e.Mode^old.Mode)&keptModeBits != 0 && keepsModes && c.Modes && !isSymlink)
-	add(DiffMtime, !c.sameTime(e.Mtime, old.Mtime) && (keepsSymlinkTimes || !isSymlink))
+	add(DiffMtime, !c.bestTime(e.Mtime, old.Mtime) && (keepsSymlinkTimes || !isSymlink))
 	for _, name := range c.xattrsDiffer(e, old) {
 		isACL := strings.HasPrefix(name, aclPrefix)
 		add(DiffACL, isACL)
@@ -76,7 +77,7 @@ func (c *Capabilities) attrsDiffer(e, old *Entry) (kinds []Kind) {
 // xattrsDiffer names the extended attributes that must be set or removed to make old like e.
 func (c *Capabilities) xattrsDiffer(e, old *Entry) (names []string) {
 	for name, value := range e.Xattrs {
-		if was, ok := old.Xattrs[name]; !ok || !bytes.Equal(value, was) {
+		if was, ok := old.Xattrs[name]; !ok || !bytes.Equal(value, was) && (name != vfs.ObjectXattr || !c.Transactions) { // a server rewrites that
 			names = append(names, name)
 		}
 	}

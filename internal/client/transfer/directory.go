@@ -96,6 +96,10 @@ func (c *copier) enter(ctx context.Context, dirs []*dir) (entered []*dir) {
 			c.say("mkdir", d.to)
 			c.modify(ctx, d.parent)
 		}
+		if d.old != nil {
+			brought, _ := c.o.Journal.brought(d.to, d.old)
+			c.noteReplaced(d.to, brought)
+		}
 		changes[i].Steps = c.can.mkdirSteps(d)
 	}
 	c.apply(ctx, changes...)
@@ -149,8 +153,11 @@ func (c *copier) release(ctx context.Context, d *dir) {
 		c.release(ctx, d.parent)
 		return
 	}
-	c.batch.add(ctx, &job{to: d.to, Change: Change{Steps: steps}, done: func(bool) { c.release(ctx, d.parent) }})
+	c.batch.add(ctx, &job{to: d.to, mayBeRefused: c.othersRoot(d), Change: Change{Steps: steps}, done: func(bool) { c.release(ctx, d.parent) }})
 }
+
+// othersRoot reports whether d is the destination itself, and may be somebody else's: a shared folder, or the top of a disk.
+func (r *Run) othersRoot(d *dir) bool { return d.to == "" && !r.can.Superuser }
 
 func (c *copier) leave(ctx context.Context, d *dir) { c.release(ctx, d) }
 

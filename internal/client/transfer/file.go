@@ -53,6 +53,9 @@ func (c *copier) create(ctx context.Context, in *inode) error {
 	c.announceLinks(ctx, in.names[1:])
 	e := in.entry
 	for i := range in.names {
+		if in.names[i].taken {
+			c.noteReplaced(in.names[i].to(), in.names[i].brought)
+		}
 		// If the old copy looks right, the next run could not tell whether it has been replaced.
 		c.o.Journal.add(in.names[i].to(), e, true, in.names[i].like == unlike)
 	}

@@ -45,6 +45,12 @@ func (n *name) to() string { return join(n.dir.to, n.base) }
 // file implements visitor.
 func (c *copier) file(ctx context.Context, d *dir, e, old *Entry) {
 	n := name{dir: d, base: strings.Clone(e.Name())}
+	if s, other := c.inOtherSource(ctx, d.src, n.to(), true); s != nil {
+		if other == nil || c.quickCheck(e, other, true) == unlike {
+			c.fail(ctx, n.to(), fsapi.Errorf(fsapi.Exist, "both %s and %s have it, and the latter's is copied: copy them to different directories", d.src.Tree, s.Tree))
+		}
+		return
+	}
 	if old.isDir() {
 		if !c.removeDir(ctx, d, old) {
 			return
@@ -188,6 +194,9 @@ func (c *copier) keep(ctx context.Context, in *inode, kept *name) {
 		stays := n.taken && n.id == kept.id
 		if c.o.Journal.add(n.to(), e, n.brought || !stays, stays || n.like == unlike); !stays {
 			links = append(links, n)
+		}
+		if n.taken && n.like == unlike {
+			c.noteReplaced(n.to(), n.brought)
 		}
 	}
 	c.announceLinks(ctx, links)

@@ -146,6 +146,8 @@ func explain(err error, s *Step) error {
 	switch kind := localKind(err); {
 	case s.Op == OpCreate && s.Entry.Type != fsapi.TypeRegular && !s.Entry.isDir() && (kind == fsapi.NotSupported || kind == fsapi.NotPermitted || kind == fsapi.IO):
 		return fsapi.Errorf(kind, "%w: if the destination cannot store a %s, --exclude it", err, api.TypeName(s.Entry.Type))
+	case s.Op == OpSetXattr && kind == fsapi.NoSpace:
+		return fsapi.Errorf(kind, "%w, or the attribute is too large for this file system", err)
 	case s.Op != OpRename && (s.Op != OpCreate || !s.Entry.isDir()):
 	case kind == fsapi.NotExist, kind == fsapi.Invalid:
 		return fsapi.Errorf(kind, "%w: if the destination does not accept this name, rename it or --exclude it", err)

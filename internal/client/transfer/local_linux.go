@@ -61,6 +61,9 @@ func (l *Local) stat(p string) (*Entry, error) {
 		return &Entry{}, l.wrap(err, "stat", p)
 	}
 	e := entryOf(p, &st)
+	if e.isDir() && st.Ino == 2 && st.Nlink == 1 && st.Size == 0 { // btrfs shows this for a subvolume in a snapshot, with the present time
+		e.Atime, e.Mtime = time.Unix(0, 0), time.Unix(0, 0)
+	}
 	if e.Type == fsapi.TypeSymlink {
 		if e.Target, err = os.Readlink(name); err != nil {
 			return &Entry{}, l.wrap(bare(err), "readlink", p)

@@ -185,22 +185,20 @@ func (r *Remote) Write(ctx context.Context, p string, from Reader, tick func(int
 	if err != nil || end == size {
 		return err
 	}
-	if err := r.send(ctx, "PATCH", "/v1/files", p, url.Values{"sync": {"true"}}, nil); err != nil {
-		return err
-	}
 	hole := r.op("setattr", p)
 	hole.Size = &size
 	return r.c.Batch(ctx, r.volume, hole)
 }
 
-// patch writes a part of a file. The part at its end makes all durable.
+// patch writes a part of a file durably. One sync at the end would not do: a server that has restarted
+// between two requests has lost the earlier parts, and does not know it.
 func (r *Remote) patch(ctx context.Context, p string, from Reader, off, n int64, tick func(int64)) error {
 	s, err := from.Section(ctx, off, n)
 	if err != nil {
 		return err
 	}
 	defer s.Close()
-	q := url.Values{"offset": {strconv.FormatInt(off, 10)}, "sync": {strconv.FormatBool(off+n == from.Size())}}
+	q := url.Values{"offset": {strconv.FormatInt(off, 10)}, "sync": {"true"}}
 	return r.send(ctx, "PATCH", "/v1/files", p, q, io.TeeReader(&exactReader{s, n}, &ticking{io.Discard, tick}))
 }
 

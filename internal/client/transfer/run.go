@@ -22,6 +22,15 @@ type Source struct {
 	Into string // a name in the destination; "" is the destination itself
 }
 
+// Root examines the top directory of a source: fsapi.NotExist, fsapi.NotDir.
+func (s *Source) Root(ctx context.Context) (*Entry, error) {
+	e, err := s.Tree.Stat(ctx, "")
+	if err == nil && !e.isDir() {
+		err = fsapi.Errorf(fsapi.NotDir, "%s is not a directory: name one, with what it holds", s.Tree)
+	}
+	return e, err
+}
+
 // Options of Run. Sources and Dest must be set.
 type Options struct {
 	Sources []Source
@@ -81,10 +90,11 @@ type Run struct {
 	failures    []Failure           // guarded by mu
 	failed      map[uint64]struct{} // hashes of their paths, all of them; guarded by mu
 	differences []Difference        // guarded by mu
+	replaced    []string            // guarded by mu
 	losses      map[string]Loss     // by What; guarded by mu
 }
 
-// New prepares a copy. It fails if a source is no directory, or if the copy would go into itself.
+// New prepares a copy. It fails if the copy would go into itself.
 func New(ctx context.Context, o Options) (*Run, error) {
 	if len(o.Sources) == 0 || o.Dest == nil {
 		return nil, fsapi.Errorf(fsapi.Invalid, "a copy needs a source and a destination")
@@ -130,7 +140,7 @@ func (r *Run) apart(ctx context.Context, s Source) error {
 		return nil
 	}
 	// Every file would be compared with itself, and the verdict would be that the source can be erased.
-	if to, err := r.o.Dest.Stat(ctx, s.Into); err == nil && src[0] == (Place{to.ID.Ino, to.Mtime.UnixNano(), to.Ctime.UnixNano()}) {
+	if to, err := r.o.Dest.Stat(ctx, s.Into); err == nil && src[0] == to.place() {
 		return fsapi.Errorf(fsapi.Invalid, "%s is the same directory as %s: it cannot be copied into itself", s.Tree, r.destPath(s.Into))
 	}
 	return nil
@@ -142,12 +152,9 @@ func (r *Run) destPath(p string) string { return path.Join(r.o.Dest.String(), p)
 
 // rootOf examines the top directory of a source, and its place in the destination.
 func (r *Run) rootOf(ctx context.Context, s *Source) (*dir, error) {
-	e, err := s.Tree.Stat(ctx, "")
+	e, err := s.Root(ctx)
 	if err != nil {
 		return nil, err
-	}
-	if !e.isDir() {
-		return nil, fsapi.Errorf(fsapi.NotDir, "%s is not a directory: name one, with what it holds", s.Tree)
 	}
 	old, err := r.o.Dest.Stat(ctx, s.Into)
 	switch {
@@ -208,6 +215,22 @@ func (r *Run) differs(p string, k Kind) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.differences = append(r.differences, Difference{cmp.Or(p, "."), k})
+}
+
+// Replaced returns the paths of files that Copy has replaced, although the Journal does not say that they were brought as they were.
+func (r *Run) Replaced() []string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.Sorted(slices.Values(r.replaced))
+}
+
+// noteReplaced is told of each name that loses its file.
+func (r *Run) noteReplaced(to string, brought bool) {
+	if r.o.Journal != nil && !brought {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.replaced = append(r.replaced, to)
+	}
 }
 
 func (r *Run) say(action, p string) {

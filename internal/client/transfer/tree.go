@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/vfs"
 )
 
 // Entry is one name of an inode, and what lstat(2) says of it.
@@ -52,6 +53,8 @@ type Place struct {
 	Ino                  uint64
 	MtimeNano, CtimeNano int64 // Unix
 }
+
+func (e *Entry) place() Place { return Place{e.ID.Ino, e.Mtime.UnixNano(), e.Ctime.UnixNano()} }
 
 // Tree is a file system below one directory. Safe for concurrent use. Errors are
 // of fsapi kinds and name the path.
@@ -143,6 +146,7 @@ const (
 	defaultACL = aclPrefix + "default"
 )
 
-// copied reports whether an extended attribute is copied: a policy is
-// the store's own.
-func copied(name string) bool { return name != "user.strake.policy" }
+// copied reports whether an extended attribute is copied: a policy is the store's own, and XFS shows each ACL twice.
+func copied(name string) bool {
+	return name != vfs.PolicyXattr && !strings.HasPrefix(name, "trusted.SGI_ACL_")
+}

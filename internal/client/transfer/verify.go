@@ -62,7 +62,7 @@ func (v *verifier) conclude(ctx context.Context, e, got *Entry, kinds ...Kind) {
 	if v.can.Owners && keepsOwners && (e.Uid != got.Uid && !v.can.setsOwner() || e.Gid != got.Gid && !v.can.setsGroup(e.Gid)) {
 		v.lose("owners", got.Path, false)
 	}
-	if !e.Mtime.Equal(got.Mtime) && v.can.sameTime(e.Mtime, got.Mtime) {
+	if !e.Mtime.Equal(got.Mtime) && v.can.bestTime(e.Mtime, got.Mtime) {
 		v.lose("exact times", got.Path, false)
 	}
 	if kinds = append(kinds, v.can.attrsDiffer(e, got)...); len(kinds) > 0 {
@@ -79,7 +79,12 @@ func (v *verifier) enter(ctx context.Context, dirs []*dir) (entered []*dir) {
 			v.wrong(ctx, d.to, k)
 			continue
 		}
-		if !v.inOtherSource(ctx, d.src, d.to) { // a directory cannot have the attributes of both
+		if d.entry.place() == d.old.place() {
+			v.unreadable(ctx, d.to, fsapi.Errorf(fsapi.Invalid, "%s is a mount of its own copy: unmount it", join(d.src.Tree.String(), d.entry.Path)))
+			continue
+		}
+		// A directory cannot have the attributes of two sources.
+		if s, _ := v.inOtherSource(ctx, d.src, d.to, false); s == nil && !v.othersRoot(d) {
 			v.conclude(ctx, d.entry, d.old)
 		}
 		entered = append(entered, d)

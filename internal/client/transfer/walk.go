@@ -126,7 +126,7 @@ func (r *Run) admit(ctx context.Context, v visitor, names *Names, e, old *Entry,
 }
 
 func (r *Run) visitExtra(ctx context.Context, v visitor, d *dir, old *Entry) {
-	if !r.inOtherSource(ctx, d.src, old.Path) {
+	if s, _ := r.inOtherSource(ctx, d.src, old.Path, false); s == nil {
 		v.extra(ctx, d, old)
 	}
 }
@@ -187,21 +187,23 @@ func (r *Run) excludes(to string, e *Entry) bool {
 // Unfinished reports whether a name is that of an upload under way, which the copy of a tree leaves out.
 func Unfinished(name string) bool { return vfs.IsUploadTemp(name) }
 
-// inOtherSource reports whether a path of the destination may belong to another source that goes to the same place.
-func (r *Run) inOtherSource(ctx context.Context, this *Source, to string) bool {
-	for i := range r.o.Sources {
+// inOtherSource returns another source that may have the path to of the destination, and its entry if that could be
+// read. later leaves out the sources that are copied before this one.
+func (r *Run) inOtherSource(ctx context.Context, this *Source, to string, later bool) (*Source, *Entry) {
+	for i := len(r.o.Sources) - 1; i >= 0; i-- {
 		s := &r.o.Sources[i]
-		if s == this {
+		if s == this && later {
+			break
+		}
+		if s == this || s.Into != "" && !strings.HasPrefix(to+"/", s.Into+"/") {
 			continue
 		}
-		if strings.HasPrefix(s.Into+"/", to+"/") {
-			return true
-		}
-		if p, ok := strings.CutPrefix(to, s.Into+"/"); ok || s.Into == "" {
-			if _, err := s.Tree.Stat(ctx, p); !absent(err) {
-				return true
-			}
+		switch e, err := s.Tree.Stat(ctx, strings.TrimPrefix(to[len(s.Into):], "/")); {
+		case err == nil:
+			return s, e
+		case !absent(err):
+			return s, nil
 		}
 	}
-	return false
+	return nil, nil
 }
