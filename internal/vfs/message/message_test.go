@@ -45,6 +45,8 @@ func fill(v reflect.Value, r *rand.Rand) {
 			c.FSetID, c.Door = false, fsapi.ParseDoor(c.Door.Name)
 		}
 		switch v.Addr().Interface().(type) {
+		case *fsapi.Dirent:
+			v.FieldByName("NoXattrs").SetZero()
 		case *Enroll: // the server knows the session
 			v.FieldByName("Enrollment").FieldByName("Session").SetZero()
 		case *Welcome:
