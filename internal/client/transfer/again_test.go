@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/client/exclude"
 	"github.com/strakefs/strake/internal/client/transfer"
 	"github.com/strakefs/strake/internal/core/api"
@@ -261,4 +262,52 @@ func TestRestartBetweenParts(t *testing.T) {
 	m := newMigration(t, transfer.NewRemote(serve(t, restarting{model.New(model.Options{})}), "", "/"), map[string]string{"sparse": "first"})
 	m.sh("truncate -s 1M sparse; echo last >>sparse")
 	run(t, m.Options)
+}
+
+// interrupted is a destination that ends the run when a second large file is begun.
+type interrupted struct {
+	transfer.Tree
+	writes *int
+	cancel func()
+}
+
+func (i interrupted) Write(ctx context.Context, p string, from transfer.Reader, tick func(int64)) error {
+	if *i.writes++; *i.writes == 2 {
+		i.cancel()
+	}
+	return i.Tree.Write(ctx, p, from, tick)
+}
+
+// An interruption costs only the large files that are under way.
+func TestFinishedFilesStay(t *testing.T) {
+	dest, large := transfer.NewRemote(server(t), "", "/"), string(make([]byte, 1<<20))
+	m := newMigration(t, dest, map[string]string{"a": large, "b": large})
+	ctx, cancel := context.WithCancel(t.Context())
+	r, err := transfer.New(ctx, transfer.Options{Sources: m.Sources, Dest: interrupted{dest, new(int), cancel}, Workers: 1})
+	must(t, err)
+	if err := r.Copy(ctx); !errors.Is(err, context.Canceled) {
+		t.Errorf("interrupted: %v", err)
+	}
+	equal(t, "the copy", paths(t, dest), []string{"a"})
+}
+
+// writtenTo is a destination whose changes go to another tree.
+type writtenTo struct {
+	transfer.Tree
+	other transfer.Tree
+}
+
+func (w writtenTo) Apply(ctx context.Context, changes ...*transfer.Change) {
+	w.other.Apply(ctx, changes...)
+}
+
+// Without a server a run ends with one error.
+func TestServerGone(t *testing.T) {
+	m := newMigration(t, transfer.NewRemote(server(t), "", "/"), map[string]string{"a": "", "b/c": ""})
+	m.Dest = writtenTo{m.Dest, transfer.NewRemote(client.Dial("", "", t.TempDir()), "", "/")}
+	r, err := transfer.New(t.Context(), m.Options)
+	must(t, err)
+	if err := r.Copy(t.Context()); !errors.Is(err, client.ErrNoServer) || r.Failed.Load() > 0 {
+		t.Errorf("%v, and the failures %v", err, r.Failures())
+	}
 }

@@ -21,6 +21,7 @@ type Capabilities struct {
 	Groups    []uint32
 
 	Owners, Modes, HardLinks bool
+	ReadOnly                 bool          // it is mounted so
 	FoldsCase                bool          // names that differ only in case are the same
 	Resolution               time.Duration // of modification times
 	Xattrs                   []string      // prefixes of the names that it stores

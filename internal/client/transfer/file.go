@@ -60,20 +60,26 @@ func (c *copier) create(ctx context.Context, in *inode) error {
 		c.o.Journal.add(in.names[i].to(), e, true, in.names[i].like == unlike)
 	}
 	var steps []Step
-	if temp == "" {
+	written := temp != ""
+	if !written {
 		if first.taken || !c.appearsWhole(e, first.dir) {
 			temp = c.tempBeside(to)
 		}
 		steps = append(steps, Step{Op: OpCreate, Path: cmp.Or(temp, to), Entry: e, Data: data})
 	}
 	steps = append(steps, c.can.finishSteps(cmp.Or(temp, to), e, in.names)...)
-	c.batch.add(ctx, &job{to: to, temp: temp, links: int64(len(in.names) - 1), Change: Change{Steps: steps}, done: func(finished bool) {
+	j := &job{to: to, temp: temp, links: int64(len(in.names) - 1), Change: Change{Steps: steps}, done: func(finished bool) {
 		if finished {
 			counter.Add(1)
 			c.Bytes.Add(int64(len(data)))
 		}
 		c.releaseNames(ctx, in.names)
-	}})
+	}}
+	if written { // it does not wait for a batch to fill: an interruption would lose it
+		c.batch.run(ctx, []*job{j})
+	} else {
+		c.batch.add(ctx, j)
+	}
 	return nil
 }
 

@@ -3,10 +3,12 @@ package transfer
 import (
 	"context"
 	"crypto/rand"
+	"errors"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -25,8 +27,13 @@ func (l *Local) Capabilities(ctx context.Context) Capabilities {
 	id := rand.Text()
 	name, link := tempPrefix+id, tempPrefix+rand.Text()
 	want := &Entry{Type: fsapi.TypeRegular, Uid: 1, Gid: 1, Mode: 0o741, Mtime: time.Unix(1e9+1, 987654321)}
-	if err != nil || do(ctx, l, Step{Op: OpCreate, Path: name, Entry: want}) != nil {
-		return l.guess(can)
+	if err == nil {
+		err = do(ctx, l, Step{Op: OpCreate, Path: name, Entry: want})
+	}
+	if err != nil {
+		can = l.guess(can)
+		can.ReadOnly = errors.Is(err, syscall.EROFS)
+		return can
 	}
 	defer func() { // what stays is removed by the next copy
 		for _, s := range []Step{{Op: OpRemove, Path: name}, {Op: OpRemove, Path: link}, {Op: OpTimes, Entry: root}} {

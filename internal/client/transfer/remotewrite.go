@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"unicode/utf8"
 
+	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
@@ -73,7 +74,7 @@ func (r *Remote) together(ctx context.Context, parts ...prefix) {
 		for _, p := range parts {
 			p.Steps = p.Steps[p.n:]
 		}
-	case ctx.Err() != nil, fatal(err), len(parts) == 1 && first.n == 1:
+	case ctx.Err() != nil, errors.Is(err, client.ErrNoServer), len(parts) == 1 && first.n == 1:
 		for _, p := range parts {
 			p.Err = fsapi.Wrap(fsapi.KindOf(err), err, p.Steps[0].verb())
 		}

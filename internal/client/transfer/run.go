@@ -175,17 +175,12 @@ func (r *Run) Failures() []Failure {
 	return slices.Clone(r.failures)
 }
 
-// fatal reports whether an error would be that of all other files too.
-func fatal(err error) bool {
-	return errors.Is(err, client.ErrNoServer) || errors.Is(err, fsapi.Unauthorized) || errors.Is(err, syscall.EROFS)
-}
-
 // fail counts the first failure of a path, or ends the run.
 func (r *Run) fail(ctx context.Context, p string, err error) {
 	if err == nil || ctx.Err() != nil {
 		return
 	}
-	if fatal(err) {
+	if errors.Is(err, client.ErrNoServer) || r.can.ReadOnly && errors.Is(err, syscall.EROFS) { // all other files would fail too
 		r.abort(err)
 		return
 	}
