@@ -42,8 +42,10 @@ func posixCapabilities(superuser bool, groups []uint32) Capabilities {
 	return c
 }
 
-func (c *Capabilities) storesXattr(name string) bool {
-	return slices.ContainsFunc(c.Xattrs, func(prefix string) bool { return strings.HasPrefix(name, prefix) })
+func (c *Capabilities) storesXattr(name string) bool { return hasPrefixOf(c.Xattrs, name) }
+
+func hasPrefixOf(prefixes []string, name string) bool {
+	return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(name, prefix) })
 }
 
 func (c *Capabilities) setsOwner() bool { return keepsOwners && c.Owners && c.Superuser }

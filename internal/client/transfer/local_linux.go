@@ -126,7 +126,7 @@ func xattrs(file string) (all map[string][]byte, failed error) {
 	for name := range strings.SplitSeq(strings.TrimSuffix(string(names), "\x00"), "\x00") {
 		switch v, err := grow(func(b []byte) (int, error) { return unix.Lgetxattr(file, name, b) }); {
 		case !copied(name), errors.Is(err, unix.ENODATA), errors.Is(err, unix.EPERM), errors.Is(err, unix.EOPNOTSUPP):
-		case err != nil:
+		case err != nil && hasPrefixOf(allXattrs, name): // the value of another is not copied anyway
 			failed = err
 		default:
 			all[name] = v
