@@ -56,7 +56,7 @@ func TestClient(t *testing.T) {
 		t.Errorf("the server has %q", got)
 	}
 	strake("sync", "strake:/tree", to)
-	if out := strake("sync", "strake:/tree", to, "--json"); !strings.Contains(out, `"unchanged": 3`) {
+	if out := strake("sync", "strake:/tree", to, "--json"); !strings.Contains(out, `"unchanged": 4`) {
 		t.Errorf("what was there is copied again: %s", out)
 	}
 	if got, want := strings.Join(names(t, to), " "), strings.Join(names(t, from), " "); got != want {
