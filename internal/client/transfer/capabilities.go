@@ -59,19 +59,18 @@ func (c *Capabilities) sameTime(t, stored time.Time) bool {
 	return t.Sub(stored).Abs() < c.Resolution
 }
 
-// The years in which the dates of FAT, ext4 and XFS begin and end, in any time zone.
-var (
-	firstYears = []int{1901, 1979, 1980}
-	lastYears  = []int{2038, 2107, 2108, 2446, 2486}
-)
-
-// bestTime reports whether stored is the same time as t, or the nearest date that a local file system has.
+// bestTime reports whether stored is the same time as t, or the nearest date that an old file system has. These are
+// known by their coarse times.
 func (c *Capabilities) bestTime(t, stored time.Time) bool {
-	if c.sameTime(t, stored) {
-		return true
+	if same := c.sameTime(t, stored); same || c.Resolution < 10*time.Millisecond {
+		return same
+	}
+	first, last := 1901, 2038 // 32 bits of seconds
+	if !c.Modes {
+		first, last = 1980, 2107 // FAT, whose local time may move the year
 	}
 	year, wanted := stored.UTC().Year(), t.UTC().Year()
-	return !c.Transactions && (wanted < year && slices.Contains(firstYears, year) || wanted > year && slices.Contains(lastYears, year))
+	return wanted < year && year <= first && year >= first-1 || wanted > year && year >= last && year <= last+1
 }
 
 // Loss is something of the source that the destination cannot store.
