@@ -23,6 +23,7 @@ type dirtyData struct {
 	unflushedBytes int64         // bytes that no flush has taken yet
 	bufferedBytes  int64         // bytes in all blocks
 	truncateAt     int64         // readers ignore stored extents from here on; the next flush deletes them
+	slabOpeners    [6]int64      // the blocks for which the last slabs were made
 }
 
 func newDirtyData() *dirtyData {
@@ -63,32 +64,43 @@ func (d *dirtyData) writeBlock(ps *pagePool, idx int64, lo int32, p []byte, rema
 	d.unflushedBytes += b.unflushedBytes() - before
 }
 
-// assignSlab gives a new block of a sequentially written file the memory right after its predecessor, or a new slab, so
-// that flushing needs no copy. For other write patterns it does nothing.
+// assignSlab gives a new block of a sequentially written file its place in a slab, so that flushing needs no copy. Writes may
+// overtake each other by some MiB, as those of NFS do. For other write patterns it does nothing.
 func (d *dirtyData) assignSlab(ps *pagePool, b *dirtyBlock, remaining int) {
-	prev := d.blocks[b.idx-1]
-	if prev != nil && (len(prev.spans) == 0 || prev.spans[len(prev.spans)-1].hi != blockSize) {
-		prev = nil
-	}
-	if prev != nil {
+	if prev := d.blocks[b.idx-1]; prev != nil && len(prev.spans) > 0 && prev.spans[len(prev.spans)-1].hi == blockSize {
 		b.seqBytes = min(prev.seqBytes, maxSlab) + blockSize
-		if pg, end := prev.pg, prev.pageOffset(blockSize); pg.used == end && int(end)+blockSize <= len(pg.mem) {
-			pg.refs++
-			pg.used += blockSize
-			b.pg, b.off, b.capacity = pg, end, blockSize
+		if prev.pg.take(b) {
 			return
 		}
 	}
-	want := min(int(b.seqBytes)+remaining, ps.budget.maxSlabSize())
-	if want < minSlabSize {
+	first, size, follows := b.idx, min(int(b.seqBytes)+remaining, ps.budget.maxSlabSize()), b.seqBytes > 0
+	var before *page // the filled slab that ends nearest before b
+	for _, idx := range d.slabOpeners {
+		switch opener := d.blocks[idx]; {
+		case opener == nil || opener.pg == nil:
+		case opener.pg.take(b):
+			return
+		case opener.pg.end <= b.idx && opener.pg.halfTaken() && (before == nil || opener.pg.end > before.end):
+			before = opener.pg
+		}
+	}
+	if before != nil {
+		if next := min(2*len(before.mem), ps.budget.maxSlabSize()); b.idx-before.end < int64(next/blockSize*3/4) {
+			first, size, follows = before.end, max(size, next), true
+		}
+	}
+	if size < minSlabSize {
 		return
 	}
-	pg := ps.get(want)
-	if prev != nil && len(pg.mem) >= 4*slabHeadroom {
+	pg := ps.get(size)
+	if follows && len(pg.mem) >= 4*slabHeadroom {
 		pg.head = slabHeadroom
 	}
-	pg.used = pg.head + blockSize
-	b.pg, b.off, b.capacity = pg, pg.head, blockSize
+	pg.first, pg.end = first, first+int64(len(pg.mem)-int(pg.head))/blockSize
+	pg.take(b)
+	ps.put(pg) // b holds it now
+	copy(d.slabOpeners[1:], d.slabOpeners[:])
+	d.slabOpeners[0] = b.idx
 }
 
 // markDirty queues b for flushing. The caller updates d.unflushedBytes.

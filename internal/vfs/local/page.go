@@ -11,8 +11,36 @@ import (
 type page struct {
 	mem  []byte
 	refs int // from blocks and flush pieces
-	// In a slab that is being filled, blocks occupy mem[head:used]. Otherwise both are 0.
-	head, used int32
+	// A slab has a fixed place for each of the file's blocks [first, end), from mem[head] on at its creation. So they are
+	// contiguous in whatever order they are written. In other pages these fields are zero.
+	first, end int64
+	head       int32
+	taken      [maxSlab / blockSize / 64]uint64 // a bit for each place: a flush may refer to it after its block has gone
+}
+
+// take gives b its place in the slab, unless it has none or that was used before. p may be nil.
+func (p *page) take(b *dirtyBlock) bool {
+	if p == nil || b.idx < p.first || b.idx >= p.end {
+		return false
+	}
+	i := b.idx - p.first
+	word, bit := &p.taken[i/64], uint64(1)<<(i%64)
+	if *word&bit != 0 {
+		return false
+	}
+	*word |= bit
+	p.refs++
+	b.pg, b.off, b.capacity = p, int32(len(p.mem))-int32(p.end-b.idx)*blockSize, blockSize
+	return true
+}
+
+// halfTaken reports whether p is a slab with at least half of its places taken.
+func (p *page) halfTaken() bool {
+	n := 0
+	for _, word := range p.taken {
+		n += bits.OnesCount64(word)
+	}
+	return n > 0 && 2*int64(n) >= p.end-p.first
 }
 
 const (
@@ -51,7 +79,7 @@ func (ps *pagePool) get(n int) *page {
 	c := pageClass(n)
 	ps.charge(int64(minPageSize) << c)
 	if p, ok := ps.classes[c].Get().(*page); ok {
-		p.refs, p.head, p.used = 1, 0, 0
+		*p = page{mem: p.mem, refs: 1}
 		return p
 	}
 	return &page{mem: make([]byte, minPageSize<<c), refs: 1}

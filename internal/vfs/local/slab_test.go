@@ -2,6 +2,7 @@ package local_test
 
 import (
 	"fmt"
+	"math/rand/v2"
 	"testing"
 
 	"github.com/strakefs/strake/test/harness"
@@ -27,4 +28,35 @@ func TestStreamIsNotGathered(t *testing.T) {
 			r.wants(f, data)
 		})
 	}
+}
+
+// An NFS client's writes overtake each other. They still lie side by side, and a place that a flush may refer to is not used twice.
+func TestReorderedStreamIsNotGathered(t *testing.T) {
+	harness.Slow(t)
+	const piece, window = 1 << 20, 5
+	data := noise(1, 95*piece)
+	r := newRig(t, rigOptions{})
+	f := r.create("f")
+	defer f.Close()
+	random := rand.New(rand.NewPCG(1, 2))
+	write := func(data []byte) {
+		for start := 0; start < len(data); start += window * piece {
+			for _, i := range random.Perm(window) {
+				r.write(f, data[start+i*piece:][:piece], int64(start+i*piece))
+			}
+		}
+	}
+	write(data)
+	r.ok(f.Sync(r.ctx, false))
+	if n := r.fs.Gathered(); n > int64(len(data)/3) {
+		t.Errorf("%d of %d bytes were gathered", n, len(data))
+	}
+	r.wants(f, data)
+
+	data = noise(2, 20*piece)
+	write(noise(3, len(data)))
+	r.ok(f.Truncate(r.ctx, 9*piece))
+	write(data)
+	r.ok(f.Sync(r.ctx, false))
+	r.wants(f, data)
 }
