@@ -42,3 +42,17 @@ func ReadEnd(ctx context.Context) (end int64, ok bool) {
 	end, ok = ctx.Value(readEndKey{}).(int64)
 	return end, ok
 }
+
+type writeEndKey struct{}
+
+// WithWriteEnd returns the context for the File.WriteAt calls of a writer that will write on up to the offset end. It is a hint
+// for the size of buffers.
+func WithWriteEnd(ctx context.Context, end int64) context.Context {
+	return context.WithValue(ctx, writeEndKey{}, end)
+}
+
+// WriteEnd is the offset that WithWriteEnd was given, or 0.
+func WriteEnd(ctx context.Context) int64 {
+	end, _ := ctx.Value(writeEndKey{}).(int64)
+	return end
+}

@@ -18,11 +18,12 @@ func (q *request) streamToFile(in *requestBody, f vfs.File) error {
 	if err := httpdoor.CheckQuota(q.ctx, f, 0, in.size); err != nil {
 		return err
 	}
+	ctx := vfs.WithWriteEnd(q.ctx, in.size)
 	for off := int64(0); ; {
 		buf, release := httpdoor.Borrow(q.ctx, int(in.bufferSize()))
 		n, err := in.fill(buf)
 		if n > 0 {
-			if _, werr := f.WriteAt(q.ctx, buf[:n], off); werr != nil {
+			if _, werr := f.WriteAt(ctx, buf[:n], off); werr != nil {
 				release()
 				return werr
 			}

@@ -61,6 +61,9 @@ func (b *Budget) underPressure() bool { return b.usedMirror.Load() > b.max.Load(
 // maxSlabSize returns a power of two that is small enough for a half-empty slab not to crowd out other writers.
 func (b *Budget) maxSlabSize() int { return min(1<<bits.Len64(uint64(b.initialMax/32)), maxSlab) }
 
+// isAmple reports whether less than a quarter is used.
+func (b *Budget) isAmple() bool { return b.usedMirror.Load() < b.max.Load()/4 }
+
 // hasWaiters reports whether a writer is blocked in admit.
 func (b *Budget) hasWaiters() bool { return b.waiting.Load() > 0 }
 

@@ -30,12 +30,15 @@ func newDirtyData() *dirtyData {
 	return &dirtyData{blocks: make(map[int64]*dirtyBlock, 1), truncateAt: noTruncate}
 }
 
-// write buffers p at file offset off.
-func (d *dirtyData) write(ps *pagePool, p []byte, off int64) {
+// write buffers p at file offset off. The writer will probably go on up to end, if that lies further.
+func (d *dirtyData) write(ps *pagePool, p []byte, off, end int64) {
+	if !ps.budget.isAmple() { // many slow uploads must not fill it with empty slabs
+		end = 0
+	}
 	for len(p) > 0 {
 		lo := int32(off & blockMask)
 		n := min(len(p), blockSize-int(lo))
-		d.writeBlock(ps, off>>blockShift, lo, p[:n], len(p))
+		d.writeBlock(ps, off>>blockShift, lo, p[:n], max(len(p), int(min(end-off, maxSlab))))
 		p, off = p[n:], off+int64(n)
 	}
 }

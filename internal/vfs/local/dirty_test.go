@@ -102,7 +102,7 @@ func (m *dirtyModel) place() int {
 func (m *dirtyModel) write(off, n int) {
 	m.fill++
 	p := bytes.Repeat([]byte{m.fill | 1}, n)
-	m.n.data.write(&m.ps, p, int64(off))
+	m.n.data.write(&m.ps, p, int64(off), 0)
 	m.written = put(m.written, off, p)
 }
 

@@ -116,7 +116,7 @@ func (wb *writeback) applyFetched(n *node, seq uint64, data []byte, err error) e
 			n.data = newDirtyData()
 		}
 		w := &n.staged[0]
-		n.data.write(&wb.pages, data[:w.N], w.Off)
+		n.data.write(&wb.pages, data[:w.N], w.Off, 0)
 		w.Bytes.Done()
 		n.staged = slices.Delete(n.staged, 0, 1)
 	}

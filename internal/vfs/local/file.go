@@ -311,7 +311,7 @@ func (f *file) writePart(ctx context.Context, c *fsapi.Cred, p []byte, off int64
 		return 0, 0, errTooBig(n.ino)
 	}
 	before := n.in.ContentVersion()
-	stream := fs.writeback.writeLocked(n, p, off, c.Door.Name, c.Call.Write.Timestamp(fs.now()))
+	stream := fs.writeback.writeLocked(n, p, off, vfs.WriteEnd(ctx), c.Door.Name, c.Call.Write.Timestamp(fs.now()))
 	n.revalidateStableReadersLocked(before, off, unaffected)
 	n.recordAppliedLocked(c, appendOff)
 	n.mu.Unlock()
@@ -326,12 +326,13 @@ func errTooBig(ino fsapi.Ino) error {
 	return fsapi.Errorf(fsapi.FileTooBig, "inode %d would grow past %d bytes", ino, int64(fsapi.MaxFileSize))
 }
 
-// writeLocked buffers p, and reports whether the caller must queue n for streaming write-back. REQUIRES n.mu.
-func (wb *writeback) writeLocked(n *node, p []byte, off int64, door string, now time.Time) (stream bool) {
+// writeLocked buffers p, and reports whether the caller must queue n for streaming write-back. end is the hint of
+// vfs.WriteEnd. REQUIRES n.mu.
+func (wb *writeback) writeLocked(n *node, p []byte, off, end int64, door string, now time.Time) (stream bool) {
 	if n.data == nil {
 		n.data = newDirtyData()
 	}
-	n.data.write(&wb.pages, p, off)
+	n.data.write(&wb.pages, p, off, end)
 	wb.recordWriteLocked(n, off+int64(len(p)), door, now)
 	if n.streaming || n.data.unflushedBytes < streamThreshold {
 		return false

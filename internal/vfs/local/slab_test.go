@@ -4,7 +4,10 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"testing"
+	"time"
 
+	"github.com/strakefs/strake/internal/vfs"
+	"github.com/strakefs/strake/internal/vfs/local"
 	"github.com/strakefs/strake/test/harness"
 )
 
@@ -59,4 +62,32 @@ func TestReorderedStreamIsNotGathered(t *testing.T) {
 	write(data)
 	r.ok(f.Sync(r.ctx, false))
 	r.wants(f, data)
+}
+
+// An upload that announces its size takes no more memory than that, but many of them cannot take the budget for bytes yet to come.
+func TestAnnouncedWriteTakesItsSize(t *testing.T) {
+	const piece, size = 1 << 20, 8 << 20
+	r := newRig(t, rigOptions{options: func(o *local.Options) { o.FlushAge = time.Hour }})
+	data, ctx := noise(1, size), vfs.WithWriteEnd(r.ctx, size)
+	f := r.create("f")
+	defer f.Close()
+	for off := 0; off < size; off += piece {
+		_, err := f.WriteAt(ctx, data[off:][:piece], int64(off))
+		r.ok(err)
+		if n := r.fs.Stats().DirtyBytes; off+piece < size && n != size {
+			t.Fatalf("%d bytes are held after %d of %d were written", n, off+piece, size)
+		}
+	}
+	r.ok(f.Sync(r.ctx, false))
+	r.wants(f, data)
+
+	for i := range 64 {
+		f := r.create(fmt.Sprint(i))
+		defer f.Close()
+		_, err := f.WriteAt(ctx, data[:4096], 0)
+		r.ok(err)
+	}
+	if n := r.fs.Stats().DirtyBytes; n > 10*size {
+		t.Errorf("64 uploads of 4 KiB so far hold %d bytes", n)
+	}
 }
