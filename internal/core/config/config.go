@@ -371,7 +371,7 @@ type DiskCache struct {
 	Dir          string `toml:"dir" doc:"Directory on a fast local disk, absolute. Empty: the directory 'cache' in the data directory."`
 	Page         Size   `toml:"page" doc:"Size of a piece that is fetched and cached."`
 	WriteThrough bool   `toml:"write_through" doc:"Also cache what is written."`
-	Bucket       Size   `toml:"bucket" doc:"With engine.kind bucket: how much of the bucket's data to cache, what is written as well. At most a tenth of the disk. 0: none."`
+	Bucket       Size   `toml:"bucket" doc:"With engine.kind bucket: how much of the bucket's data to cache, including up to 32 MiB a second of what is written. At most a tenth of the disk. 0: none."`
 	Thumbnails   Size   `toml:"thumbnails" doc:"Space for the thumbnails and screen-size pictures of the console, half for each. At most a quarter of the disk's free space. 0: none are made."`
 }
 

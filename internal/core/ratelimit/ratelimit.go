@@ -60,6 +60,18 @@ func (l *Limiter) Wait(ctx context.Context, n int64) error {
 	return nil
 }
 
+// Allow charges n bytes unless the debt is a second or more, and reports whether it did. It never blocks. So a burst
+// may have two seconds of the rate.
+func (l *Limiter) Allow(n int64) bool {
+	l.mu.Lock()
+	overdrawn := l.paidAt.Sub(l.clock.Now()) >= time.Second
+	l.mu.Unlock()
+	if !overdrawn {
+		l.charge(n)
+	}
+	return !overdrawn
+}
+
 func (l *Limiter) charge(n int64) (delay time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

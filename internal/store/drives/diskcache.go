@@ -14,18 +14,25 @@ import (
 	"github.com/strakefs/strake/internal/store/datadir"
 )
 
+// bucketCacheRate is how many written bytes a second the cache of a bucket store keeps by default. Behind a slower link that is
+// all of them. A faster link can fetch them again quickly, and a large copy would wait for the cache's disk, wear it, and evict what is in use.
+const bucketCacheRate = 32 << 20
+
 // cached puts a drive behind its disk cache where it should have one. Without
 // its cache a drive is slow, but works.
 func cached(n *datadir.Node, rec meta.DriveRecord, d drive.Drive) drive.Drive {
 	size, through := rec.Cache, n.Config.DiskCache.WriteThrough
+	var rate int64
 	if size == 0 && n.Config.Engine.Bucket() && rec.Kind == KindBucket && !strings.HasPrefix(rec.Where, "file:") {
-		size, through = bucketCache(n), true
+		if size = bucketCache(n); !through {
+			through, rate = true, bucketCacheRate
+		}
 	}
 	if size <= 0 {
 		return d
 	}
 	c, err := diskcache.Open(diskcache.Options{
-		Drive: d, Dir: cacheDir(n, rec.ID), Bytes: size, Page: int(n.Config.DiskCache.Page), WriteThrough: through,
+		Drive: d, Dir: cacheDir(n, rec.ID), Bytes: size, Page: int(n.Config.DiskCache.Page), WriteThrough: through, WriteRate: rate,
 		Cache: immutable, FS: n.FS, Clock: n.Clock, Log: n.Log,
 	})
 	if err != nil {

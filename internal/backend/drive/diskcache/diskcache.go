@@ -36,6 +36,7 @@ import (
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/ratelimit"
 )
 
 // Options of Open. Drive, Dir and Bytes must be set; zero fields of the rest
@@ -48,6 +49,8 @@ type Options struct {
 
 	// WriteThrough keeps what is written, too.
 	WriteThrough bool
+	// WriteRate bounds what WriteThrough keeps, in bytes a second, after a burst of two seconds' worth. 0: no bound.
+	WriteRate int64
 	// Cache says which blobs to cache; nil: all.
 	Cache func(name string) bool
 
@@ -70,6 +73,8 @@ type Drive struct {
 	lock  io.Closer
 	bufs  sync.Pool // of *[]byte, headerLen + Page
 	count counters
+	// written counts pages against Options.WriteRate.
+	written *ratelimit.Limiter
 
 	closed atomic.Bool
 	nonce  atomic.Uint64
@@ -121,6 +126,7 @@ func Open(o Options) (*Drive, error) {
 		b := make([]byte, headerLen+o.Page)
 		return &b
 	}
+	d.written = ratelimit.New(o.Clock, o.WriteRate)
 	d.nonce.Store(rand.Uint64())
 	if err := d.take(); err != nil {
 		return nil, err

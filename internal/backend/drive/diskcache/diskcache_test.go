@@ -220,6 +220,30 @@ func TestCachedRangesNeedNoDrive(t *testing.T) {
 	}
 }
 
+func TestWriteRate(t *testing.T) {
+	const rate = 8 * pageSize
+	now := clocktest.NewManual(time.Unix(1e9, 0))
+	r := newRig(t, func(o *Options) { o.WriteThrough, o.WriteRate, o.Clock = true, rate, now })
+	large := r.put("seg/large", 5*rate)
+	r.want("seg/large", large, 0, 2*rate)
+	if n := r.asked(); n != 0 {
+		t.Errorf("the burst was not kept: %d reads of the drive", n)
+	}
+	if got := r.Stats().Pages; got != 2*rate/pageSize {
+		t.Errorf("%d pages were kept of a write faster than the rate", got)
+	}
+	r.want("seg/large", large, 0, len(large))
+	r.asked()
+	for i := range 3 {
+		now.Advance(time.Second)
+		name := fmt.Sprint("seg/slow", i)
+		r.want(name, r.put(name, rate), 0, rate)
+	}
+	if n := r.asked(); n != 0 {
+		t.Errorf("writes at the rate were not kept: %d reads of the drive", n)
+	}
+}
+
 // A page that has rotted is fetched again, and the reader sees nothing.
 func TestRottenPages(t *testing.T) {
 	for name, rot := range map[string]func([]byte) []byte{
@@ -228,7 +252,7 @@ func TestRottenPages(t *testing.T) {
 		"zeros":  func(b []byte) []byte { return make([]byte, len(b)) },
 		"short":  func(b []byte) []byte { return b[:len(b)/2] },
 		"empty":  func(b []byte) []byte { return nil },
-		"other":  func(b []byte) []byte { return seal(8, "seg/a", 0, b[headerLen:]) },
+		"other":  func(b []byte) []byte { return seal(nil, 8, "seg/a", 0, b[headerLen:]) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newRig(t, nil)
@@ -628,7 +652,7 @@ func TestWarm(t *testing.T) {
 }
 
 func FuzzPage(f *testing.F) {
-	good := seal(7, "seg/a", 3, []byte("some data"))
+	good := seal(nil, 7, "seg/a", 3, []byte("some data"))
 	f.Add(good)
 	f.Add(good[:headerLen])
 	f.Fuzz(func(t *testing.T, b []byte) {

@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"fmt"
 	"hash/crc32"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -99,10 +100,10 @@ func decodeHeader(b []byte) (h header, err error) {
 	return h, nil
 }
 
-// seal makes a page's file of its data.
-func seal(id fsapi.DriveID, name string, page uint32, data []byte) []byte {
+// seal makes a page's file of its data, in buf if that is large enough.
+func seal(buf []byte, id fsapi.DriveID, name string, page uint32, data []byte) []byte {
 	h := header{drive: id, name: name, page: page, length: uint32(len(data)), sum: crc32.Checksum(data, castagnoli)}
-	b := make([]byte, headerLen+len(data))
+	b := slices.Grow(buf[:0], headerLen+len(data))[:headerLen+len(data)]
 	h.encode(b)
 	copy(b[headerLen:], data)
 	return b

@@ -249,7 +249,9 @@ func (d *Drive) write(k key, name string, data []byte, fresh bool) *page {
 	if !d.Yield(int64(len(data))) {
 		return nil
 	}
-	b := seal(d.id, name, k.page, data)
+	buf := d.bufs.Get().(*[]byte)
+	defer d.bufs.Put(buf)
+	b := seal(*buf, d.id, name, k.page, data)
 	p := &page{key: k, nonce: d.nonce.Add(1), fresh: fresh, size: int64(len(b))}
 	err := d.writeFile(d.file(p), b)
 	if err == nil {

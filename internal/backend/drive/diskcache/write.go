@@ -98,11 +98,13 @@ func (w *writer) gather(p []byte) {
 	}
 }
 
-// page writes what was gathered. After one that could not be written the rest is
-// not kept either; nor is anything of a blob that would take too much of the
-// directory before it is known to be.
+// page writes what was gathered. After a page that fails or exceeds Options.WriteRate, the rest of the blob is
+// not kept either. Nothing is kept of a blob that would take too much of the directory before its commit.
 func (w *writer) page() {
-	p := w.d.write(key{keyOf(w.name), w.next}, w.name, w.part, true)
+	var p *page
+	if w.d.written.Allow(int64(len(w.part))) {
+		p = w.d.write(key{keyOf(w.name), w.next}, w.name, w.part, true)
+	}
 	w.next++
 	w.part = w.part[:0]
 	if w.keep = p != nil; !w.keep {
