@@ -62,9 +62,9 @@ func (t *SegmentTracker) NoteAll() {
 
 // Trackers follows the changes of a store since Open. Safe for concurrent use.
 type Trackers struct {
-	writes, markWrites atomic.Uint64
-	removals           sync.Map                            // *atomic.Uint64 by fsapi.VolumeID
-	onSegmentChange    atomic.Pointer[func(SegmentChange)] // see Store.WatchSegments
+	writes, markWrites, trashWrites atomic.Uint64
+	volumes                         sync.Map                            // *VolumeChanges by fsapi.VolumeID
+	onSegmentChange                 atomic.Pointer[func(SegmentChange)] // see Store.WatchSegments
 
 	mu   sync.Mutex
 	list []*SegmentTracker // guarded by mu
@@ -85,15 +85,24 @@ func (ts *Trackers) SegmentWrites() uint64 { return ts.writes.Load() }
 // FragmentMarkWrites counts the transactions that have written or deleted a FragmentMark.
 func (ts *Trackers) FragmentMarkWrites() uint64 { return ts.markWrites.Load() }
 
-// Removals counts the transactions that have removed a name, extent, reference or policy from a volume.
-func (ts *Trackers) Removals(vol fsapi.VolumeID) uint64 { return ts.removalCounter(vol).Load() }
+// TrashWrites counts the transactions that have added an entry to the trash of a volume, or removed one.
+func (ts *Trackers) TrashWrites() uint64 { return ts.trashWrites.Load() }
 
-func (ts *Trackers) removalCounter(vol fsapi.VolumeID) *atomic.Uint64 {
-	n, ok := ts.removals.Load(vol)
+// VolumeChanges counts the two kinds of changes that together can leave data with copies that no file wants.
+type VolumeChanges struct {
+	// Removals counts the transactions that have removed a name, extent, reference or policy.
+	Removals atomic.Uint64
+	// Surplus grows whenever data may get, or is found to have, more copies than one of its files or names wants.
+	Surplus atomic.Uint64
+}
+
+// Volume returns the counters of a volume.
+func (ts *Trackers) Volume(vol fsapi.VolumeID) *VolumeChanges {
+	c, ok := ts.volumes.Load(vol)
 	if !ok {
-		n, _ = ts.removals.LoadOrStore(vol, new(atomic.Uint64))
+		c, _ = ts.volumes.LoadOrStore(vol, new(VolumeChanges))
 	}
-	return n.(*atomic.Uint64)
+	return c.(*VolumeChanges)
 }
 
 // update is kv.Engine.Update, observed.
@@ -127,6 +136,9 @@ func (ts *Trackers) publish(w *writeObserver) {
 	if w.marked {
 		ts.markWrites.Add(1)
 	}
+	if w.trashed {
+		ts.trashWrites.Add(1)
+	}
 	*w = writeObserver{segments: w.segments[:0], pending: w.pending[:0]}
 }
 
@@ -134,8 +146,9 @@ func (ts *Trackers) publish(w *writeObserver) {
 type writeObserver struct {
 	kv.Tx
 	segments, pending []fsapi.SegmentID
-	removed           bool // see Trackers.Removals
+	removed, surplus  bool // see VolumeChanges
 	marked            bool // see Trackers.FragmentMarkWrites
+	trashed           bool // see Trackers.TrashWrites
 }
 
 // observe returns w as a wrapper of one attempt.
@@ -173,6 +186,8 @@ func (w *writeObserver) note(key []byte, removes bool) {
 		w.pending = appendSegmentID(w.pending, key)
 	case tabSetting:
 		w.marked = w.marked || isMarkKey(key)
+	case tabTrash:
+		w.trashed = true
 	case tabDentry, tabExtent, tabRefs, tabPolicy:
 		w.removed = w.removed || removes
 	}

@@ -170,7 +170,10 @@ func (tx *Tx) tryCommit(ctx context.Context, v *volumeState, fn func(tx *Tx) err
 	}
 	seq, err := tx.s.engine.Update(ctx, kv.UpdateOptions{}, func(w kv.Tx) error { return tx.runAttempt(v, tx.observer.observe(w), fn) })
 	if tx.observer.removed && seq != 0 {
-		tx.s.trackers.removalCounter(v.id).Add(1)
+		tx.s.trackers.Volume(v.id).Removals.Add(1)
+	}
+	if tx.observer.surplus {
+		tx.s.trackers.Volume(v.id).Surplus.Add(1)
 	}
 	tx.s.trackers.publish(&tx.observer)
 	tx.s.trackers.notifySegmentChanges(seq, tx.segmentChanges)

@@ -26,8 +26,8 @@ func activity(ss *sharedState) uint64 {
 
 // releaseRun is the last periodic relayout of a volume.
 type releaseRun struct {
-	job      uint64
-	removals uint64 // of the volume before it started
+	job               uint64 // 0 once it is known to have succeeded
+	removals, surplus uint64 // meta.VolumeChanges before it started
 }
 
 func (k *idleSkipper) noteActivity(now time.Time) {
@@ -51,20 +51,24 @@ func (k *idleSkipper) startUnlessIdle(ctx context.Context, kind string) error {
 	return err
 }
 
-// startRelease starts the periodic relayout of a volume, unless the last one succeeded and nothing was removed since.
-// Only a removal can leave shared data with copies that no file wants.
+// startRelease starts the periodic relayout of a volume, unless the last one succeeded and there can be nothing to release.
+// That takes both a removal and data with more copies than one of its files wants. A relayout that leaves such data
+// counts it again.
 func (k *idleSkipper) startRelease(ctx context.Context, vol fsapi.VolumeID) error {
-	removals := k.o.Meta.Trackers().Removals(vol)
-	if last, ok := k.releases[vol]; ok && last.removals == removals {
+	changes := k.o.Meta.Trackers().Volume(vol)
+	now := releaseRun{removals: changes.Removals.Load(), surplus: changes.Surplus.Load()}
+	if last, ok := k.releases[vol]; ok && (last.removals == now.removals || last.surplus == now.surplus) {
 		// A job that has left the history was seen to be done here before.
 		if j, err := k.runner.Job(ctx, last.job); last.job == 0 || err == nil && j.State == job.Done {
-			k.releases[vol] = releaseRun{removals: removals}
+			last.job = 0
+			k.releases[vol] = last
 			return nil
 		}
 	}
 	j, err := k.runner.Start(ctx, JobRelayout, relayoutArgs(vol, fsapi.RootIno), false)
 	if err == nil && len(j.Cursor) == 0 { // otherwise an earlier job is under way, and has passed some files
-		k.releases[vol] = releaseRun{job: j.ID, removals: removals}
+		now.job = j.ID
+		k.releases[vol] = now
 	}
 	return err
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
 	"github.com/strakefs/strake/internal/backend/blob/upkeep/job"
 	"github.com/strakefs/strake/internal/backend/drive"
+	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/clock/clocktest"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
@@ -272,7 +273,7 @@ func TestIdleStoreSkipsItsJobs(t *testing.T) {
 	weeks(3, 1, 1)
 	r.writeFiles("g", 1)
 	r.remove("f1")
-	weeks(3, 2, 2)
+	weeks(3, 2, 1)
 
 	r.write("h", blob.Segment, random(99, 20_000))
 	var missed atomic.Bool
@@ -282,5 +283,55 @@ func TestIdleStoreSkipsItsJobs(t *testing.T) {
 		}
 		return nil
 	}
-	weeks(4, 4, 2) // a sweep that has missed a drive is repeated
+	weeks(4, 4, 1) // a sweep that has missed a drive is repeated
+}
+
+// Removals start the weekly relayout only while files under different policies share data, however they came to.
+func TestWeeklyRelayoutFollowsSharing(t *testing.T) {
+	for name, share := range map[string]func(*rig){
+		"clone to fewer copies": func(r *rig) { r.rename("f", "safe/f"); r.follow(); r.clone("safe/f", "inbox/f") },
+		"clone to more copies":  func(r *rig) { r.clone("f", "safe/f"); r.rename("f", "inbox/f") },
+		"clone and move":        func(r *rig) { r.clone("f", "inbox/f"); r.rename("f", "safe/f") },
+		"hard link":             func(r *rig) { r.link("f", "safe/f"); r.rename("f", "inbox/f") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := treeRig(t)
+			r.write("f", blob.Segment, random(1000, 20_000))
+			delete(r.files, "f")
+			r.writeFiles("other", 6)
+			r.follow()
+			week := func(remove string) (relayouts int) {
+				t.Helper()
+				before := r.count(upkeep.JobRelayout)
+				r.remove(remove)
+				r.must(r.up.Attend(t.Context()))
+				r.clock.Advance(8 * 24 * time.Hour)
+				r.must(r.up.Attend(t.Context()))
+				ctx, cancel := context.WithCancel(t.Context())
+				stopped := make(chan struct{})
+				go func() { defer close(stopped); r.up.Runner.Run(ctx) }()
+				defer func() { cancel(); <-stopped }()
+				jobs, err := r.up.Runner.Jobs(ctx)
+				r.must(err)
+				for _, j := range jobs {
+					r.done(j.ID)
+				}
+				return r.count(upkeep.JobRelayout) - before
+			}
+			if first, second := week("other0"), week("other1"); first != 1 || second != 0 {
+				t.Fatalf("without shared data, two weeks had %d and %d relayouts", first, second)
+			}
+			share(r)
+			r.follow()
+			week("other2")
+			r.mustHave("inbox/f", twoCopies)
+			r.unlink("safe/f", meta.UnlinkDelete)
+			week("other3")
+			r.fulfil()
+			r.mustHave("inbox/f", oneCopy)
+			if week("other4"); week("other5") != 0 {
+				t.Error("relayouts go on after the sharing has ended")
+			}
+		})
+	}
 }

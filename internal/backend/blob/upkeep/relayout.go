@@ -550,6 +550,7 @@ func (r *relayoutRun) retargetSegments(ctx context.Context, n *refCounter) error
 			err = r.setWant(ctx, s, r.exclusiveCopies(s.Want, t.want))
 		case live.bytes <= t.bytes:
 			err = r.setWant(ctx, s, fsapi.CoverCopies(s.Want, t.want))
+			r.noteSurplus(true)
 		}
 		if err != nil {
 			return err
@@ -608,6 +609,7 @@ func (r *relayoutRun) rewritePhase(ctx context.Context, after []byte) error {
 		return r.renewGuard(ctx)
 	}
 	err = r.eachFile(ctx, after, func(f meta.WalkedFile) error {
+		r.noteSurplus(f.HardLinked) // the removal of a name queues no meta.Recheck
 		if err := r.rewriteFile(ctx, h, f.Ino); err != nil {
 			return err
 		}
@@ -703,6 +705,7 @@ func (r *relayoutRun) rewriteChunk(ctx context.Context, h *rewriterSet, use chun
 	if want, err = r.withGrace(ctx, &h.record, want); err != nil {
 		return err
 	}
+	r.noteSurplus(!slices.Equal(use.want, want) || !exclusive && !slices.Equal(have, want))
 	if slices.Equal(have, want) {
 		if !r.guard.RelyOnCopies(c.Loc, use.want) {
 			r.recheckLater(use.ino)
@@ -741,6 +744,7 @@ func (r *relayoutRun) retargetFrame(ctx context.Context, use chunkUse, c fsapi.C
 		if !exclusive {
 			want = fsapi.CoverCopies(have, use.want)
 		}
+		r.noteSurplus(!slices.Equal(use.want, want) || !exclusive && !slices.Equal(have, want))
 		if !r.guard.RelyOnCopies(c.Loc, use.want) {
 			r.recheckLater(use.ino)
 		}

@@ -15,7 +15,7 @@ import (
 // and snapshots keep their number of copies but pin none to a tier: a copy is evictable if the live files allow it.
 //
 // This scans all extents of the volume, so only DropUnwantedCopies and relayout jobs do it. One such job starts every
-// releaseEvery, if something was removed.
+// releaseEvery, if there can be something to release: see idleSkipper.startRelease.
 const (
 	releaseWindow = 1 << 18 // chunks per scan for referrers; about 300 bytes each
 	releaseScans  = 8       // extent scans per relayout
@@ -36,6 +36,13 @@ func (mg *migrator) DropUnwantedCopies(ctx context.Context, vol fsapi.VolumeID, 
 	l := &relayoutRun{migrator: mg, progress: noProgress{}, vol: vol, roots: []fsapi.Ino{root}, scansLeft: releaseScans}
 	err := l.relayoutFiles(ctx, []byte{layoutCount})
 	return l.pins, err
+}
+
+// noteSurplus keeps the periodic relayout going if data has, or is about to get, copies that one of its files may not want.
+func (r *relayoutRun) noteSurplus(may bool) {
+	if may {
+		r.migrator.o.Meta.Trackers().Volume(r.vol).Surplus.Add(1)
+	}
 }
 
 // markSurplus queues a chunk for releaseSurplus.
