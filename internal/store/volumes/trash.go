@@ -2,6 +2,7 @@ package volumes
 
 import (
 	"context"
+	"fmt"
 	"sync"
 	"time"
 
@@ -10,10 +11,11 @@ import (
 )
 
 // The trash has no counter. It is scanned on demand and in the background, for at most 1/trashShare of the
-// time.
+// time, and only if it has changed (D26).
 const (
 	trashShare       = 50
 	trashMinInterval = 2 * time.Second // between scans
+	trashMaxAge      = 24 * time.Hour  // of a result; a deleted file that is still open changes its size unnoticed
 	trashWait        = 300 * time.Millisecond
 	trashPage        = 1000
 )
@@ -23,11 +25,27 @@ type TrashUsage struct {
 	o       *Options
 	volumes *Table
 
-	mu   sync.Mutex
-	last api.Kept      // guarded by mu
-	full []string      // see Volumes; guarded by mu
-	next time.Time     // earliest start of the next scan; guarded by mu
-	busy chan struct{} // closed when the running scan ends; nil: none runs; guarded by mu
+	mu     sync.Mutex
+	last   api.Kept      // guarded by mu
+	full   []string      // see Volumes; guarded by mu
+	next   time.Time     // earliest start of the next scan; guarded by mu
+	seen   trashState    // before the last complete scan; guarded by mu
+	seenAt time.Time     // guarded by mu
+	busy   chan struct{} // closed when the running scan ends; nil: none runs; guarded by mu
+}
+
+// trashState changes with the entries of the trash, and with the volumes.
+type trashState struct {
+	writes  uint64
+	volumes string
+}
+
+func (t *TrashUsage) state() trashState {
+	s := trashState{writes: t.o.Meta.Trackers().TrashWrites()}
+	for _, v := range t.volumes.All() {
+		s.volumes += fmt.Sprintln(v.ID, v.Name())
+	}
+	return s
 }
 
 // Cached returns the result of the last scan without waiting, and starts another if one is due.
@@ -47,12 +65,14 @@ func (t *TrashUsage) Volumes() []string {
 
 // refresh starts a scan if one is due. It returns a channel that closes when the running scan ends, or nil.
 func (t *TrashUsage) refresh() chan struct{} {
+	state, now := t.state(), t.o.Clock.Now()
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.busy == nil && t.o.Context() != nil && !t.o.Clock.Now().Before(t.next) {
+	current := state == t.seen && now.Sub(t.seenAt).Abs() < trashMaxAge && !t.o.Follower // which sees no writes
+	if t.busy == nil && t.o.Context() != nil && !now.Before(t.next) && !current {
 		busy := make(chan struct{})
 		t.busy = busy
-		t.o.Go(func() { t.count(t.o.Context(), busy) })
+		t.o.Go(func() { t.count(t.o.Context(), state, busy) })
 	}
 	return t.busy
 }
@@ -71,13 +91,13 @@ func (t *TrashUsage) Current(ctx context.Context) api.Kept {
 	return t.last
 }
 
-func (t *TrashUsage) count(ctx context.Context, busy chan struct{}) {
+func (t *TrashUsage) count(ctx context.Context, state trashState, busy chan struct{}) {
 	begun := t.o.Clock.Now()
 	sum, full, err := t.sum(ctx)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if err == nil {
-		t.last, t.full = sum, full
+		t.last, t.full, t.seen, t.seenAt = sum, full, state, begun
 	} else if ctx.Err() == nil {
 		t.o.Log.Warn("cannot measure the trash", "err", err)
 	}
