@@ -1,6 +1,7 @@
 package audit
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"io"
@@ -22,9 +23,7 @@ func (l *Log) Handler(door string, next http.Handler) http.Handler {
 		}
 		answer := &response{ResponseWriter: w}
 		defer func() { // also where the handler cuts the connection, by a panic
-			if e.Status = answer.status; e.Status == 0 {
-				e.Status = http.StatusOK
-			}
+			e.Status = cmp.Or(e.Status, answer.status, http.StatusOK) // a door notes a failure that follows status 200
 			l.Audit(r.Context(), *e)
 		}()
 		next.ServeHTTP(answer, r.WithContext(context.WithValue(r.Context(), noteKey{}, e)))

@@ -110,7 +110,7 @@ func (q *request) keys() *keyspace.Bucket {
 
 // newKeyIterator lists the keys of the request's bucket. The caller must close the iterator.
 func (q *request) newKeyIterator(o keyspace.ListOptions) *keyspace.Iterator {
-	o.Now, o.Pool = q.opts.Clock.Now(), &q.dirPagePool
+	o.Now, o.Pool, o.Deleted = q.opts.Clock.Now(), &q.dirPagePool, &q.deletedFolders
 	return q.keys().List(q.ctx, o)
 }
 

@@ -84,6 +84,7 @@ func (q *request) completeUpload() error {
 	if q.retention, err = u.retention(); err != nil {
 		return err
 	}
+	q.early.allowed = true
 	_, err = q.putViaTempFile(t, &rec, func(f vfs.File) error {
 		if err := q.reserveRecord(f, &rec); err != nil {
 			return err
@@ -93,7 +94,11 @@ func (q *request) completeUpload() error {
 	if err == nil {
 		detached := *q
 		detached.ctx = q.detachedCtx() // a half-removed upload is useless to a client that retries
-		err = detached.dropUpload(u)
+		version := ""
+		if rec.Version != "" {
+			version = objectmeta.VersionID(rec.Version)
+		}
+		err = keepAliveDuring(q, &rec, version, func() error { return detached.dropUpload(u) })
 	}
 	if err != nil {
 		return err

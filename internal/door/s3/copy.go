@@ -43,6 +43,7 @@ func (q *request) withCopySource(use func(*copySource) error) error {
 		return apiErrorf("AccessDenied", "The bucket %s is not owned by %s", bucket, want)
 	}
 	attempts := 0
+	q.early.allowed = true
 	return readObject(&from, "s3:GetObject", func(o *objectReader) error {
 		secret, err := sourceKeyOf(q.r)
 		if err == nil {
@@ -61,6 +62,9 @@ func (q *request) withCopySource(use func(*copySource) error) error {
 			if err := o.open(q.ctx, &from); err != nil {
 				return err
 			}
+		}
+		if from.bucket.settings.Versioning != "" {
+			q.w.Header().Set("X-Amz-Copy-Source-Version-Id", o.ID)
 		}
 		return use(&copySource{from: &from, object: o})
 	})
@@ -90,9 +94,6 @@ func (q *request) copyOnce(s *copySource) error {
 	}
 	rec.setEncryptionHeaders(q.w.Header())
 	q.setNewVersionHeader(&rec)
-	if s.from.bucket.settings.Versioning != "" {
-		q.w.Header().Set("X-Amz-Copy-Source-Version-Id", s.object.ID)
-	}
 	out := newCopyResult("CopyObjectResult", &rec, a.Mtime)
 	if rec.Sum != nil {
 		out.Kind = rec.Sum.Type(len(rec.Parts) > 0)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/service/s3"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/transport/wire/s3import"
@@ -147,5 +148,50 @@ func TestImportOfManyVersions(t *testing.T) {
 		if status := add(id, 2190); status != http.StatusPreconditionFailed {
 			t.Errorf("importing %s again: status %d", id, status)
 		}
+	}
+}
+
+func TestListingEntersDeletedFoldersOnce(t *testing.T) {
+	r := newVolumeRig(t)
+	names := r.countNames()
+	const folders = 40
+	markers := map[int]*string{}
+	for i := range folders {
+		key := fmt.Sprintf("d%02d/k", i)
+		r.put(key, "x")
+		out, err := r.DeleteObject(t.Context(), &s3.DeleteObjectInput{Bucket: box(), Key: &key})
+		must(t, err)
+		markers[i] = out.VersionId
+	}
+	prefix := regexp.MustCompile("<(?:CommonPrefixes><Prefix|Key)>(.*?)<")
+	list := func(query string) (found []string) {
+		names.Store(0)
+		_, text := r.asAdmin("GET", "/box?"+query, "")
+		for _, m := range prefix.FindAllStringSubmatch(text, -1) {
+			found = append(found, m[1])
+		}
+		return found
+	}
+	list("delimiter=%2F")
+	if found := list("delimiter=%2F"); len(found) != 0 || names.Load() != folders {
+		t.Errorf("a second listing found %v in %d names, want nothing in %d", found, names.Load(), folders)
+	}
+	if found := list("delimiter=%2F&versions"); len(found) != folders {
+		t.Errorf("the listing of versions has %v", found)
+	}
+
+	r.put("d01/k", "again")
+	r.drop("d02/k", markers[2])
+	r.put("d03/", "")
+	r.put("d04", "beside the folder")
+	r.put("d05/sub/k", "below")
+	r.mounted(vfs.Op{Kind: vfs.OpRename, Path: "/box/d01/k", To: "/box/d06/moved"})
+	dir, err := vfs.Walk(t.Context(), r.local, fsapi.Root, "/box/d07", false)
+	must(t, err)
+	_, f, err := r.local.Create(t.Context(), r.mount.c, dir.Ino, "open", vfs.NewNode{Type: fsapi.TypeRegular, Mode: 0o644}, vfs.OpenWrite)
+	must(t, err)
+	defer f.Close()
+	if found, want := fmt.Sprint(list("")), "[d02/k d03/ d04 d05/sub/k d06/moved d07/open]"; found != want {
+		t.Errorf("the bucket has %s, want %s", found, want)
 	}
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"net/http"
 	"net/url"
 	"os"
 	"slices"
@@ -249,13 +248,8 @@ func checkAncestorModes(ctx context.Context, b *bucket, cred *fsapi.Cred, dir fs
 
 // send writes and flushes text, within ioTimeout.
 func (l *listener) send(text []byte) error {
-	if err := l.q.writeBytes(text); err != nil {
-		return err
-	}
-	conn := http.NewResponseController(l.q.w)
-	_ = conn.SetWriteDeadline(ioDeadline(true)) // not every connection supports deadlines
-	defer func() { _ = conn.SetWriteDeadline(ioDeadline(false)) }()
-	return conn.Flush()
+	l.q.responseStarted = true
+	return sendNow(l.q.w, text)
 }
 
 // disconnect returns the error that aborts the stream, and logs it if the client fell behind.

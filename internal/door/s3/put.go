@@ -164,6 +164,9 @@ func (q *request) commitOnce(t *keyspace.Target, rec *record, v keyspace.NewVers
 		v.Mtime, err = &q.importer.Version.Modified, q.importer.completeRecord(q, t, rec)
 	} else if q.bucket.settings.versioningEnabled() {
 		rec.Version = objectmeta.NewVersionName(q.opts.Clock.Now(), t.NewestVersionName, false)
+		if q.early.version != "" {
+			rec.Version = objectmeta.NameForID(q.opts.Clock.Now(), t.NewestVersionName, q.early.version)
+		}
 	}
 	if err == nil {
 		v.Record, err = rec.forStorage()
@@ -226,10 +229,13 @@ func (q *request) putViaTempFile(t *keyspace.Target, rec *record, fill func(f vf
 			err = errors.Join(err, q.keys().DiscardTemp(q.detachedCtx(), f))
 		}
 	}()
-	if err := fill(f.File); err != nil {
-		return a, err
-	}
-	if err := f.Sync(q.ctx, false); err != nil {
+	err = keepAliveDuring(q, rec, nextVersionID(q, t.NewestVersionName), func() error {
+		if err := fill(f.File); err != nil {
+			return err
+		}
+		return f.Sync(q.ctx, false)
+	})
+	if err != nil {
 		return a, err
 	}
 	if synced != nil {

@@ -36,6 +36,7 @@ type request struct {
 	id              string
 	query           url.Values
 	responseStarted bool
+	early           earlyReply
 
 	bucketName, key string
 	virtualHosted   bool   // the host name contains the bucket
@@ -292,6 +293,10 @@ func (q *request) replyXML(status int, v any) error {
 	b, err := xml.Marshal(v)
 	if err != nil {
 		return fsapi.Wrap(fsapi.Other, err, "encode a response")
+	}
+	if q.early.sent {
+		audit.Note(q.ctx, func(e *audit.Event) { e.Status = status })
+		return q.writeBytes(b)
 	}
 	q.w.Header().Set("Content-Type", "application/xml")
 	q.w.WriteHeader(status)

@@ -77,17 +77,21 @@ type Door struct {
 	probes    prober
 	listeners listenerLimiter
 
-	md5           *md5lanes.Hasher
-	signingKeys   sigv4.Keys
-	settingsCache settingsCache
-	xmlBuffers    sync.Pool // *[]byte: the XML of listings
-	dirPagePool   keyspace.Pool
-	versionIndex  objectmeta.Index
+	md5            *md5lanes.Hasher
+	signingKeys    sigv4.Keys
+	settingsCache  settingsCache
+	xmlBuffers     sync.Pool // *[]byte: the XML of listings
+	dirPagePool    keyspace.Pool
+	versionIndex   objectmeta.Index
+	deletedFolders keyspace.DeletedFolders
+
+	keepAliveInterval time.Duration
 }
 
 // New returns a Door that serves o.Volumes.
 func New(o Options) *Door {
 	d := &Door{opts: o, ops: operations(), serverCred: &fsapi.Cred{Door: fsapi.ParseDoor(doorName)}, md5: md5lanes.New(runtime.GOMAXPROCS(0))}
+	d.keepAliveInterval = keepAliveInterval
 	d.extensions = newExtensionFilter(d.ops)
 	d.xmlBuffers.New = func() any { return new([]byte) }
 	return d

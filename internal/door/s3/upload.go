@@ -218,7 +218,7 @@ func (q *request) copyPartOnce(u *upload, n int, s *copySource) error {
 	if s.rekeys(q, &rec) {
 		rec.EncryptedPart.Rekeyed = true
 	}
-	err = q.storePart(u, n, &rec, func(f vfs.File) error {
+	fill := func(f vfs.File) error {
 		if rec.sseKey != nil || s.object.encrypted != nil {
 			return s.hashRange(q, part, u.Algorithm, &rec, &fileWriter{ctx: q.ctx, file: f})
 		}
@@ -226,12 +226,9 @@ func (q *request) copyPartOnce(u *upload, n int, s *copySource) error {
 			return err
 		}
 		return s.hashRange(q, part, u.Algorithm, &rec, io.Discard)
-	}, nil)
-	if err != nil {
-		return err
 	}
-	if s.from.bucket.settings.Versioning != "" {
-		q.w.Header().Set("X-Amz-Copy-Source-Version-Id", s.object.ID)
+	if err := keepAliveDuring(q, &u.Record, "", func() error { return q.storePart(u, n, &rec, fill, nil) }); err != nil {
+		return err
 	}
 	u.Record.setEncryptionHeaders(q.w.Header())
 	return q.replyXML(http.StatusOK, newCopyResult("CopyPartResult", &rec, q.opts.Clock.Now()))

@@ -34,11 +34,12 @@ type Iterator struct {
 // ListOptions selects the keys of an Iterator.
 type ListOptions struct {
 	Prefix    string
-	After     string    // keys up to this one are omitted
-	Inclusive bool      // return the key After too
-	Versions  bool      // also return keys that have only noncurrent versions
-	Now       time.Time // temporary files that were abandoned by then are removed
-	Pool      *Pool     // required
+	After     string          // keys up to this one are omitted
+	Inclusive bool            // return the key After too
+	Versions  bool            // also return keys that have only noncurrent versions
+	Now       time.Time       // temporary files that were abandoned by then are removed
+	Pool      *Pool           // required
+	Deleted   *DeletedFolders // may be nil
 }
 
 // Pool recycles the buffers of iterators. The zero value is ready, and safe for concurrent use.
@@ -72,6 +73,7 @@ func (e *Entry) Current() *Object {
 // dirLevel is one directory on the iterator's stack.
 type dirLevel struct {
 	ino       fsapi.Ino
+	version   dirVersion // as listed in its parent
 	keyPrefix string
 	opened    bool
 	current   *dirReader // nil if the prefix selects a single subdirectory
@@ -155,7 +157,7 @@ func (it *Iterator) Next() (Entry, bool, error) {
 			it.Close()
 		case !it.wants(&e), e.OnlyNoncurrent && e.Key == it.last:
 		case e.isDir:
-			it.stack = append(it.stack, &dirLevel{ino: e.Attr.Ino, keyPrefix: e.Key})
+			it.stack = append(it.stack, &dirLevel{ino: e.Attr.Ino, version: versionOf(&e.Attr), keyPrefix: e.Key})
 			if e.Record.IsFolder && it.includes(e.Key) {
 				e.isDir, e.Attr.Size, it.last = false, 0, e.Key
 				return e, true, nil
@@ -210,6 +212,9 @@ func (it *Iterator) openLevel(l *dirLevel) error {
 	}
 	if err := it.enqueueEscaped(l, l.current, false); err != nil {
 		return err
+	}
+	if n := l.current; start == "" && n.eof && len(n.buf) == 1 && n.buf[0].Name == vfs.VersionsName {
+		it.o.Deleted.add(l.version)
 	}
 	if it.o.Versions {
 		a, err := it.b.FS.Lookup(it.ctx, it.b.ServerCred, l.ino, vfs.VersionsName)
@@ -357,7 +362,7 @@ func (it *Iterator) enqueue(l *dirLevel, part string, n dirEntry, noncurrent boo
 	case noncurrent || n.Type == fsapi.TypeRegular:
 		l.insert(e)
 		return nil
-	case n.Type != fsapi.TypeDirectory:
+	case n.Type != fsapi.TypeDirectory, !it.o.Versions && !e.Record.IsFolder && it.o.Deleted.has(versionOf(&n.Attr)):
 		return nil
 	}
 	self, ok, err := it.lookupWithXattr(n.Ino, vfs.SelfName, vfs.ObjectXattr)

@@ -196,6 +196,7 @@ func (b *Bucket) PutPart(ctx context.Context, u *Upload, n int, fill func(vfs.Fi
 // RemoveUpload removes an upload with its parts.
 func (b *Bucket) RemoveUpload(ctx context.Context, u *Upload) error {
 	uploads := append(slices.Clip(u.parent), vfs.UploadsName)
+	b.removeParts(ctx, u)
 	for {
 		if err := b.removeBelow(ctx, u.dir, true); err != nil && !errors.Is(err, fsapi.Stale) {
 			return err
@@ -209,6 +210,21 @@ func (b *Bucket) RemoveUpload(ctx context.Context, u *Upload) error {
 		}
 		_ = b.removeEmptyDir(ctx, u.parent, vfs.UploadsName) // it stays while it holds other uploads
 		return b.removeEmptyDir(ctx, []string{vfs.UploadsName}, u.ID)
+	}
+}
+
+// partsPerBatch is how many parts one transaction removes.
+const partsPerBatch = 256
+
+// removeParts spares a commit for each part. What it cannot remove, as after a race with a new part, is left to removeBelow.
+func (b *Bucket) removeParts(ctx context.Context, u *Upload) {
+	entries, _ := b.readDir(ctx, u.dir)
+	for page := range slices.Chunk(entries, partsPerBatch) {
+		ops := make([]vfs.Op, len(page))
+		for i := range page {
+			ops[i] = vfs.Op{Kind: vfs.OpRemove, Path: b.uploadsPath(u.parent) + "/" + u.ID + "/" + page[i].Name, IfIno: page[i].Ino}
+		}
+		_, _ = b.FS.Batch(ctx, b.ServerCred, ops)
 	}
 }
 
