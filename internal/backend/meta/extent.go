@@ -292,6 +292,7 @@ func (tx *Tx) addUsed(in *Inode, bytes int64) error {
 	tx.putInode(in)
 	tx.acct.chargeVolume(bytes, 0)
 	if in.Nlink == 0 {
+		tx.observer.trashed = tx.observer.trashed || in.Flags&Trashed != 0
 		return nil
 	}
 	return tx.acct.chargeDir(in.Parent, bytes, 0)

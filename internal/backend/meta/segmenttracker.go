@@ -85,7 +85,7 @@ func (ts *Trackers) SegmentWrites() uint64 { return ts.writes.Load() }
 // FragmentMarkWrites counts the transactions that have written or deleted a FragmentMark.
 func (ts *Trackers) FragmentMarkWrites() uint64 { return ts.markWrites.Load() }
 
-// TrashWrites counts the transactions that have added an entry to the trash of a volume, or removed one.
+// TrashWrites counts the transactions that have added, removed or resized an entry of any volume's trash.
 func (ts *Trackers) TrashWrites() uint64 { return ts.trashWrites.Load() }
 
 // VolumeChanges counts the two kinds of changes that together can leave data with copies that no file wants.

@@ -15,7 +15,7 @@ import (
 const (
 	trashShare       = 50
 	trashMinInterval = 2 * time.Second // between scans
-	trashMaxAge      = 24 * time.Hour  // of a result; a deleted file that is still open changes its size unnoticed
+	trashMaxAge      = 24 * time.Hour  // of a result; repairs and replication can resize an entry unnoticed
 	trashWait        = 300 * time.Millisecond
 	trashPage        = 1000
 )

@@ -73,10 +73,20 @@ func TestTrashIsMeasuredWhenItChanges(t *testing.T) {
 		return tx.Unlink(root, "f", in, meta.UnlinkToTrash)
 	})
 	check(1, 2)
+	update(func(tx *meta.Tx, _ *meta.Inode) error { // as write-back does after the removal
+		in, err := tx.Inode(file.Ino)
+		if err != nil {
+			return err
+		}
+		return tx.SetExtents(in, 0, 4096, []fsapi.Extent{{Len: 4096, Kind: fsapi.ExtentUnwritten}})
+	})
+	if check(1, 3); vs.Trash.Cached().Bytes != 4096 {
+		t.Errorf("the trash has %+v", vs.Trash.Cached())
+	}
 	delete(vs.open, "main")
-	check(0, 3)
+	check(0, 4)
 	vs.open["main"] = &Volume{ID: vol.ID}
-	check(1, 4)
+	check(1, 5)
 	update(func(tx *meta.Tx, _ *meta.Inode) error { return tx.TrashDrop(file.Ino) })
-	check(0, 5)
+	check(0, 6)
 }
