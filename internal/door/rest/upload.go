@@ -164,7 +164,7 @@ func (u *upload) isExclusiveCreate() bool {
 
 func (u *upload) store() (fsapi.Attr, error) {
 	// storeSmall overwrites the existing inode, which would change its other hard links too.
-	if n := u.r.ContentLength; n >= 0 && n <= smallPutBytes && u.part == nil && u.old.Nlink <= 1 {
+	if n := u.r.ContentLength; n >= 0 && n <= smallPutBytes && u.part == nil && u.old.Nlink <= 1 && u.old.Size <= httpdoor.MaxOverwriteBytes {
 		// Whether a file keeps its inode must not depend on the load.
 		if release, ok := httpdoor.Reserve(u.r.Context(), n); ok || u.old.Ino != 0 {
 			defer release()
