@@ -198,7 +198,7 @@ func (tx *Tx) moveChunk(m *fsapi.ChunkMove) error {
 	if !fsapi.Covers(to, from) {
 		return fsapi.Errorf(fsapi.Conflict, "chunk %s wants other copies now; store it again", m.Chunk)
 	}
-	tx.noteSurplus(to, from)
+	tx.observer.noteSurplus(to, from)
 	_, err = relocateChunk(tx.w, tx.vol, m)
 	return err
 }

@@ -70,7 +70,7 @@ func (tx *Tx) moveToJournal(c fsapi.Chunk, f *fsapi.JournalFrame, replace bool) 
 	c.Loc = f.Loc
 	both := *f
 	both.Want = fsapi.JoinCopies(f.Want, have)
-	tx.noteSurplus(both.Want, have)
+	tx.observer.noteSurplus(both.Want, have)
 	tx.putJournal(c.ID, &both)
 	tx.key = chunkKey(tx.key, tabChunk, tx.vol, &c.ID)
 	tx.val = appendChunk(tx.val[:0], &c)

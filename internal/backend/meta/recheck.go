@@ -266,7 +266,7 @@ func (c *copyCheck) checkChunk(chunk *fsapi.Chunk) (err error) {
 		return err
 	}
 	enough := fsapi.Covers(have, c.want)
-	tx.noteSurplus(have, c.want)
+	tx.observer.noteSurplus(have, c.want)
 	if guards := &tx.state.guards; enough && guards.anyOpen.Load() && tx.newChunks.find(&chunk.ID) == nil {
 		enough = guards.relyOnCopies(nil, loc, c.want)
 	}
@@ -278,11 +278,6 @@ func (c *copyCheck) checkChunk(chunk *fsapi.Chunk) (err error) {
 		c.last = loc.Segment
 	}
 	return nil
-}
-
-// noteSurplus counts the transaction in VolumeChanges.Surplus if data has other copies than one of its files wants.
-func (tx *Tx) noteSurplus(have, want []fsapi.CopySpec) {
-	tx.observer.surplus = tx.observer.surplus || !slices.Equal(have, want)
 }
 
 // QueueRechecks queues the given inodes, skipping those that are deleted or hold no data.

@@ -193,6 +193,11 @@ func (w *writeObserver) note(key []byte, removes bool) {
 	}
 }
 
+// noteSurplus counts the transaction in VolumeChanges.Surplus if data has other copies than one of its files wants.
+func (w *writeObserver) noteSurplus(have, want []fsapi.CopySpec) {
+	w.surplus = w.surplus || !slices.Equal(have, want)
+}
+
 // appendSegmentID adds the id in a key, unless it is the last of ids: the chunks of a segment come in a row.
 func appendSegmentID(ids []fsapi.SegmentID, key []byte) []fsapi.SegmentID {
 	if len(key) != segmentKeyLen || len(ids) > 0 && ids[len(ids)-1] == fsapi.SegmentID(key[1:]) {
