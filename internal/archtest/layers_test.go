@@ -5,7 +5,7 @@ var folders = []string{"core", "transport", "backend", "vfs", "auth", "door", "c
 
 // everywhere may be imported by any package outside core. Not among them: osfs, through which a
 // package touches local disks, and config, since most packages take Options of their own.
-const everywhere = "core/api core/backoff core/banner core/chans core/clock core/host core/keymutex core/lru core/memory core/mountinfo core/namekey core/namesake core/policy core/price core/problem core/ratelimit core/sdnotify core/sealed core/shell core/telemetry core/textfile core/units"
+const everywhere = "core/api core/backoff core/banner core/chans core/clock core/host core/keymutex core/lru core/memory core/mountinfo core/namekey core/namesake core/policy core/price core/problem core/ratelimit core/retrybudget core/sdnotify core/sealed core/shell core/telemetry core/textfile core/units"
 
 // layer says what a package may import of the module. Patterns are those of
 // path.Match, below internal/ unless they begin with cmd, test or bench.
@@ -43,6 +43,7 @@ var layers = []layer{
 	{pkg: "core/price"},
 	{pkg: "core/problem"},
 	{pkg: "core/ratelimit", imports: "core/chans core/clock"},
+	{pkg: "core/retrybudget"},
 	{pkg: "core/banner"},
 	{pkg: "core/chans", std: true},
 	{pkg: "core/keymutex", std: true},

@@ -215,6 +215,7 @@ func (j *catchUpPass) storeBase(ctx context.Context, base blobID) error {
 	if err != nil {
 		return err
 	}
+	s.budget.downloads.budget.Forgive(p.d.Info().ID)
 	if p.blobs[base], p.full = stored, false; p.suspect == base {
 		p.suspect = blobID{}
 	}
@@ -242,8 +243,8 @@ func (j *catchUpPass) sources(o blobID) (list []drive.Drive) {
 // fetch copies a blob from another drive on which it verifies. It resets the log if none has it, or if none that has it
 // is reachable. pause is called without logMu between the pieces of a large blob.
 func (j *catchUpPass) fetch(ctx context.Context, o blobID, pause func() error) error {
-	s, sources := j.s, j.sources(o)
-	err := j.unlocked(func() error { return copyFromAny(ctx, sources, j.p.d, o, s.o.StoreKey, pause) })
+	s, sources, to := j.s, j.metered(j.sources(o)...), j.metered(j.p.d)[0]
+	err := j.unlocked(func() error { return copyFromAny(ctx, sources, to, o, s.o.StoreKey, pause) })
 	switch {
 	case !errors.Is(err, errLost) && !errors.Is(err, errUnreachable) || ctx.Err() != nil:
 		return err

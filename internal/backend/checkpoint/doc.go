@@ -23,6 +23,11 @@
 // drive's newest checkpoint and its groups are deleted only after a newer checkpoint was verified on that drive or, if
 // both do not fit, on another.
 //
+// # Downloads
+//
+// A checkpoint in a bucket is read back, and a drive may catch up from a bucket. Both are charged to that drive's
+// DownloadBudget, which is renewed whenever the drive has stored a checkpoint. So only failures can use it up.
+//
 // # Goroutines and locks
 //
 // Run uses the caller's goroutine, and one more while a checkpoint is written, which has one per drive. Run only seals

@@ -33,6 +33,8 @@ type spaceBudget struct {
 	drives       driveStates
 	journalBytes int64 // Options.JournalBytes when the newest checkpoint was made; 0: not known
 
+	downloads DownloadBudget
+
 	fullBackoff time.Duration
 	fullRetry   time.Time // earliest next checkpoint on behalf of a full drive
 }
@@ -95,8 +97,11 @@ func (b *spaceBudget) checkpointPaysOff(baseBytes, groupBytes int64) bool {
 // dueForSpace reports whether a checkpoint is due because a drive is full. A checkpoint replaces the groups and omits
 // deleted keys.
 func (b *spaceBudget) dueForSpace() bool {
-	return b.anyFull() && !time.Now().Before(b.fullRetry)
+	return b.anyFull() && !time.Now().Before(b.fullRetry) && b.downloads.budget.Check(fullDrives, time.Now()) == nil
 }
+
+// fullDrives is the payer of the checkpoints that are due for space, since each bucket reads them back.
+const fullDrives fsapi.DriveID = 0
 
 func (b *spaceBudget) anyFull() bool {
 	for _, p := range b.drives {
@@ -111,8 +116,11 @@ func (b *spaceBudget) anyFull() bool {
 // checkpoint adds to the history on the other drives.
 const maxFullBackoff = time.Hour
 
-// noteCheckpoint updates the backoff after a checkpoint was installed.
-func (b *spaceBudget) noteCheckpoint() {
+// noteCheckpoint updates the backoff after a checkpoint of size bytes was installed. forSpace is dueForSpace before that.
+func (b *spaceBudget) noteCheckpoint(size int64, forSpace bool) {
+	if forSpace && b.drives.contains(func(p *driveState) bool { return isBucket(p.d) }) {
+		b.downloads.budget.Charge(fullDrives, size, b.downloads.perDay(size), time.Now())
+	}
 	if !b.anyFull() {
 		b.fullBackoff, b.fullRetry = 0, time.Time{}
 		return
@@ -162,6 +170,7 @@ func (j *catchUpPass) dropOutdatedLog(ctx context.Context, base blobID) bool {
 }
 
 func (j *catchUpPass) verify(ctx context.Context, d drive.Drive, o blobID) error {
+	d = j.metered(d)[0]
 	return j.unlocked(func() error { return verifyBlob(ctx, d, o, j.s.o.StoreKey) })
 }
 

@@ -192,7 +192,7 @@ func (bb *blockBuilder) flush(final bool) error {
 // installCheckpoint makes a checkpoint the base of the log. REQUIRES logMu.
 func (s *Shipper) installCheckpoint(m *writtenCheckpoint) error {
 	var errs []error
-	good := 0
+	good, forSpace := 0, s.budget.dueForSpace()
 	for i, d := range m.drives {
 		switch p := s.drives[d.Info().ID]; {
 		case p == nil || p.d != d: // removed or reopened
@@ -208,6 +208,7 @@ func (s *Shipper) installCheckpoint(m *writtenCheckpoint) error {
 			errs = append(errs, m.errs[i])
 		default:
 			good++
+			s.budget.downloads.budget.Forgive(d.Info().ID)
 			p.err, p.full, p.suspect = nil, false, blobID{}
 		}
 	}
@@ -218,7 +219,7 @@ func (s *Shipper) installCheckpoint(m *writtenCheckpoint) error {
 		return nil // useless, since later batches were missed meanwhile
 	}
 	s.setBase(m, good == len(s.drives))
-	s.budget.noteCheckpoint()
+	s.budget.noteCheckpoint(m.size, forSpace)
 	for _, p := range s.drives { // drives that lack it copy it from the others
 		p.listed = false
 	}

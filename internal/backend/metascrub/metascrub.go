@@ -43,7 +43,8 @@ type Options struct {
 type Scrubber struct {
 	o         Options
 	repairing sync.Mutex
-	failure   atomic.Pointer[error] // of the last repair; nil: none failed
+	downloads checkpoint.DownloadBudget // of repairs
+	failure   atomic.Pointer[error]     // of the last repair; nil: none failed
 }
 
 // New makes a Scrubber. It does no I/O.
@@ -135,7 +136,10 @@ func (s *Scrubber) scrubEngine(ctx context.Context) error {
 	if !errors.Is(damage, fsapi.Corrupt) {
 		return damage
 	}
-	if err := Repair(ctx, s.o.Engine, s.o.Drives(), s.o.Key); err != nil {
+	const engine = 0 // is no drive
+	shipped := s.o.Shipped()
+	drives := s.downloads.Meter(engine, shipped.CheckpointBytes+shipped.BytesSinceCheckpoint, s.o.Drives()...)
+	if err := Repair(ctx, s.o.Engine, drives, s.o.Key); err != nil {
 		if s.failure.Swap(&err) == nil && ctx.Err() == nil {
 			s.o.Log.Error("the metadata is damaged and cannot be repaired yet", "damage", damage, "err", err)
 		}
