@@ -210,12 +210,14 @@ func PartSize(size int64, c *fsapi.Placement, n int) int64 {
 // anything else is written from an in-memory image whose frames have all been verified (verified reads, D8). The result
 // has each part's outcome; an error means that no source was usable. The work is delegated to a node if possible,
 // except for replacements: no ticket allows a deletion.
-func (pi *partIO) writeParts(ctx context.Context, seg *fsapi.Segment, c *fsapi.Placement, slots []int, drives []drive.Drive, replace bool) ([]*partWriter, error) {
+func (pi *partIO) writeParts(ctx context.Context, seg *fsapi.Segment, c *fsapi.Placement, slots []int, drives []drive.Drive, replace bool) (writers []*partWriter, err error) {
+	a := &copyAttempt{pi: pi, seg: seg, targets: drives}
+	defer func() { a.end(writers, err) }()
 	if !replace && pi.dispatch.delegate(ctx, seg, func(p *taskPlanner) *taskDraft { return p.planWrite(c, slots, drives) }) {
 		return writtenTo(c, slots, drives), nil
 	}
 	if c.Sharded() && c.Readable() {
-		writers, err := pi.rebuildShards(ctx, seg, c, slots, drives, replace)
+		writers, err := pi.rebuildShards(ctx, a, seg, c, slots, drives, replace)
 		if err == nil {
 			pi.adoptExistingParts(ctx, seg, c, writers)
 		}
@@ -224,7 +226,7 @@ func (pi *partIO) writeParts(ctx context.Context, seg *fsapi.Segment, c *fsapi.P
 		}
 		pi.o.Log.Warn("shards cannot be rebuilt from the others; trying other copies", "segment", seg.ID, "err", err)
 	}
-	writers, err := pi.copyImage(ctx, seg, c, slots, drives, replace)
+	writers, err = pi.copyImage(ctx, a, seg, c, slots, drives, replace)
 	pi.adoptExistingParts(ctx, seg, c, writers)
 	return writers, err
 }
@@ -242,13 +244,13 @@ func writtenTo(c *fsapi.Placement, slots []int, drives []drive.Drive) []*partWri
 }
 
 // copyImage loads and verifies the whole segment, and writes the parts from it.
-func (pi *partIO) copyImage(ctx context.Context, seg *fsapi.Segment, c *fsapi.Placement, slots []int, drives []drive.Drive, replace bool) ([]*partWriter, error) {
+func (pi *partIO) copyImage(ctx context.Context, a *copyAttempt, seg *fsapi.Segment, c *fsapi.Placement, slots []int, drives []drive.Drive, replace bool) ([]*partWriter, error) {
 	release, err := pi.dispatch.acquireLocalSlot(ctx, pi.dispatch.copySlots)
 	if err != nil {
 		return nil, err
 	}
 	defer release()
-	img, err := pi.loadImage(ctx, seg)
+	img, err := pi.loadImage(ctx, a, seg)
 	if err != nil {
 		return nil, err
 	}
@@ -301,10 +303,13 @@ func (pi *partIO) newPartWriter(ctx context.Context, d drive.Drive, name string,
 }
 
 // rebuildShards reconstructs shards from the other shards of their copy.
-func (pi *partIO) rebuildShards(ctx context.Context, seg *fsapi.Segment, c *fsapi.Placement, slots []int, drives []drive.Drive, replace bool) ([]*partWriter, error) {
+func (pi *partIO) rebuildShards(ctx context.Context, a *copyAttempt, seg *fsapi.Segment, c *fsapi.Placement, slots []int, drives []drive.Drive, replace bool) ([]*partWriter, error) {
 	src := pi.shardSource(seg.ID, seg.Size, c)
 	if src.openErr != nil {
 		return nil, src.openErr
+	}
+	if err := a.admit(src); err != nil {
+		return nil, err
 	}
 	release, err := pi.dispatch.acquireLocalSlot(ctx, pi.dispatch.checkSlots)
 	if err != nil {
@@ -318,6 +323,7 @@ func (pi *partIO) rebuildShards(ctx context.Context, seg *fsapi.Segment, c *fsap
 		out[n] = writers[n]
 	}
 	_, err = src.r.Rebuild(ctx, out)
+	a.noteRead(src, err)
 	finishAll(ctx, writers, err == nil)
 	return writers, err
 }
@@ -334,20 +340,24 @@ func finishAll(ctx context.Context, writers []*partWriter, commit bool) {
 }
 
 // loadImage reads a whole segment from the first source that verifies completely.
-func (pi *partIO) loadImage(ctx context.Context, seg *fsapi.Segment) (*segmentImage, error) {
+func (pi *partIO) loadImage(ctx context.Context, a *copyAttempt, seg *fsapi.Segment) (*segmentImage, error) {
 	img, err := pi.newImage(ctx, seg.Size)
 	if err != nil {
 		return nil, err
 	}
 	var errs []error
 	for _, src := range pi.sources(seg.ID, locationOf(seg), 0) {
-		err := img.fill(seg.Size, func(off int64, p []byte) error { return src.readAt(ctx, off, p) })
+		err := a.admit(src)
+		if err == nil {
+			err = img.fill(seg.Size, func(off int64, p []byte) error { return src.readAt(ctx, off, p) })
+		}
 		if err == nil {
 			err = pi.verifySource(ctx, seg, &imageSource{img, seg.ID})
 		}
 		if err == nil {
 			return img, nil
 		}
+		a.noteRead(src, err)
 		errs = append(errs, fsapi.Wrap(fsapi.KindOf(err), err, src.String()))
 		if ctx.Err() != nil {
 			break
@@ -461,8 +471,15 @@ func (pi *partIO) verifyShard(ctx context.Context, seg *fsapi.Segment, c *fsapi.
 }
 
 // VerifyCopy reads back every replica of a copy, or every shard and the frames in them. It returns nil only if the copy
-// is complete and intact (verify before evicting, D5).
-func (pi *partIO) VerifyCopy(ctx context.Context, seg *fsapi.Segment, c *fsapi.Placement) error {
+// is complete and intact (verify before evicting, D5). It returns fsapi.Busy for a copy in a bucket that has too often
+// been found damaged.
+func (pi *partIO) VerifyCopy(ctx context.Context, seg *fsapi.Segment, c *fsapi.Placement) (err error) {
+	if pi.copyCost(c).bucket {
+		if err := pi.wasted.bySegment.Check(seg.ID, pi.o.Clock.Now()); err != nil {
+			return fsapi.Wrap(fsapi.Busy, err, "verify segment "+seg.ID.String())
+		}
+		defer func() { chargeDamage(pi, seg, err) }()
+	}
 	ctx = drive.Uncached(ctx)
 	for n, id := range c.Drives {
 		if id == 0 {

@@ -48,6 +48,10 @@ type Options struct {
 
 	ErasureBytes int64 // buffers of one call that encodes or rebuilds shards; erasure.DefaultMemory
 
+	// RetryBytes is how much failed attempts to write to one place may download from buckets in a day; 1 GiB. Each byte
+	// that is written there earns one more.
+	RetryBytes int64
+
 	Clock clock.Clock  // clock.Real
 	Rand  io.Reader    // crypto/rand.Reader
 	Log   *slog.Logger // discards
@@ -146,6 +150,7 @@ type partIO struct {
 	images *semaphore.Weighted // one token for each segment that is in memory to be copied
 
 	dispatch *dispatcher
+	wasted   *wastedDownloads // nil in a Worker, which reads no bucket
 }
 
 type cutterName struct {
@@ -177,7 +182,7 @@ func New(o Options) (*Store, error) {
 	s.ids.clock, s.ids.rand, s.ids.issuedAt = o.Clock, o.Rand, make(map[fsapi.SegmentID]time.Time)
 	s.journal.ids, s.journal.grew, s.dispatch = &s.ids, make(chan struct{}, 1), newDispatcher(&s.o)
 	s.cache = cache.New(o.CacheBytes, s.pool)
-	s.openedAt = o.Clock.Now()
+	s.openedAt, s.wasted = o.Clock.Now(), &wastedDownloads{}
 	s.bucketBlocks.s = s
 	s.loads.m = make(map[cache.Key]*pendingLoad)
 	s.locations.m = make(map[fsapi.SegmentID]*segmentLocation)
@@ -196,6 +201,7 @@ func (o *Options) setDefaults() {
 	o.MaxImages = cmp.Or(o.MaxImages, 2)
 	o.ShardBufferBytes = cmp.Or(o.ShardBufferBytes, DefaultShardBufferBytes)
 	o.PrefetchBytes = cmp.Or(o.PrefetchBytes, 32<<20)
+	o.RetryBytes = cmp.Or(o.RetryBytes, 1<<30)
 	o.Clock = cmp.Or(o.Clock, clock.Real)
 	o.Rand = cmp.Or(o.Rand, rand.Reader)
 	o.Log = cmp.Or(o.Log, slog.New(slog.DiscardHandler))

@@ -87,9 +87,9 @@ func (pi *partIO) runTask(ctx context.Context, e *Task, targets []drive.Drive) e
 	case TaskCheckFrames:
 		return pi.verifyFrames(drive.Uncached(ctx), &seg, from)
 	case TaskRebuild:
-		writers, err = pi.rebuildShards(ctx, &seg, from, slots, targets, false)
+		writers, err = pi.rebuildShards(ctx, nil, &seg, from, slots, targets, false)
 	case TaskCopy:
-		writers, err = pi.copyImage(ctx, &seg, e.To.asCopy(), slots, targets, false)
+		writers, err = pi.copyImage(ctx, nil, &seg, e.To.asCopy(), slots, targets, false)
 	}
 	if err != nil {
 		return err

@@ -27,21 +27,21 @@ type bucketTerms struct {
 	paidAhead bool // a provider bills its storage whether or not it is deleted now
 }
 
-func (cp *compactor) bucketTermsOf(s *fsapi.Segment) (t bucketTerms) {
+func bucketTermsOf(m *copyManager, s *fsapi.Segment) (t bucketTerms) {
 	local := false
 	for i := range s.Copies {
 		c, billed := &s.Copies[i], false
 		for _, id := range c.Drives {
-			d, err := cp.o.Drives.Drive(id)
+			d, err := m.o.Drives.Drive(id)
 			if err != nil || d.Info().Kind != bucketKind {
 				continue
 			}
 			billed = true
 			minAge := time.Duration(price.MinDays(d.Info().Where)) * 24 * time.Hour
-			t.paidAhead = t.paidAhead || isRecent(cp.o.Clock.Now(), s.Created, minAge)
+			t.paidAhead = t.paidAhead || isRecent(m.o.Clock.Now(), s.Created, minAge)
 		}
 		t.inBucket = t.inBucket || billed
-		local = local || !billed && cp.copies.isAvailable(c)
+		local = local || !billed && m.isAvailable(c)
 	}
 	t.download = t.inBucket && !local
 	return t
@@ -53,7 +53,7 @@ func (cp *compactor) isSparse(s meta.SegmentUse, requested bool) bool {
 	if sparse := liveBelow(s, cp.o.LiveRatio); !sparse || requested {
 		return sparse
 	}
-	t := cp.bucketTermsOf(&s.Segment)
+	t := bucketTermsOf(cp.copies, &s.Segment)
 	return !t.paidAhead && (!t.download || liveBelow(s, cp.o.LiveRatio/downloadRatioDivisor))
 }
 
@@ -66,6 +66,6 @@ func (cp *compactor) isTiny(s meta.SegmentUse) bool {
 	if _, held := cp.copies.gathering.deadline(s.ID); held {
 		return false
 	}
-	t := cp.bucketTermsOf(&s.Segment)
+	t := bucketTermsOf(cp.copies, &s.Segment)
 	return !t.inBucket || !t.paidAhead && s.Payload < full/bucketMergeFactor
 }

@@ -322,7 +322,7 @@ func (cp *compactor) rewriteGroup(ctx context.Context, group []meta.SegmentUse, 
 	w.maxBytes, w.inheritWant = oneSegment(&cp.o, batch), true
 	defer w.abort()
 	for _, s := range group {
-		err = cp.moveLiveFrames(ctx, w, s, r)
+		err = cp.copies.rewrites.read(s, func() error { return cp.moveLiveFrames(ctx, w, s, r) })
 		if errors.Is(err, fsapi.Corrupt) || errors.Is(err, fsapi.NotExist) {
 			err = cp.skipUnreadable(ctx, s.ID, err, r)
 		} else if err == nil {

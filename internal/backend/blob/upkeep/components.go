@@ -32,6 +32,7 @@ type copyManager struct {
 	locks     *segmentLocks
 	spindown  spindownBatcher
 	gathering *gatherSet
+	rewrites  rewriteBudget
 	wantMu    stepMutex // held to change a segment's Want, or to copy it to a successor
 }
 
@@ -188,7 +189,7 @@ func newComponents(o Options) *Upkeep {
 	u.copyManager = &copyManager{sharedState: m, locks: newSegmentLocks(), wantMu: newStepMutex(), spindown: spindownBatcher{
 		minBytes: o.SpindownBatchBytes, maxDelay: o.SpindownMaxDelay, awakeFor: 2 * o.GCEvery, began: m.started, tiers: make(map[string]*tierBatch),
 	}}
-	u.gathering = newGatherSet(&m.o)
+	u.gathering, u.rewrites.copies = newGatherSet(&m.o), u.copyManager
 	u.journalPacker = &journalPacker{sharedState: m, copies: u.copyManager, mu: newStepMutex()}
 	u.compactor = &compactor{sharedState: m, copies: u.copyManager, mu: newStepMutex()}
 	w := newDriveTracker()

@@ -142,7 +142,7 @@ func (m *copyManager) checkMovable(s *fsapi.Segment, wake bool) error {
 			return postponedError{fsapi.Errorf(fsapi.Busy, "the drives of tier %s, on which segment %v has a copy, sleep", tier, s.ID)}
 		}
 	}
-	return nil
+	return m.rewrites.admit(s)
 }
 
 // Deadlines for new segments, which the orphan sweep could delete if they stayed unrecorded for orphanDelay.

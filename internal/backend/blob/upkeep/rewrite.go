@@ -54,11 +54,12 @@ func (r *rewriter) add(ctx context.Context, id fsapi.ChunkID, from fsapi.Locatio
 	if _, ok := r.oldLocations[id]; ok {
 		return nil
 	}
+	r.oldLocations[id] = from
 	if err := r.batch.AddChunk(ctx, id, ino, off, data); err != nil {
+		r.copies.rewrites.noteWrite(ctx, r, 0, err)
 		r.abort()
 		return err
 	}
-	r.oldLocations[id] = from
 	r.bytes += int64(len(data))
 	r.copies.counters.bytesMoved.Add(uint64(len(data)))
 	if r.bytes >= r.maxBytes {
@@ -69,10 +70,11 @@ func (r *rewriter) add(ctx context.Context, id fsapi.ChunkID, from fsapi.Locatio
 
 // flush writes the buffered chunks and relocates them. If their redundancy cannot be matched now, or a drive has left
 // meanwhile, it leaves them in place and returns a postponedError.
-func (r *rewriter) flush(ctx context.Context) error {
+func (r *rewriter) flush(ctx context.Context) (err error) {
 	if r.batch == nil {
 		return nil
 	}
+	defer func(bytes int64) { r.copies.rewrites.noteWrite(ctx, r, bytes, err) }(r.bytes)
 	b := r.batch
 	r.batch, r.bytes = nil, 0
 	mayWait := r.isFrequentPack()

@@ -181,6 +181,7 @@ type rig struct {
 	by      map[fsapi.DriveID]fsapi.DriveID // which drives take the place of which
 
 	journalMax int64 // of upkeep; 0: the default
+	retryBytes int64 // likewise
 	budget     upkeep.ScrubBudget
 }
 
@@ -251,7 +252,7 @@ func (r *rig) open() {
 	}
 	r.store, err = blob.New(blob.Options{
 		Index: r.meta, Keys: keys, Drives: r.set, Clock: clocktest.FixedTimers(r.clock, 0), Workers: 2,
-		SegmentBytes: 256 << 10, JournalMaxBytes: 64 << 10,
+		SegmentBytes: 256 << 10, JournalMaxBytes: 64 << 10, RetryBytes: r.retryBytes,
 	})
 	if err != nil {
 		r.t.Fatal(err)
