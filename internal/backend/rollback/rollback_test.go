@@ -51,6 +51,7 @@ type rig struct {
 	spec    Spec
 	missing atomic.Int64 // what a verification finds
 	passes  atomic.Int64
+	since   atomic.Pointer[time.Time] // of the last one
 }
 
 func newRig(t *testing.T, s Spec) *rig {
@@ -64,7 +65,11 @@ func newRig(t *testing.T, s Spec) *rig {
 	open := func(ctx context.Context, _ fsapi.DriveID) { r.tracker.Add(r.tracker.Prepare(ctx, s, true)) }
 	r.tracker = NewTracker(Options{
 		Ledger: r.ledger, Batches: r.meta.batches.Load, Reopen: open, Changed: func() {}, Clock: clock.Real, Log: slog.New(slog.DiscardHandler),
-		Verify:  func(context.Context, fsapi.DriveID, time.Time) error { r.passes.Add(1); return nil },
+		Verify: func(_ context.Context, _ fsapi.DriveID, since time.Time) error {
+			r.passes.Add(1)
+			r.since.Store(&since)
+			return nil
+		},
 		Missing: func(context.Context, fsapi.DriveID) int { return int(r.missing.Load()) },
 	})
 	open(t.Context(), 1)
@@ -191,6 +196,9 @@ func TestOlderImage(t *testing.T) {
 	harness.Until(r, "it counts again", func() bool { return r.tracker.Reconciled(1) })
 	if r.passes.Load() < 2 {
 		t.Error("it was not verified again")
+	}
+	if !r.since.Load().After(restarted.Record(1).Stale) {
+		t.Error("the same parts were read again")
 	}
 }
 

@@ -408,8 +408,9 @@ var errReopened = errors.New("the drive was opened again")
 // reconcile verifies a stale drive until nothing is missing, or until it is closed.
 func (t *Tracker) reconcile(ctx context.Context, d *Tracked) {
 	name := d.Drive.Info().Name
+	since := t.o.Ledger.Record(d.id).Stale
 	for pause := retryVerify; ; pause = min(2*pause, time.Hour) {
-		err := t.verify(ctx, d)
+		err := t.verify(ctx, d, &since)
 		switch {
 		case err == nil:
 			t.o.Log.Info("a drive is reconciled: it has all its copies, and counts again", "drive", name)
@@ -443,8 +444,11 @@ func (t *Tracker) await(ctx context.Context, d *Tracked, pause time.Duration) bo
 	return true
 }
 
-func (t *Tracker) verify(ctx context.Context, d *Tracked) error {
-	err := t.o.Verify(ctx, d.id, t.o.Ledger.Record(d.id).Stale)
+// verify reads the parts that were written after *since. It advances that if it only finds parts missing, since they may
+// stay so for good, and a bucket bills each read (D26).
+func (t *Tracker) verify(ctx context.Context, d *Tracked, since *time.Time) error {
+	began := t.o.Clock.Now()
+	err := t.o.Verify(ctx, d.id, *since)
 	if t.find(d.id) != d {
 		return errReopened
 	}
@@ -456,6 +460,9 @@ func (t *Tracker) verify(ctx context.Context, d *Tracked) error {
 	t.missing[d.id] = missing
 	t.mu.Unlock()
 	if missing > 0 {
+		if !d.doubted.Load() {
+			*since = began
+		}
 		err = fsapi.Errorf(fsapi.NotExist, "%d of its copies are missing, and no other drive has them now", missing)
 	}
 	if err != nil {
