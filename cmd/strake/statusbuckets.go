@@ -22,6 +22,9 @@ func printBuckets(w io.Writer, list []api.BucketUse) {
 			when(b.Since), number(b.Puts+b.Gets+b.Heads+b.Lists+b.Deletes, "request"), b.Puts, b.Gets, b.Heads, b.Lists, b.Deletes)
 		fmt.Fprintf(w, "       %s uploaded, %s downloaded (%s by upkeep; scheduled scrubs may download %s in four weeks)\n",
 			size(b.Uploaded), size(b.Downloaded), size(b.BackgroundDownloaded), size(b.ScrubBudget))
+		if b.PriceNote != "" {
+			inert.Fprintf(w, "       %s\n", b.PriceNote)
+		}
 		c := b.Cost
 		if c == nil {
 			fmt.Fprintln(w, "       cost unknown: give its prices with [[price]] in the configuration")

@@ -231,6 +231,8 @@ type BucketUse struct {
 	// ScrubBudget is scrub.download, in bytes, for each drive and backup place there; 0: scheduled scrubs download nothing.
 	ScrubBudget int64       `json:"scrub_budget"`
 	Cost        *BucketCost `json:"cost,omitempty"` // nil: no prices are known
+	// PriceNote names the entries of [[price]] that apply to no bucket, as after a typo.
+	PriceNote string `json:"price_note,omitempty"`
 }
 
 // BucketCounts are requests, failed attempts included, and the bytes of their bodies.

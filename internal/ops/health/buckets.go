@@ -15,40 +15,45 @@ import (
 
 // addBuckets adds this month's use of each bucket by this metadata group. out must have its drives and overhead.
 func (n *Status) addBuckets(ctx context.Context, out *api.Status) {
-	out.Buckets, _ = n.Ledger.Month(ctx) // status must work on damaged metadata
-	add := func(where, drive string, stored int64) {
-		for i := range out.Buckets {
-			if b := &out.Buckets[i]; b.Bucket == n.Node.Meter.BucketOf(where) {
-				if b.Stored += stored; drive != "" {
-					b.Drives = append(b.Drives, drive)
-				}
-			}
-		}
+	type place struct {
+		bucket, drive string
+		stored        int64
+		scrubbed      bool
 	}
+	c, bucketOf := &n.Node.Config, n.Node.Meter.BucketOf
+	var places []place
 	for _, d := range out.Drives {
 		if d.Kind == drives.KindBucket {
-			add(d.Location, d.Name, max(d.UsedBytes, d.Bytes)) // the first has the copies of the metadata too, but may not be known
+			places = append(places, place{bucketOf(d.Location), d.Name, max(d.UsedBytes, d.Bytes), true}) // the first has the copies of the metadata too, but may not be known
 		}
 	}
-	c := &n.Node.Config
-	for i := range out.Buckets {
-		if b := &out.Buckets[i]; c.Scrub.Deep > 0 && c.Scrub.Sample > 0 {
-			places := len(b.Drives)
-			for _, where := range c.Backup.To {
-				if n.Node.Meter.BucketOf(where) == b.Bucket {
-					places++
-				}
-			}
-			b.ScrubBudget = int64(places) * int64(c.Scrub.Download)
+	copies := n.Checker.Backups.Status()
+	for _, where := range c.Backup.To {
+		if drives.IsURL(where) { // it has a copy, even if it has not been listed since the start
+			places = append(places, place{bucketOf(where), "", copies.CheckpointBytes + copies.BytesSinceCheckpoint, true})
 		}
 	}
 	for _, o := range out.Overhead {
-		if drives.IsURL(o.Drive) { // a backup place
-			add(o.Drive, "", o.Bytes)
+		if drives.IsURL(o.Drive) && o.Kind != api.OverheadCopy { // the history in a backup place
+			places = append(places, place{bucket: bucketOf(o.Drive), stored: o.Bytes})
 		}
 	}
 	if c.Engine.Bucket() {
-		add(c.Engine.URL, "", out.Metadata.DiskBytes)
+		places = append(places, place{bucket: bucketOf(c.Engine.URL), stored: out.Metadata.DiskBytes})
+	}
+	var inUse []string
+	for _, p := range places {
+		inUse = append(inUse, p.bucket)
+	}
+	out.Buckets, _ = n.Ledger.Month(ctx, inUse...) // status must work on damaged metadata
+	for _, p := range places {
+		b := &out.Buckets[slices.IndexFunc(out.Buckets, func(b api.BucketUse) bool { return b.Bucket == p.bucket })]
+		if b.Stored += p.stored; p.drive != "" {
+			b.Drives = append(b.Drives, p.drive)
+		}
+		if p.scrubbed && c.Scrub.Deep > 0 && c.Scrub.Sample > 0 {
+			b.ScrubBudget += int64(c.Scrub.Download)
+		}
 	}
 }
 
@@ -69,8 +74,9 @@ func sumBuckets(list, more []api.BucketUse) []api.BucketUse {
 
 // priceBuckets estimates the costs, once all groups are added.
 func (n *Status) priceBuckets(out *api.Status) {
+	note := billing.UnusedPrices(out.Buckets, n.Node.Config.Prices)
 	for i := range out.Buckets {
-		out.Buckets[i].Cost = billing.Estimate(&out.Buckets[i], n.Node.Config.Prices)
+		out.Buckets[i].Cost, out.Buckets[i].PriceNote = billing.Estimate(&out.Buckets[i], n.Node.Config.Prices), note
 	}
 }
 

@@ -66,6 +66,9 @@ func TestLedger(t *testing.T) {
 	put("s3://b/drive", 1, 1)
 	puts(5004)
 	now.Advance(24 * time.Hour)
+	if list, err := l.Month(t.Context(), "s3://b"); err != nil || len(list) != 1 || list[0].Month != "2027-02" || list[0].Puts != 0 {
+		t.Errorf("a bucket without a request in the new month: %+v, %v", list, err)
+	}
 	put("s3://b/drive", 2, 1)
 	must(l.save(t.Context()))
 	puts(2)
@@ -95,10 +98,10 @@ func TestOwnPrices(t *testing.T) {
 	}{
 		{"s3://b", only("other", "", 1), "$113.00 at the list prices of Amazon S3 as of 2026"},
 		{"s3://b", only("aws", "", 0), "$90.00 at your prices as of 2027-01, and otherwise the list prices of Amazon S3 as of 2026"},
-		{"s3://b", only("cloud", "CHF", 10), "10.00 CHF at your prices as of 2027-01"},
+		{"s3://b", only("cloud", "CHF", 10), "10.00 CHF at your prices as of 2027-01, which leave out download, writes, reads"},
 		{"s3://b?class=GLACIER_IR", nil, ""},
 		{"s3://b?endpoint=http://nas", nil, ""},
-		{"s3://b?endpoint=http://nas", only("s3://b?endpoint=http://nas", "", 4), "$4.00 at your prices as of 2027-01"},
+		{"s3://b?endpoint=http://nas", only("s3://b?endpoint=http://nas", "", 4), "$4.00 at your prices as of 2027-01, which leave out download, writes, reads"},
 	} {
 		use, got := api.BucketUse{Bucket: c.bucket, Drives: []string{"cloud"}, Stored: price.TB, BucketCounts: api.BucketCounts{Downloaded: price.TB}}, ""
 		if cost := Estimate(&use, c.own); cost != nil {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"net/url"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/strakefs/strake/internal/core/api"
@@ -31,6 +32,22 @@ func DownloadCost(b api.BucketUse, bytes int64, own []config.Price) string {
 	return price.Format(Estimate(&b, own).Total-before.Total, before.Currency) + " at " + before.Prices
 }
 
+// UnusedPrices says, for people, which of the owner's prices name neither a provider nor anything in list; "": none. The
+// configuration cannot refuse them, since drives come and go.
+func UnusedPrices(list []api.BucketUse, own []config.Price) string {
+	var unused []string
+	for _, p := range own {
+		_, provider := price.ByID(p.For)
+		if !provider && !slices.ContainsFunc(list, func(b api.BucketUse) bool { return b.Bucket == p.For || slices.Contains(b.Drives, p.For) }) {
+			unused = append(unused, strconv.Quote(p.For))
+		}
+	}
+	if len(unused) == 0 {
+		return ""
+	}
+	return "[[price]] for " + strings.Join(unused, ", ") + " is not used: give the name of a bucket drive, a bucket as shown here, or a provider, and restart the server"
+}
+
 // pricesOf returns the prices of a bucket, and whose they are; "": there are none.
 func pricesOf(b *api.BucketUse, own []config.Price) (l price.List, source string) {
 	l, known := price.ByURL(b.Bucket)
@@ -49,15 +66,24 @@ func pricesOf(b *api.BucketUse, own []config.Price) (l price.List, source string
 		if currency := cmp.Or(p.Currency, l.Currency, "USD"); currency != l.Currency {
 			l, source = price.List{Currency: currency}, ""
 		}
-		all := true
-		for to, amount := range map[*float64]float64{&l.Storage: p.Storage, &l.Download: p.Download, &l.Writes: p.Writes, &l.Reads: p.Reads} {
-			if all = all && amount >= 0; amount >= 0 {
-				*to = amount
+		var unset []string
+		for _, part := range []struct {
+			key    string
+			to     *float64
+			amount float64
+		}{{"storage", &l.Storage, p.Storage}, {"download", &l.Download, p.Download}, {"writes", &l.Writes, p.Writes}, {"reads", &l.Reads, p.Reads}} {
+			if part.amount >= 0 {
+				*part.to = part.amount
+			} else {
+				unset = append(unset, part.key)
 			}
 		}
 		yours := strings.TrimSuffix("your prices as of "+p.AsOf, " as of ")
-		if all || source == "" {
+		switch {
+		case len(unset) == 0:
 			return l, yours
+		case source == "":
+			return l, yours + ", which leave out " + strings.Join(unset, ", ")
 		}
 		return l, yours + ", and otherwise " + source
 	}

@@ -102,13 +102,20 @@ func (l *Ledger) totalsLocked(ctx context.Context) (months, error) {
 	return all, err
 }
 
-// Month returns the counts of the current month, by bucket, in the order of their URLs. It writes nothing. With an error
-// it returns those that are not saved yet.
-func (l *Ledger) Month(ctx context.Context) (list []api.BucketUse, err error) {
+// Month returns the counts of the current month, by bucket, in the order of their URLs. The buckets inUse are included even
+// without a request, since their storage is billed. It writes nothing. With an error it returns the counts that are not
+// saved yet.
+func (l *Ledger) Month(ctx context.Context, inUse ...string) (list []api.BucketUse, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	all, err := l.totalsLocked(ctx)
-	month := monthOf(l.clock.Now())
+	now := l.clock.Now().UTC()
+	month := monthOf(now)
+	for _, bucket := range inUse {
+		if _, counted := all[month][bucket]; !counted {
+			all.add(month, bucket, monthUse{Since: time.Date(now.Year(), now.Month(), 1, 0, 0, 0, 0, time.UTC).Unix()})
+		}
+	}
 	for _, bucket := range slices.Sorted(maps.Keys(all[month])) {
 		use := all[month][bucket]
 		list = append(list, api.BucketUse{Bucket: bucket, Drives: []string{}, Month: month, Since: time.Unix(use.Since, 0), BucketCounts: use.BucketCounts})

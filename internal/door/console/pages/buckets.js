@@ -18,7 +18,7 @@ export function bucketsCard(s) {
       bytes(b.stored),
       [count(b.puts + b.gets + b.heads + b.lists + b.deletes, 'request'), h('p', 'since ', time(b.since))],
       [bytes(b.downloaded), h('p', `${bytes(b.background_downloaded)} by upkeep. Scheduled scrubs may download ${bytes(b.scrub_budget)} in four weeks.`)],
-      cost(b.cost),
+      [cost(b.cost), b.price_note && h('p', `${b.price_note}.`)],
     ])),
     s.scrubs.flatMap(k => k.buckets ?? []).map(b => h('p', `Last deep scrub of ${b.text}.`)))
 }
