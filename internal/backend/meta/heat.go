@@ -55,6 +55,5 @@ func (s *Store) PutHeats(ctx context.Context, list []fsapi.Heat) error {
 // Heats calls fn for the stored access statistics in segment order, until fn returns false.
 // It fails if ctx ends, so fn need not check that.
 func (s *Store) Heats(ctx context.Context, fn func(fsapi.Heat) bool) error {
-	decode := func(_ kv.Reader, k, v []byte) (fsapi.Heat, error) { return decodeHeat(k, v) }
-	return scanBySegment(ctx, s.engine, tabHeat, fsapi.SegmentID{}, decode, fn)
+	return scanBySegment(ctx, s.engine, tabHeat, fsapi.SegmentID{}, decodeHeat, nil, fn)
 }

@@ -97,6 +97,5 @@ func (s *Store) PendingOf(ctx context.Context, id fsapi.SegmentID) (Pending, err
 // read from a separate view.
 // It fails if ctx ends, so fn need not check that.
 func (s *Store) Pending(ctx context.Context, afterID fsapi.SegmentID, fn func(Pending) bool) error {
-	decode := func(_ kv.Reader, k, v []byte) (Pending, error) { return decodePending(k, v) }
-	return scanBySegment(ctx, s.engine, tabPending, afterID, decode, fn)
+	return scanBySegment(ctx, s.engine, tabPending, afterID, decodePending, nil, fn)
 }

@@ -121,13 +121,13 @@ func interrupted(ctx context.Context) error {
 	return fsapi.Wrap(fsapi.KindOf(err), err, "scan the metadata")
 }
 
-// segmentPage is how many records scanBySegment reads from one view.
-const segmentPage = 256
+// segmentPage is how many records scanBySegment reads from one view. Jobs stop after as many, and would waste the rest of a larger page.
+const segmentPage = 64
 
 // scanBySegment calls fn for the records after afterID in a table that is keyed by segment, until fn returns false. It
 // holds no view while fn runs. It fails if ctx ends, even during the last call of fn, so that the caller cannot mistake
-// a partial result for a complete one.
-func scanBySegment[T any](ctx context.Context, e kv.Engine, tab byte, afterID fsapi.SegmentID, decode func(r kv.Reader, k, v []byte) (T, error), fn func(T) bool) error {
+// a partial result for a complete one. join, if not nil, completes each page from other tables, in the same view.
+func scanBySegment[T any](ctx context.Context, e kv.Engine, tab byte, afterID fsapi.SegmentID, decode func(k, v []byte) (T, error), join func(kv.Reader, []T) error, fn func(T) bool) error {
 	from := []byte{tab}
 	if !afterID.IsZero() {
 		from = append(segmentKey(nil, tab, afterID), 0)
@@ -136,13 +136,17 @@ func scanBySegment[T any](ctx context.Context, e kv.Engine, tab byte, afterID fs
 		var page []T
 		var next []byte
 		err := e.View(ctx, func(r kv.Reader) error {
-			return r.Scan(from, []byte{tab + 1}, func(k, v []byte) (bool, error) {
-				rec, err := decode(r, k, v)
+			err := r.Scan(from, []byte{tab + 1}, func(k, v []byte) (bool, error) {
+				rec, err := decode(k, v)
 				if page = append(page, rec); len(page) == segmentPage {
 					next = append(bytes.Clone(k), 0)
 				}
 				return next == nil, err
 			})
+			if err != nil || join == nil || len(page) == 0 {
+				return err
+			}
+			return join(r, page)
 		})
 		if err != nil {
 			return err

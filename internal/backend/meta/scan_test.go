@@ -23,9 +23,25 @@ func TestSegmentScans(t *testing.T) {
 	if err := errors.Join(err, f.s.PutHeats(t.Context(), heats)); err != nil {
 		t.Fatal(err)
 	}
+	live := func(i int) int64 { return int64(i % 4 * i) } // some have no counter
+	_, err = f.s.engine.Update(t.Context(), kv.UpdateOptions{}, func(w kv.Tx) error {
+		for i := range segs {
+			w.Add(segmentKey(nil, tabLiveBytes, segs[i].ID), live(i))
+		}
+		w.Add(segmentKey(nil, tabLiveBytes, fsapi.SegmentID{1, 0, 3, 1}), 7) // of no segment
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
 	for name, scan := range map[string]func(context.Context, func(fsapi.SegmentID) bool) error{
 		"Segments": func(ctx context.Context, fn func(fsapi.SegmentID) bool) error {
-			return f.s.Segments(ctx, fsapi.SegmentID{}, func(s SegmentUse) bool { return fn(s.ID) })
+			return f.s.Segments(ctx, fsapi.SegmentID{}, func(s SegmentUse) bool {
+				if want := live(int(s.ID[2])); s.LiveBytes != want {
+					t.Errorf("segment %v has %d live bytes, want %d", s.ID, s.LiveBytes, want)
+				}
+				return fn(s.ID)
+			})
 		},
 		"Pending": func(ctx context.Context, fn func(fsapi.SegmentID) bool) error {
 			return f.s.Pending(ctx, fsapi.SegmentID{}, func(p Pending) bool { return fn(p.Segment) })

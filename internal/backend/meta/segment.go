@@ -1,7 +1,9 @@
 package meta
 
 import (
+	"bytes"
 	"context"
+	"slices"
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/kv"
@@ -85,14 +87,22 @@ func (s *Store) Segment(ctx context.Context, id fsapi.SegmentID) (fsapi.Segment,
 // separate view.
 // It fails if ctx ends, so fn need not check that.
 func (s *Store) Segments(ctx context.Context, afterID fsapi.SegmentID, fn func(SegmentUse) bool) error {
-	return scanBySegment(ctx, s.engine, tabSegment, afterID, readSegmentUse, fn)
+	decode := func(k, v []byte) (u SegmentUse, err error) {
+		u.Segment, err = decodeSegment(k, v)
+		return u, err
+	}
+	return scanBySegment(ctx, s.engine, tabSegment, afterID, decode, joinLiveBytes, fn)
 }
 
-func readSegmentUse(r kv.Reader, k, v []byte) (u SegmentUse, err error) {
-	if u.Segment, err = decodeSegment(k, v); err == nil {
-		u.LiveBytes, err = r.Counter(segmentKey(nil, tabLiveBytes, u.ID))
-	}
-	return u, err
+// joinLiveBytes sets the LiveBytes of consecutive segments with one scan. A lookup for each would visit every level of the engine.
+func joinLiveBytes(r kv.Reader, page []SegmentUse) error {
+	from, to := segmentKey(nil, tabLiveBytes, page[0].ID), append(segmentKey(nil, tabLiveBytes, page[len(page)-1].ID), 0)
+	return r.Scan(from, to, func(k, v []byte) (bool, error) {
+		if i, ok := slices.BinarySearchFunc(page, k[1:], func(u SegmentUse, id []byte) int { return bytes.Compare(u.ID[:], id) }); ok {
+			page[i].LiveBytes = kv.DecodeCounter(v)
+		}
+		return true, nil
+	})
 }
 
 // Condemn marks a segment without live data for deletion, the first of two steps (deletion fails closed, D4); DropSegment is the
