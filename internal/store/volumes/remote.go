@@ -2,6 +2,7 @@ package volumes
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"time"
 
@@ -34,6 +35,28 @@ func (r *remoteAck) wait(ctx context.Context, copies []policy.Copy) error {
 	if err := r.o.Drives.CheckRemoteAck(copies); err != nil {
 		return err
 	}
+	return r.join(ctx)
+}
+
+// AwaitBucket is the part of a flush that keeps ack=remote. If any policy of a volume has that class, it waits as an fsync
+// there does, until ctx ends. Safe for concurrent use.
+func (vs *Table) AwaitBucket(ctx context.Context) error {
+	if !vs.o.Drives.HasBucket() {
+		return nil
+	}
+	for _, v := range vs.All() {
+		switch remote, err := vs.o.Meta.AcksRemote(ctx, v.ID); {
+		case remote:
+			return vs.remote.join(ctx)
+		case err != nil && !errors.Is(err, fsapi.NotExist):
+			return err
+		}
+	}
+	return nil
+}
+
+// join waits for an upload that begins after the call.
+func (r *remoteAck) join(ctx context.Context) error {
 	r.mu.Lock()
 	w := r.next
 	if w == nil {
@@ -75,12 +98,11 @@ const (
 
 // upload copies all pending data and the metadata to a bucket.
 func (r *remoteAck) upload(ctx context.Context) error {
-	seq := r.o.Engine.LastSeq()
 	if err := r.o.Upkeep.AwaitCopies(ctx); err != nil {
 		return err
 	}
-	if !r.o.Shared { // the data may have been uploaded in a merged segment, which only newer metadata names
-		seq = r.o.Engine.LastSeq()
+	seq := r.o.Engine.LastSeq() // only this metadata names the uploaded copies
+	if !r.o.Shared {
 		if err := r.o.Engine.Sync(ctx); err != nil {
 			return err
 		}

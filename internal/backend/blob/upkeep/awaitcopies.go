@@ -12,6 +12,9 @@ import (
 // never complete, and those that a bucket lacks in a volume that makes this promise. If one is emptied before it has its
 // copies, the wait follows its data (D2).
 func (c *pendingCopier) awaitPending(ctx context.Context) error {
+	if err := c.copies.commits.await(ctx); err != nil {
+		return err
+	}
 	emptied := map[fsapi.SegmentID]bool{}
 	for again := true; again; {
 		waiting, err := c.queue.awaitedSegments(ctx)

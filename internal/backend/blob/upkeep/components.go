@@ -33,6 +33,7 @@ type copyManager struct {
 	spindown  spindownBatcher
 	gathering *gatherSet
 	rewrites  rewriteBudget
+	commits   commitSet
 	wantMu    stepMutex // held to change a segment's Want, or to copy it to a successor
 }
 

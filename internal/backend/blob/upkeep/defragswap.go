@@ -35,15 +35,21 @@ func (p *defragPass) rewriteClusters(ctx context.Context, vol Volume, r meta.Reg
 			}
 		}
 	}
-	if swap.Verified, err = p.healthyDuplicates(ctx, r.Volume, st, list); err == nil {
-		err = p.matchSourceRedundancy(ctx, r.Volume, class, st.Segments, sources)
+	from := map[fsapi.SegmentID][]fsapi.SegmentID{}
+	for i := range st.Segments {
+		from[st.Segments[i].ID] = sources
 	}
 	var done []int
-	if err == nil {
-		done, err = vol.SwapExtents(swap)
-		if p.noteSwap(); err != nil && !errors.Is(err, meta.ErrDriveLeft) {
-			return err // it may have committed, so leave the segments to the orphan sweep
-		}
+	called := false
+	if swap.Verified, err = p.healthyDuplicates(ctx, r.Volume, st, list); err == nil {
+		called, err = p.copies.newRewriter(r.Volume, class).commitWhenRedundant(ctx, st.Segments, from, func() (err error) {
+			done, err = vol.SwapExtents(swap)
+			p.noteSwap()
+			return err
+		})
+	}
+	if called && err != nil && !errors.Is(err, meta.ErrDriveLeft) {
+		return err // it may have committed, so leave the segments to the orphan sweep
 	}
 	if len(done) == 0 {
 		p.copies.discardSegments(ctx, st.Segments)
@@ -172,21 +178,4 @@ func (p *defragPass) healthyDuplicates(ctx context.Context, vol fsapi.VolumeID, 
 		healthy[c.ID] = err == nil
 	}
 	return healthy, nil
-}
-
-// matchSourceRedundancy gives new segments at least the redundancy of sources.
-func (p *defragPass) matchSourceRedundancy(ctx context.Context, vol fsapi.VolumeID, class blob.Class, segs []fsapi.Segment, sources []fsapi.SegmentID) (err error) {
-	w := p.copies.newRewriter(vol, class)
-	if w.ackRemote, err = p.o.Meta.AcksRemote(ctx, vol); err != nil {
-		return err
-	}
-	from := map[fsapi.SegmentID][]fsapi.SegmentID{}
-	for i := range segs {
-		from[segs[i].ID] = sources
-	}
-	required, err := w.requiredTiers(ctx, from)
-	if err != nil {
-		return err
-	}
-	return p.copies.matchRedundancy(ctx, segs, required)
 }

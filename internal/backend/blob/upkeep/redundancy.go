@@ -22,7 +22,8 @@ import (
 //
 // Journal frames are on no tier. If any file of the volume uses ack=remote, they count as stored on all their wanted
 // tiers, because the metadata copy in the bucket contains them. A segment's pending copy in a bucket then counts as
-// written, too: it may be completed, and an fsync may return, at any moment before the relocation (D2).
+// written, too: it may be completed, and an fsync may return, at any moment before the relocation (D2). A full bucket is
+// then no exception.
 
 // postponedError reports that data cannot be moved safely now. The caller should retry later.
 type postponedError struct{ error }
@@ -153,11 +154,11 @@ const (
 
 // matchRedundancy writes copies of new, unrecorded segments until each covers its required tiers. It returns a
 // postponedError unless ctx was cancelled.
-func (m *copyManager) matchRedundancy(ctx context.Context, segs []fsapi.Segment, required map[fsapi.SegmentID][]string) error {
+func (m *copyManager) matchRedundancy(ctx context.Context, segs []fsapi.Segment, required map[fsapi.SegmentID]requiredTiers) error {
 	limited, cancel := context.WithTimeout(ctx, copyDeadline)
 	defer cancel()
 	errs := forEachParallel(segs, m.o.Copiers, func(seg *fsapi.Segment) error {
-		if coversTiers(seg, required[seg.ID]) {
+		if coversTiers(seg, required[seg.ID].all) {
 			return nil
 		}
 		return m.writeRequiredCopies(limited, seg, required[seg.ID])
@@ -176,7 +177,7 @@ func (m *copyManager) matchRedundancy(ctx context.Context, segs []fsapi.Segment,
 }
 
 // writeRequiredCopies writes the copies of one unrecorded segment and adds them to seg.
-func (m *copyManager) writeRequiredCopies(ctx context.Context, seg *fsapi.Segment, required []string) error {
+func (m *copyManager) writeRequiredCopies(ctx context.Context, seg *fsapi.Segment, required requiredTiers) error {
 	unlock, err := m.locks.lockForWrite(ctx, seg.ID)
 	if err != nil {
 		return err
@@ -193,7 +194,7 @@ func (m *copyManager) writeRequiredCopies(ctx context.Context, seg *fsapi.Segmen
 			m.countParts(seg, &added)
 			mergeParts(seg, spec, added)
 		}
-		if coversTiers(seg, required) {
+		if coversTiers(seg, required.all) {
 			return nil // the other copies remain pending
 		}
 		if err != nil {
@@ -202,6 +203,9 @@ func (m *copyManager) writeRequiredCopies(ctx context.Context, seg *fsapi.Segmen
 		}
 	}
 	err = errors.Join(errs...)
+	if !coversTiers(seg, required.promised) {
+		return errors.Join(err, fsapi.Errorf(fsapi.Busy, "ack=remote needs the copy in a bucket first"))
+	}
 	if full && err != nil {
 		m.o.Log.Warn("a tier is full: rewritten data has fewer copies until it has free space", "segment", seg.ID, "err", err)
 		return nil

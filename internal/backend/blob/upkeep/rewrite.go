@@ -24,7 +24,7 @@ type rewriter struct {
 	oldLocations map[fsapi.ChunkID]fsapi.Location
 	moved        int
 
-	// ackRemote makes journal frames count as stored on all wanted tiers: see redundancy.go.
+	// ackRemote keeps segments of journal frames from waiting for a merge.
 	ackRemote bool
 	// inheritWant adds the sources' Want, as of the commit, to the new segments.
 	inheritWant bool
@@ -99,15 +99,15 @@ func (r *rewriter) flush(ctx context.Context) (err error) {
 			sources[to] = append(sources[to], from.Segment)
 		}
 	}
-	required, err := r.requiredTiers(ctx, sources)
-	if err == nil {
-		err = r.copies.matchRedundancy(ctx, st.Segments, required)
-	}
-	if err != nil {
+	n := 0
+	called, err := r.commitWhenRedundant(ctx, st.Segments, sources, func() (err error) {
+		n, err = r.copies.o.Meta.Relocate(ctx, r.vol, st.Segments, moves)
+		return err
+	})
+	if !called {
 		r.copies.discardSegments(ctx, st.Segments)
 		return err
 	}
-	n, err := r.relocate(ctx, st.Segments, moves, sources)
 	if errors.Is(err, meta.ErrDriveLeft) {
 		r.copies.discardSegments(ctx, st.Segments)
 		return postponedError{err}
@@ -130,70 +130,6 @@ func (r *rewriter) isFrequentPack() bool {
 		}
 	}
 	return r.copies.gathering.notePack(gatherKey{r.vol, policy.Copies(r.class.Copies).String()}, r.copies.o.Clock.Now())
-}
-
-// relocate commits the new segments. A relayout may have raised a source's Want since it was read.
-func (r *rewriter) relocate(ctx context.Context, segs []fsapi.Segment, moves []fsapi.ChunkMove, sources map[fsapi.SegmentID][]fsapi.SegmentID) (int, error) {
-	if r.inheritWant {
-		unlock, err := r.copies.wantMu.lock(ctx)
-		if err != nil {
-			return 0, err
-		}
-		defer unlock()
-		for i := range segs {
-			for _, id := range sources[segs[i].ID] {
-				from, err := r.copies.o.Meta.Segment(ctx, id)
-				if ignoreNotExist(err) != nil {
-					return 0, err
-				}
-				segs[i].Want = fsapi.CoverCopies(segs[i].Want, from.Want)
-			}
-		}
-	}
-	return r.copies.o.Meta.Relocate(ctx, r.vol, segs, moves)
-}
-
-// requiredTiers returns, for each new segment, the tiers on which its sources have pinned copies.
-func (r *rewriter) requiredTiers(ctx context.Context, sources map[fsapi.SegmentID][]fsapi.SegmentID) (map[fsapi.SegmentID][]string, error) {
-	known := map[fsapi.SegmentID][]string{}
-	required := make(map[fsapi.SegmentID][]string, len(sources))
-	for to, from := range sources {
-		for _, id := range from {
-			tiers, ok := known[id]
-			if !ok {
-				var err error
-				if tiers, err = r.sourceTiers(ctx, id); err != nil {
-					return nil, err
-				}
-				known[id] = tiers
-			}
-			required[to] = append(required[to], tiers...)
-		}
-		slices.Sort(required[to])
-		required[to] = slices.Compact(required[to])
-	}
-	return required, nil
-}
-
-// sourceTiers returns the tiers on which one source has pinned copies, or counts as having them: see redundancy.go.
-func (r *rewriter) sourceTiers(ctx context.Context, id fsapi.SegmentID) ([]string, error) {
-	if id.IsJournal() {
-		if r.ackRemote {
-			return pinnedTiers(r.class.Copies), nil
-		}
-		return nil, nil
-	}
-	s, err := r.copies.o.Meta.Segment(ctx, id)
-	if err != nil {
-		return nil, ignoreNotExist(err)
-	}
-	tiers := r.copies.durableTiers(&s)
-	if awaited := awaitedTiers(r.copies, &s); len(awaited) > 0 && !isLost(&s) {
-		if remote, err := r.copies.o.Meta.AcksRemote(ctx, s.Volume); remote || err != nil {
-			return append(tiers, awaited...), err
-		}
-	}
-	return tiers, nil
 }
 
 // abort discards the buffered chunks.

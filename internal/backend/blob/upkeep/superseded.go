@@ -96,7 +96,13 @@ func (sc *successorChecker) successorState(ctx context.Context, old *fsapi.Segme
 }
 
 // needsSpace reports whether a segment's pending copy on a tier waits for free space, which only deleting can give.
+// That never justifies the loss of a copy in a bucket on which ack=remote may have relied (D2).
 func (sc *successorChecker) needsSpace(ctx context.Context, s *fsapi.Segment, tier string) bool {
+	if isBucketTier(sc.copies.o.Drives, tier) {
+		if remote, err := sc.copies.o.Meta.AcksRemote(ctx, s.Volume); remote || ignoreNotExist(err) != nil {
+			return false
+		}
+	}
 	return sc.copies.tierWritable(tier) && slices.ContainsFunc(s.PendingCopies(), func(c fsapi.CopySpec) bool {
 		if c.Tier != tier {
 			return false

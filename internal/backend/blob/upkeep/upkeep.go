@@ -19,7 +19,7 @@
 //	one other component's mu, or migrator.moveLocks of a segment
 //	one segment lock (see segmentLocks), or copyManager.wantMu
 //	segmentIndex.mu or pendingQueue.syncMu
-//	leaves: limiters, pendingQueue, driveTracker, tierState, spindownBatcher, gatherSet, job.Runner
+//	leaves: limiters, pendingQueue, driveTracker, tierState, spindownBatcher, gatherSet, commitSet, job.Runner
 package upkeep
 
 import (
