@@ -19,7 +19,7 @@ import (
 func (n *Store) newUpkeep() (*upkeep.Upkeep, error) {
 	return upkeep.New(upkeep.Options{
 		Store: n.Blob, Meta: n.Meta, Drives: n.Drives.Set, Keys: upkeepKeys{n}, FlushVolume: n.settle, RenameCount: n.volumeMoves, ReplacementOf: n.Drives.Successor, OnReplaced: n.DriveManager.ForgetReplaced,
-		ScrubMeta: n.MetaScrub.Scrub, Damage: n.Damage, MustKeep: n.Drives.Guard.OtherHistoryNeeds, Graces: meta.Graces{Store: n.Meta},
+		ScrubMeta: n.MetaScrub.Scrub, Damage: n.Damage, MustKeep: n.Drives.Guard.OtherHistoryNeeds, Graces: meta.Graces{Store: n.Meta}, MetadataCopies: n.Backups,
 		DeleteDelay: n.Config.GC.Delay, GCEvery: n.Config.GC.Interval, LiveRatio: cmp.Or(n.Config.GC.Ratio, -1),
 		JournalMaxBytes: int64(n.Config.Journal.Pack), JournalAge: n.Config.Journal.PackAge,
 		SpindownBatchBytes: int64(n.Config.Tiering.Gather), SpindownMaxDelay: n.Config.Tiering.GatherAge, Tiering: n.tiering(),
@@ -29,7 +29,7 @@ func (n *Store) newUpkeep() (*upkeep.Upkeep, error) {
 		RebalanceAfter: n.Config.Jobs.Rebalance,
 		ScrubBudget:    upkeep.ScrubBudget{Sample: n.Config.Scrub.Sample, Download: int64(n.Config.Scrub.Download)},
 		BatchBytes:     n.Config.Buffer(64<<20, 8<<20),
-		Defrag:         upkeep.Defrag{Volume: n.openVolume, BackUpMetadata: n.shipMeta, IdleTime: orNever(n.Config.GC.DefragAfter)},
+		Defrag:         upkeep.Defrag{Volume: n.openVolume, BackUpMetadata: n.Backups.Update, IdleTime: orNever(n.Config.GC.DefragAfter)},
 		Copiers:        2 * segmentBuffers(&n.Config),
 		Clock:          n.Clock, Log: n.Log,
 	})
@@ -58,14 +58,6 @@ func (n *Store) openVolume(vol fsapi.VolumeID) upkeep.Volume {
 		return v.Local
 	}
 	return nil
-}
-
-// shipMeta brings the copies of the metadata up to date.
-func (n *Store) shipMeta(ctx context.Context) error {
-	if err := n.Meta.Sync(ctx); err != nil || !n.Backups.Started() {
-		return err
-	}
-	return n.Backups.Flush(ctx)
 }
 
 // volumeMoves returns a volume's count of moves; 0 for a deleted volume.

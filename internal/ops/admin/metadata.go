@@ -91,6 +91,9 @@ func (h *Metadata) GC(ctx context.Context, req api.GC) (api.GCReport, error) {
 	for _, d := range append(packed.Bad, r.Skipped()...) {
 		out.SkipReasons = append(out.SkipReasons, d.String())
 	}
+	if len(r.Collect.Lagging) > 0 {
+		out.SkipReasons = append(out.SkipReasons, "dead data stays on drives whose copy of the metadata is behind, until they catch up: 'strake status' names them")
+	}
 	if packed.Waiting > 0 {
 		out.SkipReasons = append(out.SkipReasons, fmt.Sprintf("%d frames or more stay in the journal for now: %v", packed.Waiting, packed.WaitCause))
 	}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 
 	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/meta"
@@ -17,13 +18,24 @@ type CollectReport struct {
 	Bytes     int64 // of their replicas
 	Waiting   int   // condemned, but delayed, on a sleeping or unreachable drive, retained, or not yet superseded
 	Skipped   []SkippedItem
+	// Lagging are the drives that have kept dead segments for their copy of the metadata.
+	Lagging []fsapi.DriveID
 
 	unreadable []fsapi.Segment // dead but unreadable: to be checked by a full metadata scan
 }
 
+func (r *CollectReport) noteHeld(ids []fsapi.DriveID) {
+	for _, id := range ids {
+		if !slices.Contains(r.Lagging, id) {
+			r.Lagging = append(r.Lagging, id)
+		}
+	}
+}
+
 // Collect deletes segments without live data in two steps (deletion fails closed, D4). First it condemns a segment whose live count
 // is zero. After Options.DeleteDelay, the segment's own directory must prove that no chunk record points into it. Collect then
-// deletes the record, syncs, and only then deletes the parts. Without that proof the segment is kept.
+// deletes the record, syncs, and only then deletes the parts. Without that proof the segment is kept. For drives
+// whose copy of the metadata lags, see copylag.go.
 //
 // o.SkipDelay skips the delay. With o.DeleteUnreadable, a full metadata scan replaces a directory that is damaged in
 // every copy, provided that all drives of the segment are readable.
@@ -41,53 +53,74 @@ func (gc *collector) collectInto(ctx context.Context, o GCOptions, r *CollectRep
 	}
 	defer unlock()
 	if o.SkipDelay {
+		gc.lag.updated.Store(0)
 		if err := gc.defrag.backUpRecentSwaps(ctx); err != nil {
 			return err
 		}
 	}
+	deadAt := map[fsapi.SegmentID]uint64{}
+	var due []fsapi.Segment
+	deleteDue := func() error {
+		for _, s := range due {
+			if err := gc.verifyAndDelete(ctx, s, o, r); err != nil {
+				return err
+			}
+		}
+		due = due[:0]
+		return nil
+	}
 	var failed error
 	err = gc.index.each(ctx, fsapi.SegmentID{}, never, []segmentClass{classDead}, func(s meta.SegmentUse) bool {
-		if s.LiveBytes <= 0 || !s.Condemned.IsZero() {
-			failed = gc.collectSegment(ctx, s, o, r)
+		if s.LiveBytes > 0 && s.Condemned.IsZero() {
+			return true
+		}
+		var condemned bool
+		if condemned, failed = gc.condemnIfDead(ctx, s, r); !condemned {
+			return failed == nil
+		}
+		deadAt[s.ID] = gc.lag.note(s)
+		switch {
+		case o.SkipDelay || !s.Condemned.IsZero() && gc.o.Clock.Now().Sub(s.Condemned) >= gc.o.DeleteDelay && gc.copies.mayDelete(&s.Segment):
+			if due = append(due, s.Segment); len(due) == deleteBatch {
+				failed = deleteDue()
+			}
+		case !s.Condemned.IsZero():
+			r.Waiting++
 		}
 		return failed == nil
 	})
 	if err := cmp.Or(failed, err); err != nil {
 		return err
 	}
+	gc.lag.deadAt = deadAt // forgets the segments that are gone or live again
+	if err := deleteDue(); err != nil {
+		return err
+	}
 	return gc.deleteUnreadableSegments(ctx, r)
 }
 
-// collectSegment condemns, reinstates or deletes one candidate, as its state requires.
-func (gc *collector) collectSegment(ctx context.Context, s meta.SegmentUse, o GCOptions, r *CollectReport) error {
+// deleteBatch is how many segments are condemned before any is deleted, so that they share an update of the metadata copies.
+const deleteBatch = 4096
+
+// condemnIfDead condemns or reinstates one candidate, as its state requires, and reports whether it is condemned now.
+func (gc *collector) condemnIfDead(ctx context.Context, s meta.SegmentUse, r *CollectReport) (condemned bool, err error) {
 	switch {
 	case s.LiveBytes < 0:
 		gc.reportSkipped(&r.Skipped, SkippedItem{Segment: s.ID, Err: fsapi.Errorf(fsapi.Corrupt, "%d bytes are counted live: run fsck", s.LiveBytes)})
-		return nil
+		return false, nil
 	case s.LiveBytes > 0:
-		return ignoreNotExist(gc.o.Meta.Uncondemn(ctx, s.ID))
+		return false, ignoreNotExist(gc.o.Meta.Uncondemn(ctx, s.ID))
 	case s.Condemned.IsZero():
 		err := gc.o.Meta.Condemn(ctx, s.ID)
 		if errors.Is(err, fsapi.Busy) || errors.Is(err, fsapi.NotExist) {
-			return nil
+			return false, nil
 		}
 		if err != nil {
-			return err
+			return false, err
 		}
 		r.Condemned++
-		if !o.SkipDelay {
-			return nil
-		}
 	}
-	if age := gc.o.Clock.Now().Sub(s.Condemned); !o.SkipDelay && age < gc.o.DeleteDelay {
-		r.Waiting++
-		return nil
-	}
-	if !o.SkipDelay && !gc.copies.mayDelete(&s.Segment) {
-		r.Waiting++
-		return nil
-	}
-	return gc.verifyAndDelete(ctx, s.Segment, o, r)
+	return true, nil
 }
 
 func ignoreNotExist(err error) error {
@@ -104,6 +137,11 @@ func (gc *collector) verifyAndDelete(ctx context.Context, s fsapi.Segment, o GCO
 	}
 	if gc.o.MustKeep != nil && gc.o.MustKeep(&s) || gc.successors.stillAwaited(ctx, &s) {
 		r.Waiting++
+		return nil
+	}
+	if held, all := gc.lag.holders(ctx, &s); all {
+		r.Waiting++
+		r.noteHeld(held)
 		return nil
 	}
 	reader, err := gc.o.Store.Open(ctx, &s)
@@ -169,6 +207,8 @@ func (gc *collector) deleteUnreadableSegments(ctx context.Context, r *CollectRep
 // deleteSegment deletes a condemned segment unless one of chunks is still located in it. Once the record is deleted, it
 // continues despite cancellation so as not to leave orphans.
 func (gc *collector) deleteSegment(ctx context.Context, s fsapi.Segment, chunks []fsapi.ChunkID, r *CollectReport) error {
+	held, _ := gc.lag.holders(ctx, &s)
+	gc.lag.dropped = max(gc.lag.dropped, gc.lag.deathOf(s.ID))
 	err := gc.o.Meta.DropSegment(ctx, s.ID, chunks)
 	switch {
 	case errors.Is(err, fsapi.Busy):
@@ -185,9 +225,12 @@ func (gc *collector) deleteSegment(ctx context.Context, s fsapi.Segment, chunks 
 	r.Deleted++
 	gc.counters.deleted.Add(1)
 	gc.o.Store.InvalidateLocation(s.ID)
+	if r.noteHeld(held); len(held) > 0 {
+		gc.driveEvents.Add(1) // so that the orphan sweep runs even if the store is idle
+	}
 	for i := range s.Copies {
 		for n, id := range s.Copies[i].Drives {
-			if id != 0 {
+			if id != 0 && !slices.Contains(held, id) {
 				gc.deletePart(ctx, s, &s.Copies[i], n, r)
 			}
 		}

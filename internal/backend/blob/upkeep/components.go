@@ -116,6 +116,7 @@ type collector struct {
 	defrag     *defragmenter
 	mu         stepMutex // held by Sweep, Collect and SweepOrphans
 	successors successorChecker
+	lag        lagGuard
 	lastSearch compactionSearch // owned by sweepAndCollect
 }
 
@@ -200,7 +201,7 @@ func newComponents(o Options) *Upkeep {
 	u.tierManager = &tierManager{sharedState: m, copies: u.copyManager, mu: newStepMutex(), state: newTierState(), promoteLimiter: ratelimit.New(o.Clock, o.Tiering.PromoteRate)}
 	u.scrubber = &scrubber{sharedState: m, copies: u.copyManager, mu: newStepMutex()}
 	defrag := &defragmenter{sharedState: m, copies: u.copyManager, compactor: u.compactor, surveyMu: newStepMutex()}
-	u.collector = &collector{sharedState: m, copies: u.copyManager, successors: successorChecker{copies: u.copyManager}, compactor: u.compactor, defrag: defrag, mu: newStepMutex()}
+	u.collector = &collector{sharedState: m, copies: u.copyManager, successors: successorChecker{copies: u.copyManager}, lag: lagGuard{o: &m.o, deadAt: map[fsapi.SegmentID]uint64{}}, compactor: u.compactor, defrag: defrag, mu: newStepMutex()}
 	u.reencryptor = &reencryptor{sharedState: m, copies: u.copyManager, packer: u.journalPacker, compactor: u.compactor, collector: u.collector, mu: newStepMutex(), lastCounts: map[fsapi.VolumeID]keyUseCount{}}
 	u.migrator = &migrator{sharedState: m, copies: u.copyManager, copier: u.pendingCopier, collector: u.collector}
 	u.rechecker = &rechecker{

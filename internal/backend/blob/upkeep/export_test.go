@@ -48,3 +48,6 @@ func (u *Upkeep) MergeDue(ctx context.Context) error { return u.Uploads.mergeDue
 
 // QueueWoken receives when somebody asks for a scan of the queue.
 func (u *Upkeep) QueueWoken() <-chan struct{} { return u.queue.kick }
+
+// SetMetadataCopies sets Options.MetadataCopies.
+func (u *Upkeep) SetMetadataCopies(c MetadataCopies) { u.o.MetadataCopies = c }

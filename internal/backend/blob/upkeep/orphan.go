@@ -25,7 +25,7 @@ type OrphanReport struct {
 	Deleted int   // without a segment record, or not listed in it
 	Bytes   int64 // of the deleted
 	Adopted int   // recorded because they fill a pending copy
-	Waiting int   // too young, or some drive is unreadable
+	Waiting int   // too young, needed by a copy of the metadata, or some drive is unreadable
 	Skipped []SkippedItem
 
 	Unreadable int // deleted blobs whose directory was unreadable
@@ -59,6 +59,7 @@ func (gc *collector) SweepOrphans(ctx context.Context, o GCOptions) (OrphanRepor
 }
 
 func (gc *collector) sweepOrphans(ctx context.Context, o GCOptions, r *OrphanReport) error {
+	gc.lag.updated.Store(0)
 	var errs []error
 	for _, d := range gc.o.Drives.All() {
 		for prefix, after := 0, ""; prefix < len(orphanPrefixes); {
@@ -120,7 +121,7 @@ func (gc *collector) deleteUnreadableOrphans(ctx context.Context, r *OrphanRepor
 		}
 		if err == nil {
 			gc.o.Log.Warn("deleting an orphan that cannot be read: nothing in the metadata refers to it", "name", p.blob.Name, "drive", p.drive())
-			if err = gc.deleteBlob(ctx, p, r); err == nil {
+			if err = gc.deleteUnrecorded(ctx, p, r); err == nil {
 				r.Unreadable++
 			}
 		}
@@ -147,6 +148,7 @@ var orphanPrefixes = [...]string{blob.SegmentPrefix, blob.ShardPrefix}
 // runOrphans implements JobOrphans. Its cursor is a drive ID (8 bytes, big-endian), an index into orphanPrefixes and
 // the last name examined.
 func (gc *collector) runOrphans(ctx context.Context, t *job.Task) error {
+	gc.lag.updated.Store(0) // a drive may have returned
 	var at fsapi.DriveID
 	prefix, after := 0, ""
 	if c := t.Cursor(); len(c) > 8 && int(c[8]) < len(orphanPrefixes) {
@@ -353,7 +355,7 @@ func (gc *collector) deleteOrphan(ctx context.Context, p *storedPart, o GCOption
 	}
 	err = gc.proveOrphanDead(ctx, p.id, sr.Directory())
 	if err == nil {
-		err = gc.deleteBlob(ctx, p, r)
+		err = gc.deleteUnrecorded(ctx, p, r)
 	}
 	return gc.skipOnError(ctx, p, err, r)
 }
@@ -366,8 +368,8 @@ func (gc *collector) skipOnError(ctx context.Context, p *storedPart, err error, 
 	if e := ctxErr(ctx); e != nil {
 		return e
 	}
-	if !r.dryRun && isUnresponsive(err) {
-		r.Waiting++ // nothing is known of this part yet
+	if errors.Is(err, errCopyLags) || !r.dryRun && isUnresponsive(err) {
+		r.Waiting++ // nothing is wrong with this part, as far as is known
 		return nil
 	}
 	d := SkippedItem{Segment: p.id, Drive: p.drive(), Name: p.blob.Name, Err: err}
@@ -386,6 +388,14 @@ func isUnresponsive(err error) bool {
 		return true
 	}
 	return false
+}
+
+// deleteUnrecorded is deleteBlob for a segment without a record. It returns errCopyLags if the drive must keep it for now.
+func (gc *collector) deleteUnrecorded(ctx context.Context, p *storedPart, r *OrphanReport) error {
+	if gc.lag.holdsOrphans(ctx, p.drive()) {
+		return errCopyLags
+	}
+	return gc.deleteBlob(ctx, p, r)
 }
 
 // deleteBlob deletes a blob that was proven dead. It ignores cancellation, because an abandoned delete could take

@@ -145,6 +145,9 @@ type Options struct {
 	// MustKeep reports whether a dead segment must not be deleted yet. It must be fast. Nil: none is retained.
 	MustKeep func(s *fsapi.Segment) bool
 
+	// MetadataCopies keeps dead segments on the drives whose copies of the metadata need them. Nil: drives have no copies.
+	MetadataCopies MetadataCopies
+
 	// ReplacementOf returns the drive that replaces a drive, or 0. OnReplaced is called when the replacement is
 	// complete and no record lists the old drive. Both may be nil.
 	ReplacementOf func(id fsapi.DriveID) fsapi.DriveID
