@@ -89,6 +89,13 @@ var operations = []operation{
 	{name: "defrag", feature: "defrag", weight: 3, run: defrag},
 	{name: "scrub-sample", run: scrubSample},
 
+	{name: "hold-metadata", stores: []string{cloud}, run: holdMetadata},
+	{name: "release-metadata", stores: []string{cloud}, run: releaseMetadata},
+	{name: "outrun-bucket", stores: []string{cloud}, run: outrunBucket},
+	{name: "keep-only-bucket", stores: []string{cloud}, run: keepOnlyBucket},
+	{name: "ack-remote", stores: []string{cloud}, run: ackRemote},
+	{name: "flush-remote", stores: []string{cloud}, door: can[creator], run: flushRemote},
+
 	{name: "policy", feature: "policies", weight: 6, draw: drawPolicy, run: setPolicy, anyVolume: true},
 	{name: "end-grace", run: endGrace},
 	{name: "kept-copies", run: keptCopies},
@@ -111,6 +118,8 @@ var operations = []operation{
 	{name: "version-undo", feature: "versions", weight: 2, via: anyDoor, draw: drawVersioned, run: undoVersion},
 	{name: "lifecycle", feature: "versions", weight: 1, run: refuseLifecycleDate},
 	{name: "version-limit", feature: "versions", via: anyDoor, run: limitVersions},
+	{name: "version-puts", run: putVersions},
+	{name: "version-delete-oldest", run: deleteOldestVersion},
 	{name: "foreign-objects", run: putForeignObjects},
 	{name: "migrate", via: can[lister], run: migrate},
 
