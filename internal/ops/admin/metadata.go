@@ -39,7 +39,7 @@ func (h *Metadata) flush(ctx context.Context, _ api.Empty) (api.Empty, error) {
 	if err != nil {
 		return api.Empty{}, err
 	}
-	if err := h.volumes.AwaitBucket(ctx); err != nil { // Syncfs follows only the policy of the root
+	if err := h.volumes.Remote.Flush(ctx); err != nil { // Syncfs follows only the policy of the root
 		return api.Empty{}, err
 	}
 	h.backups.PackJournal(ctx)

@@ -37,15 +37,10 @@ func (t *Table) Defaults() policy.Policy {
 	return p
 }
 
-// HasBucket reports whether the store has a bucket drive, reachable or not.
-func (t *Table) HasBucket() bool {
-	return slices.ContainsFunc(t.records(), func(r meta.DriveRecord) bool { return r.Kind == KindBucket })
-}
-
 // CheckRemoteAck returns fsapi.Invalid unless data with these copies is sure to reach a bucket, as
 // ack=remote promises. That needs a copy that is not evictable, on a tier of buckets only.
 func (t *Table) CheckRemoteAck(copies []policy.Copy) error {
-	if !t.HasBucket() {
+	if !slices.ContainsFunc(t.records(), func(r meta.DriveRecord) bool { return r.Kind == KindBucket }) {
 		return errNoBucket()
 	}
 	var why string

@@ -3,19 +3,21 @@ package volumes
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/kv"
+	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/store/drives"
 )
 
-// remoteAck implements the acknowledgement class remote, which waits for a bucket. Callers that arrive during
+// RemoteAck implements the acknowledgement class remote, which waits for a bucket. Callers that arrive during
 // one upload share the next. Safe for concurrent use.
-type remoteAck struct {
+type RemoteAck struct {
 	o    *Options
 	mu   sync.Mutex
 	busy bool        // an upload is running; guarded by mu
@@ -31,32 +33,34 @@ type remoteWait struct {
 // wait returns when everything that was locally durable before the call is in a bucket: pending copies of
 // segments, and the metadata with the frames in its journal. While the bucket is unreachable it waits until
 // ctx ends. It fails at once if none of the data's copies is sure to be in a bucket.
-func (r *remoteAck) wait(ctx context.Context, copies []policy.Copy) error {
+func (r *RemoteAck) wait(ctx context.Context, copies []policy.Copy) error {
 	if err := r.o.Drives.CheckRemoteAck(copies); err != nil {
 		return err
 	}
 	return r.join(ctx)
 }
 
-// AwaitBucket is the part of a flush that keeps ack=remote. If any policy of a volume has that class, it waits as an fsync
-// there does, until ctx ends. Safe for concurrent use.
-func (vs *Table) AwaitBucket(ctx context.Context) error {
-	if !vs.o.Drives.HasBucket() {
-		return nil
+// Flush is the part of a flush that keeps ack=remote. If any policy of a volume has that class, it waits as an fsync there
+// does, until ctx ends. Without a bucket drive it does nothing.
+func (r *RemoteAck) Flush(ctx context.Context) error {
+	recs, err := r.o.Meta.Drives(ctx)
+	if err != nil || !slices.ContainsFunc(recs, func(d meta.DriveRecord) bool { return d.Kind == drives.KindBucket }) {
+		return err
 	}
-	for _, v := range vs.All() {
-		switch remote, err := vs.o.Meta.AcksRemote(ctx, v.ID); {
+	vols, err := r.o.Meta.Volumes(ctx)
+	for _, v := range vols {
+		switch remote, err := r.o.Meta.AcksRemote(ctx, v.ID); {
 		case remote:
-			return vs.remote.join(ctx)
+			return r.join(ctx)
 		case err != nil && !errors.Is(err, fsapi.NotExist):
 			return err
 		}
 	}
-	return nil
+	return err
 }
 
 // join waits for an upload that begins after the call.
-func (r *remoteAck) join(ctx context.Context) error {
+func (r *RemoteAck) join(ctx context.Context) error {
 	r.mu.Lock()
 	w := r.next
 	if w == nil {
@@ -78,7 +82,7 @@ func (r *remoteAck) join(ctx context.Context) error {
 }
 
 // run uploads in the store's background, and repeats while more callers are waiting.
-func (r *remoteAck) run(w *remoteWait) {
+func (r *RemoteAck) run(w *remoteWait) {
 	for w != nil {
 		w.err = r.upload(r.o.Context())
 		close(w.done)
@@ -97,7 +101,7 @@ const (
 )
 
 // upload copies all pending data and the metadata to a bucket.
-func (r *remoteAck) upload(ctx context.Context) error {
+func (r *RemoteAck) upload(ctx context.Context) error {
 	if err := r.o.Upkeep.AwaitCopies(ctx); err != nil {
 		return err
 	}
@@ -121,7 +125,7 @@ func (r *remoteAck) upload(ctx context.Context) error {
 }
 
 // inBucket reports whether a bucket has the metadata up to a batch.
-func (r *remoteAck) inBucket(seq kv.Seq) bool {
+func (r *RemoteAck) inBucket(seq kv.Seq) bool {
 	if r.o.Shared {
 		return r.o.Engine.DurableSeq() >= seq
 	}

@@ -94,7 +94,7 @@ type Table struct {
 
 	o         Options
 	router    Router
-	remote    remoteAck
+	Remote    RemoteAck
 	scheduled scheduler
 
 	mu   sync.RWMutex
@@ -188,7 +188,7 @@ func (vs *Table) All() []*Volume {
 // New returns an empty table. It does no I/O: Open does.
 func New(o Options) *Table {
 	vs := &Table{o: o, router: noRoutes{}, open: map[string]*Volume{}, ids: map[fsapi.VolumeID]*Volume{}, reclaiming: make(chan struct{}, 1)}
-	vs.scheduled.o, vs.remote.o, vs.Trash.o, vs.Trash.volumes = &vs.o, &vs.o, &vs.o, vs
+	vs.scheduled.o, vs.Remote.o, vs.Trash.o, vs.Trash.volumes = &vs.o, &vs.o, &vs.o, vs
 	return vs
 }
 
@@ -314,7 +314,7 @@ func (vs *Table) openVolume(rec meta.Volume) (*Volume, error) {
 		OnCopiesChanged: func(ino fsapi.Ino) { vs.copiesChanged(rec.ID, ino) },
 		Meta:            vs.o.Meta, Blob: local.AdaptBlobStore(vs.o.Blob), Volume: rec.ID, Budget: vs.o.Budget,
 		FlushAge: vs.o.Config.Write.FlushAge, Flushers: vs.o.Config.Write.Flushers, ReadAheadBytes: readAhead(sizes.Ahead), CachedInodes: sizes.Inodes, MaxInlineBytes: int(vs.o.Config.Write.Inline),
-		SegmentBytes: sizes.Segment, FreeSpace: vs.o.Drives.Available, IsLocal: vs.o.Drives.Set.IsLocal, AwaitBucket: vs.remote.wait, ValidatePolicy: vs.o.Drives.CheckPolicy, Clock: vs.o.Clock, Log: vs.o.Log,
+		SegmentBytes: sizes.Segment, FreeSpace: vs.o.Drives.Available, IsLocal: vs.o.Drives.Set.IsLocal, AwaitBucket: vs.Remote.wait, ValidatePolicy: vs.o.Drives.CheckPolicy, Clock: vs.o.Clock, Log: vs.o.Log,
 	}
 	if err := vs.o.OnOpen(context.Background(), &o); err != nil {
 		return nil, err

@@ -121,7 +121,7 @@ func (gc *collector) deleteUnreadableOrphans(ctx context.Context, r *OrphanRepor
 		}
 		if err == nil {
 			gc.o.Log.Warn("deleting an orphan that cannot be read: nothing in the metadata refers to it", "name", p.blob.Name, "drive", p.drive())
-			if err = gc.deleteUnrecorded(ctx, p, r); err == nil {
+			if err = gc.deleteBlob(ctx, p, r); err == nil {
 				r.Unreadable++
 			}
 		}
@@ -274,7 +274,8 @@ type storedPart struct {
 	blob    drive.Blob
 	id      fsapi.SegmentID
 	isShard bool
-	index   int // of the shard
+	index   int  // of the shard
+	isStray bool // its segment has a record
 }
 
 func (p *storedPart) drive() fsapi.DriveID { return p.d.Info().ID }
@@ -313,6 +314,7 @@ func (gc *collector) sweepBlob(ctx context.Context, p *storedPart, o GCOptions, 
 	case err == nil && r.dryRun:
 		return ctxErr(ctx)
 	case err == nil:
+		p.isStray = true
 		return gc.sweepStray(ctx, p, o, r)
 	case !errors.Is(err, fsapi.NotExist):
 		return err
@@ -355,7 +357,7 @@ func (gc *collector) deleteOrphan(ctx context.Context, p *storedPart, o GCOption
 	}
 	err = gc.proveOrphanDead(ctx, p.id, sr.Directory())
 	if err == nil {
-		err = gc.deleteUnrecorded(ctx, p, r)
+		err = gc.deleteBlob(ctx, p, r)
 	}
 	return gc.skipOnError(ctx, p, err, r)
 }
@@ -390,17 +392,12 @@ func isUnresponsive(err error) bool {
 	return false
 }
 
-// deleteUnrecorded is deleteBlob for a segment without a record. It returns errCopyLags if the drive must keep it for now.
-func (gc *collector) deleteUnrecorded(ctx context.Context, p *storedPart, r *OrphanReport) error {
-	if gc.lag.holdsOrphans(ctx, p.drive()) {
+// deleteBlob deletes a blob that was proven dead. It ignores cancellation, because an abandoned delete could take
+// effect after the part is written again. It returns errCopyLags if the drive must keep the blob for now.
+func (gc *collector) deleteBlob(ctx context.Context, p *storedPart, r *OrphanReport) error {
+	if !p.isStray && gc.lag.holdsOrphans(ctx, p.drive()) {
 		return errCopyLags
 	}
-	return gc.deleteBlob(ctx, p, r)
-}
-
-// deleteBlob deletes a blob that was proven dead. It ignores cancellation, because an abandoned delete could take
-// effect after the part is written again.
-func (gc *collector) deleteBlob(ctx context.Context, p *storedPart, r *OrphanReport) error {
 	if err := ignoreNotExist(p.d.Delete(context.WithoutCancel(ctx), p.blob.Name)); err != nil {
 		return err
 	}

@@ -53,7 +53,7 @@ func (gc *collector) sweepOrphanShards(ctx context.Context, p *storedPart, o GCO
 		return ctxErr(ctx)
 	}
 	for _, q := range g.parts {
-		if err := gc.skipOnError(ctx, q, gc.deleteUnrecorded(ctx, q, r), r); err != nil {
+		if err := gc.skipOnError(ctx, q, gc.deleteBlob(ctx, q, r), r); err != nil {
 			return err
 		}
 	}
