@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"regexp"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -193,5 +194,46 @@ func TestListingEntersDeletedFoldersOnce(t *testing.T) {
 	defer f.Close()
 	if found, want := fmt.Sprint(list("")), "[d02/k d03/ d04 d05/sub/k d06/moved d07/open]"; found != want {
 		t.Errorf("the bucket has %s, want %s", found, want)
+	}
+}
+
+// rolledBack lists one directory with the attributes that it had earlier, as after a failover that lost its last changes.
+type rolledBack struct {
+	vfs.FS
+	dir fsapi.Attr
+}
+
+type rolledBackDir struct {
+	vfs.Dir
+	dir fsapi.Attr
+}
+
+func (fs rolledBack) OpenDir(ctx context.Context, cred *fsapi.Cred, ino fsapi.Ino) (vfs.Dir, error) {
+	d, err := fs.FS.OpenDir(ctx, cred, ino)
+	return rolledBackDir{d, fs.dir}, err
+}
+
+func (d rolledBackDir) ReadNames(ctx context.Context, after, xattr string, fn func(fsapi.Dirent, []byte) bool) error {
+	return d.Dir.ReadNames(ctx, after, xattr, func(e fsapi.Dirent, v []byte) bool {
+		if e.Ino == d.dir.Ino {
+			e.Attr = d.dir
+		}
+		return fn(e, v)
+	})
+}
+
+// A folder that is emptied during a listing is not remembered as empty for the time at which it had a key.
+func TestListingShowsFolderAfterLostDeletion(t *testing.T) {
+	r := newVolumeRig(t)
+	r.put("d/k", "x")
+	full, err := vfs.Walk(t.Context(), r.local, fsapi.Root, "/box/d", false)
+	must(t, err)
+	out, err := r.DeleteObject(t.Context(), &s3.DeleteObjectInput{Bucket: box(), Key: aws.String("d/k")})
+	must(t, err)
+	r.fs.FS = rolledBack{r.local, full}
+	r.asAdmin("GET", "/box", "") // as if it had read the bucket's directory before the deletion
+	r.drop("d/k", out.VersionId)
+	if _, text := r.asAdmin("GET", "/box", ""); !strings.Contains(text, "<Key>d/k<") {
+		t.Errorf("the listing lacks d/k: %s", text)
 	}
 }

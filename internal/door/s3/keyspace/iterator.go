@@ -213,8 +213,11 @@ func (it *Iterator) openLevel(l *dirLevel) error {
 	if err := it.enqueueEscaped(l, l.current, false); err != nil {
 		return err
 	}
-	if n := l.current; start == "" && n.eof && len(n.buf) == 1 && n.buf[0].Name == vfs.VersionsName {
-		it.o.Deleted.add(l.version)
+	if n := l.current; start == "" && n.eof && len(n.buf) == 1 && n.buf[0].Name == vfs.VersionsName && !it.o.Versions {
+		// It may have been emptied since its parent was read, and a failover can bring that version back.
+		if a, err := it.b.FS.Getattr(it.ctx, l.ino); err == nil && versionOf(&a) == l.version {
+			it.o.Deleted.add(l.version)
+		}
 	}
 	if it.o.Versions {
 		a, err := it.b.FS.Lookup(it.ctx, it.b.ServerCred, l.ino, vfs.VersionsName)
