@@ -70,7 +70,10 @@ func (q *request) withCopySource(use func(*copySource) error) error {
 	})
 }
 
-func (q *request) copyObject() error { return q.withCopySource(q.copyOnce) }
+func (q *request) copyObject() error {
+	q.early.abortOnError = true
+	return q.withCopySource(q.copyOnce)
+}
 
 // copyOnce is one attempt of CopyObject.
 func (q *request) copyOnce(s *copySource) error {

@@ -11,6 +11,7 @@ import (
 	"os"
 	"strconv"
 
+	"github.com/strakefs/strake/internal/auth/audit"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/s3/keyspace"
 	"github.com/strakefs/strake/internal/transport/wire/sigv4"
@@ -137,10 +138,14 @@ type errorBody struct {
 func (q *request) replyError(err error) {
 	e := toAPIError(err)
 	status := statusOf(e.Code)
-	if status == http.StatusInternalServerError || e.Code == "ServiceUnavailable" {
+	late := q.early.sent && !q.responseStarted
+	if late {
+		audit.Note(q.ctx, func(e *audit.Event) { e.Status = status })
+	}
+	if late || status == http.StatusInternalServerError || e.Code == "ServiceUnavailable" {
 		q.opts.Log.Warn("s3: request failed", "method", q.r.Method, "bucket", q.bucketName, "key", q.key, "request", q.id, "err", err)
 	}
-	if q.responseStarted {
+	if q.responseStarted || late && q.early.abortOnError {
 		panic(http.ErrAbortHandler)
 	}
 	maps.Copy(q.w.Header(), e.header)

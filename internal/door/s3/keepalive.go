@@ -11,15 +11,17 @@ import (
 
 // A copy, or the completion of an upload, takes time in proportion to the object, and clients give up on a silent
 // connection after 30 or 60 seconds. Like AWS, the door then sends status 200 early, and white space until the result
-// is known. Clients expect an error in the body of these three responses, and of no others.
+// is known. No other response may have an error in its body. Nor may that of CopyObject: minio-go long took any XML
+// there for a success, and mc mv then deletes the source.
 
 const keepAliveInterval = 10 * time.Second
 
 // earlyReply is the state of a response that may begin before its result is known.
 type earlyReply struct {
-	allowed bool
-	sent    bool   // the status, the headers and the XML declaration
-	version string // the id in those headers, which the new object must get; "": none
+	allowed      bool
+	abortOnError bool   // once sent, a failure breaks the connection
+	sent         bool   // the status, the headers and the XML declaration
+	version      string // the id in those headers, which the new object must get; "": none
 }
 
 // keepAliveDuring runs work, which must not use q.w, and keeps the client waiting if the operation allows that. The

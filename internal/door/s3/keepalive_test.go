@@ -2,6 +2,7 @@ package s3
 
 import (
 	"context"
+	"errors"
 	"io"
 	"net/http"
 	"strings"
@@ -90,4 +91,12 @@ func TestSlowOperationsKeepTheClientWaiting(t *testing.T) {
 	r.put("k", "last")
 	r.drop("k", done.VersionId)
 	r.has("k", "last second first content")
+
+	// A failed copy must not have a complete body: mc mv would delete its source.
+	_, err = r.CopyObject(ctx, &s3.CopyObjectInput{Bucket: box(), Key: aws.String("new"), CopySource: aws.String("box/src"), IfNoneMatch: aws.String("*")},
+		slowly(func() { r.put("new", "first") }), func(o *s3.Options) { o.Retryer = aws.NopRetryer{} })
+	if !errors.Is(err, io.ErrUnexpectedEOF) {
+		t.Errorf("a copy that failed late returned %v, want a broken connection", err)
+	}
+	r.has("new", "first")
 }

@@ -295,7 +295,6 @@ func (q *request) replyXML(status int, v any) error {
 		return fsapi.Wrap(fsapi.Other, err, "encode a response")
 	}
 	if q.early.sent {
-		audit.Note(q.ctx, func(e *audit.Event) { e.Status = status })
 		return q.writeBytes(b)
 	}
 	q.w.Header().Set("Content-Type", "application/xml")
