@@ -38,7 +38,7 @@ func TestTrashIsMeasuredWhenItChanges(t *testing.T) {
 		t.Helper()
 		for range 10 {
 			now.Advance(time.Minute)
-			if got := vs.Trash.Current(ctx); int64(got.Count) != entries {
+			if got := vs.Trash.Current(ctx); got.Count != entries {
 				t.Fatalf("the trash has %d entries, want %d", got.Count, entries)
 			}
 		}
