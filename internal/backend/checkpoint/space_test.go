@@ -2,6 +2,8 @@ package checkpoint
 
 import (
 	"context"
+	"errors"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -166,4 +168,33 @@ func TestUnnamedDrive(t *testing.T) {
 	if list := bucket.names(prefixCheckpoint); len(list) != 1 {
 		t.Fatalf("a drive that no policy names any more keeps the checkpoints %q", list)
 	}
+}
+
+// GC frees a drive that is too full for the metadata. So the status must say that for as long as no checkpoint fits,
+// although the drive then has nothing to copy, and no error of its own.
+func TestDriveWithoutRoomForTheFirstCheckpointStaysFull(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 1)
+		s := w.shipper(Options{})
+		defer func() { s.Close(); must(t, w.e.Close()) }()
+		w.commits(10)
+		w.drives[0].setFail(func(op, name string) error {
+			if op == "create" && strings.HasPrefix(name, prefixCheckpoint) {
+				return fsapi.Errorf(fsapi.NoSpace, "the drive is full")
+			}
+			return nil
+		})
+		if err := s.Flush(t.Context()); !errors.Is(err, fsapi.NoSpace) {
+			t.Fatalf("the flush gives %v", err)
+		}
+		synctest.Wait()
+		if d := s.Status().Drives[0]; !d.Behind || !errors.Is(d.Err, fsapi.NoSpace) {
+			t.Fatalf("the status of the full drive is %+v", d)
+		}
+		w.drives[0].setFail(nil)
+		must(t, s.Flush(t.Context()))
+		if d := s.Status().Drives[0]; d.Behind || d.Err != nil {
+			t.Fatalf("the status of the drive with space is %+v", d)
+		}
+	})
 }

@@ -58,6 +58,8 @@ func (s *Shipper) Status() Status {
 	return st
 }
 
+var errNoRoomForBase = fsapi.Errorf(fsapi.NoSpace, "there is no space for a checkpoint of the metadata")
+
 // publishStatus is publish with a new Status.Err. REQUIRES logMu.
 func (s *Shipper) publishStatus(err error) {
 	s.lastErr = err
@@ -81,6 +83,9 @@ func (s *Shipper) publish() {
 		d := DriveStatus{
 			ID: in.ID, Name: in.Name, Seq: p.seq, Behind: p.err != nil || !p.hasUpTo(s.epoch, 0) || s.o.Keyring != nil && p.keyring == "", Err: p.err,
 			HistoryBytes: p.history.bytes, HistoryLimit: s.budget.historyLimit(p, s.baseBytes), lagSince: p.lagSince, busySince: p.busySince,
+		}
+		if d.Err == nil && p.full && s.base == nil { // it has nothing to copy, so its passes succeed
+			d.Err = errNoRoomForBase
 		}
 		if p.history.from != 0 {
 			d.HistoryFrom = p.history.from.Time()
