@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/clock"
@@ -41,10 +42,15 @@ func (r *RemoteAck) wait(ctx context.Context, copies []policy.Copy) error {
 }
 
 // Flush is the part of a flush that keeps ack=remote. If any policy of a volume has that class, it waits as an fsync there
-// does, until ctx ends. Without a bucket drive it does nothing.
+// does, until ctx ends. It does nothing where no upload can happen: on a read-only server, and if every bucket drive is retired.
 func (r *RemoteAck) Flush(ctx context.Context) error {
+	if r.o.Drives.Guard.ReadOnly() {
+		return nil
+	}
 	recs, err := r.o.Meta.Drives(ctx)
-	if err != nil || !slices.ContainsFunc(recs, func(d meta.DriveRecord) bool { return d.Kind == drives.KindBucket }) {
+	if err != nil || !slices.ContainsFunc(recs, func(d meta.DriveRecord) bool {
+		return d.Kind == drives.KindBucket && drives.WantedState(d) != drive.Retired
+	}) {
 		return err
 	}
 	vols, err := r.o.Meta.Volumes(ctx)
