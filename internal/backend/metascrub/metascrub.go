@@ -43,8 +43,7 @@ type Options struct {
 type Scrubber struct {
 	o         Options
 	repairing sync.Mutex
-	downloads checkpoint.DownloadBudget // of repairs
-	failure   atomic.Pointer[error]     // of the last repair; nil: none failed
+	failure   atomic.Pointer[error] // of the last repair; nil: none failed
 }
 
 // New makes a Scrubber. It does no I/O.
@@ -136,10 +135,7 @@ func (s *Scrubber) scrubEngine(ctx context.Context) error {
 	if !errors.Is(damage, fsapi.Corrupt) {
 		return damage
 	}
-	const engine = 0 // is no drive
-	shipped := s.o.Shipped()
-	drives := s.downloads.Meter(engine, shipped.CheckpointBytes+shipped.BytesSinceCheckpoint, s.o.Drives()...)
-	if err := Repair(ctx, s.o.Engine, drives, s.o.Key); err != nil {
+	if err := Repair(ctx, s.o.Engine, s.o.Drives(), s.o.Key); err != nil {
 		if s.failure.Swap(&err) == nil && ctx.Err() == nil {
 			s.o.Log.Error("the metadata is damaged and cannot be repaired yet", "damage", damage, "err", err)
 		}
