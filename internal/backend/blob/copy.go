@@ -212,7 +212,7 @@ func PartSize(size int64, c *fsapi.Placement, n int) int64 {
 // except for replacements: no ticket allows a deletion.
 func (pi *partIO) writeParts(ctx context.Context, seg *fsapi.Segment, c *fsapi.Placement, slots []int, drives []drive.Drive, replace bool) (writers []*partWriter, err error) {
 	a := &copyAttempt{pi: pi, seg: seg, targets: drives}
-	defer func() { a.end(writers, err) }()
+	defer func() { a.end(ctx, writers, err) }()
 	if !replace && pi.dispatch.delegate(ctx, seg, func(p *taskPlanner) *taskDraft { return p.planWrite(c, slots, drives) }) {
 		return writtenTo(c, slots, drives), nil
 	}
@@ -475,10 +475,10 @@ func (pi *partIO) verifyShard(ctx context.Context, seg *fsapi.Segment, c *fsapi.
 // been found damaged.
 func (pi *partIO) VerifyCopy(ctx context.Context, seg *fsapi.Segment, c *fsapi.Placement) (err error) {
 	if pi.copyCost(c).bucket {
-		if err := pi.wasted.bySegment.Check(seg.ID, pi.o.Clock.Now()); err != nil {
+		if err := pi.wasted.bySource.Check(damagedSource{seg.ID, c.Tier}, pi.o.Clock.Now()); err != nil {
 			return fsapi.Wrap(fsapi.Busy, err, "verify segment "+seg.ID.String())
 		}
-		defer func() { chargeDamage(pi, seg, err) }()
+		defer func() { chargeDamage(pi, seg, c.Tier, err) }()
 	}
 	ctx = drive.Uncached(ctx)
 	for n, id := range c.Drives {

@@ -134,6 +134,7 @@ func (s *Store) Repair(ctx context.Context, id fsapi.SegmentID, on fsapi.DriveID
 			if err := s.replacePart(ctx, &seg, c, n, d); err != nil {
 				return err
 			}
+			s.wasted.bySource.Forgive(damagedSource{id, c.Tier})
 			s.stats.repaired.Add(1)
 		}
 	}

@@ -48,8 +48,8 @@ type Options struct {
 
 	ErasureBytes int64 // buffers of one call that encodes or rebuilds shards; erasure.DefaultMemory
 
-	// RetryBytes is how much failed attempts to write to one place may download from buckets in a day; 1 GiB. Each byte
-	// that is written there earns one more.
+	// RetryBytes is how much failed attempts to write to one place may download from buckets in a day; 1 GiB. Beyond that
+	// one attempt is made every MaxRetryWait, until one succeeds.
 	RetryBytes int64
 
 	Clock clock.Clock  // clock.Real
@@ -183,6 +183,7 @@ func New(o Options) (*Store, error) {
 	s.journal.ids, s.journal.grew, s.dispatch = &s.ids, make(chan struct{}, 1), newDispatcher(&s.o)
 	s.cache = cache.New(o.CacheBytes, s.pool)
 	s.openedAt, s.wasted = o.Clock.Now(), &wastedDownloads{}
+	s.wasted.byTarget.MaxWait = MaxRetryWait
 	s.bucketBlocks.s = s
 	s.loads.m = make(map[cache.Key]*pendingLoad)
 	s.locations.m = make(map[fsapi.SegmentID]*segmentLocation)

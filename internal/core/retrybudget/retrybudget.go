@@ -5,6 +5,7 @@
 package retrybudget
 
 import (
+	"errors"
 	"maps"
 	"sync"
 	"time"
@@ -17,47 +18,74 @@ const day = 24 * time.Hour
 // burst is how far a cause may spend ahead of its daily amount.
 const burst = 4 * day
 
+// ErrSpent is in every refusal, whose kind is fsapi.Busy. It says nothing about the state of a drive or of data.
+var ErrSpent = errors.New("failed attempts have used up their budget for downloads from buckets")
+
 // Budget has a token bucket for each cause of failures, such as a drive. The zero value is ready. Safe for concurrent use.
 type Budget[K comparable] struct {
-	mu        sync.Mutex
-	paidUntil map[K]time.Time // guarded by mu
+	// MaxWait, if set, is how long after its last attempt a cause may try again whatever it has spent, since its fault may
+	// have ended. Set it before the first call.
+	MaxWait time.Duration
+
+	mu       sync.Mutex
+	accounts map[K]account // guarded by mu
 }
+
+type account struct{ paidUntil, lastAttempt time.Time }
 
 // Charge counts bytes against a cause that may download perDay > 0 bytes a day. Negative bytes are a refund.
 func (b *Budget[K]) Charge(cause K, bytes, perDay int64, now time.Time) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	until, known := b.paidUntil[cause]
+	a, known := b.accounts[cause]
 	if !known {
 		if bytes <= 0 {
 			return
 		}
-		maps.DeleteFunc(b.paidUntil, func(_ K, t time.Time) bool { return t.Before(now) })
+		maps.DeleteFunc(b.accounts, func(_ K, a account) bool { return a.paidUntil.Before(now) })
 	}
-	if until.Before(now) {
-		until = now
+	if a.paidUntil.Before(now) {
+		a.paidUntil = now
 	}
-	if b.paidUntil == nil {
-		b.paidUntil = map[K]time.Time{}
+	if b.accounts == nil {
+		b.accounts = map[K]account{}
 	}
-	b.paidUntil[cause] = until.Add(time.Duration(float64(bytes) / float64(perDay) * float64(day)))
+	b.accounts[cause] = account{a.paidUntil.Add(time.Duration(float64(bytes) / float64(perDay) * float64(day))), now}
 }
 
-// Check returns fsapi.Busy, with the time of the next attempt, if a cause has used up its burst.
+// Check returns ErrSpent, with the time of the next attempt, if a cause has used up its burst.
 func (b *Budget[K]) Check(cause K, now time.Time) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	next := b.paidUntil[cause].Add(-burst)
+	return b.checkLocked(cause, now)
+}
+
+// Begin is like Check, but also starts MaxWait anew, so that only one of several concurrent attempts gets through after it.
+func (b *Budget[K]) Begin(cause K, now time.Time) error {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	err := b.checkLocked(cause, now)
+	if a, known := b.accounts[cause]; known && err == nil {
+		b.accounts[cause] = account{a.paidUntil, now}
+	}
+	return err
+}
+
+func (b *Budget[K]) checkLocked(cause K, now time.Time) error {
+	a := b.accounts[cause]
+	next := a.paidUntil.Add(-burst)
+	if trial := a.lastAttempt.Add(b.MaxWait); b.MaxWait > 0 && trial.Before(next) {
+		next = trial
+	}
 	if !next.After(now) {
 		return nil
 	}
-	return fsapi.Errorf(fsapi.Busy, "failed attempts have used up their budget for downloads from buckets: the next is after %s, or after a restart",
-		next.UTC().Format("2006-01-02 15:04 MST"))
+	return fsapi.Errorf(fsapi.Busy, "%w: the next is after %s, or after a restart", ErrSpent, next.UTC().Format("2006-01-02 15:04 MST"))
 }
 
 // Forgive forgets the charges of a cause.
 func (b *Budget[K]) Forgive(cause K) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	delete(b.paidUntil, cause)
+	delete(b.accounts, cause)
 }

@@ -191,7 +191,8 @@ func newComponents(o Options) *Upkeep {
 	u.copyManager = &copyManager{sharedState: m, locks: newSegmentLocks(), wantMu: newStepMutex(), spindown: spindownBatcher{
 		minBytes: o.SpindownBatchBytes, maxDelay: o.SpindownMaxDelay, awakeFor: 2 * o.GCEvery, began: m.started, tiers: make(map[string]*tierBatch),
 	}}
-	u.gathering, u.rewrites.copies = newGatherSet(&m.o), u.copyManager
+	u.gathering = newGatherSet(&m.o)
+	u.rewrites.copies, u.rewrites.byVolume.MaxWait = u.copyManager, blob.MaxRetryWait
 	u.journalPacker = &journalPacker{sharedState: m, copies: u.copyManager, mu: newStepMutex()}
 	u.compactor = &compactor{sharedState: m, copies: u.copyManager, mu: newStepMutex()}
 	w := newDriveTracker()

@@ -56,7 +56,7 @@ func (r *rewriter) add(ctx context.Context, id fsapi.ChunkID, from fsapi.Locatio
 	}
 	r.oldLocations[id] = from
 	if err := r.batch.AddChunk(ctx, id, ino, off, data); err != nil {
-		r.copies.rewrites.noteWrite(ctx, r, 0, err)
+		r.copies.rewrites.noteWrite(ctx, r, err)
 		r.abort()
 		return err
 	}
@@ -74,7 +74,7 @@ func (r *rewriter) flush(ctx context.Context) (err error) {
 	if r.batch == nil {
 		return nil
 	}
-	defer func(bytes int64) { r.copies.rewrites.noteWrite(ctx, r, bytes, err) }(r.bytes)
+	defer func() { r.copies.rewrites.noteWrite(ctx, r, err) }()
 	b := r.batch
 	r.batch, r.bytes = nil, 0
 	mayWait := r.isFrequentPack()

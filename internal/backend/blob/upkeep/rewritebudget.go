@@ -25,24 +25,27 @@ func (b *rewriteBudget) admit(s *fsapi.Segment) error {
 	return nil
 }
 
-// noteWrite takes the result of writing the chunks of r, of so many bytes. A failure is charged with as much as may have
-// been read ahead.
-func (b *rewriteBudget) noteWrite(ctx context.Context, r *rewriter, bytes int64, err error) {
-	charge := -bytes
-	if err != nil {
-		charge = 0
-		seen := map[fsapi.SegmentID]bool{}
-		for _, from := range r.oldLocations {
-			if seen[from.Segment] || from.Segment.IsJournal() {
-				continue
-			}
-			seen[from.Segment] = true
-			if s, err := b.copies.o.Meta.Segment(ctx, from.Segment); err == nil && bucketTermsOf(b.copies, &s).download {
-				charge = min(charge+s.Size, r.maxBytes)
-			}
+// noteWrite takes the result of writing the chunks of r. If they were downloaded, a success renews the budget, and a failure
+// is charged with as much as may have been read ahead.
+func (b *rewriteBudget) noteWrite(ctx context.Context, r *rewriter, err error) {
+	var downloaded int64
+	seen := map[fsapi.SegmentID]bool{}
+	for _, from := range r.oldLocations {
+		if seen[from.Segment] || from.Segment.IsJournal() {
+			continue
+		}
+		seen[from.Segment] = true
+		if s, err := b.copies.o.Meta.Segment(ctx, from.Segment); err == nil && bucketTermsOf(b.copies, &s).download {
+			downloaded = min(downloaded+s.Size, r.maxBytes)
 		}
 	}
-	b.byVolume.Charge(r.vol, charge, b.copies.o.Store.Options().RetryBytes, b.copies.o.Clock.Now())
+	switch {
+	case downloaded == 0 || ctx.Err() != nil:
+	case err == nil:
+		b.byVolume.Forgive(r.vol)
+	default:
+		b.byVolume.Charge(r.vol, downloaded, b.copies.o.Store.Options().RetryBytes, b.copies.o.Clock.Now())
+	}
 }
 
 // read calls fn, which reads the live frames of s. It returns fsapi.Corrupt instead if they must be downloaded, and have
