@@ -11,6 +11,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/retrybudget"
 )
 
 // This file brings each drive up to the log, at its own pace. A drive's worker takes a blob from memory while it is
@@ -246,7 +247,7 @@ func (j *catchUpPass) fetch(ctx context.Context, o blobID, pause func() error) e
 	s, sources, to := j.s, j.metered(j.sources(o)...), j.metered(j.p.d)[0]
 	err := j.unlocked(func() error { return copyFromAny(ctx, sources, to, o, s.o.StoreKey, pause) })
 	switch {
-	case !errors.Is(err, errLost) && !errors.Is(err, errUnreachable) || ctx.Err() != nil:
+	case !errors.Is(err, errLost) && !errors.Is(err, errUnreachable) || errors.Is(err, retrybudget.ErrSpent) || ctx.Err() != nil:
 		return err
 	case !s.inLog(o) || !j.p.listed || s.drives[j.p.d.Info().ID] != j.p: // it was replaced meanwhile
 	case errors.Is(err, errLost):

@@ -26,7 +26,8 @@
 // # Downloads
 //
 // A checkpoint in a bucket is read back, and a drive may catch up from a bucket. Both are charged to that drive's
-// DownloadBudget, which is renewed whenever the drive has stored a checkpoint. So only failures can use it up.
+// downloadBudget, which is renewed whenever the drive has stored a checkpoint. So only failures can use it up. A
+// disk that has used it up gets a new checkpoint straight from the engine, as soon as it stores one.
 //
 // # Goroutines and locks
 //

@@ -3,6 +3,8 @@ package checkpoint
 import (
 	"cmp"
 	"context"
+	"errors"
+	"io"
 	"sync/atomic"
 	"time"
 
@@ -11,16 +13,16 @@ import (
 	"github.com/strakefs/strake/internal/core/retrybudget"
 )
 
-// DownloadBudget limits how often the metadata is downloaded from buckets on behalf of a drive: once a day, after a
+// downloadBudget limits how often the metadata is downloaded from buckets on behalf of a drive: once a day, after a
 // burst (D26). It outlasts a reopening of the drive. The zero value is ready. Safe for concurrent use.
-type DownloadBudget struct {
+type downloadBudget struct {
 	budget   retrybudget.Budget[fsapi.DriveID]
 	minBytes int64 // a day, however small the metadata is; 0: DefaultCheckpointBytes
 }
 
-// Meter returns the drives for one attempt on behalf of payer, whose reads of buckets are charged. If the budget is used
+// meter returns the drives for one attempt on behalf of payer, whose reads of buckets are charged. If the budget is used
 // up, the buckets open no blob, and fail with fsapi.Busy. logBytes is the size of a whole copy of the metadata.
-func (b *DownloadBudget) Meter(payer fsapi.DriveID, logBytes int64, drives ...drive.Drive) []drive.Drive {
+func (b *downloadBudget) meter(payer fsapi.DriveID, logBytes int64, drives ...drive.Drive) []drive.Drive {
 	refusal := b.budget.Check(payer, time.Now())
 	list := make([]drive.Drive, len(drives))
 	for i, d := range drives {
@@ -33,16 +35,17 @@ func (b *DownloadBudget) Meter(payer fsapi.DriveID, logBytes int64, drives ...dr
 	return list
 }
 
-func (b *DownloadBudget) perDay(logBytes int64) int64 {
+func (b *downloadBudget) perDay(logBytes int64) int64 {
 	return max(logBytes, cmp.Or(b.minBytes, DefaultCheckpointBytes))
 }
 
-// meteredBucket is a result of DownloadBudget.Meter.
+// meteredBucket is a result of downloadBudget.meter.
 type meteredBucket struct {
 	drive.Drive
 	budget  *retrybudget.Budget[fsapi.DriveID]
 	payer   fsapi.DriveID
 	perDay  atomic.Int64 // bytes
+	charged atomic.Int64 // bytes
 	refusal error
 }
 
@@ -56,10 +59,15 @@ func (m *meteredBucket) Stat(ctx context.Context, name string) (drive.Blob, erro
 	return b, err
 }
 
-// ReadAt implements drive.Drive.
+// ReadAt implements drive.Drive. A download that breaks off is refunded: an outage must not delay the copy beyond its end.
 func (m *meteredBucket) ReadAt(ctx context.Context, name string, off int64, p []byte) (int, error) {
 	n, err := m.Drive.ReadAt(ctx, name, off, p)
-	m.budget.Charge(m.payer, int64(n), m.perDay.Load(), time.Now())
+	bytes := int64(n)
+	if err != nil && !errors.Is(err, io.EOF) && !errors.Is(err, fsapi.Corrupt) {
+		bytes = -m.charged.Load()
+	}
+	m.charged.Add(bytes)
+	m.budget.Charge(m.payer, bytes, m.perDay.Load(), time.Now())
 	return n, err
 }
 
@@ -74,5 +82,16 @@ func (m *meteredBucket) Create(ctx context.Context, name string, size int64) (dr
 // metered returns drives whose downloads are charged to the drive of the pass.
 func (j *catchUpPass) metered(drives ...drive.Drive) []drive.Drive {
 	s := j.s
-	return s.budget.downloads.Meter(j.p.d.Info().ID, max(s.baseBytes+s.groupBytes, s.o.CheckpointBytes), drives...)
+	return s.budget.downloads.meter(j.p.d.Info().ID, max(s.baseBytes+s.groupBytes, s.o.CheckpointBytes), drives...)
+}
+
+// refusedDisks returns the drives, other than buckets, that are behind because they may download no more. They are offered
+// a new checkpoint instead, which costs no download unless they store it.
+func (all driveStates) refusedDisks() (list []drive.Drive) {
+	for _, p := range all {
+		if !isBucket(p.d) && errors.Is(p.err, retrybudget.ErrSpent) {
+			list = append(list, p.d)
+		}
+	}
+	return list
 }

@@ -17,6 +17,7 @@ type billed struct {
 	*fakeDrive
 	downloads atomic.Int64
 	flip      atomic.Bool // the downloads are damaged
+	cut       atomic.Bool // they break off at their end
 }
 
 func (d *billed) ReadAt(ctx context.Context, name string, off int64, p []byte) (int, error) {
@@ -24,6 +25,9 @@ func (d *billed) ReadAt(ctx context.Context, name string, off int64, p []byte) (
 	if strings.HasPrefix(name, prefixCheckpoint) && off > 0 && n > 0 {
 		if d.downloads.Add(1); d.flip.Load() {
 			p[n-1] ^= 1
+		}
+		if d.cut.Load() {
+			return n - 1, fsapi.Errorf(fsapi.TimedOut, "the line is down")
 		}
 	}
 	return n, err
@@ -41,13 +45,15 @@ func failCommits(kind fsapi.Kind) func(op, name string) error {
 	}
 }
 
-// A fault lasts three days, with a flush every ten minutes. The budget has four downloads at once, and one a day.
+// A fault lasts three days, with a flush every ten minutes. The budget has four downloads at once, and one a day. Only
+// a bucket that returned damaged data waits for it after the fault.
 func TestFaultsDownloadWithinABudget(t *testing.T) {
 	for _, c := range []struct {
 		name          string
 		disks         int
 		fault         fsapi.Kind // of the first disk
 		flap, garbled bool
+		cut           bool
 	}{
 		{name: "the only disk fails", disks: 1, fault: fsapi.IO},
 		{name: "it is also reopened", disks: 1, fault: fsapi.IO, flap: true},
@@ -55,6 +61,7 @@ func TestFaultsDownloadWithinABudget(t *testing.T) {
 		{name: "one of two disks is full", disks: 2, fault: fsapi.NoSpace},
 		{name: "the read-back fails", disks: 1, garbled: true},
 		{name: "the read-back fails, without a disk", garbled: true},
+		{name: "the read-back breaks off", disks: 1, cut: true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -62,6 +69,7 @@ func TestFaultsDownloadWithinABudget(t *testing.T) {
 				bucket := &billed{fakeDrive: w.drives[0]}
 				bucket.info.Kind = "bucket"
 				bucket.flip.Store(c.garbled)
+				bucket.cut.Store(c.cut)
 				var disk atomic.Pointer[reopened]
 				if c.disks > 0 {
 					disk.Store(&reopened{w.drives[1]})
@@ -98,17 +106,20 @@ func TestFaultsDownloadWithinABudget(t *testing.T) {
 						t.Fatal("the flush hides the fault")
 					}
 				}
-				if n := bucket.downloads.Load(); n > 20 { // of two drives, and a checkpoint is less than the whole log
+				if n := bucket.downloads.Load(); n > 20 && !c.cut { // of two drives, and a checkpoint is less than the whole log
 					t.Errorf("%d downloads", n)
 				}
-				if !c.garbled {
+				if !c.garbled && !c.cut {
 					w.check(w.drives[:1], w.last())
 				}
 				bucket.flip.Store(false)
+				bucket.cut.Store(false)
 				for _, d := range w.drives {
 					d.setFail(nil)
 				}
-				later(25 * time.Hour)
+				if later(3 * maxBackoff); c.garbled {
+					later(25 * time.Hour)
+				}
 				for i := range w.drives {
 					w.check(w.drives[i:i+1], w.last())
 				}

@@ -41,7 +41,7 @@ func (s *Shipper) newFanoutWriter(ctx context.Context, m *writtenCheckpoint) *fa
 	f := &fanoutWriter{writtenCheckpoint: m, timeout: s.o.StragglerTimeout, began: time.Now()}
 	ctx, f.cancel = context.WithCancel(ctx)
 	for _, d := range m.drives {
-		d = s.budget.downloads.Meter(d.Info().ID, 0, d)[0]
+		d = s.budget.downloads.meter(d.Info().ID, 0, d)[0]
 		up := &driveUpload{blocks: make(chan []byte, uploadQueueBlocks), ended: make(chan struct{})}
 		f.uploads, m.ended = append(f.uploads, up), append(m.ended, up.ended)
 		s.jobs.Go(func() {

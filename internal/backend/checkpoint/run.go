@@ -155,7 +155,7 @@ func (s *Shipper) runDueWork(ctx context.Context, wg *sync.WaitGroup) (wake time
 		s.notifyDrives()
 		s.publishStatus(nil)
 	}
-	if (err == nil || s.budget.anyFull()) && s.checkpointDue() {
+	if (err == nil || s.budget.anyFull()) && s.checkpointDue() || len(s.drives.refusedDisks()) > 0 {
 		s.startCheckpoint(ctx, wg)
 	}
 	return s.nextWakeup(), err
@@ -188,7 +188,7 @@ func (s *Shipper) nextWakeup() (at time.Time) {
 	switch {
 	case s.checkpointRunning: // poll for its result
 		wakeBy(time.Now().Add(time.Second))
-	case s.checkpointDue():
+	case s.checkpointDue(), len(s.drives.refusedDisks()) > 0:
 		wakeBy(s.checkpointRetry)
 	}
 	return at

@@ -33,7 +33,7 @@ type spaceBudget struct {
 	drives       driveStates
 	journalBytes int64 // Options.JournalBytes when the newest checkpoint was made; 0: not known
 
-	downloads DownloadBudget
+	downloads downloadBudget
 
 	fullBackoff time.Duration
 	fullRetry   time.Time // earliest next checkpoint on behalf of a full drive

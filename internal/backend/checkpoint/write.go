@@ -36,6 +36,10 @@ func (s *Shipper) checkpointIfDue(ctx context.Context) error {
 		return err
 	}
 	due, epoch, drives := s.checkpointDue(), s.epoch, s.selectedDrives()
+	if !due {
+		drives = s.drives.refusedDisks()
+		due = s.resumed && len(drives) > 0
+	}
 	unlock(s.logMu)
 	if !due {
 		return nil
