@@ -49,8 +49,9 @@ const (
 	layoutRewrite = 'r'
 )
 
-// countWindow bounds the segments counted in one walk of the files, at about 100 bytes of memory each.
-const countWindow = 1 << 18
+// countWindow bounds the segments counted in one walk of the files, at about 100 bytes of memory each. That is a volume of
+// some 60 TB: each further window costs another walk.
+const countWindow = 1 << 20
 
 func checkRelayoutArgs(args []string) ([]string, error) {
 	if len(args) != 2 {
@@ -439,8 +440,9 @@ func (c *refCounter) refsFor(id fsapi.SegmentID, want []fsapi.CopySpec) *segment
 	}
 	if len(c.segs) == countWindow {
 		ids := slices.SortedFunc(maps.Keys(c.segs), compareIDs)
-		c.until = ids[countWindow/2]
-		for _, id := range ids[countWindow/2+1:] {
+		const keep = countWindow / 8 * 7
+		c.until = ids[keep]
+		for _, id := range ids[keep+1:] {
 			delete(c.segs, id)
 		}
 		return c.refsFor(id, want)
@@ -480,7 +482,9 @@ func (r *relayoutRun) countPhase(ctx context.Context, c []byte) error {
 		if err := r.retargetSegments(ctx, n); err != nil {
 			return err
 		}
-		after = n.until
+		if after = n.until; after != maxSegmentID() { // the next window visits them again
+			files, bytes = 0, 0
+		}
 		if err := r.reportProgress(ctx, append([]byte{layoutCount}, after[:]...), files, bytes); err != nil {
 			return err
 		}
@@ -505,7 +509,7 @@ func (r *relayoutRun) countFile(ctx context.Context, n *refCounter, f meta.Walke
 			t.mixed = t.mixed || !slices.Equal(t.want, p.Copies)
 			switch {
 			case refs == c.Refs && !f.HardLinked:
-			case len(n.sharing) < 4*countWindow:
+			case len(n.sharing) < countWindow:
 				n.sharing[f.Ino] = true
 			default:
 				t.mixed = true
