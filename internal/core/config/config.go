@@ -334,7 +334,7 @@ type Write struct {
 
 // Journal is [journal].
 type Journal struct {
-	Max     Size          `toml:"max" doc:"Largest fsync that goes to the journal, compressed and encrypted. A larger one makes a segment."`
+	Max     Size          `toml:"max" doc:"Largest fsync that goes to the journal, compressed and encrypted. A larger one makes a segment. 0: the default."`
 	Pack    Size          `toml:"pack" doc:"Size at which the journal is packed into segments. While files are being written it may grow to 4 times this size."`
 	PackAge time.Duration `toml:"pack_age" doc:"Age at which it is packed, however small."`
 }
