@@ -216,6 +216,9 @@ func (m *measure) changingMinute() (int, error) {
 }
 
 func (m *measure) drillMachine() (int, error) {
+	if err := m.pause(func() error { return m.s.command(m.ctx, "flush", "--copies") }); err != nil { // else the last snapshot counts as lost
+		return 0, err
+	}
 	return 1, m.s.command(m.ctx, "drill", "--without", "machine", "--keep", bucketDrive, "--password-file", m.o.dir+"/data/password")
 }
 
