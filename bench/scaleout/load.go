@@ -129,7 +129,7 @@ func measureS3(n *network, start func(*network) (rig.Key, error)) (figures, erro
 	if err != nil {
 		return nil, err
 	}
-	return writeAndRead(n, "S3", b, objectBytes)
+	return writeAndRead(n, "S3", b, n.o.objectBytes)
 }
 
 // export is an objectStore by NFS: unstable writes and a COMMIT.

@@ -24,6 +24,7 @@ type options struct {
 	only                  *regexp.Regexp
 	mbit                  int // of each link, each way
 	span                  time.Duration
+	objectBytes           int // by S3
 	repairBytes           int64
 	dir                   string
 	keep                  bool
@@ -40,12 +41,13 @@ func main() {
 	flag.StringVar(&o.strake, "strake", "", "strake binary (default: built from this tree)")
 	flag.StringVar(&o.garage, "garage", "", "garage binary (default: Garage is not measured)")
 	flag.StringVar(&o.minio, "minio", "", "minio binary (default: MinIO is not measured)")
-	flag.Func("only", "measure only what matches: s3 nfs nbd repair", func(text string) (err error) {
+	flag.Func("only", "measure only what matches: s3 nfs nbd repair cpu", func(text string) (err error) {
 		o.only, err = regexp.Compile(text)
 		return err
 	})
 	flag.IntVar(&o.mbit, "mbit", 100, "Mbit/s of each node's link, each way")
-	flag.DurationVar(&o.span, "time", 10*time.Second, "of each measure of throughput")
+	flag.DurationVar(&o.span, "time", 10*time.Second, "of each measure of throughput or CPU time")
+	flag.IntVar(&o.objectBytes, "size", 1<<20, "bytes of an object in the measure s3")
 	repair := flag.Int64("repair", 384, "MiB that the cluster holds when it loses a node")
 	flag.StringVar(&o.dir, "dir", "", "keep the nodes' data and logs in this directory (default: a temporary one)")
 	flag.Parse()
@@ -72,7 +74,12 @@ func (o *options) run(ctx context.Context) (missed bool, err error) {
 			}
 		}
 	}
-	return res.print(os.Stdout, o.linkRate()), nil
+	missed = len(res) > 0 && res.print(os.Stdout, o.linkRate())
+	if !o.only.MatchString("cpu") {
+		return missed, nil
+	}
+	costly, err := o.measureCPU(ctx, os.Stdout)
+	return missed || costly, err
 }
 
 // linkRate is what TCP carries over a link each way, in MiB/s: 1,448 bytes of each Ethernet frame of 1,514.

@@ -41,7 +41,7 @@ func ask[Answer any](n *network, args ...string) (a Answer, err error) {
 }
 
 // startStrake makes a cluster with three voters and two copies. It asks for both, so that earlier releases can
-// be measured, too.
+// be measured, too. One machine stays a single server.
 func startStrake(n *network) error {
 	first := n.nodes[0]
 	retry := func(args ...string) error {
@@ -59,6 +59,9 @@ func startStrake(n *network) error {
 		}
 		if err := m.Serve(n.ctx, nil, n.o.strake, "serve", "--data", m.Dir+"/data", "--config", config); err != nil {
 			return err
+		}
+		if len(n.nodes) == 1 {
+			return retry("status")
 		}
 		if m == first {
 			if err := retry("cluster", "init"); err != nil {
