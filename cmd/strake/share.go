@@ -8,6 +8,7 @@ import (
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/inert"
 )
 
 type shareCmd struct {
@@ -129,5 +130,8 @@ func (c *auditCmd) Run(g *globals) error {
 			t = append(t, []any{when(e.Time), e.User, e.Address, e.Door, e.Action, e.Resource, e.Status})
 		}
 		rows(w, []any{"TIME", "USER", "FROM", "DOOR", "ACTION", "WHAT", "STATUS"}, t)
+		for _, u := range l.Unread {
+			inert.Fprintf(w, "the audit log of node %s cannot be read, so events that only it has are missing: %s\n", u.Node, u.Error)
+		}
 	})
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/strakefs/strake/internal/auth/certs"
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/cluster/agent"
+	"github.com/strakefs/strake/internal/cluster/leader"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/problem"
@@ -155,7 +156,7 @@ func (s *server) status(ctx context.Context, req api.Empty) (api.Status, error) 
 func (s *server) endpoints() []rest.Endpoint {
 	st, k := s.store, s.stack
 	doors := admin.Doors{
-		Audit:   s.audit,
+		Audit:   leader.AuditLog{Nodes: k.nodes, Log: s.audit},
 		Lockers: func() []admin.Locker { return doorsWith[admin.Locker](s) },
 		URLs:    s.restURLs,
 		RefuseMounted: func(ctx context.Context, volume string) error {

@@ -8,7 +8,8 @@
 //
 // A line is an object of JSON with the fields of Event. Once the file has more than
 // fileBytes it is renamed to FILE.1, and that to FILE.2, and so on; the last is removed. All
-// have the mode 0600.
+// have the mode 0600. A copy of a log on another node is the same files, fed by a Tail. It may
+// have a line twice, or out of order; readers sort that out.
 //
 // The package starts no goroutine.
 package audit

@@ -13,6 +13,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
@@ -64,10 +65,13 @@ type Log struct {
 	o       Options
 	forward func(Event) // takes the events in place of a file; nil: there is a file
 
-	mu   sync.Mutex
-	file osfs.File // nil: could not be opened; guarded by mu
-	size int64     // guarded by mu
-	said bool      // that events cannot be written; guarded by mu
+	grown chans.Broadcast // see Tail.Grown
+
+	mu      sync.Mutex
+	written int64     // bytes since Open; guarded by mu
+	file    osfs.File // nil: could not be opened; guarded by mu
+	size    int64     // guarded by mu
+	said    bool      // that events cannot be written; guarded by mu
 }
 
 // Open opens the log, which goes on where it is there.
@@ -104,7 +108,7 @@ func (l *Log) open() error {
 	l.file, l.size = f, st.Size()
 	if !l.endsWhole() { // a crash or a full disk cut off a line: the next is not to be a part of it
 		n, err := f.Write([]byte("\n"))
-		l.size += int64(n)
+		l.size, l.written = l.size+int64(n), l.written+int64(n)
 		return fsapi.Wrap(fsapi.IO, err, "continue the audit log")
 	}
 	return nil
@@ -194,7 +198,8 @@ func (l *Log) write(line []byte) error {
 		}
 	}
 	n, err := l.file.Write(line)
-	l.size += int64(n)
+	l.size, l.written = l.size+int64(n), l.written+int64(n)
+	l.grown.Notify()
 	return err
 }
 

@@ -2,78 +2,162 @@ package audit
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"io"
+	"math"
 	"os"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
 )
 
-// Last are at most limit events before a moment (zero: now), the newest first, for which want
-// says so (nil: all). A nil Log has none.
-func (l *Log) Last(limit int, before time.Time, want func(*Event) bool) (list []Event, err error) {
+// Query selects the newest events. Nodes of different releases exchange it as JSON.
+type Query struct {
+	Limit  int       `json:"limit"`
+	Before time.Time `json:"before,omitzero"`  // zero: now
+	User   string    `json:"user,omitempty"`   // part of the user's name, or the id of the access key
+	Person string    `json:"person,omitempty"` // a whole name that User stands for, too
+	Text   string    `json:"text,omitempty"`   // part of the action or the resource
+}
+
+func (q *Query) matches(e *Event) bool {
+	has := func(text, part string) bool { return strings.Contains(strings.ToLower(text), strings.ToLower(part)) }
+	return (q.Before.IsZero() || e.Time.Before(q.Before)) &&
+		(has(e.User, q.User) || q.Person != "" && e.User == q.Person || e.Key == q.User) && has(e.Action+" "+e.Resource, q.Text)
+}
+
+// lateLines is how far a search reads on when it has enough: events that other nodes send are written late.
+const lateLines = 2000
+
+// Last returns the events that q selects, the newest first. A nil Log has none.
+func (l *Log) Last(q Query) (list []Event, err error) {
 	if l == nil {
 		return nil, nil
 	}
-	for i := range files {
+	late := 0
+	err = l.backwards(func(e *Event, _ int64) bool {
+		if len(list) >= q.Limit {
+			late++
+		}
+		if q.matches(e) {
+			list = append(list, *e)
+		}
+		return late < lateLines
+	})
+	return Merge(q.Limit, list), err
+}
+
+// Search is Last for the files at a path, which need not exist.
+func Search(fs osfs.FS, path string, q Query) ([]Event, error) {
+	return (&Log{o: Options{FS: fs, Path: path}}).Last(q)
+}
+
+// Merge returns the limit newest events of some lists, the newest first, and each once.
+func Merge(limit int, lists ...[]Event) []Event {
+	all := slices.Concat(lists...)
+	slices.SortStableFunc(all, func(a, b Event) int { return cmp.Or(b.Time.Compare(a.Time), cmp.Compare(a.Request, b.Request)) })
+	all = slices.CompactFunc(all, same)
+	return all[:min(limit, len(all))]
+}
+
+func same(a, b Event) bool {
+	at := a.Time
+	a.Time = b.Time
+	return at.Equal(b.Time) && a == b
+}
+
+// oldest is a position before all others. A position counts the bytes that were written since Open; those of
+// earlier lines are negative.
+const oldest = math.MinInt64
+
+// part is one file of the log, open for reading.
+type part struct {
+	file        osfs.File
+	start, size int64 // start is a position
+}
+
+// readFrom calls fn with the files that have the log from a position on, the newest first. Events that are written
+// meanwhile do not disturb it.
+func (l *Log) readFrom(position int64, fn func([]part) error) error {
+	parts, err := l.openParts(position)
+	if err == nil {
+		err = fn(parts)
+	}
+	for _, p := range parts {
+		_ = p.file.Close() // which was read only
+	}
+	return fsapi.Wrap(fsapi.IO, err, "read the audit log")
+}
+
+func (l *Log) openParts(position int64) (parts []part, err error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for i, start := 0, l.written; i < files && start > position; i++ {
 		path := l.o.Path
 		if i > 0 {
 			path += "." + strconv.Itoa(i)
 		}
-		err := backwards(l.o.FS, path, func(line []byte) bool {
-			var e Event
-			if json.Unmarshal(line, &e) == nil && (before.IsZero() || e.Time.Before(before)) && (want == nil || want(&e)) { // half a line is of a full disk
-				list = append(list, e)
-			}
-			return len(list) < limit
-		})
-		if errors.Is(err, os.ErrNotExist) || len(list) >= limit {
-			break
+		f, err := l.o.FS.OpenFile(path, os.O_RDONLY, 0)
+		if errors.Is(err, os.ErrNotExist) {
+			continue
 		}
 		if err != nil {
-			return list, fsapi.Wrap(fsapi.IO, err, "read the audit log")
+			return parts, err
 		}
+		st, err := f.Stat()
+		if err != nil {
+			return parts, errors.Join(err, f.Close())
+		}
+		start -= st.Size()
+		parts = append(parts, part{f, start, st.Size()})
 	}
-	return list, nil
+	return parts, nil
 }
 
 // block is how much is read at a time, in bytes.
 const block = 64 << 10
 
-// backwards gives the lines of a file, the last first, until fn wants no more.
-func backwards(fs osfs.FS, path string, fn func(line []byte) bool) (err error) {
-	f, err := fs.OpenFile(path, os.O_RDONLY, 0)
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, f.Close()) }()
-	st, err := f.Stat()
-	if err != nil {
-		return err
-	}
-	var rest []byte // the beginning of it is not read yet
-	for end := st.Size(); end > 0; {
-		n := min(block, end)
-		part := make([]byte, n, int(n)+len(rest))
-		if _, err := io.ReadFull(io.NewSectionReader(f, end-n, n), part); err != nil {
-			return err
-		}
-		end -= n
-		lines := bytes.Split(append(part, rest...), []byte("\n"))
-		rest = lines[0]
-		for _, line := range slices.Backward(lines[1:]) {
-			if len(line) > 0 && !fn(line) {
-				return nil
+// backwards gives each event with the position after its line, the last first, until fn wants no more.
+func (l *Log) backwards(fn func(e *Event, end int64) bool) error {
+	return l.readFrom(oldest, func(parts []part) error {
+		for _, p := range parts {
+			more, err := p.backwards(func(line []byte, end int64) bool {
+				var e Event
+				return json.Unmarshal(line, &e) != nil || fn(&e, end) // half a line is of a full disk
+			})
+			if err != nil || !more {
+				return err
 			}
 		}
+		return nil
+	})
+}
+
+func (p part) backwards(fn func(line []byte, end int64) bool) (more bool, err error) {
+	var rest []byte // the beginning of it is not read yet
+	for unread := p.size; unread > 0; {
+		n := min(block, unread)
+		unread -= n
+		text := make([]byte, n, int(n)+len(rest))
+		if _, err := io.ReadFull(io.NewSectionReader(p.file, unread, n), text); err != nil {
+			return false, err
+		}
+		for rest = append(text, rest...); len(rest) > 0; {
+			begin := bytes.LastIndexByte(rest[:len(rest)-1], '\n') + 1
+			if begin == 0 && unread > 0 {
+				break
+			}
+			if !fn(rest[begin:], p.start+unread+int64(len(rest))) {
+				return false, nil
+			}
+			rest = rest[:begin]
+		}
 	}
-	if len(rest) > 0 {
-		fn(rest)
-	}
-	return nil
+	return true, nil
 }

@@ -339,6 +339,8 @@ func (c *leaderCalls) Call(ctx context.Context, q *rpc.Call) (rpc.Reply, error) 
 		return c.l.parts.ask(ctx, q)
 	case peer.OpStagedRead, peer.OpStagedRelease, peer.OpStagedFlush:
 		return c.l.direct.answer(ctx, q)
+	case peer.OpAuditAppend, peer.OpAuditSearch:
+		return answerAudit(&c.l.Node, q)
 	case peer.OpReach:
 		return peer.EncodeReply(answerReach(ctx, c.l.search.finder, q))
 	case peer.OpTask:

@@ -34,7 +34,7 @@ func (q *auditQueue) add(e audit.Event) {
 	}
 }
 
-// run sends events until ctx ends. One whose answer was lost is logged twice.
+// run sends events until ctx ends. One whose answer was lost is written twice, and shown once.
 func (q *auditQueue) run(ctx context.Context, leader leaderClient, log *slog.Logger) {
 	for {
 		if len(q.unsent) == 0 {

@@ -80,6 +80,14 @@ type Audited struct {
 type AuditLog struct {
 	Events   []Audited `json:"events"`
 	Disabled bool      `json:"off,omitempty"` // auditing is disabled: see users.audit
+	// Unread are the voters whose logs could not be read. Events that only they have are missing.
+	Unread []UnreadAudit `json:"unread,omitempty"`
+}
+
+// UnreadAudit is a node whose audit log could not be read.
+type UnreadAudit struct {
+	Node  string `json:"node"`
+	Error string `json:"error"`
 }
 
 // Setting is a configuration key with its effective value.

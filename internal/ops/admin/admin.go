@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/auth/access"
-	"github.com/strakefs/strake/internal/auth/audit"
 	"github.com/strakefs/strake/internal/auth/iam"
 	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/blob/redundancy"
@@ -126,7 +125,7 @@ func New(o Options) *API {
 
 // Doors is what the handlers need of a running server.
 type Doors struct {
-	Audit   *audit.Log      // nil: off
+	Audit   leader.AuditLog
 	Lockers func() []Locker // of the open doors
 	// URLs returns where clients reach the REST door, the best first; nil if it is not on the network.
 	URLs func() []string

@@ -3,10 +3,10 @@ package admin
 import (
 	"cmp"
 	"context"
-	"strings"
 
 	"github.com/strakefs/strake/internal/auth/audit"
 	"github.com/strakefs/strake/internal/auth/iam"
+	"github.com/strakefs/strake/internal/cluster/leader"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/store/tokens"
@@ -16,7 +16,7 @@ import (
 type serverAdmin struct {
 	shares *tokens.Shares
 	users  *iam.Table
-	audit  *audit.Log // nil: off
+	audit  leader.AuditLog
 	urls   func() []string
 }
 
@@ -31,17 +31,13 @@ func (h *serverAdmin) createShare(ctx context.Context, req api.ShareCreate) (api
 // maxAuditPage bounds a page of the audit log.
 const maxAuditPage = 1000
 
-func (h *serverAdmin) listAudit(_ context.Context, req api.AuditReq) (api.AuditLog, error) {
+func (h *serverAdmin) listAudit(ctx context.Context, req api.AuditReq) (api.AuditLog, error) {
 	req.Limit = cmp.Or(req.Limit, 100)
 	if req.Limit < 0 || req.Limit > maxAuditPage {
 		return api.AuditLog{}, fsapi.Errorf(fsapi.Invalid, "limit=%d is not a number from 1 to %d", req.Limit, maxAuditPage)
 	}
-	has := func(text, part string) bool { return strings.Contains(strings.ToLower(text), strings.ToLower(part)) }
-	person := h.users.Find(req.User)
-	list, err := h.audit.Last(req.Limit, req.Before, func(e *audit.Event) bool {
-		return (has(e.User, req.User) || e.User == person || e.Key == req.User) && has(e.Action+" "+e.Resource, req.Text)
-	})
-	out := api.AuditLog{Events: make([]api.Audited, 0, len(list)), Disabled: h.audit == nil}
+	list, unread, err := h.audit.Search(ctx, audit.Query{Limit: req.Limit, Before: req.Before, User: req.User, Person: h.users.Find(req.User), Text: req.Text})
+	out := api.AuditLog{Events: make([]api.Audited, 0, len(list)), Disabled: h.audit.Log == nil, Unread: unread}
 	for _, e := range list {
 		out.Events = append(out.Events, api.Audited{
 			Time: e.Time, Door: e.Door, User: e.User, Key: e.Key, Address: e.Address, Action: e.Action, Resource: e.Resource, Status: e.Status, Request: e.Request,

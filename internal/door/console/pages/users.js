@@ -123,6 +123,7 @@ async function log(at) {
     const l = await get('admin/audit', { ...q, limit: 100, before })
     body.querySelector('button.more')?.remove()
     if (l.off) { body.append(h('p', 'The audit log is disabled: users.audit is off in the configuration.')); return }
+    for (const u of l.unread || []) body.append(h('p.bad', `The audit log of node ${u.node} cannot be read, so events that only it has are missing: ${u.error}`))
     body.append(table(['When', 'Who', 'Did', 'To', 'Answer'], l.events.map(e => [time(e.time), [e.user || 'nobody', h('br'), h('small', `${e.address || ''} ${e.door}`)], e.action, e.resource || '', h('span' + (e.status >= 400 ? '.bad' : ''), e.status)])))
     if (l.events.length === 100) body.append(h('button.more', { onclick: () => attempt(() => look(l.events.at(-1).time)) }, 'Older'))
   }

@@ -1,0 +1,73 @@
+package audit
+
+import (
+	"bytes"
+	"errors"
+	"io"
+	"slices"
+	"time"
+
+	"github.com/strakefs/strake/internal/core/fsapi"
+)
+
+// Bounds of a Tail.
+const (
+	// tailBytes is the most that Read returns. The longest line is shorter.
+	tailBytes = 256 << 10
+	// overlap is how much older than a copy's newest event a Tail begins, if the log lacks that event.
+	overlap = 5 * time.Second
+)
+
+// Tail reads the lines of a Log that a copy of it lacks, and those that follow. Not for concurrent use.
+type Tail struct {
+	log      *Log
+	position int64
+}
+
+// Tail returns a Tail for a copy whose newest event is given; nil: the copy is empty. It may repeat a few events.
+func (l *Log) Tail(newest *Event) (*Tail, error) {
+	t := &Tail{l, oldest}
+	if newest == nil {
+		return t, nil
+	}
+	err := l.backwards(func(e *Event, end int64) bool {
+		if same(*e, *newest) || e.Time.Before(newest.Time.Add(-overlap)) {
+			t.position = end
+		}
+		return t.position == oldest
+	})
+	return t, err
+}
+
+// Grown returns a channel that is closed when the log gets its next event. Call it before Read.
+func (t *Tail) Grown() <-chan struct{} { return t.log.grown.Next() }
+
+// Read returns the next whole lines; none at the end of the log.
+func (t *Tail) Read() (lines []byte, err error) {
+	err = t.log.readFrom(t.position, func(parts []part) error {
+		for _, p := range slices.Backward(parts) {
+			for t.position = max(t.position, p.start); t.position < p.start+p.size; {
+				text := make([]byte, min(tailBytes, p.start+p.size-t.position))
+				if _, err := io.ReadFull(io.NewSectionReader(p.file, t.position-p.start, int64(len(text))), text); err != nil {
+					return err
+				}
+				if lines = text[:bytes.LastIndexByte(text, '\n')+1]; len(lines) > 0 {
+					t.position += int64(len(lines))
+					return nil
+				}
+				t.position += int64(len(text)) // half a line, of a full disk
+			}
+		}
+		return nil
+	})
+	return lines, err
+}
+
+// AppendCopy adds what Tail.Read has returned on another node to the log that o names.
+func AppendCopy(o Options, lines []byte) error {
+	l, err := Open(o)
+	if err == nil {
+		err = fsapi.Wrap(fsapi.IO, l.write(lines), "write the audit log")
+	}
+	return errors.Join(err, l.Close())
+}
