@@ -46,7 +46,7 @@ func (r remote) send(ctx context.Context, method, prefix, path string, more url.
 }
 
 func (r remote) meta(ctx context.Context, path string) (api.Meta, error) {
-	return decode[api.Meta](r.do(ctx, "GET", "/v1/meta", path, nil, nil)) //nolint:bodyclose // decode closes it
+	return fetch[api.Meta](ctx, r, "/v1/meta", path, nil)
 }
 
 // follow is meta of what a path leads to through symlinks.
@@ -71,13 +71,16 @@ func nameOf(m api.Meta) string { return api.TextOrRaw(m.Name, m.RawName) }
 // targetOf is where a symlink leads, byte for byte.
 func targetOf(m api.Meta) string { return api.TextOrRaw(m.Target, m.RawTarget) }
 
-func decode[T any](resp *http.Response, err error) (T, error) {
-	var v T
-	if err != nil {
-		return v, err
+// fetch is a GET about a path whose answer is JSON.
+func fetch[T any](ctx context.Context, r remote, prefix, path string, more url.Values) (v T, err error) {
+	q := url.Values{}
+	maps.Copy(q, r.q)
+	maps.Copy(q, more)
+	body, _, err := r.c.Fetch(ctx, client.FilePath(prefix, path), q, nil)
+	if err == nil {
+		err = json.Unmarshal(body, &v)
 	}
-	defer resp.Body.Close()
-	return v, json.NewDecoder(resp.Body).Decode(&v)
+	return v, err
 }
 
 // list calls fn for every entry of a directory, in order of name.
@@ -85,7 +88,7 @@ func (r remote) list(ctx context.Context, dir string, fn func(api.Meta) error) e
 	after := ""
 	for {
 		q := url.Values{"after": {after}}
-		page, err := decode[api.Listing](r.do(ctx, "GET", "/v1/ls", dir, q, nil)) //nolint:bodyclose // decode closes it
+		page, err := fetch[api.Listing](ctx, r, "/v1/ls", dir, q)
 		if err != nil {
 			return err
 		}

@@ -54,5 +54,5 @@ func (c *findCmd) page(ctx context.Context, r remote, after string) (api.Found, 
 		return client.Call[api.Found](ctx, r.c, http.MethodPost, client.FilePath("/v1/find", c.Path), req)
 	}
 	q := url.Values{"name": {c.Name}, "after": {after}, "internal": {strconv.FormatBool(c.Internal)}}
-	return decode[api.Found](r.do(ctx, http.MethodGet, "/v1/find", c.Path, q, nil)) //nolint:bodyclose // decode closes it
+	return fetch[api.Found](ctx, r, "/v1/find", c.Path, q)
 }

@@ -182,7 +182,7 @@ func run(args []string) int {
 	if err := volumePaths(&c.globals, k.Selected()); err != nil {
 		return exitCode(ctx, err)
 	}
-	return exitCode(ctx, c.orLocked(k.Run(&c.globals)))
+	return exitCode(ctx, withCheck(k.Selected(), c.orLocked(k.Run(&c.globals))))
 }
 
 func parse(args []string, options ...kong.Option) (*cli, *kong.Context, error) {

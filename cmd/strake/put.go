@@ -1,10 +1,13 @@
 package main
 
 import (
+	"bytes"
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"net/http"
 	"net/url"
 	"os"
@@ -15,6 +18,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/client/transfer"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -231,15 +235,52 @@ func (p *put) file(ctx context.Context, f io.Reader, fi os.FileInfo, to string) 
 			h.Set(api.MtimeHeader, api.TimeText(fi.ModTime()))
 		}
 	}
-	n := &counter{r: f, tick: func(n int64) { p.bar.show("put "+printable(to), p.total.Bytes+n, 0, size) }}
-	resp, err := p.r.send(ctx, "PUT", "/v1/files", to, q, h, n)
+	var n *counter
+	send := func(body io.Reader) error {
+		before := p.total.Bytes // an earlier attempt may still read its body
+		n = &counter{r: body, tick: func(n int64) { p.bar.show("put "+printable(to), before+n, 0, size) }}
+		resp, err := p.r.send(ctx, "PUT", "/v1/files", to, q, h, n)
+		if err == nil {
+			resp.Body.Close()
+		}
+		return err
+	}
+	var err error
+	if file, ok := f.(io.ReaderAt); !ok || fi == nil || !fi.Mode().IsRegular() { // it can be read only once
+		err = send(f)
+	} else {
+		content := func() io.Reader { return io.NewSectionReader(file, 0, math.MaxInt64) }
+		err = p.r.c.Repeat(ctx, func() error {
+			err := send(content())
+			if errors.Is(err, client.ErrUnknownOutcome) && p.arrived(ctx, content(), fi, to) {
+				n = &counter{n: fi.Size()}
+				return nil
+			}
+			return err
+		})
+	}
 	if err != nil {
 		return err
 	}
-	resp.Body.Close()
 	p.total.Files++
 	p.total.Bytes += n.n
 	return nil
+}
+
+// arrived reports whether a file on the server is as an interrupted upload would have left it.
+func (p *put) arrived(ctx context.Context, content io.Reader, fi os.FileInfo, to string) bool {
+	if m, err := p.r.meta(ctx, to); err != nil || m.Size != fi.Size() || p.times && !m.Mtime.Equal(fi.ModTime()) {
+		return false
+	}
+	here, there := sha256.New(), sha256.New()
+	resp, err := p.r.do(ctx, "GET", "/v1/files", to, nil, nil)
+	if err != nil {
+		return false
+	}
+	defer resp.Body.Close()
+	_, readErr := io.Copy(here, content)
+	_, err = io.Copy(there, resp.Body)
+	return readErr == nil && err == nil && bytes.Equal(here.Sum(nil), there.Sum(nil))
 }
 
 // counter counts the bytes read through it.

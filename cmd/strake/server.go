@@ -2,6 +2,7 @@ package main
 
 import (
 	"bufio"
+	"errors"
 	"fmt"
 	"net/http"
 	"os"
@@ -10,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/alecthomas/kong"
 	"golang.org/x/term"
 
 	"github.com/strakefs/strake/internal/client"
@@ -179,4 +181,22 @@ func trust(server string) error {
 		return err
 	}
 	return f.Close()
+}
+
+// withCheck adds to the error of a command whose outcome is unknown how to find that out.
+func withCheck(command *kong.Node, err error) error {
+	if command == nil || !errors.Is(err, client.ErrUnknownOutcome) {
+		return err
+	}
+	check := "status"
+	if command.Group != nil && command.Group.Key == "files" {
+		check = "ls -l"
+	}
+	for _, sibling := range command.Parent.Children {
+		if command.Parent.Parent != nil && slices.Contains([]string{"list", "show", "get", "status"}, sibling.Name) {
+			check = command.Parent.Name + " " + sibling.Name
+			break
+		}
+	}
+	return fmt.Errorf("%w: check with 'strake %s', and repeat it if needed", err, check)
 }

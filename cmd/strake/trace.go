@@ -102,6 +102,8 @@ type tracing struct {
 
 func (t *tracing) event(e api.TraceEvent) error {
 	switch {
+	case e.Began && !t.start.IsZero(): // at a new leader
+		return nil
 	case e.Began:
 		if t.start = time.Now(); t.began != nil {
 			t.began()

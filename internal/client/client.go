@@ -6,7 +6,6 @@
 package client
 
 import (
-	"bufio"
 	"bytes"
 	"context"
 	"crypto/tls"
@@ -198,9 +197,9 @@ func (c *Client) unreachable(err error) error {
 	case strings.Contains(err.Error(), "malformed HTTP"): // which net/http makes a text
 		return c.noHTTP(err)
 	case c.base != "http://"+socketHost && (errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)):
-		return fsapi.Errorf(fsapi.IO, "%s %w: either it stopped just now, or it is not Strake's REST interface, which has port %s by default", c.where, ErrNoAnswer, defaultPort)
+		return fsapi.Errorf(fsapi.IO, "%s %w: either it stopped just now, or its cluster has no leader, or it is not Strake's REST interface, which has port %s by default", c.where, ErrNoAnswer, defaultPort)
 	case isCut(err):
-		return fsapi.Errorf(fsapi.IO, "the server at %s %w, as when it stops or the leader changes: %s", c.where, ErrNoAnswer, UnknownOutcome)
+		return c.cutError()
 	}
 	return fsapi.Wrap(fsapi.IO, err, "ask the server at "+c.where)
 }
@@ -222,7 +221,7 @@ func (c *Client) responseError(resp *http.Response) error {
 		return fsapi.Errorf(fsapi.Unauthorized, "%s does not know this token: check that it belongs to that server and was not deleted (`strake token list` there); `strake token create NAME` makes a new one", c.where)
 	}
 	if json.Unmarshal(b, &e) == nil && e.Message != "" {
-		return fsapi.InField(e.Field, &fsapi.Error{Kind: fsapi.Kind(e.Code), Msg: e.Message})
+		return errorOf(&e)
 	}
 	if resp.StatusCode == http.StatusBadRequest && bytes.Contains(b, []byte("HTTP request to an HTTPS server")) {
 		return fsapi.Errorf(fsapi.Invalid, "%s speaks HTTPS only: write --server https://HOST:PORT", c.where)
@@ -233,34 +232,25 @@ func (c *Client) responseError(resp *http.Response) error {
 	return c.otherServer(resp.Header, resp.Status)
 }
 
+func errorOf(e *api.Error) error {
+	return fsapi.InField(e.Field, &fsapi.Error{Kind: fsapi.Kind(e.Code), Msg: e.Message})
+}
+
 // Call sends req as the endpoint wants it (query for GET and DELETE, else JSON)
 // and decodes the answer.
 func Call[Resp any](ctx context.Context, c *Client, method, path string, req any) (Resp, error) {
-	for attempts := 1; ; attempts++ {
-		out, err := callOnce[Resp](ctx, c, method, path, req)
-		if err == nil || !c.repeats(ctx, method, path, err, attempts) {
-			return out, err
-		}
-	}
-}
-
-func callOnce[Resp any](ctx context.Context, c *Client, method, path string, req any) (Resp, error) {
 	var out Resp
-	resp, err := c.send(ctx, method, path, req)
-	if err != nil {
-		return out, err
-	}
-	defer resp.Body.Close()
-	if err := json.NewDecoder(resp.Body).Decode(&out); err != nil {
-		if isREST(resp.Header) && isCut(err) {
-			return out, c.unreachable(err)
+	err := c.exchange(ctx, method, path, req, func(resp *http.Response) (bool, error) {
+		err := json.NewDecoder(resp.Body).Decode(&out)
+		switch {
+		case err == nil:
+			return false, nil
+		case !isREST(resp.Header):
+			return false, c.otherServer(resp.Header, resp.Status)
 		}
-		if !isREST(resp.Header) {
-			return out, c.otherServer(resp.Header, resp.Status)
-		}
-		return out, fsapi.Wrap(fsapi.Other, err, "decode the server's answer")
-	}
-	return out, nil
+		return false, c.readError(err)
+	})
+	return out, err
 }
 
 // Download is a request whose answer is bytes, which go to w. An answer that the
@@ -272,33 +262,16 @@ func (c *Client) Download(ctx context.Context, path string, req any, w io.Writer
 	}
 	defer resp.Body.Close()
 	if _, err := io.Copy(w, resp.Body); err != nil {
+		if isCut(err) {
+			return c.cutError()
+		}
 		return fsapi.Wrap(fsapi.IO, err, "receive the server's answer")
 	}
 	return nil
 }
 
-// Follow is Call for an endpoint that streams; fn gets each value.
-func Follow[Event any](ctx context.Context, c *Client, method, path string, req any, fn func(Event) error) error {
-	resp, err := c.send(ctx, method, path, req)
-	if err != nil {
-		return err
-	}
-	defer resp.Body.Close()
-	sc := bufio.NewScanner(resp.Body)
-	sc.Buffer(nil, 1<<20)
-	for sc.Scan() {
-		var ev Event
-		if err := json.Unmarshal(sc.Bytes(), &ev); err != nil {
-			return fsapi.Wrap(fsapi.Other, err, "decode the server's answer")
-		}
-		if err := fn(ev); err != nil {
-			return err
-		}
-	}
-	return sc.Err()
-}
-
-func (c *Client) send(ctx context.Context, method, path string, req any) (*http.Response, error) {
+// send makes one attempt. id is its api.CommandHeader; "": none.
+func (c *Client) send(ctx context.Context, method, path, id string, req any) (*http.Response, error) {
 	if method == http.MethodGet || method == http.MethodDelete {
 		return c.do(ctx, method, path, query(req), nil, nil)
 	}
@@ -310,6 +283,9 @@ func (c *Client) send(ctx context.Context, method, path string, req any) (*http.
 		return nil, fsapi.Wrap(fsapi.Invalid, err, "encode request")
 	}
 	header := http.Header{"Content-Type": {"application/json"}}
+	if id != "" {
+		header.Set(api.CommandHeader, id)
+	}
 	if ctx.Value(askKey{}) != nil {
 		header.Set(api.ConfirmHeader, api.ConfirmAsk)
 	}

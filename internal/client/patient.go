@@ -2,14 +2,18 @@ package client
 
 import (
 	"context"
+	"crypto/rand"
+	"encoding/json"
 	"errors"
 	"io"
+	"net"
 	"net/http"
 	"net/url"
 	"strings"
 	"syscall"
 	"time"
 
+	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
@@ -17,47 +21,143 @@ import (
 // ErrNoAnswer is in the errors of requests whose connection ended before the answer. They may have been carried out.
 var ErrNoAnswer = errors.New("closed the connection without an answer")
 
-// UnknownOutcome is the advice for such a request.
-const UnknownOutcome = "the command may or may not have been carried out: check, and repeat it"
+// ErrUnknownOutcome is in the errors of changes that were interrupted, and that a patient client could neither repeat
+// nor find the outcome of.
+var ErrUnknownOutcome = errors.New("the command may or may not have been carried out")
 
 // isCut reports whether an error of net/http says that the connection has ended.
 func isCut(err error) bool {
 	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE) ||
+		errors.Is(err, syscall.ECONNABORTED) || errors.Is(err, net.ErrClosed) ||
 		strings.Contains(err.Error(), "server closed idle connection") // which net/http does not export
 }
 
-// Patient has Call and Do repeat a request that a stopping server or leader has cut off, if it does no harm twice.
+// interrupted reports whether a request has failed because its server stopped or stepped down.
+func interrupted(err error) bool {
+	return errors.Is(err, ErrNoAnswer) || errors.Is(err, fsapi.Fenced) || errors.Is(err, fsapi.Closed)
+}
+
+// Patient has the client outlast a change of the leader. It repeats a request that does no harm twice. Of any other
+// it asks the next leader what became of it, and sends it again only if it was not begun.
 func (c *Client) Patient() { c.patient = true }
 
 // Few repetitions suffice, since a node lets each of them wait for the next leader.
 const (
-	repetitions = 3
-	repeatPause = 200 * time.Millisecond // doubled each time
+	repetitions = 4
+	repeatPause = 100 * time.Millisecond // doubled each time
+	// An attempt that has taken longAttempt may have waited for a leader in vain. It counts as three.
+	longAttempt = 25 * time.Second
 )
 
-// repeats waits before another attempt, and reports whether there is to be one after that many.
-func (c *Client) repeats(ctx context.Context, method, path string, err error, attempts int) bool {
-	interrupted := errors.Is(err, ErrNoAnswer) || errors.Is(err, fsapi.Fenced) || errors.Is(err, fsapi.Closed)
-	return c.patient && interrupted && attempts <= repetitions && idempotent(method, path) &&
-		clock.Sleep(ctx, clock.Real, repeatPause<<(attempts-1)) == nil
+// attempts paces the repetitions of one request.
+type attempts struct {
+	failed int
+	begun  time.Time // of the last one
+}
+
+func firstAttempt() *attempts { return &attempts{begun: time.Now()} }
+
+// again waits before another attempt, and reports whether there is to be one.
+func (a *attempts) again(ctx context.Context) bool {
+	if a.failed++; time.Since(a.begun) > longAttempt {
+		a.failed += 2
+	}
+	ok := a.failed <= repetitions && clock.Sleep(ctx, clock.Real, repeatPause<<a.failed) == nil
+	a.begun = time.Now()
+	return ok
+}
+
+// Repeat calls fn, and on a patient client again if a change of the leader has interrupted it. It is for work that
+// does no harm twice, and that Do cannot repeat: a request with a body, or the reading of an answer.
+func (c *Client) Repeat(ctx context.Context, fn func() error) error {
+	for a := firstAttempt(); ; {
+		if err := fn(); !c.patient || !interrupted(err) || !a.again(ctx) {
+			return err
+		}
+	}
 }
 
 // doPatiently is do, with repetitions for a request without a body.
 func (c *Client) doPatiently(ctx context.Context, method, path string, q url.Values, header http.Header, body io.Reader) (*http.Response, error) {
-	for attempts := 1; ; attempts++ {
+	for a := firstAttempt(); ; {
 		resp, err := c.do(ctx, method, path, q, header, body)
-		if err == nil || body != nil || !c.repeats(ctx, method, path, err, attempts) {
+		switch {
+		case a.failed > 0 && method == http.MethodDelete && errors.Is(err, fsapi.NotExist): // an earlier attempt has removed it
+			return &http.Response{StatusCode: http.StatusNoContent, Header: http.Header{}, Body: http.NoBody}, nil
+		case !c.patient || !interrupted(err):
 			return resp, err
+		case body == nil && (idempotent(method, path) || method == http.MethodDelete) && a.again(ctx):
+		case method == http.MethodGet || method == http.MethodHead:
+			return nil, err
+		default:
+			return nil, unknownOutcome(err)
 		}
 	}
+}
+
+func unknownOutcome(err error) error {
+	return fsapi.Errorf(fsapi.KindOf(err), "%w: %w", err, ErrUnknownOutcome)
+}
+
+// exchange sends a request as Call does, and passes the answer to read. A patient client may do both again. read
+// reports whether it has got any further.
+func (c *Client) exchange(ctx context.Context, method, path string, req any, read func(*http.Response) (progress bool, err error)) error {
+	harmless := idempotent(method, path)
+	recorded := c.patient && !harmless && method == http.MethodPost
+	for a := firstAttempt(); ; {
+		id, sent := "", time.Now()
+		if recorded {
+			id = rand.Text()
+		}
+		resp, err := c.send(ctx, method, path, id, req)
+		if err == nil {
+			var progress bool
+			if progress, err = read(resp); progress {
+				a = firstAttempt()
+			}
+			_ = resp.Body.Close() // which was read only
+		}
+		switch {
+		case recorded && err != nil && fsapi.FieldOf(err) == api.CommandHeader:
+			recorded = interrupted(err) && a.again(ctx)
+			continue
+		case !c.patient || !interrupted(err):
+			return err
+		case !harmless && !recorded:
+			return unknownOutcome(err)
+		case recorded:
+			o, oerr := Call[api.CommandOutcome](ctx, c, http.MethodPost, api.OutcomePath, api.CommandOutcomeReq{Command: id})
+			if oerr == nil && o.Status != 0 {
+				return replay(&o, read)
+			}
+			if oerr != nil || o.Begun || time.Since(sent) > o.Covers {
+				return unknownOutcome(err)
+			}
+			a.begun = time.Now() // there is a leader
+		}
+		if !a.again(ctx) {
+			return err
+		}
+	}
+}
+
+// replay passes the recorded answer of a command to read, or returns its error.
+func replay(o *api.CommandOutcome, read func(*http.Response) (bool, error)) error {
+	var e api.Error
+	if o.Status >= 400 && json.Unmarshal([]byte(o.Body), &e) == nil {
+		return errorOf(&e)
+	}
+	_, err := read(&http.Response{StatusCode: o.Status, Header: http.Header{}, Body: io.NopCloser(strings.NewReader(o.Body))})
+	return err
 }
 
 // idempotent reports whether a request may be sent twice. A second invite merely expires unused.
 func idempotent(method, path string) bool {
 	switch path {
 	case "/v1/cluster/invite", "/v1/cluster/voters", "/v1/cluster/cordon", "/v1/cluster/drain", "/v1/cluster/uncordon", "/v1/cluster/find",
-		"/v1/cluster/auto", "/v1/cluster/one-copy", "/v1/admin/config", "/v1/admin/network", "/v1/admin/policy", "/v1/admin/quota":
+		"/v1/cluster/auto", "/v1/cluster/one-copy", "/v1/admin/config", "/v1/admin/network", "/v1/admin/policy", "/v1/admin/quota",
+		"/v1/admin/flush", "/v1/admin/fsck", "/v1/admin/drill", "/v1/admin/warmup", "/v1/admin/evict", "/v1/admin/gc", api.OutcomePath:
 		return true
 	}
-	return method == http.MethodGet && strings.HasPrefix(path, "/v1/") // a health check wants the present state
+	return (method == http.MethodGet || method == http.MethodHead) && strings.HasPrefix(path, "/v1/") // a health check wants the present state
 }

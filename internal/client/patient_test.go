@@ -1,34 +1,78 @@
 package client
 
 import (
+	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"net/http"
 	"net/http/httptest"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-func TestOnlyHarmlessCommandsAreRepeated(t *testing.T) {
+// The first answer to a command is lost. What the next leader says of it decides whether it is sent again.
+func TestInterruptedCommand(t *testing.T) {
+	for name, c := range map[string]struct {
+		path    string
+		outcome *api.CommandOutcome // nil: the leader runs an earlier release
+		sent    int32
+		answer  string
+		err     error
+	}{
+		"harmless":        {"/v1/cluster/invite", nil, 2, "again", nil},
+		"not begun":       {"/v1/admin/tokens", &api.CommandOutcome{Covers: time.Hour}, 2, "again", nil},
+		"done":            {"/v1/admin/tokens", &api.CommandOutcome{Begun: true, Status: 200, Body: `{"name":"first"}`}, 1, "first", nil},
+		"refused":         {"/v1/admin/tokens", &api.CommandOutcome{Begun: true, Status: 409, Body: fmt.Sprintf(`{"code":%d,"message":"no"}`, fsapi.Exist)}, 1, "", fsapi.Exist},
+		"begun":           {"/v1/admin/tokens", &api.CommandOutcome{Begun: true, Covers: time.Hour}, 1, "", ErrUnknownOutcome},
+		"before records":  {"/v1/admin/tokens", &api.CommandOutcome{}, 1, "", ErrUnknownOutcome},
+		"earlier release": {"/v1/admin/tokens", nil, 1, "", ErrUnknownOutcome},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var sent atomic.Int32
+			server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				switch {
+				case r.URL.Path == api.OutcomePath && c.outcome == nil:
+					http.NotFound(w, r)
+				case r.URL.Path == api.OutcomePath:
+					_ = json.NewEncoder(w).Encode(c.outcome)
+				case sent.Add(1) == 1:
+					panic(http.ErrAbortHandler)
+				default:
+					_, _ = io.WriteString(w, `{"name":"again"}`)
+				}
+			}))
+			defer server.Close()
+			client := Dial(server.URL, "", "")
+			client.Patient()
+			got, err := Call[api.Named](t.Context(), client, "POST", c.path, nil)
+			if !errors.Is(err, c.err) || got.Name != c.answer || sent.Load() != c.sent {
+				t.Errorf("sent %d times: %+v, %v", sent.Load(), got, err)
+			}
+		})
+	}
+}
+
+// A stream that is cut in the middle of a line starts again, and its reader gets each value once.
+func TestInterruptedStream(t *testing.T) {
 	var requests atomic.Int32
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		if requests.Add(1)%2 == 1 {
+		_, _ = io.WriteString(w, `"a"`+"\n"+`"b`)
+		if w.(http.Flusher).Flush(); requests.Add(1) == 1 {
 			panic(http.ErrAbortHandler)
 		}
-		_, _ = io.WriteString(w, "{}")
+		_, _ = io.WriteString(w, `"`+"\n")
 	}))
 	defer server.Close()
 	c := Dial(server.URL, "", "")
 	c.Patient()
-	if _, err := Call[api.Empty](t.Context(), c, "POST", "/v1/cluster/invite", nil); err != nil {
-		t.Errorf("a command that may be repeated: %v", err)
-	}
-	_, err := Call[api.Empty](t.Context(), c, "POST", "/v1/admin/volumes/delete", nil)
-	if !errors.Is(err, ErrNoAnswer) || requests.Load() != 3 {
-		t.Errorf("one that may not, after %d requests in all: %v", requests.Load(), err)
+	got := ""
+	if err := Follow(t.Context(), c, "POST", "/v1/admin/fsck", nil, func(s string) error { got += s; return nil }); err != nil || got != "ab" {
+		t.Errorf("%q, %v", got, err)
 	}
 }
 

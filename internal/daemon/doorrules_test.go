@@ -36,6 +36,9 @@ func TestEndpointsRefuseATokenOfOneDirectory(t *testing.T) {
 		if strings.HasPrefix(path, "/v1/remote") || path == "/v1/cluster" || path == "/v1/events" { // what a mount needs, and the filtered feed
 			continue
 		}
+		if path == api.OutcomePath { // it tells only of the command whose secret id it gets
+			continue
+		}
 		for method := range methods {
 			method, body := strings.ToUpper(method), ""
 			url := rest + strings.ReplaceAll(path, "{path}", "x/a")

@@ -170,7 +170,7 @@ func (s *server) endpoints() []rest.Endpoint {
 	authority := func(ctx context.Context, req api.Empty, w io.Writer) error { return s.certs.AuthorityPEM(ctx, req, w) }
 	network := &admin.Network{Settings: s.live, Nodes: k.nodes, Certs: s.certs, URLs: s.restURLs, Doors: s.doorHealth().States}
 	return st.RefuseChanges(k.admin.GuardSnapshots(slices.Concat(
-		network.Endpoints(), []rest.Endpoint{s.pages.links.Endpoint()},
+		network.Endpoints(), []rest.Endpoint{s.pages.links.Endpoint(), s.commands.Endpoint()},
 		s.topEndpoints(), k.notices.Endpoints(), k.recorder.Endpoints(), s.sessionEndpoints(), s.pairedEndpoints(),
 		admin.SambaEndpoints(st.Users, s.serveMount),
 		k.groups.Endpoints(), s.clusterEndpoints(), s.groupEndpoints(), k.drills.Endpoints(), k.setup.Endpoints(), k.admin.Endpoints(doors),

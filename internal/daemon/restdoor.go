@@ -37,7 +37,8 @@ func openRestSocket(_ context.Context, s *server, _ *config.Config) (door, error
 		Volumes: s.store.Volumes, Tokens: s.store.Tokens, Users: s.store.Users, Access: s.store.Access, Feed: s.store.Volumes.Feed(), Endpoints: s.endpoints(),
 		Tiers: s.store.Volumes.Tiers, Snapshots: &volumes.History{Volumes: s.store.Volumes}, UpstreamOf: s.stack.routes.Elsewhere, Thumbnails: s.pages.thumbnails,
 		Metrics: s.store.Metrics.Handler(), Ready: s.mayServe, Log: s.log, Version: api.Version(), Audit: s.audit,
-		Publish: s.leases.Publish, StoreID: s.store.Owner().Store.String(),
+		Publish: s.leases.Publish, StoreID: s.store.Owner().Store.String(), BeginCommand: s.commands.Begin,
+		SteppingDown: func() bool { return s.term != nil && s.served.Load() && (!s.ready.Load() || s.term.Over()) },
 	})
 	s.background("binding of links", s.store.Shares.BindAll)
 	s.background("links that follow saves", s.store.Shares.FollowSaves)

@@ -52,22 +52,23 @@ type server struct {
 	restarting  chan struct{} // closed when the server is to end, and the process to start again in its new role
 	restartOnce sync.Once
 
-	mounts  *mounts.Table
-	remount []mounts.Request // of the server that this one restarts
-	lasting *agent.Mounts    // of the process, which survive this server
-	doors   doorSet
-	gates   *forward.Gates // of the doors
-	audit   *audit.Log     // nil: off
-	certs   *certs.Set     // of all doors
-	cluster *leader.Server
-	leases  *gateway.Leases // of the nodes that serve clients; nil without a term
-	dav     *webdav.Door
-	rest    *rest.Door
-	pages   pages
-	first   iam.AccessKey // that was made at this start; its Secret is empty otherwise
-	ready   atomic.Bool
-	served  atomic.Bool // it was ready once
-	ended   atomic.Bool // everything is closed
+	mounts   *mounts.Table
+	remount  []mounts.Request // of the server that this one restarts
+	lasting  *agent.Mounts    // of the process, which survive this server
+	doors    doorSet
+	gates    *forward.Gates // of the doors
+	audit    *audit.Log     // nil: off
+	certs    *certs.Set     // of all doors
+	cluster  *leader.Server
+	leases   *gateway.Leases // of the nodes that serve clients; nil without a term
+	dav      *webdav.Door
+	commands *leader.Commands // nil: none are recorded
+	rest     *rest.Door
+	pages    pages
+	first    iam.AccessKey // that was made at this start; its Secret is empty otherwise
+	ready    atomic.Bool
+	served   atomic.Bool // it was ready once
+	ended    atomic.Bool // everything is closed
 }
 
 // Serve runs the server until ctx ends, which is a clean stop: it waits until all is
@@ -238,6 +239,9 @@ func (s *server) start(ctx context.Context, out io.Writer) error {
 	}
 	s.dav = webdav.New(s.host(s.live.Now()).davOptions()) // it keeps its locks while the door is reopened
 	s.newLeases()
+	if s.writes() {
+		s.commands = leader.OpenCommands(ctx, s.stack.nodes)
+	}
 	s.certs = s.newCertificates()
 	if err := s.doors.open(ctx, s.live); err != nil {
 		return err

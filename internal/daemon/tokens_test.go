@@ -124,7 +124,7 @@ func TestTokenOfOneVolume(t *testing.T) {
 	r.must(json.Unmarshal([]byte(text), &doc))
 	asks := map[string]bool{ // what volumes it is for, or looks below
 		"GET /v1/admin/volumes": true, "GET /v1/admin/volumes/show": true, "GET /v1/doors": true, "GET /v1/cluster": true,
-		"GET /v1/events": true, "GET /v1/remote": true, "GET /v1/remote/read": true,
+		"GET /v1/events": true, "GET /v1/remote": true, "GET /v1/remote/read": true, "POST " + api.OutcomePath: true,
 		"GET /v1/remote/user": true, "GET /v1/remote/user/read": true, "GET /v1/remote/user/servers": true, // they take no token
 	}
 	seen := 0

@@ -171,6 +171,7 @@ var operations = []operation{
 	{name: "fill", feature: "space", weight: 2, stores: []string{small}, run: fill},
 
 	{name: "restart", feature: "crashes", weight: 2, draw: drawNode("kill", "kill", "stop"), run: restart},
+	{name: "failover", stores: []string{cluster}, run: failover},
 	{name: "destroy", feature: "losses", weight: 2, stores: withDrives, draw: drawLoss, run: destroy},
 	{name: "lose-machine", feature: "losses", weight: 1, stores: []string{single, small, cloud, bucket}, run: loseMachine},
 	{name: "backup", feature: "rollbacks", weight: 3, draw: drawNode("running", "running", "off"), run: backUp},

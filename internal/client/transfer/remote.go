@@ -1,7 +1,6 @@
 package transfer
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -40,28 +39,37 @@ func (r *Remote) String() string { return "strake:" + r.volume + r.root }
 
 func (r *Remote) at(p string) string { return path.Join(r.root, p) }
 
-// do sends a request about a path.
-func (r *Remote) do(ctx context.Context, method, prefix, p string, q url.Values, h http.Header, body io.Reader) (*http.Response, error) {
+// query adds the volume to the parameters of a request.
+func (r *Remote) query(q url.Values) url.Values {
 	if q == nil {
 		q = url.Values{}
 	}
 	if r.volume != "" {
 		q.Set("volume", r.volume)
 	}
-	resp, err := r.c.Do(ctx, method, client.FilePath(prefix, r.at(p)), q, h, body)
+	return q
+}
+
+// do sends a request about a path.
+func (r *Remote) do(ctx context.Context, method, prefix, p string, q url.Values, h http.Header, body io.Reader) (*http.Response, error) {
+	resp, err := r.c.Do(ctx, method, client.FilePath(prefix, r.at(p)), r.query(q), h, body)
 	if err != nil {
 		return nil, fsapi.Wrap(fsapi.KindOf(err), err, r.at(p))
 	}
 	return resp, nil
 }
 
+func (r *Remote) fetch(ctx context.Context, prefix, p string, q url.Values, h http.Header) ([]byte, http.Header, error) {
+	body, answer, err := r.c.Fetch(ctx, client.FilePath(prefix, r.at(p)), r.query(q), h)
+	return body, answer, fsapi.Wrap(fsapi.KindOf(err), err, r.at(p))
+}
+
 func get[T any](ctx context.Context, r *Remote, prefix, p string, q url.Values) (v T, err error) {
-	resp, err := r.do(ctx, "GET", prefix, p, q, nil, nil)
+	body, _, err := r.fetch(ctx, prefix, p, q, nil)
 	if err != nil {
 		return v, err
 	}
-	defer resp.Body.Close()
-	err = json.NewDecoder(resp.Body).Decode(&v)
+	err = json.Unmarshal(body, &v)
 	return v, fsapi.Wrap(fsapi.IO, err, "read the server's answer")
 }
 
@@ -101,17 +109,14 @@ func (r *Remote) List(ctx context.Context, dir string) iter.Seq2[*Entry, error] 
 }
 
 func (r *Remote) page(ctx context.Context, dir, after string) (page api.Listing, err error) {
-	resp, err := r.do(ctx, "GET", "/v1/ls", dir, url.Values{"after": {after}, "xattrs": {"true"}}, http.Header{"Accept": {api.PackedListing}}, nil)
+	body, answer, err := r.fetch(ctx, "/v1/ls", dir, url.Values{"after": {after}, "xattrs": {"true"}}, http.Header{"Accept": {api.PackedListing}})
 	if err != nil {
 		return page, err
 	}
-	defer resp.Body.Close()
-	var body bytes.Buffer
-	body.Grow(16 << 10)
-	if _, err = body.ReadFrom(resp.Body); err == nil && resp.Header.Get("Content-Type") == api.PackedListing {
-		page, err = api.UnpackListing(body.Bytes())
-	} else if err == nil { // before 0.14.0
-		err = json.Unmarshal(body.Bytes(), &page)
+	if answer.Get("Content-Type") == api.PackedListing {
+		page, err = api.UnpackListing(body)
+	} else { // before 0.14.0
+		err = json.Unmarshal(body, &page)
 	}
 	return page, fsapi.Wrap(fsapi.IO, err, "read the server's answer")
 }

@@ -8,6 +8,7 @@ import (
 	"net/url"
 	"slices"
 	"strconv"
+	"sync/atomic"
 	"unicode/utf8"
 
 	"github.com/strakefs/strake/internal/client"
@@ -69,12 +70,12 @@ func (r *Remote) together(ctx context.Context, parts ...prefix) {
 	for _, p := range parts {
 		ops = r.appendOps(ops, p.Steps[:p.n])
 	}
-	switch err, first := r.c.Batch(ctx, r.volume, ops...), parts[0]; {
+	switch err, first := r.commit(ctx, ops, parts), parts[0]; {
 	case err == nil:
 		for _, p := range parts {
 			p.Steps = p.Steps[p.n:]
 		}
-	case ctx.Err() != nil, errors.Is(err, client.ErrNoServer), len(parts) == 1 && first.n == 1:
+	case ctx.Err() != nil, errors.Is(err, client.ErrNoServer), errors.Is(err, client.ErrUnknownOutcome), len(parts) == 1 && first.n == 1:
 		for _, p := range parts {
 			p.Err = fsapi.Wrap(fsapi.KindOf(err), err, p.Steps[0].verb())
 		}
@@ -86,6 +87,48 @@ func (r *Remote) together(ctx context.Context, parts ...prefix) {
 			r.together(ctx, prefix{first.Change, first.n - first.n/2})
 		}
 	}
+}
+
+// commit sends the transaction of some steps. If a change of the leader leaves its outcome unknown, it looks
+// whether the steps were taken, and sends it again if not.
+func (r *Remote) commit(ctx context.Context, ops []api.BatchOp, parts []prefix) error {
+	return r.c.Repeat(ctx, func() error {
+		err := r.c.Batch(ctx, r.volume, ops...)
+		if errors.Is(err, client.ErrUnknownOutcome) && r.taken(ctx, parts) {
+			return nil
+		}
+		return err
+	})
+}
+
+// taken reports whether all names that some steps add are there, and all that they remove are gone. It is false for
+// steps that do neither: those only set attributes or replace files, and leave the same result a second time.
+func (r *Remote) taken(ctx context.Context, parts []prefix) (taken bool) {
+	before, after := map[string]bool{}, map[string]bool{} // whether a path exists
+	note := func(p string, was, is bool) {
+		if _, ok := before[p]; !ok {
+			before[p] = was
+		}
+		after[p] = is
+	}
+	for _, p := range parts {
+		for _, s := range p.Steps[:p.n] {
+			note(s.Path, s.Op != OpCreate, s.Op != OpRemove && s.Op != OpRename)
+			if s.Op == OpLink || s.Op == OpRename {
+				note(s.Name, s.Op == OpRename, true) // a rename may replace a file
+			}
+		}
+	}
+	for p, is := range after {
+		if is == before[p] {
+			continue
+		}
+		_, err := r.Stat(ctx, p)
+		if taken = is && err == nil || !is && (errors.Is(err, fsapi.NotExist) || errors.Is(err, fsapi.NotDir)); !taken {
+			break
+		}
+	}
+	return taken
 }
 
 // text puts a name where JSON can carry it.
@@ -158,7 +201,7 @@ func (r *Remote) createOp(s *Step) api.BatchOp {
 func (r *Remote) xattr(ctx context.Context, s *Step) (err error) {
 	q := url.Values{"name": {s.Name}}
 	if s.Op == OpSetXattr {
-		err = r.send(ctx, "PUT", "/v1/xattr", s.Path, q, bytes.NewReader(s.Data))
+		err = r.c.Repeat(ctx, func() error { return r.send(ctx, "PUT", "/v1/xattr", s.Path, q, bytes.NewReader(s.Data)) })
 	} else if err = r.send(ctx, "DELETE", "/v1/xattr", s.Path, q, nil); errors.Is(err, fsapi.NoAttr) {
 		return nil
 	}
@@ -188,19 +231,26 @@ func (r *Remote) Write(ctx context.Context, p string, from Reader, tick func(int
 	}
 	hole := r.op("setattr", p)
 	hole.Size = &size
-	return r.c.Batch(ctx, r.volume, hole)
+	return r.commit(ctx, []api.BatchOp{hole}, nil)
 }
 
 // patch writes a part of a file durably. One sync at the end would not do: a server that has restarted
 // between two requests has lost the earlier parts, and does not know it.
 func (r *Remote) patch(ctx context.Context, p string, from Reader, off, n int64, tick func(int64)) error {
-	s, err := from.Section(ctx, off, n)
-	if err != nil {
+	return r.c.Repeat(ctx, func() error {
+		s, err := from.Section(ctx, off, n)
+		if err != nil {
+			return err
+		}
+		defer s.Close()
+		var sent atomic.Int64 // by the transport's goroutine
+		q := url.Values{"offset": {strconv.FormatInt(off, 10)}, "sync": {"true"}}
+		err = r.send(ctx, "PATCH", "/v1/files", p, q, io.TeeReader(&exactReader{s, n}, &ticking{io.Discard, func(n int64) { sent.Add(n); tick(n) }}))
+		if err != nil {
+			tick(-sent.Load())
+		}
 		return err
-	}
-	defer s.Close()
-	q := url.Values{"offset": {strconv.FormatInt(off, 10)}, "sync": {"true"}}
-	return r.send(ctx, "PATCH", "/v1/files", p, q, io.TeeReader(&exactReader{s, n}, &ticking{io.Discard, tick}))
+	})
 }
 
 // Sync implements Tree: every answer of the server was durable.

@@ -10,7 +10,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/client/mount"
 	"github.com/strakefs/strake/internal/cluster/forward"
 	"github.com/strakefs/strake/internal/cluster/locate"
@@ -59,7 +58,7 @@ func (l *Agent) handler() http.Handler {
 		ErrorLog:      slog.NewLogLogger(l.Log.Handler(), slog.LevelDebug),
 		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) {
 			if !errors.As(err, new(unsentError)) {
-				rest.WriteError(w, fsapi.Errorf(fsapi.Closed, "the leader changed before it answered: %s", client.UnknownOutcome))
+				rest.WriteError(w, rest.ErrLeaderChanged)
 				return
 			}
 			if l.replica != nil {

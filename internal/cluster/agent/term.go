@@ -183,3 +183,13 @@ func (v *replica) stepAside(why error, begun time.Time, hadRoom bool) bool {
 	}
 	return true
 }
+
+// Over reports whether the node has lost the leadership.
+func (t *Term) Over() bool {
+	select {
+	case <-t.Engine.Done():
+		return true
+	default:
+		return false
+	}
+}

@@ -134,6 +134,9 @@ func Stream[Req, Event any](method, path string, role Role, summary string, fail
 			return flush.Flush()
 		}
 		err := awaitPublish(r.Context(), fn(r.Context(), req, emit))
+		if streamCut(r.Context(), err) {
+			return &abortError{ErrLeaderChanged}
+		}
 		if err != nil && started {
 			return emit(fail(err))
 		}

@@ -70,6 +70,10 @@ type Options struct {
 	Thumbnails *thumbnail.Maker
 	// Publish, if set, blocks until an administrative change has reached all nodes. The response waits for it.
 	Publish func(context.Context) error
+	// BeginCommand records commands for the next leader, and SteppingDown reports whether this server's term as
+	// leader is ending. Both are optional.
+	BeginCommand BeginCommand
+	SteppingDown func() bool
 }
 
 // Console is the web console.
@@ -204,11 +208,16 @@ func (d *Door) endpointHandler(e Endpoint, onSocket bool) http.Handler {
 		if r = d.allowForwarding(r, &e); d.o.Publish != nil && (e.Role == RoleAdmin || e.allowUsers) && e.Method != http.MethodGet {
 			r = r.WithContext(context.WithValue(r.Context(), publishKey{}, d.o.Publish))
 		}
-		if err := e.serve(w, r); err != nil {
-			if err, done := d.forwardIfNeeded(w, r, &e, err); !done {
-				d.handleError(w, r, err)
-			}
+		if e.Stream {
+			r = r.WithContext(context.WithValue(r.Context(), doorKey{}, d))
 		}
+		d.serveCommand(w, r, &e, func(w http.ResponseWriter, r *http.Request) {
+			if err := e.serve(w, r); err != nil {
+				if err, done := d.forwardIfNeeded(w, r, &e, err); !done {
+					d.handleError(w, r, err)
+				}
+			}
+		})
 	})
 }
 
@@ -218,6 +227,10 @@ func (d *Door) handleError(w http.ResponseWriter, r *http.Request, err error) {
 	if cut, ok := errors.AsType[*abortError](err); ok {
 		d.o.Log.Warn("rest: response cut short", "path", r.URL.Path, "err", cut.err)
 		panic(http.ErrAbortHandler)
+	}
+	if d.cutByStepDown(r.Context(), err) {
+		WriteError(w, ErrLeaderChanged)
+		return
 	}
 	of := &volumeError{volume: r.URL.Query().Get("volume")}
 	if errors.As(err, &of) || r.Method != http.MethodPost {

@@ -1,0 +1,182 @@
+package leader
+
+import (
+	"context"
+	"crypto/aes"
+	"crypto/cipher"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/door/rest"
+)
+
+// Settings of the commands' records.
+const (
+	commandPrefix   = "command/" // then the SHA-256 of the id, in hexadecimal: commandRecord
+	coverageSetting = "commands" // coverage
+)
+
+// Bounds of the records that are kept.
+const (
+	commandLifetime = 10 * time.Minute
+	maxCommands     = 4096
+)
+
+// coverage says for which commands a missing record proves that they were not carried out.
+type coverage struct {
+	Term  uint64    `json:"term"`  // of the last leader that kept records; those of earlier releases keep none
+	Since time.Time `json:"since"` // each command that came later has one
+}
+
+// commandRecord is durable before its command begins.
+type commandRecord struct {
+	Time    time.Time `json:"time"`
+	Refused bool      `json:"refused,omitempty"` // its outcome was asked for before it came
+	Status  int       `json:"status,omitempty"`
+	Answer  []byte    `json:"answer,omitempty"` // sealed under the id, since it may hold a secret
+
+	name    string
+	running chan struct{} // closed when the command has ended; nil: it does not run on this leader
+}
+
+// Commands records the commands that carry an api.CommandHeader. A client whose answer was lost in a failover learns
+// from the next leader whether it may send the command again. Safe for concurrent use.
+type Commands struct {
+	ns *Nodes
+
+	mu       sync.Mutex       // held while a record is added
+	coverage coverage         // guarded by mu
+	records  []*commandRecord // the oldest first; guarded by mu
+}
+
+// OpenCommands reads the records of earlier leaders. It must return before a door opens. It returns nil, which
+// records nothing, if no other node can lead or the metadata cannot be written.
+func OpenCommands(ctx context.Context, ns *Nodes) *Commands {
+	if ns.o.Term == nil {
+		return nil
+	}
+	c := &Commands{ns: ns}
+	if err := c.load(ctx); err != nil {
+		ns.n.Log.Warn("commands that a failover interrupts will not be repeated", "err", err)
+		return nil
+	}
+	return c
+}
+
+func (c *Commands) load(ctx context.Context) error {
+	m := c.ns.o.Meta
+	_, err := m.SettingJSON(ctx, coverageSetting, "the coverage of commands", &c.coverage)
+	if err := errors.Join(err, m.EachSetting(ctx, commandPrefix, func(name string, value []byte) error {
+		r := &commandRecord{name: name}
+		c.records = append(c.records, r)
+		return json.Unmarshal(value, r)
+	})); err != nil {
+		return err
+	}
+	slices.SortFunc(c.records, func(a, b *commandRecord) int { return a.Time.Compare(b.Time) })
+	if c.coverage.Term == 0 || c.coverage.Term+1 != c.ns.Fence() {
+		c.coverage.Since = c.ns.n.Clock.Now()
+	}
+	c.coverage.Term = c.ns.Fence()
+	return m.PutSettingJSON(ctx, coverageSetting, c.coverage)
+}
+
+// findOrAdd returns the record of an id. If there is none, it durably adds r, and removes those that are too old.
+// REQUIRES mu.
+func (c *Commands) findOrAdd(ctx context.Context, id string, r *commandRecord) (*commandRecord, error) {
+	sum := sha256.Sum256([]byte(id))
+	r.name, r.Time = commandPrefix+hex.EncodeToString(sum[:]), c.ns.n.Clock.Now()
+	if i := slices.IndexFunc(c.records, func(o *commandRecord) bool { return o.name == r.name }); i >= 0 {
+		return c.records[i], nil
+	}
+	changes, kept := map[string][]byte{}, c.records
+	for ; len(kept) >= maxCommands || len(kept) > 0 && r.Time.Sub(kept[0].Time) > commandLifetime; kept = kept[1:] {
+		changes[kept[0].name] = nil
+		if end := kept[0].Time.Add(2 * MaxClockSkew); end.After(c.coverage.Since) { // another leader's clock has stamped it
+			c.coverage.Since = end
+		}
+	}
+	changes[r.name], _ = json.Marshal(r) // neither has a field that could fail
+	changes[coverageSetting], _ = json.Marshal(c.coverage)
+	if err := c.ns.o.Meta.ChangeSettings(ctx, changes); err != nil {
+		return nil, err
+	}
+	c.records = append(kept, r)
+	return r, nil
+}
+
+// Begin implements rest.BeginCommand.
+func (c *Commands) Begin(ctx context.Context, id string) (finish func(status int, body []byte), err error) {
+	if c == nil {
+		return func(int, []byte) {}, nil
+	}
+	r := &commandRecord{running: make(chan struct{})}
+	c.mu.Lock()
+	found, err := c.findOrAdd(ctx, id, r)
+	c.mu.Unlock()
+	switch {
+	case err != nil: // the command may be the one that makes room
+		return nil, fsapi.InField(api.CommandHeader, fsapi.Wrap(fsapi.KindOf(err), err, "record the command"))
+	case found != r:
+		return nil, fsapi.Errorf(fsapi.Conflict, "this %s was used before: POST %s tells the outcome", api.CommandHeader, api.OutcomePath)
+	}
+	return func(status int, body []byte) {
+		defer close(r.running)
+		if status == 0 {
+			return
+		}
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		r.Status, r.Answer = status, answerCipher(id).Seal(nil, nil, body, nil)
+		if value, err := json.Marshal(r); err == nil && slices.Contains(c.records, r) {
+			// Without it, the next leader says that the outcome is unknown.
+			_ = meta.UnsyncedSettings{Store: c.ns.o.Meta}.PutSetting(context.WithoutCancel(ctx), r.name, value)
+		}
+	}, nil
+}
+
+func answerCipher(id string) cipher.AEAD {
+	key := sha256.Sum256([]byte("answer " + id))
+	block, _ := aes.NewCipher(key[:]) // which has a valid size
+	aead, _ := cipher.NewGCMWithRandomNonce(block)
+	return aead
+}
+
+// Endpoint returns the route api.OutcomePath. The id is the caller's proof of having sent the command.
+func (c *Commands) Endpoint() rest.Endpoint {
+	const summary = "What became of a POST with a Strake-Command header whose answer was lost in a failover. It is refused from now on."
+	return rest.JSON("POST", api.OutcomePath, rest.RoleRead, summary, c.outcome).ChecksOwnVolumes().AllowConfined()
+}
+
+func (c *Commands) outcome(ctx context.Context, req api.CommandOutcomeReq) (api.CommandOutcome, error) {
+	if c == nil {
+		return api.CommandOutcome{}, nil // which covers no time
+	}
+	c.mu.Lock()
+	r, err := c.findOrAdd(ctx, req.Command, &commandRecord{Refused: true})
+	covers := max(0, c.ns.n.Clock.Now().Sub(c.coverage.Since))
+	c.mu.Unlock()
+	if err != nil {
+		return api.CommandOutcome{}, err
+	}
+	if r.running != nil {
+		select {
+		case <-r.running:
+		case <-ctx.Done():
+			return api.CommandOutcome{}, fsapi.Wrap(fsapi.Interrupted, ctx.Err(), "wait for the command")
+		}
+	}
+	out := api.CommandOutcome{Begun: !r.Refused, Covers: covers}
+	if body, err := answerCipher(req.Command).Open(nil, nil, r.Answer, nil); err == nil {
+		out.Status, out.Body = r.Status, string(body)
+	}
+	return out, nil
+}

@@ -1,0 +1,26 @@
+package api
+
+import "time"
+
+// CommandHeader carries a secret, random id of a POST. The leader of a cluster records under it that the command has
+// begun, and its answer, for OutcomePath. An error with this Field says that nothing was recorded and nothing done.
+const CommandHeader = "Strake-Command"
+
+// OutcomePath is the route that tells what became of a command whose answer was lost.
+const OutcomePath = "/v1/commands/outcome"
+
+// CommandOutcomeReq asks for the outcome of a command.
+type CommandOutcomeReq struct {
+	Command string `json:"command"` // its CommandHeader
+}
+
+// CommandOutcome is what became of a command.
+type CommandOutcome struct {
+	// Begun is false if there is no record of the command. It is refused from now on. It was not carried out if it
+	// was sent no earlier than Covers ago.
+	Begun  bool          `json:"begun"`
+	Covers time.Duration `json:"covers_ns"`
+	// Status and Body are its answer; of a stream, the last line. Status is 0 if that is not known.
+	Status int    `json:"status,omitempty"`
+	Body   string `json:"body,omitempty"`
+}

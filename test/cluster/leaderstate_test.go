@@ -1,0 +1,151 @@
+package cluster
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/test/harness"
+)
+
+// threeVoters returns the nodes of a new cluster with all doors, the leader first.
+func threeVoters(n *network) []*machine {
+	n.t.Helper()
+	all := []*machine{n.machine(), n.machine(), n.machine()}
+	for _, m := range all {
+		m.config(doors)
+	}
+	all[0].start()
+	all[0].run("mkdir", "/before-the-cluster")
+	all[0].run("cluster", "init")
+	all[1].join(all[0])
+	all[2].join(all[0])
+	all[0].safe()
+	return leaderFirst(n.voters(3, all...), all)
+}
+
+func leaderFirst(leader *machine, all []*machine) []*machine {
+	return append([]*machine{leader}, slices.DeleteFunc(slices.Clone(all), func(m *machine) bool { return m == leader })...)
+}
+
+// moveLeader makes a node the leader.
+func (m *machine) moveLeader() {
+	m.t.Helper()
+	m.until(m.host+" leads", func() string {
+		if _, failure := m.try("cluster", "move", m.host); !strings.Contains(failure, "is the leader already") {
+			return "not yet: " + failure
+		}
+		return ""
+	})
+}
+
+// TestAuditOutlastsLeaders: the audit log has each event once and in order, after a move and after the leader's death.
+func TestAuditOutlastsLeaders(t *testing.T) {
+	n := newNetwork(t)
+	all := threeVoters(n)
+	shown := func(m *machine) (list []string) {
+		for _, e := range told[api.AuditLog](m, "audit", "--text", "mkdir").Events {
+			list = append(list, e.Resource)
+		}
+		return list
+	}
+	all[0].run("mkdir", "/first")
+	all[1].moveLeader()
+	all[0].run("mkdir", "/second")
+	want := []string{"mkdir /second", "mkdir /first", "mkdir /before-the-cluster"}
+	if got := shown(all[2]); !slices.Equal(got, want) {
+		t.Errorf("after a move: %q", got)
+	}
+	n.until("another voter has the last event", func() string {
+		if text, _ := os.ReadFile(all[2].data + "/audit.log"); !strings.Contains(string(text), "/second") {
+			return string(text)
+		}
+		return ""
+	})
+	all[1].kill()
+	if got := shown(all[2]); !slices.Equal(got, want) {
+		t.Errorf("after the leader's death: %q", got)
+	}
+	if out := all[0].run("audit"); !strings.Contains(out, "audit log of node "+all[1].host+" cannot be read") {
+		t.Errorf("the dead node is not named:\n%s", out)
+	}
+}
+
+// TestCommandsOutlastLeaders: commands that a failover interrupts succeed, and change nothing twice.
+func TestCommandsOutlastLeaders(t *testing.T) {
+	n := newNetwork(t)
+	all := threeVoters(n)
+	leader, node := all[0], all[1]
+	token := told[api.Token](node, "token", "create", "remote", "--role", "admin").Secret
+	remote := []string{"--server", "http://" + node.address + ":7420", "--token", token}
+	file, tree := n.file(1<<20), t.TempDir()
+	if err := os.WriteFile(filepath.Join(tree, "a"), []byte("a"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	node.run("put", file, "/old")
+	node.run("put", file, "/old2")
+	trace := harness.Start(t, node.command(t.Context(), "trace", "--layer", "file", "--data", node.data))
+	traced := func(name string) {
+		t.Helper()
+		i := 0
+		n.within(bearable, "the trace shows "+name, func() string {
+			i++
+			node.run("put", tree+"/a", fmt.Sprint("/", name, i))
+			if node.run("cat", fmt.Sprint("/", name, i)); !strings.Contains(trace.Output(), name) || trace.Exited() {
+				return "it has: " + trace.Output()
+			}
+			return ""
+		})
+	}
+	traced("earlier")
+
+	t.Log("the leader hangs with the commands in its sockets")
+	if err := leader.server.Signal(syscall.SIGSTOP); err != nil {
+		t.Fatal(err)
+	}
+	var commands sync.WaitGroup
+	for _, args := range [][]string{
+		{"snapshot", "create", "local"}, append([]string{"snapshot", "create", "remote"}, remote...),
+		{"mv", "/before-the-cluster", "/moved"}, {"rm", "/old"}, {"put", file, "/put"}, {"sync", tree, "strake:/synced"}, {"cp", "/old2", "/clone"},
+		append([]string{"volume", "list"}, remote...),
+	} {
+		commands.Go(func() {
+			if _, failure := node.try(args...); failure != "" {
+				t.Errorf("%v: %s", args, failure)
+			}
+		})
+	}
+	commands.Wait()
+	if err := leader.server.Signal(syscall.SIGCONT); err != nil {
+		t.Fatal(err)
+	}
+	node.holds("/put", file)
+	node.holds("/synced/a", filepath.Join(tree, "a"))
+	traced("later")
+
+	t.Log("the next leader has the answer of a command")
+	post := func(path string, args ...string) string {
+		t.Helper()
+		_, body := web{node, ""}.ask(append(args, "--unix-socket", node.data+"/run/strake.sock", "http://strake"+path)...)
+		return body
+	}
+	n.voters(3, all...)
+	node.moveLeader()
+	answer := post("/v1/admin/tokens", "-H", api.CommandHeader+": secret", "-d", `{"name":"once","role":"read"}`)
+	all[2].moveLeader()
+	var o api.CommandOutcome
+	if err := json.Unmarshal([]byte(post(api.OutcomePath, "-d", `{"command":"secret"}`)), &o); err != nil || o.Status != 200 || o.Body != answer {
+		t.Errorf("%+v, %v; want %s", o, err, answer)
+	}
+	post(api.OutcomePath, "-d", `{"command":"late"}`)
+	if body := post("/v1/admin/tokens", "-H", api.CommandHeader+": late", "-d", `{"name":"late","role":"read"}`); !strings.Contains(body, "used before") {
+		t.Errorf("a command that was reported as not begun: %s", body)
+	}
+}

@@ -1,0 +1,56 @@
+//go:build linux
+
+package model
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/strakefs/strake/internal/core/api"
+)
+
+// failover takes the leadership from its node: by a "move", or else by freezing it. A command that is given
+// meanwhile renames s.path to s.to, once. The audit log must go on from what it had.
+func failover(w *world, s step) error {
+	old, err := w.leader()
+	if err != nil {
+		return err
+	}
+	w.front = except(w.nodes[:voters], old)[0]
+	before, err := auditedChanges(w)
+	if err != nil {
+		return err
+	}
+	s.door = "cli"
+	if s.how == "move" {
+		err = errors.Join(post(w.front, "/v1/cluster/move", api.Named{Name: w.front.member}), rename(w, s))
+	} else {
+		err = old.frozen(func() error { return rename(w, s) })
+	}
+	if err != nil {
+		return err
+	}
+	w.await("another node leads", func() error {
+		if m, err := w.leader(); err != nil || m == old {
+			return errors.Join(err, errors.New("none does"))
+		}
+		return nil
+	})
+	awaitVoters(w)
+	after, err := auditedChanges(w)
+	if err == nil && (len(after) <= len(before) || !slices.Equal(after[len(after)-len(before):], before)) {
+		return violated("audit", "the log had\n%s\nand has now\n%s", strings.Join(before, "\n"), strings.Join(after, "\n"))
+	}
+	return err
+}
+
+// auditedChanges lists the batches in the audit log, the newest first. Only the leader answers those.
+func auditedChanges(w *world) (list []string, err error) {
+	log, err := get[api.AuditLog](w, "/v1/admin/audit", api.AuditReq{Text: "/v1/batch", Limit: 1000})
+	for _, e := range log.Events {
+		list = append(list, fmt.Sprint(e.Time, e.Request, e.Resource))
+	}
+	return list, err
+}
