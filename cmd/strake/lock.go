@@ -11,7 +11,7 @@ import (
 
 type lockCmd struct {
 	List lockListCmd `cmd:"" help:"List the locks that are held now."`
-	Free lockFreeCmd `cmd:"" help:"Release the locks of an NFS client that is gone."`
+	Free lockFreeCmd `cmd:"" help:"Release the locks of an NFS or WebDAV client that is gone."`
 }
 
 type lockListCmd struct {
@@ -62,6 +62,9 @@ func lockedBy(k *api.Lock) string {
 	}
 	if k.Pid != 0 {
 		by += fmt.Sprintf(", process %d", k.Pid)
+	}
+	if !k.Expires.IsZero() {
+		by += ", until " + when(k.Expires)
 	}
 	return by
 }

@@ -158,6 +158,7 @@ func (s *server) endpoints() []rest.Endpoint {
 	doors := admin.Doors{
 		Audit:   leader.AuditLog{Nodes: k.nodes, Log: s.audit},
 		Lockers: func() []admin.Locker { return doorsWith[admin.Locker](s) },
+		WebDAV:  s.dav,
 		URLs:    s.restURLs,
 		RefuseMounted: func(ctx context.Context, volume string) error {
 			if err := s.mounts.RefuseMounted(volume); err != nil {

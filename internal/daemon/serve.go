@@ -237,7 +237,9 @@ func (s *server) start(ctx context.Context, out io.Writer) error {
 			return err
 		}
 	}
-	s.dav = webdav.New(s.host(s.live.Now()).davOptions()) // it keeps its locks while the door is reopened
+	if err := s.startWebDAV(ctx); err != nil {
+		return err
+	}
 	s.newLeases()
 	if s.writes() {
 		s.commands = leader.OpenCommands(ctx, s.stack.nodes)

@@ -148,6 +148,7 @@ func (s *server) save() error {
 func (s *server) shutdown() error {
 	s.ready.Store(false)
 	errs := append(s.doors.shut(stream.ShutdownGrace, doorGrace), s.audit.Close())
+	s.dav.Close()
 	// Writing back may take longer than the grace for requests: what was
 	// written is not given up for it.
 	errs = append(errs, s.save(), s.stack.close(context.Background()))

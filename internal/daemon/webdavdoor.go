@@ -3,6 +3,7 @@ package daemon
 import (
 	"context"
 
+	"github.com/strakefs/strake/internal/auth/access"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/banner"
 	"github.com/strakefs/strake/internal/core/config"
@@ -18,6 +19,23 @@ type webdavDoor struct {
 
 func (h *doorHost) davOptions() webdav.Options {
 	return webdav.Options{Users: h.users, Tokens: h.tokens, Access: h.access, Clock: h.clock, Log: h.log, Audit: h.audit}
+}
+
+// startWebDAV makes the door's lock table, which lasts while the door is reopened.
+func (s *server) startWebDAV(ctx context.Context) error {
+	o := s.host(s.live.Now()).davOptions()
+	if s.writes() {
+		o.Records, o.ByOrigin = s.store.Meta, s.store.Tokens.ByOrigin
+		o.OpenLocal = func(who *access.Principal, name string) (*access.View, error) {
+			v, err := s.store.Volumes.Get(name)
+			if err != nil {
+				return nil, err
+			}
+			return o.Access.View(who, v.Served, name), nil
+		}
+	}
+	s.dav = webdav.New(o)
+	return s.dav.Start(ctx)
 }
 
 func openWebDAV(_ context.Context, s *server, c *config.Config) (door, error) {

@@ -246,7 +246,7 @@ type LockOwner struct {
 }
 
 // Lock is a byte-range lock (fcntl(2)) or, with Flock, a whole-file lock
-// (flock(2)). Both live side by side and do not see each other. End is the
+// (flock(2)). Both live side by side and do not see each other, but for BothKinds. End is the
 // last byte, inclusive; 1<<63-1 is to the end.
 type Lock struct {
 	Owner LockOwner
@@ -258,6 +258,18 @@ type Lock struct {
 	// Reclaim says that the owner had the lock before the server was restarted. Such a lock is
 	// taken while locks are reserved (local.LockTable.Reserve).
 	Reclaim bool
+}
+
+// BothKinds, as the Start of a lock with Flock, makes it conflict with byte-range locks as well. WebDAV locks are
+// such. A server of an earlier release takes it for a plain flock.
+const BothKinds = -1
+
+// OfBothKinds reports whether l conflicts with flocks and byte-range locks alike.
+func (l *Lock) OfBothKinds() bool { return l.Flock && l.Start == BothKinds }
+
+// AsRange returns l as the byte-range lock that a lock of both kinds is to those who ask for one.
+func (l *Lock) AsRange() Lock {
+	return Lock{Owner: l.Owner, Type: l.Type, End: 1<<63 - 1, Pid: l.Pid}
 }
 
 // OpKind is what an Op of a Batch does. The numbers cross the wire.

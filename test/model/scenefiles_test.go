@@ -50,6 +50,11 @@ func save(w *world, s step) error {
 		s.door == ownMount && sc.writesSomeNames(by.credential, s.path) {
 		return errSkip
 	}
+	for _, c := range sc.credentials {
+		if s.door == "webdav" && c.locked != nil && c.locked.node == old { // which answers 423, unless the lock has ended with its rights
+			return errSkip
+		}
+	}
 	by.streams = s.how == streamed && s.door != "s3"
 	sc.writes++
 	data := content(sc.writes, sc.writes)

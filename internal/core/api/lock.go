@@ -1,5 +1,7 @@
 package api
 
+import "time"
+
 // Lock is a lock of a file that is held now.
 type Lock struct {
 	Volume string `json:"volume"`
@@ -11,6 +13,8 @@ type Lock struct {
 	Door   string `json:"door"`          // through which it was taken
 	Client string `json:"client"`        // empty: a program on the server's machine
 	Pid    uint32 `json:"pid,omitempty"` // of the program, where the door knows it
+	// Expires is when a WebDAV lock ends unless its client refreshes it.
+	Expires time.Time `json:"expires,omitzero"`
 	// Kind is empty for a lock, else LockDelegation, LockShare or LockGrace. Those are of the whole file.
 	Kind string `json:"kind,omitempty"`
 	// ProxiedOwner is set in a further metadata group's list if a door of the first group took the lock.

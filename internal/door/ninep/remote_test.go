@@ -594,7 +594,7 @@ func TestConformance(t *testing.T) {
 			"copy/within a file|copy/bounds and handles|copy/other file system",
 		"9P cannot say it":                              "setattr/times|setattr/the content version follows the content alone|times/given to what is made|readdir/by name|lock/asking who refuses|lock/arguments|xattr/names|batch/attributes|watch/names the door|access/checked callers|setid/changes clear capabilities",
 		"9P counts in blocks of 512 bytes":              "sync/keeps everything",
-		"9P makes a lock of a range of a flock":         "flock/moves to the handle it is taken through again|flock/does not see POSIX locks|lock/only what the file is open for",
+		"9P makes a lock of a range of a flock":         "flock/of both kinds|flock/moves to the handle it is taken through again|flock/does not see POSIX locks|lock/only what the file is open for",
 		"the client's kernel checks the groups":         "access/open modes|chown/who may|setgid/chmod outside of the group|setgid/create outside of the group",
 		"the client's kernel applies the umask":         "acl/default is inherited|acl/default and the mode asked for",
 		"the client's kernel checks how a file is open": "write/needs a handle for writing|open/what is no regular file",

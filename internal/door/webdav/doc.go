@@ -21,13 +21,14 @@
 //
 // # Locks
 //
-// Locks are in memory, by path. While one lives on a file, the door holds the file's
-// flock(2), so that programs at other doors that ask for one see it. lockTable.mu is taken
-// on its own. In a cluster the leader has all locks. Another node answers only requests that name
-// none, and asks the leader before it writes.
+// A lock belongs to a path. While a file has that path, the lock is one of the volume's lock
+// service (vfs.BothKinds), which decides between all doors. Each lock is also a setting,
+// webdav/lock/TOKEN, from which the next server or leader takes it again. In a cluster the leader
+// has all locks. Another node answers only requests that name none, and asks the leader before
+// it writes.
 //
 // # Goroutines
 //
-// Serve starts one that accepts connections, and one that lets go of locks that have ended.
-// Shutdown waits for both.
+// Serve starts one that accepts connections, until Shutdown. Start starts two that look after
+// the locks, until Close.
 package webdav

@@ -11,6 +11,7 @@ import (
 	"github.com/strakefs/strake/internal/auth/access"
 	"github.com/strakefs/strake/internal/auth/audit"
 	"github.com/strakefs/strake/internal/auth/iam"
+	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/door/httpdoor"
 )
@@ -28,6 +29,13 @@ type Options struct {
 	Audit  *audit.Log // nil: none
 	// Locked is Door.Locked of the leader, on a node that does not lead; nil: this door has the locks.
 	Locked func(ctx context.Context, volume string, paths []string) (href string, err error)
+
+	// Records keep the locks for the next server; nil: they end with this one. The other two are then not needed.
+	Records iam.Records
+	// ByOrigin returns the credential that an access.Grant.Origin names.
+	ByOrigin func(origin string) (access.Credential, error)
+	// OpenLocal is Access.Open for a volume of this server. It does not wait while clients reclaim their locks.
+	OpenLocal func(who *access.Principal, volume string) (*access.View, error)
 }
 
 // Door is the WebDAV door.
@@ -35,32 +43,58 @@ type Door struct {
 	o     Options
 	locks *lockTable
 	sums  sumCache
+	stop  context.CancelFunc // nil before Start
+	loops sync.WaitGroup
 }
 
 // New makes the door.
-func New(o Options) *Door { return &Door{o: o, locks: newLockTable(o.Clock)} }
-
-// Server runs the door on a listener and ends with Shutdown.
-type Server struct {
-	door *Door
-	http *httpdoor.Server
-	stop context.CancelFunc
-	wait sync.WaitGroup
+func New(o Options) *Door {
+	d := &Door{o: o}
+	d.locks = newLockTable(&d.o)
+	return d
 }
 
-// Connections is the number of clients that are connected now.
-func (s *Server) Connections() int { return s.http.Connections() }
+// Start restores the stored locks, and looks after all locks until Close. It must return before any door of the
+// server grants a lock. A door with Options.Locked needs neither call.
+func (d *Door) Start(ctx context.Context) error {
+	if d.o.Records != nil {
+		if err := d.locks.restore(ctx); err != nil {
+			return err
+		}
+	}
+	ctx, d.stop = context.WithCancel(context.WithoutCancel(ctx))
+	d.loops.Go(func() { d.locks.expire(ctx) })
+	d.loops.Go(func() { d.locks.maintain(ctx) })
+	return nil
+}
+
+// Close unlocks the files. Call it when no door grants locks any more. d may be nil.
+func (d *Door) Close() {
+	if d != nil && d.stop != nil {
+		d.stop()
+		d.locks.close()
+		d.loops.Wait()
+	}
+}
+
+// Locks returns the locks that are held now.
+func (d *Door) Locks() []api.Lock { return d.locks.list() }
+
+// FreeLocks releases the locks of a holder, named as in Locks, and counts them.
+func (d *Door) FreeLocks(ctx context.Context, name string) (int, error) {
+	return d.locks.remove(ctx, func(l *lock) bool { return l.Name == name })
+}
+
+// Server runs the door on a listener and ends with Shutdown.
+type Server = httpdoor.Server
 
 // Serve answers on l until Shutdown: over TLS where secure is not nil.
 func (d *Door) Serve(l net.Listener, secure *tls.Config) *Server {
-	ctx, cancel := context.WithCancel(context.Background())
-	s := &Server{door: d, stop: cancel, http: httpdoor.Serve(l, httpdoor.Options{
+	return httpdoor.Serve(l, httpdoor.Options{
 		Protocol: "WebDAV", Door: doorName, Handler: d.o.Audit.Handler(doorName, d), TLS: secure, Log: httpdoor.ErrorLog(d.o.Log, slog.LevelWarn),
 		AllOptions: true, // clients look for DAV in the answer of OPTIONS *
 		Anywhere:   anywhere,
-	})}
-	s.wait.Go(func() { d.locks.expire(ctx) })
-	return s
+	})
 }
 
 // anywhere reports whether any node of a cluster can answer a request: it carries a file, and names no lock.
@@ -76,16 +110,6 @@ func (d *Door) Locked(volume string, paths []string) (href string) {
 		}
 	}
 	return ""
-}
-
-// Shutdown stops listening, lets running requests end within ctx, gives up all locks and
-// returns when nothing is left.
-func (s *Server) Shutdown(ctx context.Context) error {
-	err := s.http.Shutdown(ctx)
-	s.stop()
-	s.wait.Wait()
-	s.door.locks.close()
-	return err
 }
 
 // method is how one method of HTTP is answered.

@@ -1,7 +1,7 @@
 package webdav
 
 import (
-	"context"
+	"cmp"
 	"errors"
 	"net/http"
 	"slices"
@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/auth/access"
+	"github.com/strakefs/strake/internal/auth/audit"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
 )
@@ -38,7 +39,7 @@ func (q *request) unlocked(p *place, s scope) error {
 	}
 	for _, k := range places {
 		locks := q.d.locks.covering(k)
-		mine := func(l lock) bool { return l.who == q.who.name() && q.cond.submitted(l.token) }
+		mine := func(l lock) bool { return l.Who == q.who.name() && q.cond.submitted(l.token) }
 		if len(locks) > 0 && !slices.ContainsFunc(locks, mine) { // one of several shared ones is enough
 			return tokenMissing(locks[0].href)
 		}
@@ -99,14 +100,9 @@ func (q *request) lock() error {
 			return err
 		}
 	}
-	l.key, l.who, l.href = p.key(), q.who.name(), p.shown()
-	var f vfs.File
-	if p.attr.Type == fsapi.TypeRegular {
-		if f, err = p.fs.OpenToLock(q.ctx, cred, p.attr.Ino); err != nil {
-			return err
-		}
-	}
-	if err := q.take(l, p, f); err != nil {
+	l.key, l.href, l.holder, l.principal = p.key(), p.shown(), q.holder(), q.who.principal
+	granted, err := q.d.locks.take(q.ctx, l)
+	if err != nil {
 		return err
 	}
 	q.w.Header().Set("Lock-Token", "<"+l.token+">")
@@ -114,26 +110,17 @@ func (q *request) lock() error {
 	if made {
 		code = http.StatusCreated
 	}
-	return q.lockAnswer(code, l)
+	return q.lockAnswer(code, &granted)
 }
 
-// take adds a lock that ends with the caller's right to write the place.
-func (q *request) take(l *lock, p *place, f vfs.File) error {
-	locks := q.d.locks
-	ctx, done := q.d.o.Access.HoldWhile(context.Background(), q.who.principal, func(ctx context.Context, _ *access.Grant) error {
-		return p.fs.May(ctx, p.path, p.isDir(), access.PutObject)
-	})
-	l.ended = done
-	if err := locks.take(q.ctx, l, f); err != nil {
-		done()
-		return err
+// holder describes the caller for a lock.
+func (q *request) holder() holder {
+	h := holder{Who: q.who.name(), Name: "anonymous", Origin: q.who.grant.Origin, Conditions: q.who.principal.Conditions}
+	if u := q.who.grant.User; u != nil {
+		h.Key = u.Key
 	}
-	context.AfterFunc(ctx, func() {
-		if access.Revoked(ctx) != nil {
-			locks.remove(func(o *lock) bool { return o == l })
-		}
-	})
-	return nil
+	audit.Note(q.ctx, func(e *audit.Event) { h.Name = cmp.Or(e.User, h.Name) })
+	return h
 }
 
 // mayLock says whether the caller may write what is to be locked, or make it.
@@ -214,7 +201,9 @@ func (q *request) refresh(p *place, timeout time.Duration) error {
 	}
 	for _, list := range q.cond {
 		for _, c := range list.conds {
-			if l := q.d.locks.refresh(p.key(), c.token, q.who.name(), timeout); l != nil {
+			if l, err := q.d.locks.refresh(q.ctx, p.key(), c.token, q.who.name(), timeout); err != nil {
+				return err
+			} else if l != nil {
 				return q.lockAnswer(http.StatusOK, l)
 			}
 		}
@@ -271,28 +260,14 @@ func (q *request) unlock() error {
 		if l.token != token {
 			continue
 		}
-		if l.who != q.who.name() && (q.who.grant.User != nil || q.who.grant.Role < access.RoleWrite) { // a token is for administration, too
+		if l.Who != q.who.name() && (q.who.grant.User != nil || q.who.grant.Role < access.RoleWrite) { // a token is for administration, too
 			return fsapi.Errorf(fsapi.NotPermitted, "the lock belongs to another user: an administrator can release it with a token")
 		}
-		q.d.locks.remove(func(o *lock) bool { return o.token == token })
+		if _, err := q.d.locks.remove(q.ctx, func(o *lock) bool { return o.token == token }); err != nil {
+			return err
+		}
 		q.w.WriteHeader(http.StatusNoContent)
 		return nil
 	}
 	return &refusal{status: http.StatusConflict, cond: "lock-token-matches-request-uri", err: fsapi.NotExist}
-}
-
-// relock has the flock of a place follow when another file has taken it. The request has
-// succeeded by then: where that is gone already, the lock is at this door only.
-func (q *request) relock(p *place) {
-	if !q.d.locks.holdsFile(p.key()) {
-		return
-	}
-	ctx := context.WithoutCancel(q.ctx)
-	a, err := p.fs.Lookup(ctx, cred, p.dir.Ino, p.name)
-	if err != nil || a.Type != fsapi.TypeRegular {
-		return
-	}
-	if f, err := p.fs.OpenToLock(ctx, cred, a.Ino); err == nil {
-		q.d.locks.replaced(ctx, p.key(), f)
-	}
 }

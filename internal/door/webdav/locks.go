@@ -1,18 +1,23 @@
 package webdav
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"fmt"
+	"maps"
 	"net/http"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
+	"github.com/strakefs/strake/internal/auth/access"
+	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/vfs"
+	"github.com/strakefs/strake/internal/core/keymutex"
 )
 
 // Bounds of locks.
@@ -20,7 +25,8 @@ const (
 	defaultTimeout = time.Hour
 	maxTimeout     = 24 * time.Hour
 	mostLocks      = 10_000
-	expireEvery    = 5 * time.Second
+	expireEvery    = time.Second
+	followEvery    = 5 * time.Second
 )
 
 // key is a path in a volume, without symlinks.
@@ -39,88 +45,107 @@ func (k key) within(o key) bool {
 	return k.volume == o.volume && (k.path == o.path || strings.HasPrefix(k.path, o.path+"/"))
 }
 
-// lock is a write lock. Only expires and timeout change.
+// lock is a write lock. Only timeout, expires, stored and removed change; lockTable.mu guards them.
 type lock struct {
-	key     key
-	token   string
-	deep    bool // holds for everything below, too
-	shared  bool
-	owner   *element // what the client says of who holds it; nil: nothing
-	who     string   // caller.name
-	href    string   // of the place that was locked
+	key    key
+	token  string
+	deep   bool // holds for everything below, too
+	shared bool
+	owner  *element // what the client says of who holds it; nil: nothing
+	href   string   // of the place that was locked
+	holder
+	principal *access.Principal // of the holder
+
 	timeout time.Duration
 	expires time.Time
-	ended   func() // called when it is removed; nil: nothing
+	stored  bool // it may have a record
+	removed bool
+	ended   func() // ends its hold of the credential
 }
 
-// lockTable is all locks. Safe for concurrent use.
+// lockTable has what WebDAV adds to the volume's lock service: tokens, timeouts, and locks of directories and of
+// names without a file. Safe for concurrent use.
 type lockTable struct {
-	clock clock.Clock
-	mu    sync.Mutex
-	byKey map[key][]*lock // guarded by mu
-	held  map[key]*flock  // guarded by mu
-	owner uint64          // the last one given to a flock; guarded by mu
-	count int             // of locks; guarded by mu
+	o      *Options
+	paths  keymutex.Mutex // held while the fileLock of a path or the record of a token changes; taken before mu
+	owners atomic.Uint64  // the last one given to a fileLock
+
+	mu     sync.Mutex
+	byKey  map[key][]*lock   // guarded by mu
+	held   map[key]*fileLock // guarded by mu
+	count  int               // of locks; guarded by mu
+	closed bool              // guarded by mu
 }
 
-// flock is a file's lock that programs at other doors see.
-type flock struct {
-	file  vfs.File
-	owner uint64
+func newLockTable(o *Options) *lockTable {
+	return &lockTable{o: o, byKey: map[key][]*lock{}, held: map[key]*fileLock{}}
 }
 
-func newLockTable(c clock.Clock) *lockTable {
-	return &lockTable{clock: c, byKey: map[key][]*lock{}, held: map[key]*flock{}}
-}
-
-// expire lets go of locks that have ended, until ctx does.
+// expire removes the locks that have ended, until ctx does.
 func (t *lockTable) expire(ctx context.Context) {
-	for clock.Sleep(ctx, t.clock, expireEvery) == nil {
-		t.remove(func(*lock) bool { return false })
+	for clock.Sleep(ctx, t.o.Clock, expireEvery) == nil {
+		_, _ = t.remove(ctx, func(*lock) bool { return false }) // a record that stays has expired, too
 	}
 }
 
-// close gives up all locks.
-func (t *lockTable) close() { t.remove(func(*lock) bool { return true }) }
-
-// remove takes away the locks for which gone says so, and those that have ended.
-func (t *lockTable) remove(gone func(*lock) bool) {
-	now := t.clock.Now()
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	var ended []func()
-	defer func() { // after the flocks have gone, too
-		for _, fn := range ended {
-			fn()
+// maintain has the locks follow their paths when other doors replace files, until ctx ends.
+func (t *lockTable) maintain(ctx context.Context) {
+	for pause := followEvery / 32; ; pause = min(2*pause, followEvery) { // other metadata groups may still be starting
+		t.mu.Lock()
+		keys := slices.Collect(maps.Keys(t.byKey))
+		t.mu.Unlock()
+		for _, k := range keys {
+			_ = t.lockFile(ctx, k, false) // the next round tries again
 		}
-	}()
-	for k, list := range t.byKey {
-		kept := list[:0:0]
-		for _, l := range list {
-			if now.Before(l.expires) && !gone(l) {
-				kept = append(kept, l)
-			} else if l.ended != nil {
-				ended = append(ended, l.ended)
-			}
-		}
-		t.count -= len(list) - len(kept)
-		if t.byKey[k] = kept; len(kept) > 0 {
-			continue
-		}
-		delete(t.byKey, k)
-		if f := t.held[k]; f != nil {
-			delete(t.held, k)
-			release(f.file)
+		if clock.Sleep(ctx, t.o.Clock, pause) != nil {
+			return
 		}
 	}
+}
+
+// close unlocks all files, and leaves the records to the next server.
+func (t *lockTable) close() {
+	t.mu.Lock()
+	t.closed = true
+	t.mu.Unlock()
+	_, _ = t.remove(context.Background(), func(*lock) bool { return true }) // which stores nothing now
+}
+
+// remove takes away the locks for which gone says so, and those that have ended. It counts them. After an error a
+// restart may bring one back.
+func (t *lockTable) remove(ctx context.Context, gone func(*lock) bool) (n int, err error) {
+	ctx, now := context.WithoutCancel(ctx), t.o.Clock.Now()
+	var removed []*lock
+	t.mu.Lock()
+	for k, list := range t.byKey {
+		t.byKey[k] = slices.DeleteFunc(list, func(l *lock) bool {
+			if l.removed = !now.Before(l.expires) || gone(l); l.removed {
+				removed = append(removed, l)
+			}
+			return l.removed
+		})
+		if len(t.byKey[k]) == 0 {
+			delete(t.byKey, k)
+		}
+	}
+	t.count -= len(removed)
+	t.mu.Unlock()
+	for _, l := range removed {
+		err = cmp.Or(t.store(ctx, l), err) // first, or a failover could restore it over the next holder's lock
+		_ = t.lockFile(ctx, l.key, false)  // it fails only for the locks that are left, which maintain sees to
+		l.ended()
+	}
+	return len(removed), err
 }
 
 // release forgets the locks on what is no longer there.
-func (t *lockTable) release(tree key) { t.remove(func(l *lock) bool { return l.key.within(tree) }) }
+func (t *lockTable) release(ctx context.Context, tree key) {
+	_, _ = t.remove(ctx, func(l *lock) bool { return l.key.within(tree) }) // the sync of the directory reports a failure
+}
 
 // coveringLocked are the locks that hold for a place. REQUIRES mu.
 func (t *lockTable) coveringLocked(k key) (list []*lock) {
-	now := t.clock.Now()
+	now := t.o.Clock.Now()
 	for at, ok := k, true; ok; at, ok = at.above() {
 		for _, l := range t.byKey[at] {
 			if (l.deep || at == k) && now.Before(l.expires) {
@@ -170,7 +195,7 @@ func (t *lockTable) conflict(l *lock) *lock {
 	if !l.deep {
 		return nil
 	}
-	now := t.clock.Now()
+	now := t.o.Clock.Now()
 	for k, list := range t.byKey {
 		for _, o := range list {
 			if k.within(l.key) && refuses(o) && now.Before(o.expires) {
@@ -181,106 +206,91 @@ func (t *lockTable) conflict(l *lock) *lock {
 	return nil
 }
 
-// take adds a lock. file is the open file that it is on, which belongs to the table from
-// then on; nil: it is on a directory.
-func (t *lockTable) take(ctx context.Context, l *lock, file vfs.File) (err error) {
+// add enters a lock, which ends with its holder's right to write its path.
+func (t *lockTable) add(l *lock) error {
+	held, done := t.o.Access.HoldWhile(context.Background(), l.principal, func(ctx context.Context, _ *access.Grant) error {
+		fs, err := t.view(l)
+		if err != nil {
+			return err
+		}
+		return fs.May(ctx, l.key.path, strings.HasSuffix(l.href, "/"), access.PutObject)
+	})
+	l.ended = done
+	if err := t.insert(l); err != nil {
+		done()
+		return err
+	}
+	context.AfterFunc(held, func() {
+		if access.Revoked(held) != nil {
+			_, _ = t.remove(held, func(o *lock) bool { return o == l }) // restore checks the credential, too
+		}
+	})
+	return nil
+}
+
+func (t *lockTable) insert(l *lock) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	defer func() {
-		if file != nil {
-			release(file)
-		}
-	}()
-	if o := t.conflict(l); o != nil {
+	switch o := t.conflict(l); {
+	case t.closed:
+		return fsapi.Errorf(fsapi.Closed, "the server is stopping")
+	case o != nil:
 		return &refusal{status: http.StatusLocked, cond: "no-conflicting-lock", href: o.href, err: fsapi.WouldBlock}
-	}
-	if t.count >= mostLocks {
+	case t.count >= mostLocks:
 		return refuse(http.StatusServiceUnavailable, "there are %d locks already: try again later", mostLocks)
 	}
-	if file != nil && t.held[l.key] == nil {
-		t.owner++
-		f := &flock{file: file, owner: t.owner}
-		if err := f.set(ctx, l.shared); err != nil {
-			return elsewhere(err)
-		}
-		t.held[l.key], file = f, nil
-	}
-	l.token, l.expires = "urn:uuid:"+uuid(), t.clock.Now().Add(l.timeout)
 	t.byKey[l.key] = append(t.byKey[l.key], l)
 	t.count++
 	return nil
 }
 
-func (f *flock) set(ctx context.Context, shared bool) error {
-	kind := vfs.LockWrite
-	if shared {
-		kind = vfs.LockRead
+// take grants a new lock, durably, unless one of any door conflicts with it. It returns a copy.
+func (t *lockTable) take(ctx context.Context, l *lock) (lock, error) {
+	l.token, l.expires = "urn:uuid:"+uuid(), t.o.Clock.Now().Add(l.timeout)
+	granted := *l
+	if err := t.add(l); err != nil {
+		return granted, err
 	}
-	return f.file.SetLock(ctx, vfs.Lock{Owner: vfs.LockOwner{Door: doorName, Owner: f.owner}, Flock: true, Type: kind}, false)
+	err := t.lockFile(ctx, l.key, true)
+	if err == nil {
+		err = t.store(ctx, l)
+	}
+	if err != nil {
+		_, _ = t.remove(ctx, func(o *lock) bool { return o == l })
+	}
+	return granted, err
 }
 
-// elsewhere is the error of a file that a program at another door has locked.
-func elsewhere(err error) error {
-	if fsapi.KindOf(err) != fsapi.WouldBlock {
-		return err
-	}
-	return refuse(http.StatusLocked, "a program on another mount has locked the file: try again when it is done")
-}
-
-// free says whether a file has no lock of another door that keeps it from being written.
-func (t *lockTable) free(ctx context.Context, k key, f vfs.File) error {
+// refresh gives a lock more time, durably, and returns a copy; nil: none with the token holds for the place.
+func (t *lockTable) refresh(ctx context.Context, k key, token, who string, timeout time.Duration) (*lock, error) {
 	t.mu.Lock()
-	l := vfs.Lock{Owner: vfs.LockOwner{Door: doorName}, Flock: true, Type: vfs.LockWrite}
-	if h := t.held[k]; h != nil {
-		l.Owner.Owner = h.owner
-	}
-	t.mu.Unlock()
-	found, err := f.GetLock(ctx, l)
-	if err == nil && found.Type != vfs.LockNone {
-		err = elsewhere(fsapi.WouldBlock)
-	}
-	return err
-}
-
-// holdsFile reports whether the flock of a place is held.
-func (t *lockTable) holdsFile(k key) bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.held[k] != nil
-}
-
-// replaced moves the flock of a place to the file that is there now, which belongs to the
-// table from then on. Where a program was faster to lock that one, the lock is at this door
-// only.
-func (t *lockTable) replaced(ctx context.Context, k key, now vfs.File) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	old := t.held[k]
-	if old == nil {
-		release(now) // the lock has ended meanwhile
-		return
-	}
-	next := &flock{file: now, owner: old.owner}
-	_ = next.set(ctx, t.byKey[k][0].shared)
-	t.held[k] = next
-	release(old.file)
-}
-
-// refresh gives a lock more time; nil: there is none with the token that holds for the place.
-func (t *lockTable) refresh(k key, token, who string, timeout time.Duration) *lock {
-	t.mu.Lock()
-	defer t.mu.Unlock()
 	for _, l := range t.coveringLocked(k) {
-		if l.token == token && l.who == who {
-			if timeout > 0 {
-				l.timeout = timeout
-			}
-			l.expires = t.clock.Now().Add(l.timeout)
+		if l.token == token && l.Who == who {
+			l.timeout = cmp.Or(timeout, l.timeout)
+			l.expires = t.o.Clock.Now().Add(l.timeout)
 			c := *l
-			return &c
+			t.mu.Unlock()
+			return &c, t.store(ctx, l)
 		}
 	}
-	return nil
+	t.mu.Unlock()
+	return nil, nil //nolint:nilnil // as said above
+}
+
+// list describes the locks for 'strake lock list'.
+func (t *lockTable) list() (list []api.Lock) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for k, locks := range t.byKey {
+		for _, l := range locks {
+			x := api.Lock{Volume: k.volume, Path: cmp.Or(k.path, "/"), Type: "write", End: -1, Door: doorName, Client: l.Name, Expires: l.expires}
+			if l.shared {
+				x.Type = "read"
+			}
+			list = append(list, x)
+		}
+	}
+	return list
 }
 
 func uuid() string {

@@ -4,9 +4,11 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/strakefs/strake/internal/auth/iam"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/door/httpdoor"
 	"github.com/strakefs/strake/internal/vfs"
 )
 
@@ -127,6 +129,52 @@ func TestLocksAcrossDoors(t *testing.T) {
 	r.want(204, "UNLOCK", "/f", "", "Lock-Token: "+token)
 	f.Close()
 	r.want(204, "PUT", "/f", "y")
+}
+
+// A lock outlasts its server, unless it was released, or its credential has ended meanwhile.
+func TestLocksAfterRestart(t *testing.T) {
+	r := newRig(t)
+	r.user(iam.User{Name: "eve", Policies: []string{iam.Administrator}})
+	token := r.locked("/kept", "exclusive")
+	r.want(204, "UNLOCK", "/released", "", "Lock-Token: "+r.locked("/released", "exclusive"))
+	r.as("eve").locked("/revoked", "exclusive")
+	r.stop()
+	if err := r.users.DeleteUser(t.Context(), "eve"); err != nil {
+		t.Fatal(err)
+	}
+	r.start(&httpdoor.Network{})
+	if list := r.door.Locks(); len(list) != 1 || list[0].Path != "/kept" || list[0].Client != "root" {
+		t.Errorf("%+v", list)
+	}
+	if _, err := flocked(t, r, "/kept", vfs.LockRead); fsapi.KindOf(err) != fsapi.WouldBlock {
+		t.Errorf("a program gets the lock: %v", err)
+	}
+	if text := r.as("root").want(200, "LOCK", "/kept", "", "If: ("+token+")"); !strings.Contains(text, "me &amp; you") {
+		t.Error(text)
+	}
+}
+
+// A lock moves to a file that another door puts at its path, and ends for all doors at its timeout.
+func TestLockFollowsItsPathAndExpires(t *testing.T) {
+	r := newRig(t)
+	token := r.locked("/f", "exclusive")
+	if _, err := r.fs.Batch(t.Context(), fsapi.Root, []vfs.Op{{Kind: vfs.OpPut, Path: "/new", Mode: 0o644}, {Kind: vfs.OpRename, Path: "/new", To: "/f"}}); err != nil {
+		t.Fatal(err)
+	}
+	await := func(want fsapi.Kind) {
+		for deadline := time.Now().Add(time.Minute); ; time.Sleep(10 * time.Millisecond) {
+			f, err := flocked(t, r, "/f", vfs.LockRead)
+			if f.Close(); fsapi.KindOf(err) == want {
+				return
+			}
+			if time.Now().After(deadline) {
+				t.Fatalf("a program's lock: %v, want %v", err, want)
+			}
+		}
+	}
+	await(fsapi.WouldBlock)
+	r.want(200, "LOCK", "/f", "", "If: ("+token+")", "Timeout: Second-1")
+	await(fsapi.Other)
 }
 
 func TestIfHeader(t *testing.T) {

@@ -108,7 +108,7 @@ func (q *request) delete() error {
 	}
 	r := &remover{q: q}
 	if r.remove(p) {
-		q.d.locks.release(p.key())
+		q.d.locks.release(q.ctx, p.key())
 	}
 	if err := p.fs.SyncDir(q.ctx, cred, p.dir.Ino); err != nil {
 		return err

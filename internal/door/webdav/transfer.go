@@ -233,6 +233,6 @@ func (t *transfer) leave() (bool, error) {
 			return false, err
 		}
 	}
-	t.d.locks.release(src.key())
+	t.d.locks.release(t.ctx, src.key())
 	return true, nil
 }

@@ -85,6 +85,10 @@ type rig struct {
 	other  vfs.FS
 	users  *iam.Table
 	access *access.Checker
+
+	options Options
+	door    *Door
+	stop    func()
 }
 
 func newRig(t *testing.T) *rig {
@@ -103,21 +107,38 @@ func newRigOn(t *testing.T, network *httpdoor.Network) *rig {
 	r.user(iam.User{Name: "ann", Uid: 1000, Gid: 1000})
 	v := volumes{"main": r.fs, "other": r.other}
 	r.access = access.New(v, "main")
+	r.options = Options{
+		Users: r.users, Tokens: tokens{"r": {Role: access.RoleRead}, "w": {Role: access.RoleWrite}}, Access: r.access,
+		Clock: clock.Real, Log: slog.New(slog.DiscardHandler), Records: &records{m: map[string][]byte{}},
+		OpenLocal: r.access.Open,
+	}
+	r.start(network)
+	return r
+}
+
+// start starts a door, after it has stopped the one before.
+func (r *rig) start(network *httpdoor.Network) {
+	t := r.t
+	if r.stop != nil {
+		r.stop()
+	}
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := New(Options{
-		Users: r.users, Tokens: tokens{"r": {Role: access.RoleRead}, "w": {Role: access.RoleWrite}}, Access: r.access,
-		Clock: clock.Real, Log: slog.New(slog.DiscardHandler),
-	}).Serve(httpdoor.Listener{Listener: l, Network: network}, nil)
-	t.Cleanup(func() {
+	r.door = New(r.options)
+	if err := r.door.Start(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	d, s := r.door, r.door.Serve(httpdoor.Listener{Listener: l, Network: network}, nil)
+	r.stop = sync.OnceFunc(func() {
 		if err := s.Shutdown(context.Background()); err != nil {
 			t.Error(err)
 		}
+		d.Close()
 	})
+	t.Cleanup(r.stop)
 	r.base = "http://" + l.Addr().String()
-	return r
 }
 
 func (r *rig) user(u iam.User) {

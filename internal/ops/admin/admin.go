@@ -19,6 +19,7 @@ import (
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/door/rest"
+	"github.com/strakefs/strake/internal/door/webdav"
 	"github.com/strakefs/strake/internal/ops/grants"
 	"github.com/strakefs/strake/internal/store/backup"
 	"github.com/strakefs/strake/internal/store/datadir"
@@ -127,6 +128,7 @@ func New(o Options) *API {
 type Doors struct {
 	Audit   leader.AuditLog
 	Lockers func() []Locker // of the open doors
+	WebDAV  *webdav.Door
 	// URLs returns where clients reach the REST door, the best first; nil if it is not on the network.
 	URLs func() []string
 	// RefuseMounted fails with fsapi.Busy while a volume is mounted, here or by a client.
@@ -137,7 +139,7 @@ type Doors struct {
 func (a *API) Endpoints(d Doors) []rest.Endpoint {
 	const read, write, admin = rest.RoleRead, rest.RoleWrite, rest.RoleAdmin
 	locks, server := a.locks, a.server
-	locks.lockers, server.audit, server.urls = d.Lockers, d.Audit, d.URLs
+	locks.lockers, locks.webdav, server.audit, server.urls = d.Lockers, d.WebDAV, d.Audit, d.URLs
 	deleteVolume := func(ctx context.Context, req api.VolumeDelete) (api.Empty, error) {
 		if err := a.snapshots.checkVolumeDeletion(ctx, req.Name); err != nil {
 			return api.Empty{}, err

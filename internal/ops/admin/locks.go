@@ -11,6 +11,7 @@ import (
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/session"
+	"github.com/strakefs/strake/internal/door/webdav"
 	"github.com/strakefs/strake/internal/store/volumes"
 	"github.com/strakefs/strake/internal/vfs"
 )
@@ -28,6 +29,7 @@ type lockAdmin struct {
 	volumes *volumes.Table
 	routes  *route.Table
 	lockers func() []Locker
+	webdav  *webdav.Door
 }
 
 func (h *lockAdmin) listLocks(ctx context.Context, req api.Named) (api.Locks, error) {
@@ -51,6 +53,13 @@ func (h *lockAdmin) listLocks(ctx context.Context, req api.Named) (api.Locks, er
 		}
 		l.ProxiedOwner = nil
 		out.Locks = append(out.Locks, l)
+	}
+	// That door knows the holders, and has locks of directories, too.
+	out.Locks = slices.DeleteFunc(out.Locks, func(l api.Lock) bool { return l.Door == "webdav" })
+	for _, l := range h.webdav.Locks() {
+		if req.Name == "" || l.Volume == req.Name {
+			out.Locks = append(out.Locks, l)
+		}
 	}
 	slices.SortFunc(out.Locks, func(a, b api.Lock) int {
 		return cmp.Or(cmp.Compare(a.Volume, b.Volume), cmp.Compare(a.Path, b.Path), cmp.Compare(a.Start, b.Start), cmp.Compare(a.Client, b.Client),
@@ -127,7 +136,10 @@ func describeOwner(o vfs.LockOwner, lockers []Locker) (door, client string) {
 }
 
 func (h *lockAdmin) freeLocks(ctx context.Context, req api.Named) (out api.LocksFreed, err error) {
-	known := false
+	if out.Freed, err = h.webdav.FreeLocks(ctx, req.Name); err != nil {
+		return out, err
+	}
+	known := out.Freed > 0
 	for _, k := range h.lockers() {
 		n, ok := k.FreeLocks(req.Name)
 		out.Freed += n

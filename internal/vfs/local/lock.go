@@ -18,7 +18,7 @@ import (
 const lockEnd = math.MaxInt64
 
 // LockTable holds the POSIX byte-range locks and flocks of a volume, for all doors. No two owners hold conflicting
-// locks of the same kind. It lives in memory only: clients reclaim their locks after a restart. Safe for concurrent use.
+// locks of the same kind, or where one is of both kinds. It lives in memory only: clients reclaim their locks after a restart. Safe for concurrent use.
 type LockTable struct {
 	mu           sync.Mutex
 	inodes       map[fsapi.Ino]*inodeLocks
@@ -97,12 +97,17 @@ func locksConflict(l *vfs.Lock, o *vfs.Lock) bool {
 
 // findConflict returns a lock that blocks l, or nil.
 func (il *inodeLocks) findConflict(l *vfs.Lock) *vfs.Lock {
-	if l.Flock {
-		for i := range il.flock {
-			if h := &il.flock[i].Lock; locksConflict(h, l) {
-				return h
+	for i := range il.flock {
+		switch h := &il.flock[i].Lock; {
+		case l.Flock && locksConflict(h, l):
+			return h
+		case !l.Flock && h.OfBothKinds():
+			if r := h.AsRange(); locksConflict(&r, l) {
+				return &r
 			}
 		}
+	}
+	if l.Flock && !l.OfBothKinds() {
 		return nil
 	}
 	for i := range il.posix {

@@ -299,7 +299,7 @@ func (nc *NFSClients) completeReclaim(ctx context.Context, e *vfs.Enrollment) er
 // notifyBlockersLocked notifies the doors of the clients whose locks conflict with l, and reports whether there are
 // any. REQUIRES nc.mu.
 func (nc *NFSClients) notifyBlockersLocked(il *inodeLocks, l *vfs.Lock) bool {
-	if il.clients == nil || l.Flock {
+	if il.clients == nil || l.Flock && !l.OfBothKinds() {
 		return false
 	}
 	var notified []fsapi.ClientID

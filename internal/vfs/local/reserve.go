@@ -23,7 +23,8 @@ func (t *LockTable) isReserved(ino fsapi.Ino) bool {
 
 // blockedByGrace reports whether l is a new lock on a reserved inode. REQUIRES t.mu.
 func (t *LockTable) blockedByGrace(il *inodeLocks, l *vfs.Lock) bool {
-	return len(t.reservations) > 0 && !l.Flock && !l.Reclaim && l.Type != vfs.LockNone && t.isReserved(il.ino) && !il.alreadyHeld(l)
+	return len(t.reservations) > 0 && !l.Reclaim && l.Type != vfs.LockNone && t.isReserved(il.ino) &&
+		(l.OfBothKinds() || !l.Flock && !il.alreadyHeld(l))
 }
 
 // alreadyHeld reports whether a POSIX lock adds nothing to what its owner has. A grace period may begin while others hold locks, and

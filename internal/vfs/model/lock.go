@@ -149,12 +149,15 @@ func conflict(held, l vfs.Lock) bool {
 
 // refuses finds the first lock on n that refuses l.
 func (n *node) refuses(l vfs.Lock) (vfs.Lock, bool) {
-	if l.Flock {
-		for _, held := range n.flocks {
-			if conflict(held.lock, l) {
-				return held.lock, true
-			}
+	for _, held := range n.flocks {
+		if l.Flock && conflict(held.lock, l) {
+			return held.lock, true
 		}
+		if r := held.lock.AsRange(); held.lock.OfBothKinds() && conflict(r, l) {
+			return r, true
+		}
+	}
+	if l.Flock && !l.OfBothKinds() {
 		return vfs.Lock{}, false
 	}
 	for _, held := range n.locks {

@@ -23,6 +23,7 @@ func lockTests() []test {
 		{"lock/wait is interrupted", lockInterrupted},
 		{"lock/deadlock", lockDeadlock},
 		{"flock/shared and exclusive", flockShare},
+		{"flock/of both kinds", flockOfBothKinds},
 		{"flock/ends with its handle", flockClose},
 		{"flock/moves to the handle it is taken through again", flockMoves},
 		{"flock/does not see POSIX locks", flockApart},
@@ -248,6 +249,27 @@ func (l locker) flock(t vfs.LockType) vfs.Lock {
 	k := l.lock(t, 0, math.MaxInt64)
 	k.Flock = true
 	return k
+}
+
+func flockOfBothKinds(e *env) {
+	f := e.file(root, "f", 0o644)
+	a, b := e.locker(f, 1), e.locker(f, 2)
+	both := func(t vfs.LockType) error {
+		l := a.flock(t)
+		l.Start = vfs.BothKinds
+		return a.h.SetLock(e.ctx, l, false)
+	}
+	b.set(vfs.LockRead, 100, 100, false)
+	e.fails(fsapi.WouldBlock, both(vfs.LockWrite))
+	e.ok(both(vfs.LockRead))
+	b.set(vfs.LockWrite, 7, 7, true)
+	b.set(vfs.LockNone, 100, 100, false)
+	e.ok(both(vfs.LockWrite))
+	b.free("ww")
+	e.fails(fsapi.WouldBlock, b.h.SetLock(e.ctx, b.flock(vfs.LockRead), false))
+	done := b.wait(e.ctx, b.lock(vfs.LockRead, 0, 0))
+	e.ok(both(vfs.LockNone))
+	e.ok(e.soon(done))
 }
 
 func flockShare(e *env) {
