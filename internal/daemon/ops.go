@@ -86,8 +86,9 @@ func (s *server) startOps() {
 
 func (s *server) startNotices(ctx context.Context) error {
 	st := s.store
+	self, _ := s.stack.nodes.Table.Leader()
 	return s.stack.notices.Start(ctx, health.NoticeOptions{
-		Node: &st.Node, Settings: s.live, Drives: st.Drives, Upkeep: st.Upkeep, Backups: st.Backups, Jobs: s.stack.admin.Jobs,
+		Node: &st.Node, Name: self.Name, Settings: s.live, Drives: st.Drives, Upkeep: st.Upkeep, Backups: st.Backups, Jobs: s.stack.admin.Jobs,
 		Problems: s.checker().Problems, Certificates: s.certificates, Run: st.Run, ChangeSettings: s.stack.nodes.ChangeSettings,
 	})
 }

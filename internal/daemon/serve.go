@@ -231,6 +231,7 @@ func (s *server) start(ctx context.Context, out io.Writer) error {
 	if s.audit, err = s.openAudit(); err != nil {
 		return err
 	}
+	s.background("copies of state files", leader.NewStateFiles(s.stack.nodes).Run)
 	s.background("copies of the audit log", leader.AuditLog{Nodes: s.stack.nodes, Log: s.audit}.Run)
 	if s.store.Follower == nil {
 		if err := s.openSessions(ctx); err != nil {

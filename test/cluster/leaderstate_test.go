@@ -1,8 +1,10 @@
 package cluster
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
+	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -13,6 +15,7 @@ import (
 
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/test/harness"
+	"github.com/strakefs/strake/test/netfs"
 )
 
 // threeVoters returns the nodes of a new cluster with all doors, the leader first.
@@ -46,8 +49,9 @@ func (m *machine) moveLeader() {
 	})
 }
 
-// TestAuditOutlastsLeaders: the audit log has each event once and in order, after a move and after the leader's death.
-func TestAuditOutlastsLeaders(t *testing.T) {
+// TestStateOutlastsLeaders: the audit log, notices, the last drill and WebDAV locks are there after a move, and after
+// the leader's death.
+func TestStateOutlastsLeaders(t *testing.T) {
 	n := newNetwork(t)
 	all := threeVoters(n)
 	shown := func(m *machine) (list []string) {
@@ -57,7 +61,39 @@ func TestAuditOutlastsLeaders(t *testing.T) {
 		return list
 	}
 	all[0].run("mkdir", "/first")
+	all[0].run("put", n.file(100), "/first/doc")
+	all[0].run("drill", "--without", all[2].host)
+	drill := told[api.Status](all[0], "status").Drill
+	token := told[api.Token](all[0], "token", "create", "office", "--role", "write").Secret
+	const lockInfo = `<lockinfo xmlns="DAV:"><lockscope><exclusive/></lockscope><locktype><write/></locktype></lockinfo>`
+	lock := func(m *machine) (status string) {
+		status, _ = web{m, ""}.ask("-X", "LOCK", "-H", "Authorization: Bearer "+token, "--data-binary", lockInfo, "http://127.0.0.1:7422/first/doc")
+		return status
+	}
+	if status := lock(all[2]); status != "200" {
+		t.Fatal("LOCK: ", status)
+	}
+	kept := func(when string, m *machine) {
+		t.Helper()
+		if out := m.run("lock", "list"); !strings.Contains(out, "webdav token/office, until") || lock(m) != "423" {
+			t.Errorf("%s, the WebDAV lock is gone: %s", when, out)
+		}
+		dial := func(ctx context.Context) (net.Conn, error) { return m.dial(ctx, m.address+":2049") }
+		if held, err := (netfs.NFS{Export: netfs.Export{Root: "/", Dial: dial}}).Locked("/first/doc"); !held || err != nil {
+			t.Errorf("%s, NLM does not see the WebDAV lock: %v", when, err)
+		}
+		text, _ := m.try("status", "--json") // it fails with a node down
+		var s api.Status
+		if err := json.Unmarshal([]byte(text), &s); err != nil || s.Drill == nil || !s.Drill.Ended.Equal(drill.Ended) {
+			t.Errorf("%s, the drill is gone: %s", when, text)
+		}
+		m.prints(" times, last as", "notice", "list") // it counts the starts of all leaders
+		if out := m.run("notice", "list"); strings.Contains(out, "did not shut down cleanly") {
+			t.Errorf("%s, another node's notices pass for those of a killed server: %s", when, out)
+		}
+	}
 	all[1].moveLeader()
+	kept("after a move", all[1])
 	all[0].run("mkdir", "/second")
 	want := []string{"mkdir /second", "mkdir /first", "mkdir /before-the-cluster"}
 	if got := shown(all[2]); !slices.Equal(got, want) {
@@ -72,6 +108,12 @@ func TestAuditOutlastsLeaders(t *testing.T) {
 	all[1].kill()
 	if got := shown(all[2]); !slices.Equal(got, want) {
 		t.Errorf("after the leader's death: %q", got)
+	}
+	last, _ := n.home(all...)
+	kept("after the leader's death", last)
+	last.run("lock", "free", "token/office")
+	if status := lock(last); status != "200" {
+		t.Error("LOCK after lock free: ", status)
 	}
 	if out := all[0].run("audit"); !strings.Contains(out, "audit log of node "+all[1].host+" cannot be read") {
 		t.Errorf("the dead node is not named:\n%s", out)

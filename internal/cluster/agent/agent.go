@@ -50,6 +50,7 @@ type Agent struct {
 	dirs    *driveDirs
 	replica *replica // nil: the node is not a voter
 	roster  roster
+	copies  leaderCopies
 	direct  *directIO
 	tasks   *tasks // set by run
 	proxy   *forward.Proxy
@@ -339,8 +340,8 @@ func (c *leaderCalls) Call(ctx context.Context, q *rpc.Call) (rpc.Reply, error) 
 		return c.l.parts.ask(ctx, q)
 	case peer.OpStagedRead, peer.OpStagedRelease, peer.OpStagedFlush:
 		return c.l.direct.answer(ctx, q)
-	case peer.OpAuditAppend, peer.OpAuditSearch:
-		return answerAudit(&c.l.Node, q)
+	case peer.OpAuditAppend, peer.OpAuditSearch, peer.OpStateFile:
+		return c.l.copies.answer(c.l, q)
 	case peer.OpReach:
 		return peer.EncodeReply(answerReach(ctx, c.l.search.finder, q))
 	case peer.OpTask:

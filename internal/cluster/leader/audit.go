@@ -27,8 +27,8 @@ type AuditLog struct {
 	Log   *audit.Log // the leader's own; nil: off
 }
 
-// keepsAudit reports whether a member gets a copy. A witness must not learn the names of files.
-func keepsAudit(m *member.Member) bool { return m.Voter && !m.Leader && m.Trusted() }
+// keepsCopies reports whether a member gets copies of the leader's files. A witness must not learn the names of files.
+func keepsCopies(m *member.Member) bool { return m.Voter && !m.Leader && m.Trusted() }
 
 // Run keeps the copies current until ctx ends.
 func (a AuditLog) Run(ctx context.Context) error {
@@ -41,7 +41,7 @@ func (a AuditLog) Run(ctx context.Context) error {
 	for {
 		for _, m := range a.Nodes.Table.Members() {
 			p := a.Nodes.Peer(m.NodeID)
-			if p == nil || !keepsAudit(&m) {
+			if p == nil || !keepsCopies(&m) {
 				continue
 			}
 			if _, is := running.LoadOrStore(m.NodeID, true); !is {
@@ -80,7 +80,7 @@ func (a AuditLog) copyTo(ctx context.Context, p *Peer) error {
 	for {
 		ending, grown := ctx.Err() != nil, tail.Grown()
 		lines, err := tail.Read()
-		if m := a.Nodes.Member(p.Number); err != nil || !keepsAudit(&m) || ending && len(lines) == 0 {
+		if m := a.Nodes.Member(p.Number); err != nil || !keepsCopies(&m) || ending && len(lines) == 0 {
 			return err
 		}
 		if len(lines) == 0 {

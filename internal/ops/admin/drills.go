@@ -66,7 +66,7 @@ func NewDrills(opts DrillOptions) *Drills {
 	o := drill.Options{
 		Engine: opts.Engine, Meta: opts.Meta, Keys: n.Keys, Layout: d.layout, OwnKeys: d.ownKeys, SharedKeyring: d.sharedKeyring,
 		Survival: opts.Survival,
-		FS:       n.FS, Scratch: filepath.Join(n.Dir.Path, "drill"), File: filepath.Join(n.Dir.Path, "drill.json"),
+		FS:       n.FS, Scratch: filepath.Join(n.Dir.Path, "drill"), File: n.Dir.Drill(),
 		Sample: int64(c.Sample), Download: int64(c.Download), Every: c.Every, Without: c.Without, Clock: n.Clock, Log: n.Log,
 	}
 	if n.Config.Engine.Bucket() {

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"maps"
 	"os"
-	"path/filepath"
 	"reflect"
 	"slices"
 	"sync"
@@ -166,6 +165,7 @@ func (l *noticeLog) failing() map[string]error {
 // NoticeOptions are what Notices watch.
 type NoticeOptions struct {
 	Node     *datadir.Node // the log is closed with it
+	Name     string        // of this node; "": it is in no cluster
 	Settings *config.Live
 	Drives   *drives.Table
 	Upkeep   *upkeep.Upkeep
@@ -185,7 +185,7 @@ func (n *Notices) Start(ctx context.Context, o NoticeOptions) error {
 	if _, err := noticeReceivers(&node.Config.Notify); err != nil {
 		return err
 	}
-	book := notice.Open(notice.Options{FS: node.FS, Path: filepath.Join(node.Dir.Path, "notices"), Clock: node.Clock, Log: node.Log})
+	book := notice.Open(notice.Options{FS: node.FS, Path: node.Dir.Notices(), Node: o.Name, Clock: node.Clock, Log: node.Log})
 	node.OnClose(func() error { _ = book.Close(); return nil }) // which logs it: a stop does not fail for it
 	current := &noticeLog{book: book, dataDir: node.Dir.Path, o: o, ctx: ctx}
 	_, _ = current.follow() // Problems reports the error

@@ -37,6 +37,7 @@ const (
 type Options struct {
 	FS    osfs.FS
 	Path  string // of the file
+	Node  string // this one in its cluster, whose other nodes may have written the file; "": there is none
 	Clock clock.Clock
 	Log   *slog.Logger
 	Keep  int // most notices; 0: 1000. What is so now is kept beyond that
@@ -59,9 +60,10 @@ type Book struct {
 
 // file is what is on disk.
 type file struct {
-	Form      int                  `json:"form"`    // 1
-	Running   bool                 `json:"running"` // a server has it open, or was killed
-	Last      uint64               `json:"last"`    // id
+	Form      int                  `json:"form"`           // 1
+	Running   bool                 `json:"running"`        // a server has it open, or was killed
+	Node      string               `json:"node,omitempty"` // of that server
+	Last      uint64               `json:"last"`           // id
 	Receivers map[string]time.Time `json:"receivers,omitempty"`
 	Notices   []*Notice            `json:"notices"`
 }
@@ -86,7 +88,7 @@ func Open(o Options) *Book {
 			o.Log.Warn("cannot decode the notice log; it was moved aside", "file", o.Path+".bad")
 		}
 	default:
-		b.killed, b.last, b.since = f.Running, f.Last, f.Receivers
+		b.killed, b.last, b.since = f.Running && (f.Node == "" || f.Node == o.Node), f.Last, f.Receivers
 		b.list = slices.DeleteFunc(f.Notices, func(n *Notice) bool { return n == nil })
 	}
 	_ = b.Save() // which logs it, and is tried again
@@ -124,7 +126,7 @@ func (b *Book) save(running bool) error {
 		b.mu.Unlock()
 		return nil
 	}
-	text, err := json.Marshal(&file{Form: fileForm, Running: running, Last: b.last, Receivers: b.since, Notices: b.list})
+	text, err := json.Marshal(&file{Form: fileForm, Running: running, Node: b.o.Node, Last: b.last, Receivers: b.since, Notices: b.list})
 	b.changed = false
 	b.mu.Unlock()
 	if err == nil {

@@ -51,6 +51,15 @@ func (l Layout) Audit() string { return filepath.Join(l.Path, "audit.log") }
 // History is the file with the figures of the past days.
 func (l Layout) History() string { return filepath.Join(l.Path, "history") }
 
+// Notices is the file with the notices, and who was told of them.
+func (l Layout) Notices() string { return filepath.Join(l.Path, "notices") }
+
+// Drill is the file with the result of the last drill.
+func (l Layout) Drill() string { return filepath.Join(l.Path, "drill.json") }
+
+// StateFiles are the files that the leader of a cluster copies to the other voters, the smallest first.
+func (l Layout) StateFiles() []string { return []string{l.Drill(), l.Notices(), l.History()} }
+
 // Reserve is the directory whose files hold disk space for when the disk is full.
 func (l Layout) Reserve() string { return filepath.Join(l.Path, "reserve") }
 
