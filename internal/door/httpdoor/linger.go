@@ -10,10 +10,10 @@ import (
 
 // lingerOnRefusal lets the client of an upload that is refused halfway read the answer. Closing a socket with unread
 // data resets the connection, so a server must close in stages (RFC 9112, 9.6). net/http does, but not for requests with
-// "Expect: 100-continue", which S3 clients and curl add to large uploads.
+// "Expect: 100-continue", which S3 clients and curl add to large uploads, or with "Connection: close".
 func lingerOnRefusal(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.ProtoMajor != 1 || r.ContentLength == 0 || r.Header.Get("Expect") == "" {
+		if r.ProtoMajor != 1 || r.ContentLength == 0 || r.Header.Get("Expect") == "" && !r.Close {
 			next.ServeHTTP(w, r)
 			return
 		}
