@@ -141,6 +141,9 @@ func printCluster(w io.Writer, v *api.Cluster) {
 		if n.AdminState != "" {
 			state += ", " + n.AdminState
 		}
+		if n.Slow != "" {
+			state += ", slow"
+		}
 		since := ""
 		if n.Since != nil {
 			since = when(*n.Since)
@@ -159,6 +162,9 @@ func printCluster(w io.Writer, v *api.Cluster) {
 		}
 		if n.ClockAhead.Abs() >= time.Minute {
 			fmt.Fprintf(w, "%s: its clock is off by %v\n", n.Name, n.ClockAhead.Abs())
+		}
+		if n.Slow != "" {
+			fmt.Fprintf(w, "%s: %s\n", n.Name, n.Slow)
 		}
 		if n.Strain != "" {
 			fmt.Fprintf(w, "%s: %s\n", n.Name, n.Strain)

@@ -81,7 +81,7 @@ var layers = []layer{
 	{pkg: "backend/blob/upkeep/job"},
 	{pkg: "backend/blob/damage", imports: "backend/meta"},
 	{pkg: "backend/blob/redundancy", imports: "backend/blob backend/meta backend/kv"},
-	{pkg: "backend/blob", imports: "backend/blob/* backend/drive backend/erasure"},
+	{pkg: "backend/blob", imports: "backend/blob/* backend/drive backend/drive/hedge backend/erasure"},
 	{pkg: "backend/blob/blobtest", imports: "backend/blob backend/drive", support: true},
 	{pkg: "backend/blob/segment", imports: "backend/blob/frame backend/blob/chunker"},
 	{pkg: "backend/blob/cache", imports: "backend/blob/slab"},

@@ -28,7 +28,7 @@ import (
 func (s *stack) openNodes(ctx context.Context, _ datadir.Mode) (err error) {
 	st := s.store
 	o := leader.Options{
-		Node: &st.Node, Meta: st.Meta, Incarnation: st.Incarnation, Settings: s.settings,
+		Node: &st.Node, Meta: st.Meta, Space: st.Space, Incarnation: st.Incarnation, Settings: s.settings,
 		Drives: func() *drives.Manager { return st.DriveManager },
 		Blob:   func() *blob.Store { return st.Blob },
 		Upkeep: func() *upkeep.Upkeep { return st.Upkeep },

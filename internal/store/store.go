@@ -247,7 +247,7 @@ func (n *Store) OpenData(ctx context.Context, mode datadir.Mode, nodes drives.No
 	n.Damage = n.openDamage(ctx)
 	sizes := n.Config.MemorySizes()
 	o := blob.Options{
-		Index: n.Meta, Keys: n.blobKeys(), Drives: n.Drives.Set,
+		Index: n.Meta, Keys: n.blobKeys(), Drives: n.Drives.Set, Speeds: n.Drives.Speeds,
 		CacheBytes: sizes.Chunks, SegmentBytes: sizes.Segment, JournalMaxBytes: int(n.Config.Journal.Max),
 		InlineMaxBytes: int(n.Config.Write.Inline), Workers: sizes.Workers, PrefetchBytes: sizes.Prefetch, MaxImages: segmentBuffers(&n.Config),
 		ShardBufferBytes: n.Config.Buffer(blob.DefaultShardBufferBytes, 16<<20), ErasureBytes: n.Config.Buffer(erasure.DefaultMemory, 4<<20),
@@ -262,7 +262,7 @@ func (n *Store) OpenData(ctx context.Context, mode datadir.Mode, nodes drives.No
 		Sync: func(ctx context.Context) error { return n.Volumes.Sync(ctx) },
 	}
 	if l := n.o.Leader; l != nil {
-		o.MinNodes, o.Node, backups.Term = l.Apart, "//"+l.Name, l.Term // in its own site and rack
+		o.MinNodes, o.Node, backups.Term = l.Apart, l.Position(), l.Term
 	}
 	if cluster, ok := nodes.(interface{ Crew() blob.WorkerPool }); ok {
 		o.WorkerPool = cluster.Crew()
@@ -291,6 +291,7 @@ func (n *Store) openDrives(ctx context.Context, mode datadir.Mode, nodes drives.
 		Node: &n.Node, Meta: n.Meta, Engine: n.Engine, Space: n.Space, Trace: n.Trace, Nodes: nodes,
 		Started: n.Started, OpenedAt: n.openedAt, Incarnation: n.Incarnation, Shared: n.IsShared(), Follower: n.Follower != nil,
 		CheckDismiss: func(ctx context.Context, id fsapi.DriveID) error { return n.o.CheckDismiss(ctx, n, id) },
+		NodesNeeded:  func(want []fsapi.CopySpec, tier string) int { return blob.NodesNeeded(n.Blob, want, tier) },
 		TookOver: func(why string) {
 			if n.Backups != nil {
 				n.Backups.NewEpoch(why)

@@ -121,6 +121,9 @@ func tourOf(seed int, kind string) []string {
 	if kind == cluster && seed%32 == 16 {
 		return strings.Fields(fillVolume + "group-add volume-move trash-restore dirty-rename race-writes group-remove")
 	}
+	if kind == cluster && seed%64 == 32 {
+		return strings.Fields("put create slow-node put full-nodes read-all")
+	}
 	return strings.Fields([]string{
 		fillVolume + "restart trash-restore",
 		fillVolume + "evacuate replace-drive volume-delete",

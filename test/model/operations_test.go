@@ -183,6 +183,8 @@ var operations = []operation{
 
 	{name: "outage", feature: "disasters", weight: 1, stores: withDrives, door: canStore, draw: drawOutage, run: outage},
 	{name: "full-disk", feature: "disasters", weight: 1, stores: withDrives, door: can[putter], draw: drawFullDisk, run: fullDisk},
+	{name: "full-nodes", feature: "disasters", stores: []string{cluster}, draw: drawFullDisk, run: fullNodes},
+	{name: "slow-node", feature: "disasters", stores: []string{cluster}, door: can[putter], draw: drawFullDisk, run: slowNode},
 	{name: "wreck", feature: "disasters", stores: withDrives, door: canStore, via: can[lister], draw: drawWreck, run: wreck},
 	{name: "recover", feature: "disasters", door: canStore, via: can[lister], draw: drawRecovery, run: recoverStore},
 	{name: "add-drive", feature: "disasters", stores: oneMachine, draw: drawHow("", "rebalance"), run: addDrive},

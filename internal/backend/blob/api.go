@@ -66,6 +66,8 @@ type PlacementRequest struct {
 	// Avoid lists drives to exclude. SameCopy lists drives that already store parts of this copy: they are excluded
 	// too, and their failure domains are avoided.
 	Avoid, SameCopy []fsapi.DriveID
+	// Slow lists drives that are picked last among equally well separated ones.
+	Slow []fsapi.DriveID
 	// OtherTiers lists drives of other tiers that store the segment. Their failure domains are avoided too.
 	OtherTiers []fsapi.DriveID
 	// PreferNode is the node (drive.Info.Node) that has the data. One of its drives is picked first, if one is eligible

@@ -28,7 +28,7 @@ func (pi *partIO) FillCopy(ctx context.Context, seg *fsapi.Segment, spec fsapi.C
 	}
 	drives, err := pi.o.Drives.Place(ctx, PlacementRequest{
 		Tier: spec.Tier, Desired: len(slots), Min: 1, BytesPerDrive: driveBytes(spec, seg.Size), SameCopy: drivesOfCopy(c), OtherTiers: drivesOnOtherTiers(seg, c.Tier), Avoid: avoid,
-		RoundRobin: len(pi.dispatch.workersFor(ctx)) > 0,
+		RoundRobin: len(pi.dispatch.workersFor(ctx)) > 0, Slow: pi.o.slowDrives(""),
 	})
 	if err == nil {
 		err = pi.checkShardsCanReplace(seg, spec, c, drives)

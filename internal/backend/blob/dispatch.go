@@ -81,7 +81,7 @@ func (disp *dispatcher) delegate(ctx context.Context, seg *fsapi.Segment, plan f
 	if len(workers) == 0 {
 		return false
 	}
-	d := plan(&taskPlanner{pool: disp.o.WorkerPool, drives: disp.o.Drives, workers: workers, seg: seg})
+	d := plan(&taskPlanner{pool: disp.o.WorkerPool, drives: disp.o.Drives, workers: workers, slow: disp.o.slowDrives(""), seg: seg})
 	if d == nil {
 		return false
 	}

@@ -282,7 +282,7 @@ func bestOnNode(cands []candidate, node string) int {
 		mean += cands[i].free / float64(len(cands))
 	}
 	for i := range cands {
-		if c := &cands[i]; c.topology.Node == node && c.free >= mean-preferredNodeSlack && (best < 0 || c.key < cands[best].key) {
+		if c := &cands[i]; c.topology.Node == node && !c.slow && c.free >= mean-preferredNodeSlack && (best < 0 || c.key < cands[best].key) {
 			best = i
 		}
 	}
@@ -332,6 +332,16 @@ func (s *DriveSet) rebalanceWouldHelp(ctx context.Context, w PlacementRequest) b
 	return false
 }
 
+// countWritable returns how many drives of a tier are in a state to take segments.
+func (s *DriveSet) countWritable(tier string) (n int) {
+	for _, m := range s.members() {
+		if drive.State(m.state.Load()).Writable() && m.Info().Tier == tier {
+			n++
+		}
+	}
+	return n
+}
+
 // infos returns the Info of those drives that are attached.
 func (s *DriveSet) infos(ids []fsapi.DriveID) (list []drive.Info) {
 	for _, id := range ids {
@@ -373,6 +383,7 @@ type candidate struct {
 	topology *driveTopology
 	key      float64
 
+	slow   bool    // listed in PlacementRequest.Slow
 	stride float64 // virtual time between its round-robin picks
 	free   float64 // free fraction of its size
 }
@@ -398,7 +409,7 @@ func (s *DriveSet) eligibleDrives(ctx context.Context, w PlacementRequest) (cand
 			rejected.reasons = append(rejected.reasons, i.Name+" is being added or removed")
 			continue
 		}
-		cands = append(cands, candidate{entry: m, topology: i})
+		cands = append(cands, candidate{entry: m, topology: i, slow: slices.Contains(w.Slow, i.ID)})
 	}
 	results := s.measureAll(ctx, cands, w.BytesPerDrive)
 	fit := cands[:0]

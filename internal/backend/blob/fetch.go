@@ -95,10 +95,10 @@ func (s *Store) fetchAt(ctx context.Context, vol fsapi.VolumeID, ext *fsapi.Exte
 		}
 		return nil
 	}
-	err := s.fetchCopies(ctx, loc, w, out)
+	err := s.fetchCopies(ctx, loc, w, out, true)
 	if err != nil && ctx.Err() == nil {
 		s.locations.invalidate(loc.Segment) // the cached locations may be stale
-		err = s.fetchCopies(ctx, loc, w, out)
+		err = s.fetchCopies(ctx, loc, w, out, false)
 	}
 	return err
 }
@@ -123,15 +123,19 @@ func (s *Store) awaitDrives(ctx context.Context, id fsapi.SegmentID) bool {
 	return len(gone) > 0 && s.o.AwaitDrive(ctx, gone)
 }
 
-// fetchCopies tries a segment's sources in order, and reports the bad parts.
-func (s *Store) fetchCopies(ctx context.Context, loc fsapi.Location, w expectedFrame, out []byte) error {
+// fetchCopies tries a segment's sources in order, and reports the bad parts. If hedged, it waits for no slow drive.
+func (s *Store) fetchCopies(ctx context.Context, loc fsapi.Location, w expectedFrame, out []byte, hedged bool) error {
 	at, err := s.lookupSegment(ctx, loc.Segment)
 	if err != nil {
 		return err
 	}
 	var first error
 	var bad []BadPart
-	for _, src := range s.sources(loc.Segment, at, int(w.chunk[0])) {
+	all := s.sources(loc.Segment, at, int(w.chunk[0]))
+	if hedged {
+		s.hedger.hedgeReads(ctx, all)
+	}
+	for _, src := range all {
 		err := s.fetchFrom(ctx, src, loc, w, out)
 		if ctx.Err() != nil {
 			return err

@@ -63,8 +63,11 @@ func (b *Batch) flushOutput(mode Mode, st *fsapi.StoredData) error {
 		return err
 	}
 	for i, w := range b.out.segs {
-		err := w.wait()
-		if err == nil {
+		w, err := b.awaitSegment(w)
+		if b.out.segs[i] = w; err != nil {
+			return err
+		}
+		if err = w.wait(); err == nil {
 			err = parityLossError(w)
 		}
 		if err != nil {
@@ -156,7 +159,11 @@ func (b *Batch) retrySegment(old *segWriter, cause error) (*segWriter, error) {
 		}
 	}
 	b.store.o.Log.Warn("a drive failed while a segment was written; writing it again elsewhere", "segment", old.id, "err", cause)
-	w, err := b.beginSegment(old.off, bad)
+	w := &segWriter{b: b, want: b.class.Copies}
+	err := w.chooseTarget(old.off, bad)
+	if w.target.hasSpare = false; err == nil { // this is the last attempt
+		err = w.start()
+	}
 	if err != nil {
 		return nil, errors.Join(cause, err)
 	}

@@ -24,6 +24,7 @@ type Offload struct {
 	Segments     []fsapi.SegmentID // enough ids for all the data
 	SegmentBytes int64             // size limit of a segment
 	KeyVersion   fsapi.KeyVersion  // the key version to seal with
+	HasSpare     bool              // the flush may give up on a drive that stalls: the leader has others
 }
 
 // offloadTTL is how long the ids of an Offload are accepted. It is far below the age at which an unrecorded segment
@@ -51,7 +52,7 @@ func (s *Store) NewOffload(ctx context.Context, vol fsapi.VolumeID, c Class, siz
 	if err != nil {
 		return plan, nil, err
 	}
-	plan = Offload{Class: c, Copy: to.spec, Drives: to.drives, SegmentBytes: s.segmentLimit(c.Copies), KeyVersion: b.keyVersion}
+	plan = Offload{Class: c, Copy: to.spec, Drives: to.drives, SegmentBytes: s.segmentLimit(c.Copies), KeyVersion: b.keyVersion, HasSpare: to.hasSpare}
 	for range size/(plan.SegmentBytes/2) + 2 {
 		id, err := s.ids.next(false)
 		if err != nil {
@@ -64,6 +65,21 @@ func (s *Store) NewOffload(ctx context.Context, vol fsapi.VolumeID, c Class, siz
 		s.inbound.add(to.drives, node, -1)
 		b.Abort()
 	}, nil
+}
+
+// Discard has s delete in the background what a failed flush may have written: a node cannot, and a full drive cannot
+// wait for the orphan sweep. Nothing of the plan may ever be recorded.
+func (o *Offload) Discard(s *Store) {
+	for i, d := range o.Drives {
+		s.goBackground(func() {
+			ctx, cancel := context.WithCancel(s.ctx)
+			defer cancel()
+			defer time.AfterFunc(discardTimeout, cancel).Stop() // a deadline would count as a failure of the drive
+			for _, id := range o.Segments {
+				_ = d.Delete(ctx, blobName(id, o.Copy.K > 0, i)) // most do not exist, and the orphan sweep removes the rest
+			}
+		})
+	}
 }
 
 // inboundCounter counts the offloads whose bytes cross the network to each node. Safe for concurrent use.
@@ -177,7 +193,7 @@ type DuplicateFinder func(ctx context.Context, ids []fsapi.ChunkID) ([]fsapi.Chu
 const offloadStep = 8 << 20
 
 // StoreOffload writes pieces as segments according to the leader's plan. Adjacent pieces are chunked as one. It returns
-// fsapi.Busy if this node has another version of the volume's key.
+// fsapi.Busy if this node has another version of the volume's key, and a *StallError if it gave up on drives.
 func (s *Store) StoreOffload(ctx context.Context, vol fsapi.VolumeID, plan Offload, pieces []Piece, find DuplicateFinder) (*fsapi.StoredData, error) {
 	b := s.NewBatch(ctx, vol, plan.Class)
 	defer b.Abort()
@@ -281,5 +297,5 @@ func (o *Offload) nextSegment(bad []fsapi.DriveID) (fsapi.SegmentID, copyTarget,
 	}
 	id := o.Segments[0]
 	o.Segments = o.Segments[1:]
-	return id, copyTarget{o.Copy, o.Drives}, nil
+	return id, copyTarget{o.Copy, o.Drives, o.HasSpare}, nil
 }

@@ -85,7 +85,7 @@ func (o *batchOutput) reserveSlot(it *pendingChunk) (*frameSlot, error) {
 		}
 	}
 	if o.cur == nil {
-		w, err := o.b.beginSegment(o.b.sizeHint(), nil)
+		w, err := o.b.beginSegment(o.b.sizeHint())
 		if err != nil {
 			return nil, err
 		}

@@ -14,6 +14,8 @@ import (
 type copyTarget struct {
 	spec   policy.Copy
 	drives []drive.Drive
+	// hasSpare says that other drives could stand in for one that stalls.
+	hasSpare bool
 }
 
 // placeSegment picks drives for the first wanted copy that can be placed; upkeep writes the others later. If none can,
@@ -21,7 +23,7 @@ type copyTarget struct {
 func (s *Store) placeSegment(ctx context.Context, want []policy.Copy, size int64, bad []fsapi.DriveID, near string) (copyTarget, error) {
 	var errs []error
 	for _, c := range want {
-		to, err := s.placeCopy(ctx, want, c, size, PlacementRequest{Avoid: bad, PreferNode: near, InboundByNode: s.inbound.snapshot()})
+		to, err := placeAroundSlow(ctx, s, want, c, size, PlacementRequest{Avoid: bad, PreferNode: near, InboundByNode: s.inbound.snapshot()})
 		if err == nil {
 			return to, nil
 		}
@@ -39,7 +41,7 @@ func (s *Store) placeCopy(ctx context.Context, want []policy.Copy, c policy.Copy
 	pick := func(c policy.Copy) (to copyTarget, tolerance int, err error) {
 		w.Tier, w.Desired, w.Min, w.BytesPerDrive = c.Tier, c.Width(), c.WriteQuorum(), driveBytes(c, size)
 		drives, err := s.o.Drives.Place(ctx, w)
-		return copyTarget{c, drives}, nodeTolerance(c, partsByNode(drives)), err
+		return copyTarget{spec: c, drives: drives}, nodeTolerance(c, partsByNode(drives)), err
 	}
 	to, have, err := pick(c)
 	if err == nil && lacksParity(c, len(to.drives)) {
@@ -55,10 +57,15 @@ func (s *Store) placeCopy(ctx context.Context, want []policy.Copy, c policy.Copy
 	if have < need {
 		to, have, err = pick(interimReplicas(c, need))
 	}
-	if err == nil && have < need {
-		err = fsapi.Errorf(fsapi.NoDevice, "a segment must be on %d nodes, and drives of tier %s have room on %d: bring back unreachable nodes, or add drives", need+1, c.Tier, have+1)
+	if err != nil || have >= need {
+		return to, err
 	}
-	return to, err
+	// Callers wait for nodes that are unreachable, but not for room.
+	w.BytesPerDrive = 0
+	if reachable, err := s.o.Drives.Place(ctx, w); err == nil && len(partsByNode(reachable)) > need {
+		return to, fsapi.Errorf(fsapi.NoSpace, "a segment must be on %d nodes, and drives of tier %s have room on %d: delete something, or add drives", need+1, c.Tier, have+1)
+	}
+	return to, fsapi.Errorf(fsapi.NoDevice, "a segment must be on %d nodes, and drives of tier %s can take it on %d: bring back unreachable nodes, or add drives", need+1, c.Tier, have+1)
 }
 
 // driveBytes estimates the bytes that a segment of size bytes takes on each drive of a copy.

@@ -108,6 +108,11 @@ func (pi *partIO) promisedTolerance(want []policy.Copy, tier string) int {
 	return min(pi.nodesToSurvive(tier), nodes-1)
 }
 
+// NodesNeeded returns on how many nodes a new segment of s with the copies want must be, if its first copy is on tier.
+func NodesNeeded(s *Store, want []policy.Copy, tier string) int {
+	return s.promisedTolerance(want, tier) + 1
+}
+
 // interimReplicas returns replicas that stand in for c. They survive n node failures, and as many drive failures as c's
 // minimum.
 func interimReplicas(c policy.Copy, n int) policy.Copy {

@@ -50,10 +50,10 @@ type partWriter struct {
 	err          error
 }
 
-// beginSegment chooses drives, leaving out bad ones, and starts a segment.
-func (b *Batch) beginSegment(size int64, bad []fsapi.DriveID) (*segWriter, error) {
+// beginSegment chooses drives and starts a segment.
+func (b *Batch) beginSegment(size int64) (*segWriter, error) {
 	w := &segWriter{b: b, want: b.class.Copies}
-	err := w.chooseTarget(size, bad)
+	err := w.chooseTarget(size, nil)
 	if err == nil {
 		err = w.start()
 	}
@@ -66,6 +66,7 @@ func (w *segWriter) start() (err error) {
 	if w.key, err = b.store.keys.get(keyName{w.id, b.vol, b.keyVersion, b.cipher}); err != nil {
 		return err
 	}
+	w.timeWrites()
 	if w.target.spec.K > 0 {
 		w.img = b.newShardImage()
 	} else {
@@ -75,7 +76,7 @@ func (w *segWriter) start() (err error) {
 	return nil
 }
 
-// chooseTarget sets the segment's id, drives and limit.
+// chooseTarget sets the segment's id, limit and drives, leaving out bad ones.
 func (w *segWriter) chooseTarget(size int64, bad []fsapi.DriveID) (err error) {
 	b, s := w.b, w.b.store
 	if b.plan != nil {

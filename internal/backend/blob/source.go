@@ -38,7 +38,9 @@ type replicaSource struct {
 	id      fsapi.SegmentID
 	driveID fsapi.DriveID
 	d       drive.Drive // nil if the drive is not attached; see err
-	mu      sync.Mutex
+	// hasSpare says that another replica of its copy follows it, on a drive that is healthy and not slow.
+	hasSpare bool
+	mu       sync.Mutex
 	// err is the first failure; guarded by mu.
 	err error
 }
@@ -114,29 +116,37 @@ type shardSource struct {
 	r       *erasure.Reader
 	openErr error // set if r is nil
 
+	slow     []fsapi.DriveID
+	hasSpare bool // K of its shards are on healthy drives that are not slow
+	hedged   bool // it reconstructs rather than wait for a drive
+
 	mu  sync.Mutex
 	bad map[int]error // by shard; guarded by mu
 }
 
 func (pi *partIO) shardSource(id fsapi.SegmentID, size int64, c *fsapi.Placement) *shardSource {
-	h := &shardSource{s: pi, id: id, bytes: size, c: c}
-	h.r, h.openErr = pi.coder.Open(id, erasure.For(c.K, c.M, size), pi.shardOrder(c), h.readShard)
+	h := &shardSource{s: pi, id: id, bytes: size, c: c, slow: pi.o.slowDrives(pi.o.Node)}
+	order, quick := pi.shardOrder(c, h.slow)
+	h.hasSpare = quick > c.K || quick == c.K && len(h.slow) > 0
+	h.r, h.openErr = pi.coder.Open(id, erasure.For(c.K, c.M, size), order, h.readShard)
 	return h
 }
 
-// shardOrder returns the indexes of a copy's shards, those on healthy drives first.
-func (pi *partIO) shardOrder(c *fsapi.Placement) []int {
-	var healthy, unhealthy []int
+// shardOrder returns the indexes of a copy's shards, and how many of them come first because their drives are healthy and not slow.
+func (pi *partIO) shardOrder(c *fsapi.Placement, slow []fsapi.DriveID) (order []int, quick int) {
+	var healthy, lagging, unhealthy []int
 	for i, d := range c.Drives {
 		switch st := pi.o.Drives.State(d); {
 		case d == 0:
 		case st == drive.Suspect || !st.Readable():
 			unhealthy = append(unhealthy, i)
+		case slices.Contains(slow, d):
+			lagging = append(lagging, i)
 		default:
 			healthy = append(healthy, i)
 		}
 	}
-	return append(healthy, unhealthy...)
+	return slices.Concat(healthy, lagging, unhealthy), len(healthy)
 }
 
 // readShard is an erasure.ReadFunc.
@@ -145,6 +155,12 @@ func (s *shardSource) readShard(ctx context.Context, shard int, off int64, p []b
 	d, err := s.s.o.Drives.Drive(on)
 	if err != nil {
 		return unreachableError(on, err)
+	}
+	if s.hedged {
+		if slices.Contains(s.slow, on) {
+			return errStalled
+		}
+		d = s.s.hedger.timedForRead(d, on)
 	}
 	return readFull(ctx, d, ShardName(s.id, shard), off, p)
 }
@@ -243,9 +259,24 @@ func (pi *partIO) sources(id fsapi.SegmentID, at *segmentLocation, seed int) []s
 				healthy = append(healthy, r)
 			}
 		}
-		pi.preferFastest(healthy[first:])
+		quick := moveSlowBack(healthy[first:], pi.o.slowDrives(pi.o.Node))
+		pi.preferFastest(quick)
+		for n := range len(quick) - 1 {
+			quick[n].(*replicaSource).hasSpare = true
+		}
 	}
 	return append(append(healthy, asleep...), unhealthy...)
+}
+
+// moveSlowBack moves the replicas on slow drives to the back, and returns those before them.
+func moveSlowBack(replicas []segmentSource, slow []fsapi.DriveID) (quick []segmentSource) {
+	for i := len(replicas) - 1; i >= 0 && len(slow) > 0; i-- {
+		if last := len(replicas) - 1; slices.Contains(slow, replicas[i].(*replicaSource).driveID) {
+			replicas[i], replicas[last] = replicas[last], replicas[i]
+			replicas = replicas[:last]
+		}
+	}
+	return replicas
 }
 
 // preferFastest moves the replica that should respond soonest to the front.

@@ -89,13 +89,17 @@ func pathPrefixes(domain string) []string {
 	return append(list, strings.TrimSuffix(domain, "/"))
 }
 
-// bestSeparated returns the index of the candidate whose domains have the fewest parts. The lowest key breaks ties.
+// bestSeparated returns the index of the candidate whose domains have the fewest parts. Speed, then the lowest key, breaks ties.
 func (u *domainUsage) bestSeparated(cands []candidate) int {
 	best, load := 0, u.load(cands[0].topology.domains)
 	for i := 1; i < len(cands); i++ {
 		switch c := u.compare(cands[i].topology.domains, load); {
 		case c < 0:
 			best, load = i, u.load(cands[i].topology.domains)
+		case c == 0 && cands[i].slow != cands[best].slow:
+			if cands[best].slow {
+				best = i
+			}
 		case c == 0 && cands[i].key < cands[best].key:
 			best = i
 		}

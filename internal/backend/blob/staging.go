@@ -35,7 +35,7 @@ func (b *Batch) stageLastSegment() error {
 	if err != nil || !s.meetsWriteQuorum(spec, drives) {
 		return nil //nolint:nilerr // the bucket takes it
 	}
-	w := &segWriter{b: b, want: b.class.Copies, target: copyTarget{spec, drives}, limit: old.limit}
+	w := &segWriter{b: b, want: b.class.Copies, target: copyTarget{spec: spec, drives: drives}, limit: old.limit}
 	if w.id, err = s.ids.next(false); err != nil {
 		return err
 	}

@@ -80,6 +80,9 @@ type Options struct {
 	// replaces OnBadPart and read repair. It must not block.
 	ReportToLeader func(PartRef)
 
+	// Speeds, if set, makes the reads and writes of clients go around slow drives.
+	Speeds Speeds
+
 	// Heat, if set, counts the uses of segments: see Store.RecordAccess. Cache hits count too, so that the data is on a fast
 	// drive once it is evicted.
 	Heat *heat.Table
@@ -149,6 +152,7 @@ type partIO struct {
 	coder  *erasure.Coder
 	images *semaphore.Weighted // one token for each segment that is in memory to be copied
 
+	hedger   *hedger // nil in a Worker, which serves no client
 	dispatch *dispatcher
 	wasted   *wastedDownloads // nil in a Worker, which reads no bucket
 }
@@ -181,7 +185,7 @@ func New(o Options) (*Store, error) {
 	}
 	s.ids.clock, s.ids.rand, s.ids.issuedAt = o.Clock, o.Rand, make(map[fsapi.SegmentID]time.Time)
 	s.journal.ids, s.journal.grew, s.dispatch = &s.ids, make(chan struct{}, 1), newDispatcher(&s.o)
-	s.cache = cache.New(o.CacheBytes, s.pool)
+	s.cache, s.hedger = cache.New(o.CacheBytes, s.pool), newHedger(&s.o)
 	s.openedAt, s.wasted = o.Clock.Now(), &wastedDownloads{}
 	s.wasted.byTarget.MaxWait = MaxRetryWait
 	s.bucketBlocks.s = s

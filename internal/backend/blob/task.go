@@ -35,6 +35,7 @@ type WorkerPool interface {
 type WorkerNode struct {
 	Node    string
 	HasKeys bool // the node is trusted with the keys
+	Slow    bool // it gets only tasks that move little over its link
 }
 
 // TaskKind is what a task does. The values are sent between nodes.

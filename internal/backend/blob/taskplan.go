@@ -30,6 +30,7 @@ type taskPlanner struct {
 	pool    WorkerPool
 	drives  Drives
 	workers []WorkerNode
+	slow    []fsapi.DriveID
 	seg     *fsapi.Segment
 }
 
@@ -67,6 +68,9 @@ func spinsDown(s plannedPart) bool { return s.d.Info().Spindown }
 func (p *taskPlanner) newDraft(kind TaskKind, from *fsapi.Placement, sources []plannedPart, need int) *taskDraft {
 	if sources = slices.DeleteFunc(sources, lacksTickets); len(sources) < need {
 		return nil
+	}
+	if quick := slices.DeleteFunc(slices.Clone(sources), func(s plannedPart) bool { return slices.Contains(p.slow, s.d.Info().ID) }); len(quick) >= need {
+		sources = quick
 	}
 	d := &taskDraft{Task: Task{Kind: kind, Segment: *p.seg, From: PartSet{K: from.K, M: from.M}}, sources: sources, need: need}
 	d.Segment.Want, d.Segment.Copies = nil, nil
@@ -167,6 +171,9 @@ func (w *workload) add(a *assignment, size, sign int64) {
 	}
 }
 
+// slowLinkCost is how many times a byte counts that crosses the link of a slow node.
+const slowLinkCost = 16
+
 // assign picks the node and sources that minimize network traffic, and then balance the load. It returns nil if no node
 // can run the task.
 func (d *taskDraft) assign(workers []WorkerNode, w *workload, reaches func(from, to string) bool) (best *assignment) {
@@ -186,6 +193,9 @@ func (d *taskDraft) assign(workers []WorkerNode, w *workload, reaches func(from,
 				if s.node != h.Node {
 					a.networkBytes += s.Size
 				}
+			}
+			if h.Slow {
+				a.networkBytes *= slowLinkCost
 			}
 			if a.betterThan(best) {
 				best = &a

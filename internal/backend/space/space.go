@@ -5,6 +5,7 @@
 package space
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math"
@@ -47,6 +48,7 @@ type Budget struct {
 	o             Options
 	smallestDrive atomic.Int64 // bytes; 0: not known
 	trimAgain     atomic.Int64 // Unix nanoseconds before which no write waits for the journal
+	votersFull    atomic.Pointer[error]
 }
 
 // New makes a Budget. It does no I/O.
@@ -57,6 +59,22 @@ func (b *Budget) SetSmallestDrive(bytes int64) { b.smallestDrive.Store(bytes) }
 
 // MetaFull says why no inodes and no file data may be added to the metadata; nil: they may.
 func (b *Budget) MetaFull() error {
+	return cmp.Or(b.DiskFull(), b.VotersFull())
+}
+
+// SetVotersFull notes why the other machines that store the metadata can take no more; nil: they can.
+func (b *Budget) SetVotersFull(why error) { b.votersFull.Store(&why) }
+
+// VotersFull returns the error of the last SetVotersFull.
+func (b *Budget) VotersFull() error {
+	if why := b.votersFull.Load(); why != nil {
+		return *why
+	}
+	return nil
+}
+
+// DiskFull is MetaFull for this machine's disk alone.
+func (b *Budget) DiskFull() error {
 	if b.o.Disk == nil {
 		return nil
 	}
@@ -126,7 +144,7 @@ func (b *Budget) Run(ctx context.Context) error {
 			return nil
 		}
 		pause = checkInterval
-		_ = b.MetaFull() // a leader steps down before a write needs it to
+		_ = b.DiskFull() // a leader steps down before a write needs it to
 		b.o.ShrinkCaches()
 		if limit := b.JournalLimit(); limit > 0 && !b.o.TrimJournal(ctx, limit-limit/4) {
 			pause = trimPause

@@ -26,8 +26,9 @@ type directIO struct {
 	replica *replica // nil: the node is not a voter
 	pool    *rpc.Pool
 	staged  *relay.StagingBuffer // what sessions wrote that is not stored yet
-	read    atomic.Int64         // bytes
-	written atomic.Int64         // bytes
+	speeds  nodeSpeeds
+	read    atomic.Int64 // bytes
+	written atomic.Int64 // bytes
 
 	mu      sync.Mutex
 	current *termStore // nil: there is no leader yet, or the node is not trusted; guarded by mu

@@ -2,8 +2,10 @@ package agent
 
 import (
 	"context"
+	"errors"
 
 	"github.com/strakefs/strake/internal/backend/blob"
+	"github.com/strakefs/strake/internal/backend/drive/watch"
 	"github.com/strakefs/strake/internal/cluster/peer"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -29,7 +31,11 @@ func (x *directIO) answer(ctx context.Context, c *rpc.Call) (rpc.Reply, error) {
 	if err != nil {
 		return rpc.Reply{}, err
 	}
-	return peer.EncodeReply(x.flush(ctx, &q))
+	stored, err := x.flush(ctx, &q)
+	if stall, ok := errors.AsType[*blob.StallError](err); ok {
+		return peer.EncodeReply(peer.FlushReply{Stalled: stall.Drives}, nil)
+	}
+	return peer.EncodeReply(stored, err)
 }
 
 // flush makes segments of what is here.
@@ -38,13 +44,13 @@ func (x *directIO) flush(ctx context.Context, q *peer.FlushRequest) (*fsapi.Stor
 	if err != nil {
 		return nil, err
 	}
-	plan := blob.Offload{Class: q.Class, Copy: q.Copy, Segments: q.Segments, SegmentBytes: q.SegmentBytes, KeyVersion: q.Version}
+	plan := blob.Offload{Class: q.Class, Copy: q.Copy, Segments: q.Segments, SegmentBytes: q.SegmentBytes, KeyVersion: q.Version, HasSpare: q.HasSpare}
 	for i := range q.Drives {
 		d, err := s.drives.target(&q.Drives[i])
 		if err != nil {
 			return nil, err
 		}
-		plan.Drives = append(plan.Drives, d)
+		plan.Drives = append(plan.Drives, watch.New(d, watch.Options{})) // so that its calls can be given up
 	}
 	pieces, bytes := make([]blob.Piece, len(q.Pieces)), int64(0)
 	for i, p := range q.Pieces {

@@ -14,7 +14,7 @@ import (
 )
 
 // machineKinds are the problems of a machine, not of a group. Only the first group reports them.
-var machineKinds = []string{"node_away", "node_clock", "node_starved", "metadata_disk_full", "metadata_disk_unknown", "disk_failing"}
+var machineKinds = []string{"node_away", "node_clock", "node_starved", "metadata_disk_full", "voter_disk_full", "metadata_disk_unknown", "disk_failing"}
 
 // Problems returns the problems of the groups at the last poll.
 func (gs *Groups) Problems(ctx context.Context) (out []problem.Problem) {

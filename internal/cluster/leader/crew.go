@@ -19,13 +19,14 @@ func (ns *Nodes) Crew() blob.WorkerPool { return crew{ns} }
 // Workers implements blob.WorkerPool: the reachable nodes that serve drives, and know tasks. Who has the keys is what the
 // member table says, not what a node claims; without voters, no node gets them.
 func (c crew) Workers() (list []blob.WorkerNode) {
+	slow := slowNodes(c.ns)
 	for _, m := range c.ns.Table.Members() {
 		p := c.ns.Peer(m.NodeID)
 		if p == nil {
 			continue
 		}
 		if offers, status, _, err := p.Status(); err == nil && status.Tasks && len(offers) > 0 {
-			list = append(list, blob.WorkerNode{Node: m.Name, HasKeys: m.Trusted() && c.ns.o.Term != nil})
+			list = append(list, blob.WorkerNode{Node: m.Name, HasKeys: m.Trusted() && c.ns.o.Term != nil, Slow: slow[m.Name].Text != ""})
 		}
 	}
 	return list

@@ -111,9 +111,10 @@ func (ns *Nodes) inSync(p *Peer) bool {
 }
 
 // successors returns the voters that could lead next: they are in sync and have a good clock, and are not draining
-// unless all such are.
+// unless all such are. Those that are slow or nearly full come last.
 func successors(ns *Nodes) []member.NodeID {
-	var fit, draining []member.NodeID
+	var fit, strained, draining []member.NodeID
+	slow := slowNodes(ns)
 	now := time.Now()
 	is := ns.clocks().cluster(now)
 	for _, p := range ns.Peers() {
@@ -121,13 +122,16 @@ func successors(ns *Nodes) []member.NodeID {
 		if p.Number == ns.o.Term.Number() || !ns.inSync(p) || ns.Member(p.Number).Role == member.RoleWitness || is.skew(status.Clock(now)).Abs() > MaxClockSkew {
 			continue
 		}
-		if ns.Member(p.Number).AdminState == member.Draining {
+		switch m := ns.Member(p.Number); {
+		case m.AdminState == member.Draining:
 			draining = append(draining, p.Number)
-		} else {
+		case status.Full || slow[m.Name].Text != "":
+			strained = append(strained, p.Number)
+		default:
 			fit = append(fit, p.Number)
 		}
 	}
-	if len(fit) == 0 {
+	if fit = append(fit, strained...); len(fit) == 0 {
 		return draining
 	}
 	return fit

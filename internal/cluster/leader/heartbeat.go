@@ -36,6 +36,7 @@ func (ns *Nodes) sendFirstHeartbeats(ctx context.Context) {
 		asked.Go(func() { ns.sendHeartbeat(ctx, p, firstHeartbeatTimeout) })
 	}
 	asked.Wait()
+	noteFullVoters(ns)
 }
 
 // RunHeartbeats sends heartbeats to all nodes until ctx ends. It acts on each reply in a goroutine of its own,
@@ -53,6 +54,7 @@ func (ns *Nodes) RunHeartbeats(ctx context.Context) error {
 			}
 			asked.Wait()
 			preferSuccessors(ns)
+			noteFullVoters(ns)
 			for _, p := range list {
 				if p.reaching.TryLock() {
 					reconciling.Go(func() {
@@ -96,7 +98,14 @@ func (ns *Nodes) sendHeartbeat(ctx context.Context, p *Peer, timeout time.Durati
 	var offers []remote.Offer
 	beat := newHeartbeat(ns)
 	beat.Hosts = ns.Serving.hostsFor(ns.Member(p.Number))
+	known := speeds(ns)
+	if known != nil && ns.o.Term != nil {
+		beat.Slow = known.Slow(relativePosition(ns.Member(ns.o.Term.Number()), ns.Member(p.Number)))
+	}
 	status, err := peer.SendHeartbeat(limited, p.Link, beat)
+	for i := 0; known != nil && i < len(status.Delayed); i++ {
+		known.Delayed(status.Delayed[i])
+	}
 	if err == nil {
 		err = ns.Table.CheckNodeLevel(status.Level)
 	}

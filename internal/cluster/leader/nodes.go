@@ -19,6 +19,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/drive/remote"
 	"github.com/strakefs/strake/internal/backend/kv/raft"
 	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/backend/space"
 	"github.com/strakefs/strake/internal/cluster/forward"
 	"github.com/strakefs/strake/internal/cluster/locate"
 	"github.com/strakefs/strake/internal/cluster/member"
@@ -58,6 +59,7 @@ type Term interface {
 type Options struct {
 	Node        *datadir.Node
 	Meta        *meta.Store
+	Space       *space.Budget
 	Term        Term // nil: the cluster has no voters, and only this node can lead
 	Incarnation identity.Incarnation
 	Settings    *settings.Node // of this process

@@ -2,10 +2,12 @@ package leader
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/blob"
+	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/drive/remote"
 	"github.com/strakefs/strake/internal/cluster/peer"
 	"github.com/strakefs/strake/internal/core/clock"
@@ -28,15 +30,29 @@ func (s *Staging) Flush(ctx context.Context, vol fsapi.VolumeID, c blob.Class, p
 		size += p.N
 		q.Pieces = append(q.Pieces, peer.StagedPiece{ID: id, Skip: p.DataOff, Ino: p.Ino, Off: p.Off, N: p.N})
 	}
-	ns, p := s.nodes(), s.peer(node)
+	p := s.peer(node)
 	if p == nil || size <= int64(s.blob().Options().JournalMaxBytes) {
 		return nil, fsapi.Errorf(fsapi.NotSupported, "%d bytes on node %d", size, node)
 	}
-	e, end, err := s.blob().NewOffload(ctx, vol, c, size, relativePosition(ns.Member(ns.o.Term.Number()), ns.Member(p.Number)))
+	for hedges := 0; ; hedges++ {
+		st, err := s.flushOnce(ctx, p, q, size, hedges < blob.MaxHedges)
+		if _, stalled := errors.AsType[*blob.StallError](err); !stalled || hedges == blob.MaxHedges {
+			return st, err
+		}
+	}
+}
+
+// flushOnce chooses drives for the pieces of q, and has the node write them. With hedge, the node may give up on drives that
+// stall: the error is then a *blob.StallError, and the next choice avoids them.
+func (s *Staging) flushOnce(ctx context.Context, p *Peer, q peer.FlushRequest, size int64, hedge bool) (*fsapi.StoredData, error) {
+	ns := s.nodes()
+	from := relativePosition(ns.Member(ns.o.Term.Number()), ns.Member(p.Number))
+	e, end, err := s.blob().NewOffload(ctx, q.Volume, q.Class, size, from)
 	if err != nil {
 		return nil, err
 	}
 	defer end()
+	q.HasSpare = hedge && e.HasSpare && !slices.ContainsFunc(e.Drives, func(d drive.Drive) bool { return !speeds(ns).Tracks(d.Info().ID) })
 	q.Copy, q.Segments, q.SegmentBytes, q.Version, q.Keys = e.Copy, e.Segments, e.SegmentBytes, e.KeyVersion, ns.n.Keys.Generation()
 	var targets []*Peer
 	for _, d := range e.Drives {
@@ -50,7 +66,15 @@ func (s *Staging) Flush(ctx context.Context, vol fsapi.VolumeID, c blob.Class, p
 		}
 		q.Drives, targets = append(q.Drives, peer.FlushDrive{Permit: permit, Info: d.Info(), Node: on.Number}), append(targets, on)
 	}
-	st, err := callFlush(ctx, p, &q, size, targets)
+	reply, err := callFlush(ctx, p, &q, size, targets)
+	if err == nil && len(reply.Stalled) > 0 {
+		for _, id := range reply.Stalled {
+			speeds(ns).Stalled(id, from)
+		}
+		e.Discard(s.blob())
+		return nil, &blob.StallError{Drives: reply.Stalled}
+	}
+	st := reply.StoredData
 	if err == nil {
 		err = s.blob().ValidateOffload(&e, &st)
 	}
@@ -58,7 +82,10 @@ func (s *Staging) Flush(ctx context.Context, vol fsapi.VolumeID, c blob.Class, p
 		s.forgetPermits(q.Drives)
 	}
 	if err == nil {
-		err = s.blob().ValidateDuplicates(ctx, vol, c, &st)
+		err = s.blob().ValidateDuplicates(ctx, q.Volume, q.Class, &st)
+	}
+	if err != nil {
+		e.Discard(s.blob())
 	}
 	return &st, err
 }
@@ -68,7 +95,7 @@ const shortFlush = 16 << 20
 
 // callFlush has a node flush. It gives up when the node of one of the drives becomes unreachable: the leader knows that
 // sooner, and has other drives.
-func callFlush(ctx context.Context, p *Peer, q *peer.FlushRequest, size int64, targets []*Peer) (fsapi.StoredData, error) {
+func callFlush(ctx context.Context, p *Peer, q *peer.FlushRequest, size int64, targets []*Peer) (peer.FlushReply, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	go func() {
@@ -83,7 +110,7 @@ func callFlush(ctx context.Context, p *Peer, q *peer.FlushRequest, size int64, t
 	if size > shortFlush {
 		connect = p.Link.Bulk
 	}
-	return peer.CallOver[fsapi.StoredData](ctx, connect, peer.OpStagedFlush, q)
+	return peer.CallOver[peer.FlushReply](ctx, connect, peer.OpStagedFlush, q)
 }
 
 // heldPermit is a permit that serves many flushes.

@@ -26,7 +26,7 @@ func (ns *Nodes) Problems(ctx context.Context) (out []problem.Problem) {
 	if err != nil {
 		return ns.settings.problems()
 	}
-	out = slices.Concat(ns.settings.problems(), ns.voterProblems(), ns.adminStateProblems(), clockProblems(c.Nodes), ns.togetherProblems(ctx))
+	out = slices.Concat(ns.settings.problems(), ns.voterProblems(), ns.adminStateProblems(), clockProblems(c.Nodes), ns.togetherProblems(ctx), slowProblems(ns))
 	if p, ok := oneCopyFinding(ns); ok && p.Level != problem.Info {
 		out = append(out, p)
 	}
@@ -172,6 +172,9 @@ func (ns *Nodes) voterProblems() (out []problem.Problem) {
 		_, status, _, err := p.Status()
 		if err == nil {
 			out = append(out, ownProblems(ns.Member(p.Number).Name, &status)...)
+		}
+		if err == nil && status.Full && status.Trouble == "" && p.Number != ns.o.Term.Number() {
+			out = append(out, fullVoterProblem(ns, ns.Member(p.Number).Name))
 		}
 	}
 	if votes < 3 || there > votes/2+1 {

@@ -22,9 +22,10 @@ func (ns *Nodes) Describe() (api.Cluster, error) {
 	out := api.Cluster{ID: ns.Table.Identity().Cluster.String(), Self: self.Name, Nodes: []api.ClusterNode{}, Authority: ns.Table.Identity().CAFingerprint()}
 	rules := ns.Table.Rules()
 	out.Automatic, out.OneCopy = rules.Automatic, string(rules.OneCopy)
+	slow := slowNodes(ns)
 	for _, m := range ns.Table.Members() {
 		v := api.ClusterNode{NodeID: uint32(m.NodeID), Name: m.Name, Leader: m.Leader, Address: m.Address, Site: m.Site, Rack: m.Rack, State: api.NodeOnline, Version: api.Version()}
-		v.Voter, v.Role = ns.isVoter(m.NodeID), m.Role.Name()
+		v.Voter, v.Role, v.Slow = ns.isVoter(m.NodeID), m.Role.Name(), slow[m.Name].Text
 		if m.Leader && ns.o.Term == nil {
 			v.Drives = len(ns.o.Drives().Table.OnNode(""))
 		} else {
@@ -98,6 +99,7 @@ func (ns *Nodes) Samples() (out []telemetry.Sample) {
 		left, need := ns.VotesWithout(func(o member.Member) bool { return o.NodeID == m.NodeID })
 		out = append(out,
 			telemetry.Gauge("node_up", "1 while a node of the cluster answers.", is(v.State == api.NodeOnline), "node", v.Name),
+			telemetry.Gauge("node_slow", "1 while a node is much slower than the others, by its link or by all its drives.", is(v.Slow != ""), "node", v.Name),
 			telemetry.Gauge("node_resting", "1 while a node is cordoned or drained.", is(m.AdminState != member.InService), "node", v.Name),
 			telemetry.Gauge("node_required", "1 if all files would be unavailable without this node.", is(left < need), "node", v.Name))
 		if counted {

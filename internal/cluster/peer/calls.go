@@ -53,6 +53,7 @@ type Heartbeat struct {
 	Clock   []int64           `json:"clock,omitempty"`   // the cluster's time, earliest and latest, in Unix milliseconds
 	Level   member.Level      `json:"level,omitempty"`   // the cluster version
 	Hosts   []member.DoorHost `json:"hosts,omitempty"`   // to which a node without keys forwards its clients
+	Slow    []fsapi.DriveID   `json:"slow,omitempty"`    // drives that this node should read last
 }
 
 // NodeStatus is a node's reply to a Heartbeat.
@@ -76,6 +77,8 @@ type NodeStatus struct {
 	Starved bool   `json:"starved,omitempty"`
 	// Full says that the disk of a voter's metadata is too full for it to take writes as the leader.
 	Full bool `json:"full,omitempty"`
+	// Delayed lists the drives whose calls took long at this node since the last heartbeat.
+	Delayed []fsapi.DriveID `json:"delayed,omitempty"`
 	// Witness says that it votes, and cannot lead.
 	Witness bool `json:"witness,omitempty"`
 	// Tasks says that it knows OpTask, and that its drives issue tickets.

@@ -29,6 +29,15 @@ type FlushRequest struct {
 	Keys         uint64            `json:"keys,string"` // generation of a keyring that has that version
 	Pieces       []StagedPiece     `json:"pieces"`
 	Drives       []FlushDrive      `json:"drives"`
+	// HasSpare is blob.Offload.HasSpare. Earlier releases neither send nor heed it.
+	HasSpare bool `json:"spare,omitempty"`
+}
+
+// FlushReply is the result of a FlushRequest.
+type FlushReply struct {
+	fsapi.StoredData
+	// Stalled lists the drives that the node gave up on. Nothing is stored then.
+	Stalled []fsapi.DriveID `json:"stalled,omitempty"`
 }
 
 // StagedPiece is N bytes at offset Skip of a staged write, which belong at offset Off of a file.

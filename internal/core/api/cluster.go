@@ -103,6 +103,8 @@ type ClusterNode struct {
 	Drained bool `json:"idle,omitempty"`
 	// Strain says why a voter's election timeout is longer than usual.
 	Strain string `json:"strain,omitempty"`
+	// Slow says why the node counts as much slower than the others; "" if it does not.
+	Slow string `json:"slow,omitempty"`
 	// Note describes the progress or effect of AdminState.
 	Note string `json:"note,omitempty"`
 }

@@ -192,7 +192,7 @@ func (n *Checker) metaDiskProblems(m *api.Metadata) []problem.Problem {
 	switch {
 	case m.DiskTotal == 0:
 		return []problem.Problem{problem.New("metadata_disk_unknown", problem.Warning, "", "the disk of the metadata cannot be measured: see what 'df %s' says", n.DataDir)}
-	case m.DiskAvail < metaLow && m.DiskAvail < m.DiskTotal/20, n.Space.MetaFull() != nil:
+	case m.DiskAvail < metaLow && m.DiskAvail < m.DiskTotal/20, n.Space.DiskFull() != nil:
 		return []problem.Problem{problem.New("metadata_disk_full", problem.Critical, "", "the disk of %s has %s left: free some, changes are refused when the metadata has no room", n.DataDir, units.FormatSize(m.DiskAvail)).
 			WithText("The disk of the metadata, %s, has only %s left. Nothing can be written when it is full", n.DataDir, units.FormatSize(m.DiskAvail)).
 			WithAdvice("Delete something else on that disk, or make it larger: 'df %s' shows it.", n.DataDir)}

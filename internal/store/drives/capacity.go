@@ -122,6 +122,9 @@ func (t *Table) queryCapacity(id fsapi.DriveID) chan struct{} {
 	r.queriedAt, r.answered = now, make(chan struct{})
 	t.querying.Go(func() {
 		c, err := t.Set.Capacity(t.queries, id)
+		if t.n.Clock.Now().Sub(now) > slowProbe {
+			t.Speeds.Delayed(id)
+		}
 		t.mu.Lock()
 		defer t.mu.Unlock()
 		close(r.answered)
@@ -152,7 +155,11 @@ func (t *Table) Available(ctx context.Context, copies []policy.Copy) (local.Free
 	for _, d := range t.Set.All() {
 		ids = append(ids, d.Info().ID)
 	}
-	if err := t.RefreshCapacity(ctx, ids); err != nil {
+	slow := t.Speeds.Slow(t.o.Voter.Position())
+	for _, id := range slow {
+		t.queryCapacity(id) // writers do not wait for the answer
+	}
+	if err := t.RefreshCapacity(ctx, slices.DeleteFunc(slices.Clone(ids), func(id fsapi.DriveID) bool { return slices.Contains(slow, id) })); err != nil {
 		return local.FreeSpace{}, err
 	}
 	smallest := int64(0)
@@ -183,7 +190,11 @@ func (t *Table) LastAvailable(ctx context.Context, copies []policy.Copy) (local.
 			r.MinCopies = UnknownCapacity // a write fails at the drives, once they respond
 			continue
 		}
-		r.MinCopies = max(r.MinCopies, writable(c, c.WriteQuorum(), on))
+		apart := int64(UnknownCapacity)
+		if t.o.Voter != nil {
+			apart = writableApart(c, t.o.NodesNeeded(copies, c.Tier), on)
+		}
+		r.MinCopies = max(r.MinCopies, min(writable(c, c.WriteQuorum(), on), apart))
 		if here := slices.DeleteFunc(slices.Clone(on), func(d Free) bool { return d.unreachable }); len(here) > 0 {
 			on = here
 		}
@@ -191,6 +202,7 @@ func (t *Table) LastAvailable(ctx context.Context, copies []policy.Copy) (local.
 			r.AllCopies = min(r.AllCopies, writable(c, c.Width(), on))
 		}
 	}
+	r.AllCopies = min(r.AllCopies, r.MinCopies)
 	return r, nil
 }
 
@@ -205,7 +217,7 @@ func (t *Table) FreeOn(tier string, evictable func(fsapi.DriveID) int64, gone fu
 		if rec.Tier != tier || !t.Wanted(rec).Writable() || r == nil || !r.known || gone != nil && gone(&rec) {
 			continue
 		}
-		x := Free{device: r.device, free: r.cap.Avail + evictable(id), unreachable: !t.readableLocked(id)}
+		x := Free{device: r.device, node: r.node, free: r.cap.Avail + evictable(id), unreachable: !t.readableLocked(id)}
 		switch {
 		case r.cap.Free > 0:
 			x.bound = r.cap.Free + evictable(id)
@@ -220,6 +232,7 @@ func (t *Table) FreeOn(tier string, evictable func(fsapi.DriveID) int64, gone fu
 // Free is the free space of one drive, in bytes.
 type Free struct {
 	device      string // drives on one file system share its space; "": it has its own
+	node        string // as in drive.Info.Node
 	free        int64  // up to its quota
 	bound       int64  // of all drives on the device; 0: not known
 	unreachable bool   // these are its last reported figures
@@ -268,6 +281,28 @@ func writable(c policy.Copy, width int, drives []Free) int64 {
 		return min(low, UnknownCapacity/int64(c.K)) * int64(c.K)
 	}
 	return low
+}
+
+// writableApart is how many bytes of a copy fit if each must be on so many nodes (D14). With fewer nodes than that it sets no
+// bound: writers wait for the others.
+func writableApart(c policy.Copy, need int, drives []Free) int64 {
+	byNode := map[string][]Free{}
+	for _, d := range drives {
+		byNode[d.node] = append(byNode[d.node], d)
+	}
+	if need < 2 || len(byNode) < need {
+		return UnknownCapacity
+	}
+	var nodes []Free
+	for _, on := range byNode {
+		nodes = append(nodes, Free{free: min(TotalFree(on), UnknownCapacity/int64(len(byNode)))})
+	}
+	if c.K == 0 {
+		return writable(policy.Copy{Replicas: need}, need, nodes)
+	}
+	// Shards or interim replicas: all bytes must remain without the need-1 emptiest nodes.
+	slices.SortFunc(nodes, func(a, b Free) int { return cmp.Compare(b.free, a.free) })
+	return TotalFree(nodes[need-1:])
 }
 
 // spread is how many bytes the drives take together if none takes more than each.

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
@@ -60,6 +61,9 @@ func (m *Manager) wake(fsapi.DriveID) { chans.Wake(m.wakeup) }
 
 // Run is the health loop. It keeps the states of drives current until ctx ends.
 func (m *Manager) Run(ctx context.Context) error {
+	var probing sync.WaitGroup
+	defer probing.Wait()
+	probing.Go(func() { m.Table.Speeds.run(ctx) })
 	last := map[fsapi.DriveID]drive.State{}
 	for {
 		m.checkHealth(ctx, last)

@@ -43,6 +43,8 @@ type Options struct {
 	// CheckFence fails once another server has taken the shared metadata over. It is nil unless
 	// Shared is set and Follower is not.
 	CheckFence func(context.Context) error
+	// NodesNeeded is blob.NodesNeeded. It is called only with a Voter, and after Manager.Attach.
+	NodesNeeded func(want []fsapi.CopySpec, tier string) int
 	// TookOver is called when a drive was taken over, so that the metadata backups on the drives
 	// start a new epoch.
 	TookOver func(why string)
@@ -58,6 +60,14 @@ type Options struct {
 type Voter struct {
 	Name  string
 	Alone func() bool // whether 'cluster recover' made it the only voter
+}
+
+// Position is the drive.Info.Node of this node's drives. v may be nil.
+func (v *Voter) Position() string {
+	if v == nil {
+		return ""
+	}
+	return "//" + v.Name // in its own site and rack
 }
 
 // Manager opens the recorded drives, and adds, changes, replaces and removes them. Safe for

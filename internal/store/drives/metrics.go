@@ -19,6 +19,7 @@ func (t *Table) Samples(ctx context.Context) (out []telemetry.Sample) {
 	list := t.List()
 	_ = t.RefreshCapacity(ctx, t.Awake()) // a drive that does not respond has no sample
 	at := t.Places()
+	slow, _ := t.Speeds.Reported()
 	for _, d := range list {
 		id, name := d.ID, d.Name
 		out = append(out, telemetry.Sample{
@@ -33,6 +34,11 @@ func (t *Table) Samples(ctx context.Context) (out []telemetry.Sample) {
 			out = append(out, telemetry.Gauge("drive_up", "1 while a drive answers. Absent for one that is to go.", up, "drive", name))
 		}
 		if d.Watch != nil {
+			isSlow := 0
+			if _, ok := slow[id]; ok {
+				isSlow = 1
+			}
+			out = append(out, telemetry.Gauge("drive_slow", "1 while a drive, or the link to it, is much slower than the others of its tier.", isSlow, "drive", name))
 			out = append(out, callSamples(name, d.Watch)...)
 		}
 		out = append(out, t.capacitySamples(name, id)...)

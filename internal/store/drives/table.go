@@ -30,6 +30,7 @@ type Table struct {
 	Closing    *CloseProbe
 	Versioning *Versioning
 	Disks      Disks
+	Speeds     *Speeds
 
 	n     *datadir.Node
 	o     *Options
@@ -65,6 +66,7 @@ func newTable(o *Options) *Table {
 	}
 	t.Versioning = &Versioning{t: t, answers: map[fsapi.DriveID]versioningAnswer{}}
 	t.Disks = Disks{t}
+	t.Speeds = &Speeds{t: t, wake: make(chan struct{}, 1), doubts: map[fsapi.DriveID]*doubt{}, cleared: map[fsapi.DriveID]time.Time{}}
 	t.Closing = &CloseProbe{n: o.Node, t: t, unresponsive: map[fsapi.DriveID]bool{}}
 	return t
 }

@@ -55,6 +55,17 @@ func (b *Budget) Resize(max int64) {
 // Used returns the bytes of memory that hold dirty data.
 func (b *Budget) Used() int64 { return b.usedMirror.Load() }
 
+// unstored returns the bytes that were written and are on no drive yet: dirty here, or staged on other machines.
+func (b *Budget) unstored() int64 {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	bytes := b.used
+	for fs := range b.wakers {
+		bytes += fs.writeback.offloads.bytes.Load()
+	}
+	return bytes
+}
+
 // underPressure reports whether dirty data should be flushed regardless of its age.
 func (b *Budget) underPressure() bool { return b.usedMirror.Load() > b.max.Load()/2 }
 

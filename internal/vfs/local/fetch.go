@@ -118,6 +118,7 @@ func (wb *writeback) applyFetched(n *node, seq uint64, data []byte, err error) e
 		w := &n.staged[0]
 		n.data.write(&wb.pages, data[:w.N], w.Off, 0)
 		w.Bytes.Done()
+		w.total.Add(-w.N)
 		n.staged = slices.Delete(n.staged, 0, 1)
 	}
 	return err

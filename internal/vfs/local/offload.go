@@ -19,6 +19,7 @@ import (
 // so its segments. No machine waits for another. Safe for concurrent use.
 type offloadTable struct {
 	lastSeq atomic.Uint64 // of the newest stagedWrite
+	bytes   atomic.Int64  // of all stagedWrites
 
 	mu    sync.Mutex
 	open  map[offloadKey]*offloadBatch // those that take more files; guarded by mu

@@ -281,7 +281,7 @@ type freeSpaceCache struct {
 type spaceSample struct {
 	at time.Time
 	FreeSpace
-	// base is Budget.spaceReserved minus the dirty bytes just before the measurement. FreeSpace does not reflect
+	// base is Budget.spaceReserved minus the dirty and staged bytes just before the measurement. FreeSpace does not reflect
 	// reservations beyond it.
 	base int64
 }
@@ -316,7 +316,7 @@ func (s *freeSpaceCache) sample(ctx context.Context, fs *admission, n *node, max
 	if m, ok := s.byPolicy[p.key]; ok && now.Sub(m.at) <= maxAge && !now.Before(m.at) {
 		return m, nil
 	}
-	base := fs.writeback.budget.spaceReserved.Load() - fs.writeback.budget.Used()
+	base := fs.writeback.budget.spaceReserved.Load() - fs.writeback.budget.unstored()
 	free, err := fs.o.FreeSpace(ctx, p.class.Copies)
 	if err != nil {
 		return spaceSample{}, err

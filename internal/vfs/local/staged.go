@@ -6,6 +6,7 @@ import (
 	"errors"
 	"slices"
 	"sort"
+	"sync/atomic"
 	"time"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -21,9 +22,10 @@ import (
 // stagedWrite is the leader's record of one staged write.
 type stagedWrite struct {
 	vfs.StagedWrite
-	seq        uint64      // increases across the volume
-	sizeBefore int64       // file size before the write, lowered by later truncations
-	flush      *inodeFlush // the flush that is storing it, or nil
+	seq        uint64        // increases across the volume
+	sizeBefore int64         // file size before the write, lowered by later truncations
+	flush      *inodeFlush   // the flush that is storing it, or nil
+	total      *atomic.Int64 // offloadTable.bytes, which counts N
 }
 
 // maxStagedWrites limits the staged writes of a file, because every read and write scans them.
@@ -149,7 +151,9 @@ func (fs *FS) tryStageWrite(ctx context.Context, c *fsapi.Cred, n *node, g *vers
 		n.mu.Unlock()
 		return 0, false, err
 	}
-	n.staged = append(n.staged, stagedWrite{StagedWrite: p, seq: fs.writeback.offloads.lastSeq.Add(1), sizeBefore: n.in.Size})
+	all := &fs.writeback.offloads
+	all.bytes.Add(p.N)
+	n.staged = append(n.staged, stagedWrite{StagedWrite: p, seq: all.lastSeq.Add(1), sizeBefore: n.in.Size, total: &all.bytes})
 	before := n.in.ContentVersion()
 	fs.writeback.recordWriteLocked(n, p.End(), c.Door.Name, c.Call.Write.Timestamp(fs.now()))
 	n.revalidateStableReadersLocked(before, p.Off, nil)
@@ -192,6 +196,7 @@ func (wb *writeback) recordWriteLocked(n *node, end int64, door string, now time
 func (n *node) truncateStagedLocked(size int64) {
 	kept := n.staged[:0]
 	for _, w := range n.staged {
+		w.total.Add(-min(max(w.End()-size, 0), w.N))
 		if w.Off >= size {
 			if w.flush == nil { // otherwise completeStagedLocked releases it
 				w.Bytes.Done()
@@ -214,6 +219,11 @@ func (n *node) completeStagedLocked(l *inodeFlush, stored bool) {
 		}
 	}
 	if stored {
+		for i := range n.staged {
+			if w := &n.staged[i]; w.flush == l {
+				w.total.Add(-w.N)
+			}
+		}
 		n.staged = slices.DeleteFunc(n.staged, func(w stagedWrite) bool { return w.flush == l })
 	}
 	for i := range n.staged {

@@ -6,6 +6,8 @@
 // Long reads are made in pieces, so that progress shows. Who asks a drive that has stalled has no better copy, and
 // waits longer. If that is in vain too, the drive is away: its reads fail at once for a while.
 //
+// Timeout applies the same rule to writes, and to reads that must not be cut into pieces.
+//
 // It owns: the pace of a drive. It must not know what is read, nor which other copies there are.
 //
 // Goroutines: one for each piece. One that hangs stays, with its own buffer; no more are started once its drive is away.

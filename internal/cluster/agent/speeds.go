@@ -1,0 +1,49 @@
+package agent
+
+import (
+	"slices"
+	"sync"
+
+	"github.com/strakefs/strake/internal/backend/blob"
+	"github.com/strakefs/strake/internal/core/fsapi"
+)
+
+// nodeSpeeds is what a node knows of slow drives. The leader judges them: a heartbeat brings its verdicts, and the reply
+// takes this node's observations there. Safe for concurrent use.
+type nodeSpeeds struct {
+	mu      sync.Mutex
+	slow    []fsapi.DriveID // not changed in place; guarded by mu
+	delayed []fsapi.DriveID // since the last heartbeat; guarded by mu
+}
+
+var _ blob.Speeds = (*nodeSpeeds)(nil)
+
+// exchange records the leader's slow drives, and returns those that were delayed since the last call.
+func (s *nodeSpeeds) exchange(slow []fsapi.DriveID) (delayed []fsapi.DriveID) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.slow, delayed, s.delayed = slow, s.delayed, nil
+	return delayed
+}
+
+// Tracks implements blob.Speeds. The leader says of each flush whether it may give up.
+func (s *nodeSpeeds) Tracks(fsapi.DriveID) bool { return true }
+
+// Slow implements blob.Speeds.
+func (s *nodeSpeeds) Slow(string) []fsapi.DriveID {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.slow
+}
+
+// Stalled implements blob.Speeds. The reply to the flush tells the leader.
+func (s *nodeSpeeds) Stalled(fsapi.DriveID, string) {}
+
+// Delayed implements blob.Speeds.
+func (s *nodeSpeeds) Delayed(id fsapi.DriveID) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !slices.Contains(s.delayed, id) {
+		s.delayed = append(s.delayed, id)
+	}
+}
