@@ -19,7 +19,7 @@ func (s *server) announce(out io.Writer, secret string) error {
 	if s.store.Follower != nil {
 		p.Line("bucket  %s is followed, read-only; the data directory is a cache", s.cfg.Engine.URL)
 	} else if s.cfg.Engine.TiKV() {
-		p.Line("tikv    %s holds the metadata and the keyring", s.cfg.Engine.URL)
+		p.Line("tikv    %s holds the metadata and the keyring (experimental)", s.cfg.Engine.URL)
 	} else if s.store.IsShared() {
 		p.Line("bucket  %s holds everything; the data directory is a cache", s.cfg.Engine.URL)
 	}

@@ -16,6 +16,7 @@ type ClusterOpener func(ctx context.Context, e config.Engine, log *slog.Logger) 
 // connect is the connection to the cluster, which is closed with the layers.
 func (n *Node) connect(ctx context.Context) (*tikvClient, error) {
 	if n.tikv == nil {
+		n.Log.Warn("the TiKV engine is experimental, and has never run against a real TiKV cluster: use it only with data that you can afford to lose")
 		c, err := n.Cluster(ctx, n.Config.Engine, n.Log)
 		if err != nil {
 			return nil, err
