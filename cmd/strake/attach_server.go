@@ -75,7 +75,7 @@ func (c *mountCmd) attach(g *globals, server string) error {
 		Server: name, HasFailover: func() bool { return server == "" || len(at.now()) > 1 }, Volume: c.Volume, Dir: c.Dir, Options: c.Options, AllowOther: mayLetIn(os.Getuid()),
 		ServersChanged: at.outdate, Scale: c.limitMemory(),
 		Dial: func(ctx context.Context, readOnly bool) (net.Conn, error) {
-			conn, err := at.Upgrade(ctx, mount.SessionPath(readOnly), api.SessionProtocol)
+			conn, err := at.Upgrade(client.ForVolume(ctx, c.Volume), mount.SessionPath(readOnly), api.SessionProtocol)
 			if fsapi.KindOf(err) == fsapi.Access && !readOnly {
 				err = fsapi.Errorf(fsapi.Access, "this token is read-only: mount with -o ro, or use a token with the role write")
 			}
@@ -87,7 +87,7 @@ func (c *mountCmd) attach(g *globals, server string) error {
 			return err
 		}
 		a.Dial = func(ctx context.Context, readOnly bool) (net.Conn, error) {
-			return at.Upgrade(ctx, daemon.UserSessionPath(readOnly), api.SessionProtocol)
+			return at.Upgrade(client.ForVolume(ctx, c.Volume), daemon.UserSessionPath(readOnly), api.SessionProtocol)
 		}
 	}
 	if server == "" {

@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"io"
+	"strings"
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
@@ -31,9 +32,9 @@ func (c *clusterGroupListCmd) Run(g *globals) error {
 	return report(g, "GET", "/v1/cluster/groups", nil, func(w io.Writer, v api.ClusterGroups) {
 		var t [][]any
 		for _, r := range v.Groups {
-			t = append(t, []any{r.GroupID, r.State, r.Leader, r.Volumes, r.DataDir})
+			t = append(t, []any{r.GroupID, r.State, r.Leader, r.Volumes, r.DataDir, r.Load.CallsPerSecond, strings.Join(r.Voters, ",")})
 		}
-		rows(w, []any{"GROUP", "STATE", "LEADER", "VOLUMES", "DATA"}, t)
+		rows(w, []any{"GROUP", "STATE", "LEADER", "VOLUMES", "DATA", "CALLS/S", "VOTERS"}, t)
 		for _, r := range v.Groups {
 			if r.Note != "" {
 				fmt.Fprintf(w, "group %d: %s\n", r.GroupID, r.Note)

@@ -28,7 +28,7 @@ type volumeCreateCmd struct {
 	Policy      string   `help:"Policy, such as 'copies=hot:2 compression=zstd-3'."`
 	QuotaBytes  sizeFlag `help:"Maximum bytes the volume may hold (0: no limit)." placeholder:"SIZE"`
 	QuotaInodes int64    `help:"Maximum inodes the volume may hold (0: no limit)."`
-	Group       *uint32  `help:"Metadata group for the volume, 0 for the first one (default: the one with the fewest volumes)." placeholder:"N"`
+	Group       *uint32  `help:"Metadata group for the volume, 0 for the first one (default: the least loaded one)." placeholder:"N"`
 
 	Normalization string `help:"nfc: WebDAV and NFS find a name however its accents are encoded, as Macs need (default: none)." placeholder:"none|nfc"`
 }

@@ -10,6 +10,7 @@ import (
 	"net/url"
 	"time"
 
+	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -30,6 +31,14 @@ func (c *Client) Upgrade(ctx context.Context, path, protocol string) (net.Conn, 
 	return c.upgrade(ctx, conn, path, protocol)
 }
 
+type volumeKey struct{}
+
+// ForVolume returns a context in which Upgrade names the volume of a mount, so that any node can connect it to the
+// volume's metadata group.
+func ForVolume(ctx context.Context, volume string) context.Context {
+	return context.WithValue(ctx, volumeKey{}, volume)
+}
+
 // UpgradeOn is Upgrade of a server that is at the other end of a connection, which it owns. No token is shown.
 func UpgradeOn(ctx context.Context, conn net.Conn, path, protocol string) (net.Conn, error) {
 	return (&Client{base: "http://server", where: "the leader"}).upgrade(ctx, conn, path, protocol)
@@ -43,6 +52,9 @@ func (c *Client) upgrade(ctx context.Context, conn net.Conn, path, protocol stri
 	}
 	req.Header.Set("Connection", "Upgrade")
 	req.Header.Set("Upgrade", protocol)
+	if volume, _ := ctx.Value(volumeKey{}).(string); volume != "" {
+		req.Header.Set(api.VolumeHeader, url.PathEscape(volume))
+	}
 	c.authorize(req)
 	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
 	defer stop()

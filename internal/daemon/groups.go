@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"slices"
 
+	"github.com/strakefs/strake/internal/backend/blob/upkeep/job"
 	"github.com/strakefs/strake/internal/cluster/agent"
 	"github.com/strakefs/strake/internal/cluster/group"
 	"github.com/strakefs/strake/internal/cluster/move"
@@ -23,7 +24,10 @@ func (s *stack) newGroupParts() {
 	st := s.store
 	o := group.Options{
 		Config: st.Config, Dir: st.Dir, FS: st.FS, Meta: st.Meta, Drives: st.Drives, Nodes: s.nodes, Clock: st.Clock, Log: st.Log,
-		Place: agent.GroupPlace,
+		Place: agent.GroupPlace, Volumes: st.Volumes, Jobs: func(ctx context.Context) ([]job.Job, error) { return st.Upkeep.Runner.Jobs(ctx) },
+		VolumeName: func(group uint32, there string) string {
+			return s.routes.Names()[route.RemoteName{Group: group, Name: there}]
+		},
 		CheckConfig: func(number uint32) error {
 			_, err := agent.GroupConfig(st.Config, number, "", nil)
 			return err
@@ -36,7 +40,7 @@ func (s *stack) newGroupParts() {
 	s.routes = route.New(route.Options{
 		Meta: st.Meta, Volumes: st.Volumes, Access: st.Access, Trace: st.Trace, Dir: st.Dir, DefaultVolume: st.Config.Volume.Name,
 		Started: st.Started, Clock: st.Clock, Log: st.Log, Background: st.Context, Sessions: st.Sessions.Load, Groups: s.groups.AllRecords,
-		Yield: s.guests.Yield, Scale: st.Config.Scale(),
+		Yield: s.guests.Yield, Scale: st.Config.Scale(), Loads: s.groups.Loads,
 		Await:    func(id fsapi.VolumeID) { s.moves.Await(id) },
 		Reserved: func(group uint32) []string { return s.moves.Reserved(group) },
 	})
@@ -48,7 +52,7 @@ func (s *stack) newGroupParts() {
 		ReplaceQuotas: admin.ReplaceOwnerQuotas, DescribeQuota: admin.DescribeOwnerQuota,
 	})
 	s.moves = move.New(move.Options{
-		Meta: st.Meta, Volumes: st.Volumes, Routes: s.routes, Nodes: s.nodes, Replicated: s.term != nil,
+		Meta: st.Meta, Volumes: st.Volumes, Routes: s.routes, Nodes: s.nodes, Replicated: s.term != nil, Settings: s.settings.Live,
 		Dir: st.Dir, DefaultVolume: st.Config.Volume.Name, Clock: st.Clock, Log: st.Log, Sessions: st.Sessions.Load,
 		RefuseAttached: func(ctx context.Context, volume string) error { return s.admin.Devices.RefuseAttached(ctx, volume) },
 	})
@@ -60,7 +64,7 @@ func (s *stack) openRoutes(ctx context.Context, _ datadir.Mode) error {
 	return cmp.Or(s.routes.Load(ctx), s.moves.Load(ctx))
 }
 
-// groupEndpoints are those of site replicas and of moves.
+// groupEndpoints are those of site replicas, routes and moves.
 func (s *server) groupEndpoints() []rest.Endpoint {
-	return slices.Concat(s.stack.sites.Endpoints(), s.stack.moves.Endpoints(func(volume string) error { return s.mounts.RefuseMounted(volume) }))
+	return slices.Concat(s.stack.sites.Endpoints(), s.stack.routes.Feeds.Endpoints(), s.stack.moves.Endpoints(func(volume string) error { return s.mounts.RefuseMounted(volume) }))
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/strakefs/strake/internal/core/banner"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/door/rest"
+	"github.com/strakefs/strake/internal/door/session"
 	"github.com/strakefs/strake/internal/door/thumbnail"
 	"github.com/strakefs/strake/internal/ops/admin"
 	"github.com/strakefs/strake/internal/store/datadir"
@@ -61,15 +62,18 @@ func (d *restSocket) Announce(p *banner.Printer) {
 	p.Line("socket  %s (for strake on this machine)", d.path)
 }
 
-// openNodeRest serves files on a node. All other requests go to the leader.
+// openNodeRest serves files, and mounts of further groups, on a node. All other requests go to the leader.
 func openNodeRest(_ context.Context, h *doorHost) (door, error) {
 	l, secure, _, err := h.listenWeb("rest", h.cfg.Rest.TLSCert, h.cfg.Rest.TLSKey)
 	if l == nil {
 		return nil, err
 	}
+	mount := func(_ context.Context, conn net.Conn, who *access.Principal, readOnly bool) {
+		go h.node.ServeMount(conn, session.Client{ReadOnly: readOnly, Principal: who})
+	}
 	d := rest.New(rest.Options{
 		Volumes: h.volumes, Tokens: h.tokens, Users: h.users, Access: h.access, Log: h.log, Version: api.Version(), Audit: h.audit,
-		StoreID: datadir.StoreID(h.storeKey).String(),
+		StoreID: datadir.StoreID(h.storeKey).String(), Endpoints: append(tokenMountEndpoints(h.tokens, mount), userUpgrades(h.users, mount)...),
 	})
 	return webDoor{d.Serve(l, false, secure)}, nil
 }

@@ -46,8 +46,8 @@ func openS3(_ context.Context, s *server, c *config.Config) (door, error) {
 		return nil, errors.Join(err, l.Close())
 	}
 	o := h.s3Options()
-	o.VolumeNames, o.RemoteBuckets, o.SetRetention, o.IsEncrypted, o.CheckFeed = vols.otherVolumes, vols.away, vols.retain, vols.encrypted, vols.silent
-	o.Tiers, o.WebIdentity = s.stack.admin.Tiers, s.stack.admin.SignIn.Session
+	o.VolumeNames, o.RemoteBuckets, o.SetRetention, o.IsEncrypted = vols.otherVolumes, vols.away, vols.retain, vols.encrypted
+	o.Tiers, o.WebIdentity, o.Groups, o.BucketVolumes = s.stack.admin.Tiers, s.stack.admin.SignIn.Session, &s.stack.routes.Feeds, s.stack.admin.Buckets
 	o.Webhooks, o.Feed, o.Cursors = hooks, s.store.Volumes.Feed(), s.store.Meta
 	o.Health = func(ctx context.Context, p httpdoor.Probe) error {
 		return leader.Prober{Admin: s.clusterAdmin(), Doors: s.live.Trouble, Unsaved: func() error { return s.unsaved().Failed }}.Check(ctx, p)
@@ -169,13 +169,4 @@ func (n *bucketVolumes) away(ctx context.Context) (list []s3.RemoteBucket) {
 		}
 	}
 	return list
-}
-
-// silent is of s3.Options: the feed of changes is that of this group.
-func (n *bucketVolumes) silent(volume string) error {
-	l := n.routes.Named(volume)
-	if l == nil {
-		return nil
-	}
-	return fsapi.Errorf(fsapi.NotSupported, "group %d keeps volume %s: webhooks and listeners hear of volumes of the first group only", l.Record().Group, volume)
 }

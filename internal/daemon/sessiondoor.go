@@ -111,18 +111,24 @@ func (d *sessionDoor) FreeLocks(client string) (int, bool) {
 
 // sessionEndpoints are where clients connect.
 func (s *server) sessionEndpoints() []rest.Endpoint {
+	list := rest.JSON("GET", "/v1/devices", rest.RoleRead, "Who is connected: mounts on this machine and others.", s.listClients)
+	return slices.Concat(tokenMountEndpoints(s.store.Tokens, s.serveMount), []rest.Endpoint{list},
+		userMountEndpoints(s.store.Users, func() (api.Cluster, error) { return s.stack.nodes.Describe() }, s.serveMount))
+}
+
+// tokenMountEndpoints are where mounts with a token connect. take takes a connection over.
+func tokenMountEndpoints(t *tokens.Table, take func(context.Context, net.Conn, *access.Principal, bool)) []rest.Endpoint {
 	serve := func(readOnly bool) func(context.Context, net.Conn) error {
 		return func(ctx context.Context, conn net.Conn) error {
 			who, _ := ctx.Value(principalKey{}).(*access.Principal)
-			s.serveMount(ctx, conn, who, readOnly)
+			take(ctx, conn, who, readOnly)
 			return nil
 		}
 	}
-	return append([]rest.Endpoint{
-		rest.Upgrade("/v1/remote", rest.RoleWrite, "The connections of strake mount --server. A token that may write does so as any user.", api.SessionProtocol, serve(false)).ChecksOwnVolumes().AllowConfined().WithAuth(mountToken(s.store.Tokens)),
-		rest.Upgrade("/v1/remote/read", rest.RoleRead, "The same for a client that may only read.", api.SessionProtocol, serve(true)).ChecksOwnVolumes().AllowConfined().WithAuth(mountToken(s.store.Tokens)),
-		rest.JSON("GET", "/v1/devices", rest.RoleRead, "Who is connected: mounts on this machine and others.", s.listClients),
-	}, userMountEndpoints(s.store.Users, func() (api.Cluster, error) { return s.stack.nodes.Describe() }, s.serveMount)...)
+	return []rest.Endpoint{
+		rest.Upgrade("/v1/remote", rest.RoleWrite, "The connections of strake mount --server. A token that may write does so as any user.", api.SessionProtocol, serve(false)).ChecksOwnVolumes().AllowConfined().WithAuth(mountToken(t)),
+		rest.Upgrade("/v1/remote/read", rest.RoleRead, "The same for a client that may only read.", api.SessionProtocol, serve(true)).ChecksOwnVolumes().AllowConfined().WithAuth(mountToken(t)),
+	}
 }
 
 // serveMount takes over the connection of a mount, and returns at once. who is session.Client.Principal.

@@ -30,18 +30,30 @@ const UserServersPath = "/v1/remote/user/servers"
 // principalKey is where the context of a request has the token or user that mounts.
 type principalKey struct{}
 
-// userMountEndpoints are where users connect. serve takes a connection over.
-func userMountEndpoints(users *iam.Table, cluster func() (api.Cluster, error), serve func(context.Context, net.Conn, *access.Principal, bool)) []rest.Endpoint {
-	admit := func(r *http.Request) (context.Context, error) {
+// admitUser returns a function that notes the user whose secret a request has.
+func admitUser(users *iam.Table) func(*http.Request) (context.Context, error) {
+	return func(r *http.Request) (context.Context, error) {
 		who, err := signInToMount(r, users)
 		return context.WithValue(r.Context(), principalKey{}, who), err
 	}
+}
+
+// userUpgrades are where users connect. serve takes a connection over.
+func userUpgrades(users *iam.Table, serve func(context.Context, net.Conn, *access.Principal, bool)) []rest.Endpoint {
 	upgrade := func(readOnly bool, summary string) rest.Endpoint {
 		return rest.Upgrade(UserSessionPath(readOnly), rest.RoleNone, summary, api.SessionProtocol, func(ctx context.Context, conn net.Conn) error {
 			serve(ctx, conn, ctx.Value(principalKey{}).(*access.Principal), readOnly)
 			return nil
-		}).WithAuth(admit)
+		}).WithAuth(admitUser(users))
 	}
+	return []rest.Endpoint{
+		upgrade(false, "The connections of strake mount --user. It takes Basic authentication with a user's name or access key and the secret, over TLS or on this machine."),
+		upgrade(true, "The same for a mount that only reads."),
+	}
+}
+
+// userMountEndpoints are userUpgrades, and the list of nodes for their clients.
+func userMountEndpoints(users *iam.Table, cluster func() (api.Cluster, error), serve func(context.Context, net.Conn, *access.Principal, bool)) []rest.Endpoint {
 	servers := func(context.Context, api.Empty) (out api.Cluster, err error) {
 		all, err := cluster()
 		out.Authority = all.Authority
@@ -50,11 +62,8 @@ func userMountEndpoints(users *iam.Table, cluster func() (api.Cluster, error), s
 		}
 		return out, err
 	}
-	return []rest.Endpoint{
-		upgrade(false, "The connections of strake mount --user. It takes Basic authentication with a user's name or access key and the secret, over TLS or on this machine."),
-		upgrade(true, "The same for a mount that only reads."),
-		rest.JSON("GET", UserServersPath, rest.RoleNone, "For the same clients: the addresses of the cluster's nodes; 404 where there is no cluster.", servers).WithAuth(admit),
-	}
+	return append(userUpgrades(users, serve),
+		rest.JSON("GET", UserServersPath, rest.RoleNone, "For the same clients: the addresses of the cluster's nodes; 404 where there is no cluster.", servers).WithAuth(admitUser(users)))
 }
 
 // signInToMount is the user whose secret a request has. Wrong ones go through the password brake.

@@ -119,7 +119,7 @@ func generate(w *world, r request) iter.Seq[step] {
 func tourOf(seed int, kind string) []string {
 	const fillVolume = "volume-create put create put chmod setxattr symlink snapshot remove "
 	if kind == cluster && seed%32 == 16 {
-		return strings.Fields(fillVolume + "group-add volume-move trash-restore dirty-rename race-writes group-remove")
+		return strings.Fields(fillVolume + "group-add volume-move trash-restore dirty-rename race-writes bucket-create group-remove")
 	}
 	if kind == cluster && seed%64 == 32 {
 		return strings.Fields("put create slow-node put full-nodes read-all")

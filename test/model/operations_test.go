@@ -77,6 +77,7 @@ var operations = []operation{
 	{name: "volume-create", feature: "volumes", weight: 4, draw: drawNewVolume, run: createVolume},
 	{name: "volume-delete", feature: "volumes", weight: 1, draw: drawOldVolume, run: deleteVolume},
 	{name: "group-add", feature: "volumes", stores: []string{cluster}, run: addGroup},
+	{name: "bucket-create", feature: "volumes", stores: []string{cluster}, draw: func(_ *generator, s *step) { s.name = "bucket" }, run: createBucket},
 	{name: "volume-move", feature: "volumes", stores: []string{cluster}, door: canStore, via: can[lister], run: moveVolume, anyVolume: true},
 	{name: "group-remove", feature: "volumes", stores: []string{cluster}, run: removeGroup},
 

@@ -180,11 +180,26 @@ func (b *Bucket) Cred(who *iam.Identity, c *fsapi.Cred) *fsapi.Cred {
 // Bucket finds the bucket of a name: fsapi.NotExist. A directory of the default volume wins over a
 // volume of the same name.
 func (c *Checker) Bucket(ctx context.Context, name string) (*Bucket, error) {
+	if c.isOwnName(ctx, name) {
+		return c.bucketIn(ctx, name, name)
+	}
 	b, err := c.bucketIn(ctx, c.home, name)
 	if errors.Is(err, fsapi.NotExist) && name != c.home && name != "" {
 		return c.bucketIn(ctx, name, name)
 	}
 	return b, err
+}
+
+// NameOwners are Volumes for which a look into the default volume is a call to another metadata group.
+type NameOwners interface {
+	// OwnsName reports that a volume has the name, and that no directory of the default volume hides it. It may say
+	// false for any name.
+	OwnsName(ctx context.Context, name string) bool
+}
+
+func (c *Checker) isOwnName(ctx context.Context, name string) bool {
+	owners, ok := c.volumes.(NameOwners)
+	return ok && owners.OwnsName(ctx, name)
 }
 
 // bucketKey tells buckets of one name in several volumes apart.

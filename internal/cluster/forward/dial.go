@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"os"
 	"time"
 
 	"github.com/strakefs/strake/internal/client"
@@ -53,4 +54,39 @@ func Dial(ctx context.Context, dataDir string, readOnly bool) (net.Conn, error) 
 		return nil, fsapi.Errorf(fsapi.NoDevice, "%w", errors.Join(err, merr))
 	}
 	return client.UpgradeOn(ctx, leader, mount.SessionPath(readOnly), api.SessionProtocol)
+}
+
+// HasPart reports whether a node has joined the further metadata group whose data directory would be dir.
+func HasPart(dir datadir.Layout) bool {
+	_, err := os.Stat(dir.Cluster())
+	made, _ := dir.Exists(osfs.OS{})
+	return made || err == nil
+}
+
+// ErrNoPart says that a node cannot reach a further metadata group by itself. The first group's leader can.
+var ErrNoPart = errors.New("this node has no part in the group that serves sessions")
+
+// DialGroup is Dial for a node's part in a further metadata group. It returns ErrNoPart if there is none, if the group
+// does not trust the node with its keys, or if the part of a node that is no voter there does not run.
+func DialGroup(ctx context.Context, dir datadir.Layout, readOnly bool) (net.Conn, error) {
+	if !HasPart(dir) {
+		return nil, ErrNoPart
+	}
+	c, err := Dial(ctx, dir.Path, readOnly)
+	if err == nil {
+		return c, nil
+	}
+	made, _ := dir.Exists(osfs.OS{})
+	if errors.Is(err, fsapi.NotSupported) || !made && !listens(ctx, dir) {
+		return nil, ErrNoPart
+	}
+	return nil, err
+}
+
+func listens(ctx context.Context, dir datadir.Layout) bool {
+	c, err := (&net.Dialer{}).DialContext(ctx, "unix", client.Socket(dir.Path))
+	if err == nil {
+		_ = c.Close()
+	}
+	return err == nil
 }

@@ -13,7 +13,6 @@ import (
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/store/datadir"
 	"github.com/strakefs/strake/internal/store/volumes"
 	"github.com/strakefs/strake/internal/vfs/remote"
@@ -56,7 +55,7 @@ func NewVolumeDialer(ctx context.Context, dataDir, volume string) (*VolumeDialer
 // Dial implements mount.Options.Dial.
 func (r *VolumeDialer) Dial(ctx context.Context, readOnly bool) (net.Conn, error) {
 	if r.number == 0 {
-		return r.dialGroup(ctx, r.dir, readOnly)
+		return Dial(ctx, r.dir.Path, readOnly)
 	}
 	deleted := false
 	select {
@@ -64,22 +63,18 @@ func (r *VolumeDialer) Dial(ctx context.Context, readOnly bool) (net.Conn, error
 		deleted = errors.Is(answer.Err, fsapi.NotExist)
 	case <-time.After(placeWait):
 	}
-	dir, to := r.dir, remote.RoutedConn{Volume: r.name, VolumeID: fsapi.VolumeID(r.number)}
 	if at := r.place.Load(); at.Group != 0 {
-		if made, _ := r.dir.Group(at.Group).Exists(osfs.OS{}); made {
-			dir, to = r.dir.Group(at.Group), remote.RoutedConn{Volume: at.NameInGroup, MayBeStale: !deleted}
+		if c, err := DialGroup(ctx, r.dir.Group(at.Group), readOnly); err == nil {
+			return remote.RoutedConn{Conn: c, Volume: at.NameInGroup, MayBeStale: !deleted}, nil
+		} else if !errors.Is(err, ErrNoPart) {
+			return nil, err
 		}
 	}
-	var err error
-	if to.Conn, err = r.dialGroup(ctx, dir, readOnly); err != nil {
+	c, err := Dial(ctx, r.dir.Path, readOnly)
+	if err != nil {
 		return nil, err
 	}
-	return to, nil
-}
-
-// dialGroup connects to the group of which this node has its part in dir.
-func (r *VolumeDialer) dialGroup(ctx context.Context, dir datadir.Layout, readOnly bool) (net.Conn, error) {
-	return Dial(ctx, dir.Path, readOnly)
+	return remote.RoutedConn{Conn: c, Volume: r.name, VolumeID: fsapi.VolumeID(r.number)}, nil
 }
 
 // lookUp asks the first group where the volume is now.

@@ -187,7 +187,7 @@ func (n *Node) front(section string, own http.Handler, anywhere func(*http.Reque
 			return
 		}
 		// An address that guesses secrets meets the leader's brake, whichever nodes it tries.
-		if !anywhere(r) || n.Users.Guard().Braked(audit.ClientAddress(r)) {
+		if !anywhere(r) && !n.takesMount(section, r) || n.Users.Guard().Braked(audit.ClientAddress(r)) {
 			leader.ServeHTTP(w, r)
 			return
 		}

@@ -17,7 +17,6 @@ import (
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/host"
-	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/door/session"
 	"github.com/strakefs/strake/internal/transport/stream"
@@ -47,6 +46,7 @@ type nodeVolume struct {
 	now    atomic.Pointer[volume]
 	fs     *ondemand.FS
 	served vfs.FS
+	named  atomic.Pointer[nameCheck] // see Volumes.OwnsName
 }
 
 // dirtyLimit bounds the bytes that doors have written and the leader has not yet had stored.
@@ -260,22 +260,22 @@ func (v *nodeVolume) open(ctx context.Context) (ondemand.Volume, error) {
 // dial connects to the leader of the group that has the volume now. Where this node has no part in that group,
 // the first group's leader forwards the session.
 func (v *nodeVolume) dial(ctx context.Context) (net.Conn, error) {
-	now, o := v.now.Load(), &v.vs.n.o
-	if now.Group != 0 {
-		dir := o.Dir.Group(now.Group)
-		if made, _ := dir.Exists(osfs.OS{}); made {
-			c, err := forward.Dial(ctx, dir.Path, false)
-			if err != nil {
-				return nil, err
-			}
-			return remote.RoutedConn{Conn: c, Volume: now.There, MayBeStale: true}, nil
-		}
-	}
-	c, err := o.DialSession(ctx, false)
+	c, err := v.dialAs(ctx, false)
 	if err != nil {
 		return nil, err
 	}
-	return remote.RoutedConn{Conn: c, Volume: string(now.Name), VolumeID: now.Numbers[0]}, nil
+	return c, nil
+}
+
+func (v *nodeVolume) dialAs(ctx context.Context, readOnly bool) (remote.RoutedConn, error) {
+	now, o := v.now.Load(), &v.vs.n.o
+	if now.Group != 0 {
+		if c, err := forward.DialGroup(ctx, o.Dir.Group(now.Group), readOnly); !errors.Is(err, forward.ErrNoPart) {
+			return remote.RoutedConn{Conn: c, Volume: now.There, MayBeStale: true}, err
+		}
+	}
+	c, err := o.DialSession(ctx, readOnly)
+	return remote.RoutedConn{Conn: c, Volume: string(now.Name), VolumeID: now.Numbers[0]}, err
 }
 
 // nodeSession is a session that tries to reach the leader before it ends. One that is left behind delays the next

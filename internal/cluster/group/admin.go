@@ -21,8 +21,10 @@ import (
 func (gs *Groups) Endpoints() []rest.Endpoint {
 	return []rest.Endpoint{
 		rest.JSON("GET", "/v1/cluster/groups", rest.RoleRead, "List the further metadata groups and their states.", gs.listGroups),
-		rest.JSON("POST", "/v1/cluster/groups", rest.RoleAdmin, "Create another metadata group on the voters: a separate store with its own leader.", gs.addGroup),
+		rest.JSON("POST", "/v1/cluster/groups", rest.RoleAdmin, "Create another metadata group: a separate store with its own leader.", gs.addGroup),
 		rest.JSON("POST", "/v1/cluster/groups/remove", rest.RoleAdmin, "Remove a group; refused while it has volumes.", gs.removeGroup),
+		rest.JSON("POST", trustPath, rest.RoleAdmin, "Between groups: make a storage node of a further group a full node, as it is in the first.", gs.trust),
+		rest.JSON("GET", loadPath, rest.RoleRead, "The work of this group's leader over the last minute.", gs.ownLoad),
 	}
 }
 
@@ -31,7 +33,7 @@ func (gs *Groups) listGroups(ctx context.Context, _ api.Empty) (out api.ClusterG
 	list, err := gs.List(ctx)
 	for i := range list {
 		st := &list[i]
-		v := api.ClusterGroup{GroupID: st.Number, Leader: st.Leader, State: api.GroupOnline, Volumes: st.Volumes, Note: st.Pending}
+		v := api.ClusterGroup{GroupID: st.Number, Leader: st.Leader, State: api.GroupOnline, Volumes: st.Volumes, Note: st.Pending, Voters: st.voters(), Load: st.Load}
 		if v.DataDir, err = filepath.Rel(gs.o.Dir.Path, st.Dir.Path); err != nil {
 			return out, err
 		}
@@ -87,12 +89,17 @@ func (gs *Groups) addGroup(ctx context.Context, _ api.Empty) (out api.ClusterGro
 	if err := gs.checkMemory(all); err != nil {
 		return out, err
 	}
-	may := gs.candidates()
-	founder, err := gs.o.Nodes.Table.ByName(leastLoaded(may, leaderCounts(may, gs.leaders(slices.DeleteFunc(all, func(r Record) bool { return r.Ended })))))
+	all = slices.DeleteFunc(all, func(r Record) bool { return r.Ended })
+	r := Record{Number: number, Created: gs.o.Clock.Now().UTC(), SpreadsBuckets: true}
+	voters := namesOf(gs.voters())
+	if own := gs.chooseVoters(all, nil, ""); own != nil && !slices.Equal(own, voters) {
+		r.Voters, voters = own, own
+	}
+	founder, err := gs.o.Nodes.Table.ByName(leastLoaded(gs.candidates(voters), weights(gs.seats(all))))
 	if err != nil {
 		return out, fsapi.Errorf(fsapi.Busy, "no node can lead another group now: 'strake cluster status' says why")
 	}
-	r := Record{Number: number, Created: gs.o.Clock.Now().UTC(), Founder: uint32(founder.NodeID)}
+	r.Founder = uint32(founder.NodeID)
 	if err := gs.put(ctx, &r); err != nil {
 		return out, err
 	}
@@ -110,7 +117,7 @@ func (gs *Groups) checkMemory(all []Record) error {
 		}
 	}
 	if limit, need := gs.o.Config.Memory.Limit, config.MemoryFor(groups); limit != 0 && limit < need {
-		return fsapi.Errorf(fsapi.Invalid, "memory.limit is %v, and all groups of a node share it: with this group it must be at least %v. Raise it on each voter, and restart them one at a time", limit, need)
+		return fsapi.Errorf(fsapi.Invalid, "memory.limit is %v, and all groups of a node share it: with this group it must be at least %v. Raise it on each node, and restart them one at a time", limit, need)
 	}
 	return nil
 }

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/strakefs/strake/internal/backend/blob/upkeep/job"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/cluster/leader"
@@ -24,6 +25,7 @@ import (
 	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/store/datadir"
 	"github.com/strakefs/strake/internal/store/drives"
+	"github.com/strakefs/strake/internal/store/volumes"
 )
 
 // recordSetting is the prefix of the settings that hold a Record. The group's number follows.
@@ -39,6 +41,11 @@ type Record struct {
 	Ended   bool      `json:"ended,omitempty"`   // it is gone; its number is never reused
 
 	Buckets []string `json:"buckets,omitempty"` // bucket drives of the first group that were added to it
+	// Voters names its voters. If there are none, it has those of the first group.
+	Voters []string `json:"voters,omitempty"`
+	// SpreadsBuckets makes new S3 buckets volumes, unless the configuration says otherwise. Groups of earlier releases
+	// lack it, since their users expect directories.
+	SpreadsBuckets bool `json:"spreads_buckets,omitempty"`
 }
 
 // State is a further group as the leader of the first last saw it.
@@ -50,6 +57,7 @@ type State struct {
 	Volumes int            // at the last count; the default volume counts only if it is not empty
 	Pending string         // the step in progress, or what blocks it; "" if none
 	Removed bool           // it is being removed, and takes no new volume
+	Load    api.GroupLoad  // zero if its leader does not tell
 
 	Settled   bool              // it is created and has voters
 	nodes     []api.ClusterNode // as its leader sees them
@@ -61,14 +69,15 @@ type State struct {
 
 // Options are the dependencies of Groups. All but Client are required.
 type Options struct {
-	Config config.Config
-	Dir    datadir.Layout
-	FS     osfs.FS
-	Meta   *meta.Store
-	Drives *drives.Table
-	Nodes  *leader.Nodes
-	Clock  clock.Clock
-	Log    *slog.Logger
+	Config  config.Config
+	Dir     datadir.Layout
+	FS      osfs.FS
+	Meta    *meta.Store
+	Drives  *drives.Table
+	Volumes *volumes.Table
+	Nodes   *leader.Nodes
+	Clock   clock.Clock
+	Log     *slog.Logger
 
 	// Client reaches a group's leader through this node's part in that group. It is nil while the metadata is not
 	// replicated: there are no further groups then.
@@ -77,13 +86,18 @@ type Options struct {
 	Place func(where string, number uint32) (string, error)
 	// CheckConfig returns an error if the configuration leaves no port or place for a group.
 	CheckConfig func(number uint32) error
+	// Jobs lists the background jobs of this store.
+	Jobs func(context.Context) ([]job.Job, error)
+	// VolumeName returns the name by which users know a volume of a further group; "" if it has none.
+	VolumeName func(group uint32, there string) string
 }
 
 // Groups manages the further metadata groups, on the leader of the first. Safe for concurrent use.
 type Groups struct {
 	o Options
 
-	wake chan struct{} // holds a token when Run should reconcile at once
+	meter meter
+	wake  chan struct{} // holds a token when Run should reconcile at once
 
 	changing sync.Mutex // held while a record is changed
 
@@ -180,7 +194,7 @@ func (gs *Groups) peer(number uint32) (*leader.Peer, error) {
 	return nil, fsapi.Errorf(fsapi.NotExist, "node %d is no longer in the cluster", number)
 }
 
-// voters returns the voters of the first group, which are also those of every other.
+// voters returns the voters of the first group.
 func (gs *Groups) voters() (list []member.Member) {
 	for _, m := range gs.o.Nodes.Table.Members() {
 		if m.Voter {

@@ -22,6 +22,7 @@ func (gs *Groups) Problems(ctx context.Context) (out []problem.Problem) {
 	if err != nil {
 		return nil
 	}
+	out = gs.loadProblems()
 	for i := range list {
 		st := &list[i]
 		out = append(out, gs.ownProblems(st)...)

@@ -92,6 +92,9 @@ func (gs *Groups) RemoveNode(ctx context.Context, req api.ClusterRemove) error {
 	if why := gs.unresponsive(ctx); why != "" && !req.AcceptLoss {
 		return fsapi.Errorf(fsapi.Busy, "%s", why)
 	}
+	if err := gs.releaseVotes(ctx, recs, req.Name); err != nil {
+		return err
+	}
 	on := gs.nodeStates(req.Name)
 	for i := range recs {
 		r := &recs[i]

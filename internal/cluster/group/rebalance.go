@@ -3,6 +3,7 @@ package group
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/strakefs/strake/internal/cluster/member"
@@ -10,67 +11,99 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// The groups' leaders should be on different nodes. Leadership is transferred only if that improves the balance, one
-// group at a time, when no leader has changed for rebalanceDelay, all the group's nodes are online and little data is
-// dirty.
+// The groups' leaders should be on different nodes, the busy ones above all. Leadership is transferred only if that
+// improves the balance, one group at a time, when no leader has changed for rebalanceDelay and all the group's voters are
+// online. Writes do not put it off: the leader stores what is dirty first, and clients wait for the next.
 
 const (
 	rebalanceDelay = time.Minute
-	maxDirty       = 32 << 20 // bytes that a leader may have to flush before a transfer
+	// minGain is the least weight by which a transfer must improve the balance. It keeps leaders from following noise.
+	minGain = 0.5
 )
 
-// leaderCounts returns how many groups each candidate in may leads. at has the leader of each group.
-func leaderCounts(may []string, at []string) map[string]int {
-	n := map[string]int{}
-	for _, name := range may {
-		n[name] = 0
-	}
-	for _, name := range at {
-		if _, ok := n[name]; ok {
-			n[name]++
-		}
-	}
-	return n
+// seat is the leadership of one group.
+type seat struct {
+	group  uint32
+	leader string
+	weight float64
+	may    []string // the nodes that can take it now
 }
 
-// leastLoaded returns the first candidate that leads the fewest groups.
-func leastLoaded(may []string, n map[string]int) (name string) {
+// weightOf is 1 for an idle leader, and 5 for one whose calls take all its processors.
+func weightOf(l api.GroupLoad) float64 {
+	const idle = 100 // calls a second, below which processor time is that of upkeep
+	if l.CallsPerSecond < idle {
+		return 1
+	}
+	return 1 + float64(l.CPUPercent)/25
+}
+
+// weights sums the seats up by node.
+func weights(seats []seat) map[string]float64 {
+	sum := map[string]float64{}
+	for _, s := range seats {
+		sum[s.leader] += s.weight
+	}
+	return sum
+}
+
+// leastLoaded returns the first node of may that has the least weight; "" if there is none.
+func leastLoaded(may []string, sum map[string]float64) (name string) {
 	for _, m := range may {
-		if name == "" || n[m] < n[name] {
+		if name == "" || sum[m] < sum[name] {
 			name = m
 		}
 	}
 	return name
 }
 
-// candidates returns the names of the reachable nodes that can lead a group.
-func (gs *Groups) candidates() (names []string) {
-	for _, m := range gs.voters() {
-		if p, err := gs.peer(uint32(m.NodeID)); err == nil && p.Unreachable() == nil && m.AdminState == member.InService && m.Role != member.RoleWitness {
+// bestTransfer returns the seat whose transfer improves the balance most, and its new node; "" if none is worth it.
+func bestTransfer(seats []seat) (best seat, to string) {
+	sum, most := weights(seats), minGain
+	for _, s := range seats {
+		name := leastLoaded(s.may, sum)
+		if gain := sum[s.leader] - s.weight - sum[name]; name != "" && gain > most {
+			best, to, most = s, name, gain
+		}
+	}
+	return best, to
+}
+
+// candidates returns those of voters that are reachable and can lead.
+func (gs *Groups) candidates(voters []string) (names []string) {
+	for _, m := range gs.o.Nodes.Table.Members() {
+		if slices.Contains(voters, m.Name) && gs.reachable(&m) && m.AdminState == member.InService && m.Role != member.RoleWitness {
 			names = append(names, m.Name)
 		}
 	}
 	return names
 }
 
-// leaders returns the leader of each group, including the first. For a new group that is its founder.
-func (gs *Groups) leaders(recs []Record) (names []string) {
+// seats returns that of each group. The first group's never moves, and a new group's is with its founder.
+func (gs *Groups) seats(recs []Record) (list []seat) {
+	loads := gs.Loads()
 	if first, ok := gs.o.Nodes.Table.Leader(); ok {
-		names = append(names, first.Name)
+		list = append(list, seat{leader: first.Name, weight: weightOf(loads[0])})
 	}
-	gs.mu.Lock()
-	defer gs.mu.Unlock()
 	for i := range recs {
-		name := gs.seen[recs[i].Number].Leader
-		if name == "" && !recs[i].Settled {
-			name = gs.o.Nodes.Member(member.NodeID(recs[i].Founder)).Name
+		r := &recs[i]
+		gs.mu.Lock()
+		st := gs.seen[r.Number]
+		gs.mu.Unlock()
+		s := seat{group: r.Number, leader: st.Leader, weight: weightOf(loads[r.Number])}
+		away := func(v api.ClusterNode) bool { return v.Voter && v.State != api.NodeOnline }
+		switch {
+		case !r.Settled:
+			s.leader = gs.o.Nodes.Member(member.NodeID(r.Founder)).Name
+		case st.Err == nil && st.Pending == "" && !r.Removed && !slices.ContainsFunc(st.nodes, away):
+			s.may = gs.candidates(st.voters())
 		}
-		names = append(names, name)
+		list = append(list, s)
 	}
-	return names
+	return list
 }
 
-// rebalance transfers one leadership away from a node that leads two groups more than another.
+// rebalance transfers one leadership, if that is due.
 func (gs *Groups) rebalance(ctx context.Context, recs []Record) {
 	gs.mu.Lock()
 	calm := gs.o.Clock.Now().Sub(gs.leaderChanged) > rebalanceDelay
@@ -78,37 +111,17 @@ func (gs *Groups) rebalance(ctx context.Context, recs []Record) {
 	if !calm || len(recs) == 0 {
 		return
 	}
-	may := gs.candidates()
-	n := leaderCounts(may, gs.leaders(recs))
-	to := leastLoaded(may, n)
-	for i := range recs {
-		r := &recs[i]
-		gs.mu.Lock()
-		st := gs.seen[r.Number]
-		gs.mu.Unlock()
-		if n[st.Leader] < n[to]+2 || st.Err != nil || st.Pending != "" || !r.Settled || r.Removed || !gs.canTransfer(ctx, r, &st) {
-			continue
-		}
-		_, err := call[api.ClusterChanged](ctx, gs, r, "POST", "/v1/cluster/move", api.Named{Name: to})
-		if err == nil {
-			gs.o.Log.Info("transferring a group's leadership to balance the nodes", "group", r.Number, "from", st.Leader, "to", to)
-		} else if !errors.Is(err, fsapi.Busy) && ctx.Err() == nil {
-			gs.o.Log.Warn("cannot transfer a group's leadership to balance the nodes", "group", r.Number, "from", st.Leader, "to", to, "err", err)
-		}
-		gs.mu.Lock()
-		gs.leaderChanged = gs.o.Clock.Now()
-		gs.mu.Unlock()
+	s, to := bestTransfer(gs.seats(recs))
+	if to == "" {
 		return
 	}
-}
-
-// canTransfer reports whether a group can change its leader now without risk.
-func (gs *Groups) canTransfer(ctx context.Context, r *Record, st *State) bool {
-	for i := range st.nodes {
-		if v := &st.nodes[i]; v.State != api.NodeOnline {
-			return false
-		}
+	_, err := call[api.ClusterChanged](ctx, gs, &Record{Number: s.group, Settled: true}, "POST", "/v1/cluster/move", api.Named{Name: to})
+	if err == nil {
+		gs.o.Log.Info("transferring a group's leadership to balance the nodes", "group", s.group, "from", s.leader, "to", to)
+	} else if !errors.Is(err, fsapi.Busy) && ctx.Err() == nil {
+		gs.o.Log.Warn("cannot transfer a group's leadership to balance the nodes", "group", s.group, "from", s.leader, "to", to, "err", err)
 	}
-	w, err := call[api.Wal](ctx, gs, r, "GET", "/v1/admin/wal", nil)
-	return err == nil && w.DirtyBytes < maxDirty
+	gs.mu.Lock()
+	defer gs.mu.Unlock()
+	gs.leaderChanged = gs.o.Clock.Now()
 }

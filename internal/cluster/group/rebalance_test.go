@@ -1,16 +1,28 @@
 package group
 
-import "testing"
+import (
+	"testing"
 
-// TestLeastLoaded: a node without a leader gets the next.
-func TestLeastLoaded(t *testing.T) {
-	may := []string{"n1", "n2", "n3"}
-	for want, at := range map[string][]string{"n1": nil, "n2": {"n1"}, "n3": {"n1", "n2", "n9", ""}} {
-		if got := leastLoaded(may, leaderCounts(may, at)); got != want {
-			t.Errorf("with leaders at %v it is %s, want %s", at, got, want)
+	"github.com/strakefs/strake/internal/core/api"
+)
+
+// TestBestTransfer: leaders spread by their number, and busy ones keep apart.
+func TestBestTransfer(t *testing.T) {
+	idle, busy := weightOf(api.GroupLoad{CPUPercent: 90}), weightOf(api.GroupLoad{CallsPerSecond: 5000, CPUPercent: 40})
+	all := []string{"a", "b", "c"}
+	for name, c := range map[string]struct {
+		seats []seat
+		group uint32
+		to    string
+	}{
+		"two on one node":         {[]seat{{0, "a", idle, nil}, {1, "a", idle, all}}, 1, "b"},
+		"only to its own voters":  {[]seat{{0, "a", idle, nil}, {1, "a", idle, []string{"a", "d"}}}, 1, "d"},
+		"one more than the nodes": {[]seat{{0, "a", idle, nil}, {1, "b", idle, all}, {2, "c", idle, all}, {3, "a", idle, all}}, 0, ""},
+		"two busy ones":           {[]seat{{0, "a", busy, nil}, {1, "b", idle, all}, {2, "c", idle, all}, {3, "a", busy, all}}, 3, "b"},
+		"a busy one alone":        {[]seat{{0, "a", idle, nil}, {1, "b", busy, all}}, 0, ""},
+	} {
+		if s, to := bestTransfer(c.seats); s.group != c.group || to != c.to {
+			t.Errorf("%s: group %d goes to %q", name, s.group, to)
 		}
-	}
-	if got := leastLoaded(nil, leaderCounts(nil, may)); got != "" {
-		t.Errorf("nobody may, and %s does", got)
 	}
 }

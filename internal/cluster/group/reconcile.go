@@ -30,6 +30,9 @@ const (
 
 // Run reconciles all groups until ctx ends.
 func (gs *Groups) Run(ctx context.Context) error {
+	var measuring sync.WaitGroup
+	defer measuring.Wait()
+	measuring.Go(func() { gs.measure(ctx) })
 	for {
 		recs, err := gs.records(ctx)
 		if err != nil && ctx.Err() == nil {
@@ -106,6 +109,7 @@ func (gs *Groups) poll(ctx context.Context, r *Record, st *State) {
 		st.Err = fsapi.Errorf(fsapi.NoDevice, "group %d is being created", r.Number)
 		return
 	}
+	st.Load, _ = call[api.GroupLoad](ctx, gs, r, "GET", loadPath, nil) // an earlier release does not tell
 	told, err := call[api.Notices](ctx, gs, r, "GET", "/v1/admin/notices", api.NoticesReq{OnlyActive: true})
 	st.problems, st.Err = told.Notices, err
 	if now := gs.o.Clock.Now(); err == nil && now.Sub(st.counted) > countInterval {
@@ -145,12 +149,23 @@ func (gs *Groups) converge(ctx context.Context, r *Record, st *State) error {
 	if len(st.nodes) == 0 {
 		return st.Err
 	}
-	err := errors.Join(gs.syncMembers(ctx, r, st), gs.syncAdminStates(ctx, r, st), gs.syncOneCopy(ctx, r, st))
+	if err := gs.syncRoles(ctx, r, st); err != nil {
+		return err
+	}
+	voters, err := gs.wantedVoters(ctx, r, st)
+	if err != nil {
+		return err
+	}
+	needed, others := gs.syncMembers(ctx, r, st, voters)
+	err = errors.Join(needed, gs.syncAdminStates(ctx, r, st), gs.syncOneCopy(ctx, r, st))
+	if !r.Settled { // its storage policy may need the drives of all nodes
+		err = errors.Join(err, others)
+	}
 	if err == nil && !r.Settled {
 		err = gs.copyPolicy(ctx, r)
 	}
 	if err == nil {
-		err = gs.syncVoters(ctx, r, st)
+		err = gs.syncVoters(ctx, r, st, voters)
 	}
 	if err != nil {
 		return err
@@ -163,7 +178,7 @@ func (gs *Groups) converge(ctx context.Context, r *Record, st *State) error {
 		gs.o.Log.Info("a group is ready for volumes", "group", r.Number)
 		gs.Wake()
 	}
-	return gs.addBuckets(ctx, r)
+	return errors.Join(others, gs.addBuckets(ctx, r))
 }
 
 // change updates a record, unless the group is being removed.
@@ -221,24 +236,17 @@ func partError(name string, part peer.GroupPartState) error {
 	return fsapi.Errorf(fsapi.Busy, "node %s starts its part", name)
 }
 
-// syncMembers invites the voters of the first group, and removes nodes that left the cluster.
-func (gs *Groups) syncMembers(ctx context.Context, r *Record, st *State) error {
+// syncMembers invites the nodes of the first group, and removes those that left the cluster. Each node then stores the
+// group's data and reaches its leader directly. needed is what its voters wait for, and others what the other nodes do.
+func (gs *Groups) syncMembers(ctx context.Context, r *Record, st *State, voters []string) (needed, others error) {
 	members := gs.o.Nodes.Table.Members()
 	var errs []error
-	for _, m := range gs.voters() {
-		i := slices.IndexFunc(st.nodes, func(v api.ClusterNode) bool { return v.Name == m.Name })
+	for _, m := range members {
 		switch {
-		case i < 0:
-			errs = append(errs, gs.invite(ctx, r, m, false))
-		case st.nodes[i].State != api.NodeOnline && gs.replaced(r, m, st.nodes[i].Since):
-			errs = append(errs, gs.invite(ctx, r, m, true))
-		case st.nodes[i].State != api.NodeOnline && !st.nodes[i].Voter && gs.lostPart(r, m, st.nodes[i].Since):
-			_, err := call[api.ClusterLeft](ctx, gs, r, "POST", "/v1/cluster/remove", api.ClusterRemove{Name: m.Name})
-			errs = append(errs, err, fsapi.Errorf(fsapi.Busy, "node %s has no data of this group and must rejoin", m.Name))
-		case st.nodes[i].State != api.NodeOnline:
-			errs = append(errs, fsapi.Errorf(fsapi.NoDevice, "its node %s is unreachable: %s", m.Name, st.nodes[i].Error))
-		case st.nodes[i].Drives == 0 && m.Role.HasDrives():
-			errs = append(errs, fsapi.Errorf(fsapi.Busy, "the drives of node %s do not serve it yet%s", m.Name, strings.Join(append([]string{""}, st.nodes[i].Problems...), ": ")))
+		case slices.Contains(voters, m.Name) || m.Voter && m.Role != member.RoleWitness && gs.reachable(&m): // one of those may lead the first group
+			errs = append(errs, gs.syncMember(ctx, r, st, m))
+		case m.Role != member.RoleWitness && m.AdminState != member.Draining && gs.reachable(&m):
+			others = errors.Join(others, gs.syncMember(ctx, r, st, m))
 		}
 	}
 	for i := range st.nodes {
@@ -250,7 +258,27 @@ func (gs *Groups) syncMembers(ctx context.Context, r *Record, st *State) error {
 			errs = append(errs, fsapi.Wrap(fsapi.KindOf(err), err, "node "+name+" left the cluster, and cannot leave the group yet"))
 		}
 	}
-	return errors.Join(errs...)
+	return errors.Join(errs...), others
+}
+
+// syncMember takes the next step by which a node joins a group. The error says what that waits for.
+func (gs *Groups) syncMember(ctx context.Context, r *Record, st *State, m member.Member) error {
+	i := slices.IndexFunc(st.nodes, func(v api.ClusterNode) bool { return v.Name == m.Name })
+	if i < 0 {
+		return gs.invite(ctx, r, m, false)
+	}
+	switch v := &st.nodes[i]; {
+	case v.State != api.NodeOnline && gs.replaced(r, m, v.Since):
+		return gs.invite(ctx, r, m, true)
+	case v.State != api.NodeOnline && !v.Voter && gs.lostPart(r, m, v.Since):
+		_, err := call[api.ClusterLeft](ctx, gs, r, "POST", "/v1/cluster/remove", api.ClusterRemove{Name: m.Name})
+		return errors.Join(err, fsapi.Errorf(fsapi.Busy, "node %s has no data of this group and must rejoin", m.Name))
+	case v.State != api.NodeOnline:
+		return fsapi.Errorf(fsapi.NoDevice, "its node %s is unreachable: %s", m.Name, v.Error)
+	case v.Drives == 0 && m.Role.HasDrives() && len(gs.o.Drives.OnNode(m.Name)) > 0:
+		return fsapi.Errorf(fsapi.Busy, "the drives of node %s do not serve it yet%s", m.Name, strings.Join(append([]string{""}, v.Problems...), ": "))
+	}
+	return nil
 }
 
 // lostPart reports whether a node says that it has no data of a group, and has not just joined it. since is when the
@@ -292,6 +320,8 @@ func (gs *Groups) invite(ctx context.Context, r *Record, m member.Member, replac
 		req.Replace = m.Name
 	case m.Role == member.RoleWitness:
 		req.Role, req.OneCopy = m.Role.Name(), string(gs.o.Nodes.Table.Rules().OneCopy)
+	case m.Role != member.RoleStorage:
+		req.Role = m.Role.Name()
 	}
 	i, err := call[api.ClusterInvited](ctx, gs, r, "POST", "/v1/cluster/invite", req)
 	if err != nil {
@@ -344,52 +374,6 @@ func (gs *Groups) copyPolicy(ctx context.Context, r *Record) error {
 	text := rec.Policy.String()
 	_, err = call[api.Volume](ctx, gs, r, "POST", "/v1/admin/volumes/set", api.VolumeSet{Name: rec.Name, Policy: &text})
 	return fsapi.Wrap(fsapi.KindOf(err), err, "give it the policy of the first group")
-}
-
-// syncVoters gives a group the voters of the first.
-func (gs *Groups) syncVoters(ctx context.Context, r *Record, st *State) error {
-	var want, have []string
-	for _, m := range gs.voters() {
-		want = append(want, m.Name)
-	}
-	for i := range st.nodes {
-		if st.nodes[i].Voter {
-			have = append(have, st.nodes[i].Name)
-		}
-	}
-	slices.Sort(want)
-	slices.Sort(have)
-	if slices.Equal(want, have) {
-		return nil
-	}
-	now := gs.o.Clock.Now()
-	if now.Sub(st.votersSet) < votersRetry {
-		return fsapi.Errorf(fsapi.Busy, "its voters are changing to %s", strings.Join(want, ", "))
-	}
-	if len(have) > 0 && !slices.Contains(want, st.Leader) {
-		to := gs.successor(have)
-		_, err := call[api.ClusterChanged](ctx, gs, r, "POST", "/v1/cluster/move", api.Named{Name: to})
-		if err != nil {
-			return fsapi.Wrap(fsapi.KindOf(err), err, "transfer its leadership")
-		}
-		return fsapi.Errorf(fsapi.Busy, "its leadership is moving to %s", to)
-	}
-	if _, err := call[api.ClusterChanged](ctx, gs, r, "POST", "/v1/cluster/voters", api.ClusterVoters{Names: want}); err != nil {
-		return err
-	}
-	st.votersSet = now
-	return fsapi.Errorf(fsapi.Busy, "its voters are changing to %s", strings.Join(want, ", "))
-}
-
-// successor names a voter of the first group that can lead a group with the voters have.
-func (gs *Groups) successor(have []string) string {
-	for _, name := range gs.candidates() {
-		if slices.Contains(have, name) {
-			return name
-		}
-	}
-	self, _ := gs.o.Nodes.Table.Leader()
-	return self.Name
 }
 
 // addBuckets gives a group its own prefix in each bucket drive of the first, once.

@@ -16,6 +16,12 @@ func completeVoters(voters, spare []member.Member) []member.Member {
 	if len(voters) == target {
 		return nil
 	}
+	return FillVoters(voters, spare, target)
+}
+
+// FillVoters adds spare nodes to voters until there are target, in as many sites and racks as possible. Among equal
+// choices it takes the first. It returns nil if there are too few spare nodes.
+func FillVoters(voters, spare []member.Member, target int) []member.Member {
 	for len(voters) < target {
 		var best []member.Member
 		for _, m := range spare {

@@ -14,7 +14,6 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/shell"
 	"github.com/strakefs/strake/internal/door/rest"
-	"github.com/strakefs/strake/internal/door/s3"
 	"github.com/strakefs/strake/internal/store/volumes"
 )
 
@@ -190,15 +189,6 @@ func (mv *Mover) checkSource(ctx context.Context, rec *record) error {
 	}
 	if own.Undeletable != "" {
 		return fsapi.Errorf(fsapi.Immutable, "volume %s cannot move while files in it must be kept: %s", name, own.Undeletable)
-	}
-	if rec.From == 0 {
-		tied, err := s3.UnmovableFeature(mv.o.Volumes.BucketSettings(ctx, rec.ID))
-		if err != nil {
-			return err
-		}
-		if tied != "" {
-			return fsapi.Errorf(fsapi.NotSupported, "bucket %s has %s, which only volumes of the first group can have: remove that first", name, tied)
-		}
 	}
 	if !rec.WithoutHistory && (!rec.History || mv.movesHistory() != nil) {
 		if err := from.refuseHistory(ctx, name, rec); err != nil {

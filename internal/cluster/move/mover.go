@@ -20,6 +20,7 @@ import (
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/clock"
+	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/problem"
 	"github.com/strakefs/strake/internal/core/shell"
@@ -62,6 +63,8 @@ type move struct {
 	step sync.Mutex // held during a step; taken before Mover.mu
 	// decided is set once the route may have changed, so that there is no way back. Guarded by step.
 	decided bool
+	// lastBatch is a batch of the source's group by which the source had all its changes; 0: not asked yet. Guarded by step.
+	lastBatch uint64
 
 	rec         record        // guarded by Mover.mu
 	done, total int64         // bytes of the current round; guarded by Mover.mu
@@ -83,6 +86,8 @@ type Options struct {
 
 	// Sessions returns the server of mounts, or nil while there is none.
 	Sessions func() *session.Server
+	// Settings has the webhooks.
+	Settings *config.Live
 	// RefuseAttached returns an error while a block device of the volume is attached.
 	RefuseAttached func(ctx context.Context, volume string) error
 }
@@ -137,6 +142,7 @@ func (mv *Mover) Run(ctx context.Context) error {
 
 // add registers a move.
 func (mv *Mover) add(rec record) *move {
+	mv.o.Routes.Feeds.NoteMove(rec.route())
 	mv.mu.Lock()
 	defer mv.mu.Unlock()
 	m := &move{mover: mv, rec: rec, wakeup: make(chan struct{}, 1)}

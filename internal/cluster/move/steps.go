@@ -9,7 +9,9 @@ import (
 	"github.com/strakefs/strake/internal/cluster/site"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/door/s3"
 	"github.com/strakefs/strake/internal/store/volumes"
+	"github.com/strakefs/strake/internal/vfs"
 )
 
 const (
@@ -187,6 +189,9 @@ func (m *move) deleteSource(ctx context.Context, rec *record) error {
 		to.volume = o.Volumes.NameOf(rec.ID)
 	}
 	if rec.From != 0 {
+		if err := m.awaitWebhooks(ctx, rec); err != nil {
+			return err
+		}
 		defer o.Routes.Hold(rec.From)()
 		// A change that reached the source despite the freeze must not be lost.
 		if err := volumes.IgnoreNotExist(to.verify(ctx, from, rec.as())); err != nil {
@@ -204,6 +209,42 @@ func (m *move) deleteSource(ctx context.Context, rec *record) error {
 		return err
 	}
 	return m.end(ctx)
+}
+
+// awaitWebhooks returns an error until the webhooks of the volume's bucket have the events of the source. Once that is
+// deleted, a new leader could not tell whose changes they are.
+func (m *move) awaitWebhooks(ctx context.Context, rec *record) error {
+	o := &m.mover.o
+	c := o.Settings.Now()
+	if len(c.Webhooks) == 0 || c.S3.Listen == "off" || c.S3.Listen == "" {
+		return nil
+	}
+	fs, err := o.Volumes.Numbered(rec.ID)
+	if err != nil {
+		return volumes.IgnoreNotExist(err)
+	}
+	settings, err := fs.Getxattr(ctx, fsapi.Root, fsapi.RootIno, vfs.BucketXattr)
+	if err != nil && !errors.Is(err, fsapi.NoAttr) {
+		return err
+	}
+	for _, w := range c.Webhooks {
+		if !s3.UsesWebhook(settings, w.Name) {
+			continue
+		}
+		if m.lastBatch == 0 {
+			if m.lastBatch, err = o.Routes.Feeds.Feed(rec.From, true).Last(ctx); err != nil {
+				return err
+			}
+		}
+		next, err := s3.WebhookCursor(ctx, o.Meta, w.Name, rec.From)
+		if err != nil {
+			return err
+		}
+		if next <= m.lastBatch {
+			return fsapi.Errorf(fsapi.Busy, "webhook %s has not received the last events from group %d yet", w.Name, rec.From)
+		}
+	}
+	return nil
 }
 
 // deleteTarget deletes the target of a cancelled move.

@@ -1,7 +1,6 @@
 package route
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -48,28 +47,6 @@ func (t *Table) forget(ctx context.Context, rt *Route) error {
 	}
 	t.drop(rt)
 	return rt.fs.Close(ctx, fsapi.Errorf(fsapi.NotExist, "volume %s was deleted", rec.Name))
-}
-
-// Choose returns the group for a new volume: wanted if that is set, otherwise the reachable group with the fewest
-// volumes. 0 is the first group. Groups that are being removed take none.
-func (t *Table) Choose(ctx context.Context, wanted *uint32) (uint32, error) {
-	if wanted != nil {
-		return *wanted, nil
-	}
-	count := t.counts()
-	count[0] = t.o.Volumes.Count()
-	here, _, err := t.Groups(ctx)
-	if err != nil {
-		return 0, err
-	}
-	groups := append([]uint32{0}, here...)
-	slices.SortStableFunc(groups, func(a, b uint32) int { return cmp.Compare(count[a], count[b]) })
-	for _, number := range groups {
-		if number == 0 || t.group(number).ping(ctx) == nil {
-			return number, nil
-		}
-	}
-	return 0, nil
 }
 
 // ping returns an error unless the group's leader answers.

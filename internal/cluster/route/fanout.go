@@ -90,3 +90,17 @@ func (t *Table) FreeLocks(ctx context.Context, name string) (freed int, known bo
 	})
 	return freed, known
 }
+
+// Devices returns the disks in routed volumes. With an error, those of some groups are missing.
+func Devices(ctx context.Context, t *Table) (list []api.Device, err error) {
+	names := t.Names()
+	err = askAll(ctx, t, http.MethodGet, "/v1/admin/devices", nil, func(g *groupClient, r api.Devices) {
+		for _, d := range r.Devices {
+			if d.Volume = names[RemoteName{g.number, d.Volume}]; d.Volume != "" {
+				d.Export = d.Volume + "/" + d.Name
+				list = append(list, d)
+			}
+		}
+	})
+	return list, err
+}

@@ -17,6 +17,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/cluster/forward"
 	"github.com/strakefs/strake/internal/cluster/group"
+	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/memory"
@@ -66,8 +67,13 @@ func (rec *Record) encode() (setting string, value []byte, err error) {
 	return settingOf(rec.ID), b, fsapi.Wrap(fsapi.Other, err, "encode the record of volume "+rec.Name)
 }
 
+// NewBucketPrefix precedes the name of an S3 bucket while its volume is being set up.
+const NewBucketPrefix = ".new-bucket-"
+
 // remoteName returns the name of a new volume in its group. It is unique, and survives renames.
-func remoteName(name string, id fsapi.VolumeID) string { return withSuffix(name, fmt.Sprint(".", id)) }
+func remoteName(name string, id fsapi.VolumeID) string {
+	return withSuffix(strings.TrimPrefix(name, NewBucketPrefix), fmt.Sprint(".", id))
+}
 
 // MovedName returns the remote name for the target of a move. It includes the time, so that a mount that knows an
 // earlier place in that group does not find the target before it is ready.
@@ -115,6 +121,8 @@ type Options struct {
 	Sessions func() *session.Server
 	// Groups returns the records of all further groups, including removed ones.
 	Groups func(context.Context) ([]group.Record, error)
+	// Loads is group.Groups.Loads.
+	Loads func() map[uint32]api.GroupLoad
 	// Yield is remote.Options.Yield for the sessions of this server's doors.
 	Yield func(context.Context, vfs.Arrival) (shared bool, err error)
 	// Await blocks while a move switches the volume to another group.
@@ -125,6 +133,8 @@ type Options struct {
 
 // Table holds the routes to all volumes of further groups. Safe for concurrent use.
 type Table struct {
+	Feeds Feeds
+
 	o      Options
 	memory *remote.ReplayBudget // for unsynced writes to all routed volumes
 	host   string               // see Host
@@ -141,10 +151,12 @@ const dirtyLimit = 64 << 20
 
 // New returns an empty table.
 func New(o Options) *Table {
-	return &Table{
+	t := &Table{
 		o: o, memory: remote.NewReplayBudget(int64(cmp.Or(o.Scale, 1).Buffer(dirtyLimit, 8<<20))), host: newDoorsHost(o.Started),
 		byID: map[fsapi.VolumeID]*Route{}, byName: map[string]*Route{}, count: map[uint32]int{}, groups: map[uint32]*groupClient{},
 	}
+	t.Feeds.table = t
+	return t
 }
 
 // Load reads the stored routes. It connects to no group.

@@ -41,6 +41,7 @@ func newTable(t *testing.T, groups ...group.Record) *Table {
 		Meta: m, Volumes: &volumes.Table{}, Trace: trace.NewLog(), Dir: datadir.Layout{Path: t.TempDir()},
 		Clock: clock.Real, Log: slog.New(slog.DiscardHandler),
 		Sessions: func() *session.Server { return nil },
+		Loads:    func() map[uint32]api.GroupLoad { return nil },
 		Groups:   func(context.Context) ([]group.Record, error) { return groups, nil },
 	})
 	table.o.Volumes.SetRouter(table)
@@ -82,10 +83,6 @@ func TestMountComesBack(t *testing.T) {
 	}
 	if got := table.routeOfMount(t.Context(), &message.Hello{Volume: "a"}); got != now {
 		t.Errorf("a new mount comes to %v", got)
-	}
-	m := forwardedMount{route: now, rec: now.Record()}
-	if err := m.translateWelcome(&message.Welcome{Volume: "a.9"}); !errors.Is(err, fsapi.Access) {
-		t.Errorf("a mount gets a volume that it did not ask for: %v", err)
 	}
 }
 

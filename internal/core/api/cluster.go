@@ -211,7 +211,9 @@ type ClusterGroup struct {
 	// DataDir is the group's data directory on each of its nodes, relative to the node's own.
 	DataDir string `json:"data"`
 	// Note describes the operation in progress, or what blocks it.
-	Note string `json:"note,omitempty"`
+	Note   string    `json:"note,omitempty"`
+	Voters []string  `json:"voters,omitempty"` // node names
+	Load   GroupLoad `json:"load,omitzero"`
 }
 
 // ClusterGroups are the further groups of a cluster.

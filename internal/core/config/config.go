@@ -34,7 +34,7 @@ type Config struct {
 	Share *Share `json:"-"`
 
 	Data       Data       `toml:"data" doc:"The data directory and its password."`
-	Engine     Engine     `toml:"engine" doc:"Where the metadata is: on this machine, or in a bucket or TiKV cluster that any machine can take over. See docs/guides/bucket-store.md and docs/guides/tikv.md."`
+	Engine     Engine     `toml:"engine" doc:"Where the metadata is: on this machine, or in a bucket or TiKV cluster (experimental) that any machine can take over. See docs/guides/bucket-store.md and docs/guides/tikv.md."`
 	Keys       Keys       `toml:"keys" doc:"What opens the keyring, besides the password. See docs/guides/keys.md."`
 	KMS        []KMS      `toml:"kms" doc:"Key services that can open the keyring. Strake uses one after 'strake key wrap NAME', or if keys.wrap names it."`
 	Webhooks   []Webhook  `toml:"webhook" doc:"Webhooks that receive S3 event notifications. See docs/reference/s3.md."`
@@ -84,7 +84,7 @@ type Data struct {
 
 // Engine is [engine].
 type Engine struct {
-	Kind  string        `toml:"kind" doc:"pebble: metadata in data.dir. bucket: everything in the bucket at url, and data.dir is a cache. tikv: metadata in the TiKV cluster at url."`
+	Kind  string        `toml:"kind" doc:"pebble: metadata in data.dir. bucket: everything in the bucket at url, and data.dir is a cache. tikv (experimental): metadata in the TiKV cluster at url."`
 	URL   string        `toml:"url" doc:"With kind bucket: its URL, such as 's3://BUCKET/PREFIX'. With kind tikv: the addresses of PD and a name for this store, as in 'tikv://PD1:2379,PD2:2379/NAME'. The flags --bucket and --tikv set both."`
 	Cache Size          `toml:"cache" doc:"With kind bucket: size of the encrypted metadata cache on this machine's disk."`
 	Term  time.Duration `toml:"lease_term" doc:"With single_writer_lease: duration of the lease, for which an unresponsive machine keeps the store. The server renews it four times in this time."`
@@ -213,6 +213,8 @@ type S3 struct {
 	CORSOrigins    []string `toml:"cors_origins" doc:"Origins such as 'https://app.example.org', 'https://*.example.org' or '*', whose scripts may use the buckets that have no CORS rules of their own."`
 	TLSCert        string   `toml:"tls_cert" doc:"PEM file of the certificate, followed by any intermediate certificates. Empty: plain HTTP. A changed file takes effect without a restart."`
 	TLSKey         string   `toml:"tls_key" doc:"PEM file of the certificate's private key."`
+
+	NewBuckets string `toml:"new_buckets" doc:"What a new bucket is in a cluster with several metadata groups. volumes: a volume in the least loaded group; directories: a directory of the default volume; auto: volumes, unless all groups were added by a release before 0.16."`
 
 	KMSKeyIDs []string `toml:"kms_key_ids" doc:"Key ids that clients may name with SSE-KMS, the first by default. Each is only a name for the key of the bucket's volume."`
 }
@@ -432,7 +434,7 @@ func Default() Config {
 		Fuse:       Fuse{AllowOther: true, EntryTimeout: 5 * time.Minute, AttrTimeout: 5 * time.Minute, ReadAhead: 8 << 20},
 		Rest:       Rest{Listen: "127.0.0.1:7420"},
 		WebDAV:     WebDAV{Listen: "auto"},
-		S3:         S3{Listen: "auto", Region: "us-east-1"},
+		S3:         S3{Listen: "auto", Region: "us-east-1", NewBuckets: "auto"},
 		TLS:        TLS{Mode: "off", Directory: "https://acme-v02.api.letsencrypt.org/directory"},
 		Console:    defaultConsole(),
 		Drill:      defaultDrill(),

@@ -270,6 +270,9 @@ func (s *S3) validate() error {
 			return refuse("s3.cors_origins", "has %q: want origins such as https://app.example.org, without a path and with one * at most, or '*'", origin)
 		}
 	}
+	if !slices.Contains([]string{"", "auto", "volumes", "directories"}, s.NewBuckets) {
+		return refuse("s3.new_buckets", "is %q: want auto, volumes or directories", s.NewBuckets)
+	}
 	return checkListen("s3", s.Listen, "off", "auto")
 }
 

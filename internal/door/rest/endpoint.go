@@ -56,6 +56,7 @@ type Endpoint struct {
 	allowConfined bool // see AllowConfined
 	allowUsers    bool // see AllowUsers
 	neverForward  bool // see NeverForward
+	forwardsUsers bool // see ForwardsUsers
 	serve         func(w http.ResponseWriter, r *http.Request) error
 }
 

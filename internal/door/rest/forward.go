@@ -3,6 +3,7 @@ package rest
 import (
 	"bytes"
 	"context"
+	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"io"
@@ -14,6 +15,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/strakefs/strake/internal/auth/access"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
@@ -36,8 +38,11 @@ type upstreamKey struct{}
 
 // allowForwarding marks r as forwardable if the endpoint and the caller's grant permit that.
 func (d *Door) allowForwarding(r *http.Request, e *Endpoint) *http.Request {
+	if r.Header.Get(api.VolumeHeader) != "" {
+		r = r.WithContext(context.WithValue(r.Context(), detourKey{}, d.inOtherGroup))
+	}
 	// The upstream cannot check a grant that is confined to a user or directory, so this server accesses the volume remotely.
-	if d.o.UpstreamOf == nil || e.neverForward || callerOf(r.Context()).grant.Confined() {
+	if g := callerOf(r.Context()).grant; d.o.UpstreamOf == nil || e.neverForward || g.Confined() && (g.User == nil || !e.forwardsUsers) {
 		return r
 	}
 	if f, ok := e.Req.FieldByName("Volume"); !ok || f.Type.Kind() != reflect.String {
@@ -90,8 +95,13 @@ func (d *Door) proxyRequest(w http.ResponseWriter, r *http.Request, e *Endpoint,
 			if !FromServer(r.Context()) {
 				p.Out.Header.Set(remoteHeader, "1")
 			}
-			if g := callerOf(r.Context()).grant; !g.Administers() {
-				p.Out.Header.Set(roleHeader, strconv.Itoa(int(g.Role)))
+			p.Out.Header.Del(rightsHeader)
+			switch c := callerOf(r.Context()); {
+			case c.grant.Confined():
+				p.Out.Header.Set(rightsHeader, base64.StdEncoding.EncodeToString(access.Delegate(c.principal, c.grant, fwd.volume)))
+				p.Out.Header.Set(roleHeader, strconv.Itoa(int(RoleNone))) // so that an earlier release refuses
+			case !c.grant.Administers():
+				p.Out.Header.Set(roleHeader, strconv.Itoa(int(c.grant.Role)))
 			}
 		},
 		Transport: fwd.to.Transport, FlushInterval: -1, ErrorLog: nil,
@@ -238,3 +248,45 @@ func (d *Door) forwardIfNeeded(w http.ResponseWriter, r *http.Request, e *Endpoi
 	err = d.proxyRequest(w, r, e, fwd)
 	return err, err == nil
 }
+
+// isDetour reports whether r comes from a mount whose volume another metadata group owns. Other nodes connect it
+// to that group without this server.
+func isDetour(r *http.Request) bool {
+	find, _ := r.Context().Value(detourKey{}).(func(string) bool)
+	name, _ := url.PathUnescape(r.Header.Get(api.VolumeHeader))
+	return find != nil && find(name)
+}
+
+// detourKey is the context key of Door.inOtherGroup in a request that names the volume of a mount.
+type detourKey struct{}
+
+// rightsHeader carries access.Delegate of a member in a request that is forwarded to another metadata group, in base64.
+// It counts only on the socket.
+const rightsHeader = "Strake-Rights"
+
+// ForwardsUsers forwards the requests of members, too. The handler must heed DelegatedVolume.
+func (e Endpoint) ForwardsUsers() Endpoint {
+	e.forwardsUsers = true
+	return e
+}
+
+// delegatedCaller returns the member for whom another metadata group has forwarded a request.
+func delegatedCaller(rights string, e *Endpoint) (*caller, error) {
+	text, err := base64.StdEncoding.DecodeString(rights)
+	if err != nil || !e.forwardsUsers {
+		return nil, fsapi.Errorf(fsapi.Invalid, "this request takes no header %s", rightsHeader)
+	}
+	who, volume, err := access.Delegated(text)
+	if err != nil {
+		return nil, err
+	}
+	g, err := who.Credential()
+	if err != nil {
+		return nil, err
+	}
+	return &caller{principal: who, grant: g, user: g.User, scope: e.scope, relayed: true, delegatedVolume: volume}, e.checkGrant(g)
+}
+
+// DelegatedVolume returns the name that access policies have for the volume of a request that another metadata group
+// has forwarded for a member; "" for any other request.
+func DelegatedVolume(ctx context.Context) string { return callerOf(ctx).delegatedVolume }

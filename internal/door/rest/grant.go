@@ -80,6 +80,8 @@ type caller struct {
 	scope     endpointScope
 	socket    bool // see OnSocket
 	relayed   bool // see remoteHeader
+	// delegatedVolume is the name that access policies have for the request's volume; "" without rightsHeader.
+	delegatedVolume string
 }
 
 type callerKey struct{}
@@ -92,6 +94,9 @@ const remoteHeader = "Strake-Remote"
 
 // authorize authenticates a request and checks that the caller may use the endpoint.
 func (d *Door) authorize(r *http.Request, e *Endpoint, onSocket bool) (*caller, error) {
+	if rights := r.Header.Get(rightsHeader); onSocket && rights != "" {
+		return delegatedCaller(rights, e)
+	}
 	credential, err := d.authenticate(r, onSocket)
 	if err != nil {
 		return nil, err
@@ -117,7 +122,7 @@ func (d *Door) authorize(r *http.Request, e *Endpoint, onSocket bool) (*caller, 
 	if first.User != nil {
 		principal.Conditions = httpdoor.Conditions(r)
 	}
-	return &caller{principal, g, first.User, e.scope, onSocket, r.Header.Get(remoteHeader) != ""}, e.checkGrant(g)
+	return &caller{principal, g, first.User, e.scope, onSocket, r.Header.Get(remoteHeader) != "", ""}, e.checkGrant(g)
 }
 
 func (d *Door) authenticate(r *http.Request, onSocket bool) (access.Credential, error) {

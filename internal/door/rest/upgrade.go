@@ -29,7 +29,7 @@ func Upgrade(path string, role Role, summary, protocol string, fn func(ctx conte
 			}
 			_ = conn.SetDeadline(time.Time{}) // clears the HTTP server's deadline
 			extraHeaders := ""
-			if isForwarded(conn) {
+			if isForwarded(conn) || isDetour(r) {
 				extraHeaders = "Via: 1.1 strake\r\n"
 			}
 			if id := w.Header().Get(api.StoreHeader); id != "" {

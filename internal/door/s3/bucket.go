@@ -52,6 +52,9 @@ type bucketSettings struct {
 	Website         *website         `json:"website,omitempty"`
 	Region          string           `json:"region,omitempty"` // location constraint; "" for the server's region
 
+	// OwnVolume marks a volume that CreateBucket has made, and that DeleteBucket may therefore delete.
+	OwnVolume bool `json:"own_volume,omitempty"`
+
 	Import s3import.State `json:"import,omitzero"`
 }
 
@@ -251,6 +254,11 @@ func (q *request) createBucket() error {
 	if err := s.initOwnership(q.r.Header); err != nil {
 		return err
 	}
+	done, err := q.locks.LockContext(q.ctx, "bucket/"+q.bucketName) // a volume is made in several steps
+	if err != nil {
+		return err
+	}
+	defer done()
 	if b, err := q.openBucket(q.ctx, q.bucketName); err == nil {
 		if q.bucket = b; q.bucketOwner(b) == q.user.Account() {
 			if !mayCreateAgain(q, &s) {
@@ -264,6 +272,9 @@ func (q *request) createBucket() error {
 		}
 		return apiErrorf("BucketAlreadyExists", "The requested bucket name is not available.")
 	} else if toAPIError(err).Code != "NoSuchBucket" {
+		return err
+	}
+	if made, err := createBucketVolume(q, s); made || err != nil {
 		return err
 	}
 	fs, _, err := q.opts.Volumes.Volume("")
@@ -308,7 +319,7 @@ func (q *request) headBucket() error {
 }
 
 func (q *request) deleteBucket() error {
-	if q.bucket.path == "" {
+	if q.bucket.path == "" && (!q.bucket.settings.OwnVolume || q.opts.BucketVolumes == nil) {
 		return apiErrorf("AccessDenied", "The bucket %s is a volume: strake volume delete removes it", q.bucket.name)
 	}
 	q.cred = q.serverCred // keys that the user cannot list also block the deletion
@@ -322,6 +333,9 @@ func (q *request) deleteBucket() error {
 	}
 	if err := q.keys().RemoveLeftovers(q.ctx); err != nil {
 		return err
+	}
+	if q.bucket.path == "" {
+		return deleteBucketVolume(q)
 	}
 	if err := q.bucket.fs.Rmdir(q.ctx, q.serverCred, fsapi.RootIno, q.bucket.name); err != nil {
 		if errors.Is(err, fsapi.NotEmpty) {

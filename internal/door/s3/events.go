@@ -62,6 +62,7 @@ const (
 // removal is deferred until the directory's own removal supplies the missing name.
 type eventTranslator struct {
 	door          *Door
+	feed          GroupFeed // that it reads
 	wantsBucket   func(b *bucket) bool
 	limit         int                          // on deferredCount, and on the entries of a moved tree
 	expandTrees   bool                         // emit an event for each file of a moved directory
@@ -90,7 +91,7 @@ func (t *eventTranslator) translate(ctx context.Context, seq uint64, changes []f
 			}
 		}
 	}
-	if t.sweepDeferred(seq); t.deferredCount > t.limit {
+	if t.sweepDeferred(ctx, seq); t.deferredCount > t.limit {
 		return nil, errBehind
 	}
 	return list, ctx.Err()
@@ -113,7 +114,8 @@ func (t *eventTranslator) eventsOf(ctx context.Context, change *pathChange) (lis
 
 // ifTransient drops permanent errors. They mean that the file is not an object or is gone, which another event reports.
 func ifTransient(err error) error {
-	if fsapi.Transient(err) {
+	// The last kinds are those of another metadata group during a failover or a move.
+	if fsapi.Transient(err) || slices.Contains([]fsapi.Kind{fsapi.Closed, fsapi.NoDevice, fsapi.Fenced}, fsapi.KindOf(err)) {
 		return err
 	}
 	return nil
@@ -217,22 +219,25 @@ func (t *eventTranslator) takeDeferred(dir volumeInode) []pathChange {
 	return list
 }
 
-func (t *eventTranslator) deferRemoval(change *pathChange) {
+func (t *eventTranslator) deferRemoval(ctx context.Context, change *pathChange) (err error) {
+	if change.dirRemovedBySeq, err = t.feed.Last(ctx); err != nil {
+		return fsapi.Wrap(fsapi.IO, err, "read the feed")
+	}
 	if t.deferred == nil {
 		t.deferred = map[volumeInode][]pathChange{}
 	}
-	change.dirRemovedBySeq = t.door.opts.Feed.Last()
 	dir := volumeInode{change.Volume, change.dir}
 	t.deferred[dir] = append(t.deferred[dir], *change)
 	t.deferredCount++
+	return nil
 }
 
 // sweepDeferred drops deferred removals whose directories vanished without a change of their own, as when a whole tree is removed.
-func (t *eventTranslator) sweepDeferred(seq uint64) {
+func (t *eventTranslator) sweepDeferred(ctx context.Context, seq uint64) {
 	if t.deferredCount == 0 || seq <= t.sweptAtSeq {
 		return
 	}
-	t.sweptAtSeq = t.door.opts.Feed.Last()
+	t.sweptAtSeq, _ = t.feed.Last(ctx) // after an error the next batch sweeps again
 	for dir, list := range t.deferred {
 		if list[len(list)-1].dirRemovedBySeq < seq {
 			t.takeDeferred(dir)
@@ -254,8 +259,7 @@ func (t *eventTranslator) resolveEvent(ctx context.Context, change *pathChange) 
 	}
 	path, err := vfs.PathOf(ctx, fs, change.dir)
 	if change.Kind == fsapi.ChangeRemove && (errors.Is(err, fsapi.NotExist) || isStale(err)) {
-		t.deferRemoval(change)
-		return h, nil
+		return h, t.deferRemoval(ctx, change)
 	}
 	if err != nil {
 		return h, err

@@ -62,7 +62,8 @@ type listener struct {
 	q         *request
 	rule      eventRule
 	ping      time.Duration
-	keepAlive string // sent every ping interval
+	keepAlive string   // sent every ping interval
+	groups    []uint32 // the metadata groups whose feeds it reads
 }
 
 // serveEvents streams the events of one bucket, or of all, until the client disconnects. On any error it aborts the
@@ -84,8 +85,17 @@ func serveEvents(q *request) error {
 	var following sync.WaitGroup
 	defer following.Wait()
 	defer cancel()
-	from, batches, ended := q.opts.Feed.Last()+1, make(chan []objectEvent), make(chan error, 1)
-	following.Go(func() { ended <- l.followFeed(ctx, from, batches) })
+	batches, ended := make(chan []objectEvent), make(chan error, len(l.groups))
+	for _, group := range l.groups {
+		feed := q.opts.feedOf(group, false)
+		last, err := feed.Last(ctx)
+		if err != nil {
+			return err
+		}
+		following.Go(func() { ended <- l.followFeed(ctx, feed, last+1, batches) })
+	}
+	ofBuckets, unsubscribe := q.bucketEvents.subscribe(q.bucketName)
+	defer unsubscribe()
 
 	q.w.Header().Set("Content-Type", "text/event-stream") // which proxies do not buffer
 	q.w.Header().Set("Cache-Control", "no-store")
@@ -96,6 +106,10 @@ func serveEvents(q *request) error {
 		select {
 		case list := <-batches:
 			err = l.sendEvents(list)
+		case e, open := <-ofBuckets:
+			if err = errBehind; open {
+				err = l.sendEvents([]objectEvent{e})
+			}
 		case <-tick.C:
 			if err = l.checkFeedCoverage(); err == nil {
 				err = l.send([]byte(l.keepAlive))
@@ -142,24 +156,32 @@ func (l *listener) authorize() error {
 	return l.checkFeedCoverage()
 }
 
-// checkFeedCoverage fails unless the feed carries the changes of every requested bucket.
-func (l *listener) checkFeedCoverage() error {
-	switch o := &l.q.opts; {
-	case o.Feed == nil:
+// checkFeedCoverage chooses the feeds that may carry the requested buckets. Called again, it fails if there are others now.
+func (l *listener) checkFeedCoverage() (err error) {
+	if l.q.opts.Feed == nil {
 		return apiErrorf("NotImplemented", "This server has no feed of changes")
-	case l.q.bucket != nil && o.CheckFeed != nil:
-		return o.CheckFeed(l.q.bucket.volume)
-	case l.q.bucket == nil && o.RemoteBuckets != nil && len(o.RemoteBuckets(l.q.ctx)) > 0:
-		return apiErrorf("NotImplemented", "Further metadata groups keep some buckets, and give no events: listen to single buckets of the first group")
 	}
+	groups := []uint32{0}
+	if l.q.bucket == nil || l.q.bucket.path == "" { // a volume may move to any group
+		if groups, err = l.q.opts.groupNumbers(l.q.ctx); err != nil {
+			return err
+		}
+	}
+	if l.groups != nil && !slices.Equal(groups, l.groups) {
+		return fsapi.Errorf(fsapi.Busy, "a metadata group was added or removed")
+	}
+	l.groups = groups
 	return nil
 }
 
-// followFeed reads the feed until it fails or ctx ends.
-func (l *listener) followFeed(ctx context.Context, from uint64, batches chan<- []objectEvent) error {
+// followFeed reads a feed until it fails or ctx ends.
+func (l *listener) followFeed(ctx context.Context, feed GroupFeed, from uint64, batches chan<- []objectEvent) error {
 	name := l.q.bucketName
-	t := &eventTranslator{door: l.q.Door, limit: maxListenerDeferred, expandTrees: true, wantsBucket: func(b *bucket) bool { return name == "" || b.name == name }}
-	return t.door.opts.Feed.Follow(ctx, from, func(seq uint64, changes []fsapi.Change) error {
+	t := &eventTranslator{door: l.q.Door, feed: feed, limit: maxListenerDeferred, expandTrees: true, wantsBucket: func(b *bucket) bool { return name == "" || b.name == name }}
+	return feed.Follow(ctx, from, func(seq uint64, changes []fsapi.Change) error {
+		if b := l.q.bucket; b != nil { // looking a change up may cost calls to another group
+			changes = slices.DeleteFunc(slices.Clone(changes), func(c fsapi.Change) bool { return l.q.opts.Feed.VolumeName(c.Volume) != b.volume })
+		}
 		list, err := t.translate(ctx, seq, changes)
 		if err != nil || len(list) == 0 {
 			return err

@@ -143,11 +143,6 @@ func (q *request) putNotification() error {
 		}
 		rules = append(rules, r)
 	}
-	if len(rules) > 0 && q.opts.CheckFeed != nil {
-		if err := q.opts.CheckFeed(q.bucket.volume); err != nil {
-			return err
-		}
-	}
 	return q.updateSettingsAndReply(http.StatusOK, func(s *bucketSettings) { s.Webhooks = rules })
 }
 

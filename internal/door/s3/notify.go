@@ -9,7 +9,9 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"slices"
 	"strconv"
+	"sync"
 	"time"
 
 	"github.com/strakefs/strake/internal/core/clock"
@@ -42,55 +44,125 @@ const (
 	maxBackoff     = time.Minute
 	hookTimeout    = 30 * time.Second // for one attempt
 	cursorInterval = time.Second
+	groupsInterval = 2 * time.Second // between looks for new metadata groups
 )
 
-// RunWebhook delivers the object events of all doors to the named webhook until ctx ends. Delivery is in order and at least
-// once: it retries without limit, and resumes from a stored cursor after a restart. Events that the feed drops in the
-// meantime are lost, which it logs.
+// RunWebhook delivers the object events of all doors to the named webhook until ctx ends. Delivery is at least once, and
+// in order within a metadata group: it retries without limit, and resumes from stored cursors after a restart. Events
+// that a feed drops in the meantime are lost, which it logs.
 func (d *Door) RunWebhook(ctx context.Context, name string) {
-	n := &notifier{door: d, name: name, hook: d.opts.Webhooks[name], client: &http.Client{Timeout: hookTimeout}}
-	for ctx.Err() == nil {
-		err := n.followFeed(ctx)
-		if errors.Is(err, fsapi.NotExist) {
-			d.opts.Log.Warn("s3: a webhook was unreachable for so long that it misses events", "webhook", name)
-			n.nextSeq = d.opts.Feed.Last() + 1
-			continue
-		}
-		if ctx.Err() == nil {
-			d.opts.Log.Warn("s3: following changes for a webhook failed", "webhook", name, "err", err)
-			_ = clock.Sleep(ctx, d.opts.Clock, minBackoff) // the loop ends with ctx
-		}
-	}
-}
-
-// notifier delivers events to one webhook.
-type notifier struct {
-	door    *Door
-	name    string
-	hook    Webhook
-	client  *http.Client
-	nextSeq uint64    // feed batch to resume from; 0 until loaded
-	savedAt time.Time // when nextSeq was last stored
-}
-
-func (n *notifier) cursorKey() string { return "s3/webhook/" + n.name }
-
-func (n *notifier) followFeed(ctx context.Context) error {
-	if n.nextSeq == 0 {
-		text, err := n.door.opts.Cursors.Setting(ctx, n.cursorKey())
-		switch {
-		case errors.Is(err, fsapi.NotExist):
-			n.nextSeq = n.door.opts.Feed.Last() + 1
-		case err != nil:
-			return err
-		default:
-			if n.nextSeq, err = strconv.ParseUint(string(text), 10, 64); err != nil {
-				return fsapi.Wrap(fsapi.Corrupt, err, "read "+n.cursorKey())
+	var notifiers sync.WaitGroup
+	defer notifiers.Wait()
+	stops := map[uint32]context.CancelFunc{}
+	for {
+		groups, err := d.opts.groupNumbers(ctx)
+		for group, stop := range stops {
+			if err == nil && !slices.Contains(groups, group) {
+				stop()
+				delete(stops, group)
 			}
 		}
+		for _, group := range groups {
+			if stops[group] == nil {
+				running, stop := context.WithCancel(ctx)
+				stops[group] = stop
+				n := &notifier{door: d, name: name, hook: d.opts.Webhooks[name], client: &http.Client{Timeout: hookTimeout}, group: group, feed: d.opts.feedOf(group, true)}
+				notifiers.Go(func() { n.run(running) })
+			}
+		}
+		if clock.Sleep(ctx, clock.Real, groupsInterval) != nil {
+			return
+		}
 	}
-	t := &eventTranslator{door: n.door, limit: maxWebhookDeferred, wantsBucket: func(b *bucket) bool { return len(b.settings.Webhooks) > 0 }}
-	return n.door.opts.Feed.Follow(ctx, n.nextSeq, func(seq uint64, changes []fsapi.Change) error {
+}
+
+// notifier delivers the events of one metadata group to one webhook.
+type notifier struct {
+	door   *Door
+	name   string
+	hook   Webhook
+	client *http.Client
+	group  uint32
+	feed   GroupFeed
+
+	nextSeq  uint64    // feed batch to resume from; 0 until loaded
+	savedSeq uint64    // the stored cursor; 0: none
+	savedAt  time.Time // when it was stored
+}
+
+func (n *notifier) run(ctx context.Context) {
+	log := n.door.opts.Log.With("webhook", n.name)
+	for reported := ""; ctx.Err() == nil; {
+		err := n.followFeed(ctx)
+		if errors.Is(err, fsapi.NotExist) {
+			if n.nextSeq > 1 {
+				log.Warn("s3: a webhook was unreachable for so long that it misses events", "err", err)
+			}
+			if err = n.skipToEnd(ctx); err == nil {
+				continue
+			}
+		}
+		if ctx.Err() == nil && err.Error() != reported {
+			reported = err.Error()
+			log.Warn("s3: following changes for a webhook failed", "err", err)
+		}
+		_ = clock.Sleep(ctx, n.door.opts.Clock, minBackoff) // the loop ends with ctx
+	}
+}
+
+func cursorKey(webhook string, group uint32) string {
+	if group == 0 {
+		return "s3/webhook/" + webhook
+	}
+	return fmt.Sprintf("s3/group-webhook/%d/%s", group, webhook)
+}
+
+// WebhookCursor returns the first batch of a metadata group whose events a webhook may not have received; 0 if it has
+// not begun.
+func WebhookCursor(ctx context.Context, cursors CursorStore, webhook string, group uint32) (uint64, error) {
+	text, err := cursors.Setting(ctx, cursorKey(webhook, group))
+	if errors.Is(err, fsapi.NotExist) {
+		return 0, nil
+	}
+	if err != nil {
+		return 0, err
+	}
+	seq, err := strconv.ParseUint(string(text), 10, 64)
+	return seq, fsapi.Wrap(fsapi.Corrupt, err, "read "+cursorKey(webhook, group))
+}
+
+// skipToEnd continues with the next batch of the feed. It stores that at once, so that a failover loses no later event.
+func (n *notifier) skipToEnd(ctx context.Context) error {
+	last, err := n.feed.Last(ctx)
+	if err != nil {
+		return err
+	}
+	n.nextSeq = last + 1
+	return n.save(ctx)
+}
+
+func (n *notifier) save(ctx context.Context) error {
+	err := n.door.opts.Cursors.PutSetting(ctx, cursorKey(n.name, n.group), strconv.AppendUint(nil, n.nextSeq, 10))
+	if err == nil {
+		n.savedSeq = n.nextSeq
+	}
+	return err
+}
+
+func (n *notifier) followFeed(ctx context.Context) (err error) {
+	if n.nextSeq == 0 {
+		if n.savedSeq, err = WebhookCursor(ctx, n.door.opts.Cursors, n.name, n.group); err != nil {
+			return err
+		}
+		if n.nextSeq = n.savedSeq; n.nextSeq == 0 && n.group == 0 {
+			if err := n.skipToEnd(ctx); err != nil {
+				return err
+			}
+		}
+		n.nextSeq = max(n.nextSeq, 1) // a new group may have got events before it was noticed
+	}
+	t := &eventTranslator{door: n.door, feed: n.feed, limit: maxWebhookDeferred, wantsBucket: func(b *bucket) bool { return len(b.settings.Webhooks) > 0 }}
+	return n.feed.Follow(ctx, n.nextSeq, func(seq uint64, changes []fsapi.Change) error {
 		list, err := t.translate(ctx, seq, changes)
 		if err != nil {
 			return err
@@ -104,9 +176,10 @@ func (n *notifier) followFeed(ctx context.Context) error {
 			return nil
 		}
 		n.nextSeq = seq + 1
-		if now := n.door.opts.Clock.Now(); len(changes) > 0 && now.Sub(n.savedAt) >= cursorInterval { // storing the cursor is itself a batch, without changes
+		moved := len(changes) > 0 || n.group != 0 && n.nextSeq != n.savedSeq // storing a cursor is itself a batch of group 0, without changes
+		if now := n.door.opts.Clock.Now(); moved && now.Sub(n.savedAt) >= cursorInterval {
 			n.savedAt = now
-			return n.door.opts.Cursors.PutSetting(ctx, n.cursorKey(), strconv.AppendUint(nil, n.nextSeq, 10))
+			return n.save(ctx)
 		}
 		return nil
 	})

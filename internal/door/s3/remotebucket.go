@@ -2,6 +2,8 @@ package s3
 
 import (
 	"encoding/json"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/strakefs/strake/internal/auth/access"
@@ -41,7 +43,9 @@ func (q *request) remoteBuckets(names []string) map[string]*RemoteBucket {
 	list := q.opts.RemoteBuckets(q.ctx)
 	remote := make(map[string]*RemoteBucket, len(list))
 	for i := range list {
-		remote[list[i].Name] = &list[i]
+		if !strings.HasPrefix(list[i].Name, ".") {
+			remote[list[i].Name] = &list[i]
+		}
 	}
 	for _, name := range names {
 		delete(remote, name)
@@ -57,20 +61,14 @@ func (q *request) bucketForListing(name string, remote map[string]*RemoteBucket)
 	return q.openBucket(q.ctx, name)
 }
 
-// UnmovableFeature names a bucket feature that works only in the first metadata group, or returns "" if the bucket uses
-// none. settings is the value of vfs.BucketXattr and may be empty.
-func UnmovableFeature(settings []byte) (string, error) {
+// HasWebhooks reports whether a bucket may have webhooks. settings is the value of vfs.BucketXattr and may be empty.
+func HasWebhooks(settings []byte) bool {
 	b, err := (&RemoteBucket{Settings: settings}).unopened()
-	if err != nil {
-		return "", err
-	}
-	if len(b.settings.Webhooks) > 0 {
-		return "webhooks", nil
-	}
-	for _, r := range b.settings.Lifecycle {
-		if len(r.Transitions)+len(r.NoncurrentTransitions) > 0 {
-			return "a lifecycle that moves objects to slower tiers", nil
-		}
-	}
-	return "", nil
+	return err != nil || len(b.settings.Webhooks) > 0
+}
+
+// UsesWebhook is HasWebhooks for the webhook of one name.
+func UsesWebhook(settings []byte, name string) bool {
+	b, err := (&RemoteBucket{Settings: settings}).unopened()
+	return err != nil || slices.ContainsFunc(b.settings.Webhooks, func(r eventRule) bool { return r.Webhook == name })
 }

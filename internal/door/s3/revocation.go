@@ -47,6 +47,16 @@ func (rg *revocationGuard) track(a usedPermission) {
 	}
 }
 
+// forget drops the recorded checks. A nil guard has none.
+func (rg *revocationGuard) forget() {
+	if rg == nil {
+		return
+	}
+	rg.mu.Lock()
+	defer rg.mu.Unlock()
+	rg.used = nil
+}
+
 // user returns the request's user with their current policies.
 func (rg *revocationGuard) user() (*iam.Identity, error) {
 	g, err := rg.principal.Credential()

@@ -37,9 +37,9 @@ type Options struct {
 	Users         *iam.Table
 	Webhooks      map[string]Webhook // by name
 	Feed          Feed               // for webhooks and event listeners
-	// CheckFeed returns an error if Feed does not carry a volume's changes. It may be nil.
-	CheckFeed func(volume string) error
-	Cursors   CursorStore // for RunWebhook
+	Groups        Groups             // nil: there are no further metadata groups
+	BucketVolumes BucketVolumes      // nil: every new bucket is a directory
+	Cursors       CursorStore        // for RunWebhook
 	// WebIdentity issues temporary credentials for the subject of an OpenID Connect token. from is the client's
 	// address. It returns fsapi.Unauthorized if the token is invalid.
 	WebIdentity func(ctx context.Context, from, token string, policy []byte, lifetime time.Duration) (k iam.Temporary, user string, err error)
@@ -74,8 +74,9 @@ type Door struct {
 	// cluster only the leader makes these, so a local mutex suffices. deleteVersion also uses it, on any node.
 	locks keymutex.Mutex
 
-	probes    prober
-	listeners listenerLimiter
+	probes       prober
+	listeners    listenerLimiter
+	bucketEvents bucketEvents
 
 	md5            *md5lanes.Hasher
 	signingKeys    sigv4.Keys

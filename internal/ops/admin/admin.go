@@ -12,6 +12,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/cluster/group"
 	"github.com/strakefs/strake/internal/cluster/leader"
 	"github.com/strakefs/strake/internal/cluster/move"
@@ -69,6 +70,7 @@ type API struct {
 	Jobs    *Jobs
 	Copies  *Copies
 	Tiers   *Tiers
+	Buckets *Buckets
 	SignIn  *WebSignIn
 	Kits    *Kits
 	Grants  *grants.Registry
@@ -92,7 +94,7 @@ type API struct {
 func New(o Options) *API {
 	cfg, clk, log, table := &o.Node.Config, o.Node.Clock, o.Node.Log, o.Drives.Table
 	jobs := &Jobs{node: o.Node, drives: table, volumes: o.Volumes, upkeep: o.Upkeep, tally: o.Tally, clock: clk}
-	devices := &Devices{config: cfg, meta: o.Meta, volumes: o.Volumes, socket: o.NBDSocket}
+	devices := &Devices{routes: o.Routes, config: cfg, meta: o.Meta, volumes: o.Volumes, socket: o.NBDSocket}
 	rights := grants.New(grants.Options{Users: o.Users, Tokens: o.Tokens, Links: o.Shares, Access: o.Access, Volumes: o.Volumes, Config: o.Settings.Now})
 	snapshots := &snapshotAdmin{meta: o.Meta, users: o.Users, volumes: o.Volumes, routes: o.Routes}
 	a := &API{
@@ -103,7 +105,7 @@ func New(o Options) *API {
 		},
 		Drives: &Drives{meta: o.Meta, drives: table, manager: o.Drives, upkeep: o.Upkeep, tally: o.Tally, volumes: o.Volumes, nodes: o.Nodes, jobs: jobs, log: log, firstDrive: o.Node.Dir.MainDrive(), gcDelay: cfg.GC.Delay},
 		Copies: &Copies{config: cfg, meta: o.Meta, drives: table, blob: o.Blob, upkeep: o.Upkeep, tally: o.Tally, nodes: o.Nodes, jobs: jobs, clock: clk, started: o.Started},
-		Tiers:  &Tiers{volumes: o.Volumes, upkeep: o.Upkeep, log: log},
+		Tiers:  &Tiers{volumes: o.Volumes, routes: o.Routes, upkeep: o.Upkeep, log: log},
 		SignIn: NewWebSignIn(o.Settings, o.Users, clk),
 
 		paths:     &pathAdmin{meta: o.Meta, drives: table, blob: o.Blob, upkeep: o.Upkeep, volumes: o.Volumes, jobs: jobs, grace: cfg.GC.Grace},
@@ -119,6 +121,7 @@ func New(o Options) *API {
 		locks:     lockAdmin{volumes: o.Volumes, routes: o.Routes},
 		server:    serverAdmin{users: o.Users, shares: o.Shares},
 	}
+	a.Buckets = &Buckets{admin: a.Volumes, groups: o.Groups, settings: o.Settings, self: client.Dial("", "", o.Node.Dir.Path), clock: clk, log: log}
 	a.Kits = &Kits{node: o.Node, meta: o.Meta, drives: table, nodes: o.Nodes, keys: a.keys, metadata: a.Metadata}
 	a.All = &AllGroups{routes: o.Routes, fs: o.Node.FS, place: o.GroupPlace, paths: a.paths, drives: a.Drives, jobs: jobs, keys: a.keys, metadata: a.Metadata}
 	return a
@@ -171,12 +174,13 @@ func (a *API) Endpoints(d Doors) []rest.Endpoint {
 		rest.JSON("POST", "/v1/admin/policy", write, "Change the keys of a path's policy that are named; KEY=inherit takes one away, an empty text all.", a.paths.setPolicy).VolumeScoped(),
 		rest.JSON("GET", "/v1/admin/mirror", read, "The copies that a volume would have with one more on a tier.", a.paths.planMirror).VolumeScoped(),
 		rest.JSON("POST", "/v1/admin/mirror", write, "Give a volume's files one more copy on a tier, and keep all that they have.", a.paths.mirror).VolumeScoped(),
+		rest.JSON("POST", demotePath, admin, "Between groups: evict a file from faster tiers, for a lifecycle rule.", a.Tiers.demote).NeverForward(),
 		rest.JSON("GET", "/v1/admin/quota", read, "A directory's quota and use.", a.paths.showQuota).VolumeScoped(),
 		rest.JSON("POST", "/v1/admin/quota", admin, "Set or (zeros) unset a directory's quota.", a.paths.setQuota).VolumeScoped(),
 
-		rest.JSON("GET", "/v1/admin/trash", read, "List the trash: file by file, oldest first, or (thrown) by deleted tree. A member gets what they may restore, by tree.", a.trash.listTrash).VolumeScoped().AllowUsers(),
-		rest.JSON("POST", "/v1/admin/trash/restore", write, "Bring back a deleted file, or a directory with all in it.", a.trash.restoreTrash).VolumeScoped().AllowUsers(),
-		rest.JSON("POST", "/v1/admin/trash/empty", admin, "Remove deleted files permanently. A member removes those of their private folder.", a.trash.emptyTrash).VolumeScoped().AllowUsers(),
+		rest.JSON("GET", "/v1/admin/trash", read, "List the trash: file by file, oldest first, or (thrown) by deleted tree. A member gets what they may restore, by tree.", a.trash.listTrash).VolumeScoped().AllowUsers().ForwardsUsers(),
+		rest.JSON("POST", "/v1/admin/trash/restore", write, "Bring back a deleted file, or a directory with all in it.", a.trash.restoreTrash).VolumeScoped().AllowUsers().ForwardsUsers(),
+		rest.JSON("POST", "/v1/admin/trash/empty", admin, "Remove deleted files permanently. A member removes those of their private folder.", a.trash.emptyTrash).VolumeScoped().AllowUsers().ForwardsUsers(),
 
 		rest.JSON("GET", "/v1/admin/locks", read, "List the locks of files that are held now.", locks.listLocks),
 		rest.JSON("POST", "/v1/admin/locks/free", admin, "Free the locks of a client that does not come back: of NFS, or of strake mount --server.", locks.freeLocks),

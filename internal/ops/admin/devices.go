@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/cluster/route"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -16,6 +17,7 @@ import (
 
 // Devices manages the disks that the NBD door serves.
 type Devices struct {
+	routes  *route.Table
 	config  *config.Config
 	meta    *meta.Store
 	volumes *volumes.Table
@@ -48,6 +50,10 @@ func (h *Devices) listDevices(ctx context.Context, req api.Named) (api.Devices, 
 			}
 			out.Devices = append(out.Devices, one)
 		}
+	}
+	if req.Name == "" {
+		routed, _ := route.Devices(ctx, h.routes) // status names a group that does not answer
+		out.Devices = append(out.Devices, routed...)
 	}
 	return out, nil
 }

@@ -3,9 +3,14 @@ package admin
 import (
 	"context"
 	"log/slog"
+	"net/http"
 	"slices"
+	"strings"
 
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
+	"github.com/strakefs/strake/internal/client"
+	"github.com/strakefs/strake/internal/cluster/route"
+	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/core/shell"
@@ -17,12 +22,17 @@ import (
 // faster ones are evicted, as the policies of the volume let them.
 type Tiers struct {
 	volumes *volumes.Table
+	routes  *route.Table
 	upkeep  *upkeep.Upkeep
 	log     *slog.Logger
 }
 
 // CheckDemoteTo implements s3.Tiers.
 func (h *Tiers) CheckDemoteTo(ctx context.Context, volume string, dir fsapi.Ino, tier string) error {
+	if rt := h.routes.Named(volume); rt != nil {
+		_, err := h.inGroup(ctx, rt.Record(), api.Demotion{Ino: uint64(dir), Tier: tier, Check: true})
+		return err
+	}
 	v, err := h.volumes.Get(volume)
 	if err != nil {
 		return err
@@ -49,6 +59,9 @@ func faster(tier, than string) bool { return fsapi.TierRank(tier) < fsapi.TierRa
 // DemoteTo implements s3.Tiers. A file may lie in segments that others share: they then are read
 // from the slower tier as well.
 func (h *Tiers) DemoteTo(ctx context.Context, volume string, ino fsapi.Ino, tier string) (gone bool, err error) {
+	if rt := h.routes.Named(volume); rt != nil {
+		return h.inGroup(ctx, rt.Record(), api.Demotion{Ino: uint64(ino), Tier: tier})
+	}
 	v, err := h.volumes.Get(volume)
 	if err != nil {
 		return false, err
@@ -68,4 +81,30 @@ func (h *Tiers) DemoteTo(ctx context.Context, volume string, ino fsapi.Ino, tier
 		return ctx.Err()
 	})
 	return gone && dirty == 0, err
+}
+
+const demotePath = "/v1/admin/tiers/demote"
+
+// inGroup has the further group that keeps a volume carry out a demotion.
+func (h *Tiers) inGroup(ctx context.Context, rec route.Record, req api.Demotion) (gone bool, err error) {
+	ctx, cancel := context.WithTimeout(ctx, route.ChangeTimeout)
+	defer cancel()
+	req.Volume = rec.There
+	out, err := client.Call[api.Demoted](ctx, h.routes.Client(rec.Group), http.MethodPost, demotePath, req)
+	if err != nil {
+		return false, fsapi.Errorf(fsapi.KindOf(err), "%s", strings.ReplaceAll(err.Error(), rec.There, rec.Name))
+	}
+	return out.Complete, nil
+}
+
+// demote is the other end of inGroup.
+func (h *Tiers) demote(ctx context.Context, req api.Demotion) (out api.Demoted, err error) {
+	switch {
+	case !slices.Contains(fsapi.Tiers(), req.Tier):
+		return out, fsapi.Errorf(fsapi.Invalid, "%q is not a tier: want %s", req.Tier, strings.Join(fsapi.Tiers(), ", "))
+	case req.Check:
+		return out, h.CheckDemoteTo(ctx, req.Volume, fsapi.Ino(req.Ino), req.Tier)
+	}
+	out.Complete, err = h.DemoteTo(ctx, req.Volume, fsapi.Ino(req.Ino), req.Tier)
+	return out, err
 }

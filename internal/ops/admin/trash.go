@@ -3,7 +3,6 @@ package admin
 import (
 	"cmp"
 	"context"
-	"errors"
 	"path"
 	"strings"
 
@@ -64,14 +63,18 @@ func listThrown(ctx context.Context, v *volumes.Volume, q local.TrashQuery) (api
 
 // ownVolume is a volume of this metadata group, and a member's view of it.
 func (h *trashAdmin) ownVolume(ctx context.Context, name string) (*volumes.Volume, *access.View, error) {
+	if as := rest.DelegatedVolume(ctx); as != "" {
+		v, err := h.volumes.Get(name)
+		if err != nil {
+			return nil, nil, err
+		}
+		return v, access.Alone(rest.PrincipalOf(ctx), v.Served, as), nil
+	}
 	view, err := h.access.Open(rest.PrincipalOf(ctx), name)
 	if err != nil {
 		return nil, nil, err
 	}
 	v, err := h.volumes.Get(name)
-	if errors.Is(err, fsapi.NotExist) {
-		err = fsapi.Errorf(fsapi.NotSupported, "another metadata group keeps volume %s: ask an administrator to restore from its trash", name)
-	}
 	return v, view, err
 }
 

@@ -47,3 +47,11 @@ func (f Feed) Read(ctx context.Context, from, to uint64, fn func(seq uint64, cha
 
 // VolumeName implements rest.Feed.
 func (f Feed) VolumeName(id fsapi.VolumeID) string { return f.vs.NameOf(id) }
+
+// FormerName returns the name that a volume had before it moved to another group, since the feed still has its last
+// changes; "" if it has not moved while this server ran.
+func (f Feed) FormerName(id fsapi.VolumeID) string {
+	stored, _ := f.vs.departed.Load(id)
+	name, _ := stored.(string)
+	return name
+}

@@ -49,6 +49,9 @@ func (v *Volume) Name() string {
 	return ""
 }
 
+// Calls returns how many file system calls the volume has answered since it was opened.
+func (v *Volume) Calls() int64 { return v.traced.Calls() }
+
 // Options are the layers below the volumes, and the hooks of those above. All are required unless noted.
 type Options struct {
 	Config  *config.Config
@@ -96,6 +99,7 @@ type Table struct {
 	router    Router
 	Remote    RemoteAck
 	scheduled scheduler
+	departed  sync.Map // the names that volumes had here before they moved away, by fsapi.VolumeID
 
 	mu   sync.RWMutex
 	open map[string]*Volume         // guarded by mu
@@ -401,6 +405,7 @@ func (vs *Table) CloseMoved(ctx context.Context, v *Volume) error {
 		return err
 	}
 	name := v.Name()
+	vs.departed.Store(v.ID, name)
 	vs.remove(name)
 	v.Local.NFSClients().EvictAll()
 	if err := v.Local.Close(ctx); err != nil {

@@ -201,10 +201,16 @@ type FS struct {
 	settle  func(ctx context.Context)       // nil: nobody must hear of changes
 	caches  *vfs.Caches
 	arriver vfs.Arriver // nil: that is left to the traced FS
+	calls   *atomic.Int64
 }
 
 // Wrap traces fs into log.
-func Wrap(fs vfs.FS, log *Log) *FS { return &FS{FS: fs, log: log, caches: &vfs.Caches{}} }
+func Wrap(fs vfs.FS, log *Log) *FS {
+	return &FS{FS: fs, log: log, caches: &vfs.Caches{}, calls: new(atomic.Int64)}
+}
+
+// Calls counts the finished calls of this FS, and of the ones derived from it.
+func (t *FS) Calls() int64 { return t.calls.Load() }
 
 // Caches are those of the mounts of this FS, and of the ones derived from it. A call that changes something returns after
 // they show the change, unless its door has a cache itself: such a door calls vfs.Caches.Await, as only it knows what
@@ -215,17 +221,17 @@ func (t *FS) Caches() *vfs.Caches { return t.caches }
 // is that of the call, which may have been carried out. Writes are left out: they say nothing, and
 // what they wrote is not durable before a Sync.
 func (t *FS) Confirming(confirm func(ctx context.Context) error) *FS {
-	return &FS{t.FS, t.log, confirm, t.settle, t.caches, t.arriver}
+	return &FS{t.FS, t.log, confirm, t.settle, t.caches, t.arriver, t.calls}
 }
 
 // Settling is the same FS where calls that change something answer after settle has returned.
 func (t *FS) Settling(settle func(ctx context.Context)) *FS {
-	return &FS{t.FS, t.log, t.confirm, settle, t.caches, t.arriver}
+	return &FS{t.FS, t.log, t.confirm, settle, t.caches, t.arriver, t.calls}
 }
 
 // ArrivingAt is the same FS where a answers Arrive.
 func (t *FS) ArrivingAt(a vfs.Arriver) *FS {
-	return &FS{t.FS, t.log, t.confirm, t.settle, t.caches, a}
+	return &FS{t.FS, t.log, t.confirm, t.settle, t.caches, a, t.calls}
 }
 
 // Arrive implements vfs.Arriver.
@@ -297,6 +303,7 @@ var (
 // done counts a call that began at start, and tells those who watch. It returns the call's error.
 func (t *FS) done(ctx context.Context, o op, start time.Time, c *fsapi.Cred, ino fsapi.Ino, detail string, n int, err error) error {
 	err = t.confirmed(ctx, o, callerOf(c).Door, err)
+	t.calls.Add(1)
 	took := t.log.done(o, start, c, ino, detail, n, err)
 	if t.log.hub.Wanted() {
 		call := live.Call{Caller: callerOf(c)}

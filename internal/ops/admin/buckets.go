@@ -1,0 +1,208 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/strakefs/strake/internal/auth/iam"
+	"github.com/strakefs/strake/internal/client"
+	"github.com/strakefs/strake/internal/cluster/group"
+	"github.com/strakefs/strake/internal/cluster/replica"
+	"github.com/strakefs/strake/internal/cluster/route"
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/clock"
+	"github.com/strakefs/strake/internal/core/config"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/store/volumes"
+	"github.com/strakefs/strake/internal/vfs"
+	"github.com/strakefs/strake/internal/vfs/local"
+)
+
+// Buckets implements s3.BucketVolumes. A directory cannot be in another metadata group than its volume, so in a cluster
+// with several groups a new S3 bucket is a volume, with what it would have inherited from the default one. Safe for
+// concurrent use.
+type Buckets struct {
+	admin    *Volumes
+	groups   *group.Groups
+	settings *config.Live
+	self     *client.Client // this server, which passes requests on to the group of their volume
+	clock    clock.Clock
+	log      *slog.Logger
+}
+
+const (
+	// deletedPrefix begins the name of a deleted bucket's volume. The time in Unix milliseconds, a hyphen and the bucket's name follow.
+	deletedPrefix = ".deleted-bucket-"
+	// maxBucketVolumes is the number of volumes per group from which on new buckets are directories again. Any user may
+	// create buckets, and must not use up the keyring.
+	maxBucketVolumes = 1000
+	reapInterval     = 10 * time.Minute
+)
+
+// Create implements s3.BucketVolumes. The volume gets its name last, so that no client sees it half made.
+func (h *Buckets) Create(ctx context.Context, name string, setUp func(vfs.FS) error) (made bool, err error) {
+	if spread, err := h.spreads(ctx); !spread || name == iam.HomeBucket || name == h.admin.config.Volume.Name {
+		return false, err
+	}
+	req, schedule, err := h.inheritance(ctx)
+	if req == nil {
+		return false, err
+	}
+	ctx = context.WithoutCancel(ctx)
+	req.Name = route.NewBucketPrefix + name
+	if err := h.delete(ctx, req.Name); err != nil { // of an attempt that failed
+		return false, err
+	}
+	_, err = h.admin.createVolume(ctx, *req)
+	if route.Refused(err) { // the group may lack a drive that the storage policy needs
+		req.Group = new(uint32)
+		_, err = h.admin.createVolume(ctx, *req)
+	}
+	if err != nil {
+		return false, err
+	}
+	if !schedule.IsZero() {
+		set := api.ScheduleSet{Volume: req.Name, Hourly: &schedule.Hourly, Daily: &schedule.Daily, Weekly: &schedule.Weekly, Monthly: &schedule.Monthly, Protected: &schedule.Protected, GivesWay: &schedule.GivesWay}
+		if _, err := client.Call[api.Schedule](ctx, h.self, http.MethodPost, "/v1/admin/snapshots/schedules", set); err != nil {
+			return false, err
+		}
+	}
+	fs, _, err := h.admin.volumes.Volume(req.Name)
+	if err == nil {
+		err = setUp(fs)
+	}
+	if err == nil {
+		err = h.rename(ctx, req.Name, name)
+	}
+	return err == nil, err
+}
+
+// spreads reports whether new buckets are to be volumes.
+func (h *Buckets) spreads(ctx context.Context) (bool, error) {
+	mode := h.settings.Now().S3.NewBuckets
+	here, _, err := h.admin.routes.Groups(ctx)
+	if err != nil || len(here) == 0 || mode == "directories" || h.admin.volumes.Count()+len(h.admin.routes.RoutedNames()) >= maxBucketVolumes*(len(here)+1) {
+		return false, err
+	}
+	recs, err := h.groups.AllRecords(ctx)
+	return err == nil && (mode == "volumes" || slices.ContainsFunc(recs, func(r group.Record) bool { return r.SpreadsBuckets && slices.Contains(here, r.Number) })), err
+}
+
+// inheritance returns what a directory at the root of the default volume would get. req is nil if a volume cannot have
+// that: a share in quotas, a default ACL, or a site replica.
+func (h *Buckets) inheritance(ctx context.Context) (req *api.VolumeCreate, s volumes.Schedule, err error) {
+	home, err := h.admin.volumes.Get("")
+	if err != nil {
+		return nil, s, err
+	}
+	quotas, err := home.Local.Quotas(ctx)
+	if err != nil || len(quotas.Owners) > 0 || slices.ContainsFunc(quotas.Dirs, func(q local.DirQuota) bool { return q.Dir == fsapi.RootIno }) {
+		return nil, s, err
+	}
+	if standbys, err := replica.Standbys(ctx, h.admin.meta, home.ID); err != nil || len(standbys) > 0 {
+		return nil, s, err
+	}
+	if _, err := home.Local.Getxattr(ctx, fsapi.Root, fsapi.RootIno, "system.posix_acl_default"); !errors.Is(err, fsapi.NoAttr) {
+		return nil, s, err
+	}
+	v, err := h.admin.showVolume(ctx, api.Named{Name: home.Name()})
+	if err != nil {
+		return nil, s, err
+	}
+	_, holds, err := home.Local.EffectivePolicy(ctx, fsapi.RootIno)
+	if err == nil {
+		s, err = h.admin.volumes.Schedule(ctx, home.ID)
+	}
+	if err != nil {
+		return nil, s, err
+	}
+	return &api.VolumeCreate{Cipher: v.Cipher, Policy: holds.String(), Normalization: v.Normalization}, s, nil
+}
+
+// Hide implements s3.BucketVolumes. The volume stays until its history has expired, as that of a directory would.
+func (h *Buckets) Hide(ctx context.Context, name string) (undo func() error, err error) {
+	ctx = context.WithoutCancel(ctx)
+	hidden := fmt.Sprintf("%s%d-%s", deletedPrefix, h.clock.Now().UnixMilli(), name)
+	return func() error { return h.rename(ctx, hidden, name) }, h.rename(ctx, name, hidden)
+}
+
+func (h *Buckets) rename(ctx context.Context, from, to string) error {
+	_, err := h.admin.changeVolume(ctx, api.VolumeSet{Name: from, Rename: &to})
+	return err
+}
+
+func (h *Buckets) delete(ctx context.Context, volume string) error {
+	if _, err := h.admin.volumes.Number(volume); err != nil {
+		return volumes.IgnoreNotExist(err)
+	}
+	_, err := client.Call[api.Empty](ctx, h.self, http.MethodPost, "/v1/admin/volumes/delete", api.VolumeDelete{Name: volume, Confirm: volume})
+	return volumes.IgnoreNotExist(err)
+}
+
+// Run deletes the volumes of deleted and half-made buckets when they hold nothing any more, until ctx ends.
+func (h *Buckets) Run(ctx context.Context) error {
+	for h.admin.config.Group == 0 && clock.Sleep(ctx, h.clock, reapInterval) == nil {
+		if err := h.reap(ctx, h.clock.Now()); err != nil && ctx.Err() == nil {
+			h.log.Warn("cannot delete the volume of a deleted bucket; retrying", "err", err)
+		}
+	}
+	return nil
+}
+
+// reap is one pass of Run at the time now.
+func (h *Buckets) reap(ctx context.Context, now time.Time) (err error) {
+	for _, e := range h.admin.volumes.Entries() {
+		if !strings.HasPrefix(e.Name, deletedPrefix) && !strings.HasPrefix(e.Name, route.NewBucketPrefix) {
+			continue
+		}
+		expired, failed := h.expired(ctx, e.Name, now)
+		if expired && failed == nil {
+			failed = h.delete(ctx, e.Name)
+		}
+		err = errors.Join(err, failed)
+	}
+	return err
+}
+
+// expired reports whether a volume has no files, no trash, and only snapshots that its schedule would have dropped since
+// the bucket was deleted.
+func (h *Buckets) expired(ctx context.Context, volume string, now time.Time) (bool, error) {
+	v, err := h.admin.showVolume(ctx, api.Named{Name: volume})
+	if err != nil || v.Error != "" || v.Inodes > 1 {
+		return false, err
+	}
+	trash, err := client.Call[api.Trash](ctx, h.self, http.MethodGet, "/v1/admin/trash", api.TrashList{Volume: volume, Limit: 1})
+	if err != nil || len(trash.Entries) > 0 {
+		return false, err
+	}
+	snaps, err := client.Call[api.Snapshots](ctx, h.self, http.MethodGet, "/v1/admin/snapshots", api.VolumeReq{Volume: volume})
+	if err != nil || slices.ContainsFunc(snaps.Snapshots, func(s api.Snapshot) bool { return !s.Auto }) {
+		return false, err
+	}
+	since, keep := v.Created, reapInterval
+	if rest, deleted := strings.CutPrefix(volume, deletedPrefix); deleted {
+		stamp, _, _ := strings.Cut(rest, "-")
+		ms, err := strconv.ParseInt(stamp, 10, 64)
+		if err != nil {
+			return false, nil //nolint:nilerr // a user has named it so
+		}
+		all, err := client.Call[api.Schedules](ctx, h.self, http.MethodGet, "/v1/admin/snapshots/schedules", nil)
+		i := slices.IndexFunc(all.Schedules, func(s api.Schedule) bool { return s.Volume == volume })
+		if err != nil || i < 0 && len(snaps.Snapshots) > 0 { // without a schedule, snapshots do not expire
+			return false, err
+		}
+		if since = time.UnixMilli(ms); i >= 0 {
+			const day = 24 * time.Hour
+			s := &all.Schedules[i]
+			keep += max(time.Duration(s.Hourly)*time.Hour, time.Duration(s.Daily)*day, time.Duration(s.Weekly)*7*day, time.Duration(s.Monthly)*31*day)
+		}
+	}
+	return now.Sub(since) > keep, nil
+}
