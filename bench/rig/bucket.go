@@ -16,6 +16,7 @@ import (
 // Bucket is a client of one bucket. It does far less for a request than a library does, since it shares the
 // processors with the server. Safe for concurrent use.
 type Bucket struct {
+	name    string
 	key     Key
 	web     *http.Client
 	signing atomic.Pointer[signingKey]
@@ -36,7 +37,12 @@ type Request struct {
 
 // OpenBucket makes the bucket, and waits until it takes objects through every machine.
 func OpenBucket(ctx context.Context, key Key, machines ...*Machine) (*Bucket, error) {
-	b := &Bucket{key: key, web: &http.Client{Timeout: 2 * time.Minute, Transport: &http.Transport{MaxIdleConnsPerHost: 256, DisableCompression: true}}}
+	return OpenNamedBucket(ctx, "load", key, machines...)
+}
+
+// OpenNamedBucket is OpenBucket for one of several.
+func OpenNamedBucket(ctx context.Context, name string, key Key, machines ...*Machine) (*Bucket, error) {
+	b := &Bucket{name: name, key: key, web: &http.Client{Timeout: 2 * time.Minute, Transport: &http.Transport{MaxIdleConnsPerHost: 256, DisableCompression: true}}}
 	put := func(via *Machine, r Request) error {
 		r.Method = http.MethodPut
 		return Until(ctx, func() error { _, err := b.Do(ctx, via, r, io.Discard); return err })
@@ -55,7 +61,7 @@ func (b *Bucket) Close() { b.web.CloseIdleConnections() }
 
 // Do sends a request, and copies the body of the answer, whose length it returns. Any status but 2xx is an error.
 func (b *Bucket) Do(ctx context.Context, via *Machine, q Request, answer io.Writer) (int64, error) {
-	r, err := http.NewRequestWithContext(ctx, q.Method, "http://"+via.Address+":"+S3Port+"/load"+q.Path, bytes.NewReader(q.Body))
+	r, err := http.NewRequestWithContext(ctx, q.Method, "http://"+via.Address+":"+S3Port+"/"+b.name+q.Path, bytes.NewReader(q.Body))
 	if err != nil {
 		return 0, err
 	}

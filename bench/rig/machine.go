@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"time"
 
@@ -66,10 +67,24 @@ func (m *Machine) PeakMemory() (float64, error) {
 	return kib / 1024, err
 }
 
-// CPUTime is the user and system time that the running server has used.
-func (m *Machine) CPUTime() (time.Duration, error) {
+// CPUTime is the user and system time that the running server has used, with the processes that it runs now.
+func (m *Machine) CPUTime() (sum time.Duration, err error) {
 	const sched = 2 // the kind of clock that clock_getcpuclockid(3) names
-	var t unix.Timespec
-	err := unix.ClockGettime(int32(^m.server.Process.Pid<<3|sched), &t)
-	return time.Duration(t.Nano()), err
+	pids := []int{m.server.Process.Pid}
+	lists, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", pids[0])) // the pattern is valid
+	for _, list := range lists {
+		text, _ := os.ReadFile(list) // the thread may have ended
+		for field := range strings.FieldsSeq(string(text)) {
+			pid, _ := strconv.Atoi(field)
+			pids = append(pids, pid)
+		}
+	}
+	for _, pid := range pids {
+		var t unix.Timespec
+		if err := unix.ClockGettime(int32(^pid<<3|sched), &t); err != nil {
+			return 0, err
+		}
+		sum += time.Duration(t.Nano())
+	}
+	return sum, nil
 }
