@@ -130,7 +130,10 @@ func (c *Client) exchange(ctx context.Context, method, path string, req any, rea
 			if oerr == nil && o.Status != 0 {
 				return replay(&o, read)
 			}
-			if oerr != nil || o.Begun || time.Since(sent) > o.Covers {
+			if oerr == nil && o.Begun {
+				return unknownOutcome(fsapi.Errorf(fsapi.Closed, "the leader stopped or changed in the middle of the command"))
+			}
+			if oerr != nil || time.Since(sent) > o.Covers {
 				return unknownOutcome(err)
 			}
 			a.begun = time.Now() // there is a leader
