@@ -85,6 +85,8 @@ type NodeStatus struct {
 	Tasks bool `json:"tasks,omitempty"`
 	// Protects says that it knows VoterKeys.MemoryPassword.
 	Protects bool `json:"protects,omitempty"`
+	// Copies says that it knows OpAuditAppend, OpAuditSearch and OpStateFile.
+	Copies bool `json:"copies,omitempty"`
 	// NFS4 says that its release has NFS version 4.
 	NFS4 bool `json:"nfs4,omitempty"`
 
