@@ -24,6 +24,8 @@ type Speeds interface {
 	Tracks(id fsapi.DriveID) bool
 	// Slow returns the drives that a node should go around. The caller must not change the slice.
 	Slow(node string) []fsapi.DriveID
+	// HasSlowLink reports whether probes blame the link of a node. It gains nothing by giving up on other drives.
+	HasSlowLink(node string) bool
 	// Stalled reports that a node gave up a call of a drive.
 	Stalled(id fsapi.DriveID, node string)
 	// Delayed reports that a call of a drive took long.
@@ -311,7 +313,7 @@ func placeAroundSlow(ctx context.Context, s *Store, want []policy.Copy, c policy
 		to, err = s.placeCopy(ctx, want, c, size, w)
 	}
 	others := set.countWritable(c.Tier) - len(slow) - len(to.drives)
-	to.hasSpare = ok && (others > 0 || mayBeShort && len(to.drives) > 2)
+	to.hasSpare = ok && (others > 0 || mayBeShort && len(to.drives) > 2) && !s.o.Speeds.HasSlowLink(w.PreferNode)
 	return to, err
 }
 

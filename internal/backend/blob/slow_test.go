@@ -21,13 +21,16 @@ import (
 
 // stallList takes every drive for slow that has stalled.
 type stallList struct {
-	mu     sync.Mutex
-	slow   []fsapi.DriveID
-	stalls int
+	mu       sync.Mutex
+	slow     []fsapi.DriveID
+	stalls   int
+	slowLink bool // of every node
 }
 
 func (*stallList) Tracks(fsapi.DriveID) bool { return true }
 func (*stallList) Delayed(fsapi.DriveID)     {}
+
+func (l *stallList) HasSlowLink(string) bool { return l.slowLink }
 
 func (l *stallList) Slow(string) []fsapi.DriveID {
 	l.mu.Lock()
@@ -135,6 +138,19 @@ func TestEquallySlowDrivesAreWaitedFor(t *testing.T) {
 			r.store(t, copies(policy.Copy{Replicas: 2}), blob.Segment, bytesOf(uint64(i), 10_000, "random"))
 		}
 		if r.speeds.stalls > 3*len(r.drives) {
+			t.Errorf("%d calls were given up", r.speeds.stalls)
+		}
+	})
+}
+
+// TestSlowNodeSendsItsDataOnce: every other drive is slow for a node behind a slow link.
+func TestSlowNodeSendsItsDataOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newSlowRig(t, true, "//a", "//b", "//c")
+		r.speeds.slowLink = true
+		r.delays[1].Store(int64(slowCall))
+		r.delays[2].Store(int64(slowCall))
+		if r.store(t, copies(policy.Copy{Replicas: 2}), blob.Segment, bytesOf(1, 10_000, "random")); r.speeds.stalls > 0 {
 			t.Errorf("%d calls were given up", r.speeds.stalls)
 		}
 	})

@@ -36,6 +36,9 @@ func (s *nodeSpeeds) Slow(string) []fsapi.DriveID {
 	return s.slow
 }
 
+// HasSlowLink implements blob.Speeds. Only placement asks.
+func (s *nodeSpeeds) HasSlowLink(string) bool { return false }
+
 // Stalled implements blob.Speeds. The reply to the flush tells the leader.
 func (s *nodeSpeeds) Stalled(fsapi.DriveID, string) {}
 

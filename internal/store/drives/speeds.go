@@ -53,6 +53,7 @@ var _ blob.Speeds = (*Speeds)(nil)
 type doubt struct {
 	node       string    // as in drive.Info.Node
 	stalledAt  time.Time // zero: no call was given up
+	stalledFor string    // the node that gave it up
 	diskIsSlow bool      // it is slow from its own node, too
 	slow, fast int       // probes in a row; fast ones do not reset slow
 	last       verdict   // of the last slow probe
@@ -114,6 +115,22 @@ func (s *Speeds) Slow(node string) (ids []fsapi.DriveID) {
 	return ids
 }
 
+// HasSlowLink implements blob.Speeds.
+func (s *Speeds) HasSlowLink(node string) bool {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	return s.hasSlowLinkLocked(node)
+}
+
+func (s *Speeds) hasSlowLinkLocked(node string) bool {
+	for _, d := range s.doubts {
+		if d.node == node && d.slow > 0 && !d.diskIsSlow {
+			return true
+		}
+	}
+	return false
+}
+
 // Stalled implements blob.Speeds. After a stall across the network, the link at either end may be the cause.
 func (s *Speeds) Stalled(id fsapi.DriveID, node string) {
 	all := s.online()
@@ -128,7 +145,7 @@ func (s *Speeds) Stalled(id fsapi.DriveID, node string) {
 		switch {
 		case d.id == id, !own && d.node == all[at].node:
 			x := s.doubtLocked(d)
-			x.stalledAt, x.diskIsSlow = time.Now(), x.diskIsSlow || own
+			x.stalledAt, x.stalledFor, x.diskIsSlow = time.Now(), node, x.diskIsSlow || own
 		case !own && d.node == node:
 			s.doubtLocked(d)
 		}
@@ -318,7 +335,7 @@ func (s *Speeds) record(asked []fsapi.DriveID, probed []tracked, slow map[fsapi.
 		if x.reported() {
 			recovered = append(recovered, id)
 		}
-		if x.slow = 0; time.Since(x.stalledAt) >= stallAvoided {
+		if x.slow = 0; time.Since(x.stalledAt) >= stallAvoided || s.hasSlowLinkLocked(x.stalledFor) {
 			delete(s.doubts, id)
 			s.cleared[id] = time.Now()
 		}
