@@ -22,7 +22,7 @@ type exemption struct {
 var largeTypes = map[string]exemption{
 	"internal/backend/meta.Tx":                 {236, "one language over one state: most of its methods touch the same few fields, and the others only call those"},
 	"internal/backend/meta.Store":              {158, "nearly every method is one transaction on one engine"},
-	"internal/vfs/local.FS":                    {186, "it implements vfs.FS, and the administration of a volume, over one cache of inodes and one lock order"},
+	"internal/vfs/local.FS":                    {187, "it implements vfs.FS, and the administration of a volume, over one cache of inodes and one lock order"},
 	"internal/vfs/local.writeback":             {92, "write-back is one state machine under one lock order"},
 	"internal/door/s3.request":                 {198, "one method for each S3 operation, and their helpers, over the state of one request"},
 	"internal/backend/blob.Store":              {104, "the whole data path: write, read, copy and repair"},

@@ -271,6 +271,7 @@ func (r *claimRequest) tryGrant() (old vfs.Claim, err error) {
 			return old, err
 		}
 	}
+	fs.dirty.addLocked(n)
 	return old, fs.claims.putLocked(r.owner, n, r.Claim)
 }
 

@@ -22,6 +22,7 @@ type volume struct {
 	stats    volumeCounters
 	leases   dirLeases
 	claims   claimTable
+	dirty    dirtySet
 
 	// gate is held shared by the transactions that change inodes, and exclusively to block them: for example while a
 	// new quota's subtree is counted, or a directory moves (M3 in mutation.go).
@@ -110,7 +111,7 @@ func (fs *FS) initComponents(o Options) {
 	w := &fs.writeback
 	w.volume, w.names, w.inherited, w.budget = v, &fs.names, &fs.inherited, o.Budget
 	w.pages.budget = o.Budget
-	w.queue = newFlushQueue(o.FlushAge, fs.now, o.Budget)
+	w.queue = newFlushQueue(o.FlushAge, fs.now, o.Budget, &v.dirty)
 	l := &fs.admission
 	l.volume, l.names, l.inherited, l.writeback, l.reclaimer = v, &fs.names, &fs.inherited, w, &fs.reclaimer
 	l.quotas.owners.Store(new(ownerQuotas))

@@ -57,7 +57,7 @@
 //	node.ns                 several: by inode number, or TryLock
 //	LockTable.mu
 //	node.mu                 of a file before that of its clone: see stable.go
-//	cacheShard.mu, Budget.mu, the mutexes of the dirty queue and of the delegations
+//	cacheShard.mu, Budget.mu, dirtySet.mu, the mutexes of the dirty queue and of the delegations
 //
 // All other mutexes are leaves.
 //

@@ -52,7 +52,8 @@ func (fs *FS) lookup(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name str
 	if err := checkName(name); err != nil {
 		return fsapi.Attr{}, err
 	}
-	if ino, ok := d.cachedEntry(name); ok {
+	followed := fs.dirty.followed.Load()
+	if ino, ok := d.cachedEntry(name); ok && !followed {
 		if a, ok := fs.names.nodes.cachedAttr(ino); ok && a.Rdev == 0 { // else it may be a hidden directory with old S3 versions (V3 in versionzone.go)
 			return a, nil
 		}
@@ -62,6 +63,10 @@ func (fs *FS) lookup(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name str
 		return fsapi.Attr{}, err
 	}
 	defer n.unpin()
+	if followed {
+		n.ns.RLock()
+		n.ns.RUnlock() //nolint:staticcheck // it waits for a mutation
+	}
 	a := n.attr()
 	if deleted, err := fs.inherited.isDeletedDir(ctx, c, d, &a); err != nil || deleted {
 		return fsapi.Attr{}, cmp.Or(err, meta.ErrMissing(dir, name))

@@ -72,6 +72,7 @@ type node struct {
 	entryCount atomic.Int32 // len(entries), readable without mu at eviction
 	// noCapability caches that the file has no CapabilityXattr. It changes under ns.
 	noCapability atomic.Bool
+	inDirtySet   atomic.Bool
 
 	next *node // in the dirty queue; guarded by its mutex
 }
@@ -370,6 +371,7 @@ func (c *nodeCache) evictLocked(shard *cacheShard) {
 
 func (c *nodeCache) countEviction(n *node) {
 	c.evictions.Add(1)
+	c.names.dirty.remove(n)
 	c.names.cachedEntries.Add(-int64(n.entryCount.Swap(0)))
 }
 

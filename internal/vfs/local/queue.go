@@ -12,6 +12,7 @@ type flushQueue struct {
 	age         time.Duration
 	now         func() time.Time
 	budget      *Budget
+	dirty       *dirtySet
 	startTicker chan struct{} // capacity 1: the idle queue has got an entry
 	// gather makes a due inode take the younger ones along. A steady stream of small files then becomes one segment per
 	// age, instead of a batch per tick that is so small that it goes through the journal and is written several times.
@@ -35,8 +36,8 @@ type flushWork struct {
 	group  []*node
 }
 
-func newFlushQueue(age time.Duration, now func() time.Time, b *Budget) *flushQueue {
-	q := &flushQueue{age: age, now: now, budget: b, inProgress: map[*flushWork]struct{}{}, startTicker: make(chan struct{}, 1)}
+func newFlushQueue(age time.Duration, now func() time.Time, b *Budget, dirty *dirtySet) *flushQueue {
+	q := &flushQueue{age: age, now: now, budget: b, dirty: dirty, inProgress: map[*flushWork]struct{}{}, startTicker: make(chan struct{}, 1)}
 	q.cond.L = &q.mu
 	return q
 }
@@ -49,6 +50,7 @@ const maxFlushGroup = 512
 
 // pushLocked puts n on the queue. REQUIRES n.mu.
 func (q *flushQueue) pushLocked(n *node, now time.Time) {
+	q.dirty.addLocked(n)
 	if n.queued {
 		return
 	}

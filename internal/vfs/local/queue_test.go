@@ -12,7 +12,7 @@ import (
 func TestQueueRetry(t *testing.T) {
 	now := time.Unix(1_700_000_000, 0)
 	b := NewBudget(1 << 20)
-	q := newFlushQueue(time.Second, func() time.Time { return now }, b)
+	q := newFlushQueue(time.Second, func() time.Time { return now }, b, new(dirtySet))
 	n := &node{ino: 1, flushErr: &writebackError{retryAt: now.Add(30 * time.Second)}}
 	q.pushLocked(n, now)
 	due := func() int {
@@ -41,7 +41,7 @@ func TestQueueRetry(t *testing.T) {
 // thousands.
 func TestQueueSleeps(t *testing.T) {
 	now := time.Unix(1_700_000_000, 0)
-	q := newFlushQueue(time.Second, func() time.Time { return now }, NewBudget(1<<20))
+	q := newFlushQueue(time.Second, func() time.Time { return now }, NewBudget(1<<20), new(dirtySet))
 	for range 3 {
 		for ino := range fsapi.Ino(2) {
 			q.pushLocked(&node{ino: 1 + ino}, now)
@@ -70,7 +70,7 @@ func TestQueueSleeps(t *testing.T) {
 func TestQueueGathers(t *testing.T) {
 	const age, files, pause = time.Second, 500, 20 * time.Millisecond
 	now := time.Unix(1_700_000_000, 0)
-	q := newFlushQueue(age, func() time.Time { return now }, NewBudget(1<<20))
+	q := newFlushQueue(age, func() time.Time { return now }, NewBudget(1<<20), new(dirtySet))
 	q.gather.Store(true)
 	groups := 0
 	for i := range fsapi.Ino(files) {

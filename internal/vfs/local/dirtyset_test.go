@@ -1,0 +1,70 @@
+package local_test
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/vfs"
+)
+
+func (r *rig) wantDirty(ino fsapi.Ino, want bool, when string) {
+	r.Helper()
+	if got := r.fs.DirtyInodes(); got.Contains(ino) != want {
+		r.Fatalf("%s: inode %d is dirty: %v, want %v: %v", when, ino, !want, want, got)
+	}
+}
+
+func TestDirtyInodes(t *testing.T) {
+	r := newClaimRig(t, time.Hour)
+	f, err := r.fs.Open(r.ctx, fsapi.Root, r.ino, rw)
+	r.ok(err)
+	for what, change := range map[string]func() error{
+		"a write":      func() error { _, err := f.WriteAt(r.ctx, []byte("new"), 0); return err },
+		"a truncation": func() error { return f.Truncate(r.ctx, 100) },
+		"a change of times after a write": func() error {
+			r.write(f, []byte("newer"), 0)
+			_, err := r.fs.Setattr(r.ctx, fsapi.Root, r.ino, vfs.SetAttr{TouchMtime: true})
+			return err
+		},
+	} {
+		r.ok(change())
+		r.wantDirty(r.ino, true, "after "+what)
+		r.ok(f.Sync(r.ctx, false))
+		r.wantDirty(r.ino, false, "after the fsync of "+what)
+	}
+	_, err = f.ReadAt(r.ctx, make([]byte, 1), 0)
+	r.ok(err)
+	r.ok(f.Close())
+	r.wantDirty(r.ino, false, "after a read")
+
+	for _, c := range []vfs.Claim{{Delegation: vfs.LockWrite}, {}, {Deny: vfs.OpenRead}, {}, {Delegation: vfs.LockRead, Deny: vfs.OpenWrite}, {}} {
+		r.ok(r.holder.Claim(r.ctx, r.ino, c, false))
+		r.wantDirty(r.ino, c.Delegation == vfs.LockWrite || c.Deny == vfs.OpenRead, fmt.Sprintf("with the claim %+v", c))
+	}
+
+	r.ok(r.fs.Freeze(r.ctx))
+	r.wantDirty(r.ino, true, "in a frozen volume")
+}
+
+func TestManyDirtyInodesTakeFewRanges(t *testing.T) {
+	r := newRig(t, rigOptions{})
+	old := r.create("old")
+	var dirty []fsapi.Ino
+	for i := range 3000 {
+		f := r.create(fmt.Sprint(i))
+		if i%3 == 2 {
+			r.write(f, []byte("x"), 0)
+			dirty = append(dirty, f.Ino())
+			r.wantDirty(f.Ino(), true, "after a write")
+		}
+		r.ok(f.Close())
+	}
+	if got := r.fs.DirtyInodes(); len(got) > 64 {
+		t.Errorf("%d ranges", len(got))
+	}
+	r.wantDirty(old.Ino(), false, "beside many writers")
+	r.wantDirty(dirty[0], true, "beside many writers")
+	r.ok(old.Close())
+}
