@@ -24,6 +24,7 @@ type clusterCmd struct {
 	Check    clusterCheckCmd    `cmd:"" help:"Show what would not survive the next failure, and what to do. Exits with 0 if any one node may fail, 1 if something should be fixed first, 2 if data cannot be read or the server does not answer."`
 	Auto     clusterAutoCmd     `cmd:"" help:"Have Strake keep three voters and two copies, as in a new cluster. The nodes get the keys."`
 	Voters   clusterVotersCmd   `cmd:"" help:"Name the voters, the nodes that replicate the metadata, instead of having Strake choose them. With three, files stay available when one fails."`
+	Learners clusterLearnersCmd `cmd:"" help:"Name the learners: further nodes that keep a copy of the metadata, and so answer reads without the leader. They do not vote."`
 	OneCopy  clusterOneCopyCmd  `cmd:"" help:"With a witness: choose whether writes are acknowledged while only one node with drives is reachable."`
 	Move     clusterMoveCmd     `cmd:"" help:"Transfer leadership to another node, for example before maintenance."`
 	Cordon   clusterCordonCmd   `cmd:"" help:"Stop placing new data on a node."`
@@ -136,6 +137,8 @@ func printCluster(w io.Writer, v *api.Cluster) {
 		case n.Role == "witness":
 		case n.Voter:
 			role = "voter"
+		case n.Learner:
+			role = "learner"
 		}
 		state := n.State
 		if n.AdminState != "" {
@@ -221,6 +224,22 @@ func (c *clusterVotersCmd) Run(g *globals) error {
 		return err
 	}
 	return g.out.done(v, "the voters will be %s: %s", strings.Join(c.Names, ", "), inert.Lines(v.Note))
+}
+
+type clusterLearnersCmd struct {
+	Names []string `arg:"" optional:"" name:"name" help:"Names of all nodes that are to be learners."`
+	None  bool     `help:"Have no learners."`
+}
+
+func (c *clusterLearnersCmd) Run(g *globals) error {
+	if c.None == (len(c.Names) > 0) {
+		return fsapi.Errorf(fsapi.Invalid, "name all nodes that are to be learners, or give --none")
+	}
+	v, err := client.Call[api.ClusterChanged](g.ctx, g.client(), "POST", "/v1/cluster/learners", api.ClusterVoters{Names: c.Names})
+	if err != nil {
+		return err
+	}
+	return g.out.done(v, "the learners will be %s: %s", cmp.Or(strings.Join(c.Names, ", "), "none"), inert.Lines(v.Note))
 }
 
 type clusterRecoverCmd struct {

@@ -76,6 +76,7 @@ var examples = map[string][]string{
 	"cluster invite":           {"", "--role storage", "--role witness --one-copy accept", "--replace nas2", "--for 10m --address nas.example.org:7425"},
 	"cluster join":             {"strake-join-1-oAGHGSDqv5Jq", "--name nas2 --data /srv/strake strake-join-1-oAGHGSDqv5Jq"},
 	"cluster status":           {""},
+	"cluster learners":         {"nas4 nas5", "--none"},
 	"cluster voters":           {"nas1 nas2 nas3"},
 	"extract":                  {"kit.txt", "kit.txt --to out", "kit.txt -V main --snapshot monday --path /photos --list", "--drive /mnt/olddisk/strake --password-file password --to out"},
 	"cluster recover":          {"", "--alone"},

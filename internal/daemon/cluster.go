@@ -22,6 +22,7 @@ import (
 	"github.com/strakefs/strake/internal/store/backup"
 	"github.com/strakefs/strake/internal/store/datadir"
 	"github.com/strakefs/strake/internal/store/drives"
+	"github.com/strakefs/strake/internal/vfs/local"
 )
 
 // openNodes opens the leader's view of the other nodes. The store's metadata is open, its drives are not.
@@ -35,6 +36,14 @@ func (s *stack) openNodes(ctx context.Context, _ datadir.Mode) (err error) {
 		Tally:  func() *redundancy.Tally { return st.Tally },
 		ContinueEpoch: func(ctx context.Context, was, term uint64) error {
 			return backup.ContinueEpoch(ctx, st.Meta, was, term)
+		},
+		DirtyInodes: func(id fsapi.VolumeID) local.InoRanges {
+			if sessions := st.Sessions.Load(); sessions != nil && !sessions.InGrace(id) {
+				if v := st.Volumes.ByID(id); v != nil {
+					return v.Local.DirtyInodes()
+				}
+			}
+			return local.AllInodes()
 		},
 		ServersChanged: func() {
 			if sessions := st.Sessions.Load(); sessions != nil {

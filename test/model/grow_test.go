@@ -4,6 +4,8 @@ package model
 
 import (
 	"errors"
+	"fmt"
+	"slices"
 
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -42,7 +44,25 @@ func addNode(w *world, s step) error {
 	if err := grow(w, voters+1); err != nil {
 		return err
 	}
+	if s.how == "learner" {
+		return makeLearner(w, w.nodes[voters])
+	}
 	return rebalance(w, s)
+}
+
+// makeLearner has a node keep the metadata, and so answer the reads that come to it.
+func makeLearner(w *world, m *machine) error {
+	if err := post(w.front, "/v1/cluster/learners", api.ClusterVoters{Names: []string{m.member}}); err != nil {
+		return err
+	}
+	w.await(m.name+" is a learner", func() error {
+		c, err := get[api.Cluster](w, "/v1/cluster", api.Empty{})
+		if err == nil && !slices.ContainsFunc(c.Nodes, func(n api.ClusterNode) bool { return n.Name == m.member && n.Learner }) {
+			err = fmt.Errorf("%+v", c.Nodes)
+		}
+		return errors.Join(err, online(w, m))
+	})
+	return readBack(w)
 }
 
 // rebalance moves old data to new drives if the step says so.

@@ -189,7 +189,7 @@ var operations = []operation{
 	{name: "wreck", feature: "disasters", stores: withDrives, door: canStore, via: can[lister], draw: drawWreck, run: wreck},
 	{name: "recover", feature: "disasters", door: canStore, via: can[lister], draw: drawRecovery, run: recoverStore},
 	{name: "add-drive", feature: "disasters", stores: oneMachine, draw: drawHow("", "rebalance"), run: addDrive},
-	{name: "add-node", feature: "disasters", stores: []string{cluster}, draw: drawHow("", "rebalance"), run: addNode},
+	{name: "add-node", feature: "disasters", stores: []string{cluster}, draw: drawHow("", "rebalance", "learner"), run: addNode},
 	{name: "old-disk", feature: "disasters", stores: oneMachine, run: returnOldDisk},
 	{name: "old-node", feature: "disasters", stores: []string{cluster}, run: returnOldNode},
 	{name: "newer-disk", feature: "disasters", stores: []string{single, small}, draw: drawHow(byKit, byRebuild), run: returnNewerDisk},

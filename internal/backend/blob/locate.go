@@ -36,6 +36,18 @@ func (s *Store) lookupStoredSegment(ctx context.Context, id fsapi.SegmentID) (*s
 	return s.lookupSegment(ctx, id)
 }
 
+// DirectCopies returns those copies of a segment that can be read from the drives that a node reaches. It returns none
+// if the fastest tier is out of reach, because the leader then reads faster.
+func DirectCopies(all []fsapi.Placement, reaches func(fsapi.DriveID) bool) []fsapi.Placement {
+	copies := fsapi.SurvivingCopies(all, func(id fsapi.DriveID) bool { return !reaches(id) })
+	copies = slices.DeleteFunc(copies, func(c fsapi.Placement) bool { return !c.Readable() })
+	byTier := func(a, b fsapi.Placement) int { return fsapi.TierRank(a.Tier) - fsapi.TierRank(b.Tier) }
+	if len(copies) == 0 || byTier(slices.MinFunc(copies, byTier), slices.MinFunc(all, byTier)) > 0 {
+		return nil
+	}
+	return copies
+}
+
 // CacheLocation caches a result of the leader's Locate, to be used instead of the local index.
 func (s *Store) CacheLocation(seg *fsapi.Segment) {
 	at := locationOf(seg)

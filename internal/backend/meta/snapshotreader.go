@@ -167,7 +167,7 @@ func (s *Store) ViewAt(ctx context.Context, vol fsapi.VolumeID, id fsapi.Snapsho
 	if id == 0 {
 		return s.View(ctx, vol, fn)
 	}
-	tx := s.txs.Get().(*Tx)
+	tx := takeTx(s)
 	defer s.releaseTx(tx)
 	return s.engine.View(ctx, func(r kv.Reader) error {
 		rec, err := readVolume(r, vol)

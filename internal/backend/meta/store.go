@@ -18,7 +18,7 @@ import (
 type Store struct {
 	engine   kv.Engine
 	clock    clock.Clock
-	txs      sync.Pool    // *Tx
+	txs      *sync.Pool   // of *Tx; shared with the results of Pin
 	lastTime atomic.Int64 // latest result of now, in Unix nanoseconds
 
 	mu      sync.Mutex
@@ -83,7 +83,7 @@ func newStore(e kv.Engine, o Options) *Store {
 	if !o.MinTime.IsZero() {
 		s.lastTime.Store(o.MinTime.UnixNano())
 	}
-	s.txs.New = func() any { return newTx(s) }
+	s.txs = &sync.Pool{New: func() any { return newTx(s) }}
 	return s
 }
 
@@ -115,7 +115,7 @@ func checkFormat(key, v []byte) error {
 
 // View runs fn on a consistent, read-only view of a volume. fn must not retain tx.
 func (s *Store) View(ctx context.Context, vol fsapi.VolumeID, fn func(tx *Tx) error) error {
-	tx := s.txs.Get().(*Tx)
+	tx := takeTx(s)
 	defer s.releaseTx(tx)
 	epoch := s.inheritEpoch.Load()
 	return s.engine.View(ctx, func(r kv.Reader) error {
@@ -137,7 +137,7 @@ func (s *Store) Update(ctx context.Context, vol fsapi.VolumeID, o kv.UpdateOptio
 	if err != nil {
 		return 0, err
 	}
-	tx := s.txs.Get().(*Tx)
+	tx := takeTx(s)
 	defer s.releaseTx(tx)
 	tx.exclusive = false
 	for need := numbersLow; ; {

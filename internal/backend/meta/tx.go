@@ -76,6 +76,13 @@ func newTx(s *Store) *Tx {
 	return tx
 }
 
+// takeTx returns a Tx of s from its pool.
+func takeTx(s *Store) *Tx {
+	tx := s.txs.Get().(*Tx)
+	tx.s = s
+	return tx
+}
+
 // begin resets tx for one attempt.
 func (tx *Tx) begin(vol fsapi.VolumeID, r kv.Reader, w kv.Tx) {
 	tx.vol, tx.r, tx.w, tx.inSnapshotView = vol, r, w, false

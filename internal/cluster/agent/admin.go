@@ -196,7 +196,7 @@ func (l *Agent) show(context.Context, api.Empty) (api.Cluster, error) {
 		return api.Cluster{}, err
 	}
 	me := api.ClusterNode{
-		NodeID: uint32(l.member.NodeID), Name: l.member.Name(), Voter: l.replica != nil, Address: ":" + l.port, Site: l.Config.Cluster.Site, Rack: l.Config.Cluster.Rack, State: api.NodeOnline,
+		NodeID: uint32(l.member.NodeID), Name: l.member.Name(), Voter: l.replica != nil && !l.replica.learns(), Address: ":" + l.port, Site: l.Config.Cluster.Site, Rack: l.Config.Cluster.Rack, State: api.NodeOnline,
 		Since: &l.started, Version: api.Version(), CertificateExpires: &cert.Leaf.NotAfter, Problems: l.problems(),
 	}
 	for _, o := range l.lender.Offers() {
@@ -236,6 +236,10 @@ func (l *Agent) metrics() http.Handler {
 		out := []telemetry.Sample{telemetry.Gauge("build_info", "1, with the version that runs.", 1, "version", api.Version())}
 		if at := l.heartbeatTime(); !at.IsZero() {
 			out = append(out, telemetry.Gauge("home_called_timestamp_seconds", "When the last heartbeat of the leader arrived.", telemetry.UnixSeconds(at)))
+		}
+		if served, forwarded := l.Reads.Counts(); l.replica != nil {
+			const help = "GET and HEAD requests, by whether this node's copy of the metadata answered them alone."
+			out = append(out, telemetry.Counter("follower_reads_total", help, served, "by", "node"), telemetry.Counter("follower_reads_total", help, forwarded, "by", "leader"))
 		}
 		if l.Trusted() {
 			out = append(out, telemetry.Counter("near_read_bytes_total", "Bytes that clients of this node read straight from the drives, and not by way of the leader.", l.direct.read.Load()),

@@ -18,6 +18,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/drive/remote"
 	"github.com/strakefs/strake/internal/backend/keyring"
 	"github.com/strakefs/strake/internal/client"
+	"github.com/strakefs/strake/internal/cluster/follower"
 	"github.com/strakefs/strake/internal/cluster/forward"
 	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/cluster/peer"
@@ -62,6 +63,8 @@ type Agent struct {
 	port    string             // on which the leader reaches this machine
 	urls    discovery.URLCache // of the REST door, for heartbeats
 
+	// Reads answers requests from this node's copy of the metadata, when it has one.
+	Reads *follower.Reads
 	// Settings are the shared settings, and the certificates that follow them.
 	Settings *Settings
 
@@ -117,6 +120,7 @@ func New(cfg config.Config, log *slog.Logger) (*Agent, error) {
 		l.replica = newReplica(&l.Node, m, book, l.restart)
 	}
 	l.direct = newDirectIO(l)
+	l.Reads = follower.NewReads(l.direct, l.Log)
 	l.search = newAddressSearch(l)
 	l.proxy = forward.NewProxy(forward.ProxyOptions{
 		Config: l.Settings.Live, Log: log, Member: m, Leader: l.leaderAddress, Fallback: func(c net.Conn) bool { return l.waiting.Pass(c) },
@@ -307,10 +311,10 @@ func (c *leaderCalls) Call(ctx context.Context, q *rpc.Call) (rpc.Reply, error) 
 		about := peer.NodeStatus{Version: api.Version(), Site: conf.Site, Rack: conf.Rack, Now: c.l.Clock.Now().UnixMilli(), Level: member.NewestLevel, Started: c.l.started.UnixMilli()}
 		about.Groups, about.Tasks, about.NFS4, about.Protects = c.l.parts.states(), true, true, true
 		about.Settings, about.Delayed = new(c.l.Settings.State()), c.l.direct.speeds.exchange(g.Slow)
-		about.Copies = true
+		about.Copies, about.Learns = true, true
 		if c.l.replica != nil {
 			about.Votes, about.Keys, about.HTTP, about.Incarnation = true, c.l.replica.generation(), forward.HTTPAddress(c.l.Settings.Live.Now()), c.l.replica.book.Incarnation()
-			if about.Witness = c.l.replica.witness; about.Witness {
+			if about.Witness = c.l.replica.witness; about.Witness || c.l.replica.learns() {
 				about.HTTP = "" // clients must not take it for a server that can lead
 			}
 			about.URLs = c.l.urls.Get(about.HTTP, c.l.Clock.Now())
@@ -398,6 +402,9 @@ func (l *Agent) sendRegistration(ctx context.Context) error {
 	_, err := peer.Call[struct{}](ctx, link, peer.OpRegister, peer.Registration{Address: at, Started: l.started.UnixMilli()})
 	if errors.Is(err, fsapi.Unauthorized) {
 		l.direct.expel()
+		if l.replica != nil && l.replica.learns() && !l.replica.book.Ended() {
+			l.replica.retire("this learner was removed from its cluster", false)
+		}
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -419,7 +426,7 @@ func (l *Agent) door() *rest.Door {
 // leaderAddress returns the leader's addresses, and an id that changes with the leader. There are
 // none if there is no leader, or if it is this node.
 func (l *Agent) leaderAddress() (at []string, id string) {
-	if l.replica == nil {
+	if l.replica == nil || l.replica.learns() {
 		at = l.roster.leaderFirst(l.member.LeaderAddresses())
 		return at, fmt.Sprint(l.term.Load(), at)
 	}

@@ -73,8 +73,8 @@ func (x *directIO) flush(ctx context.Context, q *peer.FlushRequest) (*fsapi.Stor
 // findDuplicates asks this node's copy of the metadata, or else the leader. The copy may be behind: the leader refuses
 // to record a duplicate that is gone.
 func (s *termStore) findDuplicates(ctx context.Context, q *peer.DuplicatesRequest) ([]fsapi.Chunk, error) {
-	if s.follower != nil {
-		if found, err := blob.FindDuplicates(ctx, s.follower, q.Volume, q.Want, q.IDs); err == nil {
+	if index, err := s.index.open(ctx); err == nil {
+		if found, err := blob.FindDuplicates(ctx, index, q.Volume, q.Want, q.IDs); err == nil {
 			return found, nil
 		}
 	}

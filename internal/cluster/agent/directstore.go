@@ -8,7 +8,6 @@ import (
 	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/erasure"
 	"github.com/strakefs/strake/internal/backend/keyring"
-	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/cluster/peer"
 	"github.com/strakefs/strake/internal/core/api"
@@ -18,10 +17,11 @@ import (
 // termStore is the blob store of a trusted node under one leader. Its keys come from that leader, and are in
 // memory only. They are never wiped: a batch under way would go on sealing with zeros. Safe for concurrent use.
 type termStore struct {
-	*blob.Store // valid once open has succeeded, as are keys and follower
+	*blob.Store // valid once open has succeeded, as is keys
 	keys        *keyring.Keyring
-	unfollow    func()      // ends the resizing of the cache; set with keys
-	follower    *meta.Store // this node's copy of the metadata; nil: it has none that can be read
+	unfollow    func() // ends the resizing of the cache; set with keys
+	index       followerIndex
+	accessed    accessLog
 
 	x          *directIO
 	term       uint64
@@ -36,7 +36,7 @@ type termStore struct {
 const anyGeneration = 1
 
 func newTermStore(x *directIO, term uint64) *termStore {
-	return &termStore{x: x, term: term, drives: newNodeDrives(x), suspects: make(chan struct{}, maxSuspects), turn: make(chan struct{}, 1), leader: member.NewLink(member.LinkOptions{
+	return &termStore{x: x, term: term, index: followerIndex{x: x}, drives: newNodeDrives(x), suspects: make(chan struct{}, maxSuspects), turn: make(chan struct{}, 1), leader: member.NewLink(member.LinkOptions{
 		Identity: x.member.Identity, Service: peer.MemberService,
 		Target: func() ([]string, member.NodeID) { return []string{x.roster.leader().Address}, 0 },
 	})}
@@ -63,7 +63,7 @@ func (s *termStore) open(ctx context.Context, generation uint64) error {
 	}
 	if s.keys != nil {
 		s.keys.Adopt(keys)
-	} else if err := s.openBlob(ctx, keys); err != nil {
+	} else if err := s.openBlob(keys); err != nil {
 		return err
 	}
 	s.generation.Store(keys.Generation())
@@ -82,12 +82,12 @@ func (s *termStore) fetchKeys(ctx context.Context) (*keyring.Keyring, error) {
 	return keyring.Import(a.Plain, a.Generation)
 }
 
-func (s *termStore) openBlob(ctx context.Context, keys *keyring.Keyring) (err error) {
+func (s *termStore) openBlob(keys *keyring.Keyring) (err error) {
 	n := s.x.node
 	cacheBytes := func() int64 { return n.Config.MemorySizes().Chunks / 2 }
 	sizes := n.Config.MemorySizes()
 	s.Store, err = blob.New(blob.Options{
-		Index: noIndex{}, Keys: keys, Drives: s.drives, Node: nodeLabel(s.x.member.NodeID), PendingReadBytes: s.drives.pending, ReportToLeader: s.suspect,
+		Index: &s.index, Keys: keys, Drives: s.drives, Node: nodeLabel(s.x.member.NodeID), PendingReadBytes: s.drives.pending, ReportToLeader: s.suspect,
 		Speeds:     &s.x.speeds,
 		CacheBytes: cacheBytes(), PrefetchBytes: sizes.Prefetch / 2, Workers: sizes.Workers, Clock: n.Clock, Log: n.Log,
 		ShardBufferBytes: n.Config.Buffer(blob.DefaultShardBufferBytes, 16<<20), ErasureBytes: n.Config.Buffer(erasure.DefaultMemory, 4<<20),
@@ -96,12 +96,6 @@ func (s *termStore) openBlob(ctx context.Context, keys *keyring.Keyring) (err er
 		return err
 	}
 	s.keys, s.unfollow = keys, n.Config.Share.Follow(func() { s.ResizeCache(cacheBytes()) })
-	if s.x.replica == nil {
-		return nil
-	}
-	if r := s.x.replica.running(); r != nil {
-		s.follower, _ = meta.OpenReadOnly(ctx, r.Follower(), meta.Options{Clock: n.Clock}) // it fails on the leader, which is asked then
-	}
 	return nil
 }
 
@@ -118,24 +112,4 @@ func (s *termStore) close() {
 	if err := s.Close(); err != nil {
 		s.x.node.Log.Warn("cannot close the direct path to the drives", "err", err)
 	}
-}
-
-// noIndex stands in for the metadata: what the leader did not say with its answer, it must read itself.
-type noIndex struct{}
-
-var errNoIndex = fsapi.Errorf(fsapi.Busy, "only the leader knows where the data is now")
-
-// Chunk implements blob.Index.
-func (noIndex) Chunk(context.Context, fsapi.VolumeID, fsapi.ChunkID) (fsapi.Chunk, error) {
-	return fsapi.Chunk{}, errNoIndex
-}
-
-// Segment implements blob.Index.
-func (noIndex) Segment(context.Context, fsapi.SegmentID) (fsapi.Segment, error) {
-	return fsapi.Segment{}, errNoIndex
-}
-
-// JournalFrame implements blob.Index.
-func (noIndex) JournalFrame(context.Context, fsapi.VolumeID, fsapi.Location) ([]byte, error) {
-	return nil, errNoIndex
 }

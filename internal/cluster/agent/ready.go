@@ -33,7 +33,7 @@ func (r *readiness) check() error {
 	if err := r.live.Trouble(); err != nil {
 		return err
 	}
-	if r.replica != nil && r.replica.running() != nil && r.replica.leader() == 0 {
+	if r.replica != nil && !r.replica.learns() && r.replica.running() != nil && r.replica.leader() == 0 {
 		return errors.New("the cluster has no leader, or this node is cut off from it")
 	}
 	r.mu.Lock()

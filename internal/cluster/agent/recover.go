@@ -42,7 +42,7 @@ func Recover(_ context.Context, cfg config.Config, alone bool) (out Remains, err
 	if err != nil {
 		return out, err
 	}
-	if l == nil || l.replica == nil {
+	if l == nil || l.replica == nil || l.replica.learns() {
 		return out, fsapi.Errorf(fsapi.Invalid, "%s is not the data directory of a voter: there is nothing to recover", cfg.Data.Dir)
 	}
 	if l.replica.witness {

@@ -44,6 +44,11 @@ func (t *Term) Number() member.NodeID { return t.v.member.NodeID }
 // Name is this node's name in the cluster.
 func (t *Term) Name() string { return t.v.member.Name() }
 
+// BeginRequest is raft.Leader.BeginRequest, with the number of the term.
+func (t *Term) BeginRequest() (term uint64, confirm func(context.Context) error) {
+	return t.Engine.Term(), t.Engine.BeginRequest()
+}
+
 // RaftNode is this node's Raft state machine.
 func (t *Term) RaftNode() *raft.Node { return t.raft }
 

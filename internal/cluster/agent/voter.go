@@ -64,6 +64,9 @@ func (v *replica) options() raft.Options {
 	}
 }
 
+// learns reports whether this node only follows the log. It has no keys on its disk then.
+func (v *replica) learns() bool { return v.book.Member(v.member.NodeID).Learner }
+
 func (v *replica) mayLead() bool {
 	at := v.backedOff.Load()
 	return !v.witness && !v.locked.Load() && (at == nil || time.Since(*at) >= leadBackoff) && v.clock.Skew() == 0
@@ -150,8 +153,8 @@ func (v *replica) onHeartbeat(g *peer.Heartbeat) {
 	}
 	switch m := v.book.Member(v.member.NodeID); {
 	case m.NodeID == 0 || v.book.Ended():
-	case !m.Voter:
-		v.retire("this node is no longer a voter", false)
+	case !m.Voter && !m.Learner:
+		v.retire("this node is no longer a voter or learner", false)
 	case m.Incarnation > v.book.Incarnation():
 		v.reincarnate(m.Incarnation)
 	}
@@ -202,8 +205,8 @@ func forgetMetadata(n *datadir.Node, aside bool) error {
 func (l *Agent) becomeVoter(ctx context.Context, q *peer.VoterKeys) error {
 	l.voterMu.Lock() // the files that it writes have fixed names
 	defer l.voterMu.Unlock()
-	if l.member.Role() == member.RoleWitness {
-		return l.becomeWitness(q.Members)
+	if l.member.Role() == member.RoleWitness || len(q.Keyring) == 0 {
+		return l.joinWithoutKeys(q.Members)
 	}
 	for name, data := range q.TLS {
 		if name != filepath.Base(name) {
@@ -239,8 +242,8 @@ func (l *Agent) becomeVoter(ctx context.Context, q *peer.VoterKeys) error {
 	return fsapi.Wrap(fsapi.IO, err, "write "+l.Dir.Keyring())
 }
 
-// becomeWitness is becomeVoter for a witness, which stores no keys whatever it is sent. REQUIRES l.voterMu.
-func (l *Agent) becomeWitness(members []member.Member) error {
+// joinWithoutKeys is becomeVoter for a learner, and for a witness, which stores no keys whatever it is sent. REQUIRES l.voterMu.
+func (l *Agent) joinWithoutKeys(members []member.Member) error {
 	if l.replica != nil {
 		return nil
 	}

@@ -199,6 +199,11 @@ func (n *Node) front(section string, own http.Handler, anywhere func(*http.Reque
 			return
 		}
 		n.requests[section].Add(1)
+		if r.Method == http.MethodGet || r.Method == http.MethodHead {
+			ctx, end := n.o.Reads.Begin(r.Context())
+			defer end()
+			r = r.WithContext(ctx)
+		}
 		own.ServeHTTP(w, r)
 	})
 }

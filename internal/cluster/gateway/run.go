@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/strakefs/strake/internal/cluster/follower"
 	"github.com/strakefs/strake/internal/cluster/forward"
 	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/core/api"
@@ -28,6 +29,7 @@ type Options struct {
 	Config func() *config.Config // as it holds now
 	Dir    datadir.Layout
 	Proxy  Proxy
+	Reads  *follower.Reads
 	// Trusted reports whether the node may have the keys now.
 	Trusted  func() bool
 	StoreKey func(context.Context) ([]byte, error)
@@ -234,6 +236,7 @@ func (n *Node) recheck(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case r := <-n.rounds:
+			n.o.Reads.Expire()
 			_ = n.Access.Revoke(ctx, func() error { return nil }) // the leader has given up before this does
 			n.done.Store(uint64(r.round))
 			close(r.done)

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/client/mount"
+	"github.com/strakefs/strake/internal/cluster/follower"
 	"github.com/strakefs/strake/internal/cluster/forward"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/clock"
@@ -72,7 +73,7 @@ func (vs *Volumes) update(list []volume) {
 			v = &nodeVolume{vs: vs}
 			v.fs = ondemand.New(ondemand.Options{Open: v.open, Timeout: forward.LeaderWait, Patient: vs.n.o.Patient})
 			// A download must not go on from caches while the node misses revocations.
-			v.served = trace.Wrap(v.fs, vs.trace).Confirming(vs.confirm)
+			v.served = trace.Wrap(&follower.FS{FS: v.fs, Volume: v.replicated}, vs.trace).Confirming(vs.confirm)
 		}
 		v.now.Store(now)
 		vs.byName[string(now.Name)] = v
@@ -233,6 +234,14 @@ func (vs *Volumes) close() {
 }
 
 func (v *nodeVolume) name() string { return string(v.now.Load().Name) }
+
+// replicated is follower.FS.Volume. Other groups keep their metadata in processes of their own.
+func (v *nodeVolume) replicated() fsapi.VolumeID {
+	if now := v.now.Load(); now.Group == 0 {
+		return now.Numbers[0]
+	}
+	return 0
+}
 
 func (v *nodeVolume) close(why error) {
 	ctx, cancel := context.WithTimeout(context.Background(), stream.ShutdownGrace)

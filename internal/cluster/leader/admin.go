@@ -114,6 +114,7 @@ func (a *Admin) Endpoints() []rest.Endpoint {
 		rest.JSON("POST", "/v1/cluster/auto", rest.RoleAdmin, "Have Strake choose the voters, and give volumes without an explicit policy two copies. Storage nodes get the keys.", a.automate),
 		rest.JSON("POST", "/v1/cluster/one-copy", rest.RoleAdmin, "Choose whether writes are acknowledged while only one node with drives is reachable.", a.setOneCopy),
 		rest.JSON("POST", "/v1/cluster/voters", rest.RoleAdmin, "Set the voters, which replicate the metadata: the store is available while a majority of them is reachable.", a.setVoters),
+		rest.JSON("POST", "/v1/cluster/learners", rest.RoleAdmin, "Set the learners, which keep a copy of the metadata to answer reads, and do not vote.", a.setLearners),
 		rest.JSON("POST", "/v1/cluster/move", rest.RoleAdmin, "Make another voter the leader.", a.transferLeadership),
 		rest.JSON("POST", locate.FindPath, rest.RoleAdmin, locate.FindSummary, a.find),
 		rest.JSON("POST", "/v1/cluster/cordon", rest.RoleAdmin, "Store nothing new on the drives of a node.", a.cordon),

@@ -152,7 +152,7 @@ func (p *Autopilot) spareLocked() []member.Member {
 		if peer == nil || m.Leader || m.Voter && p.ns.o.Term != nil || !mayVote(m) || m.AdminState != member.InService || p.leaving[m.NodeID] {
 			return true
 		}
-		if _, status, _, err := peer.Status(); err != nil || status.Votes { // a former voter has not removed its metadata yet
+		if _, status, _, err := peer.Status(); err != nil || status.Votes && !m.Learner { // a former voter has not removed its metadata yet
 			return true
 		}
 		return m.Role.HasDrives() && !p.ns.takesData(m)
@@ -273,6 +273,8 @@ func (a *Admin) releaseVote(ctx context.Context, m member.Member, needSpare bool
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	switch {
+	case m.Learner:
+		return "", a.ns.Table.Update(ctx, m.NodeID, func(m *member.Member) { m.Learner = false })
 	case !m.Voter || m.Leader || p.converting:
 		return "", nil
 	case a.term == nil: // its vote is from before a rebuild

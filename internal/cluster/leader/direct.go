@@ -24,6 +24,12 @@ func (ns *Nodes) answerTrusted(ctx context.Context, from member.Caller, c *rpc.C
 			return rpc.Reply{}, err
 		}
 		return peer.EncodeReply(blob.FindDuplicates(ctx, ns.o.Meta, q.Volume, q.Want, q.IDs))
+	case peer.OpBarrier:
+		q, err := peer.DecodeRequest[peer.BarrierRequest](c)
+		if err != nil {
+			return rpc.Reply{}, err
+		}
+		return peer.EncodeReply(barrier(ctx, ns, &q))
 	case peer.OpSuspect:
 		bad, err := peer.DecodeRequest[blob.PartRef](c)
 		if err == nil {

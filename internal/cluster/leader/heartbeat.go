@@ -241,7 +241,7 @@ func (ns *Nodes) heartbeatMembers() []member.Member {
 	list := ns.Table.Members()
 	for i := range list {
 		is := func(id raft.NodeID) bool { return voter.Number(id) == list[i].NodeID }
-		list[i].Voter = list[i].Voter || slices.ContainsFunc(now.Voters, is) || slices.ContainsFunc(now.Learners, is)
+		list[i].Voter = list[i].Voter || slices.ContainsFunc(now.Voters, is) || slices.ContainsFunc(now.Learners, is) && !list[i].Learner
 	}
 	return list
 }

@@ -46,11 +46,8 @@ func (s *Staging) locate(ctx context.Context, l *vfs.Layout, e *fsapi.Extent) bo
 			return true
 		}
 	}
-	copies := fsapi.SurvivingCopies(seg.Copies, func(id fsapi.DriveID) bool { return !s.addDrive(l, id) })
-	if copies = slices.DeleteFunc(copies, func(c fsapi.Placement) bool { return !c.Readable() }); len(copies) == 0 {
-		return false
-	}
-	if fsapi.TierRank(copies[0].Tier) > fsapi.TierRank(seg.Copies[0].Tier) { // the leader may reach a faster copy
+	copies := blob.DirectCopies(seg.Copies, func(id fsapi.DriveID) bool { return s.addDrive(l, id) })
+	if len(copies) == 0 {
 		return false
 	}
 	l.Segments = append(l.Segments, vfs.SegmentLocation{ID: seg.ID, Size: seg.Size, Copies: copies})
@@ -62,16 +59,23 @@ func (s *Staging) addDrive(l *vfs.Layout, id fsapi.DriveID) bool {
 	if slices.ContainsFunc(l.Drives, func(d vfs.DriveLocation) bool { return d.ID == id }) {
 		return true
 	}
-	ns := s.nodes()
+	at, ok := driveLocation(s.nodes(), id)
+	if ok {
+		l.Drives = append(l.Drives, at)
+	}
+	return ok
+}
+
+// driveLocation returns where a drive is, if nodes can read it.
+func driveLocation(ns *Nodes, id fsapi.DriveID) (at vfs.DriveLocation, ok bool) {
 	on, spindown := servedBy(ns, id)
 	if state := ns.o.Drives().Table.Set.State(id); on == nil || !state.Readable() || state == drive.Suspect {
-		return false
+		return at, false
 	}
 	if _, status, _, err := on.Status(); err != nil || status.Level < member.LevelRoles { // an earlier release lets only the leader read
-		return false
+		return at, false
 	}
-	l.Drives = append(l.Drives, vfs.DriveLocation{ID: id, Node: uint32(on.Number), Spindown: spindown})
-	return true
+	return vfs.DriveLocation{ID: id, Node: uint32(on.Number), Spindown: spindown}, true
 }
 
 // servedBy returns the node at which others may use a drive, and whether that spins down. nil: it is on no node, or has limits

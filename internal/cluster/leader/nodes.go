@@ -32,6 +32,7 @@ import (
 	"github.com/strakefs/strake/internal/store/datadir"
 	"github.com/strakefs/strake/internal/store/drives"
 	"github.com/strakefs/strake/internal/transport/rpc"
+	"github.com/strakefs/strake/internal/vfs/local"
 )
 
 // Term is this node's Raft state during one term as leader, in a cluster with voters.
@@ -40,6 +41,8 @@ type Term interface {
 	Number() member.NodeID
 	// RaftID is a member's ID in Raft; 0 if it is not a voter.
 	RaftID(member.NodeID) raft.NodeID
+	// BeginRequest is raft.Leader.BeginRequest, with the number of the term.
+	BeginRequest() (term uint64, confirm func(context.Context) error)
 	// RaftNode is this node's Raft member.
 	RaftNode() *raft.Node
 	// Alone reports whether all other voters were declared lost for good, and none has been heard of since.
@@ -70,6 +73,8 @@ type Options struct {
 	Upkeep func() *upkeep.Upkeep
 	Tally  func() *redundancy.Tally
 
+	// DirtyInodes is local.FS.DirtyInodes, or all inodes while a volume cannot be read.
+	DirtyInodes func(fsapi.VolumeID) local.InoRanges
 	// ContinueEpoch lets the metadata backups of the term was go on in term.
 	ContinueEpoch func(ctx context.Context, was, term uint64) error
 	// ServersChanged is called when a voter reports a new REST address.
@@ -96,6 +101,7 @@ type Nodes struct {
 	Serving  Serving
 	replacer replacer
 	settings *sharedSettings
+	readable readableDrives
 
 	mu    sync.Mutex
 	peers map[member.NodeID]*Peer // guarded by mu
@@ -148,7 +154,8 @@ func Open(ctx context.Context, o Options) (_ *Nodes, err error) {
 			err = recordMoves(ctx, ns)
 		}
 		if err == nil && o.Term.Alone() {
-			err = ns.Table.SetVoters(ctx, []member.NodeID{o.Term.Number()})
+			// A learner may have entries that this node lacks.
+			err = cmp.Or(ns.Table.SetVoters(ctx, []member.NodeID{o.Term.Number()}), ns.Table.SetLearners(ctx, nil))
 		}
 		if err != nil {
 			return nil, err

@@ -171,7 +171,7 @@ func (m *memberCalls) Call(ctx context.Context, c *rpc.Call) (rpc.Reply, error) 
 			return rpc.Reply{}, err
 		}
 		return peer.EncodeReply(api.Empty{}, m.a.ns.register(ctx, m.from, q))
-	case peer.OpKeys, peer.OpDuplicates, peer.OpSuspect:
+	case peer.OpKeys, peer.OpDuplicates, peer.OpSuspect, peer.OpBarrier:
 		return m.a.ns.answerTrusted(ctx, m.from, c)
 	case peer.OpHealth:
 		return peer.EncodeReply(m.health(ctx, c))

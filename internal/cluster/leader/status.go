@@ -70,6 +70,7 @@ func (ns *Nodes) describePeer(v *api.ClusterNode) {
 		return
 	}
 	v.Voter, v.Strain = v.Voter && status.Trouble == "", status.Strain
+	v.Learner = isLearning(ns, new(ns.Member(p.Number)), &status)
 	v.ClockAhead = status.Clock(time.Now()).Sub(ns.clocks().machine().Round(0)).Round(time.Second)
 	for i := range offers {
 		if o := &offers[i]; o.Error != "" {

@@ -1,6 +1,7 @@
 package leader
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -203,7 +204,7 @@ func (a *Admin) convertToRaft(ctx context.Context, self member.NodeID, want []me
 			return err
 		}
 	}
-	if err := a.ns.Table.SetVoters(ctx, want); err != nil {
+	if err := cmp.Or(a.ns.Table.SetVoters(ctx, want), a.ns.Table.SetLearners(ctx, nil)); err != nil { // learners, too, are from before a rebuild
 		return err
 	}
 	for _, m := range past {
@@ -304,17 +305,18 @@ func (v *voterSync) reconcile(ctx context.Context) error {
 		return err
 	}
 	slices.Sort(want)
-	if len(want) == 0 || slices.Equal(want, now.Voters) && len(now.Learners) == 0 {
+	learners := v.syncLearners(ctx, now)
+	if len(want) == 0 || slices.Equal(want, now.Voters) && slices.Equal(learners, now.Learners) {
 		return errors.Join(errs...)
 	}
 	limited, cancel := context.WithTimeout(ctx, catchUpTimeout)
 	defer cancel()
 	var err error
 	if len(fresh) > 0 { // they catch up as learners before they vote
-		err = h.RaftNode().Reconfigure(limited, raft.Members{Voters: now.Voters, Learners: fresh})
+		err = h.RaftNode().Reconfigure(limited, raft.Members{Voters: now.Voters, Learners: slices.Concat(fresh, learners)})
 	}
 	if err == nil {
-		err = h.RaftNode().Reconfigure(limited, raft.Members{Voters: want})
+		err = h.RaftNode().Reconfigure(limited, raft.Members{Voters: want, Learners: learners})
 	}
 	if errors.Is(err, fsapi.Interrupted) && ctx.Err() == nil && len(fresh) > 0 {
 		return fsapi.Errorf(fsapi.Busy, "%s is still copying the metadata", strings.Join(names, ", "))
@@ -394,11 +396,11 @@ func readKeys(n *datadir.Node) (q peer.VoterKeys, err error) {
 	return q, nil
 }
 
-// sendKeys makes a node a voter, and sends it the keys unless it is a witness. The node keeps them if it can open
+// sendKeys makes a node a voter or a learner, and sends it the keys if it may lead. The node keeps them if it can open
 // the keyring.
 func (ns *Nodes) sendKeys(ctx context.Context, m member.Member, p *Peer, status *peer.NodeStatus) (err error) {
 	var q peer.VoterKeys
-	if m.Role != member.RoleWitness {
+	if m.Role != member.RoleWitness && !m.Learner {
 		if q, err = readKeys(ns.n); err != nil {
 			return err
 		}
@@ -408,9 +410,11 @@ func (ns *Nodes) sendKeys(ctx context.Context, m member.Member, p *Peer, status 
 	if fsapi.KindOf(err) == fsapi.NoDevice || ctx.Err() != nil {
 		return err // says nothing about the keys
 	}
-	p.mu.Lock()
-	p.keysSent, p.keysErr = ns.n.Clock.Now(), err
-	p.mu.Unlock()
+	if !m.Learner {
+		p.mu.Lock()
+		p.keysSent, p.keysErr = ns.n.Clock.Now(), err
+		p.mu.Unlock()
+	}
 	if err == nil && !status.Votes {
 		p.restarted.Store(new(time.Now()))
 		err = fsapi.Errorf(fsapi.Busy, "node %s is restarting", m.Name)

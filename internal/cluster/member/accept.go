@@ -121,6 +121,7 @@ func (r *tableRecord) assignMember(invite *inviteRecord, req *joinRequest, key s
 		return m, fsapi.Errorf(fsapi.Invalid, "this invite replaces node %s: join with --name %[1]s", old.Name)
 	}
 	m.Name, m.Role, m.Keyless, m.Voter, m.AdminState, m.Replaces = old.Name, old.Role, old.Keyless, old.Voter, old.AdminState, old.NodeID
+	m.Learner = old.Learner
 	r.remove(i)
 	return m, nil
 }

@@ -63,8 +63,9 @@ type Member struct {
 	NodeID         NodeID     `json:"number"`
 	Name           string     `json:"name"`
 	Leader         bool       `json:"home,omitempty"`
-	Voter          bool       `json:"voter,omitempty"` // it replicates the metadata, and can lead
-	Address        string     `json:"address"`         // HOST:PORT where it is reached
+	Voter          bool       `json:"voter,omitempty"`   // it replicates the metadata, and can lead
+	Learner        bool       `json:"learner,omitempty"` // it replicates the metadata for reads only; an older leader clears it
+	Address        string     `json:"address"`           // HOST:PORT where it is reached
 	Site           string     `json:"site,omitempty"`
 	Rack           string     `json:"rack,omitempty"`
 	KeyFingerprint string     `json:"key,omitempty"` // fingerprint; empty for a leader without a Membership

@@ -41,10 +41,26 @@ func (t *Table) SetVoters(ctx context.Context, want []NodeID) error {
 		for i := range r.Members {
 			m := &r.Members[i]
 			is := slices.Contains(want, m.NodeID)
-			if is && !m.Voter && !first {
+			if is && !m.Voter && (!first || m.Learner) {
 				m.Incarnation++
 			}
-			m.Voter = is
+			m.Voter, m.Learner = is, m.Learner && !is
+		}
+		return nil
+	})
+}
+
+// SetLearners records which members should be learners. None of them may be a voter. A new one gets a new incarnation.
+// REQUIRES that LevelIncarnation is in use, unless want is empty.
+func (t *Table) SetLearners(ctx context.Context, want []NodeID) error {
+	return t.updateRecord(ctx, func(r *tableRecord) error {
+		for i := range r.Members {
+			m := &r.Members[i]
+			is := slices.Contains(want, m.NodeID)
+			if is && !m.Learner {
+				m.Incarnation++
+			}
+			m.Learner = is
 		}
 		return nil
 	})

@@ -87,6 +87,8 @@ type NodeStatus struct {
 	Protects bool `json:"protects,omitempty"`
 	// Copies says that it knows OpAuditAppend, OpAuditSearch and OpStateFile.
 	Copies bool `json:"copies,omitempty"`
+	// Learns says that its release can be a learner.
+	Learns bool `json:"learns,omitempty"`
 	// NFS4 says that its release has NFS version 4.
 	NFS4 bool `json:"nfs4,omitempty"`
 

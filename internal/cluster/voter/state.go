@@ -240,7 +240,7 @@ func (s *State) Member(n member.NodeID) (m member.Member) {
 
 // Admit lets in who keeps the metadata, too: fsapi.Unauthorized.
 func (s *State) Admit(c member.Caller) error {
-	if m := s.Member(c.NodeID); m.NodeID == 0 || !m.Voter || m.KeyFingerprint != c.KeyFingerprint {
+	if m := s.Member(c.NodeID); m.NodeID == 0 || !m.Voter && !m.Learner || m.KeyFingerprint != c.KeyFingerprint {
 		return fsapi.Errorf(fsapi.Unauthorized, "node %d is not a voter, as far as this node knows", c.NodeID)
 	}
 	return nil

@@ -76,8 +76,9 @@ type ClusterNode struct {
 	NodeID  uint32 `json:"number"`
 	Name    string `json:"name"`
 	Leader  bool   `json:"home,omitempty"`
-	Voter   bool   `json:"voter,omitempty"` // it replicates the metadata and votes in elections
-	Role    string `json:"role,omitempty"`  // full, storage, gateway or witness
+	Voter   bool   `json:"voter,omitempty"`   // it replicates the metadata and votes in elections
+	Learner bool   `json:"learner,omitempty"` // it replicates the metadata to answer reads
+	Role    string `json:"role,omitempty"`    // full, storage, gateway or witness
 	Address string `json:"address"`
 	HTTP    string `json:"http,omitempty"` // its URL while it leads; empty if other machines cannot reach it or it cannot lead
 	// URLs is HTTP at each of the node's interfaces, such as that of a VPN; empty for the leader.
@@ -136,7 +137,7 @@ type ClusterRemove struct {
 	AcceptLoss bool   `json:"lose,omitempty"`
 }
 
-// ClusterVoters sets the nodes that replicate the metadata.
+// ClusterVoters sets the voters, or the learners.
 type ClusterVoters struct {
 	Names []string `json:"names"`
 }

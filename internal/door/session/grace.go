@@ -32,6 +32,11 @@ func newGrace() *gracePeriod {
 // ended is true for a nil g.
 func (g *gracePeriod) ended() bool { return g == nil || chans.IsClosed(g.done) }
 
+// InGrace reports whether clients may still replay changes of a volume, after a failover or its move.
+func (srv *Server) InGrace(id fsapi.VolumeID) bool {
+	return !srv.restartGrace.ended() || !srv.volumeState(id).grace.Load().ended()
+}
+
 // awaitGraceEnd blocks until g has ended. g may be nil.
 func (srv *Server) awaitGraceEnd(ctx context.Context, g *gracePeriod) error {
 	if g.ended() {

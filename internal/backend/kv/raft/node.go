@@ -240,6 +240,11 @@ func (n *Node) ReportUnreachable(id NodeID) {
 // node leads. It closes with the node.
 func (n *Node) Follower() *kv.Follower { return n.replica.follower }
 
+// AwaitApplied blocks until Follower has a batch. It returns fsapi.Interrupted if ctx ends first.
+func (n *Node) AwaitApplied(ctx context.Context, seq kv.Seq) error {
+	return n.awaitCondition(ctx, "for the log", func() (bool, error) { return n.replica.follower.LastSeq() >= seq, nil })
+}
+
 // AwaitLeadership blocks until this node leads, and returns the term's engine, which all callers share. Closing the engine ends the term.
 func (n *Node) AwaitLeadership(ctx context.Context) (*Leader, error) {
 	var leader *Leader

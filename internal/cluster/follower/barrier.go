@@ -1,0 +1,156 @@
+package follower
+
+import (
+	"context"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/vfs/local"
+)
+
+// Replica is a node's copy of the metadata. Safe for concurrent use.
+type Replica interface {
+	// Following reports, without blocking, whether the node has a copy and does not lead.
+	Following() bool
+	// Barrier returns when the copy has every change that was acknowledged before the call, except those of State.Dirty.
+	Barrier(ctx context.Context, volumes []fsapi.VolumeID) (*State, error)
+}
+
+// State is what a barrier lets a node read.
+type State struct {
+	Meta  *meta.Store
+	Blob  local.Blob
+	Dirty map[fsapi.VolumeID]local.InoRanges // has an entry for each volume that was asked for
+}
+
+const (
+	// barrierTimeout is how long requests wait for a node that lags, before they ask the leader.
+	barrierTimeout = 500 * time.Millisecond
+	// probeInterval is between barriers while they fail. No request waits for those.
+	probeInterval = 200 * time.Millisecond
+	// A barrier costs the leader more than a request would. So it is delayed until as many requests wait as were seen
+	// last time, by at most gatherPerRequest for each and maxGather in all. A single client is not delayed.
+	gatherPerRequest = 250 * time.Microsecond
+	maxGather        = 5 * time.Millisecond
+	// volumeLinger is how long barriers go on to ask for a volume. An S3 request may use two, and then needs one barrier.
+	volumeLinger = time.Second
+)
+
+// barriers lets concurrent requests share barriers, and sends one at a time. Safe for concurrent use.
+type barriers struct {
+	replica Replica
+	log     *slog.Logger
+
+	mu       sync.Mutex
+	next     *barrier                     // not sent yet; nil: nobody waits; guarded by mu
+	running  bool                         // a goroutine is in run; guarded by mu
+	expected int                          // requests that waited at the end of the last barrier; guarded by mu
+	failedAt time.Time                    // of the last barrier; zero: it succeeded; guarded by mu
+	volumes  map[fsapi.VolumeID]time.Time // when each was last asked for; guarded by mu
+}
+
+type barrier struct {
+	waiters int           // guarded by barriers.mu
+	full    chan struct{} // closed when waiters reaches barriers.expected
+	done    chan struct{}
+	state   *State // nil: it failed; set before done is closed
+}
+
+// await returns the result of a barrier that is sent after the call, or nil if the leader must answer.
+func (bs *barriers) await(ctx context.Context, volume fsapi.VolumeID) *State {
+	b := bs.join(volume)
+	if b == nil {
+		return nil
+	}
+	select {
+	case <-b.done:
+		return b.state
+	case <-ctx.Done():
+		return nil
+	}
+}
+
+// join returns the next barrier, or nil while barriers fail.
+func (bs *barriers) join(volume fsapi.VolumeID) *barrier {
+	now := time.Now()
+	bs.mu.Lock()
+	defer bs.mu.Unlock()
+	failing := !bs.failedAt.IsZero()
+	if failing && (bs.running || now.Sub(bs.failedAt) < probeInterval) {
+		return nil
+	}
+	bs.volumes[volume] = now
+	if bs.next == nil {
+		bs.next = &barrier{full: make(chan struct{}), done: make(chan struct{})}
+	}
+	if bs.next.waiters++; bs.next.waiters == bs.expected {
+		close(bs.next.full)
+	}
+	if !bs.running {
+		bs.running = true
+		go bs.run()
+	}
+	if failing {
+		return nil
+	}
+	return bs.next
+}
+
+// run sends barriers until nobody waits.
+func (bs *barriers) run() {
+	for more := true; more; {
+		b, volumes := bs.gather()
+		ctx, cancel := context.WithTimeout(context.Background(), barrierTimeout)
+		state, err := bs.replica.Barrier(ctx, volumes)
+		cancel()
+		more = bs.finish(b, state, err)
+	}
+}
+
+// gather waits for more requests, and closes the next barrier to them.
+func (bs *barriers) gather() (*barrier, []fsapi.VolumeID) {
+	bs.mu.Lock()
+	defer bs.mu.Unlock()
+	b := bs.next
+	if b.waiters < bs.expected {
+		timer := time.NewTimer(min(time.Duration(bs.expected)*gatherPerRequest, maxGather))
+		bs.mu.Unlock()
+		select {
+		case <-b.full:
+		case <-timer.C:
+		}
+		timer.Stop()
+		bs.mu.Lock()
+	}
+	bs.next, bs.expected = nil, 0
+	now := time.Now()
+	maps.DeleteFunc(bs.volumes, func(_ fsapi.VolumeID, at time.Time) bool { return now.Sub(at) > volumeLinger })
+	return b, slices.Collect(maps.Keys(bs.volumes))
+}
+
+// finish releases the waiters of b, and reports whether another barrier is wanted.
+func (bs *barriers) finish(b *barrier, state *State, err error) (more bool) {
+	defer close(b.done)
+	bs.mu.Lock()
+	defer bs.mu.Unlock()
+	if err != nil {
+		if bs.failedAt.IsZero() {
+			bs.log.Debug("this node sends its reads to the leader", "why", err)
+		}
+		if bs.next != nil { // they would wait as long again
+			close(bs.next.done)
+		}
+		bs.next, bs.running, bs.failedAt = nil, false, time.Now()
+		return false
+	}
+	b.state, bs.failedAt, bs.expected = state, time.Time{}, b.waiters
+	if bs.running = bs.next != nil; bs.running {
+		bs.expected += bs.next.waiters
+	}
+	return bs.running
+}
