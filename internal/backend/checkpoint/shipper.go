@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -425,9 +424,9 @@ func (s *Shipper) bufferBatch(b kv.Batch) {
 		s.pending.first, s.pending.since = b.Seq, time.Now()
 		s.pending.data, s.spare = s.spare, nil
 	}
-	// A large buffer will probably become a full group, so grow it once.
-	if n := len(s.pending.data); n >= cap(s.pending.data)/2 && n >= int(s.o.GroupBytes/8) {
-		s.pending.data = slices.Grow(s.pending.data, int(s.o.GroupBytes))
+	// A large buffer will probably become a full group, or with frames several, so grow it in few steps.
+	if n, step := len(s.pending.data), int(s.o.GroupBytes); n >= step/8 && cap(s.pending.data)-n < step/8 {
+		s.pending.data = append(make([]byte, 0, n+max(step, min(n, 2*step))), s.pending.data...)
 	}
 	s.pending.data = kv.AppendBatch(s.pending.data, b)
 	s.pending.frames += s.o.frameBytes(b.Ops...)
