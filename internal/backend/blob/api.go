@@ -75,7 +75,7 @@ type PlacementRequest struct {
 	PreferNode string
 	// RoundRobin replaces the random choice with weighted round robin: an upkeep job takes as long as its busiest target.
 	RoundRobin bool
-	// InboundByNode counts the segments in transit to each node. Among equally well separated drives, those of busy nodes are
+	// InboundByNode counts the transfers under way to each node. Among equally well separated drives, those of busy nodes are
 	// picked less often.
 	InboundByNode map[string]int
 }

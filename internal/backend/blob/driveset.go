@@ -427,13 +427,30 @@ func (s *DriveSet) eligibleDrives(ctx context.Context, w PlacementRequest) (cand
 		default:
 			u := 1 - s.random(&w, c.topology.ID) // not 0
 			c.key, c.stride = -math.Log(u)/float64(avail), 1/float64(max(avail, 1))
-			busy := float64(1 + w.InboundByNode[c.topology.Node])
-			c.key *= busy * busy * busy
 			c.free = float64(avail) / float64(max(results[n].Total, avail))
 			fit = append(fit, c)
 		}
 	}
+	avoidBusyLinks(fit, w.InboundByNode)
 	return fit, rejected
+}
+
+// avoidBusyLinks raises the keys of drives whose nodes are receiving. One transfer more decides among few, where a link
+// might fall idle, and hardly matters among many. Unless the drives are about equally full, free space weighs more.
+func avoidBusyLinks(cands []candidate, inbound map[string]int) {
+	if len(inbound) == 0 {
+		return
+	}
+	least, most, exponent := 1.0, 0.0, 12.0
+	for i := range cands {
+		least, most = min(least, cands[i].free), max(most, cands[i].free)
+	}
+	if most-least > preferredNodeSlack {
+		exponent = 3
+	}
+	for i := range cands {
+		cands[i].key *= math.Pow(float64(1+inbound[cands[i].topology.Node]), exponent)
+	}
 }
 
 type capacityResult struct {

@@ -82,17 +82,29 @@ func (o *Offload) Discard(s *Store) {
 	}
 }
 
-// inboundCounter counts the offloads whose bytes cross the network to each node. Safe for concurrent use.
+// inboundCounter estimates how many transfers use the link to each node: the offloads of other nodes, and the uploads of
+// its own clients. Those are not visible here, but a client whose offload has ended is likely to be sending its next
+// bytes. Safe for concurrent use.
 type inboundCounter struct {
-	mu sync.Mutex
-	m  map[string]int // by drive.Info.Node; guarded by mu
+	mu      sync.Mutex
+	m       map[string]int         // offloads, by drive.Info.Node; guarded by mu
+	uploads map[string][]time.Time // when the presumed uploads expire, oldest first; guarded by mu
 }
 
+// uploadTTL is how long after an offload its client is presumed to be uploading, unless another offload begins.
+const uploadTTL = 2 * time.Second
+
+// add counts the beginning (n is 1) or the end (-1) of an offload.
 func (in *inboundCounter) add(to []drive.Drive, from string, n int) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	if in.m == nil {
-		in.m = map[string]int{}
+		in.m, in.uploads = map[string]int{}, map[string][]time.Time{}
+	}
+	if list := in.uploads[from]; n < 0 {
+		in.uploads[from] = append(list, time.Now().Add(uploadTTL))
+	} else if len(list) > 0 {
+		in.uploads[from] = list[1:]
 	}
 	for _, d := range to {
 		if node := d.Info().Node; node != from {
@@ -107,10 +119,15 @@ func (in *inboundCounter) add(to []drive.Drive, from string, n int) {
 func (in *inboundCounter) snapshot() map[string]int {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	if len(in.m) == 0 {
+	if len(in.m) == 0 { // no transfer competes, so free space alone decides
 		return nil
 	}
-	return maps.Clone(in.m)
+	counts, now := maps.Clone(in.m), time.Now()
+	for node, list := range in.uploads {
+		in.uploads[node] = slices.DeleteFunc(list, now.After)
+		counts[node] += len(in.uploads[node])
+	}
+	return counts
 }
 
 // ValidateOffload validates the result of an offloaded flush. It returns fsapi.Invalid if the result deviates from the plan,
