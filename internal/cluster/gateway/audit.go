@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"sync/atomic"
+	"time"
 
 	"github.com/strakefs/strake/internal/auth/audit"
 	"github.com/strakefs/strake/internal/cluster/forward"
@@ -16,6 +17,9 @@ const (
 	maxQueued    = 10_000
 	eventsAtOnce = 100
 )
+
+// auditLinger is how long an event waits for others.
+const auditLinger = 50 * time.Millisecond
 
 // auditQueue brings a node's audit events into the leader's log. Safe for concurrent use.
 type auditQueue struct {
@@ -41,6 +45,9 @@ func (q *auditQueue) run(ctx context.Context, leader leaderClient, log *slog.Log
 			select {
 			case e := <-q.queued:
 				q.unsent = append(q.unsent, e)
+				if len(q.queued) < eventsAtOnce { // so that a write costs the leader no second call
+					_ = clock.Sleep(ctx, clock.Real, auditLinger)
+				}
 			case <-ctx.Done():
 				return
 			}
