@@ -21,6 +21,7 @@ func clusterGroups() []group {
 		{name: "creates", run: creates, pair: createsPair, measures: []measure{
 			{name: "creates-new", what: "empty files made by one program in a new directory, three voters against a local mount", unit: "files/s", min: 0.5},
 			{name: "creates-old", what: "the same in an older directory, of which the mount has no lease", unit: "files/s"},
+			{name: "creates-old-16", what: "the same by 16 programs in that one directory", unit: "files/s"},
 		}},
 		{name: "clients", run: namesAndSyncs("clients"), pair: clientsPair, measures: namesMeasures("clients", "four mounts of one server against one mount")},
 		{name: "remote", run: transfers("remote"), pair: remotePair, measures: transferMeasures("remote", "the local mount")},
@@ -73,10 +74,20 @@ func creates(m *machine) error {
 	}
 	m.value("creates-new", rate)
 	time.Sleep(idle)
-	begin := time.Now()
-	n, err := makeFiles(old, begin.Add(span))
-	m.rate("creates-old", float64(n), time.Since(begin).Seconds())
-	return err
+	for _, programs := range []int{1, 16} {
+		var n atomic.Int64
+		begin := time.Now()
+		err := m.each(programs, func(own string) error {
+			made, err := makeFiles(old, filepath.Base(own)+"-", begin.Add(span))
+			n.Add(made)
+			return err
+		})
+		if err != nil {
+			return err
+		}
+		m.rate("creates-old"+map[int]string{16: "-16"}[programs], float64(n.Load()), time.Since(begin).Seconds())
+	}
+	return nil
 }
 
 func clientsPair(*options) [2]*subject {
@@ -291,7 +302,7 @@ func (m *machine) names(programs int) (float64, error) {
 		if err := os.Mkdir(path, 0o700); err != nil {
 			return err
 		}
-		made, err := makeFiles(path, begin.Add(span))
+		made, err := makeFiles(path, "", begin.Add(span))
 		n.Add(made)
 		return err
 	})
@@ -300,9 +311,9 @@ func (m *machine) names(programs int) (float64, error) {
 
 // makeFiles makes empty files in a directory until a time. It then syncs the directory, since a mount with a
 // lease may have yet to send them.
-func makeFiles(path string, until time.Time) (n int64, err error) {
+func makeFiles(path, prefix string, until time.Time) (n int64, err error) {
 	for ; time.Now().Before(until); n++ {
-		if err := os.WriteFile(fmt.Sprintf("%s/%d", path, n), nil, 0o600); err != nil {
+		if err := os.WriteFile(fmt.Sprintf("%s/%s%d", path, prefix, n), nil, 0o600); err != nil {
 			return n, err
 		}
 	}
