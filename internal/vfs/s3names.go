@@ -9,9 +9,10 @@ const (
 	UploadsName  = S3Prefix + "uploads"  // the directory with the parts of uploads
 	S3TempPrefix = S3Prefix + "tmp-"     // begins the name of an object that is being received
 
-	BucketXattr = "user.s3.bucket" // the settings of a bucket
-	ObjectXattr = "user.s3.object" // the record of an object
-	KeyXattr    = "user.s3.name"   // the part of a key that a hashed name stands for
+	BucketXattr       = "user.s3.bucket" // the settings of a bucket
+	ObjectXattr       = "user.s3.object" // the record of an object
+	BucketPolicyXattr = "user.s3.policy" // on a bucket's directory: its access policy
+	KeyXattr          = "user.s3.name"   // the part of a key that a hashed name stands for
 )
 
 // PurgeReplaced, as the Op.Target of the OpXattr that stores an uploaded object's record, keeps the file that the upload

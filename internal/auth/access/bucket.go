@@ -17,9 +17,9 @@ import (
 
 // The extended attributes in which S3 keeps rules.
 const (
-	PolicyXattr = "user.s3.policy" // on a bucket's directory: its policy, as JSON
-	BucketXattr = vfs.BucketXattr  // there too: Rules and the other settings, as one JSON object
-	ObjectXattr = vfs.ObjectXattr  // on a file: a number, a space, and JSON with its ACL and tags
+	PolicyXattr = vfs.BucketPolicyXattr // on a bucket's directory: its policy, as JSON
+	BucketXattr = vfs.BucketXattr       // there too: Rules and the other settings, as one JSON object
+	ObjectXattr = vfs.ObjectXattr       // on a file: a number, a space, and JSON with its ACL and tags
 )
 
 // PublicBlock keeps a bucket from being public, whatever ACLs and policies say.

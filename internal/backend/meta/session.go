@@ -35,6 +35,12 @@ func (tx *Tx) putCall() {
 	tx.w.Put(tx.key, tx.val)
 }
 
+// EndCall records the call of SetCaller as executed, so that the transaction can go on with another.
+func (tx *Tx) EndCall() {
+	tx.putCall()
+	tx.call.Seq, tx.resultIno = 0, 0
+}
+
 // WasExecuted reports whether a call was already committed, and returns the inode that it created, or 0.
 func (s *Store) WasExecuted(ctx context.Context, c fsapi.Call) (created fsapi.Ino, ok bool, err error) {
 	number, created, err := s.lastCall(ctx, &c)

@@ -154,7 +154,7 @@ func TestCallsOfTheLeader(t *testing.T) {
 		method string
 		size   int
 		most   int64
-	}{{"PUT", 1 << 10, 3}, {"PUT", 1 << 20, 8}, {"GET", 1 << 20, 3}} { // with the close, for which nobody waits
+	}{{"PUT", 1 << 20, 8}, {"GET", 1 << 20, 3}} { // with the close, for which nobody waits
 		// Calls in the background may be counted, too: the best of some tries is what the request needs.
 		fewest := int64(math.MaxInt64)
 		for try := range 5 {

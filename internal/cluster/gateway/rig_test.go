@@ -48,6 +48,8 @@ type rig struct {
 	tokens   *tokens.Table
 	sessions *session.Server
 	leases   *Leases
+	staging  *relaytest.Node
+	stages   bool                   // the node keeps large writes in staging
 	calls    atomic.Int64           // of sessions
 	opening  atomic.Pointer[func()] // called once, before a session next opens a file
 
@@ -79,7 +81,7 @@ func (fs hookedFS) Open(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags
 var storeKey = bytes.Repeat([]byte{7}, 32)
 
 func newRig(t *testing.T) *rig {
-	r := &rig{T: t, cfg: config.Default(), opened: make(chan *Node, 8)}
+	r := &rig{T: t, cfg: config.Default(), opened: make(chan *Node, 8), staging: relaytest.NewNode()}
 	r.cfg.Volume.Name, r.cfg.S3.Listen = "main", "127.0.0.1:0"
 	r.nodeCfg.Store(&r.cfg)
 	engine, err := mem.Open(mem.Options{})
@@ -91,7 +93,7 @@ func newRig(t *testing.T) *rig {
 	v, err := r.meta.CreateVolume(t.Context(), meta.Volume{Name: "main", Encrypted: true, Policy: policy.Default()})
 	r.ok(err)
 	r.volume = v.ID
-	r.fs, err = local.New(local.Options{Meta: r.meta, Blob: local.AdaptBlobStore(blobs), Volume: v.ID, Locate: relaytest.Locate(blobs)})
+	r.fs, err = local.New(local.Options{Meta: r.meta, Blob: local.AdaptBlobStore(blobs), Volume: v.ID, Locate: relaytest.Locate(blobs), StoreStaged: r.staging.Store(blobs)})
 	r.drives = blobs
 	r.ok(err)
 	r.users, err = iam.Open(t.Context(), r.meta, storeKey, clock.Real)
@@ -102,7 +104,7 @@ func newRig(t *testing.T) *rig {
 		Volume: func(string) (session.Volume, error) {
 			return session.Volume{ID: v.ID, Name: "main", FS: hookedFS{r.fs, r}, Local: r.fs}, nil
 		},
-		Records: r.meta, Key: storeKey, OnGraceEnd: r.fs.EndGrace,
+		Records: r.meta, Key: storeKey, OnGraceEnd: r.fs.EndGrace, Staging: r.staging,
 		ConfirmLeadership: func() func(context.Context) error {
 			r.calls.Add(1)
 			return func(context.Context) error { return nil }
@@ -168,6 +170,9 @@ func (r *rig) dialSession(context.Context, bool) (net.Conn, error) {
 			go func() { _ = r.sessions.Serve(far, session.Client{}) }()
 			return near, nil
 		},
+	}
+	if r.stages {
+		o.Staging, o.HoldLeast = r.staging.StagingBuffer, relay.HoldLeast
 	}
 	near, far := net.Pipe()
 	go func() { _ = relay.Serve(context.Background(), far, o) }()

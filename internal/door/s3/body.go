@@ -1,6 +1,7 @@
 package s3
 
 import (
+	"bytes"
 	"crypto/md5" //nolint:gosec // an entity tag is one (RFC 1321)
 	"crypto/sha256"
 	"encoding/base64"
@@ -48,7 +49,9 @@ func (q *request) newBody() (*requestBody, error) {
 		return nil, apiErrorf("MissingContentLength", "You must provide the Content-Length HTTP header.")
 	}
 	b := &requestBody{in: q.r.Body, header: q.r.Header, size: q.r.ContentLength, md5: md5.New(), conn: http.NewResponseController(q.w)} //nolint:gosec // as above
-	if sig := q.sig; sig != nil || q.r.Header.Get("X-Amz-Content-Sha256") != "" {
+	if q.received != nil {                                                                                                              // its signature and trailer have been verified
+		b.in, b.size = bytes.NewReader(q.received), int64(len(q.received))
+	} else if sig := q.sig; sig != nil || q.r.Header.Get("X-Amz-Content-Sha256") != "" {
 		if sig == nil { // an anonymous request may still be chunked
 			if sig = (&sigv4.Signature{Payload: q.r.Header.Get("X-Amz-Content-Sha256")}); sig.Payload == sigv4.SignedChunks || sig.Payload == sigv4.SignedChunksWithTrailer {
 				return nil, apiErrorf("AccessDenied", "The chunks of the body are signed, and the request is not")

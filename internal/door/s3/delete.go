@@ -19,10 +19,10 @@ type deleteResult struct {
 
 func (q *request) deleteObject() error {
 	r, err := q.authorizeAndDelete(q.key, q.query.Get("versionId"), q.query.Has("versionId"), q.r.Header)
-	if err != nil {
-		return err
+	if err == nil && q.blind == nil {
+		err = q.syncBucket()
 	}
-	if err := q.syncBucket(); err != nil {
+	if err != nil {
 		return err
 	}
 	if r.versionID != "" {
@@ -42,6 +42,9 @@ func (q *request) authorizeAndDelete(key, id string, byVersionID bool, h http.He
 	}
 	if err := q.authorize(action, key); err != nil {
 		return deleteResult{}, err
+	}
+	if q.blind != nil {
+		return q.blind.delete(q)
 	}
 	return q.deleteKey(key, id, byVersionID, h)
 }

@@ -32,18 +32,7 @@ func (q *request) putObject() error {
 	if err != nil {
 		return err
 	}
-	buffered := in.size >= 0 && in.size <= maxSmallPutBytes && (!q.opts.RemoteVolumes || in.size <= maxSmallRemotePutBytes) && (rec.sseKey == nil || in.size <= maxSmallEncryptedPutBytes)
-	if buffered {
-		var release func()
-		release, buffered = httpdoor.Reserve(q.ctx, in.size)
-		defer release()
-	}
-	if buffered {
-		err = q.putSmall(t, in, &rec)
-	} else {
-		err = q.putLarge(t, in, &rec, 0)
-	}
-	if err != nil {
+	if err := putBody(q, t, in, &rec); err != nil {
 		return err
 	}
 	h := q.w.Header()
@@ -51,6 +40,21 @@ func (q *request) putObject() error {
 	rec.setUploadHeaders(h)
 	q.setNewVersionHeader(&rec)
 	return q.replyEmpty(http.StatusOK)
+}
+
+// putBody receives the body and commits it, from memory or through a temporary file.
+func putBody(q *request, t *keyspace.Target, in *requestBody, rec *record) error {
+	if q.blind != nil {
+		return q.blind.put(q, t, in, rec)
+	}
+	if in.size >= 0 && in.size <= maxSmallPutBytes && (!q.opts.RemoteVolumes || in.size <= maxSmallRemotePutBytes) && (rec.sseKey == nil || in.size <= maxSmallEncryptedPutBytes) {
+		release, ok := httpdoor.Reserve(q.ctx, in.size)
+		defer release()
+		if ok {
+			return q.putSmall(t, in, rec)
+		}
+	}
+	return q.putLarge(t, in, rec, 0)
 }
 
 // beginPut authorizes an upload, sets q.retention, and returns the body and the target.
@@ -151,6 +155,9 @@ func writeKey(q *request, t *keyspace.Target, write func(*keyspace.Target, *vfs.
 
 // resolveForWrite looks up the request's key and evaluates the preconditions on it.
 func (q *request) resolveForWrite() (*keyspace.Target, error) {
+	if q.blind != nil {
+		return q.blind.target(q)
+	}
 	t, err := q.keys().Resolve(q.ctx, q.key)
 	if err != nil {
 		return nil, err
@@ -176,7 +183,7 @@ func (q *request) commitOnce(t *keyspace.Target, rec *record, v keyspace.NewVers
 	}
 	v.Retention, v.PurgeReplaced = q.retention, rec.hides(t.Current)
 	a, err = q.keys().Put(q.ctx, t, &v, isConditional(q.r.Header), dirSync)
-	if !errors.Is(err, fsapi.Invalid) || v.Retention == (policy.Retained{}) {
+	if !errors.Is(err, fsapi.Invalid) || v.Retention == (policy.Retained{}) || q.blind != nil {
 		return a, err
 	}
 	// A leader of an earlier release cannot set retention in a batch. The caller's sync must then cover both calls.

@@ -53,6 +53,9 @@ type request struct {
 
 	retention policy.Retained // of the object being written
 
+	blind    *blindAttempt // nil unless the request is running blind
+	received []byte        // the body, if a blind attempt has read it
+
 	importer *importer // nil unless the request imports a version
 
 	guard     *revocationGuard // nil before authentication
@@ -106,6 +109,11 @@ func (q *request) serve() error {
 	if err != nil {
 		return err
 	}
+	done, release, err := runBlind(q, op)
+	defer release()
+	if done {
+		return err
+	}
 	if q.opts.RemoteVolumes && op.object && op.subresource == "" && op.header == "" && op.method != http.MethodDelete {
 		q.lookahead = new(vfs.Lookahead)
 		q.ctx = vfs.WithLookahead(q.ctx, q.lookahead)
@@ -120,18 +128,23 @@ func (q *request) serve() error {
 			return apiErrorf("AccessDenied", "The bucket %s is not owned by %s", q.bucket.name, want)
 		}
 	}
-	audit.Note(q.ctx, func(e *audit.Event) {
-		e.Resource, e.Request = strings.TrimSuffix(q.bucketName+"/"+q.key, "/"), q.id
-		if op.action != "" {
-			e.Action = op.action
-		}
-	})
+	noteOperation(q, op)
 	if op.action != "" {
 		if err := q.authorizeWith(op.action, q.key, op.tagKeys(q.r.Header), false); err != nil && !q.limitToSharedFolders(op, err) && !limitToOwnUploads(q, op, err) && !allowedAsUpload(q, op) {
 			return err
 		}
 	}
 	return op.run(q)
+}
+
+// noteOperation names the request in its audit event.
+func noteOperation(q *request, op *operation) {
+	audit.Note(q.ctx, func(e *audit.Event) {
+		e.Resource, e.Request = strings.TrimSuffix(q.bucketName+"/"+q.key, "/"), q.id
+		if op.action != "" {
+			e.Action = op.action
+		}
+	})
 }
 
 // beginLookahead lets a remote volume fetch the bucket and the key's path in one round trip. The hint lasts until the key

@@ -26,6 +26,7 @@ var callTable = map[uint16]callSpec{
 	message.OpRemovexattr: mutation(removexattr),
 	message.OpStatfs:      idempotent(statfs),
 	message.OpBatch:       mutation(batch),
+	message.OpBatches:     {mutates: true, run: runBatches},
 	message.OpSyncfs:      idempotent(syncfs),
 	message.OpParent:      idempotent(parent),
 	message.OpReadSmall:   {run: readSmallFile, noWait: noWait[message.ReadSmall]},

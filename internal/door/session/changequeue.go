@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/strakefs/strake/internal/core/chans"
@@ -21,6 +22,8 @@ type changeQueue struct {
 	quietDoor string        // message.Hello.QuietDoor with the session's prefix; "": none
 	urgent    chan struct{} // capacity 1; send now
 	lazy      chan struct{} // capacity 1; send after batchDelay
+
+	replies atomic.Int32 // mutations under way whose replies will bring the notices
 
 	sending sync.Mutex // held while changes are sent, so that they come in order
 
@@ -68,6 +71,8 @@ func (q *changeQueue) enqueue(c fsapi.Change) {
 	}
 	switch {
 	case quiet: // sent with the reply to the call
+	case own && q.replies.Load() > 0: // likewise, unless that takes long
+		chans.Wake(q.lazy)
 	case own || breaks || !q.s.leases.isEnabled():
 		q.wake()
 	default:

@@ -165,10 +165,18 @@ func (h *handler) tryCall(ctx context.Context, c *rpc.Call) (a rpc.Reply, err er
 	if s.srv.o.ConfirmLeadership != nil {
 		confirm = s.srv.o.ConfirmLeadership()
 	}
+	if spec.mutates && !h.bulk {
+		s.changes.replies.Add(1)
+		defer s.changes.replies.Add(-1)
+	}
 	s.subscriber.runCall(revealsInodes(c.Op, &spec), func() { a, err = spec.run(ctx, s, c) })
-	changed := s.changes.changedDirAttrs()
-	// A successful write reveals no state, and the client can replay it until it is durable.
-	if err != nil || c.Op != message.OpWrite && c.Op != message.OpStageWrite {
+	var changed dirAttrs
+	if c.Op != message.OpBatch && c.Op != message.OpBatches { // their client drops its cache, and other writers would wait for the leases
+		changed = s.changes.changedDirAttrs()
+	}
+	// A successful write reveals no state, and the client can replay it until it is durable. Nor does a close, after
+	// which the client reclaims nothing of the handle.
+	if err != nil || c.Op != message.OpWrite && c.Op != message.OpStageWrite && c.Op != message.OpClose {
 		if cerr := confirm(ctx); cerr != nil { // an error may depend on uncommitted state, too
 			if ctx.Err() == nil {
 				s.fence() // send no reply: the client must retry at the next server

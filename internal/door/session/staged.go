@@ -75,6 +75,9 @@ var _ vfs.StagedData = (*stagedWrite)(nil)
 
 // StagedAt returns the node and id of a staged write. ok is false if the bytes are in this server's memory.
 func StagedAt(h vfs.StagedData) (node uint32, id uint64, ok bool) {
+	if c, is := h.(stagedContent); is {
+		return c.node, c.id, true
+	}
 	b, is := h.(*stagedWrite)
 	if !is || b.wasResent() {
 		return 0, 0, false

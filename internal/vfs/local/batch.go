@@ -14,6 +14,7 @@ import (
 // Bounds of a batch.
 const (
 	maxOps        = 10_000
+	maxBlindOps   = 8
 	maxOpBytes    = 1 << 20 // bytes of one operation
 	maxBatchBytes = 8 << 20 // bytes of all
 )
@@ -22,19 +23,31 @@ const (
 // transaction itself. More may be written to segments before it, which a refused batch would leave to the orphan sweep.
 const maxJournaledBytes = 480 << 10
 
-// batch is one Batch in progress: a mutation whose operations name their inodes by path, and may carry file content.
+// batch is a mutation whose operations name their inodes by path, and may carry file content. It runs one Batch, or
+// several blind ones (blind.go).
 type batch struct {
 	m      *mutation
-	ops    []vfs.Op
-	puts   []putData // by operation
+	parts  []batchPart // that have not failed
 	stored []*fsapi.StoredData
-	attrs  []fsapi.Attr  // the results, by operation
 	quotas []*quotaLimit // that apply to the data
+
+	committing bool // the data is stored
+	failed     int  // the part that ended the last run of the transaction with failure
+	failure    error
+}
+
+// batchPart is one Batch.
+type batchPart struct {
+	*vfs.BatchCall
+	puts []putData // by operation
 }
 
 // putData is the content of an OpPut.
 type putData struct {
-	ino     fsapi.Ino // keys the data in the blob batch; a new file gets this number
+	size    int64
+	data    []byte           // nil while it is staged
+	staged  *vfs.StagedRange // on another node
+	ino     fsapi.Ino        // keys the data in the blob batch; a new file gets this number
 	policy  *effectivePolicy
 	extents []fsapi.Extent
 }
@@ -42,56 +55,97 @@ type putData struct {
 // Batch implements vfs.FS. It stores the data of all operations first (data before metadata, D1), and then commits them
 // in one transaction.
 func (fs *FS) Batch(ctx context.Context, c *fsapi.Cred, ops []vfs.Op) ([]fsapi.Attr, error) {
-	if fs.closed.Load() {
-		return nil, fs.errClosed()
-	}
-	if err := checkBatch(ops); err != nil {
+	call := &vfs.BatchCall{Cred: c, Ops: ops}
+	if err := checkBatch(fs, call); err != nil {
 		return nil, err
 	}
-	if fs.readOnly() {
-		return nil, fs.errReadOnly()
-	}
-	b := &batch{m: fs.newMutation(ctx, c, 0), ops: ops, puts: make([]putData, len(ops)), attrs: make([]fsapi.Attr, len(ops))}
-	defer b.m.close()
-	if err := b.prepare(); err != nil {
-		return nil, err
-	}
-	b.m.afterInstall = b.updateChangeCounters
-	err := b.commit(BlobBatch.Add)
-	for try := 0; fsapi.KindOf(err) == fsapi.Conflict && try < 3; try++ { // a duplicate chunk has been collected meanwhile, or a drive has left
-		err = b.commit(BlobBatch.AddNew)
-	}
-	if err != nil {
-		return nil, err
-	}
-	return b.attrs, b.retainReadOnly()
+	runBatches(ctx, fs, []*vfs.BatchCall{call})
+	return call.Attrs, call.Err
 }
 
-func checkBatch(ops []vfs.Op) error {
+// runBatches runs calls in one transaction, and sets their results.
+func runBatches(ctx context.Context, fs *FS, calls []*vfs.BatchCall) {
+	b := &batch{m: fs.newMutation(ctx, calls[0].Cred, 0), parts: make([]batchPart, len(calls))}
+	defer b.m.close()
+	for i, c := range calls {
+		b.parts[i] = newBatchPart(c)
+	}
+	err := b.prepare()
+	if err == nil {
+		b.m.afterInstall = b.updateChangeCounters
+		err = b.commit(false)
+		for try := 0; fsapi.KindOf(err) == fsapi.Conflict && try < 3; try++ { // a duplicate chunk has been collected meanwhile, or a drive has left
+			err = b.commit(true)
+		}
+	}
+	if err != nil && len(calls) > 1 && !b.committing { // it may concern only one of them
+		err = refusal(err)
+	}
+	for _, p := range b.parts {
+		if p.Err = err; err == nil {
+			p.Err = b.retainReadOnly(p)
+		}
+	}
+	for _, c := range calls {
+		if c.Err != nil {
+			c.Attrs = nil
+		}
+	}
+}
+
+func newBatchPart(c *vfs.BatchCall) batchPart {
+	p := batchPart{c, make([]putData, len(c.Ops))}
+	c.Attrs = make([]fsapi.Attr, len(c.Ops))
+	for i := range c.Ops {
+		switch op := &c.Ops[i]; {
+		case op.Kind != vfs.OpPut:
+		case c.Staged.Bytes != nil:
+			p.puts[i] = putData{size: c.Staged.N, staged: &c.Staged}
+		default:
+			p.puts[i] = putData{size: int64(len(op.Data)), data: op.Data}
+		}
+	}
+	return p
+}
+
+func checkBatch(fs *FS, c *vfs.BatchCall) error {
+	ops, opBytes, total := c.Ops, maxOpBytes, 0
+	if fs.closed.Load() {
+		return fs.errClosed()
+	}
 	if len(ops) > maxOps {
 		return fsapi.Errorf(fsapi.TooBig, "a batch of %d operations: the maximum is %d", len(ops), maxOps)
 	}
-	total := 0
-	for i := range ops {
-		n := len(ops[i].Data)
-		if total += n; n > maxOpBytes || total > maxBatchBytes {
-			return fsapi.Errorf(fsapi.TooBig, "operation %d of the batch: %d bytes an operation and %d a batch are the most", i, maxOpBytes, maxBatchBytes)
+	if vfs.IsBlind(ops) {
+		if opBytes = vfs.MaxBlindBytes; len(ops) > maxBlindOps {
+			return fsapi.Errorf(fsapi.TooBig, "a blind batch of %d operations: the maximum is %d", len(ops), maxBlindOps)
 		}
 	}
-	return checkPaths(ops)
+	for i := range ops {
+		n := max(len(ops[i].Data), int(c.Staged.N))
+		if total += len(ops[i].Data); n > opBytes || total > maxBatchBytes {
+			return fsapi.Errorf(fsapi.TooBig, "operation %d of the batch: %d bytes an operation and %d a batch are the most", i, opBytes, maxBatchBytes)
+		}
+	}
+	if err := checkPaths(ops); err != nil || !fs.readOnly() {
+		return err
+	}
+	return fs.errReadOnly()
 }
 
 // prepare declares the inodes that the operations are expected to change, and admits their data.
 func (b *batch) prepare() error {
 	m := b.m
-	for i := range b.ops {
-		if b.ops[i].Kind == vfs.OpPut {
-			m.putBytes += int64(len(b.ops[i].Data))
+	for _, p := range b.parts {
+		for i := range p.puts {
+			m.putBytes += p.puts[i].size
 		}
 	}
-	for i := range b.ops {
-		if err := b.prepareOp(&b.ops[i], &b.puts[i]); err != nil {
-			return err
+	for _, p := range b.parts {
+		for i := range p.Ops {
+			if err := b.prepareOp(p.Cred, &p.Ops[i], &p.puts[i]); err != nil {
+				return err
+			}
 		}
 	}
 	for _, limit := range b.quotas {
@@ -104,15 +158,18 @@ func (b *batch) prepare() error {
 		return nil
 	}
 	m.dryRun = true
-	err := m.run(b.apply)
+	err := b.run()
 	if m.dryRun = false; errors.Is(err, errRollback) {
 		return nil
 	}
 	return err
 }
 
-func (b *batch) prepareOp(op *vfs.Op, put *putData) error {
+func (b *batch) prepareOp(c *fsapi.Cred, op *vfs.Op, put *putData) error {
 	m := b.m
+	if op.Kind == vfs.OpAssume {
+		return nil
+	}
 	dir, n, err := m.guessPath(cmp.Or(op.Path, op.To))
 	if err != nil {
 		return err
@@ -124,7 +181,10 @@ func (b *batch) prepareOp(op *vfs.Op, put *putData) error {
 		}
 	case vfs.OpPut:
 		m.willChange(cmp.Or(n, dir))
-		return b.preparePut(op, put, cmp.Or(n, dir))
+		if n != nil && op.Target == vfs.PutReplaces {
+			m.willChange(dir)
+		}
+		return b.preparePut(c, op, put, cmp.Or(n, dir))
 	case vfs.OpSetattr, vfs.OpXattr:
 		if n != nil && (op.Kind == vfs.OpXattr || op.Set != vfs.SetAttr{}) {
 			m.willChange(n)
@@ -145,16 +205,16 @@ func (b *batch) prepareOp(op *vfs.Op, put *putData) error {
 }
 
 // preparePut finds the policy and the quotas for the data of an OpPut. at is its file, or the nearest existing directory.
-func (b *batch) preparePut(op *vfs.Op, put *putData, at *node) (err error) {
+func (b *batch) preparePut(c *fsapi.Cred, op *vfs.Op, put *putData, at *node) (err error) {
 	m, fs := b.m, b.m.fs
-	if put.ino, err = fs.o.Meta.NewIno(m.ctx, fs.vol); err != nil || len(op.Data) == 0 {
+	if put.ino, err = fs.o.Meta.NewIno(m.ctx, fs.vol); err != nil || put.size == 0 {
 		return err
 	}
 	if put.policy, err = fs.inherited.policyOf(m.ctx, at); err == nil {
-		b.quotas, err = fs.admission.appendLimits(m.ctx, b.quotas, m.c, at)
+		b.quotas, err = fs.admission.appendLimits(m.ctx, b.quotas, c, at)
 	}
 	if err == nil && m.putBytes > maxJournaledBytes { // must not take the space that buffered writes have reserved
-		err = fs.admission.space.reserve(m.ctx, &fs.admission, at, int64(len(op.Data)))
+		err = fs.admission.space.reserve(m.ctx, &fs.admission, at, put.size)
 	}
 	if fsapi.KindOf(err) != fsapi.Stale {
 		return err
@@ -165,80 +225,115 @@ func (b *batch) preparePut(op *vfs.Op, put *putData, at *node) (err error) {
 	if !gone {
 		return err
 	}
-	return b.prepareOp(op, put)
+	return b.prepareOp(c, op, put)
 }
 
-type addFunc func(bb BlobBatch, ctx context.Context, ino fsapi.Ino, off int64, data []byte, hold bool) (int, error)
-
-// commit stores the data, in one blob batch for each policy, and runs the transaction.
-func (b *batch) commit(add addFunc) error {
-	ctx, fs := b.m.ctx, b.m.fs
-	batches, byIno := map[string]BlobBatch{}, map[fsapi.Ino]*putData{}
-	for i := range b.puts {
-		put := &b.puts[i]
-		if put.policy == nil {
-			continue
+// commit stores the data, in one blob batch for each policy, and runs the transaction. again stores duplicates, too.
+func (b *batch) commit(again bool) error {
+	byPolicy, byIno := map[string][]*putData{}, map[fsapi.Ino]*putData{}
+	for _, p := range b.parts {
+		for i := range p.puts {
+			if put := &p.puts[i]; put.policy != nil {
+				put.extents, byIno[put.ino] = nil, put
+				byPolicy[put.policy.key] = append(byPolicy[put.policy.key], put)
+			}
 		}
-		bb := batches[put.policy.key]
-		if bb == nil {
-			bb = fs.o.Blob.NewBatch(ctx, fs.vol, put.policy.class)
-			defer bb.Abort()
-			batches[put.policy.key] = bb
-		}
-		if _, err := add(bb, ctx, put.ino, 0, b.ops[i].Data, false); err != nil {
-			return err
-		}
-		put.extents, byIno[put.ino] = nil, put
 	}
 	b.stored = nil
-	for _, bb := range batches {
-		st, err := bb.Finish(ctx, blob.Auto)
+	for _, puts := range byPolicy {
+		st, err := b.store(puts, again)
 		if err != nil {
 			return err
 		}
 		b.stored = append(b.stored, st)
 		for _, e := range st.Extents {
-			byIno[e.Ino].extents = append(byIno[e.Ino].extents, e.Extent)
+			put := byIno[e.Ino]
+			if put == nil {
+				return fsapi.Errorf(fsapi.Invalid, "a node stored data of inode %d, which was not requested", e.Ino)
+			}
+			put.extents = append(put.extents, e.Extent)
 		}
 	}
 	for _, put := range byIno {
 		slices.SortFunc(put.extents, func(x, y fsapi.Extent) int { return cmp.Compare(x.Off, y.Off) })
 	}
-	return b.m.run(b.apply)
+	b.committing = true
+	return b.run()
 }
 
-// apply runs all operations in the transaction.
+// store stores content that has one policy.
+func (b *batch) store(puts []*putData, again bool) (*fsapi.StoredData, error) {
+	if puts[0].staged != nil {
+		if st, err := b.storeStaged(puts, again); st != nil || err != nil {
+			return st, err
+		}
+	}
+	ctx, fs := b.m.ctx, b.m.fs
+	bb := fs.o.Blob.NewBatch(ctx, fs.vol, puts[0].policy.class)
+	defer bb.Abort()
+	add := bb.Add
+	if again {
+		add = bb.AddNew
+	}
+	for _, put := range puts {
+		if int64(len(put.data)) != put.size {
+			return nil, fsapi.Errorf(fsapi.Invalid, "only some batches of a group are staged")
+		}
+		if _, err := add(ctx, put.ino, 0, put.data, false); err != nil {
+			return nil, err
+		}
+	}
+	return bb.Finish(ctx, blob.Auto)
+}
+
+// apply runs all parts in the transaction.
 func (b *batch) apply(x *txOp) error {
 	for _, st := range b.stored {
 		if err := x.tx.RecordStored(st); err != nil {
 			return err
 		}
 	}
-	x.sharesTx = len(b.ops) > 1
-	defer func() { x.c = b.m.c }() // undoes skipPermissionChecks
-	replaced, err := x.beginReplace(b.ops)
+	for i, p := range b.parts {
+		if err := p.apply(x); err != nil {
+			b.failed, b.failure = i, err
+			return err
+		}
+		if len(b.parts) > 1 {
+			x.tx.EndCall()
+		}
+	}
+	return x.requireQuotaLock()
+}
+
+// apply runs the operations of p.
+func (p batchPart) apply(x *txOp) error {
+	x.c, x.sharesTx, x.blind, x.purgedIno = p.Cred, len(p.Ops) > 1, vfs.IsBlind(p.Ops), 0
+	x.tx.SetCaller(p.Cred)
+	x.tx.SetUser(p.Cred.Uid)
+	defer func() { x.c = x.m.c }() // also undoes skipPermissionChecks
+	replaced, err := x.beginReplace(p.Ops)
 	if err != nil {
 		return err
 	}
-	for i := range b.ops {
-		x.op, x.newIno = &b.ops[i], b.puts[i].ino
+	for i := range p.Ops {
+		x.op, x.newIno = &p.Ops[i], p.puts[i].ino
 		if x.op == replaced.recordOp {
 			if err := x.finishReplace(&replaced); err != nil {
 				return err
 			}
 		}
-		in, err := x.applyPathOp(b.puts[i].extents)
+		in, err := x.applyPathOp(&p.puts[i])
 		if err == nil && x.versions.role == fsapi.RoleVersionOwner {
 			err = x.versions.reviveParents(in)
 		}
 		if err != nil {
 			return fsapi.Wrap(fsapi.KindOf(err), err, cmp.Or(x.op.Path, x.op.To))
 		}
-		if b.attrs[i] = (fsapi.Attr{}); in != nil {
-			b.attrs[i] = x.visibleAttr(in)
+		if p.Attrs[i] = (fsapi.Attr{}); in != nil {
+			p.Attrs[i] = x.visibleAttr(in)
 		}
 	}
-	return x.requireQuotaLock()
+	return nil
 }
 
 // requireQuotaLock restarts the transaction with admission.commitMu if it has created or moved an inode under a quota.
@@ -272,28 +367,30 @@ func (x *txOp) requireQuotaLock() error {
 // updateChangeCounters gives the last result for each inode its final change counter, on which ETags rest.
 func (b *batch) updateChangeCounters() {
 	done := map[fsapi.Ino]bool{}
-	for i := len(b.attrs) - 1; i >= 0; i-- {
-		a := &b.attrs[i]
-		switch u := b.m.findUse(a.Ino); {
-		case u == nil || !u.isChanged() || done[a.Ino]:
-		case u.created: // it was not locked, so its node may have another caller's change already
-			a.Change, done[a.Ino] = u.in.Change, true
-		default:
-			a.Change, done[a.Ino] = u.n.attr().Change, true
+	for _, p := range slices.Backward(b.parts) {
+		for i := len(p.Attrs) - 1; i >= 0; i-- {
+			a := &p.Attrs[i]
+			switch u := b.m.findUse(a.Ino); {
+			case u == nil || !u.isChanged() || done[a.Ino]:
+			case u.created: // it was not locked, so its node may have another caller's change already
+				a.Change, done[a.Ino] = u.in.Change, true
+			default:
+				a.Change, done[a.Ino] = u.n.attr().Change, true
+			}
 		}
 	}
 }
 
 // retainReadOnly applies the default retention to the files that the batch has made read-only.
-func (b *batch) retainReadOnly() error {
+func (b *batch) retainReadOnly(p batchPart) error {
 	m := b.m
-	for i := range b.ops {
-		if op := &b.ops[i]; op.Kind != vfs.OpSetattr || !makesReadOnly(&op.Set) {
+	for i := range p.Ops {
+		if op := &p.Ops[i]; op.Kind != vfs.OpSetattr || !makesReadOnly(&op.Set) {
 			continue
 		}
-		n, err := m.fs.names.pinNode(m.ctx, b.attrs[i].Ino)
+		n, err := m.fs.names.pinNode(m.ctx, p.Attrs[i].Ino)
 		if err == nil {
-			err = m.fs.applyDefaultRetention(m.ctx, m.c, n)
+			err = m.fs.applyDefaultRetention(m.ctx, p.Cred, n)
 			n.unpin()
 		}
 		if err != nil && fsapi.KindOf(err) != fsapi.Stale { // a later operation may have removed it

@@ -14,11 +14,14 @@ import (
 )
 
 // applyPathOp resolves the paths of a batch operation, checks its preconditions, and calls the implementation that
-// single calls use too. It returns the inode that was created or changed; nil for OpRemove. extents are those of an OpPut.
-func (x *txOp) applyPathOp(extents []fsapi.Extent) (*meta.Inode, error) {
+// single calls use too. It returns the inode that was created or changed; nil for OpRemove. put is the content of an OpPut.
+func (x *txOp) applyPathOp(put *putData) (*meta.Inode, error) {
 	op := x.op
 	if op.Kind.IsVersionOp() {
 		return nil, x.versions.applyVersionOp()
+	}
+	if op.Kind == vfs.OpAssume {
+		return nil, x.assume()
 	}
 	if strings.Trim(op.Path, "/") == "" && op.Kind != vfs.OpSetattr {
 		return nil, fsapi.Errorf(fsapi.Invalid, "the root cannot be made, moved or removed")
@@ -50,7 +53,10 @@ func (x *txOp) applyPathOp(extents []fsapi.Extent) (*meta.Inode, error) {
 		}
 		return x.create(dir, name, vfs.NewNode{Type: op.Type, Mode: cmp.Or(op.Mode, 0o644), Rdev: op.Rdev}, 0)
 	case vfs.OpPut:
-		return x.put(dir, name, in, extents)
+		return x.put(dir, name, in, put)
+	}
+	if op.Kind == vfs.OpRemove && x.blind {
+		return x.removeBlind(dir, name, in)
 	}
 	if in == nil {
 		return nil, fsapi.Errorf(fsapi.NotExist, "%s is not there", op.Path)
@@ -99,8 +105,14 @@ func (x *txOp) applyWithTarget(dir *meta.Inode, name string, in *meta.Inode) err
 }
 
 // put creates a file or replaces its content. in is the existing file, or nil.
-func (x *txOp) put(dir *meta.Inode, name string, in *meta.Inode, extents []fsapi.Extent) (*meta.Inode, error) {
-	size, replaced := int64(len(x.op.Data)), in != nil
+func (x *txOp) put(dir *meta.Inode, name string, in *meta.Inode, put *putData) (*meta.Inode, error) {
+	if x.mustReplace(in) {
+		if err := x.remove(dir, name, in, false); err != nil {
+			return nil, err
+		}
+		in = nil
+	}
+	size, extents, replaced := put.size, put.extents, in != nil
 	k, err := x.versions.keyOf(dir, name)
 	switch {
 	case err != nil:

@@ -202,21 +202,23 @@ func (m *mutation) guessChild(d *node, name string) (n *node, err error) {
 // run commits apply, which may be called several times. It recalls the directory leases and delegations that are in
 // the way, so the caller must hold no lock of a node.
 func (m *mutation) run(apply func(x *txOp) error) error {
-	fs, droppedOrphans := m.fs, false
-	return fs.retryAfterRecalls(m.ctx, m.c, func() error {
-		for {
-			switch err := m.attempt(apply); {
-			case err == nil:
-				return nil
-			case errors.Is(err, errRestart):
-			case fsapi.KindOf(err) == fsapi.Quota && !droppedOrphans: // closed files without links may still count
-				fs.reclaimer.orphans.dropAll(&fs.reclaimer)
-				droppedOrphans = true
-			default:
-				return err
-			}
+	return m.fs.retryAfterRecalls(m.ctx, m.c, func() error { return m.runWithoutRecalls(apply) })
+}
+
+// runWithoutRecalls is run that fails if a lease or delegation is in the way.
+func (m *mutation) runWithoutRecalls(apply func(x *txOp) error) error {
+	for droppedOrphans := false; ; {
+		switch err := m.attempt(apply); {
+		case err == nil:
+			return nil
+		case errors.Is(err, errRestart):
+		case fsapi.KindOf(err) == fsapi.Quota && !droppedOrphans: // closed files without links may still count
+			m.fs.reclaimer.orphans.dropAll(&m.fs.reclaimer)
+			droppedOrphans = true
+		default:
+			return err
 		}
-	})
+	}
 }
 
 // attempt meets the needs that are known so far, in lock order, and runs the transaction.

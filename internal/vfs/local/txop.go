@@ -23,6 +23,8 @@ type txOp struct {
 	newIno      fsapi.Ino     // reserved for the file that the operation creates; 0: none
 	purgedIno   fsapi.Ino     // the replaced file that must not go to the trash (vfs.PurgeReplaced); 0: none
 	sharesTx    bool          // the transaction has other operations
+	blind       bool          // the operation is part of a blind batch
+	assumed     *vfs.Op       // the last vfs.OpAssume that held
 	deletedDirs []*meta.Inode // on the path that was resolved last
 }
 
@@ -96,7 +98,7 @@ func (x *txOp) lookup(dir *meta.Inode, name string) (*meta.Inode, error) {
 
 // lookupRaw is lookup that also finds "deleted directories": hidden ones that hold old S3 versions (V3 in versionzone.go).
 func (x *txOp) lookupRaw(dir *meta.Inode, name string) (*meta.Inode, error) {
-	if u := x.m.findUse(dir.Ino); u.cacheIsCurrent() {
+	if u := x.m.findUse(dir.Ino); u.cacheIsCurrent() || u != nil && u.lockedEarly && x.blind && !x.changedEntry(dir.Ino, name) {
 		if ino, ok := u.n.cachedEntry(name); ok {
 			return x.loadInode(ino)
 		}
@@ -113,6 +115,17 @@ func (x *txOp) lookupRaw(dir *meta.Inode, name string) (*meta.Inode, error) {
 		return nil, nil
 	}
 	return nil, err
+}
+
+// changedEntry reports whether the transaction has added or removed an entry.
+func (x *txOp) changedEntry(dir fsapi.Ino, name string) bool {
+	changes := x.tx.Changes()
+	for i := range changes {
+		if c := &changes[i]; c.Dir == dir && c.Name == name || c.FromDir == dir && c.From == name {
+			return true
+		}
+	}
+	return false
 }
 
 // requestFlush makes the transaction see all data that was written to a file before the call. If it does not yet, it is

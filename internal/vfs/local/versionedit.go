@@ -37,6 +37,11 @@ func (v *versionTx) applyVersionOp() error {
 	if err != nil {
 		return err
 	}
+	if x.blind {
+		if err := v.checkBlind(k, f, current); err != nil {
+			return err
+		}
+	}
 	if op.IfChange != 0 && f.in != nil && f.in.Ino == op.IfIno {
 		x.requestQuiesce(f.in)
 	}

@@ -19,7 +19,7 @@ func all() []Message {
 		&Flush{}, &Sync{}, &Allocate{}, &Number{}, &CopyRange{}, &Lock{}, &ReadDir{}, &Entries{}, &Reopen{}, &ReopenToken{}, &Changes{}, &Committed{}, &Locate{}, &Located{}, &StageWrite{}, &WriteID{}, &Resend{},
 		&LookupReply{}, &BatchReply{}, &Arrive{}, &Admitted{}, &Ack{}, &HardLinks{}, &CachedResult{},
 		&Enroll{}, &Enrolled{}, &NFSClient{}, &Claim{}, &NFSClientNotice{},
-		&MknodReply{}, &InoRequest{}, &InoGrant{}, &Deferred{}, &Applied{},
+		&MknodReply{}, &InoRequest{}, &InoGrant{}, &Deferred{}, &Applied{}, &Batches{}, &BatchesReply{},
 	}
 }
 

@@ -33,6 +33,13 @@ func orderOf(name string) (order uint64, ok bool) {
 	return order, err == nil
 }
 
+// SortsBefore reports whether NewVersionName could have returned name if it had known newest.
+func SortsBefore(name, newest string) bool {
+	n, _ := orderOf(name)
+	m, ok := orderOf(newest)
+	return !ok || n < m
+}
+
 // IsAlias reports whether s is the name of a version whose id is a different string.
 func IsAlias(s string) bool {
 	_, ok := orderOf(s)

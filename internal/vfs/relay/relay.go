@@ -117,6 +117,9 @@ func (r *relay) call(ctx context.Context, c *rpc.Call) (rpc.Reply, error) {
 	if c.Op == message.OpWrite && r.o.Staging != nil && !r.sends.Load() {
 		return r.write(ctx, c)
 	}
+	if c.Op == message.OpBatches {
+		return r.batches(ctx, c)
+	}
 	if c.Op == message.OpStageWrite { // it would name bytes that another mount wrote
 		return rpc.Reply{Head: message.Marshal(&message.Written{NotStaged: true})}, nil
 	}

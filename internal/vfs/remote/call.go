@@ -312,6 +312,14 @@ func (o *onceCall) cancelLockWait(l *link) {
 	o.cancelledOn = l
 }
 
+func (o *onceCall) transmit(ctx context.Context, l *link) (reply []byte, got int, err error) {
+	if q, ok := o.req.(*message.Batch); ok && !q.IsRetransmit && vfs.IsBlind(q.Ops) {
+		reply, err = sendBlind(ctx, o.fs, l, q)
+		return reply, 0, err
+	}
+	return l.connFor(o.op).Call(ctx, o.op, message.Marshal(o.req), o.data, o.into)
+}
+
 // send sends the call once. It applies the reply before the link can end, so a reclaim never misses it.
 func (o *onceCall) send(ctx context.Context, l *link) error {
 	if o.uninterruptible {
@@ -322,7 +330,7 @@ func (o *onceCall) send(ctx context.Context, l *link) error {
 	}
 	defer l.endCall()
 	sentAt := o.fs.o.SinceBoot()
-	reply, got, err := l.connFor(o.op).Call(ctx, o.op, message.Marshal(o.req), o.data, o.into)
+	reply, got, err := o.transmit(ctx, l)
 	o.req.Header().IsRetransmit, o.received = true, got
 	if err == nil {
 		err = o.fs.idMap.Load().decode(reply, o.reply)

@@ -20,6 +20,8 @@ type link struct {
 	session       fsapi.SessionID
 	epoch         int // of the session
 
+	smallBatches, largeBatches batchQueue
+
 	mu    sync.Mutex
 	idle  sync.Cond // calls is 0
 	calls int       // sent, with replies not yet applied; guarded by mu

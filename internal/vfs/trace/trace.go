@@ -545,6 +545,25 @@ func (t *FS) Batch(ctx context.Context, c *fsapi.Cred, ops []vfs.Op) ([]fsapi.At
 func (t *FS) BatchAndSync(ctx context.Context, c *fsapi.Cred, ops []vfs.Op, dir fsapi.Ino) (a []fsapi.Attr, synced bool, err error) {
 	start := time.Now()
 	a, synced, err = vfs.BatchAndSync(ctx, t.FS, c, ops, dir)
+	return a, synced, t.batchDone(ctx, start, c, ops, err)
+}
+
+// BatchAll implements vfs.GroupCommitter. It refuses the batches if the FS below is none.
+func (t *FS) BatchAll(ctx context.Context, calls []*vfs.BatchCall) {
+	start := time.Now()
+	fs, ok := t.FS.(vfs.GroupCommitter)
+	if ok {
+		fs.BatchAll(ctx, calls)
+	}
+	for _, c := range calls {
+		if !ok {
+			c.Err = fsapi.Errorf(fsapi.NotSupported, "this volume takes no blind batches")
+		}
+		c.Err = t.batchDone(ctx, start, c.Cred, c.Ops, c.Err)
+	}
+}
+
+func (t *FS) batchDone(ctx context.Context, start time.Time, c *fsapi.Cred, ops []vfs.Op, err error) error {
 	err = t.confirmed(ctx, opBatch, callerOf(c).Door, err)
 	took := t.log.done(opBatch, start, c, 0, "", len(ops), err)
 	if t.log.hub.Wanted() && len(ops) > 0 {
@@ -552,7 +571,7 @@ func (t *FS) BatchAndSync(ctx context.Context, c *fsapi.Cred, ops []vfs.Op, dir 
 		call.Caller = callerOf(c)
 		t.tell(ctx, opBatch, start, took, fsapi.RootIno, 0, err, &call)
 	}
-	return a, synced, err
+	return err
 }
 
 // LookupXattrs implements vfs.Combiner.
@@ -583,6 +602,9 @@ func (t *FS) CachedResult(ctx context.Context, r fsapi.RequestID) (fsapi.Attr, e
 
 // batchCall names what a batch is about: what it moves into place, or else its first path.
 func batchCall(ops []vfs.Op) live.Call {
+	if vfs.IsBlind(ops) && len(ops) > 1 {
+		ops = ops[1:]
+	}
 	for i := range ops {
 		if o := &ops[i]; o.Kind == vfs.OpRename || o.Kind == vfs.OpLink {
 			return live.Call{Name: strings.Trim(o.Path, "/"), ToDir: fsapi.RootIno, To: strings.Trim(o.To, "/")}

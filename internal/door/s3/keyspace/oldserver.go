@@ -20,7 +20,7 @@ import (
 func (b *Bucket) batch(ctx context.Context, p *Location, ops []vfs.Op, durable *vfs.DirSync) ([]fsapi.Attr, error) {
 	attrs, err := durable.Batch(ctx, b.FS, b.UserCred, ops)
 	i := slices.IndexFunc(ops, func(op vfs.Op) bool { return op.Kind.IsVersionOp() })
-	if i < 0 || !errors.Is(err, fsapi.Invalid) {
+	if i < 0 || vfs.IsBlind(ops) || !errors.Is(err, fsapi.Invalid) {
 		return attrs, err
 	}
 	basic, err := b.expandVersionOp(ctx, p, &ops[i])

@@ -20,6 +20,7 @@ type Target struct {
 	path     string    // of the file to write
 	dir      fsapi.Ino // its parent directory; 0 if mkdirOps must create it
 	mkdirOps []vfs.Op
+	assume   *vfs.Op // set by Assume, which leaves Current and dir unknown
 }
 
 // Resolve looks up the target of a key. It returns InvalidArgument if a symbolic link or special file is in the way.

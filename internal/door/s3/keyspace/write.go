@@ -16,10 +16,6 @@ import (
 // Each write or deletion of a version is one transaction, which is durable after the next sync. It fails with a
 // LostRace error if the version that it depends on was replaced or, with ifUnmodified set, modified after its lookup.
 
-// maxOverwriteBytes is the size in bytes above which Put replaces a file instead of overwriting it, so that its readers can
-// finish.
-const maxOverwriteBytes = 1 << 20
-
 // NewVersion describes an object or delete marker to write.
 type NewVersion struct {
 	Record    *objectmeta.Record // with its Version set
@@ -29,6 +25,8 @@ type NewVersion struct {
 	Retention policy.Retained
 	// PurgeReplaced keeps a replaced file out of the trash. Retention and versioning still protect it.
 	PurgeReplaced bool
+	// NewInode replaces an existing file instead of overwriting it, as Temp does. Only for a target from Assume.
+	NewInode bool
 }
 
 // withPrecondition makes op conditional on the version o, or on there being none.
@@ -51,23 +49,7 @@ func (b *Bucket) Put(ctx context.Context, t *Target, v *NewVersion, ifUnmodified
 	if err != nil {
 		return fsapi.Attr{}, err
 	}
-	ops, old := slices.Clone(t.mkdirOps), t.Current
-	if t.CurrentIsFolder() {
-		old = nil
-	}
-	if b.Versioned {
-		id := objectmeta.VersionID(v.Record.Version)
-		ops = append(ops, withPrecondition(vfs.Op{Kind: vfs.OpPutVersion, To: b.filePath(&t.Location), Target: id}, t.Current, ifUnmodified))
-		if old != nil && old.IsPreserved(id == objectmeta.NullVersion) {
-			ops = append(ops, t.nameOps(b.historyPath(&t.Location))...)
-			old, ifUnmodified = nil, false
-		} else {
-			ifUnmodified = true // a version that arrives meanwhile must not be overwritten
-		}
-	} else {
-		ops = append(ops, b.vacantFolderOps(t, ifUnmodified)...)
-	}
-	ops = append(ops, b.contentOps(t, old, v, ifUnmodified)...)
+	ops := b.keyOps(t, v, ifUnmodified)
 	if v.Mtime != nil { // before the record is stamped
 		ops = append(ops, vfs.Op{Kind: vfs.OpSetattr, Path: t.path, Set: vfs.SetAttr{Mtime: v.Mtime}})
 	}
@@ -86,12 +68,36 @@ func (b *Bucket) Put(ctx context.Context, t *Target, v *NewVersion, ifUnmodified
 	return attrs[len(attrs)-1], nil
 }
 
+// keyOps returns the operations that prepare the key and give it the content of v.
+func (b *Bucket) keyOps(t *Target, v *NewVersion, ifUnmodified bool) []vfs.Op {
+	if t.assume != nil {
+		return b.blindContentOps(t, v, ifUnmodified)
+	}
+	ops, old := slices.Clone(t.mkdirOps), t.Current
+	if t.CurrentIsFolder() {
+		old = nil
+	}
+	if b.Versioned {
+		id := objectmeta.VersionID(v.Record.Version)
+		ops = append(ops, withPrecondition(vfs.Op{Kind: vfs.OpPutVersion, To: b.filePath(&t.Location), Target: id}, t.Current, ifUnmodified))
+		if old != nil && old.IsPreserved(id == objectmeta.NullVersion) {
+			ops = append(ops, t.nameOps(b.historyPath(&t.Location))...)
+			old, ifUnmodified = nil, false
+		} else {
+			ifUnmodified = true // a version that arrives meanwhile must not be overwritten
+		}
+	} else {
+		ops = append(ops, b.vacantFolderOps(t, ifUnmodified)...)
+	}
+	return append(ops, b.contentOps(t, old, v, ifUnmodified)...)
+}
+
 // contentOps returns the operations that put the content of v at the target's path, where the file old is expected, or
 // none. Unless ifUnmodified is set, they may replace any file.
 func (b *Bucket) contentOps(t *Target, old *Object, v *NewVersion, ifUnmodified bool) []vfs.Op {
 	put := vfs.Op{Kind: vfs.OpPut, Path: t.path, Data: v.Data}
 	switch {
-	case v.Temp == nil && old != nil && (old.Attr.Size > maxOverwriteBytes || old.Attr.Nlink > 1): // its other names keep the content
+	case v.Temp == nil && old != nil && (old.Attr.Size > vfs.MaxOverwriteBytes || old.Attr.Nlink > 1): // its other names keep the content
 		return []vfs.Op{withPrecondition(vfs.Op{Kind: vfs.OpRemove, Path: t.path}, old, ifUnmodified), put}
 	case v.Temp == nil && ifUnmodified:
 		return []vfs.Op{withPrecondition(put, old, true)}

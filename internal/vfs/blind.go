@@ -1,0 +1,72 @@
+package vfs
+
+import (
+	"context"
+	"crypto/sha256"
+	"fmt"
+
+	"github.com/strakefs/strake/internal/core/fsapi"
+)
+
+// OpAssume begins a blind batch: one that writes or deletes a single S3 key, and for which the door has looked nothing
+// up. It fails with fsapi.Precondition unless the directory at Path has the BucketDigest Data. An earlier release
+// refuses it, and so the batch. The transaction then decides what the lookups would have:
+//
+//   - OpPut may have MaxBlindBytes. It replaces a file that has other names or more than MaxOverwriteBytes, instead of
+//     overwriting it. With the Target PutReplaces it replaces any file.
+//   - OpRemove removes only a regular file, and accepts a missing one. Its result is the parent directory, or none if
+//     it has left that empty.
+//   - A version operation needs a key that is a regular file or missing, and an id that sorts before the key's versions.
+//
+// A blind batch may be refused for any reason, even for that of another batch. Unless MayHaveCommitted, the door
+// then looks the key up and sends an ordinary batch, which gives the true answer.
+const OpAssume OpKind = 13
+
+// PutReplaces is a Target of OpPut: see OpAssume.
+const PutReplaces = "replace"
+
+// Sizes in bytes: see OpAssume.
+const (
+	MaxBlindBytes = 4 << 20
+	// MaxOverwriteBytes is the size above which an upload replaces a file instead of overwriting it, so that its readers
+	// can finish.
+	MaxOverwriteBytes = 1 << 20
+)
+
+// IsBlind reports whether a batch begins with OpAssume.
+func IsBlind(ops []Op) bool { return len(ops) > 0 && ops[0].Kind == OpAssume }
+
+// BucketDigest identifies a bucket and all that decides its requests: its directory, and the values of its BucketXattr
+// and BucketPolicyXattr. It crosses the wire.
+func BucketDigest(dir *fsapi.Attr, settings, policy []byte) []byte {
+	sum := sha256.Sum256(fmt.Appendf(nil, "%d %d %d %d %d %d %s%s", dir.Ino, dir.Btime.UnixNano(), dir.Uid, dir.Gid, dir.Mode, len(settings), settings, policy))
+	return sum[:]
+}
+
+// MayHaveCommitted reports whether a batch that failed with err may have taken effect.
+func MayHaveCommitted(err error) bool {
+	switch fsapi.KindOf(err) {
+	case fsapi.Other, fsapi.IO, fsapi.TimedOut, fsapi.Interrupted, fsapi.Closed, fsapi.Fenced, fsapi.Lost:
+		return true
+	default:
+		return false
+	}
+}
+
+// BatchCall is one of the batches of BatchAll, with its result.
+type BatchCall struct {
+	Cred *fsapi.Cred
+	Ops  []Op
+	// Staged, unless its Bytes is nil, is the content of the batch's only OpPut. Ino and Off are unused.
+	Staged StagedRange
+
+	Attrs []fsapi.Attr
+	Err   error
+}
+
+// GroupCommitter is an FS that commits the batches of many clients together.
+type GroupCommitter interface {
+	// BatchAll runs independent blind batches of one session, in any order and in as few transactions as it can. Each
+	// succeeds or fails as a whole. Either all that have content are staged, on one node, or none.
+	BatchAll(ctx context.Context, calls []*BatchCall)
+}

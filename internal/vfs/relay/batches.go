@@ -1,0 +1,33 @@
+package relay
+
+import (
+	"context"
+
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/transport/rpc"
+	"github.com/strakefs/strake/internal/vfs/message"
+)
+
+// batches passes a message.OpBatches on, and keeps large content here until the leader has had it stored. If it cannot,
+// it refuses the call: the door then writes files, whose bytes do not delay the control connection.
+func (r *relay) batches(ctx context.Context, c *rpc.Call) (rpc.Reply, error) {
+	var q message.Batches
+	if err := message.Unmarshal(c.Head, &q); err != nil {
+		return rpc.Reply{}, err
+	}
+	switch {
+	case q.StagedID != 0: // it would name bytes that another mount wrote
+		return rpc.Reply{}, fsapi.Errorf(fsapi.Invalid, "only a node stages data")
+	case len(c.Data) <= message.MaxJournaledBatchBytes:
+		return r.leader.Forward(ctx, c.Op, c.Head, c.Data, c.ForwardBuffer)
+	case r.o.Staging == nil || r.sends.Load():
+		return rpc.Reply{}, fsapi.Errorf(fsapi.NotSupported, "this connection stages no data")
+	}
+	id, ok := r.o.Staging.put(new(writer), c.Data)
+	if !ok {
+		return rpc.Reply{}, fsapi.Errorf(fsapi.Busy, "the staging buffer is full")
+	}
+	defer r.o.Staging.Done(id)
+	q.Node, q.StagedID = r.o.Node, id
+	return r.leader.Forward(ctx, c.Op, message.Marshal(&q), nil, c.ForwardBuffer)
+}
