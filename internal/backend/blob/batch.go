@@ -11,6 +11,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/blob/frame"
 	"github.com/strakefs/strake/internal/backend/blob/segment"
 	"github.com/strakefs/strake/internal/backend/blob/slab"
+	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
 )
@@ -36,7 +37,8 @@ type Batch struct {
 	cipher     fsapi.Cipher
 	keyPinned  bool // counted in Store.versions; guarded by its mu
 
-	stageRepack bool // see AllowStaging
+	stageRepack bool          // see AllowStaging
+	sendsTo     []drive.Drive // of the first segment, counted in Store.inbound until Abort; owned with out
 
 	items         []*pendingChunk
 	deferred      []*pendingChunk // the newest chunks, not yet started: Finish processes them without a goroutine

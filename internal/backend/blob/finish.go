@@ -242,6 +242,9 @@ func (b *Batch) Abort() {
 		w.abort()
 		w.wg.Wait()
 	}
+	if b.sendsTo != nil {
+		b.store.inbound.add(b.sendsTo, b.store.o.Node, -1)
+	}
 	if !b.out.returned && errors.Is(b.firstError(), fsapi.NoSpace) {
 		b.discardAll()
 	}

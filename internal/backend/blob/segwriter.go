@@ -98,6 +98,10 @@ func (w *segWriter) chooseTarget(size int64, bad []fsapi.DriveID) (err error) {
 	}
 	w.target, err = s.placeSegment(b.ctx, b.class.Copies, size, bad, near)
 	w.limit = s.segmentLimit(b.class.Copies)
+	if err == nil && near != "" && b.sendsTo == nil {
+		b.sendsTo = w.target.drives
+		s.inbound.add(b.sendsTo, near, 1)
+	}
 	return err
 }
 
@@ -105,7 +109,7 @@ func (w *segWriter) chooseTarget(size int64, bad []fsapi.DriveID) (err error) {
 func (w *segWriter) startReplicas() {
 	name := SegmentName(w.id)
 	for _, d := range w.target.drives {
-		r := w.b.store.newPartWriter(w.b.ctx, d, name, 0, false)
+		r := w.b.store.newPartWriter(drive.LateErrors(w.b.ctx), d, name, 0, false)
 		r.blocks = make(chan *writeBlock, maxBlocks)
 		w.parts = append(w.parts, r)
 		w.wg.Go(func() { r.writeBlocks(w.b.ctx) })

@@ -103,3 +103,14 @@ func IsUncached(ctx context.Context) bool {
 	is, _ := ctx.Value(uncachedKey{}).(bool)
 	return is
 }
+
+type lateErrorsKey struct{}
+
+// LateErrors marks a Create whose caller accepts its errors from the writer instead. A drive of another node then
+// sends a small blob in one call.
+func LateErrors(ctx context.Context) context.Context {
+	return context.WithValue(ctx, lateErrorsKey{}, true)
+}
+
+// AcceptsLateErrors reports whether ctx came from LateErrors.
+func AcceptsLateErrors(ctx context.Context) bool { return ctx.Value(lateErrorsKey{}) != nil }

@@ -34,6 +34,7 @@ var operations = map[uint16]operation{
 	opCreate:             {true, (*leaderConn).create},
 	opWrite:              {false, (*leaderConn).write}, // invisible until the commit, which is fenced
 	opCommit:             {true, (*leaderConn).commit},
+	opPut:                {true, (*leaderConn).put},
 	opAbort:              {false, (*leaderConn).abort},
 	opRead:               {false, (*leaderConn).read},
 	opStat:               {false, (*leaderConn).stat},

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/drive"
@@ -45,6 +46,8 @@ type Options struct {
 // Drive is the leader's client for a drive of another node. It reattaches after the node restarts, and retries only
 // idempotent calls. Once it is fenced or has lost ownership, every call fails. Safe for concurrent use.
 type Drive struct {
+	lacksPut atomic.Bool // its node runs a release that takes no opPut from the leader
+
 	o           Options
 	inspectOnly bool          // see Inspect
 	attaching   chan struct{} // a mutex for attach, whose wait a context can cancel

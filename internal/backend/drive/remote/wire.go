@@ -36,7 +36,7 @@ const (
 	opHighestTerm        = 18 // the highest term that a drive has seen
 	opIssuePermit        = 19 // returns the Token of a Permit, with which another node may create blobs
 	opDirectRead         = 20 // opRead for a node that serves clients
-	opPut                = 21 // opCreate, opWrite and opCommit in one, for a node with a permit
+	opPut                = 21 // opCreate, opWrite and opCommit in one
 )
 
 const (

@@ -26,6 +26,13 @@ func (d *Drive) Create(ctx context.Context, name string, size int64) (drive.Writ
 	if err := drive.CheckName(name); err != nil {
 		return nil, fsapi.Wrap(fsapi.Invalid, err, "drive "+d.o.Info.Label()+": create")
 	}
+	if drive.AcceptsLateErrors(ctx) && !d.lacksPut.Load() {
+		return &putWriter{ctx: ctx, d: d, name: name, size: size}, nil
+	}
+	return d.createNow(ctx, name, size)
+}
+
+func (d *Drive) createNow(ctx context.Context, name string, size int64) (drive.Writer, error) {
 	for attempt := 0; ; attempt++ {
 		w, err := d.createOnce(ctx, name, size)
 		if errors.Is(err, fsapi.BadHandle) && attempt < 2 {
