@@ -48,7 +48,7 @@ func openS3(_ context.Context, s *server, c *config.Config) (door, error) {
 	o := h.s3Options()
 	o.VolumeNames, o.RemoteBuckets, o.SetRetention, o.IsEncrypted = vols.otherVolumes, vols.away, vols.retain, vols.encrypted
 	o.Tiers, o.WebIdentity, o.Groups, o.BucketVolumes = s.stack.admin.Tiers, s.stack.admin.SignIn.Session, &s.stack.routes.Feeds, s.stack.admin.Buckets
-	o.Webhooks, o.Feed, o.Cursors = hooks, s.store.Volumes.Feed(), s.store.Meta
+	o.Webhooks, o.Feed, o.Cursors, o.Replicated = hooks, s.store.Volumes.Feed(), s.store.Meta, s.term != nil
 	o.Health = func(ctx context.Context, p httpdoor.Probe) error {
 		return leader.Prober{Admin: s.clusterAdmin(), Doors: s.live.Trouble, Unsaved: func() error { return s.unsaved().Failed }}.Check(ctx, p)
 	}

@@ -18,12 +18,11 @@ func (c *Checker) LastSeen(ctx context.Context, name string) *Bucket {
 	c.mu.Lock()
 	known, whole := c.buckets[bucketKey{volume, name}], c.buckets[bucketKey{name, name}]
 	c.mu.Unlock()
-	if whole != nil && name != volume { // unless a directory hides it, which no transaction of that volume can tell
-		if _, err := fs.Lookup(ctx, fsapi.Root, fsapi.RootIno, name); errors.Is(err, fsapi.NotExist) {
-			known = whole
-			if fs, volume, err = c.volumes.Volume(name); err != nil {
-				return nil
-			}
+	// No transaction of another volume can tell whether a directory of the default one hides it.
+	if whole != nil && name != volume && (c.isOwnName(ctx, name) || lacksName(ctx, fs, name)) {
+		known = whole
+		if fs, volume, err = c.volumes.Volume(name); err != nil {
+			return nil
 		}
 	}
 	if known == nil {
@@ -32,6 +31,11 @@ func (c *Checker) LastSeen(ctx context.Context, name string) *Bucket {
 	b := *known
 	b.FS, b.folders = c.masked(fs), &locator{ctx: ctx, checker: c, fs: fs, volume: volume}
 	return &b
+}
+
+func lacksName(ctx context.Context, fs vfs.FS, name string) bool {
+	_, err := fs.Lookup(ctx, fsapi.Root, fsapi.RootIno, name)
+	return errors.Is(err, fsapi.NotExist)
 }
 
 // Digest is the bucket's vfs.BucketDigest.

@@ -14,7 +14,7 @@ import (
 	"github.com/strakefs/strake/internal/vfs/objectmeta"
 )
 
-// On a remote volume each lookup is a call to the leader. So PutObject and DeleteObject first run blind: with the
+// In a cluster each lookup is a round trip, to the leader or from it. So PutObject and DeleteObject first run blind: with the
 // bucket as this node last saw it, and without looking the key up. The transaction verifies both (vfs.OpAssume). The
 // client sees only the success of such an attempt. After a refusal, by the door or the leader, the request runs again
 // in the ordinary way.
@@ -32,7 +32,7 @@ var errNeedsLookup = fsapi.Errorf(fsapi.Precondition, "the request needs a looku
 // returns the size of its body in bytes.
 func mayRunBlind(q *request, op *operation) (size int64, ok bool) {
 	h := q.r.Header
-	if !q.opts.RemoteVolumes || !op.object || op.subresource != "" || op.header != "" || op.action != "" || h.Get("Origin") != "" || h.Get("X-Amz-Expected-Bucket-Owner") != "" {
+	if !q.opts.RemoteVolumes && !q.opts.Replicated || !op.object || op.subresource != "" || op.header != "" || op.action != "" || h.Get("Origin") != "" || h.Get("X-Amz-Expected-Bucket-Owner") != "" {
 		return 0, false
 	}
 	if op.method == http.MethodDelete {
@@ -108,7 +108,7 @@ func (a *blindAttempt) put(q *request, t *keyspace.Target, in *requestBody, rec 
 	q.received = data
 	rec.setDigests(in)
 	// A larger object would have come through a temporary file, and sent the one that it replaces to the trash.
-	v, dirSync := keyspace.NewVersion{Data: data, NewInode: len(data) > maxSmallRemotePutBytes}, &vfs.DirSync{Dir: q.bucket.root.Ino}
+	v, dirSync := keyspace.NewVersion{Data: data, NewInode: in.size > q.opts.maxSmallPut()}, &vfs.DirSync{Dir: q.bucket.root.Ino}
 	_, err = q.commitOnce(t, rec, v, dirSync)
 	return a.finish(q, dirSync, err)
 }

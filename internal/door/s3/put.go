@@ -21,6 +21,13 @@ const maxSmallPutBytes = 1 << 20
 // maxSmallRemotePutBytes replaces maxSmallPutBytes if Options.RemoteVolumes is set.
 const maxSmallRemotePutBytes = 256 << 10
 
+func (o *Options) maxSmallPut() int64 {
+	if o.RemoteVolumes {
+		return maxSmallRemotePutBytes
+	}
+	return maxSmallPutBytes
+}
+
 // putObject implements PutObject. The key changes atomically, after the whole body has been verified, and the object is
 // durable before the reply.
 func (q *request) putObject() error {
@@ -47,7 +54,7 @@ func putBody(q *request, t *keyspace.Target, in *requestBody, rec *record) error
 	if q.blind != nil {
 		return q.blind.put(q, t, in, rec)
 	}
-	if in.size >= 0 && in.size <= maxSmallPutBytes && (!q.opts.RemoteVolumes || in.size <= maxSmallRemotePutBytes) && (rec.sseKey == nil || in.size <= maxSmallEncryptedPutBytes) {
+	if in.size >= 0 && in.size <= q.opts.maxSmallPut() && (rec.sseKey == nil || in.size <= maxSmallEncryptedPutBytes) {
 		release, ok := httpdoor.Reserve(q.ctx, in.size)
 		defer release()
 		if ok {

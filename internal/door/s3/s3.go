@@ -62,6 +62,8 @@ type Options struct {
 	// RemoteVolumes means that the volumes are reached through sessions with the leader. Data in a batch then passes
 	// through the leader, so the size limit for such writes is lower.
 	RemoteVolumes bool
+	// Replicated means that the volumes are local, and each call waits for a majority of the voters.
+	Replicated bool
 }
 
 // Door is the S3 server. All durable state is in the volumes; it holds only caches and locks. Safe for concurrent use.
