@@ -36,7 +36,7 @@ func (tx *Tx) putCall() {
 }
 
 // EndCall records the call of SetCaller as executed, so that the transaction can go on with another.
-func (tx *Tx) EndCall() {
+func EndCall(tx *Tx) {
 	tx.putCall()
 	tx.call.Seq, tx.resultIno = 0, 0
 }

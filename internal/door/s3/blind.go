@@ -67,7 +67,7 @@ func runBlind(q *request, op *operation) (done bool, release func(), err error) 
 		}
 	}
 	cred, attempt := q.cred, &blindAttempt{digest: found.Digest(), maxBytes: size}
-	if q.bucket, err = q.parseBucket(found); err == nil {
+	if q.bucket, err = parseBucket(q.Door, found); err == nil {
 		q.blind = attempt
 		q.setCORSHeaders()
 		noteOperation(q, op)

@@ -84,10 +84,10 @@ func (d *Door) openBucket(ctx context.Context, name string) (*bucket, error) {
 	if err != nil {
 		return nil, err
 	}
-	return d.parseBucket(found)
+	return parseBucket(d, found)
 }
 
-func (d *Door) parseBucket(found *access.Bucket) (*bucket, error) {
+func parseBucket(d *Door, found *access.Bucket) (*bucket, error) {
 	name := found.Name
 	b := &bucket{name: name, volume: found.Volume, fs: found.FS, root: found.Root, authorizer: found}
 	if b.root.Ino != fsapi.RootIno {

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/strakefs/strake/internal/backend/blob"
+	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
 )
@@ -299,7 +300,7 @@ func (b *batch) apply(x *txOp) error {
 			return err
 		}
 		if len(b.parts) > 1 {
-			x.tx.EndCall()
+			meta.EndCall(x.tx)
 		}
 	}
 	return x.requireQuotaLock()

@@ -565,6 +565,7 @@ func (t *FS) BatchAll(ctx context.Context, calls []*vfs.BatchCall) {
 
 func (t *FS) batchDone(ctx context.Context, start time.Time, c *fsapi.Cred, ops []vfs.Op, err error) error {
 	err = t.confirmed(ctx, opBatch, callerOf(c).Door, err)
+	t.calls.Add(1)
 	took := t.log.done(opBatch, start, c, 0, "", len(ops), err)
 	if t.log.hub.Wanted() && len(ops) > 0 {
 		call := batchCall(ops)
