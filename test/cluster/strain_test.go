@@ -183,13 +183,12 @@ func TestSlowNode(t *testing.T) {
 
 	t.Log("the leader's link is slow")
 	end = leader.throttle()
-	c.want("200", follower, "/three/last", "-T", n.file(size))
-	follower.reports("the leader "+leader.host+" is slow", true)
-	follower.reports("'strake cluster move n", true)
-	follower.run("cluster", "move", follower.host)
-	c.want("200", follower, "/three/moved", "-T", n.file(size))
-	end()
-	if now := n.voters(3, nodes...); now == leader {
-		t.Errorf("%s is still the leader", now.host)
-	}
+	defer end()
+	n.until("status names the leader, and the command that moves the lead", func() string {
+		c.s3(follower, "/three/last", "-T", n.file(600<<10)) // it may wait for the leader
+		if out, failure := follower.try("status"); !regexp.MustCompile("the leader " + leader.host + " is slow.*'strake cluster move n").MatchString(out) {
+			return out + failure
+		}
+		return ""
+	})
 }

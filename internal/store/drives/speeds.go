@@ -375,7 +375,7 @@ func (v verdict) slowness() Slowness {
 	return Slowness{v.leaderLink, "a test transfer of 256 KiB takes " + took + ", and " + max(v.best.Round(time.Millisecond), time.Millisecond).String() + " " + other}
 }
 
-// Reported returns the reachable drives that have been slow for several probes, and by name the nodes that are slow as a whole: by
+// Reported returns the drives that have been slow for several probes, and by name the nodes that are slow as a whole: by
 // their link, or with all their drives.
 func (s *Speeds) Reported() (drives map[fsapi.DriveID]Slowness, nodes map[string]Slowness) {
 	drives, nodes = map[fsapi.DriveID]Slowness{}, map[string]Slowness{}
@@ -389,16 +389,15 @@ func (s *Speeds) Reported() (drives map[fsapi.DriveID]Slowness, nodes map[string
 	if len(drives) == 0 {
 		return drives, nodes
 	}
-	quick, online := map[string]bool{}, s.online()
-	maps.DeleteFunc(drives, func(id fsapi.DriveID, _ Slowness) bool {
-		return !slices.ContainsFunc(online, func(d tracked) bool { return d.id == id })
-	})
-	for _, d := range online {
-		name := s.nodeName(d.id)
-		if why, ok := drives[d.id]; ok && name != "" {
+	for id, why := range drives {
+		if name := s.nodeName(id); name != "" {
 			nodes[name] = why
-		} else {
-			quick[name] = true
+		}
+	}
+	quick := map[string]bool{}
+	for _, d := range s.online() {
+		if _, slow := drives[d.id]; !slow {
+			quick[s.nodeName(d.id)] = true
 		}
 	}
 	maps.DeleteFunc(nodes, func(name string, why Slowness) bool { return quick[name] && !why.LeaderLink })
