@@ -16,6 +16,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/blob/blobtest"
 	"github.com/strakefs/strake/internal/backend/kv/mem"
 	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/cluster/follower"
 	"github.com/strakefs/strake/internal/cluster/forward"
 	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/core/api"
@@ -64,6 +65,11 @@ type rig struct {
 	conns   []net.Conn    // guarded by mu
 	frozen  sync.RWMutex  // held while nothing gets from the node to the leader
 }
+
+// noReplica is a node without a copy of the metadata.
+type noReplica struct{ follower.Replica }
+
+func (noReplica) Following() bool { return false }
 
 // hookedFS calls rig.opening.
 type hookedFS struct {
@@ -154,8 +160,8 @@ func (r *rig) start() {
 			Number: 2, Name: "two", Config: r.nodeCfg.Load, Proxy: r, Trusted: func() bool { return true }, Open: r.open,
 			Patient:     func(context.Context) bool { return false },
 			StoreKey:    func(context.Context) ([]byte, error) { return storeKey, nil },
-			DialSession: r.dialSession,
-			Clock:       &r.clock, Log: slog.New(slog.DiscardHandler),
+			DialSession: r.dialSession, Reads: follower.NewReads(noReplica{}, slog.New(slog.DiscardHandler)),
+			Clock: &r.clock, Log: slog.New(slog.DiscardHandler),
 		})
 	})
 }

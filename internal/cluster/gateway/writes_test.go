@@ -44,6 +44,7 @@ func (r *rig) behind(ops ...vfs.Op) {
 	r.Helper()
 	_, err := r.fs.Batch(r.Context(), fsapi.Root, ops)
 	r.ok(err)
+	r.sessions.AwaitInvalidations(r.Context())
 }
 
 func versioning(state string) vfs.Op {
@@ -94,7 +95,7 @@ func TestWritesAreOneCall(t *testing.T) {
 	}
 }
 
-// TestWritesSeeChangesOfTheBucket: the node has not heard of any of these changes when the request arrives.
+// TestWritesSeeChangesOfTheBucket: the door has last seen the bucket as it was before each of these changes.
 func TestWritesSeeChangesOfTheBucket(t *testing.T) {
 	t.Parallel()
 	r := newWriteRig(t)
