@@ -78,12 +78,16 @@ func TestWritesAreOneCall(t *testing.T) {
 			{"a repeated deletion", "DELETE", "a/b", 0, nil},
 		} {
 			// Calls in the background may be counted, too, and the node's staging buffer fails at times.
-			fewest := int64(math.MaxInt64)
-			for try := range 4 {
-				path, data, before := fmt.Sprint("/box/", state, try, "/", c.key), noise(byte(try), c.size), r.calls.Load()
-				r.answers(map[string]int{"PUT": 200, "DELETE": 204}[c.method], c.method, path, data, c.headers...)
-				if fewest = min(fewest, r.calls.Load()-before); c.method == "PUT" {
-					r.transfer("GET", path, data)
+			fewest, paths := int64(math.MaxInt64), make([]string, 4)
+			for try := range paths {
+				paths[try] = fmt.Sprint("/box/", state, try, "/", c.key)
+				before := r.calls.Load()
+				r.answers(map[string]int{"PUT": 200, "DELETE": 204}[c.method], c.method, paths[try], noise(byte(try), c.size), c.headers...)
+				fewest = min(fewest, r.calls.Load()-before)
+			}
+			for try, path := range paths { // afterwards, because a read closes its file in the background
+				if c.method == "PUT" {
+					r.transfer("GET", path, noise(byte(try), c.size))
 				} else {
 					r.answers(403, "GET", path, nil) // missing, for a user who may not list
 				}
