@@ -138,26 +138,31 @@ func (h *Buckets) rename(ctx context.Context, from, to string) error {
 	return err
 }
 
+// delete deletes a volume if it exists, and refuses one that has files.
 func (h *Buckets) delete(ctx context.Context, volume string) error {
-	if _, err := h.admin.volumes.Number(volume); err != nil {
+	v, err := h.admin.showVolume(ctx, api.Named{Name: volume})
+	if err != nil {
 		return volumes.IgnoreNotExist(err)
 	}
-	_, err := client.Call[api.Empty](ctx, h.self, http.MethodPost, "/v1/admin/volumes/delete", api.VolumeDelete{Name: volume, Confirm: volume})
+	if v.Error != "" || v.Inodes > 1 {
+		return fsapi.Errorf(fsapi.Busy, "volume %s is in the way, and may have files: see 'strake volume list'", volume)
+	}
+	_, err = client.Call[api.Empty](ctx, h.self, http.MethodPost, "/v1/admin/volumes/delete", api.VolumeDelete{Name: volume, Confirm: volume})
 	return volumes.IgnoreNotExist(err)
 }
 
 // Run deletes the volumes of deleted and half-made buckets when they hold nothing any more, until ctx ends.
 func (h *Buckets) Run(ctx context.Context) error {
 	for h.admin.config.Group == 0 && clock.Sleep(ctx, h.clock, reapInterval) == nil {
-		if err := h.reap(ctx, h.clock.Now()); err != nil && ctx.Err() == nil {
+		if err := h.Reap(ctx, h.clock.Now()); err != nil && ctx.Err() == nil {
 			h.log.Warn("cannot delete the volume of a deleted bucket; retrying", "err", err)
 		}
 	}
 	return nil
 }
 
-// reap is one pass of Run at the time now.
-func (h *Buckets) reap(ctx context.Context, now time.Time) (err error) {
+// Reap is one pass of Run at the time now.
+func (h *Buckets) Reap(ctx context.Context, now time.Time) (err error) {
 	for _, e := range h.admin.volumes.Entries() {
 		if !strings.HasPrefix(e.Name, deletedPrefix) && !strings.HasPrefix(e.Name, route.NewBucketPrefix) {
 			continue
