@@ -102,7 +102,7 @@ func TestWritesSpread(t *testing.T) {
 		}
 		return g.Load.CallsPerSecond > 0 && strings.HasPrefix(g.Load.Busiest, "far.")
 	})
-	if out, _ := c.try(gateway, "status"); strings.Contains(out, "is the limit") {
+	if out, _ := c.try(c.leader(), "status"); strings.Contains(out, "is the limit") || strings.Contains(out, "only group 1 has it") {
 		t.Errorf("status says:\n%s", out)
 	}
 

@@ -108,6 +108,7 @@ func (a *Admin) Endpoints() []rest.Endpoint {
 		rest.JSON("POST", "/v1/admin/config", rest.RoleAdmin, "Change shared settings on all nodes; refused if a node cannot honour them.", a.ns.settings.change),
 		rest.JSON("GET", "/v1/cluster", rest.RoleRead, "The nodes of the cluster and their state; 404 where there is none.", a.show).ChecksOwnVolumes().AllowConfined(),
 		rest.JSON("GET", peer.StoreStatusPath, rest.RoleRead, "The status of the server. Any node of a cluster can be asked: the health is that of the whole store.", a.o.Status),
+		rest.JSON("GET", StatusPath, rest.RoleRead, "Between groups: the status of the leader, whichever node is asked.", a.o.Status),
 		rest.JSON("GET", "/v1/cluster/check", rest.RoleRead, "What the next failure would cost: of each node, and of each rack and site.", a.check),
 		rest.JSON("POST", "/v1/cluster/init", rest.RoleAdmin, "Make a cluster, with this server as its first node.", a.create),
 		rest.JSON("POST", "/v1/cluster/invite", rest.RoleAdmin, "Make an invite, with which one machine can join; it is shown once.", a.invite),
@@ -350,3 +351,7 @@ func (a *Admin) onlyOnNode(ctx context.Context, drives []fsapi.DriveID) func(fun
 		})
 	}
 }
+
+// StatusPath is peer.StoreStatusPath, except that other nodes pass the request on. So the answer has the drives
+// and figures of the whole store.
+const StatusPath = "/v1/cluster/leader-status"
