@@ -2,10 +2,13 @@ package groups
 
 import (
 	"bytes"
+	"context"
 	"crypto/rand"
+	"errors"
 	"fmt"
 	"io"
 	"net"
+	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
@@ -14,7 +17,9 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
+	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 
+	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/test/harness"
 )
@@ -95,6 +100,10 @@ func TestWritesSpread(t *testing.T) {
 		t.Error("the mount still writes after its token was deleted")
 	}
 
+	t.Log("a learner of group 1 reads small objects without a leader")
+	c.run(gateway, "cluster", "learners", gateway.name, "--group", "1")
+	c.readsAlone(gateway, "far", put)
+
 	t.Log("a busy group tells its load, and is no problem")
 	c.awaitGroup("is busy", func(g api.ClusterGroup) bool {
 		for i := range 20 {
@@ -126,4 +135,50 @@ func TestWritesSpread(t *testing.T) {
 	harness.Eventually(t, "n4 is removed", func() error { _, err := c.try(gateway, "cluster", "remove", "n4", "--yes"); return err })
 	c.awaitGroup("has other voters", func(g api.ClusterGroup) bool { return slices.Equal(g.Voters, []string{"n1", "n2", "n3"}) })
 	harness.Eventually(t, "the bucket takes objects", func() error { return put("far", "last", nil) })
+}
+
+// readsAlone waits until a node answers a GET and a listing of a bucket without a leader. It must never see an old version.
+func (c *cluster) readsAlone(n *node, bucket string, put func(bucket, key string, data []byte) error) {
+	door, size := c.s3(n), 5000
+	socket := &http.Client{Transport: &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+		return new(net.Dialer).DialContext(ctx, "unix", client.Socket(n.data))
+	}}}
+	alone := func() (count int) {
+		resp, err := socket.Get("http://node/metrics")
+		c.ok(err)
+		defer resp.Body.Close()
+		text, err := io.ReadAll(resp.Body)
+		c.ok(err)
+		_, rest, _ := strings.Cut(string(text), `strake_follower_reads_total{by="node"}`)
+		_, err = fmt.Sscan(rest, &count)
+		c.ok(err)
+		return count
+	}
+	for i := range 200 { // more than one call lists
+		c.ok(put(bucket, fmt.Sprint("read/", i), nil))
+	}
+	harness.Eventually(c, n.name+" reads alone", func() error {
+		size++
+		data := bytes.Repeat([]byte{byte(size)}, size)
+		c.ok(put(bucket, "read/last", data))
+		before := alone()
+		o, err := door.GetObject(c.Context(), &s3.GetObjectInput{Bucket: &bucket, Key: aws.String("read/last")})
+		c.ok(err)
+		defer o.Body.Close()
+		if got, err := io.ReadAll(o.Body); err != nil || !bytes.Equal(got, data) {
+			c.Fatalf("the object has %d bytes, want %d: %v", len(got), size, err)
+		}
+		list, err := door.ListObjectsV2(c.Context(), &s3.ListObjectsV2Input{Bucket: &bucket, Prefix: aws.String("read/")})
+		c.ok(err)
+		if all := list.Contents; len(all) != 201 || *all[200].Size != int64(size) || *all[200].ETag != *o.ETag {
+			c.Fatalf("%d keys are listed, the last as %+v", len(all), all[len(all)-1])
+		}
+		if _, err := door.HeadObject(c.Context(), &s3.HeadObjectInput{Bucket: &bucket, Key: aws.String("read/none")}); !errors.As(err, new(*types.NotFound)) {
+			c.Fatalf("a missing key: %v", err)
+		}
+		if got := alone() - before; got < 3 {
+			return fmt.Errorf("only %d of 3 requests", got)
+		}
+		return nil
+	})
 }

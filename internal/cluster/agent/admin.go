@@ -41,6 +41,7 @@ func (l *Agent) endpoints() []rest.Endpoint {
 		rest.Raw[api.Empty]("POST", "/v1/cluster/{path...}", rest.RoleAdmin, summary, nil).Refused(l.errNotLeader()),
 	}
 	return append(own,
+		rest.Upgrade(followerPath, rest.RoleAdmin, "The reads of this node's doors in a further group.", api.SessionProtocol, l.serveFollower),
 		rest.Upgrade(mount.SessionPath(false), rest.RoleWrite, "The connections of a mount on this machine, to the leader.", api.SessionProtocol, l.serveMount(false)),
 		rest.Upgrade(mount.SessionPath(true), rest.RoleRead, "The same for a mount that only reads.", api.SessionProtocol, l.serveMount(true)))
 }
@@ -237,7 +238,7 @@ func (l *Agent) metrics() http.Handler {
 		if at := l.heartbeatTime(); !at.IsZero() {
 			out = append(out, telemetry.Gauge("home_called_timestamp_seconds", "When the last heartbeat of the leader arrived.", telemetry.UnixSeconds(at)))
 		}
-		if served, forwarded := l.Reads.Counts(); l.replica != nil {
+		if served, forwarded := l.Reads.Counts(); l.Trusted() {
 			const help = "GET and HEAD requests, by whether this node's copy of the metadata answered them alone."
 			out = append(out, telemetry.Counter("follower_reads_total", help, served, "by", "node"), telemetry.Counter("follower_reads_total", help, forwarded, "by", "leader"))
 		}

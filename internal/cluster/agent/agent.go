@@ -120,7 +120,7 @@ func New(cfg config.Config, log *slog.Logger) (*Agent, error) {
 		l.replica = newReplica(&l.Node, m, book, l.restart)
 	}
 	l.direct = newDirectIO(l)
-	l.Reads = follower.NewReads(l.direct, l.Log)
+	l.Reads = follower.NewReads(l.direct, l.dialPart, l.Log)
 	l.search = newAddressSearch(l)
 	l.proxy = forward.NewProxy(forward.ProxyOptions{
 		Config: l.Settings.Live, Log: log, Member: m, Leader: l.leaderAddress, Fallback: func(c net.Conn) bool { return l.waiting.Pass(c) },
@@ -173,6 +173,7 @@ func (l *Agent) Run(ctx context.Context, again <-chan struct{}, out io.Writer, l
 		o.Admit, o.Services = l.replica.book.Admit, append(o.Services, l.replica.links.Service())
 	}
 	l.OnClose(l.direct.close)
+	defer l.Reads.Close()
 	o.Services = append(o.Services, l.tasks.service())
 	defer l.Config.Share.Follow(func() { l.direct.staged.Resize(l.Config.MemorySizes().Dirty) })()
 	l.server = member.NewServer(o)

@@ -3,6 +3,7 @@ package agent
 import (
 	"context"
 	"maps"
+	"net"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -10,12 +11,28 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/cluster/follower"
 	"github.com/strakefs/strake/internal/cluster/peer"
+	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
 	"github.com/strakefs/strake/internal/vfs/local"
 )
+
+// followerPath is where a node's part in a further group answers follower reads, on its administration socket.
+const followerPath = "/v1/remote/follower"
+
+// dialPart is follower.DialPart.
+func (l *Agent) dialPart(ctx context.Context, group uint32) (net.Conn, error) {
+	return client.Dial("", "", l.Dir.Group(group).Path).Upgrade(ctx, followerPath, api.SessionProtocol)
+}
+
+// serveFollower is the other end of dialPart.
+func (l *Agent) serveFollower(_ context.Context, conn net.Conn) error {
+	go func() { _ = l.Reads.Serve(l.proxy.Context(), conn, l.direct.pool) }() // the doors ask the leader instead
+	return nil
+}
 
 var _ follower.Replica = (*directIO)(nil)
 
@@ -26,6 +43,20 @@ func (x *directIO) Following() bool {
 	}
 	leader := x.replica.leader()
 	return leader != 0 && leader != x.member.NodeID
+}
+
+// VolumeID implements follower.Replica.
+func (x *directIO) VolumeID(ctx context.Context, name string) (fsapi.VolumeID, error) {
+	s, err := x.store(ctx, anyGeneration)
+	if err != nil {
+		return 0, err
+	}
+	m, err := s.index.open(ctx)
+	if err != nil {
+		return 0, err
+	}
+	v, err := m.VolumeByName(ctx, name)
+	return v.ID, err
 }
 
 // Barrier implements follower.Replica.

@@ -17,6 +17,8 @@ import (
 type Replica interface {
 	// Following reports, without blocking, whether the node has a copy and does not lead.
 	Following() bool
+	// VolumeID looks a volume up in the copy, as it is now.
+	VolumeID(ctx context.Context, name string) (fsapi.VolumeID, error)
 	// Barrier returns when the copy has every change that was acknowledged before the call, except those of State.Dirty.
 	Barrier(ctx context.Context, volumes []fsapi.VolumeID) (*State, error)
 }

@@ -22,6 +22,8 @@ const roundTrip = time.Millisecond
 
 func (*slowReplica) Following() bool { return true }
 
+func (*slowReplica) VolumeID(context.Context, string) (fsapi.VolumeID, error) { return 1, nil }
+
 func (r *slowReplica) Barrier(ctx context.Context, _ []fsapi.VolumeID) (*State, error) {
 	s := new(State)
 	r.mu.Lock()
@@ -38,7 +40,7 @@ func (r *slowReplica) Barrier(ctx context.Context, _ []fsapi.VolumeID) (*State, 
 
 func newBarriers() (*slowReplica, *barriers) {
 	r := &slowReplica{sent: map[*State]time.Time{}}
-	return r, &NewReads(r, slog.New(slog.DiscardHandler)).barriers
+	return r, &NewReads(r, nil, slog.New(slog.DiscardHandler)).barriers
 }
 
 func TestRequestsShareOnlyLaterBarriers(t *testing.T) {

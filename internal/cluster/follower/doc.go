@@ -12,8 +12,10 @@
 //  3. The request pins the metadata, and reads it through a read-only local.FS of its own. So there is no cache to
 //     invalidate, and a node without readers does no work.
 //
-// A call goes to the leader if it meets a dirty inode or fails for a reason that may be this node's, and so do all later
-// calls of that request: it never goes back in time. Files above maxFileBytes are opened at the leader, too, which keeps
+// A call goes to the leader if it meets a dirty inode or fails for a reason that may be this node's, and so do the
+// request's later calls on that volume: it never goes back in time. Files above maxFileBytes are opened at the leader, too, which keeps
 // their content for a slow reader (D4, D23). Without a barrier everything goes to the leader, so a node that is cut off
 // answers nothing.
+//
+// The metadata of a further group is in another process of the node, which does these steps: see part.go and serve.go.
 package follower

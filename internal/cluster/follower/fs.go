@@ -4,16 +4,16 @@ import (
 	"context"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/vfs"
 	"github.com/strakefs/strake/internal/vfs/ondemand"
 )
 
-// FS is a volume at the leader, except for the reads of a request that Reads.Begin has started. Safe for concurrent use.
+// FS is a volume at the leader, except for the common reads of a request that Reads.Begin has started.
+// Safe for concurrent use.
 type FS struct {
 	*ondemand.FS
-	// Volume returns the number of the volume in this node's copy of the metadata; 0: the copy does not have it.
-	Volume func() fsapi.VolumeID
+	// Location returns where the volume is now.
+	Location func() Location
 }
 
 var (
@@ -21,138 +21,111 @@ var (
 	_ vfs.Combiner = (*FS)(nil)
 )
 
-// view returns the view for a call on an inode, or nil if the leader must answer.
-func (fs *FS) view(ctx context.Context, ino fsapi.Ino) *view {
-	if v := viewOf(ctx, fs.Volume()); v != nil && v.accepts(nil, ino) {
-		return v
-	}
-	return nil
-}
-
-// read makes a call that depends on one inode.
-func read[T any](ctx context.Context, fs *FS, ino fsapi.Ino, call func(vfs.FS) (T, error)) (T, error) {
-	if v := fs.view(ctx, ino); v != nil {
-		if out, err := call(v.fs); v.accepts(err) {
-			return out, err
-		}
-	}
-	return call(fs.FS)
-}
+func (fs *FS) view(ctx context.Context) *view { return viewOf(ctx, fs.Location()) }
 
 // Lookup implements vfs.FS.
-func (fs *FS) Lookup(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string) (fsapi.Attr, error) {
-	a, _, err := fs.LookupXattrs(ctx, c, dir, name, nil)
-	return a, err
+func (fs *FS) Lookup(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string) (a fsapi.Attr, err error) {
+	if ok, err := fs.view(ctx).try(func(s source) (err error) { a, _, err = s.lookup(ctx, c, dir, name, nil); return err }); ok {
+		return a, err
+	}
+	return fs.FS.Lookup(ctx, c, dir, name)
 }
 
 // LookupXattrs implements vfs.Combiner.
-func (fs *FS) LookupXattrs(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string, xattrs []string) (fsapi.Attr, vfs.Xattrs, error) {
-	if v := fs.view(ctx, dir); v != nil {
-		if a, err := v.fs.Lookup(ctx, c, dir, name); err != nil && v.accepts(err) || err == nil && v.accepts(nil, a.Ino) {
-			return a, vfs.Xattrs{}, err
-		}
-	}
-	if xattrs == nil {
-		a, err := fs.FS.Lookup(ctx, c, dir, name)
-		return a, vfs.Xattrs{}, err
+func (fs *FS) LookupXattrs(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string, xattrs []string) (a fsapi.Attr, x vfs.Xattrs, err error) {
+	if ok, err := fs.view(ctx).try(func(s source) (err error) { a, x, err = s.lookup(ctx, c, dir, name, xattrs); return err }); ok {
+		return a, x, err
 	}
 	return fs.FS.LookupXattrs(ctx, c, dir, name, xattrs)
 }
 
 // Getattr implements vfs.FS.
-func (fs *FS) Getattr(ctx context.Context, ino fsapi.Ino) (fsapi.Attr, error) {
-	return read(ctx, fs, ino, func(at vfs.FS) (fsapi.Attr, error) { return at.Getattr(ctx, ino) })
+func (fs *FS) Getattr(ctx context.Context, ino fsapi.Ino) (a fsapi.Attr, err error) {
+	if ok, err := fs.view(ctx).try(func(s source) (err error) { a, err = s.getattr(ctx, ino); return err }); ok {
+		return a, err
+	}
+	return fs.FS.Getattr(ctx, ino)
+}
+
+// Getxattr implements vfs.FS.
+func (fs *FS) Getxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name string) (value []byte, err error) {
+	if ok, err := fs.view(ctx).try(func(s source) (err error) { value, err = s.getxattr(ctx, c, ino, name); return err }); ok {
+		return value, err
+	}
+	return fs.FS.Getxattr(ctx, c, ino, name)
 }
 
 // Access implements vfs.FS.
 func (fs *FS) Access(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, want uint32) error {
-	_, err := read(ctx, fs, ino, func(at vfs.FS) (struct{}, error) { return struct{}{}, at.Access(ctx, c, ino, want) })
-	return err
-}
-
-// Readlink implements vfs.FS.
-func (fs *FS) Readlink(ctx context.Context, ino fsapi.Ino) (string, error) {
-	return read(ctx, fs, ino, func(at vfs.FS) (string, error) { return at.Readlink(ctx, ino) })
-}
-
-// Getxattr implements vfs.FS.
-func (fs *FS) Getxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name string) ([]byte, error) {
-	return read(ctx, fs, ino, func(at vfs.FS) ([]byte, error) { return at.Getxattr(ctx, c, ino, name) })
-}
-
-// Listxattr implements vfs.FS.
-func (fs *FS) Listxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) ([]string, error) {
-	return read(ctx, fs, ino, func(at vfs.FS) ([]string, error) { return at.Listxattr(ctx, c, ino) })
-}
-
-// HardLinks implements vfs.LinkLister.
-func (fs *FS) HardLinks(ctx context.Context, ino fsapi.Ino) ([]vfs.HardLink, error) {
-	if v := fs.view(ctx, ino); v != nil {
-		if list, err := v.fs.HardLinks(ctx, ino); v.accepts(err) {
-			return list, err
-		}
+	if ok, err := fs.view(ctx).try(func(s source) error { return s.access(ctx, c, ino, want) }); ok {
+		return err
 	}
+	return fs.FS.Access(ctx, c, ino, want)
+}
+
+// Readlink implements vfs.FS, at the leader.
+func (fs *FS) Readlink(ctx context.Context, ino fsapi.Ino) (string, error) {
+	fs.view(ctx).leave()
+	return fs.FS.Readlink(ctx, ino)
+}
+
+// Listxattr implements vfs.FS, at the leader.
+func (fs *FS) Listxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) ([]string, error) {
+	fs.view(ctx).leave()
+	return fs.FS.Listxattr(ctx, c, ino)
+}
+
+// HardLinks implements vfs.LinkLister, at the leader.
+func (fs *FS) HardLinks(ctx context.Context, ino fsapi.Ino) ([]vfs.HardLink, error) {
+	fs.view(ctx).leave()
 	return fs.FS.HardLinks(ctx, ino)
 }
 
 // Parent implements vfs.FS.
 func (fs *FS) Parent(ctx context.Context, ino fsapi.Ino) (fsapi.Ino, string, error) {
-	link, err := read(ctx, fs, ino, func(at vfs.FS) (l vfs.HardLink, err error) {
-		l.Dir, l.Name, err = at.Parent(ctx, ino)
-		return l, err
-	})
-	return link.Dir, link.Name, err
+	var l vfs.HardLink
+	if ok, err := fs.view(ctx).try(func(s source) (err error) { l, err = s.parent(ctx, ino); return err }); ok {
+		return l.Dir, l.Name, err
+	}
+	return fs.FS.Parent(ctx, ino)
 }
-
-// maxFileBytes is the size of the largest file that is opened here. Doors read that much before they begin to answer.
-const maxFileBytes = 1 << 20
 
 // Open implements vfs.FS.
 func (fs *FS) Open(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags) (vfs.File, error) {
-	if f := fs.openHere(ctx, c, ino, flags); f != nil {
-		return f, nil
+	if flags&^(vfs.OpenScan|vfs.OpenNoAtime) != vfs.OpenRead|vfs.OpenStable {
+		fs.view(ctx).leave()
+	} else if f, _, ok, err := fs.open(ctx, c, ino, flags, nil, 0); ok {
+		return f, err
 	}
 	return fs.FS.Open(ctx, c, ino, flags)
 }
 
 // OpenAndRead implements vfs.Combiner.
 func (fs *FS) OpenAndRead(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, p []byte, off int64) (vfs.File, int, error) {
-	if f := fs.openHere(ctx, c, ino, vfs.OpenRead|vfs.OpenStable); f != nil {
-		return f, 0, nil
+	if f, n, ok, err := fs.open(ctx, c, ino, vfs.OpenRead|vfs.OpenStable, p, off); ok {
+		return f, n, err
 	}
 	return fs.FS.OpenAndRead(ctx, c, ino, p, off)
 }
 
-// openHere returns a stable handle of a small file, or nil if the leader must open it. Only the leader stores access
-// times, so it also opens the files whose policy asks for exact ones.
-func (fs *FS) openHere(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags) vfs.File {
-	v := fs.view(ctx, ino)
-	if v == nil {
-		return nil
+// open opens a file without the leader, and reads into p. ok is false if that is not possible.
+func (fs *FS) open(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags, p []byte, off int64) (_ vfs.File, n int, ok bool, err error) {
+	v := fs.view(ctx)
+	var a fsapi.Attr
+	if ok, err = v.try(func(s source) (err error) { a, n, err = s.readFile(ctx, c, ino, flags, p, off); return err }); !ok || err != nil {
+		return nil, 0, ok, err
 	}
-	a, err := v.fs.Getattr(ctx, ino)
-	if err == nil && a.Size <= maxFileBytes && flags&^(vfs.OpenScan|vfs.OpenNoAtime) == vfs.OpenRead|vfs.OpenStable {
-		if _, p, err := v.fs.EffectivePolicy(ctx, ino); err == nil && p.Atime != policy.StrictAtime {
-			if f, err := v.fs.Open(ctx, c, ino, flags); err == nil {
-				return &file{File: f, view: v, attr: a, reopen: func(ctx context.Context) (vfs.File, error) { return fs.FS.Open(ctx, c, ino, flags) }}
-			}
-		}
-	}
-	v.request.atLeader.Store(true)
-	return nil
+	return &file{view: v, leader: fs.FS, cred: *c, flags: flags, attr: a}, n, true, nil
 }
 
 // OpenDir implements vfs.FS.
 func (fs *FS) OpenDir(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) (vfs.Dir, error) {
-	reopen := func(ctx context.Context) (vfs.Dir, error) { return fs.FS.OpenDir(ctx, c, ino) }
-	if v := fs.view(ctx, ino); v != nil {
-		d, err := v.fs.OpenDir(ctx, c, ino)
-		if err == nil {
-			return &dir{Dir: d, view: v, reopen: reopen}, nil
-		}
-		if v.accepts(err) {
-			return nil, err
-		}
+	v := fs.view(ctx)
+	switch ok, err := v.try(func(s source) error { return s.readNames(ctx, c, ino, "", "", nil) }); {
+	case !ok:
+		return fs.FS.OpenDir(ctx, c, ino)
+	case err != nil:
+		return nil, err
 	}
-	return reopen(ctx)
+	return &dir{view: v, leader: fs.FS, cred: *c, ino: ino}, nil
 }

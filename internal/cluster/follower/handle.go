@@ -9,47 +9,68 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// file is a stable handle of a view. If the view cannot read it, the same content is read at the leader.
+// file is a stable handle of a view. What the view cannot do is done with the same content at the leader.
 type file struct {
-	vfs.File
 	view   *view
+	leader vfs.FS
+	cred   fsapi.Cred
+	flags  vfs.OpenFlags
 	attr   fsapi.Attr
-	reopen func(context.Context) (vfs.File, error)
 
 	mu     sync.Mutex
 	remote vfs.File // guarded by mu
 }
 
-// ReadAt implements vfs.File.
-func (f *file) ReadAt(ctx context.Context, p []byte, off int64) (int, error) {
-	return readFile(ctx, f, func(at vfs.File) (int, error) { return at.ReadAt(ctx, p, off) })
-}
+var errReadOnlyHandle = fsapi.Errorf(fsapi.BadHandle, "the handle is open for reading only")
 
-// Seek implements vfs.File.
-func (f *file) Seek(ctx context.Context, off int64, hole bool) (int64, error) {
-	return readFile(ctx, f, func(at vfs.File) (int64, error) { return at.Seek(ctx, off, hole) })
-}
+func (f *file) Ino() fsapi.Ino                                              { return f.attr.Ino }
+func (f *file) Attr(context.Context) (fsapi.Attr, error)                    { return f.attr, nil }
+func (f *file) Flush(context.Context, vfs.LockOwner) error                  { return nil }
+func (f *file) Sync(context.Context, bool) error                            { return nil }
+func (f *file) WriteAt(context.Context, []byte, int64) (int, error)         { return 0, errReadOnlyHandle }
+func (f *file) Truncate(context.Context, int64) error                       { return errReadOnlyHandle }
+func (f *file) Allocate(context.Context, vfs.AllocMode, int64, int64) error { return errReadOnlyHandle }
+func (f *file) SetLock(context.Context, vfs.Lock, bool) error               { return errReadOnlyHandle }
 
-func readFile[T any](ctx context.Context, f *file, call func(vfs.File) (T, error)) (out T, err error) {
-	if out, err = call(f.File); err == nil {
-		return out, nil
+func (f *file) ReadAt(ctx context.Context, p []byte, off int64) (n int, err error) {
+	if ok, err := f.view.try(func(s source) (err error) {
+		_, n, err = s.readFile(ctx, &f.cred, f.attr.Ino, f.flags, p, off)
+		return err
+	}); ok {
+		return n, err
 	}
-	f.view.request.atLeader.Store(true)
-	remote, err := f.atLeader(ctx)
+	return atLeader(ctx, f, func(r vfs.File) (int, error) { return r.ReadAt(ctx, p, off) })
+}
+
+func (f *file) Seek(ctx context.Context, off int64, hole bool) (int64, error) {
+	return atLeader(ctx, f, func(r vfs.File) (int64, error) { return r.Seek(ctx, off, hole) })
+}
+
+func (f *file) CopyRange(ctx context.Context, off int64, dst vfs.File, dstOff, n int64) (int64, error) {
+	return atLeader(ctx, f, func(r vfs.File) (int64, error) { return r.CopyRange(ctx, off, dst, dstOff, n) })
+}
+
+func (f *file) GetLock(ctx context.Context, l vfs.Lock) (vfs.Lock, error) {
+	return atLeader(ctx, f, func(r vfs.File) (vfs.Lock, error) { return r.GetLock(ctx, l) })
+}
+
+// atLeader makes a call with the leader's handle. It returns vfs.ErrChanged if the file has been replaced.
+func atLeader[T any](ctx context.Context, f *file, call func(vfs.File) (T, error)) (out T, err error) {
+	f.view.leave()
+	f.mu.Lock()
+	if f.remote == nil {
+		f.remote, err = f.reopen(ctx)
+	}
+	remote := f.remote
+	f.mu.Unlock()
 	if err != nil {
 		return out, err
 	}
 	return call(remote)
 }
 
-// atLeader returns the leader's handle. It returns vfs.ErrChanged if the file has been replaced.
-func (f *file) atLeader(ctx context.Context) (vfs.File, error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if f.remote != nil {
-		return f.remote, nil
-	}
-	remote, err := f.reopen(ctx)
+func (f *file) reopen(ctx context.Context) (vfs.File, error) {
+	remote, err := f.leader.Open(ctx, &f.cred, f.attr.Ino, f.flags)
 	if errors.Is(err, fsapi.Stale) {
 		err = vfs.ErrChanged
 	}
@@ -64,76 +85,86 @@ func (f *file) atLeader(ctx context.Context) (vfs.File, error) {
 		_ = remote.Close() // it was not used
 		return nil, err
 	}
-	f.remote = remote
 	return remote, nil
 }
 
-// Close implements vfs.File.
 func (f *file) Close() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.remote != nil {
-		return errors.Join(f.remote.Close(), f.File.Close())
+	if f.remote == nil {
+		return nil
 	}
-	return f.File.Close()
+	return f.remote.Close()
 }
 
-// dir is a directory of a view. From the first dirty entry on, the leader lists it.
+// dir is a directory of a view. The leader lists what the view cannot, from the entry on at which that stopped.
 type dir struct {
-	vfs.Dir
-	view   *view // nil: Dir is the leader's
-	reopen func(context.Context) (vfs.Dir, error)
+	view   *view
+	leader vfs.FS
+	cred   fsapi.Cred
+	ino    fsapi.Ino
+	remote vfs.Dir
 }
 
-// Read implements vfs.Dir.
-func (d *dir) Read(ctx context.Context, cookie uint64, attrs bool, fn func(fsapi.Dirent) bool) error {
-	return d.list(ctx, func(accept func(*fsapi.Dirent) bool) error {
-		return d.Dir.Read(ctx, cookie, attrs, func(e fsapi.Dirent) bool {
-			if attrs && !accept(&e) {
-				return false
-			}
-			cookie = e.Cookie
-			return fn(e)
-		})
-	})
-}
-
-// ReadNames implements vfs.Dir.
 func (d *dir) ReadNames(ctx context.Context, after, xattr string, fn func(fsapi.Dirent, []byte) bool) error {
-	return d.list(ctx, func(accept func(*fsapi.Dirent) bool) error {
-		return d.Dir.ReadNames(ctx, after, xattr, func(e fsapi.Dirent, value []byte) bool {
-			if !accept(&e) {
-				return false
-			}
+	ok, err := d.view.try(func(s source) error {
+		return s.readNames(ctx, &d.cred, d.ino, after, xattr, func(e fsapi.Dirent, value []byte) bool {
 			after = e.Name
 			return fn(e, value)
 		})
 	})
+	if ok {
+		return err
+	}
+	return d.atLeader(ctx, func() error { return d.remote.ReadNames(ctx, after, xattr, fn) })
 }
 
-// list calls resume, which goes on after the last entry that it has passed on: first here, and if needed at the leader.
-func (d *dir) list(ctx context.Context, resume func(accept func(*fsapi.Dirent) bool) error) error {
-	if v := d.view; v != nil {
-		if v.request.isLocal() {
-			clean := true
-			err := resume(func(e *fsapi.Dirent) bool {
-				clean = v.accepts(nil, e.Ino)
-				return clean
-			})
-			if err == nil && clean {
-				return nil
-			}
+// Read lists only from the start without the leader, whose cache finds the name of a cookie without a search.
+func (d *dir) Read(ctx context.Context, cookie uint64, attrs bool, fn func(fsapi.Dirent) bool) error {
+	ok, err := d.view.try(func(s source) error {
+		p, here := s.(*pinned)
+		if !here || cookie > vfs.AfterDots {
+			return errAskLeader
 		}
-		v.request.atLeader.Store(true)
-		remote, err := d.reopen(ctx)
-		if errors.Is(err, fsapi.Stale) { // removed while it was open: empty
+		return p.list(ctx, &d.cred, d.ino, func(h vfs.Dir, clean func(fsapi.Ino) bool) error {
+			return h.Read(ctx, cookie, attrs, func(e fsapi.Dirent) bool {
+				if !clean(e.Ino) {
+					return false
+				}
+				cookie = e.Cookie
+				return fn(e)
+			})
+		})
+	})
+	if ok {
+		return err
+	}
+	return d.atLeader(ctx, func() error { return d.remote.Read(ctx, cookie, attrs, fn) })
+}
+
+func (d *dir) Sync(ctx context.Context) error {
+	return d.atLeader(ctx, func() error { return d.remote.Sync(ctx) })
+}
+
+// atLeader opens d.remote for a call. A directory that was removed meanwhile is empty.
+func (d *dir) atLeader(ctx context.Context, call func() error) error {
+	d.view.leave()
+	if d.remote == nil {
+		remote, err := d.leader.OpenDir(ctx, &d.cred, d.ino)
+		if errors.Is(err, fsapi.Stale) {
 			return nil
 		}
 		if err != nil {
 			return err
 		}
-		_ = d.Dir.Close() // it was only read
-		d.Dir, d.view = remote, nil
+		d.remote = remote
 	}
-	return resume(func(*fsapi.Dirent) bool { return true })
+	return call()
+}
+
+func (d *dir) Close() error {
+	if d.remote == nil {
+		return nil
+	}
+	return d.remote.Close()
 }

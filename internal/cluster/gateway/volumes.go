@@ -73,7 +73,7 @@ func (vs *Volumes) update(list []volume) {
 			v = &nodeVolume{vs: vs}
 			v.fs = ondemand.New(ondemand.Options{Open: v.open, Timeout: forward.LeaderWait, Patient: vs.n.o.Patient})
 			// A download must not go on from caches while the node misses revocations.
-			v.served = trace.Wrap(&follower.FS{FS: v.fs, Volume: v.replicated}, vs.trace).Confirming(vs.confirm)
+			v.served = trace.Wrap(&follower.FS{FS: v.fs, Location: v.location}, vs.trace).Confirming(vs.confirm)
 		}
 		v.now.Store(now)
 		vs.byName[string(now.Name)] = v
@@ -235,12 +235,10 @@ func (vs *Volumes) close() {
 
 func (v *nodeVolume) name() string { return string(v.now.Load().Name) }
 
-// replicated is follower.FS.Volume. Other groups keep their metadata in processes of their own.
-func (v *nodeVolume) replicated() fsapi.VolumeID {
-	if now := v.now.Load(); now.Group == 0 {
-		return now.Numbers[0]
-	}
-	return 0
+// location is follower.FS.Location.
+func (v *nodeVolume) location() follower.Location {
+	now := v.now.Load()
+	return follower.Location{Group: now.Group, Volume: now.Numbers[0], Name: now.There}
 }
 
 func (v *nodeVolume) close(why error) {

@@ -1,0 +1,134 @@
+package follower
+
+import (
+	"context"
+	"errors"
+
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/policy"
+	"github.com/strakefs/strake/internal/vfs"
+	"github.com/strakefs/strake/internal/vfs/local"
+)
+
+// source reads one volume as of one moment, and keeps nothing open. After an error that is no verdict, ask the leader.
+type source interface {
+	lookup(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string, xattrs []string) (fsapi.Attr, vfs.Xattrs, error)
+	getattr(ctx context.Context, ino fsapi.Ino) (fsapi.Attr, error)
+	getxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name string) ([]byte, error)
+	access(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, want uint32) error
+	parent(ctx context.Context, ino fsapi.Ino) (vfs.HardLink, error)
+	// readFile opens a file, fills p from off, and closes it.
+	readFile(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags, p []byte, off int64) (fsapi.Attr, int, error)
+	// readNames opens a directory, calls vfs.Dir.ReadNames unless fn is nil, and closes it.
+	readNames(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, after, xattr string, fn func(fsapi.Dirent, []byte) bool) error
+}
+
+var errAskLeader = fsapi.Errorf(fsapi.Busy, "only the leader can answer this")
+
+// isVerdict reports whether an error follows from the metadata, so that the leader would return it, too.
+func isVerdict(err error) bool {
+	kind := fsapi.KindOf(err)
+	return kind == fsapi.NotExist || kind == fsapi.NoAttr || kind == fsapi.Access || kind == fsapi.NotDir
+}
+
+// pinned is a source on the pinned metadata of this process.
+type pinned struct {
+	fs    *local.FS
+	dirty local.InoRanges
+}
+
+func (p *pinned) isDirty(ino fsapi.Ino) bool {
+	return ino >= fsapi.FirstVirtualIno || p.dirty.Contains(ino)
+}
+
+func (p *pinned) lookup(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string, _ []string) (a fsapi.Attr, x vfs.Xattrs, err error) {
+	if p.isDirty(dir) {
+		return a, x, errAskLeader
+	}
+	if a, err = p.fs.Lookup(ctx, c, dir, name); err == nil && p.isDirty(a.Ino) {
+		err = errAskLeader
+	}
+	return a, x, err
+}
+
+func (p *pinned) getattr(ctx context.Context, ino fsapi.Ino) (fsapi.Attr, error) {
+	if p.isDirty(ino) {
+		return fsapi.Attr{}, errAskLeader
+	}
+	return p.fs.Getattr(ctx, ino)
+}
+
+func (p *pinned) getxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name string) ([]byte, error) {
+	if p.isDirty(ino) {
+		return nil, errAskLeader
+	}
+	return p.fs.Getxattr(ctx, c, ino, name)
+}
+
+func (p *pinned) access(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, want uint32) error {
+	if p.isDirty(ino) {
+		return errAskLeader
+	}
+	return p.fs.Access(ctx, c, ino, want)
+}
+
+func (p *pinned) parent(ctx context.Context, ino fsapi.Ino) (l vfs.HardLink, err error) {
+	if p.isDirty(ino) {
+		return l, errAskLeader
+	}
+	l.Dir, l.Name, err = p.fs.Parent(ctx, ino)
+	return l, err
+}
+
+// maxFileBytes is the size of the largest file that is read without the leader. Doors read that much before they begin
+// to answer.
+const maxFileBytes = 1 << 20
+
+// readFile refuses the files whose policy asks for exact access times, which only the leader can store.
+func (p *pinned) readFile(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags, into []byte, off int64) (a fsapi.Attr, n int, err error) {
+	if a, err = p.getattr(ctx, ino); err != nil || a.Size > maxFileBytes {
+		return a, 0, errAskLeader
+	}
+	if _, holds, err := p.fs.EffectivePolicy(ctx, ino); err != nil || holds.Atime == policy.StrictAtime {
+		return a, 0, errAskLeader
+	}
+	f, err := p.fs.Open(ctx, c, ino, flags)
+	if err != nil {
+		return a, 0, err
+	}
+	n, err = f.ReadAt(ctx, into, off)
+	if errors.Join(err, f.Close()) != nil { // a missing chunk is no verdict
+		return a, 0, errAskLeader
+	}
+	return a, n, nil
+}
+
+func (p *pinned) readNames(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, after, xattr string, fn func(fsapi.Dirent, []byte) bool) error {
+	return p.list(ctx, c, ino, func(d vfs.Dir, clean func(fsapi.Ino) bool) error {
+		if fn == nil {
+			return nil
+		}
+		return d.ReadNames(ctx, after, xattr, func(e fsapi.Dirent, value []byte) bool { return clean(e.Ino) && fn(e, value) })
+	})
+}
+
+// list opens a directory for read, which must stop at the first entry that is not clean.
+func (p *pinned) list(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, read func(d vfs.Dir, clean func(fsapi.Ino) bool) error) error {
+	if p.isDirty(ino) {
+		return errAskLeader
+	}
+	d, err := p.fs.OpenDir(ctx, c, ino)
+	if err != nil {
+		return err
+	}
+	defer d.Close()
+	dirty := false
+	err = read(d, func(ino fsapi.Ino) bool {
+		dirty = p.isDirty(ino)
+		return !dirty
+	})
+	if err != nil || dirty {
+		return errAskLeader
+	}
+	return nil
+}
