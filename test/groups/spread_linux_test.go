@@ -101,7 +101,15 @@ func TestWritesSpread(t *testing.T) {
 	}
 
 	t.Log("a learner of group 1 reads small objects without a leader")
-	c.run(gateway, "cluster", "learners", gateway.name, "--group", "1")
+	c.run(gateway, "cluster", "learners", gateway.name)
+	harness.Eventually(t, "the gateway follows both groups", func() error {
+		for _, group := range []string{"0", "1"} {
+			if out, err := c.try(c.nodes[0], "cluster", "status", "--group", group); !strings.Contains(out, "learner") {
+				return fmt.Errorf("%s: %w", out, err)
+			}
+		}
+		return nil
+	})
 	c.readsAlone(gateway, "far", put)
 
 	t.Log("a busy group tells its load, and is no problem")

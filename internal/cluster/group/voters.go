@@ -159,6 +159,25 @@ func (gs *Groups) syncVoters(ctx context.Context, r *Record, st *State, want []s
 	return changing
 }
 
+// syncLearners makes the learners of the first group learners of a group, unless they vote there. Nothing waits for it.
+func (gs *Groups) syncLearners(ctx context.Context, r *Record, st *State, voters []string) {
+	var want []string
+	differs := false
+	for i := range st.nodes {
+		v := &st.nodes[i]
+		m, err := gs.o.Nodes.Table.ByName(v.Name)
+		learns := err == nil && m.Learner && !v.Voter && !slices.Contains(voters, v.Name)
+		if v.State == api.NodeOnline {
+			if differs = differs || learns != v.Learner; learns {
+				want = append(want, v.Name)
+			}
+		}
+	}
+	if differs {
+		_, _ = call[api.ClusterChanged](ctx, gs, r, "POST", "/v1/cluster/learners", api.ClusterVoters{Names: want}) // the next round tries again
+	}
+}
+
 const trustPath = "/v1/cluster/groups/trust"
 
 // syncRoles makes the full nodes of the first group full nodes of a group. Its founder is none at first, nor is a node
