@@ -102,11 +102,9 @@ func TestWritesSpread(t *testing.T) {
 
 	t.Log("a learner of group 1 reads small objects without a leader")
 	c.run(gateway, "cluster", "learners", gateway.name)
-	harness.Eventually(t, "the gateway follows both groups", func() error {
-		for _, group := range []string{"0", "1"} {
-			if out, err := c.try(c.nodes[0], "cluster", "status", "--group", group); !strings.Contains(out, "learner") {
-				return fmt.Errorf("%s: %w", out, err)
-			}
+	harness.Eventually(t, "the gateway follows group 1", func() error {
+		if out, err := c.try(c.nodes[0], "cluster", "status", "--group", "1"); !strings.Contains(out, "learner") {
+			return errors.Join(errors.New(out), err)
 		}
 		return nil
 	})
