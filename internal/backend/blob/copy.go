@@ -36,8 +36,14 @@ func (pi *partIO) FillCopy(ctx context.Context, seg *fsapi.Segment, spec fsapi.C
 	if err != nil {
 		return none, err
 	}
+	allowed, endTurn := pi.hedger.takeTurn(ctx, drives)
+	defer endTurn()
+	waits := len(allowed) < len(drives)
+	if waits && (len(allowed) == 0 || c.Sharded() && !c.Readable()) { // new shards are of use only together
+		return none, ErrSlowDriveBusy
+	}
 	want := len(slots)
-	slots, drives = matchSlots(seg, c, slots, drives)
+	slots, drives = matchSlots(seg, c, slots, allowed)
 	short := want - len(drives)
 	writers, err := pi.writeParts(ctx, seg, c, slots, drives, false)
 	if err != nil {
@@ -45,6 +51,9 @@ func (pi *partIO) FillCopy(ctx context.Context, seg *fsapi.Segment, spec fsapi.C
 	}
 	added := writtenCopy(spec, writers)
 	err = joinPartErrors(writers)
+	if err == nil && waits {
+		err = ErrSlowDriveBusy
+	}
 	if err == nil && short > 0 {
 		err = fsapi.Errorf(fsapi.NoSpace, "segment %v should have %d more drives of tier %s than can take it", seg.ID, short, spec.Tier)
 	}
@@ -170,7 +179,7 @@ func (pi *partIO) ChooseNewDrive(ctx context.Context, seg *fsapi.Segment, c *fsa
 	others := slices.DeleteFunc(drivesOfCopy(c), func(d fsapi.DriveID) bool { return slices.Contains(avoid, d) })
 	ds, err := pi.o.Drives.Place(ctx, PlacementRequest{
 		Tier: c.Tier, Desired: 1, Min: 1, BytesPerDrive: driveBytes(spec, seg.Size), SameCopy: others, OtherTiers: drivesOnOtherTiers(seg, c.Tier), Avoid: avoid,
-		RoundRobin: len(pi.dispatch.workersFor(ctx)) > 0,
+		RoundRobin: len(pi.dispatch.workersFor(ctx)) > 0, Slow: pi.o.slowDrives(""),
 	})
 	if err != nil {
 		return nil, err

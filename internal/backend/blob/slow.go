@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"math"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/drive"
@@ -54,7 +56,8 @@ const (
 
 // hedger has the timeouts of each drive's reads and writes. Safe for concurrent use.
 type hedger struct {
-	o *Options
+	o         *Options
+	turnTaken atomic.Bool // see TakingTurns
 
 	mu  sync.Mutex
 	all map[laneKey]*hedge.Timeout // guarded by mu
@@ -350,4 +353,39 @@ func (h *hedger) hedgeReads(ctx context.Context, all []segmentSource) {
 			src.hedged = src.hasSpare
 		}
 	}
+}
+
+// ErrSlowDriveBusy is the error of a FillCopy under TakingTurns that has left out a part. Its kind is fsapi.Busy.
+var ErrSlowDriveBusy = fsapi.Errorf(fsapi.Busy, "another copy is being written to a slow drive")
+
+type takingTurnsKey struct{}
+
+// TakingTurns marks calls of FillCopy of which only one at a time writes to slow drives. More would be no quicker, would
+// crowd out the heartbeats on a slow link, and would keep their workers from copies to other drives.
+func TakingTurns(ctx context.Context) context.Context {
+	return context.WithValue(ctx, takingTurnsKey{}, true)
+}
+
+// FreeTurns returns how many more calls under TakingTurns could write to any drive of s now; math.MaxInt if none is slow.
+func FreeTurns(s *Store) int {
+	switch {
+	case len(s.o.slowDrives("")) == 0:
+		return math.MaxInt
+	case s.hedger.turnTaken.Load():
+		return 0
+	}
+	return 1
+}
+
+// takeTurn returns those of the drives that a copy may be written to now. Call end once it is written.
+func (h *hedger) takeTurn(ctx context.Context, drives []drive.Drive) (allowed []drive.Drive, end func()) {
+	if ctx.Value(takingTurnsKey{}) == nil {
+		return drives, func() {}
+	}
+	slow := h.o.slowDrives("")
+	quick := slices.DeleteFunc(slices.Clone(drives), func(d drive.Drive) bool { return slices.Contains(slow, d.Info().ID) })
+	if len(quick) < len(drives) && h.turnTaken.CompareAndSwap(false, true) {
+		return drives, func() { h.turnTaken.Store(false) }
+	}
+	return quick, func() {}
 }

@@ -1,6 +1,7 @@
 package upkeep
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -34,16 +35,19 @@ func (m *copyManager) completeCopiesExcept(ctx context.Context, id fsapi.Segment
 		return ignoreNotExist(err)
 	}
 	var errs []error
+	var waits error // it must not hide a failure
 	for _, spec := range seg.PendingCopies() {
 		if deferred(spec, seg.Size) {
 			continue
 		}
-		if err := m.fillCopy(ctx, &seg, spec); err != nil {
+		if err := m.fillCopy(ctx, &seg, spec); errors.Is(err, blob.ErrSlowDriveBusy) {
+			waits = err
+		} else if err != nil {
 			errs = append(errs, err)
 		}
 	}
-	if len(errs) > 0 {
-		return errors.Join(errs...)
+	if err := cmp.Or(errors.Join(errs...), waits); err != nil {
+		return err
 	}
 	if len(seg.PendingCopies()) > 0 {
 		return nil // a copy was deferred

@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -21,14 +22,15 @@ type pendingQueue struct {
 	maxFresh int
 
 	mu sync.Mutex
-	// All below is guarded by mu. An entry is in flight, noted in tracker, or in one of ready, delayed and held. Those
-	// three may also name entries that have left them.
+	// All below is guarded by mu. An entry is in flight, noted in tracker, or in one of ready, delayed, held and parked.
+	// Those four may also name entries that have left them.
 	entries  map[fsapi.SegmentID]queueEntry
 	inFlight map[fsapi.SegmentID]bool
 	ready    [2][]fsapi.SegmentID     // due, in order: [0] fresh, [1] the others
 	turn     int                      // counts the entries taken from ready
 	delayed  retryHeap                // after a failure
 	held     map[fsapi.SegmentID]bool // due, but waiting for a batch
+	parked   []fsapi.SegmentID        // due, but waiting for their turn at a slow drive, in order
 	retries  uint32                   // calls of RetryNow
 
 	backlog       Backlog
@@ -51,6 +53,7 @@ type queueEntry struct {
 	fresh       bool
 	needsBucket bool // see awaitedTiers
 	ready       bool // it is in pendingQueue.ready
+	parked      bool // it is in pendingQueue.parked
 }
 
 // pending returns the entry without its error.
@@ -70,7 +73,7 @@ func (q *pendingQueue) put(id fsapi.SegmentID, e queueEntry, failure string) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if old, ok := q.entries[id]; ok {
-		e.retries, e.ready = old.retries, old.ready
+		e.retries, e.ready, e.parked = old.retries, old.ready, old.parked
 		q.count(old, -1)
 	}
 	if q.count(e, 1); e.attempts > 0 {
@@ -89,7 +92,7 @@ func (q *pendingQueue) remove(id fsapi.SegmentID) {
 	}
 	q.count(e, -1)
 	if delete(q.entries, id); len(q.entries) == 0 { // maps do not shrink
-		q.entries, q.ready, q.delayed = map[fsapi.SegmentID]queueEntry{}, [2][]fsapi.SegmentID{}, nil
+		q.entries, q.ready, q.delayed, q.parked = map[fsapi.SegmentID]queueEntry{}, [2][]fsapi.SegmentID{}, nil, nil
 	}
 }
 
@@ -183,14 +186,29 @@ func (q *pendingQueue) retryAll() {
 		q.makeReady(r.id)
 	}
 	q.delayed = nil
+	q.unpark(len(q.parked))
 }
 
-// release makes the entries ready whose backoff has ended, or that are no longer held.
+// unpark makes the first n parked entries ready. REQUIRES mu.
+func (q *pendingQueue) unpark(n int) {
+	for ; n > 0 && len(q.parked) > 0; q.parked = q.parked[1:] {
+		if id, e := q.parked[0], q.entries[q.parked[0]]; e.parked {
+			e.parked, n = false, n-1
+			q.entries[id] = e
+			q.makeReady(id)
+		}
+	}
+}
+
+// release makes the entries ready whose backoff has ended, that are no longer held, or whose turn has come.
 func (q *pendingQueue) release(now time.Time) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for len(q.delayed) > 0 && q.delayed[0].at <= now.UnixNano() {
 		q.makeReady(heap.Pop(&q.delayed).(retry).id)
+	}
+	if len(q.parked) > 0 {
+		q.unpark(blob.FreeTurns(q.copies.o.Store))
 	}
 	for id := range q.held {
 		if !q.isHeld(id) {
@@ -235,12 +253,18 @@ func (q *pendingQueue) next(now time.Time, width int) (p meta.Pending, ok bool) 
 	return p, false
 }
 
-// finish ends an attempt. The entry is read again, whether that has changed it or not.
-func (q *pendingQueue) finish(id fsapi.SegmentID) {
+// finish ends an attempt. The entry is read again, whether that has changed it or not, unless it waits for a slow drive.
+func (q *pendingQueue) finish(id fsapi.SegmentID, waits bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	delete(q.inFlight, id)
-	q.tracker.Note(id)
+	switch e, ok := q.entries[id]; {
+	case !ok || !waits || q.isHeld(id):
+		q.tracker.Note(id)
+	case !e.parked:
+		e.parked = true
+		q.entries[id], q.parked = e, append(q.parked, id)
+	}
 }
 
 // publish wakes those who wait for the backlog. It reports whether a logged failure has ended.

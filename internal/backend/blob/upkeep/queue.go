@@ -2,9 +2,11 @@ package upkeep
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"time"
 
+	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/chans"
@@ -134,7 +136,8 @@ func (c *pendingCopier) startDue(ctx context.Context, width int, wg *sync.WaitGr
 		}
 		wg.Go(func() {
 			err := c.AttemptPending(ctx, p)
-			if q.finish(p.Segment); err == nil {
+			waits := errors.Is(err, blob.ErrSlowDriveBusy)
+			if q.finish(p.Segment, waits); err == nil || waits {
 				chans.Wake(q.freed)
 			}
 		})
@@ -158,20 +161,22 @@ func (b *Backlog) add(p meta.Pending) {
 }
 
 // AttemptPending writes the copies of one pending entry, due or not, except those deferred for spun-down drives
-// or held for a merge. On failure it records the error and the time of the next attempt.
+// or held for a merge. On failure it records the error and the time of the next attempt. blob.ErrSlowDriveBusy is
+// no failure.
 func (c *pendingCopier) AttemptPending(ctx context.Context, p meta.Pending) error {
 	if c.gather.offer(drive.Background(ctx), p, true) {
 		return nil
 	}
-	err := c.copies.completeCopiesExcept(drive.Background(ctx), p.Segment, func(spec fsapi.CopySpec, size int64) bool {
+	err := c.copies.completeCopiesExcept(blob.TakingTurns(drive.Background(ctx)), p.Segment, func(spec fsapi.CopySpec, size int64) bool {
 		return c.copies.tierSpinsDown(spec.Tier) && c.copies.spindown.deferWrite(spec.Tier, p.Segment, size, c.o.Clock.Now())
 	})
 	c.copies.spindown.markAttempted(p.Segment, c.o.Clock.Now())
-	if err == nil {
+	if err == nil || errors.Is(err, blob.ErrSlowDriveBusy) {
 		c.copies.spindown.markIdle(p.Segment)
 		c.copies.gathering.forget(p.Segment)
+		return err
 	}
-	if err == nil || ctx.Err() != nil {
+	if ctx.Err() != nil {
 		return err
 	}
 	next := c.o.Clock.Now().Add(c.backoff(p.Attempts))

@@ -165,6 +165,7 @@ func (g *guard) watch(t *testing.T) func(op, name string) error {
 }
 
 type rig struct {
+	speeds  blob.Speeds
 	t       *testing.T
 	clock   *clocktest.Manual
 	meta    *guard
@@ -252,7 +253,7 @@ func (r *rig) open() {
 	}
 	r.store, err = blob.New(blob.Options{
 		Index: r.meta, Keys: keys, Drives: r.set, Clock: clocktest.FixedTimers(r.clock, 0), Workers: 2,
-		SegmentBytes: 256 << 10, JournalMaxBytes: 64 << 10, RetryBytes: r.retryBytes,
+		SegmentBytes: 256 << 10, JournalMaxBytes: 64 << 10, RetryBytes: r.retryBytes, Speeds: r.speeds,
 	})
 	if err != nil {
 		r.t.Fatal(err)
