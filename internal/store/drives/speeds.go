@@ -5,6 +5,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -23,8 +24,9 @@ const (
 	probeBytes   = 256 << 10
 	probeTimeout = 3 * time.Second
 
-	slowProbe = 500 * time.Millisecond // a quicker probe is never slow
-	slowTimes = 5                      // nor is one that takes less than so many times the best
+	slowProbe    = 500 * time.Millisecond // a quicker probe is never slow
+	slowFarProbe = 2 * time.Second        // nor is a quicker one of another site, which takes many long round trips
+	slowTimes    = 5                      // nor is one that takes less than so many times the best
 
 	slowRounds = 3 // slow probes in a row after which a drive is reported
 	fastRounds = 2 // quick probes in a row after which that ends
@@ -74,6 +76,7 @@ type tracked struct {
 	id         fsapi.DriveID
 	tier, node string
 	watch      *watch.Drive
+	readOnly   bool // the administrator wants nothing written there, so it is not probed
 }
 
 // tracksLocked is Speeds.Tracks. Buckets, disks that sleep, and drives with limits or a cache are slow by intent. REQUIRES t.mu.
@@ -97,7 +100,7 @@ func (s *Speeds) online() (list []tracked) {
 	defer t.mu.Unlock()
 	for _, id := range slices.Sorted(maps.Keys(t.watched)) {
 		if tracksLocked(t, id) && t.watched[id].Status().State == watch.Online {
-			list = append(list, tracked{id, t.recs[id].Tier, t.capacities[id].node, t.watched[id]})
+			list = append(list, tracked{id, t.recs[id].Tier, t.capacities[id].node, t.watched[id], WantedState(t.recs[id]) == drive.ReadOnly})
 		}
 	}
 	return list
@@ -221,15 +224,15 @@ func withReferences(all []tracked, asked []fsapi.DriveID, self string) (list []t
 	for _, d := range all {
 		nodes, wanted := others[d.tier]
 		remote := len(slices.DeleteFunc(slices.Clone(nodes), func(n string) bool { return n == self }))
-		if wanted && !slices.Contains(asked, d.id) && !slices.Contains(nodes, d.node) && (d.node == self || remote < 2) {
+		if wanted && !d.readOnly && !slices.Contains(asked, d.id) && !slices.Contains(nodes, d.node) && (d.node == self || remote < 2) {
 			list, others[d.tier] = append(list, d), append(nodes, d.node)
 		}
 	}
 	return list
 }
 
-// probeAll probes drives at once, and returns how long each took; 0 if it refused. A probe queues behind this process's
-// other transfers to its node, so it is charged only its share of the time.
+// probeAll probes drives at once, and returns how long each took; 0 if it refused or is read-only. A probe queues behind
+// this process's other transfers to its node, so it is charged only its share of the time.
 func probeAll(ctx context.Context, all, probed []tracked) []time.Duration {
 	moved := func(node string) (bytes int64) {
 		for _, d := range all {
@@ -242,6 +245,9 @@ func probeAll(ctx context.Context, all, probed []tracked) []time.Duration {
 	took := make([]time.Duration, len(probed))
 	var wg sync.WaitGroup
 	for i, d := range probed {
+		if d.readOnly {
+			continue
+		}
 		wg.Go(func() {
 			before := moved(d.node)
 			took[i] = probe(ctx, d.watch)
@@ -286,7 +292,11 @@ func judge(probed []tracked, took []time.Duration, self string, leaderWasSlow bo
 	}
 	slow, slowNodes, quickNodes := map[fsapi.DriveID]verdict{}, map[string]verdict{}, map[string]bool{}
 	for i, d := range probed {
-		if v := (verdict{at: time.Now(), took: took[i], best: best[d.tier]}); v.took > max(slowProbe, slowTimes*v.best) {
+		least := slowProbe
+		if site, _, _ := strings.Cut(d.node, "/"); site != "" {
+			least = slowFarProbe
+		}
+		if v := (verdict{at: time.Now(), took: took[i], best: best[d.tier]}); v.took > max(least, slowTimes*v.best) {
 			slow[d.id], slowNodes[d.node] = v, v
 		} else if v.took > 0 {
 			quickNodes[d.node] = true
