@@ -19,6 +19,8 @@ type file struct {
 
 	mu     sync.Mutex
 	remote vfs.File // guarded by mu
+	kept   []byte   // content from keptAt on; guarded by mu
+	keptAt int64    // guarded by mu
 }
 
 var errReadOnlyHandle = fsapi.Errorf(fsapi.BadHandle, "the handle is open for reading only")
@@ -32,14 +34,45 @@ func (f *file) Truncate(context.Context, int64) error                       { re
 func (f *file) Allocate(context.Context, vfs.AllocMode, int64, int64) error { return errReadOnlyHandle }
 func (f *file) SetLock(context.Context, vfs.Lock, bool) error               { return errReadOnlyHandle }
 
-func (f *file) ReadAt(ctx context.Context, p []byte, off int64) (n int, err error) {
-	if ok, err := f.view.try(func(s source) (err error) {
-		_, n, err = s.readFile(ctx, &f.cred, f.attr.Ino, f.flags, p, off)
-		return err
-	}); ok {
-		return n, err
+func (f *file) ReadAt(ctx context.Context, p []byte, off int64) (int, error) {
+	if off >= 0 {
+		if n, ok, err := f.readAlone(ctx, p[:min(int64(len(p)), max(f.attr.Size-off, 0))], off); ok {
+			return n, err
+		}
 	}
 	return atLeader(ctx, f, func(r vfs.File) (int, error) { return r.ReadAt(ctx, p, off) })
+}
+
+// readAlone fills p without the leader, if it can. The first call also reads what the caller may ask for later: by then
+// the view may have expired, and nothing keeps a replaced file at the leader.
+func (f *file) readAlone(ctx context.Context, p []byte, off int64) (n int, ok bool, err error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if len(p) == 0 {
+		return 0, true, nil
+	}
+	if end := off + int64(len(p)); off < f.keptAt || end > f.keptAt+int64(len(f.kept)) {
+		from, to := int64(0), f.attr.Size
+		if wanted, known := vfs.ReadEnd(ctx); known {
+			from, to = off, min(max(wanted, end), to)
+		}
+		into := p
+		if to-from > int64(len(p)) && !f.view.atLeader.Load() {
+			into = make([]byte, to-from)
+		}
+		ok, err = f.view.try(func(s source) (err error) {
+			_, n, err = s.readFile(ctx, &f.cred, f.attr.Ino, f.flags, into, from)
+			return err
+		})
+		if !ok || err != nil || len(into) == len(p) {
+			return n, ok, err
+		}
+		if n < len(into) {
+			return 0, false, nil
+		}
+		f.kept, f.keptAt = into, from
+	}
+	return copy(p, f.kept[off-f.keptAt:]), true, nil
 }
 
 func (f *file) Seek(ctx context.Context, off int64, hole bool) (int64, error) {

@@ -80,8 +80,7 @@ func (p *pinned) parent(ctx context.Context, ino fsapi.Ino) (l vfs.HardLink, err
 	return l, err
 }
 
-// maxFileBytes is the size of the largest file that is read without the leader. Doors read that much before they begin
-// to answer.
+// maxFileBytes is the size of the largest file that is read without the leader. A handle may keep that much in memory.
 const maxFileBytes = 1 << 20
 
 // readFile refuses the files whose policy asks for exact access times, which only the leader can store.

@@ -109,9 +109,15 @@ func (z *zipper) file(dir fsapi.Ino, e *fsapi.Dirent, path string) error {
 			return err
 		}
 		defer func() { _ = f.Close() }() // reading said what went wrong
+		content := NewContent(z.ctx, f, a.Size)
+		if a.Size > 0 { // while another version can still be taken
+			if err := content.next(piece); err != nil {
+				return err
+			}
+		}
 		var out io.Writer
 		if out, failed = z.create(&a, path); failed == nil {
-			_, failed = io.Copy(out, NewContent(z.ctx, f, a.Size))
+			_, failed = io.Copy(out, content)
 		}
 		return nil
 	})
