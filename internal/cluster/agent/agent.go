@@ -49,7 +49,7 @@ type Agent struct {
 	member  *member.Membership
 	lender  *remote.Server
 	dirs    *driveDirs
-	replica *replica // nil: the node is not a voter
+	replica *replica // nil: the node is neither voter nor learner
 	roster  roster
 	copies  leaderCopies
 	direct  *directIO

@@ -23,7 +23,7 @@ type directIO struct {
 	member  *member.Membership
 	roster  *roster
 	lender  *remote.Server
-	replica *replica // nil: the node is not a voter
+	replica *replica // nil: the node is neither voter nor learner
 	pool    *rpc.Pool
 	staged  *relay.StagingBuffer // what sessions wrote that is not stored yet
 	speeds  nodeSpeeds

@@ -167,11 +167,10 @@ func (gs *Groups) syncLearners(ctx context.Context, r *Record, st *State, voters
 		v := &st.nodes[i]
 		m, err := gs.o.Nodes.Table.ByName(v.Name)
 		learns := err == nil && m.Learner && !v.Voter && !slices.Contains(voters, v.Name)
-		if v.State == api.NodeOnline {
-			if differs = differs || learns != v.Learner; learns {
-				want = append(want, v.Name)
-			}
+		if learns { // also while it is away: a node restarts when it becomes one
+			want = append(want, v.Name)
 		}
+		differs = differs || v.State == api.NodeOnline && learns != v.Learner
 	}
 	if differs {
 		_, _ = call[api.ClusterChanged](ctx, gs, r, "POST", "/v1/cluster/learners", api.ClusterVoters{Names: want}) // the next round tries again

@@ -222,6 +222,9 @@ func (a *Admin) decommission(ctx context.Context, m member.Member) (out api.Clus
 	if p := a.ns.Peer(m.NodeID); p != nil {
 		if _, status, _, _ := p.Status(); status.Votes { // it must hear that it is to remove its metadata and keys
 			out.Note = "its vote is moving to another node: run this command again in some seconds"
+			if wasLearner(p) {
+				out.Note = "it is removing its copy of the metadata: run this command again in some seconds"
+			}
 			return out, nil
 		}
 	}

@@ -232,7 +232,7 @@ func (ns *Nodes) leaderAddresses() []string {
 }
 
 // heartbeatMembers returns the member table for peer.Heartbeat; nil without voters. A node that Raft still
-// counts is listed as a voter, so that it does not delete its metadata too early.
+// counts is listed as a voter or learner, so that it does not delete its metadata too early.
 func (ns *Nodes) heartbeatMembers() []member.Member {
 	if ns.o.Term == nil {
 		return nil
@@ -240,8 +240,13 @@ func (ns *Nodes) heartbeatMembers() []member.Member {
 	now := ns.o.Term.RaftNode().Status().Members
 	list := ns.Table.Members()
 	for i := range list {
-		is := func(id raft.NodeID) bool { return voter.Number(id) == list[i].NodeID }
-		list[i].Voter = list[i].Voter || slices.ContainsFunc(now.Voters, is) || slices.ContainsFunc(now.Learners, is) && !list[i].Learner
+		m := &list[i]
+		is := func(id raft.NodeID) bool { return voter.Number(id) == m.NodeID }
+		m.Voter = m.Voter || slices.ContainsFunc(now.Voters, is)
+		if !m.Voter && !m.Learner && slices.ContainsFunc(now.Learners, is) {
+			m.Learner = wasLearner(ns.Peer(m.NodeID))
+			m.Voter = !m.Learner
+		}
 	}
 	return list
 }

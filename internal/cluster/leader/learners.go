@@ -10,6 +10,7 @@ import (
 	"github.com/strakefs/strake/internal/cluster/voter"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/problem"
 )
 
 // setLearners implements 'strake cluster learners'.
@@ -23,15 +24,19 @@ func (a *Admin) setLearners(ctx context.Context, req api.ClusterVoters) (out api
 	for _, name := range req.Names {
 		m, err := a.ns.Table.ByName(name)
 		if err == nil && !m.Learner {
-			err = checkLearner(a.ns, &m)
+			if err = checkLearner(a.ns, &m); err != nil && a.n.Config.Group != 0 {
+				continue // the first group asks again
+			}
 		}
 		if err != nil {
 			return out, err
 		}
 		want = append(want, m.NodeID)
 	}
-	if err := a.ns.RequireVersion(ctx, member.LevelIncarnation); err != nil {
-		return out, err
+	if len(want) > 0 {
+		if err := a.ns.RequireVersion(ctx, member.LevelIncarnation); err != nil {
+			return out, err
+		}
 	}
 	out.Note = "a node restarts when it becomes a learner or ceases to be one. 'strake cluster status' shows it as a learner once it is in the Raft group"
 	return out, a.ns.Table.SetLearners(ctx, want)
@@ -74,7 +79,9 @@ func (v *voterSync) syncLearners(ctx context.Context, now raft.Members) (ids []r
 		switch {
 		case err != nil:
 		case away == nil && !status.Votes && status.Learns && !p.restarting():
-			err = v.ns.sendKeys(ctx, m, p, &status) // without keys
+			limited, cancel := context.WithTimeout(ctx, keysTimeout)
+			err = v.ns.sendKeys(limited, m, p, &status) // without keys
+			cancel()
 		case away == nil && status.Votes || slices.Contains(now.Learners, id):
 			ids = append(ids, id)
 		}
@@ -89,4 +96,27 @@ func (v *voterSync) syncLearners(ctx context.Context, now raft.Members) (ids []r
 // isLearning reports whether a learner is in the Raft group, and can apply its log.
 func isLearning(ns *Nodes, m *member.Member, status *peer.NodeStatus) bool {
 	return m.Learner && ns.o.Term != nil && status.Trouble == "" && slices.Contains(ns.o.Term.RaftNode().Status().Members.Learners, voter.ID(m))
+}
+
+// wasLearner tells a former learner from a node that was about to vote, which has the keys or is a witness. p may be nil.
+// A learner that took itself for a voter would keep its metadata when it is removed from the cluster.
+func wasLearner(p *Peer) bool {
+	if p == nil {
+		return false
+	}
+	_, status, _, _ := p.Status() // the last one will do
+	return status.Learns && status.Keys == 0 && !status.Witness
+}
+
+// learnerProblems is ownProblems for a learner, on which nothing depends.
+func learnerProblems(name string, status *peer.NodeStatus) []problem.Problem {
+	why := status.Trouble
+	if why == "" && status.Full {
+		why = "the disk of its data directory is nearly full"
+	}
+	if why == "" {
+		return nil
+	}
+	return []problem.Problem{problem.New("learner_failed", problem.Warning, name, "learner %s has trouble with its copy of the metadata: %s", name, why).
+		WithAdvice("Check that the disk of its data directory works and has free space, or leave it out of 'strake cluster learners'. The leader answers the reads that it cannot.")}
 }

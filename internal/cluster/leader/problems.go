@@ -170,6 +170,10 @@ func (ns *Nodes) voterProblems() (out []problem.Problem) {
 			there++
 		}
 		_, status, _, err := p.Status()
+		if m := ns.Member(p.Number); err == nil && m.Learner {
+			out = append(out, learnerProblems(m.Name, &status)...)
+			continue
+		}
 		if err == nil {
 			out = append(out, ownProblems(ns.Member(p.Number).Name, &status)...)
 		}
