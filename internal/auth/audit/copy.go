@@ -30,11 +30,21 @@ func (l *Log) Tail(newest *Event) (*Tail, error) {
 	if newest == nil {
 		return t, nil
 	}
+	older := 0 // events in a row; a few may only have been written late
 	err := l.backwards(func(e *Event, end int64) bool {
-		if same(*e, *newest) || e.Time.Before(newest.Time.Add(-overlap)) {
+		switch {
+		case *e == *newest: // both are decoded lines, whose times are in UTC
 			t.position = end
+			return false
+		case !e.Time.Before(newest.Time.Add(-overlap)):
+			t.position, older = oldest, 0
+		case older == 0:
+			t.position = end
+			fallthrough
+		default:
+			older++
 		}
-		return t.position == oldest
+		return older < lateLines
 	})
 	return t, err
 }

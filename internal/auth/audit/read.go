@@ -62,14 +62,14 @@ func Search(fs osfs.FS, path string, q Query) ([]Event, error) {
 func Merge(limit int, lists ...[]Event) []Event {
 	all := slices.Concat(lists...)
 	slices.SortStableFunc(all, func(a, b Event) int { return cmp.Or(b.Time.Compare(a.Time), cmp.Compare(a.Request, b.Request)) })
-	all = slices.CompactFunc(all, same)
+	seen := map[Event]bool{} // copies are not adjacent where several events have one time
+	all = slices.DeleteFunc(all, func(e Event) bool {
+		e.Time = e.Time.UTC()
+		again := seen[e]
+		seen[e] = true
+		return again
+	})
 	return all[:min(limit, len(all))]
-}
-
-func same(a, b Event) bool {
-	at := a.Time
-	a.Time = b.Time
-	return at.Equal(b.Time) && a == b
 }
 
 // oldest is a position before all others. A position counts the bytes that were written since Open; those of

@@ -85,6 +85,8 @@ func TestCopy(t *testing.T) {
 	write(1000)
 	drain(tail)
 	write(1000)
+	written++
+	r.Append(audit.Event{Time: time.Unix(1e9-60, 0), Action: "sent late by another node"})
 	last, err := audit.Search(to.FS, to.Path, audit.Query{Limit: 1})
 	if err == nil {
 		tail, err = r.Tail(&last[0])
@@ -93,4 +95,13 @@ func TestCopy(t *testing.T) {
 		t.Fatal(err)
 	}
 	drain(tail)
+}
+
+// The events of one request may share a time. Each is shown once, however many nodes have it.
+func TestMergeShowsEachOnce(t *testing.T) {
+	at := time.Unix(1e9, 0)
+	list := []audit.Event{{Time: at, Resource: "a"}, {Time: at, Resource: "b"}}
+	if got := audit.Merge(10, list, list); len(got) != 2 {
+		t.Errorf("%+v", got)
+	}
 }

@@ -70,10 +70,14 @@ func (a AuditLog) copyTo(ctx context.Context, p *Peer) error {
 	if len(last) > 0 {
 		newest = &last[0]
 	}
+	begun := time.Now()
 	tail, err := a.Log.Tail(newest)
 	if err != nil {
 		return err
 	}
+	// That may have read the whole log. A node that cannot write, as on a full disk, must not cause it every second.
+	next := time.Now().Add(min(50*time.Since(begun), time.Minute))
+	defer func() { _ = clock.Sleep(ctx, clock.Real, time.Until(next)) }()
 	// The events of a leader's last requests still go out when it steps down.
 	sending, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
