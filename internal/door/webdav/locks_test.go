@@ -118,11 +118,19 @@ func TestLocksAcrossDoors(t *testing.T) {
 		}
 		f.Close()
 	}
-	r.want(204, "UNLOCK", "/f", "", "Lock-Token: "+token)
+	temporary := r.locked("/new", "exclusive") // as office programs save
+	r.want(204, "MOVE", "/new", "", "Destination: /f", "If: </new> ("+temporary+") </f> ("+token+")")
 	f, err := flocked(t, r, "/f", vfs.LockRead)
-	if err != nil {
+	if f.Close(); fsapi.KindOf(err) != fsapi.WouldBlock {
+		t.Errorf("a program got a lock on the saved file: %v", err)
+	}
+	r.want(204, "UNLOCK", "/f", "", "Lock-Token: "+token)
+	if f, err = flocked(t, r, "/f", vfs.LockRead); err != nil {
 		t.Fatal(err)
 	}
+	r.want(201, "PUT", "/new", "y")
+	r.want(423, "MOVE", "/new", "", "Destination: /f")
+	r.want(423, "COPY", "/new", "", "Destination: /f")
 	r.want(423, "PUT", "/f", "y")
 	r.want(423, "LOCK", "/f", lockinfo("exclusive"))
 	token = r.locked("/f", "shared")

@@ -55,7 +55,7 @@ func (t *transfer) run() (err error) {
 	if err != nil {
 		return err
 	}
-	t.relock(t.dst)
+	defer t.relock(t.dst) // after the source's lock has released the file
 	if t.move {
 		if done, err := t.leave(); !done {
 			return err
@@ -148,10 +148,19 @@ func (t *transfer) free() error {
 			return err
 		}
 	}
-	if t.dst.there() {
-		return t.unlocked(t.dst, allOfIt)
+	if !t.dst.there() {
+		return t.unlocked(t.dst, names)
 	}
-	return t.unlocked(t.dst, names)
+	if err := t.unlocked(t.dst, allOfIt); err != nil || t.dst.attr.Type != fsapi.TypeRegular || t.dst.attr.Ino == t.src.attr.Ino && t.dst.fs == t.src.fs {
+		return err
+	}
+	// Many programs save by moving a new file over the old one. That needs no right to write the old one.
+	f, err := t.dst.fs.OpenToLock(t.ctx, cred, t.dst.attr.Ino)
+	if err != nil {
+		return nil //nolint:nilerr // the rename decides
+	}
+	defer release(f)
+	return t.d.locks.free(t.ctx, t.dst.key(), f)
 }
 
 // build copies the source beside the target and gives the copy its name.
