@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"errors"
 	"net/http"
 	"net/url"
 
@@ -11,6 +12,9 @@ import (
 // Batch does all operations or none. Here and below, the volume "" is the default one.
 func (c *Client) Batch(ctx context.Context, volume string, ops ...api.BatchOp) error {
 	_, err := Call[api.BatchResult](ctx, c, http.MethodPost, "/v1/batch", api.Batch{Volume: volume, Ops: ops})
+	if errors.Is(err, errAnswerLost) {
+		return nil
+	}
 	return err
 }
 

@@ -25,6 +25,9 @@ var ErrNoAnswer = errors.New("closed the connection without an answer")
 // nor find the outcome of.
 var ErrUnknownOutcome = errors.New("the command may or may not have been carried out")
 
+// errAnswerLost is the error of an interrupted change whose answer was too long to be recorded.
+var errAnswerLost = fsapi.Errorf(fsapi.IO, "the command was carried out, but its answer was lost when the leader changed")
+
 // isCut reports whether an error of net/http says that the connection has ended.
 func isCut(err error) bool {
 	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE) ||
@@ -146,6 +149,9 @@ func (c *Client) exchange(ctx context.Context, method, path string, req any, rea
 
 // replay passes the recorded answer of a command to read, or returns its error.
 func replay(o *api.CommandOutcome, read func(*http.Response) (bool, error)) error {
+	if o.Body == "" {
+		return errAnswerLost
+	}
 	var e api.Error
 	if o.Status >= 400 && json.Unmarshal([]byte(o.Body), &e) == nil {
 		return errorOf(&e)
@@ -160,6 +166,9 @@ func idempotent(method, path string) bool {
 	case "/v1/cluster/invite", "/v1/cluster/voters", "/v1/cluster/cordon", "/v1/cluster/drain", "/v1/cluster/uncordon", "/v1/cluster/find",
 		"/v1/cluster/learners", "/v1/cluster/auto", "/v1/cluster/one-copy", "/v1/admin/config", "/v1/admin/network", "/v1/admin/policy", "/v1/admin/quota",
 		"/v1/admin/flush", "/v1/admin/fsck", "/v1/admin/drill", "/v1/admin/warmup", "/v1/admin/evict", "/v1/admin/gc", api.OutcomePath:
+		return true
+	}
+	if strings.HasPrefix(path+"/", "/v1/find/") { // a POST only for the length of its parameters
 		return true
 	}
 	return (method == http.MethodGet || method == http.MethodHead) && strings.HasPrefix(path, "/v1/") // a health check wants the present state

@@ -25,6 +25,8 @@ func TestInterruptedCommand(t *testing.T) {
 		err     error
 	}{
 		"harmless":        {"/v1/cluster/invite", nil, 2, "again", nil},
+		"search":          {"/v1/find/deep", nil, 2, "again", nil},
+		"long answer":     {"/v1/admin/tokens", &api.CommandOutcome{Begun: true, Status: 200}, 1, "", errAnswerLost},
 		"not begun":       {"/v1/admin/tokens", &api.CommandOutcome{Covers: time.Hour}, 2, "again", nil},
 		"done":            {"/v1/admin/tokens", &api.CommandOutcome{Begun: true, Status: 200, Body: `{"name":"first"}`}, 1, "first", nil},
 		"refused":         {"/v1/admin/tokens", &api.CommandOutcome{Begun: true, Status: 409, Body: fmt.Sprintf(`{"code":%d,"message":"no"}`, fsapi.Exist)}, 1, "", fsapi.Exist},

@@ -52,7 +52,7 @@ type commandRecord struct {
 type Commands struct {
 	ns *Nodes
 
-	mu       sync.Mutex       // held while a record is added
+	mu       sync.Mutex       // held while old records are removed
 	coverage coverage         // guarded by mu
 	records  []*commandRecord // the oldest first; guarded by mu
 }
@@ -89,28 +89,41 @@ func (c *Commands) load(ctx context.Context) error {
 	return m.PutSettingJSON(ctx, coverageSetting, c.coverage)
 }
 
-// findOrAdd returns the record of an id. If there is none, it durably adds r, and removes those that are too old.
-// REQUIRES mu.
-func (c *Commands) findOrAdd(ctx context.Context, id string, r *commandRecord) (*commandRecord, error) {
+// findOrAdd returns the record of an id. If there is none, it durably adds r. Concurrent calls share a commit.
+func (c *Commands) findOrAdd(ctx context.Context, id string, r *commandRecord) (found *commandRecord, err error) {
 	sum := sha256.Sum256([]byte(id))
 	r.name, r.Time = commandPrefix+hex.EncodeToString(sum[:]), c.ns.n.Clock.Now()
+	c.mu.Lock()
 	if i := slices.IndexFunc(c.records, func(o *commandRecord) bool { return o.name == r.name }); i >= 0 {
-		return c.records[i], nil
+		found = c.records[i]
+	} else if err = c.trim(ctx, r.Time); err == nil {
+		found, c.records = r, append(c.records, r)
 	}
+	c.mu.Unlock()
+	if err == nil && (found == r || found.Refused) { // an earlier refusal may not be durable
+		err = c.ns.o.Meta.PutSettingJSON(ctx, r.name, found)
+	}
+	return found, err
+}
+
+// trim removes old records, many at a time. REQUIRES mu.
+func (c *Commands) trim(ctx context.Context, now time.Time) error {
 	changes, kept := map[string][]byte{}, c.records
-	for ; len(kept) >= maxCommands || len(kept) > 0 && r.Time.Sub(kept[0].Time) > commandLifetime; kept = kept[1:] {
+	if len(kept) == 0 || len(kept) < maxCommands && now.Sub(kept[0].Time) < 2*commandLifetime {
+		return nil
+	}
+	for ; len(kept) > maxCommands*3/4 || len(kept) > 0 && now.Sub(kept[0].Time) > commandLifetime; kept = kept[1:] {
 		changes[kept[0].name] = nil
 		if end := kept[0].Time.Add(2 * MaxClockSkew); end.After(c.coverage.Since) { // another leader's clock has stamped it
 			c.coverage.Since = end
 		}
 	}
-	changes[r.name], _ = json.Marshal(r) // neither has a field that could fail
-	changes[coverageSetting], _ = json.Marshal(c.coverage)
+	changes[coverageSetting], _ = json.Marshal(c.coverage) // it has no field that could fail
 	if err := c.ns.o.Meta.ChangeSettings(ctx, changes); err != nil {
-		return nil, err
+		return err
 	}
-	c.records = append(kept, r)
-	return r, nil
+	c.records = kept
+	return nil
 }
 
 // Begin implements rest.BeginCommand.
@@ -119,11 +132,10 @@ func (c *Commands) Begin(ctx context.Context, id string) (finish func(status int
 		return func(int, []byte) {}, nil
 	}
 	r := &commandRecord{running: make(chan struct{})}
-	c.mu.Lock()
 	found, err := c.findOrAdd(ctx, id, r)
-	c.mu.Unlock()
 	switch {
 	case err != nil: // the command may be the one that makes room
+		close(r.running)
 		return nil, fsapi.InField(api.CommandHeader, fsapi.Wrap(fsapi.KindOf(err), err, "record the command"))
 	case found != r:
 		return nil, fsapi.Errorf(fsapi.Conflict, "this %s was used before: POST %s tells the outcome", api.CommandHeader, api.OutcomePath)
@@ -133,10 +145,11 @@ func (c *Commands) Begin(ctx context.Context, id string) (finish func(status int
 		if status == 0 {
 			return
 		}
-		c.mu.Lock()
-		defer c.mu.Unlock()
 		r.Status, r.Answer = status, answerCipher(id).Seal(nil, nil, body, nil)
-		if value, err := json.Marshal(r); err == nil && slices.Contains(c.records, r) {
+		c.mu.Lock()
+		kept := slices.Contains(c.records, r)
+		c.mu.Unlock()
+		if value, err := json.Marshal(r); err == nil && kept {
 			// Without it, the next leader says that the outcome is unknown.
 			_ = meta.UnsyncedSettings{Store: c.ns.o.Meta}.PutSetting(context.WithoutCancel(ctx), r.name, value)
 		}
@@ -160,13 +173,13 @@ func (c *Commands) outcome(ctx context.Context, req api.CommandOutcomeReq) (api.
 	if c == nil {
 		return api.CommandOutcome{}, nil // which covers no time
 	}
-	c.mu.Lock()
 	r, err := c.findOrAdd(ctx, req.Command, &commandRecord{Refused: true})
-	covers := max(0, c.ns.n.Clock.Now().Sub(c.coverage.Since))
-	c.mu.Unlock()
 	if err != nil {
 		return api.CommandOutcome{}, err
 	}
+	c.mu.Lock()
+	covers := max(0, c.ns.n.Clock.Now().Sub(c.coverage.Since))
+	c.mu.Unlock()
 	if r.running != nil {
 		select {
 		case <-r.running:

@@ -13,11 +13,14 @@ import (
 )
 
 // BeginCommand records that the command with an api.CommandHeader begins. The door calls finish once, with the
-// answer; status is 0 if that does not tell the outcome.
+// answer; status is 0 if that does not tell the outcome, and body is empty if a success is too long to keep.
 type BeginCommand func(ctx context.Context, id string) (finish func(status int, body []byte), err error)
 
 // maxAnswer bounds the answer of a command that is recorded, in bytes.
 const maxAnswer = 4 << 10
+
+// minCommandID is the least length of an id. Whoever guesses one can read its answer, such as a new token.
+const minCommandID = 26
 
 // commandGrace is how long a command may go on when the leader steps down, so that its outcome is known.
 const commandGrace = time.Second
@@ -29,9 +32,16 @@ func (d *Door) serveCommand(w http.ResponseWriter, r *http.Request, e *Endpoint,
 		serve(w, r)
 		return
 	}
+	if len(id) < minCommandID {
+		WriteError(w, fsapi.Errorf(fsapi.Invalid, "%s is too short to be secret: send at least %d random characters", api.CommandHeader, minCommandID))
+		return
+	}
 	finish, err := d.o.BeginCommand(r.Context(), id)
 	if err != nil {
-		d.handleError(w, r, err)
+		if fsapi.FieldOf(err) == api.CommandHeader && d.cutByStepDown(r.Context(), err) {
+			err = fsapi.InField(api.CommandHeader, ErrLeaderChanged) // which tells the client that nothing was done
+		}
+		WriteError(w, err)
 		return
 	}
 	answer, known := &answerRecorder{ResponseWriter: w, status: http.StatusOK, stream: e.Stream}, 0
@@ -46,8 +56,11 @@ func (d *Door) serveCommand(w http.ResponseWriter, r *http.Request, e *Endpoint,
 	})()
 	serve(answer, r.WithContext(ctx))
 	completed := answer.status == http.StatusOK && !e.Stream || answer.status < 500 && ctx.Err() == nil
-	if completed && len(answer.body) > 0 && len(answer.body) <= maxAnswer {
+	switch {
+	case completed && len(answer.body) > 0 && len(answer.body) <= maxAnswer:
 		known = answer.status
+	case answer.status == http.StatusOK && !e.Stream && len(answer.body) > maxAnswer:
+		known, answer.body = answer.status, nil
 	}
 }
 
