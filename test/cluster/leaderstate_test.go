@@ -1,8 +1,11 @@
 package cluster
 
 import (
+	"bytes"
 	"context"
+	"crypto/rand"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net"
 	"os"
@@ -49,8 +52,8 @@ func (m *machine) moveLeader() {
 	})
 }
 
-// TestStateOutlastsLeaders: the audit log, notices, the last drill and WebDAV locks are there after a move, and after
-// the leader's death.
+// TestStateOutlastsLeaders: the audit log, notices, the last drill, the graphs and WebDAV locks are there after a move,
+// and after the leader's death.
 func TestStateOutlastsLeaders(t *testing.T) {
 	n := newNetwork(t)
 	all := threeVoters(n)
@@ -70,6 +73,20 @@ func TestStateOutlastsLeaders(t *testing.T) {
 		status, _ = web{m, ""}.ask("-X", "LOCK", "-H", "Authorization: Bearer "+token, "--data-binary", lockInfo, "http://127.0.0.1:7422/first/doc")
 		return status
 	}
+	nfs := func(m *machine) netfs.NFS {
+		dial := func(ctx context.Context) (net.Conn, error) { return m.dial(ctx, m.address+":2049") }
+		return netfs.NFS{Export: netfs.Export{Root: "/", Dial: dial}}
+	}
+	unlock, err := nfs(all[1]).LockByte("/first/doc")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if status := lock(all[2]); status != "423" {
+		t.Fatal("LOCK of a file that NLM has locked: ", status)
+	}
+	if err := unlock(); err != nil {
+		t.Fatal(err)
+	}
 	if status := lock(all[2]); status != "200" {
 		t.Fatal("LOCK: ", status)
 	}
@@ -78,8 +95,7 @@ func TestStateOutlastsLeaders(t *testing.T) {
 		if out := m.run("lock", "list"); !strings.Contains(out, "webdav token/office, until") || lock(m) != "423" {
 			t.Errorf("%s, the WebDAV lock is gone: %s", when, out)
 		}
-		dial := func(ctx context.Context) (net.Conn, error) { return m.dial(ctx, m.address+":2049") }
-		if held, err := (netfs.NFS{Export: netfs.Export{Root: "/", Dial: dial}}).Locked("/first/doc"); !held || err != nil {
+		if held, err := nfs(m).Locked("/first/doc"); !held || err != nil {
 			t.Errorf("%s, NLM does not see the WebDAV lock: %v", when, err)
 		}
 		text, _ := m.try("status", "--json") // it fails with a node down
@@ -94,6 +110,17 @@ func TestStateOutlastsLeaders(t *testing.T) {
 	}
 	all[1].moveLeader()
 	kept("after a move", all[1])
+	// The last copy of a move is given up after a moment, so the test stands in for the new leader's next save.
+	graphs, err := os.ReadFile(all[0].data + "/history")
+	if err := errors.Join(err, os.WriteFile(all[1].data+"/history", graphs, 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	n.until("another voter has the graphs", func() string {
+		if got, err := os.ReadFile(all[2].data + "/history"); !bytes.Equal(got, graphs) {
+			return fmt.Sprint(len(got), " bytes, ", err)
+		}
+		return ""
+	})
 	all[0].run("mkdir", "/second")
 	want := []string{"mkdir /second", "mkdir /first", "mkdir /before-the-cluster"}
 	if got := shown(all[2]); !slices.Equal(got, want) {
@@ -180,14 +207,28 @@ func TestCommandsOutlastLeaders(t *testing.T) {
 	}
 	n.voters(3, all...)
 	node.moveLeader()
-	answer := post("/v1/admin/tokens", "-H", api.CommandHeader+": secret", "-d", `{"name":"once","role":"read"}`)
-	all[2].moveLeader()
-	var o api.CommandOutcome
-	if err := json.Unmarshal([]byte(post(api.OutcomePath, "-d", `{"command":"secret"}`)), &o); err != nil || o.Status != 200 || o.Body != answer {
-		t.Errorf("%+v, %v; want %s", o, err, answer)
+	command := func(id, path, body string) string { return post(path, "-H", api.CommandHeader+": "+id, "-d", body) }
+	outcome := func(id string) (o api.CommandOutcome) {
+		t.Helper()
+		if err := json.Unmarshal([]byte(post(api.OutcomePath, "-d", `{"command":"`+id+`"}`)), &o); err != nil {
+			t.Error(err)
+		}
+		return o
 	}
-	post(api.OutcomePath, "-d", `{"command":"late"}`)
-	if body := post("/v1/admin/tokens", "-H", api.CommandHeader+": late", "-d", `{"name":"late","role":"read"}`); !strings.Contains(body, "used before") {
-		t.Errorf("a command that was reported as not begun: %s", body)
+	short, long, late := rand.Text(), rand.Text(), rand.Text()
+	answer := command(short, "/v1/admin/tokens", `{"name":"once","role":"read"}`)
+	command(long, "/v1/batch", `{"ops":[`+strings.Repeat(`{"op":"put","path":"/again"},`, 50)+`{"op":"mkdir","path":"/once"}]}`)
+	all[2].moveLeader()
+	if o := outcome(short); o.Status != 200 || o.Body != answer {
+		t.Errorf("%+v; want %s", o, answer)
+	}
+	if o := outcome(long); o.Status != 200 || o.Body != "" {
+		t.Errorf("a success with a long answer: %+v", o)
+	}
+	outcome(late)
+	for id, want := range map[string]string{late: "used before", "guessable": "too short"} {
+		if body := command(id, "/v1/admin/tokens", `{"name":"never","role":"read"}`); !strings.Contains(body, want) {
+			t.Errorf("%s; want %q", body, want)
+		}
 	}
 }

@@ -187,6 +187,27 @@ func (d NFS) Locked(p string) (bool, error) {
 	return stat == nlm.Denied, results.End()
 }
 
+// LockByte locks the first byte of a file at the lock manager, without monitoring.
+func (d NFS) LockByte(p string) (unlock func() error, err error) {
+	fh, err := d.lookup(p)
+	if err != nil {
+		return nil, err
+	}
+	call := func(proc uint32, args []byte) error {
+		results, err := d.rpc(nlm.Program, nlm.Version4, proc, args)
+		if err != nil {
+			return err
+		}
+		if stat := nlm.ReadRes(&results).Stat; stat != nlm.Granted {
+			return fmt.Errorf("NLM call %d: status %d", proc, stat)
+		}
+		return results.End()
+	}
+	l := nlm.Lock{Caller: "netfs", Handle: fh, Svid: 1, Length: 1}
+	unlock = func() error { return call(nlm.ProcUnlock, (&nlm.UnlockArgs{Lock: l}).Append(nil, nlm.Version4)) }
+	return unlock, call(nlm.ProcNMLock, (&nlm.LockArgs{Exclusive: true, Lock: l}).Append(nil, nlm.Version4))
+}
+
 // Mkdir makes a directory.
 func (d NFS) Mkdir(p string) error {
 	name, err := d.name(p)
