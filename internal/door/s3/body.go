@@ -49,8 +49,8 @@ func (q *request) newBody() (*requestBody, error) {
 		return nil, apiErrorf("MissingContentLength", "You must provide the Content-Length HTTP header.")
 	}
 	b := &requestBody{in: q.r.Body, header: q.r.Header, size: q.r.ContentLength, md5: md5.New(), conn: http.NewResponseController(q.w)} //nolint:gosec // as above
-	if q.received != nil {                                                                                                              // its signature and trailer have been verified
-		b.in, b.size = bytes.NewReader(q.received), int64(len(q.received))
+	if q.received != nil {
+		b.in, b.size = bytes.NewReader(q.received), int64(len(q.received)) // its signature and trailer have been verified
 	} else if sig := q.sig; sig != nil || q.r.Header.Get("X-Amz-Content-Sha256") != "" {
 		if sig == nil { // an anonymous request may still be chunked
 			if sig = (&sigv4.Signature{Payload: q.r.Header.Get("X-Amz-Content-Sha256")}); sig.Payload == sigv4.SignedChunks || sig.Payload == sigv4.SignedChunksWithTrailer {
@@ -174,8 +174,13 @@ func limitReadTime(conn *http.ResponseController) (done func()) {
 
 // fill reads until buf is full. It returns io.EOF at the end of the payload.
 func (b *requestBody) fill(buf []byte) (n int, err error) {
-	defer limitReadTime(b.conn)()
-	return httpdoor.Fill(b, buf)
+	for n < len(buf) && err == nil {
+		done, got := limitReadTime(b.conn), 0
+		got, err = httpdoor.Fill(b, buf[n:min(n+maxSmallPutBytes, len(buf))])
+		n += got
+		done()
+	}
+	return n, err
 }
 
 // verify checks the payload against its declared length, signed hash, Content-MD5 and checksum.

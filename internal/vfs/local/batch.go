@@ -32,9 +32,8 @@ type batch struct {
 	stored []*fsapi.StoredData
 	quotas []*quotaLimit // that apply to the data
 
-	committing bool // the data is stored
-	failed     int  // the part that ended the last run of the transaction with failure
-	failure    error
+	failed  int // the part that ended the last run of the transaction with failure
+	failure error
 }
 
 // batchPart is one Batch.
@@ -72,14 +71,14 @@ func runBatches(ctx context.Context, fs *FS, calls []*vfs.BatchCall) {
 		b.parts[i] = newBatchPart(c)
 	}
 	err := b.prepare()
-	if err == nil {
+	if err == nil && len(b.parts) > 0 {
 		b.m.afterInstall = b.updateChangeCounters
 		err = b.commit(false)
 		for try := 0; fsapi.KindOf(err) == fsapi.Conflict && try < 3; try++ { // a duplicate chunk has been collected meanwhile, or a drive has left
 			err = b.commit(true)
 		}
 	}
-	if err != nil && len(calls) > 1 && !b.committing { // it may concern only one of them
+	if err != nil && len(calls) > 1 && !b.m.submitted { // it may concern only one of them
 		err = refusal(err)
 	}
 	for _, p := range b.parts {
@@ -134,7 +133,8 @@ func checkBatch(fs *FS, c *vfs.BatchCall) error {
 	return fs.errReadOnly()
 }
 
-// prepare declares the inodes that the operations are expected to change, and admits their data.
+// prepare declares the inodes that the operations are expected to change, and admits their data. It drops the parts that
+// fail.
 func (b *batch) prepare() error {
 	m := b.m
 	for _, p := range b.parts {
@@ -142,12 +142,17 @@ func (b *batch) prepare() error {
 			m.putBytes += p.puts[i].size
 		}
 	}
-	for _, p := range b.parts {
-		for i := range p.Ops {
-			if err := b.prepareOp(p.Cred, &p.Ops[i], &p.puts[i]); err != nil {
-				return err
-			}
+	b.parts = slices.DeleteFunc(b.parts, func(p batchPart) bool {
+		for i := 0; i < len(p.Ops) && p.Err == nil; i++ {
+			p.Err = b.prepareOp(p.Cred, &p.Ops[i], &p.puts[i])
 		}
+		if p.Err == nil && vfs.IsBlind(p.Ops) {
+			p.Err = b.refuseRemoteAck(p)
+		}
+		return p.Err != nil
+	})
+	if len(b.parts) == 0 {
+		return nil
 	}
 	for _, limit := range b.quotas {
 		m.underQuota = true
@@ -258,7 +263,6 @@ func (b *batch) commit(again bool) error {
 	for _, put := range byIno {
 		slices.SortFunc(put.extents, func(x, y fsapi.Extent) int { return cmp.Compare(x.Off, y.Off) })
 	}
-	b.committing = true
 	return b.run()
 }
 

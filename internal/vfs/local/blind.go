@@ -9,6 +9,7 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/vfs"
 	"github.com/strakefs/strake/internal/vfs/objectmeta"
 )
@@ -61,18 +62,32 @@ func (b *batch) run() error {
 	for refusals := 0; ; refusals++ {
 		b.failure = nil
 		err := b.m.runWithoutRecalls(b.apply)
-		if b.failure == nil || !errors.Is(err, b.failure) || len(b.parts) == 1 {
-			if err != nil && fsapi.KindOf(err) == fsapi.Other && !errors.Is(err, errRollback) {
-				err = refusal(err)
-			}
-			return err
+		if conflict, ok := errors.AsType[*claimConflict](err); ok {
+			conflict.notifyOwners() // their recall timeouts are already running
 		}
-		if refusals == maxRefusals {
-			return refusal(err)
+		if b.failure == nil || !errors.Is(err, b.failure) || len(b.parts) == 1 || refusals == maxRefusals {
+			return err
 		}
 		b.parts[b.failed].Err = err
 		b.parts = slices.Delete(b.parts, b.failed, b.failed+1)
 	}
+}
+
+// refuseRemoteAck refuses a blind batch if its bucket or its content has ack=remote. The sync of such a bucket can last
+// as long as an outage, and would hold back the other batches of the call. The sync of any other does not cover such content.
+func (b *batch) refuseRemoteAck(p batchPart) error {
+	_, dir, err := b.m.guessPath(p.Ops[0].Path)
+	if dir == nil {
+		return err // OpAssume fails
+	}
+	pol, err := b.m.fs.inherited.policyOf(b.m.ctx, dir)
+	if err != nil {
+		return err
+	}
+	if pol.Ack == policy.AckRemote || slices.ContainsFunc(p.puts, func(put putData) bool { return put.policy != nil && put.policy.Ack == policy.AckRemote }) {
+		return fsapi.Errorf(fsapi.Precondition, "ack=remote takes no blind batches")
+	}
+	return nil
 }
 
 // refusal is the error of a blind batch that had no effect, whatever the kind of its cause.

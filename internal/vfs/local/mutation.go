@@ -29,6 +29,7 @@ type mutation struct {
 	underQuota    bool   // take admission.commitMu
 	foundQuota    bool   // set underQuota for the next attempt
 	dryRun        bool   // roll back instead of committing
+	submitted     bool   // the last run of the transaction went on to commit, so an error leaves its outcome open
 	putBytes      int64  // the data that the mutation adds
 	afterInstall  func() // if set, called after the caches are updated, with the locks held
 
@@ -225,6 +226,7 @@ func (m *mutation) runWithoutRecalls(apply func(x *txOp) error) error {
 func (m *mutation) attempt(apply func(x *txOp) error) error {
 	fs := m.fs
 	slices.SortFunc(m.uses, func(a, b *inodeUse) int { return cmp.Compare(a.ino, b.ino) })
+	m.submitted = false
 	defer m.unlockNodes()
 	for _, u := range m.uses {
 		if err := m.pinAndFlush(u); err != nil {
@@ -337,7 +339,7 @@ func (m *mutation) transact(tx *meta.Tx, apply func(x *txOp) error) error {
 	for _, u := range m.uses {
 		u.inodeState = inodeState{}
 	}
-	m.runs++
+	m.runs, m.submitted = m.runs+1, false
 	m.x = txOp{m: m, tx: tx, c: m.c, op: &m.op, versions: &m.versions}
 	m.versions = versionTx{txOp: &m.x, role: m.c.Door.Role}
 	m.paths, m.inheritanceChanged, m.events = pathCache{}, false, m.events[:0]
@@ -358,7 +360,7 @@ func (m *mutation) transact(tx *meta.Tx, apply func(x *txOp) error) error {
 		return cmp.Or(err, errRollback)
 	}
 	m.lingerReplaced()
-	m.logged = append(m.logged[:0], tx.Changes()...)
+	m.logged, m.submitted = append(m.logged[:0], tx.Changes()...), true
 	return nil
 }
 

@@ -14,6 +14,7 @@ import (
 
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/door/session"
 	"github.com/strakefs/strake/internal/vfs"
 	"github.com/strakefs/strake/internal/vfs/objectmeta"
@@ -140,6 +141,31 @@ func TestBlindBatchesHappenOnce(t *testing.T) {
 			})
 		})
 	}
+}
+
+// TestBlindBatchesAndRemoteAck: the sync of the bucket would not wait for a bucket drive, or the whole call would.
+func TestBlindBatchesAndRemoteAck(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newBlindRig(t)
+		r.ok(r.createAll("0/old")[0])
+		ackRemote := func(path string) {
+			dir, err := vfs.Walk(t.Context(), r.local, fsapi.Root, path, false)
+			r.ok(err)
+			r.ok(r.local.SetPolicy(t.Context(), fsapi.Root, dir.Ino, policy.Policy{Ack: policy.AckRemote}))
+		}
+		ackRemote("/box/0")
+		r.delay.Store(int64(time.Millisecond))
+		for i, err := range r.createAll(someKeys(12)...) {
+			if refused := errors.Is(err, fsapi.Precondition); refused != (i%3 == 0) || !refused && err != nil {
+				t.Errorf("key %d/%d: %v", i%3, i, err)
+			}
+		}
+		ackRemote("/box")
+		_, err := r.fs.Batch(t.Context(), &fsapi.Cred{Door: fsapi.ParseDoor("s3")}, []vfs.Op{r.assume, {Kind: vfs.OpRemove, Path: "/box/1/1"}})
+		if !errors.Is(err, fsapi.Precondition) {
+			t.Errorf("a deletion: %v", err)
+		}
+	})
 }
 
 // TestBlindVersionOrder: a node whose clock is behind must not put its version under the newest.
