@@ -160,7 +160,7 @@ func (r *rig) start() {
 			Number: 2, Name: "two", Config: r.nodeCfg.Load, Proxy: r, Trusted: func() bool { return true }, Open: r.open,
 			Patient:     func(context.Context) bool { return false },
 			StoreKey:    func(context.Context) ([]byte, error) { return storeKey, nil },
-			DialSession: r.dialSession, Reads: follower.NewReads(noReplica{}, slog.New(slog.DiscardHandler)),
+			DialSession: r.dialSession, Reads: follower.NewReads(noReplica{}, nil, slog.New(slog.DiscardHandler)),
 			Clock: &r.clock, Log: slog.New(slog.DiscardHandler),
 		})
 	})
