@@ -80,7 +80,7 @@ func Connect(ctx context.Context, c net.Conn, v Versions, hello []byte, notice f
 	}
 	cl = &Client{frames: w, onNotice: notice, done: make(chan struct{}), calls: map[uint64]*pendingCall{}}
 	go cl.readLoop()
-	go cl.pingLoop(IdleTimeout / 6)
+	go cl.pingLoop(pingInterval)
 	return cl, welcome, nil
 }
 
@@ -276,6 +276,6 @@ func (c *Client) pingLoop(every time.Duration) {
 			return
 		case <-t.C:
 		}
-		c.frames.ping()
+		c.frames.keepAlive(kindPing)
 	}
 }

@@ -11,7 +11,8 @@ import (
 // Timeouts of a connection.
 const (
 	// IdleTimeout is how long a connection may receive nothing before it counts as lost. Clients ping more often.
-	IdleTimeout = 10 * time.Second
+	IdleTimeout  = 10 * time.Second
+	pingInterval = IdleTimeout / 6
 	// writeTimeout allows for a large frame on a slow network.
 	writeTimeout     = 30 * time.Second
 	handshakeTimeout = 10 * time.Second
@@ -58,6 +59,22 @@ func (r *idleReader) Read(p []byte) (int, error) {
 	return r.conn.Read(p)
 }
 
+// uploadReader reads the data of a call, and sends pongs while that takes long. On a slow link the client's pings wait
+// behind its data, and it would take the server for lost.
+type uploadReader struct {
+	c      *frameConn
+	pongAt time.Time
+}
+
+// Read implements io.Reader.
+func (r *uploadReader) Read(p []byte) (int, error) {
+	if time.Since(r.pongAt) > pingInterval {
+		r.pongAt = time.Now()
+		r.c.keepAlive(kindPong)
+	}
+	return r.c.in.Read(p)
+}
+
 // send sends a frame. It does not retain head or data.
 func (c *frameConn) send(f frameHeader, head, data []byte) error {
 	c.senders.Add(1)
@@ -66,12 +83,12 @@ func (c *frameConn) send(f frameHeader, head, data []byte) error {
 	return c.sendLocked(f, head, data)
 }
 
-// ping sends a ping, unless another frame is being sent.
-func (c *frameConn) ping() {
+// keepAlive sends a ping or a pong, unless another frame is being sent.
+func (c *frameConn) keepAlive(kind uint8) {
 	if c.mu.TryLock() {
 		defer c.mu.Unlock()
 		c.senders.Add(1)
-		_ = c.sendLocked(frameHeader{kind: kindPing}, nil, nil) // an error ends the reader, too
+		_ = c.sendLocked(frameHeader{kind: kind}, nil, nil) // an error ends the reader, too
 	}
 }
 

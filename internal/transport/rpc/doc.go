@@ -26,7 +26,7 @@
 // each, and a message. The server answers with welcome and the version that both use from then
 // on, or with failure. Then the client sends calls, which end with a reply or a failure, unless
 // the client cancels them; both send notices, which have no reply. An idle client
-// sends ping, and the server replies with pong.
+// sends ping, and the server replies with pong. It also sends pong while the data of a call arrives slowly.
 //
 // # Goroutines
 //

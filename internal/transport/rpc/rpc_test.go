@@ -276,6 +276,39 @@ func TestSilence(t *testing.T) {
 	})
 }
 
+// slowConn receives 64 KiB a second.
+type slowConn struct{ net.Conn }
+
+func (c slowConn) Read(p []byte) (int, error) {
+	n, err := c.Conn.Read(p[:min(len(p), 16<<10)])
+	time.Sleep(time.Duration(n) * time.Second / (64 << 10))
+	return n, err
+}
+
+// TestSlowUploadIsNotSilence: the pings of the client wait behind its data.
+func TestSlowUploadIsNotSilence(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := net.Pipe()
+		served := make(chan error, 1)
+		go func() {
+			s, h, err := Accept(slowConn{b}, Versions{1, 1}, NewPool(4<<20), func(*Server, []byte) (Handler, []byte, error) { return &echo{}, nil, nil })
+			if err == nil {
+				err = s.Serve(h)
+			}
+			served <- err
+		}()
+		c, _, err := Connect(t.Context(), a, Versions{1, 1}, nil, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, _, err := c.Call(t.Context(), opData, nil, make([]byte, 1<<20), nil); err != nil {
+			t.Error(err)
+		}
+		c.Close()
+		<-served
+	})
+}
+
 func TestVersions(t *testing.T) {
 	for _, x := range []struct {
 		client Versions

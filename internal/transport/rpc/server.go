@@ -175,7 +175,7 @@ func (s *Server) startCall(h Handler, f *frameHeader, head []byte) error {
 	var data []byte
 	if f.dataLen > 0 {
 		data = s.pool.take(f.dataLen)
-		if _, err := io.ReadFull(s.frames.in, data); err != nil {
+		if _, err := io.ReadFull(&uploadReader{s.frames, time.Now()}, data); err != nil {
 			s.pool.put(data)
 			return err
 		}
