@@ -193,3 +193,20 @@ func TestFullDisk(t *testing.T) {
 		t.Errorf("%+v", got)
 	}
 }
+
+// TestAppendMany: events that share writes stay whole and in order, and files stay within their size.
+func TestAppendMany(t *testing.T) {
+	r := newRig(t, true)
+	events := make([]audit.Event, 400)
+	for i := range events {
+		events[i] = audit.Event{Action: "x", Resource: strings.Repeat("a", 150), Status: i}
+	}
+	r.Append(events...)
+	got := append(r.events(r.path+".1"), r.events(r.path)...)
+	if !slices.EqualFunc(got, events, func(a, b audit.Event) bool { return a.Status == b.Status && !a.Time.IsZero() }) {
+		t.Errorf("the log has %d events, or others than the %d appended", len(got), len(events))
+	}
+	if st, err := os.Stat(r.path + ".1"); err != nil || st.Size() > fileBytes {
+		t.Errorf("the full file: %v, %v", st, err)
+	}
+}

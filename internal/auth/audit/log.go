@@ -1,6 +1,7 @@
 package audit
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -154,11 +155,31 @@ func (l *Log) Audit(_ context.Context, e Event) {
 	l.Append(e)
 }
 
-// Append is Audit for an event that is known to be kept.
-func (l *Log) Append(e Event) {
+// Append is Audit for events that are known to be kept. They share writes to the file.
+func (l *Log) Append(events ...Event) {
 	if l == nil {
 		return
 	}
+	var lines bytes.Buffer
+	encoder := json.NewEncoder(&lines)
+	for i, e := range events {
+		if l.normalize(&e); l.forward != nil {
+			l.forward(e)
+			continue
+		}
+		if err := encoder.Encode(&e); err != nil {
+			l.noteResult(err)
+		}
+		// A write goes into one file, so it must be small in comparison.
+		if n := int64(lines.Len()); n > 0 && (i == len(events)-1 || n >= l.o.FileBytes/64) {
+			l.noteResult(l.write(lines.Bytes()))
+			lines.Reset()
+		}
+	}
+}
+
+// normalize gives an event its time, and cuts long fields.
+func (l *Log) normalize(e *Event) {
 	if e.Time.IsZero() {
 		e.Time = l.o.Clock.Now()
 	}
@@ -168,14 +189,10 @@ func (l *Log) Append(e Event) {
 			*text = strings.ToValidUTF8((*text)[:textBytes], "") + "…"
 		}
 	}
-	if l.forward != nil {
-		l.forward(e)
-		return
-	}
-	line, err := json.Marshal(e)
-	if err == nil {
-		err = l.write(append(line, '\n'))
-	}
+}
+
+// noteResult logs the first of a series of failed writes.
+func (l *Log) noteResult(err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if err != nil && !l.said {

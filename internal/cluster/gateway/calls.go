@@ -26,9 +26,7 @@ func (l *Leases) Serve(gate net.Listener, log *slog.Logger) *httpdoor.Server {
 	mux := http.NewServeMux()
 	mux.Handle("POST "+renewPath, answer(l.renew))
 	mux.Handle("POST "+auditPath, answer(func(_ context.Context, events []audit.Event) (api.Empty, error) {
-		for i := range events {
-			l.o.Audit.Append(events[i])
-		}
+		l.o.Audit.Append(events...)
 		return api.Empty{}, nil
 	}))
 	mux.Handle("POST "+lockedPath, answer(func(_ context.Context, q lockQuery) (lockAnswer, error) {
