@@ -30,7 +30,7 @@ func dialService(ctx context.Context, address string, conf *tls.Config, service 
 	if err != nil {
 		return nil, nil, peerTime, explainDialError(address, err)
 	}
-	t := tls.Client(raw, conf)
+	t := newGatheringClient(raw, conf)
 	if err := t.HandshakeContext(ctx); err != nil {
 		_ = raw.Close()
 		return nil, nil, peerTime, explainDialError(address, err)
