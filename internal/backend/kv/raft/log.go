@@ -428,14 +428,15 @@ func (l *raftLog) save(s logState, entries []*pb.Entry) error {
 	return nil
 }
 
+var zeroFill [zeroFillBytes]byte // never written
+
 func (l *raftLog) appendAndSync(f *logFile, b []byte) error {
 	end := l.end + int64(len(b))
 	if end > l.fileSize {
-		full := end + zeroFillBytes
-		if _, err := f.WriteAt(make([]byte, full-end), end); err != nil {
+		if _, err := f.WriteAt(zeroFill[:], end); err != nil {
 			return err
 		}
-		l.fileSize = full
+		l.fileSize = end + zeroFillBytes
 	}
 	if _, err := f.WriteAt(b, l.end); err != nil {
 		return err

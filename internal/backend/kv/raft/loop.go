@@ -27,6 +27,9 @@ const (
 	proposalBytes = 16 << 20 // proposals per log write; a single batch may exceed it
 )
 
+// maxReadIndexes is how many ReadIndex rounds run at a time. Further requests wait, and share the next round.
+const maxReadIndexes = 2
+
 // loop drives the Raft state machine. It sends votes and acknowledgements only after the state behind them is durable.
 // One goroutine owns it and also writes the log, so a hung disk stops heartbeats and another node takes over.
 type loop struct {
@@ -39,7 +42,8 @@ type loop struct {
 	backlog  []proposal  // to be proposed
 	proposed []proposal  // in the log, and not committed
 
-	readIndexes     map[uint64]*readIndexRequest
+	waitingReads    []*readIndexRequest            // for the next round
+	readIndexes     map[uint64][]*readIndexRequest // by round
 	lastReadIndexID uint64
 
 	iterations      atomic.Uint64         // shows progress to the watchdog
@@ -73,7 +77,7 @@ func newLoop(n *Node) (*loop, error) {
 func (l *loop) restart() (err error) {
 	defer catchPanic(&err)
 	l.state = l.log.durableState()
-	l.term, l.backlog, l.proposed, l.readIndexes, l.stepDownBeats = nil, nil, nil, map[uint64]*readIndexRequest{}, 0
+	l.term, l.backlog, l.proposed, l.readIndexes, l.stepDownBeats = nil, nil, nil, map[uint64][]*readIndexRequest{}, 0
 	o := &l.node.opts
 	l.raw, err = etcd.NewRawNode(&etcd.Config{
 		ID: uint64(o.ID), ElectionTick: o.ElectionTicks, HeartbeatTick: 1, Storage: storage{l.log, l},
@@ -186,9 +190,14 @@ func (l *loop) runOnce(tick bool) (err error) {
 		f()
 	}
 	l.backlog = append(l.backlog, w.proposals...)
-	l.startReadIndex(w.readIndex)
-	for more := true; more; {
+	if w.readIndex != nil {
+		l.waitingReads = append(l.waitingReads, w.readIndex)
+	}
+	for more := true; more; more = more || l.readIndexDue() {
 		l.checkLeadership()
+		if tick || l.readIndexDue() { // with each heartbeat, so that no request depends on a lost round
+			l.startReadIndex()
+		}
 		more = l.proposeBacklog()
 		for l.raw.HasReady() {
 			if err := l.handleReady(); err != nil {
@@ -304,13 +313,18 @@ func (l *loop) proposeBacklog() (more bool) {
 	return len(l.backlog) > 0
 }
 
-// startReadIndex asks a majority to confirm that this node leads.
-func (l *loop) startReadIndex(c *readIndexRequest) {
-	if c == nil || c.term != l.term {
+func (l *loop) readIndexDue() bool {
+	return len(l.waitingReads) > 0 && len(l.readIndexes) < maxReadIndexes
+}
+
+// startReadIndex asks a majority to confirm that this node leads, for the requests that wait.
+func (l *loop) startReadIndex() {
+	reads := slices.DeleteFunc(l.waitingReads, func(c *readIndexRequest) bool { return c.term != l.term })
+	if l.waitingReads = nil; len(reads) == 0 {
 		return
 	}
 	l.lastReadIndexID++
-	l.readIndexes[l.lastReadIndexID] = c
+	l.readIndexes[l.lastReadIndexID] = reads
 	l.raw.ReadIndex(binary.LittleEndian.AppendUint64(nil, l.lastReadIndexID))
 }
 
@@ -348,10 +362,10 @@ func (l *loop) handleReady() error {
 	}
 	for _, s := range rd.ReadStates {
 		id := binary.LittleEndian.Uint64(s.RequestCtx)
-		if c := l.readIndexes[id]; c != nil {
+		for _, c := range l.readIndexes[id] {
 			close(c.done)
-			delete(l.readIndexes, id)
 		}
+		delete(l.readIndexes, id)
 	}
 	l.raw.Advance(rd)
 	return nil

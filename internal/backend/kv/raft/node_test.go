@@ -512,3 +512,29 @@ func TestBootstrapInterrupted(t *testing.T) {
 		must(t, g.Close())
 	}
 }
+
+// TestConcurrentConfirms: requests that wait for a later ReadIndex round get it without waiting for a heartbeat.
+func TestConcurrentConfirms(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newSite(3).start(t)
+		defer func() { g.Close() }()
+		l, errs := g.Engine.(*Leader), make(chan error)
+		const clients, each = 32, 50
+		began := time.Now()
+		for range clients {
+			go func() {
+				var err error
+				for n := 0; n < each && err == nil; n++ {
+					err = l.Confirm(t.Context())
+				}
+				errs <- err
+			}()
+		}
+		for range clients {
+			must(t, <-errs)
+		}
+		if took := time.Since(began); took > each*l.node.opts.Heartbeat/2 { // of the bubble's clock
+			t.Errorf("%d confirmations in a row took %v", each, took)
+		}
+	})
+}
