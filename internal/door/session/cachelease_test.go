@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/strakefs/strake/internal/core/clock/clocktest"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -21,5 +22,21 @@ func TestNameOutlivesLease(t *testing.T) {
 		if _, waits := l.breakLeases(&step.change, now); waits != step.waits {
 			t.Errorf("change %d waits for the client: %v", n, waits)
 		}
+	}
+}
+
+// TestContendedDirectory: a client gets no lease unasked on a directory that another one has just changed.
+func TestContendedDirectory(t *testing.T) {
+	c := clocktest.NewManual(time.Now())
+	s := &session{srv: &Server{o: Options{Clock: c}}, doorPrefix: "own/"}
+	q := &s.changes
+	q.init(s, "")
+	q.enqueue(fsapi.Change{Kind: fsapi.ChangeCreate, Dir: 2, Door: "own/fuse"})
+	q.enqueue(fsapi.Change{Kind: fsapi.ChangeCreate, Dir: 3, Door: "other/fuse"})
+	if q.contendedLocked(2) || !q.contendedLocked(3) || q.contendedLocked(3+fsapi.Ino(len(q.foreign))) {
+		t.Errorf("not just directory 3 is contended: %v", q.foreign)
+	}
+	if c.Advance(contentionWindow); q.contendedLocked(3) {
+		t.Error("the directory stays contended")
 	}
 }

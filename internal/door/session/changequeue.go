@@ -15,6 +15,15 @@ import (
 // maxQueuedChanges bounds a changeQueue. On overflow its content is replaced by a ChangeUnknown.
 const maxQueuedChanges = 4096
 
+// contentionWindow is how long after another client's change a directory counts as contended.
+const contentionWindow = time.Second
+
+// foreignChange is another client's change of a name.
+type foreignChange struct {
+	dir fsapi.Ino
+	at  time.Time
+}
+
 // changeQueue sends change notices to one client, in order. On the control connection, the notices of a call's changes
 // precede its reply.
 type changeQueue struct {
@@ -35,6 +44,8 @@ type changeQueue struct {
 	invalidation  *invalidation  // the client must acknowledge list; nil: it need not; guarded by mu
 	dropLeases    bool           // message.Changes.DropLeases; guarded by mu
 	revokedReason string         // message.Changes.RevokedReason; guarded by mu
+
+	foreign [16]foreignChange // the latest, by directory modulo the length; guarded by mu
 }
 
 func (q *changeQueue) init(s *session, quiet string) {
@@ -57,8 +68,12 @@ func (q *changeQueue) enqueue(c fsapi.Change) {
 	breaks := false
 	if !own {
 		var until time.Time
-		if until, breaks = q.s.leases.breakLeases(&c, q.s.srv.o.Clock.Now()); breaks {
+		now := q.s.srv.o.Clock.Now()
+		if until, breaks = q.s.leases.breakLeases(&c, now); breaks {
 			q.requireAckLocked(until)
+		}
+		if c.Dir != 0 {
+			q.foreign[c.Dir%fsapi.Ino(len(q.foreign))] = foreignChange{c.Dir, now}
 		}
 	}
 	q.count++
@@ -155,7 +170,7 @@ type dirAttrs struct {
 }
 
 // changedDirAttrs reads the attributes of the directories that a caching client has just changed. Its kernel asks for
-// them next.
+// them next. It leaves out contended directories: the next writer would have to wait until this client gives up the lease.
 func (q *changeQueue) changedDirAttrs() (d dirAttrs) {
 	if !q.s.leases.isEnabled() {
 		return d
@@ -164,7 +179,7 @@ func (q *changeQueue) changedDirAttrs() (d dirAttrs) {
 	q.mu.Lock()
 	d.count = q.count
 	for n, c := range q.list {
-		if q.own[n] && c.Dir != 0 && !slices.Contains(inos, c.Dir) {
+		if q.own[n] && c.Dir != 0 && !slices.Contains(inos, c.Dir) && !q.contendedLocked(c.Dir) {
 			inos = append(inos, c.Dir)
 		}
 	}
@@ -182,6 +197,12 @@ func (q *changeQueue) changedDirAttrs() (d dirAttrs) {
 		return nil
 	})
 	return d
+}
+
+// contendedLocked reports whether another client has lately changed a name in dir. It may miss that. REQUIRES q.mu.
+func (q *changeQueue) contendedLocked(dir fsapi.Ino) bool {
+	last := &q.foreign[dir%fsapi.Ino(len(q.foreign))]
+	return last.dir == dir && q.s.srv.o.Clock.Now().Sub(last.at) < contentionWindow
 }
 
 // batchDelay returns how long changes that break no lease are batched. It grows with the volume's sessions, so that
