@@ -21,7 +21,7 @@ func clusterGroups() []group {
 		{name: "creates", run: creates, pair: createsPair, measures: []measure{
 			{name: "creates-new", what: "empty files made by one program in a new directory, three voters against a local mount", unit: "files/s", min: 0.5},
 			{name: "creates-old", what: "the same in an older directory, of which the mount has no lease", unit: "files/s"},
-			{name: "creates-old-16", what: "the same by 16 programs in that one directory", unit: "files/s"},
+			{name: "creates-old-16", what: "the same by 16 mounts in that one directory, against 16 programs at the local mount", unit: "files/s"},
 		}},
 		{name: "clients", run: namesAndSyncs("clients"), pair: clientsPair, measures: namesMeasures("clients", "four mounts of one server against one mount")},
 		{name: "remote", run: transfers("remote"), pair: remotePair, measures: transferMeasures("remote", "the local mount")},
@@ -64,8 +64,8 @@ func createsPair(o *options) [2]*subject {
 
 func creates(m *machine) error {
 	const idle = 4 * time.Second // after which a mount has given the lease of a directory back
-	old := filepath.Join(m.mnt(), "old")
-	if err := os.Mkdir(old, 0o700); err != nil {
+	const old = "old"
+	if err := os.Mkdir(m.path(old), 0o700); err != nil {
 		return err
 	}
 	rate, err := m.names(1)
@@ -74,20 +74,34 @@ func creates(m *machine) error {
 	}
 	m.value("creates-new", rate)
 	time.Sleep(idle)
-	for _, programs := range []int{1, 16} {
-		var n atomic.Int64
-		begin := time.Now()
-		err := m.each(programs, func(own string) error {
-			made, err := makeFiles(old, filepath.Base(own)+"-", begin.Add(span))
-			n.Add(made)
-			return err
-		})
-		if err != nil {
+	if err := m.createIn("creates-old", old, 1); err != nil {
+		return err
+	}
+	const clients = 16
+	if m.s.name == referenceName {
+		return m.createIn("creates-old-16", old, clients)
+	}
+	// A kernel makes one file at a time in a directory, so programs that share a mount would be one client.
+	for i := 1; i < clients; i++ {
+		if err := m.mountRemote(i); err != nil {
 			return err
 		}
-		m.rate("creates-old"+map[int]string{16: "-16"}[programs], float64(n.Load()), time.Since(begin).Seconds())
 	}
-	return nil
+	return m.createIn("creates-old-16", old, 1)
+}
+
+// createIn measures how many empty files the programs at all mounts make in a second, in one directory below the root.
+func (m *machine) createIn(measure, dir string, programs int) error {
+	var n atomic.Int64
+	begin := time.Now()
+	err := m.each(programs, func(own string) error {
+		mount, prefix := filepath.Split(own)
+		made, err := makeFiles(filepath.Join(mount, dir), prefix+"-", begin.Add(span))
+		n.Add(made)
+		return err
+	})
+	m.rate(measure, float64(n.Load()), time.Since(begin).Seconds())
+	return err
 }
 
 func clientsPair(*options) [2]*subject {
