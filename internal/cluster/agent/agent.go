@@ -120,7 +120,7 @@ func New(cfg config.Config, log *slog.Logger) (*Agent, error) {
 		l.replica = newReplica(&l.Node, m, book, l.restart)
 	}
 	l.direct = newDirectIO(l)
-	l.Reads = follower.NewReads(l.direct, l.dialPart, l.Log)
+	l.Reads = follower.NewReads(l.direct, l.direct.dialPart, l.Log)
 	l.search = newAddressSearch(l)
 	l.proxy = forward.NewProxy(forward.ProxyOptions{
 		Config: l.Settings.Live, Log: log, Member: m, Leader: l.leaderAddress, Fallback: func(c net.Conn) bool { return l.waiting.Pass(c) },

@@ -24,14 +24,16 @@ import (
 const followerPath = "/v1/remote/follower"
 
 // dialPart is follower.DialPart.
-func (l *Agent) dialPart(ctx context.Context, group uint32) (net.Conn, error) {
-	return client.Dial("", "", l.Dir.Group(group).Path).Upgrade(ctx, followerPath, api.SessionProtocol)
+func (x *directIO) dialPart(ctx context.Context, group uint32) (net.Conn, error) {
+	return client.Dial("", "", x.node.Dir.Group(group).Path).Upgrade(ctx, followerPath, api.SessionProtocol)
 }
 
-// serveFollower is the other end of dialPart.
-func (l *Agent) serveFollower(_ context.Context, conn net.Conn) error {
-	go func() { _ = l.Reads.Serve(l.proxy.Context(), conn, l.direct.pool) }() // the doors ask the leader instead
-	return nil
+// serveFollower returns the other end of dialPart, whose connections end with ctx.
+func (x *directIO) serveFollower(reads *follower.Reads, ctx func() context.Context) func(context.Context, net.Conn) error {
+	return func(_ context.Context, conn net.Conn) error {
+		go func() { _ = reads.Serve(ctx(), conn, x.pool) }() // the doors ask the leader instead
+		return nil
+	}
 }
 
 var _ follower.Replica = (*directIO)(nil)

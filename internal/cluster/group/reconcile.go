@@ -158,7 +158,7 @@ func (gs *Groups) converge(ctx context.Context, r *Record, st *State) error {
 	}
 	needed, others := gs.syncMembers(ctx, r, st, voters)
 	if r.Settled {
-		gs.syncLearners(ctx, r, st, voters)
+		syncLearners(ctx, gs, r, st, voters)
 	}
 	err = errors.Join(needed, gs.syncAdminStates(ctx, r, st), gs.syncOneCopy(ctx, r, st))
 	if !r.Settled { // its storage policy may need the drives of all nodes

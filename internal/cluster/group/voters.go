@@ -160,7 +160,7 @@ func (gs *Groups) syncVoters(ctx context.Context, r *Record, st *State, want []s
 }
 
 // syncLearners makes the learners of the first group learners of a group, unless they vote there. Nothing waits for it.
-func (gs *Groups) syncLearners(ctx context.Context, r *Record, st *State, voters []string) {
+func syncLearners(ctx context.Context, gs *Groups, r *Record, st *State, voters []string) {
 	var want []string
 	differs := false
 	for i := range st.nodes {
