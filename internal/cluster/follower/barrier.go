@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/meta"
@@ -36,9 +37,11 @@ const (
 	// probeInterval is between barriers while they fail. No request waits for those.
 	probeInterval = 200 * time.Millisecond
 	// A barrier costs the leader more than a request would. So it is delayed until as many requests wait as were seen
-	// last time, by at most gatherPerRequest for each and maxGather in all. A single client is not delayed.
-	gatherPerRequest = 250 * time.Microsecond
-	maxGather        = 5 * time.Millisecond
+	// last time, by at most gatherPerRequest for each and maxGather in all, and for at most idleGather after the node has
+	// answered those of the last barrier. A single client is not delayed.
+	gatherPerRequest = 400 * time.Microsecond
+	maxGather        = 10 * time.Millisecond
+	idleGather       = 3 * time.Millisecond
 	// volumeLinger is how long barriers go on to ask for a volume. An S3 request may use two, and then needs one barrier.
 	volumeLinger = time.Second
 )
@@ -50,6 +53,7 @@ type barriers struct {
 
 	mu       sync.Mutex
 	next     *barrier                     // not sent yet; nil: nobody waits; guarded by mu
+	last     *barrier                     // the last that succeeded; nil: none; guarded by mu
 	running  bool                         // a goroutine is in run; guarded by mu
 	expected int                          // requests that waited at the end of the last barrier; guarded by mu
 	failedAt time.Time                    // of the last barrier; zero: it succeeded; guarded by mu
@@ -61,19 +65,30 @@ type barrier struct {
 	full    chan struct{} // closed when waiters reaches barriers.expected
 	done    chan struct{}
 	state   *State // nil: it failed; set before done is closed
+
+	unanswered atomic.Int64  // of waiters
+	answered   chan struct{} // closed when that is 0
 }
 
-// await returns the result of a barrier that is sent after the call, or nil if the leader must answer.
-func (bs *barriers) await(ctx context.Context, volume fsapi.VolumeID) *State {
+// release notes that a waiter has been answered.
+func (b *barrier) release() {
+	if b.unanswered.Add(-1) == 0 {
+		close(b.answered)
+	}
+}
+
+// await returns the result of a barrier that is sent after the call, or nil if the leader must answer. Call release, once,
+// when the request has been answered.
+func (bs *barriers) await(ctx context.Context, volume fsapi.VolumeID) (_ *State, release func()) {
 	b := bs.join(volume)
 	if b == nil {
-		return nil
+		return nil, func() {}
 	}
 	select {
 	case <-b.done:
-		return b.state
+		return b.state, b.release
 	case <-ctx.Done():
-		return nil
+		return nil, b.release
 	}
 }
 
@@ -88,7 +103,8 @@ func (bs *barriers) join(volume fsapi.VolumeID) *barrier {
 	}
 	bs.volumes[volume] = now
 	if bs.next == nil {
-		bs.next = &barrier{full: make(chan struct{}), done: make(chan struct{})}
+		bs.next = &barrier{full: make(chan struct{}), done: make(chan struct{}), answered: make(chan struct{})}
+		bs.next.unanswered.Store(1) // until finish
 	}
 	if bs.next.waiters++; bs.next.waiters == bs.expected {
 		close(bs.next.full)
@@ -100,6 +116,7 @@ func (bs *barriers) join(volume fsapi.VolumeID) *barrier {
 	if failing {
 		return nil
 	}
+	bs.next.unanswered.Add(1)
 	return bs.next
 }
 
@@ -120,13 +137,9 @@ func (bs *barriers) gather() (*barrier, []fsapi.VolumeID) {
 	defer bs.mu.Unlock()
 	b := bs.next
 	if b.waiters < bs.expected {
-		timer := time.NewTimer(min(time.Duration(bs.expected)*gatherPerRequest, maxGather))
+		limit, last := min(time.Duration(bs.expected)*gatherPerRequest, maxGather), bs.last
 		bs.mu.Unlock()
-		select {
-		case <-b.full:
-		case <-timer.C:
-		}
-		timer.Stop()
+		b.awaitFull(limit, last.answered)
 		bs.mu.Lock()
 	}
 	bs.next, bs.expected = nil, 0
@@ -135,9 +148,27 @@ func (bs *barriers) gather() (*barrier, []fsapi.VolumeID) {
 	return b, slices.Collect(maps.Keys(bs.volumes))
 }
 
+// awaitFull waits for b to fill, for at most limit, and for at most idleGather after idle is closed.
+func (b *barrier) awaitFull(limit time.Duration, idle <-chan struct{}) {
+	end, timer := time.Now().Add(limit), time.NewTimer(limit)
+	defer timer.Stop()
+	for {
+		select {
+		case <-b.full:
+			return
+		case <-timer.C:
+			return
+		case <-idle:
+			timer.Reset(min(time.Until(end), idleGather))
+			idle = nil
+		}
+	}
+}
+
 // finish releases the waiters of b, and reports whether another barrier is wanted.
 func (bs *barriers) finish(b *barrier, state *State, err error) (more bool) {
 	defer close(b.done)
+	defer b.release()
 	bs.mu.Lock()
 	defer bs.mu.Unlock()
 	if err != nil {
@@ -150,7 +181,7 @@ func (bs *barriers) finish(b *barrier, state *State, err error) (more bool) {
 		bs.next, bs.running, bs.failedAt = nil, false, time.Now()
 		return false
 	}
-	b.state, bs.failedAt, bs.expected = state, time.Time{}, b.waiters
+	b.state, bs.last, bs.failedAt, bs.expected = state, b, time.Time{}, b.waiters
 	if bs.running = bs.next != nil; bs.running {
 		bs.expected += bs.next.waiters
 	}

@@ -43,6 +43,12 @@ func newBarriers() (*slowReplica, *barriers) {
 	return r, &NewReads(r, nil, slog.New(slog.DiscardHandler)).barriers
 }
 
+func ask(t *testing.T, bs *barriers) *State {
+	s, release := bs.await(t.Context(), 1)
+	release()
+	return s
+}
+
 func TestRequestsShareOnlyLaterBarriers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const clients, each = 32, 100
@@ -53,7 +59,7 @@ func TestRequestsShareOnlyLaterBarriers(t *testing.T) {
 				for range each {
 					time.Sleep(time.Duration(c+1) * 70 * time.Microsecond)
 					arrived := time.Now()
-					s := bs.await(t.Context(), 1)
+					s := ask(t, bs)
 					r.mu.Lock()
 					if r.sent[s].Before(arrived) {
 						t.Errorf("a request of %v got a barrier of %v", arrived, r.sent[s])
@@ -73,7 +79,7 @@ func TestSingleClientIsNotDelayed(t *testing.T) {
 		_, bs := newBarriers()
 		began := time.Now()
 		for range 10 {
-			bs.await(t.Context(), 1)
+			ask(t, bs)
 		}
 		if took := time.Since(began); took != 10*roundTrip {
 			t.Errorf("10 requests took %v", took)
@@ -85,12 +91,12 @@ func TestLaggingNodeDelaysRequestsOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, bs := newBarriers()
 		r.hang = true
-		if bs.await(t.Context(), 1) != nil {
+		if ask(t, bs) != nil {
 			t.Fatal("a barrier that failed has a result")
 		}
 		for range 100 {
 			time.Sleep(50 * time.Millisecond)
-			if began := time.Now(); bs.await(t.Context(), 1) != nil || time.Since(began) > 0 {
+			if began := time.Now(); ask(t, bs) != nil || time.Since(began) > 0 {
 				t.Fatal("a request waits for a node that is known to lag")
 			}
 		}
@@ -98,8 +104,8 @@ func TestLaggingNodeDelaysRequestsOnce(t *testing.T) {
 		r.hang = false
 		r.mu.Unlock()
 		time.Sleep(barrierTimeout + probeInterval)
-		bs.await(t.Context(), 1)
-		if time.Sleep(2 * roundTrip); bs.await(t.Context(), 1) == nil {
+		ask(t, bs)
+		if time.Sleep(2 * roundTrip); ask(t, bs) == nil {
 			t.Error("the node has caught up, and is not used")
 		}
 	})

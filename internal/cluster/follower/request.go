@@ -162,7 +162,8 @@ func (q *request) coversLocked(volume fsapi.VolumeID) (ok bool) {
 
 // pinLocked waits for a barrier and pins the metadata. REQUIRES q.mu.
 func (q *request) pinLocked(ctx context.Context, volume fsapi.VolumeID) bool {
-	state := q.reads.barriers.await(ctx, volume)
+	state, release := q.reads.barriers.await(ctx, volume)
+	q.releases = append(q.releases, release)
 	if state == nil || q.expired() {
 		return false
 	}
@@ -176,7 +177,9 @@ func (q *request) pinLocked(ctx context.Context, volume fsapi.VolumeID) bool {
 }
 
 func (q *request) end() {
-	q.ended.Store(true)
+	if q.ended.Swap(true) {
+		return
+	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for _, release := range q.releases {
