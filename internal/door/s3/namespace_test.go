@@ -449,3 +449,18 @@ func TestNoDoorLosesAVersion(t *testing.T) {
 		}
 	}
 }
+
+// The volume has no bucket drive, so a PUT that waits for one fails.
+func TestPutObeysAckOfItsPrefix(t *testing.T) {
+	r := newUnversionedRig(t)
+	r.put("safe/first", "x")
+	dir, err := vfs.Walk(t.Context(), r.local, fsapi.Root, "/"+*box()+"/safe", false)
+	must(t, err)
+	must(t, r.local.SetPolicy(t.Context(), fsapi.Root, dir.Ino, policy.Policy{Ack: policy.AckRemote}))
+	for key, acknowledged := range map[string]bool{"other": true, "safe/first": false, "safe/second": false, "safe/new/third": false} {
+		_, err := r.PutObject(t.Context(), &s3.PutObjectInput{Bucket: box(), Key: &key, Body: strings.NewReader("y")})
+		if (err == nil) != acknowledged {
+			t.Errorf("PUT of %s: %v", key, err)
+		}
+	}
+}

@@ -1,6 +1,7 @@
 package s3
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net/http"
@@ -145,11 +146,14 @@ func (q *request) commit(t *keyspace.Target, rec *record, v keyspace.NewVersion)
 
 // writeKey calls write and syncs its result. After a lost race it evaluates the preconditions again and retries.
 func writeKey(q *request, t *keyspace.Target, write func(*keyspace.Target, *vfs.DirSync) (fsapi.Attr, error)) (fsapi.Attr, error) {
-	dirSync := &vfs.DirSync{Dir: q.bucket.root.Ino}
 	for try := 0; ; try++ {
+		dirSync := &vfs.DirSync{Dir: cmp.Or(t.Ancestor, q.bucket.root.Ino)} // its policy says what to wait for (D2)
 		a, err := write(t, dirSync)
 		if err == nil {
-			return a, dirSync.Wait(q.ctx, q.bucket.fs)
+			if err = dirSync.Wait(q.ctx, q.bucket.fs); isStale(err) { // the key was deleted meanwhile
+				err = q.syncBucket()
+			}
+			return a, err
 		}
 		if !keyspace.LostRace(err) || try == keyspace.MaxTries {
 			return a, err

@@ -16,6 +16,8 @@ type Target struct {
 	Location
 	Current           *Object // nil if the key has none
 	NewestVersionName string  // empty if the bucket is unversioned or the key has no version
+	// Ancestor is the deepest directory of the key that exists, whose storage policy a new object gets; 0: unknown.
+	Ancestor fsapi.Ino
 
 	path     string    // of the file to write
 	dir      fsapi.Ino // its parent directory; 0 if mkdirOps must create it
@@ -42,7 +44,7 @@ func (b *Bucket) resolveOnce(ctx context.Context, key string) (*Target, error) {
 	t := &Target{Location: p, path: b.filePath(&p)}
 	at, dirPath := *b.Root, b.Path
 	for i, name := range p.Dirs {
-		dirPath += "/" + name
+		dirPath, t.Ancestor = dirPath+"/"+name, at.Ino
 		switch at, err = b.FS.Lookup(ctx, b.UserCred, at.Ino, name); {
 		case errors.Is(err, fsapi.NotExist):
 			t.createDirs(b.Path, i)
@@ -66,7 +68,7 @@ func (b *Bucket) resolveOnce(ctx context.Context, key string) (*Target, error) {
 	case occupant != 0 && occupant != fsapi.TypeRegular:
 		return nil, errorf("InvalidArgument", "%s is a symbolic link or a special file, which is not replaced by an object", t.path)
 	}
-	t.dir, t.Current = at.Ino, current
+	t.dir, t.Ancestor, t.Current = at.Ino, at.Ino, current
 	newest := current
 	if newest == nil && b.Versioned {
 		if newest, err = b.DeleteMarker(ctx, key); err != nil {
