@@ -74,12 +74,12 @@ func creates(m *machine) error {
 	}
 	m.value("creates-new", rate)
 	time.Sleep(idle)
-	if err := m.createIn("creates-old", old, 1); err != nil {
+	if err := createIn(m, "creates-old", old, 1); err != nil {
 		return err
 	}
 	const clients = 16
 	if m.s.name == referenceName {
-		return m.createIn("creates-old-16", old, clients)
+		return createIn(m, "creates-old-16", old, clients)
 	}
 	// A kernel makes one file at a time in a directory, so programs that share a mount would be one client.
 	for i := 1; i < clients; i++ {
@@ -87,11 +87,11 @@ func creates(m *machine) error {
 			return err
 		}
 	}
-	return m.createIn("creates-old-16", old, 1)
+	return createIn(m, "creates-old-16", old, 1)
 }
 
 // createIn measures how many empty files the programs at all mounts make in a second, in one directory below the root.
-func (m *machine) createIn(measure, dir string, programs int) error {
+func createIn(m *machine, measure, dir string, programs int) error {
 	var n atomic.Int64
 	begin := time.Now()
 	err := m.each(programs, func(own string) error {
