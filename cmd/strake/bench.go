@@ -104,7 +104,7 @@ func (b *bench) time(name string, amount float64, unit string, fn func() error) 
 }
 
 func (b *bench) request(method, path string, q url.Values, body io.Reader) error {
-	resp, err := b.r.do(b.ctx, method, "/v1/files", path, q, body)
+	resp, err := b.r.do(b.ctx, method, path, q, body)
 	if err != nil {
 		return err
 	}

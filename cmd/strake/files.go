@@ -34,15 +34,15 @@ func (g *globals) remote(volume string) remote {
 	return remote{g.client(), q}
 }
 
-func (r remote) do(ctx context.Context, method, prefix, path string, more url.Values, body io.Reader) (*http.Response, error) {
-	return r.send(ctx, method, prefix, path, more, nil, body)
+func (r remote) do(ctx context.Context, method, path string, more url.Values, body io.Reader) (*http.Response, error) {
+	return r.send(ctx, method, path, more, nil, body)
 }
 
-func (r remote) send(ctx context.Context, method, prefix, path string, more url.Values, header http.Header, body io.Reader) (*http.Response, error) {
+func (r remote) send(ctx context.Context, method, path string, more url.Values, header http.Header, body io.Reader) (*http.Response, error) {
 	q := url.Values{}
 	maps.Copy(q, r.q)
 	maps.Copy(q, more)
-	return r.c.Do(ctx, method, client.FilePath(prefix, path), q, header, body)
+	return r.c.Do(ctx, method, client.FilePath("/v1/files", path), q, header, body)
 }
 
 func (r remote) meta(ctx context.Context, path string) (api.Meta, error) {
@@ -207,7 +207,7 @@ func (c *rmCmd) Run(g *globals) error {
 		if c.Recursive {
 			q.Set("recursive", "true")
 		}
-		resp, err := r.do(g.ctx, "DELETE", "/v1/files", p, q, nil)
+		resp, err := r.do(g.ctx, "DELETE", p, q, nil)
 		switch {
 		case err == nil:
 			resp.Body.Close()

@@ -122,7 +122,7 @@ func (w *get) apart(ctx context.Context, from, to string) error {
 // printFiles writes files to standard output, one after the other.
 func printFiles(g *globals, r remote, from []string) error {
 	return eachArg(g.ctx, from, func(p string) error {
-		resp, err := r.do(g.ctx, "GET", "/v1/files", p, nil, nil)
+		resp, err := r.do(g.ctx, "GET", p, nil, nil)
 		if err != nil {
 			return err
 		}
@@ -191,7 +191,7 @@ func (w *get) keepTime(to string, m api.Meta) error {
 
 // file writes a local file whole or not at all.
 func (w *get) file(ctx context.Context, p, to string, m api.Meta) error {
-	resp, err := w.r.do(ctx, "GET", "/v1/files", p, nil, nil) //nolint:bodyclose // the linter loses sight of it in counter
+	resp, err := w.r.do(ctx, "GET", p, nil, nil) //nolint:bodyclose // the linter loses sight of it in counter
 	if err != nil {
 		return err
 	}

@@ -239,7 +239,7 @@ func (p *put) file(ctx context.Context, f io.Reader, fi os.FileInfo, to string) 
 	send := func(body io.Reader) error {
 		before := p.total.Bytes // an earlier attempt may still read its body
 		n = &counter{r: body, tick: func(n int64) { p.bar.show("put "+printable(to), before+n, 0, size) }}
-		resp, err := p.r.send(ctx, "PUT", "/v1/files", to, q, h, n)
+		resp, err := p.r.send(ctx, "PUT", to, q, h, n)
 		if err == nil {
 			resp.Body.Close()
 		}
@@ -273,7 +273,7 @@ func (p *put) arrived(ctx context.Context, content io.Reader, fi os.FileInfo, to
 		return false
 	}
 	here, there := sha256.New(), sha256.New()
-	resp, err := p.r.do(ctx, "GET", "/v1/files", to, nil, nil)
+	resp, err := p.r.do(ctx, "GET", to, nil, nil)
 	if err != nil {
 		return false
 	}

@@ -50,8 +50,10 @@ mount -t 9p -o trans=tcp,privport,version=9p2000.L,aname=/box ` + vm.Server + ` 
 	t.Run("WebDAV lock", func(t *testing.T) {
 		name := r.delegated(t, holder, opOpen, "write")
 		holder.must(t, name, opLock, "")
-		dav.must(t, name, opLock, "")
-		if locks := r.locksOf(name); !slices.Equal(locks, []string{"nfs4 write", "webdav write"}) {
+		if _, err := dav.do(request{Op: opLock, Path: dav.dir + "/" + name}); err == nil || !strings.Contains(err.Error(), "423") {
+			t.Errorf("LOCK of a file that the holder of a delegation has locked: %v", err)
+		}
+		if locks := r.locksOf(name); !slices.Equal(locks, []string{"nfs4 write"}) {
 			t.Errorf("the locks are %q", locks)
 		}
 	})

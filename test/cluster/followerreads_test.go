@@ -56,7 +56,7 @@ func (c *s3Client) do(ctx context.Context, method, path, body string) (resp *htt
 
 func (c *s3Client) must(method, path, body string) string {
 	c.t.Helper()
-	resp, text, err := c.do(c.t.Context(), method, path, body) //nolint:bodyclose // do has closed it
+	resp, text, err := c.do(c.t.Context(), method, path, body)
 	if err != nil || resp.StatusCode == http.StatusNotFound {
 		c.t.Fatalf("%s %s at %s: %v %s", method, path, c.host, err, text)
 	}
@@ -68,13 +68,13 @@ var sizeReads = []string{"GET", "HEAD", "list"}
 
 func (c *s3Client) size(ctx context.Context, how, key string) (int64, error) {
 	if how != "list" {
-		resp, _, err := c.do(ctx, how, "/shop/"+key, "") //nolint:bodyclose // do has closed it
+		resp, _, err := c.do(ctx, how, "/shop/"+key, "")
 		if err != nil || resp.StatusCode == http.StatusNotFound {
 			return -1, err
 		}
 		return resp.ContentLength, nil
 	}
-	_, text, err := c.do(ctx, "GET", "/shop?prefix="+key, "") //nolint:bodyclose // do has closed it
+	_, text, err := c.do(ctx, "GET", "/shop?prefix="+key, "")
 	var list struct {
 		Sizes []int64 `xml:"Contents>Size"`
 	}
@@ -283,10 +283,10 @@ func (r *registers) work(ctx context.Context, who int, c *s3Client) {
 				size, e.err = c.size(ctx, sizeReads[round%len(sizeReads)], h.what)
 				e.act = got(fmt.Sprint(size))
 			case round%5 == 0:
-				_, _, e.err = c.do(ctx, "DELETE", "/shop/"+h.what, "") //nolint:bodyclose // do has closed it
+				_, _, e.err = c.do(ctx, "DELETE", "/shop/"+h.what, "")
 				e.act = wrote("-1")
 			default:
-				_, _, e.err = c.do(ctx, "PUT", "/shop/"+h.what, strings.Repeat("x", round)) //nolint:bodyclose // as above
+				_, _, e.err = c.do(ctx, "PUT", "/shop/"+h.what, strings.Repeat("x", round))
 				e.act = wrote(fmt.Sprint(size))
 			}
 			if e.to, e.unsure = time.Since(r.s.began), e.err != nil; !e.unsure || i == who {

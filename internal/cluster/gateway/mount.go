@@ -38,7 +38,7 @@ func (n *Node) takesMount(section string, r *http.Request) bool {
 // ServeMount carries the connection of a mount to the group of its volume, and closes it when either end is gone, the
 // client's rights change, or the node's lease ends.
 func (n *Node) ServeMount(conn net.Conn, c session.Client) {
-	defer conn.Close()
+	defer func() { _ = conn.Close() }()
 	g, err := rpc.ReadHello(conn)
 	if err != nil {
 		return
