@@ -72,7 +72,7 @@ func appendInTurns(t *testing.T, a, b mount) {
 		m, other, way := pair[n%2], pair[1-n%2], ways[n/2%len(ways)]
 		m.must(t, name, opLock, "")
 		want := numbered(n) + records
-		// Linux does not ask a 9P server for the size at SEEK_END: see docs/guides/locks.md.
+		// Linux does not ask a 9P server for the size at SEEK_END: see docs/guides/mounts.md.
 		refresh := func() {
 			if m.name == "9p" {
 				m.must(t, name, opStat, "")

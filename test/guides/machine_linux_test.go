@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strconv"
 	"strings"
 	"syscall"
@@ -162,4 +163,14 @@ func (m *machine) stop(signal string) {
 	m.t.Helper()
 	m.run("kill -" + signal + " $(cat /run/strake.pid)")
 	harness.Until(m.t, "the server has exited", m.server.Exited)
+}
+
+// secret finds a token or an invite in the output of the command that made it.
+func secret(t *testing.T, out string) string {
+	t.Helper()
+	s := regexp.MustCompile(`strake-[\w-]{16,}`).FindString(out)
+	if s == "" {
+		t.Fatalf("there is no secret in:\n%s", out)
+	}
+	return s
 }

@@ -298,7 +298,7 @@ func rollBackDrive(w *world, s step) error {
 	}
 	signal := syscall.SIGKILL
 	if slices.ContainsFunc(w.front.drives, func(d drive) bool { return d.disk == disk && d.bucket }) {
-		signal = syscall.SIGTERM // an image from the last seconds before a crash is not noticed: docs/guides/rollback.md
+		signal = syscall.SIGTERM // an image from the last seconds before a crash is not noticed: docs/guides/recovery.md
 	}
 	w.front.stop(signal)
 	return restoreImage(w, w.front, []string{disk}, false)

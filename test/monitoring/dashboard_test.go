@@ -125,14 +125,14 @@ func checkNames(t *testing.T, scrapes ...scrape) {
 			check(p.Title, q.Expr)
 		}
 	}
-	page, err := os.ReadFile("../../docs/reference/metrics.md")
+	page, err := os.ReadFile("../../docs/reference/rest.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	common, _, _ := strings.Cut(string(page), "\n## Engines") // the later sections need features that these servers do not use
 	for _, name := range regexp.MustCompile(`strake_\w*[a-z]\b`).FindAllString(common, -1) {
 		if !regexp.MustCompile(`(?m)^` + name + `(_count)?(\{.*\})?$`).MatchString(all) {
-			t.Errorf("docs/reference/metrics.md: no server has the metric %s", name)
+			t.Errorf("docs/reference/rest.md: no server has the metric %s", name)
 		}
 	}
 }

@@ -98,7 +98,7 @@ func TestLocks(t *testing.T) {
 					t.Errorf("after the unlock, REST reads %q", got)
 				}
 			})
-			if !writeback { // see docs/guides/locks.md
+			if !writeback { // see docs/guides/mounts.md
 				t.Run("lockfile", func(t *testing.T) { r.pairs(t, lockFile) })
 				t.Run("mapped", func(t *testing.T) { r.pairs(t, mapped) })
 				t.Run("ranges", func(t *testing.T) { r.pairs(t, ranges) })

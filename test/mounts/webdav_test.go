@@ -39,7 +39,7 @@ func (r *rig) withWebDAV(t *testing.T, dir, name string) {
 	const rounds = 18 // every order of the calls in shows
 	flock := func(fd uintptr, how int) error { return again(func() error { return unix.Flock(int(fd), how) }) }
 
-	// A small PUT writes into the file, which stays open here. A large one replaces it: as docs/guides/locks.md says, the
+	// A small PUT writes into the file, which stays open here. A large one replaces it: as docs/guides/mounts.md says, the
 	// program locks another file then, and opens this one under the lock.
 	for _, c := range []struct {
 		lock, file string

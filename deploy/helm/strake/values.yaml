@@ -90,7 +90,7 @@ storageClasses:
     reclaimPolicy: Delete       # or Retain
     volumeBindingMode: Immediate
     mountOptions: []
-    parameters: {}              # see docs/guides/kubernetes.md: protocol, onDelete, copies, compression, …
+    parameters: {}              # see docs/guides/containers.md: protocol, onDelete, copies, compression, …
 
 snapshots:
   # Needs the snapshot controller of Kubernetes and its resource definitions.

@@ -97,7 +97,7 @@ func Problems(served map[string]*x509.Certificate, now time.Time) (out []problem
 		if left <= 0 {
 			p = problem.New("certificate_ends", problem.Critical, name, "the certificate of %s ended on %s: clients refuse it", name, c.NotAfter.Format("2006-01-02 15:04 MST"))
 		}
-		out = append(out, p.WithAdvice("Renew it. Strake reads changed files by itself. docs/guides/tls.md says who renews which."))
+		out = append(out, p.WithAdvice("Renew it. Strake reads changed files by itself. docs/guides/outside.md says who renews which."))
 	}
 	return out
 }

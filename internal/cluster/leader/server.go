@@ -127,10 +127,10 @@ func (d *Server) Announce(p *banner.Printer) {
 func (d *Server) Create(ctx context.Context) error {
 	n := d.ns.n
 	if n.Config.Engine.TiKV() {
-		return fsapi.Errorf(fsapi.NotSupported, "the metadata of this store is in TiKV, from where any machine can take it over: it needs no cluster of Strake. See docs/guides/tikv.md")
+		return fsapi.Errorf(fsapi.NotSupported, "the metadata of this store is in TiKV, from where any machine can take it over: it needs no cluster of Strake. See docs/cluster/groups.md")
 	}
 	if n.Config.Engine.Bucket() {
-		return fsapi.Errorf(fsapi.NotSupported, "all of this store is in a bucket, which any machine can take over: it needs no cluster. See docs/guides/bucket-store.md")
+		return fsapi.Errorf(fsapi.NotSupported, "all of this store is in a bucket, which any machine can take over: it needs no cluster. See docs/guides/buckets.md")
 	}
 	if self, ok := d.ns.Table.Leader(); ok {
 		return fsapi.Errorf(fsapi.Exist, "this server is the leader of a cluster already, as %s: 'strake cluster invite' lets other machines join", self.Name)

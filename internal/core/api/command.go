@@ -20,7 +20,8 @@ type CommandOutcome struct {
 	// was sent no earlier than Covers ago.
 	Begun  bool          `json:"begun"`
 	Covers time.Duration `json:"covers_ns"`
-	// Status and Body are its answer; of a stream, the last line. Status is 0 if that is not known.
+	// Status and Body are its response; of a stream, the last line. Status is 0 if that is not known. Body is empty if
+	// it was too long to keep.
 	Status int    `json:"status,omitempty"`
 	Body   string `json:"body,omitempty"`
 }

@@ -34,43 +34,43 @@ type Config struct {
 	Share *Share `json:"-"`
 
 	Data       Data       `toml:"data" doc:"The data directory and its password."`
-	Engine     Engine     `toml:"engine" doc:"Where the metadata is: on this machine, or in a bucket or TiKV cluster (experimental) that any machine can take over. See docs/guides/bucket-store.md and docs/guides/tikv.md."`
+	Engine     Engine     `toml:"engine" doc:"Where the metadata is: on this machine, or in a bucket or TiKV cluster (experimental) that any machine can take over. See docs/guides/buckets.md and docs/cluster/groups.md."`
 	Keys       Keys       `toml:"keys" doc:"What opens the keyring, besides the password. See docs/guides/keys.md."`
 	KMS        []KMS      `toml:"kms" doc:"Key services that can open the keyring. Strake uses one after 'strake key wrap NAME', or if keys.wrap names it."`
-	Webhooks   []Webhook  `toml:"webhook" doc:"Webhooks that receive S3 event notifications. See docs/reference/s3.md."`
+	Webhooks   []Webhook  `toml:"webhook" doc:"Webhooks that receive S3 event notifications. See docs/guides/s3.md."`
 	Volume     Volume     `toml:"volume" doc:"Settings of new volumes. For an existing one use 'strake volume set'."`
 	Drives     []Drive    `toml:"drive" doc:"Drives, which hold the data. Without one, Strake uses a directory inside data.dir. 'strake drive add' adds more."`
 	Fuse       Fuse       `toml:"fuse" doc:"The mount."`
 	Rest       Rest       `toml:"rest" doc:"The HTTP server: files, metrics and health checks."`
-	WebDAV     WebDAV     `toml:"webdav" doc:"The WebDAV server, for file managers and office programs. See docs/guides/webdav.md."`
-	S3         S3         `toml:"s3" doc:"The S3 server. See docs/reference/s3.md."`
-	TLS        TLS        `toml:"tls" doc:"HTTPS for all doors that speak HTTP. See docs/guides/tls.md."`
-	HTTP       HTTP       `toml:"http" doc:"Reverse proxies and host names, for all doors that speak HTTP. See docs/guides/proxy.md."`
+	WebDAV     WebDAV     `toml:"webdav" doc:"The WebDAV server, for file managers and office programs. See docs/guides/devices.md."`
+	S3         S3         `toml:"s3" doc:"The S3 server. See docs/guides/s3.md."`
+	TLS        TLS        `toml:"tls" doc:"HTTPS for the console, REST, WebDAV and S3. See docs/guides/outside.md."`
+	HTTP       HTTP       `toml:"http" doc:"Reverse proxies and host names, for the console, REST, WebDAV and S3. See docs/guides/outside.md."`
 	Users      Users      `toml:"users" doc:"User accounts and the audit log. See docs/guides/users.md."`
-	NBD        NBD        `toml:"nbd" doc:"Disks for kernels and virtual machines, by the NBD protocol. See docs/guides/nbd.md."`
+	NBD        NBD        `toml:"nbd" doc:"Disks for kernels and virtual machines, by the NBD protocol. See docs/guides/nfs.md."`
 	NFS        NFS        `toml:"nfs" doc:"The NFS server, for the kernels of other machines. See docs/guides/nfs.md."`
-	NineP      NineP      `toml:"ninep" doc:"The 9P server, for Linux kernels and virtual machines. See docs/guides/9p.md."`
-	Containerd Containerd `toml:"containerd" doc:"The content store for containerd. See docs/guides/docker.md."`
+	NineP      NineP      `toml:"ninep" doc:"The 9P server, for Linux kernels and virtual machines. See docs/guides/nfs.md."`
+	Containerd Containerd `toml:"containerd" doc:"The content store for containerd. See docs/guides/containers.md."`
 	Notify     Notify     `toml:"notify" doc:"Notifications about problems that need attention. See docs/guides/monitoring.md."`
-	Console    Console    `toml:"console" doc:"The web console, on the HTTP server. See docs/guides/console.md."`
+	Console    Console    `toml:"console" doc:"The web console, on the HTTP server. See docs/guides/users.md."`
 	Exports    []Export   `toml:"export" doc:"Directories that clients of NFS, and of 9P on the network, may mount. Without one, the superuser of this machine may mount everything."`
-	OIDC       OIDC       `toml:"oidc" doc:"Signing in with the tokens of another service, by OpenID Connect. See docs/guides/sign-in.md."`
-	Cluster    Cluster    `toml:"cluster" doc:"Several machines whose disks serve one store. See docs/guides/cluster-setup.md."`
+	OIDC       OIDC       `toml:"oidc" doc:"Signing in with the tokens of another service, by OpenID Connect. See docs/guides/users.md."`
+	Cluster    Cluster    `toml:"cluster" doc:"Several machines whose disks serve one store. See docs/cluster/setup.md."`
 	Discovery  Discovery  `toml:"discovery" doc:"Announcing the server in the local network, for 'strake discover'."`
-	Memory     Memory     `toml:"memory" doc:"The memory of the server, with the processes of further metadata groups. It sizes all caches and buffers that are not set. See docs/guides/memory.md."`
+	Memory     Memory     `toml:"memory" doc:"The memory of the server, with the processes of further metadata groups. It sizes all caches and buffers that are not set. See docs/guides/monitoring.md."`
 	Cache      Cache      `toml:"cache" doc:"Caches in memory."`
 	Read       Read       `toml:"read" doc:"Reading ahead."`
 	Write      Write      `toml:"write" doc:"Write-back: how written data gets from memory to the drives."`
 	Journal    Journal    `toml:"journal" doc:"The journal. It takes the data of small fsyncs together with the metadata, and is packed into segments later."`
 	Segment    Segment    `toml:"segment" doc:"Segments, the files on drives."`
-	Tiering    Tiering    `toml:"tiering" doc:"When evictable copies are evicted from a tier, and when they are promoted again. See docs/guides/tiers.md."`
+	Tiering    Tiering    `toml:"tiering" doc:"When evictable copies are evicted from a tier, and when they are promoted again. See docs/guides/policies.md."`
 	DiskCache  DiskCache  `toml:"disk_cache" doc:"The cache on a local disk for slow drives that have a 'cache' size."`
 	GC         GC         `toml:"gc" doc:"Freeing the space of deleted and overwritten files."`
 	Scrub      Scrub      `toml:"scrub" doc:"Checks of the stored data. Strake repairs damage from other copies."`
-	Prices     []Price    `toml:"price" doc:"Your own prices for the cost of buckets in 'strake status'. See docs/guides/bucket-costs.md."`
-	Drill      Drill      `toml:"drill" doc:"Scheduled trials of a recovery, which change nothing. See docs/guides/drill.md."`
+	Prices     []Price    `toml:"price" doc:"Your own prices for the cost of buckets in 'strake status'. See docs/guides/buckets.md."`
+	Drill      Drill      `toml:"drill" doc:"Scheduled trials of a recovery, which change nothing. See docs/guides/recovery.md."`
 	Repair     Repair     `toml:"repair" doc:"Rebuilding the data of a lost drive."`
-	Jobs       Jobs       `toml:"jobs" doc:"Background jobs. See docs/guides/jobs.md."`
+	Jobs       Jobs       `toml:"jobs" doc:"Background jobs. See docs/guides/drives.md."`
 	Backup     Backup     `toml:"backup" doc:"Encrypted copies of the metadata: on every drive, and at other places. See docs/guides/recovery.md."`
 	Log        Log        `toml:"log" doc:"The server's log, on standard error."`
 }
@@ -94,7 +94,7 @@ type Engine struct {
 	TLSCA    string        `toml:"tls_ca" doc:"With kind tikv: absolute path of the certificates (PEM) of the authority that signed the cluster's. Empty: no TLS."`
 	TLSCert  string        `toml:"tls_cert" doc:"With kind tikv: absolute path of the certificate (PEM) that this server shows."`
 	TLSKey   string        `toml:"tls_key" doc:"With kind tikv: absolute path of its key (PEM)."`
-	Lease    bool          `toml:"single_writer_lease" doc:"With kind bucket: keep a second machine out by a lease, if the store has no conditional writes. Weaker: see docs/guides/bucket-store.md."`
+	Lease    bool          `toml:"single_writer_lease" doc:"With kind bucket: keep a second machine out by a lease, if the store has no conditional writes. Weaker: see docs/guides/buckets.md."`
 }
 
 // Bucket says that all state is in a bucket.
@@ -156,7 +156,7 @@ type Drive struct {
 	Rate     Size          `toml:"rate" doc:"Maximum bytes per second, read or written. 0: no limit."`
 	Calls    int           `toml:"calls" doc:"Maximum number of concurrent requests. 0: a number that suits the kind of drive."`
 	Deadline time.Duration `toml:"deadline" doc:"Timeout of a request to the drive. 0: a time that suits the kind of drive."`
-	Spindown bool          `toml:"spindown" doc:"Let the disk spin down while it is idle. See docs/guides/tiers.md."`
+	Spindown bool          `toml:"spindown" doc:"Let the disk spin down while it is idle. See docs/guides/policies.md."`
 	Cache    Size          `toml:"cache" doc:"How much of this drive to cache in disk_cache.dir when it is read. For buckets, NAS and other slow drives." default:"0"`
 
 	RateSchedule string `toml:"rate_schedule" doc:"Rates by the server's local time of day, as in '08:00,512KiB 23:00,off'. Where rate is lower, it holds. See docs/guides/drives.md."`
@@ -221,14 +221,14 @@ type S3 struct {
 
 // TLS is [tls].
 type TLS struct {
-	Mode      string   `toml:"mode" doc:"off; own: a certificate authority of this server, which clients must trust; files: cert and key; acme: certificates from Let's Encrypt or another authority that speaks ACME, whose terms you accept. A door's own tls_cert wins."`
+	Mode      string   `toml:"mode" doc:"off; own: a certificate authority of this server, which clients must trust; files: cert and key; acme: certificates from Let's Encrypt or another authority that speaks ACME, whose terms you accept. A listener's own tls_cert wins."`
 	Names     []string `toml:"names" doc:"With own: additional names and addresses for the certificate, such as those of a router in front of the server."`
 	Cert      string   `toml:"cert" doc:"With files: as rest.tls_cert."`
 	Key       string   `toml:"key" doc:"With files: PEM file of the certificate's private key."`
 	Domains   []string `toml:"domains" doc:"With acme: names of the server in the DNS."`
 	Email     string   `toml:"email" doc:"With acme: contact e-mail address for the authority. It may be empty."`
 	Directory string   `toml:"directory" doc:"With acme: URL of the authority's directory."`
-	HTTP      string   `toml:"http" doc:"With acme: HOST:PORT for HTTP-01 challenges, such as ':80'. Empty: a door must be reachable at port 443 of all domains."`
+	HTTP      string   `toml:"http" doc:"With acme: HOST:PORT for HTTP-01 challenges, such as ':80'. Empty: an HTTPS listener must be reachable at port 443 of all domains."`
 }
 
 // Users is [users].
@@ -391,7 +391,7 @@ type Scrub struct {
 	Shallow  time.Duration `toml:"shallow" doc:"Time between checks that everything is there. 0: never."`
 	Deep     time.Duration `toml:"deep" doc:"Time between checks that read every byte on disks, and a sample of each bucket. 0: never."`
 	Sample   float64       `toml:"sample" doc:"The part of a bucket that a scheduled deep scrub downloads, a different one each time. 1: all of it, within scrub.download."`
-	Download Size          `toml:"download" doc:"The most that scheduled deep scrubs download from one bucket drive or backup place in four weeks. 0: nothing; otherwise at least twice segment.size. See docs/guides/bucket-costs.md."`
+	Download Size          `toml:"download" doc:"The most that scheduled deep scrubs download from one bucket drive or backup place in four weeks. 0: nothing; otherwise at least twice segment.size. See docs/guides/buckets.md."`
 }
 
 // Repair is [repair].

@@ -60,7 +60,7 @@ It names every mistake with its line, unknown keys included. Flags of the comman
 the file. The file may be in UTF-8 or UTF-16, with any line ends.
 
 The keys of ` + strings.ReplaceAll(sharedSections, " ", ", ") + ` can also be
-[shared settings](../guides/settings.md): ` + "`strake config set`" + ` changes them on all nodes, without a restart. A node's file wins over them.
+[shared settings](../guides/monitoring.md): ` + "`strake config set`" + ` changes them on all nodes, without a restart. A node's file wins over them.
 
 ## How to write sizes and times
 

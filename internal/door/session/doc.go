@@ -3,7 +3,7 @@
 // It owns these clients' sessions, with their open files and locks, and keeps a session alive across lost connections
 // and server restarts. It must not know how a client connected, or what lies below vfs.
 //
-// docs/internals/sessions.md has the overview.
+// docs/internals/promises.md has the overview.
 //
 // # A session
 //

@@ -13,7 +13,7 @@ import (
 )
 
 // errPlain refuses secrets that others could read on the way.
-var errPlain = fsapi.Errorf(fsapi.NotPermitted, "this server takes passwords and tokens from other machines over TLS only: set tls.mode in the server's configuration (docs/guides/tls.md), and use https")
+var errPlain = fsapi.Errorf(fsapi.NotPermitted, "this server takes passwords and tokens from other machines over TLS only: set tls.mode in the server's configuration (docs/guides/outside.md), and use https")
 
 // cred names this door. The view puts a user's ids in; a token is root on files, as at the REST door.
 var cred = &fsapi.Cred{Door: fsapi.ParseDoor(doorName)}

@@ -1,5 +1,5 @@
 // Package durability estimates how likely a set of copies is to lose data within
-// a year, from figures of drives, buckets and repair. docs/internals/durability-model.md
+// a year, from figures of drives, buckets and repair. docs/internals/promises.md
 // has the formulae, their assumptions and their limits.
 //
 // It owns: the Markov chains and their solution, the model of a copy on drives

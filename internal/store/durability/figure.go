@@ -33,7 +33,7 @@ const Year = 8766 * time.Hour
 // Years is a duration in years.
 func Years(d time.Duration) float64 { return float64(d) / float64(Year) }
 
-// What is assumed where nothing better is known. docs/internals/durability-model.md says
+// What is assumed where nothing better is known. docs/internals/promises.md says
 // why.
 const (
 	AssumedAFR    = 0.015 // of a drive, a year

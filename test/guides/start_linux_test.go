@@ -1,7 +1,6 @@
 package guides
 
 import (
-	"regexp"
 	"strings"
 	"testing"
 )
@@ -16,45 +15,6 @@ func TestQuickstart(t *testing.T) {
 	m.run(p.sh("Survive a dead disk"), "all is well")
 	m.run(p.sh("Survive a mistake"), "hello")
 	m.run(p.sh("Survive a mistake"))
-}
-
-// secret finds a token or an invite in the output of the command that made it.
-func secret(t *testing.T, out string) string {
-	t.Helper()
-	s := regexp.MustCompile(`strake-[\w-]{16,}`).FindString(out)
-	if s == "" {
-		t.Fatalf("there is no secret in:\n%s", out)
-	}
-	return s
-}
-
-func TestMounts(t *testing.T) {
-	all := machines(t, "nas", "laptop")
-	nas, laptop := all[0], all[1]
-	p := read(t, "guides/mounts.md")
-	nas.write("/etc/strake/strake.toml", p.next("From another machine", "toml"))
-	nas.serve("strake serve --config /etc/strake/strake.toml --mount /mnt/strake")
-	nas.run(p.sh("On the server"))
-	p.skip("Large files are read again and again", "it needs Linux 6.9; internal/door/fuse tests it")
-
-	laptop.write("~/.strake-token", secret(t, nas.run(p.sh("From another machine"))))
-	laptop.write("ca.pem", nas.run("cat /var/lib/strake/tls/ca.pem"))
-	laptop.run(p.sh("From another machine"))
-	laptop.run("echo hello >~/nas/greeting")
-	nas.run("cat /mnt/strake/greeting", "hello")
-	nas.run(p.sh("Who is connected?"), "laptop")
-	laptop.run("strake umount ~/nas")
-
-	const password = "a long secret"
-	nas.write("secret", password)
-	nas.run("strake user create ann --policy readwrite --no-key; strake access-key create ann --secret-file secret; strake mkdir /photos")
-	laptop.write("~/.strake-secret", password)
-	laptop.run(p.sh("Mount as a user"))
-	laptop.run("ls ~/nas; strake umount ~/nas", "photos")
-
-	p.skip("By NFS or 9P", "it needs the kernel's clients; test/clients has them")
-	laptop.run(p.sh("By NFS or 9P"), "nas:/")
-	p.skip("Mount at every start", "it writes to /sbin")
 }
 
 func TestSnapshotsAndTrash(t *testing.T) {
@@ -83,44 +43,6 @@ func TestSnapshotsAndTrash(t *testing.T) {
 	m.run("rm -r /mnt/strake/photos")
 	m.run(p.sh("Free the space now"))
 	m.run(p.sh("Keep deleted files longer, or not at all"))
-}
-
-func TestDrives(t *testing.T) {
-	m := machines(t, "nas")[0]
-	p := read(t, "guides/drives.md")
-	m.disks("/mnt/disk2", "/mnt/disk3", "/mnt/disk4", "/mnt/new")
-	// Write-back in the middle of a slow upload cuts a chunk, and a backup repairs only equal chunks.
-	m.write("strake.toml", `write.flush_age = "1h"`)
-	const serve = "strake serve --config strake.toml"
-	m.serve(serve)
-	m.run(p.sh("Add a drive"))
-	m.run("strake drive add disk3 /mnt/disk3/strake; head -c 8M /dev/urandom >big; strake put big /big; strake flush --copies")
-	m.run(p.sh("Drives: disks that die, fill up or move"), "disk3")
-
-	m.stop("TERM")
-	m.run("umount /mnt/disk3")
-	m.disks("/mnt/disk3")
-	m.serve(serve)
-	m.run(p.sh("A disk died"))
-	m.run(p.sh("A disk is failing"))
-	m.run(p.sh("A disk is full"))
-
-	m.stop("TERM")
-	m.run("mkdir /mnt/elsewhere; mount --move /mnt/new /mnt/elsewhere")
-	m.serve(serve)
-	m.run(p.sh("A disk is mounted at another place now"))
-	m.run(p.sh("Remove a drive"))
-	m.await(p.sh("Remove a drive"), "")
-	m.run(p.sh("A drive belongs to another store"))
-	m.run("strake cat /big | cmp - big")
-
-	m.run("mkdir -p /mnt/backup/photos; cp big /mnt/backup/photos; strake sync /mnt/backup/photos strake:/photos")
-	m.stop("TERM")
-	m.run("rm -rf /mnt/disk?/strake/seg/* /var/lib/strake/drives/main/seg/*")
-	m.serve(serve)
-	m.run("if strake cat /big >/dev/null; then false; fi")
-	m.run(p.sh("Some files are lost"))
-	m.run("strake cat /photos/big | cmp - big; strake cat /big | cmp - big")
 }
 
 func TestUsers(t *testing.T) {
