@@ -79,13 +79,13 @@ buckets: build ## conformance and a store's whole life on real Ceph, Garage, Sea
 	@tools/needs buckets
 	STRAKE_BUCKETS=1 STRAKE_BIN=$(abspath $(BIN)) CGO_ENABLED=0 $(GO) test -trimpath -count=1 -v -timeout 1h -run '^Test$(ONLY)' ./test/buckets
 
-s3-tests: build ## Ceph's s3-tests, from the checkout S3TESTS=DIR (PYTHON=PROGRAM has its requirements); writes docs/reference/s3-tests.md
-	@test -d "$(S3TESTS)/s3tests" || { echo "give S3TESTS=DIR, a checkout of Ceph's s3-tests: see docs/reference/s3-tests.md" >&2; exit 2; }
+s3-tests: build ## Ceph's s3-tests, from the checkout S3TESTS=DIR (PYTHON=PROGRAM has its requirements); writes test/s3tests/README.md
+	@test -d "$(S3TESTS)/s3tests" || { echo "give S3TESTS=DIR, a checkout of Ceph's s3-tests: see test/s3tests/README.md" >&2; exit 2; }
 	STRAKE_BIN=$(abspath $(BIN)) $(GO) test -count=1 -v -timeout 2h -run '^TestSuite$$' ./test/s3tests -suite "$(abspath $(S3TESTS))" \
 		$(if $(PYTHON),-python "$(if $(findstring /,$(PYTHON)),$(abspath $(PYTHON)),$(PYTHON))") $(if $(AGAIN),-again)
 
-pynfs: build ## pynfs against Strake and nfs-ganesha, from the checkout PYNFS=DIR (TESTS=CODES: only those, on Strake); writes docs/reference/pynfs.md
-	@test -f "$(PYNFS)/nfs4.1/xdrdef/nfs4_pack.py" || { echo "give PYNFS=DIR, a built checkout of pynfs: see docs/reference/pynfs.md" >&2; exit 2; }
+pynfs: build ## pynfs against Strake and nfs-ganesha, from the checkout PYNFS=DIR (TESTS=CODES: only those, on Strake); writes test/pynfs/README.md
+	@test -f "$(PYNFS)/nfs4.1/xdrdef/nfs4_pack.py" || { echo "give PYNFS=DIR, a built checkout of pynfs: see test/pynfs/README.md" >&2; exit 2; }
 	STRAKE_BIN=$(abspath $(BIN)) $(GO) test -count=1 -v -timeout 15m -run '^TestSuite$$' ./test/pynfs -suite "$(abspath $(PYNFS))" \
 		$(if $(PYTHON),-python "$(if $(findstring /,$(PYTHON)),$(abspath $(PYTHON)),$(PYTHON))") $(if $(TESTS),-tests "$(TESTS)")
 

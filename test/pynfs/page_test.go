@@ -11,7 +11,7 @@ import (
 	"testing"
 )
 
-const pageFile = "../../docs/reference/pynfs.md"
+const pageFile = "README.md"
 
 func minors() []int { return []int{1, 2} }
 
@@ -165,7 +165,7 @@ make pynfs PYNFS=/path/to/pynfs PYTHON=/usr/bin/python3
 ~~~
 
 That starts each server in its own network namespace, runs the tests for about five minutes and writes this page. It fails
-instead if only nfs-ganesha passes a test, if a failing test has no reason in [reasons.txt](../../test/pynfs/reasons.txt), or if a
+instead if only nfs-ganesha passes a test, if a failing test has no reason in [reasons.txt](reasons.txt), or if a
 listed one passes. ~TESTS="SEQ6 deleg"~ runs only those tests and groups, against Strake alone. The logs are in ~bin/pynfs~.
 `, peerVersion, counts, leaseSeconds, strings.Join(onlyOurs, ", "), why.table()), "~", "`")
 }

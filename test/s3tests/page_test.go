@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-const pageFile = "../../docs/reference/s3-tests.md"
+const pageFile = "README.md"
 
 // results are by the names of tests, without "test_".
 type results map[string]result
@@ -128,7 +128,7 @@ make s3-tests S3TESTS=/path/to/s3-tests PYTHON=/path/to/venv/bin/python
 ~~~
 
 That starts a server in its own network namespace, runs the tests and writes this page. It fails instead if a failing test has
-no reason in [reasons.txt](../../test/s3tests/reasons.txt), or a listed one passes. ~AGAIN=1~ repeats only those tests.
+no reason in [reasons.txt](reasons.txt), or a listed one passes. ~AGAIN=1~ repeats only those tests.
 pytest's output is in ~bin/s3-tests~.
 `, len(got)-failed, len(got), commit, boto, failed, table), "~", "`")
 }
