@@ -12,7 +12,7 @@ import (
 type accessKeyCmd struct {
 	Create  accessKeyCreateCmd  `cmd:"" help:"Create another access key for a user; its secret is shown once."`
 	List    accessKeyListCmd    `cmd:"" help:"List access keys."`
-	Delete  accessKeyDeleteCmd  `cmd:"" help:"Delete an access key."`
+	Remove  accessKeyRemoveCmd  `cmd:"" help:"Remove an access key."`
 	Disable accessKeyDisableCmd `cmd:"" help:"Disable an access key."`
 	Enable  accessKeyEnableCmd  `cmd:"" help:"Enable a disabled access key."`
 }
@@ -65,7 +65,7 @@ type accessKeyID struct {
 }
 
 type (
-	accessKeyDeleteCmd struct {
+	accessKeyRemoveCmd struct {
 		accessKeyID
 		keepFlag
 	}
@@ -73,7 +73,7 @@ type (
 	accessKeyEnableCmd  struct{ accessKeyID }
 )
 
-func (c *accessKeyDeleteCmd) Run(g *globals) error {
+func (c *accessKeyRemoveCmd) Run(g *globals) error {
 	return c.revoke(g, "/v1/admin/access-keys/delete", api.MadeWithReq{Key: c.ID}, "deleted access key %s")
 }
 

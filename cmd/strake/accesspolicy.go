@@ -14,18 +14,18 @@ import (
 )
 
 type accessPolicyCmd struct {
-	Put    accessPolicyPutCmd    `cmd:"" help:"Add or replace an access policy. It takes effect at once."`
+	Set    accessPolicySetCmd    `cmd:"" help:"Add or replace an access policy. It takes effect at once."`
 	Show   accessPolicyShowCmd   `cmd:"" help:"Print an access policy."`
 	List   accessPolicyListCmd   `cmd:"" help:"List access policies, with their users and groups."`
-	Delete accessPolicyDeleteCmd `cmd:"" help:"Delete an access policy that no user or group has."`
+	Remove accessPolicyRemoveCmd `cmd:"" help:"Remove an access policy that no user or group has."`
 }
 
-type accessPolicyPutCmd struct {
+type accessPolicySetCmd struct {
 	Name string `arg:"" help:"Name of the policy."`
 	File string `arg:"" help:"File with the policy in AWS's JSON format (- for standard input)." type:"path"`
 }
 
-func (c *accessPolicyPutCmd) Run(g *globals) error {
+func (c *accessPolicySetCmd) Run(g *globals) error {
 	var text []byte
 	var err error
 	if c.File == "-" {
@@ -76,10 +76,10 @@ func (c *accessPolicyListCmd) Run(g *globals) error {
 	})
 }
 
-type accessPolicyDeleteCmd struct {
+type accessPolicyRemoveCmd struct {
 	Name string `arg:"" help:"Name of the policy."`
 }
 
-func (c *accessPolicyDeleteCmd) Run(g *globals) error {
+func (c *accessPolicyRemoveCmd) Run(g *globals) error {
 	return change(g, "/v1/admin/access-policies/delete", api.Named{Name: c.Name}, c.Name, "deleted access policy %s")
 }

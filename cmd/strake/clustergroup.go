@@ -10,15 +10,15 @@ import (
 )
 
 type clusterGroupCmd struct {
-	Add    clusterGroupAddCmd    `cmd:"" help:"Create another metadata group on all voters."`
+	Create clusterGroupCreateCmd `cmd:"" help:"Create another metadata group. All nodes join it."`
 	List   clusterGroupListCmd   `cmd:"" help:"List the additional metadata groups and their state."`
 	Remove clusterGroupRemoveCmd `cmd:"" help:"Remove a metadata group that has no volumes."`
 	Serve  clusterGroupServeCmd  `cmd:"" hidden:"" help:"Run this node's member of a metadata group. The node's server starts this itself."`
 }
 
-type clusterGroupAddCmd struct{}
+type clusterGroupCreateCmd struct{}
 
-func (c *clusterGroupAddCmd) Run(g *globals) error {
+func (c *clusterGroupCreateCmd) Run(g *globals) error {
 	v, err := client.Call[api.ClusterGroup](g.ctx, g.client(), "POST", "/v1/cluster/groups", api.Empty{})
 	if err != nil {
 		return err

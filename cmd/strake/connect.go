@@ -156,7 +156,7 @@ func (c *connectCmd) join(g *globals, file connection.File, o connection.JoinOpt
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(g.ctx), time.Minute)
 	defer cancel()
 	if undo := errors.Join(revokeSelf(ctx, s), connection.RemoveLogin(ctx), file.Remove()); undo != nil {
-		return result, fmt.Errorf("%w\nThis computer is not connected. On the server, run 'strake paired revoke %s': %w", err, s.Device.ID, undo)
+		return result, fmt.Errorf("%w\nThis computer is not connected. On the server, run 'strake client remove %s': %w", err, s.Device.ID, undo)
 	}
 	return result, fmt.Errorf("%w\nThis computer is not connected, and the code is used up. Get a new one; with --no-mount it connects for commands only", err)
 }

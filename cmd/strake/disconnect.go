@@ -27,7 +27,7 @@ func (c *disconnectCmd) Run(g *globals) error {
 		if err := errors.Join(connection.RemoveLogin(g.ctx), file.Remove()); err != nil {
 			return err
 		}
-		return g.out.done(api.PairedDevice{}, "removed the damaged connection; on the server, 'strake paired revoke' ends its access")
+		return g.out.done(api.PairedDevice{}, "removed the damaged connection; on the server, 'strake client remove' ends its access")
 	}
 	if err != nil {
 		return err
@@ -81,7 +81,7 @@ func (c *disconnectCmd) leave(g *globals, s *connection.Server) error {
 	case refused:
 		return nil
 	case reachErr != nil:
-		fmt.Fprintf(onTerminal(os.Stderr), "strake: the server did not answer, and still lists this computer: there, run 'strake paired revoke %s'\n", s.Device.ID)
+		fmt.Fprintf(onTerminal(os.Stderr), "strake: the server did not answer, and still lists this computer: there, run 'strake client remove %s'\n", s.Device.ID)
 		return nil
 	}
 	own, err := ownDevices(g.ctx, s)

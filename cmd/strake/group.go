@@ -11,7 +11,7 @@ type groupCmd struct {
 	Create groupCreateCmd `cmd:"" help:"Create a group."`
 	List   groupListCmd   `cmd:"" help:"List groups with their members."`
 	Set    groupSetCmd    `cmd:"" help:"Change a group's policies or gid."`
-	Delete groupDeleteCmd `cmd:"" help:"Delete a group that has no members."`
+	Remove groupRemoveCmd `cmd:"" help:"Remove a group that has no members."`
 }
 
 type groupCreateCmd struct {
@@ -57,10 +57,10 @@ func (c *groupSetCmd) Run(g *globals) error {
 	return change(g, "/v1/admin/groups/set", req, c.Name, "changed group %s")
 }
 
-type groupDeleteCmd struct {
+type groupRemoveCmd struct {
 	Name string `arg:"" help:"Name of the group."`
 }
 
-func (c *groupDeleteCmd) Run(g *globals) error {
+func (c *groupRemoveCmd) Run(g *globals) error {
 	return change(g, "/v1/admin/groups/delete", api.Named{Name: c.Name}, c.Name, "deleted group %s")
 }

@@ -36,14 +36,15 @@ func (c *helpCmd) Run(*globals) error {
 		return err
 	}
 	at := k.Model.Node
-	for i, name := range c.Command {
+	path := slices.DeleteFunc(respell(c.Command), func(word string) bool { return strings.HasPrefix(word, "--") })
+	for i, name := range path {
 		next := slices.IndexFunc(at.Children, func(n *kong.Node) bool { return n.Name == name })
 		if next < 0 {
-			return unknownCommand(at, strings.Join(c.Command[:i], " "), name)
+			return unknownCommand(at, strings.Join(path[:i], " "), name)
 		}
 		at = at.Children[next]
 	}
-	_, err = k.Parse(append(slices.Clone(c.Command), "--help")) // which prints it and ends the process
+	_, err = k.Parse(append(path, "--help")) // which prints it and ends the process
 	return err
 }
 
@@ -52,7 +53,7 @@ var otherNames = map[string]string{
 	"copy": "cp", "move": "mv", "rename": "mv", "delete": "rm", "remove": "rm", "del": "rm", "unlink": "rm", "rmdir": "rm -r", "purge": "rm -r",
 	"list": "ls", "dir": "ls", "lsf": "ls", "lsd": "ls", "tree": "ls", "md": "mkdir", "upload": "put", "import": "put", "download": "get", "export": "get", "copyto": "put",
 	"unmount": "umount", "start": "serve", "server": "serve", "run": "serve", "daemon": "serve", "format": "init", "create": "init", "df": "status", "size": "du", "usage": "du",
-	"check": "fsck", "verify": "fsck", "scrub": "job start scrub", "repair": "fsck", "prune": "gc", "forget": "snapshot delete", "snapshots": "snapshot list", "snap": "snapshot",
+	"check": "fsck", "verify": "fsck", "scrub": "job start scrub", "repair": "fsck", "prune": "gc", "forget": "snapshot remove", "snapshots": "snapshot list", "snap": "snapshot",
 	"restore": "snapshot restore", "undelete": "trash restore", "passwd": "key passwd", "rsync": "sync", "login": "token", "about": "status", "ln": "cp", "fsync": "flush",
 }
 

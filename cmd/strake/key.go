@@ -225,7 +225,7 @@ func (c *keyRotateCmd) Run(g *globals) error {
 type tokenCmd struct {
 	Create tokenCreateCmd `cmd:"" help:"Create a token; it is shown once."`
 	List   tokenListCmd   `cmd:"" help:"List tokens."`
-	Delete tokenDeleteCmd `cmd:"" help:"Revoke a token, and end its mounts, transfers and links."`
+	Remove tokenRemoveCmd `cmd:"" help:"Remove a token, and end its mounts, transfers and links."`
 }
 
 type tokenCreateCmd struct {
@@ -266,11 +266,11 @@ func (c *tokenListCmd) Run(g *globals) error {
 	})
 }
 
-type tokenDeleteCmd struct {
+type tokenRemoveCmd struct {
 	Name string `arg:"" help:"Name of the token."`
 	keepFlag
 }
 
-func (c *tokenDeleteCmd) Run(g *globals) error {
+func (c *tokenRemoveCmd) Run(g *globals) error {
 	return c.revoke(g, "/v1/admin/tokens/delete", api.MadeWithReq{Token: c.Name}, "token %s is revoked")
 }

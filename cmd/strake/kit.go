@@ -21,17 +21,17 @@ import (
 )
 
 type kitCmd struct {
-	New    kitNewCmd    `cmd:"" default:"withargs" help:"Make a recovery kit, and write it to a file. Earlier kits stay valid. This is the default."`
+	Create kitCreateCmd `cmd:"" default:"withargs" help:"Make a recovery kit, and write it to a file. Earlier kits stay valid. This is the default."`
 	Saved  kitSavedCmd  `cmd:"" help:"Say that a kit is in a safe place, which ends the reminder."`
 	List   kitListCmd   `cmd:"" help:"List the valid kits, and say what one would bring back."`
-	Revoke kitRevokeCmd `cmd:"" help:"Make a kit useless. The bucket keys in it stay valid until you change them."`
+	Remove kitRemoveCmd `cmd:"" help:"Make a kit useless. The bucket keys in it stay valid until you change them."`
 }
 
-type kitNewCmd struct {
+type kitCreateCmd struct {
 	Output string `short:"o" help:"File to create; '-' prints the kit (default: strake-recovery-kit-ID.txt in this directory)." placeholder:"FILE"`
 }
 
-func (c *kitNewCmd) Run(g *globals) error { return offerKit(g, c.Output) }
+func (c *kitCreateCmd) Run(g *globals) error { return offerKit(g, c.Output) }
 
 // savedKit is the answer of 'strake kit' where the text went to a file.
 type savedKit struct {
@@ -122,12 +122,12 @@ func (c *kitSavedCmd) Run(g *globals) error {
 	return change(g, "/v1/admin/kits/saved", api.KitID{ID: c.ID}, c.ID, "recovery kit %s counts as saved")
 }
 
-type kitRevokeCmd struct {
+type kitRemoveCmd struct {
 	yesFlag
 	ID string `arg:"" name:"id" help:"The kit's id, which is in its first line."`
 }
 
-func (c *kitRevokeCmd) Run(g *globals) error {
+func (c *kitRemoveCmd) Run(g *globals) error {
 	w, err := postConfirmed[api.Warned](g, c.yesFlag, "/v1/admin/kits/revoke", api.KitID{ID: c.ID})
 	if err != nil {
 		return err

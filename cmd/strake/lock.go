@@ -10,8 +10,8 @@ import (
 )
 
 type lockCmd struct {
-	List lockListCmd `cmd:"" help:"List the locks that are held now."`
-	Free lockFreeCmd `cmd:"" help:"Release the locks of an NFS or WebDAV client that is gone."`
+	List    lockListCmd    `cmd:"" help:"List the locks that are held now."`
+	Release lockReleaseCmd `cmd:"" help:"Release the locks of an NFS or WebDAV client that is gone."`
 }
 
 type lockListCmd struct {
@@ -69,11 +69,11 @@ func lockedBy(k *api.Lock) string {
 	return by
 }
 
-type lockFreeCmd struct {
+type lockReleaseCmd struct {
 	Client string `arg:"" help:"Address or name of the client, as 'strake lock list' shows it."`
 }
 
-func (c *lockFreeCmd) Run(g *globals) error {
+func (c *lockReleaseCmd) Run(g *globals) error {
 	f, err := client.Call[api.LocksFreed](g.ctx, g.client(), "POST", "/v1/admin/locks/free", api.Named{Name: c.Client})
 	if err != nil {
 		return err

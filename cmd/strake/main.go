@@ -71,7 +71,6 @@ type cli struct {
 	Console  consoleCmd  `cmd:"" group:"server" help:"Print a link that signs in to the web console, once."`
 	Network  networkCmd  `cmd:"" group:"server" help:"Open the server to the local network with HTTPS, or close it."`
 	Config   configCmd   `cmd:"" group:"server" help:"Check, show and change the configuration."`
-	Devices  devicesCmd  `cmd:"" group:"server" help:"List the connected mounts, on this machine and others."`
 	Discover discoverCmd `cmd:"" group:"server" help:"Find servers that announce themselves in the local network."`
 
 	Pair        pairCmd        `cmd:"" group:"devices" help:"Show a code with which a computer connects."`
@@ -79,7 +78,7 @@ type cli struct {
 	Disconnect  disconnectCmd  `cmd:"" group:"devices" help:"Undo strake connect: unmount, give up the access and forget the server."`
 	Offline     offlineCmd     `cmd:"" group:"devices" help:"Keep folders of this computer's mount readable without a network."`
 	AppPassword appPasswordCmd `cmd:"" group:"devices" help:"Make a password for a phone, Finder or Explorer, which connect by WebDAV."`
-	Paired      pairedCmd      `cmd:"" group:"devices" help:"List and revoke the computers and phones that have access."`
+	Client      clientCmd      `cmd:"" group:"devices" help:"List and remove paired computers and phones, and list mounts."`
 
 	Ls      lsCmd      `cmd:"" group:"files" help:"List a directory."`
 	Find    findCmd    `cmd:"" group:"files" help:"Find files and directories by name."`
@@ -106,7 +105,7 @@ type cli struct {
 	Quota      quotaCmd      `cmd:"" group:"storage" help:"Quotas of directories, users and groups."`
 	Warmup     warmupCmd     `cmd:"" group:"storage" help:"Bring everything below a path to its hottest tier or the disk cache."`
 	Evict      evictCmd      `cmd:"" group:"storage" help:"Remove evictable copies from a tier, for one path or all."`
-	Device     deviceCmd     `cmd:"" group:"storage" help:"Disks for kernels and virtual machines, served by NBD."`
+	NBD        nbdCmd        `cmd:"" name:"nbd" group:"storage" help:"Disks for kernels and virtual machines, served by NBD."`
 	Lock       lockCmd       `cmd:"" group:"storage" help:"File locks, taken through any protocol."`
 	Versions   versionsCmd   `cmd:"" group:"storage" help:"List or restore the earlier versions of a file or folder."`
 	Trash      trashCmd      `cmd:"" group:"storage" help:"Deleted files."`
@@ -127,7 +126,7 @@ type cli struct {
 	Validate validateCmd `cmd:"" group:"files" help:"Write known data to any mount or directory, read it back and report errors."`
 	Trace    traceCmd    `cmd:"" group:"server" help:"Trace file operations and requests to drives and buckets."`
 	Notice   noticeCmd   `cmd:"" help:"Notices: events, and problems that need attention."`
-	Share    shareCmd    `cmd:"" group:"users" help:"Share links, which let others read or send files without an account."`
+	Link     linkCmd     `cmd:"" group:"users" help:"Share links, which let others read or send files without an account."`
 	Samba    sambaCmd    `cmd:"" group:"users" help:"Serve the files by SMB, through this machine's Samba, with each user's own rights."`
 	Audit    auditCmd    `cmd:"" group:"users" help:"Show the audit log, newest first."`
 	dockerCmds
@@ -168,7 +167,7 @@ func run(args []string) int {
 		fmt.Fprint(os.Stdout, welcome)
 		return 0
 	}
-	args = habits(args)
+	args = habits(respell(args))
 	c, k, err := parse(args, ignoreUnnamedCommands(args))
 	if err != nil {
 		c, k, err = parse(args) // the message may suggest any command

@@ -54,47 +54,6 @@ func (c *pairCmd) Run(g *globals) error {
 	})
 }
 
-type pairedCmd struct {
-	List   pairedListCmd   `cmd:"" default:"1" help:"List the computers and apps that have access."`
-	Revoke pairedRevokeCmd `cmd:"" help:"Take a device's access away at once, with all that was made on it."`
-}
-
-type pairedListCmd struct {
-	User string `help:"List only the devices of this user." placeholder:"NAME"`
-}
-
-func (c *pairedListCmd) Run(g *globals) error {
-	return report(g, "GET", "/v1/paired", api.PairedDevicesReq{User: c.User}, func(w io.Writer, l api.PairedDevices) {
-		if len(l.Devices) == 0 {
-			fmt.Fprintln(w, "no device is paired: 'strake pair' adds a computer, and 'strake app-password' a phone")
-			return
-		}
-		var t [][]any
-		for _, d := range l.Devices {
-			now := state(d.Disabled)
-			if d.Mounted {
-				now = "mounted"
-			}
-			t = append(t, []any{d.User, d.Name, d.Kind, when(d.Created), d.ID, now})
-		}
-		rows(w, []any{"USER", "DEVICE", "KIND", "ADDED", "ID", "NOW"}, t)
-	})
-}
-
-type pairedRevokeCmd struct {
-	Device string `arg:"" help:"Name or id, as strake paired list shows it."`
-	User   string `help:"Owner of the device, if several have its name." placeholder:"NAME"`
-	keepFlag
-}
-
-func (c *pairedRevokeCmd) Run(g *globals) error {
-	return report(g, "POST", api.PairedRevokePath, api.PairedRevoke{Name: c.Device, User: c.User, Keep: c.Keep}, func(w io.Writer, d api.PairedDevice) {
-		inert.Fprintf(w, "revoked %s of %s\n", d.Name, d.User)
-		printGrants(w, alsoEnded, d.Ended)
-		inert.Fprintf(w, "an administrator sees what it has changed with: strake audit --user %s\n", d.ID)
-	})
-}
-
 type appPasswordCmd struct {
 	Device    string `arg:"" help:"Name of the phone or computer, for the list of devices."`
 	User      string `help:"User whose files it gets (default: as for strake pair)." placeholder:"NAME"`

@@ -10,20 +10,19 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-type userAddCmd struct {
-	Name         string   `arg:"" help:"Name of the person. Jürgen becomes the user juergen, and signs in with either."`
+type personFlags struct {
 	Quota        sizeFlag `help:"Maximum size of the private folder (default: no limit)." placeholder:"SIZE"`
 	Admin        bool     `help:"May administer the server, and read all files."`
 	KeepFolder   bool     `help:"If /home/NAME has files already, give them to this person."`
 	PasswordFile string   `help:"File with the password (default: ask for it)." placeholder:"FILE"`
 }
 
-func (c *userAddCmd) Run(g *globals) error {
-	password, err := choosePassword(c.PasswordFile, "Password for "+c.Name)
+func (c *personFlags) createPerson(g *globals, name string) error {
+	password, err := choosePassword(c.PasswordFile, "Password for "+name)
 	if err != nil {
 		return err
 	}
-	req := api.PersonAdd{Name: c.Name, Password: password, QuotaBytes: int64(c.Quota), Admin: c.Admin, ReuseFolder: c.KeepFolder}
+	req := api.PersonAdd{Name: name, Password: password, QuotaBytes: int64(c.Quota), Admin: c.Admin, ReuseFolder: c.KeepFolder}
 	return report(g, "POST", "/v1/admin/people", req, func(w io.Writer, p api.Person) {
 		fmt.Fprintf(w, "added %s, with the private folder %s\n", p.Name, p.HomeDir)
 	})

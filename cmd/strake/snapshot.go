@@ -21,7 +21,7 @@ type snapshotCmd struct {
 	Show     snapshotShowCmd     `cmd:"" help:"Show one snapshot."`
 	Diff     snapshotDiffCmd     `cmd:"" help:"Show what differs between a snapshot and a newer one, or the present."`
 	Restore  snapshotRestoreCmd  `cmd:"" help:"Restore the volume, or a path, from a snapshot. A new snapshot is taken first."`
-	Delete   snapshotDeleteCmd   `cmd:"" help:"Delete a snapshot; its space is released in the background."`
+	Remove   snapshotRemoveCmd   `cmd:"" help:"Remove a snapshot; its space is released in the background."`
 	Schedule snapshotScheduleCmd `cmd:"" help:"Scheduled snapshots."`
 }
 
@@ -194,12 +194,12 @@ func followCopy(g *globals, path string, req any, undo func(*api.CopyEvent) stri
 	return nil
 }
 
-type snapshotDeleteCmd struct {
+type snapshotRemoveCmd struct {
 	Name   string `arg:"" help:"Name."`
 	Volume string `help:"Volume." short:"V"`
 }
 
-func (c *snapshotDeleteCmd) Run(g *globals) error {
+func (c *snapshotRemoveCmd) Run(g *globals) error {
 	e, err := client.Call[api.Empty](g.ctx, g.client(), "POST", "/v1/admin/snapshots/delete", api.SnapshotReq{Volume: c.Volume, Name: c.Name})
 	if err != nil {
 		return err

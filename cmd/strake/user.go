@@ -1,8 +1,10 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"io"
+	"reflect"
 	"strings"
 
 	"github.com/strakefs/strake/internal/client"
@@ -12,20 +14,26 @@ import (
 )
 
 type userCmd struct {
-	Add    userAddCmd    `cmd:"" help:"Add a person: a user with a password and a private folder."`
+	Create userCreateCmd `cmd:"" help:"Create a user: for a program, with an access key that is shown once, or with --person for a person."`
 	Passwd userPasswdCmd `cmd:"" help:"Change a password."`
-	Create userCreateCmd `cmd:"" help:"Create a user for a program, with an access key that is shown once."`
 	Import userImportCmd `cmd:"" help:"Import the users, groups, access keys and policies of a MinIO."`
 	List   userListCmd   `cmd:"" help:"List users."`
 	Show   userShowCmd   `cmd:"" help:"Show a user, with access keys."`
 	Set    userSetCmd    `cmd:"" help:"Change a user's groups, policies, uid or gid; disable or enable a user."`
-	Delete userDeleteCmd `cmd:"" help:"Delete a user with all access keys. Files stay."`
+	Remove userRemoveCmd `cmd:"" help:"Remove a user with all access keys. Files stay."`
 
 	ResetSecondFactor userResetSecondFactorCmd `cmd:"" help:"Remove the second factor of a user who has lost it. Run it on the server."`
 }
 
 type userCreateCmd struct {
-	Name   string   `arg:"" help:"Name: letters, digits and + = , . @ _ -."`
+	Name   string `arg:"" help:"Name: letters, digits and + = , . @ _ -. A person may have others: Jürgen becomes the user juergen, and signs in with either."`
+	Person bool   `help:"Create a person: a user with a password and a private folder."`
+
+	personFlags  `group:"Flags with --person:"`
+	programFlags `group:"Flags without --person:"`
+}
+
+type programFlags struct {
 	UID    *uint32  `name:"uid" help:"Uid of the user (default: that of the server's process). On a server that runs as root this is 0: such a user bypasses file permissions, and only access policies limit them." placeholder:"N"`
 	GID    *uint32  `name:"gid" help:"Gid of the user (default: that of the server's process)." placeholder:"N"`
 	Group  []string `help:"Group to join; may be given several times." placeholder:"GROUP"`
@@ -33,7 +41,21 @@ type userCreateCmd struct {
 	NoKey  bool     `help:"Make no access key."`
 }
 
+// Validate is called by the parser. It refuses the flags of the other kind of user.
+func (c *userCreateCmd) Validate() error {
+	switch {
+	case c.Person && !reflect.ValueOf(c.programFlags).IsZero():
+		return errors.New("--uid, --gid, --group, --policy and --no-key do not go with --person: create the person, then use 'strake user set'")
+	case !c.Person && c.personFlags != personFlags{}:
+		return errors.New("--quota, --admin, --keep-folder and --password-file need --person")
+	}
+	return nil
+}
+
 func (c *userCreateCmd) Run(g *globals) error {
+	if c.Person {
+		return c.createPerson(g, c.Name)
+	}
 	return report(g, "POST", "/v1/admin/users", api.UserCreate{
 		Name: c.Name, UID: c.UID, GID: c.GID, Groups: c.Group, Policies: c.Policy, NoKey: c.NoKey,
 	}, func(w io.Writer, u api.UserCreated) {
@@ -135,11 +157,11 @@ func (c *userSetCmd) Run(g *globals) error {
 	})
 }
 
-type userDeleteCmd struct {
+type userRemoveCmd struct {
 	Name string `arg:"" help:"Name of the user."`
 	keepFlag
 }
 
-func (c *userDeleteCmd) Run(g *globals) error {
+func (c *userRemoveCmd) Run(g *globals) error {
 	return c.revoke(g, "/v1/admin/users/delete", api.MadeWithReq{User: c.Name}, "deleted user %s with all access keys")
 }

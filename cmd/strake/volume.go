@@ -19,7 +19,7 @@ type volumeCmd struct {
 	Show   volumeShowCmd   `cmd:"" help:"Show one volume."`
 	Set    volumeSetCmd    `cmd:"" help:"Change a volume's name, policy, quota or Unicode normalization."`
 	Move   volumeMoveCmd   `cmd:"" help:"Move a volume to another metadata group while it is in use."`
-	Delete volumeDeleteCmd `cmd:"" help:"Delete a volume with everything in it."`
+	Remove volumeRemoveCmd `cmd:"" help:"Remove a volume with everything in it."`
 }
 
 type volumeCreateCmd struct {
@@ -178,12 +178,12 @@ func (c *volumeSetCmd) Run(g *globals) error {
 	})
 }
 
-type volumeDeleteCmd struct {
+type volumeRemoveCmd struct {
 	Name    string `arg:"" help:"Name of the volume."`
 	Confirm string `help:"The volume's name again, to confirm. Deletion cannot be undone." placeholder:"NAME"`
 }
 
-func (c *volumeDeleteCmd) Run(g *globals) error {
+func (c *volumeRemoveCmd) Run(g *globals) error {
 	if c.Confirm == "" && c.Name != "" {
 		v, err := client.Call[api.Volume](g.ctx, g.client(), "GET", "/v1/admin/volumes/show", api.Named{Name: c.Name})
 		if err != nil {

@@ -113,7 +113,7 @@ func TestConsoleOIDC(t *testing.T) {
 	}
 	as("0", "b", "oidc.allowed_claims")
 	as("1", "a", `"user":"kim"`)
-	as("2", "a", "strake user delete kim")
+	as("2", "a", "strake user remove kim")
 	as("1", "a", `"user":"kim"`)
 	r.expect(200, "", "POST", r.rest+"/v1/admin/users/delete", `{"name": "kim"}`, r.boss)
 	if text, _ := other.send("GET", r.rest+"/v1/files/box/a.txt", ""); text == "private" {

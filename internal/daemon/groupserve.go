@@ -35,7 +35,7 @@ func ServeGroup(ctx context.Context, again <-chan struct{}, in io.Reader, out io
 		err = json.Unmarshal(given, &cfg)
 	}
 	if err != nil || cfg.Group == 0 {
-		return fsapi.Errorf(fsapi.Invalid, "only the server of a node starts this, for a group that 'strake cluster group add' made")
+		return fsapi.Errorf(fsapi.Invalid, "only the server of a node starts this, for a group that 'strake cluster group create' made")
 	}
 	log, err := telemetry.NewLogger(os.Stderr, cfg.Log.Level, cfg.Log.Format)
 	if err != nil {

@@ -129,7 +129,7 @@ func (d *nbdDoor) Announce(p *banner.Printer) {
 		p.Line("nbd     %s%s", discovery.Address(at.listen), with)
 	}
 	if d.socket != "" {
-		p.Line("nbd     %s (disks: strake device create NAME SIZE)", d.socket)
+		p.Line("nbd     %s (disks: strake nbd create NAME SIZE)", d.socket)
 	}
 }
 

@@ -186,7 +186,7 @@ func (s *server) refuseConnected(ctx context.Context, volume string) error {
 	}
 	if list := slices.DeleteFunc(srv.MoveCandidates(ctx, v.ID), func(u session.MoveCandidate) bool { return u.IsNode }); len(list) > 0 {
 		c := &list[0]
-		return fsapi.Errorf(fsapi.Busy, "volume %s is mounted at %s of %s: unmount it there first. If that machine is gone for good, %s ends its session", volume, c.Dir, c.Host, shell.Inline("strake lock free %s", c.Host))
+		return fsapi.Errorf(fsapi.Busy, "volume %s is mounted at %s of %s: unmount it there first. If that machine is gone for good, %s ends its session", volume, c.Dir, c.Host, shell.Inline("strake lock release %s", c.Host))
 	}
 	return nil
 }

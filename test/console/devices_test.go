@@ -44,7 +44,7 @@ func TestDevices(t *testing.T) {
 	r.do(chromedp.WaitVisible(`[aria-label="Revoke Phone"]`))
 	r.shot("devices-list")
 	r.do(chromedp.Click(`[aria-label="Revoke Phone"]`))
-	r.see("strake paired revoke SK")
+	r.see("strake client remove SK")
 	r.press("Revoke")
 	if _, err := chromedp.Run(r.ctx, chromedp.Poll[bool](`document.querySelectorAll("ul.devices li").length === 1`)); err != nil {
 		t.Errorf("the phone is still listed: %v", err)

@@ -70,7 +70,7 @@ func (g Guests) Bind(ctx context.Context, name, issuer, subject string) error {
 	case bound == mine:
 		return nil
 	case bound.Issuer == issuer && bound.Account == mine.Account:
-		return fsapi.Errorf(fsapi.Unauthorized, "another person at %s has signed in here as %s before: an administrator can free the name with %s", issuer, name, shell.Inline("strake user delete %s", name))
+		return fsapi.Errorf(fsapi.Unauthorized, "another person at %s has signed in here as %s before: an administrator can free the name with %s", issuer, name, shell.Inline("strake user remove %s", name))
 	default:
 		return t.put(ctx, guestPrefix+name, mine)
 	}

@@ -166,12 +166,12 @@ func saturation(loads map[uint32]api.GroupLoad, name func(group uint32, there st
 		case l.BusiestPercent >= dominant:
 			advice = fmt.Sprintf("Nearly all calls are for volume %s, and a volume has one leader: spread its files over several volumes.", l.Busiest)
 			if loads[idlest].CPUPercent >= spare {
-				advice += " First add a group for them with 'strake cluster group add'."
+				advice += " First add a group for them with 'strake cluster group create'."
 			}
 		case loads[idlest].CPUPercent < spare:
 			advice = fmt.Sprintf("Move a volume to a group that has room: %s.", shell.Inline("strake volume move %s --group %d", l.Movable, idlest))
 		default:
-			advice = fmt.Sprintf("Add a group with 'strake cluster group add', and move volume %s there with 'strake volume move'.", l.Movable)
+			advice = fmt.Sprintf("Add a group with 'strake cluster group create', and move volume %s there with 'strake volume move'.", l.Movable)
 		}
 		out = append(out, problem.New("leader_saturated", problem.Warning, fmt.Sprint("group ", number),
 			"the leader of group %d is the limit: for a minute, %d calls a second have used %d%% of its processors", number, l.CallsPerSecond, l.CPUPercent).WithAdvice("%s", advice))

@@ -181,7 +181,7 @@ func (t *Table) Problems() (out []problem.Problem) {
 		}
 		for _, name := range lost {
 			out = append(out, problem.New("volume_gone", problem.Critical, name, "volume %s: group %d does not have it any more", name, g.number).
-				WithAdvice("If the group was restored from a backup, restore a newer one. To give the volume up, run %s.", shell.Inline("strake volume delete %s --confirm %s", name, name)))
+				WithAdvice("If the group was restored from a backup, restore a newer one. To give the volume up, run %s.", shell.Inline("strake volume remove %s --confirm %s", name, name)))
 		}
 	}
 	return out

@@ -56,7 +56,7 @@ func findBelow(ctx context.Context, fs vfs.FS, root fsapi.Ino, name string) (dir
 		a, err = fs.Lookup(ctx, cred, dir.Ino, name)
 	}
 	if errors.Is(err, fsapi.NotExist) || err == nil && a.Type != fsapi.TypeRegular {
-		err = fsapi.Errorf(fsapi.NotExist, "there is no device %q (strake device list shows them)", name)
+		err = fsapi.Errorf(fsapi.NotExist, "there is no device %q (strake nbd list shows them)", name)
 	}
 	return dir, a, err
 }

@@ -29,7 +29,7 @@ func parseTarget(export string, exclusive bool) (target, error) {
 		t.name = t.name[:i]
 	}
 	if t.name == "" {
-		return t, fsapi.Errorf(fsapi.NotExist, "name the device: its name is the export name (strake device list shows them)")
+		return t, fsapi.Errorf(fsapi.NotExist, "name the device: its name is the export name (strake nbd list shows them)")
 	}
 	return t, checkName(t.name)
 }

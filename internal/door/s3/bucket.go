@@ -325,7 +325,7 @@ func (q *request) headBucket() error {
 
 func (q *request) deleteBucket() error {
 	if q.bucket.path == "" && (!q.bucket.settings.OwnVolume || q.opts.BucketVolumes == nil) {
-		return apiErrorf("AccessDenied", "The bucket %s is a volume: strake volume delete removes it", q.bucket.name)
+		return apiErrorf("AccessDenied", "The bucket %s is a volume: strake volume remove removes it", q.bucket.name)
 	}
 	q.cred = q.serverCred // keys that the user cannot list also block the deletion
 	w := q.newKeyIterator(keyspace.ListOptions{Versions: true})

@@ -97,7 +97,7 @@ func (srv *Server) resolveSession(hello *message.Hello, client Client) (*session
 	case isMissing:
 		err = caller.mayResume(stored.CredentialID, stored.Confined, stored.ReadOnly)
 	case caller.confined && srv.countOwnedBy(caller.credentialID) >= maxSessionsPerCredential:
-		err = fsapi.Errorf(fsapi.Busy, "this credential has %d mounts, which is the limit: unmount some; 'strake lock free HOST' ends those of a machine that is gone", maxSessionsPerCredential)
+		err = fsapi.Errorf(fsapi.Busy, "this credential has %d mounts, which is the limit: unmount some; 'strake lock release HOST' ends those of a machine that is gone", maxSessionsPerCredential)
 	}
 	if err != nil {
 		return nil, err

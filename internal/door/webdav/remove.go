@@ -89,7 +89,7 @@ func (q *request) delete() error {
 		return err
 	}
 	if p.isRoot() {
-		return refuse(http.StatusForbidden, "%s is a whole volume: strake volume delete deletes it", q.shownPath(p))
+		return refuse(http.StatusForbidden, "%s is a whole volume: strake volume remove deletes it", q.shownPath(p))
 	}
 	if err := q.may(p, access.DeleteObject); err != nil {
 		return err

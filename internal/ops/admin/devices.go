@@ -70,7 +70,7 @@ func (h *Devices) RefuseAttached(ctx context.Context, volume string) error {
 	for _, d := range list.Devices {
 		if d.OpenMode != "" {
 			return fsapi.Errorf(fsapi.Busy, "disk %s of volume %s is in use: detach it first. If its client is gone for good, %s removes it all the same",
-				d.Name, volume, shell.Inline("strake device remove %s --force --volume %s", d.Name, volume))
+				d.Name, volume, shell.Inline("strake nbd remove %s --force --volume %s", d.Name, volume))
 		}
 	}
 	return nil

@@ -246,7 +246,7 @@ func (h *Kits) makeRoom(ctx context.Context) (notes []string, err error) {
 	}
 	i := slices.IndexFunc(list, func(k api.KitInfo) bool { return k.Saved == nil })
 	if i < 0 {
-		return nil, fsapi.Errorf(fsapi.Busy, "there are %d saved recovery kits, which is the most: revoke the oldest with 'strake kit revoke %s'", len(list), list[0].ID)
+		return nil, fsapi.Errorf(fsapi.Busy, "there are %d saved recovery kits, which is the most: revoke the oldest with 'strake kit remove %s'", len(list), list[0].ID)
 	}
 	note := fmt.Sprintf("Kit %s, which nobody said was saved, was revoked: a store has at most %d.", list[i].ID, maxKits)
 	return []string{note}, h.removeEverywhere(ctx, list[i].ID)

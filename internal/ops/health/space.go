@@ -114,7 +114,7 @@ func makeRoom(ctx context.Context, table *volumes.Table, r *volumeSpace, failove
 	}
 	if list, err := r.v.Local.Snapshots(ctx); err == nil && len(list) > 0 {
 		steps += fmt.Sprintf(" Snapshots keep deleted files, too: %s shows how much, and %s on the server gives one up.",
-			shell.Inline("strake snapshot list --volume %s", name), shell.Inline("strake snapshot delete NAME --volume %s", name))
+			shell.Inline("strake snapshot list --volume %s", name), shell.Inline("strake snapshot remove NAME --volume %s", name))
 	}
 	return steps
 }

@@ -125,7 +125,7 @@ func (a *API) mayAdd(user string) error {
 	case u.Disabled:
 		return fsapi.Errorf(fsapi.Access, "the user %s is disabled: enable them first", user)
 	case len(a.devices(user)) >= maxDevices:
-		return fsapi.Errorf(fsapi.Invalid, "%s has %d devices, which is the limit: revoke one first ('strake paired list' shows them)", user, maxDevices)
+		return fsapi.Errorf(fsapi.Invalid, "%s has %d devices, which is the limit: revoke one first ('strake client list' shows them)", user, maxDevices)
 	}
 	return nil
 }
@@ -215,7 +215,7 @@ func find(all []api.PairedDevice, name string) (found api.PairedDevice, err erro
 	}
 	switch len(same) {
 	case 0:
-		return found, fsapi.Errorf(fsapi.NotExist, "there is no paired device %q ('strake paired list' shows them)", name)
+		return found, fsapi.Errorf(fsapi.NotExist, "there is no paired device %q ('strake client list' shows them)", name)
 	case 1:
 		return found, nil
 	}

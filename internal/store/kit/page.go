@@ -36,7 +36,7 @@ func (k *Kit) Page(a About) (string, error) {
 	head("KEEP IT SAFE, AND NOT ON THE SERVER")
 	para("", "With this page and one of the drives, anybody can read all your files and act as your server. "+
 		"With the bucket keys in it, they can do so from anywhere, and delete what is in the bucket. "+
-		"If it gets into other hands, run 'strake kit revoke "+k.Key.ID()+"' and change the bucket keys.")
+		"If it gets into other hands, run 'strake kit remove "+k.Key.ID()+"' and change the bucket keys.")
 
 	head("WHAT COMES BACK (as of the day it was made)")
 	for _, text := range append([]string{a.Outlook}, a.Notes...) {

@@ -203,9 +203,9 @@ func (s *Shares) add(ctx context.Context, r *shareRecord) error {
 	}
 	switch {
 	case len(list) >= maxShares:
-		return fsapi.Errorf(fsapi.NoSpace, "there are %d links already: delete some with 'strake share delete'", maxShares)
+		return fsapi.Errorf(fsapi.NoSpace, "there are %d links already: delete some with 'strake link remove'", maxShares)
 	case r.Member && own >= maxMemberShares:
-		return fsapi.Errorf(fsapi.NoSpace, "you have %d links already: delete some with 'strake share delete'", own)
+		return fsapi.Errorf(fsapi.NoSpace, "you have %d links already: delete some with 'strake link remove'", own)
 	}
 	return s.replace(ctx, nil, r)
 }

@@ -115,7 +115,7 @@ func (s *Shares) Delete(ctx context.Context, req api.ShareID) (api.Empty, error)
 		}
 	}
 	if r == nil {
-		return api.Empty{}, fsapi.Errorf(fsapi.NotExist, "there is no link %q: 'strake share list' names them", req.ID)
+		return api.Empty{}, fsapi.Errorf(fsapi.NotExist, "there is no link %q: 'strake link list' names them", req.ID)
 	}
 	return api.Empty{}, s.o.Access.Revoke(ctx, func() error {
 		_, err := s.change(ctx, hasID(r.ID), nil)

@@ -288,7 +288,7 @@ func (t *Table) confine(ctx context.Context, rec *Record, path string) error {
 	case err != nil:
 		return err
 	case a.Type != fsapi.TypeDirectory:
-		return fsapi.Errorf(fsapi.NotDir, "%s is not a directory: 'strake share create' gives access to a single file", path)
+		return fsapi.Errorf(fsapi.NotDir, "%s is not a directory: 'strake link create' gives access to a single file", path)
 	}
 	rec.Dir = a.Ino
 	if rec.Path, err = access.DirPath(ctx, fs, a.Ino); errors.Is(err, fsapi.NotExist) {

@@ -58,7 +58,7 @@ func (sc *scheduler) giveWay(ctx context.Context, v *Volume) (found []problem.Pr
 			found = append(found, problem.New("snapshots_hold_space", problem.Warning, name,
 				"volume %s has %s left, and its last daily snapshots hold %s that it no longer has. They are not deleted for space", name, units.FormatSize(free), units.FormatSize(held(kept))).
 				WithAdvice("If you did not change or delete that much, suspect ransomware: %s lists the changes. Otherwise add a drive, or run %s on the server.",
-					shell.Inline("strake snapshot diff %s --volume %s", kept[0].Name, name), shell.Inline("strake snapshot delete %s --volume %s", kept[0].Name, name)))
+					shell.Inline("strake snapshot diff %s --volume %s", kept[0].Name, name), shell.Inline("strake snapshot remove %s --volume %s", kept[0].Name, name)))
 		}
 	}
 	if g := s.GaveWay; g.Count > 0 {

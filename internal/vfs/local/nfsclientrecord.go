@@ -98,7 +98,7 @@ func (nc *NFSClients) loadRecords() error {
 	for _, r := range list {
 		nc.beginGraceLocked(nc.addLocked(r))
 		if r.Phase != phaseLate {
-			fs.o.Log.Info("an NFSv4 client may reclaim locks: new ones wait until it is back, or until 'strake lock free'", "volume", fs.vol, "client", r.Name, "grace", r.Grace)
+			fs.o.Log.Info("an NFSv4 client may reclaim locks: new ones wait until it is back, or until 'strake lock release'", "volume", fs.vol, "client", r.Name, "grace", r.Grace)
 		}
 	}
 	return nil

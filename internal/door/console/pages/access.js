@@ -19,7 +19,7 @@ export default async function open(main, at) {
   const body = h('div')
   const end = g => attempt(async () => {
     const go = () => post('admin/shares/delete', { id: g.id })
-    if (await ask({ title: 'End the link', danger: true, text: `The link no longer gives access to ${g.path}.`, command: () => `strake share delete ${g.id}`, go })) await draw()
+    if (await ask({ title: 'End the link', danger: true, text: `The link no longer gives access to ${g.path}.`, command: () => `strake link remove ${g.id}`, go })) await draw()
   })
   const row = g => h('li',
     h('div', h('b', kinds[g.kind] || g.kind), ' ', grantee(g),

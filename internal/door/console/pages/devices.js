@@ -169,6 +169,6 @@ function revoke(d) {
   return ask({
     title: `Revoke ${d.name}`, label: 'Revoke', danger: true,
     text: 'It loses its access at once, and what it has not saved yet. The files on the server stay.', fields: keepField(d.made),
-    command: v => `strake paired revoke ${sh(d.id)}${v.keep ? ' --keep' : ''}`, go: v => post('paired/revoke', { name: d.id, keep: !!v.keep }).then(sayEnded),
+    command: v => `strake client remove ${sh(d.id)}${v.keep ? ' --keep' : ''}`, go: v => post('paired/revoke', { name: d.id, keep: !!v.keep }).then(sayEnded),
   })
 }

@@ -50,7 +50,7 @@ export function kitPanel({ onSaved } = {}) {
 
   async function revoke({ id }) {
     const text = 'It will open nothing any more. If others may have it, change the keys of your buckets, too.'
-    if (await ask({ title: `Revoke kit ${id}`, text, label: 'Revoke', danger: true, command: () => 'strake kit revoke ' + sh(id), go: () => post('admin/kits/revoke', { id }) })) await overview()
+    if (await ask({ title: `Revoke kit ${id}`, text, label: 'Revoke', danger: true, command: () => 'strake kit remove ' + sh(id), go: () => post('admin/kits/revoke', { id }) })) await overview()
   }
 
   overview().catch(err => { error.textContent = err.message })

@@ -22,7 +22,7 @@ export function makeLink({ volume, path, dir, flag = '' }) {
       ...dir ? forFolders : [],
       { name: 'password', label: 'Password (optional)', type: 'password', autocomplete: 'new-password', hint: 'Send it by another way than the link.' },
     ],
-    command: v => `strake share create ${sh(path)} --for ${v.days}d${uploads(v) ? ` --${v.upload} --max-size ${v.max_bytes} --max-files ${sh(v.max_files)}` : ''}${v.password ? ' --password' : ''}${flag}`,
+    command: v => `strake link create ${sh(path)} --for ${v.days}d${uploads(v) ? ` --${v.upload} --max-size ${v.max_bytes} --max-files ${sh(v.max_files)}` : ''}${v.password ? ' --password' : ''}${flag}`,
     go: async v => {
       const limits = uploads(v) && { upload: true, upload_only: v.upload === 'upload-only', max_bytes: new Map(sizes).get(v.max_bytes), max_files: Number(v.max_files) }
       const s = await post('admin/shares', { volume, path, expires: new Date(Date.now() + v.days * 864e5).toISOString(), password: v.password, ...limits })
@@ -52,7 +52,7 @@ export async function linkList() {
   const body = h('div'), all = me.role !== 'files'
   const end = s => attempt(async () => {
     const go = () => post('admin/shares/delete', { id: s.id })
-    if (await ask({ title: 'End the link', danger: true, text: `The link no longer gives access to ${s.path}.`, command: () => `strake share delete ${s.id}`, go })) await draw()
+    if (await ask({ title: 'End the link', danger: true, text: `The link no longer gives access to ${s.path}.`, command: () => `strake link remove ${s.id}`, go })) await draw()
   })
   const row = s => [all ? `${s.volume}: ${s.path}` : s.path, h('div', s.missing ? h('span.warn', 'nothing now: the file is gone') : allows(s)), [time(s.created), all && s.user && ' by ' + s.user], time(s.expires), h('button', { onclick: () => end(s) }, 'End it…')]
   const draw = async () => {

@@ -81,5 +81,5 @@ function connected(clients, look) {
 const end = c => ask({
   title: `End the session of ${c.host}`, label: 'End it', danger: true,
   text: 'For a machine that does not come back. Its locks are free then, and what it had not stored is lost.',
-  command: () => `strake lock free ${sh(c.host)}`, go: async () => { await post('admin/locks/free', { name: c.host }); return true },
+  command: () => `strake lock release ${sh(c.host)}`, go: async () => { await post('admin/locks/free', { name: c.host }); return true },
 })

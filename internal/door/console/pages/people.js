@@ -44,7 +44,7 @@ export function personForm() {
       { name: 'admin', label: 'Administrator: may change the server and read all files', type: 'checkbox' },
       { name: 'keep_folder', label: 'Give them the folder that is there, with its files', type: 'checkbox', when: () => taken },
     ],
-    command: v => `strake user add ${sh(v.name || 'NAME')}${v.quota_bytes ? ' --quota ' + sh(v.quota_bytes) : ''}${v.admin ? ' --admin' : ''}${v.keep_folder ? ' --keep-folder' : ''}`,
+    command: v => `strake user create --person ${sh(v.name || 'NAME')}${v.quota_bytes ? ' --quota ' + sh(v.quota_bytes) : ''}${v.admin ? ' --admin' : ''}${v.keep_folder ? ' --keep-folder' : ''}`,
     go: async v => {
       const person = await post('admin/people', { name: v.name, password: typedTwice(v), quota_bytes: v.quota_bytes || 0, admin: v.admin, keep_folder: v.keep_folder }).catch(e => {
         taken ||= e.field === 'keep_folder'
@@ -78,6 +78,6 @@ async function remove(u) {
   return ask({
     title: `Remove ${u.name}`, label: 'Remove', danger: true, text: `Their password, devices, links and shares end at once. Their files stay${u.home ? ' in ' + u.home : ''}.`,
     fields: keepField(ended?.filter(g => g.user !== u.name)),
-    command: v => 'strake user delete ' + sh(u.name) + (v.keep ? ' --keep' : ''), go: v => post('admin/users/delete', { name: u.name, keep: !!v.keep }).then(sayEnded),
+    command: v => 'strake user remove ' + sh(u.name) + (v.keep ? ' --keep' : ''), go: v => post('admin/users/delete', { name: u.name, keep: !!v.keep }).then(sayEnded),
   })
 }

@@ -28,9 +28,9 @@ async function people() {
       u.policies.join(', ') || 'nothing by themselves', u.groups.join(', '),
       [keys.filter(k => k.user === u.name).map(k => h('div', h('code', k.id), k.note && ' ' + k.note, k.disabled && h('small.warn', ' disabled'), !none(k.expires) && [' until ', time(k.expires)],
         ' ', h('button.quiet', { onclick: act(() => post('admin/access-keys/set', { id: k.id, disabled: !k.disabled })) }, k.disabled ? 'enable' : 'disable'),
-        h('button.quiet', { onclick: danger(`Delete the key ${k.id}`, 'Programs that use it stop working.', `strake access-key delete ${k.id}`, 'admin/access-keys/delete', { id: k.id }) }, 'delete'))),
+        h('button.quiet', { onclick: danger(`Delete the key ${k.id}`, 'Programs that use it stop working.', `strake access-key remove ${k.id}`, 'admin/access-keys/delete', { id: k.id }) }, 'delete'))),
       h('button.quiet', { onclick: act(() => makeKey(u)) }, 'new key')],
-      [h('button', { onclick: act(() => setUser(u)) }, 'Change…'), h('button', { onclick: danger(`Delete ${u.name}`, 'All access keys go. Files stay.', `strake user delete ${sh(u.name)}`, 'admin/users/delete', { name: u.name }) }, 'Delete…')],
+      [h('button', { onclick: act(() => setUser(u)) }, 'Change…'), h('button', { onclick: danger(`Delete ${u.name}`, 'All access keys go. Files stay.', `strake user remove ${sh(u.name)}`, 'admin/users/delete', { name: u.name }) }, 'Delete…')],
     ])))
 }
 
@@ -83,7 +83,7 @@ async function groups() {
   })
   return section('', h('div.row.head', h('h2', 'Groups'), h('button.primary', { onclick: act(() => make()) }, 'New group…')),
     table(['Group', 'Members may', 'Members', ''], list.map(g => [g.name, g.policies.join(', '), g.members.join(', '),
-      [h('button', { onclick: act(() => make(g)) }, 'Change…'), h('button', { onclick: danger(`Delete ${g.name}`, '', `strake group delete ${sh(g.name)}`, 'admin/groups/delete', { name: g.name }) }, 'Delete…')]]), 'There is no group yet.'))
+      [h('button', { onclick: act(() => make(g)) }, 'Change…'), h('button', { onclick: danger(`Delete ${g.name}`, '', `strake group remove ${sh(g.name)}`, 'admin/groups/delete', { name: g.name }) }, 'Delete…')]]), 'There is no group yet.'))
 }
 
 async function policies() {
@@ -95,13 +95,13 @@ async function policies() {
     return ask({
       title: name || 'New access policy', label: 'Save',
       fields: [!name && { name: 'name', label: 'Name', required: true }, { name: 'text', label: 'Policy', type: 'textarea', value: pretty, required: true, rest: true, hint: 'In the language of AWS IAM. A bucket is a folder at the root.' }].filter(Boolean),
-      command: v => `strake access-policy put ${sh(name || v.name || 'NAME')} FILE`,
+      command: v => `strake access-policy set ${sh(name || v.name || 'NAME')} FILE`,
       go: async v => { await post('admin/access-policies', { name: name || v.name, text: v.text }); return true },
     })
   }
   return section('', h('div.row.head', h('h2', 'Access policies'), h('button.primary', { onclick: act(() => edit()) }, 'New policy…')),
     table(['Policy', 'Who has it', ''], list.map(p => [[p.name, p.builtin && h('small', ' always there')], [...p.users, ...p.groups.map(g => 'group ' + g)].join(', '),
-      !p.builtin && [h('button', { onclick: act(() => edit(p.name)) }, 'Change…'), h('button', { onclick: danger(`Delete ${p.name}`, '', `strake access-policy delete ${sh(p.name)}`, 'admin/access-policies/delete', { name: p.name }) }, 'Delete…')]])))
+      !p.builtin && [h('button', { onclick: act(() => edit(p.name)) }, 'Change…'), h('button', { onclick: danger(`Delete ${p.name}`, '', `strake access-policy remove ${sh(p.name)}`, 'admin/access-policies/delete', { name: p.name }) }, 'Delete…')]])))
 }
 
 async function tokens() {
@@ -113,7 +113,7 @@ async function tokens() {
     go: async v => { const t = await post('admin/tokens', v); setTimeout(() => tell('The token', 'It is not shown again.', { [t.name]: t.secret })); return true },
   })
   return section('', h('div.row.head', h('h2', 'Tokens'), h('button.primary', { onclick: act(make) }, 'New token…')),
-    table(['Token', 'May', 'Volumes', 'Made', ''], list.map(t => [t.name, t.role, (t.volumes || ['all']).join(', '), time(t.created), h('button', { onclick: danger(`Delete the token ${t.name}`, 'Programs that use it stop working. Its console sessions end.', `strake token delete ${sh(t.name)}`, 'admin/tokens/delete', { name: t.name }) }, 'Delete…')])))
+    table(['Token', 'May', 'Volumes', 'Made', ''], list.map(t => [t.name, t.role, (t.volumes || ['all']).join(', '), time(t.created), h('button', { onclick: danger(`Delete the token ${t.name}`, 'Programs that use it stop working. Its console sessions end.', `strake token remove ${sh(t.name)}`, 'admin/tokens/delete', { name: t.name }) }, 'Delete…')])))
 }
 
 async function log(at) {

@@ -37,7 +37,7 @@ function volume(v, snapshots, schedule, first) {
     time(s.created), bytes(s.held_bytes),
     s.deleting ? 'is being deleted' : mayAdmin() && [
       h('button', { onclick: act(() => restore(v, s, flag)) }, 'Restore…'),
-      h('button', { onclick: act(() => ask({ title: `Delete snapshot ${s.name}`, label: 'Delete', danger: true, command: () => `strake snapshot delete ${sh(s.name)}${flag}`, go: () => post('admin/snapshots/delete', { volume: v.name, name: s.name }) })) }, 'Delete…')],
+      h('button', { onclick: act(() => ask({ title: `Delete snapshot ${s.name}`, label: 'Delete', danger: true, command: () => `strake snapshot remove ${sh(s.name)}${flag}`, go: () => post('admin/snapshots/delete', { volume: v.name, name: s.name }) })) }, 'Delete…')],
   ])))
 }
 
@@ -77,7 +77,7 @@ function deleteVolume(v) {
   return ask({
     title: `Delete ${v.name}`, label: 'Delete it', danger: true, text: `All ${bytes(v.bytes)} in it are gone for good, with its snapshots. There is no way back.`,
     fields: [{ name: 'confirm', label: 'Its name once more', required: true, check: x => x === v.name ? '' : `Type ${v.name}.` }],
-    command: x => `strake volume delete ${sh(v.name)} --confirm ${sh(x.confirm || 'NAME')}`,
+    command: x => `strake volume remove ${sh(v.name)} --confirm ${sh(x.confirm || 'NAME')}`,
     go: async x => { await post('admin/volumes/delete', { name: v.name, confirm: x.confirm }); return true },
   })
 }

@@ -9,11 +9,11 @@ import (
 	"github.com/strakefs/strake/internal/core/api"
 )
 
-type deviceCmd struct {
-	Create deviceCreateCmd `cmd:"" help:"Create a disk. It takes space as it is written."`
-	List   deviceListCmd   `cmd:"" help:"List disks."`
-	Resize deviceResizeCmd `cmd:"" help:"Change the size of a disk. Clients see it when they attach it again."`
-	Remove deviceRemoveCmd `cmd:"" help:"Delete a disk (to the trash)."`
+type nbdCmd struct {
+	Create nbdCreateCmd `cmd:"" help:"Create a disk. It takes space as it is written."`
+	List   nbdListCmd   `cmd:"" help:"List disks."`
+	Resize nbdResizeCmd `cmd:"" help:"Change the size of a disk. Clients see it when they attach it again."`
+	Remove nbdRemoveCmd `cmd:"" help:"Delete a disk (to the trash)."`
 }
 
 // ofDevice are the flags and the argument that name one.
@@ -22,12 +22,12 @@ type ofDevice struct {
 	Volume string `help:"Volume." short:"V"`
 }
 
-type deviceCreateCmd struct {
+type nbdCreateCmd struct {
 	ofDevice
 	Size sizeFlag `arg:"" help:"Its size, such as 10GiB."`
 }
 
-func (c *deviceCreateCmd) Run(g *globals) error {
+func (c *nbdCreateCmd) Run(g *globals) error {
 	d, err := client.Call[api.Device](g.ctx, g.client(), "POST", "/v1/admin/devices", api.DeviceChange{Volume: c.Volume, Name: c.Name, Size: int64(c.Size)})
 	if err != nil {
 		return err
@@ -35,11 +35,11 @@ func (c *deviceCreateCmd) Run(g *globals) error {
 	return g.out.done(d, "made disk %s of %s", d.Export, size(d.Size))
 }
 
-type deviceListCmd struct {
+type nbdListCmd struct {
 	Volume string `help:"Only those of this volume." short:"V"`
 }
 
-func (c *deviceListCmd) Run(g *globals) error {
+func (c *nbdListCmd) Run(g *globals) error {
 	return report(g, "GET", "/v1/admin/devices", api.Named{Name: c.Volume}, func(w io.Writer, l api.Devices) {
 		var t [][]any
 		for _, d := range l.Devices {
@@ -52,13 +52,13 @@ func (c *deviceListCmd) Run(g *globals) error {
 	})
 }
 
-type deviceResizeCmd struct {
+type nbdResizeCmd struct {
 	ofDevice
 	Size  sizeFlag `arg:"" help:"Its new size, such as 20GiB."`
 	Force bool     `help:"Allow shrinking, even if the disk is in use. Data beyond the new end is lost."`
 }
 
-func (c *deviceResizeCmd) Run(g *globals) error {
+func (c *nbdResizeCmd) Run(g *globals) error {
 	d, err := client.Call[api.Device](g.ctx, g.client(), "POST", "/v1/admin/devices/resize", api.DeviceChange{Volume: c.Volume, Name: c.Name, Size: int64(c.Size), Force: c.Force})
 	if err != nil {
 		return err
@@ -66,12 +66,12 @@ func (c *deviceResizeCmd) Run(g *globals) error {
 	return g.out.done(d, "disk %s has %s now", d.Export, size(d.Size))
 }
 
-type deviceRemoveCmd struct {
+type nbdRemoveCmd struct {
 	ofDevice
 	Force bool `help:"Remove it even if it is in use."`
 }
 
-func (c *deviceRemoveCmd) Run(g *globals) error {
+func (c *nbdRemoveCmd) Run(g *globals) error {
 	d, err := client.Call[api.Device](g.ctx, g.client(), "POST", "/v1/admin/devices/remove", api.DeviceChange{Volume: c.Volume, Name: c.Name, Force: c.Force})
 	if err != nil {
 		return err

@@ -11,13 +11,13 @@ import (
 	"github.com/strakefs/strake/internal/core/inert"
 )
 
-type shareCmd struct {
-	Create shareCreateCmd `cmd:"" help:"Create a link to a file or directory; it is shown once."`
-	List   shareListCmd   `cmd:"" help:"List links."`
-	Delete shareDeleteCmd `cmd:"" help:"Revoke a link."`
+type linkCmd struct {
+	Create linkCreateCmd `cmd:"" help:"Create a link to a file or directory; it is shown once."`
+	List   linkListCmd   `cmd:"" help:"List links."`
+	Remove linkRemoveCmd `cmd:"" help:"Remove a link."`
 }
 
-type shareCreateCmd struct {
+type linkCreateCmd struct {
 	target
 	For   spanFlag `help:"How long it works, as in 7d." placeholder:"TIME" xor:"end"`
 	Until timeFlag `help:"Until when it works, as in 2027-01-31." placeholder:"TIME" xor:"end"`
@@ -32,7 +32,7 @@ type shareCreateCmd struct {
 }
 
 // password is that of the link; "" if it is to have none.
-func (c *shareCreateCmd) password() (string, error) {
+func (c *linkCreateCmd) password() (string, error) {
 	if !c.Password && c.PasswordFile == "" {
 		return "", nil
 	}
@@ -43,7 +43,7 @@ func (c *shareCreateCmd) password() (string, error) {
 	return password, err
 }
 
-func (c *shareCreateCmd) Run(g *globals) error {
+func (c *linkCreateCmd) Run(g *globals) error {
 	end := c.Until.Time
 	if end.IsZero() {
 		end = c.For.ends()
@@ -68,9 +68,9 @@ func (c *shareCreateCmd) Run(g *globals) error {
 	return g.out.done(s, "%s", s.Address)
 }
 
-type shareListCmd struct{}
+type linkListCmd struct{}
 
-func (c *shareListCmd) Run(g *globals) error {
+func (c *linkListCmd) Run(g *globals) error {
 	return report(g, "GET", "/v1/admin/shares", nil, func(w io.Writer, l api.Shares) {
 		var t [][]any
 		for _, s := range l.Shares {
@@ -98,11 +98,11 @@ func shareAllows(s *api.Share) string {
 	return strings.Join(list, ", ")
 }
 
-type shareDeleteCmd struct {
-	ID string `arg:"" help:"The link, as 'strake share list' names it."`
+type linkRemoveCmd struct {
+	ID string `arg:"" help:"The link, as 'strake link list' names it."`
 }
 
-func (c *shareDeleteCmd) Run(g *globals) error {
+func (c *linkRemoveCmd) Run(g *globals) error {
 	if _, err := client.Call[api.Empty](g.ctx, g.client(), "POST", "/v1/admin/shares/delete", api.ShareID{ID: c.ID}); err != nil {
 		return err
 	}
