@@ -10,7 +10,7 @@ ROOT  := $(shell id -u)
 MOUNT ?= $(HOME)/strake
 
 .DEFAULT_GOAL := help
-.PHONY: help run test test-all check lint build needs acceptance bench nightly long race chaos model simulate scale histories kubernetes buckets s3-tests pynfs fuzz docs packages image demo clean
+.PHONY: help run test test-all check lint build needs acceptance bench nightly long race chaos model simulate scale histories kubernetes buckets s3-tests pynfs fuzz docs screenshot packages image demo clean
 
 help: ## list these targets
 	@awk -F':.*## ' '/^[a-z0-9-]+:.*## /{printf "  make %-11s %s\n",$$1,$$2}' $(MAKEFILE_LIST)
@@ -65,7 +65,7 @@ model: build ## 200 stories through every door, compared with a reference model 
 simulate: ## 500 groups of nodes in simulated time, whose disks, clocks and network fail (SEEDS="FROM TO" for others)
 	@tools/simulate $(SEEDS)
 
-scale: ## thousands of drives, years of failures, bad days: prints the tables of docs/reference/performance.md (SEEDS="FROM TO" for other days)
+scale: ## thousands of drives, years of failures, bad days: prints the tables of bench/RESULTS.md (SEEDS="FROM TO" for other days)
 	@tools/scale $(if $(SEEDS),seeds $(SEEDS))
 
 histories: ## half an hour of clients on all nodes of a cluster in which everything fails (SEED=N for another)
@@ -94,6 +94,10 @@ fuzz: ## run every fuzz test for FUZZTIME (default 60s)
 
 docs: build ## write the generated pages under docs/
 	$(BIN) docs --out docs/reference
+	$(GO) run ./bench/chart bench/results >docs/speed.svg
+
+screenshot: build ## take the README's picture of the console; needs root and Chromium
+	STRAKE_BIN=$(abspath $(BIN)) $(GO) test -count=1 -run '^TestScreenshot$$' ./test/console -screenshot $(abspath docs/console.png)
 
 packages: ## build deb, rpm and tar packages into dist/, for amd64 and arm64
 	@deploy/packages/build

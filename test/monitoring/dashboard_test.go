@@ -129,7 +129,7 @@ func checkNames(t *testing.T, scrapes ...scrape) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	common, _, _ := strings.Cut(string(page), "\n## Engines") // the later sections need features that these servers do not use
+	common, _, _ := strings.Cut(string(page), "\n### Metrics of optional") // the later sections need features that these servers do not use
 	for _, name := range regexp.MustCompile(`strake_\w*[a-z]\b`).FindAllString(common, -1) {
 		if !regexp.MustCompile(`(?m)^` + name + `(_count)?(\{.*\})?$`).MatchString(all) {
 			t.Errorf("docs/reference/rest.md: no server has the metric %s", name)

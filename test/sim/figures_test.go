@@ -10,16 +10,16 @@ import (
 	"github.com/strakefs/strake/internal/core/policy"
 )
 
-var flagFigures = flag.String("figures", "", "print one of the tables of docs/reference/performance.md: repair, repair-large, loss, load, days")
+var flagFigures = flag.String("figures", "", "print one of the tables of bench/RESULTS.md: repair, repair-large, loss, load, days")
 
 var flagClients = flag.Int("clients", 0, "the only row of the table load, by its number of clients; 0: all")
 
-// TestFigures prints the tables of docs/reference/performance.md. tools/scale runs it.
+// TestFigures prints the tables of bench/RESULTS.md. tools/scale runs it.
 func TestFigures(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	switch *flagFigures {
 	case "":
-		t.Skip("tools/scale prints the figures of docs/reference/performance.md")
+		t.Skip("tools/scale prints the figures of bench/RESULTS.md")
 	case "repair":
 		repairFigures(t, fleet{sites: 1, racks: 6, nodes: 1, drives: 8}, fleet{sites: 1, racks: 6, nodes: 2, drives: 8}, fleet{sites: 1, racks: 8, nodes: 3, drives: 8}, fleet{sites: 1, racks: 8, nodes: 6, drives: 8})
 	case "repair-large":
