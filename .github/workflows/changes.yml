@@ -1,0 +1,37 @@
+name: changes
+on:
+  push:
+    branches: [main]
+  pull_request:
+permissions:
+  contents: read
+concurrency:
+  group: changes-${{ github.ref }}
+  cancel-in-progress: ${{ github.event_name == 'pull_request' }}
+jobs:
+  ci:
+    uses: ./.github/workflows/debian.yml
+    with:
+      command: .ci/run
+
+  # The action of this repository, on a real runner.
+  action:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 20
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - uses: actions/setup-go@v6
+        with:
+          go-version-file: go.mod
+      - run: make build && mkdir "$RUNNER_TEMP/bucket"
+      - id: strake
+        uses: ./
+        with:
+          binary: bin/strake
+          bucket: file://${{ runner.temp }}/bucket
+          password: only for this throwaway store
+      - run: mountpoint "$MOUNT" && cp -r docs "$MOUNT/" && diff -r docs "$MOUNT/docs"
+        env:
+          MOUNT: ${{ steps.strake.outputs.path }}
