@@ -10,7 +10,7 @@ ROOT  := $(shell id -u)
 MOUNT ?= $(HOME)/strake
 
 .DEFAULT_GOAL := help
-.PHONY: help run test test-all check lint build needs acceptance bench nightly long race chaos model simulate scale histories kubernetes buckets s3-tests pynfs fuzz docs screenshot packages image demo clean
+.PHONY: help run test test-all check lint build needs acceptance bench nightly long race chaos model simulate scale histories kubernetes buckets s3-tests pynfs fuzz docs screenshot packages release image demo clean
 
 help: ## list these targets
 	@awk -F':.*## ' '/^[a-z0-9-]+:.*## /{printf "  make %-11s %s\n",$$1,$$2}' $(MAKEFILE_LIST)
@@ -33,7 +33,7 @@ build: ## build bin/strake
 
 check: lint test ## lint and the fast tests
 
-lint: ## golangci-lint, which includes go vet; tools/go.mod pins its version
+lint: ## golangci-lint, which includes go vet, and actionlint; modules in tools/ pin their versions
 	@tools/test lint
 
 acceptance: build ## the real jobs on a real mount, with kill -9 in the middle of each; MEMORY=192MiB sets and checks a limit
@@ -99,8 +99,11 @@ docs: build ## write the generated pages under docs/
 screenshot: build ## take the README's picture of the console; needs root and Chromium
 	STRAKE_BIN=$(abspath $(BIN)) $(GO) test -count=1 -run '^TestScreenshot$$' ./test/console -screenshot $(abspath docs/console.png)
 
-packages: ## build deb, rpm and tar packages into dist/, for amd64 and arm64
-	@deploy/packages/build
+packages: ## build deb, rpm and tar packages of this tree into dist/ (PLATFORMS=linux/amd64 for only that)
+	@deploy/packages/build $(PLATFORMS)
+
+release: ## the same from a clean commit, reproducibly and with release notes; see docs/internals/releasing.md
+	@deploy/packages/build --release $(PLATFORMS)
 
 image: build ## build the container image strake:latest
 	@deploy/image/build

@@ -27,3 +27,5 @@ overrides:
   rpm:
     depends: [systemd]
     recommends: [fuse3, smartmontools, /usr/bin/ffmpeg, libheif-tools]
+rpm:
+  buildhost: localhost # the default is the name of the machine, which would make each build differ

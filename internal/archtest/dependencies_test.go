@@ -30,6 +30,7 @@ var dependencies = []dependency{
 	{"google.golang.org/protobuf", "client/plugin/csi door/containerd backend/kv/raft", "types in the messages of both of these interfaces, and of Raft"},
 	{"github.com/coreos/go-oidc/v3", "auth/oidc", "tokens of OpenID Connect"},
 	{"github.com/google/go-cmp", "", "comparing values in tests"},
+	{"github.com/google/licensecheck", "", "identifies the licences of linked modules when packages are built"},
 	{"github.com/hanwen/go-fuse/v2", "transport/fuseconn door/fuse", "the structs of the FUSE protocol, and the interface of file systems that answer it"},
 	{"github.com/jedib0t/go-pretty/v6", "cmd/* client/topscreen", "tables and progress"},
 	{"github.com/klauspost/compress", "backend/blob/frame backend/checkpoint core/sealed backend/kv/bucket", "s2 and zstd"},

@@ -16,6 +16,27 @@ fail() {
 	exit 1
 }
 is() { [ "$(inside systemctl show -P "$1" strake)" = "$2" ]; }
+# job NAME stores files through the mount and checks the stopped store. After a restart all files stored so far must be intact.
+job() {
+	mkdir -p "/root/want/$1/dir"
+	head -c 6M /dev/urandom >"/root/want/$1/dir/large"
+	cp /usr/share/common-licenses/* "/root/want/$1/"
+	ln -s dir/large "/root/want/$1/link"
+	mkdir -p /srv/strake/job
+	cp -a "/root/want/$1" /srv/strake/job/
+	inside systemctl stop strake
+	inside strake fsck || fail "fsck fails"
+	inside systemctl start strake || fail "it does not restart"
+	diff -r --no-dereference /root/want /srv/strake/job || fail "the files differ"
+	inside strake status || fail "status fails"
+}
+# state prints what an upgrade must leave as it is.
+state() {
+	getent passwd strake
+	stat -c '%n %U %a' /var/lib/strake /var/lib/strake/{password,token}
+	sha256sum /etc/strake/strake.toml /var/lib/strake/{password,token,credentials}
+	inside systemctl is-enabled strake
+}
 until inside systemctl is-system-running 2>&1 | grep -qE 'running|degraded'; do sleep 1; done
 
 say install
@@ -30,11 +51,18 @@ mkdir /mnt/disk
 inside mount -t tmpfs -o mode=700,uid=1234 disk /mnt/disk
 inside strake drive add disk /mnt/disk/strake || fail "a disk of another user, mounted later, is no drive"
 
+say fill
+job before
+state >/root/state
+
 say upgrade
-inside dpkg --no-triggers --force-depends -i /root/next.deb
+inside dpkg --no-triggers --force-depends -i /root/next.deb # fails if it asks about the edited configuration
 is ActiveState active || fail "the upgrade has stopped it"
-grep -q '^mount = "/srv/strake"' /etc/strake/strake.toml || fail "the configuration is gone"
-[ "$(cat /srv/strake/file)" = hello ] || fail "the file is gone"
+inside strake version | grep -F 'strake vNUMBER' || fail "the program is not the new one"
+cmp "/proc/$(inside systemctl show -P MainPID strake)/exe" /usr/bin/strake || fail "the old server still runs"
+state | diff /root/state - || fail "the configuration, the user or the secrets have changed"
+inside strake drive list | grep /mnt/disk/strake || fail "the drive is gone"
+job after
 
 say hang
 mkdir -p /run/systemd/system/strake.service.d

@@ -6,23 +6,28 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/strakefs/strake/test/harness"
 	"github.com/strakefs/strake/test/vm"
 )
 
 //go:embed debian.sh
 var debianScript string
 
-// A life of the Debian package, under systemd: installed, changed, upgraded, hung, removed and
-// purged. It runs in a virtual machine, on a copy of this one's files.
+// oldRelease is the commit whose package TestDebian upgrades: 0.10.0, with an older stored format.
+const oldRelease = "5ae419e9"
+
+// A life of the Debian package, under systemd: an old release is installed, configured and filled; then
+// it is upgraded, hung, removed and purged. It runs in a virtual machine, on a copy of this one's files.
 func TestDebian(t *testing.T) {
-	if os.Getenv("STRAKE_LONG") == "" {
-		t.Skip("this takes minutes: set STRAKE_LONG=1")
-	}
+	harness.NightlyOnly(t)
 	if _, err := os.Stat("/lib/systemd/systemd"); err != nil {
 		t.Skip("there is no systemd here")
 	}
-	need(t, "dpkg")
+	need(t, "dpkg", "git")
 	net := vm.New(t)
-	first, next := build(t, "1.0.0"), build(t, "1.1.0")
-	net.Run(strings.NewReplacer("FIRST", first+"amd64.deb", "NEXT", next+"amd64.deb").Replace(debianScript))
+	old := t.TempDir()
+	clone(t, old, oldRelease)
+	version := currentVersion(t, checkout)
+	first, next := build(t, old, currentVersion(t, old)), build(t, checkout, version)
+	net.Run(strings.NewReplacer("FIRST", first+"amd64.deb", "NEXT", next+"amd64.deb", "NUMBER", version).Replace(debianScript))
 }

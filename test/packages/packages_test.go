@@ -11,15 +11,18 @@ import (
 	"github.com/strakefs/strake/test/harness"
 )
 
-// build builds the packages of a version for this machine, and returns where they are,
+// checkout is the root of this repository.
+const checkout = "../.."
+
+// build builds the packages of a source tree for this machine, and returns where they are,
 // without the end of their names.
-func build(t *testing.T, version string) string {
+func build(t *testing.T, tree, version string) string {
 	t.Helper()
 	if runtime.GOOS != "linux" {
 		t.Skip("packages are built on Linux")
 	}
 	out := t.TempDir()
-	cmd := exec.Command("../../deploy/packages/build", "-o", out, "linux/"+runtime.GOARCH)
+	cmd := exec.Command(filepath.Join(tree, "deploy/packages/build"), "-o", out, "linux/"+runtime.GOARCH)
 	cmd.Env = append(os.Environ(), "VERSION="+version)
 	if said, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("build: %v\n%s", err, said)
@@ -32,11 +35,12 @@ var installed = []string{
 	"/usr/bin/strake", "/usr/lib/systemd/system/strake.service", "/etc/strake/strake.toml", "/usr/share/man/man1/strake.1.gz",
 	"/usr/share/man/man1/strake-drive.1.gz", "/usr/share/man/man5/strake.toml.5.gz", "/usr/share/bash-completion/completions/strake",
 	"/usr/share/zsh/vendor-completions/_strake", "/usr/share/fish/vendor_completions.d/strake.fish",
+	"/usr/share/doc/strake/LICENSE", "/usr/share/doc/strake/THIRD-PARTY-NOTICES",
 }
 
 func TestPackages(t *testing.T) {
 	harness.Slow(t)
-	made := build(t, "1.2.3") + runtime.GOARCH
+	made := build(t, checkout, "1.2.3") + runtime.GOARCH
 	t.Run("deb", func(t *testing.T) {
 		need(t, "dpkg-deb")
 		list := run(t, "dpkg-deb", "-c", made+".deb")
