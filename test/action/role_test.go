@@ -93,7 +93,7 @@ func TestRole(t *testing.T) {
 
 // TestQueue: GitHub cancels all waiting jobs of a concurrency group but one, unless the group has queue: max.
 func TestQueue(t *testing.T) {
-	b, err := os.ReadFile(filepath.Join("..", "..", "docs", "guides", "github-actions.md"))
+	b, err := os.ReadFile(filepath.Join("..", "..", "docs", "guides", "containers.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
