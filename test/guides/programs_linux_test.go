@@ -71,7 +71,7 @@ func TestNFSAndNBD(t *testing.T) {
 	p.skip("Block devices by NBD", why)
 	p.skip("Attach from other machines", why)
 	nas.run(p.sh("Snapshot, clone and resize a disk"))
-	nas.run("strake nbd list", "200 GiB")
+	nas.run("strake nbd list", "200.0 GiB")
 	nas.run("strake trash list", "/.nbd/test")
 }
 
@@ -96,7 +96,7 @@ func TestS3(t *testing.T) {
 		m.run("mc alias set -- carol https://nas:7421 " + carol + " " + carolSecret)
 	}
 	laptop.run("mc cp README.md carol/builds/a; mc cp README.md carol/home/carol/notes; mc ls carol/home/carol/", "notes")
-	laptop.run("! mc ls carol/home/", "Access Denied")
+	laptop.run("! mc ls carol/home/", "no policy of carol allows s3:ListBucket")
 	laptop.run("! mc cat carol/photos/cat.jpg", "Insufficient permissions")
 	nas.run("! mc cat carol/builds/a", "Insufficient permissions")
 
