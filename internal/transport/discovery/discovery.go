@@ -217,8 +217,10 @@ func serverOf(e *dnssd.BrowseEntry) (Server, bool) {
 	if e.IPs[best].IsLinkLocalUnicast() && e.IPs[best].To4() == nil {
 		host += "%" + e.IfaceName
 	}
+	// A server that has just begun to announce itself is first seen by its probes, which have no text, and the library
+	// does not report it again. Assume HTTPS then: other machines pair with nothing else.
 	tls, err := strconv.ParseBool(e.Text["tls"])
 	return Server{
-		Name: e.Name, Address: net.JoinHostPort(host, strconv.Itoa(e.Port)), Version: e.Text["version"], TLS: tls && err == nil,
+		Name: e.Name, Address: net.JoinHostPort(host, strconv.Itoa(e.Port)), Version: e.Text["version"], TLS: len(e.Text) == 0 || tls && err == nil,
 	}, true
 }
