@@ -30,6 +30,7 @@ mount --bind "$2" /run/home/bin/strake
 cp "$3" /run/home/
 cd /
 mount --rbind /etc /run/etc
+mount -o remount,bind,ro /run/etc
 for dir in /etc /mnt /srv /var/lib; do mount -t tmpfs -o size=8g,mode=755 tmpfs "$dir"; done
 ln -s /run/etc/* /etc/
 rm -f /etc/hosts /etc/resolv.conf /etc/strake

@@ -1,72 +1,208 @@
 package guides
 
 import (
+	"fmt"
+	"os"
+	"regexp"
 	"strings"
 	"testing"
 )
 
-func TestQuickstart(t *testing.T) {
-	m := machines(t, "nas")[0]
-	p := read(t, "start/quickstart.md")
-	p.skip("Start the server", "it builds the program, and then runs the next command")
-	m.serve("strake serve --mount ~/strake")
-	m.run(p.sh("Store some files"), "first.txt", "README.md")
-	m.disks("/mnt/disk2")
-	m.run(p.sh("Survive a dead disk"), "all is well")
-	m.run(p.sh("Survive a mistake"), "hello")
-	m.run(p.sh("Survive a mistake"))
+// find returns the first group of a pattern in the output of a command.
+func find(t *testing.T, pattern, out string) string {
+	t.Helper()
+	match := regexp.MustCompile(pattern).FindStringSubmatch(out)
+	if match == nil {
+		t.Fatalf("%s is not in:\n%s", pattern, out)
+	}
+	return match[1]
 }
 
-func TestSnapshotsAndTrash(t *testing.T) {
-	m := machines(t, "nas")[0]
-	m.serve("strake serve --mount /mnt/strake")
-	m.run("cd /mnt/strake; mkdir -p docs vm/golden photos scratch; echo old >docs/a; echo disk >vm/golden/image; echo cat >photos/cat")
+const pairingCode = `strake connect (\w{5}(?:-\w{5}){3})`
+
+// Every block of the page runs. The files then come back without the disks, from the NAS and the bucket.
+func TestSetUp(t *testing.T) {
+	all := machines(t, "server", "laptop", "s3.example.com")
+	server, laptop, provider := all[0], all[1], all[2]
+	server.disks("/mnt/disk1", "/mnt/disk2")
+	server.nas("/mnt/nas")
+	provider.write("s3.toml", "[s3]\nlisten = \"10.0.0.3:443\"\n[tls]\nmode = \"own\"")
+	provider.serve("strake serve --config s3.toml")
+	provider.write("secret.txt", "the-secret-of-the-bucket")
+	provider.run("strake mkdir /family; strake access-key create admin --id KEYID --secret-file secret.txt")
+	authority, alerts := server.webhook("ntfy.example.com")
+	server.trust(authority + provider.run("cat /var/lib/strake/tls/ca.pem"))
+	server.write("secret.txt", "the-secret-of-the-bucket")
+	server.write("anna.txt", "correct horse")
+	server.write("ben.txt", "battery staple")
+	server.serve("strake serve")
+
+	p := read(t, "start/setup.md")
+	server.run(p.sh("In the browser"), "#signin=")
+	server.run(p.sh("Add the disks"), "/mnt/disk1/strake", "/mnt/disk2/strake")
+	server.run(p.sh("Add a NAS or a bucket"), "/mnt/nas/strake")
+	server.run(p.sh("Add a NAS or a bucket"))
+	server.run(p.sh("Choose the copies"), "24 hourly, 14 daily and 8 weekly")
+	server.run(p.sh("Open the network and add people"), "https://10.0.0.1:7420/", "/home/ben")
+	server.run(p.sh("In the browser"), "https://10.0.0.1:7420/#signin=")
+	server.run(p.sh("Get alerts"))
+	if alerts.Load() == 0 {
+		t.Error("no test message has arrived")
+	}
+	server.run(find(t, `run: (strake kit saved \w+)`, server.run(p.sh("Save the recovery kit"))))
+	server.run(p.sh("Check the result"), "all is well")
+
+	code := find(t, pairingCode, server.run(p.sh("Connect a laptop")))
+	laptop.run(strings.Replace(p.sh("Connect a laptop"), "CODE", code, 1), "as anna", "everything is saved")
+	laptop.run("test ! -e ~/Strake/home/ben; head -c 3M /dev/urandom >photo; cp photo ~/Strake/home/anna/; strake status")
+	server.run("strake flush --copies")
+	server.stop("KILL")
+	server.run("umount /mnt/disk1 /mnt/disk2; rm -r /var/lib/strake; strake recover kit.txt --yes")
+	server.serve("strake serve")
+	server.run("strake cat /family/hello.txt; strake cat /home/anna/photo | sha256sum", "hello", laptop.run("sha256sum <photo"))
+}
+
+// The store of an ordinary user becomes the service's, with its drives, people, laptop and kit.
+func TestFromMakeRunToAService(t *testing.T) {
+	all := machines(t, "server", "laptop")
+	m, laptop := all[0], all[1]
+	p := read(t, "start/install.md")
+	for _, heading := range []string{"Install", "Linux", "Container"} {
+		p.skip(heading, "it builds or installs packages; test/packages does that")
+	}
+	p.skip("macOS", "it needs a Mac")
+
+	// Distributions let everybody open /dev/fuse. The home is a file system of its own, so mv has to copy.
+	m.disks("/mnt/disk1", "/mnt/disk2", "/mnt/home")
+	m.run("mknod -m 666 /mnt/fuse c 10 229; mount --bind /mnt/fuse /dev/fuse; chown 1000:1000 /mnt/disk? /mnt/home")
+	m.run("rm /etc/passwd; printf 'root:x:0:0::/root:/bin/sh\nanna:x:1000:1000::/mnt/home:/bin/sh\n' >/etc/passwd")
+	const anna = "setpriv --reuid 1000 --regid 1000 --clear-groups env -C /mnt/home HOME=/mnt/home "
+	m.serve(anna + "strake serve --mount /mnt/home/strake")
+	before := m.run(anna + `bash -euc 'echo correct horse >password
+		strake setup --disk /mnt/disk1 --disk /mnt/disk2 --copies recommended --network --person anna --password-file password --kit kit.txt
+		head -c 3M /dev/urandom >photo; cp photo strake/; strake flush --copies; strake pair anna'`)
+	laptop.run("strake connect " + find(t, pairingCode, before) + "; echo hello >~/Strake/family/note; strake status")
+	m.stop("INT")
+
+	// The machine has no systemd. Its stand-in runs the packaged unit's command with the unit's capabilities.
+	unit, err := os.ReadFile("../../deploy/packages/strake.service")
+	if err != nil {
+		t.Fatal(err)
+	}
+	config, err := os.ReadFile("../../deploy/packages/strake.toml")
+	if err != nil {
+		t.Fatal(err)
+	}
+	key := func(name string) string { return find(t, `(?m)^`+name+`=(.*)`, string(unit)) }
+	capabilities := strings.NewReplacer("CAP_", ",+", " ", "").Replace(key("CapabilityBoundingSet"))
+	shell := fmt.Sprintf(`HOME=/mnt/home
+sudo() { HOME=/root "$@"; }
+systemctl() {
+	(umask %s; exec setpriv --no-new-privs --bounding-set -all%s %s) >/run/journal 2>&1 &
+	until grep -qs ^ready /run/journal; do kill -0 $! || { cat /run/journal; return 1; }; sleep 0.1; done
+}
+`, key("UMask"), strings.ToLower(capabilities), strings.TrimPrefix(key("ExecStart"), "/usr/bin/"))
+	const move = "From make run to a service"
+	m.write("/etc/strake/strake.toml", string(config)+p.next(move, "toml"))
+	steps := p.sh(move)
+	m.run("mkdir -p /var/lib/strake/meta")
+	if _, err := m.try(shell + steps); err == nil || !strings.Contains(err.Error(), "Directory not empty") {
+		t.Fatalf("a store of the service is not left alone: %v", err)
+	}
+	m.run("rmdir /var/lib/strake/meta /var/lib/strake")
+	m.run(shell+steps, "all is well", "/var/lib/strake/drives/main")
+	m.run(shell + p.sh(move))
+
+	m.run(anna + "bash -euc 'cmp photo /srv/strake/photo; echo more >>/srv/strake/photo; echo new >/srv/strake/new'")
+	laptop.await("cat ~/Strake/family/note", "hello")
+	laptop.await("echo again >~/Strake/home/anna/note; strake status", "everything is saved")
+	m.run("strake flush --copies; strake status --check; strake recover /mnt/home/kit.txt --dry-run")
+	m.run("if grep -E 'level=(WARN|ERROR)|rolling forward' /run/journal; then exit 1; fi")
+}
+
+func TestGetAFileBack(t *testing.T) {
+	all := machines(t, "nas", "laptop")
+	m, laptop := all[0], all[1]
+	m.serve("strake serve --mount /srv/strake")
+	m.run("cd /srv/strake; mkdir docs photos records /mnt/backup; echo old >docs/a; echo cat >photos/cat; touch records/202{5,6}.csv; rm -r photos")
 
 	p := read(t, "guides/snapshots.md")
-	m.run(p.sh("Snapshots and clones"))
-	m.run("echo new >/mnt/strake/docs/a; touch /mnt/strake/docs/new")
-	const back = "I changed or deleted something and want it back"
-	m.run(p.sh(back), "modified  /docs/a", "created   /docs/new")
-	m.run(p.sh(back))
-	m.run("cat /mnt/strake/docs/a; test ! -e /mnt/strake/docs/new", "old")
-	m.run(p.sh("Take snapshots automatically"))
-	m.run(p.sh("Keep a snapshot from being deleted"))
-	m.run("if strake snapshot delete audit-2026; then exit 1; fi")
-	m.run("mkdir /mnt/backup; strake snapshot create monday; strake snapshot create tuesday")
-	m.run(strings.ReplaceAll(p.sh("Back up a snapshot with another program"), "NAME", "monday")+"cat /mnt/backup/docs/a", "old")
-	m.run(p.sh("What `diff` shows"))
-	m.run(p.sh("Copy a directory at once")+"cat /mnt/strake/vm/test/image", "disk")
+	m.run(p.sh("Restore a deleted file")+"cat /srv/strake/photos/cat", "restored /photos", "cat")
+	m.run(p.sh("Empty the trash, or keep it longer"))
+	m.run(p.sh("Take snapshots"), "monday")
+	const change, restored = "echo new >/srv/strake/docs/a; touch /srv/strake/docs/new", "grep -x old /srv/strake/docs/a; test ! -e /srv/strake/docs/new"
+	m.run(change)
+	m.run(p.sh("Restore from a snapshot")+restored, "modified  /docs/a", "created   /docs/new")
+	m.run(change)
+	m.run(p.sh("Restore your own files") + restored)
 
-	p = read(t, "guides/trash.md")
-	m.run("rm -r /mnt/strake/photos")
-	m.run(p.sh("Trash: I deleted a file or directory")+"cat /mnt/strake/photos/cat", "restored /photos", "cat")
-	m.run("rm -r /mnt/strake/photos")
-	m.run(p.sh("Free the space now"))
-	m.run(p.sh("Keep deleted files longer, or not at all"))
+	// Even an administrator's laptop can overwrite the files, but not their snapshots.
+	m.write("password", "correct horse")
+	m.run("strake network open; strake user create --person anna --admin --password-file password; echo diary >/srv/strake/home/anna/a")
+	laptop.run("strake connect " + find(t, pairingCode, m.run("strake pair anna")))
+	m.run("strake snapshot create good")
+	m.await("strake snapshot list", "auto-")
+	scheduled := find(t, `(auto-\S+)`, m.run("strake snapshot list"))
+	laptop.run("echo encrypted >~/Strake/home/anna/a; sync ~/Strake/home/anna/a")
+	laptop.run("if strake snapshot remove "+scheduled+" || strake snapshot schedule unset; then exit 1; fi", "protected")
+	m.run(strings.Replace(p.sh("Ransomware"), "SNAPSHOT", "good", 1) + "grep -x diary /srv/strake/home/anna/a")
+
+	m.run(p.sh("Make files unchangeable"))
+	m.run("cd /srv/strake/records; if rm 2025.csv || rm 2026.csv || strake snapshot remove audit; then exit 1; fi", "not permitted")
+	m.run(p.sh("Copy or back up a snapshot") + "grep -x old /mnt/backup/docs/a; grep -x old /srv/strake/docs-monday/a; umount /mnt/backup")
 }
 
-func TestUsers(t *testing.T) {
+func TestPeople(t *testing.T) {
 	m := machines(t, "nas")[0]
 	p := read(t, "guides/users.md")
-	m.serve("strake serve --mount /mnt/strake")
+	m.serve("strake serve --mount /srv/strake")
 	m.write("password", "correct horse")
-	typed := strings.NewReplacer("user add ", "user add --password-file password ", "user passwd ", "user passwd --password-file password ")
+	typed := strings.NewReplacer("--person ", "--password-file password --person ", "user passwd ", "user passwd --password-file password ")
 	m.run(typed.Replace(p.sh("Add a person")))
-	m.run(p.sh("Share a folder"))
-	m.run(strings.TrimSpace(p.sh("Who has access")) + " | grep 'anna.*their private folder'")
 	m.run(typed.Replace(p.sh("Change a password")))
-	m.run(p.sh("Users for programs"))
-	m.write("family.json", p.next("One policy for a group", "json"))
-	m.run(p.sh("One policy for a group"))
-	m.run(p.sh("One policy for a group"))
-	m.write("deploy.json", p.next("A team", "json"))
-	m.write("builds.json", p.next("A team", "json"))
-	m.run(p.sh("A team"))
-	m.run(p.sh("Users and permissions of files"))
-	m.run("strake access-key create ann --id SKOLD")
-	m.run(p.sh("Replace a key"))
+	m.run(p.sh("Share a folder"), "/home/anna/holiday")
+	m.run(strings.TrimSpace(p.sh("See who has access")) + " | grep 'anna.*their private folder'")
+	const link = `(http://\S+)`
+	m.run("echo cat >/srv/strake/photos/cat; echo scan >scan.pdf")
+	m.run("curl -fsS "+strings.TrimSuffix(find(t, link, m.run(p.sh("Give a link to somebody without an account"))), "/")+"/cat", "cat")
+	m.run("curl -fsST scan.pdf "+find(t, link, m.run(p.sh("Receive files")))+"; cat /srv/strake/inbox/scan.pdf", "scan\n")
+	m.run(p.sh("Use the console"), "#signin=")
+	m.run("("+p.sh("Add a second factor")+") 2>&1 || true", "anna has no second factor")
+	m.run("strake network open; strake app-password laptop --user anna")
+	m.run(p.sh("Revoke access") + "test -d /srv/strake/home/ben")
+	m.run(p.sh("Limit a token to a directory"))
+	m.run(p.sh("File permissions"))
+	p.skip("Sign in with another service", "it needs an issuer; internal/auth/oidc has one")
+}
 
-	p = read(t, "guides/sign-in.md")
-	m.run("(" + p.sh("Second factor") + ") >said 2>&1 || true; grep 'anna has no second factor' said")
-	p.skip("Tokens of programs", "it needs an issuer; internal/auth/oidc has one")
+func TestDevicesAndAwayFromHome(t *testing.T) {
+	all := machines(t, "nas", "laptop")
+	m, laptop := all[0], all[1]
+	m.serve("strake serve")
+	m.write("password", "correct horse")
+	m.run("strake user create --person anna --password-file password; strake mkdir /home/anna/Documents; strake put password /home/anna/Documents/")
+
+	p, away := read(t, "guides/devices.md"), read(t, "guides/outside.md")
+	m.run(away.sh("HTTPS"))
+	laptop.run(away.sh("HTTPS"), find(t, `authority +SHA-256 (\S+)`, m.run("strake network")))
+	code := find(t, pairingCode, m.run(p.sh("Connect a computer")))
+	laptop.run(strings.Replace(p.sh("Connect a computer"), "CODE", code, 1), "as anna")
+	laptop.run(p.sh("Is everything saved?"), "everything is saved")
+	password := find(t, `(?mi)^ *password:? +(\S+)`, m.run(p.sh("WebDAV")))
+	laptop.run("curl -fsS --cacert ca.pem -u anna:"+password+" https://nas:7422/home/anna/Documents/password", "correct horse")
+	m.run(p.sh("Names from a Mac"))
+	laptop.run(away.sh("Work without the server"), "has 1 file")
+
+	// The laptop leaves the house, and reaches the server only at an address such as Tailscale gives.
+	m.run("ip address add 100.64.0.1/10 dev eth0")
+	laptop.run("ip address add 100.64.0.2/10 dev eth0; ip address del 10.0.0.2/24 dev eth0")
+	laptop.run(away.sh("Tailscale"))
+	laptop.await("echo away >~/Strake/home/anna/postcard; strake status", "100.64.0.1")
+	laptop.run(p.sh("Disconnect or revoke"))
+	m.run("strake cat /home/anna/postcard", "away")
+
+	away.skip("WireGuard", "it is WireGuard's own command")
+	for _, heading := range []string{"Samba", "Time Machine", "Share a mount by hand"} {
+		p.skip(heading, "it needs Samba's accounts and services; test/samba has them")
+	}
 }
