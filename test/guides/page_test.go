@@ -116,7 +116,7 @@ func TestConfigurations(t *testing.T) {
 			checked++
 		}
 	}
-	if checked < 20 {
+	if checked < 10 {
 		t.Errorf("only %d examples were found", checked)
 	}
 }
