@@ -1,77 +1,237 @@
 package guides
 
 import (
+	"os"
 	"strings"
 	"testing"
 )
 
-func TestCluster(t *testing.T) {
-	all := machines(t, "nas1", "nas2", "nas3", "laptop")
-	nas1, nas2, laptop := all[0], all[1], all[3]
-	p := read(t, "guides/cluster-setup.md")
-	nas1.serve("strake serve")
-	nas1.run("head -c 1M /dev/urandom >big; strake put big /big")
-	sum := nas1.run("sha256sum <big")
-	nas1.run(p.sh("Create the cluster"))
-	invite, add := p.sh("Add a node"), p.sh("Add a node")
-	join, serve, _ := strings.Cut(strings.TrimSpace(add), "\n")
-	for _, m := range all[1:3] {
-		m.disks("/mnt/disk1", "/mnt/disk2")
-		m.run(strings.ReplaceAll(join, "strake-join-1-…", secret(t, nas1.run(invite))))
-		m.serve(serve)
-		nas1.await("strake drive list", m.name+"/disk2")
+// nodeService stands in for systemctl: it runs the command of the packaged unit, and returns when the server is ready.
+const nodeService = `#!/bin/bash
+set -eu
+case "$*" in
+"enable --now strake" | "start strake")
+	: >/run/strake.out
+	setsid strake serve --config /etc/strake/strake.toml </dev/null >>/run/strake.out 2>&1 &
+	echo $! >/run/strake.pid
+	until grep -q ^ready /run/strake.out; do
+		kill -0 $! || { cat /run/strake.out; exit 1; }
+		sleep 0.05
+	done ;;
+"stop strake")
+	kill "$(cat /run/strake.pid)"
+	tail --pid "$(cat /run/strake.pid)" -s 0.05 -f /dev/null ;;
+*) exit 2 ;;
+esac`
+
+const (
+	inviteInPage = "strake-join-1-…"
+	powerCut     = "kill -KILL $(cat /run/strake.pid); tail --pid $(cat /run/strake.pid) -s 0.05 -f /dev/null"
+	// putBig stores a file that is too large for the metadata, and prints its checksum.
+	putBig = "head -c 1M /dev/urandom >big; strake put big /big >/dev/null; strake flush --copies >/dev/null; sha256sum <big"
+	sumBig = "strake cat /big | sha256sum"
+)
+
+// setUp holds the blocks of "Build a cluster of three", which other pages refer to.
+type setUp struct{ disks, create, invite, join, wait string }
+
+func setUpOf(p *page) setUp {
+	p.t.Helper()
+	return setUp{
+		disks: p.sh("1. Name the disks"), create: p.sh("2. Create the cluster"),
+		invite: p.sh("3. Add a node"), join: p.sh("3. Add a node"), wait: p.sh("4. Wait for failover"),
 	}
-	p.skip("With systemd", "the machines have no systemd")
-	p.skip("With Docker Compose", "the machines have no Docker")
-	nas1.run(p.sh("Turn on failover"), "voter")
-	nas1.run(p.sh("Existing clusters"), "automatic")
-	nas1.run(p.sh("Choose voters and copies yourself"))
-	nas1.run(p.sh("Two machines and a witness"), "strake-join-")
-
-	nas2.run(p.sh("Mount the files"))
-	nas1.run(p.sh("Mount the files"), "changed")
-	laptop.write("token", secret(t, nas1.run("strake token create laptop")))
-	laptop.write("ca.pem", nas1.run("cat /var/lib/strake/tls/ca.pem"))
-	laptop.run(p.sh("Mount the files"))
-	nas1.run(p.sh("NFS, S3 and the other doors"), "changed")
-
-	p = read(t, "guides/cluster-maintenance.md")
-	nas1.await(p.sh("Maintain a cluster"), "nas3")
-	nas1.run(p.sh("Restart a node"))
-	nas1.await(p.sh("Service a node"), "may be switched off") // commands fail while the leader changes
-	nas1.await(p.sh("Service a node"), "")
-	p.skip("Take a node out", "it needs a fourth node; test/cluster has one")
-
-	// What the guide promises: any one machine may fail.
-	nas1.await("strake cluster check", "")
-	nas1.stop("KILL")
-	nas2.run("sha256sum </srv/files/big", sum)
-	laptop.run("sha256sum </srv/files/big", sum)
 }
 
-func TestOnlyVoterDied(t *testing.T) {
-	all := machines(t, "nas1", "nas2")
-	nas1, nas2 := all[0], all[1]
-	nas1.serve("strake serve")
-	nas2.disks("/mnt/disk1", "/mnt/disk2")
-	nas2.run("strake cluster join " + secret(t, nas1.run("strake cluster init; strake cluster invite")))
-	nas2.serve("strake serve --drive /mnt/disk1 --drive /mnt/disk2")
-	nas1.await("strake drive list", "nas2/disk1")
-	nas1.await("strake drive list", "nas2/disk2")
-	nas1.run("strake policy set / copies=hot:2; head -c 1M /dev/urandom >big; strake put big /big; strake flush --copies")
-	sum := nas1.run("sha256sum <big")
-	nas2.write("FILE", strings.TrimSpace(nas1.run("cat /var/lib/strake/password")))
-	nas1.stop("KILL")
+// borrowSetUp is setUpOf for a test that does not answer for the rest of that page.
+func borrowSetUp(t *testing.T) setUp {
+	t.Helper()
+	return setUpOf(&page{t: t, name: "cluster/setup.md", blocks: blocksOf(t, "../../docs/cluster/setup.md")})
+}
 
-	p := read(t, "guides/cluster-recovery.md")
-	const died = "The only voter died"
-	nas2.stop("TERM")
-	rebuild := strings.Split(strings.TrimSpace(p.sh(died)), "\n")
-	nas2.run(rebuild[0] + " || test $? = 3")
-	nas2.run(rebuild[1])
-	nas2.serve(rebuild[2])
-	nas2.run(p.sh(died)+"strake cat /big | sha256sum", sum)
-	for _, heading := range []string{"Addresses have changed", "Replace a node", "A node is gone for good", "A node is gone for good", "A disk of a node died", "Most voters are gone for good", "Most voters are gone for good"} {
-		p.skip(heading, "each needs a cluster of its own; test/cluster has them")
+// prepare gives a machine what the package installs, and a data disk.
+func (s setUp) prepare(m *machine) {
+	m.t.Helper()
+	config, err := os.ReadFile("../../deploy/packages/strake.toml")
+	if err != nil {
+		m.t.Fatal(err)
+	}
+	m.write("/etc/strake/strake.toml", string(config))
+	m.write("bin/systemctl", nodeService)
+	m.run("chmod +x bin/systemctl")
+	m.disks("/mnt/disk1")
+	m.run(s.disks)
+}
+
+// add joins m with an invite from voter.
+func (s setUp) add(voter, m *machine) {
+	m.t.Helper()
+	s.prepare(m)
+	m.run(strings.ReplaceAll(s.join, inviteInPage, secret(m.t, voter.run(s.invite))))
+}
+
+// build makes a cluster of the machines, and waits for failover if there are three.
+func (s setUp) build(all ...*machine) {
+	first := all[0]
+	first.t.Helper()
+	s.prepare(first)
+	first.run(s.create)
+	for _, m := range all[1:] {
+		s.add(first, m)
+	}
+	if len(all) == 3 {
+		first.run(s.wait, "voter", "nas2/disk1", "nas3/disk1")
+	}
+}
+
+// TestCluster builds a cluster, replaces a working node and then a dead one, and reads a file throughout.
+func TestCluster(t *testing.T) {
+	all := machines(t, "nas1", "nas2", "nas3", "nas4", "spare", "laptop")
+	nas1, nas2, nas3, nas4, spare, laptop := all[0], all[1], all[2], all[3], all[4], all[5]
+	p := read(t, "cluster/setup.md")
+	s := setUpOf(p)
+	s.build(nas1, nas2, nas3)
+	sum := nas1.run(putBig)
+
+	const connect = "5. Connect clients"
+	laptop.write("token", secret(t, nas2.run(p.sh(connect))))
+	laptop.write("ca.pem", nas1.run("cat /var/lib/strake/tls/ca.pem"))
+	laptop.run(p.sh(connect)+"sha256sum </srv/files/big", sum)
+	mountOnNode := p.sh(connect)
+	nas1.run(p.sh("Change settings on all nodes"), "changed")
+	nas1.run(p.sh("Two machines and a witness"), "strake-join-")
+	nas1.run(p.sh("Choose voters and copies yourself"))
+	nas1.run(p.sh("Choose voters and copies yourself"), "automatic")
+	p.skip("Spread the load", "it needs five nodes; test/cluster has learners")
+
+	p = read(t, "cluster/maintain.md")
+	nas1.await(p.sh("Check the cluster"), "nas3")
+	const service = "Restart or service a node"
+	nas1.run(p.sh(service))
+	nas1.run(p.sh(service), "may be switched off")
+
+	const planned = "The old node still works"
+	s.add(nas1, nas4)
+	nas1.await("strake drive list", "nas4/disk1")
+	nas1.run(p.sh(planned), "may be switched off")
+	nas2.await(p.sh(planned), "has left the cluster")
+	nas1.run(p.sh(planned), "nas4")
+	if nodes := nas1.run("strake cluster status"); strings.Contains(nodes, "nas2") {
+		t.Errorf("nas2 has left, but the cluster has:\n%s", nodes)
+	}
+
+	const dead = "The old node is dead"
+	nas3.run(powerCut)
+	s.prepare(spare)
+	invite := secret(t, nas1.run(p.sh(dead)))
+	spare.run(strings.ReplaceAll(p.sh(dead), inviteInPage, invite))
+	spare.run(mountOnNode)
+
+	// The last of the original machines dies. The laptop was given no other addresses.
+	nas1.run(powerCut)
+	spare.run("sha256sum </srv/files/big", sum)
+	laptop.run("echo new >/srv/files/new; sync /srv/files/new; sha256sum </srv/files/big", sum)
+	nas4.run("strake cat /new", "new")
+}
+
+func TestClusterRecovery(t *testing.T) {
+	p := read(t, "cluster/recover.md")
+	const most, none = "Most voters are gone for good", "No voter is left"
+	find, disk, remove := p.sh("Addresses have changed"), p.sh("A disk of a node died"), p.sh("A node is unreachable")
+	position, alone, removeLost := p.sh(most), p.sh(most), p.sh(most)
+	withKit, withPassword, start := p.sh(none), p.sh(none), p.sh(none)
+
+	t.Run("a disk and a node", func(t *testing.T) {
+		all := machines(t, "nas1", "nas2", "nas3")
+		nas1, nas2, nas3 := all[0], all[1], all[2]
+		borrowSetUp(t).build(all...)
+		nas1.run("strake policy set / copies=hot:3") // so that the disk which dies has a copy
+		sum := nas1.run(putBig)
+		nas3.run(find, "node nas1", "node nas2")
+		nas2.disks("/mnt/disk2")
+		nas2.run("umount -l /mnt/disk1; sed -i s/disk1/disk2/g /etc/strake/strake.toml; systemctl stop strake; systemctl start strake")
+		nas1.await("strake drive list", "nas2/disk2")
+		nas1.await(disk, "is removed")
+		nas1.await("strake cluster check", "")
+		nas2.run(powerCut)
+		nas1.run(remove, "was removed")
+		nas3.run(sumBig, sum)
+	})
+
+	t.Run("most voters", func(t *testing.T) {
+		all := machines(t, "nas1", "nas2", "nas3")
+		nas1, nas2, nas3 := all[0], all[1], all[2]
+		borrowSetUp(t).build(all...)
+		nas1.run("strake policy set / copies=hot:3")
+		sum := nas1.run(putBig)
+		// Once nas3 is dead, a committed change proves that nas2 has the whole log.
+		nas3.run(powerCut)
+		nas1.run("strake token create proof")
+		nas1.run(powerCut)
+		nas2.run(position, "node nas2 has term")
+		nas2.run(alone)
+		nas2.run(removeLost)
+		nas2.run(sumBig, sum)
+	})
+
+	for _, name := range []string{"kit", "password"} {
+		t.Run("no voter, with the "+name, func(t *testing.T) {
+			all := machines(t, "nas1", "nas2")
+			nas1, nas2 := all[0], all[1]
+			borrowSetUp(t).build(all...)
+			nas1.await("strake drive list", "nas2/disk1")
+			nas1.run("strake policy set / copies=hot:2; strake kit create --output kit.txt")
+			sum := nas1.run(putBig)
+			nas2.write("kit.txt", nas1.run("cat kit.txt"))
+			nas2.write("FILE", strings.TrimSpace(nas1.run("cat /var/lib/strake/password")))
+			nas1.run(powerCut)
+
+			if name == "kit" {
+				nas2.run(strings.TrimSpace(withKit) + " --yes") // there is no terminal to answer on
+			} else {
+				setAside, _, _ := strings.Cut(withKit, "strake recover")
+				nas2.run(setAside + strings.Replace(withPassword, "\n", " || test $? = 3\n", 1))
+			}
+			nas2.run(`sed -i '/^\[\[drive\]\]/,$d' /etc/strake/strake.toml`)
+			nas2.run(start+sumBig, sum)
+		})
+	}
+}
+
+func TestGroupsAndSites(t *testing.T) {
+	all := machines(t, "nas1", "nas2", "nas3", "nas", "backup")
+	nas1, nas, backup := all[0], all[3], all[4]
+	p := read(t, "cluster/groups.md")
+	borrowSetUp(t).build(all[:3]...)
+	nas1.run(p.sh("Create a group"))
+	nas1.await("strake cluster group list", "online")
+	nas1.run(p.sh("Create a group"), "videos")
+	nas1.run(p.sh("New S3 buckets are volumes"), "changed")
+	nas1.run("echo film | strake put - /a --volume videos")
+	nas1.run(p.sh("Move a volume"))
+	nas1.run("strake volume remove photos --confirm photos")
+	nas1.run(p.sh("Work with groups")+"strake cat /a --volume videos", "film")
+
+	const site, cat = "A second site", "strake cat --volume photos "
+	open := p.sh(site)
+	trust := func(replica, source *machine) {
+		replica.write("token", secret(t, source.run(open)))
+		replica.write("ca.pem", source.run("cat /var/lib/strake/tls/ca.pem"))
+	}
+	nas.serve("strake serve")
+	backup.serve("strake serve")
+	nas.run("strake volume create photos; echo first | strake put - /a --volume photos")
+	trust(backup, nas)
+	backup.run(p.sh(site))
+	backup.await(cat+"/a", "first")
+	nas.stop("KILL")
+	backup.run(p.sh("The first site is lost") + "echo second | strake put - /b --volume photos")
+	nas.serve("strake serve")
+	trust(nas, backup)
+	nas.run(p.sh("Fail back"))
+	nas.await("strake replica list", "following")
+	nas.run(p.sh("Fail back")+"echo third | strake put - /c --volume photos;"+cat+"/b", "second")
+	for range 2 {
+		p.skip("Metadata in TiKV", "the machines have no TiKV")
 	}
 }
