@@ -62,6 +62,10 @@ func TestPeople(t *testing.T) {
 	r.signInAs("Anna", "correct horse")
 	r.see("holiday/")
 	r.lacks("Drives", "Settings", "People")
+	r.do(chromedp.Navigate(r.url + "/console/files/home/anna/holiday/")) // released addresses
+	r.see("plan.bin")
+	r.until("(fetch('/console/files/home/anna/holiday/plan.bin').then(r => r.text()).then(t => { window.got = t }), window.got === 'second')")
+	r.open("mine/home/anna", "holiday/")
 	r.press("Trash")
 	r.see("/home/anna/diary.bin")
 	r.press("Restore")

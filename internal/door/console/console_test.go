@@ -265,3 +265,21 @@ func TestPages(t *testing.T) {
 		}
 	}
 }
+
+func TestReleasedAddressOfFiles(t *testing.T) {
+	r := newRig(t)
+	for from, want := range map[string]string{
+		"":                        "/#files//",
+		"home/anna/":              "/#files//home/anna/",
+		"@photos":                 "/#files/photos/",
+		"%40photos/2026/":         "/#files/photos/2026/",
+		"caf%E9/a%23b%3F.txt":     "/v1/files/caf%E9/a%23b%3F.txt?volume=",
+		"@photos/2026/@horse.jpg": "/v1/files/2026/@horse.jpg?volume=photos",
+	} {
+		w := httptest.NewRecorder()
+		r.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/console/files/"+from, nil))
+		if got := w.Header().Get("Location"); w.Code != http.StatusFound || got != want {
+			t.Errorf("%q: %d to %s, want %s", from, w.Code, got, want)
+		}
+	}
+}

@@ -27,6 +27,7 @@ function logo() {
 export function place() {
   const [path, query] = location.hash.slice(1).split('?')
   const [page, ...rest] = path.split('/')
+  if (page === 'mine') return { page: 'files', rest: ['', ...rest], query: new URLSearchParams(query) } // a released address
   return { page: page || 'safety', rest, query: new URLSearchParams(query) }
 }
 

@@ -14,7 +14,7 @@ import { view } from './viewer.js'
 export default async function open(main, at, signal) {
   const i = await self(), { volumes } = i
   if (signal.aborted) return
-  if (!at.rest[0] && member() && i.home) { // a member begins in their own folder
+  if (!at.rest.some(Boolean) && member() && i.home) { // a member begins in their own folder
     at.rest = [volumes[0], ...i.home.split('/').filter(Boolean)].map(encodeURIComponent)
     history.replaceState(null, '', '#files/' + at.rest.join('/'))
   }
