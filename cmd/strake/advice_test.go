@@ -37,6 +37,9 @@ func TestAdviceNamesRealCommands(t *testing.T) {
 	command := regexp.MustCompile("'strake ([^']*)'|`strake ([^`]*)`|(?:\\(|: )strake ([a-z][^()\n]*)")
 	checked := 0
 	for _, a := range collectAdvice(t) {
+		if alias := aliasIn(a.text); alias != "" {
+			t.Errorf("%s: %s is an alias", a.where, alias)
+		}
 		found := command.FindAllStringSubmatch(a.text, -1)
 		if line, ok := strings.CutPrefix(a.text, "strake "); ok && a.isCommand {
 			found = [][]string{{a.text, line, "", ""}}
@@ -53,17 +56,34 @@ func TestAdviceNamesRealCommands(t *testing.T) {
 	}
 }
 
+var commandWords = regexp.MustCompile(`\bstrake((?: [a-z-]+){1,3})`)
+
+// aliasIn returns the first alias that a text names after the word strake, or "".
+func aliasIn(text string) string {
+	for _, m := range commandWords.FindAllStringSubmatch(text, -1) {
+		if words := strings.Fields(m[1]); !slices.Equal(respell(words), words) {
+			return m[0]
+		}
+	}
+	return ""
+}
+
 // checkAdvice holds the words after "strake" against the tree of commands. A command's name alone is a mention, and needs
 // no arguments.
 func checkAdvice(at *kong.Node, words []string, complete bool) error {
+	for at.Parent == nil && len(words) > 2 && slices.Contains([]string{"--data", "--server", "--token", "--token-file", "--ca"}, words[0]) {
+		words = words[2:]
+	}
+	if len(words) > 1 && words[0] == "--json" {
+		words = words[1:]
+	}
 	for len(words) > 0 && len(at.Children) > 0 && words[0][0] != '-' {
-		next := slices.IndexFunc(at.Children, func(n *kong.Node) bool { return n.Name == words[0] })
-		switch {
-		case next >= 0:
-			at, words = at.Children[next], words[1:]
+		switch next := child(at, words[0]); {
+		case next != nil:
+			at, words = next, words[1:]
 		case strings.Contains(words[0], computed) || words[0] == "COMMAND":
 			return nil
-		case at.DefaultCmd != nil:
+		case at.DefaultCmd != nil && !complete:
 			at = at.DefaultCmd
 		default:
 			return fmt.Errorf("there is no command %q", words[0])

@@ -12,7 +12,7 @@ import (
 
 type clientCmd struct {
 	List   clientListCmd   `cmd:"" default:"1" help:"List the computers and apps that have access."`
-	Remove clientRemoveCmd `cmd:"" help:"Take a device's access away at once, with all that was made on it."`
+	Remove clientRemoveCmd `cmd:"" help:"End the access of a computer or app at once, with the devices, shares and links that were created with it."`
 	Mounts clientMountsCmd `cmd:"" help:"List the connected mounts, on this machine and others."`
 }
 

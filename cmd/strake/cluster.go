@@ -31,7 +31,7 @@ type clusterCmd struct {
 	Drain    clusterDrainCmd    `cmd:"" help:"Move all data off a node before maintenance or removal, and report when it can be switched off."`
 	Uncordon clusterUncordonCmd `cmd:"" help:"Use a node again after cordon or drain."`
 	Find     clusterFindCmd     `cmd:"" help:"On any node, after addresses have changed: tell the nodes where they run now, if they do not find each other. Exits with 1 if no node answers at an address."`
-	Recover  clusterRecoverCmd  `cmd:"" help:"On a voter, after a majority of the voters is lost for good: show its state, or continue with it alone."`
+	Recover  clusterRecoverCmd  `cmd:"" help:"On a voter, after a majority of the voters is lost permanently: show its state, or continue with it alone."`
 	Group    clusterGroupCmd    `cmd:"" help:"Manage metadata groups, which are sets of volumes with a leader of their own."`
 	Leave    clusterLeaveCmd    `cmd:"" help:"On a node: move the data on its drives to other nodes, then leave the cluster."`
 	Remove   clusterRemoveCmd   `cmd:"" help:"Remove a node that is dead or no longer trusted."`

@@ -24,8 +24,8 @@ func (c *completionCmd) Run(g *globals) error {
 	if err != nil {
 		return err
 	}
-	writers := map[string]func(io.Writer, *kong.Application){"bash": manual.BashCompletion, "zsh": manual.ZshCompletion, "fish": manual.FishCompletion}
-	writers[c.Shell](g.out.w, k.Model)
+	writers := map[string]func(io.Writer, *kong.Application, []manual.Alias){"bash": manual.BashCompletion, "zsh": manual.ZshCompletion, "fish": manual.FishCompletion}
+	writers[c.Shell](g.out.w, k.Model, aliases)
 	return nil
 }
 

@@ -18,8 +18,8 @@ import (
 type configCmd struct {
 	Check configCheckCmd `cmd:"" help:"Check a configuration file, and report each error with its line."`
 	Show  configShowCmd  `cmd:"" help:"Show the effective configuration of the running server, and where each value comes from."`
-	Set   configSetCmd   `cmd:"" help:"Change shared settings on all nodes, without a restart: doors, TLS, exports, sign-in, discovery and notifications."`
-	Unset configUnsetCmd `cmd:"" help:"Remove shared settings, so that the defaults hold again."`
+	Set   configSetCmd   `cmd:"" help:"Change settings without a restart: protocols, TLS, exports, sign-in, discovery and notifications."`
+	Unset configUnsetCmd `cmd:"" help:"Undo 'strake config set', so that the defaults apply again."`
 }
 
 type configSetCmd struct {

@@ -22,9 +22,9 @@ import (
 
 // csiCmds are the commands of Kubernetes.
 type csiCmds struct {
-	CSI csiCmd `cmd:"" name:"csi" group:"server" help:"Run the storage driver of Kubernetes (CSI)."`
+	CSI csiCmd `cmd:"" name:"csi" group:"programs" help:"Run the storage driver of Kubernetes (CSI)."`
 
-	ServePod servePodCmd `cmd:"" group:"server" hidden:"" help:"Run the server in a pod of the Helm chart."`
+	ServePod servePodCmd `cmd:"" group:"programs" hidden:"" help:"Run the server in a pod of the Helm chart."`
 }
 
 // Roles of the driver.

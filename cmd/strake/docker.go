@@ -18,7 +18,7 @@ import (
 
 // dockerCmds are the commands that containers run on.
 type dockerCmds struct {
-	Docker dockerCmd `cmd:"" group:"server" help:"Run the volume plugin for Docker and Podman, in the foreground."`
+	Docker dockerCmd `cmd:"" group:"programs" help:"Run the volume plugin for Docker and Podman. It stays in the foreground."`
 }
 
 type dockerCmd struct {

@@ -21,7 +21,7 @@ func (c *docsCmd) Run(*globals) error {
 		return err
 	}
 	if c.Man != "" {
-		if err := manual.WritePages(c.Man, k.Model); err != nil || c.Out == "" {
+		if err := manual.WritePages(c.Man, k.Model, aliases); err != nil || c.Out == "" {
 			return err
 		}
 	}
@@ -29,7 +29,7 @@ func (c *docsCmd) Run(*globals) error {
 		return fsapi.Errorf(fsapi.Invalid, "give an output directory: --out DIR for Markdown, --man DIR for manual pages")
 	}
 	var b strings.Builder
-	manual.Markdown(&b, k.Model)
+	manual.Markdown(&b, k.Model, aliases)
 	if err := os.WriteFile(filepath.Join(c.Out, "cli.md"), []byte(b.String()), 0o644); err != nil {
 		return err
 	}

@@ -192,7 +192,7 @@ var examples = map[string][]string{
 	"service install":          {"", "--mount ~/strake"},
 	"service remove":           {""},
 	"config check":             {"/etc/strake.toml"},
-	"help":                     {"", "put", "drive add"},
+	"help":                     {"", "--all", "put", "drive add"},
 	"version":                  {""},
 	"completion":               {"bash > /etc/bash_completion.d/strake", "zsh > ~/.zfunc/_strake", "fish > ~/.config/fish/completions/strake.fish"},
 }

@@ -11,7 +11,7 @@ import (
 
 type folderCmd struct {
 	Share   folderShareCmd   `cmd:"" help:"Let a person, a group or everybody read a folder, or change it too."`
-	Unshare folderUnshareCmd `cmd:"" help:"Take a share back."`
+	Unshare folderUnshareCmd `cmd:"" help:"Stop sharing a folder with a person, a group or everybody."`
 	List    folderListCmd    `cmd:"" help:"List shared folders."`
 }
 

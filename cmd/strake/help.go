@@ -1,33 +1,29 @@
 package main
 
 import (
-	"errors"
 	"fmt"
-	"io"
 	"slices"
 	"strings"
 
 	"github.com/alecthomas/kong"
 
-	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/core/inert"
+	"github.com/strakefs/strake/internal/client/manual"
 )
 
-// welcome is what the program says when it is told nothing.
-const welcome = `Strake keeps files on the disks and buckets that you have, and repairs them itself.
-
-Start here:
-
-    strake serve --mount ~/strake    run a server, with your files at ~/strake
-    strake put FILE /                copy a file in
-    strake status                    show its state
-    strake connect CODE              on a laptop: mount the files of a server
-
-strake help lists all commands, strake help COMMAND shows one with examples.
-`
+// everyday are the commands of the first screen of help.
+var everyday = []struct {
+	task     string
+	commands []string
+}{
+	{"Run a server", []string{"serve", "setup", "status", "console", "drive"}},
+	{"Work with files", []string{"mount", "ls", "put", "get", "sync"}},
+	{"Give access", []string{"user", "folder", "link", "pair", "connect"}},
+	{"Protect and recover", []string{"trash", "snapshot", "policy", "kit", "recover"}},
+}
 
 type helpCmd struct {
 	Command []string `arg:"" optional:"" help:"Command, as in 'drive add'."`
+	All     bool     `short:"a" help:"List all commands, and the flags that every command takes."`
 }
 
 func (c *helpCmd) Run(*globals) error {
@@ -38,172 +34,54 @@ func (c *helpCmd) Run(*globals) error {
 	at := k.Model.Node
 	path := slices.DeleteFunc(respell(c.Command), func(word string) bool { return strings.HasPrefix(word, "--") })
 	for i, name := range path {
-		next := slices.IndexFunc(at.Children, func(n *kong.Node) bool { return n.Name == name })
-		if next < 0 {
+		next := child(at, name)
+		if next == nil {
 			return unknownCommand(at, strings.Join(path[:i], " "), name)
 		}
-		at = at.Children[next]
+		at = next
+	}
+	if c.All && len(path) == 0 {
+		if k, err = newParser(&cli{}, kong.Help(printAllCommands)); err != nil {
+			return err
+		}
 	}
 	_, err = k.Parse(append(path, "--help")) // which prints it and ends the process
 	return err
 }
 
-// otherNames are what commands are called elsewhere.
-var otherNames = map[string]string{
-	"copy": "cp", "move": "mv", "rename": "mv", "delete": "rm", "remove": "rm", "del": "rm", "unlink": "rm", "rmdir": "rm -r", "purge": "rm -r",
-	"list": "ls", "dir": "ls", "lsf": "ls", "lsd": "ls", "tree": "ls", "md": "mkdir", "upload": "put", "import": "put", "download": "get", "export": "get", "copyto": "put",
-	"unmount": "umount", "start": "serve", "server": "serve", "run": "serve", "daemon": "serve", "format": "init", "create": "init", "df": "status", "size": "du", "usage": "du",
-	"check": "fsck", "verify": "fsck", "scrub": "job start scrub", "repair": "fsck", "prune": "gc", "forget": "snapshot remove", "snapshots": "snapshot list", "snap": "snapshot",
-	"restore": "snapshot restore", "undelete": "trash restore", "passwd": "key passwd", "rsync": "sync", "login": "token", "about": "status", "ln": "cp", "fsync": "flush",
+// child returns the subcommand with a name, or nil.
+func child(n *kong.Node, name string) *kong.Node {
+	if i := slices.IndexFunc(n.Children, func(c *kong.Node) bool { return c.Name == name }); i >= 0 {
+		return n.Children[i]
+	}
+	return nil
 }
 
-// backupAdvice answers strake backup.
-const backupAdvice = `A backup is a copy that outlives this machine and its disks:
-  strake setup             adds a bucket, which keeps a copy of all files
-  strake kit               makes the recovery kit, which you need to read that copy
-  strake replica create    keeps a copy of a volume on another server
-  strake drill             tries a recovery, as with --without machine
-A snapshot is no backup: it undoes mistakes, but is lost with the drives that hold it.`
-
-// unknownCommand names the command that was meant, as far as that can be told.
-func unknownCommand(at *kong.Node, above, name string) error {
-	said := command("strake", above, name)
-	if name == "backup" && above == "" {
-		return fsapi.Errorf(fsapi.Invalid, "there is no command %s. %s", said, inert.Lines(backupAdvice))
-	}
-	if other := otherNames[name]; other != "" && above == "" {
-		return fsapi.Errorf(fsapi.Invalid, "there is no command %s: did you mean strake %s?", said, other)
-	}
-	best, distance := "", 3
-	for _, n := range at.Children {
-		if n.Hidden {
-			continue
+// printHelp prints the help of the selected command, and without one the everyday commands.
+func printHelp(o kong.HelpOptions, k *kong.Context) error {
+	if at := k.Selected(); at != nil {
+		for ; at != nil; at = at.Parent {
+			at.Group = nil // subcommands would be listed under its title
 		}
-		if d := edits(name, n.Name); d < distance && d < max(len(name), len(n.Name)) {
-			best, distance = n.Name, d
+		return kong.DefaultHelpPrinter(o, k)
+	}
+	var b strings.Builder
+	fmt.Fprintf(&b, "%s\nUsage: strake <command> [flags]    To begin: strake serve --mount ~/strake\n\n", k.Model.Help)
+	for _, group := range everyday {
+		fmt.Fprintf(&b, "%s:\n", group.task)
+		for _, name := range group.commands {
+			fmt.Fprintf(&b, "  %-11s%s\n", name, manual.Summary(child(k.Model.Node, name)))
 		}
 	}
-	if best != "" {
-		return fsapi.Errorf(fsapi.Invalid, "there is no command %s: did you mean %s?", said, command("strake", above, best))
-	}
-	return fsapi.Errorf(fsapi.Invalid, "there is no command %s: %s lists the commands", said, command("strake help", above))
+	b.WriteString("\n'strake help --all' lists all commands.\n'strake help COMMAND' shows the flags of a command, with examples.\n")
+	_, err := fmt.Fprint(k.Stdout, b.String())
+	return err
 }
 
-// command joins the words that there are.
-func command(words ...string) string {
-	return strings.Join(slices.DeleteFunc(words, func(w string) bool { return w == "" }), " ")
-}
-
-// edits is the number of letters to insert, delete, exchange or swap with the next.
-func edits(a, b string) int {
-	d := make([][]int, len(a)+1)
-	for i := range d {
-		d[i] = make([]int, len(b)+1)
-		d[i][0] = i
+func printAllCommands(o kong.HelpOptions, k *kong.Context) error {
+	for _, n := range k.Model.Children {
+		n.Help = manual.Summary(n)
 	}
-	for j := range d[0] {
-		d[0][j] = j
-	}
-	for i := 1; i <= len(a); i++ {
-		for j := 1; j <= len(b); j++ {
-			cost := 1
-			if a[i-1] == b[j-1] {
-				cost = 0
-			}
-			d[i][j] = min(d[i-1][j]+1, d[i][j-1]+1, d[i-1][j-1]+cost)
-			if i > 1 && j > 1 && a[i-1] == b[j-2] && a[i-2] == b[j-1] {
-				d[i][j] = min(d[i][j], d[i-2][j-2]+1)
-			}
-		}
-	}
-	return d[len(a)][len(b)]
-}
-
-// usage says what is wrong with a command line.
-func usage(w io.Writer, err error) int {
-	if pe, ok := errors.AsType[*kong.ParseError](err); ok && pe.Context != nil {
-		at, path := pe.Context.Model.Node, []string{}
-		if s := pe.Context.Selected(); s != nil {
-			at, path = s, strings.Fields(s.Path())
-		}
-		if len(at.Children) > 0 {
-			if name := firstWord(pe.Context.Args, path); name != "" {
-				err = unknownCommand(at, strings.Join(path, " "), name)
-			} else if len(path) > 0 {
-				err = fmt.Errorf("strake %s needs one of: %s", strings.Join(path, " "), strings.Join(names(at), ", "))
-			}
-		} else if len(path) > 0 {
-			name := strings.Join(path, " ")
-			if missing, ok := strings.CutPrefix(err.Error(), "expected "); ok && missing[0] == '"' {
-				err = fmt.Errorf("%s needs %s", name, strings.Trim(missing, `"`))
-			}
-			if flag, _, ok := strings.Cut(err.Error(), ": expected "); ok && strings.HasSuffix(err.Error(), "(<EOL>)") {
-				err = fmt.Errorf("%s needs a value", flag)
-			}
-			fmt.Fprintln(w, "strake:", err)
-			fmt.Fprintf(w, "Usage: strake %s\n", at.Summary())
-			for _, e := range examples[name] {
-				if e != "" {
-					fmt.Fprintf(w, "   as in strake %s %s\n", name, e)
-					break
-				}
-			}
-			fmt.Fprintf(w, "see 'strake help %s' for more\n", name)
-			return exitUsage
-		}
-	}
-	fmt.Fprintln(w, "strake:", err)
-	return exitUsage
-}
-
-// firstWord is the first argument after a command's path that is no flag; "" where
-// there is none, or a flag before it may have taken it as its value.
-func firstWord(args, path []string) string {
-	for _, a := range args {
-		switch {
-		case strings.HasPrefix(a, "-"):
-			return ""
-		case len(path) > 0 && a == path[0]:
-			path = path[1:]
-		case len(path) == 0:
-			return a
-		}
-	}
-	return ""
-}
-
-func names(n *kong.Node) (list []string) {
-	for _, c := range n.Children {
-		if !c.Hidden {
-			list = append(list, c.Name)
-		}
-	}
-	return list
-}
-
-// habits rewrites what those who know coreutils type: -h beside other flags of ls and
-// du is for people's sizes, and no call for help.
-func habits(args []string) []string {
-	if len(args) == 1 && strings.EqualFold(args[0], "-v") {
-		return []string{"--version"}
-	}
-	if len(args) < 2 || args[0] != "ls" && args[0] != "du" {
-		return args
-	}
-	out := []string{args[0]}
-	for i, a := range args[1:] {
-		cluster := len(a) > 1 && a[0] == '-' && a[1] != '-'
-		if a == "--" {
-			return append(out, args[i+1:]...)
-		}
-		if !cluster || !strings.Contains(a, "h") || strings.Trim(a[1:], "lahsR") != "" || a == "-h" && len(args) == 2 {
-			out = append(out, a)
-			continue
-		}
-		if rest := strings.ReplaceAll(a[1:], "h", ""); rest != "" {
-			out = append(out, "-"+rest)
-		}
-		out = append(out, "--human-readable")
-	}
-	return out
+	o.FlagsLast = true
+	return kong.DefaultHelpPrinter(o, k)
 }

@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -45,6 +46,37 @@ func TestExamples(t *testing.T) {
 	}
 }
 
+// The first screen of help fits on a terminal. In the list of all commands, each is in a group and has one line, which
+// speaks of clusters only for their commands.
+func TestHelpIsShort(t *testing.T) {
+	t.Setenv("COLUMNS", "80")
+	help := func(printer kong.HelpPrinter) (string, *kong.Application) {
+		var b strings.Builder
+		k, err := newParser(&cli{}, kong.Help(printer), kong.Writers(&b, &b), kong.Exit(func(int) {}))
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, _ = k.Parse([]string{"--help"}) // it misses a command, as Exit returns
+		return b.String(), k.Model
+	}
+	first, _ := help(printHelp)
+	if lines := strings.Count(first, "\n"); lines > 30 || regexp.MustCompile(`.{81}`).MatchString(first) {
+		t.Errorf("the first screen is larger than 80 by 30:\n%s", first)
+	}
+	all, app := help(printAllCommands)
+	jargon := regexp.MustCompile(`\b(door|cluster|node|leader|voter|metadata group)s?\b`)
+	for _, name := range names(app.Node) {
+		switch n := child(app.Node, name); {
+		case n.Group == nil:
+			t.Errorf("%s is in no group", name)
+		case !strings.Contains(all, "  "+n.Help+"\n"):
+			t.Errorf("the summary of %s does not fit on its line: %s", name, n.Help)
+		case n.Group.Key != "cluster" && jargon.MatchString(n.Help):
+			t.Errorf("the summary of %s is not for the owner of one server: %s", name, n.Help)
+		}
+	}
+}
+
 // The console shows commands that are accepted.
 func TestConsole(t *testing.T) {
 	shown, err := os.ReadFile("../../test/console/testdata/commands.txt")
@@ -59,7 +91,7 @@ func TestConsole(t *testing.T) {
 	}
 }
 
-// parseLine parses a command line as the first attempt of run does.
+// parseLine parses a command line as the first attempt of run does, but knows no aliases.
 func parseLine(args []string) error {
 	args = habits(args)
 	_, _, err := parse(args, ignoreUnnamedCommands(args))
@@ -86,9 +118,11 @@ func TestUnknownCommand(t *testing.T) {
 		t.Fatal(err)
 	}
 	for line, want := range map[string]string{
-		"sttaus": "did you mean strake status?", "delete /x": "did you mean strake rm?", "unmount /x": "did you mean strake umount?", "blueberries": "strake help lists",
+		"sttaus": "did you mean strake status?", "delete /x": "did you mean strake rm?", "unmount /x": "did you mean strake umount?", "blueberries": "strake help --all lists",
 		"drive ad x /y": "did you mean strake drive add?", "drive": "strake drive needs one of: add", "snapshot blueberries": "strake help snapshot lists",
 		"policy set": "Usage: strake policy set <path>", "ls --blue": "Usage: strake ls",
+		"pared": "did you mean strake client?", "volume delte x": "did you mean strake volume remove?", "drive delete x": "did you mean strake drive remove?",
+		"kit lst": "did you mean strake kit list?", "user create anna --admin": "need --person", "user create --person anna --uid 0": "do not go with --person",
 		"snapshot schedule set --daily": "strake: --daily needs a value\n",
 	} {
 		_, err := k.Parse(strings.Fields(line))

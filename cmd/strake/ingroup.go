@@ -19,7 +19,7 @@ type groupNumber uint32
 
 // inGroup gives a command and its subcommands that flag.
 type inGroup struct {
-	OnlyGroup *groupNumber `name:"group" help:"Act on this metadata group alone. Run it on a voter." placeholder:"N"`
+	OnlyGroup *groupNumber `name:"group" group:"In a cluster:" help:"Act on this metadata group alone. Run it on a voter." placeholder:"N"`
 }
 
 // selectedGroup is the value of inGroup's flag; nil if it was not given.

@@ -21,10 +21,10 @@ import (
 )
 
 type kitCmd struct {
-	Create kitCreateCmd `cmd:"" default:"withargs" help:"Make a recovery kit, and write it to a file. Earlier kits stay valid. This is the default."`
-	Saved  kitSavedCmd  `cmd:"" help:"Say that a kit is in a safe place, which ends the reminder."`
-	List   kitListCmd   `cmd:"" help:"List the valid kits, and say what one would bring back."`
-	Remove kitRemoveCmd `cmd:"" help:"Make a kit useless. The bucket keys in it stay valid until you change them."`
+	Create kitCreateCmd `cmd:"" default:"withargs" help:"Create a recovery kit, and write it to a file. Earlier kits stay valid. This is the default."`
+	Saved  kitSavedCmd  `cmd:"" help:"Confirm that a kit is in a safe place, which ends the reminder."`
+	List   kitListCmd   `cmd:"" help:"List the valid kits, and show what one would recover."`
+	Remove kitRemoveCmd `cmd:"" help:"Revoke a kit, so that it no longer opens the store. The bucket keys in it stay valid until you change them."`
 }
 
 type kitCreateCmd struct {

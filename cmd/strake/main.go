@@ -55,96 +55,97 @@ type globals struct {
 	local  bool // the command takes a server that is not named for one on this machine, so it must not use a saved one
 }
 
+// cli is the grammar. The first sentence of a help is the summary in lists of commands, and must fit on their line.
 type cli struct {
 	globals
 	ShowVersion kong.VersionFlag `name:"version" help:"Print the version."`
 
-	Init   initCmd   `cmd:"" group:"server" help:"Create a data directory without starting a server."`
-	Serve  serveCmd  `cmd:"" group:"server" help:"Run the server in the foreground."`
-	Setup  setupCmd  `cmd:"" group:"server" help:"Set the running server up, step by step: disks, NAS, bucket, copies, network, people and the recovery kit."`
-	Mount  mountCmd  `cmd:"" group:"server" help:"Mount a volume, of the server here or, with --server, of one elsewhere."`
-	Umount umountCmd `cmd:"" group:"server" help:"Unmount a volume, after everything is saved."`
-	Status statusCmd `cmd:"" group:"server" help:"Show the state of the server; on a connected computer, whether it is connected and everything is saved."`
-
-	Service  serviceCmd  `cmd:"" group:"server" help:"Run the server in the background on macOS, by launchd."`
-	Flush    flushCmd    `cmd:"" group:"server" help:"Wait until everything written is durable. sync(1) does not do that for a mount."`
-	Console  consoleCmd  `cmd:"" group:"server" help:"Print a link that signs in to the web console, once."`
-	Network  networkCmd  `cmd:"" group:"server" help:"Open the server to the local network with HTTPS, or close it."`
-	Config   configCmd   `cmd:"" group:"server" help:"Check, show and change the configuration."`
-	Discover discoverCmd `cmd:"" group:"server" help:"Find servers that announce themselves in the local network."`
-
-	Pair        pairCmd        `cmd:"" group:"devices" help:"Show a code with which a computer connects."`
-	Connect     connectCmd     `cmd:"" group:"devices" help:"Connect this computer to a server with such a code, and mount the files, now and at each login."`
-	Disconnect  disconnectCmd  `cmd:"" group:"devices" help:"Undo strake connect: unmount, give up the access and forget the server."`
-	Offline     offlineCmd     `cmd:"" group:"devices" help:"Keep folders of this computer's mount readable without a network."`
-	AppPassword appPasswordCmd `cmd:"" group:"devices" help:"Make a password for a phone, Finder or Explorer, which connect by WebDAV."`
-	Client      clientCmd      `cmd:"" group:"devices" help:"List and remove paired computers and phones, and list mounts."`
+	Serve   serveCmd   `cmd:"" group:"server" help:"Run the server in the foreground."`
+	Setup   setupCmd   `cmd:"" group:"server" help:"Set up disks, copies, network and people, step by step. It also adds a NAS or a bucket, and creates the recovery kit."`
+	Status  statusCmd  `cmd:"" group:"server" help:"Show the health of the server and its drives. On a connected computer, it shows whether everything is saved."`
+	Console consoleCmd `cmd:"" group:"server" help:"Print a link that signs in to the web console, once."`
+	Config  configCmd  `cmd:"" group:"server" help:"Check, show and change the configuration."`
+	Network networkCmd `cmd:"" group:"server" help:"Open the server to the local network, or close it. An open server uses HTTPS."`
+	Init    initCmd    `cmd:"" group:"server" help:"Create a data directory without starting a server."`
+	Service serviceCmd `cmd:"" group:"server" help:"Run the server in the background on macOS, with launchd."`
+	Flush   flushCmd   `cmd:"" group:"server" help:"Wait until everything written is durable. sync(1) does not do that for a mount."`
 
 	Ls      lsCmd      `cmd:"" group:"files" help:"List a directory."`
 	Find    findCmd    `cmd:"" group:"files" help:"Find files and directories by name."`
 	Cat     catCmd     `cmd:"" group:"files" help:"Print a file."`
-	Put     putCmd     `cmd:"" group:"files" help:"Copy local files and directories in."`
-	Get     getCmd     `cmd:"" group:"files" help:"Copy files and directories out."`
-	Migrate migrateCmd `cmd:"" group:"files" help:"Copy local trees, or the buckets of an S3 server such as MinIO, in with all attributes; run it again to copy what has changed."`
-	Sync    syncCmd    `cmd:"" group:"files" help:"Synchronize a directory of the volume with a local one, in either direction."`
-	Mv      mvCmd      `cmd:"" group:"files" help:"Move or rename files and directories of the volume."`
-	Cp      cpCmd      `cmd:"" group:"files" help:"Copy files and directories within the volume, at once, by sharing their content."`
+	Put     putCmd     `cmd:"" group:"files" help:"Upload local files and directories."`
+	Get     getCmd     `cmd:"" group:"files" help:"Download files and directories."`
+	Sync    syncCmd    `cmd:"" group:"files" help:"Synchronize a directory with a local one, either way."`
+	Migrate migrateCmd `cmd:"" group:"files" help:"Import local trees or S3 buckets with all attributes. The buckets may be those of MinIO or another S3 server. Run it again to copy what has changed."`
+	Mv      mvCmd      `cmd:"" group:"files" help:"Move or rename files and directories."`
+	Cp      cpCmd      `cmd:"" group:"files" help:"Copy files and directories within a volume. The copy is instant, and shares its content with the original."`
+	Clone   cloneCmd   `cmd:"" group:"files" help:"Copy one file or directory to an exact path. The copy is instant, and shares its content with the original."`
 	Mkdir   mkdirCmd   `cmd:"" group:"files" help:"Create directories."`
 	Rm      rmCmd      `cmd:"" group:"files" help:"Remove files and directories (to the trash)."`
 	Stat    statCmd    `cmd:"" group:"files" help:"Show the attributes of a path."`
-	Du      duCmd      `cmd:"" group:"files" help:"Show the space that a subtree uses."`
+	Du      duCmd      `cmd:"" group:"files" help:"Show the space that a directory uses."`
 	Info    infoCmd    `cmd:"" group:"files" help:"Show a path's type, size and effective storage policy."`
-	Explain explainCmd `cmd:"" group:"files" help:"Show where every byte of a file is stored."`
 
-	Volume     volumeCmd     `cmd:"" group:"storage" help:"Volumes."`
-	Drive      driveCmd      `cmd:"" group:"storage" help:"Drives."`
-	Cluster    clusterCmd    `cmd:"" group:"storage" help:"Manage a cluster: several machines whose disks serve one store. Most of these commands run on the leader or any voter."`
-	Durability durabilityCmd `cmd:"" group:"storage" help:"Compute how likely data is to be lost within a year."`
-	Pending    pendingCmd    `cmd:"" group:"storage" help:"List copies that are still to be written."`
-	Policy     policyCmd     `cmd:"" group:"storage" help:"Storage policies of volumes, directories and files."`
-	Quota      quotaCmd      `cmd:"" group:"storage" help:"Quotas of directories, users and groups."`
-	Warmup     warmupCmd     `cmd:"" group:"storage" help:"Bring everything below a path to its hottest tier or the disk cache."`
-	Evict      evictCmd      `cmd:"" group:"storage" help:"Remove evictable copies from a tier, for one path or all."`
-	NBD        nbdCmd        `cmd:"" name:"nbd" group:"storage" help:"Disks for kernels and virtual machines, served by NBD."`
-	Lock       lockCmd       `cmd:"" group:"storage" help:"File locks, taken through any protocol."`
-	Versions   versionsCmd   `cmd:"" group:"storage" help:"List or restore the earlier versions of a file or folder."`
-	Trash      trashCmd      `cmd:"" group:"storage" help:"Deleted files."`
+	Mount       mountCmd       `cmd:"" group:"clients" help:"Mount a volume as a local directory. With --server, it is a volume of a server elsewhere."`
+	Umount      umountCmd      `cmd:"" group:"clients" help:"Unmount a volume, after everything is saved."`
+	Pair        pairCmd        `cmd:"" group:"clients" help:"Show a code that lets a computer connect."`
+	Connect     connectCmd     `cmd:"" group:"clients" help:"Connect this computer with a code, and mount the files. 'strake pair' shows the code. The files are mounted again at each login."`
+	Disconnect  disconnectCmd  `cmd:"" group:"clients" help:"Unmount, give up access and forget the server. This undoes 'strake connect'."`
+	Offline     offlineCmd     `cmd:"" group:"clients" help:"Keep mounted folders readable without a network."`
+	AppPassword appPasswordCmd `cmd:"" group:"clients" help:"Create a WebDAV password for a phone, Finder or Explorer."`
+	Client      clientCmd      `cmd:"" group:"clients" help:"List and remove paired computers and phones; list mounts."`
+	Discover    discoverCmd    `cmd:"" group:"clients" help:"Find servers in the local network."`
 
-	Snapshot  snapshotCmd  `cmd:"" group:"storage" help:"Snapshots of volumes."`
-	Clone     cloneCmd     `cmd:"" group:"storage" help:"Copy a file or directory at once, by sharing its content."`
-	Replica   replicaCmd   `cmd:"" group:"storage" help:"Site replicas: volumes that follow those of another site and can take over."`
-	Retention retentionCmd `cmd:"" group:"storage" help:"Protect files from change and deletion for a time."`
-
-	User         userCmd         `cmd:"" group:"users" help:"User accounts."`
-	Folder       folderCmd       `cmd:"" group:"users" help:"Folders that are shared with people."`
+	User         userCmd         `cmd:"" group:"users" help:"Create, change and remove users: people and programs."`
+	Group        groupCmd        `cmd:"" group:"users" help:"Create, change and remove groups of users."`
+	Folder       folderCmd       `cmd:"" group:"users" help:"Share folders with people, or stop sharing them."`
+	Link         linkCmd         `cmd:"" group:"users" help:"Create and remove links for people without an account. A link lets them read or send files."`
 	Access       accessCmd       `cmd:"" group:"users" help:"Show who can reach a file or folder, and why."`
-	Group        groupCmd        `cmd:"" group:"users" help:"Groups of users."`
-	AccessKey    accessKeyCmd    `cmd:"" group:"users" help:"Access keys, with which users sign in."`
-	AccessPolicy accessPolicyCmd `cmd:"" group:"users" help:"Access policies, in the language of AWS IAM."`
+	AccessKey    accessKeyCmd    `cmd:"" group:"users" help:"Create, disable and remove the access keys of users."`
+	AccessPolicy accessPolicyCmd `cmd:"" group:"users" help:"Set, show and remove access policies (AWS IAM language)."`
+	Token        tokenCmd        `cmd:"" group:"users" help:"Create and remove tokens for --server and the REST API."`
+	Audit        auditCmd        `cmd:"" group:"users" help:"Show the audit log, newest first."`
 
-	Top      topCmd      `cmd:"" group:"server" help:"Show live activity: operations, clients, drives, files, jobs."`
-	Validate validateCmd `cmd:"" group:"files" help:"Write known data to any mount or directory, read it back and report errors."`
-	Trace    traceCmd    `cmd:"" group:"server" help:"Trace file operations and requests to drives and buckets."`
-	Notice   noticeCmd   `cmd:"" help:"Notices: events, and problems that need attention."`
-	Link     linkCmd     `cmd:"" group:"users" help:"Share links, which let others read or send files without an account."`
-	Samba    sambaCmd    `cmd:"" group:"users" help:"Serve the files by SMB, through this machine's Samba, with each user's own rights."`
-	Audit    auditCmd    `cmd:"" group:"users" help:"Show the audit log, newest first."`
+	Drive      driveCmd      `cmd:"" group:"storage" help:"Add, replace and remove disks, NAS shares and buckets."`
+	Volume     volumeCmd     `cmd:"" group:"storage" help:"Create, change and remove volumes (separate file trees)."`
+	Policy     policyCmd     `cmd:"" group:"storage" help:"Choose how many copies files get, and on which drives. A storage policy belongs to a volume, a directory or a file."`
+	Quota      quotaCmd      `cmd:"" group:"storage" help:"Limit the space of directories, users and groups."`
+	Durability durabilityCmd `cmd:"" group:"storage" help:"Estimate how likely data is to be lost within a year."`
+	Pending    pendingCmd    `cmd:"" group:"storage" help:"List copies that are still to be written."`
+	Explain    explainCmd    `cmd:"" group:"storage" help:"Show where every byte of a file is stored."`
+	Warmup     warmupCmd     `cmd:"" group:"storage" help:"Fetch a path into its fastest tier or the disk cache."`
+	Evict      evictCmd      `cmd:"" group:"storage" help:"Remove evictable copies from a tier, for one path or all."`
+	Job        jobCmd        `cmd:"" group:"storage" help:"Start, pause and list background jobs, such as a scrub. Others repair, evacuate, rebalance and relayout."`
+	GC         gcCmd         `cmd:"" name:"gc" group:"storage" help:"Pack, compact and free unused space."`
+
+	Trash     trashCmd     `cmd:"" group:"undo" help:"List and restore deleted files, or empty the trash."`
+	Versions  versionsCmd  `cmd:"" group:"undo" help:"List or restore the earlier versions of a file or folder."`
+	Snapshot  snapshotCmd  `cmd:"" group:"undo" help:"Create, schedule, compare and restore snapshots."`
+	Retention retentionCmd `cmd:"" group:"undo" help:"Protect files from change and deletion for a time."`
+
+	Kit     kitCmd     `cmd:"" group:"safety" help:"Create the recovery kit that you need if this machine dies. It is one page with the keys and the locations of the drives."`
+	Recover recoverCmd `cmd:"" group:"safety" help:"Recover everything on a new machine, with a recovery kit."`
+	Drill   drillCmd   `cmd:"" group:"safety" help:"Rehearse the loss of a drive or of this machine. It lists what would be lost, and changes nothing."`
+	Extract extractCmd `cmd:"" group:"safety" help:"Copy files straight from the drives, without a server. It can also list them, reads buckets too, and writes nothing to either."`
+	Fsck    fsckCmd    `cmd:"" group:"safety" help:"Check the metadata and data; works without a server."`
+	Meta    metaCmd    `cmd:"" group:"safety" help:"Back up, dump, load and restore the metadata."`
+	Key     keyCmd     `cmd:"" group:"safety" help:"Change the password, and manage the encryption keys."`
+
+	Notice   noticeCmd   `cmd:"" group:"monitor" help:"List events and problems, or send a test notification."`
+	Top      topCmd      `cmd:"" group:"monitor" help:"Show live activity: operations, clients, drives and jobs."`
+	Trace    traceCmd    `cmd:"" group:"monitor" help:"Trace file operations and requests to drives and buckets."`
+	Lock     lockCmd     `cmd:"" group:"monitor" help:"List file locks, and release those of a dead client."`
+	Bench    benchCmd    `cmd:"" group:"monitor" help:"Measure the speed of this installation."`
+	Validate validateCmd `cmd:"" group:"monitor" help:"Test a mount or directory by writing and reading it back. It writes known data, and reports each error."`
+	Debug    debugCmd    `cmd:"" group:"monitor" help:"Inspect the on-disk formats."`
+
+	Samba sambaCmd `cmd:"" group:"programs" help:"Serve the files by SMB, through this machine's Samba. Each user has their own rights."`
+	NBD   nbdCmd   `cmd:"" name:"nbd" group:"programs" help:"Create, resize and remove virtual disks, served by NBD."`
 	dockerCmds
 	csiCmds
 
-	Kit     kitCmd     `cmd:"" group:"safety" help:"Recovery kits: one page with all that is needed when this machine is gone."`
-	Recover recoverCmd `cmd:"" group:"safety" help:"Bring a store back on a new machine, with its recovery kit."`
-	Extract extractCmd `cmd:"" group:"safety" help:"List and copy out files straight from drives or a bucket, without a server. Writes nothing to them."`
-
-	Key   keyCmd   `cmd:"" group:"safety" help:"Keys and the password."`
-	Token tokenCmd `cmd:"" name:"token" group:"safety" help:"Bearer tokens of the REST door."`
-	Job   jobCmd   `cmd:"" group:"safety" help:"Background jobs: scrub, repair, evacuate, rebalance, relayout and more."`
-	GC    gcCmd    `cmd:"" name:"gc" group:"safety" help:"Pack, compact and free unused space."`
-	Fsck  fsckCmd  `cmd:"" group:"safety" help:"Check the metadata and data; works without a server."`
-	Drill drillCmd `cmd:"" group:"safety" help:"Try a recovery without a drive, node or this machine, and list what would be lost. Changes nothing."`
-	Meta  metaCmd  `cmd:"" group:"safety" help:"Dump, load and restore the metadata."`
-	Debug debugCmd `cmd:"" group:"safety" help:"Inspect the on-disk formats."`
-	Bench benchCmd `cmd:"" group:"safety" help:"Measure this installation."`
+	Cluster clusterCmd `cmd:"" group:"cluster" help:"Create a cluster, and add, maintain and remove its nodes. A cluster is several machines whose disks serve one store. Most of these commands run on the leader or any voter."`
+	Replica replicaCmd `cmd:"" group:"cluster" help:"Replicate volumes to another site, and fail over to it."`
 
 	Help       helpCmd       `cmd:"" group:"other" help:"Show the help of a command, with examples."`
 	Version    versionCmd    `cmd:"" group:"other" help:"Print the version."`
@@ -164,8 +165,7 @@ func main() {
 func run(args []string) int {
 	ctx, end := newEnding()
 	if len(args) == 0 {
-		fmt.Fprint(os.Stdout, welcome)
-		return 0
+		args = []string{"--help"}
 	}
 	args = habits(respell(args))
 	c, k, err := parse(args, ignoreUnnamedCommands(args))
@@ -216,23 +216,28 @@ func ignoreUnnamedCommands(args []string) kong.Option {
 }
 
 func newParser(c *cli, options ...kong.Option) (*kong.Kong, error) {
-	k, err := kong.New(c, append(options,
+	k, err := kong.New(c, append([]kong.Option{
 		kong.Name("strake"),
 		kong.Description("A file system on the disks, NAS and buckets that you own, which repairs itself."),
 		kong.Vars{"data": defaultData(), "version": "strake " + api.Version()},
 		kong.UsageOnError(),
 		mappers(),
+		kong.Help(printHelp),
 		kong.ConfigureHelp(kong.HelpOptions{Compact: true, NoExpandSubcommands: true}),
 		kong.ExplicitGroups([]kong.Group{
-			{Key: "server", Title: "Server:"},
-			{Key: "devices", Title: "Computers and phones:"},
-			{Key: "files", Title: "Files:"},
-			{Key: "storage", Title: "Storage:"},
-			{Key: "users", Title: "Users:"},
-			{Key: "safety", Title: "Safety and upkeep:"},
+			{Key: "server", Title: "Run a server:"},
+			{Key: "files", Title: "Work with files:"},
+			{Key: "clients", Title: "Connect computers and phones:"},
+			{Key: "users", Title: "Give access:"},
+			{Key: "storage", Title: "Manage drives and space:"},
+			{Key: "undo", Title: "Undo mistakes:"},
+			{Key: "safety", Title: "Protect and recover:"},
+			{Key: "monitor", Title: "Monitor and diagnose:"},
+			{Key: "programs", Title: "Serve Windows, virtual machines and containers:"},
+			{Key: "cluster", Title: "Run a cluster or several sites:"},
 			{Key: "other", Title: "Other:"},
 		}),
-	)...)
+	}, options...)...)
 	if err == nil {
 		addExamples(k.Model)
 	}

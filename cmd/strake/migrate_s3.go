@@ -25,7 +25,7 @@ type migrateS3Flags struct {
 	Replace   bool   `help:"For --iam: also update imported users, keys, groups and policies that were changed in Strake."`
 	RootUser  string `help:"For --iam: MinIO's root user, who is not in the export: gets the policy readwrite, and their service accounts." placeholder:"NAME"`
 	Owner     string `help:"For s3://: the administrator who owns the new buckets (default: admin)." placeholder:"USER"`
-	To        string `help:"For s3://: the address of Strake's S3 door (default: the one that the server names)." placeholder:"URL"`
+	To        string `help:"For s3://: the address of Strake's S3 endpoint (default: the one that the server names)." placeholder:"URL"`
 	Overwrite bool   `help:"For s3://: replace objects, tags and settings that clients have changed in Strake with those of the source."`
 }
 

@@ -13,7 +13,7 @@ type nbdCmd struct {
 	Create nbdCreateCmd `cmd:"" help:"Create a disk. It takes space as it is written."`
 	List   nbdListCmd   `cmd:"" help:"List disks."`
 	Resize nbdResizeCmd `cmd:"" help:"Change the size of a disk. Clients see it when they attach it again."`
-	Remove nbdRemoveCmd `cmd:"" help:"Delete a disk (to the trash)."`
+	Remove nbdRemoveCmd `cmd:"" help:"Remove a disk (to the trash)."`
 }
 
 // ofDevice are the flags and the argument that name one.

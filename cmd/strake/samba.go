@@ -1,7 +1,7 @@
 package main
 
 type sambaCmd struct {
-	Enable  sambaEnableCmd  `cmd:"" help:"Add a share to this machine's Samba, and keep its users in step from then on."`
+	Enable  sambaEnableCmd  `cmd:"" help:"Add a share to this machine's Samba, and keep its users synchronized."`
 	Disable sambaDisableCmd `cmd:"" help:"Remove that share and its accounts, and have the server forget the hashes for SMB."`
 }
 

@@ -296,7 +296,7 @@ func TestReferenceIsCurrent(t *testing.T) {
 		t.Fatal(err)
 	}
 	var b strings.Builder
-	manual.Markdown(&b, k.Model)
+	manual.Markdown(&b, k.Model, aliases)
 	for name, want := range map[string]string{"cli.md": b.String(), "config.md": config.Reference()} {
 		got, err := os.ReadFile(filepath.Join("..", "..", "docs", "reference", name))
 		if err != nil {

@@ -63,7 +63,7 @@ type serveCmd struct {
 	Mount      string   `help:"Directory to mount the default volume at." type:"path" placeholder:"DIR"`
 	Volume     string   `help:"Volume to mount (default: the default one)."`
 	Drive      []string `help:"Directory to use as a drive, with the defaults of a [[drive]] in the configuration. Its last part is created if missing. May be given several times." placeholder:"[NAME=]PATH"`
-	Listen     string   `help:"Address of the REST door ('off': only the socket in the data directory)." placeholder:"HOST:PORT"`
+	Listen     string   `help:"Address of the console and the REST API ('off': only the socket in the data directory)." placeholder:"HOST:PORT"`
 	ReadOnly   bool     `help:"Only follow what another server writes to the bucket."`
 	AllowOther *bool    `help:"Let other users into the mount (default: yes, where the system lets this user)." negatable:""`
 	Options    string   `help:"Mount options as of mount(8): ro, suid, dev, noexec, noatime." short:"o" placeholder:"LIST"`

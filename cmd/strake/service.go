@@ -22,7 +22,7 @@ const serviceLabel = "io.github.strakefs.server"
 
 type serviceCmd struct {
 	Install serviceInstallCmd `cmd:"" help:"Start the server now, and at each login; with sudo, at each boot. Run it again to change the flags, or after an upgrade."`
-	Remove  serviceRemoveCmd  `cmd:"" help:"Stop the server, and start it no more. The data stays."`
+	Remove  serviceRemoveCmd  `cmd:"" help:"Stop the server, and no longer start it automatically. The data stays."`
 }
 
 type serviceInstallCmd struct {

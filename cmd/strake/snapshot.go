@@ -22,7 +22,7 @@ type snapshotCmd struct {
 	Diff     snapshotDiffCmd     `cmd:"" help:"Show what differs between a snapshot and a newer one, or the present."`
 	Restore  snapshotRestoreCmd  `cmd:"" help:"Restore the volume, or a path, from a snapshot. A new snapshot is taken first."`
 	Remove   snapshotRemoveCmd   `cmd:"" help:"Remove a snapshot; its space is released in the background."`
-	Schedule snapshotScheduleCmd `cmd:"" help:"Scheduled snapshots."`
+	Schedule snapshotScheduleCmd `cmd:"" help:"Set, list and stop the schedules of automatic snapshots."`
 }
 
 // spanFlag is a time such as 90m, 24h or 365d.

@@ -27,7 +27,7 @@ type traceCmd struct {
 	Volume string        `help:"Only this volume." short:"V"`
 	User   string        `help:"Only calls of this user: a uid or a user name."`
 	Client string        `help:"Only calls of this client: an address, or a program on the server's machine."`
-	Door   string        `help:"Only calls through this door: fuse, nfs, 9p, nbd, s3, webdav, rest."`
+	Door   string        `help:"Only calls through this protocol: fuse, nfs, 9p, nbd, s3, webdav, rest."`
 	Drive  string        `help:"Only calls of this drive, and requests to its bucket."`
 	Slower time.Duration `help:"Only calls that took at least so long, such as 10ms."`
 	Errors bool          `help:"Only calls that failed. A lookup of a missing name does not count."`

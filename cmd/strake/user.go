@@ -29,8 +29,8 @@ type userCreateCmd struct {
 	Name   string `arg:"" help:"Name: letters, digits and + = , . @ _ -. A person may have others: Jürgen becomes the user juergen, and signs in with either."`
 	Person bool   `help:"Create a person: a user with a password and a private folder."`
 
-	personFlags  `group:"Flags with --person:"`
-	programFlags `group:"Flags without --person:"`
+	personFlags  `group:"With --person:"`
+	programFlags `group:"Without --person:"`
 }
 
 type programFlags struct {

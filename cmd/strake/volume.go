@@ -18,7 +18,7 @@ type volumeCmd struct {
 	List   volumeListCmd   `cmd:"" help:"List volumes."`
 	Show   volumeShowCmd   `cmd:"" help:"Show one volume."`
 	Set    volumeSetCmd    `cmd:"" help:"Change a volume's name, policy, quota or Unicode normalization."`
-	Move   volumeMoveCmd   `cmd:"" help:"Move a volume to another metadata group while it is in use."`
+	Move   volumeMoveCmd   `cmd:"" group:"In a cluster:" help:"Move a volume to another metadata group while it is in use."`
 	Remove volumeRemoveCmd `cmd:"" help:"Remove a volume with everything in it."`
 }
 
@@ -28,7 +28,7 @@ type volumeCreateCmd struct {
 	Policy      string   `help:"Policy, such as 'copies=hot:2 compression=zstd-3'."`
 	QuotaBytes  sizeFlag `help:"Maximum bytes the volume may hold (0: no limit)." placeholder:"SIZE"`
 	QuotaInodes int64    `help:"Maximum inodes the volume may hold (0: no limit)."`
-	Group       *uint32  `help:"Metadata group for the volume, 0 for the first one (default: the least loaded one)." placeholder:"N"`
+	Group       *uint32  `group:"In a cluster:" help:"Metadata group for the volume, 0 for the first one (default: the least loaded one)." placeholder:"N"`
 
 	Normalization string `help:"nfc: WebDAV and NFS find a name however its accents are encoded, as Macs need (default: none)." placeholder:"none|nfc"`
 }

@@ -19,4 +19,5 @@
 // a protected schedule, a renamed file with history, and copies in their grace period.
 //
 // A release that keeps the stored format of vN is named vN.1, vN.2 and so on. v9.1 is commit 5ae419e9.
+// v12.1 is commit e51748e6 (0.16.0), and holds only its interface.
 package released

@@ -38,8 +38,18 @@ func TestCommandsAndConfigurationAreThere(t *testing.T) {
 	s := &store{T: t, bin: programs(t), data: t.TempDir()}
 	now := t.TempDir()
 	s.strake("docs", "--out", now)
+	current := commands(read(t, now+"/cli.md"))
 	for _, version := range versions(t) {
-		for _, p := range missingCommands(read(t, version+"/cli.md"), read(t, now+"/cli.md")) {
+		released := commands(read(t, version+"/cli.md"))
+		for name := range released {
+			if _, known := current[name]; !known { // an alias: its help names the command that it runs
+				help, _ := s.command(append(strings.Fields(name)[1:], "--help")...).Output()
+				if m := usageLine.FindSubmatch(help); m != nil {
+					current[name] = current[string(m[1])]
+				}
+			}
+		}
+		for _, p := range missingCommands(released, current) {
 			t.Errorf("%s: %s", version, p)
 		}
 		for _, p := range missingKeys(read(t, version+"/config.md"), read(t, now+"/config.md")) {
@@ -64,16 +74,20 @@ type command struct {
 var (
 	flagNames = regexp.MustCompile(`(?:^|, )(--?[\w-]+)`)
 	variables = regexp.MustCompile("Environment: (`[^.]*`)")
+	usageLine = regexp.MustCompile(`^Usage: (strake(?: [a-z][\w-]*)+)`)
 	codes     = regexp.MustCompile(`(\d+) [^;.]+`)
 )
 
+// commands reads a reference. The sections that describe no command count for "strake" itself.
 func commands(reference string) map[string]*command {
-	all := map[string]*command{}
-	var c *command
+	all := map[string]*command{"strake": {flags: map[string]bool{}}}
 	for _, section := range strings.Split(reference, "\n## ") {
 		title, _, _ := strings.Cut(section, "\n")
-		c = &command{flags: map[string]bool{}}
-		all[title] = c
+		c := all["strake"]
+		if strings.HasPrefix(title, "strake ") {
+			c = &command{flags: map[string]bool{}}
+			all[title] = c
+		}
 		for _, line := range strings.Split(section, "\n") {
 			if m := codes.FindAllStringSubmatch(line, -1); strings.HasPrefix(line, "Exit codes: ") {
 				for _, code := range m {
@@ -103,8 +117,7 @@ func commands(reference string) map[string]*command {
 }
 
 // missingCommands says what of a reference of commands another one lacks.
-func missingCommands(then, now string) (problems []string) {
-	old, cur := commands(then), commands(now)
+func missingCommands(old, cur map[string]*command) (problems []string) {
 	for name, o := range old {
 		c := cur[name]
 		if c == nil {
@@ -112,7 +125,7 @@ func missingCommands(then, now string) (problems []string) {
 			continue
 		}
 		for f := range o.flags {
-			if !c.flags[f] && !cur["# Command line"].flags[f] {
+			if !c.flags[f] && !cur["strake"].flags[f] {
 				problems = append(problems, name+" does not take "+f+" any more")
 			}
 		}

@@ -25,16 +25,6 @@ func words(n *kong.Node) string {
 	return strings.Join(w, " ")
 }
 
-// Walk calls fn for each visible command of a tree, with its path ("volume create").
-func Walk(n *kong.Node, path string, fn func(path string, n *kong.Node)) {
-	fn(path, n)
-	for _, c := range n.Children {
-		if !c.Hidden {
-			Walk(c, strings.TrimSpace(path+" "+c.Name), fn)
-		}
-	}
-}
-
 // pathCommands are the commands whose arguments are paths of the volume. Those of put
 // and sync may be local, too.
 var pathCommands = []string{
@@ -43,8 +33,8 @@ var pathCommands = []string{
 	"retention show", "retention set", "retention hold", "retention release",
 }
 
-// BashCompletion writes the completion script for bash.
-func BashCompletion(w io.Writer, app *kong.Application) {
+// BashCompletion writes the completion script for bash. It offers no alias, but completes after one.
+func BashCompletion(w io.Writer, app *kong.Application, aliases []Alias) {
 	fmt.Fprint(w, `_strake() {
 	local cur=${COMP_WORDS[COMP_CWORD]} path="" i IFS=$' \t\n'
 	for ((i = 1; i < COMP_CWORD; i++)); do
@@ -56,18 +46,14 @@ func BashCompletion(w io.Writer, app *kong.Application) {
 `)
 	var cases []string
 	Walk(app.Node, "", func(path string, n *kong.Node) {
-		pattern := fmt.Sprintf("%q*", path+" ")
-		if path == "" {
-			pattern = "*"
+		pattern := "*"
+		if path != "" {
+			pattern = bashPattern(spellings(path, aliases))
 		}
 		cases = append(cases, fmt.Sprintf("\t%s) words=%q ;;\n", pattern, words(n)))
 	})
 	for i := len(cases) - 1; i >= 0; i-- { // the longest path first
 		fmt.Fprint(w, cases[i])
-	}
-	var patterns []string
-	for _, p := range pathCommands {
-		patterns = append(patterns, fmt.Sprintf("%q*", p+" "))
 	}
 	fmt.Fprintf(w, `	esac
 	COMPREPLY=($(compgen -W "$words" -- "$cur"))
@@ -82,21 +68,38 @@ func BashCompletion(w io.Writer, app *kong.Application) {
 	COMPREPLY+=($(compgen -f -- "$cur"))
 }
 complete -o filenames -F _strake strake
-`, strings.Join(patterns, "|"), strings.Join(slices.DeleteFunc(patterns, func(p string) bool { return p == `"put "*` }), "|"))
+`, bashPattern(pathCommands), bashPattern(slices.DeleteFunc(slices.Clone(pathCommands), func(p string) bool { return p == "put" })))
+}
+
+// bashPattern matches the command lines that begin with one of the paths.
+func bashPattern(paths []string) string {
+	var patterns []string
+	for _, p := range paths {
+		patterns = append(patterns, fmt.Sprintf("%q*", p+" "))
+	}
+	return strings.Join(patterns, "|")
 }
 
 // ZshCompletion writes the completion script for zsh.
-func ZshCompletion(w io.Writer, app *kong.Application) {
+func ZshCompletion(w io.Writer, app *kong.Application, aliases []Alias) {
 	fmt.Fprintln(w, "#compdef strake\nautoload -U +X bashcompinit && bashcompinit")
-	BashCompletion(w, app)
+	BashCompletion(w, app, aliases)
 }
 
 // FishCompletion writes the completion script for fish.
-func FishCompletion(w io.Writer, app *kong.Application) {
+func FishCompletion(w io.Writer, app *kong.Application, aliases []Alias) {
+	fmt.Fprint(w, `function __strake_after
+	set -l typed (string match -v -- '-*' (commandline -opc))
+	for path in $argv
+		string match -q -- "$path *" "$typed[2..-1] "; and return 0
+	end
+	return 1
+end
+`)
 	Walk(app.Node, "", func(path string, n *kong.Node) {
 		condition := "__fish_use_subcommand"
 		if path != "" {
-			condition = "__fish_seen_subcommand_from " + path[strings.LastIndex(path, " ")+1:]
+			condition = "__strake_after '" + strings.Join(spellings(path, aliases), "' '") + "'"
 		}
 		for _, c := range n.Children {
 			if !c.Hidden {

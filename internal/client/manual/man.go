@@ -14,8 +14,8 @@ import (
 
 // WritePages writes the manual pages into a directory: one of the program, one of each of
 // its commands, and one of the configuration.
-func WritePages(dir string, app *kong.Application) error {
-	pages := map[string]string{"strake.1": programPage(app), "strake.toml.5": configPage(config.Reference())}
+func WritePages(dir string, app *kong.Application, aliases []Alias) error {
+	pages := map[string]string{"strake.1": programPage(app, aliases), "strake.toml.5": configPage(config.Reference())}
 	for _, n := range app.Children {
 		if !n.Hidden {
 			pages["strake-"+n.Name+".1"] = commandPage(n)
@@ -96,15 +96,21 @@ func (r *roff) flags(fs []*kong.Flag) {
 	}
 }
 
-func programPage(app *kong.Application) string {
+func programPage(app *kong.Application, aliases []Alias) string {
 	r := newPage("strake", 1, strings.TrimSuffix(app.Help, "."))
 	r.section("Synopsis")
 	r.text("strake COMMAND [ARGUMENT]...")
 	r.section("Commands")
-	for _, n := range app.Children {
-		if !n.Hidden {
-			r.item("strake-"+n.Name+"(1)", n.Help)
+	for _, t := range tasks(app) {
+		r.subsection(t.title)
+		for _, n := range t.commands {
+			r.item("strake-"+n.Name+"(1)", Summary(n))
 		}
+	}
+	r.section("Aliases")
+	r.text(aboutAliases)
+	for _, a := range aliases {
+		r.item("strake "+a.Old, "strake "+a.New)
 	}
 	r.section("Options")
 	r.text("Every command takes:")
@@ -122,7 +128,7 @@ func programPage(app *kong.Application) string {
 }
 
 func commandPage(top *kong.Node) string {
-	r := newPage("strake-"+top.Name, 1, strings.TrimSuffix(top.Help, "."))
+	r := newPage("strake-"+top.Name, 1, Summary(top))
 	r.section("Synopsis")
 	Walk(top, top.Name, func(path string, n *kong.Node) {
 		if len(n.Children) == 0 {
@@ -133,8 +139,8 @@ func commandPage(top *kong.Node) string {
 	Walk(top, top.Name, func(path string, n *kong.Node) {
 		if n != top {
 			r.subsection("strake " + path)
-			r.text(n.Help)
 		}
+		r.text(n.Help)
 		r.text(n.Detail)
 		for _, p := range n.Positional {
 			r.item(p.Summary(), p.Help)

@@ -10,18 +10,30 @@ import (
 
 // exits are the exit codes and their meaning.
 var exits = [][2]string{
-	{"0", "done"}, {"1", "it failed"}, {"2", "the command line or configuration is wrong"}, {"3", "fsck found problems"}, {"130", "interrupted"},
+	{"0", "done"}, {"1", "it failed"}, {"2", "the command line or configuration is wrong"}, {"3", "a check, such as fsck or drill, found problems"}, {"130", "interrupted"},
 }
 
-// Markdown writes the reference of every command, from the code.
-func Markdown(w io.Writer, app *kong.Application) {
-	fmt.Fprintf(w, "# Command line\n\nMade from the code by `make docs`.\n\nEvery command takes:\n\n")
+// Markdown writes the reference: an index by task, the global flags, the aliases, and every command.
+func Markdown(w io.Writer, app *kong.Application, aliases []Alias) {
+	fmt.Fprint(w, "# Command line\n\n`strake help COMMAND` shows a command with examples. `make docs` generates this page from the code.\n"+
+		"After the index come the [global flags and exit codes](#global-flags-and-exit-codes), the [aliases](#aliases), and every command.\n\n## Commands by task\n")
+	for _, t := range tasks(app) {
+		fmt.Fprintf(w, "\n| %s | |\n|---|---|\n", t.title)
+		for _, n := range t.commands {
+			fmt.Fprintf(w, "| [`%s`](%s) | %s |\n", n.Name, anchor(n.Name), Summary(n))
+		}
+	}
+	fmt.Fprint(w, "\n## Global flags and exit codes\n\nEvery command takes:\n\n")
 	flags(w, app.Flags)
 	var codes []string
 	for _, e := range exits {
 		codes = append(codes, e[0]+" "+e[1])
 	}
 	fmt.Fprintf(w, "\nExit codes: %s.\n", strings.Join(codes, "; "))
+	fmt.Fprintf(w, "\n## Aliases\n\n%s\n\n| Alias | Command |\n|---|---|\n", aboutAliases)
+	for _, a := range aliases {
+		fmt.Fprintf(w, "| `strake %s` | [`strake %s`](%s) |\n", a.Old, a.New, anchor(a.Command()))
+	}
 	Walk(app.Node, "", func(path string, n *kong.Node) {
 		if path == "" {
 			return
@@ -38,6 +50,9 @@ func Markdown(w io.Writer, app *kong.Application) {
 	})
 }
 
+// anchor links to the section of a command.
+func anchor(path string) string { return "#strake-" + strings.ReplaceAll(path, " ", "-") }
+
 func flags(w io.Writer, fs []*kong.Flag) {
 	for _, f := range fs {
 		if f.Hidden || f.Name == "help" {
@@ -52,6 +67,9 @@ func flags(w io.Writer, fs []*kong.Flag) {
 // variables, in Markdown.
 func flagText(f *kong.Flag) (word, text string) {
 	text = f.Help
+	if f.Group != nil {
+		text = f.Group.Title + " " + text
+	}
 	if f.HasDefault && f.Default != "" && f.Name != "data" {
 		text += fmt.Sprintf(" Default: `%s`.", f.Default)
 	}

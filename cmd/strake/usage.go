@@ -1,0 +1,198 @@
+package main
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/alecthomas/kong"
+
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/inert"
+)
+
+// otherNames are what commands are called elsewhere.
+var otherNames = map[string]string{
+	"copy": "cp", "move": "mv", "rename": "mv", "delete": "rm", "remove": "rm", "del": "rm", "unlink": "rm", "rmdir": "rm -r", "purge": "rm -r",
+	"list": "ls", "dir": "ls", "lsf": "ls", "lsd": "ls", "tree": "ls", "md": "mkdir", "upload": "put", "import": "put", "download": "get", "export": "get", "copyto": "put",
+	"unmount": "umount", "start": "serve", "server": "serve", "run": "serve", "daemon": "serve", "format": "init", "create": "init", "df": "status", "size": "du", "usage": "du",
+	"check": "fsck", "verify": "fsck", "scrub": "job start scrub", "repair": "fsck", "prune": "gc", "forget": "snapshot remove", "snapshots": "snapshot list", "snap": "snapshot",
+	"restore": "snapshot restore", "undelete": "trash restore", "passwd": "key passwd", "rsync": "sync", "login": "token", "about": "status", "ln": "cp", "fsync": "flush",
+}
+
+// backupAdvice answers strake backup.
+const backupAdvice = `A backup is a copy that outlives this machine and its disks:
+  strake setup             adds a bucket, which keeps a copy of all files
+  strake kit               makes the recovery kit, which you need to read that copy
+  strake replica create    keeps a copy of a volume on another server
+  strake drill             tries a recovery, as with --without machine
+A snapshot is no backup: it undoes mistakes, but is lost with the drives that hold it.`
+
+// unknownCommand names the command that was meant, as far as that can be told.
+func unknownCommand(at *kong.Node, above, name string) error {
+	said := command("strake", above, name)
+	if name == "backup" && above == "" {
+		return fsapi.Errorf(fsapi.Invalid, "there is no command %s. %s", said, inert.Lines(backupAdvice))
+	}
+	if other := otherNames[name]; other != "" && above == "" {
+		return fsapi.Errorf(fsapi.Invalid, "there is no command %s: did you mean strake %s?", said, other)
+	}
+	if meant := nearest(at, above, name); meant != "" {
+		return fsapi.Errorf(fsapi.Invalid, "there is no command %s: did you mean strake %s?", said, meant)
+	}
+	return fsapi.Errorf(fsapi.Invalid, "there is no command %s: %s lists the commands", said, command("strake help", cmp.Or(above, "--all")))
+}
+
+// otherVerbs are what the verbs below a noun are called elsewhere.
+var otherVerbs = map[string]string{
+	"delete": "remove", "del": "remove", "rm": "remove", "revoke": "remove", "add": "create", "new": "create", "create": "add", "ls": "list", "info": "show",
+}
+
+// nearest returns the current spelling of the command below at that a mistyped name is closest to, or "".
+func nearest(at *kong.Node, above, name string) (meant string) {
+	if verb := otherVerbs[name]; child(at, verb) != nil {
+		return command(above, verb)
+	}
+	distance := 3
+	try := func(word, current string) {
+		if d := edits(name, word); d < distance && d < max(len(name), len(word)) {
+			meant, distance = current, d
+		}
+	}
+	for _, word := range names(at) {
+		try(word, command(above, word))
+	}
+	for _, a := range aliases {
+		if word := a.Old[strings.LastIndex(a.Old, " ")+1:]; a.Old == command(above, word) {
+			try(word, a.New)
+		}
+	}
+	return meant
+}
+
+// command joins the words that there are.
+func command(words ...string) string {
+	return strings.Join(slices.DeleteFunc(words, func(w string) bool { return w == "" }), " ")
+}
+
+// edits is the number of letters to insert, delete, exchange or swap with the next.
+func edits(a, b string) int {
+	d := make([][]int, len(a)+1)
+	for i := range d {
+		d[i] = make([]int, len(b)+1)
+		d[i][0] = i
+	}
+	for j := range d[0] {
+		d[0][j] = j
+	}
+	for i := 1; i <= len(a); i++ {
+		for j := 1; j <= len(b); j++ {
+			cost := 1
+			if a[i-1] == b[j-1] {
+				cost = 0
+			}
+			d[i][j] = min(d[i-1][j]+1, d[i][j-1]+1, d[i-1][j-1]+cost)
+			if i > 1 && j > 1 && a[i-1] == b[j-2] && a[i-2] == b[j-1] {
+				d[i][j] = min(d[i][j], d[i-2][j-2]+1)
+			}
+		}
+	}
+	return d[len(a)][len(b)]
+}
+
+// usage says what is wrong with a command line.
+func usage(w io.Writer, err error) int {
+	if pe, ok := errors.AsType[*kong.ParseError](err); ok && pe.Context != nil {
+		at, path := pe.Context.Model.Node, []string{}
+		if s := pe.Context.Selected(); s != nil {
+			at, path = s, strings.Fields(s.Path())
+		}
+		if p := at.Parent; p != nil && p.DefaultCmd == at { // which takes a mistyped name for its argument
+			if name := firstWord(pe.Context.Args, path[:len(path)-1]); name != "" && name != at.Name {
+				at, path = p, path[:len(path)-1]
+			}
+		}
+		if len(at.Children) > 0 {
+			if name := firstWord(pe.Context.Args, path); name != "" {
+				err = unknownCommand(at, strings.Join(path, " "), name)
+			} else if len(path) > 0 {
+				err = fmt.Errorf("strake %s needs one of: %s", strings.Join(path, " "), strings.Join(names(at), ", "))
+			}
+		} else if len(path) > 0 {
+			name := strings.Join(path, " ")
+			if missing, ok := strings.CutPrefix(err.Error(), "expected "); ok && missing[0] == '"' {
+				err = fmt.Errorf("%s needs %s", name, strings.Trim(missing, `"`))
+			}
+			if flag, _, ok := strings.Cut(err.Error(), ": expected "); ok && strings.HasSuffix(err.Error(), "(<EOL>)") {
+				err = fmt.Errorf("%s needs a value", flag)
+			}
+			fmt.Fprintln(w, "strake:", err)
+			fmt.Fprintf(w, "Usage: strake %s\n", at.Summary())
+			for _, e := range examples[name] {
+				if e != "" {
+					fmt.Fprintf(w, "   as in strake %s %s\n", name, e)
+					break
+				}
+			}
+			fmt.Fprintf(w, "see 'strake help %s' for more\n", name)
+			return exitUsage
+		}
+	}
+	fmt.Fprintln(w, "strake:", err)
+	return exitUsage
+}
+
+// firstWord is the first argument after a command's path that is no flag; "" where
+// there is none, or a flag before it may have taken it as its value.
+func firstWord(args, path []string) string {
+	for _, a := range args {
+		switch {
+		case strings.HasPrefix(a, "-"):
+			return ""
+		case len(path) > 0 && a == path[0]:
+			path = path[1:]
+		case len(path) == 0:
+			return a
+		}
+	}
+	return ""
+}
+
+func names(n *kong.Node) (list []string) {
+	for _, c := range n.Children {
+		if !c.Hidden {
+			list = append(list, c.Name)
+		}
+	}
+	return list
+}
+
+// habits rewrites what those who know coreutils type: -h beside other flags of ls and
+// du is for people's sizes, and no call for help.
+func habits(args []string) []string {
+	if len(args) == 1 && strings.EqualFold(args[0], "-v") {
+		return []string{"--version"}
+	}
+	if len(args) < 2 || args[0] != "ls" && args[0] != "du" {
+		return args
+	}
+	out := []string{args[0]}
+	for i, a := range args[1:] {
+		cluster := len(a) > 1 && a[0] == '-' && a[1] != '-'
+		if a == "--" {
+			return append(out, args[i+1:]...)
+		}
+		if !cluster || !strings.Contains(a, "h") || strings.Trim(a[1:], "lahsR") != "" || a == "-h" && len(args) == 2 {
+			out = append(out, a)
+			continue
+		}
+		if rest := strings.ReplaceAll(a[1:], "h", ""); rest != "" {
+			out = append(out, "-"+rest)
+		}
+		out = append(out, "--human-readable")
+	}
+	return out
+}
