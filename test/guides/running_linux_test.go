@@ -1,6 +1,7 @@
 package guides
 
 import (
+	"strings"
 	"testing"
 )
 
@@ -14,7 +15,7 @@ func TestDrives(t *testing.T) {
 	m.serve(serve)
 	m.run(p.sh("Add a drive"))
 	m.run("strake drive add disk3 /mnt/disk3/strake; head -c 8M /dev/urandom >big; strake put big /big; strake flush --copies")
-	m.run(p.sh("Drives: disks that die, fill up or move"), "disk3")
+	m.run(p.sh("Disks and space"), "disk3")
 
 	m.stop("TERM")
 	m.run("umount /mnt/disk3")
@@ -27,7 +28,7 @@ func TestDrives(t *testing.T) {
 	m.stop("TERM")
 	m.run("mkdir /mnt/elsewhere; mount --move /mnt/new /mnt/elsewhere")
 	m.serve(serve)
-	m.run(p.sh("A disk is mounted at another place now"))
+	m.run(p.sh("A drive is unreachable or slow"))
 	m.run(p.sh("Remove a drive"))
 	m.await(p.sh("Remove a drive"), "")
 	m.run(p.sh("A drive belongs to another store"))
@@ -40,4 +41,95 @@ func TestDrives(t *testing.T) {
 	m.run("if strake cat /big >/dev/null; then false; fi")
 	m.run(p.sh("Some files are lost"))
 	m.run("strake cat /photos/big | cmp - big; strake cat /big | cmp - big")
+	m.run(p.sh("Quotas"), "/photos", "100.0 GiB")
+	m.run("strake rm /big; strake trash empty")
+	m.run(p.sh("Background jobs"))
+}
+
+// "A disk is full" says that writes fail only if the policy has no further copy with space.
+func TestFullDisks(t *testing.T) {
+	m := machines(t, "nas")[0]
+	m.serve("strake serve")
+	m.disks("/mnt/cloud")
+	m.run("strake drive set main --quota 4MiB; head -c 12M /dev/urandom >big; if strake put big /big; then false; fi", "add a drive")
+	m.run("strake drive add cloud file:///mnt/cloud --tier cold --mirror; strake put big /big; strake cat /big | cmp - big")
+	m.run("strake drive only cloud", "/big")
+	m.await("strake status", "nearly full")
+}
+
+func TestPoliciesAndTiers(t *testing.T) {
+	m := machines(t, "nas")[0]
+	p := read(t, "guides/policies.md")
+	m.disks("/mnt/ssd", "/mnt/nas", "/mnt/archive")
+	m.serve("strake serve")
+	m.run(p.sh("Tiers"))
+	m.run("strake drive set archive --no-spindown; " + putPhoto) // a sleeping disk gets its copy after an hour
+	m.run(p.sh("Tiers")+checkPhoto, "cold: archive")
+	m.run(p.sh("What survives what"), "within a year")
+	m.run(p.sh("Copies and tiers"), "copies=hot:2 compression=zstd-9")
+}
+
+func TestBuckets(t *testing.T) {
+	all := machines(t, "nas", "reader", "s3.example")
+	m, reader, provider := all[0], all[1], all[2]
+	p := read(t, "guides/buckets.md")
+	provider.write("s3.toml", "s3.listen = \"0.0.0.0:443\"\ntls.mode = \"own\"")
+	provider.serve("strake serve --config s3.toml")
+	const key = "the-secret-of-the-bucket"
+	provider.run("echo " + key + " >secret; strake mkdir /family; strake access-key create admin --id AKIAEXAMPLE --secret-file secret")
+	for _, each := range []*machine{m, reader} {
+		each.write("ca.pem", provider.run("cat /var/lib/strake/tls/ca.pem"))
+		each.disks("/var/cache")
+	}
+	const env = "env SSL_CERT_FILE=ca.pem AWS_ENDPOINT_URL=https://s3.example AWS_ACCESS_KEY_ID=AKIAEXAMPLE AWS_SECRET_ACCESS_KEY=" + key + " "
+	store := strings.NewReplacer("strake meta", env+"strake meta", "strake serve", env+"strake serve", "BUCKET/PREFIX", "family/all?path-style=true", "/tmp/", "/srv/")
+
+	m.serve("env SSL_CERT_FILE=ca.pem strake serve")
+	m.answer(p.sh("Add a bucket")+p.sh("Credentials"), []string{key, key})
+	m.run(putPhoto+"; strake explain /photos/a.jpg", "cold: cloud")
+	m.run(p.sh("Share a slow line")+"strake drive list", "08:00")
+	m.run("cp /var/lib/strake/password FILE")
+	m.stop("TERM")
+
+	m.run(store.Replace(p.sh("Move a store into a bucket")))
+	m.serve("env STRAKE_DATA=/var/cache/strake STRAKE_PASSWORD_FILE=FILE " + store.Replace(p.sh("Keep everything in one bucket")))
+	m.run("cmp /mnt/strake/photos/a.jpg photo")
+	reader.write("FILE", m.run("cat FILE"))
+	reader.serve(store.Replace(p.sh("Read the same files on more machines")))
+	reader.run("sha256sum </mnt/mirror/photos/a.jpg", m.run("sha256sum <photo"))
+}
+
+func TestStatusAndSettings(t *testing.T) {
+	m := machines(t, "nas")[0]
+	p := read(t, "guides/monitoring.md")
+	m.installPackage()
+	m.run("systemctl start strake")
+	m.run(p.sh("Check the status"), "The server has started")
+	p.skip("Get alerts", "it needs ntfy and a mail server; TestSetUp sends an alert to a webhook")
+	m.run(p.sh("Change the configuration"), "notify.after = 5m  # shared")
+	m.run("if strake config set memory.limit=256MiB; then false; fi", "restart")
+	m.write("/etc/strake/strake.toml", p.next("Memory", "toml"))
+	m.run(p.sh("Change the configuration")+"strake config show", "cache.chunks = 22MiB", "write.dirty = 45MiB", "segment.size = 21MiB")
+	m.run(p.sh("Find what is slow"))
+}
+
+func TestKeys(t *testing.T) {
+	m := machines(t, "nas")[0]
+	p := read(t, "guides/keys.md")
+	m.disks("/dev/shm")
+	m.installPackage()
+	m.run("systemctl start strake; " + putPhoto)
+	m.answer(p.sh("Change the password"), []string{"a second password", "a second password"})
+	m.run(p.sh("A password or key leaked"))
+
+	protect, unlock, _ := strings.Cut(p.sh("Protect against theft"), "\n")
+	m.answer(protect, []string{"a third password", "a third password"})
+	m.run("test ! -e /var/lib/strake/password; systemctl stop strake")
+	m.disks("/dev/shm") // as after a boot
+	m.run("setsid systemctl start strake >/dev/null 2>&1 &")
+	m.await("strake status 2>&1 || true", "locked")
+	m.answer(unlock, []string{"a third password"})
+	m.await(checkPhoto, "")
+	p.skip("Start unattended with a TPM", "it needs systemd and a TPM")
+	p.skip("Use a key file, Vault or AWS KMS", "it needs Vault")
 }
