@@ -33,6 +33,7 @@ mount --rbind /etc /run/etc
 mount -o remount,bind,ro /run/etc
 for dir in /etc /mnt /srv /var/lib; do mount -t tmpfs -o size=8g,mode=755 tmpfs "$dir"; done
 ln -s /run/etc/* /etc/
+ln -sfn /proc/self/mounts /etc/mtab
 rm -f /etc/hosts /etc/resolv.conf /etc/strake
 printf %s "$4" >/etc/hosts
 mkdir /etc/strake

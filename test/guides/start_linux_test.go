@@ -83,6 +83,7 @@ func TestFromMakeRunToAService(t *testing.T) {
 		head -c 3M /dev/urandom >photo; cp photo strake/; strake flush --copies; strake pair anna'`)
 	laptop.run("strake connect " + find(t, pairingCode, before) + "; echo hello >~/Strake/family/note; strake status")
 	m.stop("INT")
+	m.run("if grep /mnt/home/strake /proc/mounts; then exit 1; fi")
 
 	// The machine has no systemd. Its stand-in runs the packaged unit's command with the unit's capabilities.
 	unit, err := os.ReadFile("../../deploy/packages/strake.service")
