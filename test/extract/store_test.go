@@ -26,6 +26,19 @@ func TestExtract(t *testing.T) {
 	t.Run("disks", func(t *testing.T) { testDisks(newStore(t, bin)) })
 	t.Run("bucket drive", func(t *testing.T) { testBucketDrive(newStore(t, bin)) })
 	t.Run("bucket store", func(t *testing.T) { testBucketStore(newStore(t, bin)) })
+	t.Run("clone of a versioned bucket", func(t *testing.T) { testClonedVersions(newStore(t, bin)) })
+}
+
+// A deleted directory stays in a versioned S3 bucket, hidden. In a clone it is an ordinary one, which can get files.
+func testClonedVersions(s *store) {
+	harness.Tool(s, "curl")
+	server := harness.Serve(s, s.command(serve))
+	s.sh(`echo text >file; $strake mkdir /b
+		curl -fsS --unix-socket data/run/strake.sock -X PUT -d '{"versioning":"Enabled"}' 'http://strake/v1/xattr/b?name=user.s3.bucket'
+		$strake put file /b/gone/old; $strake rm -r /b/gone; $strake clone /b /c; $strake put file /c/gone/new`)
+	s.check(server.Stop())
+	s.sh(`$strake extract --drive data/drives/main --password-file password --to out
+		cmp file out/c/gone/new; test ! -e out/b/gone`)
 }
 
 // store is a working directory with a data directory, a password and a temporary directory.

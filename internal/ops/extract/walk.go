@@ -12,6 +12,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
+	"github.com/strakefs/strake/internal/vfs/objectmeta"
 )
 
 // selection is a set of subtrees. The zero value is empty.
@@ -52,6 +53,8 @@ type walker struct {
 	leave func(*entry)
 	// quiet keeps a first pass from reporting unreadable directories.
 	quiet bool
+
+	above []fsapi.Ino // the directories from the root to the current one
 }
 
 func (w *walker) walk(ctx context.Context) {
@@ -73,6 +76,8 @@ func (w *walker) descend(ctx context.Context, e *entry, wanted *selection, versi
 	if !w.visit(e) || e.Type != fsapi.TypeDirectory {
 		return
 	}
+	w.above = append(w.above, e.Ino)
+	defer func() { w.above = w.above[:len(w.above)-1] }()
 	for d, err := range w.children(ctx, e.Ino, wanted) {
 		switch {
 		case ctx.Err() != nil:
@@ -82,8 +87,8 @@ func (w *walker) descend(ctx context.Context, e *entry, wanted *selection, versi
 		case !validName(d.Name):
 			w.fail(e.path, fmt.Errorf("it has an entry %q, which is not a valid name", d.Name))
 		case !wanted.all: // a path that leads into the history asks for it
-			w.descend(ctx, &entry{path.Join(e.path, d.Name), d.Attr}, wanted.below[d.Name], versions || onlyHistory(d))
-		case !versions && onlyHistory(d):
+			w.descend(ctx, &entry{path.Join(e.path, d.Name), d.Attr}, wanted.below[d.Name], versions || w.onlyHistory(d))
+		case !versions && w.onlyHistory(d):
 			w.hidVersions = true
 		default:
 			w.descend(ctx, &entry{path.Join(e.path, d.Name), d.Attr}, wanted, versions)
@@ -112,9 +117,10 @@ func validName(name string) bool {
 }
 
 // onlyHistory reports whether an entry holds nothing but noncurrent versions, so that mounts do not list it.
-// A deleted directory that stays for its versions is marked by Rdev.
-func onlyHistory(d *fsapi.Dirent) bool {
-	return d.Attr.Type == fsapi.TypeDirectory && (d.Name == vfs.VersionsName || d.Attr.Rdev != 0)
+// The mark of a deleted directory counts only below its own bucket.
+func (w *walker) onlyHistory(d *fsapi.Dirent) bool {
+	marked := func(bucket fsapi.Ino) bool { return d.Attr.Rdev == objectmeta.DeletedDirRdev(uint64(bucket)) }
+	return d.Attr.Type == fsapi.TypeDirectory && (d.Name == vfs.VersionsName || slices.ContainsFunc(w.above, marked))
 }
 
 func (v *volume) lookup(ctx context.Context, dir fsapi.Ino, name string) (a fsapi.Attr, err error) {

@@ -11,6 +11,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/vfs"
+	"github.com/strakefs/strake/internal/vfs/objectmeta"
 )
 
 // S3 versioning is a property of the namespace (enforced below the doors, D19). A versioned bucket is the root, or a top directory, whose
@@ -65,9 +66,8 @@ func mentionsVersioning(text []byte) bool { return bytes.Contains(text, []byte(`
 
 func (b *versionedBucket) suspended() bool { return b.Versioning != "Enabled" }
 
-// deletedDirRdev is the Rdev of the bucket's deleted directories. It depends on the bucket, so that a
-// copy of one that is written to elsewhere hides nothing.
-func (b *versionedBucket) deletedDirRdev() uint32 { return uint32(b.ino) | 1<<31 }
+// deletedDirRdev is the Rdev of the bucket's deleted directories.
+func (b *versionedBucket) deletedDirRdev() uint32 { return objectmeta.DeletedDirRdev(uint64(b.ino)) }
 
 // zone classifies a path for versioning. The zero value is outside any versioned bucket.
 type zone struct {

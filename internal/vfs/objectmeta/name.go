@@ -101,3 +101,7 @@ func derivedID(name, seed string) string {
 func isNativeID(id string) bool {
 	return len(id) == 2*orderLen && strings.Trim(id, "0123456789abcdef") == ""
 }
+
+// DeletedDirRdev is the Rdev that marks a directory as deleted, and kept only for the versions in it, in the bucket with
+// that inode number. It depends on the bucket, so that a copy of the directory elsewhere is an ordinary one.
+func DeletedDirRdev(bucket uint64) uint32 { return uint32(bucket) | 1<<31 }
