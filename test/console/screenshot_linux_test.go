@@ -37,13 +37,14 @@ func TestScreenshot(t *testing.T) {
 	r.server.enter("put", photos, "/photos")
 	r.server.enter("flush", "--copies")
 	r.awaitBucket()
+	r.askSafety()
 
 	lost, err := filepath.Glob(filepath.Join(disks[1], "*"))
 	r.must(err)
 	for _, name := range lost {
 		r.must(os.RemoveAll(name))
 	}
-	r.do(chromedp.EmulateViewport(1100, 480))
+	r.do(chromedp.EmulateViewport(1280, 590), chromedp.Reload())
 	r.until(`document.querySelector('main').innerText.includes('strake drive replace')`)
 	picture, err := chromedp.Run(r.ctx, chromedp.CaptureScreenshot())
 	r.must(err)
