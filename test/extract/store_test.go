@@ -38,7 +38,7 @@ func testClonedVersions(s *store) {
 		$strake put file /b/gone/old; $strake rm -r /b/gone; $strake clone /b /c; $strake put file /c/gone/new`)
 	s.check(server.Stop())
 	s.sh(`$strake extract --drive data/drives/main --password-file password --to out
-		cmp file out/c/gone/new; test ! -e out/b/gone`)
+		cmp file out/main/c/gone/new; test -d out/main/b; test ! -e out/main/b/gone`)
 }
 
 // store is a working directory with a data directory, a password and a temporary directory.
