@@ -120,7 +120,7 @@ func (c *Console) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		fail(w, http.StatusMethodNotAllowed, fsapi.Errorf(fsapi.NotSupported, "pages are only read"))
 	case r.URL.Path == "/":
 		c.page(w)
-	case strings.HasPrefix(r.URL.EscapedPath(), oldFiles):
+	case strings.HasPrefix(r.URL.EscapedPath()+"/", oldFiles+"/"):
 		redirectFiles(w, r)
 	default:
 		c.file(w, r, name)

@@ -8,11 +8,11 @@ import (
 
 // oldFiles is the released address of a member's files. Below it are the paths of WebDAV: /@NAME/ is the root of a volume
 // other than the default one.
-const oldFiles = Prefix + "files/"
+const oldFiles = Prefix + "files"
 
 // redirectFiles redirects a directory below oldFiles to the file browser, and a file to its content.
 func redirectFiles(w http.ResponseWriter, r *http.Request) {
-	volume, path := "", strings.TrimPrefix(r.URL.EscapedPath(), oldFiles) // it stays escaped: names are bytes
+	volume, path := "", strings.TrimPrefix(strings.TrimPrefix(r.URL.EscapedPath(), oldFiles), "/") // it stays escaped: names are bytes
 	first, below, _ := strings.Cut(path, "/")
 	if name, err := url.PathUnescape(first); err == nil && strings.HasPrefix(name, "@") {
 		volume, path = name[1:], below
