@@ -88,24 +88,35 @@ func ZshCompletion(w io.Writer, app *kong.Application, aliases []Alias) {
 
 // FishCompletion writes the completion script for fish.
 func FishCompletion(w io.Writer, app *kong.Application, aliases []Alias) {
-	fmt.Fprint(w, `function __strake_after
-	set -l typed (string match -v -- '-*' (commandline -opc))
-	for path in $argv
-		string match -q -- "$path *" "$typed[2..-1] "; and return 0
+	var valued []string
+	for _, f := range app.Flags {
+		if !f.IsBool() {
+			valued = append(valued, f.Name)
+		}
+	}
+	// __strake_typed matches the words so far, without flags and the values of global ones, against patterns.
+	fmt.Fprintf(w, `function __strake_typed
+	set -l words (commandline -opc)
+	set -l typed (string replace -ra -- ' --(%s) \S+| -\S*' '' "$words " | string replace -r '^\S+' '')
+	for pattern in $argv
+		string match -q -- " $pattern" $typed; and return 0
 	end
 	return 1
 end
-`)
+`, strings.Join(valued, "|"))
 	Walk(app.Node, "", func(path string, n *kong.Node) {
-		condition := "__fish_use_subcommand"
-		if path != "" {
-			condition = "__strake_after '" + strings.Join(spellings(path, aliases), "' '") + "'"
+		typed := func(rest string) string {
+			if path == "" {
+				return "__strake_typed '" + rest + "'"
+			}
+			return "__strake_typed '" + strings.Join(spellings(path, aliases), " "+rest+"' '") + " " + rest + "'"
 		}
 		for _, c := range n.Children {
 			if !c.Hidden {
-				fmt.Fprintf(w, "complete -c strake -n %q -a %s -d %q\n", condition, c.Name, c.Help)
+				fmt.Fprintf(w, "complete -c strake -n %q -a %s -d %q\n", typed(""), c.Name, Summary(c))
 			}
 		}
+		condition := typed("*")
 		for _, f := range n.Flags {
 			fmt.Fprintf(w, "complete -c strake -n %q -l %s -d %q\n", condition, f.Name, f.Help)
 		}
