@@ -102,12 +102,17 @@ func TestCluster(t *testing.T) {
 	nas1.run(p.sh("Two machines and a witness"), "strake-join-")
 	nas1.run(p.sh("Choose voters and copies yourself"))
 	nas1.run(p.sh("Choose voters and copies yourself"), "automatic")
+	// The laptop's own cluster runs beside its mount, and is stopped to spare the processors.
+	laptop.run(p.sh("Try it on one machine")+"strake cluster status --data nas2; kill $(jobs -p); wait", "127.0.0.1:7530", "voter")
 	p.skip("Spread the load", "it needs five nodes; test/cluster has learners")
 
 	p = read(t, "cluster/maintain.md")
 	nas1.await(p.sh("Check the cluster"), "nas3")
 	const service = "Restart or service a node"
-	nas1.run(p.sh(service))
+	// On a busy machine, an election may have made the move needless.
+	if _, err := nas1.try(p.sh(service)); err != nil && !strings.Contains(err.Error(), "is the leader already") {
+		t.Fatal(err)
+	}
 	nas1.run(p.sh(service), "may be switched off")
 
 	const planned = "The old node still works"
