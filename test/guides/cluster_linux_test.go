@@ -1,32 +1,13 @@
 package guides
 
 import (
-	"os"
 	"strings"
 	"testing"
 )
 
-// nodeService stands in for systemctl: it runs the command of the packaged unit, and returns when the server is ready.
-const nodeService = `#!/bin/bash
-set -eu
-case "$*" in
-"enable --now strake" | "start strake")
-	: >/run/strake.out
-	setsid strake serve --config /etc/strake/strake.toml </dev/null >>/run/strake.out 2>&1 &
-	echo $! >/run/strake.pid
-	until grep -q ^ready /run/strake.out; do
-		kill -0 $! || { cat /run/strake.out; exit 1; }
-		sleep 0.05
-	done ;;
-"stop strake")
-	kill "$(cat /run/strake.pid)"
-	tail --pid "$(cat /run/strake.pid)" -s 0.05 -f /dev/null ;;
-*) exit 2 ;;
-esac`
-
 const (
 	inviteInPage = "strake-join-1-…"
-	powerCut     = "kill -KILL $(cat /run/strake.pid); tail --pid $(cat /run/strake.pid) -s 0.05 -f /dev/null"
+	powerCut     = "systemctl kill -s KILL strake"
 	// putBig stores a file that is too large for the metadata, and prints its checksum.
 	putBig = "head -c 1M /dev/urandom >big; strake put big /big >/dev/null; strake flush --copies >/dev/null; sha256sum <big"
 	sumBig = "strake cat /big | sha256sum"
@@ -52,13 +33,7 @@ func borrowSetUp(t *testing.T) setUp {
 // prepare gives a machine what the package installs, and a data disk.
 func (s setUp) prepare(m *machine) {
 	m.t.Helper()
-	config, err := os.ReadFile("../../deploy/packages/strake.toml")
-	if err != nil {
-		m.t.Fatal(err)
-	}
-	m.write("/etc/strake/strake.toml", string(config))
-	m.write("bin/systemctl", nodeService)
-	m.run("chmod +x bin/systemctl")
+	m.installPackage()
 	m.disks("/mnt/disk1")
 	m.run(s.disks)
 }
@@ -119,7 +94,9 @@ func TestCluster(t *testing.T) {
 	s.add(nas1, nas4)
 	nas1.await("strake drive list", "nas4/disk1")
 	nas1.run(p.sh(planned), "may be switched off")
-	nas2.await(p.sh(planned), "has left the cluster")
+	leave := p.sh(planned)
+	nas2.answer(leave, []string{"y"}, "has not left yet")
+	nas2.await(leave, "has left the cluster")
 	nas1.run(p.sh(planned), "nas4")
 	if nodes := nas1.run("strake cluster status"); strings.Contains(nodes, "nas2") {
 		t.Errorf("nas2 has left, but the cluster has:\n%s", nodes)
@@ -154,7 +131,7 @@ func TestClusterRecovery(t *testing.T) {
 		sum := nas1.run(putBig)
 		nas3.run(find, "node nas1", "node nas2")
 		nas2.disks("/mnt/disk2")
-		nas2.run("umount -l /mnt/disk1; sed -i s/disk1/disk2/g /etc/strake/strake.toml; systemctl stop strake; systemctl start strake")
+		nas2.run("umount -l /mnt/disk1; sed -i s/disk1/disk2/g /etc/strake/strake.toml; systemctl restart strake")
 		nas1.await("strake drive list", "nas2/disk2")
 		nas1.await(disk, "is removed")
 		nas1.await("strake cluster check", "")
@@ -192,7 +169,7 @@ func TestClusterRecovery(t *testing.T) {
 			nas1.run(powerCut)
 
 			if name == "kit" {
-				nas2.run(strings.TrimSpace(withKit) + " --yes") // there is no terminal to answer on
+				nas2.answer(withKit, []string{"y"}, "the store is recovered")
 			} else {
 				setAside, _, _ := strings.Cut(withKit, "strake recover")
 				nas2.run(setAside + strings.Replace(withPassword, "\n", " || test $? = 3\n", 1))
