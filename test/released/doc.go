@@ -18,6 +18,8 @@
 // moved with its trash, and a second factor. From v12 on it has a laptop with an unsent write and an offline folder,
 // a protected schedule, a renamed file with history, and copies in their grace period.
 //
+// The directory reader is no version: it holds a second implementation of the stored format, in Python.
+//
 // A release that keeps the stored format of vN is named vN.1, vN.2 and so on. v9.1 is commit 5ae419e9.
 // v12.1 is commit e51748e6 (0.16.0), and holds only its interface.
 package released
