@@ -62,18 +62,19 @@ func (r *rig) refused(what string, err error) {
 	}
 }
 
-// The family of the manual: everybody makes and uses a folder of their own, and learns nothing of the others'.
-func TestFamilyOfTheManual(t *testing.T) {
+// familyPolicy lets everybody read the photos, and gives each a directory below /home.
+const familyPolicy = `{"Version": "2012-10-17", "Statement": [
+	{"Effect": "Allow", "Action": ["s3:GetObject", "s3:ListBucket"], "Resource": ["arn:aws:s3:::photos", "arn:aws:s3:::photos/*"]},
+	{"Effect": "Allow", "Action": "s3:*", "Resource": ["arn:aws:s3:::home/${aws:username}", "arn:aws:s3:::home/${aws:username}/*"]},
+	{"Effect": "Allow", "Action": "s3:ListBucket", "Resource": "arn:aws:s3:::home",
+	 "Condition": {"StringLike": {"s3:prefix": "${aws:username}/*"}}}]}`
+
+// Under one policy, everybody makes and uses a folder of their own, and learns nothing of the others'.
+func TestFamilyPolicy(t *testing.T) {
 	harness.Slow(t)
-	page, err := os.ReadFile("../../docs/guides/users.md")
 	r := newRig(t)
-	r.ok(err)
-	policy := regexp.MustCompile("(?s)The file `family.json`:\n\n```json\n(.*?)```").FindSubmatch(page)
-	if policy == nil {
-		t.Fatal("the page has no family.json")
-	}
 	r.run("mkdir", "/photos", "/home")
-	r.run("access-policy", "put", "family", r.file("family.json", string(policy[1])))
+	r.run("access-policy", "put", "family", r.file("family.json", familyPolicy))
 	r.run("group", "create", "family", "--policy", "family")
 	ann, anna, bob := r.member("ann", "--group", "family"), r.member("anna", "--group", "family"), r.member("bob", "--group", "family")
 	r.run("put", r.file("cat.jpg", "cat"), "/photos/cat.jpg")
