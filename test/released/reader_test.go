@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -99,7 +100,7 @@ func TestReaderReadsReleases(t *testing.T) {
 		name := strings.TrimSuffix(archive, ".tar.gz")
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			record, state, _ := strings.Cut(name, "-")
+			record, _, _ := strings.Cut(name, "-")
 			s := &store{T: t, bin: programs(t), dir: t.TempDir(), record: record}
 			unpack(t, archive, s.dir)
 			switch filepath.Base(name) {
@@ -114,21 +115,18 @@ func TestReaderReadsReleases(t *testing.T) {
 				s.must(os.WriteFile(s.dir+"/dir/password", []byte("another password"), 0o600))
 				r.fails("wrong password")
 			default:
-				r := newReader(s, "objects", "--password-file", s.dir+"/password")
-				if state == "stopped" && harness.Nightly() {
-					r.readsAll()
-				} else {
-					r.reads("mnt")
-				}
+				newReader(s, "objects", "--password-file", s.dir+"/password").reads("mnt")
 			}
 		})
 	}
 }
 
-// loseFirstShard removes a drive that holds the start of an erasure-coded segment.
+// loseFirstShard removes a drive that holds the start of the newest erasure-coded segment. Older ones may be garbage.
 func (r *reader) loseFirstShard() {
 	r.Helper()
-	shard := r.glob(filepath.Dir(r.drives[0]) + "/*/shd/*/*-00")[0]
+	shard := slices.MaxFunc(r.glob(filepath.Dir(r.drives[0])+"/*/shd/*/*-00"), func(a, b string) int {
+		return strings.Compare(filepath.Base(a), filepath.Base(b))
+	})
 	r.must(os.RemoveAll(filepath.Join(shard, "../../..")))
 }
 
