@@ -708,13 +708,22 @@ type Event struct {
 	Name    string `json:"name,omitempty"`
 	FromDir uint64 `json:"from_dir,omitempty"`
 	From    string `json:"from,omitempty"`
-	Path    string `json:"path,omitempty"` // if known
 	Door    string `json:"door,omitempty"`
 	Type    string `json:"type,omitempty"`
 	Volume  string `json:"volume,omitempty"`
 	RawName []byte `json:"raw_name,omitempty"`
 	RawFrom []byte `json:"raw_from,omitempty"`
+	// Path and, of a rename, FromPath are sent on request. They are resolved when the event is sent, and are empty if
+	// the inode or its directory is gone by then.
+	Path        string `json:"path,omitempty"`
+	FromPath    string `json:"from_path,omitempty"`
+	RawPath     []byte `json:"raw_path,omitempty"`
+	RawFromPath []byte `json:"raw_from_path,omitempty"`
 }
+
+// FirstEventHeader, in the answer to GET /v1/events, is the Seq at which the feed begins. With it a client can resume
+// before it has seen an event.
+const FirstEventHeader = "Strake-First-Event"
 
 // MountReq mounts a volume at Dir, or unmounts it.
 type MountReq struct {

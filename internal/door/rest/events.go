@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"path"
 	"strconv"
 	"time"
 
@@ -36,6 +37,7 @@ func (d *Door) serveEvents(w http.ResponseWriter, r *http.Request, q eventsQuery
 	if err != nil {
 		return err
 	}
+	w.Header().Set(api.FirstEventHeader, strconv.FormatUint(from, 10))
 	s := &sseWriter{w: w, ctl: http.NewResponseController(w)}
 	type item struct {
 		seq     uint64
@@ -66,7 +68,11 @@ func (d *Door) serveEvents(w http.ResponseWriter, r *http.Request, q eventsQuery
 				if !ok {
 					continue
 				}
-				if err := s.send(d.eventOf(it.seq, &c)); err != nil {
+				e := d.eventOf(it.seq, &c)
+				if q.Paths {
+					d.addPaths(ctx, &e, &c)
+				}
+				if err := s.send(e); err != nil {
 					return awaitFollower(ctx.Done(), done)
 				}
 			}
@@ -129,6 +135,26 @@ func (d *Door) eventOf(seq uint64, c *fsapi.Change) api.Event {
 	return api.Event{
 		Seq: seq, Kind: changeNames[c.Kind], Ino: c.Ino.Serial(), Dir: c.Dir.Serial(), Name: c.Name, RawName: api.RawIfNotUTF8(c.Name),
 		FromDir: c.FromDir.Serial(), From: c.From, RawFrom: api.RawIfNotUTF8(c.From), Door: vfs.DoorDisplayName(c.Door), Type: api.TypeName(c.Type), Volume: d.o.Feed.VolumeName(c.Volume),
+	}
+}
+
+// addPaths sets the paths of an event that can still be resolved.
+func (d *Door) addPaths(ctx context.Context, e *api.Event, c *fsapi.Change) {
+	view, err := d.openView(ctx, e.Volume)
+	if err != nil || e.Volume == "" { // a deleted volume has no name, and is not the default one
+		return
+	}
+	resolve := func(ino fsapi.Ino, name string) (string, []byte) {
+		p, err := vfs.PathOf(ctx, view, ino)
+		if err != nil {
+			return "", nil
+		}
+		p = path.Join(p, name)
+		return p, api.RawIfNotUTF8(p)
+	}
+	e.Path, e.RawPath = resolve(cmp.Or(c.Dir, c.Ino), c.Name)
+	if c.Kind == fsapi.ChangeRename {
+		e.FromPath, e.RawFromPath = resolve(c.FromDir, c.From)
 	}
 }
 

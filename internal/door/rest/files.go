@@ -73,6 +73,7 @@ type (
 	eventsQuery struct {
 		Volume string `json:"volume" doc:"Leaves out the changes of others."`
 		From   string `json:"from" doc:"The id of an event: it and those after it. Last-Event-ID goes before."`
+		Paths  bool   `json:"paths" doc:"Adds path and from_path, as they are when the event is sent."`
 	}
 )
 
