@@ -7,9 +7,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/url"
 	"time"
 
+	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
 )
 
@@ -55,31 +55,31 @@ type bench struct {
 
 func (b *bench) all(size int64, files int) (err error) {
 	defer func() {
-		err = errors.Join(err, b.request("DELETE", b.dir, url.Values{"recursive": {"true"}}, nil))
+		err = errors.Join(err, b.r.c.Remove(b.ctx, b.r.volume, b.dir, true))
 	}()
 	if err := b.r.batch(b.ctx, api.BatchOp{Op: "mkdir", Path: b.dir, Parents: true}); err != nil {
 		return err
 	}
 	mib := float64(size) / (1 << 20)
 	if err := b.time("write a large file", mib, "MiB/s", func() error {
-		return b.request("PUT", b.dir+"/large", nil, io.LimitReader(rand.Reader, size))
+		return b.write(b.dir+"/large", io.LimitReader(rand.Reader, size))
 	}); err != nil {
 		return err
 	}
-	if err := b.time("read it", mib, "MiB/s", func() error { return b.request("GET", b.dir+"/large", nil, nil) }); err != nil {
+	if err := b.time("read it", mib, "MiB/s", func() error { return b.read(b.dir + "/large") }); err != nil {
 		return err
 	}
 	small := make([]byte, 4096)
 	if err := b.time("write small files, each durable", float64(files), "files/s", func() error {
 		return b.each(files, func(name string) error {
 			rand.Read(small)
-			return b.request("PUT", name, nil, bytes.NewReader(small))
+			return b.write(name, bytes.NewReader(small))
 		})
 	}); err != nil {
 		return err
 	}
 	return b.time("read small files", float64(files), "files/s", func() error {
-		return b.each(files, func(name string) error { return b.request("GET", name, nil, nil) })
+		return b.each(files, b.read)
 	})
 }
 
@@ -103,12 +103,17 @@ func (b *bench) time(name string, amount float64, unit string, fn func() error) 
 	return nil
 }
 
-func (b *bench) request(method, path string, q url.Values, body io.Reader) error {
-	resp, err := b.r.do(b.ctx, method, path, q, body)
+func (b *bench) write(path string, body io.Reader) error {
+	_, err := b.r.c.Put(b.ctx, b.r.volume, path, body, client.Upload{})
+	return err
+}
+
+func (b *bench) read(path string) error {
+	content, err := b.r.c.Open(b.ctx, b.r.volume, path)
 	if err != nil {
 		return err
 	}
-	defer resp.Body.Close()
-	_, err = io.Copy(io.Discard, resp.Body)
+	defer content.Close()
+	_, err = io.Copy(io.Discard, content)
 	return err
 }

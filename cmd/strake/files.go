@@ -6,9 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"maps"
-	"net/http"
-	"net/url"
 	"path"
 	"strconv"
 	"strings"
@@ -22,47 +19,14 @@ import (
 
 // remote is how the file commands reach one volume.
 type remote struct {
-	c *client.Client
-	q url.Values
+	c      *client.Client
+	volume string
 }
 
-func (g *globals) remote(volume string) remote {
-	q := url.Values{}
-	if volume != "" {
-		q.Set("volume", volume)
-	}
-	return remote{g.client(), q}
-}
-
-func (r remote) do(ctx context.Context, method, path string, more url.Values, body io.Reader) (*http.Response, error) {
-	return r.send(ctx, method, path, more, nil, body)
-}
-
-func (r remote) send(ctx context.Context, method, path string, more url.Values, header http.Header, body io.Reader) (*http.Response, error) {
-	q := url.Values{}
-	maps.Copy(q, r.q)
-	maps.Copy(q, more)
-	return r.c.Do(ctx, method, client.FilePath("/v1/files", path), q, header, body)
-}
+func (g *globals) remote(volume string) remote { return remote{g.client(), volume} }
 
 func (r remote) meta(ctx context.Context, path string) (api.Meta, error) {
-	return fetch[api.Meta](ctx, r, "/v1/meta", path, nil)
-}
-
-// follow is meta of what a path leads to through symlinks.
-func (r remote) follow(ctx context.Context, p string) (api.Meta, error) {
-	for range 40 {
-		m, err := r.meta(ctx, p)
-		if err != nil || m.Type != "symlink" {
-			return m, err
-		}
-		if target := targetOf(m); path.IsAbs(target) {
-			p = target
-		} else {
-			p = path.Join(path.Dir(path.Join("/", p)), target)
-		}
-	}
-	return api.Meta{}, fsapi.Errorf(fsapi.Loop, "%s leads through too many symlinks", p)
+	return r.c.Meta(ctx, r.volume, path)
 }
 
 // nameOf is the name of an entry, byte for byte.
@@ -71,37 +35,17 @@ func nameOf(m api.Meta) string { return api.TextOrRaw(m.Name, m.RawName) }
 // targetOf is where a symlink leads, byte for byte.
 func targetOf(m api.Meta) string { return api.TextOrRaw(m.Target, m.RawTarget) }
 
-// fetch is a GET about a path whose answer is JSON.
-func fetch[T any](ctx context.Context, r remote, prefix, path string, more url.Values) (v T, err error) {
-	q := url.Values{}
-	maps.Copy(q, r.q)
-	maps.Copy(q, more)
-	body, _, err := r.c.Fetch(ctx, client.FilePath(prefix, path), q, nil)
-	if err == nil {
-		err = json.Unmarshal(body, &v)
-	}
-	return v, err
-}
-
 // list calls fn for every entry of a directory, in order of name.
 func (r remote) list(ctx context.Context, dir string, fn func(api.Meta) error) error {
-	after := ""
-	for {
-		q := url.Values{"after": {after}}
-		page, err := fetch[api.Listing](ctx, r, "/v1/ls", dir, q)
+	for m, err := range r.c.List(ctx, r.volume, dir) {
+		if err == nil {
+			err = fn(*m)
+		}
 		if err != nil {
 			return err
 		}
-		for _, m := range page.Entries {
-			if err := fn(m); err != nil {
-				return err
-			}
-		}
-		if page.Next == "" {
-			return nil
-		}
-		after = page.Next
 	}
+	return nil
 }
 
 type lsCmd struct {
@@ -203,14 +147,8 @@ type rmCmd struct {
 func (c *rmCmd) Run(g *globals) error {
 	r, removed := g.remote(c.Volume), []string{}
 	err := eachArg(g.ctx, c.Paths, func(p string) error {
-		q := url.Values{}
-		if c.Recursive {
-			q.Set("recursive", "true")
-		}
-		resp, err := r.do(g.ctx, "DELETE", p, q, nil)
-		switch {
+		switch err := r.c.Remove(g.ctx, r.volume, p, c.Recursive); {
 		case err == nil:
-			resp.Body.Close()
 			removed = append(removed, p)
 		case path.Join("/", p) == "/":
 			return fsapi.Errorf(fsapi.Invalid, "the root of a volume cannot be removed: name the entries in it (strake ls / lists them)")

@@ -3,8 +3,6 @@ package main
 import (
 	"context"
 	"net/http"
-	"net/url"
-	"strconv"
 	"strings"
 	"unicode/utf8"
 
@@ -49,10 +47,10 @@ func (c *findCmd) Run(g *globals) error {
 }
 
 func (c *findCmd) page(ctx context.Context, r remote, after string) (api.Found, error) {
+	method := http.MethodGet
 	if len(after) >= longToken && utf8.ValidString(c.Name) { // JSON cannot carry other bytes
-		req := api.Find{Volume: c.Volume, Name: c.Name, After: after, Internal: c.Internal}
-		return client.Call[api.Found](ctx, r.c, http.MethodPost, client.FilePath("/v1/find", c.Path), req)
+		method = http.MethodPost
 	}
-	q := url.Values{"name": {c.Name}, "after": {after}, "internal": {strconv.FormatBool(c.Internal)}}
-	return fetch[api.Found](ctx, r, "/v1/find", c.Path, q)
+	req := api.Find{Volume: c.Volume, Name: c.Name, After: after, Internal: c.Internal}
+	return client.Call[api.Found](ctx, r.c, method, client.FilePath("/v1/find", c.Path), req)
 }

@@ -9,7 +9,6 @@ import (
 	"path"
 	"path/filepath"
 	"slices"
-	"strings"
 
 	"github.com/strakefs/strake/internal/client/transfer"
 	"github.com/strakefs/strake/internal/core/api"
@@ -84,7 +83,7 @@ type get struct {
 
 // argument copies what the command line names.
 func (w *get) argument(ctx context.Context, p, to string) error {
-	m, err := w.r.follow(ctx, p)
+	m, err := w.r.c.Stat(ctx, w.r.volume, p)
 	if err != nil {
 		return err
 	}
@@ -108,7 +107,7 @@ func (w *get) apart(ctx context.Context, from, to string) error {
 	if err != nil {
 		return err
 	}
-	src, err := transfer.NewRemote(w.r.c, w.r.q.Get("volume"), from).Above(ctx)
+	src, err := transfer.NewRemote(w.r.c, w.r.volume, from).Above(ctx)
 	if err != nil {
 		return err
 	}
@@ -122,12 +121,12 @@ func (w *get) apart(ctx context.Context, from, to string) error {
 // printFiles writes files to standard output, one after the other.
 func printFiles(g *globals, r remote, from []string) error {
 	return eachArg(g.ctx, from, func(p string) error {
-		resp, err := r.do(g.ctx, "GET", p, nil, nil)
+		content, err := r.c.Open(g.ctx, r.volume, p)
 		if err != nil {
 			return err
 		}
-		_, err = io.Copy(g.out.raw, resp.Body)
-		return errors.Join(err, resp.Body.Close())
+		_, err = io.Copy(g.out.raw, content)
+		return errors.Join(err, content.Close())
 	})
 }
 
@@ -155,9 +154,6 @@ func (w *get) dir(ctx context.Context, p, to string, m api.Meta) error {
 	var names transfer.Names
 	err := w.r.list(ctx, p, func(e api.Meta) error {
 		name := nameOf(e)
-		if name == "" || name == "." || name == ".." || strings.ContainsAny(name, "/\x00") {
-			return fsapi.Errorf(fsapi.Corrupt, "%s: the server lists %q, which is not a valid name", p, name)
-		}
 		if transfer.Unfinished(name) {
 			return nil
 		}
@@ -191,15 +187,15 @@ func (w *get) keepTime(to string, m api.Meta) error {
 
 // file writes a local file whole or not at all.
 func (w *get) file(ctx context.Context, p, to string, m api.Meta) error {
-	resp, err := w.r.do(ctx, "GET", p, nil, nil) //nolint:bodyclose // the linter loses sight of it in counter
+	content, err := w.r.c.Open(ctx, w.r.volume, p)
 	if err != nil {
 		return err
 	}
-	defer resp.Body.Close()
-	if mtime, err := api.ParseTime(resp.Header.Get(api.MtimeHeader)); err == nil { // m may be of an earlier version
-		m.Mtime = mtime
+	defer content.Close()
+	if content.Mtime != nil { // m may be of an earlier version
+		m.Mtime = *content.Mtime
 	}
-	body := &counter{r: resp.Body, tick: func(n int64) { w.bar.show("get "+printable(to), n, resp.ContentLength, size) }}
+	body := &counter{r: content, tick: func(n int64) { w.bar.show("get "+printable(to), n, content.Size, size) }}
 	if fi, err := os.Stat(to); err == nil && !fi.Mode().IsRegular() && !fi.IsDir() {
 		return w.device(to, body)
 	}

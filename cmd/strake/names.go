@@ -7,7 +7,6 @@ import (
 	"path"
 	"strconv"
 	"strings"
-	"unicode/utf8"
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
@@ -16,25 +15,10 @@ import (
 
 // batch does operations in one transaction.
 func (r remote) batch(ctx context.Context, ops ...api.BatchOp) error {
-	return r.c.Batch(ctx, r.q.Get("volume"), ops...)
+	return r.c.Batch(ctx, r.volume, ops...)
 }
 
-// at is an operation on a path, whatever its bytes.
-func at(op, p string) api.BatchOp {
-	if utf8.ValidString(p) {
-		return api.BatchOp{Op: op, Path: p}
-	}
-	return api.BatchOp{Op: op, RawPath: []byte(p)}
-}
-
-// rename is the operation that gives what is at a path another one.
-func rename(from, to string) api.BatchOp {
-	op := at("rename", from)
-	if op.To = to; !utf8.ValidString(to) {
-		op.To, op.RawTo = "", []byte(to)
-	}
-	return op
-}
+func rename(from, to string) api.BatchOp { return api.BatchOp{Op: "rename", Path: from, To: to} }
 
 // sources and their destination, as mv and cp take them.
 type sources struct {
@@ -53,8 +37,7 @@ func (s *sources) each(ctx context.Context, r remote, fn func(from, to string) e
 		return err
 	}
 	if _, err := r.meta(ctx, dest); into && errors.Is(err, fsapi.NotExist) {
-		mkdir := at("mkdir", strings.TrimRight(dest, "/"))
-		mkdir.Parents = true
+		mkdir := api.BatchOp{Op: "mkdir", Path: strings.TrimRight(dest, "/"), Parents: true}
 		if err := r.batch(ctx, mkdir); err != nil {
 			return err
 		}
@@ -121,25 +104,17 @@ func copyWithin(ctx context.Context, r remote, from, to string) error {
 		return err
 	}
 	if err := r.batch(ctx, rename(tmp, to)); err != nil {
-		return errors.Join(err, r.batch(context.WithoutCancel(ctx), at("remove", tmp)))
+		return errors.Join(err, r.batch(context.WithoutCancel(ctx), api.BatchOp{Op: "remove", Path: tmp}))
 	}
 	return nil
 }
 
 func clone(ctx context.Context, r remote, from, to string) error {
-	req := api.Clone{Volume: r.q.Get("volume"), From: from, To: to}
-	if !utf8.ValidString(from) {
-		req.From, req.RawFrom = "", []byte(from)
+	_, err := r.c.Clone(ctx, api.Clone{Volume: r.volume, From: from, To: to}, nil)
+	if reason, ok := errors.AsType[client.CopyError](err); ok {
+		return fsapi.Errorf(fsapi.Other, "copy %s: %s", from, string(reason))
 	}
-	if !utf8.ValidString(to) {
-		req.To, req.RawTo = "", []byte(to)
-	}
-	return client.Follow(ctx, r.c, "POST", "/v1/admin/clone", req, func(e api.CopyEvent) error {
-		if e.Error != "" {
-			return fsapi.Errorf(fsapi.Other, "copy %s: %s", from, e.Error)
-		}
-		return nil
-	})
+	return err
 }
 
 type mkdirCmd struct {
@@ -161,9 +136,7 @@ func (c *mkdirCmd) Run(g *globals) error {
 	}
 	r := g.remote(c.Volume)
 	err := eachArg(g.ctx, c.Paths, func(p string) error {
-		op := at("mkdir", p)
-		op.Mode, op.Parents = mode, c.Parents
-		err := r.batch(g.ctx, op)
+		err := r.batch(g.ctx, api.BatchOp{Op: "mkdir", Path: p, Mode: mode, Parents: c.Parents})
 		if errors.Is(err, fsapi.NotExist) {
 			return fsapi.Errorf(fsapi.NotExist, "%s does not exist: -p creates it too", path.Dir(path.Join("/", p)))
 		}

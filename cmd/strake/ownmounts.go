@@ -95,7 +95,7 @@ func (r remote) nearest(ctx context.Context, p string) transfer.Tree {
 			break
 		}
 	}
-	return transfer.NewRemote(r.c, r.q.Get("volume"), p)
+	return transfer.NewRemote(r.c, r.volume, p)
 }
 
 // sayLeftOut names the mounts that a copy passes over.

@@ -8,15 +8,11 @@ import (
 	"fmt"
 	"io"
 	"math"
-	"net/http"
-	"net/url"
 	"os"
 	"path"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
-	"unicode/utf8"
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/client/transfer"
@@ -77,7 +73,7 @@ func baseOf(p string) string {
 // into reports whether n things go into the path to, and not to its name: it is a
 // directory, or ends in a slash.
 func (r remote) into(ctx context.Context, to string, n int) (bool, error) {
-	m, err := r.follow(ctx, to)
+	m, err := r.c.Stat(ctx, r.volume, to)
 	switch {
 	case err == nil && m.Type == "directory":
 		return true, nil
@@ -145,9 +141,7 @@ func (p *put) entry(ctx context.Context, name, dst string, d os.DirEntry) error 
 	}
 	switch {
 	case d.IsDir():
-		mkdir := at("mkdir", dst)
-		mkdir.Parents = true
-		if err := p.r.batch(ctx, mkdir); err != nil {
+		if err := p.r.batch(ctx, api.BatchOp{Op: "mkdir", Path: dst, Parents: true}); err != nil {
 			return err
 		}
 		if p.times && dst != "/" {
@@ -201,7 +195,7 @@ func (p *put) apart(ctx context.Context, from, to string) (passOver []string, er
 }
 
 func (p *put) setTime(dst string, fi os.FileInfo) api.BatchOp {
-	op := at("setattr", dst)
+	op := api.BatchOp{Op: "setattr", Path: dst}
 	op.SetMtime(fi.ModTime())
 	return op
 }
@@ -212,13 +206,9 @@ func (p *put) symlink(ctx context.Context, name, dst string, fi os.FileInfo) err
 	if err != nil {
 		return err
 	}
-	link := at("symlink", dst)
-	if link.Target = target; !utf8.ValidString(target) {
-		link.Target, link.RawTarget = "", []byte(target)
-	}
-	ops := []api.BatchOp{link}
+	ops := []api.BatchOp{{Op: "symlink", Path: dst, Target: target}}
 	if m, err := p.r.meta(ctx, dst); err == nil && m.Type == "symlink" {
-		ops = append([]api.BatchOp{at("remove", dst)}, ops...)
+		ops = append([]api.BatchOp{{Op: "remove", Path: dst}}, ops...)
 	}
 	if p.times {
 		ops = append(ops, p.setTime(dst, fi))
@@ -228,21 +218,17 @@ func (p *put) symlink(ctx context.Context, name, dst string, fi os.FileInfo) err
 
 // file copies one file in; fi is nil where nothing is known of it.
 func (p *put) file(ctx context.Context, f io.Reader, fi os.FileInfo, to string) error {
-	q, h := url.Values{}, http.Header{}
+	var u client.Upload
 	if fi != nil {
-		q.Set("mode", strconv.FormatUint(uint64(transfer.Perm(fi)), 8))
-		if p.times {
-			h.Set(api.MtimeHeader, api.TimeText(fi.ModTime()))
+		if u.Mode = new(uint32(transfer.Perm(fi))); p.times {
+			u.Mtime = new(fi.ModTime())
 		}
 	}
 	var n *counter
 	send := func(body io.Reader) error {
 		before := p.total.Bytes // an earlier attempt may still read its body
 		n = &counter{r: body, tick: func(n int64) { p.bar.show("put "+printable(to), before+n, 0, size) }}
-		resp, err := p.r.send(ctx, "PUT", to, q, h, n)
-		if err == nil {
-			resp.Body.Close()
-		}
+		_, err := p.r.c.Put(ctx, p.r.volume, to, n, u)
 		return err
 	}
 	var err error
@@ -273,13 +259,13 @@ func (p *put) arrived(ctx context.Context, content io.Reader, fi os.FileInfo, to
 		return false
 	}
 	here, there := sha256.New(), sha256.New()
-	resp, err := p.r.do(ctx, "GET", to, nil, nil)
+	stored, err := p.r.c.Open(ctx, p.r.volume, to)
 	if err != nil {
 		return false
 	}
-	defer resp.Body.Close()
+	defer stored.Close()
 	_, readErr := io.Copy(here, content)
-	_, err = io.Copy(there, resp.Body)
+	_, err = io.Copy(there, stored)
 	return readErr == nil && err == nil && bytes.Equal(here.Sum(nil), there.Sum(nil))
 }
 

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -50,7 +51,7 @@ type snapshotCreateCmd struct {
 }
 
 func (c *snapshotCreateCmd) Run(g *globals) error {
-	s, err := client.Call[api.Snapshot](g.ctx, g.client(), "POST", "/v1/admin/snapshots", api.SnapshotCreate{Volume: c.Volume, Name: c.Name, Until: c.KeepFor.ends()})
+	s, err := g.client().CreateSnapshot(g.ctx, api.SnapshotCreate{Volume: c.Volume, Name: c.Name, Until: c.KeepFor.ends()})
 	if err != nil {
 		return err
 	}
@@ -62,7 +63,11 @@ type snapshotListCmd struct {
 }
 
 func (c *snapshotListCmd) Run(g *globals) error {
-	return report(g, "GET", "/v1/admin/snapshots", api.VolumeReq{Volume: c.Volume}, func(w io.Writer, l api.Snapshots) {
+	l, err := g.client().Snapshots(g.ctx, c.Volume)
+	if err != nil {
+		return err
+	}
+	return g.out.value(l, func(w io.Writer) {
 		var t [][]any
 		for _, s := range l.Snapshots {
 			t = append(t, []any{s.Name, when(s.Created), size(s.PinnedBytes), when(s.Until), snapshotState(s)})
@@ -124,12 +129,10 @@ func (c *snapshotDiffCmd) Run(g *globals) error {
 		return nil
 	})
 	if err == nil && !ended {
-		err = errCutShort
+		err = client.ErrCutShort
 	}
 	return err
 }
-
-var errCutShort = errors.New("the server's answer was cut short")
 
 type snapshotRestoreCmd struct {
 	Name   string `arg:"" help:"Name of the snapshot."`
@@ -142,7 +145,7 @@ type snapshotRestoreCmd struct {
 
 func (c *snapshotRestoreCmd) Run(g *globals) error {
 	req := api.SnapshotRestore{Volume: c.Volume, Name: c.Name, Path: c.Path, To: c.To, RemoveMissing: c.RemoveMissing}
-	return followCopy(g, "/v1/admin/snapshots/restore", req, func(e *api.CopyEvent) string {
+	return followCopy(g, g.client().RestoreSnapshot, req, func(e *api.CopyEvent) string {
 		at := "/" + strings.TrimLeft(c.Path, "/")
 		switch {
 		case at == "/":
@@ -156,15 +159,10 @@ func (c *snapshotRestoreCmd) Run(g *globals) error {
 
 // followCopy shows how a restore or clone comes along, and what it did. undo spells the command that undoes it, for
 // an event that names a snapshot.
-func followCopy(g *globals, path string, req any, undo func(*api.CopyEvent) string) error {
+func followCopy[Req any](g *globals, run func(context.Context, Req, func(api.CopyEvent) error) (api.CopyEvent, error), req Req, undo func(*api.CopyEvent) string) error {
 	bar := newProgress(g)
 	defer bar.clear()
-	var last api.CopyEvent
-	err := client.Follow(g.ctx, g.client(), "POST", path, req, func(e api.CopyEvent) error {
-		if e.Error != "" {
-			return errors.New(e.Error)
-		}
-		last = e
+	last, err := run(g.ctx, req, func(e api.CopyEvent) error {
 		if g.JSON {
 			return json.NewEncoder(g.out.w).Encode(e)
 		}
@@ -172,9 +170,6 @@ func followCopy(g *globals, path string, req any, undo func(*api.CopyEvent) stri
 		return nil
 	})
 	bar.clear()
-	if err == nil && !last.End {
-		err = errCutShort
-	}
 	if err != nil && last.UndoSnapshot != "" {
 		return fmt.Errorf("%w\nto undo what was restored so far: %s", err, undo(&last))
 	}
@@ -200,11 +195,10 @@ type snapshotRemoveCmd struct {
 }
 
 func (c *snapshotRemoveCmd) Run(g *globals) error {
-	e, err := client.Call[api.Empty](g.ctx, g.client(), "POST", "/v1/admin/snapshots/delete", api.SnapshotReq{Volume: c.Volume, Name: c.Name})
-	if err != nil {
+	if err := g.client().RemoveSnapshot(g.ctx, c.Volume, c.Name); err != nil {
 		return err
 	}
-	return g.out.done(e, "deleted snapshot %s", c.Name)
+	return g.out.done(api.Empty{}, "deleted snapshot %s", c.Name)
 }
 
 type snapshotScheduleCmd struct {
@@ -299,7 +293,7 @@ type cloneCmd struct {
 }
 
 func (c *cloneCmd) Run(g *globals) error {
-	return followCopy(g, "/v1/admin/clone", api.Clone{Volume: c.Volume, From: c.From, To: c.To}, nil)
+	return followCopy(g, g.client().Clone, api.Clone{Volume: c.Volume, From: c.From, To: c.To}, nil)
 }
 
 // listed is a path in a list that programs read, too: in a pipe, a name in another encoding than

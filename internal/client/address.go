@@ -56,6 +56,8 @@ func stay(req *http.Request, via []*http.Request) error {
 	switch {
 	case !same && !upgrade:
 		return fsapi.Errorf(fsapi.Unauthorized, "%s://%s redirects to %s://%s: name that one with --server if you trust it", from.Scheme, from.Host, to.Scheme, to.Host)
+	case req.Method != via[0].Method: // net/http has made it a GET, whose success would pass for that of the change
+		return fsapi.Errorf(fsapi.Invalid, "%s://%s redirects a change to %s://%s: use that address", from.Scheme, from.Host, to.Scheme, to.Host)
 	case len(via) > 10:
 		return fsapi.Errorf(fsapi.Loop, "%s://%s redirects in a loop", from.Scheme, from.Host)
 	}

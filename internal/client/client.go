@@ -7,6 +7,7 @@ package client
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -51,13 +52,16 @@ type Client struct {
 // socketHost is the host of requests that go to a socket in a data directory.
 const socketHost = "strake"
 
-// overTCP is http.DefaultTransport with more idle connections. With its two, a copy of many files would connect anew
-// for most requests, and run out of ports.
-var overTCP = func() *http.Transport {
-	t := http.DefaultTransport.(*http.Transport).Clone()
-	t.MaxIdleConnsPerHost = idleConns
-	return t
-}()
+// overTCP is like http.DefaultTransport, which a program that imports this package may have replaced, but keeps more
+// idle connections. With two, a copy of many files would connect anew for most requests, and run out of ports.
+var overTCP = &http.Transport{
+	Proxy: http.ProxyFromEnvironment, DialContext: (&net.Dialer{Timeout: 30 * time.Second, KeepAlive: 30 * time.Second}).DialContext,
+	ForceAttemptHTTP2: true, MaxIdleConnsPerHost: idleConns, IdleConnTimeout: 90 * time.Second,
+	TLSHandshakeTimeout: 10 * time.Second, ExpectContinueTimeout: continueTimeout,
+}
+
+// continueTimeout is how long a request with Upload.Expect waits before it sends its body anyway.
+const continueTimeout = time.Second
 
 // Socket is where the server of a data directory listens.
 func Socket(dataDir string) string { return filepath.Join(dataDir, "run", "strake.sock") }
@@ -78,7 +82,7 @@ func Dial(address, token, dataDir string) *Client {
 	dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
 		return (&net.Dialer{Timeout: 5 * time.Second}).DialContext(ctx, "unix", sock)
 	}
-	return &Client{http: &http.Client{Transport: &http.Transport{DialContext: dial, MaxIdleConnsPerHost: idleConns}}, base: "http://" + socketHost, where: sock, dataDir: dataDir}
+	return &Client{http: &http.Client{Transport: &http.Transport{DialContext: dial, MaxIdleConnsPerHost: idleConns, ExpectContinueTimeout: continueTimeout}}, base: "http://" + socketHost, where: sock, dataDir: dataDir}
 }
 
 // cleanToken is a token as it was copied from somewhere, without what came along.
@@ -92,6 +96,9 @@ func cleanToken(s string) string {
 
 // Refused is a client whose every call ends with err.
 func Refused(err error) *Client { return &Client{err: err} }
+
+// Err returns the error with which every call fails, such as that of a bad address, or nil.
+func (c *Client) Err() error { return c.err }
 
 // Trust lets the client trust the authorities in a PEM file besides the system's,
 // of a server that speaks TLS. An error is that of all calls from then on.
@@ -121,7 +128,7 @@ func (c *Client) TrustPEM(pem []byte, name string) {
 		c.err = fsapi.Errorf(fsapi.Invalid, "%s holds no certificate in PEM", name)
 	}
 	c.http.Transport = &http.Transport{
-		Proxy: http.ProxyFromEnvironment, ForceAttemptHTTP2: true, MaxIdleConnsPerHost: idleConns,
+		Proxy: http.ProxyFromEnvironment, ForceAttemptHTTP2: true, MaxIdleConnsPerHost: idleConns, ExpectContinueTimeout: continueTimeout,
 		TLSClientConfig: &tls.Config{RootCAs: roots, MinVersion: tls.VersionTLS12},
 	}
 }
@@ -167,6 +174,20 @@ func (c *Client) do(ctx context.Context, method, path string, q url.Values, head
 
 // ErrNoServer is in the errors of requests that reached nobody. Each further one would have it.
 var ErrNoServer = errors.New("no server answers")
+
+var errBehindProxy = errors.New("if that is a proxy, check that the server behind it is running")
+
+// Unavailable reports whether a request, or the reading of its answer, has failed because the server cannot be reached,
+// has stopped or has no leader.
+func Unavailable(err error) bool {
+	if err == nil {
+		return false
+	}
+	_, network := errors.AsType[*net.OpError](err)
+	timeout, ok := errors.AsType[net.Error](err)
+	return network || ok && timeout.Timeout() || interrupted(err) || isCut(err) ||
+		errors.Is(err, ErrNoServer) || errors.Is(err, ErrUnknownOutcome) || errors.Is(err, errBehindProxy) || errors.Is(err, ErrCutShort)
+}
 
 func (c *Client) unreachable(err error) error {
 	if errors.Is(err, context.Canceled) {
@@ -227,7 +248,7 @@ func (c *Client) responseError(resp *http.Response) error {
 		return fsapi.Errorf(fsapi.Invalid, "%s speaks HTTPS only: write --server https://HOST:PORT", c.where)
 	}
 	if resp.StatusCode >= 500 {
-		return fsapi.Errorf(fsapi.Other, "%s answered %s: if that is a proxy, check that the server behind it is running", c.where, resp.Status)
+		return fsapi.Errorf(fsapi.Other, "%s answered %s: %w", c.where, resp.Status, errBehindProxy)
 	}
 	return c.otherServer(resp.Header, resp.Status)
 }
@@ -350,6 +371,10 @@ func (c *Client) Ping(ctx context.Context) {
 // the server speaks HTTPS or is on this machine, nothing is sent and every call fails with fsapi.Invalid.
 func (c *Client) SignIn(user, secret string) {
 	c.user = url.UserPassword(user, secret)
+	for _, n := range c.nodes { // a request may go to any of them
+		n.SignIn(user, secret)
+		c.err = cmp.Or(c.err, n.err)
+	}
 	u, err := url.Parse(c.base)
 	if err != nil || c.err != nil { // every call reports it
 		return

@@ -49,7 +49,7 @@ func dialSeveral(list, token string) *Client {
 		return Dial(" ", "", "") // which says what an address is
 	}
 	// A connection that is kept may be one to a node that has died.
-	t := &http.Transport{DialContext: s.dial, DialTLSContext: s.dial, DisableKeepAlives: true}
+	t := &http.Transport{DialContext: s.dial, DialTLSContext: s.dial, DisableKeepAlives: true, ExpectContinueTimeout: continueTimeout}
 	return &Client{http: &http.Client{CheckRedirect: stay, Transport: t}, base: s[0].base, token: cleanToken(token), where: strings.Join(names, " or "), nodes: s}
 }
 

@@ -8,7 +8,6 @@ import (
 	"maps"
 	"net/http"
 	"net/url"
-	"strings"
 	"sync/atomic"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -70,13 +69,13 @@ func (d *download) resume(cut error) error {
 	d.asked = d.off
 	resp, err := d.rest(d.off, d.last)
 	switch {
-	case errors.Is(err, fsapi.Precondition):
+	case errors.Is(err, fsapi.Precondition), errors.Is(err, fsapi.NotExist):
 		return fsapi.Errorf(fsapi.Conflict, "the download was cut, and the file has changed: try again, or read it from a snapshot")
 	case errors.Is(err, fsapi.IO), errors.Is(err, fsapi.Corrupt), errors.Is(err, fsapi.TimedOut), errors.Is(err, fsapi.Archived):
 		return err
 	case err != nil:
 		return cut
-	case !strings.HasPrefix(resp.Header.Get("Content-Range"), fmt.Sprintf("bytes %d-%d/", d.off, d.last)): // a proxy may ignore Range
+	case !hasRange(resp, d.off, d.last):
 		_ = resp.Body.Close()
 		return cut
 	}

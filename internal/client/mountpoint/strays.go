@@ -15,7 +15,6 @@ import (
 	"os"
 	"path"
 	"path/filepath"
-	"strconv"
 	"strings"
 	"syscall"
 	"time"
@@ -196,17 +195,17 @@ func (r *sending) upload(ctx context.Context, local string, fi fs.FileInfo, to s
 	if writable {
 		perm |= 0o200
 	}
-	// Without Expect, a server that refuses a large file cuts the connection, and its reason is lost.
-	h := http.Header{"If-None-Match": {"*"}, "Expect": {"100-continue"}}
-	h.Set(api.MtimeHeader, api.TimeText(fi.ModTime()))
-	return r.put(ctx, client.FilePath("/v1/files", to), url.Values{"mode": {strconv.FormatUint(uint64(perm), 8)}}, h, io.NopCloser(f))
+	u := client.Upload{Mode: new(uint32(perm)), Mtime: new(fi.ModTime()), IfAbsent: true, Expect: true}
+	_, err = r.Client.Put(ctx, r.Volume, to, io.NopCloser(f), u)
+	return err
 }
 
-func (r *sending) put(ctx context.Context, route string, q url.Values, h http.Header, body io.Reader) error {
+func (r *sending) setXattr(ctx context.Context, to, name string, value []byte) error {
+	q := url.Values{"name": {name}}
 	if r.Volume != "" {
 		q.Set("volume", r.Volume)
 	}
-	resp, err := r.Client.Do(ctx, http.MethodPut, route, q, h, body)
+	resp, err := r.Client.Do(ctx, http.MethodPut, client.FilePath("/v1/xattr", to), q, nil, bytes.NewReader(value))
 	if err != nil {
 		return err
 	}
@@ -226,7 +225,7 @@ func userXattrs(ctx context.Context, local string) (map[string][]byte, error) {
 // setXattrs gives a writable file on the server extended attributes, and then its mode.
 func (r *sending) setXattrs(ctx context.Context, to string, xattrs map[string][]byte, perm fs.FileMode) error {
 	for name, value := range xattrs {
-		if err := r.put(ctx, client.FilePath("/v1/xattr", to), url.Values{"name": {name}}, nil, bytes.NewReader(value)); err != nil {
+		if err := r.setXattr(ctx, to, name, value); err != nil {
 			return err
 		}
 	}
@@ -241,7 +240,7 @@ func (r *sending) symlink(ctx context.Context, local, to string) error {
 	if err != nil {
 		return err
 	}
-	return r.Client.Batch(ctx, r.Volume, api.BatchOp{Op: "mkdir", Path: path.Dir(to), Parents: true}, api.BatchOp{Op: "symlink", Path: to, RawTarget: []byte(target)})
+	return r.Client.Batch(ctx, r.Volume, api.BatchOp{Op: "mkdir", Path: path.Dir(to), Parents: true}, api.BatchOp{Op: "symlink", Path: to, Target: target})
 }
 
 // recent reports whether a file was written so lately that its program may not be done with it.

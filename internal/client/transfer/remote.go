@@ -2,7 +2,6 @@ package transfer
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"io"
 	"iter"
@@ -39,45 +38,31 @@ func (r *Remote) String() string { return "strake:" + r.volume + r.root }
 
 func (r *Remote) at(p string) string { return path.Join(r.root, p) }
 
-// query adds the volume to the parameters of a request.
-func (r *Remote) query(q url.Values) url.Values {
-	if q == nil {
-		q = url.Values{}
-	}
-	if r.volume != "" {
-		q.Set("volume", r.volume)
-	}
-	return q
+// about adds the path to an error.
+func (r *Remote) about(p string, err error) error { return fsapi.Wrap(fsapi.KindOf(err), err, r.at(p)) }
+
+func (r *Remote) meta(ctx context.Context, p string) (api.Meta, error) {
+	m, err := r.c.Meta(ctx, r.volume, r.at(p))
+	return m, r.about(p, err)
 }
 
-// do sends a request about a path.
-func (r *Remote) do(ctx context.Context, method, prefix, p string, q url.Values, h http.Header, body io.Reader) (*http.Response, error) {
-	resp, err := r.c.Do(ctx, method, client.FilePath(prefix, r.at(p)), r.query(q), h, body)
-	if err != nil {
-		return nil, fsapi.Wrap(fsapi.KindOf(err), err, r.at(p))
-	}
-	return resp, nil
-}
-
-func (r *Remote) fetch(ctx context.Context, prefix, p string, q url.Values, h http.Header) ([]byte, http.Header, error) {
-	body, answer, err := r.c.Fetch(ctx, client.FilePath(prefix, r.at(p)), r.query(q), h)
-	return body, answer, fsapi.Wrap(fsapi.KindOf(err), err, r.at(p))
-}
-
-func get[T any](ctx context.Context, r *Remote, prefix, p string, q url.Values) (v T, err error) {
-	body, _, err := r.fetch(ctx, prefix, p, q, nil)
-	if err != nil {
-		return v, err
-	}
-	err = json.Unmarshal(body, &v)
-	return v, fsapi.Wrap(fsapi.IO, err, "read the server's answer")
+// ranges returns a page of the data ranges of a file, from an offset on.
+func (r *Remote) ranges(ctx context.Context, p string, from int64) (api.Ranges, error) {
+	page, err := client.Call[api.Ranges](ctx, r.c, http.MethodGet, client.FilePath("/v1/ranges", r.at(p)), struct {
+		Volume string `json:"volume"`
+		From   int64  `json:"from"`
+	}{r.volume, from})
+	return page, r.about(p, err)
 }
 
 // send is a request whose answer does not matter.
 func (r *Remote) send(ctx context.Context, method, prefix, p string, q url.Values, body io.Reader) error {
-	resp, err := r.do(ctx, method, prefix, p, q, nil, body)
+	if r.volume != "" {
+		q.Set("volume", r.volume)
+	}
+	resp, err := r.c.Do(ctx, method, client.FilePath(prefix, r.at(p)), q, nil, body)
 	if err != nil {
-		return err
+		return r.about(p, err)
 	}
 	_, err = io.Copy(io.Discard, resp.Body)
 	return errors.Join(err, resp.Body.Close())
@@ -87,9 +72,9 @@ func (r *Remote) send(ctx context.Context, method, prefix, p string, q url.Value
 func (r *Remote) List(ctx context.Context, dir string) iter.Seq2[*Entry, error] {
 	return func(yield func(*Entry, error) bool) {
 		for after, last := "", ""; ; {
-			page, err := r.page(ctx, dir, after)
+			page, err := r.c.ListPage(ctx, r.volume, r.at(dir), client.Page{After: after, Packed: true})
 			var list []*Entry
-			if err == nil {
+			if err = r.about(dir, err); err == nil {
 				list, err = r.entriesOf(dir, &page, last)
 			}
 			if err != nil {
@@ -108,27 +93,11 @@ func (r *Remote) List(ctx context.Context, dir string) iter.Seq2[*Entry, error] 
 	}
 }
 
-func (r *Remote) page(ctx context.Context, dir, after string) (page api.Listing, err error) {
-	body, answer, err := r.fetch(ctx, "/v1/ls", dir, url.Values{"after": {after}, "xattrs": {"true"}}, http.Header{"Accept": {api.PackedListing}})
-	if err != nil {
-		return page, err
-	}
-	if answer.Get("Content-Type") == api.PackedListing {
-		page, err = api.UnpackListing(body)
-	} else { // before 0.14.0
-		err = json.Unmarshal(body, &page)
-	}
-	return page, fsapi.Wrap(fsapi.IO, err, "read the server's answer")
-}
-
 // entriesOf checks and sorts a page of a listing, whose paths must all follow last.
 func (r *Remote) entriesOf(dir string, page *api.Listing, last string) ([]*Entry, error) {
 	list := make([]*Entry, len(page.Entries))
 	for i := range page.Entries {
 		name := api.TextOrRaw(page.Entries[i].Name, page.Entries[i].RawName)
-		if name == "" || name == "." || name == ".." || strings.ContainsAny(name, "/\x00") {
-			return nil, fsapi.Errorf(fsapi.Corrupt, "%s: the server lists %q, which is not a valid name", r.at(dir), name)
-		}
 		if list[i] = r.entryOf(join(dir, name), &page.Entries[i]); list[i].Path <= last {
 			return nil, fsapi.Errorf(fsapi.Corrupt, "%s: the server lists %q out of order", r.at(dir), name)
 		}
@@ -139,7 +108,7 @@ func (r *Remote) entriesOf(dir string, page *api.Listing, last string) ([]*Entry
 
 // Stat implements Tree.
 func (r *Remote) Stat(ctx context.Context, p string) (*Entry, error) {
-	m, err := get[api.Meta](ctx, r, "/v1/meta", p, nil)
+	m, err := r.meta(ctx, p)
 	return r.entryOf(p, &m), err
 }
 
@@ -170,7 +139,7 @@ func (r *Remote) Capabilities(ctx context.Context) Capabilities {
 // Above implements Tree.
 func (r *Remote) Above(ctx context.Context) (list []Place, err error) {
 	for at := r.root; ; at = path.Dir(at) {
-		m, err := get[api.Meta](ctx, NewRemote(r.c, r.volume, at), "/v1/meta", "", nil)
+		m, err := NewRemote(r.c, r.volume, at).meta(ctx, "")
 		if err != nil {
 			return nil, err
 		}

@@ -3,11 +3,7 @@ package transfer
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io"
-	"net/http"
-	"net/url"
-	"strconv"
 	"sync/atomic"
 	"time"
 
@@ -35,22 +31,22 @@ const minSparse = 64 << 10
 func (r *Remote) Open(ctx context.Context, p string, size int64) (_ Reader, err error) {
 	var page api.Ranges
 	if size > minSparse {
-		if page, err = get[api.Ranges](ctx, r, "/v1/ranges", p, nil); err != nil {
+		if page, err = r.ranges(ctx, p, 0); err != nil {
 			return nil, err
 		}
 	}
 	if (page.Size == 0 || len(page.Ranges) == 1 && page.Ranges[0].Len == page.Size) && !r.older.Load() {
-		resp, err := r.do(ctx, "GET", "/v1/files", p, nil, http.Header{"Accept-Encoding": {"identity"}}, nil)
+		content, err := r.c.Open(ctx, r.volume, r.at(p))
 		if err != nil {
-			return nil, err
+			return nil, r.about(p, err)
 		}
-		if mtime, err := api.ParseTime(resp.Header.Get(api.MtimeHeader)); err == nil && resp.ContentLength >= 0 {
-			return &remoteReader{r: r, p: p, size: resp.ContentLength, mtime: mtime, etag: resp.Header.Get("ETag"), body: resp.Body}, nil
+		if content.Mtime != nil && content.Size >= 0 {
+			return &remoteReader{r: r, p: p, size: content.Size, mtime: *content.Mtime, etag: content.ETag, body: content}, nil
 		}
 		r.older.Store(true)
-		resp.Body.Close()
+		_ = content.Close()
 	}
-	m, err := get[api.Meta](ctx, r, "/v1/meta", p, nil)
+	m, err := r.meta(ctx, p)
 	if err != nil {
 		return nil, err
 	}
@@ -74,7 +70,7 @@ func (f *remoteReader) Ranges(ctx context.Context, fn func(off, n int64) error) 
 		return fn(0, f.size)
 	}
 	for from := int64(0); ; {
-		page, err := get[api.Ranges](ctx, f.r, "/v1/ranges", f.p, url.Values{"from": {strconv.FormatInt(from, 10)}})
+		page, err := f.r.ranges(ctx, f.p, from)
 		if err != nil {
 			return err
 		}
@@ -95,21 +91,17 @@ func (f *remoteReader) Section(ctx context.Context, off, n int64) (io.ReadCloser
 	if f.body != nil && off == f.off.Load() {
 		return io.NopCloser(io.TeeReader(io.LimitReader(f.body, n), &ticking{io.Discard, func(n int64) { f.off.Add(n) }})), nil
 	}
-	h := http.Header{"Range": {fmt.Sprintf("bytes=%d-%d", off, off+n-1)}, "If-Match": {f.etag}}
-	resp, err := f.r.do(ctx, "GET", "/v1/files", f.p, nil, h, nil)
+	body, err := f.r.c.OpenRange(ctx, f.r.volume, f.r.at(f.p), f.etag, off, n)
 	if errors.Is(err, fsapi.Precondition) {
-		err = errChanged
+		return nil, errChanged
 	}
-	if err != nil {
-		return nil, err
-	}
-	return resp.Body, nil
+	return body, f.r.about(f.p, err)
 }
 
 func (f *remoteReader) Changed(ctx context.Context) (bool, error) {
 	if f.body != nil && f.off.Load() == f.size {
 		return false, nil
 	}
-	m, err := get[api.Meta](ctx, f.r, "/v1/meta", f.p, nil)
+	m, err := f.r.meta(ctx, f.p)
 	return m.ETag != f.etag, err
 }

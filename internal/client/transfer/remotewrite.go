@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strconv"
 	"sync/atomic"
-	"unicode/utf8"
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
@@ -131,20 +130,8 @@ func (r *Remote) taken(ctx context.Context, parts []prefix) (taken bool) {
 	return taken
 }
 
-// text puts a name where JSON can carry it.
-func text(s string) (plain string, raw []byte) {
-	if utf8.ValidString(s) {
-		return s, nil
-	}
-	return "", []byte(s)
-}
-
 // op is a batch's operation on a path.
-func (r *Remote) op(kind, p string) api.BatchOp {
-	b := api.BatchOp{Op: kind}
-	b.Path, b.RawPath = text(r.at(p))
-	return b
-}
+func (r *Remote) op(kind, p string) api.BatchOp { return api.BatchOp{Op: kind, Path: r.at(p)} }
 
 var opNames = map[Op]string{OpRemove: "remove", OpLink: "link", OpRename: "rename"}
 
@@ -159,7 +146,7 @@ func (r *Remote) appendOps(ops []api.BatchOp, steps []Step) []api.BatchOp {
 		case OpRemove, OpLink, OpRename:
 			b := r.op(opNames[s.Op], s.Path)
 			if s.Op != OpRemove {
-				b.To, b.RawTo = text(r.at(s.Name))
+				b.To = r.at(s.Name)
 			}
 			ops = append(ops, b)
 			continue
@@ -190,8 +177,7 @@ func (r *Remote) createOp(s *Step) api.BatchOp {
 	case fsapi.TypeRegular:
 		b.Op, b.Data = "put", s.Data
 	case fsapi.TypeSymlink:
-		b.Op, b.Mode = "symlink", nil
-		b.Target, b.RawTarget = text(e.Target)
+		b.Op, b.Mode, b.Target = "symlink", nil, e.Target
 	default:
 		b.Type, b.Rdev = api.TypeName(e.Type), e.Rdev
 	}

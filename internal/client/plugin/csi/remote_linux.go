@@ -4,14 +4,12 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"net/http"
 	"strings"
 	"syscall"
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/client/fusemount"
 	"github.com/strakefs/strake/internal/client/kernelmount"
-	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -79,7 +77,7 @@ func (m *remote) find(ctx context.Context, volumeID, path string) (volume, dir s
 	if top == "" {
 		return "", "/", nil
 	}
-	_, err = client.Call[api.Meta](ctx, m.c, http.MethodGet, client.FilePath("/v1/meta", top), nil)
+	_, err = m.c.Meta(ctx, "", top)
 	if errors.Is(err, fsapi.NotExist) || errors.Is(err, fsapi.Access) { // the token may be for the other volume alone
 		return top, "/" + rest, nil
 	}

@@ -46,12 +46,7 @@ func (s server) read(ctx context.Context, volume, path string, to any) error {
 // names is a page of a directory, from what the page before gave as next. A directory that
 // is missing is empty.
 func (s server) names(ctx context.Context, volume, dir, after string, limit int) (names []string, next string, err error) {
-	type query struct {
-		Volume string `json:"volume"`
-		After  string `json:"after"`
-		Limit  int    `json:"limit"`
-	}
-	l, err := client.Call[api.Listing](ctx, s.c, http.MethodGet, client.FilePath("/v1/ls", dir), query{volume, after, limit})
+	l, err := s.c.ListPage(ctx, volume, dir, client.Page{After: after, Limit: limit})
 	for i := range l.Entries {
 		names = append(names, l.Entries[i].Name)
 	}
@@ -66,7 +61,7 @@ func (s server) destroy(ctx context.Context, volume, path string, within ...stri
 			return err
 		}
 	}
-	return absent(s.c.RemoveAll(ctx, volume, path))
+	return absent(s.c.Remove(ctx, volume, path, true))
 }
 
 // setQuota bounds the bytes of a directory; 0: it does not.
@@ -81,7 +76,7 @@ func (s server) setQuota(ctx context.Context, volume, path string, size int64) e
 
 // take takes a snapshot of a Strake volume, or finds the one that was taken before.
 func (s server) take(ctx context.Context, volume, name string) (api.Snapshot, error) {
-	snap, err := client.Call[api.Snapshot](ctx, s.c, http.MethodPost, "/v1/admin/snapshots", api.SnapshotCreate{Volume: volume, Name: name})
+	snap, err := s.c.CreateSnapshot(ctx, api.SnapshotCreate{Volume: volume, Name: name})
 	if errors.Is(err, fsapi.Exist) {
 		return client.Call[api.Snapshot](ctx, s.c, http.MethodGet, "/v1/admin/snapshots/show", api.SnapshotReq{Volume: volume, Name: name})
 	}
@@ -89,8 +84,7 @@ func (s server) take(ctx context.Context, volume, name string) (api.Snapshot, er
 }
 
 func (s server) giveUp(ctx context.Context, volume, snapshot string) error {
-	_, err := client.Call[api.Empty](ctx, s.c, http.MethodPost, "/v1/admin/snapshots/delete", api.SnapshotReq{Volume: volume, Name: snapshot})
-	return absent(err)
+	return absent(s.c.RemoveSnapshot(ctx, volume, snapshot))
 }
 
 // copy makes `to` what `from` was in a snapshot, and gives that up. It goes on where it was
@@ -99,16 +93,10 @@ func (s server) copy(ctx context.Context, volume, snapshot, from, to string) err
 	_, err := s.c.Meta(ctx, volume, to)
 	if errors.Is(err, fsapi.NotExist) {
 		req := api.Clone{Volume: volume, From: "/.strake/snapshots/" + snapshot + from, To: to}
-		var last api.CopyEvent
-		err = client.Follow(ctx, s.c, http.MethodPost, "/v1/admin/clone", req, func(e api.CopyEvent) error {
-			last = e
-			return nil
-		})
-		switch {
-		case err != nil:
-		case last.Error != "":
-			err = fsapi.Errorf(fsapi.Other, "copy %s of volume %s: %s", from, volume, last.Error)
-		case !last.End:
+		_, err = s.c.Clone(ctx, req, nil)
+		if reason, ok := errors.AsType[client.CopyError](err); ok {
+			err = fsapi.Errorf(fsapi.Other, "copy %s of volume %s: %s", from, volume, string(reason))
+		} else if errors.Is(err, client.ErrCutShort) {
 			err = fsapi.Errorf(fsapi.IO, "the server became unreachable while it copied %s of volume %s", from, volume)
 		}
 	}

@@ -56,7 +56,7 @@ func (c *controller) sweepVolume(ctx context.Context, volume string, before time
 			err = errors.Join(err, c.drop(ctx, "volume ", id{volume, name}, c.volumes.clean))
 		}
 	}
-	snaps, serr := client.Call[api.Snapshots](ctx, c.volumes.c, http.MethodGet, "/v1/admin/snapshots", api.VolumeReq{Volume: volume})
+	snaps, serr := c.volumes.c.Snapshots(ctx, volume)
 	err = errors.Join(err, serr)
 	for i := range snaps.Snapshots {
 		s := &snaps.Snapshots[i]

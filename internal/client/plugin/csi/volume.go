@@ -200,7 +200,7 @@ func (s *volumes) delete(ctx context.Context, i id) error {
 	if good {
 		return s.destroy(ctx, i.volume, i.home(), i.files())
 	}
-	return absent(s.c.RemoveAll(ctx, i.volume, i.home()))
+	return absent(s.c.Remove(ctx, i.volume, i.home(), true))
 }
 
 // grow makes a volume larger, if it is not.

@@ -82,25 +82,16 @@ func (c *catalog) all(ctx context.Context) (list []place, err error) {
 	}
 	seen := map[string]bool{}
 	for _, v := range volumes {
-		for after := ""; ; {
-			page, err := client.Call[api.Listing](ctx, c.c, http.MethodGet, client.FilePath("/v1/ls", c.dir), struct {
-				Volume string `json:"volume"`
-				After  string `json:"after"`
-			}{v, after})
+		for m, err := range c.c.List(ctx, v, c.dir) {
 			if errors.Is(err, fsapi.NotExist) {
 				break
 			}
 			if err != nil {
 				return nil, err
 			}
-			for i := range page.Entries {
-				if p, ok := c.place(v, &page.Entries[i]); ok && !seen[p.name] {
-					seen[p.name] = true
-					list = append(list, p)
-				}
-			}
-			if after = page.Next; after == "" {
-				break
+			if p, ok := c.place(v, m); ok && !seen[p.name] {
+				seen[p.name] = true
+				list = append(list, p)
 			}
 		}
 	}
@@ -136,7 +127,7 @@ func (c *catalog) find(ctx context.Context, name string) (place, error) {
 
 // remove takes a path away, to the trash, with all that is in it, however long that takes.
 func (c *catalog) remove(ctx context.Context, volume, p string) error {
-	return c.c.RemoveAll(context.WithoutCancel(ctx), volume, p)
+	return c.c.Remove(context.WithoutCancel(ctx), volume, p, true)
 }
 
 // create makes a Docker volume. One that is there, where it is asked for, gets the policy,

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"hash/fnv"
 	"io"
-	"net/http"
 	"net/url"
 	"os"
 	"path"
@@ -146,10 +145,7 @@ func (c *catalog) tell(ctx context.Context, volumes []string) (now time.Time, er
 // elsewhere are the other machines that use a volume. now is what tell gave.
 func (c *catalog) elsewhere(ctx context.Context, volume string, now time.Time) (names []string, err error) {
 	dir := path.Join(c.dir, machinesDir)
-	list, err := client.Call[api.Listing](ctx, c.c, http.MethodGet, client.FilePath("/v1/ls", dir), struct {
-		Volume string `json:"volume"`
-		Limit  int    `json:"limit"`
-	}{c.home, 10_000})
+	list, err := c.c.ListPage(ctx, c.home, dir, client.Page{Limit: 10_000})
 	if err != nil {
 		return nil, err
 	}
@@ -176,12 +172,12 @@ func (c *catalog) elsewhere(ctx context.Context, volume string, now time.Time) (
 }
 
 func (c *catalog) machine(ctx context.Context, p string) (f machineFile, err error) {
-	resp, err := c.c.Do(ctx, http.MethodGet, client.FilePath("/v1/files", p), url.Values{"volume": {c.home}}, nil, nil)
+	content, err := c.c.Open(ctx, c.home, p)
 	if err != nil {
 		return f, err
 	}
-	defer resp.Body.Close()
-	b, err := io.ReadAll(io.LimitReader(resp.Body, 1<<20))
+	defer content.Close()
+	b, err := io.ReadAll(io.LimitReader(content, 1<<20))
 	if err != nil {
 		return f, err
 	}

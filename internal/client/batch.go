@@ -1,0 +1,34 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"unicode/utf8"
+
+	"github.com/strakefs/strake/internal/core/api"
+)
+
+// Batch does all operations or none. Their paths and targets may hold any bytes. In all methods, the volume "" is the
+// default one.
+func (c *Client) Batch(ctx context.Context, volume string, ops ...api.BatchOp) error {
+	req := api.Batch{Volume: volume, Ops: make([]api.BatchOp, len(ops))}
+	for i, op := range ops {
+		moveToRaw(&op.Path, &op.RawPath)
+		moveToRaw(&op.To, &op.RawTo)
+		moveToRaw(&op.Target, &op.RawTarget)
+		req.Ops[i] = op
+	}
+	_, err := Call[api.BatchResult](ctx, c, http.MethodPost, "/v1/batch", req)
+	if errors.Is(err, errAnswerLost) {
+		return nil
+	}
+	return err
+}
+
+// moveToRaw moves a name that JSON would change into its field for bytes.
+func moveToRaw(text *string, raw *[]byte) {
+	if !utf8.ValidString(*text) {
+		*text, *raw = "", []byte(*text)
+	}
+}

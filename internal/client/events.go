@@ -1,0 +1,114 @@
+package client
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"iter"
+	"net/http"
+	"strconv"
+
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/fsapi"
+)
+
+// ErrEventsLost is the error for a position that is not in the server's feed.
+var ErrEventsLost = errors.New("the server no longer has these events")
+
+// NextEvent returns the position in the feed at which the changes from now on begin.
+func (c *Client) NextEvent(ctx context.Context, volume string) (uint64, error) {
+	volume, err := c.feedVolume(ctx, volume)
+	if err != nil {
+		return 0, err
+	}
+	resp, first, err := c.openFeed(ctx, volume, 0)
+	if err != nil {
+		return 0, err
+	}
+	return first, resp.Body.Close()
+}
+
+// Events yields the changes of a volume with their paths, from a position on; 0 is the present. It connects again when
+// the connection is cut, and then repeats the events of the last transaction. The last value is an error.
+func (c *Client) Events(ctx context.Context, volume string, from uint64) iter.Seq2[*api.Event, error] {
+	return func(yield func(*api.Event, error) bool) {
+		if err := c.followFeed(ctx, volume, from, func(e *api.Event) bool { return yield(e, nil) }); err != nil {
+			yield(nil, err)
+		}
+	}
+}
+
+// followFeed returns nil only if fn has returned false.
+func (c *Client) followFeed(ctx context.Context, volume string, from uint64, fn func(*api.Event) bool) error {
+	volume, err := c.feedVolume(ctx, volume)
+	if err != nil {
+		return err
+	}
+	for a := firstAttempt(); ; {
+		resp, first, err := c.openFeed(ctx, volume, from)
+		if err == nil {
+			from = first
+			err = c.readFeed(resp, func(e *api.Event) bool {
+				from = e.Seq
+				return fn(e)
+			})
+			a = firstAttempt()
+		}
+		if err == nil || !Unavailable(err) || !a.again(ctx) {
+			return err
+		}
+	}
+}
+
+// feedVolume returns the name to filter the feed by. To the feed, "" means all volumes, and an unknown name is no error.
+func (c *Client) feedVolume(ctx context.Context, volume string) (string, error) {
+	v, err := Call[api.Volume](ctx, c, http.MethodGet, "/v1/admin/volumes/show", api.Named{Name: volume})
+	if errors.Is(err, fsapi.Access) { // a token for one directory, whose feed the server filters
+		return volume, nil
+	}
+	return v.Name, err
+}
+
+// openFeed starts the feed, and returns the position at which it begins.
+func (c *Client) openFeed(ctx context.Context, volume string, from uint64) (*http.Response, uint64, error) {
+	q := volumeQuery(volume)
+	if q.Set("paths", "true"); from != 0 {
+		q.Set("from", strconv.FormatUint(from, 10))
+	}
+	resp, err := c.Do(ctx, http.MethodGet, "/v1/events", q, nil, nil)
+	if errors.Is(err, fsapi.NotExist) {
+		return nil, 0, ErrEventsLost
+	} else if err != nil {
+		return nil, 0, err
+	}
+	first, err := strconv.ParseUint(resp.Header.Get(api.FirstEventHeader), 10, 64)
+	if err != nil {
+		_ = resp.Body.Close()
+		return nil, 0, c.otherServer(resp.Header, resp.Status)
+	}
+	return resp, first, nil
+}
+
+// readFeed passes server-sent events to fn, and closes the response. It returns nil only if fn has returned false.
+func (c *Client) readFeed(resp *http.Response, fn func(*api.Event) bool) error {
+	defer resp.Body.Close()
+	for in := bufio.NewReader(resp.Body); ; {
+		line, err := in.ReadBytes('\n')
+		if err != nil {
+			return c.cutError()
+		}
+		data, ok := bytes.CutPrefix(line, []byte("data: "))
+		if !ok {
+			continue
+		}
+		var e api.Event
+		if err := json.Unmarshal(data, &e); err != nil {
+			return c.readError(err)
+		}
+		if !fn(&e) {
+			return nil
+		}
+	}
+}

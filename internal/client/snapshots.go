@@ -1,0 +1,70 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"net/http"
+
+	"github.com/strakefs/strake/internal/core/api"
+)
+
+// CreateSnapshot takes a snapshot. It returns fsapi.Exist if the name is taken.
+func (c *Client) CreateSnapshot(ctx context.Context, req api.SnapshotCreate) (api.Snapshot, error) {
+	return Call[api.Snapshot](ctx, c, http.MethodPost, "/v1/admin/snapshots", req)
+}
+
+// Snapshots lists the snapshots of a volume, oldest first.
+func (c *Client) Snapshots(ctx context.Context, volume string) (api.Snapshots, error) {
+	return Call[api.Snapshots](ctx, c, http.MethodGet, "/v1/admin/snapshots", api.VolumeReq{Volume: volume})
+}
+
+// RemoveSnapshot removes a snapshot. Its space is freed in the background.
+func (c *Client) RemoveSnapshot(ctx context.Context, volume, name string) error {
+	_, err := Call[api.Empty](ctx, c, http.MethodPost, "/v1/admin/snapshots/delete", api.SnapshotReq{Volume: volume, Name: name})
+	return err
+}
+
+// ErrCutShort is the error of a stream that ends before its last value.
+var ErrCutShort = errors.New("the server's answer was cut short")
+
+// CopyError is the reason why a restore or clone failed after it had reported progress. The server sends no kind for it.
+type CopyError string
+
+// Error implements error.
+func (e CopyError) Error() string { return string(e) }
+
+// RestoreSnapshot restores a volume or a path. progress, unless nil, gets every event but a failure. The last of them
+// is returned, also with an error: it may name the snapshot that undoes the restore.
+func (c *Client) RestoreSnapshot(ctx context.Context, req api.SnapshotRestore, progress func(api.CopyEvent) error) (api.CopyEvent, error) {
+	return c.followCopy(ctx, "/v1/admin/snapshots/restore", req, progress)
+}
+
+// RestoreFolder restores an earlier version of a directory, with the caller's own rights. progress and the result are as
+// for RestoreSnapshot.
+func (c *Client) RestoreFolder(ctx context.Context, req api.FileVersionReq, progress func(api.CopyEvent) error) (api.CopyEvent, error) {
+	return c.followCopy(ctx, "/v1/versions/restore-folder", req, progress)
+}
+
+// Clone makes a copy that shares its content with the original. The paths may hold any bytes. progress and the result
+// are as for RestoreSnapshot.
+func (c *Client) Clone(ctx context.Context, req api.Clone, progress func(api.CopyEvent) error) (api.CopyEvent, error) {
+	moveToRaw(&req.From, &req.RawFrom)
+	moveToRaw(&req.To, &req.RawTo)
+	return c.followCopy(ctx, "/v1/admin/clone", req, progress)
+}
+
+func (c *Client) followCopy(ctx context.Context, route string, req any, progress func(api.CopyEvent) error) (last api.CopyEvent, err error) {
+	err = Follow(ctx, c, http.MethodPost, route, req, func(e api.CopyEvent) error {
+		if e.Error != "" {
+			return CopyError(e.Error)
+		}
+		if last = e; progress == nil {
+			return nil
+		}
+		return progress(e)
+	})
+	if err == nil && !last.End {
+		err = ErrCutShort
+	}
+	return last, err
+}
