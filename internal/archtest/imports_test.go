@@ -10,8 +10,13 @@ import (
 	"testing"
 )
 
-// short is a package's path as the tables write it.
-func short(dir string) string { return strings.TrimPrefix(dir, "internal/") }
+// short is a package's path as the tables write it. The public package is "./client", since "client" is internal/client.
+func short(dir string) string {
+	if dir == "client" {
+		return "./client"
+	}
+	return strings.TrimPrefix(dir, "internal/")
+}
 
 func match(patterns, name string) bool {
 	return slices.ContainsFunc(strings.Fields(patterns), func(p string) bool {
@@ -102,7 +107,7 @@ func rank(pkg string) int {
 
 func TestTopFolders(t *testing.T) {
 	for dir := range whole(t).packages() {
-		if pkg := short(dir); pkg != dir && rank(pkg) == len(folders) && pkg != "daemon" && pkg != "archtest" {
+		if pkg := short(dir); strings.HasPrefix(dir, "internal/") && rank(pkg) == len(folders) && pkg != "daemon" && pkg != "archtest" {
 			t.Errorf("%s is in none of the top folders %v", dir, folders)
 		}
 	}

@@ -230,6 +230,9 @@ var layers = []layer{
 	{pkg: "ops/notice", imports: "core/osfs"},
 	{pkg: "ops/history", imports: "core/osfs"},
 
+	// The public Go package.
+	{pkg: "./client", imports: "client"},
+
 	// Wiring and tests.
 	{pkg: "cmd/*", imports: "daemon ops/extract store/datadir store/recovery cluster/agent cluster/forward cluster/locate client client/* client/plugin/* core/config core/sandbox transport/discovery"},
 	{pkg: "daemon", any: true}, // wires everything: the only one

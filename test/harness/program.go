@@ -1,6 +1,7 @@
 package harness
 
 import (
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -12,19 +13,37 @@ import (
 // ends. For the build tag wrongclock the variable is $STRAKE_BIN_WRONGCLOCK, and likewise for others.
 func Program(t testing.TB, tags ...string) string {
 	t.Helper()
-	variable := strings.ToUpper(strings.Join(append([]string{"STRAKE_BIN"}, tags...), "_"))
-	if bin := os.Getenv(variable); bin != "" {
-		// The go command notes the files that a test looks at, so a new program voids a cached result.
-		if _, err := os.Stat(bin); err != nil {
-			t.Fatal(err)
-		}
+	if bin, err := prebuilt(tags); err != nil {
+		t.Fatal(err)
+	} else if bin != "" {
 		return bin
 	}
-	bin := filepath.Join(t.TempDir(), "strake")
+	bin, err := ProgramIn(t.TempDir(), tags...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return bin
+}
+
+// ProgramIn is Program for a TestMain. If it has to build the program, it does so in dir.
+func ProgramIn(dir string, tags ...string) (string, error) {
+	if bin, err := prebuilt(tags); bin != "" {
+		return bin, err
+	}
+	bin := filepath.Join(dir, "strake")
 	build := exec.Command("go", "build", "-ldflags=-s", "-tags", strings.Join(tags, ","), "-o", bin, "github.com/strakefs/strake/cmd/strake")
 	build.Env = append(os.Environ(), "CGO_ENABLED=0") // as it is released: other machines of tests run it, too
 	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("go build: %v\n%s", err, out)
+		return "", fmt.Errorf("go build: %w\n%s", err, out)
 	}
-	return bin
+	return bin, nil
+}
+
+// prebuilt returns the program that the environment names, or "".
+func prebuilt(tags []string) (bin string, err error) {
+	if bin = os.Getenv(strings.ToUpper(strings.Join(append([]string{"STRAKE_BIN"}, tags...), "_"))); bin != "" {
+		// The go command notes the files that a test looks at, so a new program voids a cached result.
+		_, err = os.Stat(bin)
+	}
+	return bin, err
 }
