@@ -8,6 +8,7 @@ import (
 	"strings"
 	"syscall"
 
+	public "github.com/strakefs/strake/client"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/test/netfs"
 )
@@ -136,10 +137,12 @@ func isRetained(err error) bool {
 }
 
 func isOverQuota(err error) bool {
-	return errors.Is(err, syscall.EDQUOT) || errors.Is(err, fsapi.Quota) || says(err, "may hold") || says(err, "its quota")
+	return errors.Is(err, syscall.EDQUOT) || errors.Is(err, fsapi.Quota) || errors.Is(err, public.ErrQuota) || says(err, "may hold") || says(err, "its quota")
 }
 
-func isFull(err error) bool { return errors.Is(err, syscall.ENOSPC) || errors.Is(err, fsapi.NoSpace) }
+func isFull(err error) bool {
+	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, fsapi.NoSpace) || errors.Is(err, public.ErrNoSpace)
+}
 
 func says(err error, words string) bool {
 	var text streamError

@@ -19,12 +19,13 @@ import (
 	"strings"
 	"syscall"
 
+	public "github.com/strakefs/strake/client"
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// restDoor is the REST door.
+// restDoor is the REST door, through the public package where that has the operation.
 type restDoor struct{ w *world }
 
 func (restDoor) reaches(string) bool { return true }
@@ -44,20 +45,24 @@ func (d restDoor) call(method, route string, query url.Values, body []byte) ([]b
 	return io.ReadAll(resp.Body)
 }
 
-func (d restDoor) read(p string) ([]byte, error) { return d.do(http.MethodGet, p, nil, nil) }
+func (d restDoor) volume() *public.Volume { return d.w.front.library.Volume(d.w.volumeName) }
+
+func (d restDoor) read(p string) ([]byte, error) { return d.volume().ReadFile(context.Background(), p) }
 
 func (d restDoor) list(dir string) ([]string, error) {
-	return walk(dir, func(dir string) (list []entry, err error) {
-		page, err := get[api.Listing](d.w, client.FilePath("/v1/ls", dir), api.VolumeReq{Volume: d.w.volumeName})
-		for _, e := range page.Entries {
-			list = append(list, entry{e.Name, e.Type == "directory"})
+	return walk(dir, func(dir string) (list []entry, _ error) {
+		for info, err := range d.volume().List(context.Background(), path.Join("/", dir)) {
+			if err != nil {
+				return nil, err
+			}
+			list = append(list, entry{info.Name(), info.IsDir()})
 		}
-		return list, err
+		return list, nil
 	})
 }
 
 func (d restDoor) put(p string, data []byte) error {
-	_, err := d.do(http.MethodPut, p, nil, data)
+	_, err := d.volume().Put(context.Background(), p, bytes.NewReader(data), nil)
 	return err
 }
 
@@ -70,13 +75,10 @@ func (d restDoor) truncate(p string, size int) error {
 	return d.w.batch(api.BatchOp{Op: "setattr", Path: p, Size: new(int64(size))})
 }
 
-func (d restDoor) remove(p string) error {
-	_, err := d.do(http.MethodDelete, p, nil, nil)
-	return err
-}
+func (d restDoor) remove(p string) error { return d.volume().Remove(context.Background(), p) }
 
 func (d restDoor) rename(from, to string) error {
-	return d.w.batch(api.BatchOp{Op: "rename", Path: from, To: to})
+	return d.volume().Rename(context.Background(), from, to)
 }
 
 func (d restDoor) link(from, to string) error {

@@ -22,6 +22,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	public "github.com/strakefs/strake/client"
 	"github.com/strakefs/strake/internal/client"
 )
 
@@ -217,6 +218,7 @@ type machine struct {
 	drives  []drive
 	server  *process // nil: it is switched off
 	api     *client.Client
+	library *public.Client
 }
 
 func (m *machine) data() string   { return m.disk + "/data" }
@@ -268,7 +270,7 @@ func newMachine(w *world, drives []drive) (*machine, error) {
 	w.machines++
 	name := fmt.Sprint("n", w.machines)
 	m := &machine{w: w, name: name, member: name, address: fmt.Sprint(subnet, w.machines), disk: w.root + "/" + name, drives: drives}
-	m.api = client.Dial("", "", m.data())
+	m.api, m.library = client.Dial("", "", m.data()), public.NewLocal(m.data())
 	config := fmt.Sprintf(machineConfig, m.name, m.address, w.listen)
 	if w.kind == bucket {
 		config += fmt.Sprintf("[engine]\nkind = \"bucket\"\nurl = %q\n", bucketURL)
