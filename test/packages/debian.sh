@@ -1,8 +1,9 @@
 # What happens to a server that was installed from FIRST. systemd is not the first process of
 # this machine, but that of a container, whose files are those of the machine.
 set -e
-cp FIRST /root/first.deb # systemd empties /tmp
+cp FIRST /root/first.deb
 cp NEXT /root/next.deb
+mount -t tmpfs tmp /tmp # systemd empties it, which takes minutes if the host has many files there
 mount -t cgroup2 cgroup /sys/fs/cgroup
 mount --make-rshared /
 unshare --pid --fork sh -c 'mount -t proc proc /proc; exec env -i container=test PATH=/usr/sbin:/usr/bin:/sbin:/bin \
