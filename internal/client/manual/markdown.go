@@ -66,15 +66,18 @@ func flags(w io.Writer, fs []*kong.Flag) {
 // flagText is how a flag is written, and what it does, its default and its environment
 // variables, in Markdown.
 func flagText(f *kong.Flag) (word, text string) {
-	text = f.Help
+	word, text = f.String(), f.Help
 	if f.Group != nil {
 		text = f.Group.Title + " " + text
 	}
-	if f.HasDefault && f.Default != "" && f.Name != "data" {
+	if f.Name == "data" { // f.Default is that of the user who writes the page
+		word = "--data=DIR"
+		text += " Default: `$XDG_DATA_HOME/strake` if that is set, otherwise `~/.local/share/strake`, or `/var/lib/strake` for root."
+	} else if f.HasDefault && f.Default != "" {
 		text += fmt.Sprintf(" Default: `%s`.", f.Default)
 	}
 	if len(f.Envs) > 0 {
 		text += fmt.Sprintf(" Environment: `%s`.", strings.Join(f.Envs, "`, `"))
 	}
-	return f.String(), text
+	return word, text
 }
