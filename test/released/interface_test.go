@@ -228,6 +228,10 @@ type difference struct {
 	problems  []string
 }
 
+// misdescribed matches the fields that earlier documents called strings, although their JSON never had any.
+var misdescribed = regexp.MustCompile(` (AccessKeyRenew properties seconds|GroupChange properties (kind|type)|` +
+	`History properties series|Meta properties tiers|Volume properties bucket)$`)
+
 func (d *difference) object(then, now any, at string) {
 	if d.depth > 20 { // a schema that contains itself
 		return
@@ -235,6 +239,12 @@ func (d *difference) object(then, now any, at string) {
 	d.depth++
 	defer func() { d.depth-- }()
 	old, cur := d.then.follow(then), d.now.follow(now)
+	if m, ok := then.(map[string]any); ok && m["$ref"] != nil {
+		at += " " + filepath.Base(m["$ref"].(string))
+	}
+	if misdescribed.MatchString(at) {
+		return
+	}
 	for name, v := range old {
 		here := at + " " + name
 		switch v := v.(type) {

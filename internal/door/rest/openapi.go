@@ -2,6 +2,7 @@ package rest
 
 import (
 	"cmp"
+	"encoding/json"
 	"net/http"
 	"reflect"
 	"regexp"
@@ -150,6 +151,9 @@ func jsonContent(schema object, stream bool) object {
 type schemaSet struct{ defs object }
 
 func (s *schemaSet) ref(t reflect.Type) object {
+	if t.Name() == "" { // a component must have a name
+		return s.structSchema(t)
+	}
 	if _, ok := s.defs[t.Name()]; !ok {
 		s.defs[t.Name()] = nil // ends the recursion of a recursive type
 		s.defs[t.Name()] = s.structSchema(t)
@@ -175,6 +179,8 @@ func (s *schemaSet) schemaOf(t reflect.Type) object {
 	switch {
 	case t == reflect.TypeFor[time.Time]():
 		return object{"type": "string", "format": "date-time"}
+	case t == reflect.TypeFor[json.RawMessage]():
+		return object{} // any value
 	case t == reflect.TypeFor[[]byte]():
 		return object{"type": "string", "contentEncoding": "base64"}
 	}
@@ -189,11 +195,11 @@ func (s *schemaSet) schemaOf(t reflect.Type) object {
 		return object{"type": "object", "additionalProperties": s.schemaOf(t.Elem())}
 	case reflect.Bool:
 		return object{"type": "boolean"}
-	case reflect.Float64:
+	case reflect.Float32, reflect.Float64:
 		return object{"type": "number"}
-	case reflect.Int, reflect.Int64:
+	case reflect.Int, reflect.Int32, reflect.Int64:
 		return object{"type": "integer", "format": "int64"}
-	case reflect.Uint32, reflect.Uint64:
+	case reflect.Uint8, reflect.Uint32, reflect.Uint64:
 		return object{"type": "integer", "minimum": 0}
 	default:
 		return object{"type": "string"}
