@@ -56,7 +56,9 @@ function checked(password) {
     throw new Failure(`bucket: ${bucket ? `"${bucket}" is not` : 'give'} a URL such as s3://BUCKET/PREFIX, gs://…, az://… or file:///DIRECTORY`)
   }
   if (!password) {
-    throw new Failure('password: it is empty. Set it from a secret of the repository: password: ${{ secrets.STRAKE_PASSWORD }}. Pull requests from forks have no secrets')
+    throw new Failure(
+      // biome-ignore lint/suspicious/noTemplateCurlyInString: it is the syntax of workflows
+      'password: it is empty. Set it from a secret of the repository: password: ${{ secrets.STRAKE_PASSWORD }}. Pull requests from forks have no secrets')
   }
   const readOnly = { true: true, false: false, '': false }[input('read-only').toLowerCase()]
   if (readOnly === undefined) throw new Failure(`read-only: "${input('read-only')}" is neither true nor false`)

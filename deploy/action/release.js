@@ -59,7 +59,7 @@ async function get(url) {
       problem = `the server answers ${answer.status}`
       if (answer.status < 500) tries = 3
     } catch (err) {
-      problem = (err.cause && err.cause.message) || err.message
+      problem = err.cause?.message || err.message
     }
     if (tries >= 3) throw new Failure(`${url} cannot be fetched: ${problem}. Is there such a release?`)
     await new Promise(resolve => setTimeout(resolve, 1000 * tries))

@@ -20,12 +20,14 @@ const output = (name, value) => set('GITHUB_OUTPUT', name, value)
 const save = (name, value) => set('GITHUB_STATE', name, value)
 const saved = name => process.env[`STATE_${name}`] || ''
 
-// escape keeps text from being taken for another command.
-const escape = s => String(s).replace(/%/g, '%25').replace(/\r/g, '%0D').replace(/\n/g, '%0A')
-const say = text => console.log(escape(text).replace(/%0A/g, '\n').replace(/^::/gm, ' ::'))
-const error = text => console.log(`::error title=Strake::${escape(text)}`)
-const warning = text => console.log(`::warning title=Strake::${escape(text)}`)
-const mask = secret => secret.split('\n').filter(Boolean).forEach(line => console.log(`::add-mask::${escape(line)}`))
+// escaped keeps text from being taken for another command.
+const escaped = s => String(s).replace(/%/g, '%25').replace(/\r/g, '%0D').replace(/\n/g, '%0A')
+const say = text => console.log(escaped(text).replace(/%0A/g, '\n').replace(/^::/gm, ' ::'))
+const error = text => console.log(`::error title=Strake::${escaped(text)}`)
+const warning = text => console.log(`::warning title=Strake::${escaped(text)}`)
+const mask = secret => {
+  for (const line of secret.split('\n')) if (line) console.log(`::add-mask::${escaped(line)}`)
+}
 
 // run ends the process as main ends.
 async function run(main) {

@@ -302,6 +302,11 @@ func TestConsole(t *testing.T) {
 	r.see("new one/")
 	r.see("4 names")
 
+	r.open("#users", "made at the first start")
+	r.press("delete")
+	r.press("Delete")
+	r.until(`document.querySelector('main table') && !document.body.innerText.includes('made at the first start')`)
+
 	r.open("#safety", "Your data is complete.")
 	r.see("No recovery has been tried yet.")
 	r.run("drill", "--without", "disk3", "--alone")

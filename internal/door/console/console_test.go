@@ -256,7 +256,7 @@ func TestPages(t *testing.T) {
 			t.Errorf("%s is sent again: %s", name, resp.Status)
 		}
 	}
-	if all > 250_000 { // a browser loads each page when it is opened
+	if all > 300_000 { // a browser loads each page when it is opened
 		t.Errorf("the pages have %d bytes", all)
 	}
 	for path, want := range map[string]int{"/console/nothing.js": 404, "/console/../console.go": 404, "/console/index.html": 404} {

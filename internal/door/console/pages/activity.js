@@ -1,5 +1,5 @@
 // What happens, now and over the last days: calls, clients, jobs, news.
-import { h, put, bytes, count, seconds, section, table, time, sh, command } from './dom.js'
+import { h, put, bytes, seconds, section, table, time, sh, command } from './dom.js'
 import { get, post, mayAdmin } from './api.js'
 import { every } from './app.js'
 import { ask, attempt, toast } from './ask.js'
@@ -7,10 +7,14 @@ import { chart } from './chart.js'
 import { news, progress } from './safety.js'
 
 const spans = [['1', 'Last hour'], ['24', 'Last day'], ['720', 'Last month']]
+/** @param {number | null} v */
 const perSecond = v => v == null ? '–' : bytes(v) + '/s'
+/** @param {number | null} v */
 const calls = v => v == null ? '–' : (v < 10 ? v.toFixed(1) : Math.round(v).toLocaleString('en')) + '/s'
+/** @param {number | null} v */
 const share = v => v == null ? '–' : Math.round(v * 100) + ' %'
 
+/** @type {[title: string, write: (v: number | null) => string, series: string[][], top?: number][]} */
 const graphs = [
   ['Throughput', perSecond, [['read_bytes', 'read'], ['write_bytes', 'written']], 1 << 20],
   ['Calls', calls, [['read_calls', 'reads'], ['write_calls', 'writes'], ['file_calls', 'others']]],
@@ -22,13 +26,14 @@ const graphs = [
   ['Stored', bytes, [['stored_bytes', 'in all'], ['endangered_bytes', 'with too few copies']]],
 ]
 
+/** @param {HTMLElement} main @param {Place} at @param {AbortSignal} signal */
 export default async function open(main, at, signal) {
   const hours = spans.some(([s]) => s === at.query.get('hours')) ? at.query.get('hours') : '1'
   const now = h('div'), charts = h('div.charts'), jobs = h('div'), past = h('div')
   main.append(h('h1', 'Activity'), now,
     h('div.tabs', spans.map(([s, text]) => h('a', { href: '#activity?hours=' + s, 'aria-current': s === hours ? 'true' : null }, text))), charts, jobs, past)
   const draw = async () => {
-    const x = await get('admin/history', { since: new Date(Date.now() - hours * 36e5).toISOString() })
+    const x = await get('admin/history', { since: new Date(Date.now() - Number(hours) * 36e5).toISOString() })
     const known = Object.values(x.series).map(v => v.findIndex(p => p != null)).filter(i => i >= 0)
     const first = Math.min(...known, Infinity)
     if (first > 0 && first < Infinity) { // the server is younger than what was asked for
@@ -40,9 +45,9 @@ export default async function open(main, at, signal) {
     if (!charts.children.length) charts.append(section('Graphs', h('p', 'They begin half a minute after the start.')))
   }
   const list = async () => {
-    const [j, n, a] = await Promise.all([get('admin/jobs'), get('admin/notices', { limit: 50 }).catch(() => ({})), get('admin/activity').catch(() => null)])
+    const [j, n, a] = await Promise.all([get('admin/jobs'), get('admin/notices', { limit: 50 }).catch(() => null), get('admin/activity').catch(() => null)])
     put(jobs, work(j, list))
-    put(past, news(n.notices))
+    put(past, news(n?.notices))
     put(now, a && busy(a))
   }
   await Promise.all([draw(), list()])
@@ -51,8 +56,11 @@ export default async function open(main, at, signal) {
 }
 
 // busy is who does what at this moment.
+/** @param {Api.Activity} a */
 function busy(a) {
+  /** @param {Pick<Api.Rate, 'calls' | 'read' | 'written'>} x */
   const r = x => [calls(x.calls), x.read + x.written > 0 && h('small', ` ${perSecond(x.read)} read, ${perSecond(x.written)} written`)]
+  /** @param {Api.ClientRate} c */
   const who = c => [c.program || c.address || (c.uid != null ? 'user ' + c.uid : 'the server itself'), h('small', ` ${c.door || ''}${c.program && c.uid != null ? ', user ' + c.uid : ''}`)]
   return section('Now', h('p', `${calls(a.total.calls)} calls, ${perSecond(a.total.read)} read, ${perSecond(a.total.written)} written`, a.total.errors > 0 && h('span.warn', `, ${calls(a.total.errors)} failed`)),
     (a.clients.length > 0 || a.files.length > 0) && h('div.halves',
@@ -63,8 +71,10 @@ function busy(a) {
 
 const over = ['done', 'failed', 'cancelled']
 
+/** @param {Api.Jobs} jobs @param {Action} again */
 function work({ jobs, kinds, rate }, again) {
-  const act = (j, what) => mayAdmin() && h('button', { title: `strake job ${what} ${j.id}`, onclick: () => attempt(async () => { await post('admin/jobs/' + what, { id: j.id }); await again() }) }, { pause: 'Pause', resume: 'Go on', cancel: 'Cancel' }[what])
+  /** @param {Api.Job} j @param {'pause' | 'resume' | 'cancel'} what */
+  const act = (j, what) => mayAdmin() && h('button', { title: `strake job ${what} ${j.id}`, onclick: () => attempt(async () => { await post(`admin/jobs/${what}`, { id: j.id }); await again() }) }, { pause: 'Pause', resume: 'Go on', cancel: 'Cancel' }[what])
   return section('', h('div.row.head', h('h2', 'Jobs'),
     mayAdmin() && [h('button', { onclick: () => attempt(() => start(kinds).then(again)) }, 'Start a job…'), h('button', { onclick: () => attempt(() => limit(rate).then(again)) }, rate > 0 ? `At most ${bytes(rate)}/s…` : 'No limit…')]),
   table(['Job', 'State', 'How far', 'Begun', ''], jobs.slice(0, 30).map(j => [
@@ -76,6 +86,7 @@ function work({ jobs, kinds, rate }, again) {
   ]), 'No job has run lately.'))
 }
 
+/** @param {Api.JobKind[]} kinds */
 function start(kinds) {
   return ask({
     title: 'Start a job', label: 'Start it',
@@ -85,6 +96,7 @@ function start(kinds) {
   })
 }
 
+/** @param {number} rate */
 function limit(rate) {
   return ask({
     title: 'How fast jobs read', label: 'Set it', text: 'All jobs together, until the next start. Repairs of lost drives are not bounded.',

@@ -6,6 +6,7 @@ export const mayAdmin = () => me.role === 'admin'
 export const mayWrite = () => me.role === 'admin' || me.role === 'write'
 
 export class Refused extends Error {
+  /** @param {number} status @param {Partial<Api.Error>} body */
   constructor(status, body) {
     super(body.message || 'The server answered with ' + status)
     this.status = status
@@ -15,8 +16,14 @@ export class Refused extends Error {
 }
 
 let onSignedOut = () => {}
+/** @param {() => void} fn */
 export function whenSignedOut(fn) { onSignedOut = fn }
 
+/**
+ * @param {string} method
+ * @param {string} url
+ * @param {{ body?: string, headers?: Record<string, string>, signal?: AbortSignal }} options
+ */
 export async function request(method, url, { body, headers, signal } = {}) {
   let resp
   try {
@@ -32,19 +39,33 @@ export async function request(method, url, { body, headers, signal } = {}) {
 }
 
 // reason is what an answer says of an error: JSON, or plain text where a proxy answers.
+/** @param {string} text @returns {Partial<Api.Error>} */
 export function reason(text) {
   try { return JSON.parse(text) } catch { return { message: text.startsWith('<') ? '' : text.trim() } }
 }
 
-export async function get(path, query = {}) {
-  const q = new URLSearchParams(Object.entries(query).filter(([, v]) => v !== undefined && v !== ''))
+/**
+ * @template {Api.Route<'get'>} R
+ * @param {R} path
+ * @param {Api.Query<R>} [query]
+ * @returns {Promise<Api.Answer<'get', R>>}
+ */
+export async function get(path, query) {
+  const q = new URLSearchParams(Object.entries(query ?? {}).flatMap(([k, v]) => v === undefined || v === '' ? [] : [[k, String(v)]]))
   return (await request('GET', '/v1/' + path + '?' + q)).json()
 }
 
 // post makes a change. If the server says that it lowers protection, the person is asked first; title is for a
 // question about something else.
-export async function post(path, body = {}, title = 'This lowers protection') {
-  const send = async headers => (await request('POST', '/v1/' + path, { body: JSON.stringify(body), headers: { ...headers, 'Content-Type': 'application/json' } })).json()
+/**
+ * @template {Api.Route<'post'>} R
+ * @param {R} path
+ * @param {Api.Body<R>} [body]
+ * @returns {Promise<Api.Answer<'post', R>>}
+ */
+export async function post(path, body, title = 'This lowers protection') {
+  /** @param {Record<string, string>} [headers] */
+  const send = async headers => (await request('POST', '/v1/' + path, { body: JSON.stringify(body ?? {}), headers: { ...headers, 'Content-Type': 'application/json' } })).json()
   try {
     return await send({ 'Strake-Confirm': 'ask' })
   } catch (e) {
@@ -55,14 +76,21 @@ export async function post(path, body = {}, title = 'This lowers protection') {
 }
 
 // stream posts, and gives each line of the answer to fn. The last line may have an error.
+/**
+ * @template {Api.Route<'post'>} R
+ * @param {R} path
+ * @param {Api.Body<R>} body
+ * @param {(line: Api.Line<R>) => unknown} [fn]
+ * @returns {Promise<Api.Line<R>>}
+ */
 export async function stream(path, body, fn) {
   const resp = await request('POST', '/v1/' + path, { body: JSON.stringify(body), headers: { 'Content-Type': 'application/json' } })
-  const reader = resp.body.pipeThrough(new TextDecoderStream()).getReader()
-  let rest = '', last = {}
+  const reader = /** @type {ReadableStream} */ (resp.body).pipeThrough(new TextDecoderStream()).getReader()
+  let rest = '', last = /** @type {Api.Line<R> & { error?: string }} */ ({})
   for (;;) {
     const { value, done } = await reader.read()
     const lines = (rest + (value || '')).split('\n')
-    rest = lines.pop()
+    rest = lines.pop() ?? ''
     for (const line of lines) if (line) { last = JSON.parse(line); fn?.(last) }
     if (done) break
   }
@@ -70,6 +98,7 @@ export async function stream(path, body, fn) {
   return last
 }
 
+/** @param {{ token?: string, user?: string, password?: string, code?: string }} credentials */
 export async function signIn(credentials) {
   const resp = await request('POST', '/console/session', { body: JSON.stringify(credentials), headers: { 'Content-Type': 'application/json' } })
   Object.assign(me, await resp.json())

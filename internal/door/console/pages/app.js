@@ -5,6 +5,7 @@ import { attempt, toast } from './ask.js'
 import { providerButton, finishSignIn } from './oidc.js'
 
 const sees = () => me.role !== 'files'
+/** @type {[name: string, title: string, may: () => boolean][]} */
 const pages = [
   ['safety', 'Safety', sees], ['files', 'Files', () => true], ['people', 'People', mayAdmin], ['devices', 'Devices', () => mayAdmin() || !sees()],
   ['link', 'Links', () => !sees()], ['access', 'Access', () => mayAdmin() || !sees()],
@@ -13,7 +14,7 @@ const pages = [
   ['setup', 'Set-up', mayAdmin],
   ['account', 'Account', () => !/^(token |local administrator$)/.test(me.user)], // those are no users
 ]
-const app = document.getElementById('app')
+const app = /** @type {HTMLElement} */ (document.getElementById('app'))
 const main = h('main', { id: 'main', tabindex: '-1' })
 const nav = h('nav', { 'aria-label': 'Pages' })
 let leave = () => {} // ends what the page that is shown does by itself
@@ -33,7 +34,7 @@ export function place() {
 
 async function show() {
   const at = place()
-  const [name, title] = pages.find(([n, , may]) => n === at.page && may()) || pages.find(([, , may]) => may())
+  const [name, title] = pages.find(([n, , may]) => n === at.page && may()) || pages.filter(([, , may]) => may())[0]
   leave()
   for (const d of document.querySelectorAll('dialog')) d.remove()
   main.setAttribute('aria-busy', 'true')
@@ -61,12 +62,14 @@ export const redraw = () => show()
 
 // On a phone the navigation is folded behind a button.
 const menu = h('button.menu', { type: 'button', onclick: () => unfold(menu.ariaExpanded !== 'true') }, 'Menu')
+/** @param {boolean} open */
 function unfold(open) {
   menu.setAttribute('aria-expanded', String(open))
   nav.classList.toggle('open', open)
 }
 
 // every calls fn now and again while the page is shown and looked at.
+/** @param {number} seconds @param {AbortSignal} signal @param {Action} fn */
 export function every(seconds, signal, fn) {
   let busy = false
   const tick = async () => {
@@ -81,11 +84,13 @@ export function every(seconds, signal, fn) {
 
 // guided says whether the guide opens by itself. Somebody who has given the server its drives and signs in
 // with a token knows the way.
+/** @param {boolean} [byLink] */
 async function guided(byLink) {
-  const { show, done, drives } = await get('admin/setup').catch(() => ({}))
-  return show && (byLink || done.length > 0 || drives.length < 2)
+  const s = await get('admin/setup').catch(() => null)
+  return s?.show && (byLink || s.done.length > 0 || s.drives.length < 2)
 }
 
+/** @param {boolean} [byLink] */
 async function begin(byLink) {
   nav.replaceChildren(
     h('span.brand', logo(), h('span', 'Strake')), menu,
@@ -95,7 +100,7 @@ async function begin(byLink) {
   app.replaceChildren(nav, main)
   await show()
   const s = sees() && await get('status').catch(() => null)
-  if (s) nav.querySelector('.self').prepend(h('span', s.version), h('br'))
+  if (s) nav.querySelector('.self')?.prepend(h('span', s.version), h('br'))
 }
 
 // forget leaves nothing of one person's folders to the next who signs in.
@@ -104,6 +109,7 @@ function forget() {
   for (const t of document.querySelectorAll('.toast')) t.remove()
 }
 
+/** @param {string} [why] */
 function askWho(why) {
   leave()
   // Each request that was under way when the session ended comes here. A new form would lose what was typed since.
@@ -118,6 +124,7 @@ function askWho(why) {
   const password = h('input', { id: 'password', type: 'password', autocomplete: 'current-password' })
   const code = h('input', { id: 'code', autocomplete: 'one-time-code', autocapitalize: 'none', spellcheck: 'false' })
   const codeRow = h('div.field', { hidden: true }, h('label', { for: 'code' }, 'Code'), code, h('small', 'From your authenticator app, or a recovery code.'))
+  /** @param {Event} e */
   const submit = async e => {
     e.preventDefault()
     error.textContent = ''
@@ -154,7 +161,7 @@ async function arrive() {
   if (isLink()) {
     const link = new URLSearchParams(location.hash.slice(1))
     history.replaceState(null, '', link.get('then') ? '/#' + link.get('then') : '/')
-    refusal = await signIn({ token: link.get('signin') }).then(() => '', e => e.message)
+    refusal = await signIn({ token: link.get('signin') ?? '' }).then(() => '', e => e.message)
   }
   if (refusal !== '' && !await resume().catch(() => false)) return askWho(refusal)
   if (refusal) toast('That link no longer works. You are still signed in as before.')

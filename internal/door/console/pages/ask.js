@@ -4,9 +4,15 @@ import { form } from './form.js'
 
 // ask shows a form (see form.js) in a dialog, and calls go with its values until that succeeds. It answers
 // what go did, or undefined where the person changed their mind. text is a paragraph, or a list of them.
+/**
+ * @template T
+ * @param {Question<T>} question
+ * @returns {Promise<Outcome<T> | undefined>}
+ */
 export function ask({ title, text, label = title, cancel = 'Cancel', ...rest }) {
   return new Promise(done => {
-    const close = result => { dialog.close(); dialog.remove(); done(result) }
+    /** @param {unknown} [result] */
+    const close = result => { dialog.close(); dialog.remove(); done(/** @type {Outcome<T> | undefined} */ (result)) }
     const dialog = h('dialog', { 'aria-label': title, oncancel: e => { e.preventDefault(); close() } }, form({
       ...rest, id: 'ask', label, head: [h('h2', title), [text].flat().map(t => t && h('p', t))], done: result => close(result ?? true),
       buttons: h('button', { type: 'button', onclick: () => close() }, cancel),
@@ -17,6 +23,7 @@ export function ask({ title, text, label = title, cancel = 'Cancel', ...rest }) 
 }
 
 // tell shows something that is seen once, such as a secret.
+/** @param {string} title @param {Part} text @param {Record<string, string>} secrets */
 export function tell(title, text, secrets) {
   const dialog = h('dialog', h('h2', title), h('p', text),
     Object.entries(secrets).map(([name, value]) => h('div.secret', h('small', name), h('code', value), h('button', { type: 'button', onclick: e => copy(value, e.currentTarget) }, 'copy'))),
@@ -27,6 +34,7 @@ export function tell(title, text, secrets) {
 
 let toasts
 // toast says for a moment how something went.
+/** @param {string} text @param {boolean} [bad] */
 export function toast(text, bad) {
   toasts ||= document.body.appendChild(h('div.toasts', { 'aria-live': 'polite' }))
   const one = h('div.toast' + (bad ? '.bad' : ''), text)
@@ -35,6 +43,7 @@ export function toast(text, bad) {
 }
 
 // attempt runs what a button does, and tells its error.
+/** @param {Action} fn */
 export async function attempt(fn) {
   try { return await fn() } catch (e) { if (e.name !== 'AbortError') toast(e.message, true) }
 }

@@ -1,8 +1,10 @@
 // What each bucket was used for in this month, what that costs, and what the last deep scrub has proved of it.
 import { h, bytes, count, section, table, time } from './dom.js'
 
+/** @param {number} amount @param {string} currency */
 const money = (amount, currency) => new Intl.NumberFormat('en', { style: 'currency', currency }).format(amount)
 
+/** @param {Api.BucketUse['cost']} c */
 function cost(c) {
   if (!c) return 'Unknown: give its prices with [[price]] in the configuration.'
   const [total, storage, downloads, requests] = [c.total, c.storage, c.downloads, c.requests].map(v => money(v, c.currency))
@@ -10,6 +12,7 @@ function cost(c) {
 }
 
 // bucketsCard is made from the status s.
+/** @param {Api.Status} s */
 export function bucketsCard(s) {
   if (!s.buckets?.length) return null
   return section('Buckets this month',

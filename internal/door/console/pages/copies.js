@@ -5,7 +5,9 @@ import { ask, attempt, toast } from './ask.js'
 
 // offerMirror asks whether drive d is to give the files another copy. Unless the person wished for it, it asks only
 // where that helps.
+/** @param {Api.Drive} d @param {boolean} [wished] */
 export async function offerMirror(d, wished) {
+  /** @type {Partial<Api.Mirror>} */
   const plan = await get('admin/mirror', { tier: d.tier }).catch(e => ({ text: e.message }))
   if (!plan.recommended && !wished) return false
   return ask({
@@ -17,9 +19,12 @@ export async function offerMirror(d, wished) {
 }
 
 // surplusCard lists the copies that a changed policy no longer asks for, from the status s.
+/** @param {Api.Status} s */
 export function surplusCard(s) {
   if (!s.surplus) return null
+  /** @param {Action} fn @param {string} done */
   const act = (fn, done) => () => attempt(async () => { await fn(); toast(done) })
+  /** @param {Api.Surplus} x */
   const undo = x => x.path ? post('admin/policy', { volume: x.volume, path: x.path, policy: x.policy }) : post('admin/volumes/set', { name: x.volume, policy: x.policy })
   return section('Copies that will be removed',
     s.surplus.map(x => [

@@ -5,6 +5,7 @@ import { ask, attempt, toast } from './ask.js'
 import { every } from './app.js'
 import { kinds, keepField, sayEnded } from './grants.js'
 
+/** @param {HTMLElement} main @param {Place} at @param {AbortSignal} signal */
 export default async function open(main, at, signal) {
   const list = h('div')
   const refresh = async () => {
@@ -14,7 +15,9 @@ export default async function open(main, at, signal) {
         h('p', kinds[d.kind] || d.kind, d.files_only && ' for files', mayAdmin() && ` of ${d.user}`, ', added ', time(d.created))),
       h('button', { 'aria-label': `Revoke ${d.name}`, onclick: act(() => revoke(d)) }, 'Revoke…')))))
   }
+  /** @param {Action} fn */
   const act = fn => () => attempt(async () => { await fn(); if (!signal.aborted) await refresh() })
+  /** @param {string} title @param {string} text @param {string} label @param {Action} fn */
   const way = (title, text, label, fn) => h('section.way', h('strong', title), h('p', text), h('button.primary', { onclick: act(fn) }, label))
   await refresh()
   if (signal.aborted) return
@@ -30,11 +33,13 @@ export default async function open(main, at, signal) {
 }
 
 // whoField asks an administrator for whom a device is; there is no field if that is known.
+/** @param {string} [user] @returns {Promise<Field[]>} */
 async function whoField(user) {
   if (user || !mayAdmin()) return []
   const [all, { people = [] }] = await Promise.all([get('admin/users'), get('admin/setup')])
   const users = all.users.filter(u => !u.disabled), names = users.map(u => u.name)
   const value = people.includes(me.user) ? me.user : people[0] ?? (names.includes(me.user) ? me.user : 'admin')
+  /** @param {Values} v */
   const hint = v => users.find(u => u.name === v.user)?.policies.includes('admin')
     ? `This is an administrator: the device, and any malware on it, can change all files.${people.length ? '' : ' Add a person under People first.'}`
     : 'The device sees what this person may see.'
@@ -42,8 +47,10 @@ async function whoField(user) {
 }
 
 // connectComputer shows a pairing code for a user, and resolves when its dialog is closed.
+/** @param {string} [user] */
 export async function connectComputer(user) {
   const fields = await whoField(user)
+  /** @param {{ user?: string } | Values} v */
   const make = async v => {
     const who = v.user || user
     const before = await get('paired')
@@ -55,6 +62,7 @@ export async function connectComputer(user) {
   if (made) await showCode(made.code, made.before)
 }
 
+/** @param {Api.PairingCode} p @param {Set<string>} before */
 function showCode(p, before) {
   const state = h('p.note', { role: 'status' }, `The code works once, until ${when(p.expires)}. Waiting for the computer…`)
   return show(`Connect a computer as ${p.user}`, [
@@ -68,7 +76,7 @@ function showCode(p, before) {
     if (joined) {
       close()
       toast(`${joined.name} is connected.`)
-    } else if (Date.now() > new Date(p.expires)) {
+    } else if (Date.now() > Date.parse(p.expires)) {
       state.textContent = 'This code has expired. Close this, and make a new one.'
     }
   }))
@@ -76,7 +84,7 @@ function showCode(p, before) {
 
 // hostForOthers is the server's address for another computer, which cannot use that of a browser on the server itself.
 async function hostForOthers() {
-  const hosts = [location.hostname], outward = host => !/^(localhost|127\.[\d.]+|\[::1\])$/.test(host)
+  const hosts = [location.hostname], outward = (/** @type {string} */ host) => !/^(localhost|127\.[\d.]+|\[::1\])$/.test(host)
   if (!outward(hosts[0]) && mayAdmin()) hosts.push(...(await get('admin/network')).console.map(url => new URL(url).hostname))
   return hosts.find(outward) ?? 'SERVER-ADDRESS'
 }
@@ -97,18 +105,23 @@ async function showSamba() {
   ])
 }
 
+/** @param {string} [user] */
+const userFlag = user => user ? ` --user ${sh(user)}` : ''
+
 // connectPhone makes an app password for a user, and resolves when its dialog is closed.
+/** @param {string} [user] */
 export async function connectPhone(user) {
   const made = await ask({
     title: 'Make an app password', label: 'Make it',
     fields: [...await whoField(user), { name: 'name', label: 'Name of the device', required: true, placeholder: 'Phone', hint: 'By this name you can revoke it later.' }],
-    command: v => `strake app-password ${sh(v.name || 'NAME')}` + (v.user || user ? ` --user ${sh(v.user || user)}` : ''),
+    command: v => `strake app-password ${sh(v.name || 'NAME')}` + userFlag(v.user || user),
     go: v => post('paired/app-password', { user: v.user || user, name: v.name }),
   })
   if (made) await showPassword(made)
 }
 
 // systems are the steps on each: its name, how to trust the authority, and how to connect.
+/** @type {[name: string, agent: RegExp, trust: Part, connect: string[]][]} */
 const systems = [
   ['iPhone, iPad', /iPhone|iPad/, 'Download the certificate in Safari. In Settings, install the profile, then turn it on under General, About, Certificate Trust Settings.',
     ['Install an app that speaks WebDAV.', 'Add a WebDAV server there, with the address, user and password.']],
@@ -120,6 +133,7 @@ const systems = [
     ['In Explorer, right-click This PC, and choose Map network drive.', 'Enter the address as the folder, then the user and the password.']],
 ]
 
+/** @param {Api.AppPassword} p */
 function showPassword(p) {
   const steps = h('div')
   const choose = h('select', { id: 'system', onchange: showSteps }, systems.map(([name, agent], i) => h('option', { value: i, selected: agent.test(navigator.userAgent) }, name)))
@@ -128,6 +142,7 @@ function showPassword(p) {
     steps.replaceChildren(h('ol.device-steps', p.authority && h('li', trust), connect.map(text => h('li', text))))
   }
   showSteps()
+  /** @param {string} name @param {string} text */
   const value = (name, text) => h('div.secret', h('small', name), h('code', text), copyButton(text, 'the ' + name.toLowerCase()))
   return show(`App password for ${p.device.name}`, [
     p.warning && h('p.warn', p.warning),
@@ -137,11 +152,12 @@ function showPassword(p) {
     p.authority && h('div.beside-qr',
       h('div', h('a.button', { href: '/v1/ca.pem', download: 'ca.pem' }, 'Download the certificate'),
         h('p', 'Or scan this on the device, which warns of an unknown certificate once. Before you trust it, compare its SHA-256 fingerprint:'), h('code', p.fingerprint)),
-      qr(p.authority_qr, 'QR code of the certificate\'s address')),
+      qr(p.authority_qr ?? [], 'QR code of the certificate\'s address')),
   ])
 }
 
 // qr draws rows of 0 and 1 with the margin that scanners expect.
+/** @param {string[]} rows @param {string} label */
 function qr(rows, label) {
   const side = rows.length + 8
   const d = rows.flatMap((row, y) => [...row.matchAll(/1+/g)].map(m => `M${m.index + 4} ${y + 4}h${m[0].length}v1h-${m[0].length}z`)).join('')
@@ -149,13 +165,15 @@ function qr(rows, label) {
     h('rect', { width: side, height: side, fill: '#fff' }), h('path', { d, fill: '#000' }))
 }
 
+/** @param {string} text @param {string} what */
 const copyButton = (text, what) => h('button', { type: 'button', 'aria-label': 'Copy ' + what, onclick: e => copy(text, e.currentTarget) }, 'copy')
 
 // show opens a dialog, and resolves when it is closed. follow gets a signal of that, and a way to close it.
+/** @param {string} title @param {Part} children @param {(signal: AbortSignal, close: () => void) => void} [follow] */
 function show(title, children, follow) {
   return new Promise(done => {
     const ending = new AbortController()
-    const close = () => { ending.abort(); dialog.close(); dialog.remove(); done() }
+    const close = () => { ending.abort(); dialog.close(); dialog.remove(); done(undefined) }
     const dialog = h('dialog.device', { 'aria-label': title, onclose: close },
       h('h2', title), children, h('div.row.end', h('button.primary', { onclick: close }, 'Done')))
     window.addEventListener('hashchange', close, { signal: ending.signal })
@@ -165,6 +183,7 @@ function show(title, children, follow) {
   })
 }
 
+/** @param {Api.PairedDevice} d */
 function revoke(d) {
   return ask({
     title: `Revoke ${d.name}`, label: 'Revoke', danger: true,

@@ -2,6 +2,7 @@
 import { h, bytes, count, when, command, section } from './dom.js'
 import { remedy } from './remedies.js'
 
+/** @param {Api.DrillSummary | undefined} d */
 export function lastDrill(d) {
   if (!d) return section('Last drill', h('p', 'No recovery has been tried yet. ', remedy('strake drill --without machine')))
   const lost = `${count(d.lost_files, 'file')} (${bytes(d.lost_bytes)})`

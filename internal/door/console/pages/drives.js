@@ -1,5 +1,5 @@
 // Drives: what they hold, how they fare, and what can be done with them.
-import { h, put, bytes, count, seconds, command, section, sh, table, time } from './dom.js'
+import { h, put, bytes, count, seconds, section, sh } from './dom.js'
 import { get, post, mayAdmin } from './api.js'
 import { every } from './app.js'
 import { ask, attempt, toast } from './ask.js'
@@ -7,15 +7,19 @@ import { planks, away } from './planks.js'
 import { diskForm, nasForm, bucketForm, copiesForm } from './places.js'
 import { offerMirror } from './copies.js'
 
+/** @param {HTMLElement} main @param {Place} at @param {AbortSignal} signal */
 export default async function open(main, at, signal) {
   const chosen = at.rest[0] ? decodeURIComponent(at.rest[0]) : ''
   const all = h('div'), one = h('div')
   main.append(h('h1', 'Drives'), h('p', 'One line for each, by tier. Choose one to see its details.'), all, one)
   const setup = mayAdmin() && await get('admin/setup')
+  /** @typedef {Question<Api.Drive | Api.ProposalApplied>} Offer */
+
+  /** @param {string} text @param {() => Offer | Promise<Offer>} spec */
   const offer = (text, spec) => h('button', { onclick: () => attempt(async () => {
     const added = await ask(await spec())
     await look()
-    if (added?.tier) await offerMirror(added)
+    if (added && 'tier' in added) await offerMirror(added)
   }) }, text)
   const look = async () => {
     const { drives } = await get('admin/drives')
@@ -30,15 +34,17 @@ export default async function open(main, at, signal) {
   every(5, signal, look)
 }
 
+/** @param {Api.Drive} d @param {Action} again */
 function details(d, again) {
+  /** @param {Action} fn */
   const act = fn => () => attempt(async () => { if (await fn()) await again() })
   const facts = [
     ['State', [d.state, d.error && h('p.bad', d.error)]], ['Where', h('code', d.where)], ['Tier', d.tier], d.domain !== d.name && ['Failure domain', d.domain],
     ['Holds', `${bytes(d.bytes)} in ${count(d.segments, 'segment')}`], ['Free space', d.kind === 'bucket' && !d.quota ? 'no size limit' : `${bytes(d.avail)} left of ${bytes(d.total)}`],
     ['Errors', d.errors ? [count(d.errors, 'call') + ' failed since the start', d.last_error && h('p', d.last_error)] : 'none since the start'],
     ...(d.disks || []).map(k => ['Disk ' + k.device, [h({ failing: 'b.bad', degraded: 'b.warn' }[k.condition] || 'span', k.condition), k.detail && ': ' + k.detail, k.model && h('p', `${k.model} ${k.serial || ''}`)]]),
+    d.quota && ['Quota', bytes(d.quota)], d.rate && ['Rate', bytes(d.rate) + '/s'], d.rate_schedule && ['Rate schedule', d.rate_schedule], d.rate_now && ['Rate now', d.rate_now], d.reserve && ['Reserve', bytes(d.reserve)], d.cached && ['In the cache', bytes(d.cached)],
   ]
-  for (const [key, name, as] of [['quota', 'Quota', bytes], ['rate', 'Rate', v => bytes(v) + '/s'], ['rate_schedule', 'Rate schedule', String], ['rate_now', 'Rate now', String], ['reserve', 'Reserve', bytes], ['cached', 'In the cache', bytes]]) if (d[key]) facts.push([name, as(d[key])])
   const took = Object.entries(d.latency_ns || {}).sort()
   return section(d.name,
     d.note && h('p.warn', d.note),
@@ -55,23 +61,35 @@ function details(d, again) {
       h('button', { onclick: act(() => removeDrive(d)) }, 'Remove…')))
 }
 
+/**
+ * @param {Api.Drive} d
+ * @param {string} title
+ * @param {string} typed
+ * @param {'admin/drives/set' | 'admin/drives/evacuate'} path
+ * @param {Api.Body<'admin/drives/set'>} body
+ * @param {string} [text]
+ */
 function simple(d, title, typed, path, body, text) {
   return ask({ title: `${title}: ${d.name}`, label: title, text, command: () => typed, go: async () => { await post(path, body); toast('Done.') } })
 }
 
+/** @type {Pick<Field, 'check'>} */
 const size = { check: v => /^[\d.]+\s*([kmgtpe]i?b?|b)?(\/s)?$/i.test(v) ? '' : 'Enter a size, such as 500GB or 64 MiB.' }
 const tiers = ['hot', 'warm', 'cold']
-const flag = (name, value) => value ? ` --${name} ${sh(value)}` : ''
+/** @param {string} name @param {string | boolean} value */
+const flag = (name, value) => value ? ` --${name} ${sh(String(value))}` : ''
 
+/** @param {Api.Drive} d */
 function newKeys(d) {
   return ask({
     title: `New keys for ${d.name}`, label: 'Test and store them', text: 'Strake stores them encrypted. Save a new recovery kit afterwards.',
     fields: [{ name: 'access_key', label: 'Access key', required: true }, { name: 'secret_key', label: 'Secret key', type: 'password', required: true, rest: true }],
     command: v => `strake drive set ${sh(d.name)} --access-key ${sh(v.access_key || 'ID')}`,
-    go: async v => { await post('admin/drives/set', { name: d.name, keys: { ...v, secret_key: v.secret_key.trim() } }); toast('The new keys are in use.') },
+    go: async v => { await post('admin/drives/set', { name: d.name, keys: { access_key: v.access_key, secret_key: v.secret_key.trim() } }); toast('The new keys are in use.') },
   })
 }
 
+/** @returns {Question<Api.Drive>} */
 function driveForm() {
   return {
     title: 'Add a drive', label: 'Add it', text: 'A directory on a disk or a NAS, or a bucket.',
@@ -88,10 +106,14 @@ function driveForm() {
 }
 
 // drop leaves out what is empty.
+/** @param {Values} v */
 export const drop = v => Object.fromEntries(Object.entries(v).filter(([, x]) => x !== '' && x !== undefined))
 
+/** @param {Api.Drive} d */
 function setDrive(d) {
+  /** @type {Record<string, string>} */
   const was = { tier: d.tier, domain: d.domain, quota: d.quota ? bytes(d.quota) : '', rate: d.rate ? bytes(d.rate) : '', reserve: d.reserve ? bytes(d.reserve) : '', path: d.where }
+  /** @param {Values} v */
   const changed = v => Object.fromEntries(Object.entries(v).filter(([k, x]) => x !== was[k]).map(([k, x]) => [k, x === '' ? '0' : x]))
   return ask({
     title: `Change ${d.name}`, label: 'Change it',
@@ -109,8 +131,10 @@ function setDrive(d) {
 }
 
 // replaceable is whether a command puts a new disk in the place of this one. A node adds its new disk itself.
+/** @param {Api.Drive} d */
 export const replaceable = d => d.kind !== 'node'
 
+/** @param {Api.Drive} d */
 export function replaceDrive(d) {
   return ask({
     title: `Replace ${d.name}`, label: 'Replace it',
@@ -124,8 +148,9 @@ export function replaceDrive(d) {
   })
 }
 
+/** @param {Api.Drive} d */
 async function removeDrive(d) {
-  const only = await get('admin/drives/only', { name: d.name, limit: 10 }).catch(() => ({ files: [] })) // the server checks again
+  const only = await get('admin/drives/only', { name: d.name, limit: 10 }).catch(() => ({ files: [], more: false })) // the server checks again
   const names = only.files.map(f => f.path + (f.trashed ? ' (in the trash)' : '')).join(', ') + (only.more ? ' and more' : '')
   return ask({
     title: `Remove ${d.name}`, label: 'Remove it', danger: true,

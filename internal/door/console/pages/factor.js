@@ -6,6 +6,7 @@ import { ask, toast } from './ask.js'
 const password = { name: 'password', label: 'Your password', type: 'password', autocomplete: 'current-password', required: true }
 
 // factorSection is for i, the answer of self(). act wraps what a button does.
+/** @param {Api.Me} i @param {Act} act */
 export function factorSection(i, act) {
   if (!i.second_factor) {
     return section('Second factor',
@@ -23,7 +24,7 @@ async function enable() {
     title: 'Set up a second factor', label: 'Turn it on',
     text: [
       'Scan this with an authenticator app, or type the key into it. Your password then works only here: WebDAV, mounts and SMB need app passwords.',
-      h('span.enrol', h('a', { href: uri }, h('img', { src: 'data:image/png;base64,' + qr, alt: 'QR code for an authenticator app' })), h('code', { id: 'factor-key' }, secret.match(/.{4}/g).join(' '))),
+      h('span.enrol', h('a', { href: uri }, h('img', { src: 'data:image/png;base64,' + qr, alt: 'QR code for an authenticator app' })), h('code', { id: 'factor-key' }, secret.match(/.{4}/g)?.join(' '))),
     ],
     fields: [{ name: 'code', label: 'Code that the app shows', autocomplete: 'one-time-code', required: true }, password],
     go: v => post('second-factor', { secret, code: v.code, password: v.password }),
@@ -36,7 +37,7 @@ async function enable() {
 async function replaceCodes() {
   const made = await ask({
     title: 'New recovery codes', label: 'Replace them', text: 'Those that you have now stop working.', fields: [password],
-    go: v => post('second-factor/recovery-codes', v),
+    go: v => post('second-factor/recovery-codes', { password: v.password }),
   })
   return made && showCodes(made.codes, '')
 }
@@ -45,7 +46,7 @@ function remove() {
   return ask({
     title: 'Turn the second factor off', label: 'Turn it off', danger: true, text: 'Your password alone then signs in everywhere.', fields: [password],
     go: async v => {
-      await post('second-factor/remove', v)
+      await post('second-factor/remove', { password: v.password })
       await signIn({ user: me.user, password: v.password })
       toast('The second factor is off.')
     },
@@ -53,6 +54,7 @@ function remove() {
 }
 
 // showCodes resolves when the person has closed the dialog.
+/** @param {string[]} codes @param {string} then */
 function showCodes(codes, then) {
   return new Promise(done => {
     const dialog = h('dialog', { 'aria-label': 'Recovery codes', onclose: () => { dialog.remove(); done(true) } },

@@ -1,5 +1,5 @@
 // One file or folder: a look at it, what holds for it, where it lies, and how it was.
-import { h, bytes, count, when, time, sh, command, copy } from './dom.js'
+import { h, bytes, count, when, time, sh, command } from './dom.js'
 import { get, post, mayWrite, mayAdmin } from './api.js'
 import { ask, attempt, toast } from './ask.js'
 import { encoded, asText, url } from './paths.js'
@@ -12,6 +12,7 @@ import { shareButton, accessButton } from './sharing.js'
 import { remove, move, flag } from './files.js'
 
 // details shows an entry of a folder, or the folder itself where that is null.
+/** @param {Here} here @param {Api.Meta | null} entry @param {Action} again */
 export async function details(here, entry, again) {
   const names = entry ? [...here.names, encoded(entry)] : here.names
   const path = asText(names), address = url('files', here.volume, names)
@@ -23,8 +24,10 @@ export async function details(here, entry, again) {
   const dialog = h('dialog.wide'), open = new AbortController()
   const close = () => { open.abort(); dialog.close(); dialog.remove() }
   dialog.addEventListener('cancel', e => { e.preventDefault(); close() })
+  /** @param {Action} fn */
   const act = fn => () => { close(); return attempt(async () => { if (await fn()) again() }) }
   const facts = h('dl'), lies = h('div'), past = h('div.past')
+  /** @param {string} k @param {Part} v */
   const fact = (k, v) => facts.append(h('dt', k), h('dd', v))
   dialog.append(h('div.row.head', h('h2', name), h('button', { onclick: close, 'aria-label': 'Close' }, 'Close')),
     !isDir && may.read && await preview(entry, here.volume, names, open.signal).catch(() => null) || '',
@@ -51,26 +54,38 @@ export async function details(here, entry, again) {
 }
 
 // administration adds what members are not told.
+/**
+ * @param {(name: string, value: Part) => void} fact
+ * @param {HTMLElement} lies
+ * @param {{ volume: string, path: string }} q
+ * @param {Here} here
+ * @param {Api.Meta | null} entry
+ * @param {boolean} isDir
+ */
 async function administration(fact, lies, q, here, entry, isDir) {
   if (entry) fact('Owner', `user ${entry.uid}, group ${entry.gid}, mode ${entry.mode.toString(8)}`)
-  const [p, held] = await Promise.all([get('admin/policy', q).catch(() => null), isDir ? get('admin/quota', q).catch(() => null) : get('admin/retention', q).catch(() => null)])
+  const [p, used, held] = await Promise.all([get('admin/policy', q).catch(() => null), isDir ? get('admin/quota', q).catch(() => null) : null, isDir ? null : get('admin/retention', q).catch(() => null)])
   if (p) fact('Policy', [h('code', p.effective), p.own ? ' (its own: ' + p.own + ')' : ' (from above)', p.note && h('p.warn', p.note)])
-  if (isDir && held) fact('Holds', `${bytes(held.used_bytes)} in ${count(held.used_inodes, 'file')}` + (held.bytes ? `, at most ${bytes(held.bytes)}` : ''))
-  if (!isDir && held?.active) fact('Held', 'nobody changes or deletes it' + (held.until && !held.until.startsWith('0001') ? ' before ' + when(held.until) : ''))
+  if (used) fact('Holds', `${bytes(used.used_bytes)} in ${count(used.used_inodes, 'file')}` + (used.bytes ? `, at most ${bytes(used.bytes)}` : ''))
+  if (held?.active) fact('Held', 'nobody changes or deletes it' + (held.until && !held.until.startsWith('0001') ? ' before ' + when(held.until) : ''))
   if (!isDir) await whereItLies(lies, q, here)
 }
 
+/** @param {HTMLElement} box @param {{ volume: string, path: string }} q @param {Here} here */
 async function whereItLies(box, q, here) {
   const [x, { drives }] = await Promise.all([get('admin/explain', q).catch(() => null), get('admin/drives')])
   if (!x) return
   const inline = x.extents.filter(e => e.kind === 'inline' || e.journal).reduce((n, e) => n + e.len, 0)
-  const stored = {}, marks = {}
+  /** @type {Record<string, number>} */
+  const stored = {}
+  /** @type {Record<string, number>} */
+  const marks = {}
   for (const e of x.extents) if (e.segment && !e.journal) stored[e.segment] = (stored[e.segment] || 0) + e.stored_len
   let survives = Infinity
   for (const s of x.segments) {
     survives = Math.min(survives, s.survives)
     for (const c of s.copies) {
-      const parts = c.layout.includes('+') ? parseInt(c.layout) : 1
+      const parts = c.layout.includes('+') ? parseInt(c.layout, 10) : 1
       for (const d of c.drives) if (d) marks[d] = (marks[d] || 0) + (stored[s.id] || 0) / parts
     }
   }
@@ -80,6 +95,7 @@ async function whereItLies(box, q, here) {
     h('div', Object.keys(marks).length ? planks(drives, { marks }) : ''), h('div.row', command(`strake explain ${sh(q.path)}${flag(here)}`)))
 }
 
+/** @param {InVolume} here @param {string} path */
 export async function policy(here, path) {
   const p = await get('admin/policy', { volume: here.volume, path })
   return ask({
@@ -90,6 +106,7 @@ export async function policy(here, path) {
   })
 }
 
+/** @param {Here} here @param {string} path */
 async function quota(here, path) {
   const q = await get('admin/quota', { volume: here.volume, path })
   return ask({
@@ -100,6 +117,7 @@ async function quota(here, path) {
   })
 }
 
+/** @param {Here} here @param {string} path */
 function retention(here, path) {
   return ask({
     title: 'Retention of ' + path, label: 'Set it', text: 'Until then nobody can change, move or delete the file, through any door.',

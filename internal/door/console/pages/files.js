@@ -11,6 +11,7 @@ import { member, rights, self } from './rights.js'
 import { places } from './sharing.js'
 import { view } from './viewer.js'
 
+/** @param {HTMLElement} main @param {Place} at @param {AbortSignal} signal */
 export default async function open(main, at, signal) {
   const i = await self(), { volumes } = i
   if (signal.aborted) return
@@ -27,36 +28,44 @@ export default async function open(main, at, signal) {
   await browse(main, here, at.query, signal)
 }
 
+/** @param {Here} here */
 export const hash = here => '#files/' + [encodeURIComponent(here.volume), ...here.names].join('/')
 // flag is how commands name the volume.
+/** @param {InVolume} here */
 export const flag = here => here.main ? '' : ' -V ' + sh(here.volume)
 
+/** @param {Here} here */
 function crumbs(here) {
-  const parts = [h('a', { href: hash({ ...here, names: [] }) }, here.volume)]
-  here.names.forEach((n, i) => parts.push(' / ', h('a', { href: hash({ ...here, names: here.names.slice(0, i + 1) }) }, shown(n))))
-  return h('h1.crumbs', parts)
+  const below = here.names.map((n, i) => [' / ', h('a', { href: hash({ ...here, names: here.names.slice(0, i + 1) }) }, shown(n))])
+  return h('h1.crumbs', h('a', { href: hash({ ...here, names: [] }) }, here.volume), below)
 }
 
+/** @param {HTMLElement} main @param {Here} here @param {URLSearchParams} query @param {AbortSignal} signal */
 async function browse(main, here, query, signal) {
   const again = () => { window.dispatchEvent(new HashChangeEvent('hashchange')) }
   const may = await rights(here.volume, here.names)
   if (signal.aborted) return
-  const chosen = new Set() // entries
+  /** @type {Set<Api.Meta>} */
+  const chosen = new Set()
   const bulk = h('span'), uploads = h('div'), list = h('section.files')
+  /** @param {boolean} multiple */
   const pick = multiple => {
     const input = h('input', { type: 'file', multiple: true, webkitdirectory: !multiple, onchange: () => attempt(() => bring(fromInput(input))) })
     input.click()
   }
+  /** @param {Uploads} what */
   const bring = async what => {
     const folders = await upload(here.volume, here.names, what, uploads, signal)
     if (folders.length) await post('batch', { volume: here.volume, ops: folders.map(f => ({ op: 'mkdir', parents: true, ...field('path', [...here.names, ...f.map(encodeURIComponent)]) })) })
     again()
   }
   const showBulk = () => {
-    const n = count(chosen.size, 'item'), act = fn => () => attempt(() => fn(here, [...chosen]).then(ok => ok && again()))
+    const n = count(chosen.size, 'item'), act = (/** @type {(here: Here, entries: Api.Meta[]) => Promise<unknown>} */ fn) => () => attempt(() => fn(here, [...chosen]).then(ok => ok && again()))
     put(bulk, chosen.size > 0 && [h('button', { onclick: act(remove) }, 'Delete ' + n), ' ', h('button', { onclick: act(move) }, 'Move ' + n)])
   }
+  /** @param {Item} item @param {boolean} yes */
   const choose = (item, yes) => { chosen[yes ? 'add' : 'delete'](item.entry); showBulk() }
+  /** @param {Item} item */
   const about = item => details(item.folder, item.entry, again)
 
   const search = h('input', { type: 'search', value: query.get('find') || '', placeholder: here.names.length ? 'Search this folder' : 'Search all files', 'aria-label': 'Search by name', 'aria-describedby': 'search-note', autocapitalize: 'none', spellcheck: 'false' })
@@ -70,13 +79,14 @@ async function browse(main, here, query, signal) {
       h('a.button', { href: hash(here) + '?trash' }, 'Trash'), bulk),
     uploads, h('div.row.finder', { role: 'search' }, search, h('div.switch', views)), note, list)
 
-  let showing = new AbortController(), typing, shownFor
+  let showing = new AbortController(), typing = 0, shownFor = ''
   let queried = String(query) !== '' // not by location, which may already be that of the next page
   signal.addEventListener('abort', () => { showing.abort(); clearTimeout(typing) })
   async function show() {
     showing.abort()
     showing = new AbortController()
-    const name = shownFor = search.value.trim(), asked = name && '?' + new URLSearchParams({ find: name }), ends = showing.signal
+    shownFor = search.value.trim()
+    const name = shownFor, asked = name && '?' + new URLSearchParams({ find: name }), ends = showing.signal
     if (!signal.aborted && (queried || name)) history.replaceState(null, '', hash(here) + asked) // so that going back finds the results again
     queried = name !== ''
     for (const b of views) b.setAttribute('aria-pressed', String(b.textContent === chosenView()))
@@ -86,6 +96,7 @@ async function browse(main, here, query, signal) {
     put(note, name && h('div.row', here.names.length > 0 && h('a', { href: hash({ ...here, names: [] }) + asked }, 'Search all folders'),
       command(`strake find${flag(here)}${name.startsWith('-') ? ' --' : ''} ${sh(name)} ${sh(asText(here.names) ?? 'PATH')}`)))
     const feed = name ? searchFeed(here, name, ends) : folderFeed(here, ends, 'There is nothing here.' + (may.write ? ' Drop files or folders to bring them in.' : ''))
+    /** @param {Item} item */
     const open = item => viewable(item.entry) ? view(feed, item, about, ends) : about(item)
     try {
       await listing(list, feed, chosenView() === 'Grid', { hash, open, details: about, choose: may.delete && !name && choose }, ends)
@@ -104,12 +115,13 @@ async function browse(main, here, query, signal) {
   if (!may.write) return
   main.addEventListener('dragover', e => { e.preventDefault(); list.classList.add('over') }, { signal })
   main.addEventListener('dragleave', () => list.classList.remove('over'), { signal })
-  main.addEventListener('drop', e => { e.preventDefault(); list.classList.remove('over'); attempt(async () => bring(await fromDrop(e.dataTransfer))) }, { signal })
+  main.addEventListener('drop', e => { e.preventDefault(); list.classList.remove('over'); attempt(async () => e.dataTransfer && bring(await fromDrop(e.dataTransfer))) }, { signal })
 }
 
 let viewName = 'List'
 
 // chosenView is List or Grid. The browser remembers the choice, if it lets pages store anything.
+/** @param {string} [name] */
 function chosenView(name) {
   viewName = name || viewName
   try {
@@ -118,8 +130,10 @@ function chosenView(name) {
   } catch { return viewName }
 }
 
+/** @type {Pick<Field, 'check'>} */
 const plain = { check: v => v.includes('/') || v === '.' || v === '..' ? 'A name cannot contain a slash.' : new TextEncoder().encode(v).length > 255 ? 'A name has at most 255 bytes.' : '' }
 
+/** @param {Here} here */
 function makeFolder(here) {
   return ask({
     title: 'New folder', label: 'Make it', fields: [{ name: 'name', label: 'Name', required: true, ...plain, rest: true }],
@@ -128,6 +142,7 @@ function makeFolder(here) {
   })
 }
 
+/** @param {Here} here @param {Api.Meta[]} entries */
 export function remove(here, entries) {
   const names = entries.map(e => sh((asText([...here.names, encoded(e)])) || 'PATH'))
   return ask({
@@ -144,6 +159,7 @@ export function remove(here, entries) {
   })
 }
 
+/** @param {Here} here @param {Api.Meta[]} entries */
 export function move(here, entries) {
   const single = entries.length === 1, from = asText(here.names) ?? ''
   return ask({
@@ -163,6 +179,7 @@ export function move(here, entries) {
   })
 }
 
+/** @param {HTMLElement} main @param {Here} here @param {string | undefined} home */
 async function trash(main, here, home) {
   const path = asText(here.names)
   const again = () => { window.dispatchEvent(new HashChangeEvent('hashchange')) }

@@ -3,6 +3,7 @@ import { h, command } from './dom.js'
 
 // Wrong is an error that belongs beside one field. Errors of the server name their field, too.
 export class Wrong extends Error {
+  /** @param {string} field @param {string} message */
   constructor(field, message) {
     super(message)
     this.field = field
@@ -17,12 +18,17 @@ export class Wrong extends Error {
 //   choices are [value, text], and with the type radio [value, content, disabled].
 //   go also gets a function that shows a note while it works. buttons come before the one that submits.
 //   id begins the ids of the fields, and must differ between the forms of one page.
+/**
+ * @template T
+ * @param {Form<T>} options
+ */
 export function form({ id = 'form', head, fields = [], label = 'Save', danger, command: typed, go, done, buttons }) {
   const parts = fields.map(f => field(f, `${id}-${f.name}`))
   const overall = h('p.error', { role: 'alert' })
   const shown = h('div')
-  const button = h('button.' + (danger ? 'danger' : 'primary'), { type: 'submit' }, label)
-  const read = list => Object.fromEntries(list.map(p => [p.name, p.value()]))
+  const button = h(danger ? 'button.danger' : 'button.primary', { type: 'submit' }, label)
+  /** @param {typeof parts} list */
+  const read = list => /** @type {Values} */ (Object.fromEntries(list.map(p => [p.name, p.value()])))
   const asked = () => parts.filter(p => !p.row.hidden)
   const el = h('form', { novalidate: true, oninput: show, onsubmit: submit },
     head, parts.map(p => p.row), overall,
@@ -37,6 +43,7 @@ export function form({ id = 'form', head, fields = [], label = 'Save', danger, c
     if (typed) shown.replaceChildren(command(typed(read(asked()))))
   }
 
+  /** @param {Event} e */
   async function submit(e) {
     e.preventDefault()
     if (button.disabled) return
@@ -61,41 +68,48 @@ export function form({ id = 'form', head, fields = [], label = 'Save', danger, c
   }
 }
 
+/** @param {Field} f @param {string} id */
 function field(f, id) {
-  const input = control(f, id), hint = h('small', { id: id + '-hint' }), error = h('p.error', { id: id + '-error', 'aria-live': 'polite' })
+  const input = /** @type {HTMLInputElement} */ (control(f, id)), hint = h('small', { id: id + '-hint' }), error = h('p.error', { id: id + '-error', 'aria-live': 'polite' })
   const label = h('label', { id: id + '-label', for: f.type !== 'radio' && id })
   const row = h('div.field' + (f.type === 'checkbox' ? '.check' : ''), label, input, hint, error)
-  let required
+  let required = false
   input.setAttribute('aria-describedby', `${id}-hint ${id}-error`)
+  /** @param {string} state @returns {HTMLInputElement | null} */
+  const radio = state => input.querySelector(state)
   const value = () => {
-    if (f.type === 'radio') return input.querySelector(':checked')?.value ?? ''
+    if (f.type === 'radio') return radio(':checked')?.value ?? ''
     return f.type === 'checkbox' ? input.checked : f.type === 'password' ? input.value : input.value.trim()
   }
-  const focus = () => (f.type === 'radio' ? input.querySelector(':checked') || input.querySelector(':enabled') : input)?.focus()
+  const focus = () => (f.type === 'radio' ? radio(':checked') || radio(':enabled') : input)?.focus()
+  /** @param {string | false | undefined} text */
   const say = text => {
     error.textContent = text || ''
     input.setAttribute('aria-invalid', String(!!text))
     return !text
   }
+  /** @param {Values} all */
   const follow = all => {
+    /** @template {Part} T @param {OfValues<T>} x @returns {T} */
     const of = x => typeof x === 'function' ? x(all) : x
     row.hidden = !!f.when && !f.when(all)
-    for (const [el, text] of [[label, f.label], [hint, f.hint]]) {
+    for (const [el, text] of /** @type {const} */ ([[label, f.label], [hint, f.hint]])) {
       if (typeof text === 'function' || !el.firstChild) el.replaceChildren(...h('div', of(text)).childNodes)
     }
     required = !!of(f.required)
     input.setAttribute('aria-required', String(required))
     if (f.placeholder) input.placeholder = of(f.placeholder) || ''
   }
-  const missing = { radio: 'Choose one.', checkbox: 'Confirm this to go on.' }[f.type] || 'This field is required.'
-  const check = () => say(required && !value() ? missing : value() && f.check?.(value()))
+  const missing = f.type === 'radio' ? 'Choose one.' : f.type === 'checkbox' ? 'Confirm this to go on.' : 'This field is required.'
+  const check = () => say(required && !value() ? missing : value() && f.check?.(String(value())))
   return { name: f.name, rest: f.rest, row, focus, value, say, follow, check }
 }
 
+/** @param {Field} f @param {string} id */
 function control(f, id) {
   const common = { id, name: f.name, autocomplete: f.autocomplete || 'off' }
   if (f.type === 'radio') {
-    return h('div.choices', { id, role: 'radiogroup', 'aria-labelledby': id + '-label' }, f.choices.map(([value, content, disabled]) =>
+    return h('div.choices', { id, role: 'radiogroup', 'aria-labelledby': id + '-label' }, /** @type {Exclude<Choice, string>[]} */ (f.choices).map(([value, content, disabled]) =>
       h('label', h('input', { type: 'radio', name: f.name, value, disabled, checked: value === f.value }), h('span', content))))
   }
   if (f.choices) {

@@ -3,13 +3,19 @@ import { h, section, table, time, sh, count, bytes, part } from './dom.js'
 import { get, post, me } from './api.js'
 import { ask, tell, attempt } from './ask.js'
 
+/** @type {Choice[]} */
 const spans = [['1', 'a day'], ['7', 'a week'], ['30', 'a month'], ['365', 'a year']]
+/** @type {Choice[]} */
 const uses = [['', 'see and download'], ['upload', 'see, download and add files'], ['upload-only', 'only add files, and see nothing']]
+/** @type {[string, number][]} */
 const sizes = [['100MiB', 100 * 2 ** 20], ['1GiB', 2 ** 30], ['10GiB', 10 * 2 ** 30], ['100GiB', 100 * 2 ** 30], ['1TiB', 2 ** 40]]
 
 // makeLink asks for a link to a file or, with dir, a folder, and shows it. flag names the volume in the command.
+/** @param {{ volume: string, path: string, dir: boolean, flag?: string }} options */
 export function makeLink({ volume, path, dir, flag = '' }) {
+  /** @param {Values} v */
   const uploads = v => !!v.upload
+  /** @type {Field[]} */
   const forFolders = [
     { name: 'upload', label: 'Visitors may', choices: uses, value: '' },
     { name: 'max_bytes', label: 'Accept at most', choices: sizes.map(([name, n]) => [name, bytes(n).replace('.0', '')]), value: '10GiB', when: uploads, hint: 'For all uploads together. They never replace a file.' },
@@ -25,21 +31,24 @@ export function makeLink({ volume, path, dir, flag = '' }) {
     command: v => `strake link create ${sh(path)} --for ${v.days}d${uploads(v) ? ` --${v.upload} --max-size ${v.max_bytes} --max-files ${sh(v.max_files)}` : ''}${v.password ? ' --password' : ''}${flag}`,
     go: async v => {
       const limits = uploads(v) && { upload: true, upload_only: v.upload === 'upload-only', max_bytes: new Map(sizes).get(v.max_bytes), max_files: Number(v.max_files) }
-      const s = await post('admin/shares', { volume, path, expires: new Date(Date.now() + v.days * 864e5).toISOString(), password: v.password, ...limits })
+      const s = await post('admin/shares', { volume, path, expires: new Date(Date.now() + Number(v.days) * 864e5).toISOString(), password: v.password, ...limits })
       setTimeout(() => show(s))
     },
   })
 }
 
+/** @param {string} host */
 const local = host => /^(localhost|127\.[\d.]+|\[::1\])$/.test(host)
 
 // The address in the browser is known to work, also through a proxy, but not for others if it is this machine's own.
+/** @param {Api.Share} s */
 function show(s) {
   const url = local(location.hostname) && s.address && !local(new URL(s.address).hostname) ? s.address : location.origin + s.link
   const reach = local(new URL(url).hostname) ? ' It works on this machine only, until the server is open to the network.' : ''
   tell('The link', 'Copy it now: it is not shown again. Under ' + (me.role === 'files' ? '' : 'Users, ') + 'Links you can end it.' + reach, { Link: url })
 }
 
+/** @param {Api.Share} share */
 function allows({ uploads: u, protected: locked }) {
   return [
     !u ? 'download' : u.only ? 'add files only' : 'download and add files', locked && ', with a password',
@@ -50,10 +59,12 @@ function allows({ uploads: u, protected: locked }) {
 // linkList is a section with a member's own links, or with all of them.
 export async function linkList() {
   const body = h('div'), all = me.role !== 'files'
+  /** @param {Api.Share} s */
   const end = s => attempt(async () => {
     const go = () => post('admin/shares/delete', { id: s.id })
     if (await ask({ title: 'End the link', danger: true, text: `The link no longer gives access to ${s.path}.`, command: () => `strake link remove ${s.id}`, go })) await draw()
   })
+  /** @param {Api.Share} s */
   const row = s => [all ? `${s.volume}: ${s.path}` : s.path, h('div', s.missing ? h('span.warn', 'nothing now: the file is gone') : allows(s)), [time(s.created), all && s.user && ' by ' + s.user], time(s.expires), h('button', { onclick: () => end(s) }, 'End it…')]
   const draw = async () => {
     const { shares } = await get('admin/shares')
@@ -63,6 +74,7 @@ export async function linkList() {
   return section('Links to files', body)
 }
 
+/** @param {HTMLElement} main */
 export default async function open(main) {
   main.append(h('h1', 'Links'), await linkList())
 }

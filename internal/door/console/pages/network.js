@@ -3,11 +3,14 @@ import { h, command } from './dom.js'
 import { get, post } from './api.js'
 import { ask, attempt } from './ask.js'
 
+/** @param {string} host */
 export const loopback = host => /^(localhost|127\.\d+\.\d+\.\d+|\[?::1\]?)$/.test(host)
+/** @param {string} text */
 export const sentence = text => text[0].toUpperCase() + text.slice(1) + (/[.!?]$/.test(text) ? '' : '.')
 
 // moving makes a change after which the console is at another address, and goes there, still signed in. change
 // answers that URL. Afterwards nothing can be asked at the old one, so the link that signs in is made first.
+/** @param {() => Promise<URL>} change */
 export async function moving(change) {
   const secret = new URL((await post('admin/console/link')).url).hash
   const to = await change()
@@ -17,8 +20,10 @@ export async function moving(change) {
 }
 
 // networkPanel says how things are, and offers the change. again is called after one that leaves the page in place.
+/** @param {Action} again */
 export async function networkPanel(again) {
   const n = await get('admin/network')
+  /** @param {(n: Api.Network) => unknown} fn */
   const act = fn => () => attempt(async () => { if (await fn(n)) await again() })
   const remote = !loopback(location.hostname)
   return {
@@ -36,7 +41,9 @@ export async function networkPanel(again) {
   }
 }
 
+/** @param {Api.Network} n */
 function trust(n) {
+  /** @param {string} what @param {string | undefined} sum */
   const print = (what, sum) => sum && h('div.print', h('small', `SHA-256 fingerprint of ${what}`), h('code', sum))
   return h('div.stack',
     h('p', 'The server signs its own certificate, so a browser says that the connection is not private. Choose Advanced, then proceed. To be sure that it is your server, compare the fingerprint with the one in the details of the warning.'),
@@ -44,6 +51,7 @@ function trust(n) {
     h('p', 'To end the warnings on a device, ', h('a', { href: '/v1/ca.pem', download: 'strake-ca.crt' }, 'download the authority'), ' and add it to the trusted certificates there.'))
 }
 
+/** @param {Api.Network} before */
 async function openUp(before) {
   const n = await post('admin/network', { prepare: true })
   const was = new URL(before.console[0]), proxied = was.protocol === 'http:' && location.protocol === 'https:'
@@ -56,7 +64,7 @@ async function openUp(before) {
       n.fingerprint && trust(n)),
     command: () => 'strake network open',
     go: () => moving(async () => {
-      const now = new URL((await post('admin/network', { open: true })).console[0]), to = new URL(location)
+      const now = new URL((await post('admin/network', { open: true })).console[0]), to = new URL(location.href)
       to.protocol = 'https:'
       if (now.port !== was.port) to.port = now.port // else this may be the port of a tunnel
       return to

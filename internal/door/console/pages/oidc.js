@@ -3,9 +3,11 @@ import { h, command } from './dom.js'
 import { request } from './api.js'
 
 const base = '/console/oidc/'
+/** @param {string} method @param {string} name @param {object} [body] */
 const call = async (method, name, body) => (await request(method, base + name, { body: body && JSON.stringify(body) })).json()
 
 // providerButton is the part of the sign-in page that stays empty without a provider. say gets its errors.
+/** @param {Say} say */
 export function providerButton(say) {
   const place = h('div')
   const go = async () => {

@@ -6,19 +6,30 @@ import { flag } from './files.js'
 import { asText } from './paths.js'
 
 // versions shows them in box, if there are any. may are the rights at the file; act makes a handler of an action.
+/**
+ * @param {HTMLElement} box
+ * @param {Here} here
+ * @param {string[]} names
+ * @param {Api.Meta} entry
+ * @param {Api.Rights} may
+ * @param {Act} act
+ */
 export async function versions(box, here, names, entry, may, act) {
-  const path = asText(names), q = { volume: here.volume, path }
+  const path = asText(names)
   if (path === undefined || path.startsWith('/.strake/')) return
+  const q = { volume: here.volume, path }
   const list = await get('versions', q).then(r => r.versions, () => [])
   if (!list.length) return
+  /** @param {Api.FileVersion} v */
   const copy = v => ask({
     title: `Restore ${entry.name}`, label: 'Restore it', text: 'The earlier version comes back beside the file, with its date in the name. The file stays as it is.',
     command: () => `strake versions ${sh(path)} --restore ${sh(v.id)}${flag(here)}`,
     go: async () => { toast(`It is back as ${(await post('versions/restore', { ...q, id: v.id })).path}.`) },
   })
+  /** @param {Api.FileVersion} v */
   const replace = v => ask({
     title: `Replace ${entry.name}`, label: 'Replace it', text: 'The earlier version takes the place of the file. A snapshot of the current state is taken first.',
-    command: () => `strake snapshot restore ${sh(v.snapshot)} ${sh(path)}${flag(here)}`,
+    command: () => `strake snapshot restore ${sh(v.snapshot ?? '')} ${sh(path)}${flag(here)}`,
     go: async () => { await stream('admin/snapshots/restore', { ...q, name: v.snapshot }); toast('It is replaced. What it had before is among its earlier versions.') },
   })
   box.append(h('h2', 'Earlier versions'), h('ul.events', list.map(v => {
@@ -31,17 +42,22 @@ export async function versions(box, here, names, entry, may, act) {
 }
 
 // restoreFolderButton offers to restore the folder at path, if a snapshot has it.
+/** @param {Here} here @param {string | undefined} path @param {Act} act */
 export async function restoreFolderButton(here, path, act) {
   if (path === undefined || path.startsWith('/.strake/')) return null
   const states = await get('versions', { volume: here.volume, path }).then(r => r.folder, () => null)
   return states && h('button', { onclick: act(() => restoreFolder(here, path, states)) }, 'Restore this folder…')
 }
 
+/** @param {Here} here @param {string} path @param {Api.FolderVersion[]} states */
 async function restoreFolder(here, path, states) {
+  /** @param {string} id */
   const typed = id => `strake versions ${sh(path)} --restore ${sh(id)} --in-place${flag(here)}`
   const midnight = new Date().setHours(0, 0, 0, 0), regular = states.filter(s => !s.undo)
-  const yesterday = regular.find(s => new Date(s.taken) < midnight) || regular[0] || states[0]
+  const yesterday = regular.find(s => Date.parse(s.taken) < midnight) || regular[0] || states[0]
+  /** @type {string | undefined} */
   let undo // the state before the first attempt, also if that failed midway
+  /** @param {string} id @param {Say} say */
   const run = (id, say) => stream('versions/restore-folder', { volume: here.volume, path, id }, e => {
     undo ||= e.before
     if (!e.end) say(`${count(e.changed, 'item')} restored…`)
@@ -66,8 +82,9 @@ async function restoreFolder(here, path, states) {
 }
 
 // moment is a time with its day, also for today.
+/** @param {string} t */
 function moment(t) {
-  const day = new Date(t).toDateString(), daysAgo = n => new Date(Date.now() - n * 864e5).toDateString()
+  const day = new Date(t).toDateString(), daysAgo = (/** @type {number} */ n) => new Date(Date.now() - n * 864e5).toDateString()
   const clock = new Date(t).toLocaleTimeString([], { hour: '2-digit', minute: '2-digit' })
   return day === daysAgo(0) ? 'Today, ' + clock : day === daysAgo(1) ? 'Yesterday, ' + clock : when(t)
 }

@@ -8,15 +8,18 @@ import { newPassword, typedTwice, setPassword } from './account.js'
 import { folderLink, shareFolder, shareList } from './sharing.js'
 
 const again = () => { window.dispatchEvent(new HashChangeEvent('hashchange')) }
+/** @param {Action} fn */
 const act = fn => () => attempt(async () => { if (await fn()) again() })
 
+/** @param {HTMLElement} main @param {Place} at */
 export default async function open(main, at) {
   const [{ users }, { volumes: [volume] }] = await Promise.all([get('admin/users'), self()])
   const people = users.filter(u => u.home || u.has_password)
-  const quotas = await Promise.all(people.map(u => u.home && get('admin/quota', { path: u.home }).catch(() => null)))
+  const quotas = await Promise.all(people.map(u => u.home ? get('admin/quota', { path: u.home }).catch(() => null) : null))
+  /** @param {Api.User} u @param {Api.Quota | null} q */
   const row = (u, q) => h('li',
     h('div', h('b', u.name), u.policies.includes('admin') && ', administrator', u.second_factor && ', second factor', u.disabled && h('span.warn', ', disabled'),
-      u.home && h('small', folderLink(volume, u.home), q?.bytes > 0 && ', ' + part(q.used_bytes, q.bytes)), u.groups.length > 0 && h('small', 'In ' + u.groups.join(', '))),
+      u.home && h('small', folderLink(volume, u.home), !!q?.bytes && ', ' + part(q.used_bytes, q.bytes)), u.groups.length > 0 && h('small', 'In ' + u.groups.join(', '))),
     h('button', { onclick: act(() => password(u)) }, 'Password…'), q && h('button', { onclick: act(() => quota(u, q)) }, 'Quota…'), h('button', { onclick: act(() => remove(u)) }, 'Remove…'))
   main.append(h('h1', 'People'),
     section('', h('div.row.head', h('h2', 'Who signs in'), h('button.primary', { onclick: act(addPerson) }, 'Add a person…')),
@@ -33,6 +36,7 @@ export default async function open(main, at) {
 export const addPerson = () => ask(personForm())
 
 // personForm is what form and ask take to add a person.
+/** @returns {Question<Api.Person>} */
 export function personForm() {
   let taken = false // the server said that the folder has files
   return {
@@ -48,7 +52,7 @@ export function personForm() {
     go: async v => {
       const person = await post('admin/people', { name: v.name, password: typedTwice(v), quota_bytes: v.quota_bytes || 0, admin: v.admin, keep_folder: v.keep_folder }).catch(e => {
         taken ||= e.field === 'keep_folder'
-        document.querySelector('#ask-name, #setup-name').dispatchEvent(new Event('input', { bubbles: true })) // shows that field
+        document.querySelector('#ask-name, #setup-name')?.dispatchEvent(new Event('input', { bubbles: true })) // shows that field
         throw e
       })
       toast(`${person.name} can sign in now.`)
@@ -57,6 +61,7 @@ export function personForm() {
   }
 }
 
+/** @param {Api.User} u */
 function password(u) {
   return ask({
     title: `New password for ${u.name}`, label: 'Set it', text: 'Their browsers must sign in again. Their devices and app passwords keep working.', fields: newPassword('Password'),
@@ -64,15 +69,17 @@ function password(u) {
   })
 }
 
+/** @param {Api.User} u @param {Api.Quota} q */
 function quota(u, q) {
   return ask({
     title: `Quota of ${u.name}`, label: 'Set it',
     fields: [{ name: 'bytes', label: 'Their folder holds at most', value: q.bytes ? bytes(q.bytes) : '', placeholder: 'No limit', hint: 'Such as 50GB.', rest: true }],
-    command: v => `strake quota set ${sh(u.home)} --bytes ${sh(v.bytes || 0)} --inodes ${q.inodes || 0}`,
+    command: v => `strake quota set ${sh(u.home ?? '')} --bytes ${sh(v.bytes || 0)} --inodes ${q.inodes || 0}`,
     go: v => post('admin/quota', { path: u.home, bytes: v.bytes || 0, inodes: q.inodes || 0 }),
   })
 }
 
+/** @param {Api.User} u */
 async function remove(u) {
   const { ended } = await get('admin/made-with', { user: u.name })
   return ask({

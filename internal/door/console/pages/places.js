@@ -6,27 +6,32 @@ import { toast } from './ask.js'
 import { snapshotsText } from './protect.js'
 
 const other = 'other'
+/** @param {string} v */
 const absolute = v => v.startsWith('/') ? '' : 'Enter the whole path, such as /mnt/disk2.'
 
+/** @param {Api.Drive} d */
 function added(d) {
   toast(`Added as drive ${d.name}. ${d.note || ''}`)
   return d
 }
 
+/** @param {Api.Disk} d @returns {[string, Part, boolean]} */
 function diskChoice(d) {
   const said = [
-    d.same_disk?.length > 0 && !d.system && h('small', `On the same disk as ${d.same_disk.join(', ')}: they fail together.`),
+    !!d.same_disk?.length && !d.system && h('small', `On the same disk as ${d.same_disk.join(', ')}: they fail together.`),
     d.drive && h('small.good', `In use as ${d.drive}.`), d.problem && h('small.warn', d.problem), d.note && h(d.system ? 'small.warn' : 'small', d.note),
   ]
   return [d.path, [h('b', d.mount), h('span', `${bytes(d.avail)} free of ${bytes(d.total)}`, h('small', ` · ${d.source}`)), said], !!(d.drive || d.problem)]
 }
 
 // folderForm offers the mounted disks, or with nas the network mounts, and any other folder.
+/** @param {boolean} nas @returns {Promise<Form<Api.Drive>>} */
 async function folderForm(nas) {
   const choices = (await get('admin/setup/disks')).disks.filter(d => (d.kind === 'nas') === nas).map(diskChoice)
+  /** @param {Values} v */
   const path = v => v.disk && v.disk !== other ? v.disk : v.path
   return {
-    fields: [
+    fields: /** @type {(Field | false)[]} */ ([
       choices.length > 0 && {
         name: 'disk', label: nas ? 'Network folders that the server has mounted' : 'Disks of the server', type: 'radio', required: true,
         choices: [...choices, [other, h('b', 'Another folder')]], value: choices.every(([, , disabled]) => disabled) && other, rest: true,
@@ -35,7 +40,7 @@ async function folderForm(nas) {
         name: 'path', label: 'Folder on the server', required: true, check: absolute, rest: true, when: v => !choices.length || v.disk === other,
         placeholder: nas ? '/mnt/nas' : '/mnt/disk2', hint: 'Files that are there stay as they are: Strake makes a folder of its own.',
       },
-    ].filter(Boolean),
+    ]).filter(Boolean),
     command: v => `strake setup --${nas ? 'nas' : 'disk'} ${sh(path(v) || 'PATH')}`,
     go: async v => added(await post('admin/setup/disks', { path: path(v), nas })),
   }
@@ -50,20 +55,28 @@ export const nasForm = async () => ({
 })
 
 // bucketForm has the fields that the chosen provider needs.
+/** @param {Api.Setup} setup @returns {Question<Api.Drive>} */
 export function bucketForm({ providers }) {
+  /** @param {Values} v */
   const provider = v => providers.find(p => p.id === v.provider)
   const asked = providers.flatMap(p => p.fields)
   const order = ['endpoint', 'region', 'account', 'bucket', 'prefix', 'access_key', 'secret_key']
   const names = [...new Set(asked.map(f => f.name))].sort((a, b) => order.indexOf(a) - order.indexOf(b))
+  /** @param {string} name */
   const secret = name => asked.some(f => f.name === name && f.secret)
   const fields = names.map(name => {
-    const of = key => v => provider(v).fields.find(f => f.name === name)?.[key]
+    /**
+     * @template {keyof Api.ProviderField} K
+     * @param {K} key
+     * @returns {(v: Values) => Api.ProviderField[K] | undefined}
+     */
+    const of = key => v => provider(v)?.fields.find(f => f.name === name)?.[key]
     return { name, type: secret(name) ? 'password' : 'text', when: of('name'), label: of('label'), hint: of('hint'), placeholder: of('placeholder'), required: of('required') }
   })
   return {
     title: 'Add a bucket', label: 'Test and add it', text: 'Strake writes, reads and deletes a small object to test the bucket. It stores the keys encrypted.',
-    fields: [{ name: 'provider', label: 'Provider', choices: providers.map(p => [p.id, p.name]), hint: v => provider(v).hint }, ...fields],
-    command: v => 'strake setup' + Object.entries({ ...v, bucket: v.bucket || 'NAME' }).filter(([k, x]) => x && !secret(k)).map(([k, x]) => ` --${k.replace('_', '-')} ${sh(x)}`).join(''),
+    fields: [{ name: 'provider', label: 'Provider', choices: providers.map(p => [p.id, p.name]), hint: v => provider(v)?.hint }, ...fields],
+    command: v => 'strake setup' + Object.entries({ ...v, bucket: v.bucket || 'NAME' }).filter(([k, x]) => x && !secret(k)).map(([k, x]) => ` --${k.replace('_', '-')} ${sh(String(x))}`).join(''),
     go: async (v, say) => {
       say('Testing the bucket…')
       return added(await post('admin/setup/bucket', { ...v, secret_key: v.secret_key?.trim() }))
@@ -71,6 +84,7 @@ export function bucketForm({ providers }) {
   }
 }
 
+/** @param {Api.Proposal} p @returns {Choice} */
 function proposalChoice(p) {
   return [p.id, [
     h('b', p.title, ' ', p.recommended && h('span.tag', 'recommended'), p.current && h('span.tag.dim', 'now')),
@@ -80,14 +94,18 @@ function proposalChoice(p) {
 
 // copiesForm offers the ways to keep copies. They differ with and without the system disk. With snapshots, it offers
 // those, too.
+/** @param {boolean} [snapshots] @returns {Promise<Question<Api.ProposalApplied>>} */
 export async function copiesForm(snapshots) {
   const leaving = await get('admin/setup/copies')
   const keeping = leaving.leave_system_disk && await get('admin/setup/copies', { keep_system_disk: true })
+  /** @param {string} name @param {Api.Proposals} proposals @param {Field['when']} when */
   const choice = (name, { proposals, note }, when) => ({
     name, label: 'How your files are kept', type: 'radio', required: true, rest: true, when, hint: note,
     choices: proposals.map(proposalChoice), value: proposals.find(p => p.recommended)?.id,
   })
+  /** @param {Values} v */
   const keep = v => !!keeping && !v.leave
+  /** @param {Values} v */
   const id = v => keep(v) ? v.keeping : v.id
   return {
     title: 'Choose the copies', label: 'Keep my files this way', text: 'You can change this at any time. Strake copies what is there in the background.',

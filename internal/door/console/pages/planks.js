@@ -1,10 +1,14 @@
 // Drives as planks: one line each, by tier, so that a gap is seen at once.
 import { h, bytes, part, seconds, when } from './dom.js'
 
+/** @typedef {{ marks?: Record<string, number>, open?(d: Api.Drive): void, since?: Record<string, string> }} Options */
+
 const tiers = ['hot', 'warm', 'cold']
+/** @param {Api.Drive} d */
 export const away = d => d.state === 'offline' || d.state === 'suspect'
 
 // planks draws drives. marks, where given, has the bytes of a file by drive: the others fade.
+/** @param {Api.Drive[]} drives @param {Options} options */
 export function planks(drives, { marks, open, since } = {}) {
   return tiers.filter(t => drives.some(d => d.tier === t)).map(t => [
     h('div.tier', t),
@@ -12,6 +16,12 @@ export function planks(drives, { marks, open, since } = {}) {
   ])
 }
 
+/**
+ * @param {Api.Drive} d
+ * @param {Options['marks']} marks
+ * @param {Options['open']} open
+ * @param {Options['since']} since
+ */
 function plank(d, marks, open, since) {
   const lost = away(d), total = d.total || d.used + d.avail
   const unbounded = d.kind === 'bucket' && !d.quota

@@ -5,6 +5,7 @@ import { url } from './paths.js'
 import { isPicture, isVideo } from './thumbnails.js'
 
 const images = /\.(jpe?g|jfif|png|gif|webp|avif|heic|heif|hif|bmp|ico|tiff?)$/i
+/** @type {[RegExp, (address: string) => HTMLElement][]} */
 const media = [
   [/\.(mp3|ogg|opus|flac|wav|m4a|aac)$/i, u => h('audio.preview', { src: u, controls: true, preload: 'metadata' })],
   [/\.pdf$/i, u => h('iframe.preview', { src: u, title: 'Preview' })],
@@ -14,9 +15,11 @@ const smallPicture = 512 << 10 // no larger than a rendition
 const largePicture = 8 << 20 // the original is loaded only if the person asks
 
 // viewable says whether a file's name promises something to see.
+/** @param {Api.Meta} entry */
 export const viewable = entry => images.test(entry.name) || isVideo(entry) || media.some(([pattern]) => pattern.test(entry.name)) || /\.(txt|md|log|csv)$/i.test(entry.name)
 
 // preview is an element, or null where there is nothing to see.
+/** @param {Api.Meta} entry @param {string} volume @param {string[]} names @param {AbortSignal} signal */
 export async function preview(entry, volume, names, signal) {
   const address = url('files', volume, names)
   if (!entry.size) return null
@@ -34,13 +37,16 @@ export async function preview(entry, volume, names, signal) {
 }
 
 // rendition is the address of a screen-size copy; undefined where the original is as good, or may be animated.
+/** @param {Api.Meta} entry @param {string} volume @param {string[]} names */
 export function rendition(entry, volume, names) {
   const original = !/\.(tiff?|heic|heif|hif)$/i.test(entry.name) && entry.size <= (/\.gif$/i.test(entry.name) ? largePicture : smallPicture)
   return isPicture(entry) && !original ? url('thumbnail', volume, names, { size: 'screen' }) : undefined
 }
 
+/** @param {Api.Meta} entry @param {string} volume @param {string[]} names @param {AbortSignal} signal */
 function picture(entry, volume, names, signal) {
   const box = h('div.picture')
+  /** @param {string} src @param {Action} otherwise */
   const load = (src, otherwise) => {
     const img = h('img.preview', { alt: entry.name, draggable: 'false', onload: () => box.replaceChildren(img), onerror: () => signal?.aborted || otherwise(), src })
     signal?.addEventListener('abort', () => img.removeAttribute('src'))
@@ -55,6 +61,7 @@ function picture(entry, volume, names, signal) {
 }
 
 // Many browsers cannot play what phones record. Some then report an error, and others play only the sound.
+/** @param {Api.Meta} entry @param {string} volume @param {string[]} names */
 function video(entry, volume, names) {
   const still = () => player.replaceWith(h('div.still',
     h('img.preview', { alt: entry.name, onerror: e => e.target.remove(), src: url('thumbnail', volume, names, { size: 'screen' }) }),

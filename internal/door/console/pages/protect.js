@@ -5,6 +5,7 @@ import { toast } from './ask.js'
 
 export const snapshotsText = 'Snapshots bring back what you have overwritten, or what ransomware has encrypted. No paired device can delete them, and the older ones give way when space runs short.'
 
+/** @param {Api.SetupDone} done */
 function said(done) {
   if (done.note) toast(done.note)
   return done
@@ -15,8 +16,10 @@ export const snapshotsForm = () => ({
   command: () => 'strake setup --snapshots', go: async () => said(await post('admin/setup/snapshots', {})),
 })
 
+/** @returns {Question<Api.SetupDone>} */
 export function alertsForm() {
-  const mail = v => v.by === 'email', hook = v => !mail(v)
+  const mail = (/** @type {Values} */ v) => v.by === 'email', hook = (/** @type {Values} */ v) => !mail(v)
+  /** @type {Record<string, string>} */
   const flags = { url: 'alert-url', format: 'alert-format', email: 'alert-email', smtp_server: 'smtp-server', smtp_user: 'smtp-user' }
   return {
     title: 'Get alerts', label: 'Send a test message', text: 'Strake keeps the receiver if it takes the test message.',
@@ -30,10 +33,10 @@ export function alertsForm() {
       { name: 'smtp_password', label: 'Password', type: 'password', when: mail, hint: 'It is stored encrypted.' },
     ],
     command: v => 'strake setup' + Object.entries(mail(v) ? { email: v.email || 'ADDRESS', smtp_server: v.smtp_server || 'HOST', smtp_user: v.smtp_user } : { url: v.url || 'URL', format: v.format })
-      .filter(([, x]) => x).map(([k, x]) => ` --${flags[k]} ${sh(x)}`).join(''),
-    go: async ({ by, ...v }, say) => {
+      .filter(([, x]) => x).map(([k, x]) => ` --${flags[k]} ${sh(x ?? '')}`).join(''),
+    go: async ({ url, format, email, smtp_server, smtp_user, smtp_password }, say) => {
       say('Sending a test message…')
-      return said(await post('admin/setup/alerts', v))
+      return said(await post('admin/setup/alerts', { url, format, email, smtp_server, smtp_user, smtp_password }))
     },
   }
 }

@@ -4,12 +4,14 @@ import { get, post, stream, mayAdmin } from './api.js'
 import { ask, attempt, toast, tell } from './ask.js'
 
 // report shows lines that take a moment to read.
+/** @param {string} title @param {Part[]} lines */
 const report = (title, lines) => setTimeout(() => tell(title, h('div.stack', lines.map(line => h('p', line))), {}))
 
 const fsck = () => ask({
   title: 'Check the store', label: 'Check it', text: 'Strake compares the metadata with the drives while it runs, and changes nothing.',
   command: () => 'strake fsck --online',
   go: async (_, say) => {
+    /** @type {string[]} */
     const found = []
     await stream('admin/fsck', {}, e => { if (e.problem) found.push(e.problem); else if (e.phase) say(e.phase + '…') })
     report('Result of the check', found.length ? [count(found.length, 'problem') + ':', ...found.slice(0, 200)] : ['No problem was found.'])
@@ -34,7 +36,7 @@ const drill = async () => {
   return ask({
     title: 'Try a recovery', label: 'Try it', text: 'Strake pretends that something is lost, and reads your files from what is left. Nothing is changed.',
     fields: [
-      { name: 'without', label: 'Without', choices: [['machine', 'this machine and its disks'], ...drives.map(d => [d.name, 'drive ' + d.name])], value: 'machine' },
+      { name: 'without', label: 'Without', choices: [['machine', 'this machine and its disks'], ...drives.map(/** @returns {Choice} */ d => [d.name, 'drive ' + d.name])], value: 'machine' },
       { name: 'password', label: 'Password of the store', type: 'password', hint: 'Needed if it would be lost with the machine: the drill proves that your copy of it works. If you have a recovery kit instead, run the command below with --kit FILE.' },
     ],
     command: v => `strake drill --without ${sh(v.without)}`,
@@ -42,6 +44,8 @@ const drill = async () => {
   })
 }
 
+// A text is the address of a page, in which $2 stands for a group of the pattern.
+/** @type {[pattern: RegExp, label: string, act: Action | string][]} */
 const remedies = [
   [/^strake fsck --online$/, 'Check the store…', fsck],
   [/^strake gc --now$/, 'Free unused space…', gc],
@@ -49,7 +53,7 @@ const remedies = [
   [/^strake drill --without/, 'Try a recovery…', drill],
   [/^strake drive add\b/, 'Add a drive', '#drives'],
   [/^strake drive mirror\b/, 'Open Drives', '#drives'],
-  [/^strake drive (set|replace|evacuate|remove|show) (\w[\w.-]*)(?: |$)/, 'Open the drive', m => '#drives/' + m[2]],
+  [/^strake drive (set|replace|evacuate|remove|show) (\w[\w.-]*)(?: |$)/, 'Open the drive', '#drives/$2'],
   [/^strake setup\b/, 'Open the guide', '#setup'],
   [/^strake policy set \/ copies=/, 'Choose the copies', '#setup/copies'],
   [/^strake (policy set|volume set|snapshot)\b/, 'Open Volumes', '#volumes'],
@@ -59,14 +63,16 @@ const remedies = [
 ]
 
 // remedy is a command, and for an administrator the button that does it or leads to where it is done.
+/** @param {string} typed */
 export function remedy(typed) {
   const [pattern, label, act] = mayAdmin() && remedies.find(([p]) => p.test(typed)) || []
-  if (!pattern) return command(typed)
-  if (label.endsWith('…')) return h('button.inline', { onclick: () => attempt(act), title: typed }, label)
-  return [command(typed), ' ', h('a.button.inline', { href: typeof act === 'string' ? act : act(pattern.exec(typed)) }, label)]
+  if (!pattern || !act) return command(typed)
+  if (typeof act === 'function') return h('button.inline', { onclick: () => attempt(act), title: typed }, label)
+  return [command(typed), ' ', h('a.button.inline', { href: pattern.exec(typed)?.[0].replace(pattern, act) }, label)]
 }
 
 // withCommands sets what stands in quotes and is a command of ours as one.
+/** @param {string} text */
 export function withCommands(text) {
   return text.split(/('strake (?:\\.|"(?:\\.|[^"\\])*"|\$'(?:\\.|[^'\\])*'|[^'"\\])+')/).map(part => part.startsWith("'strake ") ? remedy(part.slice(1, -1)) : part)
 }

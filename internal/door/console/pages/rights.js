@@ -8,6 +8,7 @@ export const member = () => me.role === 'files'
 export const self = () => get('me')
 
 // rights answers {list, read, write, delete} for a file, or for the things in a folder.
+/** @param {string} volume @param {string[]} names @returns {Promise<Api.Rights>} */
 export async function rights(volume, names) {
   return (await request('GET', `/v1/rights/${names.join('/')}?` + new URLSearchParams({ volume }))).json()
 }

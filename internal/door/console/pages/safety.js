@@ -1,6 +1,6 @@
 // Is my data safe? The first line answers, the second says why, then comes what the next mishap
 // would cost.
-import { h, put, bytes, count, seconds, when, time, command, section, sh } from './dom.js'
+import { h, put, bytes, seconds, when, time, command, section, sh } from './dom.js'
 import { bucketsCard } from './buckets.js'
 import { get, mayAdmin } from './api.js'
 import { every, redraw } from './app.js'
@@ -13,10 +13,15 @@ import { ask } from './ask.js'
 import { verdictCards, reminders } from './verdicts.js'
 import { remedy, withCommands } from './remedies.js'
 
+/** @typedef {Pick<Api.Durability, 'policies'> & { error?: string }} Chance */
+
+/** @param {HTMLElement} main @param {Place} _ @param {AbortSignal} signal */
 export default async function open(main, _, signal) {
   const head = h('div'), cards = h('div.cards'), needs = h('div'), gone = h('div'), lies = h('div'), buckets = h('div'), drill = h('div'), events = h('div')
   main.append(head, cards, needs, gone, lies, buckets, drill, events)
-  let chance = null, listed = 0
+  /** @type {Chance | null} */
+  let chance = null
+  let listed = 0
   const look = async () => {
     const none = { notices: [] }
     const [s, jobs, notices, open] = await Promise.all([get('status'), get('admin/jobs'), get('admin/notices', { limit: 12 }).catch(() => none), get('admin/notices', { open: true }).catch(() => none)])
@@ -49,10 +54,11 @@ export default async function open(main, _, signal) {
 
 const repairs = ['rescue', 'repair', 'replace', 'evacuate']
 
+/** @param {Api.Status} s @param {Api.Job[]} jobs @param {Api.Notice[]} open */
 function headline(s, jobs, open) {
   const r = s.redundancy, lost = s.drives.filter(away), names = lost.map(d => d.name).join(', ')
   const costly = r.next_failure[0], worst = open.find(n => n.level === 'critical')
-  const v = s.survival, weak = v.weaknesses[0], disk = v.verdicts?.find(k => k.failure === 'disk')
+  const v = s.survival, weak = v?.weaknesses[0], disk = v?.verdicts?.find(k => k.failure === 'disk')
   const repair = jobs.find(j => j.state === 'running' && repairs.includes(j.kind))
   let first, second = ''
   if (r.state === 'counting') first = ['Strake has just started, and counts your data.']
@@ -69,7 +75,7 @@ function headline(s, jobs, open) {
   else if (disk.outcome !== 'safe') first = ['Your data is complete. ', h('span.warn', `If ${disk.if}, ${disk.answer}.`)]
   else if (r.fewer_copies.bytes) first = ['Your data is complete. ', h('span.warn', 'Copies are missing, but it would survive the loss of one more drive.')]
   else if (s.problems.length) first = ['Your data is complete. ', h('span.warn', 'Something needs attention.')]
-  else first = ['Your data is complete. ', h('span.ok', v.any_node ? 'Any one node may fail.' : 'Any one drive may fail.')]
+  else first = ['Your data is complete. ', h('span.ok', v?.any_node ? 'Any one node may fail.' : 'Any one drive may fail.')]
   if (lost.length) second = `${names} ${lost.length > 1 ? 'are' : 'is'} unreachable. `
   if (repair) second += `The missing copies are being rebuilt: ${progress(repair)}.`
   else if (r.being_written.bytes) second += lost.length
@@ -83,6 +89,7 @@ function headline(s, jobs, open) {
   return [h('h1', first), h('p', second)]
 }
 
+/** @param {Api.LostFiles} lostFiles */
 function lostFiles({ files, more }) {
   return [
     h('ul.events', files.map(f => h('li', h('span', h('code', f.path), h('small', ` in volume ${f.volume}${f.trashed ? ', in the trash' : ''}: ${bytes(f.bytes)}`))))),
@@ -90,6 +97,7 @@ function lostFiles({ files, more }) {
   ]
 }
 
+/** @param {Api.Job} j */
 export function progress(j) {
   const total = j.total_bytes || j.total, done = j.total_bytes ? j.done_bytes : j.done
   if (!total) return j.done_bytes ? bytes(j.done_bytes) + ' done' : 'it has begun'
@@ -97,12 +105,15 @@ export function progress(j) {
   return Math.floor(100 * done / total) + ' % done' + left
 }
 
+/** @param {string} title @param {string} strong @param {Part} small */
 function card(title, strong, small) {
   return h('section', h('h2', title), h('strong', strong), h('small', small))
 }
 
+/** @param {Api.Status} s @param {Chance | null} chance */
 const next = (s, chance) => [verdictCards(s), likely(chance)]
 
+/** @param {Chance | null} chance */
 function likely(chance) {
   const title = 'Chance of loss within a year'
   if (!chance) return card(title, '…', 'is being computed')
@@ -127,32 +138,35 @@ const askNines = () => ask({
   title: 'How reliable is the bucket?', label: 'Compute', text: 'Providers state a durability, such as 99.999999999 %: those are 11 nines. This browser remembers the number.',
   fields: [{
     name: 'bucket_nines', label: 'Nines', value: localStorage.getItem(ninesKey), placeholder: '11', hint: 'Empty: not known.', rest: true,
-    check: v => v >= 1 && v <= 20 ? '' : 'Enter a number from 1 to 20.',
+    check: v => Number(v) >= 1 && Number(v) <= 20 ? '' : 'Enter a number from 1 to 20.',
   }],
   command: v => 'strake durability' + (v.bucket_nines ? ' --bucket-nines ' + sh(v.bucket_nines) : ''),
   go: async v => {
-    await get('admin/durability', v)
+    await get('admin/durability', { bucket_nines: v.bucket_nines })
     if (v.bucket_nines) localStorage.setItem(ninesKey, v.bucket_nines)
     else localStorage.removeItem(ninesKey)
     redraw()
   },
 })
 
+/** @param {number} n */
 function round(n) {
-  for (const [unit, word] of [[1e12, 'trillion'], [1e9, 'billion'], [1e6, 'million'], [1e3, 'thousand']]) {
+  for (const [unit, word] of /** @type {const} */ ([[1e12, 'trillion'], [1e9, 'billion'], [1e6, 'million'], [1e3, 'thousand']])) {
     if (n >= unit) return (n / unit < 10 ? (n / unit).toFixed(1).replace('.0', '') : Math.round(n / unit)) + ' ' + word
   }
   return n < 10 ? n.toFixed(1) : Math.round(n).toString()
 }
 
+/** @param {Api.Status} s */
 function problems(s) {
-  const risks = s.survival.weaknesses.filter(w => !s.problems.some(p => p.toLowerCase().includes(w.text.toLowerCase())))
+  const risks = (s.survival?.weaknesses ?? []).filter(w => !s.problems.some(p => p.toLowerCase().includes(w.text.toLowerCase())))
   return [
     s.problems.length > 0 && h('section.needs', h('h2', 'Needs attention'), h('ul.events', s.problems.map(p => h('li', withCommands(p))))),
     risks.length > 0 && section('What one failure would lose', h('ul.events', risks.map(w => h('li', h('span', withCommands(w.text + '. ' + w.todo)))))),
   ]
 }
 
+/** @param {Api.Status} s @param {Record<string, string>} since */
 function whereItLies(s, since) {
   const dead = s.drives.find(d => away(d) && replaceable(d))
   return section('Where it is stored',
@@ -160,6 +174,7 @@ function whereItLies(s, since) {
     dead && mayAdmin() && h('div.row', h('button', { onclick: () => replaceDrive(dead) }, `Replace ${dead.name}…`), command(`strake drive replace ${sh(dead.name)} /mnt/NEW`)))
 }
 
+/** @param {Api.Notice[] | undefined} notices */
 export function news(notices) {
   if (!notices?.length) return null
   return section('Recent events', h('ul.events', notices.map(n => h('li', time(n.time), h('span' + (n.level === 'info' ? '' : n.ended ? '' : n.level === 'critical' ? '.bad' : '.warn'), n.text, n.ended && h('small', ' Resolved at ' + when(n.ended) + '.'))))))

@@ -8,18 +8,22 @@ import { oidcHelp } from './oidc.js'
 import { networkPanel } from './network.js'
 import { change, reset, fixed, tableOf } from './configure.js'
 
+/** @param {HTMLElement} main */
 export default async function open(main) {
   const [s, config, keys, network] = await Promise.all([get('status'), get('admin/config'), get('admin/keys'), networkPanel(redraw)])
   main.append(h('h1', 'Settings'), section('Network', network.panel), topics(config), doors(s), encryption(keys), settings(config))
 }
 
+/** @param {string} text @param {string} about @param {Action} fn */
 const button = (text, about, fn) => h('button', { 'aria-label': `${text} ${about}`, onclick: () => attempt(async () => { if (await fn()) redraw() }) }, text)
 
+/** @type {Record<string, string>} */
 const titles = {
   notify: 'Alerts by e-mail', discovery: 'Name in the network', console: 'Console', tls: 'HTTPS', rest: 'Address of the console and REST', webdav: 'WebDAV', s3: 'S3',
   oidc: 'Sign-in with another service', http: 'Reverse proxies', nfs: 'NFS', nbd: 'NBD', ninep: '9P',
 }
 
+/** @param {Api.Settings} config */
 function topics(config) {
   return section('Options', h('p', 'These change at once, without a restart.'), h('ul.topics', Object.entries(titles).map(([name, title]) => {
     const keys = config.settings.filter(s => s.live && tableOf(s.key) === name), set = keys.filter(s => s.origin === 'shared'), other = keys.filter(s => !s.default)
@@ -29,6 +33,7 @@ function topics(config) {
   })))
 }
 
+/** @param {Api.Status} s */
 function doors(s) {
   return section('Doors', h('p', 'How clients reach the files, and who is there now.'), table(['Door', 'Where', 'Connections', 'Mounts'], [
     [h('span.word', 'console, REST'), h('code', s.urls?.[0] || 'off'), '', ''],
@@ -36,6 +41,7 @@ function doors(s) {
   ]))
 }
 
+/** @param {Api.Keys} keys */
 function encryption({ keys, wrappings, reencrypt, password }) {
   const passwd = () => ask({
     title: 'Change the password', label: 'Change it', text: 'It opens the keys, without which nothing can be read. Keep the new one somewhere else, too.',
@@ -47,6 +53,7 @@ function encryption({ keys, wrappings, reencrypt, password }) {
       toast('The password is changed.')
     },
   })
+  /** @param {Api.Key} k */
   const rotate = k => ask({ title: `New key for ${k.volume}`, label: 'Make it', text: 'New data is encrypted with it at once, the rest in the background.', command: () => `strake key rotate ${sh(k.volume)}`, go: async () => { await post('admin/keys/rotate', { volume: k.volume }, 'This downloads from a bucket'); toast('Done.') } })
   return section('', h('div.row.head', h('h2', 'Keys'), h('button', { onclick: () => attempt(passwd) }, 'Change the password…')),
     table(['Volume', 'Key', 'Cipher', ''], keys.map(k => [k.volume, `version ${k.version}${k.current ? '' : ', old'}`, k.cipher, k.current && h('button', { onclick: () => attempt(() => rotate(k)) }, 'New key…')])),
@@ -56,9 +63,11 @@ function encryption({ keys, wrappings, reencrypt, password }) {
     reencrypt.map(r => h('p', `${r.volume} is being re-encrypted: ${bytes(r.done)} of ${bytes(r.total)}`)))
 }
 
+/** @param {Api.Settings} config */
 function settings(config) {
   const body = h('div'), only = h('input', { type: 'checkbox', id: 'changed', checked: true, onchange: () => show() })
   const find = h('input', { type: 'search', placeholder: 'Find a key', 'aria-label': 'Find a key', oninput: () => show() })
+  /** @param {Api.Setting} s */
   const how = s => fixed(s, config.file) ? h('small', fixed(s, config.file)) : [
     button('Change…', s.key, () => change(titles[tableOf(s.key)], tableOf(s.key), config)), s.origin === 'shared' && button('Reset…', s.key, () => reset(s.key, [s], config)),
   ]

@@ -11,7 +11,11 @@ import { personForm } from './people.js'
 import { snapshotsForm, alertsForm } from './protect.js'
 import { verdictCards, reminders } from './verdicts.js'
 
-// Each step's show answers its content, and whether something has been done there: else one goes on by Skip.
+// What a step shows, and whether something has been done there: else one goes on by Skip.
+/** @typedef {{ content: Part, done?: boolean }} Shown */
+/** @typedef {(state: Api.Setup, next: Action) => Shown | Promise<Shown>} Show */
+
+/** @type {{ name: string, tab: string, title: string, why?: string, show: Show }[]} */
 const steps = [
   { name: 'disks', tab: 'Disks', title: 'Where should your files be stored?', why: 'With two disks, one may die and nothing is lost.', show: disks },
   { name: 'nas', tab: 'NAS', title: 'Do you have a NAS?', why: 'A copy on it outlives this machine. Skip this if you have none.', show: nas },
@@ -23,10 +27,12 @@ const steps = [
   { name: 'kit', tab: 'Recovery kit', title: 'Save your recovery kit', show: kit },
 ]
 
+/** @param {HTMLElement} main @param {Place} at @param {AbortSignal} signal */
 export default async function open(main, at, signal) {
   const state = await get('admin/setup')
   const name = [...steps.map(s => s.name), 'done'].find(n => n === at.rest[0]) || steps.find(s => !state.done.includes(s.name))?.name || 'done'
   const i = steps.findIndex(s => s.name === name), step = steps[i]
+  /** @param {number} n */
   const to = n => '#setup/' + (steps[n]?.name || 'done')
   const next = () => attempt(async () => {
     await post('admin/setup', { step: name, ...(i === steps.length - 1 && { finished: true }) })
@@ -51,36 +57,52 @@ async function leave() {
   location.hash = '#safety'
 }
 
+/** @param {Api.SetupDrive[]} list */
 function inUse(list) {
   return list.length > 0 && section('In use', h('ul.plain', list.map(d => h('li',
     h('b', d.name), ' ', h('code', d.where), d.avail > 0 && h('small', ` ${bytes(d.avail)} free`), d.system && h('small.warn', ' on the system disk'), d.state !== 'online' && h('small', ' · ' + d.state)))))
 }
 
+/** @param {Question<unknown>} options @param {Action} done */
 const framed = ({ title, text, ...spec }, done) => section(title, h('p', text), form({ ...spec, id: 'setup', done }))
-const refused = state => ({ content: section('', h('p', sentence(state.refused))) })
+/** @param {Api.Setup} state */
+const refused = state => ({ content: section('', h('p', sentence(state.refused ?? ''))) })
 
+/**
+ * @param {Api.Setup} state
+ * @param {string} kind
+ * @param {Question<unknown> | Promise<Question<unknown>>} spec
+ * @param {string} [warning]
+ */
 async function adding(state, kind, spec, warning) {
   const list = state.drives.filter(d => d.kind === kind)
   const done = list.some(d => !d.system)
-  const notice = () => done
+  /** @param {string} warning */
+  const notice = warning => done
     ? section('', h('p', 'The step Copies takes your files off the system disk.'))
     : h('section.needs', h('p.warn', sentence(warning)), h('p', 'Add a disk here. The step Copies then moves them.'))
-  return { content: [warning && notice(), inUse(list), framed(await spec, redraw)], done }
+  return { content: [warning && notice(warning), inUse(list), framed(await spec, redraw)], done }
 }
 
+/** @param {Api.Setup} state */
 function disks(state) { return state.refused ? refused(state) : adding(state, 'disk', diskForm(), state.system_disk) }
 
+/** @param {Api.Setup} state */
 function nas(state) { return state.refused ? refused(state) : adding(state, 'nas', nasForm()) }
 
+/** @param {Api.Setup} state */
 function bucket(state) { return adding(state, 'bucket', bucketForm(state)) }
 
+/** @param {Api.Setup} state @param {Action} next */
 async function copies(state, next) {
   if (!state.refused) return { content: framed({ ...await copiesForm(!state.schedule && !state.declined?.includes('snapshots')), title: '' }, next) }
   return { content: [refused(state).content, !state.schedule && framed(snapshotsForm(), next)], done: !!state.schedule }
 }
 
+/** @param {string} title @param {string[]} names */
 const listed = (title, names) => names.length > 0 && section(title, h('ul.plain', names.map(name => h('li', h('b', name)))))
 
+/** @param {Api.Setup} setup */
 function people({ people: names = [] }) {
   const added = () => attempt(async () => {
     const { note } = await post('admin/setup/family', {}).finally(redraw)
@@ -89,6 +111,7 @@ function people({ people: names = [] }) {
   return { content: [listed('Who signs in', names), framed(personForm(), added)], done: names.length > 0 }
 }
 
+/** @param {Api.Setup} setup */
 function alerts({ alerts: names = [] }) {
   return { content: [listed('Alerts go to', names), framed(alertsForm(), redraw)], done: names.length > 0 }
 }
@@ -98,6 +121,7 @@ async function network() {
   return { content: section('', panel), done: open }
 }
 
+/** @param {Api.Setup} _ @param {Action} next */
 async function kit(_, next) {
   const [{ kitPanel }, { state }, keys] = await Promise.all([import('./kit.js'), get('admin/kits'), get('admin/keys')])
   const theft = keys.password === 'disk' && section('If the server is stolen',
@@ -107,9 +131,11 @@ async function kit(_, next) {
   return { content: h('div', section('', kitPanel({ onSaved: next })), theft), done: state === 'saved' }
 }
 
+/** @param {Api.Setup} state @returns {Promise<Shown>} */
 async function finish(state) {
   const [n, kits, s] = await Promise.all([get('admin/network'), get('admin/kits'), get('status')])
   const first = state.people?.[0]
+  /** @param {string} title @param {string} text @param {string} href */
   const card = (title, text, href) => h('section', h('h2', title), h('p', text), h('div.row', h('a.button.primary', { href }, title)))
   const left = [
     state.system_disk && ['disks', sentence(state.system_disk)],

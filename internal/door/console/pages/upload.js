@@ -7,21 +7,25 @@ import { url } from './paths.js'
 const atATime = 3
 
 // fromInput are the files of an input element, with their paths below what was chosen.
+/** @param {HTMLInputElement} input */
 export function fromInput(input) {
-  return { files: [...input.files].map(file => ({ file, path: (file.webkitRelativePath || file.name).split('/') })), folders: [] }
+  return { files: [...input.files ?? []].map(file => ({ file, path: (file.webkitRelativePath || file.name).split('/') })), folders: [] }
 }
 
 // fromDrop are the files and folders that were dropped, with all in them.
+/** @param {DataTransfer} transfer */
 export async function fromDrop(transfer) {
+  /** @type {Uploads} */
   const out = { files: [], folders: [] }
   const entries = [...transfer.items].map(i => i.webkitGetAsEntry?.()).filter(Boolean) // before anything is awaited
+  /** @param {FileSystemEntry} entry @param {string[]} above */
   const walk = async (entry, above) => {
     const path = [...above, entry.name]
     if (entry.isFile) {
-      out.files.push({ file: await new Promise((ok, no) => entry.file(ok, no)), path })
+      out.files.push({ file: await new Promise((ok, no) => /** @type {FileSystemFileEntry} */ (entry).file(ok, no)), path })
       return
     }
-    const reader = entry.createReader()
+    const reader = /** @type {FileSystemDirectoryEntry} */ (entry).createReader()
     let any = false
     for (;;) { // it gives a hundred at a time
       const some = await new Promise((ok, no) => reader.readEntries(ok, no))
@@ -36,9 +40,20 @@ export async function fromDrop(transfer) {
 }
 
 // upload sends files to a directory. It shows how far it is in box, and asks before it replaces.
+/**
+ * @param {string} volume
+ * @param {string[]} dir
+ * @param {Uploads} options
+ * @param {HTMLElement} box
+ * @param {AbortSignal} signal
+ */
 export async function upload(volume, dir, { files, folders }, box, signal) {
   const total = files.reduce((n, f) => n + f.file.size, 0)
-  const sent = new Map(), there = [], failed = []
+  const sent = new Map()
+  /** @type {Upload[]} */
+  const there = []
+  /** @type {[Upload, Error][]} */
+  const failed = []
   const text = h('span'), bar = h('i'), stop = new AbortController()
   const panel = h('section', h('div.row.head', h('h2', 'Upload'), h('button', { onclick: () => stop.abort() }, 'Stop')), h('div.bar', bar), text)
   box.append(panel)
@@ -49,10 +64,12 @@ export async function upload(volume, dir, { files, folders }, box, signal) {
     bar.style.width = (total ? 100 * n / total : 100) + '%'
     text.textContent = `${count(done, 'file')} of ${files.length}, ${bytes(n)} of ${bytes(total)}`
   }
+  /** @param {Upload[]} list @param {boolean} replace */
   const run = async (list, replace) => {
-    const queue = [...list]
+    const queue = list.values() // shared, so that each file is taken once
     await Promise.all(Array.from({ length: atATime }, async () => {
-      for (let f; (f = queue.shift()) && !stop.signal.aborted;) {
+      for (const f of queue) {
+        if (stop.signal.aborted) break
         try {
           await send(volume, [...dir, ...f.path.map(encodeURIComponent)], f.file, replace, stop.signal, n => { sent.set(f, n); show() })
           done++
@@ -77,6 +94,14 @@ export async function upload(volume, dir, { files, folders }, box, signal) {
 }
 
 // send is one file. XMLHttpRequest is what tells how much was sent.
+/**
+ * @param {string} volume
+ * @param {string[]} names
+ * @param {File} file
+ * @param {boolean} replace
+ * @param {AbortSignal} signal
+ * @param {(sent: number) => void} progress
+ */
 function send(volume, names, file, replace, signal, progress) {
   return new Promise((ok, no) => {
     const x = new XMLHttpRequest()
@@ -87,7 +112,7 @@ function send(volume, names, file, replace, signal, progress) {
     if (!replace) x.setRequestHeader('If-None-Match', '*')
     x.upload.onprogress = e => progress(e.loaded)
     x.onload = () => {
-      if (x.status < 300) { progress(file.size); ok(); return }
+      if (x.status < 300) { progress(file.size); ok(undefined); return }
       no(new Refused(x.status, reason(x.responseText)))
     }
     x.onerror = () => no(new Refused(0, { message: 'the connection broke' }))

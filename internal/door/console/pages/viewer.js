@@ -5,11 +5,18 @@ import { url } from './paths.js'
 import { preview, rendition } from './preview.js'
 
 const swipe = 50 // pixels
+/** @param {Item} item */
 const isFile = item => item.entry.type === 'file' || item.entry.type === 'symlink'
 
+/** @param {Event} e */
+const inPlayer = e => e.target instanceof HTMLMediaElement
+
 // view shows an item until it is closed, the browser goes back, or signal ends. details(item) opens its dialog.
+/** @param {Feed} feed @param {Item} first @param {(item: Item) => unknown} details @param {AbortSignal} signal */
 export function view(feed, first, details, signal) {
-  let item = first, showing = new AbortController(), turns = Promise.resolve()
+  let item = first, showing = new AbortController()
+  /** @type {Promise<unknown>} */
+  let turns = Promise.resolve()
   const open = new AbortController(), until = { signal: open.signal }
   const head = h('div.title'), stage = h('div.stage'), download = h('a.button', 'Download')
   const previous = h('button.turn.previous', { 'aria-label': 'Previous', onclick: () => turn(-1) }, '‹')
@@ -17,20 +24,23 @@ export function view(feed, first, details, signal) {
   const dialog = h('dialog.viewer', { 'aria-label': 'Viewer', tabindex: '-1', onclose: close },
     h('header', head, download, h('button', { onclick: () => attempt(() => details(item)) }, 'Details'), h('button', { onclick: close }, 'Close')), stage, previous, next)
 
+  /** @param {number} step */
   const beside = step => {
     for (let i = feed.items.indexOf(item) + step; feed.items[i]; i += step) if (isFile(feed.items[i])) return feed.items[i]
   }
+  /** @param {number} step */
   function turn(step) {
     turns = turns.then(() => attempt(async () => {
       while (step > 0 && !beside(1) && !feed.done && !open.signal.aborted) await feed.more()
-      if (beside(step)) { item = beside(step); show() } else enable()
+      const other = beside(step)
+      if (other) { item = other; show() } else enable()
     }))
   }
   function enable() {
     const focused = document.activeElement
     previous.disabled = !beside(-1)
     next.disabled = !beside(1) && feed.done
-    if (focused.disabled) dialog.focus() // else the keys would go nowhere
+    if (focused?.matches(':disabled')) dialog.focus() // else the keys would go nowhere
   }
   async function show() {
     if (open.signal.aborted) return
@@ -67,12 +77,13 @@ export function view(feed, first, details, signal) {
 
   dialog.addEventListener('keydown', e => {
     const step = { ArrowLeft: -1, ArrowRight: 1 }[e.key]
-    if (!step || e.altKey || e.ctrlKey || e.metaKey || e.target.matches('video,audio')) return
+    if (!step || e.altKey || e.ctrlKey || e.metaKey || inPlayer(e)) return
     e.preventDefault()
     turn(step)
   })
+  /** @type {Touch | null | undefined} */
   let touch
-  stage.addEventListener('touchstart', e => { touch = e.touches.length === 1 && visualViewport.scale < 1.1 && !e.target.matches('video,audio') ? e.touches[0] : null }, { passive: true })
+  stage.addEventListener('touchstart', e => { touch = e.touches.length === 1 && (visualViewport?.scale ?? 1) < 1.1 && !inPlayer(e) ? e.touches[0] : null }, { passive: true })
   stage.addEventListener('touchend', e => {
     if (!touch) return
     const dx = e.changedTouches[0].clientX - touch.clientX, dy = e.changedTouches[0].clientY - touch.clientY

@@ -1,13 +1,16 @@
 // Volumes: what they hold, what holds for them, and how they were.
-import { h, bytes, count, section, table, time, sh, command, none, when } from './dom.js'
+import { h, bytes, count, section, table, time, sh, none, when } from './dom.js'
 import { get, post, stream, mayAdmin } from './api.js'
 import { ask, attempt, toast } from './ask.js'
 import { policy } from './file.js'
 
+const periods = /** @type {const} */ (['hourly', 'daily', 'weekly', 'monthly'])
 const again = () => { window.dispatchEvent(new HashChangeEvent('hashchange')) }
+/** @param {Action} fn */
 const act = fn => () => attempt(async () => { if (await fn()) again() })
 
-export default async function open(main, at) {
+/** @param {HTMLElement} main */
+export default async function open(main) {
   const [{ volumes }, { schedules }] = await Promise.all([get('admin/volumes'), get('admin/snapshots/schedules')])
   const first = volumes[0]?.name
   main.append(h('div.row.head', h('h1', 'Volumes'), mayAdmin() && h('button.primary', { onclick: act(makeVolume) }, 'New volume…')))
@@ -18,6 +21,12 @@ export default async function open(main, at) {
   }
 }
 
+/**
+ * @param {Api.Volume} v
+ * @param {Api.Snapshot[]} snapshots
+ * @param {Api.Schedule | undefined} schedule
+ * @param {boolean} first
+ */
 function volume(v, snapshots, schedule, first) {
   const flag = first ? '' : ' -V ' + sh(v.name)
   const full = v.quota_bytes ? v.bytes / v.quota_bytes : 0
@@ -31,7 +40,7 @@ function volume(v, snapshots, schedule, first) {
   h('dl', h('dt', 'Holds'), h('dd', `${bytes(v.bytes)} in ${count(v.inodes, 'file')}`, v.quota_bytes ? [` of at most ${bytes(v.quota_bytes)}`, h('div.thin', h('div.bar', h('i', { 'width%': 100 * full })))] : ''),
     h('dt', 'Policy'), h('dd', h('code', v.policy)),
     h('dt', 'Encryption'), h('dd', v.encrypted ? `${v.cipher}, key version ${v.key_version}` : 'none'),
-    h('dt', 'Snapshots'), h('dd', schedule ? 'scheduled: ' + ['hourly', 'daily', 'weekly', 'monthly'].filter(p => schedule[p]).map(p => `${schedule[p]} ${p}`).join(', ') + (schedule.protected ? '; protected' : '') + (schedule.gives_way ? '; gives way' : '') : 'no schedule')),
+    h('dt', 'Snapshots'), h('dd', schedule ? 'scheduled: ' + periods.filter(p => schedule[p]).map(p => `${schedule[p]} ${p}`).join(', ') + (schedule.protected ? '; protected' : '') + (schedule.gives_way ? '; gives way' : '') : 'no schedule')),
   snapshots.length > 0 && table(['Snapshot', 'Taken', 'Only it has', ''], [...snapshots].reverse().slice(0, 100).map(s => [
     [h('a', { href: `#files/${encodeURIComponent(v.name)}/.strake/snapshots/${encodeURIComponent(s.name)}` }, s.name), !none(s.until) && h('small', ' kept until ' + when(s.until))],
     time(s.created), bytes(s.held_bytes),
@@ -57,6 +66,7 @@ function makeVolume() {
   })
 }
 
+/** @param {Api.Volume} v */
 function setVolume(v) {
   const was = v.quota_bytes ? bytes(v.quota_bytes) : ''
   return ask({
@@ -73,6 +83,7 @@ function setVolume(v) {
   })
 }
 
+/** @param {Api.Volume} v */
 function deleteVolume(v) {
   return ask({
     title: `Delete ${v.name}`, label: 'Delete it', danger: true, text: `All ${bytes(v.bytes)} in it are gone for good, with its snapshots. There is no way back.`,
@@ -82,18 +93,19 @@ function deleteVolume(v) {
   })
 }
 
+/** @param {Api.Volume} v @param {string} flag */
 function takeSnapshot(v, flag) {
   const name = new Date().toISOString().slice(0, 16).replace('T', '_').replace(':', '-')
   return ask({
     title: `Take a snapshot of ${v.name}`, label: 'Take it', text: 'It takes no time and, at first, no space.',
     fields: [{ name: 'name', label: 'Name', value: name, required: true, rest: true }, { name: 'days', label: 'Days for which nobody may delete it', hint: 'Empty: it can be deleted at any time.', check: x => /^\d+$/.test(x) ? '' : 'Enter a number of days.' }],
     command: x => `strake snapshot create ${sh(x.name || 'NAME')}${x.days ? ` --keep-for ${x.days}d` : ''}${flag}`,
-    go: async x => { await post('admin/snapshots', { volume: v.name, name: x.name, ...(x.days && { until: new Date(Date.now() + x.days * 864e5).toISOString() }) }); return true },
+    go: async x => { await post('admin/snapshots', { volume: v.name, name: x.name, ...(x.days && { until: new Date(Date.now() + Number(x.days) * 864e5).toISOString() }) }); return true },
   })
 }
 
+/** @param {Api.Volume} v @param {Partial<Api.Schedule> | undefined} s @param {string} flag */
 function setSchedule(v, s = {}, flag) {
-  const periods = ['hourly', 'daily', 'weekly', 'monthly']
   return ask({
     title: `Snapshot schedule of ${v.name}`, label: 'Set it', text: 'How many of each are kept. Zeros: none is taken.',
     fields: periods.map(p => ({ name: p, label: p[0].toUpperCase() + p.slice(1), value: s[p] || 0, check: x => /^\d+$/.test(x) ? '' : 'Enter a number.' })),
@@ -102,6 +114,7 @@ function setSchedule(v, s = {}, flag) {
   })
 }
 
+/** @param {Api.Volume} v @param {Api.Snapshot} s @param {string} flag */
 function restore(v, s, flag) {
   return ask({
     title: `Restore from ${s.name}`, label: 'Restore', danger: true, text: 'The files are restored from this snapshot. A snapshot of the current state is taken first.',
