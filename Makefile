@@ -10,7 +10,7 @@ ROOT  := $(shell id -u)
 MOUNT ?= $(HOME)/strake
 
 .DEFAULT_GOAL := help
-.PHONY: help run test test-all check lint build needs acceptance bench nightly long race chaos model simulate scale histories kubernetes buckets s3-tests pynfs fuzz docs screenshot packages release image demo clean
+.PHONY: help run test test-all check lint format build needs acceptance bench nightly long race chaos model simulate scale histories kubernetes buckets s3-tests pynfs fuzz docs screenshot packages release image demo clean
 
 help: ## list these targets
 	@awk -F':.*## ' '/^[a-z0-9-]+:.*## /{printf "  make %-11s %s\n",$$1,$$2}' $(MAKEFILE_LIST)
@@ -33,8 +33,11 @@ build: ## build bin/strake
 
 check: lint test ## lint and the fast tests
 
-lint: ## golangci-lint, which includes go vet, and actionlint; modules in tools/ pin their versions
+lint: build ## golangci-lint, which includes go vet, actionlint and the checks of the JavaScript; tools/ pins their versions
 	@tools/test lint
+
+format: ## format the JavaScript
+	@tools/console/check --write
 
 acceptance: build ## the real jobs on a real mount, with kill -9 in the middle of each; MEMORY=192MiB sets and checks a limit
 	@tools/needs acceptance
