@@ -25,13 +25,18 @@ run(async () => {
 
   const env = asked.role ? await role.environment(asked.role, asked.bucket, dir) : process.env
   if (asked.bucket.startsWith('s3:') && env.AWS_SESSION_TOKEN) {
-    warning('AWS_SESSION_TOKEN: these credentials expire, by default after an hour, and nothing can be saved after that. Set the input "role", with which the action renews them')
+    warning(
+      'AWS_SESSION_TOKEN: these credentials expire, by default after an hour, and nothing can be saved after that. Set the input "role", with which the action renews them',
+    )
   }
 
   const file = path.join(dir, 'password')
   fs.writeFileSync(file, password + '\n', { mode: 0o600 })
   try {
-    await server.start(['--bucket', asked.bucket, '--password-file', file, ...(asked.readOnly ? ['--read-only'] : [])], env)
+    await server.start(
+      ['--bucket', asked.bucket, '--password-file', file, ...(asked.readOnly ? ['--read-only'] : [])],
+      env,
+    )
   } finally {
     fs.rmSync(file)
   }
@@ -41,7 +46,12 @@ run(async () => {
     const { volumes } = JSON.parse(server.strake('volume', 'list', '--json'))
     if (!volumes.some(v => v.name === asked.volume)) server.strake('volume', 'create', asked.volume)
   }
-  server.strake('mount', mount, ...(asked.volume ? ['--volume', asked.volume] : []), ...(asked.options ? ['--options', asked.options] : []))
+  server.strake(
+    'mount',
+    mount,
+    ...(asked.volume ? ['--volume', asked.volume] : []),
+    ...(asked.options ? ['--options', asked.options] : []),
+  )
 
   const existed = fs.readdirSync(mount).length > 0
   output('path', mount)
@@ -53,12 +63,15 @@ run(async () => {
 function checked(password) {
   const bucket = input('bucket')
   if (!/^(s3|gs|az|file):\/\/./.test(bucket)) {
-    throw new Failure(`bucket: ${bucket ? `"${bucket}" is not` : 'give'} a URL such as s3://BUCKET/PREFIX, gs://…, az://… or file:///DIRECTORY`)
+    throw new Failure(
+      `bucket: ${bucket ? `"${bucket}" is not` : 'give'} a URL such as s3://BUCKET/PREFIX, gs://…, az://… or file:///DIRECTORY`,
+    )
   }
   if (!password) {
     throw new Failure(
       // biome-ignore lint/suspicious/noTemplateCurlyInString: it is the syntax of workflows
-      'password: it is empty. Set it from a secret of the repository: password: ${{ secrets.STRAKE_PASSWORD }}. Pull requests from forks have no secrets')
+      'password: it is empty. Set it from a secret of the repository: password: ${{ secrets.STRAKE_PASSWORD }}. Pull requests from forks have no secrets',
+    )
   }
   const readOnly = { true: true, false: false, '': false }[input('read-only').toLowerCase()]
   if (readOnly === undefined) throw new Failure(`read-only: "${input('read-only')}" is neither true nor false`)
@@ -66,19 +79,29 @@ function checked(password) {
   let at = input('path')
   if (at === '~' || at.startsWith('~/')) at = path.join(os.homedir(), at.slice(1))
   if (at) at = path.resolve(process.env.GITHUB_WORKSPACE || '.', at)
-  if (at && fs.existsSync(at) && !fs.statSync(at).isDirectory()) throw new Failure(`path: ${at} is a file; a directory is needed to mount at`)
-  if (at && at === process.env.GITHUB_WORKSPACE) throw new Failure('path: that is the workspace itself, whose files would be hidden: choose a directory below it')
+  if (at && fs.existsSync(at) && !fs.statSync(at).isDirectory())
+    throw new Failure(`path: ${at} is a file; a directory is needed to mount at`)
+  if (at && at === process.env.GITHUB_WORKSPACE)
+    throw new Failure('path: that is the workspace itself, whose files would be hidden: choose a directory below it')
   return { bucket, role: input('role'), readOnly, path: at, volume: input('volume'), options: input('options') }
 }
 
 // machine fails where nothing can be mounted.
 function machine() {
-  if (process.platform !== 'linux') throw new Failure(`this action needs a runner with Linux, and this is ${process.platform}: set runs-on: ubuntu-latest`)
+  if (process.platform !== 'linux')
+    throw new Failure(
+      `this action needs a runner with Linux, and this is ${process.platform}: set runs-on: ubuntu-latest`,
+    )
   try {
     fs.accessSync('/dev/fuse', fs.constants.R_OK | fs.constants.W_OK)
   } catch {
-    throw new Failure('/dev/fuse cannot be opened here. For a job in a container, set: options: --device /dev/fuse --cap-add SYS_ADMIN --security-opt apparmor=unconfined')
+    throw new Failure(
+      '/dev/fuse cannot be opened here. For a job in a container, set: options: --device /dev/fuse --cap-add SYS_ADMIN --security-opt apparmor=unconfined',
+    )
   }
-  const helper = (process.env.PATH || '').split(':').some(p => ['fusermount3', 'fusermount'].some(f => fs.existsSync(path.join(p, f))))
-  if (process.getuid() !== 0 && !helper) throw new Failure('the program fusermount3 is missing: run "sudo apt-get install -y fuse3" in a step before')
+  const helper = (process.env.PATH || '')
+    .split(':')
+    .some(p => ['fusermount3', 'fusermount'].some(f => fs.existsSync(path.join(p, f))))
+  if (process.getuid() !== 0 && !helper)
+    throw new Failure('the program fusermount3 is missing: run "sudo apt-get install -y fuse3" in a step before')
 }

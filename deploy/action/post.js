@@ -23,10 +23,14 @@ run(async () => {
   } else if (readOnly) {
     say(`unmounted. The server said: ${complaint}`)
   } else if (complaint.includes('another writer has taken over')) {
-    throw new Failure(`Another job mounted ${bucket} to write while this one did, and took it over. What this job wrote after that, or shortly before, is not saved. ` +
-      'Only one job may write at a time: give the jobs that write one "concurrency" group with "queue: max", and set "read-only: true" in the others.')
+    throw new Failure(
+      `Another job mounted ${bucket} to write while this one did, and took it over. What this job wrote after that, or shortly before, is not saved. ` +
+        'Only one job may write at a time: give the jobs that write one "concurrency" group with "queue: max", and set "read-only: true" in the others.',
+    )
   } else {
-    throw new Failure(`Not everything that this job wrote to ${bucket} is saved: ${crashed ? 'the server ended early. ' : ''}${complaint}`)
+    throw new Failure(
+      `Not everything that this job wrote to ${bucket} is saved: ${crashed ? 'the server ended early. ' : ''}${complaint}`,
+    )
   }
 })
 
@@ -37,7 +41,8 @@ function tidy(dir, mount) {
     const [program, ...args] = process.getuid() === 0 ? ['umount', '-l'] : ['fusermount3', '-u', '-z']
     spawnSync(program, [...args, mount])
   }
-  for (const name of ['data', 'release', 'password', 'aws', 'log', 'pid', 'exit']) fs.rmSync(path.join(dir, name), { recursive: true, force: true })
+  for (const name of ['data', 'release', 'password', 'aws', 'log', 'pid', 'exit'])
+    fs.rmSync(path.join(dir, name), { recursive: true, force: true })
   for (const empty of [path.join(dir, 'files'), dir]) {
     try {
       fs.rmdirSync(empty)

@@ -25,7 +25,9 @@ async function strake(dir) {
   for (const p of (process.env.PATH || '').split(':')) {
     if (p && runs(path.join(p, 'strake'))) return path.join(p, 'strake')
   }
-  throw new Failure('which release of Strake? Set "version" to one such as v1.2.3, or use the action as strakefs/strake@v1.2.3')
+  throw new Failure(
+    'which release of Strake? Set "version" to one such as v1.2.3, or use the action as strakefs/strake@v1.2.3',
+  )
 }
 
 const runs = program => spawnSync(program, ['--version']).status === 0
@@ -37,13 +39,27 @@ async function fetched(version, dir) {
   const name = `strake_${version.slice(1)}_linux_${arch}.tar.gz`
   const [archive, sums] = await Promise.all([get(`${from}/${name}`), get(`${from}/SHA256SUMS`)])
   const sum = crypto.createHash('sha256').update(archive).digest('hex')
-  if (!sums.toString().split('\n').some(line => line.trim().split(/\s+\*?/).join(' ') === `${sum} ${name}`)) {
+  if (
+    !sums
+      .toString()
+      .split('\n')
+      .some(
+        line =>
+          line
+            .trim()
+            .split(/\s+\*?/)
+            .join(' ') === `${sum} ${name}`,
+      )
+  ) {
     throw new Failure(`${from}/${name} is not what SHA256SUMS beside it says: it was not used`)
   }
   const into = path.join(dir, 'release')
   fs.mkdirSync(into)
   const done = spawnSync('tar', ['-xz', '-C', into], { input: archive, encoding: 'utf8' })
-  const at = fs.readdirSync(into, { recursive: true }).map(file => path.join(into, file)).find(file => path.basename(file) === 'strake' && runs(file))
+  const at = fs
+    .readdirSync(into, { recursive: true })
+    .map(file => path.join(into, file))
+    .find(file => path.basename(file) === 'strake' && runs(file))
   if (!at) throw new Failure(`${name} has no strake that runs here. ${done.stderr || ''}`)
   say(`strake ${version}`)
   return at

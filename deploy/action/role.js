@@ -21,7 +21,8 @@ async function ask(who, url, options) {
       const body = await answer.text()
       if (answer.ok) return body
       why = `${answer.status} ${element(body, 'Code')} ${element(body, 'Message')}`.trim()
-      if (answer.status < 500 && answer.status !== 429 && !/Throttling|IDPCommunicationError/.test(why)) attempt = Infinity
+      if (answer.status < 500 && answer.status !== 429 && !/Throttling|IDPCommunicationError/.test(why))
+        attempt = Infinity
     } catch (err) {
       why = err.cause?.message || err.message
     }
@@ -36,16 +37,25 @@ const element = (xml, name) => new RegExp(`<${name}>([^<]*)</${name}>`).exec(xml
 async function assume(env) {
   const github = new URL(env.ACTIONS_ID_TOKEN_REQUEST_URL)
   github.searchParams.set('audience', env.ACTION_STRAKE_AUDIENCE)
-  const { value } = JSON.parse(await ask('GitHub', github, { headers: { authorization: `Bearer ${env.ACTIONS_ID_TOKEN_REQUEST_TOKEN}` } }))
+  const { value } = JSON.parse(
+    await ask('GitHub', github, { headers: { authorization: `Bearer ${env.ACTIONS_ID_TOKEN_REQUEST_TOKEN}` } }),
+  )
   const body = new URLSearchParams({
-    Action: 'AssumeRoleWithWebIdentity', Version: '2011-06-15', RoleArn: env.ACTION_STRAKE_ROLE,
-    RoleSessionName: `strake-${env.GITHUB_RUN_ID || 'job'}`, WebIdentityToken: value,
+    Action: 'AssumeRoleWithWebIdentity',
+    Version: '2011-06-15',
+    RoleArn: env.ACTION_STRAKE_ROLE,
+    RoleSessionName: `strake-${env.GITHUB_RUN_ID || 'job'}`,
+    WebIdentityToken: value,
   })
   const xml = await ask(env.ACTION_STRAKE_STS, env.ACTION_STRAKE_STS, { method: 'POST', body })
   const end = Date.parse(element(xml, 'Expiration'))
-  if (!element(xml, 'SecretAccessKey') || Number.isNaN(end)) throw new Failure(`role: the answer of ${env.ACTION_STRAKE_STS} has no credentials`)
+  if (!element(xml, 'SecretAccessKey') || Number.isNaN(end))
+    throw new Failure(`role: the answer of ${env.ACTION_STRAKE_STS} has no credentials`)
   return {
-    Version: 1, AccessKeyId: element(xml, 'AccessKeyId'), SecretAccessKey: element(xml, 'SecretAccessKey'), SessionToken: element(xml, 'SessionToken'),
+    Version: 1,
+    AccessKeyId: element(xml, 'AccessKeyId'),
+    SecretAccessKey: element(xml, 'SecretAccessKey'),
+    SessionToken: element(xml, 'SessionToken'),
     Expiration: new Date(end - Math.min(early, Math.max(0, end - Date.now()) / 2)).toISOString(),
   }
 }
@@ -55,7 +65,9 @@ async function assume(env) {
 async function environment(role, bucket, dir) {
   const env = { ...process.env }
   if (!env.ACTIONS_ID_TOKEN_REQUEST_URL || !env.ACTIONS_ID_TOKEN_REQUEST_TOKEN) {
-    throw new Failure('role: this job may not ask GitHub for a token. Give it "permissions: id-token: write". Pull requests from forks cannot have that')
+    throw new Failure(
+      'role: this job may not ask GitHub for a token. Give it "permissions: id-token: write". Pull requests from forks cannot have that',
+    )
   }
   const query = new URLSearchParams(bucket.split('?')[1])
   if (query.has('profile')) throw new Failure('give "role", or profile= in "bucket", not both')
@@ -63,27 +75,49 @@ async function environment(role, bucket, dir) {
   const domain = region.startsWith('cn-') ? 'amazonaws.com.cn' : 'amazonaws.com'
   const sts = env.AWS_ENDPOINT_URL_STS || env.AWS_ENDPOINT_URL
   if (!sts && query.has('endpoint') && !query.get('endpoint').includes(domain)) {
-    throw new Failure('role: the bucket is not at AWS, so set AWS_ENDPOINT_URL_STS to the address that gives its credentials')
+    throw new Failure(
+      'role: the bucket is not at AWS, so set AWS_ENDPOINT_URL_STS to the address that gives its credentials',
+    )
   }
-  for (const name of ['ACCESS_KEY_ID', 'ACCESS_KEY', 'SECRET_ACCESS_KEY', 'SECRET_KEY', 'SESSION_TOKEN', 'WEB_IDENTITY_TOKEN_FILE', 'ROLE_ARN', 'PROFILE', 'DEFAULT_PROFILE']) {
+  for (const name of [
+    'ACCESS_KEY_ID',
+    'ACCESS_KEY',
+    'SECRET_ACCESS_KEY',
+    'SECRET_KEY',
+    'SESSION_TOKEN',
+    'WEB_IDENTITY_TOKEN_FILE',
+    'ROLE_ARN',
+    'PROFILE',
+    'DEFAULT_PROFILE',
+  ]) {
     delete env[`AWS_${name}`]
   }
   Object.assign(env, {
-    AWS_CONFIG_FILE: path.join(dir, 'aws'), AWS_SHARED_CREDENTIALS_FILE: '/dev/null',
-    ACTION_STRAKE_ROLE: role, ACTION_STRAKE_STS: sts || `https://sts.${region}.${domain}/`, ACTION_STRAKE_AUDIENCE: `sts.${domain}`,
-    ACTION_STRAKE_NODE: process.execPath, ACTION_STRAKE_SCRIPT: __filename,
+    AWS_CONFIG_FILE: path.join(dir, 'aws'),
+    AWS_SHARED_CREDENTIALS_FILE: '/dev/null',
+    ACTION_STRAKE_ROLE: role,
+    ACTION_STRAKE_STS: sts || `https://sts.${region}.${domain}/`,
+    ACTION_STRAKE_AUDIENCE: `sts.${domain}`,
+    ACTION_STRAKE_NODE: process.execPath,
+    ACTION_STRAKE_SCRIPT: __filename,
   })
   await assume(env)
   // The SDK gives the line to sh, so paths need no quoting here.
-  fs.writeFileSync(env.AWS_CONFIG_FILE, '[default]\ncredential_process = exec "$ACTION_STRAKE_NODE" "$ACTION_STRAKE_SCRIPT"\n')
+  fs.writeFileSync(
+    env.AWS_CONFIG_FILE,
+    '[default]\ncredential_process = exec "$ACTION_STRAKE_NODE" "$ACTION_STRAKE_SCRIPT"\n',
+  )
   return env
 }
 
 if (require.main === module) {
-  assume(process.env).then(credentials => console.log(JSON.stringify(credentials)), err => {
-    console.error(err.message)
-    process.exitCode = 1
-  })
+  assume(process.env).then(
+    credentials => console.log(JSON.stringify(credentials)),
+    err => {
+      console.error(err.message)
+      process.exitCode = 1
+    },
+  )
 }
 
 module.exports = { environment }

@@ -25,9 +25,26 @@ class Server {
   async start(args, environment) {
     const out = fs.openSync(this.log, 'a', 0o600)
     const env = Object.fromEntries(Object.entries(environment).filter(([name]) => !name.startsWith('INPUT_'))) // one is the password
-    const script = 'pid=$1 exit=$2; shift 2; "$@" & echo $! >"$pid"; wait $!; echo $? >"$exit.new"; mv "$exit.new" "$exit"'
-    spawn('/bin/sh', ['-c', script, 'strake', this.pid, this.exit, this.binary, 'serve', '--data', this.data, '--listen', 'off', ...args],
-      { detached: true, env, stdio: ['ignore', out, out] }).unref()
+    const script =
+      'pid=$1 exit=$2; shift 2; "$@" & echo $! >"$pid"; wait $!; echo $? >"$exit.new"; mv "$exit.new" "$exit"'
+    spawn(
+      '/bin/sh',
+      [
+        '-c',
+        script,
+        'strake',
+        this.pid,
+        this.exit,
+        this.binary,
+        'serve',
+        '--data',
+        this.data,
+        '--listen',
+        'off',
+        ...args,
+      ],
+      { detached: true, env, stdio: ['ignore', out, out] },
+    ).unref()
     while (!/^ready /m.test(this.read(this.log))) {
       if (this.ended()) throw new Failure(`the server did not start: ${this.complaint()}`)
       await sleep(100)
@@ -50,7 +67,8 @@ class Server {
   complaint() {
     const said = this.read(this.log).split('\n')
     const last = said.findLastIndex(line => line.startsWith('strake: '))
-    if (last >= 0) return [...new Set(said.slice(last).map(line => line.replace(/^strake: /, '').trim()))].filter(Boolean).join('\n')
+    if (last >= 0)
+      return [...new Set(said.slice(last).map(line => line.replace(/^strake: /, '').trim()))].filter(Boolean).join('\n')
     return `it ended with ${this.read(this.exit).trim() || 'no word'}`
   }
 

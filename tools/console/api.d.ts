@@ -12,7 +12,9 @@ export type Route<M extends Method> = {
   [P in keyof paths]: P extends `/v1/${infer R}` ? (paths[P][M] extends undefined ? never : R) : never
 }[keyof paths]
 
-type Content<O, Media extends string> = O extends { responses: { 200: { content: Record<Media, infer T> } } } ? T : object
+type Content<O, Media extends string> = O extends { responses: { 200: { content: Record<Media, infer T> } } }
+  ? T
+  : object
 
 export type Answer<M extends Method, R> = Content<Operation<M, R>, 'application/json'>
 
@@ -21,9 +23,8 @@ export type Line<R> = Content<Operation<'post', R>, 'application/x-ndjson'>
 
 export type Query<R> = Operation<'get', R> extends { parameters: { query?: infer Q } } ? Sent<Q> : never
 
-export type Body<R> = Operation<'post', R> extends { requestBody?: { content: { 'application/json': infer T } } }
-  ? Sent<T>
-  : never
+export type Body<R> =
+  Operation<'post', R> extends { requestBody?: { content: { 'application/json': infer T } } } ? Sent<T> : never
 
 // The server takes a missing field as zero, and a size also as text, such as 50GB. The document says neither.
 type Sent<T> = unknown extends T ? Nothing : [T] extends [undefined] ? Nothing : Fields<NonNullable<T>>

@@ -7,14 +7,27 @@ import { factorSection } from './factor.js'
 import { self } from './rights.js'
 import { folderLink, shareList } from './sharing.js'
 
-const again = () => { window.dispatchEvent(new HashChangeEvent('hashchange')) }
+const again = () => {
+  window.dispatchEvent(new HashChangeEvent('hashchange'))
+}
 /** @param {Action} fn */
-const act = fn => () => attempt(async () => { if (await fn()) again() })
+const act = fn => () =>
+  attempt(async () => {
+    if (await fn()) again()
+  })
 
 // newPassword are the fields that ask for one. typedTwice gives it, or throws.
 /** @param {string} label @returns {Field[]} */
 export const newPassword = label => [
-  { name: 'password', label, type: 'password', autocomplete: 'new-password', required: true, hint: 'At least 8 characters.', check: v => [...v].length < 8 && 'A password needs at least 8 characters.' },
+  {
+    name: 'password',
+    label,
+    type: 'password',
+    autocomplete: 'new-password',
+    required: true,
+    hint: 'At least 8 characters.',
+    check: v => [...v].length < 8 && 'A password needs at least 8 characters.',
+  },
   { name: 'again', label: 'The same again', type: 'password', autocomplete: 'new-password', required: true },
 ]
 /** @param {Values} v */
@@ -28,7 +41,10 @@ export function typedTwice(v) {
 /** @param {string} user @param {string} password @param {string} [old] */
 export async function setPassword(user, password, old) {
   await post('password', { user, password, old })
-  if (user === me.user) await signIn({ user, password }).catch(e => { if (e.field !== 'code') throw e })
+  if (user === me.user)
+    await signIn({ user, password }).catch(e => {
+      if (e.field !== 'code') throw e
+    })
   toast('The password is changed.')
 }
 
@@ -36,19 +52,62 @@ export async function setPassword(user, password, old) {
 export default async function open(main) {
   const i = await self()
   main.append(h('h1', 'Account'))
-  if (!i.user) { main.append(section('', h('p', 'You signed in with a token or a link, which has no password and no folder. Under People you can add yourself.'))); return }
-  main.append(section(i.user, h('p', i.admin ? 'You are an administrator. ' : '', i.home && ['Your private folder is ', folderLink(i.volumes[0], i.home), '. Administrators can read it, too.'])),
-    section('Password', i.has_password || i.admin ? passwordForm(i.user, i.admin) : h('p', 'You have no password here. An administrator can set one.')),
+  if (!i.user) {
+    main.append(
+      section(
+        '',
+        h(
+          'p',
+          'You signed in with a token or a link, which has no password and no folder. Under People you can add yourself.',
+        ),
+      ),
+    )
+    return
+  }
+  main.append(
+    section(
+      i.user,
+      h(
+        'p',
+        i.admin ? 'You are an administrator. ' : '',
+        i.home && ['Your private folder is ', folderLink(i.volumes[0], i.home), '. Administrators can read it, too.'],
+      ),
+    ),
+    section(
+      'Password',
+      i.has_password || i.admin
+        ? passwordForm(i.user, i.admin)
+        : h('p', 'You have no password here. An administrator can set one.'),
+    ),
     i.has_password ? factorSection(i, act) : '',
-    i.home && !i.admin ? section('Folders that you share', await shareList(i.volumes[0], act), h('p', 'To share one, open it under Files and choose This folder.')) : '')
+    i.home && !i.admin
+      ? section(
+          'Folders that you share',
+          await shareList(i.volumes[0], act),
+          h('p', 'To share one, open it under Files and choose This folder.'),
+        )
+      : '',
+  )
 }
 
 /** @param {string} user @param {boolean} [admin] */
 function passwordForm(user, admin) {
   return form({
-    id: 'account', label: 'Change the password', head: h('p', 'Other browsers must then sign in again. Your devices and app passwords keep working.'),
-    fields: [!admin && { name: 'old', label: 'Present password', type: 'password', autocomplete: 'current-password', required: true }, ...newPassword('New password')].filter(Boolean),
+    id: 'account',
+    label: 'Change the password',
+    head: h('p', 'Other browsers must then sign in again. Your devices and app passwords keep working.'),
+    fields: [
+      !admin && {
+        name: 'old',
+        label: 'Present password',
+        type: 'password',
+        autocomplete: 'current-password',
+        required: true,
+      },
+      ...newPassword('New password'),
+    ].filter(Boolean),
     command: () => 'strake user passwd ' + sh(user),
-    go: v => setPassword(user, typedTwice(v), v.old), done: again,
+    go: v => setPassword(user, typedTwice(v), v.old),
+    done: again,
   })
 }

@@ -17,7 +17,9 @@ export class Refused extends Error {
 
 let onSignedOut = () => {}
 /** @param {() => void} fn */
-export function whenSignedOut(fn) { onSignedOut = fn }
+export function whenSignedOut(fn) {
+  onSignedOut = fn
+}
 
 /**
  * @param {string} method
@@ -27,21 +29,32 @@ export function whenSignedOut(fn) { onSignedOut = fn }
 export async function request(method, url, { body, headers, signal } = {}) {
   let resp
   try {
-    resp = await fetch(url, { method, body, signal, headers: { ...headers, 'Strake-Csrf': me.csrf }, credentials: 'same-origin' })
+    resp = await fetch(url, {
+      method,
+      body,
+      signal,
+      headers: { ...headers, 'Strake-Csrf': me.csrf },
+      credentials: 'same-origin',
+    })
   } catch (e) {
     if (e.name === 'AbortError') throw e
     throw new Refused(0, { message: 'The server does not answer. Is it running?' })
   }
   if (resp.ok) return resp
   const refused = new Refused(resp.status, reason(await resp.text().catch(() => '')))
-  if (resp.status === 401 && !url.startsWith('/console/session') && (await fetch('/console/session')).status === 401) onSignedOut()
+  if (resp.status === 401 && !url.startsWith('/console/session') && (await fetch('/console/session')).status === 401)
+    onSignedOut()
   throw refused
 }
 
 // reason is what an answer says of an error: JSON, or plain text where a proxy answers.
 /** @param {string} text @returns {Partial<Api.Error>} */
 export function reason(text) {
-  try { return JSON.parse(text) } catch { return { message: text.startsWith('<') ? '' : text.trim() } }
+  try {
+    return JSON.parse(text)
+  } catch {
+    return { message: text.startsWith('<') ? '' : text.trim() }
+  }
 }
 
 /**
@@ -51,7 +64,9 @@ export function reason(text) {
  * @returns {Promise<Api.Answer<'get', R>>}
  */
 export async function get(path, query) {
-  const q = new URLSearchParams(Object.entries(query ?? {}).flatMap(([k, v]) => v === undefined || v === '' ? [] : [[k, String(v)]]))
+  const q = new URLSearchParams(
+    Object.entries(query ?? {}).flatMap(([k, v]) => (v === undefined || v === '' ? [] : [[k, String(v)]])),
+  )
   return (await request('GET', '/v1/' + path + '?' + q)).json()
 }
 
@@ -65,12 +80,19 @@ export async function get(path, query) {
  */
 export async function post(path, body, title = 'This lowers protection') {
   /** @param {Record<string, string>} [headers] */
-  const send = async headers => (await request('POST', '/v1/' + path, { body: JSON.stringify(body ?? {}), headers: { ...headers, 'Content-Type': 'application/json' } })).json()
+  const send = async headers =>
+    (
+      await request('POST', '/v1/' + path, {
+        body: JSON.stringify(body ?? {}),
+        headers: { ...headers, 'Content-Type': 'application/json' },
+      })
+    ).json()
   try {
     return await send({ 'Strake-Confirm': 'ask' })
   } catch (e) {
     if (e.field !== 'Strake-Confirm') throw e
-    if (!await ask({ title, label: 'Do it anyway', danger: true, text: e.message.split('\n'), go: () => {} })) throw new Refused(0, { message: 'Nothing was changed.' })
+    if (!(await ask({ title, label: 'Do it anyway', danger: true, text: e.message.split('\n'), go: () => {} })))
+      throw new Refused(0, { message: 'Nothing was changed.' })
     return send()
   }
 }
@@ -84,14 +106,22 @@ export async function post(path, body, title = 'This lowers protection') {
  * @returns {Promise<Api.Line<R>>}
  */
 export async function stream(path, body, fn) {
-  const resp = await request('POST', '/v1/' + path, { body: JSON.stringify(body), headers: { 'Content-Type': 'application/json' } })
+  const resp = await request('POST', '/v1/' + path, {
+    body: JSON.stringify(body),
+    headers: { 'Content-Type': 'application/json' },
+  })
   const reader = /** @type {ReadableStream} */ (resp.body).pipeThrough(new TextDecoderStream()).getReader()
-  let rest = '', last = /** @type {Api.Line<R> & { error?: string }} */ ({})
+  let rest = '',
+    last = /** @type {Api.Line<R> & { error?: string }} */ ({})
   for (;;) {
     const { value, done } = await reader.read()
     const lines = (rest + (value || '')).split('\n')
     rest = lines.pop() ?? ''
-    for (const line of lines) if (line) { last = JSON.parse(line); fn?.(last) }
+    for (const line of lines)
+      if (line) {
+        last = JSON.parse(line)
+        fn?.(last)
+      }
     if (done) break
   }
   if (last.error) throw new Refused(200, { message: last.error })
@@ -100,7 +130,10 @@ export async function stream(path, body, fn) {
 
 /** @param {{ token?: string, user?: string, password?: string, code?: string }} credentials */
 export async function signIn(credentials) {
-  const resp = await request('POST', '/console/session', { body: JSON.stringify(credentials), headers: { 'Content-Type': 'application/json' } })
+  const resp = await request('POST', '/console/session', {
+    body: JSON.stringify(credentials),
+    headers: { 'Content-Type': 'application/json' },
+  })
   Object.assign(me, await resp.json())
 }
 

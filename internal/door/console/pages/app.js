@@ -7,10 +7,18 @@ import { providerButton, finishSignIn } from './oidc.js'
 const sees = () => me.role !== 'files'
 /** @type {[name: string, title: string, may: () => boolean][]} */
 const pages = [
-  ['safety', 'Safety', sees], ['files', 'Files', () => true], ['people', 'People', mayAdmin], ['devices', 'Devices', () => mayAdmin() || !sees()],
-  ['link', 'Links', () => !sees()], ['access', 'Access', () => mayAdmin() || !sees()],
-  ['drives', 'Drives', sees], ['machines', 'Machines', sees], ['activity', 'Activity', sees], ['volumes', 'Volumes', sees],
-  ['users', 'Users', mayAdmin], ['settings', 'Settings', mayAdmin],
+  ['safety', 'Safety', sees],
+  ['files', 'Files', () => true],
+  ['people', 'People', mayAdmin],
+  ['devices', 'Devices', () => mayAdmin() || !sees()],
+  ['link', 'Links', () => !sees()],
+  ['access', 'Access', () => mayAdmin() || !sees()],
+  ['drives', 'Drives', sees],
+  ['machines', 'Machines', sees],
+  ['activity', 'Activity', sees],
+  ['volumes', 'Volumes', sees],
+  ['users', 'Users', mayAdmin],
+  ['settings', 'Settings', mayAdmin],
   ['setup', 'Set-up', mayAdmin],
   ['account', 'Account', () => !/^(token |local administrator$)/.test(me.user)], // those are no users
 ]
@@ -20,8 +28,14 @@ const nav = h('nav', { 'aria-label': 'Pages' })
 let leave = () => {} // ends what the page that is shown does by itself
 
 function logo() {
-  return h('svg', { width: 22, height: 22, viewBox: '0 0 22 22', 'aria-hidden': 'true' },
-    h('path', { d: 'M2 5c6 3 12 3 18 0v3c-6 3-12 3-18 0zM3 10c5 3 11 3 16 0v3c-5 3-11 3-16 0zM5 15c4 2 8 2 12 0v3c-4 2-8 2-12 0z', fill: 'currentColor' }))
+  return h(
+    'svg',
+    { width: 22, height: 22, viewBox: '0 0 22 22', 'aria-hidden': 'true' },
+    h('path', {
+      d: 'M2 5c6 3 12 3 18 0v3c-6 3-12 3-18 0zM3 10c5 3 11 3 16 0v3c-5 3-11 3-16 0zM5 15c4 2 8 2 12 0v3c-4 2-8 2-12 0z',
+      fill: 'currentColor',
+    }),
+  )
 }
 
 // The address after # is a page, then what it shows: #files/main/photos?sort=size
@@ -75,7 +89,13 @@ export function every(seconds, signal, fn) {
   const tick = async () => {
     if (busy || document.hidden) return
     busy = true
-    try { await fn() } catch (e) { if (!signal.aborted) console.warn(e.message) } finally { busy = false }
+    try {
+      await fn()
+    } catch (e) {
+      if (!signal.aborted) console.warn(e.message)
+    } finally {
+      busy = false
+    }
   }
   const timer = setInterval(tick, seconds * 1000)
   document.addEventListener('visibilitychange', tick, { signal })
@@ -93,13 +113,33 @@ async function guided(byLink) {
 /** @param {boolean} [byLink] */
 async function begin(byLink) {
   nav.replaceChildren(
-    h('span.brand', logo(), h('span', 'Strake')), menu,
-    ...pages.filter(([, , may]) => may()).map(([name, title]) => h('a', { href: '#' + name, 'data-page': name }, title)),
-    h('div.self', me.user, h('br'), h('button.quiet', { onclick: () => attempt(async () => { await signOut(); forget(); askWho() }) }, 'Sign out')))
-  if (!location.hash && mayAdmin() && await guided(byLink)) history.replaceState(null, '', '#setup')
+    h('span.brand', logo(), h('span', 'Strake')),
+    menu,
+    ...pages
+      .filter(([, , may]) => may())
+      .map(([name, title]) => h('a', { href: '#' + name, 'data-page': name }, title)),
+    h(
+      'div.self',
+      me.user,
+      h('br'),
+      h(
+        'button.quiet',
+        {
+          onclick: () =>
+            attempt(async () => {
+              await signOut()
+              forget()
+              askWho()
+            }),
+        },
+        'Sign out',
+      ),
+    ),
+  )
+  if (!location.hash && mayAdmin() && (await guided(byLink))) history.replaceState(null, '', '#setup')
   app.replaceChildren(nav, main)
   await show()
-  const s = sees() && await get('status').catch(() => null)
+  const s = sees() && (await get('status').catch(() => null))
   if (s) nav.querySelector('.self')?.prepend(h('span', s.version), h('br'))
 }
 
@@ -123,30 +163,68 @@ function askWho(why) {
   const user = h('input', { id: 'user', name: 'username', autocomplete: 'username', autocapitalize: 'none' })
   const password = h('input', { id: 'password', type: 'password', autocomplete: 'current-password' })
   const code = h('input', { id: 'code', autocomplete: 'one-time-code', autocapitalize: 'none', spellcheck: 'false' })
-  const codeRow = h('div.field', { hidden: true }, h('label', { for: 'code' }, 'Code'), code, h('small', 'From your authenticator app, or a recovery code.'))
+  const codeRow = h(
+    'div.field',
+    { hidden: true },
+    h('label', { for: 'code' }, 'Code'),
+    code,
+    h('small', 'From your authenticator app, or a recovery code.'),
+  )
   /** @param {Event} e */
   const submit = async e => {
     e.preventDefault()
     error.textContent = ''
     try {
-      await signIn(token.value ? { token: token.value } : { user: user.value, password: password.value, code: code.value || undefined })
+      await signIn(
+        token.value
+          ? { token: token.value }
+          : { user: user.value, password: password.value, code: code.value || undefined },
+      )
       await begin()
     } catch (err) {
       const asksForCode = err.field === 'code'
       if (!asksForCode || !codeRow.hidden) error.textContent = err.message
-      if (asksForCode) { codeRow.hidden = false; code.value = ''; code.focus() }
+      if (asksForCode) {
+        codeRow.hidden = false
+        code.value = ''
+        code.focus()
+      }
     }
   }
   document.title = 'Sign in · Strake'
-  app.replaceChildren(h('div.signin', h('section', h('span.brand', logo()), h('h1', 'Strake'), error,
-    providerButton(text => { error.textContent = text }),
-    h('form', { onsubmit: submit },
-      h('div.field', h('label', { for: 'user' }, 'Name'), user),
-      h('div.field', h('label', { for: 'password' }, 'Password'), password), codeRow,
-      h('div.row.end', h('button.primary', 'Sign in'))),
-    h('form', { onsubmit: submit },
-      h('div.field', h('label', { for: 'token' }, 'Or a token'), token, h('small', 'Without either: ', h('code', 'strake console'), ' on the server prints a link that signs in.')),
-      h('div.row.end', h('button', 'Sign in'))))))
+  app.replaceChildren(
+    h(
+      'div.signin',
+      h(
+        'section',
+        h('span.brand', logo()),
+        h('h1', 'Strake'),
+        error,
+        providerButton(text => {
+          error.textContent = text
+        }),
+        h(
+          'form',
+          { onsubmit: submit },
+          h('div.field', h('label', { for: 'user' }, 'Name'), user),
+          h('div.field', h('label', { for: 'password' }, 'Password'), password),
+          codeRow,
+          h('div.row.end', h('button.primary', 'Sign in')),
+        ),
+        h(
+          'form',
+          { onsubmit: submit },
+          h(
+            'div.field',
+            h('label', { for: 'token' }, 'Or a token'),
+            token,
+            h('small', 'Without either: ', h('code', 'strake console'), ' on the server prints a link that signs in.'),
+          ),
+          h('div.row.end', h('button', 'Sign in')),
+        ),
+      ),
+    ),
+  )
   user.focus()
 }
 
@@ -161,9 +239,12 @@ async function arrive() {
   if (isLink()) {
     const link = new URLSearchParams(location.hash.slice(1))
     history.replaceState(null, '', link.get('then') ? '/#' + link.get('then') : '/')
-    refusal = await signIn({ token: link.get('signin') ?? '' }).then(() => '', e => e.message)
+    refusal = await signIn({ token: link.get('signin') ?? '' }).then(
+      () => '',
+      e => e.message,
+    )
   }
-  if (refusal !== '' && !await resume().catch(() => false)) return askWho(refusal)
+  if (refusal !== '' && !(await resume().catch(() => false))) return askWho(refusal)
   if (refusal) toast('That link no longer works. You are still signed in as before.')
   await begin(refusal === '')
 }

@@ -12,11 +12,29 @@ import { form } from './form.js'
 export function ask({ title, text, label = title, cancel = 'Cancel', ...rest }) {
   return new Promise(done => {
     /** @param {unknown} [result] */
-    const close = result => { dialog.close(); dialog.remove(); done(/** @type {Outcome<T> | undefined} */ (result)) }
-    const dialog = h('dialog', { 'aria-label': title, oncancel: e => { e.preventDefault(); close() } }, form({
-      ...rest, id: 'ask', label, head: [h('h2', title), [text].flat().map(t => t && h('p', t))], done: result => close(result ?? true),
-      buttons: h('button', { type: 'button', onclick: () => close() }, cancel),
-    }))
+    const close = result => {
+      dialog.close()
+      dialog.remove()
+      done(/** @type {Outcome<T> | undefined} */ (result))
+    }
+    const dialog = h(
+      'dialog',
+      {
+        'aria-label': title,
+        oncancel: e => {
+          e.preventDefault()
+          close()
+        },
+      },
+      form({
+        ...rest,
+        id: 'ask',
+        label,
+        head: [h('h2', title), [text].flat().map(t => t && h('p', t))],
+        done: result => close(result ?? true),
+        buttons: h('button', { type: 'button', onclick: () => close() }, cancel),
+      }),
+    )
     document.body.append(dialog)
     dialog.showModal()
   })
@@ -25,9 +43,32 @@ export function ask({ title, text, label = title, cancel = 'Cancel', ...rest }) 
 // tell shows something that is seen once, such as a secret.
 /** @param {string} title @param {Part} text @param {Record<string, string>} secrets */
 export function tell(title, text, secrets) {
-  const dialog = h('dialog', h('h2', title), h('p', text),
-    Object.entries(secrets).map(([name, value]) => h('div.secret', h('small', name), h('code', value), h('button', { type: 'button', onclick: e => copy(value, e.currentTarget) }, 'copy'))),
-    h('div.row.end', h('button.primary', { onclick: () => { dialog.close(); dialog.remove() } }, 'Done')))
+  const dialog = h(
+    'dialog',
+    h('h2', title),
+    h('p', text),
+    Object.entries(secrets).map(([name, value]) =>
+      h(
+        'div.secret',
+        h('small', name),
+        h('code', value),
+        h('button', { type: 'button', onclick: e => copy(value, e.currentTarget) }, 'copy'),
+      ),
+    ),
+    h(
+      'div.row.end',
+      h(
+        'button.primary',
+        {
+          onclick: () => {
+            dialog.close()
+            dialog.remove()
+          },
+        },
+        'Done',
+      ),
+    ),
+  )
   document.body.append(dialog)
   dialog.showModal()
 }
@@ -45,5 +86,9 @@ export function toast(text, bad) {
 // attempt runs what a button does, and tells its error.
 /** @param {Action} fn */
 export async function attempt(fn) {
-  try { return await fn() } catch (e) { if (e.name !== 'AbortError') toast(e.message, true) }
+  try {
+    return await fn()
+  } catch (e) {
+    if (e.name !== 'AbortError') toast(e.message, true)
+  }
 }

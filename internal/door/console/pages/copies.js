@@ -11,10 +11,18 @@ export async function offerMirror(d, wished) {
   const plan = await get('admin/mirror', { tier: d.tier }).catch(e => ({ text: e.message }))
   if (!plan.recommended && !wished) return false
   return ask({
-    title: `Keep another copy with ${d.name}?`, label: 'Keep another copy',
-    text: [plan.text, plan.copies && (plan.copies === plan.before ? 'That is so already.' : 'Otherwise the drive only adds space.'), plan.note],
+    title: `Keep another copy with ${d.name}?`,
+    label: 'Keep another copy',
+    text: [
+      plan.text,
+      plan.copies && (plan.copies === plan.before ? 'That is so already.' : 'Otherwise the drive only adds space.'),
+      plan.note,
+    ],
     command: () => `strake drive mirror ${sh(d.name)}`,
-    go: async () => { await post('admin/mirror', { tier: d.tier }); toast('Strake copies the existing files in the background.') },
+    go: async () => {
+      await post('admin/mirror', { tier: d.tier })
+      toast('Strake copies the existing files in the background.')
+    },
   })
 }
 
@@ -23,13 +31,41 @@ export async function offerMirror(d, wished) {
 export function surplusCard(s) {
   if (!s.surplus) return null
   /** @param {Action} fn @param {string} done */
-  const act = (fn, done) => () => attempt(async () => { await fn(); toast(done) })
+  const act = (fn, done) => () =>
+    attempt(async () => {
+      await fn()
+      toast(done)
+    })
   /** @param {Api.Surplus} x */
-  const undo = x => x.path ? post('admin/policy', { volume: x.volume, path: x.path, policy: x.policy }) : post('admin/volumes/set', { name: x.volume, policy: x.policy })
-  return section('Copies that will be removed',
+  const undo = x =>
+    x.path
+      ? post('admin/policy', { volume: x.volume, path: x.path, policy: x.policy })
+      : post('admin/volumes/set', { name: x.volume, policy: x.policy })
+  return section(
+    'Copies that will be removed',
     s.surplus.map(x => [
-      h('p', `The policy of ${x.path ? x.path + ' in ' : ''}volume ${x.volume} no longer asks for the copies ${x.copies} (on ${x.drives.join(', ')}). They stay until `, time(x.until), ', unless space runs short.'),
-      x.undo && h('p', command(x.undo), ' ', mayAdmin() && h('button.inline', { onclick: act(() => undo(x), 'The copies stay.') }, 'Undo the change')),
+      h(
+        'p',
+        `The policy of ${x.path ? x.path + ' in ' : ''}volume ${x.volume} no longer asks for the copies ${x.copies} (on ${x.drives.join(', ')}). They stay until `,
+        time(x.until),
+        ', unless space runs short.',
+      ),
+      x.undo &&
+        h(
+          'p',
+          command(x.undo),
+          ' ',
+          mayAdmin() && h('button.inline', { onclick: act(() => undo(x), 'The copies stay.') }, 'Undo the change'),
+        ),
     ]),
-    mayAdmin() && h('div.row', h('button', { onclick: act(() => post('admin/gc', { surplus: true }), 'The copies are removed in the background.') }, 'Remove them now')))
+    mayAdmin() &&
+      h(
+        'div.row',
+        h(
+          'button',
+          { onclick: act(() => post('admin/gc', { surplus: true }), 'The copies are removed in the background.') },
+          'Remove them now',
+        ),
+      ),
+  )
 }

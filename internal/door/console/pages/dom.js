@@ -9,9 +9,10 @@
  */
 export function h(kind, ...rest) {
   const [name, ...classes] = kind.split('.')
-  const el = name === 'svg' || svgNames.has(name)
-    ? document.createElementNS('http://www.w3.org/2000/svg', name)
-    : document.createElement(name || 'div')
+  const el =
+    name === 'svg' || svgNames.has(name)
+      ? document.createElementNS('http://www.w3.org/2000/svg', name)
+      : document.createElement(name || 'div')
   if (classes.length) el.setAttribute('class', classes.join(' '))
   for (const part of rest) add(el, part)
   return /** @type {ElementOf<K>} */ (el)
@@ -32,14 +33,24 @@ export const inert = text => text.replace(active, code)
 /** @param {HTMLElement | SVGElement} el @param {unknown} part */
 function add(el, part) {
   if (part == null || part === false) return
-  if (Array.isArray(part)) { for (const p of part) add(el, p); return }
-  if (part instanceof Node) { el.append(part); return }
-  if (typeof part !== 'object') { el.append(inert(String(part))); return }
+  if (Array.isArray(part)) {
+    for (const p of part) add(el, p)
+    return
+  }
+  if (part instanceof Node) {
+    el.append(part)
+    return
+  }
+  if (typeof part !== 'object') {
+    el.append(inert(String(part)))
+    return
+  }
   for (const [key, value] of Object.entries(part)) {
     if (value == null || value === false) continue
     if (key.startsWith('on')) el.addEventListener(key.slice(2), value)
     else if (key === 'value' || key === 'checked' || key === 'indeterminate') Object.assign(el, { [key]: value })
-    else if (key === 'width%') el.style.width = value + '%' // the policy allows no style attributes
+    else if (key === 'width%')
+      el.style.width = value + '%' // the policy allows no style attributes
     else el.setAttribute(key, value === true ? '' : value)
   }
 }
@@ -63,7 +74,10 @@ export function put(el, ...children) {
 export function bytes(n) {
   if (n == null) return '–'
   let unit = 0
-  while (Math.abs(n) >= 1024 && unit < 6) { n /= 1024; unit++ }
+  while (Math.abs(n) >= 1024 && unit < 6) {
+    n /= 1024
+    unit++
+  }
   const digits = unit === 0 || n >= 100 ? 0 : 1
   return n.toFixed(digits) + ' ' + ['B', 'KiB', 'MiB', 'GiB', 'TiB', 'PiB', 'EiB'][unit]
 }
@@ -97,10 +111,15 @@ export const none = t => !t || t.startsWith('0001-')
 /** @param {string | undefined} t */
 export function when(t) {
   if (none(t)) return '–'
-  const d = new Date(t), today = new Date()
+  const d = new Date(t),
+    today = new Date()
   const time = d.toLocaleTimeString([], { hour: '2-digit', minute: '2-digit' })
   if (d.toDateString() === today.toDateString()) return time
-  const day = d.toLocaleDateString([], { day: 'numeric', month: 'short', year: d.getFullYear() === today.getFullYear() ? undefined : 'numeric' })
+  const day = d.toLocaleDateString([], {
+    day: 'numeric',
+    month: 'short',
+    year: d.getFullYear() === today.getFullYear() ? undefined : 'numeric',
+  })
   return day + ', ' + time
 }
 
@@ -113,7 +132,8 @@ export function time(t) {
 /** @param {string | number} word */
 export function sh(word) {
   word = String(word)
-  if (inert(word) !== word || /[\n\r]/.test(word)) return "$'" + inert(word.replace(/['\\]/g, '\\$&')).replace(/[\n\r]/g, code) + "'"
+  if (inert(word) !== word || /[\n\r]/.test(word))
+    return "$'" + inert(word.replace(/['\\]/g, '\\$&')).replace(/[\n\r]/g, code) + "'"
   return /^(?!-)[\w@%+=:,./-]+$/.test(word) ? word : "'" + word.replaceAll("'", "'\\''") + "'"
 }
 
@@ -121,21 +141,32 @@ export function sh(word) {
 // a command stand before its flags.
 /** @param {string} text */
 function withoutFalseFlags(text) {
-  const words = [...text.match(/(?:\$'(?:\\.|[^'])*'|'[^']*'|\\.|\S)+/g) ?? []], dashed = (/** @type {string} */ w) => /^\$?'-/.test(w)
+  const words = [...(text.match(/(?:\$'(?:\\.|[^'])*'|'[^']*'|\\.|\S)+/g) ?? [])],
+    dashed = (/** @type {string} */ w) => /^\$?'-/.test(w)
   if (words.includes('--') || !words.some(dashed)) return text
   const flags = words.splice((words.findIndex(w => w[0] === '-') + 1 || words.length + 1) - 1)
   const behind = words.some(dashed) ? ['--', ...words.splice(words.findIndex(dashed))] : []
-  const joined = flags.map((w, i) => dashed(w) ? (flags[i - 1] === '-V' ? '' : '=') + w : ' ' + w).join('')
+  const joined = flags.map((w, i) => (dashed(w) ? (flags[i - 1] === '-V' ? '' : '=') + w : ' ' + w)).join('')
   return [words.join(' ') + joined, ...behind].join(' ')
 }
 
 /** @param {string} text */
 export function command(text) {
   text = withoutFalseFlags(text)
-  return h('span.command', h('code', text), h('button.quiet', {
-    type: 'button', title: 'Copy the command', 'aria-label': 'Copy the command',
-    onclick: e => copy(text, e.currentTarget),
-  }, 'copy'))
+  return h(
+    'span.command',
+    h('code', text),
+    h(
+      'button.quiet',
+      {
+        type: 'button',
+        title: 'Copy the command',
+        'aria-label': 'Copy the command',
+        onclick: e => copy(text, e.currentTarget),
+      },
+      'copy',
+    ),
+  )
 }
 
 /** @param {string} text @param {HTMLElement} button */
@@ -143,7 +174,8 @@ export async function copy(text, button) {
   const was = button.textContent
   try {
     await navigator.clipboard.writeText(text)
-  } catch { // without HTTPS there is no clipboard
+  } catch {
+    // without HTTPS there is no clipboard
     const area = h('textarea.away', { value: text })
     ;(button.closest('dialog') || document.body).append(area)
     area.select()
@@ -151,13 +183,36 @@ export async function copy(text, button) {
     area.remove()
   }
   button.textContent = 'copied'
-  setTimeout(() => { button.textContent = was }, 1500)
+  setTimeout(() => {
+    button.textContent = was
+  }, 1500)
 }
 
 /** @param {string[]} head @param {Part[][]} rows @param {Part} [empty] */
 export function table(head, rows, empty) {
   if (!rows.length) return h('p', empty || 'There is none.')
-  return h('div.scroll', h('table', h('thead', h('tr', head.map(t => h('th', { scope: 'col' }, t)))), h('tbody', rows.map(r => h('tr', r.map((c, i) => h('td', { 'data-head': head[i] || null }, c)))))))
+  return h(
+    'div.scroll',
+    h(
+      'table',
+      h(
+        'thead',
+        h(
+          'tr',
+          head.map(t => h('th', { scope: 'col' }, t)),
+        ),
+      ),
+      h(
+        'tbody',
+        rows.map(r =>
+          h(
+            'tr',
+            r.map((c, i) => h('td', { 'data-head': head[i] || null }, c)),
+          ),
+        ),
+      ),
+    ),
+  )
 }
 
 /** @param {number} share @param {string} [kind] */

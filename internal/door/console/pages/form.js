@@ -30,10 +30,15 @@ export function form({ id = 'form', head, fields = [], label = 'Save', danger, c
   /** @param {typeof parts} list */
   const read = list => /** @type {Values} */ (Object.fromEntries(list.map(p => [p.name, p.value()])))
   const asked = () => parts.filter(p => !p.row.hidden)
-  const el = h('form', { novalidate: true, oninput: show, onsubmit: submit },
-    head, parts.map(p => p.row), overall,
+  const el = h(
+    'form',
+    { novalidate: true, oninput: show, onsubmit: submit },
+    head,
+    parts.map(p => p.row),
+    overall,
     typed && h('div.same', h('small', 'The same as a command:'), shown),
-    h('div.row.end', buttons, button))
+    h('div.row.end', buttons, button),
+  )
   show()
   return el
 
@@ -50,10 +55,16 @@ export function form({ id = 'form', head, fields = [], label = 'Save', danger, c
     show()
     overall.textContent = ''
     const wrong = asked().filter(p => !p.check())
-    if (wrong.length) { wrong[0].focus(); return }
+    if (wrong.length) {
+      wrong[0].focus()
+      return
+    }
     button.disabled = true
     try {
-      const result = await go(read(asked()), note => { overall.className = 'note'; overall.textContent = note })
+      const result = await go(read(asked()), note => {
+        overall.className = 'note'
+        overall.textContent = note
+      })
       overall.textContent = ''
       await done?.(result)
     } catch (err) {
@@ -70,7 +81,9 @@ export function form({ id = 'form', head, fields = [], label = 'Save', danger, c
 
 /** @param {Field} f @param {string} id */
 function field(f, id) {
-  const input = /** @type {HTMLInputElement} */ (control(f, id)), hint = h('small', { id: id + '-hint' }), error = h('p.error', { id: id + '-error', 'aria-live': 'polite' })
+  const input = /** @type {HTMLInputElement} */ (control(f, id)),
+    hint = h('small', { id: id + '-hint' }),
+    error = h('p.error', { id: id + '-error', 'aria-live': 'polite' })
   const label = h('label', { id: id + '-label', for: f.type !== 'radio' && id })
   const row = h('div.field' + (f.type === 'checkbox' ? '.check' : ''), label, input, hint, error)
   let required = false
@@ -91,16 +104,20 @@ function field(f, id) {
   /** @param {Values} all */
   const follow = all => {
     /** @template {Part} T @param {OfValues<T>} x @returns {T} */
-    const of = x => typeof x === 'function' ? x(all) : x
+    const of = x => (typeof x === 'function' ? x(all) : x)
     row.hidden = !!f.when && !f.when(all)
-    for (const [el, text] of /** @type {const} */ ([[label, f.label], [hint, f.hint]])) {
+    for (const [el, text] of /** @type {const} */ ([
+      [label, f.label],
+      [hint, f.hint],
+    ])) {
       if (typeof text === 'function' || !el.firstChild) el.replaceChildren(...h('div', of(text)).childNodes)
     }
     required = !!of(f.required)
     input.setAttribute('aria-required', String(required))
     if (f.placeholder) input.placeholder = of(f.placeholder) || ''
   }
-  const missing = f.type === 'radio' ? 'Choose one.' : f.type === 'checkbox' ? 'Confirm this to go on.' : 'This field is required.'
+  const missing =
+    f.type === 'radio' ? 'Choose one.' : f.type === 'checkbox' ? 'Confirm this to go on.' : 'This field is required.'
   const check = () => say(required && !value() ? missing : value() && f.check?.(String(value())))
   return { name: f.name, rest: f.rest, row, focus, value, say, follow, check }
 }
@@ -109,16 +126,36 @@ function field(f, id) {
 function control(f, id) {
   const common = { id, name: f.name, autocomplete: f.autocomplete || 'off' }
   if (f.type === 'radio') {
-    return h('div.choices', { id, role: 'radiogroup', 'aria-labelledby': id + '-label' }, /** @type {Exclude<Choice, string>[]} */ (f.choices).map(([value, content, disabled]) =>
-      h('label', h('input', { type: 'radio', name: f.name, value, disabled, checked: value === f.value }), h('span', content))))
+    return h(
+      'div.choices',
+      { id, role: 'radiogroup', 'aria-labelledby': id + '-label' },
+      /** @type {Exclude<Choice, string>[]} */ (f.choices).map(([value, content, disabled]) =>
+        h(
+          'label',
+          h('input', { type: 'radio', name: f.name, value, disabled, checked: value === f.value }),
+          h('span', content),
+        ),
+      ),
+    )
   }
   if (f.choices) {
-    return h('select', common, f.choices.map(c => {
-      const [value, text] = Array.isArray(c) ? c : [c, c]
-      return h('option', { value, selected: value === f.value }, text)
-    }))
+    return h(
+      'select',
+      common,
+      f.choices.map(c => {
+        const [value, text] = Array.isArray(c) ? c : [c, c]
+        return h('option', { value, selected: value === f.value }, text)
+      }),
+    )
   }
   if (f.type === 'checkbox') return h('input', { ...common, type: 'checkbox', checked: !!f.value })
-  if (f.type === 'textarea') return h('textarea', { ...common, rows: f.rows || 10, spellcheck: 'false', value: f.value || '' })
-  return h('input', { ...common, type: f.type || 'text', value: f.value ?? '', spellcheck: 'false', autocapitalize: 'none' })
+  if (f.type === 'textarea')
+    return h('textarea', { ...common, rows: f.rows || 10, spellcheck: 'false', value: f.value || '' })
+  return h('input', {
+    ...common,
+    type: f.type || 'text',
+    value: f.value ?? '',
+    spellcheck: 'false',
+    autocapitalize: 'none',
+  })
 }

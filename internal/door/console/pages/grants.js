@@ -3,19 +3,35 @@ import { toast } from './ask.js'
 
 /** @type {Record<string, string>} */
 export const kinds = {
-  user: 'User', share: 'Shared with', link: 'Link', computer: 'Computer', app: 'App password', key: 'Access key', token: 'Token',
-  public: 'Public', provider: 'Sign-in service', export: 'NFS or 9P', 'hard-link': 'Hard link',
+  user: 'User',
+  share: 'Shared with',
+  link: 'Link',
+  computer: 'Computer',
+  app: 'App password',
+  key: 'Access key',
+  token: 'Token',
+  public: 'Public',
+  provider: 'Sign-in service',
+  export: 'NFS or 9P',
+  'hard-link': 'Hard link',
 }
 
 /** @param {Api.Grant} g */
-export const grantee = g => ((g.kind !== 'key' && g.name) || g.id || '') + (g.user && g.kind !== 'share' ? ' of ' + g.user : '')
+export const grantee = g =>
+  ((g.kind !== 'key' && g.name) || g.id || '') + (g.user && g.kind !== 'share' ? ' of ' + g.user : '')
 
 /** @param {Api.Grant} g */
-const named = g => g.kind === 'share' ? `the share of ${g.path} with ${g.name}` : g.kind === 'link' ? `a link to ${g.path}` : `the ${kinds[g.kind].toLowerCase()} ${grantee(g)}`
+const named = g =>
+  g.kind === 'share'
+    ? `the share of ${g.path} with ${g.name}`
+    : g.kind === 'link'
+      ? `a link to ${g.path}`
+      : `the ${kinds[g.kind].toLowerCase()} ${grantee(g)}`
 
 // listed names the first rights in a sentence.
 /** @param {Api.Grant[]} grants */
-export const listed = grants => grants.slice(0, 5).map(named).join(', ') + (grants.length > 5 ? ` and ${grants.length - 5} more` : '')
+export const listed = grants =>
+  grants.slice(0, 5).map(named).join(', ') + (grants.length > 5 ? ` and ${grants.length - 5} more` : '')
 
 // sayEnded shows what else a revocation has ended, and passes its answer on.
 /** @template {{ ended?: Api.Grant[] }} T @param {T} answer */
@@ -26,7 +42,18 @@ export function sayEnded(answer) {
 
 // keepField asks what is to become of the rights that were made with a credential, if there are any.
 /** @param {Api.Grant[] | undefined} made @returns {Field[]} */
-export const keepField = made => !made?.length ? [] : [{
-  name: 'keep', label: 'What was made with it', value: '', hint: 'That is ' + listed(made) + '.',
-  choices: [['', 'ends too: after a loss or theft'], ['keep', 'keeps working']],
-}]
+export const keepField = made =>
+  !made?.length
+    ? []
+    : [
+        {
+          name: 'keep',
+          label: 'What was made with it',
+          value: '',
+          hint: 'That is ' + listed(made) + '.',
+          choices: [
+            ['', 'ends too: after a loss or theft'],
+            ['keep', 'keeps working'],
+          ],
+        },
+      ]

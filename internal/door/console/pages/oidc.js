@@ -4,7 +4,8 @@ import { request } from './api.js'
 
 const base = '/console/oidc/'
 /** @param {string} method @param {string} name @param {object} [body] */
-const call = async (method, name, body) => (await request(method, base + name, { body: body && JSON.stringify(body) })).json()
+const call = async (method, name, body) =>
+  (await request(method, base + name, { body: body && JSON.stringify(body) })).json()
 
 // providerButton is the part of the sign-in page that stays empty without a provider. say gets its errors.
 /** @param {Say} say */
@@ -15,9 +16,18 @@ export function providerButton(say) {
       const url = new URL((await call('POST', 'begin')).url)
       if (!/^https?:$/.test(url.protocol)) throw new Error('The provider names no web page to sign in at.')
       location.assign(url)
-    } catch (e) { say(e.message) }
+    } catch (e) {
+      say(e.message)
+    }
   }
-  call('GET', 'provider').then(({ name }) => name && place.append(h('div.field', h('button', { id: 'provider', type: 'button', onclick: go }, 'Sign in with ' + name))), () => {})
+  call('GET', 'provider').then(
+    ({ name }) =>
+      name &&
+      place.append(
+        h('div.field', h('button', { id: 'provider', type: 'button', onclick: go }, 'Sign in with ' + name)),
+      ),
+    () => {},
+  )
   return place
 }
 
@@ -29,10 +39,16 @@ export async function finishSignIn() {
   try {
     const resp = await fetch(base + 'finish', { method: 'POST', body })
     return resp.ok ? '' : (await resp.json()).message
-  } catch { return 'The server does not answer. Is it running?' }
+  } catch {
+    return 'The server does not answer. Is it running?'
+  }
 }
 
 // oidcHelp tells an administrator what the provider must know of this server.
 export function oidcHelp() {
-  return h('div', h('small', 'Register this redirect URI at the provider, and one for each other address of the console:'), h('div', command(location.origin + base + 'callback')))
+  return h(
+    'div',
+    h('small', 'Register this redirect URI at the provider, and one for each other address of the console:'),
+    h('div', command(location.origin + base + 'callback')),
+  )
 }

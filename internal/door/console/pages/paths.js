@@ -10,7 +10,11 @@ export function encoded(entry) {
 // encodedPath is the path of an entry that a search has found.
 /** @param {Api.Meta} entry */
 export function encodedPath(entry) {
-  return (entry.raw_path ? atob(entry.raw_path).split('/').map(escaped) : (entry.path ?? '').split('/').map(encodeURIComponent)).filter(Boolean)
+  return (
+    entry.raw_path
+      ? atob(entry.raw_path).split('/').map(escaped)
+      : (entry.path ?? '').split('/').map(encodeURIComponent)
+  ).filter(Boolean)
 }
 
 /** @param {string} octets */
@@ -19,18 +23,29 @@ const escaped = octets => Array.from(octets, c => '%' + c.charCodeAt(0).toString
 // shown is a name for people.
 /** @param {string} name */
 export function shown(name) {
-  try { return decodeURIComponent(name) } catch { return new TextDecoder().decode(octets(name)) }
+  try {
+    return decodeURIComponent(name)
+  } catch {
+    return new TextDecoder().decode(octets(name))
+  }
 }
 
 /** @param {string} name */
 function octets(name) {
-  return Uint8Array.from(name.replace(/%([0-9a-f]{2})/gi, (_, x) => String.fromCharCode(parseInt(x, 16))), c => c.charCodeAt(0))
+  return Uint8Array.from(
+    name.replace(/%([0-9a-f]{2})/gi, (_, x) => String.fromCharCode(parseInt(x, 16))),
+    c => c.charCodeAt(0),
+  )
 }
 
 // asText is a path as JSON and commands have it; undefined where it is no UTF-8.
 /** @param {string[]} names */
 export function asText(names) {
-  try { return '/' + names.map(decodeURIComponent).join('/') } catch { return undefined }
+  try {
+    return '/' + names.map(decodeURIComponent).join('/')
+  } catch {
+    return undefined
+  }
 }
 
 // field is a path for a request: as `name`, or as bytes where it is no UTF-8.
@@ -42,7 +57,11 @@ export function asText(names) {
 export function field(name, names) {
   const text = asText(names)
   if (text !== undefined) return { [name]: text }
-  return { ['raw_' + name]: btoa('/' + names.map(n => String.fromCharCode(...octets(/%/.test(n) ? n : encodeURIComponent(n)))).join('/')) }
+  return {
+    ['raw_' + name]: btoa(
+      '/' + names.map(n => String.fromCharCode(...octets(/%/.test(n) ? n : encodeURIComponent(n)))).join('/'),
+    ),
+  }
 }
 
 // url is where the server has a path, for one of its kinds of requests.

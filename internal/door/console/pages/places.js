@@ -7,7 +7,7 @@ import { snapshotsText } from './protect.js'
 
 const other = 'other'
 /** @param {string} v */
-const absolute = v => v.startsWith('/') ? '' : 'Enter the whole path, such as /mnt/disk2.'
+const absolute = v => (v.startsWith('/') ? '' : 'Enter the whole path, such as /mnt/disk2.')
 
 /** @param {Api.Drive} d */
 function added(d) {
@@ -18,10 +18,18 @@ function added(d) {
 /** @param {Api.Disk} d @returns {[string, Part, boolean]} */
 function diskChoice(d) {
   const said = [
-    !!d.same_disk?.length && !d.system && h('small', `On the same disk as ${d.same_disk.join(', ')}: they fail together.`),
-    d.drive && h('small.good', `In use as ${d.drive}.`), d.problem && h('small.warn', d.problem), d.note && h(d.system ? 'small.warn' : 'small', d.note),
+    !!d.same_disk?.length &&
+      !d.system &&
+      h('small', `On the same disk as ${d.same_disk.join(', ')}: they fail together.`),
+    d.drive && h('small.good', `In use as ${d.drive}.`),
+    d.problem && h('small.warn', d.problem),
+    d.note && h(d.system ? 'small.warn' : 'small', d.note),
   ]
-  return [d.path, [h('b', d.mount), h('span', `${bytes(d.avail)} free of ${bytes(d.total)}`, h('small', ` · ${d.source}`)), said], !!(d.drive || d.problem)]
+  return [
+    d.path,
+    [h('b', d.mount), h('span', `${bytes(d.avail)} free of ${bytes(d.total)}`, h('small', ` · ${d.source}`)), said],
+    !!(d.drive || d.problem),
+  ]
 }
 
 // folderForm offers the mounted disks, or with nas the network mounts, and any other folder.
@@ -29,16 +37,27 @@ function diskChoice(d) {
 async function folderForm(nas) {
   const choices = (await get('admin/setup/disks')).disks.filter(d => (d.kind === 'nas') === nas).map(diskChoice)
   /** @param {Values} v */
-  const path = v => v.disk && v.disk !== other ? v.disk : v.path
+  const path = v => (v.disk && v.disk !== other ? v.disk : v.path)
   return {
     fields: /** @type {(Field | false)[]} */ ([
       choices.length > 0 && {
-        name: 'disk', label: nas ? 'Network folders that the server has mounted' : 'Disks of the server', type: 'radio', required: true,
-        choices: [...choices, [other, h('b', 'Another folder')]], value: choices.every(([, , disabled]) => disabled) && other, rest: true,
+        name: 'disk',
+        label: nas ? 'Network folders that the server has mounted' : 'Disks of the server',
+        type: 'radio',
+        required: true,
+        choices: [...choices, [other, h('b', 'Another folder')]],
+        value: choices.every(([, , disabled]) => disabled) && other,
+        rest: true,
       },
       {
-        name: 'path', label: 'Folder on the server', required: true, check: absolute, rest: true, when: v => !choices.length || v.disk === other,
-        placeholder: nas ? '/mnt/nas' : '/mnt/disk2', hint: 'Files that are there stay as they are: Strake makes a folder of its own.',
+        name: 'path',
+        label: 'Folder on the server',
+        required: true,
+        check: absolute,
+        rest: true,
+        when: v => !choices.length || v.disk === other,
+        placeholder: nas ? '/mnt/nas' : '/mnt/disk2',
+        hint: 'Files that are there stay as they are: Strake makes a folder of its own.',
       },
     ]).filter(Boolean),
     command: v => `strake setup --${nas ? 'nas' : 'disk'} ${sh(path(v) || 'PATH')}`,
@@ -47,11 +66,17 @@ async function folderForm(nas) {
 }
 
 export const diskForm = async () => ({
-  title: 'Add a disk', label: 'Use this disk', text: 'A disk shows here when the server has mounted it.', ...await folderForm(false),
+  title: 'Add a disk',
+  label: 'Use this disk',
+  text: 'A disk shows here when the server has mounted it.',
+  ...(await folderForm(false)),
 })
 
 export const nasForm = async () => ({
-  title: 'Add a NAS folder', label: 'Use this folder', text: 'A share of a NAS shows here when the server has mounted it, by NFS or SMB.', ...await folderForm(true),
+  title: 'Add a NAS folder',
+  label: 'Use this folder',
+  text: 'A share of a NAS shows here when the server has mounted it, by NFS or SMB.',
+  ...(await folderForm(true)),
 })
 
 // bucketForm has the fields that the chosen provider needs.
@@ -71,12 +96,35 @@ export function bucketForm({ providers }) {
      * @returns {(v: Values) => Api.ProviderField[K] | undefined}
      */
     const of = key => v => provider(v)?.fields.find(f => f.name === name)?.[key]
-    return { name, type: secret(name) ? 'password' : 'text', when: of('name'), label: of('label'), hint: of('hint'), placeholder: of('placeholder'), required: of('required') }
+    return {
+      name,
+      type: secret(name) ? 'password' : 'text',
+      when: of('name'),
+      label: of('label'),
+      hint: of('hint'),
+      placeholder: of('placeholder'),
+      required: of('required'),
+    }
   })
   return {
-    title: 'Add a bucket', label: 'Test and add it', text: 'Strake writes, reads and deletes a small object to test the bucket. It stores the keys encrypted.',
-    fields: [{ name: 'provider', label: 'Provider', choices: providers.map(p => [p.id, p.name]), hint: v => provider(v)?.hint }, ...fields],
-    command: v => 'strake setup' + Object.entries({ ...v, bucket: v.bucket || 'NAME' }).filter(([k, x]) => x && !secret(k)).map(([k, x]) => ` --${k.replace('_', '-')} ${sh(String(x))}`).join(''),
+    title: 'Add a bucket',
+    label: 'Test and add it',
+    text: 'Strake writes, reads and deletes a small object to test the bucket. It stores the keys encrypted.',
+    fields: [
+      {
+        name: 'provider',
+        label: 'Provider',
+        choices: providers.map(p => [p.id, p.name]),
+        hint: v => provider(v)?.hint,
+      },
+      ...fields,
+    ],
+    command: v =>
+      'strake setup' +
+      Object.entries({ ...v, bucket: v.bucket || 'NAME' })
+        .filter(([k, x]) => x && !secret(k))
+        .map(([k, x]) => ` --${k.replace('_', '-')} ${sh(String(x))}`)
+        .join(''),
     go: async (v, say) => {
       say('Testing the bucket…')
       return added(await post('admin/setup/bucket', { ...v, secret_key: v.secret_key?.trim() }))
@@ -86,10 +134,16 @@ export function bucketForm({ providers }) {
 
 /** @param {Api.Proposal} p @returns {Choice} */
 function proposalChoice(p) {
-  return [p.id, [
-    h('b', p.title, ' ', p.recommended && h('span.tag', 'recommended'), p.current && h('span.tag.dim', 'now')),
-    h('span', p.text), h('small', p.space, p.cost && ' ' + p.cost), p.survived && h('small.good', p.survived), p.not_survived && h('small.warn', p.not_survived),
-  ]]
+  return [
+    p.id,
+    [
+      h('b', p.title, ' ', p.recommended && h('span.tag', 'recommended'), p.current && h('span.tag.dim', 'now')),
+      h('span', p.text),
+      h('small', p.space, p.cost && ' ' + p.cost),
+      p.survived && h('small.good', p.survived),
+      p.not_survived && h('small.warn', p.not_survived),
+    ],
+  ]
 }
 
 // copiesForm offers the ways to keep copies. They differ with and without the system disk. With snapshots, it offers
@@ -97,24 +151,41 @@ function proposalChoice(p) {
 /** @param {boolean} [snapshots] @returns {Promise<Question<Api.ProposalApplied>>} */
 export async function copiesForm(snapshots) {
   const leaving = await get('admin/setup/copies')
-  const keeping = leaving.leave_system_disk && await get('admin/setup/copies', { keep_system_disk: true })
+  const keeping = leaving.leave_system_disk && (await get('admin/setup/copies', { keep_system_disk: true }))
   /** @param {string} name @param {Api.Proposals} proposals @param {Field['when']} when */
   const choice = (name, { proposals, note }, when) => ({
-    name, label: 'How your files are kept', type: 'radio', required: true, rest: true, when, hint: note,
-    choices: proposals.map(proposalChoice), value: proposals.find(p => p.recommended)?.id,
+    name,
+    label: 'How your files are kept',
+    type: 'radio',
+    required: true,
+    rest: true,
+    when,
+    hint: note,
+    choices: proposals.map(proposalChoice),
+    value: proposals.find(p => p.recommended)?.id,
   })
   /** @param {Values} v */
   const keep = v => !!keeping && !v.leave
   /** @param {Values} v */
-  const id = v => keep(v) ? v.keeping : v.id
+  const id = v => (keep(v) ? v.keeping : v.id)
   return {
-    title: 'Choose the copies', label: 'Keep my files this way', text: 'You can change this at any time. Strake copies what is there in the background.',
+    title: 'Choose the copies',
+    label: 'Keep my files this way',
+    text: 'You can change this at any time. Strake copies what is there in the background.',
     fields: [
       keeping && { name: 'leave', label: leaving.leave_system_disk, type: 'checkbox', value: true },
-      choice('id', leaving, v => !keep(v)), keeping && choice('keeping', keeping, keep),
-      snapshots && { name: 'snapshots', label: 'Take a snapshot every hour', hint: snapshotsText, type: 'checkbox', value: true },
+      choice('id', leaving, v => !keep(v)),
+      keeping && choice('keeping', keeping, keep),
+      snapshots && {
+        name: 'snapshots',
+        label: 'Take a snapshot every hour',
+        hint: snapshotsText,
+        type: 'checkbox',
+        value: true,
+      },
     ].filter(Boolean),
-    command: v => `strake setup --copies ${sh(id(v) || 'recommended')}${keep(v) ? ' --keep-system-disk' : ''}${v.snapshots ? ' --snapshots' : ''}`,
+    command: v =>
+      `strake setup --copies ${sh(id(v) || 'recommended')}${keep(v) ? ' --keep-system-disk' : ''}${v.snapshots ? ' --snapshots' : ''}`,
     go: async v => {
       const done = await post('admin/setup/copies', { id: id(v), keep_system_disk: keep(v), snapshots: !!v.snapshots })
       toast(done.note || `${done.proposal.title}: this holds now.`)

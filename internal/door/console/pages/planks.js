@@ -10,10 +10,9 @@ export const away = d => d.state === 'offline' || d.state === 'suspect'
 // planks draws drives. marks, where given, has the bytes of a file by drive: the others fade.
 /** @param {Api.Drive[]} drives @param {Options} options */
 export function planks(drives, { marks, open, since } = {}) {
-  return tiers.filter(t => drives.some(d => d.tier === t)).map(t => [
-    h('div.tier', t),
-    drives.filter(d => d.tier === t).map(d => plank(d, marks, open, since)),
-  ])
+  return tiers
+    .filter(t => drives.some(d => d.tier === t))
+    .map(t => [h('div.tier', t), drives.filter(d => d.tier === t).map(d => plank(d, marks, open, since))])
 }
 
 /**
@@ -23,18 +22,35 @@ export function planks(drives, { marks, open, since } = {}) {
  * @param {Options['since']} since
  */
 function plank(d, marks, open, since) {
-  const lost = away(d), total = d.total || d.used + d.avail
+  const lost = away(d),
+    total = d.total || d.used + d.avail
   const unbounded = d.kind === 'bucket' && !d.quota
   const emptied = d.state === 'draining' && !d.bytes // what fills its disk is not Strake's
-  const share = marks ? (marks[d.name] || 0) / Math.max(...Object.values(marks), 1) : total && !emptied ? d.used / total : 0
-  let text = !lost && !total && !unbounded ? 'does not answer' : lost ? 'unreachable' + (since?.[d.name] ? ' since ' + when(since[d.name]) : '') : unbounded ? bytes(d.bytes) : part(d.used, total)
+  const share = marks
+    ? (marks[d.name] || 0) / Math.max(...Object.values(marks), 1)
+    : total && !emptied
+      ? d.used / total
+      : 0
+  let text =
+    !lost && !total && !unbounded
+      ? 'does not answer'
+      : lost
+        ? 'unreachable' + (since?.[d.name] ? ' since ' + when(since[d.name]) : '')
+        : unbounded
+          ? bytes(d.bytes)
+          : part(d.used, total)
   if (marks) text = marks[d.name] ? bytes(marks[d.name]) : ''
   else if (emptied) text = 'holds no files'
   else if (!lost && d.state !== 'online') text += ' · ' + d.state
   const took = d.latency_ns?.read ?? d.latency_ns?.stat
   const classes = '.plank' + (lost ? '.lost' : '') + (marks && !marks[d.name] ? '.unmarked' : '')
-  return h((open ? 'button' : 'div') + classes, open && { onclick: () => open(d), type: 'button' },
+  return h(
+    (open ? 'button' : 'div') + classes,
+    open && { onclick: () => open(d), type: 'button' },
     h('span', { title: d.where }, d.name),
-    unbounded && !marks && !lost ? h('span.bar.boundless', 'no size limit') : h('span.bar.' + d.tier, h('i', { 'width%': Math.max(0, Math.min(100, share * 100)) })),
-    h('span.r', text, !lost && !marks && took && h('span.more', ' · ' + seconds(took / 1e9))))
+    unbounded && !marks && !lost
+      ? h('span.bar.boundless', 'no size limit')
+      : h('span.bar.' + d.tier, h('i', { 'width%': Math.max(0, Math.min(100, share * 100)) })),
+    h('span.r', text, !lost && !marks && took && h('span.more', ' · ' + seconds(took / 1e9))),
+  )
 }

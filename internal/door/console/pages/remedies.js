@@ -5,42 +5,88 @@ import { ask, attempt, toast, tell } from './ask.js'
 
 // report shows lines that take a moment to read.
 /** @param {string} title @param {Part[]} lines */
-const report = (title, lines) => setTimeout(() => tell(title, h('div.stack', lines.map(line => h('p', line))), {}))
+const report = (title, lines) =>
+  setTimeout(() =>
+    tell(
+      title,
+      h(
+        'div.stack',
+        lines.map(line => h('p', line)),
+      ),
+      {},
+    ),
+  )
 
-const fsck = () => ask({
-  title: 'Check the store', label: 'Check it', text: 'Strake compares the metadata with the drives while it runs, and changes nothing.',
-  command: () => 'strake fsck --online',
-  go: async (_, say) => {
-    /** @type {string[]} */
-    const found = []
-    await stream('admin/fsck', {}, e => { if (e.problem) found.push(e.problem); else if (e.phase) say(e.phase + '…') })
-    report('Result of the check', found.length ? [count(found.length, 'problem') + ':', ...found.slice(0, 200)] : ['No problem was found.'])
-  },
-})
+const fsck = () =>
+  ask({
+    title: 'Check the store',
+    label: 'Check it',
+    text: 'Strake compares the metadata with the drives while it runs, and changes nothing.',
+    command: () => 'strake fsck --online',
+    go: async (_, say) => {
+      /** @type {string[]} */
+      const found = []
+      await stream('admin/fsck', {}, e => {
+        if (e.problem) found.push(e.problem)
+        else if (e.phase) say(e.phase + '…')
+      })
+      report(
+        'Result of the check',
+        found.length ? [count(found.length, 'problem') + ':', ...found.slice(0, 200)] : ['No problem was found.'],
+      )
+    },
+  })
 
-const gc = () => ask({
-  title: 'Free unused space', label: 'Free it', text: 'The space of deleted files is freed now instead of later. The trash and snapshots stay.',
-  command: () => 'strake gc --now', go: async () => toast(`${bytes((await post('admin/gc', { now: true })).freed_bytes)} were freed.`),
-})
+const gc = () =>
+  ask({
+    title: 'Free unused space',
+    label: 'Free it',
+    text: 'The space of deleted files is freed now instead of later. The trash and snapshots stay.',
+    command: () => 'strake gc --now',
+    go: async () => toast(`${bytes((await post('admin/gc', { now: true })).freed_bytes)} were freed.`),
+  })
 
-const clusterCheck = () => ask({
-  title: 'What would the next failure cost?', label: 'Check', command: () => 'strake cluster check',
-  go: async () => {
-    const { findings } = await get('cluster/check')
-    report('What the next failure would cost', findings?.length ? findings.map(f => withCommands(`${f.text}. ${f.todo}`)) : ['Any one machine may fail.'])
-  },
-})
+const clusterCheck = () =>
+  ask({
+    title: 'What would the next failure cost?',
+    label: 'Check',
+    command: () => 'strake cluster check',
+    go: async () => {
+      const { findings } = await get('cluster/check')
+      report(
+        'What the next failure would cost',
+        findings?.length ? findings.map(f => withCommands(`${f.text}. ${f.todo}`)) : ['Any one machine may fail.'],
+      )
+    },
+  })
 
 const drill = async () => {
   const { drives } = await get('admin/drives')
   return ask({
-    title: 'Try a recovery', label: 'Try it', text: 'Strake pretends that something is lost, and reads your files from what is left. Nothing is changed.',
+    title: 'Try a recovery',
+    label: 'Try it',
+    text: 'Strake pretends that something is lost, and reads your files from what is left. Nothing is changed.',
     fields: [
-      { name: 'without', label: 'Without', choices: [['machine', 'this machine and its disks'], ...drives.map(/** @returns {Choice} */ d => [d.name, 'drive ' + d.name])], value: 'machine' },
-      { name: 'password', label: 'Password of the store', type: 'password', hint: 'Needed if it would be lost with the machine: the drill proves that your copy of it works. If you have a recovery kit instead, run the command below with --kit FILE.' },
+      {
+        name: 'without',
+        label: 'Without',
+        choices: [
+          ['machine', 'this machine and its disks'],
+          ...drives.map(/** @returns {Choice} */ d => [d.name, 'drive ' + d.name]),
+        ],
+        value: 'machine',
+      },
+      {
+        name: 'password',
+        label: 'Password of the store',
+        type: 'password',
+        hint: 'Needed if it would be lost with the machine: the drill proves that your copy of it works. If you have a recovery kit instead, run the command below with --kit FILE.',
+      },
     ],
     command: v => `strake drill --without ${sh(v.without)}`,
-    go: async (v, say) => { await stream('admin/drill', { without: [v.without], password: v.password }, e => e.phase && say(e.phase + '…')) },
+    go: async (v, say) => {
+      await stream('admin/drill', { without: [v.without], password: v.password }, e => e.phase && say(e.phase + '…'))
+    },
   })
 }
 
@@ -65,7 +111,7 @@ const remedies = [
 // remedy is a command, and for an administrator the button that does it or leads to where it is done.
 /** @param {string} typed */
 export function remedy(typed) {
-  const [pattern, label, act] = mayAdmin() && remedies.find(([p]) => p.test(typed)) || []
+  const [pattern, label, act] = (mayAdmin() && remedies.find(([p]) => p.test(typed))) || []
   if (!pattern || !act) return command(typed)
   if (typeof act === 'function') return h('button.inline', { onclick: () => attempt(act), title: typed }, label)
   return [command(typed), ' ', h('a.button.inline', { href: pattern.exec(typed)?.[0].replace(pattern, act) }, label)]
@@ -74,5 +120,7 @@ export function remedy(typed) {
 // withCommands sets what stands in quotes and is a command of ours as one.
 /** @param {string} text */
 export function withCommands(text) {
-  return text.split(/('strake (?:\\.|"(?:\\.|[^"\\])*"|\$'(?:\\.|[^'\\])*'|[^'"\\])+')/).map(part => part.startsWith("'strake ") ? remedy(part.slice(1, -1)) : part)
+  return text
+    .split(/('strake (?:\\.|"(?:\\.|[^"\\])*"|\$'(?:\\.|[^'\\])*'|[^'"\\])+')/)
+    .map(part => (part.startsWith("'strake ") ? remedy(part.slice(1, -1)) : part))
 }

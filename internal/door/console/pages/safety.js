@@ -17,34 +17,58 @@ import { remedy, withCommands } from './remedies.js'
 
 /** @param {HTMLElement} main @param {Place} _ @param {AbortSignal} signal */
 export default async function open(main, _, signal) {
-  const head = h('div'), cards = h('div.cards'), needs = h('div'), gone = h('div'), lies = h('div'), buckets = h('div'), drill = h('div'), events = h('div')
+  const head = h('div'),
+    cards = h('div.cards'),
+    needs = h('div'),
+    gone = h('div'),
+    lies = h('div'),
+    buckets = h('div'),
+    drill = h('div'),
+    events = h('div')
   main.append(head, cards, needs, gone, lies, buckets, drill, events)
   /** @type {Chance | null} */
   let chance = null
   let listed = 0
   const look = async () => {
     const none = { notices: [] }
-    const [s, jobs, notices, open] = await Promise.all([get('status'), get('admin/jobs'), get('admin/notices', { limit: 12 }).catch(() => none), get('admin/notices', { open: true }).catch(() => none)])
+    const [s, jobs, notices, open] = await Promise.all([
+      get('status'),
+      get('admin/jobs'),
+      get('admin/notices', { limit: 12 }).catch(() => none),
+      get('admin/notices', { open: true }).catch(() => none),
+    ])
     put(head, headline(s, jobs.jobs, open.notices))
     put(cards, next(s, chance))
     put(needs, problems(s), surplusCard(s), reminders(s), kitCard(s))
-    put(lies, whereItLies(s, Object.fromEntries(open.notices.filter(n => n.kind === 'drive_away').map(n => [n.subject, n.time]))))
+    put(
+      lies,
+      whereItLies(
+        s,
+        Object.fromEntries(open.notices.filter(n => n.kind === 'drive_away').map(n => [n.subject, n.time])),
+      ),
+    )
     put(buckets, bucketsCard(s))
     put(drill, lastDrill(s.drill))
     put(events, news(notices.notices))
     const lost = s.redundancy.lost.bytes
-    if (lost !== listed) { // finding the files reads much metadata, so it is done once for each change
+    if (lost !== listed) {
+      // finding the files reads much metadata, so it is done once for each change
       listed = lost
       if (!lost) put(gone, null)
-      else get('admin/lost', { limit: 100 }).then(
-        list => listed === lost && put(gone, section('Files that cannot be read', lostFiles(list))),
-        e => put(gone, section('Files that cannot be read', h('p', e.message), remedy('strake fsck --online'))))
+      else
+        get('admin/lost', { limit: 100 }).then(
+          list => listed === lost && put(gone, section('Files that cannot be read', lostFiles(list))),
+          e => put(gone, section('Files that cannot be read', h('p', e.message), remedy('strake fsck --online'))),
+        )
     }
     return s
   }
   const s = await look()
   const durable = async () => {
-    chance = await get('admin/durability', { bucket_nines: localStorage.getItem(ninesKey) ?? '' }).catch(e => ({ error: e.message, policies: [] }))
+    chance = await get('admin/durability', { bucket_nines: localStorage.getItem(ninesKey) ?? '' }).catch(e => ({
+      error: e.message,
+      policies: [],
+    }))
     put(cards, next(s, chance))
   }
   every(3, signal, look)
@@ -56,32 +80,65 @@ const repairs = ['rescue', 'repair', 'replace', 'evacuate']
 
 /** @param {Api.Status} s @param {Api.Job[]} jobs @param {Api.Notice[]} open */
 function headline(s, jobs, open) {
-  const r = s.redundancy, lost = s.drives.filter(away), names = lost.map(d => d.name).join(', ')
-  const costly = r.next_failure[0], worst = open.find(n => n.level === 'critical')
-  const v = s.survival, weak = v?.weaknesses[0], disk = v?.verdicts?.find(k => k.failure === 'disk')
+  const r = s.redundancy,
+    lost = s.drives.filter(away),
+    names = lost.map(d => d.name).join(', ')
+  const costly = r.next_failure[0],
+    worst = open.find(n => n.level === 'critical')
+  const v = s.survival,
+    weak = v?.weaknesses[0],
+    disk = v?.verdicts?.find(k => k.failure === 'disk')
   const repair = jobs.find(j => j.state === 'running' && repairs.includes(j.kind))
-  let first, second = ''
+  let first,
+    second = ''
   if (r.state === 'counting') first = ['Strake has just started, and counts your data.']
-  else if (r.lost.bytes) first = [h('span.bad', bytes(r.lost.bytes) + ' cannot be read now.'), r.unverified ? '' : ' Everything else can.']
+  else if (r.lost.bytes)
+    first = [h('span.bad', bytes(r.lost.bytes) + ' cannot be read now.'), r.unverified ? '' : ' Everything else can.']
   else if (!s.ready) first = [h('span.bad', 'The server is not ready.')]
   else if (s.health === 'lost' && !worst) first = [h('span.bad', 'Some data cannot be read now.')]
   else if (worst) first = [h('span.bad', worst.text)]
-  else if (r.unverified) first = [h('span.warn', bytes(r.unverified.bytes) + ' are only on drives that do not count yet.')]
-  else if (r.pending_paths) first = ['Your data can be read. ', h('span.warn', 'Some files are still getting the copies of their policy.')]
-  else if (r.one_failure_from_loss.bytes) first = ['Your data is complete. ', h('span.warn', 'One more failure would lose ' + bytes((costly ?? r.one_failure_from_loss).bytes) + '.')]
-  else if (costly) first = ['Your data is complete. ', h('span.warn', `If ${costly.drives?.join(', ') || costly.domain} fails, ${bytes(costly.bytes)} would be lost.`)]
-  else if (weak) first = ['Your data is complete. ', h('span.warn', s.nodes ? 'One failure can lose data or stop the store.' : 'One failure can lose data.')]
-  else if (!disk || disk.outcome === 'unknown') first = ['Your data is complete. ', h('span.warn', 'What it would survive is not known now.')]
-  else if (disk.outcome !== 'safe') first = ['Your data is complete. ', h('span.warn', `If ${disk.if}, ${disk.answer}.`)]
-  else if (r.fewer_copies.bytes) first = ['Your data is complete. ', h('span.warn', 'Copies are missing, but it would survive the loss of one more drive.')]
+  else if (r.unverified)
+    first = [h('span.warn', bytes(r.unverified.bytes) + ' are only on drives that do not count yet.')]
+  else if (r.pending_paths)
+    first = ['Your data can be read. ', h('span.warn', 'Some files are still getting the copies of their policy.')]
+  else if (r.one_failure_from_loss.bytes)
+    first = [
+      'Your data is complete. ',
+      h('span.warn', 'One more failure would lose ' + bytes((costly ?? r.one_failure_from_loss).bytes) + '.'),
+    ]
+  else if (costly)
+    first = [
+      'Your data is complete. ',
+      h('span.warn', `If ${costly.drives?.join(', ') || costly.domain} fails, ${bytes(costly.bytes)} would be lost.`),
+    ]
+  else if (weak)
+    first = [
+      'Your data is complete. ',
+      h('span.warn', s.nodes ? 'One failure can lose data or stop the store.' : 'One failure can lose data.'),
+    ]
+  else if (!disk || disk.outcome === 'unknown')
+    first = ['Your data is complete. ', h('span.warn', 'What it would survive is not known now.')]
+  else if (disk.outcome !== 'safe')
+    first = ['Your data is complete. ', h('span.warn', `If ${disk.if}, ${disk.answer}.`)]
+  else if (r.fewer_copies.bytes)
+    first = [
+      'Your data is complete. ',
+      h('span.warn', 'Copies are missing, but it would survive the loss of one more drive.'),
+    ]
   else if (s.problems.length) first = ['Your data is complete. ', h('span.warn', 'Something needs attention.')]
-  else first = ['Your data is complete. ', h('span.ok', v?.any_node ? 'Any one node may fail.' : 'Any one drive may fail.')]
+  else
+    first = [
+      'Your data is complete. ',
+      h('span.ok', v?.any_node ? 'Any one node may fail.' : 'Any one drive may fail.'),
+    ]
   if (lost.length) second = `${names} ${lost.length > 1 ? 'are' : 'is'} unreachable. `
   if (repair) second += `The missing copies are being rebuilt: ${progress(repair)}.`
-  else if (r.being_written.bytes) second += lost.length
-    ? `${bytes(r.being_written.bytes + r.fewer_copies.bytes + r.one_failure_from_loss.bytes)} lack some of their copies.`
-    : `${bytes(r.being_written.bytes)} of new data are being copied to the other drives.`
-  else if (lost.length) second += r.lost.bytes ? 'Bring the drives back, or restore from a backup.' : 'Reads and writes are not affected.'
+  else if (r.being_written.bytes)
+    second += lost.length
+      ? `${bytes(r.being_written.bytes + r.fewer_copies.bytes + r.one_failure_from_loss.bytes)} lack some of their copies.`
+      : `${bytes(r.being_written.bytes)} of new data are being copied to the other drives.`
+  else if (lost.length)
+    second += r.lost.bytes ? 'Bring the drives back, or restore from a backup.' : 'Reads and writes are not affected.'
   else if (r.unverified) second += 'Data on a restored drive counts again when the drive is reconciled.'
   else if (r.pending_paths) second += 'They were moved or copied, or their policy was changed.'
   else if (costly) second += 'That data has one copy only, as its policy says.'
@@ -92,17 +149,30 @@ function headline(s, jobs, open) {
 /** @param {Api.LostFiles} lostFiles */
 function lostFiles({ files, more }) {
   return [
-    h('ul.events', files.map(f => h('li', h('span', h('code', f.path), h('small', ` in volume ${f.volume}${f.trashed ? ', in the trash' : ''}: ${bytes(f.bytes)}`))))),
+    h(
+      'ul.events',
+      files.map(f =>
+        h(
+          'li',
+          h(
+            'span',
+            h('code', f.path),
+            h('small', ` in volume ${f.volume}${f.trashed ? ', in the trash' : ''}: ${bytes(f.bytes)}`),
+          ),
+        ),
+      ),
+    ),
     more && h('p', 'There are more. ', remedy('strake fsck --online')),
   ]
 }
 
 /** @param {Api.Job} j */
 export function progress(j) {
-  const total = j.total_bytes || j.total, done = j.total_bytes ? j.done_bytes : j.done
+  const total = j.total_bytes || j.total,
+    done = j.total_bytes ? j.done_bytes : j.done
   if (!total) return j.done_bytes ? bytes(j.done_bytes) + ' done' : 'it has begun'
   const left = j.rate > 0 && j.total_bytes ? ', about ' + seconds((total - done) / j.rate) + ' are left' : ''
-  return Math.floor(100 * done / total) + ' % done' + left
+  return Math.floor((100 * done) / total) + ' % done' + left
 }
 
 /** @param {string} title @param {string} strong @param {Part} small */
@@ -119,10 +189,14 @@ function likely(chance) {
   if (!chance) return card(title, '…', 'is being computed')
   const known = chance.policies.filter(p => !p.error)
   if (chance.policies.some(p => p.needs === 'bucket_nines')) {
-    return card(title, 'not known', ['Strake does not know how reliable the provider of your bucket is. ', h('button.inline', { onclick: askNines }, 'Enter it…')])
+    return card(title, 'not known', [
+      'Strake does not know how reliable the provider of your bucket is. ',
+      h('button.inline', { onclick: askNines }, 'Enter it…'),
+    ])
   }
   const given = localStorage.getItem(ninesKey)
-  if (!known.length) return card(title, 'not known', chance.policies[0]?.error || chance.error || 'there is no data yet')
+  if (!known.length)
+    return card(title, 'not known', chance.policies[0]?.error || chance.error || 'there is no data yet')
   const loss = 1 - known.reduce((whole, p) => whole * (1 - p.loss), 1)
   const most = known.flatMap(p => p.terms).sort((a, b) => b.rate - a.rate)[0]
   return card(title, loss > 0 ? '1 in ' + round(1 / loss) : 'none that is known', [
@@ -134,24 +208,39 @@ function likely(chance) {
 // The durability that a bucket's provider states is an input of the computation only, so this browser keeps it.
 const ninesKey = 'bucket-nines'
 
-const askNines = () => ask({
-  title: 'How reliable is the bucket?', label: 'Compute', text: 'Providers state a durability, such as 99.999999999 %: those are 11 nines. This browser remembers the number.',
-  fields: [{
-    name: 'bucket_nines', label: 'Nines', value: localStorage.getItem(ninesKey), placeholder: '11', hint: 'Empty: not known.', rest: true,
-    check: v => Number(v) >= 1 && Number(v) <= 20 ? '' : 'Enter a number from 1 to 20.',
-  }],
-  command: v => 'strake durability' + (v.bucket_nines ? ' --bucket-nines ' + sh(v.bucket_nines) : ''),
-  go: async v => {
-    await get('admin/durability', { bucket_nines: v.bucket_nines })
-    if (v.bucket_nines) localStorage.setItem(ninesKey, v.bucket_nines)
-    else localStorage.removeItem(ninesKey)
-    redraw()
-  },
-})
+const askNines = () =>
+  ask({
+    title: 'How reliable is the bucket?',
+    label: 'Compute',
+    text: 'Providers state a durability, such as 99.999999999 %: those are 11 nines. This browser remembers the number.',
+    fields: [
+      {
+        name: 'bucket_nines',
+        label: 'Nines',
+        value: localStorage.getItem(ninesKey),
+        placeholder: '11',
+        hint: 'Empty: not known.',
+        rest: true,
+        check: v => (Number(v) >= 1 && Number(v) <= 20 ? '' : 'Enter a number from 1 to 20.'),
+      },
+    ],
+    command: v => 'strake durability' + (v.bucket_nines ? ' --bucket-nines ' + sh(v.bucket_nines) : ''),
+    go: async v => {
+      await get('admin/durability', { bucket_nines: v.bucket_nines })
+      if (v.bucket_nines) localStorage.setItem(ninesKey, v.bucket_nines)
+      else localStorage.removeItem(ninesKey)
+      redraw()
+    },
+  })
 
 /** @param {number} n */
 function round(n) {
-  for (const [unit, word] of /** @type {const} */ ([[1e12, 'trillion'], [1e9, 'billion'], [1e6, 'million'], [1e3, 'thousand']])) {
+  for (const [unit, word] of /** @type {const} */ ([
+    [1e12, 'trillion'],
+    [1e9, 'billion'],
+    [1e6, 'million'],
+    [1e3, 'thousand'],
+  ])) {
     if (n >= unit) return (n / unit < 10 ? (n / unit).toFixed(1).replace('.0', '') : Math.round(n / unit)) + ' ' + word
   }
   return n < 10 ? n.toFixed(1) : Math.round(n).toString()
@@ -159,23 +248,69 @@ function round(n) {
 
 /** @param {Api.Status} s */
 function problems(s) {
-  const risks = (s.survival?.weaknesses ?? []).filter(w => !s.problems.some(p => p.toLowerCase().includes(w.text.toLowerCase())))
+  const risks = (s.survival?.weaknesses ?? []).filter(
+    w => !s.problems.some(p => p.toLowerCase().includes(w.text.toLowerCase())),
+  )
   return [
-    s.problems.length > 0 && h('section.needs', h('h2', 'Needs attention'), h('ul.events', s.problems.map(p => h('li', withCommands(p))))),
-    risks.length > 0 && section('What one failure would lose', h('ul.events', risks.map(w => h('li', h('span', withCommands(w.text + '. ' + w.todo)))))),
+    s.problems.length > 0 &&
+      h(
+        'section.needs',
+        h('h2', 'Needs attention'),
+        h(
+          'ul.events',
+          s.problems.map(p => h('li', withCommands(p))),
+        ),
+      ),
+    risks.length > 0 &&
+      section(
+        'What one failure would lose',
+        h(
+          'ul.events',
+          risks.map(w => h('li', h('span', withCommands(w.text + '. ' + w.todo)))),
+        ),
+      ),
   ]
 }
 
 /** @param {Api.Status} s @param {Record<string, string>} since */
 function whereItLies(s, since) {
   const dead = s.drives.find(d => away(d) && replaceable(d))
-  return section('Where it is stored',
-    planks(s.drives, { since, open: d => { location.hash = '#drives/' + encodeURIComponent(d.name) } }),
-    dead && mayAdmin() && h('div.row', h('button', { onclick: () => replaceDrive(dead) }, `Replace ${dead.name}…`), command(`strake drive replace ${sh(dead.name)} /mnt/NEW`)))
+  return section(
+    'Where it is stored',
+    planks(s.drives, {
+      since,
+      open: d => {
+        location.hash = '#drives/' + encodeURIComponent(d.name)
+      },
+    }),
+    dead &&
+      mayAdmin() &&
+      h(
+        'div.row',
+        h('button', { onclick: () => replaceDrive(dead) }, `Replace ${dead.name}…`),
+        command(`strake drive replace ${sh(dead.name)} /mnt/NEW`),
+      ),
+  )
 }
 
 /** @param {Api.Notice[] | undefined} notices */
 export function news(notices) {
   if (!notices?.length) return null
-  return section('Recent events', h('ul.events', notices.map(n => h('li', time(n.time), h('span' + (n.level === 'info' ? '' : n.ended ? '' : n.level === 'critical' ? '.bad' : '.warn'), n.text, n.ended && h('small', ' Resolved at ' + when(n.ended) + '.'))))))
+  return section(
+    'Recent events',
+    h(
+      'ul.events',
+      notices.map(n =>
+        h(
+          'li',
+          time(n.time),
+          h(
+            'span' + (n.level === 'info' ? '' : n.ended ? '' : n.level === 'critical' ? '.bad' : '.warn'),
+            n.text,
+            n.ended && h('small', ' Resolved at ' + when(n.ended) + '.'),
+          ),
+        ),
+      ),
+    ),
+  )
 }

@@ -17,39 +17,97 @@ import { verdictCards, reminders } from './verdicts.js'
 
 /** @type {{ name: string, tab: string, title: string, why?: string, show: Show }[]} */
 const steps = [
-  { name: 'disks', tab: 'Disks', title: 'Where should your files be stored?', why: 'With two disks, one may die and nothing is lost.', show: disks },
-  { name: 'nas', tab: 'NAS', title: 'Do you have a NAS?', why: 'A copy on it outlives this machine. Skip this if you have none.', show: nas },
-  { name: 'bucket', tab: 'Bucket', title: 'Keep a copy outside the house?', why: 'A bucket at a storage provider survives fire and theft. The provider gets only encrypted data.', show: bucket },
-  { name: 'copies', tab: 'Copies', title: 'How many copies?', why: 'These are the choices with the drives that you have.', show: copies },
+  {
+    name: 'disks',
+    tab: 'Disks',
+    title: 'Where should your files be stored?',
+    why: 'With two disks, one may die and nothing is lost.',
+    show: disks,
+  },
+  {
+    name: 'nas',
+    tab: 'NAS',
+    title: 'Do you have a NAS?',
+    why: 'A copy on it outlives this machine. Skip this if you have none.',
+    show: nas,
+  },
+  {
+    name: 'bucket',
+    tab: 'Bucket',
+    title: 'Keep a copy outside the house?',
+    why: 'A bucket at a storage provider survives fire and theft. The provider gets only encrypted data.',
+    show: bucket,
+  },
+  {
+    name: 'copies',
+    tab: 'Copies',
+    title: 'How many copies?',
+    why: 'These are the choices with the drives that you have.',
+    show: copies,
+  },
   { name: 'network', tab: 'Network', title: 'Reach it from your other devices', show: network },
-  { name: 'people', tab: 'People', title: 'Who will use it?', why: 'Begin with yourself. Each person gets a private folder, and all share a family folder.', show: people },
-  { name: 'alerts', tab: 'Alerts', title: 'Who is told when a disk dies?', why: 'A second copy helps only if somebody replaces the first.', show: alerts },
+  {
+    name: 'people',
+    tab: 'People',
+    title: 'Who will use it?',
+    why: 'Begin with yourself. Each person gets a private folder, and all share a family folder.',
+    show: people,
+  },
+  {
+    name: 'alerts',
+    tab: 'Alerts',
+    title: 'Who is told when a disk dies?',
+    why: 'A second copy helps only if somebody replaces the first.',
+    show: alerts,
+  },
   { name: 'kit', tab: 'Recovery kit', title: 'Save your recovery kit', show: kit },
 ]
 
 /** @param {HTMLElement} main @param {Place} at @param {AbortSignal} signal */
 export default async function open(main, at, signal) {
   const state = await get('admin/setup')
-  const name = [...steps.map(s => s.name), 'done'].find(n => n === at.rest[0]) || steps.find(s => !state.done.includes(s.name))?.name || 'done'
-  const i = steps.findIndex(s => s.name === name), step = steps[i]
+  const name =
+    [...steps.map(s => s.name), 'done'].find(n => n === at.rest[0]) ||
+    steps.find(s => !state.done.includes(s.name))?.name ||
+    'done'
+  const i = steps.findIndex(s => s.name === name),
+    step = steps[i]
   /** @param {number} n */
   const to = n => '#setup/' + (steps[n]?.name || 'done')
-  const next = () => attempt(async () => {
-    await post('admin/setup', { step: name, ...(i === steps.length - 1 && { finished: true }) })
-    location.hash = to(i + 1)
-  })
+  const next = () =>
+    attempt(async () => {
+      await post('admin/setup', { step: name, ...(i === steps.length - 1 && { finished: true }) })
+      location.hash = to(i + 1)
+    })
   const { content, done } = step ? await step.show(state, next) : await finish(state)
   if (signal.aborted) return
   history.replaceState(null, '', '#setup/' + name)
   scrollTo(0, 0)
-  main.append(h('div.guide',
-    h('ol.steps', { 'aria-label': 'Steps' }, steps.map((s, n) => h(state.done.includes(s.name) ? 'li.done' : 'li',
-      h('a', { href: to(n), 'aria-current': s === step && 'step' }, h('i', n + 1), h('span', s.tab))))),
-    h('h1', step?.title || 'Your server is set up'), step?.why && h('p', step.why), content,
-    step && h('div.row.onward',
-      i > 0 && h('a.button', { href: to(i - 1) }, 'Back'),
-      h('span', !state.finished && h('button.quiet', { onclick: () => attempt(leave) }, 'Leave the guide')),
-      h(done ? 'button.primary' : 'button', { onclick: next }, done ? 'Next' : 'Skip'))))
+  main.append(
+    h(
+      'div.guide',
+      h(
+        'ol.steps',
+        { 'aria-label': 'Steps' },
+        steps.map((s, n) =>
+          h(
+            state.done.includes(s.name) ? 'li.done' : 'li',
+            h('a', { href: to(n), 'aria-current': s === step && 'step' }, h('i', n + 1), h('span', s.tab)),
+          ),
+        ),
+      ),
+      h('h1', step?.title || 'Your server is set up'),
+      step?.why && h('p', step.why),
+      content,
+      step &&
+        h(
+          'div.row.onward',
+          i > 0 && h('a.button', { href: to(i - 1) }, 'Back'),
+          h('span', !state.finished && h('button.quiet', { onclick: () => attempt(leave) }, 'Leave the guide')),
+          h(done ? 'button.primary' : 'button', { onclick: next }, done ? 'Next' : 'Skip'),
+        ),
+    ),
+  )
 }
 
 async function leave() {
@@ -59,8 +117,26 @@ async function leave() {
 
 /** @param {Api.SetupDrive[]} list */
 function inUse(list) {
-  return list.length > 0 && section('In use', h('ul.plain', list.map(d => h('li',
-    h('b', d.name), ' ', h('code', d.where), d.avail > 0 && h('small', ` ${bytes(d.avail)} free`), d.system && h('small.warn', ' on the system disk'), d.state !== 'online' && h('small', ' · ' + d.state)))))
+  return (
+    list.length > 0 &&
+    section(
+      'In use',
+      h(
+        'ul.plain',
+        list.map(d =>
+          h(
+            'li',
+            h('b', d.name),
+            ' ',
+            h('code', d.where),
+            d.avail > 0 && h('small', ` ${bytes(d.avail)} free`),
+            d.system && h('small.warn', ' on the system disk'),
+            d.state !== 'online' && h('small', ' · ' + d.state),
+          ),
+        ),
+      ),
+    )
+  )
 }
 
 /** @param {Question<unknown>} options @param {Action} done */
@@ -78,36 +154,58 @@ async function adding(state, kind, spec, warning) {
   const list = state.drives.filter(d => d.kind === kind)
   const done = list.some(d => !d.system)
   /** @param {string} warning */
-  const notice = warning => done
-    ? section('', h('p', 'The step Copies takes your files off the system disk.'))
-    : h('section.needs', h('p.warn', sentence(warning)), h('p', 'Add a disk here. The step Copies then moves them.'))
+  const notice = warning =>
+    done
+      ? section('', h('p', 'The step Copies takes your files off the system disk.'))
+      : h('section.needs', h('p.warn', sentence(warning)), h('p', 'Add a disk here. The step Copies then moves them.'))
   return { content: [warning && notice(warning), inUse(list), framed(await spec, redraw)], done }
 }
 
 /** @param {Api.Setup} state */
-function disks(state) { return state.refused ? refused(state) : adding(state, 'disk', diskForm(), state.system_disk) }
+function disks(state) {
+  return state.refused ? refused(state) : adding(state, 'disk', diskForm(), state.system_disk)
+}
 
 /** @param {Api.Setup} state */
-function nas(state) { return state.refused ? refused(state) : adding(state, 'nas', nasForm()) }
+function nas(state) {
+  return state.refused ? refused(state) : adding(state, 'nas', nasForm())
+}
 
 /** @param {Api.Setup} state */
-function bucket(state) { return adding(state, 'bucket', bucketForm(state)) }
+function bucket(state) {
+  return adding(state, 'bucket', bucketForm(state))
+}
 
 /** @param {Api.Setup} state @param {Action} next */
 async function copies(state, next) {
-  if (!state.refused) return { content: framed({ ...await copiesForm(!state.schedule && !state.declined?.includes('snapshots')), title: '' }, next) }
+  if (!state.refused)
+    return {
+      content: framed(
+        { ...(await copiesForm(!state.schedule && !state.declined?.includes('snapshots'))), title: '' },
+        next,
+      ),
+    }
   return { content: [refused(state).content, !state.schedule && framed(snapshotsForm(), next)], done: !!state.schedule }
 }
 
 /** @param {string} title @param {string[]} names */
-const listed = (title, names) => names.length > 0 && section(title, h('ul.plain', names.map(name => h('li', h('b', name)))))
+const listed = (title, names) =>
+  names.length > 0 &&
+  section(
+    title,
+    h(
+      'ul.plain',
+      names.map(name => h('li', h('b', name))),
+    ),
+  )
 
 /** @param {Api.Setup} setup */
 function people({ people: names = [] }) {
-  const added = () => attempt(async () => {
-    const { note } = await post('admin/setup/family', {}).finally(redraw)
-    if (note) toast(note)
-  })
+  const added = () =>
+    attempt(async () => {
+      const { note } = await post('admin/setup/family', {}).finally(redraw)
+      if (note) toast(note)
+    })
   return { content: [listed('Who signs in', names), framed(personForm(), added)], done: names.length > 0 }
 }
 
@@ -124,10 +222,23 @@ async function network() {
 /** @param {Api.Setup} _ @param {Action} next */
 async function kit(_, next) {
   const [{ kitPanel }, { state }, keys] = await Promise.all([import('./kit.js'), get('admin/kits'), get('admin/keys')])
-  const theft = keys.password === 'disk' && section('If the server is stolen',
-    h('p', 'Your files are encrypted, but the password lies in clear on the server, so that it can start by itself. Whoever steals the machine can read them all.'),
-    h('p', 'To prevent that, save the kit, and run ', h('code', 'strake key protect'), ' on the server. After each boot it then waits until you give a password with ', h('code', 'strake key unlock'),
-      '. The names and sizes of files stay readable, unless the disk itself is encrypted.'))
+  const theft =
+    keys.password === 'disk' &&
+    section(
+      'If the server is stolen',
+      h(
+        'p',
+        'Your files are encrypted, but the password lies in clear on the server, so that it can start by itself. Whoever steals the machine can read them all.',
+      ),
+      h(
+        'p',
+        'To prevent that, save the kit, and run ',
+        h('code', 'strake key protect'),
+        ' on the server. After each boot it then waits until you give a password with ',
+        h('code', 'strake key unlock'),
+        '. The names and sizes of files stay readable, unless the disk itself is encrypted.',
+      ),
+    )
   return { content: h('div', section('', kitPanel({ onSaved: next })), theft), done: state === 'saved' }
 }
 
@@ -136,7 +247,8 @@ async function finish(state) {
   const [n, kits, s] = await Promise.all([get('admin/network'), get('admin/kits'), get('status')])
   const first = state.people?.[0]
   /** @param {string} title @param {string} text @param {string} href */
-  const card = (title, text, href) => h('section', h('h2', title), h('p', text), h('div.row', h('a.button.primary', { href }, title)))
+  const card = (title, text, href) =>
+    h('section', h('h2', title), h('p', text), h('div.row', h('a.button.primary', { href }, title)))
   const left = [
     state.system_disk && ['disks', sentence(state.system_disk)],
     !n.open && ['network', 'The server is not open to your network with HTTPS.'],
@@ -146,13 +258,35 @@ async function finish(state) {
   return {
     content: [
       h('p', 'Now let your family in. ', h('a', { href: '#safety' }, 'Safety'), ' always says how your files are.'),
-      h('div.cards',
-        card('Add a person', 'Each gets a password and a private folder. An administrator can sign in here without a link.', '#people/add'),
-        card('Connect a device', `A laptop${first ? ' of ' + first : ''} joins with one command. Phones get an address and a password.`, '#devices/add'),
-        card('Connect Windows or a Mac', 'Samba gives Explorer and Finder a network drive, with Previous Versions and Time Machine.', '#devices/samba')),
+      h(
+        'div.cards',
+        card(
+          'Add a person',
+          'Each gets a password and a private folder. An administrator can sign in here without a link.',
+          '#people/add',
+        ),
+        card(
+          'Connect a device',
+          `A laptop${first ? ' of ' + first : ''} joins with one command. Phones get an address and a password.`,
+          '#devices/add',
+        ),
+        card(
+          'Connect Windows or a Mac',
+          'Samba gives Explorer and Finder a network drive, with Previous Versions and Time Machine.',
+          '#devices/samba',
+        ),
+      ),
       h('div.cards', verdictCards(s)),
       reminders(s),
-      left.length > 0 && h('section.needs', h('h2', 'Still open'), h('ul.events', left.map(([name, text]) => h('li', text, ' ', h('a', { href: '#setup/' + name }, 'Do it now'))))),
+      left.length > 0 &&
+        h(
+          'section.needs',
+          h('h2', 'Still open'),
+          h(
+            'ul.events',
+            left.map(([name, text]) => h('li', text, ' ', h('a', { href: '#setup/' + name }, 'Do it now'))),
+          ),
+        ),
     ],
   }
 }

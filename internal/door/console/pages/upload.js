@@ -9,7 +9,10 @@ const atATime = 3
 // fromInput are the files of an input element, with their paths below what was chosen.
 /** @param {HTMLInputElement} input */
 export function fromInput(input) {
-  return { files: [...input.files ?? []].map(file => ({ file, path: (file.webkitRelativePath || file.name).split('/') })), folders: [] }
+  return {
+    files: [...(input.files ?? [])].map(file => ({ file, path: (file.webkitRelativePath || file.name).split('/') })),
+    folders: [],
+  }
 }
 
 // fromDrop are the files and folders that were dropped, with all in them.
@@ -22,12 +25,16 @@ export async function fromDrop(transfer) {
   const walk = async (entry, above) => {
     const path = [...above, entry.name]
     if (entry.isFile) {
-      out.files.push({ file: await new Promise((ok, no) => /** @type {FileSystemFileEntry} */ (entry).file(ok, no)), path })
+      out.files.push({
+        file: await new Promise((ok, no) => /** @type {FileSystemFileEntry} */ (entry).file(ok, no)),
+        path,
+      })
       return
     }
     const reader = /** @type {FileSystemDirectoryEntry} */ (entry).createReader()
     let any = false
-    for (;;) { // it gives a hundred at a time
+    for (;;) {
+      // it gives a hundred at a time
       const some = await new Promise((ok, no) => reader.readEntries(ok, no))
       if (!some.length) break
       any = true
@@ -54,41 +61,69 @@ export async function upload(volume, dir, { files, folders }, box, signal) {
   const there = []
   /** @type {[Upload, Error][]} */
   const failed = []
-  const text = h('span'), bar = h('i'), stop = new AbortController()
-  const panel = h('section', h('div.row.head', h('h2', 'Upload'), h('button', { onclick: () => stop.abort() }, 'Stop')), h('div.bar', bar), text)
+  const text = h('span'),
+    bar = h('i'),
+    stop = new AbortController()
+  const panel = h(
+    'section',
+    h('div.row.head', h('h2', 'Upload'), h('button', { onclick: () => stop.abort() }, 'Stop')),
+    h('div.bar', bar),
+    text,
+  )
   box.append(panel)
   signal.addEventListener('abort', () => stop.abort())
   let done = 0
   const show = () => {
     const n = [...sent.values()].reduce((a, b) => a + b, 0)
-    bar.style.width = (total ? 100 * n / total : 100) + '%'
+    bar.style.width = (total ? (100 * n) / total : 100) + '%'
     text.textContent = `${count(done, 'file')} of ${files.length}, ${bytes(n)} of ${bytes(total)}`
   }
   /** @param {Upload[]} list @param {boolean} replace */
   const run = async (list, replace) => {
     const queue = list.values() // shared, so that each file is taken once
-    await Promise.all(Array.from({ length: atATime }, async () => {
-      for (const f of queue) {
-        if (stop.signal.aborted) break
-        try {
-          await send(volume, [...dir, ...f.path.map(encodeURIComponent)], f.file, replace, stop.signal, n => { sent.set(f, n); show() })
-          done++
-        } catch (e) {
-          if (e.status === 412 && !replace) there.push(f)
-          else if (!stop.signal.aborted) failed.push([f, e])
+    await Promise.all(
+      Array.from({ length: atATime }, async () => {
+        for (const f of queue) {
+          if (stop.signal.aborted) break
+          try {
+            await send(volume, [...dir, ...f.path.map(encodeURIComponent)], f.file, replace, stop.signal, n => {
+              sent.set(f, n)
+              show()
+            })
+            done++
+          } catch (e) {
+            if (e.status === 412 && !replace) there.push(f)
+            else if (!stop.signal.aborted) failed.push([f, e])
+          }
+          show()
         }
-        show()
-      }
-    }))
+      }),
+    )
   }
   show()
   await run(files, false)
   if (there.length && !stop.signal.aborted) {
-    const names = there.slice(0, 5).map(f => f.path.join('/')).join(', ') + (there.length > 5 ? ' …' : '')
-    if (await ask({ title: there.length === 1 ? 'It is there already' : `${there.length} files are there already`, label: 'Replace', text: names + '. The old ones go to the trash, if the policy keeps one.', go: () => true })) await run(there, true)
+    const names =
+      there
+        .slice(0, 5)
+        .map(f => f.path.join('/'))
+        .join(', ') + (there.length > 5 ? ' …' : '')
+    if (
+      await ask({
+        title: there.length === 1 ? 'It is there already' : `${there.length} files are there already`,
+        label: 'Replace',
+        text: names + '. The old ones go to the trash, if the policy keeps one.',
+        go: () => true,
+      })
+    )
+      await run(there, true)
   }
   panel.remove()
-  if (failed.length) toast(`${count(failed.length, 'file')} could not be uploaded. ${failed[0][0].path.join('/')}: ${failed[0][1].message}`, true)
+  if (failed.length)
+    toast(
+      `${count(failed.length, 'file')} could not be uploaded. ${failed[0][0].path.join('/')}: ${failed[0][1].message}`,
+      true,
+    )
   else if (!stop.signal.aborted) toast(count(done, 'file') + ' uploaded.')
   return folders
 }
@@ -112,7 +147,11 @@ function send(volume, names, file, replace, signal, progress) {
     if (!replace) x.setRequestHeader('If-None-Match', '*')
     x.upload.onprogress = e => progress(e.loaded)
     x.onload = () => {
-      if (x.status < 300) { progress(file.size); ok(undefined); return }
+      if (x.status < 300) {
+        progress(file.size)
+        ok(undefined)
+        return
+      }
       no(new Refused(x.status, reason(x.responseText)))
     }
     x.onerror = () => no(new Refused(0, { message: 'the connection broke' }))
