@@ -2,7 +2,9 @@ package main
 
 import (
 	"fmt"
+	"strings"
 
+	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/clock"
 )
@@ -56,7 +58,22 @@ func (c *driveReplaceCmd) Run(g *globals) error {
 	if err != nil {
 		return err
 	}
-	return g.out.done(j, "everything is copied: the old disk can be removed")
+	return g.out.done(j, "everything is copied: the old disk can be removed%s", noteText(stillMissing(g)))
+}
+
+// stillMissing names the drives that are offline; "": there are none, or the server cannot tell.
+func stillMissing(g *globals) string {
+	l, _ := client.Call[api.Drives](g.ctx, g.client(), "GET", "/v1/admin/drives", nil) // the replacement is done all the same
+	var names []string
+	for i := range l.Drives {
+		if d := &l.Drives[i]; d.State == "offline" {
+			names = append(names, d.Name)
+		}
+	}
+	if len(names) == 0 {
+		return ""
+	}
+	return "still missing: " + strings.Join(names, ", ") + ". 'strake status' says what to do"
 }
 
 // follow shows a job until it has ended.

@@ -626,6 +626,14 @@ func (m *copyManager) chooseTarget(ctx context.Context, seg *fsapi.Segment, c *f
 				avoid = append(avoid, o.Drives[n])
 			}
 		}
+		for _, d := range c.Drives {
+			// The replacement of a dead drive is kept for that drive's part, which might find no other place.
+			if d != from && d != 0 && !m.o.Drives.State(d).Readable() {
+				if next := m.o.ReplacementOf(d); next != 0 {
+					avoid = append(avoid, next)
+				}
+			}
+		}
 		return m.o.Store.ChooseNewDrive(ctx, seg, c, avoid)
 	}
 	if slices.Contains(c.Drives, to) || seg.HasPartOn(c.Sharded(), n, to) {
