@@ -18,7 +18,7 @@ type fsckCmd struct {
 	Repair  bool     `help:"Repair what can be repaired without losing data."`
 	Deep    bool     `help:"With --rebuild: read every stored byte, too, and name what is damaged. Without --rebuild that is done unless --shallow is given."`
 	Rebuild bool     `help:"Rebuild the metadata from the drives alone; needs no server."`
-	Drive   []string `help:"With --rebuild: a drive to read, the path of its directory or the URL of its bucket; may be given several times (default: those inside the data directory and in the configuration)." aliases:"from" placeholder:"DIR|URL" sep:"none"`
+	Drive   []string `help:"With --rebuild: a drive to read, the path of its directory or the URL of its bucket; may be given several times (default: those inside the data directory and in the configuration, or else those on the mounted disks)." aliases:"from" placeholder:"DIR|URL" sep:"none"`
 	Online  bool     `help:"Ask the running server instead of opening the data directory."`
 }
 

@@ -15,7 +15,8 @@ import (
 func (c *fsckCmd) here(g *globals, v *verdict) error {
 	if c.Rebuild {
 		return g.restoreGroups(c.configFlags, origins{drives: c.Drive}, func(open recovery.Opener, cfg config.Config, from origins) error {
-			return v.end(recovery.Rebuild(g.ctx, open, cfg, recovery.RebuildRequest{From: from.drives, Deep: c.Deep, Ask: password()}, v.event))
+			req := recovery.RebuildRequest{From: from.drives, Deep: c.Deep, Ask: password(), Say: func(text string) { g.noteAll([]string{text}) }}
+			return v.end(recovery.Rebuild(g.ctx, open, cfg, req, v.event))
 		})
 	}
 	cfg, err := c.loadGroup(g)

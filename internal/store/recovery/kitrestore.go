@@ -31,7 +31,8 @@ type kitRebuild struct {
 	*KitRecovery
 	run     *rebuild
 	missing []meta.DriveRecord
-	lost    int64 // bytes that cannot be read without them
+	lost    int64 // bytes that are not known to be readable without them
+	newer   bool  // the other drives have segments or shards that are not recorded, and may hold those bytes
 	// emptied are missing, too, but were evacuated, as set-up does with the drive in the data directory.
 	emptied []fsapi.DriveID
 }
@@ -171,8 +172,33 @@ func (r *kitRebuild) survey(ctx context.Context, m *meta.Store) error {
 			return err
 		}
 	}
-	r.lost, err = drives.UnreadableWithout(ctx, m, func(id fsapi.DriveID) bool { return !there(id) })
+	return r.measureLoss(ctx, m, func(id fsapi.DriveID) bool { return !there(id) })
+}
+
+// measureLoss sets lost and newer. A drive's metadata is older than its segments: the copies that it got last, and
+// the segments into which small ones were merged for their upload, are not recorded yet.
+func (r *kitRebuild) measureLoss(ctx context.Context, m *meta.Store, gone func(fsapi.DriveID) bool) (err error) {
+	if r.lost, err = drives.UnreadableWithout(ctx, m, gone); err != nil || r.lost == 0 {
+		return err
+	}
+	unrecorded, _ := findParts(ctx, r.run.drives) // what cannot be listed counts as lost
+	err = m.Segments(ctx, fsapi.SegmentID{}, func(s meta.SegmentUse) bool {
+		switch parts := unrecorded[s.ID]; {
+		case parts == nil || slices.ContainsFunc(fsapi.SurvivingCopies(s.Copies, gone), func(c fsapi.Placement) bool { return c.Readable() }):
+		case len(parts.whole) > 0:
+			r.lost -= s.LiveBytes
+		case slices.ContainsFunc(parts.shards, func(sh foundShard) bool { return !isRecordedOn(&s.Segment, sh.d.Info().ID) }):
+			return true
+		}
+		delete(unrecorded, s.ID)
+		return true
+	})
+	r.newer = len(unrecorded) > 0
 	return err
+}
+
+func isRecordedOn(s *fsapi.Segment, id fsapi.DriveID) bool {
+	return slices.ContainsFunc(s.Copies, func(c fsapi.Placement) bool { return slices.Contains(c.Drives, id) })
 }
 
 // setEmptiedApart moves the drives that are leaving and hold nothing from missing to emptied.
@@ -183,7 +209,7 @@ func (r *kitRebuild) setEmptiedApart(ctx context.Context, m *meta.Store) error {
 		}
 		holds := false
 		err := m.Segments(ctx, fsapi.SegmentID{}, func(s meta.SegmentUse) bool {
-			holds = slices.ContainsFunc(s.Copies, func(c fsapi.Placement) bool { return slices.Contains(c.Drives, rec.ID) })
+			holds = isRecordedOn(&s.Segment, rec.ID)
 			return !holds
 		})
 		if err != nil {
@@ -233,8 +259,11 @@ func (r *kitRebuild) risks() (list []string) {
 	}
 	if len(list) > 0 {
 		cost := "All files as of that time can be read from the other drives."
-		if r.lost > 0 {
-			cost = "Up to " + units.Size(r.lost).Short() + " of files cannot be read until a missing drive is back."
+		switch size := units.Size(r.lost).Short(); {
+		case r.lost > 0 && r.newer:
+			cost = "The other drives have data that is newer than their metadata. Strake searches it next for " + size + " of files, and names any that it does not find."
+		case r.lost > 0:
+			cost = "Up to " + size + " of files cannot be read until a missing drive is back."
 		}
 		list = append(list, cost+" A missing drive may have newer metadata, with later changes: if you still have it, connect it and run this command again before you start the server. If it returns after that, 'strake status' shows how to get its files.")
 	}
@@ -330,7 +359,7 @@ func (r *kitRebuild) reviewMissing(ctx context.Context, m *meta.Store) error {
 	}
 	lost, err := drives.UnreadableWithout(ctx, m, missing)
 	if err == nil && lost < r.lost {
-		r.req.Say(units.Size(r.lost-lost).Short() + " of files that seemed to need a missing drive were found on the other drives")
+		r.req.Say(units.Size(r.lost-lost).Short() + " of files were found in the newer data of the other drives")
 	}
 	return err
 }
@@ -362,9 +391,9 @@ func (r *kitRebuild) complete(ctx context.Context, n *store.Store) error {
 		if d.Err == nil || drives.WantedState(d.DriveRecord) == drive.Retired {
 			continue
 		}
-		command := shell.Command("strake drive replace %s NEW", d.Name)
-		if node, _, onNode := drives.SplitNodePath(d.Where); onNode {
-			command = "strake cluster remove " + node
+		command, err := commandForLost(ctx, n, d.DriveRecord)
+		if err != nil {
+			return err
 		}
 		r.req.Say("drive " + d.Name + " is missing, and is used again if it comes back. If it is gone for good: " + command)
 	}
@@ -372,4 +401,34 @@ func (r *kitRebuild) complete(ctx context.Context, n *store.Store) error {
 		r.req.Say(p.Line)
 	}
 	return n.Meta.Sync(ctx)
+}
+
+// commandForLost returns the command that deals with a drive which is gone for good.
+func commandForLost(ctx context.Context, n *store.Store, rec meta.DriveRecord) (string, error) {
+	if node, _, onNode := drives.SplitNodePath(rec.Where); onNode {
+		return "strake cluster remove " + node, nil
+	}
+	remove := shell.Command("strake drive remove %s", rec.Name)
+	if drives.WantedState(rec).Leaving() {
+		return remove, nil
+	}
+	if rec.Name != drives.MainDrive || rec.Kind != drives.KindDir {
+		return shell.Command("strake drive replace %s NEW", rec.Name), nil
+	}
+	// The drive that a new store makes for itself needs no successor if it held no files, and its tier has others.
+	own := 0
+	for _, d := range n.Drives.List() {
+		if d.ID != rec.ID && d.Tier == rec.Tier && !drives.WantedState(d.DriveRecord).Leaving() {
+			own++
+		}
+	}
+	needed := false
+	err := n.Meta.Segments(ctx, fsapi.SegmentID{}, func(s meta.SegmentUse) bool {
+		needed = s.LiveBytes > 0 && isRecordedOn(&s.Segment, rec.ID)
+		return !needed
+	})
+	if own > 0 && !needed {
+		return remove, err
+	}
+	return shell.Command("strake drive replace %s NEW", rec.Name), err
 }

@@ -31,10 +31,12 @@ import (
 
 // RebuildRequest holds the arguments of Rebuild.
 type RebuildRequest struct {
-	From []string // directories and URLs of drives; none: those inside the data directory and in the configuration
+	From []string // directories and URLs of drives; none: those in the data directory and the configuration, or else on the mounted disks
 	Deep bool     // read every stored byte, and name what is damaged
 	// Ask prompts for the password if one is needed and none is configured; nil: there is no terminal.
 	Ask func() ([]byte, error)
+	// Say tells the user a sentence on what is done; may be nil.
+	Say func(text string)
 }
 
 // Rebuild recreates the metadata from the drives alone. It restores the newest checkpoint and the batches
@@ -44,7 +46,7 @@ func Rebuild(ctx context.Context, open Opener, cfg config.Config, req RebuildReq
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(r.restore(ctx, req.From), r.CloseLayers()); err != nil {
+	if err := errors.Join(r.restore(ctx, req), r.CloseLayers()); err != nil {
 		return err
 	}
 	return r.finish(ctx, open, req.Deep, true)
@@ -95,8 +97,8 @@ func (r *rebuild) finish(ctx context.Context, open Opener, deep, adopt bool) err
 }
 
 // restore fills an empty engine from the drives.
-func (r *rebuild) restore(ctx context.Context, from []string) error {
-	if err := r.prepare(ctx, func() error { return r.openDrives(ctx, from) }); err != nil {
+func (r *rebuild) restore(ctx context.Context, req RebuildRequest) error {
+	if err := r.prepare(ctx, func() error { return r.openOrSearch(ctx, req) }); err != nil {
 		return err
 	}
 	if err := r.refuseMeta(); err != nil {
@@ -189,6 +191,37 @@ func (r *rebuild) prepare(ctx context.Context, open func() error) error {
 		return err
 	}
 	return r.unlock(ctx)
+}
+
+// openOrSearch is openDrives. If that finds none, it searches the mounted file systems for the store whose keyring is in
+// the data directory.
+func (r *rebuild) openOrSearch(ctx context.Context, req RebuildRequest) error {
+	none := r.openDrives(ctx, req.From)
+	if len(req.From) > 0 || !errors.Is(none, fsapi.NotExist) {
+		return none
+	}
+	if made, _ := r.Dir.Exists(r.FS); !made || r.Config.Engine.Shared() { // a cache may have another store's keyring
+		return none
+	}
+	keys, err := r.bare().Unlock(ctx)
+	if err != nil {
+		return err
+	}
+	r.OnClose(keys.Close)
+	var found []sighting
+	for _, s := range searchMounts(ctx, datadir.StoreID(keys.StoreKey()), nil) {
+		addSighting(&found, s)
+	}
+	if len(found) == 0 {
+		return none
+	}
+	var from []string
+	for _, s := range found {
+		if from = append(from, s.where); req.Say != nil {
+			req.Say("found a drive at " + s.where)
+		}
+	}
+	return r.openEach(ctx, from, false)
 }
 
 // openDrives opens the named drives, which must all be there, or else the configured ones.
