@@ -138,7 +138,7 @@ func (v *replica) failureText() string {
 		return fmt.Sprintf("this node's metadata is damaged, and is copied again from the other voters as soon as they have a leader: %s", problem.OneLine(why))
 	}
 	if why != nil {
-		return fmt.Sprintf("this voter cannot store the metadata now, and keeps trying: %s", problem.OneLine(why))
+		return fmt.Sprintf("this node cannot store the metadata now, and keeps trying: %s", problem.OneLine(why))
 	}
 	return ""
 }
@@ -160,7 +160,7 @@ func (v *replica) ownProblem() string {
 		return leader.ClockProblem(off)
 	}
 	if s := v.strain(); s.Starved {
-		return "this voter is slow: " + s.String()
+		return "this node is slow: " + s.String()
 	}
 	return ""
 }

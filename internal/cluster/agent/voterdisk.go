@@ -36,7 +36,7 @@ func (v *replica) open(ctx context.Context) (*raft.Node, error) {
 			return nil, err
 		}
 		if !said {
-			v.node.Log.Error("this voter serves its drives, but cannot open its metadata", "err", problem.OneLine(err))
+			v.node.Log.Error("this node serves its drives, but cannot open its metadata", "err", problem.OneLine(err))
 		}
 		again := v.node.Clock.After(openRetry)
 		if errors.Is(err, fsapi.Corrupt) {

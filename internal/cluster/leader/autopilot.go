@@ -266,6 +266,18 @@ func (p *Autopilot) enable(ctx context.Context, trust []member.NodeID) error {
 	return nil
 }
 
+// hasSpareFor reports whether releaseVote would give the vote of m to a spare node now.
+func (a *Admin) hasSpareFor(m member.Member) bool {
+	p := a.ns.Auto
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if a.term == nil || p.converting || !a.ns.Table.Rules().ChoosesVoters() {
+		return false
+	}
+	rest := slices.DeleteFunc(p.voters(), func(o member.Member) bool { return o.NodeID == m.NodeID })
+	return completeVoters(rest, p.spareLocked()) != nil
+}
+
 // releaseVote takes the vote from a node that is to leave the cluster, and gives it to a spare node. Without one
 // the other voters remain, unless needSpare refuses that. Where the administrator names the voters it does nothing.
 func (a *Admin) releaseVote(ctx context.Context, m member.Member, needSpare bool) (note string, err error) {

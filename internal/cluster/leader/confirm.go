@@ -40,7 +40,7 @@ func (a *Admin) lossesWithout(ctx context.Context, m member.Member, forGood bool
 		ids = append(ids, rec.ID)
 	}
 	losses, _ := a.o.Drives.LossesWithout(ctx, "node "+m.Name, ids...) // damaged metadata must not keep a dead node
-	if members := a.ns.Table.Members(); m.Voter && forGood {
+	if members := a.ns.Table.Members(); m.Voter && forGood && !a.hasSpareFor(m) {
 		losses = append(losses, voterLosses(members, countVoters(members)-1)...)
 	}
 	return losses
