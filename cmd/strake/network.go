@@ -22,10 +22,10 @@ func (c *networkShowCmd) Run(g *globals) error {
 	return report(g, "GET", networkPath, nil, printNetwork)
 }
 
-type networkOpenCmd struct{}
+type networkOpenCmd struct{ yesFlag }
 
 func (c *networkOpenCmd) Run(g *globals) error {
-	return report(g, "POST", networkPath, api.NetworkChange{Open: true}, printNetwork)
+	return reportConfirmed(g, c.yesFlag, networkPath, api.NetworkChange{Open: true}, printNetwork)
 }
 
 type networkCloseCmd struct{}

@@ -265,7 +265,7 @@ func (s *setupSteps) decline(kind string) error {
 }
 
 func (s *setupSteps) network() error {
-	n, err := client.Call[api.Network](s.g.ctx, s.g.client(), "POST", "/v1/admin/network", api.NetworkChange{Open: true})
+	n, err := postConfirmed[api.Network](s.g, s.yes, networkPath, api.NetworkChange{Open: true})
 	if err != nil {
 		return err
 	}

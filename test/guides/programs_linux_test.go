@@ -142,11 +142,15 @@ func TestMoveIn(t *testing.T) {
 	nas.run(p.sh("5. Take over the port"))
 	nas.run(p.sh("6. Check, and start the clients"), "is ready")
 
+	const breaks = "clients that use http:// stop working"
+	nas.answer("! strake network open", []string{"n"}, breaks, "nothing was changed")
+
 	nas.stop("TERM")
 	nas.serve("strake serve")
 	for _, client := range []string{"app", "late", "root"} {
 		nas.run("mc ls --versions "+client+"/photos", versions)
 	}
 	nas.run("echo three | mc pipe app/photos/b; strake cat /photos/a; strake cat /photos/b", "two\nthree")
+	nas.run("strake network open", "warning: ", breaks, "open to the network")
 	p.skip("Other S3 servers", "it names another server; test/buckets has some")
 }

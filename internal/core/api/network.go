@@ -15,6 +15,7 @@ type Network struct {
 	// from being closed. Each says what to do.
 	Obstacles []string `json:"obstacles"`
 	Notes     []string `json:"notes"`
+	Warned
 }
 
 // NetworkChange opens the server to the network, or closes it.

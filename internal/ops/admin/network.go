@@ -50,6 +50,7 @@ func (n *Network) describe(ctx context.Context, own bool) (out api.Network, err 
 	} else if discovery.Beyond(now.Rest.Listen) {
 		out.Notes = append(out.Notes, "other machines reach the server already, but without HTTPS")
 	}
+	out.Notes = append(out.Notes, n.plainS3Losses()...)
 	out.Obstacles = append([]string{}, plan.Obstacles...)
 	if own && now.Rest.TLSCert == "" {
 		out.Fingerprint, out.Certificate, err = n.Certs.OwnFingerprints(ctx)
@@ -73,6 +74,11 @@ func (n *Network) change(ctx context.Context, req api.NetworkChange) (api.Networ
 		audit.Note(ctx, func(e *audit.Event) { e.Resource = "prepare" })
 		return n.describe(ctx, now.TLS.Mode == "own" || plan.Change.Set["tls.mode"] == "own")
 	}
+	if req.Open {
+		if err := rest.Confirm(ctx, n.plainS3Losses()...); err != nil {
+			return api.Network{}, err
+		}
+	}
 	audit.Note(ctx, func(e *audit.Event) { e.Resource = action })
 	changed, err := n.Nodes.ChangeSettings(ctx, plan.Change)
 	if err != nil {
@@ -88,6 +94,16 @@ func (n *Network) change(ctx context.Context, req api.NetworkChange) (api.Networ
 		}
 	}
 	return out, err
+}
+
+// plainS3Losses warns of what opening does to the clients on other machines that use S3 without HTTPS.
+func (n *Network) plainS3Losses() (losses []string) {
+	for _, d := range n.Doors() {
+		if d.Name == "s3" && discovery.Beyond(d.Listen) && strings.HasPrefix(d.URL, "http://") {
+			losses = append(losses, "Opening the network switches S3 at "+d.Listen+" to HTTPS: its clients that use http:// stop working.")
+		}
+	}
+	return losses
 }
 
 // port returns the port that a door is to have on the network: the one that it has now, if that was asked for. A
