@@ -41,6 +41,14 @@ func TestCompletion(t *testing.T) {
 			t.Errorf("after %s: %v, want %v", a.Old, got, want)
 		}
 	}
+	for _, typed := range []string{"--data /d drive", "--data drive drive", "--data = /d --json drive", "--server http : //nas : 7420 drive", "drive --group 1"} {
+		if got, want := offered(typed), offered("drive"); !slices.Equal(got, want) {
+			t.Errorf("after %s: %v, want %v", typed, got, want)
+		}
+	}
+	if got := offered("--data"); !slices.Contains(got, "testdata") || slices.Contains(got, "drive") {
+		t.Errorf("after --data: %v, want file names", got)
+	}
 	if got := offered("paired list"); !slices.Contains(got, "--user") {
 		t.Errorf("after paired list: %v", got)
 	}

@@ -33,17 +33,44 @@ var pathCommands = []string{
 	"retention show", "retention set", "retention hold", "retention release",
 }
 
+// valuedFlags returns the spellings of the flags that take a value, and may come before the last word of a command.
+func valuedFlags(app *kong.Application) (list []string) {
+	Walk(app.Node, "", func(_ string, n *kong.Node) {
+		for _, f := range n.Flags {
+			if len(n.Children) == 0 || f.IsBool() || f.IsCounter() {
+				continue
+			}
+			if list = append(list, "--"+f.Name); f.Short != 0 {
+				list = append(list, "-"+string(f.Short))
+			}
+		}
+	})
+	slices.Sort(list)
+	return slices.Compact(list)
+}
+
 // BashCompletion writes the completion script for bash. It offers no alias, but completes after one.
 func BashCompletion(w io.Writer, app *kong.Application, aliases []Alias) {
-	fmt.Fprint(w, `_strake() {
-	local cur=${COMP_WORDS[COMP_CWORD]} path="" i IFS=$' \t\n'
+	// Bash makes words of their own of the = and : in --server=http://nas:7420.
+	fmt.Fprintf(w, `_strake() {
+	local cur=${COMP_WORDS[COMP_CWORD]} path="" value="" i IFS=$' \t\n'
 	for ((i = 1; i < COMP_CWORD; i++)); do
-		case ${COMP_WORDS[i]} in -*) ;; *) path="$path ${COMP_WORDS[i]}" ;; esac
+		case ${COMP_WORDS[i]} in
+		%s) value=flag ;;
+		=|:) value=${value:-part} ;;
+		-*) value="" ;;
+		*) [ -n "$value" ] || path="$path ${COMP_WORDS[i]}"; value="" ;;
+		esac
 	done
+	if [ "$value" = flag ]; then
+		IFS=$'\n'
+		COMPREPLY=($(compgen -f -- "$cur"))
+		return
+	fi
 	path=${path# }
 	local words
 	case "$path " in
-`)
+`, strings.Join(valuedFlags(app), "|"))
 	var cases []string
 	Walk(app.Node, "", func(path string, n *kong.Node) {
 		pattern := "*"
@@ -88,22 +115,16 @@ func ZshCompletion(w io.Writer, app *kong.Application, aliases []Alias) {
 
 // FishCompletion writes the completion script for fish.
 func FishCompletion(w io.Writer, app *kong.Application, aliases []Alias) {
-	var valued []string
-	for _, f := range app.Flags {
-		if !f.IsBool() {
-			valued = append(valued, f.Name)
-		}
-	}
-	// __strake_typed matches the words so far, without flags and the values of global ones, against patterns.
+	// __strake_typed matches the words so far, without flags and the values of valuedFlags, against patterns.
 	fmt.Fprintf(w, `function __strake_typed
 	set -l words (commandline -opc)
-	set -l typed (string replace -ra -- ' --(%s) \S+| -\S*' '' "$words " | string replace -r '^\S+' '')
+	set -l typed (string replace -ra -- ' (%s) \S+| -\S*' '' "$words " | string replace -r '^\S+' '')
 	for pattern in $argv
 		string match -q -- " $pattern" $typed; and return 0
 	end
 	return 1
 end
-`, strings.Join(valued, "|"))
+`, strings.Join(valuedFlags(app), "|"))
 	Walk(app.Node, "", func(path string, n *kong.Node) {
 		typed := func(rest string) string {
 			if path == "" {
