@@ -10,7 +10,6 @@ import (
 
 	"github.com/strakefs/strake/internal/cluster/agent"
 	"github.com/strakefs/strake/internal/core/problem"
-	"github.com/strakefs/strake/internal/core/shell"
 	"github.com/strakefs/strake/internal/daemon"
 )
 
@@ -31,7 +30,7 @@ func (c *clusterJoinCmd) Run(g *globals) error {
 		return err
 	}
 	g.noteAll(v.Notes)
-	return g.out.done(v, "this machine is node %s now. Start its server with the same options: strake serve --data %s", v.Node, shell.Quote(v.Data))
+	return g.out.done(v, "this machine is node %s now. Start its server with: %s", v.Node, c.startCommand(&cfg))
 }
 
 func (c *clusterRecoverCmd) Run(g *globals) error {

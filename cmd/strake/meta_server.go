@@ -69,7 +69,7 @@ func (c *metaLoadCmd) Run(g *globals) error {
 			return err
 		}
 	}
-	return g.out.done(map[string]string{"data": cfg.Data.Dir}, "loaded: strake serve starts with this metadata")
+	return g.out.done(map[string]string{"data": cfg.Data.Dir}, "loaded. Start the server with: %s", c.startCommand(&cfg))
 }
 
 // untilInterrupted is r until ctx ends: then a Read that waits fails. What reads r

@@ -6,7 +6,6 @@ import (
 	"cmp"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"os"
 	"time"
 
@@ -24,7 +23,7 @@ type recoverEvent struct {
 	Risks []string   `json:"risks,omitempty"`
 	AsOf  *time.Time `json:"as_of,omitempty"`
 	Opens bool       `json:"opens,omitempty"` // the last line of a dry run
-	Start string     `json:"start,omitempty"` // the command that starts the server; the last line otherwise
+	Start string     `json:"start,omitempty"` // the 'strake serve' that starts the server; the last line otherwise
 }
 
 func (c *recoverCmd) Run(g *globals) error {
@@ -53,28 +52,31 @@ func (c *recoverCmd) Run(g *globals) error {
 	}
 	ready, ferr := k.Finish(g.ctx)
 	if ready {
-		start := c.startCommand(&cfg)
-		switch mount := k.Mount(); {
-		case cfg.Fuse.Mount != "": // the configuration mounts it
-		case mount.Dir != "":
-			start += serveMountFlags(mount)
-		default:
-			const note = "to see the files in a folder, start the server with --mount DIR"
-			v.tell(recoverEvent{Note: note}, note)
-		}
-		v.tell(recoverEvent{Start: start}, "the store is recovered. Start the server with: "+start)
-		if _, err := os.Stat(packagedConfig); err == nil && cfg.Data.Dir == packagedData && !g.JSON {
-			fmt.Fprintln(g.out.w, "or as a service: systemctl enable --now strake")
-		}
+		c.tellStart(&cfg, k.Mount(), v)
 	}
 	return cmp.Or(ferr, err)
 }
 
-// Where the service of the packages has its configuration and its store.
-const (
-	packagedConfig = "/etc/strake/strake.toml"
-	packagedData   = "/var/lib/strake"
-)
+// tellStart says how to start the server, with the mount that the lost one had.
+func (c *recoverCmd) tellStart(cfg *config.Config, mount recovery.Mount, v *verdict) {
+	serve, service := c.serveCommand(cfg), c.serviceCommand(cfg)
+	note := ""
+	switch {
+	case cfg.Fuse.Mount != "": // the configuration mounts it
+	case mount.Dir != "":
+		if serve += serveMountFlags(mount); service != "" {
+			note = "the files were mounted at " + mount.Dir + ": for the service, set fuse.mount in " + packagedConfig
+		}
+	case service != "":
+		note = "to see the files in a folder, set fuse.mount in " + packagedConfig
+	default:
+		note = "to see the files in a folder, start the server with --mount DIR"
+	}
+	if note != "" {
+		v.tell(recoverEvent{Note: note}, note)
+	}
+	v.tell(recoverEvent{Start: serve}, "the store is recovered. Start the server with: "+cmp.Or(service, serve))
+}
 
 // tell prints an event, or for people its lines.
 func (v *verdict) tell(e recoverEvent, lines ...string) {
@@ -127,24 +129,6 @@ func tryKit(g *globals, k *recovery.KitRecovery, v *verdict) error {
 		v.tell(recoverEvent{Opens: true, AsOf: &asOf}, "the kit opens the store; the drives have the metadata as of "+asOf.Format(time.RFC3339))
 	}
 	return err
-}
-
-// startCommand is 'strake serve' with the flags that this command needed, too.
-func (c *recoverCmd) startCommand(cfg *config.Config) string {
-	command := "strake serve"
-	if os.Getenv("SUDO_USER") != "" && cfg.Data.Dir == packagedData {
-		command = "sudo " + command
-	}
-	if cfg.Data.Dir != defaultData() {
-		command += " --data " + shell.Quote(cfg.Data.Dir)
-	}
-	if c.Config != "" {
-		command += " --config " + shell.Quote(c.Config)
-	}
-	if c.PasswordFile != "" {
-		command += " --password-file " + shell.Quote(c.PasswordFile)
-	}
-	return command
 }
 
 // serveMountFlags returns the flags of 'strake serve' that make a mount, each after a blank.

@@ -10,7 +10,6 @@ import (
 	"syscall"
 
 	"github.com/strakefs/strake/internal/client"
-	"github.com/strakefs/strake/internal/core/shell"
 	"github.com/strakefs/strake/internal/daemon"
 )
 
@@ -70,5 +69,5 @@ func (c *initCmd) Run(g *globals) error {
 	if err := daemon.Init(g.ctx, cfg, os.Stdout); err != nil {
 		return err
 	}
-	return g.out.done(map[string]string{"data": cfg.Data.Dir}, "made %s; start it with: strake serve --data %s", cfg.Data.Dir, shell.Quote(cfg.Data.Dir))
+	return g.out.done(map[string]string{"data": cfg.Data.Dir}, "made %s; start it with: %s", cfg.Data.Dir, c.startCommand(&cfg))
 }

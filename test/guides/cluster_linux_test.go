@@ -3,6 +3,8 @@ package guides
 import (
 	"strings"
 	"testing"
+
+	"github.com/strakefs/strake/test/harness"
 )
 
 const (
@@ -42,7 +44,7 @@ func (s setUp) prepare(m *machine) {
 func (s setUp) add(voter, m *machine) {
 	m.t.Helper()
 	s.prepare(m)
-	m.run(strings.ReplaceAll(s.join, inviteInPage, secret(m.t, voter.run(s.invite))))
+	m.run(strings.ReplaceAll(s.join, inviteInPage, secret(m.t, voter.run(s.invite))), "Start its server with: systemctl enable --now strake")
 }
 
 // build makes a cluster of the machines, and waits for failover if there are three.
@@ -95,7 +97,9 @@ func TestCluster(t *testing.T) {
 	nas1.await("strake drive list", "nas4/disk1")
 	nas1.run(p.sh(planned), "may be switched off")
 	leave := p.sh(planned)
-	nas2.answer(leave, []string{"y"}, "has not left yet")
+	if out := nas2.run(leave, "has not left yet"); strings.Contains(out, "voters") {
+		t.Errorf("nas4 takes the vote, but leaving says:\n%s", out)
+	}
 	nas2.await(leave, "has left the cluster")
 	nas1.run(p.sh(planned), "nas4")
 	if nodes := nas1.run("strake cluster status"); strings.Contains(nodes, "nas2") {
@@ -138,6 +142,10 @@ func TestClusterRecovery(t *testing.T) {
 		nas2.run(powerCut)
 		nas1.run(remove, "was removed")
 		nas3.run(sumBig, sum)
+		nas1.await("strake status || true", "add drives, or choose other copies")
+		// Once no copy is wanted of them, the drives of the removed node go by themselves.
+		nas1.run("strake policy set / copies=hot:2")
+		nas1.await("strake drive list | grep -c nas2 || true", "0")
 	})
 
 	t.Run("most voters", func(t *testing.T) {
@@ -181,6 +189,7 @@ func TestClusterRecovery(t *testing.T) {
 }
 
 func TestGroupsAndSites(t *testing.T) {
+	harness.NightlyOnly(t)
 	all := machines(t, "nas1", "nas2", "nas3", "nas", "backup")
 	nas1, nas, backup := all[0], all[3], all[4]
 	p := read(t, "cluster/groups.md")

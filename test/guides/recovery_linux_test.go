@@ -37,7 +37,7 @@ func (m *machine) installPackage() {
 	}
 	m.write("/etc/strake/strake.toml", string(config))
 	m.write("bin/systemctl", systemctl)
-	m.run("chmod +x bin/systemctl")
+	m.run("chmod +x bin/systemctl; rm -f /etc/systemd; mkdir -p /etc/systemd/system; touch /etc/systemd/system/strake.service")
 }
 
 // answer runs a script on a terminal, and types the lines.
@@ -98,11 +98,11 @@ func recoverFromBucket(t *testing.T, p *page, s recoverySteps) {
 	fresh.write("kit.txt", paper)
 	sum := laptop.run("sha256sum <essay")
 	fresh.run(p.sh("You only need the files")+"sha256sum <out/main/home/anna/essay", sum)
-	fresh.answer(s.recover, []string{"y"}, "Drive disk1 was not found", "Go on?", "clean", "the store is recovered")
+	fresh.answer(s.recover, []string{"y"}, "Drive disk1 was not found", "Go on?", "clean", "Start the server with: systemctl enable --now strake")
 	fresh.run(s.start, "family", "anna")
 	fresh.run("strake cat /home/anna/essay | sha256sum; strake snapshot list", sum, "monday")
 	fresh.disks("/mnt/disk1", "/mnt/disk2")
-	fresh.run(s.replaceDisks+s.removeMain, "all is well")
+	fresh.run(s.replaceDisks+s.removeMain, "still missing: disk2", "all is well")
 	laptop.run(strings.Replace(p.sh("5. Reconnect people and computers"), "NEW-ADDRESS", "10.0.0.2", 1), "as anna", "everything is saved")
 	laptop.run("cmp essay Strake/home/anna/essay; echo back >Strake/family/note; strake status")
 	fresh.run("strake cat /family/note", "back")
