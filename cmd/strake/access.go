@@ -62,7 +62,7 @@ const alsoEnded = "these have ended with it:"
 
 // keepFlag is for commands that delete a credential.
 type keepFlag struct {
-	Keep bool `help:"Keep the devices, shares and links that were made with it, as if you had made them. Not after a theft."`
+	Keep bool `help:"Keep the clients, folder shares and links that were created with it, as if you had created them. Do not use this after a theft."`
 }
 
 // confirmEnd asks on a terminal whether rights are to end. advice says how to keep them.

@@ -14,7 +14,7 @@ import (
 )
 
 type accessPolicyCmd struct {
-	Set    accessPolicySetCmd    `cmd:"" help:"Add or replace an access policy. It takes effect at once."`
+	Set    accessPolicySetCmd    `cmd:"" help:"Create or replace an access policy. It takes effect at once."`
 	Show   accessPolicyShowCmd   `cmd:"" help:"Print an access policy."`
 	List   accessPolicyListCmd   `cmd:"" help:"List access policies, with their users and groups."`
 	Remove accessPolicyRemoveCmd `cmd:"" help:"Remove an access policy that no user or group has."`

@@ -12,12 +12,12 @@ import (
 
 type clientCmd struct {
 	List   clientListCmd   `cmd:"" default:"1" help:"List the computers and apps that have access."`
-	Remove clientRemoveCmd `cmd:"" help:"End the access of a computer or app at once, with the devices, shares and links that were created with it."`
+	Remove clientRemoveCmd `cmd:"" help:"End the access of a computer or app at once, with the clients, folder shares and links that were created with it."`
 	Mounts clientMountsCmd `cmd:"" help:"List the connected mounts, on this machine and others."`
 }
 
 type clientListCmd struct {
-	User string `help:"List only the devices of this user." placeholder:"NAME"`
+	User string `help:"List only the clients of this user." placeholder:"NAME"`
 }
 
 func (c *clientListCmd) Run(g *globals) error {
@@ -39,8 +39,8 @@ func (c *clientListCmd) Run(g *globals) error {
 }
 
 type clientRemoveCmd struct {
-	Device string `arg:"" help:"Name or id, as strake client list shows it."`
-	User   string `help:"Owner of the device, if several have its name." placeholder:"NAME"`
+	Device string `arg:"" name:"client" help:"Name or id, as strake client list shows it."`
+	User   string `help:"Owner of the client, if several have its name." placeholder:"NAME"`
 	keepFlag
 }
 

@@ -27,7 +27,7 @@ type connectCmd struct {
 
 	Dir        string `help:"Directory to mount at (default: ~/Strake)." type:"path" placeholder:"DIR"`
 	Volume     string `help:"Volume to mount (default: the default one)." short:"V"`
-	Name       string `help:"Name of this computer in the list of devices (default: its host name)." placeholder:"NAME"`
+	Name       string `help:"Name of this computer in 'strake client list' (default: its host name)." placeholder:"NAME"`
 	NoMount    bool   `help:"Only save the server, for commands such as strake ls."`
 	NoLogin    bool   `help:"Do not mount again at login."`
 	Foreground bool   `help:"Without a code: stay in the foreground until unmounted. This is what runs at login."`

@@ -47,12 +47,12 @@ type driveAddCmd struct {
 
 	Quota        sizeFlag      `help:"Bytes that may be used." placeholder:"SIZE"`
 	Rate         rateFlag      `help:"Bytes per second." placeholder:"SIZE"`
-	RateSchedule string        `help:"Rates by the server's local time of day, as in '08:00,512KiB 23:00,off'. Where --rate is lower, it holds." placeholder:"TIMETABLE"`
+	RateSchedule string        `help:"Rates by the server's local time of day, as in '08:00,512KiB 23:00,off'. A lower --rate takes precedence." placeholder:"TIMETABLE"`
 	Calls        int           `help:"Maximum number of concurrent requests." placeholder:"N"`
 	Deadline     time.Duration `help:"Timeout of a request." placeholder:"TIME"`
-	Spindown     bool          `help:"Let the disk spin down: upkeep uses it only in batches, and reads prefer other copies."`
+	Spindown     bool          `help:"Let the disk spin down: background jobs use it only in batches, and reads prefer other copies."`
 	Cache        sizeFlag      `help:"Size of the local disk cache for reads from this drive." placeholder:"SIZE"`
-	TakeOver     bool          `help:"Claim a place that belongs to another store or another copy of this one, which is gone for good: two stores in one place destroy each other's data. Nothing is removed from it."`
+	TakeOver     bool          `help:"Use a location that belongs to another store or another copy of this one, which is gone for good: two stores in one location destroy each other's data. Nothing is removed from it."`
 }
 
 func (c *driveAddCmd) Run(g *globals) error {
@@ -97,7 +97,7 @@ type driveSettings struct {
 	Reserve      *sizeFlag      `help:"Space to leave free on it (0: the usual 256 MiB)." placeholder:"SIZE"`
 	Quota        *sizeFlag      `help:"Bytes that may be used; 0: no limit." placeholder:"SIZE"`
 	Rate         *rateFlag      `help:"Bytes per second; 0: no limit." placeholder:"SIZE"`
-	RateSchedule *string        `help:"Rates by the server's local time of day, as in '08:00,512KiB 23:00,off'; '': none. Where --rate is lower, it holds." placeholder:"TIMETABLE"`
+	RateSchedule *string        `help:"Rates by the server's local time of day, as in '08:00,512KiB 23:00,off'; '': none. A lower --rate takes precedence." placeholder:"TIMETABLE"`
 	Calls        *int           `help:"Maximum number of concurrent requests; 0: the default." placeholder:"N"`
 	Deadline     *time.Duration `help:"Timeout of a request; 0: the default." placeholder:"TIME"`
 	Spindown     *bool          `help:"Let the disk spin down." negatable:""`
@@ -119,7 +119,7 @@ type driveSetCmd struct {
 	driveSettings
 	bucketKeyFlags
 	ForgetKeys bool `help:"Remove the stored keys of a bucket. The server then looks for credentials in its environment."`
-	TakeOver   bool `help:"Claim its place back from another store, or another copy of this one, that took it over. On a server that is read-only after a rollback: keep the present metadata, and claim all drives. For a drive with newer metadata than the store was recovered from: discard that metadata."`
+	TakeOver   bool `help:"Reclaim its location from another store, or another copy of this one, that took it over. On a server that is read-only after a rollback: keep the present metadata, and claim all drives. For a drive with newer metadata than the store was recovered from: discard that metadata."`
 	yesFlag
 }
 

@@ -102,7 +102,7 @@ var examples = map[string][]string{
 	"config show":              {"", "--all"},
 	"config set":               {"s3.listen=0.0.0.0:7421 tls.mode=own", "tls.names=files.example.org,192.168.1.10", "--file exports.toml"},
 	"config unset":             {"s3.listen", "tls"},
-	"policy set":               {"/photos copies=hot:2,cold:1", "/scratch trash=off compression=none"},
+	"policy set":               {"/photos copies=hot:2,cold:1", "/build trash=off compression=none"},
 	"policy show":              {"/photos"},
 	"policy unset":             {"/photos"},
 	"quota set":                {"/home/ann --bytes 50GB", "--user ann --bytes 50GB --inodes 1000000", "--group 100 --bytes 2TB"},

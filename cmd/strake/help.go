@@ -23,7 +23,7 @@ var everyday = []struct {
 
 type helpCmd struct {
 	Command []string `arg:"" optional:"" help:"Command, as in 'drive add'."`
-	All     bool     `short:"a" help:"List all commands, and the flags that every command takes."`
+	All     bool     `short:"a" help:"List all commands, and the flags that every command takes. With a command, show all its flags."`
 }
 
 func (c *helpCmd) Run(*globals) error {
@@ -36,12 +36,12 @@ func (c *helpCmd) Run(*globals) error {
 	for i, name := range path {
 		next := child(at, name)
 		if next == nil {
-			return unknownCommand(at, strings.Join(path[:i], " "), name)
+			return unknownCommand(at, strings.Join(path[:i], " "), path[i:])
 		}
 		at = next
 	}
-	if c.All && len(path) == 0 {
-		if k, err = newParser(&cli{}, kong.Help(printAllCommands)); err != nil {
+	if c.All {
+		if k, err = newParser(&cli{}, kong.Help(printFullHelp)); err != nil {
 			return err
 		}
 	}
@@ -57,13 +57,16 @@ func child(n *kong.Node, name string) *kong.Node {
 	return nil
 }
 
-// printHelp prints the help of the selected command, and without one the everyday commands.
+// printHelp prints the help of the selected command, and without one the everyday commands. It leaves out their flags for
+// clusters.
 func printHelp(o kong.HelpOptions, k *kong.Context) error {
 	if at := k.Selected(); at != nil {
-		for ; at != nil; at = at.Parent {
-			at.Group = nil // subcommands would be listed under its title
+		hidden := isEveryday(at) && hideClusterFlags(at)
+		err := printFullHelp(o, k)
+		if err == nil && hidden {
+			_, err = fmt.Fprintf(k.Stdout, "\n'strake help --all %s' also shows the flags for a cluster.\n", at.Path())
 		}
-		return kong.DefaultHelpPrinter(o, k)
+		return err
 	}
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s\nUsage: strake <command> [flags]    To begin: strake serve --mount ~/strake\n\n", k.Model.Help)
@@ -78,7 +81,35 @@ func printHelp(o kong.HelpOptions, k *kong.Context) error {
 	return err
 }
 
-func printAllCommands(o kong.HelpOptions, k *kong.Context) error {
+// isEveryday reports whether a command is, or is below, one of the first screen.
+func isEveryday(n *kong.Node) bool {
+	top, _, _ := strings.Cut(n.Path(), " ")
+	for _, group := range everyday {
+		if slices.Contains(group.commands, top) {
+			return true
+		}
+	}
+	return false
+}
+
+// hideClusterFlags reports whether the command had any.
+func hideClusterFlags(n *kong.Node) (found bool) {
+	for _, f := range slices.Concat(n.AllFlags(true)...) {
+		if f.Group != nil && f.Group.Key == "In a cluster:" {
+			f.Hidden, found = true, true
+		}
+	}
+	return found
+}
+
+// printFullHelp prints the help of the selected command with all its flags, and without one all commands.
+func printFullHelp(o kong.HelpOptions, k *kong.Context) error {
+	if at := k.Selected(); at != nil {
+		for ; at != nil; at = at.Parent {
+			at.Group = nil // subcommands would be listed under its title
+		}
+		return kong.DefaultHelpPrinter(o, k)
+	}
 	for _, n := range k.Model.Children {
 		n.Help = manual.Summary(n)
 	}

@@ -50,20 +50,20 @@ func TestExamples(t *testing.T) {
 // speaks of clusters only for their commands.
 func TestHelpIsShort(t *testing.T) {
 	t.Setenv("COLUMNS", "80")
-	help := func(printer kong.HelpPrinter) (string, *kong.Application) {
+	help := func(printer kong.HelpPrinter, path ...string) (string, *kong.Application) {
 		var b strings.Builder
 		k, err := newParser(&cli{}, kong.Help(printer), kong.Writers(&b, &b), kong.Exit(func(int) {}))
 		if err != nil {
 			t.Fatal(err)
 		}
-		_, _ = k.Parse([]string{"--help"}) // it misses a command, as Exit returns
+		_, _ = k.Parse(append(path, "--help")) // it misses a command, as Exit returns
 		return b.String(), k.Model
 	}
 	first, _ := help(printHelp)
 	if lines := strings.Count(first, "\n"); lines > 30 || regexp.MustCompile(`.{81}`).MatchString(first) {
 		t.Errorf("the first screen is larger than 80 by 30:\n%s", first)
 	}
-	all, app := help(printAllCommands)
+	all, app := help(printFullHelp)
 	jargon := regexp.MustCompile(`\b(door|cluster|node|leader|voter|metadata group)s?\b`)
 	for _, name := range names(app.Node) {
 		switch n := child(app.Node, name); {
@@ -74,6 +74,11 @@ func TestHelpIsShort(t *testing.T) {
 		case n.Group.Key != "cluster" && jargon.MatchString(n.Help):
 			t.Errorf("the summary of %s is not for the owner of one server: %s", name, n.Help)
 		}
+	}
+	short, _ := help(printHelp, "drive", "add")
+	full, _ := help(printFullHelp, "drive", "add")
+	if strings.Contains(short, "--group") || !strings.Contains(short, "'strake help --all drive add'") || !strings.Contains(full, "--group") {
+		t.Errorf("only the full help of an everyday command has its flags for a cluster:\n%s\n%s", short, full)
 	}
 }
 
@@ -124,6 +129,11 @@ func TestUnknownCommand(t *testing.T) {
 		"pared": "did you mean strake client?", "volume delte x": "did you mean strake volume remove?", "drive delete x": "did you mean strake drive remove?",
 		"kit lst": "did you mean strake kit list?", "user create anna --admin": "need --person", "user create --person anna --uid 0": "do not go with --person",
 		"snapshot schedule set --daily": "strake: --daily needs a value\n",
+		// Other word orders, verbs and nouns.
+		"create user anna": "mean strake user create?", "list drives": "mean strake drive list?", "delete snapshot s": "mean strake snapshot remove?",
+		"drive help add": "mean strake help drive add?", "--data d --json user ls": "mean strake user list?", "config get": "mean strake config show?",
+		"policy remove /x": "mean strake policy unset?", "job stop 1": "mean strake job cancel?", "cluster add": "mean strake cluster invite?",
+		"disk": "mean strake drive?", "add": "strake help --all lists", "drive --blue list x": "unknown flag --blue", "kit -o file --blue": "unknown flag --blue",
 	} {
 		_, err := k.Parse(strings.Fields(line))
 		var b strings.Builder

@@ -11,7 +11,7 @@ import (
 
 type lockCmd struct {
 	List    lockListCmd    `cmd:"" help:"List the locks that are held now."`
-	Release lockReleaseCmd `cmd:"" help:"Release the locks of an NFS or WebDAV client that is gone."`
+	Release lockReleaseCmd `cmd:"" help:"Release the locks of an NFS or WebDAV client, or of a machine that is gone. It also ends the sessions of that machine's mounts."`
 }
 
 type lockListCmd struct {
@@ -70,7 +70,7 @@ func lockedBy(k *api.Lock) string {
 }
 
 type lockReleaseCmd struct {
-	Client string `arg:"" help:"Address or name of the client, as 'strake lock list' shows it."`
+	Client string `arg:"" help:"Address or name of the client, as 'strake lock list' shows it; for WebDAV, the name of the user."`
 }
 
 func (c *lockReleaseCmd) Run(g *globals) error {

@@ -55,7 +55,7 @@ func (c *pairCmd) Run(g *globals) error {
 }
 
 type appPasswordCmd struct {
-	Device    string `arg:"" help:"Name of the phone or computer, for the list of devices."`
+	Device    string `arg:"" name:"name" help:"Name of the phone or computer, as 'strake client list' will show it."`
 	User      string `help:"User whose files it gets (default: as for strake pair)." placeholder:"NAME"`
 	AllRights bool   `help:"It may also make links and shares, and administer if its user may (default: it reaches files only)."`
 }

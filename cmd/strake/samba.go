@@ -15,7 +15,7 @@ type sambaEnableCmd struct {
 	Share       string   `help:"Name of the share." default:"strake" placeholder:"NAME"`
 	Volume      string   `help:"Volume (default: the default one)." short:"V"`
 	TimeMachine sizeFlag `help:"Also offer a share for Time Machine, in which each person may keep this much." placeholder:"SIZE"`
-	Foreground  bool     `help:"Keep the users in step in this process, instead of installing a systemd service for it."`
+	Foreground  bool     `help:"Synchronize the users in this process, instead of installing a systemd service for it."`
 }
 
 type sambaDisableCmd struct{ sambaConf }

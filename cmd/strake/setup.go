@@ -30,9 +30,9 @@ type setupCmd struct {
 
 	Copies         string `help:"Apply this proposal of copies, or 'recommended', which also turns on --snapshots." placeholder:"ID"`
 	KeepSystemDisk bool   `help:"With --copies: leave files on the system disk, although there are other disks."`
-	Snapshots      *bool  `help:"Take hourly snapshots that no paired device can delete, and that give way when space runs short. A schedule that exists is only protected." negatable:""`
+	Snapshots      *bool  `help:"Take hourly snapshots that no paired client can delete. The oldest are removed early when space runs short. An existing schedule is protected, and otherwise unchanged." negatable:""`
 	Network        bool   `help:"Open the server to the local network, with HTTPS."`
-	Person         string `help:"Add a person with a private folder, unless there is one of this name. The first time, also make the shared folder /family." placeholder:"NAME"`
+	Person         string `help:"Create a person with a private folder, unless there is one of this name. The first time, also create the shared folder /family." placeholder:"NAME"`
 	PasswordFile   string `help:"File that holds the person's password, where it cannot be asked for." type:"path" placeholder:"FILE"`
 	NoFamilyFolder bool   `help:"With --person: make no folder /family."`
 

@@ -54,7 +54,7 @@ func (c *warmupCmd) Run(g *globals) error {
 type evictCmd struct {
 	Path   string `arg:"" optional:"" in:"volume" help:"Path in the volume (default, with --tier: everything)."`
 	Volume string `help:"Volume (default: the default one)." short:"V"`
-	Tier   string `help:"Tier to take copies from: hot, warm or cold (default: any that a colder pinned copy stands behind)." enum:",hot,warm,cold" default:""`
+	Tier   string `help:"Tier to take copies from: hot, warm or cold (default: any tier whose data also has a pinned copy in a colder one)." enum:",hot,warm,cold" default:""`
 }
 
 func (c *evictCmd) Run(g *globals) error {

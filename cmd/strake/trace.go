@@ -22,16 +22,16 @@ import (
 type traceCmd struct {
 	inGroup
 	Path   string        `arg:"" optional:"" in:"volume" help:"Only this file, or this directory with all in it, or what matches a pattern such as '*.db' or '/photos/*/*.jpg' (default: everything, requests to drives and buckets too)."`
-	Op     []string      `help:"Only these operations: read, write, lookup, fsync, … (for drives and buckets: commit, get, put, …)." placeholder:"NAME,…"`
-	Layer  []string      `help:"Only these layers: file, drive, bucket." placeholder:"NAME,…"`
+	Op     []string      `help:"Only these operations: read, write, lookup, fsync, … (for drives and buckets: commit, get, put, …)." placeholder:"NAME"`
+	Layer  []string      `help:"Only these layers: file, drive, bucket." placeholder:"NAME"`
 	Volume string        `help:"Only this volume." short:"V"`
 	User   string        `help:"Only calls of this user: a uid or a user name."`
 	Client string        `help:"Only calls of this client: an address, or a program on the server's machine."`
 	Door   string        `help:"Only calls through this protocol: fuse, nfs, 9p, nbd, s3, webdav, rest."`
 	Drive  string        `help:"Only calls of this drive, and requests to its bucket."`
-	Slower time.Duration `help:"Only calls that took at least so long, such as 10ms."`
+	Slower time.Duration `help:"Only calls that took at least this long, such as 10ms."`
 	Errors bool          `help:"Only calls that failed. A lookup of a missing name does not count."`
-	Count  int           `help:"End after so many calls." short:"n"`
+	Count  int           `help:"End after this many calls." short:"n"`
 	For    time.Duration `help:"End after this time, such as 10s."`
 }
 

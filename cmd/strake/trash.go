@@ -118,7 +118,7 @@ type trashEmptyCmd struct {
 	Path      string        `arg:"" optional:"" in:"volume" help:"Only what was deleted at this path last, with all in it."`
 	Volume    string        `help:"Volume." short:"V"`
 	OlderThan time.Duration `help:"Only what was deleted longer ago than this."`
-	Ino       uint64        `help:"Only this inode."`
+	Ino       uint64        `help:"Only this inode." placeholder:"N"`
 }
 
 func (c *trashEmptyCmd) Run(g *globals) error {

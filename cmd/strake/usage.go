@@ -21,6 +21,8 @@ var otherNames = map[string]string{
 	"unmount": "umount", "start": "serve", "server": "serve", "run": "serve", "daemon": "serve", "format": "init", "create": "init", "df": "status", "size": "du", "usage": "du",
 	"check": "fsck", "verify": "fsck", "scrub": "job start scrub", "repair": "fsck", "prune": "gc", "forget": "snapshot remove", "snapshots": "snapshot list", "snap": "snapshot",
 	"restore": "snapshot restore", "undelete": "trash restore", "passwd": "key passwd", "rsync": "sync", "login": "token", "about": "status", "ln": "cp", "fsync": "flush",
+	"all": "help --all", "disk": "drive", "disks": "drive list", "node": "cluster", "nodes": "cluster status", "mounts": "client mounts", "people": "user list",
+	"log": "notice list", "logs": "notice list", "policies": "policy",
 }
 
 // backupAdvice answers strake backup.
@@ -31,32 +33,69 @@ const backupAdvice = `A backup is a copy that outlives this machine and its disk
   strake drill             tries a recovery, as with --without machine
 A snapshot is no backup: it undoes mistakes, but is lost with the drives that hold it.`
 
-// unknownCommand names the command that was meant, as far as that can be told.
-func unknownCommand(at *kong.Node, above, name string) error {
+// unknownCommand names the command that was meant, as far as that can be told. words are those typed after the command
+// above; the first is unknown.
+func unknownCommand(at *kong.Node, above string, words []string) error {
+	name := words[0]
 	said := command("strake", above, name)
 	if name == "backup" && above == "" {
 		return fsapi.Errorf(fsapi.Invalid, "there is no command %s. %s", said, inert.Lines(backupAdvice))
 	}
-	if other := otherNames[name]; other != "" && above == "" {
-		return fsapi.Errorf(fsapi.Invalid, "there is no command %s: did you mean strake %s?", said, other)
-	}
-	if meant := nearest(at, above, name); meant != "" {
+	if meant := suggestion(at, above, words); meant != "" {
 		return fsapi.Errorf(fsapi.Invalid, "there is no command %s: did you mean strake %s?", said, meant)
 	}
 	return fsapi.Errorf(fsapi.Invalid, "there is no command %s: %s lists the commands", said, command("strake help", cmp.Or(above, "--all")))
 }
 
-// otherVerbs are what the verbs below a noun are called elsewhere.
-var otherVerbs = map[string]string{
-	"delete": "remove", "del": "remove", "rm": "remove", "revoke": "remove", "add": "create", "new": "create", "create": "add", "ls": "list", "info": "show",
+// suggestion returns the command that words below at are likely to mean, or "".
+func suggestion(at *kong.Node, above string, words []string) string {
+	if words[0] == "help" {
+		return command("help", above, strings.Join(words[1:], " "))
+	}
+	if len(words) > 1 { // the verb may come first, as in "list users"
+		if noun := child(at, strings.TrimSuffix(words[1], "s")); noun != nil {
+			if verb := verbOf(noun, words[0]); verb != "" {
+				return command(above, noun.Name, verb)
+			}
+		}
+	}
+	if other := otherNames[words[0]]; other != "" && above == "" {
+		return other
+	}
+	if verb := verbOf(at, words[0]); verb != "" && above != "" {
+		return command(above, verb)
+	}
+	return nearest(at, above, words[0])
+}
+
+// synonyms are verbs for one action. Where a noun has several of a row, the first is suggested.
+var synonyms = [][]string{
+	{"remove", "unset", "unshare", "release", "delete", "del", "rm", "revoke"},
+	{"create", "add", "invite", "share", "new"},
+	{"list", "show", "status", "ls"},
+	{"show", "list", "status", "get", "info"},
+	{"cancel", "stop"},
+}
+
+// verbOf returns the subcommand of a noun that is the typed verb or a synonym of it, or "".
+func verbOf(noun *kong.Node, typed string) string {
+	if child(noun, typed) != nil {
+		return typed
+	}
+	for _, row := range synonyms {
+		if i := slices.IndexFunc(row, func(verb string) bool { return child(noun, verb) != nil }); i >= 0 && slices.Contains(row, typed) {
+			return row[i]
+		}
+	}
+	return ""
 }
 
 // nearest returns the current spelling of the command below at that a mistyped name is closest to, or "".
 func nearest(at *kong.Node, above, name string) (meant string) {
-	if verb := otherVerbs[name]; child(at, verb) != nil {
-		return command(above, verb)
-	}
 	distance := 3
+	if len(name) <= 4 { // two edits turn a short word into an unrelated one
+		distance = 2
+	}
 	try := func(word, current string) {
 		if d := edits(name, word); d < distance && d < max(len(name), len(word)) {
 			meant, distance = current, d
@@ -111,14 +150,16 @@ func usage(w io.Writer, err error) int {
 			at, path = s, strings.Fields(s.Path())
 		}
 		if p := at.Parent; p != nil && p.DefaultCmd == at { // which takes a mistyped name for its argument
-			if name := firstWord(pe.Context.Args, path[:len(path)-1]); name != "" && name != at.Name {
+			if words := wordsAfter(pe.Context.Args, len(path)-1); len(words) > 0 && words[0] != at.Name {
 				at, path = p, path[:len(path)-1]
 			}
 		}
 		if len(at.Children) > 0 {
-			if name := firstWord(pe.Context.Args, path); name != "" {
-				err = unknownCommand(at, strings.Join(path, " "), name)
-			} else if len(path) > 0 {
+			switch words := wordsAfter(pe.Context.Args, len(path)); {
+			case strings.HasPrefix(err.Error(), "unknown flag"): // the word after it may be its value
+			case len(words) > 0 && child(at, words[0]) == nil:
+				err = unknownCommand(at, strings.Join(path, " "), words)
+			case len(words) == 0 && len(path) > 0:
 				err = fmt.Errorf("strake %s needs one of: %s", strings.Join(path, " "), strings.Join(names(at), ", "))
 			}
 		} else if len(path) > 0 {
@@ -145,20 +186,16 @@ func usage(w io.Writer, err error) int {
 	return exitUsage
 }
 
-// firstWord is the first argument after a command's path that is no flag; "" where
-// there is none, or a flag before it may have taken it as its value.
-func firstWord(args, path []string) string {
-	for _, a := range args {
-		switch {
-		case strings.HasPrefix(a, "-"):
-			return ""
-		case len(path) > 0 && a == path[0]:
-			path = path[1:]
-		case len(path) == 0:
-			return a
+// wordsAfter returns the arguments after the first n, without flags and their values.
+func wordsAfter(args []string, n int) (words []string) {
+	for i := 0; i < len(args); i++ {
+		if a := args[i]; a != "" && a[0] != '-' {
+			words = append(words, a)
+		} else if takesValue(a) {
+			i++
 		}
 	}
-	return ""
+	return words[min(n, len(words)):]
 }
 
 func names(n *kong.Node) (list []string) {

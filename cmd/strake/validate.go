@@ -18,7 +18,7 @@ type validateCmd struct {
 	Size    sizeFlag      `help:"Maximum bytes that the files have together." default:"256M"`
 	Rate    rateFlag      `help:"Maximum bytes written and read each second, such as 20MB/s (default: as fast as it goes)."`
 	Workers int           `help:"Number of concurrent workers, each with its own files." default:"4"`
-	Seed    uint64        `help:"Seed from an earlier report, to write the same data again."`
+	Seed    uint64        `help:"Seed from an earlier report, to write the same data again." placeholder:"N"`
 	Keep    bool          `help:"Keep the files. Where something is wrong they are kept anyway."`
 }
 

@@ -27,7 +27,7 @@ type volumeCreateCmd struct {
 	Cipher      string   `help:"aes-256-gcm, xchacha20-poly1305 or none." default:"aes-256-gcm" enum:"aes-256-gcm,xchacha20-poly1305,none"`
 	Policy      string   `help:"Policy, such as 'copies=hot:2 compression=zstd-3'."`
 	QuotaBytes  sizeFlag `help:"Maximum bytes the volume may hold (0: no limit)." placeholder:"SIZE"`
-	QuotaInodes int64    `help:"Maximum inodes the volume may hold (0: no limit)."`
+	QuotaInodes int64    `help:"Maximum inodes the volume may hold (0: no limit)." placeholder:"N"`
 	Group       *uint32  `group:"In a cluster:" help:"Metadata group for the volume, 0 for the first one (default: the least loaded one)." placeholder:"N"`
 
 	Normalization string `help:"nfc: WebDAV and NFS find a name however its accents are encoded, as Macs need (default: none)." placeholder:"none|nfc"`
@@ -152,7 +152,7 @@ type volumeSetCmd struct {
 	Rename      *string   `help:"New name."`
 	Policy      *string   `help:"Keys of the policy to change; others stay as they are. key=inherit brings one back to the default."`
 	QuotaBytes  *sizeFlag `help:"New limit of bytes (0: none)." placeholder:"SIZE"`
-	QuotaInodes *int64    `help:"New limit of inodes (0: none)."`
+	QuotaInodes *int64    `help:"New limit of inodes (0: none)." placeholder:"N"`
 
 	Normalization *string `help:"nfc: WebDAV and NFS find a name however its accents are encoded, as Macs need. none: names are bytes." placeholder:"none|nfc"`
 	yesFlag

@@ -20,7 +20,7 @@ var aliasUses = map[string]struct {
 	"access-key delete":    {before: "access-key create app", args: "ID", want: "deleted"},
 	"access-policy delete": {before: "access-policy set p policy.json", args: "p", want: "deleted"},
 	"access-policy put":    {args: "q policy.json", want: "exit 0"},
-	"cluster group add":    {want: "cluster"}, // refused here; test/cluster creates its groups by the alias
+	"cluster group add":    {want: "cluster"}, // refused here; test/cluster creates a group by the alias
 	"device":               {args: "create d 1MiB", after: "nbd remove d", want: "made disk"},
 	"devices":              {want: "no mounts"},
 	"group delete":         {before: "group create g", args: "g", want: "deleted"},
