@@ -237,6 +237,24 @@ func mayCreateAgain(q *request, s *bucketSettings) bool {
 	return !addsSettings && q.opts.regionOf(s) == usEast1 && q.opts.regionOf(old) == usEast1 && !strings.HasPrefix(q.r.UserAgent(), "MinIO (")
 }
 
+// createExistingBucket answers a CreateBucket with the settings s for q.bucket, and changes nothing.
+//
+// A user whose own policies reach the bucket is like an IAM user of the owner's account, and gets the answer that AWS
+// and MinIO give to those. rclone creates the bucket before an upload, and gives up on BucketAlreadyExists.
+func createExistingBucket(q *request, s *bucketSettings, withACL bool) error {
+	owner := q.bucketOwner(q.bucket) == q.user.Account()
+	switch {
+	case !owner && q.user.May(&iam.Request{Action: "s3:ListBucket", Resource: q.bucketName, Context: q.conditionKeys()}, nil, false) != nil:
+		return apiErrorf("BucketAlreadyExists", "The requested bucket name is not available.")
+	case !owner || !mayCreateAgain(q, s):
+		return apiErrorf("BucketAlreadyOwnedByYou", "Your previous request to create the named bucket succeeded and you already own it.")
+	case withACL || q.bucket.settings.ACL() != nil:
+		return apiErrorf("BucketAlreadyExists", "You have made this bucket already, with another access control list.")
+	}
+	q.w.Header().Set("Location", "/"+q.bucketName)
+	return q.replyEmpty(http.StatusOK)
+}
+
 func (q *request) createBucket() error {
 	if err := checkBucketName(q.bucketName); err != nil {
 		return err
@@ -265,17 +283,8 @@ func (q *request) createBucket() error {
 	}
 	defer done()
 	if b, err := q.openBucket(q.ctx, q.bucketName); err == nil {
-		if q.bucket = b; q.bucketOwner(b) == q.user.Account() {
-			if !mayCreateAgain(q, &s) {
-				return apiErrorf("BucketAlreadyOwnedByYou", "Your previous request to create the named bucket succeeded and you already own it.")
-			}
-			if grants == nil && b.settings.ACL() == nil {
-				q.w.Header().Set("Location", "/"+q.bucketName)
-				return q.replyEmpty(http.StatusOK)
-			}
-			return apiErrorf("BucketAlreadyExists", "You have made this bucket already, with another access control list.")
-		}
-		return apiErrorf("BucketAlreadyExists", "The requested bucket name is not available.")
+		q.bucket = b
+		return createExistingBucket(q, &s, grants != nil)
 	} else if toAPIError(err).Code != "NoSuchBucket" {
 		return err
 	}

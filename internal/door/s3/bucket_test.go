@@ -65,6 +65,17 @@ func TestBucketAgain(t *testing.T) {
 	refused(t, err, "BucketAlreadyOwnedByYou")
 }
 
+// rclone creates the bucket before an upload, and goes on only if it is told that the bucket is its own.
+func TestBucketAgainByAnotherUser(t *testing.T) {
+	r := newRig(t)
+	_, err := r.PutBucketAcl(t.Context(), &s3.PutBucketAclInput{Bucket: box(), ACL: "public-read"}) // which makes it nobody else's
+	must(t, err)
+	for policy, code := range map[string]string{"readwrite": "BucketAlreadyOwnedByYou", "ownbuckets": "BucketAlreadyExists"} {
+		_, err = r.as(r.user("with-"+policy, policy)).CreateBucket(t.Context(), &s3.CreateBucketInput{Bucket: box()})
+		refused(t, err, code)
+	}
+}
+
 // Programs compare the words of S3 for a bucket that is not there.
 func TestNoBucket(t *testing.T) {
 	r := newRig(t)
