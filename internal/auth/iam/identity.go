@@ -71,10 +71,9 @@ func (who *Identity) May(r *Request, bucket *Document, granted bool) error {
 		}
 	}
 	allowed = allowed || slices.ContainsFunc(who.shares, func(sh *received) bool { return sh.allows(who, r, bucket) })
-	if allowed && who.session != nil && who.session.decide(who, r) != Allowed {
-		allowed = false
-	}
 	switch {
+	case allowed && who.session != nil && who.session.decide(who, r) != Allowed:
+		return fsapi.Errorf(fsapi.Access, "this key has a policy of its own, which does not allow %s on %s", r.Action, named(r.Resource))
 	case allowed:
 		return nil
 	case who.Name == "":

@@ -63,6 +63,9 @@ func TestSessionPolicy(t *testing.T) {
 	r.fails(fsapi.Access, who.May(&iam.Request{Action: "s3:GetObject", Resource: "b/y"}, nil, false))
 	r.fails(fsapi.Access, who.May(&iam.Request{Action: "s3:PutObject", Resource: "b/x/1"}, nil, false))
 	r.fails(fsapi.Access, who.May(&iam.Request{Action: "s3:GetObject", Resource: "b/y"}, nil, true))
+	if err := who.May(&iam.Request{Action: "s3:GetObject", Resource: "b/y"}, nil, false); !strings.Contains(err.Error(), "a policy of its own") {
+		t.Errorf("the refusal does not blame the key's policy: %v", err)
+	}
 }
 
 // What becomes of a user holds for their sessions.
