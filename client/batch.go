@@ -25,7 +25,8 @@ func (b *Batch) add(name string, op api.BatchOp) {
 	b.ops = append(b.ops, op)
 }
 
-// Put creates or replaces a file, and creates missing parent directories. It keeps a copy of data.
+// Put creates or replaces a file, and creates missing parent directories. It keeps a copy of data. Unlike [Volume.Put],
+// it writes an existing file in place, so other hard links change too, and it fails if name is a symbolic link.
 func (b *Batch) Put(name string, data []byte) {
 	b.add(name, api.BatchOp{Op: "put", Data: slices.Clone(data), Parents: true})
 }
@@ -36,7 +37,11 @@ func (b *Batch) Create(name string, data []byte) {
 }
 
 // MkdirAll is like [Volume.MkdirAll].
-func (b *Batch) MkdirAll(name string) { b.add(name, api.BatchOp{Op: "mkdir", Parents: true}) }
+func (b *Batch) MkdirAll(name string) {
+	if name != "/" && name != "." {
+		b.add(name, api.BatchOp{Op: "mkdir", Parents: true})
+	}
+}
 
 // Remove is like [Volume.Remove].
 func (b *Batch) Remove(name string) { b.add(name, api.BatchOp{Op: "remove"}) }

@@ -17,7 +17,7 @@ type Options struct {
 	// server is on this machine.
 	User, Password string
 	// CA holds certificate authorities in PEM, which are trusted besides those of the system. A server with its own
-	// authority keeps the certificate in tls/ca.pem in its data directory.
+	// authority keeps the certificate in tls/ca.pem in its data directory. With CA, the address must begin with https://.
 	CA []byte
 }
 
@@ -43,6 +43,11 @@ func New(address string, o Options) (*Client, error) {
 		return nil, invalid("%v", err)
 	}
 	if len(o.CA) > 0 {
+		for node := range strings.SplitSeq(address, ",") {
+			if base, _ := rest.Base(node); strings.HasPrefix(base, "http://") { // Dial has checked it
+				return nil, invalid("Options.CA is set, but %s is not encrypted: use https://", base)
+			}
+		}
 		if c.TrustPEM(o.CA, "Options.CA"); c.Err() != nil {
 			return nil, invalid("%v", c.Err())
 		}

@@ -1,9 +1,10 @@
 package client_test
 
 import (
-	"encoding/json"
+	"encoding/pem"
 	"errors"
 	"io/fs"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
@@ -13,6 +14,9 @@ import (
 )
 
 func TestNewRefuses(t *testing.T) {
+	web := httptest.NewTLSServer(nil)
+	web.Close()
+	ca := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: web.Certificate().Raw})
 	token, user := client.Options{Token: "t"}, client.Options{User: "u", Password: "p"}
 	for what, err := range map[string]error{
 		"no address":           errOf(client.New("", token)),
@@ -20,6 +24,7 @@ func TestNewRefuses(t *testing.T) {
 		"no credentials":       errOf(client.New("localhost", client.Options{})),
 		"two credentials":      errOf(client.New("localhost", client.Options{Token: "t", User: "u"})),
 		"no PEM":               errOf(client.New("https://localhost", client.Options{Token: "t", CA: []byte("ca.pem")})),
+		"a CA without TLS":     errOf(client.New("localhost", client.Options{Token: "t", CA: ca})),
 		"password in clear":    errOf(client.New("http://nas.invalid", user)),
 		"the same to one node": errOf(client.New("https://a.invalid,http://b.invalid", user)),
 	} {
@@ -30,31 +35,11 @@ func TestNewRefuses(t *testing.T) {
 func TestTokens(t *testing.T) {
 	v := newVolume(t)
 	v.write("in/f", "x")
-	with := func(flags ...string) *client.Volume {
-		var made struct{ Secret string }
-		out := shared.run(t, append([]string{"token", "create", unique("t"), "--json", "--volume", v.name}, flags...)...)
-		must(t, json.Unmarshal([]byte(out), &made))
-		return connect(t, shared.URL("rest"), client.Options{Token: made.Secret}).Volume(v.name)
-	}
-	reader := with("--role", "read")
+	reader := v.tokenClient("--role", "read").Volume(v.name)
 	must(t, errOf(reader.ReadFile(v.ctx, "in/f")))
 	wantError(t, "large upload", errOf(reader.Put(v.ctx, "f", strings.NewReader(noise(8<<20)), nil)), fs.ErrPermission)
 	wrong := connect(t, shared.URL("rest"), client.Options{Token: "wrong"}).Volume(v.name)
 	wantError(t, "wrong token", errOf(wrong.Stat(v.ctx, "/")), fs.ErrPermission)
-
-	confined := with("--role", "write", "--path", "/in")
-	from, err := confined.Position(v.ctx)
-	must(t, err)
-	v.write("secret", "x")
-	must(t, v.Rename(v.ctx, "secret", "in/g"))
-	for e, err := range confined.Events(v.ctx, from) {
-		if must(t, err); e.OldPath != "" || e.Path != "/in/g" {
-			t.Errorf("a token for /in sees %+v", e)
-		}
-		if e.Kind == client.EventCreate {
-			break
-		}
-	}
 }
 
 func TestConnections(t *testing.T) {
@@ -78,6 +63,7 @@ func TestConnections(t *testing.T) {
 		if got, err := c.Volume("").ReadFile(ctx, name); err != nil || string(got) != content {
 			t.Errorf("%s: read %d bytes, %v", how, len(got), err)
 		}
+		must(t, c.Volume("").Remove(ctx, name))
 	}
 	wantError(t, "snapshot by a user", errOf(clients["password"].Volume("").CreateSnapshot(ctx, "s")), fs.ErrPermission)
 	_, err = connect(t, address, client.Options{Token: s.token}).Volume("").Stat(ctx, "/")

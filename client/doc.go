@@ -19,8 +19,11 @@
 //
 // A name is a path from the root of the volume, with slashes between its elements. A leading slash is optional, and
 // the root is "/" or ".". An element may hold any bytes but NUL, even invalid UTF-8. Names with an empty element, "."
-// or ".." are refused with [io/fs.ErrInvalid]. The server follows symbolic links, and an absolute target starts at the
-// root of the volume.
+// or ".." are refused with [io/fs.ErrInvalid].
+//
+// Reads follow symbolic links, and an absolute target starts at the root of the volume. Changes do not: a link among
+// the directories of a name fails with [syscall.ENOTDIR]. The exceptions are [Volume.Copy] and [Volume.RemoveAll],
+// which follow such a link. No change follows a link at the end of a name.
 //
 // # Consistency
 //

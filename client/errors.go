@@ -53,6 +53,7 @@ var classes = map[fsapi.Kind][]error{
 	fsapi.Quota:        {ErrQuota},
 	fsapi.NoSpace:      {ErrNoSpace},
 	fsapi.Precondition: {ErrPrecondition},
+	fsapi.TimedOut:     {ErrUnavailable}, // as when the metadata group of the volume does not answer
 }
 
 // classified is a message and the documented errors that it matches. It hides the real cause, which would mislead: a
@@ -85,7 +86,11 @@ func classify(ctx context.Context, err error) error {
 	case rest.Unavailable(err):
 		return &classified{err.Error(), []error{ErrUnavailable}}
 	}
-	return &classified{err.Error(), classes[fsapi.KindOf(err)]}
+	kind := fsapi.KindOf(err)
+	if e, ok := errors.AsType[rest.CopyError](err); ok {
+		kind = e.Kind
+	}
+	return &classified{err.Error(), classes[kind]}
 }
 
 // pathError adds the operation and the name to an error that is classified already. nil stays nil.

@@ -46,11 +46,12 @@ func (v *Volume) Position(ctx context.Context) (Position, error) {
 }
 
 // Events yields the changes of the volume in order, starting at from, and waits for more. With from 0 it starts when
-// the iteration does. Events and Position need a token or an administrator, and a server of release 0.17 or later.
+// the iteration does. Events and Position need a token or an administrator, and a server of release 0.17 or later: an
+// older one fails with [errors.ErrUnsupported].
 //
 // It connects again after a short interruption. Every change is delivered at least once. The sequence ends only with an
 // error, such as that of ctx or [ErrUnavailable]; to go on, call Events with the Position of the last event. After
-// [ErrEventsLost], list the directories again.
+// [ErrEventsLost], list the directories again. The sequence also ends if the volume is renamed or removed.
 func (v *Volume) Events(ctx context.Context, from Position) iter.Seq2[Event, error] {
 	return func(yield func(Event, error) bool) {
 		for e, err := range v.rest.Events(ctx, v.name, uint64(from)) {

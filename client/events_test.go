@@ -2,7 +2,13 @@ package client_test
 
 import (
 	"context"
+	"errors"
+	"io"
+	"io/fs"
 	"iter"
+	"net/http"
+	"net/http/httptest"
+	"slices"
 	"strings"
 	"testing"
 
@@ -67,4 +73,69 @@ func TestEventsOfTheDefaultVolume(t *testing.T) {
 		}
 		break
 	}
+}
+
+func TestEventsOfLimitedTokens(t *testing.T) {
+	v, other := newVolume(t), newVolume(t)
+	v.write("top/in/f", "x")
+	whole, confined := v.tokenClient("--role", "read"), v.tokenClient("--role", "read", "--path", "/top/in")
+	for _, c := range []*client.Client{whole, confined} {
+		wantError(t, "another volume", errOf(c.Volume(other.name).Position(v.ctx)), fs.ErrPermission)
+		wantError(t, "the default volume", errOf(c.Volume("").Position(v.ctx)), fs.ErrPermission)
+	}
+	from, err := confined.Volume(v.name).Position(v.ctx)
+	must(t, err)
+	v.write("top/secret", "x")
+	v.write("top/in-secret/f", "x")
+	must(t, v.Rename(v.ctx, "top/secret", "top/in/came"))
+	v.write("top/in/left/f", "x")
+	must(t, v.Rename(v.ctx, "top/in/left", "top/secret-dir"))
+	must(t, v.Remove(v.ctx, "top/in/f")) // to the trash
+	must(t, v.Mkdir(v.ctx, "top/in/end"))
+	var seen []string
+	for e, err := range confined.Volume(v.name).Events(v.ctx, from) {
+		if must(t, err); e.OldPath != "" || !strings.HasPrefix(e.Path, "/top/in/") {
+			t.Errorf("a token for /top/in sees %+v", e)
+		}
+		if e.Path == "/top/in/end" {
+			break
+		}
+		if e.Kind == client.EventCreate || e.Kind == client.EventRemove {
+			seen = append(seen, string(e.Kind)+" "+e.Path)
+		}
+	}
+	if want := []string{"create /top/in/came", "create /top/in/left", "remove /top/in/left", "remove /top/in/f"}; !slices.Equal(seen, want) {
+		t.Errorf("the token sees %q, want %q", seen, want)
+	}
+}
+
+func TestEventsEndWithTheVolumesName(t *testing.T) {
+	v, other := newVolume(t), newVolume(t)
+	from, err := v.Position(v.ctx)
+	must(t, err)
+	must(t, v.Mkdir(v.ctx, "d"))
+	renamed := false
+	for _, err = range v.Events(v.ctx, from) {
+		if !renamed {
+			shared.run(t, "volume", "set", v.name, "--rename", unique("v"))
+			other.write("f", "") // the server would otherwise notice at its next heartbeat
+			renamed = true
+		}
+	}
+	wantError(t, "after a rename", err, fs.ErrNotExist)
+}
+
+func TestEventsOfAnOlderServer(t *testing.T) {
+	old := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Content-Type", "application/json")
+		if r.URL.Path != "/v1/events" {
+			io.WriteString(w, `{"name":"default"}`)
+			return
+		}
+		w.WriteHeader(http.StatusBadRequest)
+		io.WriteString(w, `{"code":15,"message":"unknown query parameter \"paths\": there are from, volume"}`)
+	}))
+	defer old.Close()
+	v := connect(t, old.URL, client.Options{Token: "t"}).Volume("")
+	wantError(t, "release 0.16", errOf(v.Position(t.Context())), errors.ErrUnsupported)
 }

@@ -2,20 +2,29 @@ package client_test
 
 import (
 	"context"
+	"crypto/rand"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
 	"net/http"
 	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
+	"os"
+	"regexp"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"testing/iotest"
 	"time"
 
 	"github.com/strakefs/strake/client"
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/test/harness"
 )
 
@@ -58,6 +67,9 @@ func TestConditions(t *testing.T) {
 		must(t, errOf(put(second, client.PutOptions{IfMatch: old.ETag()})))
 		wantError(t, "IfMatch", errOf(put(first, client.PutOptions{IfMatch: old.ETag()})), client.ErrPrecondition)
 		v.wantFile(name, second)
+		name = "new/f"
+		wantError(t, "IfMatch of a missing file", errOf(put(first, client.PutOptions{IfMatch: old.ETag()})), client.ErrPrecondition)
+		wantError(t, "its directory", errOf(v.Stat(v.ctx, "new")), fs.ErrNotExist)
 	}
 }
 
@@ -249,6 +261,9 @@ func TestErrors(t *testing.T) {
 	if e, ok := errors.AsType[*fs.PathError](v.Remove(v.ctx, "/none")); !ok || e.Path != "/none" {
 		t.Errorf("no PathError with the name: %v", e)
 	}
+	if _, err := fs.Stat(v.FS(v.ctx), "none"); !os.IsNotExist(err) {
+		t.Errorf("os.IsNotExist does not know %v", err)
+	}
 	other := connect(t, shared.URL("rest"), client.Options{Token: shared.token}).Volume("none")
 	wantError(t, "volume", errOf(other.Stat(v.ctx, "/")), fs.ErrNotExist)
 	wantError(t, "events of the volume", errOf(other.Position(v.ctx)), fs.ErrNotExist)
@@ -280,4 +295,98 @@ func TestSnapshots(t *testing.T) {
 	wantError(t, "restore", errOf(v.RestoreSnapshot(v.ctx, "s", "/")), fs.ErrNotExist)
 	wantError(t, "read", errOf(fs.ReadFile(v.SnapshotFS(v.ctx, "s"), "d/f")), fs.ErrNotExist)
 	wantError(t, "name", errOf(fs.ReadFile(v.SnapshotFS(v.ctx, "../.."), "d/f")), fs.ErrInvalid)
+}
+
+func TestFailedRestoreNamesItsUndo(t *testing.T) {
+	v := newVolume(t, "--quota-bytes", "1MiB")
+	v.write("a", noise(700<<10))
+	must(t, errOf(v.CreateSnapshot(v.ctx, "s")))
+	v.write("a", "")
+	shared.run(t, "quota", "set", "/", "--bytes", "100KiB", "--volume", v.name)
+	_, err := v.RestoreSnapshot(v.ctx, "s", "/")
+	wantError(t, "restore", err, client.ErrQuota)
+	undo := regexp.MustCompile(`before-restore\S+`).FindString(fmt.Sprint(err))
+	if data, readErr := fs.ReadFile(v.SnapshotFS(v.ctx, undo), "a"); readErr != nil || len(data) != 0 {
+		t.Errorf("the snapshot in %q has %d bytes, %v", err, len(data), readErr)
+	}
+}
+
+// A real server reports progress only after some time.
+func TestCopyFailsAfterProgress(t *testing.T) {
+	for kind, want := range map[fsapi.Kind]error{fsapi.Quota: client.ErrQuota, fsapi.TimedOut: client.ErrUnavailable} {
+		slow := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			json.NewEncoder(w).Encode(api.CopyEvent{Examined: 1})
+			json.NewEncoder(w).Encode(api.CopyFailed(fsapi.Errorf(kind, "the reason")))
+		}))
+		defer slow.Close()
+		wantError(t, "copy", connect(t, slow.URL, client.Options{Token: "t"}).Volume("").Copy(t.Context(), "a", "b"), want)
+	}
+}
+
+func TestFullDrive(t *testing.T) {
+	s := ownServer(t, fmt.Sprintf("[[drive]]\nname = 'small'\npath = %q\nquota = '64MiB'\n", t.TempDir()))
+	v := connect(t, s.URL("rest"), client.Options{Token: s.token}).Volume("")
+	wantError(t, "upload", errOf(v.Put(t.Context(), "f", io.LimitReader(rand.Reader, 1<<30), nil)), client.ErrNoSpace)
+	wantError(t, "the file", errOf(v.Stat(t.Context(), "f")), fs.ErrNotExist)
+}
+
+func TestSymlinks(t *testing.T) {
+	v := newVolume(t)
+	v.write("x/y/f", "")
+	v.write("t", "where the text of the targets leads")
+	want := v.write("x/t", "right")
+	var b client.Batch
+	b.MkdirAll(".")
+	b.Symlink("x/y", "d")
+	b.Symlink("d/../t", "relative")
+	b.Symlink("/d/../t", "absolute")
+	b.Symlink("../t", "x/y/up")
+	must(t, v.Apply(v.ctx, &b))
+	for _, name := range []string{"relative", "absolute", "d/up"} {
+		v.wantFile(name, "right")
+		if info, err := v.Stat(v.ctx, name); err != nil || info.ETag() != want.ETag() {
+			t.Errorf("%s is %v, %v; want %v", name, info, err, want)
+		}
+	}
+	must(t, v.MkdirAll(v.ctx, "."))
+	wantError(t, "a change through a link", v.Remove(v.ctx, "d/f"), syscall.ENOTDIR)
+	must(t, v.Copy(v.ctx, "d/f", "d/g"))
+	must(t, v.RemoveAll(v.ctx, "d/g"))
+	must(t, v.RemoveAll(v.ctx, "d"))
+	v.wantFile("x/y/f", "")
+
+	for name, size := range map[string]int{"relative": 10, "absolute": 1 << 20} {
+		content := noise(size)
+		v.write(name, content)
+		v.wantFile(name, content)
+	}
+	v.wantFile("x/t", "right")
+}
+
+func TestRemoveIsNotRepeated(t *testing.T) {
+	v := newVolume(t)
+	v.write("lock", "mine")
+	address, err := url.Parse(shared.URL("rest"))
+	must(t, err)
+	relay := httputil.NewSingleHostReverseProxy(address)
+	var lost atomic.Bool
+	relay.ModifyResponse = func(resp *http.Response) error {
+		if lost.Swap(true) {
+			return nil
+		}
+		resp.Body.Close()
+		if _, err := v.Put(v.ctx, "lock", strings.NewReader("theirs"), &client.PutOptions{IfAbsent: true}); err != nil {
+			t.Error(err)
+		}
+		panic(http.ErrAbortHandler) // the answer is lost
+	}
+	front := httptest.NewServer(relay)
+	defer front.Close()
+	if err := v.at(front.URL).Remove(v.ctx, "lock"); err != nil {
+		wantError(t, "remove", err, client.ErrUnavailable)
+	}
+	v.wantFile("lock", "theirs")
+	if trash := shared.run(t, "trash", "list", "--volume", v.name); !strings.Contains(trash, "lock") {
+		t.Errorf("the trash lacks the removed file:\n%s", trash)
+	}
 }

@@ -58,6 +58,9 @@ func within[T any](f *volumeFS, op, name string, method func(context.Context, st
 	if e, ok := errors.AsType[*fs.PathError](err); ok {
 		err = e.Err
 	}
+	if errors.Is(err, fs.ErrNotExist) { // much code that takes an fs.FS asks os.IsNotExist, which does not unwrap
+		err = fs.ErrNotExist
+	}
 	return v, pathError(op, name, err)
 }
 

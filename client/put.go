@@ -29,7 +29,7 @@ const smallPut = 256 << 10
 
 // Put creates or replaces a file with what r yields until [io.EOF], and creates missing parent directories. It streams
 // the content, whose size need not be known. The file appears when it is complete and durable; if r fails, the file
-// stays as it was and the error wraps that of r. o may be nil.
+// stays as it was and the error wraps that of r. A symbolic link at name is replaced, not followed. o may be nil.
 //
 // Put does not use r after it returns. The end of ctx does not interrupt a Read of r that blocks.
 func (v *Volume) Put(ctx context.Context, name string, r io.Reader, o *PutOptions) (*FileInfo, error) {

@@ -3,6 +3,7 @@ package client_test
 import (
 	"context"
 	"crypto/rand"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -129,6 +130,14 @@ func newVolume(t *testing.T, flags ...string) *volume {
 // at returns the same volume through another address.
 func (v *volume) at(address string) *client.Volume {
 	return connect(v.t, address, client.Options{Token: shared.token}).Volume(v.name)
+}
+
+// tokenClient returns a client with a new token for the volume. flags are those of "strake token create".
+func (v *volume) tokenClient(flags ...string) *client.Client {
+	var made struct{ Secret string }
+	out := shared.run(v.t, append([]string{"token", "create", unique("t"), "--json", "--volume", v.name}, flags...)...)
+	must(v.t, json.Unmarshal([]byte(out), &made))
+	return connect(v.t, shared.URL("rest"), client.Options{Token: made.Secret})
 }
 
 func (v *volume) write(name, content string) *client.FileInfo {

@@ -45,7 +45,8 @@ func (v *Volume) RemoveSnapshot(ctx context.Context, name string) error {
 // rights of an administrator, and a name in valid UTF-8. It is not atomic.
 //
 // The server first takes a snapshot of the present state, and undo is its name. If files under retention were left
-// unchanged, RestoreSnapshot returns undo and an error that matches [fs.ErrPermission].
+// unchanged, RestoreSnapshot returns undo and an error that matches [fs.ErrPermission]. If the restore fails halfway,
+// undo is "", and the text of the error names that snapshot.
 func (v *Volume) RestoreSnapshot(ctx context.Context, snapshot, name string) (undo string, err error) {
 	var done api.CopyEvent
 	err = request(ctx, "restore", name, func(path string) (err error) {

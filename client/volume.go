@@ -116,17 +116,24 @@ func (v *Volume) Mkdir(ctx context.Context, name string) error {
 // MkdirAll is like Mkdir, but also creates missing parents, and succeeds if the directory exists.
 func (v *Volume) MkdirAll(ctx context.Context, name string) error {
 	return request(ctx, "mkdir", name, func(path string) error {
+		if path == "/" { // which the server refuses to make
+			_, err := v.rest.Meta(ctx, v.name, path)
+			return err
+		}
 		return v.rest.Batch(ctx, v.name, api.BatchOp{Op: "mkdir", Path: path, Parents: true})
 	})
 }
 
 // Remove removes a file, a symbolic link or an empty directory. It goes to the trash, unless its storage policy has none.
 func (v *Volume) Remove(ctx context.Context, name string) error {
-	return request(ctx, "remove", name, func(path string) error { return v.rest.Remove(ctx, v.name, path, false) })
+	return request(ctx, "remove", name, func(path string) error {
+		return v.rest.Batch(ctx, v.name, api.BatchOp{Op: "remove", Path: path}) // which, unlike DELETE, is never done twice
+	})
 }
 
-// RemoveAll is like Remove, but also removes everything in a directory. It is not atomic, and it refuses the root.
-// Unlike [os.RemoveAll], it fails with [io/fs.ErrNotExist] if there is nothing to remove.
+// RemoveAll is like Remove, but also removes everything in a directory. It is not atomic: it may also remove what
+// others put at the name before it returns. It refuses the root. Unlike [os.RemoveAll], it fails with
+// [io/fs.ErrNotExist] if there is nothing to remove.
 func (v *Volume) RemoveAll(ctx context.Context, name string) error {
 	return request(ctx, "remove", name, func(path string) error { return v.rest.Remove(ctx, v.name, path, true) })
 }

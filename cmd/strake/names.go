@@ -112,7 +112,7 @@ func copyWithin(ctx context.Context, r remote, from, to string) error {
 func clone(ctx context.Context, r remote, from, to string) error {
 	_, err := r.c.Clone(ctx, api.Clone{Volume: r.volume, From: from, To: to}, nil)
 	if reason, ok := errors.AsType[client.CopyError](err); ok {
-		return fsapi.Errorf(fsapi.Other, "copy %s: %s", from, string(reason))
+		return fsapi.Errorf(fsapi.Other, "copy %s: %s", from, reason.Reason)
 	}
 	return err
 }

@@ -9,6 +9,7 @@ import (
 	"iter"
 	"net/http"
 	"strconv"
+	"strings"
 
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -19,10 +20,6 @@ var ErrEventsLost = errors.New("the server no longer has these events")
 
 // NextEvent returns the position in the feed at which the changes from now on begin.
 func (c *Client) NextEvent(ctx context.Context, volume string) (uint64, error) {
-	volume, err := c.feedVolume(ctx, volume)
-	if err != nil {
-		return 0, err
-	}
 	resp, first, err := c.openFeed(ctx, volume, 0)
 	if err != nil {
 		return 0, err
@@ -42,10 +39,6 @@ func (c *Client) Events(ctx context.Context, volume string, from uint64) iter.Se
 
 // followFeed returns nil only if fn has returned false.
 func (c *Client) followFeed(ctx context.Context, volume string, from uint64, fn func(*api.Event) bool) error {
-	volume, err := c.feedVolume(ctx, volume)
-	if err != nil {
-		return err
-	}
 	for a := firstAttempt(); ; {
 		resp, first, err := c.openFeed(ctx, volume, from)
 		if err == nil {
@@ -66,21 +59,29 @@ func (c *Client) followFeed(ctx context.Context, volume string, from uint64, fn 
 func (c *Client) feedVolume(ctx context.Context, volume string) (string, error) {
 	v, err := Call[api.Volume](ctx, c, http.MethodGet, "/v1/admin/volumes/show", api.Named{Name: volume})
 	if errors.Is(err, fsapi.Access) { // a token for one directory, whose feed the server filters
-		return volume, nil
+		_, err = c.Meta(ctx, volume, "/") // the token may be for another volume
+		return volume, err
 	}
 	return v.Name, err
 }
 
 // openFeed starts the feed, and returns the position at which it begins.
 func (c *Client) openFeed(ctx context.Context, volume string, from uint64) (*http.Response, uint64, error) {
+	volume, err := c.feedVolume(ctx, volume)
+	if err != nil {
+		return nil, 0, err
+	}
 	q := volumeQuery(volume)
 	if q.Set("paths", "true"); from != 0 {
 		q.Set("from", strconv.FormatUint(from, 10))
 	}
 	resp, err := c.Do(ctx, http.MethodGet, "/v1/events", q, nil, nil)
-	if errors.Is(err, fsapi.NotExist) {
+	switch {
+	case errors.Is(err, fsapi.NotExist):
 		return nil, 0, ErrEventsLost
-	} else if err != nil {
+	case errors.Is(err, fsapi.Invalid) && strings.Contains(err.Error(), `unknown query parameter "paths"`): // all that those releases say
+		return nil, 0, fsapi.Errorf(fsapi.NotSupported, "the server at %s sends no paths with its events: upgrade it to release 0.17.0 or later", c.where)
+	case err != nil:
 		return nil, 0, err
 	}
 	first, err := strconv.ParseUint(resp.Header.Get(api.FirstEventHeader), 10, 64)

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -29,22 +30,33 @@ func volumeQuery(volume string) url.Values {
 
 // Stat is Meta, but follows a symlink at the end of the path. It returns fsapi.Loop if there are too many.
 func (c *Client) Stat(ctx context.Context, volume, p string) (api.Meta, error) {
-	for range maxSymlinks {
-		m, err := c.Meta(ctx, volume, p)
-		if err != nil || m.Type != "symlink" {
-			return m, err
-		}
-		target := api.TextOrRaw(m.Target, m.RawTarget)
-		if resolved := api.TextOrRaw(m.Path, m.RawPath); resolved != "" && strings.Contains(target, "..") {
-			p = resolved // ".." is the parent of the real directory, which p may reach through a symlink
-		}
-		if path.IsAbs(target) {
-			p = target
-		} else {
-			p = path.Join(path.Dir(path.Join("/", p)), target)
-		}
+	return c.follow(ctx, volume, path.Join("/", p), new(maxSymlinks))
+}
+
+// follow is Stat of a clean absolute path. left counts down the symlinks that it may still follow.
+func (c *Client) follow(ctx context.Context, volume, p string, left *int) (api.Meta, error) {
+	m, err := c.Meta(ctx, volume, p)
+	if err != nil || m.Type != "symlink" {
+		return m, err
 	}
-	return api.Meta{}, fsapi.Errorf(fsapi.Loop, "%s leads through too many symlinks", p)
+	if *left--; *left < 0 {
+		return api.Meta{}, fsapi.Errorf(fsapi.Loop, "%s leads through too many symlinks", p)
+	}
+	target := api.TextOrRaw(m.Target, m.RawTarget)
+	if p = path.Dir(p); path.IsAbs(target) {
+		p = "/"
+	}
+	for element := range strings.SplitSeq(target, "/") {
+		if element == ".." { // the parent of the real directory, which p may reach through symlinks
+			dir, err := c.follow(ctx, volume, p, left)
+			if err != nil {
+				return api.Meta{}, err
+			}
+			p = cmp.Or(api.TextOrRaw(dir.Path, dir.RawPath), p)
+		}
+		p = path.Join(p, element)
+	}
+	return c.follow(ctx, volume, p, left)
 }
 
 // Page selects a page of a directory.
@@ -194,6 +206,7 @@ func (c *Client) Put(ctx context.Context, volume, path string, body io.Reader, u
 }
 
 // Remove removes a file or an empty directory or, if recursive is set, any tree. It goes to the trash if its policy has one.
+// A patient client repeats it, and may then remove what another client has put there meanwhile. Batch does not.
 func (c *Client) Remove(ctx context.Context, volume, path string, recursive bool) error {
 	q := volumeQuery(volume)
 	if recursive {

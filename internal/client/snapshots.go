@@ -6,6 +6,7 @@ import (
 	"net/http"
 
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
 // CreateSnapshot takes a snapshot. It returns fsapi.Exist if the name is taken.
@@ -27,11 +28,14 @@ func (c *Client) RemoveSnapshot(ctx context.Context, volume, name string) error 
 // ErrCutShort is the error of a stream that ends before its last value.
 var ErrCutShort = errors.New("the server's answer was cut short")
 
-// CopyError is the reason why a restore or clone failed after it had reported progress. The server sends no kind for it.
-type CopyError string
+// CopyError is the reason why a restore or clone failed after it had reported progress.
+type CopyError struct {
+	Reason string
+	Kind   fsapi.Kind // fsapi.Other from a server before 0.17.0
+}
 
 // Error implements error.
-func (e CopyError) Error() string { return string(e) }
+func (e CopyError) Error() string { return e.Reason }
 
 // RestoreSnapshot restores a volume or a path. progress, unless nil, gets every event but a failure. The last of them
 // is returned, also with an error: it may name the snapshot that undoes the restore.
@@ -56,7 +60,7 @@ func (c *Client) Clone(ctx context.Context, req api.Clone, progress func(api.Cop
 func (c *Client) followCopy(ctx context.Context, route string, req any, progress func(api.CopyEvent) error) (last api.CopyEvent, err error) {
 	err = Follow(ctx, c, http.MethodPost, route, req, func(e api.CopyEvent) error {
 		if e.Error != "" {
-			return CopyError(e.Error)
+			return CopyError{e.Error, fsapi.Kind(e.Code)}
 		}
 		if last = e; progress == nil {
 			return nil

@@ -75,7 +75,10 @@ func (d restDoor) truncate(p string, size int) error {
 	return d.w.batch(api.BatchOp{Op: "setattr", Path: p, Size: new(int64(size))})
 }
 
-func (d restDoor) remove(p string) error { return d.volume().Remove(context.Background(), p) }
+func (d restDoor) remove(p string) error {
+	_, err := d.do(http.MethodDelete, p, nil, nil) // the public package sends a batch, as rename does
+	return err
+}
 
 func (d restDoor) rename(from, to string) error {
 	return d.volume().Rename(context.Background(), from, to)

@@ -7,6 +7,8 @@ package api
 import (
 	"encoding/json"
 	"time"
+
+	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
 // Empty is a request or response without fields.
@@ -831,6 +833,12 @@ type CopyEvent struct {
 	Denied       []string `json:"denied,omitempty"`      // left unchanged for lack of a right
 	End          bool     `json:"end,omitempty"`
 	Error        string   `json:"error,omitempty"`
+	Code         int      `json:"code,omitempty"` // of Error, as in the type Error
+}
+
+// CopyFailed returns the last line of a restore or clone that fails after it has reported progress.
+func CopyFailed(err error) CopyEvent {
+	return CopyEvent{End: true, Error: err.Error(), Code: int(fsapi.KindOf(err))}
 }
 
 // Schedule is the number of automatic snapshots to keep for each period. Zero takes none.

@@ -4,12 +4,13 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
-	"path"
 	"strconv"
 	"time"
 
+	"github.com/strakefs/strake/internal/auth/access"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
@@ -45,7 +46,9 @@ func (d *Door) serveEvents(w http.ResponseWriter, r *http.Request, q eventsQuery
 	}
 	items := make(chan item)
 	done := make(chan error, 1)
-	ctx := r.Context()
+	ctx, cancel := context.WithCancel(r.Context())
+	defer cancel()
+	existed := q.Volume != "" && !d.lacksVolume(ctx, q.Volume)
 	go func() {
 		done <- d.o.Feed.Follow(ctx, from, func(seq uint64, changes []fsapi.Change) error {
 			select {
@@ -61,6 +64,10 @@ func (d *Door) serveEvents(w http.ResponseWriter, r *http.Request, q eventsQuery
 	opened := time.NewTimer(10 * time.Millisecond) // send the headers soon, but let Follow fail first
 	defer opened.Stop()
 	for {
+		if existed && d.lacksVolume(ctx, q.Volume) { // it was renamed or removed, and the feed would stay silent
+			cancel()
+			return awaitFollower(ctx.Done(), done)
+		}
 		select {
 		case it := <-items:
 			for i := range it.changes {
@@ -87,6 +94,12 @@ func (d *Door) serveEvents(w http.ResponseWriter, r *http.Request, q eventsQuery
 			return err
 		}
 	}
+}
+
+// lacksVolume reports whether the caller has no volume of a name.
+func (d *Door) lacksVolume(ctx context.Context, name string) bool {
+	_, err := d.openView(ctx, name)
+	return errors.Is(err, fsapi.NotExist) || errors.Is(err, fsapi.Access)
 }
 
 // eventFilter returns a function that drops or redacts the changes that the caller may not see. only selects a volume;
@@ -138,18 +151,14 @@ func (d *Door) eventOf(seq uint64, c *fsapi.Change) api.Event {
 	}
 }
 
-// addPaths sets the paths of an event that can still be resolved.
+// addPaths sets the paths of an event that can still be resolved, and that the caller may see.
 func (d *Door) addPaths(ctx context.Context, e *api.Event, c *fsapi.Change) {
 	view, err := d.openView(ctx, e.Volume)
 	if err != nil || e.Volume == "" { // a deleted volume has no name, and is not the default one
 		return
 	}
 	resolve := func(ino fsapi.Ino, name string) (string, []byte) {
-		p, err := vfs.PathOf(ctx, view, ino)
-		if err != nil {
-			return "", nil
-		}
-		p = path.Join(p, name)
+		p := access.ShownPath(ctx, view, ino, name, c.Type)
 		return p, api.RawIfNotUTF8(p)
 	}
 	e.Path, e.RawPath = resolve(cmp.Or(c.Dir, c.Ino), c.Name)

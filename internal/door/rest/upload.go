@@ -147,6 +147,9 @@ func (u *upload) makeParents() error {
 	i := strings.LastIndexByte(strings.TrimRight(u.path, "/"), '/')
 	if i > 0 {
 		if _, err := vfs.Walk(u.ctx, u.fs, cred, u.path[:i], true); errors.Is(err, fsapi.NotExist) {
+			if err := u.cond.check(u.path, nil); err != nil { // a request that fails with 412 changes nothing
+				return err
+			}
 			if _, err := u.fs.Batch(u.ctx, cred, []vfs.Op{{Kind: vfs.OpMkdir, Path: u.path[:i], Parents: true}}); err != nil {
 				return err
 			}
@@ -163,8 +166,9 @@ func (u *upload) isExclusiveCreate() bool {
 }
 
 func (u *upload) store() (fsapi.Attr, error) {
-	// storeSmall overwrites the existing inode, which would change its other hard links too.
-	if n := u.r.ContentLength; n >= 0 && n <= smallPutBytes && u.part == nil && u.old.Nlink <= 1 && u.old.Size <= httpdoor.MaxOverwriteBytes {
+	// storeSmall overwrites the existing inode, which would change its other hard links too, and fails for a symlink.
+	inPlace := u.old.Nlink <= 1 && u.old.Type != fsapi.TypeSymlink && u.old.Size <= httpdoor.MaxOverwriteBytes
+	if n := u.r.ContentLength; n >= 0 && n <= smallPutBytes && u.part == nil && inPlace {
 		// Whether a file keeps its inode must not depend on the load.
 		if release, ok := httpdoor.Reserve(u.r.Context(), n); ok || u.old.Ino != 0 {
 			defer release()

@@ -29,7 +29,7 @@ func (d *Door) versionEndpoints() []Endpoint {
 			httpSpec{headers: readHeaders, response: "*/*", statuses: []int{http.StatusOK, http.StatusPartialContent, http.StatusNotModified}}, d.getVersion).VolumeScoped().AllowConfined(),
 		JSON("POST", "/v1/versions/restore", RoleWrite, "Restore an earlier version as a copy beside the file, with its date in the name.", d.restoreVersion).VolumeScoped().AllowConfined(),
 		Stream("POST", "/v1/versions/restore-folder", RoleWrite, "Restore a folder in place, as far as the caller's rights go. A snapshot for the undo is taken first.",
-			func(err error) api.CopyEvent { return api.CopyEvent{End: true, Error: err.Error()} }, d.restoreFolder).VolumeScoped().AllowConfined(),
+			api.CopyFailed, d.restoreFolder).VolumeScoped().AllowConfined(),
 	}
 }
 

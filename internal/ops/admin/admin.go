@@ -195,10 +195,10 @@ func (a *API) Endpoints(d Doors) []rest.Endpoint {
 		rest.JSON("POST", "/v1/admin/snapshots", admin, "Take a snapshot.", a.snapshots.createSnapshot).VolumeScoped(),
 		rest.JSON("POST", "/v1/admin/snapshots/delete", admin, "Delete a snapshot.", a.snapshots.deleteSnapshot).VolumeScoped(),
 		rest.Stream("GET", "/v1/admin/snapshots/diff", read, "What differs between two snapshots, or one and the present.", diffFailed, a.snapshots.diffSnapshots).VolumeScoped(),
-		rest.Stream("POST", "/v1/admin/snapshots/restore", admin, "Restore a volume or a path from a snapshot, in place or as a copy.", copyFailed, a.snapshots.restoreSnapshot).VolumeScoped(),
+		rest.Stream("POST", "/v1/admin/snapshots/restore", admin, "Restore a volume or a path from a snapshot, in place or as a copy.", api.CopyFailed, a.snapshots.restoreSnapshot).VolumeScoped(),
 		rest.JSON("GET", "/v1/admin/snapshots/schedules", read, "List the schedules by which snapshots are taken.", a.snapshots.listSchedules),
 		rest.JSON("POST", "/v1/admin/snapshots/schedules", admin, "Change a volume's schedule: what is not given stays. Zeros for all end it.", a.snapshots.setSchedule).VolumeScoped(),
-		rest.Stream("POST", "/v1/admin/clone", admin, "Copy a file or directory by sharing its content.", copyFailed, a.snapshots.clone).VolumeScoped(),
+		rest.Stream("POST", "/v1/admin/clone", admin, "Copy a file or directory by sharing its content.", api.CopyFailed, a.snapshots.clone).VolumeScoped(),
 		rest.JSON("GET", "/v1/admin/retention", read, "A file's retention and legal hold.", a.snapshots.showRetention).VolumeScoped(),
 		rest.JSON("POST", "/v1/admin/retention", admin, "Put a file under retention, or change it.", a.snapshots.setRetention).VolumeScoped(),
 

@@ -92,8 +92,6 @@ func (h *snapshotAdmin) diffSnapshots(ctx context.Context, req api.SnapshotDiff,
 	return emit(api.Difference{End: true})
 }
 
-func copyFailed(err error) api.CopyEvent { return api.CopyEvent{End: true, Error: err.Error()} }
-
 func copyEvent(p *local.CopyProgress) api.CopyEvent {
 	return api.CopyEvent{Examined: p.Visited, Changed: p.Changed, Removed: p.Removed, Skipped: p.RetainedPaths}
 }
@@ -123,6 +121,9 @@ func (h *snapshotAdmin) restoreSnapshot(ctx context.Context, req api.SnapshotRes
 	defer cancel()
 	done, err := v.Local.RestoreSnapshot(ctx, volumes.Admin, local.RestoreRequest{Snapshot: req.Name, Path: req.Path, To: req.To, RemoveMissing: req.RemoveMissing}, progress)
 	v.Served.Publish(ctx, volumes.Admin.Door.Name)
+	if err != nil && done.SafetySnapshot != "" {
+		return fsapi.Errorf(fsapi.KindOf(err), "%w; the restore may be incomplete, and snapshot %s has the state before it", err, done.SafetySnapshot)
+	}
 	if err != nil {
 		return err
 	}

@@ -95,7 +95,7 @@ func (s server) copy(ctx context.Context, volume, snapshot, from, to string) err
 		req := api.Clone{Volume: volume, From: "/.strake/snapshots/" + snapshot + from, To: to}
 		_, err = s.c.Clone(ctx, req, nil)
 		if reason, ok := errors.AsType[client.CopyError](err); ok {
-			err = fsapi.Errorf(fsapi.Other, "copy %s of volume %s: %s", from, volume, string(reason))
+			err = fsapi.Errorf(fsapi.Other, "copy %s of volume %s: %s", from, volume, reason.Reason)
 		} else if errors.Is(err, client.ErrCutShort) {
 			err = fsapi.Errorf(fsapi.IO, "the server became unreachable while it copied %s of volume %s", from, volume)
 		}
