@@ -54,6 +54,23 @@ func TestReadsFormat1(t *testing.T) {
 	}
 }
 
+// The page of a cluster must not send its reader into a recovery when one node has died, or name one node for a path
+// that all have.
+func TestPageOfACluster(t *testing.T) {
+	for cluster, wants := range map[bool][]string{
+		true:  {"While a voter is left, run 'strake cluster check'", "- on one or more nodes: /mnt/Fotos", "- cloud: s3://"},
+		false: {"IF THE SERVER IS GONE\na) ", "- disk1: /mnt/Fotos"},
+	} {
+		k := sample()
+		k.Cluster = cluster
+		for _, want := range wants {
+			if text := page(t, k); !strings.Contains(text, want) {
+				t.Errorf("the page lacks %q:\n%s", want, text)
+			}
+		}
+	}
+}
+
 func TestReadsWhatPeopleMakeOfIt(t *testing.T) {
 	text := page(t, sample())
 	code := text[strings.Index(text, "\n01:")+1:]

@@ -43,7 +43,13 @@ func (k *Kit) Page(a About) (string, error) {
 		para("", text)
 	}
 
-	head("IF THE SERVER IS GONE")
+	if k.Cluster {
+		head("IF ALL VOTERS OF THE CLUSTER ARE GONE")
+		para("", "While a voter is left, run 'strake cluster check' there instead, unless the password is lost. "+
+			"The kit stays valid when nodes are added or replaced.")
+	} else {
+		head("IF THE SERVER IS GONE")
+	}
 	para("a) ", "Install Strake on another machine. Plug in and mount the disks and NAS folders that are left. The old server must be off.")
 	para("b) ", "Copy this file there as kit.txt. From paper, type only the numbered lines below into it. Strake names a line that has a typing error.")
 	para("c) ", "Run: strake recover kit.txt")
@@ -54,7 +60,12 @@ func (k *Kit) Page(a About) (string, error) {
 		para("- ", "the metadata: "+k.Engine.describe())
 	}
 	for i := range k.Drives {
-		para("- ", k.Drives[i].Name+": "+k.Drives[i].describe())
+		p := &k.Drives[i]
+		name := p.Name
+		if k.Cluster && strings.HasPrefix(p.Where, "/") { // a path is listed once, for all nodes that use it
+			name = "on one or more nodes"
+		}
+		para("- ", name+": "+p.describe())
 	}
 
 	lines := codeLines(payload)
