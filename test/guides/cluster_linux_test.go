@@ -110,7 +110,14 @@ func TestCluster(t *testing.T) {
 	nas3.run(powerCut)
 	s.prepare(spare)
 	invite := secret(t, nas1.run(p.sh(dead)))
-	spare.run(strings.ReplaceAll(p.sh(dead), inviteInPage, invite))
+	replace := strings.ReplaceAll(p.sh(dead), inviteInPage, invite)
+	// The server is started too early, and the refusal names all that is in the way.
+	join, _, _ := strings.Cut(replace, "\n")
+	spare.run("systemctl start strake; ! "+join, "join again: /var/lib/strake, /mnt/disk1/strake.")
+	spare.run("systemctl stop strake; mv /var/lib/strake /var/lib/strake.old; mv /mnt/disk1/strake /mnt/disk1/strake.old")
+	if out := spare.run(replace); strings.Contains(out, "context canceled") {
+		t.Errorf("while the new node restarts as a voter, the check says:\n%s", out)
+	}
 	spare.run(mountOnNode)
 
 	// The last of the original machines dies. The laptop was given no other addresses.

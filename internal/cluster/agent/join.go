@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"net"
 	"os"
+	"strings"
 	"time"
 
 	"github.com/strakefs/strake/internal/cluster/forward"
@@ -51,7 +52,7 @@ func Join(ctx context.Context, cfg config.Config, invite string) (out Joined, er
 	case made && isFile(n.FS, n.Dir.Voter()):
 		return out, fsapi.Errorf(fsapi.Exist, "%s holds the metadata of a voter. If this machine was removed from its cluster, or is to replace itself ('strake cluster invite --replace NAME'), give another directory with --data; its drives can stay where they are", n.Dir.Path)
 	case made:
-		return out, fsapi.Errorf(fsapi.Exist, "%s holds a store of its own, which a node cannot have: give another directory with --data, and drives that are not that store's", n.Dir.Path)
+		return out, errOwnStore(n.Dir.Path, cfg.Drives)
 	}
 	if m, err := member.OpenMembership(n.FS, n.Dir.Cluster(), n.Clock); err == nil && !m.MatchesInvite(i) {
 		return out, fsapi.Errorf(fsapi.Exist, "this machine is node %s of another cluster: run 'strake cluster leave' first, or give another directory with --data", m.Name())
@@ -83,6 +84,19 @@ func Join(ctx context.Context, cfg config.Config, invite string) (out Joined, er
 		return out, err
 	}
 	return Joined{Node: m.Name(), Number: uint32(m.NodeID), ID: m.Cluster.String(), Data: n.Dir.Path, Role: m.Role().Name(), Notes: fetchSettings(ctx, &n, m)}, nil
+}
+
+// errOwnStore names every directory to set aside: the cluster refuses a drive that is overlooked.
+func errOwnStore(data string, drives []config.Drive) error {
+	dirs := []string{data}
+	for i := range drives {
+		dirs = append(dirs, drives[i].Path)
+	}
+	if len(drives) == 0 {
+		dirs = append(dirs, "the directories of its drives")
+	}
+	return fsapi.Errorf(fsapi.Exist, "%s holds a store of its own, which a node cannot have. If its server was started by mistake, stop it, rename each of these, and join again: %s. "+
+		"To go on using that store, give another directory with --data, and other drives", data, strings.Join(dirs, ", "))
 }
 
 // Unused reports whether the data directory holds neither a store nor a node of a cluster.

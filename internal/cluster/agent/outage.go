@@ -57,8 +57,11 @@ func askOrSurvey(ctx context.Context, l *Agent, q peer.HealthRequest, timeout, p
 	for asking || !surveyed {
 		select {
 		case <-ctx.Done():
-			return peer.Health{}, nil, fsapi.Wrap(fsapi.Interrupted, ctx.Err(), "ask the leader")
+			return peer.Health{}, nil, errStopping
 		case r := <-replies:
+			if r.err != nil && ctx.Err() != nil {
+				return peer.Health{}, nil, errStopping
+			}
 			if !leaderAway(r.err) {
 				return r.health, nil, r.err
 			}
@@ -75,6 +78,9 @@ func askOrSurvey(ctx context.Context, l *Agent, q peer.HealthRequest, timeout, p
 	}
 	return peer.Health{}, o, nil
 }
+
+// errStopping answers a cancelled request. If its client is still there to read that, the server has cancelled it.
+var errStopping = fsapi.Errorf(fsapi.Interrupted, "this node's server is stopping, or restarting in a new role: try again in some seconds")
 
 // leaderAway reports whether a request has failed because no leader serves now.
 func leaderAway(err error) bool {
