@@ -83,7 +83,7 @@ func (v *Volume) stream(ctx context.Context, path string, r io.Reader, u rest.Up
 	}()
 	// The transport waits for its read of the body before it gives up a request.
 	defer context.AfterFunc(ctx, func() { _ = body.CloseWithError(errUploadEnded) })()
-	defer w.CloseWithError(errUploadEnded) //nolint:errcheck // in case r panics; it cannot fail
+	defer w.CloseWithError(errUploadEnded) // in case r panics; it cannot fail
 
 	_, copyErr := io.Copy(w, struct{ io.Reader }{r}) // not by WriteTo, which might hide the error of the pipe
 	if copyErr == nil {

@@ -51,6 +51,10 @@ func (c *recoverCmd) Run(g *globals) error {
 		})
 	}
 	ready, ferr := k.Finish(g.ctx)
+	if ready && !done {
+		const theft = "the old machine's tokens and keys still work: if it was stolen, see docs/guides/recovery.md#6-after-a-theft"
+		v.tell(recoverEvent{Note: theft}, theft)
+	}
 	if ready {
 		c.tellStart(&cfg, k.Mount(), v)
 	}

@@ -101,7 +101,7 @@ func (c *comparison) compareListBuckets(r *request) {
 		advice[1] += " for every prefix, which also shows the keys"
 	}
 	if advice = slices.DeleteFunc(advice, func(a string) bool { return a == "" }); before && len(advice) > 0 {
-		c.found("ListBuckets now leaves out buckets that MinIO showed, in %s: to show them, "+strings.Join(advice, ", and "), r.bucket)
+		c.found("ListBuckets now leaves out buckets that MinIO showed, or is refused, in %s: to show them, "+strings.Join(advice, ", and "), r.bucket)
 	}
 }
 

@@ -41,9 +41,9 @@ func TestSaturationAdvice(t *testing.T) {
 	alone := shared
 	alone.BusiestPercent = 100
 	for want, loads := range map[string]map[uint32]api.GroupLoad{
-		"'strake volume move photos --group 0'":              {0: {CPUPercent: 10}, 1: shared},
+		"'strake volume move photos --group 0'":                 {0: {CPUPercent: 10}, 1: shared},
 		"'strake cluster group create', and move volume photos": {0: {CPUPercent: 60}, 1: shared},
-		"for volume photos, and a volume has one leader":     {0: {}, 1: alone},
+		"for volume photos, and a volume has one leader":        {0: {}, 1: alone},
 	} {
 		list := saturation(loads, func(_ uint32, there string) string { return strings.TrimSuffix(there, ".2") })
 		if len(list) != 1 || !strings.Contains(list[0].Todo, want) {

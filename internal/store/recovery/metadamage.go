@@ -16,7 +16,8 @@ import (
 
 // RebuildAdvice tells an administrator how to replace damaged metadata from the drives.
 func RebuildAdvice(dir datadir.Layout) string {
-	return "run " + shell.Inline("mv %s %s.damaged", dir.Meta(), dir.Meta()) + " and " + shell.Inline("strake fsck --rebuild --data %s", dir.Path) + ", which restores the newest copy on the drives"
+	return "run " + shell.Inline("mv %s %s.damaged", dir.Meta(), dir.Meta()) + " and " + shell.Inline("strake fsck --rebuild --data %s", dir.Path) +
+		", which restores the newest copy on the drives; add the server's --config, if it has one"
 }
 
 // RepairAtStart is for a server whose start failed with fsapi.Corrupt. If the cause is damaged
