@@ -102,8 +102,8 @@ func label(row string) string {
 	return cmp.Or(map[string]string{
 		"list 100 keys after a random one": "list from a random key",
 		"seq-write":                        "write a large file",
-		"seq-read-cold":                    "read it, cold",
-		"seq-read-warm":                    "read it again",
+		"seq-read-cold":                    "read a large file, cold",
+		"seq-read-warm":                    "read a large file again",
 		"create":                           "create small files",
 		"unlink":                           "delete files",
 		"fsync-latency":                    "write and fsync",
@@ -120,16 +120,14 @@ const (
 	rowHeight  = 18
 	top        = 34  // above the first bar
 	parity     = 270 // from the left of a panel to the ratio 1
-	longest    = 90  // of a bar
+	doubling   = 30  // the length of a bar for twice or half the speed
+	longest    = 3 * doubling
 )
 
 func draw(panels []panel) string {
-	rows, widest := 0, 1.0
+	var rows int
 	for _, p := range panels {
 		rows = max(rows, len(p.bars))
-		for _, b := range p.bars {
-			widest = max(widest, math.Abs(math.Log2(b.ratio)))
-		}
 	}
 	var svg strings.Builder
 	put := func(format string, args ...any) { fmt.Fprintf(&svg, format+"\n", args...) }
@@ -141,18 +139,18 @@ func draw(panels []panel) string {
 		axis := i*panelWidth + parity
 		put(`<text x="%d" y="20" font-weight="bold">%s</text>`, left, html.EscapeString(p.title))
 		for row, b := range p.bars {
-			y, length := top+row*rowHeight, int(math.Round(math.Abs(math.Log2(b.ratio))/widest*longest))
+			y, length := top+row*rowHeight, min(int(math.Round(math.Abs(math.Log2(b.ratio))*doubling)), longest)
 			x, figureX, colour := axis, axis+length+5, "#0b7285"
 			if b.ratio < 1 {
 				x, figureX, colour = axis-length, axis+5, "#d9480f"
 			}
 			put(`<text x="%d" y="%d">%s</text>`, left, y+11, html.EscapeString(b.label))
 			put(`<rect x="%d" y="%d" width="%d" height="13" fill="%s"/>`, x, y, length, colour)
-			put(`<text x="%d" y="%d" fill="%s">%.2f ×</text>`, figureX, y+11, colour, b.ratio)
+			put(`<text x="%d" y="%d" fill="%s">%.2g ×</text>`, figureX, y+11, colour, b.ratio)
 		}
 		put(`<path d="M%d %dv%d" stroke="#57606a"/>`, axis, top-3, len(p.bars)*rowHeight+1)
 	}
-	put(`<text x="12" y="%d" fill="#57606a">Right of the line Strake is ahead, left of it behind. Logarithmic scale.</text>`, height-10)
+	put(`<text x="12" y="%d" fill="#57606a">Right of the line Strake is ahead, left of it behind. The scale is logarithmic, and bars end at 8 ×.</text>`, height-10)
 	put(`</svg>`)
 	return svg.String()
 }

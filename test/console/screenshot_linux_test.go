@@ -45,7 +45,7 @@ func TestScreenshot(t *testing.T) {
 		r.must(os.RemoveAll(name))
 	}
 	r.do(chromedp.EmulateViewport(1280, 590), chromedp.Reload())
-	r.until(`document.querySelector('main').innerText.includes('strake drive replace')`)
+	r.until(`(text => text.includes('strake drive replace') && text.includes('one more drive'))(document.querySelector('main').innerText)`)
 	picture, err := chromedp.Run(r.ctx, chromedp.CaptureScreenshot())
 	r.must(err)
 	r.must(os.WriteFile(*screenshot, picture, 0o644))
