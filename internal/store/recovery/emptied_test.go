@@ -73,7 +73,7 @@ func TestSourcesOfAMergedUploadGoAway(t *testing.T) {
 		if s, err := n.Meta.Segment(ctx, live.Loc.Segment); err != nil || !s.Condemned.IsZero() {
 			t.Errorf("the live segment: %+v, %v", s, err)
 		}
-		if len(said) != 1 || !strings.Contains(said[0], "were found on the other drives") {
+		if len(said) != 1 || !strings.Contains(said[0], "were found in the newer data of the other drives") {
 			t.Errorf("the user is told %q", said)
 		}
 	})
