@@ -129,7 +129,7 @@ type Content struct {
 
 // Open downloads the current version of a file.
 func (c *Client) Open(ctx context.Context, volume, path string) (*Content, error) {
-	header := http.Header{"Accept-Encoding": {"identity"}} // compression by a proxy would hide the length
+	header := http.Header{"Accept-Encoding": {"identity"}}                                                // compression by a proxy would hide the length
 	resp, err := c.Do(ctx, http.MethodGet, FilePath("/v1/files", path), volumeQuery(volume), header, nil) //nolint:bodyclose // the caller closes Content
 	if err != nil {
 		return nil, err

@@ -51,8 +51,8 @@ type machine struct {
 	server *harness.Process
 }
 
-// machines boots one machine for each name. They reach each other by name, and nothing else.
-func machines(t *testing.T, names ...string) []*machine {
+// needMachines skips a test that cannot boot machines.
+func needMachines(t *testing.T) {
 	t.Helper()
 	harness.Slow(t)
 	harness.FUSE(t)
@@ -61,6 +61,12 @@ func machines(t *testing.T, names ...string) []*machine {
 	if out, err := exec.Command("unshare", "--mount", "--net", "--uts", "--pid", "--fork", "true").CombinedOutput(); err != nil {
 		t.Skipf("needs namespaces: %v: %s", err, out)
 	}
+}
+
+// machines boots one machine for each name. They reach each other by name, and nothing else.
+func machines(t *testing.T, names ...string) []*machine {
+	t.Helper()
+	needMachines(t)
 	t.Parallel()
 	strake := harness.Program(t)
 	readme, err := filepath.Abs("../../README.md")

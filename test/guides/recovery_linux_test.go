@@ -59,6 +59,7 @@ type recoverySteps struct{ recover, start, replaceDisks, removeMain, replaceMain
 
 // Every block of the page runs.
 func TestRecovery(t *testing.T) {
+	needMachines(t) // or the page would find the blocks of its subtests unused
 	t.Parallel()
 	p := read(t, "guides/recovery.md")
 	const disks = "4. Replace the lost disks"
