@@ -179,8 +179,29 @@ func Watch(ctx context.Context, wait time.Duration, found func(url string)) erro
 	})
 }
 
-// browse calls add, in this goroutine, for each answer about a service type within a time.
-func browse(ctx context.Context, service string, wait time.Duration, add func(dnssd.BrowseEntry)) error {
+// maxLookups bounds browse, in case an announcement never has a text.
+const maxLookups = 3
+
+// browse calls add, in this goroutine, for each answer about a service type within a time, perhaps more than once.
+//
+// A service that is starting is first seen by its probes (RFC 6762, 8.1), which have no text, and a lookup reports each
+// service only once. So browse repeats a lookup that has seen a probe, and then takes that many times as long.
+func browse(ctx context.Context, service string, wait time.Duration, add func(dnssd.BrowseEntry)) (err error) {
+	probed := true
+	for n := 0; n < maxLookups && probed && err == nil && ctx.Err() == nil; n++ {
+		probed = false
+		err = lookUp(ctx, service, wait, func(e dnssd.BrowseEntry) {
+			if len(e.Text) == 0 {
+				probed = true
+				return
+			}
+			add(e)
+		})
+	}
+	return err
+}
+
+func lookUp(ctx context.Context, service string, wait time.Duration, add func(dnssd.BrowseEntry)) error {
 	// The library's readers end only with a context that was cancelled: after a deadline they spin for ever.
 	lookup, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
@@ -217,10 +238,8 @@ func serverOf(e *dnssd.BrowseEntry) (Server, bool) {
 	if e.IPs[best].IsLinkLocalUnicast() && e.IPs[best].To4() == nil {
 		host += "%" + e.IfaceName
 	}
-	// A server that has just begun to announce itself is first seen by its probes, which have no text, and the library
-	// does not report it again. Assume HTTPS then: other machines pair with nothing else.
 	tls, err := strconv.ParseBool(e.Text["tls"])
 	return Server{
-		Name: e.Name, Address: net.JoinHostPort(host, strconv.Itoa(e.Port)), Version: e.Text["version"], TLS: len(e.Text) == 0 || tls && err == nil,
+		Name: e.Name, Address: net.JoinHostPort(host, strconv.Itoa(e.Port)), Version: e.Text["version"], TLS: tls && err == nil,
 	}, true
 }

@@ -38,8 +38,7 @@ func TestBeyond(t *testing.T) {
 func TestServerOf(t *testing.T) {
 	ip := net.ParseIP
 	for want, e := range map[string]dnssd.BrowseEntry{
-		"http://10.0.0.1:5":       {IPs: []net.IP{ip("fe80::1"), ip("2001:db8::1"), ip("10.0.0.1")}, Port: 5, Text: map[string]string{"tls": "false"}},
-		"https://10.0.0.2:5":      {IPs: []net.IP{ip("10.0.0.2")}, Port: 5}, // a probe
+		"http://10.0.0.1:5":       {IPs: []net.IP{ip("fe80::1"), ip("2001:db8::1"), ip("10.0.0.1")}, Port: 5},
 		"https://[2001:db8::1]:5": {IPs: []net.IP{ip("fe80::1"), ip("2001:db8::1")}, Port: 5, Text: map[string]string{"tls": "true"}},
 		"http://[fe80::1%eth7]:5": {IPs: []net.IP{ip("fe80::1")}, Port: 5, IfaceName: "eth7", Text: map[string]string{"tls": "perhaps"}},
 		"":                        {Port: 5},
