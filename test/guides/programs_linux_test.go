@@ -1,18 +1,26 @@
 package guides
 
 import (
+	"os/exec"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
 
 	"github.com/strakefs/strake/test/harness"
+	"github.com/strakefs/strake/test/servers"
 )
 
-// provide puts programs of the real machine on the PATH of m.
+// provide puts programs of MinIO on the PATH of m. The client must lie beside the server: mc is also a file manager.
 func provide(m *machine, programs ...string) {
 	m.t.Helper()
+	server, err := exec.LookPath("minio")
+	if err != nil {
+		server = servers.Find(m.t, "minio.env/bin/minio")
+	}
+	dir := filepath.Dir(server)
 	for _, name := range programs {
-		m.run("ln -s " + harness.Tool(m.t, name) + " ~/bin/" + name)
+		m.run("ln -s " + filepath.Join(dir, name) + " ~/bin/" + name)
 	}
 }
 
