@@ -105,8 +105,8 @@ func recoverFromBucket(t *testing.T, p *page, s recoverySteps) {
 	fresh.disks("/mnt/disk1", "/mnt/disk2")
 	fresh.run(s.replaceDisks+s.removeMain, "still missing: disk2", "all is well")
 	laptop.run(strings.Replace(p.sh("5. Reconnect people and computers"), "NEW-ADDRESS", "10.0.0.2", 1), "as anna", "everything is saved")
-	laptop.run("cmp essay Strake/home/anna/essay; echo back >Strake/family/note; strake status")
-	fresh.run("strake cat /family/note", "back")
+	laptop.await("cmp essay Strake/home/anna/essay; echo back >Strake/family/note; strake status", "")
+	fresh.await("strake cat /family/note", "back")
 }
 
 // Only the system disk dies. The new installation keeps the address, and its service was started by mistake.

@@ -179,23 +179,19 @@ func Watch(ctx context.Context, wait time.Duration, found func(url string)) erro
 	})
 }
 
-// maxLookups bounds browse, in case an announcement never has a text.
-const maxLookups = 3
+// queryInterval is the time after which a query is repeated (RFC 6762, 5.2).
+const queryInterval = time.Second
 
 // browse calls add, in this goroutine, for each answer about a service type within a time, perhaps more than once.
 //
-// A service that is starting is first seen by its probes (RFC 6762, 8.1), which have no text, and a lookup reports each
-// service only once. So browse repeats a lookup that has seen a probe, and then takes that many times as long.
+// A lookup sends one query, and reports each service once. A service that is starting may miss that query, or be seen
+// first by its probes, which have no text. So browse repeats the lookup.
 func browse(ctx context.Context, service string, wait time.Duration, add func(dnssd.BrowseEntry)) (err error) {
-	probed := true
-	for n := 0; n < maxLookups && probed && err == nil && ctx.Err() == nil; n++ {
-		probed = false
-		err = lookUp(ctx, service, wait, func(e dnssd.BrowseEntry) {
-			if len(e.Text) == 0 {
-				probed = true
-				return
+	for ; wait > 0 && err == nil && ctx.Err() == nil; wait -= queryInterval {
+		err = lookUp(ctx, service, min(wait, queryInterval), func(e dnssd.BrowseEntry) {
+			if len(e.Text) > 0 {
+				add(e)
 			}
-			add(e)
 		})
 	}
 	return err
