@@ -2,6 +2,7 @@ package agent
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"strings"
@@ -16,6 +17,7 @@ import (
 	"github.com/strakefs/strake/internal/cluster/peer"
 	"github.com/strakefs/strake/internal/cluster/voter"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/problem"
 	"github.com/strakefs/strake/internal/core/telemetry"
@@ -210,13 +212,14 @@ func (l *Agent) show(context.Context, api.Empty) (api.Cluster, error) {
 
 // leave asks the leader to let this node go, and ends the process when it has.
 func (l *Agent) leave(ctx context.Context, _ api.Empty) (api.ClusterLeft, error) {
-	link := l.leaderLink()
-	defer link.Close()
-	h, _ := peer.Call[peer.Health](ctx, link, peer.OpHealth, peer.HealthRequest{Leave: true}) // the next call reports a failure
-	if err := rest.Confirm(ctx, h.Losses...); err != nil {
-		return api.ClusterLeft{}, err
+	out, err := askToLeave(ctx, l)
+	// The drain that precedes leaving may have started an election.
+	for end := time.Now().Add(leaveTimeout); errors.Is(err, fsapi.NoDevice) && time.Now().Before(end); {
+		if clock.Sleep(ctx, clock.Real, leaveTimeout/40) != nil {
+			break
+		}
+		out, err = askToLeave(ctx, l)
 	}
-	out, err := peer.Call[api.ClusterLeft](ctx, link, peer.OpLeave, api.Empty{})
 	if err != nil || !out.HasLeft {
 		return out, err
 	}
@@ -226,6 +229,20 @@ func (l *Agent) leave(ctx context.Context, _ api.Empty) (api.ClusterLeft, error)
 	out.Note = "its server stops now. Remove " + l.Dir.Path + " to use this machine for something else"
 	l.once.Do(func() { time.AfterFunc(ReplyGrace, func() { close(l.removed) }) })
 	return out, nil
+}
+
+// leaveTimeout is how long leave waits for a leader.
+const leaveTimeout = 10 * time.Second
+
+// askToLeave has the user confirm what would be lost, and then asks the leader to let the node go. It may be repeated.
+func askToLeave(ctx context.Context, l *Agent) (api.ClusterLeft, error) {
+	link := l.leaderLink()
+	defer link.Close()
+	h, _ := peer.Call[peer.Health](ctx, link, peer.OpHealth, peer.HealthRequest{Leave: true}) // the next call reports a failure
+	if err := rest.Confirm(ctx, h.Losses...); err != nil {
+		return api.ClusterLeft{}, err
+	}
+	return peer.Call[api.ClusterLeft](ctx, link, peer.OpLeave, api.Empty{})
 }
 
 // ReplyGrace is the time for a reply to reach its caller before the server stops.
