@@ -238,7 +238,10 @@ const leaveTimeout = 10 * time.Second
 func askToLeave(ctx context.Context, l *Agent) (api.ClusterLeft, error) {
 	link := l.leaderLink()
 	defer link.Close()
-	h, _ := peer.Call[peer.Health](ctx, link, peer.OpHealth, peer.HealthRequest{Leave: true}) // the next call reports a failure
+	h, err := peer.Call[peer.Health](ctx, link, peer.OpHealth, peer.HealthRequest{Leave: true})
+	if errors.Is(err, fsapi.NoDevice) { // a leader that is ready for the next call would let the node go unasked (D25)
+		return api.ClusterLeft{}, err
+	} // that call reports any other failure
 	if err := rest.Confirm(ctx, h.Losses...); err != nil {
 		return api.ClusterLeft{}, err
 	}
