@@ -259,11 +259,11 @@ func (r *kitRebuild) risks() (list []string) {
 	}
 	if len(list) > 0 {
 		cost := "All files as of that time can be read from the other drives."
-		switch size := units.Size(r.lost).Short(); {
-		case r.lost > 0 && r.newer:
-			cost = "The other drives have data that is newer than their metadata. Strake searches it next for " + size + " of files, and names any that it does not find."
-		case r.lost > 0:
-			cost = "Up to " + size + " of files cannot be read until a missing drive is back."
+		if r.lost > 0 {
+			cost = "Up to " + units.Size(r.lost).Short() + " of files cannot be read until a missing drive is back."
+		}
+		if r.lost > 0 && r.newer {
+			cost += " It may be less: the other drives have data that is newer than their metadata. Strake searches that next, and names the files that it does not find."
 		}
 		list = append(list, cost+" A missing drive may have newer metadata, with later changes: if you still have it, connect it and run this command again before you start the server. If it returns after that, 'strake status' shows how to get its files.")
 	}

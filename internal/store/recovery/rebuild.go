@@ -55,13 +55,14 @@ func Rebuild(ctx context.Context, open Opener, cfg config.Config, req RebuildReq
 // rebuild is one run of Rebuild, MetaRestore or MetaLoad.
 type rebuild struct {
 	datadir.Node
-	emit    func(api.FsckEvent) error
-	drives  []drive.Drive
-	backups []drive.Drive
-	skipped []string // configured drives that could not be opened, and why
-	chosen  bool     // the user asked for this state, whatever the reachable drives have
-	dryRun  bool     // nothing may stay in the data directory
-	vacant  bool     // a dry run has found nothing to lock there
+	emit     func(api.FsckEvent) error
+	drives   []drive.Drive
+	backups  []drive.Drive
+	skipped  []string // configured drives that could not be opened, and why
+	chosen   bool     // the user asked for this state, whatever the reachable drives have
+	dryRun   bool     // nothing may stay in the data directory
+	vacant   bool     // a dry run has found nothing to lock there
+	searched bool     // drives were found by a search, and not named by the user or the configuration
 	// keys returns the keys to open a bucket with, or nil for those of the environment. It may be nil.
 	keys func(where string) *api.BucketKeys
 }
@@ -148,6 +149,9 @@ func (r *rebuild) relocate(ctx context.Context, e kv.Engine, inspect func(contex
 		if i < 0 {
 			continue
 		}
+		if was := recs[i].Where; r.searched && !isPlace(was, d.Info().Where) {
+			return fsapi.Errorf(fsapi.Invalid, "drive %s was at %s, but was found at %s, which may be an old copy of it: mount all disks, and name each drive with --drive", recs[i].Name, was, d.Info().Where)
+		}
 		if rec := r.placed(recs[i], d.Info().Where, r.Keys.StoreKey()); rec != recs[i] {
 			if err := m.PutDrive(ctx, rec); err != nil {
 				return err
@@ -158,6 +162,16 @@ func (r *rebuild) relocate(ctx context.Context, e kv.Engine, inspect func(contex
 		return nil
 	}
 	return inspect(ctx, m)
+}
+
+// isPlace reports whether a drive's recorded place, which may name a node, is the directory at path.
+func isPlace(recorded, path string) bool {
+	if _, onNode, ok := drives.SplitNodePath(recorded); ok {
+		recorded = onNode
+	}
+	a, errA := os.Stat(recorded)
+	b, errB := os.Stat(path)
+	return errA == nil && errB == nil && os.SameFile(a, b)
 }
 
 // placed returns the record of a drive that was opened at a place, with the keys that were given for it.
@@ -221,6 +235,7 @@ func (r *rebuild) openOrSearch(ctx context.Context, req RebuildRequest) error {
 			req.Say("found a drive at " + s.where)
 		}
 	}
+	r.searched = true
 	return r.openEach(ctx, from, false)
 }
 
