@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -245,8 +246,9 @@ func printLending(w io.Writer, s *api.Status) {
 	if s.StorageNode.LastHeartbeat != nil {
 		called = "last heartbeat at " + when(*s.StorageNode.LastHeartbeat)
 	}
-	// With failover, these are the addresses of all voters.
-	fmt.Fprintf(w, "node   %s is in a cluster, and does not lead it\nleader at %s; %s\n", s.StorageNode.Node, strings.Join(s.StorageNode.LeaderAddresses, " or "), called)
+	// With failover, these are the addresses of all voters, including dead ones.
+	leader := cmp.Or(s.StorageNode.Leader, "at "+strings.Join(s.StorageNode.LeaderAddresses, " or "))
+	fmt.Fprintf(w, "node   %s is in a cluster, and does not lead it\nleader %s; %s\n", s.StorageNode.Node, leader, called)
 	printNodeCount(w, s.Nodes)
 	if s.Redundancy.State != "" {
 		fmt.Fprintf(w, "copies %s\n", strings.Join(append(redundancyLines(&s.Redundancy), survivalLines(s)...), "\n       "))

@@ -43,8 +43,8 @@ func (anyone) Authenticate(context.Context, string) (access.Credential, error) {
 
 type noFeed struct{}
 
-func (noFeed) Last() uint64                     { return 0 }
-func (noFeed) VolumeName(fsapi.VolumeID) string { return "main" }
+func (noFeed) Last(context.Context) (uint64, error) { return 0, nil }
+func (noFeed) VolumeName(fsapi.VolumeID) string     { return "main" }
 func (noFeed) Follow(context.Context, uint64, func(uint64, []fsapi.Change) error) error {
 	return nil
 }

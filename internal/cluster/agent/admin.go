@@ -2,7 +2,6 @@ package agent
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net/http"
 	"strings"
@@ -17,7 +16,6 @@ import (
 	"github.com/strakefs/strake/internal/cluster/peer"
 	"github.com/strakefs/strake/internal/cluster/voter"
 	"github.com/strakefs/strake/internal/core/api"
-	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/problem"
 	"github.com/strakefs/strake/internal/core/telemetry"
@@ -62,6 +60,9 @@ func (l *Agent) status() api.Status {
 		Version: api.Version(), Started: l.started, DataDir: l.Dir.Path, Ready: true, Health: api.HealthOK,
 		Problems: l.problems(), Volumes: []api.Volume{}, Drives: []api.Drive{}, Scrubs: []api.Scrub{}, Doors: []api.Door{}, Overhead: store.LocalOverhead(&l.Node),
 		StorageNode: &api.Lending{Node: l.member.Name(), LeaderAddresses: l.member.LeaderAddresses()},
+	}
+	if l.replica != nil {
+		out.StorageNode.Leader = l.replica.leaderName()
 	}
 	if at := l.heartbeatTime(); !at.IsZero() {
 		out.StorageNode.LastHeartbeat = &at
@@ -210,44 +211,6 @@ func (l *Agent) show(context.Context, api.Empty) (api.Cluster, error) {
 	return api.Cluster{ID: l.member.Cluster.String(), Self: me.Name, Nodes: []api.ClusterNode{lead, me}}, nil
 }
 
-// leave asks the leader to let this node go, and ends the process when it has.
-func (l *Agent) leave(ctx context.Context, _ api.Empty) (api.ClusterLeft, error) {
-	out, err := askToLeave(ctx, l)
-	// The drain that precedes leaving may have started an election.
-	for end := time.Now().Add(leaveTimeout); errors.Is(err, fsapi.NoDevice) && time.Now().Before(end); {
-		if clock.Sleep(ctx, clock.Real, leaveTimeout/40) != nil {
-			break
-		}
-		out, err = askToLeave(ctx, l)
-	}
-	if err != nil || !out.HasLeft {
-		return out, err
-	}
-	if err := l.member.Forget(); err != nil {
-		return out, err
-	}
-	out.Note = "its server stops now. Remove " + l.Dir.Path + " to use this machine for something else"
-	l.once.Do(func() { time.AfterFunc(ReplyGrace, func() { close(l.removed) }) })
-	return out, nil
-}
-
-// leaveTimeout is how long leave waits for a leader.
-const leaveTimeout = 10 * time.Second
-
-// askToLeave has the user confirm what would be lost, and then asks the leader to let the node go. It may be repeated.
-func askToLeave(ctx context.Context, l *Agent) (api.ClusterLeft, error) {
-	link := l.leaderLink()
-	defer link.Close()
-	h, err := peer.Call[peer.Health](ctx, link, peer.OpHealth, peer.HealthRequest{Leave: true})
-	if errors.Is(err, fsapi.NoDevice) { // a leader that is ready for the next call would let the node go unasked (D25)
-		return api.ClusterLeft{}, err
-	} // that call reports any other failure
-	if err := rest.Confirm(ctx, h.Losses...); err != nil {
-		return api.ClusterLeft{}, err
-	}
-	return peer.Call[api.ClusterLeft](ctx, link, peer.OpLeave, api.Empty{})
-}
-
 // ReplyGrace is the time for a reply to reach its caller before the server stops.
 const ReplyGrace = 500 * time.Millisecond
 
@@ -283,7 +246,7 @@ func (e noStore) Authenticate(context.Context, string) (access.Credential, error
 }
 
 // Last implements rest.Feed.
-func (e noStore) Last() uint64 { return 0 }
+func (e noStore) Last(context.Context) (uint64, error) { return 0, e.l.errNotLeader() }
 
 // Follow implements rest.Feed.
 func (e noStore) Follow(context.Context, uint64, func(uint64, []fsapi.Change) error) error {

@@ -67,6 +67,7 @@ type NodeCount struct {
 // Lending is the status of a node that serves its drives to the leader.
 type Lending struct {
 	Node            string     `json:"node"`
+	Leader          string     `json:"leader,omitempty"` // its name; only a voter or learner knows it
 	LeaderAddresses []string   `json:"home"`
 	LastHeartbeat   *time.Time `json:"called,omitempty"` // from the leader
 }

@@ -64,7 +64,7 @@ func (d *Door) serveEvents(w http.ResponseWriter, r *http.Request, q eventsQuery
 	opened := time.NewTimer(10 * time.Millisecond) // send the headers soon, but let Follow fail first
 	defer opened.Stop()
 	for {
-		if existed && d.lacksVolume(ctx, q.Volume) { // it was renamed or removed, and the feed would stay silent
+		if existed && (d.lacksVolume(ctx, q.Volume) || d.inOtherGroup(q.Volume)) { // it was renamed, removed or moved, and the feed would stay silent
 			cancel()
 			return awaitFollower(ctx.Done(), done)
 		}
@@ -135,7 +135,8 @@ func awaitFollower(ctxDone <-chan struct{}, done <-chan error) error {
 func (d *Door) firstEventSeq(r *http.Request, q eventsQuery) (uint64, error) {
 	s := cmp.Or(r.Header.Get("Last-Event-ID"), q.From)
 	if s == "" {
-		return d.o.Feed.Last() + 1, nil
+		last, err := d.o.Feed.Last(r.Context())
+		return last + 1, err
 	}
 	n, err := strconv.ParseUint(s, 10, 64)
 	if err != nil {

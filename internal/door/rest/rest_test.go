@@ -70,10 +70,10 @@ func newFeed(fs vfs.FS) *feed {
 	return f
 }
 
-func (f *feed) Last() uint64 {
+func (f *feed) Last(context.Context) (uint64, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return uint64(len(f.changes))
+	return uint64(len(f.changes)), nil
 }
 
 func (f *feed) VolumeName(fsapi.VolumeID) string { return "main" }

@@ -1,0 +1,62 @@
+package agent
+
+import (
+	"context"
+	"time"
+
+	"github.com/strakefs/strake/internal/cluster/peer"
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/clock"
+	"github.com/strakefs/strake/internal/door/rest"
+)
+
+const (
+	// leaveTimeout covers an election, which the preceding drain may have started, and the move of this node's vote.
+	leaveTimeout  = 15 * time.Second
+	leaveInterval = time.Second
+)
+
+// leave asks the leader to let this node go, and ends the process when it has.
+func (l *Agent) leave(ctx context.Context, _ api.Empty) (api.ClusterLeft, error) {
+	out, err := leaveCluster(ctx, func() error {
+		link := l.leaderLink()
+		defer link.Close()
+		h, err := peer.Call[peer.Health](ctx, link, peer.OpHealth, peer.HealthRequest{Leave: true})
+		if err != nil {
+			return err
+		}
+		return rest.Confirm(ctx, h.Losses...)
+	}, func() (api.ClusterLeft, error) {
+		link := l.leaderLink()
+		defer link.Close()
+		return peer.Call[api.ClusterLeft](ctx, link, peer.OpLeave, api.Empty{})
+	})
+	if err != nil || !out.HasLeft {
+		return out, err
+	}
+	if err := l.member.Forget(); err != nil {
+		return out, err
+	}
+	out.Note = "its server stops now. Remove " + l.Dir.Path + " to use this machine for something else"
+	l.once.Do(func() { time.AfterFunc(ReplyGrace, func() { close(l.removed) }) })
+	return out, nil
+}
+
+// leaveCluster calls ask until the node has left or leaveTimeout has passed, but only after confirm has succeeded
+// (D25). It retries either while there is no leader.
+func leaveCluster(ctx context.Context, confirm func() error, ask func() (api.ClusterLeft, error)) (out api.ClusterLeft, err error) {
+	confirmed := false
+	for end := time.Now().Add(leaveTimeout); ; {
+		if !confirmed {
+			err = confirm()
+			confirmed = err == nil
+		}
+		if confirmed {
+			out, err = ask()
+		}
+		again := leaderAway(err) || err == nil && !out.HasLeft
+		if !again || !time.Now().Before(end) || clock.Sleep(ctx, clock.Real, leaveInterval) != nil {
+			return out, err
+		}
+	}
+}
