@@ -8,7 +8,8 @@ import (
 )
 
 // Position is a place in the server's log of changes. It stays valid across restarts and changes of the leader, so a
-// program may store it. It grows with each transaction, not always by one.
+// program may store it. It grows with each transaction, not always by one. Discard it when the store is recovered from a
+// kit or a backup, or when "strake volume move" moves the volume: those begin another log.
 type Position uint64
 
 // EventKind is the kind of a change. Later releases may add kinds.
@@ -49,9 +50,10 @@ func (v *Volume) Position(ctx context.Context) (Position, error) {
 // the iteration does. Events and Position need a token or an administrator, and a server of release 0.17 or later: an
 // older one fails with [errors.ErrUnsupported].
 //
-// It connects again after a short interruption. Every change is delivered at least once. The sequence ends only with an
+// It connects again after a short interruption. Every change is delivered at least once, when it is durable: that takes
+// about a second for a change that nobody syncs, or five if the metadata is in a bucket. The sequence ends only with an
 // error, such as that of ctx or [ErrUnavailable]; to go on, call Events with the Position of the last event. After
-// [ErrEventsLost], list the directories again. The sequence also ends if the volume is renamed or removed.
+// [ErrEventsLost], list the directories again. The sequence also ends if the volume is renamed, moved or removed.
 func (v *Volume) Events(ctx context.Context, from Position) iter.Seq2[Event, error] {
 	return func(yield func(Event, error) bool) {
 		for e, err := range v.rest.Events(ctx, v.name, uint64(from)) {

@@ -44,6 +44,13 @@ func TestEvents(t *testing.T) {
 	must(t, v.Rename(v.ctx, "d/\xff", "f"))
 	await(client.Event{Kind: client.EventRename, Path: "/f", OldPath: "/d/\xff"})
 
+	must(t, errOf(v.CreateSnapshot(v.ctx, "s")))
+	v.write("f", "newer")
+	must(t, v.Mkdir(v.ctx, "mark"))
+	await(client.Event{Kind: client.EventCreate, Path: "/mark", IsDir: true})
+	must(t, errOf(v.RestoreSnapshot(v.ctx, "s", "f")))
+	await(client.Event{Kind: client.EventContent, Path: "/f"})
+
 	p.cut()
 	must(t, v.Mkdir(v.ctx, "e"))
 	must(t, v.Remove(v.ctx, "f"))

@@ -20,7 +20,11 @@ var ErrEventsLost = errors.New("the server no longer has these events")
 
 // NextEvent returns the position in the feed at which the changes from now on begin.
 func (c *Client) NextEvent(ctx context.Context, volume string) (uint64, error) {
-	resp, first, err := c.openFeed(ctx, volume, 0)
+	v, err := c.feedVolume(ctx, volume)
+	if err != nil {
+		return 0, err
+	}
+	resp, first, err := c.openFeed(ctx, v.Name, 0)
 	if err != nil {
 		return 0, err
 	}
@@ -39,38 +43,46 @@ func (c *Client) Events(ctx context.Context, volume string, from uint64) iter.Se
 
 // followFeed returns nil only if fn has returned false.
 func (c *Client) followFeed(ctx context.Context, volume string, from uint64, fn func(*api.Event) bool) error {
-	for a := firstAttempt(); ; {
-		resp, first, err := c.openFeed(ctx, volume, from)
-		if err == nil {
-			from = first
-			err = c.readFeed(resp, func(e *api.Event) bool {
-				from = e.Seq
-				return fn(e)
-			})
-			a = firstAttempt()
+	var group *uint32 // in whose log from is a position; nil until the first connection
+	a := firstAttempt()
+	follow := func() error {
+		v, err := c.feedVolume(ctx, volume)
+		if err != nil {
+			return err
 		}
-		if err == nil || !Unavailable(err) || !a.again(ctx) {
+		if group != nil && *group != v.Group {
+			return ErrEventsLost
+		}
+		resp, first, err := c.openFeed(ctx, v.Name, from)
+		if err != nil {
+			return err
+		}
+		from, group = first, &v.Group
+		defer func() { a = firstAttempt() }()
+		return c.readFeed(resp, func(e *api.Event) bool {
+			from = e.Seq
+			return fn(e)
+		})
+	}
+	for {
+		if err := follow(); err == nil || !Unavailable(err) || !a.again(ctx) {
 			return err
 		}
 	}
 }
 
-// feedVolume returns the name to filter the feed by. To the feed, "" means all volumes, and an unknown name is no error.
-func (c *Client) feedVolume(ctx context.Context, volume string) (string, error) {
+// feedVolume returns the volume, with the name to filter the feed by. To the feed, "" means all volumes, and an unknown name is no error.
+func (c *Client) feedVolume(ctx context.Context, volume string) (api.Volume, error) {
 	v, err := Call[api.Volume](ctx, c, http.MethodGet, "/v1/admin/volumes/show", api.Named{Name: volume})
 	if errors.Is(err, fsapi.Access) { // a token for one directory, whose feed the server filters
 		_, err = c.Meta(ctx, volume, "/") // the token may be for another volume
-		return volume, err
+		return api.Volume{Name: volume}, err
 	}
-	return v.Name, err
+	return v, err
 }
 
-// openFeed starts the feed, and returns the position at which it begins.
+// openFeed starts the feed of a volume that feedVolume has named, and returns the position at which it begins.
 func (c *Client) openFeed(ctx context.Context, volume string, from uint64) (*http.Response, uint64, error) {
-	volume, err := c.feedVolume(ctx, volume)
-	if err != nil {
-		return nil, 0, err
-	}
 	q := volumeQuery(volume)
 	if q.Set("paths", "true"); from != 0 {
 		q.Set("from", strconv.FormatUint(from, 10))

@@ -579,6 +579,10 @@ func (t *treeCopy) updateInode(ctx context.Context, n *node, fn func(tx, snap *m
 	}
 	var stored *meta.Inode
 	event := fsapi.Change{Kind: fsapi.ChangeAttr, Ino: n.ino, Type: n.typ, Door: t.c.Door.Name}
+	logged := event
+	if n.typ == fsapi.TypeRegular { // readers of the log must know that its bytes may differ
+		logged.Kind, logged.Len = fsapi.ChangeContent, -1
+	}
 	seq, err := fs.update(func(tx *meta.Tx) error {
 		tx.SetCaller(t.c)
 		in, err := n.loadForUpdate(tx)
@@ -597,7 +601,7 @@ func (t *treeCopy) updateInode(ctx context.Context, n *node, fn func(tx, snap *m
 			return errRollback
 		}
 		stored = in
-		fs.logChange(tx, event)
+		fs.logChange(tx, logged)
 		return tx.SetInode(in)
 	})
 	if errors.Is(err, errRollback) {
