@@ -33,6 +33,9 @@ func TestPutAndRead(t *testing.T) {
 	mtime := time.Date(2020, 2, 3, 4, 5, 6, 7, time.UTC)
 	for _, size := range []int{0, 1, 256 << 10, 256<<10 + 1, 3 << 20} {
 		name, content := fmt.Sprint("a/b/", size), noise(size)
+		if size%2 == 1 { // one small and one large upload replace a file of another mode
+			v.write(name, "old")
+		}
 		put, err := v.Put(v.ctx, name, iotest.DataErrReader(strings.NewReader(content)), &client.PutOptions{Mode: 0o640, ModTime: mtime})
 		must(t, err)
 		v.wantFile(name, content)
@@ -350,6 +353,11 @@ func TestSymlinks(t *testing.T) {
 	}
 	must(t, v.MkdirAll(v.ctx, "."))
 	wantError(t, "a change through a link", v.Remove(v.ctx, "d/f"), syscall.ENOTDIR)
+	for _, size := range []int{1, 1 << 20} {
+		for _, o := range []*client.PutOptions{nil, {IfAbsent: true}} {
+			wantError(t, "an upload through a link", errOf(v.Put(v.ctx, "d/new", strings.NewReader(noise(size)), o)), syscall.ENOTDIR)
+		}
+	}
 	must(t, v.Copy(v.ctx, "d/f", "d/g"))
 	must(t, v.RemoveAll(v.ctx, "d/g"))
 	must(t, v.RemoveAll(v.ctx, "d"))

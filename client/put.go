@@ -86,7 +86,7 @@ func (v *Volume) stream(ctx context.Context, path string, r io.Reader, u rest.Up
 	defer w.CloseWithError(errUploadEnded) // in case r panics; it cannot fail
 
 	_, copyErr := io.Copy(w, struct{ io.Reader }{r}) // not by WriteTo, which might hide the error of the pipe
-	if copyErr == nil {
+	if copyErr == nil && ctx.Err() == nil {
 		_ = w.Close()
 	} else { // the request then lacks its last chunk, and the server discards it
 		_ = w.CloseWithError(errUploadEnded)

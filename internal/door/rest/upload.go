@@ -168,6 +168,9 @@ func (u *upload) isExclusiveCreate() bool {
 func (u *upload) store() (fsapi.Attr, error) {
 	// storeSmall overwrites the existing inode, which would change its other hard links too, and fails for a symlink.
 	inPlace := u.old.Nlink <= 1 && u.old.Type != fsapi.TypeSymlink && u.old.Size <= httpdoor.MaxOverwriteBytes
+	if u.replaces && u.modeParam != "" && u.mode != u.old.Mode&0o7777 { // it would keep the old mode, too
+		inPlace = false
+	}
 	if n := u.r.ContentLength; n >= 0 && n <= smallPutBytes && u.part == nil && inPlace {
 		// Whether a file keeps its inode must not depend on the load.
 		if release, ok := httpdoor.Reserve(u.r.Context(), n); ok || u.old.Ino != 0 {
@@ -230,6 +233,11 @@ func (u *upload) recheckAfterRace() error {
 }
 
 func (u *upload) storeLarge() (fsapi.Attr, error) {
+	if u.isExclusiveCreate() { // other uploads end with a Batch, which refuses links
+		if err := u.refuseLinkedParents(); err != nil {
+			return fsapi.Attr{}, err
+		}
+	}
 	tmp := u.fs.RewriteName(u.name)
 	tmpPath := u.path[:len(u.path)-len(u.name)] + tmp
 	_, f, err := u.fs.Create(u.ctx, cred, u.dir.Ino, tmp, vfs.NewNode{Type: fsapi.TypeRegular, Mode: u.mode}, vfs.OpenWrite|vfs.OpenExcl)
@@ -241,6 +249,22 @@ func (u *upload) storeLarge() (fsapi.Attr, error) {
 		return a, errors.Join(err, u.fs.Discard(u.ctx, cred, u.dir.Ino, tmp))
 	}
 	return a, nil
+}
+
+// refuseLinkedParents returns fsapi.NotDir if the path to the file leads through a symbolic link.
+func (u *upload) refuseLinkedParents() error {
+	dir := fsapi.RootIno
+	for name := range strings.FieldsFuncSeq(strings.TrimSuffix(u.path, u.name), func(r rune) bool { return r == '/' }) {
+		a, err := u.fs.Lookup(u.ctx, cred, dir, name)
+		if err != nil {
+			return err
+		}
+		if a.Type != fsapi.TypeDirectory {
+			return fsapi.Errorf(fsapi.NotDir, "%s in %s is not a directory", name, u.path)
+		}
+		dir = a.Ino
+	}
+	return nil
 }
 
 func (u *upload) writeAndRename(f vfs.File, tmpPath string) (a fsapi.Attr, err error) {
