@@ -16,6 +16,7 @@ import (
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/client/connection"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/inert"
 	"github.com/strakefs/strake/internal/core/textfile"
@@ -234,6 +235,7 @@ func reconnect(g *globals) error {
 		}
 	}
 	if err == nil && s.Dir != "" {
+		awaitMount(g.ctx, s)
 		if bringIn(g.ctx, s); !attached(s.Dir) {
 			err = mountSaved(g, s, false)
 		}
@@ -246,6 +248,20 @@ func reconnect(g *globals) error {
 		return g.out.done(result, "connected to %s as %s", result.Server, s.Device.User)
 	}
 	return g.out.done(result, "connected to %s as %s; your files are in %s", result.Server, s.Device.User, s.Dir)
+}
+
+// reconnectTimeout is longer than a mount's pause between two attempts to reach its server.
+const reconnectTimeout = 15 * time.Second
+
+// awaitMount waits until a running mount has reached the server too, so that its files can be used when connect returns.
+func awaitMount(ctx context.Context, s *connection.Server) {
+	ctx, cancel := context.WithTimeout(ctx, reconnectTimeout)
+	defer cancel()
+	for {
+		if _, state, _ := mountState(ctx, s); !state.Away || clock.Sleep(ctx, clock.Real, jobPoll) != nil {
+			return
+		}
+	}
 }
 
 // mountAtLogin serves the mount, which does not need the server to start. It ends without one if the computer is

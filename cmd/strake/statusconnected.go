@@ -112,6 +112,8 @@ func (st *connectionStatus) print(w io.Writer) {
 	switch {
 	case st.Dir == "":
 		return
+	case st.Mounted && st.Connected && st.Offline.Away:
+		inert.Fprintf(w, "mounted at %s, and still reconnecting: until then only offline folders can be read\n", st.Dir)
 	case st.Mounted:
 		inert.Fprintf(w, "mounted at %s\n", st.Dir)
 	default:

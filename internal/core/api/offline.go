@@ -4,6 +4,9 @@ import "time"
 
 // OfflineStatus says what a connected computer keeps on its own disk.
 type OfflineStatus struct {
+	// Away means that the running mount has lost the server, so only offline folders can be read.
+	Away bool `json:"away,omitempty"`
+
 	UnsentFiles int    `json:"unsent_files"`
 	UnsentBytes int64  `json:"unsent_bytes"`
 	UnsentError string `json:"unsent_error,omitempty"` // why the last attempt to send them failed

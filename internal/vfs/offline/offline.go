@@ -146,6 +146,7 @@ func (fs *FS) Contended(ino fsapi.Ino) bool { return fs.session.Contended(ino) }
 // Status does not wait for the server.
 func (fs *FS) Status() api.OfflineStatus {
 	s := fs.spool.status()
+	s.Away = fs.session.Presence.Away()
 	if err := fs.session.Unsaved.Lost(); err != nil {
 		s.UnsentError = err.Error()
 	}
