@@ -179,20 +179,21 @@ func Watch(ctx context.Context, wait time.Duration, found func(url string)) erro
 	})
 }
 
-// queryInterval is the time after which a query is repeated (RFC 6762, 5.2).
-const queryInterval = time.Second
+// firstQueryInterval is the time after which a query is first repeated. The interval then doubles (RFC 6762, 5.2).
+const firstQueryInterval = time.Second
 
 // browse calls add, in this goroutine, for each answer about a service type within a time, perhaps more than once.
 //
 // A lookup sends one query, and reports each service once. A service that is starting may miss that query, or be seen
 // first by its probes, which have no text. So browse repeats the lookup.
 func browse(ctx context.Context, service string, wait time.Duration, add func(dnssd.BrowseEntry)) (err error) {
-	for ; wait > 0 && err == nil && ctx.Err() == nil; wait -= queryInterval {
-		err = lookUp(ctx, service, min(wait, queryInterval), func(e dnssd.BrowseEntry) {
+	for interval := firstQueryInterval; wait > 0 && err == nil && ctx.Err() == nil; interval *= 2 {
+		err = lookUp(ctx, service, min(wait, interval), func(e dnssd.BrowseEntry) {
 			if len(e.Text) > 0 {
 				add(e)
 			}
 		})
+		wait -= interval
 	}
 	return err
 }
