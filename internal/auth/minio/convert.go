@@ -159,6 +159,9 @@ func (c *converter) addRoot() {
 	}
 	u := c.newUser(c.o.RootUser)
 	u.Policies, u.Notes = []string{readWrite}, append(u.Notes, "MinIO's root user may use all buckets, and does not administer Strake")
+	if !slices.ContainsFunc(slices.Collect(maps.Values(c.accounts)), func(a serviceAccount) bool { return a.Parent == c.o.RootUser }) {
+		u.Notes = append(u.Notes, "no service account in the export belongs to this user: check that the name is the one in MINIO_ROOT_USER")
+	}
 	u.Optional = true
 	c.out.Users = append(c.out.Users, u)
 	if c.o.RootSecret != "" {

@@ -184,6 +184,17 @@ func TestOursStay(t *testing.T) {
 		"policy odd", "group staff", "user a%2Fb%23c", "user carol", "user dave", "key a/b#c", "key carol", "key dave", "key alice-all")
 }
 
+func TestWrongRootUser(t *testing.T) {
+	for name, warned := range map[string]bool{"rootuser": false, "minioadmin": true} {
+		im, err := Read(exported(t), Options{RootUser: name})
+		must(t, err)
+		notes := im.Users[slices.IndexFunc(im.Users, func(u iam.ImportedUser) bool { return u.Name == name })].Notes
+		if strings.Contains(strings.Join(notes, " "), "MINIO_ROOT_USER") != warned {
+			t.Errorf("the notes on %s are %q", name, notes)
+		}
+	}
+}
+
 // A key with a policy of its own gets the rights of its user in no way.
 func TestLimitedKey(t *testing.T) {
 	r := records{}
