@@ -33,8 +33,12 @@ func (n *Maintenance) jobProblems() (out []problem.Problem) {
 			continue // the failed rebuild covers the same data
 		}
 		what := n.Jobs.Name(j)
-		out = append(out, problem.New("job_failed", problem.Warning, what, "job %d (%s) failed: %s", j.ID, what, problem.FirstLine(j.Err)).
-			WithAdvice("When the cause is gone, start it again: 'strake job start %s'.", what))
+		p := problem.New("job_failed", problem.Warning, what, "job %d (%s) failed: %s", j.ID, what, problem.FirstLine(j.Err))
+		if j.Kind == upkeep.JobRescue {
+			out = append(out, p.WithAdvice("It is retried automatically. This ends when the missing drives are back or replaced: see 'strake drive list'."))
+			continue
+		}
+		out = append(out, p.WithAdvice("When the cause is gone, start it again: 'strake job start %s'.", what))
 	}
 	return out
 }
