@@ -1,6 +1,7 @@
 package guides
 
 import (
+	"errors"
 	"strings"
 	"testing"
 
@@ -90,21 +91,37 @@ func TestCluster(t *testing.T) {
 	if _, err := nas1.try(p.sh(service)); err != nil && !strings.Contains(err.Error(), "is the leader already") {
 		t.Fatal(err)
 	}
-	nas1.run(p.sh(service), "may be switched off")
+	// A new leader refuses to take a node away until it has heard from the others.
+	nas1.await(p.sh(service), "may be switched off")
 
 	const planned = "The old node still works"
 	s.add(nas1, nas4)
 	nas1.await("strake drive list", "nas4/disk1")
-	nas1.run(p.sh(planned), "may be switched off")
+	nas1.await(p.sh(planned), "may be switched off")
 	leave := p.sh(planned)
-	if out := nas2.run(leave, "has not left yet"); strings.Contains(out, "voters") {
-		t.Errorf("nas4 takes the vote, but leaving says:\n%s", out)
-	}
-	nas2.await(leave, "has left the cluster")
+	harness.Eventually(t, "nas2 has left", func() error {
+		out, err := nas2.try(leave)
+		if strings.Contains(out, "voters") {
+			t.Errorf("nas4 takes the vote, but leaving says:\n%s", out)
+		}
+		if err == nil && !strings.Contains(out, "has left the cluster") {
+			return errors.New(out)
+		}
+		return err
+	})
 	nas1.run(p.sh(planned), "nas4")
 	if nodes := nas1.run("strake cluster status"); strings.Contains(nodes, "nas2") {
 		t.Errorf("nas2 has left, but the cluster has:\n%s", nodes)
 	}
+	// Of three voters, those that follow name their leader.
+	harness.Eventually(t, "a follower names the leader", func() error {
+		one, _ := nas3.try("strake status || true")
+		other, _ := nas4.try("strake status || true")
+		if !strings.Contains(one+other, "\nleader nas") {
+			return errors.New(one + other)
+		}
+		return nil
+	})
 
 	const dead = "The old node is dead"
 	nas3.run(powerCut)
@@ -147,12 +164,12 @@ func TestClusterRecovery(t *testing.T) {
 		nas1.await(disk, "is removed")
 		nas1.await("strake cluster check", "")
 		nas2.run(powerCut)
-		nas1.run(remove, "was removed")
+		nas1.await(remove, "was removed")
 		nas3.run(sumBig, sum)
 		nas1.await("strake status || true", "add drives, or choose other copies")
 		// Once no copy is wanted of them, the drives of the removed node go by themselves.
 		nas1.run("strake policy set / copies=hot:2")
-		nas1.await("strake drive list | grep -c nas2 || true", "0")
+		nas1.await("strake drive list >list; ! grep nas2 list", "")
 	})
 
 	t.Run("most voters", func(t *testing.T) {

@@ -146,6 +146,17 @@ func (m *machine) await(script, want string) {
 	})
 }
 
+// settled is a prefix for a script in which a plain "strake status" is repeated until its verdict is good, as a reader
+// would do. Copies and uploads finish in the background, and status waits only briefly for them.
+const settled = `strake() {
+	[ "$*" != status ] || for _ in $(seq 200); do
+		if verdict=$(command strake status) && grep -q 'all is well\|everything is saved' <<<"$verdict"; then echo "$verdict"; return; fi
+		sleep 0.2
+	done
+	command strake "$@"
+}
+`
+
 // write creates a file.
 func (m *machine) write(name, content string) {
 	m.t.Helper()

@@ -86,7 +86,7 @@ func recoverFromBucket(t *testing.T, p *page, s recoverySteps) {
 		strake setup --disk /mnt/disk1 --disk /mnt/disk2 --provider s3 --endpoint http://cloud:7421 --bucket family \
 			--access-key KEYID --secret-key-file secret --copies hot:2,cold:1 --snapshots --network --person anna --password-file anna`)
 	code := find(t, pairingCode, old.run("strake pair anna"))
-	laptop.run("strake connect " + code + " old; head -c 3M /dev/urandom >essay; cp essay Strake/home/anna/; strake status")
+	laptop.run(settled + "strake connect " + code + " old; head -c 3M /dev/urandom >essay; cp essay Strake/home/anna/; strake status")
 	old.run("strake snapshot create monday; strake flush --copies")
 	create, saved, _ := strings.Cut(p.sh("Save a recovery kit"), "\n")
 	old.run(create + "\nmv strake-recovery-kit-*.txt kit.txt")
@@ -103,10 +103,10 @@ func recoverFromBucket(t *testing.T, p *page, s recoverySteps) {
 	fresh.run(s.start, "family", "anna")
 	fresh.run("strake cat /home/anna/essay | sha256sum; strake snapshot list", sum, "monday")
 	fresh.disks("/mnt/disk1", "/mnt/disk2")
-	fresh.run(s.replaceDisks+s.removeMain, "still missing: disk2", "all is well")
-	laptop.run(strings.Replace(p.sh("5. Reconnect people and computers"), "NEW-ADDRESS", "10.0.0.2", 1), "as anna", "everything is saved")
-	laptop.await("cmp essay Strake/home/anna/essay; echo back >Strake/family/note; strake status", "")
-	fresh.await("strake cat /family/note", "back")
+	fresh.run(settled+s.replaceDisks+s.removeMain, "still missing: disk2", "all is well")
+	laptop.run(settled+strings.Replace(p.sh("5. Reconnect people and computers"), "NEW-ADDRESS", "10.0.0.2", 1), "as anna", "everything is saved")
+	laptop.run(settled + "cmp essay Strake/home/anna/essay; echo back >Strake/family/note; strake status")
+	fresh.run("strake cat /family/note", "back")
 }
 
 // Only the system disk dies. The new installation keeps the address, and its service was started by mistake.
@@ -121,7 +121,7 @@ func recoverFromDisks(t *testing.T, s recoverySteps) {
 	m.run(putPhoto + "; systemctl kill -s KILL strake; rm -r /var/lib/strake; systemctl start strake; systemctl stop strake")
 
 	m.answer(s.recover, []string{"y"}, "clean")
-	m.run(s.start+checkPhoto+"\n"+s.removeMain, "all is well")
+	m.run(settled+s.start+checkPhoto+"\n"+s.removeMain, "all is well")
 	laptop.await("echo back >Strake/family/note; strake status", "everything is saved")
 	m.run("strake cat /family/note", "back")
 }
@@ -138,7 +138,7 @@ func recoverInOtherWays(t *testing.T, p *page, s recoverySteps) {
 	rebuild, install, _ := strings.Cut(p.sh("You have the password, but no kit"), "\n")
 	m.run(rebuild+" || test $? = 3", "main")
 	m.run(install + s.start + checkPhoto)
-	m.run(s.replaceMain+"strake status", "all is well")
+	m.run(settled+s.replaceMain+"strake status", "all is well")
 
 	m.run(p.sh("The metadata is damaged or lost") + checkPhoto)
 	m.run(p.sh("The metadata is damaged or lost"), "clean")
