@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"os/user"
@@ -50,7 +51,7 @@ func (c *trashListCmd) Run(g *globals) error {
 			if e.Link {
 				typ = "link"
 			}
-			t = append(t, []any{e.Ino, typ, size(bytes), holds, when(e.Deleted), when(e.Expires), userName(e.User), e.Path})
+			t = append(t, []any{e.Ino, typ, size(bytes), holds, when(e.Deleted), when(e.Expires), cmp.Or(e.UserName, userName(e.User)), e.Path})
 		}
 		rows(w, []any{"INODE", "TYPE", "SIZE", "ENTRIES", "DELETED", "EXPIRES", "BY", "PATH"}, t)
 		if l.More {

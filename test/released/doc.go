@@ -16,7 +16,8 @@
 // a server with people, shares, links, paired devices, SSE-C objects and a recovery kit, and a
 // cluster with a witness. From v11 on it has rights that a paired computer has made, a shared folder that has
 // moved with its trash, and a second factor. From v12 on it has a laptop with an unsent write and an offline folder,
-// a protected schedule, a renamed file with history, and copies in their grace period.
+// a protected schedule, a renamed file with history, and copies in their grace period. From v13 on its trash names
+// the users who deleted.
 //
 // The directory reader is no version: it holds a second implementation of the stored format, in Python.
 //

@@ -32,12 +32,15 @@ func (s *state) account(name string) string {
 func (who *Identity) Account() string { return who.account }
 
 // AccountNumber is Account as an fsapi.Cred has it: a hash with the top bit set, or 0 for Nobody. It is stored.
-func (who *Identity) AccountNumber() uint64 {
-	if who.account == "" {
+func (who *Identity) AccountNumber() uint64 { return AccountNumber(who.account) }
+
+// AccountNumber is Identity.AccountNumber for an account, such as one of Table.Account.
+func AccountNumber(account string) uint64 {
+	if account == "" {
 		return 0
 	}
 	h := fnv.New64a()
-	_, _ = h.Write([]byte(who.account)) // never fails
+	_, _ = h.Write([]byte(account)) // never fails
 	return h.Sum64() | 1<<63
 }
 

@@ -13,6 +13,7 @@ const removalVersion = 1
 const (
 	removalUser = 1 << iota
 	removalDirMtime
+	removalAccount
 )
 
 func appendRemoval(b []byte, r *Removal) []byte {
@@ -23,12 +24,18 @@ func appendRemoval(b []byte, r *Removal) []byte {
 	if !r.DirMtime.IsZero() {
 		bits |= removalDirMtime
 	}
+	if r.Account != 0 {
+		bits |= removalAccount
+	}
 	b = putStr(putUint(append(b, removalVersion), bits), r.Door)
 	if r.HasUser {
 		b = putUint(b, uint64(r.User))
 	}
 	if !r.DirMtime.IsZero() {
 		b = putTime(b, 0, r.DirMtime)
+	}
+	if r.Account != 0 {
+		b = putUint(b, r.Account)
 	}
 	return b
 }
@@ -46,12 +53,15 @@ func (d *decoder) removal() (r Removal) {
 	if bits&removalDirMtime != 0 {
 		r.DirMtime = d.time(0)
 	}
+	if bits&removalAccount != 0 {
+		r.Account = d.uint()
+	}
 	return r
 }
 
 // newRemoval describes this transaction's removal of a name from dir.
 func (tx *Tx) newRemoval(dir fsapi.Ino) (Removal, error) {
-	r := Removal{Door: tx.door, HasUser: tx.uidPlusOne != 0}
+	r := Removal{Door: tx.door, HasUser: tx.uidPlusOne != 0, Account: tx.account}
 	if r.HasUser {
 		r.User = uint32(tx.uidPlusOne - 1)
 	}

@@ -25,6 +25,7 @@ type Tx struct {
 	now        time.Time // of the transaction; zero until asked for
 	door       string
 	uidPlusOne uint64 // the caller's uid + 1; 0 if unknown
+	account    uint64 // the caller's fsapi.Cred.Account
 
 	call      fsapi.Call // the call being executed; not recorded if Number is 0
 	resultIno uint64     // the inode that call created
@@ -90,7 +91,7 @@ func (tx *Tx) begin(vol fsapi.VolumeID, r kv.Reader, w kv.Tx) {
 	if w != nil {
 		tx.peek = &tx.peeker
 	}
-	tx.now, tx.door, tx.uidPlusOne = time.Time{}, "", 0
+	tx.now, tx.door, tx.uidPlusOne, tx.account = time.Time{}, "", 0, 0
 	tx.call, tx.resultIno = fsapi.Call{}, 0
 	tx.volume, tx.haveVolume, tx.numbers, tx.state = volumeRecord{}, false, nil, nil
 	tx.loaded.reset()
@@ -165,7 +166,7 @@ func (tx *Tx) Now() time.Time {
 func (tx *Tx) SetCaller(c *fsapi.Cred) { tx.door, tx.call = c.Door.Name, c.Call }
 
 // SetUser sets the user that subsequent removals record in the trash.
-func (tx *Tx) SetUser(uid uint32) { tx.uidPlusOne = uint64(uid) + 1 }
+func (tx *Tx) SetUser(c *fsapi.Cred) { tx.uidPlusOne, tx.account = uint64(c.Uid)+1, c.Account }
 
 // AllowMovingRetained sets whether Rename may move retained files. Object versioning needs that to archive the current version.
 func (tx *Tx) AllowMovingRetained(may bool) { tx.moveRetained = may }

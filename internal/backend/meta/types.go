@@ -114,6 +114,7 @@ type TrashEntry struct {
 type Removal struct {
 	HasUser  bool
 	User     uint32    // uid of the remover, if HasUser
+	Account  uint64    // fsapi.Cred.Account of the remover; 0: no user, or unknown
 	Door     string    // the protocol frontend that was used
 	DirMtime time.Time // the directory's mtime before the removal; zero if unknown
 }

@@ -15,17 +15,18 @@ type TrashList struct {
 // TrashEntry is a deleted file or directory. User and Door identify the deleter, if known. With TrashList.Trees,
 // Entries and Bytes count what a restore would bring back. Link means that only one of several hard links was deleted.
 type TrashEntry struct {
-	Ino     uint64    `json:"ino"`
-	Path    string    `json:"path"`
-	Type    string    `json:"type"`
-	Size    int64     `json:"size"`
-	Deleted time.Time `json:"deleted"`
-	Expires time.Time `json:"expires"`
-	User    *uint32   `json:"user,omitempty"`
-	Door    string    `json:"door,omitempty"`
-	Entries int64     `json:"entries,omitempty"`
-	Bytes   int64     `json:"bytes,omitempty"`
-	Link    bool      `json:"link,omitempty"`
+	Ino      uint64    `json:"ino"`
+	Path     string    `json:"path"`
+	Type     string    `json:"type"`
+	Size     int64     `json:"size"`
+	Deleted  time.Time `json:"deleted"`
+	Expires  time.Time `json:"expires"`
+	User     *uint32   `json:"user,omitempty"`
+	UserName string    `json:"user_name,omitempty"` // if the deleter is a Strake user who still exists; User is a uid
+	Door     string    `json:"door,omitempty"`
+	Entries  int64     `json:"entries,omitempty"`
+	Bytes    int64     `json:"bytes,omitempty"`
+	Link     bool      `json:"link,omitempty"`
 }
 
 // Trash is a page of trash entries.

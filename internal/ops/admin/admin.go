@@ -110,7 +110,7 @@ func New(o Options) *API {
 
 		paths:     &pathAdmin{meta: o.Meta, drives: table, blob: o.Blob, upkeep: o.Upkeep, volumes: o.Volumes, jobs: jobs, grace: cfg.GC.Grace},
 		snapshots: snapshots,
-		trash:     &trashAdmin{meta: o.Meta, volumes: o.Volumes, access: o.Access},
+		trash:     &trashAdmin{meta: o.Meta, users: o.Users, volumes: o.Volumes, access: o.Access},
 		factors:   factorAdmin{users: o.Users, access: o.Access},
 		people:    &peopleAdmin{users: o.Users, access: o.Access, grants: rights, volumes: o.Volumes, routes: o.Routes, refuseDevice: snapshots.refuseDevice},
 		keys:      &keyAdmin{node: o.Node, meta: o.Meta, drives: table, nodes: o.Nodes, upkeep: o.Upkeep, volumes: o.Volumes, backups: o.Backups, groups: o.Groups, routes: o.Routes, failover: o.Failover},

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/strakefs/strake/internal/auth/access"
+	"github.com/strakefs/strake/internal/auth/iam"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -19,6 +20,7 @@ import (
 // trashAdmin lists, restores and empties the trash.
 type trashAdmin struct {
 	meta    *meta.Store
+	users   *iam.Table
 	volumes *volumes.Table
 	access  *access.Checker
 }
@@ -37,24 +39,26 @@ func (h *trashAdmin) listTrash(ctx context.Context, req api.TrashList) (api.Tras
 		limit = 1000
 	}
 	if req.Trees || req.Path != "" || req.Ino != 0 {
-		return listThrown(ctx, v, local.TrashQuery{Ino: fsapi.Ino(req.Ino), Path: req.Path, Limit: limit})
+		return h.listThrown(ctx, v, local.TrashQuery{Ino: fsapi.Ino(req.Ino), Path: req.Path, Limit: limit})
 	}
 	entries, more, err := v.Local.Trash(ctx, limit)
 	if err != nil {
 		return out, err
 	}
 	out.More = more
+	names := h.userNames()
 	for i := range entries {
-		out.Entries = append(out.Entries, trashEntry(&entries[i]))
+		out.Entries = append(out.Entries, trashEntry(&entries[i], names))
 	}
 	return out, nil
 }
 
-func listThrown(ctx context.Context, v *volumes.Volume, q local.TrashQuery) (api.Trash, error) {
+func (h *trashAdmin) listThrown(ctx context.Context, v *volumes.Volume, q local.TrashQuery) (api.Trash, error) {
 	list, more, err := v.Local.TrashedTrees(ctx, q)
 	out := api.Trash{Entries: []api.TrashEntry{}, More: more}
+	names := h.userNames()
 	for i := range list {
-		e := trashEntry(&list[i].TrashEntry)
+		e := trashEntry(&list[i].TrashEntry, names)
 		e.Entries, e.Bytes = list[i].Entries, list[i].Bytes
 		out.Entries = append(out.Entries, e)
 	}
@@ -91,7 +95,7 @@ func (h *trashAdmin) listOwn(ctx context.Context, req api.TrashList) (api.Trash,
 		return api.Trash{}, fsapi.Errorf(fsapi.Invalid, "name the directory by its path")
 	}
 	within := strings.TrimSuffix(path.Clean("/"+req.Path), "/") + "/"
-	return listThrown(ctx, v, local.TrashQuery{Limit: min(req.Limit, mostOwn), Filter: func(e *local.TrashEntry) bool {
+	return h.listThrown(ctx, v, local.TrashQuery{Limit: min(req.Limit, mostOwn), Filter: func(e *local.TrashEntry) bool {
 		at := "/" + strings.TrimPrefix(e.Path, "/")
 		return strings.HasPrefix(at, within) && access.TrashOf(view).MayRestore(ctx, deleted(ctx, v, e), "") == nil
 	}})
@@ -147,10 +151,19 @@ func deleted(ctx context.Context, v *volumes.Volume, e *local.TrashEntry) *acces
 	return d
 }
 
-func trashEntry(e *local.TrashEntry) api.TrashEntry {
+// userNames maps the account numbers of the users who exist now to their names.
+func (h *trashAdmin) userNames() map[uint64]string {
+	names := map[uint64]string{}
+	for _, u := range h.users.Users() {
+		names[iam.AccountNumber(h.users.Account(u.Name))] = u.Name
+	}
+	return names
+}
+
+func trashEntry(e *local.TrashEntry, userNames map[uint64]string) api.TrashEntry {
 	t := api.TrashEntry{
 		Ino: uint64(e.Ino), Path: "/" + strings.TrimPrefix(e.Path, "/"), Type: api.TypeName(e.Attr.Type), Size: e.Attr.Size,
-		Deleted: e.Deleted, Expires: e.Expires, Door: vfs.DoorDisplayName(e.Door), Link: e.IsRemovedLink,
+		Deleted: e.Deleted, Expires: e.Expires, UserName: userNames[e.Account], Door: vfs.DoorDisplayName(e.Door), Link: e.IsRemovedLink,
 	}
 	if e.HasUser {
 		t.User = &e.User

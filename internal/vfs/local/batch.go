@@ -314,7 +314,7 @@ func (b *batch) apply(x *txOp) error {
 func (p batchPart) apply(x *txOp) error {
 	x.c, x.sharesTx, x.blind, x.purgedIno = p.Cred, len(p.Ops) > 1, vfs.IsBlind(p.Ops), 0
 	x.tx.SetCaller(p.Cred)
-	x.tx.SetUser(p.Cred.Uid)
+	x.tx.SetUser(p.Cred)
 	defer func() { x.c = x.m.c }() // also undoes skipPermissionChecks
 	replaced, err := x.beginReplace(p.Ops)
 	if err != nil {

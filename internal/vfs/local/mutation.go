@@ -344,7 +344,7 @@ func (m *mutation) transact(tx *meta.Tx, apply func(x *txOp) error) error {
 	m.versions = versionTx{txOp: &m.x, role: m.c.Door.Role}
 	m.paths, m.inheritanceChanged, m.events = pathCache{}, false, m.events[:0]
 	tx.SetCaller(m.c)
-	tx.SetUser(m.c.Uid)
+	tx.SetUser(m.c)
 
 	leaseSeq := m.fs.leases.endSeq.Load()
 	err := apply(&m.x)
