@@ -80,7 +80,7 @@ func openCluster(t *testing.T, archive string) *cluster {
 	t.Helper()
 	c := &cluster{store: &store{
 		T: t, bin: programs(t), dir: clusterRoot + "/mnt", data: clusterRoot + "/n1", record: strings.TrimSuffix(archive, ".tar.gz"),
-		varying: []string{"home", "self", "since", "version", "certificate_ends", "held_bytes", "moment", "lag_seconds", "bytes_done", "bytes_total", "errors"},
+		varying: []string{"home", "self", "since", "version", "certificate_ends", "held_bytes", "moment", "lag_seconds", "bytes_done", "bytes_total", "errors", "load"},
 	}}
 	c.system("mount", "-t", "tmpfs", "strake", clusterRoot)
 	c.system("ip", "link", "set", "lo", "up")
