@@ -35,12 +35,12 @@ type Volumes interface {
 // Tokens authenticates bearer tokens.
 type Tokens = access.Tokens
 
-// Feed is the log of committed changes. Follow calls fn for each transaction in order, until ctx ends or fn fails. It
-// returns fsapi.NotExist if from is no longer retained.
+// Feed is the log of durable changes.
 type Feed interface {
 	// Last returns the number of the newest transaction, once that is durable.
 	Last(ctx context.Context) (uint64, error)
-	// Follow calls fn for each durable transaction from a number on, until an error occurs.
+	// Follow calls fn for each transaction in order, until ctx ends or fn fails. It returns fsapi.NotExist if from is no
+	// longer retained.
 	Follow(ctx context.Context, from uint64, fn func(seq uint64, changes []fsapi.Change) error) error
 	// VolumeName names a volume for events.
 	VolumeName(id fsapi.VolumeID) string
