@@ -6,9 +6,13 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"time"
 
+	"github.com/strakefs/strake/internal/client"
+	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/inert"
 	"github.com/strakefs/strake/internal/daemon"
+	"github.com/strakefs/strake/internal/ops/admin"
 	"github.com/strakefs/strake/internal/store/recovery"
 )
 
@@ -16,6 +20,20 @@ type debugCmd struct {
 	Kv      debugKvCmd      `cmd:"" name:"kv" help:"Print metadata records; the server must be down."`
 	Segment debugSegmentCmd `cmd:"" help:"Print a segment's header and directory; the server must be down."`
 	Frame   debugFrameCmd   `cmd:"" help:"Print one frame's header, or its decoded bytes; the server must be down."`
+	Quiesce debugQuiesceCmd `cmd:"" hidden:"" help:"Wait until background work is at rest. For tests."`
+}
+
+type debugQuiesceCmd struct {
+	Within time.Duration `help:"Fail after this long." default:"2m"`
+}
+
+func (c *debugQuiesceCmd) Run(g *globals) error {
+	server := g.client()
+	if err := syncMounts(g.ctx, server); err != nil {
+		return err
+	}
+	_, err := client.Call[api.Empty](g.ctx, server, "POST", admin.QuiescePath, admin.QuiesceRequest{Timeout: c.Within})
+	return err
 }
 
 type debugKvCmd struct {

@@ -181,6 +181,7 @@ func (s *server) endpoints() []rest.Endpoint {
 			rest.JSON("GET", "/v1/doors", rest.RoleRead, "The doors that clients mount, and who has.", s.doorHealth().List).ChecksOwnVolumes(),
 			rest.Raw("GET", "/v1/ca.pem", rest.RoleNone, "The server's own certificate authority, for clients to trust; 404 where it has none.", authority),
 			rest.Stream("POST", "/v1/admin/fsck", rest.RoleAdmin, "Check every promise while the server runs.", recovery.FsckFailed, k.admin.All.Fsck(fsck.Fsck)),
+			rest.JSON("POST", admin.QuiescePath, rest.RoleAdmin, "Wait until background work is at rest.", k.quiesce).Undocumented(),
 			rest.JSON("POST", "/v1/admin/mount", rest.RoleAdmin, "Mount a volume on this machine.", s.mounts.HandleMount).NeverForward(),
 			rest.JSON("POST", "/v1/admin/umount", rest.RoleAdmin, "Take a mount down.", s.mounts.HandleUnmount).NeverForward(),
 		})))

@@ -14,6 +14,7 @@ import (
 	"github.com/strakefs/strake/internal/cluster/route"
 	"github.com/strakefs/strake/internal/cluster/settings"
 	"github.com/strakefs/strake/internal/cluster/site"
+	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/roam"
@@ -175,6 +176,15 @@ func (s *stack) start(ctx context.Context) error {
 	st.Run(writing, "volume moves", s.moves.Run)
 	st.Run(writing, "deleted buckets", s.admin.Buckets.Run)
 	return nil
+}
+
+// quiesce is admin.AllGroups.Quiesce, after which the notices are current, too. It needs start.
+func (s *stack) quiesce(ctx context.Context, req admin.QuiesceRequest) (api.Empty, error) {
+	err := s.admin.All.Quiesce(ctx, req)
+	if err == nil {
+		s.notices.Poll(ctx)
+	}
+	return api.Empty{}, err
 }
 
 // close ends replication and routing, which use the volumes, and then closes the store.

@@ -229,7 +229,9 @@ func (f *Follower) renewKeys() error {
 }
 
 // readOnlyCalls are the routes other than GET that a read-only server accepts.
-var readOnlyCalls = []string{"/v1/admin/mount", "/v1/admin/umount", "/v1/admin/flush", "/v1/session", "/v1/admin/console/link"}
+var readOnlyCalls = []string{
+	"/v1/admin/mount", "/v1/admin/umount", "/v1/admin/flush", "/v1/admin/debug/quiesce", "/v1/session", "/v1/admin/console/link",
+}
 
 // RefuseChanges replaces, on a read-only server, the endpoints that would change the store by ones that
 // refuse. It modifies list.

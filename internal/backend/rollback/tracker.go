@@ -77,8 +77,9 @@ type Spec struct {
 // Tracked is an open drive of a Tracker.
 type Tracked struct {
 	Spec
-	id      fsapi.DriveID
-	doubted atomic.Bool // it came back, and was not checked since
+	id           fsapi.DriveID
+	doubted      atomic.Bool // it came back, and was not checked since
+	unreconciled atomic.Bool // its verification has failed or left copies missing
 
 	turn chan struct{} // holds a token while the fields below are used
 	// covered is the activity that the last advance covers; due asks for an advance whatever it is.
@@ -357,6 +358,34 @@ func (t *Tracker) Check(ctx context.Context) {
 	})
 }
 
+// CatchUp does at once what Run would do within its next ticks: it checks the marks and raises the generations, except
+// those of Costly drives that are not due. It then waits for the first attempt to reconcile each stale drive, so Run must
+// be active. It fails only if ctx ends.
+func (t *Tracker) CatchUp(ctx context.Context) error {
+	list := t.all()
+	for _, d := range list {
+		select {
+		case d.turn <- struct{}{}:
+		case <-ctx.Done():
+			return fsapi.Wrap(fsapi.KindOf(ctx.Err()), ctx.Err(), "raise the generation of drive "+d.Drive.Info().Name)
+		}
+		if _, advance := t.wants(d, len(list)); !d.ended && (advance || !d.Costly) {
+			d.checked = time.Time{}
+			t.tend(context.WithoutCancel(ctx), d, advance || d.Activity() > d.covered)
+		} else {
+			<-d.turn
+		}
+	}
+	for _, d := range t.all() {
+		for t.find(d.id) == d && !d.doubted.Load() && !d.unreconciled.Load() && !t.o.Ledger.Record(d.id).Stale.IsZero() {
+			if err := clock.Sleep(ctx, t.o.Clock, tick/10); err != nil {
+				return fsapi.Wrap(fsapi.KindOf(err), err, "reconcile drive "+d.Drive.Info().Name)
+			}
+		}
+	}
+	return nil
+}
+
 // Close writes a last mark to each drive, which says that this server has stopped. Run must have
 // returned. A drive that does not take it only costs the next start some time.
 func (t *Tracker) Close(ctx context.Context) {
@@ -411,6 +440,7 @@ func (t *Tracker) reconcile(ctx context.Context, d *Tracked) {
 	since := t.o.Ledger.Record(d.id).Stale
 	for pause := retryVerify; ; pause = min(2*pause, time.Hour) {
 		err := t.verify(ctx, d, &since)
+		d.unreconciled.Store(err != nil)
 		switch {
 		case err == nil:
 			t.o.Log.Info("a drive is reconciled: it has all its copies, and counts again", "drive", name)

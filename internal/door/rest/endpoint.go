@@ -57,6 +57,7 @@ type Endpoint struct {
 	allowUsers    bool // see AllowUsers
 	neverForward  bool // see NeverForward
 	forwardsUsers bool // see ForwardsUsers
+	undocumented  bool // see Undocumented
 	serve         func(w http.ResponseWriter, r *http.Request) error
 }
 
@@ -72,6 +73,12 @@ type httpSpec struct {
 // Refused returns a copy of e that fails every request with err.
 func (e Endpoint) Refused(err error) Endpoint {
 	e.serve = func(http.ResponseWriter, *http.Request) error { return err }
+	return e
+}
+
+// Undocumented returns a copy of e that the OpenAPI document leaves out, because it is no part of the released API.
+func (e Endpoint) Undocumented() Endpoint {
+	e.undocumented = true
 	return e
 }
 

@@ -28,6 +28,9 @@ func Document(table []Endpoint, version string) map[string]any {
 	paths := map[string]object{}
 	for i := range table {
 		e := &table[i]
+		if e.undocumented {
+			continue
+		}
 		p := pathParam.ReplaceAllString(e.Path, "{$1}")
 		if paths[p] == nil {
 			paths[p] = object{}

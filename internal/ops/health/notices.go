@@ -104,6 +104,7 @@ type Notices struct{ started atomic.Pointer[noticeLog] }
 // noticeLog is the log of notices and its sender.
 type noticeLog struct {
 	book    *notice.Book
+	watcher *watcher
 	dataDir string
 	o       NoticeOptions
 	ctx     context.Context // of the tellers
@@ -190,10 +191,17 @@ func (n *Notices) Start(ctx context.Context, o NoticeOptions) error {
 	current := &noticeLog{book: book, dataDir: node.Dir.Path, o: o, ctx: ctx}
 	_, _ = current.follow() // Problems reports the error
 	noteStart(book, book.Killed())
+	current.watcher = &watcher{o: o, book: book, log: current}
 	n.started.Store(current)
-	w := &watcher{o: o, book: book, log: current}
-	o.Run(ctx, "notices", w.run)
+	o.Run(ctx, "notices", current.watcher.run)
 	return nil
+}
+
+// Poll records the current problems and events now, without waiting for the next poll. It does nothing before Start.
+func (n *Notices) Poll(ctx context.Context) {
+	if current := n.started.Load(); current != nil {
+		current.watcher.poll(ctx)
+	}
 }
 
 // noteStart records the server's start, and an unclean stop before it. Repeated starts, as by a
@@ -273,8 +281,9 @@ type watcher struct {
 	o    NoticeOptions
 	book *notice.Book
 	log  *noticeLog
-	jobs jobWatch
 
+	mu      sync.Mutex // held by poll; guards all below
+	jobs    jobWatch
 	failing bool // the last poll failed
 
 	certificates map[string]*x509.Certificate // at the last poll
@@ -293,6 +302,8 @@ func (w *watcher) run(ctx context.Context) error {
 
 // poll records the current problems, and the events since the last poll.
 func (w *watcher) poll(ctx context.Context) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
 	w.o.Backups.UpdateAges()
 	found, unknown, err := w.o.Problems(drive.Background(ctx))
 	if ctx.Err() != nil {

@@ -15,6 +15,7 @@ import (
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/backoff"
 	"github.com/strakefs/strake/internal/core/chans"
+	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -65,14 +66,20 @@ func (m *Manager) Run(ctx context.Context) error {
 	defer probing.Wait()
 	probing.Go(func() { m.Table.Speeds.run(ctx) })
 	last := map[fsapi.DriveID]drive.State{}
+	var done chan struct{}
 	for {
 		m.checkHealth(ctx, last)
 		m.Table.mu.Lock()
 		m.Table.next = m.n.Clock.Now().Add(HealthInterval)
 		m.Table.mu.Unlock()
+		if done != nil {
+			close(done)
+			done = nil
+		}
 		select {
 		case <-ctx.Done():
 			return nil
+		case done = <-m.checks:
 		case <-m.wakeup:
 			m.publishStates(last)
 			m.verifyUnclean(ctx)
@@ -80,6 +87,42 @@ func (m *Manager) Run(ctx context.Context) error {
 		case <-m.n.Clock.After(HealthInterval):
 		}
 	}
+}
+
+// AwaitHealth waits for a health check of Run that begins after the call. With retry, it first calls Retry for every
+// unhealthy drive, and waits for those that are being opened. It fails only if ctx ends.
+func (m *Manager) AwaitHealth(ctx context.Context, retry bool) error {
+	for _, rec := range m.Table.records() {
+		if retry && m.Table.State(rec) != m.Table.Wanted(rec) {
+			m.Retry(ctx, rec.ID)
+		}
+		for retry && isOpening(m.Table, rec.ID) {
+			if err := clock.Sleep(ctx, m.n.Clock, barrierPoll); err != nil {
+				return fsapi.Wrap(fsapi.KindOf(err), err, "open drive "+rec.Name)
+			}
+		}
+	}
+	done := make(chan struct{})
+	select {
+	case m.checks <- done:
+	case <-ctx.Done():
+	}
+	select {
+	case <-done:
+		return nil
+	case <-ctx.Done():
+		return fsapi.Wrap(fsapi.KindOf(ctx.Err()), ctx.Err(), "check the health of the drives")
+	}
+}
+
+// barrierPoll is the interval at which AwaitHealth checks a drive that is being opened.
+const barrierPoll = 10 * time.Millisecond
+
+func isOpening(t *Table, id fsapi.DriveID) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	_, ok := t.opening[id]
+	return ok
 }
 
 // checkHealth reopens and probes unreachable drives, then publishes what changed.

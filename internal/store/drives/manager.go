@@ -84,9 +84,10 @@ type Manager struct {
 	upkeep   *upkeep.Upkeep // nil until Attach
 	claims   *claims
 	entries  *configured
-	uploads  *provider.Memory // shared by all bucket drives
-	changing sync.Mutex       // held while a record is changed; taken before Table.mu
-	wakeup   chan struct{}    // holds a token when a drive may have changed
+	uploads  *provider.Memory   // shared by all bucket drives
+	changing sync.Mutex         // held while a record is changed; taken before Table.mu
+	checks   chan chan struct{} // asks Run for a health check, after which it closes the channel
+	wakeup   chan struct{}      // holds a token when a drive may have changed
 }
 
 // New returns a manager with no drive open. Closing o.Node closes the drives.
@@ -94,7 +95,7 @@ func New(ctx context.Context, o Options) (*Manager, error) {
 	t := newTable(&o)
 	m := &Manager{
 		Table: t, n: o.Node, o: &o, claims: &claims{meta: o.Meta}, uploads: uploadMemory(o.Node.Config.MemoryLimit()),
-		wakeup: make(chan struct{}, 1),
+		wakeup: make(chan struct{}, 1), checks: make(chan chan struct{}),
 	}
 	guard, err := newGuard(ctx, m)
 	if err != nil {

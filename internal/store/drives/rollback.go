@@ -285,6 +285,9 @@ func (g *Guard) Close(ctx context.Context) {
 	}
 }
 
+// CatchUp is rollback.Tracker.CatchUp. Run must be active.
+func (g *Guard) CatchUp(ctx context.Context) error { return g.tracker.CatchUp(ctx) }
+
 // Check reads the marks now, so that a report does not count a drive that was just swapped. It does nothing for
 // a drive.Background caller, which polls.
 func (g *Guard) Check(ctx context.Context) {

@@ -11,7 +11,6 @@ import (
 	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/blob/upkeep/job"
 	"github.com/strakefs/strake/internal/backend/drive"
-	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -42,7 +41,7 @@ const postponedRetry = time.Minute
 // postponeJob shows why a job is waiting and sleeps for postponedRetry.
 func (ss *sharedState) postponeJob(ctx context.Context, t *job.Task, why error) error {
 	t.SetNote("waits: " + why.Error())
-	if err := clock.Sleep(ctx, ss.o.Clock, postponedRetry); err != nil {
+	if err := t.Postpone(ctx, postponedRetry); err != nil {
 		return fsapi.Wrap(fsapi.KindOf(err), err, "upkeep")
 	}
 	return nil

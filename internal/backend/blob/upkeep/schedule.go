@@ -76,7 +76,8 @@ func (sched *scheduler) periodicJobs() []periodicJob {
 
 // driveTracker queues drive state changes and tracks the jobs that they require. Safe for concurrent use.
 type driveTracker struct {
-	kick chan struct{} // wakes runScheduler
+	kick   chan struct{}      // wakes runScheduler
+	passes chan chan struct{} // asks runScheduler for a pass, after which it closes the channel
 
 	mu      sync.Mutex
 	changes map[fsapi.DriveID]drive.State // not handled yet; guarded by mu
@@ -94,7 +95,8 @@ type driveTracker struct {
 
 func newDriveTracker() *driveTracker {
 	return &driveTracker{
-		kick: make(chan struct{}, 1), returned: make(map[fsapi.DriveID]bool), changes: make(map[fsapi.DriveID]drive.State),
+		kick: make(chan struct{}, 1), passes: make(chan chan struct{}),
+		returned: make(map[fsapi.DriveID]bool), changes: make(map[fsapi.DriveID]drive.State),
 		needJob: make(map[fsapi.DriveID]drive.State), tried: make(map[fsapi.DriveID]time.Time), emptyBackoff: make(map[fsapi.DriveID]time.Duration),
 	}
 }
@@ -134,12 +136,18 @@ func (sched *scheduler) runScheduler(ctx context.Context) {
 		_ = clock.Sleep(ctx, sched.o.Clock, schedulerTick)
 	}
 	lastErr := ""
+	var done chan struct{}
 	for ctx.Err() == nil {
 		if err := sched.scheduleOnce(ctx); ctx.Err() == nil {
 			lastErr = sched.logIfChanged(lastErr, err, "a job that is due could not be started; trying again")
 		}
+		if done != nil {
+			close(done)
+			done = nil
+		}
 		select {
 		case <-ctx.Done():
+		case done = <-sched.drives.passes:
 		case <-sched.drives.kick:
 		case <-sched.o.Clock.After(schedulerTick):
 		}

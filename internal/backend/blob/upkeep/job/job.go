@@ -15,6 +15,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -136,6 +137,19 @@ func (t *Task) SetNote(text string) {
 	t.r.mu.Lock()
 	defer t.r.mu.Unlock()
 	t.e.job.Note = truncateText(text)
+}
+
+// Postpone sleeps for d, or until ctx ends, because the job cannot proceed now. Runner.Busy does not count it meanwhile.
+func (t *Task) Postpone(ctx context.Context, d time.Duration) error {
+	t.setPostponed(ctx.Done())
+	defer t.setPostponed(nil)
+	return clock.Sleep(ctx, t.r.o.Clock, d)
+}
+
+func (t *Task) setPostponed(stopped <-chan struct{}) {
+	t.r.mu.Lock()
+	defer t.r.mu.Unlock()
+	t.e.postponed = stopped
 }
 
 // AddInterim shows work in the job's progress before the next Advance counts it. It is not saved.

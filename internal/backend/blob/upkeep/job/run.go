@@ -95,6 +95,7 @@ func (r *Runner) dispatch(ctx context.Context, wg *sync.WaitGroup) {
 		}
 		r.launch(ctx, e, k, wg)
 	}
+	r.dispatched = true
 }
 
 // blockedBy returns the oldest queued or running job with a higher priority that e must yield to, or nil. Unless that needs
@@ -129,6 +130,7 @@ func (r *Runner) launch(ctx context.Context, e *entry, k *Kind, wg *sync.WaitGro
 	e.meter, e.interim = rateMeter{start: r.o.Clock.Now()}, Progress{}
 	r.setState(e, Running, "")
 	t := &Task{r: r, e: e, j: e.job.clone()}
+	e.runs++
 	wg.Go(func() {
 		defer stop(nil)
 		err := r.save(tctx, e)
@@ -136,6 +138,9 @@ func (r *Runner) launch(ctx context.Context, e *entry, k *Kind, wg *sync.WaitGro
 			err = k.Run(tctx, t)
 		}
 		r.finishRun(ctx, e, err, tctx.Err() != nil)
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		e.runs--
 	})
 }
 

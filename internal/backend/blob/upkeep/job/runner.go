@@ -56,11 +56,12 @@ type Runner struct {
 	kinds map[string]*Kind
 	kick  chan struct{} // wakes Run
 
-	mu      sync.Mutex
-	loaded  bool              // guarded by mu
-	jobs    map[uint64]*entry // guarded by mu
-	lastID  uint64            // guarded by mu
-	changed chans.Broadcast   // notified at the next change of any job
+	mu         sync.Mutex
+	loaded     bool              // guarded by mu
+	jobs       map[uint64]*entry // guarded by mu
+	lastID     uint64            // guarded by mu
+	dispatched bool              // no job has changed since the last dispatch; guarded by mu
+	changed    chans.Broadcast   // notified at the next change of any job
 }
 
 // entry is a job in memory.
@@ -74,6 +75,8 @@ type entry struct {
 	restart   bool                    // the running job must start from the beginning
 	working   bool                    // the current run has completed an item
 	retry     bool                    // the same job has failed before
+	runs      int                     // goroutines that run the job or save its final state
+	postponed <-chan struct{}         // set during Task.Postpone; closed if the job is being stopped
 	saved     time.Time
 	meter     rateMeter
 	interim   Progress // since the last Advance
@@ -142,6 +145,7 @@ func (r *Runner) load(ctx context.Context) error {
 
 // notifyChange wakes Run and all waiters. REQUIRES: mu is held.
 func (r *Runner) notifyChange() {
+	r.dispatched = false
 	r.changed.Notify()
 	chans.Wake(r.kick)
 }
@@ -282,6 +286,22 @@ func (r *Runner) Wait(ctx context.Context, id uint64) (Job, error) {
 			return j, fsapi.Wrap(fsapi.KindOf(ctx.Err()), ctx.Err(), fmt.Sprintf("wait for job %d", id))
 		}
 	}
+}
+
+// Busy describes a job that is at work or about to start. It returns "" if every unfinished job is paused, is postponed,
+// or waits for one that is.
+func (r *Runner) Busy() string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, e := range r.jobs {
+		if e.runs > 0 && (e.postponed == nil || chans.IsClosed(e.postponed)) {
+			return fmt.Sprintf("job %d (%s) is running", e.job.ID, e.job.Kind)
+		}
+	}
+	if !r.dispatched {
+		return "the queued jobs have not been started"
+	}
+	return ""
 }
 
 // Pause stops a job until Resume. It returns fsapi.NotExist for an unknown job and fsapi.Invalid for one that has ended.
