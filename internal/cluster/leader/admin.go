@@ -177,6 +177,9 @@ func (a *Admin) leave(context.Context, api.Empty) (out api.ClusterLeft, err erro
 // decommission removes a node once its drives are empty. Until then it has them evacuated, and reports the
 // progress.
 func (a *Admin) decommission(ctx context.Context, m member.Member) (out api.ClusterLeft, err error) {
+	if err := a.awaitSpareFor(ctx, m); err != nil {
+		return out, err
+	}
 	if _, err := a.releaseVote(ctx, m, true); err != nil {
 		return out, err
 	}
@@ -255,6 +258,13 @@ func (a *Admin) remove(ctx context.Context, req api.ClusterRemove) (out api.Clus
 	ids := make([]fsapi.DriveID, len(recs))
 	for i := range recs {
 		ids[i] = recs[i].ID
+	}
+	err = a.ns.AwaitSettled(ctx, m.NodeID, func() bool {
+		_, _, err := a.checkLoss(ctx, m, ids, false) // --lose must not give up what a node is about to bring back
+		return err == nil && a.canReleaseVote(m)
+	})
+	if err != nil {
+		return out, err
 	}
 	only, retained, err := a.checkLoss(ctx, m, ids, req.AcceptLoss) // without a bar: a refusal or a question must not disturb writers
 	if err != nil {

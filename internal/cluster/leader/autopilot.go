@@ -278,6 +278,20 @@ func (a *Admin) hasSpareFor(m member.Member) bool {
 	return completeVoters(rest, p.spareLocked()) != nil
 }
 
+// canReleaseVote reports whether releaseVote would leave as many voters as there are now, and enough of them in sync.
+func (a *Admin) canReleaseVote(m member.Member) bool {
+	if !m.Voter || m.Leader || a.term == nil || !a.ns.Table.Rules().ChoosesVoters() {
+		return true // it changes no voters
+	}
+	left, need := a.ns.VotesWithout(func(o member.Member) bool { return o.NodeID == m.NodeID })
+	return left >= need && a.hasSpareFor(m)
+}
+
+// awaitSpareFor is Nodes.AwaitSettled for a node that is to give its vote to another.
+func (a *Admin) awaitSpareFor(ctx context.Context, m member.Member) error {
+	return a.ns.AwaitSettled(ctx, m.NodeID, func() bool { return a.canReleaseVote(m) })
+}
+
 // releaseVote takes the vote from a node that is to leave the cluster, and gives it to a spare node. Without one
 // the other voters remain, unless needSpare refuses that. Where the administrator names the voters it does nothing.
 func (a *Admin) releaseVote(ctx context.Context, m member.Member, needSpare bool) (note string, err error) {

@@ -60,7 +60,10 @@ func (a *Admin) setAdminState(ctx context.Context, name string, d member.AdminSt
 		return out, err
 	}
 	if d != member.InService {
-		err := a.checkCordon(ctx, m, d)
+		err := a.ns.AwaitSettled(ctx, m.NodeID, func() bool { return a.checkCordon(ctx, m, d) == nil })
+		if err == nil {
+			err = a.checkCordon(ctx, m, d)
+		}
 		if err == nil {
 			err = a.ns.RequireVersion(ctx, member.LevelAdminState)
 		}

@@ -200,7 +200,11 @@ func (m *memberCalls) health(ctx context.Context, c *rpc.Call) (peer.Health, err
 		v, err := m.a.show(ctx, api.Empty{})
 		return peer.Health{Nodes: &v}, err
 	case q.Leave:
-		return peer.Health{Losses: m.a.lossesWithout(ctx, m.a.ns.Member(m.from.NodeID), true)}, nil
+		node := m.a.ns.Member(m.from.NodeID)
+		if err := m.a.awaitSpareFor(ctx, node); err != nil {
+			return peer.Health{}, err
+		}
+		return peer.Health{Losses: m.a.lossesWithout(ctx, node, true)}, nil
 	case q.Check:
 		v, err := m.a.check(ctx, api.Empty{})
 		return peer.Health{Check: &v}, err

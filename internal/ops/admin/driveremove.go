@@ -44,6 +44,9 @@ func (h *Drives) removeDrive(ctx context.Context, req api.DriveRemove) (api.Driv
 		}
 		return h.forget(ctx, id)
 	}
+	if err := h.awaitOtherCopies(ctx, id); err != nil {
+		return api.Drive{}, err
+	}
 	only, _, err := h.checkLoss(ctx, id, req) // without a bar: a refusal or a question must not disturb writers
 	if err != nil {
 		return api.Drive{}, err
@@ -84,6 +87,14 @@ func (h *Drives) removeDrive(ctx context.Context, req api.DriveRemove) (api.Driv
 		d.Error = fmt.Sprintf("it is retired, and %d segments (%s) of it cannot be rebuilt on other drives yet: %s", held, units.FormatSize(bytes), failure)
 	}
 	return d, nil
+}
+
+// awaitOtherCopies waits for nodes that are about to bring back copies of what only a drive seems to hold.
+func (h *Drives) awaitOtherCopies(ctx context.Context, id fsapi.DriveID) error {
+	return h.nodes.AwaitSettled(ctx, 0, func() bool {
+		only, err := h.onlyOn(ctx, id, 1)
+		return err != nil || only.Segments == 0
+	})
 }
 
 // checkLoss returns what only a drive holds, and a note on the files under retention among it. It fails if req may not

@@ -263,6 +263,9 @@ func (h *AllGroups) removeDrive(ctx context.Context, req api.DriveRemove) (api.D
 	if !slices.ContainsFunc(ps, func(p route.Answer[*api.Drive]) bool { return p.Value != nil || p.Err != nil }) {
 		return h.drives.removeDrive(ctx, req)
 	}
+	if err := h.drives.awaitOtherCopies(ctx, h.drives.drives.ByName(req.Name)); err != nil {
+		return api.Drive{}, err
+	}
 	if !req.AcceptLoss {
 		only, err := h.only(ctx, api.DriveOnlyReq{Name: req.Name, Limit: drives.MaxFilesInMessage}, ps)
 		if err != nil {
