@@ -64,19 +64,20 @@ func (c *clusterDrainCmd) follow(g *globals) error {
 	bar := newProgress(g)
 	defer bar.clear()
 	var most int64
-	moves := time.Now()
+	answered := time.Now()
 	for {
 		n, err := c.look(g)
+		if err == nil {
+			answered = time.Now()
+		}
 		switch {
-		case err != nil && time.Since(moves) > failoverTimeout:
+		case err != nil && time.Since(answered) > failoverTimeout:
 			return err
 		case err != nil: // the leader is on its way to another node
 		case n.Drained:
 			bar.clear()
 			return g.out.done(n, "node %s: %s", c.Name, n.Note)
-		case n.Leader:
-			moves = time.Now()
-		default:
+		case !n.Leader:
 			most = max(most, n.StoredBytes)
 			bar.show("move", most-n.StoredBytes, most, size)
 		}
