@@ -261,10 +261,21 @@ func (c *clusterMoveCmd) Run(g *globals) error {
 	return g.out.done(v, "%s", inert.Lines(v.Note))
 }
 
-type clusterLeaveCmd struct{ yesFlag }
+type clusterLeaveCmd struct {
+	Wait bool `help:"Wait until this node has left, however long its data and its vote take to move. Otherwise the command waits 15 seconds, and must then be repeated."`
+	yesFlag
+}
 
 func (c *clusterLeaveCmd) Run(g *globals) error {
 	v, err := postConfirmed[api.ClusterLeft](g, c.yesFlag, "/v1/cluster/leave", api.Empty{})
+	if err == nil && c.Wait && !v.HasLeft {
+		err = repeatUntilDone(g.ctx, onTerminal(os.Stderr), func() (left string, err error) {
+			if v, err = client.Call[api.ClusterLeft](g.ctx, g.client(), "POST", "/v1/cluster/leave", api.Empty{}); err != nil || v.HasLeft {
+				return "", err
+			}
+			return cmp.Or(v.Note, "the node has not left yet"), nil
+		})
+	}
 	if err != nil {
 		return err
 	}

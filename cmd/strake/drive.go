@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -18,6 +19,7 @@ import (
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/inert"
+	"github.com/strakefs/strake/internal/core/problem"
 )
 
 type driveCmd struct {
@@ -280,11 +282,24 @@ func (c *driveEvacuateCmd) Run(g *globals) error {
 type driveRemoveCmd struct {
 	Name string `arg:"" help:"Name of the drive."`
 	Lose bool   `help:"Even if data is lost with it. Refused while the drive can still read the only copy of a file under retention."`
+	Wait bool   `help:"Wait until its data is rebuilt on other drives, and then forget it. Otherwise a drive with data is only retired, and the command must be repeated later."`
 	yesFlag
 }
 
 func (c *driveRemoveCmd) Run(g *globals) error {
 	d, err := postConfirmed[api.Drive](g, c.yesFlag, "/v1/admin/drives/remove", api.DriveRemove{Name: c.Name, AcceptLoss: c.Lose})
+	if err == nil && c.Wait && d.Error != "" {
+		err = repeatUntilDone(g.ctx, onTerminal(os.Stderr), func() (string, error) {
+			next, err := removeRetired(g, &d)
+			if next.Error == "" && err == nil {
+				if c.Lose { // the first answer has named the lost files
+					next.Note = problem.Lines(next.Note, d.Note)
+				}
+				d = next
+			}
+			return next.Error, err
+		})
+	}
 	if err != nil {
 		return err
 	}
@@ -292,6 +307,23 @@ func (c *driveRemoveCmd) Run(g *globals) error {
 		return g.out.done(d, "drive %s: %s%s", d.Name, d.Error, noteText(d.Note))
 	}
 	return g.out.done(d, "drive %s is %s%s", d.Name, d.State, noteText(d.Note))
+}
+
+// removeRetired repeats the removal of a retired drive. It gives up no further data, and leaves the drive alone if it is
+// in use again.
+func removeRetired(g *globals, retired *api.Drive) (api.Drive, error) {
+	l, err := client.Call[api.Drives](g.ctx, g.client(), "GET", "/v1/admin/drives", nil)
+	if err != nil {
+		return api.Drive{}, err
+	}
+	i := slices.IndexFunc(l.Drives, func(d api.Drive) bool { return d.ID == retired.ID })
+	if i < 0 { // the drives of a removed node go by themselves
+		return api.Drive{ID: retired.ID, Name: retired.Name, State: "removed"}, nil
+	}
+	if d := &l.Drives[i]; d.State != "retired" && d.State != "offline" {
+		return api.Drive{}, fsapi.Errorf(fsapi.Busy, "drive %s is %s again, and was not removed", d.Name, d.State)
+	}
+	return client.Call[api.Drive](g.ctx, g.client(), "POST", "/v1/admin/drives/remove", api.DriveRemove{Name: l.Drives[i].Name})
 }
 
 // noteText is a note below an answer.
