@@ -70,8 +70,8 @@ func (g *globals) orLocked(err error) error { return err }
 
 func attached(string) bool { return false }
 
-func mountState(context.Context, *connection.Server) (bool, api.OfflineStatus, error) {
-	return false, api.OfflineStatus{}, fsapi.NotExist
+func mountState(context.Context, *connection.Server) (saveState, api.OfflineStatus, error) {
+	return notSaved, api.OfflineStatus{}, fsapi.NotExist
 }
 
 func forgetOffline(*connection.Server) {}

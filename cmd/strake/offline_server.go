@@ -35,16 +35,22 @@ func offlineDir(s *connection.Server) mount.OfflineDir {
 }
 
 // mountState asks the mount of strake connect, with the errors of mount.StateOf. Without one, state has what is on the disk.
-func mountState(ctx context.Context, s *connection.Server) (saved bool, state api.OfflineStatus, err error) {
+func mountState(ctx context.Context, s *connection.Server) (saved saveState, state api.OfflineStatus, err error) {
 	running, err := mount.StateOf(ctx, s.Dir)
+	switch {
+	case running.Saved:
+		saved = allSaved
+	case running.Saving || errors.Is(err, os.ErrDeadlineExceeded):
+		saved = stillSaving
+	}
 	if running.Offline != nil {
-		return running.Saved, *running.Offline, err
+		return saved, *running.Offline, err
 	}
 	state, damaged := offlineDir(s).Status()
 	if damaged != nil {
 		state.UnsentError = damaged.Error()
 	}
-	return running.Saved, state, err
+	return saved, state, err
 }
 
 // forgetOffline deletes the offline folders of a computer that is disconnected.

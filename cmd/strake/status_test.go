@@ -3,6 +3,8 @@ package main
 import (
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/strakefs/strake/internal/core/api"
 )
@@ -13,5 +15,17 @@ func TestFollowerShowsNoSegmentCount(t *testing.T) {
 	printLending(&out, &api.Status{StorageNode: &api.Lending{}, Drives: []api.Drive{{Name: "disk1", AvailBytes: 1, TotalBytes: 2}}})
 	if text := out.String(); !strings.Contains(text, "disk1") || strings.Contains(text, "0 B") {
 		t.Error(text)
+	}
+}
+
+func TestStatusWaitsForABusyMount(t *testing.T) {
+	for saving, want := range map[time.Duration]time.Duration{0: 0, 7 * time.Second: 7 * time.Second, time.Hour: savingTimeout} {
+		synctest.Test(t, func(t *testing.T) {
+			begun, st := time.Now(), connectionStatus{busy: saving > 0}
+			st.awaitSaved(t.Context(), func() { st.busy = time.Since(begun) < saving })
+			if took := time.Since(begun); took != want {
+				t.Errorf("with an upload of %v, status takes %v, want %v", saving, took, want)
+			}
+		})
 	}
 }

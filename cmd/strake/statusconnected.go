@@ -11,6 +11,7 @@ import (
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/client/connection"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/inert"
 )
@@ -30,7 +31,20 @@ type connectionStatus struct {
 	Offline api.OfflineStatus `json:"offline,omitzero"`
 
 	refused bool // the server refuses this computer
+	busy    bool // the mount is saving or reconnecting
 }
+
+// saveState says whether the server has all that was written to a mount.
+type saveState int
+
+const (
+	notSaved saveState = iota
+	stillSaving
+	allSaved
+)
+
+// savingTimeout is how long status waits for a busy mount whose server answers.
+const savingTimeout = 20 * time.Second
 
 // answerTimeout is how long status waits for the server of a connected computer. It is longer than the search for it.
 const answerTimeout = 6 * time.Second
@@ -45,6 +59,9 @@ func (c *statusCmd) onConnected(g *globals, s *connection.Server) error {
 	}
 	server, err := askServer(g.ctx, s)
 	asking.Wait()
+	if err == nil {
+		st.awaitSaved(g.ctx, func() { st.askMount(g.ctx, s) })
+	}
 	if g.ctx.Err() != nil {
 		return fsapi.Wrap(fsapi.Interrupted, g.ctx.Err(), "ask for the status")
 	}
@@ -90,11 +107,18 @@ func askServer(ctx context.Context, s *connection.Server) (status *api.Status, e
 	return status, err
 }
 
+// awaitSaved calls askMount again while the mount is busy, for at most savingTimeout.
+func (st *connectionStatus) awaitSaved(ctx context.Context, askMount func()) {
+	for end := time.Now().Add(savingTimeout); st.busy && time.Now().Before(end) && clock.Sleep(ctx, clock.Real, jobPoll) == nil; {
+		askMount()
+	}
+}
+
 func (st *connectionStatus) askMount(ctx context.Context, s *connection.Server) {
 	saved, kept, err := mountState(ctx, s)
-	st.Offline = kept
+	st.Offline, st.Saved, st.MountErr, st.busy = kept, true, "", saved == stillSaving || kept.Away
 	if st.Mounted = !errors.Is(err, fsapi.NotExist); st.Mounted {
-		if st.Saved = saved; err != nil {
+		if st.Saved = saved == allSaved; err != nil {
 			st.MountErr = err.Error()
 		}
 	}

@@ -17,6 +17,7 @@ import (
 // State is what a running mount says of itself.
 type State struct {
 	Saved   bool               `json:"saved"`             // all that programs wrote before the question is durable on the server
+	Saving  bool               `json:"saving,omitempty"`  // Saved is false only because that takes longer than the mount waits
 	Offline *api.OfflineStatus `json:"offline,omitempty"` // nil without Options.Offline
 }
 
@@ -49,6 +50,7 @@ func (a *remoteMount) answerState(c net.Conn, refresh bool) {
 		s.Saved = fs.Commit(ctx) == nil
 		s.Offline = new(fs.Status())
 	}
+	s.Saving = !s.Saved && ctx.Err() != nil
 	_ = c.SetDeadline(time.Now().Add(time.Second))
 	_ = json.NewEncoder(c).Encode(s) // the caller may have gone
 }
