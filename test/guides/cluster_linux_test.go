@@ -1,7 +1,6 @@
 package guides
 
 import (
-	"errors"
 	"strings"
 	"testing"
 
@@ -9,6 +8,7 @@ import (
 )
 
 const (
+	oneMachine   = "Try it on one machine"
 	inviteInPage = "strake-join-1-…"
 	powerCut     = "systemctl kill -s KILL strake"
 	// putBig stores a file that is too large for the metadata, and prints its checksum.
@@ -30,7 +30,7 @@ func setUpOf(p *page) setUp {
 // borrowSetUp is setUpOf for a test that does not answer for the rest of that page.
 func borrowSetUp(t *testing.T) setUp {
 	t.Helper()
-	return setUpOf(&page{t: t, name: "cluster/setup.md", blocks: blocksOf(t, "../../docs/cluster/setup.md")})
+	return setUpOf(borrow(t, "cluster/setup.md"))
 }
 
 // prepare gives a machine what the package installs, and a data disk.
@@ -80,8 +80,7 @@ func TestCluster(t *testing.T) {
 	nas1.run(p.sh("Two machines and a witness"), "strake-join-")
 	nas1.run(p.sh("Choose voters and copies yourself"))
 	nas1.run(p.sh("Choose voters and copies yourself"), "automatic")
-	// The laptop's own cluster runs beside its mount, and is stopped to spare the processors.
-	laptop.run(p.sh("Try it on one machine")+"strake cluster status --data nas2; kill $(jobs -p); wait", "127.0.0.1:7530", "voter")
+	p.skip(oneMachine, "TestClusterOnOneMachine runs it")
 	p.skip("Spread the load", "it needs five nodes; test/cluster has learners")
 
 	p = read(t, "cluster/maintain.md")
@@ -91,37 +90,26 @@ func TestCluster(t *testing.T) {
 	if _, err := nas1.try(p.sh(service)); err != nil && !strings.Contains(err.Error(), "is the leader already") {
 		t.Fatal(err)
 	}
-	// A new leader refuses to take a node away until it has heard from the others.
-	nas1.await(p.sh(service), "may be switched off")
+	// The drain needs nas3, which is just restarting.
+	nas3.run("systemctl stop strake")
+	nas1.await("strake cluster status | grep -E '^ *nas3 .* away '", "")
+	nas3.run("setsid systemctl start strake >/dev/null 2>&1 &")
+	nas1.run(p.sh(service), "may be switched off", "is in use again")
 
 	const planned = "The old node still works"
 	s.add(nas1, nas4)
 	nas1.await("strake drive list", "nas4/disk1")
-	nas1.await(p.sh(planned), "may be switched off")
-	leave := p.sh(planned)
-	harness.Eventually(t, "nas2 has left", func() error {
-		out, err := nas2.try(leave)
-		if strings.Contains(out, "voters") {
-			t.Errorf("nas4 takes the vote, but leaving says:\n%s", out)
-		}
-		if err == nil && !strings.Contains(out, "has left the cluster") {
-			return errors.New(out)
-		}
-		return err
-	})
+	nas1.run(p.sh(planned), "may be switched off")
+	if out := nas2.run(p.sh(planned), "has left the cluster"); strings.Contains(out, "voters") {
+		t.Errorf("nas4 takes the vote, but leaving says:\n%s", out)
+	}
 	nas1.run(p.sh(planned), "nas4")
 	if nodes := nas1.run("strake cluster status"); strings.Contains(nodes, "nas2") {
 		t.Errorf("nas2 has left, but the cluster has:\n%s", nodes)
 	}
-	// Of three voters, those that follow name their leader.
-	harness.Eventually(t, "a follower names the leader", func() error {
-		one, _ := nas3.try("strake status || true")
-		other, _ := nas4.try("strake status || true")
-		if !strings.Contains(one+other, "\nleader nas") {
-			return errors.New(one + other)
-		}
-		return nil
-	})
+	if two := nas3.run("strake status") + nas4.run("strake status"); !strings.Contains(two, "\nleader nas") {
+		t.Errorf("of two voters, none names the leader that it follows:\n%s", two)
+	}
 
 	const dead = "The old node is dead"
 	nas3.run(powerCut)
@@ -144,7 +132,14 @@ func TestCluster(t *testing.T) {
 	nas4.run("strake cat /new", "new")
 }
 
+func TestClusterOnOneMachine(t *testing.T) {
+	laptop := machines(t, "laptop")[0]
+	script := borrow(t, "cluster/setup.md").sh(oneMachine)
+	laptop.run(script+"strake cluster status --data nas2; kill $(jobs -p); wait", "127.0.0.1:7530", "voter")
+}
+
 func TestClusterRecovery(t *testing.T) {
+	t.Parallel()
 	p := read(t, "cluster/recover.md")
 	const most, none = "Most voters are gone for good", "No voter is left"
 	find, disk, remove := p.sh("Addresses have changed"), p.sh("A disk of a node died"), p.sh("A node is unreachable")
@@ -160,13 +155,12 @@ func TestClusterRecovery(t *testing.T) {
 		nas3.run(find, "node nas1", "node nas2")
 		nas2.disks("/mnt/disk2")
 		nas2.run("umount -l /mnt/disk1; sed -i s/disk1/disk2/g /etc/strake/strake.toml; systemctl restart strake")
-		nas1.await("strake drive list", "nas2/disk2")
-		nas1.await(disk, "is removed")
+		nas1.run(disk+"strake drive list", "drive nas2/disk1 is removed", "nas2/disk2")
 		nas1.await("strake cluster check", "")
 		nas2.run(powerCut)
-		nas1.await(remove, "was removed")
+		nas1.run(remove, "was removed")
 		nas3.run(sumBig, sum)
-		nas1.await("strake status || true", "add drives, or choose other copies")
+		nas1.run(later+"strake status", "add drives, or choose other copies")
 		// Once no copy is wanted of them, the drives of the removed node go by themselves.
 		nas1.run("strake policy set / copies=hot:2")
 		nas1.await("strake drive list >list; ! grep nas2 list", "")

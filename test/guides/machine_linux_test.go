@@ -134,7 +134,8 @@ func (m *machine) run(script string, want ...string) string {
 	return out
 }
 
-// await repeats a script until it succeeds and prints want, where a guide tells the reader to wait.
+// await repeats a script until it succeeds and prints want. It is for an event that a reader has to wait for, too, such as
+// a drive that returns. The script must change nothing: a reader types a command once.
 func (m *machine) await(script, want string) {
 	m.t.Helper()
 	harness.Eventually(m.t, fmt.Sprintf("%q prints %q", script, want), func() error {
@@ -146,16 +147,8 @@ func (m *machine) await(script, want string) {
 	})
 }
 
-// settled is a prefix for a script in which a plain "strake status" is repeated until its verdict is good, as a reader
-// would do. Copies and uploads finish in the background, and status waits only briefly for them.
-const settled = `strake() {
-	[ "$*" != status ] || for _ in $(seq 200); do
-		if verdict=$(command strake status) && grep -q 'all is well\|everything is saved' <<<"$verdict"; then echo "$verdict"; return; fi
-		sleep 0.2
-	done
-	command strake "$@"
-}
-`
+// later is a prefix for a script, where the guide lets background work finish first.
+const later = "strake debug quiesce\n"
 
 // write creates a file.
 func (m *machine) write(name, content string) {

@@ -47,10 +47,16 @@ func blocksOf(t *testing.T, file string) (blocks []*block) {
 	return blocks
 }
 
+// borrow opens a page below docs/, for which another test answers.
+func borrow(t *testing.T, name string) *page {
+	t.Helper()
+	return &page{t: t, name: name, blocks: blocksOf(t, "../../docs/"+name)}
+}
+
 // read opens a page below docs/. The test must take or skip each of its shell blocks.
 func read(t *testing.T, name string) *page {
 	t.Helper()
-	p := &page{t: t, name: name, blocks: blocksOf(t, "../../docs/"+name)}
+	p := borrow(t, name)
 	t.Cleanup(func() {
 		if t.Failed() || t.Skipped() {
 			return
@@ -92,6 +98,7 @@ func (p *page) skip(heading, why string) {
 
 // TestConfigurations checks every example of a configuration in the manual.
 func TestConfigurations(t *testing.T) {
+	t.Parallel()
 	strake := harness.Program(t)
 	files, err := filepath.Glob("../../docs/*/*.md")
 	if err != nil {

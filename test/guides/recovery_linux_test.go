@@ -86,7 +86,7 @@ func recoverFromBucket(t *testing.T, p *page, s recoverySteps) {
 		strake setup --disk /mnt/disk1 --disk /mnt/disk2 --provider s3 --endpoint http://cloud:7421 --bucket family \
 			--access-key KEYID --secret-key-file secret --copies hot:2,cold:1 --snapshots --network --person anna --password-file anna`)
 	code := find(t, pairingCode, old.run("strake pair anna"))
-	laptop.run(settled + "strake connect " + code + " old; head -c 3M /dev/urandom >essay; cp essay Strake/home/anna/; strake status")
+	laptop.run("strake connect "+code+" old; head -c 3M /dev/urandom >essay; cp essay Strake/home/anna/; strake status", "everything is saved")
 	old.run("strake snapshot create monday; strake flush --copies")
 	create, saved, _ := strings.Cut(p.sh("Save a recovery kit"), "\n")
 	old.run(create + "\nmv strake-recovery-kit-*.txt kit.txt")
@@ -103,9 +103,9 @@ func recoverFromBucket(t *testing.T, p *page, s recoverySteps) {
 	fresh.run(s.start, "family", "anna")
 	fresh.run("strake cat /home/anna/essay | sha256sum; strake snapshot list", sum, "monday")
 	fresh.disks("/mnt/disk1", "/mnt/disk2")
-	fresh.run(settled+s.replaceDisks+s.removeMain, "still missing: disk2", "all is well")
-	laptop.run(settled+strings.Replace(p.sh("5. Reconnect people and computers"), "NEW-ADDRESS", "10.0.0.2", 1), "as anna", "everything is saved")
-	laptop.run(settled + "cmp essay Strake/home/anna/essay; echo back >Strake/family/note; strake status")
+	fresh.run(s.replaceDisks+s.removeMain, "still missing: disk2", "drive main is removed", "all is well")
+	laptop.run(strings.Replace(p.sh("5. Reconnect people and computers"), "NEW-ADDRESS", "10.0.0.2", 1), "as anna", "everything is saved")
+	laptop.run("cmp essay Strake/home/anna/essay; echo back >Strake/family/note; strake status", "everything is saved")
 	fresh.run("strake cat /family/note", "back")
 }
 
@@ -121,8 +121,8 @@ func recoverFromDisks(t *testing.T, s recoverySteps) {
 	m.run(putPhoto + "; systemctl kill -s KILL strake; rm -r /var/lib/strake; systemctl start strake; systemctl stop strake")
 
 	m.answer(s.recover, []string{"y"}, "clean")
-	m.run(settled+s.start+checkPhoto+"\n"+s.removeMain, "all is well")
-	laptop.await("echo back >Strake/family/note; strake status", "everything is saved")
+	m.run(s.start+checkPhoto+"\n"+s.removeMain, "drive main is removed", "all is well")
+	laptop.run("strake status; echo back >Strake/family/note; strake status", "everything is saved")
 	m.run("strake cat /family/note", "back")
 }
 
@@ -138,7 +138,7 @@ func recoverInOtherWays(t *testing.T, p *page, s recoverySteps) {
 	rebuild, install, _ := strings.Cut(p.sh("You have the password, but no kit"), "\n")
 	m.run(rebuild+" || test $? = 3", "main")
 	m.run(install + s.start + checkPhoto)
-	m.run(settled+s.replaceMain+"strake status", "all is well")
+	m.run(s.replaceMain, "everything is copied", "all is well")
 
 	m.run(p.sh("The metadata is damaged or lost") + checkPhoto)
 	m.run(p.sh("The metadata is damaged or lost"), "clean")
@@ -165,5 +165,5 @@ func recoverInOtherWays(t *testing.T, p *page, s recoverySteps) {
 	m.run("strake recover kit.txt --yes; systemctl start strake; if strake stat /late; then false; fi; umount /mnt/disk2")
 	m.await("strake status || true", "has newer metadata")
 	m.run(p.sh("A newer drive returns after a recovery") + "cmp rescued/main/late FILE")
-	m.await(checkPhoto+"; strake drive show disk2", "online")
+	m.run(checkPhoto+"; strake drive show disk2", "online")
 }

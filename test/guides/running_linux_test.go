@@ -30,7 +30,8 @@ func TestDrives(t *testing.T) {
 	m.serve(serve)
 	m.run(p.sh("A drive is unreachable or slow"))
 	m.run(p.sh("Remove a drive"))
-	m.await(p.sh("Remove a drive"), "")
+	m.run(later + "strake drive list | grep -E '^disk2: (all data in use is copied|its disk may be pulled now)'")
+	m.run(p.sh("Remove a drive"), "drive disk2 is removed")
 	m.run(p.sh("A drive belongs to another store"))
 	m.run("strake cat /big | cmp - big")
 
@@ -54,7 +55,7 @@ func TestFullDisks(t *testing.T) {
 	m.run("strake drive set main --quota 4MiB; head -c 12M /dev/urandom >big; if strake put big /big; then false; fi", "add a drive")
 	m.run("strake drive add cloud file:///mnt/cloud --tier cold --mirror; strake put big /big; strake cat /big | cmp - big")
 	m.run("strake drive only cloud", "/big")
-	m.await("strake status", "nearly full")
+	m.run("strake status", "nearly full")
 }
 
 func TestPoliciesAndTiers(t *testing.T) {
@@ -129,7 +130,8 @@ func TestKeys(t *testing.T) {
 	m.run("setsid systemctl start strake >/dev/null 2>&1 &")
 	m.await("strake status 2>&1 || true", "locked")
 	m.answer(unlock, []string{"a third password"})
-	m.await(checkPhoto, "")
+	m.await("cat /run/strake.out", "\nready")
+	m.run(checkPhoto)
 	p.skip("Start unattended with a TPM", "it needs systemd and a TPM")
 	p.skip("Use a key file, Vault or AWS KMS", "it needs Vault")
 }

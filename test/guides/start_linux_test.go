@@ -50,11 +50,11 @@ func TestSetUp(t *testing.T) {
 		t.Error("no test message has arrived")
 	}
 	server.run(find(t, `run: (strake kit saved \w+)`, server.run(p.sh("Save the recovery kit"))))
-	server.run(settled+p.sh("Check the result"), "all is well")
+	server.run(p.sh("Check the result"), "all is well")
 
 	code := find(t, pairingCode, server.run(p.sh("Connect a laptop")))
-	laptop.run(settled+strings.Replace(p.sh("Connect a laptop"), "CODE", code, 1), "as anna", "everything is saved")
-	laptop.run(settled + "test ! -e ~/Strake/home/ben; head -c 3M /dev/urandom >photo; cp photo ~/Strake/home/anna/; strake status")
+	laptop.run(strings.Replace(p.sh("Connect a laptop"), "CODE", code, 1), "as anna", "everything is saved")
+	laptop.run("test ! -e ~/Strake/home/ben; head -c 3M /dev/urandom >photo; cp photo ~/Strake/home/anna/; strake status", "everything is saved")
 	server.run("strake flush --copies")
 	server.stop("KILL")
 	server.run("umount /mnt/disk1 /mnt/disk2; rm -r /var/lib/strake; strake recover kit.txt --yes")
@@ -81,7 +81,7 @@ func TestFromMakeRunToAService(t *testing.T) {
 	before := m.run(anna + `bash -euc 'echo correct horse >password
 		strake setup --disk /mnt/disk1 --disk /mnt/disk2 --copies recommended --network --person anna --password-file password --kit kit.txt
 		head -c 3M /dev/urandom >photo; cp photo strake/; strake flush --copies; strake pair anna'`)
-	laptop.run(settled + "strake connect " + find(t, pairingCode, before) + "; echo hello >~/Strake/family/note; strake status")
+	laptop.run("strake connect "+find(t, pairingCode, before)+"; echo hello >~/Strake/family/note; strake status", "everything is saved")
 	m.stop("INT")
 	m.run("if grep /mnt/home/strake /proc/mounts; then exit 1; fi")
 
@@ -111,13 +111,12 @@ systemctl() {
 		t.Fatalf("a store of the service is not left alone: %v", err)
 	}
 	m.run("rmdir /var/lib/strake/meta /var/lib/strake")
-	m.run(shell+steps, "/var/lib/strake/drives/main")
-	m.await("strake status", "all is well")
+	m.run(shell+steps, "all is well", "/var/lib/strake/drives/main")
 	m.run(shell + p.sh(move))
 
 	m.run(anna + "bash -euc 'cmp photo /srv/strake/photo; echo more >>/srv/strake/photo; echo new >/srv/strake/new'")
-	laptop.await("cat ~/Strake/family/note", "hello")
-	laptop.await("echo again >~/Strake/home/anna/note; strake status", "everything is saved")
+	laptop.run("strake status; cat ~/Strake/family/note", "hello")
+	laptop.run("echo again >~/Strake/home/anna/note; strake status", "everything is saved")
 	m.run("strake flush --copies; strake status --check; strake recover /mnt/home/kit.txt --dry-run")
 	m.run("if grep -E 'level=(WARN|ERROR)|rolling forward' /run/journal; then exit 1; fi")
 }
@@ -189,7 +188,7 @@ func TestDevicesAndAwayFromHome(t *testing.T) {
 	laptop.run(away.sh("HTTPS"), find(t, `authority +SHA-256 (\S+)`, m.run("strake network")))
 	code := find(t, pairingCode, m.run(p.sh("Connect a computer")))
 	laptop.run(strings.Replace(p.sh("Connect a computer"), "CODE", code, 1), "as anna")
-	laptop.run(settled+p.sh("Is everything saved?"), "everything is saved")
+	laptop.run(p.sh("Is everything saved?"), "everything is saved")
 	password := find(t, `(?mi)^ *password:? +(\S+)`, m.run(p.sh("WebDAV")))
 	laptop.run("curl -fsS --cacert ca.pem -u anna:"+password+" https://nas:7422/home/anna/Documents/password", "correct horse")
 	m.run(p.sh("Names from a Mac"))
@@ -199,7 +198,7 @@ func TestDevicesAndAwayFromHome(t *testing.T) {
 	m.run("ip address add 100.64.0.1/10 dev eth0")
 	laptop.run("ip address add 100.64.0.2/10 dev eth0; ip address del 10.0.0.2/24 dev eth0")
 	laptop.run(away.sh("Tailscale"))
-	laptop.await("echo away >~/Strake/home/anna/postcard; strake status", "100.64.0.1")
+	laptop.run("echo away >~/Strake/home/anna/postcard; strake status", "100.64.0.1", "everything is saved")
 	laptop.run(p.sh("Disconnect or revoke"))
 	m.run("strake cat /home/anna/postcard", "away")
 
