@@ -85,7 +85,7 @@ func (w *world) oneKey() error {
 	}
 	w.keys.rotate()
 	for range 12 {
-		if err := w.s.Upkeep.Reencrypt(w.ctx, 1<<40, true); err != nil {
+		if err := w.s.Upkeep.Reencrypt(w.ctx, true); err != nil {
 			return fmt.Errorf("re-encrypt with all drives well: %w", err)
 		}
 		if w.keys.one() {

@@ -522,7 +522,11 @@ func (w *world) promote() error {
 	if err != nil || tier == "" {
 		return err
 	}
-	return w.fails("promote", w.s.Upkeep.Promote(w.ctx, id, tier))
+	// The usual watermarks are low so that copies are evicted, and would refuse most promotions.
+	w.watermarks[tier] = upkeep.Watermarks{High: 1, Low: 1}
+	defer delete(w.watermarks, tier)
+	_, err = w.s.Upkeep.PromoteIfSpace(w.ctx, id, tier)
+	return w.fails("promote", err)
 }
 
 func (w *world) tier() error {
@@ -536,7 +540,7 @@ func (w *world) rotate() error {
 }
 
 func (w *world) reencrypt() error {
-	return w.fails("re-encrypt", w.s.Upkeep.Reencrypt(w.ctx, 1<<40, w.chance(2)))
+	return w.fails("re-encrypt", w.s.Upkeep.Reencrypt(w.ctx, w.chance(2)))
 }
 
 // rekey changes the key while clients work, and has everything encrypted anew at
@@ -551,7 +555,7 @@ func (w *world) rekey() error {
 	}
 	wg.Go(func() {
 		w.keys.rotate()
-		err = w.fails("re-encrypt", w.s.Upkeep.Reencrypt(w.ctx, 1<<40, false))
+		err = w.fails("re-encrypt", w.s.Upkeep.Reencrypt(w.ctx, false))
 	})
 	werr := w.work()
 	wg.Wait()

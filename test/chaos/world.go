@@ -43,6 +43,8 @@ type world struct {
 	nextID   fsapi.DriveID
 	places   []*place
 
+	watermarks map[string]upkeep.Watermarks // by tier; upkeep shares the map, so it changes only while upkeep is stopped
+
 	disk  *osfstest.Mem
 	fault *osfstest.Fault
 	// ledger has the metadata; nil: it is on the disk.
@@ -90,7 +92,7 @@ func newWorld(ctx context.Context, seed uint64, timely bool, all *calls) (*world
 	w := &world{
 		ctx: ctx, seed: seed, rng: r, nextID: 0x100, snaps: map[string][]workload.Tree{}, copies: map[string]workload.Tree{},
 		bad: map[part][]byte{}, seen: map[fsapi.SegmentID]bool{}, disk: osfstest.NewMem(osfstest.MemOptions{}),
-		calls: all,
+		calls: all, watermarks: map[string]upkeep.Watermarks{},
 	}
 	w.keys = &keys{seed: seed, cipher: pick(r, []fsapi.Cipher{fsapi.CipherNone, fsapi.CipherAES256GCM, fsapi.CipherXChaCha20}), first: 1, last: 1}
 	warm := pick(r, []int{4, 8, 8, 16})
@@ -168,6 +170,7 @@ func (w *world) choose(r *rand.Rand) {
 		UpkeepOptions: func(o *upkeep.Options) {
 			o.BatchBytes, o.Copiers, o.MaxJobs, o.Keys, o.BytesPerSecond, o.Tiering.PromoteRate = batch, 1, 1, w.keys, -1, -1
 			o.Tiering.Watermarks, o.Tiering.MinAge = upkeep.Watermarks{High: 0.05, Low: 0.01}, time.Minute
+			o.Tiering.TierWatermarks = w.watermarks
 			o.RepairAfter, o.SpindownBatchBytes = 10*time.Minute, 1<<20
 			o.Defrag.IdleTime, o.Defrag.MinDeadBytes, o.Defrag.MinExtents = time.Minute, 1, 1 // the files are small
 			o.Clock, o.Rand = lazy{}, w.jitter

@@ -79,7 +79,7 @@ func TestFailedJobsThatStillMatter(t *testing.T) {
 		}
 	}
 	matters("data with an old key", true, upkeep.JobReencrypt, 0, "1", "3")
-	if err := n.Upkeep.Reencrypt(t.Context(), 1<<30, true); err != nil {
+	if err := n.Upkeep.Reencrypt(t.Context(), true); err != nil {
 		t.Fatal(err)
 	}
 	matters("all data is re-encrypted", false, upkeep.JobReencrypt, 0, "1", "3")

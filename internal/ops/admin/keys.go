@@ -250,7 +250,7 @@ func (h *keyAdmin) pruneNow(ctx context.Context, vol fsapi.VolumeID, now bool) e
 	if now {
 		// Twice: the first re-encryption leaves dead segments behind.
 		for range 2 {
-			if err := h.upkeep.Reencrypt(ctx, 1<<62, true); err != nil {
+			if err := h.upkeep.Reencrypt(ctx, true); err != nil {
 				return err
 			}
 			if _, err := h.upkeep.GC(ctx, upkeep.GCOptions{SkipDelay: true}); err != nil {
@@ -258,7 +258,7 @@ func (h *keyAdmin) pruneNow(ctx context.Context, vol fsapi.VolumeID, now bool) e
 			}
 		}
 	}
-	if err := h.upkeep.Reencrypt(ctx, 1<<62, true); err != nil {
+	if err := h.upkeep.Reencrypt(ctx, true); err != nil {
 		return err
 	}
 	if len(store.KeyVersions(h.node.Keys, vol)) < 2 {

@@ -16,7 +16,7 @@ import (
 	"github.com/strakefs/strake/internal/core/policy"
 )
 
-// maxCandidates bounds the segments compacted in one run.
+// maxCandidates bounds the segment records that one step of compaction or re-encryption keeps in memory.
 const maxCandidates = 1024
 
 // CompactReport is the result of Compact.
@@ -41,20 +41,10 @@ func (r *CompactReport) mergePass(o CompactReport) {
 	*r = o
 }
 
-// Compact moves the live frames out of mostly dead segments and merges small ones, so that Collect can delete them.
-// With wake it also wakes drives that are spun down, and ignores what buckets charge for it.
+// Compact runs a JobCompact in the caller's goroutine. With wake it also wakes drives that are spun down, and ignores what
+// buckets charge for it.
 func (cp *compactor) Compact(ctx context.Context, wake bool) (CompactReport, error) {
-	var r CompactReport
-	unlock, err := cp.mu.lock(ctx)
-	if err != nil {
-		return r, err
-	}
-	defer unlock()
-	cands, _, err := cp.findCandidates(ctx, fsapi.SegmentID{}, maxSegmentID(), maxCandidates, wake, &r)
-	if err == nil {
-		err = cp.compactAll(ctx, cands, &r)
-	}
-	return r, err
+	return cp.compact(ctx, job.Unrecorded(JobCompact), wake)
 }
 
 // Vacate moves the live chunks of one segment into new segments and reports whether none remains. It retires a segment
@@ -75,18 +65,7 @@ func (cp *compactor) Vacate(ctx context.Context, id fsapi.SegmentID) (bool, erro
 	return err == nil && live == 0, err
 }
 
-func (cp *compactor) compactAll(ctx context.Context, cands []meta.SegmentUse, r *CompactReport) error {
-	for len(cands) > 0 {
-		n := sameLayoutRun(cands)
-		if err := cp.compactGroup(ctx, cands[:n], r); err != nil {
-			return err
-		}
-		cands = cands[n:]
-	}
-	return nil
-}
-
-// compactStep is the number of segments that a job compacts between progress updates.
+// compactStep is the number of segments that are compacted between progress updates.
 const compactStep = 64
 
 // maxSegmentID returns an ID that sorts after every segment.
@@ -97,60 +76,57 @@ func maxSegmentID() (id fsapi.SegmentID) {
 	return id
 }
 
-// runCompact implements JobCompact for the segments that exist when it starts. It skips its own output, or it might
-// never finish: highly compressible data yields small segments again.
+// runCompact implements JobCompact.
 func (cp *compactor) runCompact(ctx context.Context, t *job.Task) error {
-	_, after := parseSegmentCursor(t.Cursor(), 0)
-	var until fsapi.SegmentID
-	if err := cp.eachCompactable(ctx, after, false, func(s meta.SegmentUse) bool {
-		until = s.ID
-		return true
-	}); err != nil {
+	r, err := cp.compact(ctx, t, false)
+	if err != nil {
 		return err
 	}
-	var all CompactReport
-	for {
-		var r CompactReport
-		last, err := cp.compactPage(ctx, after, until, &r)
-		if err != nil {
-			return err
-		}
-		all.Segments += r.Segments
-		if r.Waiting > 0 {
-			all.addPostponed(r.Waiting, r.WaitCause)
-		}
-		all.Skipped = append(all.Skipped, r.Skipped[:min(len(r.Skipped), 1)]...)
-		if err := t.Advance(ctx, slices.Clone(last[:]), int64(r.Segments), r.Bytes); err != nil {
-			return err
-		}
-		if last == after {
-			break
-		}
-		after = last
-	}
-	cp.noteOutcome(all.Segments > 0 && all.Waiting == 0)
+	cp.noteOutcome(r.Segments > 0 && r.Waiting == 0)
 	switch {
-	case len(all.Skipped) > 0:
-		t.SetNote("kept because it may still be needed: " + all.Skipped[0].String())
-	case all.Waiting > 0:
-		t.SetNote(fmt.Sprintf("%d segments are left for later: %v", all.Waiting, all.WaitCause))
+	case len(r.Skipped) > 0:
+		t.SetNote("kept because it may still be needed: " + r.Skipped[0].String())
+	case r.Waiting > 0:
+		t.SetNote(fmt.Sprintf("%d segments are left for later: %v", r.Waiting, r.WaitCause))
 	}
 	return nil
 }
 
-// compactPage compacts the next segments in (after, until]. It returns the last ID examined, which is after at the end
-// of the range.
-func (cp *compactor) compactPage(ctx context.Context, after, until fsapi.SegmentID, r *CompactReport) (fsapi.SegmentID, error) {
+// compact moves the live frames out of mostly dead segments and merges small ones, so that Collect can delete them. It skips
+// its own output, or it might never finish: highly compressible data yields small segments again.
+func (cp *compactor) compact(ctx context.Context, t *job.Task, wake bool) (r CompactReport, err error) {
+	_, after := parseSegmentCursor(t.Cursor(), 0)
+	until := after
+	err = cp.eachCompactable(ctx, after, wake, func(s meta.SegmentUse) bool {
+		until = s.ID
+		return true
+	})
+	for err == nil && after != until {
+		before := r
+		if after, err = cp.compactPage(ctx, after, until, wake, &r); err == nil {
+			err = t.Advance(ctx, after[:], int64(r.Segments-before.Segments), r.Bytes-before.Bytes)
+		}
+	}
+	return r, err
+}
+
+// compactPage compacts the next segments in (after, until]. It returns the last ID examined, or until if none is left.
+func (cp *compactor) compactPage(ctx context.Context, after, until fsapi.SegmentID, wake bool, r *CompactReport) (fsapi.SegmentID, error) {
 	unlock, err := cp.mu.lock(ctx)
 	if err != nil {
 		return after, err
 	}
 	defer unlock()
-	cands, last, err := cp.findCandidates(ctx, after, until, compactStep, false, r)
-	if err != nil {
-		return after, err
+	cands, last, err := cp.findCandidates(ctx, after, until, compactStep, wake, r)
+	for err == nil && len(cands) > 0 {
+		n := sameLayoutRun(cands)
+		err = cp.compactGroup(ctx, cands[:n], r)
+		cands = cands[n:]
 	}
-	return last, cp.compactAll(ctx, cands, r)
+	if last == after {
+		last = until
+	}
+	return last, err
 }
 
 // A segment is small if its payload is below 1/mergeFactor of a full one. Small segments are merged once a volume has

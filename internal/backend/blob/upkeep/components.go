@@ -52,7 +52,7 @@ type journalPacker struct {
 type compactor struct {
 	*sharedState
 	copies     *copyManager
-	mu         stepMutex    // held by Compact, defragmentation and re-encryption
+	mu         stepMutex    // held for each step of compaction, defragmentation and re-encryption
 	lastFutile atomic.Int64 // when a compaction last achieved nothing, in Unix nanoseconds
 
 	scratch scratchUse // guarded by mu
@@ -105,7 +105,7 @@ type tierManager struct {
 type scrubber struct {
 	*sharedState
 	copies *copyManager
-	mu     stepMutex // held by Scrub
+	mu     stepMutex // held for each page of a deep scrub
 }
 
 // collector is the garbage collector. It deletes only data that is proven dead (deletion fails closed, D4).
@@ -114,7 +114,7 @@ type collector struct {
 	copies     *copyManager
 	compactor  *compactor
 	defrag     *defragmenter
-	mu         stepMutex // held by Sweep, Collect and SweepOrphans
+	mu         stepMutex // held by Sweep and Collect, and for each page of an orphan sweep
 	successors successorChecker
 	lag        lagGuard
 	lastSearch compactionSearch // owned by sweepAndCollect

@@ -487,19 +487,6 @@ func (m *copyManager) Evict(ctx context.Context, id fsapi.SegmentID, tier string
 	return err
 }
 
-// Promote restores an evicted copy. It does nothing if the copy exists or is not wanted on that tier.
-func (m *copyManager) Promote(ctx context.Context, id fsapi.SegmentID, tier string) error {
-	seg, err := m.o.Meta.Segment(ctx, id)
-	if err != nil || !seg.Condemned.IsZero() {
-		return ignoreNotExist(err)
-	}
-	i := slices.IndexFunc(seg.Want, func(w fsapi.CopySpec) bool { return w.Tier == tier && w.Evictable })
-	if i < 0 || seg.FindCopy(seg.Want[i]) != nil {
-		return nil
-	}
-	return m.fillCopy(ctx, &seg, seg.Want[i])
-}
-
 // MoveOff moves a segment's parts from one drive to another of the same tier, and deletes the old parts if their drive
 // is reachable. If to is 0, it chooses the target, and evicts an evictable copy instead of moving it where possible. It
 // returns fsapi.NoSpace if no drive can take a part, and meta.ErrDriveLeft if to is leaving or is removed meanwhile.

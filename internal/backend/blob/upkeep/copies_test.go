@@ -270,10 +270,16 @@ func TestEvictReadsBackFirst(t *testing.T) {
 		t.Errorf("evicted: %+v", s.Copies)
 	}
 	r.check()
-	if err := r.up.Promote(t.Context(), id, "hot"); err != nil || len(r.drives[0].Names()) != 1 {
+	if err := r.promote(id); err != nil || len(r.drives[0].Names()) != 1 {
 		t.Errorf("promote: %v", err)
 	}
 	r.whole()
+}
+
+// promote restores a segment's evicted copy on the hot tier.
+func (r *rig) promote(id fsapi.SegmentID) error {
+	_, err := r.up.PromoteIfSpace(r.t.Context(), id, "hot")
+	return err
 }
 
 // What was read back once does not stand in for a hot copy while its bucket is
@@ -297,7 +303,7 @@ func TestNothingGoesWhileWhatStandsInIsAway(t *testing.T) {
 	if err := r.up.Evict(t.Context(), id, "hot"); err != nil {
 		t.Fatal(err)
 	}
-	if err := r.up.Promote(t.Context(), id, "hot"); err != nil {
+	if err := r.promote(id); err != nil {
 		t.Fatal(err)
 	}
 	cold := r.segment().Copies[0].Drives[0]
@@ -528,7 +534,7 @@ func TestEvictAndPromoteAtOnce(t *testing.T) {
 		r.drives[0].Fail = func(op, _ string) error {
 			if op == "Delete" {
 				r.drives[0].Fail = nil
-				go func() { promoted <- r.up.Promote(t.Context(), id, "hot") }()
+				go func() { promoted <- r.promote(id) }()
 				synctest.Wait()
 			}
 			return nil

@@ -16,7 +16,7 @@ func TestNothingGoesForAnOlderImage(t *testing.T) {
 	r.write("a", blob.Segment, random(1, 50_000))
 	id, hot := r.segment().ID, r.drives[0].Info().ID
 	r.fulfil()
-	if err := errors.Join(r.up.Evict(t.Context(), id, "hot"), r.up.Promote(t.Context(), id, "hot")); err != nil {
+	if err := errors.Join(r.up.Evict(t.Context(), id, "hot"), r.promote(id)); err != nil {
 		t.Fatal(err)
 	}
 	r.set.SetReconciled(func(d fsapi.DriveID) bool { return d == hot })

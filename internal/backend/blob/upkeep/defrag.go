@@ -172,26 +172,32 @@ func (d *defragmenter) surveyVolumes(ctx context.Context, steps int, restart boo
 
 // runDefrag implements JobDefrag.
 func (d *defragmenter) runDefrag(ctx context.Context, t *job.Task) error {
+	_, err := d.defragment(ctx, t, false)
+	return err
+}
+
+// defragment runs one pass with the arguments of a JobDefrag. With wake it also wakes drives that are spun down.
+func (d *defragmenter) defragment(ctx context.Context, t *job.Task, wake bool) (DefragReport, error) {
 	if d.o.Defrag.Volume == nil {
-		return nil
+		return DefragReport{}, nil
 	}
-	p := &defragPass{defragmenter: d, manual: !slices.Contains(t.Args(), defragAuto)}
+	p := &defragPass{defragmenter: d, manual: !slices.Contains(t.Args(), defragAuto), wake: wake}
 	from := cursorRegion(t.Cursor())
 	if p.manual {
 		if err := d.surveyVolumes(ctx, -1, len(t.Cursor()) == 0 && slices.Contains(t.Args(), defragAll)); err != nil {
-			return err
+			return p.report, err
 		}
 	}
 	err := p.processMarks(ctx, from, func(r meta.Region, bytes int64) error { return t.Advance(ctx, regionCursor(r), 1, bytes) })
 	if err != nil {
-		return err
+		return p.report, err
 	}
 	note := fmt.Sprintf("%d extents fewer, %d dead bytes released", p.report.ExtentsSaved, p.report.DeadBytes)
 	if p.report.Waiting > 0 {
 		note += fmt.Sprintf("; %d regions are left for later: %v", p.report.Waiting, p.report.WaitCause)
 	}
 	t.SetNote(note)
-	return nil
+	return p.report, nil
 }
 
 func regionCursor(r meta.Region) []byte {
@@ -206,19 +212,6 @@ func cursorRegion(b []byte) meta.Region {
 	}
 	be := binary.BigEndian
 	return meta.Region{Volume: fsapi.VolumeID(be.Uint32(b)), Ino: fsapi.Ino(be.Uint64(b[4:])), Off: int64(be.Uint64(b[12:]))}
-}
-
-// defragNow runs a complete manual pass, for GC.
-func (d *defragmenter) defragNow(ctx context.Context) (DefragReport, error) {
-	if d.o.Defrag.Volume == nil || d.o.Defrag.IdleTime < 0 {
-		return DefragReport{}, nil
-	}
-	p := &defragPass{defragmenter: d, manual: true, wake: true}
-	err := d.surveyVolumes(ctx, -1, false)
-	if err == nil {
-		err = p.processMarks(ctx, meta.Region{}, func(meta.Region, int64) error { return ctx.Err() })
-	}
-	return p.report, err
 }
 
 // processMarks processes the due marks after from, and calls done after each with the number of bytes rewritten.

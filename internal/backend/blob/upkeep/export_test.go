@@ -3,6 +3,9 @@ package upkeep
 import (
 	"context"
 	"sync"
+
+	"github.com/strakefs/strake/internal/backend/blob/upkeep/job"
+	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
 // Scan is one look at the queue, with everything it started.
@@ -28,6 +31,13 @@ func (u *Upkeep) GCDue(ctx context.Context) error { return u.periodicGC(ctx) }
 
 // Rekey is the step that starts jobs and drops keys.
 func (u *Upkeep) Rekey(ctx context.Context) error { return u.startDueReencryption(ctx) }
+
+// ReencryptStep sets Options.BatchBytes and runs one step of a re-encryption job.
+func (u *Upkeep) ReencryptStep(ctx context.Context, vol fsapi.VolumeID, batchBytes int64) error {
+	u.o.BatchBytes = batchBytes
+	_, _, err := u.reencryptStep(ctx, job.Unrecorded(JobReencrypt), vol, false)
+	return err
+}
 
 // Attend is one look of the scheduler, from the stored timetable.
 func (u *Upkeep) Attend(ctx context.Context) error {

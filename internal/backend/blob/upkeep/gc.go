@@ -58,8 +58,8 @@ func (gc *collector) gcExceptOrphans(ctx context.Context, o GCOptions) (GCReport
 	if r.Collect, err = gc.Collect(ctx, o); err != nil { // frees space for compaction
 		return r, err
 	}
-	if o.Defrag {
-		if r.Defrag, err = gc.defrag.defragNow(ctx); err != nil {
+	if o.Defrag && gc.o.Defrag.IdleTime >= 0 {
+		if r.Defrag, err = gc.defrag.defragment(ctx, job.Unrecorded(JobDefrag), true); err != nil {
 			return r, err
 		}
 		swept, err := gc.Sweep(ctx)

@@ -626,3 +626,34 @@ func TestInterruptedOrphanSweepSkipsNothing(t *testing.T) {
 		cancel()
 	}
 }
+
+// The note of an orphan sweep covers all its pages, and a drive that did not respond.
+func TestOrphanSweepNote(t *testing.T) {
+	r := newRig(t, 2)
+	r.write("a", blob.Segment, random(1, 10_000))
+	r.write("b", blob.Segment, random(2, 10_000))
+	r.drives[1].Fail = func(op, _ string) error {
+		if op == "List" {
+			return fsapi.Errorf(fsapi.TimedOut, "no response")
+		}
+		return nil
+	}
+	const want = "2 blobs checked, 0 deleted (0 bytes), 0 adopted, 0 wait, 1 skipped"
+	if j := r.mustJob(upkeep.JobOrphans); j.Note != want || j.Progress.Done != 2 {
+		t.Errorf("note %q after %d blobs, want %q", j.Note, j.Progress.Done, want)
+	}
+}
+
+// One GC compacts everything, however many pages that takes.
+func TestGCCompactsAllPages(t *testing.T) {
+	const segments = 1024 + 16 // the small segments of one page, and the fewest that are merged
+	r := newRig(t, 1)
+	for i := range segments {
+		r.write(fmt.Sprint(i), blob.Segment, random(uint64(i), 100))
+	}
+	r.clock.Advance(time.Millisecond) // the merged segments are newer
+	if rep := r.gc(upkeep.GCOptions{SkipDelay: true}); rep.Compact.Segments != segments {
+		t.Errorf("%d of %d segments were compacted", rep.Compact.Segments, segments)
+	}
+	r.check()
+}

@@ -40,56 +40,64 @@ func (r *OrphanReport) String() string {
 	return fmt.Sprintf("%d blobs checked, %d deleted (%d bytes), %d adopted, %d wait, %d skipped", r.Blobs, r.Deleted, r.Bytes, r.Adopted, r.Waiting, len(r.Skipped))
 }
 
-// SweepOrphans deletes unrecorded replicas and shards. They are left by a crash between writing and recording, by
+// SweepOrphans runs a JobOrphans in the caller's goroutine.
+func (gc *collector) SweepOrphans(ctx context.Context, o GCOptions) (r OrphanReport, err error) {
+	err = gc.sweepOrphans(ctx, job.Unrecorded(JobOrphans), o, &r)
+	return r, err
+}
+
+// runOrphans implements JobOrphans.
+func (gc *collector) runOrphans(ctx context.Context, t *job.Task) error {
+	return gc.sweepOrphans(ctx, t, GCOptions{}, &OrphanReport{})
+}
+
+// sweepOrphans deletes unrecorded replicas and shards. They are left by a crash between writing and recording, by
 // failed deletions, and on drives that return after their data was rebuilt elsewhere. Blobs younger than orphanDelay
 // are kept; o.SkipDelay lifts that only for blobs from before this process started.
 //
 // If the segment has no record, its directory must be readable and list no chunk whose record points into it. Shards that are too
 // few to decode are deleted only if every drive was listed. If the segment has a record, see sweepStray. Unreadable and foreign
 // blobs are reported and kept; with o.DeleteUnreadable, a full metadata scan decides about unreadable ones.
-func (gc *collector) SweepOrphans(ctx context.Context, o GCOptions) (OrphanReport, error) {
-	var r OrphanReport
-	unlock, err := gc.mu.lock(ctx)
-	if err != nil {
-		return r, err
-	}
-	defer unlock()
-	err = gc.sweepOrphans(ctx, o, &r)
-	return r, err
-}
-
-func (gc *collector) sweepOrphans(ctx context.Context, o GCOptions, r *OrphanReport) error {
-	gc.lag.updated.Store(0)
+func (gc *collector) sweepOrphans(ctx context.Context, t *job.Task, o GCOptions, r *OrphanReport) error {
+	gc.lag.updated.Store(0) // a drive may have returned
+	at := parseOrphanCursor(t.Cursor())
 	var errs []error
 	for _, d := range gc.o.Drives.All() {
-		for prefix, after := 0, ""; prefix < len(orphanPrefixes); {
-			last, err := gc.sweepOrphanPage(ctx, d, orphanPrefixes[prefix], after, o, r)
+		id := d.Info().ID
+		if id > at.drive {
+			at = orphanCursor{drive: id}
+		}
+		for at.drive == id {
+			before := *r
+			last, err := gc.sweepOrphanPage(ctx, d, orphanPrefixes[at.prefix], at.after, o, r)
+			if ctx.Err() != nil { // the page may be incomplete, so the cursor must stay
+				return ctxErr(ctx)
+			}
 			if err != nil {
 				errs = append(errs, r.skipDrive(err))
 				break // skip the rest of this drive
 			}
-			if after = last; after == "" {
-				prefix++
+			at = at.next(last)
+			t.SetNote(r.String())
+			if err := t.Advance(ctx, at.encode(), int64(r.Blobs-before.Blobs), r.Bytes-before.Bytes); err != nil {
+				return err
 			}
 			if r.onPage != nil {
 				r.onPage()
 			}
 		}
-		if err := ctxErr(ctx); err != nil {
-			return err
-		}
 	}
-	return errors.Join(append(errs, gc.deleteUnreadableOrphans(ctx, r))...)
+	errs = append(errs, gc.deleteUnreadableOrphans(ctx, r))
+	t.SetNote(r.String())
+	if r.Waiting+len(r.Skipped) > 0 { // so that the next sweep runs even if the store is idle
+		gc.driveEvents.Add(1)
+	}
+	return errors.Join(errs...)
 }
 
 // UnreadableOrphans reports the unrecorded replicas and shards whose directory is unreadable, which are deleted only on
 // request. It changes nothing. progress receives the number of blobs examined so far.
 func (gc *collector) UnreadableOrphans(ctx context.Context, progress func(blobs int), report func(SkippedItem)) error {
-	unlock, err := gc.mu.lock(ctx)
-	if err != nil {
-		return err
-	}
-	defer unlock()
 	r := OrphanReport{dryRun: true}
 	r.onPage = func() {
 		for _, d := range r.Skipped {
@@ -98,7 +106,7 @@ func (gc *collector) UnreadableOrphans(ctx context.Context, progress func(blobs 
 		r.Skipped = nil
 		progress(r.Blobs)
 	}
-	return gc.sweepOrphans(ctx, GCOptions{SkipDelay: true}, &r)
+	return gc.sweepOrphans(ctx, job.Unrecorded(JobOrphans), GCOptions{SkipDelay: true}, &r)
 }
 
 // deleteUnreadableOrphans deletes the blobs in r.unreadable to which a full metadata scan finds no reference.
@@ -106,6 +114,11 @@ func (gc *collector) deleteUnreadableOrphans(ctx context.Context, r *OrphanRepor
 	if len(r.unreadable) == 0 {
 		return nil
 	}
+	unlock, err := gc.mu.lock(ctx)
+	if err != nil {
+		return err
+	}
+	defer unlock()
 	ids := map[fsapi.SegmentID]bool{}
 	for _, p := range r.unreadable {
 		ids[p.id] = true
@@ -145,66 +158,34 @@ func (gc *collector) noteUnreadable(ctx context.Context, parts []*storedPart, er
 // orphanPrefixes are the blob name prefixes to sweep, in order.
 var orphanPrefixes = [...]string{blob.SegmentPrefix, blob.ShardPrefix}
 
-// runOrphans implements JobOrphans. Its cursor is a drive ID (8 bytes, big-endian), an index into orphanPrefixes and
-// the last name examined.
-func (gc *collector) runOrphans(ctx context.Context, t *job.Task) error {
-	gc.lag.updated.Store(0) // a drive may have returned
-	var at fsapi.DriveID
-	prefix, after := 0, ""
-	if c := t.Cursor(); len(c) > 8 && int(c[8]) < len(orphanPrefixes) {
-		at, prefix, after = fsapi.DriveID(binary.BigEndian.Uint64(c)), int(c[8]), string(c[9:])
-	}
-	var r OrphanReport
-	var errs []error
-	for _, d := range gc.o.Drives.All() {
-		id := d.Info().ID
-		if id < at {
-			continue
-		}
-		if id != at {
-			prefix, after = 0, ""
-		}
-		for prefix < len(orphanPrefixes) {
-			last, bytes, err := gc.lockAndSweepPage(ctx, d, orphanPrefixes[prefix], after, &r)
-			if ctx.Err() != nil { // the page may be incomplete, so the cursor must stay
-				return ctxErr(ctx)
-			}
-			if err != nil {
-				errs = append(errs, r.skipDrive(err))
-				break // skip the rest of this drive
-			}
-			t.SetNote(r.String())
-			if after = last; after == "" {
-				prefix++
-			}
-			c := append(binary.BigEndian.AppendUint64(nil, uint64(id)), byte(min(prefix, len(orphanPrefixes)-1)))
-			if prefix < len(orphanPrefixes) {
-				c = append(c, after...)
-			} else {
-				c = binary.BigEndian.AppendUint64(nil, uint64(id)+1)
-				c = append(c, 0)
-			}
-			if err := t.Advance(ctx, c, int64(r.Blobs), bytes); err != nil {
-				return err
-			}
-			r.Blobs = 0
-		}
-	}
-	if r.Waiting+len(r.Skipped) > 0 { // so that the next sweep runs even if the store is idle
-		gc.driveEvents.Add(1)
-	}
-	return errors.Join(errs...)
+// orphanCursor is the position of an orphan sweep, which visits the drives by ascending ID. Jobs store its fields in this order.
+type orphanCursor struct {
+	drive  fsapi.DriveID // 8 bytes, big-endian
+	prefix byte          // index into orphanPrefixes
+	after  string        // the last name examined
 }
 
-func (gc *collector) lockAndSweepPage(ctx context.Context, d drive.Drive, prefix, after string, r *OrphanReport) (last string, bytes int64, err error) {
-	unlock, err := gc.mu.lock(ctx)
-	if err != nil {
-		return "", 0, err
+func (c orphanCursor) encode() []byte {
+	return append(append(binary.BigEndian.AppendUint64(nil, uint64(c.drive)), c.prefix), c.after...)
+}
+
+// parseOrphanCursor undoes encode. Any other cursor starts from the beginning.
+func parseOrphanCursor(b []byte) orphanCursor {
+	if len(b) <= 8 || int(b[8]) >= len(orphanPrefixes) {
+		return orphanCursor{}
 	}
-	defer unlock()
-	before := r.Bytes
-	last, err = gc.sweepOrphanPage(ctx, d, prefix, after, GCOptions{}, r)
-	return last, r.Bytes - before, err
+	return orphanCursor{fsapi.DriveID(binary.BigEndian.Uint64(b)), b[8], string(b[9:])}
+}
+
+// next returns the position after a page that ended at the name last, or at the end of the prefix if last is "".
+func (c orphanCursor) next(last string) orphanCursor {
+	switch {
+	case last != "":
+		return orphanCursor{c.drive, c.prefix, last}
+	case int(c.prefix) < len(orphanPrefixes)-1:
+		return orphanCursor{drive: c.drive, prefix: c.prefix + 1}
+	}
+	return orphanCursor{drive: c.drive + 1}
 }
 
 // UnadoptedSetting is the prefix of the settings that mark a drive which was missing when the metadata was
@@ -226,6 +207,11 @@ const orphanPageSize = 1024
 
 // sweepOrphanPage examines the next blobs of a drive. It returns the name to continue after, or "" at the end.
 func (gc *collector) sweepOrphanPage(ctx context.Context, d drive.Drive, prefix, after string, o GCOptions, r *OrphanReport) (last string, err error) {
+	unlock, err := gc.mu.lock(ctx)
+	if err != nil {
+		return "", err
+	}
+	defer unlock()
 	if !gc.o.Drives.State(d.Info().ID).Readable() {
 		return "", nil
 	}

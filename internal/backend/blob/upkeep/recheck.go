@@ -310,7 +310,7 @@ func (u *rechecker) relayoutRecords(ctx context.Context, vol fsapi.VolumeID, lis
 		return err
 	}
 	for _, policyChanged := range []bool{false, true} {
-		l := &relayoutRun{migrator: u.migrator, progress: noProgress{}, vol: vol, policyChanged: policyChanged}
+		l := &relayoutRun{migrator: u.migrator, progress: job.Unrecorded(JobRelayout), vol: vol, policyChanged: policyChanged}
 		for _, rec := range list {
 			if rec.PolicyChanged == policyChanged {
 				l.roots = append(l.roots, rec.Ino)

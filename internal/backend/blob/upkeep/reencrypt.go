@@ -1,6 +1,7 @@
 package upkeep
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -74,18 +75,11 @@ func (re *reencryptor) saveCursor(ctx context.Context, vol fsapi.VolumeID, c Ree
 	return re.o.Meta.PutSettingJSON(ctx, cursorSetting(vol), c)
 }
 
-// Reencrypt synchronously re-encrypts up to budget stored bytes across the volumes with old data keys, and drops the
-// keys that are no longer used. skipDelay skips the delay between attempts to drop them.
-func (re *reencryptor) Reencrypt(ctx context.Context, budget int64, skipDelay bool) error {
+// Reencrypt runs a JobReencrypt for each volume with old data keys, in the caller's goroutine. Where the job would wait for
+// drives, it returns the reason. skipDelay skips the delay between attempts to drop the old keys.
+func (re *reencryptor) Reencrypt(ctx context.Context, skipDelay bool) error {
 	return re.forEachRotated(ctx, func(vol fsapi.VolumeID) error {
-		unlock, err := re.mu.lock(ctx)
-		if err != nil {
-			return err
-		}
-		defer unlock()
-		spent, err := re.reencryptVolume(ctx, vol, budget, skipDelay)
-		budget -= spent
-		return err
+		return re.reencryptVolume(ctx, job.Unrecorded(JobReencrypt), vol, re.currentKey(vol), skipDelay)
 	})
 }
 
@@ -173,22 +167,29 @@ func (re *reencryptor) checkReencryptArgs(args []string) ([]string, error) {
 	return []string{args[0], strconv.FormatUint(uint64(re.currentKey(fsapi.VolumeID(n))), 10)}, nil
 }
 
-// runReencrypt re-encrypts a volume with its current key and drops the old keys. If they are still in use,
-// startDueReencryption drops them later.
+// runReencrypt implements JobReencrypt.
 func (re *reencryptor) runReencrypt(ctx context.Context, t *job.Task) error {
-	n, err := strconv.ParseUint(t.Args()[0], 10, 32)
-	if err != nil {
-		return fsapi.Wrap(fsapi.Invalid, err, "volume")
+	vol, volErr := strconv.ParseUint(t.Args()[0], 10, 32)
+	to, err := strconv.ParseUint(t.Args()[1], 10, 32)
+	if err := cmp.Or(volErr, err); err != nil {
+		return fsapi.Wrap(fsapi.Invalid, err, "volume and key version")
 	}
-	vol := fsapi.VolumeID(n)
-	for re.o.Keys != nil && t.Args()[1] == strconv.FormatUint(uint64(re.currentKey(vol)), 10) {
-		c, more, err := re.reencryptStep(ctx, vol, t)
-		if isPostponed(err) {
-			if err := re.postponeJob(ctx, t, err); err != nil {
-				return err
-			}
-			continue
+	for {
+		err := re.reencryptVolume(ctx, t, fsapi.VolumeID(vol), fsapi.KeyVersion(to), false)
+		if !isPostponed(err) {
+			return err
 		}
+		if err := re.postponeJob(ctx, t, err); err != nil {
+			return err
+		}
+	}
+}
+
+// reencryptVolume re-encrypts a volume for as long as its current key is to, and drops the old keys. If they are still in use,
+// startDueReencryption drops them later.
+func (re *reencryptor) reencryptVolume(ctx context.Context, t *job.Task, vol fsapi.VolumeID, to fsapi.KeyVersion, skipDelay bool) error {
+	for re.o.Keys != nil && re.currentKey(vol) == to {
+		c, more, err := re.reencryptStep(ctx, t, vol, skipDelay)
 		if err != nil {
 			return err
 		}
@@ -204,7 +205,7 @@ func (re *reencryptor) runReencrypt(ctx context.Context, t *job.Task) error {
 }
 
 // reencryptStep re-encrypts one batch. At the end it tries to drop the old keys and returns more == false.
-func (re *reencryptor) reencryptStep(ctx context.Context, vol fsapi.VolumeID, t *job.Task) (c ReencryptCursor, more bool, err error) {
+func (re *reencryptor) reencryptStep(ctx context.Context, t *job.Task, vol fsapi.VolumeID, skipDelay bool) (c ReencryptCursor, more bool, err error) {
 	unlock, err := re.mu.lock(ctx)
 	if err != nil {
 		return c, false, err
@@ -214,14 +215,14 @@ func (re *reencryptor) reencryptStep(ctx context.Context, vol fsapi.VolumeID, t 
 		return c, false, err
 	}
 	if re.isComplete(vol, c) {
-		if err := re.tryPrune(ctx, vol, c, false); err != nil {
+		if err := re.tryPrune(ctx, vol, c, skipDelay); err != nil {
 			return c, false, err
 		}
 		c, err = re.ReencryptProgress(ctx, vol)
 		return c, false, err
 	}
 	before := c
-	if c, err = re.ReencryptOnce(ctx, vol, re.o.BatchBytes, c); err != nil {
+	if c, err = re.reencryptBatch(ctx, vol, re.o.BatchBytes, c); err != nil {
 		return c, false, err
 	}
 	if err := re.saveCursor(ctx, vol, c); err != nil {
@@ -238,27 +239,6 @@ func (re *reencryptor) reencryptStep(ctx context.Context, vol fsapi.VolumeID, t 
 // isComplete reports whether c has finished a pass for the volume's current key.
 func (re *reencryptor) isComplete(vol fsapi.VolumeID, c ReencryptCursor) bool {
 	return c.To != 0 && c.Phase == PhaseWaiting && c.To == re.currentKey(vol)
-}
-
-func (re *reencryptor) reencryptVolume(ctx context.Context, vol fsapi.VolumeID, budget int64, skipDelay bool) (int64, error) {
-	c, err := re.ReencryptProgress(ctx, vol)
-	if err != nil {
-		return 0, err
-	}
-	before := c.Done
-	for !re.isComplete(vol, c) {
-		left := budget - (c.Done - before)
-		if left <= 0 {
-			return budget, nil
-		}
-		if c, err = re.ReencryptOnce(ctx, vol, min(left, re.o.BatchBytes), c); err != nil {
-			return c.Done - before, err
-		}
-		if err := re.saveCursor(ctx, vol, c); err != nil {
-			return c.Done - before, err
-		}
-	}
-	return max(c.Done-before, 0), re.tryPrune(ctx, vol, c, skipDelay)
 }
 
 func (re *reencryptor) currentKey(vol fsapi.VolumeID) fsapi.KeyVersion {
@@ -292,10 +272,10 @@ func (re *reencryptor) tryPrune(ctx context.Context, vol fsapi.VolumeID, c Reenc
 	return re.saveCursor(ctx, vol, c)
 }
 
-// ReencryptOnce re-encrypts about budget stored bytes from c and returns the new cursor, which the caller must save.
+// reencryptBatch re-encrypts about budget stored bytes from c and returns the new cursor, which the caller must save.
 // The work is durable when it returns. The last phase is PhaseWaiting. Unreadable data is skipped and counted in
 // ReencryptCursor.Doubts.
-func (re *reencryptor) ReencryptOnce(ctx context.Context, vol fsapi.VolumeID, budget int64, c ReencryptCursor) (ReencryptCursor, error) {
+func (re *reencryptor) reencryptBatch(ctx context.Context, vol fsapi.VolumeID, budget int64, c ReencryptCursor) (ReencryptCursor, error) {
 	if to := re.currentKey(vol); c.To != to || c.Phase == "" {
 		total, err := re.liveBytes(ctx, vol)
 		if err != nil {

@@ -137,7 +137,7 @@ func (r *rig) settle() {
 	r.t.Helper()
 	for range 6 {
 		r.gc(upkeep.GCOptions{})
-		if err := r.up.Reencrypt(r.t.Context(), 1<<40, false); err != nil {
+		if err := r.up.Reencrypt(r.t.Context(), false); err != nil {
 			r.t.Fatal(err)
 		}
 		r.clock.Advance(11 * time.Minute)
@@ -157,9 +157,7 @@ func TestReencrypt(t *testing.T) {
 	var total int64
 	steps := 0
 	for ; steps < 1000; steps++ {
-		if err := r.up.Reencrypt(t.Context(), 100_000, false); err != nil {
-			t.Fatal(err)
-		}
+		r.must(r.up.ReencryptStep(t.Context(), r.vol.ID, 100_000))
 		c := r.cursor()
 		if total == 0 {
 			total = c.Total
@@ -172,9 +170,10 @@ func TestReencrypt(t *testing.T) {
 			break
 		}
 	}
-	if steps < 3 {
+	if steps < 5 { // two of them for the journal and the small files
 		t.Errorf("all was done in %d steps, whatever the budget", steps+1)
 	}
+	r.must(r.up.Reencrypt(t.Context(), false)) // which tries to drop the old key
 	c := r.cursor()
 	if c.Moved < 600_000 || c.Done < c.Moved/2 {
 		t.Errorf("%+v", c)
@@ -197,8 +196,11 @@ func TestReencryptTwice(t *testing.T) {
 	r := keyed(t, 1)
 	r.fill("a")
 	r.rotate()
-	if err := r.up.Reencrypt(t.Context(), 100_000, false); err != nil {
-		t.Fatal(err)
+	for range 2 { // the journal, and the first segments
+		r.must(r.up.ReencryptStep(t.Context(), r.vol.ID, 100_000))
+	}
+	if c := r.cursor(); c.Phase != upkeep.PhaseSegments || c.Segment.IsZero() {
+		t.Fatalf("not in the middle of the segments: %+v", c)
 	}
 	r.rotate()
 	r.fill("bb")

@@ -101,25 +101,10 @@ func (sched *scheduler) Relayout(ctx context.Context, vol fsapi.VolumeID, root f
 	return sched.Runner.Start(ctx, JobRelayout, args, true)
 }
 
-// progressSink receives the progress of a relayout. *job.Task implements it.
-type progressSink interface {
-	SetTotal(items, bytes int64)
-	SetNote(text string)
-	Advance(ctx context.Context, cursor []byte, items, bytes int64) error
-}
-
-// noProgress discards the progress of a relayout that runs without a job.
-type noProgress struct{}
-
-func (noProgress) SetTotal(_, _ int64) {}
-func (noProgress) SetNote(string)      {}
-
-func (noProgress) Advance(ctx context.Context, _ []byte, _, _ int64) error { return ctx.Err() }
-
 // relayoutRun is the state of one relayout.
 type relayoutRun struct {
 	migrator *migrator
-	progress progressSink
+	progress *job.Task
 	vol      fsapi.VolumeID
 	roots    []fsapi.Ino // exactly one if a cursor is used
 	pass     int         // walks before this one

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/strakefs/strake/internal/backend/blob/upkeep/job"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
@@ -33,7 +34,7 @@ type Pin struct {
 // DropUnwantedCopies synchronously applies the policies at and below an inode, and removes the copies that no file wants any more.
 // It returns up to 100 reasons why some remain.
 func (mg *migrator) DropUnwantedCopies(ctx context.Context, vol fsapi.VolumeID, root fsapi.Ino) ([]Pin, error) {
-	l := &relayoutRun{migrator: mg, progress: noProgress{}, vol: vol, roots: []fsapi.Ino{root}, scansLeft: releaseScans}
+	l := &relayoutRun{migrator: mg, progress: job.Unrecorded(JobRelayout), vol: vol, roots: []fsapi.Ino{root}, scansLeft: releaseScans}
 	err := l.relayoutFiles(ctx, []byte{layoutCount})
 	return l.pins, err
 }

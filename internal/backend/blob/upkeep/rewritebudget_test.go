@@ -35,7 +35,7 @@ func TestRetriesDownloadWithinABudget(t *testing.T) {
 		return heal
 	}
 	evict := func(w world) error { return w.up.Evict(w.t.Context(), w.id, "hot") }
-	promote := func(w world) error { return w.up.Promote(w.t.Context(), w.id, "hot") }
+	promote := func(w world) error { return w.promote(w.id) }
 	compact := func(w world) error {
 		r, err := w.up.GC(w.t.Context(), upkeep.GCOptions{SkipDelay: true})
 		for _, s := range r.Compact.Skipped {

@@ -34,27 +34,14 @@ type ScrubReport struct {
 	Bad      []BadPart
 }
 
-// Scrub checks every replica and shard, and repairs bad ones from intact copies. A shallow scrub checks presence and
-// size, and skips drives that spin down. A deep scrub verifies every frame.
-func (scrub *scrubber) Scrub(ctx context.Context, deep bool) (ScrubReport, error) {
-	var r ScrubReport
-	unlock, err := scrub.mu.lock(ctx)
-	if err != nil {
-		return r, err
+// Scrub runs a JobScrub of all drives in the caller's goroutine, and returns its findings.
+func (scrub *scrubber) Scrub(ctx context.Context, deep bool) (r ScrubReport, err error) {
+	depth := "shallow"
+	if deep {
+		depth = "deep"
 	}
-	defer unlock()
-	var after fsapi.SegmentID
-	sc := scrubScope{deep: deep, listings: &bucketListings{}}
-	for {
-		page, err := scrub.nextPage(ctx, after)
-		if err != nil || len(page) == 0 {
-			return r, err
-		}
-		if err := scrub.scrubPage(ctx, page, sc, &r); err != nil {
-			return r, err
-		}
-		after = page[len(page)-1].ID
-	}
+	err = scrub.scrub(ctx, job.Unrecorded(JobScrub, depth), &r)
+	return r, err
 }
 
 // scrubScope selects the parts to check and the depth.
@@ -109,8 +96,14 @@ func checkScrubArgs(args []string) ([]string, error) {
 	return []string{args[0], id.String()}, err
 }
 
-// runScrub implements JobScrub, for all drives or one.
-func (scrub *scrubber) runScrub(ctx context.Context, t *job.Task) (err error) {
+// runScrub implements JobScrub.
+func (scrub *scrubber) runScrub(ctx context.Context, t *job.Task) error {
+	return scrub.scrub(ctx, t, &ScrubReport{})
+}
+
+// scrub checks the replicas and shards on all drives or one, and repairs bad ones from intact copies. A shallow scrub checks
+// presence and size, and skips drives that spin down. A deep scrub verifies every frame.
+func (scrub *scrubber) scrub(ctx context.Context, t *job.Task, r *ScrubReport) (err error) {
 	args, resumed := t.Args(), len(t.Cursor()) > 0
 	sc := scrubScope{deep: args[0] == "deep"}
 	auto := len(args) == 2 && args[1] == ScrubAuto
@@ -118,7 +111,7 @@ func (scrub *scrubber) runScrub(ctx context.Context, t *job.Task) (err error) {
 		if sc.onlyDrive, err = fsapi.ParseDriveID(args[1]); err != nil {
 			return err
 		}
-		return scrub.scrubAll(ctx, t, sc, nil)
+		return scrub.scrubAll(ctx, t, sc, nil, r)
 	}
 	log, err := scrub.openScrubLog(ctx, args, resumed)
 	if auto {
@@ -135,13 +128,13 @@ func (scrub *scrubber) runScrub(ctx context.Context, t *job.Task) (err error) {
 		err = sc.sample.plan(ctx)
 	}
 	if err == nil {
-		err = scrub.scrubAll(ctx, t, sc, log)
+		err = scrub.scrubAll(ctx, t, sc, log, r)
 	}
 	return cmp.Or(err, metaErr, scrub.o.Damage.Flush(ctx))
 }
 
-// scrubAll checks all segments from the job's cursor. It records the findings in log unless that is nil.
-func (scrub *scrubber) scrubAll(ctx context.Context, t *job.Task, sc scrubScope, log *scrubLog) error {
+// scrubAll checks all segments from the job's cursor. It adds the findings to r, and to log unless that is nil.
+func (scrub *scrubber) scrubAll(ctx context.Context, t *job.Task, sc scrubScope, log *scrubLog, r *ScrubReport) error {
 	sc.listings = &bucketListings{before: sc.since}
 	size := func(s *meta.SegmentUse) int64 {
 		return partBytes(&s.Segment, func(id fsapi.DriveID) bool {
@@ -155,7 +148,6 @@ func (scrub *scrubber) scrubAll(ctx context.Context, t *job.Task, sc scrubScope,
 			return err
 		}
 	}
-	var r ScrubReport
 	err := scrub.walkSegments(ctx, t, nil, after, anySegment, func(page []meta.SegmentUse) (items, bytes int64, err error) {
 		if sc.deep { // a page may take minutes, for which other checks must not wait
 			unlock, err := scrub.mu.lock(ctx)
@@ -170,12 +162,12 @@ func (scrub *scrubber) scrubAll(ctx context.Context, t *job.Task, sc scrubScope,
 				bytes += n
 			}
 		}
-		err = scrub.scrubPage(ctx, page, sc, &r)
+		err = scrub.scrubPage(ctx, page, sc, r)
 		if len(r.Bad) > 0 || r.Archived > 0 {
 			t.SetNote(r.summary())
 		}
 		if log != nil {
-			err = errors.Join(err, log.addFindings(ctx, &r))
+			err = errors.Join(err, log.addFindings(ctx, r))
 		}
 		if sc.sample != nil && err == nil && len(page) > 0 {
 			err = sc.sample.endPage(ctx, page[len(page)-1].ID)

@@ -37,7 +37,7 @@ func (scrub *scrubber) runVerify(ctx context.Context, t *job.Task) error {
 	}
 	on, _ := fsapi.ParseDriveID(args[0])
 	since, _ := time.Parse(time.RFC3339, args[1])
-	return scrub.scrubAll(ctx, t, scrubScope{onlyDrive: on, since: since.Add(-verifySlack)}, nil)
+	return scrub.scrubAll(ctx, t, scrubScope{onlyDrive: on, since: since.Add(-verifySlack)}, nil, &ScrubReport{})
 }
 
 // retryVerifications restarts failed verify jobs of readable drives, after failedJobRetry or as soon as the drive

@@ -112,6 +112,12 @@ type Task struct {
 	j Job // snapshot at the start of this run
 }
 
+// Unrecorded returns a Task for running a job's code in the caller's goroutine, from the beginning. No Runner lists it or
+// saves its progress, and only the caller's context stops it.
+func Unrecorded(kind string, args ...string) *Task {
+	return &Task{r: &Runner{o: Options{Clock: clock.Real}}, e: &entry{saving: make(chan struct{}, 1)}, j: Job{Kind: kind, Args: args}}
+}
+
 // Args returns the job's arguments. The caller must not modify them.
 func (t *Task) Args() []string { return t.j.Args }
 
