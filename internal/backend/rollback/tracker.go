@@ -358,23 +358,21 @@ func (t *Tracker) Check(ctx context.Context) {
 	})
 }
 
-// CatchUp does at once what Run would do within its next ticks: it checks the marks and raises the generations, except
-// those of Costly drives that are not due. It then waits for the first attempt to reconcile each stale drive, so Run must
-// be active. It fails only if ctx ends.
+// CatchUp checks the marks and raises the generations at once, whatever their allowance. It then waits for the first
+// attempt to reconcile each stale drive, so Run must be active. It fails only if ctx ends.
 func (t *Tracker) CatchUp(ctx context.Context) error {
-	list := t.all()
-	for _, d := range list {
+	for _, d := range t.all() {
 		select {
 		case d.turn <- struct{}{}:
 		case <-ctx.Done():
 			return fsapi.Wrap(fsapi.KindOf(ctx.Err()), ctx.Err(), "raise the generation of drive "+d.Drive.Info().Name)
 		}
-		if _, advance := t.wants(d, len(list)); !d.ended && (advance || !d.Costly) {
-			d.checked = time.Time{}
-			t.tend(context.WithoutCancel(ctx), d, advance || d.Activity() > d.covered)
-		} else {
+		if d.ended {
 			<-d.turn
+			continue
 		}
+		d.checked = time.Time{}
+		t.tend(context.WithoutCancel(ctx), d, d.due || d.doubted.Load() || d.Activity() > d.covered)
 	}
 	for _, d := range t.all() {
 		for t.find(d.id) == d && !d.doubted.Load() && !d.unreconciled.Load() && !t.o.Ledger.Record(d.id).Stale.IsZero() {

@@ -23,6 +23,7 @@ import (
 	"github.com/strakefs/strake/internal/door/webdav"
 	"github.com/strakefs/strake/internal/ops/grants"
 	"github.com/strakefs/strake/internal/store/backup"
+	"github.com/strakefs/strake/internal/store/billing"
 	"github.com/strakefs/strake/internal/store/datadir"
 	"github.com/strakefs/strake/internal/store/drives"
 	"github.com/strakefs/strake/internal/store/tokens"
@@ -48,6 +49,7 @@ type Options struct {
 	Budget  *local.Budget
 	Volumes *volumes.Table
 	Backups *backup.Manager
+	Billing *billing.Ledger
 	Tokens  *tokens.Table
 	Shares  *tokens.Shares
 	Users   *iam.Table
@@ -123,7 +125,7 @@ func New(o Options) *API {
 	}
 	a.Buckets = &Buckets{admin: a.Volumes, groups: o.Groups, settings: o.Settings, self: client.Dial("", "", o.Node.Dir.Path), clock: clk, log: log}
 	a.Kits = &Kits{node: o.Node, meta: o.Meta, drives: table, nodes: o.Nodes, keys: a.keys, metadata: a.Metadata}
-	a.All = &AllGroups{routes: o.Routes, fs: o.Node.FS, place: o.GroupPlace, paths: a.paths, drives: a.Drives, jobs: jobs, keys: a.keys, metadata: a.Metadata}
+	a.All = &AllGroups{routes: o.Routes, fs: o.Node.FS, place: o.GroupPlace, billing: o.Billing, paths: a.paths, drives: a.Drives, jobs: jobs, keys: a.keys, metadata: a.Metadata}
 	return a
 }
 

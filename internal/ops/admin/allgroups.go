@@ -13,6 +13,7 @@ import (
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/store/billing"
 )
 
 // AllGroups extends commands to the further metadata groups, and merges the answers into those of the first. Without
@@ -21,6 +22,7 @@ type AllGroups struct {
 	routes   *route.Table
 	fs       osfs.FS
 	place    func(where string, number uint32) (string, error)
+	billing  *billing.Ledger
 	paths    *pathAdmin
 	drives   *Drives
 	jobs     *Jobs

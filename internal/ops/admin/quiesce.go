@@ -50,7 +50,15 @@ func (h *AllGroups) Quiesce(ctx context.Context, req QuiesceRequest) error {
 func (h *AllGroups) quiesceOwn(ctx context.Context) error {
 	m, manager := h.metadata, h.drives.manager
 	guard := manager.Table.Guard
-	steps := []func(context.Context) error{m.reclaim, upkeep.NewBarrier(m.upkeep).Pass, guard.CatchUp, m.copyMetadata, h.awaitCount}
+	steps := []func(context.Context) error{
+		m.reclaim,
+		upkeep.NewBarrier(m.upkeep).Pass,
+		// These two write metadata after other changes. Any later batch would make the copies of the metadata lag again.
+		func(ctx context.Context) error { h.billing.CatchUp(ctx); return nil },
+		guard.CatchUp,
+		m.copyMetadata,
+		h.awaitCount,
+	}
 	if guard.ReadOnly() { // upkeep does not run
 		steps = []func(context.Context) error{h.awaitCount}
 	}

@@ -166,6 +166,13 @@ const (
 	manyBytes    = 16 << 20
 )
 
+// CatchUp saves the counts now if Run would save them after the next change of the metadata. A save that fails is made up for.
+func (l *Ledger) CatchUp(ctx context.Context) {
+	if l.due(true, saveInterval) {
+		_ = l.save(ctx)
+	}
+}
+
 // due reports whether to save. changed: the metadata has just been changed. age is the time since the last save.
 func (l *Ledger) due(changed bool, age time.Duration) bool {
 	l.mu.Lock()
