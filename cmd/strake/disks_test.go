@@ -1,14 +1,10 @@
 package main
 
 import (
-	"fmt"
 	"os"
 	"os/exec"
-	"strings"
 
 	"github.com/rogpeppe/go-internal/testscript"
-
-	"github.com/strakefs/strake/test/harness"
 )
 
 // canDisk is the condition that this process may mount file systems.
@@ -35,16 +31,4 @@ func mountDisk(ts *testscript.TestScript, _ bool, args []string) {
 // unmountDisk NAME pulls a disk, whoever uses it.
 func unmountDisk(ts *testscript.TestScript, _ bool, args []string) {
 	ts.Check(ts.Exec("umount", "-l", ts.MkAbs(args[0])))
-}
-
-// waitRemoved NAME asks to remove a drive until that is done. What is said then is the
-// output.
-func waitRemoved(ts *testscript.TestScript, _ bool, args []string) {
-	ts.Check(harness.Poll(harness.Timeout, func() error {
-		_ = ts.Exec("strake", "gc", "--now") // it may not get at a drive that just died
-		if err := ts.Exec("strake", "drive", "remove", args[0]); err != nil || !strings.Contains(ts.ReadFile("stdout"), "is removed") {
-			return fmt.Errorf("drive %s is not removed: %s%s", args[0], ts.ReadFile("stdout"), ts.ReadFile("stderr"))
-		}
-		return nil
-	}))
 }

@@ -7,7 +7,6 @@ import (
 	"crypto/rand"
 	"crypto/x509"
 	"crypto/x509/pkix"
-	"encoding/json"
 	"encoding/pem"
 	"errors"
 	"fmt"
@@ -18,7 +17,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -30,7 +28,6 @@ import (
 	"github.com/strakefs/strake/internal/backend/keyring/kms/kmstest"
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/client/manual"
-	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/test/harness"
 	"github.com/strakefs/strake/test/servers"
@@ -83,24 +80,19 @@ func TestScripts(t *testing.T) {
 			return false, fmt.Errorf("condition %q is not known", cond)
 		},
 		Cmds: map[string]func(ts *testscript.TestScript, neg bool, args []string){
-			"waitsocket":  waitSocket,
-			"firstfield":  firstField,
-			"kms":         startKMS,
-			"bucket":      startBucket,
-			"now":         now,
-			"s3":          startS3,
-			"waittiers":   waitTiers,
-			"waitpending": waitPending,
-			"waitstatus":  waitStatus,
-			"waitcounted": waitCounted,
-			"smalldisk":   smallDisk,
-			"waitjob":     waitJob,
-			"cert":        makeCert,
-			"s3down":      s3Down,
-			"s3up":        s3Up,
-			"disk":        mountDisk,
-			"undisk":      unmountDisk,
-			"removed":     waitRemoved,
+			"waitsocket": waitSocket,
+			"firstfield": firstField,
+			"kms":        startKMS,
+			"bucket":     startBucket,
+			"now":        now,
+			"s3":         startS3,
+			"waitoutput": waitOutput,
+			"smalldisk":  smallDisk,
+			"cert":       makeCert,
+			"s3down":     s3Down,
+			"s3up":       s3Up,
+			"disk":       mountDisk,
+			"undisk":     unmountDisk,
 		},
 	})
 }
@@ -123,43 +115,17 @@ func waitSocket(ts *testscript.TestScript, _ bool, _ []string) {
 	}))
 }
 
-// waitOutput runs strake until its output is as wanted.
-func waitOutput(ts *testscript.TestScript, what string, wanted func(out string) bool, args ...string) {
+// waitOutput PATTERN ARG... runs strake until its output matches. It is for what a timer starts, and for states in the middle
+// of background work. For the results of that work, scripts use 'strake debug quiesce'.
+func waitOutput(ts *testscript.TestScript, _ bool, args []string) {
+	want := regexp.MustCompile(args[0])
 	ts.Check(harness.Poll(harness.Timeout, func() error {
-		ts.Check(ts.Exec("strake", args...))
-		if out := ts.ReadFile("stdout"); !wanted(out) {
-			return fmt.Errorf("strake %s does not show %s:\n%s", args[0], what, out)
+		ts.Check(ts.Exec("strake", args[1:]...))
+		if out := ts.ReadFile("stdout"); !want.MatchString(out) {
+			return fmt.Errorf("strake %s does not show %s:\n%s", args[1], want, out)
 		}
 		return nil
 	}))
-}
-
-// waitTiers PATH MASK waits until a file can be read from the tiers of MASK and no
-// others.
-func waitTiers(ts *testscript.TestScript, _ bool, args []string) {
-	waitOutput(ts, "the tiers of mask "+args[1], func(out string) bool {
-		return strings.Contains(strings.ReplaceAll(out, " ", ""), `"tiers":`+args[1])
-	}, "stat", "--json", args[0])
-}
-
-// waitPending PATTERN waits until what `strake pending` says matches.
-func waitPending(ts *testscript.TestScript, _ bool, args []string) {
-	waitOutput(ts, args[0], regexp.MustCompile(args[0]).MatchString, "pending")
-}
-
-// waitStatus PATTERN waits until what `strake status` says matches.
-func waitStatus(ts *testscript.TestScript, _ bool, args []string) {
-	waitOutput(ts, args[0], regexp.MustCompile(args[0]).MatchString, "status")
-}
-
-// waitCounted waits until the server has counted the copies of all segments. Status itself waits only
-// briefly for that, and then answers without a verdict.
-func waitCounted(ts *testscript.TestScript, _ bool, _ []string) {
-	waitOutput(ts, "a current count of copies", func(out string) bool {
-		var s api.Status
-		ts.Check(json.Unmarshal([]byte(out), &s))
-		return s.Redundancy.State != api.RedundancyCounting && !s.Redundancy.Stale
-	}, "status", "--json")
 }
 
 // makeCert DIR writes a certificate that signs itself, for 127.0.0.1, to cert.pem and
@@ -181,23 +147,6 @@ func makeCert(ts *testscript.TestScript, _ bool, args []string) {
 		ts.Check(os.WriteFile(path+".new", pem.EncodeToMemory(b), 0o600))
 		ts.Check(os.Rename(path+".new", path))
 	}
-}
-
-// waitJob KIND ARG STATE waits until there is a job of a kind, with an argument, in a
-// state. What is said of it then is the output.
-func waitJob(ts *testscript.TestScript, _ bool, args []string) {
-	var id string
-	waitOutput(ts, strings.Join(args, " "), func(out string) bool {
-		for line := range strings.Lines(out) {
-			f := strings.Fields(line)
-			if len(f) > 1 && f[1] == args[0] && slices.Contains(f, args[1]) && slices.Contains(f, args[2]) {
-				id = f[0]
-				return true
-			}
-		}
-		return false
-	}, "job", "list", "--all")
-	ts.Check(ts.Exec("strake", "job", "show", id))
 }
 
 // firstField VAR PATTERN sets VAR to the first field of the line of the last
