@@ -24,7 +24,7 @@ const (
 // allowed holds, when all nodes but except (0: none) have settled, or after 15 seconds. The caller then makes its checks
 // as usual. In a settled cluster it does not call allowed. It returns only errors of ctx.
 func (ns *Nodes) AwaitSettled(ctx context.Context, except member.NodeID, allowed func() bool) error {
-	if ns.n.Config.Group != 0 { // its commands come from the first group, which has waited or will ask again
+	if len(ns.Peers()) == 0 || ns.n.Config.Group != 0 { // a further group's commands come from the first, which asks again
 		return nil
 	}
 	unsettled := func(p *Peer) bool { return p.Number != except && ns.unsettled(p) }

@@ -11,6 +11,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/blob/redundancy"
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
 	"github.com/strakefs/strake/internal/backend/blob/upkeep/job"
+	"github.com/strakefs/strake/internal/cluster/leader"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -37,6 +38,7 @@ func TestRemoveReportsFailureOnlyOnceRetired(t *testing.T) {
 	cfg.Volume.Policy = "copies=hot:2"
 	n := openStore(t, cfg, t.TempDir(), "a", "b")
 	h := &Drives{meta: n.Meta, drives: n.Drives, manager: n.DriveManager, upkeep: n.Upkeep, tally: n.Tally, volumes: n.Volumes, log: n.Log}
+	h.nodes = &leader.Nodes{}
 	h.Policies = func(context.Context) ([]survival.Policy, error) { return nil, nil }
 	var running sync.WaitGroup
 	defer running.Wait()
