@@ -2,8 +2,9 @@ package sites
 
 import (
 	"context"
-	"crypto/sha256"
 	"fmt"
+
+	"github.com/zeebo/xxh3"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
@@ -16,14 +17,15 @@ func Look(ctx context.Context, fs vfs.FS, root string) (map[string]string, error
 	if err != nil {
 		return nil, err
 	}
-	l := &look{ctx: ctx, fs: fs, all: map[string]string{}}
+	l := &look{ctx: ctx, fs: fs, all: map[string]string{}, buffer: make([]byte, 1<<20)}
 	return l.all, l.dir(top.Ino, "")
 }
 
 type look struct {
-	ctx context.Context
-	fs  vfs.FS
-	all map[string]string
+	ctx    context.Context
+	fs     vfs.FS
+	all    map[string]string
+	buffer []byte
 }
 
 func (l *look) dir(dir fsapi.Ino, path string) error {
@@ -109,17 +111,16 @@ func (l *look) content(ino fsapi.Ino) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	sum := sha256.New()
-	p := make([]byte, 1<<20)
+	sum, p := xxh3.New(), l.buffer // sparse files make gigabytes of this, too much for a cryptographic hash
 	for at := int64(0); at < a.Size; {
 		n, err := f.ReadAt(l.ctx, p, at)
 		if err != nil || n == 0 {
 			return "", fmt.Errorf("read at %d of %d: %d bytes, %w", at, a.Size, n, err)
 		}
-		sum.Write(p[:n])
+		_, _ = sum.Write(p[:n]) // it never fails
 		at += int64(n)
 	}
-	text := fmt.Sprintf("%x", sum.Sum(nil)[:12])
+	text := fmt.Sprintf("%x", sum.Sum128().Bytes())
 	for at := int64(0); at < a.Size; {
 		hole, err := f.Seek(l.ctx, at, true)
 		if err != nil {
