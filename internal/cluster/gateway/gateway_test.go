@@ -66,28 +66,28 @@ func TestChangesHoldWhenTheyReturn(t *testing.T) {
 func TestCutOff(t *testing.T) {
 	for _, failover := range []bool{false, true} {
 		t.Run(fmt.Sprint("failover=", failover), func(t *testing.T) {
-			t.Parallel()
-			r := newRig(t)
-			n := r.serving()
-			k := r.key()
-			r.frozen.Lock()
-			if failover {
-				r.lead()
-			}
-			err := errors.Join(r.users.DeleteKey(t.Context(), k.ID), r.leases.Revoked(t.Context()))
-			if err != nil || n.Serves("s3") || len(r.leases.Serving()) > 0 {
-				t.Errorf("the node still serves, or: %v", err)
-			}
-			answer := make(chan error)
-			go func() {
-				_, _, err := n.Users.Key(k.ID)
-				answer <- err
-			}()
-			r.reconnect(nil)
-			r.frozen.Unlock()
-			if err := <-answer; !errors.Is(err, fsapi.Unauthorized) {
-				t.Errorf("a request that waited for the leader, with a deleted key: %v", err)
-			}
+			simulate(t, func(t *testing.T, r *rig) {
+				n := r.serving()
+				k := r.key()
+				thaw := r.freeze()
+				if failover {
+					r.lead()
+				}
+				err := errors.Join(r.users.DeleteKey(t.Context(), k.ID), r.leases.Revoked(t.Context()))
+				if err != nil || n.Serves("s3") || len(r.leases.Serving()) > 0 {
+					t.Errorf("the node still serves, or: %v", err)
+				}
+				answer := make(chan error)
+				go func() {
+					_, _, err := n.Users.Key(k.ID)
+					answer <- err
+				}()
+				r.reconnect(nil)
+				thaw()
+				if err := <-answer; !errors.Is(err, fsapi.Unauthorized) {
+					t.Errorf("a request that waited for the leader, with a deleted key: %v", err)
+				}
+			})
 		})
 	}
 }
@@ -129,19 +129,19 @@ func TestOtherSettingsThanTheLeader(t *testing.T) {
 
 // TestWrongClock: the node stops serving HTTP, and keeps the files of its other doors open.
 func TestWrongClock(t *testing.T) {
-	t.Parallel()
-	r := newRig(t)
-	n := r.serving()
-	fs, _, err := n.Volumes.Volume("")
-	r.ok(err)
-	_, disk, err := fs.Create(t.Context(), fsapi.Root, fsapi.RootIno, "disk", vfs.NewNode{Type: fsapi.TypeRegular, Mode: 0o600}, vfs.OpenWrite)
-	r.ok(err)
-	r.clock.SetOffset(time.Hour)
-	r.until("the node forwards S3", func() bool { return len(n.doors()) == 0 && len(r.leases.Serving()) == 0 })
-	_, err = disk.WriteAt(t.Context(), []byte("x"), 0)
-	r.ok(errors.Join(err, disk.Sync(t.Context(), true), disk.Close()))
-	r.clock.SetOffset(0)
-	r.until("the node serves again", func() bool { return n.Serves("s3") })
+	simulate(t, func(t *testing.T, r *rig) {
+		n := r.serving()
+		fs, _, err := n.Volumes.Volume("")
+		r.ok(err)
+		_, disk, err := fs.Create(t.Context(), fsapi.Root, fsapi.RootIno, "disk", vfs.NewNode{Type: fsapi.TypeRegular, Mode: 0o600}, vfs.OpenWrite)
+		r.ok(err)
+		r.clock.SetOffset(time.Hour)
+		r.until("the node forwards S3", func() bool { return len(n.doors()) == 0 && len(r.leases.Serving()) == 0 })
+		_, err = disk.WriteAt(t.Context(), []byte("x"), 0)
+		r.ok(errors.Join(err, disk.Sync(t.Context(), true), disk.Close()))
+		r.clock.SetOffset(0)
+		r.until("the node serves again", func() bool { return n.Serves("s3") })
+	})
 }
 
 // TestCallsOfTheLeader: each call is a round trip, which takes long on a busy network.

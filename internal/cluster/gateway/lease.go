@@ -9,19 +9,19 @@ import (
 	"github.com/strakefs/strake/internal/cluster/forward"
 	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/core/host"
 )
 
 // lease is for how long a node may trust its catalog. Safe for concurrent use.
 type lease struct {
-	until atomic.Int64 // by host.Uptime, which goes on while the machine sleeps
+	sinceBoot func() time.Duration // goes on while the machine sleeps
+	until     atomic.Int64         // by sinceBoot
 
 	mu      sync.Mutex
 	changed chans.Broadcast // notified when until or over change
 	over    error           // why it will not be renewed; guarded by mu
 }
 
-func (l *lease) left() time.Duration { return time.Duration(l.until.Load()) - host.Uptime() }
+func (l *lease) left() time.Duration { return time.Duration(l.until.Load()) - l.sinceBoot() }
 
 func (l *lease) valid() bool { return l.left() > 0 }
 

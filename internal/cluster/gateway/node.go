@@ -16,6 +16,7 @@ import (
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/host"
 	"github.com/strakefs/strake/internal/door/httpdoor"
 	"github.com/strakefs/strake/internal/door/roam"
 	"github.com/strakefs/strake/internal/store/tokens"
@@ -51,8 +52,11 @@ type Node struct {
 var _ forward.Host = (*Node)(nil)
 
 func newNode(o Options, process string) *Node {
+	if o.sinceBoot == nil {
+		o.sinceBoot = host.Uptime
+	}
 	return &Node{
-		o: o, process: process, leader: newLeaderClient(o.Proxy.Dial), lease: new(lease), events: newAuditQueue(),
+		o: o, process: process, leader: newLeaderClient(o.Proxy.Dial), lease: &lease{sinceBoot: o.sinceBoot}, events: newAuditQueue(),
 		rounds:   make(chan pendingRound, 1),
 		requests: map[string]*atomic.Int64{"rest": {}, "s3": {}, "webdav": {}},
 	}

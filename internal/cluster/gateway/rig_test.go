@@ -9,6 +9,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/strakefs/strake/internal/auth/iam"
@@ -63,7 +64,10 @@ type rig struct {
 	gate    *forward.Gate // of the leader; guarded by mu
 	refusal error         // of the next connections to it; guarded by mu
 	conns   []net.Conn    // guarded by mu
-	frozen  sync.RWMutex  // held while nothing gets from the node to the leader
+
+	frozen    atomic.Pointer[chan struct{}] // nothing gets from the node to the leader until it is closed
+	portless  bool                          // the door takes no clients
+	sinceBoot func() time.Duration          // of the node; nil: the machine's
 }
 
 // noReplica is a node without a copy of the metadata.
@@ -126,6 +130,17 @@ func newRig(t *testing.T) *rig {
 	return r
 }
 
+// simulate runs a test of timeouts in simulated time. Its rig has no port, since a goroutine in Accept would stop that time.
+func simulate(t *testing.T, test func(*testing.T, *rig)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		booted := time.Now().Add(-time.Hour)
+		r.portless, r.sinceBoot = true, func() time.Duration { return time.Since(booted) }
+		test(t, r)
+	})
+}
+
 func (r *rig) ok(err error) {
 	r.Helper()
 	if err != nil {
@@ -161,7 +176,7 @@ func (r *rig) start() {
 			Patient:     func(context.Context) bool { return false },
 			StoreKey:    func(context.Context) ([]byte, error) { return storeKey, nil },
 			DialSession: r.dialSession, Reads: follower.NewReads(noReplica{}, nil, slog.New(slog.DiscardHandler)),
-			Clock: &r.clock, Log: slog.New(slog.DiscardHandler),
+			Clock: &r.clock, Log: slog.New(slog.DiscardHandler), sinceBoot: r.sinceBoot,
 		})
 	})
 }
@@ -186,12 +201,12 @@ func (r *rig) dialSession(context.Context, bool) (net.Conn, error) {
 }
 
 func (r *rig) open(_ context.Context, n *Node) Doors {
-	l, err := n.Listen("s3", &r.cfg)
-	if err != nil {
-		panic(err)
-	}
 	doors := Doors{Shut: func() error { return nil }, States: func() []api.Door { return nil }}
-	if l != nil {
+	if r.portless {
+		doors.Shut = n.gates.Add("s3", forward.NewForwardedGate(&net.TCPAddr{})).Close
+	} else if l, err := n.Listen("s3", &r.cfg); err != nil {
+		panic(err)
+	} else if l != nil {
 		server := s3.New(s3.Options{Volumes: n.Volumes, Access: n.Access, Users: n.Users, Clock: clock.Real, Log: n.o.Log, RemoteVolumes: true}).Serve(l, nil)
 		r.url = "http://" + l.Addr().String()
 		doors.Shut = func() error { return server.Shutdown(context.Background()) }
@@ -244,15 +259,23 @@ func (r *rig) Host(forward.Host) (*forward.Gates, func()) { return new(forward.G
 // Leads implements Proxy.
 func (r *rig) Leads() bool { return false }
 
-// freezable is a connection that sends nothing while a lock is held.
+// freeze keeps the node from sending to the leader until thaw is called.
+func (r *rig) freeze() (thaw func()) {
+	thawed := make(chan struct{})
+	r.frozen.Store(&thawed)
+	return func() { close(thawed) }
+}
+
+// freezable is a connection that obeys rig.freeze.
 type freezable struct {
 	net.Conn
-	frozen *sync.RWMutex
+	frozen *atomic.Pointer[chan struct{}]
 }
 
 func (f freezable) Write(p []byte) (int, error) {
-	f.frozen.RLock()
-	defer f.frozen.RUnlock()
+	if thawed := f.frozen.Load(); thawed != nil {
+		<-*thawed
+	}
 	return f.Conn.Write(p)
 }
 

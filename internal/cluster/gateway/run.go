@@ -17,7 +17,6 @@ import (
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/core/host"
 	"github.com/strakefs/strake/internal/core/problem"
 	"github.com/strakefs/strake/internal/store/datadir"
 )
@@ -42,6 +41,8 @@ type Options struct {
 	Open  func(context.Context, *Node) Doors
 	Clock clock.Clock
 	Log   *slog.Logger
+
+	sinceBoot func() time.Duration // times leases; host.Uptime, except in simulated time
 }
 
 // Doors are the open doors of a node.
@@ -171,7 +172,7 @@ func (n *Node) renew(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, renewTimeout)
 	defer cancel()
 	q := n.report()
-	asked, before := host.Uptime(), n.o.Clock.Now()
+	asked, before := n.o.sinceBoot(), n.o.Clock.Now()
 	g, err := call[grant](ctx, n.leader, renewPath, q)
 	if err != nil {
 		return err

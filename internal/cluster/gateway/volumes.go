@@ -17,7 +17,6 @@ import (
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/core/host"
 	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/door/session"
 	"github.com/strakefs/strake/internal/transport/stream"
@@ -256,7 +255,7 @@ func (v *nodeVolume) open(ctx context.Context) (ondemand.Volume, error) {
 		Dial: v.dial, IdleTimeout: func() time.Duration { return mount.FailoverTimeout },
 		Volume: v.name(), Host: session.NodeHostPrefix + n.o.Name, Dir: n.process, Version: api.Version(), ClosedWithVolume: true,
 		Yield: n.Guests.Yield, ReplayBudget: v.vs.memory, MemoryScale: n.o.Config().Scale(), Timeout: forward.LeaderWait, NoTimeout: n.o.Patient,
-		SinceBoot: host.Uptime, Clock: n.o.Clock, Log: n.o.Log.With("volume", v.name()),
+		SinceBoot: n.o.sinceBoot, Clock: n.o.Clock, Log: n.o.Log.With("volume", v.name()),
 	})
 	if err != nil {
 		return nil, err

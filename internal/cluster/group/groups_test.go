@@ -1,18 +1,21 @@
 package group
 
 import (
+	"context"
 	"errors"
 	"io"
 	"log/slog"
+	"net"
 	"net/http"
-	"net/http/httptest"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	kvmem "github.com/strakefs/strake/internal/backend/kv/mem"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/client"
+	"github.com/strakefs/strake/internal/cluster/forward"
 	"github.com/strakefs/strake/internal/cluster/leader"
 	"github.com/strakefs/strake/internal/cluster/peer"
 	"github.com/strakefs/strake/internal/core/api"
@@ -87,16 +90,26 @@ func TestSilentGroupKeepsNodes(t *testing.T) {
 
 // TestKeyCommandWaitsForSlowGroup: a group that is given up on would keep the old password, or change it unnoticed.
 func TestKeyCommandWaitsForSlowGroup(t *testing.T) {
-	slow := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		time.Sleep(callTimeout + time.Second/2)
-		_, _ = io.WriteString(w, "{}")
-	}))
-	defer slow.Close()
-	gs := newGroups(t)
-	gs.o.Client = func(uint32) *client.Client { return client.Dial(slow.URL, "", "") }
-	if err := errors.Join(gs.put(t.Context(), &Record{Number: 1, Settled: true}), gs.ChangeKeys(t.Context(), "passwd", api.Empty{})); err != nil {
-		t.Error(err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		slow := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			time.Sleep(2 * callTimeout)
+			_, _ = io.WriteString(w, "{}")
+		})}
+		defer slow.Close()
+		gate := forward.NewForwardedGate(&net.TCPAddr{})
+		go func() { _ = slow.Serve(gate) }()
+		gs := newGroups(t)
+		gs.o.Client = func(uint32) *client.Client {
+			return client.Through("http://group", "", func(context.Context) (net.Conn, error) {
+				near, far := net.Pipe()
+				gate.Pass(far)
+				return near, nil
+			})
+		}
+		if err := errors.Join(gs.put(t.Context(), &Record{Number: 1, Settled: true}), gs.ChangeKeys(t.Context(), "passwd", api.Empty{})); err != nil {
+			t.Error(err)
+		}
+	})
 }
 
 // TestLive: a restore covers a group that only a record names, and one that is newer than the records, but none that was removed.
