@@ -168,6 +168,7 @@ func (l *Agent) Run(ctx context.Context, again <-chan struct{}, out io.Writer, l
 		Name: peer.DriveService, AllowedCallers: member.LeaderOnly, Open: func(member.Caller) (rpc.Handler, error) { return &leaderCalls{l.lender.Handler(), l}, nil },
 	}, l.direct.service(), l.search.finder.Service()}}
 	o.AcceptForwarded, o.AllowedForwarders = l.proxy.Receive, member.Anybody
+	o.Addresses = func(c member.Caller) []string { return callerAddresses(l, c) }
 	if l.replica != nil {
 		l.OnClose(l.replica.close)
 		o.Admit, o.Services = l.replica.book.Admit, append(o.Services, l.replica.links.Service())

@@ -49,6 +49,18 @@ func greetingOf(l *Agent) locate.Greeting {
 	return g
 }
 
+// callerAddresses implements member.ServerOptions.Addresses.
+func callerAddresses(l *Agent, c member.Caller) []string {
+	m := l.roster.member(c.NodeID)
+	if m.NodeID == 0 && l.replica != nil {
+		m = l.replica.book.Member(c.NodeID)
+	}
+	if m.NodeID == 0 && c.IsLeader {
+		return l.member.LeaderAddresses()
+	}
+	return []string{l.search.finder.Address(&m)}
+}
+
 // seedsOf implements locate.Options.Seeds. A further group has the nodes of the first, whose leader has accepted their
 // addresses.
 func seedsOf(l *Agent) (addresses []string, confirmed bool) {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/cluster/locate"
+	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/cluster/peer"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/clock"
@@ -87,6 +88,8 @@ func leaderAway(err error) bool {
 	switch fsapi.KindOf(err) {
 	case fsapi.NoDevice, fsapi.TimedOut, fsapi.Interrupted, fsapi.Fenced, fsapi.Closed:
 		return true
+	case fsapi.NotSupported: // it stepped down during the handshake
+		return true
 	}
 	return false
 }
@@ -99,6 +102,8 @@ func (o *outage) finding(l *Agent) api.ClusterFinding {
 	switch _, voters := o.survey.Votes(); {
 	case o.survey.Leader != "":
 		f.Remedy = "The leader runs at " + o.survey.Leader + ", and may be starting: try again soon, or read its log."
+	case o.survey.TooOld != nil && !o.survey.Hopeful(): // the cluster may run without this node, and must not be recovered
+		f.Text, f.Remedy = "node "+self+" takes no part in the cluster: "+o.survey.TooOld.Cause(), member.UpgradeAdvice+"."
 	case o.survey.Hopeful() && l.replica != nil && l.replica.locked.Load():
 		f.Text, f.Remedy = "the cluster has no leader, and node "+self+" is locked", "On one voter, "+l.Dir.UnlockAdvice()+"."
 	case o.survey.Hopeful():

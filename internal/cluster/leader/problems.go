@@ -3,6 +3,7 @@ package leader
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -32,7 +33,9 @@ func (ns *Nodes) Problems(ctx context.Context) (out []problem.Problem) {
 	}
 	for i := range c.Nodes {
 		v := &c.Nodes[i]
-		if v.State == api.NodeUnreachable && v.Since != nil && !ns.mayBeOff(ctx, v.Name) {
+		if old := tooOld(ns, member.NodeID(v.NodeID)); old != nil {
+			out = append(out, problem.New("node_away", problem.Warning, v.Name, "%s", old.Cause()).WithAdvice("%s.", member.UpgradeAdvice))
+		} else if v.State == api.NodeUnreachable && v.Since != nil && !ns.mayBeOff(ctx, v.Name) {
 			out = append(out, problem.New("node_away", problem.Warning, v.Name, "node %s is unreachable: %s", v.Name, v.Error).
 				WithAdvice("Check that the machine runs, that 'strake serve' runs on it, and that %s can be reached from here. If it was reinstalled, or another machine is to take its place, join that with an invite of 'strake cluster invite --replace %s'. If it is gone for good, %s",
 					v.Address, v.Name, removalAdvice(ctx, ns, v.Name)))
@@ -47,6 +50,14 @@ func (ns *Nodes) Problems(ctx context.Context) (out []problem.Problem) {
 		}
 	}
 	return out
+}
+
+// tooOld returns the refusal of a node whose last heartbeat failed for its release, or nil.
+func tooOld(ns *Nodes, n member.NodeID) (old *member.TooOldError) {
+	if p := ns.Peer(n); p != nil {
+		old, _ = errors.AsType[*member.TooOldError](p.Unreachable())
+	}
+	return old
 }
 
 // removalAdvice is how a dead node is removed, as the end of a sentence. A voter that the administrator has

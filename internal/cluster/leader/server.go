@@ -59,6 +59,7 @@ func (d *Server) options() member.ServerOptions {
 	t := d.ns.Table
 	return member.ServerOptions{
 		Identity: t.Identity(), Admit: t.Admit, AcceptForwarded: d.receive, AllowedForwarders: member.MembersOnly, Log: d.ns.n.Log,
+		Addresses:        func(c member.Caller) []string { return []string{d.ns.Member(c.NodeID).Address} },
 		MaxInFlightBytes: int(d.ns.n.Config.NodeBuffer(member.DefaultMaxInFlightBytes, 16<<20)),
 		Services: []member.Service{
 			locateService(d.ns),

@@ -67,6 +67,9 @@ func (ns *Nodes) describePeer(v *api.ClusterNode) {
 	}
 	if err != nil {
 		v.State, v.Error = api.NodeUnreachable, err.Error()
+		if old := tooOld(ns, p.Number); old != nil {
+			v.Version = old.Release
+		}
 		return
 	}
 	v.Voter, v.Strain = v.Voter && status.Trouble == "", status.Strain

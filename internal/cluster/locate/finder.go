@@ -140,6 +140,7 @@ func (f *Finder) Run(ctx context.Context) {
 	defer announcing.Wait()
 	defer stop()
 	well := f.o.Clock.Now() // when there was last a leader
+	logged := map[member.TooOldError]bool{}
 	for pause := roundPause; f.Clone() == nil; {
 		select {
 		case <-ctx.Done():
@@ -153,6 +154,10 @@ func (f *Finder) Run(ctx context.Context) {
 			continue
 		}
 		s := f.Survey(ctx)
+		if s.TooOld != nil && !logged[*s.TooOld] {
+			logged[*s.TooOld] = true
+			f.o.Log.Error("another node is too old to work with this one", "err", s.TooOld)
+		}
 		outage := f.o.Clock.Now().Sub(well)
 		pause = min(max(outage/10, roundPause), maxRoundPause)
 		switch {

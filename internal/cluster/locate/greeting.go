@@ -22,8 +22,8 @@ import (
 )
 
 const (
-	service   = "locate"
-	callGreet = 1
+	service   = member.LocateService
+	callGreet = member.OpGreet
 	callHosts = 2
 
 	greetTimeout = 2 * time.Second
@@ -112,7 +112,7 @@ func hostsOf(addresses []string) (hosts []string) {
 type answer struct {
 	address  string
 	from     member.Caller // zero: no node of the cluster is there
-	Greeting               // zero but for Leads if the node runs an earlier release, or refuses
+	Greeting               // zero but for Leads if the node refuses
 	err      error
 }
 
@@ -137,8 +137,10 @@ func greetOne(ctx context.Context, id *member.Identity, address string, hello *G
 		a.err = call(ctx, c, callGreet, hello, &a.Greeting)
 	}
 	switch {
-	case errors.Is(a.err, fsapi.NotSupported): // by an earlier release, which has proven who it is all the same
-		a.err = nil
+	case a.err == nil:
+		a.err = member.CheckRelease(a.Name, a.Version)
+	case errors.Is(a.err, fsapi.NotSupported): // before 0.8.0
+		a.err = member.CheckRelease("at "+address, "")
 	case a.err != nil && ctx.Err() != nil:
 		a.err = member.ErrNoResponse(address)
 	}
@@ -176,8 +178,6 @@ func Introduce(ctx context.Context, id *member.Identity, hello Greeting, req api
 		found := api.FoundNode{Address: a.address, Name: a.Name}
 		if a.err != nil {
 			found.Error = problem.OneLine(a.err)
-		} else if a.Name == "" {
-			found.Error = "the node there runs an earlier release, which cannot be told: upgrade it"
 		}
 		out.Nodes = append(out.Nodes, found)
 	}

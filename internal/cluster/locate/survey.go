@@ -1,6 +1,7 @@
 package locate
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -14,6 +15,8 @@ import (
 type Survey struct {
 	Nodes  []Node // as in the member table; none if this node knows no table
 	Leader string // address at which a node says that it leads; "": none does
+	// TooOld is one of the nodes that this one refuses for their release, the leader if that is among them; nil: none.
+	TooOld *member.TooOldError
 }
 
 // Node is a member, and how it answered.
@@ -98,8 +101,12 @@ func (r *round) original() string {
 // judge applies the rules in the package's comment.
 func (r *round) judge() (s Survey) {
 	for i := range r.answers {
-		if a := &r.answers[i]; a.Leads && a.err == nil {
+		a := &r.answers[i]
+		if a.Leads && a.err == nil {
 			s.Leader = a.address
+		}
+		if old, ok := errors.AsType[*member.TooOldError](a.err); ok && (s.TooOld == nil || a.Leads) {
+			s.TooOld = old
 		}
 	}
 	voters, silent := 0, 0

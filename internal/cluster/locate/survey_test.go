@@ -103,3 +103,12 @@ func FuzzGreeting(f *testing.F) {
 		}
 	})
 }
+
+// Voters that are too old give no hope of a leader, and the survey names the one that leads them.
+func TestOldVoters(t *testing.T) {
+	second, third := from(2, "old2", Greeting{Leads: true}), from(3, "old3", Greeting{})
+	second.err, third.err = member.CheckRelease("n2", "v0.16.0"), member.CheckRelease("n3", "v0.16.0")
+	if s := roundOf(3, "", third, second).judge(); s.Hopeful() || s.TooOld == nil || s.TooOld.Node != "n2" {
+		t.Errorf("got %+v", s)
+	}
+}

@@ -63,6 +63,9 @@ func (t *Table) acceptJoin(ctx context.Context, req *joinRequest, key string, pu
 	if err := config.CheckNodeName(req.Name); err != nil {
 		return nil, err
 	}
+	if !req.NFS4 { // before 0.10.0. A later release cannot be asked until it listens, and is refused then
+		return nil, fsapi.Errorf(fsapi.Invalid, "this machine cannot join: %w", &TooOldError{Node: req.Name})
+	}
 	now := t.clock.Now()
 	var m Member
 	err := t.updateRecord(ctx, func(r *tableRecord) error {

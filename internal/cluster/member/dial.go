@@ -23,36 +23,35 @@ const dialTimeout = 5 * time.Second
 
 // dialService connects to a service at address. leaf is set once the peer is authenticated, even if it then refuses the
 // service.
-func dialService(ctx context.Context, address string, conf *tls.Config, service string, c clock.Clock) (cl *rpc.Client, leaf *x509.Certificate, peerTime time.Time, err error) {
+func dialService(ctx context.Context, address string, conf *tls.Config, service string, c clock.Clock) (cl *rpc.Client, leaf *x509.Certificate, peer hello, err error) {
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
 	raw, err := (&net.Dialer{}).DialContext(ctx, "tcp", address)
 	if err != nil {
-		return nil, nil, peerTime, explainDialError(address, err)
+		return nil, nil, peer, explainDialError(address, err)
 	}
 	t := newGatheringClient(raw, conf)
 	if err := t.HandshakeContext(ctx); err != nil {
 		_ = raw.Close()
-		return nil, nil, peerTime, explainDialError(address, err)
+		return nil, nil, peer, explainDialError(address, err)
 	}
 	leaf = t.ConnectionState().PeerCertificates[0]
-	text, err := json.Marshal(hello{Service: service, Now: c.Now().UnixMilli()})
+	text, err := json.Marshal(hello{Service: service, Now: c.Now().UnixMilli(), Release: ownRelease()})
 	if err != nil {
-		return nil, nil, peerTime, err
+		return nil, nil, peer, err
 	}
 	cl, reply, err := rpc.Connect(ctx, t, versions, text, nil)
 	if err != nil {
 		if errors.Is(err, rpc.ErrBroken) {
 			err = explainDialError(address, err)
 		}
-		return nil, leaf, peerTime, err
+		return nil, leaf, peer, err
 	}
-	var h hello
-	if err := json.Unmarshal(reply, &h); err != nil {
+	if err := json.Unmarshal(reply, &peer); err != nil {
 		cl.Close()
-		return nil, nil, peerTime, fsapi.Errorf(fsapi.Invalid, "cannot decode the answer of %s: %w", address, err)
+		return nil, nil, peer, fsapi.Errorf(fsapi.Invalid, "cannot decode the answer of %s: %w", address, err)
 	}
-	return cl, leaf, time.UnixMilli(h.Now), nil
+	return cl, leaf, peer, nil
 }
 
 // explainDialError turns a connection error into a message with a next step.
@@ -124,7 +123,7 @@ func NewLink(o LinkOptions) *Link {
 	return l
 }
 
-// Control returns the connection for small messages, or fsapi.NoDevice if the node is unreachable.
+// Control returns the connection for small messages, or fsapi.NoDevice if the node is unreachable or too old.
 func (l *Link) Control(ctx context.Context) (*rpc.Client, error) { return l.getOrDial(ctx, &l.control) }
 
 // Bulk is like Control, for data.
@@ -232,7 +231,12 @@ type dialResult struct {
 }
 
 func (l *Link) dialAddress(ctx context.Context, address string, conf *tls.Config, to chan<- dialResult) {
-	cl, leaf, _, err := dialService(ctx, address, conf, l.o.Service, l.o.Identity.clock)
+	cl, leaf, peer, err := dialService(ctx, address, conf, l.o.Service, l.o.Identity.clock)
+	if err == nil {
+		if err = l.o.Identity.checkServer(ctx, address, peer.Release); err != nil {
+			cl.Close()
+		}
+	}
 	select {
 	case to <- dialResult{cl, leaf, err}:
 	case <-ctx.Done():

@@ -39,10 +39,13 @@
 //
 // # Versions
 //
-// Nodes of different releases work together, for rolling upgrades. Each feature that an older release would not
-// understand has a Level, the cluster version that it needs. The leader raises the cluster version when such a feature
-// is first used, provided that every node supports it (Table.RaiseLevel). It never falls. From then on an older node cannot
-// join, lead or serve drives. Until then every node can be downgraded.
+// Nodes of releases from OldestRelease on work together, for rolling upgrades. Both ends of a connection check the
+// other's release, and refuse an older node as if it were unreachable (TooOldError). Nothing is stored about a refusal,
+// so it ends when that node is upgraded. What older releases have stored stays readable.
+//
+// Each feature that a release within that window would not understand has a Level, the cluster version that it needs.
+// The leader raises the cluster version when such a feature is first used, provided that every node supports it
+// (Table.RaiseLevel). It never falls. From then on an older node cannot join, lead or serve drives.
 //
 // # Goroutines
 //

@@ -47,16 +47,23 @@ const forwardTimeout = 2 * time.Second
 // maxForwardHeader limits a line of the handshake, in bytes.
 const maxForwardHeader = 4 << 10
 
+// forwardRequest is the first line of a forwarded connection.
+type forwardRequest struct {
+	ForwardedClient
+	Release string `json:"release,omitempty"` // as in hello
+}
+
 // forwardReply accepts or refuses a ForwardedClient.
 type forwardReply struct {
-	Kind  fsapi.Kind `json:"kind,omitempty"` // of the refusal; 0: there is none
-	Error string     `json:"error,omitempty"`
+	Kind    fsapi.Kind `json:"kind,omitempty"` // of the refusal; 0: there is none
+	Error   string     `json:"error,omitempty"`
+	Release string     `json:"release,omitempty"` // as in hello
 }
 
 // Forward opens a connection for a client to a door of node n, or of the leader if n is 0, trying addresses in order.
-// It returns the node's refusal, or fsapi.NoDevice if the node is unreachable.
+// It returns the node's refusal, or fsapi.NoDevice if the node is unreachable or too old.
 func (i *Identity) Forward(ctx context.Context, addresses []string, n NodeID, v ForwardedClient) (net.Conn, error) {
-	text, err := json.Marshal(v)
+	text, err := json.Marshal(forwardRequest{v, ownRelease()})
 	if err != nil {
 		return nil, err
 	}
@@ -92,18 +99,18 @@ func (i *Identity) forwardTo(ctx context.Context, address, name string, text []b
 		return nil, explainDialError(address, err)
 	}
 	var reply forwardReply
-	if c.ConnectionState().NegotiatedProtocol != forwardProtocol {
-		err = fsapi.Errorf(fsapi.NotSupported, "%s has an older version of strake, which does not accept forwarded clients: upgrade it", address)
-	} else if _, err = c.Write(text); err == nil {
+	if _, err = c.Write(text); err == nil {
 		err = readJSONLine(c, &reply)
 	}
-	switch {
-	case fsapi.KindOf(err) == fsapi.NotSupported:
-	case err != nil:
+	if err != nil {
 		err = explainDialError(address, err)
-	case reply.Kind != 0:
+	} else {
+		err = i.checkServer(ctx, address, reply.Release)
+	}
+	if err == nil && reply.Kind != 0 {
 		err = &fsapi.Error{Kind: reply.Kind, Msg: reply.Error}
-	default:
+	}
+	if err == nil {
 		return c, nil
 	}
 	_ = raw.Close()
@@ -127,14 +134,14 @@ func readJSONLine(r io.Reader, v any) error {
 // serveForwarded hands a forwarded client to its door, and returns when the door closes the connection.
 func (sc *serverConn) serveForwarded(c *tls.Conn) error {
 	_ = c.SetDeadline(time.Now().Add(handshakeTimeout))
-	var v ForwardedClient
+	var v forwardRequest
 	if err := readJSONLine(c, &v); err != nil {
 		return err
 	}
 	enter, err := sc.authorizeForward(c.ConnectionState(), &v)
-	reply := forwardReply{}
+	reply := forwardReply{Release: ownRelease()}
 	if err != nil {
-		reply = forwardReply{max(fsapi.KindOf(err), 1), err.Error()}
+		reply.Kind, reply.Error = max(fsapi.KindOf(err), 1), err.Error()
 	}
 	text, jerr := json.Marshal(reply)
 	if jerr != nil {
@@ -151,7 +158,7 @@ func (sc *serverConn) serveForwarded(c *tls.Conn) error {
 }
 
 // authorizeForward checks that the peer may forward clients, and returns the door's entry point.
-func (sc *serverConn) authorizeForward(state tls.ConnectionState, v *ForwardedClient) (enter func(net.Conn), err error) {
+func (sc *serverConn) authorizeForward(state tls.ConnectionState, v *forwardRequest) (enter func(net.Conn), err error) {
 	s := sc.s
 	peer, err := s.o.Identity.authenticate(state.PeerCertificates)
 	if err != nil {
@@ -170,10 +177,13 @@ func (sc *serverConn) authorizeForward(state tls.ConnectionState, v *ForwardedCl
 	if err := opts.authorize(&Service{AllowedCallers: opts.AllowedForwarders}, peer); err != nil {
 		return nil, err
 	}
+	if err := opts.checkCaller(s.clients.Context(), peer, v.Release); err != nil {
+		return nil, err
+	}
 	if opts != &s.o && s.leader.Load() != opts {
 		return nil, fsapi.Errorf(fsapi.NoDevice, "this node is no longer the leader")
 	}
-	return opts.AcceptForwarded(peer, v)
+	return opts.AcceptForwarded(peer, &v.ForwardedClient)
 }
 
 // forwardedConn presents a forwarded client to a door, with the addresses of the original connection. It hides the TLS

@@ -125,13 +125,13 @@ func sendJoinRequest(ctx context.Context, address string, req *joinRequest, o Jo
 			return nil
 		},
 	}
-	cl, _, now, err := dialService(ctx, address, conf, joinService, o.Clock)
+	cl, _, leader, err := dialService(ctx, address, conf, joinService, o.Clock)
 	if err != nil {
 		return a, nil, err
 	}
 	defer cl.Close()
 	localTime := o.Clock.Now()
-	if err := checkClockSkew(localTime.Sub(now)); err != nil {
+	if err := checkClockSkew(localTime.Sub(time.UnixMilli(leader.Now))); err != nil {
 		return a, nil, err
 	}
 	req.Now = localTime.UnixMilli()

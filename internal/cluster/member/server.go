@@ -32,7 +32,8 @@ const (
 // hello is the handshake message in both directions, as JSON.
 type hello struct {
 	Service string `json:"service"`
-	Now     int64  `json:"now"` // its clock: milliseconds since the Unix epoch
+	Now     int64  `json:"now"`               // its clock: milliseconds since the Unix epoch
+	Release string `json:"release,omitempty"` // as api.Version; absent up to 0.17.0
 }
 
 // Callers selects which peers may use a service.
@@ -60,6 +61,8 @@ type ServerOptions struct {
 	// Admit returns an error unless the caller is a current member. If it is nil, MembersOnly services are refused.
 	Admit    func(Caller) error
 	Services []Service
+	// Addresses returns where a caller may listen, so that it can be asked for its release. nil: callers are not asked.
+	Addresses func(Caller) []string
 	// AcceptForwarded returns the function that hands a forwarded client to its door, and may modify v. It is nil on a
 	// node without doors. AllowedForwarders selects the nodes that may forward.
 	AcceptForwarded   func(from Caller, v *ForwardedClient) (enter func(net.Conn), err error)
@@ -213,6 +216,11 @@ func (sc *serverConn) openService(state tls.ConnectionState, text []byte) (rpc.H
 		if err := opts.authorize(v, peer); err != nil {
 			return nil, nil, err
 		}
+		if q.Service != LocateService {
+			if err := opts.checkCaller(s.clients.Context(), peer, q.Release); err != nil {
+				return nil, nil, err
+			}
+		}
 		sc.caller.Store(&peer)
 		sc.servedBy.Store(opts)
 		if v.AllowedCallers == MembersOnly { // check again: a concurrent Disconnect may have missed this connection
@@ -227,7 +235,7 @@ func (sc *serverConn) openService(state tls.ConnectionState, text []byte) (rpc.H
 		if err != nil {
 			return nil, nil, err
 		}
-		reply, err := json.Marshal(hello{Service: q.Service, Now: s.o.Identity.clock.Now().UnixMilli()})
+		reply, err := json.Marshal(hello{Service: q.Service, Now: s.o.Identity.clock.Now().UnixMilli(), Release: ownRelease()})
 		return h, reply, err
 	}
 	return nil, nil, fsapi.Errorf(fsapi.NotSupported, "this node does not offer %q: it is not the leader, or has an older version of strake", q.Service)
