@@ -111,7 +111,7 @@ func (q *request) putDeleteMarker(t *keyspace.Target, h http.Header) (deleteResu
 
 // deleteVersion permanently deletes a version. If that was the newest, the next one takes its place.
 func (q *request) deleteVersion(key, id string, h http.Header) (deleteResult, error) {
-	// Clients delete a key's versions in parallel. The lock also saves retries, and a leader of an earlier release needs it.
+	// Clients delete a key's versions in parallel. The lock saves retries.
 	done, err := q.locks.LockContext(q.ctx, versionsLock(q.bucket.name, key))
 	if err != nil {
 		return deleteResult{}, err

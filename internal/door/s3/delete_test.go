@@ -62,7 +62,8 @@ func TestEmptyVersionedBucket(t *testing.T) {
 	}
 	for way, remove := range ways {
 		for _, size := range []int32{1, 2, 1000} {
-			test := func(t *testing.T, r *rig) {
+			t.Run(fmt.Sprint(way, size), func(t *testing.T) {
+				r := newUnversionedRig(t).rig
 				r.mixedHistory()
 				for pages := s3.NewListObjectVersionsPaginator(r, &s3.ListObjectVersionsInput{Bucket: box(), MaxKeys: &size}); pages.HasMorePages(); {
 					out, err := pages.NextPage(t.Context())
@@ -78,8 +79,7 @@ func TestEmptyVersionedBucket(t *testing.T) {
 				}
 				_, err = r.DeleteBucket(t.Context(), &s3.DeleteBucketInput{Bucket: box()})
 				must(t, err)
-			}
-			t.Run(fmt.Sprint(way, size), func(t *testing.T) { onBothServers(t, test) })
+			})
 		}
 	}
 }
@@ -96,7 +96,8 @@ func identifiers(out *s3.ListObjectVersionsOutput) (all []types.ObjectIdentifier
 
 func TestTwoDeletionsUncoverAVersion(t *testing.T) {
 	for first := range 2 {
-		onBothServers(t, func(t *testing.T, r *rig) {
+		t.Run(fmt.Sprint(first), func(t *testing.T) {
+			r := newUnversionedRig(t).rig
 			r.versioning(types.BucketVersioningStatusEnabled)
 			r.put("k", "old")
 			marker, err := r.DeleteObject(t.Context(), &s3.DeleteObjectInput{Bucket: box(), Key: aws.String("k")})
@@ -113,9 +114,8 @@ func TestTwoDeletionsUncoverAVersion(t *testing.T) {
 	}
 }
 
-func TestRepeatedConditionalDelete(t *testing.T) { onBothServers(t, testRepeatedConditionalDelete) }
-
-func testRepeatedConditionalDelete(t *testing.T, r *rig) {
+func TestRepeatedConditionalDelete(t *testing.T) {
+	r := newUnversionedRig(t).rig
 	r.versioning(types.BucketVersioningStatusEnabled)
 	in := &s3.DeleteObjectInput{Bucket: box(), Key: aws.String("k"), IfMatch: r.put("k", "v").ETag}
 	_, err := r.DeleteObject(t.Context(), in)
@@ -128,10 +128,7 @@ func testRepeatedConditionalDelete(t *testing.T, r *rig) {
 }
 
 func TestDeletedImplicitMarkerStaysDeleted(t *testing.T) {
-	onBothServers(t, testDeletedImplicitMarkerStaysDeleted)
-}
-
-func testDeletedImplicitMarkerStaysDeleted(t *testing.T, r *rig) {
+	r := newUnversionedRig(t).rig
 	r.versioning(types.BucketVersioningStatusEnabled)
 	oldest := *r.put("k", "v").VersionId
 	r.put("k", "w")

@@ -112,10 +112,7 @@ func TestVersionsAndOtherDoors(t *testing.T) {
 	harness.Slow(t)
 	for seed := range uint64(8) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			r, random := newRig(t), rand.New(rand.NewPCG(seed, 0))
-			if seed%2 == 1 {
-				r = newUnversionedRig(t).rig
-			}
+			r, random := newUnversionedRig(t).rig, rand.New(rand.NewPCG(seed, 0))
 			r.put("a", "before versioning")
 			r.put("b", "also before")
 			r.versioning(types.BucketVersioningStatusEnabled)
@@ -175,9 +172,8 @@ func TestVersionsAndOtherDoors(t *testing.T) {
 }
 
 // Earlier releases kept a second null version when a file was edited on a mount and then replaced.
-func TestSeveralStoredNullVersions(t *testing.T) { onBothServers(t, testSeveralStoredNullVersions) }
-
-func testSeveralStoredNullVersions(t *testing.T, r *rig) {
+func TestSeveralStoredNullVersions(t *testing.T) {
+	r := newUnversionedRig(t).rig
 	r.versioning(types.BucketVersioningStatusEnabled)
 	r.put("doc", "latest")
 	const dir = "/box/" + vfs.VersionsName + "/doc"

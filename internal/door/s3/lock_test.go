@@ -67,21 +67,6 @@ func TestLockedWithItsCommit(t *testing.T) {
 	fails(t, fsapi.Invalid, err)
 }
 
-// TestLockedAtEarlierLeader: where a batch cannot set a retention, as that of the model, a second step does.
-func TestLockedAtEarlierLeader(t *testing.T) {
-	r := newRig(t)
-	r.versioning(types.BucketVersioningStatusEnabled)
-	r.lockByDefault()
-	r.put("k", "text")
-	a, err := r.fs.Lookup(t.Context(), fsapi.Root, fsapi.RootIno, "box")
-	must(t, err)
-	a, err = r.fs.Lookup(t.Context(), fsapi.Root, a.Ino, "k")
-	must(t, err)
-	if _, ok := r.held.Load(a.Ino); !ok {
-		t.Error("the object has no retention")
-	}
-}
-
 // Tags and ACLs change under every kind of lock, through S3 alone. Nothing else of the record does.
 func TestLabelsOfLocked(t *testing.T) {
 	r, ctx := newVolumeRig(t), t.Context()

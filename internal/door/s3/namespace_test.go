@@ -51,12 +51,6 @@ func newVolumeRig(t *testing.T) *volumeRig {
 	return r
 }
 
-// onBothServers runs a test on a real volume, and on the model, which like an earlier release has no version operations.
-func onBothServers(t *testing.T, test func(*testing.T, *rig)) {
-	t.Run("volume", func(t *testing.T) { test(t, newUnversionedRig(t).rig) })
-	t.Run("model", func(t *testing.T) { test(t, newRig(t)) })
-}
-
 func newUnversionedRig(t *testing.T) *volumeRig {
 	t.Helper()
 	engine, err := mem.Open(mem.Options{})

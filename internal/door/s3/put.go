@@ -8,7 +8,6 @@ import (
 	"strconv"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/door/httpdoor"
 	"github.com/strakefs/strake/internal/door/s3/keyspace"
 	"github.com/strakefs/strake/internal/transport/wire/checksum"
@@ -193,16 +192,7 @@ func (q *request) commitOnce(t *keyspace.Target, rec *record, v keyspace.NewVers
 		return a, err
 	}
 	v.Retention, v.PurgeReplaced = q.retention, rec.hides(t.Current)
-	a, err = q.keys().Put(q.ctx, t, &v, isConditional(q.r.Header), dirSync)
-	if !errors.Is(err, fsapi.Invalid) || v.Retention == (policy.Retained{}) || q.blind != nil {
-		return a, err
-	}
-	// A leader of an earlier release cannot set retention in a batch. The caller's sync must then cover both calls.
-	v.Retention = policy.Retained{}
-	if a, err = q.keys().Put(q.ctx, t, &v, isConditional(q.r.Header), new(vfs.DirSync)); err != nil {
-		return a, err
-	}
-	return a, q.opts.SetRetention(q.detachedCtx(), q.bucket.volume, a.Ino, q.retention, policy.Override{})
+	return q.keys().Put(q.ctx, t, &v, isConditional(q.r.Header), dirSync)
 }
 
 // detachedCtx returns a context for work that must finish even if the client disconnects.

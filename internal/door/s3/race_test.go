@@ -93,14 +93,13 @@ func TestTagsWhileReplaced(t *testing.T) {
 }
 
 // A delete marker that goes brings back what was before it, but not over what was written since.
-func TestMarkerGoesWhileWritten(t *testing.T) { onBothServers(t, testMarkerGoesWhileWritten) }
-
-func testMarkerGoesWhileWritten(t *testing.T, r *rig) {
+func TestMarkerGoesWhileWritten(t *testing.T) {
+	r := newUnversionedRig(t).rig
 	r.versioning(types.BucketVersioningStatusEnabled)
 	r.put("f", "old")
 	out, err := r.DeleteObject(t.Context(), &s3.DeleteObjectInput{Bucket: box(), Key: aws.String("f")})
 	must(t, err)
-	called := r.once(func(op vfs.Op) bool { return op.Kind == vfs.OpDeleteVersion || op.Kind == vfs.OpRemove }, func() { r.put("f", "new") })
+	called := r.once(func(op vfs.Op) bool { return op.Kind == vfs.OpDeleteVersion }, func() { r.put("f", "new") })
 	_, err = r.DeleteObject(t.Context(), &s3.DeleteObjectInput{Bucket: box(), Key: aws.String("f"), VersionId: out.VersionId})
 	must(t, err)
 	if got := r.get("f"); !called() || got != "new" {
@@ -109,9 +108,8 @@ func testMarkerGoesWhileWritten(t *testing.T, r *rig) {
 }
 
 // A version is deleted, at whichever moment it becomes the present one because the newer one goes.
-func TestVersionGoesWhilePromoted(t *testing.T) { onBothServers(t, testVersionGoesWhilePromoted) }
-
-func testVersionGoesWhilePromoted(t *testing.T, r *rig) {
+func TestVersionGoesWhilePromoted(t *testing.T) {
+	r := newUnversionedRig(t).rig
 	r.versioning(types.BucketVersioningStatusEnabled)
 	node := r.otherNode()
 	remove := func(r *rig, version *string) {
@@ -348,12 +346,11 @@ func (r *rig) putIfAbsent(key, body, by string) error {
 }
 
 func TestConditionalFolderPut(t *testing.T) {
-	onBothServers(t, func(t *testing.T, r *rig) {
-		for key, body := range map[string]string{"a/directory/": "", "b/file/": "x"} {
-			must(t, r.putIfAbsent(key, body, "first"))
-			refused(t, r.putIfAbsent(key, body, "second"), "PreconditionFailed")
-		}
-	})
+	r := newUnversionedRig(t).rig
+	for key, body := range map[string]string{"a/directory/": "", "b/file/": "x"} {
+		must(t, r.putIfAbsent(key, body, "first"))
+		refused(t, r.putIfAbsent(key, body, "second"), "PreconditionFailed")
+	}
 }
 
 // A conditional put of a folder key is overtaken before each of its batches. With a body, the object is a file.

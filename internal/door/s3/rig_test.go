@@ -8,7 +8,6 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -97,9 +96,7 @@ func (h *hooked) before(ops ...vfs.Op) {
 }
 
 func (h *hooked) Batch(ctx context.Context, c *fsapi.Cred, ops []vfs.Op) ([]fsapi.Attr, error) {
-	if _, old := h.FS.(*model.FS); !old || !slices.ContainsFunc(ops, func(op vfs.Op) bool { return op.Kind.IsVersionOp() }) {
-		h.before(ops...) // the model refuses version operations, so the race is with the batch that replaces them
-	}
+	h.before(ops...)
 	return h.FS.Batch(ctx, c, ops)
 }
 
@@ -167,8 +164,7 @@ func (r *rig) DemoteTo(_ context.Context, _ string, ino fsapi.Ino, tier string) 
 	return true, nil
 }
 
-// newRig serves the model, which has no version operations: versioning there runs only the fallback for older leaders.
-// Test versioning with newVolumeRig, newUnversionedRig or onBothServers.
+// newRig serves the model, which has no version operations. Test versioning with newVolumeRig or newUnversionedRig.
 func newRig(t *testing.T, with ...func(*Options)) *rig {
 	t.Helper()
 	fs := &hooked{FS: model.New(model.Options{})}

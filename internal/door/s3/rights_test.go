@@ -166,9 +166,8 @@ func TestErrorHeaders(t *testing.T) {
 }
 
 // Keys with parts that are no names have versions as all others.
-func TestLongNamesVersions(t *testing.T) { onBothServers(t, testLongNamesVersions) }
-
-func testLongNamesVersions(t *testing.T, r *rig) {
+func TestLongNamesVersions(t *testing.T) {
+	r := newUnversionedRig(t).rig
 	r.versioning(types.BucketVersioningStatusEnabled)
 	keys := []string{"d/" + strings.Repeat("l", 300), ".s3~self", "a//b", "a/..", "a/..b", "a/-"}
 	for _, key := range keys {

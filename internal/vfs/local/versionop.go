@@ -487,7 +487,7 @@ func (v *versionTx) preserveEntry(k objectKey, dir *meta.Inode, name string, in 
 // rename applies the rules to a rename that has passed all other checks. victim may be nil.
 func (v *versionTx) rename(dir *meta.Inode, name string, in, to *meta.Inode, toName string, victim *meta.Inode) error {
 	if v.role == fsapi.RoleVersionOwner {
-		return v.renameForS3(dir, name, in, to, toName, victim)
+		return v.txOp.renameEntry(dir, name, in, to, toName, victim)
 	}
 	source, err := v.keyOf(dir, name)
 	if err != nil {
@@ -538,26 +538,4 @@ func (v *versionTx) deleteSourceKey(k objectKey, in *meta.Inode) error {
 		return err
 	}
 	return v.addDeleteMarker(k, in)
-}
-
-// renameForS3 is a plain rename, except that a shared file goes into history as a clone. The S3 door of an
-// earlier release retires versions this way.
-func (v *versionTx) renameForS3(dir *meta.Inode, name string, in, to *meta.Inode, toName string, victim *meta.Inode) error {
-	if v.txOp.op.MayMoveRetained && victim == nil && v.isWritableElsewhere(in) {
-		from, errFrom := v.zoneOf(dir)
-		into, errInto := v.zoneOf(to)
-		if err := cmp.Or(errFrom, errInto); err != nil {
-			return err
-		}
-		if into.inHistory && !from.inHistory {
-			cloned, err := v.cloneVersion(in, to, toName)
-			if err != nil {
-				return err
-			}
-			if cloned {
-				return v.txOp.unlink(dir, name, in)
-			}
-		}
-	}
-	return v.txOp.renameEntry(dir, name, in, to, toName, victim)
 }

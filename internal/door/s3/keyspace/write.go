@@ -39,8 +39,7 @@ func withPrecondition(op vfs.Op, o *Object, ifUnmodified bool) vfs.Op {
 	return op
 }
 
-// Put makes v the current version of t and returns its attributes. It is durable after dirSync.Wait. A server of an
-// earlier release may return fsapi.Invalid if v has a retention.
+// Put makes v the current version of t and returns its attributes. It is durable after dirSync.Wait.
 //
 // The server recognizes the batch by its record, and keeps the owner, mode, ACL and storage policy of a replaced file
 // (vfs/local/replace.go).
@@ -61,7 +60,7 @@ func (b *Bucket) Put(ctx context.Context, t *Target, v *NewVersion, ifUnmodified
 	if v.Retention != (policy.Retained{}) {
 		ops = append(ops, vfs.Op{Kind: vfs.OpXattr, Path: t.path, To: vfs.RetentionXattr, Data: []byte(v.Retention.String())})
 	}
-	attrs, err := b.batch(ctx, &t.Location, ops, dirSync)
+	attrs, err := dirSync.Batch(ctx, b.FS, b.UserCred, ops)
 	if err != nil {
 		return fsapi.Attr{}, err
 	}
@@ -134,7 +133,7 @@ func (b *Bucket) PutFolder(ctx context.Context, t *Target, rec *objectmeta.Recor
 	}
 	dir := b.dirPath(&t.Location)
 	ops := slices.Concat(t.mkdirOps, []vfs.Op{{Kind: vfs.OpMkdir, Path: dir, Parents: true}}, b.vacantFolderOps(t, ifUnmodified), []vfs.Op{recordOp(dir, text)})
-	attrs, err := b.batch(ctx, &t.Location, ops, dirSync)
+	attrs, err := dirSync.Batch(ctx, b.FS, b.UserCred, ops)
 	if err != nil {
 		return fsapi.Attr{}, err
 	}
@@ -159,7 +158,7 @@ func (b *Bucket) PutDeleteMarker(ctx context.Context, t *Target, v *NewVersion, 
 	}
 	op := vfs.Op{Kind: vfs.OpPutDeleteMarker, To: b.filePath(&t.Location), Target: objectmeta.VersionID(v.Record.Version), Data: record, Set: vfs.SetAttr{Mtime: v.Mtime}}
 	ops := slices.Concat(t.mkdirOps, []vfs.Op{withPrecondition(op, t.Current, ifUnmodified)}, t.nameOps(b.historyPath(&t.Location)))
-	_, err = b.batch(ctx, &t.Location, ops, new(vfs.DirSync))
+	_, err = b.FS.Batch(ctx, b.UserCred, ops)
 	return err
 }
 
@@ -171,7 +170,7 @@ func (b *Bucket) DeleteVersion(ctx context.Context, key, id string, o *Object, i
 		return err
 	}
 	op := withPrecondition(vfs.Op{Kind: vfs.OpDeleteVersion, To: b.filePath(&p), Target: id}, o, ifUnmodified)
-	if _, err := b.batch(ctx, &p, []vfs.Op{op}, new(vfs.DirSync)); err != nil || o == nil {
+	if _, err := b.FS.Batch(ctx, b.UserCred, []vfs.Op{op}); err != nil || o == nil {
 		return err
 	}
 	b.pruneEmptyDirs(ctx, append(slices.Clip(p.Dirs), vfs.VersionsName, p.Base))
