@@ -52,7 +52,7 @@ func (s *stack) newGroupParts() {
 		ReplaceQuotas: admin.ReplaceOwnerQuotas, DescribeQuota: admin.DescribeOwnerQuota,
 	})
 	s.moves = move.New(move.Options{
-		Meta: st.Meta, Volumes: st.Volumes, Routes: s.routes, Nodes: s.nodes, Replicated: s.term != nil, Settings: s.settings.Live,
+		Meta: st.Meta, Volumes: st.Volumes, Routes: s.routes, Settings: s.settings.Live,
 		Dir: st.Dir, DefaultVolume: st.Config.Volume.Name, Clock: st.Clock, Log: st.Log, Sessions: st.Sessions.Load,
 		RefuseAttached: func(ctx context.Context, volume string) error { return s.admin.Devices.RefuseAttached(ctx, volume) },
 	})

@@ -34,7 +34,7 @@ func openNFS(ctx context.Context, s *server, cfg *config.Config) (door, error) {
 		return nil, err
 	}
 	o := nfs.Options{Volumes: s.store.Volumes, Exports: exportsOf(cfg), Groups: groupsOf(s.store.Users), Key: filehandleKey(s.store.Keys.StoreKey()), Guests: &s.stack.guests, Log: s.log}
-	if o.V4 = nfs4Options(cfg, 0, s.store.Volumes.Numbers.Original, s.volumeNames, s.stack.nodes.Table.AllServeNFS4); o.V4 != nil {
+	if o.V4 = nfs4Options(cfg, 0, s.store.Volumes.Numbers.Original, s.volumeNames); o.V4 != nil {
 		_, o.V4.Cluster = s.stack.nodes.Table.Leader()
 	}
 	beyond := discovery.Beyond(l.Addr().String())
@@ -65,12 +65,12 @@ func (s *server) volumeNames() (names []string) {
 }
 
 // nfs4Options is nil if version 4 is off.
-func nfs4Options(c *config.Config, host vfs.HostID, original func(fsapi.VolumeID) fsapi.VolumeID, names func() []string, offered func() bool) *compound.Options {
+func nfs4Options(c *config.Config, host vfs.HostID, original func(fsapi.VolumeID) fsapi.VolumeID, names func() []string) *compound.Options {
 	if !c.NFS.V4 {
 		return nil
 	}
 	return &compound.Options{
-		Host: host, Original: original, Names: names, Offered: offered, Lease: c.NFS.Lease, Grace: c.NFS.Grace, Delegations: c.NFS.Delegations, Clock: clock.Real,
+		Host: host, Original: original, Names: names, Lease: c.NFS.Lease, Grace: c.NFS.Grace, Delegations: c.NFS.Delegations, Clock: clock.Real,
 		Cluster: host != 0,
 	}
 }

@@ -44,7 +44,7 @@ func openNodeNFS(_ context.Context, h *doorHost) (door, error) {
 	}
 	d, err := nfs.New(nfs.Options{
 		Volumes: h.volumes, Exports: exportsOf(h.cfg), Groups: groupsOf(h.users), Key: filehandleKey(h.storeKey), Guests: &h.node.Guests, Remote: true, Log: h.log,
-		V4: nfs4Options(h.cfg, vfs.HostID(h.node.Number()), h.node.Volumes.Original, h.node.Volumes.AllNames, h.node.AllServeNFS4),
+		V4: nfs4Options(h.cfg, vfs.HostID(h.node.Number()), h.node.Volumes.Original, h.node.Volumes.AllNames),
 	})
 	if err != nil {
 		return nil, errors.Join(err, l.Close())

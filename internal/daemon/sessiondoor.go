@@ -13,7 +13,6 @@ import (
 
 	"github.com/strakefs/strake/internal/auth/access"
 	"github.com/strakefs/strake/internal/cluster/leader"
-	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/banner"
 	"github.com/strakefs/strake/internal/core/config"
@@ -42,7 +41,6 @@ func (s *server) openSessions(ctx context.Context) error {
 	if s.term != nil {
 		o.ConfirmLeadership, o.ReclaimTimeout, o.Staging = s.term.Engine.BeginRequest, failoverGrace, s.stack.staging
 		o.Unreachable = func(node string) bool { return leader.Away(s.stack.nodes, node) }
-		o.MayLease = func() bool { return s.stack.nodes.Table.Level() >= member.LevelRoles }
 	}
 	srv, err := session.New(ctx, o)
 	if err != nil {

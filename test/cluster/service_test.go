@@ -4,9 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -184,92 +182,6 @@ func TestCheck(t *testing.T) {
 	home.until("all is well again", func() string {
 		if v, code := home.check(); code != "" {
 			return fmt.Sprintf("%+v", v.Findings)
-		}
-		return ""
-	})
-}
-
-// older builds the program as a release that does not know the newest level of a cluster.
-func older(t *testing.T) string {
-	t.Helper()
-	file, err := filepath.Abs("../../internal/cluster/member/level.go")
-	if err != nil {
-		t.Fatal(err)
-	}
-	text, err := os.ReadFile(file)
-	if err != nil {
-		t.Fatal(err)
-	}
-	was := regexp.MustCompile(`NewestLevel = \w+`).ReplaceAllString(string(text), "NewestLevel = LevelAdminState - 1")
-	if was == string(text) {
-		t.Fatal("the newest level is not where this test looks for it")
-	}
-	dir := t.TempDir()
-	overlay, err := json.Marshal(map[string]any{"Replace": map[string]string{file: filepath.Join(dir, "level.go")}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	for name, text := range map[string]string{"level.go": was, "overlay": string(overlay)} {
-		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
-	}
-	build := exec.Command("go", "build", "-ldflags=-w", "-overlay", filepath.Join(dir, "overlay"), "-o", filepath.Join(dir, "strake"), "github.com/strakefs/strake/cmd/strake")
-	build.Env = append(os.Environ(), "CGO_ENABLED=0")
-	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("go build: %v\n%s", err, out)
-	}
-	return filepath.Join(dir, "strake")
-}
-
-// TestLevels: nodes are upgraded one after the other, and the files go on. What is new is refused until all
-// nodes know it. From its first use on, a node that does not know it is refused.
-func TestLevels(t *testing.T) {
-	n := newNetwork(t)
-	newest, old := n.bin, older(t)
-	n.bin = old                           // of machines that are made from now on
-	all := n.trio("hot:2", 0, "--manual") // which needs no level
-	home, _ := n.home(all...)
-	file := n.file(5 << 20)
-	home.run("put", file, "/file")
-	home.whole()
-
-	n.bin = newest
-	for i, m := range all {
-		home, _ = n.home(all...)
-		home.refused("not all nodes support this yet", "cluster", "cordon", "n2")
-		m.stop()
-		m.bin = newest
-		m.start()
-		home = n.voters(3, all...)
-		home.holds("/file", file)
-		t.Logf("%d of 3 are upgraded, and %s is the home", i+1, home.host)
-	}
-	for _, bin := range []string{old, newest} { // nothing new was used: one can go back
-		all[2].stop()
-		all[2].bin = bin
-		all[2].start()
-		home = n.voters(3, all...)
-	}
-	n.until("what is new can be used", func() string {
-		home, _ = n.home(all...)
-		_, failure := home.try("cluster", "cordon", "n2")
-		return failure
-	})
-	home.run("cluster", "uncordon", "n2")
-
-	late := n.machine()
-	late.bin = old
-	late.refused("its strake is too old for this cluster", "cluster", "join", "--name", "n4", home.invite())
-	late.bin = newest
-	late.join(home)
-	home.drives(4)
-	late.stop()
-	late.bin = old
-	late.start()
-	home.until("a node that was set back is refused", func() string {
-		if text := home.run("cluster", "status"); !strings.Contains(text, "its strake is too old") {
-			return text
 		}
 		return ""
 	})

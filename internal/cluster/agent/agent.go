@@ -311,9 +311,8 @@ func (c *leaderCalls) Call(ctx context.Context, q *rpc.Call) (rpc.Reply, error) 
 		c.l.onHeartbeat(&g)
 		conf := &c.l.Config.Cluster
 		about := peer.NodeStatus{Version: api.Version(), Site: conf.Site, Rack: conf.Rack, Now: c.l.Clock.Now().UnixMilli(), Level: member.NewestLevel, Started: c.l.started.UnixMilli()}
-		about.Groups, about.Tasks, about.NFS4, about.Protects = c.l.parts.states(), true, true, true
+		about.Groups, about.Features = c.l.parts.states(), peer.AllFeatures
 		about.Settings, about.Delayed = new(c.l.Settings.State()), c.l.direct.speeds.exchange(g.Slow)
-		about.Copies, about.Learns = true, true
 		if c.l.replica != nil {
 			about.Votes, about.Keys, about.HTTP, about.Incarnation = true, c.l.replica.generation(), forward.HTTPAddress(c.l.Settings.Live.Now()), c.l.replica.book.Incarnation()
 			if about.Witness = c.l.replica.witness; about.Witness || c.l.replica.learns() {

@@ -79,11 +79,11 @@ func seedsOf(l *Agent) (addresses []string, confirmed bool) {
 	return addresses, true
 }
 
-// heartbeat notes that the leader has reached this node. The file is new with member.LevelRoles.
+// heartbeat notes that the leader has reached this node.
 func (s *addressSearch) heartbeat(self member.NodeID, g *peer.Heartbeat) error {
 	s.finder.Heartbeat(g.Members)
 	if i := slices.IndexFunc(g.Members, func(m member.Member) bool { return m.NodeID == self && m.Voter }); i >= 0 {
-		return s.machine.Reached(g.Members[i].Address, g.Level >= member.LevelRoles)
+		return s.machine.Reached(g.Members[i].Address)
 	}
 	return nil
 }

@@ -3,7 +3,6 @@ package agent
 import (
 	"cmp"
 	"context"
-	"errors"
 	"time"
 
 	"github.com/strakefs/strake/internal/cluster/group"
@@ -37,7 +36,7 @@ func (l *Agent) storeNodes(ctx context.Context, _ api.Empty) (api.Cluster, error
 		v.Nodes.Self = l.member.Name()
 		return *v.Nodes, nil
 	}
-	if o == nil && err != nil && !errors.Is(err, fsapi.NotSupported) {
+	if o == nil && err != nil {
 		o = &outage{err: err}
 	}
 	own, err := l.show(ctx, api.Empty{})
@@ -73,16 +72,12 @@ func (l *Agent) storeCheck(ctx context.Context, _ api.Empty) (api.ClusterCheck, 
 func (l *Agent) storeStatus(ctx context.Context, _ api.Empty) (api.Status, error) {
 	v, o, err := askOrSurvey(ctx, l, peer.HealthRequest{}, healthTimeout, healthTimeout)
 	out := l.status()
-	switch {
-	case o == nil && err == nil:
+	if o == nil && err == nil {
 		out.Health, out.Problems, out.Redundancy, out.Survival, out.Nodes = v.Health, v.Problems, v.Redundancy, v.Survival, v.Count
 		out.Kit = v.Kit
 		out.Surplus, out.Buckets = v.Surplus, v.Buckets
 		out.Reminders = v.Reminders
-	case errors.Is(err, fsapi.NotSupported): // by an older leader, while the nodes are updated one after the other
-		out.Health = api.HealthAttention
-		out.Problems = append(out.Problems, "the leader does not say how the whole store is: "+err.Error())
-	default:
+	} else {
 		f := cmp.Or(o, &outage{err: err}).finding(l)
 		out.Health = api.HealthLost
 		out.Problems = append([]string{f.Text + ". " + f.Remedy}, out.Problems...)

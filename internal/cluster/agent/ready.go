@@ -54,8 +54,5 @@ func (r *readiness) ask() error {
 		return fsapi.Wrap(fsapi.NoDevice, err, "reach the leader")
 	}
 	_, err := peer.Call[api.Empty](ctx, link, peer.OpReady, api.Empty{})
-	if errors.Is(err, fsapi.NotSupported) { // a leader of an earlier release has answered
-		return nil
-	}
 	return fsapi.Wrap(fsapi.KindOf(err), err, "ask the leader")
 }

@@ -49,8 +49,7 @@ func (l *Agent) DialSession(ctx context.Context, readOnly bool) (net.Conn, error
 }
 
 // StoreKey returns the key of what belongs to no volume, which must not be stored. It waits for a leader as
-// DialSession does. fsapi.Unauthorized unless the node is Trusted; fsapi.NotSupported if the leader runs an
-// earlier release.
+// DialSession does. fsapi.Unauthorized unless the node is Trusted.
 func (l *Agent) StoreKey(ctx context.Context) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, forward.LeaderWait)
 	defer cancel()

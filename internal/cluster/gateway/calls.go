@@ -68,13 +68,7 @@ type leaderClient struct{ transport *http.Transport }
 func newLeaderClient(dial func(ctx context.Context, gate string) (net.Conn, error)) leaderClient {
 	return leaderClient{&http.Transport{
 		DisableCompression: true, MaxIdleConnsPerHost: 16, IdleConnTimeout: time.Minute,
-		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-			c, err := dial(ctx, Gate)
-			if kind := fsapi.KindOf(err); kind == fsapi.Invalid || kind == fsapi.NotExist || kind == fsapi.NotSupported {
-				err = fmt.Errorf("%w: it runs an older version of strake (%w)", errRefused, err)
-			}
-			return c, err
-		},
+		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) { return dial(ctx, Gate) },
 	}}
 }
 

@@ -60,7 +60,7 @@ type layout struct {
 	Terms   map[string]string `json:"terms"` // termsOf the leader's configuration
 	Volumes []volume          `json:"volumes"`
 	Nodes   []peer            `json:"nodes"`
-	NFS4    bool              `json:"nfs4,omitempty"` // member.AllServeNFS4
+	NFS4    bool              `json:"nfs4,omitempty"` // always set: without it, a node of 0.17.0 offers no NFS version 4
 }
 
 // storeSettings hold at all doors as the leader's configuration has them.

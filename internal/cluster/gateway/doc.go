@@ -15,5 +15,5 @@
 // Without a lease, requests wait, and the node's proxy forwards new clients.
 //
 // Run is the node's end and Leases the leader's. They speak JSON over HTTP, through a gate that admits trusted
-// nodes only. An older leader has no such gate, and gets all clients forwarded.
+// nodes only.
 package gateway

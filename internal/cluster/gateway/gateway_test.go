@@ -92,12 +92,12 @@ func TestCutOff(t *testing.T) {
 	}
 }
 
-func TestOlderLeader(t *testing.T) {
+func TestRefusedByLeader(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	n := r.serving()
 	k := r.key()
-	r.reconnect(fsapi.Errorf(fsapi.Invalid, `"" is not a client address`)) // as earlier releases answer
+	r.reconnect(errRefused)
 	r.until("the doors are closed", func() bool { return !n.gates.Has("s3") })
 	if _, _, err := n.Users.Key(k.ID); err == nil {
 		t.Error("a key works without a lease")

@@ -92,13 +92,11 @@ func NewLeases(o LeaderOptions) *Leases {
 
 func (l *Leases) read() (*layout, [2]uint64) {
 	c := l.o.Config()
-	now := &layout{Store: storeSettings{Volume: c.Volume.Name, Umask: c.Users.Umask, Audit: c.Users.Audit}, Terms: termsOf(c)}
+	now := &layout{Store: storeSettings{Volume: c.Volume.Name, Umask: c.Users.Umask, Audit: c.Users.Audit}, Terms: termsOf(c), NFS4: true}
 	for _, v := range l.o.Volumes() {
 		now.Volumes = append(now.Volumes, volume{Numbers: v.Numbers, Name: []byte(v.Name), Group: v.Group, There: v.RemoteName, Encrypted: v.Encrypted})
 	}
-	members := l.o.Members()
-	now.NFS4 = member.AllServeNFS4(members)
-	for _, m := range members {
+	for _, m := range l.o.Members() {
 		now.Nodes = append(now.Nodes, peer{Number: m.NodeID, Key: m.KeyFingerprint, Trusted: m.Trusted()})
 	}
 	return now, [2]uint64{l.o.Users.Generation(), l.o.Tokens.Generation()}

@@ -148,9 +148,6 @@ func (n *Node) Opened(section string) bool { return slices.Contains(n.doors(), s
 // Number is that of the node in its cluster.
 func (n *Node) Number() member.NodeID { return n.o.Number }
 
-// AllServeNFS4 is member.AllServeNFS4, as the leader said last. It needs no lease, so an election does not change it.
-func (n *Node) AllServeNFS4() bool { return n.layout.Load().NFS4 }
-
 // Admit implements forward.Host.
 func (n *Node) Admit(c member.Caller) (trusted bool, err error) {
 	for _, p := range n.layout.Load().Nodes {

@@ -7,7 +7,6 @@ import (
 	"path/filepath"
 	"slices"
 
-	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/cluster/peer"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/config"
@@ -66,9 +65,6 @@ func (gs *Groups) checkSupported() error {
 
 func (gs *Groups) addGroup(ctx context.Context, _ api.Empty) (out api.ClusterGroup, err error) {
 	if err := gs.checkSupported(); err != nil {
-		return out, err
-	}
-	if err := gs.o.Nodes.RequireVersion(ctx, member.LevelGroups); err != nil {
 		return out, err
 	}
 	gs.changing.Lock()

@@ -109,7 +109,7 @@ func (gs *Groups) poll(ctx context.Context, r *Record, st *State) {
 		st.Err = fsapi.Errorf(fsapi.NoDevice, "group %d is being created", r.Number)
 		return
 	}
-	st.Load, _ = call[api.GroupLoad](ctx, gs, r, "GET", loadPath, nil) // an earlier release does not tell
+	st.Load, _ = call[api.GroupLoad](ctx, gs, r, "GET", loadPath, nil) // the group works without it
 	told, err := call[api.Notices](ctx, gs, r, "GET", "/v1/admin/notices", api.NoticesReq{OnlyActive: true})
 	st.problems, st.Err = told.Notices, err
 	if now := gs.o.Clock.Now(); err == nil && now.Sub(st.counted) > countInterval {
@@ -216,9 +216,6 @@ func (gs *Groups) bootstrap(ctx context.Context, r *Record) error {
 		password, err := gs.o.Dir.ReadPassword(gs.o.FS)
 		if err != nil {
 			return err
-		}
-		if password.Memory != nil && !about.Protects { // it would generate a password of its own
-			return fsapi.Errorf(fsapi.NotSupported, "node %s must create it, but cannot keep a password in memory: upgrade it", name)
 		}
 		q := peer.GroupOrder{Number: r.Number, Password: password.Disk, MemoryPassword: password.Memory}
 		if _, err := peer.Call[api.Empty](ctx, p.Link, peer.OpGroup, q); err != nil {

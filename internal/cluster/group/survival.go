@@ -2,16 +2,13 @@ package group
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/strakefs/strake/internal/cluster/leader"
-	"github.com/strakefs/strake/internal/cluster/peer"
 	"github.com/strakefs/strake/internal/core/api"
-	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/store/survival"
 )
 
@@ -33,10 +30,7 @@ func (gs *Groups) AddSurvival(ctx context.Context, v *api.Survival) map[uint32]*
 	for i := range list {
 		asked.Go(func() { // without an answer there is no Survival, and Merge says so
 			r := &Record{Number: list[i].Number, Settled: true}
-			var err error
-			if answers[i], err = call[api.Status](ctx, gs, r, "GET", leader.StatusPath, nil); errors.Is(err, fsapi.NotExist) { // an earlier release
-				answers[i], _ = call[api.Status](ctx, gs, r, "GET", peer.StoreStatusPath, nil)
-			}
+			answers[i], _ = call[api.Status](ctx, gs, r, "GET", leader.StatusPath, nil)
 		})
 	}
 	asked.Wait()

@@ -2,7 +2,6 @@ package group
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"strings"
 
@@ -187,12 +186,10 @@ func (gs *Groups) syncRoles(ctx context.Context, r *Record, st *State) error {
 		if m, err := gs.o.Nodes.Table.ByName(v.Name); err != nil || m.Role != member.RoleFull || v.Role != member.RoleStorage.Name() {
 			continue
 		}
-		switch _, err := call[api.Empty](ctx, gs, r, "POST", trustPath, api.Named{Name: v.Name}); {
-		case err == nil:
-			v.Role = member.RoleFull.Name()
-		case !errors.Is(err, fsapi.NotExist): // else its leader runs an earlier release
+		if _, err := call[api.Empty](ctx, gs, r, "POST", trustPath, api.Named{Name: v.Name}); err != nil {
 			return fsapi.Wrap(fsapi.KindOf(err), err, "make "+v.Name+" a full node")
 		}
+		v.Role = member.RoleFull.Name()
 	}
 	return nil
 }
@@ -204,9 +201,6 @@ func (gs *Groups) trust(ctx context.Context, req api.Named) (out api.Empty, err 
 	}
 	m, err := gs.o.Nodes.Table.ByName(req.Name)
 	if err != nil || m.Role != member.RoleStorage {
-		return out, err
-	}
-	if err := gs.o.Nodes.RequireVersion(ctx, member.LevelRoles); err != nil {
 		return out, err
 	}
 	return out, gs.o.Nodes.Table.Update(ctx, m.NodeID, func(m *member.Member) { m.Role, m.Keyless = member.RoleFull, false })

@@ -154,12 +154,13 @@ func (a *Admin) create(ctx context.Context, req api.ClusterInit) (api.Cluster, e
 	if err := a.o.Create(ctx); err != nil {
 		return api.Cluster{}, err
 	}
+	var adopted []string
 	if !req.Manual && a.n.Config.Group == 0 { // a further group gets its voters from the first
 		if err := a.ns.Auto.enable(ctx, nil); err != nil {
 			return api.Cluster{}, fsapi.Wrap(fsapi.KindOf(err), err, "the cluster exists, but is not automatic until you run 'strake cluster auto'")
 		}
+		adopted = a.ns.settings.adopt(ctx)
 	}
-	adopted := a.ns.settings.adopt(ctx)
 	c, err := a.ns.Describe()
 	c.Settings = adopted
 	return c, err

@@ -10,7 +10,6 @@ import (
 	"github.com/strakefs/strake/internal/cluster/peer"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/clock"
-	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/problem"
 )
 
@@ -113,10 +112,8 @@ func appendAudit(ctx context.Context, p *Peer, lines []byte) error {
 }
 
 func searchAudit(ctx context.Context, p *Peer, q audit.Query) ([]audit.Event, error) {
-	if _, status, _, err := p.Status(); err != nil {
+	if _, _, _, err := p.Status(); err != nil {
 		return nil, err
-	} else if !status.Copies {
-		return nil, fsapi.Errorf(fsapi.NotSupported, "it runs Strake %s: upgrade it, or read audit.log in its data directory", status.Version)
 	}
 	ctx, cancel := context.WithTimeout(ctx, auditTimeout)
 	defer cancel()

@@ -214,9 +214,6 @@ func (a *Admin) automate(ctx context.Context, req api.ClusterAuto) (out api.Clus
 	if a.n.Config.Group != 0 {
 		return out, fsapi.Errorf(fsapi.Invalid, "group %d has the voters of the first group: run this command there", a.n.Config.Group)
 	}
-	if err := a.ns.Table.CheckRaiseLevel(member.LevelRoles, a.ns.Versions()); err != nil {
-		return out, err
-	}
 	trust, err := a.namedForTrust(req.Names)
 	if err != nil {
 		return out, err
@@ -256,9 +253,6 @@ func (a *Admin) namedForTrust(names []string) (trust []member.Member, err error)
 func (p *Autopilot) enable(ctx context.Context, trust []member.NodeID) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if err := p.ns.RequireVersion(ctx, member.LevelRoles); err != nil {
-		return err
-	}
 	if err := p.ns.Table.MakeAutomatic(ctx, trust); err != nil {
 		return err
 	}

@@ -14,7 +14,7 @@ import (
 func refuseClone(ctx context.Context, ns *Nodes, from member.Caller, started int64) error {
 	m := ns.Member(from.NodeID)
 	p, _, err := ns.peerByName(m.Name)
-	if err != nil || started == 0 { // an older release does not say which process it is
+	if err != nil {
 		return nil
 	}
 	limited, cancel := context.WithTimeout(ctx, heartbeatTimeout)

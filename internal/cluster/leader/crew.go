@@ -25,7 +25,7 @@ func (c crew) Workers() (list []blob.WorkerNode) {
 		if p == nil {
 			continue
 		}
-		if offers, status, _, err := p.Status(); err == nil && status.Tasks && len(offers) > 0 {
+		if offers, _, _, err := p.Status(); err == nil && len(offers) > 0 {
 			list = append(list, blob.WorkerNode{Node: m.Name, HasKeys: m.Trusted() && c.ns.o.Term != nil, Slow: slow[m.Name].Text != ""})
 		}
 	}

@@ -65,9 +65,6 @@ func (a *Admin) setAdminState(ctx context.Context, name string, d member.AdminSt
 			err = a.checkCordon(ctx, m, d)
 		}
 		if err == nil {
-			err = a.ns.RequireVersion(ctx, member.LevelAdminState)
-		}
-		if err == nil {
 			err = rest.Confirm(ctx, a.lossesWithout(ctx, m, false)...)
 		}
 		if err != nil {

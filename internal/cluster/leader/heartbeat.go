@@ -185,11 +185,6 @@ func (ns *Nodes) reconcile(ctx context.Context, p *Peer) {
 	if err != nil || ctx.Err() != nil {
 		return
 	}
-	if m.NFS4 != status.NFS4 {
-		if err := ns.Table.Update(ctx, m.NodeID, func(m *member.Member) { m.NFS4 = status.NFS4 }); err != nil && ctx.Err() == nil {
-			ns.n.Log.Warn("cannot record whether a node has NFS version 4; retrying", "node", m.Name, "err", err)
-		}
-	}
 	if m.Site != status.Site || m.Rack != status.Rack {
 		ns.updateLocation(ctx, m, status)
 	}

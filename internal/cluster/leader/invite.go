@@ -69,8 +69,6 @@ func grantRole(ctx context.Context, ns *Nodes, req *api.ClusterInvite) (g member
 		return g, "", fsapi.Errorf(fsapi.Invalid, "a witness stores no data: while one of two nodes with drives is away, a write can have one copy only. Add '--one-copy accept' to acknowledge such writes, or '--one-copy refuse' to fail them")
 	case req.OneCopy != "":
 		err = chooseOneCopy(ctx, ns, req.OneCopy)
-	case req.Role != "":
-		err = ns.RequireVersion(ctx, member.LevelRoles)
 	}
 	note = "The new node " + trustNote(&member.Member{Role: g.Role, Keyless: g.Keyless})
 	if g.Role == member.RoleFull {

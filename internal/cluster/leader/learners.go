@@ -36,11 +36,6 @@ func (a *Admin) setLearners(ctx context.Context, req api.ClusterVoters) (out api
 		}
 		want = append(want, m.NodeID)
 	}
-	if len(want) > 0 {
-		if err := a.ns.RequireVersion(ctx, member.LevelIncarnation); err != nil {
-			return out, err
-		}
-	}
 	out.Note = "a node restarts when it becomes a learner or ceases to be one. 'strake cluster status' shows it as a learner once it is in the Raft group"
 	return out, a.ns.Table.SetLearners(ctx, want)
 }
@@ -60,8 +55,6 @@ func checkLearner(ns *Nodes, m *member.Member) error {
 	switch _, status, _, err := p.Status(); {
 	case err != nil:
 		return fsapi.Errorf(fsapi.Busy, "node %s is unreachable: %w", m.Name, err)
-	case !status.Learns:
-		return fsapi.Errorf(fsapi.NotSupported, "node %s runs an older version of strake: upgrade it", m.Name)
 	case status.Votes:
 		return fsapi.Errorf(fsapi.Busy, "node %s is removing its old metadata: try again in some seconds", m.Name)
 	}
@@ -81,7 +74,7 @@ func (v *voterSync) syncLearners(ctx context.Context, now raft.Members) (ids []r
 		id := voter.ID(&m)
 		switch {
 		case err != nil:
-		case away == nil && !status.Votes && status.Learns && !p.restarting():
+		case away == nil && !status.Votes && !p.restarting():
 			limited, cancel := context.WithTimeout(ctx, keysTimeout)
 			err = v.ns.sendKeys(limited, m, p, &status) // without keys
 			cancel()
@@ -108,7 +101,7 @@ func wasLearner(p *Peer) bool {
 		return false
 	}
 	_, status, _, _ := p.Status() // the last one will do
-	return status.Learns && status.Keys == 0 && !status.Witness
+	return status.Version != "" && status.Keys == 0 && !status.Witness
 }
 
 // learnerProblems is ownProblems for a learner, on which nothing depends.

@@ -6,7 +6,6 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/drive"
-	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/store/drives"
 	"github.com/strakefs/strake/internal/vfs"
@@ -72,7 +71,7 @@ func driveLocation(ns *Nodes, id fsapi.DriveID) (at vfs.DriveLocation, ok bool) 
 	if state := ns.o.Drives().Table.Set.State(id); on == nil || !state.Readable() || state == drive.Suspect {
 		return at, false
 	}
-	if _, status, _, err := on.Status(); err != nil || status.Level < member.LevelRoles { // an earlier release lets only the leader read
+	if _, _, _, err := on.Status(); err != nil {
 		return at, false
 	}
 	return vfs.DriveLocation{ID: id, Node: uint32(on.Number), Spindown: spindown}, true

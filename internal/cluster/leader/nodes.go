@@ -161,14 +161,13 @@ func Open(ctx context.Context, o Options) (_ *Nodes, err error) {
 			return nil, err
 		}
 	}
-	if self, ok := ns.Table.Leader(); ok { // the machine, its release or its configuration may have changed
+	if self, ok := ns.Table.Leader(); ok { // the machine or its configuration may have changed
 		c := &n.Config.Cluster
 		if !slices.Contains(ns.addresses(), self.Address) && len(ns.Table.Members()) > 1 {
 			ns.beacon.Announce(self.Address) // for mounts
 		}
 		err := ns.Table.Update(ctx, self.NodeID, func(m *member.Member) {
 			m.Address, m.Site, m.Rack = ns.addresses()[0], c.Site, c.Rack
-			m.NFS4 = true // no heartbeat says so, and the next leader must know it while this node is down
 		})
 		if err != nil {
 			return nil, err
@@ -224,6 +223,10 @@ func (ns *Nodes) BeginTerm(ctx context.Context, above fsapi.Fence) error {
 		if err := ns.o.ContinueEpoch(ctx, was, term); err != nil {
 			return err
 		}
+	}
+	// The features of this version are used without a gate, so no release that would misread them may lead again.
+	if err := ns.RequireVersion(ctx, member.OldestLevel); err != nil {
+		return err
 	}
 	ns.syncPeers()
 	return nil
@@ -290,11 +293,6 @@ func (ns *Nodes) membersChanged(member.NodeID) {
 // RequireVersion raises the cluster version to l. Call it before using a feature that came with l:
 // fsapi.NotSupported while a node does not support it.
 func (ns *Nodes) RequireVersion(ctx context.Context, l member.Level) error {
-	return ns.Table.RaiseLevel(ctx, l, ns.Versions(), api.Version())
-}
-
-// Versions returns the newest cluster version that each reachable node supports.
-func (ns *Nodes) Versions() map[member.NodeID]member.Level {
 	self, _ := ns.Table.Leader()
 	known := map[member.NodeID]member.Level{self.NodeID: member.NewestLevel}
 	for _, p := range ns.Peers() {
@@ -302,7 +300,7 @@ func (ns *Nodes) Versions() map[member.NodeID]member.Level {
 			known[p.Number] = status.Level
 		}
 	}
-	return known
+	return ns.Table.RaiseLevel(ctx, l, known, api.Version())
 }
 
 // peerByName looks a node up: fsapi.NotExist, or fsapi.Invalid for a leader that is not its own peer.

@@ -40,9 +40,6 @@ func chooseOneCopy(ctx context.Context, ns *Nodes, text string) error {
 	if err != nil {
 		return err
 	}
-	if err := ns.RequireVersion(ctx, member.LevelRoles); err != nil {
-		return err
-	}
 	return ns.Table.ChangeRules(ctx, func(r *member.Rules) { r.OneCopy = choice })
 }
 

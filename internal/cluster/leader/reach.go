@@ -41,8 +41,8 @@ func refreshReach(ctx context.Context, ns *Nodes) {
 	asked.Wait()
 }
 
-// askReach renews the report of a node that could lead, if that is due or forced. A node that does not answer, or runs an
-// earlier release, keeps its last one.
+// askReach renews the report of a node that could lead, if that is due or forced. A node that does not answer
+// keeps its last one.
 func askReach(ctx context.Context, ns *Nodes, p *Peer, force bool) {
 	if !ns.inSync(p) || p.Number == ns.o.Term.Number() || ns.Member(p.Number).Role == member.RoleWitness {
 		return

@@ -189,16 +189,11 @@ func (s *sharedSettings) check(ctx context.Context, values config.Shared) ([]ans
 	if err := settings.CheckSize(values); err != nil {
 		return nil, err
 	}
-	if s.ns.Table.Identity() != nil && len(values) > 0 {
-		if err := s.ns.Table.CheckRaiseLevel(member.LevelRoles, s.ns.Versions()); err != nil {
-			return nil, err
-		}
-	}
 	answers := s.ask(ctx, peer.OpCheckSettings, values)
 	var errs []error
 	for i := range answers {
 		a := &answers[i]
-		if kind := fsapi.KindOf(a.err); a.err != nil && kind != fsapi.NoDevice && (kind != fsapi.NotSupported || len(values) > 0) {
+		if kind := fsapi.KindOf(a.err); a.err != nil && kind != fsapi.NoDevice {
 			errs = append(errs, fsapi.InField(fsapi.FieldOf(a.err), fsapi.Errorf(kind, "%s cannot use these settings: %s", a.title(), problem.OneLine(a.err))))
 		}
 	}
@@ -216,15 +211,10 @@ func (a *answer) title() string {
 	return "node " + a.Name
 }
 
-// store makes values the shared settings. An older leader would forget them, so a cluster's version is raised.
+// store makes values the shared settings.
 func (s *sharedSettings) store(ctx context.Context, values config.Shared) error {
 	if now := s.values.Load(); now != nil && maps.Equal(*now, values) {
 		return nil
-	}
-	if s.ns.Table.Identity() != nil && len(values) > 0 {
-		if err := s.ns.RequireVersion(ctx, member.LevelRoles); err != nil {
-			return err
-		}
 	}
 	if err := s.record.Save(ctx, values); err != nil {
 		return err
@@ -278,9 +268,8 @@ func (s *sharedSettings) describe(out *api.SettingsChanged, after []answer, valu
 }
 
 // adopt makes this server's own settings those of its new cluster, and returns notes for the administrator.
-// A cluster that is to admit older releases has none.
 func (s *sharedSettings) adopt(ctx context.Context) []string {
-	if s.unused() || s.ns.Table.Level() < member.LevelRoles {
+	if s.unused() {
 		return nil
 	}
 	set, notes := settings.Adopt(s.node.Live.Own())

@@ -26,23 +26,21 @@ func ShareKeys(ctx context.Context, ns *Nodes) {
 	sends.Wait()
 }
 
-// CheckProtection fails with fsapi.Busy unless every voter that has the password is reachable, can keep it in memory,
-// and has opened the keyring that it was sent last. Another voter would keep the old password on its disk.
+// CheckProtection fails with fsapi.Busy unless every voter that has the password is reachable, and has opened the
+// keyring that it was sent last. Another voter would keep the old password on its disk.
 func CheckProtection(ns *Nodes) error {
 	for _, p := range ns.Peers() {
 		m := ns.Member(p.Number)
 		if !m.Voter || m.Leader || m.Role == member.RoleWitness {
 			continue
 		}
-		_, status, _, err := p.Status()
+		_, _, _, err := p.Status()
 		p.mu.Lock()
 		failed := p.keysErr
 		p.mu.Unlock()
 		switch {
 		case err != nil:
 			return fsapi.Errorf(fsapi.Busy, "voter %s is unreachable, and would miss the change of its password file: start it, or remove it from the cluster", m.Name)
-		case !status.Protects:
-			return fsapi.Errorf(fsapi.Busy, "voter %s cannot keep a password in memory: upgrade it", m.Name)
 		case failed != nil:
 			return fsapi.Errorf(fsapi.Busy, "voter %s has not taken the keys: %v", m.Name, failed)
 		}

@@ -67,7 +67,7 @@ func (s *StateFiles) sendChanged(ctx context.Context) {
 	for _, p := range s.ns.Peers() {
 		m := s.ns.Member(p.Number)
 		_, status, _, err := p.Status()
-		if err != nil || !status.Copies || !keepsCopies(&m) {
+		if err != nil || !keepsCopies(&m) {
 			continue
 		}
 		if s.copies[p] == nil {

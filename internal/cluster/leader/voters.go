@@ -112,7 +112,7 @@ func (a *Admin) changeVotersLocked(ctx context.Context, want []member.NodeID) er
 		return nil
 	}
 	before := a.ns.Table.Members()
-	if err := a.replaceVoters(ctx, want); err != nil {
+	if err := a.ns.Table.SetVoters(ctx, want); err != nil {
 		return err
 	}
 	for _, m := range before {
@@ -202,12 +202,8 @@ func (a *Admin) convertToRaft(ctx context.Context, self member.NodeID, want []me
 			return err
 		}
 	}
+	// Voters from before a rebuild must not mistake the new Raft log for theirs.
 	past := slices.DeleteFunc(a.ns.Table.Members(), func(m member.Member) bool { return !m.Voter })
-	if len(past) > 0 { // voters from before a rebuild must not mistake the new Raft log for theirs
-		if err := a.ns.RequireVersion(ctx, member.LevelIncarnation); err != nil {
-			return err
-		}
-	}
 	if err := cmp.Or(a.ns.Table.SetVoters(ctx, want), a.ns.Table.SetLearners(ctx, nil)); err != nil { // learners, too, are from before a rebuild
 		return err
 	}
@@ -341,9 +337,6 @@ func (v *voterSync) reincarnate(ctx context.Context, m *member.Member, now raft.
 	if err != nil || !forgot && (!status.Lost || status.Incarnation < m.Incarnation) || v.ns.n.Clock.Now().Sub(v.reincarnated[m.NodeID]) < minIncarnationAge {
 		return nil //nolint:nilerr // an unreachable node is reported elsewhere
 	}
-	if err := v.ns.RequireVersion(ctx, member.LevelIncarnation); err != nil {
-		return err
-	}
 	if err := v.ns.Table.NewIncarnation(ctx, m.NodeID, max(m.Incarnation, status.Incarnation)); err != nil {
 		return err
 	}
@@ -424,13 +417,4 @@ func (ns *Nodes) sendKeys(ctx context.Context, m member.Member, p *Peer, status 
 		err = fsapi.Errorf(fsapi.Busy, "node %s is restarting", m.Name)
 	}
 	return err
-}
-
-// replaceVoters records the voters. Until all nodes support incarnations, a node that becomes a voter again
-// must not have lost its Raft state in between.
-func (a *Admin) replaceVoters(ctx context.Context, want []member.NodeID) error {
-	if err := a.ns.RequireVersion(ctx, member.LevelIncarnation); err != nil {
-		a.n.Log.Info("nodes that become voters again keep their old incarnation", "err", err)
-	}
-	return a.ns.Table.SetVoters(ctx, want)
 }

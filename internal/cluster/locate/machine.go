@@ -37,9 +37,9 @@ func OpenMachine(fsys osfs.FS, file string) *Machine {
 	return m
 }
 
-// Reached notes that the leader has reached this machine at an address, and with store also in the file. After an
-// error the note lasts until the process ends.
-func (m *Machine) Reached(address string, store bool) error {
+// Reached notes that the leader has reached this machine at an address, also in the file. After an error the note
+// lasts until the process ends.
+func (m *Machine) Reached(address string) error {
 	m.mu.Lock()
 	if address != m.looked {
 		m.looked = address
@@ -47,7 +47,7 @@ func (m *Machine) Reached(address string, store bool) error {
 			m.rec, m.stored = now, false
 		}
 	}
-	rec, write := m.rec, store && !m.stored && m.rec.Hardware != ""
+	rec, write := m.rec, !m.stored && m.rec.Hardware != ""
 	m.stored = m.stored || write
 	m.mu.Unlock()
 	if !write {

@@ -15,7 +15,7 @@ import (
 // not reused.
 
 // Grant is what an invite gives the joining machine. The zero Grant makes it a storage node that may be named as a
-// voter. Role and Keyless need LevelRoles; a leader that does not support Replaces refuses the name as taken.
+// voter.
 type Grant struct {
 	Role    Role `json:"role,omitempty"`
 	Keyless bool `json:"keyless,omitempty"` // as in Member
@@ -82,7 +82,7 @@ func (t *Table) acceptJoin(ctx context.Context, req *joinRequest, key string, pu
 		if req.HasDrives && !m.Role.HasDrives() {
 			return ErrNoDrives(m.Name, m.Role)
 		}
-		m.Address, m.Site, m.Rack, m.NFS4 = req.Address, req.Site, req.Rack, req.NFS4
+		m.Address, m.Site, m.Rack = req.Address, req.Site, req.Rack
 		invite.UsedBy, invite.KeyFingerprint = m.NodeID, key
 		return r.putMember(m)
 	})
@@ -117,11 +117,8 @@ func (r *tableRecord) assignMember(invite *inviteRecord, req *joinRequest, key s
 		return m, fsapi.Errorf(fsapi.NotExist, "the node that this invite replaces was replaced or removed since: make a new invite")
 	}
 	old := r.Members[i]
-	switch {
-	case old.Leader:
+	if old.Leader {
 		return m, ErrNodeRunning(&old)
-	case req.Level < LevelRoles && req.Name != old.Name: // it would not learn its name
-		return m, fsapi.Errorf(fsapi.Invalid, "this invite replaces node %s: join with --name %[1]s", old.Name)
 	}
 	m.Name, m.Role, m.Keyless, m.Voter, m.AdminState, m.Replaces = old.Name, old.Role, old.Keyless, old.Voter, old.AdminState, old.NodeID
 	m.Learner = old.Learner

@@ -80,26 +80,3 @@ func TestMakeAutomatic(t *testing.T) {
 		t.Errorf("%+v %+v", again.Rules(), all)
 	}
 }
-
-// NFS version 4 is offered while no member is known to lack it, also by the next leader, which may not reach them all.
-func TestAllServeNFS4(t *testing.T) {
-	h := newHome(t)
-	m, err := Join(t.Context(), h.joining("n2", h.invite()))
-	must(t, err)
-	check := func(want bool) {
-		t.Helper()
-		next, err := OpenTable(t.Context(), h.records, []byte(storeKey), h.clock)
-		must(t, err)
-		if h.table.AllServeNFS4() != want || next.AllServeNFS4() != want {
-			t.Errorf("want %v of %+v", want, next.Members())
-		}
-	}
-	check(true)
-	must(t, h.table.Update(t.Context(), m.NodeID, func(m *Member) { m.NFS4 = false }))
-	check(false)
-	must(t, h.table.Remove(t.Context(), m.NodeID))
-	check(true)
-	if !new(Table).AllServeNFS4() {
-		t.Error("a single server lacks it")
-	}
-}

@@ -353,23 +353,27 @@ func TestLevel(t *testing.T) {
 	h := newHome(t)
 	m, err := Join(t.Context(), h.joining("n2", h.invite()))
 	must(t, err)
-	use := func(two Level) error {
-		return h.table.RaiseLevel(t.Context(), NewestLevel, map[NodeID]Level{1: NewestLevel, m.NodeID: two}, "v9")
+	must(t, h.table.RaiseLevel(t.Context(), OldestLevel, nil, "v8")) // although no node has answered
+	again, err := OpenTable(t.Context(), h.records, []byte(storeKey), h.clock)
+	if must(t, err); again.Level() != OldestLevel {
+		t.Errorf("after a restart the level is %d", again.Level())
 	}
-	if err := use(NewestLevel - 1); fsapi.KindOf(err) != fsapi.NotSupported || !strings.Contains(err.Error(), "on n2") {
+
+	const next = NewestLevel + 1
+	use := func(l, two Level) error {
+		return h.table.RaiseLevel(t.Context(), l, map[NodeID]Level{1: next, m.NodeID: two}, "v10")
+	}
+	if err := use(next, NewestLevel); fsapi.KindOf(err) != fsapi.NotSupported || !strings.Contains(err.Error(), "on n2") {
 		t.Errorf("while n2 does not know it: %v", err)
 	}
-	if err := h.table.CheckNodeLevel(NewestLevel - 1); err != nil {
+	if err := h.table.CheckNodeLevel(NewestLevel); err != nil {
 		t.Errorf("before it is used: %v", err)
 	}
-	must(t, use(NewestLevel))
-	must(t, use(NewestLevel-1)) // it never falls
-	again, err := OpenTable(t.Context(), h.records, []byte(storeKey), h.clock)
-	must(t, err)
-	if err := again.CheckNodeLevel(NewestLevel - 1); again.Level() != NewestLevel || fsapi.KindOf(err) != fsapi.Invalid || !strings.Contains(err.Error(), "v9") {
-		t.Errorf("after a restart the level is %d, and older nodes hear %v", again.Level(), err)
+	must(t, use(next, next))
+	must(t, use(NewestLevel, NewestLevel)) // it never falls
+	if err := h.table.CheckNodeLevel(NewestLevel); h.table.Level() != next || fsapi.KindOf(err) != fsapi.Invalid || !strings.Contains(err.Error(), "v10") {
+		t.Errorf("the level is %d, and older nodes hear %v", h.table.Level(), err)
 	}
-	must(t, h.records.PutSetting(t.Context(), levelSetting, fmt.Appendf(nil, `{"level":%d,"release":"v10"}`, NewestLevel+1)))
 	if _, err := OpenTable(t.Context(), h.records, []byte(storeKey), h.clock); err == nil || !strings.Contains(err.Error(), "v10") {
 		t.Errorf("a home that is too old: %v", err)
 	}

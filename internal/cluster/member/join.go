@@ -41,7 +41,7 @@ type joinRequest struct {
 	Now       int64    `json:"now"` // milliseconds since the Unix epoch
 	Level     Level    `json:"level,omitempty"`
 	HasDrives bool     `json:"drives,omitempty"` // its configuration lists drives
-	NFS4      bool     `json:"nfs4,omitempty"`   // as Member.NFS4
+	NFS4      bool     `json:"nfs4,omitempty"`   // set from 0.10.0 on
 }
 
 // joinReply is sent as JSON.

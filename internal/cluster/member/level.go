@@ -17,15 +17,11 @@ type Level uint32
 // The levels. For a new call between nodes, or a new kind of metadata record, that an older release must not see: add a
 // level, make it NewestLevel, and call Table.RaiseLevel before the first use.
 const (
-	LevelAdminState  Level = 1 // Member.AdminState: a leader that does not know it stores data on nodes that are to have none
-	LevelIncarnation Level = 2 // Member.Incarnation: a node that does not know it cannot talk to one in a later incarnation
-	LevelGroups      Level = 3 // further metadata groups: a node that does not know them cannot be a member of one
-	LevelMoves       Level = 4 // sessions move with their volume, and volumes into the first group: a leader that does not know it loses both
+	// OldestLevel is the level of OldestRelease, so every node that takes part supports it. A leader raises the cluster to
+	// it when its term begins. The features up to it need no gate.
+	OldestLevel Level = 6
 
-	LevelOwnerQuotas Level = 5 // quotas of users and groups: a leader that does not know them does not enforce them
-	LevelRoles       Level = 6 // Member.Role and shared settings: a leader that does not know them forgets both
-
-	NewestLevel = LevelRoles // that this release knows
+	NewestLevel = OldestLevel // that this release knows
 )
 
 // levelSetting names the stored levelRecord. It is separate from the table, which an older leader rewrites without
@@ -80,8 +76,11 @@ func (t *Table) CheckNodeLevel(supported Level) error {
 	return t.currentLevel().checkSupported(supported)
 }
 
-// CheckRaiseLevel returns the error that RaiseLevel would return, without raising the cluster version.
-func (t *Table) CheckRaiseLevel(l Level, supported map[NodeID]Level) error {
+// RaiseLevel raises the cluster version to at least l. supported holds the levels that the members reported; it returns
+// fsapi.NotSupported if l is above OldestLevel and one of them is lower or missing. release is this program's version.
+func (t *Table) RaiseLevel(ctx context.Context, l Level, supported map[NodeID]Level, release string) error {
+	t.updateMu.Lock() // blocks joins
+	defer t.updateMu.Unlock()
 	now := t.current.Load()
 	if now == nil {
 		return errNoCluster
@@ -91,23 +90,13 @@ func (t *Table) CheckRaiseLevel(l Level, supported map[NodeID]Level) error {
 	}
 	var old []string
 	for i := range now.Members {
-		if m := &now.Members[i]; supported[m.NodeID] < l {
+		if m := &now.Members[i]; max(supported[m.NodeID], OldestLevel) < l {
 			old = append(old, m.Name)
 		}
 	}
 	if len(old) > 0 {
-		return fsapi.Errorf(fsapi.NotSupported, "not all nodes support this yet: install the newest strake on %s. An unreachable node must be started or removed", strings.Join(old, ", "))
-	}
-	return nil
-}
-
-// RaiseLevel raises the cluster version to at least l. supported holds the levels that the members reported; it returns
-// fsapi.NotSupported if one is lower or missing. release is this program's version.
-func (t *Table) RaiseLevel(ctx context.Context, l Level, supported map[NodeID]Level, release string) error {
-	t.updateMu.Lock() // blocks joins
-	defer t.updateMu.Unlock()
-	if err := t.CheckRaiseLevel(l, supported); err != nil || t.Level() >= l {
-		return err
+		return fsapi.Errorf(fsapi.NotSupported, "not all nodes support this yet: install the newest strake on %s. "+
+			"An unreachable node must be started or removed", strings.Join(old, ", "))
 	}
 	r := &levelRecord{Level: l, Release: release}
 	b, err := json.Marshal(r)

@@ -9,7 +9,7 @@ import (
 // Role is what the administrator allows a node to be. Whether it votes now is Member.Voter.
 type Role string
 
-// The roles. All but RoleStorage need LevelRoles.
+// The roles.
 const (
 	// RoleStorage serves drives, and gets the keys only if the administrator names it as a voter. Every node
 	// that joined with an earlier release has this role.

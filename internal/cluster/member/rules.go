@@ -7,7 +7,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Rules are what the administrator has decided for the whole cluster. All but the zero Rules need LevelRoles.
+// Rules are what the administrator has decided for the whole cluster.
 type Rules struct {
 	// Automatic: invites are for full nodes, and the third node brings voters and a second copy.
 	Automatic bool `json:"automatic,omitempty"`
@@ -46,7 +46,7 @@ func (t *Table) Rules() (rules Rules) {
 	return rules
 }
 
-// ChangeRules changes the rules. REQUIRES that LevelRoles is in use.
+// ChangeRules changes the rules.
 func (t *Table) ChangeRules(ctx context.Context, fn func(*Rules)) error {
 	return t.updateRecord(ctx, func(r *tableRecord) error {
 		fn(&r.Rules)
@@ -55,7 +55,7 @@ func (t *Table) ChangeRules(ctx context.Context, fn func(*Rules)) error {
 }
 
 // MakeAutomatic has Strake choose voters and copies, and makes full nodes of the storage nodes that have the keys
-// already or are listed in trust. REQUIRES that LevelRoles is in use.
+// already or are listed in trust.
 func (t *Table) MakeAutomatic(ctx context.Context, trust []NodeID) error {
 	return t.updateRecord(ctx, func(r *tableRecord) error {
 		r.Rules.Automatic, r.Rules.NamedVoters = true, false

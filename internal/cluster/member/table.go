@@ -64,7 +64,7 @@ type Member struct {
 	Name           string     `json:"name"`
 	Leader         bool       `json:"home,omitempty"`
 	Voter          bool       `json:"voter,omitempty"`   // it replicates the metadata, and can lead
-	Learner        bool       `json:"learner,omitempty"` // it replicates the metadata for reads only; an older leader clears it
+	Learner        bool       `json:"learner,omitempty"` // it replicates the metadata for reads only
 	Address        string     `json:"address"`           // HOST:PORT where it is reached
 	Site           string     `json:"site,omitempty"`
 	Rack           string     `json:"rack,omitempty"`
@@ -78,8 +78,7 @@ type Member struct {
 	// It only grows.
 	Incarnation uint32    `json:"life,omitempty"`
 	Joined      time.Time `json:"joined"`
-	// NFS4 is set if the node's release supported NFS version 4 at last contact. An older leader clears it for all
-	// members when it rewrites the table at the start of its term.
+	// NFS4 is set in every stored record: a leader of 0.17.0 offers NFS version 4 only if all members have it.
 	NFS4 bool `json:"nfs4,omitempty"`
 }
 
@@ -205,6 +204,9 @@ func (t *Table) updateRecord(ctx context.Context, fn func(r *tableRecord) error)
 var errNoCluster = fsapi.Errorf(fsapi.NotExist, "this server is in no cluster: 'strake cluster init' makes one")
 
 func (t *Table) storeRecord(ctx context.Context, r *tableRecord) error {
+	for i := range r.Members {
+		r.Members[i].NFS4 = true
+	}
 	b, err := json.Marshal(r)
 	if err != nil {
 		return fsapi.Wrap(fsapi.Other, err, "encode the table of the cluster")
@@ -223,7 +225,7 @@ func (t *Table) Create(ctx context.Context, first Member) error {
 		return fsapi.Errorf(fsapi.Exist, "this server is the leader of a cluster already: 'strake cluster invite' lets other machines join")
 	}
 	now := t.clock.Now()
-	first.NodeID, first.Leader, first.NFS4, first.Joined = 1, true, true, now.UTC().Truncate(time.Second)
+	first.NodeID, first.Leader, first.Joined = 1, true, now.UTC().Truncate(time.Second)
 	r := &tableRecord{FormatVersion: recordVersion, LastNodeID: 1, Term: 1, Members: []Member{first}}
 	rand.Read(r.ID[:])
 	a, err := newAuthority(r.ID, now)
@@ -249,15 +251,6 @@ func (t *Table) Members() []Member {
 		return slices.Clone(r.Members)
 	}
 	return nil
-}
-
-// AllServeNFS4 applies the function AllServeNFS4 to the current members.
-func (t *Table) AllServeNFS4() bool { return AllServeNFS4(t.Members()) }
-
-// AllServeNFS4 reports whether a client that mounts with NFS version 4 can be served by whichever member gets its address or the
-// leadership. A member that is down counts as it was last seen. The leader calls it: true if there is no cluster.
-func AllServeNFS4(members []Member) bool {
-	return !slices.ContainsFunc(members, func(m Member) bool { return !m.NFS4 && !m.Leader })
 }
 
 func (r *tableRecord) leader() Member { return r.Members[slices.IndexFunc(r.Members, isLeader)] }

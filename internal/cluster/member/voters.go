@@ -33,11 +33,11 @@ func (t *Table) SetLeader(ctx context.Context, n NodeID) error {
 	return err
 }
 
-// SetVoters records which members should vote. With LevelIncarnation, a member that joins existing voters gets a new
-// incarnation, because it may have voted before.
+// SetVoters records which members should vote. A member that joins existing voters gets a new incarnation,
+// because it may have voted before.
 func (t *Table) SetVoters(ctx context.Context, want []NodeID) error {
 	return t.updateRecord(ctx, func(r *tableRecord) error {
-		first := !slices.ContainsFunc(r.Members, func(m Member) bool { return m.Voter }) || t.Level() < LevelIncarnation
+		first := !slices.ContainsFunc(r.Members, func(m Member) bool { return m.Voter })
 		for i := range r.Members {
 			m := &r.Members[i]
 			is := slices.Contains(want, m.NodeID)
@@ -51,7 +51,6 @@ func (t *Table) SetVoters(ctx context.Context, want []NodeID) error {
 }
 
 // SetLearners records which members should be learners. None of them may be a voter. A new one gets a new incarnation.
-// REQUIRES that LevelIncarnation is in use, unless want is empty.
 func (t *Table) SetLearners(ctx context.Context, want []NodeID) error {
 	return t.updateRecord(ctx, func(r *tableRecord) error {
 		for i := range r.Members {
@@ -66,7 +65,7 @@ func (t *Table) SetLearners(ctx context.Context, want []NodeID) error {
 	})
 }
 
-// NewIncarnation raises a voter's incarnation above the one whose state it has lost. REQUIRES that LevelIncarnation is in use.
+// NewIncarnation raises a voter's incarnation above the one whose state it has lost.
 func (t *Table) NewIncarnation(ctx context.Context, n NodeID, lost uint32) error {
 	return t.Update(ctx, n, func(m *Member) { m.Incarnation = max(m.Incarnation, lost+1) })
 }

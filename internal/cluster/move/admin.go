@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/cluster/route"
 	"github.com/strakefs/strake/internal/cluster/site"
 	"github.com/strakefs/strake/internal/core/api"
@@ -36,7 +35,7 @@ func (mv *Mover) list(context.Context, api.Empty) (api.Movings, error) {
 func (mv *Mover) newRecord(req *api.VolumeMove) (rec record, err error) {
 	o := &mv.o
 	rec = record{To: req.Group, Begun: o.Clock.Now(), State: api.MoveCopying, WithoutHistory: req.WithoutHistory}
-	rec.History = !req.WithoutHistory && mv.movesHistory() == nil
+	rec.History = !req.WithoutHistory
 	if l := o.Routes.Named(req.Name); l != nil {
 		now := l.Record()
 		rec.ID, rec.From, rec.Source = now.ID, now.Group, now.There
@@ -153,11 +152,6 @@ func (mv *Mover) checkMove(ctx context.Context, req *api.VolumeMove, rec *record
 			return fsapi.Errorf(fsapi.NoDevice, "group %d does not answer: try again later (%w)", rec.To, err)
 		}
 	}
-	if o.Replicated { // first, because older nodes do not understand the requests below
-		if err := o.Nodes.Table.CheckRaiseLevel(member.LevelMoves, o.Nodes.Versions()); err != nil {
-			return err
-		}
-	}
 	from, _ := mv.places(rec)
 	list, err := call[api.VolumeReplicas](ctx, from, http.MethodGet, "/v1/admin/replicas", nil)
 	if err != nil {
@@ -172,10 +166,7 @@ func (mv *Mover) checkMove(ctx context.Context, req *api.VolumeMove, rec *record
 	if err := mv.checkSource(ctx, rec); err != nil && !errors.Is(err, fsapi.WouldBlock) { // the switch waits for that
 		return err
 	}
-	if !o.Replicated {
-		return nil
-	}
-	return o.Nodes.RequireVersion(ctx, member.LevelMoves)
+	return nil
 }
 
 // checkSource returns an error if something in the volume, or one of its clients, cannot move. It runs again before the
@@ -190,7 +181,7 @@ func (mv *Mover) checkSource(ctx context.Context, rec *record) error {
 	if own.Undeletable != "" {
 		return fsapi.Errorf(fsapi.Immutable, "volume %s cannot move while files in it must be kept: %s", name, own.Undeletable)
 	}
-	if !rec.WithoutHistory && (!rec.History || mv.movesHistory() != nil) {
+	if !rec.WithoutHistory && !rec.History {
 		if err := from.refuseHistory(ctx, name, rec); err != nil {
 			return err
 		}
@@ -201,15 +192,6 @@ func (mv *Mover) checkSource(ctx context.Context, rec *record) error {
 		}
 	}
 	return from.do(ctx, replicationUsers, api.ReplicationUsers{Volume: from.volume, To: rec.To})
-}
-
-// movesHistory returns an error unless every node can copy snapshots and trash. The cluster version stays as it is:
-// the result of a move is an ordinary volume.
-func (mv *Mover) movesHistory() error {
-	if !mv.o.Replicated {
-		return nil
-	}
-	return mv.o.Nodes.Table.CheckRaiseLevel(member.LevelRoles, mv.o.Nodes.Versions())
 }
 
 // refuseHistory refuses a move that would lose snapshots or trash.
@@ -232,6 +214,6 @@ func (p place) refuseHistory(ctx context.Context, name string, rec *record) erro
 	if len(what) == 0 {
 		return nil
 	}
-	return fsapi.Errorf(fsapi.NotEmpty, "volume %s has %s, which move only if all nodes run this release from the start of the move: upgrade them, and move it again. To give them up: %s",
+	return fsapi.Errorf(fsapi.NotEmpty, "volume %s has %s, which a move that an earlier release began leaves out: cancel it, and move the volume again. To give them up: %s",
 		name, strings.Join(what, " and "), shell.Command("strake volume move %s --group %d --without-history", name, rec.To))
 }

@@ -14,7 +14,6 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/client"
-	"github.com/strakefs/strake/internal/cluster/leader"
 	"github.com/strakefs/strake/internal/cluster/route"
 	"github.com/strakefs/strake/internal/cluster/site"
 	"github.com/strakefs/strake/internal/core/api"
@@ -42,7 +41,7 @@ type record struct {
 	Begun  time.Time      `json:"begun"`
 	State  string         `json:"state"`           // as in api.Moving
 	Fence  uint64         `json:"fence,omitempty"` // token of the newest attempt
-	// History says that snapshots and trash are copied. It is false where a node was too old for that.
+	// History says that snapshots and trash are copied. An earlier release may have begun the move without them.
 	History bool `json:"history,omitempty"`
 	// WithoutHistory allows the loss of snapshots and trash.
 	WithoutHistory bool `json:"without_history,omitempty"`
@@ -77,8 +76,6 @@ type Options struct {
 	Meta          *meta.Store
 	Volumes       *volumes.Table
 	Routes        *route.Table
-	Nodes         *leader.Nodes
-	Replicated    bool // the metadata has voters, so a move needs the cluster version for it
 	Dir           datadir.Layout
 	DefaultVolume string
 	Clock         clock.Clock

@@ -131,8 +131,7 @@ func (p place) withRemovedRules(ctx context.Context, rules []api.ReplicationRule
 	return rules, nil
 }
 
-// replacingOwners is the quotas of users and groups to send; nil where neither place has any, as with a
-// leader of an earlier release.
+// replacingOwners is the quotas of users and groups to send; nil where neither place has any.
 func (p place) replacingOwners(ctx context.Context, owners []api.OwnerQuota) (*[]api.OwnerQuota, error) {
 	has, err := p.own(ctx, true)
 	if err != nil || len(owners)+len(has.OwnerQuotas) == 0 {

@@ -31,8 +31,7 @@ const (
 	sessionWorkers  = 16 // sessions copied in parallel, to share log flushes
 )
 
-// requestsID stands for a session whose notes are the volume's stored requests (fsapi.RequestID). No session has it. A group of an
-// earlier release has no notes for it, and refuses them with fsapi.NotExist.
+// requestsID stands for a session whose notes are the volume's stored requests (fsapi.RequestID). No session has it.
 const requestsID = 0
 
 // sessionMover serves the calls that move the sessions of this store's volumes.
@@ -157,12 +156,7 @@ func (p place) copySessions(ctx context.Context, from place, group uint32) error
 	}
 	var all errgroup.Group
 	all.SetLimit(sessionWorkers)
-	all.Go(func() error {
-		if err := p.copySession(ctx, from, requestsID, nil); !errors.Is(err, fsapi.NotExist) {
-			return err
-		}
-		return nil
-	})
+	all.Go(func() error { return p.copySession(ctx, from, requestsID, nil) })
 	for _, s := range list.Sessions {
 		all.Go(func() error { return p.copySession(ctx, from, s.ID, s.State) })
 	}

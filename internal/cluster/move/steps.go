@@ -107,7 +107,7 @@ func (m *move) copy(ctx context.Context) (level bool, err error) {
 	switch {
 	case r.State == api.ReplicaPromoting: // finish the promotion; the next step follows again
 		return false, to.do(ctx, "/v1/admin/replicas/promote", api.ReplicaPromote{Volume: rec.Target, Force: true})
-	case rec.History && !r.WithHistory && m.mover.movesHistory() == nil: // a leader of an earlier release left the trash out
+	case rec.History && !r.WithHistory: // a leader of an earlier release left the trash out
 		return false, errors.Join(to.delete(ctx), from.forget(ctx, rec.as()))
 	case r.Error != "":
 		return false, fsapi.Errorf(fsapi.NoDevice, "%s", r.Error)

@@ -28,8 +28,8 @@ const (
 	OpStagedRead    = 104 // StagedRead, answered with the data
 	OpStagedRelease = 105 // IDs of staged writes that are no longer needed
 	OpStagedFlush   = 135 // FlushRequest, answered with fsapi.StoredData; 106 was that for one file
-	OpGroup         = 107 // GroupOrder (member.LevelGroups)
-	OpGroupRequest  = 108 // GroupRequest, answered with the server's response (member.LevelGroups)
+	OpGroup         = 107 // GroupOrder
+	OpGroupRequest  = 108 // GroupRequest, answered with the server's response
 )
 
 // MemberService is the service that the leader offers to nodes.
@@ -81,22 +81,25 @@ type NodeStatus struct {
 	Delayed []fsapi.DriveID `json:"delayed,omitempty"`
 	// Witness says that it votes, and cannot lead.
 	Witness bool `json:"witness,omitempty"`
-	// Tasks says that it knows OpTask, and that its drives issue tickets.
-	Tasks bool `json:"tasks,omitempty"`
-	// Protects says that it knows VoterKeys.MemoryPassword.
-	Protects bool `json:"protects,omitempty"`
-	// Copies says that it knows OpAuditAppend, OpAuditSearch and OpStateFile.
-	Copies bool `json:"copies,omitempty"`
-	// Learns says that its release can be a learner.
-	Learns bool `json:"learns,omitempty"`
-	// NFS4 says that its release has NFS version 4.
-	NFS4 bool `json:"nfs4,omitempty"`
+	Features
 
-	Groups   map[uint32]GroupPartState `json:"groups,omitempty"`   // by metadata group
-	Settings *SettingsState            `json:"settings,omitempty"` // absent from older releases
+	Groups   map[uint32]GroupPartState `json:"groups,omitempty"` // by metadata group
+	Settings *SettingsState            `json:"settings,omitempty"`
 
 	read time.Time // the local monotonic time at which the node's clock read Now
 }
+
+// Features are what a leader of 0.17.0 uses only if a node reports them. Every node has them all.
+type Features struct {
+	Tasks    bool `json:"tasks,omitempty"`
+	Protects bool `json:"protects,omitempty"`
+	Copies   bool `json:"copies,omitempty"`
+	Learns   bool `json:"learns,omitempty"`
+	NFS4     bool `json:"nfs4,omitempty"`
+}
+
+// AllFeatures is what every node reports.
+var AllFeatures = Features{true, true, true, true, true}
 
 // Clock extrapolates the node's clock to the local time at.
 func (s *NodeStatus) Clock(at time.Time) time.Time { return time.UnixMilli(s.Now).Add(at.Sub(s.read)) }
@@ -106,7 +109,7 @@ type VoterKeys struct {
 	Members  []member.Member `json:"members"`
 	Keyring  []byte          `json:"keyring"`            // content of the keyring file
 	Password []byte          `json:"password,omitempty"` // the generated password, if there is one
-	// MemoryPassword takes its place in a protected store, and must stay off the disk. Earlier releases ignore it.
+	// MemoryPassword takes its place in a protected store, and must stay off the disk.
 	MemoryPassword []byte            `json:"memory_password,omitempty"`
 	TLS            map[string][]byte `json:"tls,omitempty"` // files of the certificate authority, by name
 }
@@ -114,7 +117,7 @@ type VoterKeys struct {
 // Registration tells the leader a node's address.
 type Registration struct {
 	Address string `json:"address"`           // HOST:PORT, or :PORT for the host that the call comes from
-	Started int64  `json:"started,omitempty"` // as in NodeStatus; absent from older releases
+	Started int64  `json:"started,omitempty"` // as in NodeStatus
 }
 
 // Call sends a request as JSON and decodes the reply: fsapi.NoDevice if the connection breaks.
@@ -165,12 +168,11 @@ func SendHeartbeat(ctx context.Context, l *member.Link, h Heartbeat) (NodeStatus
 	return s, err
 }
 
-// HealthRequest is what a node asks the leader for; the zero value is the store's health. A
-// leader of an earlier release answers with the health whatever is asked.
+// HealthRequest is what a node asks the leader for; the zero value is the store's health.
 type HealthRequest struct {
 	Nodes bool `json:"nodes,omitempty"`
 	Check bool `json:"check,omitempty"`
-	// Leave asks for Health.Losses alone. A leader of an earlier release answers without them.
+	// Leave asks for Health.Losses alone.
 	Leave bool `json:"leave,omitempty"`
 }
 

@@ -1,6 +1,6 @@
 package peer
 
-// Calls of DriveService for the copies of the leader's files. They are for nodes with NodeStatus.Copies.
+// Calls of DriveService for the copies of the leader's files.
 const (
 	OpAuditAppend = 150 // lines of the leader's audit log, as they are
 	OpAuditSearch = 151 // audit.Query, answered with a list of audit.Event

@@ -6,7 +6,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// OpReach is a call of DriveService: ReachRequest, answered with Reach. Earlier releases refuse it.
+// OpReach is a call of DriveService: ReachRequest, answered with Reach.
 const OpReach = 145
 
 // ReachRequest has a voter try what it would need as the leader. A witness gets none.

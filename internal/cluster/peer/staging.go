@@ -29,7 +29,7 @@ type FlushRequest struct {
 	Keys         uint64            `json:"keys,string"` // generation of a keyring that has that version
 	Pieces       []StagedPiece     `json:"pieces"`
 	Drives       []FlushDrive      `json:"drives"`
-	// HasSpare is blob.Offload.HasSpare. Earlier releases neither send nor heed it.
+	// HasSpare is blob.Offload.HasSpare.
 	HasSpare bool `json:"spare,omitempty"`
 }
 

@@ -9,8 +9,7 @@ import (
 // connections of its own, so that clients do not wait behind upkeep.
 const TicketService = "tickets"
 
-// OpTask is a call of DriveService: a TaskRequest, answered with blob.TaskReport. Only a node that says
-// NodeStatus.Tasks knows it.
+// OpTask is a call of DriveService: a TaskRequest, answered with blob.TaskReport.
 const OpTask = 140
 
 // TaskRequest asks a node to copy, rebuild or check parts of a segment.

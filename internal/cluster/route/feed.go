@@ -112,9 +112,6 @@ func (f groupFeed) read(ctx context.Context, from uint64) (api.GroupChanges, err
 	ctx, cancel := context.WithTimeout(ctx, ChangeTimeout)
 	defer cancel()
 	got, err := client.Call[api.GroupChanges](ctx, f.group.api, http.MethodGet, changesPath, api.GroupChangesReq{From: from, Hooked: f.hooked})
-	if errors.Is(err, fsapi.NotExist) { // which would say that changes were lost
-		return got, fsapi.Errorf(fsapi.NotSupported, "the leader of group %d runs an earlier release, which gives no events: upgrade it", f.group.number)
-	}
 	return got, InGroup(f.group.number, err)
 }
 

@@ -52,9 +52,6 @@ const KeepsOwn = "keeps its own value of"
 // Overridden returns a note for each of the changed keys whose shared value does not hold on the node.
 func (r *Report) Overridden(got config.Shared, changed []string) (notes []string) {
 	for _, key := range changed {
-		if strings.HasPrefix(key, "discovery.") && !r.owns(key) {
-			continue // an earlier release does not share it, and has no value of its own either
-		}
 		if text, ok := got[key]; ok && r.value(key) != summary(key, text) {
 			notes = append(notes, fmt.Sprintf("%s "+KeepsOwn+" %s: to use the shared one, take it out of %s, and restart that server", r.Name, key, r.source()))
 		}

@@ -83,7 +83,6 @@ type site struct {
 	exports []export.Export
 	wrap    func(vfs.FS) vfs.FS // the main volume for the next doors; nil: nothing does
 	names   []string            // of the volumes that are listed
-	offered func() bool         // of the next doors
 	door    *server             // that clients connect to
 	clients int
 }
@@ -108,7 +107,7 @@ func (s *site) up(host vfs.HostID) {
 	}
 	d, err := New(Options{
 		Volumes: v, Exports: s.exports, Key: []byte("the key of the test's server"), Log: log,
-		V4: &compound.Options{Host: host, Lease: lease, Grace: grace, Delegations: true, Offered: s.offered, Clock: s.jumping,
+		V4: &compound.Options{Host: host, Lease: lease, Grace: grace, Delegations: true, Clock: s.jumping,
 			Names: func() []string { return slices.Clone(s.names) }},
 	})
 	ok(s, err)

@@ -59,7 +59,7 @@ func (l *dirLease) init(s *session) {
 // grant adds n inode numbers to the lease and returns the first, or 0 if the session may not have a lease.
 func (l *dirLease) grant(ctx context.Context, dir fsapi.Ino, n int) fsapi.Ino {
 	s, o := l.s, &l.s.srv.o
-	if s.rec.ReadOnly || s.rec.Confined || s.rights.Load().confined || o.MayLease != nil && !o.MayLease() {
+	if s.rec.ReadOnly || s.rec.Confined || s.rights.Load().confined {
 		return 0
 	}
 	l.mu.Lock()

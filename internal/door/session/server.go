@@ -105,8 +105,6 @@ type Options struct {
 	ConfirmLeadership func() func(ctx context.Context) error
 	// Unreachable reports whether a node is unreachable; nil: none is known to be. It must not block.
 	Unreachable func(node string) bool
-	// MayLease reports whether every possible successor of this server supports directory leases; nil: yes.
-	MayLease func() bool
 	// Staging reaches the nodes' staging buffers; nil: clients send all data.
 	Staging StagingBuffers
 	// MemoryScale applies to the memory for data in flight; 0: 1.

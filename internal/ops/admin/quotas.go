@@ -14,7 +14,6 @@ import (
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/cluster/leader"
-	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/cluster/route"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/config"
@@ -169,12 +168,6 @@ func (h *quotaAdmin) set(ctx context.Context, req api.OwnerQuotaSet) (out api.Ow
 	o, err := h.owner(req.User, req.Group)
 	if err != nil {
 		return out, err
-	}
-	bounds := req.Bytes != nil && *req.Bytes > 0 || req.Inodes != nil && *req.Inodes > 0
-	if bounds && h.failover && h.config.Group == 0 {
-		if err := h.nodes.RequireVersion(ctx, member.LevelOwnerQuotas); err != nil {
-			return out, err
-		}
 	}
 	if c, there := h.otherGroup(req.Volume); c != nil {
 		req.Volume = there

@@ -183,14 +183,11 @@ func (g *Guard) admit(ctx context.Context, rec meta.DriveRecord, found identity.
 		return err
 	}
 	free := found == identity.Owner{}
-	byClaim := func() error { // where there is no mark to go by
+	if !g.tracks(&rec) { // there is no mark to go by
 		if forced || free || known {
 			return nil
 		}
 		return refuseCopy(rec, found)
-	}
-	if !g.tracks(&rec) {
-		return byClaim()
 	}
 	d, _, err := g.inspect(ctx, rec)
 	if err != nil {
@@ -198,9 +195,6 @@ func (g *Guard) admit(ctx context.Context, rec meta.DriveRecord, found identity.
 	}
 	defer func() { _ = d.Close() }() // nothing was written
 	m, err := rollback.ReadMark(ctx, d)
-	if errors.Is(err, fsapi.NotSupported) { // its node is of an older release
-		return byClaim()
-	}
 	if err != nil {
 		return err
 	}

@@ -2,7 +2,6 @@ package remote
 
 import (
 	"context"
-	"errors"
 	"io"
 	"slices"
 
@@ -126,13 +125,8 @@ func (w *directBlobWriter) Commit(ctx context.Context) error {
 	}
 	if w.q.WriterID == 0 {
 		_, err := w.call(ctx, opPut, w.buffered)
-		if errors.Is(err, fsapi.Unauthorized) { // an older release's reply to the unknown opPut
-			err = w.ensureCreated()
-		}
-		if err != nil || w.q.WriterID == 0 {
-			w.Abort()
-			return err
-		}
+		w.Abort()
+		return err
 	}
 	w.done = true
 	_, err := w.call(ctx, opCommit, nil)

@@ -55,9 +55,7 @@ func (w *putWriter) create() (err error) {
 func (w *putWriter) Commit(ctx context.Context) error {
 	if w.created == nil && !w.done {
 		err := w.put(ctx)
-		if errors.Is(err, fsapi.NotSupported) { // an earlier release
-			w.d.lacksPut.Store(true)
-		} else if !errors.Is(err, fsapi.BadHandle) && !errors.Is(err, rpc.ErrBroken) { // from which createNow recovers
+		if !errors.Is(err, fsapi.BadHandle) && !errors.Is(err, rpc.ErrBroken) { // from which createNow recovers
 			w.Abort()
 			if err != nil {
 				return w.d.callError(mapUnreachable(err), "commit", w.name)

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"io"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/drive"
@@ -46,8 +45,6 @@ type Options struct {
 // Drive is the leader's client for a drive of another node. It reattaches after the node restarts, and retries only
 // idempotent calls. Once it is fenced or has lost ownership, every call fails. Safe for concurrent use.
 type Drive struct {
-	lacksPut atomic.Bool // its node runs a release that takes no opPut from the leader
-
 	o           Options
 	inspectOnly bool          // see Inspect
 	attaching   chan struct{} // a mutex for attach, whose wait a context can cancel
@@ -74,8 +71,7 @@ func Open(ctx context.Context, o Options) (*Drive, error) {
 	return d, d.attach(ctx, 0)
 }
 
-// Inspect returns a read-only drive of another node, whoever owns or uses it. It does no I/O. Calls fail with
-// fsapi.NotSupported if the node runs an older release.
+// Inspect returns a read-only drive of another node, whoever owns or uses it. It does no I/O.
 func Inspect(n Node, info drive.Info) *Drive {
 	return &Drive{o: Options{Node: n, Info: info, Term: func() Term { return Term{} }}, inspectOnly: true}
 }
@@ -257,9 +253,7 @@ func (d *Drive) callWithRetry(ctx context.Context, c driveCall) (a response, n i
 		switch {
 		case err == nil:
 			return a, n, nil
-		case errors.Is(err, fsapi.BadHandle) && d.inspectOnly:
-			err = fsapi.Errorf(fsapi.NotSupported, "its node runs an older release, which cannot show a drive without opening it: upgrade that node")
-		case errors.Is(err, fsapi.BadHandle) && attempt < 2:
+		case errors.Is(err, fsapi.BadHandle) && attempt < 2 && !d.inspectOnly:
 			if err = d.attach(ctx, handle); err == nil {
 				continue
 			}

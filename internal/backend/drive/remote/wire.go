@@ -65,7 +65,7 @@ type request struct {
 	WriterID uint64        `json:"writer,omitempty"`
 	Attach   *attachParams `json:"attach,omitempty"`
 	Ticket   uint64        `json:"ticket,omitempty"`
-	Inspect  bool          `json:"look,omitempty"` // read without a handle; older servers return fsapi.BadHandle
+	Inspect  bool          `json:"look,omitempty"` // read without a handle
 }
 
 // response is the JSON header of a reply.

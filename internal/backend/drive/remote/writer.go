@@ -26,7 +26,7 @@ func (d *Drive) Create(ctx context.Context, name string, size int64) (drive.Writ
 	if err := drive.CheckName(name); err != nil {
 		return nil, fsapi.Wrap(fsapi.Invalid, err, "drive "+d.o.Info.Label()+": create")
 	}
-	if drive.AcceptsLateErrors(ctx) && !d.lacksPut.Load() {
+	if drive.AcceptsLateErrors(ctx) {
 		return &putWriter{ctx: ctx, d: d, name: name, size: size}, nil
 	}
 	return d.createNow(ctx, name, size)

@@ -27,9 +27,7 @@ type Options struct {
 	// Original is the number that a volume was created with, which its filehandles keep; nil: volumes do not move.
 	Original func(fsapi.VolumeID) fsapi.VolumeID
 	// Names returns those of all volumes, sorted, in a new slice; nil: there is only the default one.
-	Names func() []string
-	// Offered reports whether new clients are accepted; nil: always. Others are told that there is no such minor version.
-	Offered      func() bool
+	Names        func() []string
 	Lease, Grace time.Duration
 	Delegations  bool
 	Cluster      bool // clients may go on at another door while this one lives

@@ -13,9 +13,7 @@ func caller(c *compound) state.Caller {
 }
 
 func exchangeID(c *compound, a *nfs4.ExchangeIDArgs) error {
-	switch offered := c.s.o.Offered; {
-	case offered != nil && !offered() && !c.s.state.Returns(caller(c), a.Owner): // one that is mounted has no other version
-		return nfs4.ErrMinorVersMismatch
+	switch {
 	case a.Flags&^nfs4.ExchangeAsked != 0 || a.Protection == nfs4.ProtectMachine:
 		return nfs4.ErrInval
 	case a.Protection == nfs4.ProtectSSV:

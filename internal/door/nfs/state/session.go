@@ -206,14 +206,6 @@ func (t *Table) Strayed(id nfs4.SessionID) {
 	}
 }
 
-// Returns reports whether a client owner has lately come with a session that was not found.
-func (t *Table) Returns(from Caller, owner string) bool {
-	t.mu.RLock()
-	defer t.mu.RUnlock()
-	_, strayed := t.strays[identify(owner, from.Addr)]
-	return strayed
-}
-
 // Bind adds a connection to a session, and returns the directions that it serves.
 func (t *Table) Bind(from Caller, a *nfs4.BindConnToSessionArgs) (nfs4.Direction, error) {
 	s, err := t.session(a.Session)
