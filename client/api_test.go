@@ -20,7 +20,7 @@ import (
 
 var update = flag.Bool("update", false, "rewrite testdata/api.txt")
 
-// A line of testdata/api.txt that has been released must never change or go.
+// A line of testdata/api.txt that has been released must never change or go: test/released checks that.
 func TestAPI(t *testing.T) {
 	const golden = "testdata/api.txt"
 	got := strings.Join(exportedAPI(t), "\n") + "\n"

@@ -21,7 +21,7 @@ import (
 func TestOtherVersion(t *testing.T) {
 	other := os.Getenv("STRAKE_OTHER_BIN")
 	if other == "" {
-		t.Skip("tools/upgrade COMMIT runs this with an older version")
+		t.Skip("tools/upgrade runs this with an older version")
 	}
 	harness.Tool(t, "curl")
 	s := newStorm(t, 3)

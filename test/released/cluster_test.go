@@ -32,12 +32,31 @@ var clusterServers = []string{"n1", "n2", "n3", "site"}
 func clusterAddress(i int) string { return fmt.Sprintf("10.20.0.%d", i+1) }
 
 func TestClustersOpenWhole(t *testing.T) {
-	isolate(t, "*/cluster.tar.gz", func(c *cluster) { c.check() })
+	isolate(t, "*/cluster.tar.gz", func(c *cluster) { c.check() }, "v9.1/cluster.tar.gz")
+}
+
+// The oldest cluster opens although its first node is dead for good, which therefore never reports what it supports.
+func TestOldClusterWithoutANode(t *testing.T) {
+	isolate(t, "v4/cluster.tar.gz", func(c *cluster) {
+		for _, name := range []string{"site", "n3", "n2"} {
+			harness.Start(c, c.serveCommand(name))
+		}
+		c.data = clusterRoot + "/n2"
+		c.says(`"volumes": 2`, "--json", "cluster", "group", "list")
+		c.compareVolumes()
+		c.strake("cluster", "invite", "--role", "gateway") // roles came after that release
+		for _, volume := range []string{"photos", "videos"} {
+			c.strake("put", c.record+"/time", "/new", "-V", volume)
+			if got := c.strake("cat", "/new", "-V", volume); got != read(c.T, c.record+"/time") {
+				c.Errorf("a new file in %s has %q", volume, got)
+			}
+		}
+	})
 }
 
 // isolate runs the test again for each archive, in namespaces that give the servers the
-// addresses and paths that they had, and no route to anywhere else. There it calls check.
-func isolate(t *testing.T, pattern string, check func(*cluster)) {
+// addresses and paths that they had, and no route to anywhere else. There it calls check. also is as for sample.
+func isolate(t *testing.T, pattern string, check func(*cluster), also ...string) {
 	harness.Slow(t)
 	harness.FUSE(t)
 	// The certificates of nodes last 90 days and links a year at most, so the servers need a clock that can be set.
@@ -45,7 +64,7 @@ func isolate(t *testing.T, pattern string, check func(*cluster)) {
 	if os.Getenv(programsEnv) == "" {
 		strake = harness.Program(t, "wrongclock")
 	}
-	for _, archive := range sample(t, pattern) {
+	for _, archive := range sample(t, pattern, also...) {
 		t.Run(filepath.Dir(archive), func(t *testing.T) {
 			if os.Getenv(programsEnv) != "" && os.Getpid() == 1 {
 				check(openCluster(t, archive))
@@ -167,11 +186,7 @@ func (c *cluster) check() {
 	c.says("", "cluster", "check")
 	c.says(`"volumes": 2`, "--json", "cluster", "group", "list")
 	c.says(`"state": "following"`, append(site, "--json", "replica", "list")...)
-	for _, volume := range []string{"main", "photos", "videos", "moved"} {
-		c.mount(volume, "-V", volume)
-	}
-	c.mount("site", append(site, "-V", "photos")...)
-	c.compare()
+	c.compareVolumes()
 	c.until("commands answer otherwise", func() string { return strings.Join(c.otherAnswers(), "\n") }) // the leaders of groups may still move
 	c.responses()
 	c.metrics()
@@ -189,6 +204,16 @@ func (c *cluster) check() {
 		return len(nodes) == 3 && !slices.ContainsFunc(nodes, func(n node) bool { return n.State != "online" })
 	})
 	c.join()
+}
+
+// compareVolumes mounts the volumes and the site replica, and compares them with the record.
+func (c *cluster) compareVolumes() {
+	c.Helper()
+	for _, volume := range []string{"main", "photos", "videos", "moved"} {
+		c.mount(volume, "-V", volume)
+	}
+	c.mount("site", "--data", clusterRoot+"/site", "-V", "photos")
+	c.compare()
 }
 
 // join uses the invite that the cluster has stored, if it has one. The machine gets the role that it was made for.

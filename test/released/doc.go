@@ -17,10 +17,11 @@
 // cluster with a witness. From v11 on it has rights that a paired computer has made, a shared folder that has
 // moved with its trash, and a second factor. From v12 on it has a laptop with an unsent write and an offline folder,
 // a protected schedule, a renamed file with history, and copies in their grace period. From v13 on its trash names
-// the users who deleted.
+// the users who deleted, and client.txt lists the API of the Go package client. rare-metrics, which is written by hand,
+// names the metrics that the cluster does not export after a start.
 //
 // The directory reader is no version: it holds a second implementation of the stored format, in Python.
 //
-// A release that keeps the stored format of vN is named vN.1, vN.2 and so on. v9.1 is commit 5ae419e9.
-// v12.1 is commit e51748e6 (0.16.0), and holds only its interface.
+// A release that keeps the stored format of vN is named vN.1, vN.2 and so on. v4 is commit 6d73e42a, and v9.1 is 5ae419e9.
+// v12.1 is commit e51748e6 (0.16.0), and holds only its interface. v13 has the format and the interface of 29713188 (0.17.0).
 package released

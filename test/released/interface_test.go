@@ -3,11 +3,13 @@ package released
 import (
 	"context"
 	"encoding/json"
+	"io/fs"
 	"net"
 	"net/http"
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -166,6 +168,41 @@ func missingKeys(then, now string) (problems []string) {
 		}
 	}
 	return problems
+}
+
+// TestAPI in package client keeps api.txt equal to what the package exports.
+func TestClientAPIIsThere(t *testing.T) {
+	now := strings.Split(read(t, "../../client/testdata/api.txt"), "\n")
+	for _, file := range archives(t, "*/client.txt") {
+		for line := range strings.SplitSeq(read(t, file), "\n") {
+			if !slices.Contains(now, line) {
+				t.Errorf("%s: package client has no %q any more", filepath.Dir(file), line)
+			}
+		}
+	}
+}
+
+// The servers of an archive lack the metrics that need an event first, such as a drill. The source must still declare them.
+func TestRareMetricsAreThere(t *testing.T) {
+	declared, declaration := map[string]bool{}, regexp.MustCompile(`(?:telemetry\.(?:Counter|Gauge)\(|Name: )"(\w+)",`)
+	err := filepath.WalkDir("../../internal", func(path string, _ fs.DirEntry, err error) error {
+		if err == nil && strings.HasSuffix(path, ".go") && !strings.HasSuffix(path, "_test.go") {
+			for _, m := range declaration.FindAllStringSubmatch(read(t, path), -1) {
+				declared[m[1]] = true
+			}
+		}
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, file := range archives(t, "*/rare-metrics") {
+		for name := range strings.FieldsSeq(read(t, file)) {
+			if !declared[name] {
+				t.Errorf("%s: there is no metric strake_%s any more", filepath.Dir(file), name)
+			}
+		}
+	}
 }
 
 func TestRoutesAreThere(t *testing.T) {
