@@ -49,5 +49,5 @@
 //
 // # Goroutines
 //
-// A Server has one per connection, besides those of package rpc.
+// A Server has one per connection, besides those of package rpc, and a second until it knows the caller's release.
 package member

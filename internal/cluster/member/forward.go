@@ -177,7 +177,7 @@ func (sc *serverConn) authorizeForward(state tls.ConnectionState, v *forwardRequ
 	if err := opts.authorize(&Service{AllowedCallers: opts.AllowedForwarders}, peer); err != nil {
 		return nil, err
 	}
-	if err := opts.checkCaller(s.clients.Context(), peer, v.Release); err != nil {
+	if err := sc.checkCaller(opts, peer, v.Release); err != nil {
 		return nil, err
 	}
 	if opts != &s.o && s.leader.Load() != opts {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -66,9 +67,12 @@ const (
 	OpGreet       = 1
 )
 
-// callbackTimeout limits the question for a caller's release. Its recorded address may be dead, and a voter that calls
-// gives up after a second.
-const callbackTimeout = 500 * time.Millisecond
+const (
+	// callbackTimeout is how long a handshake waits for a caller's release. Its recorded address may be dead, and a voter
+	// that calls gives up after a second.
+	callbackTimeout = 500 * time.Millisecond
+	callbackRetry   = time.Second
+)
 
 // checkServer checks the release that the node at address has named in a handshake, or else asks for it.
 func (i *Identity) checkServer(ctx context.Context, address, release string) error {
@@ -79,16 +83,44 @@ func (i *Identity) checkServer(ctx context.Context, address, release string) err
 	return err
 }
 
-// checkCaller is checkServer for a node that has connected to this one. A caller that answers at none of its addresses
-// is admitted, because a node that has moved must be able to report that. Calls to it are still checked.
-func (o *ServerOptions) checkCaller(ctx context.Context, c Caller, release string) error {
+// checkCaller is checkServer for a node that has connected to this one. A caller that does not answer in time is
+// admitted, because a node that has moved must be able to report that. It is asked again until it answers, and
+// disconnected if it is too old.
+func (sc *serverConn) checkCaller(o *ServerOptions, c Caller, release string) error {
 	if release != "" {
 		return CheckRelease("at "+c.Address, release)
 	}
 	if c.NodeID == 0 || o.Addresses == nil {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, callbackTimeout)
+	inTime, decided := make(chan error), make(chan struct{})
+	defer close(decided)
+	go func() {
+		for {
+			answered, err := o.askCaller(sc.ctx, c)
+			select {
+			case inTime <- err:
+			case <-decided:
+				if err != nil {
+					_ = sc.raw.Close()
+				}
+			}
+			if answered || clock.Sleep(sc.ctx, clock.Real, callbackRetry) != nil {
+				return
+			}
+		}
+	}()
+	select {
+	case err := <-inTime:
+		return err
+	case <-time.After(callbackTimeout):
+		return nil
+	}
+}
+
+// askCaller asks for a caller's release at all its addresses, and returns the result of CheckRelease if it has answered.
+func (o *ServerOptions) askCaller(ctx context.Context, c Caller) (answered bool, err error) {
+	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	addresses := slices.DeleteFunc(slices.Compact(slices.Sorted(slices.Values(o.Addresses(c)))), func(at string) bool { return at == "" })
 	type reply struct {
@@ -104,10 +136,10 @@ func (o *ServerOptions) checkCaller(ctx context.Context, c Caller, release strin
 	}
 	for range addresses {
 		if r := <-replies; r.from == c.NodeID {
-			return r.err
+			return true, r.err
 		}
 	}
-	return nil
+	return false, nil
 }
 
 // askRelease greets the node at address, and returns its number with the result of CheckRelease. The number is 0 if

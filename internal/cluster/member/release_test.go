@@ -11,8 +11,10 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/transport/rpc"
+	"github.com/strakefs/strake/test/harness"
 )
 
 // formerNode is node n2 as releases up to 0.17.0 appear on the wire: its handshakes name no release.
@@ -71,18 +73,13 @@ func (n *formerNode) Call(context.Context, *rpc.Call) (rpc.Reply, error) {
 
 func (n *formerNode) Notice(uint16, []byte) {}
 
-// connect opens a service of the leader.
-func (n *formerNode) connect(ctx context.Context, h *home) error {
+// connect opens a service of the leader. The connection lasts until the test ends.
+func (n *formerNode) connect(t *testing.T, h *home) (*rpc.Client, error) {
 	c, err := tls.Dial("tcp", h.address, n.id.clientTLS(leaderCertName(n.id.Cluster)))
-	if err != nil {
-		return err
-	}
-	defer c.Close()
-	cl, _, err := rpc.Connect(ctx, c, versions, []byte(`{"service":"members","now":1}`), nil)
-	if err == nil {
-		cl.Close()
-	}
-	return err
+	must(t, err)
+	t.Cleanup(func() { c.Close() })
+	cl, _, err := rpc.Connect(t.Context(), c, versions, []byte(`{"service":"members","now":1}`), nil)
+	return cl, err
 }
 
 // forward brings a client to the leader.
@@ -122,7 +119,10 @@ func TestOldNodeIsRefused(t *testing.T) {
 			}
 			return err
 		},
-		"a call from it":   func() error { return n.connect(ctx, h) },
+		"a call from it": func() error {
+			_, err := n.connect(t, h)
+			return err
+		},
 		"a client from it": func() error { return n.forward(h) },
 	}
 	const rest = ": rolling upgrades work from v0.17.0 on. Upgrade every node to v0.17.0 first, or stop all nodes, upgrade them, and start them again"
@@ -136,7 +136,11 @@ func TestOldNodeIsRefused(t *testing.T) {
 		n.release.Store(c.release)
 		want := c.want + ", which cannot be in one cluster with " + ownRelease() + rest
 		for way, try := range ways {
-			switch err := try(); {
+			err := try()
+			if c.want != "" && strings.HasSuffix(way, "from it") { // a caller is admitted while its release is not known yet
+				harness.Until(t, "a refusal", func() bool { err = try(); return fsapi.KindOf(err) == fsapi.NoDevice })
+			}
+			switch {
 			case c.want == "" && err != nil:
 				t.Errorf("%q, %s: %v", c.release, way, err)
 			case c.want != "" && (fsapi.KindOf(err) != fsapi.NoDevice || !strings.HasSuffix(fmt.Sprint(err), want)):
@@ -145,10 +149,13 @@ func TestOldNodeIsRefused(t *testing.T) {
 		}
 	}
 
-	// A node that has moved cannot be asked for its release until it has reported its address.
-	_, other := listen(t, h.table.Identity(), nil)
-	recorded.Store(other)
-	must(t, n.connect(ctx, h))
+	// A node that has moved can be asked for its release only after it has reported its address.
+	n.release.Store("v0.16.0")
+	recorded.Store("")
+	moved, err := n.connect(t, h)
+	must(t, err)
+	recorded.Store(n.address)
+	harness.Until(t, "the old node is disconnected", func() bool { return chans.IsClosed(moved.Done()) })
 }
 
 func TestOldMachineCannotJoin(t *testing.T) {

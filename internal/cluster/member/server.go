@@ -87,6 +87,7 @@ type Server struct {
 type serverConn struct {
 	s        *Server
 	raw      *stream.Conn
+	ctx      context.Context        // ends with Serve
 	caller   atomic.Pointer[Caller] // nil until the handshake
 	servedBy atomic.Pointer[ServerOptions]
 }
@@ -166,8 +167,11 @@ func (s *Server) Shutdown(ctx context.Context) error {
 
 // Serve implements stream.Client.
 func (sc *serverConn) Serve() error {
+	ctx, end := context.WithCancel(sc.s.clients.Context())
+	defer end()
+	sc.ctx = ctx
 	c := tls.Server(sc.raw, sc.s.tls)
-	ctx, cancel := context.WithTimeout(sc.s.clients.Context(), handshakeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	err := c.HandshakeContext(ctx)
 	cancel()
 	if err != nil {
@@ -217,7 +221,7 @@ func (sc *serverConn) openService(state tls.ConnectionState, text []byte) (rpc.H
 			return nil, nil, err
 		}
 		if q.Service != LocateService {
-			if err := opts.checkCaller(s.clients.Context(), peer, q.Release); err != nil {
+			if err := sc.checkCaller(opts, peer, q.Release); err != nil {
 				return nil, nil, err
 			}
 		}
