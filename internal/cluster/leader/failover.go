@@ -60,7 +60,7 @@ func (a *Admin) transferLeadership(ctx context.Context, req api.Named) (out api.
 		return out, fsapi.Errorf(fsapi.Exist, "%s is the leader already", m.Name)
 	}
 	p, _, err := a.ns.peerByName(m.Name)
-	if err := a.ns.AwaitSettled(ctx, 0, func() bool { return p == nil || a.ns.inSync(p) || !a.ns.unsettled(p) }); err != nil {
+	if err := a.ns.AwaitSettled(ctx, 0, func() bool { return p == nil || a.ns.inSync(p) || !isUnsettled(a.ns, p) }); err != nil {
 		return out, err
 	}
 	if err != nil || p.Unreachable() != nil {

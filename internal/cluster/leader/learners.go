@@ -15,7 +15,7 @@ import (
 
 // setLearners implements 'strake cluster learners'.
 func (a *Admin) setLearners(ctx context.Context, req api.ClusterVoters) (out api.ClusterChanged, err error) {
-	if err := a.ns.awaitNamed(ctx, req.Names, func(m member.Member) error { return checkLearner(a.ns, &m) }); err != nil {
+	if err := awaitNamed(ctx, a.ns, req.Names, func(m member.Member) error { return checkLearner(a.ns, &m) }); err != nil {
 		return out, err
 	}
 	a.ns.Auto.mu.Lock() // no node becomes a voter meanwhile

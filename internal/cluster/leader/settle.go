@@ -27,7 +27,7 @@ func (ns *Nodes) AwaitSettled(ctx context.Context, except member.NodeID, allowed
 	if len(ns.Peers()) == 0 || ns.n.Config.Group != 0 { // a further group's commands come from the first, which asks again
 		return nil
 	}
-	unsettled := func(p *Peer) bool { return p.Number != except && ns.unsettled(p) }
+	unsettled := func(p *Peer) bool { return p.Number != except && isUnsettled(ns, p) }
 	timeout := ns.n.Clock.After(settleTimeout)
 	for slices.ContainsFunc(ns.Peers(), unsettled) && !allowed() {
 		select {
@@ -42,17 +42,17 @@ func (ns *Nodes) AwaitSettled(ctx context.Context, except member.NodeID, allowed
 }
 
 // awaitNamed is AwaitSettled for a command that check refuses because of a node that it names.
-func (ns *Nodes) awaitNamed(ctx context.Context, names []string, check func(member.Member) error) error {
+func awaitNamed(ctx context.Context, ns *Nodes, names []string, check func(member.Member) error) error {
 	return ns.AwaitSettled(ctx, 0, func() bool {
 		return !slices.ContainsFunc(names, func(name string) bool {
 			p, m, err := ns.peerByName(name)
-			return err == nil && ns.unsettled(p) && check(m) != nil
+			return err == nil && isUnsettled(ns, p) && check(m) != nil
 		})
 	})
 }
 
-// unsettled reports whether a node is not fully in service, but may be in a moment.
-func (ns *Nodes) unsettled(p *Peer) bool {
+// isUnsettled reports whether a node is not fully in service, but may be in a moment.
+func isUnsettled(ns *Nodes, p *Peer) bool {
 	m := ns.Member(p.Number)
 	offers, status, since, err := p.Status()
 	recent := since.IsZero() || ns.n.Clock.Now().Sub(since).Abs() < settleTimeout

@@ -30,7 +30,7 @@ import (
 // setVoters implements 'strake cluster voters'. It ends the automatic choice.
 func (a *Admin) setVoters(ctx context.Context, req api.ClusterVoters) (out api.ClusterChanged, err error) {
 	self, _ := a.ns.Table.Leader()
-	if err := a.ns.awaitNamed(ctx, req.Names, func(m member.Member) error { return a.ns.checkVoter(self, m) }); err != nil {
+	if err := awaitNamed(ctx, a.ns, req.Names, func(m member.Member) error { return a.ns.checkVoter(self, m) }); err != nil {
 		return out, err
 	}
 	p := a.ns.Auto
