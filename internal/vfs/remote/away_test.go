@@ -15,6 +15,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/strakefs/strake/internal/core/api"
@@ -243,35 +244,37 @@ func TestUnsentWrites(t *testing.T) {
 		for _, how := range []string{"server", "laptop", "both", "unmounted"} {
 			t.Run(what+"/"+how, func(t *testing.T) {
 				t.Parallel()
-				l := newLaptop(t)
-				docs := l.mkdir(l.local, fsapi.RootIno, "docs")
-				l.save(l.local, essay, "the first draft")
-				l.ok(l.local.Syncfs(t.Context()))
-				l.save(l.FS, essay, "mine")
-				l.leave()
-				if how != "laptop" {
-					l.loseSession()
-					l.has(map[string]string{essay: "the first draft"})
-				}
-				switch how {
-				case "laptop", "both":
-					l.reboot()
-				case "unmounted":
-					l.shutDown()
-					l.boot()
-				}
-				if s := l.Status(); s.UnsentFiles != 1 || s.UnsentBytes != 4 {
-					t.Errorf("away: %+v", s)
-				}
-				other.do(l, docs)
-				l.comeHome()
-				l.has(other.want)
-				if s := l.Status(); (len(s.Conflicts) == 1) != (other.want[copied] != "") {
-					t.Errorf("conflicts: %q", s.Conflicts)
-				}
-				harness.Until(t, "the spool is empty", func() bool {
-					left, err := os.ReadDir(filepath.Join(string(l.dir), "unsent"))
-					return len(left) == 0 && err == nil
+				synctest.Test(t, func(t *testing.T) {
+					l := newLaptop(t)
+					docs := l.mkdir(l.local, fsapi.RootIno, "docs")
+					l.save(l.local, essay, "the first draft")
+					l.ok(l.local.Syncfs(t.Context()))
+					l.save(l.FS, essay, "mine")
+					l.leave()
+					if how != "laptop" {
+						l.loseSession()
+						l.has(map[string]string{essay: "the first draft"})
+					}
+					switch how {
+					case "laptop", "both":
+						l.reboot()
+					case "unmounted":
+						l.shutDown()
+						l.boot()
+					}
+					if s := l.Status(); s.UnsentFiles != 1 || s.UnsentBytes != 4 {
+						t.Errorf("away: %+v", s)
+					}
+					other.do(l, docs)
+					l.comeHome()
+					l.has(other.want)
+					if s := l.Status(); (len(s.Conflicts) == 1) != (other.want[copied] != "") {
+						t.Errorf("conflicts: %q", s.Conflicts)
+					}
+					harness.Until(t, "the spool is empty", func() bool {
+						left, err := os.ReadDir(filepath.Join(string(l.dir), "unsent"))
+						return len(left) == 0 && err == nil
+					})
 				})
 			})
 		}
@@ -284,31 +287,33 @@ func TestUnsentRandomWrites(t *testing.T) {
 	for seed := range uint64(12) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
-			l, rnd := newLaptop(t), rand.New(rand.NewPCG(seed, 0))
-			want := bytes.Repeat([]byte("-"), 3000)
-			l.save(l.local, "/f", string(want))
-			l.ok(l.local.Syncfs(t.Context()))
-			f, err := l.open(l.FS, "/f", vfs.OpenWrite)
-			l.ok(err)
-			resize := func(n int) { want = append(want, make([]byte, max(0, n-len(want)))...)[:n] }
-			for i := range 1 + rnd.IntN(8) {
-				if off, p := rnd.IntN(4000), bytes.Repeat([]byte{'a' + byte(i)}, 1+rnd.IntN(900)); rnd.IntN(4) == 0 {
-					l.ok(f.Truncate(t.Context(), int64(off)))
-					resize(off)
-				} else {
-					l.ok(failure(f.WriteAt(t.Context(), p, int64(off))))
-					resize(max(len(want), off+len(p)))
-					copy(want[off:], p)
+			synctest.Test(t, func(t *testing.T) {
+				l, rnd := newLaptop(t), rand.New(rand.NewPCG(seed, 0))
+				want := bytes.Repeat([]byte("-"), 3000)
+				l.save(l.local, "/f", string(want))
+				l.ok(l.local.Syncfs(t.Context()))
+				f, err := l.open(l.FS, "/f", vfs.OpenWrite)
+				l.ok(err)
+				resize := func(n int) { want = append(want, make([]byte, max(0, n-len(want)))...)[:n] }
+				for i := range 1 + rnd.IntN(8) {
+					if off, p := rnd.IntN(4000), bytes.Repeat([]byte{'a' + byte(i)}, 1+rnd.IntN(900)); rnd.IntN(4) == 0 {
+						l.ok(f.Truncate(t.Context(), int64(off)))
+						resize(off)
+					} else {
+						l.ok(failure(f.WriteAt(t.Context(), p, int64(off))))
+						resize(max(len(want), off+len(p)))
+						copy(want[off:], p)
+					}
 				}
-			}
-			l.leave()
-			if err := f.Sync(t.Context(), false); !errors.Is(err, remote.ErrAway) {
-				t.Errorf("fsync while away: %v", err)
-			}
-			l.ok(f.Close())
-			l.loseSession()
-			l.comeHome()
-			l.has(map[string]string{"/f": string(want)})
+				l.leave()
+				if err := f.Sync(t.Context(), false); !errors.Is(err, remote.ErrAway) {
+					t.Errorf("fsync while away: %v", err)
+				}
+				l.ok(f.Close())
+				l.loseSession()
+				l.comeHome()
+				l.has(map[string]string{"/f": string(want)})
+			})
 		})
 	}
 }
@@ -317,29 +322,31 @@ func TestUnsentRandomWrites(t *testing.T) {
 func TestUnsentNewFiles(t *testing.T) {
 	t.Parallel()
 	for _, sessionLost := range []bool{false, true} {
-		l, ctx := newLaptop(t), t.Context()
-		deep := l.mkdir(l.local, l.mkdir(l.local, fsapi.RootIno, "a"), "b") // a refresh of the top would send the backlog
-		<-l.Refresh()
-		top := l.mkdir(l.FS, deep, "top")
-		sub := l.mkdir(l.FS, top, "sub")
-		for _, name := range []string{"kept", "taken", "tmp", "removed", "\xff"} {
-			l.save(l.FS, "/a/b/top/sub/"+name, "my "+name)
-		}
-		l.ok(errors.Join(l.Rename(ctx, fsapi.Root, sub, "tmp", top, "renamed", 0), l.Unlink(ctx, fsapi.Root, sub, "removed")))
-		l.ok(failure(l.Setattr(ctx, fsapi.Root, sub, vfs.SetAttr{Mode: new(uint32(0o710))})))
-		if l.stored(sub) {
-			t.Fatal("the changes were not deferred")
-		}
-		l.leave()
-		want := map[string]string{"/a/b/top/sub/kept": "my kept", "/a/b/top/sub/taken": "my taken", "/a/b/top/renamed": "my tmp", "/a/b/top/sub/\xff": "my \xff"}
-		if sessionLost {
-			l.loseSession()
-			l.mkdir(l.local, top, "sub")
-			l.save(l.local, "/a/b/top/sub/taken", "theirs")
-			want["/a/b/top/sub/taken"], want["/a/b/top/sub/taken (conflict)"] = "theirs", "my taken"
-		}
-		l.comeHome()
-		l.has(want)
+		synctest.Test(t, func(t *testing.T) {
+			l, ctx := newLaptop(t), t.Context()
+			deep := l.mkdir(l.local, l.mkdir(l.local, fsapi.RootIno, "a"), "b") // a refresh of the top would send the backlog
+			<-l.Refresh()
+			top := l.mkdir(l.FS, deep, "top")
+			sub := l.mkdir(l.FS, top, "sub")
+			for _, name := range []string{"kept", "taken", "tmp", "removed", "\xff"} {
+				l.save(l.FS, "/a/b/top/sub/"+name, "my "+name)
+			}
+			l.ok(errors.Join(l.Rename(ctx, fsapi.Root, sub, "tmp", top, "renamed", 0), l.Unlink(ctx, fsapi.Root, sub, "removed")))
+			l.ok(failure(l.Setattr(ctx, fsapi.Root, sub, vfs.SetAttr{Mode: new(uint32(0o710))})))
+			if l.stored(sub) {
+				t.Fatal("the changes were not deferred")
+			}
+			l.leave()
+			want := map[string]string{"/a/b/top/sub/kept": "my kept", "/a/b/top/sub/taken": "my taken", "/a/b/top/renamed": "my tmp", "/a/b/top/sub/\xff": "my \xff"}
+			if sessionLost {
+				l.loseSession()
+				l.mkdir(l.local, top, "sub")
+				l.save(l.local, "/a/b/top/sub/taken", "theirs")
+				want["/a/b/top/sub/taken"], want["/a/b/top/sub/taken (conflict)"] = "theirs", "my taken"
+			}
+			l.comeHome()
+			l.has(want)
+		})
 	}
 }
 
@@ -375,18 +382,20 @@ func TestFailedChangeIsNotSentLater(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			l := newLaptop(t)
-			l.save(l.local, "/a file with a long name", "text")
-			a, err := vfs.Walk(t.Context(), l.FS, fsapi.Root, "/a file with a long name", true)
-			l.ok(err)
-			<-l.Refresh()
-			l.muffle.Store(true)
-			if err := change(l, a.Ino); !errors.Is(err, remote.ErrAway) {
-				t.Fatalf("the change: %v", err)
-			}
-			l.comeHome()
-			harness.Until(t, "the change is resolved", l.Session().Idle)
-			l.has(map[string]string{"/a file with a long name": "text"})
+			synctest.Test(t, func(t *testing.T) {
+				l := newLaptop(t)
+				l.save(l.local, "/a file with a long name", "text")
+				a, err := vfs.Walk(t.Context(), l.FS, fsapi.Root, "/a file with a long name", true)
+				l.ok(err)
+				<-l.Refresh()
+				l.muffle.Store(true)
+				if err := change(l, a.Ino); !errors.Is(err, remote.ErrAway) {
+					t.Fatalf("the change: %v", err)
+				}
+				l.comeHome()
+				harness.Until(t, "the change is resolved", l.Session().Idle)
+				l.has(map[string]string{"/a file with a long name": "text"})
+			})
 		})
 	}
 }
@@ -446,80 +455,82 @@ func (l *laptop) isAway(at string) {
 
 func TestOfflineFolders(t *testing.T) {
 	t.Parallel()
-	l, ctx := newLaptop(t), t.Context()
-	home := l.mkdir(l.local, fsapi.RootIno, "home")
-	docs := l.mkdir(l.local, home, "docs")
-	l.mkdir(l.local, docs, "sub")
-	l.mkdir(l.local, home, "films")
-	large := strings.Repeat("0123456789", 250_000)
-	for at, text := range map[string]string{"docs/large": large, "docs/sub/a": "old", "docs/gone": "x", "docs/empty": "", "docs/own": "old", "films/b": "film", "c": "beside"} {
-		l.save(l.local, "/home/"+at, text)
-	}
-	l.ok(failure(l.local.Mknod(ctx, fsapi.Root, docs, "link", vfs.NewNode{Type: fsapi.TypeSymlink, Target: "sub/a"})))
-	if got := l.mark(1<<30, "/home/docs", "/none"); got[0].Files != 5 || got[0].Missing != 0 || got[1].Missing != 1 {
-		t.Fatalf("marked: %+v", got)
-	}
-
-	// Others' changes, and its own, reach the cache unasked.
-	l.save(l.local, "/home/docs/sub/a", "newer")
-	l.ok(l.local.Unlink(ctx, fsapi.Root, docs, "gone"))
-	l.save(l.FS, "/home/docs/made", "here")
-	harness.Eventually(t, "the refresh", func() error {
-		if f, want := l.Status().Folders[0], int64(len(large)+len("newer"+"old"+"here")); f.Bytes != want || f.Missing != 0 || l.cachedBytes() != want {
-			return fmt.Errorf("%+v", f)
+	synctest.Test(t, func(t *testing.T) {
+		l, ctx := newLaptop(t), t.Context()
+		home := l.mkdir(l.local, fsapi.RootIno, "home")
+		docs := l.mkdir(l.local, home, "docs")
+		l.mkdir(l.local, docs, "sub")
+		l.mkdir(l.local, home, "films")
+		large := strings.Repeat("0123456789", 250_000)
+		for at, text := range map[string]string{"docs/large": large, "docs/sub/a": "old", "docs/gone": "x", "docs/empty": "", "docs/own": "old", "films/b": "film", "c": "beside"} {
+			l.save(l.local, "/home/"+at, text)
 		}
-		return nil
+		l.ok(failure(l.local.Mknod(ctx, fsapi.Root, docs, "link", vfs.NewNode{Type: fsapi.TypeSymlink, Target: "sub/a"})))
+		if got := l.mark(1<<30, "/home/docs", "/none"); got[0].Files != 5 || got[0].Missing != 0 || got[1].Missing != 1 {
+			t.Fatalf("marked: %+v", got)
+		}
+
+		// Others' changes, and its own, reach the cache unasked.
+		l.save(l.local, "/home/docs/sub/a", "newer")
+		l.ok(l.local.Unlink(ctx, fsapi.Root, docs, "gone"))
+		l.save(l.FS, "/home/docs/made", "here")
+		harness.Eventually(t, "the refresh", func() error {
+			if f, want := l.Status().Folders[0], int64(len(large)+len("newer"+"old"+"here")); f.Bytes != want || f.Missing != 0 || l.cachedBytes() != want {
+				return fmt.Errorf("%+v", f)
+			}
+			return nil
+		})
+		playing, err := l.open(l.FS, "/home/docs/large", vfs.OpenRead)
+		l.ok(err)
+		l.save(l.FS, "/home/docs/own", "saved at the door")
+		l.leave()
+		if text, err := l.cat(l.FS, "/home/docs/own"); text == "old" || err != nil && !errors.Is(err, remote.ErrAway) {
+			t.Errorf("a file that was just saved has %q: %v", text, err)
+		}
+		tail := make([]byte, 20)
+		if n, err := playing.ReadAt(ctx, tail, int64(len(large)-10)); string(tail[:n]) != "0123456789" || err != nil {
+			t.Errorf("a file that was open reads %q: %v", tail[:n], err)
+		}
+		l.ok(playing.Close())
+
+		for range 2 { // and after a reboot
+			l.reads("/home/docs/large", large)
+			l.reads("/home/docs/link", "newer")
+			l.reads("/home/docs/made", "here")
+			l.reads("/home/docs/empty", "")
+			l.isAway("/home/films/b")
+			l.isAway("/home/c")
+			if got := strings.Join(l.names(l.FS, docs), " "); !strings.HasSuffix(got, "empty large link made own sub") || strings.Contains(got, "gone") {
+				t.Errorf("the listing: %s", got)
+			}
+			if _, err := l.open(l.FS, "/home/docs/made", vfs.OpenWrite); !errors.Is(err, remote.ErrAway) {
+				t.Errorf("an open for writing: %v", err)
+			}
+			if s, err := l.Statfs(ctx, fsapi.RootIno); err != nil || s.Total == 0 {
+				t.Errorf("statfs: %+v, %v", s, err)
+			}
+			l.shutDown()
+			l.boot()
+		}
+
+		// A file that was opened while away follows the server again.
+		f, err := l.open(l.FS, "/home/docs/made", vfs.OpenRead)
+		l.ok(err)
+		l.save(l.local, "/home/docs/made", "then")
+		l.comeHome()
+		if n, err := f.ReadAt(ctx, tail, 0); string(tail[:n]) != "then" {
+			t.Errorf("after the return it reads %q: %v", tail[:n], err)
+		}
+		l.ok(f.Close())
+
+		// The limit holds, also when it is lowered, and the space of one folder goes to the next.
+		if got := l.mark(1000, "/home/docs"); got[0].Missing != 1 || l.cachedBytes() > 1000 {
+			t.Errorf("with a low limit: %+v, and %d bytes", got, l.cachedBytes())
+		}
+		if got := l.mark(l.cachedBytes(), "/home/films"); got[0].Missing != 0 || l.cachedBytes() != 4 {
+			t.Errorf("another folder: %+v, and %d bytes", got, l.cachedBytes())
+		}
 	})
-	playing, err := l.open(l.FS, "/home/docs/large", vfs.OpenRead)
-	l.ok(err)
-	l.save(l.FS, "/home/docs/own", "saved at the door")
-	l.leave()
-	if text, err := l.cat(l.FS, "/home/docs/own"); text == "old" || err != nil && !errors.Is(err, remote.ErrAway) {
-		t.Errorf("a file that was just saved has %q: %v", text, err)
-	}
-	tail := make([]byte, 20)
-	if n, err := playing.ReadAt(ctx, tail, int64(len(large)-10)); string(tail[:n]) != "0123456789" || err != nil {
-		t.Errorf("a file that was open reads %q: %v", tail[:n], err)
-	}
-	l.ok(playing.Close())
-
-	for range 2 { // and after a reboot
-		l.reads("/home/docs/large", large)
-		l.reads("/home/docs/link", "newer")
-		l.reads("/home/docs/made", "here")
-		l.reads("/home/docs/empty", "")
-		l.isAway("/home/films/b")
-		l.isAway("/home/c")
-		if got := strings.Join(l.names(l.FS, docs), " "); !strings.HasSuffix(got, "empty large link made own sub") || strings.Contains(got, "gone") {
-			t.Errorf("the listing: %s", got)
-		}
-		if _, err := l.open(l.FS, "/home/docs/made", vfs.OpenWrite); !errors.Is(err, remote.ErrAway) {
-			t.Errorf("an open for writing: %v", err)
-		}
-		if s, err := l.Statfs(ctx, fsapi.RootIno); err != nil || s.Total == 0 {
-			t.Errorf("statfs: %+v, %v", s, err)
-		}
-		l.shutDown()
-		l.boot()
-	}
-
-	// A file that was opened while away follows the server again.
-	f, err := l.open(l.FS, "/home/docs/made", vfs.OpenRead)
-	l.ok(err)
-	l.save(l.local, "/home/docs/made", "then")
-	l.comeHome()
-	if n, err := f.ReadAt(ctx, tail, 0); string(tail[:n]) != "then" {
-		t.Errorf("after the return it reads %q: %v", tail[:n], err)
-	}
-	l.ok(f.Close())
-
-	// The limit holds, also when it is lowered, and the space of one folder goes to the next.
-	if got := l.mark(1000, "/home/docs"); got[0].Missing != 1 || l.cachedBytes() > 1000 {
-		t.Errorf("with a low limit: %+v, and %d bytes", got, l.cachedBytes())
-	}
-	if got := l.mark(l.cachedBytes(), "/home/films"); got[0].Missing != 0 || l.cachedBytes() != 4 {
-		t.Errorf("another folder: %+v, and %d bytes", got, l.cachedBytes())
-	}
 }
 
 // TestConflictCopyIsNoBlend appends to a small file, which somebody else then overwrites or deletes.

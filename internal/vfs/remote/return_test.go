@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -129,27 +130,29 @@ func TestOutageDuringDelivery(t *testing.T) {
 	for _, then := range []string{"nothing", "restart", "reboot", "overwrite"} {
 		t.Run(then, func(t *testing.T) {
 			t.Parallel()
-			l, want := newLaptop(t), map[string]string{"/f": mine}
-			l.save(l.local, "/f", "the first draft")
-			l.ok(l.local.Syncfs(t.Context()))
-			l.save(l.FS, "/f", mine)
-			l.leave()
-			l.loseSession()
-			l.allowance.Store(int64(len(mine) / 2))
-			l.out.Store(false)
-			harness.Until(t, "the second outage", func() bool { return l.out.Load() && l.Session().Presence.Away() })
-			l.ok(l.local.Syncfs(t.Context()))
-			switch then {
-			case "restart":
+			synctest.Test(t, func(t *testing.T) {
+				l, want := newLaptop(t), map[string]string{"/f": mine}
+				l.save(l.local, "/f", "the first draft")
+				l.ok(l.local.Syncfs(t.Context()))
+				l.save(l.FS, "/f", mine)
+				l.leave()
 				l.loseSession()
-			case "reboot":
-				l.reboot()
-			case "overwrite":
-				l.save(l.local, "/f", "theirs")
-				want = map[string]string{"/f": "theirs", "/f (conflict)": mine}
-			}
-			l.comeHome()
-			l.has(want)
+				l.allowance.Store(int64(len(mine) / 2))
+				l.out.Store(false)
+				harness.Until(t, "the second outage", func() bool { return l.out.Load() && l.Session().Presence.Away() })
+				l.ok(l.local.Syncfs(t.Context()))
+				switch then {
+				case "restart":
+					l.loseSession()
+				case "reboot":
+					l.reboot()
+				case "overwrite":
+					l.save(l.local, "/f", "theirs")
+					want = map[string]string{"/f": "theirs", "/f (conflict)": mine}
+				}
+				l.comeHome()
+				l.has(want)
+			})
 		})
 	}
 }
@@ -175,18 +178,20 @@ func TestUnsentWritesWithoutDisk(t *testing.T) {
 // TestUnsentWritesFindRoom has the laptop's disk take the spool later.
 func TestUnsentWritesFindRoom(t *testing.T) {
 	t.Parallel()
-	l := newLaptop(t)
-	spool := filepath.Join(string(l.dir), "unsent")
-	l.ok(errors.Join(os.Remove(spool), os.WriteFile(spool, nil, 0o600)))
-	l.save(l.FS, "/f", "mine")
-	l.leave()
-	harness.Until(t, "status names the failure", func() bool { return l.Status().DiskError != "" })
-	l.ok(os.Remove(spool))
-	harness.Until(t, "the failure is over", func() bool { return l.Status().DiskError == "" })
-	l.loseSession()
-	l.reboot()
-	l.comeHome()
-	l.has(map[string]string{"/f": "mine"})
+	synctest.Test(t, func(t *testing.T) {
+		l := newLaptop(t)
+		spool := filepath.Join(string(l.dir), "unsent")
+		l.ok(errors.Join(os.Remove(spool), os.WriteFile(spool, nil, 0o600)))
+		l.save(l.FS, "/f", "mine")
+		l.leave()
+		harness.Until(t, "status names the failure", func() bool { return l.Status().DiskError != "" })
+		l.ok(os.Remove(spool))
+		harness.Until(t, "the failure is over", func() bool { return l.Status().DiskError == "" })
+		l.loseSession()
+		l.reboot()
+		l.comeHome()
+		l.has(map[string]string{"/f": "mine"})
+	})
 }
 
 // guardedOpens is a volume that calls a function before each open for writing, and fails as that does.
@@ -349,16 +354,18 @@ func (fs noSymlinks) Mknod(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, na
 // TestLossIsNotCalledSaved has a connected server fail a change that the mount has acknowledged.
 func TestLossIsNotCalledSaved(t *testing.T) {
 	t.Parallel()
-	l, ctx := newLaptop(t), t.Context()
-	l.shutDown()
-	l.stop()
-	l.through = func(v *session.Volume) { v.FS = noSymlinks{v.FS} }
-	l.start()
-	l.boot()
-	<-l.Refresh()
-	l.ok(failure(l.Mknod(ctx, mounted, l.mkdir(l.FS, fsapi.RootIno, "d"), "link", vfs.NewNode{Type: fsapi.TypeSymlink, Target: "x"})))
-	if err := l.Commit(ctx); !errors.Is(err, fsapi.Lost) || !strings.Contains(l.Status().UnsentError, "are lost") {
-		t.Errorf("commit: %v, and the status is %+v", err, l.Status())
-	}
-	l.fails("syncfs", l.Syncfs(ctx), fsapi.Lost)
+	synctest.Test(t, func(t *testing.T) {
+		l, ctx := newLaptop(t), t.Context()
+		l.shutDown()
+		l.stop()
+		l.through = func(v *session.Volume) { v.FS = noSymlinks{v.FS} }
+		l.start()
+		l.boot()
+		<-l.Refresh()
+		l.ok(failure(l.Mknod(ctx, mounted, l.mkdir(l.FS, fsapi.RootIno, "d"), "link", vfs.NewNode{Type: fsapi.TypeSymlink, Target: "x"})))
+		if err := l.Commit(ctx); !errors.Is(err, fsapi.Lost) || !strings.Contains(l.Status().UnsentError, "are lost") {
+			t.Errorf("commit: %v, and the status is %+v", err, l.Status())
+		}
+		l.fails("syncfs", l.Syncfs(ctx), fsapi.Lost)
+	})
 }
