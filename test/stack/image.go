@@ -84,7 +84,7 @@ func (m *imager) content(b *strings.Builder, path string, a fsapi.Attr) error {
 		return err
 	}
 	defer func() { _ = f.Close() }()
-	sum, buf := uint64(0xcbf29ce484222325), make([]byte, 1<<20) // FNV-1a of positions and bytes
+	sum, buf := uint64(0xcbf29ce484222325), make([]byte, min(a.Size, 1<<20)) // FNV-1a of positions and bytes
 	// Files may be far larger than what is in them: only data is read.
 	for off := int64(0); off < a.Size; {
 		at, err := f.Seek(m.ctx, off, false)

@@ -3,6 +3,7 @@ package workload
 import (
 	"bytes"
 	"context"
+	"encoding/binary"
 	"fmt"
 	"hash/crc32"
 	"maps"
@@ -311,10 +312,7 @@ func (c *Client) data(n int) []byte {
 	}
 	p := make([]byte, n+8)
 	for i := 0; i < n; i += 8 {
-		v := c.rng.Uint64()
-		for k := range 8 {
-			p[i+k] = byte(v >> (8 * k))
-		}
+		binary.LittleEndian.PutUint64(p[i:], c.rng.Uint64())
 	}
 	return p[:n]
 }

@@ -3,6 +3,7 @@ package local_test
 import (
 	"bytes"
 	"context"
+	"encoding/binary"
 	"testing"
 	"time"
 
@@ -146,15 +147,15 @@ func (r *rig) wants(f vfs.File, want []byte) {
 
 // noise is bytes that do not compress.
 func noise(seed uint64, n int) []byte {
-	p := make([]byte, n)
+	p := make([]byte, n+7)
 	x := seed*0x9E3779B97F4A7C15 + 1
-	for i := range p {
+	for i := 0; i < n; i += 8 {
 		x ^= x << 13
 		x ^= x >> 7
 		x ^= x << 17
-		p[i] = byte(x >> 32)
+		binary.LittleEndian.PutUint64(p[i:], x)
 	}
-	return p
+	return p[:n:n]
 }
 
 const patience = 20 * time.Second
