@@ -79,7 +79,7 @@ type Tracked struct {
 	Spec
 	id           fsapi.DriveID
 	doubted      atomic.Bool // it came back, and was not checked since
-	unreconciled atomic.Bool // its verification has failed or left copies missing
+	unreconciled atomic.Bool // its last verification has failed or left copies missing
 
 	turn chan struct{} // holds a token while the fields below are used
 	// covered is the activity that the last advance covers; due asks for an advance whatever it is.
@@ -358,8 +358,8 @@ func (t *Tracker) Check(ctx context.Context) {
 	})
 }
 
-// CatchUp checks the marks and raises the generations at once, whatever their allowance. It then waits for the first
-// attempt to reconcile each stale drive, so Run must be active. It fails only if ctx ends.
+// CatchUp checks the marks and raises the generations at once, whatever their allowance. It then waits until each
+// stale drive is reconciled or cannot be now, so Run must be active. It fails only if ctx ends.
 func (t *Tracker) CatchUp(ctx context.Context) error {
 	for _, d := range t.all() {
 		select {
@@ -375,7 +375,8 @@ func (t *Tracker) CatchUp(ctx context.Context) error {
 		t.tend(context.WithoutCancel(ctx), d, d.due || d.doubted.Load() || d.Activity() > d.covered)
 	}
 	for _, d := range t.all() {
-		for t.find(d.id) == d && !d.doubted.Load() && !d.unreconciled.Load() && !t.o.Ledger.Record(d.id).Stale.IsZero() {
+		stale := func() bool { return t.find(d.id) == d && !d.doubted.Load() && !t.o.Ledger.Record(d.id).Stale.IsZero() }
+		for stale() && (t.repaired(ctx, d) || !d.unreconciled.Load()) {
 			if err := clock.Sleep(ctx, t.o.Clock, tick/10); err != nil {
 				return fsapi.Wrap(fsapi.KindOf(err), err, "reconcile drive "+d.Drive.Info().Name)
 			}
@@ -437,6 +438,7 @@ func (t *Tracker) reconcile(ctx context.Context, d *Tracked) {
 	name := d.Drive.Info().Name
 	since := t.o.Ledger.Record(d.id).Stale
 	for pause := retryVerify; ; pause = min(2*pause, time.Hour) {
+		d.unreconciled.Store(false)
 		err := t.verify(ctx, d, &since)
 		d.unreconciled.Store(err != nil)
 		switch {
@@ -465,11 +467,16 @@ func (t *Tracker) await(ctx context.Context, d *Tracked, pause time.Duration) bo
 		if t.find(d.id) != d {
 			return false
 		}
-		if t.Missing(d.id) > 0 && t.o.Missing(ctx, d.id) == 0 {
+		if t.repaired(ctx, d) {
 			break
 		}
 	}
 	return true
+}
+
+// repaired reports whether the parts that the last verification missed are no longer missing.
+func (t *Tracker) repaired(ctx context.Context, d *Tracked) bool {
+	return t.Missing(d.id) > 0 && t.o.Missing(ctx, d.id) == 0
 }
 
 // verify reads the parts that were written after *since. It advances that if it only finds parts missing, since they may
