@@ -29,6 +29,7 @@ func noisyPicture(t *testing.T) string {
 // A search and a thumbnail, cached or not, show a user only what a listing and a download would.
 func TestBrowsingNeedsTheRight(t *testing.T) {
 	harness.Slow(t)
+	t.Parallel()
 	r := newTokenRig(t)
 	url, boss := r.s.restURL(), r.token("boss", "admin")
 	for _, dir := range []string{"open", "listed", "closed"} {
@@ -81,6 +82,7 @@ func TestBrowsingNeedsTheRight(t *testing.T) {
 
 // A link gives the thumbnail, cached or not, only of a file that it would give.
 func TestThumbnailsOfLinks(t *testing.T) {
+	t.Parallel()
 	r := newTokenRig(t)
 	url, boss := r.s.restURL(), r.token("boss", "admin")
 	r.want(201, "", boss, "PUT", url+"/v1/files/album/x.jpg", noisyPicture(t))

@@ -60,6 +60,7 @@ func (b *oidcBrowser) finish(answer, want string) {
 }
 
 func TestConsoleOIDC(t *testing.T) {
+	t.Parallel()
 	r, issuer := newLinkRig(t), oidctest.Start(t)
 	configure := func(set map[string]string) {
 		body, err := json.Marshal(api.SettingsChange{Set: set})

@@ -99,6 +99,7 @@ func TestContainerdSuite(t *testing.T) {
 // An upload goes on after a restart of the server; its blob is an ordinary file; and a blob
 // that comes as a file is one, too.
 func TestContainerdDoor(t *testing.T) {
+	t.Parallel()
 	ctx, dir := t.Context(), t.TempDir()
 	s := serveImages(t, dir)
 	if want := filepath.Join(dir, "run", "containerd.sock"); s.socket != want {

@@ -9,6 +9,7 @@ import (
 
 // TestDeletedBucketsExpire: the volume of a deleted bucket goes only when nothing in it could be restored any more.
 func TestDeletedBucketsExpire(t *testing.T) {
+	t.Parallel()
 	r := newTokenRig(t)
 	rest, token, now := r.s.restURL(), r.token("admin", "admin"), time.Now()
 	name := func(bucket string) string { return fmt.Sprintf(".deleted-bucket-%d-%s", now.UnixMilli(), bucket) }

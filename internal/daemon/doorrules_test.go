@@ -18,6 +18,7 @@ import (
 
 // A token for a directory is refused by every endpoint that is not limited to it, whatever its role.
 func TestEndpointsRefuseATokenOfOneDirectory(t *testing.T) {
+	t.Parallel()
 	r := newTokenRig(t)
 	rest, whole := r.s.restURL(), r.token("whole", "write")
 	r.want(201, "", whole, "PUT", rest+"/v1/files/scans/a", "mine")
@@ -65,6 +66,7 @@ func TestEndpointsRefuseATokenOfOneDirectory(t *testing.T) {
 
 // Removing the settings of a bucket would end its versioning.
 func TestWriteTokenKeepsOffBucketSettings(t *testing.T) {
+	t.Parallel()
 	r := newTokenRig(t)
 	rest, write, boss := r.s.restURL(), r.token("write", "write"), r.token("boss", "admin")
 	settings := rest + "/v1/xattr/kept?name=user.s3.bucket"
@@ -77,6 +79,7 @@ func TestWriteTokenKeepsOffBucketSettings(t *testing.T) {
 
 // users.umask holds for small and large uploads, and for the directories above them.
 func TestUmaskOfDoors(t *testing.T) {
+	t.Parallel()
 	cfg := config.Default()
 	cfg.Data.Dir, cfg.Users.Umask = t.TempDir(), "077"
 	cfg.Rest.Listen, cfg.S3.Listen, cfg.WebDAV.Listen = "127.0.0.1:0", "127.0.0.1:0", "127.0.0.1:0"

@@ -54,6 +54,7 @@ func (h hello) Announce(p *banner.Printer)     { p.Line("hello   %s", h.Addr()) 
 
 // A new door takes no more than this: it is opened, announced and shut down as the others.
 func TestNewDoor(t *testing.T) {
+	t.Parallel()
 	cfg := config.Default()
 	cfg.Data.Dir, cfg.Rest.Listen = t.TempDir(), "off"
 	s := newServer(slog.New(slog.DiscardHandler), nil)

@@ -19,6 +19,7 @@ import (
 
 // Status and metrics name the clients of a door, with the locks that they hold.
 func TestDoorStates(t *testing.T) {
+	t.Parallel()
 	cfg := config.Default()
 	cfg.Data.Dir, cfg.Rest.Listen, cfg.NFS.Listen = filepath.Join(t.TempDir(), "data"), "off", "127.0.0.1:0"
 	cfg.Exports = []config.Export{{Path: "/", Clients: []string{"127.0.0.1"}, Squash: "root", AnyPort: true}}

@@ -116,6 +116,7 @@ var driveDepartures = map[string]func(r *threeDrives, id fsapi.DriveID) error{
 
 // A write whose drive leaves before the commit succeeds, on another drive.
 func TestWriteToADriveThatLeaves(t *testing.T) {
+	t.Parallel()
 	for how, leave := range driveDepartures {
 		for call, batch := range map[string]bool{"fsync": false, "batch": true} {
 			t.Run(how+"/"+call, func(t *testing.T) {
@@ -152,6 +153,7 @@ func TestWriteToADriveThatLeaves(t *testing.T) {
 // While a drive's record is being synced, the metadata already refuses parts on it. A writer that chose it again and
 // again would fail.
 func TestPlacementAvoidsADriveWhoseRecordChanges(t *testing.T) {
+	t.Parallel()
 	for how, leave := range driveDepartures {
 		t.Run(how, func(t *testing.T) {
 			r := openThreeDrives(t, t.TempDir())
@@ -179,6 +181,7 @@ func TestPlacementAvoidsADriveWhoseRecordChanges(t *testing.T) {
 // A store of an earlier release may list copies on a removed drive. A server replaces those that it can, and keeps the
 // records of the others until the drive is added again.
 func TestCopiesOnARemovedDriveAreRepaired(t *testing.T) {
+	t.Parallel()
 	ctx := t.Context()
 	r := openThreeDrives(t, t.TempDir())
 	path := filepath.Join(r.root, "d")
@@ -242,6 +245,7 @@ func (c interrupted) Err() error {
 // A command that is interrupted between its commit and the sync has taken effect. If placement did not know, it would
 // choose a drive that the metadata refuses, and writes would fail until a restart.
 func TestInterruptedDepartureOfADrive(t *testing.T) {
+	t.Parallel()
 	for how, leave := range map[string]func(context.Context, *threeDrives, fsapi.DriveID) error{
 		"evacuate": func(ctx context.Context, r *threeDrives, id fsapi.DriveID) error {
 			return r.store.DriveManager.SetState(ctx, id, drive.Draining)

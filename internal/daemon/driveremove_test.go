@@ -50,6 +50,7 @@ func (r *threeDrives) refusesLateCopy(endpoints []rest.Endpoint, path, name stri
 }
 
 func TestDriveRemovalSeesALateWrite(t *testing.T) {
+	t.Parallel()
 	r := openThreeDrives(t, t.TempDir())
 	r.setReplicas(3, 3)
 	r.write("mirrored", false)
@@ -64,6 +65,7 @@ func TestDriveRemovalSeesALateWrite(t *testing.T) {
 }
 
 func TestNodeRemovalSeesALateWrite(t *testing.T) {
+	t.Parallel()
 	r, ctx := openThreeDrives(t, t.TempDir()), t.Context()
 	// The node and its drive exist only as records, which is all that the removal looks at.
 	r.must(r.nodes.Table.Create(ctx, member.Member{Name: "n1"}))
@@ -93,6 +95,7 @@ func TestNodeRemovalSeesALateWrite(t *testing.T) {
 
 // A transaction that has passed the check of its drive before the bar must not commit behind it.
 func TestBarStopsACommitUnderWay(t *testing.T) {
+	t.Parallel()
 	r, ctx := openThreeDrives(t, t.TempDir()), t.Context()
 	vol := r.store.Volumes.All()[0].ID
 	b := r.store.Blob.NewBatch(ctx, vol, blob.ClassOf(policy.Default()))

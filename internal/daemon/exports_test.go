@@ -16,6 +16,7 @@ import (
 
 // Root of a client is nobody, unless the configuration says that it is to stay root.
 func TestRootOfClients(t *testing.T) {
+	t.Parallel()
 	if os.Getuid() == 65534 {
 		t.Skip("the root directory would belong to nobody, whom clients become")
 	}
@@ -46,6 +47,7 @@ func TestRootOfClients(t *testing.T) {
 
 // The log of the start says which exports nobody can mount, and why.
 func TestWarnOfExports(t *testing.T) {
+	t.Parallel()
 	cfg := config.Default()
 	cfg.Data.Dir, cfg.Rest.Listen = t.TempDir(), "off"
 	running := serving(t, cfg)
@@ -76,6 +78,7 @@ func TestWarnOfExports(t *testing.T) {
 
 // A further metadata group has no doors, and must not tell the operator to open them.
 func TestFurtherGroupSaysNothingOfExports(t *testing.T) {
+	t.Parallel()
 	cfg := config.Default()
 	cfg.Group, cfg.NFS.Listen, cfg.Exports = 1, "off", []config.Export{{Path: "/", Clients: []string{"10.0.0.1"}, Squash: "root"}}
 	var said bytes.Buffer

@@ -21,6 +21,7 @@ import (
 // TestGCFreesWhatWasJustDeleted: 'strake gc --now' frees all that was deleted before it was called.
 func TestGCFreesWhatWasJustDeleted(t *testing.T) {
 	harness.Slow(t)
+	t.Parallel()
 	const size = 4 << 20
 	ctx := t.Context()
 	unlink := func(v *volumes.Volume) error { return v.Local.Unlink(ctx, fsapi.Root, fsapi.RootIno, "f") }

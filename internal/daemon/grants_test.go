@@ -64,6 +64,7 @@ func (f *family) grants(list []api.Grant, want ...string) {
 }
 
 func TestRevokedDeviceEndsWhatItMade(t *testing.T) {
+	t.Parallel()
 	f := newFamily(t)
 	const diary = "GET /v1/files/home/anna/d/diary"
 	f.as("anna", 201, "", "PUT /v1/files/home/anna/d/diary", "dear")
@@ -105,6 +106,7 @@ func TestRevokedDeviceEndsWhatItMade(t *testing.T) {
 }
 
 func TestWhatAdministratorsMadeEnds(t *testing.T) {
+	t.Parallel()
 	f := newFamily(t)
 	f.as("", 200, "", "POST /v1/admin/people", `{"name": "carl", "password": "carl's password", "admin": true}`)
 	laptop := f.pair("carl", "carl", "laptop")
@@ -128,6 +130,7 @@ func TestWhatAdministratorsMadeEnds(t *testing.T) {
 }
 
 func TestAppPasswordReachesFilesOnly(t *testing.T) {
+	t.Parallel()
 	f := newFamily(t)
 	f.as("anna", 201, "", "PUT /v1/files/home/anna/d/f", "x")
 	for _, user := range []string{"admin", "anna"} {
@@ -155,6 +158,7 @@ func TestAppPasswordReachesFilesOnly(t *testing.T) {
 }
 
 func TestShareFollowsItsFolder(t *testing.T) {
+	t.Parallel()
 	f := newFamily(t)
 	f.as("anna", 201, "", "PUT /v1/files/home/anna/a/shared/f", "shared")
 	f.share("anna", 200, "/home/anna/a/shared", toBen, api.FolderWrite)
@@ -203,6 +207,7 @@ func TestShareFollowsItsFolder(t *testing.T) {
 }
 
 func TestEndedLinkStaysDead(t *testing.T) {
+	t.Parallel()
 	f := newFamily(t)
 	f.as("", 201, "", "PUT /v1/files/family/f", "x")
 	f.as("", 200, "", "POST /v1/admin/groups", `{"name": "all"}`)
@@ -226,6 +231,7 @@ func TestEndedLinkStaysDead(t *testing.T) {
 }
 
 func TestLinkFollowsSaves(t *testing.T) {
+	t.Parallel()
 	f := newFamily(t)
 	for _, versioned := range []bool{false, true} {
 		dir := fmt.Sprint("/", versioned, "-bucket")
@@ -263,6 +269,7 @@ func TestLinkFollowsSaves(t *testing.T) {
 
 // The other names of a linked file neither hide a save or a deletion, nor keep the link alive.
 func TestLinkKeepsToItsName(t *testing.T) {
+	t.Parallel()
 	f := newFamily(t)
 	f.as("", 201, "", "PUT /v1/files/family/f", "first")
 	link := f.link("", "/family/f")
@@ -284,6 +291,7 @@ func TestLinkKeepsToItsName(t *testing.T) {
 
 // Links do not have to fit into one record together.
 func TestManyLinks(t *testing.T) {
+	t.Parallel()
 	f := newFamily(t)
 	deep := "/home/ben" + strings.Repeat("/"+strings.Repeat("d", 200), 10)
 	f.as("", 201, "", "PUT /v1/files"+deep, "x")
@@ -297,6 +305,7 @@ func TestManyLinks(t *testing.T) {
 }
 
 func TestHardLinksStayInTheirShare(t *testing.T) {
+	t.Parallel()
 	f := newFamily(t)
 	f.as("", 201, "", "PUT /v1/files/family/d/f", "x")
 	f.as("ben", 201, "", "PUT /v1/files/home/ben/d/own", "x")
@@ -319,6 +328,7 @@ func TestHardLinksStayInTheirShare(t *testing.T) {
 }
 
 func TestHistoryStaysWhereItWasMade(t *testing.T) {
+	t.Parallel()
 	f := newFamily(t)
 	f.as("", 200, "", "POST /v1/admin/quota", `{"path": "/home/anna"}`)
 	const home = "/home/anna"
@@ -377,6 +387,7 @@ func TestHistoryStaysWhereItWasMade(t *testing.T) {
 }
 
 func TestHistoryBeginsWithMembership(t *testing.T) {
+	t.Parallel()
 	f := newFamily(t)
 	f.as("", 200, "", "POST /v1/admin/groups", `{"name": "all"}`)
 	f.as("", 201, "", "PUT /v1/files/family/before", "x")
@@ -390,6 +401,7 @@ func TestHistoryBeginsWithMembership(t *testing.T) {
 
 // A recipient cannot hide the owner's trash by making a folder forget its former paths.
 func TestTrashOutlastsManyRenames(t *testing.T) {
+	t.Parallel()
 	f := newFamily(t)
 	dir := "/home/anna/shared/d"
 	f.as("anna", 201, "", "PUT /v1/files"+dir+"/precious", "x")
@@ -404,6 +416,7 @@ func TestTrashOutlastsManyRenames(t *testing.T) {
 }
 
 func TestWhoHasAccess(t *testing.T) {
+	t.Parallel()
 	f := newFamily(t)
 	f.as("anna", 201, "", "PUT /v1/files/home/anna/shared/f", "x")
 	f.as("anna", 201, "", "PUT /v1/files/home/anna/diary", "x")

@@ -58,6 +58,7 @@ func (r *linkRig) link(as, fields string) (url, id string) {
 }
 
 func TestLinkPassword(t *testing.T) {
+	t.Parallel()
 	r := newLinkRig(t)
 	link, _ := r.link(r.boss, `"path": "/box", "password": "sesäme", "upload": true`)
 	other, _ := r.link(r.boss, `"path": "/box", "password": "sesäme"`)
@@ -97,6 +98,7 @@ func TestLinkPassword(t *testing.T) {
 
 // A release that does not know a link's limits finds it by no secret, and drops them when it rewrites the list.
 func TestGuardedLinksInEarlierRelease(t *testing.T) {
+	t.Parallel()
 	r := newLinkRig(t)
 	locked, _ := r.link(r.boss, `"path": "/box", "password": "sesame"`)
 	blind, _ := r.link(r.boss, `"path": "/box", "upload_only": true`)
@@ -129,6 +131,7 @@ func TestGuardedLinksInEarlierRelease(t *testing.T) {
 }
 
 func TestLinkUploads(t *testing.T) {
+	t.Parallel()
 	r := newLinkRig(t)
 	open, _ := r.link(r.boss, `"path": "/box", "upload": true`)
 	r.expect(201, "as a (2).txt", "PUT", open+"a.txt", "new")
@@ -207,6 +210,7 @@ func TestLinkUploads(t *testing.T) {
 }
 
 func TestMemberLinks(t *testing.T) {
+	t.Parallel()
 	r := newLinkRig(t)
 	r.expect(201, "", "PUT", r.rest+"/v1/files/box/hidden", "x", r.boss)
 	r.expect(201, "", "PUT", r.rest+"/v1/files/else/f", "x", r.boss)

@@ -45,6 +45,7 @@ func (f *family) hasVersions(who, path, want string) {
 }
 
 func TestRenamedFileKeepsItsVersions(t *testing.T) {
+	t.Parallel()
 	f := newFamily(t)
 	f.as("anna", 201, "", "PUT /v1/files/home/anna/shared/old", "unrelated")
 	f.share("anna", 200, "/home/anna/shared", `"user": "ben"`, api.FolderRead)
@@ -85,6 +86,7 @@ func (f *family) restoreFolder(who, path, snapshot string) (last api.CopyEvent) 
 }
 
 func TestMemberRestoresFolder(t *testing.T) {
+	t.Parallel()
 	f := newFamily(t)
 	const top = "/home/anna/desk"
 	const files = "/v1/files" + top
@@ -135,6 +137,7 @@ func TestMemberRestoresFolder(t *testing.T) {
 
 // A member can cause only a few snapshots a day, loses no undo to a later restore, and does not use up the allowance of others.
 func TestMemberCannotFloodSnapshots(t *testing.T) {
+	t.Parallel()
 	f := newFamily(t)
 	f.save("anna", "/home/anna/f", "first")
 	f.save("ben", "/home/ben/f", "first")
@@ -157,6 +160,7 @@ func TestMemberCannotFloodSnapshots(t *testing.T) {
 }
 
 func TestUndoSnapshotsExpire(t *testing.T) {
+	t.Parallel()
 	f := newFamily(t)
 	v, err := f.s.store.Volumes.Get("")
 	f.must(err)

@@ -15,6 +15,7 @@ import (
 
 // An operator sees what a client of NFSv4 holds, takes it back, and can delete the client's volume.
 func TestHoldersForOperators(t *testing.T) {
+	t.Parallel()
 	r, ctx := newRevokeRig(t), t.Context()
 	table := r.s.store.Volumes
 	r.must(table.Create(ctx, "other", "", "", meta.Quota{}))

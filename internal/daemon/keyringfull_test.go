@@ -16,6 +16,7 @@ import (
 
 // TestKeyringFull: a store whose keyring is full refuses new volumes, starts, and makes room when deleted ones are in no backup.
 func TestKeyringFull(t *testing.T) {
+	t.Parallel()
 	ctx, cfg := t.Context(), config.Default()
 	cfg.Data.Dir = t.TempDir()
 	ok := func(err error) {

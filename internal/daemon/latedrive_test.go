@@ -21,6 +21,7 @@ import (
 
 // A server may start before its drive is there, as before a NAS is mounted. Readers wait for the drive.
 func TestReadersWaitForALateDrive(t *testing.T) {
+	t.Parallel()
 	ctx := t.Context()
 	ok := func(err error) {
 		t.Helper()

@@ -35,6 +35,7 @@ func mountNAS(t *testing.T) string {
 }
 
 func TestReplacingNASByDiskWarns(t *testing.T) {
+	t.Parallel()
 	nas := mountNAS(t)
 	f := newFamily(t)
 	for name, c := range map[string]struct {

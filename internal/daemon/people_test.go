@@ -83,6 +83,7 @@ func (f *family) s3(user string) *s3.Client {
 }
 
 func TestPeople(t *testing.T) {
+	t.Parallel()
 	f := newFamily(t)
 	for body, field := range map[string]string{
 		`{"name": "Иван", "password": "long enough"}`:                    "name",
@@ -133,6 +134,7 @@ func TestPeople(t *testing.T) {
 }
 
 func TestSharedFolder(t *testing.T) {
+	t.Parallel()
 	f := newFamily(t)
 	const odd = "/home/anna/a* ${aws:username}?"
 	at := (&url.URL{Path: odd}).EscapedPath()
@@ -206,6 +208,7 @@ func TestSharedFolder(t *testing.T) {
 }
 
 func TestMemberHasVersionsOfS3(t *testing.T) {
+	t.Parallel()
 	f := newFamily(t)
 	_, err := f.server.client().PutBucketVersioning(t.Context(), &s3.PutBucketVersioningInput{
 		Bucket: aws.String("home"), VersioningConfiguration: &types.VersioningConfiguration{Status: types.BucketVersioningStatusEnabled},
@@ -229,6 +232,7 @@ func TestMemberHasVersionsOfS3(t *testing.T) {
 
 // Every route refuses a member, but those that are limited to a member's own things.
 func TestRoutesRefuseMembers(t *testing.T) {
+	t.Parallel()
 	f := newFamily(t)
 	own := []string{
 		"/v1/me", "/v1/password", "/v1/folders", "/v1/admin/trash", "/v1/admin/trash/restore", "/v1/admin/trash/empty", "/v1/versions", "/v1/versions/content", "/v1/versions/restore", "/v1/versions/restore-folder",

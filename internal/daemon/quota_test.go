@@ -42,6 +42,7 @@ func (f *family) beginUpload(c *s3.Client, key string) *string {
 }
 
 func TestUnfinishedUploadsLeaveNothing(t *testing.T) {
+	t.Parallel()
 	f := newFamily(t) // anna has a quota of 1 MB
 	ctx, c, home := t.Context(), f.s3("anna"), aws.String("home")
 	dav, _, _ := strings.Cut(f.server.said["webdav"], " ")
@@ -115,6 +116,7 @@ func TestUnfinishedUploadsLeaveNothing(t *testing.T) {
 }
 
 func TestMemberTrash(t *testing.T) {
+	t.Parallel()
 	f := newFamily(t)
 	const empty = "POST /v1/admin/trash/empty"
 	discard := func(who, path, content string) {
@@ -157,6 +159,7 @@ func TestMemberTrash(t *testing.T) {
 }
 
 func TestMembersListOwnUploads(t *testing.T) {
+	t.Parallel()
 	f := newFamily(t)
 	f.as("anna", 201, "", "MKCOL /home/anna/both", "")
 	f.share("anna", 200, "/home/anna/both", `"user": "ben"`, api.FolderWrite)
@@ -195,6 +198,7 @@ func TestMembersListOwnUploads(t *testing.T) {
 
 // A folder takes its trash along, but not the right to empty it.
 func TestRecipientCannotEmptyTrashOfMovedFolder(t *testing.T) {
+	t.Parallel()
 	f := newFamily(t)
 	f.as("ben", 201, "", "PUT /v1/files/home/ben/both/sub/his", "his")
 	f.share("ben", 200, "/home/ben/both", `"user": "anna"`, api.FolderWrite)

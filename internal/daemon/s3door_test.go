@@ -67,6 +67,7 @@ func (r *running) client() *s3.Client {
 
 // What is locked through S3 is held at every door, and what one door writes another reads.
 func TestObjectLock(t *testing.T) {
+	t.Parallel()
 	cfg := config.Default()
 	cfg.Data.Dir, cfg.Rest.Listen, cfg.WebDAV.Listen = t.TempDir(), "127.0.0.1:0", "off"
 	r := serving(t, cfg)

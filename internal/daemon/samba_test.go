@@ -12,6 +12,7 @@ import (
 
 // NT hashes are kept only while Samba is enabled, and nothing on the network gets them.
 func TestSambaHashes(t *testing.T) {
+	t.Parallel()
 	r := newLinkRig(t)
 	local := client.Dial("", "", r.s.store.Dir.Path)
 	ann := func(enabled bool) api.SambaUser {

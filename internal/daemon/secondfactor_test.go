@@ -34,6 +34,7 @@ func consoleCredentials(user, password, code string) string {
 
 // The user is an administrator, who needs no old password to set a new one.
 func TestSecondFactor(t *testing.T) {
+	t.Parallel()
 	f := newFamily(t)
 	r := &linkRig{tokenRig: f.tokenRig, rest: f.s.restURL()}
 	const password = "carl's password"

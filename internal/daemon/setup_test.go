@@ -48,6 +48,7 @@ func (f *family) snapshots() (names []string) {
 }
 
 func TestNoDeviceEndsProtectedSnapshots(t *testing.T) {
+	t.Parallel()
 	f := newFamily(t)
 	laptop := f.pair("", "admin", "laptop")
 	f.as("", 200, "24 hourly", "POST /v1/admin/setup/copies", `{"id": "recommended"}`)
@@ -95,6 +96,7 @@ func TestNoDeviceEndsProtectedSnapshots(t *testing.T) {
 }
 
 func TestSnapshotsGiveWay(t *testing.T) {
+	t.Parallel()
 	cfg := config.Default()
 	cfg.Data.Dir, cfg.Rest.Listen, cfg.S3.Listen, cfg.WebDAV.Listen = t.TempDir(), "127.0.0.1:0", "off", "off"
 	cfg.GC.Delay, cfg.GC.Interval, cfg.Volume.Policy = time.Millisecond, 50*time.Millisecond, "trash=off"
@@ -129,14 +131,10 @@ func TestSnapshotsGiveWay(t *testing.T) {
 	if status, text := f.ask(f.boss, "PUT", f.s.restURL()+"/v1/files/f?volume=archive", string(large)); status/100 != 2 {
 		t.Fatal(text)
 	}
-	f.as("", 200, "", "POST /v1/admin/flush", "")
-	harness.Eventually(t, "the oldest snapshot holds its file", func() error {
-		s, err := v.Local.Snapshot(t.Context(), all[0])
-		if err == nil && s.Held == 0 {
-			err = fmt.Errorf("%s holds nothing", s.Name)
-		}
-		return err
-	})
+	quiesce(t, f.s.stack)
+	if s, err := v.Local.Snapshot(t.Context(), all[0]); err != nil || s.Held < 1<<20 {
+		t.Fatalf("the oldest snapshot holds %d bytes, want its file: %v", s.Held, err)
+	}
 	f.as("", 200, "", "POST /v1/admin/drives/set", fmt.Sprintf(`{"name": "main", "quota": %d}`, 15<<20))
 	f.as("", 200, "", setSchedule, "{}")
 	if left := f.snapshots(); left[0] != all[0] {
@@ -144,13 +142,15 @@ func TestSnapshotsGiveWay(t *testing.T) {
 	}
 
 	f.as("", 200, "", "POST /v1/admin/drives/set", `{"name": "main", "quota": 4096}`)
+	// Space is judged again only after the delay of GC.
 	harness.Eventually(t, "only the kept snapshots hold space", func() error {
 		f.as("", 200, "", setSchedule, "{}") // runs a round at once
 		left := f.snapshots()
 		if !slices.Contains(all, left[0]) || !slices.Equal(left[:7], all[slices.Index(all, left[0]):][:7]) {
 			t.Fatalf("of %q, %q are left: want the newest, and at least 7", all, left)
 		}
-		if status := strings.Join(answer[api.Status](f, "", "GET /v1/status", "").Problems, "\n"); !strings.Contains(status, "They are not deleted for space") || !strings.Contains(status, "deleted early: 3 with") {
+		status := strings.Join(answer[api.Status](f, "", "GET /v1/status", "").Problems, "\n")
+		if !strings.Contains(status, "They are not deleted for space") || !strings.Contains(status, "deleted early: 3 with") {
 			return fmt.Errorf("%q are left, and the problems are %s", left, status)
 		}
 		return nil
@@ -197,6 +197,7 @@ func mailServer(t *testing.T, got chan<- string) string {
 }
 
 func TestAlertsAreTestedAndKept(t *testing.T) {
+	t.Parallel()
 	f := newFamily(t)
 	got := make(chan string, 100)
 	hook := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -230,6 +231,7 @@ func TestAlertsAreTestedAndKept(t *testing.T) {
 }
 
 func TestFamilyFolder(t *testing.T) {
+	t.Parallel()
 	f := newFamily(t)
 	f.as("", 200, "/family", "POST /v1/admin/setup/family", "")
 	f.as("", 200, "", "POST /v1/admin/people", `{"name": "abe", "password": "abe's password"}`)

@@ -28,6 +28,7 @@ func (r *tokenRig) share(token, path string) string {
 }
 
 func TestLinks(t *testing.T) {
+	t.Parallel()
 	r := newTokenRig(t)
 	rest, boss := r.s.restURL(), r.token("boss", "admin")
 	put := func(path, text string) {

@@ -57,6 +57,7 @@ func (v *linkVisitor) follow(status int, words, link string) {
 // A link signs in once, with the credential of its maker. The session survives changes of the console's settings
 // and the move to HTTPS.
 func TestSignInLinks(t *testing.T) {
+	t.Parallel()
 	cfg := config.Default()
 	cfg.Data.Dir, cfg.Rest.Listen, cfg.S3.Listen, cfg.WebDAV.Listen, cfg.NFS.Listen = t.TempDir(), "127.0.0.1:0", "127.0.0.1:0", "127.0.0.1:0", "off"
 	r, ctx := serving(t, cfg), t.Context()

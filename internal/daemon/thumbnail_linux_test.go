@@ -43,6 +43,7 @@ func watchSegments(t *testing.T, bucket string) (wasRead func() bool) {
 // Each original is fetched from the bucket once, whether it has a thumbnail or not, and also across a restart.
 func TestThumbnailsOfColdFiles(t *testing.T) {
 	harness.Slow(t)
+	t.Parallel()
 	cfg := config.Default()
 	cfg.Data.Dir, cfg.Rest.Listen, cfg.S3.Listen, cfg.WebDAV.Listen = t.TempDir(), "127.0.0.1:0", "off", "off"
 	bucket := t.TempDir()

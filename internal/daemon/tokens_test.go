@@ -111,6 +111,7 @@ func (r *tokenRig) mount(token, volume string) error {
 
 // A token for one volume reaches nothing else, by any route of any door.
 func TestTokenOfOneVolume(t *testing.T) {
+	t.Parallel()
 	r := newTokenRig(t)
 	rest := r.s.restURL()
 	token := r.token("one", "admin", "photos")
@@ -222,6 +223,7 @@ func TestTokenOfOneVolume(t *testing.T) {
 // Tokens of earlier releases keep their meaning. These releases do not know tokens for single volumes, and must not
 // take them for others.
 func TestStoredTokens(t *testing.T) {
+	t.Parallel()
 	r := newTokenRig(t)
 	one := r.token("one", "write", "photos")
 	stored, err := r.s.store.Meta.Setting(t.Context(), "rest.tokens")

@@ -29,6 +29,7 @@ import (
 // content stays as it was.
 func TestLifecycleMovesToTier(t *testing.T) {
 	harness.Slow(t)
+	t.Parallel()
 	cfg := config.Default()
 	dir := t.TempDir()
 	cfg.Data.Dir, cfg.Rest.Listen, cfg.WebDAV.Listen, cfg.S3.Listen = filepath.Join(dir, "data"), "off", "off", "127.0.0.1:0"
@@ -70,13 +71,14 @@ func TestLifecycleMovesToTier(t *testing.T) {
 		must(err)
 		_, err = c.PutObject(ctx, &s3.PutObjectInput{Bucket: box, Key: key, Body: bytes.NewReader(body)})
 		must(err)
-		r.lies(5)
+		quiesce(t, r.stack)
+		must(r.lies(5))
 	})
 
 	t.Run("carry out", func(t *testing.T) { // as at each start
 		r := serving(t, cfg)
 		r.first = first
-		r.lies(4)
+		harness.Eventually(t, "the lifecycle has moved the film", func() error { return r.lies(4) })
 		out, err := r.client().GetObject(ctx, &s3.GetObjectInput{Bucket: box, Key: key})
 		must(err)
 		if got, err := io.ReadAll(out.Body); err != nil || !bytes.Equal(got, body) {
@@ -85,22 +87,19 @@ func TestLifecycleMovesToTier(t *testing.T) {
 	})
 }
 
-// lies waits until the film lies on tiers.
-func (r *running) lies(tiers uint8) {
-	r.t.Helper()
-	harness.Eventually(r.t, "the film has moved", func() error {
-		fs, _, err := r.store.Volumes.Volume("")
-		if err != nil {
-			r.t.Fatal(err)
-		}
-		a, err := vfs.Walk(r.t.Context(), fs, volumes.Admin, "/films/f", true)
-		if err != nil {
-			r.t.Fatal(err)
-		}
-		now, err := r.store.Volumes.Tiers(r.t.Context(), "", a.Ino)
-		if err == nil && now != tiers {
-			err = fmt.Errorf("it is on tiers %b, want %b", now, tiers)
-		}
+// lies fails unless the film is on exactly these tiers.
+func (r *running) lies(tiers uint8) error {
+	fs, _, err := r.store.Volumes.Volume("")
+	if err != nil {
 		return err
-	})
+	}
+	a, err := vfs.Walk(r.t.Context(), fs, volumes.Admin, "/films/f", true)
+	if err != nil {
+		return err
+	}
+	now, err := r.store.Volumes.Tiers(r.t.Context(), "", a.Ino)
+	if err == nil && now != tiers {
+		err = fmt.Errorf("the film is on tiers %b, want %b", now, tiers)
+	}
+	return err
 }

@@ -9,6 +9,7 @@ import (
 
 // Drivers on several machines create the same volume at once, and use it whether they won or not.
 func TestVolumeThatExistsCanBeUsed(t *testing.T) {
+	t.Parallel()
 	r := newTokenRig(t)
 	rest, token := r.s.restURL(), r.token("drivers", "admin")
 	for i := range 5 {

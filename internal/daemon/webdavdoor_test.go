@@ -20,6 +20,7 @@ import (
 
 // What is put by WebDAV, over TLS and as the first user, REST reads.
 func TestWebDAVDoor(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	cfg := config.Default()
 	cfg.Data.Dir, cfg.Rest.Listen, cfg.WebDAV.Listen = filepath.Join(dir, "data"), "127.0.0.1:0", "127.0.0.1:0"

@@ -20,6 +20,7 @@ import (
 // Who has a token of the issuer gets an access key for a time, with the policies that the
 // token names, and whoever has none gets nothing.
 func TestWebSession(t *testing.T) {
+	t.Parallel()
 	issuer := oidctest.Start(t)
 	cfg := config.Default()
 	cfg.Data.Dir, cfg.Rest.Listen, cfg.S3.Listen, cfg.WebDAV.Listen = t.TempDir(), "127.0.0.1:0", "off", "off"

@@ -47,7 +47,7 @@ func TestAlerts(t *testing.T) {
 	s.put("first", 4<<20)
 	up := `strake_drive_up{drive="%s"}`
 	missing := `strake_redundancy_missing_segments{state="%s"}`
-	well := s.when(fmt.Sprintf(up, "a"), fmt.Sprintf(up, "b"), fmt.Sprintf(up, "c"), "!"+fmt.Sprintf(missing, "being_written"), `strake_metadata_copy_timestamp_seconds{place="c"}`)
+	well := s.atRest(fmt.Sprintf(up, "a"), fmt.Sprintf(up, "b"), fmt.Sprintf(up, "c"), "!"+fmt.Sprintf(missing, "being_written"), `strake_metadata_copy_timestamp_seconds{place="c"}`)
 	promtool(t, s.text(), "check", "metrics")
 
 	s.put("second", 16<<20)
@@ -57,14 +57,14 @@ func TestAlerts(t *testing.T) {
 	if err := s.strake("quota", "set", "--user", "1234", "--bytes", "1GiB", "--inodes", "1000"); err != nil { // and those of quotas
 		t.Fatal(err)
 	}
-	fuller := s.when("!" + fmt.Sprintf(missing, "being_written"))
+	fuller := s.atRest("!" + fmt.Sprintf(missing, "being_written"))
 
 	s.certificate(24 * time.Hour)
 	ending := s.when(`strake_problems{kind="certificate_ends",level="warning"}`)
 	s.certificate(90 * 24 * time.Hour)
 
 	s.fill("a", 100<<10)
-	full := s.when(`strake_problems{kind="volume_full",level="critical"}`)
+	full := s.atRest(`strake_problems{kind="volume_full",level="critical"}`)
 	if err := os.Remove(s.path("a/other")); err != nil {
 		t.Fatal(err)
 	}
@@ -73,16 +73,16 @@ func TestAlerts(t *testing.T) {
 	if err := s.strake("job", "start", "scrub", "deep"); err != nil {
 		t.Fatal(err)
 	}
-	damaged := s.when("strake_unrepaired_parts")
+	damaged := s.atRest("strake_unrepaired_parts")
 
 	s.refuse.Store(true) // nobody hears what comes now
 	s.pull("c")
 	s.put("third", 1<<20)
 	one := s.when("!"+fmt.Sprintf(up, "c"), fmt.Sprintf(missing, "fewer_copies"), "strake_pending_oldest_timestamp_seconds", `strake_problems{kind="notices_undelivered",level="warning"}`)
 	s.pull("b")
-	two := s.when(fmt.Sprintf(missing, "one_failure_from_loss"))
+	two := s.atRest(fmt.Sprintf(missing, "one_failure_from_loss"))
 	s.pull("a")
-	lost := s.when(fmt.Sprintf(missing, "lost"))
+	lost := s.atRest(fmt.Sprintf(missing, "lost"))
 
 	s.fill("meta", 1<<20)
 	low := s.scrape()

@@ -218,13 +218,31 @@ func (s *server) when(series ...string) (out scrape) {
 	s.Helper()
 	s.until("there are "+strings.Join(series, ", "), func() bool {
 		out = s.scrape()
-		for _, name := range series {
-			name, zero := strings.CutPrefix(name, "!")
-			if v, ok := out.series[name]; !ok || (v == "0") != zero {
-				return false
-			}
-		}
-		return true
+		return out.has(series)
 	})
 	return out
+}
+
+// atRest returns a scrape from after the background work has ended, which must have series as for when.
+func (s *server) atRest(series ...string) scrape {
+	s.Helper()
+	if err := s.strake("debug", "quiesce"); err != nil {
+		s.Fatal(err)
+	}
+	out := s.scrape()
+	if !out.has(series) {
+		s.Fatalf("want %q, but the metrics are %v", series, out.series)
+	}
+	return out
+}
+
+// has reports whether each series is not 0, or is 0 if its name starts with "!".
+func (sc scrape) has(series []string) bool {
+	for _, name := range series {
+		name, zero := strings.CutPrefix(name, "!")
+		if v, ok := sc.series[name]; !ok || (v == "0") != zero {
+			return false
+		}
+	}
+	return true
 }
