@@ -19,6 +19,9 @@ import (
 
 func flush(w *world, _ step) error { return post(w.front, "/v1/admin/flush", api.Empty{}) }
 
+// quiesce returns when background work is at rest.
+func quiesce(w *world) error { return post(w.front, "/v1/admin/debug/quiesce", api.Empty{}) }
+
 // collect frees space without the usual delay, which a cluster does not allow.
 func collect(w *world, _ step) error {
 	return post(w.front, "/v1/admin/gc", api.GC{SkipDelay: w.kind != cluster, Surplus: true})

@@ -39,7 +39,8 @@ func chunksOf(file api.Explain) (ids []string) {
 }
 
 // complete waits until the status says that all copies are written. Then every file must have
-// the copies of the policy at each of its names, on the disks themselves.
+// the copies of the policy at each of its names, on the disks themselves. It polls, because after
+// quiesce it would miss a status that says so too early (D16).
 func complete(w *world, _ step) error {
 	if err := errors.Join(syncAll(w), flush(w, step{})); err != nil {
 		return err

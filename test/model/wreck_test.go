@@ -6,7 +6,6 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"fmt"
 	"net/http"
 	"slices"
 	"syscall"
@@ -73,8 +72,7 @@ func prepareLoss(w *world, dead []drive) (damage, error) {
 	if err := errors.Join(complete(w, step{}), post(w.front, "/v1/admin/gc", api.GC{})); err != nil {
 		return d, err
 	}
-	awaitJobs(w)
-	if err := errors.Join(complete(w, step{}), flush(w, step{})); err != nil || len(dead) == 0 {
+	if err := errors.Join(quiesce(w), complete(w, step{})); err != nil || len(dead) == 0 {
 		return d, err
 	}
 	blobs := map[string]string{}
@@ -102,18 +100,6 @@ func keepsDataShard(segment api.ExplainSegment, dead []drive) bool {
 	return slices.ContainsFunc(segment.Copies, func(c api.ExplainCopy) bool {
 		_, k := parseLayout(c.Layout)
 		return k > 1 && len(except(c.Drives[:k], append(driveNames(dead), "")...)) > 0
-	})
-}
-
-func awaitJobs(w *world) {
-	w.await("no job runs", func() error {
-		list, err := get[api.Jobs](w, "/v1/admin/jobs", api.Empty{})
-		for _, j := range list.Jobs {
-			if j.State == "queued" || j.State == "running" {
-				return fmt.Errorf("%+v", j)
-			}
-		}
-		return err
 	})
 }
 
