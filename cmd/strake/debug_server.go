@@ -12,7 +12,6 @@ import (
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/inert"
 	"github.com/strakefs/strake/internal/daemon"
-	"github.com/strakefs/strake/internal/ops/admin"
 	"github.com/strakefs/strake/internal/store/recovery"
 )
 
@@ -32,7 +31,7 @@ func (c *debugQuiesceCmd) Run(g *globals) error {
 	if err := syncMounts(g.ctx, server); err != nil {
 		return err
 	}
-	_, err := client.Call[api.Empty](g.ctx, server, "POST", admin.QuiescePath, admin.QuiesceRequest{Timeout: c.Within})
+	_, err := client.Call[api.Empty](g.ctx, server, "POST", "/v1/admin/debug/quiesce", map[string]time.Duration{"timeout_ns": c.Within})
 	return err
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/strakefs/strake/internal/cluster/route"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/store/drives"
 )
 
 // QuiescePath is the route of AllGroups.Quiesce. It exists for tests, and may change in any release.
@@ -67,7 +68,7 @@ func (h *AllGroups) quiesceOwn(ctx context.Context) error {
 			return err
 		}
 		seq := m.engine.LastSeq()
-		err := manager.AwaitHealth(ctx, pass == 1)
+		err := drives.AwaitHealth(ctx, manager, pass == 1)
 		for i := 0; i < len(steps) && err == nil; i++ {
 			err = steps[i](ctx)
 		}

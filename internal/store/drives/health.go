@@ -89,9 +89,9 @@ func (m *Manager) Run(ctx context.Context) error {
 	}
 }
 
-// AwaitHealth waits for a health check of Run that begins after the call. With retry, it first calls Retry for every
+// AwaitHealth waits for a health check of m.Run that begins after the call. With retry, it first calls Retry for every
 // unhealthy drive, and waits for those that are being opened. It fails only if ctx ends.
-func (m *Manager) AwaitHealth(ctx context.Context, retry bool) error {
+func AwaitHealth(ctx context.Context, m *Manager, retry bool) error {
 	for _, rec := range m.Table.records() {
 		if retry && m.Table.State(rec) != m.Table.Wanted(rec) {
 			m.Retry(ctx, rec.ID)
