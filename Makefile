@@ -25,7 +25,7 @@ test: build ## the fast tests: a few minutes, without root, and nothing is insta
 test-all: build ## every test; as root on Debian it first installs what they need
 	@tools/needs deploy
 	@tools/needs test
-	@tools/test all fuzz
+	@tools/test all
 
 build: ## build bin/strake
 	@mkdir -p bin

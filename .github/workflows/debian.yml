@@ -22,7 +22,19 @@ jobs:
         with:
           fetch-depth: 0 # upgrade tests build earlier releases
           persist-credentials: false
-      - run: git config --global --add safe.directory '*' && apt-get update -qq && apt-get install -y -qq bzip2
+      - run: git config --global --add safe.directory '*' && apt-get update -qq && apt-get install -y -qq bzip2 zstd
+      # A cache cannot be changed, so each run saves its own and starts from the newest. Go drops what no build uses.
+      - uses: actions/cache@v5
+        with:
+          path: |
+            /go/pkg/mod
+            ~/.cache/go-build
+            ~/.cache/golangci-lint
+            ~/.cache/strake
+          key: ${{ github.workflow }}-${{ hashFiles('**/go.sum') }}-${{ github.sha }}
+          restore-keys: |
+            ${{ github.workflow }}-${{ hashFiles('**/go.sum') }}-
+            ${{ github.workflow }}-
       - uses: actions/setup-node@v6
         with:
           node-version: 22

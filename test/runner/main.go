@@ -1,0 +1,130 @@
+// Runner runs the tests of many packages side by side, and reports the slowest. tools/test calls it:
+//
+//	runner [-short] [-fuzz] [-e2e REGEXP] [-logs DIR] PACKAGE...
+//
+// It differs from go test in three ways. It links each test binary once, for the tests and the fuzz targets. It gives
+// each end-to-end test a process and a mount namespace of its own, so that tests which mostly wait can overlap without
+// sharing a umask, open files or mounts. And one limit holds across packages, so that a small machine is not overloaded.
+//
+// It owns the order of tests and the report. It must not know what any test does.
+package main
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"os"
+	"os/signal"
+	"regexp"
+	"runtime"
+	"sync"
+	"syscall"
+	"time"
+)
+
+// options are the command line.
+type options struct {
+	short    bool
+	fuzz     bool
+	e2e      *regexp.Regexp // import paths of the end-to-end packages; nil: none
+	e2eJobs  int
+	unitJobs int
+	timeout  time.Duration
+	logs     string
+	packages []string
+}
+
+func main() {
+	var o options
+	flag.BoolVar(&o.short, "short", false, "run the fast tier, as go test -short")
+	flag.BoolVar(&o.fuzz, "fuzz", false, "also run each fuzz target on 500 inputs, the same ones every time")
+	flag.Func("e2e", "run each test of the packages that match this `regexp` in a process of its own", func(s string) (err error) {
+		o.e2e, err = regexp.Compile(s)
+		return err
+	})
+	flag.IntVar(&o.e2eJobs, "e2e-jobs", 3*runtime.GOMAXPROCS(0), "end-to-end tests that run at a time")
+	flag.IntVar(&o.unitJobs, "unit-jobs", runtime.GOMAXPROCS(0), "other packages that run at a time")
+	flag.DurationVar(&o.timeout, "timeout", 15*time.Minute, "limit for each process")
+	flag.StringVar(&o.logs, "logs", "", "keep the verbose output of each process, and all times, in this `directory`")
+	flag.Parse()
+	o.packages = flag.Args()
+
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	r := newReport(os.Stdout, o.logs)
+	err := run(ctx, o, r)
+	if err != nil {
+		fmt.Println("runner:", err)
+	}
+	if ok := r.summarize(); !ok || err != nil {
+		os.Exit(1)
+	}
+}
+
+// run starts the jobs of each package as soon as it is linked, in the order of the command line. The error is about
+// building or running; failed tests are in the report.
+func run(ctx context.Context, o options, r *report) error {
+	dir, err := os.MkdirTemp("", "runner")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(dir)
+
+	wrapper := mountNamespace()
+	e2e, unit := newLane(o.e2eJobs), newLane(o.unitJobs)
+	var packages sync.WaitGroup
+	err = link(ctx, dir, o.packages, r.buildOutput, func(b binary) error {
+		jobs, err := plan(ctx, b, o)
+		var done []<-chan struct{}
+		for _, j := range jobs {
+			l := unit
+			if j.e2e {
+				l = e2e
+			}
+			done = append(done, l.add(func() {
+				if ctx.Err() == nil {
+					r.add(j.run(ctx, wrapper))
+				}
+			}))
+		}
+		packages.Go(func() {
+			for _, d := range done {
+				<-d
+			}
+			_ = os.Remove(b.path) // all binaries together have gigabytes
+			if ctx.Err() == nil {
+				r.endPackage(b.importPath)
+			}
+		})
+		return err
+	})
+	packages.Wait()
+	return err
+}
+
+// lane runs a limited number of functions at a time, and starts them in the order of add. It is for one goroutine.
+type lane struct {
+	slots   chan struct{}
+	started chan struct{} // closed when the last function that was added has its slot
+}
+
+func newLane(width int) *lane {
+	l := &lane{slots: make(chan struct{}, max(1, width)), started: make(chan struct{})}
+	close(l.started)
+	return l
+}
+
+// add queues fn without blocking. The channel is closed when fn has returned.
+func (l *lane) add(fn func()) <-chan struct{} {
+	previous, started, done := l.started, make(chan struct{}), make(chan struct{})
+	l.started = started
+	go func() {
+		defer close(done)
+		<-previous
+		l.slots <- struct{}{}
+		close(started)
+		fn()
+		<-l.slots
+	}()
+	return done
+}
