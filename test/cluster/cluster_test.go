@@ -85,12 +85,9 @@ func TestLife(t *testing.T) {
 	home.drives(3)
 
 	home.run("policy", "set", "/", "copies=hot:1")
-	two.until("n2 leaves when its drives are empty", func() string {
-		if v := told[api.ClusterLeft](two, "cluster", "leave"); !v.HasLeft {
-			return v.Note
-		}
-		return ""
-	})
+	if v := told[api.ClusterLeft](two, "cluster", "leave", "--wait"); !v.HasLeft {
+		t.Fatalf("n2 has not left: %+v", v)
+	}
 	home.drives(2)
 	for path, local := range map[string]string{"/before": before, "/during": during, "/after": after} {
 		home.holds(path, local)
@@ -141,21 +138,15 @@ func TestDiskOfNode(t *testing.T) {
 		return ""
 	})
 	home.refused("run 'strake drive remove n2/disk1'", "drive", "replace", "n2/disk1", "n2:"+at)
-	home.until("the dead disk is forgotten", func() string {
-		if out := home.run("drive", "remove", "n2/disk1"); !strings.Contains(out, "is removed") {
-			return out
-		}
-		return ""
-	})
+	if out := home.run("drive", "remove", "n2/disk1", "--wait"); !strings.Contains(out, "is removed") {
+		t.Error(out)
+	}
 	home.drives(2)
 	home.whole()
 	home.holds("/file", file)
-	home.until("all is well", func() string {
-		if text := home.run("notice", "list", "--open"); strings.Contains(text, "warning") {
-			return text
-		}
-		return ""
-	})
+	if text := home.run("notice", "list", "--open"); strings.Contains(text, "warning") {
+		t.Errorf("a warning is still open:\n%s", text)
+	}
 }
 
 // TestRefused: what is wrong is refused with what to do, and the cluster goes on.

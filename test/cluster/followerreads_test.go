@@ -178,15 +178,6 @@ func TestFollowerReads(t *testing.T) {
 	followers[0].run("umount", dir)
 
 	t.Log("histories")
-	moveTo := func(m *machine) {
-		s.until(m.host+" leads", func() string {
-			if now, _ := s.home(s.nodes...); now != m {
-				_, failure := now.try("cluster", "move", m.host)
-				return now.host + " does; " + failure
-			}
-			return ""
-		})
-	}
 	registers := startRegisters(s, at)
 	for _, harm := range []func(follower *machine){
 		func(m *machine) {
@@ -206,7 +197,7 @@ func TestFollowerReads(t *testing.T) {
 			registers.progress(leader)
 			s.signal(leader, syscall.SIGCONT)
 		},
-		moveTo,
+		(*machine).moveLeader,
 	} {
 		leader = s.voters(3, s.nodes...)
 		harm(s.nodes[(slices.Index(s.nodes, leader)+1)%3])
@@ -233,13 +224,10 @@ func TestFollowerReads(t *testing.T) {
 		}
 	}
 	leader.run(names...)
-	s.until("the former voter is named", func() string {
-		_, failure := leader.try("cluster", "learners", former.host)
-		return failure
-	})
+	leader.run("cluster", "learners", former.host)
 	leader.prints(`"learner": true`, "cluster", "status", "--json")
 	former.hasNoKeys()
-	moveTo(learner)
+	learner.moveLeader()
 	learner.run("cluster", "learners", "--none")
 	s.until("the metadata is removed", func() string {
 		if _, err := os.Stat(filepath.Join(former.data, "raft")); err == nil {

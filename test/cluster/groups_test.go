@@ -30,7 +30,11 @@ func (n *network) groups(want int, machines ...*machine) (list []api.ClusterGrou
 	n.t.Helper()
 	n.within(5*time.Minute, fmt.Sprintf("%d further groups serve", want), func() string {
 		home, _ := n.home(machines...)
-		list = told[api.ClusterGroups](home, "cluster", "group", "list").Groups
+		all, err := get[api.ClusterGroups](home, "/v1/cluster/groups")
+		if err != nil {
+			return err.Error()
+		}
+		list = all.Groups
 		ready := 0
 		for _, g := range list {
 			if g.State == api.GroupOnline && g.Note == "" {

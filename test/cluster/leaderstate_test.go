@@ -44,12 +44,10 @@ func leaderFirst(leader *machine, all []*machine) []*machine {
 // moveLeader makes a node the leader.
 func (m *machine) moveLeader() {
 	m.t.Helper()
-	m.until(m.host+" leads", func() string {
-		if _, failure := m.try("cluster", "move", m.host); !strings.Contains(failure, "is the leader already") {
-			return "not yet: " + failure
-		}
-		return ""
-	})
+	if _, failure := m.try("cluster", "move", m.host); failure != "" && !strings.Contains(failure, "is the leader already") {
+		m.t.Fatalf("strake cluster move %s: %s", m.host, failure)
+	}
+	m.home(m)
 }
 
 // TestStateOutlastsLeaders: the audit log, notices, the last drill, the graphs and WebDAV locks are there after a move,

@@ -9,6 +9,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -17,6 +18,7 @@ import (
 	"testing"
 	"time"
 
+	restclient "github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/test/harness"
 )
@@ -184,6 +186,15 @@ func told[T any](m *machine, args ...string) (v T) {
 	return v
 }
 
+// get asks the machine's server without starting the program, which costs too much processor time for a poll.
+func get[T any](m *machine, path string) (T, error) {
+	ctx, cancel := context.WithTimeout(m.t.Context(), 2*bearable)
+	defer cancel()
+	c := restclient.Dial("", "", m.data)
+	defer c.CloseIdle()
+	return restclient.Call[T](ctx, c, http.MethodGet, path, nil)
+}
+
 // until waits until problem returns "".
 func (n *network) until(what string, problem func() string) {
 	n.t.Helper()
@@ -221,15 +232,11 @@ func (m *machine) join(home *machine, flags ...string) {
 func (m *machine) drives(n int) {
 	m.t.Helper()
 	m.until(fmt.Sprintf("%d drives are online", n), func() string {
-		out, text := m.try("drive", "list", "--json")
-		if text != "" { // another may become the home right now
-			return text
-		}
-		var all api.Drives
-		if err := json.Unmarshal([]byte(out), &all); err != nil {
+		all, err := get[api.Drives](m, "/v1/admin/drives")
+		if err != nil { // another may become the home right now
 			return err.Error()
 		}
-		online, list := 0, all.Drives
+		online, list, text := 0, all.Drives, ""
 		for _, d := range list {
 			if d.State == "online" && d.Error == "" {
 				online++
@@ -239,20 +246,23 @@ func (m *machine) drives(n int) {
 		if online == n && len(list) == n {
 			return ""
 		}
-		return text
+		return cmp.Or(text, "there are no drives")
 	})
 }
 
-// whole waits until all data has every copy.
+// quiesce waits until background work is at rest, and returns the status then.
+func (m *machine) quiesce() api.Status {
+	m.t.Helper()
+	m.run("debug", "quiesce")
+	return told[api.Status](m, "status")
+}
+
+// whole checks that all data has every copy once background work is at rest.
 func (m *machine) whole() {
 	m.t.Helper()
-	m.until("all copies are there", func() string {
-		s := told[api.Status](m, "status")
-		if s.Redundancy.State == api.RedundancyFull && s.Redundancy.Stored.Segments > 0 {
-			return ""
-		}
-		return fmt.Sprintf("%+v %v", s.Redundancy, s.Problems)
-	})
+	if s := m.quiesce(); s.Redundancy.State != api.RedundancyFull || s.Redundancy.Stored.Segments == 0 {
+		m.t.Fatalf("copies are missing: %+v %v", s.Redundancy, s.Problems)
+	}
 }
 
 // file makes a file of random bytes.

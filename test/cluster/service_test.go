@@ -127,14 +127,10 @@ func TestCheck(t *testing.T) {
 	home, _ := n.home(all...)
 	home.run("put", n.file(20<<20), "/file")
 	home.whole()
-	home.until("any one node may fail", func() string {
-		v, code := home.check()
-		if v.Health != api.HealthOK || code != "" {
-			return fmt.Sprintf("%s %+v", code, v.Findings)
-		}
-		return ""
-	})
-	v, _ := home.check()
+	v, code := home.check()
+	if v.Health != api.HealthOK || code != "" {
+		t.Errorf("%s %+v", code, v.Findings)
+	}
 	for _, l := range v.Losses {
 		if l.Unreadable.Bytes != 0 || l.Unprotected.Bytes < 20<<20 || l.CausesOutage || l.Obstacle == "" {
 			t.Errorf("%+v", l)

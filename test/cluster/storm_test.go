@@ -89,10 +89,7 @@ func (s *storm) begin(drives int, copies string, voters ...string) *machine {
 	}
 	one.drives(drives)
 	one.run("policy", "set", "/", "copies="+copies)
-	s.until("the voters are named", func() string { // a leader that has just restarted may not have heard of all nodes
-		_, failure := one.try(append([]string{"cluster", "voters"}, voters...)...)
-		return failure
-	})
+	one.run(append([]string{"cluster", "voters"}, voters...)...)
 	home := s.voters(len(voters), s.nodes...)
 	home.drives(drives)
 	token, err := os.ReadFile(filepath.Join(one.data, "token"))

@@ -3,7 +3,6 @@ package cluster
 import (
 	"bufio"
 	"context"
-	"encoding/json"
 	"fmt"
 	"os"
 	"os/exec"
@@ -39,14 +38,10 @@ func (n *network) home(machines ...*machine) (home *machine, c api.Cluster) {
 			if m.server == nil || m.away {
 				continue
 			}
-			text, failure := m.try("cluster", "status", "--json")
-			if failure != "" {
-				why = append(why, failure)
+			var err error
+			if c, err = get[api.Cluster](m, "/v1/cluster"); err != nil || c.Outage != nil {
+				why = append(why, fmt.Sprintf("%v %+v", err, c.Outage))
 				continue
-			}
-			c = api.Cluster{} // Unmarshal would keep an earlier answer's flags where this one omits them
-			if err := json.Unmarshal([]byte(text), &c); err != nil {
-				n.t.Fatal(err)
 			}
 			for _, v := range c.Nodes {
 				if v.Leader && v.Name == m.host {
@@ -413,9 +408,6 @@ func TestRebuiltAmongVoters(t *testing.T) {
 		m.config(door + "[data]\npassword_file = \"" + password + "\"\n")
 		m.start()
 	}
-	home.until("the old voters take part again", func() string {
-		_, failure := home.try(voters...)
-		return failure
-	})
+	home.run(voters...)
 	n.voters(3, all...).holds("/file", file)
 }

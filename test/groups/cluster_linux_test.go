@@ -64,9 +64,7 @@ func newCluster(t *testing.T, net *harness.Netns, config string, roles ...string
 			c.run(n, "cluster", "init")
 		}
 	}
-	harness.Eventually(t, "the voters are named", func() error {
-		return c.call(new(api.ClusterChanged), "POST", "/v1/cluster/voters", api.ClusterVoters{Names: []string{"n1", "n2", "n3"}})
-	})
+	c.run(c.nodes[0], "cluster", "voters", "n1", "n2", "n3")
 	harness.Eventually(t, "the cluster survives a failure", func() error { _, err := c.try(c.nodes[0], "cluster", "check"); return err })
 	return c
 }

@@ -6,8 +6,6 @@ import (
 	"regexp"
 	"strings"
 	"testing"
-
-	"github.com/strakefs/strake/test/harness"
 )
 
 // says runs a command, whose output must contain a text.
@@ -46,7 +44,7 @@ func TestHistoryMoves(t *testing.T) {
 	before := history()
 	for _, group := range []string{"1", "0"} {
 		r.run("volume", "move", "v", "--group", group, "--wait")
-		harness.Until(t, "the move's own snapshots are gone", func() bool { return !strings.Contains(history(), `"deleting"`) })
+		r.run("debug", "quiesce") // the move's own snapshots are gone then
 		if after := history(); after != before {
 			t.Errorf("in group %s the history is\n%s\nand was\n%s", group, after, before)
 		}
@@ -91,9 +89,9 @@ func TestCommandsCoverGroups(t *testing.T) {
 	r.says("do not pull", "drive", "evacuate", "disk")
 	r.run("policy", "set", "/", "copies=hot:1", "--volume", "far")
 	r.run("flush", "--copies")
-	harness.Until(t, "the drive is removed", func() bool {
-		_, _ = r.try("drive", "remove", "disk") // refused until it is empty
-		return !strings.Contains(r.run("drive", "list"), disk)
-	})
+	r.run("drive", "remove", "disk", "--wait")
+	if list := r.run("drive", "list"); strings.Contains(list, disk) {
+		t.Errorf("the drive is not removed:\n%s", list)
+	}
 	r.says("far far", "cat", "/file", "--volume", "far")
 }

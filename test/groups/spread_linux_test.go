@@ -138,7 +138,7 @@ func TestWritesSpread(t *testing.T) {
 
 	t.Log("a dead node that votes only in group 1 can be removed")
 	c.nodes[3].server.Kill()
-	harness.Eventually(t, "n4 is removed", func() error { _, err := c.try(gateway, "cluster", "remove", "n4", "--yes"); return err })
+	c.run(gateway, "cluster", "remove", "n4", "--yes")
 	c.awaitGroup("has other voters", func(g api.ClusterGroup) bool { return slices.Equal(g.Voters, []string{"n1", "n2", "n3"}) })
 	harness.Eventually(t, "the bucket takes objects", func() error { return put("far", "last", nil) })
 }
