@@ -59,8 +59,8 @@ func isUnsettled(ns *Nodes, p *Peer) bool {
 	switch {
 	case err != nil:
 		return recent
-	case ns.o.Term != nil && m.Voter != ns.isVoter(m.NodeID), status.Votes && !m.Voter && !m.Learner: // it gains or loses its vote
-		return true
+	case ns.o.Term != nil && m.Voter != ns.isVoter(m.NodeID), status.Votes && (ns.o.Term == nil || !m.Voter && !m.Learner):
+		return true // it gains or loses its vote
 	}
 	return recent && (status.Trouble != "" || slices.ContainsFunc(offers, func(o remote.Offer) bool {
 		d := ns.o.Drives().Table.Get(o.ID)
