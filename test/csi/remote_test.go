@@ -83,26 +83,28 @@ func newWriter(path string) *writer {
 	w := &writer{stop: make(chan struct{}), ended: make(chan error, 1)}
 	f := got(os.Create(path))
 	go func() {
-		defer f.Close()
-		for {
-			_, err := fmt.Fprintf(f, "%d\n", w.lines)
-			if err == nil {
-				err = f.Sync()
-			}
-			if err != nil {
-				w.ended <- err
-				return
-			}
-			w.lines++
-			select {
-			case <-w.stop:
-				w.ended <- nil
-				return
-			case <-time.After(20 * time.Millisecond):
-			}
-		}
+		err := w.run(f)
+		w.ended <- errors.Join(err, f.Close()) // an open file would keep its volume from being unmounted
 	}()
 	return w
+}
+
+func (w *writer) run(f *os.File) error {
+	for {
+		_, err := fmt.Fprintf(f, "%d\n", w.lines)
+		if err == nil {
+			err = f.Sync()
+		}
+		if err != nil {
+			return err
+		}
+		w.lines++
+		select {
+		case <-w.stop:
+			return nil
+		case <-time.After(20 * time.Millisecond):
+		}
+	}
 }
 
 // end requires that no write failed, and that all are there.
