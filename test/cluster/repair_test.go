@@ -58,10 +58,10 @@ func TestNodesRepair(t *testing.T) {
 		return ""
 	})
 	home.run("cluster", "remove", "n4")
-	s.restored("all has two copies again")
+	home.whole()
 	home.run("job", "start", "scrub", "deep", "--wait")
 	if now, _ := s.home(s.nodes[:3]...); now != home {
-		t.Skipf("%s has become the leader meanwhile", now.host)
+		t.Fatalf("%s has become the leader, although no voter has failed", now.host)
 	}
 	passed := home.traffic() - before
 	s.say("%d bytes passed the leader's card", passed)
