@@ -15,7 +15,6 @@ import (
 type job struct {
 	binary
 	name string // the test or fuzz target that it runs; "": all tests of the package
-	e2e  bool
 	args []string
 	env  []string
 }
@@ -40,7 +39,7 @@ func plan(ctx context.Context, b binary, o options) ([]job, error) {
 	for name := range strings.FieldsSeq(string(out)) {
 		fuzz := strings.HasPrefix(name, "Fuzz")
 		if e2e && (fuzz || strings.HasPrefix(name, "Test") || strings.HasPrefix(name, "Example")) {
-			jobs = append(jobs, job{binary: b, name: name, e2e: true, args: slices.Concat(common, []string{"-test.run=^" + name + "$"})})
+			jobs = append(jobs, job{binary: b, name: name, args: slices.Concat(common, []string{"-test.run=^" + name + "$"})})
 		}
 		if fuzz && o.fuzz {
 			// A fixed seed and one worker, so that it cannot fail by chance. So few inputs gain nothing from coverage,

@@ -4,7 +4,7 @@
 //
 // It differs from go test in three ways. It links each test binary once, for the tests and the fuzz targets. It gives
 // each end-to-end test a process and a mount namespace of its own, so that tests which mostly wait can overlap without
-// sharing a umask, open files or mounts. And one limit holds across packages, so that a small machine is not overloaded.
+// sharing a umask, open files or mounts. And it starts further tests only while the processors have time for them.
 //
 // It owns the order of tests and the report. It must not know what any test does.
 package main
@@ -27,8 +27,7 @@ type options struct {
 	short    bool
 	fuzz     bool
 	e2e      *regexp.Regexp // import paths of the end-to-end packages; nil: none
-	e2eJobs  int
-	unitJobs int
+	maxJobs  int
 	timeout  time.Duration
 	logs     string
 	packages []string
@@ -42,9 +41,8 @@ func main() {
 		o.e2e, err = regexp.Compile(s)
 		return err
 	})
-	flag.IntVar(&o.e2eJobs, "e2e-jobs", 3*runtime.GOMAXPROCS(0), "end-to-end tests that run at a time")
-	flag.IntVar(&o.unitJobs, "unit-jobs", runtime.GOMAXPROCS(0), "other packages that run at a time")
-	flag.DurationVar(&o.timeout, "timeout", 15*time.Minute, "limit for each process")
+	flag.IntVar(&o.maxJobs, "jobs", 4*runtime.GOMAXPROCS(0), "most processes at a time; more than one for each core start only while cores are idle")
+	flag.DurationVar(&o.timeout, "timeout", 30*time.Minute, "limit for each process")
 	flag.StringVar(&o.logs, "logs", "", "keep the verbose output of each process, and all times, in this `directory`")
 	flag.Parse()
 	o.packages = flag.Args()
@@ -71,17 +69,14 @@ func run(ctx context.Context, o options, r *report) error {
 	defer os.RemoveAll(dir)
 
 	wrapper := mountNamespace()
-	e2e, unit := newLane(o.e2eJobs), newLane(o.unitJobs)
+	q, stop := newQueue(min(runtime.GOMAXPROCS(0), max(1, o.maxJobs)), max(1, o.maxJobs))
+	defer stop()
 	var packages sync.WaitGroup
 	err = link(ctx, dir, o.packages, r.buildOutput, func(b binary) error {
 		jobs, err := plan(ctx, b, o)
 		var done []<-chan struct{}
 		for _, j := range jobs {
-			l := unit
-			if j.e2e {
-				l = e2e
-			}
-			done = append(done, l.add(func() {
+			done = append(done, q.add(func() {
 				if ctx.Err() == nil {
 					r.add(j.run(ctx, wrapper))
 				}
@@ -100,31 +95,4 @@ func run(ctx context.Context, o options, r *report) error {
 	})
 	packages.Wait()
 	return err
-}
-
-// lane runs a limited number of functions at a time, and starts them in the order of add. It is for one goroutine.
-type lane struct {
-	slots   chan struct{}
-	started chan struct{} // closed when the last function that was added has its slot
-}
-
-func newLane(width int) *lane {
-	l := &lane{slots: make(chan struct{}, max(1, width)), started: make(chan struct{})}
-	close(l.started)
-	return l
-}
-
-// add queues fn without blocking. The channel is closed when fn has returned.
-func (l *lane) add(fn func()) <-chan struct{} {
-	previous, started, done := l.started, make(chan struct{}), make(chan struct{})
-	l.started = started
-	go func() {
-		defer close(done)
-		<-previous
-		l.slots <- struct{}{}
-		close(started)
-		fn()
-		<-l.slots
-	}()
-	return done
 }

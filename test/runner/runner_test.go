@@ -38,7 +38,7 @@ func TestRun(t *testing.T) {
 	}
 	var out strings.Builder
 	r := newReport(&out, "")
-	o := options{fuzz: true, e2e: regexp.MustCompile("e2e"), e2eJobs: 2, timeout: time.Hour, packages: []string{"./..."}}
+	o := options{fuzz: true, e2e: regexp.MustCompile("e2e"), maxJobs: 2, timeout: time.Hour, packages: []string{"./..."}}
 	if err := run(t.Context(), o, r); err == nil || !strings.Contains(err.Error(), "1 packages were not built") {
 		t.Errorf("error %v", err)
 	}
