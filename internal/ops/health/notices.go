@@ -293,17 +293,17 @@ func (w *watcher) run(ctx context.Context) error {
 	for {
 		_, _ = w.log.follow() // poll finds the error among the problems
 		w.poll(ctx)
-		_ = w.book.Save() // which logs it, and tries again
 		if clock.Sleep(ctx, w.o.Node.Clock, pollInterval) != nil {
 			return nil
 		}
 	}
 }
 
-// poll records the current problems, and the events since the last poll.
+// poll records the current problems and the events since the last poll, and saves the log.
 func (w *watcher) poll(ctx context.Context) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	defer func() { _ = w.book.Save() }() // which logs a failure; the next poll tries again
 	w.o.Backups.UpdateAges()
 	found, unknown, err := w.o.Problems(drive.Background(ctx))
 	if ctx.Err() != nil {
