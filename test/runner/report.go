@@ -93,27 +93,38 @@ func (r *report) add(res result) {
 // go test prints them without -v. What follows a test's verdict, such as a panic, is kept too.
 func withoutPassed(output string) string {
 	var out strings.Builder
-	printed := map[string]string{} // by tests without a verdict yet
+	printed := map[string][]string{} // by tests without a verdict yet
 	current := ""
 	for line := range strings.Lines(output) {
 		if m := headerLine.FindStringSubmatch(line); m != nil {
 			current = m[1]
 		} else if m := verdictLine.FindStringSubmatch(line); m != nil {
 			if m[2] == "FAIL" {
-				out.WriteString(line + printed[m[3]])
+				out.WriteString(line + excerpt(printed[m[3]]))
 			}
 			delete(printed, m[3])
 			current = ""
 		} else if current == "" {
 			out.WriteString(line)
 		} else {
-			printed[current] += line
+			printed[current] = append(printed[current], line)
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(printed)) {
-		fmt.Fprintf(&out, "--- FAIL: %s (did not end)\n%s", name, printed[name])
+		fmt.Fprintf(&out, "--- FAIL: %s (did not end)\n%s", name, excerpt(printed[name]))
 	}
 	return out.String()
+}
+
+// maxLogLines bounds what is printed of one failed test. A script logs the output of all its commands.
+const maxLogLines = 4000
+
+// excerpt joins lines, leaving out the middle of too many.
+func excerpt(lines []string) string {
+	if over := len(lines) - maxLogLines; over > 0 {
+		lines = slices.Concat(lines[:maxLogLines/2], []string{fmt.Sprintf("[%d lines left out: -logs keeps them]\n", over)}, lines[maxLogLines/2+over:])
+	}
+	return strings.Join(lines, "")
 }
 
 // endPackage prints the line of a package whose jobs have all passed.
