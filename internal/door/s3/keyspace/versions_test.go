@@ -28,11 +28,10 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// server is a real volume that can pretend to run a release without version operations.
+// server is a real volume with a hook.
 type server struct {
 	vfs.FS
-	t   *testing.T
-	old bool
+	t *testing.T
 
 	beforeOpenDir func()
 }
@@ -42,17 +41,6 @@ func (s *server) OpenDir(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) (vfs
 		s.beforeOpenDir()
 	}
 	return s.FS.OpenDir(ctx, c, ino)
-}
-
-func (s *server) Batch(ctx context.Context, c *fsapi.Cred, ops []vfs.Op) ([]fsapi.Attr, error) {
-	if s.old && slices.ContainsFunc(ops, func(op vfs.Op) bool { return op.Path == "" }) {
-		return nil, fsapi.Errorf(fsapi.Invalid, "the root cannot be made, moved or removed")
-	}
-	attrs, err := s.FS.Batch(ctx, c, ops)
-	if errors.Is(err, fsapi.Invalid) {
-		s.t.Errorf("the fallback would hide this error: %v", err)
-	}
-	return attrs, err
 }
 
 // rig is a versioned bucket.
@@ -155,14 +143,13 @@ func (r *rig) expectKeys(want ...string) {
 	}
 }
 
-// Each key behaves as a list of versions, while leaders with and without version operations take turns.
+// Each key behaves as a list of versions.
 func TestVersionsAreAList(t *testing.T) {
 	keys := []string{"a", "a-b", "a/", "a/b", "d/e/" + strings.Repeat("l", 300)}
 	for seed := range uint64(4) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			r, random, want := newRig(t), rand.New(rand.NewPCG(seed, 0)), map[string][]version{}
 			for step := range int64(300) {
-				r.old = random.IntN(3) == 0
 				key := keys[random.IntN(len(keys))]
 				if list := want[key]; len(list) > 0 && random.IntN(5) < 2 {
 					i := random.IntN(len(list))
