@@ -111,7 +111,7 @@ func (gs *Groups) releaseVotes(ctx context.Context, recs []Record, name string) 
 			gs.Wake()
 		}
 		if on[r.Number].Voter {
-			err = fsapi.Errorf(fsapi.Busy, "%s is not removed yet: another node takes its vote in group %d. Run this command again when 'strake cluster group list' shows no change under way", name, r.Number)
+			err = fsapi.Errorf(fsapi.Busy, "%s %w: another node takes its vote in group %d. Run this command again when 'strake cluster group list' shows no change under way", name, leader.ErrVoteMoving, r.Number)
 		}
 	}
 	return err

@@ -2,9 +2,11 @@ package leader
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/blob/redundancy"
@@ -248,9 +250,31 @@ func (a *Admin) decommission(ctx context.Context, m member.Member) (out api.Clus
 	return out, nil
 }
 
-// remove ends a node's membership at once, reachable or not. The data on its drives is rebuilt from other
-// copies.
-func (a *Admin) remove(ctx context.Context, req api.ClusterRemove) (out api.ClusterLeft, err error) {
+// ErrVoteMoving is in the refusal to remove a node whose vote in a further group is still passing to another.
+var ErrVoteMoving = errors.New("is not removed yet")
+
+// voteTimeout is how long remove waits while ErrVoteMoving holds.
+const voteTimeout = time.Minute
+
+// remove ends a node's membership, reachable or not. The data on its drives is rebuilt from other copies.
+func (a *Admin) remove(ctx context.Context, req api.ClusterRemove) (api.ClusterLeft, error) {
+	for timeout := a.n.Clock.After(voteTimeout); ; {
+		out, err := a.tryRemove(ctx, req)
+		if !errors.Is(err, ErrVoteMoving) {
+			return out, err
+		}
+		select {
+		case <-a.n.Clock.After(2 * time.Second):
+		case <-timeout:
+			return out, err
+		case <-ctx.Done():
+			return out, err
+		}
+	}
+}
+
+// tryRemove is one attempt of remove, with all its checks.
+func (a *Admin) tryRemove(ctx context.Context, req api.ClusterRemove) (out api.ClusterLeft, err error) {
 	m, err := a.ns.Table.ByName(req.Name)
 	if err != nil {
 		return out, err
@@ -280,7 +304,7 @@ func (a *Admin) remove(ctx context.Context, req api.ClusterRemove) (out api.Clus
 		return out, err
 	}
 	if vote != "" && grouped {
-		return out, fsapi.Errorf(fsapi.Busy, "%s is not removed yet: %s, and the further groups follow. Run this command again when 'strake cluster group list' shows no change under way", m.Name, vote)
+		return out, fsapi.Errorf(fsapi.Busy, "%s %w: %s, and the further groups follow. Run this command again when 'strake cluster group list' shows no change under way", m.Name, ErrVoteMoving, vote)
 	}
 	if !m.Leader && !a.ns.Member(m.NodeID).Voter { // otherwise Remove refuses
 		release, err := a.manager.Bar(ctx, ids...)
