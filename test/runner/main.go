@@ -66,7 +66,7 @@ func run(ctx context.Context, o options, r *report) error {
 	if err != nil {
 		return err
 	}
-	defer os.RemoveAll(dir)
+	defer func() { _ = os.RemoveAll(dir) }() // it is temporary
 
 	wrapper := mountNamespace()
 	q, stop := newQueue(min(runtime.GOMAXPROCS(0), max(1, o.maxJobs)), max(1, o.maxJobs))
