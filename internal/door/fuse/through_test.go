@@ -122,7 +122,11 @@ func TestPlainCacheIsMapped(t *testing.T) {
 	defer unix.Munmap(m)
 	must(t, f.Close())
 	harness.Until(t, "the kernel reports the close", func() bool { return !s.passes() })
-	put(t, fs, "a", "next")
+	// Without O_TRUNC: while a file is empty, reading its mapping raises SIGBUS.
+	_, w, err := fs.Create(t.Context(), other, fsapi.RootIno, "a", vfs.NewNode{Type: fsapi.TypeRegular, Mode: 0o644}, vfs.OpenWrite)
+	must(t, err)
+	_, err = w.WriteAt(t.Context(), []byte("next"), 0)
+	must(t, errors.Join(err, w.Close()))
 	harness.Until(t, "the mapping shows the new content", func() bool { return bytes.HasPrefix(m, []byte("next")) })
 }
 
