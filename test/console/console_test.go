@@ -143,7 +143,9 @@ func (r *rig) do(steps ...chromedp.Action[chromedp.Void]) {
 	r.Helper()
 	if err := chromedp.Do(r.ctx, steps...); err != nil {
 		text, _ := chromedp.Run(r.ctx, chromedp.Evaluate[string]("document.body?.innerText ?? ''"))
-		r.Fatalf("%v\nThe page says:\n%s", err, text)
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.Fatalf("%v\nThe page says:\n%s\nThe browser has reported: %q", err, text, r.strange)
 	}
 }
 

@@ -18,8 +18,11 @@ func isolated() bool { return os.Getenv(childEnv) != "" }
 
 // TestMain runs the tests again in namespaces of their own, where it can.
 func TestMain(m *testing.M) {
+	// Chromium aborts its requests when an address or link changes. So the links get no IPv6 addresses, which appear a
+	// second or two later, and the tests wait until the kernel has noticed the carrier.
 	const network = "ip link set lo up && ip link add lan0 type veth peer name lan1 && ip addr add " + lanAddress + "/24 dev lan0 && " +
-		"ip link set lan0 up && ip link set lan1 up && ip route add default dev lan0"
+		"for link in lan0 lan1; do ip link set $link addrgenmode none; ip link set $link up; done && ip route add default dev lan0 && " +
+		"until [ $(ip link show type veth | grep -c 'state UP') = 2 ]; do sleep 0.1; done"
 	if isolated() || exec.Command("unshare", "--net", "--mount", "sh", "-c", network).Run() != nil {
 		os.Exit(m.Run())
 	}
