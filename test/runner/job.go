@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"time"
@@ -17,6 +18,7 @@ type job struct {
 	name string // the test or fuzz target that it runs; "": all tests of the package
 	args []string
 	env  []string
+	pin  bool
 }
 
 // plan returns the jobs of a package.
@@ -39,7 +41,9 @@ func plan(ctx context.Context, b binary, o options) ([]job, error) {
 	for name := range strings.FieldsSeq(string(out)) {
 		fuzz := strings.HasPrefix(name, "Fuzz")
 		if e2e && (fuzz || strings.HasPrefix(name, "Test") || strings.HasPrefix(name, "Example")) {
-			jobs = append(jobs, job{binary: b, name: name, args: slices.Concat(common, []string{"-test.run=^" + name + "$"})})
+			jobs = append(jobs, job{binary: b, name: name, pin: o.pin, args: slices.Concat(common, []string{
+				"-test.run=^" + name + "$", fmt.Sprint("-test.parallel=", runtime.GOMAXPROCS(0)), // also when pinned
+			})})
 		}
 		if fuzz && o.fuzz {
 			// A fixed seed and one worker, so that it cannot fail by chance. So few inputs gain nothing from coverage,
@@ -62,6 +66,17 @@ func mountNamespace() []string {
 		return nil
 	}
 	return words
+}
+
+// pinTo returns the words that keep the job on a processor, if it is to be pinned. On a saturated virtual machine,
+// wake-ups across processors, preemption at each wake-up and the 20 µs sleeps of Go's sysmon take a quarter of the time
+// of a cluster test.
+func (j job) pinTo(cpu cpuID) []string {
+	if !j.pin || cpu == anyCPU {
+		return nil
+	}
+	const timerSlack = `echo 200000 >/proc/$$/timerslack_ns; exec "$0" "$@"`
+	return []string{"taskset", "-c", fmt.Sprint(cpu), "chrt", "--batch", "0", "sh", "-c", timerSlack}
 }
 
 // result is the outcome of a job.

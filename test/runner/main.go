@@ -1,10 +1,11 @@
 // Runner runs the tests of many packages side by side, and reports the slowest. tools/test calls it:
 //
-//	runner [-short] [-fuzz] [-e2e REGEXP] [-logs DIR] PACKAGE...
+//	runner [-short] [-fuzz] [-e2e REGEXP] [-pin] [-logs DIR] PACKAGE...
 //
-// It differs from go test in three ways. It links each test binary once, for the tests and the fuzz targets. It gives
-// each end-to-end test a process and a mount namespace of its own, so that tests which mostly wait can overlap without
-// sharing a umask, open files or mounts. And it starts further tests only while the processors have time for them.
+// It differs from go test in three ways. It links each test binary once, for the tests, the fuzz targets and later
+// runs. It gives each end-to-end test a process and a mount namespace of its own, so that tests which mostly wait can
+// overlap without sharing a umask, open files or mounts. And it starts further tests only while a processor has time
+// for them. It never reuses a result.
 //
 // It owns the order of tests and the report. It must not know what any test does.
 package main
@@ -15,8 +16,10 @@ import (
 	"fmt"
 	"os"
 	"os/signal"
+	"path/filepath"
 	"regexp"
 	"runtime"
+	"slices"
 	"sync"
 	"syscall"
 	"time"
@@ -27,6 +30,8 @@ type options struct {
 	short    bool
 	fuzz     bool
 	e2e      *regexp.Regexp // import paths of the end-to-end packages; nil: none
+	pin      bool
+	cache    string // directory for test binaries
 	maxJobs  int
 	timeout  time.Duration
 	logs     string
@@ -41,16 +46,22 @@ func main() {
 		o.e2e, err = regexp.Compile(s)
 		return err
 	})
-	flag.IntVar(&o.maxJobs, "jobs", 4*runtime.GOMAXPROCS(0), "most processes at a time; more than one for each core start only while cores are idle")
+	flag.BoolVar(&o.pin, "pin", false, "keep each end-to-end test, with its servers, on one processor")
+	flag.IntVar(&o.maxJobs, "jobs", 5*runtime.GOMAXPROCS(0), "most processes at a time; more than one for each core start only while cores are idle")
 	flag.DurationVar(&o.timeout, "timeout", 30*time.Minute, "limit for each process")
 	flag.StringVar(&o.logs, "logs", "", "keep the verbose output of each process, and all times, in this `directory`")
 	flag.Parse()
 	o.packages = flag.Args()
+	cache, err := os.UserCacheDir()
+	if err != nil {
+		cache = os.TempDir()
+	}
+	o.cache = filepath.Join(cache, "strake-tests")
 
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	r := newReport(os.Stdout, o.logs)
-	err := run(ctx, o, r)
+	err = run(ctx, o, r)
 	if err != nil {
 		fmt.Println("runner:", err)
 	}
@@ -69,16 +80,16 @@ func run(ctx context.Context, o options, r *report) error {
 	defer func() { _ = os.RemoveAll(dir) }() // it is temporary
 
 	wrapper := mountNamespace()
-	q, stop := newQueue(min(runtime.GOMAXPROCS(0), max(1, o.maxJobs)), max(1, o.maxJobs))
+	q, stop := newQueue(max(1, o.maxJobs))
 	defer stop()
 	var packages sync.WaitGroup
-	err = link(ctx, dir, o.packages, r.buildOutput, func(b binary) error {
+	err = linker{dir, o.cache, r.buildOutput}.link(ctx, o.packages, func(b binary) error {
 		jobs, err := plan(ctx, b, o)
 		var done []<-chan struct{}
 		for _, j := range jobs {
-			done = append(done, q.add(func() {
+			done = append(done, q.add(func(cpu cpuID) {
 				if ctx.Err() == nil {
-					r.add(j.run(ctx, wrapper))
+					r.add(j.run(ctx, slices.Concat(wrapper, j.pinTo(cpu))))
 				}
 			}))
 		}
@@ -86,7 +97,6 @@ func run(ctx context.Context, o options, r *report) error {
 			for _, d := range done {
 				<-d
 			}
-			_ = os.Remove(b.path) // all binaries together have gigabytes
 			if ctx.Err() == nil {
 				r.endPackage(b.importPath)
 			}

@@ -40,10 +40,10 @@ func newReport(out io.Writer, logs string) *report {
 	return &report{out: out, logs: logs, packages: map[string]timing{}, failed: map[string]bool{}, verdicts: map[string]int{}}
 }
 
-func (r *report) buildOutput(line string) {
+func (r *report) buildOutput(text string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	fmt.Fprint(r.out, line)
+	fmt.Fprint(r.out, text)
 }
 
 var (

@@ -38,7 +38,7 @@ func TestRun(t *testing.T) {
 	}
 	var out strings.Builder
 	r := newReport(&out, "")
-	o := options{fuzz: true, e2e: regexp.MustCompile("e2e"), maxJobs: 2, timeout: time.Hour, packages: []string{"./..."}}
+	o := options{fuzz: true, e2e: regexp.MustCompile("e2e"), pin: true, cache: t.TempDir(), maxJobs: 2, timeout: time.Hour, packages: []string{"./..."}}
 	if err := run(t.Context(), o, r); err == nil || !strings.Contains(err.Error(), "1 packages were not built") {
 		t.Errorf("error %v", err)
 	}
@@ -55,6 +55,19 @@ func TestRun(t *testing.T) {
 	}
 	if regexp.MustCompile(`quiet|ok  \tm/(e2e|fuzz|unbuilt)`).MatchString(out.String()) {
 		t.Error("the output has the log of a test that passed, or calls a failed package ok")
+	}
+
+	// The cache now has a binary that passes. It must not stand in for changed sources.
+	o.packages = []string{"./good"}
+	for _, body := range []string{"misspelt()", "t.Fail()"} {
+		if err := os.WriteFile("good/p_test.go", []byte(head+"func TestChanged(t *testing.T) { "+body+" }"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		r = newReport(&out, "")
+		_ = run(t.Context(), o, r) // the counts tell
+		if r.verdicts["PASS"] != 0 || (r.verdicts["FAIL"] == 1) != (body == "t.Fail()") {
+			t.Errorf("with %s: %v", body, r.verdicts)
+		}
 	}
 	if t.Failed() {
 		t.Log(out.String())

@@ -2,6 +2,7 @@ package vm
 
 import (
 	"os"
+	"runtime"
 	"strconv"
 	"strings"
 	"syscall"
@@ -29,8 +30,9 @@ const (
 )
 
 // keepAwake nudges a machine while its network device is busy, until it ends. An idle one costs next to nothing.
+// On one processor it does nothing: no server can answer while the machine is going idle.
 func (m *Machine) keepAwake(device string) {
-	for seen := ""; !m.Ended(); {
+	for seen := ""; runtime.NumCPU() > 1 && !m.Ended(); {
 		before := seen
 		seen = m.traffic(device)
 		if !m.begun() || seen == before {
