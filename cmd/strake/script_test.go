@@ -64,6 +64,10 @@ func TestScripts(t *testing.T) {
 				return err
 			}
 			e.Defer(func() { os.RemoveAll(dir) })
+			// Without $STRAKE_BIN, the test binary is the program. The script of the passwords' cost always uses that.
+			if bin := os.Getenv("STRAKE_BIN"); bin != "" && !strings.HasSuffix(e.WorkDir, "-passwordcost") {
+				e.Setenv("PATH", filepath.Dir(bin)+string(filepath.ListSeparator)+e.Getenv("PATH"))
+			}
 			e.Setenv("GOGC", os.Getenv("GOGC"))
 			e.Setenv("STRAKE_DATA", filepath.Join(dir, "d"))
 			e.Defer(func() { unmount(filepath.Join(e.WorkDir, "mnt")) })

@@ -24,6 +24,7 @@ var allowedGlobals = map[string]string{
 // allowedInits are init functions that may stay, with the reason.
 var allowedInits = map[string]string{
 	"cmd/strake/wrongclock.go": "only builds for tests have it, and it must replace the clock before anything reads it",
+	"internal/daemon/light.go": "only builds for tests have it",
 }
 
 // state says which package variables change, or might, and which packages do

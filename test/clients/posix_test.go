@@ -5,6 +5,7 @@ import (
 	"os"
 	"testing"
 
+	"github.com/strakefs/strake/test/harness"
 	"github.com/strakefs/strake/test/posix"
 )
 
@@ -55,7 +56,7 @@ func posixVia(t *testing.T, protocol, flags string) {
 	t.Log(r.Run(fmt.Sprintf(`set -e
 rpcbind
 %s mount %s --server server /mnt/strake
-STRAKE_VIA=%s STRAKE_LONG=%q %s -test.run '^TestTable$' -test.v`, r.strake, flags, protocol, os.Getenv("STRAKE_LONG"), self)))
+STRAKE_VIA=%s STRAKE_LONG=%q STRAKE_NIGHTLY=%q %s -test.run '^TestTable$' -test.v`, r.strake, flags, protocol, os.Getenv("STRAKE_LONG"), os.Getenv("STRAKE_NIGHTLY"), self)))
 }
 
 // TestTable is the part of those that runs in the machine.
@@ -64,9 +65,9 @@ func TestTable(t *testing.T) {
 	if via == "" {
 		t.Skip("it runs in the machines of other tests")
 	}
-	rounds := 40 // system calls are slow in user-mode Linux
+	rounds := harness.Size(20, 40) // system calls are slow in user-mode Linux
 	if os.Getenv("STRAKE_LONG") != "" {
 		rounds = 400
 	}
-	posix.Run(t, "/mnt/strake", posix.Options{Names: 1000, Rounds: rounds, Skip: cannot[via]})
+	posix.Run(t, "/mnt/strake", posix.Options{Names: harness.Size(300, 1000), Rounds: rounds, Skip: cannot[via]})
 }

@@ -22,7 +22,7 @@ import (
 // TestTogether has two machines that mount by NFS, of versions 3 and 4, and programs on the server's own mount,
 // work on the same files. What one closed the next reads, and locks hold between all.
 func TestTogether(t *testing.T) {
-	rounds := 6
+	rounds := harness.Size(3, 6)
 	if os.Getenv("STRAKE_LONG") != "" {
 		rounds = 300
 	}
@@ -32,7 +32,7 @@ func TestTogether(t *testing.T) {
 // TestTogetherKilled kills the server meanwhile. Machines that mount by NFS go on and keep
 // their locks, and what was durable is there.
 func TestTogetherKilled(t *testing.T) {
-	rounds, kills := 6, 1
+	rounds, kills := harness.Size(4, 6), 1
 	if os.Getenv("STRAKE_LONG") != "" {
 		rounds, kills = 100, 20
 	}

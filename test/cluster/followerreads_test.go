@@ -262,7 +262,7 @@ func startRegisters(s *storm, at map[*machine]*s3Client) *registers {
 
 // work changes the client's own register, and reads those of all others, again and again.
 func (r *registers) work(ctx context.Context, who int, c *s3Client) {
-	for round := 1; pause(ctx, 10*time.Millisecond); round++ {
+	for round := 1; pause(ctx, time.Duration(harness.Size(50, 10))*time.Millisecond); round++ {
 		for i, h := range r.histories {
 			e := event{who: who, from: time.Since(r.s.began)}
 			size := int64(round)

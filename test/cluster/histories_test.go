@@ -18,10 +18,12 @@ import (
 
 	"github.com/anishathalye/porcupine"
 	"golang.org/x/sys/unix"
+
+	"github.com/strakefs/strake/test/harness"
 )
 
 var (
-	flagHistories = flag.Duration("histories", 15*time.Second, "how long nodes fail in TestHistories")
+	flagHistories = flag.Duration("histories", time.Duration(harness.Size(10, 15))*time.Second, "how long nodes fail in TestHistories")
 	// The kernel ignores a new size if it hears of another change while it asks for that. Then a read ends where the file
 	// did before, though others had closed it longer.
 	flagStrict = flag.Bool("strict", false, "in TestHistories, who reads a file must see all that was appended before; in TestShards, a third node is lost")

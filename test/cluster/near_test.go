@@ -12,6 +12,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/strakefs/strake/test/harness"
 )
 
 // counts is what a node's own metrics say of something.
@@ -50,7 +52,7 @@ func TestWrittenNear(t *testing.T) {
 		_, _ = near.try("umount", "--force", dir)
 		_ = exec.Command("umount", "-l", dir).Run()
 	})
-	size := 96 << 20
+	size := harness.Size(48, 96) << 20
 	sources := map[string]string{}
 	write := func(name string, meanwhile func()) {
 		t.Helper()

@@ -15,11 +15,13 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/strakefs/strake/test/harness"
 )
 
 var (
 	flagSeed  = flag.Uint64("seed", 1, "seed of the storm's failures")
-	flagStorm = flag.Duration("storm", 25*time.Second, "how long nodes fail; what has begun then is brought to its end")
+	flagStorm = flag.Duration("storm", time.Duration(harness.Size(12, 25))*time.Second, "how long nodes fail; what has begun then is brought to its end")
 )
 
 // bearable is how long one call of a program may take while nodes fail, on a slow machine. It is far more than

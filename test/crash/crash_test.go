@@ -26,8 +26,10 @@ const pointsEach = 10
 // which goroutines run is not the seed's: a failure may need several runs of
 // its seed to show again.
 func TestPowerCut(t *testing.T) {
-	runs := harness.Size(2, 15)
-	if long() {
+	runs := harness.Size(6, 15)
+	if testing.Short() {
+		runs = 2
+	} else if long() {
 		runs = 220 // 2200 points
 	}
 	if *flagRuns > 0 {

@@ -24,7 +24,7 @@ func deadline(t *testing.T, d time.Duration) {
 // acknowledged is kept, and when the faults end everything works.
 func TestDriveFaults(t *testing.T) {
 	harness.Slow(t)
-	testFaults(t, "TestDriveFaults", []string{inDrives, inFiles}, 3, 40)
+	testFaults(t, "TestDriveFaults", []string{inDrives, inFiles}, harness.Size(2, 3), 40)
 }
 
 // TestLogFaults does the same to the metadata engine, which goes on by itself

@@ -5,11 +5,13 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/strakefs/strake/test/harness"
 	"github.com/strakefs/strake/test/servers"
 )
 
 // TestChart renders the chart as people install it, and with values that it must refuse.
 func TestChart(t *testing.T) {
+	harness.Slow(t)
 	helm, err := exec.LookPath("helm")
 	if err != nil {
 		helm = servers.Find(t, "helm")

@@ -117,6 +117,7 @@ func (r *rig) listen() *events {
 // TestEventsFollowVolume: a webhook gets the events of a bucket in every group. Those that it has not taken when the
 // volume leaves a group outlast the move and a restart of the first server.
 func TestEventsFollowVolume(t *testing.T) {
+	harness.Slow(t)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -150,6 +151,7 @@ func TestEventsFollowVolume(t *testing.T) {
 
 // TestTransitionInAnotherGroup: a lifecycle rule moves an object of group 1 to the cold tier, if the policy allows that.
 func TestTransitionInAnotherGroup(t *testing.T) {
+	harness.Slow(t)
 	r := newRig(t)
 	r.run("volume", "create", "far", "--group", "1")
 	c, _ := r.admin()

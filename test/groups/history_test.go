@@ -6,6 +6,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/strakefs/strake/test/harness"
 )
 
 // says runs a command, whose output must contain a text.
@@ -28,6 +30,7 @@ func (r *rig) put(volume, path, text string) {
 
 // TestHistoryMoves: a volume has its snapshots and its trash after a move out of the first group, and back.
 func TestHistoryMoves(t *testing.T) {
+	harness.Slow(t)
 	r := newRig(t)
 	r.run("volume", "create", "v", "--group", "0")
 	old, deleted := strings.Repeat("old ", 100_000), strings.Repeat("deleted ", 100_000)

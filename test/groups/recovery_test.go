@@ -13,6 +13,7 @@ import (
 // TestDriveReplacedAndMachineLost: one command moves the data of all groups to a new disk. When only that disk and a backup are
 // left, one command brings all groups back from either, and one server serves them.
 func TestDriveReplacedAndMachineLost(t *testing.T) {
+	harness.Slow(t)
 	r := newRig(t)
 	at := func(name string) string { return filepath.Join(r.dir, name) }
 	text := strings.Repeat("more than the metadata holds itself\n", 10_000)

@@ -68,7 +68,7 @@ func machines(t *testing.T, names ...string) []*machine {
 	t.Helper()
 	needMachines(t)
 	t.Parallel()
-	strake := harness.Program(t)
+	strake := harness.Shipped(t)
 	readme, err := filepath.Abs("../../README.md")
 	if err != nil {
 		t.Fatal(err)

@@ -99,7 +99,7 @@ func (p *page) skip(heading, why string) {
 // TestConfigurations checks every example of a configuration in the manual.
 func TestConfigurations(t *testing.T) {
 	t.Parallel()
-	strake := harness.Program(t)
+	strake := harness.Shipped(t)
 	files, err := filepath.Glob("../../docs/*/*.md")
 	if err != nil {
 		t.Fatal(err)

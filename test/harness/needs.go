@@ -26,13 +26,13 @@ func NightlyOnly(t testing.TB) {
 	}
 }
 
-// Size is the number of rounds, seeds or files of a test that runs in both
-// tiers: fast under go test -short, otherwise full.
-func Size(fast, full int) int {
-	if testing.Short() {
-		return fast
+// Size is the number of rounds, seeds, files or bytes of a test: the least that keeps its promise in CI, and more in
+// a nightly run.
+func Size(ci, nightly int) int {
+	if Nightly() {
+		return nightly
 	}
-	return full
+	return ci
 }
 
 // Missing ends a test that lacks something which tools/needs installs. The test

@@ -25,6 +25,16 @@ func Program(t testing.TB, tags ...string) string {
 	return bin
 }
 
+// Shipped is Program for a test that needs the program as users get it. CI sets $STRAKE_BIN to one with the build tag
+// light (see internal/daemon/light.go), and $STRAKE_BIN_SHIPPED to the real one.
+func Shipped(t testing.TB) string {
+	t.Helper()
+	if bin := os.Getenv("STRAKE_BIN_SHIPPED"); bin != "" {
+		return bin
+	}
+	return Program(t)
+}
+
 // ProgramIn is Program for a TestMain. If it has to build the program, it does so in dir.
 func ProgramIn(dir string, tags ...string) (string, error) {
 	if bin, err := prebuilt(tags); bin != "" {

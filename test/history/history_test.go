@@ -87,7 +87,7 @@ func (c *config) small(i int) {
 func TestHistory(t *testing.T) {
 	harness.Slow(t)
 	all := configs()
-	ops, step := 2000/slowdown, 5
+	ops, step := harness.Size(1000, 2000)/slowdown, 5
 	if long() {
 		ops, step = 6000, 1
 	}

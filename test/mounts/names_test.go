@@ -14,9 +14,12 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/strakefs/strake/test/harness"
 )
 
 func TestNames(t *testing.T) {
+	harness.Slow(t)
 	r := serve(t, "")
 	write := func(dir string) func(*testing.T, string) {
 		return func(t *testing.T, name string) {

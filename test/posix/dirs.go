@@ -92,7 +92,8 @@ func dirTests() map[string]func(e env) {
 		},
 		"ListWhileChanging": listWhileChanging,
 		"Rewind": func(e env) {
-			for i := range 500 {
+			n := min(500, e.names)
+			for i := range n {
 				e.write(fmt.Sprint("f", i), "")
 			}
 			d := e.open(e.dir, os.O_RDONLY, 0)
@@ -103,7 +104,7 @@ func dirTests() map[string]func(e env) {
 			e.ok(err)
 			second, err := d.Readdirnames(-1)
 			e.ok(err)
-			if len(first) != 500 || len(second) != 501 {
+			if len(first) != n || len(second) != n+1 {
 				e.Errorf("%d names, and %d after one more", len(first), len(second))
 			}
 		},
@@ -165,7 +166,7 @@ func bigDirectory(e env) {
 			}
 		}
 	}
-	for range 1000 {
+	for range min(1000, n) {
 		e.stat(e.path(bigName(rand.IntN(n))))
 	}
 	for i := range n {
@@ -181,7 +182,7 @@ func bigName(i int) string { return fmt.Sprintf("name-%08d", i) }
 // listWhileChanging lists a directory while other names come and go: what was
 // there all the time is listed once.
 func listWhileChanging(e env) {
-	const stay = 1000
+	stay := min(1000, e.names)
 	for i := range stay {
 		e.write(fmt.Sprint("stay", i), "")
 	}

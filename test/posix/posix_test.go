@@ -21,7 +21,7 @@ func TestHost(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { os.RemoveAll(dir) })
-	Run(t, dir, Options{Names: 5000})
+	Run(t, dir, Options{Names: harness.Size(1000, 5000), Rounds: harness.Size(100, 400)})
 }
 
 // TestMount runs the table on a directory of any mount.

@@ -68,12 +68,12 @@ func (s *server) end() {
 func TestStrake(t *testing.T) {
 	harness.Slow(t)
 	s := serve(t, "--listen", "off")
-	names := 5000
+	names := harness.Size(1000, 5000)
 	if os.Getenv("STRAKE_LONG") != "" {
 		names = 50_000
 	}
 	s.run("mount", "--data", s.data, s.mnt())
-	Run(t, s.mnt(), Options{Names: names})
+	Run(t, s.mnt(), Options{Names: names, Rounds: harness.Size(100, 400)})
 	s.end()
 }
 
@@ -82,7 +82,7 @@ func TestStrakeRemote(t *testing.T) {
 	harness.Slow(t)
 	s := serve(t, "--listen", "127.0.0.1:0")
 	s.run("mount", "--server", s.rest, "--token-file", filepath.Join(s.data, "token"), s.mnt())
-	Run(t, s.mnt(), Options{Names: 1000})
+	Run(t, s.mnt(), Options{Names: 1000, Rounds: harness.Size(100, 400)})
 	s.run("umount", s.mnt())
 	s.end()
 }

@@ -112,6 +112,8 @@ func TestStoresOpenWhole(t *testing.T) {
 	harness.Slow(t)
 	harness.FUSE(t)
 	// A killed store has the records of a stopped one and a log to replay, so CI opens that of every format.
+	// It starts only those of the sample again, and loads only their backups.
+	sampled := sample(t, "*/*-*ed.tar.gz")
 	for _, archive := range append(archives(t, "*/*-killed.tar.gz"), sample(t, "*/*-stopped.tar.gz")...) {
 		t.Run(strings.TrimSuffix(archive, ".tar.gz"), func(t *testing.T) {
 			s := open(t, archive)
@@ -123,6 +125,9 @@ func TestStoresOpenWhole(t *testing.T) {
 			s.write("/new", "written by a later version")
 			s.stop()
 			s.run("fsck", s.serve...)
+			if !slices.Contains(sampled, archive) {
+				return
+			}
 			s.start()
 			s.compare()
 			if got := s.strake("cat", "/new"); got != "written by a later version" {

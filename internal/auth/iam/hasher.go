@@ -14,10 +14,12 @@ import (
 
 // The cost of new hashes, as OWASP's Password Storage Cheat Sheet recommends it for Argon2id.
 const (
-	hashPasses    = 2
-	hashMemoryKiB = 19 << 10
-	hashLen       = 32
+	hashPasses = 2
+	hashLen    = 32
 )
+
+// HashMemoryKiB is the memory of new hashes, from the same source. Only a build for tests changes it.
+var HashMemoryKiB uint32 = 19 << 10
 
 // Bounds of hashing. They limit the memory that a flood of attempts takes.
 const (
@@ -82,7 +84,7 @@ func (h *Hasher) enter(ctx context.Context) (leave func(), err error) {
 
 // unmatchable is a hash that no password has, and that takes as long to check as any.
 func unmatchable() PasswordHash {
-	return PasswordHash{Passes: hashPasses, MemoryKiB: hashMemoryKiB, Salt: make([]byte, saltLen)}
+	return PasswordHash{Passes: hashPasses, MemoryKiB: HashMemoryKiB, Salt: make([]byte, saltLen)}
 }
 
 func (p *PasswordHash) sum(password string) []byte {

@@ -141,7 +141,7 @@ func TestParams(t *testing.T) {
 			t.Errorf("%+v: %v, want Invalid", p, err)
 		}
 	}
-	if err := DefaultParams().check(); err != nil {
+	if err := DefaultParams.check(); err != nil {
 		t.Error(err)
 	}
 	if _, err := newWrapping(t.Context(), Password(nil, cheap), time.Now()); !errors.Is(err, fsapi.Invalid) {

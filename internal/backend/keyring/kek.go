@@ -163,7 +163,7 @@ func (w *passwordFile) seal(ctx context.Context, seed, bind []byte) (params, sea
 		return nil, nil, err
 	}
 	defer clear(text)
-	return Password(text, DefaultParams()).seal(ctx, seed, bind)
+	return Password(text, DefaultParams).seal(ctx, seed, bind)
 }
 
 func (w *passwordFile) open(ctx context.Context, params, sealed, bind []byte) ([]byte, error) {

@@ -26,8 +26,10 @@ type Params struct {
 }
 
 // DefaultParams are the second recommendation of RFC 9106, section 4: 3 passes,
-// 64 MiB, 4 lanes.
-func DefaultParams() Params { return Params{Passes: 3, MemoryKiB: 64 << 10, Lanes: 4} }
+// 64 MiB, 4 lanes. Only a build for tests changes them.
+var DefaultParams = Params{Passes: 3, MemoryKiB: defaultMemoryKiB, Lanes: 4}
+
+const defaultMemoryKiB = 64 << 10
 
 // GeneratedParams are only for a password that GeneratePassword has just returned. Its 140 random
 // bits cannot be guessed at any cost per guess, so stretching it would only slow every start.
@@ -44,7 +46,7 @@ func (p Params) check() error {
 
 func derive(password, salt []byte, p Params) []byte {
 	// Argon2's memory is half of a small server's. Without this it would add to that of the call before, and stay.
-	if p.MemoryKiB >= DefaultParams().MemoryKiB {
+	if p.MemoryKiB >= defaultMemoryKiB {
 		defer debug.FreeOSMemory()
 	}
 	return argon2.IDKey(password, salt, p.Passes, p.MemoryKiB, p.Lanes, keyLen)

@@ -31,8 +31,9 @@ func runPosix(t *testing.T, skip map[string]string, env ...string) {
 	cmd := startServer(t, dir, env...)
 	skip["ReplaceIsAtomic"] = "the model forgets an inode with its last name, even where the kernel is about to open it"
 	posix.Run(t, dir, posix.Options{
-		Names: 3000, // the model sorts a directory at each read of it
-		Skip:  skip,
+		Names:  harness.Size(1000, 3000), // the model sorts a directory at each read of it
+		Rounds: harness.Size(100, 400),
+		Skip:   skip,
 	})
 	if err := cmd.Process.Signal(unix.SIGTERM); err != nil {
 		t.Fatal(err)

@@ -75,9 +75,9 @@ func (h *keyAdmin) passwd(ctx context.Context, req api.Passwd) (api.Empty, error
 		return api.Empty{}, err
 	}
 	if given == nil {
-		err = h.node.Keys.ChangePasswordFile(h.node.KeyFS, h.node.Dir.Password(), old, fresh, keyring.DefaultParams())
+		err = h.node.Keys.ChangePasswordFile(h.node.KeyFS, h.node.Dir.Password(), old, fresh, keyring.DefaultParams)
 	} else {
-		err = h.node.Keys.ChangePassword(old, fresh, keyring.DefaultParams())
+		err = h.node.Keys.ChangePassword(old, fresh, keyring.DefaultParams)
 	}
 	if err != nil {
 		return api.Empty{}, err

@@ -72,7 +72,7 @@ func (n *Node) FreshKEK(name, text string) (keyring.KEK, error) {
 	case name != keyring.KindPassword.String():
 		return n.kmsKEK(name)
 	case text != "":
-		return keyring.Password([]byte(text), keyring.DefaultParams()), nil
+		return keyring.Password([]byte(text), keyring.DefaultParams), nil
 	}
 	given, err := n.GivenPassword()
 	if err != nil {
@@ -89,7 +89,7 @@ func (n *Node) FreshKEK(name, text string) (keyring.KEK, error) {
 			return keyring.Password(given, keyring.GeneratedParams()), nil
 		}
 	}
-	return keyring.Password(given, keyring.DefaultParams()), err
+	return keyring.Password(given, keyring.DefaultParams), err
 }
 
 // kmsKEK is the key of a configured service.

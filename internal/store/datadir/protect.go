@@ -177,7 +177,7 @@ func eraseIn(ctx context.Context, fs osfs.FS, l Layout, fresh []byte, aside bool
 			err = errors.Join(err, eraseIn(ctx, fs, Layout{path}, fresh, true))
 		case unusable == nil && (strings.HasPrefix(name, "keyring.") || aside && name == "keyring"):
 			if keys, closed := keyring.OpenWith(ctx, fs, path, keyring.Password(old, keyring.Params{})); closed == nil {
-				err = errors.Join(err, keys.Wrap(ctx, keyring.Password(fresh, keyring.DefaultParams())), keys.Close())
+				err = errors.Join(err, keys.Wrap(ctx, keyring.Password(fresh, keyring.DefaultParams)), keys.Close())
 			}
 		}
 	}
@@ -229,7 +229,7 @@ func Protect(n *Node, fresh []byte) error {
 	if err := n.Dir.WritePassword(n.FS, StoredPassword{Memory: old}); err != nil {
 		return err
 	}
-	return n.Keys.ChangePasswordFile(n.KeyFS, n.Dir.Password(), old, fresh, keyring.DefaultParams())
+	return n.Keys.ChangePasswordFile(n.KeyFS, n.Dir.Password(), old, fresh, keyring.DefaultParams)
 }
 
 // prepareProtected comes before a keyring is opened. With wait, and no other way to open it, it returns when the

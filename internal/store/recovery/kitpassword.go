@@ -90,7 +90,7 @@ func (k *KitRecovery) setPassword(ctx context.Context, fsys osfs.FS, at datadir.
 	if err != nil {
 		return err
 	}
-	cost := keyring.DefaultParams()
+	cost := keyring.DefaultParams
 	if generated {
 		cost = keyring.GeneratedParams()
 		err = at.WritePassword(fsys, datadir.StoredPassword{Disk: fmt.Appendf(nil, "%s\n", password)})

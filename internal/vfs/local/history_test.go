@@ -12,6 +12,7 @@ import (
 	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/vfs"
 	"github.com/strakefs/strake/internal/vfs/local"
+	"github.com/strakefs/strake/test/harness"
 )
 
 // fileHistory does random operations on the content of one file and on a plain
@@ -185,7 +186,7 @@ func (h *fileHistory) reopen() {
 }
 
 func TestFileHistories(t *testing.T) {
-	runs, steps := 12, 400
+	runs, steps := harness.Size(6, 12), 400
 	if os.Getenv("STRAKE_LONG") != "" {
 		runs, steps = 400, 3000
 	}

@@ -68,6 +68,7 @@ func by(o relay.Options) func(*remote.Options) {
 // TestBrokenConnections runs the same while connections break all the time: nobody notices, and
 // nothing happens twice.
 func TestBrokenConnections(t *testing.T) {
+	harness.Slow(t)
 	vfstest.Run(t, func(t *testing.T) vfs.FS {
 		r := newRig(t)
 		fs := r.client(nil)

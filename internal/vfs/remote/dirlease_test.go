@@ -21,6 +21,7 @@ import (
 	"github.com/strakefs/strake/internal/vfs/local"
 	"github.com/strakefs/strake/internal/vfs/remote"
 	"github.com/strakefs/strake/internal/vfs/vfstest"
+	"github.com/strakefs/strake/test/harness"
 )
 
 // mounted is who asks through a mount.
@@ -594,6 +595,7 @@ func (r *rig) names(fs vfs.FS, dir fsapi.Ino) (list []string) {
 // TestLeasesRace lets two clients and a door of the server make the same names, while connections break. Each name is made once,
 // and is there for all as soon as it was.
 func TestLeasesRace(t *testing.T) {
+	harness.Slow(t)
 	r, ctx := newRig(t), t.Context()
 	const names = 20
 	for round := range 25 {

@@ -18,6 +18,7 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 	"github.com/strakefs/strake/internal/vfs/model"
 	"github.com/strakefs/strake/internal/vfs/remote"
+	"github.com/strakefs/strake/test/harness"
 )
 
 // player makes random calls. Two with the same seed make the same, for as long as they get the same answers.
@@ -146,6 +147,7 @@ func (r *rig) tree(fs vfs.FS, dir fsapi.Ino, path string) (lines []string) {
 
 // TestLeasedModel compares a client with the model, while others look, connections break and the server restarts.
 func TestLeasedModel(t *testing.T) {
+	harness.Slow(t)
 	for seed := range uint64(30) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -145,7 +145,7 @@ func noise(rng *rand.Rand, n int) []byte {
 // on a new machine, on the old one, or on one whose disk did not keep the cache.
 func TestCrash(t *testing.T) {
 	harness.Slow(t)
-	seeds := 6
+	seeds := harness.Size(3, 6)
 	if long() {
 		seeds = 300
 	}

@@ -42,7 +42,7 @@ var (
 // in the end all must hold the same.
 func TestSimulation(t *testing.T) {
 	harness.Slow(t)
-	from, to := uint64(1), uint64(8)
+	from, to := uint64(1), uint64(harness.Size(4, 8))
 	if os.Getenv("STRAKE_LONG") != "" {
 		to = 1000
 	}

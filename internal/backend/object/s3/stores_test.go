@@ -519,6 +519,8 @@ func TestFull(t *testing.T) {
 // service say in pages of their own.
 func TestRefusalsOfProxies(t *testing.T) {
 	srv := servers.S3(t)
+	var cases sync.WaitGroup
+	defer cases.Wait()
 	n := 0
 	for status, kind := range map[int]fsapi.Kind{429: fsapi.Busy, 500: fsapi.IO, 502: fsapi.IO, 503: fsapi.Busy, 504: fsapi.TimedOut, 413: fsapi.TooBig} {
 		for _, page := range []string{"<html><head><title>Sorry</title></head><body><center><h1>Sorry</h1></center><hr></body></html>", "Sorry", ""} {
@@ -529,17 +531,19 @@ func TestRefusalsOfProxies(t *testing.T) {
 				w.WriteHeader(status)
 				_, _ = io.WriteString(w, page)
 			})
-			for name, err := range map[string]error{
-				"get":    func() error { _, _, err := s.Get(t.Context(), "x", 0, make([]byte, 1)); return err }(),
-				"stat":   func() error { _, err := s.Stat(t.Context(), "x"); return err }(),
-				"put":    write(t.Context(), s, "x", random(10)),
-				"list":   s.List(t.Context(), "", "", func(object.Object) error { return nil }),
-				"delete": s.Delete(t.Context(), "x", "y"),
-			} {
-				if !errors.Is(err, kind) || status == 413 && !strings.Contains(err.Error(), "client_max_body_size") {
-					t.Errorf("%s after %d and %.9q: %v", name, status, page, err)
+			cases.Go(func() { // side by side, because each waits between its attempts
+				for name, err := range map[string]error{
+					"get":    func() error { _, _, err := s.Get(t.Context(), "x", 0, make([]byte, 1)); return err }(),
+					"stat":   func() error { _, err := s.Stat(t.Context(), "x"); return err }(),
+					"put":    write(t.Context(), s, "x", random(10)),
+					"list":   s.List(t.Context(), "", "", func(object.Object) error { return nil }),
+					"delete": s.Delete(t.Context(), "x", "y"),
+				} {
+					if !errors.Is(err, kind) || status == 413 && !strings.Contains(err.Error(), "client_max_body_size") {
+						t.Errorf("%s after %d and %.9q: %v", name, status, page, err)
+					}
 				}
-			}
+			})
 		}
 	}
 }

@@ -207,7 +207,7 @@ ask Create '{"Name": "data"}'
 ask Mount '{"Name": "data", "ID": "1"}'
 unshare -m --propagation private sh -c '
 	mount --bind /run/strake/strake/data /mnt && echo hello > /mnt/f
-	until ` + bin + ` stat /done >/dev/null 2>&1; do sleep 0.2; done' &
+	until curl -sf -H "Authorization: Bearer $(cat $STRAKE_TOKEN_FILE)" $STRAKE_SERVER/v1/ls/done >/dev/null; do sleep 1; done' &
 until [ -s /run/strake/strake/data/f ]; do sleep 0.1; done
 ask Remove '{"Name": "data"}'
 wait $!

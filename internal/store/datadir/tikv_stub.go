@@ -1,3 +1,5 @@
+//go:build darwin || light
+
 package datadir
 
 import (
@@ -9,7 +11,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// The client of TiKV needs cgo on macOS, which the releases are built without.
+// The client of TiKV needs cgo on macOS, which the releases are built without. For the tag light, see internal/daemon/light.go.
 var errNoTiKV = fsapi.Errorf(fsapi.NotSupported, "the TiKV engine is not built for macOS: run this server on Linux")
 
 // tikvClient stands in for tikv.Client. None is ever made.
