@@ -35,7 +35,7 @@ import (
 // behind it can read all the same, though what it knows of is given up.
 func TestFollower(t *testing.T) {
 	harness.Slow(t)
-	ops := 1500 / slowdown
+	ops := harness.Size(750, 1500) / slowdown
 	if long() {
 		ops = 6_000
 	}

@@ -33,7 +33,7 @@ type pkg struct {
 // compiler does, which takes seconds where a build takes minutes.
 func TestOtherSystems(t *testing.T) {
 	harness.Slow(t)
-	for _, system := range []string{"darwin/arm64", "darwin/amd64", "windows/amd64"} {
+	for _, system := range []string{"darwin/arm64", "windows/amd64", "darwin/amd64"}[:harness.Size(2, 3)] {
 		t.Run(system, func(t *testing.T) {
 			goos, arch, _ := strings.Cut(system, "/")
 			list := exec.Command("go", "list", "-deps", "-json=ImportPath,Dir,GoFiles,IgnoredGoFiles,ImportMap,Standard,Module", "github.com/strakefs/strake/cmd/strake")

@@ -38,7 +38,7 @@ const modelMax = 12 << 20 // bytes of the file
 // readers see what was written, and that no page is lost or given up twice.
 func TestDirty(t *testing.T) {
 	harness.Slow(t)
-	for seed := range uint64(6) {
+	for seed := range uint64(harness.Size(2, 6)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			m := &dirtyModel{t: t, r: rand.New(rand.NewPCG(seed, 1)), n: &node{data: newDirtyData()}}
 			m.ps.budget = NewBudget([]int64{1 << 40, 32 << 20}[seed%2])

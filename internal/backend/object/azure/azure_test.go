@@ -8,6 +8,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/object/azure"
 	"github.com/strakefs/strake/internal/backend/object/objecttest"
 	"github.com/strakefs/strake/internal/backend/object/provider"
+	"github.com/strakefs/strake/test/harness"
 	"github.com/strakefs/strake/test/servers"
 )
 
@@ -34,7 +35,7 @@ func TestConformance(t *testing.T) {
 					o.Hold = provider.NewMemory(provider.DefaultHold) // else all that is larger than a part goes in parts
 				}
 				return opened(t, azure.Options{Container: container, ConnectionString: srv.ConnectionString, Options: o})
-			}, objecttest.Capabilities{Has: objecttest.All(), Keys: keys(prefix, 1200)})
+			}, objecttest.Capabilities{Has: objecttest.All(), Keys: keys(prefix, harness.Size(300, 1200))})
 		})
 	}
 }

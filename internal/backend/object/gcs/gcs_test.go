@@ -8,6 +8,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/object/gcs"
 	"github.com/strakefs/strake/internal/backend/object/objecttest"
 	"github.com/strakefs/strake/internal/backend/object/provider"
+	"github.com/strakefs/strake/test/harness"
 	"github.com/strakefs/strake/test/servers"
 )
 
@@ -30,7 +31,7 @@ func TestConformance(t *testing.T) {
 				bucket := fmt.Sprintf("bucket-%d", n)
 				srv.Bucket(t, bucket)
 				return opened(t, gcs.Options{Bucket: bucket, Endpoint: srv.Endpoint, Options: provider.Options{PartSize: 1<<20 + 1, Prefix: prefix}})
-			}, objecttest.Capabilities{Has: objecttest.All(), Keys: keys(prefix, 2100)})
+			}, objecttest.Capabilities{Has: objecttest.All(), Keys: keys(prefix, harness.Size(1100, 2100))})
 		})
 	}
 }

@@ -46,7 +46,7 @@ func TestConformance(t *testing.T) {
 				}
 				return opened(t, o)
 			}, objecttest.Capabilities{
-				Has: objecttest.All(), Keys: keys(prefix, 2100), Unfinished: func(t *testing.T) int { return srv.Uploads(t, bucket) }, Billed: true, Whole: prefix == "",
+				Has: objecttest.All(), Keys: keys(prefix, harness.Size(1100, 2100)), Unfinished: func(t *testing.T) int { return srv.Uploads(t, bucket) }, Billed: true, Whole: prefix == "",
 			})
 		})
 	}
