@@ -64,9 +64,9 @@ func TestScripts(t *testing.T) {
 				return err
 			}
 			e.Defer(func() { os.RemoveAll(dir) })
-			// Without $STRAKE_BIN, the test binary is the program. The script of the passwords' cost always uses that.
-			if bin := os.Getenv("STRAKE_BIN"); bin != "" && !strings.HasSuffix(e.WorkDir, "-passwordcost") {
-				e.Setenv("PATH", filepath.Dir(bin)+string(filepath.ListSeparator)+e.Getenv("PATH"))
+			// The test binary is the program, unless there is a light one (see harness.Shipped) and the script can do with it.
+			if os.Getenv("STRAKE_BIN_SHIPPED") != "" && !strings.HasSuffix(e.WorkDir, "-passwordcost") {
+				e.Setenv("PATH", filepath.Dir(os.Getenv("STRAKE_BIN"))+string(filepath.ListSeparator)+e.Getenv("PATH"))
 			}
 			e.Setenv("GOGC", os.Getenv("GOGC"))
 			e.Setenv("STRAKE_DATA", filepath.Join(dir, "d"))
