@@ -69,15 +69,19 @@ func (c *pendingCopier) countRechecks(ctx context.Context, b *Backlog) error {
 	return err
 }
 
-// BacklogNow is like Backlog, but its result is empty only if nothing committed before the call is pending.
+// BacklogNow is like Backlog, but includes all that was committed before the call.
 func (c *pendingCopier) BacklogNow(ctx context.Context) (Backlog, error) {
+	err := c.queue.sync(ctx)
 	b := c.Backlog()
+	if err != nil {
+		return b, err
+	}
 	b.PendingPaths, b.PathErr = 0, ""
 	// In this order: a record is cleared after its segments have become pending.
 	if err := c.countRechecks(ctx, &b); err != nil || b.Segments > 0 {
 		return b, err
 	}
-	err := c.o.Meta.Pending(ctx, fsapi.SegmentID{}, func(p meta.Pending) bool {
+	err = c.o.Meta.Pending(ctx, fsapi.SegmentID{}, func(p meta.Pending) bool {
 		b.add(p)
 		return true
 	})

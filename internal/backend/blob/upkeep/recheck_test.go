@@ -145,6 +145,20 @@ func (r *rig) mustHave(p, copies string) {
 	}
 }
 
+// A command that follows a write counts its segment, though the queue has not been scanned since.
+func TestBacklogIsCurrent(t *testing.T) {
+	r := copiesRig(t, twoCopies, map[string]int{"hot": 1, "cold": 1})
+	r.drives[1].Fail = func(string, string) error { return fsapi.Errorf(fsapi.IO, "the drive failed") }
+	r.writeFiles("scanned", 1)
+	end := r.run()
+	harness.Until(t, "the queue has been scanned", func() bool { return r.up.Backlog().Segments == 1 })
+	end()
+	r.writeFiles("new", 1)
+	if b, err := r.up.BacklogNow(t.Context()); err != nil || b.Segments != 2 {
+		t.Errorf("the backlog is %+v, %v; want 2 segments", b, err)
+	}
+}
+
 // However content comes into a directory, that is pending work at once, survives a restart, and
 // ends with the directory's copies. Its neighbour in the segment keeps its own.
 func TestCopiesFollowTheFile(t *testing.T) {
