@@ -49,6 +49,7 @@ type machine struct {
 	name   string
 	pid    string // of its first process
 	server *harness.Process
+	shown  *[]string // the commands of all the test's machines, each with its output
 }
 
 // needMachines skips a test that cannot boot machines.
@@ -77,12 +78,14 @@ func machines(t *testing.T, names ...string) []*machine {
 	for i, name := range names {
 		hosts += fmt.Sprintf("10.0.0.%d %s\n", i+1, name)
 	}
+	var shown []string
+	t.Cleanup(func() { t.Log(strings.Join(shown, "")) }) // last, so that a failure heads the log
 	var all []*machine
 	for i, name := range names {
 		cmd := exec.Command("bash", "-s", name, strake, readme, hosts)
 		cmd.Stdin = strings.NewReader(boot)
 		cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNS | syscall.CLONE_NEWNET | syscall.CLONE_NEWUTS | syscall.CLONE_NEWPID}
-		m := &machine{t: t, name: name, pid: strconv.Itoa(harness.Serve(t, cmd).Pid())}
+		m := &machine{t: t, name: name, shown: &shown, pid: strconv.Itoa(harness.Serve(t, cmd).Pid())}
 		all = append(all, m)
 		if i == 0 {
 			m.run("ip link add eth0 type bridge")
@@ -115,7 +118,7 @@ func (m *machine) try(script string) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("on %s: %w\n%s\nIt printed:\n%s", m.name, err, script, out)
 	}
-	m.t.Logf("%s$ %s\n%s", m.name, strings.TrimSpace(script), out)
+	*m.shown = append(*m.shown, fmt.Sprintf("%s$ %s\n%s", m.name, strings.TrimSpace(script), out))
 	return string(out), nil
 }
 

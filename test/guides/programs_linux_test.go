@@ -133,7 +133,9 @@ func TestMoveIn(t *testing.T) {
 	nas.run(p.sh("Copy files in and out"))
 	nas.run("cat copy/plan /mnt/usb/projects/holiday/beach", "plan\nsun")
 
-	nas.await("mc alias set root http://nas:9000 minioadmin PASSWORD", "Added")
+	// Without --api, mc tries signature version 4 and then 2, and keeps version 2 if MinIO became ready in between.
+	nas.run("mc alias set --api S3v4 root http://nas:9000 minioadmin PASSWORD")
+	nas.await("mc ls root; mc admin policy list root", "readwrite")
 	nas.run(`mc mb --with-versioning root/photos; echo one | mc pipe root/photos/a
 		mc admin user add root app app-secret; mc admin policy attach root readwrite --user app
 		mc alias set app http://nas:9000 app app-secret`)
