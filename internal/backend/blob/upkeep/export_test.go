@@ -16,6 +16,11 @@ func (u *Upkeep) Scan(ctx context.Context) error {
 	return err
 }
 
+// HoldQueue keeps the queue from reading changes, as a long read of the table does.
+func (u *Upkeep) HoldQueue(ctx context.Context) (release func(), err error) {
+	return u.queue.syncMu.lock(ctx)
+}
+
 // SetMaxFresh lowers the number of pending new segments at which writers block.
 func (u *Upkeep) SetMaxFresh(n int) { u.queue.maxFresh = n }
 

@@ -69,19 +69,22 @@ func (c *pendingCopier) countRechecks(ctx context.Context, b *Backlog) error {
 	return err
 }
 
-// BacklogNow is like Backlog, but includes all that was committed before the call.
+// backlogWait bounds how long BacklogNow waits for the queue. After a start it reads the whole table, and status must answer meanwhile.
+const backlogWait = 2 * time.Second
+
+// BacklogNow is like Backlog, but includes what was committed before the call. While the queue is still reading many
+// changes it may count too little, but it is empty only if none of that is pending.
 func (c *pendingCopier) BacklogNow(ctx context.Context) (Backlog, error) {
-	err := c.queue.sync(ctx)
+	brief, cancel := context.WithTimeout(ctx, backlogWait)
+	_ = c.queue.sync(brief) // runQueue tries again, and reports the error
+	cancel()
 	b := c.Backlog()
-	if err != nil {
-		return b, err
-	}
 	b.PendingPaths, b.PathErr = 0, ""
 	// In this order: a record is cleared after its segments have become pending.
 	if err := c.countRechecks(ctx, &b); err != nil || b.Segments > 0 {
 		return b, err
 	}
-	err = c.o.Meta.Pending(ctx, fsapi.SegmentID{}, func(p meta.Pending) bool {
+	err := c.o.Meta.Pending(ctx, fsapi.SegmentID{}, func(p meta.Pending) bool {
 		b.add(p)
 		return true
 	})

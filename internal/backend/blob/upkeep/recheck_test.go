@@ -159,6 +159,21 @@ func TestBacklogIsCurrent(t *testing.T) {
 	}
 }
 
+// Status answers while the queue reads a large table, and does not say that nothing is pending.
+func TestBacklogWhileQueueLoads(t *testing.T) {
+	t.Parallel()
+	r := copiesRig(t, twoCopies, map[string]int{"hot": 1, "cold": 1})
+	r.writeFiles("f", 1)
+	release, err := r.up.HoldQueue(t.Context())
+	r.must(err)
+	defer release()
+	ctx, cancel := context.WithTimeout(t.Context(), harness.Timeout)
+	defer cancel()
+	if b, err := r.up.BacklogNow(ctx); err != nil || b.Segments != 1 {
+		t.Errorf("the backlog is %+v, %v; want 1 segment", b, err)
+	}
+}
+
 // However content comes into a directory, that is pending work at once, survives a restart, and
 // ends with the directory's copies. Its neighbour in the segment keeps its own.
 func TestCopiesFollowTheFile(t *testing.T) {
