@@ -20,6 +20,8 @@ const (
 	CodeTakenByStore Code = 7 // another store has taken over an open drive
 	CodeTakenByClone Code = 8 // a clone of this store has taken over an open drive (D17)
 	CodeBucketKeys   Code = 9 // a bucket's keys are missing or rejected, and the message says how to give them
+
+	CodeMediaError Code = 10 // see IsMediaError
 )
 
 // Error implements error.
@@ -32,8 +34,11 @@ func Codef(k Kind, c Code, format string, args ...any) error {
 	return e
 }
 
-// CodeOf returns the outermost code in err's tree, or 0.
+// CodeOf returns the outermost code in err's tree, or 0. A disk's errno counts as CodeMediaError.
 func CodeOf(err error) Code {
 	c, _ := errors.AsType[Code](err)
+	if c == 0 && hasMediaErrno(err) {
+		return CodeMediaError
+	}
 	return c
 }
