@@ -168,7 +168,7 @@ func (s *server) endpoints() []rest.Endpoint {
 			return s.refuseConnected(ctx, volume)
 		},
 	}
-	fsck := &recovery.Checker{Meta: st.Meta, Drives: st.Drives, Blob: st.Blob, Upkeep: st.Upkeep, Volumes: st.Volumes}
+	fsck := &recovery.Checker{Meta: st.Meta, MetaScrub: st.MetaScrub, Drives: st.Drives, Blob: st.Blob, Upkeep: st.Upkeep, Volumes: st.Volumes}
 	authority := func(ctx context.Context, req api.Empty, w io.Writer) error { return s.certs.AuthorityPEM(ctx, req, w) }
 	network := &admin.Network{Settings: s.live, Nodes: k.nodes, Certs: s.certs, URLs: s.restURLs, Doors: s.doorHealth().States}
 	return st.RefuseChanges(k.admin.GuardSnapshots(slices.Concat(

@@ -9,6 +9,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/blob/heat"
 	"github.com/strakefs/strake/internal/backend/blob/redundancy"
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
+	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/keyring"
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/meta"
@@ -19,7 +20,7 @@ import (
 func (n *Store) newUpkeep() (*upkeep.Upkeep, error) {
 	return upkeep.New(upkeep.Options{
 		Store: n.Blob, Meta: n.Meta, Drives: n.Drives.Set, Keys: upkeepKeys{n}, FlushVolume: n.settle, RenameCount: n.volumeMoves, ReplacementOf: n.Drives.Successor, OnReplaced: n.DriveManager.ForgetReplaced,
-		ScrubMeta: n.MetaScrub.Scrub, Damage: n.Damage, MustKeep: n.Drives.Guard.OtherHistoryNeeds, Graces: meta.Graces{Store: n.Meta}, MetadataCopies: n.Backups,
+		ScrubMeta: n.scrubMeta, Damage: n.Damage, MustKeep: n.Drives.Guard.OtherHistoryNeeds, Graces: meta.Graces{Store: n.Meta}, MetadataCopies: n.Backups,
 		DeleteDelay: n.Config.GC.Delay, GCEvery: n.Config.GC.Interval, LiveRatio: cmp.Or(n.Config.GC.Ratio, -1),
 		JournalMaxBytes: int64(n.Config.Journal.Pack), JournalAge: n.Config.Journal.PackAge,
 		SpindownBatchBytes: int64(n.Config.Tiering.Gather), SpindownMaxDelay: n.Config.Tiering.GatherAge, Tiering: n.tiering(),
@@ -84,13 +85,17 @@ func (n *Store) newMetaScrubber() *metascrub.Scrubber {
 			g, err := keyring.Generation(b) // an older one is about to be replaced
 			return err == nil && (g < n.Keys.Generation() || bytes.Equal(b, n.Keys.Bytes()))
 		},
-		Shipped: n.Backups.Status,
-		Rewrite: func(ctx context.Context, why string) error {
-			n.Backups.NewEpoch(why)
-			return n.Backups.Flush(ctx)
-		},
-		Repaired: n.o.Repaired,
+		Shipped: n.Backups.Status, Rewrite: n.Backups.Rewrite, Repaired: n.o.Repaired,
 	})
+}
+
+// scrubMeta is upkeep.Options.ScrubMeta.
+func (n *Store) scrubMeta(ctx context.Context, deep bool, mayRead func(drive.Info, int64) bool) (bad []upkeep.BadPart, err error) {
+	found, err := n.MetaScrub.Scrub(ctx, metascrub.Scope{Deep: deep, Wake: deep, Repair: true, MayRead: mayRead})
+	for _, f := range found {
+		bad = append(bad, upkeep.BadPart{Err: f.Err, Repaired: f.Repaired})
+	}
+	return bad, err
 }
 
 // newTally returns the counter of available copies for each segment.

@@ -29,7 +29,7 @@ func readCatalog(ctx context.Context, drives []drive.Drive) *catalog {
 	for _, d := range slices.SortedStableFunc(slices.Values(drives), compareReadCost) {
 		err := listBlobs(ctx, d, func(id blobID, size int64) {
 			c.locations[id] = append(c.locations[id], d)
-			c.sizes[id] = size
+			c.sizes[id] = max(c.sizes[id], size) // a shorter copy is truncated
 			c.highestEpoch = max(c.highestEpoch, id.epoch)
 		})
 		if err != nil {

@@ -21,6 +21,8 @@ type Status struct {
 	WritingCheckpoint    bool   // a checkpoint is being written
 	Err                  error  // the last error of shipping; nil if healthy
 	Drives               []DriveStatus
+
+	log []storedGroup // the checkpoint and its groups
 }
 
 // DriveStatus reports how current one drive's copy is.
@@ -76,6 +78,7 @@ func (s *Shipper) publish() {
 	}
 	if s.base != nil {
 		st.HasBase, st.CheckpointSeq, st.Seq = true, s.base.last, s.lastShipped()
+		st.log = append([]storedGroup{{blobID: *s.base, size: s.baseBytes}}, s.groups...)
 	}
 	for _, p := range s.drives.sorted() {
 		s.updateProgress(p)

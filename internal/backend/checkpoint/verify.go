@@ -10,16 +10,26 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Verify reads the newest checkpoint of one drive and the groups of batches after it, which must reach batch want. If
-// want is 0, the drive may have none. It returns fsapi.Corrupt if a blob is damaged or missing. It may run concurrently
-// with a Shipper.
-func Verify(ctx context.Context, d drive.Drive, storeKey []byte, want kv.Seq) (err error) {
+// Verify checks that a drive has a checkpoint and the groups after it, as far as shipped says that they were written to it.
+// That takes one listing. With deep it also reads them. It returns fsapi.Corrupt if a blob is damaged or missing. It may run
+// concurrently with a Shipper.
+func Verify(ctx context.Context, d drive.Drive, storeKey []byte, shipped func() Status, deep bool) (err error) {
 	for range verifyAttempts {
-		if err = verifyChain(ctx, d, storeKey, want); !errors.Is(err, fsapi.NotExist) {
+		if err = verifyChain(ctx, d, storeKey, shipped(), deep); !errors.Is(err, fsapi.NotExist) {
 			return err
 		}
 	}
 	return fsapi.Errorf(fsapi.Corrupt, "the metadata on drive %s is incomplete: %v", d.Info().Name, err)
+}
+
+// SeqOn returns the batch up to which a drive counts as having the metadata, or 0 if it does not.
+func (st Status) SeqOn(id fsapi.DriveID) kv.Seq {
+	for _, on := range st.Drives {
+		if on.ID == id && st.HasBase && !on.Behind {
+			return on.Seq
+		}
+	}
+	return 0
 }
 
 // VerifyKeyring checks a drive's copy of the keyring with valid. It returns fsapi.Corrupt if the copy is damaged or missing.
@@ -34,7 +44,7 @@ func VerifyKeyring(ctx context.Context, d drive.Drive, valid func([]byte) bool) 
 // verifyAttempts bounds the retries after a missing blob, which a Shipper may just have replaced.
 const verifyAttempts = 3
 
-func verifyChain(ctx context.Context, d drive.Drive, storeKey []byte, want kv.Seq) error {
+func verifyChain(ctx context.Context, d drive.Drive, storeKey []byte, shipped Status, deep bool) error {
 	c := readCatalog(ctx, []drive.Drive{d})
 	if len(c.errs) > 0 {
 		return c.errs[0]
@@ -46,8 +56,16 @@ func verifyChain(ctx context.Context, d drive.Drive, storeKey []byte, want kv.Se
 		slices.Reverse(blobs) // the newest are replaced soonest
 		blobs = append(blobs, *base)
 	}
-	if end < want {
+	if want := shipped.SeqOn(d.Info().ID); end < want {
 		return fsapi.Errorf(fsapi.NotExist, "it ends at batch %d instead of %d", end, want)
+	}
+	for _, o := range shipped.log {
+		if size, listed := c.sizes[o.blobID]; listed && size < o.size {
+			return fsapi.Errorf(fsapi.Corrupt, "drive %s: %s has %d bytes instead of %d", d.Info().Name, o.name(), size, o.size)
+		}
+	}
+	if !deep {
+		return nil
 	}
 	for _, o := range blobs {
 		if err := verifyBlob(ctx, d, o, storeKey); err != nil {

@@ -1,11 +1,12 @@
 // Package metascrub finds damage in the metadata and in its copies on drives, and repairs
-// each from the other.
+// each from the other. With them it checks the small objects that open a store.
 //
 // It owns: when the metadata is verified, and when a repair is tried again. It must not know
 // what keys mean, nor how an engine replaces its files. It starts no goroutine.
 package metascrub
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -33,6 +34,8 @@ type Options struct {
 	Shipped func() checkpoint.Status
 	// Rewrite puts a new checkpoint and the keyring on all drives.
 	Rewrite func(ctx context.Context, why string) error
+	// Checks cover the small objects that are needed to find and open the store. May be empty.
+	Checks []Check
 	// Repaired is told of damage that is gone: in the copy on a drive, or with "" in the engine.
 	Repaired func(drive string)
 	Clock    clock.Clock
@@ -77,48 +80,80 @@ func (s *Scrubber) Failure() error {
 	return nil
 }
 
-// Scrub verifies the engine and the copy on each drive, and repairs what is damaged. The error
-// is of damage that remains, or of an engine that cannot be read. A drive that cannot be read is
-// skipped, and so is one for which mayRead, given the size of a copy in bytes, returns false.
-func (s *Scrubber) Scrub(ctx context.Context, mayRead func(d drive.Info, bytes int64) bool) error {
-	if err := s.scrubEngine(ctx); err != nil {
-		return err
+// Scope says how far a Scrub goes.
+type Scope struct {
+	// Deep reads large objects too. Otherwise only their presence and size are checked.
+	Deep bool
+	// Repair lets the Checks repair. With Deep, the engine is verified and repaired too.
+	Repair bool
+	// KeepCopies leaves damaged copies of the metadata as they are, for when the engine's is in doubt.
+	KeepCopies bool
+	// Wake includes the drives that spin down.
+	Wake bool
+	// MayRead reports whether a Deep check may download so many bytes from a drive. If nil, it may.
+	MayRead func(d drive.Info, bytes int64) bool
+}
+
+// Finding is an object that is missing or damaged.
+type Finding struct {
+	Drive    string // its name; "" for an object that is on no drive
+	Err      error  // names the object, its place and the damage
+	Repaired bool
+}
+
+// Check verifies small objects. It skips those that are unavailable, since an outage is not damage (D28).
+type Check func(context.Context, Scope) []Finding
+
+// Scrub verifies the engine, the small objects and the copy on each drive that answers, and returns the damage that it found
+// outside the engine. The error is of an engine that is damaged or cannot be read, or of a failed repair of a copy.
+func (s *Scrubber) Scrub(ctx context.Context, sc Scope) (found []Finding, err error) {
+	for _, check := range s.o.Checks {
+		found = append(found, check(ctx, sc)...)
 	}
+	copies, err := s.scrubCopies(ctx, sc)
+	found = append(found, copies...)
+	for _, f := range found {
+		if f.Repaired && f.Drive != "" {
+			s.o.Repaired(f.Drive)
+		}
+		s.o.Log.Warn("an object that a start or a recovery needs was damaged", "err", f.Err, "repaired", f.Repaired)
+	}
+	return found, err
+}
+
+func (s *Scrubber) scrubCopies(ctx context.Context, sc Scope) (found []Finding, err error) {
 	var damaged []drive.Drive
 	shipped := s.o.Shipped()
 	for _, d := range s.o.Drives() {
-		if !mayRead(d.Info(), shipped.CheckpointBytes+shipped.BytesSinceCheckpoint) {
+		if d.Info().Spindown && !sc.Wake {
 			continue
 		}
-		if err := s.verify(ctx, d); errors.Is(err, fsapi.Corrupt) {
-			s.o.Log.Error("a copy of the metadata is damaged", "drive", d.Info().Name, "err", err)
-			damaged = append(damaged, d)
+		deep := sc.Deep && (sc.MayRead == nil || sc.MayRead(d.Info(), shipped.CheckpointBytes+shipped.BytesSinceCheckpoint))
+		if err := s.verify(ctx, d, deep); errors.Is(err, fsapi.Corrupt) {
+			damaged, found = append(damaged, d), append(found, Finding{Drive: d.Info().Name, Err: err})
 		}
 	}
-	if len(damaged) == 0 {
-		return ctx.Err()
+	rewrite := len(damaged) > 0 && !sc.KeepCopies
+	if rewrite || sc.Deep && sc.Repair { // a damaged engine needs the copies that a rewrite ends
+		err = s.scrubEngine(ctx)
 	}
-	// An error of another drive does not matter here, so the result is read back.
-	err := s.o.Rewrite(ctx, "a copy is damaged")
-	for _, d := range damaged {
-		if bad := s.verify(ctx, d); bad != nil {
-			return errors.Join(bad, err)
+	if err != nil || !rewrite {
+		return found, cmp.Or(err, ctx.Err())
+	}
+	// An error of another drive does not matter here, so each is checked again.
+	failure := s.o.Rewrite(ctx, "a copy is damaged")
+	for i, d := range damaged {
+		bad := s.verify(ctx, d, sc.Deep)
+		if found[i].Repaired = bad == nil && (failure == nil || s.o.Shipped().SeqOn(d.Info().ID) > 0); !found[i].Repaired {
+			err = errors.Join(found[i].Err, failure)
 		}
-		s.o.Repaired(d.Info().Name)
 	}
-	return nil
+	return found, err
 }
 
 // verify checks that a drive has all that was written to it.
-func (s *Scrubber) verify(ctx context.Context, d drive.Drive) error {
-	var want kv.Seq
-	shipped := s.o.Shipped()
-	for _, on := range shipped.Drives {
-		if on.ID == d.Info().ID && shipped.HasBase && !on.Behind {
-			want = on.Seq
-		}
-	}
-	if err := checkpoint.Verify(ctx, d, s.o.Key, want); err != nil || want == 0 {
+func (s *Scrubber) verify(ctx context.Context, d drive.Drive, deep bool) error {
+	if err := checkpoint.Verify(ctx, d, s.o.Key, s.o.Shipped, deep); err != nil || s.o.Shipped().SeqOn(d.Info().ID) == 0 {
 		return err
 	}
 	return checkpoint.VerifyKeyring(ctx, d, s.o.ValidKeyring)

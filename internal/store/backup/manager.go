@@ -113,8 +113,22 @@ func (b *Manager) PackJournal(ctx context.Context) {
 // Renew writes a full checkpoint, after which no restore reads older metadata.
 func (b *Manager) Renew(ctx context.Context) error { return b.copies.ReplaceLog(ctx) }
 
-// Status reports how far each copy is.
-func (b *Manager) Status() checkpoint.Status { return b.copies.Status() }
+// Status reports how far each copy is. It is zero before Start.
+func (b *Manager) Status() checkpoint.Status {
+	if !b.Started() {
+		return checkpoint.Status{}
+	}
+	return b.copies.Status()
+}
+
+// Rewrite replaces every copy with a new checkpoint. Before Start, it is a CopyAfterTool.
+func (b *Manager) Rewrite(ctx context.Context, why string) error {
+	if !b.Started() {
+		return b.CopyAfterTool(ctx, true)
+	}
+	b.copies.RequestNewEpoch(why)
+	return b.Flush(ctx)
+}
 
 // NewEpoch starts a new history of copies, because those on a drive cannot be continued. It does nothing before Start.
 func (b *Manager) NewEpoch(why string) {
@@ -127,12 +141,7 @@ func (b *Manager) NewEpoch(why string) {
 func (b *Manager) Copied() bool { return drives.Copied(b.Status()) }
 
 // Seq is the newest batch that every drive has; 0 before Start.
-func (b *Manager) Seq() uint64 {
-	if !b.Started() {
-		return 0
-	}
-	return uint64(b.Status().Seq)
-}
+func (b *Manager) Seq() uint64 { return uint64(b.Status().Seq) }
 
 // Stop ends the copying, after Run has returned. With flush it first updates the copies on all drives
 // that respond. It does nothing before Start.
@@ -210,11 +219,11 @@ func (b *Manager) unusedBucket(d drive.Drive) (unused, certain bool) {
 // CopyAfterTool copies the metadata to the drives after an offline tool has found the store sound. The tool
 // has raised their generations, and an older data directory could not roll forward to those otherwise.
 // The Manager must not be started.
-func (b *Manager) CopyAfterTool(ctx context.Context) error {
+func (b *Manager) CopyAfterTool(ctx context.Context, newEpoch bool) error {
 	if ok, err := b.o.Drives.Guard.MayShip(ctx); !ok {
 		return err
 	}
-	c, err := b.newCopier(false)
+	c, err := b.newCopier(newEpoch)
 	if err != nil {
 		return err
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
 	"github.com/strakefs/strake/internal/backend/erasure"
 	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/backend/metascrub"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -36,6 +37,10 @@ type Checker struct {
 	Volumes *volumes.Table
 	// SkipDrives leaves drives that cannot be opened out of the problems: the caller reports them.
 	SkipDrives bool
+	// MetaScrub checks the copies of the metadata and the small objects. It is nil in a recovery, which replaces them.
+	MetaScrub *metascrub.Scrubber
+
+	offline bool
 }
 
 func checkerOf(n *store.Store) *Checker {
@@ -70,10 +75,11 @@ func Fsck(ctx context.Context, open Opener, cfg config.Config, req api.Fsck, emi
 	if err != nil {
 		return err
 	}
-	clean := false
-	err = checkerOf(n).Fsck(ctx, req, func(e api.FsckEvent) error { clean = e.Clean; return emit(e) })
+	check, clean := checkerOf(n), false
+	check.MetaScrub, check.offline = n.MetaScrub, true
+	err = check.Fsck(ctx, req, func(e api.FsckEvent) error { clean = e.Clean; return emit(e) })
 	if err == nil && clean { // else the copies on the drives may be the better metadata
-		if err := n.Backups.CopyAfterTool(ctx); err != nil {
+		if err := n.Backups.CopyAfterTool(ctx, false); err != nil {
 			log.Error("the metadata was not copied to the drives: the next start of the server does that", "err", err)
 		}
 	}
@@ -84,7 +90,7 @@ func Fsck(ctx context.Context, open Opener, cfg config.Config, req api.Fsck, emi
 // and the verdict go to emit, which is never called concurrently. An error means that the check was aborted.
 func (n *Checker) Fsck(ctx context.Context, req api.Fsck, emit func(api.FsckEvent) error) error {
 	c := &checkRun{layers: n, req: req, emit: emit}
-	for _, phase := range []func(context.Context) error{c.drives, c.metadata, c.segments, c.files, c.orphans, c.journal, c.recordFindings} {
+	for _, phase := range []func(context.Context) error{c.drives, c.metadata, c.segments, c.files, c.orphans, c.journal, c.copies, c.recordFindings} {
 		if err := phase(ctx); err != nil {
 			return err
 		}
@@ -141,6 +147,23 @@ func (c *checkRun) drives(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// copies checks what a start or a recovery needs. A server rewrites damaged copies of the metadata unasked, since status would
+// otherwise count on them (D16). An offline check replaces them only with metadata that it has found sound.
+func (c *checkRun) copies(ctx context.Context) error {
+	if c.layers.MetaScrub == nil {
+		return nil
+	}
+	keep := c.layers.offline && (!c.req.Repair || c.problems != c.repaired) // no lock: its writers have ended
+	found, err := c.layers.MetaScrub.Scrub(ctx, metascrub.Scope{Deep: c.req.Deep, Repair: c.req.Repair, KeepCopies: keep, Wake: true})
+	for _, f := range found {
+		c.problem(f.Repaired, "%v", f.Err)
+	}
+	if err != nil && ctx.Err() == nil {
+		c.problem(false, "the metadata or a copy of it cannot be repaired: %v", err)
+	}
+	return ctx.Err()
 }
 
 // metadata checks the records of every volume against each other.

@@ -119,10 +119,14 @@ func (scrub *scrubber) scrub(ctx context.Context, t *job.Task, r *ScrubReport) (
 		err = cmp.Or(err, sc.sample.loadBuckets(ctx))
 	}
 	var metaErr error // of the metadata; it must not keep the data from being scrubbed
-	if sc.deep && scrub.o.ScrubMeta != nil && !resumed {
-		metaErr = scrub.o.ScrubMeta(ctx, func(d drive.Info, bytes int64) bool {
+	if scrub.o.ScrubMeta != nil && !resumed {
+		r.Bad, metaErr = scrub.o.ScrubMeta(ctx, sc.deep, func(d drive.Info, bytes int64) bool {
 			return !auto || d.Kind != bucketKind || sc.sample.admitMetadata(ctx, d, bytes)
 		})
+		if len(r.Bad) > 0 {
+			t.SetNote(r.summary())
+			err = cmp.Or(err, log.addFindings(ctx, r))
+		}
 	}
 	if err == nil && auto && !resumed {
 		err = sc.sample.plan(ctx)

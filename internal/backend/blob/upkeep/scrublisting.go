@@ -19,8 +19,14 @@ type bucketListings struct {
 	before time.Time // if set, blobs written since are left out
 
 	mu     sync.Mutex
-	seed   maphash.Seed                     // guarded by mu
-	drives map[fsapi.DriveID]*bucketListing // guarded by mu
+	seed   maphash.Seed                 // guarded by mu
+	drives map[listingID]*bucketListing // guarded by mu
+}
+
+// listingID names the replicas or the shards of a bucket. Most have only one of the two, and are listed only for that.
+type listingID struct {
+	drive  fsapi.DriveID
+	prefix string
 }
 
 type bucketListing struct {
@@ -49,15 +55,19 @@ func (l *bucketListings) find(ctx context.Context, ss *sharedState, p segmentPar
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.drives == nil {
-		l.seed, l.drives = maphash.MakeSeed(), map[fsapi.DriveID]*bucketListing{}
+		l.seed, l.drives = maphash.MakeSeed(), map[listingID]*bucketListing{}
 	}
-	list := l.drives[p.drive()]
+	id := listingID{p.drive(), blob.SegmentPrefix}
+	if p.copy.Sharded() {
+		id.prefix = blob.ShardPrefix
+	}
+	list := l.drives[id]
 	if list == nil || !list.failed.IsZero() && !isRecent(ss.o.Clock.Now(), list.failed, listingRetry) {
 		list = &bucketListing{}
-		if list.blobs, err = l.listLocked(ctx, d); err != nil {
+		if list.blobs, err = l.listLocked(ctx, d, id.prefix); err != nil {
 			list.failed = ss.o.Clock.Now()
 		}
-		l.drives[p.drive()] = list
+		l.drives[id] = list
 	}
 	i, found := slices.BinarySearchFunc(list.blobs, l.keyLocked(p.name(), p.size()), func(b listedBlob, key uint64) int { return cmp.Compare(b.key, key) })
 	if !found {
@@ -66,18 +76,15 @@ func (l *bucketListings) find(ctx context.Context, ss *sharedState, p segmentPar
 	return list.blobs[i].checksum, true
 }
 
-func (l *bucketListings) listLocked(ctx context.Context, d drive.Drive) (blobs []listedBlob, err error) {
-	add := func(b drive.Blob) error {
+func (l *bucketListings) listLocked(ctx context.Context, d drive.Drive, prefix string) (blobs []listedBlob, err error) {
+	err = d.List(ctx, prefix, "", func(b drive.Blob) error {
 		if l.before.IsZero() || b.Created.Before(l.before) {
 			entry := listedBlob{key: l.keyLocked(b.Name, b.Size)}
 			copy(entry.checksum[:], b.MD5)
 			blobs = append(blobs, entry)
 		}
 		return nil
-	}
-	if err = d.List(ctx, blob.SegmentPrefix, "", add); err == nil {
-		err = d.List(ctx, blob.ShardPrefix, "", add)
-	}
+	})
 	slices.SortFunc(blobs, func(a, b listedBlob) int { return cmp.Compare(a.key, b.key) })
 	return blobs, err
 }

@@ -136,9 +136,9 @@ type Options struct {
 	// RenameCount counts the renames across directories since a volume was opened. A relayout without a meta.Recheck uses it
 	// to detect moved files. May be nil.
 	RenameCount func(vol fsapi.VolumeID) uint64
-	// ScrubMeta verifies and repairs the metadata, as the first step of a deep scrub of all
-	// drives; nil: nothing does. It leaves out the copies for which mayRead returns false.
-	ScrubMeta func(ctx context.Context, mayRead func(d drive.Info, bytes int64) bool) error
+	// ScrubMeta verifies and repairs the metadata and the small objects that open the store, as the first step of a scrub of
+	// all drives; nil: nothing does. It returns its findings, which have no segment. A deep one reads the copies that mayRead admits.
+	ScrubMeta func(ctx context.Context, deep bool, mayRead func(d drive.Info, bytes int64) bool) ([]BadPart, error)
 	// ScrubBudget bounds what scheduled deep scrubs download; zero: nothing.
 	ScrubBudget ScrubBudget
 
