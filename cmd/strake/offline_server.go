@@ -50,6 +50,9 @@ func mountState(ctx context.Context, s *connection.Server) (saved saveState, sta
 	if damaged != nil {
 		state.UnsentError = damaged.Error()
 	}
+	if !errors.Is(err, fsapi.NotExist) { // the mount runs, and may still save what it has
+		state.Lost = nil
+	}
 	return saved, state, err
 }
 

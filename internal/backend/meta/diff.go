@@ -273,7 +273,7 @@ func (d *differ) sameInode(was, is *Inode) (bool, error) {
 	switch {
 	case was.Mode != is.Mode || was.Uid != is.Uid || was.Gid != is.Gid || was.Rdev != is.Rdev || was.Flags&recordFlags != is.Flags&recordFlags:
 		return false, nil
-	case was.Ctime.Equal(is.Ctime) && was.Ino == is.Ino:
+	case was.Change == is.Change && was.Ctime.Equal(is.Ctime) && was.Ino == is.Ino:
 		return true, nil
 	case was.Type != fsapi.TypeDirectory && (was.Size != is.Size || !was.Mtime.Equal(is.Mtime) || was.Target != is.Target):
 		return false, nil

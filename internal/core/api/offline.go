@@ -15,6 +15,8 @@ type OfflineStatus struct {
 	Conflicts []string `json:"conflicts,omitempty"`
 	// Refused are the local paths of unsent files that the server would not take.
 	Refused []string `json:"refused,omitempty"`
+	// Lost are the local paths of reports about changes that may have been lost. Each counts until the user deletes it.
+	Lost []string `json:"lost,omitempty"`
 
 	Folders   []OfflineFolder `json:"folders,omitempty"`
 	Limit     int64           `json:"limit"`              // of the folders' files in the cache, in bytes

@@ -77,7 +77,10 @@ func reopen(ctx context.Context, s *session, req *message.Reopen) (message.Messa
 		if err != nil {
 			return nil, err
 		}
-		s.addFile(req.Handle, f, t.Flags, c)
+		if s.addFile(req.Handle, f, t.Flags, c); req.ForReplay {
+			a, _ := f.Attr(ctx) // without it the client replays unchecked
+			return &message.Attr{Attr: a}, nil
+		}
 		return &message.Empty{}, nil
 	}
 	c.KernelChecked = true // permissions were checked at the first open

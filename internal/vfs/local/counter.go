@@ -33,11 +33,8 @@ func nextPartialCounter(c uint64) uint64 {
 	return c
 }
 
-// partialContentVersion returns the content version for a partial flush with counter c. It is far from v, the version
-// of the complete content, so that no caller has seen it (N2).
-func partialContentVersion(v fsapi.ContentVersion, c uint64) fsapi.ContentVersion {
-	return v + 1<<30 + fsapi.ContentVersion(c%(1<<29))
-}
+// partialContentVersion is the content version of a partial flush (N2).
+var partialContentVersion = vfs.PartialContentVersion
 
 // bumpChangeCounterLocked counts a change that is in memory only. REQUIRES n.mu.
 func (n *node) bumpChangeCounterLocked() {

@@ -19,7 +19,16 @@ import (
 //   - D12: the non-durable bytes of a file belong to one session. Before any other caller reads or changes the file,
 //     those bytes become durable, together with a record that stops their replay.
 
-// maxTime returns the later time. It keeps a replayed write from setting the ctime back.
+// nextCtime returns the ctime after a buffered change at a time. It never goes back, as a replayed write would have it. While
+// the clock is behind, it still moves, since backup programs and NFSv3 clients take an equal ctime for an unchanged file.
+func (v *volume) nextCtime(ctime, at time.Time) time.Time {
+	if at.Before(ctime) && v.now().Before(ctime) {
+		return ctime.Add(time.Nanosecond)
+	}
+	return maxTime(ctime, at)
+}
+
+// maxTime returns the later time.
 func maxTime(a, b time.Time) time.Time {
 	if a.After(b) {
 		return a

@@ -61,14 +61,17 @@ type index struct {
 const (
 	indexName    = "index"
 	indexVersion = 1
+	stampLayout  = "20060102-150405.000000000" // of times in names
 )
 
 // entry has the unsaved changes of one inode. It is stored.
 type entry struct {
-	Ino    fsapi.Ino
-	Btime  time.Time
-	Path   []string  // names from the root; nil: unknown
-	Newest time.Time // the last ctime that this mount has caused
+	Ino   fsapi.Ino
+	Btime time.Time
+	Path  []string // names from the root; nil: unknown
+
+	Lineage vfs.Lineage
+	Newest  time.Time // stored instead of Lineage before release 0.19.0: the last ctime that the mount had caused
 
 	Made    *vfs.NewNode // the three are as in remote.UnsavedInode
 	OldName *vfs.HardLink
@@ -112,10 +115,10 @@ type span struct{ Off, End int64 }
 // newBatch returns nil if there is nothing to keep.
 func newBatch(dir Dir, unsaved []remote.UnsavedInode, places *places) *batch {
 	now := time.Now()
-	b := &batch{dir: filepath.Join(dir.join(spoolName), now.UTC().Format("20060102-150405.000000000")), inSession: true}
+	b := &batch{dir: filepath.Join(dir.join(spoolName), now.UTC().Format(stampLayout)), inSession: true}
 	b.index = index{Version: indexVersion, At: now}
 	for _, u := range unsaved {
-		e := &entry{Ino: u.Ino, Newest: u.Newest, Made: u.Made, OldName: u.OldName, writes: u.Writes}
+		e := &entry{Ino: u.Ino, Lineage: u.Lineage, Made: u.Made, OldName: u.OldName, writes: u.Writes}
 		if !places.describe(e) {
 			continue
 		}
@@ -157,6 +160,26 @@ func (e *entry) summarize() {
 			e.Ranges = append(e.Ranges, s)
 		}
 	}
+}
+
+// appliesTo reports whether the inode of a is as the entry's changes found or left it, so that they may be made in place.
+func (e *entry) appliesTo(a *fsapi.Attr) bool {
+	switch {
+	case !e.Newest.IsZero(): // nothing better is known of it
+		return !a.Ctime.After(e.Newest) || a.Type == fsapi.TypeRegular && a.Size == 0 && !a.Mtime.After(e.Newest)
+	case len(e.Lineage.Written) == 0: // no content is at stake
+		return a.Change <= e.Lineage.Change
+	}
+	return e.Lineage.Includes(a)
+}
+
+// needsServer reports whether the local file has bytes that the entry lacks.
+func (e *entry) needsServer() bool {
+	kept := e.Lineage.Base.Size
+	if e.Truncated {
+		kept = min(kept, e.Floor)
+	}
+	return kept > 0 && len(e.Base) == 0 && !slices.ContainsFunc(e.Ranges, func(s span) bool { return s.Off == 0 && s.End >= kept })
 }
 
 func (e *entry) bytes() (n int64) {

@@ -11,6 +11,7 @@ import (
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/vfs"
 	"github.com/strakefs/strake/internal/vfs/remote"
 )
 
@@ -32,6 +33,10 @@ type cache struct {
 	allDirty  bool
 	inPass    bool
 	requested chan struct{} // closed after the next pass; nil: nobody waits
+
+	passes       uint64                  // that have begun
+	moved        map[vfs.HardLink]uint64 // names that listings may have wrong, each with passes as of the news
+	movedUnsaved bool
 
 	folders []api.OfflineFolder // as of the last pass
 	limit   int64
@@ -65,6 +70,7 @@ func (c *cache) load(dir Dir, cred *fsapi.Cred) {
 	if loadRecord(c.path(topName), &c.top) != nil {
 		c.top = top{Root: node{Attr: fsapi.Attr{Ino: fsapi.RootIno, Type: fsapi.TypeDirectory, Mode: 0o700, Uid: cred.Uid, Gid: cred.Gid, Nlink: 2, Mtime: time.Now()}}}
 	}
+	c.loadMoved()
 	entries, _ := os.ReadDir(c.path("")) // else the cache is empty
 	for _, e := range entries {
 		l := &listing{}
@@ -73,7 +79,7 @@ func (c *cache) load(dir Dir, cred *fsapi.Cred) {
 		} else if info, err := e.Info(); err == nil && strings.HasPrefix(e.Name(), contentPrefix) {
 			c.contents[e.Name()] = info.Size()
 			c.bytes += info.Size()
-		} else if e.Name() != topName {
+		} else if e.Name() != topName && e.Name() != movedName {
 			_ = os.Remove(c.path(e.Name())) // it only takes space
 		}
 	}
@@ -103,10 +109,13 @@ func (c *cache) listing(ino fsapi.Ino) *listing {
 	return c.listings[ino]
 }
 
-// lookup is vfs.FS.Lookup. It returns remote.ErrAway if the directory is not cached.
+// lookup is vfs.FS.Lookup. It returns remote.ErrAway if the directory is not cached, or the name is outdated.
 func (c *cache) lookup(dir fsapi.Ino, name string) (fsapi.Attr, error) {
-	l := c.listing(dir)
-	if l == nil {
+	c.mu.Lock()
+	l := c.listings[dir]
+	_, moved := c.moved[vfs.HardLink{Dir: dir, Name: name}]
+	c.mu.Unlock()
+	if l == nil || moved {
 		return fsapi.Attr{}, remote.ErrAway
 	}
 	n := l.find(name)
@@ -162,7 +171,15 @@ func (c *cache) removeContentLocked(name string) {
 func (c *cache) apply(m *fsapi.Change) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if m.Kind == fsapi.ChangeUnknown {
+	switch m.Kind {
+	case fsapi.ChangeContent:
+		if n := c.nodes[m.Ino]; n != nil {
+			c.removeContentLocked(contentName(&n.Attr))
+		}
+	case fsapi.ChangeRemove, fsapi.ChangeRename:
+		c.noteMovedLocked(m.Dir, m.Name)
+		c.noteMovedLocked(m.FromDir, m.From)
+	case fsapi.ChangeUnknown:
 		c.allDirty = true
 		chans.Wake(c.wakeup)
 	}

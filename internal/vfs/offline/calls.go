@@ -62,6 +62,7 @@ func (fs *FS) Getattr(ctx context.Context, ino fsapi.Ino) (fsapi.Attr, error) {
 	if n := fs.cached(err, ino); n != nil {
 		return n.Attr, nil
 	}
+	fs.cache.observe(&a)
 	return a, err
 }
 
@@ -80,6 +81,7 @@ func (fs *FS) Lookup(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name str
 	if away(err) {
 		return fs.cache.lookup(dir, name)
 	}
+	fs.cache.observeLookup(dir, name, &a, err)
 	return a, err
 }
 
@@ -180,7 +182,7 @@ func (fs *FS) Open(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.
 	if f.setOpened(opened); flags&vfs.OpenTrunc != 0 {
 		_ = f.changed(nil)
 	}
-	if f.place != nil {
+	if fs.cache.observe(&f.attr); f.place != nil {
 		fs.shadows.open(ctx, fs.session, c, &f.attr)
 	}
 	return f, nil

@@ -19,12 +19,14 @@ import (
 )
 
 // courier applies the entries of a batch to the server, which may have any part of them already. It changes a file in
-// place only if nobody has changed it since, and removes nothing. To deliver an entry again does no harm.
+// place only if that is the version which they were made against, and removes nothing.
+// To deliver an entry again does no harm.
 type courier struct {
 	session *remote.FS
 	places  *places
 	cred    *fsapi.Cred
 	host    string
+	dir     Dir
 }
 
 // isRefusal reports whether another attempt would fail in the same way.
@@ -83,18 +85,19 @@ func (d *delivery) run() (conflict string, err error) {
 	case err != nil || a.Nlink == 0 || d.Made == nil && !a.Btime.Equal(d.Btime) || d.Made != nil && !d.isMade(&a):
 		return d.recreate()
 	}
-	changed := a.Ctime.After(d.Newest)
+	changed := !d.appliesTo(&a)
 	if err := d.finishRename(); err != nil {
 		return "", err
 	}
 	if a.Type != fsapi.TypeRegular {
-		if changed && a.Type != fsapi.TypeDirectory { // whose ctime moves with its entries
+		if changed && a.Type != fsapi.TypeDirectory { // whose counter moves with its entries
 			return "", nil
 		}
 		return "", d.setAttributes(&a)
 	}
 	same, err := d.isIn(&a)
-	if err == nil && !same && changed && d.Begun {
+	// A change of attributes after a partial flush hides that from Lineage.Includes.
+	if err == nil && !same && changed && (d.Begun || d.Lineage.Base.Change < a.Change && a.Change <= d.Lineage.Change) {
 		var resumes bool
 		resumes, err = d.breaksOffIn(&a)
 		changed = !resumes
@@ -106,7 +109,7 @@ func (d *delivery) run() (conflict string, err error) {
 		return "", nil
 	case same && a.Mtime.Equal(d.Mtime):
 		return "", d.setAttributes(&a)
-	case !changed || a.Size == 0 && !a.Mtime.After(d.Newest):
+	case !changed:
 		if err := d.update(&a); !isRefusal(err) {
 			return "", err
 		}
@@ -363,6 +366,9 @@ func (d *delivery) create(dir fsapi.Ino, name string, base *fsapi.Attr, conflict
 	if err = errors.Join(err, f.Close()); err == nil {
 		err = errors.Join(d.setAttributes(&a), d.session.Unsaved.Commit(d.ctx))
 	}
+	if err == nil && d.needsServer() && (base == nil || d.Lineage.WentBack(base)) {
+		err = d.reportIncomplete(to)
+	}
 	if err == nil {
 		err = d.session.Rename(d.ctx, d.cred, dir, temp, dir, to, vfs.RenameNoReplace)
 	}
@@ -375,6 +381,17 @@ func (d *delivery) create(dir fsapi.Ino, name string, base *fsapi.Attr, conflict
 	}
 	at, _ := vfs.PathOf(d.ctx, d.session, dir) // it is only for people
 	return path.Join(at, to), nil
+}
+
+// reportIncomplete leaves a loss report about a conflict copy that lacks a part of this computer's version.
+func (d *delivery) reportIncomplete(name string) error {
+	text := fmt.Sprintf("The server no longer has the version of %q that this computer changed. %q has the changes, but the rest of it is older or zeros.\n", d.path(), name)
+	report := d.dir.join(fmt.Sprintf("%s%s-%d.txt", lossPrefix, filepath.Base(d.b.dir), uint64(d.Ino)))
+	err := os.WriteFile(report, []byte(text), 0o600)
+	if _, missing := os.Stat(report); missing == nil { // on a full disk it is empty, which must not hold the delivery up
+		return nil
+	}
+	return fsapi.Wrap(fsapi.IO, err, "note that it is incomplete")
 }
 
 // copyBase copies what the entry does not replace: its own Base, or else that of a file, which may be nil.

@@ -191,6 +191,7 @@ func (f *file) Sync(ctx context.Context, dataOnly bool) error {
 	if err := f.do(ctx, func(o vfs.File) error { return o.Sync(ctx, dataOnly) }); err != nil {
 		return err
 	}
+	f.fs.marker.update()
 	return f.fs.spool.flush(ctx, f.attr.Ino)
 }
 

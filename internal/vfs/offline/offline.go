@@ -30,8 +30,10 @@ type FS struct {
 	shadows shadows
 	spool   spool
 	cache   cache
+	marker  lossMarker
 
-	slowUntil atomic.Int64 // Unix nanoseconds: see promptly
+	slowUntil atomic.Int64  // Unix nanoseconds: see promptly
+	spooledAt atomic.Uint64 // the last of remote.Presence.Connections whose unsaved changes the spool has got
 	unwatch   func()
 	stop      context.CancelFunc
 	running   sync.WaitGroup
@@ -54,6 +56,7 @@ func Open(ctx context.Context, dir Dir, o remote.Options) (*FS, error) {
 		<-opened
 		fs.spool.outages.Add(1)
 		fs.keepUnsaved()
+		fs.spooledAt.Store(fs.session.Presence.Connections())
 	}
 	revoked := o.OnRevoked
 	o.OnRevoked = func() {
@@ -63,7 +66,8 @@ func Open(ctx context.Context, dir Dir, o remote.Options) (*FS, error) {
 		}
 	}
 	fs.spool = spool{dir: dir, log: fs.log, wakeup: make(chan struct{}, 1)}
-	if err = fs.spool.load(); err == nil {
+	fs.marker = lossMarker{dir: dir, atRisk: fs.atRisk, wakeup: make(chan struct{}, 1)}
+	if err = errors.Join(fs.marker.open(), fs.spool.load()); err == nil {
 		fs.session, err = remote.Open(ctx, o)
 	}
 	if errors.Is(err, fsapi.Unauthorized) { // or the next start without a network would show them
@@ -75,9 +79,9 @@ func Open(ctx context.Context, dir Dir, o remote.Options) (*FS, error) {
 	defer close(opened)
 	fs.FS = fs.session
 	user := &fsapi.Cred{Uid: o.LocalUser.Uid, Gid: o.LocalUser.Gid}
-	fs.places.init(fs.session)
+	fs.places.init(fs.session, fs.marker.set)
 	fs.cache.load(dir, user)
-	fs.spool.courier = courier{session: fs.session, places: &fs.places, cred: user, host: o.Host}
+	fs.spool.courier = courier{session: fs.session, places: &fs.places, cred: user, host: o.Host, dir: dir}
 	fs.unwatch = fs.session.Watch(func(c fsapi.Change) {
 		fs.places.apply(&c)
 		fs.cache.apply(&c)
@@ -86,7 +90,14 @@ func Open(ctx context.Context, dir Dir, o remote.Options) (*FS, error) {
 	fs.stop = stop
 	fs.running.Go(func() { fs.spool.run(background) })
 	fs.running.Go(func() { fs.cache.run(background, fs.session) })
+	fs.running.Go(func() { fs.marker.run(background) })
 	return fs, nil
+}
+
+// atRisk reports whether acknowledged changes are only in memory, or lost. It looks in the order in which they move.
+func (fs *FS) atRisk() bool {
+	unsaved := &fs.session.Unsaved
+	return unsaved.Any() && fs.spooledAt.Load() != fs.session.Presence.Connections() || unsaved.Lost() != nil || len(fs.spool.onlyInMemory()) > 0
 }
 
 // keepUnsaved starts to write what the session has not saved to the spool.
@@ -116,11 +127,15 @@ func (fs *FS) Close(ctx context.Context) error {
 		err = fs.session.Close(ctx)
 	} else {
 		fs.keepUnsaved()
+		err = fs.session.Unsaved.Lost()
 		now, cancel := context.WithCancel(ctx)
 		cancel()
 		_ = fs.session.Close(now) // the spool has what it reports as lost
 	}
-	return errors.Join(err, fs.spool.close(), fs.lock.Close())
+	fs.cache.saveMoved()
+	err = errors.Join(err, fs.spool.close())
+	fs.marker.close(err)
+	return errors.Join(err, fs.lock.Close())
 }
 
 // CanClose returns fsapi.Lost while Close would lose changes that the local disk does not take.
@@ -145,6 +160,7 @@ func (fs *FS) Contended(ino fsapi.Ino) bool { return fs.session.Contended(ino) }
 
 // Status does not wait for the server.
 func (fs *FS) Status() api.OfflineStatus {
+	fs.marker.update()
 	s := fs.spool.status()
 	s.Away = fs.session.Presence.Away()
 	if err := fs.session.Unsaved.Lost(); err != nil {

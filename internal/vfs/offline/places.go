@@ -14,7 +14,8 @@ import (
 // places remembers where the inodes are that this mount changes, since the server cannot be asked when their changes
 // go to the spool. Safe for concurrent use.
 type places struct {
-	fs vfs.FS
+	fs       vfs.FS
+	onChange func() // called by changed
 
 	mu     sync.Mutex
 	root   place
@@ -27,7 +28,7 @@ type place struct {
 	parent   *place // nil: unknown
 	name     string
 	btime    time.Time // tells the inode from one that got its number after a recovery of the store
-	ctime    time.Time // after this mount's last change of its attributes or names
+	change   uint64    // the change counter after this mount's last change of its attributes or names
 	removed  bool      // by this mount
 	outdated bool      // another client may have moved it
 	epoch    uint64
@@ -36,7 +37,9 @@ type place struct {
 // maxPlaces is far more inodes than have unsaved changes at a time.
 const maxPlaces = 1 << 17
 
-func (t *places) init(fs vfs.FS) { t.fs, t.recent.Limit = fs, maxPlaces }
+func (t *places) init(fs vfs.FS, onChange func()) {
+	t.fs, t.onChange, t.recent.Limit = fs, onChange, maxPlaces
+}
 
 // apply notes another client's change.
 func (t *places) apply(c *fsapi.Change) {
@@ -89,6 +92,7 @@ func (t *places) move(p, parent *place, name string, epoch uint64) {
 
 // changed notes that the inode of a, which is at p, may have unsaved changes now.
 func (t *places) changed(p *place, a *fsapi.Attr) {
+	defer t.onChange()
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	p.btime = a.Btime
@@ -97,12 +101,12 @@ func (t *places) changed(p *place, a *fsapi.Attr) {
 	}
 }
 
-// touched is changed after a change of attributes or names. Its ctime must not pass for another client's change.
+// touched is changed after a change of attributes or names. It must not pass for another client's change.
 func (t *places) touched(p *place, a *fsapi.Attr) {
 	t.changed(p, a)
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	p.ctime = a.Ctime
+	p.change = a.Change
 }
 
 // disown notes that the next changes of an inode are not those of this mount's programs.
@@ -146,9 +150,7 @@ func (t *places) describe(e *entry) bool {
 	if !ok || p.btime.IsZero() || p.removed {
 		return false
 	}
-	if e.Btime = p.btime; p.ctime.After(e.Newest) {
-		e.Newest = p.ctime
-	}
+	e.Btime, e.Lineage.Change = p.btime, max(e.Lineage.Change, p.change)
 	for ; p != &t.root; p = p.parent {
 		if p.parent == nil {
 			e.Path = nil

@@ -77,7 +77,8 @@ type pass struct {
 	stale    map[fsapi.Ino]bool
 	allStale bool
 
-	kept       map[string]bool // names of the cache's files
+	kept       map[string]bool    // names of the cache's files
+	listed     map[fsapi.Ino]bool // directories whose stored listing is current
 	keptBytes  int64
 	keptNodes  int
 	states     []api.OfflineFolder // of settings.Folders
@@ -90,12 +91,14 @@ func (c *cache) refresh(ctx context.Context, fs vfs.FS) {
 	c.mu.Lock()
 	p := &pass{cache: c, ctx: ctx, fs: fs, stale: c.dirty, allStale: c.allDirty, kept: map[string]bool{}}
 	requested := c.requested
+	c.passes++
 	c.dirty, c.allDirty, c.inPass, c.requested = map[fsapi.Ino]bool{}, false, true, nil
 	select {
 	case <-c.wakeup:
 	default:
 	}
 	c.mu.Unlock()
+	c.saveMoved()
 	var err error
 	if p.settings, err = c.dir.Settings(); err == nil {
 		if p.run(); p.needsRoom {
@@ -114,6 +117,7 @@ func (c *cache) refresh(ctx context.Context, fs vfs.FS) {
 }
 
 func (p *pass) run() {
+	p.listed = map[fsapi.Ino]bool{}
 	for _, folder := range p.settings.Folders {
 		p.states, p.seen = append(p.states, api.OfflineFolder{Path: folder}), append(p.seen, false)
 	}
@@ -133,6 +137,8 @@ func (p *pass) run() {
 		return
 	}
 	p.sweep()
+	p.forgetMoved()
+	p.saveMoved()
 	space, err := p.fs.Statfs(p.ctx, fsapi.RootIno)
 	p.mu.Lock()
 	if p.top.Root = *root; err == nil && !p.incomplete {
@@ -185,15 +191,15 @@ func (p *pass) visit(ino, parent fsapi.Ino, at string, folder *api.OfflineFolder
 		miss(folder, fmt.Errorf("%s: %w", at, cmp.Or(err, errors.New("it is being moved"))))
 		return
 	}
-	if err != nil {
+	if p.listed[ino] = err == nil && (p.allStale || p.stale[ino]); err != nil {
 		l, p.incomplete = &listing{Ino: ino, Parent: parent, Entries: slices.Clone(old.Entries)}, true
 	}
 	p.kept[listingName(ino)], p.keptNodes = true, p.keptNodes+len(l.Entries)
-	for i, n := range l.Entries {
+	for _, n := range l.Entries {
 		child := path.Join(at, n.Name)
 		switch in := p.marked(child, folder); {
 		case n.Attr.Type == fsapi.TypeRegular && in != nil:
-			l.Entries[i] = p.keepFile(n, old.find(n.Name), child, in)
+			p.keepFile(n, old.find(n.Name), child, in)
 		case n.Attr.Type == fsapi.TypeDirectory && (in != nil || p.leadsToMarked(child)):
 			defer p.visit(n.Attr.Ino, ino, child, in) // after this listing is saved, so that an interrupted pass is of use
 		}
@@ -202,6 +208,9 @@ func (p *pass) visit(ino, parent fsapi.Ino, at string, folder *api.OfflineFolder
 		return
 	}
 	if err := saveRecord(p.path(listingName(ino)), l); err != nil {
+		if old != nil && slices.ContainsFunc(old.Entries, func(was *node) bool { n := l.find(was.Name); return n == nil || n.Attr.Ino != was.Attr.Ino }) {
+			_ = os.Remove(p.path(listingName(ino))) // or the next mount would serve another file under that name
+		}
 		miss(folder, err)
 	}
 	p.mu.Lock()
@@ -224,6 +233,7 @@ func (p *pass) list(ino, parent fsapi.Ino, old *listing) (*listing, error) {
 	}
 	err = d.Read(p.ctx, 0, true, func(e fsapi.Dirent) bool {
 		if e.Name != "." && e.Name != ".." && e.Attr.Ino != 0 && e.Ino < fsapi.FirstVirtualIno {
+			p.observe(&e.Attr)
 			l.Entries = append(l.Entries, &node{Name: e.Name, Attr: e.Attr})
 		}
 		return p.keptNodes+len(l.Entries) <= maxNodes
@@ -236,7 +246,7 @@ func (p *pass) list(ino, parent fsapi.Ino, old *listing) (*listing, error) {
 	}
 	slices.SortFunc(l.Entries, func(a, b *node) int { return strings.Compare(a.Name, b.Name) })
 	for i, n := range l.Entries {
-		if was := old.find(n.Name); was != nil && was.Attr.Ino == n.Attr.Ino && was.Attr.Change == n.Attr.Change && was.Attr.Ctime.Equal(n.Attr.Ctime) {
+		if was := old.find(n.Name); was != nil && was.Attr.Ino == n.Attr.Ino && was.Attr.Change == n.Attr.Change && was.Attr.Ctime.Equal(n.Attr.Ctime) && vfs.SameContent(&was.Attr, &n.Attr) {
 			l.Entries[i] = was
 			continue
 		}
@@ -255,15 +265,14 @@ func (p *pass) list(ino, parent fsapi.Ino, old *listing) (*listing, error) {
 // mayRead is R_OK of access(2).
 const mayRead = 4
 
-// keepFile caches the content of a file. It returns the node whose content the cache has: was, which may be nil, if the
-// server fails to give a newer one.
-func (p *pass) keepFile(n, was *node, at string, folder *api.OfflineFolder) *node {
+// keepFile caches the content of a file. was is the node that had its name before, or nil.
+func (p *pass) keepFile(n, was *node, at string, folder *api.OfflineFolder) {
 	var err error
 	switch {
 	case p.kept[contentName(&n.Attr)]: // by another name
 	case p.keptBytes+n.Attr.Size > p.settings.Limit:
 		miss(folder, errNoRoom)
-		return n
+		return
 	case !p.hasContent(&n.Attr):
 		err = p.download(&n.Attr)
 	case n != was: // its permissions may have changed
@@ -274,26 +283,13 @@ func (p *pass) keepFile(n, was *node, at string, folder *api.OfflineFolder) *nod
 	if err != nil {
 		p.incomplete = p.incomplete || away(err)
 		miss(folder, fmt.Errorf("%s: %w", at, err))
-		if was == nil || withdrawn(err) || errors.Is(err, errNoRoom) || !p.hasContent(&was.Attr) {
-			return n
-		}
-		n = was
-		p.outdateQuietly(n.Attr.Ino)
-	} else {
-		folder.Files++
-		folder.Bytes += n.Attr.Size
+		return
 	}
+	folder.Files++
+	folder.Bytes += n.Attr.Size
 	if name := contentName(&n.Attr); !p.kept[name] {
 		p.kept[name], p.keptBytes = true, p.keptBytes+n.Attr.Size
 	}
-	return n
-}
-
-// outdateQuietly has the next pass ask about an inode, but starts none.
-func (c *cache) outdateQuietly(ino fsapi.Ino) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.dirty[ino] = true
 }
 
 var (

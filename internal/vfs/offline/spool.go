@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"io/fs"
 	"log/slog"
 	"os"
@@ -152,7 +153,25 @@ func (s *spool) close() error {
 		return nil
 	}
 	_ = os.RemoveAll(s.dir.join(cacheName)) // the server has all of it
-	return s.storeAgain(0)
+	err := s.storeAgain(0)
+	if err != nil {
+		err = fmt.Errorf("the changes of %q are lost: %w", s.onlyInMemory(), err)
+	}
+	return err
+}
+
+// onlyInMemory returns the paths of the unsent changes that the local disk does not have.
+func (s *spool) onlyInMemory() (paths []string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, b := range s.batches {
+		if b.inSession && (b.storedAt.IsZero() || b.storeErr != nil) {
+			for _, e := range b.index.Entries {
+				paths = append(paths, e.path())
+			}
+		}
+	}
+	return paths
 }
 
 // run settles the batches whenever the server is there, until ctx ends.
@@ -329,6 +348,7 @@ func (s *spool) flush(ctx context.Context, ino fsapi.Ino) error {
 
 // status fills in the spool's part of a Status.
 func (s *spool) status() (st api.OfflineStatus) {
+	st.Lost = s.dir.lossReports()
 	dirs, _ := os.ReadDir(s.dir.join(refusedName)) // it is seldom there
 	for _, d := range dirs {
 		dir := filepath.Join(s.dir.join(refusedName), d.Name())

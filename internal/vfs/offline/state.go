@@ -64,14 +64,21 @@ func (d Dir) SaveSettings(s Settings) error {
 func (d Dir) Status() (api.OfflineStatus, error) {
 	s := spool{dir: d}
 	err := s.load()
-	return s.status(), err
+	st := s.status()
+	if _, missing := os.Stat(d.join(dirtyName)); missing == nil {
+		st.Lost = append(st.Lost, d.join(dirtyName))
+	}
+	return st, err
 }
 
 // Remove deletes a Dir that is not mounted, but for the files that the server lacks. It returns the directory that has
 // those under their names, or "" if there are none.
 func (d Dir) Remove() (left string, err error) {
-	for _, name := range []string{cacheName, settingsName, lockName} {
+	for _, name := range []string{cacheName, settingsName, lockName, cleanName, dirtyName} {
 		err = errors.Join(err, os.RemoveAll(d.join(name)))
+	}
+	for _, report := range d.lossReports() {
+		err = errors.Join(err, os.Remove(report))
 	}
 	s := spool{dir: d}
 	err = errors.Join(err, s.load())

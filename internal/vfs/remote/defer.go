@@ -190,6 +190,7 @@ func (d *dirLease) write(ctx context.Context, f *file, p []byte, off int64) bool
 	a.Ctime, a.Size = ch.At, max(a.Size, pending.end)
 	a.Used = min(a.Used+n, a.Size)
 	advanceChangeCounter(a)
+	pending.version = vfs.VersionOf(a)
 	d.backlog.add(ch)
 	return true
 }
@@ -201,7 +202,7 @@ func (ch *deferredChange) attachWrite(i *inode, pending *pendingWrite) bool {
 	if len(i.inFlight) > 0 && i.nextSeq-i.ackedBelowLocked() >= maxInFlight {
 		return false
 	}
-	pending.AckedAt = ch.At
+	pending.AckedAt, i.baseKnown = ch.At, false // its version is only predicted
 	i.assignSeqLocked(pending)
 	ch.inode, ch.write, ch.Data = i, pending, pending.WriteSeq
 	return true

@@ -51,6 +51,7 @@ func (fs *FS) addFile(i *inode, c *fsapi.Cred, handle uint64, flags vfs.OpenFlag
 	f := &file{fs: fs, inode: i, handle: handle, flags: flags &^ (vfs.OpenTrunc | vfs.OpenExcl), token: o.Token, openAttr: o.Attr, replayable: o.NeedsReplay, noWait: c.NoWait}
 	f.stableAtServer.Store(o.Stable)
 	i.setNoXattrs(o.NoXattrs)
+	i.setBase(&o.Attr)
 	if flags&(vfs.OpenWrite|vfs.OpenTrunc) != 0 {
 		i.setToken(o.Token)
 	}
@@ -135,7 +136,7 @@ func (i *inode) openTruncating(ctx context.Context, o *onceCall, q *message.Open
 	opened := o.onReply
 	o.onLateReply = func() {
 		i.setToken(a.Token)
-		pending.AckedAt = a.Attr.Mtime
+		pending.AckedAt, pending.version = a.Attr.Mtime, vfs.VersionOf(&a.Attr)
 		i.endWrite(pending, a.NeedsReplay)
 	}
 	o.onReply = func() { opened(); o.onLateReply() }
@@ -303,7 +304,7 @@ func (f *file) write(ctx context.Context, p []byte, off int64) (int, error) {
 	onReply := func() {
 		unwritten := len(pending.data) - int(a.N) // a short write: out of space
 		f.inode.mu.Lock()                         // k is still in inFlight, where other changes read it
-		pending.attr = a.Attr
+		pending.attr, pending.version = a.Attr, vfs.VersionOf(&a.Attr)
 		pending.off, pending.end, pending.AckedAt = a.Off, a.Off+a.N, a.Mtime
 		pending.data = pending.data[:min(len(pending.data), int(a.N))]
 		f.inode.mu.Unlock()
@@ -337,7 +338,7 @@ func (f *file) Truncate(ctx context.Context, size int64) error {
 	}
 	var a message.Written
 	onReply := func() {
-		pending.AckedAt = a.Mtime
+		pending.AckedAt, pending.version = a.Mtime, vfs.VersionOf(&a.Attr)
 		f.inode.endWrite(pending, f.replayable)
 	}
 	return f.inode.sendWrite(ctx, pending, &onceCall{op: message.OpTruncate, via: f, req: q, reply: &a, onReply: onReply, onLateReply: onReply})
@@ -407,6 +408,7 @@ func (f *file) runExclusive(ctx context.Context, op uint16, q request, a message
 	if err := f.inode.beginWrite(ctx, pending); err != nil {
 		return err
 	}
+	f.inode.outdateBase()
 	end := func() { f.inode.endWrite(pending, false) }
 	if !f.inode.oldestUncommitted().IsZero() {
 		if err := f.inode.commit(ctx); err != nil {

@@ -28,6 +28,9 @@ type inode struct {
 	locks         lockSet
 	lost          map[*file]error // files that must report a loss; guarded by mu
 	noXattrsUntil time.Time       // guarded by mu
+
+	base      vfs.FileVersion // of the file before uncommitted; guarded by mu
+	baseKnown bool            // only the writes in uncommitted have changed the file since; guarded by mu
 }
 
 // noXattrsTTL is how long the absence of extended attributes is cached: the kernel's attribute timeout.
@@ -64,6 +67,8 @@ type pendingWrite struct {
 	cacheSeq  uint64     // for cache.fill, from before the change
 	wantLease bool       // the call requests a cache lease on the inode
 	attr      fsapi.Attr // after the change; Ino is 0 where it is not known
+
+	version vfs.FileVersion // of the file after the change
 }
 
 // findInode returns an inode's state without taking a reference, or nil if it has none.
@@ -116,6 +121,7 @@ func (i *inode) beginWrite(ctx context.Context, k *pendingWrite) error {
 	if err := i.fs.dirLease.flushInode(ctx, i.ino); err != nil {
 		return err
 	}
+	i.fetchBase(ctx)
 	_, k.wantLease = i.fs.cache.beginFill(i.ino)
 	uninterruptible := i.fs.ctx // cached handles must be promoted even if the caller gives up
 	if i.fs.o.Soft != 0 {
@@ -216,6 +222,9 @@ func (i *inode) dropCommitted(below uint64) {
 	var bytes int64
 	for ; n < len(i.uncommitted) && i.uncommitted[n].Seq < below; n++ {
 		bytes += int64(len(i.uncommitted[n].data))
+		if v := i.uncommitted[n].version; v.Change > i.base.Change { // writes that do not overlap arrive in any order
+			i.base = v
+		}
 	}
 	i.uncommitted = slices.Delete(i.uncommitted, 0, n)
 	i.mu.Unlock()

@@ -50,6 +50,9 @@ func (c *cache) invalidate(ctx context.Context, ino fsapi.Ino, event cacheEvent)
 		promoteAll(ctx, fs.cachedOpens.markStale(ino))
 	}
 	if event == afterMissedChanges {
+		for _, i := range fs.allInodes() {
+			i.outdateBase()
+		}
 		fs.cachedOpens.markStale(ino)
 		fs.watch.Notify(fsapi.Change{Kind: fsapi.ChangeUnknown})
 	}
@@ -75,7 +78,10 @@ func (c *cache) applyNotice(m *message.Changes) {
 	var stale []*cachedOpen
 	for n := range m.List {
 		change := &m.List[n]
-		c.applyChange(change, n < len(m.Own) && m.Own[n])
+		own := n < len(m.Own) && m.Own[n]
+		if c.applyChange(change, own); !own && change.Kind == fsapi.ChangeContent && fs.Unsaved.spooled() {
+			findInode(fs, change.Ino).outdateBase()
+		}
 		if change.Kind != fsapi.ChangeCreate && change.Kind != fsapi.ChangeRename { // a replaced file lingers for long enough to be opened
 			stale = append(stale, fs.cachedOpens.markStale(change.Ino)...)
 		}

@@ -149,7 +149,7 @@ func (i *inode) setSizeAndTimes(ctx context.Context, q *message.Setattr, data vf
 	}
 	q.Data, q.Cred.NoWait = k.WriteSeq, true // see nfsClients.retryDuringRecall
 	onReply := func() {
-		k.AckedAt = a.Attr.Ctime
+		k.AckedAt, k.version = a.Attr.Ctime, vfs.VersionOf(&a.Attr)
 		if data.Size != nil && data.Mtime == nil && !data.TouchMtime { // a replay may find the size unchanged, and would leave an older time
 			mtime := a.Attr.Mtime
 			data.Mtime = &mtime

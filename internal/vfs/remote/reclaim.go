@@ -9,6 +9,7 @@ import (
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/transport/rpc"
+	"github.com/strakefs/strake/internal/vfs"
 	"github.com/strakefs/strake/internal/vfs/message"
 )
 
@@ -99,16 +100,22 @@ func (r *reclaimer) linkError() error {
 }
 
 func (r *reclaimer) call(op uint16, q message.Message, data []byte) error {
+	_, err := r.ask(op, q, data)
+	return err
+}
+
+// ask is call, and returns the reply.
+func (r *reclaimer) ask(op uint16, q message.Message, data []byte) ([]byte, error) {
 	if err := r.linkError(); err != nil {
-		return err
+		return nil, err
 	}
-	_, _, err := r.l.connFor(op).Call(context.Background(), op, message.Marshal(q), data, nil)
+	reply, _, err := r.l.connFor(op).Call(context.Background(), op, message.Marshal(q), data, nil)
 	if errors.Is(err, rpc.ErrBroken) {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		r.err = err
 	}
-	return err
+	return reply, err
 }
 
 func (r *reclaimer) callBestEffort(op uint16, q message.Message) { _ = r.call(op, q, nil) }
@@ -142,7 +149,7 @@ func (r *reclaimer) reclaimInode(i *inode) {
 	handle, err := uint64(0), error(nil)
 	if token != nil {
 		handle = i.fs.newHandle()
-		err = r.call(message.OpReopen, &message.Reopen{Handle: handle, Token: token, ForReplay: true}, nil)
+		err = r.reopenForReplay(i, handle, token)
 		defer r.callBestEffort(message.OpClose, &message.Range{Handle: handle})
 	}
 	for _, k := range writes {
@@ -163,6 +170,22 @@ func (r *reclaimer) reclaimInode(i *inode) {
 	if err != nil && r.linkError() == nil {
 		i.onReplayFailed(err)
 	}
+}
+
+// reopenForReplay opens a file for the replay of its writes. A recovery restores the session too, but perhaps with an
+// older file than they were made against. It then fails if the writes are spooled, so that both versions are kept.
+func (r *reclaimer) reopenForReplay(i *inode, handle uint64, token []byte) error {
+	reply, err := r.ask(message.OpReopen, &message.Reopen{Handle: handle, Token: token, ForReplay: true}, nil)
+	var now message.Attr
+	if err != nil || !i.fs.Unsaved.spooled() || message.Unmarshal(reply, &now) != nil || now.Attr.Ino == 0 { // 0 from an older server
+		return err
+	}
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	if l := (vfs.Lineage{Base: i.base}); l.WentBack(&now.Attr) {
+		return fsapi.Errorf(fsapi.Conflict, "the server has gone back to an earlier version of inode %d", i.ino)
+	}
+	return nil
 }
 
 func (i *inode) onReplayFailed(err error) {

@@ -25,6 +25,13 @@ type Presence struct {
 // Connected reports whether the FS has a connection that is not known to be lost.
 func (p *Presence) Connected() bool { return p.fs.linked.Load() }
 
+// Connections counts the connections so far, including the present one.
+func (p *Presence) Connections() uint64 {
+	p.fs.mu.Lock()
+	defer p.fs.mu.Unlock()
+	return p.connections
+}
+
 // Away reports whether calls fail with ErrAway at present.
 func (p *Presence) Away() bool {
 	p.fs.mu.Lock()

@@ -27,7 +27,7 @@ type UnsavedInode struct {
 	OldName *vfs.HardLink // its name before a rename that the server may lack; nil: there is none
 	Mode    *uint32       // nil: unchanged
 	Writes  []Write       // in order
-	Newest  time.Time     // of the last change, by the server's clock
+	Lineage vfs.Lineage   // of Writes
 }
 
 // Write is a change of a file's content or modification time.
@@ -43,30 +43,30 @@ type Write struct {
 func (s *Unsaved) List() []UnsavedInode {
 	fs := s.fs
 	all := map[fsapi.Ino]*UnsavedInode{}
-	of := func(ino fsapi.Ino, at time.Time) *UnsavedInode {
+	of := func(ino fsapi.Ino) *UnsavedInode {
 		if all[ino] == nil {
 			all[ino] = &UnsavedInode{Ino: ino}
 		}
-		if at.After(all[ino].Newest) {
-			all[ino].Newest = at
-		}
 		return all[ino]
 	}
-	add := func(ino fsapi.Ino, k *pendingWrite) {
-		u := of(ino, k.AckedAt)
-		u.Writes = append(u.Writes, k.export())
+	add := func(i *inode, k *pendingWrite) { // REQUIRES i.mu
+		u := of(i.ino)
+		u.Writes, u.Lineage.Base = append(u.Writes, k.export()), i.base
+		if v := k.version; v.Change != 0 {
+			u.Lineage.Written, u.Lineage.Change = append(u.Lineage.Written, v.Content), max(u.Lineage.Change, v.Change)
+		}
 	}
 	fs.dirLease.mu.Lock() // or a write might be seen in both lists, or in none
 	defer fs.dirLease.mu.Unlock()
 	for _, i := range fs.allInodes() {
 		i.mu.Lock()
 		for _, k := range i.uncommitted {
-			add(i.ino, k)
+			add(i, k)
 		}
 		i.mu.Unlock()
 	}
 	for _, ch := range fs.dirLease.backlog.list {
-		switch u := of(ch.Ino, ch.At); {
+		switch u := of(ch.Ino); {
 		case ch.Kind == message.DeferMake:
 			u.Made = &ch.Node
 		case ch.Kind == message.DeferRename && u.OldName == nil:
@@ -75,7 +75,9 @@ func (s *Unsaved) List() []UnsavedInode {
 			u.Mode = cmp.Or(ch.Set.Mode, u.Mode)
 		}
 		if ch.write != nil {
-			add(ch.Ino, ch.write)
+			ch.inode.mu.Lock()
+			add(ch.inode, ch.write)
+			ch.inode.mu.Unlock()
 		}
 	}
 	list := make([]UnsavedInode, 0, len(all))
@@ -95,6 +97,49 @@ func (k *pendingWrite) export() Write {
 		}
 	}
 	return w
+}
+
+// spooled reports whether the changes outlive the session. They then need the version that they were made against.
+func (s *Unsaved) spooled() bool { return s.fs.o.OnDisconnect != nil }
+
+// setBase notes the version that the next write is made against, unless earlier ones are unsaved.
+func (i *inode) setBase(a *fsapi.Attr) {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	if len(i.inFlight)+len(i.uncommitted) == 0 && (!i.baseKnown || a.Change > i.base.Change) {
+		i.base, i.baseKnown = vfs.VersionOf(a), true
+	}
+}
+
+// outdateBase follows a change of the content whose version is not known. i may be nil.
+func (i *inode) outdateBase() {
+	if i != nil {
+		i.mu.Lock()
+		defer i.mu.Unlock()
+		i.baseKnown = false
+	}
+}
+
+// fetchBase precedes a write. It seldom needs a call, since opens and earlier writes tell the version.
+func (i *inode) fetchBase(ctx context.Context) {
+	if !i.fs.Unsaved.spooled() {
+		return
+	}
+	i.mu.Lock()
+	needed := !i.baseKnown && len(i.inFlight)+len(i.uncommitted) == 0
+	i.mu.Unlock()
+	if needed {
+		a, _ := i.fs.Getattr(ctx, i.ino) // without a base, an unsent write ends in a conflict copy
+		if i.setBase(&a); a.Ino == 0 {
+			i.outdateBase()
+		}
+	}
+}
+
+// Any reports whether List would return anything.
+func (s *Unsaved) Any() bool {
+	deferred, _ := s.fs.dirLease.pending() // first, since its writes move on to the replay buffer
+	return deferred > 0 || s.fs.replay.hasUncommitted()
 }
 
 // Has reports whether an inode has writes that the server has taken, and may not have made durable.

@@ -1,0 +1,124 @@
+package offline
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io/fs"
+	"os"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/strakefs/strake/internal/core/chans"
+	"github.com/strakefs/strake/internal/core/clock"
+	"github.com/strakefs/strake/internal/core/osfs"
+)
+
+// lossMarker lets a loss of acknowledged changes outlive the mount, so that the next one does not say that everything is
+// saved. It is one file that is made in advance and only renamed, which works on a full disk. Its name is cleanName while
+// the server or the spool has every change, and dirtyName otherwise. If the mount ends in that state, the file becomes a
+// loss report, which status names until the user deletes it. Safe for concurrent use.
+type lossMarker struct {
+	dir    Dir
+	atRisk func() bool   // reports whether the end of the process would lose changes, or some are lost
+	wakeup chan struct{} // capacity 1
+
+	mu    sync.Mutex
+	dirty bool // guarded by mu
+}
+
+const (
+	cleanName  = "clean"
+	dirtyName  = "dirty"
+	lossPrefix = "lost-"
+
+	markerBytes = 4096
+	markerPoll  = 250 * time.Millisecond
+	markerText  = "The mount ended before its latest changes were saved. Check the files that you changed last.\n"
+)
+
+// newLossReport returns an unused path for a loss report.
+func (d Dir) newLossReport() string {
+	return d.join(lossPrefix + time.Now().UTC().Format(stampLayout) + ".txt")
+}
+
+// lossReports returns the paths of the loss reports.
+func (d Dir) lossReports() (paths []string) {
+	entries, _ := os.ReadDir(string(d)) // spool.load reports a directory that cannot be read
+	for _, e := range entries {
+		if strings.HasPrefix(e.Name(), lossPrefix) {
+			paths = append(paths, d.join(e.Name()))
+		}
+	}
+	return paths
+}
+
+// open makes a loss report of the marker of an earlier mount that has ended dirty.
+func (m *lossMarker) open() error {
+	if err := os.Rename(m.dir.join(dirtyName), m.dir.newLossReport()); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	m.write(cleanName, markerText)
+	return nil
+}
+
+// write overwrites the marker in place, which needs no new space. Errors are ignored, since an empty marker works, too.
+func (m *lossMarker) write(name, text string) {
+	if f, err := os.OpenFile(m.dir.join(name), os.O_WRONLY|os.O_CREATE, 0o600); err == nil {
+		_, _ = f.Write(append([]byte(text), bytes.Repeat([]byte{' '}, max(markerBytes-len(text), 0))...))
+		_ = f.Close()
+	}
+}
+
+// set follows a change, and precedes its acknowledgement. It does not wait for the disk.
+func (m *lossMarker) set() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if !m.dirty {
+		if m.dirty = true; os.Rename(m.dir.join(cleanName), m.dir.join(dirtyName)) != nil {
+			m.write(dirtyName, markerText)
+		}
+		chans.Wake(m.wakeup)
+	}
+}
+
+// update clears the marker unless changes are at risk, and reports whether it is clear.
+func (m *lossMarker) update() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.dirty && !m.atRisk() {
+		m.clearLocked()
+	}
+	return !m.dirty
+}
+
+func (m *lossMarker) clearLocked() {
+	m.dirty = false
+	_ = os.Rename(m.dir.join(dirtyName), m.dir.join(cleanName)) // else the next mount warns without cause
+}
+
+// run updates the marker while it is set, until ctx ends.
+func (m *lossMarker) run(ctx context.Context) {
+	for clock.Sleep(ctx, clock.Real, markerPoll) == nil {
+		if m.update() {
+			select {
+			case <-m.wakeup:
+			case <-ctx.Done():
+			}
+		}
+	}
+}
+
+// close records how the mount has ended. lost is nil if nothing is lost.
+func (m *lossMarker) close(lost error) {
+	m.set()
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if lost == nil {
+		m.clearLocked()
+	} else {
+		m.write(dirtyName, markerText+lost.Error()+"\n")
+	}
+	_ = osfs.OS{}.SyncDir(string(m.dir)) // else the file system does so soon
+}
