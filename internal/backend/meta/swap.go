@@ -166,7 +166,7 @@ type Swap struct {
 }
 
 // SwapPart is swapped as a whole or not at all. Old and New are data extents, ascending, that cover
-// the same bytes. Old has every reference to its chunks.
+// the same bytes. Old has every reference to its chunks, and may also have inline extents.
 type SwapPart struct {
 	Old, New []fsapi.Extent
 }
@@ -223,7 +223,9 @@ func (tx *Tx) maySwap(s *Swap, p *SwapPart) (bool, error) {
 		if ok, err := tx.hasUnsharedExtent(s.Ino, &p.Old[i]); err != nil || !ok {
 			return false, err
 		}
-		refs[p.Old[i].Chunk]++
+		if p.Old[i].Kind != fsapi.ExtentInline {
+			refs[p.Old[i].Chunk]++
+		}
 	}
 	for i := range p.Old {
 		id := &p.Old[i].Chunk

@@ -57,7 +57,10 @@ func (d *dirtyData) writeBlock(ps *pagePool, idx int64, lo int32, p []byte, rema
 	if b.dirty {
 		before = b.unflushedBytes()
 	}
-	if lo < b.flushedTo || !b.dirty {
+	if !b.dirty && len(b.spans) > 0 { // an append continues where the running flush ends, so that it splits none of its chunks
+		b.flushedTo = b.spans[len(b.spans)-1].hi
+	}
+	if lo < b.flushedTo {
 		b.flushedTo = 0 // bytes that are being flushed will be flushed again with the rest
 	}
 	size := b.size()

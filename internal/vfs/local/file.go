@@ -503,7 +503,9 @@ func (f *file) Close() error {
 	f.fs.stats.handles.Add(-1)
 	f.n.mu.Lock()
 	if f.flags&vfs.OpenWrite != 0 {
-		f.n.writers--
+		if f.n.writers--; f.n.needsMergeLocked() {
+			f.fs.writeback.queue.pushLocked(f.n, f.fs.now())
+		}
 	}
 	f.countOpenLocked(-1)
 	f.fs.closeLocked(f.n)

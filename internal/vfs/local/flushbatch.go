@@ -93,6 +93,9 @@ func (f *inodeFlush) collectLocked(ps *pagePool, maxBytes int64) (pieces []flush
 		if len(f.pieces) > 0 {
 			return nil, needsNewBatch
 		}
+		if d.truncateAt < f.n.tail.end {
+			f.n.tail = fileTail{}
+		}
 		f.truncateAt, d.truncateAt = min(f.truncateAt, d.truncateAt), noTruncate
 	}
 	blocks := d.takeDirtyBlocks()
@@ -249,8 +252,13 @@ func (f *inodeFlush) redirtyTail(ps *pagePool, n int) {
 		}
 		untouched := start+int64(b.firstByte()) >= from // none of it was taken
 		b.pinnedTo = min(b.pinnedTo, int32(max(from-start, 0)))
-		if !b.dirty && !b.dropped {
-			b.flushedTo = int32(max(from-start, 0))
+		if !b.dropped {
+			taken := int32(max(from-start, 0))
+			if b.dirty { // written since it was collected
+				taken = min(taken, b.flushedTo)
+				nd.data.unflushedBytes -= b.unflushedBytes()
+			}
+			b.flushedTo = taken
 			nd.data.markDirty(b)
 			nd.data.unflushedBytes += b.unflushedBytes()
 		}

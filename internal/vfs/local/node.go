@@ -51,8 +51,9 @@ type node struct {
 	streaming     bool            // on the queue of sequentially written files
 	// replayable tracks the writes that a session would replay after a failover (see sessions.go); nil: none.
 	replayable    *replayableWrites
-	stableReaders []*stableFile        // handles opened with vfs.OpenStable
-	extents       extentCache          // stored extents
+	stableReaders []*stableFile // handles opened with vfs.OpenStable
+	extents       extentCache   // stored extents
+	tail          fileTail
 	acl           *aclPair             // nil: not loaded
 	policy        *effectivePolicy     // cached; invalid if nil or of an older generation
 	quota         *quotaLimit          // cached like policy

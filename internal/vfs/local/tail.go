@@ -1,0 +1,237 @@
+package local
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/strakefs/strake/internal/backend/blob"
+	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/policy"
+)
+
+// A flush must end a chunk where the data ends. If the file then grows, that boundary is a seam: the content did not
+// choose it, so the same bytes written at another pace would neither deduplicate nor repair this file (D21). The tail of
+// the file, from the chunk before its first seam, is therefore cut again: with the next flush once enough was appended
+// (reopenTail), and when the last writer has closed it (mergeTail). If either fails, the seam just stays.
+
+const (
+	// mergeCreditFactor is how many bytes mergeTail may rewrite for each one written. A log that is opened for each line would
+	// otherwise have its last chunk rewritten each time.
+	mergeCreditFactor = 8
+	maxTailExtents    = 4096
+	tailTimeout       = 5 * time.Second // a write must not wait long for the drives of older data
+)
+
+// fileTail follows the sequential writes to a file. The zero value suits an empty file. Guarded by node.mu.
+type fileTail struct {
+	end    int64 // of the bytes that flushes have taken
+	forced bool  // a flush, not the content, chose the boundary at end
+	seam   int64 // offset of the first seam; 0: none
+	credit int64 // bytes that mergeTail may rewrite
+}
+
+// recutBytes returns how much must follow a seam before a flush removes it. Small appends thus stay cheap, and no byte
+// is stored much more than twice.
+func recutBytes(c policy.Chunking) int64 { return int64(max(c.Max, c.Fixed, maxSmallFileBytes)) }
+
+// appendsLocked reports whether [off, end) continues the sequential writes or the stored file. It may overlap them, since
+// page caches write their last page again. REQUIRES n.mu.
+func (n *node) appendsLocked(off, end int64) bool {
+	return off <= n.tail.end && n.tail.end < end || off <= n.committedSize && n.committedSize < end
+}
+
+// seamWith returns the first seam, or 0, if the next chunk began at off.
+func (t *fileTail) seamWith(off int64, c policy.Chunking) int64 {
+	switch {
+	case t.seam != 0:
+		return min(t.seam, off)
+	case off == t.end && !t.forced, c.Fixed > 0 && off%int64(c.Fixed) == 0:
+		return 0
+	}
+	return off
+}
+
+// noteChunked records that [off, end) was cut into chunks.
+func (n *node) noteChunked(off, end int64, forced bool, c policy.Chunking) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if t := &n.tail; n.appendsLocked(off, end) {
+		*t = fileTail{end: end, forced: forced, seam: t.seamWith(off, c), credit: min(t.credit+mergeCreditFactor*(end-off), mergeCreditFactor*recutBytes(c))}
+	}
+}
+
+// dueSeamLocked returns the seam that the next flush should remove, or 0, and where the appended dirty bytes begin. REQUIRES n.mu.
+func (n *node) dueSeamLocked(c policy.Chunking) (seam, dirtyFrom int64) {
+	d := n.data
+	if d == nil || d.truncateAt != noTruncate || len(n.flushes) > 0 || len(n.staged) > 0 {
+		return 0, 0
+	}
+	for _, end := range [...]int64{n.committedSize, n.tail.end} {
+		b := d.blocks[end>>blockShift]
+		if b == nil || len(b.spans) != 1 {
+			continue
+		}
+		start := b.idx << blockShift
+		dirtyFrom = start + int64(max(b.spans[0].lo, b.flushedTo))
+		seam = n.tail.seamWith(dirtyFrom, c)
+		if n.appendsLocked(dirtyFrom, start+int64(b.spans[0].hi)) && dirtyFrom+d.unflushedBytes-seam >= recutBytes(c) {
+			return seam, dirtyFrom
+		}
+	}
+	return 0, 0
+}
+
+// hasDueSeam reports whether n needs reopenTail, and so a batch of its own.
+func (n *node) hasDueSeam(pol *effectivePolicy) bool {
+	n.mu.RLock()
+	defer n.mu.RUnlock()
+	seam, _ := n.dueSeamLocked(pol.Chunking)
+	return seam != 0
+}
+
+// reopenTail makes the stored tail dirty again if a seam is due, so that it is cut together with the appended bytes.
+// REQUIRES n.flushMu.
+func (wb *writeback) reopenTail(n *node, pol *effectivePolicy) {
+	n.mu.RLock()
+	seam, dirtyFrom := n.dueSeamLocked(pol.Chunking)
+	generation := n.extents.generation
+	n.mu.RUnlock()
+	if seam == 0 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(wb.ctx, tailTimeout)
+	defer cancel()
+	exts := wb.tailExtents(ctx, n, pol, seam, dirtyFrom)
+	data := wb.readTail(ctx, n, exts)
+
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	_, still := n.dueSeamLocked(pol.Chunking)
+	n.tail = fileTail{end: dirtyFrom, credit: n.tail.credit}
+	if data == nil || still != dirtyFrom || n.extents.generation != generation {
+		return
+	}
+	d, from := n.data, exts[0].Off
+	if b := d.blocks[from>>blockShift]; b != nil && int64(b.flushedTo) >= from&blockMask {
+		d.discardRange(&wb.pages, from&^blockMask, from) // these bytes are stored, and the write below would make them dirty
+	}
+	d.read(data, from, nil) // buffered bytes are newer (W1)
+	d.write(&wb.pages, data, from, 0)
+	n.tail.end = from
+}
+
+// needsMergeLocked reports whether n is closed and stored, and has a seam. REQUIRES n.mu.
+func (n *node) needsMergeLocked() bool {
+	return n.tail.seam != 0 && n.writers == 0 && !n.gone && len(n.flushes) == 0 && !n.hasDirtyDataLocked()
+}
+
+// mergeTail removes the seams of a closed file. Like defragmentation it changes no attribute. The caller holds no node.flushMu.
+func (wb *writeback) mergeTail(n *node) {
+	due := func() (fileTail, bool) {
+		n.mu.RLock()
+		defer n.mu.RUnlock()
+		return n.tail, n.needsMergeLocked() && n.tail.end > int64(wb.o.MaxInlineBytes)
+	}
+	if _, ok := due(); !ok {
+		return
+	}
+	n.flushMu.Lock()
+	defer n.flushMu.Unlock()
+	ctx, cancel := context.WithTimeout(wb.ctx, tailTimeout)
+	defer cancel()
+	t, ok := due()
+	pol, err := wb.inherited.policyOf(ctx, n)
+	if !ok || err != nil {
+		return
+	}
+	old := wb.tailExtents(ctx, n, pol, t.seam, t.end)
+	if len(old) > 0 && t.end-old[0].Off > t.credit {
+		return
+	}
+	data := wb.readTail(ctx, n, old)
+	if data != nil {
+		if err := wb.swapTail(ctx, n, pol, old, data); err != nil {
+			wb.o.Log.Debug("the last chunks of a file are not merged", "ino", n.ino, "err", err)
+		}
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.tail.seam, n.tail.credit = 0, t.credit-int64(len(data))
+	n.extents.clear()
+}
+
+// swapTail stores data again and replaces its extents old, unless these have changed or are shared.
+func (wb *writeback) swapTail(ctx context.Context, n *node, pol *effectivePolicy, old []fsapi.Extent, data []byte) error {
+	b := wb.o.Blob.NewBatch(ctx, wb.vol, pol.class)
+	defer b.Abort()
+	if _, err := b.Add(ctx, n.ino, old[0].Off, data, false); err != nil {
+		return err
+	}
+	stored, err := b.Finish(ctx, blob.Auto)
+	if err != nil {
+		return err
+	}
+	s := &meta.Swap{Ino: n.ino, Copies: pol.Copies, Stored: stored, Parts: []meta.SwapPart{{Old: old}}, Verified: map[fsapi.ChunkID]bool{}}
+	for _, e := range stored.Extents {
+		s.Parts[0].New, s.Verified[e.Chunk] = append(s.Parts[0].New, e.Extent), true // Add has checked the duplicates
+	}
+	_, err = wb.updateShared(func(tx *meta.Tx) error {
+		_, err := tx.Swap(s)
+		return err
+	})
+	return err
+}
+
+// tailExtents returns the adjoining extents from the one before seam to the last, which must reach end. It returns nil if
+// the file has no such tail, as when it is overwritten in place, or if rewriting it would lower what it survives.
+func (wb *writeback) tailExtents(ctx context.Context, n *node, pol *effectivePolicy, seam, end int64) []fsapi.Extent {
+	// An fsync may have promised a copy in a bucket, which the new chunks would get only later (D2).
+	if pol.Ack == policy.AckRemote && len(pol.Copies) > 1 || end-seam > 2*recutBytes(pol.Chunking) {
+		return nil
+	}
+	exts, err := wb.loadExtents(ctx, n, seam-1, end+blockSize, maxTailExtents)
+	exts = slices.DeleteFunc(exts, func(e fsapi.Extent) bool { return e.Kind == fsapi.ExtentUnwritten })
+	if err != nil || len(exts) == 0 {
+		return nil
+	}
+	if last := exts[len(exts)-1].End(); last < end || last >= end+blockSize {
+		return nil
+	}
+	for i := range exts {
+		if i > 0 && exts[i].Off != exts[i-1].End() || !wb.hasOnlyFirstCopy(ctx, &exts[i], pol) {
+			return nil
+		}
+	}
+	return exts
+}
+
+// hasOnlyFirstCopy reports whether an extent is stored no better than a new write is, which gets its further copies later.
+func (wb *writeback) hasOnlyFirstCopy(ctx context.Context, e *fsapi.Extent, pol *effectivePolicy) bool {
+	if e.Kind == fsapi.ExtentInline {
+		return true
+	}
+	c, err := wb.o.Meta.Chunk(ctx, wb.vol, e.Chunk)
+	if err != nil || c.Loc.Segment.IsJournal() {
+		return err == nil
+	}
+	s, err := wb.o.Meta.Segment(ctx, c.Loc.Segment)
+	return err == nil && len(s.Copies) == 1 && s.Copies[0].MatchesLayout(pol.Copies[0]) && s.Copies[0].Count() <= pol.Copies[0].Width()
+}
+
+// readTail returns the bytes of adjoining extents, or nil if there are none or they cannot be read.
+func (wb *writeback) readTail(ctx context.Context, n *node, exts []fsapi.Extent) []byte {
+	if len(exts) == 0 {
+		return nil
+	}
+	data := make([]byte, exts[len(exts)-1].End()-exts[0].Off)
+	for i := range exts {
+		e := &exts[i]
+		if err := wb.o.Blob.ReadExtent(blob.Scanning(ctx), wb.vol, e, 0, data[e.Off-exts[0].Off:][:e.Len]); err != nil {
+			wb.o.Log.Debug("the last chunks of a file cannot be read, and keep their boundaries", "ino", n.ino, "err", err)
+			return nil
+		}
+	}
+	return data
+}

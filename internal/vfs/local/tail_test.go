@@ -1,0 +1,105 @@
+package local_test
+
+import (
+	"bytes"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"testing"
+
+	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/vfs"
+	"github.com/strakefs/strake/test/stack"
+)
+
+// pace says how a file is written. Each write is flushed, unless racing is set: then the flushes run beside the writes.
+type pace struct {
+	size, step, overlap     int
+	reopen, presize, racing bool
+}
+
+// writeAtPace writes a file into a new store, and returns the ends of its chunks and the bytes that were chunked.
+func writeAtPace(t *testing.T, p pace) (cuts []int64, chunked uint64) {
+	ctx := t.Context()
+	ok := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	s, err := stack.Open(stack.Options{})
+	ok(err)
+	defer s.Close()
+	data := make([]byte, p.size)
+	rand.NewChaCha8([32]byte{}).Read(data)
+	a, f, err := s.Local.Create(ctx, fsapi.Root, fsapi.RootIno, "f", vfs.NewNode{Mode: 0o644}, vfs.OpenWrite)
+	ok(err)
+	if p.presize {
+		ok(f.Allocate(ctx, 0, 0, int64(p.size)))
+	}
+	flushed := make(chan error, 1)
+	flushed <- nil
+	for off := 0; off < p.size; off += p.step {
+		from := max(off-p.overlap, 0)
+		_, err = f.WriteAt(ctx, data[from:min(off+p.step, p.size)], int64(from))
+		ok(err)
+		if p.reopen {
+			ok(f.Close())
+		}
+		if !p.racing {
+			ok(s.Local.FlushAll())
+		} else if len(flushed) > 0 {
+			ok(<-flushed)
+			go func() { flushed <- s.Local.FlushAll() }()
+		}
+		if p.reopen {
+			f, err = s.Local.Open(ctx, fsapi.Root, a.Ino, vfs.OpenWrite)
+			ok(err)
+		}
+	}
+	ok(<-flushed)
+	ok(f.Close())
+	ok(s.Local.FlushAll())
+
+	got := make([]byte, p.size)
+	var exts []fsapi.Extent
+	ok(s.Meta.View(ctx, s.Volume, func(tx *meta.Tx) (err error) {
+		exts, err = tx.Extents(a.Ino, 0, fsapi.MaxFileSize, p.size)
+		return err
+	}))
+	for _, e := range exts {
+		cuts = append(cuts, e.End())
+		ok(s.Blob.ReadExtent(ctx, s.Volume, &e, 0, got[e.Off:e.End()]))
+	}
+	if !bytes.Equal(got, data) {
+		t.Error("the content differs")
+	}
+	ok(s.Meta.Check(ctx, s.Volume, nil, func(p meta.Problem) { t.Error(p.Text) }))
+	return cuts, s.Blob.Stats().BytesAdded
+}
+
+func TestCutsDoNotDependOnFlushes(t *testing.T) {
+	for _, p := range []pace{
+		{size: 6 << 20, step: 2 << 20},
+		{size: 3 << 20, step: 30_001},
+		{size: 3 << 20, step: 300_001, overlap: 1000},
+		{size: 3 << 20, step: 300_001, reopen: true},
+		{size: 3 << 20, step: 300_001, presize: true},
+		{size: 10_000, step: 1000},
+		{size: 24 << 20, step: 1001, racing: true},
+	} {
+		t.Run(fmt.Sprintf("%+v", p), func(t *testing.T) {
+			want, _ := writeAtPace(t, pace{size: p.size, step: p.size})
+			if got, chunked := writeAtPace(t, p); !slices.Equal(got, want) || chunked > 3*uint64(p.size) {
+				t.Errorf("%d bytes were chunked, at\n%v, want\n%v", chunked, got, want)
+			}
+		})
+	}
+}
+
+func TestLogLinesDoNotEachRewriteTheTail(t *testing.T) {
+	if _, chunked := writeAtPace(t, pace{size: 30_000, step: 100, reopen: true}); chunked > 9*30_000 {
+		t.Errorf("%d bytes were chunked", chunked)
+	}
+}
