@@ -161,9 +161,18 @@ func (pi *partIO) CopyPart(ctx context.Context, seg *fsapi.Segment, c *fsapi.Pla
 	return joinPartErrors(writers)
 }
 
-// replacePart is like CopyPart, but overwrites a bad part. The old blob is deleted only after all new bytes are written.
-func (pi *partIO) replacePart(ctx context.Context, seg *fsapi.Segment, c *fsapi.Placement, n int, on drive.Drive) error {
-	writers, err := pi.writeParts(ctx, seg, c, []int{n}, []drive.Drive{on}, true)
+// replacePart is like CopyPart, but overwrites a bad part. The old blob is deleted just before the new one is committed,
+// so it is no source: a crash between the two must lose nothing.
+func (pi *partIO) replacePart(ctx context.Context, seg fsapi.Segment, copyIndex, n int, on drive.Drive) error {
+	seg.Copies = fsapi.CloneCopies(seg.Copies)
+	c := &seg.Copies[copyIndex]
+	if c.Drives[n] = 0; !c.Sharded() {
+		c.Drives = drivesOfCopy(c)
+	}
+	if !slices.ContainsFunc(seg.Copies, func(c fsapi.Placement) bool { return c.Readable() }) {
+		return fsapi.Wrap(fsapi.Corrupt, ErrNoIntactCopy, "repair segment "+seg.ID.String())
+	}
+	writers, err := pi.writeParts(ctx, &seg, c, []int{n}, []drive.Drive{on}, true)
 	if err != nil {
 		return err
 	}
@@ -348,6 +357,10 @@ func finishAll(ctx context.Context, writers []*partWriter, commit bool) {
 	wg.Wait()
 }
 
+// ErrNoIntactCopy is the cause of a failure to copy or repair a segment whose reachable copies are damaged. Most of its
+// frames may still be readable.
+var ErrNoIntactCopy = errors.New("no reachable copy is intact")
+
 // loadImage reads a whole segment from the first source that verifies completely.
 func (pi *partIO) loadImage(ctx context.Context, a *copyAttempt, seg *fsapi.Segment) (*segmentImage, error) {
 	img, err := pi.newImage(ctx, seg.Size)
@@ -376,7 +389,10 @@ func (pi *partIO) loadImage(ctx context.Context, a *copyAttempt, seg *fsapi.Segm
 	if len(errs) == 0 {
 		return nil, fsapi.Errorf(fsapi.Corrupt, "segment %v has no copies on record", seg.ID)
 	}
-	return nil, fsapi.Wrap(fsapi.KindOf(errs[0]), errors.Join(errs...), "read segment "+seg.ID.String())
+	if err = errors.Join(errs...); slices.ContainsFunc(errs, fsapi.IsDamage) && !errors.Is(err, ErrNoKey) {
+		err = fmt.Errorf("%w: %w", ErrNoIntactCopy, err)
+	}
+	return nil, fsapi.Wrap(fsapi.KindOf(errs[0]), err, "read segment "+seg.ID.String())
 }
 
 // verifySource opens every frame of a segment. A small segment in a bucket is fetched with one request, instead of
@@ -433,7 +449,8 @@ type bufferedSource struct {
 func (s *bufferedSource) String() string { return s.from.String() }
 
 // VerifyPart reads back the n-th part of a copy, bypassing caches, and verifies every frame of a replica or every block of a shard.
-// It returns fsapi.Corrupt or fsapi.NotExist if the part is bad. Any other error leaves its state unknown.
+// It returns fsapi.Corrupt or fsapi.NotExist if the part is bad, which includes an unreadable sector. Any other error
+// leaves its state unknown.
 func (pi *partIO) VerifyPart(ctx context.Context, seg *fsapi.Segment, c *fsapi.Placement, n int) error {
 	if pi.dispatch.delegate(ctx, seg, func(p *taskPlanner) *taskDraft { return p.planCheck(c, n) }) {
 		return nil
@@ -448,10 +465,17 @@ func (pi *partIO) VerifyPart(ctx context.Context, seg *fsapi.Segment, c *fsapi.P
 	if err != nil {
 		return fsapi.Wrap(fsapi.IO, err, "verify segment "+seg.ID.String())
 	}
-	if c.Sharded() {
-		return pi.verifyShard(ctx, seg, c, n, d)
+	for range 2 { // a media error that does not recur is no bad sector
+		if c.Sharded() {
+			err = pi.verifyShard(ctx, seg, c, n, d)
+		} else {
+			err = pi.verifySource(ctx, seg, &replicaSource{id: seg.ID, driveID: d.Info().ID, d: d})
+		}
+		if !fsapi.IsMediaError(err) {
+			return err
+		}
 	}
-	return pi.verifySource(ctx, seg, &replicaSource{id: seg.ID, driveID: d.Info().ID, d: d})
+	return fsapi.Errorf(fsapi.Corrupt, "%w", err)
 }
 
 func (pi *partIO) verifyShard(ctx context.Context, seg *fsapi.Segment, c *fsapi.Placement, n int, d drive.Drive) error {
@@ -462,14 +486,14 @@ func (pi *partIO) verifyShard(ctx context.Context, seg *fsapi.Segment, c *fsapi.
 	}
 	st, err := d.Stat(ctx, name)
 	if err != nil {
-		return wrap(err)
+		return wrap(diagnose(ctx, d, err))
 	}
 	h := erasure.Header{Segment: seg.ID, Layout: erasure.For(c.K, c.M, seg.Size), Index: n}
 	faults, err := pi.coder.Verify(ctx, h, st.Size, func(ctx context.Context, off int64, p []byte) error {
 		return readFull(ctx, d, name, off, p)
 	})
 	for _, f := range faults {
-		if err == nil || errors.Is(err, fsapi.Corrupt) { // a read error takes precedence over corruption
+		if err == nil || fsapi.IsDamage(err) { // an outage takes precedence
 			err = f.Err
 		}
 	}

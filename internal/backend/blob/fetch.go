@@ -194,6 +194,18 @@ func readFull(ctx context.Context, d drive.Drive, name string, off int64, p []by
 	if err == nil || errors.Is(err, io.EOF) {
 		return fsapi.Errorf(fsapi.Corrupt, "%s ends after %d of %d bytes at %d: cut short", name, n, len(p), off)
 	}
+	return diagnose(ctx, d, err)
+}
+
+// diagnose tells a bad sector from a dead disk, for which it turns a media error into fsapi.NoDevice (D28). It reads a
+// blob that does not exist. A response also keeps repeated reads of one bad sector from opening the drive's circuit breaker.
+func diagnose(ctx context.Context, d drive.Drive, err error) error {
+	if !fsapi.IsMediaError(err) {
+		return err
+	}
+	if _, probe := d.ReadAt(drive.Uncached(ctx), "strake-probe", 0, make([]byte, 1)); fsapi.IsMediaError(probe) || errors.Is(probe, fsapi.NoDevice) {
+		return fsapi.Errorf(fsapi.NoDevice, "%v, and the drive fails other reads too", err)
+	}
 	return err
 }
 

@@ -57,6 +57,9 @@ func (s *Store) reportBadParts(bad []BadPart, repairable bool) {
 		}
 		s.stats.badReplicas.Add(1)
 		s.dropDriveCache(b)
+		if repairable && fsapi.IsMediaError(b.Err) { // so that it is healed later if it cannot be now
+			b.Err = fsapi.Errorf(fsapi.Corrupt, "%w", b.Err)
+		}
 		if !repairable || !s.repairs.begin(n, maxRepairs) {
 			s.notifyBadPart(b)
 			continue
@@ -107,8 +110,8 @@ func (s *Store) notifyBadPart(b BadPart) {
 }
 
 // Repair rewrites the damaged or missing parts of a segment on one drive from verified sources, and leaves intact parts
-// alone. If no good source exists, it changes nothing and returns fsapi.Corrupt. If the drive does not respond, it
-// returns that error: an unreadable part is not assumed to be bad.
+// alone. If the other parts are damaged too, it changes nothing and returns ErrNoIntactCopy. If the drive does not respond,
+// it returns that error: an unreachable part is not assumed to be bad.
 func (s *Store) Repair(ctx context.Context, id fsapi.SegmentID, on fsapi.DriveID) error {
 	seg, err := s.o.Index.Segment(ctx, id)
 	if err != nil {
@@ -128,10 +131,10 @@ func (s *Store) Repair(ctx context.Context, id fsapi.SegmentID, on fsapi.DriveID
 			switch {
 			case err == nil:
 				continue
-			case !errors.Is(err, fsapi.Corrupt) && !errors.Is(err, fsapi.NotExist):
+			case !fsapi.IsDamage(err):
 				return err
 			}
-			if err := s.replacePart(ctx, &seg, c, n, d); err != nil {
+			if err := s.replacePart(ctx, seg, i, n, d); err != nil {
 				return err
 			}
 			s.wasted.bySource.Forgive(damagedSource{id, c.Tier})

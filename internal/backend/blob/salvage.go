@@ -1,8 +1,10 @@
 package blob
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"sync/atomic"
 
 	"github.com/strakefs/strake/internal/backend/blob/frame"
@@ -24,6 +26,23 @@ func (pi *partIO) Salvage(ctx context.Context, d drive.Drive, id fsapi.SegmentID
 // c may include shards that are wholly damaged or foreign.
 func (pi *partIO) SalvageShards(ctx context.Context, id fsapi.SegmentID, size int64, c *fsapi.Placement, fn func(*SegmentReader) error) error {
 	return pi.salvage(ctx, pi.shardSource(id, size, c), id, int64(erasure.For(c.K, c.M, size).BlockSize), fn)
+}
+
+// FindFrames scans every copy of a segment whose directory is lost, and returns the frames that it finds, by offset and
+// without owners. Copies that cannot be read add nothing.
+func (pi *partIO) FindFrames(ctx context.Context, seg *fsapi.Segment) (found []DirEntry) {
+	for _, src := range pi.sources(seg.ID, locationOf(seg), 0) {
+		grain := int64(sectorSize)
+		if s, ok := src.(*shardSource); ok {
+			grain = int64(erasure.For(s.c.K, s.c.M, seg.Size).BlockSize)
+		}
+		_ = pi.salvage(ctx, src, seg.ID, grain, func(r *SegmentReader) error {
+			found = append(found, r.dir...)
+			return nil
+		})
+	}
+	slices.SortFunc(found, func(a, b DirEntry) int { return cmp.Compare(a.Offset, b.Offset) })
+	return slices.Compact(found)
 }
 
 // sectorSize is the smallest unit of disk damage in bytes.

@@ -68,7 +68,7 @@ func (r *replicaSource) size(ctx context.Context) (int64, error) {
 		return 0, r.err
 	}
 	st, err := r.d.Stat(ctx, SegmentName(r.id))
-	return st.Size, err
+	return st.Size, diagnose(ctx, r.d, err)
 }
 
 func (r *replicaSource) cost() readCost { return costOf(r.d) }

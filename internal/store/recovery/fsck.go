@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"os"
 	"slices"
 	"strings"
@@ -294,17 +293,16 @@ func (c *checkRun) segment(ctx context.Context, seg *fsapi.Segment) error {
 	if err != nil || readable && len(bad) == 0 || !c.needed(ctx, seg.ID) {
 		return err
 	}
-	var where string
-	var chunks map[fsapi.ChunkID]bool
-	vacated := false
-	if !readable {
-		where, chunks = c.damaged(ctx, seg)
-		vacated = c.req.Repair && chunks != nil && c.vacate(ctx, seg, chunks)
-	}
+	vacated := !readable && c.req.Repair && slices.ContainsFunc(bad, func(b badPart) bool { return fsapi.IsDamage(b.err) }) && c.vacate(ctx, seg)
 	for _, b := range bad {
 		c.problem(b.repaired || vacated, "segment %v on drive %s: %v", seg.ID, c.layers.Drives.Label(b.drive), b.err)
 	}
 	if readable || vacated {
+		return nil
+	}
+	where, chunks := c.damaged(ctx, seg)
+	if chunks != nil && len(chunks) == 0 {
+		c.problem(false, "segment %v has no intact copy, but each of its chunks can be read: run this again with --repair", seg.ID)
 		return nil
 	}
 	c.problem(false, "segment %v cannot be read whole from its remaining copies: the damaged data is lost unless a drive comes back%s", seg.ID, where)
@@ -330,6 +328,9 @@ func (c *checkRun) parts(ctx context.Context, seg *fsapi.Segment) (bad []badPart
 			}
 			deep := c.req.Deep || known.Has(seg.ID, id) // that it is there does not clear it
 			err := c.part(ctx, seg, cp, part, deep)
+			if fsapi.IsMediaError(err) { // the deep check tells a bad sector from a dead disk
+				err = c.part(ctx, seg, cp, part, true)
+			}
 			if err != nil && ctx.Err() != nil {
 				return nil, false, ctx.Err()
 			}
@@ -351,12 +352,8 @@ func (c *checkRun) parts(ctx context.Context, seg *fsapi.Segment) (bad []badPart
 	return bad, readable, nil
 }
 
-// vacate moves the live data out of a damaged segment, if no file needs its unreadable chunks any more.
-func (c *checkRun) vacate(ctx context.Context, seg *fsapi.Segment, unreadable map[fsapi.ChunkID]bool) bool {
-	records, err := c.layers.Meta.ChunkRefs(ctx, seg.Volume, slices.Collect(maps.Keys(unreadable)))
-	if err != nil || slices.ContainsFunc(records, func(r meta.ChunkRefs) bool { return r.Loc.Segment == seg.ID }) {
-		return false
-	}
+// vacate moves the intact data out of a damaged segment, and reports whether that was all of its live data.
+func (c *checkRun) vacate(ctx context.Context, seg *fsapi.Segment) bool {
 	done, err := c.layers.Upkeep.Vacate(ctx, seg.ID)
 	if err != nil {
 		c.problem(false, "the intact data of segment %v cannot be moved out of it: %v", seg.ID, err)

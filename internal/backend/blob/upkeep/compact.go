@@ -47,24 +47,6 @@ func (cp *compactor) Compact(ctx context.Context, wake bool) (CompactReport, err
 	return cp.compact(ctx, job.Unrecorded(JobCompact), wake)
 }
 
-// Vacate moves the live chunks of one segment into new segments and reports whether none remains. It retires a segment
-// whose damage affects no live chunk, or a different chunk in each replica.
-func (cp *compactor) Vacate(ctx context.Context, id fsapi.SegmentID) (bool, error) {
-	unlock, err := cp.mu.lock(ctx)
-	if err != nil {
-		return false, err
-	}
-	defer unlock()
-	p, live, err := cp.o.Meta.SegmentState(ctx, id)
-	if err == nil {
-		err = cp.compactGroup(ctx, []meta.SegmentUse{{Segment: p.Segment, LiveBytes: live}}, &CompactReport{})
-	}
-	if err == nil {
-		_, live, err = cp.o.Meta.SegmentState(ctx, id)
-	}
-	return err == nil && live == 0, err
-}
-
 // compactStep is the number of segments that are compacted between progress updates.
 const compactStep = 64
 
@@ -337,11 +319,12 @@ func (cp *compactor) moveLiveFrames(ctx context.Context, w *rewriter, s meta.Seg
 	})
 }
 
-// eachLiveFrame calls fn with the plaintext of each live frame of a segment, which fn then owns, until fn fails.
+// eachLiveFrame calls fn with the plaintext of each live frame of a segment, which fn then owns, until fn fails. It
+// continues past damage, and then returns fsapi.Corrupt or fsapi.NotExist.
 func (cp *compactor) eachLiveFrame(ctx context.Context, s meta.SegmentUse, fn func(e blob.DirEntry, at fsapi.Location, data []byte) error) error {
-	dir, err := cp.copies.readDirectory(ctx, s.Segment)
-	if err != nil {
-		return err
+	dir, damage := cp.copies.readDirectory(ctx, s.Segment)
+	if fsapi.IsDamage(damage) {
+		dir = cp.o.Store.FindFrames(ctx, &s.Segment)
 	}
 	for page := range slices.Chunk(dir, framesPerLookup) {
 		live, owners, err := cp.liveChunks(ctx, s, page)
@@ -349,6 +332,10 @@ func (cp *compactor) eachLiveFrame(ctx context.Context, s meta.SegmentUse, fn fu
 			return err
 		}
 		err = cp.o.Store.ScanChunks(ctx, s.Volume, live, func(i int, data []byte, err error) error {
+			if fsapi.IsDamage(err) {
+				damage = cmp.Or(damage, err)
+				return nil
+			}
 			if err != nil {
 				return err
 			}
@@ -358,7 +345,10 @@ func (cp *compactor) eachLiveFrame(ctx context.Context, s meta.SegmentUse, fn fu
 			return err
 		}
 	}
-	return nil
+	if fsapi.IsMediaError(damage) { // unlike one of fn's writes
+		return fsapi.Errorf(fsapi.Corrupt, "%w", damage)
+	}
+	return damage
 }
 
 // framesPerLookup is the number of frames whose records are looked up before they are read.

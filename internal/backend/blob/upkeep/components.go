@@ -104,8 +104,9 @@ type tierManager struct {
 // scrubber verifies stored parts and repairs the bad ones.
 type scrubber struct {
 	*sharedState
-	copies *copyManager
-	mu     stepMutex // held for each page of a deep scrub
+	copies    *copyManager
+	compactor *compactor
+	mu        stepMutex // held for each page of a deep scrub
 }
 
 // collector is the garbage collector. It deletes only data that is proven dead (deletion fails closed, D4).
@@ -200,7 +201,7 @@ func newComponents(o Options) *Upkeep {
 	u.Uploads = &Gatherer{compactor: u.compactor, sharedState: m, copies: u.copyManager, mu: newStepMutex(), queue: u.queue}
 	u.gather = u.Uploads
 	u.tierManager = &tierManager{sharedState: m, copies: u.copyManager, mu: newStepMutex(), state: newTierState(), promoteLimiter: ratelimit.New(o.Clock, o.Tiering.PromoteRate)}
-	u.scrubber = &scrubber{sharedState: m, copies: u.copyManager, mu: newStepMutex()}
+	u.scrubber = &scrubber{sharedState: m, copies: u.copyManager, compactor: u.compactor, mu: newStepMutex()}
 	defrag := &defragmenter{sharedState: m, copies: u.copyManager, compactor: u.compactor, surveyMu: newStepMutex()}
 	u.collector = &collector{sharedState: m, copies: u.copyManager, successors: successorChecker{copies: u.copyManager}, lag: lagGuard{o: &m.o, deadAt: map[fsapi.SegmentID]uint64{}}, compactor: u.compactor, defrag: defrag, mu: newStepMutex()}
 	u.reencryptor = &reencryptor{sharedState: m, copies: u.copyManager, packer: u.journalPacker, compactor: u.compactor, collector: u.collector, mu: newStepMutex(), lastCounts: map[fsapi.VolumeID]keyUseCount{}}

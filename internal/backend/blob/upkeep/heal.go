@@ -15,13 +15,14 @@ import (
 // Reads repair only a few bad parts at a time, and no part can be repaired while its source is unreachable. The rest
 // wait in the damage register, from which a heal job repairs them without waiting for a scrub.
 
-// healable returns the damaged segments that the parts on other drives can restore, the least redundant first.
+// healable returns the damaged segments that the parts on other drives may restore, the least redundant first.
+// Parts that are all damaged may still hold every frame between them.
 func (h *healer) healable(ctx context.Context) ([]damage.Segment, error) {
 	all, err := h.o.Damage.Segments(ctx)
 	var byTolerance [passCount][]damage.Segment
 	for _, s := range all {
-		if n := h.copies.diskTolerance(&s.Segment, s.Drives()...); n >= 0 && len(h.healableParts(s)) > 0 {
-			n = min(n, passRest)
+		if n := h.copies.diskTolerance(&s.Segment, s.Drives()...); (n >= 0 || len(s.Parts) > 1 && len(h.copies.unreadableDrives(&s.Segment)) == 0) && len(h.healableParts(s)) > 0 {
+			n = min(max(n, passUrgent), passRest)
 			byTolerance[n] = append(byTolerance[n], s)
 		}
 	}
@@ -77,7 +78,7 @@ func (h *healer) runHeal(ctx context.Context, t *job.Task) error {
 			for i, s := range segs {
 				page[i].Segment, tried[s.ID] = s.Segment, h.healableParts(s)
 			}
-			items, bytes, err := m.movePage(ctx, page, func(s *meta.SegmentUse) (bool, error) { return true, h.healParts(ctx, s.ID, tried[s.ID]) })
+			items, bytes, err := m.movePage(ctx, page, func(s *meta.SegmentUse) (bool, error) { return true, h.healParts(ctx, &s.Segment, tried[s.ID]) })
 			if err == nil {
 				err = t.Advance(ctx, nil, items, bytes)
 			}
@@ -88,13 +89,13 @@ func (h *healer) runHeal(ctx context.Context, t *job.Task) error {
 	}
 }
 
-func (h *healer) healParts(ctx context.Context, id fsapi.SegmentID, drives []fsapi.DriveID) error {
+func (h *healer) healParts(ctx context.Context, s *fsapi.Segment, drives []fsapi.DriveID) error {
 	var errs []error
 	for _, on := range drives {
-		err := h.o.Store.Repair(ctx, id, on)
+		err := h.migrator.collector.compactor.repairOrVacate(ctx, s, on)
 		if errs = append(errs, err); err == nil {
-			h.o.Damage.Clear(ctx, id, on)
-			h.o.Log.Warn("repaired a replica", "segment", id, "drive", on)
+			h.o.Damage.Clear(ctx, s.ID, on)
+			h.o.Log.Warn("repaired a replica", "segment", s.ID, "drive", on)
 		}
 	}
 	return errors.Join(errs...)

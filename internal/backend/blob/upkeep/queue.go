@@ -170,6 +170,7 @@ func (c *pendingCopier) AttemptPending(ctx context.Context, p meta.Pending) erro
 	err := c.copies.completeCopiesExcept(blob.TakingTurns(drive.Background(ctx)), p.Segment, func(spec fsapi.CopySpec, size int64) bool {
 		return c.copies.tierSpinsDown(spec.Tier) && c.copies.spindown.deferWrite(spec.Tier, p.Segment, size, c.o.Clock.Now())
 	})
+	err = c.gather.compactor.vacateIfDamaged(drive.Background(ctx), p.Segment, err)
 	c.copies.spindown.markAttempted(p.Segment, c.o.Clock.Now())
 	if err == nil || errors.Is(err, blob.ErrSlowDriveBusy) {
 		c.copies.spindown.markIdle(p.Segment)

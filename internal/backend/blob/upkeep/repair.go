@@ -80,7 +80,7 @@ func (mg *migrator) runRescue(ctx context.Context, t *job.Task) error {
 			}
 			var errs []error
 			for _, d := range mg.copies.unreadableDrives(&s.Segment) {
-				errs = append(errs, mg.copies.MoveOff(ctx, s.ID, d, 0))
+				errs = append(errs, mg.moveOrVacate(ctx, s.ID, d))
 			}
 			return true, errors.Join(errs...)
 		})
@@ -132,7 +132,7 @@ func (mg *migrator) runRepair(ctx context.Context, t *job.Task) error {
 					}
 					return false, nil
 				}
-				return true, mg.copies.MoveOff(ctx, s.ID, id, 0)
+				return true, mg.moveOrVacate(ctx, s.ID, id)
 			})
 		})
 		if errors.Is(err, errDriveReturned) {
@@ -188,7 +188,7 @@ func (mg *migrator) runEvacuate(ctx context.Context, t *job.Task) error {
 		err := mg.walkSegments(ctx, t, nil, after, partOn(id), func(page []meta.SegmentUse) (int64, int64, error) {
 			return m.movePage(ctx, page, func(s *meta.SegmentUse) (bool, error) {
 				found.Add(1)
-				return true, mg.copies.MoveOff(ctx, s.ID, id, 0)
+				return true, mg.moveOrVacate(ctx, s.ID, id)
 			})
 		})
 		fullPass := after.IsZero()

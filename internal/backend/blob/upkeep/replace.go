@@ -3,9 +3,11 @@ package upkeep
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"sync/atomic"
 
+	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/blob/upkeep/job"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -111,6 +113,15 @@ func (r *replacePass) moveSegment(ctx context.Context, s *meta.SegmentUse) (bool
 	err := u.copies.MoveOff(ctx, s.ID, r.from, r.to)
 	if errors.Is(err, fsapi.Exist) || errors.Is(err, fsapi.NoSpace) || errors.Is(err, meta.ErrDriveLeft) {
 		err = u.copies.MoveOff(ctx, s.ID, r.from, 0) // the new drive has a part already, is full, or is leaving too
+	}
+	if errors.Is(err, blob.ErrNoIntactCopy) {
+		if err := u.collector.compactor.vacateIfDamaged(ctx, s.ID, err); err != nil {
+			return true, err
+		}
+		// The emptied segment cannot be moved, so it is deleted, unless another drive may return with an intact copy.
+		if !slices.ContainsFunc(u.copies.unreadableDrives(&s.Segment), func(d fsapi.DriveID) bool { return d != r.from }) {
+			return r.noteUnreadable(ctx, &meta.SegmentUse{Segment: s.Segment})
+		}
 	}
 	if isMoved(err) { // for example by a repair; the next pass checks again
 		return false, nil

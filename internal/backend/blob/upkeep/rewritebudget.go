@@ -59,7 +59,7 @@ func (b *rewriteBudget) read(s meta.SegmentUse, fn func() error) error {
 	}
 	err := fn()
 	if fsapi.KindOf(err) == fsapi.Corrupt {
-		b.bySegment.Charge(s.ID, s.LiveBytes, b.copies.o.Store.Options().RetryBytes/blob.SegmentRetryDivisor, b.copies.o.Clock.Now())
+		b.bySegment.Charge(s.ID, s.Size, b.copies.o.Store.Options().RetryBytes/blob.SegmentRetryDivisor, b.copies.o.Clock.Now())
 	}
 	return err
 }

@@ -323,7 +323,7 @@ func (scrub *scrubber) scrubPart(ctx context.Context, p segmentPart, sc scrubSco
 	if outcome != partBad && sc.deep {
 		scrub.o.Damage.Clear(ctx, s.ID, id)
 	} else if outcome == partBad && scrub.copies.stillExists(ctx, s.ID) {
-		scrub.repairPart(ctx, BadPart{Segment: s.ID, Drive: id, Err: err}, r)
+		scrub.repairPart(ctx, s, BadPart{Segment: s.ID, Drive: id, Err: err}, r)
 	}
 	return outcome, scrub.limiter.Wait(ctx, n)
 }
@@ -344,7 +344,8 @@ func (m *copyManager) checkPart(ctx context.Context, s *fsapi.Segment, c *fsapi.
 	size := blob.PartSize(s.Size, c, part)
 	if !sc.deep {
 		b, err := m.statPart(ctx, blob.PartName(s.ID, c, part), size, c.Drives[part])
-		if err != nil || sc.since.IsZero() || b.Created.Before(sc.since) {
+		// Only VerifyPart tells a damaged inode from a dead disk.
+		if !fsapi.IsMediaError(err) && (err != nil || sc.since.IsZero() || b.Created.Before(sc.since)) {
 			return 0, err
 		}
 	}
@@ -364,9 +365,9 @@ func (m *copyManager) statPart(ctx context.Context, name string, size int64, on 
 	return b, err
 }
 
-func (scrub *scrubber) repairPart(ctx context.Context, b BadPart, r *ScrubReport) {
+func (scrub *scrubber) repairPart(ctx context.Context, s *fsapi.Segment, b BadPart, r *ScrubReport) {
 	scrub.counters.bad.Add(1)
-	b.RepairErr = scrub.o.Store.Repair(ctx, b.Segment, b.Drive)
+	b.RepairErr = scrub.compactor.repairOrVacate(ctx, s, b.Drive)
 	b.Repaired = b.RepairErr == nil
 	if b.Repaired {
 		scrub.o.Damage.Clear(ctx, b.Segment, b.Drive)
