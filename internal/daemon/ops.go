@@ -42,8 +42,9 @@ func (s *stack) openOps(ctx context.Context, _ datadir.Mode) error {
 	s.admin.Kits.Policies, s.admin.Drives.Policies = s.survival.Policies, s.survival.Policies
 	s.drills = admin.NewDrills(admin.DrillOptions{
 		Node: &st.Node, Engine: st.Engine, Meta: st.Meta, Drives: st.Drives, Backups: st.Backups, Budget: st.Budget,
-		Nodes: s.nodes, Groups: s.groups, Routes: s.routes, Failover: failover, GroupClient: s.term.GroupClient, Survival: s.survival.Judge,
+		Nodes: s.nodes, Groups: s.groups, Routes: s.routes, Failover: failover, GroupClient: s.term.GroupClient, Survival: s.survival.JudgeRecords,
 	})
+	s.survival.DrillFault = s.drills.Fault
 	*s.metrics = health.Metrics{
 		FS: st.FS, DataDir: st.Dir.Path, Clock: st.Clock, Log: st.Log, Trace: st.Trace, Engine: st.Engine, Meta: st.Meta, Space: st.Space,
 		Drives: st.Drives, Blob: st.Blob, Upkeep: st.Upkeep, Budget: st.Budget, Volumes: st.Volumes, Backups: st.Backups,

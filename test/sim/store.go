@@ -19,6 +19,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
+	"github.com/strakefs/strake/internal/core/tolerance"
 )
 
 // chunkBytes is what a file of the store holds in each segment.
@@ -235,20 +236,20 @@ func (s *store) look(ctx context.Context, enough int) (state, error) {
 }
 
 func lookAt(ctx context.Context, m *meta.Store, set *blob.DriveSet, enough int) (st state, err error) {
-	there := blob.AvailableDrives(set, 0)
+	gone := blob.Uncounted(set)
 	err = m.Segments(ctx, fsapi.SegmentID{}, func(u meta.SegmentUse) bool {
 		st.all++
 		short := len(u.PendingCopies()) > 0
 		for i := range u.Copies {
 			for _, id := range u.Copies[i].Drives {
-				if _, ok := there(id); !ok {
+				if gone(id) {
 					short = true
 				}
 			}
 		}
 		if short && u.Condemned.IsZero() {
 			st.lacking++
-			switch n := blob.DiskTolerance(&u.Segment, there); {
+			switch n := tolerance.Failures(u.Copies, gone, blob.Disks(set)); {
 			case n < 0:
 				st.lost++
 			case n == 0:

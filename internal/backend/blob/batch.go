@@ -72,6 +72,8 @@ type pendingChunk struct {
 	loc          fsapi.Location
 	oldLoc       fsapi.Location   // the location of an existing duplicate that is not reusable
 	oldCopies    []fsapi.CopySpec // the copies that oldLoc's segment should have
+	oldIntact    []fsapi.CopySpec // those that it has: see Duplicate.Intact
+	reusedWant   []fsapi.CopySpec // with storeDuplicate, the copies that a reusable duplicate should have
 	inline       []byte
 	duplicateOf  *pendingChunk // another chunk of this batch with the same id
 	deduplicated bool          // loc comes from the index

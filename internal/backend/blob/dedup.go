@@ -9,6 +9,7 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/tolerance"
 )
 
 // probeTimeout bounds the check of one segment. After it, the write stores its own bytes.
@@ -28,21 +29,23 @@ type Dedup struct {
 
 // segmentCheck is the verdict on one segment. Its fields are valid once done is closed.
 type segmentCheck struct {
-	done     chan struct{}
-	want     []fsapi.CopySpec
-	reusable bool
-	err      error
+	done    chan struct{}
+	verdict Duplicate // without its Chunk
+	err     error
 }
 
 // Duplicate is a recorded chunk that a write has the bytes of.
 type Duplicate struct {
 	fsapi.Chunk
-	// Reusable is true if the chunk's segment wants all copies of the write's class, and what can be
-	// reached of it now would suffice to acknowledge a new write. Otherwise the write must store the
-	// chunk again. Its record then moves, which repairs every file and snapshot that uses it.
+	// Reusable is true if what can be reached of the chunk's segment now would suffice to acknowledge a new write.
+	// The segment must also want all copies of the write's class, unless a new one would at first survive less: the
+	// file then gets a meta.Recheck, and upkeep adds its copies. Otherwise the write must store the chunk again. Its
+	// record then moves, which repairs every file and snapshot that uses it.
 	Reusable bool
 	// Want are the copies that its segment should have, and so must a segment that it moves to.
 	Want []fsapi.CopySpec
+	// Intact is what its segment has on reachable drives. A segment that it moves to needs as much before the move.
+	Intact []fsapi.CopySpec
 }
 
 // NewDedup returns the Dedup for one write to a volume.
@@ -64,11 +67,13 @@ func (d *Dedup) Find(ctx context.Context, id fsapi.ChunkID) (dup Duplicate, foun
 	}
 	check, first := d.checkOf(c.Loc.Segment)
 	if first {
-		check.want, check.reusable, check.err = d.checkSegment(ctx, c)
+		check.verdict, check.err = d.checkSegment(ctx, c)
 		close(check.done)
 	}
 	<-check.done
-	return Duplicate{Chunk: c, Reusable: check.reusable, Want: check.want}, true, check.err
+	dup = check.verdict
+	dup.Chunk = c
+	return dup, true, check.err
 }
 
 // checkOf returns the check of a segment. The first caller must run it.
@@ -89,21 +94,28 @@ func (d *Dedup) checkOf(id fsapi.SegmentID) (check *segmentCheck, first bool) {
 // checkSegment decides whether a chunk's segment is reusable: all its wanted parts must be reachable, or as many as
 // would acknowledge a new write, and a frame must decrypt if that is cheap to test. It reads the record, since the
 // location cache may be stale.
-func (d *Dedup) checkSegment(ctx context.Context, c fsapi.Chunk) (want []fsapi.CopySpec, reusable bool, err error) {
+func (d *Dedup) checkSegment(ctx context.Context, c fsapi.Chunk) (dup Duplicate, err error) {
 	s := d.s
 	seg, err := s.o.Index.Segment(ctx, c.Loc.Segment)
 	if errors.Is(err, fsapi.NotExist) { // compacted since
-		return nil, false, nil
+		return dup, nil
 	}
-	if err != nil || !fsapi.Covers(seg.Want, d.class.Copies) {
-		return seg.Want, false, err
+	if err != nil {
+		return dup, err
 	}
+	covered := fsapi.Covers(seg.Want, d.class.Copies)
+	// A write makes only its first copy at once. With ack=remote it waits for the bucket anyway.
+	eligible := covered || !d.class.AckRemote && tolerance.Lowers(tolerance.Achieved(seg.Copies, nil), d.class.Copies[:1])
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	complete, cheapToRead := len(seg.PendingCopies()) == 0, false
+	complete, enough, cheapToRead := covered && len(seg.PendingCopies()) == 0, false, false
+	reached := map[fsapi.DriveID]bool{}
 	for i := range seg.Copies {
 		cp := &seg.Copies[i]
 		on := s.reachableParts(ctx, &seg, cp)
+		for _, at := range on {
+			reached[at.Info().ID] = true
+		}
 		complete = complete && len(on) == cp.Count()
 		// A segment written since the store opened has a key in the keyring, so it is not worth a read from another node.
 		remote := seg.Created.After(s.openedAt) && slices.ContainsFunc(on, s.onOtherNode)
@@ -112,15 +124,19 @@ func (d *Dedup) checkSegment(ctx context.Context, c fsapi.Chunk) (want []fsapi.C
 			switch spare := len(on) - max(1, cp.K); {
 			case spec.Tier != cp.Tier:
 			case spare >= spec.WriteQuorum()-max(1, spec.K):
-				nodes := nodeTolerance(fsapi.CopySpec{K: cp.K}, partsByNode(on))
+				nodes := tolerance.OfCounts(cp.K, partsByNode(on))
 				survives := nodes >= s.nodesToSurvive(cp.Tier) || nodes >= s.promisedTolerance(d.class.Copies, cp.Tier)
-				reusable = reusable || survives && !lacksParity(spec, spec.K+spare)
+				enough = enough || survives && !lacksParity(spec, spec.K+spare)
 			case d.class.AckRemote && !spec.Evictable: // its fsync waits for pending copies, not for those on record
-				return seg.Want, false, nil
+				eligible = false
 			}
 		}
 	}
-	return seg.Want, (reusable || complete) && (!cheapToRead || s.canDecrypt(ctx, d.vol, c)), nil
+	return Duplicate{
+		Reusable: eligible && (enough || complete) && (!cheapToRead || s.canDecrypt(ctx, d.vol, c)),
+		Want:     seg.Want,
+		Intact:   tolerance.Achieved(seg.Copies, func(id fsapi.DriveID) bool { return !reached[id] }),
+	}, nil
 }
 
 // reachableParts returns the drives that have their replica or shard of a copy now. A drive's state

@@ -112,8 +112,10 @@ func (b *Batch) dedupAgainstIndex(it *pendingChunk) error {
 	case int(dup.Len) != len(it.data):
 		return fsapi.Errorf(fsapi.Corrupt, "chunk %v of volume %d: its record says %d bytes, its id was made of %d: run fsck", it.id, b.vol, dup.Len, len(it.data))
 	case !dup.Reusable:
-		it.oldLoc, it.oldCopies = dup.Loc, dup.Want
-	case !it.storeDuplicate:
+		it.oldLoc, it.oldCopies, it.oldIntact = dup.Loc, dup.Want, dup.Intact
+	case it.storeDuplicate:
+		it.reusedWant = dup.Want
+	default:
 		it.loc, it.deduplicated = dup.Loc, true
 		b.countDup(it)
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/tolerance"
 )
 
 // Finish makes the batch's segments durable (data before metadata, D1), or returns journal frames and inline extents
@@ -51,7 +52,11 @@ func (b *Batch) flushOutput(mode Mode, st *fsapi.StoredData) error {
 		return err
 	}
 	if b.out.cur == nil && mode == Auto {
-		return b.journalStaged(st)
+		if ok, err := b.mayJournal(); err != nil {
+			return err
+		} else if ok {
+			return b.journalStaged(st)
+		}
 	}
 	if err := b.out.spillStaged(); err != nil {
 		return err
@@ -83,14 +88,20 @@ func (b *Batch) flushOutput(mode Mode, st *fsapi.StoredData) error {
 	return nil
 }
 
-// preserveRedundancy writes further parts if chunks of other files moved into this segment, so that they stay as safe
-// as when they were acknowledged: this batch's policy may require less. If that fails the parts stay pending, because
-// another file's policy must not fail this write.
+// preserveRedundancy writes further parts if chunks of other files moved into this segment, so that they survive what
+// they did before, and at least what they were acknowledged with. If that fails the parts stay pending, because another
+// file's policy must not fail this write. GC keeps the old frames until then.
 func (b *Batch) preserveRedundancy(w *segWriter, seg *fsapi.Segment) {
+	var intact []fsapi.CopySpec
+	for _, it := range w.items {
+		intact = fsapi.CoverCopies(intact, it.oldIntact)
+	}
 	for _, had := range w.oldCopies {
-		i := slices.IndexFunc(seg.Want, func(c fsapi.CopySpec) bool { return c.Tier == had.Tier })
-		if i < 0 || meetsMinimum(seg, w.oldCopies) {
-			return
+		onTier := func(c fsapi.CopySpec) bool { return c.Tier == had.Tier }
+		lowered := slices.ContainsFunc(tolerance.Uncovered(intact, tolerance.Achieved(seg.Copies, nil)), onTier)
+		i := slices.IndexFunc(seg.Want, onTier)
+		if i < 0 || !lowered && meetsMinimum(seg, w.oldCopies) {
+			continue
 		}
 		added, err := b.store.FillCopy(b.ctx, seg, seg.Want[i], nil)
 		if err != nil {
@@ -105,8 +116,7 @@ func (b *Batch) preserveRedundancy(w *segWriter, seg *fsapi.Segment) {
 // meetsMinimum reports whether a segment tolerates as many drive failures as the write minimum of one of the wanted copies.
 func meetsMinimum(seg *fsapi.Segment, want []fsapi.CopySpec) bool {
 	for i := range seg.Copies {
-		c := &seg.Copies[i]
-		spare := c.Count() - max(1, c.K)
+		spare := tolerance.Spare(&seg.Copies[i], nil)
 		if slices.ContainsFunc(want, func(w fsapi.CopySpec) bool { return spare >= w.WriteQuorum()-max(1, w.K) }) {
 			return true
 		}
@@ -131,17 +141,29 @@ func addParts(seg *fsapi.Segment, spec fsapi.CopySpec, added fsapi.Placement) {
 	}
 }
 
-func (b *Batch) journalStaged(st *fsapi.StoredData) error {
+// mayJournal looks up the staged chunks. It returns false if one would move away from copies that packing does not
+// write at once.
+func (b *Batch) mayJournal() (bool, error) {
 	for _, it := range b.out.staged {
 		it.storeDuplicate = true // the transaction drops the frame of a reusable duplicate, and needs no retry after a sweep
-		if err := b.dedupAgainstIndex(it); err != nil {
-			return err
+		if err := b.dedupAgainstIndex(it); err != nil || tolerance.Lowers(it.oldIntact, b.class.Copies[:1]) {
+			return false, err
+		}
+	}
+	return true, nil
+}
+
+func (b *Batch) journalStaged(st *fsapi.StoredData) error {
+	for _, it := range b.out.staged {
+		want := b.class.Copies
+		if len(it.reusedWant) > 0 && !fsapi.Covers(it.reusedWant, want) {
+			want = it.reusedWant // a frame that wants more would take the chunk out of its segment
 		}
 		data, err := b.sealJournal(it)
 		if err != nil {
 			return err
 		}
-		st.Journal = append(st.Journal, fsapi.JournalFrame{Loc: it.loc, Data: data, Want: b.class.Copies, Ino: it.ino, Off: it.off})
+		st.Journal = append(st.Journal, fsapi.JournalFrame{Loc: it.loc, Data: data, Want: want, Ino: it.ino, Off: it.off})
 		b.store.countJournalBytes(len(data))
 	}
 	return nil

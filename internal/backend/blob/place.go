@@ -8,6 +8,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/erasure"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
+	"github.com/strakefs/strake/internal/core/tolerance"
 )
 
 // copyTarget is a copy and the drives chosen for it.
@@ -38,16 +39,16 @@ func (s *Store) placeSegment(ctx context.Context, want []policy.Copy, size int64
 // placeCopy picks the drives of c, which is one of want, or of interim replicas if c would survive too few node
 // failures or have no parity. w has the preferences.
 func (s *Store) placeCopy(ctx context.Context, want []policy.Copy, c policy.Copy, size int64, w PlacementRequest) (copyTarget, error) {
-	pick := func(c policy.Copy) (to copyTarget, tolerance int, err error) {
+	pick := func(c policy.Copy) (to copyTarget, nodes int, err error) {
 		w.Tier, w.Desired, w.Min, w.BytesPerDrive = c.Tier, c.Width(), c.WriteQuorum(), driveBytes(c, size)
 		drives, err := s.o.Drives.Place(ctx, w)
-		return copyTarget{spec: c, drives: drives}, nodeTolerance(c, partsByNode(drives)), err
+		return copyTarget{spec: c, drives: drives}, tolerance.OfCounts(c.K, partsByNode(drives)), err
 	}
 	to, have, err := pick(c)
 	if err == nil && lacksParity(c, len(to.drives)) {
 		// Without space for them, the shards still meet the policy's minimum.
-		if replicas, tolerance, err := pick(policy.Copy{Tier: c.Tier, Replicas: 2, Min: 2}); err == nil {
-			to, have = replicas, tolerance
+		if replicas, nodes, err := pick(policy.Copy{Tier: c.Tier, Replicas: 2, Min: 2}); err == nil {
+			to, have = replicas, nodes
 		}
 	}
 	if err != nil || have >= s.nodesToSurvive(c.Tier) {

@@ -7,6 +7,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
+	"github.com/strakefs/strake/internal/core/tolerance"
 )
 
 // A write in a cluster is acknowledged only when it survives the loss of a minority of the voters (write quorum, D14).
@@ -42,7 +43,7 @@ func (pi *partIO) nodesToSurvive(tier string) int {
 
 // survivesNodes reports whether a copy on some drives survives n node failures, or as many as it ever could.
 func (pi *partIO) survivesNodes(c policy.Copy, on []drive.Drive, n int) bool {
-	have := nodeTolerance(c, partsByNode(on))
+	have := tolerance.OfCounts(c.K, partsByNode(on))
 	return have >= n || have >= pi.bestTolerance(c)
 }
 
@@ -54,20 +55,7 @@ func partsByNode(on []drive.Drive) []int {
 	return slices.Collect(maps.Values(count))
 }
 
-// nodeTolerance returns how many arbitrary nodes a copy can lose, or -1 if it is already unreadable. It sorts perNode,
-// the number of its parts on each node.
-func nodeTolerance(c policy.Copy, perNode []int) int {
-	slices.Sort(perNode)
-	left := 0
-	for i, n := range perNode {
-		if left += n; left >= max(1, c.K) {
-			return len(perNode) - 1 - i
-		}
-	}
-	return -1
-}
-
-// bestTolerance is the nodeTolerance of a complete copy if all drives of its tier worked and had free space. It is
+// bestTolerance is how many nodes a complete copy could lose if all drives of its tier worked and had free space. It is
 // below c.Tolerates where shards outnumber the nodes.
 func (pi *partIO) bestTolerance(c policy.Copy) int {
 	set, ok := pi.o.Drives.(*DriveSet)
@@ -80,22 +68,7 @@ func (pi *partIO) bestTolerance(c policy.Copy) int {
 	for range set.unreachable(c.Tier) { // their nodes are not known here: assume the best
 		drives = append(drives, 1)
 	}
-	return SpreadTolerance(c, drives)
-}
-
-// SpreadTolerance is how many nodes or disks a complete copy can lose if it is spread evenly over them. drives has
-// the number of drives of each. Parts that find no drive are assumed to fail separately.
-func SpreadTolerance(c policy.Copy, drives []int) int {
-	perNode, left := make([]int, len(drives)), c.Width()
-	for round := range c.Width() {
-		for i := range drives {
-			if left > 0 && drives[i] > round {
-				perNode[i]++
-				left--
-			}
-		}
-	}
-	return nodeTolerance(c, append(perNode, slices.Repeat([]int{1}, left)...))
+	return tolerance.OfSpread(c, drives)
 }
 
 // promisedTolerance is how many node failures a segment must survive once its first copy, on tier, is written: at most
@@ -130,7 +103,7 @@ func (pi *partIO) checkShardsCanReplace(seg *fsapi.Segment, spec policy.Copy, sh
 	}
 	before, after := pi.readableDrives(replicas), append(pi.readableDrives(shards), to...)
 	needsEveryDrive := len(before) > 1 && lacksParity(spec, len(after))
-	needsOneNode := pi.nodesToSurvive(spec.Tier) > 0 && nodeTolerance(replica, partsByNode(before)) > 0 && !pi.survivesNodes(spec, after, 1)
+	needsOneNode := pi.nodesToSurvive(spec.Tier) > 0 && tolerance.OfCounts(replica.K, partsByNode(before)) > 0 && !pi.survivesNodes(spec, after, 1)
 	if !needsEveryDrive && !needsOneNode {
 		return nil
 	}

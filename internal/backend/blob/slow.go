@@ -14,6 +14,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/drive/hedge"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
+	"github.com/strakefs/strake/internal/core/tolerance"
 )
 
 // A client's read or write gives up on a drive that stalls, if others can stand in: the read takes another replica or
@@ -330,7 +331,7 @@ func staysApart(set *DriveSet, c policy.Copy, to copyTarget, slow []drive.Info) 
 			parts[key(set.WithDiskGroup(d.Info()))]++
 		}
 		perDomain := slices.Collect(maps.Values(parts))
-		if nodeTolerance(to.spec, perDomain) < min(c.FaultTolerance(), 1) && slices.ContainsFunc(slow, func(i drive.Info) bool { return parts[key(i)] == 0 }) {
+		if tolerance.OfCounts(to.spec.K, perDomain) < min(c.FaultTolerance(), 1) && slices.ContainsFunc(slow, func(i drive.Info) bool { return parts[key(i)] == 0 }) {
 			return false
 		}
 	}

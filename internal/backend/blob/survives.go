@@ -5,66 +5,66 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/tolerance"
 )
 
-// DiskTolerance returns how many arbitrary disk failures a segment tolerates, or -1 if it is already unreadable. All
-// drives on a disk fail together. available returns the Info of each drive that may be counted.
-func DiskTolerance(seg *fsapi.Segment, available func(id fsapi.DriveID) (drive.Info, bool)) int {
-	lost := map[string]bool{} // a worst-case set of disks whose loss makes it unreadable
-	for i := range seg.Copies {
-		if c := &seg.Copies[i]; !c.Sharded() {
-			for disk := range partsByDisk(c, available) {
-				lost[disk] = true
-			}
-		}
-	}
-	for i := range seg.Copies {
-		c := &seg.Copies[i]
-		if !c.Sharded() {
-			continue
-		}
-		left := 0
-		var counts []int
-		var disks []string
-		for disk, n := range partsByDisk(c, available) {
-			if !lost[disk] {
-				left += n
-				at, _ := slices.BinarySearchFunc(counts, n, func(a, b int) int { return b - a }) // the fullest first
-				counts, disks = slices.Insert(counts, at, n), slices.Insert(disks, at, disk)
-			}
-		}
-		for k := 0; left >= c.K; k++ {
-			lost[disks[k]] = true
-			left -= counts[k]
-		}
-	}
-	return len(lost) - 1
+// This file describes the drives to package tolerance. Each of the three predicates takes more than the one before.
+
+// DriveStates tells the state and the disk of drives, without I/O. *DriveSet implements it.
+type DriveStates interface {
+	Drive(id fsapi.DriveID) (drive.Drive, error)
+	State(id fsapi.DriveID) drive.State
+	Reconciled(id fsapi.DriveID) bool
+	WithDiskGroup(i drive.Info) drive.Info
 }
 
-// partsByDisk counts a copy's available parts per disk.
-func partsByDisk(c *fsapi.Placement, available func(id fsapi.DriveID) (drive.Info, bool)) map[string]int {
-	n := map[string]int{}
-	for _, id := range c.Drives {
-		if id == 0 {
-			continue
-		}
-		if i, ok := available(id); ok {
-			n[diskOf(i)]++
-		}
+// Unreadable takes the drives that cannot be read now.
+func Unreadable(set DriveStates) tolerance.Gone {
+	return func(id fsapi.DriveID) bool {
+		_, err := set.Drive(id)
+		return err != nil || !set.State(id).Readable()
 	}
-	return n
 }
 
-// AvailableDrives returns an argument for DiskTolerance that accepts all readable, reconciled drives except without.
-func AvailableDrives(drives *DriveSet, without fsapi.DriveID) func(id fsapi.DriveID) (drive.Info, bool) {
-	return func(id fsapi.DriveID) (drive.Info, bool) {
-		if id == without || !drives.State(id).Readable() || !drives.Reconciled(id) {
-			return drive.Info{}, false
-		}
-		d, err := drives.Drive(id)
-		if err != nil {
-			return drive.Info{}, false
-		}
-		return drives.WithDiskGroup(d.Info()), true
+// Uncounted also takes the drives that may have been rolled back (D17). Reports use it.
+func Uncounted(set DriveStates) tolerance.Gone {
+	unreadable := Unreadable(set)
+	return func(id fsapi.DriveID) bool { return unreadable(id) || !set.Reconciled(id) }
+}
+
+// Unreliable also takes suspect drives. No other copy is given up on the strength of these.
+func Unreliable(set DriveStates) tolerance.Gone {
+	uncounted := Uncounted(set)
+	return func(id fsapi.DriveID) bool { return uncounted(id) || set.State(id) == drive.Suspect }
+}
+
+// Disks returns the function that names the disk of a drive. All drives on a disk fail together.
+func Disks(set DriveStates) func(fsapi.DriveID) string {
+	return func(id fsapi.DriveID) string { return diskOf(groupedInfo(set, id)) }
+}
+
+// groupedInfo returns a drive's Info with its disk group, or only its id if it is detached.
+func groupedInfo(set DriveStates, id fsapi.DriveID) drive.Info {
+	if d, err := set.Drive(id); err == nil {
+		return set.WithDiskGroup(d.Info())
 	}
+	return drive.Info{ID: id}
+}
+
+// MoveLowers reports whether a segment would tolerate fewer failed disks, nodes, racks or sites if its parts on drive
+// from were on drive to.
+func MoveLowers(set DriveStates, copies []fsapi.Placement, from, to fsapi.DriveID) bool {
+	moved := fsapi.CloneCopies(copies)
+	for i := range moved {
+		if n := slices.Index(moved[i].Drives, from); n >= 0 {
+			moved[i].Drives[n] = to
+		}
+	}
+	for level := range builtinDomains {
+		domainOf := func(id fsapi.DriveID) string { return domainKeys(groupedInfo(set, id))[level] }
+		if tolerance.Failures(moved, nil, domainOf) < tolerance.Failures(copies, nil, domainOf) {
+			return true
+		}
+	}
+	return false
 }

@@ -16,7 +16,11 @@ import (
 //
 // Guards are not persistent, because an interrupted relayout starts over. Safe for concurrent use.
 type CopyGuard struct {
+	s *Store
 	v *volumeState
+
+	pathsMu sync.Mutex
+	paths   snapshotPaths // guarded by pathsMu
 
 	// Guarded by v.guards.mu.
 	relied         map[fsapi.Location][]fsapi.CopySpec // copies that others rely on, by copyUnit
@@ -51,7 +55,7 @@ func (s *Store) GuardCopies(ctx context.Context, vol fsapi.VolumeID) (*CopyGuard
 		return nil, err
 	}
 	g := &CopyGuard{
-		v: v, relied: map[fsapi.Location][]fsapi.CopySpec{},
+		s: s, v: v, relied: map[fsapi.Location][]fsapi.CopySpec{},
 		changes: map[fsapi.Location][][]fsapi.CopySpec{}, closedChanges: map[fsapi.Location][][]fsapi.CopySpec{},
 	}
 	v.mu.Lock()

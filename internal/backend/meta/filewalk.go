@@ -19,14 +19,19 @@ type WalkedFile struct {
 	Cursor []byte
 }
 
-// UniformCopies returns the copies that the volume's policy wants. ok is false if any inode has its own policy.
+// UniformCopies returns the copies that the volume's policy wants. ok is false if any inode has its own policy, even a
+// deleted one that a snapshot has.
 func (s *Store) UniformCopies(ctx context.Context, vol fsapi.VolumeID) (copies []fsapi.CopySpec, ok bool, err error) {
 	err = s.View(ctx, vol, func(tx *Tx) error {
 		if err := tx.readVolume(); err != nil {
 			return err
 		}
-		copies, ok = tx.volume.Policy.Or(policy.Default()).Copies, tx.volume.policyCount == 0
-		return nil
+		if copies = tx.volume.Policy.Or(policy.Default()).Copies; tx.volume.policyCount > 0 {
+			return nil
+		}
+		deleted, err := hasDeletedPolicy(tx)
+		ok = err == nil && !deleted
+		return err
 	})
 	return copies, ok, err
 }

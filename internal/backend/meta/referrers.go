@@ -70,6 +70,8 @@ type Referrers struct {
 	ChunkRefs
 	Files      []FileReferrer // linked files: one per distinct list of wanted copies
 	LinkedRefs int64          // references from linked files; unlinked files and snapshots hold the rest
+	// InSnapshots covers CopyGuard.SnapshotCopies of all linked files.
+	InSnapshots []fsapi.CopySpec
 }
 
 // FileReferrer is a file that references a chunk, with the copies that it wants.
@@ -99,6 +101,8 @@ func (s *Store) ChunkReferrers(ctx context.Context, vol fsapi.VolumeID, ids []fs
 	}
 	tx := newTx(s)
 	var file FileReferrer
+	var paths snapshotPaths
+	var inSnapshots []fsapi.CopySpec // of file
 	err = scanAll(ctx, snap, volKey(nil, tabExtent, vol), func(k, v []byte) error {
 		e, err := decodeExtent(k, v)
 		h := found[e.Chunk]
@@ -112,12 +116,16 @@ func (s *Store) ChunkReferrers(ctx context.Context, vol fsapi.VolumeID, ids []fs
 			if in != nil {
 				file.Copies, err = tx.WantedCopies(in)
 			}
+			if in != nil && err == nil {
+				inSnapshots, err = paths.wantedCopies(tx, ino)
+			}
 			if err != nil {
 				return err
 			}
 		}
 		if file.Copies != nil {
 			h.add(file)
+			h.InSnapshots = fsapi.CoverCopies(h.InSnapshots, inSnapshots)
 		}
 		return nil
 	})

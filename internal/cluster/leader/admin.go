@@ -4,11 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
-	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/blob/redundancy"
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
 	"github.com/strakefs/strake/internal/backend/drive"
@@ -371,23 +369,7 @@ func (a *Admin) checkLoss(ctx context.Context, m member.Member, ids []fsapi.Driv
 
 // onlyOnNode returns a function that visits the segments which cannot be read without the drives of a node.
 func (a *Admin) onlyOnNode(ctx context.Context, drives []fsapi.DriveID) func(func(meta.SegmentUse) bool) error {
-	mine := func(id fsapi.DriveID) bool { return slices.Contains(drives, id) }
-	there := blob.AvailableDrives(a.drives.Set, 0)
-	without := func(id fsapi.DriveID) (drive.Info, bool) {
-		if mine(id) || a.drives.Set.State(id) == drive.Suspect {
-			return drive.Info{}, false
-		}
-		return there(id)
-	}
-	return func(fn func(meta.SegmentUse) bool) error {
-		return a.meta.Segments(ctx, fsapi.SegmentID{}, func(s meta.SegmentUse) bool {
-			held := slices.ContainsFunc(s.Copies, func(c fsapi.Placement) bool { return slices.ContainsFunc(c.Drives, mine) })
-			if held && s.LiveBytes > 0 && blob.DiskTolerance(&s.Segment, without) < 0 {
-				return fn(s)
-			}
-			return true
-		})
-	}
+	return func(fn func(meta.SegmentUse) bool) error { return a.upkeep.EachLostWithoutAll(ctx, drives, fn) }
 }
 
 // StatusPath is peer.StoreStatusPath, except that other nodes pass the request on. So the answer has the drives

@@ -5,29 +5,18 @@ import (
 	"slices"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/tolerance"
 	"github.com/strakefs/strake/internal/core/units"
 )
 
-// DrivesToLose returns the number of drive failures that it takes to lose all pinned copies.
-func DrivesToLose(copies []Copy) (n int) {
-	for _, c := range copies {
-		if !c.Evictable {
-			n += c.FaultTolerance() + 1
-		}
-	}
-	return n
-}
-
-// Uncovered returns the pinned copies of from for which to has none as safe on the same tier.
-func Uncovered(from, to []Copy) []Copy {
-	return slices.DeleteFunc(slices.Clone(from), func(c Copy) bool { return c.Evictable || fsapi.Covers(to, []Copy{c}) })
-}
+// Uncovered is tolerance.Uncovered.
+func Uncovered(from, to []Copy) []Copy { return tolerance.Uncovered(from, to) }
 
 // Dropped returns the copies whose loss makes a change of copies lower what survives (D25); none if it does not. An
 // only copy that moves to a colder tier, and tolerates as many failures there, is not dropped.
 func Dropped(from, to []Copy) []Copy {
 	gone := Uncovered(from, to)
-	if len(gone) == 1 && DrivesToLose(gone) == DrivesToLose(from) && DrivesToLose(to) >= DrivesToLose(from) &&
+	if len(gone) == 1 && tolerance.FatalDrives(gone) == tolerance.FatalDrives(from) && tolerance.FatalDrives(to) >= tolerance.FatalDrives(from) &&
 		slices.ContainsFunc(to, func(c Copy) bool { return !c.Evictable && fsapi.TierRank(c.Tier) > fsapi.TierRank(gone[0].Tier) }) {
 		return nil
 	}

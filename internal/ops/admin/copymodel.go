@@ -7,11 +7,11 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
+	"github.com/strakefs/strake/internal/core/tolerance"
 	"github.com/strakefs/strake/internal/store/drives"
 	"github.com/strakefs/strake/internal/store/durability"
 )
@@ -53,7 +53,7 @@ func copyModel(ds *drives.Table, spec fsapi.CopySpec, req *api.DurabilityReq) (d
 	if disks := drivesByDisk(ds, spec.Tier); len(disks) < count {
 		if c.Drives.Count = len(disks); len(disks) < spec.Width() {
 			c.Name += " on shared disks"
-			c.Drives.M = blob.SpreadTolerance(spec, slices.Collect(maps.Values(disks)))
+			c.Drives.M = tolerance.OfSpread(spec, slices.Collect(maps.Values(disks)))
 			c.Drives.K = len(disks) - c.Drives.M
 		}
 	}

@@ -201,7 +201,7 @@ func (h *Drives) driveReplicas(ctx context.Context, req api.ReplicasReq) (api.Re
 			for part, d := range c.Drives {
 				if d == id {
 					held = append(held, api.Replica{
-						Segment: s.ID.String(), Blob: blob.PartName(s.ID, c, part), Bytes: blob.PartSize(s.Size, c, part), LiveBytes: s.LiveBytes, ToleratedFailures: survives(h.drives, &s.Segment),
+						Segment: s.ID.String(), Blob: blob.PartName(s.ID, c, part), Bytes: blob.PartSize(s.Size, c, part), LiveBytes: s.LiveBytes, ToleratedFailures: survives(h.drives, h.upkeep, &s.Segment),
 					})
 				}
 			}

@@ -6,12 +6,14 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/strakefs/strake/internal/backend/blob/redundancy"
 	"github.com/strakefs/strake/internal/backend/checkpoint"
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/keyring"
 	"github.com/strakefs/strake/internal/cluster/leader"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/tolerance"
 	"github.com/strakefs/strake/internal/core/units"
 	"github.com/strakefs/strake/internal/store/drives"
 )
@@ -53,19 +55,6 @@ func (h *Kits) ship(ctx context.Context, id string) (holders []fsapi.DriveID, er
 // elsewhere reports whether a drive is left when the machines of the store are gone with their disks.
 func elsewhere(d *drives.Entry) bool {
 	return d.Share != "" || d.Kind == drives.KindBucket && drives.IsOffMachine(&d.DriveRecord)
-}
-
-// keptElsewhere reports whether a copy is sure to be readable from the drives that are left, once it is written.
-func keptElsewhere(c fsapi.CopySpec, list []drives.Entry, left map[fsapi.DriveID]bool) bool {
-	all, gone := 0, 0
-	for i := range list {
-		if d := &list[i]; d.Tier == c.Tier && drives.WantedState(d.DriveRecord).Writable() {
-			if all++; !left[d.ID] {
-				gone++
-			}
-		}
-	}
-	return !c.Evictable && min(c.Width(), all)-gone >= max(1, c.K)
 }
 
 // outlook says what a kit would bring back if the machine and its disks were gone now (D16). holders are the
@@ -117,9 +106,16 @@ func (h *Kits) outlook(ctx context.Context, holders []fsapi.DriveID) (text strin
 // shortPolicies names the paths whose storage policy keeps no copy on the drives that are left; "": there are none.
 func (h *Kits) shortPolicies(ctx context.Context, list []drives.Entry, left map[fsapi.DriveID]bool) (string, error) {
 	policies, err := h.Policies(ctx)
+	places := h.drives.Places()
+	var writable []tolerance.Drive
+	for i := range list {
+		if d := &list[i]; drives.WantedState(d.DriveRecord).Writable() {
+			writable = append(writable, tolerance.Drive{Tier: d.Tier, Disk: d.Disk, Node: places[d.ID].UnitNames[redundancy.Machine], Fails: !left[d.ID]})
+		}
+	}
 	var paths []string
 	for _, p := range policies {
-		if slices.ContainsFunc(p.Copies, func(c fsapi.CopySpec) bool { return keptElsewhere(c, list, left) }) {
+		if tolerance.AtWorst(p.Copies, writable) == tolerance.Survives {
 			continue
 		}
 		if p.Path == "/" {

@@ -13,6 +13,7 @@ import (
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
+	"github.com/strakefs/strake/internal/core/tolerance"
 	"github.com/strakefs/strake/internal/core/units"
 	"github.com/strakefs/strake/internal/door/rest"
 	"github.com/strakefs/strake/internal/store/drives"
@@ -76,7 +77,7 @@ func (ds tierDrives) inBucket(copies []policy.Copy) bool {
 // consequence says which failures are no longer survived when the possible copies from, on the drives before, become
 // to, on the drives after. It is empty, or ends a sentence.
 func consequence(before tierDrives, from []policy.Copy, after tierDrives, to []policy.Copy) (text string) {
-	switch was, now := policy.DrivesToLose(from), policy.DrivesToLose(to); {
+	switch was, now := tolerance.FatalDrives(from), tolerance.FatalDrives(to); {
 	case now == 0:
 		return ": no drive is left for them"
 	case now >= was:
@@ -97,7 +98,11 @@ func confirmPolicy(ctx context.Context, table *drives.Table, where string, from,
 	ds := stayingDrives(table)
 	was, now := ds.possible(from.Copies), ds.possible(to.Copies)
 	var gone, losses []string
-	for _, c := range policy.Dropped(was, now) {
+	dropped := policy.Dropped(was, now)
+	if len(dropped) == 0 && ds.inBucket(was) && !ds.inBucket(now) { // the only copy moves to colder disks, which starts no grace period
+		dropped, grace = tolerance.Uncovered(was, now), 0
+	}
+	for _, c := range dropped {
 		on := ds.on(c.Tier).where()
 		if i := slices.IndexFunc(now, func(o policy.Copy) bool { return o.Tier == c.Tier }); i < 0 {
 			gone = append(gone, "their permanent copy "+on)

@@ -12,6 +12,7 @@ import (
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
+	"github.com/strakefs/strake/internal/core/tolerance"
 	"github.com/strakefs/strake/internal/store/drives"
 	"github.com/strakefs/strake/internal/store/volumes"
 	"github.com/strakefs/strake/internal/vfs"
@@ -258,7 +259,7 @@ func (h *pathAdmin) explainSegment(ctx context.Context, id fsapi.SegmentID, out 
 	if err != nil {
 		return err
 	}
-	x := api.ExplainSegment{ID: id.String(), Size: use.Size, LiveBytes: use.LiveBytes, WantedCopies: copiesText(use.Want), ToleratedFailures: survives(h.drives, &use.Segment)}
+	x := api.ExplainSegment{ID: id.String(), Size: use.Size, LiveBytes: use.LiveBytes, WantedCopies: copiesText(use.Want), ToleratedFailures: survives(h.drives, h.upkeep, &use.Segment)}
 	for i := range use.Copies {
 		x.Copies = append(x.Copies, h.explainCopy(&use.Copies[i]))
 	}
@@ -290,8 +291,8 @@ func (h *pathAdmin) explainCopy(c *fsapi.Placement) api.ExplainCopy {
 }
 
 // survives returns how many disk failures a segment tolerates now, or -1 if it is unreadable.
-func survives(table *drives.Table, seg *fsapi.Segment) int {
-	return blob.DiskTolerance(seg, blob.AvailableDrives(table.Set, 0))
+func survives(table *drives.Table, u *upkeep.Upkeep, seg *fsapi.Segment) int {
+	return tolerance.Failures(seg.Copies, blob.Uncounted(table.Set).Or(u.Damage().Confirmed(seg.ID)...), blob.Disks(table.Set))
 }
 
 // segmentUse returns a segment's record with its live bytes, by scanning from the ID just below.

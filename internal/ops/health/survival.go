@@ -21,6 +21,7 @@ import (
 	"github.com/strakefs/strake/internal/core/problem"
 	"github.com/strakefs/strake/internal/core/telemetry"
 	"github.com/strakefs/strake/internal/store/backup"
+	"github.com/strakefs/strake/internal/store/drill"
 	"github.com/strakefs/strake/internal/store/drives"
 	"github.com/strakefs/strake/internal/store/survival"
 	"github.com/strakefs/strake/internal/store/volumes"
@@ -45,6 +46,8 @@ type Survival struct {
 	DataDir      string
 	// Kit is admin.Kits.Reminder.
 	Kit func(context.Context) *api.KitReminder
+	// DrillFault is drill.Runner.Fault.
+	DrillFault func() *api.DrillResult
 }
 
 // survivalInput collects what package survival judges.
@@ -59,6 +62,13 @@ type survivalInput struct {
 
 // Judge reports which failures the volumes of this group would survive.
 func (n *Survival) Judge(ctx context.Context) (*api.Survival, error) {
+	return n.judge(ctx, n.DrillFault())
+}
+
+// JudgeRecords is like Judge, but ignores failed drills. It is the claim that a drill checks.
+func (n *Survival) JudgeRecords(ctx context.Context) (*api.Survival, error) { return n.judge(ctx, nil) }
+
+func (n *Survival) judge(ctx context.Context, failedDrill *api.DrillResult) (*api.Survival, error) {
 	sum, err := n.Tally.Summary(ctx)
 	if err != nil {
 		return nil, err
@@ -80,6 +90,9 @@ func (n *Survival) Judge(ctx context.Context) (*api.Survival, error) {
 	in.addDrives()
 	in.addMetadata(sum.Seq)
 	in.addFailures(&sum)
+	if failedDrill != nil {
+		in.addFailedDrill(failedDrill)
+	}
 	v := survival.Judge(&in.store)
 	if len(in.images) > 0 {
 		v.Assumptions = []string{fmt.Sprintf("temporary image files count as real disks, which suits a trial only: %s", strings.Join(in.images, ", "))}
@@ -235,6 +248,23 @@ func (in *survivalInput) addFailures(sum *redundancy.Summary) {
 			name := leader.PlaceOfMember(m)[of]
 			add(kind, name, sum.Units[of][name].Unreadable, func(o member.Member) bool { return leader.PlaceOfMember(o)[of] == name })
 		}
+	}
+}
+
+// addFailedDrill adds a drill, unless it assumed no failure that status judges, as that of a backup location.
+func (in *survivalInput) addFailedDrill(r *api.DrillResult) {
+	d := &survival.FailedDrill{LosesFiles: r.LostFiles > r.NewerFiles, Command: drill.Command(r.DrillLoss)}
+	self, _ := in.Members.Leader()
+	for _, at := range r.Lost {
+		switch drill.Kind(at.Kind) {
+		case drill.KindDrive:
+			d.Drives = append(d.Drives, at.Name)
+		case drill.KindData:
+			d.DataDir = d.DataDir || !in.Voters && (at.Name == self.Name || at.Name == "")
+		}
+	}
+	if len(d.Drives) > 0 || d.DataDir {
+		in.store.FailedDrill = d
 	}
 }
 

@@ -17,6 +17,7 @@ import (
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/tolerance"
 	"github.com/strakefs/strake/internal/store/datadir"
 )
 
@@ -82,12 +83,9 @@ func Unserved(ctx context.Context, m *meta.Store) (bool, error) {
 // UnreadableWithout returns the live bytes that cannot be read without some drives. It reads every segment record.
 func UnreadableWithout(ctx context.Context, m *meta.Store, gone func(fsapi.DriveID) bool) (bytes int64, err error) {
 	err = m.Segments(ctx, fsapi.SegmentID{}, func(s meta.SegmentUse) bool {
-		for _, c := range fsapi.SurvivingCopies(s.Copies, gone) {
-			if c.Readable() {
-				return true
-			}
+		if !tolerance.Readable(s.Copies, gone) {
+			bytes += s.LiveBytes
 		}
-		bytes += s.LiveBytes
 		return true
 	})
 	return bytes, err

@@ -9,6 +9,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/core/shell"
+	"github.com/strakefs/strake/internal/core/tolerance"
 )
 
 // policyWeaknesses are the policies whose data a failure of some kind can take, whether or not
@@ -101,35 +102,13 @@ func (s *Store) writable(tier string) (list []*Drive) {
 	return list
 }
 
-// exposed reports whether a failure can take data that is written with these copies. It places
-// a segment as package blob does, over disks first and then over nodes, and wherever that leaves
-// a choice it picks a drive that fails. Evictable copies take part, but may be gone by then.
+// exposed reports whether a failure can take data that is written with these copies.
 func (s *Store) exposed(copies []fsapi.CopySpec, f *Failure) bool {
-	held := map[string]int{} // parts on each disk and node
-	hit := false
-	for _, c := range copies {
-		free, left := s.writable(c.Tier), 0
-		for range min(c.Width(), len(free)) {
-			rank := func(d *Drive) []int {
-				spared := 1
-				if f.takes(d.Place) {
-					spared = 0
-				}
-				return []int{held["disk "+d.Disk], held["node "+d.Node], spared}
-			}
-			d := slices.MinFunc(free, func(a, b *Drive) int { return slices.Compare(rank(a), rank(b)) })
-			free = slices.DeleteFunc(free, func(o *Drive) bool { return o == d })
-			held["disk "+d.Disk]++
-			held["node "+d.Node]++
-			if f.takes(d.Place) {
-				hit = true
-			} else {
-				left++
-			}
-		}
-		if !c.Evictable && left >= max(1, c.K) {
-			return false
+	writable := make([]tolerance.Drive, 0, len(s.Drives))
+	for i := range s.Drives {
+		if d := &s.Drives[i]; d.Writable {
+			writable = append(writable, tolerance.Drive{Tier: d.Tier, Disk: d.Disk, Node: d.Node, Fails: f.takes(d.Place)})
 		}
 	}
-	return hit
+	return tolerance.AtWorst(copies, writable) == tolerance.Lost
 }

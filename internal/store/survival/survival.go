@@ -94,6 +94,27 @@ type Store struct {
 	Unsynced bool
 	// NoKit says that no up-to-date recovery kit is known to be saved.
 	NoKit bool
+	// FailedDrill is a drill that found less than the records promise, and has not passed since; nil: there is none.
+	FailedDrill *FailedDrill
+}
+
+// FailedDrill is the failure that a drill assumed, and its result.
+type FailedDrill struct {
+	Drives     []string // that it treated as lost
+	DataDir    bool     // it treated Store.DataDir as lost
+	LosesFiles bool     // other than the newest
+	Command    string   // runs it again
+}
+
+func (d *FailedDrill) reason() string {
+	return fmt.Sprintf("a drill found less than should be stored: after a repair, '%s' checks again", d.Command)
+}
+
+// failedInDrill reports whether a failure takes all that the failed drill did. What was tried outranks the records.
+func (s *Store) failedInDrill(f *Failure) bool {
+	d := s.FailedDrill
+	return d != nil && (!d.DataDir || f.takes(s.DataDir)) &&
+		!slices.ContainsFunc(s.Drives, func(o Drive) bool { return slices.Contains(d.Drives, o.Name) && !f.takes(o.Place) })
 }
 
 // takes reports whether a place is lost in the failure.
@@ -183,6 +204,8 @@ func (s *Store) cost(f *Failure) api.SurvivalFailure {
 		out.Why = "no copy of the metadata would be left"
 	case f.Obstacle != nil:
 		out.Why = f.Obstacle.Text
+	case s.failedInDrill(f):
+		out.Why = s.FailedDrill.reason()
 	case s.doubtful(f):
 		out.Why = "the disks of some drives cannot be determined, and they may fail with it"
 	case !current || s.Unsynced && (out.LosesDataDir || s.Voters && s.onNode(f, s.DataDir.Node)):

@@ -218,3 +218,18 @@ func TestMissingKitHidesNoLoss(t *testing.T) {
 		}
 	}
 }
+
+// A failed drill refutes each failure that takes at least as much, and no other.
+func TestFailedDrill(t *testing.T) {
+	for loses, want := range map[bool]api.Outcome{true: api.OutcomeLoss, false: api.OutcomeUnknown} {
+		s := store(t, "hot:1,cold:1", "hot/./1", "cold//s3")
+		s.Failures = append(s.Failures, survival.Failure{Kind: api.LossMachine, Key: "."})
+		s.FailedDrill = &survival.FailedDrill{Drives: []string{"a"}, DataDir: true, LosesFiles: loses}
+		v := survival.Judge(s)
+		for i, want := range []api.Outcome{want, api.OutcomeSafe, want} {
+			if f := v.Failures[i]; f.Verdict.Outcome != want || f.Survives != (want == api.OutcomeSafe) || v.AnyDisk {
+				t.Errorf("without %s: %+v, survives: %v; want %s", f.Name, f.Verdict, f.Survives, want)
+			}
+		}
+	}
+}

@@ -41,6 +41,10 @@ func (s *Store) verdict(f *Failure, cost *api.SurvivalFailure) *api.Verdict {
 		return say(api.OutcomeLoss, size(s.Lost)+" are lost already", "they cannot be read now")
 	case f.Unreadable.Segments > s.Writing.Segments:
 		return say(api.OutcomeLoss, size(f.Unreadable)+" are lost", s.with(f)+"they lack copies that their policy asks for: 'strake pending' shows those that are being made")
+	case s.failedInDrill(f) && s.FailedDrill.LosesFiles:
+		return say(api.OutcomeLoss, "files are lost", s.with(f)+s.FailedDrill.reason())
+	case s.failedInDrill(f):
+		return say(api.OutcomeUnknown, notKnown, s.with(f)+s.FailedDrill.reason())
 	case s.Unverified.Segments > 0, s.doubtful(f):
 		return say(api.OutcomeUnknown, notKnown, cost.Why)
 	case f.Unreadable.Segments > 0:

@@ -122,7 +122,7 @@ func (r *Register) Add(ctx context.Context, id fsapi.SegmentID, on fsapi.DriveID
 	text := cause.Error()
 	part := Part{
 		Drive: on, Source: by, Cause: text[:min(len(text), maxCause)],
-		Tentative: by == ByRead && !errors.Is(cause, fsapi.Corrupt) && !errors.Is(cause, fsapi.NotExist),
+		Tentative: fsapi.Transient(cause) || by == ByRead && !fsapi.IsDamage(cause),
 	}
 	added = r.editParts(id, func(parts []Part) []Part {
 		i := slices.IndexFunc(parts, func(p Part) bool { return p.Drive == on })
@@ -160,6 +160,13 @@ func (r *Register) Drives(id fsapi.SegmentID) (on []fsapi.DriveID) {
 		on = append(on, p.Drive)
 	}
 	return on
+}
+
+// Confirmed is like Drives without the tentative parts: these count as no copy.
+func (r *Register) Confirmed(id fsapi.SegmentID) []fsapi.DriveID {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	return Segment{Parts: r.parts[id]}.Drives()
 }
 
 // CountOn counts the registered parts on a drive, without those that are known to hold no live data. Unlike

@@ -7,6 +7,7 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/tolerance"
 )
 
 // BadParts lists segments with the drives on which their parts were found missing or damaged.
@@ -15,7 +16,7 @@ type BadParts func(ctx context.Context, fn func(s *meta.SegmentState, on []fsapi
 // PossiblyReadable reports whether copies can be read, if the unverified drives have their parts. bad are
 // the drives that are known not to.
 func PossiblyReadable(copies []fsapi.Placement, status map[fsapi.DriveID]DriveStatus, bad []fsapi.DriveID) bool {
-	return readable(reachableCopies(copies, status, bad))
+	return tolerance.Readable(reachableCopies(copies, status, bad), nil)
 }
 
 // reachableCopies returns the parts on available or unverified drives that are not in bad.

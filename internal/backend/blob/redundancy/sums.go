@@ -6,6 +6,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/tolerance"
 )
 
 // Unit is a level of the topology at which many drives fail together.
@@ -71,7 +72,7 @@ type sums struct {
 	drives  map[fsapi.DriveID]*DriveUsage
 	domains map[string]*Sum // by domain, the segments that its loss would make unreadable
 	units   [UnitCount]map[string]*Loss
-	layout  partLayout // scratch space for count
+	layout  tolerance.Layout // scratch space for count
 }
 
 func newSums() *sums {
@@ -110,12 +111,15 @@ func (s *sums) count(sign int64, p *meta.SegmentState, status map[fsapi.DriveID]
 		return
 	}
 	available := fsapi.SurvivingCopies(p.Copies, func(id fsapi.DriveID) bool { return !status[id].Available })
-	unverified := !readable(available) && PossiblyReadable(p.Copies, status, nil)
+	unverified := !tolerance.Readable(available, nil) && PossiblyReadable(p.Copies, status, nil)
 	if unverified { // the loss of these drives would still cost it
 		available = reachableCopies(p.Copies, status, nil)
 	}
-	s.layout.reset(available, status)
-	survives, critical := s.layout.simulateLoss(noLoss, 0)
+	s.layout.Reset(available, func(id fsapi.DriveID) tolerance.Place {
+		d := status[id]
+		return tolerance.Place{d.Domain, d.UnitNames[Machine], d.UnitNames[Rack], d.UnitNames[Site]}
+	})
+	survives, critical := s.layout.Without(tolerance.NoLoss, 0)
 	class := classify(p, available, len(critical) > 0)
 	if unverified {
 		class = Unverified
@@ -126,11 +130,11 @@ func (s *sums) count(sign int64, p *meta.SegmentState, status map[fsapi.DriveID]
 	}
 	unprotected, colocated := len(critical) > 0, class == Complete && wantsRedundancy(p.Want)
 	for _, d := range critical {
-		sumOf(s.domains, s.layout.names[domainLoss][d]).add(sign, sign*p.Size)
+		sumOf(s.domains, s.layout.Names(0)[d]).add(sign, sign*p.Size)
 	}
 	for u := range s.units {
-		for i, name := range s.layout.names[1+u] {
-			survives, critical := s.layout.simulateLoss(1+u, i)
+		for i, name := range s.layout.Names(1 + u) {
+			survives, critical := s.layout.Without(1+u, i)
 			switch {
 			case name == "":
 			case !survives:
@@ -190,16 +194,12 @@ func driveSeenBefore(copies []fsapi.Placement, i, part int, id fsapi.DriveID) bo
 	return slices.Contains(copies[i].Drives[:part], id)
 }
 
-func readable(copies []fsapi.Placement) bool {
-	return slices.ContainsFunc(copies, func(c fsapi.Placement) bool { return c.Readable() })
-}
-
 // classify returns a segment's class, given its available copies and whether some domain is a single point of failure.
 func classify(p *meta.SegmentState, available []fsapi.Placement, hasCritical bool) Class {
 	now := p.Segment
 	now.Copies = available
 	switch {
-	case !readable(available):
+	case !tolerance.Readable(available, nil):
 		return Lost
 	case len(now.PendingCopies()) == 0:
 		return Complete

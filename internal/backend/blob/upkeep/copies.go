@@ -9,9 +9,11 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/blob"
+	"github.com/strakefs/strake/internal/backend/blob/damage"
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/tolerance"
 )
 
 // A copy is one layout of a segment on one tier, and its parts are its replicas or shards. A pinned copy is one that
@@ -233,23 +235,26 @@ func (m *copyManager) dropSurplus(ctx context.Context, id fsapi.SegmentID) error
 			return ignoreNotExist(err)
 		}
 	}
-	if err := m.verifyRemaining(ctx, &seg); err != nil {
+	proof, err := m.verifyRemaining(ctx, &seg)
+	if err != nil {
 		return err
 	}
 	return m.dropParts(ctx, id, func(seg *fsapi.Segment) ([]fsapi.Placement, error) {
-		if len(seg.PendingCopies()) > 0 || m.verifiedPinned(seg, -1) == nil {
+		if len(seg.PendingCopies()) > 0 || !m.stillHolds(seg, proof, -1) {
 			return nil, fsapi.Errorf(fsapi.Busy, "segment %v has changed meanwhile", id)
 		}
 		return splitSurplus(seg), nil
 	})
 }
 
-// sortHealthyFirst orders replicas by the health of their drives, because surplus replicas are cut from the end. It
+// sortHealthyFirst orders replicas by their health and that of their drives, because surplus replicas are cut from the end. It
 // reports whether the order changed.
 func (m *copyManager) sortHealthyFirst(seg *fsapi.Segment) (changed bool) {
 	rank := func(id fsapi.DriveID) int {
 		switch st := m.o.Drives.State(id); {
 		case !st.Readable():
+			return 4
+		case slices.Contains(m.o.Damage.Confirmed(seg.ID), id):
 			return 3
 		case st == drive.Suspect:
 			return 2
@@ -350,14 +355,10 @@ func splitSurplus(seg *fsapi.Segment) (removed []fsapi.Placement) {
 	return removed
 }
 
-// verifiedPinned returns a complete, verified and currently readable pinned copy on a tier colder than rank, or nil.
-func (m *copyManager) verifiedPinned(seg *fsapi.Segment, rank int) *fsapi.Placement {
-	for _, w := range seg.Want {
-		if c := m.usablePinned(seg, w, rank); c != nil && !c.Verified.IsZero() {
-			return c
-		}
-	}
-	return nil
+// stillHolds reports whether the copy for proof, which the caller has just read back, is still wanted, usable and unchanged.
+func (m *copyManager) stillHolds(seg *fsapi.Segment, proof fsapi.CopySpec, rank int) bool {
+	c := m.usablePinned(seg, proof, rank)
+	return c != nil && slices.Contains(seg.Want, proof) && !c.Verified.IsZero()
 }
 
 // usablePinned returns the copy for w if it is pinned, complete, currently readable and on a tier colder than rank.
@@ -373,28 +374,35 @@ func (m *copyManager) usablePinned(seg *fsapi.Segment, w fsapi.CopySpec, rank in
 // isAvailable reports whether healthy drives hold enough parts of c to read it. A verified copy is useless while its
 // bucket is unreachable.
 func (m *copyManager) isAvailable(c *fsapi.Placement) bool {
-	n := 0
-	for _, d := range c.Drives {
-		if st := m.o.Drives.State(d); d != 0 && st.Readable() && st != drive.Suspect && m.o.Drives.Reconciled(d) {
-			n++
+	return tolerance.Spare(c, blob.Unreliable(m.o.Drives)) >= 0
+}
+
+// verifyPinned reads back a pinned copy on a tier colder than rank.
+func (m *copyManager) verifyPinned(ctx context.Context, seg *fsapi.Segment, rank int) error {
+	_, err := m.verifyAnyPinned(ctx, seg, rank, func(_ fsapi.CopySpec, c *fsapi.Placement) error { return readBack(ctx, &m.o, seg, c) })
+	return err
+}
+
+// readBack verifies a copy, and updates the damage register, so that status and the heal job learn the result.
+func readBack(ctx context.Context, o *Options, seg *fsapi.Segment, c *fsapi.Placement) error {
+	err := o.Store.VerifyCopy(ctx, seg, c)
+	for n, d := range c.Drives {
+		cause := err
+		if fsapi.IsDamage(err) && len(c.Drives) > 1 {
+			cause = o.Store.VerifyPart(ctx, seg, c, n)
+		}
+		if err == nil {
+			o.Damage.Clear(ctx, seg.ID, d)
+		} else if fsapi.IsDamage(cause) {
+			o.Damage.Add(ctx, seg.ID, d, damage.ByRead, cause)
 		}
 	}
-	return n >= max(1, c.K)
+	return err
 }
 
-// verifyPinned ensures that a pinned copy on a tier colder than rank is verified, reading one back if necessary.
-func (m *copyManager) verifyPinned(ctx context.Context, seg *fsapi.Segment, rank int) error {
-	if m.verifiedPinned(seg, rank) != nil {
-		return nil
-	}
-	return m.verifyAnyPinned(ctx, seg, rank, func(_ fsapi.CopySpec, c *fsapi.Placement) error {
-		return m.o.Store.VerifyCopy(ctx, seg, c)
-	})
-}
-
-// verifyAnyPinned tries verify on the usable pinned copies colder than rank, and marks the first that passes. It
-// returns fsapi.Busy if there is none to try.
-func (m *copyManager) verifyAnyPinned(ctx context.Context, seg *fsapi.Segment, rank int, verify func(fsapi.CopySpec, *fsapi.Placement) error) error {
+// verifyAnyPinned tries verify on the usable pinned copies colder than rank, and marks and returns the first that
+// passes. An earlier verification never counts: the copy may have rotted since. It returns fsapi.Busy if there is none to try.
+func (m *copyManager) verifyAnyPinned(ctx context.Context, seg *fsapi.Segment, rank int, verify func(fsapi.CopySpec, *fsapi.Placement) error) (proof fsapi.CopySpec, err error) {
 	var errs []error
 	for _, w := range seg.Want {
 		c := m.usablePinned(seg, w, rank)
@@ -403,19 +411,30 @@ func (m *copyManager) verifyAnyPinned(ctx context.Context, seg *fsapi.Segment, r
 		}
 		err := verify(w, c)
 		if err == nil {
-			return m.markVerified(ctx, seg, w, c)
+			return w, m.markVerified(ctx, seg, w, c)
 		}
 		errs = append(errs, err)
 	}
 	if len(errs) == 0 {
-		return fsapi.Errorf(fsapi.Busy, "segment %v has no complete pinned copy that can be read now", seg.ID)
+		return proof, fsapi.Errorf(fsapi.Busy, "segment %v has no complete pinned copy that can be read now", seg.ID)
 	}
-	return errors.Join(errs...)
+	return proof, errors.Join(errs...)
 }
 
-// verifyRemaining reads back the parts of a pinned copy that will remain without the surplus, even if they were
-// verified before. It repairs bad parts from the others.
-func (m *copyManager) verifyRemaining(ctx context.Context, seg *fsapi.Segment) error {
+// verifyRemaining reads back the parts of a pinned copy that will remain without the surplus. It repairs those that
+// are bad, and the known damage in all other remaining copies.
+func (m *copyManager) verifyRemaining(ctx context.Context, seg *fsapi.Segment) (proof fsapi.CopySpec, err error) {
+	after := *seg
+	splitSurplus(&after)
+	for _, d := range m.o.Damage.Confirmed(seg.ID) {
+		if !hasPartOn(&after, d) {
+			continue
+		}
+		if err := m.o.Store.Repair(ctx, seg.ID, d); err != nil {
+			return proof, err
+		}
+		m.o.Damage.Clear(ctx, seg.ID, d)
+	}
 	return m.verifyAnyPinned(ctx, seg, -1, func(w fsapi.CopySpec, c *fsapi.Placement) error {
 		remaining := c.Clone()
 		if !c.Sharded() {
@@ -464,17 +483,20 @@ func (m *copyManager) Evict(ctx context.Context, id fsapi.SegmentID, tier string
 		return err
 	}
 	rank := fsapi.TierRank(tier)
-	if err := m.verifyPinned(ctx, &seg, rank); err != nil {
+	evictable := func(seg *fsapi.Segment) int {
+		return slices.IndexFunc(seg.Copies, func(c fsapi.Placement) bool { return c.Tier == tier && isEvictable(seg, &c) })
+	}
+	if evictable(&seg) < 0 { // not worth a download
+		return fsapi.Errorf(fsapi.Busy, "segment %v has no evictable copy on tier %s", id, tier)
+	}
+	proof, err := m.verifyAnyPinned(ctx, &seg, rank, func(_ fsapi.CopySpec, c *fsapi.Placement) error { return readBack(ctx, &m.o, &seg, c) })
+	if err != nil {
 		return err
 	}
 	err = m.dropParts(ctx, id, func(seg *fsapi.Segment) ([]fsapi.Placement, error) {
-		i := slices.IndexFunc(seg.Want, func(w fsapi.CopySpec) bool { return w.Tier == tier && w.Evictable })
-		if i < 0 || m.verifiedPinned(seg, rank) == nil {
+		at := evictable(seg)
+		if at < 0 || !m.stillHolds(seg, proof, rank) {
 			return nil, fsapi.Errorf(fsapi.Busy, "segment %v has no evictable copy on tier %s beside a verified pinned one", id, tier)
-		}
-		at := slices.IndexFunc(seg.Copies, func(c fsapi.Placement) bool { return c.MatchesLayout(seg.Want[i]) })
-		if at < 0 {
-			return nil, fsapi.Errorf(fsapi.Busy, "segment %v has nothing on tier %s", id, tier)
 		}
 		removed := []fsapi.Placement{seg.Copies[at]}
 		seg.Copies = slices.Delete(seg.Copies, at, at+1)

@@ -4,14 +4,46 @@ import (
 	"context"
 	"slices"
 
+	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/tolerance"
 )
+
+// diskTolerance returns the number of further disk failures that a segment is certain to survive, or -1 if it is
+// unreadable. The drives without count as lost.
+func (m *copyManager) diskTolerance(seg *fsapi.Segment, without ...fsapi.DriveID) int {
+	return tolerance.Failures(seg.Copies, blob.Unreadable(m.o.Drives).Or(without...), blob.Disks(m.o.Drives))
+}
+
+// toleranceOn is like diskTolerance, but counts exactly the available drives.
+func (m *copyManager) toleranceOn(seg *fsapi.Segment, available func(fsapi.DriveID) bool) int {
+	return tolerance.Failures(seg.Copies, func(id fsapi.DriveID) bool { return !available(id) }, blob.Disks(m.o.Drives))
+}
+
+// EachLostWithout calls fn, until it returns false, for each live segment on a drive that would be unreadable without it,
+// including those that already are. They must be copied before the drive is removed. Damaged parts, suspect drives and
+// drives that await reconciliation count as lost.
+func (m *copyManager) EachLostWithout(ctx context.Context, id fsapi.DriveID, fn func(meta.SegmentUse) bool) error {
+	return m.EachLostWithoutAll(ctx, []fsapi.DriveID{id}, fn)
+}
+
+// EachLostWithoutAll is like EachLostWithout for drives that leave together, such as those of a node.
+func (m *copyManager) EachLostWithoutAll(ctx context.Context, ids []fsapi.DriveID, fn func(meta.SegmentUse) bool) error {
+	gone := blob.Unreliable(m.o.Drives).Or(ids...)
+	return m.o.Meta.Segments(ctx, fsapi.SegmentID{}, func(s meta.SegmentUse) bool {
+		affected := s.LiveBytes != 0 && slices.ContainsFunc(ids, func(id fsapi.DriveID) bool { return hasPartOn(&s.Segment, id) })
+		return !affected || tolerance.Readable(s.Copies, gone.Or(m.o.Damage.Confirmed(s.ID)...)) || fn(s)
+	})
+}
 
 // AcceptDriveLoss removes a drive from the records of the segments that are unreadable without it, and returns their number and
 // live bytes. That data is lost, unless the drive is added again: its parts are then adopted as pending copies.
 func (m *copyManager) AcceptDriveLoss(ctx context.Context, id fsapi.DriveID) (segments int, bytes int64, err error) {
-	return m.unrecordDrive(ctx, id, func(s *meta.SegmentUse) bool { return m.diskTolerance(&s.Segment, id) < 0 })
+	gone := blob.Unreadable(m.o.Drives).Or(id)
+	return m.unrecordDrive(ctx, id, func(s *meta.SegmentUse) bool {
+		return !tolerance.Readable(s.Copies, gone.Or(m.o.Damage.Confirmed(s.ID)...))
+	})
 }
 
 // UnrecordDeadParts removes a retired drive from the records of segments without live data. No job rebuilds those, so they
@@ -24,11 +56,10 @@ func (m *copyManager) UnrecordDeadParts(ctx context.Context, id fsapi.DriveID) e
 // UnrecordRemovedDrives removes drives that the store no longer has from segment records, which makes their parts pending
 // copies. A live segment that cannot be read without them keeps its record, so that adding the drive again restores it.
 func (m *copyManager) UnrecordRemovedDrives(ctx context.Context, ids []fsapi.DriveID) error {
-	removed := func(id fsapi.DriveID) bool { return slices.Contains(ids, id) }
 	for _, id := range ids {
 		lost := 0
 		n, _, err := m.unrecordDrive(ctx, id, func(s *meta.SegmentUse) bool {
-			if s.LiveBytes == 0 || slices.ContainsFunc(fsapi.SurvivingCopies(s.Copies, removed), func(c fsapi.Placement) bool { return c.Readable() }) {
+			if s.LiveBytes == 0 || tolerance.Readable(s.Copies, tolerance.Without(ids...)) {
 				return true
 			}
 			lost++

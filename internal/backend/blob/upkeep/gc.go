@@ -58,6 +58,11 @@ func (gc *collector) gcExceptOrphans(ctx context.Context, o GCOptions) (GCReport
 	if r.Collect, err = gc.Collect(ctx, o); err != nil { // frees space for compaction
 		return r, err
 	}
+	if o.SkipDelay { // too costly to run unasked
+		if err := gc.successors.restoreFromLive(ctx); err != nil {
+			return r, err
+		}
+	}
 	if o.Defrag && gc.o.Defrag.IdleTime >= 0 {
 		if r.Defrag, err = gc.defrag.defragment(ctx, job.Unrecorded(JobDefrag), true); err != nil {
 			return r, err

@@ -148,7 +148,10 @@ func (mg *migrator) balanceSegment(ctx context.Context, p *rebalancePlan, seg *f
 		c := &seg.Copies[i]
 		for n, from := range c.Drives {
 			size := blob.PartSize(seg.Size, c, n)
-			to := p.reserveTarget(mg.otherDrives(c, n), from, size, mg.mayFill)
+			to := p.reserveTarget(mg.otherDrives(c, n), from, size, func(to fsapi.DriveID) bool {
+				// The plan keeps only the parts of one copy apart, but drives of two tiers may share a disk or node.
+				return mg.mayFill(to) && (len(seg.Copies) == 1 || !blob.MoveLowers(mg.o.Drives, seg.Copies, from, to))
+			})
 			if to == 0 {
 				continue
 			}

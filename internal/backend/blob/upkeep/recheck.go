@@ -316,16 +316,11 @@ func (u *rechecker) relayoutRecords(ctx context.Context, vol fsapi.VolumeID, lis
 	if err != nil {
 		return err
 	}
-	for _, policyChanged := range []bool{false, true} {
-		l := &relayoutRun{migrator: u.migrator, progress: job.Unrecorded(JobRelayout), vol: vol, policyChanged: policyChanged}
-		for _, rec := range list {
-			if rec.PolicyChanged == policyChanged {
-				l.roots = append(l.roots, rec.Ino)
-			}
-		}
-		if len(l.roots) == 0 {
-			continue
-		}
+	l := &relayoutRun{migrator: u.migrator, progress: job.Unrecorded(JobRelayout), vol: vol}
+	for _, rec := range list {
+		l.roots = append(l.roots, rec.Ino)
+	}
+	if len(l.roots) > 0 {
 		if err := l.relayoutFiles(ctx, []byte{layoutCount}); err != nil {
 			return err
 		}

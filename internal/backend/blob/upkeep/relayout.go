@@ -15,6 +15,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
+	"github.com/strakefs/strake/internal/core/tolerance"
 )
 
 // A relayout applies the current storage policies to the data below an inode. It has up to three phases:
@@ -35,8 +36,8 @@ import (
 // Data held only by snapshots or the trash gets the volume's copies in the volume phase. Otherwise a job ends by adding
 // the copies that it lacks: see rewriteRetained.
 //
-// A snapshot holds no reference to data that the live file still has. So while snapshots exist, only a policy change,
-// never a move, reduces redundancy: see exclusiveCopies.
+// A snapshot holds no reference to data that the live file still has. So before such data loses a copy, the
+// policies at the file's paths in the snapshots are asked, too: see exclusiveCopies.
 //
 // Copies that a change of policy drops stay for a while: see grace.go.
 //
@@ -111,12 +112,13 @@ type relayoutRun struct {
 	cursor   []byte      // of the last step
 	stats    struct{ changed, moved, kept int }
 
-	withRetained     bool // include the trash and snapshots; too costly for each moved file
-	policyChanged    bool // the change also applies to snapshots of the files
-	protectSnapshots bool // snapshots may have the files under other policies; set by relayoutFiles
+	withRetained bool // include the trash and snapshots; too costly for each moved file
 
 	guard   *meta.CopyGuard    // opened before reading anything that is acted on
 	recheck map[fsapi.Ino]bool // files to check again later
+
+	snapshotsOf fsapi.Ino        // the last file that guard was asked about
+	inSnapshots []fsapi.CopySpec // its answer
 
 	spared fsapi.Segment // the last one that withGrace left unchanged, with the Want asked for: its chunks come in a row
 
@@ -144,9 +146,6 @@ func (mg *migrator) runRelayout(ctx context.Context, t *job.Task) error {
 			return ignoreDeleted(err)
 		}
 		tracked = slices.ContainsFunc(claimed, func(r meta.Recheck) bool { return r.IsTree })
-	}
-	if l.policyChanged, err = mg.policyChanged(ctx, own); err != nil {
-		return err
 	}
 	for l.pass < maxPasses {
 		if err := mg.o.FlushVolume(ctx, vol); err != nil && ctx.Err() == nil { // data flushed later is checked then
@@ -185,22 +184,26 @@ func (mg *migrator) runRelayout(ctx context.Context, t *job.Task) error {
 	return ignoreDeleted(err)
 }
 
-// policyChanged reports whether one of recs is stored and stems from a policy change.
-func (mg *migrator) policyChanged(ctx context.Context, recs []meta.Recheck) (bool, error) {
-	for _, r := range recs {
-		next, err := mg.o.Meta.Rechecks(ctx, meta.Recheck{Volume: r.Volume, Ino: r.Ino - 1, IsTree: r.IsTree}, 1)
-		if err != nil || len(next) > 0 && next[0].Volume == r.Volume && next[0].Ino == r.Ino && next[0].PolicyChanged {
-			return err == nil, err
-		}
+// exclusiveCopies returns the copies for data that only one file references. That is want, unless this would take a
+// copy from a snapshot that has the file at another path.
+func (r *relayoutRun) exclusiveCopies(ctx context.Context, ino fsapi.Ino, have, want []fsapi.CopySpec) ([]fsapi.CopySpec, error) {
+	if !tolerance.Lowers(have, want) {
+		return want, nil
 	}
-	return false, nil
+	if r.snapshotsOf != ino {
+		copies, err := r.guard.SnapshotCopies(ctx, ino)
+		if err != nil {
+			return nil, err
+		}
+		r.snapshotsOf, r.inSnapshots = ino, copies
+	}
+	return withSnapshots(r.inSnapshots, want), nil
 }
 
-// exclusiveCopies returns the copies for data that is referenced only by files which want the same copies. That is
-// want, unless a move would reduce the redundancy of a snapshot that has the file at its old path.
-func (r *relayoutRun) exclusiveCopies(have, want []fsapi.CopySpec) []fsapi.CopySpec {
-	if r.protectSnapshots && policy.DrivesToLose(want) < policy.DrivesToLose(have) {
-		return retainedCopies(have, want)
+// withSnapshots returns the copies for data of which snapshots want inSnapshots, and live files want.
+func withSnapshots(inSnapshots, want []fsapi.CopySpec) []fsapi.CopySpec {
+	if tolerance.Lowers(inSnapshots, want) {
+		return retainedCopies(inSnapshots, want)
 	}
 	return want
 }
@@ -227,13 +230,6 @@ func (r *relayoutRun) runPhases(ctx context.Context, t *job.Task, c []byte) (vol
 // relayoutFiles runs the count and rewrite phases from cursor c.
 func (r *relayoutRun) relayoutFiles(ctx context.Context, c []byte) error {
 	defer r.closeGuard()
-	if !r.policyChanged {
-		snaps, err := r.migrator.o.Meta.Snapshots(ctx, r.vol)
-		if err != nil {
-			return ignoreDeleted(err)
-		}
-		r.protectSnapshots = len(snaps) > 0
-	}
 	if c[0] == layoutCount {
 		if err := r.countPhase(ctx, c); err != nil {
 			return err
@@ -268,7 +264,7 @@ func (r *relayoutRun) renewGuard(ctx context.Context) (err error) {
 func (r *relayoutRun) closeGuard() {
 	if r.guard != nil {
 		r.guard.Close()
-		r.guard = nil
+		r.guard, r.snapshotsOf = nil, 0
 	}
 }
 
@@ -401,6 +397,7 @@ func (s *refSum) add(c *meta.ChunkRefs, n int64) {
 type segmentRefs struct {
 	sum   refSum
 	bytes int64            // of the frames referred to, once for each file
+	have  []fsapi.CopySpec // its Want when it was first met
 	want  []fsapi.CopySpec // of the first file
 	mixed bool             // the files want different copies, or one may have been counted twice
 }
@@ -416,7 +413,7 @@ type refCounter struct {
 }
 
 // refsFor returns the entry of a segment, or nil if it is outside the window.
-func (c *refCounter) refsFor(id fsapi.SegmentID, want []fsapi.CopySpec) *segmentRefs {
+func (c *refCounter) refsFor(id fsapi.SegmentID) *segmentRefs {
 	if id.IsJournal() || compareIDs(id, c.after) <= 0 || compareIDs(id, c.until) > 0 {
 		return nil
 	}
@@ -430,14 +427,18 @@ func (c *refCounter) refsFor(id fsapi.SegmentID, want []fsapi.CopySpec) *segment
 		for _, id := range ids[keep+1:] {
 			delete(c.segs, id)
 		}
-		return c.refsFor(id, want)
+		return c.refsFor(id)
 	}
+	c.segs[id] = new(segmentRefs)
+	return c.segs[id]
+}
+
+func (c *refCounter) intern(want []fsapi.CopySpec) []fsapi.CopySpec {
 	key := policy.Copies(want).String()
 	if c.wants[key] == nil {
 		c.wants[key] = want
 	}
-	c.segs[id] = &segmentRefs{want: c.wants[key]}
-	return c.segs[id]
+	return c.wants[key]
 }
 
 func compareIDs(a, b fsapi.SegmentID) int { return slices.Compare(a[:], b[:]) }
@@ -485,13 +486,27 @@ func (r *relayoutRun) countFile(ctx context.Context, n *refCounter, f meta.Walke
 	return r.migrator.o.Meta.FileChunks(ctx, r.vol, f.Ino, func(p *meta.FileChunks) error {
 		for id, refs := range refsIn(p) {
 			c := p.Chunks[id]
-			t := n.refsFor(c.Loc.Segment, p.Copies)
+			t := n.refsFor(c.Loc.Segment)
 			if t == nil {
 				continue
 			}
+			if t.want == nil {
+				s, err := r.migrator.o.Meta.Segment(ctx, c.Loc.Segment)
+				if ignoreNotExist(err) != nil {
+					return err
+				}
+				t.have = n.intern(s.Want)
+			}
+			want, err := r.exclusiveCopies(ctx, f.Ino, t.have, p.Copies)
+			if err != nil {
+				return err
+			}
+			if t.want == nil {
+				t.want = n.intern(want)
+			}
 			t.sum.add(&c, refs)
 			t.bytes += int64(c.Loc.Length)
-			t.mixed = t.mixed || !slices.Equal(t.want, p.Copies)
+			t.mixed = t.mixed || !slices.Equal(t.want, want)
 			switch {
 			case refs == c.Refs && !f.HardLinked:
 			case len(n.sharing) < countWindow:
@@ -517,7 +532,7 @@ func refsIn(p *meta.FileChunks) map[fsapi.ChunkID]int64 {
 // use entirely but share with other files only gains copies.
 func (r *relayoutRun) retargetSegments(ctx context.Context, n *refCounter) error {
 	for id, t := range n.segs {
-		if t.mixed {
+		if t.mixed || slices.Equal(t.have, t.want) {
 			continue
 		}
 		s, err := r.migrator.o.Meta.Segment(ctx, id)
@@ -527,8 +542,8 @@ func (r *relayoutRun) retargetSegments(ctx context.Context, n *refCounter) error
 			}
 			return err
 		}
-		if slices.Equal(s.Want, t.want) {
-			continue
+		if !slices.Equal(s.Want, t.have) {
+			continue // changed meanwhile: left to the rewrite phase
 		}
 		live, err := r.recordedRefs(ctx, s)
 		switch {
@@ -536,7 +551,7 @@ func (r *relayoutRun) retargetSegments(ctx context.Context, n *refCounter) error
 			continue // left to the rewrite phase
 		case err != nil:
 		case live.sum == t.sum:
-			err = r.setWant(ctx, s, r.exclusiveCopies(s.Want, t.want))
+			err = r.setWant(ctx, s, t.want)
 		case live.bytes <= t.bytes:
 			err = r.setWant(ctx, s, fsapi.CoverCopies(s.Want, t.want))
 			r.noteSurplus(true)
@@ -687,9 +702,11 @@ func (r *relayoutRun) rewriteChunk(ctx context.Context, h *rewriterSet, use chun
 	if err != nil {
 		return err
 	}
-	want := r.exclusiveCopies(have, use.want)
-	if !exclusive {
-		want = fsapi.CoverCopies(have, use.want)
+	want := fsapi.CoverCopies(have, use.want)
+	if exclusive {
+		if want, err = r.exclusiveCopies(ctx, use.ino, have, use.want); err != nil {
+			return err
+		}
 	}
 	if want, err = r.withGrace(ctx, &h.record, want); err != nil {
 		return err
@@ -728,10 +745,16 @@ func (r *relayoutRun) followChunk(ctx context.Context, h *rewriterSet, use chunk
 
 // retargetFrame changes the wanted copies of a chunk in the journal.
 func (r *relayoutRun) retargetFrame(ctx context.Context, use chunkUse, c fsapi.Chunk, exclusive bool) error {
+	inSnapshots, err := r.guard.SnapshotCopies(ctx, use.ino) // the callback runs in a transaction
+	if err != nil {
+		return err
+	}
 	inJournal, err := r.migrator.copier.packer.setFrameCopies(ctx, r.vol, c.Loc, func(have []fsapi.CopySpec) []fsapi.CopySpec {
-		want := r.exclusiveCopies(have, use.want)
+		want := use.want
 		if !exclusive {
-			want = fsapi.CoverCopies(have, use.want)
+			want = fsapi.CoverCopies(have, want)
+		} else if tolerance.Lowers(have, want) {
+			want = withSnapshots(inSnapshots, want)
 		}
 		r.noteSurplus(!slices.Equal(use.want, want) || !exclusive && !slices.Equal(have, want))
 		if !r.guard.RelyOnCopies(c.Loc, use.want) {

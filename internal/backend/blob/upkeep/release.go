@@ -103,7 +103,7 @@ func (r *relayoutRun) releaseSegment(ctx context.Context, h *rewriterSet, id fsa
 	before := len(chunks)
 	needed := map[*meta.Referrers][]fsapi.CopySpec{}
 	for _, c := range chunks {
-		if needed[c], err = r.withGrace(ctx, &s, r.neededCopies(c, s.Want)); err != nil {
+		if needed[c], err = r.withGrace(ctx, &s, neededCopies(c, s.Want)); err != nil {
 			return err
 		}
 	}
@@ -142,12 +142,12 @@ func (r *relayoutRun) releaseSegment(ctx context.Context, h *rewriterSet, id fsa
 }
 
 // neededCopies returns the copies that the referrers of a chunk require, given those it has.
-func (r *relayoutRun) neededCopies(c *meta.Referrers, have []fsapi.CopySpec) (want []fsapi.CopySpec) {
+func neededCopies(c *meta.Referrers, have []fsapi.CopySpec) (want []fsapi.CopySpec) {
 	for _, f := range c.Files {
 		want = fsapi.CoverCopies(want, f.Copies)
 	}
 	if c.LinkedRefs == c.Refs {
-		return r.exclusiveCopies(have, want)
+		return withSnapshots(c.InSnapshots, want)
 	}
 	return retainedCopies(have, want)
 }

@@ -4,48 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"sync/atomic"
 
-	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/blob/upkeep/job"
-	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
-
-// diskTolerance returns the number of further disk failures that a segment is certain to survive, or -1 if it is
-// unreadable. The drives without count as lost.
-func (m *copyManager) diskTolerance(seg *fsapi.Segment, without ...fsapi.DriveID) int {
-	return m.toleranceOn(seg, func(d fsapi.DriveID) bool { return !slices.Contains(without, d) && m.o.Drives.State(d).Readable() })
-}
-
-// toleranceOn is like diskTolerance, but counts only the available drives.
-func (m *copyManager) toleranceOn(seg *fsapi.Segment, available func(fsapi.DriveID) bool) int {
-	return blob.DiskTolerance(seg, func(id fsapi.DriveID) (drive.Info, bool) {
-		d, err := m.o.Drives.Drive(id)
-		if err != nil || !available(id) {
-			return drive.Info{}, false
-		}
-		return m.o.Drives.WithDiskGroup(d.Info()), true
-	})
-}
-
-// EachLostWithout calls fn, until it returns false, for each live segment on a drive that would be unreadable without it,
-// including those that already are. They must be copied before the drive is removed. Suspect drives and drives that
-// await reconciliation count as lost.
-func (m *copyManager) EachLostWithout(ctx context.Context, id fsapi.DriveID, fn func(meta.SegmentUse) bool) error {
-	reliable := func(d fsapi.DriveID) bool {
-		st := m.o.Drives.State(d)
-		return d != id && st.Readable() && st != drive.Suspect && m.o.Drives.Reconciled(d)
-	}
-	return m.o.Meta.Segments(ctx, fsapi.SegmentID{}, func(s meta.SegmentUse) bool {
-		if s.LiveBytes == 0 || !hasPartOn(&s.Segment, id) || m.toleranceOn(&s.Segment, reliable) >= 0 {
-			return true
-		}
-		return fn(s)
-	})
-}
 
 // CountSegmentsOn returns the number and total size of the segments with a part on a drive. A drive without any can be removed.
 func (m *copyManager) CountSegmentsOn(ctx context.Context, id fsapi.DriveID) (segments int, bytes int64, err error) {

@@ -1,12 +1,15 @@
 package upkeep
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
 
 	"github.com/strakefs/strake/internal/backend/blob"
+	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/tolerance"
 )
 
 // A write stores a chunk again if its segment is unreachable (safe deduplication, D21), and is acknowledged with its
@@ -22,28 +25,14 @@ type successorChecker struct {
 // isSuperseded reports whether every chunk of a dead segment is deleted or equally redundant at its new location. It
 // restores chunks whose new segment is lost from the dead one.
 func (sc *successorChecker) isSuperseded(ctx context.Context, s *fsapi.Segment, r *blob.SegmentReader) (bool, error) {
-	moved := map[fsapi.SegmentID][]fsapi.Chunk{}
-	var targets []fsapi.SegmentID
-	for _, e := range r.Directory() {
-		c, err := sc.copies.o.Meta.Chunk(ctx, s.Volume, e.Chunk)
-		if ignoreNotExist(err) != nil {
-			return false, err
-		}
-		if to := c.Loc.Segment; err == nil && to != s.ID {
-			if moved[to] == nil {
-				targets = append(targets, to)
-			}
-			moved[to] = append(moved[to], c)
-		}
+	targets, moved, err := sc.movedChunks(ctx, s, r)
+	if err != nil {
+		return false, err
 	}
 	for _, id := range targets {
 		wait, lost, err := sc.successorState(ctx, s, id)
 		if lost != nil {
-			if err := sc.restoreChunks(ctx, r, lost, moved[id]); err != nil {
-				sc.copies.o.Log.Warn("cannot restore lost chunks from an older segment yet", "segment", s.ID, "err", err)
-			} else {
-				sc.copies.o.Log.Info("restored lost chunks from an older segment", "segment", s.ID, "chunks", len(moved[id]))
-			}
+			sc.tryRestore(ctx, s, r, lost, moved[id])
 			return false, ctx.Err() // the next pass checks their new segment
 		}
 		if wait {
@@ -57,6 +46,77 @@ func (sc *successorChecker) isSuperseded(ctx context.Context, s *fsapi.Segment, 
 		}
 	}
 	return true, nil
+}
+
+// movedChunks returns the other segments that now hold chunks of s, and those chunks in the order of its directory.
+func (sc *successorChecker) movedChunks(ctx context.Context, s *fsapi.Segment, r *blob.SegmentReader) (targets []fsapi.SegmentID, moved map[fsapi.SegmentID][]fsapi.Chunk, err error) {
+	moved = map[fsapi.SegmentID][]fsapi.Chunk{}
+	for _, e := range r.Directory() {
+		c, err := sc.copies.o.Meta.Chunk(ctx, s.Volume, e.Chunk)
+		if ignoreNotExist(err) != nil {
+			return nil, nil, err
+		}
+		if to := c.Loc.Segment; err == nil && to != s.ID {
+			if moved[to] == nil {
+				targets = append(targets, to)
+			}
+			moved[to] = append(moved[to], c)
+		}
+	}
+	return targets, moved, nil
+}
+
+// restoreFromLive restores chunks of lost segments from their old frames in segments that are still in use, which
+// isSuperseded never sees. While a volume has lost data, it reads the directory of each of its segments with dead
+// frames. It does not need collector.mu.
+func (sc *successorChecker) restoreFromLive(ctx context.Context) error {
+	o := &sc.copies.o
+	volumes := map[fsapi.VolumeID]bool{}
+	err := o.Meta.Pending(ctx, fsapi.SegmentID{}, func(p meta.Pending) bool {
+		if s, err := o.Meta.Segment(ctx, p.Segment); err == nil && s.Condemned.IsZero() && isLost(&s) {
+			volumes[s.Volume] = true
+		}
+		return true
+	})
+	if err != nil || len(volumes) == 0 {
+		return err
+	}
+	var sources []fsapi.SegmentID
+	err = o.Meta.Segments(ctx, fsapi.SegmentID{}, func(s meta.SegmentUse) bool {
+		if volumes[s.Volume] && s.LiveBytes > 0 && s.LiveBytes < s.Payload && tolerance.Readable(s.Copies, blob.Unreadable(o.Drives)) {
+			sources = append(sources, s.ID)
+		}
+		return true
+	})
+	for _, id := range sources {
+		s, err := o.Meta.Segment(ctx, id)
+		if err != nil {
+			continue // deleted meanwhile
+		}
+		r, err := o.Store.Open(ctx, &s)
+		if err != nil {
+			continue // left to the scrub
+		}
+		targets, moved, err := sc.movedChunks(ctx, &s, r)
+		if err != nil {
+			return err
+		}
+		for _, to := range targets {
+			if next, err := o.Meta.Segment(ctx, to); err == nil && isLost(&next) {
+				sc.tryRestore(ctx, &s, r, &next, moved[to])
+			}
+		}
+	}
+	return cmp.Or(err, ctxErr(ctx))
+}
+
+// tryRestore calls restoreChunks with the reader of old, and logs the result.
+func (sc *successorChecker) tryRestore(ctx context.Context, old *fsapi.Segment, r *blob.SegmentReader, lost *fsapi.Segment, chunks []fsapi.Chunk) {
+	if err := sc.restoreChunks(ctx, r, lost, chunks); err != nil {
+		sc.copies.o.Log.Warn("cannot restore lost chunks from an older segment yet", "segment", old.ID, "err", err)
+	} else {
+		sc.copies.o.Log.Info("restored lost chunks from an older segment", "segment", old.ID, "chunks", len(chunks))
+	}
 }
 
 // stillAwaited reports whether the chunk that last kept a dead segment still keeps it. It reads only
@@ -76,12 +136,13 @@ func (sc *successorChecker) stillAwaited(ctx context.Context, s *fsapi.Segment) 
 }
 
 // successorState checks a segment to which chunks of old have moved. wait means that it is still less redundant than
-// old. lost is its record if too few parts remain to read it.
+// old. lost is its record if too few undamaged parts remain to read it.
 func (sc *successorChecker) successorState(ctx context.Context, old *fsapi.Segment, id fsapi.SegmentID) (wait bool, lost *fsapi.Segment, err error) {
 	if id.IsJournal() { // packing writes only the first copy at once
 		return len(old.Want) > 1, nil, nil
 	}
 	s, err := sc.copies.o.Meta.Segment(ctx, id)
+	s.Copies = fsapi.SurvivingCopies(s.Copies, tolerance.Without(sc.copies.o.Damage.Confirmed(id)...))
 	switch {
 	case err != nil:
 		return false, nil, ignoreNotExist(err)
@@ -139,5 +200,5 @@ func (sc *successorChecker) restoreChunks(ctx context.Context, from *blob.Segmen
 
 // isLost reports whether too few parts of a segment are on record to read it.
 func isLost(s *fsapi.Segment) bool {
-	return !slices.ContainsFunc(s.Copies, func(c fsapi.Placement) bool { return c.Readable() })
+	return !tolerance.Readable(s.Copies, nil)
 }

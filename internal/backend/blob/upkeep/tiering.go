@@ -256,7 +256,6 @@ func (t *Tiering) evictionTime(s *fsapi.Segment, w fsapi.CopySpec) time.Time {
 
 // tryEvict calls Evict and logs a failure. On success it increments both r.Evicted and count.
 func (tm *tierManager) tryEvict(ctx context.Context, s *fsapi.Segment, tier string, r *TierReport, count *int) {
-	verified := tm.copies.verifiedPinned(s, fsapi.TierRank(tier)) != nil
 	err := tm.copies.Evict(ctx, s.ID, tier)
 	switch {
 	case err == nil:
@@ -268,7 +267,5 @@ func (tm *tierManager) tryEvict(ctx context.Context, s *fsapi.Segment, tier stri
 		r.Failed++
 		tm.o.Log.Warn("not evicting a copy: the copy that should replace it could not be read back", "segment", s.ID, "tier", tier, "err", err)
 	}
-	if !verified {
-		_ = tm.limiter.Wait(ctx, s.Size) // charge the read-back; the caller checks ctx
-	}
+	_ = tm.limiter.Wait(ctx, s.Size) // charge the read-back; the caller checks ctx
 }
