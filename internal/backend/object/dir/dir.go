@@ -230,6 +230,23 @@ func (b *bucket) stat(key string) (object.Object, error) {
 	return o, nil
 }
 
+// damagedVersion is the version of a file whose trailer cannot be read.
+const damagedVersion object.Version = "damaged"
+
+// entry is stat for listings and conditions. It describes a damaged file too, which must neither hide
+// the other objects nor resist its repair.
+func (b *bucket) entry(key string) (object.Object, error) {
+	o, err := b.stat(key)
+	if !errors.Is(err, fsapi.Corrupt) && !fsapi.IsMediaError(err) {
+		return o, err
+	}
+	info, err := b.fs.Stat(b.file(key))
+	if err != nil {
+		return o, kinded(err, "stat")
+	}
+	return object.Object{Key: key, Size: max(info.Size()-trailerSize, 0), Modified: info.ModTime(), Version: damagedVersion}, nil
+}
+
 // Delete implements provider.API.
 func (b *bucket) Delete(ctx context.Context, keys []string) error {
 	unlock, _, err := b.lock(ctx)

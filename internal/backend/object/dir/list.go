@@ -77,7 +77,7 @@ func (w *walk) visit(key string) error {
 	if !strings.HasPrefix(key, w.prefix) || key <= w.after {
 		return nil
 	}
-	o, err := w.b.stat(key)
+	o, err := w.b.entry(key)
 	if errors.Is(err, fsapi.NotExist) {
 		return nil
 	}

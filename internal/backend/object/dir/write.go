@@ -196,7 +196,7 @@ func (u *upload) check(held bool) error {
 	if !held {
 		return fsapi.Errorf(fsapi.NotSupported, "the mount has no locks, which conditions need here")
 	}
-	o, err := u.b.stat(u.key)
+	o, err := u.b.entry(u.key)
 	switch {
 	case err != nil && !errors.Is(err, fsapi.NotExist):
 		return err
