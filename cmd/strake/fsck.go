@@ -8,24 +8,29 @@ import (
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/inert"
 )
 
 type fsckCmd struct {
 	inGroup
 	configFlags
-	Shallow bool     `help:"Check records and presence only; do not read every stored byte."`
-	Repair  bool     `help:"Repair what can be repaired without losing data."`
-	Deep    bool     `help:"With --rebuild: read every stored byte, too, and name what is damaged. Without --rebuild that is done unless --shallow is given."`
-	Rebuild bool     `help:"Rebuild the metadata from the drives alone; needs no server."`
-	Drive   []string `help:"With --rebuild: a drive to read, the path of its directory or the URL of its bucket; may be given several times (default: those inside the data directory and in the configuration, or else those on the mounted disks)." aliases:"from" placeholder:"DIR|URL" sep:"none"`
-	Online  bool     `help:"Ask the running server instead of opening the data directory."`
+	Shallow    bool     `help:"Check records and presence only; do not read every stored byte."`
+	Repair     bool     `help:"Repair what can be repaired without losing data."`
+	Deep       bool     `help:"With --rebuild: read every stored byte, too, and name what is damaged. Without --rebuild that is done unless --shallow is given."`
+	Rebuild    bool     `help:"Rebuild the metadata from the drives alone; needs no server."`
+	Drive      []string `help:"With --rebuild: a drive to read, the path of its directory or the URL of its bucket; may be given several times (default: those inside the data directory and in the configuration, or else those on the mounted disks)." aliases:"from" placeholder:"DIR|URL" sep:"none"`
+	AcceptLoss bool     `help:"Go on from the last consistent state if the metadata journal has a gap, and save later files in /lost+found. For a store in a bucket, or with --rebuild."`
+	Online     bool     `help:"Ask the running server instead of opening the data directory."`
 }
 
 func (c *fsckCmd) Run(g *globals) error {
 	v := &verdict{g: g, bar: newProgress(g)}
 	defer v.bar.clear()
 	if c.Online || g.Server != "" {
+		if c.AcceptLoss {
+			return fsapi.Errorf(fsapi.Invalid, "--accept-loss is for a store that does not start: a running server closes a gap without loss, with 'strake fsck --online --repair'")
+		}
 		return v.end(client.Follow(g.ctx, g.client(), "POST", "/v1/admin/fsck", c.request(), v.event))
 	}
 	return c.here(g, v)

@@ -24,7 +24,11 @@ func (c *fsckCmd) here(g *globals, v *verdict) error {
 		return err
 	}
 	defer g.noteOtherGroups(&cfg)
-	err = recovery.Fsck(g.ctx, daemon.OpenOffline, cfg, c.request(), v.event)
+	check := recovery.Fsck
+	if c.AcceptLoss {
+		check = recovery.AcceptLoss
+	}
+	err = check(g.ctx, daemon.OpenOffline, cfg, c.request(), v.event)
 	if errors.Is(err, fsapi.Busy) {
 		err = fsapi.Errorf(fsapi.Busy, "%s is in use by a server: 'strake fsck --online' checks it without stopping the server", cfg.Data.Dir)
 	}

@@ -19,6 +19,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/object"
 	objmem "github.com/strakefs/strake/internal/backend/object/mem"
 	"github.com/strakefs/strake/internal/backend/object/provider"
+	"github.com/strakefs/strake/internal/backend/object/twin"
 	"github.com/strakefs/strake/internal/core/backoff"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
@@ -378,7 +379,7 @@ func (w *world) rival() (run func()) {
 	l := newLife(w.calls)
 	l.prompt = true // else it could come to own it when it is not there any more
 	left := make(chan int, 1)
-	left <- r.IntN(40)
+	left <- r.IntN(100)
 	count := func() {
 		n := <-left
 		if n == 0 {
@@ -475,10 +476,15 @@ func (w *world) lean() error {
 		return err
 	}
 	count, bytes := map[string]int{}, map[string]int64{}
+	counted := map[string]bool{} // an object and its twin count once
 	var keys []string
 	err = st.List(w.ctx, "", "", func(o object.Object) error {
-		kind, _, _ := strings.Cut(o.Key, "/")
-		count[kind]++
+		key := strings.TrimPrefix(o.Key, twin.Prefix)
+		kind, _, _ := strings.Cut(key, "/")
+		if !counted[key] {
+			count[kind]++
+		}
+		counted[key] = true
 		bytes[kind] += o.Size
 		keys = append(keys, o.Key)
 		return nil

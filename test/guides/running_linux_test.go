@@ -74,6 +74,7 @@ func TestBuckets(t *testing.T) {
 	all := machines(t, "nas", "reader", "s3.example")
 	m, reader, provider := all[0], all[1], all[2]
 	p := read(t, "guides/buckets.md")
+	p.skip("An object is lost or damaged", "it needs a damaged bucket; the script bucketdamage in cmd/strake runs it")
 	provider.write("s3.toml", "s3.listen = \"0.0.0.0:443\"\ntls.mode = \"own\"")
 	provider.serve("strake serve --config s3.toml")
 	const key = "the-secret-of-the-bucket"

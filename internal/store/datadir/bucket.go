@@ -78,6 +78,9 @@ func (n *Node) OpenSharedDir(ctx context.Context, mode Mode) error {
 		if n.left, merr = RefusePart(ctx, store, n.Config.Engine.URL, err == nil); merr != nil {
 			return merr
 		}
+		if merr = refuseRemains(ctx, n, err == nil); merr != nil {
+			return merr
+		}
 	}
 	switch {
 	case errors.Is(err, fsapi.NotExist) && mode != OpenOrCreate:
@@ -98,6 +101,28 @@ func (n *Node) OpenSharedDir(ctx context.Context, mode Mode) error {
 		return err
 	}
 	return fsapi.Wrap(fsapi.IO, osfs.ReplaceFile(n.FS, n.Dir.Keyring(), data, 0o600), "write "+n.Dir.Keyring())
+}
+
+// refuseRemains keeps a bucket that has lost its keyring, or all of its metadata, from being taken for a new one (D27).
+func refuseRemains(ctx context.Context, n *Node, hasKeyring bool) error {
+	if n.Config.Engine.TiKV() {
+		return nil
+	}
+	found, err := hasObjects(ctx, n, BucketMeta)
+	if err != nil || found && hasKeyring {
+		return err
+	}
+	if !found {
+		if found, err = hasObjects(ctx, n, BucketData); err != nil || !found {
+			return err
+		}
+	}
+	lost := "everything below " + BucketMeta + "/"
+	if !hasKeyring {
+		lost = path.Join(BucketKeys, KeyringObject) + " and its copy"
+	}
+	return fsapi.Errorf(fsapi.Corrupt, "%s holds objects of a store, but has lost %s: put that back from the bucket's old versions, "+
+		"or restore a metadata backup under a new prefix with 'strake meta restore'. For a new store, give an empty prefix", n.Config.Engine.URL, lost)
 }
 
 // A server that had the bucket before waits for it at a start.
@@ -184,7 +209,7 @@ func (n *Node) wantPassword(data []byte) error {
 // TakeOver keeps a machine that had the bucket before from changing the keyring, as the
 // engine keeps it from changing the metadata, and ends the mark of a load.
 func (n *Node) TakeOver(ctx context.Context) error {
-	if err := n.Shared.fence(); err != nil {
+	if err := n.Shared.fence(n.Log); err != nil {
 		return err
 	}
 	if n.left == nil {

@@ -2,6 +2,7 @@ package datadir
 
 import (
 	"context"
+	"errors"
 
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/kv/bucket"
@@ -40,7 +41,12 @@ func (n *Node) SharedMeta(ctx context.Context) (found bool, err error) {
 		}
 		return c.HasStore(ctx)
 	}
-	store, err := n.SharedPart(ctx, BucketMeta)
+	return hasObjects(ctx, n, BucketMeta)
+}
+
+// hasObjects reports whether a part of the bucket has any.
+func hasObjects(ctx context.Context, n *Node, part string) (found bool, err error) {
+	store, err := n.SharedPart(ctx, part)
 	if err != nil {
 		return false, err
 	}
@@ -65,7 +71,23 @@ func (n *Node) OpenSharedEngine(ctx context.Context) (SharedEngine, error) {
 	if err != nil {
 		return nil, err
 	}
-	return asShared(bucket.Open(ctx, o))
+	prepare, accept := ctx.Value(acceptLossKey{}).(func(*bucket.Engine) error)
+	o.AcceptLoss = accept
+	e, err := bucket.Open(ctx, o)
+	if err == nil && accept {
+		if err = prepare(e); err != nil {
+			err = errors.Join(err, e.Close())
+		}
+	}
+	return asShared(e, err)
+}
+
+type acceptLossKey struct{}
+
+// AcceptingLoss returns a context with which a store in a bucket opens with bucket.Options.AcceptLoss. prepare gets the
+// engine before any other layer does.
+func AcceptingLoss(ctx context.Context, prepare func(*bucket.Engine) error) context.Context {
+	return context.WithValue(ctx, acceptLossKey{}, prepare)
 }
 
 // asShared keeps the nil of an engine that did not open from becoming an engine.

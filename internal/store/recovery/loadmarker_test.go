@@ -18,6 +18,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/object"
 	"github.com/strakefs/strake/internal/backend/object/mem"
 	"github.com/strakefs/strake/internal/backend/object/provider"
+	"github.com/strakefs/strake/internal/backend/object/twin"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -279,7 +280,7 @@ func TestLoadRefuses(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := keys.Delete(t.Context(), datadir.KeyringObject); err != nil { // it may be found again
+	if err := keys.Delete(t.Context(), datadir.KeyringObject, twin.Key(datadir.KeyringObject)); err != nil { // it may be found again
 		t.Fatal(err)
 	}
 	for range 2 {
@@ -287,8 +288,10 @@ func TestLoadRefuses(t *testing.T) {
 			t.Errorf("onto metadata whose keyring is gone: %v", err)
 		}
 	}
-	if _, err := object.PutBytes(t.Context(), keys, datadir.KeyringObject, body, object.IfAbsent()); err != nil {
-		t.Fatal(err)
+	for _, key := range twin.Keys(datadir.KeyringObject) {
+		if _, err := object.PutBytes(t.Context(), keys, key, body, object.IfAbsent()); err != nil {
+			t.Fatal(err)
+		}
 	}
 	if after := l.objects(""); fmt.Sprint(after) != fmt.Sprint(before) {
 		t.Errorf("there was %v, and is now %v", before, after)
@@ -365,7 +368,7 @@ func TestLoadBeginsTooLate(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := keys.Delete(t.Context(), datadir.KeyringObject); err != nil {
+		if err := keys.Delete(t.Context(), datadir.KeyringObject, twin.Key(datadir.KeyringObject)); err != nil {
 			t.Fatal(err)
 		}
 		m := datadir.NewLoadMark(keys, true)

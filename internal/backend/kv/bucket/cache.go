@@ -46,6 +46,8 @@ type pageCache struct {
 	// checkFence is called when a table is missing, to detect that a new writer has garbage-collected it. It is nil for
 	// a follower.
 	checkFence func(context.Context) error
+	// damaged has the keys in which a read has met damage, for the next scrub.
+	damaged sync.Map
 
 	mu      sync.Mutex
 	files   map[salt]*cacheFile       // guarded by mu
@@ -295,17 +297,20 @@ func (c *pageCache) finishFetch(id pageID, fl *pageFetch) {
 	close(fl.done)
 }
 
-// readRange fills p from an object that must exist, within the timeout.
-func (c *pageCache) readRange(key string, p []byte, off int64) error {
-	ctx, cancel := context.WithTimeout(c.ctx, c.timeout)
-	defer cancel()
+// readRange fills p from an object that must exist.
+func (c *pageCache) readRange(ctx context.Context, key string, p []byte, off int64) error {
 	n, _, err := c.remote.Get(ctx, key, off, p)
 	switch {
 	case n == len(p):
 		return nil
 	case err == nil, errors.Is(err, io.EOF):
-		err = c.remote.wrapError(key, fsapi.Errorf(fsapi.Corrupt, "it ends before byte %d", off+int64(len(p))))
+		return c.remote.wrapError(key, fsapi.Errorf(fsapi.Corrupt, "it ends before byte %d", off+int64(len(p))))
 	}
+	return err
+}
+
+// failRead returns the error that Pebble gets for a failed download.
+func (c *pageCache) failRead(ctx context.Context, err error) error {
 	if c.checkFence != nil && errors.Is(err, fsapi.NotExist) {
 		if ferr := c.checkFence(ctx); errors.Is(ferr, fsapi.Fenced) {
 			err = ferr

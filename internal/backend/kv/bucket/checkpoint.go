@@ -9,6 +9,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/strakefs/strake/internal/backend/object"
+	"github.com/strakefs/strake/internal/backend/object/twin"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
@@ -172,16 +173,18 @@ func (s *store) uploadTable(ctx context.Context, t *table) (tableEntry, error) {
 	t.mu.RUnlock()
 	r := s.cache.openTable(objectRef{epoch: s.journal.epoch, salt: s.remote.newSalt()}, size)
 	body := &sealedTable{local: t, remote: r}
-	err := s.remote.retry(ctx, func(ctx context.Context) error {
-		// The key is unique, so an existing object comes from an earlier attempt.
-		_, err := s.remote.Put(ctx, r.ref.tableKey(), body, sealedSize(size), object.IfAbsent())
-		if errors.Is(err, fsapi.Precondition) {
-			return nil
+	for _, key := range twin.Keys(r.ref.tableKey()) {
+		err := s.remote.retry(ctx, func(ctx context.Context) error {
+			// The key is unique, so an existing object comes from an earlier attempt.
+			_, err := s.remote.Put(ctx, key, body, sealedSize(size), object.IfAbsent())
+			if errors.Is(err, fsapi.Precondition) {
+				return nil
+			}
+			return err
+		})
+		if err != nil {
+			return tableEntry{}, err
 		}
-		return err
-	})
-	if err != nil {
-		return tableEntry{}, err
 	}
 	if err := t.switchToRemote(r); err != nil {
 		return tableEntry{}, fsapi.Wrap(fsapi.IO, err, "kv: drop the local copy of table "+t.name)
@@ -195,15 +198,11 @@ func (s *store) commitManifest(ctx context.Context, next *manifest) error {
 	next.objectRef = objectRef{epoch: s.journal.epoch, number: s.chain.current.number + 1, salt: s.remote.newSalt()}
 	next.garbage = s.garbageFor(next)
 	body := seal(s.remote.key, header{kind: kindManifest, epoch: next.epoch, number: next.number, salt: next.salt}, next.encode())
-	err := s.remote.retry(ctx, func(ctx context.Context) error {
-		_, _, err := s.remote.putIf(ctx, next.manifestKey(), body, object.IfAbsent())
-		return err
-	})
-	if err != nil {
+	if _, err := s.remote.createBoth(ctx, next.manifestKey(), body); err != nil {
 		return err
 	}
 	h := head{epoch: s.journal.epoch, writerName: s.opts.WriterName, manifest: next.objectRef, replayFrom: next.replayFrom}
-	s.chain.pendingHead = s.newHeadPut(h, object.IfVersion(s.chain.version))
+	s.chain.pendingHead = s.newHeadPut(h)
 	s.chain.pendingHead.manifest = next
 	return s.advanceHead(ctx)
 }

@@ -171,7 +171,7 @@ func crashes(t *testing.T, rng *rand.Rand) {
 		o.Clock, o.CheckpointBytes, o.CheckpointObjects = &skewed{}, 16<<10, 8
 		o.DiskBytes = int64(1+rng.IntN(4)) * 100 << 10
 		if round%4 == 3 { // while it starts, too
-			g.set(deadly(rng, rng.IntN(40)))
+			g.set(deadly(rng, rng.IntN(80)))
 			if e, err := Open(t.Context(), o); err == nil {
 				if g.set(nil); !g.gone() {
 					h.check(t, e)

@@ -22,6 +22,9 @@
 //	   writer that has since been fenced is a valid prefix of the history.
 //	B6 After writing its fence, a new writer rereads the head. If the head has changed, the
 //	   apparent end of the journal may have been a garbage-collected number.
+//	B7 Every object has a twin, and counts as written once both exist. The primary decides
+//	   races. A new writer that finds only the twin of a journal object wins the primary with
+//	   those bytes before it applies them. A fence gets its twin only after it has won.
 //
 // No committed state refers to tables or drive segments that a fenced writer uploads; they are garbage.
 //
@@ -34,7 +37,10 @@
 // An unreachable object store does not fail the engine. Batches are queued up to a limit at which Update blocks, Sync
 // waits, cached data stays readable, and uncached reads time out. An upload with an unknown outcome is repeated with
 // the same bytes until the outcome is known. While the local disk rejects tables, writers stall or fail once memory is
-// full. Only a takeover or a corrupt object stops an engine permanently.
+// full. Only a takeover or the loss of both heads stops an engine permanently.
+//
+// A missing, corrupt or outdated copy is read from the other, and rewritten by Open or CheckObjects. Open checks before it writes, and
+// refuses a journal with a gap unless Options.AcceptLoss is set.
 //
 // # Goroutines and locks
 //

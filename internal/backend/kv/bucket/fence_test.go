@@ -12,6 +12,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/object"
 	"github.com/strakefs/strake/internal/backend/object/mem"
+	"github.com/strakefs/strake/internal/backend/object/twin"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 	"github.com/strakefs/strake/test/harness"
@@ -388,7 +389,11 @@ func rivals(t *testing.T, rng *rand.Rand) {
 
 func flaky(rng *rand.Rand) func(int, string, string) outcome {
 	return func(_ int, op, key string) outcome {
-		if rng.IntN(15) == 0 && !strings.HasPrefix(key, object.ProbePrefix) {
+		oneOf := 15
+		if op == "get" || op == "list" { // a start makes dozens, and ends at the first that fails
+			oneOf = 50
+		}
+		if rng.IntN(oneOf) == 0 && !strings.HasPrefix(key, object.ProbePrefix) {
 			return outcome{err: errDown, late: rng.IntN(2) == 0}
 		}
 		return outcome{}
@@ -413,7 +418,7 @@ func TestFencedWhileIdle(t *testing.T) {
 	s := opened(t, b)
 	var tables []string
 	must(t, s.List(t.Context(), prefixTable, "", func(o object.Object) error {
-		tables = append(tables, o.Key)
+		tables = append(tables, o.Key, twin.Key(o.Key))
 		return nil
 	}))
 	must(t, asks.open(t.Context()))

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/kv"
+	"github.com/strakefs/strake/internal/backend/object/twin"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
@@ -22,9 +23,10 @@ type Follower struct {
 
 	pollSem         chan struct{} // a cancellable mutex that serializes polls; taken before mu
 	nextNumber      uint64        // next journal object to read; guarded by pollSem
+	misses          int           // polls in a row that found nothing; guarded by pollSem
 	generationCount int           // guarded by pollSem
 	lastHeadCheck   time.Time     // guarded by pollSem
-	caughtUp        bool          // the last poll checked the head and succeeded; guarded by pollSem
+	caughtUp        bool          // the last poll was thorough and succeeded; guarded by pollSem
 	pollsStarted    atomic.Uint64 // written under pollSem
 
 	once     sync.Once
@@ -64,6 +66,7 @@ func (f *Follower) start(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	s.loss = r.loss
 	f.generations.replace(g)
 	f.Follower, err = kv.Follow(f.generations, kv.Config{Last: r.last, Recovered: r.batches, TailBytes: s.opts.TailBytes, Clock: s.opts.Clock, Rand: s.opts.Rand})
 	return err
@@ -104,12 +107,9 @@ func (f *Follower) buildGeneration(ctx context.Context) (g *generation, r *repla
 }
 
 func (f *Follower) buildAt(ctx context.Context, h head) (*generation, *replayer, error) {
-	m := manifest{replayFrom: h.replayFrom}
-	if h.manifest.number > 0 {
-		var err error
-		if m, err = f.s.remote.loadManifest(ctx, h.manifest); err != nil {
-			return nil, nil, err
-		}
+	m, _, err := f.s.remote.loadManifest(ctx, h)
+	if err != nil {
+		return nil, nil, err
 	}
 	if f.generationCount++; f.generationCount == 1 {
 		if err := f.s.cache.loadExisting(m.tables); err != nil {
@@ -119,20 +119,62 @@ func (f *Follower) buildAt(ctx context.Context, h head) (*generation, *replayer,
 	local := noSyncFS{f.s.opts.FS}
 	g := &generation{manifest: h.manifest, dir: generationDir(f.s.opts.Dir, f.generationCount), fs: local}
 	var p kv.Position
-	var err error
 	if g.tier, g.tables, p, err = openTieredTables(&f.s.opts, local, f.s.cache, &m, g.dir, true); err != nil {
 		return nil, nil, err
 	}
 	r := &replayer{target: g.tables, last: p, limit: f.s.opts.TailBytes}
-	f.nextNumber = m.replayFrom
-	err = f.s.remote.scanJournal(ctx, f.nextNumber, func(rec journalRecord) error {
-		f.nextNumber = rec.nextNumber()
+	scan := journalScan{next: m.replayFrom, read: f.readDurable, visit: func(rec journalRecord) error {
 		return f.s.remote.wrapError(journalKey(rec.number), r.applyRecord(ctx, rec, ^uint64(0)))
-	})
-	if err != nil {
+	}}
+	if f.s.opts.AcceptLoss {
+		scan.onGap = r.noteGap
+	}
+	if err := f.s.remote.scanJournal(ctx, &scan); err != nil {
 		return nil, nil, errors.Join(err, g.close())
 	}
+	if f.nextNumber = scan.next; r.loss != nil {
+		f.nextNumber = r.loss.number
+	}
 	return g, r, nil
+}
+
+// readDurable is a journalReader that ignores a lone twin while a new writer's fence may still take its number (B7 in doc.go).
+func (f *Follower) readDurable(ctx context.Context, n uint64) (rec journalRecord, ok bool, err error) {
+	c := f.s.remote
+	if rec, ok, err = c.readJournal(ctx, n); !ok || rec.isFence() || !errors.Is(rec.faults[0], fsapi.NotExist) {
+		return rec, ok, err
+	}
+	h, _, err := c.loadHead(ctx)
+	if err != nil || h.epoch == rec.epoch { // any later writer will find the twin
+		return rec, true, err
+	}
+	later, err := c.listJournal(ctx, n+1)
+	if err != nil || len(later) == 0 {
+		return rec, false, err
+	}
+	if ok, err = c.provesStored(ctx, later[len(later)-1], n); !ok {
+		return rec, false, err
+	}
+	return c.readJournal(ctx, n) // the number is settled, perhaps only just
+}
+
+// pollJournal is a journalReader that makes one request while nothing is wrong. Every twinPolls-th look at a missing object
+// goes to the twin instead, so that a lost primary does not pass for the end. REQUIRES pollSem.
+func (f *Follower) pollJournal(ctx context.Context, n uint64) (journalRecord, bool, error) {
+	const twinPolls = 4
+	key, atTwin := journalKey(n), f.misses%twinPolls == twinPolls-1
+	if atTwin {
+		key = twin.Key(key)
+	}
+	rec, err := readOne(ctx, f.s.remote, key, f.s.remote.journalFormat(n))
+	if errors.Is(err, fsapi.NotExist) {
+		f.misses++
+		return rec, false, nil
+	}
+	if f.misses = 0; err == nil && atTwin || fsapi.IsDamage(err) {
+		return f.readDurable(ctx, n)
+	}
+	return rec, true, err
 }
 
 // runPolls polls until Close, and backs off while the journal is idle.
@@ -149,12 +191,16 @@ func (f *Follower) runPolls() {
 	}
 }
 
-// pollLocked publishes new journal objects. It also checks for a newer manifest, every PollMax or if checkHead is set.
-// REQUIRES pollSem.
-func (f *Follower) pollLocked(ctx context.Context, checkHead bool) (found bool, err error) {
+// pollLocked publishes new journal objects. It also checks for a newer manifest, every PollMax. A thorough poll always does, and reads
+// both copies of each object. REQUIRES pollSem.
+func (f *Follower) pollLocked(ctx context.Context, thorough bool) (found bool, err error) {
 	f.pollsStarted.Add(1)
 	f.caughtUp = false
-	found, err = f.publishNewObjects(ctx)
+	read := f.pollJournal
+	if thorough {
+		read = f.readDurable
+	}
+	found, err = f.publishNewObjects(ctx, read)
 	if errors.Is(err, fsapi.Corrupt) { // it may be a late write to a collected number; then a newer manifest exists
 		was := f.generations.current().manifest
 		if f.switchManifest(ctx) == nil && f.generations.current().manifest != was {
@@ -162,10 +208,10 @@ func (f *Follower) pollLocked(ctx context.Context, checkHead bool) (found bool, 
 		}
 	}
 	now := f.s.opts.Clock.Now()
-	if err == nil && (checkHead || now.Sub(f.lastHeadCheck) >= f.s.opts.PollMax || now.Before(f.lastHeadCheck)) {
+	if err == nil && (thorough || now.Sub(f.lastHeadCheck) >= f.s.opts.PollMax || now.Before(f.lastHeadCheck)) {
 		f.lastHeadCheck = now
 		err = f.switchManifest(ctx)
-		f.caughtUp = err == nil
+		f.caughtUp = thorough && err == nil
 	}
 	return found, err
 }
@@ -207,9 +253,9 @@ func (f *Follower) Failure() error {
 }
 
 // publishNewObjects replays the journal from f.nextNumber to its end.
-func (f *Follower) publishNewObjects(ctx context.Context) (found bool, err error) {
+func (f *Follower) publishNewObjects(ctx context.Context, read journalReader) (found bool, err error) {
 	for {
-		rec, ok, err := f.s.remote.readJournal(ctx, f.nextNumber)
+		rec, ok, err := read(ctx, f.nextNumber)
 		if err != nil || !ok {
 			return found, err
 		}
@@ -231,8 +277,9 @@ func (p publisher) Admit(ctx context.Context) error { return p.f.generations.Adm
 // switchManifest moves to the newest manifest if it has changed. The writer may soon delete the old manifest's tables
 // and journal objects.
 func (f *Follower) switchManifest(ctx context.Context) error {
-	h, _, err := f.s.remote.loadHead(ctx)
-	if err != nil || h.manifest == f.generations.current().manifest {
+	unchanged := func(h head) bool { return h.manifest == f.generations.current().manifest }
+	h, err := f.s.remote.pollHead(ctx, unchanged)
+	if err != nil || unchanged(h) {
 		return err
 	}
 	next := f.nextNumber

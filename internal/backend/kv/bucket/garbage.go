@@ -3,12 +3,12 @@ package bucket
 import (
 	"context"
 	"errors"
-	"io"
+	"maps"
 	"slices"
 	"sync"
 	"time"
 
-	"github.com/strakefs/strake/internal/backend/object"
+	"github.com/strakefs/strake/internal/backend/object/twin"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
@@ -75,7 +75,9 @@ func (s *store) collectGarbage(ctx context.Context) error {
 			left = append(left, g)
 			continue
 		}
-		keys = append(keys, g.keys()...)
+		for _, key := range g.keys() {
+			keys = append(keys, key, twin.Key(key))
+		}
 	}
 	if len(keys) == 0 {
 		return nil
@@ -121,14 +123,14 @@ func (s *store) markOrphans(ctx context.Context) error {
 		s.chain.current.garbage = append(s.chain.current.garbage, garbage{sinceUnixMilli: now, first: n, last: n})
 	}
 	for _, prefix := range []string{prefixTable, prefixManifest} {
-		err := s.remote.List(ctx, prefix, "", func(o object.Object) error {
-			if r, ok := parseRef(o.Key); ok && r.epoch < s.journal.epoch && !known[o.Key] {
-				s.chain.current.garbage = append(s.chain.current.garbage, garbage{sinceUnixMilli: now, key: o.Key})
-			}
-			return nil
-		})
+		listed, err := twin.List(ctx, s.remote.Store, prefix, "")
 		if err != nil {
 			return err
+		}
+		for _, key := range slices.Sorted(maps.Keys(listed)) {
+			if r, ok := parseRef(key); ok && r.epoch < s.journal.epoch && !known[key] {
+				s.chain.current.garbage = append(s.chain.current.garbage, garbage{sinceUnixMilli: now, key: key})
+			}
 		}
 	}
 	s.chain.orphansMarked = true
@@ -142,26 +144,17 @@ const maxStrayCandidates = 256
 // findStrays returns the batch objects before the manifest's replayFrom that are not listed as garbage. They were deleted and then
 // recreated by an abandoned request. REQUIRES: manifestChain.mu held, and this writer has committed a manifest.
 func (s *store) findStrays(ctx context.Context) (strays []uint64, err error) {
-	var old []uint64
-	err = s.remote.List(ctx, prefixJournal, "", func(o object.Object) error {
-		n, ok := parseJournalKey(o.Key)
-		if ok && n >= s.chain.current.replayFrom {
-			return io.EOF
-		}
-		if ok && !s.chain.current.isGarbage(n) {
-			old = append(old, n)
-		}
-		return nil
-	})
+	old, err := s.remote.listJournal(ctx, 1)
 	if err != nil {
 		return nil, err
 	}
+	old = slices.DeleteFunc(old, func(n uint64) bool { return n >= s.chain.current.replayFrom || s.chain.current.isGarbage(n) })
 	old = old[max(0, len(old)-maxStrayCandidates):]
 	ctx, cancel := context.WithCancel(ctx)
 	var reads sync.WaitGroup
 	defer reads.Wait()
 	defer cancel()
-	for f := range s.remote.prefetch(ctx, &reads, slices.Values(old)) {
+	for f := range prefetch(ctx, &reads, s.remote.readJournal, old) {
 		got := <-f
 		switch {
 		case errors.Is(got.err, fsapi.Corrupt): // keep it: it may be a fence
@@ -199,12 +192,12 @@ func (s *store) watchFence() {
 	}
 }
 
-// checkFence fails the store if the head is missing or has a later epoch.
+// checkFence fails the store if both copies of the head are lost, or it has a later epoch.
 func (s *store) checkFence(ctx context.Context) error {
-	h, _, err := s.remote.loadHead(ctx)
+	h, err := s.remote.pollHead(ctx, func(h head) bool { return h.epoch >= s.journal.epoch })
 	switch {
-	case errors.Is(err, fsapi.NotExist):
-		return s.fail(fsapi.Errorf(fsapi.Corrupt, "kv: %s: the object %s is gone", s.remote.Info().URL, keyHead))
+	case errors.Is(err, fsapi.NotExist), err == nil && h.salt == salt{}:
+		return s.fail(fsapi.Errorf(fsapi.Corrupt, "kv: %s: the object %s is gone, and so is its copy: restart the server, which rebuilds it if the other objects are there", s.remote.Info().URL, keyHead))
 	case err != nil:
 		return err
 	case h.epoch > s.journal.epoch:

@@ -6,7 +6,7 @@ import (
 	"sync"
 
 	"github.com/strakefs/strake/internal/backend/kv"
-	"github.com/strakefs/strake/internal/backend/object"
+	"github.com/strakefs/strake/internal/backend/object/twin"
 	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
@@ -15,7 +15,7 @@ import (
 // those after it are void. The new writer therefore continues epochGap numbers after its fence, beyond any that its
 // predecessor may have used.
 const (
-	maxInFlight = 2 // at most epochGap
+	maxInFlight = 2 // part of the stored format too: see provesStored
 	epochGap    = 8 // part of the stored format: see FORMAT.md
 )
 
@@ -88,7 +88,7 @@ func (s *store) uploadThrough(ctx context.Context, seq kv.Seq) error {
 		}
 		put.sent = true
 		j.mu.Unlock()
-		won, err := s.resolvePut(ctx, put)
+		won, err := s.remote.createBoth(ctx, put.key, put.body)
 		j.mu.Lock()
 		if err := s.finishUpload(put, won, err); err != nil {
 			return err
@@ -121,10 +121,13 @@ func (s *store) nextUpload(seq kv.Seq) (*conditionalPut, error) {
 	return put, nil
 }
 
-// newPut seals a journal object for a put-if-absent.
+// newPut seals a journal object for a put-if-absent. REQUIRES: mu held, once the store has started.
 func (j *journal) newPut(r *bucketClient, k objectKind, number uint64, plain []byte) *conditionalPut {
 	h := header{kind: k, epoch: j.epoch, number: number, salt: r.newSalt()}
-	return &conditionalPut{key: journalKey(number), body: seal(r.key, h, plain), cond: object.IfAbsent()}
+	if number == j.next {
+		copy(h.salt[:], saltInOrder)
+	}
+	return &conditionalPut{key: journalKey(number), body: seal(r.key, h, plain)}
 }
 
 // finishUpload records an upload's result and advances the durable prefix. After a transient error the object stays
@@ -141,6 +144,7 @@ func (s *store) finishUpload(put *conditionalPut, won bool, err error) error {
 	case err != nil:
 		return fsapi.Wrap(fsapi.KindOf(err), err, "kv: write the journal")
 	}
+	s.recordOwnership()
 	for len(j.inFlight) > 0 && j.inFlight[0].stored {
 		first := j.inFlight[0]
 		j.inFlight = j.inFlight[1:]
@@ -159,18 +163,6 @@ func (j *journal) wakeWaiters() {
 	j.changed.Notify()
 }
 
-// resolvePut repeats a conditional write until it has won or lost. After an error the outcome is unknown.
-func (s *store) resolvePut(ctx context.Context, put *conditionalPut) (won bool, err error) {
-	err = s.remote.retry(ctx, func(ctx context.Context) (err error) {
-		_, won, err = s.remote.putIf(ctx, put.key, put.body, put.cond)
-		return err
-	})
-	if err == nil && won {
-		s.recordOwnership()
-	}
-	return won, err
-}
-
 // recordOwnership records that this writer has just proved that it is not fenced.
 func (s *store) recordOwnership() { s.lastOwnershipProof.Store(s.opts.Clock.Now().UnixNano()) }
 
@@ -185,6 +177,8 @@ type journalRecord struct {
 	epoch  uint64
 	plain  []byte // encoded batches, or the writer's name in a fence
 	size   int64  // of the object
+	salt   salt
+	faults [2]error // of its copies when it was read
 }
 
 // isFence reports whether the object starts an epoch.
@@ -198,17 +192,46 @@ func (r *journalRecord) nextNumber() uint64 {
 	return r.number + 1
 }
 
-// readJournal reads and verifies journal object n. ok is false if it does not exist.
+func (c *bucketClient) journalFormat(n uint64) twin.Format[journalRecord] {
+	f := sealedFormat(c.key, 64<<10, func(h header, plain []byte) (rec journalRecord, err error) {
+		if h.number != n || h.kind != kindBatches && h.kind != kindFence && h.kind != kindLegacyFence {
+			return rec, fsapi.Errorf(fsapi.Corrupt, "it is object %d of kind %d", h.number, h.kind)
+		}
+		return journalRecord{number: n, kind: h.kind, epoch: h.epoch, plain: plain, salt: h.salt}, nil
+	})
+	f.Newer = func(a, b journalRecord) bool { return a.epoch > b.epoch } // a fence, and the batches that it has kept out
+	return f
+}
+
+// readJournal reads and verifies journal object n. ok is false if neither copy exists.
 func (c *bucketClient) readJournal(ctx context.Context, n uint64) (rec journalRecord, ok bool, err error) {
-	key := journalKey(n)
-	h, plain, o, err := c.loadObject(ctx, key, 64<<10)
+	rec, p, err := c.readJournalPair(ctx, n)
+	return rec, p != nil, err
+}
+
+// readJournalPair is readJournal with a pair, or nil, in place of ok.
+func (c *bucketClient) readJournalPair(ctx context.Context, n uint64) (journalRecord, *twin.Pair, error) {
+	rec, p, err := twin.Read(ctx, c.Store, journalKey(n), c.journalFormat(n))
 	switch {
 	case errors.Is(err, fsapi.NotExist):
-		return rec, false, nil
+		return rec, nil, nil
 	case err != nil:
-		return rec, false, err
-	case h.number != n || h.kind != kindBatches && h.kind != kindFence && h.kind != kindLegacyFence:
-		return rec, false, c.wrapError(key, fsapi.Errorf(fsapi.Corrupt, "it is object %d of kind %d", h.number, h.kind))
+		return rec, nil, err
 	}
-	return journalRecord{number: n, kind: h.kind, epoch: h.epoch, plain: plain, size: o.Size}, true, nil
+	rec.size, rec.faults = int64(len(p.Body)), p.Faults
+	return rec, p, nil
+}
+
+// repairJournal is readJournal for a new writer, which builds only on objects that have both copies (B7).
+func (s *store) repairJournal(ctx context.Context, n uint64) (journalRecord, bool, error) {
+	for range maxLostPuts {
+		rec, p, err := s.remote.readJournalPair(ctx, n)
+		if p == nil {
+			return rec, false, err
+		}
+		if err := p.Write(ctx, p.Body); !errors.Is(err, fsapi.Precondition) {
+			return rec, true, err
+		}
+	}
+	return journalRecord{}, false, s.errContended(journalKey(n))
 }

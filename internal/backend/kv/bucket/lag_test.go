@@ -6,6 +6,7 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/object"
 	"github.com/strakefs/strake/internal/backend/object/mem"
+	"github.com/strakefs/strake/internal/backend/object/twin"
 	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 )
 
@@ -29,7 +30,7 @@ func TestFollowerFarBehind(t *testing.T) {
 	must(t, a.e.s.checkpoint(t.Context()))
 	var keys []string
 	for n := f.nextNumber; n < j.next; n++ {
-		keys = append(keys, journalKey(n))
+		keys = append(keys, journalKey(n), twin.Key(journalKey(n)))
 	}
 	must(t, a.e.s.remote.Delete(t.Context(), keys...))
 	lost := (&journal{epoch: j.epoch}).newPut(a.e.s.remote, kindFence, j.next-epochGap, []byte("lost"))

@@ -13,6 +13,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/object"
 	"github.com/strakefs/strake/internal/backend/object/mem"
+	"github.com/strakefs/strake/internal/backend/object/twin"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 )
@@ -23,6 +24,7 @@ type post struct {
 	object.Store
 	mu   sync.Mutex
 	hold func() // the next request for a journal object is held up, once hold returns; guarded by mu
+	busy bool   // hold runs; guarded by mu
 
 	key  string // of the request that was
 	body []byte
@@ -39,11 +41,15 @@ func (p *post) holdUp(meanwhile func()) {
 func (p *post) Put(ctx context.Context, key string, body io.ReaderAt, size int64, c object.Condition) (object.Version, error) {
 	p.mu.Lock()
 	hold := p.hold
+	if (hold != nil || p.busy) && strings.HasPrefix(key, twin.Key(prefixJournal)) { // the twin does not overtake it
+		p.mu.Unlock()
+		return "", errDown
+	}
 	if hold == nil || !strings.HasPrefix(key, prefixJournal) {
 		p.mu.Unlock()
 		return p.Store.Put(ctx, key, body, size, c)
 	}
-	p.hold = nil
+	p.hold, p.busy = nil, true
 	p.mu.Unlock()
 	b, err := io.ReadAll(io.NewSectionReader(body, 0, size))
 	if err != nil {
@@ -51,6 +57,9 @@ func (p *post) Put(ctx context.Context, key string, body io.ReaderAt, size int64
 	}
 	p.key, p.body = key, b
 	hold()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.busy = false
 	return "", errDown
 }
 

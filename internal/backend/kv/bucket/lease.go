@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/object"
+	"github.com/strakefs/strake/internal/backend/object/twin"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
@@ -106,6 +107,9 @@ func (l *leasedStore) readLease(ctx context.Context) ([]byte, error) {
 	if errors.Is(err, fsapi.NotExist) {
 		return nil, nil
 	}
+	if errors.Is(err, fsapi.Corrupt) { // it expires like that of an unknown holder
+		return []byte{}, nil
+	}
 	return b, err
 }
 
@@ -158,12 +162,12 @@ func (l *leasedStore) Put(ctx context.Context, key string, body io.ReaderAt, siz
 		return "", err
 	}
 	if cond != (object.Condition{}) {
-		o, err := l.Stat(ctx, key)
-		if err != nil && !errors.Is(err, fsapi.NotExist) {
+		v, err := twin.Version(ctx, l.Store, key)
+		if err != nil {
 			return "", err
 		}
-		if cond.Absent() && err == nil || !cond.Absent() && (err != nil || o.Version != cond.Version()) {
-			return "", fsapi.Errorf(fsapi.Precondition, "%s: put %s: the object has version %q", l.Info().URL, key, o.Version)
+		if v != cond.Version() {
+			return "", fsapi.Errorf(fsapi.Precondition, "%s: put %s: the object has version %q", l.Info().URL, key, v)
 		}
 	}
 	// Abandon the request before the lease can expire.

@@ -4,7 +4,9 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"maps"
 	"path"
+	"slices"
 	"sync"
 	"syscall"
 	"time"
@@ -14,6 +16,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/kv/pebble"
 	"github.com/strakefs/strake/internal/backend/object"
+	"github.com/strakefs/strake/internal/backend/object/twin"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
 )
@@ -32,7 +35,7 @@ var _ kv.Engine = (*Engine)(nil)
 // write on.
 //
 // It returns fsapi.Fenced if yet another writer takes over meanwhile; fsapi.NotSupported if the store lacks conditional
-// writes and o.Lease is nil; fsapi.Corrupt if an object is damaged or sealed with another key; and fsapi.Busy if o.Dir
+// writes and o.Lease is nil; fsapi.Corrupt if an object has no intact copy or is sealed with another key; and fsapi.Busy if o.Dir
 // is in use or the bucket keeps rejecting the takeover.
 func Open(ctx context.Context, o Options) (*Engine, error) {
 	o.setDefaults()
@@ -72,6 +75,10 @@ func (s *store) start(ctx context.Context) (*Engine, error) {
 	if err := s.lockDir(); err != nil {
 		return nil, err
 	}
+	checked, err := s.checkState(ctx)
+	if err != nil {
+		return nil, err
+	}
 	// 1. Fencing needs conditional writes, or a lease instead.
 	if err := s.ensureFencing(ctx); err != nil {
 		return nil, err
@@ -81,16 +88,21 @@ func (s *store) start(ctx context.Context) (*Engine, error) {
 		return nil, err
 	}
 	// 3. Load the state and fence the journal.
-	config, err := s.loadState(ctx)
+	config, err := s.loadState(ctx, checked)
 	if err != nil {
 		return nil, s.explainOpenError(ctx, err)
+	}
+	if err := s.repairCheckpoint(ctx); err != nil {
+		s.log.Warn("some metadata objects may have only one copy; the next scrub tries again", "err", err)
 	}
 	inner, err := kv.NewEngine(s, config)
 	if err != nil {
 		return nil, err
 	}
 	s.remote.maxAttempts = 0
-	s.background.Go(s.runCheckpoints)
+	if !s.opts.AcceptLoss {
+		s.background.Go(s.runCheckpoints)
+	}
 	s.background.Go(s.runUploads)
 	if s.opts.FenceCheckInterval > 0 {
 		s.background.Go(s.watchFence)
@@ -99,12 +111,12 @@ func (s *store) start(ctx context.Context) (*Engine, error) {
 }
 
 // loadState opens the current manifest's tables without downloading them, replays the journal and fences it.
-func (s *store) loadState(ctx context.Context) (kv.Config, error) {
+func (s *store) loadState(ctx context.Context, checked map[uint64]journalRecord) (kv.Config, error) {
 	position, err := s.openTables(ctx)
 	if err != nil {
 		return kv.Config{}, err
 	}
-	return s.takeJournal(ctx, position)
+	return s.takeJournal(ctx, position, checked)
 }
 
 // explainOpenError wraps cause in fsapi.Fenced if another writer has replaced the head, which explains missing or
@@ -161,92 +173,30 @@ func (s *store) errContended(key string) error {
 		"if there are none, the service's conditional writes are faulty: add --single-writer-lease", s.remote.Info().URL, key)
 }
 
-// takeHead starts a new writer epoch with a compare-and-swap of the head, the bucket's root object (B1 in doc.go).
-func (s *store) takeHead(ctx context.Context) error {
-	for range maxLostPuts {
-		old, v, err := s.remote.loadHead(ctx)
-		cond := object.IfVersion(v)
-		switch {
-		case errors.Is(err, fsapi.NotExist):
-			old, cond = head{replayFrom: 1}, object.IfAbsent()
-		case err != nil:
-			return err
+// loadManifest reads the manifest that h names. Before the first checkpoint it is empty, and the pair is nil.
+func (c *bucketClient) loadManifest(ctx context.Context, h head) (manifest, *twin.Pair, error) {
+	if h.manifest.number == 0 {
+		return manifest{replayFrom: h.replayFrom}, nil, nil
+	}
+	key := h.manifest.manifestKey()
+	m, p, err := twin.Read(ctx, c.Store, key, sealedFormat(c.key, 256<<10, func(hd header, plain []byte) (manifest, error) {
+		m, err := decodeManifest(hd, plain)
+		if err == nil && m.objectRef != h.manifest {
+			err = fsapi.Errorf(fsapi.Corrupt, "it is manifest %d of epoch %d", m.number, m.epoch)
 		}
-		next := head{epoch: old.epoch + 1, writerName: s.opts.WriterName, manifest: old.manifest, replayFrom: old.replayFrom}
-		s.chain.pendingHead = s.newHeadPut(next, cond)
-		won, err := s.resolveHeadPut(ctx)
-		if err != nil || won {
-			s.journal.epoch = next.epoch
-			return err
-		}
-		// Lost a race with another writer: reread the head and retry.
-	}
-	return s.errContended(keyHead)
-}
-
-// loadHead reads the head. It returns fsapi.NotExist if the bucket is empty.
-func (c *bucketClient) loadHead(ctx context.Context) (h head, v object.Version, err error) {
-	hd, plain, o, err := c.loadObject(ctx, keyHead, 0)
-	if err != nil {
-		return h, v, err
-	}
-	h, err = decodeHead(hd, plain)
-	return h, o.Version, c.wrapError(keyHead, err)
-}
-
-// newHeadPut seals h with a fresh salt for a conditional write.
-func (s *store) newHeadPut(h head, cond object.Condition) *conditionalPut {
-	h.salt = s.remote.newSalt()
-	body := seal(s.remote.key, header{kind: kindHead, epoch: h.epoch, salt: h.salt}, h.encode())
-	return &conditionalPut{key: keyHead, body: body, cond: cond, head: h}
-}
-
-// resolveHeadPut repeats chain.pendingHead until it has won or lost. After an error the outcome is unknown, and the
-// write stays pending. REQUIRES: manifestChain.mu held.
-func (s *store) resolveHeadPut(ctx context.Context) (won bool, err error) {
-	a := s.chain.pendingHead
-	var v object.Version
-	err = s.remote.retry(ctx, func(ctx context.Context) (err error) {
-		v, won, err = s.remote.putIf(ctx, a.key, a.body, a.cond)
-		return err
-	})
-	if err != nil {
-		return false, err
-	}
-	s.chain.pendingHead = nil
-	if !won {
-		return false, nil
-	}
-	s.recordOwnership()
-	s.chain.head, s.chain.version = a.head, v
-	if a.manifest != nil {
-		s.chain.current = *a.manifest
-		s.journal.pruneFences(a.manifest.replayFrom)
-	}
-	return true, nil
-}
-
-// loadManifest reads a manifest and checks that its header matches its key.
-func (c *bucketClient) loadManifest(ctx context.Context, at objectRef) (m manifest, err error) {
-	key := at.manifestKey()
-	h, plain, _, err := c.loadObject(ctx, key, 256<<10)
-	if err != nil {
 		return m, err
+	}))
+	if err != nil && p != nil {
+		err = c.errLost(key, err)
 	}
-	m, err = decodeManifest(h, plain)
-	if err == nil && m.objectRef != at {
-		err = fsapi.Errorf(fsapi.Corrupt, "it is manifest %d of epoch %d", m.number, m.epoch)
-	}
-	return m, c.wrapError(key, err)
+	return m, p, err
 }
 
 // openTables opens the cache and the tables of the current manifest.
 func (s *store) openTables(ctx context.Context) (p kv.Position, err error) {
-	m := manifest{replayFrom: s.chain.head.replayFrom}
-	if at := s.chain.head.manifest; at.number > 0 {
-		if m, err = s.remote.loadManifest(ctx, at); err != nil {
-			return p, err
-		}
+	m, _, err := s.remote.loadManifest(ctx, s.chain.head)
+	if err != nil {
+		return p, err
 	}
 	s.chain.current = m
 	local := noSyncFS{s.opts.FS}
@@ -294,21 +244,34 @@ func prepareDirs(disk osfs.FS, dir string, files []inlineFile) (vfs.FS, error) {
 	return memFS, nil
 }
 
-// takeJournal replays the journal and appends this writer's fence (B4).
-func (s *store) takeJournal(ctx context.Context, p kv.Position) (kv.Config, error) {
+// takeJournal replays and repairs the journal, and appends this writer's fence (B4). It need not read the checked objects.
+func (s *store) takeJournal(ctx context.Context, p kv.Position, checked map[uint64]journalRecord) (kv.Config, error) {
 	r := replayer{target: s.Tables, last: p, limit: s.opts.TailBytes}
-	s.journal.next = s.chain.current.replayFrom
+	repaired := map[uint64][2]error{}
+	scan := journalScan{next: s.chain.current.replayFrom}
+	scan.read = func(ctx context.Context, n uint64) (journalRecord, bool, error) {
+		if rec, ok := checked[n]; ok {
+			return rec, true, nil
+		}
+		return s.repairJournal(ctx, n)
+	}
+	scan.visit = func(rec journalRecord) error {
+		repaired[rec.number] = rec.faults
+		s.journal.countObject(rec.size, &s.opts)
+		return s.remote.wrapError(journalKey(rec.number), r.applyRecord(ctx, rec, s.journal.epoch))
+	}
+	if s.opts.AcceptLoss {
+		scan.onGap = r.noteGap
+	}
 	for attempts, stalled := 0, 0; ; attempts, stalled = attempts+1, stalled+1 {
 		if attempts == maxFenceAttempts || stalled == maxLostPuts {
 			return kv.Config{}, s.errContended(journalKey(s.journal.next))
 		}
-		err := s.remote.scanJournal(ctx, s.journal.next, func(rec journalRecord) error {
-			s.journal.next, stalled = rec.nextNumber(), 0
-			s.journal.countObject(rec.size, &s.opts)
-			return s.remote.wrapError(journalKey(rec.number), r.applyRecord(ctx, rec, s.journal.epoch))
-		})
-		if err != nil {
+		if err := s.remote.scanJournal(ctx, &scan); err != nil {
 			return kv.Config{}, err
+		}
+		if s.journal.next != scan.next {
+			s.journal.next, stalled = scan.next, 0
 		}
 		won, err := s.writeFence(ctx)
 		if err != nil {
@@ -328,7 +291,13 @@ func (s *store) takeJournal(ctx context.Context, p kv.Position) (kv.Config, erro
 		return kv.Config{}, s.errFenced(keyHead)
 	}
 	s.journal.fences = append(r.fences, s.journal.next-epochGap)
-	s.journal.journaled = r.last
+	s.journal.journaled, s.loss = r.last, r.loss
+	for i, n := range slices.Sorted(maps.Keys(repaired)) {
+		// A crash may leave the last objects with one copy.
+		if faults := repaired[n]; i < len(repaired)-maxInFlight || !errors.Is(errors.Join(faults[:]...), fsapi.NotExist) {
+			s.noteRepairs(faults)
+		}
+	}
 	return kv.Config{
 		Last: r.last, Recovered: r.batches, TailBytes: s.opts.TailBytes, SlowSync: true, MaxConcurrentSyncs: maxInFlight, Clock: s.opts.Clock, Rand: s.opts.Rand,
 	}, nil
@@ -336,7 +305,13 @@ func (s *store) takeJournal(ctx context.Context, p kv.Position) (kv.Config, erro
 
 // writeFence writes the journal object that starts this writer's epoch. won is false if its number is taken.
 func (s *store) writeFence(ctx context.Context) (won bool, err error) {
-	won, err = s.resolvePut(ctx, s.journal.newPut(s.remote, kindFence, s.journal.next, []byte(s.opts.WriterName)))
+	put := s.journal.newPut(s.remote, kindFence, s.journal.next, []byte(s.opts.WriterName))
+	err = s.remote.retry(ctx, func(ctx context.Context) (err error) {
+		if won, err = s.remote.create(ctx, put.key, put.body); won { // this replaces any twin of the fenced writer (B7)
+			_, err = object.PutBytes(ctx, s.remote.Store, twin.Key(put.key), put.body, object.Condition{})
+		}
+		return err
+	})
 	if won {
 		s.journal.next += epochGap
 	}

@@ -43,6 +43,9 @@ type Options struct {
 	WriterName string
 	// Lease allows an object store without conditional writes. If nil, Open rejects such a store.
 	Lease *Lease
+	// AcceptLoss opens the state before a gap in the journal, instead of failing. Such a writer makes no checkpoint by itself, so the
+	// gap stays and keeps other starts out until Engine.Checkpoint is called. Such a follower does not advance past a gap.
+	AcceptLoss bool
 
 	// DiskBytes limits the table cache in Dir. Tables that are not yet uploaded do not count.
 	DiskBytes int64

@@ -368,7 +368,7 @@ func TestSharedSync(t *testing.T) {
 	defer func() { must(t, e.Close()) }()
 	before := s.Requests().Puts
 	fill(t, e, 0, 1000)
-	if n := s.Requests().Puts - before; n != 1 {
+	if n := s.Requests().Puts - before; n != 2 { // one object and its twin
 		t.Errorf("1000 batches and one Sync made %d PUTs", n)
 	}
 }

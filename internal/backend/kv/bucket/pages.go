@@ -1,10 +1,12 @@
 package bucket
 
 import (
+	"context"
 	"crypto/cipher"
 	"io"
 	"sync/atomic"
 
+	"github.com/strakefs/strake/internal/backend/object/twin"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -105,25 +107,42 @@ func (r *remoteTable) readAheadPages(p int64) int64 {
 	return n
 }
 
-// downloadPages downloads, authenticates and caches n pages, starting at p.
+// downloadPages downloads, authenticates and caches n pages, starting at p, within the timeout. It reads the twin if the
+// primary is damaged.
 func (r *remoteTable) downloadPages(p, n int64) ([][]byte, error) {
+	ctx, cancel := context.WithTimeout(r.cache.ctx, r.cache.timeout)
+	defer cancel()
 	key := r.ref.tableKey()
-	last := p + n - 1
-	buf := make([]byte, pageOffset(last)+r.pageSize(last)+tagLen-pageOffset(p))
-	if err := r.cache.readRange(key, buf, pageOffset(p)); err != nil {
-		return nil, err
+	pages, sealed, err := r.readPages(ctx, key, p, n)
+	if first := err; fsapi.IsDamage(first) {
+		r.cache.damaged.Store(key, true)
+		if pages, sealed, err = r.readPages(ctx, twin.Key(key), p, n); fsapi.IsDamage(err) {
+			err = first
+		}
 	}
-	out := make([][]byte, n)
+	if err != nil {
+		return nil, r.cache.failRead(ctx, err)
+	}
+	for i, plain := range pages {
+		r.cache.putInMemory(pageID{r.ref.salt, p + int64(i)}, plain)
+	}
+	r.cache.putOnDisk(r.ref.salt, sealed, p)
+	return pages, nil
+}
+
+// readPages reads and authenticates n pages of one copy, starting at p. It also returns them as they are stored.
+func (r *remoteTable) readPages(ctx context.Context, key string, p, n int64) (pages [][]byte, sealed []byte, err error) {
+	last := p + n - 1
+	sealed = make([]byte, pageOffset(last)+r.pageSize(last)+tagLen-pageOffset(p))
+	if err := r.cache.readRange(ctx, key, sealed, pageOffset(p)); err != nil {
+		return nil, nil, err
+	}
+	pages = make([][]byte, n)
 	for i := range n {
 		off := i * (pageLen + tagLen)
-		sealed := buf[off : off+r.pageSize(p+i)+tagLen]
-		plain, err := r.aead.Open(nil, nonce(p+i), sealed, r.header)
-		if err != nil {
-			return nil, r.cache.remote.wrapError(key, fsapi.Errorf(fsapi.Corrupt, "page %d does not verify", p+i))
+		if pages[i], err = r.aead.Open(nil, nonce(p+i), sealed[off:off+r.pageSize(p+i)+tagLen], r.header); err != nil {
+			return nil, nil, r.cache.remote.wrapError(key, fsapi.Errorf(fsapi.Corrupt, "page %d does not verify", p+i))
 		}
-		out[i] = plain
-		r.cache.putInMemory(pageID{r.ref.salt, p + i}, plain)
 	}
-	r.cache.putOnDisk(r.ref.salt, buf, p)
-	return out, nil
+	return pages, sealed, nil
 }

@@ -2,6 +2,7 @@ package bucket
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/object"
+	"github.com/strakefs/strake/internal/backend/object/twin"
 	"github.com/strakefs/strake/internal/core/backoff"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -31,14 +33,31 @@ func (c *bucketClient) newSalt() (s salt) {
 	return s
 }
 
-// loadObject reads, authenticates and decrypts a whole object.
-func (c *bucketClient) loadObject(ctx context.Context, key string, sizeHint int64) (header, []byte, object.Object, error) {
-	b, o, err := object.ReadAll(ctx, c.Store, key, sizeHint, maxPlaintextBytes)
+// sealedFormat describes objects that are authenticated and decrypted whole.
+func sealedFormat[T any](key []byte, sizeHint int64, decode func(header, []byte) (T, error)) twin.Format[T] {
+	return twin.Format[T]{SizeHint: sizeHint, MaxSize: maxPlaintextBytes, Decode: func(b []byte) (v T, err error) {
+		h, plain, err := unseal(key, b)
+		if err != nil {
+			return v, err
+		}
+		return decode(h, plain)
+	}}
+}
+
+// readOne reads a single copy of an object, for polls that must cost one request.
+func readOne[T any](ctx context.Context, c *bucketClient, key string, f twin.Format[T]) (v T, err error) {
+	b, _, err := object.ReadAll(ctx, c.Store, key, f.SizeHint, f.MaxSize)
 	if err != nil {
-		return header{}, nil, o, err
+		return v, err
 	}
-	h, plain, err := unseal(c.key, b)
-	return h, plain, o, c.wrapError(key, err)
+	v, err = f.Decode(b)
+	return v, c.wrapError(key, err)
+}
+
+// errLost is the error for a manifest or table that has no intact copy.
+func (c *bucketClient) errLost(key string, cause error) error {
+	return fsapi.Errorf(fsapi.Corrupt, "%s: %s has no intact copy (%v): put it back from the bucket's old versions, "+
+		"or restore a metadata backup under a new prefix with 'strake meta restore'", c.Info().URL, key, cause)
 }
 
 // wrapError adds the bucket's URL and key to a non-nil error.
@@ -49,21 +68,36 @@ func (c *bucketClient) wrapError(key string, err error) error {
 	return fsapi.Wrap(fsapi.KindOf(err), err, fmt.Sprintf("%s: %s", c.Info().URL, key))
 }
 
-// putIf writes an object conditionally. won is false if another writer got there first. After an error the outcome is unknown, and
+// create writes one copy if it is absent. won is false if another writer got there first. After an error the outcome is unknown, and
 // repeating the call resolves it: body contains a unique salt, so an identical object must be this writer's.
-func (c *bucketClient) putIf(ctx context.Context, key string, body []byte, cond object.Condition) (v object.Version, won bool, err error) {
-	v, err = object.PutBytes(ctx, c.Store, key, body, cond)
-	if err == nil || !errors.Is(err, fsapi.Precondition) {
-		return v, err == nil, err
+func (c *bucketClient) create(ctx context.Context, key string, body []byte) (won bool, err error) {
+	_, err = object.PutBytes(ctx, c.Store, key, body, object.IfAbsent())
+	if !errors.Is(err, fsapi.Precondition) {
+		return err == nil, err
 	}
-	existing, o, err := object.ReadAll(ctx, c.Store, key, int64(len(body)), maxPlaintextBytes)
-	switch {
-	case errors.Is(err, fsapi.NotExist), errors.Is(err, fsapi.TooBig):
-		return "", false, nil
-	case err != nil:
-		return "", false, err
+	existing, _, err := object.ReadAll(ctx, c.Store, key, int64(len(body)), maxPlaintextBytes)
+	if errors.Is(err, fsapi.NotExist) || errors.Is(err, fsapi.TooBig) {
+		return false, nil
 	}
-	return o.Version, bytes.Equal(existing, body), nil
+	return bytes.Equal(existing, body), err
+}
+
+// createBoth repeats create until it has won both copies or lost one. It sends them concurrently, so that the twin adds no
+// round trip. After an error the outcome is unknown.
+func (c *bucketClient) createBoth(ctx context.Context, key string, body []byte) (bool, error) {
+	var won [2]bool
+	err := c.retry(ctx, func(ctx context.Context) error {
+		var errs [2]error
+		var puts sync.WaitGroup
+		for i, key := range twin.Keys(key) {
+			if !won[i] {
+				puts.Go(func() { won[i], errs[i] = c.create(ctx, key, body) })
+			}
+		}
+		puts.Wait()
+		return cmp.Or(errs[:]...)
+	})
+	return won[0] && won[1], err
 }
 
 // isPermanent reports whether a retry cannot help. Timeouts and denied access count as transient.

@@ -3,80 +3,99 @@ package bucket
 import (
 	"context"
 	"errors"
-	"iter"
+	"fmt"
+	"slices"
 	"sync"
 
 	"github.com/strakefs/strake/internal/backend/kv"
-	"github.com/strakefs/strake/internal/backend/object"
+	"github.com/strakefs/strake/internal/backend/object/twin"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
 // replayAhead is how many journal objects are read at a time.
 const replayAhead = 16
 
-// scanJournal calls fn for each journal object from n on, in order. It skips the gap after each fence, and stops at the
-// first missing object.
-func (c *bucketClient) scanJournal(ctx context.Context, n uint64, fn func(journalRecord) error) error {
-	for {
-		next, err := c.scanRun(ctx, n, fn)
-		if err != nil || next == 0 {
-			return err
-		}
-		n = next
-	}
+// journalReader is bucketClient.readJournal or a variant of it. It is called concurrently.
+type journalReader func(ctx context.Context, n uint64) (rec journalRecord, ok bool, err error)
+
+// journalScan is a pass over the journal.
+type journalScan struct {
+	next  uint64 // the number to read next; afterwards the end of the journal
+	read  journalReader
+	visit func(journalRecord) error
+	// listedOnly ignores objects that appear during the scan, which might never catch up with a running writer.
+	listedOnly bool
+	// onGap is told of lost objects from number n on, which the scan then skips. If it is nil, they fail the scan.
+	onGap func(n uint64, err error)
 }
 
-// scanRun scans one run of consecutive objects. It returns the start of the next run, or 0 at the end of the journal.
-func (c *bucketClient) scanRun(ctx context.Context, n uint64, fn func(journalRecord) error) (next uint64, err error) {
-	known, err := c.firstUnlisted(ctx, n)
+// scanJournal visits the journal objects in order, and skips the unused numbers after each fence. A missing object is the end
+// only if no later one proves otherwise (D27). A gap is fsapi.Corrupt.
+func (c *bucketClient) scanJournal(ctx context.Context, s *journalScan) error {
+	listed, err := c.listJournal(ctx, s.next) // first, so that a running writer's new objects do not look like a gap
 	if err != nil {
-		return 0, err
+		return err
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	var reads sync.WaitGroup
 	defer reads.Wait()
 	defer cancel()
-	for results := c.prefetch(ctx, &reads, numberRange(n, known)); ; n++ {
-		var rec journalRecord
-		var ok bool
-		if f, more := <-results; more {
-			got := <-f
-			rec, ok, err = got.rec, got.ok, got.err
-		} else {
-			rec, ok, err = c.readJournal(ctx, n)
+	results := prefetch(ctx, &reads, s.read, listed)
+	for len(listed) > 0 || !s.listedOnly {
+		var got prefetchResult
+		for ; len(listed) > 0 && listed[0] <= s.next; listed = listed[1:] {
+			if f, more := <-results; more && listed[0] == s.next {
+				got = <-f
+			}
 		}
-		if err != nil || !ok {
-			return 0, err
+		if !got.ok && got.err == nil {
+			got.rec, got.ok, got.err = s.read(ctx, s.next)
 		}
-		if err := fn(rec); err != nil {
-			return 0, err
+		switch {
+		case errors.Is(got.err, fsapi.Corrupt):
+			err = c.skipGap(s, s.next+1, got.err.Error())
+		case got.err != nil:
+			return got.err
+		case got.ok:
+			s.next, err = got.rec.nextNumber(), s.visit(got.rec)
+		case len(listed) == 0:
+			return nil
+		default:
+			if lost, err := c.provesStored(ctx, listed[len(listed)-1], s.next); err != nil || !lost {
+				return err
+			}
+			err = c.skipGap(s, listed[0], fmt.Sprintf("it is missing, and %d later objects exist, from %s on", len(listed), journalKey(listed[0])))
 		}
-		if rec.nextNumber() != n+1 {
-			return rec.nextNumber(), nil
+		if err != nil {
+			return err
 		}
 	}
+	return nil
 }
 
-// firstUnlisted returns the first journal number from n on that a listing does not contain.
-func (c *bucketClient) firstUnlisted(ctx context.Context, n uint64) (uint64, error) {
-	after := ""
-	if n > 0 {
-		after = journalKey(n - 1)
+// skipGap handles the loss of the objects from s.next up to end.
+func (c *bucketClient) skipGap(s *journalScan, end uint64, cause string) error {
+	err := fsapi.Errorf(fsapi.Corrupt, "%s: the metadata journal has a gap at %s (%s)", c.Info().URL, journalKey(s.next), cause)
+	if s.onGap == nil {
+		return fsapi.Errorf(fsapi.Corrupt, "%w. Put the object back if the bucket keeps old versions. Otherwise run 'strake fsck --accept-loss' "+
+			"with the same bucket and password: it goes on from the state before the gap, and saves later files in /lost+found", err)
 	}
-	err := c.List(ctx, prefixJournal, after, func(o object.Object) error {
-		if got, ok := parseJournalKey(o.Key); !ok || got != n {
-			return errGap
-		}
-		n++
-		return nil
-	})
-	if errors.Is(err, errGap) {
-		err = nil
-	}
-	return n, err
+	s.onGap(s.next, err)
+	s.next = end
+	return nil
 }
 
-var errGap = errors.New("gap")
+// listJournal returns in order the numbers from n on, n being at least 1, of which a copy exists.
+func (c *bucketClient) listJournal(ctx context.Context, n uint64) (numbers []uint64, err error) {
+	listed, err := twin.List(ctx, c.Store, prefixJournal, journalKey(n-1))
+	for key := range listed {
+		if n, ok := parseJournalKey(key); ok {
+			numbers = append(numbers, n)
+		}
+	}
+	slices.Sort(numbers)
+	return numbers, err
+}
 
 type prefetchResult struct {
 	rec journalRecord
@@ -84,21 +103,13 @@ type prefetchResult struct {
 	err error
 }
 
-// numberRange iterates over [from, to).
-func numberRange(from, to uint64) iter.Seq[uint64] {
-	return func(yield func(uint64) bool) {
-		for n := from; n < to && yield(n); n++ {
-		}
-	}
-}
-
 // prefetch reads journal objects concurrently and yields one result channel for each, in order. Its goroutines are
 // added to reads and stop with ctx.
-func (c *bucketClient) prefetch(ctx context.Context, reads *sync.WaitGroup, numbers iter.Seq[uint64]) <-chan chan prefetchResult {
+func prefetch(ctx context.Context, reads *sync.WaitGroup, read journalReader, numbers []uint64) <-chan chan prefetchResult {
 	results := make(chan chan prefetchResult, replayAhead)
 	reads.Go(func() {
 		defer close(results)
-		for n := range numbers {
+		for _, n := range numbers {
 			f := make(chan prefetchResult, 1)
 			select {
 			case results <- f:
@@ -106,7 +117,7 @@ func (c *bucketClient) prefetch(ctx context.Context, reads *sync.WaitGroup, numb
 				return
 			}
 			reads.Go(func() {
-				rec, ok, err := c.readJournal(ctx, n)
+				rec, ok, err := read(ctx, n)
 				f <- prefetchResult{rec, ok, err}
 			})
 		}
@@ -126,6 +137,7 @@ type replayer struct {
 	// epoch is that of the last object, or 0 before the first.
 	epoch  uint64
 	fences []uint64
+	loss   *Loss // nil before a gap
 	// batches retains up to limit bytes of the newest applied batches.
 	batches []kv.Batch
 	sizes   []int64
@@ -145,6 +157,9 @@ func (r *replayer) applyRecord(ctx context.Context, rec journalRecord, maxEpoch 
 	r.epoch = rec.epoch
 	if rec.isFence() {
 		r.fences = append(r.fences, rec.number)
+		return nil
+	}
+	if r.setAside(rec) {
 		return nil
 	}
 	return r.applyBatches(ctx, rec.plain)

@@ -9,7 +9,7 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/kv/pebble"
-	"github.com/strakefs/strake/internal/backend/object"
+	"github.com/strakefs/strake/internal/backend/object/twin"
 	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
@@ -33,6 +33,8 @@ type store struct {
 	uploadDue      chan struct{} // wakes runUploads
 	unlock         func() error
 	lease          *leasedStore // nil if the bucket has conditional writes
+	hadTwins       bool         // the bucket had twins before this start
+	loss           *Loss        // set by the start
 
 	failed atomic.Pointer[error] // another writer took over, or the bucket is corrupt
 
@@ -216,7 +218,7 @@ func (s *store) Sync() error { return s.uploadApplied(s.ctx) }
 func (s *store) Close() error {
 	s.stopBackground()
 	s.background.Wait()
-	if s.failure() == nil && s.ctx.Err() == nil {
+	if s.failure() == nil && s.ctx.Err() == nil && !s.opts.AcceptLoss {
 		s.checkpointOnClose()
 	}
 	s.cancel()
@@ -226,10 +228,10 @@ func (s *store) Close() error {
 // manifestChain is the writer's copy of the head and the current manifest.
 type manifestChain struct {
 	mu            sync.Mutex      // held during a checkpoint
-	version       object.Version  // guarded by mu
 	head          head            // guarded by mu
 	current       manifest        // guarded by mu
 	pendingHead   *conditionalPut // a head write with unknown outcome; guarded by mu
+	repairs       []twin.Damage   // made by the start, until a scrub reports them; guarded by mu
 	orphansMarked bool            // guarded by mu
 	gcFailed      bool            // the last garbage collection failed; guarded by mu
 }
@@ -238,7 +240,6 @@ type manifestChain struct {
 type conditionalPut struct {
 	key  string
 	body []byte
-	cond object.Condition
 
 	head     head           // head writes only
 	manifest *manifest      // head writes only; nil if the manifest is unchanged
