@@ -35,8 +35,8 @@ type keyPasswdCmd struct {
 func (c *keyPasswdCmd) Run(g *globals) error {
 	// The server keeps a generated password there, and no other.
 	generated := filepath.Join(g.Data, "password")
-	if c.OldFile == "" && g.Server == "" && isFile(generated) {
-		c.OldFile = generated
+	if c.OldFile == "" && g.Server == "" {
+		c.OldFile = generatedPassword(g.Data)
 	}
 	old, err := readPassword(c.OldFile, "Old password: ", "--old-file")
 	if err != nil {
@@ -100,11 +100,6 @@ func newPassword(file string) (string, error) {
 		err = fsapi.Errorf(fsapi.Invalid, "the two new passwords differ: nothing was changed")
 	}
 	return fresh, err
-}
-
-func isFile(name string) bool {
-	st, err := os.Stat(name)
-	return err == nil && st.Mode().IsRegular()
 }
 
 // readPassword reads a password from a file, or asks for it; flag names the

@@ -66,3 +66,6 @@ func (g *globals) orLocked(err error) error {
 	}
 	return err
 }
+
+// generatedPassword returns the file with the password that the server keeps in a data directory, or "".
+func generatedPassword(data string) string { return datadir.Layout{Path: data}.PasswordSource() }

@@ -150,6 +150,6 @@ func testDamage(s *store) {
 	s.exits(3, "$strake extract kit --no-search --drive bad", `changes after .* may be missing`)
 	s.sh("$strake extract kit --no-search --drive bad --drive disks/a")
 
-	s.sh("truncate -s -1 bad/.strake/owner;"+fromDisks+"--drive bad -V main --to past", `bad is damaged, and is left out`)
+	s.sh("truncate -s -1 bad/.strake/owner bad/.strake/owner.copy;"+fromDisks+"--drive bad -V main --to past", `bad is damaged, and is left out`)
 	s.same("tree", "past/tree")
 }

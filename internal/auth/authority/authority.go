@@ -83,7 +83,7 @@ func (a *Authority) find() error {
 	switch {
 	case errors.Is(err, os.ErrNotExist):
 		err = a.restore()
-	case a.o.Shared:
+	case a.o.Shared, err != nil && !errors.Is(err, errForeign): // damaged files are replaced too (D27)
 		err = a.conform(err)
 	}
 	if errors.Is(err, os.ErrNotExist) {
@@ -169,6 +169,8 @@ func (a *Authority) load() error {
 	return a.parse(cert, key)
 }
 
+var errForeign = errors.New("not a certificate authority created by strake")
+
 // parse takes the authority from PEM.
 func (a *Authority) parse(cert, key []byte) error {
 	pair, err := tls.X509KeyPair(cert, key)
@@ -177,7 +179,7 @@ func (a *Authority) parse(cert, key []byte) error {
 	}
 	ok := false
 	if a.key, ok = pair.PrivateKey.(*ecdsa.PrivateKey); !ok || !pair.Leaf.IsCA {
-		return fsapi.Errorf(fsapi.Invalid, "%s is not a certificate authority created by strake: for a certificate of your own use tls.mode = \"files\"", a.Path())
+		return fsapi.Errorf(fsapi.Invalid, "%s is %w: for a certificate of your own use tls.mode = \"files\"", a.Path(), errForeign)
 	}
 	a.cert = pair.Leaf
 	return nil

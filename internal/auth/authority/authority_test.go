@@ -195,3 +195,18 @@ func TestSharedAuthority(t *testing.T) {
 		t.Errorf("no new authority after its certificate was removed: %v", err)
 	}
 }
+
+func TestDamagedFilesAreRestored(t *testing.T) {
+	r := newRig(t)
+	o := authority.Options{FS: osfs.OS{}, Dir: r.dir, Clock: r.clock, Host: func() []string { return r.host }, Key: make([]byte, 32)}
+	a, err := authority.Open(o)
+	r.must(err)
+	o.Backup, err = a.Backup()
+	r.must(err)
+	for _, name := range []string{"ca.pem", "ca-key.pem"} {
+		r.must(os.Truncate(filepath.Join(r.dir, name), 100))
+		if a, err = authority.Open(o); err != nil || a.FileFingerprint() != r.a.FileFingerprint() {
+			t.Errorf("%s was not restored: %v", name, err)
+		}
+	}
+}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/kv"
+	"github.com/strakefs/strake/internal/core/ditto"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/retrybudget"
 )
@@ -380,7 +381,7 @@ func (j *catchUpPass) deleteBlobs(ctx context.Context, list []blobID) error {
 	return j.unlocked(func() error { return drive.DeleteMany(ctx, j.p.d, names) })
 }
 
-// putKeyring updates the drive's copy of the keyring. An unknown copy is salvaged first.
+// putKeyring updates the drive's two copies of the keyring. An unknown copy is salvaged first.
 func (j *catchUpPass) putKeyring(ctx context.Context) error {
 	o, p, was, epoch := &j.s.o, j.p, j.p.keyring, j.s.epoch
 	if o.Keyring == nil {
@@ -389,7 +390,8 @@ func (j *catchUpPass) putKeyring(ctx context.Context) error {
 	var now []byte
 	err := j.unlocked(func() error {
 		if was == "" && o.SalvageKeys != nil {
-			if found, err := readSmall(ctx, p.d, nameKeyring); err == nil { // an unreadable copy must be replaced
+			copies, _ := readKeyrings(ctx, []drive.Drive{p.d}) // an unreadable copy must be replaced
+			for _, found := range copies {
 				if err := o.SalvageKeys(ctx, found); err != nil {
 					return err
 				}
@@ -398,7 +400,10 @@ func (j *catchUpPass) putKeyring(ctx context.Context) error {
 		if now = o.Keyring(); now == nil || was == string(now) {
 			return nil
 		}
-		return p.d.Replace(ctx, nameKeyring, now)
+		if err := p.d.Replace(ctx, nameKeyring, now); err != nil {
+			return err
+		}
+		return p.d.Replace(ctx, nameKeyring+ditto.Suffix, now) // after a failure, the next pass writes both
 	})
 	if err == nil && epoch == j.s.epoch { // a new epoch distrusts the copy
 		p.keyring = string(now)

@@ -230,44 +230,6 @@ func Keyrings(ctx context.Context, drives []drive.Drive) ([][]byte, error) {
 	return all, err
 }
 
-func readKeyrings(ctx context.Context, drives []drive.Drive) ([][]byte, error) {
-	var copies [][]byte
-	var errs []error
-	for _, d := range drives {
-		b, err := readSmall(ctx, d, nameKeyring)
-		if err != nil {
-			errs = append(errs, fsapi.Wrap(fsapi.KindOf(err), err, "read the keyring on drive "+d.Info().Name))
-			continue
-		}
-		if !slices.ContainsFunc(copies, func(c []byte) bool { return string(c) == string(b) }) {
-			copies = append(copies, b)
-		}
-	}
-	if len(copies) > 0 {
-		return copies, nil
-	}
-	if len(errs) == 0 {
-		return nil, fsapi.Errorf(fsapi.NotExist, "no drive is there to read the keyring from")
-	}
-	return nil, errors.Join(errs...)
-}
-
-// readSmall reads a blob of at most 1 MiB, as Drive.Replace sets them.
-func readSmall(ctx context.Context, d drive.Drive, name string) ([]byte, error) {
-	st, err := d.Stat(ctx, name)
-	if err != nil {
-		return nil, err
-	}
-	if st.Size > 1<<20 {
-		return nil, fsapi.Errorf(fsapi.Corrupt, "drive %s: %s has %d bytes", d.Info().Name, name, st.Size)
-	}
-	b := make([]byte, st.Size)
-	if n, err := d.ReadAt(ctx, name, 0, b); n < len(b) {
-		return nil, err
-	}
-	return b, nil
-}
-
 // NewestStamp returns the stamp of the last batch that Restore would apply, or 0 without a checkpoint. It reads one header,
 // so it does not detect damaged blobs. It fails if a drive cannot be listed.
 func NewestStamp(ctx context.Context, drives []drive.Drive, storeKey []byte) (clock.Stamp, error) {

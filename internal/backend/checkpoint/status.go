@@ -22,7 +22,8 @@ type Status struct {
 	Err                  error  // the last error of shipping; nil if healthy
 	Drives               []DriveStatus
 
-	log []storedGroup // the checkpoint and its groups
+	log      []storedGroup            // the checkpoint and its groups
+	keyrings map[fsapi.DriveID]string // as written last; "" if unknown
 }
 
 // DriveStatus reports how current one drive's copy is.
@@ -80,8 +81,10 @@ func (s *Shipper) publish() {
 		st.HasBase, st.CheckpointSeq, st.Seq = true, s.base.last, s.lastShipped()
 		st.log = append([]storedGroup{{blobID: *s.base, size: s.baseBytes}}, s.groups...)
 	}
+	st.keyrings = map[fsapi.DriveID]string{}
 	for _, p := range s.drives.sorted() {
 		s.updateProgress(p)
+		st.keyrings[p.d.Info().ID] = p.keyring
 		in := p.d.Info()
 		d := DriveStatus{
 			ID: in.ID, Name: in.Name, Seq: p.seq, Behind: p.err != nil || !p.hasUpTo(s.epoch, 0) || s.o.Keyring != nil && p.keyring == "", Err: p.err,

@@ -32,15 +32,6 @@ func (st Status) SeqOn(id fsapi.DriveID) kv.Seq {
 	return 0
 }
 
-// VerifyKeyring checks a drive's copy of the keyring with valid. It returns fsapi.Corrupt if the copy is damaged or missing.
-func VerifyKeyring(ctx context.Context, d drive.Drive, valid func([]byte) bool) error {
-	b, err := readSmall(ctx, d, nameKeyring)
-	if errors.Is(err, fsapi.NotExist) || err == nil && !valid(b) {
-		return fsapi.Errorf(fsapi.Corrupt, "the keyring on drive %s is damaged or missing", d.Info().Name)
-	}
-	return err
-}
-
 // verifyAttempts bounds the retries after a missing blob, which a Shipper may just have replaced.
 const verifyAttempts = 3
 

@@ -153,10 +153,10 @@ func (s *Scrubber) scrubCopies(ctx context.Context, sc Scope) (found []Finding, 
 
 // verify checks that a drive has all that was written to it.
 func (s *Scrubber) verify(ctx context.Context, d drive.Drive, deep bool) error {
-	if err := checkpoint.Verify(ctx, d, s.o.Key, s.o.Shipped, deep); err != nil || s.o.Shipped().SeqOn(d.Info().ID) == 0 {
+	if err := checkpoint.Verify(ctx, d, s.o.Key, s.o.Shipped, deep); err != nil {
 		return err
 	}
-	return checkpoint.VerifyKeyring(ctx, d, s.o.ValidKeyring)
+	return checkpoint.VerifyKeyring(ctx, d, s.o.Shipped(), s.o.ValidKeyring)
 }
 
 // scrubEngine verifies the engine, and repairs it if it is damaged.

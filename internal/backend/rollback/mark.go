@@ -3,11 +3,10 @@ package rollback
 import (
 	"context"
 	"encoding/json"
-	"errors"
-	"io"
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/drive"
+	"github.com/strakefs/strake/internal/core/ditto"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -43,39 +42,45 @@ func (m Mark) For(store string) Mark {
 	return m
 }
 
-// ReadMark reads the mark of a drive. A missing or damaged mark is no error.
-func ReadMark(ctx context.Context, d drive.Drive) (Mark, error) {
-	b, err := readBlob(ctx, d, markName)
-	if err != nil || b == nil {
-		return Mark{}, err
-	}
-	var m Mark
-	if json.Unmarshal(b, &m) != nil || m.Generation == 0 {
-		return Mark{damaged: true}, nil
-	}
-	return m, nil
+// markOn describes the two copies of a drive's mark.
+func markOn(ctx context.Context, d drive.Drive) ditto.File {
+	return ditto.File{Store: drive.SmallBlobs(ctx, d, maxBytes), Name: markName, Valid: ditto.ParsedBy(parseMark), Newer: func(second, first []byte) bool {
+		a, _ := parseMark(first) // both are valid
+		b, _ := parseMark(second)
+		return a.Store == b.Store && a.Lineage == b.Lineage && b.Generation > a.Generation
+	}}
 }
 
-func writeMark(ctx context.Context, d drive.Drive, m Mark) error {
+func parseMark(b []byte) (m Mark, err error) {
+	if err = ditto.ValidJSON(b); err == nil && (json.Unmarshal(b, &m) != nil || m.Generation == 0) {
+		err = fsapi.Errorf(fsapi.Corrupt, "malformed mark")
+	}
+	return m, err
+}
+
+// ReadMark reads the mark of a drive. A missing or damaged mark is no error.
+func ReadMark(ctx context.Context, d drive.Drive) (Mark, error) { return markOf(markOn(ctx, d).Load()) }
+
+func markOf(s ditto.State) (Mark, error) {
+	switch {
+	case s.Err == nil:
+		return parseMark(s.Data)
+	case ditto.Missing(s.Err):
+		return Mark{}, nil
+	case fsapi.KindOf(s.Err) == fsapi.Corrupt:
+		return Mark{damaged: true}, nil
+	}
+	return Mark{}, s.Err
+}
+
+// writeMark writes one copy of a mark.
+func writeMark(ctx context.Context, d drive.Drive, name string, m Mark) error {
 	m.Form = form
 	b, err := json.Marshal(&m)
 	if err != nil {
 		return err
 	}
-	return d.Replace(ctx, markName, b)
-}
-
-// readBlob reads a small blob; nil: it is not there.
-func readBlob(ctx context.Context, d drive.Drive, name string) ([]byte, error) {
-	b := make([]byte, maxBytes)
-	n, err := d.ReadAt(ctx, name, 0, b)
-	switch {
-	case err == nil || errors.Is(err, io.EOF):
-		return b[:n], nil
-	case fsapi.KindOf(err) == fsapi.NotExist:
-		return nil, nil
-	}
-	return nil, err
+	return d.Replace(ctx, name, ditto.Seal(b, 1)) // the generation orders the copies
 }
 
 // Age is how a drive compares with the metadata.

@@ -10,8 +10,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/drive/mem"
 	"github.com/strakefs/strake/internal/core/clock"
+	"github.com/strakefs/strake/internal/core/ditto"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/test/harness"
 )
@@ -160,7 +162,7 @@ func TestKnock(t *testing.T) {
 func TestIdlePolls(t *testing.T) {
 	r := newRig(t, Spec{Poll: time.Second, IdleCheck: time.Hour})
 	d, image := r.tracker.find(1), r.mark()
-	if err := errors.Join(r.tracker.advance(t.Context(), d, false), writeMark(t.Context(), d.Drive, image)); err != nil {
+	if err := errors.Join(r.tracker.advance(t.Context(), d, false), writeMarks(t.Context(), d.Drive, image)); err != nil {
 		t.Fatal(err)
 	}
 	if age, err := r.tracker.step(t.Context(), d, false); age != Current || err != nil {
@@ -181,7 +183,7 @@ func TestOlderImage(t *testing.T) {
 	r.meta.batches.Add(1)
 	harness.Until(r, "the generation grows", func() bool { return r.ledger.Record(1).Done > image.Generation })
 	r.missing.Store(1)
-	if err := writeMark(t.Context(), r.spec.Drive, image); err != nil {
+	if err := writeMarks(t.Context(), r.spec.Drive, image); err != nil {
 		t.Fatal(err)
 	}
 	if r.tracker.Check(t.Context()); r.tracker.Reconciled(1) {
@@ -210,7 +212,7 @@ func TestTakenOver(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, generation := range []uint64{1, 99} {
-		if err := writeMark(t.Context(), d.Drive, Mark{Generation: generation, Store: "theirs"}); err != nil {
+		if err := writeMarks(t.Context(), d.Drive, Mark{Generation: generation, Store: "theirs"}); err != nil {
 			t.Fatal(err)
 		}
 		if age, err := r.tracker.check(t.Context(), d); age != Current || err != nil || !d.due || !r.tracker.Reconciled(1) {
@@ -229,7 +231,7 @@ func TestMarkDuringTakeOver(t *testing.T) {
 			t.Fatal(err)
 		}
 		late.Generation++
-		if err := writeMark(t.Context(), r.spec.Drive, late); err != nil {
+		if err := writeMarks(t.Context(), r.spec.Drive, late); err != nil {
 			t.Fatal(err)
 		}
 		d := r.tracker.Prepare(t.Context(), r.spec, true)
@@ -237,4 +239,9 @@ func TestMarkDuringTakeOver(t *testing.T) {
 			t.Errorf("forced %t: age %d, %v, generation %d after %d", forced, age, err, r.mark().Generation, late.Generation)
 		}
 	}
+}
+
+// writeMarks replaces both copies of a mark, as another image or another server does.
+func writeMarks(ctx context.Context, d drive.Drive, m Mark) error {
+	return errors.Join(writeMark(ctx, d, markName, m), writeMark(ctx, d, markName+ditto.Suffix, m))
 }

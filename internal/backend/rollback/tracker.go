@@ -12,6 +12,7 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/core/clock"
+	"github.com/strakefs/strake/internal/core/ditto"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -80,6 +81,7 @@ type Tracked struct {
 	id           fsapi.DriveID
 	doubted      atomic.Bool // it came back, and was not checked since
 	unreconciled atomic.Bool // its last verification has failed or left copies missing
+	damage       ditto.Log
 
 	turn chan struct{} // holds a token while the fields below are used
 	// covered is the activity that the last advance covers; due asks for an advance whatever it is.
@@ -254,8 +256,8 @@ func (t *Tracker) tend(ctx context.Context, d *Tracked, advance bool) {
 // step REQUIRES turn.
 func (t *Tracker) step(ctx context.Context, d *Tracked, advance bool) (Age, error) {
 	if d.Shared {
-		knock, err := readBlob(ctx, d.Drive, KnockName)
-		if err == nil && string(knock) != d.knock {
+		knock, err := drive.SmallBlobs(ctx, d.Drive, maxBytes).Read(KnockName)
+		if (err == nil || ditto.Missing(err)) && string(knock) != d.knock {
 			d.knock, d.due, advance = string(knock), true, true
 		}
 	}
@@ -289,7 +291,7 @@ func (t *Tracker) check(ctx context.Context, d *Tracked) (age Age, err error) {
 	if d.older {
 		return Older, nil
 	}
-	m, unread := ReadMark(ctx, d.Drive)
+	m, unread := t.readMark(ctx, d)
 	if unread != nil {
 		var err error
 		if m, err = d.Lost(ctx, unread); err != nil {
@@ -325,6 +327,43 @@ func (t *Tracker) check(ctx context.Context, d *Tracked) (age Age, err error) {
 	return Older, nil
 }
 
+// readMark is ReadMark, in one request if the first copy is the one that was written last. REQUIRES turn.
+func (t *Tracker) readMark(ctx context.Context, d *Tracked) (Mark, error) {
+	f := markOn(ctx, d.Drive)
+	s := f.LoadFirst()
+	if m, _ := markOf(s); s.Err == nil && (!d.marked || m.Generation < d.seen) {
+		s = f.Load()
+	}
+	if s.Err == nil {
+		d.damage.Note(s.Check(false))
+	}
+	return markOf(s)
+}
+
+// CheckMark returns the damaged copies of an open drive's mark, including those that were overwritten since the last call.
+// With repair it rewrites them.
+func (t *Tracker) CheckMark(ctx context.Context, id fsapi.DriveID, repair bool) []ditto.Finding {
+	d := t.find(id)
+	if d == nil {
+		return nil
+	}
+	select {
+	case d.turn <- struct{}{}:
+		defer func() { <-d.turn }()
+	case <-ctx.Done():
+		return nil
+	}
+	if d.ended || !d.marked {
+		return nil
+	}
+	s := markOn(ctx, d.Drive).Load()
+	if s.SecondOutdated() { // see advance
+		s.Check(repair && !d.Costly)
+		return d.damage.Report(nil)
+	}
+	return d.damage.Report(s.Check(repair))
+}
+
 // advance raises the generation. REQUIRES turn.
 func (t *Tracker) advance(ctx context.Context, d *Tracked, closed bool) error {
 	l, activity := t.o.Ledger, d.Activity()
@@ -333,16 +372,20 @@ func (t *Tracker) advance(ctx context.Context, d *Tracked, closed bool) error {
 		return err
 	}
 	r := l.Record(d.id)
-	err := writeMark(ctx, d.Drive, Mark{
+	m := Mark{
 		Generation: r.Next, Lineage: r.Lineage, Time: t.o.Clock.Now().UTC(), Incarnation: d.Incarnation, Closed: closed, Process: t.o.Process, Store: t.o.Store,
-	})
-	if err != nil {
+	}
+	if err := writeMark(ctx, d.Drive, markName, m); err != nil {
 		// A disk that stays full or read-only must not keep an idle store writing metadata.
 		d.due, d.covered = false, activity
 		return err
 	}
 	if err := l.change(ctx, d.id, func(now *Record) { now.Done = r.Next }); err != nil {
 		return err
+	}
+	// A second copy that lags is harmless: if it is needed, what was written since is verified.
+	if !d.Costly || !d.marked || closed {
+		_ = writeMark(ctx, d.Drive, markName+ditto.Suffix, m)
 	}
 	d.due, d.covered, d.marked, d.seen = false, activity, true, r.Next
 	return nil

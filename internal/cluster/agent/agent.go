@@ -17,6 +17,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/drive/dir"
 	"github.com/strakefs/strake/internal/backend/drive/remote"
 	"github.com/strakefs/strake/internal/backend/keyring"
+	"github.com/strakefs/strake/internal/backend/metascrub"
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/cluster/follower"
 	"github.com/strakefs/strake/internal/cluster/forward"
@@ -26,6 +27,7 @@ import (
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/banner"
 	"github.com/strakefs/strake/internal/core/config"
+	"github.com/strakefs/strake/internal/core/ditto"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/core/problem"
@@ -112,7 +114,10 @@ func New(cfg config.Config, log *slog.Logger) (*Agent, error) {
 	l.member = m
 	shareMemory(&l.Node)
 	l.Settings = openSettings(&l.Node, l.leaderLink, l.term.Load)
-	l.lender = remote.NewServer(remote.ServerOptions{FS: l.FS, FallbackTermDir: l.termsDir(), Clock: l.Clock, Buffer: int(l.Config.NodeBuffer(dir.DefaultBuffer, dir.LeastBuffer))})
+	l.lender = remote.NewServer(remote.ServerOptions{
+		FS: l.FS, FallbackTermDir: l.termsDir(), Clock: l.Clock, Buffer: int(l.Config.NodeBuffer(dir.DefaultBuffer, dir.LeastBuffer)),
+		CheckNode: func(repair bool) []ditto.Finding { return datadir.CheckFiles(&l.Node, repair) },
+	})
 	if book != nil {
 		// A new leader opens the keyring and has each voter check it. Argon2id would then take the processors from Raft
 		// just when no voter can be spared.
@@ -143,6 +148,8 @@ func (l *Agent) Run(ctx context.Context, again <-chan struct{}, out io.Writer, l
 	}
 	l.OnClose(lock.Close)
 	l.OnClose(l.lender.Close)
+	datadir.RepairFiles(&l.Node)
+	datadir.EraseMovedPassword(&l.Node)
 	defer func() {
 		if !l.abandoned.Load() {
 			err = errors.Join(err, l.CloseLayers())
@@ -193,6 +200,9 @@ func (l *Agent) Run(ctx context.Context, again <-chan struct{}, out io.Writer, l
 	loops.Go(func() { l.register(background) })
 	loops.Go(func() { l.search.finder.Run(background) })
 	loops.Go(func() { l.proxy.Run(background) })
+	loops.Go(func() { // the leader's scrub reaches only nodes with drives
+		metascrub.Periodically(background, func(context.Context) error { datadir.RepairFiles(&l.Node); return nil }, l.Clock, l.Log)
+	})
 	l.parts.start()
 	l.server.Serve(at)
 	if err := l.announce(out, at.Addr().String()); err != nil {

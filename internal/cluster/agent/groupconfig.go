@@ -10,7 +10,6 @@ import (
 	"github.com/strakefs/strake/internal/backend/drive/dir"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/store/datadir"
 	"github.com/strakefs/strake/internal/store/drives"
 )
@@ -100,7 +99,7 @@ func OfflineConfig(c config.Config, number uint32) (config.Config, error) {
 		}
 	}
 	given := c.Data.PasswordFile != "" || os.Getenv(c.Data.PasswordEnv) != ""
-	if !given && !isFile(osfs.OS{}, node.Group(number).Password()) && isFile(osfs.OS{}, node.Password()) {
+	if !given && !isFile(node.FS(), node.Group(number).Password()) && isFile(node.FS(), node.Password()) {
 		g.Data.PasswordFile = node.Password() // one password opens all groups
 	}
 	return g, err

@@ -8,7 +8,6 @@ import (
 
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/store/datadir"
 	"github.com/strakefs/strake/internal/store/drives"
 )
@@ -25,7 +24,7 @@ func partsOf(cfg config.Config, log *slog.Logger) *groupParts {
 func HasGroup(dataDir string, number uint32) bool {
 	at := datadir.Layout{Path: dataDir}.Group(number)
 	names, err := os.ReadDir(at.Meta())
-	return len(names) > 0 || err != nil && !errors.Is(err, os.ErrNotExist) || isFile(osfs.OS{}, at.Voter())
+	return len(names) > 0 || err != nil && !errors.Is(err, os.ErrNotExist) || isFile(at.FS(), at.Voter())
 }
 
 // GroupPlaces returns a group's places in those drives or backups that may have something of it.

@@ -14,6 +14,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/store/datadir"
 	"github.com/strakefs/strake/internal/store/drives"
 )
@@ -51,7 +52,7 @@ func TestStaleLoggedKeyringIsRepaired(t *testing.T) {
 					os.MkdirAll(filepath.Join(disk, "meta"), 0o700),
 					os.WriteFile(filepath.Join(disk, "meta", "keyring"), keys.Bytes(), 0o600),
 					logged.records.PutDrive(ctx, meta.DriveRecord{ID: 1, Name: "main", Kind: drives.KindNode, Where: "n1:" + disk, Tier: "hot"}),
-					os.WriteFile(n.Dir.Keyring(), stale, 0o600),
+					osfs.ReplaceFile(n.FS, n.Dir.Keyring(), stale, 0o600),
 				)
 			}
 

@@ -31,7 +31,8 @@ func Dial(ctx context.Context, dataDir string, readOnly bool) (net.Conn, error) 
 	if err == nil || ctx.Err() != nil {
 		return conn, err
 	}
-	dir, fs := datadir.Layout{Path: dataDir}, osfs.OS{}
+	dir := datadir.Layout{Path: dataDir}
+	fs := dir.FS()
 	b, merr := voter.OpenState(fs, dir.Voter())
 	if errors.Is(merr, fsapi.NotExist) { // it knows no other voters
 		return nil, err

@@ -90,7 +90,7 @@ func readMember(fsys osfs.FS, dir string) (rec memberRecord, key *ecdsa.PrivateK
 		return rec, nil, fsapi.Wrap(fsapi.IO, err, "read "+name)
 	}
 	if err := json.Unmarshal(b, &rec); err != nil {
-		return rec, nil, fsapi.Errorf(fsapi.Corrupt, "%s is damaged: remove it, and join again with a new invite: %w", name, err)
+		return rec, nil, fsapi.Errorf(fsapi.Corrupt, "%s is damaged: remove it and its copy, and join again with a new invite: %w", name, err)
 	}
 	if rec.FormatVersion != recordVersion {
 		return rec, nil, fsapi.Errorf(fsapi.NotSupported, "%s has format version %d, which this release does not know; use a newer one", name, rec.FormatVersion)
@@ -98,7 +98,7 @@ func readMember(fsys osfs.FS, dir string) (rec memberRecord, key *ecdsa.PrivateK
 	k, err := x509.ParsePKCS8PrivateKey(rec.Key)
 	key, ok := k.(*ecdsa.PrivateKey)
 	if err != nil || !ok {
-		return rec, nil, fsapi.Errorf(fsapi.Corrupt, "the key in %s is damaged: remove the file, and join again with a new invite", name)
+		return rec, nil, fsapi.Errorf(fsapi.Corrupt, "the key in %s is damaged: remove the file and its copy, and join again with a new invite", name)
 	}
 	return rec, key, nil
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/strakefs/strake/internal/cluster/peer"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/config"
+	"github.com/strakefs/strake/internal/core/ditto"
 	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/store/datadir"
 )
@@ -101,7 +102,7 @@ func (x *Node) cache(s peer.Settings) error {
 		return errors.Join(x.fs.Remove(x.path), x.fs.SyncDir(filepath.Dir(x.path)))
 	}
 	b, err := json.Marshal(s)
-	if err != nil || slices.Equal(b, there) {
+	if err != nil || slices.Equal(b, ditto.Unseal(there)) {
 		return err
 	}
 	if err := osfs.MkdirSynced(x.fs, filepath.Dir(x.path), 0o700); err != nil {

@@ -7,7 +7,9 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/strakefs/strake/internal/core/ditto"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/osfs"
 )
 
 // KeptEngineFile is the name of the file in a data directory that holds a KeptEngine as JSON.
@@ -42,11 +44,12 @@ func (e *KeptEngine) Apply(c *Config) error {
 // RecallEngine applies the KeptEngine of the data directory, if there is one and c names no other.
 func (c *Config) RecallEngine() error {
 	path := filepath.Join(c.Data.Dir, KeptEngineFile)
-	if _, err := os.Stat(path); err != nil {
+	s := ditto.JSON(ditto.Disk{FS: osfs.OS{}}, path).Load()
+	if _, err := os.Stat(s.Source); err != nil && !errors.Is(s.Err, fsapi.Corrupt) {
 		return nil //nolint:nilerr // opening the data directory says what is wrong with it
 	}
 	var e KeptEngine
-	b, err := os.ReadFile(path)
+	b, err := s.Data, s.Err
 	if errors.Is(err, fs.ErrPermission) {
 		return fsapi.Wrap(fsapi.Access, err, "read where the store is")
 	}
@@ -54,7 +57,7 @@ func (c *Config) RecallEngine() error {
 		err = json.Unmarshal(b, &e)
 	}
 	if err != nil {
-		return fsapi.Errorf(fsapi.Corrupt, "%s cannot be read: delete it, and name the store with --bucket or --tikv (%w)", path, err)
+		return fsapi.Errorf(fsapi.Corrupt, "%s cannot be read: delete it and its copy, and name the store with --bucket or --tikv (%w)", path, err)
 	}
 	if c.Engine.Shared() && c.Engine.URL != e.URL {
 		return nil

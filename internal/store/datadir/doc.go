@@ -12,6 +12,7 @@
 //	password       the generated password, mode 0600; absent where one was given
 //	protected      if it exists, that file is in /dev/shm instead (protect.go)
 //	keyring        data keys, wrapped by a password, a key file, services
+//	NAME.copy      the second copy of a file that a start needs (vital.go)
 //	meta/          the metadata engine
 //	bucket/        instead of it, what is cached of the bucket that has everything
 //	drives/main/   the first drive

@@ -25,7 +25,14 @@ func (n *Node) Open(ctx context.Context, mode Mode) error {
 	if err := n.openDir(ctx, mode); err != nil {
 		return err
 	}
-	return n.openKeys(ctx)
+	if err := n.openKeys(ctx); err != nil || n.Held { // the holder of the lock has done the rest
+		return err
+	}
+	RepairFiles(n) // only now is it known that the chosen copies belong together
+	if mode != OpenExisting {
+		EraseMovedPassword(n)
+	}
+	return nil
 }
 
 // openKeys opens the keyring, or makes it, wrapped with keys that are safe on
@@ -187,7 +194,7 @@ func (n *Node) GivenPassword() ([]byte, error) {
 	if n.Config.Data.PasswordFile == "" && (env == "" || os.Getenv(env) == "") {
 		return nil, nil
 	}
-	return keyring.PasswordFrom(keyring.Sources{File: n.Config.Data.PasswordFile, Env: env})
+	return keyring.PasswordFrom(keyring.Sources{FS: n.Dir.FS(), File: n.Config.Data.PasswordFile, Env: env})
 }
 
 // AskPassword asks a person for the password of the store, without echo; nil where

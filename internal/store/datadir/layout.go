@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/client"
+	"github.com/strakefs/strake/internal/core/ditto"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/core/shell"
@@ -107,6 +108,9 @@ func (l Layout) ACME() string { return filepath.Join(l.TLS(), "acme") }
 // Exists reports whether a store was made here.
 func (l Layout) Exists(fs osfs.FS) (bool, error) {
 	_, err := fs.Stat(l.Keyring())
+	if errors.Is(err, os.ErrNotExist) {
+		_, err = fs.Stat(l.Keyring() + ditto.Suffix)
+	}
 	if errors.Is(err, os.ErrNotExist) {
 		return false, nil
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/kv/pebble"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/config"
+	"github.com/strakefs/strake/internal/core/ditto"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/store/billing"
@@ -39,6 +40,7 @@ type Node struct {
 	Keys     *keyring.Keyring  // nil: not open yet
 	Shared   *BucketKeyring    // nil: the store is on this machine
 
+	damage  *ditto.Log     // of the vital files
 	tikv    *tikvClient    // nil: not connected
 	left    *LoadMark      // of a load into the bucket that has come to its end; nil: there is none
 	closers []func() error // in the order of opening
@@ -47,7 +49,11 @@ type Node struct {
 // New is a process as a configuration wants it. It does no I/O: Open does.
 func New(cfg config.Config, log *slog.Logger) Node {
 	meter := billing.NewMeter(cfg.Engine.URL)
-	return Node{Config: cfg, Dir: Layout{cfg.Data.Dir}, FS: osfs.OS{}, KeyFS: osfs.OS{}, Log: log, Clock: clock.Real, Meter: meter, Part: partsByURL(meter), Cluster: OpenCluster}
+	dir := Layout{cfg.Data.Dir}
+	return Node{
+		Config: cfg, Dir: dir, FS: dir.FS(), KeyFS: dir.FS(), Log: log, Clock: clock.Real, Meter: meter,
+		Part: partsByURL(meter), Cluster: OpenCluster, damage: new(ditto.Log),
+	}
 }
 
 // Bare is the same process with nothing open. The keyring and what there is to close
@@ -127,7 +133,7 @@ func (n *Node) refuseForeign() error {
 	}
 	for _, name := range names {
 		switch name {
-		case "lock", "password", filepath.Base(n.Dir.marker()), filepath.Base(n.Dir.Reserve()), filepath.Base(n.Dir.run()):
+		case "lock", "password", ditto.TempName("password"), filepath.Base(n.Dir.marker()), filepath.Base(n.Dir.Reserve()), filepath.Base(n.Dir.run()):
 		default:
 			return fsapi.Errorf(fsapi.Exist, "%s holds %s but no Strake store: give an empty directory", n.Dir.Path, name)
 		}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/keyring"
 	"github.com/strakefs/strake/internal/core/clock"
+	"github.com/strakefs/strake/internal/core/ditto"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/mountinfo"
 	"github.com/strakefs/strake/internal/core/osfs"
@@ -38,7 +39,7 @@ func (l Layout) diskPassword() string { return filepath.Join(l.Path, "password")
 
 // memoryPassword depends on the real path of the data directory, so that a copy of it is locked.
 func (l Layout) memoryPassword() string {
-	path, _ := filepath.Abs(l.Path) // it fails only without a working directory
+	path := absolute(l.Path)
 	if resolved, err := filepath.EvalSymlinks(path); err == nil {
 		path = resolved
 	}
@@ -55,7 +56,7 @@ func (l Layout) Password() string {
 }
 
 // Protected reports whether the password must stay off the disk.
-func (l Layout) Protected() bool { return exists(osfs.OS{}, l.marker()) }
+func (l Layout) Protected() bool { return exists(l.FS(), l.marker()) }
 
 // Locked reports whether the data directory is protected, and has not been given its password since the machine started.
 func (l Layout) Locked() bool { return l.Protected() && !exists(osfs.OS{}, l.memoryPassword()) }
@@ -68,7 +69,7 @@ func (l Layout) UnlockAdvice() string {
 // owner is the user of the server: the owner of the marker, else of this process.
 func (l Layout) owner() int {
 	var st syscall.Stat_t
-	if syscall.Stat(l.marker(), &st) != nil {
+	if syscall.Stat(l.marker(), &st) != nil && syscall.Stat(l.marker()+ditto.Suffix, &st) != nil {
 		return os.Geteuid()
 	}
 	return int(st.Uid)
@@ -181,9 +182,12 @@ func eraseIn(ctx context.Context, fs osfs.FS, l Layout, fresh []byte, aside bool
 			}
 		}
 	}
-	for _, name := range []string{"password.tmp", "password.next", "password"} { // the first two after a crash
+	defer lockFor(l.diskPassword())()
+	names, unlisted := osfs.OS{}.ReadDir(l.Path) // fs hides the second copy
+	err = errors.Join(err, unlisted)
+	for _, name := range []string{"password.tmp", "password.next", ditto.TempName("password"), "password" + ditto.Suffix, "password"} { // the first three after a crash
 		if err == nil && slices.Contains(names, name) {
-			err = overwriteAndRemove(fs, filepath.Join(l.Path, name))
+			err = overwriteAndRemove(osfs.OS{}, filepath.Join(l.Path, name))
 		}
 	}
 	return fsapi.Wrap(fsapi.IO, err, "erase the old password in "+l.Path)
@@ -207,7 +211,7 @@ func overwriteAndRemove(fs osfs.FS, path string) error {
 // Unlock gives a protected data directory its password, whether or not its server runs. fsapi.Unauthorized if that
 // does not open the keyring.
 func (l Layout) Unlock(ctx context.Context, password []byte) error {
-	fs := osfs.OS{}
+	fs := l.FS()
 	keys, err := keyring.OpenWith(ctx, fs, l.Keyring(), keyring.Password(password, keyring.Params{}))
 	if err != nil {
 		return err

@@ -134,9 +134,9 @@ func (g *Guard) prepare(ctx context.Context, rec meta.DriveRecord, w *watch.Driv
 	case rec.Kind == KindDir && device.Shared(rec.Where):
 		s.Shared = true
 	case rec.Kind == KindDir:
-		file := filepath.Join(dir.Private(rec.Where), "drive")
-		was := osfs.FileID(file)
-		s.Swapped = func() bool { now := osfs.FileID(file); return now != "" && now != was }
+		// Another image replaces every file. A repair or a fault replaces one.
+		record, lock := watchReplaced(filepath.Join(dir.Private(rec.Where), "drive")), watchReplaced(filepath.Join(dir.Private(rec.Where), "lock"))
+		s.Swapped = func() bool { return record() && lock() }
 	}
 	if rec.Kind == KindDir { // a node takes the polls as a sign that its leader runs
 		s.IdleCheck = dirIdleCheck
@@ -145,6 +145,12 @@ func (g *Guard) prepare(ctx context.Context, rec meta.DriveRecord, w *watch.Driv
 		s.Poll, s.Activity = 0, func() uint64 { return uint64(w.Stats(watch.Commit).Calls) }
 	}
 	return g.tracker.Prepare(ctx, s, g.o.Voter == nil) // a failover must not be delayed
+}
+
+// watchReplaced returns a function that reports whether another file has taken the place of the one that is at path now.
+func watchReplaced(path string) func() bool {
+	was := osfs.FileID(path)
+	return func() bool { now := osfs.FileID(path); return now != "" && now != was }
 }
 
 // reopen admits a drive again that changed while it was open.

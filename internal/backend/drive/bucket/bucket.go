@@ -8,6 +8,7 @@
 // Layout: a blob is the object of its name. Names of blobs have no part that
 // starts with a dot; .strake/drive holds the identity, .strake/owner the store it
 // belongs to and .strake/usage the count of bytes, while the drive is closed.
+// The first two have second copies: see package ditto.
 //
 // A bucket has no locks: two processes of one store may have it open, those of two
 // stores or of two copies of one may not: one that is taken over is noticed before
@@ -34,6 +35,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/drive/identity"
 	"github.com/strakefs/strake/internal/backend/object"
 	"github.com/strakefs/strake/internal/core/clock"
+	"github.com/strakefs/strake/internal/core/ditto"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -72,11 +74,12 @@ type Options struct {
 
 // Drive is an object store that is open as a drive. Safe for concurrent use.
 type Drive struct {
-	opts  Options
-	store object.Store
-	info  drive.Info
-	has   object.Capabilities
-	usage usage
+	opts   Options
+	store  object.Store
+	info   drive.Info
+	has    object.Capabilities
+	usage  usage
+	damage ditto.Log
 	// claimed is nil where it does not matter whose the bucket is.
 	claimed *identity.Ownership
 	// buffers are of streams: *[]byte.
@@ -88,10 +91,11 @@ type Drive struct {
 }
 
 var (
-	_ drive.Drive        = (*Drive)(nil)
-	_ drive.BatchDeleter = (*Drive)(nil)
-	_ drive.OwnerChecker = (*Drive)(nil)
-	_ drive.Streamer     = (*Drive)(nil)
+	_ drive.Drive         = (*Drive)(nil)
+	_ drive.BatchDeleter  = (*Drive)(nil)
+	_ drive.OwnerChecker  = (*Drive)(nil)
+	_ drive.RecordChecker = (*Drive)(nil)
+	_ drive.Streamer      = (*Drive)(nil)
 )
 
 // Open opens the drive in a store that Init made one. fsapi.NotExist: there is
@@ -101,6 +105,10 @@ var (
 func Open(ctx context.Context, o Options) (*Drive, error) {
 	o.Clock = cmp.Or(o.Clock, clock.Real)
 	where := o.Store.Info().URL
+	records, _ := recordsOf(ctx, o.Store)
+	if err := o.opening().RestoreIdentity(records, o.Expect); err != nil {
+		return nil, err
+	}
 	id, err := ReadIdentity(ctx, o.Store)
 	if err != nil {
 		return nil, err
@@ -111,7 +119,7 @@ func Open(ctx context.Context, o Options) (*Drive, error) {
 	if err := id.CheckRole(o.Role, where); err != nil {
 		return nil, err
 	}
-	mark, err := admit(ctx, o)
+	claim, err := admit(ctx, o)
 	if err != nil {
 		return nil, err
 	}
@@ -125,18 +133,16 @@ func Open(ctx context.Context, o Options) (*Drive, error) {
 		}
 		o.Has = &has
 	}
-	if mark != nil {
-		if err := mark(*o.Has); err != nil {
-			return nil, err
-		}
-	}
 	d := &Drive{
 		opts: o, store: o.Store, has: *o.Has,
 		info:    drive.Info{ID: id.ID, Name: o.Name, Kind: "bucket", Where: where, Tier: o.Tier, Domain: o.Domain, Disk: o.Disk},
 		commits: map[string]chan struct{}{},
 	}
-	if !o.ReadOnly {
-		d.claimed = identity.NewOwnership(o.Owner, where, o.Clock.Now, func(ctx context.Context) (identity.Owner, error) { return ReadOwner(ctx, o.Store) })
+	if claim != nil {
+		if err := claim(d); err != nil {
+			return nil, err
+		}
+		d.claimed = identity.NewOwnership(o.Owner, where, o.Clock.Now, func(ctx context.Context) (identity.Owner, error) { return currentOwner(ctx, o.Store) })
 	}
 	d.usage.store, d.usage.at = o.Store, o.Clock.Now()
 	d.usage.Usage = drive.NewUsage(o.Clock, func(ctx context.Context, after string, fn func(drive.Blob) error) error {

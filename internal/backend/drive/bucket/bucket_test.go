@@ -273,6 +273,10 @@ func TestOpenAndInitRefuse(t *testing.T) {
 	if _, err := object.PutBytes(ctx, store(t, b), ".strake/drive", []byte("junk"), object.Condition{}); err != nil {
 		t.Fatal(err)
 	}
+	if id, err := bucket.ReadIdentity(ctx, store(t, b)); err != nil || id.ID != testID {
+		t.Errorf("the second copy of the identity: %v, %v", id, err)
+	}
+	must(t, store(t, b).Delete(ctx, ".strake/drive.copy"))
 	if _, err := bucket.Open(ctx, bucket.Options{Store: store(t, b)}); !errors.Is(err, fsapi.Corrupt) {
 		t.Errorf("open with a damaged identity: %v", err)
 	}

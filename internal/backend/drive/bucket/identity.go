@@ -8,28 +8,67 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/drive/identity"
 	"github.com/strakefs/strake/internal/backend/object"
+	"github.com/strakefs/strake/internal/core/ditto"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
 // Identity is what tells a drive from any other prefix of a bucket.
 type Identity = identity.Identity
 
-const identityKey = ".strake/drive"
+// recordStore is the ditto.Store of a drive's records. It writes an object only if that is unchanged since it was read, as far as
+// the provider can check that, so that neither a claim nor a repair undoes another server's claim.
+type recordStore struct {
+	ctx   context.Context
+	store object.Store
+	has   object.Capabilities
+	read  map[string]object.Condition // by key
+}
+
+func recordsOf(ctx context.Context, s object.Store) (identity.Records, *recordStore) {
+	r := &recordStore{ctx: ctx, store: s, read: map[string]object.Condition{}}
+	return identity.RecordsIn(r, ".strake"), r
+}
+
+func (r *recordStore) Read(key string) ([]byte, error) {
+	text, at, err := object.ReadAll(r.ctx, r.store, key, identity.MaxSize, identity.MaxSize)
+	switch {
+	case errors.Is(err, fsapi.NotExist):
+		r.read[key] = object.IfAbsent()
+	case errors.Is(err, fsapi.TooBig):
+		err = fsapi.Wrap(fsapi.Corrupt, err, "read a record")
+	case at.Version != "":
+		r.read[key] = object.IfVersion(at.Version)
+	}
+	return text, err
+}
+
+func (r *recordStore) Write(key string, data []byte) error {
+	cond := r.read[key]
+	if !cond.Absent() && !r.has.IfVersion {
+		cond = object.Condition{}
+	}
+	_, err := object.PutIf(r.ctx, r.store, key, data, cond)
+	return err
+}
+
+func (r *recordStore) Remove(key string) error { return r.store.Delete(r.ctx, key) }
 
 // ReadIdentity reads who the drive in a store is. fsapi.NotExist: there is none.
 func ReadIdentity(ctx context.Context, s object.Store) (Identity, error) {
-	text, _, err := object.ReadAll(ctx, s, identityKey, identity.MaxSize, identity.MaxSize)
-	if errors.Is(err, fsapi.NotExist) {
+	records, _ := recordsOf(ctx, s)
+	return parseIdentity(records.Identity.LoadFirst(), s)
+}
+
+func parseIdentity(read ditto.State, s object.Store) (Identity, error) {
+	switch {
+	case read.Err == nil:
+		return identity.Parse(read.Data)
+	case ditto.Missing(read.Err):
 		return Identity{}, fsapi.Errorf(fsapi.NotExist, "no Strake drive in %s (is it the right bucket and prefix?)", s.Info().URL)
+	case errors.Is(read.Err, fsapi.Corrupt):
+		return Identity{}, identity.DamageError(s.Info().URL, read.Err)
 	}
-	if err != nil {
-		return Identity{}, fsapi.Wrap(fsapi.KindOf(err), err, "read drive identity")
-	}
-	id, err := identity.Parse(text)
-	if err != nil {
-		return Identity{}, fsapi.Wrap(fsapi.KindOf(err), err, s.Info().URL)
-	}
-	return id, nil
+	return Identity{}, fsapi.Wrap(fsapi.KindOf(read.Err), read.Err, "read drive identity")
 }
 
 // Init makes a store, which must be empty, a drive.
@@ -38,7 +77,8 @@ func Init(ctx context.Context, s object.Store, id Identity) error {
 	if id.ID == 0 {
 		return fsapi.Errorf(fsapi.Invalid, "make drive in %s: id zero is not a drive", where)
 	}
-	if old, err := ReadIdentity(ctx, s); err == nil {
+	records, _ := recordsOf(ctx, s)
+	if old, err := parseIdentity(records.Identity.LoadFirst(), s); err == nil {
 		return fsapi.Errorf(fsapi.Exist, "%s is already drive %s", where, old.ID)
 	} else if !errors.Is(err, fsapi.NotExist) {
 		return err
@@ -57,7 +97,7 @@ func Init(ctx context.Context, s object.Store, id Identity) error {
 	if found != "" {
 		return fsapi.Errorf(fsapi.NotEmpty, "make drive in %s: it holds %q; give an empty bucket or prefix", where, found)
 	}
-	if _, err := object.PutIf(ctx, s, identityKey, identity.Append(nil, id), object.IfAbsent()); err != nil {
+	if err := records.Identity.Write(identity.Append(nil, id)); err != nil {
 		if errors.Is(err, fsapi.Precondition) {
 			return fsapi.Errorf(fsapi.Exist, "%s was just initialized as a drive by another process", where)
 		}
@@ -66,25 +106,41 @@ func Init(ctx context.Context, s object.Store, id Identity) error {
 	return nil
 }
 
-const ownerKey = ".strake/owner"
-
 // ReadOwner reads which store the drive in a bucket belongs to. fsapi.NotExist:
 // to none.
 func ReadOwner(ctx context.Context, s object.Store) (identity.Owner, error) {
-	o, _, err := readOwner(ctx, s)
-	return o, err
+	records, _ := recordsOf(ctx, s)
+	return parseOwner(records.Owner.Load(), s)
 }
 
-func readOwner(ctx context.Context, s object.Store) (identity.Owner, object.Version, error) {
-	text, at, err := object.ReadAll(ctx, s, ownerKey, identity.MaxSize, identity.MaxSize)
-	if err != nil {
-		return identity.Owner{}, "", fsapi.Wrap(fsapi.KindOf(err), err, "read the owner of a drive")
+// currentOwner is ReadOwner in one request, for a server that has claimed the bucket.
+func currentOwner(ctx context.Context, s object.Store) (identity.Owner, error) {
+	records, _ := recordsOf(ctx, s)
+	return parseOwner(records.Owner.LoadFirst(), s)
+}
+
+func parseOwner(read ditto.State, s object.Store) (identity.Owner, error) {
+	switch {
+	case read.Err == nil:
+		return identity.ParseOwner(read.Data)
+	case errors.Is(read.Err, fsapi.Corrupt):
+		return identity.Owner{}, fsapi.Wrap(fsapi.Corrupt, read.Err, s.Info().URL)
 	}
-	o, err := identity.ParseOwner(text)
-	if err != nil {
-		return identity.Owner{}, at.Version, fsapi.Wrap(fsapi.KindOf(err), err, s.Info().URL)
+	return identity.Owner{}, fsapi.Wrap(fsapi.KindOf(read.Err), read.Err, "read the owner of a drive")
+}
+
+// CheckRecords implements drive.RecordChecker.
+func (d *Drive) CheckRecords(ctx context.Context, repair bool) ([]ditto.Finding, error) {
+	if err := d.checkOpen(ctx, "check the records", ""); err != nil || d.opts.ReadOnly {
+		return nil, err
 	}
-	return o, at.Version, nil
+	records, store := recordsOf(ctx, d.store)
+	store.has = d.has
+	found, err := records.Check(d.info.ID, d.opts.Owner, repair)
+	if err != nil {
+		return nil, err
+	}
+	return d.damage.Report(found), nil
 }
 
 // Release lets the drive in a bucket belong to no store. fsapi.NotExist or Stale: the
@@ -97,41 +153,50 @@ func Release(ctx context.Context, s object.Store, id fsapi.DriveID) error {
 	if found.ID != id {
 		return fsapi.Errorf(fsapi.Stale, "%s holds drive %s now, not %s: it was initialized again", s.Info().URL, found.ID, id)
 	}
-	if err := s.Delete(ctx, ownerKey); err != nil {
+	records, _ := recordsOf(ctx, s)
+	if err := records.Owner.Remove(); err != nil {
 		return fsapi.Wrap(fsapi.KindOf(err), err, "release drive")
 	}
 	return nil
 }
 
-// admit lets the store that opens a bucket have it. mark is not nil where the bucket
-// is to be marked as its own: of two that do at one moment one is refused, by what is
-// read back where the object store keeps no conditions.
-func admit(ctx context.Context, o Options) (mark func(object.Capabilities) error, err error) {
+func (o *Options) opening() identity.OpenRequest {
+	return identity.OpenRequest{Owner: o.Owner, Role: o.Role, Where: o.Store.Info().URL, TakeOver: o.TakeOver, ReadOnly: o.ReadOnly, BeforeClaim: o.Claiming}
+}
+
+// admit lets the store that opens a bucket have it, and writes nothing. claim, if not nil, repairs the records and marks
+// the bucket as that store's: of two that do so at one moment one is refused, by what is read back where the object
+// store keeps no conditions.
+func admit(ctx context.Context, o Options) (claim func(*Drive) error, err error) {
 	if o.Owner == nil {
 		return nil, nil
 	}
-	as := identity.OpenRequest{Owner: o.Owner, Role: o.Role, Where: o.Store.Info().URL, TakeOver: o.TakeOver, ReadOnly: o.ReadOnly, BeforeClaim: o.Claiming}
-	found, version, ferr := readOwner(ctx, o.Store)
-	must, err := as.Admit(ctx, found, ferr)
-	if err != nil || !must {
+	as := o.opening()
+	records, store := recordsOf(ctx, o.Store)
+	owner := records.Owner.Load()
+	found, err := parseOwner(owner, o.Store)
+	must, err := as.Admit(ctx, found, err)
+	if err != nil || o.ReadOnly {
 		return nil, err
 	}
-	return func(has object.Capabilities) error {
-		cond := object.Condition{}
-		switch {
-		case errors.Is(ferr, fsapi.NotExist):
-			cond = object.IfAbsent()
-		case version != "" && has.IfVersion:
-			cond = object.IfVersion(version)
+	return func(d *Drive) error {
+		store.has = d.has
+		d.damage.Note(append(records.Identity.Load().Check(true), owner.Check(!must)...))
+		if !must {
+			return nil
 		}
-		_, err := object.PutIf(ctx, o.Store, ownerKey, identity.AppendOwner(nil, *o.Owner), cond)
-		if err != nil && !errors.Is(err, fsapi.Precondition) {
+		text := identity.AppendOwner(nil, *o.Owner)
+		if err := store.Write(records.Owner.Name, text); err != nil && !errors.Is(err, fsapi.Precondition) {
 			return fsapi.Wrap(fsapi.KindOf(err), err, "claim drive in "+as.Where)
 		}
-		found, err := ReadOwner(ctx, o.Store)
+		found, err := currentOwner(ctx, o.Store)
+		if err == nil {
+			err = as.VerifyOwner(found)
+		}
 		if err != nil {
 			return err
 		}
-		return as.VerifyOwner(found)
+		clear(store.read) // the winner's copy replaces whatever is there
+		return records.Owner.WriteSecond(text)
 	}, nil
 }

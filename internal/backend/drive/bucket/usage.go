@@ -60,7 +60,7 @@ func parseUsage(b []byte) (n int64, ok bool) {
 	return n, string(formatUsage(n)) == string(b)
 }
 
-// load reads the count.
+// load reads the count. A damaged one is as good as none.
 func (u *usage) load(ctx context.Context) error {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -68,7 +68,7 @@ func (u *usage) load(ctx context.Context) error {
 	switch {
 	case errors.Is(err, fsapi.NotExist):
 		return nil
-	case err != nil:
+	case err != nil && !fsapi.IsDamage(err):
 		return err
 	}
 	u.saved = true

@@ -32,11 +32,11 @@ type attachment struct {
 // loadMark reads how the drive was left. A drive without a mark is of an earlier
 // release, or was never written to; a mark that cannot be read says nothing good.
 func (d *Drive) loadMark() error {
-	b, _, err := readPrivate(d.fs, d.opts.Path, markFile)
+	b, err := osfs.ReadFile(d.fs, path.Join(d.opts.Path, privateDir, markFile))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	if err != nil {
+	if err != nil && !fsapi.IsDamage(err) {
 		return d.fail(err, "read the mark of", "")
 	}
 	m, err := identity.ParseAttachment(b)

@@ -7,6 +7,7 @@
 // part that starts with a dot; .strake holds what is not a blob: drive (the
 // identity), owner (the store it belongs to), attachment (whether it was detached
 // cleanly), lock (held while open), tmp (blobs being written, emptied at Open).
+// drive and owner have second copies: see package ditto.
 //
 // A directory on a NAS without locks can be taken over by another store, or another
 // copy of this one, while it is open: every deletion and replacement asks owner
@@ -36,17 +37,16 @@ import (
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/drive/identity"
 	"github.com/strakefs/strake/internal/core/clock"
+	"github.com/strakefs/strake/internal/core/ditto"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
 )
 
 const (
-	privateDir   = ".strake"
-	identityFile = "drive"
-	ownerFile    = "owner"
-	markFile     = "attachment"
-	lockFile     = "lock"
-	tempDir      = "tmp"
+	privateDir = ".strake"
+	markFile   = "attachment"
+	lockFile   = "lock"
+	tempDir    = "tmp"
 )
 
 // WriteMode is how blobs reach the disk.
@@ -137,6 +137,9 @@ type Drive struct {
 	handles handles
 	claimed *identity.Ownership // nil: whoever's it is
 
+	checking sync.Mutex // held by CheckRecords
+	damage   ditto.Log
+
 	attached attachment
 	used     *drive.Usage // bytes of blobs, and of those being written; counted where there is a quota
 
@@ -154,9 +157,10 @@ type Drive struct {
 }
 
 var (
-	_ drive.Drive        = (*Drive)(nil)
-	_ drive.BatchDeleter = (*Drive)(nil)
-	_ drive.OwnerChecker = (*Drive)(nil)
+	_ drive.Drive         = (*Drive)(nil)
+	_ drive.BatchDeleter  = (*Drive)(nil)
+	_ drive.OwnerChecker  = (*Drive)(nil)
+	_ drive.RecordChecker = (*Drive)(nil)
 )
 
 // Open opens the drive in a directory that Init made one. fsapi.NotExist: there
@@ -164,6 +168,9 @@ var (
 // has it open; fsapi.Corrupt: its identity is damaged.
 func Open(o Options) (*Drive, error) {
 	o.fill()
+	if err := o.opening().RestoreIdentity(recordsOf(o.FS, o.Path), o.Expect); err != nil {
+		return nil, err
+	}
 	id, err := ReadIdentity(o.FS, o.Path)
 	if err != nil {
 		return nil, err
@@ -196,7 +203,10 @@ func Open(o Options) (*Drive, error) {
 	if err := d.takeLock(); err != nil {
 		return nil, err
 	}
-	if err := errors.Join(d.claim(), d.clearTemps(), d.loadMark()); err != nil {
+	if err = d.claim(); err == nil { // the temporary files of a refused drive are another server's
+		err = errors.Join(d.clearTemps(), d.loadMark())
+	}
+	if err != nil {
 		return nil, errors.Join(err, d.unlock())
 	}
 	d.claimed = identity.NewOwnership(d.opts.Owner, o.Path, o.Clock.Now, func(context.Context) (identity.Owner, error) { return d.owner() })
@@ -398,7 +408,7 @@ func (d *Drive) owner() (identity.Owner, error) {
 	if err := d.mounted(); err != nil {
 		return identity.Owner{}, err
 	}
-	return ReadOwner(d.fs, d.opts.Path)
+	return parseOwner(recordsOf(d.fs, d.opts.Path).Owner.LoadFirst(), d.opts.Path)
 }
 
 // kindOf is the kind of an error of osfs.

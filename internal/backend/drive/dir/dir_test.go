@@ -280,6 +280,7 @@ func TestTakenOver(t *testing.T) {
 	drivetest.TakenOver(t, fsapi.CodeTakenByStore, mine, theirs, func() { now.Advance(10 * time.Minute) })
 
 	d := mine()
+	must(t, m.Remove("/drive/.strake/owner.copy"))
 	owned([]byte("damaged"))
 	if err := d.Delete(ctx, "a"); !errors.Is(err, fsapi.Corrupt) {
 		t.Errorf("deleted while it cannot be read whose the drive is: %v", err)

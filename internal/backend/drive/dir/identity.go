@@ -3,12 +3,11 @@ package dir
 import (
 	"context"
 	"errors"
-	"io"
 	"io/fs"
-	"os"
 	"path"
 
 	"github.com/strakefs/strake/internal/backend/drive/identity"
+	"github.com/strakefs/strake/internal/core/ditto"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
 )
@@ -21,50 +20,57 @@ type Identity = identity.Identity
 // package remote has one called term.
 func Private(root string) string { return path.Join(root, privateDir) }
 
+func recordsOf(fsys osfs.FS, root string) identity.Records {
+	return identity.RecordsIn(ditto.Disk{FS: fsys}, Private(root))
+}
+
 // ReadIdentity reads who the drive in a directory is. fsapi.NotExist: there is
 // none; it may be a mount point with nothing mounted.
 func ReadIdentity(fsys osfs.FS, root string) (Identity, error) {
-	b, name, err := readPrivate(fsys, root, identityFile)
-	if errors.Is(err, fs.ErrNotExist) {
+	switch s := recordsOf(fsys, root).Identity.LoadFirst(); {
+	case s.Err == nil:
+		return identity.Parse(s.Data)
+	case ditto.Missing(s.Err):
 		return Identity{}, fsapi.Errorf(fsapi.NotExist, "no Strake drive in %s (is it mounted?)", root)
+	case errors.Is(s.Err, fsapi.Corrupt):
+		return Identity{}, identity.DamageError(s.Source, s.Err)
+	default:
+		return Identity{}, fsapi.Wrap(kindOf(s.Err), s.Err, "read drive identity")
 	}
-	if err != nil {
-		return Identity{}, fsapi.Wrap(kindOf(err), err, "read drive identity")
-	}
-	id, err := identity.Parse(b)
-	if err != nil {
-		return Identity{}, fsapi.Wrap(fsapi.KindOf(err), err, name)
-	}
-	return id, nil
-}
-
-// readPrivate reads a small file beside the blobs, and says its name.
-func readPrivate(fsys osfs.FS, root, file string) (b []byte, name string, err error) {
-	name = path.Join(root, privateDir, file)
-	f, err := fsys.OpenFile(name, os.O_RDONLY, 0)
-	if err != nil {
-		return nil, name, err
-	}
-	defer f.Close()
-	b, err = io.ReadAll(io.LimitReader(f, identity.MaxSize))
-	return b, name, err
 }
 
 // ReadOwner reads which store the drive in a directory belongs to.
 // fsapi.NotExist: to none.
 func ReadOwner(fsys osfs.FS, root string) (identity.Owner, error) {
-	b, name, err := readPrivate(fsys, root, ownerFile)
-	if errors.Is(err, fs.ErrNotExist) {
+	return parseOwner(recordsOf(fsys, root).Owner.Load(), root)
+}
+
+func parseOwner(s ditto.State, root string) (identity.Owner, error) {
+	if ditto.Missing(s.Err) {
 		return identity.Owner{}, fsapi.Errorf(fsapi.NotExist, "%s belongs to no store", root)
 	}
-	if err != nil {
-		return identity.Owner{}, fsapi.Wrap(kindOf(err), err, "read the owner of a drive")
+	if s.Err != nil {
+		return identity.Owner{}, fsapi.Wrap(kindOf(s.Err), s.Err, "read the owner of a drive in "+s.Source)
 	}
-	o, err := identity.ParseOwner(b)
-	if err != nil {
-		return identity.Owner{}, fsapi.Wrap(fsapi.KindOf(err), err, name)
+	return identity.ParseOwner(s.Data)
+}
+
+// CheckRecords implements drive.RecordChecker.
+func (d *Drive) CheckRecords(ctx context.Context, repair bool) ([]ditto.Finding, error) {
+	if d.opts.ReadOnly {
+		return nil, nil
 	}
-	return o, nil
+	if err := d.enter(ctx, "check the records", ""); err != nil {
+		return nil, err
+	}
+	defer d.leave()
+	d.checking.Lock()
+	defer d.checking.Unlock()
+	found, err := recordsOf(d.fs, d.opts.Path).Check(d.info.ID, d.opts.Owner, repair)
+	if err != nil {
+		return nil, err
+	}
+	return d.damage.Report(found), nil
 }
 
 // Release lets the drive in a directory belong to no store. fsapi.NotExist or Stale:
@@ -77,31 +83,30 @@ func Release(fsys osfs.FS, root string, id fsapi.DriveID) error {
 	if found.ID != id {
 		return fsapi.Errorf(fsapi.Stale, "%s holds drive %s now, not %s: another disk is mounted there", root, found.ID, id)
 	}
-	err = fsys.Remove(path.Join(root, privateDir, ownerFile))
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	if err == nil {
-		err = fsys.SyncDir(path.Join(root, privateDir))
-	}
-	if err != nil {
+	if err := recordsOf(fsys, root).Owner.Remove(); err != nil {
 		return fsapi.Wrap(kindOf(err), err, "release drive in "+root)
 	}
 	return nil
 }
 
-// claim makes the directory belong to the store that opens it. The lock is held.
+// claim makes the directory belong to the store that opens it, and then repairs its records. The lock is held.
 func (d *Drive) claim() error {
 	o := &d.opts
 	if o.Owner == nil {
 		return nil
 	}
-	found, err := ReadOwner(d.fs, o.Path)
+	records := recordsOf(d.fs, o.Path)
+	owner := records.Owner.Load()
+	found, err := parseOwner(owner, o.Path)
 	mark, aerr := o.opening().Admit(context.Background(), found, err)
-	if aerr != nil || !mark {
+	if aerr != nil || o.ReadOnly {
 		return aerr
 	}
-	werr := osfs.ReplaceFile(d.fs, path.Join(o.Path, privateDir, ownerFile), identity.AppendOwner(nil, *o.Owner), 0o600)
+	d.damage.Note(append(records.Identity.Load().Check(true), owner.Check(!mark)...))
+	if !mark {
+		return nil
+	}
+	werr := records.Owner.Write(identity.AppendOwner(nil, *o.Owner))
 	if kindOf(werr) == fsapi.NoSpace && err == nil && found.Store == o.Owner.Store && !o.TakeOver {
 		// What is there can be read, and removed, as it was claimed last.
 		mine := *o.Owner
@@ -133,6 +138,9 @@ func Init(fsys osfs.FS, root string, id Identity) error {
 			if old, err := ReadIdentity(fsys, root); !errors.Is(err, fsapi.NotExist) {
 				return fsapi.Errorf(fsapi.Exist, "%s is already drive %s", root, old.ID)
 			}
+			if groups, _ := fsys.ReadDir(path.Join(Private(root), "groups")); len(groups) > 0 { // mostly there is no such directory
+				return fsapi.Errorf(fsapi.NotEmpty, "make drive in %s: it holds drives of metadata groups in %s; give an empty directory", root, privateDir)
+			}
 		default:
 			return fsapi.Errorf(fsapi.NotEmpty, "make drive in %s: it holds %q; give an empty directory", root, name)
 		}
@@ -143,7 +151,7 @@ func Init(fsys osfs.FS, root string, id Identity) error {
 			return fsapi.Wrap(kindOf(err), err, "make drive")
 		}
 	}
-	err = osfs.ReplaceFile(fsys, path.Join(private, identityFile), identity.Append(nil, id), 0o600)
+	err = recordsOf(fsys, root).Identity.Write(identity.Append(nil, id))
 	if err != nil {
 		return fsapi.Wrap(kindOf(err), err, "make drive")
 	}

@@ -3,12 +3,10 @@ package remote
 import (
 	"encoding/json"
 	"errors"
-	"io"
-	"io/fs"
-	"os"
 	"path"
 	"sync"
 
+	"github.com/strakefs/strake/internal/core/ditto"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
 )
@@ -22,6 +20,9 @@ type fence struct {
 
 	mu   sync.RWMutex // shared by mutations, exclusive to raise the term
 	term Term         // guarded by mu
+
+	checking sync.Mutex // held by check, after mu
+	damage   ditto.Log
 }
 
 // fenceRecord is a fence's file, as JSON.
@@ -48,22 +49,30 @@ func openFence(fsys osfs.FS, fallbackDir, privateDir string, id fsapi.DriveID, n
 	return f, nil
 }
 
+func (f *fence) twice(file string) ditto.File { return ditto.JSON(ditto.Disk{FS: f.fs}, file) }
+
+// check returns the damaged copies of the term, and with repair rewrites them. REQUIRES a mutation, which keeps raiseTerm out.
+func (f *fence) check(repair bool) (found []ditto.Finding) {
+	f.checking.Lock()
+	defer f.checking.Unlock()
+	for _, file := range f.files {
+		found = append(found, f.twice(file).Load().Check(repair)...)
+	}
+	return found
+}
+
 func (f *fence) readTerm(file string) (t Term, err error) {
-	in, err := f.fs.OpenFile(file, os.O_RDONLY, 0)
-	if errors.Is(err, fs.ErrNotExist) {
+	s := f.twice(file).Load()
+	if ditto.Missing(s.Err) {
 		return t, nil
 	}
-	if err != nil {
-		return t, fsapi.Wrap(fsapi.IO, err, "read the term of drive "+f.name)
+	if s.Err != nil && !errors.Is(s.Err, fsapi.Corrupt) {
+		return t, fsapi.Wrap(fsapi.IO, s.Err, "read the term of drive "+f.name)
 	}
-	defer in.Close()
-	b, err := io.ReadAll(io.LimitReader(in, 4<<10))
-	if err != nil {
-		return t, fsapi.Wrap(fsapi.IO, err, "read the term of drive "+f.name)
-	}
+	f.damage.Note(s.Check(false))
 	var r fenceRecord
-	if err := json.Unmarshal(b, &r); err != nil || r.Format != fenceFormat || r.Number == 0 {
-		return t, fsapi.Errorf(fsapi.Corrupt, "%s, which fences former leaders from drive %s, is damaged or from a newer release. If it is damaged and only one leader runs, remove it", file, f.name)
+	if err := json.Unmarshal(s.Data, &r); err != nil || r.Format != fenceFormat || r.Number == 0 {
+		return t, fsapi.Errorf(fsapi.Corrupt, "%s, which fences former leaders from drive %s, is damaged or from a newer release. If it is damaged and only one leader runs, remove it and its copy", file, f.name)
 	}
 	return r.Term, nil
 }
@@ -108,7 +117,7 @@ func (f *fence) raiseTerm(t Term) error {
 			err = osfs.MkdirSynced(f.fs, path.Dir(file), 0o700)
 		}
 		if err == nil {
-			err = osfs.ReplaceFile(f.fs, file, b, 0o600)
+			err = f.twice(file).Write(b)
 		}
 		if err == nil {
 			f.term = t

@@ -43,6 +43,7 @@ var operations = map[uint16]operation{
 	opCapacity:           {false, (*leaderConn).capacity},
 	opReplace:            {true, (*leaderConn).replace},
 	opCheckOwner:         {true, (*leaderConn).checkOwner},
+	opCheckRecords:       {true, (*leaderConn).checkRecords},
 	opAcknowledgeUnclean: {true, (*leaderConn).acknowledgeUnclean},
 
 	opReadTicket:  {true, (*leaderConn).issueTicket},
@@ -195,6 +196,22 @@ func (lc *leaderConn) replace(ctx context.Context, d *dir.Drive, q *request, c *
 
 func (lc *leaderConn) checkOwner(ctx context.Context, d *dir.Drive, _ *request, _ *rpc.Call) (*response, []byte, error) {
 	return nil, nil, d.CheckOwner(ctx)
+}
+
+func (lc *leaderConn) checkRecords(ctx context.Context, d *dir.Drive, q *request, _ *rpc.Call) (*response, []byte, error) {
+	served, _, err := lc.server.findDrive(q.Drive)
+	if err != nil {
+		return nil, nil, err
+	}
+	found, err := d.CheckRecords(ctx, q.Repair)
+	if err != nil {
+		return nil, nil, err
+	}
+	found = append(found, served.fence.damage.Report(served.fence.check(q.Repair))...)
+	if check := lc.server.o.CheckNode; check != nil {
+		found = append(found, check(q.Repair)...)
+	}
+	return &response{Findings: found}, nil, nil
 }
 
 func (lc *leaderConn) acknowledgeUnclean(_ context.Context, d *dir.Drive, _ *request, _ *rpc.Call) (*response, []byte, error) {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/drive/identity"
+	"github.com/strakefs/strake/internal/core/ditto"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/transport/rpc"
 )
@@ -58,10 +59,11 @@ type Drive struct {
 }
 
 var (
-	_ drive.Drive        = (*Drive)(nil)
-	_ drive.BatchDeleter = (*Drive)(nil)
-	_ drive.CrashTracker = (*Drive)(nil)
-	_ drive.OwnerChecker = (*Drive)(nil)
+	_ drive.Drive         = (*Drive)(nil)
+	_ drive.BatchDeleter  = (*Drive)(nil)
+	_ drive.CrashTracker  = (*Drive)(nil)
+	_ drive.OwnerChecker  = (*Drive)(nil)
+	_ drive.RecordChecker = (*Drive)(nil)
 )
 
 // Open opens a drive of another node. It returns the errors of dir.Open, fsapi.Fenced, or fsapi.NoDevice if the node is
@@ -478,4 +480,14 @@ func (d *Drive) Close() error {
 		return nil
 	}
 	return d.callError(mapUnreachable(err), "close", "")
+}
+
+// CheckRecords implements drive.RecordChecker. It covers the drive's term and ServerOptions.CheckNode too. A node of an earlier
+// release returns fsapi.NotSupported.
+func (d *Drive) CheckRecords(ctx context.Context, repair bool) ([]ditto.Finding, error) {
+	if d.inspectOnly {
+		return nil, nil
+	}
+	a, _, err := d.callWithRetry(ctx, driveCall{op: opCheckRecords, verb: "check the records", q: request{Repair: repair}, idempotent: true})
+	return a.Findings, err
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/drive/dir"
 	"github.com/strakefs/strake/internal/backend/drive/identity"
 	"github.com/strakefs/strake/internal/core/clock"
+	"github.com/strakefs/strake/internal/core/ditto"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/transport/rpc"
@@ -23,6 +24,8 @@ type ServerOptions struct {
 	FallbackTermDir string // fallback directory for the terms of drives that are not writable
 	Clock           clock.Clock
 	Buffer          int // as in dir.Options
+	// CheckNode checks the small files of the node itself, whenever the leader has those of a drive checked. May be nil.
+	CheckNode func(repair bool) []ditto.Finding
 }
 
 // Server exports this node's directories as drives. A drive has one valid handle at a time, and every mutation passes
@@ -166,6 +169,7 @@ func (s *Server) attach(d *servedDrive, o Offer, q *request) (*response, error) 
 	if err != nil {
 		return nil, err
 	}
+	d.fence.damage.Note(d.fence.check(true))
 	out := &response{Token: newCapability()}
 	if out.Owner, err = s.ownerRecord(o); err != nil {
 		return nil, errors.Join(err, open.Close())

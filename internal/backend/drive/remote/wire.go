@@ -9,6 +9,7 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/drive/device"
+	"github.com/strakefs/strake/internal/core/ditto"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/transport/rpc"
 )
@@ -37,6 +38,7 @@ const (
 	opIssuePermit        = 19 // returns the Token of a Permit, with which another node may create blobs
 	opDirectRead         = 20 // opRead for a node that serves clients
 	opPut                = 21 // opCreate, opWrite and opCommit in one
+	opCheckRecords       = 22
 )
 
 const (
@@ -66,6 +68,7 @@ type request struct {
 	Attach   *attachParams `json:"attach,omitempty"`
 	Ticket   uint64        `json:"ticket,omitempty"`
 	Inspect  bool          `json:"look,omitempty"` // read without a handle
+	Repair   bool          `json:"repair,omitempty"`
 }
 
 // response is the JSON header of a reply.
@@ -81,6 +84,7 @@ type response struct {
 	Capacity     *drive.Capacity `json:"capacity,omitempty"`
 	Term         fsapi.Fence     `json:"term,omitempty"`
 	Idle         *time.Duration  `json:"idle_ns,omitempty"` // for opReadOwner: time since the last call; absent if the drive is closed
+	Findings     []ditto.Finding `json:"findings,omitempty"`
 }
 
 // attachParams holds the arguments of opAttach.

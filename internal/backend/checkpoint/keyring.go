@@ -1,0 +1,69 @@
+package checkpoint
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/strakefs/strake/internal/backend/drive"
+	"github.com/strakefs/strake/internal/backend/keyring"
+	"github.com/strakefs/strake/internal/core/ditto"
+	"github.com/strakefs/strake/internal/core/fsapi"
+)
+
+// usualKeyringBytes exceeds the size of a keyring with a few hundred volumes.
+const usualKeyringBytes = 64 << 10
+
+func keyringOn(ctx context.Context, d drive.Drive) ditto.File {
+	return keyring.Twice(drive.SmallBlobs(ctx, d, usualKeyringBytes), nameKeyring)
+}
+
+// readKeyrings returns the distinct contents of both copies on each drive, damaged ones included.
+func readKeyrings(ctx context.Context, drives []drive.Drive) ([][]byte, error) {
+	var copies [][]byte
+	var errs []error
+	for _, d := range drives {
+		f := keyringOn(ctx, d)
+		valid := f.Valid
+		f.Valid = func(b []byte) error {
+			if !slices.ContainsFunc(copies, func(c []byte) bool { return bytes.Equal(c, b) }) {
+				copies = append(copies, b)
+			}
+			return valid(b)
+		}
+		err := f.Load().Err
+		errs = append(errs, fsapi.Wrap(fsapi.KindOf(err), err, "read the keyring on drive "+d.Info().Name))
+	}
+	if len(copies) > 0 {
+		return copies, nil
+	}
+	if len(errs) == 0 {
+		return nil, fsapi.Errorf(fsapi.NotExist, "no drive is there to read the keyring from")
+	}
+	return nil, errors.Join(errs...)
+}
+
+// VerifyKeyring checks both copies of the keyring on a drive. It returns fsapi.Corrupt if one is damaged or, once shipped
+// says that they were written, missing, older than that or refused by valid. It may run concurrently with a Shipper.
+func VerifyKeyring(ctx context.Context, d drive.Drive, shipped Status, valid func([]byte) bool) error {
+	f := keyringOn(ctx, d)
+	damaged := func(what string) error { return fsapi.Errorf(fsapi.Corrupt, "drive %s: %s", d.Info().Name, what) }
+	written, unknown := keyring.Generation([]byte(shipped.keyrings[d.Info().ID]))
+	if unknown != nil {
+		if found := f.Load().Check(false); len(found) > 0 && !found[0].Lagging {
+			return damaged(found[0].String())
+		}
+		return nil
+	}
+	for _, name := range []string{f.Name, f.Name + ditto.Suffix} {
+		b, err := f.Store.Read(name)
+		if err != nil && !fsapi.IsDamage(err) {
+			return err
+		}
+		if generation, err := keyring.Generation(b); err != nil || generation < written || !valid(b) {
+			return damaged(name + ": it is missing, damaged or outdated")
+		}
+	}
+	return nil
+}

@@ -1,0 +1,260 @@
+package datadir
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+
+	"github.com/strakefs/strake/internal/backend/keyring"
+	"github.com/strakefs/strake/internal/core/config"
+	"github.com/strakefs/strake/internal/core/ditto"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/mountinfo"
+	"github.com/strakefs/strake/internal/core/osfs"
+)
+
+// vitalNames are the files of a data directory that a start needs. Each is kept twice (D27).
+var vitalNames = []string{
+	"keyring", "password", "protected", config.KeptEngineFile, "groups/parts",
+	"cluster/member", "cluster/voter", "cluster/machine", "cluster/settings", "cluster/places", "cluster/drives",
+}
+
+// vitalFile describes one of vitalNames.
+func (l Layout) vitalFile(name string) ditto.File {
+	disk, path := ditto.Disk{FS: osfs.OS{}}, filepath.Join(l.Path, name)
+	f := ditto.File{Store: disk, Name: path, Valid: func([]byte) error { return nil }}
+	switch path {
+	case l.Keyring():
+		return keyring.Twice(disk, path)
+	case l.diskPassword(): // people copy and type it, so it has no checksum
+		f.Newer = func(second, first []byte) bool { return l.opens(second) && !l.opens(first) }
+		return f
+	case l.marker(): // only its presence counts
+		return f
+	}
+	return ditto.JSON(disk, path)
+}
+
+// opens reports whether the content of a password file opens the keyring.
+func (l Layout) opens(password []byte) bool {
+	keys, err := keyring.OpenWith(context.Background(), l.FS(), l.Keyring(), keyring.Password(password, keyring.Params{}))
+	return err == nil && keys.Close() == nil
+}
+
+// PasswordSource returns the path of the good copy of the password in the data directory, or "" if there is none.
+func (l Layout) PasswordSource() string {
+	if s := l.vitalFile("password").Load(); s.Err == nil {
+		return s.Source
+	}
+	return ""
+}
+
+// FS returns the machine's file system, on which both copies of a vital file of this node appear as one file. A read gets the
+// good copy, and replacing, moving or removing the file affects both, so that no caller can leave a secret behind.
+func (l Layout) FS() osfs.FS { return vitalFS{root: absolute(l.First().Path)} }
+
+type vitalFS struct {
+	osfs.OS
+	root string
+}
+
+func absolute(path string) string {
+	path, _ = filepath.Abs(path) // it fails only without a working directory
+	return path
+}
+
+// file describes path, if it is a vital file of one of the node's groups.
+func (v vitalFS) file(path string) (ditto.File, bool) {
+	for _, name := range vitalNames {
+		if !strings.HasSuffix(path, name) {
+			continue
+		}
+		if dir, ok := strings.CutSuffix(absolute(path), "/"+name); ok && (Layout{dir}).First().Path == v.root {
+			return Layout{dir}.vitalFile(name), true
+		}
+	}
+	return ditto.File{}, false
+}
+
+// lockFor serializes the changes and repairs of the files in path's directory. A node's agent, its leader and the processes of
+// its groups share no memory for that. Without flock it does nothing.
+func lockFor(path string) (unlock func()) {
+	dir, err := os.Open(filepath.Dir(path))
+	if err != nil {
+		return func() {}
+	}
+	for again := true; again; {
+		again = errors.Is(syscall.Flock(int(dir.Fd()), syscall.LOCK_EX), syscall.EINTR)
+	}
+	return func() { dir.Close() }
+}
+
+func (v vitalFS) OpenFile(path string, flag int, perm fs.FileMode) (osfs.File, error) {
+	if f, ok := v.file(path); ok && flag == os.O_RDONLY {
+		s := f.Load()
+		if path = s.Source; s.Err != nil && !exists(v.OS, path) && exists(v.OS, path+ditto.Suffix) {
+			return nil, s.Err // damaged, which must not pass for absent
+		}
+	}
+	return v.OS.OpenFile(path, flag, perm)
+}
+
+func (v vitalFS) Stat(path string) (fs.FileInfo, error) {
+	info, err := v.OS.Stat(path)
+	if _, ok := v.file(path); ok && err != nil {
+		if second, err := v.OS.Stat(path + ditto.Suffix); err == nil {
+			return second, nil
+		}
+	}
+	return info, err
+}
+
+func (v vitalFS) ReadDir(dir string) ([]string, error) {
+	names, err := v.OS.ReadDir(dir)
+	for i, name := range names {
+		if first, ok := strings.CutSuffix(name, ditto.Suffix); ok {
+			if _, ok := v.file(filepath.Join(dir, first)); ok {
+				names[i] = first
+			}
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names), err
+}
+
+func (v vitalFS) Remove(path string) error    { return v.remove(path, v.OS.Remove) }
+func (v vitalFS) RemoveAll(path string) error { return v.remove(path, v.OS.RemoveAll) }
+
+func (v vitalFS) remove(path string, other func(string) error) error {
+	f, ok := v.file(path)
+	if !ok {
+		return other(path)
+	}
+	defer lockFor(path)()
+	return f.Remove()
+}
+
+func (v vitalFS) Rename(from, to string) error {
+	if f, ok := v.file(to); ok {
+		return v.replace(f, from)
+	}
+	if f, ok := v.file(from); ok { // it is set aside, for which the good copy is enough
+		defer lockFor(from)()
+		if from = f.Load().Source; !exists(v.OS, from) {
+			from += ditto.Suffix
+		}
+		if err := v.OS.Rename(from, to); err != nil {
+			return err
+		}
+		return errors.Join(v.SyncDir(filepath.Dir(to)), f.Remove())
+	}
+	return v.OS.Rename(from, to)
+}
+
+// replace makes the file from the next version of f.
+func (v vitalFS) replace(f ditto.File, from string) error {
+	defer lockFor(f.Name)()
+	plain, err := osfs.ReadFile(v.OS, from)
+	data := f.Encode(plain)
+	if err == nil && !bytes.Equal(data, plain) {
+		err = osfs.WriteSynced(v.OS, from, data, 0o600)
+	}
+	if err == nil {
+		err = osfs.Rename(v.OS, from, f.Name)
+	}
+	if err == nil {
+		err = v.SyncDir(filepath.Dir(f.Name)) // or a power cut could leave the first copy behind the second
+	}
+	if err != nil {
+		return err
+	}
+	return f.WriteSecond(data)
+}
+
+// CheckFiles returns the damaged copies of the vital files, including those that the start has repaired and no call has
+// returned yet. With repair it rewrites them. Safe for concurrent use.
+func CheckFiles(n *Node, repair bool) []ditto.Finding { return n.damage.Report(checkFiles(n, repair)) }
+
+// RepairFiles repairs the vital files, and logs the damage. A data directory of an earlier release thereby gets its second
+// copies. The directory must be locked.
+func RepairFiles(n *Node) {
+	found := checkFiles(n, true)
+	n.damage.Note(found)
+	for _, f := range found {
+		if !f.Lagging || !f.Repaired {
+			n.Log.Warn("a file of the data directory was damaged", "file", f.Name, "cause", f.Cause, "repaired", f.Repaired)
+		}
+	}
+}
+
+func checkFiles(n *Node, repair bool) (found []ditto.Finding) {
+	var keys []byte
+	if n.Keys != nil {
+		keys = n.Keys.Bytes() // not under the lock, for which a change of the keyring may be waiting
+	}
+	for _, name := range vitalNames {
+		f := n.Dir.vitalFile(name)
+		unlock := lockFor(f.Name)
+		if f.Name == n.Dir.Keyring() {
+			found = append(found, checkKeyring(n, f, keys, repair)...)
+		} else if f.Name != n.Dir.diskPassword() || !n.Dir.Protected() && passwordElsewhere(n) == nil {
+			found = append(found, f.Load().Check(repair)...)
+		}
+		unlock()
+	}
+	return found
+}
+
+// checkKeyring checks the keyring's file. open, which may be nil, replaces it if both copies are lost.
+func checkKeyring(n *Node, f ditto.File, open []byte, repair bool) []ditto.Finding {
+	s := f.Load()
+	if open != nil && fsapi.IsDamage(s.Err) {
+		return []ditto.Finding{{Name: f.Name, Cause: "it and its copy are missing or damaged", Repaired: repair && f.Write(open) == nil}}
+	}
+	if first := f.LoadFirst(); repair && first.Source != s.Source { // somebody may have put it there for a key that was pruned since (D22)
+		repair = SetKeyringAside(n, first.Data) == nil
+	}
+	return s.Check(repair)
+}
+
+// passwordElsewhere returns a reader of the password if its owner has taken it off this disk, and otherwise nil. That is so if the
+// file is a link or a mount, or if it is gone and the configuration gives the password.
+func passwordElsewhere(n *Node) func() ([]byte, error) {
+	path := absolute(n.Dir.diskPassword())
+	info, err := os.Lstat(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		if c := &n.Config.Data; c.PasswordFile != "" && absolute(c.PasswordFile) != path || os.Getenv(c.PasswordEnv) != "" {
+			return n.GivenPassword
+		}
+		return nil
+	}
+	if _, mounted := mountinfo.At(mountinfo.Table("self"), path); mounted || err == nil && !info.Mode().IsRegular() {
+		read := func() ([]byte, error) { return keyring.PasswordFrom(keyring.Sources{File: path}) }
+		if _, err := read(); !fsapi.IsMediaError(err) {
+			return read
+		}
+	}
+	return nil
+}
+
+// EraseMovedPassword erases the second copy of a password that was taken off this disk, once the password in its new place
+// has opened the keyring. Only a server calls it: a tool may be given the password just once.
+func EraseMovedPassword(n *Node) {
+	second, read := n.Dir.diskPassword()+ditto.Suffix, passwordElsewhere(n)
+	if read == nil || !exists(osfs.OS{}, second) {
+		return
+	}
+	if password, err := read(); err == nil && n.Dir.opens(password) {
+		if err := overwriteAndRemove(osfs.OS{}, second); err != nil {
+			n.Log.Error("the password was moved out of the data directory, but its copy cannot be erased: remove it", "file", second, "err", err)
+			return
+		}
+		n.Log.Info("the password was moved out of the data directory, so its copy there is erased", "file", second)
+	}
+}
