@@ -71,7 +71,7 @@ type blobReader struct {
 func openBlob(ctx context.Context, d drive.Drive, o blobID, storeKey []byte) (*blobReader, error) {
 	b, err := d.Stat(ctx, o.name())
 	if err != nil {
-		return nil, err
+		return nil, readError(err)
 	}
 	r := &blobReader{d: d, raw: make([]byte, headerLen), size: b.Size, off: headerLen}
 	r.blobID = o
@@ -96,6 +96,14 @@ func (r *blobReader) readFull(ctx context.Context, p []byte, off int64) error {
 	}
 	if errors.Is(err, io.EOF) || err == nil {
 		return r.corruptf("it ends within its first %d bytes", off+int64(len(p)))
+	}
+	return readError(err)
+}
+
+// readError gives a bad sector the kind fsapi.Corrupt, so that the blob is replaced like one that does not verify.
+func readError(err error) error {
+	if fsapi.IsMediaError(err) {
+		return fsapi.Errorf(fsapi.Corrupt, "%w", err)
 	}
 	return err
 }
