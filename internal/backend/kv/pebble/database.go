@@ -68,9 +68,12 @@ func openDatabase(s *store, prev *database) (*database, error) {
 	d.scrubOptions = resolved.MakeReaderOptions()
 	var err error
 	if d.db, err = pebble.Open(s.o.Dir, po); err != nil {
-		err = cmp.Or(d.guard.failure(), err)
+		writeErr := d.guard.failure()
 		d.guard.undoFailedOpen()
-		return nil, openError(d.dir, err)
+		if writeErr == nil && prev == nil {
+			return nil, loadError(d.dir, err)
+		}
+		return nil, openError(d.dir, cmp.Or(writeErr, err))
 	}
 	d.counters = newCounterCache(d.db)
 	d.last, _ = d.position() // callers read the position again and report errors

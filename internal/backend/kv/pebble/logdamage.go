@@ -5,9 +5,12 @@ import (
 	"errors"
 	"hash/crc32"
 	"io"
+	"slices"
 
+	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -67,4 +70,33 @@ func checkLogEnd(fs vfs.FS, name string, log uint32, from int64) error {
 		}
 		return nil
 	}
+}
+
+// checkGap returns fsapi.Corrupt if the tables end before the batch that precedes walStart. It writes nothing. Pebble takes a
+// damaged record for the end of its manifest: it would delete the tables that follow, and replay the WAL over the gap (D27).
+// Other damage is left to the real open, after which it may still be repaired without loss.
+func (s *store) checkGap(walStart kv.Seq) error {
+	if walStart <= 1 {
+		return nil
+	}
+	d := &database{guard: newGuardFS(withoutWALs{s.baseFS}, s.o.Dir, s.o.Clock), dir: s.o.Dir, log: s.o.Log}
+	po := d.options(s.o, s.cache)
+	po.ReadOnly, po.EventListener = true, nil
+	var err error
+	if d.db, err = pebble.Open(s.o.Dir, po); err != nil {
+		return nil
+	}
+	defer func() { _ = d.db.Close() }() // it was only read
+	if end, err := d.position(); err == nil && end.Seq+1 < walStart {
+		return fsapi.Errorf(fsapi.Corrupt, "kv: %s lacks batches %d to %d: its manifest or a log is damaged", s.o.Dir, end.Seq+1, walStart-1)
+	}
+	return nil
+}
+
+// withoutWALs shows a database as its tables alone have it.
+type withoutWALs struct{ vfs.FS }
+
+func (w withoutWALs) List(dir string) ([]string, error) {
+	names, err := w.FS.List(dir)
+	return slices.DeleteFunc(names, isWAL), err
 }

@@ -137,17 +137,18 @@ func (s *walStore) startEngine() (kv.Engine, error) {
 	}
 	logs, err := readLogs(s.fs, o.Dir, o.TailBytes)
 	if err != nil {
-		return nil, openError(o.Dir, err)
+		return nil, loadError(o.Dir, err)
+	}
+	if err := s.checkGap(logs.runStart); err != nil {
+		return nil, err
 	}
 	recovered := logs.batches
-	if err := s.open(); errors.Is(err, os.ErrNotExist) {
-		return nil, fsapi.Wrap(fsapi.Corrupt, err, "kv: a file is missing")
-	} else if err != nil {
+	if err := s.open(); err != nil {
 		return nil, err
 	}
 	c := kv.Config{TailBytes: o.TailBytes, Clock: o.Clock, Rand: o.Rand}
 	if c.Last, err = s.cur.Load().position(); err != nil {
-		return nil, openError(o.Dir, err)
+		return nil, loadError(o.Dir, err)
 	}
 	// Pebble may have dropped a torn tail that readLogs accepted, or may contain batches whose WAL is gone.
 	for len(recovered) > 0 && recovered[len(recovered)-1].Seq > c.Last.Seq {
@@ -186,7 +187,7 @@ const (
 func checkMarker(fs vfs.FS, dir string) error {
 	names, err := fs.List(dir)
 	if err != nil {
-		return openError(dir, err)
+		return loadError(dir, err)
 	}
 	table := ""
 	for _, name := range names {
@@ -205,6 +206,16 @@ func checkMarker(fs vfs.FS, dir string) error {
 
 func openError(dir string, err error) error {
 	return fsapi.Wrap(errKind(err), err, "kv: open "+dir)
+}
+
+// loadError is openError for a read at a start. Pebble reports much damage as plain errors, so one that did not come from the
+// operating system is fsapi.Corrupt, like a missing file or a bad sector.
+func loadError(dir string, err error) error {
+	var errno syscall.Errno
+	if fsapi.IsDamage(err) || fsapi.KindOf(err) == fsapi.Other && !errors.As(err, &errno) {
+		return fsapi.Wrap(fsapi.Corrupt, err, "kv: open "+dir)
+	}
+	return openError(dir, err)
 }
 
 // errKind classifies an error of the file system or of Pebble.

@@ -111,7 +111,7 @@ type tableFile struct {
 // ReadAt implements vfs.File.
 func (f *tableFile) ReadAt(p []byte, off int64) (int, error) {
 	n, err := f.File.ReadAt(p, off)
-	if err != nil && isMediaError(err) {
+	if err != nil && fsapi.IsMediaError(err) {
 		f.g.mu.RLock()
 		defer f.g.mu.RUnlock()
 		if f.g.movedTo == "" {

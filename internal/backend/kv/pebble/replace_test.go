@@ -234,3 +234,24 @@ func FuzzParseChunk(f *testing.F) {
 		}
 	})
 }
+
+// A manifest that has lost its last record no longer names the newest table, on which the WAL builds.
+func TestShortManifestIsRefusedBeforeAnyWrite(t *testing.T) {
+	c := newCopied(t, osfs.OS{})
+	c.write(1)
+	c.restart()
+	c.write(1)
+	c.check(c.e.Close())
+	manifests, _ := filepath.Glob(filepath.Join(c.o.Dir, "MANIFEST-*"))
+	name := manifests[len(manifests)-1]
+	whole, err := os.ReadFile(name)
+	c.check(err)
+	// The first record lists the tables that the last start found. Its header has 7 bytes, with the length at 4.
+	c.check(os.WriteFile(name, whole[:7+int(whole[4])+int(whole[5])<<8], 0))
+	if _, err := Open(c.o); !errors.Is(err, fsapi.Corrupt) {
+		t.Fatalf("Open says %v, want Corrupt", err)
+	}
+	c.check(os.WriteFile(name, whole, 0))
+	c.e = c.Open(t)
+	c.check(c.readAll())
+}

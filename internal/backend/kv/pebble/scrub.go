@@ -7,7 +7,6 @@ import (
 	"os"
 	"path"
 	"slices"
-	"syscall"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/record"
@@ -53,7 +52,7 @@ func (s *store) Scrub(ctx context.Context) error {
 // verifyFile runs verify. It records corruption and media errors as damage to name, and only returns other errors.
 func (s *store) verifyFile(name string, verify func(*database) error) error {
 	err := s.withDatabase(verify)
-	if !pebble.IsCorruptionError(err) && !isMediaError(err) && !errors.Is(err, errUnreadable) {
+	if !pebble.IsCorruptionError(err) && !fsapi.IsMediaError(err) && !errors.Is(err, errUnreadable) {
 		return fsapi.Wrap(errKind(err), err, "kv: scrub "+name)
 	}
 	err = damagedFile(name, err)
@@ -67,12 +66,6 @@ func damagedFile(name string, cause error) error {
 
 // errUnreadable marks damage that Pebble does not call corruption.
 var errUnreadable = errors.New("it cannot be read")
-
-// isMediaError reports whether err is EIO, as for an unreadable sector.
-func isMediaError(err error) bool {
-	var errno syscall.Errno
-	return errors.As(err, &errno) && errno == syscall.EIO
-}
 
 // withDatabase keeps the current database open during fn.
 func (s *store) withDatabase(fn func(*database) error) error {

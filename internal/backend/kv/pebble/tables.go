@@ -56,7 +56,7 @@ func OpenTables(o Options, t TablesOptions) (*Tables, kv.Position, error) {
 	}
 	p, err := s.cur.Load().position()
 	if err != nil {
-		return nil, p, errors.Join(openError(o.Dir, err), s.Close())
+		return nil, p, errors.Join(loadError(o.Dir, err), s.Close())
 	}
 	return &Tables{s}, p, nil
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// readLogs reads the newest consecutive batches, up to limit bytes, from the WALs of a closed database. They only determine how far
+// readLogs reads the newest consecutive batches, up to limit bytes, from the WALs of a closed database. They determine how far
 // back a tail can start. It returns fsapi.Corrupt if checkLogEnd does, and leaves other damage for Pebble to detect.
 func readLogs(fs vfs.FS, dir string, limit int64) (*batchWindow, error) {
 	logs, err := wal.Scan(wal.Dir{FS: fs, Dirname: dir})
@@ -129,11 +129,12 @@ type batchWindow struct {
 	batches      []kv.Batch
 	sizes        []int64
 	before       kv.Position // precedes batches[0]; zero if unknown
+	runStart     kv.Seq      // the first batch of the run, which the window may have dropped
 }
 
 func (w *batchWindow) add(b kv.Batch, size int64) {
-	if n := len(w.batches); n > 0 && w.batches[n-1].Seq+1 != b.Seq {
-		w.batches, w.sizes, w.bytes, w.before = nil, nil, 0, kv.Position{}
+	if n := len(w.batches); n == 0 || w.batches[n-1].Seq+1 != b.Seq {
+		w.batches, w.sizes, w.bytes, w.before, w.runStart = nil, nil, 0, kv.Position{}, b.Seq
 	}
 	w.batches, w.sizes = append(w.batches, b), append(w.sizes, size)
 	w.bytes += size

@@ -225,6 +225,9 @@ func (l *raftLog) readFile(number uint64) ([]byte, *logFile, error) {
 	data := make([]byte, st.Size())
 	if _, err := f.ReadAt(data, 0); err != nil && len(data) > 0 {
 		lf.release()
+		if fsapi.IsMediaError(err) {
+			return nil, nil, fsapi.Wrap(fsapi.Corrupt, err, "kv: read "+name)
+		}
 		return nil, nil, diskError(err, "read "+name)
 	}
 	return data, lf, nil

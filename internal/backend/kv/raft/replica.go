@@ -8,7 +8,6 @@ import (
 	"path"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	etcd "go.etcd.io/raft/v3"
@@ -75,17 +74,11 @@ func openReplica(n *Node, s logState) (*replica, error) {
 // openTables opens a tables directory. It returns fsapi.Corrupt if files are damaged or missing.
 func (r *replica) openTables(number uint64) (*pebble.Tables, kv.Position, error) {
 	o := &r.node.opts
-	tables, p, err := pebble.OpenTables(pebble.Options{
+	return pebble.OpenTables(pebble.Options{
 		Dir: tablesDir(o.Dir, number), Clock: o.Clock, CacheBytes: o.CacheBytes, MemTableBytes: o.MemTableBytes, MaxMemTableBytes: o.MaxMemTableBytes, Log: o.Log,
 	}, pebble.TablesOptions{
 		Files: pebble.AdaptFS(o.FS), Committed: r.committed.reached, OnDamage: func(err error) { r.reportDamage(&tableDamage{number, err}) },
 	})
-	// A missing file, or an error that did not come from the OS, means bad content and not a failing disk.
-	var errno syscall.Errno
-	if fsapi.KindOf(err) == fsapi.IO && (!errors.As(err, &errno) || errno == syscall.ENOENT) {
-		err = fsapi.Wrap(fsapi.Corrupt, err, "kv: tables are missing or damaged")
-	}
-	return tables, p, err
 }
 
 // recentBatches reads the batches that end at p from the log, so that tails can resume across a restart of this node.
