@@ -117,6 +117,7 @@ type cli struct {
 	Evict      evictCmd      `cmd:"" group:"storage" help:"Remove evictable copies from a tier, for one path or all."`
 	Job        jobCmd        `cmd:"" group:"storage" help:"Start, pause and list background jobs, such as a scrub. Others repair, evacuate, rebalance and relayout."`
 	GC         gcCmd         `cmd:"" name:"gc" group:"storage" help:"Pack, compact and free unused space."`
+	Clock      clockCmd      `cmd:"" group:"storage" help:"Accept the server's date after a jump or a long downtime."`
 
 	Trash     trashCmd     `cmd:"" group:"undo" help:"List and restore deleted files, or empty the trash."`
 	Versions  versionsCmd  `cmd:"" group:"undo" help:"List or restore the earlier versions of a file or folder."`

@@ -166,7 +166,7 @@ func idempotent(method, path string) bool {
 	case "/v1/cluster/invite", "/v1/cluster/voters", "/v1/cluster/cordon", "/v1/cluster/drain", "/v1/cluster/uncordon", "/v1/cluster/find",
 		"/v1/cluster/learners", "/v1/cluster/auto", "/v1/cluster/one-copy", "/v1/admin/config", "/v1/admin/network", "/v1/admin/policy", "/v1/admin/quota",
 		"/v1/admin/flush", "/v1/admin/fsck", "/v1/admin/drill", "/v1/admin/warmup", "/v1/admin/evict", "/v1/admin/gc", api.OutcomePath,
-		"/v1/admin/debug/quiesce":
+		"/v1/admin/clock/accept", "/v1/admin/debug/quiesce":
 		return true
 	}
 	if strings.HasPrefix(path+"/", "/v1/find/") { // a POST only for the length of its parameters

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/strakefs/strake/internal/core/age"
 )
 
 // TestDeletedBucketsExpire: the volume of a deleted bucket goes only when nothing in it could be restored any more.
@@ -29,7 +31,7 @@ func TestDeletedBucketsExpire(t *testing.T) {
 		after time.Duration
 		gone  []string
 	}{{0, nil}, {48 * time.Hour, []string{"empty"}}, {96 * time.Hour, []string{"empty", "scheduled"}}} {
-		r.must(r.s.stack.admin.Buckets.Reap(t.Context(), now.Add(pass.after)))
+		r.must(r.s.stack.admin.Buckets.Reap(t.Context(), age.At(now.Add(pass.after))))
 		for _, bucket := range all {
 			if _, err := r.s.store.Volumes.Get(name(bucket)); (err != nil) != slices.Contains(pass.gone, bucket) {
 				t.Errorf("after %v, %s: %v", pass.after, bucket, err)

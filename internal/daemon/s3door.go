@@ -52,6 +52,7 @@ func openS3(_ context.Context, s *server, c *config.Config) (door, error) {
 	o.Health = func(ctx context.Context, p httpdoor.Probe) error {
 		return leader.Prober{Admin: s.clusterAdmin(), Doors: s.live.Trouble, Unsaved: func() error { return s.unsaved().Failed }}.Check(ctx, p)
 	}
+	o.Ages = s.store.Meta.Ages
 	d := s3.New(o)
 	ctx, cancel := context.WithCancel(s.store.Context())
 	var loops sync.WaitGroup

@@ -27,6 +27,7 @@ import (
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/host"
 	"github.com/strakefs/strake/internal/core/telemetry"
 	"github.com/strakefs/strake/internal/door/session"
 	"github.com/strakefs/strake/internal/store/backup"
@@ -165,7 +166,7 @@ func (n *Store) OpenMeta(ctx context.Context, mode datadir.Mode) (err error) {
 		return err
 	}
 	n.Space = n.newSpace()
-	o := meta.Options{Clock: n.Clock, CheckDiskSpace: n.Space.MetaFull, DefaultVolume: n.Config.Volume.Name, Grace: n.Config.GC.Grace}
+	o := meta.Options{Clock: n.Clock, Uptime: host.Uptime, CheckDiskSpace: n.Space.MetaFull, DefaultVolume: n.Config.Volume.Name, Grace: n.Config.GC.Grace}
 	o.DriveLeaving = func(rec meta.DriveRecord) bool {
 		return drives.WantedState(rec).Leaving() || n.Drives != nil && n.Drives.Set.Withheld(rec.ID) // see Manager.Bar
 	}
@@ -332,7 +333,7 @@ func (n *Store) OpenVolumes(ctx context.Context, mode datadir.Mode) error {
 	n.Access = access.New(n.Volumes, n.Config.Volume.Name, access.WithUsers(n.Users), access.WithUmask(umask))
 	n.Tokens, err = tokens.Open(ctx, tokens.Options{
 		Meta: n.Meta, Users: n.Users, Access: n.Access, Volumes: n.Volumes, Renumbered: n.Volumes.Numbers.Current,
-		DefaultVolume: n.Config.Volume.Name, Follower: n.Follower != nil, Clock: n.Clock, Log: n.Log,
+		DefaultVolume: n.Config.Volume.Name, Follower: n.Follower != nil, Ages: n.Meta.Ages, Clock: n.Clock, Log: n.Log,
 	})
 	if err != nil {
 		return err

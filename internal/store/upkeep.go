@@ -15,6 +15,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/backend/metascrub"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/store/drives"
 )
 
 func (n *Store) newUpkeep() (*upkeep.Upkeep, error) {
@@ -32,6 +33,7 @@ func (n *Store) newUpkeep() (*upkeep.Upkeep, error) {
 		BatchBytes:     n.Config.Buffer(64<<20, 8<<20),
 		Defrag:         upkeep.Defrag{Volume: n.openVolume, BackUpMetadata: n.Backups.Update, IdleTime: orNever(n.Config.GC.DefragAfter)},
 		Copiers:        2 * segmentBuffers(&n.Config),
+		Ages:           n.Meta.Ages,
 		Clock:          n.Clock, Log: n.Log,
 	})
 }
@@ -85,6 +87,7 @@ func (n *Store) newMetaScrubber() *metascrub.Scrubber {
 			g, err := keyring.Generation(b) // an older one is about to be replaced
 			return err == nil && (g < n.Keys.Generation() || bytes.Equal(b, n.Keys.Bytes()))
 		},
+		Checks:  []metascrub.Check{drives.SmallFiles(n.Drives, n.Backups.Places), n.checkSharedObjects},
 		Shipped: n.Backups.Status, Rewrite: n.Backups.Rewrite, Repaired: n.o.Repaired,
 	})
 }

@@ -36,7 +36,7 @@ type retention struct {
 func (s *Shipper) retentionFor(p *driveState) retention {
 	r := retention{from: math.MaxUint64, maxBytes: s.budget.historyLimit(p, s.baseBytes), base: s.base, baseStamp: s.baseStamp, floor: s.historyFloor}
 	if s.o.HistoryAge > 0 {
-		r.from = stampAt(time.Now().Add(-s.o.HistoryAge))
+		r.from = stampAt(s.o.Ages.Or(clock.Real)().Cutoff(s.o.HistoryAge))
 	}
 	return r
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/kv"
+	"github.com/strakefs/strake/internal/core/age"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
@@ -66,6 +67,8 @@ type Options struct {
 
 	// HistoryAge is how long history is kept for point-in-time restores; 0 keeps none.
 	HistoryAge time.Duration
+	// Ages decides what is older than HistoryAge. nil trusts the machine's date.
+	Ages age.Source
 	// MaxHistoryBytes limits the history on each drive; 0: no limit.
 	MaxHistoryBytes int64
 	// MinHistoryCheckpoints raises MaxHistoryBytes to so many times the size of a checkpoint.

@@ -201,7 +201,7 @@ func (f *fileSearch) reportFile(tx *Tx, ino fsapi.Ino, at *Snapshot) error {
 	if file.Bytes == 0 {
 		return nil
 	}
-	file.Retained = f.s.RetentionNow().Before(at.Until) || snapshot == "" && errors.Is(tx.CheckMutable(in), fsapi.Immutable)
+	file.Retained = f.s.Ages().Earliest().Before(at.Until) || snapshot == "" && errors.Is(tx.CheckMutable(in), fsapi.Immutable)
 	paths, err := tx.pathsOf(in)
 	for _, path := range paths {
 		if file.Path = path; snapshot != "" {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/kv/mem"
+	"github.com/strakefs/strake/internal/core/age"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
 )
@@ -185,7 +186,7 @@ func TestTrashExpiryReadsWhatExpires(t *testing.T) {
 		f.clock.Advance(after)
 		purged := 0
 		reads := c.Reads(func() {
-			f.is(ExpireTrash(t.Context(), f.s, f.vol, f.clock.Now(), func(page []TrashEntry) (n int, err error) {
+			f.is(ExpireTrash(t.Context(), f.s, f.vol, age.At(f.clock.Now()), func(page []TrashEntry) (n int, err error) {
 				for _, e := range page {
 					switch {
 					case e.Name == busy:
@@ -278,7 +279,7 @@ func TestTrashExpiresAfterClockWentBack(t *testing.T) {
 	f.is(f.remove(fsapi.RootIno, "open", UnlinkToTrash), nil)
 	var offered []time.Duration
 	for _, hours := range []time.Duration{2, 0, 3} {
-		f.is(ExpireTrash(t.Context(), f.s, f.vol, f.clock.Now().Add(hours*time.Hour), func([]TrashEntry) (int, error) {
+		f.is(ExpireTrash(t.Context(), f.s, f.vol, age.At(f.clock.Now().Add(hours*time.Hour)), func([]TrashEntry) (int, error) {
 			offered = append(offered, hours)
 			return 0, nil
 		}), nil)
@@ -295,7 +296,7 @@ func TestTrashExpiresWhatRepairHasListed(t *testing.T) {
 	f.raw(func(w kv.Tx) { w.Delete(trashKey(nil, f.vol, f.attr(ino).Ctime.UnixNano(), ino)) })
 	f.restart()
 	due := func() (n int) {
-		f.is(ExpireTrash(t.Context(), f.s, f.vol, f.clock.Now().AddDate(1, 0, 0), func(page []TrashEntry) (int, error) {
+		f.is(ExpireTrash(t.Context(), f.s, f.vol, age.At(f.clock.Now().AddDate(1, 0, 0)), func(page []TrashEntry) (int, error) {
 			n += len(page)
 			return 0, nil
 		}), nil)

@@ -146,6 +146,11 @@ func noteVolumeGrace(s *Store, w kv.Tx, vol fsapi.VolumeID, old, next policy.Pol
 // Graces reads and ends the Grace records of a store. Safe for concurrent use.
 type Graces struct{ Store *Store }
 
+// IsOver reports whether the period of g has really passed.
+func (gs Graces) IsOver(g *Grace) bool {
+	return gs.Store.Ages().Since(g.Until.Add(-gs.Store.grace)) >= gs.Store.grace
+}
+
 // List returns all records, those of a volume together. Each has the Until of the last one of its volume, because a
 // segment does not say which change its copies are kept for.
 func (gs Graces) List(ctx context.Context) (list []Grace, err error) {

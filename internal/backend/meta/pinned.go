@@ -18,7 +18,7 @@ func Pin(s *Store) (pinned *Store, unpin func(), err error) {
 	}
 	e := &pinnedEngine{Engine: s.engine, snapshot: snapshot}
 	// The two large caches are shared. Each use of an entry is validated.
-	pinned = &Store{engine: e, clock: s.clock, txs: s.txs, inodes: s.inodes, reads: s.reads, retentionClock: s.retentionClock}
+	pinned = &Store{engine: e, clock: s.clock, txs: s.txs, inodes: s.inodes, reads: s.reads, ages: s.ages}
 	return pinned, e.unpin, nil
 }
 

@@ -411,7 +411,7 @@ const legalHoldPeriod = 100 * 365 * 24 * time.Hour
 
 // RetainedUntil returns when the last retention in a volume ends, or zero if no file is retained.
 func (s *Store) RetainedUntil(ctx context.Context, vol fsapi.VolumeID) (until time.Time, err error) {
-	now := s.RetentionNow()
+	now := s.Ages().Earliest()
 	err = s.View(ctx, vol, func(tx *Tx) error {
 		from := be64(volKey(nil, tabRetention, vol), uint64(now.UnixNano())+1)
 		return tx.r.Scan(from, prefixEnd(nil, from[:volKeyLen]), func(k, _ []byte) (bool, error) {

@@ -49,9 +49,10 @@ func (l *RetainedLoss) add(path, volume, protection string) {
 func RetainedLostByRestore(ctx context.Context, present, older kv.Engine) (loss RetainedLoss, err error) {
 	s, was := newStore(present, Options{}), newStore(older, Options{})
 	err = present.View(ctx, func(now kv.Reader) error {
-		if err := s.startRetentionClock(now); err != nil {
+		if err := s.startAges(now, nil); err != nil {
 			return err
 		}
+		was.ages = s.ages
 		return older.View(ctx, func(then kv.Reader) error {
 			return scanVolumes(now, func(rec volumeRecord) (bool, error) {
 				if rec.Deleting {
@@ -104,7 +105,7 @@ func (s *Store) compareRetained(ctx context.Context, r kv.Reader, rec *volumeRec
 			return false, err
 		}
 		then, err := readRetained(tx, ino)
-		if err == nil && !now.preservedBy(then, s.RetentionNow()) {
+		if err == nil && !now.preservedBy(then, s.Ages().Earliest()) {
 			loss.add(now.paths[0], rec.Name, protectionText(now.retention))
 		}
 		return true, err
@@ -123,7 +124,7 @@ func (s *Store) compareLockedSnapshots(now, then kv.Reader, rec *volumeRecord, l
 	}
 	for _, snap := range all {
 		same := func(o Snapshot) bool { return o.ID == snap.ID && !o.Until.Before(snap.Until) }
-		if s.RetentionNow().Before(snap.Until) && !slices.ContainsFunc(older, same) {
+		if s.Ages().Earliest().Before(snap.Until) && !slices.ContainsFunc(older, same) {
 			loss.add("/.strake/snapshots/"+snap.Name, rec.Name, "kept until "+snap.Until.UTC().Format(time.RFC3339))
 		}
 	}

@@ -1,7 +1,6 @@
 package meta
 
 import (
-	"context"
 	"math"
 	"time"
 
@@ -33,7 +32,7 @@ func (tx *Tx) Retention(in *Inode) (policy.Retained, error) {
 // CheckMutable returns fsapi.Immutable if an inode is under retention or legal hold.
 func (tx *Tx) CheckMutable(in *Inode) error {
 	r, err := tx.Retention(in)
-	if err != nil || !r.Active(tx.s.RetentionNow()) {
+	if err != nil || in.Flags&HasRetention == 0 || !r.Active(tx.s.Ages().Earliest()) {
 		return err
 	}
 	return errRetained(in.Ino, r)
@@ -95,7 +94,7 @@ func (tx *Tx) SetRetention(in *Inode, r policy.Retained, override bool) error {
 }
 
 func (s *Store) checkRetentionChange(ino fsapi.Ino, old, r policy.Retained, override bool) error {
-	if !old.Timed(s.RetentionNow()) {
+	if !old.Timed(s.Ages().Earliest()) {
 		return nil
 	}
 	longer := !r.Until.Before(old.Until)
@@ -145,7 +144,7 @@ func (tx *Tx) updateXattrFlag(in *Inode) error {
 
 // retainedRange returns the key range of a volume's unexpired retentions.
 func (s *Store) retainedRange(vol fsapi.VolumeID) (from, to []byte) {
-	from = be64(volKey(nil, tabRetention, vol), uint64(s.RetentionNow().UnixNano())+1)
+	from = be64(volKey(nil, tabRetention, vol), uint64(s.Ages().Earliest().UnixNano())+1)
 	return from, prefixEnd(nil, from[:volKeyLen])
 }
 
@@ -165,7 +164,7 @@ func (s *Store) firstRetained(r kv.Reader, vol fsapi.VolumeID) (found fsapi.Ino,
 // AutoCommit queues a file that its policy will put under retention after a grace period.
 type AutoCommit struct {
 	Ino fsapi.Ino
-	Due time.Time // by the retention clock
+	Due time.Time // by age.Reading.Trusted
 }
 
 // AddAutoCommit queues a file.
@@ -209,49 +208,4 @@ func (tx *Tx) DueAutoCommits(since, by time.Time, limit int) ([]AutoCommit, erro
 		return len(list) < limit, nil
 	})
 	return list, err
-}
-
-// retentionClockSetting persists the retention clock across restarts.
-const retentionClockSetting = "retention-clock"
-
-// retentionClock decides when retention expires. It starts at the later of its stored value and the wall clock, then advances with
-// monotonic time. Setting the wall clock back, or forward while the store is open, thus cannot shorten a retention.
-type retentionClock struct {
-	base  time.Time // at start
-	start time.Time // with its monotonic reading
-}
-
-// RetentionNow returns the time of the retention clock. It never goes backwards.
-func (s *Store) RetentionNow() time.Time {
-	return advanceTime(&s.lastRetentionTime, s.retentionClock.base.Add(s.clock.Now().Sub(s.retentionClock.start)))
-}
-
-func (s *Store) startRetentionClock(r kv.Reader) error {
-	s.retentionClock.start = s.clock.Now()
-	s.retentionClock.base = s.retentionClock.start
-	key := namedKey(tabSetting, retentionClockSetting)
-	v, ok, err := r.Get(key)
-	if err != nil || !ok {
-		return err
-	}
-	d := decoder{b: v}
-	n := d.uint()
-	if !d.done() || n > math.MaxInt64 {
-		return corrupt(key, "bad time")
-	}
-	if stored := timeOf(int64(n)); stored.After(s.retentionClock.base) {
-		s.retentionClock.base = stored
-	}
-	return nil
-}
-
-// SaveRetentionClock stores the retention clock for the next start, if any file has a retention. Call it periodically.
-func (s *Store) SaveRetentionClock(ctx context.Context) error {
-	return s.update(ctx, kv.UpdateOptions{}, func(w kv.Tx) error {
-		found, err := hasPrefix(peekReader{w}, []byte{tabRetention})
-		if err == nil && found {
-			w.Put(namedKey(tabSetting, retentionClockSetting), putUint(nil, uint64(s.RetentionNow().UnixNano())))
-		}
-		return err
-	})
 }

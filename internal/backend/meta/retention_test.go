@@ -139,7 +139,7 @@ func TestRetentionClockNeverGoesBack(t *testing.T) {
 	}
 	f.clock.Advance(30 * time.Minute)
 	was := f.s.RetentionNow()
-	if err := f.s.SaveRetentionClock(ctx); err != nil {
+	if err := f.retain(ino, until(policy.Compliance, startOfTests().Add(2*time.Hour)), false); err != nil {
 		t.Fatal(err)
 	}
 	f.clock.Advance(-48 * time.Hour)

@@ -149,6 +149,7 @@ type writeObserver struct {
 	removed, surplus  bool // see VolumeChanges
 	marked            bool // see Trackers.FragmentMarkWrites
 	trashed           bool // see Trackers.TrashWrites
+	wrote             bool // any key
 }
 
 // observe returns w as a wrapper of one attempt.
@@ -179,6 +180,7 @@ func (w *writeObserver) note(key []byte, removes bool) {
 	if len(key) == 0 {
 		return
 	}
+	w.wrote = true
 	switch key[0] {
 	case tabSegment, tabLiveBytes:
 		w.segments = appendSegmentID(w.segments, key)

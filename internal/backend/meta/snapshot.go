@@ -246,7 +246,7 @@ func (s *Store) DeleteSnapshot(ctx context.Context, vol fsapi.VolumeID, id fsapi
 		if err != nil {
 			return err
 		}
-		if s.RetentionNow().Before(snap.Until) {
+		if s.Ages().Earliest().Before(snap.Until) {
 			return errSnapshotLocked(&snap)
 		}
 		snaps := append([]snapRef(nil), rec.snaps...)

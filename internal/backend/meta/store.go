@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/kv"
+	"github.com/strakefs/strake/internal/core/age"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
@@ -40,8 +41,7 @@ type Store struct {
 	defaultVolume string // Options.DefaultVolume
 	drives        driveGuard
 
-	retentionClock    retentionClock // set by Open
-	lastRetentionTime atomic.Int64   // latest result of RetentionNow, in Unix nanoseconds
+	ages *age.Clock // set by Open
 
 	retainedDirs retainedFilters
 }
@@ -62,16 +62,19 @@ func Open(ctx context.Context, e kv.Engine, o Options) (*Store, error) {
 			return err
 		}
 		if ok {
-			return cmp.Or(checkFormat(key, v), s.startRetentionClock(w))
+			return cmp.Or(checkFormat(key, v), s.startAges(w, o.Uptime))
 		}
 		if err := checkEmpty(w); err != nil {
 			return err
 		}
 		w.Put(key, putUint([]byte(formatMagic), formatVersion))
-		return s.startRetentionClock(w)
+		return s.startAges(w, o.Uptime)
 	})
 	if err != nil {
 		return nil, err
+	}
+	if o.Uptime != nil {
+		s.engine = &datedEngine{Engine: e, s: s}
 	}
 	return s, nil
 }
@@ -230,19 +233,19 @@ func (s *Store) update(ctx context.Context, o kv.UpdateOptions, fn func(w kv.Tx)
 	return err
 }
 
-// now returns the wall clock time, clamped so that it never goes backwards.
-func (s *Store) now() time.Time { return advanceTime(&s.lastTime, s.clock.Now()) }
-
-// advanceTime raises latest (Unix nanoseconds) to t, and returns the later of the two.
-func advanceTime(latest *atomic.Int64, t time.Time) time.Time {
-	n := t.UnixNano()
+// now returns the wall clock time, clamped so that it never goes backwards. The exception is the correction of a date
+// that was far ahead: all stamps would otherwise stand still at that date.
+func (s *Store) now() time.Time {
 	for {
-		last := latest.Load()
-		if n <= last {
-			return timeOf(last)
+		last, n := s.lastTime.Load(), s.clock.Now().UnixNano()
+		if last-n > int64(age.MaxSkew) {
+			if latest := s.Ages().Latest().UnixNano(); last-latest > int64(age.MaxSkew) {
+				s.lastTime.CompareAndSwap(last, latest)
+				continue
+			}
 		}
-		if latest.CompareAndSwap(last, n) {
-			return timeOf(n)
+		if n <= last || s.lastTime.CompareAndSwap(last, n) {
+			return timeOf(max(n, last))
 		}
 	}
 }

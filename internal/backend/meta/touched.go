@@ -23,7 +23,7 @@ func OpenReadOnly(ctx context.Context, e kv.Engine, o Options) (*Store, error) {
 		case !ok:
 			return fsapi.Errorf(fsapi.NotExist, "there is no metadata yet")
 		}
-		return cmp.Or(checkFormat(key, v), s.startRetentionClock(r))
+		return cmp.Or(checkFormat(key, v), s.startAges(r, o.Uptime))
 	})
 	if err != nil {
 		return nil, err
@@ -69,7 +69,8 @@ func TouchedBy(b kv.Batch) (vols []*Touched, store bool, err error) {
 		}
 		switch tab := op.Key[0]; tab {
 		case tabDrive, tabSetting, tabVolName:
-			store = store || !isMarkKey(op.Key) && !isRequestKey(op.Key) && !isTombstoneKey(op.Key) && !isTrashIndexKey(op.Key) && !isUploadKey(op.Key)
+			store = store || !isMarkKey(op.Key) && !isRequestKey(op.Key) && !isTombstoneKey(op.Key) && !isTrashIndexKey(op.Key) && !isUploadKey(op.Key) &&
+				(tab != tabSetting || string(op.Key[1:]) != ageClockSetting)
 		case tabVolume:
 			if len(op.Key) != volKeyLen {
 				return nil, false, corrupt(op.Key, "bad key")

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/strakefs/strake/internal/core/age"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -64,13 +65,13 @@ func (t *trashSchedule) setSurveyed(is bool) (was bool) {
 }
 
 // takeDue removes and returns the spans that may have entries which have expired by now.
-func (t *trashSchedule) takeDue(now int64) (due []timeSpan) {
+func (t *trashSchedule) takeDue(now age.Reading) (due []timeSpan) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	due, t.retry = t.retry, nil
 	for _, lifetime := range slices.Sorted(maps.Keys(t.spans)) {
-		switch s, last := t.spans[lifetime], now-lifetime; {
-		case last >= s.to:
+		switch s, last := t.spans[lifetime], now.Cutoff(time.Duration(lifetime)).UnixNano(); {
+		case now.Since(timeOf(s.to)) >= time.Duration(lifetime):
 			due = append(due, s)
 			delete(t.spans, lifetime)
 		case last >= s.from:
@@ -125,7 +126,7 @@ func SurveyTrash(ctx context.Context, s *Store, vol fsapi.VolumeID) error {
 // ExpireTrash calls purge for pages of the entries that have expired by now. Those lack Path, and are either all removed
 // hard links or all inodes. purge returns how many it deleted; the others are offered again by the next call, as they
 // are after an error. Safe for concurrent use.
-func ExpireTrash(ctx context.Context, s *Store, vol fsapi.VolumeID, now time.Time, purge func([]TrashEntry) (int, error)) error {
+func ExpireTrash(ctx context.Context, s *Store, vol fsapi.VolumeID, now age.Reading, purge func([]TrashEntry) (int, error)) error {
 	v, err := s.loadVolumeState(ctx, vol)
 	if err == nil {
 		err = SurveyTrash(ctx, s, vol)
@@ -136,12 +137,13 @@ func ExpireTrash(ctx context.Context, s *Store, vol fsapi.VolumeID, now time.Tim
 	var again []timeSpan
 	var early lifetimeSpans // a postponed entry is in no other span, and the clock may have gone back since
 	isEarly := func(e TrashEntry) bool {
-		if e.Expires.After(now) {
+		young := now.Since(e.Deleted) < e.Expires.Sub(e.Deleted)
+		if young {
 			early.add(e.Deleted.UnixNano(), e.Expires.UnixNano())
 		}
-		return e.Expires.After(now)
+		return young
 	}
-	for _, span := range v.trash.takeDue(now.UnixNano()) {
+	for _, span := range v.trash.takeDue(now) {
 		failed := eachTrashPage(ctx, s, vol, span, func(page []TrashEntry) error {
 			if page = slices.DeleteFunc(page, isEarly); len(page) == 0 {
 				return nil

@@ -377,7 +377,7 @@ func (s *Store) checkDeletable(r kv.Reader, rec *volumeRecord) error {
 		if err != nil {
 			return err
 		}
-		if s.RetentionNow().Before(snap.Until) {
+		if s.Ages().Earliest().Before(snap.Until) {
 			return errSnapshotLocked(&snap)
 		}
 	}

@@ -112,7 +112,7 @@ func (f *Follower) importSnapshot(ctx context.Context, c *Snapshot) error {
 	}
 	snap := meta.Snapshot{Name: c.Name, Created: c.Created, Auto: c.Auto}
 	// A protected copy could not be deleted when the move is cancelled. The volume does not move before that time.
-	if c.Until.Before(f.o.Meta.RetentionNow()) {
+	if c.Until.Before(f.o.Meta.Ages().Earliest()) {
 		snap.Until = c.Until
 	}
 	_, err := f.o.Meta.ImportSnapshot(ctx, f.state.Volume, snap, fsapi.SnapshotID(c.Newest)+snapshotIDGap)

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/auth/iam"
+	"github.com/strakefs/strake/internal/core/age"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/s3/keyspace"
@@ -67,7 +68,8 @@ func applyLifecycles(ctx context.Context, d *Door, done map[string]dailyPass) ma
 				d.opts.Log.Warn("s3: the date of a lifecycle rule is ignored, because it is not a midnight UTC after 1970: put the lifecycle configuration again with such a date", "bucket", name, "rule", r.ID)
 			}
 		}
-		e := &lifecyclePass{request: q, rules: q.bucket.settings.Lifecycle, now: d.opts.Clock.Now()}
+		ages := d.opts.Ages.Or(d.opts.Clock)()
+		e := &lifecyclePass{request: q, rules: q.bucket.settings.Lifecycle, ages: ages, now: ages.Earliest()}
 		pass := dailyPass{e.now.UTC().Truncate(24 * time.Hour), q.bucket.root.Ino, q.bucket.settings}
 		again := reflect.DeepEqual(pass, done[name])
 		if xerr := errors.Join(e.applyToKeys(again), e.abortOldUploads(again)); xerr != nil && ctx.Err() == nil {
@@ -88,8 +90,9 @@ type lifecyclePass struct {
 	// request is synthetic: it has the bucket and the server's credentials, but no client.
 	request   *request
 	rules     []lifecycleRule
-	now       time.Time
-	postponed bool // an action was due, and may succeed later
+	ages      age.Reading
+	now       time.Time // ages.Earliest
+	postponed bool      // an action was due, and may succeed later
 }
 
 // applyToKeys walks the prefixes of the rules that can act on a key. again leaves out those that only count days.
@@ -165,7 +168,8 @@ func (r *lifecycleRule) actsOnHistory(k *keyspace.Entry) bool {
 
 // isDue reports whether an action is due that follows days after since. It never is if days is 0.
 func (p *lifecyclePass) isDue(since time.Time, days int) bool {
-	return days != 0 && !p.now.Before(dueDate(since, days))
+	unseen := max(0, p.ages.Wall.Sub(since)-p.ages.Since(since))
+	return days != 0 && !p.ages.Wall.Before(dueDate(since.Add(unseen), days))
 }
 
 // applyToCurrent expires or transitions the current version of a key if a rule is due.

@@ -10,6 +10,8 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/strakefs/strake/internal/core/age"
 )
 
 func TestLifecycle(t *testing.T) {
@@ -59,6 +61,27 @@ func TestLifecycle(t *testing.T) {
 		must(t, err)
 		if !slices.Equal(keys, step.keys) || len(all.Versions) != step.versions || len(left.Uploads) != step.uploads {
 			t.Errorf("after %v: %d versions, want %d; %d uploads, want %d; keys (-want +got):\n%s", step.after, len(all.Versions), step.versions, len(left.Uploads), step.uploads, cmp.Diff(step.keys, keys))
+		}
+	}
+}
+
+func TestWrongDateExpiresNothing(t *testing.T) {
+	const day = 24 * time.Hour
+	var uptime time.Duration
+	r := newRig(t, func(o *Options) {
+		o.Ages = age.New(age.Options{Clock: o.Clock, Uptime: func() time.Duration { return uptime }}).Read
+	})
+	for _, when := range []types.LifecycleExpiration{{Days: aws.Int32(30)}, {Date: new(time.Now().UTC().Truncate(day).Add(70 * day))}} {
+		must(t, r.lifecycle(types.LifecycleRule{Expiration: &when}))
+		r.put("doc", "x")
+		for _, want := range []int{1, 0} {
+			if want == 0 {
+				uptime += 40 * day
+			}
+			r.expireAfter(365 + uptime/day)
+			if keys, _ := r.pages("", "", 100); len(keys) != want {
+				t.Errorf("a year ahead, after %v, the keys are %q", uptime, keys)
+			}
 		}
 	}
 }

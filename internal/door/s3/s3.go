@@ -12,6 +12,7 @@ import (
 	"github.com/strakefs/strake/internal/auth/access"
 	"github.com/strakefs/strake/internal/auth/audit"
 	"github.com/strakefs/strake/internal/auth/iam"
+	"github.com/strakefs/strake/internal/core/age"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/keymutex"
@@ -57,6 +58,7 @@ type Options struct {
 	// CORSOrigins returns the origins currently allowed on buckets without CORS rules. It may be nil.
 	CORSOrigins func() []string
 	Clock       clock.Clock
+	Ages        age.Source // decides what lifecycle rules delete; nil trusts Clock
 	Log         *slog.Logger
 	Audit       *audit.Log // nil: none
 	// RemoteVolumes means that the volumes are reached through sessions with the leader. Data in a batch then passes

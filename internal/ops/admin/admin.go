@@ -222,6 +222,7 @@ func (a *API) Endpoints(d Doors) []rest.Endpoint {
 		rest.Raw("GET", "/v1/admin/meta/dump", admin, "All metadata as of one moment, as lines of JSON, or with encrypt as a sealed file of them.", a.Metadata.backups.Dump),
 		rest.JSON("POST", "/v1/admin/flush", admin, "Make everything written durable, on drives, with the metadata's copies.", a.Metadata.flush),
 		rest.JSON("POST", "/v1/admin/gc", admin, "One pass of packing, compaction and release.", a.All.gc),
+		rest.JSON("POST", acceptDatePath, admin, "Declare the server's date right, after a jump of its clock or a long downtime.", a.All.acceptDate),
 		rest.JSON("GET", "/v1/admin/wal", read, "The state of the journal and of what follows it.", a.Metadata.wal),
 		rest.JSON("GET", "/v1/admin/jobs", read, "List jobs, the newest first.", a.All.listJobs),
 		rest.JSON("GET", "/v1/admin/jobs/show", read, "Show one job.", a.All.oneJob("GET", "show", a.Jobs.showJob)),

@@ -16,6 +16,7 @@ import (
 	"github.com/strakefs/strake/internal/cluster/group"
 	"github.com/strakefs/strake/internal/cluster/replica"
 	"github.com/strakefs/strake/internal/cluster/route"
+	"github.com/strakefs/strake/internal/core/age"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/config"
@@ -154,7 +155,7 @@ func (h *Buckets) delete(ctx context.Context, volume string) error {
 // Run deletes the volumes of deleted and half-made buckets when they hold nothing any more, until ctx ends.
 func (h *Buckets) Run(ctx context.Context) error {
 	for h.admin.config.Group == 0 && clock.Sleep(ctx, h.clock, reapInterval) == nil {
-		if err := h.Reap(ctx, h.clock.Now()); err != nil && ctx.Err() == nil {
+		if err := h.Reap(ctx, h.admin.meta.Ages()); err != nil && ctx.Err() == nil {
 			h.log.Warn("cannot delete the volume of a deleted bucket; retrying", "err", err)
 		}
 	}
@@ -162,7 +163,7 @@ func (h *Buckets) Run(ctx context.Context) error {
 }
 
 // Reap is one pass of Run at the time now.
-func (h *Buckets) Reap(ctx context.Context, now time.Time) (err error) {
+func (h *Buckets) Reap(ctx context.Context, now age.Reading) (err error) {
 	for _, e := range h.admin.volumes.Entries() {
 		if !strings.HasPrefix(e.Name, deletedPrefix) && !strings.HasPrefix(e.Name, route.NewBucketPrefix) {
 			continue
@@ -178,7 +179,7 @@ func (h *Buckets) Reap(ctx context.Context, now time.Time) (err error) {
 
 // expired reports whether a volume has no files, no trash, and only snapshots that its schedule would have dropped since
 // the bucket was deleted.
-func (h *Buckets) expired(ctx context.Context, volume string, now time.Time) (bool, error) {
+func (h *Buckets) expired(ctx context.Context, volume string, now age.Reading) (bool, error) {
 	v, err := h.admin.showVolume(ctx, api.Named{Name: volume})
 	if err != nil || v.Error != "" || v.Inodes > 1 {
 		return false, err
@@ -209,5 +210,5 @@ func (h *Buckets) expired(ctx context.Context, volume string, now time.Time) (bo
 			keep += max(time.Duration(s.Hourly)*time.Hour, time.Duration(s.Daily)*day, time.Duration(s.Weekly)*7*day, time.Duration(s.Monthly)*31*day)
 		}
 	}
-	return now.Sub(since) > keep, nil
+	return now.Since(since) > keep, nil
 }

@@ -155,7 +155,7 @@ func (h *snapshotAdmin) showRetention(ctx context.Context, req api.PathReq) (api
 		return api.Retention{}, err
 	}
 	r, err := p.v.Local.Retention(ctx, p.attr.Ino)
-	return api.Retention{Path: p.path, Mode: string(r.Mode), Until: r.Until, Hold: r.Hold, Active: r.Active(h.meta.RetentionNow())}, err
+	return api.Retention{Path: p.path, Mode: string(r.Mode), Until: r.Until, Hold: r.Hold, Active: r.Active(h.meta.Ages().Earliest())}, err
 }
 
 func (h *snapshotAdmin) setRetention(ctx context.Context, req api.RetentionSet) (api.Retention, error) {
@@ -190,7 +190,7 @@ func (h *snapshotAdmin) setRetention(ctx context.Context, req api.RetentionSet) 
 	if _, err := policy.ParseRetained(r.String()); err != nil {
 		return api.Retention{}, err
 	}
-	if err := rest.Confirm(ctx, retentionLosses(p.path, was, r, req.Override, h.meta.RetentionNow())...); err != nil {
+	if err := rest.Confirm(ctx, retentionLosses(p.path, was, r, req.Override, h.meta.Ages().Earliest())...); err != nil {
 		return api.Retention{}, err
 	}
 	override := policy.Override{Governance: req.Override, Hold: req.Hold != nil}

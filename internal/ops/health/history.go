@@ -11,6 +11,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/backend/object"
+	"github.com/strakefs/strake/internal/core/age"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/osfs"
@@ -98,7 +99,18 @@ func (r *Recorder) note(ctx context.Context) {
 		now.since(r.last, figures)
 	}
 	r.last = now
-	r.log.Add(now.at, figures)
+	at, _ := r.logTime()
+	r.log.Add(at, figures)
+}
+
+// logTime returns the present in the log, and how far the machine's date is ahead of it. One sample with a wrong date
+// would erase all others.
+func (r *Recorder) logTime() (at time.Time, ahead time.Duration) {
+	now := r.o.Meta.Ages()
+	if now.Doubt() == age.NoDoubt {
+		return now.Wall, 0
+	}
+	return now.Trusted, now.Wall.Sub(now.Trusted)
 }
 
 // now returns the current gauges.
@@ -164,7 +176,11 @@ func (r *Recorder) past(_ context.Context, req api.HistoryReq) (api.History, err
 	if req.Since.IsZero() {
 		req.Since = r.o.Clock.Now().Add(-time.Hour)
 	}
-	s := r.log.Since(req.Since)
+	_, ahead := r.logTime()
+	s := r.log.Since(req.Since.Add(-ahead))
+	if !s.Start.IsZero() {
+		s.Start = s.Start.Add(ahead)
+	}
 	out := api.History{Start: s.Start, IntervalSeconds: s.Every.Seconds(), Series: map[string][]*float32{}}
 	for name, values := range s.Values {
 		list := make([]*float32, len(values))

@@ -49,6 +49,7 @@ func (n *Maintenance) Problems(ctx context.Context) (out []problem.Problem) {
 	out = append(out, recheckProblems(n.Upkeep.Backlog())...)
 	out = append(out, n.jobProblems()...)
 	out = append(out, n.Volumes.ScheduleProblems()...)
+	out = append(out, dateProblems(n.Meta.Ages())...)
 	if st := n.Backups.Status(); st.Err != nil && n.Engine.Stats().Failure == nil && !backup.EachBehind(st) { // otherwise the cause is reported already
 		out = append(out, problem.New("metadata_copies_behind", problem.Warning, "", "the drives' copies of the metadata are out of date: %v", st.Err).
 			WithAdvice("Strake tries again by itself. If this lasts, 'strake status' shows which drives are unreachable."))

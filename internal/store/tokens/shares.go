@@ -106,7 +106,8 @@ func (s *Shares) ended(r *shareRecord) bool {
 	received := func(id iam.ShareID) bool {
 		return users.Shares().Receives(iam.OriginName(r.Origin), id, r.Uploads != nil)
 	}
-	return s.expired(r) || !issued || !owned || len(r.Through) > 0 && !slices.ContainsFunc(r.Through, received)
+	over := !s.o.Ages.Or(s.o.Clock)().Earliest().Before(r.Expires)
+	return over || !issued || !owned || len(r.Through) > 0 && !slices.ContainsFunc(r.Through, received)
 }
 
 // uses reports whether a member's link has the rights of a share. One that is made later must not revive it.

@@ -17,6 +17,7 @@ import (
 	"github.com/strakefs/strake/internal/auth/access"
 	"github.com/strakefs/strake/internal/auth/audit"
 	"github.com/strakefs/strake/internal/auth/iam"
+	"github.com/strakefs/strake/internal/core/age"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -79,7 +80,8 @@ type Options struct {
 	// Renumbered returns the present number of a volume, which a move between groups may change.
 	Renumbered    func(fsapi.VolumeID) fsapi.VolumeID
 	DefaultVolume string
-	Follower      bool // another server writes the metadata
+	Follower      bool       // another server writes the metadata
+	Ages          age.Source // decides when expired links are deleted; nil trusts Clock
 	Clock         clock.Clock
 	Log           *slog.Logger
 }

@@ -50,7 +50,7 @@ func (sc *scheduler) giveWay(ctx context.Context, v *Volume) (found []problem.Pr
 	if gc := &sc.o.Config.GC; err == nil && lack > 0 && now.Sub(s.GaveWay.Last).Abs() > gc.Delay+3*gc.Interval {
 		var list []vfs.Snapshot
 		list, err = v.Local.Snapshots(ctx)
-		spare, kept := splitSpare(list, now)
+		spare, kept := splitSpare(list, sc.o.Meta.Ages().Earliest())
 		switch {
 		case worthDeleting(spare, free):
 			err = sc.deleteEarly(ctx, v, &s, spare, lack)

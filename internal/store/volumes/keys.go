@@ -123,7 +123,7 @@ func (vs *Table) expiredVolumes(ctx context.Context) ([]fsapi.VolumeID, error) {
 	err := vs.o.Meta.Settings(ctx, deletedSetting, func(name string, value []byte) bool {
 		id, err := strconv.ParseUint(strings.TrimPrefix(name, deletedSetting), 10, 32)
 		at, terr := time.Parse(time.RFC3339, string(value))
-		if err == nil && terr == nil && vs.o.Clock.Now().Sub(at) >= vs.o.Config.Backup.Keep {
+		if err == nil && terr == nil && vs.o.Meta.Ages().Since(at) >= vs.o.Config.Backup.Keep {
 			ids[fsapi.VolumeID(id)] = true
 		}
 		return true

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -80,7 +81,7 @@ const scheduleInterval = time.Minute
 func (vs *Table) RunSchedules(ctx context.Context) error {
 	for {
 		for _, v := range vs.All() {
-			err := errors.Join(expireUndoSnapshots(ctx, v, vs.o.Clock.Now()), vs.applySchedule(ctx, v))
+			err := errors.Join(expireUndoSnapshots(ctx, v, vs.o.Meta.Ages()), vs.applySchedule(ctx, v))
 			if ctx.Err() != nil {
 				return nil
 			}
@@ -117,8 +118,8 @@ func (sc *scheduler) rotate(ctx context.Context, v *Volume, s policy.Schedule) e
 	if err != nil {
 		return err
 	}
-	now := sc.o.Clock.Now()
-	slot := s.Slot(now)
+	now := sc.o.Meta.Ages()
+	slot := s.Slot(now.Latest())
 	taken := []time.Time{slot}
 	due := true
 	for _, old := range list {
@@ -136,7 +137,9 @@ func (sc *scheduler) rotate(ctx context.Context, v *Volume, s policy.Schedule) e
 			return err
 		}
 	}
-	for _, t := range s.Surplus(taken, now) {
+	// Snapshots with a date that is not trusted yet displace only each other.
+	untrusted := slices.DeleteFunc(slices.Clone(taken), func(t time.Time) bool { return !t.After(now.Trusted) })
+	for _, t := range append(s.Surplus(taken, now.Trusted), s.Surplus(untrusted, now.Latest())...) {
 		if err := v.Local.DeleteSnapshot(ctx, Admin, policy.SlotName(t)); err != nil && !errors.Is(err, fsapi.NotExist) && !errors.Is(err, fsapi.Immutable) {
 			return err
 		}

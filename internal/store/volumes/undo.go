@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/strakefs/strake/internal/core/age"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
 )
@@ -72,8 +73,8 @@ func (h *History) TakeUndoSnapshot(ctx context.Context, volume, user string, sou
 		full = all[:1]
 	}
 	for _, s := range full {
-		if free := s.Created.Add(undoProtected); now.Before(free) {
-			return vfs.Snapshot{}, fsapi.Errorf(fsapi.Busy, "too many folders were restored in the last 24 hours: try again in %s, or ask an administrator", free.Sub(now).Round(time.Minute))
+		if left := undoProtected - h.Volumes.o.Meta.Ages().Since(s.Created); left > 0 {
+			return vfs.Snapshot{}, fsapi.Errorf(fsapi.Busy, "too many folders were restored in the last 24 hours: try again in %s, or ask an administrator", left.Round(time.Minute))
 		}
 		if s.ID == source.ID { // it is being read, and expires later
 			continue
@@ -96,13 +97,13 @@ func undoOwner(user string) string {
 }
 
 // expireUndoSnapshots deletes the undo snapshots that are older than undoKeep.
-func expireUndoSnapshots(ctx context.Context, v *Volume, now time.Time) error {
+func expireUndoSnapshots(ctx context.Context, v *Volume, now age.Reading) error {
 	if v.Local.ServedSnapshot() != 0 { // a site replica gets its snapshots from the source
 		return nil
 	}
 	list, err := v.Local.Snapshots(ctx)
 	for _, s := range list {
-		if err == nil && s.IsUndo() && !s.Deleting && now.Sub(s.Created) > undoKeep {
+		if err == nil && s.IsUndo() && !s.Deleting && now.Since(s.Created) > undoKeep {
 			if err = v.Local.DeleteSnapshot(ctx, Admin, s.Name); errors.Is(err, fsapi.NotExist) {
 				err = nil
 			}

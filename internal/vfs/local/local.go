@@ -90,7 +90,6 @@ func (fs *FS) Close(ctx context.Context) error {
 	if !fs.o.ReadOnly {
 		err = fs.writeback.flushVolume()
 		fs.reclaimer.orphans.dropAll(&fs.reclaimer)
-		err = cmp.Or(err, fs.o.Meta.SaveRetentionClock(fs.ctx))
 		err = cmp.Or(err, fs.o.Meta.Sync(ctx))
 	}
 	fs.tasks.Wait()

@@ -126,7 +126,7 @@ func (fs *FS) applyDefaultRetention(ctx context.Context, c *fsapi.Cred, n *node)
 		return err
 	}
 	if unfinished {
-		later := meta.AutoCommit{Ino: n.ino, Due: fs.o.Meta.RetentionNow().Add(max(want.Grace, time.Second))}
+		later := meta.AutoCommit{Ino: n.ino, Due: fs.o.Meta.Ages().Trusted.Add(max(want.Grace, time.Second))}
 		_, err = fs.updateShared(func(tx *meta.Tx) error { return tx.AddAutoCommit(later) })
 		return err
 	}
@@ -154,7 +154,7 @@ func (x *txOp) scheduleRetention(dir, in *meta.Inode) error {
 	if err != nil || !p.Retention.On() {
 		return err
 	}
-	return x.tx.AddAutoCommit(meta.AutoCommit{Ino: in.Ino, Due: x.m.fs.o.Meta.RetentionNow().Add(p.Retention.Grace)})
+	return x.tx.AddAutoCommit(meta.AutoCommit{Ino: in.Ino, Due: x.m.fs.o.Meta.Ages().Trusted.Add(p.Retention.Grace)})
 }
 
 // retentionPage is how many queued files are read at a time.
@@ -162,7 +162,7 @@ const retentionPage = 256
 
 // applyDueRetention processes the queued files whose grace period has ended.
 func (fs *FS) applyDueRetention(ctx context.Context) error {
-	now := fs.o.Meta.RetentionNow()
+	now := fs.o.Meta.Ages().Trusted
 	var since time.Time
 	for {
 		var due []meta.AutoCommit

@@ -1,7 +1,6 @@
 package local
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -70,7 +69,7 @@ func (fs *FS) runJanitor() {
 			if err := fs.o.Meta.ExpireTombstones(fs.ctx, fs.vol); err != nil {
 				fs.o.Log.Warn("tombstones of removed names could not be deleted; retrying", "err", err)
 			}
-			if err := cmp.Or(fs.applyDueRetention(fs.ctx), fs.o.Meta.SaveRetentionClock(fs.ctx)); err != nil {
+			if err := fs.applyDueRetention(fs.ctx); err != nil {
 				fs.o.Log.Warn("files could not be put under retention; retrying", "err", err)
 			}
 		}
@@ -255,8 +254,8 @@ func (r *reclaimer) forEachTrashPage(ctx context.Context, fn func([]meta.TrashEn
 }
 
 // expireTrash purges the entries that have expired, except those that an unfinished restore needs.
-func (r *reclaimer) expireTrash(ctx context.Context, now time.Time, restoring []undeletePlan) error {
-	return meta.ExpireTrash(ctx, r.o.Meta, r.vol, now, func(page []meta.TrashEntry) (int, error) {
+func (r *reclaimer) expireTrash(ctx context.Context, restoring []undeletePlan) error {
+	return meta.ExpireTrash(ctx, r.o.Meta, r.vol, r.o.Meta.Ages(), func(page []meta.TrashEntry) (int, error) {
 		page = slices.DeleteFunc(page, func(e meta.TrashEntry) bool { return isBeingRestored(restoring, &e) })
 		if len(page) > 0 && page[0].IsRemovedLink {
 			_, err := r.updateShared(func(tx *meta.Tx) error { return tx.DropRemovedLinks(page) })

@@ -537,7 +537,7 @@ func (t *treeCopy) tryUpdateFile(ctx context.Context, n *node, g *versionGuard, 
 			attrsChanged := false
 			if end == fsapi.MaxFileSize {
 				if attrsChanged, err = t.copyAttrs(tx, snap, in, source); err == nil && retention.On() {
-					return true, tx.AddAutoCommit(meta.AutoCommit{Ino: in.Ino, Due: t.fs.o.Meta.RetentionNow().Add(retention.Grace)})
+					return true, tx.AddAutoCommit(meta.AutoCommit{Ino: in.Ino, Due: t.fs.o.Meta.Ages().Trusted.Add(retention.Grace)})
 				}
 			}
 			return attrsChanged || in.Change != before || in.Size != size, err

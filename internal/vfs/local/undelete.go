@@ -156,7 +156,7 @@ func (tr *trashRestorer) resumeAndExpire(fs *FS) {
 	if !complete { // any entry may belong to an unfinished restore
 		return
 	}
-	if err := fs.reclaimer.expireTrash(fs.ctx, fs.now(), plans); err != nil {
+	if err := fs.reclaimer.expireTrash(fs.ctx, plans); err != nil {
 		fs.o.Log.Warn("the trash could not be expired; retrying", "err", err)
 	}
 }
@@ -177,7 +177,7 @@ func (tr *trashRestorer) resumePlansLocked(fs *FS) (left []undeletePlan, complet
 	for i := range plans {
 		p := &plans[i]
 		if !p.Ended.IsZero() {
-			if age := fs.now().Sub(p.Ended); p.isLost() && age <= lostPlanTTL {
+			if age := fs.o.Meta.Ages().Since(p.Ended); p.isLost() && age <= lostPlanTTL {
 				left = append(left, *p)
 			} else if age > completedPlanTTL {
 				_ = tr.deletePlan(fs.ctx, fs, p) // retried on the janitor's next pass

@@ -100,7 +100,7 @@ func removeIfAbandoned(fs *FS, ino fsapi.Ino) (over bool, err error) {
 			return false, nil
 		}
 	}
-	if fromEarlierStart := uint64(ino) < fs.firstIno.Load(); !fromEarlierStart && fs.now().Sub(in.Ctime) < abandonedAfter {
+	if fromEarlierStart := uint64(ino) < fs.firstIno.Load(); !fromEarlierStart && fs.o.Meta.Ages().Since(in.Ctime) < abandonedAfter {
 		return false, nil
 	}
 	if err = fs.Unlink(fs.ctx, fsapi.Root, in.Parent, in.Name); fsapi.KindOf(err) == fsapi.NotExist {

@@ -116,7 +116,7 @@ func (z zone) scheduleRetention(tx *meta.Tx, store *meta.Store, in *meta.Inode) 
 	if !z.hasDefaultRetention() || in.Type != fsapi.TypeRegular {
 		return nil
 	}
-	return tx.AddAutoCommit(meta.AutoCommit{Ino: in.Ino, Due: store.RetentionNow().Add(policy.DefaultGrace)})
+	return tx.AddAutoCommit(meta.AutoCommit{Ino: in.Ino, Due: store.Ages().Trusted.Add(policy.DefaultGrace)})
 }
 
 // isVersion reports whether a caller with role r must preserve a file of z before replacing it (V1).

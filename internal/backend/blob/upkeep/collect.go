@@ -80,7 +80,7 @@ func (gc *collector) collectInto(ctx context.Context, o GCOptions, r *CollectRep
 		}
 		deadAt[s.ID] = gc.lag.note(s)
 		switch {
-		case o.SkipDelay || !s.Condemned.IsZero() && gc.o.Clock.Now().Sub(s.Condemned) >= gc.o.DeleteDelay && gc.copies.mayDelete(&s.Segment):
+		case o.SkipDelay || !s.Condemned.IsZero() && gc.o.Ages().Since(s.Condemned) >= gc.o.DeleteDelay && gc.copies.mayDelete(&s.Segment):
 			if due = append(due, s.Segment); len(due) == deleteBatch {
 				failed = deleteDue()
 			}

@@ -20,6 +20,7 @@ import (
 
 // Graces is the records of grace periods. meta.Graces implements it.
 type Graces interface {
+	IsOver(g *meta.Grace) bool
 	List(ctx context.Context) ([]meta.Grace, error)
 	Release(ctx context.Context, vol fsapi.VolumeID, keep func(*meta.Grace) []fsapi.CopySpec) ([]fsapi.Ino, error)
 	Forget(ctx context.Context, vol fsapi.VolumeID) error
@@ -132,9 +133,8 @@ func (k *GraceKeeper) releaseDue(ctx context.Context, leaving fsapi.DriveID) (jo
 			}
 		}
 	}
-	now := k.o.Clock.Now()
 	return k.release(ctx, func(g *meta.Grace) (kept []fsapi.CopySpec) {
-		if !now.Before(g.Until) {
+		if k.o.Graces.IsOver(g) {
 			return nil
 		}
 		for _, c := range g.Held {

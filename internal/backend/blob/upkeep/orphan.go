@@ -316,15 +316,15 @@ func (gc *collector) sweepBlob(ctx context.Context, p *storedPart, o GCOptions, 
 // oldEnough reports whether an unrecorded segment can no longer be about to be committed. Segments of this process are
 // aged by the monotonic clock. skipDelay applies only to those of earlier processes.
 func (gc *collector) oldEnough(id fsapi.SegmentID, b drive.Blob, skipDelay bool) bool {
-	t := gc.o.Clock.Now()
 	if made, ok := gc.o.Store.IssuedAt(id); ok {
-		return t.Sub(made) >= orphanDelay
+		return gc.o.Clock.Now().Sub(made) >= orphanDelay
 	}
 	at := blob.SegmentTime(id)
 	if skipDelay && at.Before(gc.started) {
 		return true
 	}
-	return t.Sub(at) >= orphanDelay && t.Sub(b.Created) >= orphanDelay
+	cutoff := gc.o.Ages().Cutoff(orphanDelay)
+	return !at.After(cutoff) && !b.Created.After(cutoff)
 }
 
 func ctxErr(ctx context.Context) error {

@@ -300,7 +300,7 @@ func (sched *scheduler) startDriveJobs(ctx context.Context) error {
 		case drive.Draining:
 			kind = JobEvacuate
 		case drive.Offline:
-			age := now.Sub(time.UnixMilli(w.stored.OfflineSince[id.String()]))
+			age := sched.o.Ages().Since(time.UnixMilli(w.stored.OfflineSince[id.String()]))
 			ready = sched.o.RepairAfter >= 0 && age >= sched.o.RepairAfter || sched.o.ReplacementOf(id) != 0 // a replaced drive will not return
 		}
 		if last, ok := w.tried[id]; !ready || ok && isRecent(now, last, max(failedJobRetry, w.emptyBackoff[id])) {

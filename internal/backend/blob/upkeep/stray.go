@@ -48,7 +48,7 @@ func (gc *collector) strayOldEnough(p *storedPart, skipDelay bool) bool {
 	if skipDelay && p.blob.Created.Before(gc.started) {
 		return true
 	}
-	return gc.o.Clock.Now().Sub(p.blob.Created) >= orphanDelay
+	return !p.blob.Created.After(gc.o.Ages().Cutoff(orphanDelay))
 }
 
 // proveStrayUnneeded returns nil if a segment is safe without the unrecorded part p.

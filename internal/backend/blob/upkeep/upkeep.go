@@ -35,6 +35,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/blob/upkeep/job"
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/core/age"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
@@ -189,6 +190,7 @@ type Options struct {
 	// be called concurrently.
 	Rand func(n int64) int64
 
+	Ages  age.Source   // decides what is old enough to delete; nil trusts Clock
 	Clock clock.Clock  // clock.Real
 	Log   *slog.Logger // discards
 }
@@ -229,6 +231,7 @@ func (o *Options) defaults() {
 		o.RenameCount = func(fsapi.VolumeID) uint64 { return 0 }
 	}
 	o.Clock = cmp.Or(o.Clock, clock.Real)
+	o.Ages = o.Ages.Or(o.Clock)
 	o.Log = cmp.Or(o.Log, slog.New(slog.DiscardHandler))
 	if o.Damage == nil {
 		o.Damage = damage.New(damage.Options{Meta: o.Meta, MemoryOnly: true, Clock: o.Clock, Log: o.Log})

@@ -1,0 +1,85 @@
+package meta
+
+import (
+	"context"
+	"math"
+	"sync/atomic"
+	"time"
+
+	"github.com/strakefs/strake/internal/backend/kv"
+	"github.com/strakefs/strake/internal/core/age"
+)
+
+const (
+	// ageClockSetting holds the state of the store's age.Clock.
+	ageClockSetting = "age-clock"
+	// retentionClockSetting holds the time of the last SetRetention. It is the only clock that formats before 14 have.
+	retentionClockSetting = "retention-clock"
+)
+
+// Ages reads the clock that decides every deletion by age, and the end of retention (D29).
+func (s *Store) Ages() age.Reading { return s.ages.Read() }
+
+// RetentionNow returns the time at which a retention period begins: see age.Reading.Steady.
+func (s *Store) RetentionNow() time.Time { return timeOf(s.Ages().Steady.UnixNano()) }
+
+// AcceptDate durably declares the machine's date right: see age.Clock.Accept.
+func AcceptDate(ctx context.Context, s *Store) error {
+	return s.update(ctx, kv.UpdateOptions{Sync: true}, func(w kv.Tx) error {
+		s.ages.Accept()
+		return putAges(w, s.ages)
+	})
+}
+
+// startAges continues the stored clock.
+func (s *Store) startAges(r kv.Reader, uptime func() time.Duration) error {
+	o := age.Options{Clock: s.clock, Uptime: uptime}
+	v, _, err := r.Get(namedKey(tabSetting, retentionClockSetting))
+	if err != nil {
+		return err
+	}
+	d := decoder{b: v}
+	if n := d.uint(); d.done() && n <= math.MaxInt64 {
+		o.NotBefore = timeOf(int64(n))
+	}
+	if o.Stored, _, err = r.Get(namedKey(tabSetting, ageClockSetting)); err != nil {
+		return err
+	}
+	s.ages = age.New(o)
+	return nil
+}
+
+func putAges(w kv.Tx, c *age.Clock) error {
+	state, err := c.Encode()
+	if err == nil {
+		w.Put(namedKey(tabSetting, ageClockSetting), state)
+	}
+	return err
+}
+
+// datedEngine adds the state of the age clock to a transaction that writes, if the date has moved since the last one.
+// A stamp with a wrong date is thus never stored without the clock knowing it, and an idle store writes nothing.
+type datedEngine struct {
+	kv.Engine
+	s        *Store
+	storedAt atomic.Int64 // the machine's date, in Unix nanoseconds
+}
+
+// Update implements kv.Engine.
+func (e *datedEngine) Update(ctx context.Context, o kv.UpdateOptions, fn func(kv.Tx) error) (kv.Seq, error) {
+	now, last := e.s.clock.Now().UnixNano(), e.storedAt.Load()
+	if last != 0 && time.Duration(now-last).Abs() < age.Resolution {
+		return e.Engine.Update(ctx, o, fn)
+	}
+	seq, err := e.Engine.Update(ctx, o, func(w kv.Tx) error {
+		var observer writeObserver
+		if err := fn(observer.observe(w)); err != nil || !observer.wrote {
+			return err
+		}
+		return putAges(w, e.s.ages)
+	})
+	if err == nil && seq != 0 {
+		e.storedAt.Store(now)
+	}
+	return seq, err
+}

@@ -1,0 +1,122 @@
+// Package age tells how old something is, for everything that deletes by age: a wrong date must not make anything look
+// older than it is (D29).
+//
+// Things are stamped with the machine's date. A Clock compares that date with monotonic time, and remembers the ranges
+// of dates that it did not see pass: those that a step skipped, and those during which no server ran. These gaps do not
+// count towards an age until the new date has lasted for a probation. It need not know which date was the wrong one: a
+// step into the future and a step back from the past both leave a gap between the older stamps and now.
+//
+// It owns: Clock, its stored form, and Reading. It must not know what is deleted, or where its state is stored.
+package age
+
+import (
+	"slices"
+	"time"
+
+	"github.com/strakefs/strake/internal/core/clock"
+)
+
+// MaxSkew is how far two dates may differ before one of them counts as wrong.
+const MaxSkew = time.Hour
+
+// longDowntime is the downtime from which on a wrong date is as likely an explanation.
+const longDowntime = 7 * 24 * time.Hour
+
+// Reading is what a Clock knows at one moment. It is immutable.
+type Reading struct {
+	Wall    time.Time // the machine's date
+	Trusted time.Time // the date without the gaps that are on probation, and without steps back
+	// Steady is the date at the start of the process plus monotonic time, and at least Trusted. A period that is stored
+	// as its end date begins here: downtime does not shorten it, and a step does not change it.
+	Steady time.Time
+
+	gaps  []gap
+	ahead excursion
+}
+
+// At returns a reading that takes the date t on trust.
+func At(t time.Time) Reading { return Reading{Wall: t, Trusted: t, Steady: t} }
+
+// Source returns the current reading. Clock.Read is one.
+type Source func() Reading
+
+// Or returns s, or for a nil s a source that trusts c.
+func (s Source) Or(c clock.Clock) Source {
+	if s == nil {
+		return func() Reading { return At(c.Now()) }
+	}
+	return s
+}
+
+// Earliest returns the earlier of Wall and Trusted. A calendar date has passed when this has reached it.
+func (r Reading) Earliest() time.Time {
+	if r.Trusted.Before(r.Wall) {
+		return r.Trusted
+	}
+	return r.Wall
+}
+
+// Latest returns the later of Wall and Trusted.
+func (r Reading) Latest() time.Time { return later(r.Wall, r.Trusted) }
+
+// Since returns the time that has at least passed since the store made a stamp. It is negative for a stamp in the future,
+// unless that was made while the date was ahead: it then ages from the correction on.
+func (r Reading) Since(stamp time.Time) time.Duration {
+	if stamp.Sub(r.Latest()) > MaxSkew && !stamp.After(r.ahead.Peak) {
+		stamp = r.ahead.Ended
+	}
+	d := r.Wall.Sub(stamp)
+	for _, g := range r.gaps {
+		d -= max(0, g.To.Sub(later(g.From, stamp)))
+	}
+	return d
+}
+
+// Cutoff returns the date up to which all stamps are at least d old.
+func (r Reading) Cutoff(d time.Duration) time.Time {
+	t := r.Wall.Add(-d)
+	for _, g := range slices.Backward(r.gaps) {
+		if t.Before(g.To) {
+			t = t.Add(-g.length())
+		}
+	}
+	return t
+}
+
+// Doubt is a reason to ask a person whether the machine's date is right.
+type Doubt int
+
+// The doubts.
+const (
+	NoDoubt  Doubt = iota
+	Behind         // the date is before one that the store has seen pass
+	Stepped        // the date has jumped forward
+	Downtime       // the server was off for over a week, or has started with a date that is ahead
+)
+
+// Doubt returns why Wall is far from Trusted. Ordinary downtime is no reason.
+func (r Reading) Doubt() Doubt {
+	ahead := r.Wall.Sub(r.Trusted)
+	var downtime time.Duration
+	for _, g := range r.gaps {
+		if g.Downtime {
+			downtime += g.length()
+		}
+	}
+	switch {
+	case ahead < -MaxSkew:
+		return Behind
+	case ahead-downtime > MaxSkew:
+		return Stepped
+	case ahead > longDowntime:
+		return Downtime
+	}
+	return NoDoubt
+}
+
+func later(a, b time.Time) time.Time {
+	if b.After(a) {
+		return b
+	}
+	return a
+}

@@ -1,0 +1,32 @@
+package admin
+
+import (
+	"context"
+	"net/http"
+	"time"
+
+	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/client"
+	"github.com/strakefs/strake/internal/cluster/route"
+	"github.com/strakefs/strake/internal/core/age"
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/door/rest"
+)
+
+const acceptDatePath = "/v1/admin/clock/accept"
+
+func (h *AllGroups) acceptDate(ctx context.Context, req api.Empty) (api.Warned, error) {
+	if now := h.metadata.meta.Ages(); now.Wall.Sub(now.Trusted) > age.MaxSkew {
+		loss := "The server's clock says " + now.Wall.Format(time.RFC3339) + ". If that is wrong, retention ends early, and the trash and lifecycle rules may delete files early."
+		if err := rest.Confirm(ctx, loss); err != nil {
+			return api.Warned{}, err
+		}
+	}
+	if err := meta.AcceptDate(ctx, h.metadata.meta); err != nil {
+		return api.Warned{}, err
+	}
+	answers := route.Each(ctx, h.routes, func(_ uint32, c *client.Client) (api.Empty, error) {
+		return client.Call[api.Empty](ctx, c, http.MethodPost, acceptDatePath, req)
+	})
+	return api.Warned{}, partly(route.Failures(answers))
+}
