@@ -102,10 +102,10 @@ func (c *recoverCmd) begin(g *globals, cfg config.Config, v *verdict) (*recovery
 	if err != nil {
 		return nil, err
 	}
-	req := recovery.KitRequest{Drives: absolute(c.Drive), Keys: keys, Say: func(text string) { v.tell(recoverEvent{Note: text}, text) }}
+	req := recovery.KitRequest{Drives: absolute(c.Drive), Keys: keys, AcceptLoss: c.AcceptLoss, Say: func(text string) { v.tell(recoverEvent{Note: text}, text) }}
 	req.Confirm = func(risks []string) error {
 		v.tell(recoverEvent{Risks: risks}, risks...)
-		if c.Yes || agrees(g, "Go on?") {
+		if c.Yes || c.AcceptLoss || agrees(g, "Go on?") {
 			return nil
 		}
 		return errors.New("nothing was changed. Connect what is missing and run this command again, or add --yes to go on")

@@ -6,7 +6,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"math/rand/v2"
+	"pgregory.net/rapid"
 	"slices"
 	"strings"
 	"sync"
@@ -15,8 +15,6 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
-	"pgregory.net/rapid"
-
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/kv/mem"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -31,7 +29,7 @@ func TestFlushAndRestore(t *testing.T) {
 		w.commits(20)
 		must(t, s.Flush(t.Context()))
 		for _, d := range w.drives {
-			if r := w.check([]*fakeDrive{d}, w.last()); len(r.Problems) > 0 {
+			if r := w.check([]*fakeDrive{d}, w.last()); len(r.Problems) > 0 || r.Gap != nil {
 				t.Errorf("problems %q", r.Problems)
 			}
 		}
@@ -557,7 +555,7 @@ func TestDamage(t *testing.T) {
 				continue
 			}
 			r = w.check([]*fakeDrive{a}, 0)
-			if r.Seq >= w.last() || !strings.Contains(strings.Join(r.Problems, " "), "are lost") {
+			if r.Seq >= w.last() || r.Gap == nil || r.Gap.After.Seq != r.Seq || !strings.HasSuffix(name, fmt.Sprintf("%016x", uint64(r.Gap.Last))) {
 				t.Errorf("damage of %s at %d: restored to %d with %q", name, at, r.Seq, r.Problems)
 			}
 		}
@@ -567,7 +565,7 @@ func TestDamage(t *testing.T) {
 	for i, name := range names {
 		delete([]*fakeDrive{a, b}[i%2].blobs, name)
 	}
-	if r := w.check([]*fakeDrive{a, b}, w.last()); len(r.Problems) > 0 {
+	if r := w.check([]*fakeDrive{a, b}, w.last()); len(r.Problems) > 0 || r.Gap != nil {
 		t.Errorf("problems %q", r.Problems)
 	}
 }
@@ -616,7 +614,7 @@ func TestRandom(t *testing.T) {
 		}
 		must(t, s.Flush(t.Context()))
 		for _, d := range w.drives {
-			if r := w.check([]*fakeDrive{d}, w.last()); len(r.Problems) > 0 {
+			if r := w.check([]*fakeDrive{d}, w.last()); len(r.Problems) > 0 || r.Gap != nil {
 				t.Fatalf("problems %q", r.Problems)
 			}
 		}

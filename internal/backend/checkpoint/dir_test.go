@@ -2,11 +2,9 @@ package checkpoint
 
 import (
 	"fmt"
-	"math/rand/v2"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
-
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/drive/dir"
 	"github.com/strakefs/strake/internal/backend/drive/mem"
@@ -87,7 +85,7 @@ func TestPowerCutOnDirectories(t *testing.T) {
 				if err != nil {
 					t.Fatalf("seed %d: %v", seed, err)
 				}
-				if res.Seq < p.from || len(res.Problems) > 0 {
+				if res.Seq < p.from || len(res.Problems) > 0 || res.Gap != nil && res.Gap.Epoch == res.Epoch {
 					t.Fatalf("seed %d: restored to %d, flushed to %d, problems %q", seed, res.Seq, p.from, res.Problems)
 				}
 				if diff := cmp.Diff(w.states[res.Seq], contents(t, e)); diff != "" {

@@ -24,20 +24,30 @@ type Position struct {
 // Head returns the last batch that one drive has; zero if it has no checkpoint. It lists the
 // drive and reads one header, or earlier ones if that is damaged. The drive must belong to the store.
 func Head(ctx context.Context, d drive.Drive, storeKey []byte) (Position, error) {
-	c := readCatalog(ctx, []drive.Drive{d})
-	if len(c.errs) > 0 {
-		return Position{}, c.errs[0]
-	}
-	for _, id := range slices.Backward(c.currentLog()) {
-		b, err := openBlob(ctx, d, id, storeKey)
-		if err == nil {
-			return Position{Epoch: id.epoch, Seq: id.last, Stamp: b.stamp}, nil
+	return readCatalog(ctx, []drive.Drive{d}).head(ctx, storeKey)
+}
+
+// NewestStamp is the stamp of the Head of several drives together. It fails if one cannot be listed.
+func NewestStamp(ctx context.Context, drives []drive.Drive, storeKey []byte) (clock.Stamp, error) {
+	head, err := readCatalog(ctx, drives).head(ctx, storeKey)
+	return head.Stamp, err
+}
+
+func (c *catalog) head(ctx context.Context, storeKey []byte) (Position, error) {
+	errs := slices.Clone(c.errs)
+	log := c.currentLog()
+	for i := len(log) - 1; i >= 0 && len(errs) == 0; i-- {
+		for _, d := range c.locations[log[i]] {
+			b, err := openBlob(ctx, d, log[i], storeKey)
+			if err == nil {
+				return Position{Epoch: log[i].epoch, Seq: log[i].last, Stamp: b.stamp}, nil
+			}
+			if !errors.Is(err, fsapi.Corrupt) {
+				errs = append(errs, err)
+			}
 		}
-		if !errors.Is(err, fsapi.Corrupt) {
-			return Position{}, err
-		}
 	}
-	return Position{}, nil
+	return Position{}, errors.Join(errs...)
 }
 
 // currentLog returns the newest checkpoint and the groups that continue it; nil if there is no checkpoint.

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/drive"
@@ -22,16 +23,21 @@ type Restored struct {
 	CheckpointSeq kv.Seq      // the batch of the checkpoint that was used
 	Seq           kv.Seq      // the last batch that was applied
 	Stamp         clock.Stamp // its stamp
-	// Problems describes, for users, the damaged, missing and unreadable blobs and any lost batches.
+	// Problems describes, for users, the blobs and drives that could not be read. Other copies may have made up for them.
 	Problems []string
+	Gap      *Gap // at which the restore has stopped; nil: none
+	Unlisted bool // a drive could not be listed, and may have later batches
 }
+
+// Whole reports whether the restore has reached the last batch of all drives.
+func (r *Restored) Whole() bool { return r.Gap == nil && !r.Unlisted }
 
 // Restore reads the metadata from drives: the newest checkpoint that verifies completely, then the gapless sequence of
 // later batches from any drive. apply first receives the checkpoint as several batches with its sequence number, meant
 // for an empty engine. A batch and its slices are valid only during the call.
 //
 // Only verified data is applied (verified reads, D8). If a group is damaged on every drive, Restore applies the longest
-// valid prefix and reports the loss in Problems. A nil apply only verifies.
+// valid prefix and reports the loss in Gap. A nil apply only verifies.
 //
 // It returns fsapi.NotExist if no drive has a checkpoint, fsapi.Corrupt if none verifies, fsapi.IO if drives are
 // unreadable, or the error of apply.
@@ -58,10 +64,14 @@ func (r *restorer) run(ctx context.Context, drives []drive.Drive) (Restored, err
 		r.apply = func(kv.Batch) error { return nil }
 	}
 	for _, err := range r.catalog.errs {
+		r.Unlisted = true
 		r.addProblem("%v", err)
 	}
 	d, id, err := r.chooseCheckpoint(ctx)
 	if err != nil {
+		if !r.Unlisted && !r.unavailable && r.until == math.MaxUint64 { // an outage is not damage (D28)
+			r.Gap = &Gap{Epoch: r.catalog.highestEpoch}
+		}
 		return r.Restored, err
 	}
 	r.Epoch, r.CheckpointSeq, r.Seq = id.epoch, id.last, id.last
@@ -80,6 +90,7 @@ type restorer struct {
 	apply        func(kv.Batch) error
 	onePass      bool // the checkpoint is not verified before it is applied
 	catalog      *catalog
+	unavailable  bool // a checkpoint could not be read, and may be intact
 	reachedUntil bool // there was a batch after until
 }
 
@@ -103,7 +114,7 @@ func (r *restorer) chooseCheckpoint(ctx context.Context) (drive.Drive, blobID, e
 			if err == nil {
 				return d, id, nil
 			}
-			if ctx.Err() != nil {
+			if r.unavailable = r.unavailable || !fsapi.IsDamage(err); ctx.Err() != nil {
 				return nil, id, err
 			}
 			r.addProblem("checkpoint cannot be used: %v", err)
@@ -112,12 +123,14 @@ func (r *restorer) chooseCheckpoint(ctx context.Context) (drive.Drive, blobID, e
 	switch {
 	case tooNew > 0:
 		return nil, blobID{}, fsapi.Errorf(fsapi.NotExist, "no drive keeps the metadata as of %v: the %d checkpoints that there are come later", r.until.Time().Format(time.RFC3339), tooNew)
+	case r.unavailable:
+		return nil, blobID{}, fsapi.Errorf(fsapi.IO, "no metadata checkpoint can be read now: %s", strings.Join(r.Problems, "; "))
 	case len(all) > 0:
-		return nil, blobID{}, fsapi.Errorf(fsapi.Corrupt, "none of the %d metadata checkpoints verifies: is this the right keyring? Otherwise rebuild from the segments alone", len(all))
+		return nil, blobID{}, fsapi.Errorf(fsapi.Corrupt, "none of the %d metadata checkpoints verifies: is this the right keyring? Otherwise use another drive, or a metadata backup", len(all))
 	case len(r.catalog.errs) > 0:
 		return nil, blobID{}, fsapi.Wrap(fsapi.IO, errors.Join(r.catalog.errs...), "no metadata checkpoint was found, but not every drive could be read")
 	}
-	return nil, blobID{}, fsapi.Errorf(fsapi.NotExist, "no drive has a metadata checkpoint: rebuild from the segments alone")
+	return nil, blobID{}, fsapi.Errorf(fsapi.NotExist, "no drive has a metadata checkpoint: use another drive, or a metadata backup")
 }
 
 // isTooNew reports whether a checkpoint is later than r.until.
@@ -153,9 +166,7 @@ func (r *restorer) applyGroups(ctx context.Context) error {
 			break
 		}
 	}
-	if !r.reachedUntil && len(groups) > 0 && groups[0].last > r.Seq {
-		r.addProblem("batches %d to %d are lost: no drive has batch %d whole", r.Seq+1, groups[0].last, r.Seq+1)
-	}
+	r.Gap = r.findGap()
 	return nil
 }
 
@@ -228,27 +239,4 @@ func Keyrings(ctx context.Context, drives []drive.Drive) ([][]byte, error) {
 		}
 	}
 	return all, err
-}
-
-// NewestStamp returns the stamp of the last batch that Restore would apply, or 0 without a checkpoint. It reads one header,
-// so it does not detect damaged blobs. It fails if a drive cannot be listed.
-func NewestStamp(ctx context.Context, drives []drive.Drive, storeKey []byte) (clock.Stamp, error) {
-	c := readCatalog(ctx, drives)
-	if len(c.errs) > 0 {
-		return 0, errors.Join(c.errs...)
-	}
-	log := c.currentLog()
-	if log == nil {
-		return 0, nil
-	}
-	last := log[len(log)-1]
-	var errs []error
-	for _, d := range c.locations[last] {
-		b, err := openBlob(ctx, d, last, storeKey)
-		if err == nil {
-			return b.stamp, nil
-		}
-		errs = append(errs, err)
-	}
-	return 0, errors.Join(errs...)
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/kv/bucket"
 	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/backend/metascrub"
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/cluster/agent"
 	"github.com/strakefs/strake/internal/cluster/group"
@@ -33,6 +34,7 @@ import (
 	"github.com/strakefs/strake/internal/store/drill"
 	"github.com/strakefs/strake/internal/store/drives"
 	"github.com/strakefs/strake/internal/store/readonly"
+	"github.com/strakefs/strake/internal/store/recovery"
 	"github.com/strakefs/strake/internal/vfs/local"
 )
 
@@ -43,6 +45,7 @@ type DrillOptions struct {
 	Meta     *meta.Store
 	Drives   *drives.Table
 	Backups  *backup.Manager
+	Scrubber *metascrub.Scrubber // nil: the store has none
 	Budget   *local.Budget
 	Nodes    *leader.Nodes
 	Groups   *group.Groups
@@ -71,6 +74,9 @@ func NewDrills(opts DrillOptions) *Drills {
 	}
 	if n.Config.Engine.Bucket() {
 		o.Follow = d.follow
+	}
+	if opts.Scrubber != nil {
+		o.Repair = d.repair
 	}
 	d.Runner = drill.New(o)
 	return d
@@ -119,8 +125,30 @@ func (d *Drills) drivePlace(rec *meta.DriveRecord, open drive.Drive) drill.Place
 	if at.Remote == "" && d.o.Drives.Get(rec.ID).UnknownDisks {
 		at.Caveat = "its disks cannot be determined, and may be among the lost ones"
 	}
+	if rec.Kind != drives.KindNode || on == d.machine() {
+		at.Find = func(ctx context.Context) error { return recovery.FindDrive(ctx, d.o.Node, *rec) }
+	}
 	at.Domain, at.Drive = rec.Domain, open
 	return at
+}
+
+// repair implements drill.Options.Repair.
+func (d *Drills) repair(ctx context.Context, deep, scheduled bool) (notes []string) {
+	mayRead := func(in drive.Info, bytes int64) bool {
+		return !scheduled || in.Kind != drives.KindBucket || bytes <= int64(d.o.Node.Config.Drill.Download)
+	}
+	found, err := d.o.Scrubber.Scrub(ctx, metascrub.Scope{Repair: true, Deep: deep, Wake: !scheduled, MayRead: mayRead})
+	for _, f := range found {
+		state := "not repaired: "
+		if f.Repaired {
+			state = "repaired after this drill: "
+		}
+		notes = append(notes, state+problem.OneLine(f.Err))
+	}
+	if err != nil {
+		notes = append(notes, "the repair of the metadata and its copies failed: "+problem.OneLine(err))
+	}
+	return notes
 }
 
 // layout implements drill.Options.Layout.

@@ -65,8 +65,9 @@ func find(list []*volume, name string) *volume {
 func (r *run) volumesOf(ctx context.Context, s *recovery.Source, number uint32) (list []*volume, err error) {
 	r.sources = append(r.sources, s)
 	r.send(Event{AsOf: &s.AsOf, Group: number})
-	if s.Truncated {
-		r.problem("", "", NoMetadata, fmt.Errorf("changes after %s may be missing, since their metadata cannot be read: name another drive with --drive", s.AsOf.Format(time.RFC3339)))
+	if s.Truncated != "" {
+		r.problem("", "", NoMetadata, fmt.Errorf("changes after %s may be missing, since %s. Name another drive with --drive; failing that, 'strake recover' brings later files to lost+found",
+			s.AsOf.Format(time.RFC3339), s.Truncated))
 	}
 	recs, err := s.Meta.Volumes(ctx)
 	for i := range recs {

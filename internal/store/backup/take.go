@@ -85,6 +85,9 @@ func (b *Manager) shipTo(ctx context.Context, d drive.Drive) error {
 func (b *Manager) verifyBackup(ctx context.Context, d drive.Drive) (out *api.MetaBackedUp, err error) {
 	for range verifyAttempts {
 		r, rerr := checkpoint.Restore(ctx, []drive.Drive{d}, b.o.Node.Keys.StoreKey(), nil)
+		if r.Gap != nil {
+			r.Problems = append(r.Problems, r.Gap.String())
+		}
 		if rerr == nil && len(r.Problems) == 0 {
 			return &api.MetaBackedUp{Location: d.Info().Where, AsOf: r.Stamp.Time().UTC(), Seq: uint64(r.Seq)}, nil
 		}

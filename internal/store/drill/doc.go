@@ -7,7 +7,8 @@
 // drives are opened, nor doors or cluster membership: Options.Layout describes them.
 //
 // A drill writes nothing to the store. It reads through package readonly. Restored
-// metadata goes to Options.Scratch, which is removed afterwards.
+// metadata goes to Options.Scratch, which is removed afterwards. When the result stands,
+// Options.Repair lets the server repair what a recovery needs.
 //
 // One drill runs at a time. It starts goroutines for its reads and waits for them.
 //

@@ -2,6 +2,7 @@ package drill
 
 import (
 	"cmp"
+	"context"
 	"slices"
 	"strings"
 
@@ -43,6 +44,10 @@ type Place struct {
 	// Seq is the batch up to which the server believes the metadata copy there to reach;
 	// 0: it counts on none.
 	Seq kv.Seq
+	// Find looks for the drive as a recovery would; nil: this machine cannot.
+	Find func(context.Context) error
+
+	unfound bool // Find has met damage
 }
 
 // Layout is all places of a store at one moment.
@@ -151,6 +156,8 @@ func (p *plan) judge(at *Place) (lost bool, why string) {
 		return true, "in the same failure domain as " + p.domains[at.Domain]
 	}
 	switch {
+	case at.unfound:
+		return true, "a recovery would not find it"
 	case at.stores() && at.Drive == nil:
 		return true, "unreachable now"
 	case kept:

@@ -49,6 +49,7 @@ type run struct {
 	reached       kv.Seq                   // the newest batch of the server that left has
 	suspects      map[fsapi.SegmentID]bool // that are read whatever the sample is
 	failed        map[fsapi.SegmentID]bool // that did not read in this drill
+	damaged       bool                     // something that a recovery needs is damaged, in at least one copy
 	closers       []func() error
 
 	downloaded atomic.Int64 // bytes read from buckets
@@ -81,6 +82,7 @@ func (r *run) do(ctx context.Context) (err error) {
 			err = errors.Join(err, end())
 		}
 	}()
+	r.findDrives(ctx)
 	r.out.DrillPlan = r.plan.describe()
 	if err := r.emit(api.DrillEvent{Plan: &r.out.DrillPlan}); err != nil {
 		return err
@@ -92,6 +94,7 @@ func (r *run) do(ctx context.Context) (err error) {
 	if err := r.recover(ctx); err != nil {
 		return err
 	}
+	r.damaged = r.damaged || r.out.Fault != ""
 	if promised && r.left == nil && r.out.Fault == "" && r.promised(ctx) {
 		r.fault("status says that this failure is survived, but no metadata would be left")
 	}
@@ -102,7 +105,25 @@ func (r *run) do(ctx context.Context) (err error) {
 		r.note("%s that were written but not synced are in memory only, and not covered", units.Size(n).Short())
 	}
 	r.out.OK = r.out.LostFiles == 0 && r.out.Fault == ""
+	if r.o.Repair != nil && (r.damaged || !r.out.Scheduled) { // otherwise the scheduled scrub checks the same
+		r.out.Notes = append(r.out.Notes, r.o.Repair(ctx, r.damaged, r.out.Scheduled)...)
+	}
 	return nil
+}
+
+// findDrives takes the drives as lost that the server has open, but that neither a start nor a recovery would find.
+func (r *run) findDrives(ctx context.Context) {
+	for _, at := range r.plan.left() {
+		if at.Find == nil || r.out.Scheduled && at.sleeps() {
+			continue
+		}
+		if err := at.Find(ctx); err != nil && fsapi.IsDamage(err) {
+			at.unfound = true
+			r.fault("a recovery would not find drive %s at %s: %v", at.Name, at.Where, err)
+		} else if err != nil {
+			r.note("whether a recovery would find drive %s was not checked: %v", at.Name, err)
+		}
+	}
 }
 
 // promised reports whether status says, now, that the store survives the failure.
@@ -393,7 +414,9 @@ func (r *run) restore(ctx context.Context, copies []*Place, keep bool) (_ kv.Eng
 	before := r.downloaded.Load()
 	job := readonly.Restore{
 		From: r.readers(copies), StoreKey: r.keys.StoreKey(),
-		Complete: func(res *checkpoint.Restored) bool { return len(res.Problems) == 0 && res.Seq >= claimed(copies) },
+		Complete: func(res *checkpoint.Restored) bool {
+			return len(res.Problems) == 0 && res.Gap == nil && res.Seq >= claimed(copies)
+		},
 		Progress: func(bytes int64) error {
 			if r.downloaded.Load() > before && r.overLimit(0) {
 				return errDownloadLimit
@@ -411,6 +434,7 @@ func (r *run) restore(ctx context.Context, copies []*Place, keep bool) (_ kv.Eng
 		return nil, err
 	}
 	damage := res.Damage
+	r.damaged = len(res.Problems) > 0 && !res.Unlisted
 	for _, p := range res.Problems[:min(len(res.Problems), 10)] {
 		r.note("metadata copies: %s", p)
 	}
@@ -419,6 +443,8 @@ func (r *run) restore(ctx context.Context, copies []*Place, keep bool) (_ kv.Eng
 		r.fault("the copy of the metadata on %s cannot be read: %v", names(copies), damage)
 	case damage != nil:
 		r.note("there is no usable copy of the metadata on %s: %v", names(copies), damage)
+	case res.Gap != nil && want > 0 && (res.Seq < want || res.Gap.Epoch > res.Epoch): // batch numbers compare only within an epoch
+		r.fault("the copy of the metadata on %s is incomplete: %v", names(copies), res.Gap)
 	case res.Seq < want:
 		r.fault("the copy of the metadata on %s should reach batch %d, but can be read only up to %d", names(copies), want, res.Seq)
 	case !keep:

@@ -35,6 +35,9 @@ type Options struct {
 	OwnKeys func() ([]Key, error)
 	// Survival is what status says that the store survives.
 	Survival func(ctx context.Context) (*api.Survival, error)
+	// Repair has the server check and repair its small objects and metadata copies, and returns sentences on what it
+	// found. With deep, the drill has met damage in them. It may be nil.
+	Repair func(ctx context.Context, deep, scheduled bool) []string
 
 	// SharedKeyring reads the keyring from the place of KindMetadata, where there is one.
 	SharedKeyring func(ctx context.Context) ([]byte, error)

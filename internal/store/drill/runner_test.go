@@ -3,11 +3,14 @@ package drill
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"testing"
 
+	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/kv/pebble"
 	"github.com/strakefs/strake/internal/backend/meta"
@@ -82,5 +85,59 @@ func TestInterruptedLeavesNoResult(t *testing.T) {
 	}
 	if _, err := r.Drill(t.Context(), withoutMachine(), func(api.DrillEvent) error { return nil }); err != nil {
 		t.Errorf("the next drill: %v", err)
+	}
+}
+
+// A drive that the server has open counts only if a recovery would find it. An outage proves nothing.
+func TestUnfoundDriveIsLost(t *testing.T) {
+	for _, kind := range []fsapi.Kind{fsapi.Corrupt, fsapi.NotExist, fsapi.TimedOut} {
+		at := Place{Kind: KindDrive, Name: "nas", Drive: struct{ drive.Drive }{}, Find: func(context.Context) error { return kind }}
+		r := &run{plan: &plan{Layout: &Layout{Places: []Place{at}}}}
+		r.findDrives(t.Context())
+		if lost := kind != fsapi.TimedOut; (len(r.plan.left()) == 0) != lost || (r.out.Fault != "") != lost {
+			t.Errorf("%v: %d drives are left, with the fault %q", kind, len(r.plan.left()), r.out.Fault)
+		}
+	}
+}
+
+func TestDeepTreeTakesLittleMemory(t *testing.T) {
+	const depth = 1000
+	o, name := lonely(t, new(bool)), strings.Repeat("d", 200)
+	below := "file"
+	for i := range depth { // each new directory gets the tree so far, and a file that follows it
+		_, err := o.Meta.Update(t.Context(), 1, kv.UpdateOptions{}, func(tx *meta.Tx) error {
+			root, _ := tx.Inode(fsapi.RootIno)
+			tree, _ := tx.Lookup(root.Ino, below)
+			top, err := tx.Create(root, fmt.Sprint(i), meta.NewInode{Type: fsapi.TypeDirectory})
+			if err != nil {
+				return err
+			}
+			_, err = tx.Create(top, "z", meta.NewInode{Type: fsapi.TypeRegular})
+			return errors.Join(err, tx.Rename(root, below, tree, top, name, nil, false, meta.UnlinkDelete))
+		})
+		if below = fmt.Sprint(i); err != nil {
+			t.Fatal(err)
+		}
+	}
+	inUse := func() int64 {
+		var m runtime.MemStats
+		runtime.GC()
+		runtime.ReadMemStats(&m)
+		return int64(m.HeapAlloc + m.StackInuse)
+	}
+	before, deepest := inUse(), "/"+below+strings.Repeat("/"+name, depth)
+	out, err := New(o).Drill(t.Context(), withoutMachine(), func(e api.DrillEvent) error {
+		if e.File != nil && e.File.Path == deepest {
+			if grown := inUse() - before; grown > 16<<20 {
+				t.Errorf("the walk holds %d MiB", grown>>20)
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if out.LostFiles != depth+1 || out.Losses[0].Path != deepest {
+		t.Errorf("%d files were checked, or the first has the wrong path", out.LostFiles)
 	}
 }

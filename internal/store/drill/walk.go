@@ -36,6 +36,31 @@ type file struct {
 	name string
 	attr fsapi.Attr
 	lost bool // it was reported
+	// parent stands for Path until the file is reported: the paths of a deep tree take quadratic space. It may be nil.
+	parent *openDir
+}
+
+// openDir is a directory that the walk has entered and not finished.
+type openDir struct {
+	parent *openDir // nil: it is the root
+	name   string
+	ino    fsapi.Ino
+	depth  int
+	last   string         // the entry that was checked last
+	next   []fsapi.Dirent // read ahead
+	ends   bool           // no entries follow next
+}
+
+// readAheadDepth is how many levels keep their entries while the walk is below them.
+const readAheadDepth = 64
+
+func (d *openDir) pathOf(name string) string {
+	parts := []string{name}
+	for ; d != nil; d = d.parent {
+		parts = append(parts, d.name)
+	}
+	slices.Reverse(parts)
+	return strings.Join(parts, "/")
 }
 
 // walker checks every file of every volume, snapshot and trash. Not for concurrent use.
@@ -99,7 +124,7 @@ func (w *walker) view(ctx context.Context, t tree, fn func(*meta.Tx) error) erro
 
 func (w *walker) volume(ctx context.Context, v *meta.Volume) error {
 	t := tree{volume: v}
-	if err := w.dir(ctx, t, fsapi.RootIno, ""); err != nil {
+	if err := w.names(ctx, t); err != nil {
 		return err
 	}
 	if err := w.trash(ctx, t); err != nil {
@@ -139,22 +164,33 @@ func (w *walker) volume(ctx context.Context, v *meta.Volume) error {
 	return nil
 }
 
-func (w *walker) dir(ctx context.Context, t tree, dir fsapi.Ino, path string) error {
-	for e, err := range t.in(w.present).Entries(ctx, dir) {
-		if gone(err) && w.present == w.o.Meta {
-			return nil
+// names checks all names of a tree, depth first. Moves can make a tree of any depth, so a level costs only its name.
+func (w *walker) names(ctx context.Context, t tree) error {
+	for d := (&openDir{ino: fsapi.RootIno}); d != nil; {
+		if len(d.next) == 0 && !d.ends {
+			err := w.view(ctx, t, func(tx *meta.Tx) (err error) {
+				d.next, err = tx.ReadDir(d.ino, d.last, readonly.Page)
+				return err
+			})
+			if err != nil {
+				return err
+			}
+			d.ends = len(d.next) < readonly.Page
 		}
-		if err != nil {
-			return err
+		if len(d.next) == 0 {
+			d.next, d = nil, d.parent
+			continue
 		}
-		f := &file{DrillFile: api.DrillFile{Path: path + "/" + e.Name}, tree: t, dir: dir, name: e.Name, attr: e.Attr}
-		if err := w.file(ctx, f); err != nil {
+		e := d.next[0]
+		d.last, d.next = strings.Clone(e.Name), d.next[1:] // the names of a page may share their memory
+		if err := w.file(ctx, &file{tree: t, parent: d, dir: d.ino, name: d.last, attr: e.Attr}); err != nil {
 			return err
 		}
 		if e.Type == fsapi.TypeDirectory {
-			if err := w.dir(ctx, t, e.Ino, f.Path); err != nil {
-				return err
+			if d.depth >= readAheadDepth {
+				d.next, d.ends = nil, d.ends && len(d.next) == 0
 			}
+			d = &openDir{parent: d, name: d.last, ino: e.Ino, depth: d.depth + 1}
 		}
 	}
 	return nil
@@ -311,7 +347,9 @@ func (w *walker) lose(f *file, reason, detail string) error {
 	if f.lost {
 		return nil
 	}
-	f.lost = true
+	if f.lost = true; f.parent != nil {
+		f.Path = f.parent.pathOf(f.name)
+	}
 	f.Volume, f.Reason, f.Detail = f.volume.Name, reason, detail
 	w.out.LostFiles++
 	w.out.LostBytes += f.Size

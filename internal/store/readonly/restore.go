@@ -62,10 +62,22 @@ func (s *Scratch) load(ctx context.Context, from kv.Source) (_ kv.Engine, err er
 	if err := s.Reset(); err != nil {
 		return nil, err
 	}
-	const small = 16 << 20 // it may run beside a server
-	o := pebble.Options{FS: s.FS, Dir: s.Dir, CacheBytes: small, MemTableBytes: small, TailBytes: small, Log: s.Log}
-	s.engine, err = pebble.Load(ctx, o, from, s.checkSpace)
+	s.engine, err = pebble.Load(ctx, s.options(), from, s.checkSpace)
 	return s.engine, err
+}
+
+// Empty replaces the directory's content with an empty engine, which belongs to s.
+func (s *Scratch) Empty() (kv.Engine, error) {
+	err := s.Reset()
+	if err == nil {
+		s.engine, err = pebble.Open(s.options())
+	}
+	return s.engine, err
+}
+
+func (s *Scratch) options() pebble.Options {
+	const small = 16 << 20 // it may run beside a server
+	return pebble.Options{FS: s.FS, Dir: s.Dir, CacheBytes: small, MemTableBytes: small, TailBytes: small, Log: s.Log}
 }
 
 // Follow opens the metadata in a bucket for reading, with its cache in the directory. The cache takes at
@@ -83,6 +95,8 @@ type Restore struct {
 	From     []drive.Drive
 	StoreKey []byte
 	Into     *Scratch // nil: the copies are only verified
+	// Each gets the batches of all attempts if Into is nil. It may be nil.
+	Each func(kv.Batch) error
 	// Complete reports whether a result needs no further attempt.
 	Complete func(*checkpoint.Restored) bool
 	// Progress gets the bytes read in this attempt. Its error ends the restore.
@@ -92,9 +106,8 @@ type Restore struct {
 // Restored is the result of the last attempt of a Restore.
 type Restored struct {
 	checkpoint.Restored
-	Engine   kv.Engine // belongs to Restore.Into; nil without that, and with Damage
-	Damage   error     // why the copies cannot be used at all
-	Complete bool      // Restore.Complete accepted it
+	Engine kv.Engine // belongs to Restore.Into; nil without that, and with Damage
+	Damage error     // why the copies cannot be used at all
 }
 
 // restoreAttempts is how often copies are read that had problems: a server merges and
@@ -108,7 +121,7 @@ func (r *Restore) Run(ctx context.Context) (res Restored, err error) {
 		if res, err = r.attempt(ctx, restore); err != nil {
 			break
 		}
-		if res.Complete = res.Damage == nil && r.Complete(&res.Restored); res.Complete {
+		if res.Damage == nil && r.Complete(&res.Restored) {
 			break
 		}
 		restore = checkpoint.Restore
@@ -127,7 +140,7 @@ func (r *Restore) attempt(ctx context.Context, restore restoreFunc) (res Restore
 	var applyErr error
 	source := func(ctx context.Context, apply func(kv.Batch) error) error {
 		res.Restored, res.Damage = restore(ctx, from, r.StoreKey, func(b kv.Batch) error {
-			if applyErr = r.Progress(read.Load()); applyErr == nil {
+			if applyErr = r.Progress(read.Load()); applyErr == nil && apply != nil {
 				applyErr = apply(b)
 			}
 			return applyErr
@@ -135,7 +148,7 @@ func (r *Restore) attempt(ctx context.Context, restore restoreFunc) (res Restore
 		return res.Damage
 	}
 	if r.Into == nil {
-		err = source(ctx, func(kv.Batch) error { return nil })
+		err = source(ctx, r.Each)
 	} else {
 		res.Engine, err = r.Into.load(ctx, source)
 	}

@@ -16,7 +16,7 @@ import (
 )
 
 // adopt records what only the drives know: their new locations, and segments written after the last restored
-// batch.
+// batch. After a gap it also restores the later files.
 func (r *rebuild) adopt(ctx context.Context, n *store.Store) error {
 	if err := r.moveDrives(ctx, n); err != nil {
 		return err
@@ -30,7 +30,10 @@ func (r *rebuild) adopt(ctx context.Context, n *store.Store) error {
 			return err
 		}
 	}
-	return adoptUnknown(ctx, n, present, r.emit)
+	if err := adoptUnknown(ctx, n, present, r.emit); err != nil || r.gap == nil {
+		return err
+	}
+	return restoreLate(ctx, n, r.gap.Later(n.Drives.Guard.Claimed(), n.Keys.StoreKey()), r.say)
 }
 
 // adoptUnknown records the segments that have no record, and the copies that a record lacks and needs.
@@ -192,7 +195,7 @@ func (a *adoption) segment(ctx context.Context, id fsapi.SegmentID, parts *found
 		}
 	}
 	for ino, entries := range fresh {
-		if err := a.addToLostAndFound(ctx, rec.Volume, fmt.Sprintf("inode-%d-%s", ino, id), entries, r.Location); err != nil {
+		if err := a.addToLostAndFound(ctx, rec.Volume, piecePrefix(ino)+id.String(), entries, r.Location); err != nil {
 			return err
 		}
 	}
@@ -303,16 +306,20 @@ func (a *adoption) addToLostAndFound(ctx context.Context, vol fsapi.VolumeID, na
 	return err
 }
 
-// lostAndFound finds or creates /lost+found.
-func lostAndFound(tx *meta.Tx) (*meta.Inode, error) {
-	const name = "lost+found"
-	in, err := tx.Lookup(fsapi.RootIno, name)
-	if !errors.Is(err, fsapi.NotExist) {
-		return in, err
+// piecePrefix begins the names of the files in lost+found that hold an inode's content, one for each segment.
+func piecePrefix(ino fsapi.Ino) string { return fmt.Sprintf("inode-%d-", ino) }
+
+// lostAndFound finds or creates /lost+found, or a path of directories below it.
+func lostAndFound(tx *meta.Tx, below ...string) (*meta.Inode, error) {
+	in, err := tx.Inode(fsapi.RootIno)
+	for _, name := range append([]string{"lost+found"}, below...) {
+		if err != nil {
+			break
+		}
+		parent := in
+		if in, err = tx.Lookup(parent.Ino, name); errors.Is(err, fsapi.NotExist) {
+			in, err = tx.Create(parent, name, meta.NewInode{Type: fsapi.TypeDirectory, Mode: 0o700})
+		}
 	}
-	root, err := tx.Inode(fsapi.RootIno)
-	if err != nil {
-		return nil, err
-	}
-	return tx.Create(root, name, meta.NewInode{Type: fsapi.TypeDirectory, Mode: 0o700})
+	return in, err
 }

@@ -18,7 +18,7 @@ const scratchPrefix = "strake-dry-run-"
 func beginDryRun(r *rebuild) {
 	names, err := osfs.Contents(r.FS, r.Dir.Path)
 	empty := len(names) == 0 || slices.Equal(names, []string{filepath.Base(r.Dir.Password())})
-	r.dryRun, r.vacant = true, errors.Is(err, os.ErrNotExist) || err == nil && empty
+	r.vacant = errors.Is(err, os.ErrNotExist) || err == nil && empty
 }
 
 // useScratchDir replaces a vacant data directory by a temporary one on the same disk, which must have space for the

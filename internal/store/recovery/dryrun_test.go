@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/store"
 	"github.com/strakefs/strake/internal/store/datadir"
 )
@@ -31,4 +32,17 @@ func TestDryRunLeavesNothing(t *testing.T) {
 		_, err = MetaRestore(t.Context(), openExisting, cfg, req, func(api.FsckEvent) error { return nil })
 		check("restore", err)
 	}
+}
+
+func TestFindDriveReadsThePlace(t *testing.T) {
+	r := newStoreRig(t)
+	r.open(func(n *store.Store) {
+		disk, _ := n.Drives.Record(n.Drives.ByName("disk"))
+		r.must(FindDrive(t.Context(), &n.Node, disk))
+		for _, disk.Where = range []string{t.TempDir(), r.cfg.Drives[1].Path} {
+			if err := FindDrive(t.Context(), &n.Node, disk); !fsapi.IsDamage(err) {
+				t.Errorf("at %s: %v", disk.Where, err)
+			}
+		}
+	})
 }

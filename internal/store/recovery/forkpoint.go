@@ -8,7 +8,6 @@ import (
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/backend/rollback"
-	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/store"
 	"github.com/strakefs/strake/internal/store/drives"
 )
@@ -33,8 +32,7 @@ func recordForkPoint(ctx context.Context, r *rebuild, e kv.Engine, from []drive.
 // reportPreserved reports each drive that has another history as a problem of the rebuild.
 func reportPreserved(r *rebuild, n *store.Store) error {
 	for _, p := range n.Drives.Guard.PreservedProblems() {
-		r.skipped = append(r.skipped, p.Line)
-		if err := r.emit(api.FsckEvent{Problem: p.Line}); err != nil {
+		if err := r.problem(p.Line); err != nil {
 			return err
 		}
 	}

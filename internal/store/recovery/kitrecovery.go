@@ -6,19 +6,18 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	neturl "net/url"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
 	"time"
 
-	"github.com/strakefs/strake/internal/backend/checkpoint"
 	"github.com/strakefs/strake/internal/backend/keyring"
+	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/core/problem"
 	"github.com/strakefs/strake/internal/store/datadir"
 	"github.com/strakefs/strake/internal/store/drives"
@@ -30,6 +29,8 @@ type KitRequest struct {
 	Kit    io.Reader
 	Drives []string        // absolute paths and URLs of drives, which must be there
 	Keys   *api.BucketKeys // of buckets, tried before those of the kit; may be nil
+	// AcceptLoss goes on even if no checkpoint of the metadata is left. Any other gap is a risk for Confirm.
+	AcceptLoss bool
 	// Confirm is told what a recovery would risk, in sentences, before anything is changed. Its error ends it.
 	Confirm func(risks []string) error
 	// Say tells the user a sentence on what is done.
@@ -38,13 +39,13 @@ type KitRequest struct {
 
 // KitRecovery brings a store back with its recovery kit: it finds the drives, rebuilds each metadata group from
 // them, and leaves a data directory that a server starts on as it is. Call Restore for the first group, then for
-// the others, then Finish. Not safe for concurrent use.
+// the others, then Finish; or only Try. Not safe for concurrent use.
 type KitRecovery struct {
 	req    KitRequest
 	kit    *kit.Kit
 	cfg    config.Config // of the node, with the kit's engine
-	found  []sighting
-	absent map[string]error // why the places of the kit that were not found are not
+	finder *finder       // of the first group
+	places []string      // of all drives that it has found, also of those that the recovery then leaves out
 	owner  *owner
 
 	mount Mount // of the lost server
@@ -69,7 +70,8 @@ func NewKitRecovery(ctx context.Context, cfg config.Config, req KitRequest) (*Ki
 	if err != nil {
 		return nil, err
 	}
-	k := &KitRecovery{req: req, cfg: cfg, kit: parsed, absent: map[string]error{}, owner: ownerOf(cfg.Data.Dir)}
+	k := &KitRecovery{req: req, cfg: cfg, kit: parsed, finder: newFinder(osfs.OS{}), owner: ownerOf(cfg.Data.Dir)}
+	k.finder.store, k.finder.given, k.finder.hints = parsed.Store, req.Keys, parsed.Drives
 	switch e := k.engine(); {
 	case e != nil:
 		if req.Keys != nil { // they win over those of the environment
@@ -84,7 +86,10 @@ func NewKitRecovery(ctx context.Context, cfg config.Config, req KitRequest) (*Ki
 	if err != nil {
 		return nil, err
 	}
-	return k, k.locate(ctx)
+	if err := k.locate(ctx); err != nil {
+		return nil, errors.Join(err, k.finder.close())
+	}
+	return k, nil
 }
 
 // engine is where the metadata is; nil: on the drives.
@@ -103,113 +108,37 @@ func (k *KitRecovery) engine() *config.KeptEngine {
 	return e
 }
 
-// sameBucket reports whether two URLs are of one bucket, whatever their prefixes.
-func sameBucket(a, b string) bool {
-	u, uerr := neturl.Parse(a)
-	v, verr := neturl.Parse(b)
-	return uerr == nil && verr == nil && u.Scheme != "" && u.Scheme == v.Scheme && u.Host == v.Host && u.Query().Get("endpoint") == v.Query().Get("endpoint")
-}
-
-// keysToTry returns the keys that may open a place. The last is nil, for those of the environment. named: the
-// user has given the place, which may be a bucket of the kit at a new address.
-func (k *KitRecovery) keysToTry(where string, named bool) (list []*api.BucketKeys) {
-	if !drives.IsURL(where) || strings.HasPrefix(where, "file:") {
-		return []*api.BucketKeys{nil}
-	}
-	if k.req.Keys != nil {
-		list = append(list, k.req.Keys)
-	}
-	for i := range k.kit.Drives {
-		if d := &k.kit.Drives[i]; d.Keys.SecretKey != "" && (named || sameBucket(d.Where, where)) {
-			list = append(list, &d.Keys)
-		}
-	}
-	return append(list, nil)
-}
-
-// keysOf returns the keys that opened a bucket, for its drive or for that of a further group.
-func (k *KitRecovery) keysOf(where string) (keys *api.BucketKeys) {
-	for _, s := range k.found {
-		if s.where == where {
-			return s.keys
-		}
-		if sameBucket(s.where, where) {
-			keys = s.keys
-		}
-	}
-	return keys
-}
-
 // locate looks at the named places, at those of the kit, the data directory and the configuration, and then in
 // all mounted file systems.
 func (k *KitRecovery) locate(ctx context.Context) error {
-	places, former := slices.Clone(k.req.Drives), []string{}
-	for _, d := range k.kit.Drives {
-		if places = append(places, d.Where); !drives.IsURL(d.Where) {
-			former = append(former, d.Where)
-		}
-	}
-	for _, d := range k.cfg.Drives {
-		places = append(places, d.Path)
-	}
-	places = append(places, subdirectories([]string{filepath.Dir(datadir.Layout{Path: k.cfg.Data.Dir}.MainDrive())}, nil)...)
-	for i, seen := range k.sightAll(ctx, places, func(i int) []*api.BucketKeys { return k.keysToTry(places[i], i < len(k.req.Drives)) }) {
-		switch seen.named = i < len(k.req.Drives); {
-		case seen.err == nil:
-			addSighting(&k.found, seen.sighting)
-		case seen.named && ctx.Err() == nil:
-			return fsapi.Errorf(fsapi.KindOf(seen.err), "--drive %s: %w", places[i], seen.err)
-		default:
-			k.absent[places[i]] = seen.err
-		}
-	}
-	for _, s := range searchMounts(ctx, k.kit.Store, former) {
-		addSighting(&k.found, s)
-	}
+	n := datadir.New(k.cfg, nil)
+	k.finder.look(ctx, k.req.Drives, append(k.finder.hinted(), configuredPlaces(&n)...))
+	k.finder.searchMounts(ctx, slices.DeleteFunc(k.finder.hinted(), drives.IsURL))
 	if err := ctx.Err(); err != nil {
 		return fsapi.Wrap(fsapi.KindOf(err), err, "look for the drives")
 	}
-	if len(k.found) == 0 && k.engine() == nil {
+	for _, where := range k.req.Drives {
+		if err := k.finder.why(where); err != nil {
+			return fsapi.Errorf(fsapi.KindOf(err), "--drive %s: %w", where, err)
+		}
+	}
+	if len(k.finder.found) == 0 && k.engine() == nil {
 		return fsapi.Errorf(fsapi.NotExist, "%s. Mount its disks, or name them with --drive. If the keys of a bucket were changed, give them with --access-key",
 			strings.Join(slices.Insert(k.absentees(), 0, "no drive of the store was found"), "; "))
 	}
-	for _, s := range k.found {
-		k.req.Say("found a drive at " + s.where)
-	}
+	k.announce()
 	return nil
 }
 
-// attempt is the result of a look at one place.
-type attempt struct {
-	sighting
-	err error
-}
-
-func (k *KitRecovery) sightAll(ctx context.Context, places []string, keys func(i int) []*api.BucketKeys) []attempt {
-	var probes []func() attempt
-	for i, where := range places {
-		try := keys(i)
-		probes = append(probes, func() (a attempt) {
-			a.sighting, a.err = sight(ctx, k.kit.Store, where, try...)
-			if keysRefused(where, a.err) {
-				a.err = fsapi.Codef(fsapi.KindOf(a.err), fsapi.CodeBucketKeys, "%w; give the bucket's current keys with --access-key", a.err)
-			}
-			return a
-		})
-	}
-	list, done := inTime(ctx, openTimeout, probes)
-	for i := range list {
-		if !done[i] {
-			list[i].err = fsapi.Errorf(fsapi.TimedOut, "it does not answer")
-		}
-	}
-	return list
+func (k *KitRecovery) announce() {
+	k.places = k.finder.places()
+	k.finder.announce(k.req.Say)
 }
 
 // absentees names the drives of the kit that are not where they were.
 func (k *KitRecovery) absentees() (list []string) {
 	for _, d := range k.kit.Drives {
-		if err := k.absent[d.Where]; err != nil {
+		if err := k.finder.why(d.Where); err != nil {
 			list = append(list, fmt.Sprintf("drive %s is not at %s (%s)", d.Name, d.Where, problem.OneLine(err)))
 		}
 	}
@@ -217,50 +146,60 @@ func (k *KitRecovery) absentees() (list []string) {
 }
 
 // Places returns the paths and URLs of the drives that were found.
-func (k *KitRecovery) Places() (list []string) {
-	for _, s := range k.found {
-		list = append(list, s.where)
-	}
-	return list
-}
+func (k *KitRecovery) Places() []string { return slices.Clone(k.places) }
 
-// Try says whether the kit opens the store, and how new the metadata on the drives is: zero if a bucket or TiKV
-// holds it. It changes nothing, and the server may run.
+// Try finds the drives and reads their metadata as Restore does, and says how new that is: zero if a bucket or TiKV
+// holds it. It changes nothing, and the server may run. fsapi.Corrupt: the metadata has a gap.
 func (k *KitRecovery) Try(ctx context.Context) (asOf time.Time, err error) {
-	r := &rebuild{Node: datadir.New(k.cfg, slog.New(slog.DiscardHandler))}
+	r := k.newRun(k.cfg, func(api.FsckEvent) error { return nil })
 	defer func() { err = errors.Join(err, r.CloseLayers()) }()
-	for _, text := range k.absentees() {
-		k.req.Say(text)
-	}
+	var recs []meta.DriveRecord
 	if k.engine() != nil {
-		return asOf, k.unlockShared(ctx, r)
+		err = k.unlockShared(ctx, r)
+	} else {
+		recs, asOf, err = k.readAhead(ctx, r)
 	}
-	for _, s := range k.found {
-		d, err := peek(ctx, k.kit.Store, s.where, s.keys)
-		if err != nil {
-			return asOf, err
+	if recs == nil { // otherwise the records know better: the kit may name drives that were replaced since
+		for _, text := range k.absentees() {
+			k.req.Say(text)
 		}
-		r.drives = append(r.drives, d)
-		r.OnClose(d.Close)
 	}
-	if err := k.unlock(ctx, r); err != nil {
-		return asOf, err
+	for _, rec := range k.finder.missing(recs) {
+		k.req.Say("drive " + k.finder.notFound(rec))
 	}
-	stamp, err := checkpoint.NewestStamp(ctx, r.drives, r.Keys.StoreKey())
-	if err == nil && stamp == 0 {
-		err = fsapi.Errorf(fsapi.NotExist, "the drives that were found have no metadata")
+	if err == nil && r.gap != nil {
+		err = fsapi.Errorf(fsapi.Corrupt, "%v. %s. If the server still runs, 'strake job start scrub deep' repairs this", r.gap, r.gapAdvice())
 	}
-	return stamp.Time().UTC(), err
+	return asOf, err
 }
 
-// unlock opens the newest keyring that the drives have, in memory.
-func (k *KitRecovery) unlock(ctx context.Context, r *rebuild) error {
-	copies, _ := checkpoint.Keyrings(ctx, r.drives) // the message below covers every cause
-	best := keyring.Newest(copies)
-	if best == nil {
-		return fsapi.Errorf(fsapi.NotExist, "the drives that were found have no readable keyring; a bucket has one only if a storage policy uses it. Mount the other disks, or name them with --drive")
+// newRun returns the rebuild of one group. It logs nothing: the log would only repeat that drives are missing.
+func (k *KitRecovery) newRun(cfg config.Config, emit func(api.FsckEvent) error) *rebuild {
+	r := &rebuild{Node: datadir.New(cfg, slog.New(slog.DiscardHandler)), emit: emit, say: k.req.Say, finder: k.finder}
+	if cfg.Group != 0 {
+		r.finder = newFinder(r.FS)
+		r.finder.parent, r.finder.unowned = k.finder, true
 	}
-	return k.parseKeyring(ctx, r, best)
+	r.OnClose(r.finder.close)
+	return r
+}
+
+// readAhead is rebuild.readAhead with the kit's key. A further group has its drives inside those of the first.
+func (k *KitRecovery) readAhead(ctx context.Context, r *rebuild) ([]meta.DriveRecord, time.Time, error) {
+	unlock := func(ctx context.Context) error {
+		data, err := newestKeyring(ctx, r.finder.drives())
+		if err != nil {
+			return fsapi.Errorf(fsapi.NotExist, "the drives that were found have no readable keyring; a bucket has one only if a storage policy uses it. Mount the other disks, or name them with --drive")
+		}
+		return k.parseKeyring(ctx, r, data)
+	}
+	return r.readAhead(ctx, unlock, func(recs []meta.DriveRecord) bool {
+		if r.Config.Group != 0 {
+			return false
+		}
+		defer k.announce()
+		return k.finder.follow(ctx, recs, r.Keys.StoreKey(), true)
+	})
 }
 
 // unlockShared opens the keyring in the bucket or in TiKV, in memory.
@@ -291,38 +230,28 @@ func (k *KitRecovery) parseKeyring(ctx context.Context, r *rebuild, data []byte)
 }
 
 // refuseRunning fails if a server still uses one of the drives: two would destroy each other's data (D17).
-// failed has the disks that could not be asked, and must not be used.
-func (k *KitRecovery) refuseRunning(ctx context.Context, n *datadir.Node, places []string) (failed map[string]error, err error) {
+// A drive that could not be asked becomes absent.
+func (k *KitRecovery) refuseRunning(ctx context.Context, r *rebuild) error {
 	waiting := sync.OnceFunc(func() { k.req.Say("waiting up to 25 seconds to see whether the old server still runs") })
 	var probes []func() error
-	for _, where := range places {
-		keys := k.keysOf(where)
+	for _, s := range r.finder.found {
 		probes = append(probes, func() error {
-			used, err := drives.InUse(ctx, n, where, keys, waiting)
-			switch {
-			case used:
-				return fsapi.Errorf(fsapi.Busy, "the old server still runs, and uses %s: stop it first. To try the kit without taking the store over, add --dry-run", where)
-			case errors.Is(err, fsapi.NotExist): // a further group has no drive there
-				return nil
+			used, err := drives.InUse(ctx, &r.Node, s.where, s.keys, waiting)
+			if used {
+				return fsapi.Errorf(fsapi.Busy, "the old server still runs, and uses %s: stop it first. To try the kit without taking the store over, add --dry-run", s.where)
 			}
-			return fsapi.Wrap(fsapi.KindOf(err), err, "see whether a server uses "+where)
+			return fsapi.Wrap(fsapi.KindOf(err), err, "see whether a server uses it")
 		})
 	}
-	errs, done := inTime(ctx, 2*openTimeout, probes)
-	if err := ctx.Err(); err != nil {
-		return nil, fsapi.Wrap(fsapi.KindOf(err), err, "see whether the old server runs")
-	}
-	failed = map[string]error{}
-	for i, where := range places {
-		if !done[i] {
-			errs[i] = fsapi.Errorf(fsapi.TimedOut, "%s does not answer", where)
+	places := r.finder.places()
+	for i, err := range inTime(ctx, 2*openTimeout, probes, errNoAnswer) {
+		if errors.Is(err, fsapi.Busy) {
+			return err
+		} else if err != nil {
+			r.finder.drop(places[i], err)
 		}
-		if errs[i] != nil && !k.diskFailed(where, errs[i]) {
-			return nil, errs[i]
-		}
-		failed[where] = errs[i]
 	}
-	return failed, nil
+	return fsapi.Wrap(fsapi.KindOf(ctx.Err()), ctx.Err(), "see whether the old server runs")
 }
 
 // diskFailed reports whether a drive that was found counts as missing after an error: a dying disk may
@@ -339,5 +268,6 @@ func (k *KitRecovery) Finish(ctx context.Context) (ready bool, err error) {
 		n := datadir.New(k.cfg, nil)
 		err = n.Dir.EndRecovery(n.FS)
 	}
-	return ready && err == nil, errors.Join(err, k.owner.give(k.begun, slices.DeleteFunc(k.Places(), func(where string) bool { return k.absent[where] != nil })))
+	usable := slices.DeleteFunc(k.Places(), func(where string) bool { return k.finder.absent[where] != nil })
+	return ready && err == nil, errors.Join(err, k.finder.close(), k.owner.give(k.begun, usable))
 }

@@ -1,16 +1,14 @@
 package recovery
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
-	"log/slog"
 	"path/filepath"
 	"slices"
 	"strings"
 
-	"github.com/strakefs/strake/internal/backend/blob/upkeep"
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/keyring"
 	"github.com/strakefs/strake/internal/backend/meta"
@@ -37,9 +35,6 @@ type kitRebuild struct {
 	emptied []fsapi.DriveID
 }
 
-// errMoreDrives says that the restored metadata has led to further drives, whose own may be newer.
-var errMoreDrives = errors.New("further drives were found")
-
 // Restore is Rebuild with the kit, for the group of cfg from its places. Nothing in the data directory or on the
 // drives is changed before the user has confirmed the risks. Missing drives are no problems of the check, but
 // data that is only on them is.
@@ -47,16 +42,8 @@ func (k *KitRecovery) Restore(ctx context.Context, open Opener, cfg config.Confi
 	if cfg.Group == 0 {
 		cfg = k.cfg
 	}
-	var r *kitRebuild
-	for again := true; again; again = errors.Is(err, errMoreDrives) {
-		if cfg.Group == 0 {
-			from = k.Places()
-		}
-		// The log would only repeat that drives are missing.
-		r = &kitRebuild{KitRecovery: k, run: &rebuild{Node: datadir.New(cfg, slog.New(slog.DiscardHandler)), emit: emit, keys: k.keysOf}}
-		err = errors.Join(r.install(ctx, from), r.run.CloseLayers())
-	}
-	if err != nil {
+	r := &kitRebuild{KitRecovery: k, run: k.newRun(cfg, emit)}
+	if err := errors.Join(r.install(ctx, from), r.run.CloseLayers()); err != nil {
 		return err
 	}
 	n, closeStore, err := open(ctx, r.run.Config, r.run.Log, nil)
@@ -92,11 +79,20 @@ func (r *kitRebuild) install(ctx context.Context, from []string) error {
 	if r.run.Config.Engine.Shared() {
 		return r.installShared(ctx)
 	}
-	if err := r.openPlaces(ctx, from); err != nil {
+	if r.run.Config.Group != 0 {
+		r.run.finder.look(ctx, nil, from)
+		if err := r.reportFailed(from); err != nil {
+			return err
+		}
+	}
+	if _, _, err := r.readAhead(ctx, r.run); err != nil {
 		return err
 	}
-	if err := r.unlock(ctx, r.run); err != nil {
+	if err := r.takeDrives(ctx); err != nil {
 		return err
+	}
+	if r.run.noCheckpoint() && !r.req.AcceptLoss {
+		return r.run.gapError()
 	}
 	t := r.run.target(false)
 	if err := r.run.stage(ctx, t, r.survey); err != nil {
@@ -118,30 +114,26 @@ func (r *kitRebuild) install(ctx context.Context, from []string) error {
 	return err
 }
 
-// openPlaces opens the drives, once it is known that no server uses them.
-func (r *kitRebuild) openPlaces(ctx context.Context, from []string) error {
-	failed, err := r.refuseRunning(ctx, &r.run.Node, from)
-	if err != nil {
+// takeDrives opens the drives for writing, once it is known that no server uses them.
+func (r *kitRebuild) takeDrives(ctx context.Context) error {
+	places := r.run.finder.places()
+	if err := r.refuseRunning(ctx, r.run); err != nil {
 		return err
 	}
-	for _, where := range from {
-		d, err := drive.Drive(nil), failed[where]
-		if err == nil {
-			d, err = r.run.openWithTimeout(ctx, where)
-		}
-		if r.diskFailed(where, err) {
-			r.absent[where] = err
+	r.run.finder.openForWriting(ctx)
+	return cmp.Or(ctx.Err(), r.reportFailed(places))
+}
+
+// reportFailed names the disks among places that have failed, and returns any other error of one.
+func (r *kitRebuild) reportFailed(places []string) error {
+	for _, where := range places {
+		switch err := r.run.finder.why(where); {
+		case err == nil, errors.Is(err, fsapi.NotExist) && r.run.Config.Group != 0: // a group need not use every bucket
+		case r.diskFailed(where, err):
 			r.req.Say("the drive at " + where + " cannot be used: " + problem.OneLine(err))
-			continue
-		}
-		if errors.Is(err, fsapi.NotExist) && r.run.Config.Group != 0 {
-			continue // a group need not use every bucket
-		}
-		if err != nil {
+		default:
 			return fsapi.Errorf(fsapi.KindOf(err), "open drive %s: %w", where, err)
 		}
-		r.run.drives = append(r.run.drives, d)
-		r.run.OnClose(d.Close)
 	}
 	return nil
 }
@@ -152,27 +144,22 @@ func (r *kitRebuild) survey(ctx context.Context, m *meta.Store) error {
 	if err != nil {
 		return err
 	}
-	there := func(id fsapi.DriveID) bool {
-		return slices.ContainsFunc(r.run.drives, func(d drive.Drive) bool { return d.Info().ID == id })
-	}
-	r.missing = slices.DeleteFunc(slices.Clone(recs), func(rec meta.DriveRecord) bool { return there(rec.ID) || drives.WantedState(rec) == drive.Retired })
-	if r.run.Config.Group == 0 && r.findRecorded(ctx) {
-		return errMoreDrives
-	}
+	f := r.run.finder
+	r.missing = f.missing(recs)
 	// An earlier run of this recovery has made these, and no server has used them: makeWritable takes them again.
-	r.run.drives = slices.DeleteFunc(r.run.drives, func(d drive.Drive) bool {
-		in := d.Info()
-		return strings.HasPrefix(in.Where, spareDrivePath(r.run.Dir, spareDrive)) && !slices.ContainsFunc(recs, func(rec meta.DriveRecord) bool { return rec.ID == in.ID })
-	})
+	for _, s := range slices.Clone(f.found) {
+		recorded := slices.ContainsFunc(recs, func(rec meta.DriveRecord) bool { return rec.ID == s.drive.Info().ID })
+		if !recorded && strings.HasPrefix(s.where, spareDrivePath(r.run.Dir, spareDrive)) {
+			f.drop(s.where, nil)
+		}
+	}
 	if err := r.setEmptiedApart(ctx, m); err != nil || len(r.missing) == 0 {
 		return err
 	}
-	for _, rec := range r.missing {
-		if err := m.PutSetting(ctx, upkeep.UnadoptedSetting+rec.ID.String(), []byte("{}")); err != nil {
-			return err
-		}
+	if err := markUnadopted(ctx, m, r.missing); err != nil {
+		return err
 	}
-	return r.measureLoss(ctx, m, func(id fsapi.DriveID) bool { return !there(id) })
+	return r.measureLoss(ctx, m, func(id fsapi.DriveID) bool { return f.byID(id) == nil })
 }
 
 // measureLoss sets lost and newer. A drive's metadata is older than its segments: the copies that it got last, and
@@ -181,7 +168,7 @@ func (r *kitRebuild) measureLoss(ctx context.Context, m *meta.Store, gone func(f
 	if r.lost, err = drives.UnreadableWithout(ctx, m, gone); err != nil || r.lost == 0 {
 		return err
 	}
-	unrecorded, _ := findParts(ctx, r.run.drives) // what cannot be listed counts as lost
+	unrecorded, _ := findParts(ctx, r.run.finder.drives()) // what cannot be listed counts as lost
 	err = m.Segments(ctx, fsapi.SegmentID{}, func(s meta.SegmentUse) bool {
 		switch parts := unrecorded[s.ID]; {
 		case parts == nil || slices.ContainsFunc(fsapi.SurvivingCopies(s.Copies, gone), func(c fsapi.Placement) bool { return c.Readable() }):
@@ -223,39 +210,10 @@ func (r *kitRebuild) setEmptiedApart(ctx context.Context, m *meta.Store) error {
 	return nil
 }
 
-// findRecorded looks for the missing drives at their recorded places, which the kit may be too old to know, and
-// with their stored keys. It reports whether it has found one.
-func (r *kitRebuild) findRecorded(ctx context.Context) (more bool) {
-	var places []string
-	var keys [][]*api.BucketKeys
-	for _, rec := range r.missing {
-		stored, _ := drives.OpenKeys(r.run.Keys.StoreKey(), rec) // others may open it
-		if _, path, onNode := drives.SplitNodePath(rec.Where); onNode {
-			rec.Where = path
-		}
-		if r.absent[rec.Where] == nil || stored != nil && !errors.Is(r.absent[rec.Where], fsapi.TimedOut) {
-			places, keys = append(places, rec.Where), append(keys, append([]*api.BucketKeys{stored}, r.keysToTry(rec.Where, false)...))
-		}
-	}
-	for i, seen := range r.sightAll(ctx, places, func(i int) []*api.BucketKeys { return keys[i] }) {
-		if seen.err != nil {
-			r.absent[places[i]] = seen.err
-		} else if addSighting(&r.found, seen.sighting) {
-			r.req.Say("found a drive at " + seen.where)
-			more = true
-		}
-	}
-	return more
-}
-
 // risks says what is missing, and what that costs.
 func (r *kitRebuild) risks() (list []string) {
 	for _, rec := range r.missing {
-		text := fmt.Sprintf("Drive %s was not found. It was at %s", rec.Name, rec.Where)
-		if err := r.absent[rec.Where]; err != nil && !errors.Is(err, fsapi.NotExist) {
-			text += " (" + problem.OneLine(err) + ")"
-		}
-		list = append(list, text+".")
+		list = append(list, "Drive "+r.run.finder.notFound(rec)+".")
 	}
 	if len(list) > 0 {
 		cost := "All files as of that time can be read from the other drives."
@@ -266,6 +224,9 @@ func (r *kitRebuild) risks() (list []string) {
 			cost += " It may be less: the other drives have data that is newer than their metadata. Strake searches that next, and names the files that it does not find."
 		}
 		list = append(list, cost+" A missing drive may have newer metadata, with later changes: if you still have it, connect it and run this command again before you start the server. If it returns after that, 'strake status' shows how to get its files.")
+	}
+	if r.run.gap != nil {
+		list = append(list, r.run.gapAdvice()+".")
 	}
 	if r.kit.Cluster && r.run.Config.Group == 0 {
 		list = append(list, "This store is a cluster, and Strake cannot tell from here whether it still runs. All its voters must be off, and must not start again with their old data directories.")
@@ -289,7 +250,8 @@ func (r *kitRebuild) installShared(ctx context.Context) error {
 	if err := r.confirm(append(r.absentees(), takeOver)); err != nil {
 		return err
 	}
-	if err := r.openPlaces(ctx, slices.DeleteFunc(r.Places(), drives.IsURL)); err != nil {
+	r.finder.found = slices.DeleteFunc(r.finder.found, func(s sighting) bool { return drives.IsURL(s.where) }) // the engine fences those
+	if err := r.takeDrives(ctx); err != nil {
 		return err
 	}
 	if err := r.clear(); err != nil {

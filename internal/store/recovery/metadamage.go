@@ -36,18 +36,12 @@ func RepairAtStart(ctx context.Context, cfg config.Config, log *slog.Logger, cau
 		if !errors.Is(e.Scrub(ctx), fsapi.Corrupt) {
 			return cause
 		}
-		for _, where := range recorded {
-			if d, err := r.openWithTimeout(ctx, where); err == nil {
-				r.drives = append(r.drives, d)
-				r.OnClose(d.Close)
-			}
-		}
-		if len(r.drives) == 0 {
-			err = r.openDrives(ctx, nil)
+		if r.finder.look(ctx, nil, recorded); len(r.finder.found) == 0 {
+			err = r.findDrives(ctx, nil)
 		}
 	}
 	if err == nil {
-		err = metascrub.Repair(ctx, e, r.drives, r.Keys.StoreKey())
+		err = metascrub.Repair(ctx, e, r.finder.drives(), r.Keys.StoreKey())
 	}
 	if err != nil {
 		log.Error("the metadata cannot be repaired without loss", "err", problem.OneLine(err))

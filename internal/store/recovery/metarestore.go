@@ -76,17 +76,12 @@ func (r *rebuild) restoreAt(ctx context.Context, req RestoreRequest) (out Restor
 		}
 	}
 	t := &openedTarget{target: r.target(req.DryRun)}
-	from := append(slices.Clone(r.backups), r.drives...)
-	if !req.DryRun && len(r.backups) > 0 { // a backup may have the highest epoch, and yet lack keys of the drives
-		if err := r.renewKeyring(ctx, r.drives); err != nil {
-			return out, err
-		}
-	}
 	if !req.DryRun {
-		if err := r.renewKeyring(ctx, from); err != nil {
+		if err := r.takeDrives(ctx); err != nil {
 			return out, err
 		}
 	}
+	from := slices.Concat(r.backups, r.finder.drives())
 	key := r.Keys.StoreKey()
 	res, err := r.restoreInto(ctx, t, from, func(ctx context.Context, metered []drive.Drive, apply func(kv.Batch) error) (res checkpoint.Restored, err error) {
 		if req.At.IsZero() {
@@ -98,12 +93,16 @@ func (r *rebuild) restoreAt(ctx context.Context, req RestoreRequest) (out Restor
 			err = r.checkRetained(ctx, req, metered, t.engine, &out)
 		}
 		if err == nil && res.Seq > 0 && req.At.IsZero() {
+			r.gap = res.Gap
 			err = r.relocate(ctx, t.engine, nil)
 		}
 		return res, err
 	})
 	if err == nil && res.Seq == 0 {
 		err = fsapi.Errorf(fsapi.NotExist, "at %v nothing was in the store yet", req.At.UTC().Format(time.RFC3339))
+	}
+	if err == nil && !req.DryRun {
+		err = r.saveKeyring(ctx)
 	}
 	out.As = res.Stamp.Time().UTC()
 	if err != nil || req.DryRun {
@@ -126,19 +125,19 @@ func (r *rebuild) openSources(ctx context.Context, req RestoreRequest) error {
 	}
 	switch {
 	case len(req.Drives) > 0:
-		return r.openDrives(ctx, req.Drives)
+		return r.findDrives(ctx, req.Drives)
 	case len(req.From) > 0:
 		return nil
 	case r.Config.Engine.Shared():
 		return fsapi.Errorf(fsapi.Invalid, "a store in a bucket or in TiKV has no older metadata on its drives: name a backup with --from")
 	case r.refuseMeta() == nil: // there is none, and opening it would make an empty one
-		return r.openDrives(ctx, nil)
+		return r.findDrives(ctx, nil)
 	}
 	places, err := r.recorded(ctx)
 	if err != nil {
 		return err
 	}
-	return r.openEach(ctx, places, false)
+	return r.findAt(ctx, places)
 }
 
 // recorded returns the locations of the drives in the present metadata, except those with another history.
@@ -184,7 +183,7 @@ func MetaHistory(ctx context.Context, cfg config.Config, req RestoreRequest) (sp
 	if err := r.prepare(ctx, func() error { return r.openSources(ctx, req) }); err != nil {
 		return nil, err
 	}
-	for _, d := range append(slices.Clone(r.backups), r.drives...) {
+	for _, d := range slices.Concat(r.backups, r.finder.drives()) {
 		list, err := checkpoint.History(ctx, d, r.Keys.StoreKey())
 		if err != nil && (len(req.From)+len(req.Drives) > 0 || ctx.Err() != nil) {
 			return nil, err

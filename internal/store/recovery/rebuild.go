@@ -1,6 +1,7 @@
 package recovery
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,27 +13,28 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/checkpoint"
 	"github.com/strakefs/strake/internal/backend/drive"
-	"github.com/strakefs/strake/internal/backend/drive/bucket"
 	"github.com/strakefs/strake/internal/backend/drive/dir"
 	"github.com/strakefs/strake/internal/backend/keyring"
 	"github.com/strakefs/strake/internal/backend/kv"
+	"github.com/strakefs/strake/internal/backend/kv/mem"
 	"github.com/strakefs/strake/internal/backend/meta"
-	"github.com/strakefs/strake/internal/backend/object/provider"
 	"github.com/strakefs/strake/internal/core/api"
-	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/core/telemetry"
 	"github.com/strakefs/strake/internal/store"
-	"github.com/strakefs/strake/internal/store/backup"
 	"github.com/strakefs/strake/internal/store/datadir"
 	"github.com/strakefs/strake/internal/store/drives"
+	"github.com/strakefs/strake/internal/store/readonly"
 )
 
 // RebuildRequest holds the arguments of Rebuild.
 type RebuildRequest struct {
 	From []string // directories and URLs of drives; none: those in the data directory and the configuration, or else on the mounted disks
 	Deep bool     // read every stored byte, and name what is damaged
+	// AcceptLoss goes on from the last consistent state if the metadata on the drives has a gap.
+	AcceptLoss bool
 	// Ask prompts for the password if one is needed and none is configured; nil: there is no terminal.
 	Ask func() ([]byte, error)
 	// Say tells the user a sentence on what is done; may be nil.
@@ -40,11 +42,15 @@ type RebuildRequest struct {
 }
 
 // Rebuild recreates the metadata from the drives alone. It restores the newest checkpoint and the batches
-// after it, and adopts later segments into lost+found. It ends with a check that repairs counters.
+// after it, and adopts later segments into lost+found. It ends with a check that repairs counters. Until the
+// metadata is restored, a failure changes nothing. fsapi.Corrupt: the metadata has a gap, and req does not accept that.
 func Rebuild(ctx context.Context, open Opener, cfg config.Config, req RebuildRequest, emit func(api.FsckEvent) error) error {
 	r, err := newRebuild(cfg, req.Ask, emit)
 	if err != nil {
 		return err
+	}
+	if req.Say != nil {
+		r.say = req.Say
 	}
 	if err := errors.Join(r.restore(ctx, req), r.CloseLayers()); err != nil {
 		return err
@@ -56,15 +62,19 @@ func Rebuild(ctx context.Context, open Opener, cfg config.Config, req RebuildReq
 type rebuild struct {
 	datadir.Node
 	emit     func(api.FsckEvent) error
-	drives   []drive.Drive
+	say      func(text string)
+	finder   *finder
 	backups  []drive.Drive
-	skipped  []string // configured drives that could not be opened, and why
+	skipped  []string // problems that were reported before the check, such as drives that could not be opened
+	expected []string // places whose absence is such a problem
+	named    bool     // or an error, since the user has given them
 	chosen   bool     // the user asked for this state, whatever the reachable drives have
-	dryRun   bool     // nothing may stay in the data directory
-	vacant   bool     // a dry run has found nothing to lock there
+	vacant   bool     // a dry run has found nothing to lock in the data directory
 	searched bool     // drives were found by a search, and not named by the user or the configuration
-	// keys returns the keys to open a bucket with, or nil for those of the environment. It may be nil.
-	keys func(where string) *api.BucketKeys
+
+	keyCopy  []byte          // the wrapped keyring from a drive that Keys is; nil: it is the data directory's
+	verified int             // how many drives readAhead has read without meeting damage
+	gap      *checkpoint.Gap // at which the metadata ends; nil: none
 }
 
 func newRebuild(cfg config.Config, ask func() ([]byte, error), emit func(api.FsckEvent) error) (*rebuild, error) {
@@ -72,7 +82,7 @@ func newRebuild(cfg config.Config, ask func() ([]byte, error), emit func(api.Fsc
 	if err != nil {
 		return nil, err
 	}
-	r := &rebuild{Node: datadir.New(cfg, log), emit: emit}
+	r := &rebuild{Node: datadir.New(cfg, log), emit: emit, say: func(text string) { log.Error(text) }}
 	if ask != nil {
 		r.Asked = keyring.Asked(ask)
 	}
@@ -99,29 +109,129 @@ func (r *rebuild) finish(ctx context.Context, open Opener, deep, adopt bool) err
 
 // restore fills an empty engine from the drives.
 func (r *rebuild) restore(ctx context.Context, req RebuildRequest) error {
-	if err := r.prepare(ctx, func() error { return r.openOrSearch(ctx, req) }); err != nil {
+	err := r.prepare(ctx, func() error {
+		if err := r.refuseMeta(); err != nil {
+			return err
+		}
+		return r.findOrSearch(ctx, req.From)
+	})
+	if err != nil {
 		return err
 	}
-	if err := r.refuseMeta(); err != nil {
+	_, _, err = r.readAhead(ctx, r.unlock, func(recs []meta.DriveRecord) bool {
+		defer r.finder.announce(r.say)
+		recs = slices.DeleteFunc(recs, func(rec meta.DriveRecord) bool { return rec.Kind == drives.KindNode }) // its node may still serve it
+		return !r.named && r.finder.follow(ctx, recs, r.Keys.StoreKey(), false)
+	})
+	refuseGap := func(context.Context, *meta.Store) error {
+		if r.gap == nil || req.AcceptLoss {
+			return nil
+		}
+		return r.gapError()
+	}
+	if err := cmp.Or(err, refuseGap(ctx, nil)); err != nil {
 		return err
 	}
-	if err := r.renewKeyring(ctx, r.drives); err != nil {
+	if err := r.takeDrives(ctx); err != nil {
 		return err
 	}
 	t := r.target(false)
-	if err := r.stage(ctx, t, nil); err != nil {
+	if err := r.stage(ctx, t, refuseGap); err != nil { // the drive that closed a gap may have failed since
 		return err
 	}
-	_, err := t.commit(ctx)
+	if err := r.saveKeyring(ctx); err != nil {
+		return errors.Join(err, t.drop())
+	}
+	_, err = t.commit(ctx)
 	return err
+}
+
+// noCheckpoint reports whether the gap is at the very beginning.
+func (r *rebuild) noCheckpoint() bool { return r.gap != nil && r.gap.After.Epoch == 0 }
+
+// gapAdvice follows the description of the gap.
+func (r *rebuild) gapAdvice() string {
+	const other = "Another drive may have the missing part: connect it, or name all drives with --drive. "
+	if r.noCheckpoint() {
+		return other + "If you have a metadata backup, use 'strake meta restore --from'. " +
+			"Otherwise users, snapshots, storage policies and most file names are lost, and all content goes to lost+found"
+	}
+	return other + "Otherwise the store goes back to the state before the gap, and what can be read of later files goes to lost+found"
+}
+
+func (r *rebuild) gapError() error {
+	return fsapi.Errorf(fsapi.Corrupt, "%v, and nothing was changed. %s: for that, repeat the command with --accept-loss", r.gap, r.gapAdvice())
+}
+
+// readAhead verifies the metadata on the drives, and sets gap. It writes and reports nothing. It begins again as long as
+// follow finds further drives by the records, since those may have a newer keyring and newer metadata.
+func (r *rebuild) readAhead(ctx context.Context, unlock func(context.Context) error, follow func([]meta.DriveRecord) bool) (recs []meta.DriveRecord, asOf time.Time, err error) {
+	for {
+		if err := unlock(ctx); err != nil {
+			return nil, asOf, err
+		}
+		res, recs, err := r.readRecords(ctx)
+		if err != nil {
+			return nil, asOf, err
+		}
+		if r.gap, r.verified = res.Gap, 0; len(res.Problems) == 0 {
+			r.verified = len(r.finder.found)
+		}
+		if r.noCheckpoint() {
+			res.Damage = nil
+		}
+		if !follow(recs) {
+			return recs, res.Stamp.Time().UTC(), cmp.Or(ctx.Err(), res.Damage)
+		}
+	}
+}
+
+// readRecords reads all metadata on the drives, also beyond a gap, but keeps only the records of drives.
+func (r *rebuild) readRecords(ctx context.Context) (res readonly.Restored, recs []meta.DriveRecord, err error) {
+	e, err := mem.Open(mem.Options{})
+	if err != nil {
+		return res, nil, err
+	}
+	defer func() { _ = e.Close() }() // it is only in memory
+	job := readonly.Restore{From: r.finder.drives(), StoreKey: r.Keys.StoreKey(), Complete: (*checkpoint.Restored).Whole}
+	job.Each = func(b kv.Batch) error {
+		b.Ops = slices.DeleteFunc(slices.Clone(b.Ops), func(op kv.Op) bool { return !meta.IsDriveKey(op.Key) })
+		return replayInto(ctx, e)(b)
+	}
+	err = drives.Reporting(ctx, r.progress("verify metadata"), func(ctx context.Context, bytes *atomic.Int64) (err error) {
+		job.Progress = func(n int64) error { bytes.Store(n); return nil }
+		if res, err = job.Run(ctx); err != nil || res.Gap == nil {
+			return err
+		}
+		return res.Gap.Later(job.From, job.StoreKey)(ctx, job.Each)
+	})
+	if err != nil {
+		return res, nil, err
+	}
+	err = e.View(ctx, func(r kv.Reader) (err error) {
+		recs, err = meta.ReadDrives(r)
+		return err
+	})
+	return res, recs, err
+}
+
+func (r *rebuild) progress(phase string) func(bytes int64) error {
+	return func(bytes int64) error { return r.emit(api.FsckEvent{Phase: phase, Done: bytes, Unit: api.UnitBytes}) }
 }
 
 // stage restores the newest metadata into a target, without committing it. inspect is as for relocate.
 func (r *rebuild) stage(ctx context.Context, into target, inspect func(context.Context, *meta.Store) error) error {
+	if r.noCheckpoint() {
+		return r.populate(ctx, into, func(e kv.Engine) error { return r.beginEmpty(ctx, e) })
+	}
 	t := &openedTarget{target: into}
-	res, err := r.restoreInto(ctx, t, r.drives, func(ctx context.Context, from []drive.Drive, apply func(kv.Batch) error) (checkpoint.Restored, error) {
-		res, err := checkpoint.Restore(ctx, from, r.Keys.StoreKey(), apply)
-		if err == nil && res.Seq > 0 {
+	restore := checkpoint.Restore
+	if r.verified == len(r.finder.found) {
+		restore = checkpoint.RestoreInOnePass
+	}
+	res, err := r.restoreInto(ctx, t, r.finder.drives(), func(ctx context.Context, from []drive.Drive, apply func(kv.Batch) error) (checkpoint.Restored, error) {
+		res, err := restore(ctx, from, r.Keys.StoreKey(), apply)
+		if r.gap = res.Gap; err == nil && res.Seq > 0 {
 			err = r.relocate(ctx, t.engine, inspect)
 		}
 		return res, err
@@ -131,6 +241,29 @@ func (r *rebuild) stage(ctx context.Context, into target, inspect func(context.C
 	}
 	as := res.Stamp.Time().UTC()
 	return r.emit(api.FsckEvent{AsOf: &as})
+}
+
+// beginEmpty makes metadata that has only the drives that were found, and an empty volume for each of the keyring.
+func (r *rebuild) beginEmpty(ctx context.Context, e kv.Engine) error {
+	m, err := meta.Open(ctx, e, meta.Options{})
+	if err != nil {
+		return err
+	}
+	for _, s := range r.finder.found {
+		rec := s.placed(unknownDrive(s.drive.Info().ID), r.Keys.StoreKey())
+		if i := slices.IndexFunc(r.Config.Drives, func(d config.Drive) bool { return d.Path == s.where }); i >= 0 {
+			rec.Name, rec.Tier = r.Config.Drives[i].Name, cmp.Or(r.Config.Drives[i].Tier, rec.Tier)
+		}
+		if err := m.PutDrive(ctx, rec); err != nil {
+			return err
+		}
+	}
+	return errors.Join(keepLate(ctx, m, &r.Node), recordForkPoint(ctx, r, e, r.finder.drives(), checkpoint.Restored{}), drives.ResetClaims(ctx, e), r.problem(r.gap.String()))
+}
+
+// unknownDrive returns a record for a drive that the restored metadata lacks.
+func unknownDrive(id fsapi.DriveID) meta.DriveRecord {
+	return meta.DriveRecord{ID: id, Name: "rebuilt-" + id.String(), Tier: "hot", Domain: id.String(), State: drive.Online.String()}
 }
 
 // relocate records in restored metadata where its drives are now, so that the store does not look for them at
@@ -144,18 +277,23 @@ func (r *rebuild) relocate(ctx context.Context, e kv.Engine, inspect func(contex
 	if err != nil {
 		return err
 	}
-	for _, d := range r.drives {
-		i := slices.IndexFunc(recs, func(rec meta.DriveRecord) bool { return rec.ID == d.Info().ID })
+	for _, s := range r.finder.found {
+		i := slices.IndexFunc(recs, func(rec meta.DriveRecord) bool { return rec.ID == s.drive.Info().ID })
 		if i < 0 {
 			continue
 		}
-		if was := recs[i].Where; r.searched && !isPlace(was, d.Info().Where) {
-			return fsapi.Errorf(fsapi.Invalid, "drive %s was at %s, but was found at %s, which may be an old copy of it: mount all disks, and name each drive with --drive", recs[i].Name, was, d.Info().Where)
+		if was := recs[i].Where; r.searched && !drives.IsURL(s.where) && !isPlace(was, s.where) {
+			return fsapi.Errorf(fsapi.Invalid, "drive %s was at %s, but was found at %s, which may be an old copy of it: mount all disks, and name each drive with --drive", recs[i].Name, was, s.where)
 		}
-		if rec := r.placed(recs[i], d.Info().Where, r.Keys.StoreKey()); rec != recs[i] {
+		if rec := s.placed(recs[i], r.Keys.StoreKey()); rec != recs[i] {
 			if err := m.PutDrive(ctx, rec); err != nil {
 				return err
 			}
+		}
+	}
+	if r.gap != nil {
+		if err := keepLate(ctx, m, &r.Node); err != nil {
+			return err
 		}
 	}
 	if inspect == nil {
@@ -166,30 +304,20 @@ func (r *rebuild) relocate(ctx context.Context, e kv.Engine, inspect func(contex
 
 // isPlace reports whether a drive's recorded place, which may name a node, is the directory at path.
 func isPlace(recorded, path string) bool {
-	if _, onNode, ok := drives.SplitNodePath(recorded); ok {
-		recorded = onNode
-	}
-	a, errA := os.Stat(recorded)
+	a, errA := os.Stat(withoutNode(recorded))
 	b, errB := os.Stat(path)
 	return errA == nil && errB == nil && os.SameFile(a, b)
 }
 
-// placed returns the record of a drive that was opened at a place, with the keys that were given for it.
-func (r *rebuild) placed(rec meta.DriveRecord, where string, storeKey []byte) meta.DriveRecord {
-	if rec.Kind, rec.Where = drives.KindDir, where; drives.IsURL(where) {
+// placed returns the drive's record with the place at which it was found, and the keys that opened it.
+func (s *sighting) placed(rec meta.DriveRecord, storeKey []byte) meta.DriveRecord {
+	if rec.Kind, rec.Where = drives.KindDir, s.where; drives.IsURL(s.where) {
 		rec.Kind = drives.KindBucket
 	}
-	if keys := r.keysFor(where); keys != nil {
-		rec.Keys = drives.SealKeys(storeKey, *keys)
+	if s.keys != nil {
+		rec.Keys = drives.SealKeys(storeKey, *s.keys)
 	}
 	return rec
-}
-
-func (r *rebuild) keysFor(where string) *api.BucketKeys {
-	if r.keys == nil {
-		return nil
-	}
-	return r.keys(where)
 }
 
 // prepare locks the data directory, opens the sources, and then the keyring, which may exist only in them.
@@ -201,115 +329,131 @@ func (r *rebuild) prepare(ctx context.Context, open func() error) error {
 		}
 		r.OnClose(lock.Close)
 	}
+	r.finder = newFinder(r.FS)
+	r.finder.unowned = true
+	r.OnClose(r.finder.close)
 	if err := open(); err != nil {
 		return err
 	}
-	return r.unlock(ctx)
-}
-
-// openOrSearch is openDrives. If that finds none, it searches the mounted file systems for the store whose keyring is in
-// the data directory.
-func (r *rebuild) openOrSearch(ctx context.Context, req RebuildRequest) error {
-	none := r.openDrives(ctx, req.From)
-	if len(req.From) > 0 || !errors.Is(none, fsapi.NotExist) {
-		return none
-	}
-	if made, _ := r.Dir.Exists(r.FS); !made || r.Config.Engine.Shared() { // a cache may have another store's keyring
-		return none
-	}
-	keys, err := r.bare().Unlock(ctx)
-	if err != nil {
+	if err := r.unlock(ctx); err != nil {
 		return err
 	}
-	r.OnClose(keys.Close)
-	var found []sighting
-	for _, s := range searchMounts(ctx, datadir.StoreID(keys.StoreKey()), nil) {
-		addSighting(&found, s)
-	}
-	if len(found) == 0 {
+	return r.reportAbsent(ctx)
+}
+
+// findOrSearch is findDrives. If that finds none, it searches the mounted file systems for the store whose keyring is in
+// the data directory.
+func (r *rebuild) findOrSearch(ctx context.Context, named []string) error {
+	none := r.findDrives(ctx, named)
+	made, _ := r.Dir.Exists(r.FS)
+	if r.named || !errors.Is(none, fsapi.NotExist) || !made || r.Config.Engine.Shared() { // a cache may have another store's keyring
 		return none
 	}
-	var from []string
-	for _, s := range found {
-		if from = append(from, s.where); req.Say != nil {
-			req.Say("found a drive at " + s.where)
-		}
+	if err := r.unlock(ctx); err != nil {
+		return err
 	}
-	r.searched = true
-	return r.openEach(ctx, from, false)
+	if r.searched = r.finder.searchMounts(ctx, nil); !r.searched {
+		return none
+	}
+	return nil
 }
 
-// openDrives opens the named drives, which must all be there, or else the configured ones.
-func (r *rebuild) openDrives(ctx context.Context, named []string) error {
-	if len(named) > 0 {
-		return r.openEach(ctx, named, true)
+// findDrives finds the named drives, which must all be there, or else the configured ones.
+func (r *rebuild) findDrives(ctx context.Context, named []string) error {
+	if r.named = len(named) > 0; r.named {
+		return r.findAt(ctx, named)
 	}
-	var from []string
-	inside := filepath.Dir(r.Dir.MainDrive())
-	names, err := r.FS.ReadDir(inside)
+	return r.findAt(ctx, configuredPlaces(&r.Node))
+}
+
+// configuredPlaces returns the places of the drives in a data directory and its configuration.
+func configuredPlaces(n *datadir.Node) (list []string) {
+	inside := filepath.Dir(n.Dir.MainDrive())
+	names, err := n.FS.ReadDir(inside)
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
-		from = append(from, inside) // it is reported like a drive that does not open
+		list = append(list, inside) // it is reported like a drive that does not open
 	}
 	for _, name := range names {
-		if path := filepath.Join(inside, name); !r.wasRemoved(path) {
-			from = append(from, path)
+		if path := filepath.Join(inside, name); !wasRemoved(n.FS, path) {
+			list = append(list, path)
 		}
 	}
-	for _, d := range r.Config.Drives {
-		from = append(from, d.Path)
+	for _, d := range n.Config.Drives {
+		list = append(list, d.Path)
 	}
-	return r.openEach(ctx, from, false)
+	return list
 }
 
-// openEach opens drives. Unless the user has named them, one that fails is reported and left out.
-func (r *rebuild) openEach(ctx context.Context, from []string, named bool) error {
-	if len(from) == 0 {
+// findAt expects a drive at each place. Directories come first, since their metadata has the keys of the buckets.
+func (r *rebuild) findAt(ctx context.Context, places []string) error {
+	if r.expected = slices.Clone(places); len(places) == 0 {
 		return fsapi.Errorf(fsapi.NotExist, "neither the data directory nor the configuration has drives: name their directories and buckets with --drive")
 	}
-	for _, path := range bucketsLast(from) {
-		if drives.IsURL(path) {
-			r.findKeys(ctx)
+	r.finder.look(ctx, nil, slices.DeleteFunc(slices.Clone(places), drives.IsURL))
+	buckets := slices.DeleteFunc(slices.Clone(places), func(where string) bool { return !drives.IsURL(where) })
+	if len(buckets) > 0 && len(r.finder.found) > 0 && r.unlock(ctx) == nil {
+		_, recs, _ := r.readRecords(ctx) // the restore meets the same errors
+		for _, rec := range recs {
+			r.finder.learnKeys(rec, r.Keys.StoreKey())
 		}
-		d, err := r.openWithTimeout(ctx, path)
-		if keysRefused(path, err) {
+	}
+	r.finder.look(ctx, nil, buckets)
+	r.finder.announce(func(string) {}) // the user knows these
+	if err := r.reportAbsent(ctx); err != nil || len(r.finder.found) > 0 {
+		return err
+	}
+	return fsapi.Errorf(fsapi.NotExist, "no drive of the data directory or the configuration can be opened: name those that are left with --drive")
+}
+
+// takeDrives locks the drives that were found, and sees that they can be written.
+func (r *rebuild) takeDrives(ctx context.Context) error {
+	r.expected = r.finder.places()
+	r.finder.openForWriting(ctx)
+	return r.reportAbsent(ctx)
+}
+
+// reportAbsent reports each expected drive that is absent, once, or fails if the user has named it.
+func (r *rebuild) reportAbsent(ctx context.Context) error {
+	var left []string
+	for _, where := range r.expected {
+		err := cmp.Or(ctx.Err(), r.finder.absent[where])
+		if keysRefused(where, err) {
 			err = fsapi.Errorf(fsapi.KindOf(err), "%w. Put the bucket's keys into the environment, or run 'strake recover KIT --access-key ID'", err)
 		}
-		if err != nil && (named || ctx.Err() != nil) {
-			return fsapi.Errorf(fsapi.KindOf(err), "open drive %s: %w", path, err)
+		if err == nil {
+			left = append(left, where)
+		} else if r.named || ctx.Err() != nil {
+			return fsapi.Errorf(fsapi.KindOf(err), "open drive %s: %w", where, err)
+		} else if err := r.skipDrive(where, err); err != nil {
+			return err
 		}
-		if err != nil {
-			if err := r.skipDrive(path, err); err != nil {
-				return err
-			}
-			continue
-		}
-		r.drives = append(r.drives, d)
-		r.OnClose(d.Close)
 	}
-	if len(r.drives) == 0 {
-		return fsapi.Errorf(fsapi.NotExist, "no drive of the data directory or the configuration can be opened: name those that are left with --drive")
-	}
+	r.expected = left
 	return nil
 }
 
 // wasRemoved reports whether a directory is a drive that its store has given up. Its copy of the metadata
 // is old, and knows nothing of the drives that took its place.
-func (r *rebuild) wasRemoved(path string) bool {
-	if _, err := dir.ReadIdentity(r.FS, path); err != nil {
+func wasRemoved(fs osfs.FS, path string) bool {
+	if _, err := dir.ReadIdentity(fs, path); err != nil {
 		return false
 	}
-	_, err := dir.ReadOwner(r.FS, path)
+	_, err := dir.ReadOwner(fs, path)
 	return errors.Is(err, fsapi.NotExist)
 }
 
 // skipDrive reports a configured drive that cannot be read. The others may suffice.
 func (r *rebuild) skipDrive(where string, why error) error {
-	text := fmt.Sprintf("drive %s is left out: %v. Metadata that no other drive has will be missing: if it comes back, rebuild again before the store is used", where, why)
+	return r.problem(fmt.Sprintf("drive %s is left out: %v. Metadata that no other drive has will be missing: if it comes back, rebuild again before the store is used", where, why))
+}
+
+// problem reports something that keeps the verdict from being clean.
+func (r *rebuild) problem(text string) error {
 	r.skipped = append(r.skipped, text)
 	return r.emit(api.FsckEvent{Problem: text})
 }
 
-// emitCheck forwards the events of the check, and counts skipped drives as problems in the verdict.
+// emitCheck forwards the events of the check, and counts the earlier problems in the verdict.
 func (r *rebuild) emitCheck(e api.FsckEvent) error {
 	if e.End && len(r.skipped) > 0 {
 		e.Clean, e.Problems = false, e.Problems+int64(len(r.skipped))
@@ -317,77 +461,37 @@ func (r *rebuild) emitCheck(e api.FsckEvent) error {
 	return r.emit(e)
 }
 
-// openWithTimeout is openDrive with a timeout for directories: the mount of a dead disk or NAS may hang.
-func (r *rebuild) openWithTimeout(ctx context.Context, where string) (drive.Drive, error) {
-	if drives.IsURL(where) {
-		return r.openDrive(ctx, where)
-	}
-	type result struct {
-		d   drive.Drive
-		err error
-	}
-	done := make(chan result, 1)
-	go func() {
-		d, err := r.openDrive(ctx, where)
-		done <- result{d, err}
-	}()
-	select {
-	case o := <-done:
-		return o.d, o.err
-	case <-ctx.Done():
-		return nil, fsapi.Wrap(fsapi.KindOf(ctx.Err()), ctx.Err(), "open "+where)
-	case <-clock.Real.After(openTimeout):
-		return nil, fsapi.Errorf(fsapi.TimedOut, "%s does not answer", where)
-	}
-}
-
-// openTimeout is longer than a server's: a disk that spins up or recovers may hold the only copy.
-const openTimeout = time.Minute
-
-// openDrive opens the drive in a directory or bucket.
-func (r *rebuild) openDrive(ctx context.Context, where string) (drive.Drive, error) {
-	if !drives.IsURL(where) {
-		return dir.Open(dir.Options{FS: r.FS, Path: where, Name: where})
-	}
-	store, err := drives.OpenBucket(ctx, where, r.keysFor(where), provider.Options{})
-	if err != nil {
-		return nil, err
-	}
-	id, err := bucket.ReadIdentity(ctx, store)
-	if err != nil {
-		return nil, errors.Join(err, store.Close())
-	}
-	d, err := bucket.Open(ctx, bucket.Options{Store: store, Expect: id.ID, Name: where, Clock: clock.Real})
-	if err != nil {
-		return nil, errors.Join(err, store.Close())
-	}
-	return backup.At(d, where), nil
-}
-
-// unlock opens the keyring of the data directory. It first copies one from a drive or backup if there is none,
-// or if the directory is only a cache, which may have another store's. A dry run keeps that copy in memory.
-func (r *rebuild) unlock(ctx context.Context) (err error) {
+// unlock opens the keyring of the data directory. If there is none, or if the directory is only a cache, which may have
+// another store's, it opens the newest copy on the drives and backups, in memory. Call it again after finding more drives.
+func (r *rebuild) unlock(ctx context.Context) error {
 	made, err := r.Dir.Exists(r.FS)
+	switch {
+	case err != nil:
+	case !made || r.Config.Engine.Shared():
+		err = r.unlockCopy(ctx)
+	case r.Keys == nil:
+		err = r.openKeyring(ctx)
+	}
+	if err == nil {
+		r.finder.setStore(datadir.StoreID(r.Keys.StoreKey()))
+	}
+	return err
+}
+
+func (r *rebuild) unlockCopy(ctx context.Context) error {
+	data, err := newestKeyring(ctx, append(r.finder.drives(), r.backups...))
 	if err != nil {
-		return err
+		return fsapi.Errorf(fsapi.NotExist, "neither %s nor any drive or backup has a keyring: name more of them with --drive or --from (%v)", r.Dir.Path, err)
 	}
-	if made && !r.Config.Engine.Shared() {
-		return r.openKeyring(ctx)
+	if slices.Equal(data, r.keyCopy) {
+		return nil
 	}
-	data, err := r.newestKeyring(ctx)
-	if err != nil {
-		return err
+	keys, err := datadir.UnlockCopy(ctx, &r.Node, data)
+	if err == nil {
+		r.Keys, r.keyCopy = keys, data
+		r.OnClose(keys.Close)
 	}
-	if r.dryRun {
-		if r.Keys, err = datadir.UnlockCopy(ctx, &r.Node, data); err == nil {
-			r.OnClose(r.Keys.Close)
-		}
-		return err
-	}
-	if err := r.putKeyring(data); err != nil {
-		return err
-	}
-	return r.openKeyring(ctx)
+	return err
 }
 
 func (r *rebuild) openKeyring(ctx context.Context) (err error) {
@@ -397,42 +501,47 @@ func (r *rebuild) openKeyring(ctx context.Context) (err error) {
 	return err
 }
 
-// renewKeyring merges the keyring of the sources into the data directory's, which may be older or newer.
-// A newer one that does not open is a problem, and the restore goes on without it.
-func (r *rebuild) renewKeyring(ctx context.Context, from []drive.Drive) error {
-	err := drives.MergeKeyring(ctx, &r.Node, from, datadir.RestoredMetadata)
+// saveKeyring gives the data directory the keys of the sources; its own may be older or newer. A newer keyring that
+// does not open is a problem, and the restore goes on without it.
+func (r *rebuild) saveKeyring(ctx context.Context) error {
+	if r.keyCopy != nil {
+		if err := r.putKeyring(r.keyCopy); err != nil {
+			return err
+		}
+	}
+	err := drives.MergeKeyring(ctx, &r.Node, r.finder.drives(), datadir.RestoredMetadata)
+	if len(r.backups) > 0 { // a backup may have the highest epoch, and yet lack keys of the drives
+		err = errors.Join(err, drives.MergeKeyring(ctx, &r.Node, slices.Concat(r.backups, r.finder.drives()), datadir.RestoredMetadata))
+	}
 	if err == nil || errors.Is(err, fsapi.IO) {
 		return err
 	}
-	r.skipped = append(r.skipped, err.Error())
-	return r.emit(api.FsckEvent{Problem: err.Error()})
+	return r.problem(err.Error())
 }
 
-// newestKeyring returns the newest keyring that a drive or backup has.
-func (r *rebuild) newestKeyring(ctx context.Context) ([]byte, error) {
-	copies, err := checkpoint.Keyrings(ctx, append(slices.Clone(r.drives), r.backups...))
-	best := keyring.Newest(copies)
-	if best == nil {
-		if err == nil {
-			err = errors.New("the copies that were found are damaged")
-		}
-		return nil, fsapi.Errorf(fsapi.NotExist, "neither %s nor any drive or backup has a keyring: name more of them with --drive or --from (%v)", r.Dir.Path, err)
+// newestKeyring returns the newest wrapped keyring on drives or backups.
+func newestKeyring(ctx context.Context, from []drive.Drive) ([]byte, error) {
+	copies, err := checkpoint.Keyrings(ctx, from)
+	if best := keyring.Newest(copies); best != nil {
+		return best, nil
 	}
-	return best, nil
+	return nil, cmp.Or(err, errors.New("the copies that were found are damaged"))
 }
 
 // restoreInto fills a target by calling restore with the drives, and reports the progress.
 func (r *rebuild) restoreInto(ctx context.Context, t target, from []drive.Drive, restore func(ctx context.Context, from []drive.Drive, apply func(kv.Batch) error) (checkpoint.Restored, error)) (res checkpoint.Restored, err error) {
-	report := func(bytes int64) error {
-		return r.emit(api.FsckEvent{Phase: "restore metadata", Done: bytes, Unit: api.UnitBytes})
-	}
 	err = r.populate(ctx, t, func(e kv.Engine) error {
-		err := drives.Reporting(ctx, report, func(ctx context.Context, bytes *atomic.Int64) (err error) {
+		err := drives.Reporting(ctx, r.progress("restore metadata"), func(ctx context.Context, bytes *atomic.Int64) (err error) {
 			res, err = restore(ctx, drives.Meter(from, bytes), replayInto(ctx, e))
 			return err
 		})
 		for _, p := range res.Problems {
-			err = errors.Join(err, r.emit(api.FsckEvent{Problem: fmt.Sprint(p)}))
+			r.say("metadata copies: " + p) // only a gap is a loss
+		}
+		if err == nil && r.gap != nil {
+			err = r.problem(r.gap.String())
+		} else if err == nil && res.Gap != nil { // it may lie after the moment that was asked for
+			r.say(res.Gap.String())
 		}
 		if err != nil || res.Seq == 0 {
 			return err
@@ -482,8 +591,8 @@ func (r *rebuild) moveDrives(ctx context.Context, n *store.Store) error {
 			removed[id] = true
 		}
 	}
-	for _, d := range r.drives {
-		info := d.Info()
+	for _, s := range r.finder.found {
+		info := s.drive.Info()
 		rec, ok := n.Drives.Record(info.ID)
 		if ok && rec.Where == info.Where {
 			continue
@@ -492,9 +601,9 @@ func (r *rebuild) moveDrives(ctx context.Context, n *store.Store) error {
 			continue // removed, but still in the configuration
 		}
 		if !ok {
-			rec = meta.DriveRecord{ID: info.ID, Name: "rebuilt-" + info.ID.String(), Tier: "hot", Domain: info.ID.String(), State: drive.Online.String()}
+			rec = unknownDrive(info.ID)
 		}
-		rec = r.placed(rec, info.Where, n.Keys.StoreKey())
+		rec = s.placed(rec, n.Keys.StoreKey())
 		if err := n.DriveManager.Start(ctx, rec); err != nil {
 			if err := r.skipDrive(rec.Where, err); err != nil {
 				return err

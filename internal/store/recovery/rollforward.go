@@ -30,6 +30,9 @@ func RollForward(ctx context.Context, n *datadir.Node, from []drive.Drive, after
 	var res checkpoint.Restored
 	err := r.populate(ctx, t, func(e kv.Engine) (err error) {
 		res, err = checkpoint.Restore(ctx, from, key, replayInto(ctx, e))
+		if res.Gap != nil {
+			res.Problems = append(res.Problems, res.Gap.String())
+		}
 		for _, p := range res.Problems {
 			n.Log.Warn("a copy of the metadata cannot be used", "problem", p)
 		}

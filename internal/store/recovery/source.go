@@ -20,7 +20,6 @@ import (
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
-	"github.com/strakefs/strake/internal/core/problem"
 	"github.com/strakefs/strake/internal/store/datadir"
 	"github.com/strakefs/strake/internal/store/kit"
 	"github.com/strakefs/strake/internal/store/readonly"
@@ -58,16 +57,17 @@ type Source struct {
 	Drives  readonly.Drives
 	Missing []meta.DriveRecord // on record, but not among Drives
 	AsOf    time.Time          // of the last change in Meta
-	// Truncated says that there were later changes, whose copies are damaged.
-	Truncated bool
+	// Truncated says why later changes may be missing from Meta; "": none are.
+	Truncated string
 
 	req     SourceRequest
-	finder  *KitRecovery // without a kit from the user, its kit holds only the store's id
+	finder  *finder
+	engine  kit.Place // the bucket or TiKV cluster with the metadata; zero: the drives have it
 	keks    []keyring.KEK
 	history drive.Drive // nil without SourceRequest.History
 	scratch readonly.Scratch
 	stamp   clock.Stamp // of the last restored batch
-	opened  []io.Closer // drives
+	damaged []string    // the copies that the last restore could not use
 	loaded  []io.Closer // what Meta and Keys need, in the order of opening
 }
 
@@ -101,13 +101,16 @@ func OpenSource(ctx context.Context, req SourceRequest) (*Source, error) {
 			k.Drives = append(k.Drives, kit.Place{Name: d.Name, Where: d.Path})
 		}
 	}
-	return openSource(ctx, req, k, keks, nil)
+	f := newFinder(n.FS)
+	f.store, f.given, f.hints = k.Store, req.Keys, k.Drives
+	return openSource(ctx, &Source{req: req, keks: keks, finder: f, engine: k.Engine}, nil)
 }
 
 // Group opens a further metadata group with the keys that opened s. placeIn maps the path or URL of a
 // drive to that of the group's drive inside it.
 func (s *Source) Group(ctx context.Context, number uint32, placeIn func(where string) (string, error)) (_ *Source, err error) {
-	req, k := s.req, &kit.Kit{}
+	req, f := s.req, newFinder(s.finder.fs)
+	f.given, f.parent = req.Keys, s.finder
 	req.Config.Group, req.Drives = number, nil
 	if req.History != "" {
 		if req.History, err = placeIn(req.History); err != nil {
@@ -120,25 +123,25 @@ func (s *Source) Group(ctx context.Context, number uint32, placeIn func(where st
 		if err != nil {
 			return nil, err
 		}
-		if likely = append(likely, where); seen.keys != nil {
-			k.Drives = append(k.Drives, kit.Place{Where: where, Keys: *seen.keys})
-		}
+		likely = append(likely, where)
 	}
-	return openSource(ctx, req, k, s.keks, likely)
+	return openSource(ctx, &Source{req: req, keks: s.keks, finder: f}, likely)
 }
 
 // scratchSpare is what the copy of the metadata leaves free, in bytes.
 const scratchSpare = 256 << 20
 
 // openSource opens one group. likely are places at which it may have a drive.
-func openSource(ctx context.Context, req SourceRequest, k *kit.Kit, keks []keyring.KEK, likely []string) (*Source, error) {
-	s := &Source{req: req, keks: keks, Drives: readonly.Drives{}}
-	s.finder = &KitRecovery{req: KitRequest{Keys: req.Keys, Say: func(string) {}}, kit: k, absent: map[string]error{}}
+func openSource(ctx context.Context, s *Source, likely []string) (*Source, error) {
 	s.scratch = readonly.Scratch{
-		FS: readonly.Ephemeral(osfs.OS{}), Dir: filepath.Join(req.Scratch, fmt.Sprint(req.Config.Group)),
+		FS: readonly.Ephemeral(osfs.OS{}), Dir: filepath.Join(s.req.Scratch, fmt.Sprint(s.req.Config.Group)),
 		Spare: scratchSpare, User: "this command", Log: slog.New(slog.DiscardHandler),
 	}
-	if err := s.open(ctx, likely); err != nil {
+	err := s.open(ctx, likely)
+	for _, p := range s.damaged {
+		s.req.Say("metadata copies: " + p)
+	}
+	if err != nil {
 		return nil, errors.Join(cmp.Or(ctx.Err(), err), s.Close())
 	}
 	return s, nil
@@ -154,31 +157,34 @@ func (s *Source) open(ctx context.Context, likely []string) error {
 				return err
 			}
 		}
-		more, err := s.locateRecorded(ctx)
+		recs, err := s.Meta.Drives(ctx)
 		if err != nil {
 			return err
 		}
+		more := !s.req.NoSearch && s.finder.follow(ctx, recs, s.Keys.StoreKey(), true)
+		s.finder.announce(s.req.Say)
+		s.Missing = s.finder.missing(recs)
 		if stale = more && s.outdated(ctx); !stale {
 			break
 		}
 	}
+	s.Drives = readonly.Drives{}
+	for _, d := range s.finder.drives() {
+		s.Drives[d.Info().ID] = readonly.Drive(d, nil)
+	}
 	for _, rec := range s.Missing {
-		text := fmt.Sprintf("drive %s was not found. It was at %s", rec.Name, rec.Where)
-		if err := s.finder.absent[rec.Where]; err != nil && !errors.Is(err, fsapi.NotExist) {
-			text += " (" + problem.OneLine(err) + ")"
-		}
-		s.req.Say(text)
+		s.req.Say("drive " + s.finder.notFound(rec))
 	}
 	return ctx.Err()
 }
 
 // Places returns the paths and URLs that are read.
 func (s *Source) Places() []string {
-	return slices.DeleteFunc(append(s.finder.Places(), s.req.History, s.finder.kit.Engine.Where), func(where string) bool { return where == "" })
+	return slices.DeleteFunc(append(s.finder.places(), s.req.History, s.engine.Where), func(where string) bool { return where == "" })
 }
 
 // Close closes the drives, wipes the keys and removes the copy of the metadata.
-func (s *Source) Close() error { return errors.Join(s.unload(), closeInReverse(&s.opened)) }
+func (s *Source) Close() error { return errors.Join(s.unload(), s.finder.close()) }
 
 func closeInReverse(list *[]io.Closer) (err error) {
 	for _, c := range slices.Backward(*list) {

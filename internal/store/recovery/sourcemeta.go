@@ -4,8 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"maps"
-	"slices"
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/checkpoint"
@@ -27,21 +25,14 @@ import (
 // This file opens the keyring and the metadata of a Source.
 
 // inBucket reports whether the metadata is read from the bucket engine, and not from copies.
-func (s *Source) inBucket() bool { return s.req.History == "" && s.finder.kit.Engine.Where != "" }
+func (s *Source) inBucket() bool { return s.req.History == "" && s.engine.Where != "" }
 
-// copies are the places whose metadata copies are read, directories first: reading those costs nothing.
-func (s *Source) copies() (list []drive.Drive) {
+// copies are the places whose metadata copies are read.
+func (s *Source) copies() []drive.Drive {
 	if s.history != nil {
 		return []drive.Drive{s.history}
 	}
-	for _, id := range slices.Sorted(maps.Keys(s.Drives)) {
-		if d := s.Drives[id]; d.Info().Kind == drives.KindBucket {
-			list = append(list, d)
-		} else {
-			list = slices.Insert(list, 0, d)
-		}
-	}
-	return list
+	return s.finder.drives()
 }
 
 // outdated reports whether the drives may have other metadata than was loaded.
@@ -50,7 +41,7 @@ func (s *Source) outdated(ctx context.Context) bool {
 		return false
 	}
 	newest, err := checkpoint.NewestStamp(ctx, s.copies(), s.Keys.StoreKey())
-	return err != nil || s.Truncated || newest != s.stamp
+	return err != nil || s.Truncated != "" || newest != s.stamp
 }
 
 func (s *Source) unload() error { return errors.Join(closeInReverse(&s.loaded), s.scratch.Close()) }
@@ -86,19 +77,15 @@ func (s *Source) unlock(ctx context.Context, data []byte) (err error) {
 // restore reads the newest copies into the scratch directory.
 func (s *Source) restore(ctx context.Context) (kv.Engine, error) {
 	from := s.copies()
-	keyrings, err := checkpoint.Keyrings(ctx, from)
-	newest := keyring.Newest(keyrings)
-	if newest == nil {
+	newest, err := newestKeyring(ctx, from)
+	if err != nil {
 		return nil, fsapi.Errorf(fsapi.NotExist, "the drives that were found have no readable keyring (%s). Name other drives with --drive, or a store that was served with --bucket with --bucket",
-			problem.OneLine(cmp.Or(err, error(fsapi.Corrupt))))
+			problem.OneLine(err))
 	}
 	if err := s.unlock(ctx, newest); err != nil {
 		return nil, err
 	}
-	job := readonly.Restore{From: from, StoreKey: s.Keys.StoreKey(), Into: &s.scratch, Progress: s.req.Progress}
-	job.Complete = func(res *checkpoint.Restored) bool {
-		return len(res.Problems) == 0 || checkpoint.ReachesEnd(ctx, from, res)
-	}
+	job := readonly.Restore{From: from, StoreKey: s.Keys.StoreKey(), Into: &s.scratch, Progress: s.req.Progress, Complete: (*checkpoint.Restored).Whole}
 	res, err := job.Run(ctx)
 	if errors.Is(err, fsapi.NoSpace) {
 		return nil, fsapi.Errorf(fsapi.NoSpace, "%w, or name another disk with --temp-dir", err)
@@ -106,19 +93,21 @@ func (s *Source) restore(ctx context.Context) (kv.Engine, error) {
 	if err != nil {
 		return nil, err
 	}
-	for _, p := range res.Problems {
-		s.req.Say("metadata copies: " + p)
-	}
-	if res.Damage != nil {
+	if s.damaged = res.Problems; res.Damage != nil {
 		return nil, fsapi.Errorf(fsapi.KindOf(res.Damage), "no copy of the metadata can be read (%w). Name other drives with --drive, or a metadata backup with --history", res.Damage)
 	}
-	s.stamp, s.AsOf, s.Truncated = res.Stamp, res.Stamp.Time().UTC(), !res.Complete
+	s.stamp, s.AsOf, s.Truncated = res.Stamp, res.Stamp.Time().UTC(), ""
+	if res.Gap != nil {
+		s.Truncated = res.Gap.String()
+	} else if res.Unlisted {
+		s.Truncated = "a drive cannot be listed"
+	}
 	return res.Engine, nil
 }
 
 // follow opens the metadata in the bucket as it is now. Its tables are fetched as they are needed.
 func (s *Source) follow(ctx context.Context) (kv.Engine, error) {
-	where := s.finder.kit.Engine.Where
+	where := s.engine.Where
 	data, keys, err := s.bucketKeyring(ctx)
 	if err != nil {
 		return nil, fsapi.Errorf(fsapi.KindOf(err), "read the keyring in %s: %w%s", where, err, placeAdvice(where, err))
@@ -151,13 +140,13 @@ func (s *Source) follow(ctx context.Context) (kv.Engine, error) {
 // bucketKeyring reads the keyring of the bucket engine, and returns the keys that the bucket accepted.
 func (s *Source) bucketKeyring(ctx context.Context) (data []byte, _ *api.BucketKeys, first error) {
 	n := datadir.New(s.req.Config, s.scratch.Log)
-	for _, keys := range s.finder.keysToTry(s.finder.kit.Engine.Where, false) {
+	for _, keys := range s.finder.keysToTry(s.engine.Where, false) {
 		objects, err := s.openPart(ctx, datadir.BucketKeys, keys)
 		if err == nil {
 			data, err = n.KeyringIn(ctx, objects).Load()
 		}
 		if err == nil {
-			_, err = datadir.RefusePart(ctx, objects, s.finder.kit.Engine.Where, true)
+			_, err = datadir.RefusePart(ctx, objects, s.engine.Where, true)
 			return data, keys, err
 		}
 		first = cmp.Or(first, err)
@@ -166,7 +155,7 @@ func (s *Source) bucketKeyring(ctx context.Context) (data []byte, _ *api.BucketK
 }
 
 func (s *Source) openPart(ctx context.Context, part string, keys *api.BucketKeys) (object.Store, error) {
-	where, err := datadir.Below(s.finder.kit.Engine.Where, part)
+	where, err := datadir.Below(s.engine.Where, part)
 	if err != nil {
 		return nil, err
 	}

@@ -1,0 +1,266 @@
+package recovery
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/strakefs/strake/internal/backend/blob/upkeep"
+	"github.com/strakefs/strake/internal/backend/drive"
+	"github.com/strakefs/strake/internal/backend/keyring"
+	"github.com/strakefs/strake/internal/backend/kv"
+	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/store"
+	"github.com/strakefs/strake/internal/store/datadir"
+	"github.com/strakefs/strake/internal/store/drives"
+	"github.com/strakefs/strake/internal/store/readonly"
+)
+
+// This file brings back what was written after a gap in the metadata log (D27). The batches after a gap cannot be applied:
+// they would count references and bytes that the restored state does not have. The files that they describe are
+// created again in lost+found instead, by ordinary transactions.
+
+// keepLate prepares metadata that ends at a gap, before a store opens on it. It creates the later volumes, which only the
+// keyring still knows, and stops the orphan sweep until the drives' segments are adopted, even if the caller is interrupted.
+func keepLate(ctx context.Context, m *meta.Store, n *datadir.Node) error {
+	next, err := meta.NextVolumeID(ctx, m)
+	if err != nil {
+		return err
+	}
+	known, err := m.Volumes(ctx)
+	if err != nil {
+		return err
+	}
+	for _, key := range slices.SortedFunc(slices.Values(n.Keys.Volumes()), func(a, b keyring.Volume) int { return cmp.Compare(a.ID, b.ID) }) {
+		for ; next <= key.ID; next++ {
+			v := meta.Volume{Name: fmt.Sprint("recovered-", next), Encrypted: key.Cipher != fsapi.CipherNone}
+			if next == 1 {
+				v.Name = n.Config.Volume.Name
+			} else if len(known) > 0 {
+				v.Policy.Copies = known[0].Policy.Copies // the default may name a tier without drives
+			}
+			if v, err = m.CreateVolumeFor(ctx, v, uint32(os.Geteuid()), uint32(os.Getegid())); err == nil && v.ID != key.ID {
+				err = m.DeleteVolume(ctx, v.ID)
+			}
+			if err != nil {
+				return err
+			}
+		}
+	}
+	if err := skipLateInodes(ctx, m); err != nil {
+		return err
+	}
+	recs, err := m.Drives(ctx)
+	if err != nil {
+		return err
+	}
+	return markUnadopted(ctx, m, slices.DeleteFunc(recs, func(rec meta.DriveRecord) bool { return drives.WantedState(rec) == drive.Retired }))
+}
+
+// skipLateInodes passes over the inode numbers that were likely used after the gap, so that the new files in lost+found
+// are not taken for the directories of that time.
+func skipLateInodes(ctx context.Context, m *meta.Store) error {
+	list, err := m.Volumes(ctx)
+	for i := 0; i < len(list) && err == nil; i++ {
+		var next fsapi.Ino
+		if list[i].Deleting {
+			continue
+		}
+		if next, err = m.NewIno(ctx, list[i].ID); err == nil {
+			err = m.SkipInodeNumbers(ctx, list[i].ID, next+1<<24)
+		}
+	}
+	return err
+}
+
+// markUnadopted keeps the unknown segments of drives from the orphan sweep until adoptReturned has seen them.
+func markUnadopted(ctx context.Context, m *meta.Store, recs []meta.DriveRecord) error {
+	for _, rec := range recs {
+		if err := m.PutSettingJSON(ctx, upkeep.UnadoptedSetting+rec.ID.String(), drives.Unadopted{}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// restoreLate creates the files that the batches after a gap have written, below lost+found/after-gap-BATCH. later may
+// have further gaps, each of which begins a new directory. The unknown segments must have been adopted. say gets the
+// result, and the files that fail.
+func restoreLate(ctx context.Context, n *store.Store, later kv.Source, say func(string)) (err error) {
+	earlier, err := n.Engine.Snapshot()
+	if err != nil {
+		return err
+	}
+	l := &lateFiles{store: n, earlier: earlier, say: say}
+	scratch := readonly.Scratch{FS: readonly.Ephemeral(n.FS), Dir: n.Dir.Meta() + ".late", User: "the recovery", Log: n.Log}
+	defer func() { err = errors.Join(err, scratch.Close(), earlier.Close()) }()
+	var next kv.Seq
+	err = later(ctx, func(b kv.Batch) (err error) {
+		if b.Seq != next {
+			if err := l.restoreRun(ctx); err != nil {
+				return err
+			}
+			if l.remains, err = scratch.Empty(); err != nil {
+				return err
+			}
+			l.dir = fmt.Sprint("after-gap-", b.Seq)
+		}
+		next = b.Seq + 1
+		return replayInto(ctx, l.remains)(b)
+	})
+	return errors.Join(err, l.restoreRun(ctx), n.Meta.Sync(ctx))
+}
+
+// lateFiles restores the files of one gapless run of batches at a time.
+type lateFiles struct {
+	store   *store.Store
+	earlier kv.Reader // the state before the gap
+	say     func(string)
+
+	remains        kv.Engine // has the run applied; nil: there is none
+	dir            string    // in lost+found
+	whole, partial int
+}
+
+func (l *lateFiles) restoreRun(ctx context.Context) error {
+	e := l.remains
+	if e == nil {
+		return nil
+	}
+	l.remains, l.whole, l.partial = nil, 0, 0
+	err := e.View(ctx, func(names kv.Reader) error {
+		return meta.RemainingFiles(ctx, names, l.earlier, func(f *meta.RemainingFile) error {
+			if err := e.View(ctx, func(r kv.Reader) error { return l.restore(ctx, r, f) }); err != nil && ctx.Err() == nil {
+				l.say(fmt.Sprintf("the later file %q (inode %d) cannot be restored: %v", path.Join(path.Join(f.Dirs...), f.Name), f.Ino, err))
+			}
+			return ctx.Err()
+		})
+	})
+	if l.whole+l.partial > 0 {
+		l.say(fmt.Sprintf("files that were written after the gap are in lost+found/%s: %d whole, %d in part", l.dir, l.whole, l.partial))
+	}
+	return err
+}
+
+// eachReadable is f.Extents without those whose chunk is nowhere.
+func (l *lateFiles) eachReadable(ctx context.Context, r kv.Reader, f *meta.RemainingFile, fn func(*fsapi.Extent, *fsapi.JournalFrame) error) error {
+	return f.Extents(ctx, r, func(e *fsapi.Extent, frame *fsapi.JournalFrame) error {
+		if e.Kind == fsapi.ExtentData {
+			switch _, err := l.store.Meta.Chunk(ctx, f.Volume, e.Chunk); {
+			case err == nil:
+				frame = nil
+			case !errors.Is(err, fsapi.NotExist):
+				return err
+			case frame == nil:
+				return nil
+			}
+		}
+		return fn(e, frame)
+	})
+}
+
+// restore creates one file, unless none of its content is known. It is named NAME.partial, and has holes for the unknown
+// ranges, until it is proven whole. The earlier version cannot fill them, since the gap may have changed it.
+func (l *lateFiles) restore(ctx context.Context, r kv.Reader, f *meta.RemainingFile) error {
+	var ino fsapi.Ino // of the new file; 0: not created yet
+	change := func(fn func(*meta.Tx, *meta.Inode) error) error {
+		var made fsapi.Ino
+		_, err := l.store.Meta.Update(ctx, f.Volume, kv.UpdateOptions{}, func(tx *meta.Tx) error {
+			in, err := l.open(tx, f, ino)
+			if err != nil {
+				return err
+			}
+			made = in.Ino
+			return fn(tx, in)
+		})
+		ino = made
+		return err
+	}
+	known, chunks := int64(0), map[fsapi.ChunkID]bool{}
+	err := l.eachReadable(ctx, r, f, func(e *fsapi.Extent, frame *fsapi.JournalFrame) error {
+		known, chunks[e.Chunk] = known+e.Len, true
+		return change(func(tx *meta.Tx, in *meta.Inode) error {
+			if frame != nil {
+				chunk := fsapi.Chunk{ID: e.Chunk, Len: e.ChunkLen, Loc: frame.Loc}
+				if err := tx.RecordStored(&fsapi.StoredData{Chunks: []fsapi.Chunk{chunk}, Journal: []fsapi.JournalFrame{*frame}}); err != nil {
+					return err
+				}
+			}
+			return tx.SetExtents(in, e.Off, e.End(), []fsapi.Extent{*e})
+		})
+	})
+	if err != nil || f.Type == fsapi.TypeRegular && known != f.Used {
+		if known > 0 {
+			l.partial++
+		}
+		return err
+	}
+	err = change(func(tx *meta.Tx, in *meta.Inode) error {
+		parent, err := tx.Inode(in.Parent)
+		if err != nil {
+			return err
+		}
+		if _, err := tx.Lookup(parent.Ino, f.Name); !errors.Is(err, fsapi.NotExist) {
+			return cmp.Or(err, error(fsapi.Exist))
+		}
+		return tx.Rename(parent, in.Name, in, parent, f.Name, nil, false, meta.UnlinkDelete)
+	})
+	if err != nil {
+		return err
+	}
+	l.whole++
+	_, err = l.store.Meta.Update(ctx, f.Volume, kv.UpdateOptions{}, func(tx *meta.Tx) error { return dropPieces(tx, f.Ino, chunks) })
+	return err
+}
+
+// open returns the inode ino, or, if that is 0, creates the copy of f with the directories above it.
+func (l *lateFiles) open(tx *meta.Tx, f *meta.RemainingFile, ino fsapi.Ino) (*meta.Inode, error) {
+	if ino != 0 {
+		return tx.Inode(ino)
+	}
+	parent, err := lostAndFound(tx, append([]string{l.dir}, f.Dirs...)...)
+	if err != nil {
+		return nil, err
+	}
+	const suffix = ".partial"
+	name := f.Name[:min(len(f.Name), fsapi.MaxName-len(suffix))] + suffix
+	in, err := tx.Create(parent, name, meta.NewInode{Type: f.Type, Mode: f.Mode, Uid: f.Uid, Gid: f.Gid, Target: f.Target, Mtime: &f.Mtime})
+	if err != nil {
+		return nil, err
+	}
+	in.Size = f.Size
+	return in, tx.SetInode(in)
+}
+
+// dropPieces removes the nameless files that the adoption made of an inode's content, if they hold only the given chunks.
+func dropPieces(tx *meta.Tx, of fsapi.Ino, chunks map[fsapi.ChunkID]bool) error {
+	parent, err := lostAndFound(tx)
+	if err != nil {
+		return err
+	}
+	const maxExtents = 1 << 16
+	for name := piecePrefix(of); ; {
+		next, err := tx.ReadDir(parent.Ino, name, 1)
+		if err != nil || len(next) == 0 || !strings.HasPrefix(next[0].Name, piecePrefix(of)) {
+			return err
+		}
+		name = next[0].Name
+		in, err := tx.Lookup(parent.Ino, name)
+		if err != nil {
+			return err
+		}
+		list, err := tx.Extents(in.Ino, 0, in.Size, maxExtents)
+		if err == nil && len(list) < maxExtents && !slices.ContainsFunc(list, func(e fsapi.Extent) bool { return !chunks[e.Chunk] }) {
+			err = tx.Unlink(parent, name, in, meta.UnlinkDelete)
+		}
+		if err != nil {
+			return err
+		}
+	}
+}
