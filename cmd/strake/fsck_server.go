@@ -13,9 +13,10 @@ import (
 
 // here checks a data directory that no server has open.
 func (c *fsckCmd) here(g *globals, v *verdict) error {
+	say := func(text string) { g.noteAll([]string{text}) }
 	if c.Rebuild {
 		return g.restoreGroups(c.configFlags, origins{drives: c.Drive}, func(open recovery.Opener, cfg config.Config, from origins) error {
-			req := recovery.RebuildRequest{From: from.drives, Deep: c.Deep, Ask: password(), Say: func(text string) { g.noteAll([]string{text}) }}
+			req := recovery.RebuildRequest{From: from.drives, Deep: c.Deep, AcceptLoss: c.AcceptLoss, Ask: password(), Say: say}
 			return v.end(recovery.Rebuild(g.ctx, open, cfg, req, v.event))
 		})
 	}
@@ -24,11 +25,11 @@ func (c *fsckCmd) here(g *globals, v *verdict) error {
 		return err
 	}
 	defer g.noteOtherGroups(&cfg)
-	check := recovery.Fsck
 	if c.AcceptLoss {
-		check = recovery.AcceptLoss
+		err = recovery.AcceptLoss(g.ctx, daemon.OpenOffline, cfg, c.request(), v.event, say)
+	} else {
+		err = recovery.Fsck(g.ctx, daemon.OpenOffline, cfg, c.request(), v.event)
 	}
-	err = check(g.ctx, daemon.OpenOffline, cfg, c.request(), v.event)
 	if errors.Is(err, fsapi.Busy) {
 		err = fsapi.Errorf(fsapi.Busy, "%s is in use by a server: 'strake fsck --online' checks it without stopping the server", cfg.Data.Dir)
 	}

@@ -3,19 +3,26 @@ package recovery
 import (
 	"context"
 	"errors"
+	"os"
+	"path/filepath"
+	"time"
 
 	"github.com/strakefs/strake/internal/backend/kv/bucket"
+	"github.com/strakefs/strake/internal/backend/object"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/store"
 	"github.com/strakefs/strake/internal/store/datadir"
 	"github.com/strakefs/strake/internal/store/drives"
+	"github.com/strakefs/strake/internal/store/readonly"
 )
 
 // AcceptLoss is Fsck for a store in a bucket whose journal has a gap. It first takes the store back to the state before the gap, and
 // saves later data in lost+found. If that fails or is interrupted the gap stays, so that no server deletes this data.
-func AcceptLoss(ctx context.Context, open Opener, cfg config.Config, req api.Fsck, emit func(api.FsckEvent) error) error {
+// The gap counts as a problem. say gets sentences for the user.
+func AcceptLoss(ctx context.Context, open Opener, cfg config.Config, req api.Fsck, emit func(api.FsckEvent) error, say func(string)) error {
 	if !cfg.Engine.Bucket() {
 		return fsapi.Errorf(fsapi.Invalid, "--accept-loss needs --bucket, or --rebuild for metadata that is restored from drives")
 	}
@@ -23,38 +30,85 @@ func AcceptLoss(ctx context.Context, open Opener, cfg config.Config, req api.Fsc
 	if err != nil {
 		return err
 	}
+	r.say = say
+	if err := r.closeGap(ctx, open); err != nil {
+		return err
+	}
+	req.Repair = req.Repair || r.journalGap != nil
+	return Fsck(ctx, open, cfg, req, r.emitCheck)
+}
+
+// noteJournalGap reports a gap in the journal of a bucket store, once.
+func (r *rebuild) noteJournalGap(loss *bucket.Loss) error {
+	if loss == nil || r.journalGap != nil {
+		return nil
+	}
+	r.journalGap = loss.Err
+	return r.problem(loss.Err.Error())
+}
+
+// checkJournal reads the journal of a bucket store, and notes a gap. It writes nothing but a temporary cache.
+func (r *rebuild) checkJournal(ctx context.Context) error {
+	objects, err := r.SharedPart(ctx, datadir.BucketMeta)
+	if err != nil {
+		return err
+	}
+	r.OnClose(objects.Close)
+	temp, err := os.MkdirTemp("", scratchPrefix)
+	if err != nil {
+		return err
+	}
+	r.OnClose(func() error { return os.RemoveAll(temp) })
+	scratch := readonly.Scratch{FS: readonly.Ephemeral(osfs.OS{}), Dir: filepath.Join(temp, "cache"), Log: r.Log}
+	e, err := scratch.Follow(ctx, followOnce(objects, r.Keys.StoreKey(), &r.Config))
+	if err != nil {
+		return err
+	}
+	return errors.Join(r.noteJournalGap(e.Loss()), e.Close())
+}
+
+// followOnce returns the options that open a bucket store's last consistent state, and keep it.
+func followOnce(objects object.Store, storeKey []byte, cfg *config.Config) bucket.Options {
+	const never = 365 * 24 * time.Hour
+	return bucket.Options{Objects: objects, Key: storeKey, DiskBytes: int64(cfg.Engine.Cache), PollMin: never, PollMax: never, AcceptLoss: true}
+}
+
+// closeGap takes a bucket store back to the state before a gap, and saves the later data.
+func (r *rebuild) closeGap(ctx context.Context, open Opener) error {
 	var loss *bucket.Loss
 	n, closeStore, err := open(datadir.AcceptingLoss(ctx, func(e *bucket.Engine) error {
 		if loss = e.Loss(); loss == nil {
 			return nil
 		}
 		return drives.ResetClaims(ctx, e)
-	}), cfg, r.Log, nil)
+	}), r.Config, r.Log, nil)
 	if err != nil {
 		return err
 	}
 	if loss != nil {
-		req.Repair, err = true, saveLaterData(ctx, n, loss, emit)
+		err = r.saveLaterData(ctx, n, loss)
 	}
 	if err == nil {
 		err = n.SharedEngine.Checkpoint(ctx)
 	}
-	if err = errors.Join(err, closeStore(ctx)); err != nil {
-		return err
-	}
-	return Fsck(ctx, open, cfg, req, emit)
+	return errors.Join(err, closeStore(ctx))
 }
 
 // saveLaterData gives the data that was written after a gap its records and names.
-func saveLaterData(ctx context.Context, n *store.Store, loss *bucket.Loss, emit func(api.FsckEvent) error) error {
-	if err := emit(api.FsckEvent{Problem: loss.Err.Error() + ": going on from the state before it"}); err != nil {
+func (r *rebuild) saveLaterData(ctx context.Context, n *store.Store, loss *bucket.Loss) error {
+	if r.finder != nil { // a recovery has found the drives, perhaps at other places
+		if err := r.moveDrives(ctx, n); err != nil {
+			return err
+		}
+	}
+	if err := errors.Join(r.noteJournalGap(loss), keepLate(ctx, n.Meta, &n.Node)); err != nil {
 		return err
 	}
 	present, err := findParts(ctx, n.Drives.Guard.Claimed())
 	if err != nil {
 		return err
 	}
-	a := newAdoption(n, present, func(text string) error { return emit(api.FsckEvent{Problem: text}) })
+	a := newAdoption(n, present, r.problem)
 	for id, parts := range present {
 		if err := a.record(ctx, id, parts); err != nil {
 			return err
@@ -63,5 +117,5 @@ func saveLaterData(ctx context.Context, n *store.Store, loss *bucket.Loss, emit 
 	if a.unfinished {
 		return fsapi.Errorf(fsapi.IO, "the gap stays, because later segments could not be read: repeat the command, or move those named above off their drives")
 	}
-	return nil
+	return restoreLate(ctx, n, loss.Later, r.say)
 }

@@ -29,7 +29,8 @@ type KitRequest struct {
 	Kit    io.Reader
 	Drives []string        // absolute paths and URLs of drives, which must be there
 	Keys   *api.BucketKeys // of buckets, tried before those of the kit; may be nil
-	// AcceptLoss goes on even if no checkpoint of the metadata is left. Any other gap is a risk for Confirm.
+	// AcceptLoss goes on even if no checkpoint of the metadata is left, or the journal of a bucket store has a gap.
+	// Any other gap is a risk for Confirm.
 	AcceptLoss bool
 	// Confirm is told what a recovery would risk, in sentences, before anything is changed. Its error ends it.
 	Confirm func(risks []string) error
@@ -167,7 +168,9 @@ func (k *KitRecovery) Try(ctx context.Context) (asOf time.Time, err error) {
 	for _, rec := range k.finder.missing(recs) {
 		k.req.Say("drive " + k.finder.notFound(rec))
 	}
-	if err == nil && r.gap != nil {
+	if err == nil && r.journalGap != nil {
+		err = fsapi.Errorf(fsapi.Corrupt, "%v. In a recovery the %s. If the server still runs, 'strake fsck --online --repair' repairs this", r.journalGap, goesBack)
+	} else if err == nil && r.gap != nil {
 		err = fsapi.Errorf(fsapi.Corrupt, "%v. %s. If the server still runs, 'strake job start scrub deep' repairs this", r.gap, r.gapAdvice())
 	}
 	return asOf, err
@@ -202,7 +205,7 @@ func (k *KitRecovery) readAhead(ctx context.Context, r *rebuild) ([]meta.DriveRe
 	})
 }
 
-// unlockShared opens the keyring in the bucket or in TiKV, in memory.
+// unlockShared opens the keyring in the bucket or in TiKV, in memory, and checks a bucket's journal.
 func (k *KitRecovery) unlockShared(ctx context.Context, r *rebuild) error {
 	objects, err := r.SharedPart(ctx, datadir.BucketKeys)
 	if err != nil {
@@ -213,7 +216,14 @@ func (k *KitRecovery) unlockShared(ctx context.Context, r *rebuild) error {
 	if err != nil {
 		return fsapi.Wrap(fsapi.KindOf(err), err, "read the keyring in "+r.Config.Engine.URL)
 	}
-	return k.parseKeyring(ctx, r, data)
+	if err := k.parseKeyring(ctx, r, data); err != nil || !r.Config.Engine.Bucket() {
+		return err
+	}
+	if err = r.checkJournal(ctx); err != nil && !errors.Is(err, fsapi.Corrupt) && ctx.Err() == nil { // the store may open all the same
+		k.req.Say("the metadata in the bucket was not checked beforehand: " + problem.OneLine(err))
+		return nil
+	}
+	return err
 }
 
 func (k *KitRecovery) parseKeyring(ctx context.Context, r *rebuild, data []byte) error {

@@ -46,6 +46,11 @@ func (k *KitRecovery) Restore(ctx context.Context, open Opener, cfg config.Confi
 	if err := errors.Join(r.install(ctx, from), r.run.CloseLayers()); err != nil {
 		return err
 	}
+	if r.run.journalGap != nil {
+		if err := r.run.closeGap(ctx, open); err != nil {
+			return err
+		}
+	}
 	n, closeStore, err := open(ctx, r.run.Config, r.run.Log, nil)
 	if err != nil {
 		return err
@@ -247,6 +252,9 @@ func (r *kitRebuild) installShared(ctx context.Context) error {
 		return err
 	}
 	takeOver := "This machine takes the store in " + r.run.Config.Engine.URL + " over. A server that still runs on it stops writing."
+	if r.run.journalGap != nil && !r.req.AcceptLoss { // unlike a recovery from drives, this cannot be repeated
+		return fsapi.Errorf(fsapi.Corrupt, "nothing was changed. Put the missing objects back, or add --accept-loss: the %s", goesBack)
+	}
 	if err := r.confirm(append(r.absentees(), takeOver)); err != nil {
 		return err
 	}

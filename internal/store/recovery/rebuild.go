@@ -72,9 +72,10 @@ type rebuild struct {
 	vacant   bool     // a dry run has found nothing to lock in the data directory
 	searched bool     // drives were found by a search, and not named by the user or the configuration
 
-	keyCopy  []byte          // the wrapped keyring from a drive that Keys is; nil: it is the data directory's
-	verified int             // how many drives readAhead has read without meeting damage
-	gap      *checkpoint.Gap // at which the metadata ends; nil: none
+	keyCopy    []byte          // the wrapped keyring from a drive that Keys is; nil: it is the data directory's
+	verified   int             // how many drives readAhead has read without meeting damage
+	gap        *checkpoint.Gap // at which the metadata ends; nil: none
+	journalGap error           // the same for a store in a bucket
 }
 
 func newRebuild(cfg config.Config, ask func() ([]byte, error), emit func(api.FsckEvent) error) (*rebuild, error) {
@@ -156,8 +157,10 @@ func (r *rebuild) gapAdvice() string {
 		return other + "If you have a metadata backup, use 'strake meta restore --from'. " +
 			"Otherwise users, snapshots, storage policies and most file names are lost, and all content goes to lost+found"
 	}
-	return other + "Otherwise the store goes back to the state before the gap, and what can be read of later files goes to lost+found"
+	return other + "Otherwise the " + goesBack
 }
+
+const goesBack = "store goes back to the state before the gap, and what can be read of later files goes to lost+found"
 
 func (r *rebuild) gapError() error {
 	return fsapi.Errorf(fsapi.Corrupt, "%v, and nothing was changed. %s: for that, repeat the command with --accept-loss", r.gap, r.gapAdvice())

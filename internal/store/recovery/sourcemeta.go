@@ -4,13 +4,11 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"time"
 
 	"github.com/strakefs/strake/internal/backend/checkpoint"
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/keyring"
 	"github.com/strakefs/strake/internal/backend/kv"
-	"github.com/strakefs/strake/internal/backend/kv/bucket"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/backend/object"
 	"github.com/strakefs/strake/internal/backend/object/provider"
@@ -122,13 +120,14 @@ func (s *Source) follow(ctx context.Context) (kv.Engine, error) {
 	if err != nil {
 		return nil, err
 	}
-	const never = 365 * 24 * time.Hour
-	o := bucket.Options{Objects: objects, Key: s.Keys.StoreKey(), DiskBytes: int64(s.req.Config.Engine.Cache), PollMin: never, PollMax: never}
-	e, err := s.scratch.Follow(ctx, o)
+	e, err := s.scratch.Follow(ctx, followOnce(objects, s.Keys.StoreKey(), &s.req.Config))
 	if err != nil {
 		return nil, fsapi.Wrap(fsapi.KindOf(err), err, "read the metadata in "+where)
 	}
 	s.loaded = append(s.loaded, e)
+	if loss := e.Loss(); loss != nil {
+		s.Truncated = loss.Err.Error()
+	}
 	frozen, err := readonly.Freeze(e)
 	if err != nil {
 		return nil, err
