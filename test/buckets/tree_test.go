@@ -29,7 +29,7 @@ func testTreeSurvivesTwoRecoveries(t *testing.T) {
 		if i == 0 {
 			m.addBucket(prefix, "hot:1,cold:1")
 			kit = m.saveKit()
-		} else { // with ack=remote, fsync waits for the hot copy too
+		} else { // for the hot copy
 			m.run("drive", "add", "disk-"+part, filepath.Join(m.data, "new-disk"))
 		}
 		compareTrees(t, source, mount, parts[:i])

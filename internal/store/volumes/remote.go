@@ -1,12 +1,14 @@
 package volumes
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
 	"sync"
 	"time"
 
+	"github.com/strakefs/strake/internal/backend/blob/upkeep"
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/meta"
@@ -14,10 +16,11 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/store/drives"
+	"github.com/strakefs/strake/internal/vfs/local"
 )
 
-// RemoteAck implements the acknowledgement class remote, which waits for a bucket. Callers that arrive during
-// one upload share the next. Safe for concurrent use.
+// RemoteAck implements the acknowledgement class remote, which waits for a bucket. Each caller waits for its own
+// data. Those that arrive during one upload of the metadata share the next. Safe for concurrent use.
 type RemoteAck struct {
 	o    *Options
 	mu   sync.Mutex
@@ -31,17 +34,39 @@ type remoteWait struct {
 	err  error
 }
 
-// wait returns when everything that was locally durable before the call is in a bucket: pending copies of
-// segments, and the metadata with the frames in its journal. While the bucket is unreachable it waits until
-// ctx ends. It fails at once if none of the data's copies is sure to be in a bucket.
-func (r *RemoteAck) wait(ctx context.Context, copies []policy.Copy) error {
-	if err := r.o.Drives.CheckRemoteAck(copies); err != nil {
+// wait returns when a bucket has the data that w names, and then the metadata with the frames in its journal. While the
+// bucket is unreachable it waits until ctx ends or the store closes. It fails at once if none of w.Copies is sure to be in
+// a bucket.
+func (r *RemoteAck) wait(ctx context.Context, w local.BucketWait) error {
+	if err := r.o.Drives.CheckRemoteAck(w.Copies); err != nil {
 		return err
 	}
-	return r.join(ctx)
+	err := r.awaitData(ctx, w)
+	if err != nil && !errors.Is(err, fsapi.Lost) {
+		return err
+	}
+	return cmp.Or(r.join(ctx), err)
 }
 
-// Flush is the part of a flush that keeps ack=remote. If any policy of a volume has that class, it waits as an fsync there
+func (r *RemoteAck) awaitData(ctx context.Context, w local.BucketWait) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(r.o.Context(), cancel)()
+	var tiers upkeep.BucketTiers
+	for _, tier := range fsapi.Tiers() {
+		if r.o.Drives.CheckRemoteAck([]policy.Copy{{Tier: tier, Replicas: 1}}) == nil {
+			tiers = append(tiers, tier)
+		}
+	}
+	if w.Others != local.NoOtherData {
+		if err := upkeep.AwaitVolume(ctx, r.o.Upkeep, w.Volume, tiers, w.Others == local.ReadableData); err != nil {
+			return err
+		}
+	}
+	return upkeep.AwaitFiles(ctx, r.o.Upkeep, w.Volume, w.Files, tiers, w.Shared)
+}
+
+// Flush is the part of a flush that keeps ack=remote. If any policy of a volume has that class, it waits as a syncfs there
 // does, until ctx ends. It does nothing where no upload can happen: on a read-only server, and if every bucket drive is retired.
 func (r *RemoteAck) Flush(ctx context.Context) error {
 	if r.o.Drives.Guard.ReadOnly() {
@@ -54,15 +79,20 @@ func (r *RemoteAck) Flush(ctx context.Context) error {
 		return err
 	}
 	vols, err := r.o.Meta.Volumes(ctx)
+	promised := false
 	for _, v := range vols {
-		switch remote, err := r.o.Meta.AcksRemote(ctx, v.ID); {
-		case remote:
-			return r.join(ctx)
-		case err != nil && !errors.Is(err, fsapi.NotExist):
+		remote, err := r.o.Meta.AcksRemote(ctx, v.ID)
+		if remote {
+			promised, err = true, r.awaitData(ctx, local.BucketWait{Volume: v.ID, Others: local.AllData})
+		}
+		if err != nil && !errors.Is(err, fsapi.NotExist) {
 			return err
 		}
 	}
-	return err
+	if !promised {
+		return err
+	}
+	return r.join(ctx)
 }
 
 // join waits for an upload that begins after the call.
@@ -106,11 +136,8 @@ const (
 	maxRemoteBackoff = 10 * time.Second
 )
 
-// upload copies all pending data and the metadata to a bucket.
+// upload copies the metadata to a bucket.
 func (r *RemoteAck) upload(ctx context.Context) error {
-	if err := r.o.Upkeep.AwaitCopies(ctx); err != nil {
-		return err
-	}
 	seq := r.o.Engine.LastSeq() // only this metadata names the uploaded copies
 	if !r.o.Shared {
 		if err := r.o.Engine.Sync(ctx); err != nil {
@@ -118,7 +145,7 @@ func (r *RemoteAck) upload(ctx context.Context) error {
 		}
 	}
 	for pause := minRemoteBackoff; ; pause = min(2*pause, maxRemoteBackoff) {
-		err := r.o.Backups.Flush(ctx)
+		err := r.flushUntilInBucket(ctx, seq)
 		if r.inBucket(seq) {
 			return nil
 		}
@@ -128,6 +155,23 @@ func (r *RemoteAck) upload(ctx context.Context) error {
 		r.o.Log.Warn("the metadata is not in the bucket yet; an fsync of class remote waits", "err", err)
 		_ = clock.Sleep(ctx, r.o.Clock, pause)
 	}
+}
+
+// flushUntilInBucket updates the copies of the metadata. It stops waiting for the other drives, of which one may hang, once
+// a bucket has a batch.
+func (r *RemoteAck) flushUntilInBucket(ctx context.Context, seq kv.Seq) error {
+	ctx, cancel := context.WithCancel(ctx)
+	var watcher sync.WaitGroup
+	defer watcher.Wait()
+	defer cancel()
+	watcher.Go(func() {
+		for clock.Sleep(ctx, r.o.Clock, minRemoteBackoff) == nil {
+			if r.inBucket(seq) {
+				cancel()
+			}
+		}
+	})
+	return r.o.Backups.Flush(ctx)
 }
 
 // inBucket reports whether a bucket has the metadata up to a batch.

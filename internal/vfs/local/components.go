@@ -23,6 +23,7 @@ type volume struct {
 	leases   dirLeases
 	claims   claimTable
 	dirty    dirtySet
+	arrivals arrivalLog
 
 	// gate is held shared by the transactions that change inodes, and exclusively to block them: for example while a
 	// new quota's subtree is counted, or a directory moves (M3 in mutation.go).

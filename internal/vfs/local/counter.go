@@ -33,9 +33,6 @@ func nextPartialCounter(c uint64) uint64 {
 	return c
 }
 
-// partialContentVersion is the content version of a partial flush (N2).
-var partialContentVersion = vfs.PartialContentVersion
-
 // bumpChangeCounterLocked counts a change that is in memory only. REQUIRES n.mu.
 func (n *node) bumpChangeCounterLocked() {
 	n.in.Change = nextDirtyCounter(max(n.in.Change, n.counterFloor()))
@@ -55,6 +52,9 @@ func (n *node) mergeCounterLocked(stored uint64, changed bool) {
 
 // beginChangeEpoch raises the floor of all counters at a start (N3).
 func (v *volume) beginChangeEpoch(ctx context.Context) error {
+	if v.reclaiming.Load() || v.frozen.Load() {
+		v.arrivals.noteGap()
+	}
 	first, err := v.o.Meta.BeginChangeEpoch(ctx, v.vol)
 	if first != 0 {
 		v.firstIno.Store(uint64(first))

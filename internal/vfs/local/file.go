@@ -404,7 +404,7 @@ func (fs *FS) tryTruncate(ctx context.Context, c *fsapi.Cred, n *node, g *versio
 	}
 	now := c.Call.Write.Timestamp(fs.now())
 	n.in.MarkModified(now)
-	n.in.Size, n.in.Ctime, n.lastWriteDoor = size, maxTime(n.in.Ctime, now), c.Door.Name
+	n.in.Size, n.in.Ctime, n.lastWriteDoor = size, nextCtime(&fs.volume, n.in.Ctime, now), c.Door.Name
 	n.dirtyAttrs |= attrSize | attrMtime | attrCtime
 	n.bumpChangeCounterLocked()
 	fs.writeback.queue.pushLocked(n, now)
@@ -468,7 +468,7 @@ func (wb *writeback) syncNode(ctx context.Context, n *node) error {
 	if err := wb.syncLocal(ctx, n); err != nil || pol.Ack != policy.AckRemote {
 		return err
 	}
-	return wb.syncRemote(ctx, pol.Copies)
+	return syncToBucket(ctx, wb, n, pol.Copies)
 }
 
 // syncLocal flushes n and syncs the metadata log. It waits for no copy to a bucket drive.
@@ -482,14 +482,6 @@ func (wb *writeback) syncLocal(ctx context.Context, n *node) error {
 		return err
 	}
 	return wb.o.Meta.Sync(ctx)
-}
-
-// syncRemote blocks until all locally durable data is also on a bucket drive.
-func (wb *writeback) syncRemote(ctx context.Context, copies []policy.Copy) error {
-	if wb.o.AwaitBucket == nil {
-		return fsapi.Errorf(fsapi.NotSupported, "the acknowledgement class remote needs a bucket to wait for, and there is none")
-	}
-	return wb.o.AwaitBucket(ctx, copies)
 }
 
 // Close implements vfs.File.

@@ -805,5 +805,5 @@ func (fs *FS) Syncfs(ctx context.Context) error {
 	if err != nil || pol.Ack != policy.AckRemote {
 		return err
 	}
-	return fs.writeback.syncRemote(ctx, pol.Copies)
+	return fs.writeback.syncRemote(ctx, BucketWait{Copies: pol.Copies, Others: AllData})
 }

@@ -502,7 +502,7 @@ func (wb *writeback) commitInode(tx *meta.Tx, l *inodeFlush, exts []fsapi.Extent
 	case l.modifiesFile():
 		change = nextPartialCounter(max(change, l.n.counterFloor()))
 		if l.attrMask&attrMtime != 0 {
-			in.SetContentVersion(partialContentVersion(in.ContentVersion(), change))
+			in.SetContentVersion(vfs.PartialContentVersion(in.ContentVersion(), change))
 		}
 	}
 	in.Change = change - 1 // SetInode adds 1

@@ -39,6 +39,9 @@ func (m *mutation) publish(seq kv.Seq) {
 		m.afterInstall()
 	}
 	for _, c := range m.events {
+		if u := m.findUse(c.Ino); u == nil || !u.created || u.in.Size > 0 { // what is written later needs its own fsync
+			fs.arrivals.note(&c)
+		}
 		fs.notify(c)
 	}
 }

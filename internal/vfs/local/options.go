@@ -65,9 +65,9 @@ type Options struct {
 	// ValidatePolicy, if set, rejects a policy that this store cannot satisfy, such as a tier without drives. effective
 	// is own merged with the inherited policy.
 	ValidatePolicy func(own, effective policy.Policy) error
-	// AwaitBucket implements ack=remote: it blocks until all that was locally durable before the call is also in a bucket. It fails
+	// AwaitBucket implements ack=remote: it blocks until a bucket has the metadata and the data that w names. It fails
 	// if none of the copies is sure to be in one. If it is nil, such an fsync returns fsapi.NotSupported.
-	AwaitBucket func(ctx context.Context, copies []policy.Copy) error
+	AwaitBucket func(ctx context.Context, w BucketWait) error
 	// StoreStaged has staged pieces stored by the machine that buffers them. The pieces of a file are consecutive,
 	// sorted and disjoint. If it fails or is nil, the volume fetches them.
 	StoreStaged func(ctx context.Context, vol fsapi.VolumeID, c blob.Class, pieces []vfs.StagedRange) (*fsapi.StoredData, error)

@@ -21,7 +21,7 @@ import (
 
 // nextCtime returns the ctime after a buffered change at a time. It never goes back, as a replayed write would have it. While
 // the clock is behind, it still moves, since backup programs and NFSv3 clients take an equal ctime for an unchanged file.
-func (v *volume) nextCtime(ctime, at time.Time) time.Time {
+func nextCtime(v *volume, ctime, at time.Time) time.Time {
 	if at.Before(ctime) && v.now().Before(ctime) {
 		return ctime.Add(time.Nanosecond)
 	}

@@ -363,7 +363,7 @@ func (fs *FS) setTimes(ctx context.Context, c *fsapi.Cred, n *node, s *vfs.SetAt
 		n.dirtyAttrs |= attrMtime
 	}
 	n.in.SetTimes(timesAfter(s, n.in.Atime, n.in.Mtime, now))
-	n.in.Ctime = fs.nextCtime(n.in.Ctime, now)
+	n.in.Ctime = nextCtime(&fs.volume, n.in.Ctime, now)
 	if s.Ctime != nil {
 		n.in.Ctime = *s.Ctime
 	}

@@ -186,7 +186,7 @@ func (wb *writeback) recordWriteLocked(n *node, end int64, door string, now time
 		f |= attrSize
 	}
 	n.in.MarkModified(now)
-	n.in.Ctime, n.lastWrite, n.lastWriteDoor = wb.nextCtime(n.in.Ctime, now), now, door
+	n.in.Ctime, n.lastWrite, n.lastWriteDoor = nextCtime(wb.volume, n.in.Ctime, now), now, door
 	n.dirtyAttrs |= f
 	n.bumpChangeCounterLocked()
 	wb.queue.pushLocked(n, now)

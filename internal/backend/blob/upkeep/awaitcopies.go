@@ -5,23 +5,72 @@ import (
 	"errors"
 	"slices"
 
+	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/tolerance"
 )
 
-// awaitPending waits for the copies of the pending segments on which an fsync with ack=remote may rely: all that were
-// never complete, and those that a bucket lacks in a volume that makes this promise. If one is emptied before it has its
-// copies, the wait follows its data (D2).
-func (c *pendingCopier) awaitPending(ctx context.Context) error {
+// AwaitCopies blocks until the new segments that were written before the call have all their copies, or ctx ends.
+func (u *Upkeep) AwaitCopies(ctx context.Context) error {
+	if err := awaitRechecks(ctx, u.rechecker); err != nil {
+		return err
+	}
+	return u.awaitPending(ctx, 0, func(s *fsapi.Segment) bool { return len(s.PendingCopies()) > 0 })
+}
+
+// AwaitVolume is AwaitFiles for all data of a volume that is to be in a bucket, except what a relayout job has yet to reach.
+// With onlyReadable it also passes over data that cannot be read now, whose copy may never come.
+func AwaitVolume(ctx context.Context, u *Upkeep, vol fsapi.VolumeID, tiers BucketTiers, onlyReadable bool) error {
+	if onlyReadable {
+		_ = u.rechecker.runPass(ctx) // the backlog shows what fails
+	} else if err := awaitRechecks(ctx, u.rechecker); err != nil {
+		return err
+	}
+	return u.awaitPending(ctx, vol, func(s *fsapi.Segment) bool {
+		return tiers.lack(s) && (!onlyReadable || !s.Condemned.IsZero() || hasIntactCopy(&u.o, s))
+	})
+}
+
+// hasIntactCopy reports whether readable drives have enough parts of one copy that are not known to be damaged.
+func hasIntactCopy(o *Options, s *fsapi.Segment) bool {
+	damaged := o.Store.Options().IsDamaged
+	return tolerance.Readable(s.Copies, func(d fsapi.DriveID) bool {
+		return !o.Drives.State(d).Readable() || damaged != nil && damaged(s.ID, d)
+	})
+}
+
+// awaitRechecks applies the changed policies that need no job, and repeats that until it succeeds.
+func awaitRechecks(ctx context.Context, u *rechecker) error {
+	for {
+		list, err := u.o.Meta.Rechecks(ctx, meta.Recheck{}, 1)
+		if err != nil || len(list) == 0 || u.runPass(ctx) == nil {
+			return err
+		}
+		if err := clock.Sleep(ctx, u.o.Clock, queueBackoff); err != nil {
+			return fsapi.Wrap(fsapi.KindOf(err), err, "wait for pending copies")
+		}
+	}
+}
+
+// awaitPending waits while lacks is true of one of pendingQueue.awaitedSegments. If one is emptied before it has its copies,
+// the wait follows its data (D2).
+func (c *pendingCopier) awaitPending(ctx context.Context, vol fsapi.VolumeID, lacks func(*fsapi.Segment) bool) error {
+	resume, err := c.gather.mergeAll(ctx)
+	defer resume()
+	if err != nil {
+		return err
+	}
 	if err := c.copies.commits.await(ctx); err != nil {
 		return err
 	}
 	emptied := map[fsapi.SegmentID]bool{}
 	for again := true; again; {
-		waiting, err := c.queue.awaitedSegments(ctx)
+		waiting, err := c.queue.awaitedSegments(ctx, vol)
 		if err != nil {
 			return err
 		}
-		w := copyWait{pendingCopier: c, waiting: waiting, emptied: emptied}
+		w := copyWait{pendingCopier: c, lacks: lacks, waiting: waiting, emptied: emptied}
 		if err := w.run(ctx); err != nil {
 			return err
 		}
@@ -36,6 +85,7 @@ func (c *pendingCopier) awaitPending(ctx context.Context) error {
 // copyWait is one wait for a list of segments. Not for concurrent use.
 type copyWait struct {
 	*pendingCopier
+	lacks     func(*fsapi.Segment) bool
 	waiting   []fsapi.SegmentID
 	emptied   map[fsapi.SegmentID]bool // before they had their copies; each is followed once
 	lostTrack bool                     // the data of one of them may now be in any pending segment
@@ -72,7 +122,7 @@ func (w *copyWait) advance(ctx context.Context) error {
 			w.emptied[id], w.lostTrack = true, true
 		case err != nil:
 			return err
-		case len(seg.PendingCopies()) == 0:
+		case !w.lacks(&seg):
 		case seg.Condemned.IsZero():
 			return nil
 		default:

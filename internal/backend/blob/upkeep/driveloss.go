@@ -16,11 +16,6 @@ func (m *copyManager) diskTolerance(seg *fsapi.Segment, without ...fsapi.DriveID
 	return tolerance.Failures(seg.Copies, blob.Unreadable(m.o.Drives).Or(without...), blob.Disks(m.o.Drives))
 }
 
-// toleranceOn is like diskTolerance, but counts exactly the available drives.
-func (m *copyManager) toleranceOn(seg *fsapi.Segment, available func(fsapi.DriveID) bool) int {
-	return tolerance.Failures(seg.Copies, func(id fsapi.DriveID) bool { return !available(id) }, blob.Disks(m.o.Drives))
-}
-
 // EachLostWithout calls fn, until it returns false, for each live segment on a drive that would be unreadable without it,
 // including those that already are. They must be copied before the drive is removed. Damaged parts, suspect drives and
 // drives that await reconciliation count as lost.

@@ -9,6 +9,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/keymutex"
 )
 
 // pendingQueue mirrors the table of pending copies, at about 100 bytes for each entry, and decides which is next. Its work
@@ -20,6 +21,9 @@ type pendingQueue struct {
 	tracker  *meta.SegmentTracker
 	syncMu   stepMutex // held to read changed entries from the table
 	maxFresh int
+
+	uploading keymutex.Mutex // by segment, while it is written to a bucket
+	syncSlots chan struct{}  // bounds the uploads that AwaitFiles makes beside those of the queue
 
 	mu sync.Mutex
 	// All below is guarded by mu. An entry is in flight, noted in tracker, or in one of ready, delayed, held and parked.
@@ -64,7 +68,8 @@ func (e queueEntry) pending(id fsapi.SegmentID) meta.Pending {
 func newQueue(copies *copyManager) *pendingQueue {
 	return &pendingQueue{
 		kick: make(chan struct{}, 1), freed: make(chan struct{}, 1), copies: copies, tracker: copies.o.Meta.Trackers().TrackPending(), syncMu: newStepMutex(), maxFresh: maxFresh,
-		entries: map[fsapi.SegmentID]queueEntry{}, inFlight: map[fsapi.SegmentID]bool{}, held: map[fsapi.SegmentID]bool{},
+		syncSlots: make(chan struct{}, copies.o.Copiers),
+		entries:   map[fsapi.SegmentID]queueEntry{}, inFlight: map[fsapi.SegmentID]bool{}, held: map[fsapi.SegmentID]bool{},
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/tolerance"
 )
 
 // This file keeps a pendingQueue equal to the table, and has the questions that need it to be current.
@@ -52,30 +53,24 @@ func (q *pendingQueue) sync(ctx context.Context) error {
 // mirrorEntry puts an entry into the queue. If its segment cannot be read, it counts as fresh, which is never too little.
 func (q *pendingQueue) mirrorEntry(ctx context.Context, p meta.Pending) {
 	e := queueEntry{size: p.Size, since: p.Since.UnixNano(), next: p.NextAttempt.UnixNano(), attempts: int32(p.Attempts), fresh: true}
-	if s, err := q.copies.o.Meta.Segment(ctx, p.Segment); err == nil && !p.Since.Equal(s.Created) {
-		e.fresh, e.volume, e.needsBucket = false, s.Volume, len(awaitedTiers(q.copies, &s)) > 0
+	if s, err := q.copies.o.Meta.Segment(ctx, p.Segment); err == nil {
+		e.fresh, e.volume = p.Since.Equal(s.Created), s.Volume
+		e.needsBucket = !e.fresh && len(awaitedTiers(q.copies, &s)) > 0
 	}
 	q.put(p.Segment, e, p.Err)
 }
 
-// awaitedSegments returns the segments that pendingCopier.awaitPending waits for.
-func (q *pendingQueue) awaitedSegments(ctx context.Context) (ids []fsapi.SegmentID, err error) {
+// awaitedSegments returns the pending segments of a volume that are new, or that a bucket may lack. For volume 0 it returns
+// the new ones of all volumes.
+func (q *pendingQueue) awaitedSegments(ctx context.Context, vol fsapi.VolumeID) (ids []fsapi.SegmentID, err error) {
 	if err := q.sync(ctx); err != nil {
 		return nil, err
 	}
-	byVolume := map[fsapi.VolumeID][]fsapi.SegmentID{}
 	q.mu.Lock()
+	defer q.mu.Unlock()
 	for id, e := range q.entries {
-		if e.fresh {
+		if e.fresh && (vol == 0 || e.volume == 0) || e.volume == vol && (e.fresh || e.needsBucket) {
 			ids = append(ids, id)
-		} else if e.needsBucket {
-			byVolume[e.volume] = append(byVolume[e.volume], id)
-		}
-	}
-	q.mu.Unlock()
-	for vol, list := range byVolume {
-		if remote, err := q.copies.o.Meta.AcksRemote(ctx, vol); remote || err != nil { // in doubt it waits
-			ids = append(ids, list...)
 		}
 	}
 	return ids, nil
@@ -101,11 +96,11 @@ func (q *pendingQueue) recentPending(ctx context.Context, d time.Duration) (list
 // awaitedTiers returns the tiers of a segment's pending copies that may be the one that ack=remote promises. That is never
 // so on a tier with a writable drive of another kind, nor if buckets alone can serve the segment already.
 func awaitedTiers(m *copyManager, s *fsapi.Segment) (tiers []string) {
-	inBucket := func(id fsapi.DriveID) bool {
+	notBucket := func(id fsapi.DriveID) bool {
 		d, err := m.o.Drives.Drive(id)
-		return err == nil && d.Info().Kind == bucketKind
+		return err != nil || d.Info().Kind != bucketKind
 	}
-	if m.toleranceOn(s, inBucket) >= 0 {
+	if tolerance.Readable(s.Copies, notBucket) {
 		return nil
 	}
 	for _, w := range s.PendingCopies() {

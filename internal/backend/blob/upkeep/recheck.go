@@ -13,7 +13,6 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/blob/upkeep/job"
 	"github.com/strakefs/strake/internal/backend/meta"
-	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -89,29 +88,6 @@ func (c *pendingCopier) BacklogNow(ctx context.Context) (Backlog, error) {
 		return true
 	})
 	return b, err
-}
-
-// AwaitCopies implements ack=remote, under which fsync waits for all copies. It blocks until the segments written before
-// the call have their copies, and older ones the copy in a bucket that a changed policy gives them (see awaitPending). It
-// does not wait for relayout jobs.
-func (u *Upkeep) AwaitCopies(ctx context.Context) error {
-	for {
-		list, err := u.o.Meta.Rechecks(ctx, meta.Recheck{}, 1)
-		if err != nil {
-			return err
-		}
-		if len(list) == 0 || u.rechecker.runPass(ctx) == nil {
-			resume, err := u.Uploads.mergeAll(ctx)
-			if err == nil {
-				err = u.awaitPending(ctx)
-			}
-			resume()
-			return err
-		}
-		if err := clock.Sleep(ctx, u.o.Clock, queueBackoff); err != nil {
-			return fsapi.Wrap(fsapi.KindOf(err), err, "wait for pending copies")
-		}
-	}
 }
 
 // runRechecks works on the records whenever the queue sees some, until ctx ends.

@@ -90,6 +90,7 @@ type Meta interface {
 	QueueRechecks(ctx context.Context, vol fsapi.VolumeID, inos ...fsapi.Ino) error
 	RecheckOnce(ctx context.Context) error
 	Rechecks(ctx context.Context, from meta.Recheck, limit int) ([]meta.Recheck, error)
+	AwaitsRecheck(ctx context.Context, vol fsapi.VolumeID, ino fsapi.Ino) (bool, error)
 	ClaimRechecks(ctx context.Context, vol fsapi.VolumeID, list []meta.Recheck, by meta.Claimant) ([]meta.Recheck, error)
 	ClearRechecks(ctx context.Context, vol fsapi.VolumeID, list []meta.Recheck, by meta.Claimant) error
 	Receiving(ctx context.Context, vol fsapi.VolumeID) (bool, error)
