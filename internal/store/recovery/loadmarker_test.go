@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"log/slog"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -172,8 +173,11 @@ func (l *loading) objects(prefix string) (names []string) {
 // everything from then on, as for a process that was killed. It reports whether that
 // has come.
 func (l *loading) dies(n int, late bool) (died func() bool) {
+	var mu sync.Mutex // an object and its twin are sent concurrently
 	dead, writes := false, 0
 	l.b.SetRule(func(r mem.Request) mem.Outcome {
+		mu.Lock()
+		defer mu.Unlock()
 		switch r.Op {
 		case mem.Put, mem.Delete, mem.Begin, mem.Part, mem.Complete:
 			if writes++; writes == n+1 && !dead {
@@ -226,7 +230,7 @@ func TestLoadInterrupted(t *testing.T) {
 			if err != nil || !sameRecords(got, l.dump) {
 				t.Fatalf("after %d writes: %d bytes of metadata of %d, %v", n, len(got), len(l.dump), err)
 			}
-			if names := l.objects(datadir.BucketKeys); fmt.Sprint(names) != "[keyring]" {
+			if names := l.objects(datadir.BucketKeys); fmt.Sprint(names) != "[copy/keyring keyring]" {
 				t.Errorf("after %d writes, beside the keyring: %v", n, names)
 			}
 		}

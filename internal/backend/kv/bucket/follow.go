@@ -94,14 +94,18 @@ func (f *Follower) buildGeneration(ctx context.Context) (g *generation, r *repla
 		if h, _, err = f.s.remote.loadHead(ctx); err != nil {
 			return nil, nil, err
 		}
-		if g, r, err = f.buildAt(ctx, h); err == nil {
-			var now head
-			if now, _, err = f.s.remote.loadHead(ctx); err == nil && now.replayFrom <= f.nextNumber {
-				return g, r, nil
-			}
-			// The apparent end of the journal may be a gap left by garbage collection.
-			err = errors.Join(err, g.close(), fsapi.Errorf(fsapi.Busy, "kv: %s: checkpoints come faster than they can be read", f.s.remote.Info().URL))
+		g, r, err = f.buildAt(ctx, h)
+		now, _, headErr := f.s.remote.loadHead(ctx)
+		switch {
+		case err != nil && (headErr != nil || now.manifest == h.manifest):
+			continue
+		case err == nil && headErr == nil && now.replayFrom <= f.nextNumber:
+			return g, r, nil
+		case err == nil:
+			headErr = errors.Join(headErr, g.close())
 		}
+		// The apparent end of the journal, or the apparent damage, may be the work of garbage collection.
+		err = errors.Join(headErr, fsapi.Errorf(fsapi.Busy, "kv: %s: checkpoints come faster than they can be read", f.s.remote.Info().URL))
 	}
 	return nil, nil, err
 }

@@ -31,8 +31,8 @@ func (e *Engine) CheckpointTables() int {
 	return len(e.s.chain.current.tables)
 }
 
-// CheckFence returns fsapi.Fenced if another writer took over before the call. It makes one request and is safe for
-// concurrent use.
+// CheckFence returns fsapi.Fenced if another writer took over before the call. It makes one request unless the head
+// is damaged, and is safe for concurrent use.
 func (e *Engine) CheckFence(ctx context.Context) error {
 	if err := e.s.failure(); err != nil {
 		return err
