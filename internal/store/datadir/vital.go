@@ -57,7 +57,7 @@ func (l Layout) PasswordSource() string {
 
 // FS returns the machine's file system, on which both copies of a vital file of this node appear as one file. A read gets the
 // good copy, and replacing, moving or removing the file affects both, so that no caller can leave a secret behind.
-func (l Layout) FS() osfs.FS { return vitalFS{root: absolute(l.First().Path)} }
+func (l Layout) FS() osfs.FS { return vitalFS{root: Layout{absolute(l.Path)}.First().Path} }
 
 type vitalFS struct {
 	osfs.OS
@@ -75,8 +75,9 @@ func (v vitalFS) file(path string) (ditto.File, bool) {
 		if !strings.HasSuffix(path, name) {
 			continue
 		}
-		if dir, ok := strings.CutSuffix(absolute(path), "/"+name); ok && (Layout{dir}).First().Path == v.root {
-			return Layout{dir}.vitalFile(name), true
+		dir, ok := strings.CutSuffix(absolute(path), "/"+name)
+		if l := (Layout{filepath.Join("/", dir)}); ok && l.First().Path == v.root {
+			return l.vitalFile(name), true
 		}
 	}
 	return ditto.File{}, false

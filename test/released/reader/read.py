@@ -404,7 +404,7 @@ class Store:
             self.key, self.volume_keys = open_keyring([load(bucket + "/keys/keyring")[24:]], kind, secret)
             self.meta = bucket_metadata(bucket, self.key)
         else:
-            self.key, self.volume_keys = open_keyring(self.files("meta/keyring"), kind, secret)
+            self.key, self.volume_keys = open_keyring(self.files("meta/keyring*"), kind, secret)
             self.meta = drive_metadata(roots, self.key)
         need(self.meta.get(b"F") == b"strake-meta\2", "unknown version of the metadata")
         self.sorted = sorted(self.meta)
