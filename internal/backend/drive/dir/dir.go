@@ -484,7 +484,10 @@ func (d *Drive) Close() error {
 	}
 	d.mu.Unlock()
 	<-d.idle
-	for _, w := range d.openWriters() {
+	d.mu.Lock()
+	writers := slices.Collect(maps.Keys(d.writers))
+	d.mu.Unlock()
+	for _, w := range writers {
 		w.Abort()
 	}
 	if !d.opts.ReadOnly && d.claimed.Verify(context.Background(), 0) == nil && d.mounted() == nil {
@@ -496,10 +499,4 @@ func (d *Drive) Close() error {
 		return d.fail(err, "close", "")
 	}
 	return nil
-}
-
-func (d *Drive) openWriters() []*writer {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	return slices.Collect(maps.Keys(d.writers))
 }
