@@ -30,13 +30,13 @@ func (pi *partIO) SalvageShards(ctx context.Context, id fsapi.SegmentID, size in
 
 // FindFrames scans every copy of a segment whose directory is lost, and returns the frames that it finds, by offset and
 // without owners. Copies that cannot be read add nothing.
-func (pi *partIO) FindFrames(ctx context.Context, seg *fsapi.Segment) (found []DirEntry) {
-	for _, src := range pi.sources(seg.ID, locationOf(seg), 0) {
+func FindFrames(ctx context.Context, store *Store, seg *fsapi.Segment) (found []DirEntry) {
+	for _, src := range store.sources(seg.ID, locationOf(seg), 0) {
 		grain := int64(sectorSize)
 		if s, ok := src.(*shardSource); ok {
 			grain = int64(erasure.For(s.c.K, s.c.M, seg.Size).BlockSize)
 		}
-		_ = pi.salvage(ctx, src, seg.ID, grain, func(r *SegmentReader) error {
+		_ = store.salvage(ctx, src, seg.ID, grain, func(r *SegmentReader) error {
 			found = append(found, r.dir...)
 			return nil
 		})

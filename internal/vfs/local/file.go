@@ -495,7 +495,7 @@ func (f *file) Close() error {
 	f.fs.stats.handles.Add(-1)
 	f.n.mu.Lock()
 	if f.flags&vfs.OpenWrite != 0 {
-		if f.n.writers--; f.n.needsMergeLocked() {
+		if f.n.writers--; needsMergeLocked(f.n) {
 			f.fs.writeback.queue.pushLocked(f.n, f.fs.now())
 		}
 	}

@@ -110,10 +110,10 @@ func (wb *writeback) fillBatches(n *node, all bool) error {
 	}
 	minBytes := min(max(slabSize/4, 2*int64(max(pol.Chunking.Max, pol.Chunking.Fixed))), maxPageSize)
 	maxBytes := max(slabSize, minBytes)
-	wb.reopenTail(n, pol)
 	for {
 		f, l := wb.openBatch(n, pol)
 		n.mu.Lock()
+		tailCutter{wb}.reopenTailLocked(n, pol, !all)
 		pieces, res := l.collectLocked(&wb.pages, max(min(maxBytes, usableSpace(f.blobs)), minBytes))
 		size, tailEnd := n.in.Size, n.tail.end
 		idle := n.data == nil || n.data.unflushedBytes < streamThreshold/2
@@ -168,7 +168,7 @@ func (wb *writeback) addPieces(f *flushBatch, l *inodeFlush, pieces []flushPiece
 		if complete && len(pieces) == 1 && wb.canInline(l, p) {
 			err = f.blobs.AddInline(wb.ctx, l.n.ino, p.data)
 			f.bytes += int64(len(p.data))
-			l.n.noteChunked(0, p.end(), true, f.policy.Chunking)
+			noteChunked(l.n, 0, p.end(), true, f.policy.Chunking)
 			return accepted + int64(len(p.data)), err
 		}
 		hold := i == len(pieces)-1 && mayHoldBack(p)
@@ -176,7 +176,7 @@ func (wb *writeback) addPieces(f *flushBatch, l *inodeFlush, pieces []flushPiece
 		if err != nil {
 			return accepted, err
 		}
-		l.n.noteChunked(p.off, p.off+int64(n), !hold, f.policy.Chunking)
+		noteChunked(l.n, p.off, p.off+int64(n), !hold, f.policy.Chunking)
 		accepted += int64(n)
 		f.bytes += int64(n)
 		if n < len(p.data) {
@@ -376,7 +376,7 @@ func (wb *writeback) flushGroup(group []*node, preferSegments bool) {
 		}
 	}
 	for _, n := range group {
-		wb.mergeTail(n)
+		tailCutter{wb}.mergeTail(n)
 		wb.requeue(n)
 	}
 }
@@ -472,7 +472,7 @@ func (b *smallFileBatcher) addQueued(n *node) {
 		n.flushMu.Unlock()
 		return
 	}
-	if n.hasDueSeam(pol) {
+	if hasDueSeam(n, pol) {
 		_ = fs.flushNodeLocked(n)
 		n.flushMu.Unlock()
 		return
@@ -498,7 +498,7 @@ func (b *smallFileBatcher) addForSync(n *node) bool {
 		return true
 	}
 	pol, err := b.wb.inherited.policyOf(b.wb.ctx, n)
-	if err != nil || n.hasDueSeam(pol) {
+	if err != nil || hasDueSeam(n, pol) {
 		n.flushMu.Unlock()
 		return false
 	}
@@ -770,7 +770,7 @@ func (wb *writeback) flushGroupFully(group []*node) (first error) {
 // flushUnlessReplayed is flushNode, but during shutdown it ignores staged writes that clients will replay to the next server.
 func (wb *writeback) flushUnlessReplayed(n *node) error {
 	err := wb.flushNode(n)
-	wb.mergeTail(n) // before a snapshot can share it
+	tailCutter{wb}.mergeTail(n) // before a snapshot can share it
 	if errors.Is(err, vfs.ErrServerStopping) || errors.Is(err, vfs.ErrSessionEnding) && wb.closed.Load() {
 		return nil
 	}

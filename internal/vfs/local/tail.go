@@ -14,7 +14,7 @@ import (
 // A flush must end a chunk where the data ends. If the file then grows, that boundary is a seam: the content did not
 // choose it, so the same bytes written at another pace would neither deduplicate nor repair this file (D21). The tail of
 // the file, from the chunk before its first seam, is therefore cut again: with the next flush once enough was appended
-// (reopenTail), and when the last writer has closed it (mergeTail). If either fails, the seam just stays.
+// (reopenTailLocked), and when the last writer has closed it (mergeTail). If either fails, the seam just stays.
 
 const (
 	// mergeCreditFactor is how many bytes mergeTail may rewrite for each one written. A log that is opened for each line would
@@ -32,13 +32,16 @@ type fileTail struct {
 	credit int64 // bytes that mergeTail may rewrite
 }
 
+// tailCutter removes the seams of a volume's files.
+type tailCutter struct{ wb *writeback }
+
 // recutBytes returns how much must follow a seam before a flush removes it. Small appends thus stay cheap, and no byte
 // is stored much more than twice.
 func recutBytes(c policy.Chunking) int64 { return int64(max(c.Max, c.Fixed, maxSmallFileBytes)) }
 
 // appendsLocked reports whether [off, end) continues the sequential writes or the stored file. It may overlap them, since
 // page caches write their last page again. REQUIRES n.mu.
-func (n *node) appendsLocked(off, end int64) bool {
+func appendsLocked(n *node, off, end int64) bool {
 	return off <= n.tail.end && n.tail.end < end || off <= n.committedSize && n.committedSize < end
 }
 
@@ -54,18 +57,20 @@ func (t *fileTail) seamWith(off int64, c policy.Chunking) int64 {
 }
 
 // noteChunked records that [off, end) was cut into chunks.
-func (n *node) noteChunked(off, end int64, forced bool, c policy.Chunking) {
+func noteChunked(n *node, off, end int64, forced bool, c policy.Chunking) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if t := &n.tail; n.appendsLocked(off, end) {
+	if t := &n.tail; appendsLocked(n, off, end) {
 		*t = fileTail{end: end, forced: forced, seam: t.seamWith(off, c), credit: min(t.credit+mergeCreditFactor*(end-off), mergeCreditFactor*recutBytes(c))}
 	}
 }
 
-// dueSeamLocked returns the seam that the next flush should remove, or 0, and where the appended dirty bytes begin. REQUIRES n.mu.
-func (n *node) dueSeamLocked(c policy.Chunking) (seam, dirtyFrom int64) {
+// dueSeamLocked returns the seam that the next flush should remove, or 0, and where the appended dirty bytes begin. Any
+// seam is due if the batch stays open for more (streaming), since it could not be removed later. REQUIRES n.mu.
+func dueSeamLocked(n *node, c policy.Chunking, streaming bool) (seam, dirtyFrom int64) {
 	d := n.data
-	if d == nil || d.truncateAt != noTruncate || len(n.flushes) > 0 || len(n.staged) > 0 {
+	uncommitted := slices.ContainsFunc(n.flushes, func(l *inodeFlush) bool { return len(l.pieces) > 0 })
+	if d == nil || n.truncatedAt() != noTruncate || uncommitted || len(n.staged) > 0 {
 		return 0, 0
 	}
 	for _, end := range [...]int64{n.committedSize, n.tail.end} {
@@ -76,84 +81,82 @@ func (n *node) dueSeamLocked(c policy.Chunking) (seam, dirtyFrom int64) {
 		start := b.idx << blockShift
 		dirtyFrom = start + int64(max(b.spans[0].lo, b.flushedTo))
 		seam = n.tail.seamWith(dirtyFrom, c)
-		if n.appendsLocked(dirtyFrom, start+int64(b.spans[0].hi)) && dirtyFrom+d.unflushedBytes-seam >= recutBytes(c) {
+		if appendsLocked(n, dirtyFrom, start+int64(b.spans[0].hi)) && (streaming || dirtyFrom+d.unflushedBytes-seam >= recutBytes(c)) {
 			return seam, dirtyFrom
 		}
 	}
 	return 0, 0
 }
 
-// hasDueSeam reports whether n needs reopenTail, and so a batch of its own.
-func (n *node) hasDueSeam(pol *effectivePolicy) bool {
+// hasDueSeam reports whether n needs reopenTailLocked, and so a batch of its own.
+func hasDueSeam(n *node, pol *effectivePolicy) bool {
 	n.mu.RLock()
 	defer n.mu.RUnlock()
-	seam, _ := n.dueSeamLocked(pol.Chunking)
+	seam, _ := dueSeamLocked(n, pol.Chunking, false)
 	return seam != 0
 }
 
-// reopenTail makes the stored tail dirty again if a seam is due, so that it is cut together with the appended bytes.
-// REQUIRES n.flushMu.
-func (wb *writeback) reopenTail(n *node, pol *effectivePolicy) {
-	n.mu.RLock()
-	seam, dirtyFrom := n.dueSeamLocked(pol.Chunking)
+// reopenTailLocked makes the stored tail dirty again if a seam is due, so that it is cut together with the appended bytes.
+// REQUIRES n.flushMu and n.mu, which it releases while it reads.
+func (tc tailCutter) reopenTailLocked(n *node, pol *effectivePolicy, streaming bool) {
+	seam, dirtyFrom := dueSeamLocked(n, pol.Chunking, streaming)
 	generation := n.extents.generation
-	n.mu.RUnlock()
 	if seam == 0 {
 		return
 	}
-	ctx, cancel := context.WithTimeout(wb.ctx, tailTimeout)
+	n.mu.Unlock()
+	ctx, cancel := context.WithTimeout(tc.wb.ctx, tailTimeout)
 	defer cancel()
-	exts := wb.tailExtents(ctx, n, pol, seam, dirtyFrom)
-	data := wb.readTail(ctx, n, exts)
+	exts := tc.tailExtents(ctx, n, pol, seam, dirtyFrom)
+	data := tc.readTail(ctx, n, exts)
 
 	n.mu.Lock()
-	defer n.mu.Unlock()
-	_, still := n.dueSeamLocked(pol.Chunking)
+	_, still := dueSeamLocked(n, pol.Chunking, streaming)
 	n.tail = fileTail{end: dirtyFrom, credit: n.tail.credit}
 	if data == nil || still != dirtyFrom || n.extents.generation != generation {
 		return
 	}
 	d, from := n.data, exts[0].Off
 	if b := d.blocks[from>>blockShift]; b != nil && int64(b.flushedTo) >= from&blockMask {
-		d.discardRange(&wb.pages, from&^blockMask, from) // these bytes are stored, and the write below would make them dirty
+		d.discardRange(&tc.wb.pages, from&^blockMask, from) // these bytes are stored, and the write below would make them dirty
 	}
 	d.read(data, from, nil) // buffered bytes are newer (W1)
-	d.write(&wb.pages, data, from, 0)
+	d.write(&tc.wb.pages, data, from, 0)
 	n.tail.end = from
 }
 
 // needsMergeLocked reports whether n is closed and stored, and has a seam. REQUIRES n.mu.
-func (n *node) needsMergeLocked() bool {
+func needsMergeLocked(n *node) bool {
 	return n.tail.seam != 0 && n.writers == 0 && !n.gone && len(n.flushes) == 0 && !n.hasDirtyDataLocked()
 }
 
 // mergeTail removes the seams of a closed file. Like defragmentation it changes no attribute. The caller holds no node.flushMu.
-func (wb *writeback) mergeTail(n *node) {
+func (tc tailCutter) mergeTail(n *node) {
 	due := func() (fileTail, bool) {
 		n.mu.RLock()
 		defer n.mu.RUnlock()
-		return n.tail, n.needsMergeLocked() && n.tail.end > int64(wb.o.MaxInlineBytes)
+		return n.tail, needsMergeLocked(n) && n.tail.end > int64(tc.wb.o.MaxInlineBytes)
 	}
 	if _, ok := due(); !ok {
 		return
 	}
 	n.flushMu.Lock()
 	defer n.flushMu.Unlock()
-	ctx, cancel := context.WithTimeout(wb.ctx, tailTimeout)
+	ctx, cancel := context.WithTimeout(tc.wb.ctx, tailTimeout)
 	defer cancel()
 	t, ok := due()
-	pol, err := wb.inherited.policyOf(ctx, n)
+	pol, err := tc.wb.inherited.policyOf(ctx, n)
 	if !ok || err != nil {
 		return
 	}
-	old := wb.tailExtents(ctx, n, pol, t.seam, t.end)
+	old := tc.tailExtents(ctx, n, pol, t.seam, t.end)
 	if len(old) > 0 && t.end-old[0].Off > t.credit {
 		return
 	}
-	data := wb.readTail(ctx, n, old)
+	data := tc.readTail(ctx, n, old)
 	if data != nil {
-		if err := wb.swapTail(ctx, n, pol, old, data); err != nil {
-			wb.o.Log.Debug("the last chunks of a file are not merged", "ino", n.ino, "err", err)
+		if err := tc.swapTail(ctx, n, pol, old, data); err != nil {
+			tc.wb.o.Log.Debug("the last chunks of a file are not merged", "ino", n.ino, "err", err)
 		}
 	}
 	n.mu.Lock()
@@ -163,8 +166,8 @@ func (wb *writeback) mergeTail(n *node) {
 }
 
 // swapTail stores data again and replaces its extents old, unless these have changed or are shared.
-func (wb *writeback) swapTail(ctx context.Context, n *node, pol *effectivePolicy, old []fsapi.Extent, data []byte) error {
-	b := wb.o.Blob.NewBatch(ctx, wb.vol, pol.class)
+func (tc tailCutter) swapTail(ctx context.Context, n *node, pol *effectivePolicy, old []fsapi.Extent, data []byte) error {
+	b := tc.wb.o.Blob.NewBatch(ctx, tc.wb.vol, pol.class)
 	defer b.Abort()
 	if _, err := b.Add(ctx, n.ino, old[0].Off, data, false); err != nil {
 		return err
@@ -177,7 +180,7 @@ func (wb *writeback) swapTail(ctx context.Context, n *node, pol *effectivePolicy
 	for _, e := range stored.Extents {
 		s.Parts[0].New, s.Verified[e.Chunk] = append(s.Parts[0].New, e.Extent), true // Add has checked the duplicates
 	}
-	_, err = wb.updateShared(func(tx *meta.Tx) error {
+	_, err = tc.wb.updateShared(func(tx *meta.Tx) error {
 		_, err := tx.Swap(s)
 		return err
 	})
@@ -186,12 +189,12 @@ func (wb *writeback) swapTail(ctx context.Context, n *node, pol *effectivePolicy
 
 // tailExtents returns the adjoining extents from the one before seam to the last, which must reach end. It returns nil if
 // the file has no such tail, as when it is overwritten in place, or if rewriting it would lower what it survives.
-func (wb *writeback) tailExtents(ctx context.Context, n *node, pol *effectivePolicy, seam, end int64) []fsapi.Extent {
+func (tc tailCutter) tailExtents(ctx context.Context, n *node, pol *effectivePolicy, seam, end int64) []fsapi.Extent {
 	// An fsync may have promised a copy in a bucket, which the new chunks would get only later (D2).
-	if pol.Ack == policy.AckRemote && len(pol.Copies) > 1 || end-seam > 2*recutBytes(pol.Chunking) {
+	if pol.Ack == policy.AckRemote && len(pol.Copies) > 1 || end-seam > 2*recutBytes(pol.Chunking)+slabSize {
 		return nil
 	}
-	exts, err := wb.loadExtents(ctx, n, seam-1, end+blockSize, maxTailExtents)
+	exts, err := tc.wb.loadExtents(ctx, n, seam-1, end+blockSize, maxTailExtents)
 	exts = slices.DeleteFunc(exts, func(e fsapi.Extent) bool { return e.Kind == fsapi.ExtentUnwritten })
 	if err != nil || len(exts) == 0 {
 		return nil
@@ -200,7 +203,7 @@ func (wb *writeback) tailExtents(ctx context.Context, n *node, pol *effectivePol
 		return nil
 	}
 	for i := range exts {
-		if i > 0 && exts[i].Off != exts[i-1].End() || !wb.hasOnlyFirstCopy(ctx, &exts[i], pol) {
+		if i > 0 && exts[i].Off != exts[i-1].End() || !tc.hasOnlyFirstCopy(ctx, &exts[i], pol) {
 			return nil
 		}
 	}
@@ -208,28 +211,28 @@ func (wb *writeback) tailExtents(ctx context.Context, n *node, pol *effectivePol
 }
 
 // hasOnlyFirstCopy reports whether an extent is stored no better than a new write is, which gets its further copies later.
-func (wb *writeback) hasOnlyFirstCopy(ctx context.Context, e *fsapi.Extent, pol *effectivePolicy) bool {
+func (tc tailCutter) hasOnlyFirstCopy(ctx context.Context, e *fsapi.Extent, pol *effectivePolicy) bool {
 	if e.Kind == fsapi.ExtentInline {
 		return true
 	}
-	c, err := wb.o.Meta.Chunk(ctx, wb.vol, e.Chunk)
+	c, err := tc.wb.o.Meta.Chunk(ctx, tc.wb.vol, e.Chunk)
 	if err != nil || c.Loc.Segment.IsJournal() {
 		return err == nil
 	}
-	s, err := wb.o.Meta.Segment(ctx, c.Loc.Segment)
+	s, err := tc.wb.o.Meta.Segment(ctx, c.Loc.Segment)
 	return err == nil && len(s.Copies) == 1 && s.Copies[0].MatchesLayout(pol.Copies[0]) && s.Copies[0].Count() <= pol.Copies[0].Width()
 }
 
 // readTail returns the bytes of adjoining extents, or nil if there are none or they cannot be read.
-func (wb *writeback) readTail(ctx context.Context, n *node, exts []fsapi.Extent) []byte {
+func (tc tailCutter) readTail(ctx context.Context, n *node, exts []fsapi.Extent) []byte {
 	if len(exts) == 0 {
 		return nil
 	}
 	data := make([]byte, exts[len(exts)-1].End()-exts[0].Off)
 	for i := range exts {
 		e := &exts[i]
-		if err := wb.o.Blob.ReadExtent(blob.Scanning(ctx), wb.vol, e, 0, data[e.Off-exts[0].Off:][:e.Len]); err != nil {
-			wb.o.Log.Debug("the last chunks of a file cannot be read, and keep their boundaries", "ino", n.ino, "err", err)
+		if err := tc.wb.o.Blob.ReadExtent(blob.Scanning(ctx), tc.wb.vol, e, 0, data[e.Off-exts[0].Off:][:e.Len]); err != nil {
+			tc.wb.o.Log.Debug("the last chunks of a file cannot be read, and keep their boundaries", "ino", n.ino, "err", err)
 			return nil
 		}
 	}

@@ -2,13 +2,17 @@ package local_test
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
 	"testing"
 
+	"github.com/strakefs/strake/internal/backend/blob"
+	"github.com/strakefs/strake/internal/backend/blob/blobtest"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/vfs"
 	"github.com/strakefs/strake/test/stack"
 )
@@ -102,4 +106,40 @@ func TestLogLinesDoNotEachRewriteTheTail(t *testing.T) {
 	if _, chunked := writeAtPace(t, pace{size: 30_000, step: 100, reopen: true}); chunked > 9*30_000 {
 		t.Errorf("%d bytes were chunked", chunked)
 	}
+}
+
+// The new chunks would at first be on one tier only.
+func TestAppendKeepsChunksThatHaveFurtherCopies(t *testing.T) {
+	ctx := t.Context()
+	ok := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	pol, err := policy.Parse("copies=hot:1,cold:1")
+	ok(err)
+	hot := blobtest.NewDrive(1)
+	s, err := stack.Open(stack.Options{Policy: pol, OpenDrives: func(set *blob.DriveSet) error {
+		return errors.Join(set.Add(hot), set.Add(blobtest.NewDrive(2).With("cold", "far")))
+	}})
+	ok(err)
+	defer s.Close()
+	const half = 1 << 20
+	data := make([]byte, 2*half)
+	rand.NewChaCha8([32]byte{}).Read(data)
+	_, f, err := s.Local.Create(ctx, fsapi.Root, fsapi.RootIno, "f", vfs.NewNode{Mode: 0o644}, vfs.OpenRead|vfs.OpenWrite)
+	ok(err)
+	defer f.Close()
+	_, err = f.WriteAt(ctx, data[:half], 0)
+	ok(errors.Join(err, s.Local.FlushAll()))
+	id, err := blob.ParseSegmentName(hot.Names()[0])
+	ok(errors.Join(err, s.Upkeep.CompleteCopies(ctx, id)))
+	_, err = f.WriteAt(ctx, data[half:], half)
+	ok(errors.Join(err, s.Local.FlushAll()))
+
+	hot.Clear()
+	s.Blob.DropCaches()
+	_, err = f.ReadAt(ctx, data[:half], 0)
+	ok(err)
 }

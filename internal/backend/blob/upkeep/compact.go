@@ -324,7 +324,7 @@ func (cp *compactor) moveLiveFrames(ctx context.Context, w *rewriter, s meta.Seg
 func (cp *compactor) eachLiveFrame(ctx context.Context, s meta.SegmentUse, fn func(e blob.DirEntry, at fsapi.Location, data []byte) error) error {
 	dir, damage := cp.copies.readDirectory(ctx, s.Segment)
 	if fsapi.IsDamage(damage) {
-		dir = cp.o.Store.FindFrames(ctx, &s.Segment)
+		dir = blob.FindFrames(ctx, cp.o.Store, &s.Segment)
 	}
 	for page := range slices.Chunk(dir, framesPerLookup) {
 		live, owners, err := cp.liveChunks(ctx, s, page)

@@ -92,7 +92,7 @@ func (h *healer) runHeal(ctx context.Context, t *job.Task) error {
 func (h *healer) healParts(ctx context.Context, s *fsapi.Segment, drives []fsapi.DriveID) error {
 	var errs []error
 	for _, on := range drives {
-		err := h.migrator.collector.compactor.repairOrVacate(ctx, s, on)
+		err := repairOrVacate(ctx, h.migrator.collector.compactor, s, on)
 		if errs = append(errs, err); err == nil {
 			h.o.Damage.Clear(ctx, s.ID, on)
 			h.o.Log.Warn("repaired a replica", "segment", s.ID, "drive", on)

@@ -44,7 +44,7 @@ func (mg *migrator) runRescue(ctx context.Context, t *job.Task) error {
 			}
 			var errs []error
 			for _, d := range mg.copies.unreadableDrives(&s.Segment) {
-				errs = append(errs, mg.moveOrVacate(ctx, s.ID, d))
+				errs = append(errs, moveOrVacate(ctx, mg, s.ID, d))
 			}
 			return true, errors.Join(errs...)
 		})
@@ -96,7 +96,7 @@ func (mg *migrator) runRepair(ctx context.Context, t *job.Task) error {
 					}
 					return false, nil
 				}
-				return true, mg.moveOrVacate(ctx, s.ID, id)
+				return true, moveOrVacate(ctx, mg, s.ID, id)
 			})
 		})
 		if errors.Is(err, errDriveReturned) {
@@ -152,7 +152,7 @@ func (mg *migrator) runEvacuate(ctx context.Context, t *job.Task) error {
 		err := mg.walkSegments(ctx, t, nil, after, partOn(id), func(page []meta.SegmentUse) (int64, int64, error) {
 			return m.movePage(ctx, page, func(s *meta.SegmentUse) (bool, error) {
 				found.Add(1)
-				return true, mg.moveOrVacate(ctx, s.ID, id)
+				return true, moveOrVacate(ctx, mg, s.ID, id)
 			})
 		})
 		fullPass := after.IsZero()

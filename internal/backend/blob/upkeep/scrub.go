@@ -367,7 +367,7 @@ func (m *copyManager) statPart(ctx context.Context, name string, size int64, on 
 
 func (scrub *scrubber) repairPart(ctx context.Context, s *fsapi.Segment, b BadPart, r *ScrubReport) {
 	scrub.counters.bad.Add(1)
-	b.RepairErr = scrub.compactor.repairOrVacate(ctx, s, b.Drive)
+	b.RepairErr = repairOrVacate(ctx, scrub.compactor, s, b.Drive)
 	b.Repaired = b.RepairErr == nil
 	if b.Repaired {
 		scrub.o.Damage.Clear(ctx, b.Segment, b.Drive)

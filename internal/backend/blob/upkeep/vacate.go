@@ -57,7 +57,7 @@ func (cp *compactor) vacateIfDamaged(ctx context.Context, id fsapi.SegmentID, co
 
 // repairOrVacate repairs a segment's parts on one drive. While another of its drives is unreachable, it does not vacate the
 // segment, since that drive may have an intact copy.
-func (cp *compactor) repairOrVacate(ctx context.Context, s *fsapi.Segment, on fsapi.DriveID) error {
+func repairOrVacate(ctx context.Context, cp *compactor, s *fsapi.Segment, on fsapi.DriveID) error {
 	err := cp.o.Store.Repair(ctx, s.ID, on)
 	if len(cp.copies.unreadableDrives(s)) > 0 {
 		return err
@@ -66,6 +66,6 @@ func (cp *compactor) repairOrVacate(ctx context.Context, s *fsapi.Segment, on fs
 }
 
 // moveOrVacate is MoveOff for a segment that may be damaged.
-func (mg *migrator) moveOrVacate(ctx context.Context, id fsapi.SegmentID, from fsapi.DriveID) error {
+func moveOrVacate(ctx context.Context, mg *migrator, id fsapi.SegmentID, from fsapi.DriveID) error {
 	return mg.collector.compactor.vacateIfDamaged(ctx, id, mg.copies.MoveOff(ctx, id, from, 0))
 }
