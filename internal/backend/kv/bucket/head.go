@@ -95,7 +95,7 @@ func (s *store) takeHead(ctx context.Context) error {
 		}
 		// Lost a race with another writer: reread the head and retry.
 	}
-	return s.errContended(keyHead)
+	return s.remote.errContended(keyHead)
 }
 
 // newHeadPut seals h with a fresh salt.
@@ -144,5 +144,5 @@ func (s *store) swapHead(ctx context.Context, put *conditionalPut) (won bool, er
 			return err == nil, err
 		}
 	}
-	return false, s.errContended(keyHead)
+	return false, s.remote.errContended(keyHead)
 }

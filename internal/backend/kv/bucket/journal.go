@@ -223,9 +223,9 @@ func (c *bucketClient) readJournalPair(ctx context.Context, n uint64) (journalRe
 }
 
 // repairJournal is readJournal for a new writer, which builds only on objects that have both copies (B7).
-func (s *store) repairJournal(ctx context.Context, n uint64) (journalRecord, bool, error) {
+func (c *bucketClient) repairJournal(ctx context.Context, n uint64) (journalRecord, bool, error) {
 	for range maxLostPuts {
-		rec, p, err := s.remote.readJournalPair(ctx, n)
+		rec, p, err := c.readJournalPair(ctx, n)
 		if p == nil {
 			return rec, false, err
 		}
@@ -233,5 +233,5 @@ func (s *store) repairJournal(ctx context.Context, n uint64) (journalRecord, boo
 			return rec, true, err
 		}
 	}
-	return journalRecord{}, false, s.errContended(journalKey(n))
+	return journalRecord{}, false, c.errContended(journalKey(n))
 }

@@ -168,9 +168,9 @@ const (
 )
 
 // errContended returns the error for reaching one of these limits.
-func (s *store) errContended(key string) error {
+func (c *bucketClient) errContended(key string) error {
 	return fsapi.Errorf(fsapi.Busy, "kv: %s keeps refusing the conditional write of %s: stop other servers that use it and start again; "+
-		"if there are none, the service's conditional writes are faulty: add --single-writer-lease", s.remote.Info().URL, key)
+		"if there are none, the service's conditional writes are faulty: add --single-writer-lease", c.Info().URL, key)
 }
 
 // loadManifest reads the manifest that h names. Before the first checkpoint it is empty, and the pair is nil.
@@ -253,7 +253,7 @@ func (s *store) takeJournal(ctx context.Context, p kv.Position, checked map[uint
 		if rec, ok := checked[n]; ok {
 			return rec, true, nil
 		}
-		return s.repairJournal(ctx, n)
+		return s.remote.repairJournal(ctx, n)
 	}
 	scan.visit = func(rec journalRecord) error {
 		repaired[rec.number] = rec.faults
@@ -265,7 +265,7 @@ func (s *store) takeJournal(ctx context.Context, p kv.Position, checked map[uint
 	}
 	for attempts, stalled := 0, 0; ; attempts, stalled = attempts+1, stalled+1 {
 		if attempts == maxFenceAttempts || stalled == maxLostPuts {
-			return kv.Config{}, s.errContended(journalKey(s.journal.next))
+			return kv.Config{}, s.remote.errContended(journalKey(s.journal.next))
 		}
 		if err := s.remote.scanJournal(ctx, &scan); err != nil {
 			return kv.Config{}, err
