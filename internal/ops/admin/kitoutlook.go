@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/strakefs/strake/internal/backend/blob/damage"
 	"github.com/strakefs/strake/internal/backend/blob/redundancy"
 	"github.com/strakefs/strake/internal/backend/checkpoint"
 	"github.com/strakefs/strake/internal/backend/drive"
@@ -81,7 +82,12 @@ func (h *Kits) outlook(ctx context.Context, holders []fsapi.DriveID) (text strin
 	if err != nil {
 		return "", false, err
 	}
-	lost, err := drives.UnreadableWithout(ctx, h.meta, func(id fsapi.DriveID) bool { return !left[id] })
+	gone := tolerance.Gone(func(id fsapi.DriveID) bool { return !left[id] })
+	damaged, err := h.keys.upkeep.Damage().Segments(ctx)
+	if err != nil {
+		return "", false, err
+	}
+	lost, err := drives.UnreadableWithout(ctx, h.meta, gone)
 	if err != nil {
 		return "", false, err
 	}
@@ -90,6 +96,8 @@ func (h *Kits) outlook(ctx context.Context, holders []fsapi.DriveID) (text strin
 		text = "people, settings and the names of files come back, but not the content of files in " + short + ": their storage policy keeps no copy in a bucket or on a NAS."
 	case lost > 0:
 		text = fmt.Sprintf("files, people and settings come back from %s, except %s that have not been copied there yet.", strings.Join(names, " and "), units.Size(lost).Short())
+	case slices.ContainsFunc(damaged, func(s damage.Segment) bool { return !tolerance.Readable(s.Copies, gone.Or(s.Drives()...)) }):
+		text = fmt.Sprintf("files, people and settings come back from %s, except those whose copy there is damaged: 'strake fsck --online --deep --repair' repairs it from the other copies.", strings.Join(names, " and "))
 	default:
 		text, whole = fmt.Sprintf("files, people and settings come back from %s, except the last changes that were still being copied.", strings.Join(names, " and ")), true
 	}
