@@ -79,7 +79,6 @@ type Meta interface {
 	Settings(ctx context.Context, prefix string, fn func(name string, value []byte) bool) error
 	Drives(ctx context.Context) ([]meta.DriveRecord, error)
 	UsesTier(ctx context.Context, tier string) (bool, error)
-	Snapshots(ctx context.Context, vol fsapi.VolumeID) ([]meta.Snapshot, error)
 	UniformCopies(ctx context.Context, vol fsapi.VolumeID) (copies []fsapi.CopySpec, ok bool, err error)
 	FilesInSegments(ctx context.Context, segments map[fsapi.SegmentID]bool, fn func(meta.AffectedFile) bool) error
 	FilesBelow(ctx context.Context, vol fsapi.VolumeID, top fsapi.Ino, after []byte, fn func(meta.WalkedFile) error) error
