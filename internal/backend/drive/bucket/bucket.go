@@ -293,7 +293,7 @@ func (d *Drive) Replace(ctx context.Context, name string, data []byte) error {
 		return err
 	}
 	old, err := d.store.Stat(ctx, name)
-	if err != nil && !errors.Is(err, fsapi.NotExist) {
+	if err != nil && !fsapi.IsDamage(err) { // a damaged object may have no size
 		return d.fail(err, "replace", name)
 	}
 	if err := d.usage.touch(ctx); err != nil {

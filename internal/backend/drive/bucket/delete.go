@@ -37,7 +37,7 @@ func (d *Drive) Delete(ctx context.Context, name string) error {
 		return err
 	}
 	o, err := d.store.Stat(ctx, name)
-	if err == nil {
+	if err == nil || fsapi.IsDamage(err) && !errors.Is(err, fsapi.NotExist) { // a damaged object may have no size
 		err = d.usage.touch(ctx)
 	}
 	if err == nil {
@@ -103,7 +103,7 @@ func (d *Drive) sizes(ctx context.Context, names []string) ([]int64, error) {
 		wg.Go(func() {
 			for n := next.Add(1); n <= int64(len(names)); n = next.Add(1) {
 				o, err := d.store.Stat(ctx, names[n-1])
-				if err != nil && !errors.Is(err, fsapi.NotExist) {
+				if err != nil && !fsapi.IsDamage(err) {
 					errs[i] = err
 					return
 				}
