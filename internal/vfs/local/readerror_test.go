@@ -72,7 +72,7 @@ func TestTrashReportsReadErrors(t *testing.T) {
 
 func TestUnreadablePlanSuspendsExpiry(t *testing.T) {
 	c := new(clocktest.Skewed)
-	r := newRig(t, rigOptions{options: func(o *local.Options) { o.Clock = c }, policy: withTrash})
+	r := newRig(t, rigOptions{clock: c, policy: withTrash})
 	_, err := r.fs.Mknod(r.ctx, fsapi.Root, fsapi.RootIno, "d", vfs.NewNode{Type: fsapi.TypeDirectory, Mode: 0o755})
 	r.ok(err)
 	r.rmr("d")
