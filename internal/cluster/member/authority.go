@@ -87,6 +87,7 @@ func newAuthority(id ClusterID, now time.Time) (*authority, error) {
 // issueCert returns a node's certificate in DER. If leader is set, it also carries the leader's name.
 func (a *authority) issueCert(id ClusterID, n NodeID, public crypto.PublicKey, leader bool, now time.Time) ([]byte, error) {
 	t := certificates.Leaf(a.cert, now, certBackdate, x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth)
+	t.NotBefore = a.cert.NotBefore // if now is ahead, the certificate must still work after the clocks are corrected
 	t.Subject = pkix.Name{CommonName: fmt.Sprintf("node %d", n), Organization: []string{"Strake"}}
 	t.DNSNames = []string{nodeCertName(id, n)}
 	if leader {

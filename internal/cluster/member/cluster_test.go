@@ -267,7 +267,11 @@ func TestRenewal(t *testing.T) {
 	if _, err := call(ctx, m.Identity, h.address, "members", 0); err != nil {
 		t.Errorf("with a renewed certificate: %v", err)
 	}
-	h.clock.Advance(100 * 24 * time.Hour)
+	h.clock.Advance(-200 * 24 * time.Hour)
+	if _, err := call(ctx, m.Identity, h.address, "members", 0); err != nil {
+		t.Errorf("with certificates that were renewed while the date was ahead: %v", err)
+	}
+	h.clock.Advance(300 * 24 * time.Hour)
 	if _, err := call(ctx, m.Identity, h.address, "members", 0); fsapi.KindOf(err) != fsapi.Unauthorized || !strings.Contains(err.Error(), "join again") {
 		t.Errorf("with a certificate that has ended: %v", err)
 	}
