@@ -55,7 +55,7 @@ func generate(w *world, r request) iter.Seq[step] {
 			g.playScene(kind, r.Steps, yield)
 			return
 		}
-		features := map[string]bool{"": true, sharing: false, "space": r.Features == "", "disasters": r.Features == ""}
+		features := map[string]bool{"": true, sharing: false, faults: false, "space": r.Features == "", "disasters": r.Features == ""}
 		for name := range strings.SplitSeq(r.Features, ",") {
 			features[name] = true
 		}

@@ -58,6 +58,9 @@ func TestSeeds(t *testing.T) {
 		}
 	}
 	bin := programPath(t)
+	if strings.Contains(*featuresFlag, faults) {
+		bin = programPath(t, "wrongclock")
+	}
 	for _, seed := range seeds {
 		r := request{Program: bin, Seed: seed, Steps: *stepsFlag, Store: *storeFlag, Features: *featuresFlag, Doors: *doorsFlag}
 		runSeed(t, fmt.Sprint(seed), r, tourOf(seed, storeOf(seed)))
@@ -104,7 +107,11 @@ func TestStories(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if took := check(t, request{Program: bin, Story: string(text)}); !t.Failed() && len(took) < len(want) {
+			r := request{Program: bin, Story: string(text)}
+			if slices.ContainsFunc(want, func(s step) bool { return s.op == "clock-jump" }) {
+				r.Program = programPath(t, "wrongclock")
+			}
+			if took := check(t, r); !t.Failed() && len(took) < len(want) {
 				t.Errorf("steps were skipped, so the story does not test what it did; these ran:\n%s", took)
 			}
 		})
@@ -112,14 +119,14 @@ func TestStories(t *testing.T) {
 }
 
 // programPath is the program under test. It skips the test where stories cannot run.
-func programPath(t *testing.T) string {
+func programPath(t *testing.T, tags ...string) string {
 	if _, err := os.Stat("/dev/fuse"); err != nil || os.Geteuid() != 0 {
 		t.Skip("needs root and FUSE")
 	}
 	if out, err := exec.Command("unshare", "--net", "--mount", "--pid", "--fork", "ip", "link", "add", "br0", "type", "bridge").CombinedOutput(); err != nil {
 		t.Skipf("this machine does not let a test have namespaces of its own: %v %s", err, out)
 	}
-	bin, err := filepath.Abs(harness.Program(t))
+	bin, err := filepath.Abs(harness.Program(t, tags...))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -182,6 +182,9 @@ var operations = []operation{
 	{name: "drive-rollback", feature: "rollbacks", weight: 3, stores: oneMachine, draw: drawDrive, run: rollBackDrive},
 	{name: "clone-machine", feature: "rollbacks", weight: 1, stores: withDrives, draw: drawNode(""), run: cloneMachine},
 
+	{name: "clock-jump", feature: faults, weight: 4, draw: drawClockJump, run: clockJump},
+	{name: "damage", feature: faults, weight: 8, stores: withDrives, draw: drawDamage, run: damageFile},
+
 	{name: "outage", feature: "disasters", weight: 1, stores: withDrives, door: canStore, draw: drawOutage, run: outage},
 	{name: "full-disk", feature: "disasters", weight: 1, stores: withDrives, door: can[putter], draw: drawFullDisk, run: fullDisk},
 	{name: "full-nodes", feature: "disasters", stores: []string{cluster}, draw: drawFullDisk, run: fullNodes},

@@ -214,7 +214,7 @@ func makeStore(w *world, s step) error {
 	if s.keys == "file" {
 		w.keyFile = w.root + "/key"
 	}
-	if err := makeFirstMachine(w); err != nil {
+	if err := errors.Join(setClocks(w, 0), os.Setenv("STRAKE_CLOCK_AHEAD", w.clockFile()), makeFirstMachine(w)); err != nil {
 		return err
 	}
 	copies := s.how
