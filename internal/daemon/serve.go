@@ -131,7 +131,7 @@ func serveOnce(ctx context.Context, again <-chan struct{}, cfg config.Config, lo
 	if errors.Is(err, datadir.ErrRestart) {
 		*remount = s.mounts.Interrupted()
 	}
-	if errors.Is(err, fsapi.Corrupt) && s.ended.Load() && !s.served.Load() && !cfg.Engine.Shared() {
+	if (errors.Is(err, fsapi.Corrupt) || fsapi.IsMediaError(err)) && s.ended.Load() && !s.served.Load() && !cfg.Engine.Shared() {
 		return recovery.RepairAtStart(ctx, cfg, log, err)
 	}
 	return err
