@@ -31,40 +31,43 @@ func AcceptLoss(ctx context.Context, open Opener, cfg config.Config, req api.Fsc
 		return err
 	}
 	r.say = say
-	if err := r.closeGap(ctx, open); err != nil {
+	if err := (bucketJournal{r}).closeGap(ctx, open); err != nil {
 		return err
 	}
 	req.Repair = req.Repair || r.journalGap != nil
 	return Fsck(ctx, open, cfg, req, r.emitCheck)
 }
 
-// noteJournalGap reports a gap in the journal of a bucket store, once.
-func (r *rebuild) noteJournalGap(loss *bucket.Loss) error {
-	if loss == nil || r.journalGap != nil {
+// bucketJournal is the part of a rebuild that deals with the journal of a store in a bucket.
+type bucketJournal struct{ r *rebuild }
+
+// noteGap reports a gap in the journal of a bucket store, once.
+func (j bucketJournal) noteGap(loss *bucket.Loss) error {
+	if loss == nil || j.r.journalGap != nil {
 		return nil
 	}
-	r.journalGap = loss.Err
-	return r.problem(loss.Err.Error())
+	j.r.journalGap = loss.Err
+	return j.r.problem(loss.Err.Error())
 }
 
-// checkJournal reads the journal of a bucket store, and notes a gap. It writes nothing but a temporary cache.
-func (r *rebuild) checkJournal(ctx context.Context) error {
-	objects, err := r.SharedPart(ctx, datadir.BucketMeta)
+// check reads the journal of a bucket store, and notes a gap. It writes nothing but a temporary cache.
+func (j bucketJournal) check(ctx context.Context) error {
+	objects, err := j.r.SharedPart(ctx, datadir.BucketMeta)
 	if err != nil {
 		return err
 	}
-	r.OnClose(objects.Close)
+	j.r.OnClose(objects.Close)
 	temp, err := os.MkdirTemp("", scratchPrefix)
 	if err != nil {
 		return err
 	}
-	r.OnClose(func() error { return os.RemoveAll(temp) })
-	scratch := readonly.Scratch{FS: readonly.Ephemeral(osfs.OS{}), Dir: filepath.Join(temp, "cache"), Log: r.Log}
-	e, err := scratch.Follow(ctx, followOnce(objects, r.Keys.StoreKey(), &r.Config))
+	j.r.OnClose(func() error { return os.RemoveAll(temp) })
+	scratch := readonly.Scratch{FS: readonly.Ephemeral(osfs.OS{}), Dir: filepath.Join(temp, "cache"), Log: j.r.Log}
+	e, err := scratch.Follow(ctx, followOnce(objects, j.r.Keys.StoreKey(), &j.r.Config))
 	if err != nil {
 		return err
 	}
-	return errors.Join(r.noteJournalGap(e.Loss()), e.Close())
+	return errors.Join(j.noteGap(e.Loss()), e.Close())
 }
 
 // followOnce returns the options that open a bucket store's last consistent state, and keep it.
@@ -74,19 +77,19 @@ func followOnce(objects object.Store, storeKey []byte, cfg *config.Config) bucke
 }
 
 // closeGap takes a bucket store back to the state before a gap, and saves the later data.
-func (r *rebuild) closeGap(ctx context.Context, open Opener) error {
+func (j bucketJournal) closeGap(ctx context.Context, open Opener) error {
 	var loss *bucket.Loss
 	n, closeStore, err := open(datadir.AcceptingLoss(ctx, func(e *bucket.Engine) error {
 		if loss = e.Loss(); loss == nil {
 			return nil
 		}
 		return drives.ResetClaims(ctx, e)
-	}), r.Config, r.Log, nil)
+	}), j.r.Config, j.r.Log, nil)
 	if err != nil {
 		return err
 	}
 	if loss != nil {
-		err = r.saveLaterData(ctx, n, loss)
+		err = j.saveLaterData(ctx, n, loss)
 	}
 	if err == nil {
 		err = n.SharedEngine.Checkpoint(ctx)
@@ -95,20 +98,20 @@ func (r *rebuild) closeGap(ctx context.Context, open Opener) error {
 }
 
 // saveLaterData gives the data that was written after a gap its records and names.
-func (r *rebuild) saveLaterData(ctx context.Context, n *store.Store, loss *bucket.Loss) error {
-	if r.finder != nil { // a recovery has found the drives, perhaps at other places
-		if err := r.moveDrives(ctx, n); err != nil {
+func (j bucketJournal) saveLaterData(ctx context.Context, n *store.Store, loss *bucket.Loss) error {
+	if j.r.finder != nil { // a recovery has found the drives, perhaps at other places
+		if err := j.r.moveDrives(ctx, n); err != nil {
 			return err
 		}
 	}
-	if err := errors.Join(r.noteJournalGap(loss), keepLate(ctx, n.Meta, &n.Node)); err != nil {
+	if err := errors.Join(j.noteGap(loss), keepLate(ctx, n.Meta, &n.Node)); err != nil {
 		return err
 	}
 	present, err := findParts(ctx, n.Drives.Guard.Claimed())
 	if err != nil {
 		return err
 	}
-	a := newAdoption(n, present, r.problem)
+	a := newAdoption(n, present, j.r.problem)
 	for id, parts := range present {
 		if err := a.record(ctx, id, parts); err != nil {
 			return err
@@ -117,5 +120,5 @@ func (r *rebuild) saveLaterData(ctx context.Context, n *store.Store, loss *bucke
 	if a.unfinished {
 		return fsapi.Errorf(fsapi.IO, "the gap stays, because later segments could not be read: repeat the command, or move those named above off their drives")
 	}
-	return restoreLate(ctx, n, loss.Later, r.say)
+	return restoreLate(ctx, n, loss.Later, j.r.say)
 }

@@ -23,7 +23,6 @@ import (
 	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/core/problem"
 	"github.com/strakefs/strake/internal/store/backup"
-	"github.com/strakefs/strake/internal/store/billing"
 	"github.com/strakefs/strake/internal/store/datadir"
 	"github.com/strakefs/strake/internal/store/drives"
 	"github.com/strakefs/strake/internal/store/kit"
@@ -33,9 +32,9 @@ import (
 // absences are fatal. It writes nothing, and a server may be using the drives, until openForWriting. Not safe for
 // concurrent use.
 type finder struct {
-	fs    osfs.FS
-	meter *billing.Meter   // counts requests to buckets; may be nil
-	store identity.StoreID // zero until setStore: the drives of any store are taken
+	fs     osfs.FS
+	counts *provider.Counts // of the requests to buckets; may be nil
+	store  identity.StoreID // zero until setStore: the drives of any store are taken
 	// unowned admits a drive whose owner cannot be read, at a place that the caller gives. Only the keyring vouches for it.
 	unowned bool
 
@@ -110,7 +109,7 @@ func (f *finder) open(ctx context.Context, s *sighting, mode openMode) (drive.Dr
 		}
 		return dir.Open(dir.Options{FS: f.fs, Path: s.where, Name: s.where, Role: role, ReadOnly: !mode.write})
 	}
-	objects, err := drives.OpenBucket(ctx, s.where, s.keys, provider.Options{Counts: f.meter.Counts(s.where)})
+	objects, err := drives.OpenBucket(ctx, s.where, s.keys, provider.Options{Counts: f.counts})
 	if err != nil {
 		return nil, err
 	}
@@ -356,7 +355,9 @@ func (f *finder) close() error { return closeInReverse(&f.opened) }
 func FindDrive(ctx context.Context, n *datadir.Node, rec meta.DriveRecord) error {
 	f := newFinder(n.FS)
 	defer func() { _ = f.close() }() // nothing was written
-	f.meter, f.store = n.Meter, datadir.StoreID(n.Keys.StoreKey())
+	if f.store = datadir.StoreID(n.Keys.StoreKey()); rec.Kind == drives.KindBucket {
+		f.counts = n.Meter.Counts(rec.Where)
+	}
 	recs := []meta.DriveRecord{rec}
 	if f.follow(ctx, recs, n.Keys.StoreKey(), false); len(f.missing(recs)) == 0 {
 		return nil

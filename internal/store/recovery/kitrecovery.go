@@ -171,7 +171,7 @@ func (k *KitRecovery) Try(ctx context.Context) (asOf time.Time, err error) {
 	if err == nil && r.journalGap != nil {
 		err = fsapi.Errorf(fsapi.Corrupt, "%v. In a recovery the %s. If the server still runs, 'strake fsck --online --repair' repairs this", r.journalGap, goesBack)
 	} else if err == nil && r.gap != nil {
-		err = fsapi.Errorf(fsapi.Corrupt, "%v. %s. If the server still runs, 'strake job start scrub deep' repairs this", r.gap, r.gapAdvice())
+		err = fsapi.Errorf(fsapi.Corrupt, "%v. %s. If the server still runs, 'strake job start scrub deep' repairs this", r.gap, gapAdvice(r.gap))
 	}
 	return asOf, err
 }
@@ -219,7 +219,7 @@ func (k *KitRecovery) unlockShared(ctx context.Context, r *rebuild) error {
 	if err := k.parseKeyring(ctx, r, data); err != nil || !r.Config.Engine.Bucket() {
 		return err
 	}
-	if err = r.checkJournal(ctx); err != nil && !errors.Is(err, fsapi.Corrupt) && ctx.Err() == nil { // the store may open all the same
+	if err = (bucketJournal{r}).check(ctx); err != nil && !errors.Is(err, fsapi.Corrupt) && ctx.Err() == nil { // the store may open all the same
 		k.req.Say("the metadata in the bucket was not checked beforehand: " + problem.OneLine(err))
 		return nil
 	}

@@ -47,7 +47,7 @@ func (k *KitRecovery) Restore(ctx context.Context, open Opener, cfg config.Confi
 		return err
 	}
 	if r.run.journalGap != nil {
-		if err := r.run.closeGap(ctx, open); err != nil {
+		if err := (bucketJournal{r.run}).closeGap(ctx, open); err != nil {
 			return err
 		}
 	}
@@ -96,8 +96,8 @@ func (r *kitRebuild) install(ctx context.Context, from []string) error {
 	if err := r.takeDrives(ctx); err != nil {
 		return err
 	}
-	if r.run.noCheckpoint() && !r.req.AcceptLoss {
-		return r.run.gapError()
+	if noCheckpoint(r.run.gap) && !r.req.AcceptLoss {
+		return gapError(r.run.gap)
 	}
 	t := r.run.target(false)
 	if err := r.run.stage(ctx, t, r.survey); err != nil {
@@ -231,7 +231,7 @@ func (r *kitRebuild) risks() (list []string) {
 		list = append(list, cost+" A missing drive may have newer metadata, with later changes: if you still have it, connect it and run this command again before you start the server. If it returns after that, 'strake status' shows how to get its files.")
 	}
 	if r.run.gap != nil {
-		list = append(list, r.run.gapAdvice()+".")
+		list = append(list, gapAdvice(r.run.gap)+".")
 	}
 	if r.kit.Cluster && r.run.Config.Group == 0 {
 		list = append(list, "This store is a cluster, and Strake cannot tell from here whether it still runs. All its voters must be off, and must not start again with their old data directories.")

@@ -128,7 +128,7 @@ func (r *rebuild) restore(ctx context.Context, req RebuildRequest) error {
 		if r.gap == nil || req.AcceptLoss {
 			return nil
 		}
-		return r.gapError()
+		return gapError(r.gap)
 	}
 	if err := cmp.Or(err, refuseGap(ctx, nil)); err != nil {
 		return err
@@ -147,13 +147,13 @@ func (r *rebuild) restore(ctx context.Context, req RebuildRequest) error {
 	return err
 }
 
-// noCheckpoint reports whether the gap is at the very beginning.
-func (r *rebuild) noCheckpoint() bool { return r.gap != nil && r.gap.After.Epoch == 0 }
+// noCheckpoint reports whether there is a gap at the very beginning.
+func noCheckpoint(g *checkpoint.Gap) bool { return g != nil && g.After.Epoch == 0 }
 
 // gapAdvice follows the description of the gap.
-func (r *rebuild) gapAdvice() string {
+func gapAdvice(g *checkpoint.Gap) string {
 	const other = "Another drive may have the missing part: connect it, or name all drives with --drive. "
-	if r.noCheckpoint() {
+	if noCheckpoint(g) {
 		return other + "If you have a metadata backup, use 'strake meta restore --from'. " +
 			"Otherwise users, snapshots, storage policies and most file names are lost, and all content goes to lost+found"
 	}
@@ -162,8 +162,8 @@ func (r *rebuild) gapAdvice() string {
 
 const goesBack = "store goes back to the state before the gap, and what can be read of later files goes to lost+found"
 
-func (r *rebuild) gapError() error {
-	return fsapi.Errorf(fsapi.Corrupt, "%v, and nothing was changed. %s: for that, repeat the command with --accept-loss", r.gap, r.gapAdvice())
+func gapError(g *checkpoint.Gap) error {
+	return fsapi.Errorf(fsapi.Corrupt, "%v, and nothing was changed. %s: for that, repeat the command with --accept-loss", g, gapAdvice(g))
 }
 
 // readAhead verifies the metadata on the drives, and sets gap. It writes and reports nothing. It begins again as long as
@@ -180,7 +180,7 @@ func (r *rebuild) readAhead(ctx context.Context, unlock func(context.Context) er
 		if r.gap, r.verified = res.Gap, 0; len(res.Problems) == 0 {
 			r.verified = len(r.finder.found)
 		}
-		if r.noCheckpoint() {
+		if noCheckpoint(r.gap) {
 			res.Damage = nil
 		}
 		if !follow(recs) {
@@ -224,7 +224,7 @@ func (r *rebuild) progress(phase string) func(bytes int64) error {
 
 // stage restores the newest metadata into a target, without committing it. inspect is as for relocate.
 func (r *rebuild) stage(ctx context.Context, into target, inspect func(context.Context, *meta.Store) error) error {
-	if r.noCheckpoint() {
+	if noCheckpoint(r.gap) {
 		return r.populate(ctx, into, func(e kv.Engine) error { return r.beginEmpty(ctx, e) })
 	}
 	t := &openedTarget{target: into}
