@@ -104,7 +104,7 @@ func (n *Store) scrubMeta(ctx context.Context, deep bool, mayRead func(drive.Inf
 // newTally returns the counter of available copies for each segment.
 func (n *Store) newTally() *redundancy.Tally {
 	o := redundancy.Options{Meta: n.Meta, Drives: n.Drives.Places, Clock: n.Clock, Log: n.Log}
-	o.BadParts = func(ctx context.Context, fn func(*meta.SegmentState, []fsapi.DriveID)) error {
+	o.BadParts = func(ctx context.Context, fn func(*meta.SegmentState, int64, []fsapi.DriveID)) error {
 		return n.Upkeep.EachBad(ctx, fn) // upkeep is created later
 	}
 	if n.Follower != nil {

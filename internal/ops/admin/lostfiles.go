@@ -35,7 +35,7 @@ func (h *Drives) onlyOn(ctx context.Context, id fsapi.DriveID, limit int) (api.L
 // lostFiles lists the files of the data that status counts as lost.
 func (h *Drives) lostFiles(ctx context.Context, req api.LostReq) (api.LostFiles, error) {
 	at, bad := h.drives.Places(), map[fsapi.SegmentID][]fsapi.DriveID{}
-	if err := h.upkeep.EachBad(ctx, func(s *meta.SegmentState, on []fsapi.DriveID) { bad[s.ID] = on }); err != nil {
+	if err := h.upkeep.EachBad(ctx, func(s *meta.SegmentState, _ int64, on []fsapi.DriveID) { bad[s.ID] = on }); err != nil {
 		return api.LostFiles{}, err
 	}
 	return h.FilesOf(ctx, req.Limit, func(fn func(meta.SegmentUse) bool) error {

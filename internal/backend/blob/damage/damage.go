@@ -50,7 +50,8 @@ type Part struct {
 // Segment is a segment with live data and damaged parts.
 type Segment struct {
 	*meta.SegmentState
-	Parts []Part
+	LiveBytes int64
+	Parts     []Part
 }
 
 // Drives returns the drives of the parts that are certainly damaged.
@@ -219,15 +220,14 @@ func (r *Register) resolve(ctx context.Context, id fsapi.SegmentID) (s Segment, 
 	r.mu.RLock()
 	parts := r.parts[id]
 	r.mu.RUnlock()
-	var live int64
-	if s.SegmentState, live, err = r.o.Meta.SegmentState(ctx, id); err != nil && !errors.Is(err, fsapi.NotExist) {
+	if s.SegmentState, s.LiveBytes, err = r.o.Meta.SegmentState(ctx, id); err != nil && !errors.Is(err, fsapi.NotExist) {
 		return s, err
 	}
 	for _, p := range parts {
 		switch {
 		case err != nil || !slices.ContainsFunc(s.Copies, func(c fsapi.Placement) bool { return slices.Contains(c.Drives, p.Drive) }):
 			r.remove(id, p.Drive)
-		case live != 0 && s.Condemned.IsZero():
+		case s.LiveBytes != 0 && s.Condemned.IsZero():
 			s.Parts = append(s.Parts, p)
 		}
 	}

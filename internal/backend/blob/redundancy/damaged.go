@@ -11,7 +11,7 @@ import (
 )
 
 // BadParts lists segments with the drives on which their parts were found missing or damaged.
-type BadParts func(ctx context.Context, fn func(s *meta.SegmentState, on []fsapi.DriveID)) error
+type BadParts func(ctx context.Context, fn func(s *meta.SegmentState, liveBytes int64, on []fsapi.DriveID)) error
 
 // PossiblyReadable reports whether copies can be read, if the unverified drives have their parts. bad are
 // the drives that are known not to.
@@ -34,12 +34,15 @@ func (t *Tally) withoutDamaged(ctx context.Context, s Summary) Summary {
 		return s
 	}
 	status, delta := t.o.Drives(), newSums()
-	err := t.o.BadParts(ctx, func(p *meta.SegmentState, on []fsapi.DriveID) {
+	err := t.o.BadParts(ctx, func(p *meta.SegmentState, liveBytes int64, on []fsapi.DriveID) {
 		if len(on) == 0 {
 			return
 		}
 		left := *p
 		left.Copies, left.PendingSince = fsapi.SurvivingCopies(p.Copies, func(id fsapi.DriveID) bool { return slices.Contains(on, id) }), time.Time{}
+		if !tolerance.Readable(left.Copies, nil) && liveBytes < p.Payload { // repair has moved the intact frames out
+			left.Size = liveBytes
+		}
 		delta.count(-1, p, status)
 		delta.count(1, &left, status)
 	})

@@ -263,13 +263,13 @@ func TestUnverifiedIsNotLost(t *testing.T) {
 	r.shards(2, 1, 1, 2, 3)
 	missing, spared, away := r.add(1, 1), r.add(2, 1, 2), r.add(1, 3)
 	var found []fsapi.SegmentID
-	y := redundancy.New(redundancy.Options{Meta: r.meta, Drives: r.places, BadParts: func(ctx context.Context, fn func(*meta.SegmentState, []fsapi.DriveID)) error {
+	y := redundancy.New(redundancy.Options{Meta: r.meta, Drives: r.places, BadParts: func(ctx context.Context, fn func(*meta.SegmentState, int64, []fsapi.DriveID)) error {
 		for _, id := range found {
 			s, _, err := r.meta.SegmentState(ctx, id)
 			if err != nil {
 				t.Fatal(err)
 			}
-			fn(s, s.Copies[0].Drives[:1])
+			fn(s, s.Payload, s.Copies[0].Drives[:1])
 		}
 		return nil
 	}})
@@ -285,7 +285,7 @@ func TestUnverifiedIsNotLost(t *testing.T) {
 func TestUnreadableDamageIsBehind(t *testing.T) {
 	r := newRig(t, 1)
 	r.add(1, 1)
-	y := redundancy.New(redundancy.Options{Meta: r.meta, Drives: r.places, BadParts: func(context.Context, func(*meta.SegmentState, []fsapi.DriveID)) error {
+	y := redundancy.New(redundancy.Options{Meta: r.meta, Drives: r.places, BadParts: func(context.Context, func(*meta.SegmentState, int64, []fsapi.DriveID)) error {
 		return fsapi.IO
 	}})
 	if err := y.Wait(t.Context()); err != nil {

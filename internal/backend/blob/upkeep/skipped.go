@@ -103,10 +103,10 @@ func (scrub *scrubber) BadPartsOn(ctx context.Context, id fsapi.DriveID) int {
 
 // EachBad calls fn for the segments in use that have parts which were found missing or damaged and
 // could not be repaired yet, with the drives of those parts.
-func (scrub *scrubber) EachBad(ctx context.Context, fn func(s *meta.SegmentState, on []fsapi.DriveID)) error {
+func (scrub *scrubber) EachBad(ctx context.Context, fn func(s *meta.SegmentState, liveBytes int64, on []fsapi.DriveID)) error {
 	list, err := scrub.o.Damage.Segments(ctx)
 	for _, s := range list {
-		fn(s.SegmentState, s.Drives())
+		fn(s.SegmentState, s.LiveBytes, s.Drives())
 	}
 	return err
 }
