@@ -476,3 +476,32 @@ func (s *store) backups() {
 		s.Errorf("strake meta restore: %v\n%s", err, out)
 	}
 }
+
+// After one start, a store of 0.17.0 can lose the first copy of everything that opens it (D27).
+func TestOlderStoresGainSecondCopies(t *testing.T) {
+	harness.Slow(t)
+	harness.FUSE(t)
+	for archive, patterns := range map[string][]string{
+		"v13/dir-killed.tar.gz":     {"dir/keyring", "dir/password", "dir/drives/*/.strake/drive", "dir/drives/*/.strake/owner"},
+		"v13/bucket-stopped.tar.gz": {"objects/keys/keyring", "objects/meta/head", "objects/meta/manifest", "objects/meta/table", "objects/meta/journal", "objects/drive/.strake/drive", "bucket"},
+	} {
+		s := open(t, archive)
+		s.start()
+		s.place()
+		s.stop()
+		for _, pattern := range patterns {
+			names, _ := filepath.Glob(filepath.Join(s.dir, pattern))
+			if len(names) == 0 {
+				t.Fatalf("%s has no %s", archive, pattern)
+			}
+			for _, name := range names {
+				if err := os.RemoveAll(name); err != nil {
+					t.Fatal(err)
+				}
+			}
+		}
+		s.start()
+		s.compare()
+		s.stop()
+	}
+}
