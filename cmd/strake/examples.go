@@ -180,6 +180,7 @@ var examples = map[string][]string{
 	"job resume":               {"12"},
 	"job cancel":               {"12"},
 	"job rate":                 {"50MB/s", "0"},
+	"clock accept":             {""},
 	"gc":                       {"", "--now"},
 	"drill":                    {"--without disk2", "--without machine --kit kit.txt", "--without machine --all --password-file FILE"},
 	"fsck":                     {"", "--online"},
