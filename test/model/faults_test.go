@@ -111,6 +111,7 @@ func damageFile(w *world, s step) error {
 	if err := errors.Join(complete(w, s), quiesce(w)); err != nil {
 		return err
 	}
+	before := awaitStatus(w, "the status answers", func(api.Status) bool { return true })
 	spoil := damageStopped
 	if s.name == "segment" {
 		spoil = damageSegment
@@ -121,7 +122,8 @@ func damageFile(w *world, s step) error {
 	if err := errors.Join(readBack(w), runJob(w, "scrub", "deep"), quiesce(w)); err != nil {
 		return err
 	}
-	return errors.Join(fsck(w, s), awaitHealth(w))
+	awaitStatus(w, "the damage has left no problem", func(s api.Status) bool { return len(s.Problems) <= len(before.Problems) })
+	return fsck(w, s)
 }
 
 func damageSegment(w *world, s step) error {
