@@ -126,7 +126,7 @@ type cli struct {
 
 	Kit     kitCmd     `cmd:"" group:"safety" help:"Create the recovery kit that you need if this machine dies. It is one page with the keys and the locations of the drives."`
 	Recover recoverCmd `cmd:"" group:"safety" help:"Recover everything on a new machine, with a recovery kit."`
-	Drill   drillCmd   `cmd:"" group:"safety" help:"Rehearse the loss of a drive or of this machine. It lists what would be lost, and changes nothing."`
+	Drill   drillCmd   `cmd:"" group:"safety" help:"Rehearse the loss of a drive or of this machine. It lists what would be lost, and changes no file."`
 	Extract extractCmd `cmd:"" group:"safety" help:"Copy files straight from the drives, without a server. It can also list them, reads buckets too, and writes nothing to either."`
 	Fsck    fsckCmd    `cmd:"" group:"safety" help:"Check the metadata and data; works without a server."`
 	Meta    metaCmd    `cmd:"" group:"safety" help:"Back up, dump, load and restore the metadata."`
