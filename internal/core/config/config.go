@@ -68,7 +68,7 @@ type Config struct {
 	GC         GC         `toml:"gc" doc:"Freeing the space of deleted and overwritten files."`
 	Scrub      Scrub      `toml:"scrub" doc:"Checks of the stored data. Strake repairs damage from other copies."`
 	Prices     []Price    `toml:"price" doc:"Your own prices for the cost of buckets in 'strake status'. See docs/guides/buckets.md."`
-	Drill      Drill      `toml:"drill" doc:"Scheduled trials of a recovery, which change nothing. See docs/guides/recovery.md."`
+	Drill      Drill      `toml:"drill" doc:"Scheduled trials of a recovery, which change no file. See docs/guides/recovery.md."`
 	Repair     Repair     `toml:"repair" doc:"Rebuilding the data of a lost drive."`
 	Jobs       Jobs       `toml:"jobs" doc:"Background jobs. See docs/guides/drives.md."`
 	Backup     Backup     `toml:"backup" doc:"Encrypted copies of the metadata: on every drive, and at other places. See docs/guides/recovery.md."`

@@ -307,7 +307,7 @@ func (d *Drills) Endpoints() []rest.Endpoint {
 		return api.DrillEvent{End: true, Error: err.Error(), NeedsKey: errors.Is(err, drill.ErrNeedsKey)}
 	}
 	return []rest.Endpoint{
-		rest.Stream("POST", drillPath, rest.RoleAdmin, "Recover without some drives, nodes or the machine, changing nothing, and list what would be lost.", failed, d.run),
+		rest.Stream("POST", drillPath, rest.RoleAdmin, "Recover without some drives, nodes or the machine, changing no file, and list what would be lost.", failed, d.run),
 		rest.JSON("GET", drillPath, rest.RoleAdmin, "The result of the last drill.", d.last),
 	}
 }
