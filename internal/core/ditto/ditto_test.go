@@ -61,10 +61,10 @@ func TestEveryFaultIsSurvivedAndRepaired(t *testing.T) {
 			s[name] = fault
 			f := ditto.JSON(s, "f")
 			if found := f.Load().Check(false); len(found) != 1 || s[name] != fault {
-				t.Fatalf("%s as %q: a check found %v, and left %q", name, fault, found, s[name])
+				t.Fatalf("%s as %v: a check found %v, and left %v", name, fault, found, s[name])
 			}
 			if found := f.Load().Check(true); !found[0].Repaired || s["f"] != s["f.copy"] || string(ditto.Unseal(f.Load().Data)) != want {
-				t.Fatalf("%s as %q: a repair found %v, and left %q", name, fault, found, s)
+				t.Fatalf("%s as %v: a repair found %v, and left %v", name, fault, found, s)
 			}
 		}
 	}
@@ -86,14 +86,14 @@ func TestFileOfAnEarlierReleaseDecides(t *testing.T) {
 	s := store{"f": {data: "2"}, "f.copy": {data: string(ditto.Seal([]byte("1"), 7))}}
 	ditto.JSON(s, "f").Load().Check(true)
 	if want := string(ditto.Seal([]byte("2"), 8)); s["f"].data != want || s["f.copy"].data != want {
-		t.Errorf("got %q", s)
+		t.Errorf("got %v", s)
 	}
 }
 
 func TestUnwritableCopyIsRemoved(t *testing.T) {
 	s := store{"f.copy": {data: `"revoked"`, writeErr: syscall.ENOSPC}}
 	if err := ditto.JSON(s, "f").Write([]byte("1")); err != nil || len(s) != 1 {
-		t.Errorf("%v, and left %q", err, s)
+		t.Errorf("%v, and left %v", err, s)
 	}
 }
 
