@@ -7,6 +7,7 @@ import (
 	"math"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/strakefs/strake/internal/backend/kv"
@@ -144,6 +145,26 @@ func TestSingleFault(t *testing.T) {
 				must(t, e.Checkpoint(t.Context()))
 			})
 		}
+	}
+}
+
+func TestShallowScrubRequests(t *testing.T) {
+	b := mem.New(mem.Options{})
+	e := writer(t, manual(opened(t, b)))
+	fill(t, e, 0, 1)
+	must(t, e.Checkpoint(t.Context()))
+	fill(t, e, 1, 1)
+	var lists, downloads atomic.Int64
+	b.SetRule(func(r mem.Request) mem.Outcome {
+		if r.Op == mem.List {
+			lists.Add(1)
+		} else if strings.Contains(r.Key, prefixJournal) || strings.Contains(r.Key, prefixTable) {
+			downloads.Add(1)
+		}
+		return mem.Outcome{}
+	})
+	if found := scrub(t, e, false, true); len(found) != 0 || lists.Load() != 2 || downloads.Load() != 0 {
+		t.Fatalf("found %v with %d listings and %d downloads, want only a listing of each copy", found, lists.Load(), downloads.Load())
 	}
 }
 

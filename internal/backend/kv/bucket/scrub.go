@@ -98,8 +98,12 @@ func (s *store) repairCheckpoint(ctx context.Context) error {
 	if !s.hadTwins {
 		s.log.Info("writing a second copy of the metadata to the bucket", "tables", len(m.tables))
 	}
+	listed, err := twin.List(ctx, s.remote.Store, prefixTable, "")
+	if err != nil {
+		return err
+	}
 	var failed error
-	err = s.verifyTables(ctx, m.tables, false, func(t *remoteTable, faults [2]error) {
+	err = s.verifyTables(ctx, m.tables, listed, false, func(t *remoteTable, faults [2]error) {
 		if err := t.repair(ctx, faults); err != nil {
 			failed = err
 		} else {
@@ -120,7 +124,11 @@ func (e *Engine) CheckObjects(ctx context.Context, deep, repair bool) (found []t
 	if err := s.lockChain(ctx); err != nil {
 		return nil, err
 	}
-	found, err = s.scrubChain(ctx, deep, repair)
+	// The tables sort after the journal, so one listing has both.
+	listed, err := twin.List(ctx, s.remote.Store, "", journalKey(s.chain.head.replayFrom-1))
+	if err == nil {
+		found, err = s.scrubChain(ctx, listed, deep, repair)
+	}
 	found, s.chain.repairs = append(s.chain.repairs, found...), nil
 	tables := s.chain.current.tables
 	s.chain.mu.Unlock()
@@ -130,7 +138,7 @@ func (e *Engine) CheckObjects(ctx context.Context, deep, repair bool) (found []t
 	if err != nil {
 		return found, err
 	}
-	err = s.verifyTables(ctx, tables, deep, func(t *remoteTable, faults [2]error) {
+	err = s.verifyTables(ctx, tables, listed, deep, func(t *remoteTable, faults [2]error) {
 		if s.lockChain(ctx) != nil {
 			return
 		}
@@ -160,7 +168,7 @@ func (s *store) lockChain(ctx context.Context) error {
 
 // scrubChain checks the head, the manifest and the journal. It stops with fsapi.Corrupt at an object that has no intact copy.
 // REQUIRES: manifestChain.mu held.
-func (s *store) scrubChain(ctx context.Context, deep, repair bool) (found []twin.Damage, err error) {
+func (s *store) scrubChain(ctx context.Context, listed map[string][2]int64, deep, repair bool) (found []twin.Damage, err error) {
 	_, p, err := s.remote.loadHead(ctx)
 	if err != nil {
 		return nil, err
@@ -175,7 +183,6 @@ func (s *store) scrubChain(ctx context.Context, deep, repair bool) (found []twin
 	s.journal.mu.Lock()
 	n, end, fences := s.chain.head.replayFrom, s.journal.next, slices.Clone(s.journal.fences)
 	s.journal.mu.Unlock()
-	listed, err := twin.List(ctx, s.remote.Store, prefixJournal, journalKey(n-1))
 	for err == nil && n < end {
 		if sizes := listed[journalKey(n)]; !deep && sizes[0] > 0 && sizes[0] == sizes[1] && !slices.Contains(fences, n) {
 			n++
@@ -192,12 +199,8 @@ func (s *store) scrubChain(ctx context.Context, deep, repair bool) (found []twin
 	return found, err
 }
 
-// verifyTables calls damaged for each table that has a faulty copy. Unless deep is set, it reads only copies of a wrong size.
-func (s *store) verifyTables(ctx context.Context, tables []tableEntry, deep bool, damaged func(t *remoteTable, faults [2]error)) error {
-	listed, err := twin.List(ctx, s.remote.Store, prefixTable, "")
-	if err != nil {
-		return err
-	}
+// verifyTables calls damaged for each table that has a faulty copy. Unless deep is set, it reads only copies whose listed size is wrong.
+func (s *store) verifyTables(ctx context.Context, tables []tableEntry, listed map[string][2]int64, deep bool, damaged func(t *remoteTable, faults [2]error)) error {
 	for _, e := range tables {
 		t := s.cache.openTable(e.ref, e.size)
 		var faults [2]error
