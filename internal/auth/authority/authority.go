@@ -69,7 +69,8 @@ func Open(o Options) (*Authority, error) {
 		return nil, err
 	}
 	if end := a.cert.NotAfter; !o.Clock.Now().Before(end) {
-		return nil, fsapi.Errorf(fsapi.Invalid, "the certificate authority in %s expired at %s: remove %s, start again, and have clients trust the new one", o.Dir, end.Format(time.DateOnly), a.Path())
+		return nil, fsapi.Errorf(fsapi.Invalid, "the certificate authority in %s expired at %s, and the clock says %s: if that is wrong, set it. Otherwise remove %s, start again, and have clients trust the new one",
+			o.Dir, end.Format(time.DateOnly), o.Clock.Now().Format(time.DateOnly), a.Path())
 	}
 	return a, a.renew()
 }

@@ -105,6 +105,10 @@ func TestOneTrust(t *testing.T) {
 	if c, err := r.connect(ca, "nas"); err != nil || c.Equal(first) {
 		t.Errorf("never renewed, or %v", err)
 	}
+	r.clock.Advance(-365 * 24 * time.Hour)
+	if _, err := r.connect(ca, "nas"); err != nil {
+		t.Errorf("after a date that was ahead is corrected: %v", err)
+	}
 }
 
 // A host that gets another address has a certificate for it soon.

@@ -69,7 +69,8 @@ func (a *Authority) Certificate(hello *tls.ClientHelloInfo) (cert *tls.Certifica
 	defer a.mu.Unlock()
 	now := a.o.Clock.Now()
 	old := Renewable(a.now.Leaf, now) && a.now.Leaf.NotAfter.Before(a.cert.NotAfter)
-	if old || a.moved(hello, now) {
+	issuedAhead := now.Before(a.now.Leaf.NotBefore) // a wrong date has been corrected since
+	if old || issuedAhead || a.moved(hello, now) {
 		if err := a.renew(); err != nil {
 			return nil, err
 		}
@@ -79,7 +80,7 @@ func (a *Authority) Certificate(hello *tls.ClientHelloInfo) (cert *tls.Certifica
 		return a.now, nil
 	}
 	id := strings.Join(names, " ")
-	if a.leaves[id] == nil {
+	if a.leaves[id] == nil || now.Before(a.leaves[id].Leaf.NotBefore) {
 		a.leaves[id], err = a.issue(a.extended, append(names, a.firstOf(a.names)...)) // laterFor may have guessed
 	}
 	return a.leaves[id], err
