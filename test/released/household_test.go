@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/base64"
+	"encoding/binary"
 	"encoding/json"
 	"fmt"
 	"net/http"
@@ -71,6 +72,34 @@ func TestLaptopStillComesHome(t *testing.T) {
 		c.says("written at the door", "cat", "/home/ann/essay")
 		c.must(laptop("umount", home+"/Strake"))
 		c.stop()
+	})
+}
+
+// TestStoreThatWasOffForAYear: the downtime is reported until an administrator accepts the date.
+func TestStoreThatWasOffForAYear(t *testing.T) {
+	isolate(t, "v14/household.tar.gz", func(c *cluster) {
+		setDate := func(later time.Duration) {
+			c.must(os.WriteFile(clusterRoot+"/clock", binary.NativeEndian.AppendUint64(nil, uint64((c.ahead+later)/time.Second)), 0o600))
+		}
+		setDate(365 * 24 * time.Hour)
+		c.data = clusterRoot + "/nas"
+		c.server = harness.Serve(c, c.serveCommand("nas"))
+		doubts := func() bool { return strings.Contains(c.strake("--json", "notice", "list", "--open"), "long_downtime") }
+		harness.Until(c, "a notice asks about the date", doubts)
+		c.says("/home/ann/", "trash", "list")
+		c.strake("clock", "accept", "--yes")
+		harness.Until(c, "the date is trusted", func() bool { return !doubts() })
+		c.stop()
+
+		// The date was wrong after all. A restore must not go back further than it was asked to.
+		setDate(time.Hour)
+		restore := []string{"meta", "restore", "--dry-run", "--config", c.data + ".toml", "--at"}
+		out, err := c.command(append(restore, time.Now().Add(c.ahead).Format(time.RFC3339))...).CombinedOutput()
+		_, advised, ok := strings.Cut(string(out), "drop all of them with --at ")
+		if err == nil || !ok {
+			c.Fatalf("the restore: %v: %s", err, out)
+		}
+		c.strake(append(restore, strings.TrimSpace(advised))...)
 	})
 }
 

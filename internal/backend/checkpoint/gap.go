@@ -49,7 +49,7 @@ func (r *restorer) findGap() *Gap {
 			resumes = min(resumes, id.first)
 		}
 	}
-	if g.Last = min(g.Last, resumes-1); r.reachedUntil || g.Epoch == r.Epoch && g.Last <= r.Seq {
+	if g.Last = min(g.Last, resumes-1); r.Next != 0 || g.Epoch == r.Epoch && g.Last <= r.Seq {
 		return nil
 	}
 	return g

@@ -23,6 +23,7 @@ type Restored struct {
 	CheckpointSeq kv.Seq      // the batch of the checkpoint that was used
 	Seq           kv.Seq      // the last batch that was applied
 	Stamp         clock.Stamp // its stamp
+	Next          clock.Stamp // of the first batch that RestoreAt has left out; 0: none
 	// Problems describes, for users, the blobs and drives that could not be read. Other copies may have made up for them.
 	Problems []string
 	Gap      *Gap // at which the restore has stopped; nil: none
@@ -85,13 +86,12 @@ func (r *restorer) run(ctx context.Context, drives []drive.Drive) (Restored, err
 // restorer is one Restore.
 type restorer struct {
 	Restored
-	key          []byte
-	until        clock.Stamp // nothing later is applied
-	apply        func(kv.Batch) error
-	onePass      bool // the checkpoint is not verified before it is applied
-	catalog      *catalog
-	unavailable  bool // a checkpoint could not be read, and may be intact
-	reachedUntil bool // there was a batch after until
+	key         []byte
+	until       clock.Stamp // nothing later is applied
+	apply       func(kv.Batch) error
+	onePass     bool // the checkpoint is not verified before it is applied
+	catalog     *catalog
+	unavailable bool // a checkpoint could not be read, and may be intact
 }
 
 func (r *restorer) addProblem(format string, args ...any) {
@@ -162,7 +162,7 @@ func (r *restorer) applyGroups(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if !more || r.reachedUntil {
+		if !more || r.Next != 0 {
 			break
 		}
 	}
@@ -215,7 +215,7 @@ func (r *restorer) applyBatches(batches []kv.Batch) error {
 			continue
 		}
 		if b.Stamp > r.until {
-			r.reachedUntil = true
+			r.Next = b.Stamp
 			return nil
 		}
 		if err := r.apply(b); err != nil {

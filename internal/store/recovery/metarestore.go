@@ -13,6 +13,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/backend/rollback"
+	"github.com/strakefs/strake/internal/core/age"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -86,8 +87,8 @@ func (r *rebuild) restoreAt(ctx context.Context, req RestoreRequest) (out Restor
 	res, err := r.restoreInto(ctx, t, from, func(ctx context.Context, metered []drive.Drive, apply func(kv.Batch) error) (res checkpoint.Restored, err error) {
 		if req.At.IsZero() {
 			res, err = checkpoint.Restore(ctx, metered, key, apply)
-		} else {
-			res, err = checkpoint.RestoreAt(ctx, metered, key, req.At, apply)
+		} else if res, err = checkpoint.RestoreAt(ctx, metered, key, req.At, apply); err == nil {
+			err = refuseMisdated(&res, req.At, r.Clock.Now())
 		}
 		if err == nil && res.Seq > 0 {
 			err = r.checkRetained(ctx, req, metered, t.engine, &out)
@@ -110,6 +111,17 @@ func (r *rebuild) restoreAt(ctx context.Context, req RestoreRequest) (out Restor
 	}
 	out.Kept, err = t.commit(ctx)
 	return out, err
+}
+
+// refuseMisdated fails if a restore has stopped at a change that is dated in the future. Stamps never go back, so all changes
+// after a wrong date have it, also those of months before the moment that was asked for (D29).
+func refuseMisdated(res *checkpoint.Restored, at, now time.Time) error {
+	reached, next := res.Stamp.Time().UTC(), res.Next.Time().UTC()
+	if next.Sub(now) <= age.MaxSkew || !at.After(reached) || at.After(now) {
+		return nil
+	}
+	return fsapi.Errorf(fsapi.Invalid, "the server's clock was ahead, so all changes after %[1]s are dated %[2]s or later, and no moment among them can be found. "+
+		"Restore a snapshot instead, or drop all of them with --at %[1]s", reached.Format(time.RFC3339Nano), next.Format(time.DateOnly))
 }
 
 // openSources opens the backups and drives that are named, or the drives that the
