@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"sync"
 	"syscall"
+	"time"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
@@ -253,10 +254,25 @@ func (r *raw) appender(f *fileHandle) (vfs.File, error) {
 	}
 	flags := f.flags&^(vfs.OpenTrunc|vfs.OpenExcl) | vfs.OpenAppend
 	a, err := r.fs.Open(r.patient(nil), f.cred, f.ino, flags)
-	if err == nil {
-		f.appender.Store(&a)
+	if err != nil {
+		return nil, err
 	}
-	return a, err
+	if !btimeAtOpen(a).Equal(btimeAtOpen(f.file)) { // a server that has gone back may have given the number to another file
+		if _, err := f.file.Attr(r.patient(nil)); err != nil {
+			_ = a.Close() // nothing was written
+			return nil, err
+		}
+	}
+	f.appender.Store(&a)
+	return a, nil
+}
+
+// btimeAtOpen returns the creation time of a remote file without a call, and zero for other files.
+func btimeAtOpen(f vfs.File) time.Time {
+	if o, ok := f.(attributed); ok {
+		return o.OpenAttr().Btime
+	}
+	return time.Time{}
 }
 
 // checkAppend drops the pages the kernel wrote at what it took for the end of

@@ -77,8 +77,12 @@ func reopen(ctx context.Context, s *session, req *message.Reopen) (message.Messa
 		if err != nil {
 			return nil, err
 		}
+		a, err := f.Attr(ctx) // without it the file is reopened, and the client replays, unchecked
+		if err == nil && t.Ino < fsapi.FirstVirtualIno && !t.Btime.IsZero() && !a.Btime.Equal(t.Btime) {
+			_ = f.Close() // nothing was written
+			return nil, fsapi.Errorf(fsapi.Stale, "inode %d is another file now: the store has gone back to an earlier state", t.Ino)
+		}
 		if s.addFile(req.Handle, f, t.Flags, c); req.ForReplay {
-			a, _ := f.Attr(ctx) // without it the client replays unchecked
 			return &message.Attr{Attr: a}, nil
 		}
 		return &message.Empty{}, nil

@@ -238,7 +238,7 @@ func (s *session) openReply(ctx context.Context, handle uint64, f vfs.File, a fs
 	list, err := s.fs().Listxattr(ctx, fsapi.Root, a.Ino)
 	return &message.Opened{
 		Attr: a, NeedsReplay: s.vol.Local.NeedsReplay(ctx, a.Ino), NoXattrs: err == nil && len(list) == 0,
-		Token: s.tokens.sign(&message.ReopenToken{Ino: a.Ino, Flags: flags, Cred: c, Path: access.LastPath(f)}),
+		Token: s.tokens.sign(&message.ReopenToken{Ino: a.Ino, Flags: flags, Cred: c, Path: access.LastPath(f), Btime: a.Btime}),
 	}, nil
 }
 

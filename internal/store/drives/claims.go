@@ -209,7 +209,7 @@ func (c *claims) finishRestore(ctx context.Context, recs []meta.DriveRecord) (re
 }
 
 // ResetClaims makes restored metadata claim whichever drives of the store it finds: its claim records
-// are older than the drives.
+// are older than the drives. It also keeps the locks and handles of clients from applying to other files.
 func ResetClaims(ctx context.Context, e kv.Engine) error {
 	m, err := meta.Open(ctx, e, meta.Options{})
 	if err != nil {
@@ -219,6 +219,9 @@ func ResetClaims(ctx context.Context, e kv.Engine) error {
 		return err
 	}
 	if err := forgetHolders(ctx, m); err != nil { // their files have gone back in time
+		return err
+	}
+	if err := SkipLostInodes(ctx, m); err != nil {
 		return err
 	}
 	var names []string

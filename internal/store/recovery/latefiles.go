@@ -53,7 +53,7 @@ func keepLate(ctx context.Context, m *meta.Store, n *datadir.Node) error {
 			}
 		}
 	}
-	if err := skipLateInodes(ctx, m); err != nil {
+	if err := drives.SkipLostInodes(ctx, m); err != nil { // or new files in lost+found are taken for directories from after the gap
 		return err
 	}
 	recs, err := m.Drives(ctx)
@@ -61,22 +61,6 @@ func keepLate(ctx context.Context, m *meta.Store, n *datadir.Node) error {
 		return err
 	}
 	return markUnadopted(ctx, m, slices.DeleteFunc(recs, func(rec meta.DriveRecord) bool { return drives.WantedState(rec) == drive.Retired }))
-}
-
-// skipLateInodes passes over the inode numbers that were likely used after the gap, so that the new files in lost+found
-// are not taken for the directories of that time.
-func skipLateInodes(ctx context.Context, m *meta.Store) error {
-	list, err := m.Volumes(ctx)
-	for i := 0; i < len(list) && err == nil; i++ {
-		var next fsapi.Ino
-		if list[i].Deleting {
-			continue
-		}
-		if next, err = m.NewIno(ctx, list[i].ID); err == nil {
-			err = m.SkipInodeNumbers(ctx, list[i].ID, next+1<<24)
-		}
-	}
-	return err
 }
 
 // markUnadopted keeps the unknown segments of drives from the orphan sweep until adoptReturned has seen them.

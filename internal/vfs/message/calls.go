@@ -754,6 +754,9 @@ type ReopenToken struct {
 	Cred         fsapi.Cred
 	CredentialID string // alone may use the token; "" unless the session is confined to a user or directory
 	Path         string // of the file at the open, for a confined session
+
+	// Btime tells the file from one that got its number after the store went back. Zero: unknown.
+	Btime time.Time
 }
 
 // Fields implements Message.
@@ -766,6 +769,7 @@ func (m *ReopenToken) Fields(c *Coder) {
 	text(c, &m.CredentialID)
 	text(c, &m.Path)
 	credTail(c, &m.Cred)
+	timestamp(c, &m.Btime)
 }
 
 // Changes is NoticeChanges.

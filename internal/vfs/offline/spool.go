@@ -155,7 +155,9 @@ func (s *spool) close() error {
 	_ = os.RemoveAll(s.dir.join(cacheName)) // the server has all of it
 	err := s.storeAgain(0)
 	if err != nil {
-		err = fmt.Errorf("the changes of %q are lost: %w", s.onlyInMemory(), err)
+		paths := s.onlyInMemory()
+		slices.Sort(paths)
+		err = fmt.Errorf("the changes of %q are lost: %w", slices.Compact(paths), err)
 	}
 	return err
 }

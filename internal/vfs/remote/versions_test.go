@@ -113,6 +113,23 @@ func TestUnsentWritesNeedTheirVersion(t *testing.T) {
 	}
 }
 
+// TestHandleDoesNotReachAnotherFile has a server go back with an image of its machine, and use an inode number again.
+func TestHandleDoesNotReachAnotherFile(t *testing.T) {
+	withLaptop(t, "write", "theirs", func(l *laptop, a fsapi.Attr) {
+		f, err := l.open(l.FS, "/f", vfs.OpenWrite)
+		l.ok(err)
+		defer f.Close()
+		l.leave()
+		l.crash()
+		a.Btime = a.Btime.Add(time.Second)
+		l.goBack(a)
+		l.start()
+		l.comeHome()
+		l.fails("a write", failure(f.WriteAt(l.Context(), []byte("mine"), 0)), fsapi.Stale)
+		l.has(map[string]string{"/f": "theirs"})
+	})
+}
+
 // TestCtimeMovesWhileTheClockIsBehind keeps a write visible to programs that compare ctimes.
 func TestCtimeMovesWhileTheClockIsBehind(t *testing.T) {
 	withLaptop(t, "write", "old", func(l *laptop, f fsapi.Attr) {
@@ -194,7 +211,7 @@ func TestLossOutlivesTheMount(t *testing.T) {
 		l.leave()
 		l.fails("the end of the mount", l.Close(l.Context()), fsapi.Lost)
 		l.ok(os.Remove(spool))
-		reports(l, `"/f"`)
+		reports(l, `["/f"]`)
 	})
 	withLaptop(t, "kill", "old", func(l *laptop, _ fsapi.Attr) {
 		l.save(l.FS, "/f", "mine")
