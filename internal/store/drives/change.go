@@ -151,7 +151,7 @@ func (m *Manager) checkChange(old meta.DriveRecord, rec *meta.DriveRecord) error
 // reclaim takes a drive back for this store and reopens it, unless it is open and still claimed.
 func (m *Manager) reclaim(ctx context.Context, rec meta.DriveRecord) error {
 	m.Table.mu.Lock()
-	w := m.Table.watched[rec.ID]
+	w, old := m.Table.watched[rec.ID], m.Table.recs[rec.ID]
 	m.Table.mu.Unlock()
 	if w != nil {
 		c, ok := undecorated(w).(drive.OwnerChecker)
@@ -166,6 +166,9 @@ func (m *Manager) reclaim(ctx context.Context, rec meta.DriveRecord) error {
 		}
 	}
 	if err := m.claim(ctx, rec); err != nil {
+		if w != nil { // it was dropped, and must stay listed and be retried
+			_ = m.startWithin(ctx, old, OpenTimeout) // the table says why it is not open
+		}
 		return err
 	}
 	m.tookOver(rec) // before anything is written there

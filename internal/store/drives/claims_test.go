@@ -220,6 +220,20 @@ func TestDecodeClaim(t *testing.T) {
 	}
 }
 
+func TestFailedTakeoverKeepsTheDrive(t *testing.T) {
+	r := newClaimRig(t)
+	r.open(func(n *rig) {
+		r.whileUnplugged(func() {
+			if _, err := n.set(t.Context(), api.DriveSet{Name: "nas", TakeOver: true}); err == nil {
+				t.Error("an unplugged drive was taken over")
+			}
+		})
+		if !n.Table.Recorded(r.id) {
+			t.Error("the drive is no longer listed")
+		}
+	})
+}
+
 // TestBackupGuard: no metadata backup begins on a drive that another copy of the store took over.
 func TestBackupGuard(t *testing.T) {
 	r := newClaimRig(t)
