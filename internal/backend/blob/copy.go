@@ -340,7 +340,11 @@ func (pi *partIO) rebuildShards(ctx context.Context, a *copyAttempt, seg *fsapi.
 		writers[n] = pi.newPartWriter(ctx, drives[i], ShardName(seg.ID, n), PartSize(seg.Size, c, n), replace)
 		out[n] = writers[n]
 	}
-	_, err = src.r.Rebuild(ctx, out)
+	faults, err := src.r.Rebuild(ctx, out)
+	if err == nil {
+		src.recordFaults(faults)
+		reportDamage(pi, src)
+	}
 	a.noteRead(src, err)
 	finishAll(ctx, writers, err == nil)
 	return writers, err
@@ -368,7 +372,8 @@ func (pi *partIO) loadImage(ctx context.Context, a *copyAttempt, seg *fsapi.Segm
 		return nil, err
 	}
 	var errs []error
-	for _, src := range pi.sources(seg.ID, locationOf(seg), 0) {
+	sources := pi.sources(seg.ID, locationOf(seg), 0)
+	for _, src := range sources {
 		err := a.admit(src)
 		if err == nil {
 			err = img.fill(seg.Size, func(off int64, p []byte) error { return src.readAt(ctx, off, p) })
@@ -377,8 +382,10 @@ func (pi *partIO) loadImage(ctx context.Context, a *copyAttempt, seg *fsapi.Segm
 			err = pi.verifySource(ctx, seg, &imageSource{img, seg.ID})
 		}
 		if err == nil {
+			reportDamage(pi, sources...)
 			return img, nil
 		}
+		src.markBad(err)
 		a.noteRead(src, err)
 		errs = append(errs, fsapi.Wrap(fsapi.KindOf(err), err, src.String()))
 		if ctx.Err() != nil {
@@ -393,6 +400,16 @@ func (pi *partIO) loadImage(ctx context.Context, a *copyAttempt, seg *fsapi.Segm
 		err = fmt.Errorf("%w: %w", ErrNoIntactCopy, err)
 	}
 	return nil, fsapi.Wrap(fsapi.KindOf(errs[0]), err, "read segment "+seg.ID.String())
+}
+
+// reportDamage passes on the damage that a successful copy has met in its sources, so that they stop counting as intact.
+func reportDamage(pi *partIO, sources ...segmentSource) {
+	if pi.onDamage == nil {
+		return
+	}
+	for _, src := range sources {
+		pi.onDamage(slices.DeleteFunc(src.faults(), func(b BadPart) bool { return !fsapi.IsDamage(b.Err) }))
+	}
 }
 
 // verifySource opens every frame of a segment. A small segment in a bucket is fetched with one request, instead of

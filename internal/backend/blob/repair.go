@@ -53,6 +53,9 @@ func (s *Store) reportBadParts(bad []BadPart, repairable bool) {
 		n := PartRef{b.Segment, b.Drive}
 		if s.o.ReportToLeader != nil {
 			s.o.ReportToLeader(n)
+			if s.o.OnBadPart != nil {
+				s.o.OnBadPart(b)
+			}
 			continue
 		}
 		s.stats.badReplicas.Add(1)

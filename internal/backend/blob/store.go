@@ -77,7 +77,7 @@ type Options struct {
 	// least busy is read.
 	PendingReadBytes func(fsapi.DriveID) int64
 	// ReportToLeader is set on nodes that do not own the drives. It receives the parts that reads found bad, and
-	// replaces OnBadPart and read repair. It must not block.
+	// replaces read repair. It must not block.
 	ReportToLeader func(PartRef)
 
 	// Speeds, if set, makes the reads and writes of clients go around slow drives.
@@ -155,6 +155,8 @@ type partIO struct {
 	hedger   *hedger // nil in a Worker, which serves no client
 	dispatch *dispatcher
 	wasted   *wastedDownloads // nil in a Worker, which reads no bucket
+	// onDamage receives the damaged parts that a copy has read around. It is nil in a Worker.
+	onDamage func([]BadPart)
 }
 
 type cutterName struct {
@@ -189,6 +191,7 @@ func New(o Options) (*Store, error) {
 	s.openedAt, s.wasted = o.Clock.Now(), &wastedDownloads{}
 	s.wasted.byTarget.MaxWait = MaxRetryWait
 	s.bucketBlocks.s = s
+	s.onDamage = func(bad []BadPart) { s.reportBadParts(bad, false) } // a repair now would race with the copy
 	s.loads.m = make(map[cache.Key]*pendingLoad)
 	s.locations.m = make(map[fsapi.SegmentID]*segmentLocation)
 	s.versions.open, s.versions.last = make(map[versionName]int), make(map[versionName]time.Time)

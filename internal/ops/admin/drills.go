@@ -11,6 +11,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/strakefs/strake/internal/backend/blob"
+	"github.com/strakefs/strake/internal/backend/blob/damage"
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/drive/device"
 	"github.com/strakefs/strake/internal/backend/keyring"
@@ -44,6 +46,7 @@ type DrillOptions struct {
 	Engine   kv.Engine
 	Meta     *meta.Store
 	Drives   *drives.Table
+	Damage   *damage.Register
 	Backups  *backup.Manager
 	Scrubber *metascrub.Scrubber // nil: the store has none
 	Budget   *local.Budget
@@ -68,8 +71,8 @@ func NewDrills(opts DrillOptions) *Drills {
 	d, c := &Drills{o: opts}, &n.Config.Drill
 	o := drill.Options{
 		Engine: opts.Engine, Meta: opts.Meta, Keys: n.Keys, Layout: d.layout, OwnKeys: d.ownKeys, SharedKeyring: d.sharedKeyring,
-		Survival: opts.Survival,
-		FS:       n.FS, Scratch: filepath.Join(n.Dir.Path, "drill"), File: n.Dir.Drill(),
+		Survival: opts.Survival, OnBadPart: d.noteBadPart,
+		FS: n.FS, Scratch: filepath.Join(n.Dir.Path, "drill"), File: n.Dir.Drill(),
 		Sample: int64(c.Sample), Download: int64(c.Download), Every: c.Every, Without: c.Without, Clock: n.Clock, Log: n.Log,
 	}
 	if n.Config.Engine.Bucket() {
@@ -130,6 +133,19 @@ func (d *Drills) drivePlace(rec *meta.DriveRecord, open drive.Drive) drill.Place
 	}
 	at.Domain, at.Drive = rec.Domain, open
 	return at
+}
+
+// noteBadPart implements drill.Options.OnBadPart. The finding counts as one of fsck: nothing relies on the part any more,
+// and a scrub or fsck repairs it.
+func (d *Drills) noteBadPart(b blob.BadPart) {
+	if !fsapi.IsDamage(b.Err) || !d.o.Drives.Get(b.Drive).Readable {
+		return
+	}
+	ctx := context.Background() // the register bounds its writes
+	seg, err := d.o.Meta.Segment(ctx, b.Segment)
+	if err == nil && slices.ContainsFunc(seg.Copies, func(c fsapi.Placement) bool { return slices.Contains(c.Drives, b.Drive) }) {
+		d.o.Damage.Add(ctx, b.Segment, b.Drive, damage.ByFsck, b.Err)
+	}
 }
 
 // repair implements drill.Options.Repair.

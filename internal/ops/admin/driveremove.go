@@ -34,7 +34,9 @@ func (h *Drives) removeDrive(ctx context.Context, req api.DriveRemove) (api.Driv
 	if id == 0 {
 		return api.Drive{}, fsapi.Errorf(fsapi.NotExist, "there is no drive named %q", req.Name)
 	}
-	held, _, err := h.upkeep.CountSegmentsOn(ctx, id)
+	last, found := h.lastMove(ctx, id)
+	rebuilding := found && !last.State.Ended() && h.drives.Set.State(id) == drive.Retired
+	held, bytes, err := h.upkeep.CountSegmentsOn(ctx, id)
 	if err != nil {
 		return api.Drive{}, err
 	}
@@ -47,7 +49,12 @@ func (h *Drives) removeDrive(ctx context.Context, req api.DriveRemove) (api.Driv
 	if err := h.awaitOtherCopies(ctx, id); err != nil {
 		return api.Drive{}, err
 	}
-	only, _, err := h.checkLoss(ctx, id, req) // without a bar: a refusal or a question must not disturb writers
+	only, _, err := h.checkLoss(ctx, id, req)               // without a bar: a refusal or a question must not disturb writers
+	if rebuilding && only.Segments > 0 && !req.AcceptLoss { // the rebuild has met damage, and falls back on this drive
+		d, err := h.describeDrive(ctx, id)
+		d.Error = rebuildText(held, bytes)
+		return d, err
+	}
 	if err != nil {
 		return api.Drive{}, err
 	}
@@ -73,7 +80,7 @@ func (h *Drives) removeDrive(ctx context.Context, req api.DriveRemove) (api.Driv
 		}
 		d.Note = givenUp
 	}
-	held, bytes, err := h.upkeep.CountSegmentsOn(ctx, id)
+	held, bytes, err = h.upkeep.CountSegmentsOn(ctx, id)
 	if err != nil {
 		return d, err
 	}
@@ -82,11 +89,15 @@ func (h *Drives) removeDrive(ctx context.Context, req api.DriveRemove) (api.Driv
 		d.Note = problem.Lines(d.Note, givenUp)
 		return d, err
 	}
-	d.Error = fmt.Sprintf("it is retired: %d segments (%s) of it are being rebuilt on other drives. 'strake drive list' shows when that is done: then run this command again", held, units.FormatSize(bytes))
+	d.Error = rebuildText(held, bytes)
 	if failure != "" {
 		d.Error = fmt.Sprintf("it is retired, and %d segments (%s) of it cannot be rebuilt on other drives yet: %s", held, units.FormatSize(bytes), failure)
 	}
 	return d, nil
+}
+
+func rebuildText(held int, bytes int64) string {
+	return fmt.Sprintf("it is retired: %d segments (%s) of it are being rebuilt on other drives. 'strake drive list' shows when that is done: then run this command again", held, units.FormatSize(bytes))
 }
 
 // awaitOtherCopies waits for nodes that are about to bring back copies of what only a drive seems to hold.
@@ -140,19 +151,24 @@ func (h *Drives) forget(ctx context.Context, id fsapi.DriveID) (api.Drive, error
 
 // LastFailure returns why the last rebuild or evacuation of a drive failed, or "" if it did not.
 func (h *Drives) LastFailure(ctx context.Context, id fsapi.DriveID) string {
+	if j, found := h.lastMove(ctx, id); found && j.State == job.Failed {
+		return j.Err
+	}
+	return ""
+}
+
+// lastMove returns the last rebuild or evacuation of a drive.
+func (h *Drives) lastMove(ctx context.Context, id fsapi.DriveID) (last job.Job, found bool) {
 	jobs, err := h.upkeep.Runner.Jobs(ctx)
 	if err != nil {
-		return ""
+		return last, false
 	}
 	for _, j := range jobs { // the newest first
 		if (j.Kind == upkeep.JobRepair || j.Kind == upkeep.JobEvacuate) && len(j.Args) > 0 && j.Args[0] == id.String() {
-			if j.State == job.Failed {
-				return j.Err
-			}
-			return ""
+			return j, true
 		}
 	}
-	return ""
+	return last, false
 }
 
 // refusedLoss is the fsapi.Busy error for a drive whose removal would lose data.
@@ -276,5 +292,5 @@ func pullText(held, only, bytes int64, readable bool) string {
 	case readable:
 		return "leave its disk in until all is copied, and deleted data has expired (gc.delay). If it must go now, no data is lost, but until the copying ends another failure may lose some"
 	}
-	return "its disk may be pulled now: nothing reads it any more, and all it held is on other drives, too"
+	return "all it held is on other drives, too. If its disk still works, leave it in until all is rebuilt, in case another copy is damaged"
 }

@@ -39,7 +39,7 @@ func openContent(s *recovery.Source) (c *content, err error) {
 		}
 		c.drives[id] = d
 	}
-	c.blobs, err = c.drives.Blobs(c, s.Keys)
+	c.blobs, err = c.drives.Blobs(c, s.Keys, nil)
 	return c, err
 }
 

@@ -91,7 +91,7 @@ func newReader(w *walker) (r *reader, err error) {
 }
 
 func (r *reader) open(index blob.Index, keys blob.Keys) (*blob.Store, error) {
-	s, err := r.awake.Blobs(index, keys)
+	s, err := r.awake.Blobs(index, keys, r.w.o.OnBadPart)
 	if err == nil {
 		r.w.closers = append(r.w.closers, s.Close)
 	}

@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/keyring"
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/meta"
@@ -38,6 +39,8 @@ type Options struct {
 	// Repair has the server check and repair its small objects and metadata copies, and returns sentences on what it
 	// found. With deep, the drill has met damage in them. It may be nil.
 	Repair func(ctx context.Context, deep, scheduled bool) []string
+	// OnBadPart receives, concurrently, the replicas and shards that did not read. They may have moved since. It may be nil.
+	OnBadPart func(blob.BadPart)
 
 	// SharedKeyring reads the keyring from the place of KindMetadata, where there is one.
 	SharedKeyring func(ctx context.Context) ([]byte, error)

@@ -103,9 +103,13 @@ func (s Drives) Holds(seg *fsapi.Segment) bool {
 	return false
 }
 
-// Blobs returns a blob.Store that reads from these drives only, and repairs nothing. The caller closes it.
-func (s Drives) Blobs(index blob.Index, keys blob.Keys) (*blob.Store, error) {
-	return blob.New(blob.Options{Index: leftIndex{index, s}, Keys: keys, Drives: s, CacheBytes: 16 << 20, Workers: ParallelReads, PrefetchBytes: -1, ReportToLeader: func(blob.PartRef) {}})
+// Blobs returns a blob.Store that reads from these drives only, and repairs nothing. onBad, which may be nil, is
+// blob.Options.OnBadPart. The caller closes the store.
+func (s Drives) Blobs(index blob.Index, keys blob.Keys, onBad func(blob.BadPart)) (*blob.Store, error) {
+	return blob.New(blob.Options{
+		Index: leftIndex{index, s}, Keys: keys, Drives: s, CacheBytes: 16 << 20, Workers: ParallelReads, PrefetchBytes: -1,
+		ReportToLeader: func(blob.PartRef) {}, OnBadPart: onBad,
+	})
 }
 
 // ParallelReads is how many concurrent reads a store of Blobs is sized for.

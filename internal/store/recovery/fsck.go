@@ -89,7 +89,7 @@ func Fsck(ctx context.Context, open Opener, cfg config.Config, req api.Fsck, emi
 // and the verdict go to emit, which is never called concurrently. An error means that the check was aborted.
 func (n *Checker) Fsck(ctx context.Context, req api.Fsck, emit func(api.FsckEvent) error) error {
 	c := &checkRun{layers: n, req: req, emit: emit}
-	for _, phase := range []func(context.Context) error{c.drives, c.metadata, c.segments, c.files, c.orphans, c.journal, c.copies, c.recordFindings} {
+	for _, phase := range []func(context.Context) error{c.drives, c.metadata, c.oldFrames, c.segments, c.files, c.orphans, c.journal, c.copies, c.recordFindings} {
 		if err := phase(ctx); err != nil {
 			return err
 		}
@@ -228,6 +228,17 @@ func (c *checkRun) snapshots(ctx context.Context, rec meta.Volume) error {
 		}
 	}
 	return nil
+}
+
+// oldFrames restores, with Repair, what would be reported as lost although an older segment still has it.
+func (c *checkRun) oldFrames(ctx context.Context) error {
+	if !c.req.Repair {
+		return nil
+	}
+	if err := upkeep.RestoreFromOldFrames(ctx, c.layers.Upkeep); err != nil && ctx.Err() == nil {
+		c.problem(false, "the search for older copies of unreadable data failed: %v", err)
+	}
+	return ctx.Err()
 }
 
 // Numbers of segments checked concurrently. A shallow check is a few requests, bound by the latency of buckets

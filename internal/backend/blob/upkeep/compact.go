@@ -304,7 +304,7 @@ func (cp *compactor) skipUnreadable(ctx context.Context, id fsapi.SegmentID, why
 			return ctx.Err()
 		}
 	}
-	cp.reportSkipped(&r.Skipped, SkippedItem{Segment: id, Err: why})
+	cp.reportSkipped(&r.Skipped, SkippedItem{Segment: id, Err: why, whileLive: true})
 	return nil
 }
 

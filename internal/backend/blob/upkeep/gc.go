@@ -59,7 +59,7 @@ func (gc *collector) gcExceptOrphans(ctx context.Context, o GCOptions) (GCReport
 		return r, err
 	}
 	if o.SkipDelay { // too costly to run unasked
-		if err := gc.successors.restoreFromLive(ctx); err != nil {
+		if err := gc.successors.restoreFromOld(ctx); err != nil {
 			return r, err
 		}
 	}

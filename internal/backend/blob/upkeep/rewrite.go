@@ -152,6 +152,8 @@ type SkippedItem struct {
 	Drive   fsapi.DriveID   // zero if no single drive is concerned
 	Name    string          // of the blob, if a single one is concerned
 	Err     error
+
+	whileLive bool // it no longer matters once the segment's files are restored or deleted
 }
 
 // String names the item and the reason for keeping it.
@@ -169,6 +171,7 @@ func (i SkippedItem) String() string {
 func (ss *sharedState) reportSkipped(list *[]SkippedItem, d SkippedItem) {
 	ss.counters.skipped.Add(1)
 	x := skippedEntry{text: d.String(), lastSeen: ss.o.Clock.Now()}
+	x.whileLive = d.whileLive
 	if ss.skipped.add(skippedKey{d.Segment, d.Drive, d.Name}, x) {
 		ss.o.Log.Warn("kept because it may still be needed", "what", x.text)
 	}

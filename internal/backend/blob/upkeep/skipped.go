@@ -33,8 +33,9 @@ type skippedKey struct {
 }
 
 type skippedEntry struct {
-	text     string
-	lastSeen time.Time
+	text      string
+	lastSeen  time.Time
+	whileLive bool // see SkippedItem
 }
 
 // add stores an entry and reports whether it is new.
@@ -77,8 +78,8 @@ func (s *skippedSet) listCurrent(ctx context.Context, u *sharedState) (list []st
 			_, err := u.o.Drives.Drive(key.drive)
 			gone = err != nil
 		} else if !gone && !key.segment.IsZero() && !key.segment.IsJournal() {
-			_, err := u.o.Meta.Segment(ctx, key.segment)
-			gone = errors.Is(err, fsapi.NotExist)
+			_, live, err := u.o.Meta.SegmentState(ctx, key.segment)
+			gone = errors.Is(err, fsapi.NotExist) || err == nil && x.whileLive && live == 0
 		}
 		if gone {
 			s.remove(key)

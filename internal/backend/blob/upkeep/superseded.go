@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync"
 
 	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/meta"
@@ -66,14 +67,23 @@ func (sc *successorChecker) movedChunks(ctx context.Context, s *fsapi.Segment, r
 	return targets, moved, nil
 }
 
-// restoreFromLive restores chunks of lost segments from their old frames in segments that are still in use, which
-// isSuperseded never sees. While a volume has lost data, it reads the directory of each of its segments with dead
-// frames. It does not need collector.mu.
-func (sc *successorChecker) restoreFromLive(ctx context.Context) error {
+// directoryReads is how many directories restoreFromOld reads at once, to hide the latency of buckets.
+const directoryReads = 32
+
+// RestoreFromOldFrames writes chunks again whose segment became unreadable before it had all its copies, if an older
+// segment still has their frames. While a volume has such a segment, it reads the directory of each of its segments with
+// dead frames. Chunks that cannot be restored are no error.
+func RestoreFromOldFrames(ctx context.Context, u *Upkeep) error {
+	return u.successors.restoreFromOld(ctx)
+}
+
+// restoreFromOld implements RestoreFromOldFrames. It does not need collector.mu.
+func (sc *successorChecker) restoreFromOld(ctx context.Context) error {
 	o := &sc.copies.o
+	readable := func(s *fsapi.Segment) bool { return tolerance.Readable(s.Copies, blob.Unreadable(o.Drives)) }
 	volumes := map[fsapi.VolumeID]bool{}
 	err := o.Meta.Pending(ctx, fsapi.SegmentID{}, func(p meta.Pending) bool {
-		if s, err := o.Meta.Segment(ctx, p.Segment); err == nil && s.Condemned.IsZero() && isLost(&s) {
+		if s, err := o.Meta.Segment(ctx, p.Segment); err == nil && s.Condemned.IsZero() && !readable(&s) {
 			volumes[s.Volume] = true
 		}
 		return true
@@ -83,31 +93,35 @@ func (sc *successorChecker) restoreFromLive(ctx context.Context) error {
 	}
 	var sources []fsapi.SegmentID
 	err = o.Meta.Segments(ctx, fsapi.SegmentID{}, func(s meta.SegmentUse) bool {
-		if volumes[s.Volume] && s.LiveBytes > 0 && s.LiveBytes < s.Payload && tolerance.Readable(s.Copies, blob.Unreadable(o.Drives)) {
+		if volumes[s.Volume] && s.LiveBytes < s.Payload && readable(&s.Segment) {
 			sources = append(sources, s.ID)
 		}
 		return true
 	})
-	for _, id := range sources {
-		s, err := o.Meta.Segment(ctx, id)
+	var restoring sync.Mutex // several sources may have the same chunk
+	errs := forEachParallel(sources, directoryReads, func(id *fsapi.SegmentID) error {
+		s, err := o.Meta.Segment(ctx, *id)
 		if err != nil {
-			continue // deleted meanwhile
+			return ignoreNotExist(err)
 		}
 		r, err := o.Store.Open(ctx, &s)
 		if err != nil {
-			continue // left to the scrub
+			return ctxErr(ctx) // damage is left to the scrub
 		}
+		restoring.Lock()
+		defer restoring.Unlock()
 		targets, moved, err := sc.movedChunks(ctx, &s, r)
 		if err != nil {
 			return err
 		}
 		for _, to := range targets {
-			if next, err := o.Meta.Segment(ctx, to); err == nil && isLost(&next) {
+			if next, err := o.Meta.Segment(ctx, to); err == nil && !readable(&next) {
 				sc.tryRestore(ctx, &s, r, &next, moved[to])
 			}
 		}
-	}
-	return cmp.Or(err, ctxErr(ctx))
+		return nil
+	})
+	return cmp.Or(err, cmp.Or(errs...), ctxErr(ctx))
 }
 
 // tryRestore calls restoreChunks with the reader of old, and logs the result.

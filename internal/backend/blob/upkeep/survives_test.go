@@ -7,8 +7,10 @@ import (
 	"testing"
 
 	"github.com/strakefs/strake/internal/backend/blob"
+	"github.com/strakefs/strake/internal/backend/blob/blobtest"
 	"github.com/strakefs/strake/internal/backend/blob/damage"
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
+	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
@@ -129,6 +131,64 @@ func TestOldFramesRestoreTheirSuccessor(t *testing.T) {
 		_, live, err := r.meta.SegmentState(t.Context(), id)
 		if err == nil && live > 0 {
 			t.Errorf("damaged %v: %d bytes are still in the lost segment", damaged, live)
+		}
+	}
+}
+
+// As after a recovery: the drive of the duplicate is missing, but not given up.
+func TestOldFramesRestoreAnUnreachableSuccessor(t *testing.T) {
+	for _, shared := range []int{1, 100} { // the old segment stays in use, or dies
+		r := copiesRig(t, "cold:1", map[string]int{"hot": 1, "cold": 1})
+		data := random(1, 100*4096)
+		r.write("old", blob.Segment, data)
+		plug := r.unplug(r.drives[1])
+		r.vol.Policy.Copies = copiesOf(t, oneCopy)
+		id := r.write("new", blob.Segment, data[:shared*4096]).Segments[0].ID
+		plug()
+		r.unplug(r.drives[0])
+		r.addDrive("hot")
+		r.must(upkeep.RestoreFromOldFrames(t.Context(), r.up))
+		if _, live, err := r.meta.SegmentState(t.Context(), id); err != nil || live > 0 {
+			t.Errorf("%d shared chunks: %d bytes are still in the unreachable segment: %v", shared, live, err)
+		}
+	}
+}
+
+func TestRestoredSegmentIsNoLongerReported(t *testing.T) {
+	r := copiesRig(t, oneCopy, map[string]int{"hot": 1})
+	data := random(1, 50_000)
+	r.write("a", blob.Segment, data)
+	id := r.segment().ID
+	r.rotReplica(id, 1, true)
+	if _, err := r.up.Vacate(t.Context(), id); err != nil || len(r.up.Skipped(t.Context())) != 1 {
+		t.Fatalf("the lost chunk is not reported: %v", err)
+	}
+	r.state(r.drives[0], drive.Suspect) // so that the write stores its own bytes
+	r.addDrive("hot")
+	r.write("again", blob.Segment, data)
+	if list := r.up.Skipped(t.Context()); len(list) > 0 {
+		t.Errorf("still reported: %v", list)
+	}
+}
+
+func TestCopyReportsTheDamageThatItMeets(t *testing.T) {
+	for copies, drives := range map[string]int{"hot:2": 2, "hot:2+1": 3} {
+		r := copiesRig(t, copies, map[string]int{"hot": drives})
+		r.write("a", blob.Segment, random(1, 220_000))
+		r.fulfil()
+		seg := r.segment()
+		bad := seg.Copies[0].Drives[0]
+		spoilers["bit"](r, r.drives[bad-1], 9000)
+		r.addDrive("hot")
+		var reported []fsapi.DriveID
+		store, err := blob.New(blob.Options{
+			Index: r.meta, Keys: blobtest.Keys{Cipher: fsapi.CipherAES256GCM}, Drives: r.set,
+			OnBadPart: func(b blob.BadPart) { reported = append(reported, b.Drive) },
+		})
+		r.must(err)
+		r.must(errors.Join(store.CopyPart(t.Context(), &seg, &seg.Copies[0], 0, r.drives[drives]), store.Close()))
+		if !slices.Equal(reported, []fsapi.DriveID{bad}) {
+			t.Errorf("%s: reported drives %v, want %v", copies, reported, bad)
 		}
 	}
 }
