@@ -26,6 +26,12 @@ func (r *trial) check(how end) {
 	} else if err := r.start(); err != nil {
 		r.followAdvice(err)
 	}
+	// If a drive proves that changes after the last shipped one are lost, the server is read-only until the owner accepts that.
+	if how == killed && r.hitsEngine() {
+		if advice := takeOver.FindString(r.run("status")); advice != "" {
+			r.run(strings.Fields(advice)...)
+		}
+	}
 	r.lost = r.read(r.heldOnlyByFaults)
 
 	// Deletions come before the scrub, while the damage may be unknown. They may refuse, but must keep what is good.
@@ -49,6 +55,8 @@ func (r *trial) check(how end) {
 	r.recoverFromKit()
 	r.read(func(f file) bool { return slices.Contains(r.lost, f.path) })
 }
+
+var takeOver = regexp.MustCompile(`drive set \w+ --take-over`)
 
 // hitsEngine reports whether a fault is in the database of a single server.
 func (r *trial) hitsEngine() bool {
