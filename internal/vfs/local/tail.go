@@ -69,7 +69,7 @@ func noteChunked(n *node, off, end int64, forced bool, c policy.Chunking) {
 // seam is due if the batch stays open for more (streaming), since it could not be removed later. REQUIRES n.mu.
 func dueSeamLocked(n *node, c policy.Chunking, streaming bool) (seam, dirtyFrom int64) {
 	d := n.data
-	uncommitted := slices.ContainsFunc(n.flushes, func(l *inodeFlush) bool { return len(l.pieces) > 0 })
+	uncommitted := slices.ContainsFunc(n.flushes, func(l *inodeFlush) bool { return len(l.pieces) > 0 || len(l.blocks) > 0 })
 	if d == nil || n.truncatedAt() != noTruncate || uncommitted || len(n.staged) > 0 {
 		return 0, 0
 	}
