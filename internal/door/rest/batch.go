@@ -1,8 +1,12 @@
 package rest
 
 import (
+	"cmp"
 	"context"
+	"errors"
+	"path"
 	"strings"
+	"sync"
 
 	"github.com/strakefs/strake/internal/auth/audit"
 	"github.com/strakefs/strake/internal/core/api"
@@ -44,7 +48,13 @@ func (d *Door) serveBatch(ctx context.Context, req api.Batch) (api.BatchResult, 
 	if err != nil {
 		return res, err
 	}
-	if err := syncRoot(ctx, fs); err != nil {
+	var paths []string
+	for i := range ops {
+		if paths = append(paths, ops[i].Path); ops[i].To != "" {
+			paths = append(paths, ops[i].To)
+		}
+	}
+	if err := syncParents(ctx, fs, paths...); err != nil {
 		return res, err
 	}
 	for i := range attrs {
@@ -55,10 +65,32 @@ func (d *Door) serveBatch(ctx context.Context, req api.Batch) (api.BatchResult, 
 	return res, nil
 }
 
-// syncRoot makes every namespace change committed so far durable: they share
-// one log.
-func syncRoot(ctx context.Context, fs vfs.FS) error {
-	return vfs.SyncDir(ctx, fs, cred, fsapi.RootIno)
+// syncParents makes the committed changes of paths as durable as the policies of their directories require (D2). The syncs
+// run together, so that they share an upload of the metadata.
+func syncParents(ctx context.Context, fs vfs.FS, paths ...string) error {
+	var syncs sync.WaitGroup
+	seen, errs := map[string]bool{}, make([]error, len(paths))
+	for i, p := range paths {
+		parent, _ := path.Split(strings.TrimRight(p, "/"))
+		if seen[parent] {
+			continue
+		}
+		seen[parent] = true
+		dir, walkErr := vfs.Walk(ctx, fs, cred, parent, true)
+		syncs.Go(func() {
+			if walkErr == nil {
+				if d, err := fs.OpenDir(ctx, cred, dir.Ino); err == nil {
+					defer d.Close()
+					if errs[i] = d.Sync(ctx); !errors.Is(errs[i], fsapi.Stale) {
+						return
+					}
+				}
+			}
+			errs[i] = vfs.SyncDir(ctx, fs, cred, fsapi.RootIno) // it has gone, or is unreadable; all directories share one log
+		})
+	}
+	syncs.Wait()
+	return cmp.Or(errs...)
 }
 
 func parseBatchOp(b *api.BatchOp) (vfs.Op, error) {

@@ -205,7 +205,7 @@ func (d *Door) changeXattr(w http.ResponseWriter, r *http.Request, q xattrQuery,
 	if err := change(t, a.Ino); err != nil {
 		return err
 	}
-	if err := syncRoot(r.Context(), t.fs); err != nil {
+	if err := syncParents(r.Context(), t.fs, t.path); err != nil {
 		return err
 	}
 	w.WriteHeader(http.StatusNoContent)

@@ -141,6 +141,9 @@ func (h *snapshotAdmin) clone(ctx context.Context, req api.Clone, emit func(api.
 	defer cancel()
 	done, err := v.Local.Clone(ctx, volumes.Admin, api.TextOrRaw(req.From, req.RawFrom), api.TextOrRaw(req.To, req.RawTo), progress)
 	v.Served.Publish(ctx, volumes.Admin.Door.Name)
+	if dir, _, gone := vfs.WalkParent(ctx, v.Local, volumes.Admin, api.TextOrRaw(req.To, req.RawTo)); err == nil && gone == nil {
+		err = vfs.SyncDir(ctx, v.Local, volumes.Admin, dir.Ino) // for ack=remote
+	}
 	if err != nil {
 		return err
 	}
