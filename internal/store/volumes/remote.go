@@ -42,11 +42,13 @@ func (r *RemoteAck) wait(ctx context.Context, w local.BucketWait) error {
 		return err
 	}
 	err := r.awaitData(ctx, w)
-	if err != nil && !errors.Is(err, fsapi.Lost) {
+	if w.DataOnly || err != nil && !errors.Is(err, fsapi.Lost) {
 		return err
 	}
 	return cmp.Or(r.join(ctx), err)
 }
+
+func (r *RemoteAck) startUploads(segs []fsapi.Segment) { upkeep.SkipGathering(r.o.Upkeep, segs) }
 
 func (r *RemoteAck) awaitData(ctx context.Context, w local.BucketWait) error {
 	ctx, cancel := context.WithCancel(ctx)

@@ -315,6 +315,7 @@ func (vs *Table) openVolume(rec meta.Volume) (*Volume, error) {
 	sizes := vs.o.Config.MemorySizes()
 	o := local.Options{
 		StartInGrace: vs.expectClients && vs.o.Sessions() == nil, OnLockConflict: vs.lockWanted, OpenVolumes: vs.locals, Linger: local.DefaultLinger,
+		StartUploads:    vs.Remote.startUploads,
 		OnCopiesChanged: func(ino fsapi.Ino) { vs.copiesChanged(rec.ID, ino) },
 		Meta:            vs.o.Meta, Blob: local.AdaptBlobStore(vs.o.Blob), Volume: rec.ID, Budget: vs.o.Budget,
 		FlushAge: vs.o.Config.Write.FlushAge, Flushers: vs.o.Config.Write.Flushers, ReadAheadBytes: readAhead(sizes.Ahead), CachedInodes: sizes.Inodes, MaxInlineBytes: int(vs.o.Config.Write.Inline),

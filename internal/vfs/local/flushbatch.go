@@ -361,6 +361,9 @@ func (f *flushBatch) run(mode blob.Mode) {
 	}
 	var seq kv.Seq
 	if err == nil {
+		if start := f.wb.o.StartUploads; start != nil && f.policy.class.AckRemote {
+			start(stored.Segments) // they may replace synced bytes, which a recovery lacks until the upload
+		}
 		seq, err = f.commitWithRetry(stored, mode)
 	}
 	f.complete(seq, err)

@@ -68,6 +68,8 @@ type Options struct {
 	// AwaitBucket implements ack=remote: it blocks until a bucket has the metadata and the data that w names. It fails
 	// if none of the copies is sure to be in one. If it is nil, such an fsync returns fsapi.NotSupported.
 	AwaitBucket func(ctx context.Context, w BucketWait) error
+	// StartUploads, if set, is given the new segments of files with ack=remote. It must not block.
+	StartUploads func([]fsapi.Segment)
 	// StoreStaged has staged pieces stored by the machine that buffers them. The pieces of a file are consecutive,
 	// sorted and disjoint. If it fails or is nil, the volume fetches them.
 	StoreStaged func(ctx context.Context, vol fsapi.VolumeID, c blob.Class, pieces []vfs.StagedRange) (*fsapi.StoredData, error)

@@ -9,6 +9,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
+	"github.com/strakefs/strake/internal/vfs"
 )
 
 // BucketWait says what a sync with ack=remote needs in a bucket, apart from the metadata.
@@ -19,6 +20,8 @@ type BucketWait struct {
 	Others OtherData
 	// Shared says that Files may be those of other callers. The wait then gives up on unreadable data, with fsapi.Lost.
 	Shared bool
+	// DataOnly leaves the metadata out.
+	DataOnly bool
 }
 
 // OtherData selects data of a volume beyond BucketWait.Files, among that which its policy sends to a bucket.
@@ -50,7 +53,7 @@ const maxArrivals = 4096
 
 // note follows a committed change.
 func (l *arrivalLog) note(c *fsapi.Change) {
-	if c.Type == fsapi.TypeDirectory && c.Kind == fsapi.ChangeRename && c.Dir != c.FromDir {
+	if c.Type == fsapi.TypeDirectory && c.Kind == fsapi.ChangeRename { // also in place: a tree is copied under a temporary name
 		l.noteGap()
 	}
 	if c.Type != fsapi.TypeRegular || c.Kind == fsapi.ChangeRemove || c.Kind == fsapi.ChangeAttr {
@@ -132,6 +135,20 @@ func promiseOf(ctx context.Context, wb *writeback, ino, dir fsapi.Ino, copies []
 		})
 	}
 	return true, covered, err
+}
+
+// uploadReplacement has a bucket store the data of n before it replaces a file with ack=remote. The rename may reach the
+// bucket at any time, and the loss of the machine would then leave neither file (D2). Either node may be nil. It fails only
+// if it is interrupted: fsync reports the other errors.
+func uploadReplacement(ctx context.Context, wb *writeback, n, replaced *node) error {
+	if n == nil || replaced == nil || n.typ != fsapi.TypeRegular {
+		return nil
+	}
+	if pol, err := wb.inherited.policyOf(ctx, replaced); err == nil && pol.Ack == policy.AckRemote && wb.flushNode(n) == nil {
+		_ = wb.syncRemote(ctx, BucketWait{Copies: pol.Copies, Files: []fsapi.Ino{n.ino}, Shared: true, DataOnly: true})
+		return vfs.Interrupted(ctx)
+	}
+	return nil
 }
 
 // syncRemote blocks until a bucket has the metadata, and the locally durable data that w names.

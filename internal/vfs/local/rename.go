@@ -36,6 +36,11 @@ func (fs *FS) Rename(ctx context.Context, c *fsapi.Cred, fromDir fsapi.Ino, from
 	if err := cmp.Or(errFrom, errTo); err != nil {
 		return err
 	}
+	if flags == 0 {
+		if err := uploadReplacement(ctx, &fs.writeback, n, victim); err != nil {
+			return err
+		}
+	}
 	m.willChange(d, n, t, victim)
 	if m.prepareMove(d, n, t); flags&vfs.RenameExchange != 0 {
 		m.prepareMove(t, victim, d)

@@ -65,6 +65,15 @@ func AwaitFiles(ctx context.Context, u *Upkeep, vol fsapi.VolumeID, files []fsap
 	}
 }
 
+// SkipGathering has the queue upload new segments as soon as they are recorded, without waiting for others to merge them with.
+func SkipGathering(u *Upkeep, segs []fsapi.Segment) {
+	for i := range segs {
+		if s := &segs[i]; len(s.PendingCopies()) > 0 {
+			u.gathering.release(u.o.Clock.Now(), s.ID)
+		}
+	}
+}
+
 // fileWait is one round of AwaitFiles. Not for concurrent use.
 type fileWait struct {
 	u     *Upkeep
