@@ -27,7 +27,7 @@
 // A node's directory contains:
 //
 //	lock             excludes other processes
-//	log/             the Raft log; see frame.go for its format
+//	log/             the Raft log; see frame.go and logmarker.go for its format
 //	tables-NUMBER/   the tables; the log records the current NUMBER
 //	checkpoints/ID/  hard links to tables, for another node to download
 //	incoming/ID/     a download in progress

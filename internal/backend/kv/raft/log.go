@@ -43,6 +43,7 @@ type raftLog struct {
 	// Owned by the writer.
 	buf        []byte
 	spans      []span
+	marker     logMarker
 	end        int64 // durable length of the last file
 	fileSize   int64 // of the last file, including the zero fill
 	mustRotate bool  // a write failed, so the bytes after end are undefined
@@ -134,7 +135,7 @@ func openLog(fsys osfs.FS, dir string) (*raftLog, error) {
 	return l, nil
 }
 
-// listFiles returns the numbers of the log files in ascending order.
+// listFiles returns the numbers of the log files in ascending order, and loads the marker.
 func (l *raftLog) listFiles() (numbers []uint64, err error) {
 	names, err := l.fs.ReadDir(l.dir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -143,6 +144,7 @@ func (l *raftLog) listFiles() (numbers []uint64, err error) {
 	if err != nil {
 		return nil, diskError(err, "list "+l.dir)
 	}
+	l.marker = findLogMarker(names)
 	for _, name := range names {
 		digits, ok := strings.CutSuffix(name, ".log")
 		n, err := strconv.ParseUint(digits, 16, 64)
@@ -204,6 +206,9 @@ func (l *raftLog) replayFiles(numbers []uint64) error {
 	}
 	if err := l.replayFrames(data, -1); err != nil {
 		return fsapi.Wrap(fsapi.KindOf(err), err, "kv: read "+l.filePath(l.files[len(l.files)-1].number))
+	}
+	if err := l.marker.check(l.files[len(l.files)-1].number, data, l.end); err != nil {
+		return err
 	}
 	return l.checkComplete()
 }
@@ -381,6 +386,7 @@ func (l *raftLog) rotate() error {
 	lf := &logFile{File: f, number: number}
 	lf.refs.Store(1)
 	l.end, l.fileSize, l.mustRotate = end, end+zeroFillBytes, false
+	l.marker = l.marker.advance(l.fs, l.dir, logMarker{number: number, size: l.fileSize})
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.files = append(l.files, lf)
@@ -425,6 +431,7 @@ func (l *raftLog) save(s logState, entries []*pb.Entry) error {
 	l.trimCache()
 	l.mu.Unlock()
 	l.end += int64(len(l.buf))
+	l.marker = l.marker.advance(l.fs, l.dir, logMarker{number: file.number, size: l.fileSize})
 	if cap(l.buf) > 4*zeroFillBytes {
 		l.buf = nil
 	}

@@ -3,6 +3,7 @@ package raft
 import (
 	"fmt"
 	"math/rand/v2"
+	"os"
 	"slices"
 	"syscall"
 	"testing"
@@ -186,8 +187,37 @@ func TestLogDamage(t *testing.T) {
 			t.Errorf("with the last of 10 frames torn there are %d entries", last)
 		}
 	}
+}
+
+// TestLogLosesItsEnd: a node must not take the rest of a truncated log for all that it has acknowledged.
+func TestLogLosesItsEnd(t *testing.T) {
+	disk := osfstest.NewMem(osfstest.MemOptions{})
+	must(t, disk.MkdirAll("/log", 0o700))
+	s := logState{node: 1, tablesID: 1, conf: &pb.ConfState{Voters: []uint64{1}}}
+	must(t, createLog(disk, "/log", s))
+	var name string
+	var end int64
+	for i := range uint64(2) { // each entry is in a file of its own, and makes it grow
+		l, err := openLog(disk, "/log")
+		must(t, err)
+		must(t, l.save(s, []*pb.Entry{{Index: new(i + 1), Term: new(uint64(1)), Data: make([]byte, 2*zeroFillBytes)}}))
+		name, end = l.files[len(l.files)-1].Name(), l.end
+		l.close()
+	}
+	for _, size := range []int64{0, headerLen, end / 4, end - 1, end + frameHeader} {
+		c := disk.CrashClone(rand.New(rand.NewPCG(1, 1)), osfstest.CrashKeep)
+		f, err := c.OpenFile(name, os.O_RDWR, 0)
+		must(t, err)
+		must(t, f.Truncate(size))
+		_, err = openLog(c, "/log")
+		if size > end {
+			must(t, err) // only zero fill is gone
+		} else if fsapi.KindOf(err) != fsapi.Corrupt {
+			t.Errorf("with %d of %d bytes of its newest file the log opens: %v", size, end, err)
+		}
+	}
 	must(t, disk.Remove(name))
-	if _, err := openLog(disk, "/log"); err == nil {
-		t.Log("a missing last file cannot be told from one that was never written")
+	if _, err := openLog(disk, "/log"); fsapi.KindOf(err) != fsapi.Corrupt {
+		t.Errorf("without its newest file the log opens: %v", err)
 	}
 }
