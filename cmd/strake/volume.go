@@ -25,6 +25,7 @@ type volumeCmd struct {
 type volumeCreateCmd struct {
 	Name        string   `arg:"" help:"Name of the volume."`
 	Cipher      string   `help:"aes-256-gcm, xchacha20-poly1305 or none." default:"aes-256-gcm" enum:"aes-256-gcm,xchacha20-poly1305,none"`
+	Hash        string   `help:"Hash that identifies duplicate data; auto is the faster one on the server (default: the setting volume.hash)." placeholder:"auto|blake3|sha256"`
 	Policy      string   `help:"Policy, such as 'copies=hot:2 compression=zstd-3'."`
 	QuotaBytes  sizeFlag `help:"Maximum bytes the volume may hold (0: no limit)." placeholder:"SIZE"`
 	QuotaInodes int64    `help:"Maximum inodes the volume may hold (0: no limit)." placeholder:"N"`
@@ -36,7 +37,7 @@ type volumeCreateCmd struct {
 func (c *volumeCreateCmd) Run(g *globals) error {
 	return report(g, "POST", "/v1/admin/volumes", api.VolumeCreate{
 		Name: c.Name, Cipher: c.Cipher, Policy: c.Policy, QuotaBytes: int64(c.QuotaBytes), QuotaInodes: c.QuotaInodes, Group: c.Group,
-		Normalization: c.Normalization,
+		Hash: c.Hash, Normalization: c.Normalization,
 	}, func(w io.Writer, v api.Volume) {
 		fmt.Fprintf(w, "made volume %s\n", v.Name)
 		warnHidden(w, &v)
@@ -125,6 +126,9 @@ func (c *volumeShowCmd) Run(g *globals) error {
 	return g.out.value(v, func(w io.Writer) {
 		fmt.Fprintf(w, "name        %s\nid          %d\ncreated     %s\ncipher      %s (key version %d)\nused        %s in %s\npolicy      %s\n",
 			v.Name, v.ID, when(v.Created), v.Cipher, v.KeyVersion, size(v.Bytes), number(v.Inodes, "inode"), v.Policy)
+		if v.Hash != "" {
+			fmt.Fprintf(w, "hash        %s\nchunker     %s\n", v.Hash, v.Chunker)
+		}
 		if v.Normalization == "nfc" {
 			fmt.Fprintln(w, "names       nfc over WebDAV and NFS")
 		}

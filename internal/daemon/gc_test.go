@@ -55,7 +55,7 @@ func TestGCFreesWhatWasJustDeleted(t *testing.T) {
 			n.Clock = clocktest.NoTimers(n.Clock) // nothing is released in the background
 			ok(s.open(ctx, datadir.OpenOrCreate))
 			defer func() { ok(s.close(ctx)) }()
-			ok(n.Volumes.Create(ctx, "v", "", "trash=off", meta.Quota{}))
+			ok(n.Volumes.Create(ctx, "v", "", "", "trash=off", meta.Quota{}))
 			v, err := n.Volumes.Get("v")
 			ok(err)
 			_, f, err := v.Local.Create(ctx, fsapi.Root, fsapi.RootIno, "f", vfs.NewNode{Mode: 0o644}, vfs.OpenWrite)

@@ -28,7 +28,7 @@ func TestKeyringFull(t *testing.T) {
 	s, err := openStack(ctx, nil, cfg, slog.New(slog.DiscardHandler), datadir.OpenOrCreate, nil)
 	ok(err)
 	n := s.store
-	create := func(name string) error { return n.Volumes.Create(ctx, name, "", "", meta.Quota{}) }
+	create := func(name string) error { return n.Volumes.Create(ctx, name, "", "", "", meta.Quota{}) }
 	ok(errors.Join(create("stays"), create("goes")))
 	goes, err := n.Volumes.Number("goes")
 	ok(err)

@@ -52,7 +52,7 @@ func TestQuiesce(t *testing.T) {
 	cold := filepath.Join(r.root, "cold")
 	_, err := r.store.DriveManager.Add(ctx, api.DriveAdd{Name: "cold", Path: cold, Tier: "cold"})
 	r.must(err)
-	r.must(r.store.Volumes.Create(ctx, "v", "", "copies=hot:1,cold:1 compression=none", meta.Quota{}))
+	r.must(r.store.Volumes.Create(ctx, "v", "", "", "copies=hot:1,cold:1 compression=none", meta.Quota{}))
 	v, err := r.store.Volumes.Get("v")
 	r.must(err)
 	dirty := func(name string) {

@@ -24,7 +24,7 @@ func TestReplicasKnownAtStart(t *testing.T) {
 	}
 	n, err := openStack(ctx, nil, cfg, slog.New(slog.DiscardHandler), datadir.OpenOrCreate, nil)
 	ok(err)
-	ok(n.store.Volumes.Create(ctx, "photos", "", "", meta.Quota{}))
+	ok(n.store.Volumes.Create(ctx, "photos", "", "", "", meta.Quota{}))
 	id, err := n.store.Volumes.Number("photos")
 	ok(err)
 	state := `{"as": "b", "access": {"group": 1, "volume": "photos"}}` // of a source that is away

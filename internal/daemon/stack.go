@@ -143,6 +143,7 @@ func (s *stack) start(ctx context.Context) error {
 		st.Run(ctx, "awaited drives", st.Drives.Guard.Await)
 		return nil
 	}
+	leader.RaiseFormat(ctx, s.nodes)
 	st.Run(ctx, "heartbeats", s.nodes.RunHeartbeats)
 	if st.Follower != nil {
 		st.Run(ctx, "follow", st.Follower.Run)

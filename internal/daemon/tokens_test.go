@@ -48,7 +48,7 @@ func newTokenRig(t *testing.T) *tokenRig {
 	for lines := bufio.NewScanner(ready); lines.Scan() && !strings.HasPrefix(lines.Text(), "ready"); {
 	}
 	for _, volume := range []string{"photos", "other"} {
-		r.must(r.s.store.Volumes.Create(t.Context(), volume, "", "", meta.Quota{}))
+		r.must(r.s.store.Volumes.Create(t.Context(), volume, "", "", "", meta.Quota{}))
 	}
 	return r
 }
@@ -210,7 +210,7 @@ func TestTokenOfOneVolume(t *testing.T) {
 
 	// It is for the volume, whatever that is called.
 	r.want(200, "", r.token("boss", "admin"), "POST", rest+"/v1/admin/volumes/set", `{"name": "photos", "rename": "pictures"}`)
-	r.must(r.s.store.Volumes.Create(t.Context(), "photos", "", "", meta.Quota{}))
+	r.must(r.s.store.Volumes.Create(t.Context(), "photos", "", "", "", meta.Quota{}))
 	r.want(200, "mine", token, "GET", rest+"/v1/files/a?volume=pictures", "")
 	r.want(403, "it is for pictures alone", token, "GET", rest+"/v1/files/a?volume=photos", "")
 	r.must(r.s.store.Volumes.Delete(t.Context(), "pictures"))

@@ -14,6 +14,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/kv/bucket"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/chunkid"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/rest"
@@ -213,6 +214,15 @@ func (k followerKeys) IDKey(vol fsapi.VolumeID) ([]byte, error) {
 		key, err = k.Keys.IDKey(vol)
 	}
 	return key, err
+}
+
+// Hash implements blob.Keys.
+func (k followerKeys) Hash(vol fsapi.VolumeID) (chunkid.Hash, error) {
+	hash, err := k.Keys.Hash(vol)
+	if errors.Is(err, fsapi.NotExist) && k.f.renewKeys() == nil {
+		hash, err = k.Keys.Hash(vol)
+	}
+	return hash, err
 }
 
 // renewKeys reloads the keyring from the bucket, where the writer stores a key before using it. Concurrent

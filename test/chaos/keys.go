@@ -8,6 +8,7 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
+	"github.com/strakefs/strake/internal/core/chunkid"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -73,6 +74,9 @@ func (k *keys) IDKey(vol fsapi.VolumeID) ([]byte, error) {
 	}
 	return k.derive("id", vol), nil
 }
+
+// Hash implements blob.Keys. Runs take turns with the two hashes.
+func (k *keys) Hash(fsapi.VolumeID) (chunkid.Hash, error) { return chunkid.Hash(k.seed % 2), nil }
 
 // StoreKey implements blob.Keys.
 func (k *keys) StoreKey() []byte { return k.derive("store") }

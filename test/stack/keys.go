@@ -9,6 +9,7 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/keyring"
+	"github.com/strakefs/strake/internal/core/chunkid"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -21,7 +22,7 @@ func (s *Stack) openKeys() (err error) {
 		return err
 	}
 	if !s.Keyring {
-		s.Keys = fixed{s.Cipher}
+		s.Keys = fixed{s.Cipher, s.Hash}
 		return nil
 	}
 	file := path.Join(s.Dir, "keyring")
@@ -42,13 +43,16 @@ func (s *Stack) openKeys() (err error) {
 func (s *Stack) volumeKeys(vol fsapi.VolumeID) error {
 	_, _, err := s.Keys.Current(vol)
 	if k, ok := s.Keys.(*keyring.Keyring); ok && errors.Is(err, fsapi.NotExist) {
-		return k.AddVolume(vol, s.Cipher)
+		return k.AddVolume(vol, s.Cipher, s.Hash)
 	}
 	return err
 }
 
 // fixed is keys that are the same in every run.
-type fixed struct{ cipher fsapi.Cipher }
+type fixed struct {
+	cipher fsapi.Cipher
+	hash   chunkid.Hash
+}
 
 var _ blob.Keys = fixed{}
 
@@ -77,6 +81,9 @@ func (f fixed) IDKey(vol fsapi.VolumeID) ([]byte, error) {
 	}
 	return derive("id", vol), nil
 }
+
+// Hash implements blob.Keys.
+func (f fixed) Hash(fsapi.VolumeID) (chunkid.Hash, error) { return f.hash, nil }
 
 // StoreKey implements blob.Keys.
 func (fixed) StoreKey() []byte { return derive("store") }

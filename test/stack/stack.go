@@ -24,6 +24,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/kv/mem"
 	"github.com/strakefs/strake/internal/backend/kv/pebble"
 	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/core/chunkid"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
@@ -52,6 +53,7 @@ type Options struct {
 	// Cipher seals new volumes. The keys are fixed ones, or with Keyring drawn
 	// at random and kept in a keyring file in Dir.
 	Cipher  fsapi.Cipher
+	Hash    chunkid.Hash
 	Keyring bool
 
 	// Policy of a new volume; zero fields are policy.Default's, but for Trash:

@@ -18,6 +18,7 @@ import (
 	"context"
 
 	"github.com/strakefs/strake/internal/backend/drive"
+	"github.com/strakefs/strake/internal/core/chunkid"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
 )
@@ -41,8 +42,10 @@ type Keys interface {
 	// DataKey is the 32-byte key of one version, from which each segment's
 	// own key is derived (HKDF-SHA-256, RFC 5869, with the segment id).
 	DataKey(vol fsapi.VolumeID, v fsapi.KeyVersion) ([]byte, error)
-	// IDKey is the 32-byte key of chunk ids, nil for plain SHA-256.
+	// IDKey is the 32-byte key of chunk ids, nil if the volume is not encrypted.
 	IDKey(vol fsapi.VolumeID) ([]byte, error)
+	// Hash returns the hash of a volume's chunk ids, which never changes.
+	Hash(vol fsapi.VolumeID) (chunkid.Hash, error)
 	// StoreKey returns the 32-byte key for data that belongs to no volume: segment directories and checkpoints.
 	StoreKey() []byte
 }

@@ -255,11 +255,10 @@ func (s *Store) hasherFor(vol fsapi.VolumeID) (*hasher, error) {
 	if h != nil {
 		return h, nil
 	}
-	key, err := s.o.Keys.IDKey(vol)
+	h, err := newHasher(s.o.Keys, vol)
 	if err != nil {
 		return nil, err
 	}
-	h = newHasher(key)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.hashers[vol] = h

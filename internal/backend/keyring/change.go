@@ -9,6 +9,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/strakefs/strake/internal/core/chunkid"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -18,25 +19,28 @@ const errNoSpace = syscall.ENOSPC
 // When it returns an error of the file system, the keyring goes on as before
 // but the file may hold the old or the new state, whole in either case.
 
-// AddVolume draws keys for a new volume. fsapi.Exist where it has keys.
-func (k *Keyring) AddVolume(id fsapi.VolumeID, cipher fsapi.Cipher) error {
-	return k.AddVolumeLike(id, cipher, nil)
+// AddVolume draws keys for a new volume. fsapi.Exist where it has keys, and errors of CheckHash.
+func (k *Keyring) AddVolume(id fsapi.VolumeID, cipher fsapi.Cipher, hash chunkid.Hash) error {
+	return k.AddVolumeLike(id, cipher, hash, nil)
 }
 
 // AddVolumeLike is AddVolume for a volume whose chunks are to have the ids that they have in
-// another, where idKey is that one's IDKey. Its data keys are its own.
-func (k *Keyring) AddVolumeLike(id fsapi.VolumeID, cipher fsapi.Cipher, idKey []byte) error {
+// another, where hash and idKey are that one's. Its data keys are its own.
+func (k *Keyring) AddVolumeLike(id fsapi.VolumeID, cipher fsapi.Cipher, hash chunkid.Hash, idKey []byte) error {
 	if idKey != nil && (len(idKey) != keyLen || cipher == fsapi.CipherNone) {
 		return fsapi.Errorf(fsapi.Invalid, "keyring: a key of %d bytes for the chunk ids of volume %d with cipher %d", len(idKey), id, cipher)
 	}
-	if id == 0 || cipher > fsapi.CipherXChaCha20 {
-		return fsapi.Errorf(fsapi.Invalid, "keyring: volume %d with cipher %d is not possible", id, cipher)
+	if id == 0 || cipher > fsapi.CipherXChaCha20 || !hash.Known() {
+		return fsapi.Errorf(fsapi.Invalid, "keyring: volume %d with cipher %d and hash %d is not possible", id, cipher, hash)
+	}
+	if err := k.CheckHash(hash); err != nil {
+		return err
 	}
 	return k.update(func(volumes map[fsapi.VolumeID]*volume) error {
 		if volumes[id] != nil {
 			return fsapi.Errorf(fsapi.Exist, "keyring: volume %d has keys already", id)
 		}
-		v := &volume{cipher: cipher}
+		v := &volume{cipher: cipher, hash: hash}
 		if cipher != fsapi.CipherNone {
 			if v.id = slices.Clone(idKey); idKey == nil {
 				v.id = random(keyLen)

@@ -6,13 +6,18 @@ import (
 	"slices"
 	"time"
 
+	"github.com/strakefs/strake/internal/core/chunkid"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
 // Layout of the file; FORMAT.md says what each part is.
 const (
-	magic   = "STRKKEYS"
-	version = 2
+	magic     = "STRKKEYS"
+	version14 = 2 // of a store in Format14
+	version15 = 3
+
+	// fastCDC is the chunker of every volume so far, numbered as in a segment's header.
+	fastCDC = 2
 
 	offVersion = 8
 	offWrapN   = 10
@@ -30,7 +35,7 @@ const (
 	nonceLen  = 12
 	tagLen    = 16
 	dataLen   = 4 + 8 + keyLen // a data key in the body
-	maxVolume = 4 + 1 + keyLen + 4
+	maxVolume = 4 + 1 + keyLen + 4 + 2
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -39,7 +44,7 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 type header struct {
 	generation uint64
 	wraps      []*wrapping
-	head       []byte // the file up to the generation
+	head       []byte // the wrappings, with their number and length
 	bodyNonce  []byte
 	body       []byte // sealed
 	aadBody    []byte // what the seal covers besides
@@ -59,8 +64,8 @@ func parseHeader(data []byte) (*header, error) {
 	if crc32.Checksum(rest, castagnoli) != sum {
 		return nil, fsapi.Errorf(fsapi.Corrupt, "keyring: the checksum is wrong: the file is damaged; take the copy meta/keyring of a drive")
 	}
-	if v := le.Uint16(data[offVersion:]); v != version {
-		return nil, fsapi.Errorf(fsapi.NotSupported, "keyring: the file has version %d, this program knows version %d: use the release that wrote it", v, version)
+	if v := le.Uint16(data[offVersion:]); v != version14 && v != version15 {
+		return nil, fsapi.Errorf(fsapi.NotSupported, "keyring: the file has version %d, this program knows versions %d and %d: use the release that wrote it", v, version14, version15)
 	}
 	r := reader{rest: rest[offWraps:]}
 	table := r.take(int(min(le.Uint32(data[offWrapLen:]), maxFile)))
@@ -69,7 +74,7 @@ func parseHeader(data []byte) (*header, error) {
 	if h.body = r.rest; r.bad || int64(n) != int64(len(h.body)) || n < tagLen {
 		return nil, fsapi.Errorf(fsapi.Corrupt, "keyring: the lengths of its parts do not add up")
 	}
-	h.head = data[:offWraps+len(table)]
+	h.head = data[offWrapN : offWraps+len(table)]
 	h.aadBody = rest[:len(rest)-len(h.body)]
 	return h, h.parseWraps(int(le.Uint16(data[offWrapN:])), table)
 }
@@ -100,7 +105,7 @@ func (h *header) parseWraps(n int, table []byte) error {
 // encodeBody is the plaintext of the body.
 func encodeBody(s *state) []byte {
 	le := binary.LittleEndian
-	n := keyLen + 4
+	n := keyLen + 4 + 1
 	for _, v := range s.volumes {
 		n += maxVolume + len(v.data)*dataLen
 	}
@@ -122,6 +127,12 @@ func encodeBody(s *state) []byte {
 			b = append(b, d.key...)
 		}
 	}
+	if s.format >= Format15 {
+		b = append(b, byte(s.format))
+		for _, id := range s.ids() {
+			b = append(b, byte(s.volumes[id].hash), fastCDC)
+		}
+	}
 	return b
 }
 
@@ -129,13 +140,22 @@ func encodeBody(s *state) []byte {
 // wiped after.
 func decodeBody(body []byte) (*state, error) {
 	r := reader{rest: body}
-	s := &state{store: r.key(), volumes: map[fsapi.VolumeID]*volume{}}
+	s := &state{format: Format14, store: r.key(), volumes: map[fsapi.VolumeID]*volume{}}
 	var last fsapi.VolumeID
 	for range r.count(5) {
 		id := fsapi.VolumeID(r.uint32())
 		r.fail(id <= last)
 		last = id
 		s.volumes[id] = r.volume()
+	}
+	if len(r.rest) > 0 {
+		s.format = Format(r.byte())
+		r.fail(s.format != Format15)
+		for _, id := range s.ids() {
+			v := s.volumes[id]
+			v.hash = chunkid.Hash(r.byte())
+			r.fail(!v.hash.Known() || r.byte() != fastCDC)
+		}
 	}
 	if r.bad || len(r.rest) != 0 {
 		s.wipe()

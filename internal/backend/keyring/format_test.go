@@ -12,6 +12,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/strakefs/strake/internal/core/chunkid"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/test/harness"
 )
@@ -82,7 +83,7 @@ func TestParseBytes(t *testing.T) {
 	if !bytes.Equal(k.Bytes(), data) {
 		t.Error("Bytes differ from what was parsed")
 	}
-	if err := k.AddVolume(5, fsapi.CipherAES256GCM); !errors.Is(err, fsapi.ReadOnly) {
+	if err := k.AddVolume(5, fsapi.CipherAES256GCM, chunkid.SHA256); !errors.Is(err, fsapi.ReadOnly) {
 		t.Errorf("a keyring without a file took a change: %v", err)
 	}
 }
@@ -166,7 +167,7 @@ func FuzzParse(f *testing.F) {
 			}
 			return
 		}
-		if len(h.head)+bodyHead+len(h.body)+crcLen != len(data) || len(h.wraps) == 0 {
+		if offWrapN+len(h.head)+bodyHead+len(h.body)+crcLen != len(data) || len(h.wraps) == 0 {
 			t.Fatal("the parts do not add up")
 		}
 	})

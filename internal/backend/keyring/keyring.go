@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/strakefs/strake/internal/core/chunkid"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
 )
@@ -34,6 +35,7 @@ type Keyring struct {
 // state is one immutable generation of the keys.
 type state struct {
 	generation uint64
+	format     Format
 	store      []byte
 	volumes    map[fsapi.VolumeID]*volume
 }
@@ -41,6 +43,7 @@ type state struct {
 // volume is the keys of one volume, immutable.
 type volume struct {
 	cipher fsapi.Cipher
+	hash   chunkid.Hash
 	id     []byte    // nil where cipher is CipherNone, as data
 	data   []dataKey // ascending by version, never empty
 }
@@ -55,6 +58,11 @@ type dataKey struct {
 // file, mode 0600, durably, wrapped with each of keks. fsapi.Exist where the
 // file is there already; fsapi.Invalid where two have one name.
 func CreateWith(ctx context.Context, fsys osfs.FS, path string, keks ...KEK) (*Keyring, error) {
+	return CreateInFormat(ctx, fsys, path, Format15, keks...)
+}
+
+// CreateInFormat is CreateWith for a store of a given format, instead of the newest.
+func CreateInFormat(ctx context.Context, fsys osfs.FS, path string, format Format, keks ...KEK) (*Keyring, error) {
 	if _, err := fsys.Stat(path); !errors.Is(err, fs.ErrNotExist) {
 		if err == nil {
 			err = fs.ErrExist
@@ -77,7 +85,7 @@ func CreateWith(ctx context.Context, fsys osfs.FS, path string, keks ...KEK) (*K
 		return nil, err
 	}
 	k := &Keyring{fs: fsys, path: path, lock: l, now: time.Now}
-	s := &state{store: random(keyLen), volumes: map[fsapi.VolumeID]*volume{}}
+	s := &state{format: format, store: random(keyLen), volumes: map[fsapi.VolumeID]*volume{}}
 	if err := k.commit(s, l); err != nil {
 		return nil, err
 	}
@@ -231,6 +239,15 @@ func (k *Keyring) IDKey(vol fsapi.VolumeID) ([]byte, error) {
 		return nil, err
 	}
 	return v.id, nil
+}
+
+// Hash returns the hash of a volume's chunk ids. fsapi.NotExist for an unknown volume.
+func (k *Keyring) Hash(vol fsapi.VolumeID) (chunkid.Hash, error) {
+	v, err := k.state.Load().volume(vol)
+	if err != nil {
+		return 0, err
+	}
+	return v.hash, nil
 }
 
 // StoreKey is the 32-byte key of what belongs to no volume. Its users derive

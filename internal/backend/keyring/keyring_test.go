@@ -13,6 +13,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/strakefs/strake/internal/core/chunkid"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/core/osfs/osfstest"
@@ -59,9 +60,9 @@ func must(t testing.TB, err error) {
 func TestReopen(t *testing.T) {
 	m := osfstest.NewMem(osfstest.MemOptions{})
 	k := create(t, m)
-	must(t, k.AddVolume(1, fsapi.CipherAES256GCM))
-	must(t, k.AddVolume(2, fsapi.CipherXChaCha20))
-	must(t, k.AddVolume(3, fsapi.CipherNone))
+	must(t, k.AddVolume(1, fsapi.CipherAES256GCM, chunkid.BLAKE3))
+	must(t, k.AddVolume(2, fsapi.CipherXChaCha20, chunkid.BLAKE3))
+	must(t, k.AddVolume(3, fsapi.CipherNone, chunkid.BLAKE3))
 	if v, err := k.NewVersion(1); v != 2 || err != nil {
 		t.Fatalf("new version %d, %v", v, err)
 	}
@@ -99,7 +100,7 @@ func TestVersionsOfOne(t *testing.T) {
 	}
 	defer k.Close()
 	for id := range fsapi.VolumeID(50) {
-		if err := k.AddVolume(1+id, fsapi.CipherAES256GCM); err != nil {
+		if err := k.AddVolume(1+id, fsapi.CipherAES256GCM, chunkid.BLAKE3); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -118,8 +119,8 @@ func TestVersionsOfOne(t *testing.T) {
 func TestErrors(t *testing.T) {
 	m := osfstest.NewMem(osfstest.MemOptions{})
 	k := create(t, m)
-	must(t, k.AddVolume(1, fsapi.CipherAES256GCM))
-	must(t, k.AddVolume(2, fsapi.CipherNone))
+	must(t, k.AddVolume(1, fsapi.CipherAES256GCM, chunkid.BLAKE3))
+	must(t, k.AddVolume(2, fsapi.CipherNone, chunkid.BLAKE3))
 	_, err := k.NewVersion(1)
 	must(t, err)
 	fails := func(what string, err error, kind fsapi.Kind) {
@@ -134,9 +135,9 @@ func TestErrors(t *testing.T) {
 	fails("open nothing", err, fsapi.NotExist)
 	_, err = Open(m, "keyring", []byte("wrong"))
 	fails("wrong password", err, fsapi.Unauthorized)
-	fails("volume 0", k.AddVolume(0, fsapi.CipherNone), fsapi.Invalid)
-	fails("unknown cipher", k.AddVolume(7, 9), fsapi.Invalid)
-	fails("volume twice", k.AddVolume(1, fsapi.CipherNone), fsapi.Exist)
+	fails("volume 0", k.AddVolume(0, fsapi.CipherNone, chunkid.BLAKE3), fsapi.Invalid)
+	fails("unknown cipher", k.AddVolume(7, 9, chunkid.BLAKE3), fsapi.Invalid)
+	fails("volume twice", k.AddVolume(1, fsapi.CipherNone, chunkid.BLAKE3), fsapi.Exist)
 	fails("remove nothing", k.RemoveVolume(7), fsapi.NotExist)
 	_, err = k.NewVersion(7)
 	fails("rotate nothing", err, fsapi.NotExist)
@@ -163,7 +164,7 @@ func TestErrors(t *testing.T) {
 func TestChangePassword(t *testing.T) {
 	m := osfstest.NewMem(osfstest.MemOptions{})
 	k := create(t, m)
-	must(t, k.AddVolume(1, fsapi.CipherAES256GCM))
+	must(t, k.AddVolume(1, fsapi.CipherAES256GCM, chunkid.BLAKE3))
 	before := keys(t, k)
 	old := k.Bytes()
 	if err := k.ChangePassword([]byte("wrong"), []byte("new"), cheap); !errors.Is(err, fsapi.Unauthorized) {
@@ -189,14 +190,14 @@ func TestChangePassword(t *testing.T) {
 	if _, err := h.open(l); !errors.Is(err, fsapi.Corrupt) {
 		t.Errorf("the old master key opens the new file: %v", err)
 	}
-	must(t, k.AddVolume(2, fsapi.CipherNone)) // under the new lock
+	must(t, k.AddVolume(2, fsapi.CipherNone, chunkid.BLAKE3)) // under the new lock
 	_, err = Open(m, "keyring", []byte("new"))
 	must(t, err)
 }
 
 func TestClose(t *testing.T) {
 	k := create(t, osfstest.NewMem(osfstest.MemOptions{}))
-	must(t, k.AddVolume(1, fsapi.CipherAES256GCM))
+	must(t, k.AddVolume(1, fsapi.CipherAES256GCM, chunkid.BLAKE3))
 	data, err := k.DataKey(1, 1)
 	must(t, err)
 	store := k.StoreKey()
@@ -209,7 +210,7 @@ func TestClose(t *testing.T) {
 // Readers see whole generations while the keys change below them.
 func TestConcurrent(t *testing.T) {
 	k := create(t, osfstest.NewMem(osfstest.MemOptions{}))
-	must(t, k.AddVolume(1, fsapi.CipherAES256GCM))
+	must(t, k.AddVolume(1, fsapi.CipherAES256GCM, chunkid.BLAKE3))
 	var wg sync.WaitGroup
 	done := make(chan struct{})
 	for range 3 {
@@ -235,7 +236,7 @@ func TestConcurrent(t *testing.T) {
 	for i := range 50 {
 		_, err := k.NewVersion(1)
 		must(t, err)
-		must(t, k.AddVolume(fsapi.VolumeID(10+i), fsapi.CipherNone))
+		must(t, k.AddVolume(fsapi.VolumeID(10+i), fsapi.CipherNone, chunkid.BLAKE3))
 	}
 	close(done)
 	wg.Wait()
@@ -357,9 +358,9 @@ func history(t *testing.T, k *Keyring, fsys osfs.FS, durable func(step int)) {
 	must(t, replace(fsys, "password", pw))
 	must(t, k.ChangePassword(right, pw, cheap))
 	durable(0)
-	must(t, k.AddVolume(1, fsapi.CipherAES256GCM))
+	must(t, k.AddVolume(1, fsapi.CipherAES256GCM, chunkid.BLAKE3))
 	durable(1)
-	must(t, k.AddVolume(2, fsapi.CipherXChaCha20))
+	must(t, k.AddVolume(2, fsapi.CipherXChaCha20, chunkid.BLAKE3))
 	durable(2)
 	_, err := k.NewVersion(1)
 	must(t, err)
@@ -419,7 +420,7 @@ func TestFaults(t *testing.T) {
 	for n := 1; ; n++ {
 		m := osfstest.NewMem(osfstest.MemOptions{})
 		k := create(t, m)
-		must(t, k.AddVolume(1, fsapi.CipherAES256GCM))
+		must(t, k.AddVolume(1, fsapi.CipherAES256GCM, chunkid.BLAKE3))
 		calls := 0
 		k.fs = hookFS{m, func() error {
 			if calls++; calls == n {
@@ -427,7 +428,7 @@ func TestFaults(t *testing.T) {
 			}
 			return nil
 		}}
-		err := k.AddVolume(2, fsapi.CipherAES256GCM)
+		err := k.AddVolume(2, fsapi.CipherAES256GCM, chunkid.BLAKE3)
 		if calls < n {
 			break // the change makes no more calls
 		}
@@ -442,7 +443,7 @@ func TestFaults(t *testing.T) {
 			t.Fatalf("call %d: %v", n, err)
 		}
 		must(t, again.Close())
-		must(t, k.AddVolume(3, fsapi.CipherAES256GCM))
+		must(t, k.AddVolume(3, fsapi.CipherAES256GCM, chunkid.BLAKE3))
 		again, err = Open(m, "keyring", right)
 		must(t, err)
 		if diff := cmp.Diff(keys(t, k), keys(t, again)); diff != "" {
@@ -455,7 +456,7 @@ func TestVersionTimes(t *testing.T) {
 	k := create(t, osfstest.NewMem(osfstest.MemOptions{}))
 	at := time.Date(2026, 1, 2, 3, 4, 5, 678_901_234, time.UTC)
 	k.now = func() time.Time { return at }
-	must(t, k.AddVolume(1, fsapi.CipherAES256GCM))
+	must(t, k.AddVolume(1, fsapi.CipherAES256GCM, chunkid.BLAKE3))
 	again, err := Parse(k.Bytes(), right)
 	must(t, err)
 	if got := again.Volumes()[0].Versions[0].Created; !got.Equal(at.Truncate(time.Millisecond)) {
@@ -465,7 +466,7 @@ func TestVersionTimes(t *testing.T) {
 
 func BenchmarkDataKey(b *testing.B) {
 	k := create(b, osfstest.NewMem(osfstest.MemOptions{}))
-	must(b, k.AddVolume(1, fsapi.CipherAES256GCM))
+	must(b, k.AddVolume(1, fsapi.CipherAES256GCM, chunkid.BLAKE3))
 	b.ReportAllocs()
 	for b.Loop() {
 		if _, err := k.DataKey(1, 1); err != nil {
@@ -478,7 +479,7 @@ func BenchmarkDataKey(b *testing.B) {
 func TestAdopt(t *testing.T) {
 	m := osfstest.NewMem(osfstest.MemOptions{})
 	k := create(t, m)
-	must(t, k.AddVolume(1, fsapi.CipherAES256GCM))
+	must(t, k.AddVolume(1, fsapi.CipherAES256GCM, chunkid.BLAKE3))
 	follower, err := Open(m, "keyring", right)
 	must(t, err)
 	old, err := follower.DataKey(1, 1)
@@ -486,7 +487,7 @@ func TestAdopt(t *testing.T) {
 	was := bytes.Clone(old)
 	_, err = k.NewVersion(1)
 	must(t, err)
-	must(t, k.AddVolume(2, fsapi.CipherXChaCha20))
+	must(t, k.AddVolume(2, fsapi.CipherXChaCha20, chunkid.BLAKE3))
 	next, err := Open(m, "keyring", right)
 	must(t, err)
 	follower.Adopt(next)

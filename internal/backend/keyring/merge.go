@@ -86,7 +86,7 @@ func (l *lock) clone() *lock {
 
 // union returns s with copies of the keys that other has drawn later.
 func (s *state) union(other *state) (next *state, conflict bool) {
-	next = &state{store: s.store, volumes: maps.Clone(s.volumes)}
+	next = &state{format: max(s.format, other.format), store: s.store, volumes: maps.Clone(s.volumes)}
 	lastID := slices.Max(append(s.ids(), 0))
 	for id, theirs := range other.volumes {
 		var v volume
@@ -94,12 +94,12 @@ func (s *state) union(other *state) (next *state, conflict bool) {
 		case own == nil && id < lastID && other.generation < s.generation: // it was removed
 			continue
 		case own == nil:
-			v = volume{cipher: theirs.cipher, id: bytes.Clone(theirs.id)}
-		case own.cipher != theirs.cipher || !bytes.Equal(own.id, theirs.id):
+			v = volume{cipher: theirs.cipher, hash: theirs.hash, id: bytes.Clone(theirs.id)}
+		case own.cipher != theirs.cipher || own.hash != theirs.hash || !bytes.Equal(own.id, theirs.id):
 			conflict = true
 			continue
 		default:
-			v = volume{cipher: own.cipher, id: own.id, data: slices.Clone(own.data)}
+			v = volume{cipher: own.cipher, hash: own.hash, id: own.id, data: slices.Clone(own.data)}
 		}
 		for _, d := range theirs.data {
 			if i := slices.IndexFunc(v.data, func(o dataKey) bool { return o.version >= d.version }); i < 0 {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/strakefs/strake/internal/core/chunkid"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 )
@@ -15,7 +16,7 @@ import (
 func twins(t *testing.T) (a, b *Keyring) {
 	t.Helper()
 	a = create(t, osfstest.NewMem(osfstest.MemOptions{}))
-	must(t, a.AddVolume(1, fsapi.CipherAES256GCM))
+	must(t, a.AddVolume(1, fsapi.CipherAES256GCM, chunkid.BLAKE3))
 	fsys := osfstest.NewMem(osfstest.MemOptions{})
 	must(t, replace(fsys, "keyring", a.Bytes()))
 	b, err := Open(fsys, "keyring", right)
@@ -29,7 +30,7 @@ func TestMerge(t *testing.T) {
 	rotate := func(k *Keyring) error { _, err := k.NewVersion(1); return err }
 	passwd := func(k *Keyring) error { return k.ChangePassword(right, []byte(changed), cheap) }
 	prune := func(k *Keyring) error { return errors.Join(rotate(k), k.DropVersion(1, 1), passwd(k)) }
-	grow := func(k *Keyring) error { return k.AddVolume(2, fsapi.CipherXChaCha20) }
+	grow := func(k *Keyring) error { return k.AddVolume(2, fsapi.CipherXChaCha20, chunkid.BLAKE3) }
 	for name, c := range map[string]struct {
 		used, other func(*Keyring) error
 		password    string
@@ -67,7 +68,7 @@ func TestMerge(t *testing.T) {
 func TestAddMissing(t *testing.T) {
 	k, later := twins(t)
 	_, err := later.NewVersion(1)
-	must(t, errors.Join(err, later.AddVolume(2, fsapi.CipherAES256GCM)))
+	must(t, errors.Join(err, later.AddVolume(2, fsapi.CipherAES256GCM, chunkid.BLAKE3)))
 	found, err := k.OpenCopy(t.Context(), later.Bytes())
 	must(t, err)
 	for _, want := range []bool{true, false} {

@@ -57,7 +57,7 @@ func derive(password, salt []byte, p Params) []byte {
 type lock struct {
 	master []byte
 	wraps  []*wrapping
-	head   []byte // the file up to the generation
+	head   []byte // the wrappings as in the file, with their number and length
 }
 
 // newLock draws a master key and seals it to wrappings, whose former master
@@ -80,7 +80,6 @@ func newLock(wraps []*wrapping) (*lock, error) {
 		table = append(next.appendHead(table), next.master...)
 	}
 	le := binary.LittleEndian
-	l.head = le.AppendUint16([]byte(magic), version)
 	l.head = le.AppendUint16(l.head, uint16(len(wraps)))
 	l.head = le.AppendUint32(l.head, uint32(len(table)))
 	l.head = append(l.head, table...)
@@ -140,12 +139,17 @@ func (h *header) open(l *lock) (*state, error) {
 func (l *lock) seal(s *state) ([]byte, error) {
 	body := encodeBody(s)
 	defer clear(body)
-	size := len(l.head) + bodyHead + len(body) + tagLen + crcLen
+	size := offWrapN + len(l.head) + bodyHead + len(body) + tagLen + crcLen
 	if size > maxFile {
 		return nil, fsapi.Errorf(fsapi.NoSpace, "keyring: %d volumes need %d bytes, the most is %d: remove volumes or old key versions", len(s.volumes), size, maxFile)
 	}
 	le := binary.LittleEndian
 	b := make([]byte, 0, size)
+	version := uint16(version14)
+	if s.format >= Format15 {
+		version = version15
+	}
+	b = le.AppendUint16(append(b, magic...), version)
 	b = append(b, l.head...)
 	b = le.AppendUint64(b, s.generation)
 	nonce := random(nonceLen)

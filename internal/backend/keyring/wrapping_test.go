@@ -10,6 +10,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/strakefs/strake/internal/core/chunkid"
 	"github.com/strakefs/strake/internal/core/clock/clocktest"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
@@ -62,7 +63,7 @@ func names(list []Wrapping) (n []string) {
 func TestSeveralWrappings(t *testing.T) {
 	m, ctx := osfstest.NewMem(osfstest.MemOptions{}), t.Context()
 	k := create(t, m)
-	must(t, k.AddVolume(1, fsapi.CipherAES256GCM))
+	must(t, k.AddVolume(1, fsapi.CipherAES256GCM, chunkid.BLAKE3))
 	made, err := EnsureKeyFile(m, "key")
 	if err != nil || !made {
 		t.Fatal(made, err)
@@ -98,7 +99,7 @@ func TestSeveralWrappings(t *testing.T) {
 	v.fail = fsapi.Errorf(fsapi.IO, "away")
 	asked := v.n
 	must(t, k.ChangePassword(right, []byte("new"), cheap))
-	must(t, k.AddVolume(2, fsapi.CipherNone))
+	must(t, k.AddVolume(2, fsapi.CipherNone, chunkid.BLAKE3))
 	if v.n != asked {
 		t.Error("the service was asked")
 	}
@@ -136,7 +137,7 @@ func TestUnwrap(t *testing.T) {
 	if err := k.Unwrap(ctx, "password", External(v)); !errors.Is(err, fsapi.NotExist) {
 		t.Errorf("taken away twice: %v", err)
 	}
-	must(t, k.AddVolume(7, fsapi.CipherAES256GCM))
+	must(t, k.AddVolume(7, fsapi.CipherAES256GCM, chunkid.BLAKE3))
 	if _, err := Open(m, "keyring", right); !errors.Is(err, fsapi.Unauthorized) {
 		t.Errorf("the password still opens it: %v", err)
 	}

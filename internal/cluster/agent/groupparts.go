@@ -46,6 +46,8 @@ type groupPart struct {
 	First bool `json:"first,omitempty"` // it makes the store; others join that
 	Made  bool `json:"made,omitempty"`  // what it has was there once: it is not to be made again
 	Gone  bool `json:"gone,omitempty"`  // it is being removed
+	// Format is peer.GroupOrder.Format of the order that made the part.
+	Format int `json:"format,omitempty"`
 	// Restored says that a command has made its metadata from drives, a backup or a dump. No other node may have that.
 	Restored bool `json:"restored,omitempty"`
 	// Found are directories for drives of the group that had one before this node had a part in it. They may be another
@@ -247,7 +249,7 @@ func (ps *groupParts) order(ctx context.Context, q *peer.GroupOrder) error {
 	if !has {
 		p.Found = ps.found(q.Number)
 	}
-	err = ps.record(q.Number, &groupPart{First: q.Invite == "", Found: p.Found})
+	err = ps.record(q.Number, &groupPart{First: q.Invite == "", Format: q.Format, Found: p.Found})
 	if err == nil && q.Invite != "" {
 		err = ps.join(ctx, q)
 	}
@@ -360,7 +362,9 @@ func (ps *groupParts) prepare(number uint32) (config.Config, error) {
 		return ps.restoredConfig(number)
 	}
 	ps.dirs.probeAll() // it makes room on the drives that are there
-	return ps.config(number)
+	c, err := ps.config(number)
+	c.GroupFormat = list[number].Format
+	return c, err
 }
 
 func (ps *groupParts) config(number uint32) (c config.Config, err error) {

@@ -12,6 +12,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/keyring"
 	"github.com/strakefs/strake/internal/backend/kv/mem"
 	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/core/chunkid"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
@@ -39,7 +40,7 @@ func TestStaleLoggedKeyringIsRepaired(t *testing.T) {
 			cheap := keyring.Params{Passes: 1, MemoryKiB: 8, Lanes: 1}
 			keys, err := keyring.CreateWith(t.Context(), n.FS, n.Dir.Keyring(), keyring.Password([]byte("old"), cheap))
 			check(err)
-			check(keys.AddVolume(1, fsapi.CipherAES256GCM))
+			check(keys.AddVolume(1, fsapi.CipherAES256GCM, chunkid.BLAKE3))
 			stale := keys.Bytes()
 			logged, err := openLoggedKeyring(ctx, &n, e, "n1")
 			check(err)

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/strakefs/strake/internal/cluster/leader"
 	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/cluster/peer"
 	"github.com/strakefs/strake/internal/core/api"
@@ -217,7 +218,7 @@ func (gs *Groups) bootstrap(ctx context.Context, r *Record) error {
 		if err != nil {
 			return err
 		}
-		q := peer.GroupOrder{Number: r.Number, Password: password.Disk, MemoryPassword: password.Memory}
+		q := peer.GroupOrder{Number: r.Number, Password: password.Disk, MemoryPassword: password.Memory, Format: int(leader.Format(gs.o.Nodes))}
 		if _, err := peer.Call[api.Empty](ctx, p.Link, peer.OpGroup, q); err != nil {
 			return fsapi.Wrap(fsapi.KindOf(err), err, "node "+name)
 		}

@@ -44,6 +44,7 @@ func (ns *Nodes) sendFirstHeartbeats(ctx context.Context) {
 func (ns *Nodes) RunHeartbeats(ctx context.Context) error {
 	var reconciling sync.WaitGroup
 	defer reconciling.Wait()
+	var raising sync.Mutex
 	reconciling.Go(func() { ns.beacon.Run(ctx, ns.Table.Identity) })
 	for {
 		var next <-chan time.Time // never, while this is the only node
@@ -70,6 +71,12 @@ func (ns *Nodes) RunHeartbeats(ctx context.Context) error {
 				}
 			}
 			next = ns.n.Clock.After(heartbeatInterval)
+		}
+		if raising.TryLock() {
+			reconciling.Go(func() {
+				defer raising.Unlock()
+				RaiseFormat(ctx, ns)
+			})
 		}
 		if ns.adopter.forgetRemoved(ctx) && next == nil {
 			next = ns.n.Clock.After(heartbeatInterval)

@@ -94,7 +94,8 @@ type Nodes struct {
 	stepDown func()                              // see OnStepDown
 	cut      atomic.Pointer[func(member.NodeID)] // closes the connections from a node; nil until the Server starts
 
-	voterErr atomic.Pointer[string] // why Raft's voters differ from the member table's; nil: they match
+	voterErr  atomic.Pointer[string] // why Raft's voters differ from the member table's; nil: they match
+	formatErr string                 // the failure that RaiseFormat logged last
 
 	adopter  adopter
 	beacon   *locate.Beacon
@@ -225,7 +226,7 @@ func (ns *Nodes) BeginTerm(ctx context.Context, above fsapi.Fence) error {
 		}
 	}
 	// The features of this version are used without a gate, so no release that would misread them may lead again.
-	if err := ns.RequireVersion(ctx, member.OldestLevel); err != nil {
+	if err := requireStoredVersion(ctx, ns); err != nil {
 		return err
 	}
 	ns.syncPeers()

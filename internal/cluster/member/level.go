@@ -21,7 +21,10 @@ const (
 	// it when its term begins. The features up to it need no gate.
 	OldestLevel Level = 6
 
-	NewestLevel = OldestLevel // that this release knows
+	// Format15Level allows stored format 15: frames of version 2, and BLAKE3.
+	Format15Level Level = 7
+
+	NewestLevel = Format15Level // that this release knows
 )
 
 // levelSetting names the stored levelRecord. It is separate from the table, which an older leader rewrites without

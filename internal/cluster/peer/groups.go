@@ -9,6 +9,7 @@ type GroupOrder struct {
 	Invite         string `json:"invite,omitempty"`          // to join the group with; "": the node creates its store
 	Password       []byte `json:"password,omitempty"`        // the generated password for that store
 	MemoryPassword []byte `json:"memory_password,omitempty"` // as in VoterKeys
+	Format         int    `json:"format,omitempty"`          // the stored format for that store, which every node supports; 0: 14
 	Drop           bool   `json:"drop,omitempty"`            // delete all that the node has of the group
 }
 

@@ -146,6 +146,9 @@ func (s *Origin) Describe(ctx context.Context) (d Description, err error) {
 	if d.InoLimit, err = s.o.Meta.InoLimit(ctx, s.o.Volume); err != nil {
 		return d, err
 	}
+	if d.Hash, err = s.o.Keys.Hash(s.o.Volume); err != nil {
+		return d, err
+	}
 	if d.ChunkIDKey, err = s.o.Keys.IDKey(s.o.Volume); err != nil {
 		return d, err
 	}

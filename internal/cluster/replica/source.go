@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/core/chunkid"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -33,6 +34,7 @@ type Description struct {
 	StoreID  string // unique id of its store
 	SourceID string // unique id of the volume in that store; survives a rename
 	Cipher   fsapi.Cipher
+	Hash     chunkid.Hash
 	// ChunkIDKey is the key of the chunk id hash, or nil if the volume is not encrypted.
 	ChunkIDKey []byte
 	Bytes      int64

@@ -148,7 +148,11 @@ func (r *Replicas) volumeFor(ctx context.Context, req *api.ReplicaCreate, d *rep
 	if err != nil {
 		return nil, false, err
 	}
-	if string(id) != string(d.ChunkIDKey) {
+	hash, err := r.o.Keys.Hash(v.ID)
+	if err != nil {
+		return nil, false, err
+	}
+	if hash != d.Hash || string(id) != string(d.ChunkIDKey) {
 		return nil, false, fsapi.Errorf(fsapi.Invalid, "volume %s was not made from %s, nor that from it: make a replica with another name", req.Volume, d.Name)
 	}
 	return v, false, nil
@@ -157,6 +161,9 @@ func (r *Replicas) volumeFor(ctx context.Context, req *api.ReplicaCreate, d *rep
 // createVolume creates an empty volume whose chunks get the same ids as at the source.
 func (r *Replicas) createVolume(ctx context.Context, name string, d *replica.Description) (*volumes.Volume, error) {
 	o := &r.o
+	if err := o.Keys.CheckHash(d.Hash); err != nil {
+		return nil, err
+	}
 	if err := o.Volumes.EnsureKeySpace(ctx); err != nil {
 		return nil, err
 	}
@@ -165,7 +172,7 @@ func (r *Replicas) createVolume(ctx context.Context, name string, d *replica.Des
 	if err != nil {
 		return nil, err
 	}
-	if err := o.Keys.AddVolumeLike(rec.ID, d.Cipher, d.ChunkIDKey); err != nil {
+	if err := o.Keys.AddVolumeLike(rec.ID, d.Cipher, d.Hash, d.ChunkIDKey); err != nil {
 		return nil, errors.Join(err, o.Meta.DeleteVolume(ctx, rec.ID))
 	}
 	if err := o.Meta.Sync(ctx); err != nil {

@@ -8,6 +8,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/cluster/replica"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/chunkid"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/rest"
 	"github.com/strakefs/strake/internal/store/volumes"
@@ -29,13 +30,16 @@ func (r *Replicas) sourceEndpoints() []rest.Endpoint {
 	}
 }
 
-func (r *Replicas) describe(ctx context.Context, req api.VolumeReq) (api.ReplicationVolume, error) {
+func (r *Replicas) describe(ctx context.Context, req api.ReplicationDescribe) (api.ReplicationVolume, error) {
 	o, err := r.origin(req.Volume)
 	if err != nil {
 		return api.ReplicationVolume{}, err
 	}
 	d, err := o.Describe(ctx)
-	return api.ReplicationVolume{Name: d.Name, Store: d.StoreID, SourceID: d.SourceID, Cipher: d.Cipher.String(), ChunkIDKey: d.ChunkIDKey, Bytes: d.Bytes, Inodes: d.Inodes, NextIno: uint64(d.InoLimit), SyncPoints: d.SyncPoints}, err
+	if err == nil && d.Hash != chunkid.SHA256 && !req.AnyHash { // it would take every chunk for damaged
+		return api.ReplicationVolume{}, fsapi.Errorf(fsapi.NotSupported, "volume %s uses the hash %v, which the replica's Strake does not know: install 0.20.0 or later there", d.Name, d.Hash)
+	}
+	return api.ReplicationVolume{Name: d.Name, Store: d.StoreID, SourceID: d.SourceID, Cipher: d.Cipher.String(), Hash: d.Hash.String(), ChunkIDKey: d.ChunkIDKey, Bytes: d.Bytes, Inodes: d.Inodes, NextIno: uint64(d.InoLimit), SyncPoints: d.SyncPoints}, err
 }
 
 func (r *Replicas) begin(ctx context.Context, req api.ReplicationBegin) (api.ReplicationMoment, error) {

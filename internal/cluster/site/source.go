@@ -16,6 +16,7 @@ import (
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/cluster/replica"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/chunkid"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/shell"
 )
@@ -52,7 +53,10 @@ func call[Resp any](ctx context.Context, s *source, path string, req any) (Resp,
 
 // Describe implements replica.Source.
 func (s *source) Describe(ctx context.Context) (d replica.Description, err error) {
-	v, err := call[api.ReplicationVolume](ctx, s, replicationVolume, api.VolumeReq{Volume: s.volume})
+	v, err := call[api.ReplicationVolume](ctx, s, replicationVolume, api.ReplicationDescribe{Volume: s.volume})
+	if errors.Is(err, fsapi.NotSupported) { // only now is it known that the source accepts the field
+		v, err = call[api.ReplicationVolume](ctx, s, replicationVolume, api.ReplicationDescribe{Volume: s.volume, AnyHash: true})
+	}
 	if errors.Is(err, fsapi.NotExist) {
 		// Either the volume is missing, or the server does not know the endpoint.
 		if _, there := client.Call[api.Volume](ctx, s.c, http.MethodGet, "/v1/admin/volumes/show", api.Named{Name: s.volume}); there == nil {
@@ -66,6 +70,11 @@ func (s *source) Describe(ctx context.Context) (d replica.Description, err error
 		return d, err
 	}
 	d = replica.Description{Name: v.Name, StoreID: v.Store, SourceID: v.SourceID, ChunkIDKey: v.ChunkIDKey, Bytes: v.Bytes, Inodes: v.Inodes, InoLimit: fsapi.Ino(v.NextIno), SyncPoints: v.SyncPoints}
+	if v.Hash != "" {
+		if d.Hash, err = chunkid.Parse(v.Hash); err != nil {
+			return d, fsapi.Errorf(fsapi.NotSupported, "volume %s uses the hash %q, which this Strake does not know: install the source's version here", v.Name, v.Hash)
+		}
+	}
 	d.Cipher, err = fsapi.ParseCipher(v.Cipher)
 	return d, err
 }

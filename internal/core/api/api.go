@@ -56,6 +56,10 @@ type Volume struct {
 	QuotaBytes  int64     `json:"quota_bytes"` // 0: none
 	QuotaInodes int64     `json:"quota_inodes"`
 	Deleting    bool      `json:"deleting,omitempty"`
+	// Hash computes the ids of chunks: "blake3" or "sha256". Chunker finds their boundaries, unless the storage policy
+	// asks for a fixed size. Neither ever changes.
+	Hash    string `json:"hash,omitempty"`
+	Chunker string `json:"chunker,omitempty"`
 	// Normalization is "nfc" if WebDAV and NFS treat canonically equivalent Unicode names as equal, else "none".
 	Normalization string `json:"normalization,omitempty"`
 	// Group is the metadata group that owns the volume; 0 is the first.
@@ -87,6 +91,8 @@ type VolumeCreate struct {
 	Policy      string  `json:"policy,omitempty"`
 	QuotaBytes  int64   `json:"quota_bytes,omitempty" unit:"bytes"`
 	QuotaInodes int64   `json:"quota_inodes,omitempty"`
+	// Hash is "blake3", "sha256" or "auto": see Volume. The default is the server's volume.hash.
+	Hash string `json:"hash,omitempty"`
 	// Normalization is "none" (the default) or "nfc": see Volume.
 	Normalization string `json:"normalization,omitempty"`
 }

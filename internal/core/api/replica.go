@@ -101,12 +101,21 @@ type ReplicaForget struct {
 	ReplicaName string `json:"as"`
 }
 
+// ReplicationDescribe asks a source for a ReplicationVolume.
+type ReplicationDescribe struct {
+	Volume string `json:"volume,omitempty"`
+	// AnyHash says that the replica heeds ReplicationVolume.Hash. Without it, only volumes with SHA-256 are described.
+	// Sources before 0.20.0 refuse the field.
+	AnyHash bool `json:"any_hash,omitempty"`
+}
+
 // ReplicationVolume describes a source volume to its replicas.
 type ReplicationVolume struct {
 	Name     string `json:"name"`
 	Store    string `json:"store"`
 	SourceID string `json:"of"` // identifies the volume across renames
 	Cipher   string `json:"cipher"`
+	Hash     string `json:"hash,omitempty"` // of chunk ids; empty: sha256
 	// ChunkIDKey keys the hash that identifies chunks. It is nil if the volume is not encrypted.
 	ChunkIDKey []byte   `json:"id_key,omitempty"`
 	Bytes      int64    `json:"bytes"`

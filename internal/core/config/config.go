@@ -26,6 +26,9 @@ type Config struct {
 	File  string   // it was read from; "": none. It is no key
 	Typed []string // paths of those of Drives that flags name. It is no key
 	Group uint32   // of a cluster, whose part on this node is served; 0: the first. It is no key
+	// GroupFormat is the stored format that the first group had when it ordered this node to create Group; 0: unknown.
+	// It is no key.
+	GroupFormat int
 	// Origins has the keys that the file, a flag or the shared settings have given. Copies of a Config
 	// share the map, so it is replaced, never changed. It is no key.
 	Origins map[string]Origin
@@ -80,7 +83,11 @@ type Data struct {
 	Dir          string `toml:"dir" doc:"Data directory. The flag --data wins."`
 	PasswordFile string `toml:"password_file" doc:"File that holds the password. Empty: the environment variable password_env if it is set, otherwise the file 'password' in the data directory. The first start generates that."`
 	PasswordEnv  string `toml:"password_env" doc:"Name of the environment variable that may hold the password."`
+	MaxFormat    int    `toml:"max_format" doc:"14 keeps the store in the format that Strake 0.19 reads, so that you can go back to it. It cannot lower the format of a store. 0: the newest. See docs/guides/upgrade.md."`
 }
+
+// Allows reports whether a store may be raised to a stored format.
+func (d *Data) Allows(format int) bool { return d.MaxFormat == 0 || format <= d.MaxFormat }
 
 // Engine is [engine].
 type Engine struct {
@@ -142,6 +149,7 @@ type Volume struct {
 	Name   string `toml:"name" doc:"Name of the first volume, which commands and the mount use by default."`
 	Policy string `toml:"policy" doc:"Policy of new volumes, such as 'compression=zstd-3 trash=7d'. See docs/guides/policies.md."`
 	Cipher string `toml:"cipher" doc:"aes-256-gcm, xchacha20-poly1305 (faster without AES instructions) or none."`
+	Hash   string `toml:"hash" doc:"Hash that identifies duplicate data: blake3, sha256, or auto for the faster one on this processor. A volume keeps its hash."`
 }
 
 // Drive is one [[drive]].
@@ -430,7 +438,7 @@ func Default() Config {
 		Data:       Data{PasswordEnv: "STRAKE_PASSWORD"},
 		Engine:     Engine{Kind: "pebble", Cache: 4 << 30, Term: time.Minute},
 		Keys:       Keys{Wrap: "password", Wait: time.Minute},
-		Volume:     Volume{Name: "main", Cipher: "aes-256-gcm"},
+		Volume:     Volume{Name: "main", Cipher: "aes-256-gcm", Hash: "auto"},
 		Fuse:       Fuse{AllowOther: true, EntryTimeout: 5 * time.Minute, AttrTimeout: 5 * time.Minute, ReadAhead: 8 << 20},
 		Rest:       Rest{Listen: "127.0.0.1:7420"},
 		WebDAV:     WebDAV{Listen: "auto"},

@@ -12,6 +12,7 @@ import (
 	"time"
 	"unicode"
 
+	"github.com/strakefs/strake/internal/core/chunkid"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/core/units"
@@ -26,6 +27,7 @@ func (c *Config) problems() []error {
 	errs := exportProblems(c.Exports)
 	for _, err := range []error{
 		c.Volume.validate(),
+		c.validateFormat(),
 		c.Engine.validate(),
 		c.validateKeys(),
 		c.Discovery.validate(),
@@ -119,6 +121,19 @@ func (v *Volume) validate() error {
 	}
 	if _, err := fsapi.ParseCipher(v.Cipher); err != nil {
 		return &keyError{"volume.cipher", fsapi.Wrap(fsapi.Invalid, err, "volume.cipher")}
+	}
+	if _, err := chunkid.Parse(v.Hash); err != nil {
+		return &keyError{"volume.hash", fsapi.Wrap(fsapi.Invalid, err, "volume.hash")}
+	}
+	return nil
+}
+
+func (c *Config) validateFormat() error {
+	switch {
+	case !c.Data.Allows(14):
+		return refuse("data.max_format", "is %d: want 14 or more, or 0 for the newest", c.Data.MaxFormat)
+	case !c.Data.Allows(15) && c.Volume.Hash == chunkid.BLAKE3.String():
+		return refuse("volume.hash", "is blake3, which needs format 15: remove it or data.max_format")
 	}
 	return nil
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/strakefs/strake/internal/backend/blob/chunker"
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
 	"github.com/strakefs/strake/internal/backend/keyring"
 	"github.com/strakefs/strake/internal/backend/meta"
@@ -84,6 +85,9 @@ func (h *Volumes) describeVolume(ctx context.Context, rec meta.Volume) (api.Volu
 		return v, err
 	}
 	v.Cipher, v.KeyVersion = cipher.String(), uint32(version)
+	if hash, err := h.keys.Hash(rec.ID); err == nil {
+		v.Hash, v.Chunker = hash.String(), chunker.FastCDC.String()
+	}
 	if rec.Deleting {
 		return v, nil
 	}
@@ -139,7 +143,7 @@ func (h *Volumes) createVolume(ctx context.Context, req api.VolumeCreate) (api.V
 	if group != 0 {
 		err = h.routes.Create(ctx, group, req)
 	} else {
-		err = h.volumes.Create(ctx, req.Name, req.Cipher, req.Policy, meta.Quota{Bytes: req.QuotaBytes, Inodes: req.QuotaInodes})
+		err = h.volumes.Create(ctx, req.Name, req.Cipher, req.Hash, req.Policy, meta.Quota{Bytes: req.QuotaBytes, Inodes: req.QuotaInodes})
 		if err == nil && form != vfs.NormalizeNone {
 			err = h.setNormalization(ctx, req.Name, string(form))
 		}

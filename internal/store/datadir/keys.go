@@ -63,7 +63,12 @@ func (n *Node) newKeyring(ctx context.Context) (*keyring.Keyring, error) {
 		}
 		keks = append(keks, kek)
 	}
-	return keyring.CreateWith(ctx, n.KeyFS, n.Dir.Keyring(), keks...)
+	format := keyring.Format15
+	// A further group starts on one node, and all the others must be able to join it.
+	if c := &n.Config; c.Group == 0 && !c.Data.Allows(int(format)) || c.Group != 0 && c.GroupFormat < int(format) {
+		format = keyring.Format14
+	}
+	return keyring.CreateInFormat(ctx, n.KeyFS, n.Dir.Keyring(), format, keks...)
 }
 
 // FreshKEK is the key of a name to wrap with. Of a password, text is it; empty:

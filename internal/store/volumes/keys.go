@@ -1,6 +1,7 @@
 package volumes
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/core/chunkid"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -40,9 +42,22 @@ func (vs *Table) CreateRecord(ctx context.Context, v meta.Volume) (meta.Volume, 
 	}
 }
 
+// chooseHash returns the hash of a new volume. An empty name means the configured one.
+func (o *Options) chooseHash(name string) (chunkid.Hash, error) {
+	name = cmp.Or(name, o.Config.Volume.Hash)
+	hash, err := chunkid.Parse(name)
+	if err != nil {
+		return 0, err
+	}
+	if err = o.Keys.CheckHash(hash); err != nil && name == chunkid.Auto {
+		return chunkid.SHA256, nil
+	}
+	return hash, err
+}
+
 // finishCreate creates the keys of a volume that has none. A crash during Create can only leave an empty
 // volume without keys; for any other the keyring is the wrong one.
-func (vs *Table) finishCreate(ctx context.Context, rec meta.Volume, cipher string) error {
+func (vs *Table) finishCreate(ctx context.Context, rec meta.Volume, cipher string, hash chunkid.Hash) error {
 	_, _, err := vs.o.Keys.Current(rec.ID)
 	if !errors.Is(err, fsapi.NotExist) {
 		return err
@@ -67,7 +82,7 @@ func (vs *Table) finishCreate(ctx context.Context, rec meta.Volume, cipher strin
 			c = fsapi.CipherAES256GCM
 		}
 	}
-	if err := vs.o.Keys.AddVolume(rec.ID, c); err != nil {
+	if err := vs.o.Keys.AddVolume(rec.ID, c, hash); err != nil {
 		return noKeysError{err}
 	}
 	return nil

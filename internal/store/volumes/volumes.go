@@ -19,6 +19,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/keyring"
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/core/chunkid"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -213,8 +214,12 @@ func (vs *Table) Open(ctx context.Context, mode datadir.Mode) error {
 		vs.o.Log.Warn("cannot delete the records of NFSv4 clients in deleted volumes; the next start tries again", "err", err)
 	}
 	vs.expectClients = len(there) > 0 && !vs.o.Follower
+	hash, err := vs.o.chooseHash("")
+	if err != nil { // the format is raised only after the volumes are open
+		hash = chunkid.SHA256
+	}
 	if len(recs) == 0 && mode == datadir.OpenOrCreate {
-		return vs.Create(ctx, vs.o.Config.Volume.Name, vs.o.Config.Volume.Cipher, vs.o.Config.Volume.Policy, meta.Quota{})
+		return vs.Create(ctx, vs.o.Config.Volume.Name, vs.o.Config.Volume.Cipher, hash.String(), vs.o.Config.Volume.Policy, meta.Quota{})
 	}
 	// Opening a volume waits for a log flush, which concurrent opens share.
 	var starts errgroup.Group
@@ -224,7 +229,7 @@ func (vs *Table) Open(ctx context.Context, mode datadir.Mode) error {
 			continue
 		}
 		if !vs.o.Follower {
-			err := vs.finishCreate(ctx, rec, vs.o.Config.Volume.Cipher)
+			err := vs.finishCreate(ctx, rec, vs.o.Config.Volume.Cipher, hash)
 			if errors.As(err, &noKeysError{}) && vs.o.Keys.Full() { // its Create failed with this error
 				if err = vs.o.Meta.DeleteVolume(ctx, rec.ID); err == nil {
 					continue
@@ -243,13 +248,17 @@ func (vs *Table) Open(ctx context.Context, mode datadir.Mode) error {
 const concurrentOpens = 64
 
 // Create creates and opens a volume. It writes the record, then the keys; after a crash in between, Open adds
-// the keys.
-func (vs *Table) Create(ctx context.Context, name, cipher, policyText string, q meta.Quota) error {
+// the keys. An empty cipher or hash means the configured one.
+func (vs *Table) Create(ctx context.Context, name, cipher, hashName, policyText string, q meta.Quota) error {
 	if name == "" || strings.ContainsAny(name, "/\x00") || len(name) > fsapi.MaxName {
 		return fsapi.Errorf(fsapi.Invalid, "volume name %q: give 1 to %d bytes without a slash", name, fsapi.MaxName)
 	}
 	cipher = cmp.Or(cipher, vs.o.Config.Volume.Cipher)
 	c, err := fsapi.ParseCipher(cipher)
+	if err != nil {
+		return err
+	}
+	hash, err := vs.o.chooseHash(hashName)
 	if err != nil {
 		return err
 	}
@@ -270,7 +279,7 @@ func (vs *Table) Create(ctx context.Context, name, cipher, policyText string, q 
 		return err
 	}
 	ctx = context.WithoutCancel(ctx) // a cancelled call must not leave a record without a volume
-	if err := vs.finishCreate(ctx, rec, cipher); err != nil {
+	if err := vs.finishCreate(ctx, rec, cipher, hash); err != nil {
 		if name == vs.o.Config.Volume.Name { // the next start tries again
 			return err
 		}

@@ -2,12 +2,14 @@ package blobtest
 
 import (
 	"github.com/strakefs/strake/internal/backend/blob"
+	"github.com/strakefs/strake/internal/core/chunkid"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
 // Keys are the same for all volumes.
 type Keys struct {
 	Cipher fsapi.Cipher
+	IDHash chunkid.Hash
 }
 
 var _ blob.Keys = Keys{}
@@ -43,6 +45,9 @@ func (k Keys) IDKey(fsapi.VolumeID) ([]byte, error) {
 	}
 	return key(2), nil
 }
+
+// Hash implements blob.Keys.
+func (k Keys) Hash(fsapi.VolumeID) (chunkid.Hash, error) { return k.IDHash, nil }
 
 // StoreKey is blob.Keys'.
 func (k Keys) StoreKey() []byte {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/blob/chunker"
+	"github.com/strakefs/strake/internal/core/chunkid"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -40,9 +41,24 @@ type Hash uint8
 
 // The algorithms.
 const (
-	SHA256     Hash = 1 // of the plaintext (FIPS 180-4)
-	HMACSHA256 Hash = 2 // of the plaintext under the volume's id key (RFC 2104)
+	SHA256      Hash = 1 // of the plaintext (FIPS 180-4)
+	HMACSHA256  Hash = 2 // of the plaintext under the volume's id key (RFC 2104)
+	BLAKE3      Hash = 3 // of the plaintext
+	KeyedBLAKE3 Hash = 4 // of the plaintext under the volume's id key
 )
+
+// HashOf returns the algorithm of a volume with or without an id key.
+func HashOf(h chunkid.Hash, keyed bool) Hash {
+	switch {
+	case h == chunkid.BLAKE3 && keyed:
+		return KeyedBLAKE3
+	case h == chunkid.BLAKE3:
+		return BLAKE3
+	case keyed:
+		return HMACSHA256
+	}
+	return SHA256
+}
 
 func crc(b []byte) uint32 { return crc32.Checksum(b, crc32.MakeTable(crc32.Castagnoli)) }
 

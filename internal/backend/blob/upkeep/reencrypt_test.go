@@ -14,6 +14,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/keyring"
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/core/chunkid"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 )
@@ -55,7 +56,7 @@ func (r *rig) keyed() *rig {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := r.keys.AddVolume(r.vol.ID, fsapi.CipherAES256GCM); err != nil {
+	if err := r.keys.AddVolume(r.vol.ID, fsapi.CipherAES256GCM, chunkid.BLAKE3); err != nil {
 		t.Fatal(err)
 	}
 	r.open()

@@ -11,6 +11,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/keyring"
 	"github.com/strakefs/strake/internal/backend/keyring/kms"
 	"github.com/strakefs/strake/internal/backend/keyring/kms/kmstest"
+	"github.com/strakefs/strake/internal/core/chunkid"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 )
@@ -145,7 +146,7 @@ func TestKeyring(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 		asked := s.Asked()
-		if err := again.AddVolume(1, fsapi.CipherAES256GCM); err != nil || s.Asked() != asked {
+		if err := again.AddVolume(1, fsapi.CipherAES256GCM, chunkid.BLAKE3); err != nil || s.Asked() != asked {
 			t.Errorf("%s: a running server asked %d times: %v", name, s.Asked()-asked, err)
 		}
 	}
