@@ -43,6 +43,7 @@ type Batch struct {
 	items         []*pendingChunk
 	deferred      []*pendingChunk // the newest chunks, not yet started: Finish processes them without a goroutine
 	deferredBytes int
+	lastCut       int64
 	lastPlaced    chan struct{} // closed when the newest started group has its locations
 	inflight      chan struct{} // one token per group in flight
 	wg            sync.WaitGroup
@@ -211,6 +212,7 @@ func (b *Batch) cutAndAdd(ctx context.Context, template pendingChunk, data []byt
 		}
 		it := template
 		it.off, it.data = template.off+int64(n), rest[:cut:cut]
+		b.lastCut = it.off
 		b.store.stats.bytesAdded.Add(uint64(cut))
 		if !it.keepZeros && isZero(it.data) {
 			b.store.stats.bytesZero.Add(uint64(cut))
@@ -301,6 +303,9 @@ func (b *Batch) takeDeferred() chunkGroup {
 	b.deferred, b.deferredBytes, b.lastPlaced = nil, 0, r.placed
 	return r
 }
+
+// LastCut returns the file offset at which the newest chunk or hole of Add begins.
+func (b *Batch) LastCut() int64 { return b.lastCut }
 
 // Size returns the bytes of the frames placed so far.
 func (b *Batch) Size() int64 { return b.size.Load() }

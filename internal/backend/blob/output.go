@@ -52,6 +52,12 @@ func (o *batchOutput) placeChunk(it *pendingChunk) *frameSlot {
 	return s
 }
 
+// sealPlaced seals the owner's placed chunks early. The owner calls it before it waits for blocks, which may need them.
+func (o *batchOutput) sealPlaced() {
+	o.b.sealAll(o.unsealed)
+	o.unsealed = nil
+}
+
 // spillStaged moves the staged chunks into a segment.
 func (o *batchOutput) spillStaged() error {
 	staged := o.staged
@@ -133,5 +139,5 @@ func (w *segWriter) isFull(n int) bool {
 		return true
 	}
 	// Close the segment early if too much memory is buffered for erasure coding.
-	return w.img != nil && w.blk.used+n > len(w.blk.buf.B) && w.b.store.shardBuffered.Load() > w.b.store.o.ShardBufferBytes
+	return w.img != nil && !w.blk.fits(n) && w.b.store.shardBuffered.Load() > w.b.store.o.ShardBufferBytes
 }

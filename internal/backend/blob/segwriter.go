@@ -173,23 +173,34 @@ func (w *segWriter) putHeader() {
 
 // reserveBytes reserves the segment's next n bytes. The caller must then call w.blk.markFilled.
 func (w *segWriter) reserveBytes(n int) []byte {
-	if w.blk != nil {
-		if p, ok := w.blk.reserve(n); ok {
-			w.off += int64(n)
-			return p
-		}
+	if w.blk == nil || !w.blk.fits(n) {
+		next := w.nextBlock(n)
 		w.flushBlock()
+		w.blk = next
 	}
-	if w.img != nil {
-		w.blk = newBlock(w.b.store.pool, nil, n, 0)
-		w.imageBlocks = append(w.imageBlocks, w.blk)
-		w.b.store.shardBuffered.Add(int64(len(w.blk.buf.B)))
-	} else {
-		w.blk = newBlock(w.b.store.pool, w.b.out.tokens, n, len(w.parts))
-	}
-	p, _ := w.blk.reserve(n)
 	w.off += int64(n)
-	return p
+	return w.blk.reserve(n)
+}
+
+// nextBlock returns the block that follows w.blk, with space for at least n bytes.
+func (w *segWriter) nextBlock(n int) *writeBlock {
+	b := w.b
+	if w.img != nil {
+		next := newBlock(b.store.pool, nil, max(n, blockSize), 0)
+		w.imageBlocks = append(w.imageBlocks, next)
+		b.store.shardBuffered.Add(int64(len(next.buf.B)))
+		return next
+	}
+	b.out.sealPlaced()
+	size := blockSize
+	if w.off < smallBlocksUntil {
+		size /= 2
+	}
+	next := newBlock(b.store.pool, b.out.tokens, max(n+diskPageSize, size), len(w.parts))
+	if w.blk != nil {
+		w.blk.carryTo(next)
+	}
+	return next
 }
 
 // flushBlock hands the block to the replicas.
@@ -268,12 +279,10 @@ func (w *segWriter) endWrites(commit bool) {
 }
 
 // newShardImage returns an empty image for a sharded segment. Above Options.ShardBufferBytes it first waits for this
-// batch's earlier segments, never for other batches, which may be waiting for the same caller. It seals the caller's
-// placed chunks first, since those segments may need them.
+// batch's earlier segments, never for other batches, which may be waiting for the same caller.
 func (b *Batch) newShardImage() *segmentImage {
 	if b.store.shardBuffered.Load() > b.store.o.ShardBufferBytes {
-		b.sealAll(b.out.unsealed)
-		b.out.unsealed = nil
+		b.out.sealPlaced()
 		for _, w := range b.out.segs {
 			w.wg.Wait()
 		}

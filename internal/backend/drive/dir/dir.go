@@ -102,7 +102,7 @@ type Options struct {
 	// OpenFiles bounds the descriptors kept open for reading, besides those in
 	// use at the moment; zero: DefaultOpenFiles.
 	OpenFiles int
-	// Buffer is bytes of each of the two buffers a writer has, rounded up to
+	// Buffer is bytes of each of the two buffers of a writer that copies, rounded up to
 	// osfs.DirectAlign; zero: DefaultBuffer. Up to 8 free ones are kept.
 	Buffer int
 	// Clock says since when what was written is at risk; nil: the machine's, as

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"os"
 	"sync"
+	"unsafe"
 
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -15,8 +16,11 @@ import (
 // the end.
 const directMin = 128 << 10
 
-// writer writes a blob into a temporary file. While one buffer is being filled
-// the other is being written.
+// splitMin is the size in bytes from which a separate write of the last, partial page is cheaper than copying all pages.
+const splitMin = 512 << 10
+
+// writer writes a blob into a temporary file. WriteNoCopy writes whole pages from the caller's memory. Other bytes are
+// gathered in a buffer, which is written while the next one is being filled.
 type writer struct {
 	d      *Drive
 	name   string // of the blob
@@ -26,9 +30,9 @@ type writer struct {
 	mu     sync.Mutex // uncontended, but for Close of the drive
 	file   osfs.File  // nil: done
 	closed bool       // it is: all is written
-	buf    []byte
-	n      int   // bytes in buf
-	off    int64 // bytes handed over to be written
+	buf    []byte     // nil until bytes must be copied
+	n      int        // bytes in buf
+	off    int64      // bytes handed over to be written
 	// reserved is bytes preallocated, which may exceed what is written.
 	reserved int64
 	room     *room        // of a blob whose size is not known; nil: it was reserved
@@ -61,7 +65,6 @@ func (d *Drive) Create(ctx context.Context, name string, size int64) (drive.Writ
 		return nil, d.fail(notBlobs(err), "create", name)
 	}
 	w.count(size)
-	w.buf = d.buffer(size)
 	d.mu.Lock()
 	d.writers[w] = struct{}{}
 	if size == 0 {
@@ -150,8 +153,39 @@ func (w *writer) Write(p []byte) (int, error) {
 	if w.file == nil {
 		return 0, w.done("write")
 	}
-	total := len(p)
+	if err := w.gather(p); err != nil {
+		return 0, err
+	}
+	return len(p), nil
+}
+
+// WriteNoCopy implements drive.NoCopyWriter. It copies p unless that begins at a multiple of osfs.DirectAlign, both in
+// memory and in the blob.
+func (w *writer) WriteNoCopy(p []byte, done func()) error {
+	defer done()
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.file == nil {
+		return w.done("write")
+	}
+	n := len(p) - len(p)%osfs.DirectAlign
+	aligned := w.n == 0 && uintptr(unsafe.Pointer(unsafe.SliceData(p)))%osfs.DirectAlign == 0
+	if aligned && n > 0 && (n == len(p) || n >= splitMin) && w.mayWrite(n) {
+		w.err = w.writeOut(p[:n], w.off)
+		w.off += int64(n)
+		if p = p[n:]; len(p) > 0 {
+			w.buf = osfs.DirectBuffer(len(p)) // probably the end of the blob
+		}
+	}
+	return w.gather(p)
+}
+
+// gather copies p into buffers and flushes the full ones. It returns the writer's first failure.
+func (w *writer) gather(p []byte) error {
 	for len(p) > 0 && w.err == nil {
+		if w.buf == nil {
+			w.buf = w.d.buffer(w.reserved)
+		}
 		k := copy(w.buf[w.n:], p)
 		w.n += k
 		p = p[k:]
@@ -160,22 +194,26 @@ func (w *writer) Write(p []byte) (int, error) {
 		}
 	}
 	if w.err != nil {
-		return 0, w.d.fail(notBlobs(w.err), "write", w.name)
+		return w.d.fail(notBlobs(w.err), "write", w.name)
 	}
-	return total, nil
+	return nil
 }
 
 func (w *writer) done(verb string) error {
 	return fsapi.Errorf(fsapi.Closed, "drive %s: %s %s: the writer is done", w.d.info.Label(), verb, w.name)
 }
 
-// flush hands the buffer over to be written and takes another.
-func (w *writer) flush() {
-	w.land()
-	if w.err == nil {
-		w.err = w.fits(w.n)
+// mayWrite waits for the previous write and takes space for n more bytes. If it returns false, w.err says why.
+func (w *writer) mayWrite(n int) bool {
+	if w.land(); w.err == nil {
+		w.err = w.fits(n)
 	}
-	if w.err != nil {
+	return w.err == nil
+}
+
+// flush hands the buffer over to be written.
+func (w *writer) flush() {
+	if !w.mayWrite(w.n) {
 		w.n = 0
 		return
 	}
@@ -184,7 +222,6 @@ func (w *writer) flush() {
 	flight := make(chan flushed, 1)
 	w.flight = flight
 	go func() { flight <- flushed{full, w.writeOut(full[:n], off)} }()
-	w.buf = w.d.buffer(0)
 }
 
 // land waits for the buffer that is being written.
