@@ -49,6 +49,7 @@
 //	quotaLimit.mu           held while usage is measured
 //	dirHandle.mu
 //	node.io                 several: by inode number
+//	node.syncMu             one at a time, before the same node's flushMu
 //	node.flushMu            several: by inode number, or TryLock
 //	offloads.mu
 //	a fetch slot            its holder takes no other node.flushMu
@@ -61,7 +62,7 @@
 //
 // All other mutexes are leaves.
 //
-// Only io, flushMu and dirHandle.mu are held during drive I/O. gate and ns are held while a transaction commits, which
+// Only io, syncMu, flushMu and dirHandle.mu are held during drive I/O. gate and ns are held while a transaction commits, which
 // does not wait for a log sync.
 //
 // # Goroutines

@@ -334,7 +334,7 @@ func (wb *writeback) writeLocked(n *node, p []byte, off, end int64, door string,
 	}
 	n.data.write(&wb.pages, p, off, end)
 	wb.recordWriteLocked(n, off+int64(len(p)), door, now)
-	if n.streaming || n.data.unflushedBytes < streamThreshold {
+	if n.streaming || !streamsLocked(n, off, off+int64(len(p)), end) {
 		return false
 	}
 	n.streaming = true

@@ -21,6 +21,7 @@ var errRollback = errors.New("transaction rolled back")
 
 const (
 	streamThreshold     = 8 << 20   // dirty bytes at which a file is flushed while it is being written
+	streamStep          = 2 << 20   // the same for an upload, whose writes neither overtake nor replace each other
 	maxSmallFileBytes   = 1 << 20   // dirty bytes up to which a file shares a batch with others
 	maxSharedBatchBytes = 32 << 20  // dirty bytes in such a batch
 	minSegmentBytes     = 128 << 10 // dirty bytes from which a segment of their own wears a disk less than the journal
@@ -90,6 +91,12 @@ func (wb *writeback) runTicker() {
 	}
 }
 
+// streamsLocked reports whether the write of [off, end) makes n due for streamFile. hint is from vfs.WriteEnd. REQUIRES n.mu.
+func streamsLocked(n *node, off, end, hint int64) bool {
+	dirty := n.data.unflushedBytes
+	return dirty >= streamThreshold || hint > end && dirty >= streamStep/2 && off/streamStep != end/streamStep
+}
+
 // streamFile moves the dirty data of a large, active file into its open batch.
 func (wb *writeback) streamFile(n *node) {
 	n.flushMu.Lock()
@@ -108,6 +115,11 @@ func (wb *writeback) fillBatches(n *node, all bool) error {
 	if err != nil {
 		return wb.recordError(n, err)
 	}
+	if f := n.openBatch; f != nil && !isRunning(f.prev) && f.prev.wait() != nil {
+		f.callerHandlesErr = true // it could only repeat an error that is recorded already
+		wb.abortBatch(n, f, f.prev.err)
+	}
+	forgetCompletedBatches(n)
 	minBytes := min(max(slabSize/4, 2*int64(max(pol.Chunking.Max, pol.Chunking.Fixed))), maxPageSize)
 	maxBytes := max(slabSize, minBytes)
 	for {
@@ -168,7 +180,7 @@ func (wb *writeback) addPieces(f *flushBatch, l *inodeFlush, pieces []flushPiece
 		if complete && len(pieces) == 1 && wb.canInline(l, p) {
 			err = f.blobs.AddInline(wb.ctx, l.n.ino, p.data)
 			f.bytes += int64(len(p.data))
-			noteChunked(l.n, 0, p.end(), true, f.policy.Chunking)
+			noteChunked(l.n, 0, 0, p.end(), true, f.policy.Chunking)
 			return accepted + int64(len(p.data)), err
 		}
 		hold := i == len(pieces)-1 && mayHoldBack(p)
@@ -176,7 +188,7 @@ func (wb *writeback) addPieces(f *flushBatch, l *inodeFlush, pieces []flushPiece
 		if err != nil {
 			return accepted, err
 		}
-		noteChunked(l.n, p.off, p.off+int64(n), !hold, f.policy.Chunking)
+		noteChunked(l.n, p.off, f.blobs.LastCut(), p.off+int64(n), !hold, f.policy.Chunking)
 		accepted += int64(n)
 		f.bytes += int64(n)
 		if n < len(p.data) {
@@ -211,12 +223,9 @@ func (wb *writeback) sealBatch(f *flushBatch) {
 // startBatch seals a full batch and runs it in the background. It first waits until at most one other batch of n is
 // running, so that one can be written while a slow drive syncs the other.
 func (wb *writeback) startBatch(n *node, f *flushBatch) error {
-	if b := n.prevBatch; b != nil {
-		<-b.done
-		if b.err != nil {
-			wb.abortBatch(n, f, b.err)
-			return f.err
-		}
+	if err := n.prevBatch.wait(); err != nil {
+		wb.abortBatch(n, f, err)
+		return err
 	}
 	wb.sealBatch(f)
 	n.prevBatch, n.lastBatch = n.lastBatch, f
@@ -236,10 +245,23 @@ func (wb *writeback) abortBatch(n *node, f *flushBatch, err error) {
 }
 
 // flushNode stores all data and attributes of n that are dirty or staged at the call. It does not sync the metadata log.
+// Later writes go on streaming to the drives while it waits for them.
 func (wb *writeback) flushNode(n *node) error {
+	n.syncMu.Lock()
+	defer n.syncMu.Unlock()
 	n.flushMu.Lock()
-	defer n.flushMu.Unlock()
-	return wb.flushNodeLocked(n)
+	if n.lastStagedSeq() != 0 {
+		defer n.flushMu.Unlock()
+		return wb.flushNodeLocked(n)
+	}
+	finish := wb.sealDirty(n)
+	n.flushMu.Unlock()
+	err := finish()
+	if n.flushMu.TryLock() { // else it is left to the next flush
+		forgetCompletedBatches(n)
+		n.flushMu.Unlock()
+	}
+	return err
 }
 
 // flushNodeLocked is flushNode. REQUIRES n.flushMu.
@@ -260,25 +282,34 @@ func (wb *writeback) flushNodeLocked(n *node) error {
 
 // flushDirty stores n's dirty data, but not its staged writes. REQUIRES n.flushMu.
 func (wb *writeback) flushDirty(n *node) error {
+	defer forgetCompletedBatches(n)
+	return wb.sealDirty(n)()
+}
+
+// sealDirty moves all dirty data of n into sealed batches. The caller must then call finish, which needs no lock and
+// returns when they have committed. REQUIRES n.flushMu.
+func (wb *writeback) sealDirty(n *node) (finish func() error) {
 	if !wb.needsFlush(n) || n.onlyStaged() {
 		wb.abortIfDeleted(n)
-		return wb.awaitBatches(n)
+		return n.lastBatch.wait
 	}
 	if err := wb.fillBatches(n, true); err != nil {
-		return err
+		return func() error { return err }
 	}
 	f := n.openBatch
 	if f == nil { // the inode has gone
-		return wb.awaitBatches(n)
+		return n.lastBatch.wait
 	}
 	wb.sealBatch(f)
 	if f.isEmpty() {
 		wb.dropEmptyBatch(f)
-		return wb.awaitBatches(n)
+		return n.lastBatch.wait
 	}
-	n.prevBatch, n.lastBatch = nil, nil
-	f.run(blob.Auto)
-	return f.err
+	n.prevBatch, n.lastBatch = n.lastBatch, f
+	return func() error {
+		f.run(blob.Auto)
+		return f.err
+	}
 }
 
 // abortIfDeleted frees the open batch of a deleted inode. REQUIRES n.flushMu.
@@ -301,15 +332,20 @@ func (wb *writeback) dropEmptyBatch(f *flushBatch) {
 	close(f.done)
 }
 
-// awaitBatches waits for n's background batches and returns their error.
-func (wb *writeback) awaitBatches(n *node) error {
-	f := n.lastBatch
+// wait waits for a started batch, and so for those before it, and returns their error. f may be nil.
+func (f *flushBatch) wait() error {
 	if f == nil {
 		return nil
 	}
 	<-f.done
-	n.prevBatch, n.lastBatch = nil, nil
 	return f.err
+}
+
+// forgetCompletedBatches keeps a past failure, whose data is dirty again, from failing the next batch. REQUIRES n.flushMu.
+func forgetCompletedBatches(n *node) {
+	if n.openBatch == nil && !isRunning(n.lastBatch) {
+		n.prevBatch, n.lastBatch = nil, nil
+	}
 }
 
 // dirtyBytes returns how many bytes of n no flush has taken yet.

@@ -371,7 +371,7 @@ func (f *flushBatch) run(mode blob.Mode) {
 
 // complete records the outcome of the batch in each of its inodes, and wakes its waiters.
 func (f *flushBatch) complete(seq kv.Seq, err error) {
-	f.err = err
+	f.err, f.blobs = err, nil // node.lastBatch must not keep the pages alive
 	f.wb.stats.countFlush(f)
 	for _, l := range f.inodes {
 		f.wb.completeFlush(l, seq, err)

@@ -25,6 +25,8 @@ type node struct {
 	ns sync.RWMutex
 	// io is held shared by reads and writes, and exclusively by operations that replace or move the file's extents.
 	io sync.RWMutex
+	// syncMu lets one flushNode run at a time, so that concurrent fsyncs share a batch.
+	syncMu fairMutex
 	// flushMu is held while dirty data is added to a flush batch.
 	flushMu fairMutex
 

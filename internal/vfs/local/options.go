@@ -136,6 +136,7 @@ type BlobBatch interface {
 	Add(ctx context.Context, ino fsapi.Ino, off int64, data []byte, hold bool) (int, error)
 	AddNew(ctx context.Context, ino fsapi.Ino, off int64, data []byte, hold bool) (int, error)
 	AddInline(ctx context.Context, ino fsapi.Ino, data []byte) error
+	LastCut() int64
 	Size() int64
 	RemainingBytes() int64
 	Finish(ctx context.Context, mode blob.Mode) (*fsapi.StoredData, error)

@@ -27,6 +27,7 @@ const (
 // fileTail follows the sequential writes to a file. The zero value suits an empty file. Guarded by node.mu.
 type fileTail struct {
 	end    int64 // of the bytes that flushes have taken
+	cut    int64 // where their last chunk begins
 	forced bool  // a flush, not the content, chose the boundary at end
 	seam   int64 // offset of the first seam; 0: none
 	credit int64 // bytes that mergeTail may rewrite
@@ -56,12 +57,12 @@ func (t *fileTail) seamWith(off int64, c policy.Chunking) int64 {
 	return off
 }
 
-// noteChunked records that [off, end) was cut into chunks.
-func noteChunked(n *node, off, end int64, forced bool, c policy.Chunking) {
+// noteChunked records that [off, end) was cut into chunks, of which the last begins at cut.
+func noteChunked(n *node, off, cut, end int64, forced bool, c policy.Chunking) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if t := &n.tail; appendsLocked(n, off, end) {
-		*t = fileTail{end: end, forced: forced, seam: t.seamWith(off, c), credit: min(t.credit+mergeCreditFactor*(end-off), mergeCreditFactor*recutBytes(c))}
+		*t = fileTail{end: end, cut: cut, forced: forced, seam: t.seamWith(off, c), credit: min(t.credit+mergeCreditFactor*(end-off), mergeCreditFactor*recutBytes(c))}
 	}
 }
 
@@ -99,6 +100,7 @@ func hasDueSeam(n *node, pol *effectivePolicy) bool {
 // reopenTailLocked makes the stored tail dirty again if a seam is due, so that it is cut together with the appended bytes.
 // REQUIRES n.flushMu and n.mu, which it releases while it reads.
 func (tc tailCutter) reopenTailLocked(n *node, pol *effectivePolicy, streaming bool) {
+	tc.reopenRunningTailLocked(n, pol)
 	seam, dirtyFrom := dueSeamLocked(n, pol.Chunking, streaming)
 	generation := n.extents.generation
 	if seam == 0 {
@@ -124,6 +126,35 @@ func (tc tailCutter) reopenTailLocked(n *node, pol *effectivePolicy, streaming b
 	d.write(&tc.wb.pages, data, from, 0)
 	n.tail.end = from
 }
+
+// reopenRunningTailLocked handles an append behind a flush that still waits for the drives. The last chunk of that flush
+// is still buffered, and becomes dirty again. If that would leave a seam, it waits until the tail is stored. REQUIRES
+// n.flushMu, an open batch, and n.mu, which it releases while it waits.
+func (tc tailCutter) reopenRunningTailLocked(n *node, pol *effectivePolicy) {
+	d, t := n.data, &n.tail
+	if d == nil || !t.forced || !isRunning(n.lastBatch) || n.openBatch.bytes > 0 || keepsSeams(pol) {
+		return
+	}
+	seam := t.seamWith(t.end, pol.Chunking)
+	if next := d.blocks[t.end>>blockShift]; seam == 0 || next == nil || !next.dirty {
+		return
+	}
+	data, first, at := make([]byte, t.end-t.cut), d.blocks[t.cut>>blockShift], int32(t.cut&blockMask)
+	if seam != t.end || len(n.staged) > 0 || len(d.read(data, t.cut, nil)) > 0 || first.dirty && first.flushedTo < at {
+		n.mu.Unlock()
+		<-n.lastBatch.done
+		n.mu.Lock()
+		return
+	}
+	d.write(&tc.wb.pages, data, t.cut, 0) // which leaves the memory of the running flush alone
+	d.unflushedBytes -= first.unflushedBytes()
+	first.flushedTo = at
+	d.unflushedBytes += first.unflushedBytes()
+	*t = fileTail{end: t.cut, credit: t.credit}
+}
+
+// keepsSeams reports whether an fsync may have promised a copy in a bucket, which new chunks would get only later (D2).
+func keepsSeams(pol *effectivePolicy) bool { return pol.Ack == policy.AckRemote && len(pol.Copies) > 1 }
 
 // needsMergeLocked reports whether n is closed and stored, and has a seam. REQUIRES n.mu.
 func needsMergeLocked(n *node) bool {
@@ -190,8 +221,7 @@ func (tc tailCutter) swapTail(ctx context.Context, n *node, pol *effectivePolicy
 // tailExtents returns the adjoining extents from the one before seam to the last, which must reach end. It returns nil if
 // the file has no such tail, as when it is overwritten in place, or if rewriting it would lower what it survives.
 func (tc tailCutter) tailExtents(ctx context.Context, n *node, pol *effectivePolicy, seam, end int64) []fsapi.Extent {
-	// An fsync may have promised a copy in a bucket, which the new chunks would get only later (D2).
-	if pol.Ack == policy.AckRemote && len(pol.Copies) > 1 || end-seam > 2*recutBytes(pol.Chunking)+slabSize {
+	if keepsSeams(pol) || end-seam > 2*recutBytes(pol.Chunking)+slabSize {
 		return nil
 	}
 	exts, err := tc.wb.loadExtents(ctx, n, seam-1, end+blockSize, maxTailExtents)
