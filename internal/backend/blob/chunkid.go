@@ -8,9 +8,8 @@ import (
 
 // hasher computes the chunk ids of one volume. Safe for concurrent use.
 type hasher struct {
-	sum   func(chunk []byte) fsapi.ChunkID
-	kind  segment.Hash
-	keyed bool
+	sum  func(chunk []byte) fsapi.ChunkID
+	kind segment.Hash
 }
 
 func newHasher(keys Keys, vol fsapi.VolumeID) (*hasher, error) {
@@ -22,5 +21,5 @@ func newHasher(keys Keys, vol fsapi.VolumeID) (*hasher, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &hasher{sum: chunkid.New(hash, key).Sum, kind: segment.HashOf(hash, key != nil), keyed: key != nil}, nil
+	return &hasher{sum: chunkid.New(hash, key).Sum, kind: segment.HashOf(hash, key != nil)}, nil
 }

@@ -159,11 +159,8 @@ func (w *partWriter) Write(p []byte) (int, error) {
 func (w *segWriter) putHeader() {
 	kind, lo, avg, hi := w.b.cutter.Kind()
 	w.head = segment.Header{
-		ID: w.id, Volume: w.b.vol, Key: w.b.keyVersion, Cipher: w.b.cipher, Hash: segment.SHA256, Created: w.b.store.o.Clock.Now(),
+		ID: w.id, Volume: w.b.vol, Key: w.b.keyVersion, Cipher: w.b.cipher, Hash: w.b.hash.kind, Created: w.b.store.o.Clock.Now(),
 		Chunker: kind, Min: uint32(lo), Avg: uint32(avg), Max: uint32(hi),
-	}
-	if w.b.hash.keyed {
-		w.head.Hash = segment.HMACSHA256
 	}
 	p := w.reserveBytes(segment.HeaderSize)
 	w.head.Put(p)
