@@ -35,6 +35,7 @@ var dependencies = []dependency{
 	{"github.com/jedib0t/go-pretty/v6", "cmd/* client/topscreen", "tables and progress"},
 	{"github.com/klauspost/compress", "backend/blob/frame backend/checkpoint core/sealed backend/kv/bucket", "s2 and zstd"},
 	{"github.com/klauspost/cpuid/v2", "door/s3/md5lanes", "which vector instructions the processor has"},
+	{"github.com/minio/minlz", "backend/blob/frame", "compresses short blocks as well as s2 compresses whole chunks"},
 	{"github.com/klauspost/reedsolomon", "backend/erasure", "Reed-Solomon"},
 	{"github.com/minio/crc64nvme", "transport/wire/checksum", "the checksum that every S3 object gets, with the processor's help"},
 	{"github.com/pelletier/go-toml/v2", "core/config", "the configuration file"},

@@ -33,6 +33,7 @@ type Batch struct {
 	hash       *hasher
 	cutter     *chunker.Cutter
 	comp       *frame.Compressor
+	divide     bool // see Options.BlockFrames
 	keyVersion fsapi.KeyVersion
 	cipher     fsapi.Cipher
 	keyPinned  bool // counted in Store.versions; guarded by its mu
@@ -79,8 +80,7 @@ type pendingChunk struct {
 	duplicateOf  *pendingChunk // another chunk of this batch with the same id
 	deduplicated bool          // loc comes from the index
 
-	body    []byte // compressed
-	codec   frame.Codec
+	body    frame.Body
 	scratch *slab.Buf
 }
 
@@ -135,6 +135,7 @@ func (b *Batch) setup(repack bool) (err error) {
 	if b.cutter, err = s.cutterFor(b.vol, b.class.Chunking); err != nil {
 		return err
 	}
+	b.divide = s.o.BlockFrames == nil || s.o.BlockFrames()
 	b.comp, err = s.codecs.Compressor(b.class.Compression, repack)
 	return err
 }

@@ -175,7 +175,7 @@ func (s *Store) canDecrypt(ctx context.Context, vol fsapi.VolumeID, c fsapi.Chun
 	if !at.decrypts.Load() {
 		out := s.pool.Get(int(c.Len))
 		defer s.pool.Put(out)
-		if s.fetchAt(ctx, vol, wholeChunk(&c), c.Loc, out.B) != nil {
+		if r := (chunkRead{s: s, vol: vol, chunk: c, p: out.B}); r.fetchAt(ctx, c.Loc) != nil {
 			return false
 		}
 		at.decrypts.Store(true)

@@ -79,7 +79,7 @@ func (b *Batch) encodeChunk(it *pendingChunk) error {
 			return err
 		}
 	}
-	b.withCPU(func() { b.compress(it) })
+	b.withCPU(func() { b.compress(it, b.divide) })
 	return nil
 }
 
@@ -127,15 +127,14 @@ func (b *Batch) countDup(it *pendingChunk) {
 }
 
 // compress sets a chunk's body, which is its data if compression saves too little.
-func (b *Batch) compress(it *pendingChunk) {
-	n := b.comp.Bound(len(it.data))
-	if n == 0 {
-		it.body, it.codec = it.data, frame.CodecNone
-		return
+func (b *Batch) compress(it *pendingChunk, divide bool) {
+	var scratch []byte
+	if n := b.comp.Bound(len(it.data)); n > 0 {
+		it.scratch = b.store.pool.Get(n)
+		scratch = it.scratch.B
 	}
-	it.scratch = b.store.pool.Get(n)
-	it.body, it.codec = b.comp.Compress(it.scratch.B, it.data)
-	if it.codec == frame.CodecNone {
+	it.body = b.comp.Compress(scratch, it.data, divide)
+	if it.body.Codec == frame.CodecNone {
 		b.releaseScratch(it)
 	}
 }
@@ -143,26 +142,26 @@ func (b *Batch) compress(it *pendingChunk) {
 // detachBody copies a chunk's body out of its scratch buffer and frees that.
 func (b *Batch) detachBody(it *pendingChunk) {
 	if it.scratch != nil {
-		it.body = bytes.Clone(it.body)
+		it.body.Data = bytes.Clone(it.body.Data)
 		b.releaseScratch(it)
 	}
 }
 
 func (b *Batch) frameHeader(it *pendingChunk, seg fsapi.SegmentID, index uint32) frame.Header {
 	return frame.Header{
-		Codec: it.codec, Volume: b.vol, Key: b.keyVersion, Index: index,
+		Volume: b.vol, Key: b.keyVersion, Index: index,
 		Len: uint32(len(it.data)), Segment: seg, Chunk: it.id,
 	}
 }
 
 // frameSize returns the length of a compressed chunk's frame in bytes.
 func (b *Batch) frameSize(it *pendingChunk) int {
-	return frame.HeaderSize + len(it.body) + frame.Overhead(b.cipher)
+	return it.body.FrameSize(b.cipher)
 }
 
 // maxFrameSize returns the frame's length in bytes if the chunk does not compress.
 func (b *Batch) maxFrameSize(it *pendingChunk) int64 {
-	return int64(frame.HeaderSize + len(it.data) + frame.Overhead(b.cipher))
+	return int64(frame.SizeBound(len(it.data), b.cipher))
 }
 
 func (b *Batch) countSealed(n int) {
@@ -181,7 +180,7 @@ func (b *Batch) sealJournal(it *pendingChunk) ([]byte, error) {
 	}
 	data := make([]byte, loc.Length)
 	h := b.frameHeader(it, loc.Segment, loc.Offset)
-	k.Seal(data, &h, it.body)
+	k.Seal(data, &h, loc.Offset, &it.body)
 	it.loc = loc
 	b.countSealed(len(data))
 	return data, nil
@@ -190,17 +189,17 @@ func (b *Batch) sealJournal(it *pendingChunk) ([]byte, error) {
 // tryInline seals a chunk as an inline frame if that fits Options.InlineMaxBytes.
 func (b *Batch) tryInline(it *pendingChunk) (bool, error) {
 	it.id = b.hash.sum(it.data)
-	b.compress(it)
+	b.compress(it, false) // it is always read whole
 	defer b.releaseScratch(it)
 	if b.frameSize(it) > b.store.o.InlineMaxBytes {
-		it.body = nil
+		it.body = frame.Body{}
 		return false, nil
 	}
 	var err error
 	if it.inline, err = b.sealJournal(it); err != nil {
 		return false, err
 	}
-	it.body = nil
+	it.body = frame.Body{}
 	b.size.Add(int64(len(it.inline)))
 	b.store.stats.bytesAdded.Add(uint64(len(it.data)))
 	return true, nil

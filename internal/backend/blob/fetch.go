@@ -10,6 +10,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/strakefs/strake/internal/backend/blob/slab"
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
@@ -17,34 +18,48 @@ import (
 // maxMoves is how often a chunk may move while it is being read.
 const maxMoves = 8
 
-// fetchChunk fills out with a chunk's plaintext, which is always verified (promise D8). It tries the extent's location
+// fetchPooled returns a whole chunk in a buffer of the pool, bypassing the cache.
+func (s *Store) fetchPooled(ctx context.Context, vol fsapi.VolumeID, c fsapi.Chunk) (*slab.Buf, error) {
+	if err := checkLen(vol, &c); err != nil {
+		return nil, err
+	}
+	plain := s.pool.Get(int(c.Len))
+	r := chunkRead{s: s, vol: vol, chunk: c, p: plain.B}
+	if err := r.fetch(ctx); err != nil {
+		s.pool.Put(plain)
+		return nil, err
+	}
+	return plain, nil
+}
+
+// fetch serves the read from a drive or the journal, with verified bytes only (promise D8). It tries the location
 // hint, then the location in the chunk's record: the segment may have been compacted, and GC's deletion delay protects
 // only reads that have already begun.
-func (s *Store) fetchChunk(ctx context.Context, vol fsapi.VolumeID, ext *fsapi.Extent, out []byte) error {
-	loc := ext.Loc
-	if now, moved := successorOf(ctx, s, vol, ext.Chunk, loc); moved && s.fetchAt(ctx, vol, ext, now, out) == nil {
+func (r *chunkRead) fetch(ctx context.Context) error {
+	s, vol, loc := r.s, r.vol, r.chunk.Loc
+	if now, moved := successorOf(ctx, s, vol, r.chunk.ID, loc); moved && r.fetchAt(ctx, now) == nil {
 		return nil
 	}
 	var first error
 	for moves := 0; moves < maxMoves; {
-		err := s.fetchAt(ctx, vol, ext, loc, out)
+		err := r.fetchAt(ctx, loc)
 		if err == nil || ctx.Err() != nil {
 			return err
 		}
 		if first == nil || errors.Is(first, fsapi.NotExist) {
 			first = err
 		}
-		c, e := s.o.Index.Chunk(ctx, vol, ext.Chunk)
+		c, e := s.o.Index.Chunk(ctx, vol, r.chunk.ID)
 		switch {
 		case e != nil && errors.Is(e, fsapi.NotExist) && !errors.Is(first, fsapi.NotExist):
 			return first
 		case e != nil:
-			return fsapi.Wrap(fsapi.KindOf(e), e, "find chunk "+ext.Chunk.String())
+			return fsapi.Wrap(fsapi.KindOf(e), e, "find chunk "+r.chunk.ID.String())
 		case c.Loc == loc && !loc.Segment.IsJournal() && s.awaitDrives(ctx, loc.Segment): // wait only now: the chunk may have been stored again
 			first = nil
 			continue
 		case c.Loc == loc && errors.Is(first, fsapi.NotExist) && !errors.Is(first, ErrNoKey):
-			return unreadableError(loc, fsapi.Errorf(fsapi.Corrupt, "chunk %v: its record says segment %v, which is not there: run fsck: %w", ext.Chunk, loc.Segment, first))
+			return unreadableError(loc, fsapi.Errorf(fsapi.Corrupt, "chunk %v: its record says segment %v, which is not there: run fsck: %w", r.chunk.ID, loc.Segment, first))
 		case c.Loc == loc:
 			return unreadableError(loc, first)
 		}
@@ -83,22 +98,21 @@ func unreadableError(loc fsapi.Location, err error) error {
 }
 
 // fetchAt reads and decodes the frame at loc.
-func (s *Store) fetchAt(ctx context.Context, vol fsapi.VolumeID, ext *fsapi.Extent, loc fsapi.Location, out []byte) error {
-	w := expectedFrame{vol, loc.Segment, ext.Chunk, ext.ChunkLen}
+func (r *chunkRead) fetchAt(ctx context.Context, loc fsapi.Location) error {
 	if loc.Segment.IsJournal() {
-		data, err := s.o.Index.JournalFrame(ctx, vol, loc)
+		data, err := r.s.o.Index.JournalFrame(ctx, r.vol, loc)
 		if err != nil {
 			return err
 		}
-		if err = s.decodeFrame(data, w, out); err != nil {
-			return fsapi.Wrap(fsapi.KindOf(err), err, fmt.Sprintf("chunk %v in journal frame %v/%d", ext.Chunk, loc.Segment, loc.Offset))
+		if err = r.decodeFrame(data, loc.Segment); err != nil {
+			return fsapi.Wrap(fsapi.KindOf(err), err, fmt.Sprintf("chunk %v in journal frame %v/%d", r.chunk.ID, loc.Segment, loc.Offset))
 		}
 		return nil
 	}
-	err := s.fetchCopies(ctx, loc, w, out, true)
+	err := r.fetchCopies(ctx, loc, true)
 	if err != nil && ctx.Err() == nil {
-		s.locations.invalidate(loc.Segment) // the cached locations may be stale
-		err = s.fetchCopies(ctx, loc, w, out, false)
+		r.s.locations.invalidate(loc.Segment) // the cached locations may be stale
+		err = r.fetchCopies(ctx, loc, false)
 	}
 	return err
 }
@@ -124,19 +138,20 @@ func (s *Store) awaitDrives(ctx context.Context, id fsapi.SegmentID) bool {
 }
 
 // fetchCopies tries a segment's sources in order, and reports the bad parts. If hedged, it waits for no slow drive.
-func (s *Store) fetchCopies(ctx context.Context, loc fsapi.Location, w expectedFrame, out []byte, hedged bool) error {
+func (r *chunkRead) fetchCopies(ctx context.Context, loc fsapi.Location, hedged bool) error {
+	s := r.s
 	at, err := s.lookupSegment(ctx, loc.Segment)
 	if err != nil {
 		return err
 	}
 	var first error
 	var bad []BadPart
-	all := s.sources(loc.Segment, at, int(w.chunk[0]))
+	all := s.sources(loc.Segment, at, int(r.chunk.ID[0]))
 	if hedged {
 		s.hedger.hedgeReads(ctx, all)
 	}
 	for _, src := range all {
-		err := s.fetchFrom(ctx, src, loc, w, out)
+		err := r.fetchFrom(ctx, src, loc)
 		if ctx.Err() != nil {
 			return err
 		}
@@ -150,39 +165,69 @@ func (s *Store) fetchCopies(ctx context.Context, loc fsapi.Location, w expectedF
 		}
 	}
 	if first == nil {
-		return fsapi.Errorf(fsapi.Corrupt, "chunk %v: segment %v has no copies on record: run fsck", w.chunk, loc.Segment)
+		return fsapi.Errorf(fsapi.Corrupt, "chunk %v: segment %v has no copies on record: run fsck", r.chunk.ID, loc.Segment)
 	}
 	s.reportBadParts(bad, false)
 	return first
 }
 
-// fetchFrom reads a frame from one source. The error names chunk, segment and
-// drive.
-func (s *Store) fetchFrom(ctx context.Context, src segmentSource, loc fsapi.Location, w expectedFrame, out []byte) error {
-	if loc.Length >= minUncachedRead && s.isLocalReplica(src) {
-		if handled, err := s.fetchZeroCopy(ctx, src, loc, w, out); handled {
-			return err
-		}
+// fetchFrom serves the read from one source. The error names chunk, segment and drive.
+func (r *chunkRead) fetchFrom(ctx context.Context, src segmentSource, loc fsapi.Location) (err error) {
+	bucket := src.cost().bucket
+	switch shards, sharded := src.(*shardSource); {
+	case bucket && r.fromBucketBlock(ctx, loc):
+	case bucket || r.isWhole():
+		err = withBytes(ctx, src, r.s.pool, int64(loc.Offset), int(loc.Length), func(sealed []byte) error {
+			return r.decodeFrame(sealed, loc.Segment)
+		})
+	case sharded && r.fetchBlocks(ctx, uncheckedShards{shards}, loc) == nil:
+	default:
+		err = r.fetchBlocks(ctx, src, loc)
 	}
-	sealed := s.pool.Get(int(loc.Length))
-	defer s.pool.Put(sealed)
-	if src.cost().bucket {
-		s.bucketBlocks.repay(len(sealed.B))
-		s.bucketBlocks.readAround(ctx, loc.Segment, int64(loc.Offset), int64(loc.Offset)+int64(loc.Length))
-		// A bad cached frame is read again: the drive may have been repaired since.
-		if s.bucketBlocks.read(ctx, loc.Segment, int64(loc.Offset), sealed.B) && s.decodeFrame(sealed.B, w, out) == nil {
-			s.bucketBlocks.repay((savedRequestFactor - 1) * len(sealed.B))
-			return nil
-		}
-	}
-	err := src.readAt(ctx, int64(loc.Offset), sealed.B)
 	if err == nil {
-		if err = s.decodeFrame(sealed.B, w, out); err == nil {
-			return nil
-		}
+		return nil
+	}
+	if ctx.Err() == nil {
 		src.markBad(err)
 	}
-	return fsapi.Wrap(fsapi.KindOf(err), err, fmt.Sprintf("chunk %v in %v", w.chunk, src))
+	return fsapi.Wrap(fsapi.KindOf(err), err, fmt.Sprintf("chunk %v in %v", r.chunk.ID, src))
+}
+
+// fromBucketBlock tries to serve the read from the bucketBlockCache. A bad frame there is no error: the drive may have
+// been repaired since.
+func (r *chunkRead) fromBucketBlock(ctx context.Context, loc fsapi.Location) bool {
+	blocks, sealed := &r.s.bucketBlocks, r.s.pool.Get(int(loc.Length))
+	defer r.s.pool.Put(sealed)
+	blocks.repay(len(sealed.B))
+	blocks.readAround(ctx, loc.Segment, int64(loc.Offset), int64(loc.Offset)+int64(loc.Length))
+	if !blocks.read(ctx, loc.Segment, int64(loc.Offset), sealed.B) || r.decodeFrame(sealed.B, loc.Segment) != nil {
+		return false
+	}
+	blocks.repay((savedRequestFactor - 1) * len(sealed.B))
+	return true
+}
+
+// withBytes calls fn with n unverified bytes of src from off, which it may modify but not retain. A large range stays in
+// the drive's own buffer, unless that is a bucket, which retries only plain reads.
+func withBytes(ctx context.Context, src segmentSource, pool *slab.Pool, off int64, n int, fn func([]byte) error) error {
+	if n < minUncachedRead || src.cost().bucket {
+		buf := pool.Get(n)
+		defer pool.Put(buf)
+		if err := src.readAt(ctx, off, buf.B); err != nil {
+			return err
+		}
+		return fn(buf.B)
+	}
+	in, err := openStream(ctx, src, pool, off, int64(n))
+	if err != nil {
+		return err
+	}
+	defer in.Close()
+	p, err := nextFull(in, n)
+	if err != nil {
+		return err
+	}
+	return fn(p)
 }
 
 // readFull fills p; a blob that ends too early is fsapi.Corrupt.

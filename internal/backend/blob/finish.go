@@ -203,7 +203,7 @@ func (b *Batch) retrySegment(old *segWriter, cause error) (*segWriter, error) {
 // resealItems writes the chunks of one segment to another.
 func (b *Batch) resealItems(from, to *segWriter) {
 	for _, it := range from.items {
-		b.compress(it)
+		b.compress(it, b.divide)
 		to.reserve(it, b.frameSize(it)).seal(it)
 		b.releaseScratch(it)
 	}

@@ -87,7 +87,7 @@ func (s *Store) Reseal(vol fsapi.VolumeID, id fsapi.ChunkID, sealed []byte) (fre
 	if err != nil || h.Key >= version && h.Cipher == cipher {
 		return nil, false, err
 	}
-	if _, err := parseFrame(sealed, expectedFrame{vol, h.Segment, id, h.Len}); err != nil {
+	if _, err := parseFrame(sealed, len(sealed), expectedFrame{vol, h.Segment, id, h.Len}); err != nil {
 		return nil, false, fsapi.Wrap(fsapi.Corrupt, err, "inline frame of chunk "+id.String())
 	}
 	k, err := s.keys.get(keyName{h.Segment, vol, h.Key, h.Cipher})
@@ -95,7 +95,7 @@ func (s *Store) Reseal(vol fsapi.VolumeID, id fsapi.ChunkID, sealed []byte) (fre
 		return nil, false, err
 	}
 	scratch := append([]byte(nil), sealed...) // opened in place
-	body, err := k.Open(nil, scratch, &h)
+	body, err := k.OpenUndivided(scratch, &h)
 	if err != nil {
 		return nil, false, fsapi.Wrap(fsapi.Corrupt, err, "inline frame of chunk "+id.String())
 	}
@@ -103,8 +103,8 @@ func (s *Store) Reseal(vol fsapi.VolumeID, id fsapi.ChunkID, sealed []byte) (fre
 }
 
 // resealBody seals an opened body as the next journal frame of this process.
-func (s *Store) resealBody(h frame.Header, version fsapi.KeyVersion, cipher fsapi.Cipher, body []byte) ([]byte, bool, error) {
-	n := frame.HeaderSize + len(body) + frame.Overhead(cipher)
+func (s *Store) resealBody(h frame.Header, version fsapi.KeyVersion, cipher fsapi.Cipher, body frame.Body) ([]byte, bool, error) {
+	n := body.FrameSize(cipher)
 	loc, err := s.journal.nextLocation(n)
 	if err != nil {
 		return nil, false, err
@@ -114,7 +114,7 @@ func (s *Store) resealBody(h frame.Header, version fsapi.KeyVersion, cipher fsap
 		return nil, false, err
 	}
 	fresh := make([]byte, n)
-	next := frame.Header{Codec: h.Codec, Volume: h.Volume, Key: version, Index: loc.Offset, Len: h.Len, Segment: loc.Segment, Chunk: h.Chunk}
-	k.Seal(fresh, &next, body)
+	next := frame.Header{Volume: h.Volume, Key: version, Index: loc.Offset, Len: h.Len, Segment: loc.Segment, Chunk: h.Chunk}
+	k.Seal(fresh, &next, loc.Offset, &body)
 	return fresh, true, nil
 }

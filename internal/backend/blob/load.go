@@ -63,26 +63,26 @@ func (l *loadGroup) end(k cache.Key, ld *pendingLoad) {
 }
 
 // loadChunk returns a chunk from the cache, fetching it if necessary. The caller must release it.
-func (s *Store) loadChunk(ctx context.Context, k cache.Key, ext *fsapi.Extent) (*cache.Chunk, error) {
+func (s *Store) loadChunk(ctx context.Context, k cache.Key, chunk fsapi.Chunk) (*cache.Chunk, error) {
 	for {
 		if c := s.cache.Get(k); c != nil {
 			return c, nil
 		}
 		ld, started := s.loads.begin(k)
 		if started {
-			return s.runLoad(ctx, k, ext, ld)
+			return s.runLoad(ctx, k, chunk, ld)
 		}
 		select {
 		case <-ld.done:
 		case <-ctx.Done():
-			return nil, fsapi.Wrap(fsapi.KindOf(ctx.Err()), ctx.Err(), "read chunk "+ext.Chunk.String())
+			return nil, fsapi.Wrap(fsapi.KindOf(ctx.Err()), ctx.Err(), "read chunk "+chunk.ID.String())
 		}
 		// The other reader may have been cancelled or had a stale extent, and the cache may have rejected the chunk.
 		if c := s.cache.Get(k); c != nil {
 			return c, nil
 		}
 		if ld.err == nil {
-			return s.fetchIntoCache(ctx, k, ext)
+			return s.fetchIntoCache(ctx, k, chunk)
 		}
 	}
 }
@@ -92,21 +92,20 @@ func (s *Store) loadChunk(ctx context.Context, k cache.Key, ext *fsapi.Extent) (
 func (s *Store) needsLoad(k cache.Key) bool { return !s.loads.has(k) && !s.cache.Has(k) }
 
 // runLoad performs a load that the caller registered. It checks the cache again, since another load may have just ended.
-func (s *Store) runLoad(ctx context.Context, k cache.Key, ext *fsapi.Extent, ld *pendingLoad) (*cache.Chunk, error) {
+func (s *Store) runLoad(ctx context.Context, k cache.Key, chunk fsapi.Chunk, ld *pendingLoad) (*cache.Chunk, error) {
 	if c := s.cache.Get(k); c != nil {
 		s.loads.end(k, ld)
 		return c, nil
 	}
-	c, err := s.fetchIntoCache(ctx, k, ext)
+	c, err := s.fetchIntoCache(ctx, k, chunk)
 	ld.err = err
 	s.loads.end(k, ld)
 	return c, err
 }
 
-func (s *Store) fetchIntoCache(ctx context.Context, k cache.Key, ext *fsapi.Extent) (*cache.Chunk, error) {
-	buf := s.pool.Get(int(ext.ChunkLen))
-	if err := s.fetchChunk(ctx, k.Volume, ext, buf.B); err != nil {
-		s.pool.Put(buf)
+func (s *Store) fetchIntoCache(ctx context.Context, k cache.Key, chunk fsapi.Chunk) (*cache.Chunk, error) {
+	buf, err := s.fetchPooled(ctx, k.Volume, chunk)
+	if err != nil {
 		return nil, err
 	}
 	return s.cache.Put(k, buf), nil

@@ -249,19 +249,9 @@ func (m *multiRead) singleStep(n int) readStep {
 
 // readSingle reads one chunk from any copy, and reports whether it succeeded.
 func (m *multiRead) readSingle(ctx context.Context, n int) bool {
-	c := &m.chunks[n]
-	if err := checkLen(m.vol, c); err != nil {
-		m.done(n, nil, err)
-		return false
-	}
-	plain := m.s.pool.Get(int(c.Len))
-	if err := m.s.fetchChunk(ctx, m.vol, wholeChunk(c), plain.B); err != nil {
-		m.s.pool.Put(plain)
-		m.done(n, nil, err)
-		return false
-	}
-	m.done(n, plain, nil)
-	return true
+	plain, err := m.s.fetchPooled(ctx, m.vol, m.chunks[n])
+	m.done(n, plain, err)
+	return err == nil
 }
 
 // readCoalesced sends one request to the preferred source, and retries failed frames singly.
@@ -297,7 +287,8 @@ func (m *multiRead) readCoalesced(ctx context.Context, g *segmentRead, r rangeRe
 func (m *multiRead) decodeAndDeliver(g *segmentRead, n int, sealed []byte) error {
 	c := &m.chunks[n]
 	plain := m.s.pool.Get(int(c.Len))
-	if err := m.s.decodeFrame(sealed, expectedFrame{m.vol, g.id, c.ID, c.Len}, plain.B); err != nil {
+	r := chunkRead{s: m.s, vol: m.vol, chunk: *c, p: plain.B}
+	if err := r.decodeFrame(sealed, g.id); err != nil {
 		m.s.pool.Put(plain)
 		return err
 	}

@@ -121,7 +121,7 @@ func (b *Batch) sizeHint() int64 {
 // seal encrypts a chunk into the slot.
 func (s *frameSlot) seal(it *pendingChunk) {
 	h := s.w.b.frameHeader(it, s.w.id, s.index)
-	s.w.key.Seal(s.buf, &h, it.body)
+	s.w.key.Seal(s.buf, &h, it.loc.Offset, &it.body)
 	s.w.b.countSealed(len(s.buf))
 	s.blk.markFilled()
 }

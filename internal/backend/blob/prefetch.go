@@ -53,7 +53,7 @@ type prefetchJob struct {
 func (p *prefetchJob) add(e *fsapi.Extent) bool {
 	ld, started := p.s.loads.begin(cache.Key{Volume: p.vol, Chunk: e.Chunk})
 	if started {
-		p.chunks, p.loads = append(p.chunks, fsapi.Chunk{ID: e.Chunk, Len: e.ChunkLen, Loc: e.Loc}), append(p.loads, ld)
+		p.chunks, p.loads = append(p.chunks, chunkOf(e)), append(p.loads, ld)
 	}
 	return started
 }

@@ -5,10 +5,11 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/blob/cache"
 	"github.com/strakefs/strake/internal/backend/blob/frame"
+	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// minUncachedRead is the size in bytes from which a whole chunk is decoded directly into the reader's buffer, bypassing
+// minUncachedRead is the size in bytes from which a read may be decoded directly into the reader's buffer, bypassing
 // the cache. Such readers usually stream or have their own cache.
 const minUncachedRead = 64 << 10
 
@@ -28,7 +29,16 @@ func (s *Store) ReadExtent(ctx context.Context, vol fsapi.VolumeID, ext *fsapi.E
 	if s.ctx.Err() != nil {
 		return closedError("read chunk " + ext.Chunk.String())
 	}
-	err := s.readThroughCache(ctx, vol, ext, int(ext.ChunkOff)+int(off), p)
+	r := chunkRead{s: s, vol: vol, chunk: chunkOf(ext), off: int(ext.ChunkOff) + int(off), p: p}
+	var err error
+	switch ext.Kind {
+	case fsapi.ExtentInline:
+		err = r.decodeInline(ext.Inline)
+	case fsapi.ExtentData:
+		err = r.readThroughCache(ctx)
+	default:
+		err = fsapi.Errorf(fsapi.Invalid, "an extent of kind %d has no bytes", ext.Kind)
+	}
 	if err == nil {
 		s.stats.bytesServed.Add(uint64(len(p)))
 		s.RecordAccess(ctx, vol, ext)
@@ -36,108 +46,114 @@ func (s *Store) ReadExtent(ctx context.Context, vol fsapi.VolumeID, ext *fsapi.E
 	return err
 }
 
-func (s *Store) readThroughCache(ctx context.Context, vol fsapi.VolumeID, ext *fsapi.Extent, at int, p []byte) error {
-	switch ext.Kind {
-	case fsapi.ExtentInline:
-		return s.readInline(vol, ext, at, p)
-	case fsapi.ExtentData:
-	default:
-		return fsapi.Errorf(fsapi.Invalid, "an extent of kind %d has no bytes", ext.Kind)
-	}
-	k := cache.Key{Volume: vol, Chunk: ext.Chunk}
+// chunkRead reads one range of a chunk. Every read of file data is one: a client's, a prefetch's and a job's.
+type chunkRead struct {
+	s     *Store
+	vol   fsapi.VolumeID
+	chunk fsapi.Chunk // its Loc is a hint
+	off   int         // in the chunk
+	p     []byte      // receives the plaintext; not empty
+	// cachePages says to cache the blocks that are decoded.
+	cachePages bool
+}
+
+func chunkOf(e *fsapi.Extent) fsapi.Chunk {
+	return fsapi.Chunk{ID: e.Chunk, Len: e.ChunkLen, Loc: e.Loc}
+}
+
+func (r *chunkRead) isWhole() bool { return len(r.p) == int(r.chunk.Len) }
+
+func (r *chunkRead) readThroughCache(ctx context.Context) error {
+	s, k := r.s, cache.Key{Volume: r.vol, Chunk: r.chunk.ID}
 	if c := s.cache.Get(k); c != nil {
-		defer c.Release()
 		s.stats.cacheHits.Add(1)
-		return copyFromChunk(s.cache, c, ext, at, p)
+		return r.copyAndRelease(c)
+	}
+	inRun := s.runs.record(&r.chunk.ID, r.off, len(r.p))
+	if r.copyFromPages() {
+		s.stats.cacheHits.Add(1)
+		return nil
 	}
 	s.stats.cacheMisses.Add(1)
-	if len(p) == int(ext.ChunkLen) && len(p) >= minUncachedRead && s.needsLoad(k) {
-		return s.fetchChunk(ctx, vol, ext, p)
+	if s.needsLoad(k) && r.fetchesOwnRange(ctx, inRun) {
+		if len(r.p) < minUncachedRead {
+			return r.loadPages(ctx)
+		}
+		return r.fetch(ctx)
 	}
-	c, err := s.loadChunk(ctx, k, ext)
+	c, err := s.loadChunk(ctx, k, r.chunk)
 	if err != nil {
 		return err
 	}
-	defer c.Release()
-	return copyFromChunk(s.cache, c, ext, at, p)
+	return r.copyAndRelease(c)
 }
 
-func copyFromChunk(from *cache.Cache, c *cache.Chunk, ext *fsapi.Extent, at int, p []byte) error {
-	if len(c.Bytes()) != int(ext.ChunkLen) {
-		return fsapi.Errorf(fsapi.Corrupt, "chunk %v has %d bytes, its extent says %d", ext.Chunk, len(c.Bytes()), ext.ChunkLen)
+// fetchesOwnRange decides between fetching only what the read needs, and loading the whole chunk into the cache.
+func (r *chunkRead) fetchesOwnRange(ctx context.Context, inRun bool) bool {
+	large := len(r.p) >= minUncachedRead
+	switch {
+	case r.isWhole():
+		return large
+	case r.chunk.Len <= frame.MaxBlock, inRun && !large:
+		return false
 	}
-	from.Served(c, copy(p, c.Bytes()[at:]))
-	return nil
+	src := r.s.preferredSource(ctx, r.vol, &r.chunk)
+	plainBlocks := frame.HasPlainBlocks(r.chunk.Len, r.chunk.Loc.Length)
+	switch {
+	case src == nil || src.cost().bucket: // the request costs more than its bytes
+		return false
+	case large: // the next read will want the rest, which is cheap only from the kernel's page cache
+		return plainBlocks && r.s.isLocalReplica(src)
+	}
+	compressed := r.chunk.Loc.Length < r.chunk.Len
+	return plainBlocks || compressed && r.chunk.Loc.Length > frame.MaxBlock
 }
 
-func (s *Store) readInline(vol fsapi.VolumeID, ext *fsapi.Extent, at int, p []byte) error {
-	h, err := frame.Parse(ext.Inline)
-	if err == nil {
-		sealed := s.pool.Get(len(ext.Inline)) // decrypting in place would destroy the extent's bytes
-		defer s.pool.Put(sealed)
-		copy(sealed.B, ext.Inline)
-		plain := s.pool.Get(int(ext.ChunkLen))
-		defer s.pool.Put(plain)
-		err = s.decodeFrame(sealed.B, expectedFrame{vol, h.Segment, ext.Chunk, ext.ChunkLen}, plain.B)
-		if err == nil {
-			copy(p, plain.B[at:])
-			return nil
+// ReadsLocally reports whether an extent is a whole large chunk that would be read from a directory of
+// this machine. ReadExtent decodes such a chunk straight into the reader's buffer, and the
+// kernel reads ahead in the segment, so Prefetch would only add copies.
+func (s *Store) ReadsLocally(ctx context.Context, e *fsapi.Extent) bool {
+	return e.Kind == fsapi.ExtentData && e.Len == int64(e.ChunkLen) && e.Len >= minUncachedRead &&
+		s.isLocalReplica(s.firstSource(ctx, e.Loc.Segment, e.Chunk))
+}
+
+// preferredSource corrects a chunk's Loc, and returns the source that a read would try first, or nil.
+func (s *Store) preferredSource(ctx context.Context, vol fsapi.VolumeID, c *fsapi.Chunk) segmentSource {
+	e := wholeChunk(c)
+	if _, err := s.Locate(ctx, vol, e); err != nil {
+		return nil
+	}
+	c.Loc = e.Loc
+	return s.firstSource(ctx, c.Loc.Segment, c.ID)
+}
+
+func (s *Store) firstSource(ctx context.Context, id fsapi.SegmentID, chunk fsapi.ChunkID) segmentSource {
+	if at, err := s.lookupStoredSegment(ctx, id); err == nil {
+		if all := s.sources(id, at, int(chunk[0])); len(all) > 0 {
+			return all[0]
 		}
 	}
-	return fsapi.Wrap(fsapi.Corrupt, err, "inline frame of chunk "+ext.Chunk.String())
-}
-
-// expectedFrame holds the header fields that a frame must have, which detects misdirected reads.
-type expectedFrame struct {
-	volume  fsapi.VolumeID
-	segment fsapi.SegmentID
-	chunk   fsapi.ChunkID
-	length  uint32 // plaintext bytes
-}
-
-// decodeFrame verifies a frame and writes its plaintext to out, which has the chunk's length. It may overwrite sealed.
-func (s *Store) decodeFrame(sealed []byte, w expectedFrame, out []byte) error {
-	h, err := parseFrame(sealed, w)
-	if err != nil {
-		return err
-	}
-	k, err := s.keys.get(keyName{h.Segment, h.Volume, h.Key, h.Cipher})
-	if err != nil {
-		return missingKeyError(err)
-	}
-	if err := openFrame(s.codecs, k, sealed, &h, out); err != nil {
-		return err
-	}
-	s.stats.framesRead.Add(1)
-	s.stats.bytesRead.Add(uint64(len(sealed)))
 	return nil
 }
 
-// parseFrame parses a frame's header and checks it against w.
-func parseFrame(sealed []byte, w expectedFrame) (frame.Header, error) {
-	h, err := frame.Parse(sealed)
-	switch {
-	case err != nil:
-		return h, err
-	case h.Volume != w.volume || h.Segment != w.segment || h.Chunk != w.chunk || h.Len != w.length:
-		return h, fsapi.Errorf(fsapi.Corrupt, "found another frame there: chunk %v of %d bytes in segment %v of volume %d", h.Chunk, h.Len, h.Segment, h.Volume)
-	case h.Size() != len(sealed):
-		return h, fsapi.Errorf(fsapi.Corrupt, "the frame has %d bytes, want %d", h.Size(), len(sealed))
-	}
-	return h, nil
+// isLocalReplica reports whether a source is a replica in a directory of this machine.
+func (s *Store) isLocalReplica(src segmentSource) bool {
+	r, ok := src.(*replicaSource)
+	return ok && r.d != nil && r.d.Info().Kind == "dir" && !s.onOtherNode(r.d)
 }
 
-// openFrame opens and decompresses into out, of h.Len bytes.
-func openFrame(c *frame.Codecs, k *frame.Key, sealed []byte, h *frame.Header, out []byte) error {
-	if h.Codec == frame.CodecNone {
-		_, err := k.Open(out, sealed, h)
-		return err
+func (s *Store) onOtherNode(d drive.Drive) bool {
+	node := d.Info().Node
+	return node != "" && node != s.o.Node
+}
+
+func (r *chunkRead) copyAndRelease(c *cache.Chunk) error {
+	defer c.Release()
+	if len(c.Bytes()) != int(r.chunk.Len) {
+		return fsapi.Errorf(fsapi.Corrupt, "chunk %v has %d bytes, its extent says %d", r.chunk.ID, len(c.Bytes()), r.chunk.Len)
 	}
-	body, err := k.Open(nil, sealed, h)
-	if err != nil {
-		return err
-	}
-	return c.Decompress(out, body, h.Codec)
+	r.s.cache.Served(c, copy(r.p, c.Bytes()[r.off:]))
+	return nil
 }
 
 // ReadChunk returns a chunk's plaintext, bypassing the cache, for jobs that rewrite it. The caller owns the result.
@@ -146,11 +162,11 @@ func (s *Store) ReadChunk(ctx context.Context, vol fsapi.VolumeID, c fsapi.Chunk
 	if err := checkLen(vol, &c); err != nil {
 		return nil, err
 	}
-	out := make([]byte, c.Len)
-	if err := s.fetchChunk(ctx, vol, wholeChunk(&c), out); err != nil {
+	r := chunkRead{s: s, vol: vol, chunk: c, p: make([]byte, c.Len)}
+	if err := r.fetch(ctx); err != nil {
 		return nil, err
 	}
-	return out, nil
+	return r.p, nil
 }
 
 // checkLen returns fsapi.Corrupt if a chunk's recorded length is impossible.
@@ -176,12 +192,9 @@ func (s *Store) OpenFrame(vol fsapi.VolumeID, id fsapi.ChunkID, seg fsapi.Segmen
 	if seg.IsZero() {
 		seg = h.Segment
 	}
-	buf := s.pool.Get(len(sealed)) // opened in place
-	defer s.pool.Put(buf)
-	copy(buf.B, sealed)
-	out := make([]byte, h.Len)
-	if err := s.decodeFrame(buf.B, expectedFrame{vol, seg, id, h.Len}, out); err != nil {
+	r := chunkRead{s: s, vol: vol, chunk: fsapi.Chunk{ID: id, Len: h.Len}, p: make([]byte, h.Len)}
+	if err := r.decodeCopy(sealed, seg); err != nil {
 		return nil, fsapi.Wrap(fsapi.KindOf(err), err, "frame of chunk "+id.String()+" in segment "+seg.String())
 	}
-	return out, nil
+	return r.p, nil
 }

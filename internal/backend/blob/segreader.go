@@ -274,7 +274,7 @@ func (r *SegmentReader) openFrame(e DirEntry, sealed []byte, mem *frameBuffers) 
 	if e.Len > policy.MaxChunk {
 		return nil, fsapi.Errorf(fsapi.Corrupt, "chunk of %d bytes", e.Len)
 	}
-	h, err := parseFrame(sealed, expectedFrame{r.head.Volume, r.head.ID, e.Chunk, e.Len})
+	h, err := parseFrame(sealed, len(sealed), expectedFrame{r.head.Volume, r.head.ID, e.Chunk, e.Len})
 	if err != nil {
 		return nil, err
 	}
@@ -285,6 +285,10 @@ func (r *SegmentReader) openFrame(e DirEntry, sealed []byte, mem *frameBuffers) 
 		}
 		mem.key, mem.keyName = k, name
 	}
+	l, err := frame.NewLayout(mem.key, &h, sealed)
+	if err != nil {
+		return nil, err
+	}
 	mem.plain = resizeBuffer(mem.plain, h.Len)
-	return mem.plain, openFrame(r.codecs, mem.key, sealed, &h, mem.plain)
+	return mem.plain, l.Decode(r.codecs, mem.plain, 0, sealed[l.Span(0, len(mem.plain)).Off:])
 }

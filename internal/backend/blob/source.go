@@ -60,7 +60,8 @@ func (r *replicaSource) stream(ctx context.Context, off, n int64) (drive.Stream,
 	if r.d == nil {
 		return nil, r.err
 	}
-	return drive.OpenStream(ctx, r.d, SegmentName(r.id), off, n)
+	in, err := drive.OpenStream(ctx, r.d, SegmentName(r.id), off, n)
+	return in, diagnose(ctx, r.d, err)
 }
 
 func (r *replicaSource) size(ctx context.Context) (int64, error) {
@@ -119,6 +120,8 @@ type shardSource struct {
 	slow     []fsapi.DriveID
 	hasSpare bool // K of its shards are on healthy drives that are not slow
 	hedged   bool // it reconstructs rather than wait for a drive
+	// failed has the errors of uncheckedShards by shard, so that the checked read does not wait for the same drive again.
+	failed map[int]error
 
 	mu  sync.Mutex
 	bad map[int]error // by shard; guarded by mu
@@ -151,6 +154,9 @@ func (pi *partIO) shardOrder(c *fsapi.Placement, slow []fsapi.DriveID) (order []
 
 // readShard is an erasure.ReadFunc.
 func (s *shardSource) readShard(ctx context.Context, shard int, off int64, p []byte) error {
+	if err := s.failed[shard]; err != nil {
+		return err
+	}
 	on := s.c.Drives[shard]
 	d, err := s.s.o.Drives.Drive(on)
 	if err != nil {
@@ -177,6 +183,29 @@ func (s *shardSource) readAt(ctx context.Context, off int64, p []byte) error {
 		err = fsapi.Errorf(fsapi.Corrupt, "segment %v ends after %d of %d bytes at %d", s.id, n, len(p), off)
 	}
 	return err
+}
+
+// uncheckedShards reads exactly the requested bytes from the data shards, for a reader that verifies them itself. The
+// shards' own checksums each cover 64 KiB. After any failure, the shardSource must be asked: it reconstructs, and finds
+// the shard to blame. Not safe for concurrent use, with the shardSource either.
+type uncheckedShards struct{ *shardSource }
+
+func (s uncheckedShards) readAt(ctx context.Context, off int64, p []byte) error {
+	if s.openErr != nil {
+		return s.openErr
+	}
+	for len(p) > 0 {
+		shard, at, n := erasure.For(s.c.K, s.c.M, s.bytes).Contiguous(off, len(p))
+		if n == 0 || s.c.Drives[shard] == 0 {
+			return fsapi.NotExist
+		}
+		if err := s.readShard(ctx, shard, at, p[:n]); err != nil {
+			s.failed = map[int]error{shard: err}
+			return err
+		}
+		off, p = off+int64(n), p[n:]
+	}
+	return nil
 }
 
 func (s *shardSource) stream(context.Context, int64, int64) (drive.Stream, error) {

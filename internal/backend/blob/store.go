@@ -56,6 +56,10 @@ type Options struct {
 	Rand  io.Reader    // crypto/rand.Reader
 	Log   *slog.Logger // discards
 
+	// BlockFrames, if set, reports whether new frames may be divided into blocks, which releases before 0.20 cannot read.
+	// It is asked once for each batch, and must not block.
+	BlockFrames func() bool
+
 	// AdmitWrite, if set, is called before a batch other than a repack begins a segment. It blocks while too many copies are
 	// pending.
 	AdmitWrite func(ctx context.Context) error
@@ -118,6 +122,8 @@ type Store struct {
 	cache     *cache.Cache
 	loads     loadGroup
 	locations locationCache
+	layouts   layoutCache
+	runs      runDetector
 	repairs   activeParts
 	stats     counters
 	uses      accessSampler
@@ -190,7 +196,7 @@ func New(o Options) (*Store, error) {
 	s.cache, s.hedger = cache.New(o.CacheBytes, s.pool), newHedger(&s.o)
 	s.openedAt, s.wasted = o.Clock.Now(), &wastedDownloads{}
 	s.wasted.byTarget.MaxWait = MaxRetryWait
-	s.bucketBlocks.s = s
+	s.bucketBlocks.s, s.layouts.lru.Limit = s, maxLayouts
 	s.onDamage = func(bad []BadPart) { s.reportBadParts(bad, false) } // a repair now would race with the copy
 	s.loads.m = make(map[cache.Key]*pendingLoad)
 	s.locations.m = make(map[fsapi.SegmentID]*segmentLocation)

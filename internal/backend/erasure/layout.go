@@ -115,6 +115,16 @@ func (l Layout) Locate(off, n int64) []Piece {
 	return pieces
 }
 
+// Contiguous returns the data shard that has the segment's byte off, its offset in that blob, and how many of the n
+// bytes from there no checksum interrupts. That is 0 outside the segment.
+func (l Layout) Contiguous(off int64, n int) (shard int, blobOff int64, length int) {
+	if off < 0 || off >= l.SegmentSize {
+		return 0, 0, 0
+	}
+	s, b := l.ShardPayload(), int64(l.BlockSize)
+	return int(off / s), l.slot(int(off%s/b)) + off%b, int(min(int64(n), b-off%b, l.SegmentSize-off))
+}
+
 // Span is a range of a shard's blob that begins and ends with whole blocks and
 // their checksums.
 type Span struct {

@@ -131,38 +131,12 @@ func (v *volume) readStored(ctx context.Context, n *node, p []byte, off int64, s
 			return err
 		}
 		part := p[:min(end-off, int64(len(p)))]
-		if err := v.readExtents(ctx, n, exts, part, off); err != nil {
+		read := func(e *fsapi.Extent, at int64, p []byte) error { return v.readExtent(ctx, n, e, at, p) }
+		if err := vfs.ReadExtents(v.o.Blob, v.vol, exts, part, off, read); err != nil {
 			return err
 		}
 		p, off = p[len(part):], off+int64(len(part))
 	}
-	return nil
-}
-
-// readExtents fills p from exts, which are all extents in its range.
-func (v *volume) readExtents(ctx context.Context, n *node, exts []fsapi.Extent, p []byte, off int64) error {
-	end := off + int64(len(p))
-	if len(exts) > 1 {
-		v.o.Blob.Prefetch(v.vol, exts[1:])
-	}
-	at := off
-	for i := range exts {
-		e := &exts[i]
-		lo, hi := max(e.Off, off), min(e.End(), end)
-		if lo >= hi {
-			continue
-		}
-		clear(p[at-off : lo-off])
-		at = hi
-		if e.Kind == fsapi.ExtentUnwritten {
-			clear(p[lo-off : hi-off])
-			continue
-		}
-		if err := v.readExtent(ctx, n, e, lo, p[lo-off:hi-off]); err != nil {
-			return err
-		}
-	}
-	clear(p[at-off:])
 	return nil
 }
 

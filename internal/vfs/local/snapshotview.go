@@ -271,25 +271,16 @@ func (f *snapshotFile) ReadAt(ctx context.Context, p []byte, off int64) (int, er
 // readExtents fills p from exts, which must be all extents of its range. It returns fsapi.Stale if the read failed
 // because the snapshot was deleted.
 func (f *snapshotFile) readExtents(ctx context.Context, exts []fsapi.Extent, p []byte, off int64) error {
-	clear(p)
-	if len(exts) > 1 {
-		f.fs.o.Blob.Prefetch(f.fs.vol, exts[1:])
+	err := vfs.ReadExtents(f.fs.o.Blob, f.fs.vol, exts, p, off, func(e *fsapi.Extent, at int64, p []byte) error {
+		return f.readExtent(ctx, e, at, p)
+	})
+	if err == nil {
+		return nil
 	}
-	end := off + int64(len(p))
-	for i := range exts {
-		e := &exts[i]
-		lo, hi := max(e.Off, off), min(e.End(), end)
-		if lo >= hi || e.Kind == fsapi.ExtentUnwritten {
-			continue
-		}
-		if err := f.readExtent(ctx, e, lo, p[lo-off:hi-off]); err != nil {
-			if _, lookupErr := f.fs.o.Meta.SnapshotByID(ctx, f.fs.vol, f.id); fsapi.KindOf(lookupErr) == fsapi.NotExist {
-				return fsapi.Errorf(fsapi.Stale, "snapshot %d was deleted", f.id)
-			}
-			return fsapi.Wrap(fsapi.KindOf(err), err, "read inode "+itoa(uint64(f.origIno))+" of a snapshot")
-		}
+	if _, lookupErr := f.fs.o.Meta.SnapshotByID(ctx, f.fs.vol, f.id); fsapi.KindOf(lookupErr) == fsapi.NotExist {
+		return fsapi.Errorf(fsapi.Stale, "snapshot %d was deleted", f.id)
 	}
-	return nil
+	return fsapi.Wrap(fsapi.KindOf(err), err, "read inode "+itoa(uint64(f.origIno))+" of a snapshot")
 }
 
 // readExtent reads from one extent. After an error it looks the extent up again, because it may have been re-encrypted.

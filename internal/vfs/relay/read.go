@@ -67,23 +67,15 @@ func (r *relay) fill(ctx context.Context, at *vfs.Layout, q *message.Range, p []
 	if err != nil {
 		return err
 	}
-	drives.Prefetch(at.Volume, at.Extents)
+	if len(at.ReadAhead) > 0 { // what is wanted now comes first
+		drives.Prefetch(at.Volume, at.Extents)
+	}
 	if n := drives.Prefetch(at.Volume, at.ReadAhead); n < len(at.ReadAhead) {
 		r.readers.loaded(q.Handle, at.ReadAhead[n].Off)
 	}
-	clear(p)
-	end := q.Off + at.N
-	for i := range at.Extents {
-		e := &at.Extents[i]
-		lo, hi := max(e.Off, q.Off), min(e.End(), end)
-		if lo >= hi {
-			continue
-		}
-		if err := drives.ReadExtent(ctx, at.Volume, e, lo-e.Off, p[lo-q.Off:hi-q.Off]); err != nil {
-			return err
-		}
-	}
-	return nil
+	return vfs.ReadExtents(drives, at.Volume, at.Extents, p, q.Off, func(e *fsapi.Extent, off int64, p []byte) error {
+		return drives.ReadExtent(ctx, at.Volume, e, off-e.Off, p)
+	})
 }
 
 // readers watch handles for reading from one end to the other. Safe for concurrent use.

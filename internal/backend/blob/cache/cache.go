@@ -14,10 +14,11 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Key names a chunk in the cache.
+// Key names a chunk in the cache, or a page of one.
 type Key struct {
 	Volume fsapi.VolumeID
 	Chunk  fsapi.ChunkID
+	Page   uint32 // counted from 1; 0 is the whole chunk
 }
 
 // Sharding reduces lock contention. The first byte of a chunk's hash selects the shard. Each has at least minShard
@@ -258,5 +259,5 @@ func (s *shard) drop(e *Chunk) {
 func size(e *Chunk) int64 { return int64(cap(e.buf.B)) }
 
 func hash(k *Key) uint64 {
-	return binary.LittleEndian.Uint64(k.Chunk[8:]) ^ uint64(k.Volume)*0x9e3779b97f4a7c15
+	return binary.LittleEndian.Uint64(k.Chunk[8:]) ^ (uint64(k.Volume)<<32|uint64(k.Page))*0x9e3779b97f4a7c15
 }

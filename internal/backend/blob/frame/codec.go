@@ -6,6 +6,7 @@ import (
 
 	"github.com/klauspost/compress/s2"
 	"github.com/klauspost/compress/zstd"
+	"github.com/minio/minlz"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
@@ -16,12 +17,13 @@ type Codec uint8
 
 // The codecs.
 const (
-	CodecNone Codec = 0
-	CodecS2   Codec = 1 // one S2 block (github.com/klauspost/compress/s2), a superset of Snappy's
-	CodecZstd Codec = 2 // one Zstandard frame (RFC 8878) with its content size
+	CodecNone  Codec = 0
+	CodecS2    Codec = 1 // one S2 block (github.com/klauspost/compress/s2), a superset of Snappy's
+	CodecZstd  Codec = 2 // one Zstandard frame (RFC 8878) with its content size
+	CodecMinLZ Codec = 3 // one block of MinLZ 1.0 (github.com/minio/minlz)
 )
 
-var codecText = [...]string{"none", "s2", "zstd"}
+var codecText = [...]string{"none", "s2", "zstd", "minlz"}
 
 // String is the codec's name.
 func (c Codec) String() string {
@@ -44,7 +46,7 @@ const zstdWindow = 2 << 20
 // Codecs compresses and decompresses. Safe for concurrent use. Close it.
 type Codecs struct {
 	mu   sync.Mutex
-	enc  map[zstd.EncoderLevel]*zstd.Encoder // guarded by mu
+	enc  map[zstd.EncoderLevel]encoder // guarded by mu
 	dec  *zstd.Decoder
 	conc int
 }
@@ -56,89 +58,114 @@ func NewCodecs(workers int) (*Codecs, error) {
 	if err != nil {
 		return nil, fsapi.Wrap(fsapi.Invalid, err, "make a zstd decoder")
 	}
-	return &Codecs{enc: make(map[zstd.EncoderLevel]*zstd.Encoder), dec: dec, conc: workers}, nil
+	return &Codecs{enc: make(map[zstd.EncoderLevel]encoder), dec: dec, conc: workers}, nil
 }
 
 // Close releases the decoder.
 func (c *Codecs) Close() { c.dec.Close() }
 
-// Compressor compresses with one codec and level. Safe for concurrent use.
+// Compressor compresses as a policy says. Safe for concurrent use.
 type Compressor struct {
-	codec Codec
-	zstd  *zstd.Encoder
+	// Blocks cannot refer to each other, which costs 2 to 9 % of space. A stronger encoder makes up for that.
+	undivided, divided encoder
 }
 
-// Compressor returns the compressor for a policy. "auto" selects S2, or zstd if cold is set because the data is being
-// rewritten in the background.
+// encoder is a codec at one level.
+type encoder struct {
+	codec Codec
+	// encode compresses src into dst, which has at least Compressor.Bound(len(src)) bytes.
+	encode func(dst, src []byte) []byte
+}
+
+func encodeMinLZ(dst, src []byte) []byte {
+	out, err := minlz.Encode(dst, src, minlz.LevelFastest)
+	if err != nil {
+		return src
+	}
+	return out
+}
+
+// Compressor returns the compressor for a policy. "auto" selects S2 and MinLZ, or zstd if cold is set because the data
+// is being rewritten in the background.
 func (c *Codecs) Compressor(p policy.Compression, cold bool) (*Compressor, error) {
 	name, level, ok := p.Level()
 	switch {
 	case !ok:
 		return nil, fsapi.Errorf(fsapi.Invalid, "compression %q: want auto, none, s2 or zstd-1 to zstd-19", p)
 	case name == "none":
-		return &Compressor{codec: CodecNone}, nil
-	case name == "s2" || name == "auto" && !cold:
-		return &Compressor{codec: CodecS2}, nil
+		return &Compressor{}, nil
+	case name == "s2":
+		return &Compressor{encoder{CodecS2, s2.Encode}, encoder{CodecS2, s2.EncodeBetter}}, nil
+	case name == "auto" && !cold:
+		return &Compressor{encoder{CodecS2, s2.Encode}, encoder{CodecMinLZ, encodeMinLZ}}, nil
 	case name == "auto":
 		level = 3
 	}
-	enc, err := c.encoder(level)
+	undivided, err := c.zstdEncoder(zstd.EncoderLevelFromZstd(level))
 	if err != nil {
 		return nil, err
 	}
-	return &Compressor{codec: CodecZstd, zstd: enc}, nil
+	divided, err := c.zstdEncoder(zstd.EncoderLevelFromZstd(level) + 1)
+	if err != nil {
+		return nil, err
+	}
+	return &Compressor{undivided, divided}, nil
 }
 
-// encoder returns the shared encoder for a level. The library's slowest speed has been reported to corrupt data, so
+// zstdEncoder returns the shared encoder for a level. The library's slowest speed has been reported to corrupt data, so
 // levels are capped at "better".
-func (c *Codecs) encoder(level int) (*zstd.Encoder, error) {
-	l := min(zstd.EncoderLevelFromZstd(level), zstd.SpeedBetterCompression)
+func (c *Codecs) zstdEncoder(level zstd.EncoderLevel) (encoder, error) {
+	l := min(level, zstd.SpeedBetterCompression)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if e := c.enc[l]; e != nil {
+	if e, ok := c.enc[l]; ok {
 		return e, nil
 	}
 	e, err := zstd.NewWriter(nil, zstd.WithEncoderLevel(l), zstd.WithEncoderConcurrency(c.conc),
 		zstd.WithEncoderCRC(false), zstd.WithSingleSegment(true), zstd.WithLowerEncoderMem(true), zstd.WithWindowSize(zstdWindow))
 	if err != nil {
-		return nil, fsapi.Wrap(fsapi.Invalid, err, "make a zstd encoder")
+		return encoder{}, fsapi.Wrap(fsapi.Invalid, err, "make a zstd encoder")
 	}
-	c.enc[l] = e
-	return e, nil
+	c.enc[l] = encoder{CodecZstd, func(dst, src []byte) []byte { return e.EncodeAll(src, dst[:0]) }}
+	return c.enc[l], nil
 }
 
 // Bound is how long the scratch buffer of Compress must be for n bytes.
 func (c *Compressor) Bound(n int) int {
-	if c.codec == CodecNone {
+	if c.undivided.codec == CodecNone {
 		return 0
 	}
 	return max(s2.MaxEncodedLen(n), n+n/128+64)
 }
 
-// Compress compresses src using scratch, of Bound(len(src)) bytes. Where that
-// saves too little (1/32), body is src itself and the codec CodecNone. Data
-// that cannot be compressed costs a few samples only.
-func (c *Compressor) Compress(scratch, src []byte) (body []byte, codec Codec) {
-	if c.codec == CodecNone || len(src) < 32 || !c.looksCompressible(scratch, src) {
-		return src, CodecNone
+// Compress compresses src using scratch, of Bound(len(src)) bytes. Where that saves too little (1/32), the body's data
+// is src itself and its codec CodecNone. Data that cannot be compressed costs a few samples only. If divide is set, a
+// chunk of more than MaxBlock bytes is divided into blocks.
+func (c *Compressor) Compress(scratch, src []byte, divide bool) Body {
+	plain := Body{Data: src}
+	if divide && len(src) > MaxBlock {
+		plain.blocks = pagesOf(len(src))
 	}
-	var out []byte
-	if c.codec == CodecS2 {
-		out = s2.Encode(scratch, src)
+	if c.undivided.codec == CodecNone || len(src) < 32 || !c.looksCompressible(scratch, src) {
+		return plain
+	}
+	var b Body
+	if plain.blocks > 0 {
+		b = c.compressBlocks(scratch, src)
 	} else {
-		out = c.zstd.EncodeAll(src, scratch[:0])
+		b = Body{Codec: c.undivided.codec, Data: c.undivided.encode(scratch, src)}
 	}
-	if len(out) > len(src)-len(src)/32 || len(out) >= len(src) {
-		return src, CodecNone
+	if len(b.Data) > len(src)-len(src)/32 {
+		return plain
 	}
-	return out, c.codec
+	return b
 }
 
 // looksCompressible tries S2 on samples of a large chunk. For a small chunk, zstd is worth trying if S2 finds
 // repetitions or the byte frequencies are skewed.
 func (c *Compressor) looksCompressible(scratch, src []byte) bool {
 	if len(src) < 8*probeSize {
-		return c.codec == CodecS2 || hasSkewedBytes(src) || len(s2.Encode(scratch, src)) < len(src)-len(src)/32
+		return c.undivided.codec == CodecS2 || hasSkewedBytes(src) || len(s2.Encode(scratch, src)) < len(src)-len(src)/32
 	}
 	step := (len(src) - probeSize) / (probes - 1)
 	for i := range probes {
@@ -179,7 +206,7 @@ func entropy(count *[256]int, n int) float64 {
 	return nats / math.Ln2 / 8
 }
 
-// Decompress decodes body into dst, which has exactly the chunk's length, or returns fsapi.Corrupt. Sizes in body never
+// Decompress decodes body into dst, which has exactly the plaintext's length, or returns fsapi.Corrupt. Sizes in body never
 // determine an allocation.
 func (c *Codecs) Decompress(dst, body []byte, codec Codec) error {
 	switch codec {
@@ -196,6 +223,15 @@ func (c *Codecs) Decompress(dst, body []byte, codec Codec) error {
 		}
 		if _, err = s2.Decode(dst, body); err != nil {
 			return fsapi.Wrap(fsapi.Corrupt, err, "decompress s2")
+		}
+		return nil
+	case CodecMinLZ:
+		n, err := minlz.DecodedLen(body)
+		if err != nil || n != len(dst) {
+			return fsapi.Errorf(fsapi.Corrupt, "minlz body of %d bytes for a block of %d", n, len(dst))
+		}
+		if _, err = minlz.Decode(dst[:n:n], body); err != nil {
+			return fsapi.Wrap(fsapi.Corrupt, err, "decompress minlz")
 		}
 		return nil
 	case CodecZstd:

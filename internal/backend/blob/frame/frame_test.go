@@ -44,8 +44,13 @@ func sealed(t testing.TB, c fsapi.Cipher, plain []byte) []byte {
 	k := newKey(t, c, 1)
 	f := make([]byte, HeaderSize+len(plain)+k.Overhead())
 	h := Header{Volume: 3, Key: 1, Index: 7, Len: uint32(len(plain)), Segment: fsapi.SegmentID{1}, Chunk: fsapi.ChunkID{2}}
-	k.Seal(f, &h, plain)
+	k.Seal(f, &h, 0, &Body{Data: plain})
 	return f
+}
+
+func undivided(c *Compressor, scratch, plain []byte) ([]byte, Codec) {
+	b := c.Compress(scratch, plain, false)
+	return b.Data, b.Codec
 }
 
 func TestSealOpen(t *testing.T) {
@@ -56,7 +61,7 @@ func TestSealOpen(t *testing.T) {
 		if err != nil || h.Volume != 3 || h.Index != 7 || h.Len != 5000 || h.Cipher != c || h.Size() != len(f) {
 			t.Fatalf("%v: %+v, %v", c, h, err)
 		}
-		out, err := newKey(t, c, 1).Open(make([]byte, 5000), f, &h)
+		out, err := readRange(newCodecs(t), newKey(t, c, 1), f, 0, 5000)
 		if err != nil || !bytes.Equal(out, plain) {
 			t.Errorf("%v: %v", c, err)
 		}
@@ -66,7 +71,7 @@ func TestSealOpen(t *testing.T) {
 		if bytes.Contains(f, plain[:32]) {
 			t.Errorf("%v: plaintext in the frame", c)
 		}
-		if _, err := newKey(t, c, 2).Open(make([]byte, 5000), f, &h); !errors.Is(err, fsapi.Corrupt) {
+		if _, err := readRange(newCodecs(t), newKey(t, c, 2), f, 0, 5000); !errors.Is(err, fsapi.Corrupt) {
 			t.Errorf("%v: opened with another segment's key: %v", c, err)
 		}
 	}
@@ -76,8 +81,8 @@ func TestFramesOfOneSegmentDiffer(t *testing.T) {
 	for _, c := range ciphers[1:] {
 		k := newKey(t, c, 1)
 		a, b := make([]byte, HeaderSize+100+16), make([]byte, HeaderSize+100+16)
-		k.Seal(a, &Header{Index: 1, Len: 100}, make([]byte, 100))
-		k.Seal(b, &Header{Index: 2, Len: 100}, make([]byte, 100))
+		k.Seal(a, &Header{Index: 1, Len: 100}, 0, &Body{Data: make([]byte, 100)})
+		k.Seal(b, &Header{Index: 2, Len: 100}, 0, &Body{Data: make([]byte, 100)})
 		if bytes.Equal(a[HeaderSize:HeaderSize+32], b[HeaderSize:HeaderSize+32]) {
 			t.Errorf("%v: a nonce was used twice", c)
 		}
@@ -96,7 +101,7 @@ func TestCompression(t *testing.T) {
 			}
 			for _, plain := range [][]byte{text, random(300_000), random(10), text[:33], bytes.Repeat([]byte{7}, policy.MaxChunk)} {
 				scratch := make([]byte, comp.Bound(len(plain)))
-				body, codec := comp.Compress(scratch, plain)
+				body, codec := undivided(comp, scratch, plain)
 				if len(body) > len(plain) || (codec == CodecNone) != (len(body) == len(plain)) {
 					t.Errorf("%s: %d bytes became %d (%v)", p, len(plain), len(body), codec)
 				}
@@ -110,7 +115,7 @@ func TestCompression(t *testing.T) {
 					}
 				}
 			}
-			if body, codec := comp.Compress(make([]byte, comp.Bound(len(text))), text); p != "none" && len(body) > len(text)/4 {
+			if body, codec := undivided(comp, make([]byte, comp.Bound(len(text))), text); p != "none" && len(body) > len(text)/4 {
 				t.Errorf("%s: text of %d bytes became %d (%v)", p, len(text), len(body), codec)
 			} else if want := map[bool]Codec{false: CodecS2, true: CodecZstd}[cold]; p == "auto" && codec != want {
 				t.Errorf("auto used %v, cold %v", codec, cold)
@@ -126,6 +131,8 @@ func FuzzParse(f *testing.F) {
 	for _, c := range ciphers {
 		f.Add(sealed(f, c, random(100)))
 	}
+	codecs := newCodecs(f)
+	f.Add(divided(f, fsapi.CipherNone, "auto", make([]byte, 100_000), 64))
 	f.Add([]byte("SF"))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if len(b) >= HeaderSize { // or the checksum would stop nearly everything
@@ -145,7 +152,7 @@ func FuzzParse(f *testing.F) {
 			t.Fatalf("%+v is written as other bytes", h)
 		}
 		if k := newKey(t, h.Cipher, 1); h.Size() <= len(b) {
-			_, _ = k.Open(make([]byte, h.Body), bytes.Clone(b[:h.Size()]), &h)
+			_, _ = readRange(codecs, k, b[:h.Size()], 0, int(h.Len))
 		}
 	})
 }
@@ -160,9 +167,10 @@ func FuzzDecompress(f *testing.F) {
 	for _, p := range []policy.Compression{"s2", "zstd-3"} {
 		comp, _ := c.Compressor(p, false)
 		plain := bytes.Repeat([]byte("abc"), 100)
-		body, codec := comp.Compress(make([]byte, comp.Bound(300)), plain)
+		body, codec := undivided(comp, make([]byte, comp.Bound(300)), plain)
 		f.Add(body, byte(codec), 300)
 	}
+	f.Add(encodeMinLZ(nil, bytes.Repeat([]byte("abc"), 100)), byte(CodecMinLZ), 300)
 	f.Fuzz(func(t *testing.T, body []byte, codec byte, n int) {
 		if n < 0 || n > 1<<20 {
 			return
@@ -186,12 +194,13 @@ func BenchmarkSeal(b *testing.B) {
 	for _, c := range ciphers {
 		b.Run(c.String(), func(b *testing.B) {
 			k, plain := newKey(b, c, 1), random(256<<10)
-			dst := make([]byte, HeaderSize+len(plain)+k.Overhead())
+			body := new(Compressor).Compress(nil, plain, true)
+			dst := make([]byte, body.FrameSize(c))
 			h := Header{Len: uint32(len(plain))}
 			b.SetBytes(int64(len(plain)))
 			b.ReportAllocs()
 			for b.Loop() {
-				k.Seal(dst, &h, plain)
+				k.Seal(dst, &h, 0, &body)
 			}
 		})
 	}
@@ -208,7 +217,7 @@ func BenchmarkCompressIncompressible(b *testing.B) {
 			scratch := make([]byte, comp.Bound(len(plain)))
 			b.SetBytes(int64(len(plain)))
 			for b.Loop() {
-				comp.Compress(scratch, plain)
+				comp.Compress(scratch, plain, true)
 			}
 		})
 	}

@@ -89,43 +89,39 @@ func (k *Key) Overhead() int {
 	return tagSize
 }
 
-// Seal fills dst, which is HeaderSize+len(body)+Overhead bytes and does not
-// overlap body, with a whole frame. It sets h.Cipher and h.Body. An index
-// must never be sealed twice under one key with different contents.
-func (k *Key) Seal(dst []byte, h *Header, body []byte) {
-	h.Cipher, h.Body = k.cipher, uint32(len(body)+k.Overhead())
-	h.Put(dst)
-	k.SealBytes(dst[HeaderSize:], h.Index, dst[:aadSize], body)
-}
-
-// Open verifies a frame and returns its body, still compressed, or fsapi.Corrupt. The body is written to dst, which
-// must be long enough and must not overlap frame; nil opens in place.
-func (k *Key) Open(dst, frame []byte, h *Header) ([]byte, error) {
-	if len(frame) != h.Size() || h.Cipher != k.cipher {
-		return nil, fsapi.Errorf(fsapi.Corrupt, "frame of %d bytes with cipher %v: want %d bytes with %v", len(frame), h.Cipher, h.Size(), k.cipher)
-	}
-	return k.OpenBytes(dst, h.Index, frame[:aadSize], frame[HeaderSize:])
+// OpenUndivided verifies a frame without blocks in place, and returns its body, or fsapi.Corrupt.
+func (k *Key) OpenUndivided(frame []byte, h *Header) (Body, error) {
+	data, err := k.OpenBytes(nil, h.Index, frame[:aadSize], frame[HeaderSize:])
+	return Body{Codec: h.Codec, Data: data}, err
 }
 
 // SealBytes fills dst, of len(plain)+Overhead bytes, with the sealed bytes.
 func (k *Key) SealBytes(dst []byte, index uint32, aad, plain []byte) {
-	if k.aead == nil {
-		copy(dst, plain)
-		binary.LittleEndian.PutUint64(dst[len(plain):], sum(aad, plain))
-		return
-	}
-	var n [chacha20poly1305.NonceSizeX]byte
-	k.aead.Seal(dst[:0], k.nonce(&n, index), plain, aad)
+	k.seal(dst, newNonce(index, partUndivided), aad, plain)
 }
 
-// OpenBytes is the inverse of SealBytes; dst as in Open.
+func (k *Key) seal(dst []byte, n *nonce, aad, plain []byte) {
+	if k.aead == nil {
+		copy(dst, plain)
+		binary.LittleEndian.PutUint64(dst[len(plain):], sum(n, aad, plain))
+		return
+	}
+	k.aead.Seal(dst[:0], n[len(n)-k.aead.NonceSize():], plain, aad)
+}
+
+// OpenBytes is the inverse of SealBytes, and returns fsapi.Corrupt if it fails. It writes to dst, which must be long
+// enough and must not overlap sealed; nil opens in place.
 func (k *Key) OpenBytes(dst []byte, index uint32, aad, sealed []byte) ([]byte, error) {
+	return k.open(dst, newNonce(index, partUndivided), aad, sealed)
+}
+
+func (k *Key) open(dst []byte, n *nonce, aad, sealed []byte) ([]byte, error) {
 	if len(sealed) < k.Overhead() {
 		return nil, fsapi.Errorf(fsapi.Corrupt, "%d sealed bytes are too few", len(sealed))
 	}
 	if k.aead == nil {
 		plain := sealed[:len(sealed)-sumSize]
-		if sum(aad, plain) != binary.LittleEndian.Uint64(sealed[len(plain):]) {
+		if sum(n, aad, plain) != binary.LittleEndian.Uint64(sealed[len(plain):]) {
 			return nil, fsapi.Errorf(fsapi.Corrupt, "wrong checksum")
 		}
 		if dst == nil {
@@ -136,26 +132,33 @@ func (k *Key) OpenBytes(dst []byte, index uint32, aad, sealed []byte) ([]byte, e
 	if dst == nil {
 		dst = sealed
 	}
-	var n [chacha20poly1305.NonceSizeX]byte
-	out, err := k.aead.Open(dst[:0], k.nonce(&n, index), sealed, aad)
+	out, err := k.aead.Open(dst[:0], n[len(n)-k.aead.NonceSize():], sealed, aad)
 	if err != nil {
 		return nil, fsapi.Errorf(fsapi.Corrupt, "wrong authentication tag")
 	}
 	return out, nil
 }
 
-// nonce returns the zero-padded big-endian index. It never repeats under a key, since each segment has its own key and
-// each frame its own index.
-func (k *Key) nonce(n *[chacha20poly1305.NonceSizeX]byte, index uint32) []byte {
-	b := n[:k.aead.NonceSize()]
-	binary.BigEndian.PutUint32(b[len(b)-4:], index)
-	return b
+// nonce is zeros, the number of a sealed part, and the index of its frame, both big-endian. AES-GCM takes the last 12
+// bytes. It never repeats under a key: each segment has its own key, the frames of one version in it have different
+// indexes, and the two versions use different part numbers.
+type nonce [chacha20poly1305.NonceSizeX]byte
+
+const noncePartAt, nonceIndexAt = len(nonce{}) - 8, len(nonce{}) - 4
+
+func newNonce(index uint32, part int) *nonce {
+	n := new(nonce)
+	binary.BigEndian.PutUint32(n[nonceIndexAt:], index)
+	n.setPart(part)
+	return n
 }
 
-// sum is XXH64 over aad and plain.
-func sum(aad, plain []byte) uint64 {
+func (n *nonce) setPart(part int) { binary.BigEndian.PutUint32(n[noncePartAt:], uint32(part)) }
+
+// sum is XXH64 over aad and plain, seeded with the number of the part.
+func sum(n *nonce, aad, plain []byte) uint64 {
 	var d xxhash.Digest
-	d.Reset()
+	d.ResetWithSeed(uint64(binary.BigEndian.Uint32(n[noncePartAt:])))
 	_, _ = d.Write(aad)
 	_, _ = d.Write(plain)
 	return d.Sum64()
