@@ -62,8 +62,12 @@ func (m *machine) gateway() (url string, err error) {
 		<-ended
 		return nil
 	})
-	return "s3://" + gatewayBucket + "/prefix?endpoint=http://" + at + "&region=us-east-1&path-style=true",
-		answers("http://"+at+"/", ended, &said)
+	return bucketURL("http://" + at), answers("http://"+at+"/", ended, &said)
+}
+
+// bucketURL is that of a prefix in the gateway's bucket, as Strake takes it.
+func bucketURL(endpoint string) string {
+	return "s3://" + gatewayBucket + "/prefix?endpoint=" + endpoint + "&region=us-east-1&path-style=true"
 }
 
 func freePort() (string, error) {

@@ -18,6 +18,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"syscall"
+	"time"
 )
 
 // options of a run, from the command line.
@@ -30,6 +31,8 @@ type options struct {
 	only     string // regular expression over groups' names
 	client   string // binary of bench/s3client; built if empty
 	gateway  string // binary of versitygw
+	distant  string // binary of bench/distant; built if empty
+	juicefs  string // binary; "": JuiceFS is not measured
 	link     string // rate of the network between it and here; "": loopback
 	links    int    // that were laid, for their names
 	rounds   int
@@ -39,7 +42,9 @@ type options struct {
 	json     bool
 	verbose  bool
 	args     string // more arguments for strake serve
-	peers    peers  // that are mounted already
+	peers    peers  // of the set peers
+
+	delay time.Duration // of each request to a distant bucket
 }
 
 func main() {
@@ -50,8 +55,11 @@ func main() {
 	flag.StringVar(&o.loopback, "loopback", "", "loopback binary, called with a mount point and a directory (default: built)")
 	flag.StringVar(&o.client, "s3client", "", "s3client binary (default: built from this tree)")
 	flag.StringVar(&o.gateway, "versitygw", "", "versitygw binary (default: the one that tools/needs test prepares)")
+	flag.StringVar(&o.distant, "distant", "", "binary of bench/distant (default: built from this tree)")
+	flag.DurationVar(&o.delay, "delay", 20*time.Millisecond, "added to each request to the bucket in the groups store and postgres")
+	flag.StringVar(&o.juicefs, "juicefs", "", "juicefs binary, for -groups peers and the group store (default: JuiceFS is not measured)")
 	flag.StringVar(&o.link, "link", "", "the object store is at the other end of a cable of this rate, as 1gbit (tc's RATE), not on loopback")
-	flag.StringVar(&o.groups, "groups", "mount", "set of groups: mount, against a loopback mount; storage, drives and buckets; cluster, several machines; ceiling, a loopback without fsync against one with; peers, what -peer names")
+	flag.StringVar(&o.groups, "groups", "mount", "set of groups: mount, against a loopback mount; storage, drives and buckets; cluster, several machines; ceiling, a loopback without fsync against one with; peers, what -peer and -juicefs name")
 	flag.StringVar(&o.only, "only", "", "measure only groups of the set whose name matches: "+groupNames())
 	flag.IntVar(&o.rounds, "rounds", 3, "how often each takes its turn")
 	size := flag.Int("size", 1024, "MiB of the large file")
@@ -80,6 +88,9 @@ func main() {
 func run(ctx context.Context, o options) (missed bool, err error) {
 	if os.Geteuid() != 0 {
 		return false, errors.New("dropping caches and mounting need root")
+	}
+	if o.groups == "peers" && o.juicefs != "" {
+		o.peers = append(peers{{name: ownName, command: o.serve}, o.juiceFS("JuiceFS", false)}, o.peers...)
 	}
 	set, err := chosen(&o)
 	if err != nil {
@@ -149,6 +160,9 @@ func chosen(o *options) (set []group, err error) {
 	if (o.groups == "peers") != (len(o.peers) > 0) || len(o.peers) == 1 {
 		return nil, errNoPeers
 	}
+	if err := o.peers.distinct(); err != nil {
+		return nil, err
+	}
 	all, ok := sets()[o.groups]
 	if !ok {
 		return nil, fmt.Errorf("there is no set of groups %q: want mount, storage, cluster, ceiling or peers", o.groups)
@@ -175,6 +189,11 @@ func turn(ctx context.Context, o *options, g group, s *subject, res results) (er
 		err = errors.Join(err, m.stop(), m.end(), os.RemoveAll(dir))
 		syscall.Sync()
 	}()
+	if s.prepare != nil {
+		if err := s.prepare(m); err != nil {
+			return err
+		}
+	}
 	if err := errors.Join(m.enter(), m.start()); err != nil {
 		return err
 	}

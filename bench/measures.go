@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"math"
+	"slices"
 	"strings"
 )
 
@@ -31,11 +32,14 @@ type group struct {
 	memory string
 	// gateway: an object store is needed.
 	gateway bool
+	// distant: bench/distant is needed.
+	distant bool
 }
 
 // sets are the sets of groups by name.
 func sets() map[string][]group {
-	return map[string][]group{"mount": mountGroups(), "storage": append(storageGroups(), agingGroup(), wearGroup()), "cluster": clusterGroups(), "ceiling": ceilingGroups(), "peers": peerGroups()}
+	storage := slices.Concat(storageGroups(), storeGroups(), []group{nbdGroup(), agingGroup(), wearGroup()})
+	return map[string][]group{"mount": mountGroups(), "storage": storage, "cluster": clusterGroups(), "ceiling": ceilingGroups(), "peers": peerGroups()}
 }
 
 // ceilingGroups measure what cannot be exceeded on this machine: by a file system
@@ -61,8 +65,11 @@ func mountGroups() []group {
 	set := []group{
 		{name: "seq", run: seq, measures: []measure{
 			{name: "seq-write", what: "sequential write of 1 MiB blocks with a final fsync", unit: "MiB/s", min: 0.7},
+			{name: "seq-write-disk", what: "the same until the host has written everything to the disk", unit: "MiB/s"},
 			{name: "seq-read-cold", what: "cold sequential read", unit: "MiB/s", min: 0.8},
 			{name: "seq-read-warm", what: "warm sequential read", unit: "MiB/s", min: 1},
+			{name: "rand-read-cold", what: "cold 4 KiB random read", unit: "/s", min: 0.5},
+			{name: "fetch-rand-read", what: "read by the server from the disk for each", unit: "KiB", limit: 32},
 			{name: "cpu-write", what: "server's CPU per GiB written", unit: "s/GiB"},
 			{name: "cpu-read", what: "server's CPU per GiB read cold", unit: "s/GiB"},
 		}},

@@ -13,7 +13,7 @@ import (
 	"text/tabwriter"
 )
 
-// peers are file systems that are mounted already, whoever made them, to do the same work in turns.
+// peers are file systems that do the same work in turns. Those of the flag -peer are mounted already.
 type peers []*subject
 
 // String implements flag.Value.
@@ -51,10 +51,18 @@ func (p *peers) Set(text string) error {
 		return err
 	case !info.IsDir():
 		return fmt.Errorf("%s is no directory", dir)
-	case slices.ContainsFunc(*p, func(o *subject) bool { return o.name == name }):
-		return fmt.Errorf("%q is there twice", name)
 	}
 	*p = append(*p, s)
+	return nil
+}
+
+// distinct fails if two peers have one name, under which their figures would be mixed.
+func (p *peers) distinct() error {
+	for i, s := range *p {
+		if slices.ContainsFunc((*p)[:i], func(o *subject) bool { return o.name == s.name }) {
+			return fmt.Errorf("two peers are called %q: give -peer another name", s.name)
+		}
+	}
 	return nil
 }
 
@@ -134,7 +142,7 @@ func printPeers(w io.Writer, res results, set []group, all peers) {
 				if m.highest {
 					of = slices.Max[[]float64]
 				}
-				if got := res[m.name][s.name]; len(got) > 0 && (s.pid != "" || !m.computing()) {
+				if got := res[m.name][s.name]; len(got) > 0 && (s.pid != "" || s.command != nil || !m.computing()) {
 					text = figure(of(got))
 				}
 				fmt.Fprintf(t, "%s\t", text)
@@ -152,7 +160,7 @@ func printPeers(w io.Writer, res results, set []group, all peers) {
 
 // computing says that a measure is of the server's process.
 func (m *measure) computing() bool {
-	return strings.HasPrefix(m.name, "cpu-") || strings.HasPrefix(m.name, "memory")
+	return strings.HasPrefix(m.name, "cpu-") || strings.HasPrefix(m.name, "fetch-") || strings.HasPrefix(m.name, "memory")
 }
 
-var errNoPeers = errors.New("name at least two mounted file systems: -peer NAME=DIR -peer NAME=DIR")
+var errNoPeers = errors.New("name at least two mounted file systems: -peer NAME=DIR -peer NAME=DIR, or give -juicefs")

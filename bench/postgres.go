@@ -55,6 +55,7 @@ func pgbench(m *machine) (err error) {
 	before := m.spent()
 	tps, err := p.transactions(m.ctx)
 	m.value("pgbench", tps)
+	m.value("gets-pgbench", m.spent().Gets-before.Gets)
 	m.perOp("pgbench", before, tps*pgSeconds)
 	return err
 }

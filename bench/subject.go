@@ -16,12 +16,15 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/strakefs/strake/bench/rig"
 )
 
 // The packages of the programs measured against.
 const (
 	loopbackProgram = "github.com/strakefs/strake/bench/loopback"
 	clientProgram   = "github.com/strakefs/strake/bench/s3client"
+	distantProgram  = "github.com/strakefs/strake/bench/distant"
 	strakeProgram   = "github.com/strakefs/strake/cmd/strake"
 )
 
@@ -37,6 +40,8 @@ type subject struct {
 	// command serves the data in dir/data on dir/mnt until SIGTERM; nil where there
 	// is nothing to serve.
 	command func(dir string) *exec.Cmd
+	// prepare runs before the first start; may be nil.
+	prepare func(m *machine) error
 	// setup prepares what was started; may be nil.
 	setup func(m *machine) error
 	// work takes the place of the group's; may be nil.
@@ -71,14 +76,16 @@ func (o *options) build(ctx context.Context, set []group) error {
 	if o.groups != "ceiling" {
 		needed[strakeProgram] = &o.strake
 	}
-	if len(o.peers) > 0 {
+	if len(o.peers) > 0 && o.juicefs == "" {
 		return nil
 	}
 	for _, g := range set {
 		switch {
 		case g.gateway:
 			needed[clientProgram] = &o.client
-		case o.groups != "storage" && o.groups != "cluster":
+		case g.distant:
+			needed[distantProgram] = &o.distant
+		case o.groups == "mount" || o.groups == "ceiling":
 			needed[loopbackProgram] = &o.loopback
 		}
 	}
@@ -220,6 +227,20 @@ func (m *machine) stop() error {
 	}
 }
 
+// background runs a further server until the turn ends. It returns when that listens at the address.
+func background(m *machine, network, address string, args ...string) error {
+	server := &rig.Machine{Dir: m.dir}
+	if err := server.Serve(m.ctx, nil, args...); err != nil {
+		return err
+	}
+	m.beside = append(m.beside, func() error { server.Kill(); return nil })
+	if err := rig.AwaitListener(m.ctx, network, address); err != nil {
+		log, _ := os.ReadFile(m.dir + "/log") // it only adds detail
+		return fmt.Errorf("%s: %w\n%s", args[0], err, log)
+	}
+	return nil
+}
+
 // end ends what runs beside the server.
 func (m *machine) end() (err error) {
 	for _, stop := range slices.Backward(m.beside) {
@@ -232,20 +253,22 @@ func (m *machine) end() (err error) {
 // cold makes the next read come from the disk: the server starts anew and the
 // host's caches are dropped.
 func (m *machine) cold() error {
-	if err := errors.Join(m.stop(), m.forget()); err != nil {
-		return err
-	}
-	syscall.Sync()
-	if err := os.WriteFile("/proc/sys/vm/drop_caches", []byte("3"), 0); err != nil {
+	if err := errors.Join(m.stop(), m.forget(), dropCaches()); err != nil {
 		return err
 	}
 	return m.start()
 }
 
+// dropCaches empties the host's page cache.
+func dropCaches() error {
+	syscall.Sync()
+	return os.WriteFile("/proc/sys/vm/drop_caches", []byte("3"), 0)
+}
+
 // pids are the server's processes; none if there is none, or it is not known.
 func (m *machine) pids() []int {
 	if m.cmd != nil {
-		return []int{m.cmd.Process.Pid}
+		return rig.WithChildren(m.cmd.Process.Pid) // JuiceFS serves from a child
 	}
 	return m.s.pids()
 }
@@ -288,18 +311,23 @@ func (m *machine) perOp(name string, before spent, n float64) {
 }
 
 // peak is the most memory the server had resident, in bytes (VmHWM).
-func (m *machine) peak() float64 {
-	var sum float64
+func (m *machine) peak() float64 { return max(m.rss, 1024*procSum(m, "status", "VmHWM:")) }
+
+// fetched is the bytes that the server has read from block devices.
+func fetched(m *machine) float64 { return procSum(m, "io", "read_bytes:") }
+
+// procSum adds up a field of a file in /proc over the server's processes.
+func procSum(m *machine, file, field string) (sum float64) {
 	for _, pid := range m.pids() {
-		b, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid)) // it may have ended
+		b, _ := os.ReadFile(fmt.Sprintf("/proc/%d/%s", pid, file)) // it may have ended
 		for line := range strings.Lines(string(b)) {
-			if v, ok := strings.CutPrefix(line, "VmHWM:"); ok {
-				kb, _ := strconv.ParseFloat(strings.TrimSuffix(strings.TrimSpace(v), " kB"), 64)
-				sum += kb * 1024
+			if v, ok := strings.CutPrefix(line, field); ok {
+				n, _ := strconv.ParseFloat(strings.TrimSuffix(strings.TrimSpace(v), " kB"), 64)
+				sum += n
 			}
 		}
 	}
-	return max(m.rss, sum)
+	return sum
 }
 
 // timed is how long fn takes, in seconds.

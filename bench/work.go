@@ -15,13 +15,18 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 )
 
 // fio runs fio on one file and is its first job's figures.
-func (m *machine) fio(args ...string) (job fioJob, err error) {
-	args = append([]string{"--name=bench", "--output-format=json", "--ioengine=psync", "--randrepeat=0",
-		"--invalidate=0", "--directory=" + m.mnt()}, args...)
+func (m *machine) fio(args ...string) (fioJob, error) {
+	return runFio(m, append([]string{"--ioengine=psync", "--invalidate=0", "--directory=" + m.mnt()}, args...)...)
+}
+
+// runFio is fio for any engine.
+func runFio(m *machine, args ...string) (job fioJob, err error) {
+	args = append([]string{"--name=bench", "--output-format=json", "--randrepeat=0"}, args...)
 	cmd := exec.CommandContext(m.ctx, "fio", args...)
 	var out, errs bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &errs
@@ -50,15 +55,19 @@ type fioJob struct {
 func brief(b []byte) []byte { return b[:min(len(b), 200)] }
 
 // seq writes a large file that cannot be compressed, reads it from the disk,
-// and reads it again.
+// reads it again, and reads small parts of it from the disk.
 func seq(m *machine) error {
 	size := fmt.Sprintf("--size=%d", m.o.size)
 	gib := float64(m.o.size) / (1 << 30)
+	syscall.Sync() // so that the next one waits only for this file
 	before := m.spent()
 	j, err := m.fio("--filename=large", "--rw=write", "--bs=1M", size, "--end_fsync=1", "--refill_buffers=1")
 	if err != nil {
 		return err
 	}
+	returned := time.Now()
+	syscall.Sync() // the fsync of some peers leaves the data in the host's page cache
+	m.rate("seq-write-disk", 1024*gib, float64(m.o.size)/j.Write.Bytes+time.Since(returned).Seconds())
 	m.value("seq-write", j.Write.Bytes/(1<<20))
 	m.value("cpu-write", (m.cpu()-before.cpu)/gib)
 	if err := errors.Join(m.settle(), m.bill("write", before), m.cold()); err != nil {
@@ -78,7 +87,20 @@ func seq(m *machine) error {
 			}
 		}
 	}
-	return nil
+	return coldRandom(m)
+}
+
+// coldRandom reads 4 KiB at random, four times for each MiB of the large file: so few that most reads miss every cache.
+func coldRandom(m *machine) error {
+	if err := m.cold(); err != nil {
+		return err
+	}
+	before := fetched(m)
+	j, err := m.fio("--filename=large", "--rw=randread", "--bs=4k", fmt.Sprintf("--size=%d", m.o.size),
+		fmt.Sprintf("--number_ios=%d", 4*(m.o.size>>20)), "--runtime=3")
+	m.value("rand-read-cold", j.Read.IOPS)
+	m.value("fetch-rand-read", (fetched(m)-before)/1024/j.Read.IOs)
+	return err
 }
 
 // small makes and removes many small files in directories of a thousand.

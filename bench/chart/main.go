@@ -64,7 +64,7 @@ func chart(dir string) (string, error) {
 var (
 	columnGap = regexp.MustCompile(` {2,}`)
 	rateUnit  = regexp.MustCompile(`,? (MiB)?/s$|, MiB$`)
-	notSpeed  = regexp.MustCompile(`^(cpu|price|memory)-`)
+	notSpeed  = regexp.MustCompile(`^(cpu|fetch|price|memory)-`)
 )
 
 // parse reads a table of bench/objects or of bench -groups peers, whose first column of figures is Strake's.
@@ -102,6 +102,8 @@ func label(row string) string {
 	return cmp.Or(map[string]string{
 		"list 100 keys after a random one": "list from a random key",
 		"seq-write":                        "write a large file",
+		"seq-write-disk":                   "write a large file, until on disk",
+		"rand-read-cold":                   "random reads, cold",
 		"seq-read-cold":                    "read a large file, cold",
 		"seq-read-warm":                    "read a large file again",
 		"create":                           "create small files",

@@ -24,6 +24,7 @@ func TestRatios(t *testing.T) {
 		"measure  strake  JuiceFS  unit  \n" +
 			"fsync-latency  400  200  µs  \n" +
 			"cpu-write  -  -  s/GiB  \n" +
+			"fetch-rand-read  20  40  KiB  \n" +
 			"create  30  10  files/s  \n" +
 			"JuiceFS: a note\n": {{"create small files", 3}, {"write and fsync", 0.5}},
 	} {

@@ -129,7 +129,7 @@ func (c *client) prepare(ctx context.Context) ([]string, error) {
 		return nil, err
 	}
 	return vm.Boot{Root: root, Dir: c.dir, Device: "tap0", Address: clientAddress,
-		Script: "modprobe -a nfs nfsv3 nfsv4 && /vm/bench " + clientArg}.Prepare()
+		Script: "modprobe -a nfs nfsv3 nfsv4 9p 9pnet_fd && /vm/bench " + clientArg}.Prepare()
 }
 
 // do returns how long the client took for an order.

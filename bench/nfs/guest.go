@@ -62,19 +62,25 @@ func carryOut(w *work, o order) error {
 	return all[slices.IndexFunc(all, func(r row) bool { return r.name == o.Step })].run(w)
 }
 
-// mount leaves all options at their defaults but those that find the server. A server that has just started may refuse at first.
+// mount leaves all options at their defaults but those that find the server, and for 9P the size of a message, which the
+// manual recommends. A server that has just started may refuse at first.
 func mount(x export, version string) (err error) {
+	kind, source := "nfs", vm.Server+":"+x.Path
 	options := "addr=" + vm.Server + ",proto=tcp,port=" + nfsPort + ",vers=" + version
-	if version == "3" {
+	switch version {
+	case nineP:
+		kind, source = "9p", vm.Server
+		options = "trans=tcp,port=" + ninePPort + ",privport,version=9p2000.L,msize=1048576,uname=root,aname=" + x.Path
+	case "3":
 		options += ",nolock,mountproto=tcp,mountport=" + x.MountPort
-	} else {
+	default:
 		options += ",clientaddr=" + clientAddress
 	}
 	if err := os.MkdirAll(mountPoint, 0o755); err != nil {
 		return err
 	}
 	for range 50 {
-		err = unix.Mount(vm.Server+":"+x.Path, mountPoint, "nfs", 0, options)
+		err = unix.Mount(source, mountPoint, kind, 0, options)
 		if err == nil {
 			return nil
 		}

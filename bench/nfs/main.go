@@ -1,7 +1,7 @@
-// Command nfs compares Strake's NFS server with nfs-ganesha on ext4. They take turns on one disk, and the client is the
-// Linux kernel's, in a virtual machine. See ../README.md.
+// Command nfs compares Strake's NFS server with nfs-ganesha on ext4, and its 9P server with diod. They take turns on one
+// disk, and the client is the Linux kernel's, in a virtual machine. See ../README.md.
 //
-// It owns: the measures and their bar. It must not know the servers but by their command lines and NFS.
+// It owns: the measures and their bar. It must not know the servers but by their command lines and protocols.
 package main
 
 import (
@@ -20,6 +20,7 @@ import (
 // options of a run, from the command line.
 type options struct {
 	strake, ganesha string // binaries
+	diod            string
 	versions        []string
 	only, servers   *regexp.Regexp
 	rounds          int
@@ -42,7 +43,8 @@ func main() {
 	}
 	flag.StringVar(&o.strake, "strake", "", "strake binary (default: built from this tree)")
 	flag.StringVar(&o.ganesha, "ganesha", "ganesha.nfsd", "binary of nfs-ganesha")
-	versions := flag.String("versions", "3,4.2", "of NFS, separated by commas: 3, 4.1, 4.2")
+	flag.StringVar(&o.diod, "diod", "diod", "binary of diod")
+	versions := flag.String("versions", "3,4.2", "separated by commas: 3, 4.1 and 4.2 of NFS, and 9p")
 	flag.Func("only", "measure only the rows that match: write read create stat unlink untar", pattern(&o.only))
 	flag.Func("servers", "measure only the servers that match: strake durable plain", pattern(&o.servers))
 	flag.IntVar(&o.rounds, "rounds", 3, "turns of each server; the median is printed")
@@ -64,14 +66,17 @@ func main() {
 
 func (o *options) check() error {
 	for _, v := range o.versions {
-		if v != "3" && v != "4.1" && v != "4.2" {
-			return fmt.Errorf("-versions: %q is not one of 3, 4.1 and 4.2", v)
+		if v != "3" && v != "4.1" && v != "4.2" && v != nineP {
+			return fmt.Errorf("-versions: %q is not one of 3, 4.1, 4.2 and 9p", v)
+		}
+		if v == nineP && o.xfs {
+			return errors.New("-xfs would make only diod wait for the disk: measure 9p without it")
 		}
 	}
 	if min(o.rounds, o.load.MiB, o.load.Files, o.load.TarFiles, o.load.Programs) < 1 {
 		return errors.New("-rounds, -size, -files, -tar and -programs must be at least 1")
 	}
-	if len(o.chosen()) == 0 || len(o.systems()) == 0 {
+	if len(o.chosen()) == 0 || len(o.systems(o.versions[0])) == 0 {
 		return errors.New("nothing to measure: see -help for -only and -servers")
 	}
 	return nil
@@ -97,6 +102,9 @@ func (o *options) run(ctx context.Context) (missed bool, err error) {
 		return false, err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+	if err := nameHosts(dir); err != nil {
+		return false, err
+	}
 	d, err := makeDisk(ctx, dir, o.load.room(), o.xfs)
 	if err != nil {
 		return false, err
@@ -112,9 +120,10 @@ func (o *options) run(ctx context.Context) (missed bool, err error) {
 		return false, err
 	}
 	defer portmapper.Kill()
-	res, systems := results{}, o.systems()
+	res := results{}
 	for round := range o.rounds {
 		for _, version := range o.versions {
+			systems := o.systems(version)
 			for i := range systems {
 				t := turn{o, d, c, systems[(i+round)%len(systems)], version}
 				if err := t.take(ctx, res); err != nil {
@@ -123,5 +132,5 @@ func (o *options) run(ctx context.Context) (missed bool, err error) {
 			}
 		}
 	}
-	return res.print(os.Stdout, systems, o.versions, o.chosen()), nil
+	return res.print(os.Stdout, o.systems, o.versions, o.chosen()), nil
 }

@@ -43,21 +43,26 @@ func (r results) median(k cell) sample {
 }
 
 // print writes the tables, and reports whether a row missed the bar.
-func (r results) print(w io.Writer, systems []system, versions []string, rows []row) (missed bool) {
+func (r results) print(w io.Writer, systemsOf func(version string) []system, versions []string, rows []row) (missed bool) {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	for _, version := range versions {
-		fmt.Fprint(t, "NFS ", version)
+		title, systems := "NFS "+version, systemsOf(version)
+		peers, ratios := []string{durable, plain}, fmt.Sprintf("to durable, ≥ %g\tto not durable", bar)
+		if version == nineP {
+			title, peers, ratios = "9P", []string{plain}, "ratio"
+		}
+		fmt.Fprint(t, title)
 		for _, s := range systems {
 			fmt.Fprint(t, "\t", s.title)
 		}
-		fmt.Fprintf(t, "\tto durable, ≥ %g\tto not durable\n", bar)
+		fmt.Fprintf(t, "\t%s\n", ratios)
 		for _, row := range rows {
 			fmt.Fprintf(t, "%s, %s/s", row.name, row.unit)
 			for _, s := range systems {
 				m := r.median(cell{s.name, version, row.name})
 				fmt.Fprintf(t, "\t%.0f (%.2f, %.0f µs)", m.rate, m.flushes, m.cpu)
 			}
-			for _, peer := range []string{durable, plain} {
+			for _, peer := range peers {
 				ours, theirs := r.median(cell{strake, version, row.name}).rate, r.median(cell{peer, version, row.name}).rate
 				if fmt.Fprint(t, "\t"); ours == 0 || theirs == 0 {
 					continue

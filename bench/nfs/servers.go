@@ -2,14 +2,12 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
-	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -24,8 +22,14 @@ const (
 	plain   = "plain"
 )
 
-// nfsPort is where every system serves NFS.
-const nfsPort = "2049"
+// The ports at which every system serves.
+const (
+	nfsPort   = "2049"
+	ninePPort = "564"
+)
+
+// nineP stands for 9P2000.L among the versions of NFS.
+const nineP = "9p"
 
 // system is a server that is measured.
 type system struct {
@@ -34,23 +38,44 @@ type system struct {
 	start func(ctx context.Context, m *rig.Machine) (export, error)
 }
 
-func (o *options) systems() []system {
-	ganesha := func(flush bool) func(context.Context, *rig.Machine) (export, error) {
-		return func(ctx context.Context, m *rig.Machine) (export, error) { return o.startGanesha(ctx, m, flush) }
+// systems are the servers of a version.
+func (o *options) systems(version string) []system {
+	start := o.startGanesha
+	if version == nineP {
+		start = o.startDiod
+	}
+	// A peer exports a new directory, and itself flushes only the data of files. With dirsync, ext4 makes each change of a
+	// name below that directory durable before the call returns.
+	peer := func(dirsync bool) func(context.Context, *rig.Machine) (export, error) {
+		return func(ctx context.Context, m *rig.Machine) (export, error) {
+			err := os.Mkdir(m.Dir+"/data", 0o755)
+			if err == nil && dirsync {
+				_, err = rig.Output(exec.CommandContext(ctx, "chattr", "+D", m.Dir+"/data")) // new directories inherit it
+			}
+			if err != nil {
+				return export{}, err
+			}
+			return start(ctx, m)
+		}
 	}
 	all := []system{
 		{strake, "Strake", o.startStrake},
-		{durable, "ganesha, dirsync", ganesha(true)},
-		{plain, "ganesha, not durable", ganesha(false)},
+		{durable, "ganesha, dirsync", peer(true)},
+		{plain, "ganesha, not durable", peer(false)},
 	}
-	if o.xfs {
-		all = []system{all[0], {durable, "ganesha, wsync", ganesha(false)}}
+	switch {
+	case version == nineP: // it promises nothing before an fsync, so Strake does not wait for the disk either
+		all = []system{all[0], {plain, "diod", peer(false)}}
+	case o.xfs:
+		all = []system{all[0], {durable, "ganesha, wsync", peer(false)}}
 	}
 	return slices.DeleteFunc(all, func(s system) bool { return !o.servers.MatchString(s.name) })
 }
 
 const strakeConfig = `[nfs]
 listen = "` + vm.Server + `:` + nfsPort + `"
+[ninep]
+listen = "` + vm.Server + `:` + ninePPort + `"
 [[export]]
 path = "/"
 clients = ["` + clientAddress + `"]
@@ -77,14 +102,9 @@ NFS_KRB5 { Active_krb5 = false; }
 EXPORT { Export_Id = 1; Path = "%[1]s/data"; Pseudo = "/data"; Access_Type = RW; Squash = No_Root_Squash; SecType = sys; FSAL { Name = VFS; } }
 `
 
-// startGanesha exports a new directory. With flush, ext4 makes each change of a name below it durable before the call
-// returns: ganesha itself flushes only for COMMIT and stable WRITEs.
-func (o *options) startGanesha(ctx context.Context, m *rig.Machine, flush bool) (export, error) {
-	config, data := filepath.Join(m.Dir, "ganesha.conf"), filepath.Join(m.Dir, "data")
-	err := errors.Join(os.Mkdir(data, 0o755), os.WriteFile(config, fmt.Appendf(nil, ganeshaConfig, m.Dir), 0o600))
-	if err == nil && flush {
-		_, err = rig.Output(exec.CommandContext(ctx, "chattr", "+D", data)) // new directories inherit it
-	}
+func (o *options) startGanesha(ctx context.Context, m *rig.Machine) (export, error) {
+	config := filepath.Join(m.Dir, "ganesha.conf")
+	err := os.WriteFile(config, fmt.Appendf(nil, ganeshaConfig, m.Dir), 0o600)
 	if err == nil {
 		err = m.Serve(ctx, nil, o.ganesha, "-F", "-f", config, "-L", "STDERR", "-p", m.Dir+"/pid")
 	}
@@ -92,6 +112,29 @@ func (o *options) startGanesha(ctx context.Context, m *rig.Machine, flush bool) 
 		return export{}, err
 	}
 	return export{"/data", ganeshaMountPort}, awaitPort(ctx, nfsPort)
+}
+
+func (o *options) startDiod(ctx context.Context, m *rig.Machine) (export, error) {
+	x := export{Path: m.Dir + "/data"}
+	if err := m.Serve(ctx, nil, o.diod, "--foreground", "--no-auth", "--config-file=/dev/null", "--logdest=stderr",
+		"--listen="+vm.Server+":"+ninePPort, "--export="+x.Path); err != nil {
+		return export{}, err
+	}
+	return x, awaitPort(ctx, ninePPort)
+}
+
+// nameHosts gives this process an /etc/hosts of its own. diod looks up the name of each client, and drops the connection
+// if no name server can be reached.
+func nameHosts(dir string) error {
+	hosts := filepath.Join(dir, "hosts")
+	known, _ := os.ReadFile("/etc/hosts") // without it, the mount fails
+	if err := os.WriteFile(hosts, fmt.Appendf(known, "\n%s server\n%s client\n", vm.Server, clientAddress), 0o644); err != nil {
+		return err
+	}
+	if err := unix.Mount(hosts, "/etc/hosts", "", unix.MS_BIND, ""); err != nil {
+		return fmt.Errorf("mount /etc/hosts: %w", err)
+	}
+	return nil
 }
 
 // startPortmapper starts the rpcbind without which ganesha does not serve version 3. Its socket and state are in /run, so
@@ -113,13 +156,5 @@ func startPortmapper(ctx context.Context, dir string) (*rig.Machine, error) {
 
 // awaitPort returns when a server takes connections.
 func awaitPort(ctx context.Context, port string) error {
-	waiting, cancel := context.WithTimeout(ctx, 30*time.Second)
-	defer cancel()
-	return rig.Until(waiting, func() error {
-		c, err := new(net.Dialer).DialContext(ctx, "tcp", net.JoinHostPort(vm.Server, port))
-		if err != nil {
-			return err
-		}
-		return c.Close()
-	})
+	return rig.AwaitListener(ctx, "tcp", net.JoinHostPort(vm.Server, port))
 }

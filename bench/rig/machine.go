@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -70,16 +71,7 @@ func (m *Machine) PeakMemory() (float64, error) {
 // CPUTime is the user and system time that the running server has used, with the processes that it runs now.
 func (m *Machine) CPUTime() (sum time.Duration, err error) {
 	const sched = 2 // the kind of clock that clock_getcpuclockid(3) names
-	pids := []int{m.server.Process.Pid}
-	lists, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", pids[0])) // the pattern is valid
-	for _, list := range lists {
-		text, _ := os.ReadFile(list) // the thread may have ended
-		for field := range strings.FieldsSeq(string(text)) {
-			pid, _ := strconv.Atoi(field)
-			pids = append(pids, pid)
-		}
-	}
-	for _, pid := range pids {
+	for _, pid := range WithChildren(m.server.Process.Pid) {
 		var t unix.Timespec
 		if err := unix.ClockGettime(int32(^pid<<3|sched), &t); err != nil {
 			return 0, err
@@ -87,4 +79,31 @@ func (m *Machine) CPUTime() (sum time.Duration, err error) {
 		sum += time.Duration(t.Nano())
 	}
 	return sum, nil
+}
+
+// WithChildren lists a process and the children that it has now.
+func WithChildren(parent int) []int {
+	pids := []int{parent}
+	lists, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", parent)) // the pattern is valid
+	for _, list := range lists {
+		text, _ := os.ReadFile(list) // the thread may have ended
+		for field := range strings.FieldsSeq(string(text)) {
+			pid, _ := strconv.Atoi(field)
+			pids = append(pids, pid)
+		}
+	}
+	return pids
+}
+
+// AwaitListener returns when a server takes connections, or fails after 30 seconds.
+func AwaitListener(ctx context.Context, network, address string) error {
+	waiting, cancel := context.WithTimeout(ctx, 30*time.Second)
+	defer cancel()
+	return Until(waiting, func() error {
+		c, err := new(net.Dialer).DialContext(ctx, network, address)
+		if err != nil {
+			return err
+		}
+		return c.Close()
+	})
 }
