@@ -116,6 +116,14 @@ func label(row string) string {
 	}[row], row)
 }
 
+// rounded has two digits, or all before the point: never an exponent.
+func rounded(ratio float64) string {
+	if ratio >= 10 {
+		return fmt.Sprintf("%.0f", ratio)
+	}
+	return fmt.Sprintf("%.2g", ratio)
+}
+
 // Sizes in pixels. Bars are on a logarithmic scale, so that half and twice the speed are equally long.
 const (
 	panelWidth = 420
@@ -148,7 +156,7 @@ func draw(panels []panel) string {
 			}
 			put(`<text x="%d" y="%d">%s</text>`, left, y+11, html.EscapeString(b.label))
 			put(`<rect x="%d" y="%d" width="%d" height="13" fill="%s"/>`, x, y, length, colour)
-			put(`<text x="%d" y="%d" fill="%s">%.2g ×</text>`, figureX, y+11, colour, b.ratio)
+			put(`<text x="%d" y="%d" fill="%s">%s ×</text>`, figureX, y+11, colour, rounded(b.ratio))
 		}
 		put(`<path d="M%d %dv%d" stroke="#57606a"/>`, axis, top-3, len(p.bars)*rowHeight+1)
 	}

@@ -16,6 +16,14 @@ func TestChartIsCurrent(t *testing.T) {
 	}
 }
 
+func TestRounded(t *testing.T) {
+	for ratio, want := range map[float64]string{0.493: "0.49", 9.96: "10", 99.7: "100", 141.4: "141"} {
+		if got := rounded(ratio); got != want {
+			t.Errorf("%v: got %s, want %s", ratio, got, want)
+		}
+	}
+}
+
 func TestRatios(t *testing.T) {
 	for table, want := range map[string][]bar{
 		"  Strake  MinIO  Garage  to the best peer  ≥ 1.1\n" +
