@@ -3,6 +3,7 @@ package nbd
 import (
 	"errors"
 	"io"
+	"sync"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/transport/window"
@@ -66,12 +67,21 @@ func (r *request) durable() error {
 	return r.flush()
 }
 
+// flush makes all writes durable. The protocol lets it overtake those that are unanswered, but they would then need a
+// commit of their own.
 func (r *request) flush() error {
+	if r.after != nil {
+		r.after.Wait()
+	}
 	return r.s.dev.file.Sync(r.s.c.ctx, true)
 }
 
 // write reads the data of a write piece by piece, and writes each while the next comes.
 func (r *request) write() error {
+	if r.s.flushed {
+		r.s.writes, r.s.flushed = new(sync.WaitGroup), false
+	}
+	writes := r.s.writes
 	for at := int64(0); at < int64(r.Length); {
 		p := r.s.window.Take(int(int64(r.Length) - at))
 		if _, err := io.ReadFull(r.s.c.in, p.Buf); err != nil {
@@ -83,8 +93,10 @@ func (r *request) write() error {
 		if at < int64(r.Length) {
 			r.parts.Add(1)
 		}
-		r.s.run.Go(func() {
+		writes.Add(1)
+		r.s.do(func() {
 			_, err := r.s.dev.file.WriteAt(r.s.c.ctx, p.Buf, off)
+			writes.Done()
 			r.s.window.Give(p)
 			r.written(err)
 		})

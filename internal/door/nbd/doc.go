@@ -26,7 +26,7 @@
 //
 // # Goroutines
 //
-// Each listener has one, each connection one that reads requests, and each request
-// or piece of a write one, of which a connection has at most maxRequests. Shutdown
-// waits for all.
+// Each listener has one, and each connection one that reads requests. Each request or
+// piece of a write runs on a pooled one, so that none blocks another; package window
+// bounds them. Shutdown waits for all.
 package nbd

@@ -59,7 +59,7 @@ func (r *request) chunks(b []byte, at int64, last bool) (parts [][]byte) {
 		if zero {
 			parts = append(parts, nbd.AppendHole(nil, r.Cookie, flags, uint64(at), uint32(n)))
 		} else {
-			parts = append(parts, nbd.AppendData(nil, r.Cookie, flags, uint64(at), uint32(n)), b[:n])
+			parts = append(parts, nbd.AppendData(make([]byte, 0, nbd.ChunkSize+8), r.Cookie, flags, uint64(at), uint32(n)), b[:n])
 		}
 		b, at = b[n:], at+int64(n)
 	}
@@ -99,9 +99,13 @@ func (r *request) readWhole(p *window.Piece) {
 	if r.s.c.structured {
 		header = nbd.AppendData(nil, r.Cookie, nbd.ChunkDone, r.Offset, r.Length)
 	}
-	r.s.out.Lock()
-	defer r.s.out.Unlock()
-	r.s.sendLocked(header, first)
+	if len(first) == int(r.Length) {
+		r.s.send(header, first)
+		return
+	}
+	r.s.out.mu.Lock()
+	defer r.s.out.mu.Unlock()
+	r.s.out.writeLocked(header, first)
 	for at := r.off() + int64(len(first)); at < r.end(); {
 		b, err := r.fill(p, at)
 		if err != nil {
@@ -109,7 +113,7 @@ func (r *request) readWhole(p *window.Piece) {
 			r.s.cut()
 			return
 		}
-		r.s.sendLocked(b)
+		r.s.out.writeLocked(b)
 		at += int64(len(b))
 	}
 }

@@ -22,6 +22,10 @@ const maxConnections = 128
 // handshakeTime is how long a client may take until it uses a device.
 const handshakeTime = time.Minute
 
+// socketBytes is the send buffer of a Unix socket, which does not grow by itself as that of TCP does. A large reply
+// then leaves without waiting for the client several times.
+const socketBytes = 1 << 20
+
 // Volumes finds volumes.
 type Volumes interface {
 	// Volume finds a volume's FS; "" is the default volume. fsapi.NotExist.
@@ -47,15 +51,16 @@ const poolBytes = 64 << 20
 
 // Door serves the devices of all volumes. Safe for concurrent use.
 type Door struct {
-	o    Options
-	pool *window.Pool
-	net  *stream.Server[*conn]
-	ctx  context.Context // of the calls of vfs
+	o       Options
+	pool    *window.Pool
+	workers *stream.Crew
+	net     *stream.Server[*conn]
+	ctx     context.Context // of the calls of vfs
 }
 
 // New makes a door that listens nowhere yet. Shutdown ends it.
 func New(o Options) *Door {
-	d := &Door{o: o, pool: window.NewPool(int(cmp.Or(o.Scale, 1).Buffer(poolBytes, 8<<20))), net: stream.New(stream.Options[*conn]{Name: "NBD", Most: maxConnections, Log: o.Log})}
+	d := &Door{o: o, workers: stream.NewCrew(), pool: window.NewPool(int(cmp.Or(o.Scale, 1).Buffer(poolBytes, 8<<20))), net: stream.New(stream.Options[*conn]{Name: "NBD", Most: maxConnections, Log: o.Log})}
 	d.ctx = d.net.Context()
 	return d
 }
@@ -64,10 +69,16 @@ func New(o Options) *Door {
 // l from then on.
 func (d *Door) Serve(l net.Listener, secure *tls.Config) {
 	d.net.Serve(l, func(sc *stream.Conn) *conn {
-		return &conn{Conn: sc, d: d, ctx: vfs.WithCaller(d.ctx, vfs.Caller{Door: "nbd", Address: vfs.AddressOf(sc.Client)}), net: sc, secure: secure, in: bufio.NewReaderSize(sc, 64<<10)}
+		if u, ok := sc.Conn.(*net.UnixConn); ok {
+			_ = u.SetWriteBuffer(socketBytes) // a small one is only slower
+		}
+		return &conn{Conn: sc, d: d, ctx: vfs.WithCaller(d.ctx, vfs.Caller{Door: "nbd", Address: vfs.AddressOf(sc.Client)}), net: sc.Conn, secure: secure, in: bufio.NewReaderSize(sc, 64<<10)}
 	})
 }
 
 // Shutdown takes no more requests, lets those under way end within ctx, and closes all
 // connections. What was written and not flushed is vfs's to store.
-func (d *Door) Shutdown(ctx context.Context) error { return d.net.Shutdown(ctx) }
+func (d *Door) Shutdown(ctx context.Context) error {
+	defer d.workers.End()
+	return d.net.Shutdown(ctx)
+}

@@ -2,7 +2,6 @@ package nbd
 
 import (
 	"io"
-	"net"
 	"sync"
 	"sync/atomic"
 
@@ -17,14 +16,18 @@ type session struct {
 	dev    *attached
 	window *window.Window
 	run    sync.WaitGroup // requests
+	active atomic.Int32   // calls of do that have not ended
 	size   atomic.Uint64  // bytes of the device
+	out    sender
 
-	out    sync.Mutex // held while a message is sent
-	broken atomic.Bool
+	// Of the goroutine that reads requests.
+	writes  *sync.WaitGroup // the pieces of the latest run of writes that vfs does not have yet
+	flushed bool            // a flush has ended that run
 }
 
 func newSession(c *conn, dev *attached) *session {
-	s := &session{c: c, dev: dev, window: c.d.pool.Window()}
+	s := &session{c: c, dev: dev, window: c.d.pool.Window(), writes: new(sync.WaitGroup)}
+	s.out.to, s.out.cut = c.net, s.cut
 	s.size.Store(dev.export.Size)
 	return s
 }
@@ -76,35 +79,29 @@ func (s *session) requests() error {
 	}
 }
 
-// send sends a message in several parts.
-func (s *session) send(parts ...[]byte) {
-	s.out.Lock()
-	defer s.out.Unlock()
-	s.sendLocked(parts...)
+// do runs f beside the reading of requests.
+func (s *session) do(f func()) {
+	s.run.Add(1)
+	s.active.Add(1)
+	s.c.d.workers.Do(func() {
+		defer s.run.Done()
+		defer s.active.Add(-1)
+		f()
+	})
 }
 
-// sendLocked is send for those who hold out. After an error the connection is of no use.
-func (s *session) sendLocked(parts ...[]byte) {
-	if s.broken.Load() {
-		return
-	}
-	bufs := net.Buffers(parts)
-	if _, err := bufs.WriteTo(s.c.net); err != nil {
-		s.cut()
-	}
-}
+// send sends a message in several parts.
+func (s *session) send(parts ...[]byte) { s.out.send(s.active.Load() > 1, parts...) }
 
 // cut ends the connection in the middle of whatever it says.
-func (s *session) cut() {
-	s.broken.Store(true)
-	_ = s.c.Close()
-}
+func (s *session) cut() { _ = s.c.Close() }
 
 // request is one under way.
 type request struct {
 	nbd.Request
 	s     *session
-	parts atomic.Int32 // of a write that are under way
+	parts atomic.Int32    // of a write that are under way
+	after *sync.WaitGroup // of a flush: the writes that arrived just before it
 
 	mu  sync.Mutex
 	err error // the first; guarded by mu
@@ -127,12 +124,13 @@ func (r *request) answer(err error) {
 	case e != 0 && r.s.c.structured:
 		r.s.send(nbd.AppendError(nil, r.Cookie, e, err.Error()))
 	default:
-		r.s.send(nbd.AppendSimple(nil, r.Cookie, e))
+		r.s.send(nbd.AppendSimple(make([]byte, 0, nbd.SimpleSize), r.Cookie, e))
 	}
 	if err != nil && errno(err) == nbd.EIO {
 		r.s.c.d.o.Log.Warn("nbd: a request failed", "device", r.s.c.used(), "offset", r.Offset, "length", r.Length, "err", err)
 	}
 	if r.s.lostClaim(err) { // a client that connects again can go on
+		r.s.out.flush()
 		r.s.cut()
 	}
 }
@@ -187,6 +185,8 @@ func (r *request) start() error {
 		return nil
 	case r.Command == nbd.CmdWrite:
 		return r.write()
+	case r.Command == nbd.CmdFlush:
+		r.after, r.s.flushed = r.s.writes, true
 	}
 	var p *window.Piece
 	n := c.piece
@@ -196,7 +196,7 @@ func (r *request) start() error {
 	if n > 0 {
 		p = r.s.window.Take(n)
 	}
-	r.s.run.Go(func() {
+	r.s.do(func() {
 		defer r.s.window.Leave()
 		if p != nil {
 			defer r.s.window.Give(p)
