@@ -11,14 +11,15 @@ import (
 )
 
 // groupCommit lets concurrent fsyncs of small files share one flush batch and one log sync. While a group commits, new
-// callers form the next group, and one of them leads it. A caller never joins a group that has begun to commit, so its
-// writes are always included.
+// callers form the next group, and one of them leads it. A caller shares a commit that has begun only if its file has
+// not changed since a member of that group called, so its writes are always included.
 //
 // Callers often write and fsync again at once, so the next group waits briefly for them. Otherwise the writers would
 // split into two alternating groups, each of which also waits for the other's sync.
 type groupCommit struct {
 	mu       sync.Mutex
 	active   bool          // a group is committing, or waiting for its leader; guarded by mu
+	running  *syncGroup    // the group that is committing, or nil; guarded by mu
 	next     *syncGroup    // the group that callers join, or nil; guarded by mu
 	lastSize int           // calls in the last group; guarded by mu
 	pause    time.Duration // how long to wait for those callers to return; guarded by mu
@@ -34,7 +35,7 @@ const (
 // syncGroup is a set of fsync calls that commit together.
 type syncGroup struct {
 	nodes    []*node       // distinct; guarded by groupCommit.mu until the commit begins
-	calls    int           // guarded by groupCommit.mu
+	calls    []fileState   // what each call must make durable; guarded by groupCommit.mu
 	expected int           // number of calls that ends the wait; guarded by groupCommit.mu
 	full     chan struct{} // capacity 1: calls has reached expected
 	pause    time.Duration // how long the leader waits for that
@@ -45,29 +46,48 @@ type syncGroup struct {
 	err      error         // of the log sync
 }
 
-// join adds n to the next group, and reports whether the caller must lead it.
-func (gc *groupCommit) join(n *node, now time.Time) (group *syncGroup, leads bool) {
+// fileState identifies all that a flush of a file stores. Only the access time changes without the change counter.
+type fileState struct {
+	n      *node
+	change uint64
+	atime  int64 // nanoseconds since 1970
+}
+
+// syncRole is a caller's part in a syncGroup.
+type syncRole uint8
+
+const (
+	syncMember syncRole = iota
+	syncLeader
+	syncLate // the commit has begun, and includes the caller's writes
+)
+
+// join returns the group that makes s durable.
+func (gc *groupCommit) join(s fileState, now time.Time) (*syncGroup, syncRole) {
 	gc.mu.Lock()
 	defer gc.mu.Unlock()
+	if gc.running != nil && slices.Contains(gc.running.calls, s) {
+		return gc.running, syncLate
+	}
 	if gc.next == nil {
 		gc.next = &syncGroup{full: make(chan struct{}, 1), lead: make(chan struct{}, 1), done: make(chan struct{})}
 	}
-	group = gc.next
-	group.calls++
-	if !slices.Contains(group.nodes, n) {
-		group.nodes = append(group.nodes, n)
+	group := gc.next
+	group.calls = append(group.calls, s)
+	if !slices.Contains(group.nodes, s.n) {
+		group.nodes = append(group.nodes, s.n)
 	}
-	if group.calls == group.expected {
+	if len(group.calls) == group.expected {
 		group.full <- struct{}{}
 	}
 	if gc.active {
-		return group, false
+		return group, syncMember
 	}
 	gc.active = true
 	if gc.lastSize > 1 && now.Sub(gc.lastEnd) < gc.pause {
 		group.expected, group.pause = gc.lastSize, gc.pause
 	}
-	return group, true
+	return group, syncLeader
 }
 
 // awaitCallers waits briefly for the callers of the previous group.
@@ -85,18 +105,18 @@ func (group *syncGroup) awaitCallers(c clock.Clock) {
 func (gc *groupCommit) begin(group *syncGroup, now time.Time) {
 	gc.mu.Lock()
 	defer gc.mu.Unlock()
-	group.began, gc.next = now, nil
+	group.began, gc.running, gc.next = now, group, nil
 }
 
 // end passes the lead to a caller in the next group.
 func (gc *groupCommit) end(group *syncGroup, now time.Time) {
 	gc.mu.Lock()
 	defer gc.mu.Unlock()
-	gc.lastSize, gc.lastEnd = group.calls, now
+	gc.running, gc.lastSize, gc.lastEnd = nil, len(group.calls), now
 	gc.pause = min(now.Sub(group.began)/pauseDivisor, maxPause)
 	gc.active = gc.next != nil
 	if gc.active {
-		gc.next.expected, gc.next.pause = gc.next.calls+group.calls, gc.pause
+		gc.next.expected, gc.next.pause = len(gc.next.calls)+len(group.calls), gc.pause
 		gc.next.lead <- struct{}{}
 	}
 }
@@ -105,11 +125,15 @@ func (gc *groupCommit) end(group *syncGroup, now time.Time) {
 // already being flushed, the shared batch failed, or the leader was cancelled. The caller holds no lock, because the
 // leader locks all files of the group.
 func (wb *writeback) syncInGroup(ctx context.Context, n *node) (done bool, err error) {
-	group, leads := wb.groupCommit.join(n, wb.now())
-	if !leads {
+	a, seq := n.attr(), wb.o.Meta.LastSeq()
+	group, role := wb.groupCommit.join(fileState{n, a.Change, a.Atime.UnixNano()}, wb.now())
+	if role != syncLeader {
 		select {
 		case <-group.done:
-			return group.result(n)
+			if done, err = group.result(n); done && err == nil && role == syncLate && !wb.o.Meta.IsDurable(seq) {
+				err = wb.o.Meta.Sync(ctx) // fsync also covers earlier changes of the namespace (D2)
+			}
+			return done, err
 		case <-group.lead:
 		case <-ctx.Done(): // a lead token that arrives now goes to the next caller
 			return true, fsapi.Wrap(fsapi.KindOf(ctx.Err()), ctx.Err(), "wait for a group commit")
@@ -118,8 +142,8 @@ func (wb *writeback) syncInGroup(ctx context.Context, n *node) (done bool, err e
 	group.awaitCallers(wb.o.Clock)
 	wb.groupCommit.begin(group, wb.now())
 	defer func() {
+		wb.groupCommit.end(group, wb.now()) // first, so that a retry after an error does not find this group
 		close(group.done)
-		wb.groupCommit.end(group, wb.now())
 	}()
 	wb.commitGroup(ctx, group)
 	return group.result(n)

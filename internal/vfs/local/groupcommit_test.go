@@ -3,6 +3,7 @@ package local_test
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"sync"
 	"sync/atomic"
@@ -251,4 +252,69 @@ func TestInterruptedBarriers(t *testing.T) {
 			r.ok(c.f.Close())
 		}
 	})
+}
+
+// lateReply is an engine whose next sync, once armed, does its work and then waits for the result to return.
+type lateReply struct {
+	*counted
+	armed  atomic.Bool
+	result chan error
+}
+
+func (e *lateReply) Sync(ctx context.Context) error {
+	if err := e.counted.Sync(ctx); err != nil || !e.armed.Swap(false) {
+		return err
+	}
+	return <-e.result
+}
+
+// An fsync shares a commit that has begun only if nothing that it must cover is newer.
+func TestSyncSharesRunningCommit(t *testing.T) {
+	for _, c := range []struct {
+		name    string
+		between func(r *rig, f vfs.File)
+		err     error // of the first sync
+		syncs   int64
+	}{
+		{name: "unchanged", syncs: 1},
+		{name: "failed", syncs: 1, err: fsapi.IO},
+		{name: "written", syncs: 2, between: func(r *rig, f vfs.File) { r.write(f, noise(2, 4096), 0) }},
+		{name: "truncated", syncs: 2, between: func(r *rig, f vfs.File) { r.ok(f.Truncate(r.ctx, 1)) }},
+		{name: "another file created", syncs: 2, between: func(r *rig, _ vfs.File) { r.ok(r.create("g").Close()) }},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				e := &lateReply{counted: newCounted(t), result: make(chan error)}
+				r := newRig(t, rigOptions{engine: e, options: idle})
+				f := r.create("f")
+				defer f.Close()
+				r.write(f, noise(1, 4096), 0)
+				synctest.Wait()
+				before, results := e.syncs.Load(), make(chan error, 2)
+				startSync := func() {
+					go func() { results <- f.Sync(r.ctx, false) }()
+					synctest.Wait()
+				}
+				e.armed.Store(true)
+				startSync()
+				if c.between != nil {
+					c.between(r, f)
+				}
+				startSync()
+				if len(results) > 0 {
+					t.Error("an fsync has returned before the log was synced")
+				}
+				e.result <- c.err
+				for range 2 {
+					if err := <-results; !errors.Is(err, c.err) {
+						t.Errorf("fsync returns %v, want %v", err, c.err)
+					}
+				}
+				r.ok(r.fs.FlushAll()) // commits anything that they left out
+				if n := e.syncs.Load() - before; n != c.syncs || e.DurableSeq() != e.LastSeq() {
+					t.Errorf("%d syncs, want %d; durable up to batch %d of %d", n, c.syncs, e.DurableSeq(), e.LastSeq())
+				}
+			})
+		})
+	}
 }
