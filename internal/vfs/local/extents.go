@@ -1,8 +1,8 @@
 package local
 
 import (
-	"cmp"
 	"context"
+	"slices"
 	"sort"
 
 	"github.com/strakefs/strake/internal/backend/meta"
@@ -10,18 +10,18 @@ import (
 )
 
 const (
-	maxExtentWindows = 32  // per inode
-	extentsPerWindow = 256 // at most
-	maxIdleExtents   = 64  // cached for a file that is not open
+	maxCachedExtents = 8192 // per inode; a window counts as one more
+	extentsPerWindow = 256  // at most
+	randomExtents    = 16   // loaded beyond those that a random read may need
+	maxIdleExtents   = 64   // cached for a file that is not open
 )
 
 // extentCache caches ranges of a file's stored extent map. It is cleared when this FS changes the extents. Upkeep may
 // outdate their locations; a failed read reloads them. Guarded by its owner's mutex.
 type extentCache struct {
-	generation  uint64 // counts clears, so that a lookup that raced with one is not cached
-	windows     []*extentWindow
-	nextVictim  int // the window to be replaced next
-	randomLimit int // extents to load for a random read, or 0 for extentsPerWindow; shrinks while the cache thrashes
+	generation uint64          // counts clears, so that a lookup that raced with one is not cached
+	windows    []*extentWindow // sorted; none contains another
+	size       int             // see maxCachedExtents
 }
 
 // extentWindow holds all stored extents of [off, end), sorted. It is immutable.
@@ -32,85 +32,99 @@ type extentWindow struct {
 
 func (c *extentCache) clear() {
 	c.generation++
-	c.windows, c.nextVictim, c.randomLimit = nil, 0, 0
+	c.windows, c.size = nil, 0
 }
 
 // shrink empties a large cache when the last handle is closed.
 func (c *extentCache) shrink() {
-	n := 0
-	for _, x := range c.windows {
-		n += len(x.exts)
-	}
-	if n > maxIdleExtents {
+	if c.size > maxIdleExtents {
 		c.clear()
 	}
 }
 
-func (c *extentCache) find(off int64) *extentWindow {
-	for _, x := range c.windows {
-		if x.off <= off && off < x.end {
-			return x
-		}
-	}
-	return nil
+// extentQuery asks for up to count extents of [off, end).
+type extentQuery struct {
+	off, end int64
+	count    int
 }
 
-func (c *extentCache) add(x *extentWindow) {
-	if len(c.windows) < maxExtentWindows {
-		c.windows = append(c.windows, x)
-		return
+// find returns the window for a read of [off, limit), or nil and the query that loads one. A random read loads little,
+// and stops at the next window: the cache may be too small for the file, and every flush clears it.
+func (c *extentCache) find(off, limit int64, sequential bool) (*extentWindow, extentQuery) {
+	i := sort.Search(len(c.windows), func(i int) bool { return c.windows[i].off > off })
+	if i > 0 {
+		// Small windows must not split a read, whose chunks would then be fetched one after the other.
+		if w := c.windows[i-1]; off < w.end && (limit <= w.end || len(w.exts) == extentsPerWindow) {
+			return w, extentQuery{}
+		}
 	}
-	c.windows[c.nextVictim] = x
-	if c.nextVictim = (c.nextVictim + 1) % maxExtentWindows; c.nextVictim == 0 {
-		c.randomLimit = max(cmp.Or(c.randomLimit, extentsPerWindow)/2, 8)
+	q := extentQuery{off, fsapi.MaxFileSize, extentsPerWindow}
+	if !sequential {
+		q.count = int(min(randomExtents+(limit-off)/minPageSize, extentsPerWindow))
+		if i < len(c.windows) {
+			q.end = max(limit, c.windows[i].off)
+		}
 	}
+	return nil, q
+}
+
+// window wraps the result of q.
+func (q extentQuery) window(exts []fsapi.Extent) *extentWindow {
+	w := &extentWindow{off: q.off, end: q.end, exts: exts}
+	if len(exts) == q.count {
+		w.end = exts[q.count-1].End()
+	}
+	if len(exts) > 0 {
+		w.off = min(q.off, exts[0].Off)
+	}
+	return w
+}
+
+// add caches w in place of the windows that it contains. A full cache starts again.
+func (c *extentCache) add(w *extentWindow) {
+	if c.size+len(w.exts) >= maxCachedExtents {
+		c.windows, c.size = nil, 0
+	}
+	from := sort.Search(len(c.windows), func(i int) bool { return c.windows[i].off >= w.off })
+	to := sort.Search(len(c.windows), func(i int) bool { return c.windows[i].end > w.end })
+	if from > 0 && c.windows[from-1].end >= w.end || to < len(c.windows) && c.windows[to].off <= w.off {
+		return // another window contains it
+	}
+	for _, old := range c.windows[from:to] {
+		c.size -= len(old.exts) + 1
+	}
+	c.windows = slices.Replace(c.windows, from, to, w)
+	c.size += len(w.exts) + 1
+}
+
+// between returns the extents from off on, and the offset, at most limit, up to which the list is complete.
+func (w *extentWindow) between(off, limit int64) ([]fsapi.Extent, int64) {
+	end := min(w.end, limit)
+	i := sort.Search(len(w.exts), func(i int) bool { return w.exts[i].End() > off })
+	j := i + sort.Search(len(w.exts)-i, func(j int) bool { return w.exts[i+j].Off >= end })
+	return w.exts[i:j], end
 }
 
 // extentsAt returns the stored extents of [off, end) and end, where off < end <= limit. The caller must not modify them.
 func (v *volume) extentsAt(ctx context.Context, n *node, off, limit int64, sequential bool) ([]fsapi.Extent, int64, error) {
 	n.mu.RLock()
-	w := n.extents.find(off)
-	generation, maxExtents := n.extents.generation, n.extents.randomLimit
+	w, q := n.extents.find(off, limit, sequential)
+	generation := n.extents.generation
 	n.mu.RUnlock()
 	if w == nil {
-		if maxExtents == 0 || sequential {
-			maxExtents = extentsPerWindow
-		}
-		var err error
-		if w, err = v.loadExtentWindow(ctx, n, off, maxExtents); err != nil {
+		exts, err := v.loadExtents(ctx, n, q.off, q.end, q.count)
+		if err != nil {
 			return nil, 0, err
 		}
+		w = q.window(exts)
 		n.mu.Lock()
 		if n.extents.generation == generation {
 			n.extents.add(w)
 		}
 		n.mu.Unlock()
 	}
-	end := min(w.end, limit)
-	i := sort.Search(len(w.exts), func(i int) bool { return w.exts[i].End() > off })
-	j := i + sort.Search(len(w.exts)-i, func(j int) bool { return w.exts[i+j].Off >= end })
-	return w.exts[i:j], end, nil
-}
-
-// loadExtentWindow reads up to maxExtents extents from off on.
-func (v *volume) loadExtentWindow(ctx context.Context, n *node, off int64, maxExtents int) (*extentWindow, error) {
-	exts, err := v.loadExtents(ctx, n, off, fsapi.MaxFileSize, maxExtents)
-	if err != nil {
-		return nil, err
-	}
-	return newExtentWindow(off, exts, maxExtents), nil
-}
-
-// newExtentWindow wraps the result of a lookup from off. With fewer than maxExtents extents it covers the rest of the file.
-func newExtentWindow(off int64, exts []fsapi.Extent, maxExtents int) *extentWindow {
-	w := &extentWindow{off: off, end: fsapi.MaxFileSize, exts: exts}
-	if len(exts) == maxExtents {
-		w.end = exts[maxExtents-1].End()
-	}
-	if len(exts) > 0 {
-		w.off = min(off, exts[0].Off)
-	}
-	return w
+	exts, end := w.between(off, limit)
+	return exts, end, nil
 }
 
 func (v *volume) loadExtents(ctx context.Context, n *node, off, end int64, limit int) (exts []fsapi.Extent, err error) {

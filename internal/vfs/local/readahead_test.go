@@ -6,7 +6,6 @@ import (
 	"testing"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/vfs"
 	"github.com/strakefs/strake/internal/vfs/local"
 )
 
@@ -68,24 +67,4 @@ func TestReadAheadGrowsWithWhatIsRead(t *testing.T) {
 	if n := b.ahead(at); n <= 0 || n > 6*mib {
 		t.Errorf("%d MiB are fetched ahead of one who has read 1 elsewhere", n/mib)
 	}
-}
-
-// TestSnapshotExtentWindowsShrink reads a hole backwards, so that every read misses the extent cache.
-func TestSnapshotExtentWindowsShrink(t *testing.T) {
-	r := newRig(t, rigOptions{})
-	f := r.create("f")
-	r.write(f, []byte{1}, 1<<30)
-	r.ok(f.Close())
-	r.snapshot("s")
-	a, err := vfs.Walk(r.ctx, r.fs, fsapi.Root, vfs.VirtualName+"/snapshots/s/f", false)
-	r.ok(err)
-	f, err = r.fs.Open(r.ctx, fsapi.Root, a.Ino, vfs.OpenRead)
-	r.ok(err)
-	for i := int64(300); i > 0; i-- {
-		r.read(f, i<<20, 1)
-	}
-	if n := local.SnapshotRandomLimit(f); n != 8 {
-		t.Errorf("a miss loads %d extents, want 8", n)
-	}
-	r.ok(f.Close())
 }

@@ -3,7 +3,6 @@ package local
 import (
 	"context"
 	"slices"
-	"sort"
 	"sync"
 	"sync/atomic"
 
@@ -289,7 +288,7 @@ func (f *snapshotFile) readExtent(ctx context.Context, e *fsapi.Extent, at int64
 	if err == nil || ctx.Err() != nil {
 		return err
 	}
-	current, lookupErr := f.loadExtents(ctx, at, 1)
+	current, lookupErr := f.loadExtents(ctx, at, fsapi.MaxFileSize, 1)
 	if lookupErr != nil || len(current) == 0 || current[0].Off != e.Off || sameStoredBytes(&current[0], e) {
 		return err
 	}
@@ -303,28 +302,22 @@ func (f *snapshotFile) readExtent(ctx context.Context, e *fsapi.Extent, at int64
 func (f *snapshotFile) extentsAt(ctx context.Context, off, limit int64, sequential bool) ([]fsapi.Extent, int64, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	w := f.extents.find(off)
+	w, q := f.extents.find(off, limit, sequential)
 	if w == nil {
-		count := f.extents.randomLimit
-		if count == 0 || sequential {
-			count = extentsPerWindow
-		}
-		exts, err := f.loadExtents(ctx, off, count)
+		exts, err := f.loadExtents(ctx, q.off, q.end, q.count)
 		if err != nil {
 			return nil, 0, err
 		}
-		w = newExtentWindow(off, exts, count)
+		w = q.window(exts)
 		f.extents.add(w)
 	}
-	end := min(w.end, limit)
-	i := sort.Search(len(w.exts), func(i int) bool { return w.exts[i].End() > off })
-	j := i + sort.Search(len(w.exts)-i, func(j int) bool { return w.exts[i+j].Off >= end })
-	return w.exts[i:j], end, nil
+	exts, end := w.between(off, limit)
+	return exts, end, nil
 }
 
-func (f *snapshotFile) loadExtents(ctx context.Context, off int64, limit int) (exts []fsapi.Extent, err error) {
+func (f *snapshotFile) loadExtents(ctx context.Context, off, end int64, limit int) (exts []fsapi.Extent, err error) {
 	err = f.fs.snapshotView().withInode(ctx, f.attr.Ino, func(tx *meta.Tx, _ *meta.Inode) error {
-		exts, err = tx.Extents(f.origIno, off, fsapi.MaxFileSize, limit)
+		exts, err = tx.Extents(f.origIno, off, end, limit)
 		return err
 	})
 	return exts, err
