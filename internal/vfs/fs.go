@@ -94,7 +94,7 @@ type FS interface {
 type File interface {
 	Ino() fsapi.Ino
 	Attr(ctx context.Context) (fsapi.Attr, error)
-	// ReadAt fills p from off. It returns fewer bytes, with a nil error, only at end of file or under WithShortReads.
+	// ReadAt fills p from off. It returns fewer bytes, with a nil error, only at end of file.
 	// It returns fsapi.BadHandle if the file is not open for reading.
 	ReadAt(ctx context.Context, p []byte, off int64) (int, error)
 	// WriteAt writes all of p or fails; with OpenAppend it writes at the end

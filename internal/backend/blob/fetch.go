@@ -146,7 +146,11 @@ func (r *chunkRead) fetchCopies(ctx context.Context, loc fsapi.Location, hedged 
 	}
 	var first error
 	var bad []BadPart
-	all := s.sources(loc.Segment, at, int(r.chunk.ID[0]))
+	seed := int(r.chunk.ID[0])
+	if isLargeRead(ctx) {
+		seed = stripeOf(loc)
+	}
+	all := s.sources(loc.Segment, at, seed)
 	if hedged {
 		s.hedger.hedgeReads(ctx, all)
 	}

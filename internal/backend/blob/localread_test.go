@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"slices"
 	"strings"
 	"testing"
 
@@ -12,6 +13,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/blob/blobtest"
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/policy"
 )
 
 // lender is a drive that streams, as a watched directory does.
@@ -42,8 +44,8 @@ func TestLentFramesAreVerified(t *testing.T) {
 			}
 			data := bytesOf(1, 1<<20, "random")
 			st := r.store(t, class(replicas, "auto", cdc), blob.Segment, data)
-			if got, err := r.read(t.Context(), st.Extents, len(data)); err != nil || !bytes.Equal(got, data) || !r.ReadsLocally(t.Context(), &st.Extents[0].Extent) {
-				t.Fatalf("before the damage: %v, or other bytes, or the chunk is not near", err)
+			if got, err := r.read(t.Context(), st.Extents, len(data)); err != nil || !bytes.Equal(got, data) {
+				t.Fatalf("before the damage: %v, or other bytes", err)
 			}
 			near.Damage(blob.SegmentName(st.Segments[0].ID), damage)
 			r.DropCaches()
@@ -56,5 +58,48 @@ func TestLentFramesAreVerified(t *testing.T) {
 				t.Errorf("%s: reported %+v", name, bad)
 			}
 		}
+	}
+}
+
+// advised is a directory that fails reads which drive.WillNeed has not announced to it.
+type advised struct {
+	*blobtest.Drive
+	announced [][2]int64
+}
+
+func (d *advised) ReadAt(ctx context.Context, name string, off int64, p []byte) (int, error) {
+	if n := drive.NeededBytes(ctx); n > 0 {
+		d.announced = append(d.announced, [2]int64{off, off + n})
+	}
+	if !slices.ContainsFunc(d.announced, func(r [2]int64) bool { return r[0] <= off && off+int64(len(p)) <= r[1] }) {
+		return 0, fsapi.IO
+	}
+	return d.Drive.ReadAt(ctx, name, off, p)
+}
+
+// Both disks of a mirror read ahead in long ranges, and the reads go to the disk that has.
+func TestKernelReadsAhead(t *testing.T) {
+	r := newRig(t, fsapi.CipherAES256GCM, 0, nil)
+	a, b := &advised{Drive: blobtest.NewDrive(1).OfKind("dir")}, &advised{Drive: blobtest.NewDrive(2).OfKind("dir")}
+	r.set.Add(a)
+	r.set.Add(b)
+	data := bytesOf(1, 7<<20, "random")
+	st := r.store(t, class(2, "auto", policy.Chunking{Fixed: 256 << 10}), blob.Segment, data)
+	var exts []fsapi.Extent
+	for _, e := range st.Extents {
+		if e.Len == 256<<10 {
+			exts = append(exts, e.Extent)
+		}
+	}
+	r.Prefetch(vol, exts)
+	r.Settle()
+	for _, e := range exts {
+		p := make([]byte, e.Len)
+		if err := r.ReadExtent(blob.ForReadOf(t.Context(), len(p)), vol, &e, 0, p); err != nil || !bytes.Equal(p, data[e.Off-1000:][:e.Len]) {
+			t.Fatalf("other bytes at %d: %v", e.Off, err)
+		}
+	}
+	if s := r.Stats(); len(a.announced) != 1 || len(b.announced) != 1 || s.BadReplicas > 0 || s.CacheBytes > 0 {
+		t.Errorf("announced %v and %v; %+v", a.announced, b.announced, s)
 	}
 }

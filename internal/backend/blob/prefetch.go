@@ -16,15 +16,17 @@ const (
 )
 
 // Prefetch starts loading the chunks of extents into the cache, in order, up to Options.PrefetchBytes bytes in flight. It
-// never blocks, and returns how many leading extents it accepted. Neighbours in a segment share a request whatever
+// waits for no drive, and returns how many leading extents it accepted. Neighbours in a segment share a request whatever
 // their order, so one long list needs fewer requests than several short ones.
 func (s *Store) Prefetch(vol fsapi.VolumeID, exts []fsapi.Extent) int {
 	var missing []int
+	kernel := kernelPrefetch{s: s}
 	for i := range exts {
-		if e := &exts[i]; e.Kind == fsapi.ExtentData && s.needsLoad(cache.Key{Volume: vol, Chunk: e.Chunk}) {
+		if e := &exts[i]; e.Kind == fsapi.ExtentData && s.needsLoad(cache.Key{Volume: vol, Chunk: e.Chunk}) && !kernel.add(e) {
 			missing = append(missing, i)
 		}
 	}
+	kernel.start()
 	if len(missing) == 0 {
 		return len(exts)
 	}
@@ -69,7 +71,7 @@ func (p *prefetchJob) finishChunk(n int, plain *slab.Buf, err error) {
 	k, ld := cache.Key{Volume: p.vol, Chunk: p.chunks[n].ID}, p.loads[n]
 	if ld.err = err; err == nil {
 		p.s.stats.prefetched.Add(1)
-		if p.s.ReadsLocally(p.s.ctx, wholeChunk(&p.chunks[n])) { // the kernel's page cache has the frame for a second reader
+		if c := p.chunks[n]; c.Len >= minUncachedRead && p.s.isLocalReplica(p.s.preferredSource(p.s.ctx, p.vol, &c)) { // the kernel's page cache has the frame for a second reader
 			p.s.cache.PutStreamed(k, plain)
 		} else {
 			p.s.cache.PutPrefetched(k, plain)

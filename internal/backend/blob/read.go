@@ -13,6 +13,19 @@ import (
 // the cache. Such readers usually stream or have their own cache.
 const minUncachedRead = 64 << 10
 
+type largeReadKey struct{}
+
+// ForReadOf returns the context for the calls of ReadExtent that together fill n bytes. The short ends of a large read
+// are then not mistaken for small reads, and cached.
+func ForReadOf(ctx context.Context, n int) context.Context {
+	if n < minUncachedRead {
+		return ctx
+	}
+	return context.WithValue(ctx, largeReadKey{}, true)
+}
+
+func isLargeRead(ctx context.Context) bool { return ctx.Value(largeReadKey{}) != nil }
+
 // ReadExtent fills p from offset off of a data or inline extent; the range must lie within [0, ext.Len). It returns
 // only verified bytes (verified reads, D8). It skips a bad replica and repairs it in the background. If the frame has
 // left ext.Loc, it follows the chunk's record.
@@ -75,8 +88,9 @@ func (r *chunkRead) readThroughCache(ctx context.Context) error {
 		return nil
 	}
 	s.stats.cacheMisses.Add(1)
-	if s.needsLoad(k) && r.fetchesOwnRange(ctx, inRun) {
-		if len(r.p) < minUncachedRead {
+	large := len(r.p) >= minUncachedRead || !r.isWhole() && isLargeRead(ctx)
+	if s.needsLoad(k) && r.fetchesOwnRange(ctx, large, inRun) {
+		if !large {
 			return r.loadPages(ctx)
 		}
 		return r.fetch(ctx)
@@ -89,8 +103,7 @@ func (r *chunkRead) readThroughCache(ctx context.Context) error {
 }
 
 // fetchesOwnRange decides between fetching only what the read needs, and loading the whole chunk into the cache.
-func (r *chunkRead) fetchesOwnRange(ctx context.Context, inRun bool) bool {
-	large := len(r.p) >= minUncachedRead
+func (r *chunkRead) fetchesOwnRange(ctx context.Context, large, inRun bool) bool {
 	switch {
 	case r.isWhole():
 		return large
@@ -109,29 +122,16 @@ func (r *chunkRead) fetchesOwnRange(ctx context.Context, inRun bool) bool {
 	return plainBlocks || compressed && r.chunk.Loc.Length > frame.MaxBlock
 }
 
-// ReadsLocally reports whether an extent is a whole large chunk that would be read from a directory of
-// this machine. ReadExtent decodes such a chunk straight into the reader's buffer, and the
-// kernel reads ahead in the segment, so Prefetch would only add copies.
-func (s *Store) ReadsLocally(ctx context.Context, e *fsapi.Extent) bool {
-	return e.Kind == fsapi.ExtentData && e.Len == int64(e.ChunkLen) && e.Len >= minUncachedRead &&
-		s.isLocalReplica(s.firstSource(ctx, e.Loc.Segment, e.Chunk))
-}
-
 // preferredSource corrects a chunk's Loc, and returns the source that a read would try first, or nil.
 func (s *Store) preferredSource(ctx context.Context, vol fsapi.VolumeID, c *fsapi.Chunk) segmentSource {
 	e := wholeChunk(c)
-	if _, err := s.Locate(ctx, vol, e); err != nil {
+	seg, err := s.Locate(ctx, vol, e)
+	if err != nil {
 		return nil
 	}
 	c.Loc = e.Loc
-	return s.firstSource(ctx, c.Loc.Segment, c.ID)
-}
-
-func (s *Store) firstSource(ctx context.Context, id fsapi.SegmentID, chunk fsapi.ChunkID) segmentSource {
-	if at, err := s.lookupStoredSegment(ctx, id); err == nil {
-		if all := s.sources(id, at, int(chunk[0])); len(all) > 0 {
-			return all[0]
-		}
+	if all := s.sources(seg.ID, &segmentLocation{size: seg.Size, copies: seg.Copies}, int(c.ID[0])); len(all) > 0 {
+		return all[0]
 	}
 	return nil
 }

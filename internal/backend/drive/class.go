@@ -104,6 +104,20 @@ func IsUncached(ctx context.Context) bool {
 	return is
 }
 
+type willNeedKey struct{}
+
+// WillNeed marks a read with the hint that the n bytes from its offset will be read soon. A directory starts loading
+// them into the kernel's page cache.
+func WillNeed(ctx context.Context, n int64) context.Context {
+	return context.WithValue(ctx, willNeedKey{}, n)
+}
+
+// NeededBytes returns the hint of WillNeed, or 0.
+func NeededBytes(ctx context.Context) int64 {
+	n, _ := ctx.Value(willNeedKey{}).(int64)
+	return n
+}
+
 type lateErrorsKey struct{}
 
 // LateErrors marks a Create whose caller accepts its errors from the writer instead. A drive of another node then

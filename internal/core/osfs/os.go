@@ -109,6 +109,14 @@ func (f *osFile) SyncRange(off, n int64) error {
 	return f.control("sync_file_range", func(fd int) error { return syncRange(fd, off, n) })
 }
 
+// WillNeed starts loading n bytes at off into the page cache, as POSIX_FADV_WILLNEED does. It is only advice, which files
+// other than those of OS, and hosts other than Linux, ignore.
+func WillNeed(f File, off, n int64) {
+	if f, ok := f.(*osFile); ok {
+		_ = f.control("fadvise", func(fd int) error { return willNeed(fd, off, n) })
+	}
+}
+
 // Preallocate is fallocate(2) with FALLOC_FL_KEEP_SIZE; a file system without
 // it is not an error.
 func (f *osFile) Preallocate(off, n int64) error {

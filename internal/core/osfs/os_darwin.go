@@ -17,6 +17,8 @@ func (f *osFile) Sync() error {
 	})
 }
 
+func willNeed(int, int64, int64) error { return nil }
+
 func syncRange(int, int64, int64) error { return nil }
 
 // allocatePersist is F_ALLOCATEPERSIST of fcntl(2): the space stays allocated when the file is closed.

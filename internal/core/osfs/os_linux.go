@@ -19,6 +19,18 @@ func syncRange(fd int, off, n int64) error {
 	return err
 }
 
+// willNeed asks for one window after another. Linux silently shortens the advice to the device's largest request, so
+// each step repeats it for the rest of its window.
+func willNeed(fd int, off, n int64) error {
+	const window, step = 512 << 10, 128 << 10
+	for done := int64(0); done < n; done += step {
+		if err := unix.Fadvise(fd, off+done, min(window-done%window, n-done), unix.FADV_WILLNEED); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 func preallocate(fd int, off, n int64) error {
 	return unix.Fallocate(fd, unix.FALLOC_FL_KEEP_SIZE, off, n)
 }

@@ -11,6 +11,8 @@ const DirectIO = 0
 // SyncData asks for the next stronger promise.
 func (f *osFile) SyncData() error { return f.Sync() }
 
+func willNeed(int, int64, int64) error { return nil }
+
 func syncRange(int, int64, int64) error { return nil }
 
 func preallocate(int, int64, int64) error { return nil }

@@ -76,9 +76,6 @@ func (q *request) sendContent(o *objectReader, part byteRange, status int) error
 	buf, release := httpdoor.Borrow(q.ctx, int(min(readSize, part.n)))
 	defer release()
 	ctx := vfs.WithReadEnd(q.ctx, part.off+part.n)
-	if part.n > readSize {
-		ctx = vfs.WithShortReads(ctx)
-	}
 	var first []byte
 	if o.encrypted == nil {
 		first = buf[:min(int64(len(buf)), part.n)]

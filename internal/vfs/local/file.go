@@ -25,8 +25,6 @@ type file struct {
 	cred  fsapi.Cred
 	flags vfs.OpenFlags
 
-	chunkReads readThroughState
-
 	ahead      readAhead
 	accessed   atomic.Bool   // it has served a read that counts for tiering (see scan.go)
 	seenErrSeq atomic.Uint64 // write-back errors up to this number were reported, or predate the handle

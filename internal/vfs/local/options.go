@@ -126,7 +126,6 @@ type Blob interface {
 	NewBatch(ctx context.Context, vol fsapi.VolumeID, c blob.Class) BlobBatch
 	ReadExtent(ctx context.Context, vol fsapi.VolumeID, ext *fsapi.Extent, off int64, p []byte) error
 	Prefetch(vol fsapi.VolumeID, exts []fsapi.Extent) int
-	ReadsLocally(ctx context.Context, ext *fsapi.Extent) bool
 	RecordAccess(ctx context.Context, vol fsapi.VolumeID, ext *fsapi.Extent)
 	DropCaches()
 }

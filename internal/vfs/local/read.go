@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/vfs"
@@ -21,9 +22,6 @@ func (f *file) ReadAt(ctx context.Context, p []byte, off int64) (int, error) {
 		return 0, fsapi.Errorf(fsapi.Invalid, "offset %d is negative", off)
 	}
 	ctx = f.classifyRead(ctx, off, len(p))
-	if n, err := f.readThrough(ctx, p, off); n > 0 || err != nil {
-		return n, err
-	}
 	sequential, cold := f.recordRead(off, len(p))
 	if cold {
 		f.readAhead(ctx, off, off+int64(len(p)))
@@ -125,6 +123,7 @@ func (n *node) readStaged(ctx context.Context, staged []vfs.StagedRange, p []byt
 
 // readStored fills p from stored extents, and with zeros where there are none.
 func (v *volume) readStored(ctx context.Context, n *node, p []byte, off int64, sequential bool) error {
+	ctx = blob.ForReadOf(ctx, len(p))
 	for len(p) > 0 {
 		exts, end, err := v.extentsAt(ctx, n, off, off+int64(len(p)), sequential)
 		if err != nil {

@@ -25,10 +25,10 @@ func (d *Drive) ReadAt(ctx context.Context, name string, off int64, p []byte) (i
 	if off < 0 {
 		return 0, fsapi.Errorf(fsapi.Invalid, "drive %s: read %s: offset %d", d.info.Label(), name, off)
 	}
-	n, err := d.readAt(name, off, p)
+	n, err := d.readAt(ctx, name, off, p)
 	if errors.Is(err, syscall.ESTALE) { // a file server that was started anew, or restored, knows the file by its name only
 		d.handles.forget(name)
-		n, err = d.readAt(name, off, p)
+		n, err = d.readAt(ctx, name, off, p)
 	}
 	if err != nil && !errors.Is(err, io.EOF) {
 		return n, d.fail(err, "read", name)
@@ -36,7 +36,7 @@ func (d *Drive) ReadAt(ctx context.Context, name string, off int64, p []byte) (i
 	return n, err
 }
 
-func (d *Drive) readAt(name string, off int64, p []byte) (int, error) {
+func (d *Drive) readAt(ctx context.Context, name string, off int64, p []byte) (int, error) {
 	if strings.HasPrefix(name, drive.ClaimPrefix) {
 		f, err := d.openBlob(name)
 		if err != nil {
@@ -50,6 +50,9 @@ func (d *Drive) readAt(name string, off int64, p []byte) (int, error) {
 		return 0, err
 	}
 	defer h.release()
+	if n := drive.NeededBytes(ctx); n > 0 {
+		osfs.WillNeed(h.file, off, n)
+	}
 	return h.file.ReadAt(p, off)
 }
 

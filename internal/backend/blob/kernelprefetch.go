@@ -1,0 +1,75 @@
+package blob
+
+import (
+	"slices"
+
+	"github.com/strakefs/strake/internal/backend/blob/frame"
+	"github.com/strakefs/strake/internal/backend/drive"
+	"github.com/strakefs/strake/internal/core/fsapi"
+)
+
+// stripeBytes is how much of a segment a large read takes from one replica before it turns to the next.
+const stripeBytes = 4 << 20
+
+// stripeOf returns the seed for partIO.sources on which a large read and its prefetch agree.
+func stripeOf(loc fsapi.Location) int {
+	return int(loc.Segment[len(loc.Segment)-2]) + int(loc.Offset/stripeBytes)
+}
+
+// kernelPrefetch is the part of a prefetch that is left to the kernel's page cache: uncompressed blocks in directories
+// of this machine. A large read decodes those straight into its buffer, so the chunk cache would only add a copy.
+// Compressed chunks are worth that copy, since they are then decoded in parallel.
+type kernelPrefetch struct {
+	s      *Store
+	ranges []replicaRange
+}
+
+// replicaRange is adjacent frames of one stripe. src is nil if they are not in a local directory.
+type replicaRange struct {
+	fsapi.Location
+	src segmentSource
+}
+
+// add takes an extent, or returns false if its chunk should be loaded into the chunk cache.
+func (k *kernelPrefetch) add(e *fsapi.Extent) bool {
+	if e.Len < minUncachedRead || !frame.HasPlainBlocks(e.ChunkLen, e.Loc.Length) || k.s.o.PrefetchBytes < 0 {
+		return false
+	}
+	if n := len(k.ranges); n > 0 {
+		last := &k.ranges[n-1]
+		if last.Segment == e.Loc.Segment && last.Offset+last.Length == e.Loc.Offset && stripeOf(last.Location) == stripeOf(e.Loc) {
+			last.Length += e.Loc.Length
+			return last.src != nil
+		}
+	}
+	next := replicaRange{Location: e.Loc}
+	if at, err := k.s.lookupStoredSegment(k.s.ctx, e.Loc.Segment); err == nil && !at.condemned {
+		if all := k.s.sources(e.Loc.Segment, at, stripeOf(e.Loc)); len(all) > 0 && k.s.isLocalReplica(all[0]) {
+			next.src = all[0]
+		}
+	}
+	k.ranges = append(k.ranges, next)
+	return next.src != nil
+}
+
+// start announces the ranges to their drives in the background, unless too much is under way. It ignores errors, which
+// the reads will meet again.
+func (k *kernelPrefetch) start() {
+	s, ranges := k.s, slices.DeleteFunc(k.ranges, func(r replicaRange) bool { return r.src == nil })
+	if len(ranges) == 0 {
+		return
+	}
+	select {
+	case s.helpers <- struct{}{}:
+	default:
+		return
+	}
+	s.goBackground(func() {
+		defer func() { <-s.helpers }()
+		for _, r := range ranges {
+			if r.src.readAt(drive.WillNeed(s.ctx, int64(r.Length)), int64(r.Offset), make([]byte, 1)) != nil {
+				return
+			}
+		}
+	})
+}
