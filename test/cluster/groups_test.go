@@ -84,7 +84,7 @@ func TestGroup(t *testing.T) {
 		t.Errorf("both homes are on %s", g.Leader)
 	}
 	file, later := n.file(20<<20), n.file(3<<20) // the first is more than sockets hold
-	home.in(1).run("volume", "create", "photos", "--policy", "copies=hot:2")
+	home.in(1).run("volume", "create", "photos", "--hash", "blake3", "--policy", "copies=hot:2")
 	home.in(1).run("put", file, "/file", "--volume", "photos")
 	home.refused("has volumes", "cluster", "group", "remove", "1")
 

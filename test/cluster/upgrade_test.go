@@ -16,7 +16,8 @@ import (
 )
 
 // TestOtherVersion: the nodes of a cluster that runs an older version are upgraded one after the other and set back, under
-// a leader of either version. Meanwhile programs work on two mounts, one of either version, and S3 clients at every node.
+// a leader of either version, and at last get the new format.
+// Meanwhile programs work on two mounts, one of either version, and S3 clients at every node.
 // $STRAKE_OTHER_BIN is the older version; tools/upgrade builds it.
 func TestOtherVersion(t *testing.T) {
 	other := os.Getenv("STRAKE_OTHER_BIN")
@@ -43,25 +44,60 @@ func TestOtherVersion(t *testing.T) {
 	last := slices.Index(s.nodes, home) // as the docs have it
 	first, second := s.nodes[(last+1)%3], s.nodes[(last+2)%3]
 
-	s.install(this, first, second)
+	s.install(this, doors, first, second)
 	s.lead(first) // as after a failover in the middle of an upgrade
-	s.install(other, second, first)
+	first.refused("needs format 15", createWithBLAKE3...)
+	s.install(other, doors, second, first)
 	s.lead(home)
-	s.install(this, first, second, home)
+	s.install(this, doors+oldFormat, first, second, home)
 	s.lead(home)
 	home.serving(s.nodes...)
 	s.progress()
-	s.install(other, first, second, home)
+	s.install(other, doors, first, second, home)
+	s.install(this, doors, first, second, home)
+	s.awaitNewFormat(home)
+	s.progress()
 	s.end()
 	s.check(client).holds("/before", before)
 }
 
-// install restarts one node after the other with a version of the program.
-func (s *storm) install(program string, nodes ...*machine) {
+const oldFormat = "\n[data]\nmax_format = 14\n"
+
+var createWithBLAKE3 = []string{"volume", "create", "fast", "--hash", "blake3"}
+
+func (n *network) awaitNewFormat(m *machine) {
+	n.t.Helper()
+	n.until("the cluster has format 15", func() string {
+		_, failure := m.try(createWithBLAKE3...)
+		return failure
+	})
+}
+
+// TestFormatWaitsForAllNodes: the format is not raised while a node is unreachable, which may run an older version.
+func TestFormatWaitsForAllNodes(t *testing.T) {
+	n := newNetwork(t)
+	one, two := n.machine(), n.machine()
+	one.config(oldFormat)
+	one.start()
+	one.run("cluster", "init")
+	two.join(one)
+	one.drives(2)
+	one.stop()
+	two.stop()
+	one.config("")
+	one.start()
+	one.refused("needs format 15", createWithBLAKE3...)
+	two.start()
+	n.awaitNewFormat(one)
+}
+
+// install restarts one node after the other with a version of the program, and a configuration.
+func (s *storm) install(program, config string, nodes ...*machine) {
 	s.t.Helper()
 	for _, m := range nodes {
 		m.stop()
 		m.other = program
+		m.config(config)
 		m.start()
 		s.progress()
 		leader := s.voters(3, s.nodes...)

@@ -80,7 +80,8 @@ func generate(w *world, r request) iter.Seq[step] {
 			g.dirs = append(g.dirs, quotaDir, quotaDir)
 		}
 
-		first := step{op: "store", name: kind}
+		format, upgraded := formatOf(r.Seed)
+		first := step{op: "store", name: kind, format: format}
 		if kind != cluster {
 			first.how = pick(g, policies(kind))
 		}
@@ -108,7 +109,7 @@ func generate(w *world, r request) iter.Seq[step] {
 		}
 		n := max(r.Steps-len(tour), 0)
 		guide := &generator{Rand: g.Rand, w: w, doors: sorted(w.doors), dirs: append(subdirs(), plainDirs...)}
-		if play(make([]string, n/3)) && guide.playTour(tour, yield) {
+		if play(make([]string, n/3)) && (!upgraded || yield(step{op: "upgrade"})) && guide.playTour(tour, yield) {
 			play(g.plot(n - n/3))
 		}
 	}

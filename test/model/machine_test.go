@@ -271,7 +271,7 @@ func newMachine(w *world, drives []drive) (*machine, error) {
 	name := fmt.Sprint("n", w.machines)
 	m := &machine{w: w, name: name, member: name, address: fmt.Sprint(subnet, w.machines), disk: w.root + "/" + name, drives: drives}
 	m.api, m.library = client.Dial("", "", m.data()), public.NewLocal(m.data())
-	config := fmt.Sprintf(machineConfig, m.name, m.address, w.listen)
+	config := w.formatConfig() + fmt.Sprintf(machineConfig, m.name, m.address, w.listen)
 	if w.kind == bucket {
 		config += fmt.Sprintf("[engine]\nkind = \"bucket\"\nurl = %q\n", bucketURL)
 	}

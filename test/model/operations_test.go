@@ -172,6 +172,7 @@ var operations = []operation{
 	{name: "churn", feature: "space", weight: 2, stores: []string{small}, run: churn},
 	{name: "fill", feature: "space", weight: 2, stores: []string{small}, run: fill},
 
+	{name: "upgrade", run: upgrade},
 	{name: "restart", feature: "crashes", weight: 2, draw: drawNode("kill", "kill", "stop"), run: restart},
 	{name: "failover", stores: []string{cluster}, run: failover},
 	{name: "destroy", feature: "losses", weight: 2, stores: withDrives, draw: drawLoss, run: destroy},

@@ -25,6 +25,7 @@ type step struct {
 	how    string // a variant of the operation
 	keys   string // what opens the keyring of a new store: "file", or by default a password
 	listen string // where REST and WebDAV of a new store listen: "loopback", or by default everywhere
+	format int    // the stored format that a new store keeps until the step upgrade; 0: the newest
 	off    int    // bytes
 	size   int    // bytes
 	salt   int    // chooses the content: see content
@@ -46,7 +47,7 @@ func (s *step) fields() []field {
 		{key: "door", text: &s.door}, {key: "path", text: &s.path}, {key: "to", text: &s.to}, {key: "name", text: &s.name},
 		{key: "how", text: &s.how}, {key: "off", number: &s.off}, {key: "size", number: &s.size},
 		{key: "salt", number: &s.salt}, {key: "n", number: &s.n}, {key: "via", text: &s.via}, {key: "keys", text: &s.keys},
-		{key: "listen", text: &s.listen},
+		{key: "listen", text: &s.listen}, {key: "format", number: &s.format},
 	}
 }
 

@@ -42,6 +42,7 @@ type world struct {
 	root      string
 	kind      string
 	listen    string      // address of the REST and WebDAV doors
+	format    int         // data.max_format of all machines
 	scene     *scene      // nil: the story has no people
 	clients   httpClients // of the scene
 	nodes     []*machine
@@ -207,7 +208,7 @@ func makeStore(w *world, s step) error {
 	if w.state != nil {
 		return errSkip
 	}
-	w.kind, w.images = s.name, map[string]string{}
+	w.kind, w.format, w.images = s.name, s.format, map[string]string{}
 	if w.listen = "0.0.0.0"; s.listen == "loopback" {
 		w.listen = loopback
 	}

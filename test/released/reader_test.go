@@ -152,8 +152,8 @@ func TestReaderReadsNewDrives(t *testing.T) {
 		s.strake("drive", "add", d, s.data+"/drives/"+d, "--tier", "warm", "--reserve", "0")
 	}
 	s.strake("policy", "set", "/", "copies=warm:2+1")
-	s.strake("volume", "create", "second", "--cipher", "xchacha20-poly1305", "--policy", "copies=warm:3")
-	s.strake("volume", "create", "plain", "--cipher", "none", "--policy", "copies=warm:3")
+	s.strake("volume", "create", "second", "--cipher", "xchacha20-poly1305", "--hash", "sha256", "--policy", "copies=warm:3")
+	s.strake("volume", "create", "plain", "--cipher", "none", "--hash", "blake3", "--policy", "copies=warm:3")
 	for _, v := range []string{"second", "plain"} {
 		s.strake("mount", s.dir+"/"+v, "-V", v)
 		s.fill(v, v)
@@ -210,14 +210,19 @@ func newStore(t *testing.T) *store {
 // fill writes a small and a large file with each compression. The large one has repetitions of many lengths and distances.
 func (s *store) fill(volume, mount string) {
 	s.Helper()
-	for i, compression := range []string{"none", "s2", "zstd-3"} {
+	for i, compression := range []string{"none", "s2", "zstd-3", "auto"} {
 		dir := filepath.Join(s.dir, mount, compression)
 		s.must(os.Mkdir(dir, 0o755))
 		s.strake("policy", "set", "-V", volume, "/"+compression, "compression="+compression)
 		source := rand.NewChaCha8([32]byte{byte(i)})
 		random, data := rand.New(source), make([]byte, 300<<10)
 		source.Read(data)
-		for len(data) < 1<<20 {
+		for len(data) < 500<<10 { // near repetitions, which a block can use, and far ones with little between them
+			from := len(data) - 600 - random.IntN(1<<random.IntN(14))
+			data = fmt.Append(append(data, data[from:from+1<<random.IntN(10)]...), random.IntN(1<<random.IntN(30)))
+		}
+		data = append(data, bytes.Repeat(append(slices.Clone(data[:500]), make([]byte, 66<<10)...), 3)...)
+		for len(data) < 768<<10 {
 			from := random.IntN(len(data) - 1<<17)
 			data = append(data, data[from:from+1<<random.IntN(18)]...)
 			data = fmt.Append(data, random.Int())

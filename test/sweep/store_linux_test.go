@@ -38,7 +38,8 @@ type store struct {
 // unshipped is the file that is written just before a kill, when only the log of the metadata has it.
 const unshipped = "/unshipped"
 
-// newStore fills a layout in two runs of its servers. It leaves copies of the state after each beside the root.
+// newStore fills a layout in two runs of its servers. It leaves copies of the state after each beside the root. The
+// first run writes format 14 and the second the newest, so the store has both versions of frames and both hashes.
 func newStore(t *testing.T, program string, l layout, how end) *store {
 	dir, err := os.MkdirTemp("", "sweep") // short enough for sockets
 	s := &store{layout: l, t: t, program: program, root: filepath.Join(dir, "s")}
@@ -46,9 +47,7 @@ func newStore(t *testing.T, program string, l layout, how end) *store {
 	t.Cleanup(func() { os.RemoveAll(dir) })
 	s.net = harness.NewNetns(t)
 	s.must(os.MkdirAll(s.path("bucket"), 0o700))
-	for i, text := range l.nodes {
-		s.must(os.WriteFile(s.config(i), []byte(commonConfig+strings.ReplaceAll(text, "ROOT", s.root)), 0o600))
-	}
+	s.configure("data.max_format = 14\n")
 	s.must(s.launch(0).Ready())
 	if len(l.nodes) > 1 {
 		s.formCluster()
@@ -65,9 +64,13 @@ func newStore(t *testing.T, program string, l layout, how end) *store {
 	s.stop()
 	s.copyTree(s.root, s.root+".older")
 
+	s.configure("")
 	s.must(s.start())
-	s.run("volume", "create", "second", "--policy", "copies="+l.copies) // the older keyring lacks its key
-	s.put("second", "/small", 9<<10)
+	s.must(s.servers[0].Await(func() error { // a cluster raises its format after the heartbeat that finds the last node
+		_, err := s.try("volume", "create", "second", "--hash", "blake3", "--policy", "copies="+l.copies) // the older keyring lacks its key
+		return err
+	}))
+	s.put("second", "/small", 40<<10) // in several blocks
 	s.settle()
 	if how == killed {
 		s.put("main", unshipped, 100)
@@ -89,6 +92,13 @@ flush_age = "1h"
 shallow = "0s"
 deep = "0s"
 `
+
+// configure writes the configuration of each node, beginning with keys.
+func (s *store) configure(keys string) {
+	for i, text := range s.nodes {
+		s.must(os.WriteFile(s.config(i), []byte(keys+commonConfig+strings.ReplaceAll(text, "ROOT", s.root)), 0o600))
+	}
+}
 
 func (s *store) formCluster() {
 	s.run("cluster", "init")

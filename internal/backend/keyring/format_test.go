@@ -189,6 +189,8 @@ func FuzzBody(f *testing.F) {
 		f.Fatal(err)
 	}
 	f.Add(encodeBody(s))
+	s.format, s.volumes[2].hash = Format15, chunkid.BLAKE3
+	f.Add(encodeBody(s))
 	f.Add(encodeBody(&state{store: random(keyLen)}))
 	f.Fuzz(func(t *testing.T, body []byte) {
 		s, err := decodeBody(body)

@@ -45,7 +45,8 @@
 //
 // Each feature that a release within that window would not understand has a Level, the cluster version that it needs.
 // The leader raises the cluster version when such a feature is first used, provided that every node supports it
-// (Table.RaiseLevel). It never falls. From then on an older node cannot join, lead or serve drives.
+// (Table.RaiseLevel). A new stored format is used at once (leader.RaiseFormat). The version never falls.
+// From then on an older node cannot join, lead or serve drives.
 //
 // # Goroutines
 //

@@ -121,6 +121,12 @@ class Fields:
     def time(self): return self.iv(), self.uv()
 
 
+def copy_back(out, offset, n):
+    need(0 < offset <= len(out), "bad offset of a copy")
+    source = out[len(out) - offset:len(out) - offset + n]
+    out += (source * (n // len(source) + 1))[:n]
+
+
 def s2(block):
     f, out, offset = Fields(block), bytearray(), 0
     size = f.uv()
@@ -137,11 +143,83 @@ def s2(block):
         else:
             c = x & 7
             n = c + 4 if c < 5 else (8, 260, 65540)[c - 5] + f.int(c - 4)
-        need(0 < offset <= len(out), "bad S2 offset")
-        source = out[len(out) - offset:len(out) - offset + n]
-        out += (source * (n // len(source) + 1))[:n]
+        copy_back(out, offset, n)
     need(len(out) == size, "bad S2 length")
     return bytes(out)
+
+
+def minlz(block):
+    def long(x): return x + 4 if x < 61 else 64 + f.int(x - 60)
+    f, out, offset = Fields(block), bytearray(), 1
+    need(f.int(1) == 0, "not a MinLZ block")
+    size = f.uv()
+    while f.more() and len(out) <= size:
+        t, literals = f.int(1), 0
+        if t & 3 == 0:
+            n = (t >> 3) + 1 if t >> 3 < 29 else 30 + f.int((t >> 3) - 28)
+            if t & 4 == 0:
+                out += f.take(n)
+                continue
+        elif t & 3 == 1:
+            offset, x = (t >> 6) + 4 * f.int(1) + 1, t >> 2 & 15
+            n = x + 4 if x < 15 else 18 + f.int(1)
+        elif t & 3 == 2:
+            offset, n = f.int(2) + 64, long(t >> 2)
+        elif t & 7 == 3:
+            offset, n, literals = f.int(2) + 64, (t >> 5) + 4, (t >> 3 & 3) + 1
+        else:
+            w = t + 256 * f.int(3)
+            offset, n, literals = (w >> 11) + 65536, long(w >> 5 & 63), t >> 3 & 3
+        out += f.take(literals)
+        copy_back(out, offset, n)
+    need(len(out) == size, "bad MinLZ length")
+    return bytes(out)
+
+
+BLAKE3_IV = struct.unpack(">8I", bytes.fromhex("6a09e667bb67ae853c6ef372a54ff53a510e527f9b05688c1f83d9ab5be0cd19"))
+BLAKE3_MIXES = ((0, 4, 8, 12), (1, 5, 9, 13), (2, 6, 10, 14), (3, 7, 11, 15),
+                (0, 5, 10, 15), (1, 6, 11, 12), (2, 7, 8, 13), (3, 4, 9, 14))
+
+
+def blake3_nodes(key, data, counters, flags, first, last):
+    """Returns the chaining values of equally long nodes, one for each counter. first and last are further flags of a
+    node's first and last block. For speed, one long integer holds a word of every node, in 64 bits each."""
+    def lanes(words): return le(struct.pack(f"<{n}Q", *words))
+    n = len(counters)
+    size, ones, counter = len(data) // n, lanes([1] * n), lanes(counters)
+    data += bytes(-size % 64)
+    words, mask, h = struct.unpack(f"<{len(data) // 4}I", data), 0xffffffff * ones, [w * ones for w in key]
+    for at in range(0, size, 64):
+        m = [lanes(words[at // 4 + i::len(words) // n]) for i in range(16)]
+        domain = flags | (first if at == 0 else 0) | (last if at + 64 >= size else 0)
+        v = h + [w * ones for w in BLAKE3_IV[:4]] + [counter, 0, min(64, size - at) * ones, domain * ones]
+        for _ in range(7):
+            for (a, b, c, d), x, y in zip(BLAKE3_MIXES, m[::2], m[1::2]):
+                for word, r, s in (x, 16, 12), (y, 8, 7):
+                    v[a] = v[a] + v[b] + word & mask
+                    v[d] = ((t := v[d] ^ v[a]) >> r | t << 32 - r) & mask
+                    v[c] = v[c] + v[d] & mask
+                    v[b] = ((t := v[b] ^ v[c]) >> s | t << 32 - s) & mask
+            m = [m[i] for i in (2, 6, 3, 10, 7, 0, 4, 13, 1, 11, 12, 5, 9, 14, 15, 8)]
+        h = [v[i] ^ v[i + 8] for i in range(8)]
+    columns = (struct.unpack(f"<{n}Q", w.to_bytes(8 * n, "little")) for w in h)
+    return b"".join(struct.pack("<8I", *node) for node in zip(*columns))
+
+
+@functools.lru_cache(16)
+def blake3(key, data):
+    """BLAKE3 of at least one byte, in the keyed mode unless key is None. Debian 12 has no library for it."""
+    start, end, parent, root = 1, 2, 4, 8
+    key, mode = (struct.unpack("<8I", key), 16) if key else (BLAKE3_IV, 0)
+    n = (len(data) - 1) // 1024
+    level = blake3_nodes(key, data[:n * 1024], range(n), mode, start, end) if n else b""
+    level += blake3_nodes(key, data[n * 1024:], [n], mode, start, end if n else end | root)
+    while n := len(level) // 64:  # an odd node moves up as it is
+        level = blake3_nodes(key, level[:n * 64], [0] * n, mode | parent, 0, root * (len(level) == 64)) + level[n * 64:]
+    return level
+
+
+def sha256(key, data): return mac(key, data) if key else hashlib.sha256(data).digest()
 
 
 # Drives
@@ -190,8 +268,8 @@ def master_key(seed, wrapping):
 
 
 def open_keyring(copies, kind, secret):
-    """Returns the store key, and for each encrypted volume its id key and its data keys by version."""
-    rings = list(readable(lambda b: checked(b, b"STRKKEYS\2\0"), copies))
+    """Returns the store key, and for each volume its id key, its data keys by version, and its hash."""
+    rings = list(readable(lambda b: checked(b, (b"STRKKEYS\2\0", b"STRKKEYS\3\0")), copies))
     need(rings, "no intact keyring: are these the drives?")
     ring = max(rings, key=lambda b: le(b[16 + le(b[12:16]):][:8]))
     f, wrappings = Fields(ring, 16), []
@@ -213,8 +291,14 @@ def open_keyring(copies, kind, secret):
     store_key, volumes = body.take(32), {}
     for _ in range(body.int(4)):
         number = body.int(4)
+        volumes[number] = None, {}
         if body.int(1):
             volumes[number] = body.take(32), {body.int(4): body.take(40)[8:] for _ in range(body.int(4))}
+    need(ring[8] == 2 or body.int(1) == 15, "unknown format")
+    for number in volumes:
+        algorithm = body.take(2)[0] if ring[8] == 3 else 0
+        need(algorithm < 2, "unknown hash")
+        volumes[number] += ((sha256, blake3)[algorithm],)
     return store_key, volumes
 
 
@@ -395,6 +479,40 @@ def bucket_metadata(bucket, store_key):
 
 # Frames and segments
 
+def decompress(compression, data, length):
+    try:
+        return (bytes, s2, lambda b: zstandard.decompress(b, length), minlz)[compression](data)
+    except zstandard.ZstdError as error:
+        raise Unreadable(error) from None
+
+
+def open_frame(frame, volume_keys):
+    """Returns the chunk in a frame, and the id that is computed from it."""
+    header, body = checked(frame[:80], (b"SF\1", b"SF\2")), Fields(frame, 80)
+    compression, cipher, blocks, volume, version, index, length, n = struct.unpack_from("<3xBBxHIIIII", header)
+    need(volume in volume_keys, "unknown volume")
+    id_key, data_keys, chunk_hash = volume_keys[volume]
+    need(compression < 4 and cipher < 3 and (not cipher or version in data_keys), "unknown algorithm or key")
+    key, tag = (hkdf(data_keys[version], header[28:44], b"strake frame key v1"), 16) if cipher else (None, 8)
+
+    def part(number, size):
+        sealed = body.take(size + tag)
+        if not cipher:
+            return sealed[:-tag]  # The chunk id makes the checksum redundant.
+        return unseal(key, bytes(12 * cipher - 8) + be32(number) + be32(index), sealed, header)
+    if header[2] == 1:
+        data = decompress(compression, part(0, n - tag), length)
+    else:
+        data = bytearray()
+        table = struct.iter_unpack("<HH", part(1, 4 * blocks)) if compression else [(1, None)] * blocks
+        for i, (pages, stored) in enumerate(table):
+            size = min(pages * 8192, length - len(data))
+            block = part(2 + i, stored or size)
+            data += block if len(block) == size else decompress(compression, block, size)
+    need(len(data) == length > 0, "wrong length of a chunk")
+    return data, chunk_hash(id_key, bytes(data))
+
+
 class Store:
     """The keys, the metadata and the chunks of the main store or of a metadata group."""
 
@@ -455,20 +573,8 @@ class Store:
     def chunk(self, frames, chunk_id):
         """Returns the content of the first frame that has that chunk id."""
         def read(frame):
-            header, body = checked(frame[:80], b"SF\1"), frame[80:]
-            compression, cipher, volume, version, index, length = struct.unpack_from("<3xBB3xIIII", header)
-            id_key, data_keys = self.volume_keys.get(volume, (None, {}))
-            need(compression < 3 and cipher < 3 and (not cipher or version in data_keys), "unknown algorithm or key")
-            if cipher:
-                key = hkdf(data_keys[version], header[28:44], b"strake frame key v1")
-                data = unseal(key, index.to_bytes(12 * cipher, "big"), body, header)
-            else:
-                data = body[:-8]  # The chunk id makes the checksum redundant.
-            try:
-                data = (bytes, s2, lambda b: zstandard.decompress(b, length))[compression](data)
-            except zstandard.ZstdError as error:
-                raise Unreadable(error) from None
-            need((mac(id_key, data) if cipher else hashlib.sha256(data).digest()) == chunk_id, "wrong chunk id")
+            data, its_id = open_frame(frame, self.volume_keys)
+            need(its_id == chunk_id, "wrong chunk id")
             return data
         data = next(readable(read, frames), None)
         need(data, f"no intact copy of chunk {chunk_id.hex()}")
