@@ -248,7 +248,7 @@ func (n *Store) OpenData(ctx context.Context, mode datadir.Mode, nodes drives.No
 	n.Damage = n.openDamage(ctx)
 	sizes := n.Config.MemorySizes()
 	o := blob.Options{
-		Index: n.Meta, Keys: n.blobKeys(), Drives: n.Drives.Set, Speeds: n.Drives.Speeds,
+		Index: n.Meta, Keys: n.blobKeys(), Drives: n.Drives.Set, Speeds: n.Drives.Speeds, BlockFrames: n.Keys.BlockFrames,
 		CacheBytes: sizes.Chunks, SegmentBytes: sizes.Segment, JournalMaxBytes: int(n.Config.Journal.Max),
 		InlineMaxBytes: int(n.Config.Write.Inline), Workers: sizes.Workers, PrefetchBytes: sizes.Prefetch, MaxImages: segmentBuffers(&n.Config),
 		ShardBufferBytes: n.Config.Buffer(blob.DefaultShardBufferBytes, 16<<20), ErasureBytes: n.Config.Buffer(erasure.DefaultMemory, 4<<20),

@@ -88,7 +88,7 @@ func (s *termStore) openBlob(keys *keyring.Keyring) (err error) {
 	sizes := n.Config.MemorySizes()
 	s.Store, err = blob.New(blob.Options{
 		Index: &s.index, Keys: keys, Drives: s.drives, Node: nodeLabel(s.x.member.NodeID), PendingReadBytes: s.drives.pending, ReportToLeader: s.suspect,
-		Speeds:     &s.x.speeds,
+		Speeds: &s.x.speeds, BlockFrames: keys.BlockFrames,
 		CacheBytes: cacheBytes(), PrefetchBytes: sizes.Prefetch / 2, Workers: sizes.Workers, Clock: n.Clock, Log: n.Log,
 		ShardBufferBytes: n.Config.Buffer(blob.DefaultShardBufferBytes, 16<<20), ErasureBytes: n.Config.Buffer(erasure.DefaultMemory, 4<<20),
 	})
