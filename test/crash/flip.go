@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/strakefs/strake/internal/backend/blob"
+	"github.com/strakefs/strake/internal/core/chunkid"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 	"github.com/strakefs/strake/internal/core/policy"
@@ -19,7 +20,7 @@ import (
 )
 
 // bitStore is a small store at rest, with files in every place they can be:
-// inline, in the journal, in segments.
+// inline, in the journal, in segments. Whole chunks have blocks, and the ends of files are undivided frames.
 type bitStore struct {
 	options stack.Options
 	disk    *osfstest.Mem
@@ -31,9 +32,9 @@ func newBitStore(ctx context.Context, replicas int) (*bitStore, error) {
 	b := &bitStore{
 		disk: osfstest.NewMem(osfstest.MemOptions{}), files: map[string][]byte{},
 		options: stack.Options{
-			Drives: replicas, Cipher: fsapi.CipherAES256GCM,
+			Drives: replicas, Cipher: fsapi.CipherAES256GCM, Hash: chunkid.BLAKE3,
 			Policy: policy.Policy{
-				Copies: []policy.Copy{{Tier: "hot", Replicas: replicas}}, Chunking: policy.Chunking{Fixed: 4096}, Compression: "none",
+				Copies: []policy.Copy{{Tier: "hot", Replicas: replicas}}, Chunking: policy.Chunking{Fixed: 16 << 10}, Compression: "none",
 			},
 			BlobOptions: func(o *blob.Options) { o.SegmentBytes, o.JournalMaxBytes = 64<<10, 32<<10 },
 		},

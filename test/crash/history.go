@@ -14,6 +14,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/checkpoint"
 	"github.com/strakefs/strake/internal/backend/kv/pebble"
 	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/core/chunkid"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 	"github.com/strakefs/strake/internal/core/policy"
@@ -50,7 +51,14 @@ func configure(seed uint64) stack.Options {
 	inline := pick(r, []int{0, 0, -1})
 	batch := pick(r, []int64{64 << 10, 4 << 20})
 	o.PebbleOptions = func(p *pebble.Options) { p.MemTableBytes = memtable }
+	o.Hash = pick(r, []chunkid.Hash{chunkid.SHA256, chunkid.BLAKE3})
 	o.BlobOptions = func(b *blob.Options) {
+		var batches atomic.Int64
+		b.BlockFrames = []func() bool{
+			func() bool { return false },
+			func() bool { return batches.Add(1)%2 == 0 },
+			func() bool { return true },
+		}[seed%3]
 		b.SegmentBytes, b.JournalMaxBytes, b.CacheBytes = segment, journal, 256<<10
 	}
 	o.UpkeepOptions = func(u *upkeep.Options) { u.BatchBytes = batch }
