@@ -18,7 +18,7 @@ func TestHoldersForOperators(t *testing.T) {
 	t.Parallel()
 	r, ctx := newRevokeRig(t), t.Context()
 	table := r.s.store.Volumes
-	r.must(table.Create(ctx, "other", "", "", meta.Quota{}))
+	r.must(table.Create(ctx, "other", "", "", "", meta.Quota{}))
 	v, err := table.Get("other")
 	r.must(err)
 	evicted := make(chan struct{}, 1)

@@ -8,6 +8,7 @@ import (
 	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/store/datadir"
 )
 
 // Format returns the stored format, which every node supports.
@@ -18,9 +19,8 @@ func Format(ns *Nodes) keyring.Format { return ns.n.Keys.Format() }
 // the next heartbeat or start tries again. Calls must not overlap.
 func RaiseFormat(ctx context.Context, ns *Nodes) {
 	const format = keyring.Format15
-	c := &ns.n.Config
-	joining := c.Group != 0 && ns.o.Term == nil // a further group gets voters only when all nodes have joined it
-	if ns.n.Keys.Format() >= format || !c.Data.Allows(int(format)) || joining || ns.o.Drives().Table.Guard.ReadOnly() {
+	joining := ns.n.Config.Group != 0 && ns.o.Term == nil // a further group gets voters only when all nodes have joined it
+	if ns.n.Keys.Format() >= format || !datadir.AllowsFormat(ns.n, format) || joining || ns.o.Drives().Table.Guard.ReadOnly() {
 		return
 	}
 	var err error

@@ -86,9 +86,6 @@ type Data struct {
 	MaxFormat    int    `toml:"max_format" doc:"14 keeps the store in the format that Strake 0.19 reads, so that you can go back to it. It cannot lower the format of a store. 0: the newest. See docs/guides/upgrade.md."`
 }
 
-// Allows reports whether a store may be raised to a stored format.
-func (d *Data) Allows(format int) bool { return d.MaxFormat == 0 || format <= d.MaxFormat }
-
 // Engine is [engine].
 type Engine struct {
 	Kind  string        `toml:"kind" doc:"pebble: metadata in data.dir. bucket: everything in the bucket at url, and data.dir is a cache. tikv (experimental): metadata in the TiKV cluster at url."`

@@ -130,9 +130,9 @@ func (v *Volume) validate() error {
 
 func (c *Config) validateFormat() error {
 	switch {
-	case !c.Data.Allows(14):
+	case c.Data.MaxFormat != 0 && c.Data.MaxFormat < 14:
 		return refuse("data.max_format", "is %d: want 14 or more, or 0 for the newest", c.Data.MaxFormat)
-	case !c.Data.Allows(15) && c.Volume.Hash == chunkid.BLAKE3.String():
+	case c.Data.MaxFormat == 14 && c.Volume.Hash == chunkid.BLAKE3.String():
 		return refuse("volume.hash", "is blake3, which needs format 15: remove it or data.max_format")
 	}
 	return nil

@@ -29,8 +29,8 @@ type SnapshotID uint32
 // volume.
 type VolumeID uint32
 
-// ChunkID is the address of a chunk: HMAC-SHA-256 of its plaintext under the
-// volume's id key, or plain SHA-256 where the volume is not encrypted. Ids are
+// ChunkID is the address of a chunk: the volume's hash of its plaintext (see
+// package chunkid), under the id key if the volume is encrypted. Ids are
 // comparable within one volume only.
 type ChunkID [32]byte
 

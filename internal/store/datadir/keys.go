@@ -65,10 +65,16 @@ func (n *Node) newKeyring(ctx context.Context) (*keyring.Keyring, error) {
 	}
 	format := keyring.Format15
 	// A further group starts on one node, and all the others must be able to join it.
-	if c := &n.Config; c.Group == 0 && !c.Data.Allows(int(format)) || c.Group != 0 && c.GroupFormat < int(format) {
+	if c := &n.Config; c.Group == 0 && !AllowsFormat(n, format) || c.Group != 0 && c.GroupFormat < int(format) {
 		format = keyring.Format14
 	}
 	return keyring.CreateInFormat(ctx, n.KeyFS, n.Dir.Keyring(), format, keks...)
+}
+
+// AllowsFormat reports whether the configuration lets the store be raised to a format.
+func AllowsFormat(n *Node, f keyring.Format) bool {
+	limit := n.Config.Data.MaxFormat
+	return limit == 0 || int(f) <= limit
 }
 
 // FreshKEK is the key of a name to wrap with. Of a password, text is it; empty:
