@@ -3,7 +3,6 @@ package blob
 import (
 	"context"
 	"errors"
-	"runtime"
 	"sync/atomic"
 
 	"golang.org/x/sync/semaphore"
@@ -13,6 +12,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/erasure"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/host"
 )
 
 // Worker runs the leader's upkeep tasks on a node. It has no metadata, and reaches drives only through each task's
@@ -25,7 +25,7 @@ type Worker struct {
 
 // NewWorker returns a worker whose tasks together use about memory bytes; further tasks wait. The caller must close it.
 func NewWorker(memory int64) (*Worker, error) {
-	codecs, err := frame.NewCodecs(runtime.GOMAXPROCS(0))
+	codecs, err := frame.NewCodecs(host.Cores())
 	if err != nil {
 		return nil, err
 	}

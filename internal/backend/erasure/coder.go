@@ -3,13 +3,13 @@ package erasure
 import (
 	"context"
 	"fmt"
-	"runtime"
 	"sync"
 	"sync/atomic"
 
 	"github.com/klauspost/reedsolomon"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/host"
 )
 
 // Config of a Coder. Zero fields take defaults.
@@ -18,7 +18,7 @@ type Config struct {
 	// shards, and what each gets is the size of its reads and writes. At least
 	// one block a shard is used whatever it says. Default 16 MiB.
 	Memory int64
-	// Workers is how many goroutines compute in one call. Default GOMAXPROCS.
+	// Workers is how many goroutines compute in one call. Default host.Cores.
 	Workers int
 }
 
@@ -41,7 +41,7 @@ func New(cfg Config) *Coder {
 		cfg.Memory = DefaultMemory
 	}
 	if cfg.Workers <= 0 {
-		cfg.Workers = runtime.GOMAXPROCS(0)
+		cfg.Workers = host.Cores()
 	}
 	return &Coder{cfg: cfg, codes: map[[2]int]reedsolomon.Encoder{}}
 }

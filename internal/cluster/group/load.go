@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"runtime"
 	"slices"
 	"sync"
 	"syscall"
@@ -13,6 +12,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/blob/upkeep/job"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/clock"
+	"github.com/strakefs/strake/internal/core/host"
 	"github.com/strakefs/strake/internal/core/problem"
 	"github.com/strakefs/strake/internal/core/shell"
 	"github.com/strakefs/strake/internal/store/volumes"
@@ -88,7 +88,7 @@ func (gs *Groups) measure(ctx context.Context) {
 	at, cpu, calls := time.Now(), processorTime(), callsOf(gs.o.Volumes)
 	for clock.Sleep(ctx, clock.Real, loadInterval) == nil {
 		s := sample{elapsed: time.Since(at), cpu: processorTime() - cpu, calls: map[string]int64{}}
-		s.capacity = s.elapsed * time.Duration(runtime.GOMAXPROCS(0))
+		s.capacity = s.elapsed * time.Duration(host.Cores())
 		now := callsOf(gs.o.Volumes)
 		for name, n := range now {
 			if was, known := calls[name]; known && n > was { // a renamed volume brings its count along

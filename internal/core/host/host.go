@@ -1,5 +1,5 @@
 // Package host answers the questions about the machine that each operating system answers in its own way: its
-// uptime, its boot, and where programs find themselves and keep their sockets.
+// cores, its uptime, its boot, and where programs find themselves and keep their sockets.
 //
 // It must not know what the answers are for. The other system-specific code of a server is in core/osfs (files),
 // core/mountinfo (mounts) and door/localmount (how a volume is mounted).

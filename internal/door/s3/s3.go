@@ -5,7 +5,6 @@ import (
 	"crypto/tls"
 	"log/slog"
 	"net"
-	"runtime"
 	"sync"
 	"time"
 
@@ -15,6 +14,7 @@ import (
 	"github.com/strakefs/strake/internal/core/age"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/host"
 	"github.com/strakefs/strake/internal/core/keymutex"
 	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/door/httpdoor"
@@ -95,7 +95,7 @@ type Door struct {
 
 // New returns a Door that serves o.Volumes.
 func New(o Options) *Door {
-	d := &Door{opts: o, ops: operations(), serverCred: &fsapi.Cred{Door: fsapi.ParseDoor(doorName)}, md5: md5lanes.New(runtime.GOMAXPROCS(0))}
+	d := &Door{opts: o, ops: operations(), serverCred: &fsapi.Cred{Door: fsapi.ParseDoor(doorName)}, md5: md5lanes.New(host.Cores())}
 	d.keepAliveInterval = keepAliveInterval
 	d.extensions = newExtensionFilter(d.ops)
 	d.xmlBuffers.New = func() any { return new([]byte) }

@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"image/jpeg"
 	"log/slog"
-	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -18,6 +17,7 @@ import (
 
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/host"
 	"github.com/strakefs/strake/internal/core/keymutex"
 	"github.com/strakefs/strake/internal/core/sandbox"
 	"github.com/strakefs/strake/internal/vfs"
@@ -82,7 +82,7 @@ type Maker struct {
 func New(o Options) *Maker {
 	return &Maker{
 		o: o, cache: cache{dir: o.Dir, space: o.Space, clock: o.Clock},
-		workers: semaphore.NewWeighted(int64(min(max(runtime.GOMAXPROCS(0)/2, 2), 4))), memory: semaphore.NewWeighted(o.Memory),
+		workers: semaphore.NewWeighted(int64(min(max(host.Cores()/2, 2), 4))), memory: semaphore.NewWeighted(o.Memory),
 		child: semaphore.NewWeighted(1),
 	}
 }

@@ -159,7 +159,7 @@ func (s *windowStats) adjustPool(w *workerPool) bool {
 	switch {
 	case slow || s.minIdle > 0:
 		w.minSize.Store(max(1, minSize-1))
-	case 8*s.idleSum < s.busySum && int(minSize) < runtime.GOMAXPROCS(0):
+	case 8*s.idleSum < s.busySum && int(minSize) < min(runtime.GOMAXPROCS(0), runtime.NumCPU()):
 		w.minSize.Store(minSize + 1)
 		return w.size.Load() <= minSize
 	}
