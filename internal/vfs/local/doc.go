@@ -21,7 +21,7 @@
 // Writes go into dirty blocks (W1, W2 in dirty.go). A flush batch is one blob batch followed by one metadata
 // transaction; an inode flush is one node's part of it. Many small files share a batch. A large file fills one batch
 // after another, each made durable while the next is filled. Truncations and times stay in memory until the next flush,
-// so a crash leaves a file as it was at one of its flushes.
+// so a crash leaves a file as it was at one of its flushes. An fsync ends the open batch, and the next one fills while it waits.
 //
 // Concurrent fsyncs of small files use group commit: one caller flushes all their data in one batch and syncs the log,
 // while the next group forms. The waiting callers hold no lock.

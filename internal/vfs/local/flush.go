@@ -116,7 +116,7 @@ func (wb *writeback) fillBatches(n *node, all bool) error {
 		return wb.recordError(n, err)
 	}
 	if f := n.openBatch; f != nil && !isRunning(f.prev) && f.prev.wait() != nil {
-		f.callerHandlesErr = true // it could only repeat an error that is recorded already
+		f.callerHandlesErr = true // it could only repeat an error that is handled already
 		wb.abortBatch(n, f, f.prev.err)
 	}
 	forgetCompletedBatches(n)
@@ -229,7 +229,7 @@ func (wb *writeback) startBatch(n *node, f *flushBatch) error {
 	}
 	wb.sealBatch(f)
 	n.prevBatch, n.lastBatch = n.lastBatch, f
-	wb.tasks.Go(func() { f.run(blob.Segment) })
+	wb.tasks.Go(func() { _ = f.run(blob.Segment) })
 	return nil
 }
 
@@ -254,7 +254,11 @@ func (wb *writeback) flushNode(n *node) error {
 		defer n.flushMu.Unlock()
 		return wb.flushNodeLocked(n)
 	}
-	finish := wb.sealDirty(n)
+	return unlockAndFinish(n, wb.sealDirty(n))
+}
+
+// unlockAndFinish releases n.flushMu and calls finish, which completes n.lastBatch.
+func unlockAndFinish(n *node, finish func() error) error {
 	n.flushMu.Unlock()
 	err := finish()
 	if n.flushMu.TryLock() { // else it is left to the next flush
@@ -306,10 +310,7 @@ func (wb *writeback) sealDirty(n *node) (finish func() error) {
 		return n.lastBatch.wait
 	}
 	n.prevBatch, n.lastBatch = n.lastBatch, f
-	return func() error {
-		f.run(blob.Auto)
-		return f.err
-	}
+	return func() error { return f.run(blob.Auto) }
 }
 
 // abortIfDeleted frees the open batch of a deleted inode. REQUIRES n.flushMu.
@@ -571,7 +572,13 @@ func (b *smallFileBatcher) flush() {
 	if b.preferSegments && f.bytes >= minSegmentBytes {
 		mode = blob.Segment
 	}
-	f.run(mode)
+	run := func() error { return f.run(mode) }
+	if n := b.locked[0]; len(b.locked) == 1 && f.bytes >= minSegmentBytes { // it may be the start of a large write
+		n.lastBatch, b.locked = f, nil
+		_ = unlockAndFinish(n, run)
+	} else {
+		_ = run()
+	}
 	b.finishBatch()
 }
 

@@ -349,8 +349,8 @@ func (f *flushBatch) isEmpty() bool {
 }
 
 // run stores the data as mode requires, commits the metadata after that of the previous batch (W2 in dirty.go), and
-// completes the flush of each inode.
-func (f *flushBatch) run(mode blob.Mode) {
+// completes the flush of each inode. It returns f.err.
+func (f *flushBatch) run(mode blob.Mode) error {
 	stored, err := f.blobs.Finish(f.wb.ctx, mode)
 	if f.prev != nil {
 		<-f.prev.done
@@ -367,6 +367,7 @@ func (f *flushBatch) run(mode blob.Mode) {
 		seq, err = f.commitWithRetry(stored, mode)
 	}
 	f.complete(seq, err)
+	return err
 }
 
 // complete records the outcome of the batch in each of its inodes, and wakes its waiters.

@@ -26,10 +26,9 @@ func (r *rig) cuts(f vfs.File) (ends []int64) {
 }
 
 func TestWritesStreamWhileAnFsyncWaitsForTheDrive(t *testing.T) {
-	const synced = 2<<20 + 12345
-	data := noise(1, synced+9<<20)
-	for _, outcome := range []error{nil, fsapi.IO} {
-		t.Run(fmt.Sprint(outcome), func(t *testing.T) {
+	data := noise(1, 11<<20)
+	for synced, outcome := range map[int64]error{900_000: nil, 2_000_000: nil, 2_100_000: fsapi.IO} { // the first is a group commit
+		t.Run(fmt.Sprint(synced, outcome), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				r := newRig(t, rigOptions{})
 				var writes atomic.Int32
