@@ -88,7 +88,7 @@ func (n *Store) newMetaScrubber() *metascrub.Scrubber {
 			return err == nil && (g < n.Keys.Generation() || bytes.Equal(b, n.Keys.Bytes()))
 		},
 		Checks:  []metascrub.Check{drives.SmallFiles(n.Drives, n.Backups.Places), n.checkSharedObjects},
-		Shipped: n.Backups.Status, Rewrite: n.Backups.Rewrite, Repaired: n.o.Repaired,
+		Shipped: n.Backups.Status, Flush: n.Backups.Flush, Rewrite: n.Backups.Rewrite, Repaired: n.o.Repaired,
 	})
 }
 

@@ -151,7 +151,7 @@ func TestTrickle(t *testing.T) {
 		most = max(most, len(w.drives[0].names(prefixGroup)))
 	}
 	for _, p := range s.mergeable {
-		plain += len(p.data)
+		plain += int(p.size)
 	}
 	if most > 20 {
 		t.Errorf("%d groups at one time", most)
@@ -368,7 +368,7 @@ func TestAllDrivesFail(t *testing.T) {
 			t.Errorf("no error in %+v", st)
 		}
 		must(t, lock(ctx, s.logMu))
-		if n := len(s.pending.data); n > 8<<10 {
+		if n := s.pending.size; n > 8<<10 {
 			t.Errorf("%d bytes are held", n)
 		}
 		unlock(s.logMu)

@@ -17,7 +17,7 @@ import (
 // Bounds of the frames in the pending batches, in terms of Options.GroupBytes.
 const (
 	fewFramesDivisor = 8 // fewer are shipped as they are: they would make a tiny segment
-	packFactor       = 2 // so many are packed before the group ends
+	packFactor       = 1 // so many are packed before the group ends, while most are still in a memtable
 	maxFramesFactor  = 4 // so many are shipped without waiting for that
 )
 
@@ -47,25 +47,25 @@ func (s *Shipper) pendingFull() bool {
 	if s.packing != nil {
 		limit *= 2
 	}
-	return int64(len(s.pending.data))-s.pending.frames >= limit || s.pending.frames >= maxFramesFactor*s.o.GroupBytes
+	return s.pending.size-s.pending.frames >= limit || s.pending.frames >= maxFramesFactor*s.o.GroupBytes
 }
 
 // groupDue reports whether to ship the pending batches now. It may start packing in wg instead. Packing never delays a
 // batch beyond GroupAge, however long it takes. REQUIRES logMu.
 func (s *Shipper) groupDue(ctx context.Context, wg *sync.WaitGroup, now time.Time) bool {
 	p := &s.pending
-	if len(p.data) == 0 {
+	if p.size == 0 {
 		return false
 	}
 	if now.Sub(p.since) >= s.o.GroupAge {
 		return true
 	}
-	ending := int64(len(p.data))-p.frames >= s.o.GroupBytes || !now.Before(s.packTime())
+	ending := p.size-p.frames >= s.o.GroupBytes || !now.Before(s.packTime())
 	switch c := s.packing; {
 	case c != nil && chans.IsClosed(c.done) && s.lastBuffered >= c.seq:
 		s.packing = nil
 		s.pending.thin(&s.o)
-		return ending || p.frames >= packFactor*s.o.GroupBytes
+		return ending || p.frames >= maxFramesFactor/2*s.o.GroupBytes // packing does not keep up
 	case s.mayPack() && (ending || p.frames >= packFactor*s.o.GroupBytes):
 		c = &packCall{done: make(chan struct{})}
 		s.packing = c
@@ -110,21 +110,18 @@ func (p *batchRun) thin(o *Options) {
 	if p.frames <= few {
 		return
 	}
-	var batches []kv.Batch
-	for rest := p.data; len(rest) > 0; {
-		b, after, err := kv.DecodeBatch(rest)
+	thinned := batchRun{batches: make([][]byte, 0, len(p.batches))}
+	var omitted int64
+	replaced := map[string]bool{}
+	for _, enc := range slices.Backward(p.batches) {
+		b, _, err := kv.DecodeBatch(enc)
 		if err != nil { // a scrub of the copies finds that
 			return
 		}
-		batches, rest = append(batches, b), after
-	}
-	if p.stamp.Time().Sub(batches[0].Stamp.Time()) > 2*o.GroupAge { // a backlog: too much history would be lost
-		return
-	}
-	var omitted int64
-	replaced := map[string]bool{}
-	for i := range slices.Backward(batches) {
-		ops := batches[i].Ops
+		if p.stamp.Time().Sub(b.Stamp.Time()) > 2*o.GroupAge { // a backlog: too much history would be lost
+			return
+		}
+		ops := b.Ops
 		kept := len(ops)
 		for _, op := range slices.Backward(ops) {
 			switch {
@@ -138,13 +135,12 @@ func (p *batchRun) thin(o *Options) {
 			kept--
 			ops[kept] = op
 		}
-		batches[i].Ops, batches[i].Stamp = ops[kept:], p.stamp
+		b.Ops, b.Stamp = ops[kept:], p.stamp
+		thinned.add(b)
 	}
 	if omitted <= few {
 		return
 	}
-	p.data, p.frames = make([]byte, 0, int64(len(p.data))-omitted), p.frames-omitted
-	for _, b := range batches {
-		p.data = kv.AppendBatch(p.data, b)
-	}
+	slices.Reverse(thinned.batches)
+	p.batches, p.size, p.frames = thinned.batches, thinned.size, p.frames-omitted
 }

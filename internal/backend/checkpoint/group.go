@@ -1,6 +1,7 @@
 package checkpoint
 
 import (
+	"bytes"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -16,7 +17,7 @@ import (
 
 // lastShipped returns the newest batch that is in a group. REQUIRES logMu.
 func (s *Shipper) lastShipped() kv.Seq {
-	if len(s.pending.data) > 0 {
+	if s.pending.size > 0 {
 		return s.pending.first - 1
 	}
 	return s.lastBuffered
@@ -35,7 +36,7 @@ func (s *Shipper) shipPending(ctx context.Context) error {
 			return err
 		}
 	}
-	if len(s.pending.data) == 0 {
+	if s.pending.size == 0 {
 		return nil
 	}
 	// Never ship a batch that an engine crash could still lose.
@@ -58,7 +59,7 @@ const (
 
 // isLarge reports whether a run is not worth merging.
 func (s *Shipper) isLarge(run batchRun) bool {
-	return int64(len(run.data)) >= s.o.GroupBytes/largeGroupDivisor
+	return run.size >= s.o.GroupBytes/largeGroupDivisor
 }
 
 // mergePending joins the pending batches with the newest groups: with tiny ones that are no larger, and with all once
@@ -68,13 +69,13 @@ func (s *Shipper) mergePending() (run batchRun, merged int) {
 	if s.isLarge(s.pending) {
 		return s.pending, 0
 	}
-	total, all := len(s.pending.data), len(s.pending.data)
+	total, all := s.pending.size, s.pending.size
 	for _, g := range s.mergeable {
-		all += len(g.data)
+		all += g.size
 	}
 	for ; merged < len(s.mergeable); merged++ {
-		n := len(s.mergeable[len(s.mergeable)-1-merged].data)
-		if int64(all) < s.o.GroupBytes && (n > total || int64(total+n) > s.o.GroupBytes/tinyGroupDivisor) {
+		n := s.mergeable[len(s.mergeable)-1-merged].size
+		if all < s.o.GroupBytes && (n > total || total+n > s.o.GroupBytes/tinyGroupDivisor) {
 			break
 		}
 		total += n
@@ -83,9 +84,9 @@ func (s *Shipper) mergePending() (run batchRun, merged int) {
 		return s.pending, 0
 	}
 	parts := append(s.mergeable[len(s.mergeable)-merged:len(s.mergeable):len(s.mergeable)], s.pending)
-	run = batchRun{first: parts[0].first, last: s.pending.last, stamp: s.pending.stamp, data: make([]byte, 0, total)}
+	run = batchRun{first: parts[0].first, last: s.pending.last, stamp: s.pending.stamp, size: total}
 	for _, p := range parts {
-		run.data = append(run.data, p.data...)
+		run.batches = append(run.batches, p.batches...)
 	}
 	return run, merged
 }
@@ -102,9 +103,6 @@ func (s *Shipper) appendGroup(id blobID, run batchRun, merged int, blob []byte) 
 	s.groupBytes += size
 	if s.isLarge(run) {
 		s.mergeable = nil
-		if cap(s.pending.data) <= 4*int(s.o.GroupBytes) {
-			s.spare = s.pending.data[:0]
-		}
 	}
 	s.pending = batchRun{}
 }
@@ -112,13 +110,7 @@ func (s *Shipper) appendGroup(id blobID, run batchRun, merged int, blob []byte) 
 // sealGroup compresses and encrypts a group.
 func (s *Shipper) sealGroup(id blobID, p batchRun) []byte {
 	h := newHeader(id, p.stamp)
-	w := newSealer(s.o.StoreKey, &h)
-	w.compressed = s.compressed
-	blob := w.appendBlock(make([]byte, 0, headerLen+blockHeader+len(p.data)+len(p.data)/16+1024), p.data, true)
-	if s.compressed = w.compressed; cap(s.compressed) > 8*int(s.o.GroupBytes) {
-		s.compressed = nil
-	}
-	return blob
+	return newSealer(s.o.StoreKey, &h).appendBlock(nil, bytes.Join(p.batches, nil), true)
 }
 
 func newHeader(id blobID, stamp clock.Stamp) header {

@@ -128,6 +128,9 @@ func (s *Shipper) bufferAvailable(ctx context.Context, tail kv.Tail, b kv.Batch)
 	for newest := s.o.Engine.LastSeq(); ; {
 		s.bufferBatch(b)
 		if full = s.pendingFull(); full || b.Seq >= newest {
+			if s.o.Consumed != nil {
+				s.o.Consumed(s.lastBuffered)
+			}
 			return full, nil
 		}
 		if b, err = tail.Next(ctx); err != nil {
@@ -168,7 +171,7 @@ func (s *Shipper) nextWakeup() (at time.Time) {
 			at = t
 		}
 	}
-	if len(s.pending.data) > 0 {
+	if s.pending.size > 0 {
 		wakeBy(s.groupWakeup())
 	}
 	if retry, ok := s.drives.retryAt(); ok {

@@ -49,6 +49,8 @@ type Options struct {
 	// PackFrames tries to pack these frames. Run calls it shortly before it writes a group with many, one call at a time,
 	// and does not wait for it beyond GroupAge. May be nil.
 	PackFrames func(context.Context)
+	// Consumed is told by Run that the Shipper will not read the batches up to seq from the engine again. May be nil.
+	Consumed func(seq kv.Seq)
 	// Keyring returns the current wrapped keyring, which is copied to each drive. May be nil.
 	Keyring func() []byte
 	// SalvageKeys gets a keyring that was found on a drive, before that is overwritten. After an error
@@ -138,8 +140,6 @@ type Shipper struct {
 	groups       []storedGroup     // that continue base, or will continue the checkpoint being made
 	groupBytes   int64             // total size of groups
 	mergeable    []batchRun        // plaintext of the newest groups, while they are small
-	spare        []byte            // reusable buffer for pending.data
-	compressed   []byte            // scratch buffer of sealGroup
 	pending      batchRun          // batches in no group yet
 	lastBuffered kv.Seq            // the newest batch in pending or a group
 	gapEnd       kv.Seq            // batches up to it may be missing from the groups
@@ -181,9 +181,21 @@ type storedGroup struct {
 type batchRun struct {
 	first, last kv.Seq
 	stamp       clock.Stamp // of last
-	data        []byte
-	frames      int64     // bytes of data that are frames (Options.IsFrame)
-	since       time.Time // when the first batch came
+	batches     [][]byte    // apart, so that a growing run is never copied
+	size        int64       // bytes of batches
+	frames      int64       // bytes of size that are frames (Options.IsFrame)
+	since       time.Time   // when the first batch came
+}
+
+// add encodes b and appends it.
+func (p *batchRun) add(b kv.Batch) {
+	const header, perOp = 32, 8 // bytes, roughly
+	n := header
+	for i := range b.Ops {
+		n += perOp + len(b.Ops[i].Key) + len(b.Ops[i].Value)
+	}
+	enc := kv.AppendBatch(make([]byte, 0, n), b)
+	p.batches, p.size = append(p.batches, enc), p.size+int64(len(enc))
 }
 
 // New returns a Shipper, which must be closed. It does no I/O.
@@ -423,15 +435,10 @@ func (s *Shipper) bufferBatch(b kv.Batch) {
 	if b.Seq <= s.lastBuffered {
 		return
 	}
-	if len(s.pending.data) == 0 {
+	if s.pending.size == 0 {
 		s.pending.first, s.pending.since = b.Seq, time.Now()
-		s.pending.data, s.spare = s.spare, nil
 	}
-	// A large buffer will probably become a full group, or with frames several, so grow it in few steps.
-	if n, step := len(s.pending.data), int(s.o.GroupBytes); n >= step/8 && cap(s.pending.data)-n < step/8 {
-		s.pending.data = append(make([]byte, 0, n+max(step, min(n, 2*step))), s.pending.data...)
-	}
-	s.pending.data = kv.AppendBatch(s.pending.data, b)
+	s.pending.add(b)
 	s.pending.frames += s.o.frameBytes(b.Ops...)
 	s.pending.last, s.pending.stamp = b.Seq, b.Stamp
 	s.lastBuffered = b.Seq

@@ -196,6 +196,10 @@ func (e *engine) retryUntilCommitted(ctx context.Context, fn func(tx Tx) error) 
 		if err := e.admit(ctx); err != nil {
 			return 0, err
 		}
+		if conflicts == 1 { // a long transaction may have failed only because it met an abridged batch
+			e.history.pins.Add(1)
+			defer e.history.pins.Add(-1)
+		}
 		if conflicts == serializeAfter {
 			select {
 			case e.retrySem <- struct{}{}:
@@ -363,7 +367,17 @@ func (e *engine) LastSeq() Seq { return e.history.head.Load().Seq }
 func (e *engine) DurableSeq() Seq { return e.history.durable.Load().Seq }
 
 // Tail implements Engine.
-func (e *engine) Tail(from Seq) (Tail, error) {
+func (e *engine) Tail(from Seq) (Tail, error) { return e.openTail(from, (*historyEntry).successor) }
+
+// AbridgedTail implements Engine.
+func (e *engine) AbridgedTail(from Seq) (Tail, error) {
+	return e.openTail(from, (*historyEntry).abridgedSuccessor)
+}
+
+// Abridge implements Engine.
+func (e *engine) Abridge(seq Seq, keep func(key []byte) bool) { e.history.abridge(seq, keep) }
+
+func (e *engine) openTail(from Seq, successor successorFunc) (Tail, error) {
 	if err := e.enter(); err != nil {
 		return nil, err
 	}
@@ -372,7 +386,11 @@ func (e *engine) Tail(from Seq) (Tail, error) {
 	if err != nil {
 		return nil, err
 	}
-	t := &tail{h: e.history, cur: cur}
+	if _, _, ok := successor(cur); !ok {
+		e.history.pins.Add(1) // for good: a periodic backup, say, will come back
+		return nil, errTrimmed(from)
+	}
+	t := &tail{h: e.history, cur: cur, successor: successor}
 	t.closed, t.close = context.WithCancel(context.Background())
 	return t, nil
 }

@@ -96,6 +96,12 @@ func (f *Follower) DurableSeq() Seq { return f.e.DurableSeq() }
 // Tail implements Engine.
 func (f *Follower) Tail(from Seq) (Tail, error) { return f.e.Tail(from) }
 
+// Abridge implements Engine. It does nothing, since the next leader needs whole batches.
+func (f *Follower) Abridge(Seq, func([]byte) bool) {}
+
+// AbridgedTail implements Engine.
+func (f *Follower) AbridgedTail(from Seq) (Tail, error) { return f.e.AbridgedTail(from) }
+
 // Snapshot implements Engine.
 func (f *Follower) Snapshot() (Snapshot, error) { return f.e.Snapshot() }
 

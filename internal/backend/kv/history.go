@@ -21,8 +21,20 @@ type historyEntry struct {
 }
 
 // successor returns the next entry and its operations, or nil if e is the newest. ok is false if the next batch has
-// been trimmed.
+// been trimmed or abridged.
 func (e *historyEntry) successor() (next *historyEntry, ops []byte, ok bool) {
+	next, ops, ok = e.abridgedSuccessor()
+	if next != nil && int64(len(ops))+entryOverhead < next.totalBytes-e.totalBytes {
+		return nil, nil, false
+	}
+	return next, ops, ok
+}
+
+// successorFunc is historyEntry.successor or historyEntry.abridgedSuccessor.
+type successorFunc func(*historyEntry) (next *historyEntry, ops []byte, ok bool)
+
+// abridgedSuccessor is like successor, but accepts an abridged batch.
+func (e *historyEntry) abridgedSuccessor() (next *historyEntry, ops []byte, ok bool) {
 	n := e.next.Load()
 	if n == nil {
 		return nil, nil, !e.unlinked.Load()
@@ -41,12 +53,14 @@ type history struct {
 	retainUnsynced bool                         // never trim unsynced batches: they are replayed after a log failure
 	head           atomic.Pointer[historyEntry] // newest visible
 	durable        atomic.Pointer[historyEntry] // newest durable
-	bytes          atomic.Int64
+	bytes          atomic.Int64                 // of the retained batches, as if none were abridged
+	pins           atomic.Int64                 // readers that need whole batches; nothing is abridged while there are any
 
-	mu      sync.Mutex
-	oldest  *historyEntry   // position before the oldest retained batch; guarded by mu
-	waiting chans.Broadcast // notified by the next publish, skipTo or close
-	closed  bool            // guarded by mu
+	mu       sync.Mutex
+	oldest   *historyEntry   // position before the oldest retained batch; guarded by mu
+	abridged *historyEntry   // the newest abridged batch, or nil; guarded by mu
+	waiting  chans.Broadcast // notified by the next publish, skipTo or close
+	closed   bool            // guarded by mu
 }
 
 // entryOverhead is the memory that an entry uses in addition to its operations, in bytes.
@@ -140,12 +154,54 @@ func (h *history) trimLocked() {
 		if victim == nil || victim == newest || h.retainUnsynced && victim.Seq > durable {
 			return
 		}
-		h.bytes.Add(-int64(len(*victim.ops.Load())) - entryOverhead)
+		h.bytes.Add(before.totalBytes - victim.totalBytes)
 		victim.ops.Store(nil)
 		before.unlinked.Store(true)
 		before.next.Store(nil)
 		h.oldest = victim
 	}
+}
+
+// minWholeBytes is how many bytes of the newest batches are never abridged. Running transactions validate against them.
+const minWholeBytes = 2 << 20
+
+// abridge implements Engine.Abridge. Unsynced batches stay whole, for a replay after a log failure.
+func (h *history) abridge(seq Seq, keep func(key []byte) bool) {
+	for seq = min(seq, h.durable.Load().Seq); h.abridgeNext(seq, keep); {
+	}
+}
+
+// abridgeNext abridges the oldest whole batch, if it may. It takes h.mu for one batch only, because commits need it.
+func (h *history) abridgeNext(seq Seq, keep func(key []byte) bool) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	prev := h.abridged
+	if prev == nil || prev.Seq < h.oldest.Seq {
+		prev = h.oldest
+	}
+	e, ops, _ := prev.successor()
+	if e == nil || e.Seq > seq || h.head.Load().totalBytes-e.totalBytes < minWholeBytes || h.pins.Load() > 0 {
+		return false
+	}
+	var kept []byte
+	for it := ReadOps(ops); it.Next(); {
+		if keep(it.Op.Key) {
+			kept = appendOp(kept, &it.Op)
+		}
+	}
+	e.ops.Store(&kept)
+	h.abridged = e
+	return true
+}
+
+// lastAbridged returns the newest abridged batch, or 0.
+func (h *history) lastAbridged() Seq {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.abridged == nil {
+		return 0
+	}
+	return h.abridged.Seq
 }
 
 // awaitSuccessor blocks until e has a successor or is unlinked. It fails if ctx ends or the history closes.
@@ -197,13 +253,17 @@ func (h *history) seek(from Seq) (*historyEntry, error) {
 	h.mu.Lock()
 	e := h.oldest
 	h.mu.Unlock()
-	last := h.head.Load().Seq
+	head := h.head.Load()
+	last := head.Seq
+	if from == last+1 {
+		return head, nil
+	}
 	if from <= e.Seq || from > last+1 {
 		return nil, fsapi.Errorf(fsapi.NotExist,
 			"kv: batch %d is not retained (only %d to %d are); take a snapshot and follow from there", from, e.Seq+1, last)
 	}
 	for e.Seq+1 < from {
-		next, _, ok := e.successor()
+		next, _, ok := e.abridgedSuccessor()
 		if !ok || next == nil {
 			return nil, errTrimmed(e.Seq + 1)
 		}
@@ -218,10 +278,11 @@ func errTrimmed(seq Seq) error {
 
 // tail implements Tail. cur is the entry that it returned last.
 type tail struct {
-	h      *history
-	cur    *historyEntry
-	closed context.Context
-	close  context.CancelFunc
+	h         *history
+	cur       *historyEntry
+	successor successorFunc
+	closed    context.Context
+	close     context.CancelFunc
 }
 
 var _ Tail = (*tail)(nil)
@@ -232,7 +293,7 @@ func (t *tail) Next(ctx context.Context) (Batch, error) {
 		if t.closed.Err() != nil {
 			return Batch{}, errClosed()
 		}
-		next, ops, ok := t.cur.successor()
+		next, ops, ok := t.successor(t.cur)
 		if !ok {
 			return Batch{}, errTrimmed(t.cur.Seq + 1)
 		}

@@ -56,8 +56,14 @@ type Engine interface {
 	LastSeq() Seq
 	DurableSeq() Seq
 	// Tail streams committed batches in order and without gaps, starting with from. It returns fsapi.NotExist if from
-	// has been trimmed or exceeds LastSeq+1: take a snapshot and follow from there.
+	// has been trimmed or abridged, or exceeds LastSeq+1: take a snapshot and follow from there.
 	Tail(from Seq) (Tail, error)
+	// Abridge saves memory once no Tail is expected to need the batches up to seq: the engine may drop their operations,
+	// except those whose key satisfies keep. The newest few MiB stay whole. If Tail is asked for an abridged batch
+	// after all, later calls do nothing.
+	Abridge(seq Seq, keep func(key []byte) bool)
+	// AbridgedTail is like Tail, but also returns abridged batches. Abridge does not shorten its reach.
+	AbridgedTail(from Seq) (Tail, error)
 	// Snapshot pins a consistent view together with the sequence number of
 	// the last batch in it, until closed. For checkpoints and long scans.
 	Snapshot() (Snapshot, error)

@@ -58,6 +58,8 @@ func (e *engine) Repair(ctx context.Context, from Source) (err error) {
 		return err
 	}
 	defer e.leave()
+	e.history.pins.Add(1)
+	defer e.history.pins.Add(-1)
 	r, err := s.Stage()
 	if err != nil {
 		return err
@@ -87,7 +89,7 @@ func (e *engine) catchUpAndInstall(ctx context.Context, r Replacement, end Posit
 	defer e.syncMu.Unlock()
 	head := e.history.head.Load()
 	// Equal stamps prove that the copy belongs to this history and not to a clone's.
-	if stamp, known := e.history.stampOf(end.Seq); !known || stamp != end.Stamp {
+	if stamp, known := e.history.stampOf(end.Seq); !known || stamp != end.Stamp || end.Seq < e.history.lastAbridged() {
 		return fsapi.Errorf(fsapi.Stale, "kv: the copy ends at batch %d, from which the log does not lead to batch %d", end.Seq, head.Seq)
 	}
 	for c, err := range e.commitsAfter(end.Seq) {

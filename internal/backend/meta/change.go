@@ -81,9 +81,12 @@ func decodeChanges(key, v []byte) ([]fsapi.Change, error) {
 func Changes(b kv.Batch) ([]fsapi.Change, error) {
 	for i := range b.Ops {
 		op := &b.Ops[i]
-		if op.Kind == kv.OpPut && len(op.Key) == 1 && op.Key[0] == tabChanges {
+		if op.Kind == kv.OpPut && IsChangesKey(op.Key) {
 			return decodeChanges(op.Key, op.Value)
 		}
 	}
 	return nil, nil
 }
+
+// IsChangesKey reports whether key is the one that Changes reads.
+func IsChangesKey(key []byte) bool { return len(key) == 1 && key[0] == tabChanges }

@@ -32,6 +32,8 @@ type Options struct {
 	ValidKeyring func([]byte) bool
 	// Shipped is how far the copies were written.
 	Shipped func() checkpoint.Status
+	// Flush brings the copies up to date.
+	Flush func(context.Context) error
 	// Rewrite puts a new checkpoint and the keyring on all drives.
 	Rewrite func(ctx context.Context, why string) error
 	// Checks cover the small objects that are needed to find and open the store. May be empty.
@@ -159,6 +161,9 @@ func (s *Scrubber) verify(ctx context.Context, d drive.Drive, deep bool) error {
 	return checkpoint.VerifyKeyring(ctx, d, s.o.Shipped(), s.o.ValidKeyring)
 }
 
+// flushTimeout keeps a hung drive from delaying a repair.
+const flushTimeout = 30 * time.Second
+
 // scrubEngine verifies the engine, and repairs it if it is damaged.
 func (s *Scrubber) scrubEngine(ctx context.Context) error {
 	s.repairing.Lock()
@@ -170,7 +175,14 @@ func (s *Scrubber) scrubEngine(ctx context.Context) error {
 	if !errors.Is(damage, fsapi.Corrupt) {
 		return damage
 	}
-	if err := Repair(ctx, s.o.Engine, s.o.Drives(), s.o.Key); err != nil {
+	err := Repair(ctx, s.o.Engine, s.o.Drives(), s.o.Key)
+	if errors.Is(err, fsapi.Stale) { // only the shipper may still have the batches after the copies
+		flushing, cancel := context.WithTimeout(ctx, flushTimeout)
+		_ = s.o.Flush(flushing) // one current drive is enough
+		cancel()
+		err = Repair(ctx, s.o.Engine, s.o.Drives(), s.o.Key)
+	}
+	if err != nil {
 		if s.failure.Swap(&err) == nil && ctx.Err() == nil {
 			s.o.Log.Error("the metadata is damaged and cannot be repaired yet", "damage", damage, "err", err)
 		}

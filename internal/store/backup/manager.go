@@ -75,7 +75,9 @@ func (b *Manager) newCopier(restored bool) (copier, error) {
 	case b.o.Shared != nil && len(b.o.Node.Config.Backup.To) == 0:
 		return sharedCopies{b.o.Shared}, nil
 	}
-	s, err := checkpoint.New(b.shipperOptions(b.Places))
+	o := b.shipperOptions(b.Places)
+	o.Consumed = func(seq kv.Seq) { b.o.Engine.Abridge(seq, meta.IsChangesKey) } // the change feed reads no more than that
+	s, err := checkpoint.New(o)
 	if err != nil {
 		return nil, err
 	}

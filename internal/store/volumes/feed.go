@@ -27,7 +27,7 @@ func (f Feed) Follow(ctx context.Context, from uint64, fn func(seq uint64, chang
 
 // Read implements tokens.Feed.
 func (f Feed) Read(ctx context.Context, from, to uint64, fn func(seq uint64, changes []fsapi.Change) error) error {
-	t, err := f.vs.o.Engine.Tail(kv.Seq(from))
+	t, err := f.vs.o.Engine.AbridgedTail(kv.Seq(from))
 	if err != nil {
 		return err
 	}

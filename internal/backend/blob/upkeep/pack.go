@@ -168,6 +168,7 @@ func (p *packBatch) packOldest(ctx context.Context) (moved int, more bool, err e
 		if err := p.packFrame(ctx, &frames[i]); err != nil {
 			return 0, false, err
 		}
+		frames[i].Data = nil // the rewriter has its plaintext
 	}
 	for key, w := range p.rewriters {
 		if err := p.notePostponed(key, len(w.oldLocations), w.flush(ctx)); err != nil {
