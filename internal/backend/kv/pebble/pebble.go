@@ -58,8 +58,8 @@ type Options struct {
 	CacheBytes int64
 	// MemTableBytes is the size of one memtable. Up to memTables of them are
 	// in memory while the disk is slower than the writers. Each has a log of its
-	// size on the disk. 0: DefaultMemTableBytes, or less on a disk that is small or
-	// nearly full.
+	// size on the disk. 0: DefaultMemTableBytes, or less for a small database and on a disk that
+	// is small or nearly full.
 	MemTableBytes int64
 	// MaxMemTableBytes overrides DefaultMemTableBytes on machines with little memory.
 	MaxMemTableBytes int64
@@ -68,7 +68,7 @@ type Options struct {
 	// Log receives messages for operators; nil is slog.Default.
 	Log *slog.Logger
 
-	sizedForDisk bool // MemTableBytes was chosen by the size of the disk
+	diskUnit int64 // the largest memtable that suits the disk, in bytes; 0 if MemTableBytes was given
 }
 
 func (o *Options) setDefaults() {
@@ -78,16 +78,31 @@ func (o *Options) setDefaults() {
 	o.Log = cmp.Or(o.Log, slog.Default())
 }
 
-// sizeForDisk derives MemTableBytes, if unset, from the disk's capacity and free space.
+// smallMemTableBytes is the size of a memtable in a new database.
+const smallMemTableBytes = 8 << 20
+
+// sizeForDisk derives MemTableBytes, if unset, from the disk's capacity and free space, and from the size of the database.
+// Large memtables save compactions of a large database, and only cost memory in a small one. Pebble cannot resize them
+// while it is open.
 func (o *Options) sizeForDisk(fs vfs.FS) {
 	if o.MemTableBytes != 0 {
 		return
 	}
-	o.MemTableBytes, o.sizedForDisk = cmp.Or(o.MaxMemTableBytes, DefaultMemTableBytes), true
+	o.diskUnit = cmp.Or(o.MaxMemTableBytes, DefaultMemTableBytes)
 	if u, err := fs.GetDiskUsage(o.Dir); err == nil && u.TotalBytes > 0 {
 		unit := osfs.Capacity{Total: int64(u.TotalBytes)}.Unit()
-		o.MemTableBytes = max(min(o.MemTableBytes, unit, int64(u.AvailBytes/16)), osfs.MinUnit)
+		o.diskUnit = max(min(o.diskUnit, unit, int64(u.AvailBytes/16)), osfs.MinUnit)
 	}
+	var need int64
+	names, _ := fs.List(o.Dir) // opening the database reports the error
+	for _, name := range names {
+		if need < o.diskUnit && isTable(name) {
+			if info, err := fs.Stat(fs.PathJoin(o.Dir, name)); err == nil {
+				need += info.Size() / 4
+			}
+		}
+	}
+	o.MemTableBytes = min(o.diskUnit, max(need, smallMemTableBytes))
 }
 
 // Open opens or creates the engine in o.Dir and recovers every durable batch. It returns fsapi.Busy if the directory is
@@ -252,8 +267,8 @@ func (d *database) options(o Options, cache *pebble.Cache) *pebble.Options {
 		WALBytesPerSync: 512 << 10,
 	}
 	po.TargetFileSizes[0] = 4 << 20
-	if o.sizedForDisk { // a compaction needs free space for everything that it rewrites
-		po.LBaseMaxBytes, po.TargetFileSizes[0] = 2*o.MemTableBytes, o.MemTableBytes/8
+	if o.diskUnit > 0 { // a compaction needs free space for everything that it rewrites
+		po.LBaseMaxBytes, po.TargetFileSizes[0] = 2*o.diskUnit, o.diskUnit/8
 	}
 	for i := range po.Levels {
 		po.Levels[i].BlockSize = 8 << 10

@@ -59,7 +59,7 @@ func (s *store) open() error {
 		return err
 	}
 	s.cur.Store(d)
-	if _, local := s.baseFS.(fsAdapter); local && s.o.sizedForDisk {
+	if _, local := s.baseFS.(fsAdapter); local && s.o.diskUnit > 0 {
 		var ctx context.Context
 		ctx, s.stopReclaim = context.WithCancel(context.Background())
 		s.reclaiming.Go(func() { s.runReclaim(ctx) })
