@@ -42,6 +42,7 @@ func TestServerBoundsItsMemory(t *testing.T) {
 	before := debug.SetMemoryLimit(-1)
 	defer debug.SetMemoryLimit(before)
 	t.Setenv("GOMEMLIMIT", "")
+	t.Setenv("GOGC", "100") // or memory.PaceGC would begin below the limit
 	limited := config.Default()
 	limited.Memory.Limit = 700 << 20
 	memory.LimitRuntime(700<<20 - store.OffHeap(&limited))

@@ -267,6 +267,7 @@ func (s *server) start(ctx context.Context, out io.Writer) error {
 	}
 	if s.term == nil {
 		s.feedWatchdog(ctx)
+		memory.ReleaseProgram()
 	}
 	if err := s.announce(out, secret); err != nil {
 		s.log.Warn("nobody reads what the server prints", "err", err)

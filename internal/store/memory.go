@@ -2,8 +2,6 @@ package store
 
 import (
 	"log/slog"
-	"os"
-	"runtime/debug"
 
 	"github.com/strakefs/strake/internal/backend/kv/pebble"
 	"github.com/strakefs/strake/internal/core/config"
@@ -20,8 +18,8 @@ func ShareMemory(c *config.Config) {
 		limit := int64(share.Limit())
 		if limit = max(limit-OffHeap(c), limit/2); first {
 			memory.LimitRuntime(limit)
-		} else if limit > 0 && os.Getenv("GOMEMLIMIT") == "" {
-			debug.SetMemoryLimit(limit)
+		} else if limit > 0 {
+			memory.LimitHeap(limit)
 		}
 	})
 }

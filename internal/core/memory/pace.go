@@ -6,6 +6,7 @@ import (
 	"runtime"
 	"runtime/debug"
 	"runtime/metrics"
+	"time"
 )
 
 // leastGarbage is how many bytes may be allocated between two collections however little they have to scan.
@@ -13,25 +14,61 @@ const leastGarbage = 32 << 20
 
 // PaceGC keeps garbage in proportion to what a collection costs, until ctx ends. By default Go lets it grow to the size of the live
 // heap. But most of a server's heap is buffers without pointers, which the collector does not scan: they would double the
-// memory and save no time. GOGC in the environment takes precedence.
+// memory and save no time. It also has the process reuse its memory before it takes more: see footprint.
+// GOGC in the environment takes precedence.
 func PaceGC(ctx context.Context) {
 	if os.Getenv("GOGC") == "" {
-		pace(ctx)
+		go pace(ctx)
 	}
 }
 
-// pace sets the target for the next collection, and runs again after it.
+// pace sets the targets after each collection.
 func pace(ctx context.Context) {
-	if ctx.Err() != nil {
-		return
+	defer runtimeLimit.set(&runtimeLimit.paced, 0)
+	s := []metrics.Sample{
+		{Name: "/gc/heap/live:bytes"}, {Name: "/gc/scan/total:bytes"}, {Name: "/memory/classes/total:bytes"},
+		{Name: "/memory/classes/heap/released:bytes"}, {Name: "/memory/classes/heap/free:bytes"}, {Name: "/memory/classes/heap/objects:bytes"},
 	}
-	s := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/scan/total:bytes"}}
-	metrics.Read(s)
-	debug.SetGCPercent(gcPercent(s[0].Value.Uint64(), s[1].Value.Uint64()))
-	runtime.AddCleanup(new(*byte), pace, ctx) // a pointer, since smaller objects share their block
+	value := func(i int) int64 { return int64(s[i].Value.Uint64()) }
+	var f footprint
+	for last := time.Now(); ctx.Err() == nil; {
+		cycle, collected := context.WithCancel(ctx)
+		runtime.AddCleanup(new(*byte), func(done context.CancelFunc) { done() }, collected) // a pointer, since smaller objects share their block
+		metrics.Read(s)
+		live, garbage := value(0), max(leastGarbage, 2*value(1))
+		overhead := value(2) - value(3) - value(4) - value(5)
+		debug.SetGCPercent(int(min(100, 1+100*garbage/max(live, 1))))
+		runtimeLimit.set(&runtimeLimit.paced, f.next(live+overhead, garbage, time.Since(last)))
+		last = time.Now()
+		<-cycle.Done()
+	}
 }
 
-// gcPercent is the GOGC that allows twice as much garbage as there is to scan, and never more than the default.
-func gcPercent(live, scanned uint64) int {
-	return int(min(100, 1+100*max(leastGarbage, 2*scanned)/max(live, 1)))
+// footprint is a soft memory limit that grows by need. Under it, the runtime collects early and returns scattered free
+// pages when it needs a large buffer. It follows the live data at once, but makes room for garbage only when collections
+// keep following each other closely.
+type footprint struct {
+	limit   int64 // bytes
+	hurried int   // consecutive collections that came early for lack of room
+}
+
+const (
+	leastFootprint = 96 << 20
+	maxHurried     = 6
+	// busyAllocation is in bytes a second. A collection is early if it comes sooner than it would at this rate with enough room.
+	busyAllocation = 128 << 20
+)
+
+// next returns the limit after a collection that has left used bytes, elapsed after the previous one. garbage is how many more
+// bytes a busy process should get.
+func (f *footprint) next(used, garbage int64, elapsed time.Duration) int64 {
+	used += used / 32 // the runtime stays so far below its limit
+	if f.hurried++; used+garbage <= f.limit || elapsed.Seconds()*busyAllocation > float64(garbage) {
+		f.hurried = 0
+	}
+	if f.hurried < maxHurried {
+		garbage /= 8
+	}
+	f.limit = max(f.limit, used+garbage, leastFootprint)
+	return f.limit
 }

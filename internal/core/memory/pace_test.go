@@ -5,15 +5,18 @@ import (
 	"runtime"
 	"runtime/debug"
 	"runtime/metrics"
+	"sync"
 	"testing"
+	"time"
 )
 
 func TestBuffersDoNotDoubleTheHeap(t *testing.T) {
-	t.Setenv("GOGC", "")
 	defer debug.SetGCPercent(debug.SetGCPercent(100))
 	ctx, stop := context.WithCancel(t.Context())
+	var pacing sync.WaitGroup
+	defer pacing.Wait()
 	defer stop()
-	PaceGC(ctx)
+	pacing.Go(func() { pace(ctx) })
 	goalBecomes := func(want func(goal, live uint64) bool) {
 		s := []metrics.Sample{{Name: "/gc/heap/goal:bytes"}, {Name: "/gc/heap/live:bytes"}}
 		for range 1000 {
@@ -32,4 +35,35 @@ func TestBuffersDoNotDoubleTheHeap(t *testing.T) {
 	pointers := make([]*byte, 8<<20) // which are costly to scan
 	goalBecomes(func(goal, live uint64) bool { return goal >= 2*live })
 	runtime.KeepAlive(pointers)
+}
+
+func TestFootprintGrowsByNeed(t *testing.T) {
+	const used = 128 << 20
+	var f footprint
+	after := func(collections int, apart time.Duration) (room int64) {
+		for range collections {
+			room = f.next(used, leastGarbage, apart) - used
+		}
+		return room
+	}
+	if room := after(20, time.Second); room <= 0 || room > leastGarbage/4 {
+		t.Errorf("rare collections get %d bytes of room", room)
+	}
+	if room := after(maxHurried-1, time.Millisecond); room > leastGarbage/4 {
+		t.Errorf("a burst gets %d bytes", room)
+	}
+	if room := after(1, time.Millisecond); room < leastGarbage {
+		t.Errorf("a busy process gets %d bytes", room)
+	}
+}
+
+func TestFootprintStaysBelowTheLimit(t *testing.T) {
+	t.Setenv("GOMEMLIMIT", "")
+	defer debug.SetMemoryLimit(debug.SetMemoryLimit(-1))
+	l := softLimit{configured: 2 << 30}
+	for paced, want := range map[int64]int64{0: 2 << 30, 1 << 30: 1 << 30, 3 << 30: 2 << 30} {
+		if l.set(&l.paced, paced); debug.SetMemoryLimit(-1) != want {
+			t.Errorf("with a footprint of %d the limit is %d", paced, debug.SetMemoryLimit(-1))
+		}
+	}
 }

@@ -2,23 +2,46 @@ package memory
 
 import (
 	"bytes"
+	"cmp"
+	"math"
 	"os"
 	"runtime/debug"
 	"strconv"
+	"sync"
 )
 
 // LimitRuntime sets the Go runtime's soft memory limit so that the process stays within limit bytes. The
 // runtime does not count the mapped program, so that is subtracted, up to half of limit. GOMEMLIMIT takes
 // precedence.
 func LimitRuntime(limit int64) {
-	if limit <= 0 || os.Getenv("GOMEMLIMIT") != "" {
+	if limit <= 0 {
 		return
 	}
 	maps, err := os.ReadFile("/proc/self/maps")
 	if err != nil {
 		maps = nil // not Linux
 	}
-	debug.SetMemoryLimit(max(limit-programSize(maps), limit/2))
+	LimitHeap(max(limit-programSize(maps), limit/2))
+}
+
+// LimitHeap is LimitRuntime for a process whose mapped program another one counts. 0 is no limit.
+func LimitHeap(limit int64) { runtimeLimit.set(&runtimeLimit.configured, limit) }
+
+// softLimit keeps the runtime's memory limit at the lower of two, in bytes, of which 0 is none.
+type softLimit struct {
+	mu                sync.Mutex
+	configured, paced int64 // guarded by mu
+}
+
+// runtimeLimit exists once, like the runtime.
+var runtimeLimit softLimit
+
+func (l *softLimit) set(field *int64, limit int64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if *field = limit; os.Getenv("GOMEMLIMIT") == "" {
+		debug.SetMemoryLimit(min(cmp.Or(l.configured, math.MaxInt64), cmp.Or(l.paced, math.MaxInt64)))
+	}
 }
 
 // programSize returns the mapped bytes of the executable, or 0 if unknown. maps is the content of
