@@ -101,7 +101,7 @@ func (a *blindAttempt) put(q *request, t *keyspace.Target, in *requestBody, rec 
 	if rec.sseKey != nil || in.size < 0 || in.size > a.maxBytes {
 		return errNeedsLookup
 	}
-	data, err := in.readAll(make([]byte, in.size+1))
+	data, err := in.readAll(q.md5)
 	if a.final = err != nil; a.final {
 		return err
 	}

@@ -30,7 +30,7 @@ type requestBody struct {
 	bytesRead int64
 	conn      *http.ResponseController
 
-	asyncMD5 *md5lanes.Stream // replaces md5 in request.streamToFile
+	asyncMD5 *md5lanes.Stream // replaces md5 for a payload of more than one piece
 
 	md5       hash.Hash
 	sha       hash.Hash // nil if the payload is unsigned
@@ -158,14 +158,6 @@ func (b *requestBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// bufferSize returns a suitable read size in bytes.
-func (b *requestBody) bufferSize() int64 {
-	if b.size < 0 {
-		return maxSmallPutBytes
-	}
-	return min(maxSmallPutBytes, max(b.size, 1))
-}
-
 // limitReadTime sets a read deadline of ioTimeout. Call done to clear it.
 func limitReadTime(conn *http.ResponseController) (done func()) {
 	_ = conn.SetReadDeadline(ioDeadline(true)) // not every connection supports deadlines
@@ -215,9 +207,19 @@ func (b *requestBody) finishMD5() []byte {
 	return b.md5.Sum(nil)
 }
 
-// readAll reads and verifies a payload of at most len(buf)-1 bytes.
-func (b *requestBody) readAll(buf []byte) ([]byte, error) {
-	n, err := b.fill(buf)
+// readAll reads and verifies a payload of known size. h computes the MD5 of a large one while the rest arrives.
+func (b *requestBody) readAll(h *md5lanes.Hasher) (_ []byte, err error) {
+	if b.size > pieceBytes {
+		b.asyncMD5 = h.Open()
+		defer b.finishMD5()
+	}
+	buf, n := make([]byte, b.size+1), 0
+	for got := 0; n < len(buf) && err == nil; n += got {
+		got, err = b.fill(buf[n:min(n+pieceBytes, len(buf))])
+		if b.asyncMD5 != nil {
+			b.asyncMD5.Add(buf[n:n+got], func() {})
+		}
+	}
 	if !errors.Is(err, io.EOF) {
 		if err == nil {
 			err = apiErrorf("IncompleteBody", "The body is longer than its declared length")

@@ -85,8 +85,8 @@ func lastModified(o *keyspace.Object) time.Time {
 // checkUnmodified evaluates If-Unmodified-Since, which applies only to an existing object and without If-Match (RFC
 // 9110, 13.2.2).
 func checkUnmodified(h http.Header, o *keyspace.Object) error {
-	at, err := http.ParseTime(h.Get("If-Unmodified-Since"))
-	if err == nil && o != nil && h.Get("If-Match") == "" && lastModified(o).After(at) {
+	at := headerTime(h, "If-Unmodified-Since")
+	if !at.IsZero() && o != nil && h.Get("If-Match") == "" && lastModified(o).After(at) {
 		return errPrecondition("If-Unmodified-Since")
 	}
 	return nil

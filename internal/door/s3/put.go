@@ -101,7 +101,7 @@ func (rec *record) setDigests(in *requestBody) {
 }
 
 func (q *request) putSmall(t *keyspace.Target, in *requestBody, rec *record) error {
-	data, err := in.readAll(make([]byte, in.size+1))
+	data, err := in.readAll(q.md5)
 	if err != nil {
 		return err
 	}

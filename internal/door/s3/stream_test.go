@@ -14,7 +14,7 @@ import (
 func TestLargeUploadsTogether(t *testing.T) {
 	r := newRig(t)
 	r.openBox()
-	for i, size := range []int{maxSmallPutBytes + 1, 2 * maxSmallPutBytes, 3*maxSmallPutBytes - 63, 2*maxSmallPutBytes + 70_000, (maxUnhashedBuffers + 2) * maxSmallPutBytes} {
+	for i, size := range []int{maxSmallPutBytes + 1, 2 * maxSmallPutBytes, 3*maxSmallPutBytes - 63, 2*maxSmallPutBytes + 70_000, (maxUnhashedBytes/maxSmallPutBytes + 2) * maxSmallPutBytes} {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
 			t.Parallel()
 			data := make([]byte, size)

@@ -71,120 +71,39 @@
 	VPXOR c, Y14, Y14;   \
 	FINISH(a, b, s)
 
-// func blocks(state *[4][8]uint32, data *[8]*byte, n int)
-TEXT ·blocks(SB), 0, $544-24
+// func blocksAVX2(state *[4][8]uint32, data *[8]*byte, n int)
+TEXT ·blocksAVX2(SB), 0, $544-24
 	MOVQ state+0(FP), DI
 	MOVQ data+8(FP), SI
 	MOVQ n+16(FP), CX
-	MOVQ 0(SI), AX
-	MOVQ 8(SI), BX
-	MOVQ 16(SI), R8
-	MOVQ 24(SI), R9
-	MOVQ 32(SI), R10
-	MOVQ 40(SI), R11
-	MOVQ 48(SI), R12
-	MOVQ 56(SI), R13
-	LEAQ 31(SP), SI
-	ANDQ $~31, SI
-	XORQ DX, DX
+#include "blocks_amd64.h"
+	RET
 
-	VPCMPEQD Y15, Y15, Y15
-	VMOVDQU  0(DI), Y0
-	VMOVDQU  32(DI), Y1
-	VMOVDQU  64(DI), Y2
-	VMOVDQU  96(DI), Y3
+// AVX-512 has one instruction for any function of three words, and one to rotate. A step then waits for four
+// instructions instead of five or six. table is the function's truth table, indexed by the bits of d, c and b.
+#define STEP(table, a, b, c, d, i, w, s) \
+	BEGIN(a, i, w);               \
+	VMOVDQA    d, Y14;            \
+	VPTERNLOGD $table, b, c, Y14; \
+	VPADDD     Y14, a, a;         \
+	VPROLD     $s, a, a;          \
+	VPADDD     b, a, a
 
-loop:
-	LOAD(0)
-	LOAD(1)
-	LOAD(2)
-	LOAD(3)
-	VMOVDQA Y0, Y4
-	VMOVDQA Y1, Y5
-	VMOVDQA Y2, Y6
-	VMOVDQA Y3, Y7
+#undef STEPF
+#define STEPF(a, b, c, d, i, w, s) STEP(0xd8, a, b, c, d, i, w, s)
+#undef STEPG
+#define STEPG(a, b, c, d, i, w, s) STEP(0xac, a, b, c, d, i, w, s)
+#undef STEPH
+#define STEPH(a, b, c, d, i, w, s) STEP(0x96, a, b, c, d, i, w, s)
+#undef STEPI
+#define STEPI(a, b, c, d, i, w, s) STEP(0x63, a, b, c, d, i, w, s)
 
-	STEPF(Y0, Y1, Y2, Y3, 0, 0, 7)
-	STEPF(Y3, Y0, Y1, Y2, 1, 1, 12)
-	STEPF(Y2, Y3, Y0, Y1, 2, 2, 17)
-	STEPF(Y1, Y2, Y3, Y0, 3, 3, 22)
-	STEPF(Y0, Y1, Y2, Y3, 4, 4, 7)
-	STEPF(Y3, Y0, Y1, Y2, 5, 5, 12)
-	STEPF(Y2, Y3, Y0, Y1, 6, 6, 17)
-	STEPF(Y1, Y2, Y3, Y0, 7, 7, 22)
-	STEPF(Y0, Y1, Y2, Y3, 8, 8, 7)
-	STEPF(Y3, Y0, Y1, Y2, 9, 9, 12)
-	STEPF(Y2, Y3, Y0, Y1, 10, 10, 17)
-	STEPF(Y1, Y2, Y3, Y0, 11, 11, 22)
-	STEPF(Y0, Y1, Y2, Y3, 12, 12, 7)
-	STEPF(Y3, Y0, Y1, Y2, 13, 13, 12)
-	STEPF(Y2, Y3, Y0, Y1, 14, 14, 17)
-	STEPF(Y1, Y2, Y3, Y0, 15, 15, 22)
-
-	STEPG(Y0, Y1, Y2, Y3, 16, 1, 5)
-	STEPG(Y3, Y0, Y1, Y2, 17, 6, 9)
-	STEPG(Y2, Y3, Y0, Y1, 18, 11, 14)
-	STEPG(Y1, Y2, Y3, Y0, 19, 0, 20)
-	STEPG(Y0, Y1, Y2, Y3, 20, 5, 5)
-	STEPG(Y3, Y0, Y1, Y2, 21, 10, 9)
-	STEPG(Y2, Y3, Y0, Y1, 22, 15, 14)
-	STEPG(Y1, Y2, Y3, Y0, 23, 4, 20)
-	STEPG(Y0, Y1, Y2, Y3, 24, 9, 5)
-	STEPG(Y3, Y0, Y1, Y2, 25, 14, 9)
-	STEPG(Y2, Y3, Y0, Y1, 26, 3, 14)
-	STEPG(Y1, Y2, Y3, Y0, 27, 8, 20)
-	STEPG(Y0, Y1, Y2, Y3, 28, 13, 5)
-	STEPG(Y3, Y0, Y1, Y2, 29, 2, 9)
-	STEPG(Y2, Y3, Y0, Y1, 30, 7, 14)
-	STEPG(Y1, Y2, Y3, Y0, 31, 12, 20)
-
-	STEPH(Y0, Y1, Y2, Y3, 32, 5, 4)
-	STEPH(Y3, Y0, Y1, Y2, 33, 8, 11)
-	STEPH(Y2, Y3, Y0, Y1, 34, 11, 16)
-	STEPH(Y1, Y2, Y3, Y0, 35, 14, 23)
-	STEPH(Y0, Y1, Y2, Y3, 36, 1, 4)
-	STEPH(Y3, Y0, Y1, Y2, 37, 4, 11)
-	STEPH(Y2, Y3, Y0, Y1, 38, 7, 16)
-	STEPH(Y1, Y2, Y3, Y0, 39, 10, 23)
-	STEPH(Y0, Y1, Y2, Y3, 40, 13, 4)
-	STEPH(Y3, Y0, Y1, Y2, 41, 0, 11)
-	STEPH(Y2, Y3, Y0, Y1, 42, 3, 16)
-	STEPH(Y1, Y2, Y3, Y0, 43, 6, 23)
-	STEPH(Y0, Y1, Y2, Y3, 44, 9, 4)
-	STEPH(Y3, Y0, Y1, Y2, 45, 12, 11)
-	STEPH(Y2, Y3, Y0, Y1, 46, 15, 16)
-	STEPH(Y1, Y2, Y3, Y0, 47, 2, 23)
-
-	STEPI(Y0, Y1, Y2, Y3, 48, 0, 6)
-	STEPI(Y3, Y0, Y1, Y2, 49, 7, 10)
-	STEPI(Y2, Y3, Y0, Y1, 50, 14, 15)
-	STEPI(Y1, Y2, Y3, Y0, 51, 5, 21)
-	STEPI(Y0, Y1, Y2, Y3, 52, 12, 6)
-	STEPI(Y3, Y0, Y1, Y2, 53, 3, 10)
-	STEPI(Y2, Y3, Y0, Y1, 54, 10, 15)
-	STEPI(Y1, Y2, Y3, Y0, 55, 1, 21)
-	STEPI(Y0, Y1, Y2, Y3, 56, 8, 6)
-	STEPI(Y3, Y0, Y1, Y2, 57, 15, 10)
-	STEPI(Y2, Y3, Y0, Y1, 58, 6, 15)
-	STEPI(Y1, Y2, Y3, Y0, 59, 13, 21)
-	STEPI(Y0, Y1, Y2, Y3, 60, 4, 6)
-	STEPI(Y3, Y0, Y1, Y2, 61, 11, 10)
-	STEPI(Y2, Y3, Y0, Y1, 62, 2, 15)
-	STEPI(Y1, Y2, Y3, Y0, 63, 9, 21)
-
-	VPADDD Y4, Y0, Y0
-	VPADDD Y5, Y1, Y1
-	VPADDD Y6, Y2, Y2
-	VPADDD Y7, Y3, Y3
-	ADDQ   $64, DX
-	CMPQ   DX, CX
-	JB     loop
-
-	VMOVDQU Y0, 0(DI)
-	VMOVDQU Y1, 32(DI)
-	VMOVDQU Y2, 64(DI)
-	VMOVDQU Y3, 96(DI)
-	VZEROUPPER
+// func blocksAVX512(state *[4][8]uint32, data *[8]*byte, n int)
+TEXT ·blocksAVX512(SB), 0, $544-24
+	MOVQ state+0(FP), DI
+	MOVQ data+8(FP), SI
+	MOVQ n+16(FP), CX
+#include "blocks_amd64.h"
 	RET
 
 // The table T of RFC 1321, 3.4.

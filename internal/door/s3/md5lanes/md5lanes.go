@@ -11,6 +11,7 @@ package md5lanes
 
 import (
 	"crypto/md5" //nolint:gosec // an entity tag is one (RFC 1321)
+	"runtime"
 	"slices"
 	"sync"
 )
@@ -92,6 +93,13 @@ func (s *Stream) Wait(n int) {
 	s.waiting = false
 }
 
+// Pending returns how many pieces of the stream are not hashed.
+func (s *Stream) Pending() int {
+	s.h.mu.Lock()
+	defer s.h.mu.Unlock()
+	return len(s.pieces)
+}
+
 // Close waits for all pieces and returns their MD5. It may be called again.
 func (s *Stream) Close() []byte {
 	s.Wait(0)
@@ -136,6 +144,11 @@ func (h *Hasher) work() {
 		h.mu.Lock()
 		for i, s := range taken {
 			s.advanceLocked(len(lanes[i].p))
+		}
+		if len(h.ready) < min(company, h.open, h.lanes) { // the other uploads may only lack a processor
+			h.mu.Unlock()
+			runtime.Gosched()
+			h.mu.Lock()
 		}
 	}
 	h.workers--
